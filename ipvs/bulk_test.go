@@ -15,7 +15,7 @@ import (
 	"saru/test/need"
 )
 
-func bulk(n int) []conntable.Connection {
+func makeConns(n int) []conntable.Connection {
 	conns := make([]conntable.Connection, n)
 	for i := range conns {
 		c := &conns[i]
@@ -28,20 +28,19 @@ func bulk(n int) []conntable.Connection {
 	return conns
 }
 
-// bulkVar says how many entries to take, to see what the table's size does:
-// bin/lab run --append ip_vs.conn_tab_bits=20 --env IPVS_BULK=300000 ...
+// bulkVar names the variable with the number of entries, for measuring the effect of the
+// table's size: bin/lab run --append ip_vs.conn_tab_bits=20 --env IPVS_BULK=300000 ...
 const bulkVar = "IPVS_BULK"
 
-// TestBulk: tens of thousands of entries go in without a loss, as fast as the
-// kernel takes them; then again, as known ones. On one processor
-// (SARU_LAB_ACCEL=icount, --smp 1) the kernel leaves part of them lying on lo for
-// a while, which must not look as if it had taken them.
+// Tens of thousands of entries are injected without loss, first as new entries and then as
+// known ones. On one processor (SARU_LAB_ACCEL=icount, --smp 1) the kernel leaves some
+// datagrams queued on lo for a while, and these must not count as delivered.
 func TestBulk(t *testing.T) {
 	need.Long(t)
-	if !inside(t) {
+	if !inNewNamespace(t) {
 		return
 	}
-	tap := servingTap(t)
+	tap := runTapWithService(t)
 	n := 30_000
 	if s := os.Getenv(bulkVar); s != "" {
 		var err error
@@ -49,7 +48,7 @@ func TestBulk(t *testing.T) {
 			t.Fatalf("%s=%q: want a number", bulkVar, s)
 		}
 	}
-	conns := bulk(n)
+	conns := makeConns(n)
 	for _, what := range []string{"new", "known"} {
 		thread := backupCPU(t)
 		start := time.Now()
@@ -80,8 +79,8 @@ func TestBulk(t *testing.T) {
 	}
 }
 
-// backupCPU is the processor time of the kernel's backup thread so far. Its
-// process is found by name: a test's guest has one at a time.
+// backupCPU returns the processor time of the kernel's backup thread so far. It finds the
+// thread by name, since a test's guest has only one at a time.
 func backupCPU(t *testing.T) time.Duration {
 	t.Helper()
 	names, err := filepath.Glob("/proc/[0-9]*/comm")

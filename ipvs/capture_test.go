@@ -12,13 +12,13 @@ import (
 	"saru/test/need"
 )
 
-// TestCaptureInject: a TCP connection made through one director is captured
-// there soon, injected into another, seen in its table as it is, and deleted.
-func TestCaptureInject(t *testing.T) {
-	if !inside(t) {
+// A TCP connection through one director is soon captured there. Injected into another
+// director, it appears unchanged in that table, and can be deleted.
+func TestCapturedConnectionCanBeInjectedAndDeleted(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	serving(t)
+	addServiceAndListen(t)
 	rec := newRecorder()
 	cfg := testConfig(t)
 	cfg.OnRecord = rec.record
@@ -26,11 +26,11 @@ func TestCaptureInject(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	if ok, why := tap.Healthy(); !ok {
 		t.Fatalf("not healthy: %s", why)
 	}
-	b := newPeer(t)
+	b := startSecondDirector(t)
 
 	const conns = 20
 	var delays []time.Duration
@@ -46,18 +46,18 @@ func TestCaptureInject(t *testing.T) {
 			t.Fatalf("%v; %+v", err, tap.Stats())
 		}
 		delays = append(delays, got.at.Sub(made))
-		ans := b.ask("inject", got.Connection)
+		ans := b.call("inject", got.Connection)
 		eventually(t, "injected entry in the other director's table", func() bool {
-			ans = b.ask("find", got.Connection)
+			ans = b.call("find", got.Connection)
 			return ans.Found
 		})
 		e := ans.Entry
 		if e.State != 1 || e.Dest != got.Dest || !e.Synced || e.Expires > 900*time.Second || e.Expires < 890*time.Second {
 			t.Errorf("entry %+v of %+v", e, got.Connection)
 		}
-		b.ask("delete", got.Connection)
+		b.call("delete", got.Connection)
 		eventually(t, "deleted entry gone from the other director's table", func() bool {
-			return !b.ask("find", got.Connection).Found
+			return !b.call("find", got.Connection).Found
 		})
 	}
 	slices.Sort(delays)
@@ -73,13 +73,12 @@ func TestCaptureInject(t *testing.T) {
 	}
 }
 
-// TestBurst: no record is lost when many connections come at once.
-func TestBurst(t *testing.T) {
+func TestBurstOfConnectionsLosesNoRecord(t *testing.T) {
 	need.Long(t)
-	if !inside(t) {
+	if !inNewNamespace(t) {
 		return
 	}
-	ln := serving(t)
+	ln := addServiceAndListen(t)
 	go func() {
 		for {
 			c, err := ln.Accept()
@@ -103,7 +102,7 @@ func TestBurst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	const n = 2000
 	start := time.Now()
 	var clients []netip.AddrPort
@@ -133,13 +132,13 @@ func TestBurst(t *testing.T) {
 	}
 }
 
-// TestIPv6: an IPv6 connection goes in through the IPv4 group and reads back.
-func TestIPv6(t *testing.T) {
-	if !inside(t) {
+// An IPv6 connection can be injected through the IPv4 group.
+func TestIPv6ConnectionCanBeInjected(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	tap := servingTap(t)
-	c := bulk(1)[0]
+	tap := runTapWithService(t)
+	c := makeConns(1)[0]
 	c.Client = netip.MustParseAddrPort("[2001:db8::1]:1024")
 	c.Virtual = netip.MustParseAddrPort("[2001:db8::100]:80")
 	c.Dest = netip.MustParseAddrPort("[2001:db8::5]:80")
@@ -147,7 +146,7 @@ func TestIPv6(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "IPv6 entry in the table", func() bool {
-		e, ok, err := inTable(c.Key)
+		e, ok, err := findEntry(c.Key)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,12 +17,13 @@ import (
 // An Op is a kind of Change.
 type Op uint8
 
-// The kinds of changes (IPVS_CMD_*). The two that set replace all settings, and keep
-// the connections and counters.
+// The kinds of changes (IPVS_CMD_*). SetService and SetDest replace all settings, and keep the
+// connections and counters.
 const (
-	AddService    Op = 1
-	SetService    Op = 2
-	DeleteService Op = 3 // with its real servers
+	AddService Op = 1
+	SetService Op = 2
+	// DeleteService also deletes the service's real servers.
+	DeleteService Op = 3
 	AddDest       Op = 5
 	SetDest       Op = 6
 	DeleteDest    Op = 7
@@ -31,11 +32,13 @@ const (
 // OnDest reports whether op changes a real server.
 func (op Op) OnDest() bool { return op >= AddDest }
 
-// A Change makes, changes or deletes a virtual service or one of its real servers.
+// A Change adds, changes or deletes a virtual service or one of its real servers.
 type Change struct {
-	Op      Op
-	Service Service // only AddService and SetService read more than its address or mark
-	Dest    Dest    // its connection counts are ignored
+	Op Op
+	// Service needs only its address or mark, except for AddService and SetService.
+	Service Service
+	// Dest is used only by the operations on real servers. Its connection counts are ignored.
+	Dest Dest
 }
 
 // ops has the name of each Op, and the meanings of its errors
@@ -67,8 +70,8 @@ var (
 	}
 )
 
-// changesAtOnce is small enough that the socket's buffer holds an error for each.
-const changesAtOnce = 64
+// maxChangesPerWrite is small enough that the socket's buffer holds an error for each change.
+const maxChangesPerWrite = 64
 
 // Apply makes the changes in their order. IPVS has no transactions: a change that the
 // kernel refuses does not stop the others. refused has such errors by the index of
@@ -84,12 +87,13 @@ func (c *Client) Apply(changes []Change) (refused map[int]error, err error) {
 		return nil, fmt.Errorf("change IPVS: %w", err)
 	}
 	refused = map[int]error{}
-	const usualSize = 160 // of a message
-	batch := make([]byte, 0, usualSize*min(len(changes), changesAtOnce))
-	closed := socket.Control(func(fd uintptr) {
-		for first := 0; first < len(changes) && err == nil; first += changesAtOnce {
+	// typicalSize is the size of a usual message, in bytes.
+	const typicalSize = 160
+	batch := make([]byte, 0, typicalSize*min(len(changes), maxChangesPerWrite))
+	controlErr := socket.Control(func(fd uintptr) {
+		for first := 0; first < len(changes) && err == nil; first += maxChangesPerWrite {
 			batch = batch[:0]
-			for i := first; i < min(first+changesAtOnce, len(changes)); i++ {
+			for i := first; i < min(first+maxChangesPerWrite, len(changes)); i++ {
 				batch = changes[i].append(batch, c.family, uint32(i))
 			}
 			if _, err = unix.Write(int(fd), batch); err == nil {
@@ -97,7 +101,7 @@ func (c *Client) Apply(changes []Change) (refused map[int]error, err error) {
 			}
 		}
 	})
-	return refused, named("change IPVS", errors.Join(closed, err), nil)
+	return refused, explainError("change IPVS", errors.Join(controlErr, err), nil)
 }
 
 // readRefusals empties the socket. It never waits: the kernel handles requests inside
@@ -131,7 +135,7 @@ func (c *Change) explain(errno unix.Errno) error {
 	if c.Op.OnDest() {
 		what += " " + c.Dest.Addr.String()
 	}
-	return named(what, errno, ops[c.Op].means)
+	return explainError(what, errno, ops[c.Op].means)
 }
 
 // append appends c as a message: struct nlmsghdr, struct genlmsghdr, attributes.
@@ -157,7 +161,8 @@ func (s *Service) append(b []byte, withSettings bool) []byte {
 	}
 	if withSettings {
 		b = nl.AppendString(b, svcScheduler, s.Scheduler)
-		b = nl.AppendUint32(b, svcFlags, s.Flags&^ServiceHashed, math.MaxUint32) // the kernel sets that flag
+		// The kernel sets ServiceHashed itself. The second number is the mask.
+		b = nl.AppendUint32(b, svcFlags, s.Flags&^ServiceHashed, math.MaxUint32)
 		b = nl.AppendUint32(b, svcTimeout, s.Timeout)
 		b = nl.AppendUint32(b, svcNetmask, s.Netmask)
 		if s.PEName != "" {

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"net/netip"
 	"os"
+	"os/exec"
+	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/config"
 	"saru/internal/nl"
 )
 
@@ -52,8 +55,8 @@ func dialFamily() (*Client, error) {
 	return c, nil
 }
 
-// NewClient is Dial over a connection that the caller made; the Client owns
-// it only if there is no error.
+// NewClient is like Dial, but uses the caller's connection. The Client owns conn only if there
+// is no error.
 func NewClient(conn *genetlink.Conn) (*Client, error) {
 	f, err := conn.GetFamily(familyName)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -71,14 +74,15 @@ func (c *Client) Close() error { return c.conn.Close() }
 // Info holds the kernel's IPVS version and table size.
 type Info struct {
 	Major, Minor, Patch uint8
-	TableSize           uint32 // buckets of the connection hash table
+	// TableSize is the number of buckets of the connection hash table.
+	TableSize uint32
 }
 
 // Info asks for the kernel's IPVS version and table size.
 func (c *Client) Info() (Info, error) {
 	msgs, err := c.execute(cmdGetInfo, 0, nil)
 	if err != nil {
-		return Info{}, named("IPVS info", err, nil)
+		return Info{}, explainError("IPVS info", err, nil)
 	}
 	if len(msgs) != 1 {
 		return Info{}, fmt.Errorf("IPVS info: %d answers", len(msgs))
@@ -112,25 +116,32 @@ const (
 
 // A Service is a virtual service.
 type Service struct {
-	Family    uint16         // unix.AF_INET or AF_INET6
-	Protocol  uint8          // IANA number; 0 with FWMark
-	Addr      netip.AddrPort // invalid with FWMark
-	FWMark    uint32         // 0 if the service is an address
+	// Family is unix.AF_INET or unix.AF_INET6.
+	Family uint16
+	// Protocol is the IANA number, or 0 for a fwmark service.
+	Protocol uint8
+	// Addr is invalid for a fwmark service.
+	Addr netip.AddrPort
+	// FWMark is 0 for a service with an address.
+	FWMark    uint32
 	Scheduler string
 	Flags     uint32
-	Timeout   uint32 // persistence, seconds
-	Netmask   uint32 // persistence; IPv4: the mask in network byte order; IPv6: prefix length
-	PEName    string
+	// Timeout is the persistence timeout, in seconds.
+	Timeout uint32
+	// Netmask groups clients for persistence. It is a mask in network byte order for IPv4, and
+	// a prefix length for IPv6.
+	Netmask uint32
+	PEName  string
 }
 
 // Services lists the virtual services.
 func (c *Client) Services() ([]Service, error) {
 	msgs, err := c.execute(cmdGetService, netlink.Dump, nil)
 	if err != nil {
-		return nil, named("list virtual services", err, nil)
+		return nil, explainError("list virtual services", err, nil)
 	}
 	var out []Service
-	err = each(msgs, attrService, func(ad *netlink.AttributeDecoder) error {
+	err = forEachNested(msgs, attrService, func(ad *netlink.AttributeDecoder) error {
 		var s Service
 		var addr []byte
 		var port uint16
@@ -161,7 +172,7 @@ func (c *Client) Services() ([]Service, error) {
 			}
 		}
 		if s.FWMark == 0 {
-			a, err := address(s.Family, addr)
+			a, err := decodeAddr(s.Family, addr)
 			if err != nil {
 				return err
 			}
@@ -170,23 +181,28 @@ func (c *Client) Services() ([]Service, error) {
 		out = append(out, s)
 		return ad.Err()
 	})
-	return out, named("list virtual services", err, nil)
+	return out, explainError("list virtual services", err, nil)
 }
 
 // A Dest is a real server of a service.
 type Dest struct {
-	Addr                        netip.AddrPort
-	Forward                     uint32 // conntable.FlagFwd...
-	Weight                      uint32
-	Upper, Lower                uint32 // connection thresholds
-	Active, Inactive, Persisted uint32 // connections
-	Tunnel                      Tunnel // matters only if Forward is tunneling
+	Addr netip.AddrPort
+	// Forward is the forwarding method, one of conntable.FlagFwd*.
+	Forward uint32
+	Weight  uint32
+	// Upper and Lower are the connection thresholds.
+	Upper, Lower uint32
+	// Active, Inactive and Persisted count the server's connections.
+	Active, Inactive, Persisted uint32
+	// Tunnel matters only if the forwarding method is tunnelling.
+	Tunnel Tunnel
 }
 
 // A Tunnel is an encapsulation. The zero value is IP in IP.
 type Tunnel struct {
-	Type  uint8
-	Port  uint16 // of GUE
+	Type uint8
+	// Port is the UDP port of a GUE tunnel.
+	Port  uint16
 	Flags uint16
 }
 
@@ -200,18 +216,18 @@ const (
 	TunnelRemoteChecksum = 0x0002
 )
 
-// Dests lists the real servers of s; none if there is no such service.
+// Dests lists the real servers of s. The list is empty if there is no such service.
 func (c *Client) Dests(s Service) ([]Dest, error) {
 	what := fmt.Sprintf("list real servers of %v", s.Addr)
 	msgs, err := c.execute(cmdGetDest, netlink.Dump, s.append(nil, false))
 	if err != nil {
-		return nil, named(what, err, nil)
+		return nil, explainError(what, err, nil)
 	}
 	var out []Dest
 	for _, m := range msgs {
 		d, err := decodeDest(m.Data, s.Family)
 		if err != nil {
-			return nil, named(what, err, nil)
+			return nil, explainError(what, err, nil)
 		}
 		if d.Addr.IsValid() {
 			out = append(out, d)
@@ -231,7 +247,7 @@ func decodeDest(message []byte, family uint16) (Dest, error) {
 	if outer[attrDest] == nil {
 		return Dest{}, nil
 	}
-	addr, err := address(cmp.Or(a[destAF].Uint16(), family), a[destAddr])
+	addr, err := decodeAddr(cmp.Or(a[destAF].Uint16(), family), a[destAddr])
 	return Dest{
 		Addr:    netip.AddrPortFrom(addr, a[destPort].Port()),
 		Forward: a[destFwd].Uint32(), Weight: a[destWeight].Uint32(),
@@ -241,13 +257,15 @@ func decodeDest(message []byte, family uint16) (Dest, error) {
 	}, err
 }
 
-// A Role is which of the two sync threads a Daemon is.
+// A Role distinguishes the two sync threads.
 type Role uint32
 
 // The sync threads (IP_VS_STATE_*).
 const (
-	Master Role = 1 // sends
-	Backup Role = 2 // receives
+	// Master is the thread that sends records.
+	Master Role = 1
+	// Backup is the thread that receives records.
+	Backup Role = 2
 )
 
 func (r Role) String() string {
@@ -264,21 +282,26 @@ func (r Role) String() string {
 type Daemon struct {
 	Role      Role
 	Interface string
-	SyncID    uint8      // Backup: accepts only this one, 0 accepts all
-	MaxLen    uint16     // bytes of UDP payload; 0 lets the kernel choose
-	Group     netip.Addr // multicast; invalid means 224.0.0.81
-	Port      uint16     // 0 means 8848
-	TTL       uint8      // 0 means 1
+	// SyncID is the only ID that a backup thread accepts. With 0 it accepts all.
+	SyncID uint8
+	// MaxLen is the largest UDP payload, in bytes. With 0 the kernel chooses.
+	MaxLen uint16
+	// Group is the multicast group. The zero value means 224.0.0.81.
+	Group netip.Addr
+	// Port is the UDP port. 0 means 8848.
+	Port uint16
+	// TTL is the multicast TTL. 0 means 1.
+	TTL uint8
 }
 
 // Daemons lists the sync threads that run in this network namespace.
 func (c *Client) Daemons() ([]Daemon, error) {
 	msgs, err := c.execute(cmdGetDaemon, netlink.Dump, nil)
 	if err != nil {
-		return nil, named("list sync threads", err, nil)
+		return nil, explainError("list sync threads", err, nil)
 	}
 	var out []Daemon
-	err = each(msgs, attrDaemon, func(ad *netlink.AttributeDecoder) error {
+	err = forEachNested(msgs, attrDaemon, func(ad *netlink.AttributeDecoder) error {
 		var d Daemon
 		for ad.Next() {
 			switch ad.Type() {
@@ -301,7 +324,7 @@ func (c *Client) Daemons() ([]Daemon, error) {
 		out = append(out, d)
 		return ad.Err()
 	})
-	return out, named("list sync threads", err, nil)
+	return out, explainError("list sync threads", err, nil)
 }
 
 // StartDaemon starts a sync thread. The error is unix.EEXIST if one of that
@@ -329,17 +352,17 @@ func (c *Client) StartDaemon(d Daemon) error {
 		}
 		return nil
 	})
-	_, err := c.encode(cmdNewDaemon, netlink.Acknowledge, ae)
-	return named(fmt.Sprintf("start the %s sync thread on %q", d.Role, d.Interface), err, map[unix.Errno]string{
+	_, err := c.encodeAndExecute(cmdNewDaemon, netlink.Acknowledge, ae)
+	return explainError(fmt.Sprintf("start the %s sync thread on %q", d.Role, d.Interface), err, map[unix.Errno]string{
 		unix.EEXIST: "one runs already",
 		unix.ENODEV: "no such interface",
 		unix.EINVAL: "the kernel refuses the settings, or a service has real servers of both address families",
 	})
 }
 
-// stopAnswer is how long StopDaemon waits for the answer. The kernel gives it
-// before it returns from the request, if at all.
-const stopAnswer = 3 * time.Second
+// stopReplyTimeout is how long StopDaemon waits for the reply. If the kernel replies at all,
+// it does so before the request returns.
+const stopReplyTimeout = 3 * time.Second
 
 // StopDaemon stops the sync thread of that role. Records that a master has
 // not sent are lost. The error is unix.ESRCH if none runs.
@@ -359,23 +382,24 @@ func (c *Client) StopDaemon(r Role) error {
 	}
 	err = c.requestStop(data)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return c.stopped(r, err)
+		return c.errorIfStillRunning(r, err)
 	}
-	return named(fmt.Sprintf("stop the %s sync thread", r), err, map[unix.Errno]string{unix.ESRCH: "none runs"})
+	return explainError(fmt.Sprintf("stop the %s sync thread", r), err, map[unix.Errno]string{unix.ESRCH: "none runs"})
 }
 
 // requestStop is execute for the one request that may get no answer.
 func (c *Client) requestStop(data []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	request, err := c.conn.Send(message(cmdDelDaemon, data), c.family, netlink.Request|netlink.Acknowledge)
+	request, err := c.conn.Send(newRequest(cmdDelDaemon, data), c.family, netlink.Request|netlink.Acknowledge)
 	if err != nil {
 		return err
 	}
 	// Start the deadline only now: the request blocks until the thread has stopped,
 	// and its answer is ready by then. An unread answer would be mistaken for that of
 	// the next request.
-	c.conn.SetReadDeadline(time.Now().Add(stopAnswer)) // fails only for non-sockets
+	// Setting a deadline fails only if the connection is no socket.
+	c.conn.SetReadDeadline(time.Now().Add(stopReplyTimeout))
 	defer c.conn.SetReadDeadline(time.Time{})
 	_, answer, err := c.conn.Receive()
 	if err != nil {
@@ -384,8 +408,8 @@ func (c *Client) requestStop(data []byte) error {
 	return netlink.Validate(request, answer)
 }
 
-// stopped returns err if there is still a sync thread of that role.
-func (c *Client) stopped(r Role, err error) error {
+// errorIfStillRunning returns err if a sync thread of role r still runs, and nil if none does.
+func (c *Client) errorIfStillRunning(r Role, err error) error {
 	daemons, e := c.Daemons()
 	if e != nil {
 		return errors.Join(err, e)
@@ -398,7 +422,7 @@ func (c *Client) stopped(r Role, err error) error {
 	return nil
 }
 
-func (c *Client) encode(cmd uint8, flags netlink.HeaderFlags, ae *netlink.AttributeEncoder) ([]genetlink.Message, error) {
+func (c *Client) encodeAndExecute(cmd uint8, flags netlink.HeaderFlags, ae *netlink.AttributeEncoder) ([]genetlink.Message, error) {
 	data, err := ae.Encode()
 	if err != nil {
 		return nil, err
@@ -409,15 +433,15 @@ func (c *Client) encode(cmd uint8, flags netlink.HeaderFlags, ae *netlink.Attrib
 func (c *Client) execute(cmd uint8, flags netlink.HeaderFlags, data []byte) ([]genetlink.Message, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.conn.Execute(message(cmd, data), c.family, netlink.Request|flags)
+	return c.conn.Execute(newRequest(cmd, data), c.family, netlink.Request|flags)
 }
 
-func message(cmd uint8, data []byte) genetlink.Message {
+func newRequest(cmd uint8, data []byte) genetlink.Message {
 	return genetlink.Message{Header: genetlink.Header{Command: cmd, Version: familyVersion}, Data: data}
 }
 
-// each calls fn with the nested attribute kind of each message.
-func each(msgs []genetlink.Message, kind uint16, fn func(*netlink.AttributeDecoder) error) error {
+// forEachNested calls fn with each message's nested attribute of the given type.
+func forEachNested(msgs []genetlink.Message, kind uint16, fn func(*netlink.AttributeDecoder) error) error {
 	for _, m := range msgs {
 		ad, err := netlink.NewAttributeDecoder(m.Data)
 		if err != nil {
@@ -435,7 +459,7 @@ func each(msgs []genetlink.Message, kind uint16, fn func(*netlink.AttributeDecod
 	return nil
 }
 
-func address(family uint16, b []byte) (netip.Addr, error) {
+func decodeAddr(family uint16, b []byte) (netip.Addr, error) {
 	n := 4
 	if family == unix.AF_INET6 {
 		n = 16
@@ -445,4 +469,59 @@ func address(family uint16, b []byte) (netip.Addr, error) {
 	}
 	a, _ := netip.AddrFromSlice(b[:n])
 	return a, nil
+}
+
+// ErrNotSupported is wrapped by errors that mean that the kernel lacks IPVS, or a
+// part of it.
+var ErrNotSupported = errors.New("not supported by this kernel")
+
+// explainError wraps err with the operation. Where the bare errno would mislead, it adds
+// its meaning in IPVS (net/netfilter/ipvs/ip_vs_ctl.c).
+func explainError(what string, err error, meanings map[unix.Errno]string) error {
+	if err == nil {
+		return nil
+	}
+	for errno, text := range meanings {
+		if errors.Is(err, errno) {
+			return fmt.Errorf("%s: %s: %w", what, text, err)
+		}
+	}
+	switch {
+	case errors.Is(err, unix.EPERM):
+		return fmt.Errorf("%s: needs CAP_NET_ADMIN: %w", what, err)
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.EOPNOTSUPP):
+		return fmt.Errorf("%s: %w: %w", what, ErrNotSupported, err)
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}
+
+// Load makes sure that the kernel has IPVS. It loads the module ip_vs if necessary.
+func Load() error {
+	client, err := dialOrExplain()
+	if err != nil {
+		return err
+	}
+	return client.Close()
+}
+
+// dialOrExplain is Dial with advice for the operator if the kernel has no IPVS.
+func dialOrExplain() (*Client, error) {
+	client, err := Dial()
+	if errors.Is(err, ErrNotSupported) {
+		return nil, fmt.Errorf("%w (%w)", config.NotReadyf("this kernel has no IPVS; load the module ip_vs, or use a kernel built with CONFIG_IP_VS"), err)
+	}
+	return client, err
+}
+
+// modprobe loads the module ip_vs. Its error is one line.
+func modprobe() error {
+	out, err := exec.Command("modprobe", "ip_vs").CombinedOutput()
+	switch said := strings.Join(strings.Fields(string(out)), " "); {
+	case err == nil:
+		return nil
+	case said != "":
+		return errors.New(said)
+	}
+	// The cause is not wrapped: a missing program must not look like a missing file of IPVS.
+	return errors.New("modprobe ip_vs: " + err.Error())
 }

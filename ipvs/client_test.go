@@ -6,14 +6,18 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"os/exec"
 	"reflect"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/mdlayher/genetlink"
 	"github.com/mdlayher/genetlink/genltest"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
 // fakeKernel answers as the family IPVS.
@@ -40,8 +44,8 @@ func unhex(t testing.TB, s string) []byte {
 	return b
 }
 
-// TestRequests: the bytes that the kernel is sent (little-endian machines).
-func TestRequests(t *testing.T) {
+// The golden bytes are those of a little-endian machine.
+func TestRequestsEncodeToGoldenBytes(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		do   func(*Client) error
@@ -89,8 +93,8 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// The kernel may leave a stop without an answer; then what runs decides.
-func TestStopWithoutAnswer(t *testing.T) {
+// The kernel may not reply to a stop. The list of running threads then decides the result.
+func TestStopDaemonWithoutReplyChecksRunningThreads(t *testing.T) {
 	for _, tt := range []struct {
 		name, runs string
 		ok         bool
@@ -113,7 +117,7 @@ func TestStopWithoutAnswer(t *testing.T) {
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestRepliesAreDecodedOrRejected(t *testing.T) {
 	answer := func(data string) func(genetlink.Message) ([]genetlink.Message, error) {
 		return func(genetlink.Message) ([]genetlink.Message, error) {
 			return []genetlink.Message{{Data: unhex(t, data)}}, nil
@@ -145,7 +149,7 @@ func TestAnswers(t *testing.T) {
 	})
 }
 
-func TestErrorsNamed(t *testing.T) {
+func TestErrorsExplainTheErrno(t *testing.T) {
 	for _, tt := range []struct {
 		errno unix.Errno
 		want  string
@@ -164,7 +168,7 @@ func TestErrorsNamed(t *testing.T) {
 	}
 }
 
-func TestNoFamily(t *testing.T) {
+func TestMissingNetlinkFamilyGivesErrNotSupported(t *testing.T) {
 	conn := genltest.Dial(func(genetlink.Message, netlink.Message) ([]genetlink.Message, error) {
 		return nil, genltest.Error(int(unix.ENOENT))
 	})
@@ -174,7 +178,7 @@ func TestNoFamily(t *testing.T) {
 	}
 }
 
-// What the kernel lists, whatever it may be.
+// FuzzLists feeds arbitrary replies to all requests that decode one.
 func FuzzLists(f *testing.F) {
 	for _, seed := range []string{
 		"34000300 08000100 01000000 07000200 6c6f0000 08000300 52000000 06000400 2c000000 08000500 e0000051 06000700 90220000",
@@ -204,5 +208,72 @@ func FuzzLists(f *testing.F) {
 		_, _ = c.Daemons()
 		_, _ = c.Timeouts()
 		_, _ = c.Info()
+	})
+}
+
+// The tap stops sync threads while its health check uses the same Client. Each request must
+// get its own reply.
+func TestConcurrentRequestsGetTheirOwnReplies(t *testing.T) {
+	if !inNewNamespace(t) {
+		return
+	}
+	c, err := Dial()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var wg sync.WaitGroup
+	for _, ask := range []struct {
+		do   func() error
+		want error
+	}{
+		{func() error { return c.StopDaemon(Master) }, unix.ESRCH},
+		{func() error { _, err := c.Daemons(); return err }, nil},
+	} {
+		wg.Go(func() {
+			for range 500 {
+				if err := ask.do(); !errors.Is(err, ask.want) {
+					t.Errorf("got %v, want %v", err, ask.want)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// Linux 5.10 does not load the module when its netlink family is asked for.
+func TestDialLoadsTheModule(t *testing.T) {
+	need.Guest(t, need.Dedicated)
+	need.EveryKernel(t)
+	need.Long(t) // Linux 6.1, the kernel of "make test", loads the module by itself.
+	if out, err := exec.Command("modprobe", "--remove", "ip_vs").CombinedOutput(); err != nil {
+		t.Fatalf("unload ip_vs: %v: %s", err, out)
+	}
+	c, err := Dial()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+}
+
+func FuzzDest(f *testing.F) {
+	want := Dest{Addr: netip.MustParseAddrPort("[2001:db8::1]:80"), Forward: 2, Weight: 3, Upper: 5, Lower: 4, Tunnel: Tunnel{TunnelGUE, 6080, TunnelChecksum}}
+	whole := want.append(nil)
+	var got Dest
+	if n := testing.AllocsPerRun(10, func() { got, _ = decodeDest(whole, unix.AF_INET) }); n > 0 || got != want {
+		f.Errorf("got %+v with %v allocations", got, n)
+	}
+	f.Add(whole)
+	f.Add(whole[:len(whole)-5])
+	f.Fuzz(func(t *testing.T, message []byte) {
+		d, err := decodeDest(message, unix.AF_INET)
+		if err != nil || !d.Addr.IsValid() {
+			return
+		}
+		d.Active, d.Inactive, d.Persisted = 0, 0, 0
+		if again, err := decodeDest(d.append(nil), unix.AF_INET); again != d || err != nil {
+			t.Errorf("%+v became %+v, %v", d, again, err)
+		}
 	})
 }

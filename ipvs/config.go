@@ -13,33 +13,32 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// A Config says how a Tap works. The zero value of each field stands for its
-// default.
+// A Config configures a Tap. The zero value of each field stands for its default.
 type Config struct {
-	// OnRecord takes each captured record, on one goroutine of Run. The
-	// Connection and what it points to are valid during the call only.
+	// OnRecord receives each captured record, on one goroutine of Run. The Connection and what
+	// it points to are valid only during the call.
 	OnRecord func(*conntable.Connection)
 
-	// Interface is the TUN interface to make. Default "syncd0".
+	// Interface is the name of the TUN interface to create. The default is "syncd0".
 	Interface string
-	// StateFile keeps the kernel's original settings for the case of a
-	// crash. One for each network namespace. Default /run/saru/tap.json.
+	// StateFile keeps the kernel's original settings in case of a crash. Each network
+	// namespace needs its own. The default is /run/saru/tap.json.
 	StateFile string
-	// CapturePort and InjectPort are the sync threads' UDP ports; they
-	// differ. Defaults 8847 and 8848.
+	// CapturePort and InjectPort are the sync threads' UDP ports, and must differ. The
+	// defaults are 8847 and 8848.
 	CapturePort, InjectPort uint16
-	// CaptureID and InjectID are the sync threads' IDs, 1 to 255; they
-	// differ. Defaults 81 and 82.
+	// CaptureID and InjectID are the sync threads' IDs, from 1 to 255, and must differ. The
+	// defaults are 81 and 82.
 	CaptureID, InjectID uint8
-	// MaxLen is the size of the master's buffers in bytes, which decides
-	// how many records wait for each other. Default: one record. At most
-	// 9188, where the kernel's count of records wraps.
+	// MaxLen is the size of the master thread's buffers in bytes, which decides how many
+	// records wait for each other. The default holds one record. The maximum is 9188, beyond
+	// which the kernel's count of records wraps.
 	MaxLen uint16
 	// RefreshPeriod is how often the kernel reports an active connection again: whole
 	// seconds, at most a minute. Default: a third of the smallest timeout in use,
 	// between 10 s and a minute.
 	RefreshPeriod time.Duration
-	// BeatRate is heartbeats per second. Default 50.
+	// BeatRate is the number of heartbeats a second. The default is 50.
 	BeatRate int
 	// Keep makes Close leave the kernel as the Tap set it up, for the next
 	// one to take over.
@@ -49,24 +48,24 @@ type Config struct {
 	InjectOnly bool
 }
 
-func (c *Config) defaults() {
-	set(&c.Interface, "syncd0")
-	set(&c.StateFile, "/run/saru/tap.json")
-	set(&c.CapturePort, 8847)
-	set(&c.InjectPort, 8848)
-	set(&c.CaptureID, 81)
-	set(&c.InjectID, 82)
-	set(&c.MaxLen, kernelsync.HeaderSize+kernelsync.RecordSize4)
-	set(&c.BeatRate, 50)
+func (c *Config) setDefaults() {
+	setDefault(&c.Interface, "syncd0")
+	setDefault(&c.StateFile, "/run/saru/tap.json")
+	setDefault(&c.CapturePort, 8847)
+	setDefault(&c.InjectPort, 8848)
+	setDefault(&c.CaptureID, 81)
+	setDefault(&c.InjectID, 82)
+	setDefault(&c.MaxLen, kernelsync.HeaderSize+kernelsync.RecordSize4)
+	setDefault(&c.BeatRate, 50)
 }
 
-func set[T comparable](v *T, def T) {
+func setDefault[T comparable](v *T, def T) {
 	if *v == *new(T) {
 		*v = def
 	}
 }
 
-func (c *Config) check() error {
+func (c *Config) validate() error {
 	const maxLen = kernelsync.HeaderSize + kernelsync.MaxRecords*kernelsync.RecordSize4
 	switch {
 	case len(c.Interface) >= unix.IFNAMSIZ || strings.ContainsAny(c.Interface, "/ \t\n") || c.Interface == "." || c.Interface == "..":
@@ -88,24 +87,29 @@ func (c *Config) check() error {
 // 8,192 per GiB of memory, assumes some forty records per message.
 const sysctlQueue = "sync_qlen_max"
 
-// queueRoom is the least value of sysctlQueue. It covers more than a second at
+// minQueueLen is the least value of sysctlQueue. It covers more than a second at
 // 100,000 records a second. Only queued messages use memory: 128 bytes each for
 // IPv4 (struct ip_vs_sync_buff and 44 bytes, each rounded up by kmalloc), 160 for
 // IPv6, 576 with persistence data. A full queue takes 16, 20 or 72 MiB.
-const queueRoom = 1 << 17
+const minQueueLen = 1 << 17
 
 // sysctls returns the required IPVS settings, in the order to write them.
-func (c *Config) sysctls() []setting {
-	return []setting{
+func (c *Config) sysctls() []sysctlValue {
+	return []sysctlValue{
 		{"sync_version", "1"},
-		{"sync_ports", "1"}, // each thread would have its own buffer to wait in
+		// Each further thread would have its own buffer for records to wait in.
+		{"sync_ports", "1"},
 		{"sync_sock_size", strconv.Itoa(8 << 20)},
-		{sysctlQueue, strconv.Itoa(queueRoom)}, // or more
-		{"sync_retries", "1"},                  // else timeouts below the refresh period are never reported
-		{sysctlRefresh, seconds(max(c.RefreshPeriod, minRefresh))},
-		{"sync_threshold", "0 0"}, // from the first established packet on
+		// A larger value is left alone.
+		{sysctlQueue, strconv.Itoa(minQueueLen)},
+		// Without a retry, timeouts below the refresh period are never reported.
+		{"sync_retries", "1"},
+		{sysctlRefresh, formatSeconds(max(c.RefreshPeriod, minRefresh))},
+		// Connections are reported from their first established packet on.
+		{"sync_threshold", "0 0"},
 		{"sync_persist_mode", "0"},
-		{"backup_only", "0"}, // else a director with a backup thread serves nobody
+		// With 1, a director that has a backup thread serves no clients.
+		{"backup_only", "0"},
 	}
 }
 
@@ -116,8 +120,8 @@ func (c *Config) daemons() [2]Daemon {
 	}
 }
 
-// ours reports whether d is one of the sync threads of this Config.
-func (c *Config) ours(d Daemon) bool {
+// isOwnThread reports whether d is one of the sync threads of this Config.
+func (c *Config) isOwnThread(d Daemon) bool {
 	for _, own := range c.daemons() {
 		if d.Role == own.Role && d.Interface == own.Interface && d.SyncID == own.SyncID && d.Port == own.Port {
 			return true
@@ -126,8 +130,8 @@ func (c *Config) ours(d Daemon) bool {
 	return false
 }
 
-// foreign says that d is in the way, and how to remove it.
-func (c *Config) foreign(d Daemon) string {
+// foreignThreadMessage describes another program's sync thread d, and how to remove it.
+func (c *Config) foreignThreadMessage(d Daemon) string {
 	return fmt.Sprintf("the kernel's %s sync thread runs on interface %q with sync ID %d and is not ours; "+
 		"stop it with \"ipvsadm --stop-daemon %s\", or remove lvs_sync_daemon from keepalived.conf; [legacy] speaks with directors that keep theirs", d.Role, d.Interface, d.SyncID, d.Role)
 }

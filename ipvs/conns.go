@@ -17,8 +17,7 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// procConns is the kernel's table with the origin of each entry, of the
-// calling thread's network namespace.
+// procConns lists the entries of the calling thread's network namespace, each with its origin.
 const procConns = "/proc/thread-self/net/ip_vs_conn_sync"
 
 // An Entry is a line of the kernel's connection table. Its Connection has Key, Dest
@@ -26,9 +25,12 @@ const procConns = "/proc/thread-self/net/ip_vs_conn_sync"
 // and this file omits persistence data too.
 type Entry struct {
 	conntable.Connection
-	Expires time.Duration // until the entry expires; 0 also if overdue
-	Synced  bool          // made by a sync message, else by a packet here
-	Torn    bool          // the line began in an earlier read, so it may be outdated
+	// Expires is the time until the entry expires. It is 0 for an overdue entry.
+	Expires time.Duration
+	// Synced is set if a sync message created the entry, and not a local packet.
+	Synced bool
+	// Torn is set if the line began in an earlier read, so that it may be outdated.
+	Torn bool
 }
 
 // ReadConns calls fn for each entry of the kernel's connection table; fn must not
@@ -50,7 +52,7 @@ func ReadConns(pace func() error, fn func(*Entry) error) error {
 func readConnsOnce(pace func() error, fn func(*Entry) error) error {
 	f, err := os.Open(procConns)
 	if err != nil {
-		return named("read the connection table", err, nil)
+		return explainError("read the connection table", err, nil)
 	}
 	defer f.Close()
 	if err := (&pacedReader{r: f, pace: pace}).parse(fn); err != nil {
@@ -63,10 +65,12 @@ func readConnsOnce(pace func() error, fn func(*Entry) error) error {
 // skips one entry for each earlier entry that has vanished. Random read sizes make
 // it skip different entries each time.
 type pacedReader struct {
-	r      io.Reader
-	pace   func() error
-	inLine bool // the last read ended within a line
-	torn   bool // the next line is the rest of such a one
+	r    io.Reader
+	pace func() error
+	// midLine is set if the last read ended within a line.
+	midLine bool
+	// torn is set if the next line began in an earlier read.
+	torn bool
 }
 
 func (p *pacedReader) Read(b []byte) (int, error) {
@@ -77,13 +81,13 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 	}
 	n, err := p.r.Read(b[:len(b)-rand.IntN(len(b)/2+1)])
 	if n > 0 {
-		p.torn = p.inLine
-		p.inLine = b[n-1] != '\n'
+		p.torn = p.midLine
+		p.midLine = b[n-1] != '\n'
 	}
 	return n, err
 }
 
-// parse is ParseConns that also says which entries are torn.
+// parse is like ParseConns, and also sets Entry.Torn.
 func (p *pacedReader) parse(fn func(*Entry) error) error {
 	return ParseConns(p, func(e *Entry) error {
 		e.Torn, p.torn = p.torn, false
@@ -116,15 +120,18 @@ func ParseConns(r io.Reader, fn func(*Entry) error) error {
 	return &skipped
 }
 
-// An UnreadableError says that a table was read to its end, and some lines were skipped.
-// A newer kernel may print a state by another name.
+// An UnreadableError reports that a table was read to its end, but that some lines were
+// skipped. A newer kernel may print a state by another name.
 type UnreadableError struct {
+	// Lines counts the skipped lines, and First is the error of the first one.
 	Lines int
 	First error
-	Keys  []conntable.Key // of the lines whose key was readable, at most 65,536
+	// Keys has the keys of the skipped lines, where they were readable. It holds at most
+	// 65,536.
+	Keys []conntable.Key
 }
 
-const maxUnreadable = 1 << 16
+const maxUnreadableKeys = 1 << 16
 
 func (u *UnreadableError) Error() string {
 	return fmt.Sprintf("unreadable lines skipped: %d, the first is %v", u.Lines, u.First)
@@ -134,7 +141,7 @@ func (u *UnreadableError) add(e *Entry, err error) {
 	if u.Lines++; u.First == nil {
 		u.First = err
 	}
-	if e.Virtual.IsValid() && len(u.Keys) < maxUnreadable {
+	if e.Virtual.IsValid() && len(u.Keys) < maxUnreadableKeys {
 		u.Keys = append(u.Keys, e.Key)
 	}
 }
@@ -151,7 +158,7 @@ func (e *Entry) parse(line string) error {
 		return err
 	}
 	for i, to := range []*netip.AddrPort{&e.Client, &e.Virtual, &e.Dest} {
-		if *to, err = tableAddr(f[1+2*i], f[2+2*i]); err != nil {
+		if *to, err = parseTableAddr(f[1+2*i], f[2+2*i]); err != nil {
 			return err
 		}
 	}
@@ -182,7 +189,7 @@ func (e *Entry) parse(line string) error {
 	return nil
 }
 
-func tableAddr(addr, port string) (netip.AddrPort, error) {
+func parseTableAddr(addr, port string) (netip.AddrPort, error) {
 	p, err := strconv.ParseUint(port, 16, 16)
 	if err != nil {
 		return netip.AddrPort{}, fmt.Errorf("port %q: %w", port, err)
@@ -227,7 +234,7 @@ func protocolNumber(name string) (uint8, error) {
 	return uint8(n), nil
 }
 
-// States' names as the kernel prints them, by number (ip_vs_proto_tcp.c,
+// These are the states' names as the kernel prints them, indexed by number (ip_vs_proto_tcp.c,
 // ip_vs_proto_sctp.c, ip_vs_conn.c).
 var (
 	tcpStates = []string{
@@ -256,8 +263,8 @@ func stateNames(proto uint8, template bool) []string {
 	return nil
 }
 
-// StateName returns the kernel's name for a state, as ipvsadm prints it;
-// "ERR!" where it has none.
+// StateName returns the kernel's name for a state, as ipvsadm prints it, or "ERR!" if there is
+// none.
 func StateName(proto uint8, template bool, state uint16) string {
 	names := stateNames(proto, template)
 	if int(state) < len(names) {
@@ -266,7 +273,7 @@ func StateName(proto uint8, template bool, state uint16) string {
 	return "ERR!"
 }
 
-// StateNames are all names of states that StateName returns.
+// StateNames returns all names of states that StateName knows, sorted.
 func StateNames() []string {
 	all := slices.Concat(tcpStates, udpStates, sctpStates, templateStates)
 	slices.Sort(all)

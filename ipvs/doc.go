@@ -81,7 +81,7 @@
 // nftables table lets only root inject on lo, and only the kernel send through the
 // TUN interface. Without nf_tables the tap works unguarded, and logs a warning.
 //
-// Threads, sysctls, interface and guard are desired state (kept.go). They are
+// Threads, sysctls, interface and guard are desired state (resources.go). They are
 // restored when another program changes them, and Healthy names any that cannot be
 // restored.
 //
@@ -90,4 +90,16 @@
 //
 // The sync threads never report a server's resets, expiry, half-open connections or
 // one-packet connections. ReadConns reads the kernel's table, for an audit.
+//
+// # Files
+//
+//	client.go, change.go, genl.go  the netlink Client: services, real servers, sync threads
+//	conns.go, resize.go            the connection table in /proc
+//	tap.go, config.go              opening, running and closing the Tap
+//	tun.go                         the interface through which it captures
+//	inject.go, udptable.go         injection, paced by the backup thread's queue
+//	beat.go, health.go             the heartbeat, and what Healthy concludes from it
+//	guard.go, resources.go         the nftables guard; repairs of the kernel's state
+//	state.go                       the original sysctls, saved for Close
+//	timeouts.go, reuse.go          the sysctls that change while the Tap runs
 package ipvs

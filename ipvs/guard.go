@@ -16,8 +16,7 @@ import (
 	"saru/internal/nl"
 )
 
-// A guard is a table of nftables that keeps other local processes off the
-// tap's paths.
+// A guard is an nftables table that keeps other local processes from sending to the tap.
 //
 //	table ip <interface> {
 //	  chain guard {
@@ -86,8 +85,8 @@ func (g *guard) install() error {
 	return err
 }
 
-// present reports whether the table is still as it was installed.
-func (g *guard) present() (bool, error) {
+// isIntact reports whether the table is still as it was installed.
+func (g *guard) isIntact() (bool, error) {
 	now, err := nl.ReadChain(g.table(), guardChain)
 	installed := g.installed.Load()
 	return installed != nil && now.Intact(*installed), err

@@ -16,13 +16,13 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// TestFirewall: an input chain that lets in nothing but lo does no harm; one
-// that drops lo too is named as the reason of a degraded capture.
-func TestFirewall(t *testing.T) {
-	if !inside(t) {
+// An input chain that accepts only lo does no harm. If it drops lo too, Healthy names the
+// firewall as the reason.
+func TestFirewallOnLoopbackDegradesCapture(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	nft := func(rules string) {
@@ -38,7 +38,7 @@ func TestFirewall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	if ok, why := tap.Healthy(); !ok || tap.LastBeat().IsZero() {
 		t.Errorf("behind a firewall that accepts lo: %v, last beat %v", why, tap.LastBeat())
 	}
@@ -82,12 +82,11 @@ func multicast(ifindex int, port uint16, b []byte) error {
 	return unix.Sendto(fd, b, 0, &unix.SockaddrInet4{Port: int(port), Addr: syncGroup.As4()})
 }
 
-// TestGuard: another user can neither inject nor feed the capture.
-func TestGuard(t *testing.T) {
-	if !inside(t) {
+func TestGuardBlocksOtherUsersFromTap(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	rec := newRecorder()
@@ -97,11 +96,11 @@ func TestGuard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	if !tap.Stats().Guarded {
 		t.Skip("nftables cannot guard here")
 	}
-	c := bulk(1)[0]
+	c := makeConns(1)[0]
 	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, 1472, []conntable.Connection{c})
 	if err != nil {
 		t.Fatal(err)
@@ -118,15 +117,15 @@ func TestGuard(t *testing.T) {
 	spoof(tap.cfg.CapturePort, tap.cfg.Interface, 0)
 	msg[1] = tap.cfg.InjectID
 	time.Sleep(time.Second)
-	if _, ok, err := inTable(c.Key); ok || err != nil {
+	if _, ok, err := findEntry(c.Key); ok || err != nil {
 		t.Errorf("another user injected (%v)", err)
 	}
 	if len(rec.got) != 0 {
-		t.Errorf("captured what the kernel did not tell: %+v", rec.got)
+		t.Errorf("captured what the kernel did not report: %+v", rec.got)
 	}
 	spoof(tap.cfg.InjectPort, "lo", 0)
 	eventually(t, "root's injection in the table (else this test proves nothing)", func() bool {
-		_, ok, err := inTable(c.Key)
+		_, ok, err := findEntry(c.Key)
 		return ok && err == nil
 	})
 }

@@ -2,136 +2,32 @@ package ipvs
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
-	"saru/conntable"
+	"saru/internal/task"
 )
 
 const (
-	// silentAfter is how long no heartbeat may come back before the capture
+	// beatSilenceLimit is how long no heartbeat may come back before the capture
 	// counts as degraded.
-	silentAfter = 3 * time.Second
-	// ahead is how long before its ping an entry is injected.
-	ahead = time.Second
-	// judgeEvery is how often the tap judges its health.
-	judgeEvery = time.Second
+	beatSilenceLimit = 3 * time.Second
+	// injectLead is how long before its ping an entry is injected.
+	injectLead = time.Second
+	// healthInterval is how often the tap checks its health.
+	healthInterval = time.Second
 )
 
-// beats remembers when each heartbeat went out and the last came back.
-type beats struct {
-	entries []conntable.Connection
-	ahead   int         // entries
-	six     atomic.Bool // new entries are IPv6
-
-	mu    sync.Mutex
-	sent  []time.Time
-	at    time.Time
-	delay time.Duration
-	err   error // first error since the last call of failure
-}
-
-func newBeats(rate int, refresh time.Duration) *beats {
-	n := beatCount(rate, refresh)
-	b := &beats{entries: make([]conntable.Connection, n), sent: make([]time.Time, n)}
-	for i := range b.entries {
-		b.entries[i] = beatEntry(i)
-	}
-	b.ahead = min(max(1, int(float64(rate)*ahead.Seconds())), n-1)
-	return b
-}
-
-// renew returns entry i in the present address family. Only Tap.beat calls it.
-func (b *beats) renew(i int) conntable.Connection {
-	b.entries[i] = beatEntry(i)
-	if b.six.Load() {
-		b.entries[i] = beatEntry6(i)
-	}
-	return b.entries[i]
-}
-
-func (b *beats) out(i int, now time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.sent[i] = now
-}
-
-func (b *beats) back(i int, now time.Time) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.at = now
-	if i < len(b.sent) && !b.sent[i].IsZero() {
-		b.delay = now.Sub(b.sent[i])
-	}
-}
-
-// failed records err, unless an earlier error is pending.
-func (b *beats) failed(err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.err == nil {
-		b.err = err
-	}
-}
-
-// failure returns and clears the pending error.
-func (b *beats) failure() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	err := b.err
-	b.err = nil
-	return err
-}
-
-func (b *beats) last() (time.Time, time.Duration) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.at, b.delay
-}
-
-// beat sends the heartbeat. At each tick it pings the entry injected a second ago,
-// deletes it, and injects another. The kernel makes the record while it sends the
-// ping, so the deletion cannot overtake it. Each beat thus proves an injection, and
-// few entries exist at a time. beat must not block on anything else, because
-// captured records wait for it.
-func (t *Tap) beat(ctx context.Context) {
-	b := t.beats
-	for i := range b.ahead {
-		b.renew(i)
-	}
-	_, _, err := t.inj.inject(b.entries[:b.ahead])
-	b.failed(err)
-	tick := time.NewTicker(time.Second / time.Duration(t.cfg.BeatRate))
-	defer tick.Stop()
-	turn := make([]conntable.Connection, 2)
-	for i := 0; ; i = (i + 1) % len(b.entries) {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		b.out(i, time.Now())
-		err := t.pinger.ping(&b.entries[i])
-		turn[0] = deletion(&b.entries[i])
-		turn[1] = b.renew((i + b.ahead) % len(b.entries))
-		_, _, ierr := t.inj.inject(turn)
-		b.failed(errors.Join(err, ierr))
-	}
-}
-
-// watch judges the heartbeat and tunes the refresh period. Unlike beat, it may
+// watchHealth checks the heartbeat and tunes the refresh period. Unlike runHeartbeat, it may
 // block on the kernel's locks.
-func (t *Tap) watch(ctx context.Context) {
-	tick := time.NewTicker(judgeEvery)
+func (t *Tap) watchHealth(ctx context.Context) {
+	tick := time.NewTicker(healthInterval)
 	defer tick.Stop()
-	t.excused = time.Now()
+	t.beatsDueSince = time.Now()
 	tuned := time.Time{}
 	for {
 		var now time.Time
@@ -140,34 +36,34 @@ func (t *Tap) watch(ctx context.Context) {
 			return
 		case now = <-tick.C:
 		}
-		t.judge(t.beats.failure())
-		if t.cfg.RefreshPeriod == 0 && now.Sub(tuned) >= retuneEvery {
-			t.beats.failed(t.retune())
+		t.updateHealth(t.beats.takeError())
+		if t.cfg.RefreshPeriod == 0 && now.Sub(tuned) >= tuneInterval {
+			t.beats.noteError(t.tuneRefreshPeriod())
 			tuned = now
 		}
 	}
 }
 
-// judge decides whether capture works. trouble is the first error since its last
-// call.
-func (t *Tap) judge(trouble error) {
-	reason, last := t.broken(), t.LastBeat()
-	if time.Since(last) >= judgeEvery/2 && !t.chooseFamily() {
-		t.excused = time.Now()
+// updateHealth decides whether capture works. beatErr is the heartbeat's first error since the
+// last call.
+func (t *Tap) updateHealth(beatErr error) {
+	reason, last := t.unrestorable(), t.LastBeat()
+	if time.Since(last) >= healthInterval/2 && !t.chooseBeatFamily() {
+		t.beatsDueSince = time.Now()
 	}
-	if t.excused.After(last) {
-		last = t.excused
+	if t.beatsDueSince.After(last) {
+		last = t.beatsDueSince
 	}
-	silent, stuck := time.Since(last), t.inj.trouble.Load()
+	silent, stuck := time.Since(last), t.injector.stuckReason.Load()
 	switch {
 	case reason != "":
-	case trouble != nil:
-		reason = firstLine(trouble)
+	case beatErr != nil:
+		reason = firstLine(beatErr)
 	case stuck != nil:
 		reason = *stuck
-	case silent >= silentAfter:
+	case silent >= beatSilenceLimit:
 		from, to := beatNet, beatAddr
-		if t.beats.six.Load() {
+		if t.beats.useIPv6.Load() {
 			from, to = beatNet6, beatAddr6
 		}
 		reason = fmt.Sprintf("for %d s no heartbeat from %v to %v came back; does a firewall drop them or the injected records on lo, or is %s down?",
@@ -175,24 +71,24 @@ func (t *Tap) judge(trouble error) {
 	}
 	t.setProblem(reason)
 	if reason != "" {
-		t.ready()
+		t.markReady()
 	}
 }
 
-// chooseFamily moves the heartbeat to an address family that has a virtual service. IPVS
+// chooseBeatFamily moves the heartbeat to an address family that has a virtual service. IPVS
 // sees a family's packets only while it has one (ip_vs_ctl.c, ip_vs_add_service). It
 // reports whether heartbeats were due until now.
-func (t *Tap) chooseFamily() (due bool) {
+func (t *Tap) chooseBeatFamily() (due bool) {
 	services, err := t.client.Services()
 	if err != nil {
 		return true
 	}
 	if len(services) == 0 {
-		t.ready()
+		t.markReady()
 		return false
 	}
 	six := !slices.ContainsFunc(services, func(s Service) bool { return s.Family == unix.AF_INET })
-	return t.beats.six.Swap(six) == six
+	return t.beats.useIPv6.Swap(six) == six
 }
 
 // firstLine returns the first of joined errors. The others usually repeat it.
@@ -216,17 +112,29 @@ func (t *Tap) setProblem(reason string) {
 	}
 }
 
-// forgetBeats deletes the heartbeat's entries from the kernel's table.
-func (t *Tap) forgetBeats() {
-	gone := make([]conntable.Connection, len(t.beats.entries))
-	for i := range gone {
-		gone[i] = deletion(&t.beats.entries[i])
+// injectCheckInterval is how often a tap without a heartbeat checks that messages reach the
+// backup thread.
+const injectCheckInterval = 2 * time.Second
+
+// watchInjection keeps Healthy and Lost up to date until ctx ends, in place of the heartbeat.
+func (t *Tap) watchInjection(ctx context.Context) {
+	t.markReady()
+	for {
+		err := t.injector.settle(ctx)
+		reason := t.unrestorable()
+		if reason == "" && err != nil && ctx.Err() == nil {
+			reason = firstLine(err)
+		}
+		t.setProblem(reason)
+		if !task.Pause(ctx, injectCheckInterval) {
+			return
+		}
 	}
-	_, _, err := t.inj.inject(gone)
-	if err == nil {
-		err = t.inj.settle(context.Background())
-	}
-	if err != nil {
-		t.log.Debug("heartbeat entries are left to expire", "err", err)
+}
+
+// finishInjection lets the backup thread read its queue before it is stopped.
+func (t *Tap) finishInjection() {
+	if err := t.injector.settle(context.Background()); err != nil {
+		t.log.Debug("the last injections may be lost", "err", err)
 	}
 }

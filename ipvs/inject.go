@@ -18,61 +18,69 @@ import (
 )
 
 const (
-	// injectMax is the largest injected datagram, in bytes. It holds as many IPv4
+	// maxInjectSize is the largest injected datagram, in bytes. It holds as many IPv4
 	// records as fit into 8 KiB with the kernel's overhead. With one more the kernel
 	// would allocate 16 KiB.
-	injectMax     = kernelsync.HeaderSize + injectRecords*kernelsync.RecordSize4
-	injectRecords = 216
+	maxInjectSize    = kernelsync.HeaderSize + maxInjectRecords*kernelsync.RecordSize4
+	maxInjectRecords = 216
 	// windowBytes bounds the kernel memory sent between two checks of the backup
 	// thread's queue. Even the default receive buffer (212,992 bytes) has room for
-	// it, for queueHigh, and for the quarter that the kernel releases late
+	// it, for queueHighWater, and for the quarter that the kernel releases late
 	// (udp_rmem_release).
 	windowBytes = 64 << 10
-	// queueHigh is the queue, in bytes, above which the injector waits.
-	queueHigh = 64 << 10
+	// queueHighWater is the length of the backup thread's queue above which the injector
+	// waits, in bytes.
+	queueHighWater = 64 << 10
 	// MaxUnreadRecords bounds the records that the backup thread may not have read: those
 	// queued at the last check, and those sent since.
-	MaxUnreadRecords = ((windowBytes+queueHigh)/(8192+256) + 1) * injectRecords
-	// stuckAfter is how long the queue may stay high before the backup
+	MaxUnreadRecords = ((windowBytes+queueHighWater)/(8192+256) + 1) * maxInjectRecords
+	// stuckTimeout is how long the queue may stay high before the backup
 	// thread counts as stuck.
-	stuckAfter = 5 * time.Second
-	// stillAfter replaces stuckAfter while the thread is stuck, so that its recovery
+	stuckTimeout = 5 * time.Second
+	// stuckRetryTimeout replaces stuckTimeout while the thread is stuck, so that its recovery
 	// is noticed soon.
-	stillAfter = 200 * time.Millisecond
-	lookEvery  = 2 * time.Millisecond
+	stuckRetryTimeout = 200 * time.Millisecond
+	queuePollInterval = 2 * time.Millisecond
 )
 
 // truesize returns the receive buffer space that a datagram of n bytes uses
 // (net/core/skbuff.c). That is its payload, headers and struct skb_shared_info,
 // rounded up by kmalloc, plus its struct sk_buff.
 func truesize(n int) int {
-	const around, skb = 384, 256
-	return 1<<bits.Len(uint(n+around-1)) + skb
+	const overhead, skb = 384, 256
+	return 1<<bits.Len(uint(n+overhead-1)) + skb
 }
 
 // An injector sends sync messages to the backup thread, no faster than the thread
 // reads them. The thread's socket overflows silently, so the injector watches its
 // queue instead of guessing a rate.
 //
-// The queue can look empty too early: while softirqs wait for ksoftirqd, lo holds
-// up to a thousand datagrams. So the injector trusts the queue's length only when
-// all its datagrams have arrived (witness.go).
+// The queue can look empty too early: while softirqs wait for ksoftirqd, lo holds up to a
+// thousand datagrams. So the injector trusts the queue's length only when all its datagrams
+// have arrived (see arrivalSocket).
 type injector struct {
-	local  netip.AddrPort // the backup thread's socket
-	syncID uint8
+	// backupAddr is the address of the backup thread's socket.
+	backupAddr netip.AddrPort
+	syncID     uint8
 
-	mu       sync.Mutex
-	fd       int
-	buf      []byte
-	unlooked int // bytes of kernel memory sent since the last check
-	away     int // datagrams sent that have not reached the sockets
+	mu  sync.Mutex
+	fd  int
+	buf []byte
+	// uncheckedBytes is the kernel memory that was sent since the queue was last checked.
+	uncheckedBytes int
+	// inFlight counts the datagrams that were sent, and have not reached the sockets.
+	inFlight int
 
-	receipts receipts
-	look     func(netip.AddrPort) (udpSocket, error)
-	inode    uint64                 // of the backup thread's socket; changes when the thread restarts
-	drops    uint64                 // that socket's drop count
-	lost     atomic.Uint64          // datagrams that it dropped, or that did not reach it
-	trouble  atomic.Pointer[string] // why injection is stuck; nil: it is not
+	arrivals        arrivalCounter
+	readSocketState func(netip.AddrPort) (udpSocket, error)
+	// socketInode identifies the backup thread's socket. It changes when the thread restarts.
+	socketInode uint64
+	// socketDrops is that socket's drop count at the last check.
+	socketDrops uint64
+	// lost counts the datagrams that the socket dropped, or that did not reach it.
+	lost atomic.Uint64
+	// stuckReason describes why injection is stuck. It is nil while injection works.
+	stuckReason atomic.Pointer[string]
 }
 
 func newInjector(port uint16, syncID uint8) (*injector, error) {
@@ -80,14 +88,14 @@ func newInjector(port uint16, syncID uint8) (*injector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("injection socket: %w", err)
 	}
-	in := &injector{local: netip.AddrPortFrom(syncGroup, port), syncID: syncID, fd: fd, look: backupSocket}
+	in := &injector{backupAddr: netip.AddrPortFrom(syncGroup, port), syncID: syncID, fd: fd, readSocketState: findBackupSocket}
 	err = errors.Join(
 		unix.BindToDevice(fd, "lo"),
 		unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}),
 		unix.Connect(fd, &unix.SockaddrInet4{Addr: syncGroup.As4(), Port: int(port)}),
 	)
 	if err == nil {
-		in.receipts, err = newWitness(in.local, fd)
+		in.arrivals, err = newArrivalSocket(in.backupAddr, fd)
 	}
 	if err != nil {
 		unix.Close(fd)
@@ -98,29 +106,29 @@ func newInjector(port uint16, syncID uint8) (*injector, error) {
 
 var errClosed = errors.New("the tap is closed")
 
-// inject sends conns in as many messages as it takes. Connections that no
-// message can carry are skipped and returned as bad.
-func (in *injector) inject(conns []conntable.Connection) (sent, bad int, err error) {
+// inject sends conns in as many messages as it takes. It skips and counts the connections that
+// no message can carry.
+func (in *injector) inject(conns []conntable.Connection) (sent, unencodable int, err error) {
 	for len(conns) > 0 {
-		n, err := in.one(conns)
+		n, err := in.sendMessage(conns)
 		if err != nil {
-			return sent, bad, err
+			return sent, unencodable, err
 		}
 		if n == 0 {
 			n = 1
-			bad++
+			unencodable++
 		} else {
 			sent += n
 		}
 		conns = conns[n:]
 	}
-	return sent, bad, nil
+	return sent, unencodable, nil
 }
 
-// one sends one message from the front of conns, and returns its number of records.
+// sendMessage sends one message from the front of conns, and returns its number of records.
 // It returns 0 if the first connection cannot be encoded. It locks for one message
 // only, so a heartbeat need not wait for a bulk transfer.
-func (in *injector) one(conns []conntable.Connection) (int, error) {
+func (in *injector) sendMessage(conns []conntable.Connection) (int, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.fd < 0 {
@@ -128,40 +136,40 @@ func (in *injector) one(conns []conntable.Connection) (int, error) {
 	}
 	var n int
 	var err error
-	in.buf, n, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, injectMax, conns)
+	in.buf, n, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, maxInjectSize, conns)
 	if err != nil {
 		return 0, nil
 	}
-	if err := in.pace(truesize(len(in.buf))); err != nil {
+	if err := in.waitForRoom(truesize(len(in.buf))); err != nil {
 		return 0, err
 	}
 	if err := in.write(); err != nil {
 		return 0, err
 	}
-	if in.trouble.Load() != nil {
+	if in.stuckReason.Load() != nil {
 		// While stuck, report success only after the message has arrived.
-		if err := in.drain(context.Background(), queueHigh); err != nil {
+		if err := in.waitForQueue(context.Background(), queueHighWater); err != nil {
 			return 0, err
 		}
 	}
 	return n, nil
 }
 
-// pace waits until the backup thread has room for n more bytes.
-func (in *injector) pace(n int) error {
-	if in.unlooked += n; in.unlooked < windowBytes && in.trouble.Load() == nil {
+// waitForRoom waits until the backup thread has room for n more bytes.
+func (in *injector) waitForRoom(n int) error {
+	if in.uncheckedBytes += n; in.uncheckedBytes < windowBytes && in.stuckReason.Load() == nil {
 		return nil
 	}
-	if err := in.drain(context.Background(), queueHigh); err != nil {
+	if err := in.waitForQueue(context.Background(), queueHighWater); err != nil {
 		return err
 	}
-	in.unlooked = n
+	in.uncheckedBytes = n
 	return nil
 }
 
 // settle waits until the backup thread has processed all messages. The thread works
 // in order, so settle sends an empty message and waits until that is read. It
-// blocks injection meanwhile, for at most stuckAfter.
+// blocks injection meanwhile, for at most stuckTimeout.
 func (in *injector) settle(ctx context.Context) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -169,13 +177,13 @@ func (in *injector) settle(ctx context.Context) error {
 		return errClosed
 	}
 	var err error
-	if in.buf, _, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, injectMax, nil); err != nil {
+	if in.buf, _, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, maxInjectSize, nil); err != nil {
 		return fmt.Errorf("inject: %w", err)
 	}
 	if err := in.write(); err != nil {
 		return err
 	}
-	return in.drain(ctx, 0)
+	return in.waitForQueue(ctx, 0)
 }
 
 // write sends buf.
@@ -183,68 +191,69 @@ func (in *injector) write() error {
 	if _, err := unix.Write(in.fd, in.buf); err != nil {
 		return fmt.Errorf("inject: %w", err)
 	}
-	in.away++
+	in.inFlight++
 	return nil
 }
 
-// drain waits until all that was sent is in the backup thread's socket, and at
-// most limit bytes wait there.
-func (in *injector) drain(ctx context.Context, limit int64) error {
-	sent, patience := in.away > 0, stuckAfter
-	if in.trouble.Load() != nil {
-		patience = stillAfter
+// waitForQueue waits until all sent datagrams are in the backup thread's socket, and at most
+// limit bytes wait there.
+func (in *injector) waitForQueue(ctx context.Context, limit int64) error {
+	sent, timeout := in.inFlight > 0, stuckTimeout
+	if in.stuckReason.Load() != nil {
+		timeout = stuckRetryTimeout
 	}
 	for start := time.Now(); ; {
-		in.away = max(0, in.away-in.receipts.take())
-		s, err := in.look(in.local)
+		in.inFlight = max(0, in.inFlight-in.arrivals.takeCount())
+		s, err := in.readSocketState(in.backupAddr)
 		if err != nil {
 			return fmt.Errorf("inject: %w", err)
 		}
-		in.count(s)
-		if in.away == 0 && s.queue <= limit {
+		in.countDrops(s)
+		if in.inFlight == 0 && s.queuedBytes <= limit {
 			if sent {
-				in.trouble.Store(nil)
+				in.stuckReason.Store(nil)
 			}
 			return nil
 		}
-		if time.Since(start) > patience {
-			if in.trouble.Load() == nil {
-				in.lost.Add(uint64(in.away)) // their callers have already seen success
+		if time.Since(start) > timeout {
+			if in.stuckReason.Load() == nil {
+				// The callers that sent these datagrams have already seen success.
+				in.lost.Add(uint64(in.inFlight))
 			}
-			err := in.stuck(s.queue, patience)
+			err := in.abandonInFlight(s.queuedBytes, timeout)
 			why := err.Error()
-			in.trouble.Store(&why)
+			in.stuckReason.Store(&why)
 			return err
 		}
-		if !task.Pause(ctx, lookEvery) {
+		if !task.Pause(ctx, queuePollInterval) {
 			return ctx.Err()
 		}
 	}
 }
 
-// count adds the socket's new drops to lost. A different socket means that the
-// thread was restarted. The old socket's unread data is unknown, and counts as one
-// datagram.
-func (in *injector) count(s udpSocket) {
-	if s.inode != in.inode {
-		if in.inode != 0 {
+// countDrops adds the socket's new drops to lost. A different socket means that the thread was
+// restarted. The old socket's unread data is unknown, and counts as one datagram.
+func (in *injector) countDrops(s udpSocket) {
+	if s.inode != in.socketInode {
+		if in.socketInode != 0 {
 			in.lost.Add(1)
 		}
-		in.inode, in.drops = s.inode, 0
+		in.socketInode, in.socketDrops = s.inode, 0
 	}
-	in.lost.Add(uint64(uint32(s.drops - in.drops))) // the kernel's counter wraps at 32 bits
-	in.drops = s.drops
+	// The kernel's counter wraps at 32 bits.
+	in.lost.Add(uint64(uint32(s.drops - in.socketDrops)))
+	in.socketDrops = s.drops
 }
 
-// stuck describes why injection is stuck, and stops waiting for the missing
-// datagrams.
-func (in *injector) stuck(queue int64, after time.Duration) error {
-	if in.away == 0 {
+// abandonInFlight stops waiting for the missing datagrams, and returns an error that describes
+// why injection is stuck.
+func (in *injector) abandonInFlight(queue int64, after time.Duration) error {
+	if in.inFlight == 0 {
 		return fmt.Errorf("inject: the backup thread leaves %d bytes unread for %v", queue, after)
 	}
-	lost := in.away
-	in.away = 0
-	return fmt.Errorf("inject: %d datagrams to %v did not arrive over lo within %v; let no firewall drop them", lost, in.local, after)
+	lost := in.inFlight
+	in.inFlight = 0
+	return fmt.Errorf("inject: %d datagrams to %v did not arrive over lo within %v; let no firewall drop them", lost, in.backupAddr, after)
 }
 
 func (in *injector) close() error {
@@ -255,13 +264,13 @@ func (in *injector) close() error {
 	}
 	fd := in.fd
 	in.fd = -1
-	return errors.Join(in.receipts.close(), unix.Close(fd))
+	return errors.Join(in.arrivals.close(), unix.Close(fd))
 }
 
-// deletion returns the record that makes the kernel drop c: the same entry with a
+// deletionRecord returns the record that makes the kernel drop c: the same entry with a
 // timeout of one second. A TCP connection is also closed, so that its real server's
 // active count falls.
-func deletion(c *conntable.Connection) conntable.Connection {
+func deletionRecord(c *conntable.Connection) conntable.Connection {
 	d := *c
 	d.Timeout = time.Second
 	if !d.Template && d.Protocol == kernelsync.ProtoTCP {
@@ -270,3 +279,54 @@ func deletion(c *conntable.Connection) conntable.Connection {
 	}
 	return d
 }
+
+// An arrivalCounter counts the injected datagrams that have reached their group's sockets.
+type arrivalCounter interface {
+	// takeCount returns the number of arrivals since the last call. It does not wait.
+	takeCount() int
+	close() error
+}
+
+// An arrivalSocket is a second socket on the backup thread's group and port on lo, connected
+// to the injector. The kernel delivers each datagram to both sockets in one step
+// (net/ipv4/udp.c, __udp4_lib_mcast_deliver). Its buffer holds as much as may wait for the
+// backup thread.
+type arrivalSocket int
+
+func newArrivalSocket(local netip.AddrPort, injector int) (arrivalSocket, error) {
+	from, err := unix.Getsockname(injector)
+	if err != nil {
+		return -1, fmt.Errorf("witness: %w", err)
+	}
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return -1, fmt.Errorf("witness: %w", err)
+	}
+	err = errors.Join(
+		// The backup thread's socket has this option too.
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
+		unix.BindToDevice(fd, "lo"),
+		unix.Bind(fd, &unix.SockaddrInet4{Addr: local.Addr().As4(), Port: int(local.Port())}),
+		unix.Connect(fd, from),
+	)
+	if err != nil {
+		unix.Close(fd)
+		return -1, fmt.Errorf("witness: %w", err)
+	}
+	// An overflow here would count as a lost datagram. If the option is refused, the
+	// system's default is usually large enough.
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 2*windowBytes)
+	return arrivalSocket(fd), nil
+}
+
+func (w arrivalSocket) takeCount() (n int) {
+	var first [1]byte
+	for {
+		if _, err := unix.Read(int(w), first[:]); err != nil {
+			return n
+		}
+		n++
+	}
+}
+
+func (w arrivalSocket) close() error { return unix.Close(int(w)) }

@@ -14,10 +14,10 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// TestNoServices: without a virtual service there is nothing to capture, which
-// is no fault, and the heartbeat starts with the first one.
-func TestNoServices(t *testing.T) {
-	if !inside(t) {
+// Without a virtual service there is nothing to capture, which is no fault. The heartbeat
+// starts with the first service.
+func TestTapIsHealthyWithoutServices(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	if err := exec.Command("ip", "link", "set", "lo", "up").Run(); err != nil {
@@ -27,12 +27,12 @@ func TestNoServices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
-	time.Sleep(silentAfter + 2*judgeEvery)
+	runTap(t, tap)
+	time.Sleep(beatSilenceLimit + 2*healthInterval)
 	if ok, why := tap.Healthy(); !ok {
 		t.Error(why)
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "a heartbeat", func() bool { return !tap.LastBeat().IsZero() })
@@ -41,23 +41,22 @@ func TestNoServices(t *testing.T) {
 	}
 }
 
-// TestLoopbackDown: refused, and nothing is left.
-func TestLoopbackDown(t *testing.T) {
-	if !inside(t) {
+// OpenTap fails while lo is down, and leaves nothing behind.
+func TestOpenTapFailsWhileLoopbackIsDown(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	before := everything(t)
+	before := kernelSnapshot(t)
 	_, err := OpenTap(testLog(t), testConfig(t))
 	if !config.IsNotReady(err) || !strings.Contains(err.Error(), "ip link set lo up") {
 		t.Errorf("%v", err)
 	}
-	if after := everything(t); after != before {
+	if after := kernelSnapshot(t); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
 }
 
-// TestNoIPVS: a kernel without IPVS is bad input that says so.
-func TestNoIPVS(t *testing.T) {
+func TestKernelWithoutIPVSGivesErrNotSupported(t *testing.T) {
 	if c, err := Dial(); err == nil {
 		c.Close()
 		t.Skip("this kernel has IPVS")
@@ -71,29 +70,27 @@ func TestNoIPVS(t *testing.T) {
 	}
 }
 
-// TestNamespaces: the table shows the entries of its own namespace only.
-func TestNamespaces(t *testing.T) {
-	if !inside(t) {
+func TestReadConnsShowsOnlyOwnNamespace(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
-	b := newPeer(t)
-	c := bulk(1)[0]
-	b.ask("inject", c)
-	eventually(t, "entry in the other namespace", func() bool { return b.ask("find", c).Found })
-	if _, ok, err := inTable(c.Key); ok || err != nil {
+	b := startSecondDirector(t)
+	c := makeConns(1)[0]
+	b.call("inject", c)
+	eventually(t, "entry in the other namespace", func() bool { return b.call("find", c).Found })
+	if _, ok, err := findEntry(c.Key); ok || err != nil {
 		t.Errorf("an entry of another namespace is shown here: %v (%v)", ok, err)
 	}
 }
 
-// TestGenl: the netlink client against the kernel.
-func TestGenl(t *testing.T) {
-	if !inside(t) {
+func TestClientListsServicesAndControlsSyncThreads(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	c, err := Dial()
@@ -139,7 +136,8 @@ func TestGenl(t *testing.T) {
 	if err != nil || len(got) != 1 {
 		t.Fatalf("threads %+v, %v", got, err)
 	}
-	got[0].MaxLen, got[0].TTL = want.MaxLen, want.TTL // a backup has its own
+	// A backup thread reports its own MaxLen and TTL.
+	got[0].MaxLen, got[0].TTL = want.MaxLen, want.TTL
 	if got[0] != want {
 		t.Errorf("thread %+v, want %+v", got[0], want)
 	}

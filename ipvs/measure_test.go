@@ -16,23 +16,22 @@ import (
 	"saru/conntable"
 )
 
-// measured skips measurements, which say nothing about right or wrong, unless
-// they are asked for.
-func measured(t *testing.T) {
+// skipUnlessMeasuring skips a measurement unless SARU_MEASURE is set.
+func skipUnlessMeasuring(t *testing.T) {
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement; set SARU_MEASURE=1, on an otherwise idle machine")
 	}
 }
 
-// TestMeasureCapture: for how long a new connection waits in the kernel, quiet
-// and busy, and what a record costs, by size of the kernel's buffers and rate
-// of the heartbeat.
+// TestMeasureCapture measures how long a new connection's record waits in the kernel, idle and
+// under load, and what a record costs. It varies the kernel's buffer size and the heartbeat's
+// rate.
 func TestMeasureCapture(t *testing.T) {
-	measured(t)
-	if !inside(t) {
+	skipUnlessMeasuring(t)
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	if err := ipvsadm("-A", "-u", vip+":53", "-s", "rr"); err != nil {
@@ -51,7 +50,7 @@ func TestMeasureCapture(t *testing.T) {
 }
 
 func acceptAll(t *testing.T) {
-	ln := listening(t)
+	ln := listenOnVIP(t)
 	go func() {
 		for {
 			c, err := ln.Accept()
@@ -86,7 +85,7 @@ func measureCapture(t *testing.T, maxLen uint16, rate int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	count := func() int { mu.Lock(); defer mu.Unlock(); return records }
 	delays := func(n int) (p50, p99 time.Duration) {
 		made := map[netip.AddrPort]time.Time{}
@@ -132,14 +131,14 @@ func measureCapture(t *testing.T, maxLen uint16, rate int) {
 	load := float64(count()-before) / time.Since(start).Seconds()
 	close(stop)
 	wg.Wait()
-	cost := flood(t, count)
+	cost := measureFlood(t, count)
 	t.Logf("%d bytes, %d beats/s: quiet p50 %v p99 %v; at %.0f records/s p50 %v p99 %v; %s; idle %d ticks in 2 s; drops %d", maxLen, rate,
 		quiet50.Round(100*time.Microsecond), quiet99.Round(100*time.Microsecond), load,
 		busy50.Round(100*time.Microsecond), busy99.Round(100*time.Microsecond), cost, idle, tap.Stats().CaptureDrops)
 }
 
-// flood makes records as fast as it can.
-func flood(t *testing.T, count func() int) string {
+// measureFlood creates records as fast as it can, and describes their cost.
+func measureFlood(t *testing.T, count func() int) string {
 	const n = 1500
 	ticks, before, start := busyTicks(t), count(), time.Now()
 	for range n {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -29,11 +30,14 @@ const (
 
 var errAlwaysResizing = fmt.Errorf("the kernel resized its connection table during each of %d reads", maxReads)
 
-// A tableShape tells one table of the kernel from its successor.
+// A tableShape distinguishes one connection table of the kernel from its successor.
 type tableShape struct {
-	buckets    int  // is 0 if there is no table yet, or if the kernel never resizes it.
-	loadFactor int  // is the sysctl conn_lfactor. A change of it replaces the table, too.
-	resizing   bool // says that entries are being moved to a second table.
+	// buckets is 0 if there is no table yet, or if the kernel never resizes it.
+	buckets int
+	// loadFactor is the sysctl conn_lfactor. Changing it replaces the table, too.
+	loadFactor int
+	// resizing is set while entries are being moved to a second table.
+	resizing bool
 }
 
 // repeatAfterResize calls read until a call has not overlapped a resize, or has failed.
@@ -89,4 +93,12 @@ func parseTableShape(text string) (shape tableShape) {
 	}
 	shape.resizing = counted > shape.buckets
 	return shape
+}
+
+// TableGrows reports whether the kernel resizes its connection table by itself, as Linux
+// 7.1 does. Info.TableSize is then the present size, 0 before the first service. The
+// table grows to 2^conn_tab_bits buckets at most.
+func TableGrows() bool {
+	_, err := os.Stat(filepath.Join(sysctlDir, "conn_lfactor"))
+	return err == nil
 }

@@ -16,10 +16,10 @@ func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
 	need.Long(t)
 	need.IPVS(t, need.CountedClock)
 	need.EveryKernel(t)
-	if !inside(t) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	cfg := testConfig(t)
@@ -28,12 +28,12 @@ func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	inject := func(conns []conntable.Connection) error {
 		defer time.Sleep(3 * time.Second) // The kernel checks the table's load every 2 s.
 		return errors.Join(tap.Inject(conns), tap.Settle(t.Context()))
 	}
-	conns := bulk(600)
+	conns := makeConns(600)
 	earlier, later := conns[:400], conns[400:]
 	if err := inject(earlier); err != nil {
 		t.Fatal(err)
@@ -61,16 +61,16 @@ func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
 }
 
 const (
-	statusHead  = "Conns:\t3\nConn buckets:\t256 (8 bits, lfactor -4)\n"
-	statusTail  = "Conn buckets len-1:\t3 (100%)\nServices:\t1\nService buckets:\t16 (4 bits, lfactor -3)\nService buckets empty:\t15 (93%)\n"
-	statusCalm  = statusHead + "Conn buckets empty:\t253 (98%)\n" + statusTail
-	statusMoves = statusHead + "Conn buckets empty:\t765 (99%)\n" + statusTail
+	statusHead     = "Conns:\t3\nConn buckets:\t256 (8 bits, lfactor -4)\n"
+	statusTail     = "Conn buckets len-1:\t3 (100%)\nServices:\t1\nService buckets:\t16 (4 bits, lfactor -3)\nService buckets empty:\t15 (93%)\n"
+	statusStable   = statusHead + "Conn buckets empty:\t253 (98%)\n" + statusTail
+	statusResizing = statusHead + "Conn buckets empty:\t765 (99%)\n" + statusTail
 )
 
 func TestStatusShowsAResizeInProgress(t *testing.T) {
 	for text, want := range map[string]tableShape{
-		statusCalm:  {256, -4, false},
-		statusMoves: {256, -4, true},
+		statusStable:   {256, -4, false},
+		statusResizing: {256, -4, true},
 		"Conns:\t0\nConn buckets:\t0 (0 bits, lfactor 0)\n": {},
 	} {
 		if got := parseTableShape(text); got != want {
@@ -80,8 +80,8 @@ func TestStatusShowsAResizeInProgress(t *testing.T) {
 }
 
 func FuzzParseTableShape(f *testing.F) {
-	f.Add(statusCalm)
-	f.Add(statusMoves)
+	f.Add(statusStable)
+	f.Add(statusResizing)
 	f.Fuzz(func(_ *testing.T, text string) { parseTableShape(text) })
 }
 

@@ -20,8 +20,8 @@ import (
 	"saru/test/need"
 )
 
-// everything is what a Tap may touch.
-func everything(t *testing.T) string {
+// kernelSnapshot returns a text of all kernel state that a Tap may change.
+func kernelSnapshot(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
 	for _, s := range (&Config{}).sysctls() {
@@ -35,40 +35,41 @@ func everything(t *testing.T) string {
 	return b.String()
 }
 
-// TestCloseRestores: after Close all is as before, and the heartbeat's
-// entries are gone; also if a Tap in between ended without Close.
-func TestCloseRestores(t *testing.T) {
-	if !inside(t) {
+// After Close the kernel is as before, and the heartbeat's entries are gone. That also holds
+// if an earlier Tap ended without Close.
+func TestCloseRestoresKernelState(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	if err := writeSysctl("sync_threshold", "2 77"); err != nil {
 		t.Fatal(err)
 	}
-	before := everything(t)
+	before := kernelSnapshot(t)
 	cfg := testConfig(t)
 	for _, crash := range []bool{false, true, false} {
 		tap, err := OpenTap(testLog(t), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if everything(t) == before {
+		if kernelSnapshot(t) == before {
 			t.Fatal("the tap changed nothing that this test sees")
 		}
-		stop := running(t, tap)
+		stop := runTap(t, tap)
 		if _, err := OpenTap(testLog(t), cfg); config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("a second tap: %v", err)
 		}
 		if crash {
-			tap.cfg.Keep = true // all that a crash leaves
+			// Keep leaves what a crash would leave.
+			tap.cfg.Keep = true
 		}
 		stop()
 		if crash {
 			continue
 		}
-		if after := everything(t); after != before {
+		if after := kernelSnapshot(t); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
 		eventually(t, "heartbeat entries gone", func() bool {
@@ -89,15 +90,13 @@ func TestCloseRestores(t *testing.T) {
 	}
 }
 
-// TestQueueRoom: while a Tap runs, enough records may wait for the kernel's
-// thread; more than that stays, and what was before comes back. That holds too
-// after an earlier version was killed, which left that setting alone and did
-// not note it.
-func TestQueueRoom(t *testing.T) {
-	if !inside(t) {
+// A Tap raises sync_qlen_max if it is too low, and restores it at Close. That also holds after
+// the crash of an earlier version, which neither changed nor saved that sysctl.
+func TestSyncQueueLimitIsRaisedAndRestored(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	for _, tt := range []struct {
@@ -108,13 +107,13 @@ func TestQueueRoom(t *testing.T) {
 		if err := writeSysctl(sysctlQueue, tt.was); err != nil {
 			t.Fatal(err)
 		}
-		before := everything(t)
+		before := kernelSnapshot(t)
 		if tt.upgrade {
-			left, err := here()
+			left, err := newSavedSettings()
 			if err != nil {
 				t.Fatal(err)
 			}
-			left.Sysctls = []setting{{"sync_threshold", "3 50"}}
+			left.Sysctls = []sysctlValue{{"sync_threshold", "3 50"}}
 			if err := left.store(cfg.StateFile); err != nil {
 				t.Fatal(err)
 			}
@@ -129,25 +128,25 @@ func TestQueueRoom(t *testing.T) {
 		if err := tap.Close(); err != nil {
 			t.Error(err)
 		}
-		if after := everything(t); after != before {
+		if after := kernelSnapshot(t); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
 	}
 }
 
-// TestKilled: what a killed process left is not taken for somebody else's,
-// costs no error messages meanwhile, and the next Tap puts the originals back.
-func TestKilled(t *testing.T) {
-	if !inside(t) {
+// The threads of a killed process cause no errors in the kernel's log. The next Tap recognises
+// them as its own, and restores the original settings.
+func TestNextTapCleansUpAfterKilledProcess(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	if err := writeSysctl("sync_threshold", "2 77"); err != nil {
 		t.Fatal(err)
 	}
-	before := everything(t)
+	before := kernelSnapshot(t)
 	sendErrors := func() int {
 		log, _ := exec.Command("dmesg").Output() // empty without the right to read it
 		return strings.Count(string(log), "ip_vs_send_async error")
@@ -155,16 +154,18 @@ func TestKilled(t *testing.T) {
 	ofOtherTests := sendErrors()
 	dir := t.TempDir()
 	d := startDirector(t, dir, 0)
-	d.ask("find", conntable.Connection{}) // answers once it runs
+	// The reply shows that the director's tap is running.
+	d.call("find", conntable.Connection{})
 	if err := d.cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	_ = d.cmd.Wait()
-	if left := everything(t); !strings.Contains(left, "syncd0") || !strings.Contains(left, "0\t0") {
+	if left := kernelSnapshot(t); !strings.Contains(left, "syncd0") || !strings.Contains(left, "0\t0") {
 		t.Errorf("a killed process left nothing, so this test shows nothing:\n%s", left)
 	}
-	listening(t)
-	for range 3 { // records that the master thread sends to nobody
+	listenOnVIP(t)
+	// The master thread sends these records to an interface without a reader.
+	for range 3 {
 		c, err := net.Dial("tcp", vip+":80")
 		if err != nil {
 			t.Fatal(err)
@@ -176,12 +177,12 @@ func TestKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop := running(t, tap)
+	stop := runTap(t, tap)
 	if ok, why := tap.Healthy(); !ok {
 		t.Error(why)
 	}
 	stop()
-	if after := everything(t); after != before {
+	if after := kernelSnapshot(t); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
 	if n := sendErrors() - ofOtherTests; n > 0 {
@@ -189,20 +190,19 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// TestForeignThread: sync threads of somebody else are refused, and nothing
-// is changed.
-func TestForeignThread(t *testing.T) {
-	if !inside(t) {
+// OpenTap refuses to run beside another program's sync thread, and changes nothing.
+func TestOpenTapRefusesForeignSyncThread(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	for _, role := range []string{"master", "backup"} {
 		if err := ipvsadm("--start-daemon", role, "--mcast-interface", "lo", "--syncid", "7"); err != nil {
 			t.Fatal(err)
 		}
-		before := everything(t)
+		before := kernelSnapshot(t)
 		_, err := OpenTap(testLog(t), testConfig(t))
 		if !config.IsNotReady(err) {
 			t.Fatalf("beside a foreign %s thread: %v", role, err)
@@ -213,7 +213,7 @@ func TestForeignThread(t *testing.T) {
 				t.Errorf("%q does not name %q", err, part)
 			}
 		}
-		if after := everything(t); after != before {
+		if after := kernelSnapshot(t); after != before {
 			t.Errorf("before:\n%s\nafter:\n%s", before, after)
 		}
 		if err := ipvsadm("--stop-daemon", role); err != nil {
@@ -222,14 +222,13 @@ func TestForeignThread(t *testing.T) {
 	}
 }
 
-// TestHeals: threads stopped and entries cleared by somebody else come back
-// by themselves.
-func TestHeals(t *testing.T) {
-	if !inside(t) {
+// The tap repairs whatever another program stops, flushes or changes.
+func TestTapRepairsExternalChanges(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	tap := servingTap(t)
-	guarded := func() bool { ok, err := tap.guard.present(); return err == nil && ok }
+	tap := runTapWithService(t)
+	guarded := func() bool { ok, err := tap.guard.isIntact(); return err == nil && ok }
 	beating := func(since time.Time) func() bool {
 		return func() bool { ok, _ := tap.Healthy(); return ok && tap.LastBeat().After(since) }
 	}
@@ -252,7 +251,7 @@ func TestHeals(t *testing.T) {
 			t.Fatalf("%s: %v %s", what, err, out)
 		}
 		if what == "services cleared" {
-			if err := serve(); err != nil {
+			if err := addLocalService(); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -262,24 +261,24 @@ func TestHeals(t *testing.T) {
 	eventually(t, "the stopped thread's losses counted", func() bool { return tap.Lost() > 0 })
 	for _, s := range tap.cfg.sysctls() {
 		if s.Name == sysctlRefresh {
-			s.Was = seconds(tap.Stats().Refresh)
+			s.Value = formatSeconds(tap.Stats().Refresh)
 		}
-		eventually(t, s.Name+" put back", func() bool { now, err := readSysctl(s.Name); return err == nil && s.holds(now) })
+		eventually(t, s.Name+" put back", func() bool { now, err := readSysctl(s.Name); return err == nil && s.isSatisfiedBy(now) })
 	}
 }
 
-// TestLost: what the backup thread's socket has no room for is counted.
-func TestLost(t *testing.T) {
+// Datagrams that overflow the backup thread's socket are counted.
+func TestOverflowOfBackupSocketIsCounted(t *testing.T) {
 	need.Long(t)
 	need.IPVS(t, need.CountedClock) // That guest has one processor.
-	if !inside(t) {
+	if !inNewNamespace(t) {
 		return
 	}
-	tap := servingTap(t)
+	tap := runTapWithService(t)
 	if n := tap.Lost(); n != 0 {
 		t.Fatalf("%d lost before anything was sent", n)
 	}
-	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, injectMax, bulk(injectRecords))
+	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, maxInjectSize, makeConns(maxInjectRecords))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -289,7 +288,7 @@ func TestLost(t *testing.T) {
 		runtime.LockOSThread() // The thread ends with this goroutine.
 		err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_FIFO, Priority: 1}, 0)
 		for i := 0; i < 4096 && err == nil; i++ { // These are 64 MiB, and the socket holds 16.
-			_, err = unix.Write(tap.inj.fd, msg)
+			_, err = unix.Write(tap.injector.fd, msg)
 		}
 		written <- err
 	}()

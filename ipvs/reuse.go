@@ -12,8 +12,8 @@ import (
 // (is_new_conn_expected in net/netfilter/ipvs/ip_vs_core.c).
 const sysctlReuse = "conn_reuse_mode"
 
-// pinFor is how long PinServers lasts.
-const pinFor = time.Second
+// pinDuration is how long the effect of PinServers lasts.
+const pinDuration = time.Second
 
 // PinServers makes a client that reuses a port keep the real server of the port's last
 // connection, for the next second. The sync threads report a new choice only after
@@ -24,22 +24,23 @@ const pinFor = time.Second
 func (t *Tap) PinServers(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
-	case t.pins <- done:
+	case t.pinRequests <- done:
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// servePins serves PinServers until ctx ends. Meanwhile it owns t.saved.
+// servePins serves PinServers until ctx ends. Meanwhile no other goroutine uses t.saved.
 func (t *Tap) servePins(ctx context.Context) {
-	end := time.NewTimer(0) // an earlier Tap may have crashed during a pin
+	// The timer fires at once, because an earlier Tap may have crashed during a pin.
+	end := time.NewTimer(0)
 	defer end.Stop()
 	for stopped := false; !stopped; {
 		select {
-		case done := <-t.pins:
+		case done := <-t.pinRequests:
 			done <- t.pin()
-			end.Reset(pinFor)
+			end.Reset(pinDuration)
 			continue
 		case <-end.C:
 		case <-ctx.Done():
@@ -47,15 +48,15 @@ func (t *Tap) servePins(ctx context.Context) {
 		}
 		if err := t.unpin(); err != nil {
 			t.log.Warn("cannot restore a sysctl", "name", sysctlPrefix+sysctlReuse, "err", err)
-			end.Reset(pinFor)
+			end.Reset(pinDuration)
 		}
 	}
 }
 
 // pin saves the operator's value before it writes 0.
 func (t *Tap) pin() error {
-	pinned := setting{sysctlReuse, "0"}
-	if err := t.saved.read([]setting{pinned}); err != nil {
+	pinned := sysctlValue{sysctlReuse, "0"}
+	if err := t.saved.addCurrentValues([]sysctlValue{pinned}); err != nil {
 		return err
 	}
 	if err := t.saved.store(t.cfg.StateFile); err != nil {
@@ -69,7 +70,7 @@ func (t *Tap) pin() error {
 
 // unpin restores the operator's value and forgets it: the operator may change it later.
 func (t *Tap) unpin() error {
-	i := slices.IndexFunc(t.saved.Sysctls, func(s setting) bool { return s.Name == sysctlReuse })
+	i := slices.IndexFunc(t.saved.Sysctls, func(s sysctlValue) bool { return s.Name == sysctlReuse })
 	if i < 0 {
 		return nil
 	}

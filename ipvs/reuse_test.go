@@ -10,8 +10,8 @@ import (
 
 // The operator's conn_reuse_mode comes back however a pin ends, and a later change of it
 // is left alone.
-func TestPinIsTemporary(t *testing.T) {
-	if !inside(t) {
+func TestPinRestoresConnReuseMode(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	must := func(err error) {
@@ -27,7 +27,7 @@ func TestPinIsTemporary(t *testing.T) {
 			return got == want
 		})
 	}
-	must(serve())
+	must(addLocalService())
 	must(writeSysctl(sysctlReuse, "2"))
 	cfg := testConfig(t)
 	open := func(keep bool) *Tap {
@@ -44,7 +44,7 @@ func TestPinIsTemporary(t *testing.T) {
 	expect("after a crash", "0")
 
 	tap := open(true)
-	stop := running(t, tap)
+	stop := runTap(t, tap)
 	expect("after the next start", "2")
 	must(tap.PinServers(t.Context()))
 	expect("when the pin has run out", "2")
@@ -53,7 +53,8 @@ func TestPinIsTemporary(t *testing.T) {
 	must(syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files))
 	must(tap.PinServers(t.Context()))
 	must(syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: files.Max}))
-	time.Sleep(pinFor * 3 / 2) // the length of the shortage
+	// The shortage of descriptors lasts beyond the end of the pin.
+	time.Sleep(pinDuration * 3 / 2)
 	must(syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files))
 	expect("after a shortage of descriptors", "2")
 
@@ -68,7 +69,7 @@ func TestPinIsTemporary(t *testing.T) {
 	var serving sync.WaitGroup
 	serving.Go(func() { tap.servePins(ctx) })
 	answer := make(chan error)
-	tap.pins <- answer
+	tap.pinRequests <- answer
 	cancel()
 	must(<-answer)
 	serving.Wait()

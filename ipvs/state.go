@@ -20,37 +20,39 @@ const (
 	sysctlDir    = "/proc/sys/" + sysctlKeyDir
 )
 
-// A setting is a sysctl and a value: the original one in saved, the wanted one in
-// Config.sysctls.
-type setting struct {
-	Name string `json:"name"`
-	Was  string `json:"was"`
+// A sysctlValue is the name of an IPVS sysctl and a value: the original one in a
+// savedSettings, the wanted one in Config.sysctls.
+type sysctlValue struct {
+	Name  string `json:"name"`
+	Value string `json:"was"`
 }
 
-// A saved holds the settings that a Tap must restore. It is kept in a file, so that
+// A savedSettings holds the settings that a Tap must restore. It is kept in a file, so that
 // the next Tap can restore them after a crash.
-type saved struct {
-	// Where it is valid: this boot, this network namespace.
+type savedSettings struct {
+	// Boot and Netns identify the boot and the network namespace in which the settings are
+	// valid.
 	Boot    string `json:"boot"`
 	Netns   string `json:"netns"`
-	Sysctls []setting
+	Sysctls []sysctlValue
 }
 
-func here() (saved, error) {
+// newSavedSettings returns empty settings for this boot and network namespace.
+func newSavedSettings() (savedSettings, error) {
 	boot, err := sysctl.Read("kernel/random/boot_id")
 	if err != nil {
-		return saved{}, fmt.Errorf("boot id: %w", err)
+		return savedSettings{}, fmt.Errorf("boot id: %w", err)
 	}
 	ns, err := sysctl.Namespace()
 	if err != nil {
-		return saved{}, fmt.Errorf("network namespace: %w", err)
+		return savedSettings{}, fmt.Errorf("network namespace: %w", err)
 	}
-	return saved{Boot: boot, Netns: ns}, nil
+	return savedSettings{Boot: boot, Netns: ns}, nil
 }
 
-// loadSaved reads the file that a Tap before us left. It returns false if
-// there is none, or one of another boot or network namespace.
-func loadSaved(path string, now saved) (saved, bool, error) {
+// loadSaved reads the file that an earlier Tap left. It returns now and false if there is no
+// file, or if the file is from another boot or network namespace.
+func loadSaved(path string, now savedSettings) (savedSettings, bool, error) {
 	s, found, err := sysctl.Load(sysctl.UndoFile(path), parseSaved)
 	var corrupt *sysctl.CorruptError
 	switch {
@@ -66,7 +68,7 @@ func loadSaved(path string, now saved) (saved, bool, error) {
 
 // parseSaved decodes the file. It rejects names outside sysctlDir, because restore
 // writes to them.
-func parseSaved(b []byte) (s saved, err error) {
+func parseSaved(b []byte) (s savedSettings, err error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, err
 	}
@@ -78,7 +80,7 @@ func parseSaved(b []byte) (s saved, err error) {
 	return s, nil
 }
 
-func (s saved) store(path string) error {
+func (s savedSettings) store(path string) error {
 	b, err := json.Marshal(s)
 	if err == nil {
 		err = sysctl.UndoFile(path).Store(append(b, '\n'))
@@ -95,37 +97,37 @@ func writeSysctl(name, value string) error {
 	return sysctl.Write(filepath.Join(sysctlKeyDir, name), value)
 }
 
-// apply writes Was to the sysctl, unless the setting already holds.
-func (s setting) apply() error {
+// apply writes the value to the sysctl, unless the present value already satisfies it.
+func (s sysctlValue) apply() error {
 	now, err := readSysctl(s.Name)
-	if err != nil || s.holds(now) {
+	if err != nil || s.isSatisfiedBy(now) {
 		return err
 	}
-	return writeSysctl(s.Name, s.Was)
+	return writeSysctl(s.Name, s.Value)
 }
 
-// holds reports whether the value now satisfies s. For sysctlQueue, Was is a lower
+// isSatisfiedBy reports whether the value now satisfies s. For sysctlQueue, s is a lower
 // bound.
-func (s setting) holds(now string) bool {
+func (s sysctlValue) isSatisfiedBy(now string) bool {
 	if s.Name == sysctlQueue {
-		return !below(now, s.Was)
+		return !isBelow(now, s.Value)
 	}
-	return slices.Equal(strings.Fields(now), strings.Fields(s.Was))
+	return slices.Equal(strings.Fields(now), strings.Fields(s.Value))
 }
 
-// below reports whether now is less than bound, or either is not a number.
-func below(now, bound string) bool {
+// isBelow reports whether now is less than bound, or either is not a number.
+func isBelow(now, bound string) bool {
 	n, nerr := strconv.ParseUint(now, 10, 64)
 	b, berr := strconv.ParseUint(bound, 10, 64)
 	return nerr != nil || berr != nil || n < b
 }
 
-// read saves the current values of the sysctls in want, in order. It skips those
+// addCurrentValues saves the current values of the sysctls in want, in order. It skips those
 // that the kernel lacks and those already saved. An older version's Tap saved
 // fewer, but did not change the others.
-func (s *saved) read(want []setting) error {
+func (s *savedSettings) addCurrentValues(want []sysctlValue) error {
 	for _, w := range want {
-		if slices.ContainsFunc(s.Sysctls, func(had setting) bool { return had.Name == w.Name }) {
+		if slices.ContainsFunc(s.Sysctls, func(had sysctlValue) bool { return had.Name == w.Name }) {
 			continue
 		}
 		was, err := readSysctl(w.Name)
@@ -135,16 +137,16 @@ func (s *saved) read(want []setting) error {
 		if err != nil {
 			return fmt.Errorf("read sysctl: %w", err)
 		}
-		s.Sysctls = append(s.Sysctls, setting{w.Name, was})
+		s.Sysctls = append(s.Sysctls, sysctlValue{w.Name, was})
 	}
 	return nil
 }
 
-// restore puts everything back, the last changed first.
-func (s saved) restore() error {
+// restore writes all saved values back, in reverse order.
+func (s savedSettings) restore() error {
 	var errs []error
 	for i := len(s.Sysctls) - 1; i >= 0; i-- {
-		if err := writeSysctl(s.Sysctls[i].Name, s.Sysctls[i].Was); err != nil {
+		if err := writeSysctl(s.Sysctls[i].Name, s.Sysctls[i].Value); err != nil {
 			errs = append(errs, fmt.Errorf("restore sysctl: %w", err))
 		}
 	}

@@ -33,64 +33,86 @@ var syncGroup = netip.AddrFrom4([4]byte{224, 0, 0, 81})
 // A Tap captures the kernel's reports of IPVS connections, and injects connections.
 // It is a task. Its methods are safe for concurrent use.
 type Tap struct {
-	log      *slog.Logger
-	cfg      Config
-	client   *Client
-	tun      atomic.Pointer[os.File]
-	reopened chan struct{} // tun was replaced
-	links    *nl.Conn
-	guard    guard
-	inj      *injector
-	pinger   *pinger
-	saved    saved
-	pins     chan chan error // calls of PinServers
-	beats    *beats
-	up       chan struct{}
-	upOnce   sync.Once
+	log    *slog.Logger
+	cfg    Config
+	client *Client
+	tun    atomic.Pointer[os.File]
+	// tunReplaced is signalled when tun has been replaced.
+	tunReplaced chan struct{}
+	links       *nl.Conn
+	guard       guard
+	injector    *injector
+	pinger      *pinger
+	saved       savedSettings
+	// pinRequests carries the calls of PinServers, each with a channel for its result.
+	pinRequests chan chan error
+	beats       *beatState
+	readyCh     chan struct{}
+	readyOnce   sync.Once
 
-	mu                        sync.Mutex
-	capt                      Captured
-	brokenSysctls, brokenPath []string // state that cannot be restored
+	// mu guards the next three fields.
+	mu       sync.Mutex
+	captured Captured
+	// brokenSysctls and brokenThreads describe the state that cannot be restored.
+	brokenSysctls, brokenThreads []string
 
-	injected, deleted, bad atomic.Uint64
-	refresh                atomic.Int64 // the kernel's refresh period, ns
-	guarded                atomic.Bool
-	guardTried             bool                   // used only by the goroutine that installs the guard
-	excused                time.Time              // no beat was due until then; used only by watch
-	tuning                 sync.Mutex             // while refresh and its sysctl change
-	problem                atomic.Pointer[string] // why Healthy is false
-	closeOnce              sync.Once
-	closeErr               error
+	injected, deleted, unencodable atomic.Uint64
+	// refreshPeriod is the kernel's refresh period, in nanoseconds.
+	refreshPeriod atomic.Int64
+	guarded       atomic.Bool
+	// guardTried is used only by the goroutine that installs the guard.
+	guardTried bool
+	// beatsDueSince is the last time at which no heartbeat could be expected. Only watchHealth
+	// uses it.
+	beatsDueSince time.Time
+	// refreshMu is held while refreshPeriod and its sysctl change.
+	refreshMu sync.Mutex
+	// problem is the reason why Healthy is false, or nil.
+	problem   atomic.Pointer[string]
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Captured counts the tap's input.
 type Captured struct {
-	Records uint64            // given to OnRecord
-	Beats   uint64            // heartbeats that came back
-	Other   uint64            // packets on the interface that are no sync messages
-	Decoded kernelsync.Counts // beats included
+	// Records counts the records passed to OnRecord.
+	Records uint64
+	// Beats counts the heartbeats that came back.
+	Beats uint64
+	// Other counts the packets on the interface that are no sync messages.
+	Other uint64
+	// Decoded has the decoder's counters, which include the heartbeats.
+	Decoded kernelsync.Counts
 }
 
 // Stats are a Tap's counters since OpenTap.
 type Stats struct {
 	Captured
-	CaptureDrops uint64        // datagrams dropped since we read too slowly
-	Injected     uint64        // records, without heartbeats
-	Deleted      uint64        // of them deletions
-	Unencodable  uint64        // connections that no sync message can carry
-	InjectDrops  uint64        // datagrams lost on the way to the backup thread
-	BeatDelay    time.Duration // from the last heartbeat's packet to its record
-	Guarded      bool          // other processes are kept off the tap
-	Refresh      time.Duration // how often the kernel reports an active connection again
+	// CaptureDrops counts the datagrams that were dropped because the Tap read too slowly.
+	CaptureDrops uint64
+	// Injected counts the injected records, without heartbeats.
+	Injected uint64
+	// Deleted counts the injected records that were deletions.
+	Deleted uint64
+	// Unencodable counts the connections that no sync message can carry.
+	Unencodable uint64
+	// InjectDrops counts the datagrams lost on the way to the backup thread.
+	InjectDrops uint64
+	// BeatDelay is the time from the last heartbeat's packet to its record.
+	BeatDelay time.Duration
+	// Guarded reports whether nftables keeps other processes off the tap.
+	Guarded bool
+	// Refresh is how often the kernel reports an active connection again.
+	Refresh time.Duration
 }
 
-// OpenTap prepares the kernel and starts its sync threads. It fails without IPVS,
-// or beside another Tap or another program's sync threads. The error names the
-// cure, and the kernel is left unchanged. Call Run to capture, and Close after Run
-// has returned to restore the kernel.
+// OpenTap prepares the kernel and starts its sync threads. It fails without IPVS, or beside
+// another Tap or another program's sync threads. The error then names the remedy, and the
+// kernel is left unchanged. Call Run to capture, and Close after Run has returned to restore
+// the kernel.
 func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
-	cfg.defaults()
-	if err := cfg.check(); err != nil {
+	cfg.setDefaults()
+	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 	client, err := dialOrExplain()
@@ -99,11 +121,11 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	}
 	t := &Tap{
 		log: log, cfg: cfg, client: client,
-		guard:    guard{iface: cfg.Interface, port: cfg.InjectPort},
-		beats:    newBeats(cfg.BeatRate, maxRefresh),
-		reopened: make(chan struct{}, 1),
-		pins:     make(chan chan error),
-		up:       make(chan struct{}),
+		guard:       guard{iface: cfg.Interface, port: cfg.InjectPort},
+		beats:       newBeatState(cfg.BeatRate, maxRefresh),
+		tunReplaced: make(chan struct{}, 1),
+		pinRequests: make(chan chan error),
+		readyCh:     make(chan struct{}),
 	}
 	if err := t.open(); err != nil {
 		return nil, err
@@ -111,9 +133,9 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	return t, nil
 }
 
-// open does the steps that change something, and undoes them on failure.
+// open makes the changes to the kernel, and undoes them on failure.
 func (t *Tap) open() (err error) {
-	if err := t.refuseForeign(); err != nil {
+	if err := t.checkNoForeignThreads(); err != nil {
 		return errors.Join(err, t.client.Close())
 	}
 	// Owning the interface makes this Tap the owner of an earlier Tap's leftovers.
@@ -129,49 +151,50 @@ func (t *Tap) open() (err error) {
 	return nil
 }
 
-// refuseForeign fails if another program has a sync thread.
-func (t *Tap) refuseForeign() error {
+// checkNoForeignThreads fails if another program has a sync thread.
+func (t *Tap) checkNoForeignThreads() error {
 	daemons, err := t.client.Daemons()
 	if err != nil {
 		return err
 	}
 	for _, d := range daemons {
-		if !t.cfg.ours(d) {
-			return config.NotReadyf("%s", t.cfg.foreign(d))
+		if !t.cfg.isOwnThread(d) {
+			return config.NotReadyf("%s", t.cfg.foreignThreadMessage(d))
 		}
 	}
 	return nil
 }
 
 func (t *Tap) start() (err error) {
-	if err := t.adopt(); err != nil {
+	if err := t.takeOverLeftovers(); err != nil {
 		return err
 	}
-	if err := loopbackUp(); err != nil {
+	if err := checkLoopbackUp(); err != nil {
 		return err
 	}
 	if t.links, err = nl.Dial(); err != nil {
 		return err
 	}
-	if err := (keptSysctls{t}).Restore(); err != nil {
+	if err := (sysctlResource{t}).Restore(); err != nil {
 		return fmt.Errorf("set sysctl: %w", err)
 	}
-	_ = t.installGuard() // the tap works without it
-	if err := (keptPath{t}).Restore(); err != nil {
+	// The tap also works without the guard.
+	_ = t.installGuard()
+	if err := (threadsResource{t}).Restore(); err != nil {
 		return err
 	}
-	if t.inj, err = newInjector(t.cfg.InjectPort, t.cfg.InjectID); err != nil {
+	if t.injector, err = newInjector(t.cfg.InjectPort, t.cfg.InjectID); err != nil {
 		return err
 	}
 	t.pinger, err = newPinger()
 	return err
 }
 
-// adopt takes over from an earlier Tap. It stops that Tap's threads, and keeps its
+// takeOverLeftovers takes over from an earlier Tap. It stops that Tap's threads, and keeps its
 // record of the original settings. If there is no record, it saves the current
 // settings.
-func (t *Tap) adopt() error {
-	now, err := here()
+func (t *Tap) takeOverLeftovers() error {
+	now, err := newSavedSettings()
 	if err != nil {
 		return err
 	}
@@ -179,18 +202,18 @@ func (t *Tap) adopt() error {
 	if err != nil {
 		t.log.Warn("record of the original kernel settings lost; the present values will be restored at exit", "err", err)
 	}
-	left, err := t.stopDaemons(Master, Backup)
+	threadsLeft, err := t.stopDaemons(Master, Backup)
 	if err != nil {
 		return err
 	}
 	switch {
 	case found:
 		t.log.Info("taking over from a syncd that did not stop cleanly", "state", t.cfg.StateFile)
-	case left:
+	case threadsLeft:
 		t.log.Warn("a syncd left its sync threads without a record of the original kernel settings; the present values will be restored at exit", "state", t.cfg.StateFile)
 	}
 	had := len(saved.Sysctls)
-	if err := saved.read(t.cfg.sysctls()); err != nil {
+	if err := saved.addCurrentValues(t.cfg.sysctls()); err != nil {
 		return err
 	}
 	if !found || len(saved.Sysctls) > had {
@@ -202,7 +225,7 @@ func (t *Tap) adopt() error {
 	return nil
 }
 
-// stopDaemons stops our sync threads, and says whether there were any.
+// stopDaemons stops our sync threads of the given roles, and reports whether any was running.
 func (t *Tap) stopDaemons(roles ...Role) (bool, error) {
 	daemons, err := t.client.Daemons()
 	if err != nil {
@@ -210,7 +233,7 @@ func (t *Tap) stopDaemons(roles ...Role) (bool, error) {
 	}
 	stopped := false
 	for _, d := range daemons {
-		if !t.cfg.ours(d) || !slices.Contains(roles, d.Role) {
+		if !t.cfg.isOwnThread(d) || !slices.Contains(roles, d.Role) {
 			continue
 		}
 		if err := t.client.StopDaemon(d.Role); err != nil && !errors.Is(err, unix.ESRCH) {
@@ -221,7 +244,7 @@ func (t *Tap) stopDaemons(roles ...Role) (bool, error) {
 	return stopped, nil
 }
 
-func loopbackUp() error {
+func checkLoopbackUp() error {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return fmt.Errorf("interface lo: %w", err)
@@ -245,23 +268,23 @@ func (t *Tap) installGuard() error {
 // Run captures until ctx ends.
 func (t *Tap) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return t.keeper().Run(ctx) })
+	g.Go(func() error { return t.newKeeper().Run(ctx) })
 	g.Go(func() error { t.servePins(ctx); return nil })
 	if t.cfg.InjectOnly {
 		t.watchInjection(ctx)
 		return g.Wait()
 	}
 	g.Go(func() error { return t.capture(ctx) })
-	g.Go(func() error { t.beat(ctx); return nil })
-	g.Go(func() error { t.watch(ctx); return nil })
+	g.Go(func() error { t.runHeartbeat(ctx); return nil })
+	g.Go(func() error { t.watchHealth(ctx); return nil })
 	return g.Wait()
 }
 
-// Ready is closed when the first heartbeat came back, or when it is clear
-// that none will for now; Healthy then says why.
-func (t *Tap) Ready() <-chan struct{} { return t.up }
+// Ready is closed when the first heartbeat has come back, or when it is clear that none will
+// for now. Healthy then gives the reason.
+func (t *Tap) Ready() <-chan struct{} { return t.readyCh }
 
-func (t *Tap) ready() { t.upOnce.Do(func() { close(t.up) }) }
+func (t *Tap) markReady() { t.readyOnce.Do(func() { close(t.readyCh) }) }
 
 func (t *Tap) String() string { return "kernel tap" }
 
@@ -269,33 +292,34 @@ func (t *Tap) String() string { return "kernel tap" }
 func (t *Tap) capture(ctx context.Context) error {
 	for {
 		tun := t.tun.Load()
-		err := t.read(ctx, tun)
+		err := t.readRecords(ctx, tun)
 		if ctx.Err() == nil && nameOfTUN(tun) != "" {
 			return fmt.Errorf("read the tap: %w", err)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.reopened:
+		case <-t.tunReplaced:
 		}
 	}
 }
 
-// read passes the records from tun to OnRecord until a read fails or ctx ends.
-func (t *Tap) read(ctx context.Context, tun *os.File) error {
+// readRecords passes the records from tun to OnRecord until a read fails or ctx ends.
+func (t *Tap) readRecords(ctx context.Context, tun *os.File) error {
 	if err := tun.SetReadDeadline(time.Time{}); err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { tun.SetReadDeadline(time.Unix(1, 0)) })()
 	buf := make([]byte, tunMTU)
 	from := netip.AddrPortFrom(syncGroup, t.cfg.CapturePort)
-	c := t.capt // only this goroutine writes it
+	// Only this goroutine writes t.captured, so it may read without the lock.
+	c := t.captured
 	dec := kernelsync.Decoder{SyncID: t.cfg.CaptureID, Counts: c.Decoded}
 	onRecord := func(conn *conntable.Connection) {
 		if IsBeat(conn) {
 			c.Beats++
-			t.beats.back(beatIndex(conn), time.Now())
-			t.ready()
+			t.beats.noteReturn(beatIndex(conn), time.Now())
+			t.markReady()
 			return
 		}
 		c.Records++
@@ -308,7 +332,7 @@ func (t *Tap) read(ctx context.Context, tun *os.File) error {
 		if err != nil {
 			return err
 		}
-		if msg, ok := payload(buf[:n], tunAddr, from); ok {
+		if msg, ok := udpPayload(buf[:n], tunAddr, from); ok {
 			// The decoder counts malformed input by reason.
 			_ = dec.Decode(msg, onRecord)
 		} else {
@@ -316,7 +340,7 @@ func (t *Tap) read(ctx context.Context, tun *os.File) error {
 		}
 		c.Decoded = dec.Counts
 		t.mu.Lock()
-		t.capt = c
+		t.captured = c
 		t.mu.Unlock()
 		if ctx.Err() != nil {
 			return nil
@@ -327,7 +351,7 @@ func (t *Tap) read(ctx context.Context, tun *os.File) error {
 // Settle waits until the kernel has processed all earlier calls of Inject and
 // Delete, or ctx ends. It fails after 5 s. It blocks injection, and reads the table
 // of all UDP sockets. So call it after a bulk transfer, not for each record.
-func (t *Tap) Settle(ctx context.Context) error { return t.inj.settle(ctx) }
+func (t *Tap) Settle(ctx context.Context) error { return t.injector.settle(ctx) }
 
 // Inject creates or overwrites the kernel's entries for conns. The kernel checks
 // nothing, so the caller must never pass state that is older than the kernel's.
@@ -339,9 +363,9 @@ func (t *Tap) Settle(ctx context.Context) error { return t.inj.settle(ctx) }
 // An entry whose service and real server the kernel lacks stays unbound until it is
 // injected again.
 func (t *Tap) Inject(conns []conntable.Connection) error {
-	sent, bad, err := t.inj.inject(conns)
+	sent, unencodable, err := t.injector.inject(conns)
 	t.injected.Add(uint64(sent))
-	t.bad.Add(uint64(bad))
+	t.unencodable.Add(uint64(unencodable))
 	return err
 }
 
@@ -349,21 +373,21 @@ func (t *Tap) Inject(conns []conntable.Connection) error {
 // entry's. Traffic meanwhile keeps the entry alive, with a shorter timeout, so the
 // caller must check that it is gone.
 func (t *Tap) Delete(c conntable.Connection) error {
-	sent, bad, err := t.inj.inject([]conntable.Connection{deletion(&c)})
+	sent, unencodable, err := t.injector.inject([]conntable.Connection{deletionRecord(&c)})
 	t.injected.Add(uint64(sent))
 	t.deleted.Add(uint64(sent))
-	t.bad.Add(uint64(bad))
+	t.unencodable.Add(uint64(unencodable))
 	return err
 }
 
 // Stats returns the counters.
 func (t *Tap) Stats() Stats {
 	t.mu.Lock()
-	s := Stats{Captured: t.capt}
+	s := Stats{Captured: t.captured}
 	t.mu.Unlock()
-	s.Injected, s.Deleted, s.Unencodable = t.injected.Load(), t.deleted.Load(), t.bad.Load()
-	s.Guarded, s.Refresh = t.guarded.Load(), time.Duration(t.refresh.Load())
-	_, s.BeatDelay = t.beats.last()
+	s.Injected, s.Deleted, s.Unencodable = t.injected.Load(), t.deleted.Load(), t.unencodable.Load()
+	s.Guarded, s.Refresh = t.guarded.Load(), time.Duration(t.refreshPeriod.Load())
+	_, s.BeatDelay = t.beats.lastReturn()
 	s.InjectDrops = t.Lost()
 	drops, err := os.ReadFile(filepath.Join("/sys/class/net", t.cfg.Interface, "statistics/tx_dropped"))
 	if err == nil {
@@ -376,15 +400,16 @@ func (t *Tap) Stats() Stats {
 // succeeded. They overflowed the backup thread's socket or never reached it, so the
 // kernel may lack their records. Each restart of the thread counts as one. A
 // healthy tap updates the count about every two seconds.
-func (t *Tap) Lost() uint64 { return t.inj.lost.Load() }
+func (t *Tap) Lost() uint64 { return t.injector.lost.Load() }
 
-// LastBeat is when the last heartbeat came back; zero if none did.
+// LastBeat returns when the last heartbeat came back, or the zero time if none has.
 func (t *Tap) LastBeat() time.Time {
-	at, _ := t.beats.last()
+	at, _ := t.beats.lastReturn()
 	return at
 }
 
-// Healthy says whether captured records come without delay, or why not.
+// Healthy reports whether captured records arrive without delay. If they do not, it also
+// returns the reason.
 func (t *Tap) Healthy() (bool, string) {
 	if p := t.problem.Load(); p != nil {
 		return false, *p
@@ -402,15 +427,15 @@ func (t *Tap) Close() error {
 func (t *Tap) close() error {
 	var errs []error
 	add := func(err error) { errs = append(errs, err) }
-	if t.inj != nil {
+	if t.injector != nil {
 		switch {
 		case t.cfg.Keep:
 		case t.cfg.InjectOnly:
 			t.finishInjection()
 		default:
-			t.forgetBeats()
+			t.deleteBeatEntries()
 		}
-		add(t.inj.close())
+		add(t.injector.close())
 	}
 	if t.links != nil {
 		add(t.links.Close())

@@ -18,7 +18,7 @@ type Timeouts struct {
 func (c *Client) Timeouts() (Timeouts, error) {
 	msgs, err := c.execute(cmdGetConfig, 0, nil)
 	if err != nil {
-		return Timeouts{}, named("IPVS timeouts", err, nil)
+		return Timeouts{}, explainError("IPVS timeouts", err, nil)
 	}
 	if len(msgs) != 1 {
 		return Timeouts{}, fmt.Errorf("IPVS timeouts: %d answers", len(msgs))
@@ -45,20 +45,20 @@ func (c *Client) Timeouts() (Timeouts, error) {
 // seconds.
 const sysctlRefresh = "sync_refresh_period"
 
-func seconds(d time.Duration) string { return strconv.Itoa(int(d / time.Second)) }
+func formatSeconds(d time.Duration) string { return strconv.Itoa(int(d / time.Second)) }
 
 const (
 	minRefresh = 10 * time.Second
 	maxRefresh = 60 * time.Second
-	// retuneEvery is how often the refresh period is recomputed.
-	retuneEvery = 10 * time.Second
+	// tuneInterval is how often the refresh period is recomputed.
+	tuneInterval = 10 * time.Second
 )
 
-// refreshFor returns a third of the smallest timeout that traffic restarts, clamped
+// refreshPeriodFor returns a third of the smallest timeout that traffic restarts, clamped
 // to minRefresh and maxRefresh. So an active entry never nears its deadline on the
 // peers, and with long timeouts costs one record a minute. The kernel also reports
 // an entry at half its timeout, if that is sooner and at least 10 s.
-func refreshFor(t Timeouts, services []Service) time.Duration {
+func refreshPeriodFor(t Timeouts, services []Service) time.Duration {
 	least := t.TCP
 	if t.UDP > 0 {
 		least = min(least, t.UDP)
@@ -71,8 +71,8 @@ func refreshFor(t Timeouts, services []Service) time.Duration {
 	return max(minRefresh, min(least/3, maxRefresh)).Truncate(time.Second)
 }
 
-// retune sets the kernel's refresh period for the timeouts now in use.
-func (t *Tap) retune() error {
+// tuneRefreshPeriod sets the kernel's refresh period for the timeouts now in use.
+func (t *Tap) tuneRefreshPeriod() error {
 	timeouts, err := t.client.Timeouts()
 	if err != nil {
 		return err
@@ -81,16 +81,16 @@ func (t *Tap) retune() error {
 	if err != nil {
 		return err
 	}
-	want := refreshFor(timeouts, services)
-	if want == time.Duration(t.refresh.Load()) {
+	want := refreshPeriodFor(timeouts, services)
+	if want == time.Duration(t.refreshPeriod.Load()) {
 		return nil
 	}
-	t.tuning.Lock()
-	defer t.tuning.Unlock()
-	if err := writeSysctl(sysctlRefresh, seconds(want)); err != nil {
+	t.refreshMu.Lock()
+	defer t.refreshMu.Unlock()
+	if err := writeSysctl(sysctlRefresh, formatSeconds(want)); err != nil {
 		return fmt.Errorf("set sysctl: %w", err)
 	}
-	t.refresh.Store(int64(want))
+	t.refreshPeriod.Store(int64(want))
 	t.log.Debug("set the kernel's refresh period", "every", want)
 	return nil
 }

@@ -1,6 +1,7 @@
 package ipvs
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -70,7 +71,8 @@ func removeTUN(f *os.File) error {
 		cerr := raw.Control(func(fd uintptr) { err = unix.IoctlSetInt(int(fd), unix.TUNSETPERSIST, 0) })
 		err = errors.Join(err, cerr)
 	}
-	if errors.Is(err, unix.EBADFD) { // already deleted
+	// The interface was already deleted.
+	if errors.Is(err, unix.EBADFD) {
 		err = nil
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -83,7 +85,8 @@ func removeTUN(f *os.File) error {
 // deleted.
 func nameOfTUN(f *os.File) (name string) {
 	if raw, err := f.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // a closed file has no interface
+		// Control fails for a closed file, which has no interface.
+		_ = raw.Control(func(fd uintptr) {
 			var req unix.Ifreq
 			if unix.IoctlIfreq(int(fd), unix.TUNGETIFF, &req) == nil {
 				name = req.Name()
@@ -118,4 +121,30 @@ func setupTUN(name string) error {
 		return fmt.Errorf("interface %q: bring up: %w", name, err)
 	}
 	return nil
+}
+
+// udpPayload returns the UDP payload of an IPv4 packet from the address from to the group and
+// port to (RFC 791 section 3.1, RFC 768). It reports false for any other packet, such as the
+// IGMP reports that the interface also gets.
+func udpPayload(p []byte, from netip.Addr, to netip.AddrPort) ([]byte, bool) {
+	const udpHeader = 8
+	if len(p) < 20 || p[0]>>4 != 4 {
+		return nil, false
+	}
+	head, total := int(p[0]&15)*4, int(binary.BigEndian.Uint16(p[2:]))
+	if head < 20 || total > len(p) || total < head+udpHeader {
+		return nil, false
+	}
+	if fragment := binary.BigEndian.Uint16(p[6:])&0x3fff != 0; fragment || p[9] != unix.IPPROTO_UDP {
+		return nil, false
+	}
+	if [4]byte(p[12:16]) != from.As4() || [4]byte(p[16:20]) != to.Addr().As4() {
+		return nil, false
+	}
+	udp := p[head:total]
+	size := int(binary.BigEndian.Uint16(udp[4:]))
+	if binary.BigEndian.Uint16(udp[2:]) != to.Port() || size < udpHeader || size > len(udp) {
+		return nil, false
+	}
+	return udp[udpHeader:size], true
 }

@@ -21,28 +21,31 @@ const anyPeer = "00000000:0000"
 // A udpSocket is a line of /proc/net/udp (net/ipv4/udp.c, udp4_format_sock).
 type udpSocket struct {
 	local netip.AddrPort
-	free  bool  // takes datagrams from everybody: not connected
-	queue int64 // bytes of memory that wait to be read
-	inode uint64
-	drops uint64 // datagrams dropped since the socket was opened
+	// unconnected is set if the socket accepts datagrams from any sender.
+	unconnected bool
+	// queuedBytes is the kernel memory of the datagrams that wait to be read.
+	queuedBytes int64
+	inode       uint64
+	// drops counts the datagrams dropped since the socket was opened.
+	drops uint64
 }
 
-// backupSocket finds the socket of the backup thread, which is bound to the
-// group and port, as our witness is, but not connected.
-func backupSocket(local netip.AddrPort) (udpSocket, error) {
+// findBackupSocket finds the socket of the backup thread. Like our arrivalSocket it is bound
+// to the group and port, but it is not connected.
+func findBackupSocket(local netip.AddrPort) (udpSocket, error) {
 	f, err := os.Open(procUDP)
 	if err != nil {
 		return udpSocket{}, fmt.Errorf("look at the backup thread's socket: %w", err)
 	}
 	defer f.Close()
-	s, err := findUDP(f, local)
+	s, err := findUnconnectedSocket(f, local)
 	if err != nil {
 		return udpSocket{}, fmt.Errorf("look at the backup thread's socket: %s: %w", procUDP, err)
 	}
 	return s, nil
 }
 
-func findUDP(r io.Reader, local netip.AddrPort) (udpSocket, error) {
+func findUnconnectedSocket(r io.Reader, local netip.AddrPort) (udpSocket, error) {
 	sc := bufio.NewScanner(r)
 	for sc.Scan() {
 		f := strings.Fields(sc.Text())
@@ -50,7 +53,7 @@ func findUDP(r io.Reader, local netip.AddrPort) (udpSocket, error) {
 			continue
 		}
 		// An unreadable line is most likely another program's socket.
-		if s, err := parseUDP(f); err == nil && s.local == local && s.free {
+		if s, err := parseUDPLine(f); err == nil && s.local == local && s.unconnected {
 			return s, nil
 		}
 	}
@@ -60,7 +63,7 @@ func findUDP(r io.Reader, local netip.AddrPort) (udpSocket, error) {
 	return udpSocket{}, fmt.Errorf("no socket on %v: the backup thread does not run", local)
 }
 
-func parseUDP(f []string) (udpSocket, error) {
+func parseUDPLine(f []string) (udpSocket, error) {
 	addr, port, ok := strings.Cut(f[1], ":")
 	b, err := hex.DecodeString(addr)
 	if !ok || err != nil || len(b) != 4 {

@@ -9,31 +9,34 @@ import (
 	"slices"
 	"sync"
 
+	"saru/internal/desired"
 	"saru/internal/nl"
 )
 
 const (
-	// queue is our nfnetlink_queue number. saru's are below 22272.
-	queue = 23081
+	// queueNumber is our nfnetlink_queue number. saru's are below 22272.
+	queueNumber = 23081
 	// MaxHeld is how many packets may be held. Further packets pass.
 	MaxHeld = 4096
-	// copied is how many bytes of each packet are read: enough for the headers.
-	copied = 128
+	// copyLen is how many bytes of each packet are read, which is enough for the headers.
+	copyLen = 128
 
 	socketBuffer = 8 << 20
 )
 
 // A Packet is a held packet.
 type Packet struct {
-	ID     uint32 // for Accept
+	// ID is the argument for Accept.
+	ID     uint32
 	Client netip.AddrPort
-	Target netip.AddrPort // where it goes
+	// Target is the packet's destination after IPVS.
+	Target netip.AddrPort
 }
 
 // A Gate holds packets. It is a task.
 type Gate struct {
-	arrived func(Packet)
-	reader  *reader
+	onPacket func(Packet)
+	reader   *reader
 
 	mu        sync.Mutex
 	installed nl.Chain
@@ -43,7 +46,7 @@ type Gate struct {
 // Open creates the table and binds the queue. Run calls arrived with each packet, on
 // one goroutine. The caller must accept every packet in the end.
 func Open(arrived func(Packet)) (*Gate, error) {
-	g := &Gate{arrived: arrived, targets: map[netip.AddrPort]struct{}{}}
+	g := &Gate{onPacket: arrived, targets: map[netip.AddrPort]struct{}{}}
 	// The table comes first, because one that a crash left still has its targets, and
 	// no packet may arrive while the queue is being bound.
 	err := g.install()
@@ -51,13 +54,13 @@ func Open(arrived func(Packet)) (*Gate, error) {
 		return nil, err
 	}
 	if g.reader, err = openReader(); err != nil {
-		return nil, errors.Join(err, remove())
+		return nil, errors.Join(err, removeTable())
 	}
 	return g, nil
 }
 
 func (g *Gate) install() (err error) {
-	if err = install(queue); err == nil {
+	if err = installTable(queueNumber); err == nil {
 		g.installed, err = nl.ReadChain(table(), chainName)
 	}
 	return err
@@ -72,7 +75,7 @@ func (g *Gate) Run(ctx context.Context) error {
 		case err := <-g.reader.failed:
 			return fmt.Errorf("defer: read the queue: %w", err)
 		case p := <-g.reader.packets:
-			g.arrived(p)
+			g.onPacket(p)
 		}
 	}
 }
@@ -103,7 +106,7 @@ func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 	if len(add)+len(gone) == 0 {
 		return nil
 	}
-	if err := change(add, gone); err != nil {
+	if err := updateTargets(add, gone); err != nil {
 		return err
 	}
 	g.targets = targets
@@ -115,18 +118,45 @@ func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 func (g *Gate) Restore() (bool, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	n, err := holds(g.installed)
+	n, err := countTargets(g.installed)
 	if err != nil || n == len(g.targets) {
 		return false, err
 	}
 	if err := g.install(); err != nil {
 		return false, err
 	}
-	return true, change(slices.Collect(maps.Keys(g.targets)), nil)
+	return true, updateTargets(slices.Collect(maps.Keys(g.targets)), nil)
 }
 
 // Clean removes the table of a Gate that was not closed.
-func Clean() error { return remove() }
+func Clean() error { return removeTable() }
 
 // Close removes the table and releases the queue. Run must have returned.
-func (g *Gate) Close() error { return errors.Join(remove(), g.reader.close()) }
+func (g *Gate) Close() error { return errors.Join(removeTable(), g.reader.close()) }
+
+// Table returns the Gate's nftables table as desired state. The queue needs no keeper:
+// it belongs to the Gate's socket, and no other program can unbind it.
+func (g *Gate) Table() desired.Object { return tableResource{g} }
+
+type tableResource struct{ gate *Gate }
+
+func (tableResource) String() string { return "nftables table " + tableName }
+
+func (k tableResource) Wanted() desired.State { return desired.State{k.String(): "complete"} }
+
+func (k tableResource) Found() (desired.State, error) {
+	k.gate.mu.Lock()
+	defer k.gate.mu.Unlock()
+	switch n, err := countTargets(k.gate.installed); {
+	case err != nil || n < 0:
+		return nil, err
+	case n != len(k.gate.targets):
+		return desired.State{k.String(): fmt.Sprintf("left with %d of %d targets", n, len(k.gate.targets))}, nil
+	}
+	return k.Wanted(), nil
+}
+
+func (k tableResource) Restore() error {
+	_, err := k.gate.Restore()
+	return err
+}

@@ -2,8 +2,10 @@ package firstpacket
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"sync/atomic"
 
 	"github.com/florianl/go-nfqueue/v2"
@@ -11,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These results of a callback tell go-nfqueue whether to go on.
+// These results of a callback control whether go-nfqueue goes on reading.
 const (
 	keepReading = 0
 	stopReading = 1
@@ -28,8 +30,10 @@ type reader struct {
 	closing <-chan struct{}
 
 	packets chan Packet
-	failed  chan error    // It gets the error that ended the reading.
-	dropped atomic.Uint64 // It counts the verdicts for packets that were gone.
+	// failed receives the error that ended the reading.
+	failed chan error
+	// dropped counts the verdicts for packets that the kernel had already dropped.
+	dropped atomic.Uint64
 }
 
 // openReader binds the queue in the calling thread's network namespace. No packet may
@@ -37,8 +41,8 @@ type reader struct {
 // take a packet for the answer to one of them.
 func openReader() (*reader, error) {
 	conn, err := nfqueue.Open(&nfqueue.Config{
-		NfQueue: queue, MaxQueueLen: MaxHeld, Flags: nfqueue.NfQaCfgFlagFailOpen,
-		Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copied,
+		NfQueue: queueNumber, MaxQueueLen: MaxHeld, Flags: nfqueue.NfQaCfgFlagFailOpen,
+		Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copyLen,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("defer: open a netlink socket: %w", err)
@@ -50,7 +54,7 @@ func openReader() (*reader, error) {
 		return nil, errors.Join(fmt.Errorf("defer: %w", err), r.close())
 	}
 	if err := conn.RegisterWithErrorFunc(ctx, r.handlePacket, r.handleError); err != nil {
-		err = fmt.Errorf("defer: queue %d: %w (does the kernel have nfnetlink_queue, and is the number free?)", queue, err)
+		err = fmt.Errorf("defer: queue %d: %w (does the kernel have nfnetlink_queue, and is the number free?)", queueNumber, err)
 		return nil, errors.Join(err, r.close())
 	}
 	return r, nil
@@ -103,4 +107,21 @@ func (r *reader) accept(id uint32) error {
 func (r *reader) close() error {
 	r.cancel()
 	return r.conn.Close()
+}
+
+// parseEndpoints reads both ends of a TCP segment from its IP header on.
+func parseEndpoints(b []byte) (from, to netip.AddrPort, ok bool) {
+	var src, dst netip.Addr
+	switch {
+	case len(b) >= 20 && b[0]>>4 == 4 && b[9] == unix.IPPROTO_TCP:
+		src, dst = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
+		b = b[min(int(b[0]&15)*4, len(b)):]
+	case len(b) >= 40 && b[0]>>4 == 6 && b[6] == unix.IPPROTO_TCP:
+		src, dst = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
+		b = b[40:]
+	}
+	if !src.IsValid() || len(b) < 4 {
+		return from, to, false
+	}
+	return netip.AddrPortFrom(src, binary.BigEndian.Uint16(b)), netip.AddrPortFrom(dst, binary.BigEndian.Uint16(b[2:])), true
 }

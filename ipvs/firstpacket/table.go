@@ -20,23 +20,24 @@ const (
 	chainName = "held"
 )
 
-// priority is after all filters, so that packets which they drop are not held.
-const priority = 200
+// chainPriority is after all filters, so that packets which they drop are not held.
+const chainPriority = 200
 
-// Registers of nf_tables: 16 bytes each, or 4 from 8 on.
+// These are registers of nf_tables. Those below 8 have 16 bytes, the others 4.
 const (
-	regAddr  = 1
-	regPort4 = 9  // behind 4 bytes of an address
-	regPort6 = 12 // behind 16
+	regAddr = 1
+	// regPort4 and regPort6 directly follow an IPv4 or IPv6 address in regAddr.
+	regPort4 = 9
+	regPort6 = 12
 )
 
 func table() *nftables.Table {
 	return &nftables.Table{Name: tableName, Family: nftables.TableFamilyINet}
 }
 
-func set(t *nftables.Table, six bool) *nftables.Set {
+func targetSet(t *nftables.Table, ipv6 bool) *nftables.Set {
 	name, addr := "targets4", nftables.TypeIPAddr
-	if six {
+	if ipv6 {
 		name, addr = "targets6", nftables.TypeIP6Addr
 	}
 	return &nftables.Set{
@@ -45,8 +46,8 @@ func set(t *nftables.Table, six bool) *nftables.Set {
 	}
 }
 
-// install replaces the table by one whose sets are empty.
-func install(queue uint16) error {
+// installTable replaces the table by one whose sets are empty.
+func installTable(queue uint16) error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("defer: %w", err)
@@ -54,17 +55,17 @@ func install(queue uint16) error {
 	t := c.AddTable(table())
 	c.DelTable(t)
 	t = c.AddTable(table())
-	prio := nftables.ChainPriority(priority)
+	prio := nftables.ChainPriority(chainPriority)
 	chain := c.AddChain(&nftables.Chain{
 		Name: chainName, Table: t, Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookPostrouting, Priority: &prio,
 	})
-	for _, six := range []bool{false, true} {
-		s := set(t, six)
+	for _, ipv6 := range []bool{false, true} {
+		s := targetSet(t, ipv6)
 		if err := c.AddSet(s, nil); err != nil {
 			return fmt.Errorf("defer: set %s: %w", s.Name, err)
 		}
-		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: rule(s, six, queue)})
+		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: queueRule(s, ipv6, queue)})
 	}
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("defer: table %s: %w", tableName, err)
@@ -72,9 +73,9 @@ func install(queue uint16) error {
 	return nil
 }
 
-func rule(s *nftables.Set, six bool, queue uint16) []expr.Any {
+func queueRule(s *nftables.Set, ipv6 bool, queue uint16) []expr.Any {
 	family, offset, size, port := byte(unix.NFPROTO_IPV4), uint32(16), uint32(4), uint32(regPort4)
-	if six {
+	if ipv6 {
 		family, offset, size, port = unix.NFPROTO_IPV6, 24, 16, regPort6
 	}
 	const finSynRstAck, syn = 0x17, 0x02
@@ -95,25 +96,25 @@ func rule(s *nftables.Set, six bool, queue uint16) []expr.Any {
 	}
 }
 
-// element encodes a target as a set element.
-func element(target netip.AddrPort) nftables.SetElement {
+// setElement encodes a target as a set element.
+func setElement(target netip.AddrPort) nftables.SetElement {
 	key := target.Addr().AsSlice()
 	key = binary.BigEndian.AppendUint16(key, target.Port())
 	return nftables.SetElement{Key: append(key, 0, 0)}
 }
 
-// change adds and removes targets.
-func change(add, remove []netip.AddrPort) error {
+// updateTargets adds and removes targets.
+func updateTargets(add, remove []netip.AddrPort) error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("defer: %w", err)
 	}
-	for _, six := range []bool{false, true} {
-		s := set(table(), six)
+	for _, ipv6 := range []bool{false, true} {
+		s := targetSet(table(), ipv6)
 		elements := func(of []netip.AddrPort) (out []nftables.SetElement) {
 			for _, t := range of {
-				if t.Addr().Is6() == six {
-					out = append(out, element(t))
+				if t.Addr().Is6() == ipv6 {
+					out = append(out, setElement(t))
 				}
 			}
 			return out
@@ -134,9 +135,9 @@ func change(add, remove []netip.AddrPort) error {
 	return nil
 }
 
-// holds returns the number of targets in the table, or -1 if its rules were flushed or
+// countTargets returns the number of targets in the table, or -1 if its rules were flushed or
 // changed.
-func holds(installed nl.Chain) (targets int, err error) {
+func countTargets(installed nl.Chain) (targets int, err error) {
 	c, err := nftables.New()
 	if err != nil {
 		return 0, fmt.Errorf("defer: %w", err)
@@ -145,10 +146,10 @@ func holds(installed nl.Chain) (targets int, err error) {
 	if err == nil && !now.Intact(installed) {
 		return -1, nil
 	}
-	for _, six := range []bool{false, true} {
+	for _, ipv6 := range []bool{false, true} {
 		var e []nftables.SetElement
 		if err == nil {
-			e, err = c.GetSetElements(set(table(), six))
+			e, err = c.GetSetElements(targetSet(table(), ipv6))
 		}
 		targets += len(e)
 	}
@@ -161,8 +162,8 @@ func holds(installed nl.Chain) (targets int, err error) {
 	return targets, nil
 }
 
-// remove deletes the table if it is there.
-func remove() error {
+// removeTable deletes the table if it is there.
+func removeTable() error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("defer: %w", err)

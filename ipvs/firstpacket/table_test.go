@@ -4,14 +4,13 @@ import (
 	"bytes"
 	"encoding/hex"
 	"net/netip"
-	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/google/nftables"
-	"golang.org/x/sys/unix"
 
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
 func unhex(t testing.TB, s string) []byte {
@@ -24,25 +23,18 @@ func unhex(t testing.TB, s string) []byte {
 }
 
 func TestTargetIsEncodedAsASetElement(t *testing.T) {
-	if k := element(netip.MustParseAddrPort("10.9.0.100:80")).Key; !bytes.Equal(k, unhex(t, "0a090064 0050 0000")) {
+	if k := setElement(netip.MustParseAddrPort("10.9.0.100:80")).Key; !bytes.Equal(k, unhex(t, "0a090064 0050 0000")) {
 		t.Errorf("element %x", k)
 	}
 }
 
-// The table is made, changed and removed on this machine's own kernel, if it
-// has what is needed.
-func TestGateIsMadeAndRemoved(t *testing.T) {
-	var cannot error
-	defer func() {
-		if cannot != nil {
-			t.Skip("this kernel cannot: ", cannot)
-		}
-	}()
-	inNamespace(t, func() {
+// The table is created, changed, restored and removed on a real kernel.
+func TestTableIsInstalledRestoredAndRemoved(t *testing.T) {
+	need.Guest(t, need.CountedClock)
+	err := testnet.Within(testnet.NewNamespace(t), func() error {
 		g, err := Open(func(Packet) {})
 		if err != nil {
-			cannot = err
-			return
+			return err
 		}
 		targets := map[netip.AddrPort]struct{}{
 			netip.MustParseAddrPort("10.9.0.100:80"): {}, netip.MustParseAddrPort("[2001:db8::1]:443"): {},
@@ -59,23 +51,27 @@ func TestGateIsMadeAndRemoved(t *testing.T) {
 		for name, harm := range map[string]func(*nftables.Conn){
 			"the whole ruleset":    func(c *nftables.Conn) { c.FlushRuleset() },
 			"the rules":            func(c *nftables.Conn) { c.FlushTable(table()) },
-			"the targets of a set": func(c *nftables.Conn) { c.FlushSet(set(table(), false)) },
+			"the targets of a set": func(c *nftables.Conn) { c.FlushSet(targetSet(table(), false)) },
 		} {
 			flush(t, harm)
 			if again, err := g.Restore(); !again || err != nil {
 				t.Errorf("%s flushed: made again %v, %v", name, again, err)
 			}
-			if n, err := holds(g.installed); n != 1 || err != nil {
+			if n, err := countTargets(g.installed); n != 1 || err != nil {
 				t.Errorf("%s flushed: %d targets, %v; want 1", name, n, err)
 			}
 		}
 		if err := g.Close(); err != nil {
 			t.Error(err)
 		}
-		if err := remove(); err != nil {
+		if err := removeTable(); err != nil {
 			t.Errorf("removing what is not there: %v", err)
 		}
+		return nil
 	})
+	if err != nil {
+		t.Skipf("this kernel cannot hold packets: %v", err)
+	}
 }
 
 func flush(t *testing.T, what func(*nftables.Conn)) {
@@ -89,23 +85,4 @@ func flush(t *testing.T, what func(*nftables.Conn)) {
 	if err := c.Flush(); err != nil {
 		t.Error(err)
 	}
-}
-
-// inNamespace runs fn on a thread in a network namespace of its own, which
-// goes with it.
-func inNamespace(t *testing.T, fn func()) {
-	t.Helper()
-	need.Guest(t, need.CountedClock)
-	need.RealTime(t, "packets and timers of a real kernel")
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		runtime.LockOSThread() // it ends with the goroutine
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			t.Logf("no network namespace: %v", err)
-			return
-		}
-		fn()
-	}()
-	<-done
 }

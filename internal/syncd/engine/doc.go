@@ -31,7 +31,7 @@
 //
 //	a client's packet changes an IPVS entry
 //	  │
-//	the master sync thread reports it       ipvs/tap.go              read
+//	the master sync thread reports it       ipvs/tap.go              readRecords
 //	  │                                     kernelsync/decode.go     Decode
 //	  │                                     source/switch.go         onTapRecord
 //	filter it, give it a version            out_capture.go           Captured, CapturedAll, mergeCaptured
@@ -62,7 +62,7 @@
 //	  │                                     source/switch.go         Inject
 //	  │                                     source/tap.go            Inject
 //	send it to the backup sync thread       ipvs/tap.go              Inject
-//	  │                                     ipvs/inject.go           inject, one
+//	  │                                     ipvs/inject.go           inject, sendMessage
 //	the peer's IPVS has the entry
 //
 // The variants change one part each:

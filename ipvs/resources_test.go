@@ -29,8 +29,8 @@ func awaitBeats(t *testing.T, tap *Tap, when string) {
 }
 
 // The heartbeat works with services of either address family alone.
-func TestHeartbeatFollowsTheFamily(t *testing.T) {
-	if !inside(t) {
+func TestHeartbeatUsesFamilyOfServices(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	sh(t, "ip link set lo up; ipvsadm -A -t [fd97::100]:80 -s rr")
@@ -38,7 +38,7 @@ func TestHeartbeatFollowsTheFamily(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	awaitBeats(t, tap, "with IPv6 alone")
 	sh(t, "ipvsadm -A -t "+vip+":80 -s rr; ipvsadm -D -t [fd97::100]:80")
 	awaitBeats(t, tap, "with IPv4 alone")
@@ -50,12 +50,12 @@ func TestHeartbeatFollowsTheFamily(t *testing.T) {
 }
 
 // The tap names what it cannot restore, goes on running, and recovers by itself.
-func TestInterfaceIsTakenAway(t *testing.T) {
-	if !inside(t) {
+func TestTapRecoversFromReplacedOrRenamedInterface(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	tap := servingTap(t)
-	// This process stands still meanwhile, so that the tap cannot be quicker.
+	tap := runTapWithService(t)
+	// This process is stopped meanwhile, so that the tap cannot repair the interface first.
 	sh(t, `trap 'kill -CONT $PPID' EXIT; kill -STOP $PPID; ip link del syncd0; ip link add syncd0 type veth`)
 	testnet.Await(t, "the tap names the obstacle", func() bool {
 		_, why := tap.Healthy()
@@ -71,7 +71,7 @@ func TestInterfaceIsTakenAway(t *testing.T) {
 // The guard is restored after any change, also one that leaves as many rules.
 func TestGuardIsRestored(t *testing.T) {
 	need.Kernel(t, need.Plain)
-	guard := keptGuard{&Tap{log: testLog(t), guard: guard{iface: "syncd0", port: 8848}}}
+	guard := guardResource{&Tap{log: testLog(t), guard: guard{iface: "syncd0", port: 8848}}}
 	ns := testnet.NewNamespace(t)
 	if err := testnet.Within(ns, guard.Restore); err != nil {
 		t.Skip(err)

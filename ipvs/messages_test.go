@@ -4,12 +4,14 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
 	"os/exec"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -21,9 +23,9 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// emitted are connections that no traffic of a test can make, but which the
-// kernel takes and tells of again at a packet.
-func emitted() map[string]conntable.Connection {
+// unusualConns returns connections that a test's traffic cannot create. The kernel accepts
+// them by injection, and reports them at their next packet.
+func unusualConns() map[string]conntable.Connection {
 	at := func(proto uint8, client, virtual, dest string) conntable.Connection {
 		var c conntable.Connection
 		c.Protocol, c.Timeout = proto, 300*time.Second
@@ -42,14 +44,14 @@ func emitted() map[string]conntable.Connection {
 	return map[string]conntable.Connection{"masq with sequence data": masq, "tunnel with a mark": tunnel, "IPv6": six, "SCTP": sctp}
 }
 
-// TestEmitted: the kernel tells of what it was told as it was told, in both
-// versions of its protocol: flags, mark, sequence data, IPv6, SCTP.
-// With -v it prints the messages, for kernelsync's testdata.
-func TestEmitted(t *testing.T) {
-	if !inside(t) {
+// The kernel reports injected connections unchanged, in both versions of its protocol: flags,
+// mark, sequence data, IPv6 and SCTP. With -v the test prints the messages, for kernelsync's
+// testdata.
+func TestKernelReportsInjectedConnectionsUnchanged(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	if out, err := exec.Command("ip", "-6", "addr", "add", vip6+"/128", "dev", "lo", "nodad").CombinedOutput(); err != nil {
@@ -63,31 +65,31 @@ func TestEmitted(t *testing.T) {
 		t.Run("version "+version, func(t *testing.T) {
 			cfg := testConfig(t)
 			cfg.MaxLen = 1472
-			tap := speaking(t, cfg, version)
+			tap := openTapWithVersion(t, cfg, version)
 			want := map[conntable.Key]conntable.Connection{}
-			for name, c := range emitted() {
+			for name, c := range unusualConns() {
 				if version == "0" {
-					// It has no options but these, no IPv6, mark or timeout.
+					// Version 0 has sequence data, but no IPv6, mark or timeout.
 					if c.Client.Addr().Is6() {
 						continue
 					}
 					c.FWMark = 0
 				}
-				if _, bad, err := tap.inj.inject([]conntable.Connection{c}); bad > 0 || err != nil {
+				if _, bad, err := tap.injector.inject([]conntable.Connection{c}); bad > 0 || err != nil {
 					t.Fatalf("%s: %v", name, err)
 				}
-				eventually(t, name+" in the table", func() bool { _, ok, _ := inTable(c.Key); return ok })
-				if err := packetOf(&c); err != nil {
+				eventually(t, name+" in the table", func() bool { _, ok, _ := findEntry(c.Key); return ok })
+				if err := sendPacketOf(&c); err != nil {
 					t.Fatalf("%s: %v", name, err)
 				}
 				want[c.Key] = c
 			}
-			told := map[conntable.Key]conntable.Connection{}
-			for _, c := range messages(t, tap) {
-				told[c.Key] = c
+			reported := map[conntable.Key]conntable.Connection{}
+			for _, c := range readSyncMessages(t, tap) {
+				reported[c.Key] = c
 			}
 			for key, w := range want {
-				got, ok := told[key]
+				got, ok := reported[key]
 				got.Flags &^= conntable.FlagSync
 				if version == "0" {
 					w.Timeout = 0
@@ -101,21 +103,21 @@ func TestEmitted(t *testing.T) {
 					got.Seq = w.Seq
 				}
 				if !ok || !reflect.DeepEqual(got, w) {
-					t.Errorf("the kernel told %+v, %v\nwant %+v", got, ok, w)
+					t.Errorf("the kernel reported %+v, %v\nwant %+v", got, ok, w)
 				}
 			}
 			for key := range want {
-				if err := tap.Delete(told[key]); err != nil {
+				if err := tap.Delete(reported[key]); err != nil {
 					t.Error(err)
 				}
-				eventually(t, "it is gone", func() bool { _, ok, _ := inTable(key); return !ok })
+				eventually(t, "it is gone", func() bool { _, ok, _ := findEntry(key); return !ok })
 			}
 		})
 	}
 }
 
-// packetOf sends a packet from c's client.
-func packetOf(c *conntable.Connection) error {
+// sendPacketOf sends a packet from c's client.
+func sendPacketOf(c *conntable.Connection) error {
 	if c.Protocol == kernelsync.ProtoUDP {
 		conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(c.Client), net.UDPAddrFromAddrPort(c.Virtual))
 		if err != nil {
@@ -152,9 +154,9 @@ func ignoreUnsent(err error) error {
 	return err
 }
 
-// messages reads what the kernel sends, until its buffers are flushed, and
-// checks that it encodes to the same bytes again.
-func messages(t *testing.T, tap *Tap) (conns []conntable.Connection) {
+// readSyncMessages decodes what the kernel sends until its buffers are flushed. It checks that
+// each message of version 1 encodes to the same bytes again.
+func readSyncMessages(t *testing.T, tap *Tap) (conns []conntable.Connection) {
 	t.Helper()
 	tun := tap.tun.Load()
 	if err := tun.SetReadDeadline(time.Now().Add(4 * time.Second)); err != nil {
@@ -170,7 +172,7 @@ func messages(t *testing.T, tap *Tap) (conns []conntable.Connection) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		msg, ok := payload(buf[:n], tunAddr, netip.AddrPortFrom(syncGroup, tap.cfg.CapturePort))
+		msg, ok := udpPayload(buf[:n], tunAddr, netip.AddrPortFrom(syncGroup, tap.cfg.CapturePort))
 		if !ok {
 			continue
 		}
@@ -202,4 +204,108 @@ func messages(t *testing.T, tap *Tap) (conns []conntable.Connection) {
 
 func kindOf(c *conntable.Connection) string {
 	return fmt.Sprintf("%d %v %s", c.Protocol, c.Template, c.PEName)
+}
+
+const vip6 = "2001:db8::100"
+
+// Every message that the kernel sends for plain, persistent, marked and SIP connections, over
+// IPv4 and IPv6, decodes without a drop. In version 1 it also encodes to the same bytes again.
+// With -v the test prints the messages, for kernelsync's testdata.
+func TestKernelMessagesDecodeAndReencode(t *testing.T) {
+	if !inNewNamespace(t) {
+		return
+	}
+	if err := addLocalService(); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("ip", "-6", "addr", "add", vip6+"/128", "dev", "lo", "nodad").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
+		t.Logf("without SIP: %v", err)
+	}
+	for i, version := range []string{"1", "0"} {
+		t.Run("version "+version, func(t *testing.T) { captureAllKinds(t, version, 1000*(i+1)) })
+	}
+}
+
+// captureAllKinds connects to services on the ports from base on. Each call needs its own
+// ports, because the kernel does not soon report a template again.
+func captureAllKinds(t *testing.T, version string, base int) {
+	at := func(addr string, port int) string { return net.JoinHostPort(addr, strconv.Itoa(base+port)) }
+	mark := strconv.Itoa(base)
+	err := errors.Join(
+		addService("-t", at(vip, 80)), addService("-t", at(vip, 81), "-p", "90"), addService("-u", at(vip, 53)),
+		addService("-t", at(vip6, 80)), addService("-t", at(vip6, 81), "-p", "90"),
+		ipvsadm("-A", "-f", mark, "-s", "rr", "-p", "90"), ipvsadm("-a", "-f", mark, "-r", vip, "-g"),
+		exec.Command("nft", "add table ip record; add chain ip record out { type filter hook output priority mangle; };"+
+			" add rule ip record out ip daddr "+vip+" tcp dport "+strconv.Itoa(base+82)+" meta mark set "+mark).Run(),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := addService("-u", at(vip, 60), "-p", "90", "--pe", "sip"); err != nil {
+		t.Logf("without SIP: %v", err)
+	}
+	cfg := testConfig(t)
+	cfg.MaxLen = 1472
+	// The low rate keeps most heartbeats out of the printed records.
+	cfg.BeatRate = 1
+	tap := openTapWithVersion(t, cfg, version)
+	call := "INVITE sip:a@b SIP/2.0\r\nCall-ID: 123456789012@10.81.0.1\r\n\r\n"
+	for _, to := range []struct{ network, addr, say string }{
+		{"udp", at(vip, 53), "x"},
+		{"udp", at(vip, 60), call},
+		{"tcp", at(vip, 80), ""},
+		{"tcp", at(vip, 81), ""},
+		{"tcp", at(vip, 82), ""},
+		{"tcp", at(vip6, 80), ""},
+		{"tcp", at(vip6, 81), ""},
+	} {
+		connectOnce(t, to.network, to.addr, to.say)
+	}
+	kinds := map[string]int{}
+	for _, c := range readSyncMessages(t, tap) {
+		kinds[kindOf(&c)]++
+	}
+	t.Log(kinds)
+	for _, want := range []string{"6 false ", "6 true ", "17 false ", "0 true "} {
+		if kinds[want] == 0 {
+			t.Errorf("no record of %q", want)
+		}
+	}
+}
+
+// addService adds a virtual service with this host as its real server.
+func addService(kind, addr string, more ...string) error {
+	return errors.Join(
+		ipvsadm(append([]string{"-A", kind, addr, "-s", "rr"}, more...)...),
+		ipvsadm("-a", kind, addr, "-r", addr, "-g"),
+	)
+}
+
+// connectOnce listens at addr, connects to it, sends data, and closes.
+func connectOnce(t *testing.T, network, addr, data string) {
+	t.Helper()
+	var server io.Closer
+	var err error
+	if network == "tcp" {
+		server, err = net.Listen("tcp", addr)
+	} else {
+		server, err = net.ListenPacket("udp", addr)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	c, err := net.Dial(network, addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if data != "" {
+		if _, err := io.WriteString(c, data); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -26,9 +26,10 @@ import (
 	"saru/test/need"
 )
 
-// The kernel tests of this package need IPVS and root. Each runs in a
-// process of its own in a new network namespace, since /proc and sysctls go
-// by the process. A second director is another such process.
+// The kernel tests of this package need IPVS and root. Each runs in a process of its own in a
+// new network namespace, since /proc and sysctls belong to the process's namespace. A second
+// director is another such process. testnet.Isolate does not fit: it runs tests in parallel,
+// and brings lo up.
 
 const (
 	envInside   = "SARU_TEST_INSIDE"
@@ -38,7 +39,7 @@ const (
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(envDirector); dir != "" {
-		if err := director(dir, os.Stdin, os.Stdout); err != nil {
+		if err := runDirector(dir, os.Stdin, os.Stdout); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -47,9 +48,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// inside returns true in the process that runs the test proper. In the other
-// it starts that process, passes its output on, and returns false.
-func inside(t *testing.T) bool {
+// inNewNamespace returns true in the child process that runs the test's body. In the parent it
+// starts that process, logs its output, and returns false.
+func inNewNamespace(t *testing.T) bool {
 	t.Helper()
 	need.IPVS(t, need.Plain)
 	need.EveryKernel(t)
@@ -90,8 +91,8 @@ func ipvsadm(args ...string) error {
 	return nil
 }
 
-// serve sets up a director that answers for the VIP itself, TCP port 80.
-func serve() error {
+// addLocalService adds a TCP service on port 80 of the VIP, whose real server is this host.
+func addLocalService() error {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return err
@@ -115,22 +116,22 @@ func testLog(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// servingTap sets up the virtual services and runs a Tap until the test ends.
-func servingTap(t *testing.T) *Tap {
+// runTapWithService sets up the virtual services and runs a Tap until the test ends.
+func runTapWithService(t *testing.T) *Tap {
 	t.Helper()
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
 	tap, err := OpenTap(testLog(t), testConfig(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	running(t, tap)
+	runTap(t, tap)
 	return tap
 }
 
-// listening is a real server on the virtual address, until the test ends.
-func listening(t *testing.T) net.Listener {
+// listenOnVIP opens the real server's socket, until the test ends.
+func listenOnVIP(t *testing.T) net.Listener {
 	t.Helper()
 	ln, err := net.Listen("tcp", vip+":80")
 	if err != nil {
@@ -140,18 +141,18 @@ func listening(t *testing.T) net.Listener {
 	return ln
 }
 
-// serving is a virtual service and its real server.
-func serving(t *testing.T) net.Listener {
+// addServiceAndListen adds the virtual service and opens its real server's socket.
+func addServiceAndListen(t *testing.T) net.Listener {
 	t.Helper()
-	if err := serve(); err != nil {
+	if err := addLocalService(); err != nil {
 		t.Fatal(err)
 	}
-	return listening(t)
+	return listenOnVIP(t)
 }
 
-// speaking returns a Tap that does not run, while the kernel's threads speak a
-// version of the protocol. It is closed when the test ends.
-func speaking(t *testing.T, cfg Config, version string) *Tap {
+// openTapWithVersion opens a Tap without running it, and makes the kernel's threads use the
+// given protocol version. The Tap is closed when the test ends.
+func openTapWithVersion(t *testing.T, cfg Config, version string) *Tap {
 	t.Helper()
 	tap, err := OpenTap(testLog(t), cfg)
 	if err != nil {
@@ -168,8 +169,8 @@ func speaking(t *testing.T, cfg Config, version string) *Tap {
 	return tap
 }
 
-// running runs tap until the test ends, then closes it.
-func running(t *testing.T, tap *Tap) (stop func()) {
+// runTap runs tap until the test ends, then closes it.
+func runTap(t *testing.T, tap *Tap) (stop func()) {
 	t.Helper()
 	leaks := goleak.IgnoreCurrent()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -194,15 +195,15 @@ func running(t *testing.T, tap *Tap) (stop func()) {
 	return stop
 }
 
-// A captured is a record and when it came.
-type captured struct {
+// A capturedRecord is a record with its time of arrival.
+type capturedRecord struct {
 	conntable.Connection
 	at time.Time
 }
 
 type recorder struct {
 	mu   sync.Mutex
-	got  []captured
+	got  []capturedRecord
 	more chan struct{}
 }
 
@@ -211,7 +212,7 @@ func newRecorder() *recorder { return &recorder{more: make(chan struct{}, 1)} }
 func (r *recorder) record(c *conntable.Connection) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.got = append(r.got, captured{*c, time.Now()})
+	r.got = append(r.got, capturedRecord{*c, time.Now()})
 	select {
 	case r.more <- struct{}{}:
 	default:
@@ -219,7 +220,7 @@ func (r *recorder) record(c *conntable.Connection) {
 }
 
 // wait returns the first record from client in a state, or an error after 10 s.
-func (r *recorder) wait(client netip.AddrPort, state uint16) (captured, error) {
+func (r *recorder) wait(client netip.AddrPort, state uint16) (capturedRecord, error) {
 	deadline := time.After(10 * time.Second)
 	for {
 		r.mu.Lock()
@@ -233,14 +234,14 @@ func (r *recorder) wait(client netip.AddrPort, state uint16) (captured, error) {
 		select {
 		case <-r.more:
 		case <-deadline:
-			return captured{}, fmt.Errorf("no record of %v in state %d within 10 s", client, state)
+			return capturedRecord{}, fmt.Errorf("no record of %v in state %d within 10 s", client, state)
 		}
 	}
 }
 
 func addrOf(a net.Addr) netip.AddrPort { return a.(*net.TCPAddr).AddrPort() }
 
-func inTable(key conntable.Key) (Entry, bool, error) {
+func findEntry(key conntable.Key) (Entry, bool, error) {
 	var found Entry
 	ok := false
 	err := ReadConns(nil, func(e *Entry) error {
@@ -262,22 +263,24 @@ func eventually(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// A request is a line to a director process, answered by a line.
-type request struct {
-	Op   string // "inject", "delete", "find"
+// A directorRequest is a line of JSON to a director process, which replies with a
+// directorReply.
+type directorRequest struct {
+	// Op is "inject", "delete" or "find".
+	Op   string
 	Conn conntable.Connection
 }
 
-type answer struct {
+type directorReply struct {
 	Err   string
 	Found bool
 	Entry Entry
 }
 
-// director is the second director: it injects what it is told.
-func director(dir string, in io.Reader, out io.Writer) error {
+// runDirector is the body of the second director's process. It executes the requests from in.
+func runDirector(dir string, in io.Reader, out io.Writer) error {
 	if services, err := exec.Command("ipvsadm", "-Sn").Output(); err != nil || len(services) == 0 {
-		if err := serve(); err != nil {
+		if err := addLocalService(); err != nil {
 			return err
 		}
 	}
@@ -293,8 +296,8 @@ func director(dir string, in io.Reader, out io.Writer) error {
 	enc := json.NewEncoder(out)
 	sc := bufio.NewScanner(in)
 	for sc.Scan() {
-		var req request
-		var ans answer
+		var req directorRequest
+		var ans directorReply
 		err := json.Unmarshal(sc.Bytes(), &req)
 		if err == nil {
 			switch req.Op {
@@ -303,7 +306,7 @@ func director(dir string, in io.Reader, out io.Writer) error {
 			case "delete":
 				err = tap.Delete(req.Conn)
 			case "find":
-				ans.Entry, ans.Found, err = inTable(req.Conn.Key)
+				ans.Entry, ans.Found, err = findEntry(req.Conn.Key)
 			}
 		}
 		if err != nil {
@@ -317,15 +320,15 @@ func director(dir string, in io.Reader, out io.Writer) error {
 	return errors.Join(<-done, tap.Close())
 }
 
-type peer struct {
+type directorProcess struct {
 	t   *testing.T
 	cmd *exec.Cmd
 	in  io.WriteCloser
 	out *bufio.Scanner
 }
 
-// newPeer starts a director process in a new network namespace.
-func newPeer(t *testing.T) *peer {
+// startSecondDirector starts a director process in a new network namespace.
+func startSecondDirector(t *testing.T) *directorProcess {
 	t.Helper()
 	p := startDirector(t, t.TempDir(), syscall.CLONE_NEWNET)
 	t.Cleanup(func() {
@@ -337,7 +340,7 @@ func newPeer(t *testing.T) *peer {
 	return p
 }
 
-func startDirector(t *testing.T, dir string, clone uintptr) *peer {
+func startDirector(t *testing.T, dir string, clone uintptr) *directorProcess {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), envDirector+"="+dir)
@@ -354,19 +357,19 @@ func startDirector(t *testing.T, dir string, clone uintptr) *peer {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	return &peer{t, cmd, in, bufio.NewScanner(out)}
+	return &directorProcess{t, cmd, in, bufio.NewScanner(out)}
 }
 
-func (p *peer) ask(op string, c conntable.Connection) answer {
+func (p *directorProcess) call(op string, c conntable.Connection) directorReply {
 	p.t.Helper()
-	b, err := json.Marshal(request{op, c})
+	b, err := json.Marshal(directorRequest{op, c})
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	if _, err := p.in.Write(append(b, '\n')); err != nil {
 		p.t.Fatal(err)
 	}
-	var ans answer
+	var ans directorReply
 	if !p.out.Scan() {
 		p.t.Fatal("the second director ended")
 	}
@@ -377,4 +380,11 @@ func (p *peer) ask(op string, c conntable.Connection) answer {
 		p.t.Fatalf("second director: %s: %s", op, ans.Err)
 	}
 	return ans
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -1,0 +1,93 @@
+package ipvs
+
+import (
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+func TestSavedSettingsLoadOnlyIfValidHere(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "run", "tap.json")
+	now, err := newSavedSettings()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, found, err := loadSaved(path, now); found || err != nil {
+		t.Errorf("no file: %v, %v", found, err)
+	}
+	s := now
+	s.Sysctls = []sysctlValue{{"sync_threshold", "3\t50"}}
+	if err := s.store(path); err != nil {
+		t.Fatal(err)
+	}
+	if got, found, err := loadSaved(path, now); !found || err != nil || !reflect.DeepEqual(got, s) {
+		t.Errorf("%+v, %v, %v", got, found, err)
+	}
+	elsewhere := now
+	elsewhere.Netns = "net:[1]"
+	if got, found, err := loadSaved(path, elsewhere); found || err != nil || !reflect.DeepEqual(got, elsewhere) {
+		t.Errorf("of another namespace: %+v, %v, %v", got, found, err)
+	}
+	for _, broken := range []string{"{", `{"Sysctls":[{"name":""}]}`, `{"Sysctls":[{"name":"../route/flush","was":"1"}]}`} {
+		if err := os.WriteFile(path, []byte(broken), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, found, err := loadSaved(path, now); found || err == nil {
+			t.Errorf("broken file %s: %v, %v", broken, found, err)
+		}
+	}
+}
+
+// No content of the state file causes a write outside the sysctls of IPVS.
+func FuzzSaved(f *testing.F) {
+	f.Add([]byte(`{"boot":"b","netns":"net:[1]","Sysctls":[{"name":"sync_threshold","was":"3\t50"}]}`))
+	f.Add([]byte(`{"Sysctls":[{"name":"../../net/ipv4/ip_forward"},{"name":"a/b"},{"name":".."},{"name":"/"}]}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		s, err := parseSaved(b)
+		if err != nil {
+			return
+		}
+		for _, v := range s.Sysctls {
+			if file := filepath.Join(sysctlDir, v.Name); file == sysctlDir || strings.Contains(strings.TrimPrefix(file, sysctlDir+"/"), "/") {
+				t.Errorf("%q would be written to %s", v.Name, file)
+			}
+		}
+	})
+}
+
+// A present value that is no number counts as too low, so that the bound is still written.
+func TestNonNumericSysctlCountsAsBelowBound(t *testing.T) {
+	for _, tt := range []struct {
+		now  string
+		want bool
+	}{{"0", true}, {"131071", true}, {"131072", false}, {"18446744073709551615", false}, {"", true}, {"-1", true}} {
+		if got := isBelow(tt.now, "131072"); got != tt.want {
+			t.Errorf("%q below 131072: %v", tt.now, got)
+		}
+	}
+}
+
+// The state file of each release can be read. The files are as those releases wrote them,
+// except for placeholders for the boot ID and the namespace.
+func TestReleasedState(t *testing.T) {
+	now, err := newSavedSettings()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for version, threshold := range map[string]string{"0.1.0": "0 0", "0.2.0": "3\t50"} {
+		text, err := os.ReadFile(filepath.Join("testdata/released", version, "tap.json"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		path := filepath.Join(t.TempDir(), "tap.json")
+		if err := os.WriteFile(path, []byte(strings.NewReplacer("BOOT", now.Boot, "NETNS", now.Netns).Replace(string(text))), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s, found, err := loadSaved(path, now)
+		if err != nil || !found || len(s.Sysctls) != 9 || s.Sysctls[6] != (sysctlValue{"sync_threshold", threshold}) {
+			t.Errorf("%s: %+v, %v, %v", version, s, found, err)
+		}
+	}
+}
