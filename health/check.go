@@ -11,7 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// A Check says how to test a server, and how results become verdicts.
+// A Check describes how to test a server, and how results become verdicts.
 type Check struct {
 	Name string `json:"-"`
 	// Kind is the protocol's key in the configuration, such as "https".

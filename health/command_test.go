@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestSplitCommand(t *testing.T) {
+func TestSplitCommandFollowsShellQuoting(t *testing.T) {
 	for line, want := range map[string][]string{
 		` a  "b c"d '' $X;`: {"a", "b cd", "", "$X;"},
 		`a\ b "\d\"" '\'`:   {"a b", `\d"`, `\`},

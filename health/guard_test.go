@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// All servers of random services fail at random times, each on one director's word.
-func TestLoneVerdictsAreGuarded(t *testing.T) {
+// All servers of random services fail at random times, each by a lone verdict.
+func TestLoneVerdictsTakeOutAtMostHalfOfAServiceAtATime(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		s, st, lone := new(Service), &State{Verdicts: map[TargetCheckID]Verdict{}}, LoneVerdicts{}
@@ -19,7 +19,8 @@ func TestLoneVerdictsAreGuarded(t *testing.T) {
 			s.Servers = append(s.Servers, Server{Real: real, Probes: []*TargetCheck{p}})
 			st.Verdicts[p.ID], total, fails = Verdict{Status: Up}, total+real.Weight, append(fails, r.IntN(20))
 		}
-		left := map[int]int{} // the second at which each server left
+		// left has the second at which each server left.
+		left := map[int]int{}
 		for second := range 100 {
 			for i, when := range fails {
 				if id := (TargetCheckID{byte(i)}); when == second {
@@ -54,8 +55,8 @@ func TestLoneVerdictsAreGuarded(t *testing.T) {
 }
 
 // If overload has failed all servers, taking out half of them would make it worse.
-func TestFailOpenIsNotGuarded(t *testing.T) {
-	s, st := scene("dddd")
+func TestFailOpenKeepsAllServersDespiteLoneVerdicts(t *testing.T) {
+	s, st := serviceWithStatuses("dddd")
 	s.FailOpen = true
 	if got := weights(s.GuardedEntry(st, LoneVerdicts{{0}: 1, {1}: 2, {2}: 3, {3}: 4}, at(1))); got != "2 2 2 2" {
 		t.Errorf("the weights are %s", got)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestAgentWords(t *testing.T) {
+func TestAgentLinesSetTheLoad(t *testing.T) {
 	for lines, want := range map[string]Load{
 		"down#disk is up":        {Down: true},
 		"FAIL|100%":              {Down: true, Percent: 100},
@@ -28,7 +28,7 @@ func TestAgentWords(t *testing.T) {
 	}
 }
 
-func TestSteadyReportsAreReached(t *testing.T) {
+func TestDampedWeightConvergesToASteadyReport(t *testing.T) {
 	var agent, exit, summary Damper
 	second := 0
 	for _, percent := range []int{75, 20, 1, 100} {
@@ -45,7 +45,7 @@ func TestSteadyReportsAreReached(t *testing.T) {
 	}
 }
 
-func TestStepsAreSmallAndRare(t *testing.T) {
+func TestDampedWeightChangesInSmallAndRareSteps(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	var d Damper
 	old, changed, wanted := 100, -10, 1
@@ -63,7 +63,7 @@ func TestStepsAreSmallAndRare(t *testing.T) {
 	}
 }
 
-func FuzzReports(f *testing.F) {
+func FuzzLoadReports(f *testing.F) {
 	f.Add("up 75%,maxconn:3 #x")
 	f.Add("1e308% nan")
 	f.Fuzz(func(t *testing.T, line string) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPatternsOfPerl(t *testing.T) {
+func TestPatternsMatchAsInPerl(t *testing.T) {
 	for _, c := range []struct{ source, matches, differs string }{
 		{`^OK$`, "OK\n", "OK\nbut"},
 		{`^OK$`, "OK\r\n", "NOT OK"},

@@ -12,7 +12,9 @@ import (
 // A farm is a closed loop: the weights divide the demand, the load follows with the
 // lag of the open connections, and each server reports its idle time with some noise.
 type farm struct {
-	capacity []float64 // sums to 1; the configured weights are equal
+	// capacity has each server's part of the whole, and sums to 1. The configured weights are
+	// equal.
+	capacity []float64
 	demand   float64
 	lag      float64 // seconds
 	interval int     // seconds between reports
@@ -56,7 +58,8 @@ func (f *farm) run(control controller) (backtrack, busiest float64) {
 		}
 		for i, old := range weights {
 			busy[i] += (perWeight*old/f.capacity[i] - busy[i]) / f.lag
-			if second%f.interval == 0 { // all at once, which is the worst case
+			// All servers report at once, which is the worst case.
+			if second%f.interval == 0 {
 				idle := max(100*(1-busy[i])+4*f.noise.Float64()-2, 1)
 				weights[i] = control(&dampers[i], idle, at(second))
 			}
@@ -88,7 +91,8 @@ func TestWeightsFromLoadDoNotOscillate(t *testing.T) {
 	}
 	_, fixed := simulate("fixed", func(*Damper, float64, time.Time) float64 { return 100 })
 	undamped, _ := simulate("undamped", func(d *Damper, idle float64, _ time.Time) float64 {
-		if math.Abs(idle-d.weight) >= deadBand { // noise alone must not count as oscillation
+		// Noise alone must not count as oscillation.
+		if math.Abs(idle-d.weight) >= deadBand {
 			d.weight = idle
 		}
 		return max(d.weight, minPercent)

@@ -16,8 +16,8 @@ func serverAddr(i int) netip.AddrPort {
 
 func member(i int) Member { return Member{ServiceID{Mark: 1}, serverAddr(i)} }
 
-// scene returns a service with one server of weight 2 for each of the letters ?, U and d.
-func scene(statuses string) (*Service, *State) {
+// serviceWithStatuses returns a service with one server of weight 2 for each of the letters ?, U and d.
+func serviceWithStatuses(statuses string) (*Service, *State) {
 	s := &Service{Virtual: Virtual{ID: member(0).Service}}
 	st := &State{
 		Verdicts: map[TargetCheckID]Verdict{}, Loads: map[Member]Load{}, Drains: map[Selector]bool{},
@@ -41,7 +41,7 @@ func weights(e Entry) string {
 	return strings.Join(all, " ")
 }
 
-func TestEntry(t *testing.T) {
+func TestEntryWeightsFollowVerdictsOrdersAndQuorum(t *testing.T) {
 	var s *Service
 	var st *State
 	fallback := func() { s.Fallback = &Real{Addr: serverAddr(9), Weight: 1} }
@@ -53,7 +53,7 @@ func TestEntry(t *testing.T) {
 		{"plain", "Ud?", "2 - -", func() {}},
 		{"quiesce and NAT", "dd", "0 0", func() { s.Servers[0].Quiesce, s.Servers[1].Forward = true, NAT }},
 		{"adopted", "??d", "7 0 -", func() { st.Adopted = map[Member]uint32{member(0): 7, member(1): 0, member(2): 7} }},
-		{"all probes must pass", "Ud", "- -", func() { s.Servers[0].Probes = append(s.Servers[0].Probes, s.Servers[1].Probes...) }},
+		{"all checks must pass", "Ud", "- -", func() { s.Servers[0].Probes = append(s.Servers[0].Probes, s.Servers[1].Probes...) }},
 		{"unreachable agent", "d", "2", func() { s.Servers[0].Probes[0].Check.Protocol = &Agent{} }},
 		{"agent's words", "UU", "- 0", func() { st.Loads = map[Member]Load{member(0): {Down: true}, member(1): {Drain: true}} }},
 		{"drained host", "UU", "0 2", func() { st.Drains[Selector{Server: netip.MustParseAddrPort("10.0.0.0:0")}] = true }},
@@ -80,7 +80,7 @@ func TestEntry(t *testing.T) {
 		{"load", "UU", "150 200", func() { s.ByLoad, st.Loads[member(0)] = true, Load{Percent: 75} }},
 		{"no slow start after a restart", "UU", "200 20", func() { s.SlowStart, st.Adopted[member(0)] = time.Minute, 200 }},
 	} {
-		s, st = scene(tc.statuses)
+		s, st = serviceWithStatuses(tc.statuses)
 		tc.change()
 		if got := weights(s.Entry(st, at(0))); got != tc.want {
 			t.Errorf("%s: weights %s, want %s", tc.name, got, tc.want)
@@ -88,8 +88,8 @@ func TestEntry(t *testing.T) {
 	}
 }
 
-func TestSlowStart(t *testing.T) {
-	s, st := scene("U")
+func TestSlowStartRaisesTheWeightInSteps(t *testing.T) {
+	s, st := serviceWithStatuses("U")
 	s.SlowStart = 30 * time.Second
 	for second, want := range map[int]string{-5: "20", 0: "20", 4: "40", 15: "100", 29: "180", 30: "200", 1e9: "200"} {
 		if got := weights(s.Entry(st, at(second))); got != want {
@@ -104,7 +104,7 @@ func TestSlowStartBeginsWhenAServerIsLetBackIn(t *testing.T) {
 		"force down": func(st *State) { st.Forced[Selector(member(0))] = Down },
 		"agent":      func(st *State) { st.Loads[member(0)] = Load{Down: true} },
 	} {
-		s, st := scene("UU")
+		s, st := serviceWithStatuses("UU")
 		s.SlowStart = 30 * time.Second
 		keepOut(st)
 		s.UpdateReadmissions(st, at(50))
@@ -121,9 +121,9 @@ func TestSlowStartBeginsWhenAServerIsLetBackIn(t *testing.T) {
 	}
 }
 
-func randomScene(r *rand.Rand) (*Service, *State) {
+func randomService(r *rand.Rand) (*Service, *State) {
 	rarely := func() bool { return r.IntN(4) == 0 }
-	s, st := scene(strings.Repeat("?", r.IntN(6)))
+	s, st := serviceWithStatuses(strings.Repeat("?", r.IntN(6)))
 	s.FailOpen, s.ByLoad, st.Quorate[s.ID] = rarely(), rarely(), rarely()
 	s.Quorum, s.Hysteresis, s.SlowStart = r.Uint32N(5), r.Uint32N(3), time.Duration(r.IntN(2))*time.Minute
 	if rarely() {
@@ -147,7 +147,7 @@ func randomScene(r *rand.Rand) (*Service, *State) {
 
 func TestInvariantsOfRandomTables(t *testing.T) {
 	for seed := range uint64(20_000) {
-		s, st := randomScene(rand.New(rand.NewPCG(seed, 0)))
+		s, st := randomService(rand.New(rand.NewPCG(seed, 0)))
 		e := s.Entry(st, at(0))
 		never := func(broken bool, what string) {
 			if broken {

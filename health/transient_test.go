@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// A swing counts how often a weight turns around by more than the dead band.
-type swing struct {
+// A turnCounter counts how often a weight turns around by more than the dead band.
+type turnCounter struct {
 	extreme, direction float64
 	turns              int
 }
 
-func (s *swing) add(weight float64) {
+func (s *turnCounter) add(weight float64) {
 	switch moved := weight - s.extreme; {
 	case s.extreme == 0, moved*s.direction > 0:
 		s.extreme = weight
@@ -25,16 +25,16 @@ func (s *swing) add(weight float64) {
 	}
 }
 
-// ringing counts the farms in which a weight turns twice after the demand doubled. One turn
+// countRingingFarms counts the farms in which a weight turns twice after the demand doubled. One turn
 // is an overshoot, and two are a cycle. slower stretches the connections' durations.
-func ringing(farms uint64, slower float64, control controller) (n int) {
+func countRingingFarms(farms uint64, slower float64, control controller) (n int) {
 	for seed := range farms {
-		f, swings, most := newFarm(seed), map[*Damper]*swing{}, 0
+		f, swings, most := newFarm(seed), map[*Damper]*turnCounter{}, 0
 		f.lag *= slower
 		f.run(func(d *Damper, idle float64, now time.Time) float64 {
 			weight := control(d, idle, now)
 			if now.Before(at(600)) {
-				swings[d] = new(swing)
+				swings[d] = new(turnCounter)
 			}
 			swings[d].add(weight)
 			most = max(most, swings[d].turns)
@@ -47,10 +47,10 @@ func ringing(farms uint64, slower float64, control controller) (n int) {
 	return n
 }
 
-// TestWeightsFromLoadDoNotOscillate judges the steady state, and this test the way there.
-func TestWeightsFromLoadDoNotRing(t *testing.T) {
+// TestWeightsFromLoadDoNotOscillate tests the steady state, and this test the way there.
+func TestWeightsFromLoadSettleWithoutCyclesAfterAStep(t *testing.T) {
 	const farms = 100
-	if ringing(10, 1, func(_ *Damper, idle float64, _ time.Time) float64 { return max(idle, minPercent) }) == 0 {
+	if countRingingFarms(10, 1, func(_ *Damper, idle float64, _ time.Time) float64 { return max(idle, minPercent) }) == 0 {
 		t.Fatal("the test does not notice undamped weights")
 	}
 	damped := func(d *Damper, idle float64, now time.Time) float64 {
@@ -64,9 +64,9 @@ func TestWeightsFromLoadDoNotRing(t *testing.T) {
 		return damped(d, idle, now)
 	}
 	for name, n := range map[string]int{
-		"short connections":               ringing(farms, 1, damped),
-		"connections of up to 10 minutes": ringing(farms, 10, damped),
-		"changing directors":              ringing(farms, 1, handedOver),
+		"short connections":               countRingingFarms(farms, 1, damped),
+		"connections of up to 10 minutes": countRingingFarms(farms, 10, damped),
+		"changing directors":              countRingingFarms(farms, 1, handedOver),
 	} {
 		if n > 0 {
 			t.Errorf("with %s, %d of %d farms ring", name, n, farms)

@@ -7,12 +7,13 @@ import (
 
 func at(second int) time.Time { return time.Unix(1e9+int64(second), 0) }
 
-func TestVerdicts(t *testing.T) {
+func TestTrackerAppliesFallRiseAndDamping(t *testing.T) {
 	for _, tc := range []struct {
-		name          string
-		fall, rise    int
-		damping       time.Duration
-		results, want string // one a second
+		name       string
+		fall, rise int
+		damping    time.Duration
+		// results and want have one letter for each second.
+		results, want string
 	}{
 		{"first pass", 3, 2, 0, "--+", "??U"},
 		{"dead from the start", 3, 2, 0, "---++", "??ddU"},

@@ -61,7 +61,7 @@ test-checks: ## every health check against a real server, as root; installs Exim
 test-sharing: ## checkd's cluster: 400 simulations, 37,000 checks, the time to all tables, mon's alert scripts (as root)
 	@test/install.sh mon
 	@test -e /usr/lib/sendmail || test/install.sh exim4-daemon-light
-	$(GO) test -v -run 'TestSimulation|TestLargeCluster' ./internal/checkd/cluster/core -seeds 400
+	$(GO) test -v -run 'TestSimulation|TestLargeClusterNeedsLittleTrafficAndMemory' ./internal/checkd/cluster/core -seeds 400
 	$(GO) test -bench . -benchtime 50x ./internal/checkd/cluster ./internal/checkd/alert
 
 .PHONY: test-console

@@ -20,12 +20,12 @@ import (
 	"saru/test/testnet"
 )
 
-// serving returns a director whose service 1 has three healthy servers.
-func serving(t *testing.T) *director {
+// startWithThreeServers returns a director whose service 1 has three healthy servers.
+func startWithThreeServers(t *testing.T) *director {
 	d := newDirector(t)
-	d.configure(web(1, "127.0.0.1-3"))
+	d.configure(webService(1, "127.0.0.1-3"))
 	d.must(d.start())
-	d.reaches("1: 1=1 2=1 3=1")
+	d.awaitTable("1: 1=1 2=1 3=1")
 	return d
 }
 
@@ -42,20 +42,20 @@ func (d *director) changeDest(op ipvs.Op, mark uint32, dest ipvs.Dest) {
 	d.must(refused[0])
 }
 
-func TestServerFailsAndReturns(t *testing.T) {
-	d := serving(t)
+func TestFailedServerLosesItsWeightUntilItRecovers(t *testing.T) {
+	d := startWithThreeServers(t)
 	d.broken[2].Store(true)
-	d.reaches("1: 1=1 2=0 3=1")
+	d.awaitTable("1: 1=1 2=0 3=1")
 	t.Log(d.run("status", 0, "2 up, 1 down", "503"), d.run("explain web_2", 0, "check web", "down since", " ms "))
 	d.run("events", 0, "127.0.0.2:"+d.port+" is down by check web", "503")
 	d.run("events --json", 0, `"is":"down"`)
 	d.run("check --probe", 1, "good: 1 services", "503", "1 of 3 checks did not pass")
 	d.broken[2].Store(false)
-	d.reaches("1: 1=1 2=1 3=1")
+	d.awaitTable("1: 1=1 2=1 3=1")
 }
 
 func TestMetricsAreDocumented(t *testing.T) {
-	d := serving(t)
+	d := startWithThreeServers(t)
 	answer, err := http.Get("http://127.0.0.9:" + d.port + "/metrics")
 	d.must(err)
 	defer answer.Body.Close()
@@ -73,84 +73,85 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 }
 
-func TestStartAdoptsAndStopLeaves(t *testing.T) {
+func TestStartAdoptsTheKernelTableAndStopLeavesIt(t *testing.T) {
 	d := newDirector(t)
 	for _, mark := range []uint32{1, 9} {
 		d.ipvsadm(ipvs.AddService, mark, 0, ipvs.Dest{})
 		d.ipvsadm(ipvs.AddDest, mark, 1, ipvs.Dest{Weight: 7})
 	}
-	unchecked := web(1, "127.0.0.1-2 check=hangs")
-	d.configure(unchecked + web(2, "127.0.0.3 check=none"))
+	unchecked := webService(1, "127.0.0.1-2 check=hangs")
+	d.configure(unchecked + webService(2, "127.0.0.3 check=none"))
 	d.must(d.start())
 	if err := d.start(); config.ExitStatus(err) != 2 {
 		t.Errorf("a second daemon: %v", err)
 	}
 	d.stop()
-	d.has("1: 1=7 2=0; 2: 3=1; 9: 1=7")
+	d.expectTable("1: 1=7 2=0; 2: 3=1; 9: 1=7")
 
-	d.configure(unchecked) // the next run knows that 2 was its own, and 9 was not
+	// The next run knows that service 2 was its own, and that service 9 was not.
+	d.configure(unchecked)
 	d.must(d.start())
-	d.has("1: 1=7 2=0; 9: 1=7")
+	d.expectTable("1: 1=7 2=0; 9: 1=7")
 	d.run("status", 0, "1 changes", "1 services of other programs")
 	d.stop()
 
 	d.write("c.state.json", `{"services": [{"Mark": 9}, 5]}`)
 	d.must(d.start())
 	d.run("events", 0, "ignoring the state file")
-	d.has("1: 1=7 2=0; 9: 1=7")
+	d.expectTable("1: 1=7 2=0; 9: 1=7")
 }
 
-func TestForeignChangesAreUndone(t *testing.T) {
-	d := serving(t)
+func TestChangesByOtherProgramsAreUndone(t *testing.T) {
+	d := startWithThreeServers(t)
 	for op, server := range map[ipvs.Op]byte{ipvs.DeleteService: 0, ipvs.DeleteDest: 1, ipvs.SetDest: 2, ipvs.AddDest: 4} {
 		d.ipvsadm(op, 1, server, ipvs.Dest{Weight: 5})
-		d.reaches("1: 1=1 2=1 3=1")
+		d.awaitTable("1: 1=1 2=1 3=1")
 	}
 	d.run("status", 0, "4 repairs")
 }
 
 func TestAuditReachesTheEndOfALargeTable(t *testing.T) {
 	d := newDirector(t)
-	d.configure(web(1, "127.1.0.0-127.1.15.255 check=none") + web(2, "127.0.0.1 check=none"))
+	d.configure(webService(1, "127.1.0.0-127.1.15.255 check=none") + webService(2, "127.0.0.1 check=none"))
 	d.must(d.start())
 	d.ipvsadm(ipvs.DeleteDest, 2, 1, ipvs.Dest{})
 	testnet.Await(t, "the repair", func() bool { return strings.Contains(d.run("events", 0), "restored fwm 2") })
 }
 
 func TestRefusedReloadChangesNothing(t *testing.T) {
-	d := serving(t)
+	d := startWithThreeServers(t)
 	for bad, cause := range map[string]string{
-		web(1, "nowhere"):            `c.toml:15: cannot resolve "nowhere"`,
-		web(1, "127.0.0.1 weight=x"): "c.toml:15: weight=x",
-		web(2, "127.0.0.1"):          "c.toml:12: service FWM 2 is already defined",
-		"[[serv":                     "c.toml:11",
+		webService(1, "nowhere"):            `c.toml:15: cannot resolve "nowhere"`,
+		webService(1, "127.0.0.1 weight=x"): "c.toml:15: weight=x",
+		webService(2, "127.0.0.1"):          "c.toml:12: service FWM 2 is already defined",
+		"[[serv":                            "c.toml:11",
 	} {
-		d.configure(web(2, "127.0.0.1") + bad)
+		d.configure(webService(2, "127.0.0.1") + bad)
 		d.run("reload", 2, cause)
 		d.run("status", 0, "reload refused", cause)
-		d.has("1: 1=1 2=1 3=1")
+		d.expectTable("1: 1=1 2=1 3=1")
 	}
 	d.broken[3].Store(true)
-	d.reaches("1: 1=1 2=1 3=0")
+	d.awaitTable("1: 1=1 2=1 3=0")
 
 	// Verdicts outlive a reload. A service that the kernel refuses holds up no other.
-	d.configure(web(4, "127.0.0.1") + "scheduler = 'missing'\n" + web(2, "127.0.0.2-3 weight=2", "web_2") + "[[service]]\nmark = 3")
+	d.configure(webService(4, "127.0.0.1") + "scheduler = 'missing'\n" + webService(2, "127.0.0.2-3 weight=2", "web_2") + "[[service]]\nmark = 3")
 	d.run("reload", 0, "listed twice", "no real servers")
-	d.has("2: 2=2 3=0; 3:")
+	d.expectTable("2: 2=2 3=0; 3:")
 	if p := d.status().Problems; len(p) != 1 || !strings.HasPrefix(p[0], "fwm 4: ") {
 		t.Errorf("problems: %q", p)
 	}
 }
 
-func TestNameServerDelaysNoVerdict(t *testing.T) {
-	d := serving(t)
-	d.configure(web(1, "slow"))
+func TestSlowNameServerDelaysNoVerdict(t *testing.T) {
+	d := startWithThreeServers(t)
+	d.configure(webService(1, "slow"))
 	timeout := &net.DNSError{Err: "timeout", IsTimeout: true}
 	var wg sync.WaitGroup
 	wg.Go(func() { d.run("reload", 2, "timeout") })
 	<-d.lookups
 	d.broken[1].Store(true)
-	d.reaches("1: 1=0 2=1 3=1")
+	d.awaitTable("1: 1=0 2=1 3=1")
 	d.lookups <- timeout
 	wg.Wait()
 
@@ -168,27 +169,27 @@ func TestLdirectordFileIsRereadWhenItChanges(t *testing.T) {
 	edit("127.0.0.1 gate")
 	d.configure("ldirectord = 'l.cf'")
 	d.must(d.start())
-	d.has("1: 1=1")
+	d.expectTable("1: 1=1")
 	edit("web_2 gaet")
 	testnet.Await(t, "the error", func() bool { return strings.Contains(fmt.Sprint(d.status().Problems), "l.cf:2: ") })
-	d.has("1: 1=1")
+	d.expectTable("1: 1=1")
 	edit("web_2 gate 3")
-	d.reaches("1: 2=3")
+	d.awaitTable("1: 2=3")
 	if c := d.status().Counters; c.Reloads != 1 || c.RefusedReloads != 1 {
 		t.Errorf("%+v", c)
 	}
 }
 
-func TestOrders(t *testing.T) {
+func TestDrainForceAndEnableChangeTheTable(t *testing.T) {
 	d := newDirector(t)
-	d.configure(web(1, "127.0.0.1-2") + web(2, "127.0.0.1-2"))
+	d.configure(webService(1, "127.0.0.1-2") + webService(2, "127.0.0.1-2"))
 	d.must(d.start())
 	const all = "1: 1=1 2=1; 2: 1=1 2=1"
-	d.reaches(all)
+	d.awaitTable(all)
 	for _, c := range []struct {
-		line        string
-		status      int
-		says, table string
+		line          string
+		status        int
+		output, table string
 	}{
 		{"drain", 2, "name one", all},
 		{"drain ~ --service 1", 2, "name one", all},
@@ -203,8 +204,8 @@ func TestOrders(t *testing.T) {
 		{"enable 127.0.0.1 --json", 0, `"state": "up"`, "1: 1=1 2=1; 2: 1=1 2=0"},
 		{"drain web_2 --wait 1m", 0, "0 connections", "1: 1=1 2=0; 2: 1=1 2=0"},
 	} {
-		d.run(c.line, c.status, c.says)
-		d.has(c.table)
+		d.run(c.line, c.status, c.output)
+		d.expectTable(c.table)
 	}
 	d.ipvsadm(ipvs.SetDest, 1, 2, ipvs.Dest{Active: 3})
 	d.run("drain web_2 --wait 1ms", 1, "3 connections")
@@ -214,15 +215,15 @@ func TestOrders(t *testing.T) {
 	d.run("status", 0, "2 drained")
 }
 
-func TestMaintenanceDirectory(t *testing.T) {
-	d := serving(t)
+func TestFileInMaintenanceDirDrainsItsServer(t *testing.T) {
+	d := startWithThreeServers(t)
 	for _, name := range []string{"127.0.0.1", "web_2", "README"} {
 		d.write("maintenance/"+name, "")
 	}
-	d.reaches("1: 1=0 2=0 3=1")
+	d.awaitTable("1: 1=0 2=0 3=1")
 	d.stop()
 	d.must(os.Remove(d.path("maintenance/127.0.0.1")))
 	d.must(d.start())
-	d.reaches("1: 1=1 2=0 3=1")
+	d.awaitTable("1: 1=1 2=0 3=1")
 	d.run("explain web_2", 0, "maintenance_dir")
 }

@@ -35,13 +35,15 @@ type director struct {
 	kernel    writertest.Kernel
 	broken    [4]atomic.Bool
 	noDNS     atomic.Bool
-	lookups   chan error // a lookup of "slow" sends nil, and then receives its error
-	stop      func()
+	// lookups steers a lookup of the name "slow", which sends nil and then receives its error.
+	lookups chan error
+	stop    func()
 }
 
 func newDirector(t *testing.T) *director {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "checkd") // short enough for a socket
+	// The path of t.TempDir could be too long for a socket.
+	dir, err := os.MkdirTemp("", "checkd")
 	d := &director{T: t, dir: dir, port: "0", lookups: make(chan error)}
 	d.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
@@ -106,8 +108,8 @@ check.hangs = { program = { run = '/bin/sleep 600', convention = 'keepalived' },
 `+rest)
 }
 
-// web returns a service with the check "web".
-func web(mark int, servers ...string) string {
+// webService returns a service with the check "web".
+func webService(mark int, servers ...string) string {
 	return fmt.Sprintf("[[service]]\nmark = %d\nname = 'site %[1]d'\ncheck = 'web'\nservers = ['%s']\n", mark, strings.Join(servers, "', '"))
 }
 
@@ -145,9 +147,9 @@ func (d *director) run(line string, status int, parts ...string) string {
 	root.SetOut(&out)
 	root.SetErr(&out)
 	err := root.ExecuteContext(d.Context())
-	said := fmt.Sprint(&out, err)
-	if config.ExitStatus(err) != status || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(said, p) }) {
-		d.Errorf("%s: want status %d and %q, got %d:\n%s", line, status, parts, config.ExitStatus(err), said)
+	output := fmt.Sprint(&out, err)
+	if config.ExitStatus(err) != status || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(output, p) }) {
+		d.Errorf("%s: want status %d and %q, got %d:\n%s", line, status, parts, config.ExitStatus(err), output)
 	}
 	return out.String()
 }
@@ -176,14 +178,14 @@ func (d *director) table() string {
 	return strings.Join(services, "; ")
 }
 
-func (d *director) has(table string) {
+func (d *director) expectTable(table string) {
 	d.Helper()
 	if got := d.table(); got != table {
 		d.Fatalf("the table is %q, want %q", got, table)
 	}
 }
 
-func (d *director) reaches(table string) {
+func (d *director) awaitTable(table string) {
 	d.Helper()
 	testnet.Await(d.T, "the table is "+table, func() bool { return d.table() == table })
 }

@@ -25,10 +25,10 @@ func TestDNSAnswersWithoutARealServerKeepTheServers(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d, u := newFollower(t), newUnbound(t, "127.0.0.53", web4(1))
-	d.follow("'127.0.0.53'", "[[service]]\nlisten = '10.9.0.3:80'\ncheck = 'web'\nservers = '"+allOfWeb+"'")
+	d, u := newDNSDirector(t), newUnbound(t, "127.0.0.53", webRecords(1))
+	d.configureWithDNS("'127.0.0.53'", "[[service]]\nlisten = '10.9.0.3:80'\ncheck = 'web'\nservers = '"+allOfWeb+"'")
 	d.must(d.start())
-	d.reaches("0: 1=1")
+	d.awaitTable("0: 1=1")
 	for _, addr := range []string{"10.9.0.3", "127.0.0.2", "169.254.7.7", "255.255.255.255"} {
 		before := d.status().Counters.Changes
 		u.serve(records("web A " + addr))
@@ -36,71 +36,71 @@ func TestDNSAnswersWithoutARealServerKeepTheServers(t *testing.T) {
 			st := d.status()
 			return st.Counters.Changes != before || strings.Contains(fmt.Sprint(st.Problems), addr+" gets no clients")
 		})
-		d.has("0: 1=1")
+		d.expectTable("0: 1=1")
 		d.run("status", 0, "keeps its last servers")
 	}
-	u.serve(web4(2, 3))
-	d.reaches("0: 2=1")
-	d.complains("10.9.0.3 gets no clients")
+	u.serve(webRecords(2, 3))
+	d.awaitTable("0: 2=1")
+	d.awaitProblem("10.9.0.3 gets no clients")
 	d.run("table "+d.path("c.toml"), 0, "virtual service")
 }
 
-func TestDNSNameAtItsMaxIsReplacedWithoutAGap(t *testing.T) {
+func TestDNSServersAtTheLimitAreReplacedWithoutAGap(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d, u := newFollower(t), newUnbound(t, "127.0.0.53", web4(2, 3))
+	d, u := newDNSDirector(t), newUnbound(t, "127.0.0.53", webRecords(2, 3))
 	d.write("c.toml", `control = { socket = 'DIR/c.sock', metrics = '' }
 dns = { servers = '127.0.0.53', interval = '100ms', hold = '1h' }
 check.web = { http = {}, port = PORT, interval = '100ms', timeout = '1m' }
-`+web(1, allOfWeb+" max=1"))
+`+webService(1, allOfWeb+" max=1"))
 	d.must(d.start())
-	d.reaches("1: 2=1")
-	d.complains("raise max=")
+	d.awaitTable("1: 2=1")
+	d.awaitProblem("raise max=")
 
 	d.broken[1].Store(true) // The new server is not ready yet.
-	u.serve(web4(1))
-	d.complainsOfServer(1)
-	d.has("1: 1=0 2=1")
+	u.serve(webRecords(1))
+	d.awaitServerDown(1)
+	d.expectTable("1: 1=0 2=1")
 
-	u.serve(web4(3)) // Held servers have a limit too.
+	u.serve(webRecords(3)) // Held servers have a limit too.
 	testnet.Await(t, "the third address", func() bool { return strings.Contains(d.run("events", 0), "now has 10.9.0.3") })
-	d.has("1: 1=0 2=1")
-	d.complains("raise max=")
+	d.expectTable("1: 1=0 2=1")
+	d.awaitProblem("raise max=")
 }
 
 func TestDNSDrainOfANameCoversSharedAddresses(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d := newFollower(t)
-	newUnbound(t, "127.0.0.53", web4(1, 2, 3), records("first A 10.9.0.2"))
-	d.follow("'127.0.0.53'", web(1, "10.9.0.1", "first.example.test resolve=all weight=2", allOfWeb+" weight=3"))
+	d := newDNSDirector(t)
+	newUnbound(t, "127.0.0.53", webRecords(1, 2, 3), records("first A 10.9.0.2"))
+	d.configureWithDNS("'127.0.0.53'", webService(1, "10.9.0.1", "first.example.test resolve=all weight=2", allOfWeb+" weight=3"))
 	d.must(d.start())
-	d.reaches("1: 1=1 2=2 3=3")
+	d.awaitTable("1: 1=1 2=2 3=3")
 	d.run("drain web.example.test", 0)
-	d.has("1: 1=0 2=0 3=0")
+	d.expectTable("1: 1=0 2=0 3=0")
 	d.run("status", 0, "web.example.test (A): 3 servers")
 }
 
-func TestDNSServersFromTheKernelOutlastOtherChanges(t *testing.T) {
+func TestDNSUnresolvedServiceKeepsKernelServersWhileOthersChange(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d, u := newFollower(t), newUnbound(t, "127.0.0.53", web4(1), records("other A 10.9.0.1", "other A 10.9.0.2"))
-	d.follow("'127.0.0.53'", web(1, allOfWeb)+web(2, "other.example.test resolve=all"))
+	d, u := newDNSDirector(t), newUnbound(t, "127.0.0.53", webRecords(1), records("other A 10.9.0.1", "other A 10.9.0.2"))
+	d.configureWithDNS("'127.0.0.53'", webService(1, allOfWeb)+webService(2, "other.example.test resolve=all"))
 	d.must(d.start())
-	d.reaches("1: 1=1; 2: 1=1 2=1")
+	d.awaitTable("1: 1=1; 2: 1=1 2=1")
 	d.stop()
 	d.must(os.Remove(d.path("c.state.json")))
-	u.serve(web4(1))
+	u.serve(webRecords(1))
 	d.must(d.start())
 	d.run("drain 10.9.0.2", 0)
-	u.serve(web4(1, 3))
+	u.serve(webRecords(1, 3))
 	testnet.Await(t, "the new server", func() bool { return d.stateOf("10.9.0.3") == api.Up })
 	d.run("enable 10.9.0.2", 0)
 	testnet.Await(t, "the checks", func() bool { return d.status().Totals.Unchecked == 0 })
-	d.has("1: 1=1 3=1; 2: 1=1 2=1")
+	d.expectTable("1: 1=1 3=1; 2: 1=1 2=1")
 }
 
 func TestDNSAlertsWhenAServiceIsWithdrawn(t *testing.T) {
@@ -108,23 +108,23 @@ func TestDNSAlertsWhenAServiceIsWithdrawn(t *testing.T) {
 		return
 	}
 	present := records("a A 10.9.0.1", "_web._tcp SRV 0 1 80 a.example.test.")
-	d, u := newFollower(t), newUnbound(t, "127.0.0.53", present)
+	d, u := newDNSDirector(t), newUnbound(t, "127.0.0.53", present)
 	d.script("alert", "printf x >>DIR/alerts")
-	d.follow("'127.0.0.53'", web(1, "_web._tcp.example.test resolve=srv")+"[[alert]]\nrun = 'DIR/alert'\non = ['service_down', 'service_up']\n")
+	d.configureWithDNS("'127.0.0.53'", webService(1, "_web._tcp.example.test resolve=srv")+"[[alert]]\nrun = 'DIR/alert'\non = ['service_down', 'service_up']\n")
 	d.must(d.start())
-	d.reaches("1: 1=1")
+	d.awaitTable("1: 1=1")
 	for i, data := range []string{records("_web._tcp SRV 0 0 0 ."), present} {
 		u.serve(data)
 		testnet.Await(t, "the alert", func() bool { sent, _ := os.ReadFile(d.path("alerts")); return len(sent) == i+1 })
 	}
 }
 
-func TestDNSChangesLeaveSlowStartsAloneOverIPv6(t *testing.T) {
+func TestDNSChangeDoesNotDisturbSlowStartOverIPv6(t *testing.T) {
 	if !inOwnNetwork(t) {
 		return
 	}
-	d, u := newFollower(t), newUnbound(t, "127.0.0.53", records("web AAAA 2001:db8::1"))
-	d.follow("'127.0.0.53'", `check.passes = { program = { run = '/bin/true', convention = 'keepalived' }, interval = '100ms', timeout = '1m' }
+	d, u := newDNSDirector(t), newUnbound(t, "127.0.0.53", records("web AAAA 2001:db8::1"))
+	d.configureWithDNS("'127.0.0.53'", `check.passes = { program = { run = '/bin/true', convention = 'keepalived' }, interval = '100ms', timeout = '1m' }
 [[service]]
 listen = '[2001:db8::100]:80'
 check = 'passes'

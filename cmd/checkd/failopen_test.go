@@ -7,12 +7,12 @@ import (
 )
 
 func TestForcedDownServerDoesNotFailOpen(t *testing.T) {
-	d := serving(t)
+	d := startWithThreeServers(t)
 	d.run("force down 127.0.0.1", 0)
 	d.broken[2].Store(true)
 	d.broken[3].Store(true)
 	testnet.Await(t, "the verdicts", func() bool { return d.status().Totals.Down == 3 })
-	d.reaches("1: 1=0 2=1 3=1")
+	d.awaitTable("1: 1=0 2=1 3=1")
 	d.run("force down --service 1", 0)
-	d.has("1: 1=0 2=0 3=0")
+	d.expectTable("1: 1=0 2=0 3=0")
 }

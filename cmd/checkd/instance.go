@@ -22,7 +22,7 @@ import (
 
 const (
 	defaultLdirectordConfig = "ldirectord.cf"
-	startStopTimeout        = time.Minute // to start, and to stop
+	startStopTimeout        = time.Minute
 	startStopPollInterval   = 50 * time.Millisecond
 )
 

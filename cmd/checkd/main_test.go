@@ -14,11 +14,11 @@ import (
 	"saru/test/fixture/clitest"
 )
 
-func TestManual(t *testing.T) {
+func TestManualPageMatchesTheCommands(t *testing.T) {
 	clitest.CheckManual(t, "../../packaging/man/checkd.8", rootCommand(new(checkd.Options)))
 }
 
-func TestCommands(t *testing.T) {
+func TestFileCommandsGiveExpectedOutputAndExitStatus(t *testing.T) {
 	t.Chdir(t.TempDir())
 	write := func(name, text string) {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
@@ -27,7 +27,8 @@ func TestCommands(t *testing.T) {
 	}
 	run := func(line string) (status int, stdout, stderr string) {
 		var out, errs strings.Builder
-		root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}}) // no file here has a name to resolve
+		// No file here has a name to resolve, so there is no resolver.
+		root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}})
 		root.SetArgs(strings.Fields(line))
 		root.SetOut(&out)
 		root.SetErr(&errs)
@@ -67,7 +68,7 @@ func TestCommands(t *testing.T) {
 }
 
 // The example is valid as it is, and with all its keys in force.
-func TestExample(t *testing.T) {
+func TestPackagedExampleConfigurationLoads(t *testing.T) {
 	text, err := os.ReadFile("../../packaging/checkd.toml")
 	if err != nil {
 		t.Fatal(err)

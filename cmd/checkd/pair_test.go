@@ -41,16 +41,17 @@ check.web = { http = {}, port = PORT, interval = '100ms', timeout = '1m', source
 }
 
 func TestDrainWaitsForTheConnectionsOfAllDirectors(t *testing.T) {
-	a, b, _ := startPair(t, "127.0.71", web(1, "127.0.0.1-2"))
+	a, b, _ := startPair(t, "127.0.71", webService(1, "127.0.0.1-2"))
 	a.run("drain 127.0.0.2", 0)
-	b.reaches("1: 1=1 2=0")
+	b.awaitTable("1: 1=1 2=0")
 	b.ipvsadm(ipvs.SetDest, 1, 2, ipvs.Dest{Active: 3})
 	a.run("drain 127.0.0.2 --wait 1ms", 1, "3 connections are still open on b")
 	a.run("drain 127.0.0.1 --wait 1m", 0, "on b: 0 connections")
 	b.stop()
-	a.complains("does not answer")
+	a.awaitProblem("does not answer")
 	const silent = "127.0.71.2 cannot report (its checkd does not answer)"
-	a.run("drain 127.0.0.1 --wait 1m", 0, "warning: ", silent) // a director may be down for repair
+	// A director may be down for maintenance, so this only warns.
+	a.run("drain 127.0.0.1 --wait 1m", 0, "warning: ", silent)
 	a.run("drain 127.0.0.1 --wait 1ms --strict", 1, silent)
 	a.run("drain 127.0.0.1 --strict", 2, "needs --wait")
 }
@@ -72,36 +73,37 @@ func TestDrainWaitsForADirectorThatFallsSilentWithConnections(t *testing.T) {
 	}
 }
 
-func TestFollowerRepeatsItsReload(t *testing.T) {
+func TestPeerRetriesAReloadThatFailed(t *testing.T) {
 	need.Long(t)
-	a, b, configure := startPair(t, "127.0.72", web(1, "127.0.0.1"))
-	configure(web(1, "127.0.0.1", "web_2"))
+	a, b, configure := startPair(t, "127.0.72", webService(1, "127.0.0.1"))
+	configure(webService(1, "127.0.0.1", "web_2"))
 	b.noDNS.Store(true)
 	a.run("reload", 0)
-	b.complains("reload refused")
+	b.awaitProblem("reload refused")
 	b.noDNS.Store(false)
-	b.reaches("1: 1=1 2=1")
+	b.awaitTable("1: 1=1 2=1")
 	testnet.Await(t, "no problem", func() bool { return b.status().Problems == nil })
 }
 
-// Nobody asked b to reload, so the complaint must end by itself, also when the peers agree again.
-func TestRepairEndsTheComplaintOfAReread(t *testing.T) {
+// Nobody asked b to reload, so its problem must end by itself, also when the peers agree
+// again.
+func TestErrorOfAPeerTriggeredReloadEndsWhenTheFileIsFixed(t *testing.T) {
 	need.Long(t)
-	a, b, configure := startPair(t, "127.0.73", web(1, "127.0.0.1"))
-	configure(web(1, "127.0.0.1-2"))
+	a, b, configure := startPair(t, "127.0.73", webService(1, "127.0.0.1"))
+	configure(webService(1, "127.0.0.1-2"))
 	good, err := os.ReadFile(b.path("c.toml"))
 	b.must(err)
 	b.write("c.toml", strings.Replace(string(good), "127.0.0.1-2", "misspelt", 1))
 	a.run("reload", 0)
-	b.complains("reload refused")
-	configure(web(1, "127.0.0.1"))
+	b.awaitProblem("reload refused")
+	configure(webService(1, "127.0.0.1"))
 	a.run("reload", 0)
 	testnet.Await(t, "no problem", func() bool { return b.status().Problems == nil })
 }
 
-func TestReloadDoesNotWaitForTheNameServerOfAReread(t *testing.T) {
-	a, b, configure := startPair(t, "127.0.74", web(1, "127.0.0.1"))
-	configure(web(1, "127.0.0.1-2"))
+func TestOperatorsReloadInterruptsASlowPeerTriggeredReload(t *testing.T) {
+	a, b, configure := startPair(t, "127.0.74", webService(1, "127.0.0.1"))
+	configure(webService(1, "127.0.0.1-2"))
 	good, err := os.ReadFile(b.path("c.toml"))
 	b.must(err)
 	b.write("c.toml", strings.Replace(string(good), "127.0.0.1-2", "slow", 1))

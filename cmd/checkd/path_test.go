@@ -52,8 +52,8 @@ func (s *pathSite) shell(script string) {
 	s.must(testnet.Within(s.server, exec.Command("sh", "-ec", script).Run))
 }
 
-// says waits for a text in the status, and returns the status.
-func (s *pathSite) says(text string) (status string) {
+// awaitStatus waits for a text in the status, and returns the status.
+func (s *pathSite) awaitStatus(text string) (status string) {
 	testnet.Await(s.T, "status says "+text, func() bool {
 		status = s.run("status", 0)
 		return strings.Contains(status, text)
@@ -63,7 +63,7 @@ func (s *pathSite) says(text string) (status string) {
 
 var printedCommands = regexp.MustCompile(`(?m)^ +# on 10\.97\.0\.2\n(?: +(?:ip|sysctl) .*\n)+`)
 
-func TestStatusNamesEachMistakeOfAServer(t *testing.T) {
+func TestStatusNamesEachSetupMistakeThatThePathCheckFinds(t *testing.T) {
 	s := newPathSite(t)
 	if s == nil {
 		return
@@ -77,24 +77,24 @@ servers = '10.97.0.2'
 	own := s.listen("10.97.0.2:80")
 	s.configure(service + "check = ['own', 'path']")
 	s.must(s.start())
-	commands := printedCommands.FindString(s.says("10.97.0.2 fails the path check: lacks the virtual address"))
+	commands := printedCommands.FindString(s.awaitStatus("10.97.0.2 fails the path check: lacks the virtual address"))
 	s.run("explain 10.97.0.2", 0, commands)
 	s.run("status --json", 0, `"remedy"`, "ip address replace 10.97.0.100/32 dev lo")
 	s.run("check --probe", 1, "path of 10.97.0.2 for tcp 10.97.0.100:80", "ip address replace", "1 of 2 checks did not pass")
 
 	// The verdict stays down, and the cause follows the repairs.
 	s.shell(commands)
-	s.says("# make the program listen on 10.97.0.100:80")
+	s.awaitStatus("# make the program listen on 10.97.0.100:80")
 	s.shell("sysctl -w net.ipv4.conf.all.arp_ignore=0")
-	s.shell(printedCommands.FindString(s.says("fails the path check: answers ARP")))
+	s.shell(printedCommands.FindString(s.awaitStatus("fails the path check: answers ARP")))
 	virtual := s.listen("10.97.0.100:80")
-	if status := s.says("1 up, 0 down"); strings.Contains(status, "path check") {
+	if status := s.awaitStatus("1 up, 0 down"); strings.Contains(status, "path check") {
 		t.Errorf("a problem remains:\n%s", status)
 	}
 
 	// A program that is simply down is no mistake in the setup.
 	own.Close()
-	s.says("connection refused")
+	s.awaitStatus("connection refused")
 	virtual.Close()
 	testnet.Await(t, "the path check fails", func() bool { return strings.Count(s.run("explain 10.97.0.2", 0), "down since") == 2 })
 	if status := s.run("status", 0); strings.Contains(status, "path check") || strings.Contains(status, "# on") {
@@ -102,7 +102,7 @@ servers = '10.97.0.2'
 	}
 }
 
-func TestProbeWarnsOfServersWithoutAPathCheck(t *testing.T) {
+func TestRunChecksOnceWarnsOfServersWithoutAPathCheck(t *testing.T) {
 	s := newPathSite(t)
 	if s == nil {
 		return
@@ -111,15 +111,15 @@ func TestProbeWarnsOfServersWithoutAPathCheck(t *testing.T) {
 	s.configure("check.own.connect = {}\n[[service]]\nlisten = '10.97.0.100:80'\nservers = '10.97.0.2'\ncheck = 'own'")
 	conf, err := s.options().Loader.Load(t.Context(), s.path("c.toml"))
 	s.must(err)
-	probe := func(want string) string {
+	runOnce := func(want string) string {
 		var out strings.Builder
 		if err := checkd.RunChecksOnce(t.Context(), &out, conf.Settings); err != nil || !strings.Contains(out.String(), want) {
 			t.Fatalf("want %q and no error, got %v:\n%s", want, err, &out)
 		}
 		return out.String()
 	}
-	s.shell(printedCommands.FindString(probe("warning        path of 10.97.0.2 for tcp 10.97.0.100:80: lacks the virtual address")))
-	probe("1 of 1 passed")
+	s.shell(printedCommands.FindString(runOnce("warning        path of 10.97.0.2 for tcp 10.97.0.100:80: lacks the virtual address")))
+	runOnce("1 of 1 passed")
 }
 
 // A server sends six ICMP errors at once, and then one a second. The other closed ports are silent.

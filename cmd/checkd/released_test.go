@@ -34,7 +34,7 @@ func TestReleasedExitStatuses(t *testing.T) {
 func TestReleasedMetrics(t *testing.T) {
 	d := newDirector(t)
 	d.write("key", seal.NewKey())
-	d.configure("cluster = { listen = '127.0.0.10:PORT', peers = '127.0.0.10:PORT', key_file = 'DIR/key' }\n" + web(1, "127.0.0.1"))
+	d.configure("cluster = { listen = '127.0.0.10:PORT', peers = '127.0.0.10:PORT', key_file = 'DIR/key' }\n" + webService(1, "127.0.0.1"))
 	d.must(d.start())
 	answer, err := http.Get("http://127.0.0.9:" + d.port + "/metrics")
 	d.must(err)
@@ -52,14 +52,15 @@ func TestReleasedState(t *testing.T) {
 	d.must(err)
 	d.write("c.state.json", string(state))
 	d.write("maintenance/web_2", "")
-	d.noDNS.Store(true) // so that only the file knows the address of web_2
+	// Without DNS, only the state file knows the address of web_2.
+	d.noDNS.Store(true)
 	for _, mark := range []uint32{3, 9} {
 		d.ipvsadm(ipvs.AddService, mark, 0, ipvs.Dest{})
 	}
-	d.configure(web(1, "127.0.0.1-3 check=none") + web(2, "127.0.0.1-3 check=none"))
+	d.configure(webService(1, "127.0.0.1-3 check=none") + webService(2, "127.0.0.1-3 check=none"))
 	d.must(d.start())
-	d.has("1: 1=0 2=0 3=1; 2: 1=1 2=0 3=0; 9:")
+	d.expectTable("1: 1=0 2=0 3=1; 2: 1=1 2=0 3=0; 9:")
 
 	d.must(os.Remove(d.path("maintenance/web_2")))
-	d.reaches("1: 1=0 2=1 3=1; 2: 1=1 2=1 3=0; 9:")
+	d.awaitTable("1: 1=0 2=1 3=1; 2: 1=1 2=1 3=0; 9:")
 }

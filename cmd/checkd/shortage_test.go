@@ -23,15 +23,18 @@ import (
 func TestFullNeighbourTableTakesNoHealthyServerOut(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
-	t.Run("IPv4", func(t *testing.T) { crowdLink(t, "4", "10.7.0.1/16", "10.7.%d.1", "10.7.%d.1-250", 250, 1024, 8192) })
+	t.Run("IPv4", func(t *testing.T) {
+		testFullNeighbourTable(t, "4", "10.7.0.1/16", "10.7.%d.1", "10.7.%d.1-250", 250, 1024, 8192)
+	})
 	t.Run("IPv6", func(t *testing.T) {
-		crowdLink(t, "6", "2001:db8::1/64", "2001:db8::%d:1", "[2001:db8::%d:1-19]", 25, 100, 1024)
+		testFullNeighbourTable(t, "6", "2001:db8::1/64", "2001:db8::%d:1", "[2001:db8::%d:1-19]", 25, 100, 1024)
 	})
 }
 
-// crowdLink puts six groups of servers on a link, and limits the neighbour table to room
-// entries. The formats take a group's number, and give its first address and its range.
-func crowdLink(t *testing.T, version, director, first, group string, groupSize, room, advised int) {
+// testFullNeighbourTable puts six groups of servers on a link, and limits the neighbour table
+// to room entries. The formats take a group's number, and give its first address and its
+// range.
+func testFullNeighbourTable(t *testing.T, version, director, first, group string, groupSize, room, advised int) {
 	total := 6 * groupSize
 	d := newDirector(t)
 	here, err := netns.Get()
@@ -91,14 +94,15 @@ func crowdLink(t *testing.T, version, director, first, group string, groupSize, 
 		}
 		return n
 	}
-	time.Sleep(6 * time.Second) // enough for three failures of each
+	// This is enough for three failures of each server.
+	time.Sleep(6 * time.Second)
 	st := d.status()
 	t.Logf("%s; %+v\n%q\n%q", st.Totals.Summary(), st.Counters, st.Problems, st.Configuration.Remarks)
 	if inUse() != total || st.Counters.Failed > 0 || st.Counters.Inconclusive == 0 || len(st.Problems) != 1 {
 		t.Errorf("%d servers are in use", inUse())
 	}
 	remedy := fmt.Sprintf("%s=%d and %s=%d", limit, advised, softLimit, advised/2)
-	d.complains(remedy)
+	d.awaitProblem(remedy)
 	d.run("status", 0, "IPv"+version+" neighbour table is full", fmt.Sprint(total, " real servers are on this director's links"))
 	d.run("events", 0, remedy)
 	answer, err := http.Get("http://127.0.0.9:" + d.port + "/metrics")

@@ -9,7 +9,7 @@ import (
 	"saru/test/testnet"
 )
 
-func (d *director) complains(of string) {
+func (d *director) awaitProblem(of string) {
 	d.Helper()
 	testnet.Await(d.T, of, func() bool { return strings.Contains(fmt.Sprint(d.status().Problems), of) })
 }
@@ -19,7 +19,7 @@ func (d *director) script(name, body string) {
 	d.must(os.Chmod(d.path(name), 0o700))
 }
 
-func TestACheckThatCannotRunIsAProblem(t *testing.T) {
+func TestCheckThatCannotRunIsReportedAsAProblem(t *testing.T) {
 	d := newDirector(t)
 	alerts := func(part string) {
 		testnet.Await(t, "an alert with "+part, func() bool {
@@ -29,34 +29,34 @@ func TestACheckThatCannotRunIsAProblem(t *testing.T) {
 	}
 	d.script("alert", "cat >>DIR/alerts")
 	d.configure("check.own = { program = { run = 'DIR/monitor' }, interval = '100ms', timeout = '1m' }\n" +
-		web(1, "127.0.0.1 check=own") + "[[service.alert]]\nrun = 'DIR/alert'")
+		webService(1, "127.0.0.1 check=own") + "[[service.alert]]\nrun = 'DIR/alert'")
 	d.must(d.start())
-	d.complains("monitor: no such file")
+	d.awaitProblem("monitor: no such file")
 	alerts("monitor: no such file")
 	d.script("monitor", "")
-	d.reaches("1: 1=1")
+	d.awaitTable("1: 1=1")
 	alerts("can judge the real servers again")
 	if p := d.status().Problems; p != nil {
 		t.Errorf("problems: %q", p)
 	}
 }
 
-func TestAServiceWithOnlyASparedServerIsDown(t *testing.T) {
+func TestServiceWhoseLastServerFailedIsDownAlthoughTheServerStays(t *testing.T) {
 	d := newDirector(t)
-	d.configure(web(1, "127.0.0.1") + "fail_open = false")
+	d.configure(webService(1, "127.0.0.1") + "fail_open = false")
 	d.must(d.start())
-	d.reaches("1: 1=1")
+	d.awaitTable("1: 1=1")
 	d.broken[1].Store(true)
 	testnet.Await(t, "the verdict", func() bool { return d.status().Totals.Down == 1 })
-	d.has("1: 1=1")
+	d.expectTable("1: 1=1")
 	d.run("status", 0, "0 of 1 services up", "PROBLEM", "checkd force down")
 	d.run("events", 0, "fwm 1 is down")
 	d.run("force down 127.0.0.1", 0)
-	d.has("1: 1=0")
+	d.expectTable("1: 1=0")
 }
 
 // A copy stalls, or the disk is full. The beginning of an ldirectord.cf is valid.
-func TestAnUnfinishedFileDeletesNoService(t *testing.T) {
+func TestTruncatedLdirectordFileDeletesNoService(t *testing.T) {
 	d := newDirector(t)
 	const whole = "checkinterval=1\nvirtual=1\n real=127.0.0.1 gate\nvirtual=2\n real=127.0.0.2 gate\nvirtual=3\n real=127.0.0.3 gate\n"
 	d.write("l.cf", whole)
@@ -65,30 +65,31 @@ func TestAnUnfinishedFileDeletesNoService(t *testing.T) {
 	for i, rest := range []string{"virtual=1", "virtual=2"} {
 		d.write("l.cf", whole[:strings.Index(whole, rest)])
 		testnet.Await(t, "a reload", func() bool { c := d.status().Counters; return int(c.Reloads+c.RefusedReloads) > i })
-		d.has("1: 1=1; 2: 2=1; 3: 3=1")
-		d.complains("checkd reload")
+		d.expectTable("1: 1=1; 2: 2=1; 3: 3=1")
+		d.awaitProblem("checkd reload")
 	}
 	d.run("reload", 0)
-	d.has("1: 1=1")
+	d.expectTable("1: 1=1")
 }
 
-func TestMaintenanceHoldsFromTheFirstTable(t *testing.T) {
+func TestServerInMaintenanceIsDrainedInTheFirstTable(t *testing.T) {
 	d := newDirector(t)
 	d.write("maintenance/web_2", "")
-	d.configure(web(1, "127.0.0.1-2 check=none"))
+	d.configure(webService(1, "127.0.0.1-2 check=none"))
 	d.must(d.start())
-	d.reaches("1: 1=1 2=0")
-	d.run("status", 0, " 3 changes") // the service and its two servers
+	d.awaitTable("1: 1=1 2=0")
+	// The changes add the service and its two servers.
+	d.run("status", 0, " 3 changes")
 }
 
-func TestMaintenanceOutlastsTheNameServer(t *testing.T) {
-	d := serving(t)
+func TestMaintenanceDrainSurvivesARestartWithoutDNS(t *testing.T) {
+	d := startWithThreeServers(t)
 	d.write("maintenance/web_2", "")
-	d.reaches("1: 1=1 2=0 3=1")
+	d.awaitTable("1: 1=1 2=0 3=1")
 	d.stop()
 	d.noDNS.Store(true)
 	d.write("maintenance/127.0.0.3", "")
 	d.must(d.start())
 	testnet.Await(t, "the other drain", func() bool { return strings.HasSuffix(d.table(), "3=0") && d.status().Totals.Unchecked == 0 })
-	d.has("1: 1=1 2=0 3=0")
+	d.expectTable("1: 1=1 2=0 3=0")
 }

@@ -62,8 +62,8 @@ func newUnbound(t *testing.T, addr string, lines ...string) *unbound {
 	return u
 }
 
-// web4 returns the records that give web.example.test the addresses 10.9.0.N.
-func web4(hosts ...int) string {
+// webRecords returns the records that give web.example.test the addresses 10.9.0.N.
+func webRecords(hosts ...int) string {
 	var b strings.Builder
 	for _, n := range hosts {
 		b.WriteString(records(fmt.Sprint("web A 10.9.0.", n)))

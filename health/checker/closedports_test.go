@@ -38,8 +38,8 @@ func newNeighbour(t *testing.T) testnet.Namespace {
 	return there
 }
 
-func silentProbe(target string, interval time.Duration) *health.TargetCheck {
-	return changed(probe("udp", target, &health.UDP{}), func(c *health.Check) {
+func silentUDPCheck(target string, interval time.Duration) *health.TargetCheck {
+	return withChange(newCheck("udp", target, &health.UDP{}), func(c *health.Check) {
 		c.Interval, c.Timeout, c.Fall, c.Rise = interval, interval, 3, 2
 	})
 }
@@ -53,19 +53,19 @@ func TestClosedUDPPortsFailOnARealLink(t *testing.T) {
 	directors := map[*recorder][]Job{}
 	for source, target := range map[string]string{"10.7.0.1": "10.7.0.2", "10.7.0.3": "10.7.0.2", "2001:db8:7::1": "[2001:db8:7::2]"} {
 		testnet.Await(t, "the link works", func() bool {
-			return Run(t.Context(), inHaste(probe("ping", target+":0", &health.Ping{}))).Outcome == Passed
+			return Run(t.Context(), withShortTimeout(newCheck("ping", target+":0", &health.Ping{}))).Outcome == Passed
 		})
 		var jobs []Job
 		for _, port := range []string{":53", ":500", ":514", ":4500"} {
-			jobs = append(jobs, Job{Probe: silentProbe(target+port, hasty)})
+			jobs = append(jobs, Job{Probe: silentUDPCheck(target+port, shortTimeout)})
 			jobs[len(jobs)-1].Probe.Check.Source = netip.MustParseAddr(source)
 		}
-		directors[schedule(t, jobs, nil)] = jobs
+		directors[startScheduler(t, jobs, nil)] = jobs
 	}
 	for r, jobs := range directors {
 		for i, j := range jobs {
-			testnet.Await(t, "ten results", func() bool { return len(strings.ReplaceAll(outcomes(r.of(j)), "i", "")) >= 10 })
-			if got := outcomes(r.of(j)); i == 0 && strings.Contains(got, "f") || i > 0 && strings.Contains(got, "p") {
+			testnet.Await(t, "ten results", func() bool { return len(strings.ReplaceAll(outcomes(r.resultsOf(j)), "i", "")) >= 10 })
+			if got := outcomes(r.resultsOf(j)); i == 0 && strings.Contains(got, "f") || i > 0 && strings.Contains(got, "p") {
 				t.Errorf("%v from %v: %s", j.Probe.Target, j.Probe.Check.Source, got)
 			}
 		}
@@ -98,14 +98,14 @@ func (l *limitedServer) exchange(s *session) error {
 			return nil, syscall.ECONNREFUSED
 		}
 		near, far := net.Pipe()
-		go ignore(far)
+		go discardInput(far)
 		return near, near.SetDeadline(s.deadline)
 	}
 	s.plan = &pl
 	return s.checkUDP(s.Probe.Check.Protocol.(*health.UDP))
 }
 
-func TestClosedUDPPortsShareTheServersLimit(t *testing.T) {
+func TestClosedUDPPortsFailDespiteTheServersICMPRateLimit(t *testing.T) {
 	for name, c := range map[string]struct {
 		addresses, ports, replying, directors int
 		settle                                time.Duration
@@ -120,25 +120,25 @@ func TestClosedUDPPortsShareTheServersLimit(t *testing.T) {
 		for seed := range uint64(5) {
 			synctest.Test(t, func(t *testing.T) {
 				random, server := rand.New(rand.NewPCG(seed, 0)), &limitedServer{closed: map[netip.AddrPort]bool{}}
-				healthy := Job{Probe: silentProbe("10.7.0.1:1", time.Second)}
+				healthy := Job{Probe: silentUDPCheck("10.7.0.1:1", time.Second)}
 				var jobs []Job
 				for i := range c.addresses * c.ports {
-					p := silentProbe(fmt.Sprintf("10.7.0.%d:%d", 1+i/c.ports, 2+i%c.ports), time.Second)
+					p := silentUDPCheck(fmt.Sprintf("10.7.0.%d:%d", 1+i/c.ports, 2+i%c.ports), time.Second)
 					p.Check.Protocol = &health.UDP{Reply: i < c.replying}
 					jobs, server.closed[p.Target] = append(jobs, Job{Probe: p, Phase: random.Float64()}), true
 				}
 				var directors []*recorder
 				for range c.directors {
-					directors = append(directors, schedule(t, append(slices.Clone(jobs), healthy), server.exchange))
+					directors = append(directors, startScheduler(t, append(slices.Clone(jobs), healthy), server.exchange))
 					time.Sleep(time.Duration(random.IntN(1000)) * time.Millisecond)
 				}
 				expect := func(jobs []Job, want string) {
 					t.Helper()
 					for _, r := range directors {
-						r.during(30 * time.Second)
+						r.recordFor(30 * time.Second)
 						for _, j := range append(slices.Clone(jobs), healthy) {
 							want := map[bool]string{true: "p", false: want}[j == healthy]
-							if got := outcomes(r.of(j)); len(got) < 25 || strings.Trim(got, want) != "" {
+							if got := outcomes(r.resultsOf(j)); len(got) < 25 || strings.Trim(got, want) != "" {
 								t.Errorf("%s, seed %d: %v has %s", name, seed, j.Probe.Target, got)
 							}
 						}
@@ -159,15 +159,15 @@ func TestClosedUDPPortsShareTheServersLimit(t *testing.T) {
 
 func TestShortRestartFailsAUDPCheckOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := Job{Probe: silentProbe("10.7.0.1:1", time.Second)}
+		j := Job{Probe: silentUDPCheck("10.7.0.1:1", time.Second)}
 		server := &limitedServer{closed: map[netip.AddrPort]bool{j.Probe.Target: true}}
-		r := schedule(t, []Job{j}, server.exchange)
+		r := startScheduler(t, []Job{j}, server.exchange)
 		synctest.Wait()
 		server.mu.Lock()
 		clear(server.closed)
 		server.mu.Unlock()
 		time.Sleep(time.Minute)
-		if got := outcomes(r.of(j)); !strings.HasPrefix(got, "fppp") {
+		if got := outcomes(r.resultsOf(j)); !strings.HasPrefix(got, "fppp") {
 			t.Errorf("got %s", got)
 		}
 		if len(r.machine.closedPorts.hosts) > 0 {

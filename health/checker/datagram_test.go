@@ -30,7 +30,7 @@ func answerDatagram(kind string, request []byte) []byte {
 		return answer
 	case kind == "radius":
 		header := []byte{accessAccept, request[1], 0, radiusAttributes}
-		sum := md5.Sum(slices.Concat(header, request[radiusAuthenticator:radiusAttributes], []byte(wrong)))
+		sum := md5.Sum(slices.Concat(header, request[radiusAuthenticator:radiusAttributes], []byte(wrongPassword)))
 		return append(header, sum[:]...)
 	}
 	return []byte("SIP/2.0 200 fine\r\n\r\n")
@@ -49,7 +49,7 @@ func TestLostDatagramsAreSentAgain(t *testing.T) {
 		{200 * ms, 1, Passed, []time.Duration{0, 100 * ms}},
 		{12 * time.Second, 9, Failed, []time.Duration{0, 500 * ms, 1500 * ms, 3500 * ms, 7500 * ms, 11500 * ms}},
 	} {
-		for _, p := range datagrams(":1") {
+		for _, p := range udpChecks(":1") {
 			synctest.Test(t, func(t *testing.T) {
 				p.Check.Timeout = c.timeout
 				pl, start := newPlan(p.Check), time.Now()

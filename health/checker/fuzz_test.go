@@ -15,22 +15,22 @@ import (
 	"saru/health"
 )
 
-// A recording is a server that sends its bytes, whatever it is asked.
-type recording struct {
+// A cannedConn is a server that sends its bytes, whatever it is asked.
+type cannedConn struct {
 	io.Reader
 }
 
-func (recording) Write(b []byte) (int, error)      { return len(b), nil }
-func (recording) Close() error                     { return nil }
-func (recording) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (recording) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (recording) SetDeadline(time.Time) error      { return nil }
-func (recording) SetReadDeadline(time.Time) error  { return nil }
-func (recording) SetWriteDeadline(time.Time) error { return nil }
+func (cannedConn) Write(b []byte) (int, error)      { return len(b), nil }
+func (cannedConn) Close() error                     { return nil }
+func (cannedConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (cannedConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (cannedConn) SetDeadline(time.Time) error      { return nil }
+func (cannedConn) SetReadDeadline(time.Time) error  { return nil }
+func (cannedConn) SetWriteDeadline(time.Time) error { return nil }
 
-// FuzzAnswers feeds every dialogue. Only a database driver may need the session's recover.
-func FuzzAnswers(f *testing.F) {
-	probes := append(dialogues(":1"), datagrams(":1")...)
+// FuzzServerAnswers feeds every dialogue. Only a database driver may need the session's recover.
+func FuzzServerAnswers(f *testing.F) {
+	checks := append(tcpDialogueChecks(":1"), udpChecks(":1")...)
 	seeds := map[string]string{
 		"tcp":        "not\r\nfine\r\n",
 		"http":       "HTTP/1.1 103 Early\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nfine\r\n0\r\n\r\n",
@@ -44,17 +44,18 @@ func FuzzAnswers(f *testing.F) {
 		"grpc":       "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x0c\x00\x00\x00\x00\x00?" + "\x00\x00\x01\x01\x05\x00\x00\x00\x01\x88",
 		"pgsql":      "R\x00\x00\x00\x08\x00\x00\x00\x00Z\x00\x00\x00\x05I",
 	}
-	for i, p := range probes {
+	for i, p := range checks {
 		f.Add(uint8(i), []byte(seeds[p.Check.Kind]))
 	}
-	for i := range probes { // a response to LDAP's StartTLS
+	// This seed is a response to LDAP's StartTLS.
+	for i := range checks {
 		f.Add(uint8(i), []byte("0\x0c\x02\x01\x01x\x07\x0a\x01\x00\x04\x00\x04\x00"))
 	}
 	f.Fuzz(func(t *testing.T, which uint8, answer []byte) {
-		p := probes[int(which)%len(probes)]
+		p := checks[int(which)%len(checks)]
 		pl := newPlan(p.Check)
 		pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
-			return recording{bytes.NewReader(answer)}, nil
+			return cannedConn{bytes.NewReader(answer)}, nil
 		}
 		r := pl.run(t.Context(), p, new(runHistory))
 		_, isDriver := p.Check.Protocol.(*health.SQL)
@@ -82,8 +83,8 @@ func FuzzGRPCMessages(f *testing.F) {
 func FuzzFrameFilter(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x0c\x00\x00\x00\x00\x00?" + "\x00\x00\x01\x00\x00\x00\x00\x00\x01!"))
 	f.Fuzz(func(t *testing.T, frames []byte) {
-		got, _ := io.ReadAll(&frameFilter{Conn: recording{bytes.NewReader(frames)}})
-		inBytes, _ := io.ReadAll(iotest.OneByteReader(&frameFilter{Conn: recording{iotest.OneByteReader(bytes.NewReader(frames))}}))
+		got, _ := io.ReadAll(&frameFilter{Conn: cannedConn{bytes.NewReader(frames)}})
+		inBytes, _ := io.ReadAll(iotest.OneByteReader(&frameFilter{Conn: cannedConn{iotest.OneByteReader(bytes.NewReader(frames))}}))
 		if !bytes.Equal(got, inBytes) {
 			t.Errorf("%x, but %x byte by byte", got, inBytes)
 		}

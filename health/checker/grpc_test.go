@@ -11,25 +11,26 @@ import (
 
 func TestGRPCWithEtcd(t *testing.T) {
 	newLargeSite(t)
-	etcd := serve(t, probe("grpc", ":2379", &health.GRPC{}), `exec etcd --data-dir /run/etcd --cert-file good.pem --key-file good.pem \
+	etcd := serve(t, newCheck("grpc", ":2379", &health.GRPC{}), `exec etcd --data-dir /run/etcd --cert-file good.pem --key-file good.pem \
 		--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2381 --advertise-client-urls http://127.0.0.1:2379 \
 		--listen-peer-urls http://127.0.0.1:2380 --enable-grpc-gateway=false`)
-	secure := probe("grpc", ":2381", &health.GRPC{Host: "good.test", TLS: &health.TLS{Verify: true, CA: verifying("good").CA}})
-	passes(t, secure)
-	passes(t, probe("grpc", ":2381", &health.GRPC{TLS: &health.TLS{}, Headers: &[]string{"X-Test: a"}}))
-	fails(t, probe("grpc", ":2379", &health.GRPC{Service: "shop.Cart"}), `^gRPC.*"NOT_FOUND: unknown service"`)
-	fails(t, probe("grpc", ":2381", &health.GRPC{TLS: verifying("expired")}), "^TLS handshake")
-	fails(t, probe("grpc", ":2381", &health.GRPC{}), ".")
-	etcd.hangAndDie(secure)
+	secure := newCheck("grpc", ":2381", &health.GRPC{Host: "good.test", TLS: &health.TLS{Verify: true, CA: verifyingTLS("good").CA}})
+	expectPass(t, secure)
+	expectPass(t, newCheck("grpc", ":2381", &health.GRPC{TLS: &health.TLS{}, Headers: &[]string{"X-Test: a"}}))
+	expectFailure(t, newCheck("grpc", ":2379", &health.GRPC{Service: "shop.Cart"}), `^gRPC.*"NOT_FOUND: unknown service"`)
+	expectFailure(t, newCheck("grpc", ":2381", &health.GRPC{TLS: verifyingTLS("expired")}), "^TLS handshake")
+	expectFailure(t, newCheck("grpc", ":2381", &health.GRPC{}), ".")
+	etcd.testHangAndDeath(secure)
 }
 
 // etcd cannot be made to give these answers.
-func TestGRPCAnswers(t *testing.T) {
+func TestGRPCPassesOnlyForServing(t *testing.T) {
 	needNamespaces(t)
 	const serving = "\x00\x00\x00\x00\x02\x08\x01"
 	for _, c := range []struct{ body, status, cause string }{
 		{serving, "0", ""},
-		{"\x00\x00\x00\x00\x05\x12\x01a\x08\x01", "0", ""}, // with a field of a later version
+		// This message has a field of a later version.
+		{"\x00\x00\x00\x00\x05\x12\x01a\x08\x01", "0", ""},
 		{"\x00\x00\x00\x00\x02\x08\x02", "0", `"NOT_SERVING"`},
 		{"\x00\x00\x00\x00\x00", "0", `"UNKNOWN"`},
 		{serving, "14", `"UNAVAILABLE"`},
@@ -48,11 +49,11 @@ func TestGRPCAnswers(t *testing.T) {
 		})}
 		server.Protocols.SetUnencryptedHTTP2(true)
 		go server.Serve(l)
-		p := withSecret(probe("grpc", l.Addr().String(), &health.GRPC{Service: "shop", Headers: &[]string{"Authorization: Bearer ${it}"}}), secretFile(t, "sesame"))
+		p := withSecret(newCheck("grpc", l.Addr().String(), &health.GRPC{Service: "shop", Headers: &[]string{"Authorization: Bearer ${it}"}}), secretFile(t, "sesame"))
 		if c.cause == "" {
-			passes(t, p)
+			expectPass(t, p)
 		} else {
-			fails(t, p, c.cause)
+			expectFailure(t, p, c.cause)
 		}
 		server.Close()
 	}

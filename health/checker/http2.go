@@ -55,9 +55,10 @@ func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at pageURL
 const (
 	frameHeaderSize = 9 // length (3) | type (1) | flags (1) | stream (4)
 
-	framePriority     = 2
-	frameSettings     = 4
-	frameContinuation = 9 // the last type that the RFC defines
+	framePriority = 2
+	frameSettings = 4
+	// frameContinuation is the last type that the RFC defines.
+	frameContinuation = 9
 )
 
 var errNotHTTP2 = errors.New("the server does not speak HTTP/2")

@@ -16,13 +16,13 @@ import (
 const largeFile = "truncate -s 5M large; "
 
 func serveNginx(t *testing.T) server {
-	return serve(t, probe("http", ":80", &health.HTTP{}), largeFile+"exec nginx -e stderr -c $PWD/nginx.conf")
+	return serve(t, newCheck("http", ":80", &health.HTTP{}), largeFile+"exec nginx -e stderr -c $PWD/nginx.conf")
 }
 
 func TestHTTPWithNginx(t *testing.T) {
 	newSite(t)
 	nginx := serveNginx(t)
-	get := func(p health.HTTP) *health.TargetCheck { return probe("http", ":8080", &p) }
+	get := func(p health.HTTP) *health.TargetCheck { return newCheck("http", ":8080", &p) }
 	for _, p := range []health.HTTP{
 		{Expect: "^OK$", Reject: "error"},
 		{Expect: `^(?!error)\w++$`},
@@ -39,7 +39,7 @@ func TestHTTPWithNginx(t *testing.T) {
 		{Path: "/secure", Host: "www.test", Follow: true, Expect: "^https .*sni=www.test"},
 		{Path: "/away", Follow: true, Status: "302"},
 	} {
-		passes(t, get(p))
+		expectPass(t, get(p))
 	}
 	for cause, p := range map[string]health.HTTP{
 		"no match for /fine/ in: OK$": {Expect: "fine"},
@@ -48,25 +48,25 @@ func TestHTTPWithNginx(t *testing.T) {
 		"404 Not Found":               {Path: "/missing"},
 		"502 Bad Gateway":             {Path: "/gateway"},
 		"closed the connection":       {Path: "/closed"},
-		silence:                       {Path: "/slow"},
+		timeoutCause:                  {Path: "/slow"},
 		"302":                         {Path: "/moved"},
 		"another host":                {Path: "/away", Follow: true},
 		"too many redirects":          {Path: "/loop", Follow: true},
 	} {
-		fails(t, get(p), cause)
+		expectFailure(t, get(p), cause)
 	}
-	passes(t, probe("http", "[::1]:80", &health.HTTP{Path: "/moved", Follow: true, Expect: `host=\[::1\] `}))
-	passes(t, changed(get(health.HTTP{Path: "/echo", Expect: "from=127.0.0.9 "}), func(c *health.Check) { c.Source = netip.MustParseAddr("127.0.0.9") }))
-	nginx.hangAndDie()
+	expectPass(t, newCheck("http", "[::1]:80", &health.HTTP{Path: "/moved", Follow: true, Expect: `host=\[::1\] `}))
+	expectPass(t, withChange(get(health.HTTP{Path: "/echo", Expect: "from=127.0.0.9 "}), func(c *health.Check) { c.Source = netip.MustParseAddr("127.0.0.9") }))
+	nginx.testHangAndDeath()
 }
 
 // The reset must not reach nginx's log, even at the level at which it reports lost clients.
-func TestCompleteAnswerEndsWithAReset(t *testing.T) {
+func TestCompleteHTTPAnswerEndsWithAReset(t *testing.T) {
 	newSite(t)
-	serve(t, probe("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors info;" -c $PWD/nginx.conf`)
+	serve(t, newCheck("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors info;" -c $PWD/nginx.conf`)
 	for range 10 {
 		for _, p := range []health.HTTP{{}, {Method: "HEAD"}, {Path: "/chunked"}, {Path: "/nginx.conf"}} {
-			passes(t, probe("http", "127.0.0.77:8080", &p))
+			expectPass(t, newCheck("http", "127.0.0.77:8080", &p))
 		}
 	}
 	if text, err := os.ReadFile(site + "/errors"); err != nil || strings.Contains(string(text), "client") {
@@ -81,52 +81,52 @@ func TestHTTPSWithNginx(t *testing.T) {
 	newSite(t)
 	nginx := serveNginx(t)
 	get := func(port string, tls *health.TLS) *health.TargetCheck {
-		return probe("https", port, &health.HTTP{TLS: tls})
+		return newCheck("https", port, &health.HTTP{TLS: tls})
 	}
-	good := verifying("good").CA
+	good := verifyingTLS("good").CA
 
-	passes(t, probe("https", ":443", &health.HTTP{Path: "/echo", Host: "www.test:8443", Expect: "sni=www.test "}))
-	passes(t, get(":443", &health.TLS{Name: "expired.test"}))
-	fails(t, get(":443", verifying("expired")), "has expired")
-	fails(t, get(":443", &health.TLS{Verify: true, CA: good, Name: "other.test"}), "not other.test")
-	fails(t, get(":443", &health.TLS{Verify: true, Name: "good.test"}), "unknown authority")
-	fails(t, get(":80", nil), "^TLS handshake")
-	passes(t, get(":444", &health.TLS{Cert: good, Key: good}))
-	fails(t, get(":444", nil), "400")
-	passes(t, get(":445", nil))
-	fails(t, get(":445", verifying("good")), "protocol version")
+	expectPass(t, newCheck("https", ":443", &health.HTTP{Path: "/echo", Host: "www.test:8443", Expect: "sni=www.test "}))
+	expectPass(t, get(":443", &health.TLS{Name: "expired.test"}))
+	expectFailure(t, get(":443", verifyingTLS("expired")), "has expired")
+	expectFailure(t, get(":443", &health.TLS{Verify: true, CA: good, Name: "other.test"}), "not other.test")
+	expectFailure(t, get(":443", &health.TLS{Verify: true, Name: "good.test"}), "unknown authority")
+	expectFailure(t, get(":80", nil), "^TLS handshake")
+	expectPass(t, get(":444", &health.TLS{Cert: good, Key: good}))
+	expectFailure(t, get(":444", nil), "400")
+	expectPass(t, get(":445", nil))
+	expectFailure(t, get(":445", verifyingTLS("good")), "protocol version")
 
 	const windows = site + "/windows.pem"
 	text, err := os.ReadFile(good)
 	must(t, err)
 	must(t, os.WriteFile(windows, []byte("\ufeff"+strings.ReplaceAll(string(text), "\n", "\r\n")), 0o600))
-	passes(t, get(":444", &health.TLS{Verify: true, Name: "good.test", CA: windows, Cert: windows, Key: windows}))
+	expectPass(t, get(":444", &health.TLS{Verify: true, Name: "good.test", CA: windows, Cert: windows, Key: windows}))
 
-	ends(t, get(":443", verifying("missing")), Inconclusive, "ca_file.*no such file")
-	ends(t, get(":443", &health.TLS{Verify: true, CA: site + "/nginx.conf"}), Inconclusive, "no certificate")
-	nginx.hangAndDie(get(":443", verifying("good")))
+	expectOutcome(t, get(":443", verifyingTLS("missing")), Inconclusive, "ca_file.*no such file")
+	expectOutcome(t, get(":443", &health.TLS{Verify: true, CA: site + "/nginx.conf"}), Inconclusive, "no certificate")
+	nginx.testHangAndDeath(get(":443", verifyingTLS("good")))
 }
 
 func TestProxyWithTinyproxy(t *testing.T) {
 	newLargeSite(t)
 	nginx := serveNginx(t)
 	get := func(url, expect string) *health.TargetCheck {
-		return probe("http_proxy", ":3128", &health.HTTP{Path: url, Expect: expect, Follow: true})
+		return newCheck("http_proxy", ":3128", &health.HTTP{Path: url, Expect: expect, Follow: true})
 	}
 	proxy := serve(t, get("http://127.0.0.2/echo", "host=127.0.0.2"), "exec tinyproxy -d -c tinyproxy.conf")
-	passes(t, get("https://127.0.0.2/echo", "^https"))
-	passes(t, get("http://127.0.0.2/secure", "^https"))
-	fails(t, get("http://127.0.0.2/", "fine"), "no match")
-	fails(t, get("http://127.0.0.2:1/", ""), "500")
-	fails(t, get("https://127.0.0.2:444/", ""), "^CONNECT.*403")
+	expectPass(t, get("https://127.0.0.2/echo", "^https"))
+	expectPass(t, get("http://127.0.0.2/secure", "^https"))
+	expectFailure(t, get("http://127.0.0.2/", "fine"), "no match")
+	expectFailure(t, get("http://127.0.0.2:1/", ""), "500")
+	expectFailure(t, get("https://127.0.0.2:444/", ""), "^CONNECT.*403")
 
 	login := func(url, password, expect string) *health.TargetCheck {
-		return probe("http_proxy", ":3129", &health.HTTP{Path: url, User: "ann", Password: password, Expect: expect})
+		return newCheck("http_proxy", ":3129", &health.HTTP{Path: url, User: "ann", Password: password, Expect: expect})
 	}
 	serve(t, login("http://127.0.0.2/", "sesame", ""), "(sed s/3128/3129/ tinyproxy.conf; echo BasicAuth ann sesame) >login.conf; exec tinyproxy -d -c login.conf")
-	passes(t, login("https://127.0.0.2/request", "sesame", " login= "))
-	passes(t, login("http://ann:"+checkspec.URLEscape(password)+"@127.0.0.2/private", "sesame", "daemon"))
-	fails(t, login("https://127.0.0.2/", wrong, ""), "^CONNECT.*40[17]")
-	proxy.hangAndDie()
-	nginx.hangAndDie()
+	expectPass(t, login("https://127.0.0.2/request", "sesame", " login= "))
+	expectPass(t, login("http://ann:"+checkspec.URLEscape(password)+"@127.0.0.2/private", "sesame", "daemon"))
+	expectFailure(t, login("https://127.0.0.2/", wrongPassword, ""), "^CONNECT.*40[17]")
+	proxy.testHangAndDeath()
+	nginx.testHangAndDeath()
 }

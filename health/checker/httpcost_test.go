@@ -12,10 +12,10 @@ import (
 
 // BenchmarkPlainHTTP measures checkd's own part of the most common check, without the kernel's.
 func BenchmarkPlainHTTP(b *testing.B) {
-	p := probe("http", ":80", &health.HTTP{})
+	p := newCheck("http", ":80", &health.HTTP{})
 	pl, h := newPlan(p.Check), &runHistory{machine: new(machineState)}
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
-		return recording{strings.NewReader(nginxResponse)}, nil
+		return cannedConn{strings.NewReader(nginxResponse)}, nil
 	}
 	b.ReportAllocs()
 	for b.Loop() {

@@ -20,7 +20,7 @@ import (
 )
 
 func withProxy(version string, p *health.TargetCheck) *health.TargetCheck {
-	return changed(p, func(c *health.Check) { c.ProxyProtocol = version })
+	return withChange(p, func(c *health.Check) { c.ProxyProtocol = version })
 }
 
 func TestRequestsWithNginx(t *testing.T) {
@@ -31,7 +31,7 @@ func TestRequestsWithNginx(t *testing.T) {
 	}{{"http", ":8080", "1.1"}, {"https", ":8443", "1.1"}, {"http", ":8081", "2.0"}, {"https", ":8443", "2.0"}} {
 		request := func(p health.HTTP) *health.TargetCheck {
 			p.HTTP2 = way.version == "2.0"
-			return probe(way.kind, way.port, &p)
+			return newCheck(way.kind, way.port, &p)
 		}
 		for _, p := range []health.HTTP{
 			{Path: "/request?a=%2f b", Expect: `^GET /request\?a=%2f%20b HTTP/` + way.version + " agent=checkd x= login= length=$"},
@@ -49,38 +49,39 @@ func TestRequestsWithNginx(t *testing.T) {
 			{Path: "/slow", Method: "HEAD"},
 			{Path: "/large", MD5: fmt.Sprintf("%x", md5.Sum(make([]byte, 5<<20)))},
 		} {
-			passes(t, request(p))
+			expectPass(t, request(p))
 		}
-		fails(t, request(health.HTTP{Path: "/private", User: "ann", Password: wrong}), "401")
-		fails(t, request(health.HTTP{Path: "/slow"}), silence)
-		fails(t, request(health.HTTP{Path: "/request", User: "ann", Password: password, Expect: "fine"}), `login=Basic \*\*\* `)
-		fails(t, request(health.HTTP{Path: "/request", Headers: &[]string{"Authorization: Bearer sesame"}, Expect: "fine"}), `login=\S+ \*\*\* `)
+		expectFailure(t, request(health.HTTP{Path: "/private", User: "ann", Password: wrongPassword}), "401")
+		expectFailure(t, request(health.HTTP{Path: "/slow"}), timeoutCause)
+		expectFailure(t, request(health.HTTP{Path: "/request", User: "ann", Password: password, Expect: "fine"}), `login=Basic \*\*\* `)
+		expectFailure(t, request(health.HTTP{Path: "/request", Headers: &[]string{"Authorization: Bearer sesame"}, Expect: "fine"}), `login=\S+ \*\*\* `)
 	}
-	passes(t, probe("http", ":80", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
-	passes(t, probe("https", ":443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
-	passes(t, probe("https", ":443", &health.HTTP{
+	expectPass(t, newCheck("http", ":80", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
+	expectPass(t, newCheck("https", ":443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
+	expectPass(t, newCheck("https", ":443", &health.HTTP{
 		Path: "/insecure", Follow: true, User: "ann", Headers: &[]string{"X-Test: a"}, Body: "a", Expect: " x= login= length=0$",
 	}))
-	fails(t, probe("https", ":443", &health.HTTP{HTTP2: true}), "^TLS handshake.*(no application protocol|does not offer HTTP/2)")
-	fails(t, probe("http", ":80", &health.HTTP{HTTP2: true}), "does not speak HTTP/2|reset|broken pipe")
-	fails(t, probe("grpc", ":8081", &health.GRPC{}), "^gRPC.*40[45]")
+	expectFailure(t, newCheck("https", ":443", &health.HTTP{HTTP2: true}), "^TLS handshake.*(no application protocol|does not offer HTTP/2)")
+	expectFailure(t, newCheck("http", ":80", &health.HTTP{HTTP2: true}), "does not speak HTTP/2|reset|broken pipe")
+	expectFailure(t, newCheck("grpc", ":8081", &health.GRPC{}), "^gRPC.*40[45]")
 }
 
 // Version 0.2.0 sent the default Host header without the port.
-func TestServersThatWantNoPortInHostPass(t *testing.T) {
+func TestServersThatWantNoPortInTheHostHeaderPass(t *testing.T) {
 	newSite(t)
 	serveNginx(t)
-	passes(t, probe("http", ":8080", &health.HTTP{Path: "/portless"}))
-	passes(t, probe("http", ":8080", &health.HTTP{Path: "/upgrade", Follow: true, Expect: "^https .*port=443$"}))
-	passes(t, probe("https", ":8443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
-	fails(t, probe("http", ":8080", &health.HTTP{Path: "/echo", Expect: "fine"}), "^body.*host=127.0.0.1:8080 ")
-	fails(t, probe("http", ":8080", &health.HTTP{Path: "/portless", Host: "127.0.0.1:8080"}), "404")
+	expectPass(t, newCheck("http", ":8080", &health.HTTP{Path: "/portless"}))
+	expectPass(t, newCheck("http", ":8080", &health.HTTP{Path: "/upgrade", Follow: true, Expect: "^https .*port=443$"}))
+	expectPass(t, newCheck("https", ":8443", &health.HTTP{Path: "/echo", Expect: "host=127.0.0.1 "}))
+	expectFailure(t, newCheck("http", ":8080", &health.HTTP{Path: "/echo", Expect: "fine"}), "^body.*host=127.0.0.1:8080 ")
+	expectFailure(t, newCheck("http", ":8080", &health.HTTP{Path: "/portless", Host: "127.0.0.1:8080"}), "404")
 }
 
-func TestRequestsAreRepeatedOnlyUntilOnePasses(t *testing.T) {
+func TestHostHeaderWithoutPortIsTriedOnlyBeforeTheFirstPass(t *testing.T) {
 	for _, c := range []struct {
 		method string
-		// statuses has the server's answer to each request, and ports says which had the port in Host.
+		// statuses has the server's answer to each request, and ports marks the requests that
+		// had the port in Host.
 		statuses []int
 		ports    string
 		outcomes []Outcome
@@ -90,7 +91,7 @@ func TestRequestsAreRepeatedOnlyUntilOnePasses(t *testing.T) {
 		{"POST", []int{404, 200}, "yy", []Outcome{Failed, Passed}},
 	} {
 		var requests atomic.Int32
-		p := probe("http", listen(t, func(conn net.Conn) {
+		p := newCheck("http", listen(t, func(conn net.Conn) {
 			i := min(int(requests.Add(1)), len(c.statuses)) - 1
 			r, err := http.ReadRequest(bufio.NewReader(conn))
 			if err != nil || strings.Contains(r.Host, ":") != (c.ports[i] == 'y') {
@@ -109,25 +110,25 @@ func TestRequestsAreRepeatedOnlyUntilOnePasses(t *testing.T) {
 
 func TestProxyProtocolWithNginx(t *testing.T) {
 	newSite(t)
-	serve(t, probe("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors;" -c $PWD/nginx.conf`)
+	serve(t, newCheck("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors;" -c $PWD/nginx.conf`)
 	for _, version := range []string{"v1", "v2"} {
-		fromOther := changed(probe("http", ":8082", &health.HTTP{Path: "/client", Expect: "^127.0.0.9 to 127.0.0.1:8082$"}),
+		fromOther := withChange(newCheck("http", ":8082", &health.HTTP{Path: "/client", Expect: "^127.0.0.9 to 127.0.0.1:8082$"}),
 			func(c *health.Check) { c.Source = netip.MustParseAddr("127.0.0.9") })
 		for _, p := range []*health.TargetCheck{
-			probe("connect", ":8082", &health.Plain{}),
+			newCheck("connect", ":8082", &health.Plain{}),
 			fromOther,
-			probe("http", "[::1]:8082", &health.HTTP{Path: "/client", Expect: "^::1 to ::1:8082$"}),
-			probe("https", ":8444", &health.HTTP{HTTP2: true, Path: "/client", Expect: ":8444$"}),
-			inSteps(":8082", nil, health.Step{Send: "GET /backend HTTP/1.0\r\n\r\n", Expect: " 200 "}),
+			newCheck("http", "[::1]:8082", &health.HTTP{Path: "/client", Expect: "^::1 to ::1:8082$"}),
+			newCheck("https", ":8444", &health.HTTP{HTTP2: true, Path: "/client", Expect: ":8444$"}),
+			stepsCheckOf(":8082", nil, health.Step{Send: "GET /backend HTTP/1.0\r\n\r\n", Expect: " 200 "}),
 		} {
-			passes(t, withProxy(version, p))
+			expectPass(t, withProxy(version, p))
 		}
 	}
 	if text, err := os.ReadFile(site + "/errors"); err != nil || len(text) > 0 {
 		t.Errorf("nginx's log: %v\n%s", err, text)
 	}
-	fails(t, probe("http", ":8082", &health.HTTP{}), ".")
-	fails(t, withProxy("v1", probe("http", ":80", &health.HTTP{})), "400")
+	expectFailure(t, newCheck("http", ":8082", &health.HTTP{}), ".")
+	expectFailure(t, withProxy("v1", newCheck("http", ":80", &health.HTTP{})), "400")
 }
 
 // Drivers and plain connects make their connections in ways of their own.
@@ -138,7 +139,7 @@ func TestEveryKindSendsTheProxyHeader(t *testing.T) {
 		io.ReadFull(conn, line)
 		lines <- line
 	})
-	for _, p := range append(dialogues(port), probe("connect", port, &health.Plain{})) {
+	for _, p := range append(tcpDialogueChecks(port), newCheck("connect", port, &health.Plain{})) {
 		Run(t.Context(), withProxy("v1", p))
 		for more := true; more; more = len(lines) > 0 {
 			if line := <-lines; string(line) != "PROXY TCP4 " {
@@ -148,7 +149,7 @@ func TestEveryKindSendsTheProxyHeader(t *testing.T) {
 	}
 }
 
-func TestUnknownFramesStayOutOfTheLog(t *testing.T) {
+func TestUnknownHTTP2FramesAreNotLogged(t *testing.T) {
 	const (
 		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 		origin   = "\x00\x00\x02\x0c\x00\x00\x00\x00\x00\x00\x00" // RFC 8336
@@ -157,19 +158,20 @@ func TestUnknownFramesStayOutOfTheLog(t *testing.T) {
 	port := listen(t, func(conn net.Conn) {
 		io.WriteString(conn, settings+origin+origin)
 		io.CopyN(io.Discard, conn, int64(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")))
-		for header := make([]byte, frameHeaderSize); header[3] != status[3]; { // up to the request's HEADERS
+		// The server reads up to the request's HEADERS frame.
+		for header := make([]byte, frameHeaderSize); header[3] != status[3]; {
 			if _, err := io.ReadFull(conn, header); err != nil {
 				return
 			}
 			io.CopyN(io.Discard, conn, int64(header[2]))
 		}
 		io.WriteString(conn, status)
-		ignore(conn)
+		discardInput(conn)
 	})
 	var logged bytes.Buffer
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&logged)
-	if passes(t, probe("http", port, &health.HTTP{HTTP2: true})); logged.Len() > 0 {
+	if expectPass(t, newCheck("http", port, &health.HTTP{HTTP2: true})); logged.Len() > 0 {
 		t.Error(logged.String())
 	}
 }

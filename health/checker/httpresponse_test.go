@@ -80,7 +80,7 @@ func TestResponseWithOneChangedByteIsReadAsByNetHTTP(t *testing.T) {
 	}
 }
 
-func TestResponseOfNginxIsUsual(t *testing.T) {
+func TestResponseOfNginxTakesTheFastParser(t *testing.T) {
 	if !new(simpleResponse).parse([]byte(nginxResponse)) {
 		t.Error("it is left to net/http")
 	}
@@ -88,11 +88,11 @@ func TestResponseOfNginxIsUsual(t *testing.T) {
 
 // The second form of the Host header is tried only after a failure.
 func TestPassingHTTPCheckConnectsOnce(t *testing.T) {
-	p := probe("http", ":8080", &health.HTTP{})
+	p := newCheck("http", ":8080", &health.HTTP{})
 	pl, h, connections := newPlan(p.Check), new(runHistory), 0
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		connections++
-		return recording{strings.NewReader(nginxResponse)}, nil
+		return cannedConn{strings.NewReader(nginxResponse)}, nil
 	}
 	for runs := 1; runs <= 3; runs++ {
 		if r := pl.run(t.Context(), p, h); r.Outcome != Passed || connections != runs {

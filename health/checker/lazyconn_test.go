@@ -18,15 +18,15 @@ func TestEndlessBodyEndsAtTheTimeoutOrWhenCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	endless := func(begun func()) *health.TargetCheck {
-		return probe("http", listen(t, func(conn net.Conn) {
+		return newCheck("http", listen(t, func(conn net.Conn) {
 			_, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n")
 			for text := make([]byte, 1<<16); err == nil; begun() {
 				_, err = conn.Write(text)
 			}
 		}), &health.HTTP{MD5: strings.Repeat("0", 32)})
 	}
-	fails(t, endless(func() {}), silence)
-	if r := Run(ctx, endless(cancel)); r.Outcome != Inconclusive || r.Duration >= patient {
+	expectFailure(t, endless(func() {}), timeoutCause)
+	if r := Run(ctx, endless(cancel)); r.Outcome != Inconclusive || r.Duration >= longTimeout {
 		t.Errorf("%+v", r)
 	}
 }
@@ -41,5 +41,5 @@ func TestRequestLargerThanTheSocketsBufferArrivesWhole(t *testing.T) {
 			fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\n\r\n%t", string(got) == body)
 		}
 	})
-	passes(t, probe("http", server, &health.HTTP{Body: body, Expect: "true"}))
+	expectPass(t, newCheck("http", server, &health.HTTP{Body: body, Expect: "true"}))
 }

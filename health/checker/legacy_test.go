@@ -15,15 +15,15 @@ func TestOldCertificatesPass(t *testing.T) {
 		t.Skip(err)
 	}
 	newSite(t)
-	serve(t, probe("connect", ":443", &health.Plain{}), `
+	serve(t, newCheck("connect", ":443", &health.Plain{}), `
 		openssl req -x509 -nodes -subj /CN=old -keyout key -out cert -newkey rsa:1024 -sha1 -set_serial -5
 		exec openssl s_server -www -tls1_2 -cipher DEFAULT@SECLEVEL=0 -key key -cert cert -accept 127.0.0.1:443`)
-	passes(t, probe("https", ":443", &health.HTTP{}))
+	expectPass(t, newCheck("https", ":443", &health.HTTP{}))
 }
 
 // A script under inetd may miscount its text. If it does not read the request, a reset
 // follows its answer. LWP 6.68, which ldirectord uses, accepts both.
-func TestHealthScriptsPass(t *testing.T) {
+func TestShortBodyThatEndsAbruptlyPasses(t *testing.T) {
 	const cut = "closed the connection|reset"
 	for rest, cause := range map[string]string{
 		"\r\nfine\n":                                      "",
@@ -34,14 +34,14 @@ func TestHealthScriptsPass(t *testing.T) {
 		"Transfer-Encoding: chunked\r\n\r\n4\r\nfine\r\n": cut,
 	} {
 		for _, reads := range []int{1, maxDatagram} {
-			p := probe("http", listen(t, func(conn net.Conn) {
+			p := newCheck("http", listen(t, func(conn net.Conn) {
 				conn.Read(make([]byte, reads))
 				io.WriteString(conn, "HTTP/1.1 200 OK\r\n"+rest)
 			}), &health.HTTP{Expect: "fine"})
 			if cause == "" {
-				passes(t, p)
+				expectPass(t, p)
 			} else {
-				fails(t, p, cause)
+				expectFailure(t, p, cause)
 			}
 		}
 	}

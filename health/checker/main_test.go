@@ -18,13 +18,14 @@ import (
 	"saru/test/need"
 )
 
-const isolation = "CHECKER_TEST_ISOLATED"
+const isolationVariable = "CHECKER_TEST_ISOLATED"
 
 // firstNamespace is the network namespace that the tests have left. Only a guest passes it on.
 const firstNamespace = 3
 
-// The tests' network. Packets to 192.0.2.0/24 vanish, and 198.51.100.0/24 has no route.
-const network = `link set lo up
+// testNetwork sets up the tests' network. Packets to 192.0.2.0/24 vanish, and 198.51.100.0/24
+// has no route.
+const testNetwork = `link set lo up
 link add void type veth peer name void1
 link set void1 up
 link set void arp off up
@@ -34,11 +35,12 @@ address add 192.0.2.254/24 dev void
 // TestMain runs the tests as the first process of new namespaces. Servers then have
 // their usual ports, reach nothing outside, and cannot outlive the tests.
 func TestMain(m *testing.M) {
-	switch os.Getenv(isolation) {
+	switch os.Getenv(isolationVariable) {
 	case "":
-		runtime.LockOSThread() // for Pdeathsig
+		// Pdeathsig refers to the thread that starts the child.
+		runtime.LockOSThread()
 		cmd := exec.Command("/proc/self/exe")
-		cmd.Args, cmd.Env, cmd.Stdout, cmd.Stderr = os.Args, append(os.Environ(), isolation+"=new"), os.Stdout, os.Stderr
+		cmd.Args, cmd.Env, cmd.Stdout, cmd.Stderr = os.Args, append(os.Environ(), isolationVariable+"=new"), os.Stdout, os.Stderr
 		if first, err := os.Open("/proc/self/ns/net"); err == nil && need.InGuest() {
 			cmd.ExtraFiles = []*os.File{first}
 		}
@@ -51,10 +53,10 @@ func TestMain(m *testing.M) {
 			os.Exit(cmd.ProcessState.ExitCode())
 		}
 	case "new":
-		if err := errors.Join(ip(network), syscall.Mount("proc", "/proc", "proc", 0, "")); err != nil {
+		if err := errors.Join(ip(testNetwork), syscall.Mount("proc", "/proc", "proc", 0, "")); err != nil {
 			log.Fatal(err)
 		}
-		os.Setenv(isolation, "ready")
+		os.Setenv(isolationVariable, "ready")
 	}
 	m.Run()
 }
@@ -68,7 +70,7 @@ func ip(commands string) error {
 func needNamespaces(t testing.TB) {
 	t.Helper()
 	need.Root(t)
-	if os.Getenv(isolation) == "" {
+	if os.Getenv(isolationVariable) == "" {
 		t.Skip("needs root, for namespaces")
 	}
 	need.RealTime(t, "real sockets and processes")
@@ -82,20 +84,22 @@ func must(t testing.TB, err error) {
 }
 
 const (
-	password = `s3 "cr\et` // needs quoting in most protocols
-	wrong    = `s3 wr"ong`
+	// password needs quoting in most protocols.
+	password      = `s3 "cr\et`
+	wrongPassword = `s3 wr"ong`
 
-	patient = 20 * time.Second       // the timeout of runs that get an answer
-	hasty   = 200 * time.Millisecond // of those that get none
-	silence = "no answer within"
+	// longTimeout is for runs that get an answer, and shortTimeout for those that get none.
+	longTimeout  = 20 * time.Second
+	shortTimeout = 200 * time.Millisecond
+	timeoutCause = "no answer within"
 )
 
-// probe returns a probe of the target, whose address is 127.0.0.1 if it is left out.
-func probe(kind, target string, p health.Protocol) *health.TargetCheck {
+// newCheck returns a check of the target, whose address is 127.0.0.1 if it is left out.
+func newCheck(kind, target string, p health.Protocol) *health.TargetCheck {
 	if target[0] == ':' {
 		target = "127.0.0.1" + target
 	}
-	c := &health.Check{Name: "test", Kind: kind, Protocol: p, Interval: time.Second, Timeout: patient}
+	c := &health.Check{Name: "test", Kind: kind, Protocol: p, Interval: time.Second, Timeout: longTimeout}
 	result, err := c.ForTarget(netip.MustParseAddrPort(target), health.ServiceID{})
 	if err != nil {
 		panic(err)
@@ -103,33 +107,33 @@ func probe(kind, target string, p health.Protocol) *health.TargetCheck {
 	return result
 }
 
-// changed returns a copy of the probe with a changed check.
-func changed(p *health.TargetCheck, change func(*health.Check)) *health.TargetCheck {
+// withChange returns a copy of p with a changed check.
+func withChange(p *health.TargetCheck, change func(*health.Check)) *health.TargetCheck {
 	q := *p
 	q.Check = new(*p.Check)
 	change(q.Check)
 	return &q
 }
 
-func inHaste(p *health.TargetCheck) *health.TargetCheck {
-	return changed(p, func(c *health.Check) { c.Timeout = hasty })
+func withShortTimeout(p *health.TargetCheck) *health.TargetCheck {
+	return withChange(p, func(c *health.Check) { c.Timeout = shortTimeout })
 }
 
-func passes(t *testing.T, p *health.TargetCheck) Result {
+func expectPass(t *testing.T, p *health.TargetCheck) Result {
 	t.Helper()
-	return ends(t, p, Passed, "")
+	return expectOutcome(t, p, Passed, "")
 }
 
-func fails(t *testing.T, p *health.TargetCheck, cause string) Result {
+func expectFailure(t *testing.T, p *health.TargetCheck, cause string) Result {
 	t.Helper()
-	if strings.Contains(cause, silence) {
-		p = inHaste(p)
+	if strings.Contains(cause, timeoutCause) {
+		p = withShortTimeout(p)
 	}
-	return ends(t, p, Failed, cause)
+	return expectOutcome(t, p, Failed, cause)
 }
 
-// ends runs the probe. The cause is a regular expression.
-func ends(t *testing.T, p *health.TargetCheck, want Outcome, cause string) Result {
+// expectOutcome runs the check. The cause is a regular expression.
+func expectOutcome(t *testing.T, p *health.TargetCheck, want Outcome, cause string) Result {
 	t.Helper()
 	r := Run(t.Context(), p)
 	t.Logf("%s %v: %s", p.Check.Kind, r.Outcome, r.Cause)

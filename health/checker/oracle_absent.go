@@ -8,7 +8,8 @@ import (
 	"saru/health"
 )
 
-// The driver's character tables are too large for every checkd to carry.
+// hasOracle is false by default, because the driver's character tables are too large for every
+// checkd to carry.
 const hasOracle = false
 
 func (*session) checkOracle(*health.SQL) error {

@@ -25,25 +25,26 @@ func TestConnectEndsWithAResetInPlaceOfTheLastACK(t *testing.T) {
 		l, err := net.Listen("tcp4", "127.0.0.1:0")
 		must(t, err)
 		defer l.Close()
-		passes(t, probe("connect", l.Addr().String(), &health.Plain{}))
+		expectPass(t, newCheck("connect", l.Addr().String(), &health.Plain{}))
 		sockets, err := exec.Command("ss", "-Htan", "src "+l.Addr().String()+" or dst "+l.Addr().String()).Output()
 		must(t, err)
-		fields := strings.Fields(string(sockets)) // state, connections to accept, backlog, and two addresses
+		// The fields are the state, the connections to accept, the backlog, and two addresses.
+		fields := strings.Fields(string(sockets))
 		return len(fields) == 5 && fields[1] == "0"
 	})
 	if !unnoticed {
 		t.Error("the check leaves a socket, or a connection for the server to accept")
 	}
-	fails(t, probe("connect", "[::1]:1", &health.Plain{}), "^connect: connection refused$")
+	expectFailure(t, newCheck("connect", "[::1]:1", &health.Plain{}), "^connect: connection refused$")
 }
 
 // A server that greets needs the handshake's last ACK at once. Others get it with the request.
 func TestOnlyChecksThatSpeakFirstDelayTheLastACK(t *testing.T) {
-	target := listen(t, ignore)
+	target := listen(t, discardInput)
 	const first = "tcp grpc http https http_proxy pops imaps ldap ldaps dns sip pgsql oracle"
-	for _, p := range dialogues(target) {
+	for _, p := range tcpDialogueChecks(target) {
 		delayed := onOneOfSeveralTries(func() bool {
-			conn, err := newPlan(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(patient))
+			conn, err := newPlan(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(longTimeout))
 			must(t, err)
 			defer conn.Close()
 			if quick, is := conn.(*lazyConn); is {

@@ -11,12 +11,12 @@ import (
 	"saru/test/testnet"
 )
 
-func script(text string, p health.Program) *health.TargetCheck {
+func scriptCheck(text string, p health.Program) *health.TargetCheck {
 	p.Run = "sh -c '" + text + "' sh"
-	return probe("program", "[2001:db8::1]:8080", &p)
+	return newCheck("program", "[2001:db8::1]:8080", &p)
 }
 
-func TestProgramArguments(t *testing.T) {
+func TestProgramGetsTheArgumentsOfItsConvention(t *testing.T) {
 	for _, c := range []struct {
 		convention string
 		service    health.ServiceID
@@ -27,47 +27,48 @@ func TestProgramArguments(t *testing.T) {
 		{health.Ldirectord, health.ServiceID{Addr: netip.MustParseAddrPort("192.0.2.1:80")}, "192.0.2.1|80|[2001:db8::1]|8080|"},
 		{health.Ldirectord, health.ServiceID{Mark: 5}, "5|0|[2001:db8::1]|8080|"},
 	} {
-		p := probe("program", "[2001:db8::1]:8080", &health.Program{Run: `printf %s| "a b" $HOME;*`, Convention: c.convention})
+		p := newCheck("program", "[2001:db8::1]:8080", &health.Program{Run: `printf %s| "a b" $HOME;*`, Convention: c.convention})
 		p.Service = c.service
-		if got, want := passes(t, p).Output, "a b|$HOME;*|"+c.want; got != want {
+		if got, want := expectPass(t, p).Output, "a b|$HOME;*|"+c.want; got != want {
 			t.Errorf("convention %q passes %s, want %s", c.convention, got, want)
 		}
 	}
 }
 
-func TestProgramOutcomes(t *testing.T) {
+func TestProgramOutcomeFollowsItsExitStatus(t *testing.T) {
 	dynamic := health.Program{Convention: health.Keepalived, Load: true}
-	if r := passes(t, script("exit 12", dynamic)); r.Status != 12 {
+	if r := expectPass(t, scriptCheck("exit 12", dynamic)); r.Status != 12 {
 		t.Errorf("status %d, want 12", r.Status)
 	}
-	fails(t, script("exit 1", dynamic), "^exit status 1$")
-	fails(t, script("kill -9 $$", dynamic), "killed")
-	fails(t, script("exit 12", health.Program{Convention: health.Keepalived}), "12")
-	fails(t, script("echo summary >&2; echo detail; exit 2", health.Program{Load: true}), "^exit status 2: summary$")
-	fails(t, script("echo $PGPASSWORD; false", health.Program{Env: []string{"PGPASSWORD=" + wrong}}), `\*\*\*`)
-	fails(t, script("echo --password=sesame && false", health.Program{}), `=\*\*\*$`)
-	fails(t, script("yes", health.Program{}), silence)
-	ends(t, probe("program", ":0", &health.Program{Run: "/missing"}), Inconclusive, "/missing: no such file")
-	ends(t, script("true", health.Program{User: "missing"}), Inconclusive, "missing")
+	expectFailure(t, scriptCheck("exit 1", dynamic), "^exit status 1$")
+	expectFailure(t, scriptCheck("kill -9 $$", dynamic), "killed")
+	expectFailure(t, scriptCheck("exit 12", health.Program{Convention: health.Keepalived}), "12")
+	expectFailure(t, scriptCheck("echo summary >&2; echo detail; exit 2", health.Program{Load: true}), "^exit status 2: summary$")
+	expectFailure(t, scriptCheck("echo $PGPASSWORD; false", health.Program{Env: []string{"PGPASSWORD=" + wrongPassword}}), `\*\*\*`)
+	expectFailure(t, scriptCheck("echo --password=sesame && false", health.Program{}), `=\*\*\*$`)
+	expectFailure(t, scriptCheck("yes", health.Program{}), timeoutCause)
+	expectOutcome(t, newCheck("program", ":0", &health.Program{Run: "/missing"}), Inconclusive, "/missing: no such file")
+	expectOutcome(t, scriptCheck("true", health.Program{User: "missing"}), Inconclusive, "missing")
 }
 
 func TestStandardErrorIsNotALoad(t *testing.T) {
-	if r := passes(t, script("echo warning at line 87. >&2; echo 5", health.Program{Load: true})); r.Output != "5\n" {
+	if r := expectPass(t, scriptCheck("echo warning at line 87. >&2; echo 5", health.Program{Load: true})); r.Output != "5\n" {
 		t.Errorf("the load is read from %q", r.Output)
 	}
 }
 
 func TestProgramRunsAsItsUserAndLeavesNoChild(t *testing.T) {
 	needNamespaces(t)
-	child := strings.TrimSpace(passes(t, script("sleep 600 & echo $!; test $(id -un) = nobody", health.Program{User: "nobody"})).Output)
-	testnet.Await(t, "the child is dead", func() bool { // and a zombie, since the test is its init
+	child := strings.TrimSpace(expectPass(t, scriptCheck("sleep 600 & echo $!; test $(id -un) = nobody", health.Program{User: "nobody"})).Output)
+	// The dead child stays a zombie, because the test is its init process.
+	testnet.Await(t, "the child is dead", func() bool {
 		stat, _ := os.ReadFile("/proc/" + child + "/stat")
 		return strings.Contains(string(stat), ") Z ")
 	})
 }
 
-func TestMonitorsLearnTheirLastResult(t *testing.T) {
-	p := script("echo $MON_SERVICE $MON_FIRST_FAILURE $MON_LAST_SUCCESS, $MON_LAST_SUMMARY; false", health.Program{})
+func TestMonProgramGetsItsLastResultInTheEnvironment(t *testing.T) {
+	p := scriptCheck("echo $MON_SERVICE $MON_FIRST_FAILURE $MON_LAST_SUCCESS, $MON_LAST_SUMMARY; false", health.Program{})
 	pl, h := newPlan(p.Check), new(runHistory)
 	want := fmt.Sprintf("test %d 0, test 0 0,\n", pl.run(t.Context(), p, h).Start.Unix())
 	if got := pl.run(t.Context(), p, h).Output; got != want {
@@ -75,11 +76,11 @@ func TestMonitorsLearnTheirLastResult(t *testing.T) {
 	}
 }
 
-func TestMonitorOfMon(t *testing.T) {
+func TestHTTPMonitorOfMonWorksAsAProgram(t *testing.T) {
 	newLargeSite(t)
 	nginx := serveNginx(t)
 	const monitor = "/usr/lib/mon/mon.d/http.monitor -p 8080 -u "
-	passes(t, probe("program", ":0", &health.Program{Run: monitor + "/"}))
-	fails(t, probe("program", ":0", &health.Program{Run: monitor + "/gateway"}), "^exit status 1: 127.0.0.1$")
-	nginx.hangAndDie()
+	expectPass(t, newCheck("program", ":0", &health.Program{Run: monitor + "/"}))
+	expectFailure(t, newCheck("program", ":0", &health.Program{Run: monitor + "/gateway"}), "^exit status 1: 127.0.0.1$")
+	nginx.testHangAndDeath()
 }

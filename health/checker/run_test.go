@@ -41,14 +41,14 @@ func listen(t *testing.T, handle func(net.Conn)) string {
 	return fmt.Sprint(":", l.Addr().(*net.TCPAddr).Port)
 }
 
-func ignore(conn net.Conn) { io.Copy(io.Discard, conn) }
+func discardInput(conn net.Conn) { io.Copy(io.Discard, conn) }
 
-// dialogues returns a probe of each kind that judges an answer over TCP.
-func dialogues(target string) (probes []*health.TargetCheck) {
+// tcpDialogueChecks returns a check of each kind that reads an answer over TCP.
+func tcpDialogueChecks(target string) (checks []*health.TargetCheck) {
 	add := func(kinds string, p health.Protocol) {
 		for kind := range strings.FieldsSeq(kinds) {
 			if kind != "oracle" || hasOracle {
-				probes = append(probes, probe(kind, target, p))
+				checks = append(checks, newCheck(kind, target, p))
 			}
 		}
 	}
@@ -71,24 +71,24 @@ func dialogues(target string) (probes []*health.TargetCheck) {
 	add("sip", &health.SIP{TCP: true})
 	add("agent", &health.Agent{})
 	add("mysql pgsql oracle", &health.SQL{User: "ann", Password: password, Database: "shop", Query: "SELECT 1"})
-	return probes
+	return checks
 }
 
-func datagrams(target string) []*health.TargetCheck {
+func udpChecks(target string) []*health.TargetCheck {
 	return []*health.TargetCheck{
-		probe("udp", target, &health.UDP{Expect: "fine"}), probe("dns", target, &health.DNS{}), probe("sip", target, &health.SIP{}),
-		probe("radius", target, &health.RADIUS{User: "ann", Password: password, Secret: wrong}),
+		newCheck("udp", target, &health.UDP{Expect: "fine"}), newCheck("dns", target, &health.DNS{}), newCheck("sip", target, &health.SIP{}),
+		newCheck("radius", target, &health.RADIUS{User: "ann", Password: password, Secret: wrongPassword}),
 	}
 }
 
-// everyKind returns a probe of each kind that uses the network.
-func everyKind(target string) []*health.TargetCheck {
-	return append(append(dialogues(target), datagrams(target)...), probe("connect", target, &health.Plain{}), probe("ping", target, &health.Ping{Tries: 2}))
+// allNetworkChecks returns a check of each kind that uses the network.
+func allNetworkChecks(target string) []*health.TargetCheck {
+	return append(append(tcpDialogueChecks(target), udpChecks(target)...), newCheck("connect", target, &health.Plain{}), newCheck("ping", target, &health.Ping{Tries: 2}))
 }
 
-func concurrently(probes []*health.TargetCheck, do func(*health.TargetCheck)) {
+func concurrently(checks []*health.TargetCheck, do func(*health.TargetCheck)) {
 	var runs sync.WaitGroup
-	for _, p := range probes {
+	for _, p := range checks {
 		runs.Go(func() { do(p) })
 	}
 	runs.Wait()
@@ -111,22 +111,23 @@ func TestBrokenServersFailAndLeakNothing(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		probes []*health.TargetCheck
+		checks []*health.TargetCheck
 		cause  string
 	}{
-		"no route":    {everyKind("198.51.100.1:1"), "network is unreachable$"},
-		"dead host":   {everyKind("192.0.2.1:1"), silence},
-		"closed port": {append(dialogues(":1"), datagrams(":1")...), "connection refused$"},
-		"hangs":       {dialogues(stopped.Addr().String()), silence},
-		"closes":      {dialogues(listen(t, func(net.Conn) {})), "."},
-		"floods":      {dialogues(listen(t, flood)), "."},
+		"no route":    {allNetworkChecks("198.51.100.1:1"), "network is unreachable$"},
+		"dead host":   {allNetworkChecks("192.0.2.1:1"), timeoutCause},
+		"closed port": {append(tcpDialogueChecks(":1"), udpChecks(":1")...), "connection refused$"},
+		"hangs":       {tcpDialogueChecks(stopped.Addr().String()), timeoutCause},
+		"closes":      {tcpDialogueChecks(listen(t, func(net.Conn) {})), "."},
+		"floods":      {tcpDialogueChecks(listen(t, flood)), "."},
 	} {
 		t.Run(name, func(t *testing.T) {
 			defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-			defer debug.SetGCPercent(debug.SetGCPercent(-1)) // finalizers would close leaked sockets
+			// Finalizers would close leaked sockets, so the garbage collector is off.
+			defer debug.SetGCPercent(debug.SetGCPercent(-1))
 			before := openFiles(t)
-			concurrently(c.probes, func(p *health.TargetCheck) {
-				if r := fails(t, p, c.cause); r.Duration >= patient {
+			concurrently(c.checks, func(p *health.TargetCheck) {
+				if r := expectFailure(t, p, c.cause); r.Duration >= longTimeout {
 					t.Errorf("%s went on for %v", p.Check.Kind, r.Duration)
 				}
 			})
@@ -136,10 +137,10 @@ func TestBrokenServersFailAndLeakNothing(t *testing.T) {
 }
 
 func TestCancelEndsARun(t *testing.T) {
-	for i := range dialogues(":1") {
+	for i := range tcpDialogueChecks(":1") {
 		ctx, cancel := context.WithCancel(t.Context())
-		p := dialogues(listen(t, func(net.Conn) { cancel(); <-t.Context().Done() }))[i]
-		if r := Run(ctx, p); r.Outcome != Inconclusive || r.Duration >= patient {
+		p := tcpDialogueChecks(listen(t, func(net.Conn) { cancel(); <-t.Context().Done() }))[i]
+		if r := Run(ctx, p); r.Outcome != Inconclusive || r.Duration >= longTimeout {
 			t.Errorf("%s: %+v", p.Check.Kind, r)
 		}
 	}
@@ -147,16 +148,16 @@ func TestCancelEndsARun(t *testing.T) {
 
 func TestFaultsOfThisMachineAreInconclusive(t *testing.T) {
 	needNamespaces(t)
-	for _, p := range everyKind(":1") {
-		ends(t, changed(p, func(c *health.Check) { c.Interface = "gone" }), Inconclusive, "interface gone: no such device")
-		ends(t, changed(p, func(c *health.Check) { c.Source = netip.MustParseAddr("192.0.2.9") }), Inconclusive, "source 192.0.2.9: cannot assign")
+	for _, p := range allNetworkChecks(":1") {
+		expectOutcome(t, withChange(p, func(c *health.Check) { c.Interface = "gone" }), Inconclusive, "interface gone: no such device")
+		expectOutcome(t, withChange(p, func(c *health.Check) { c.Source = netip.MustParseAddr("192.0.2.9") }), Inconclusive, "source 192.0.2.9: cannot assign")
 	}
 	var limit syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}))
 	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
-	for _, p := range append(everyKind(":1"), probe("program", ":1", &health.Program{Run: "true"})) {
-		ends(t, p, Inconclusive, "too many open files")
+	for _, p := range append(allNetworkChecks(":1"), newCheck("program", ":1", &health.Program{Run: "true"})) {
+		expectOutcome(t, p, Inconclusive, "too many open files")
 	}
 }
 
@@ -164,11 +165,11 @@ func TestMarkAndInterfaceChooseTheRoute(t *testing.T) {
 	needNamespaces(t)
 	must(t, ip("rule add fwmark 7 prohibit"))
 	defer ip("rule del fwmark 7")
-	concurrently(everyKind("192.0.2.1:1"), func(p *health.TargetCheck) {
-		fails(t, changed(p, func(c *health.Check) { c.Mark = 7 }), "permission denied")
+	concurrently(allNetworkChecks("192.0.2.1:1"), func(p *health.TargetCheck) {
+		expectFailure(t, withChange(p, func(c *health.Check) { c.Mark = 7 }), "permission denied")
 	})
-	concurrently(everyKind("198.51.100.1:1"), func(p *health.TargetCheck) {
-		fails(t, changed(p, func(c *health.Check) { c.Interface = "void" }), silence)
+	concurrently(allNetworkChecks("198.51.100.1:1"), func(p *health.TargetCheck) {
+		expectFailure(t, withChange(p, func(c *health.Check) { c.Interface = "void" }), timeoutCause)
 	})
 }
 
@@ -182,19 +183,21 @@ func TestEchoedPasswordsAreHidden(t *testing.T) {
 				}
 			}
 		})
-		probes := dialogues(server)
-		first := slices.IndexFunc(probes, func(p *health.TargetCheck) bool { return p.Check.Kind == kind })
-		fails(t, probes[first], `unknown command  .*\*\*\*`)
+		checks := tcpDialogueChecks(server)
+		first := slices.IndexFunc(checks, func(p *health.TargetCheck) bool { return p.Check.Kind == kind })
+		expectFailure(t, checks[first], `unknown command  .*\*\*\*`)
 	}
 }
 
 // Over loopback a handshake is over before connect returns. Here the first SYN is lost.
-func TestLateHandshake(t *testing.T) {
+func TestChecksSurviveALostFirstSYN(t *testing.T) {
 	port := listen(t, func(conn net.Conn) { io.WriteString(conn, "200\n") })
 	var runs sync.WaitGroup
 	for _, kind := range []string{"connect", "nntp"} {
-		runs.Go(func() { passes(t, probe(kind, "192.0.2.200"+port, &health.Plain{})) })
-		runs.Go(func() { fails(t, probe(kind, "192.0.2.200:1", &health.Plain{}), "^connect: connection refused$") })
+		runs.Go(func() { expectPass(t, newCheck(kind, "192.0.2.200"+port, &health.Plain{})) })
+		runs.Go(func() {
+			expectFailure(t, newCheck(kind, "192.0.2.200:1", &health.Plain{}), "^connect: connection refused$")
+		})
 	}
 	testnet.Await(t, "all have sent a SYN", func() bool {
 		sockets, _ := exec.Command("ss", "-Htn", "state", "syn-sent").Output()
@@ -205,9 +208,9 @@ func TestLateHandshake(t *testing.T) {
 	runs.Wait()
 }
 
-func TestConnectsBetweenFullChecks(t *testing.T) {
+func TestPlainConnectsRunBetweenFullChecks(t *testing.T) {
 	var greeting atomic.Value
-	p := probe("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, greeting.Load().(string)) }), &health.Plain{})
+	p := newCheck("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, greeting.Load().(string)) }), &health.Plain{})
 	p.Check.Connects = 2
 	pl, h := newPlan(p.Check), new(runHistory)
 	for i, want := range []Outcome{Passed, Passed, Passed, Failed, Failed} {
@@ -218,31 +221,33 @@ func TestConnectsBetweenFullChecks(t *testing.T) {
 	}
 }
 
-func TestPingByBothKindsOfSocket(t *testing.T) {
+func TestPingWorksWithDatagramAndRawSockets(t *testing.T) {
 	needNamespaces(t)
 	for _, groups := range []string{"0 0", "1 0"} {
 		must(t, os.WriteFile("/proc/sys/net/ipv4/ping_group_range", []byte(groups), 0))
-		passes(t, probe("ping", ":0", &health.Ping{}))
-		passes(t, probe("ping", "[::1]:0", &health.Ping{Tries: 3}))
+		expectPass(t, newCheck("ping", ":0", &health.Ping{}))
+		expectPass(t, newCheck("ping", "[::1]:0", &health.Ping{Tries: 3}))
 
-		const deaf = "/proc/sys/net/ipv4/icmp_echo_ignore_all" // a raw socket still sees its own request
+		// With this sysctl the host does not answer, but a raw socket still sees its own
+		// request.
+		const deaf = "/proc/sys/net/ipv4/icmp_echo_ignore_all"
 		must(t, os.WriteFile(deaf, []byte("1"), 0))
-		fails(t, probe("ping", ":0", &health.Ping{Tries: 3}), silence)
+		expectFailure(t, newCheck("ping", ":0", &health.Ping{Tries: 3}), timeoutCause)
 		must(t, os.WriteFile(deaf, []byte("0"), 0))
 	}
 }
 
 func TestUDPPassesWithoutAnICMPError(t *testing.T) {
 	needNamespaces(t)
-	passes(t, inHaste(probe("udp", "192.0.2.1:1", &health.UDP{})))
-	fails(t, probe("udp", "192.0.2.1:1", &health.UDP{Reply: true}), silence)
-	fails(t, probe("udp", "[::1]:1", &health.UDP{}), "refused")
+	expectPass(t, withShortTimeout(newCheck("udp", "192.0.2.1:1", &health.UDP{})))
+	expectFailure(t, newCheck("udp", "192.0.2.1:1", &health.UDP{Reply: true}), timeoutCause)
+	expectFailure(t, newCheck("udp", "[::1]:1", &health.UDP{}), "refused")
 
 	must(t, ip("address replace 203.0.113.254/24 dev void1\nntable change name arp_cache dev void1 retrans 10"))
-	fails(t, probe("udp", "203.0.113.1:1", &health.UDP{}), "no route to host")
+	expectFailure(t, newCheck("udp", "203.0.113.1:1", &health.UDP{}), "no route to host")
 }
 
-func TestAnEchoIsNoAnswer(t *testing.T) {
+func TestEchoedUDPRequestDoesNotPass(t *testing.T) {
 	needNamespaces(t)
 	echo, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(t, err)
@@ -253,34 +258,34 @@ func TestAnEchoIsNoAnswer(t *testing.T) {
 			echo.WriteTo(b[:n], from)
 		}
 	}()
-	for i, p := range datagrams(echo.LocalAddr().String()) {
-		fails(t, p, []string{"no match", "does not belong", `answered "OPTIONS`, "another secret"}[i])
+	for i, p := range udpChecks(echo.LocalAddr().String()) {
+		expectFailure(t, p, []string{"no match", "does not belong", `answered "OPTIONS`, "another secret"}[i])
 	}
 }
 
-func TestAgentLine(t *testing.T) {
+func TestAgentLineEndsAtCROrLFOrClose(t *testing.T) {
 	for _, end := range []string{"\n", "\r", "\r\nmore", ""} {
 		agent := listen(t, func(conn net.Conn) {
 			question, _ := bufio.NewReader(conn).ReadString('?')
 			if io.WriteString(conn, "up 75% #"+question+end); end != "" {
-				ignore(conn)
+				discardInput(conn)
 			}
 		})
-		if r := passes(t, probe("agent", agent, &health.Agent{Send: "web?"})); r.Output != "up 75% #web?" {
+		if r := expectPass(t, newCheck("agent", agent, &health.Agent{Send: "web?"})); r.Output != "up 75% #web?" {
 			t.Errorf("with the end %q the line is %q", end, r.Output)
 		}
 	}
 }
 
 // A director without peers fails servers only while something shows that its network works.
-func TestOnlyTheServerCanAnswer(t *testing.T) {
+func TestAnsweredIsSetOnlyIfTheServerResponded(t *testing.T) {
 	closes := listen(t, func(net.Conn) {})
 	var all sync.WaitGroup
 	defer all.Wait()
 	for target, want := range map[string]bool{closes: true, ":9": true, "192.0.2.1:9": false, "198.51.100.1:9": false} {
-		for _, p := range append(dialogues(target), probe("connect", target, &health.Plain{}), probe("udp", target, &health.UDP{})) {
+		for _, p := range append(tcpDialogueChecks(target), newCheck("connect", target, &health.Plain{}), newCheck("udp", target, &health.UDP{})) {
 			if !want {
-				p = inHaste(p)
+				p = withShortTimeout(p)
 			}
 			all.Go(func() {
 				if r := Run(t.Context(), p); r.Answered != want {

@@ -10,8 +10,8 @@ import (
 	"saru/health"
 )
 
-// New jobs do not wait for their first turn, which may be a minute away. They start one after
-// another, newJobSpacing apart.
+// newJobSpacing is the time between the first runs of new jobs. They do not wait for their
+// first turn, which may be a minute away.
 const newJobSpacing = time.Millisecond
 
 // A Scheduler runs a changing set of checks. Its methods are safe for concurrent use, and only

@@ -19,8 +19,8 @@ type recorder struct {
 	results map[*health.TargetCheck][]Result
 }
 
-// schedule runs jobs until the test ends. Unless instead is nil, it replaces the checks.
-func schedule(t *testing.T, jobs []Job, instead exchange) *recorder {
+// startScheduler runs jobs until the test ends. Unless instead is nil, it replaces the checks.
+func startScheduler(t *testing.T, jobs []Job, instead exchange) *recorder {
 	r := &recorder{results: map[*health.TargetCheck][]Result{}}
 	r.Scheduler = NewScheduler(func(result Result) {
 		r.mu.Lock()
@@ -37,14 +37,14 @@ func schedule(t *testing.T, jobs []Job, instead exchange) *recorder {
 	return r
 }
 
-func (r *recorder) of(j Job) []Result {
+func (r *recorder) resultsOf(j Job) []Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.results[j.Probe]
 }
 
-// during lets virtual time pass, and keeps only the results of that time.
-func (r *recorder) during(d time.Duration) {
+// recordFor lets virtual time pass, and keeps only the results of that time.
+func (r *recorder) recordFor(d time.Duration) {
 	synctest.Wait()
 	r.mu.Lock()
 	clear(r.results)
@@ -53,18 +53,18 @@ func (r *recorder) during(d time.Duration) {
 	synctest.Wait()
 }
 
-// farm returns jobs for n servers in a network such as "127.0", from x.x.2.1 on.
-func farm(network string, n int, kind string, p health.Protocol) (jobs []Job) {
+// jobsForServers returns jobs for n servers in a network such as "127.0", from x.x.2.1 on.
+func jobsForServers(network string, n int, kind string, p health.Protocol) (jobs []Job) {
 	for i := range n {
-		jobs = append(jobs, Job{Probe: probe(kind, fmt.Sprintf("%s.%d.%d:80", network, 2+i/250, 1+i%250), p)})
+		jobs = append(jobs, Job{Probe: newCheck(kind, fmt.Sprintf("%s.%d.%d:80", network, 2+i/250, 1+i%250), p)})
 	}
 	return jobs
 }
 
-func living(n int) []Job { return farm("127.0", n, "connect", &health.Plain{}) }
+func healthyJobs(n int) []Job { return jobsForServers("127.0", n, "connect", &health.Plain{}) }
 
-// simulate passes loopback addresses at once, and lets others time out.
-func simulate(s *session) error {
+// simulatedExchange passes loopback addresses at once, and lets others time out.
+func simulatedExchange(s *session) error {
 	if s.Probe.Target.Addr().IsLoopback() {
 		return nil
 	}
@@ -75,13 +75,13 @@ func simulate(s *session) error {
 
 func TestStartsAreSpreadInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		jobs := living(1000)
-		r := schedule(t, jobs, simulate)
+		jobs := healthyJobs(1000)
+		r := startScheduler(t, jobs, simulatedExchange)
 		time.Sleep(2 * time.Second)
-		r.during(time.Second)
+		r.recordFor(time.Second)
 		batches := map[time.Time]int{}
 		for _, j := range jobs {
-			batches[r.of(j)[0].Start]++
+			batches[r.resultsOf(j)[0].Start]++
 		}
 		mean := len(jobs) / int(time.Second/batchInterval)
 		for at, n := range batches {
@@ -92,21 +92,21 @@ func TestStartsAreSpreadInBatches(t *testing.T) {
 	})
 }
 
-func TestTwoOwnersTakeTurns(t *testing.T) {
+func TestSchedulersWithOppositePhasesTakeTurns(t *testing.T) {
 	for _, interval := range []time.Duration{10 * time.Millisecond, time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
-			jobs := living(20)
+			jobs := healthyJobs(20)
 			shifted := slices.Clone(jobs)
 			for i, j := range jobs {
 				j.Probe.Check.Interval, shifted[i].Phase = interval, 0.5
 			}
-			first := schedule(t, jobs, simulate)
+			first := startScheduler(t, jobs, simulatedExchange)
 			time.Sleep(interval / 7)
-			second := schedule(t, jobs, simulate)
+			second := startScheduler(t, jobs, simulatedExchange)
 			second.Set(shifted)
 			time.Sleep(4 * interval)
 			for _, j := range jobs {
-				if gap := first.of(j)[2].Start.Sub(second.of(j)[2].Start).Abs() % interval; gap != interval/2 {
+				if gap := first.resultsOf(j)[2].Start.Sub(second.resultsOf(j)[2].Start).Abs() % interval; gap != interval/2 {
 					t.Errorf("the owners are %v of %v apart", gap, interval)
 				}
 			}
@@ -114,52 +114,52 @@ func TestTwoOwnersTakeTurns(t *testing.T) {
 	}
 }
 
-func TestSetChangesOnlyWhatChanged(t *testing.T) {
+func TestSetKeepsTheRhythmOfUnchangedJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		jobs := living(3)
+		jobs := healthyJobs(3)
 		jobs[2].Probe.Check.Interval = time.Hour
-		r := schedule(t, jobs[:2], simulate)
-		r.during(2 * time.Second)
-		r.during(0)
+		r := startScheduler(t, jobs[:2], simulatedExchange)
+		r.recordFor(2 * time.Second)
+		r.recordFor(0)
 		for range 100 {
 			r.Set(jobs[1:])
 			time.Sleep(100 * time.Millisecond)
 		}
 		synctest.Wait()
 		for i, want := range []int{0, 10, 1} {
-			if got := len(r.of(jobs[i])); got != want {
+			if got := len(r.resultsOf(jobs[i])); got != want {
 				t.Errorf("job %d ran %d times, want %d", i, got, want)
 			}
 		}
 	})
 }
 
-func TestRunNow(t *testing.T) {
+func TestRunNowCallsDuringARunShareOneMoreRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dead := farm("192.0", 1, "connect", &health.Plain{})[0]
-		r, start := schedule(t, nil, simulate), time.Now()
+		dead := jobsForServers("192.0", 1, "connect", &health.Plain{})[0]
+		r, start := startScheduler(t, nil, simulatedExchange), time.Now()
 		for range 5 {
 			r.RunNow(dead.Probe)
 			r.Set(nil)
 			synctest.Wait()
 		}
-		r.during(time.Hour)
-		if got := r.of(dead); len(got) != 2 || !got[0].Requested || !got[1].Requested || got[1].Start.Sub(start) != patient {
+		r.recordFor(time.Hour)
+		if got := r.resultsOf(dead); len(got) != 2 || !got[0].Requested || !got[1].Requested || got[1].Start.Sub(start) != longTimeout {
 			t.Errorf("want one run at once and one after it, got %+v", got)
 		}
 		if len(r.jobs) > 0 {
-			t.Error("the probe is not forgotten")
+			t.Error("the check is not forgotten")
 		}
 	})
 }
 
 func TestHangingServerFailsOnceInEachTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		jobs := farm("192.0", 1, "connect", &health.Plain{})
+		jobs := jobsForServers("192.0", 1, "connect", &health.Plain{})
 		jobs[0].Probe.Check.Timeout = 1001 * time.Millisecond
-		r := schedule(t, jobs, simulate)
-		if r.during(10500 * time.Millisecond); len(r.of(jobs[0])) != 10 {
-			t.Errorf("%d results, want 10", len(r.of(jobs[0])))
+		r := startScheduler(t, jobs, simulatedExchange)
+		if r.recordFor(10500 * time.Millisecond); len(r.resultsOf(jobs[0])) != 10 {
+			t.Errorf("%d results, want 10", len(r.resultsOf(jobs[0])))
 		}
 	})
 }
@@ -168,23 +168,25 @@ func TestDeadServersDelayNoOtherCheck(t *testing.T) {
 	for _, c := range []struct {
 		protocol health.Protocol
 		settle   time.Duration
-		failures int // in one timeout
+		// failures is the number of failures in one timeout.
+		failures int
 	}{
 		{&health.Plain{}, 2 * time.Second, 100},
-		{&health.Program{}, 5 * patient, defaultMaxPrograms / 2}, // each must hang once to count as slow
+		// Each program must hang once to count as slow.
+		{&health.Program{}, 5 * longTimeout, defaultMaxPrograms / 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			alive, dead := farm("127.0", 100, "", c.protocol), farm("192.0", 100, "", c.protocol)
-			r := schedule(t, slices.Concat(dead, alive), simulate)
+			alive, dead := jobsForServers("127.0", 100, "", c.protocol), jobsForServers("192.0", 100, "", c.protocol)
+			r := startScheduler(t, slices.Concat(dead, alive), simulatedExchange)
 			time.Sleep(c.settle)
-			r.during(patient)
+			r.recordFor(longTimeout)
 			var failures int
 			for i, j := range alive {
-				late := slices.ContainsFunc(r.of(j), func(r Result) bool { return j.untilNextTurn(r.Start) != time.Second })
-				if late || len(r.of(j)) != int(patient/time.Second) {
-					t.Fatalf("%T: %d runs in %v; late: %t", c.protocol, len(r.of(j)), patient, late)
+				late := slices.ContainsFunc(r.resultsOf(j), func(r Result) bool { return j.untilNextTurn(r.Start) != time.Second })
+				if late || len(r.resultsOf(j)) != int(longTimeout/time.Second) {
+					t.Fatalf("%T: %d runs in %v; late: %t", c.protocol, len(r.resultsOf(j)), longTimeout, late)
 				}
-				failures += len(r.of(dead[i]))
+				failures += len(r.resultsOf(dead[i]))
 			}
 			if failures != c.failures {
 				t.Errorf("%T: %d failures, want %d", c.protocol, failures, c.failures)
@@ -194,15 +196,15 @@ func TestDeadServersDelayNoOtherCheck(t *testing.T) {
 }
 
 // The dead servers' checks never end, so any wait for them would be forever.
-func TestDeadServersHoldUpNoSocket(t *testing.T) {
-	alive := Job{Probe: probe("connect", listen(t, ignore), &health.Plain{})}
+func TestHangingChecksDoNotBlockOthersOnRealSockets(t *testing.T) {
+	alive := Job{Probe: newCheck("connect", listen(t, discardInput), &health.Plain{})}
 	alive.Probe.Check.Interval = 10 * time.Millisecond
-	dead, before := farm("192.0", 100, "http", &health.HTTP{}), openFiles(t)
+	dead, before := jobsForServers("192.0", 100, "http", &health.HTTP{}), openFiles(t)
 	for _, j := range dead {
 		j.Probe.Check.Timeout = time.Hour
 	}
-	r := schedule(t, dead, nil)
+	r := startScheduler(t, dead, nil)
 	testnet.Await(t, "the checks hang", func() bool { return openFiles(t) >= before+len(dead) })
 	r.Set(append(dead, alive))
-	testnet.Await(t, "the living server passes", func() bool { return len(r.of(alive)) > 20 && r.of(alive)[20].Outcome == Passed })
+	testnet.Await(t, "the living server passes", func() bool { return len(r.resultsOf(alive)) > 20 && r.resultsOf(alive)[20].Outcome == Passed })
 }

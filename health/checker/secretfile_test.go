@@ -24,10 +24,10 @@ func secretFile(t *testing.T, secret string) string {
 
 // withSecret makes the file the meaning of "${it}".
 func withSecret(p *health.TargetCheck, path string) *health.TargetCheck {
-	return changed(p, func(c *health.Check) { c.SecretFiles = &map[string]string{"it": path} })
+	return withChange(p, func(c *health.Check) { c.SecretFiles = &map[string]string{"it": path} })
 }
 
-func TestSecretFilesAsEditorsSaveThem(t *testing.T) {
+func TestSecretFilesAreReadInAnyEncodingAndLineEnd(t *testing.T) {
 	path := t.TempDir() + "/secret"
 	for _, text := range []string{"a é", "a é\n", "a é \r\n\r\n", "\ufeffa é\r\n", "\n\ta é\r", "\xff\xfea\x00 \x00\xe9\x00\r\x00\n\x00"} {
 		must(t, os.WriteFile(path, []byte(text), 0o600))
@@ -49,16 +49,16 @@ func TestUnusableSecretFilesAreInconclusive(t *testing.T) {
 		{secretFile(t, " "), "is empty"},
 		{secretFile(t, password+"\nDELE 1"), "several lines"},
 	} {
-		ends(t, probe("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: c[0]}), Inconclusive, c[1])
+		expectOutcome(t, newCheck("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: c[0]}), Inconclusive, c[1])
 	}
-	ends(t, probe("radius", ":1", &health.RADIUS{User: "ann", Secret: "a", PasswordFile: secretFile(t, strings.Repeat("a", 129))}), Inconclusive, "128 for password")
+	expectOutcome(t, newCheck("radius", ":1", &health.RADIUS{User: "ann", Secret: "a", PasswordFile: secretFile(t, strings.Repeat("a", 129))}), Inconclusive, "128 for password")
 }
 
 // The server accepts only the new password.
 func TestSecretFilesAreReadAgain(t *testing.T) {
 	path := secretFile(t, "old")
 	synctest.Test(t, func(t *testing.T) {
-		p := probe("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: path})
+		p := newCheck("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: path})
 		pl := newPlan(p.Check)
 		pl.open = pipeTo(func(conn net.Conn) {
 			fmt.Fprintln(conn, "+OK")
@@ -90,7 +90,7 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		fmt.Fprintf(conn, "HTTP/1.1 500 %s\r\n\r\n", strings.Join(strings.Fields(string(request[:n])), " "))
 	})
 	complain := func(arguments string, env ...string) *health.TargetCheck {
-		return probe("program", ":0", &health.Program{Run: `sh -c 'echo "$* $DB"; false' sh ` + arguments, Env: env})
+		return newCheck("program", ":0", &health.Program{Run: `sh -c 'echo "$* $DB"; false' sh ` + arguments, Env: env})
 	}
 	for _, p := range []*health.TargetCheck{
 		complain("redis://ann:sesame@db.test/"),
@@ -99,17 +99,17 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		complain("--password=ses;a;me"),
 		complain("", "DB=postgres://ann:sesame@db.test/"),
 		withSecret(complain("", "DB=${it}"), path),
-		probe("tcp", echo, &health.TCP{Send: "OPEN amqp://ann:sesame@db.test\n", Expect: "fine"}),
-		probe("tcp", echo, &health.TCP{Send: "a1 LOGIN ann sesame\r\n", Expect: "fine"}),
-		probe("tcp", echo, &health.TCP{Send: "*2\r\n$4\r\nAUTH\r\n$6\r\nsesame\r\n", Expect: "fine"}),
-		probe("http", echo, &health.HTTP{Path: "http://ann:sesame@www.test/"}),
-		probe("http", echo, &health.HTTP{Headers: &[]string{"X-Api-Key: sesame"}}),
-		probe("http", echo, &health.HTTP{Headers: &[]string{"Cookie: id=sesame; a=b"}}),
-		probe("http", echo, &health.HTTP{Body: `{"password":"sesame"}`}),
-		withSecret(probe("http", echo, &health.HTTP{Path: "/${it}", Headers: &[]string{"X: ${it}"}, Body: "${it}"}), path),
-		withSecret(inSteps(echo, nil, health.Step{SendHex: "21 ${it}", ExpectHex: "00"}), path),
+		newCheck("tcp", echo, &health.TCP{Send: "OPEN amqp://ann:sesame@db.test\n", Expect: "fine"}),
+		newCheck("tcp", echo, &health.TCP{Send: "a1 LOGIN ann sesame\r\n", Expect: "fine"}),
+		newCheck("tcp", echo, &health.TCP{Send: "*2\r\n$4\r\nAUTH\r\n$6\r\nsesame\r\n", Expect: "fine"}),
+		newCheck("http", echo, &health.HTTP{Path: "http://ann:sesame@www.test/"}),
+		newCheck("http", echo, &health.HTTP{Headers: &[]string{"X-Api-Key: sesame"}}),
+		newCheck("http", echo, &health.HTTP{Headers: &[]string{"Cookie: id=sesame; a=b"}}),
+		newCheck("http", echo, &health.HTTP{Body: `{"password":"sesame"}`}),
+		withSecret(newCheck("http", echo, &health.HTTP{Path: "/${it}", Headers: &[]string{"X: ${it}"}, Body: "${it}"}), path),
+		withSecret(stepsCheckOf(echo, nil, health.Step{SendHex: "21 ${it}", ExpectHex: "00"}), path),
 	} {
-		r := fails(t, p, `\*\*\*`)
+		r := expectFailure(t, p, `\*\*\*`)
 		for _, form := range []string{"sesame", "ses;a;me", fmt.Sprintf("%x", "sesame"), basicToken("ann", "sesame")} {
 			if strings.Contains(r.Cause, form) {
 				t.Errorf("the log, the peers and the mail get: %s", r.Cause)

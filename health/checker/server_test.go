@@ -58,18 +58,18 @@ func writeCertificate(t *testing.T, name string, expiry time.Time) {
 	must(t, os.WriteFile(filepath.Join(site, name+".pem"), text, 0o644))
 }
 
-func verifying(name string) *health.TLS {
+func verifyingTLS(name string) *health.TLS {
 	return &health.TLS{Verify: true, Name: name + ".test", CA: filepath.Join(site, name+".pem")}
 }
 
-// A server is a process group, and a probe that it passes.
+// A server is a process group, and a check that it passes.
 type server struct {
 	t       *testing.T
 	pid     int
 	healthy *health.TargetCheck
 }
 
-// serve runs a shell script in the site, and waits until the probe passes.
+// serve runs a shell script in the site, and waits until the check passes.
 func serve(t *testing.T, healthy *health.TargetCheck, script string) server {
 	t.Helper()
 	log, err := os.CreateTemp(site, "log")
@@ -97,21 +97,22 @@ func serve(t *testing.T, healthy *health.TargetCheck, script string) server {
 	return server{t, cmd.Process.Pid, healthy}
 }
 
-// hangAndDie stops the server, continues it and kills it. The probes must follow.
-func (s server) hangAndDie(others ...*health.TargetCheck) {
+// testHangAndDeath stops the server, continues it and kills it. The checks must follow.
+func (s server) testHangAndDeath(others ...*health.TargetCheck) {
 	s.t.Helper()
 	for _, stage := range []struct {
 		signal syscall.Signal
 		cause  string
-	}{{syscall.SIGSTOP, silence}, {syscall.SIGCONT, ""}, {syscall.SIGKILL, "connection refused"}} {
+	}{{syscall.SIGSTOP, timeoutCause}, {syscall.SIGCONT, ""}, {syscall.SIGKILL, "connection refused"}} {
 		must(s.t, syscall.Kill(-s.pid, stage.signal))
 		for _, p := range append(others, s.healthy) {
 			if stage.cause == "" {
-				passes(s.t, p)
+				expectPass(s.t, p)
 				continue
 			}
-			testnet.Await(s.t, p.Check.Kind+" fails with "+stage.cause, func() bool { // signals take their time
-				r := Run(s.t.Context(), inHaste(p))
+			// A signal takes some time to have its effect.
+			testnet.Await(s.t, p.Check.Kind+" fails with "+stage.cause, func() bool {
+				r := Run(s.t.Context(), withShortTimeout(p))
 				return r.Outcome == Failed && strings.Contains(r.Cause, stage.cause)
 			})
 		}

@@ -30,9 +30,9 @@ func outcomes(results []Result) string {
 	return text.String()
 }
 
-func lacks(t *testing.T, p *health.TargetCheck, kind string) {
+func expectShortage(t *testing.T, p *health.TargetCheck, kind string) {
 	t.Helper()
-	if r := ends(t, p, Inconclusive, shortage.Cause(kind)); r.Shortage != kind {
+	if r := expectOutcome(t, p, Inconclusive, shortage.Cause(kind)); r.Shortage != kind {
 		t.Errorf("%s: the shortage is %q, want %q", p.Check.Kind, r.Shortage, kind)
 	}
 }
@@ -46,14 +46,17 @@ func setSysctl(t *testing.T, name string, value any) {
 	t.Cleanup(func() { must(t, os.WriteFile(path, old, 0)) })
 }
 
-func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
+func TestTimeoutIsInconclusiveOnlyIfThisMachineWasLate(t *testing.T) {
 	const timeout, never = time.Second, time.Hour
 	_, slowMatch := compilePattern(`^(?=a)(a|aa)+$`).Match([]byte(strings.Repeat("a", 100) + "b"))
 	for name, c := range map[string]struct {
-		delays  []time.Duration // of this machine in each run; the last one repeats
-		answers time.Duration   // the time that the answer takes, with the delays
-		err     error           // at the timeout, or with the answer
-		want    string
+		// delays has this machine's delay in each run. The last one repeats.
+		delays []time.Duration
+		// answers is the time that the answer takes, with the delays.
+		answers time.Duration
+		// err is the error at the timeout, or the one that comes with the answer.
+		err  error
+		want string
 	}{
 		"on time":                {[]time.Duration{50 * time.Millisecond}, never, os.ErrDeadlineExceeded, "fffff"},
 		"paused once":            {[]time.Duration{time.Minute, 0}, never, os.ErrDeadlineExceeded, "iffff"},
@@ -67,7 +70,7 @@ func TestLatenessExplainsOnlySomeTimeouts(t *testing.T) {
 		"busy, bad status":       {[]time.Duration{timeout}, never, refusal("503"), "fffff"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p, h := changed(living(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &runHistory{machine: new(machineState)}
+			p, h := withChange(healthyJobs(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &runHistory{machine: new(machineState)}
 			h.machine.kernel.ReadBaseline()
 			var results []Result
 			pl := &plan{exchange: func(s *session) error {
@@ -99,25 +102,25 @@ func TestBusyDirectorFailsOnlyDeadServers(t *testing.T) {
 		t.Skip("under the race detector the pattern is too slow for the load that this test sets")
 	}
 	newSite(t)
-	serve(t, probe("http", ":80", &health.HTTP{}), "yes fine | head -c 200000 >page; exec nginx -e stderr -c $PWD/nginx.conf")
+	serve(t, newCheck("http", ":80", &health.HTTP{}), "yes fine | head -c 200000 >page; exec nginx -e stderr -c $PWD/nginx.conf")
 	page := &health.HTTP{Path: "/page", Reject: `(?i)error|exception|fatal`}
-	jobs := farm("127.0", 100, "http", page)
-	dead := []Job{{Probe: probe("http", "192.0.2.1:80", page)}, {Probe: probe("http", ":1", page)}, {Probe: probe("http", listen(t, ignore), page)}}
+	jobs := jobsForServers("127.0", 100, "http", page)
+	dead := []Job{{Probe: newCheck("http", "192.0.2.1:80", page)}, {Probe: newCheck("http", ":1", page)}, {Probe: newCheck("http", listen(t, discardInput), page)}}
 	for _, j := range slices.Concat(jobs, dead) {
 		j.Probe.Check.Interval, j.Probe.Check.Timeout = 250*time.Millisecond, 250*time.Millisecond
 	}
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	r := schedule(t, slices.Concat(jobs, dead), nil)
+	r := startScheduler(t, slices.Concat(jobs, dead), nil)
 	all := func(jobs []Job, outcome string) func() bool {
 		return func() bool {
-			return !slices.ContainsFunc(jobs, func(j Job) bool { return !strings.Contains(outcomes(r.of(j)), outcome) })
+			return !slices.ContainsFunc(jobs, func(j Job) bool { return !strings.Contains(outcomes(r.resultsOf(j)), outcome) })
 		}
 	}
 	testnet.Await(t, "all healthy servers have passed", all(jobs, "p"))
 	testnet.Await(t, "the dead servers have failed", all(dead, "f"))
 	late := 0
 	for _, j := range jobs {
-		if got := outcomes(r.of(j)); strings.Contains(got, "f") {
+		if got := outcomes(r.resultsOf(j)); strings.Contains(got, "f") {
 			t.Errorf("the healthy %v: %s", j.Probe.Target, got)
 		} else if strings.Contains(got, "i") {
 			late++
@@ -126,13 +129,13 @@ func TestBusyDirectorFailsOnlyDeadServers(t *testing.T) {
 	if late == 0 {
 		t.Error("no check was late")
 	}
-	t.Logf("%d were late; the dead: %s, %s, %s", late, outcomes(r.of(dead[0])), outcomes(r.of(dead[1])), outcomes(r.of(dead[2])))
+	t.Logf("%d were late; the dead: %s, %s, %s", late, outcomes(r.resultsOf(dead[0])), outcomes(r.resultsOf(dead[1])), outcomes(r.resultsOf(dead[2])))
 }
 
 // The checker itself is on time, since its processes compete only with each other.
 func TestStarvedProgramIsInconclusive(t *testing.T) {
 	needNamespaces(t)
-	p := script(`cpu=$(taskset -cp $$ | grep -o "[0-9]*$"); for i in 1 2 3 4 5 6; do taskset -c $cpu yes >/dev/null & done; wait`, health.Program{})
+	p := scriptCheck(`cpu=$(taskset -cp $$ | grep -o "[0-9]*$"); for i in 1 2 3 4 5 6; do taskset -c $cpu yes >/dev/null & done; wait`, health.Program{})
 	p.Check.Timeout = 500 * time.Millisecond
 	if r := newPlan(p.Check).run(t.Context(), p, &runHistory{machine: new(machineState)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
 		t.Errorf("%+v", r)
@@ -149,13 +152,13 @@ func TestNoLocalPortIsAShortage(t *testing.T) {
 	must(t, err)
 	defer udp.Close()
 	for _, target := range []string{":1", "[::1]:1"} {
-		for _, p := range slices.Concat(dialogues(target), datagrams(target), []*health.TargetCheck{probe("connect", target, &health.Plain{})}) {
-			lacks(t, p, shortage.Ports)
+		for _, p := range slices.Concat(tcpDialogueChecks(target), udpChecks(target), []*health.TargetCheck{newCheck("connect", target, &health.Plain{})}) {
+			expectShortage(t, p, shortage.Ports)
 		}
 	}
 }
 
-func TestChecksLeaveSomeDescriptors(t *testing.T) {
+func TestChecksLeaveSomeFileDescriptorsFree(t *testing.T) {
 	needNamespaces(t)
 	var limit syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
@@ -168,7 +171,7 @@ func TestChecksLeaveSomeDescriptors(t *testing.T) {
 	defer runs.Wait()
 	defer cancel()
 	results := make(chan Result, 200)
-	for _, j := range farm("192.0", cap(results), "connect", &health.Plain{}) {
+	for _, j := range jobsForServers("192.0", cap(results), "connect", &health.Plain{}) {
 		runs.Go(func() { results <- Run(ctx, j.Probe) })
 	}
 	for range cap(results) - 128 + 32 {
@@ -176,14 +179,15 @@ func TestChecksLeaveSomeDescriptors(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
-	openFiles(t) // needs a descriptor
+	// Counting the open files needs a descriptor itself.
+	openFiles(t)
 
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
-	fails(t, probe("connect", ":1", &health.Plain{}), "refused")
+	expectFailure(t, newCheck("connect", ":1", &health.Plain{}), "refused")
 }
 
 func TestPassingConnectAllocatesOnlyItsSession(t *testing.T) {
-	p, h := probe("connect", listen(t, ignore), &health.Plain{}), &runHistory{machine: new(machineState)}
+	p, h := newCheck("connect", listen(t, discardInput), &health.Plain{}), &runHistory{machine: new(machineState)}
 	pl := newPlan(p.Check)
 	if n := testing.AllocsPerRun(100, func() { pl.run(t.Context(), p, h) }); n > 1 || h.last.Outcome != Passed {
 		t.Errorf("%v allocations: %+v", n, h.last)

@@ -28,7 +28,7 @@ func hasRow(t *testing.T, p *health.TargetCheck) bool {
 func testCanceledQuery(t *testing.T, blocked, active *health.TargetCheck) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var run sync.WaitGroup
-	run.Go(func() { Run(ctx, changed(blocked, func(c *health.Check) { c.Timeout = time.Hour })) })
+	run.Go(func() { Run(ctx, withChange(blocked, func(c *health.Check) { c.Timeout = time.Hour })) })
 	testnet.Await(t, "the query runs", func() bool { return hasRow(t, active) })
 	cancel()
 	run.Wait()
@@ -44,7 +44,8 @@ func rewritingProxy(t *testing.T, pairs ...string) string {
 			if err != nil {
 				return
 			}
-			if isGreeting { // the flags follow the version, the ID, 8 bytes of challenge and a filler
+			// The flags follow the version, the ID, 8 bytes of challenge and a filler.
+			if isGreeting {
 				buffer[5+bytes.IndexByte(buffer[5:], 0)+1+4+8+1+1] &^= 0x08
 			}
 			io.WriteString(to, strings.NewReplacer(pairs...).Replace(string(buffer[:n])))
@@ -69,10 +70,10 @@ func testMySQLQueries(t *testing.T, query func(string) *health.TargetCheck) {
 		"CREATE PROCEDURE locking() SELECT n FROM beat FOR UPDATE",
 		"CREATE PROCEDURE holding() BEGIN START TRANSACTION; UPDATE beat SET n = 2; SELECT SLEEP(3600); END",
 	} {
-		fails(t, query(statement), "no row")
+		expectFailure(t, query(statement), "no row")
 	}
-	fails(t, query("CALL broken()"), "^query.*missing")
-	fails(t, query("SELECT (SELECT 1 UNION SELECT n) FROM (SELECT 1 AS n UNION SELECT 2) AS second_row_fails"), "more than 1 row")
+	expectFailure(t, query("CALL broken()"), "^query.*missing")
+	expectFailure(t, query("SELECT (SELECT 1 UNION SELECT n) FROM (SELECT 1 AS n UNION SELECT 2) AS second_row_fails"), "more than 1 row")
 
 	running := func(text string) *health.TargetCheck {
 		return query("SELECT 1 FROM information_schema.processlist WHERE info LIKE '" + text + "%'")
@@ -81,24 +82,25 @@ func testMySQLQueries(t *testing.T, query func(string) *health.TargetCheck) {
 	var holder sync.WaitGroup
 	defer holder.Wait()
 	defer release()
-	holder.Go(func() { Run(ctx, changed(query("CALL holding()"), func(c *health.Check) { c.Timeout = time.Hour })) })
+	holder.Go(func() { Run(ctx, withChange(query("CALL holding()"), func(c *health.Check) { c.Timeout = time.Hour })) })
 	testnet.Await(t, "the row is locked", func() bool { return hasRow(t, running("SELECT SLEEP(3600)")) })
 
 	const locking = "SELECT n FROM beat FOR UPDATE"
 	for name, c := range map[string]struct {
-		probe *health.TargetCheck
+		check *health.TargetCheck
 		hung  bool
 	}{
-		"directly":                      {probe: query(locking)},
-		"in a procedure":                {probe: query("CALL locking()")},
-		"when the variable is refused":  {probe: database("mysql", rewritingProxy(t, "_time", "_none"))(locking), hung: true},
-		"when the server is no MariaDB": {probe: database("mysql", rewritingProxy(t, "MariaDB", "Another"))(locking)},
-		"when KILL is refused":          {probe: database("mysql", rewritingProxy(t, "KILL", "NONE"))(locking), hung: true},
-		"when no MariaDB refuses KILL":  {probe: database("mysql", rewritingProxy(t, "KILL", "NONE", "MariaDB", "Another"))(locking), hung: true},
+		"directly":                      {check: query(locking)},
+		"in a procedure":                {check: query("CALL locking()")},
+		"when the variable is refused":  {check: database("mysql", rewritingProxy(t, "_time", "_none"))(locking), hung: true},
+		"when the server is no MariaDB": {check: database("mysql", rewritingProxy(t, "MariaDB", "Another"))(locking)},
+		"when KILL is refused":          {check: database("mysql", rewritingProxy(t, "KILL", "NONE"))(locking), hung: true},
+		"when no MariaDB refuses KILL":  {check: database("mysql", rewritingProxy(t, "KILL", "NONE", "MariaDB", "Another"))(locking), hung: true},
 	} {
-		p := changed(c.probe, func(c *health.Check) { c.Timeout = time.Second })
-		testnet.Await(t, "a timeout "+name, func() bool { // a busy machine may spend the time on the login
-			return strings.HasPrefix(newPlan(p.Check).run(t.Context(), p, &runHistory{timedOut: c.hung}).Cause, "query: "+silence)
+		p := withChange(c.check, func(c *health.Check) { c.Timeout = time.Second })
+		// A busy machine may spend the whole timeout on the login, so the run is repeated.
+		testnet.Await(t, "a timeout "+name, func() bool {
+			return strings.HasPrefix(newPlan(p.Check).run(t.Context(), p, &runHistory{timedOut: c.hung}).Cause, "query: "+timeoutCause)
 		})
 		testnet.Await(t, "the query ends "+name, func() bool { return !hasRow(t, running(locking)) })
 	}
@@ -117,7 +119,7 @@ func testPostgresIgnoresTheEnvironment(t *testing.T, healthy *health.TargetCheck
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(name, value)
 			postgresDefaults = sync.OnceValues(parsePostgresDefaults)
-			if passes(t, healthy); os.Getenv(name) != value {
+			if expectPass(t, healthy); os.Getenv(name) != value {
 				t.Error("the check changed the environment")
 			}
 		})

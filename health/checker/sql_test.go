@@ -14,10 +14,10 @@ import (
 	"saru/test/testnet"
 )
 
-// database returns a function that makes probes with the right login.
+// database returns a function that makes checks with the right login.
 func database(kind, port string) func(query string) *health.TargetCheck {
 	return func(query string) *health.TargetCheck {
-		return probe(kind, port, &health.SQL{User: "ann", Password: password, Database: "shop", Query: query})
+		return newCheck(kind, port, &health.SQL{User: "ann", Password: password, Database: "shop", Query: query})
 	}
 }
 
@@ -28,13 +28,13 @@ func testDatabase(t *testing.T, query func(string) *health.TargetCheck) {
 		change(p.Check.Protocol.(*health.SQL))
 		return p
 	}
-	passes(t, login(func(p *health.SQL) { p.TLS = &health.TLS{} }))
-	passes(t, login(func(p *health.SQL) { p.Password, p.PasswordFile = "", secretFile(t, password) }))
-	fails(t, login(func(p *health.SQL) { p.TLS = verifying("expired") }), "has expired")
-	fails(t, login(func(p *health.SQL) { p.Password = wrong }), "^login.*password")
-	fails(t, login(func(p *health.SQL) { p.Database = "missing" }), "^login.*missing")
-	fails(t, query("SELECT 1 WHERE false"), "no row")
-	fails(t, query("SELECT * FROM missing"), "^query.*missing")
+	expectPass(t, login(func(p *health.SQL) { p.TLS = &health.TLS{} }))
+	expectPass(t, login(func(p *health.SQL) { p.Password, p.PasswordFile = "", secretFile(t, password) }))
+	expectFailure(t, login(func(p *health.SQL) { p.TLS = verifyingTLS("expired") }), "has expired")
+	expectFailure(t, login(func(p *health.SQL) { p.Password = wrongPassword }), "^login.*password")
+	expectFailure(t, login(func(p *health.SQL) { p.Database = "missing" }), "^login.*missing")
+	expectFailure(t, query("SELECT 1 WHERE false"), "no row")
+	expectFailure(t, query("SELECT * FROM missing"), "^query.*missing")
 }
 
 func TestMySQLWithMariaDB(t *testing.T) {
@@ -44,16 +44,16 @@ func TestMySQLWithMariaDB(t *testing.T) {
 	mariadb := serve(t, query("SELECT 1"), "mariadb-install-db --no-defaults --datadir=/run/data --innodb-log-file-size=8M >/dev/null; exec mariadbd"+options+
 		" --socket=/run/socket --init-file=$PWD/mariadb.sql --ssl-cert=$PWD/expired.pem")
 	testDatabase(t, query)
-	passes(t, query("SELECT REPEAT('x', 10000) FROM seq_1_to_1000"))
-	fails(t, query("SELECT SLEEP(600)"), silence)
+	expectPass(t, query("SELECT REPEAT('x', 10000) FROM seq_1_to_1000"))
+	expectFailure(t, query("SELECT SLEEP(600)"), timeoutCause)
 	testMySQLQueries(t, query)
-	mariadb.hangAndDie()
+	mariadb.testHangAndDeath()
 
 	serve(t, query("SELECT 1"), "exec mariadbd"+options+" --socket=/run/socket --skip-ssl")
-	fails(t, probe("mysql", ":3306", &health.SQL{User: "ann", TLS: &health.TLS{}}), "TLS")
+	expectFailure(t, newCheck("mysql", ":3306", &health.SQL{User: "ann", TLS: &health.TLS{}}), "TLS")
 }
 
-func TestPostgreSQL(t *testing.T) {
+func TestSQLWithPostgreSQL(t *testing.T) {
 	newLargeSite(t)
 	query := database("pgsql", "[::1]:5432")
 	postgres := serve(t, query("SELECT 1"), `
@@ -66,36 +66,37 @@ func TestPostgreSQL(t *testing.T) {
 		printf 'ssl = on\ndynamic_shared_memory_type = sysv\n' >>$PGDATA/postgresql.conf
 		exec $as/postgres -h ::1 -k /run`)
 	testDatabase(t, query)
-	passes(t, query("SELECT repeat('x', 10000) FROM generate_series(1, 1000)"))
-	fails(t, query("SELECT 1 WHERE pg_is_in_recovery()"), "no row")
+	expectPass(t, query("SELECT repeat('x', 10000) FROM generate_series(1, 1000)"))
+	expectFailure(t, query("SELECT 1 WHERE pg_is_in_recovery()"), "no row")
 
-	ends(t, changed(query("SELECT pg_sleep(600)"), func(c *health.Check) { c.Timeout = 2 * time.Second }), Failed, "^query: "+silence)
+	expectOutcome(t, withChange(query("SELECT pg_sleep(600)"), func(c *health.Check) { c.Timeout = 2 * time.Second }), Failed, "^query: "+timeoutCause)
 	testnet.Await(t, "the blocked query is canceled", func() bool {
 		return Run(t.Context(), query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'")).Cause == "query: "+errNoRow.Error()
 	})
 
 	testCanceledQuery(t, query("SELECT pg_sleep(600)"), query("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
 
-	passes(t, query("CREATE TABLE beat (n int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO beat VALUES (1) RETURNING n"))
-	fails(t, query("INSERT INTO beat VALUES (1) RETURNING n"), "duplicate key") // at the commit
-	fails(t, query("SELECT 1; SELECT * FROM missing"), "missing")
-	fails(t, query("SELECT 1 / (2 - n) FROM generate_series(1, 2) AS n"), "division by zero")
-	passes(t, query("SELECT repeat('x', n * 5000000) FROM generate_series(0, 1) AS n"))
+	expectPass(t, query("CREATE TABLE beat (n int UNIQUE DEFERRABLE INITIALLY DEFERRED); INSERT INTO beat VALUES (1) RETURNING n"))
+	// This query fails only at the commit.
+	expectFailure(t, query("INSERT INTO beat VALUES (1) RETURNING n"), "duplicate key")
+	expectFailure(t, query("SELECT 1; SELECT * FROM missing"), "missing")
+	expectFailure(t, query("SELECT 1 / (2 - n) FROM generate_series(1, 2) AS n"), "division by zero")
+	expectPass(t, query("SELECT repeat('x', n * 5000000) FROM generate_series(0, 1) AS n"))
 	testPostgresIgnoresTheEnvironment(t, query("SELECT 1"))
 
-	passes(t, query("SET ROLE ann; SELECT 1 FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND ssl"))
-	fails(t, query("ALTER SYSTEM SET ssl = off"), "no row")
-	passes(t, query("SELECT pg_reload_conf()"))
+	expectPass(t, query("SET ROLE ann; SELECT 1 FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND ssl"))
+	expectFailure(t, query("ALTER SYSTEM SET ssl = off"), "no row")
+	expectPass(t, query("SELECT pg_reload_conf()"))
 	testnet.Await(t, "a check that requires TLS fails", func() bool {
-		return strings.Contains(Run(t.Context(), probe("pgsql", "[::1]:5432", &health.SQL{User: "ann", TLS: &health.TLS{}})).Cause, "refused TLS")
+		return strings.Contains(Run(t.Context(), newCheck("pgsql", "[::1]:5432", &health.SQL{User: "ann", TLS: &health.TLS{}})).Cause, "refused TLS")
 	})
-	postgres.hangAndDie()
+	postgres.testHangAndDeath()
 }
 
 // Debian has no Oracle server. This listener only refuses, with a packet of type 4.
 func TestOracleAsksForItsDatabase(t *testing.T) {
 	if !hasOracle {
-		ends(t, database("oracle", ":1521")(""), Inconclusive, "-tags=oracle")
+		expectOutcome(t, database("oracle", ":1521")(""), Inconclusive, "-tags=oracle")
 		return
 	}
 	for name, want := range map[string]string{"shop": "(SID=shop)", "/shop": "(SERVICE_NAME=shop)"} {
@@ -109,13 +110,13 @@ func TestOracleAsksForItsDatabase(t *testing.T) {
 			conn.Write(append([]byte{0, byte(12 + len(reason)), 0, 0, 4, 0, 0, 0, 0x22, 0, 0, byte(len(reason))}, reason...))
 			io.Copy(io.Discard, conn)
 		})
-		fails(t, probe("oracle", listener, &health.SQL{User: "ann", Password: password, Database: name}), "ORA-12505")
+		expectFailure(t, newCheck("oracle", listener, &health.SQL{User: "ann", Password: password, Database: name}), "ORA-12505")
 	}
-	ends(t, probe("oracle", ":1521", &health.SQL{User: "ann", Password: password}), Inconclusive, "database")
+	expectOutcome(t, newCheck("oracle", ":1521", &health.SQL{User: "ann", Password: password}), Inconclusive, "database")
 }
 
 // The listener answers with a packet of type 5, as a RAC's SCAN listener does.
-func TestOracleFollowsFewRedirects(t *testing.T) {
+func TestOracleRedirectsAreLimited(t *testing.T) {
 	if !hasOracle {
 		t.Skip("needs the build tag oracle")
 	}
@@ -127,7 +128,7 @@ func TestOracleFollowsFewRedirects(t *testing.T) {
 		conn.Write(append([]byte{0, byte(10 + len(address)), 0, 0, 5, 0, 0, 0, 0, byte(len(address))}, address...))
 		io.Copy(io.Discard, conn)
 	})
-	fails(t, probe("oracle", listener, &health.SQL{User: "ann", Password: password, Database: "/shop"}), "keeps redirecting to node2")
+	expectFailure(t, newCheck("oracle", listener, &health.SQL{User: "ann", Password: password, Database: "/shop"}), "keeps redirecting to node2")
 	if n := asked.Load(); n != 4 {
 		t.Errorf("the listener was asked %d times", n)
 	}

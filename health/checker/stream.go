@@ -136,7 +136,7 @@ func (st *stream) requireReply(command, want string) error {
 	return err
 }
 
-// quit says goodbye, so that the server does not log a lost connection. Its failure does not
+// quit sends QUIT, so that the server does not log a lost connection. Its failure does not
 // fail the check.
 func (st *stream) quit() { _ = st.requireReply("QUIT", "") }
 

@@ -23,38 +23,39 @@ func newOpenSSLSite(t *testing.T) {
 
 func TestRenegotiationPasses(t *testing.T) {
 	newOpenSSLSite(t)
-	serve(t, probe("https", ":443", &health.HTTP{}), "exec openssl s_server -www -tls1_2 -cert good.pem -accept 127.0.0.1:443")
-	passes(t, probe("https", ":443", &health.HTTP{Path: "/reneg"})) // the answer comes during the renegotiation
+	serve(t, newCheck("https", ":443", &health.HTTP{}), "exec openssl s_server -www -tls1_2 -cert good.pem -accept 127.0.0.1:443")
+	// The answer comes during the renegotiation.
+	expectPass(t, newCheck("https", ":443", &health.HTTP{Path: "/reneg"}))
 
 	// Without headers behind the first line, the server answers only after the renegotiation.
-	passes(t, inSteps(":443", &health.TLS{}, health.Step{Send: "GET /reneg HTTP/1.0\r\n", Expect: " 200 "}))
+	expectPass(t, stepsCheckOf(":443", &health.TLS{}, health.Step{Send: "GET /reneg HTTP/1.0\r\n", Expect: " 200 "}))
 }
 
 // The server names only the root, and knows the intermediate authority.
 func TestClientCertificateIsAlwaysSent(t *testing.T) {
 	newOpenSSLSite(t)
-	serve(t, probe("connect", ":443", &health.Plain{}), `
+	serve(t, newCheck("connect", ":443", &health.Plain{}), `
 		issue() { name=$1; shift; openssl req -x509 -newkey ed25519 -nodes -subj /CN=$name -keyout $name.key -out $name.pem "$@"; }
 		issue root; issue branch -CA root.pem -CAkey root.key; issue client -CA branch.pem -CAkey branch.key
 		mkdir known; cp branch.pem known; openssl rehash known
 		exec openssl s_server -www -cert good.pem -Verify 3 -verify_return_error -CAfile root.pem -CApath known -accept 127.0.0.1:443`)
-	passes(t, probe("https", ":443", &health.HTTP{TLS: &health.TLS{Cert: site + "/client.pem", Key: site + "/client.key"}}))
+	expectPass(t, newCheck("https", ":443", &health.HTTP{TLS: &health.TLS{Cert: site + "/client.pem", Key: site + "/client.key"}}))
 }
 
 func TestALPNIsOffered(t *testing.T) {
 	newSite(t)
 	serveNginx(t)
-	passes(t, probe("tcp", ":443", &health.TCP{TLS: &health.TLS{ALPN: "http/1.1"}}))
-	fails(t, probe("tcp", ":443", &health.TCP{TLS: &health.TLS{ALPN: "mqtt"}}), "no application protocol")
+	expectPass(t, newCheck("tcp", ":443", &health.TCP{TLS: &health.TLS{ALPN: "http/1.1"}}))
+	expectFailure(t, newCheck("tcp", ":443", &health.TCP{TLS: &health.TLS{ALPN: "mqtt"}}), "no application protocol")
 }
 
 // Package tls has no way to use these keys, so the cause must name them.
-func TestUnsupportedKeysAreNamed(t *testing.T) {
+func TestCauseNamesUnsupportedTLSKeyTypes(t *testing.T) {
 	newOpenSSLSite(t)
 	for port, key := range map[string]string{":443": "rsa-pss -pkeyopt rsa_keygen_bits:2048", ":444": "ec -pkeyopt ec_paramgen_curve:brainpoolP256r1"} {
-		serve(t, probe("connect", port, &health.Plain{}), "openssl req -x509 -nodes -subj /CN=x -keyout key -out cert -newkey "+key+`
+		serve(t, newCheck("connect", port, &health.Plain{}), "openssl req -x509 -nodes -subj /CN=x -keyout key -out cert -newkey "+key+`
 			exec openssl s_server -www -key key -cert cert -accept 127.0.0.1`+port)
-		fails(t, probe("https", port, &health.HTTP{}), "RSA-PSS or brainpool key, which checkd cannot use$")
+		expectFailure(t, newCheck("https", port, &health.HTTP{}), "RSA-PSS or brainpool key, which checkd cannot use$")
 	}
 }
 
@@ -66,20 +67,20 @@ func TestSystemAuthoritiesAreReadAgain(t *testing.T) {
 	t.Setenv("SSL_CERT_DIR", t.TempDir())
 	aMinutePasses := func() { systemAuthorities.loadedAt = systemAuthorities.loadedAt.Add(-time.Minute) }
 	defer aMinutePasses()
-	verify := probe("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: true, Name: "good.test"}})
+	verify := newCheck("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: true, Name: "good.test"}})
 
 	aMinutePasses()
-	ends(t, verify, Inconclusive, "no certificate authorities")
+	expectOutcome(t, verify, Inconclusive, "no certificate authorities")
 	must(t, os.Link(site+"/expired.pem", store))
-	fails(t, verify, "unknown authority")
+	expectFailure(t, verify, "unknown authority")
 	must(t, os.Rename(site+"/good.pem", store))
 	aMinutePasses()
-	passes(t, verify)
+	expectPass(t, verify)
 }
 
 // Behind its agreement the server sends, in clear text, all the answers that the check
 // needs. After the handshake it answers nothing.
-func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
+func TestPlaintextAfterSTARTTLSIsRejected(t *testing.T) {
 	newSite(t)
 	pair, err := tls.LoadX509KeyPair(site+"/good.pem", site+"/good.pem")
 	must(t, err)
@@ -91,8 +92,9 @@ func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
 	for _, c := range []struct {
 		kind     string
 		protocol health.Protocol
-		answers  []string // the greeting, and then one for each request
-		cause    string
+		// answers has the greeting, and then one answer for each request.
+		answers []string
+		cause   string
 	}{
 		{"smtp", &health.SMTP{StartTLS: true}, []string{"220\n", "250\n", "220\n250\n221\n"}, refused},
 		{"pop", login, []string{"+OK\n", "+OK\n+OK\n+OK\n+OK\n+OK\n"}, refused},
@@ -101,7 +103,7 @@ func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
 		{"ftp", &health.FTP{StartTLS: true}, []string{"220\n", "234\n230\n221\n"}, refused},
 		{"ldap", &health.LDAP{StartTLS: true}, []string{"", result("\x01", "x") + result("\x01", "a")}, "^TLS handshake"},
 	} {
-		fails(t, probe(c.kind, listen(t, func(conn net.Conn) {
+		expectFailure(t, newCheck(c.kind, listen(t, func(conn net.Conn) {
 			for i, answer := range c.answers {
 				if i > 0 {
 					bufio.NewReader(conn).ReadByte()
@@ -114,11 +116,11 @@ func TestDataBeforeTheHandshakeIsNoAnswer(t *testing.T) {
 }
 
 // A server that shuts down sends this notice in place of the response (RFC 4511, section 4.4.1).
-func TestLDAPNoticeEndsStartTLS(t *testing.T) {
+func TestLDAPDisconnectNoticeFailsStartTLS(t *testing.T) {
 	port := listen(t, func(conn net.Conn) {
 		conn.Read(make([]byte, 100))
 		io.WriteString(conn, "0\x0c\x02\x01\x00x\x07\x0a\x01\x34\x04\x00\x04\x00")
-		ignore(conn)
+		discardInput(conn)
 	})
-	fails(t, probe("ldap", port, &health.LDAP{StartTLS: true}), "^StartTLS.*Unavailable")
+	expectFailure(t, newCheck("ldap", port, &health.LDAP{StartTLS: true}), "^StartTLS.*Unavailable")
 }

@@ -14,10 +14,11 @@ import (
 )
 
 // An operator replaces another program once "checkd check" announces no change.
-func TestCheckAnnouncesEveryChange(t *testing.T) {
+func TestCheckCommandListsEveryChangeOfAServer(t *testing.T) {
 	real := health.Real{Addr: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1}
 	for want, inKernel := range map[string]func(*health.Real){
-		"":                func(r *health.Real) { r.Weight = 0 }, // it has failed
+		// A server of weight 0 may just have failed.
+		"":                func(r *health.Real) { r.Weight = 0 },
 		"not configured":  func(r *health.Real) { r.Addr = netip.AddrPortFrom(r.Addr.Addr(), 81) },
 		"Route, not Masq": func(r *health.Real) { r.Forward = health.NAT },
 		"weight 1, not 5": func(r *health.Real) { r.Weight = 5 },
@@ -33,7 +34,7 @@ func TestCheckAnnouncesEveryChange(t *testing.T) {
 	}
 }
 
-func TestCheckAnnouncesANewOrderButNotItsOwnFlag(t *testing.T) {
+func TestCheckCommandListsReorderedServersButNotTheFallbackFlag(t *testing.T) {
 	want := health.Entry{Virtual: health.Virtual{ID: health.ServiceID{Mark: 1}, Scheduler: "sh"}}
 	service := ipvs.Service{Family: 2, FWMark: 1, Scheduler: "sh", Flags: ipvs.ServiceSched1}
 	table := []ipvs.Change{{Op: ipvs.AddService, Service: service}}

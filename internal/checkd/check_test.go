@@ -11,7 +11,7 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-func TestAdvice(t *testing.T) {
+func TestSysctlAdviceNamesEachHazardOnce(t *testing.T) {
 	for _, c := range []struct {
 		virtual            health.Virtual
 		quiesce, sysctlOff bool
@@ -33,7 +33,7 @@ func TestAdvice(t *testing.T) {
 	}
 }
 
-func TestCheckNamesUnusableSecretFiles(t *testing.T) {
+func TestCheckCommandNamesUnusableSecretFiles(t *testing.T) {
 	good, missing := t.TempDir()+"/good", t.TempDir()+"/missing"
 	if err := os.WriteFile(good, []byte("sesame\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,8 @@ func TestCheckNamesUnusableSecretFiles(t *testing.T) {
 		s.Probes = append(s.Probes, &health.TargetCheck{Check: c}, &health.TargetCheck{Check: c})
 	}
 	var out strings.Builder
-	_ = CompareWithKernel(&out, s) // it fails without IPVS
+	// The comparison fails on a machine without IPVS, but only after the warnings.
+	_ = CompareWithKernel(&out, s)
 	if got := out.String(); strings.Count(got, "cannot run") != 1 || !strings.Contains(got, "check missing cannot run: password_file: open "+missing) {
 		t.Error(got)
 	}

@@ -27,7 +27,8 @@
 //	alert    cluster  loader    mail and programs; sockets and lock of the core; file formats
 //	settings          writer    checkd.toml, validated; the table into IPVS
 //	cluster/core  names  api    votes and shared records; DNS; JSON and text of the socket
-//	health    health/checker    exported: the table from verdicts; running the checks
+//	health/checker              exported: runs the checks
+//	health                      exported: the table from verdicts
 //
 // Package loader has a reader for each of ldirectord, keepalived and mon below it. The
 // files of this package:
@@ -71,7 +72,8 @@
 //	some of its keys need others    reportIneffectiveKeys in settings/effect.go
 //
 // If the client sends first, a case in clientSpeaksFirst in health/checker/plan.go saves a
-// packet. docs/checks.md describes every key and check type.
+// packet. Describe keys in docs/checks.md, and check types in docs/checks-protocols.md.
+// A test requires each key of a check type there and in packaging/checkd.toml.
 //
 // # What must hold
 //

@@ -25,7 +25,7 @@ func (a fixedAnswer) LookupNetIP(context.Context, string, string) (all []netip.A
 	return all, nil
 }
 
-func TestPlainNameThatMovedIsAProblem(t *testing.T) {
+func TestHostNameWithANewAddressIsReportedAsAProblem(t *testing.T) {
 	d := &daemon{events: &eventLogger{log: slog.New(slog.DiscardHandler)}, reloader: new(reloader)}
 	hosts := []settings.Host{{Name: "web", Addr: netip.MustParseAddr("10.0.0.2")}}
 	d.reloader.current.Store(&activeConfig{Settings: &settings.Settings{Hosts: hosts}})

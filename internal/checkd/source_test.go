@@ -11,7 +11,7 @@ import (
 
 // ldirectord's callback exists to copy the file to the other director. If that copy were
 // a change, the two would send it back and forth without end.
-func TestOnlyNewContentIsAChange(t *testing.T) {
+func TestRewrittenFileWithSameContentNeedsNoReload(t *testing.T) {
 	s := configSource{path: filepath.Join(t.TempDir(), "ldirectord.cf"), loader: loader.Loader{Files: loader.Disk{}}}
 	last := ""
 	for i, text := range []string{"virtual=1", "virtual=1", "virtual=2", "wrong", "wrong", "virtual=2"} {

@@ -33,7 +33,7 @@ func TestSecretsAreEncodedForTheirPlace(t *testing.T) {
 			t.Errorf("%+v: got %+v, %v", c[0], filled, err)
 		}
 		if identified, _ := json.Marshal(check); strings.Contains(string(identified), "a b") {
-			t.Errorf("the probe's ID would be made from %s", identified)
+			t.Errorf("the check's ID would be made from %s", identified)
 		}
 	}
 }

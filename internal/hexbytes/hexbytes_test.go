@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestPrefix(t *testing.T) {
+func TestPrefixMatchesDataWithWildcardDigits(t *testing.T) {
 	p, err := ParsePrefix(" 2X x0\nAbcd ")
 	if err != nil || p.Len() != 4 {
 		t.Fatal(p, err)

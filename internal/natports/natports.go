@@ -41,7 +41,7 @@ type serviceKey struct {
 
 func keyOf(s ipvs.Service) serviceKey { return serviceKey{s.Family, s.Protocol, s.Addr, s.FWMark} }
 
-// An fileItem is an element of the list that a file holds.
+// A fileItem is an element of the list that a file holds.
 type fileItem struct {
 	serviceKey
 	Ports []uint16 `json:"ports"`

@@ -14,7 +14,7 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-func TestComposedMailReadsBack(t *testing.T) {
+func TestComposedMailParsesToTheSameContent(t *testing.T) {
 	r := &rule{AlertRule: &settings.AlertRule{Mail: []string{"root", "Jörg <j@example.com>"}}}
 	for _, label := range []string{"shop", "Büro\r\nBcc: x@example.com", strings.Repeat("€", 500)} {
 		a := alert{rule: r, cause: "a=b\n.\n" + strings.Repeat("x", 2000), subject: subject{label: label, status: health.Down}}

@@ -65,9 +65,9 @@ func TestOnlyDeferredRecipientsAreTriedAgain(t *testing.T) {
 		"and refused ones never":   {{0, health.Down, never, "<ops@x>"}, {2 * retryInterval, health.Down, ok, ""}},
 	} {
 		now := time.Now()
-		set := site(1, settings.AlertRule{Mail: []string{"ops@x", "pager@x"}, On: []string{"down"}})
+		set := newSettings(1, settings.AlertRule{Mail: []string{"ops@x", "pager@x"}, On: []string{"down"}})
 		s := New(slog.New(slog.NewTextHandler(t.Output(), nil)), noCauses{})
-		s.schedule.notes = notebook{map[string]core.Note{}, &now, 0}
+		s.schedule.notes = fakeNotes{map[string]core.Note{}, &now, 0}
 		s.schedule.configure(set)
 		for i, step := range steps {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -92,7 +92,7 @@ func TestOnlyDeferredRecipientsAreTriedAgain(t *testing.T) {
 
 func TestCommandThatDiedOfASignalIsNotRepeated(t *testing.T) {
 	s := New(slog.New(slog.NewTextHandler(t.Output(), nil)), nil)
-	r := &rule{AlertRule: new(run(health.Mon, "down", newBench(t).script("trap 'kill 0' EXIT; echo paged")))}
+	r := &rule{AlertRule: new(programRule(health.Mon, "down", newHarness(t).script("trap 'kill 0' EXIT; echo paged")))}
 	if done := s.deliver(t.Context(), []alert{{rule: r, eventName: "down"}}); !done || s.Stats().Failed != 1 {
 		t.Errorf("done: %t, %+v", done, s.Stats())
 	}

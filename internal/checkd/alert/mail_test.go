@@ -13,9 +13,9 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// receive plays a mail server that offers STARTTLS and does not know the user "gone". It
+// serveMail plays a mail server that offers STARTTLS and does not know the user "gone". It
 // returns what happened to the mail, or "" if none came.
-func receive(conn net.Conn, secure *tls.Config) (delivery string) {
+func serveMail(conn net.Conn, secure *tls.Config) (delivery string) {
 	defer conn.Close()
 	smtp, envelope := textproto.NewConn(conn), ""
 	smtp.PrintfLine("220 ready")
@@ -46,8 +46,9 @@ func receive(conn net.Conn, secure *tls.Config) (delivery string) {
 	}
 }
 
-func TestMailReachesAllItCan(t *testing.T) {
-	web := httptest.NewTLSServer(nil) // for its certificate
+func TestMailIsDeliveredDespiteTLSErrorsAndRefusedRecipients(t *testing.T) {
+	// The HTTP server only supplies a certificate.
+	web := httptest.NewTLSServer(nil)
 	web.Close()
 	good, old := web.TLS, web.TLS.Clone()
 	old.MinVersion, old.MaxVersion = tls.VersionTLS10, tls.VersionTLS10
@@ -68,7 +69,7 @@ func TestMailReachesAllItCan(t *testing.T) {
 		var server sync.WaitGroup
 		server.Go(func() {
 			for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-				got += receive(conn, c.tls)
+				got += serveMail(conn, c.tls)
 			}
 		})
 		s := New(slog.New(slog.NewTextHandler(t.Output(), nil)), nil)

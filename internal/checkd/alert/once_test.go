@@ -16,9 +16,10 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 	up, down, drained := health.Assume(health.Up), health.Assume(health.Down), &health.State{Drains: map[health.Selector]bool{{}: true}}
 	for name, c := range map[string]struct {
 		servers, seconds int
-		ruleFrom         int // the second of the reload that adds the rule
-		state            func(director, second int) *health.State
-		want             int
+		// ruleFrom is the second of the reload that adds the rule.
+		ruleFrom int
+		state    func(director, second int) *health.State
+		want     int
 	}{
 		"more mails than fit into the takeover time": {servers: 11 * maxBatch, seconds: 13, want: 11 * maxBatch},
 		"a new rule for an old outage":               {servers: 1, seconds: 80, ruleFrom: 40, want: 1},
@@ -37,10 +38,10 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 	} {
 		var now time.Time
 		var directors [3]schedule
-		set, notes, got := site(c.servers, rule), map[string]core.Note{}, 0
+		set, notes, got := newSettings(c.servers, rule), map[string]core.Note{}, 0
 		for i := range directors {
-			directors[i].notes = notebook{notes, &now, i}
-			directors[i].configure(site(c.servers))
+			directors[i].notes = fakeNotes{notes, &now, i}
+			directors[i].configure(newSettings(c.servers))
 		}
 		for second := range c.seconds {
 			now = time.Unix(int64(second), 0)
@@ -76,10 +77,10 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 
 // The server at 127.0.0.1 is another machine on each director, so no director can speak for another.
 func TestEachDirectorReportsItsOwnLoopbackServer(t *testing.T) {
-	set, notes, now := site(1, settings.AlertRule{On: []string{"down", "up"}}), map[string]core.Note{}, time.Unix(1, 0)
+	set, notes, now := newSettings(1, settings.AlertRule{On: []string{"down", "up"}}), map[string]core.Note{}, time.Unix(1, 0)
 	set.Services[0].Servers[0].Probes = []*health.TargetCheck{{Target: netip.MustParseAddrPort("127.0.0.1:80")}}
 	for rank, status := range []health.Status{health.Down, health.Up, health.Down} {
-		d := schedule{notes: notebook{notes, &now, rank}}
+		d := schedule{notes: fakeNotes{notes, &now, rank}}
 		d.configure(set)
 		d.observeTable(set.Table(health.Assume(status), now), now)
 		sent := 0

@@ -13,7 +13,7 @@ import (
 
 // An alert's program gets the arguments and the environment that a release gave it.
 func TestReleasedCalls(t *testing.T) {
-	b := newBench(t)
+	b := newHarness(t)
 	// The summary and the output are text for people, so only their presence counts.
 	script := b.script(`
 		{ echo "arguments: $*"; env | grep -E '^(MON|CHECKD)_'; echo end; } |
@@ -22,7 +22,7 @@ func TestReleasedCalls(t *testing.T) {
 	var rules []settings.AlertRule
 	for _, c := range conventions {
 		wrapper := b.script("CONVENTION=" + c + " exec '" + script + `' "$@"`)
-		rules = append(rules, run(c, "start down up service_down service_up reload stop", wrapper, "own"))
+		rules = append(rules, programRule(c, "start down up service_down service_up reload stop", wrapper, "own"))
 	}
 	await := func(events ...string) {
 		for _, event := range events {
@@ -31,7 +31,7 @@ func TestReleasedCalls(t *testing.T) {
 			}
 		}
 	}
-	set := site(1, rules...)
+	set := newSettings(1, rules...)
 	b.start(set)
 	await("start")
 	b.force(health.Down)

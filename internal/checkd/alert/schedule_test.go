@@ -18,7 +18,7 @@ func server(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 80)
 }
 
-func site(servers int, rules ...settings.AlertRule) *settings.Settings {
+func newSettings(servers int, rules ...settings.AlertRule) *settings.Settings {
 	s := health.Service{Virtual: health.Virtual{ID: web}, Name: "shop"}
 	for i := range servers {
 		s.Servers = append(s.Servers, health.Server{Real: health.Real{Addr: server(i + 1), Weight: 1}})
@@ -26,28 +26,30 @@ func site(servers int, rules ...settings.AlertRule) *settings.Settings {
 	return &settings.Settings{Config: health.Config{Services: []health.Service{s}}, Alerts: rules}
 }
 
-// A notebook is one director's view of notes that replicate at once.
-type notebook struct {
+// A fakeNotes is one director's view of notes that replicate at once.
+type fakeNotes struct {
 	notes map[string]core.Note
 	now   *time.Time
 	rank  int
 }
 
-func (n notebook) Note(subject string) core.Note { return n.notes[subject] }
-func (n notebook) JobRank(string) int            { return n.rank }
+func (n fakeNotes) Note(subject string) core.Note { return n.notes[subject] }
+func (n fakeNotes) JobRank(string) int            { return n.rank }
 
-func (n notebook) SetNote(subject string, count uint32) bool {
+func (n fakeNotes) SetNote(subject string, count uint32) bool {
 	n.notes[subject] = core.Note{Count: count, At: *n.now}
 	return true
 }
 
 // Three directors watch a server that is down from second 10 to 100.
-func TestSchedule(t *testing.T) {
+func TestAlertsAreSentOnTimeByTheRightDirector(t *testing.T) {
 	type rule = settings.AlertRule
 	const s = time.Second
 	for name, c := range map[string]struct {
-		rule                  rule
-		dies, takes, restarts int // the first director; a delivery; all directors
+		rule rule
+		// dies is the second at which the first director dies, takes is the seconds that a
+		// delivery takes, and restarts is the second at which all directors restart.
+		dies, takes, restarts int
 		drained               int
 		want                  string
 	}{
@@ -74,7 +76,7 @@ func TestSchedule(t *testing.T) {
 			directors [3]schedule
 			got       []string
 		)
-		set, notes, arrivals := site(2, c.rule), map[string]core.Note{}, map[[2]int][]alert{}
+		set, notes, arrivals := newSettings(2, c.rule), map[string]core.Note{}, map[[2]int][]alert{}
 		for second := range 200 {
 			now = time.Unix(int64(second), 0)
 			first := health.Selector{Server: server(1)}
@@ -85,7 +87,7 @@ func TestSchedule(t *testing.T) {
 			for i := range directors {
 				d := &directors[i]
 				if second == 0 || second == c.restarts {
-					*d = schedule{notes: notebook{notes, &now, i}}
+					*d = schedule{notes: fakeNotes{notes, &now, i}}
 					d.configure(set)
 				}
 				if i == 0 && c.dies > 0 && second >= c.dies {

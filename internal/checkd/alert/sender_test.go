@@ -35,8 +35,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// A bench runs a Sender on a lone director. Its scripts write to the file out.
-type bench struct {
+// A harness runs a Sender on a lone director. Its scripts write to the file out.
+type harness struct {
 	*testing.T
 	sender *Sender
 	node   *cluster.Node
@@ -44,15 +44,15 @@ type bench struct {
 	stop   func()
 }
 
-func newBench(t *testing.T) *bench { return &bench{T: t, out: filepath.Join(t.TempDir(), "out")} }
+func newHarness(t *testing.T) *harness { return &harness{T: t, out: filepath.Join(t.TempDir(), "out")} }
 
-func (b *bench) script(body string) string {
+func (b *harness) script(body string) string {
 	path := filepath.Join(b.TempDir(), "script")
 	must(b.T, os.WriteFile(path, []byte("#!/bin/sh\nexec >>'"+b.out+"'\n"+body+"\n"), 0o700))
 	return path
 }
 
-func (b *bench) start(set *settings.Settings) {
+func (b *harness) start(set *settings.Settings) {
 	log := slog.New(slog.NewTextHandler(b.Output(), nil))
 	ctx, cancel := context.WithCancel(b.Context())
 	node, err := cluster.Open(ctx, cluster.Options{Log: log, Checker: checker.NewScheduler(nil)})
@@ -67,12 +67,12 @@ func (b *bench) start(set *settings.Settings) {
 	b.Cleanup(b.stop)
 }
 
-func (b *bench) force(status health.Status) {
+func (b *harness) force(status health.Status) {
 	must(b.T, b.node.Force(health.Selector{}, status))
 	b.sender.Wake()
 }
 
-func (b *bench) expect(parts ...string) {
+func (b *harness) expect(parts ...string) {
 	b.Helper()
 	for _, part := range parts {
 		testnet.Await(b.T, part, func() bool {
@@ -82,19 +82,20 @@ func (b *bench) expect(parts ...string) {
 	}
 }
 
-func run(convention, on string, command ...string) settings.AlertRule {
+func programRule(convention, on string, command ...string) settings.AlertRule {
 	return settings.AlertRule{Command: command, Convention: convention, On: strings.Fields(on), File: "web.cf"}
 }
 
-func TestConventions(t *testing.T) {
-	b := newBench(t)
-	set := site(1,
-		run(health.Mon, "down up", b.script(`read line; echo "$1 $2 $3 $4 $5 $6 $7 $9 $MON_ALERTTYPE: $line"`), "own"),
-		run(health.Ldirectord, "service_down service_up", b.script(`echo "fallback $*"`)),
-		run(health.Ldirectord, "reload", b.script(`echo "callback $*"`)),
-		run(health.Keepalived, "start reload stop", b.script(`echo "$# arguments at $CHECKD_EVENT"`)),
-		run(health.Mon, "down", b.script("exec sleep 600")), // delays no other rule, nor the stop
-		run(health.Mon, "down", b.out+".missing"),
+func TestAlertProgramsGetTheArgumentsOfTheirConvention(t *testing.T) {
+	b := newHarness(t)
+	set := newSettings(1,
+		programRule(health.Mon, "down up", b.script(`read line; echo "$1 $2 $3 $4 $5 $6 $7 $9 $MON_ALERTTYPE: $line"`), "own"),
+		programRule(health.Ldirectord, "service_down service_up", b.script(`echo "fallback $*"`)),
+		programRule(health.Ldirectord, "reload", b.script(`echo "callback $*"`)),
+		programRule(health.Keepalived, "start reload stop", b.script(`echo "$# arguments at $CHECKD_EVENT"`)),
+		// This rule must delay neither the other rules nor the stop.
+		programRule(health.Mon, "down", b.script("exec sleep 600")),
+		programRule(health.Mon, "down", b.out+".missing"),
 	)
 	b.start(set)
 	b.expect("0 arguments at start", "fallback stop 10.9.0.100:80 tcp")
@@ -108,25 +109,25 @@ func TestConventions(t *testing.T) {
 	b.expect("at stop")
 }
 
-func TestScriptsOfMon(t *testing.T) {
+func TestAlertScriptsOfMonWork(t *testing.T) {
 	need.Root(t)
 	const dir = "/usr/lib/mon/alert.d/"
 	if _, err := os.Stat(dir); err != nil || exec.Command("unshare", "-mn", "test", "-e", "/usr/lib/sendmail").Run() != nil {
 		t.Skip("needs root, Debian's package mon and a /usr/lib/sendmail")
 	}
-	b := newBench(t)
+	b := newHarness(t)
 	// mail.alert names its mailer, so the test replaces that in a mount namespace.
 	mailAlert := b.script(`exec unshare -mn sh -ec 'mount --bind ` + b.script("cat") + ` /usr/lib/sendmail; exec "$0" "$@"' ` + dir + `mail.alert "$@"`)
-	b.start(site(1, run(health.Mon, "down up", dir+"file.alert", "-d", filepath.Dir(b.out), "out"), run(health.Mon, "down up", mailAlert, "ops@example.com")))
+	b.start(newSettings(1, programRule(health.Mon, "down up", dir+"file.alert", "-d", filepath.Dir(b.out), "out"), programRule(health.Mon, "down up", mailAlert, "ops@example.com")))
 	b.force(health.Down)
 	b.expect("failure shop 10.9.0.100:80 ", "OPSTATUS=0", "To: ops@example.com\nSubject: ALERT shop/10.9.0.100:80: [shop] real server")
 	b.force(health.Up)
 	b.expect("up shop 10.9.0.100:80 ", "OPSTATUS=1", "Subject: UPALERT")
 }
 
-func TestAMassFailureTakesFewMails(t *testing.T) {
-	b := newBench(t)
-	set := site(1500, settings.AlertRule{Mail: []string{"root"}, On: []string{"down", "service_down"}})
+func TestMassFailureIsBatchedIntoFewMails(t *testing.T) {
+	b := newHarness(t)
+	set := newSettings(1500, settings.AlertRule{Mail: []string{"root"}, On: []string{"down", "service_down"}})
 	set.Services[0].Name = "shop\nsecond line"
 	b.start(set)
 	b.force(health.Down)
@@ -134,12 +135,12 @@ func TestAMassFailureTakesFewMails(t *testing.T) {
 	testnet.Await(t, "two mails", func() bool { return b.sender.Stats() == Stats{Sent: 2} })
 }
 
-func TestMailBySMTP(t *testing.T) {
+func TestAlertIsMailedBySMTP(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()
-	b := newBench(t)
-	set := site(1, settings.AlertRule{Mail: []string{"a@example.com", "b@example.com"}, On: []string{"down", "up"}})
+	b := newHarness(t)
+	set := newSettings(1, settings.AlertRule{Mail: []string{"a@example.com", "b@example.com"}, On: []string{"down", "up"}})
 	set.Mail = settings.Mail{From: "lb@example.com", Server: l.Addr().String()}
 	b.start(set)
 	b.force(health.Down)
@@ -159,7 +160,8 @@ func TestMailBySMTP(t *testing.T) {
 			dialog += string(text)
 		}
 	}
-	conn.Close() // without a farewell: the mail has arrived all the same
+	// The server closes without answering QUIT. The mail has arrived all the same.
+	conn.Close()
 	for _, want := range []string{"MAIL FROM:<lb@example.com>", "RCPT TO:<b@example.com>", "Subject: [shop] real server 10.1.0.1:80"} {
 		if !strings.Contains(dialog, want) {
 			t.Errorf("no %q in\n%s", want, dialog)

@@ -20,11 +20,11 @@ import (
 )
 
 // Three directors talk over real sockets. The one in charge has no mailer.
-func TestTheNextDirectorTakesOver(t *testing.T) {
+func TestNextDirectorSendsAlertsWhenTheFirstCannot(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for the takeover time")
 	}
-	b := newBench(t)
+	b := newHarness(t)
 	must(t, os.WriteFile(b.out+".key", []byte(seal.NewKey()), 0o600))
 	reserved, err := net.Listen("tcp", "127.0.9.9:0")
 	must(t, err)
@@ -35,7 +35,7 @@ func TestTheNextDirectorTakesOver(t *testing.T) {
 	defer stop()
 
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	set := site(1, settings.AlertRule{Mail: []string{"root"}, On: []string{"down", "up"}})
+	set := newSettings(1, settings.AlertRule{Mail: []string{"root"}, On: []string{"down", "up"}})
 	peers := []string{"127.0.9.1", "127.0.9.2", "127.0.9.3"}
 	var nodes []*cluster.Node
 	for _, own := range peers {

@@ -36,39 +36,41 @@ func (s *site) bindChecks(name string) {
 	check := *s.config.Probes[0].Check
 	check.Interface = name
 	for _, p := range s.config.Probes {
-		bound, err := check.Probe(p.Target, p.Service)
+		bound, err := check.ForTarget(p.Target, p.Service)
 		must(s, err)
 		*p = *bound
 	}
 }
 
-// addLoopbackService adds a server on the loopback interface, and returns its probes. They are so
+// addLoopbackService adds a server on the loopback interface, and returns its checks. They are so
 // many that a director of version 0.2.0 leaves some of them to its peers.
-func (s *site) addLoopbackService() (probes []*health.TargetCheck) {
-	addr := listener(s.config.Probes[1]).Target
+func (s *site) addLoopbackService() (checks []*health.TargetCheck) {
+	addr := atListenerAddress(s.config.Probes[1]).Target
 	for i := range 24 {
 		check := *s.config.Probes[0].Check
 		check.Timeout += time.Duration(i)
-		p, err := check.Probe(addr, health.ServiceID{})
+		p, err := check.ForTarget(addr, health.ServiceID{})
 		must(s, err)
-		probes = append(probes, p)
+		checks = append(checks, p)
 	}
-	server := health.Server{Real: health.Real{Addr: addr, Weight: 1}, Probes: probes}
+	server := health.Server{Real: health.Real{Addr: addr, Weight: 1}, Probes: checks}
 	s.config.Services = append(s.config.Services, health.Service{Virtual: health.Virtual{ID: health.ServiceID{Mark: 2}}, Servers: []health.Server{server}})
-	s.config.Probes = append(s.config.Probes, probes...)
-	return probes
+	s.config.Probes = append(s.config.Probes, checks...)
+	return checks
 }
 
 // A director of version 0.2.0 finds two of today's through gossip. They share verdicts,
 // orders and notes in both directions, and agree on a reload.
 func TestMixedVersions(t *testing.T) {
 	s := newSite(t)
-	s.bindChecks("lo") // for version 0.2.0 the interface is a part of the probes' IDs
+	// For version 0.2.0 the interface is a part of the checks' IDs.
+	s.bindChecks("lo")
 	local := s.addLoopbackService()
 	s.writeKeys(seal.NewKey())
-	s.join(1)
+	s.addDirectors(1)
 	first, peers := s.nodes[0], []string{"127.0.9.1"}
-	must(t, first.Drain(health.Selector{Server: s.config.Probes[1].Target})) // before the others join, so only repair brings it
+	// The drain comes before the others join, so only repair brings it to them.
+	must(t, first.Drain(health.Selector{Server: s.config.Probes[1].Target}))
 	old := s.startReleased(settings020.Cluster{Listen: fmt.Sprint("127.0.9.2:", s.port), Peers: peers, KeyFile: s.keyFile})
 	last := s.start(settings.Cluster{Listen: fmt.Sprint("127.0.9.3:", s.port), Peers: peers, KeyFile: s.keyFile})
 	s.await(first.ticked, "all peers", func() bool {
@@ -76,7 +78,7 @@ func TestMixedVersions(t *testing.T) {
 	})
 	expect := func(weights ...uint32) {
 		t.Helper()
-		s.expect(weights...)
+		s.expectWeights(weights...)
 		<-old.Ready()
 		s.await(old.Changed(), fmt.Sprint(weights, " on the released director"), func() bool {
 			return slices.EqualFunc(old.Table()[0].Rows, weights, func(r health.Row, w uint32) bool { return r.Weight == w })
@@ -88,7 +90,7 @@ func TestMixedVersions(t *testing.T) {
 
 	s.servers[0].Close()
 	expect(0, 1)
-	s.serve(0, listener(s.config.Probes[0]).Target.String())
+	s.serve(0, atListenerAddress(s.config.Probes[0]).Target.String())
 	expect(1, 1)
 	if st := old.Status(); slices.ContainsFunc(st.Peers, func(p v020.PeerStatus) bool { return p.OtherConfig }) {
 		t.Errorf("the released director is in a group of its own: %+v", st)
@@ -126,8 +128,8 @@ func TestMixedVersions(t *testing.T) {
 	reloaded := make(chan struct{}, 3)
 	go func() { old.Agree(t.Context(), &next); old.Configure(&next, nil); reloaded <- struct{}{} }()
 	for _, n := range s.nodes {
-		s.await(n.Reread(), "the released director's proposal", func() bool { return n.Proposed(&next) })
-		go func() { n.Agree(t.Context(), &next); n.Configure(&next, nil); reloaded <- struct{}{} }()
+		s.await(n.RereadRequests(), "the released director's proposal", func() bool { return n.IsProposedByPeer(&next) })
+		go func() { n.AgreeOnReload(t.Context(), &next); n.Configure(&next, nil); reloaded <- struct{}{} }()
 	}
 	for range cap(reloaded) {
 		<-reloaded

@@ -49,7 +49,8 @@ type site struct {
 	servers [2]net.Listener
 	port    uint16
 	keyFile string
-	failed  atomic.Pointer[time.Time] // the first failure
+	// firstFailureAt is the time of the first failed run.
+	firstFailureAt atomic.Pointer[time.Time]
 }
 
 func newSite(t testing.TB) *site {
@@ -81,17 +82,17 @@ func (s *site) serve(i int, addr string) netip.AddrPort {
 // configured by their loopback addresses, because directors share no verdicts on those.
 type onLoopback struct{ *checker.Scheduler }
 
-func listener(p *health.TargetCheck) *health.TargetCheck {
+func atListenerAddress(p *health.TargetCheck) *health.TargetCheck {
 	moved := *p
 	moved.Target = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 8, p.Target.Addr().As4()[3]}), p.Target.Port())
 	return &moved
 }
 
-func (c onLoopback) RunNow(p *health.TargetCheck) { c.Scheduler.RunNow(listener(p)) }
+func (c onLoopback) RunNow(p *health.TargetCheck) { c.Scheduler.RunNow(atListenerAddress(p)) }
 
 func (c onLoopback) Set(jobs []checker.Job) {
 	for i := range jobs {
-		jobs[i].Probe = listener(jobs[i].Probe)
+		jobs[i].Probe = atListenerAddress(jobs[i].Probe)
 	}
 	c.Scheduler.Set(jobs)
 }
@@ -100,21 +101,21 @@ func (s *site) writeKeys(keys ...string) {
 	must(s, os.WriteFile(s.keyFile, []byte(strings.Join(keys, "\n")), 0o600))
 }
 
-// join starts directors that know only the first one.
-func (s *site) join(directors int) {
+// addDirectors starts directors that know only the first one.
+func (s *site) addDirectors(directors int) {
 	for range directors {
 		s.start(settings.Cluster{Listen: fmt.Sprintf("127.0.9.%d:%d", len(s.nodes)+1, s.port), Peers: []string{"127.0.9.1"}, KeyFile: s.keyFile})
 	}
 	for _, n := range s.nodes {
 		s.await(n.ticked, "all peers", func() bool { return len(n.Status().Peers) == len(s.nodes)-1 })
 	}
-	s.expect(1, 1)
+	s.expectWeights(1, 1)
 }
 
 func (s *site) start(c settings.Cluster) (n *Node) {
 	checks := checker.NewScheduler(func(r checker.Result) {
 		if r.Outcome == checker.Failed {
-			s.failed.CompareAndSwap(nil, new(time.Now()))
+			s.firstFailureAt.CompareAndSwap(nil, new(time.Now()))
 		}
 		n.Report(r)
 	})
@@ -140,7 +141,7 @@ func (s *site) await(news <-chan struct{}, what string, holds func() bool) {
 	}
 }
 
-func (s *site) expect(weights ...uint32) {
+func (s *site) expectWeights(weights ...uint32) {
 	s.Helper()
 	for _, n := range s.nodes {
 		<-n.Ready()
@@ -150,22 +151,22 @@ func (s *site) expect(weights ...uint32) {
 	}
 }
 
-func TestAloneNeedsNoKeyAndNoSocket(t *testing.T) {
+func TestNodeWithoutClusterNeedsNoKeyAndNoSocket(t *testing.T) {
 	s := newSite(t)
 	if n := s.start(settings.Cluster{KeyFile: s.keyFile}); n.link != nil {
 		t.Error("a socket is open")
 	}
-	s.expect(1, 1)
+	s.expectWeights(1, 1)
 	s.servers[0].Close()
-	s.expect(0, 1)
+	s.expectWeights(0, 1)
 }
 
 func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 	s := newSite(t)
 	s.writeKeys(seal.NewKey())
-	s.join(3)
+	s.addDirectors(3)
 	s.servers[0].Close()
-	s.expect(0, 1)
+	s.expectWeights(0, 1)
 	for _, n := range s.nodes {
 		if st := n.CheckStatus(s.config.Probes[0].ID); len(st.Voters) != 3 || !strings.Contains(st.Cause, "refused") {
 			t.Errorf("%+v", st)
@@ -184,25 +185,26 @@ func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 		}
 		all.Go(func() { n.AgreeOnReload(t.Context(), &next); n.Configure(&next, nil) })
 	}
-	s.expect(0, 5)
+	s.expectWeights(0, 5)
 }
 
-func TestKeysRotate(t *testing.T) {
+func TestClusterKeysRotateWithoutDrops(t *testing.T) {
 	s := newSite(t)
 	old, next := seal.NewKey(), seal.NewKey()
 	s.writeKeys(old)
-	s.join(2)
+	s.addDirectors(2)
 	for _, keys := range [][]string{{old, next}, {next, old}, {next}} {
 		s.writeKeys(keys...)
 		for _, n := range s.nodes {
 			must(t, n.Reload(t.Context(), n.options.Settings))
 			must(t, s.nodes[0].Drain(health.Selector{}))
-			s.expect(0, 0)
+			s.expectWeights(0, 0)
 			must(t, s.nodes[1].Enable(health.Selector{}))
-			s.expect(1, 1)
+			s.expectWeights(1, 1)
 		}
 	}
-	s.join(1) // through gossip, with the new key alone
+	// The new director joins through gossip, with the new key alone.
+	s.addDirectors(1)
 	if dropped := s.nodes[0].Status().Dropped; dropped["unknown_key"] > 0 {
 		t.Errorf("dropped: %v", dropped)
 	}
@@ -212,7 +214,7 @@ func TestDropsAreCountedByReason(t *testing.T) {
 	s := newSite(t)
 	key := seal.NewKey()
 	s.writeKeys(key)
-	s.join(1)
+	s.addDirectors(1)
 	n := s.nodes[0]
 	conn, err := net.Dial("udp", datagramAddress(n.link.bind).String())
 	must(t, err)
@@ -241,7 +243,7 @@ func TestDropsAreCountedByReason(t *testing.T) {
 	}
 }
 
-func TestOneFileServesAllDirectors(t *testing.T) {
+func TestDirectorFindsItsOwnAddressAmongThePeers(t *testing.T) {
 	s := newSite(t)
 	s.writeKeys(seal.NewKey())
 	c := settings.Cluster{Peers: []string{"127.0.9.1", "127.0.0.1"}, KeyFile: s.keyFile}
@@ -260,17 +262,17 @@ func BenchmarkVerdict(b *testing.B) {
 		b.Run(fmt.Sprint(directors), func(b *testing.B) {
 			s := newSite(b)
 			s.writeKeys(seal.NewKey())
-			s.join(directors)
+			s.addDirectors(directors)
 			var took []float64
 			for b.Loop() {
-				s.failed.Store(nil)
+				s.firstFailureAt.Store(nil)
 				s.servers[0].Close()
-				s.expect(0, 1)
-				if failed := s.failed.Load(); failed != nil {
+				s.expectWeights(0, 1)
+				if failed := s.firstFailureAt.Load(); failed != nil {
 					took = append(took, 1000*time.Since(*failed).Seconds())
 				}
-				s.serve(0, listener(s.config.Probes[0]).Target.String())
-				s.expect(1, 1)
+				s.serve(0, atListenerAddress(s.config.Probes[0]).Target.String())
+				s.expectWeights(1, 1)
 			}
 			slices.Sort(took)
 			b.ReportMetric(took[len(took)/2], "median-ms")

@@ -20,7 +20,7 @@ func TestBesideTheReleasedVersion(t *testing.T) {
 	released.RunMixedVersionTest(t, "released")
 }
 
-// The recording has one datagram of each size that a director of 0.2.0 sent to another while
+// The capture has one datagram of each size that a director of 0.2.0 sent to another while
 // a server failed and came back, and while it drained one, forced a verdict and wrote a note.
 func TestReleasedDatagrams(t *testing.T) {
 	var all []string

@@ -28,7 +28,7 @@ func eachInCorpus(t *testing.T, pattern string, refused map[string][]string, acc
 			number := filepath.Base(path)[:2]
 			if refused[number] == nil {
 				r := mustLoad(t, read(t, path))
-				imported(t, r)
+				roundTripTOML(t, r)
 				accepted(t, path, number, r)
 			}
 			for _, want := range refused[number] {
@@ -40,7 +40,7 @@ func eachInCorpus(t *testing.T, pattern string, refused map[string][]string, acc
 	}
 }
 
-func size(r *Result) string {
+func countServicesAndServers(r *Result) string {
 	servers := 0
 	for _, s := range r.Services {
 		servers += len(s.Servers)
@@ -48,8 +48,9 @@ func size(r *Result) string {
 	return fmt.Sprintf("%d/%d", len(r.Services), servers)
 }
 
-func TestTablesEqualLdirectords(t *testing.T) {
-	refused := map[string][]string{ // by ldirectord too
+func TestCorpusGivesTheSameTablesAsLdirectord(t *testing.T) {
+	// ldirectord refuses these files too.
+	refused := map[string][]string{
 		"02": {"service=pingpong_master", "f:3258: service TCP 192.168.202.50:30402 is already defined at f:2555"},
 		"03": {"f:23: service=pingpong_master"},
 		"06": {"f:7: this line is not a directive", "service=ssh"},
@@ -95,7 +96,7 @@ func TestTablesEqualLdirectords(t *testing.T) {
 	})
 }
 
-func TestKeepalivedCorpus(t *testing.T) {
+func TestKeepalivedCorpusLoadsOrIsRefusedAsExpected(t *testing.T) {
 	refused := map[string][]string{
 		"07": {"FNAT", "local_address_group", "syn_proxy"},
 		"22": {"<NETMASK>", "<ip>", `HTTP_GET: unexpected "|"`},
@@ -106,8 +107,8 @@ func TestKeepalivedCorpus(t *testing.T) {
 		"13": "1/1", "14": "1/10", "15": "1/1", "17": "1/1", "18": "0/0", "19": "1/1", "20": "1/1", "21": "1/2",
 	}
 	eachInCorpus(t, "keepalived/*.conf", refused, func(t *testing.T, _, number string, r *Result) {
-		if size(r) != sizes[number] {
-			t.Errorf("%s services/servers, want %s", size(r), sizes[number])
+		if countServicesAndServers(r) != sizes[number] {
+			t.Errorf("%s services/servers, want %s", countServicesAndServers(r), sizes[number])
 		}
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"saru/internal/config"
 )
 
-// Beginnings of files. In the cases "|" stands for a line break.
+// These are beginnings of files. In the test cases "|" stands for a line break.
 const (
 	service = "[[service]]|listen = '10.0.0.1:80'|"
 	check   = "[check.c]|connect = {}|"
@@ -105,7 +105,7 @@ func TestCheckWithTwoProtocolsGetsOneErrorWithTheRemedy(t *testing.T) {
 	}
 }
 
-func TestRemarks(t *testing.T) {
+func TestRemarksNameLineAndCause(t *testing.T) {
 	for _, tc := range [][2]string{
 		{service, "f:1: this service has no real servers"},
 		{service + "servers = ['10.1.0.1',|'web_01']", "f:4: real server 10.1.0.1:80 is listed twice; using the first entry, at f:3"},

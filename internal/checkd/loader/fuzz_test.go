@@ -18,12 +18,12 @@ func FuzzMon(f *testing.F)        { fuzz(f, Mon) }
 
 func fuzz(f *testing.F, format string) {
 	f.Add(read(f, "testdata/"+samples[format]))
-	f.Fuzz(func(t *testing.T, text string) { refusedOrSound(t, format, text) })
+	f.Fuzz(func(t *testing.T, text string) { requireErrorOrValidSettings(t, format, text) })
 }
 
-// refusedOrSound requires an error that names the file, or else settings that survive
+// requireErrorOrValidSettings requires an error that names the file, or else settings that survive
 // an import and give a table without duplicates. It reports whether text was accepted.
-func refusedOrSound(t *testing.T, format, text string) bool {
+func requireErrorOrValidSettings(t *testing.T, format, text string) bool {
 	r, err := load(format, text)
 	if err != nil {
 		if config.ExitStatus(err) != config.BadInputStatus || !strings.HasPrefix(err.Error(), "f") {
@@ -31,7 +31,7 @@ func refusedOrSound(t *testing.T, format, text string) bool {
 		}
 		return false
 	}
-	imported(t, r)
+	roundTripTOML(t, r)
 	seen := map[health.Member]bool{}
 	for _, e := range table(r, health.Down) {
 		for _, row := range e.Rows {
@@ -46,7 +46,7 @@ func refusedOrSound(t *testing.T, format, text string) bool {
 }
 
 // Moving whole words and lines gets past the syntax more often than changing bytes.
-func TestEditedSamples(t *testing.T) {
+func TestRandomlyEditedSamplesAreRefusedOrValid(t *testing.T) {
 	for format, name := range samples {
 		text, accepted := read(t, "testdata/"+name), 0
 		units := [][]string{strings.SplitAfter(text, "\n"), regexp.MustCompile(`[\w.]+|\s+|.`).FindAllString(text, -1)}
@@ -56,7 +56,7 @@ func TestEditedSamples(t *testing.T) {
 			for range 1 + r.IntN(3) {
 				parts[r.IntN(len(parts))] = strings.Repeat(parts[r.IntN(len(parts))], r.IntN(2))
 			}
-			if refusedOrSound(t, format, strings.Join(parts, "")) {
+			if requireErrorOrValidSettings(t, format, strings.Join(parts, "")) {
 				accepted++
 			}
 		}

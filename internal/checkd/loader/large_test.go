@@ -9,7 +9,7 @@ import (
 	"saru/health"
 )
 
-// A size at which an operator reported that keepalived's reload fails.
+// An operator reported that keepalived's reload fails with so many services and servers.
 const largeServices, largeServers = 2284, 37298
 
 // layouts write one farm in each format. A server's arguments are its address, its
@@ -36,12 +36,12 @@ func farm(layout, services, servers int) string {
 	return b.String()
 }
 
-func TestFormatsAgree(t *testing.T) {
+func TestAllFormatsGiveTheSameTable(t *testing.T) {
 	want := table(mustLoad(t, farm(0, 30, 500)), health.Up).String()
 	for i, l := range layouts {
 		r := mustLoad(t, farm(i, 30, 500))
 		if got := table(r, health.Up).String(); got != want || len(r.Probes) != 500 {
-			t.Errorf("%s gives %d probes and:\n%s", l.format, len(r.Probes), got)
+			t.Errorf("%s gives %d checks and:\n%s", l.format, len(r.Probes), got)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func (h hosts) LookupNetIP(_ context.Context, network, name string) (all []netip
 	return all, nil
 }
 
-var known = hosts{
+var knownHosts = hosts{
 	"web_01": "10.1.0.1", "pool": "10.1.0.9 10.1.0.3 2001:db8::3",
 	"sql01": "10.1.0.1", "sql03": "10.1.0.3",
 	"backend_server01": "10.1.0.1", "backend_server02": "10.1.0.2", "back_endserver01": "10.1.0.3",
@@ -50,7 +50,7 @@ func load(format, text string, others ...string) (*Result, error) {
 	for pair := range slices.Chunk(others, 2) {
 		files[pair[0]] = &fstest.MapFile{Data: []byte(pair[1])}
 	}
-	l := Loader{Files: files, Resolver: known, Format: format, ID: "one"}
+	l := Loader{Files: files, Resolver: knownHosts, Format: format, ID: "one"}
 	return l.Load(context.Background(), "f")
 }
 
@@ -80,8 +80,8 @@ func tables(up, down health.Table) string {
 	return fmt.Sprintf("# every real server passes its check\n%v\n# none passes\n%v", up, down)
 }
 
-// imported returns r as TOML, and verifies that this loads to the same settings.
-func imported(t *testing.T, r *Result) string {
+// roundTripTOML returns r as TOML, and verifies that this loads to the same settings.
+func roundTripTOML(t *testing.T, r *Result) string {
 	t.Helper()
 	text, err := r.File.TOML(r.Remarks)
 	if err != nil {
@@ -104,11 +104,11 @@ func imported(t *testing.T, r *Result) string {
 	return string(text)
 }
 
-func TestSamples(t *testing.T) {
+func TestSamplesMatchTheirGoldenFiles(t *testing.T) {
 	for _, name := range samples {
 		t.Run(name, func(t *testing.T) {
 			r := mustLoad(t, read(t, "testdata/"+name))
-			got := imported(t, r) + "\n" + tables(table(r, health.Up), table(r, health.Down)) + "\n# probes\n"
+			got := roundTripTOML(t, r) + "\n" + tables(table(r, health.Up), table(r, health.Down)) + "\n# probes\n"
 			for _, p := range r.Probes {
 				got += fmt.Sprintf("%x %s %v\n", p.ID[:4], p.Check.Name, p.Target)
 			}
@@ -125,10 +125,10 @@ func TestSamples(t *testing.T) {
 	}
 }
 
-func TestEditorsChangeNothing(t *testing.T) {
+func TestEncodingAndLineEndsDoNotChangeTheSettings(t *testing.T) {
 	for _, name := range samples {
 		text := read(t, "testdata/"+name)
-		want := imported(t, mustLoad(t, text))
+		want := roundTripTOML(t, mustLoad(t, text))
 		var wide []byte
 		for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
 			wide = append(wide, byte(unit), byte(unit>>8))
@@ -139,21 +139,21 @@ func TestEditorsChangeNothing(t *testing.T) {
 			"trailing blanks": strings.ReplaceAll(text, "\n", " \t\n"),
 			"no last newline": strings.TrimSpace(text),
 		} {
-			if got := imported(t, mustLoad(t, saved)); got != want {
+			if got := roundTripTOML(t, mustLoad(t, saved)); got != want {
 				t.Errorf("%s, %s:\n%s", name, form, got)
 			}
 		}
 	}
 }
 
-func TestManualsExample(t *testing.T) {
+func TestExampleInTheManualLoadsWithoutRemarks(t *testing.T) {
 	example := regexp.MustCompile("(?s)```toml\n(.*?)```").FindStringSubmatch(read(t, "../../../docs/checks.md"))
 	if r := mustLoad(t, example[1]); len(r.Remarks) > 0 {
 		t.Error(r.Remarks)
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestHostNamesResolveToTheirLowestAddress(t *testing.T) {
 	r := mustLoad(t, "virtual=pool:80\n\treal=web_01->pool gate\nvirtual6=pool:80\n\treal6=pool gate")
 	got := regexp.MustCompile(`\S+:80`).FindAllString(table(r, health.Up).String(), -1)
 	if want := "10.1.0.3:80 10.1.0.1:80 10.1.0.2:80 10.1.0.3:80 [2001:db8::3]:80 [2001:db8::3]:80"; strings.Join(got, " ") != want {
@@ -161,7 +161,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestFilesThatNameOthers(t *testing.T) {
+func TestIncludedFilesAreLoaded(t *testing.T) {
 	const virtual = "virtual_server fwmark 1 {\ninclude reals\n}"
 	r := mustLoad(t, "include d/*.conf", "d/a.conf", virtual, "d/.old.conf", virtual, "d/reals", "real_server 10.0.0.1 {\n}")
 	if len(r.Services) != 1 || len(r.Services[0].Servers) != 1 {
@@ -169,7 +169,7 @@ func TestFilesThatNameOthers(t *testing.T) {
 	}
 	const own = "ldirectord = 'old.cf'\n[[service]]\nmark = 1"
 	r = mustLoad(t, own, "old.cf", "virtual=2")
-	if imported(t, r); len(r.Services) != 2 {
+	if roundTripTOML(t, r); len(r.Services) != 2 {
 		t.Errorf("TOML with ldirectord.cf gives %+v", r.Services)
 	}
 	if _, err := load("", own, "old.cf", "virtual=1"); err == nil || !strings.Contains(err.Error(), "old.cf:1: service FWM 1 is already defined at f:3") {
@@ -177,7 +177,7 @@ func TestFilesThatNameOthers(t *testing.T) {
 	}
 }
 
-func TestServicesShareProbes(t *testing.T) {
+func TestServicesShareEqualChecksOfAServer(t *testing.T) {
 	for check, want := range map[string]int{
 		"connect = {}":           20,
 		"connect = {}\nport = 1": 10,
@@ -187,7 +187,7 @@ func TestServicesShareProbes(t *testing.T) {
 	} {
 		r := mustLoad(t, "[[service]]\nlisten = ['10.0.0.1-5:80', '10.0.0.1-5:81']\nservers = '10.0.1.1-10'\ncheck = 'c'\n[check.c]\n"+check)
 		if len(r.Probes) != want {
-			t.Errorf("%q gives %d probes, want %d", check, len(r.Probes), want)
+			t.Errorf("%q gives %d checks, want %d", check, len(r.Probes), want)
 		}
 	}
 }
@@ -199,14 +199,14 @@ func TestOnlyAChangedCheckLosesItsVerdicts(t *testing.T) {
 	}
 	old := id("", "")
 	if id("web", "www") != old || id("weight=2", "weight=3") != old {
-		t.Error("a name or a weight changes the probe")
+		t.Error("a name or a weight changes the check's ID")
 	}
 	if id("8443", "443") == old || id("/health", "/") == old || id("verify = true", "") == old {
-		t.Error("a changed check keeps its probe")
+		t.Error("a changed check keeps its ID")
 	}
 }
 
-func TestLdirectordServices(t *testing.T) {
+func TestLdirectordServicesMapToCheckKinds(t *testing.T) {
 	const head = "virtual=10.0.0.1:1\n\treal=10.0.0.2:1 gate\n\tlogin=\"a\"\n\tsecret=\"b\"\n\t"
 	kinds := map[string]string{
 		"service=simpletcp": "tcp", "service=simpletcp\n\tprotocol=udp": "udp", "checktype=ping": "ping",
@@ -217,7 +217,7 @@ func TestLdirectordServices(t *testing.T) {
 	}
 	for lines, want := range kinds {
 		r := mustLoad(t, head+lines)
-		if imported(t, r); r.Probes[0].Check.Kind != want {
+		if roundTripTOML(t, r); r.Probes[0].Check.Kind != want {
 			t.Errorf("%q gives %s, want %s", lines, r.Probes[0].Check.Kind, want)
 		}
 	}

@@ -18,14 +18,14 @@ func TestResolveGivesAllAddressesOfTheFamily(t *testing.T) {
 	r := mustLoad(t, withServers("POOL:8080 forward=nat resolve=all weight=2", "10.1.0.9:8080 forward=nat", "missing resolve=all")+"quorum = 9")
 	got := strings.Join(strings.Fields(table(r, health.Up).String()), " ")
 	if want := "TCP 10.0.0.1:80 wlc -> 10.1.0.3:8080 Masq 2 -> 10.1.0.9:8080 Masq 1"; got != want || len(r.Probes) != 2 {
-		t.Errorf("%d probes and %q, want %q", len(r.Probes), got, want)
+		t.Errorf("%d checks and %q, want %q", len(r.Probes), got, want)
 	}
 	if len(r.Remarks) != 1 || !strings.HasPrefix(r.Remarks[0], "cannot resolve missing (A)") {
 		t.Errorf("remarks: %q", r.Remarks)
 	}
 }
 
-func TestDigestCoversTheLineButNotItsAddresses(t *testing.T) {
+func TestDigestCoversAResolveLineButNotItsAddresses(t *testing.T) {
 	seen := map[uint64]string{}
 	for _, text := range []string{
 		withServers("pool"),
@@ -81,7 +81,7 @@ func TestMistakesWithResolveAreRefused(t *testing.T) {
 
 // The limit has room for ten times the largest table that an operator reported, with a check
 // for each server. The check "none" counts like any other, and costs no memory.
-func TestLimitAllowsTenTimesTheLargeTable(t *testing.T) {
+func TestEntryLimitAllowsTenTimesTheLargestKnownTable(t *testing.T) {
 	line := "10.1.0.0-10.1.15.255 check=none" + strings.Repeat(",none", 2*10*(largeServices+largeServers)/4096)
 	mustLoad(t, withServers(line))
 }

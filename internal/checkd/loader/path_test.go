@@ -11,13 +11,13 @@ import (
 
 func lines(text string) string { return strings.ReplaceAll(text, "|", "\n") }
 
-func TestPathCheckFollowsItsService(t *testing.T) {
+func TestPathCheckTakesAddressAndPortFromItsService(t *testing.T) {
 	const (
 		path = "[check.p]|path = {}|"
 		uses = "[[service]]|check = 'p'|servers = '10.0.0.2'|"
 		web  = uses + "listen = '10.0.0.1:80'|"
 	)
-	for _, c := range []struct{ text, probes, remark string }{
+	for _, c := range []struct{ text, checks, remark string }{
 		{path + web + "port = 8080", "10.0.0.2:80 tcp 10.0.0.1:80 <nil>", ""},
 		{path + web + "forward = 'gue:6080+csum'|protocol = 'udp'", "10.0.0.2:80 udp 10.0.0.1:80 &{gue 6080 csum}", ""},
 		{path + uses + "listen = '[2001:db8::1]:80'|forward = 'tun'", "10.0.0.2:80 tcp [2001:db8::1]:80 &{ 0 }", ""},
@@ -33,8 +33,8 @@ func TestPathCheckFollowsItsService(t *testing.T) {
 		for _, p := range r.Probes {
 			got += fmt.Sprint(p.Target, " ", p.Service.Label(), " ", p.Tunnel)
 		}
-		if remarks := strings.Join(r.Remarks, "\n"); got != c.probes || !strings.HasPrefix(remarks, c.remark) || (remarks == "") != (c.remark == "") {
-			t.Errorf("%s: the probes are %q and the remarks %q", c.text, got, remarks)
+		if remarks := strings.Join(r.Remarks, "\n"); got != c.checks || !strings.HasPrefix(remarks, c.remark) || (remarks == "") != (c.remark == "") {
+			t.Errorf("%s: the checks are %q and the remarks %q", c.text, got, remarks)
 		}
 	}
 	for text, want := range map[string]string{
@@ -51,7 +51,7 @@ func TestPathCheckFollowsItsService(t *testing.T) {
 	}
 }
 
-func TestPathProbeChangesWithTheForwardingMethod(t *testing.T) {
+func TestPathCheckIDDependsOnTheForwardingMethod(t *testing.T) {
 	seen := map[health.TargetCheckID]string{}
 	for _, method := range strings.Fields("dr tun gre gre+csum gue:1 gue:2 gue:1+csum") {
 		id := mustLoad(t, lines("check.p.path = {}|"+service+"check = 'p'|servers = '10.0.0.2 forward="+method+"'")).Probes[0].ID
@@ -62,7 +62,7 @@ func TestPathProbeChangesWithTheForwardingMethod(t *testing.T) {
 	}
 }
 
-func TestAddedPathCheckLeavesOutNAT(t *testing.T) {
+func TestAddPathCheckSkipsServersUnderNAT(t *testing.T) {
 	const servers = "servers = ['10.0.0.2', '10.0.0.3 forward=nat', '10.0.0.4 check=none forward=tun', '10.0.0.5 forward=dr check=path', '10.0.0.6 forward=nat check=none']|"
 	before := mustLoad(t, lines("check.path.connect = {}|"+service+"check = 'path'|"+servers+
 		"[[service]]|listen = '10.0.0.1:81'|forward = 'nat'|"+servers+"[[service]]|mark = 1|servers = '10.0.0.2'"))

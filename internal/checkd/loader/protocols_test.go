@@ -104,7 +104,7 @@ func TestReleasedKeysWithoutEffectGetARemark(t *testing.T) {
 }
 
 // Each example of the page is used by a service, has no remark, and survives being written again.
-func TestExamplesOfProtocols(t *testing.T) {
+func TestProtocolExamplesInTheDocsLoadWithoutRemarks(t *testing.T) {
 	page := read(t, "../../../docs/checks-protocols.md")
 	for _, example := range regexp.MustCompile("(?s)```toml\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		for _, name := range regexp.MustCompile(`(?m)^\[check\.(\w+)\]`).FindAllStringSubmatch(example[1], -1) {
@@ -114,7 +114,7 @@ func TestExamplesOfProtocols(t *testing.T) {
 					t.Errorf("%s: %s", name[1], remark)
 				}
 			}
-			imported(t, r)
+			roundTripTOML(t, r)
 		}
 	}
 }
@@ -131,8 +131,8 @@ func TestEveryKeyOfAProtocolIsDocumented(t *testing.T) {
 	}
 }
 
-// A file that is run as it is keeps the probes that it had in version 0.2.0.
-func TestImportConvertsTheExpectedReply(t *testing.T) {
+// A file that is run as it is keeps the IDs that its checks had in version 0.2.0.
+func TestImportConvertsRequireReplyToExpectHex(t *testing.T) {
 	text := strings.ReplaceAll(block+"UDP_CHECK {|require_reply Ab12f x 4X|}|}|}", "|", "\n")
 	for converting, want := range map[bool]string{false: "", true: "Ab120f0x4X"} {
 		l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, Converting: converting}
@@ -144,6 +144,6 @@ func TestImportConvertsTheExpectedReply(t *testing.T) {
 		if p := r.Probes[0].Check.Protocol.(*health.UDP); !p.Reply || p.ExpectHex != want || strings.Contains(remarks, "require_reply") == converting {
 			t.Errorf("converting is %t: %+v\n%s", converting, p, remarks)
 		}
-		imported(t, r)
+		roundTripTOML(t, r)
 	}
 }

@@ -18,7 +18,8 @@ type group struct {
 	now      time.Time
 	trackers []Tracker
 	shared   map[Endpoint]time.Time
-	changes  int // changes counts the endpoints that came or went.
+	// changes counts the endpoints that came or went.
+	changes int
 }
 
 func newGroup(seed uint64) *group {
@@ -45,29 +46,31 @@ func (g *group) run(d time.Duration, answer func(director int) []Endpoint) {
 	}
 }
 
-func (g *group) has(want []Endpoint) bool {
+func (g *group) hasEndpoints(want []Endpoint) bool {
 	want = slices.Compact(slices.SortedFunc(slices.Values(want), Endpoint.Compare))
 	return slices.Equal(slices.SortedFunc(maps.Keys(g.shared), Endpoint.Compare), want)
 }
 
-// some returns n of the first addresses, as many as "of" says.
-func (g *group) some(n, of int) (all []Endpoint) {
+// randomEndpoints returns n different addresses, chosen among the first "of" ones.
+func (g *group) randomEndpoints(n, of int) (all []Endpoint) {
 	for _, i := range g.Perm(of)[:n] {
 		all = append(all, Endpoint{Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), 0)})
 	}
 	return all
 }
 
-func always(answer []Endpoint) func(int) []Endpoint { return func(int) []Endpoint { return answer } }
+func constantAnswer(answer []Endpoint) func(int) []Endpoint {
+	return func(int) []Endpoint { return answer }
+}
 
-func TestSetBecomesTheUnionOfTheWorkingResolvers(t *testing.T) {
+func TestSharedEndpointsBecomeTheUnionOfAllAnswers(t *testing.T) {
 	for seed := range uint64(100) {
 		g := newGroup(seed)
 		g.options.DetectRotation = false
 		views := make([][]Endpoint, len(g.trackers))
 		for step := range 10 {
 			for i := range views {
-				if views[i] = g.some(g.IntN(4), 6); g.IntN(3) == 0 && views[i] != nil {
+				if views[i] = g.randomEndpoints(g.IntN(4), 6); g.IntN(3) == 0 && views[i] != nil {
 					views[i][0].Weight = uint16(i) // The resolvers disagree on a weight.
 				}
 			}
@@ -78,57 +81,57 @@ func TestSetBecomesTheUnionOfTheWorkingResolvers(t *testing.T) {
 			answer := func(i int) []Endpoint { return views[i] }
 			g.run(defaults.Hold+2*defaults.Interval, answer)
 			g.changes = 0
-			if g.run(4*defaults.Hold, answer); !g.has(want) || g.changes > 0 {
+			if g.run(4*defaults.Hold, answer); !g.hasEndpoints(want) || g.changes > 0 {
 				t.Fatalf("seed %d, step %d: the views %v give %v, with %d late changes", seed, step, views, g.shared, g.changes)
 			}
 		}
 	}
 }
 
-func TestTimeWithoutAnswersDoesNotCountAsHold(t *testing.T) {
+func TestTimeWithoutAnswersDoesNotCountTowardsTheHoldTime(t *testing.T) {
 	for seed := range uint64(20) {
 		g := newGroup(seed)
-		all := g.some(4, 4)
-		g.run(time.Minute, always(all))
-		g.run(time.Hour, always(nil))
-		if g.run(defaults.Hold, always(all[:1])); !g.has(all) {
+		all := g.randomEndpoints(4, 4)
+		g.run(time.Minute, constantAnswer(all))
+		g.run(time.Hour, constantAnswer(nil))
+		if g.run(defaults.Hold, constantAnswer(all[:1])); !g.hasEndpoints(all) {
 			t.Fatalf("seed %d: only %v are left before the hold time is over", seed, g.shared)
 		}
 		// Half of the lookups fail, and the endpoints still leave.
-		if g.run(10*defaults.Hold, func(int) []Endpoint { return all[:g.IntN(2)] }); !g.has(all[:1]) {
+		if g.run(10*defaults.Hold, func(int) []Endpoint { return all[:g.IntN(2)] }); !g.hasEndpoints(all[:1]) {
 			t.Fatalf("seed %d: %v are left", seed, g.shared)
 		}
 	}
 }
 
-func TestRotatingSubsetsDoNotChangeTheSet(t *testing.T) {
+func TestRotatingDNSAnswersDoNotChangeTheEndpoints(t *testing.T) {
 	for seed := range uint64(40) {
 		g := newGroup(seed)
 		n := 4 + g.IntN(12)
-		subset := func(int) []Endpoint { return g.some(3, n) }
+		subset := func(int) []Endpoint { return g.randomEndpoints(3, n) }
 		g.run(10*time.Minute, subset)
 		g.changes = 0
 		if g.run(time.Hour, subset); g.changes > 0 || len(g.shared) != n {
 			t.Fatalf("seed %d: %d of %d endpoints, and %d changes", seed, len(g.shared), n, g.changes)
 		}
 		n--
-		if g.run(11*time.Minute, subset); g.changes != 1 || !g.has(g.some(n, n)) {
+		if g.run(11*time.Minute, subset); g.changes != 1 || !g.hasEndpoints(g.randomEndpoints(n, n)) {
 			t.Fatalf("seed %d: after one endpoint left, %d changes give %v", seed, g.changes, g.shared)
 		}
 	}
 }
 
-func TestRollbackIsNotRotation(t *testing.T) {
+func TestRolledBackDNSChangeIsNotTakenForRotation(t *testing.T) {
 	g := newGroup(1)
-	both := g.some(2, 2)
+	both := g.randomEndpoints(2, 2)
 	for i := range 4 {
-		if g.run(defaults.Hold+2*defaults.Interval, always(both[i%2:][:1])); !g.has(both[i%2:][:1]) {
+		if g.run(defaults.Hold+2*defaults.Interval, constantAnswer(both[i%2:][:1])); !g.hasEndpoints(both[i%2:][:1]) {
 			t.Fatalf("change %d gives %v", i, g.shared)
 		}
 	}
 }
 
-func FuzzParse(f *testing.F) {
+func FuzzParseEndpoint(f *testing.F) {
 	for _, text := range []string{"10.0.0.1:0,0,0,", "10.0.0.1:80,1,2,a.test.", NoService.String()} {
 		if _, valid := (Query{}).Parse(text); !valid {
 			f.Errorf("%q is refused", text)

@@ -44,13 +44,13 @@ type Cluster struct {
 	Gateway string `toml:"gateway,omitempty"`
 }
 
-// Control says where checkd answers queries.
+// Control sets where checkd answers queries.
 type Control struct {
 	Socket  string  `toml:"socket,omitempty"`
 	Metrics *string `toml:"metrics,omitempty"`
 }
 
-// Mail says how alerts are mailed. Without a server they go to the local mailer.
+// Mail sets how alerts are mailed. Without a server they go to the local mailer.
 type Mail struct {
 	From   string `toml:"from,omitempty"`
 	Server string `toml:"server,omitempty"`

@@ -8,7 +8,7 @@ import (
 	"saru/health"
 )
 
-func TestDrainOfAnIdleBackupLeavesTheHashAlone(t *testing.T) {
+func TestDrainingAnIdleBackupDoesNotChangeTheHashTable(t *testing.T) {
 	for _, scheduler := range []string{"sh", "mh"} {
 		s := health.Service{Virtual: health.Virtual{ID: health.ServiceID{Protocol: "tcp", Addr: netip.MustParseAddrPort("10.0.0.1:80")}, Scheduler: scheduler}}
 		for i, tier := range []uint16{0, 0, 1} {
@@ -17,16 +17,16 @@ func TestDrainOfAnIdleBackupLeavesTheHashAlone(t *testing.T) {
 		}
 		h, now := newModelHost(), time.Now()
 		w := New(h)
-		settle(t, w, new(s.Entry(failing(), now)), &now)
+		writeAndAudit(t, w, new(s.Entry(stateWithFailed(), now)), &now)
 		want := h.hashInput()
-		drained := failing()
+		drained := stateWithFailed()
 		drained.Drains[serverAt(3)] = true
-		if settle(t, w, new(s.Entry(drained, now)), &now); h.hashInput() != want {
+		if writeAndAudit(t, w, new(s.Entry(drained, now)), &now); h.hashInput() != want {
 			t.Errorf("%s: the drain changes %q to %q", scheduler, want, h.hashInput())
 		}
 
 		// Under mh a backup that was in use finishes its connections, drained or not.
-		settle(t, w, new(s.Entry(failing(1, 2), now)), &now)
+		writeAndAudit(t, w, new(s.Entry(stateWithFailed(1, 2), now)), &now)
 		_, err := w.Set(new(s.Entry(drained, now)), now)
 		must(t, err)
 		have, _ := w.Service(s.ID)

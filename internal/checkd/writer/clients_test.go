@@ -26,7 +26,7 @@ func newDirector(t *testing.T) *director {
 	need.IPVS(t, need.CountedClock)
 	d := &director{T: t, ns: testnet.NewNamespace(t), now: epoch}
 	testnet.LinkUp(t, testnet.Handle(t, d.ns), "lo", "10.0.0.1/8")
-	d.do(func() error {
+	d.inNamespace(func() error {
 		c, err := ipvs.Dial()
 		if err != nil {
 			return err
@@ -38,7 +38,7 @@ func newDirector(t *testing.T) *director {
 	return d
 }
 
-func (d *director) do(f func() error) {
+func (d *director) inNamespace(f func() error) {
 	d.Helper()
 	must(d.T, testnet.Within(d.ns, f))
 }
@@ -47,7 +47,7 @@ func (d *director) write(history ...*health.Entry) {
 	d.Helper()
 	for _, e := range history {
 		d.now = d.now.Add(flushDuration)
-		d.do(func() error { _, err := d.writer.Set(e, d.now); return err })
+		d.inNamespace(func() error { _, err := d.writer.Set(e, d.now); return err })
 		time.Sleep(50 * time.Millisecond) // This lets the kernel drop the entries of deleted servers.
 	}
 }
@@ -55,7 +55,7 @@ func (d *director) write(history ...*health.Entry) {
 // connect opens a connection from each of 50 clients, and returns all entries of the kernel.
 func (d *director) connect() map[string]netip.AddrPort {
 	d.Helper()
-	d.do(func() error {
+	d.inNamespace(func() error {
 		for i := range 50 {
 			dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(10, 2, byte(7*i), byte(i+1)), Port: 4000}}
 			conn, err := dialer.Dial("tcp4", "10.0.0.1:80")
@@ -72,14 +72,14 @@ func (d *director) connect() map[string]netip.AddrPort {
 // entries returns the real server of each connection and template.
 func (d *director) entries() map[string]netip.AddrPort {
 	all := map[string]netip.AddrPort{}
-	d.do(func() error {
+	d.inNamespace(func() error {
 		return ipvs.ReadConns(nil, func(e *ipvs.Entry) error { all[e.Client.String()] = e.Dest; return nil })
 	})
 	return all
 }
 
 func (d *director) listen() {
-	d.do(func() error {
+	d.inNamespace(func() error {
 		l, err := net.Listen("tcp4", ":80")
 		if err == nil {
 			d.Cleanup(func() { l.Close() })
@@ -91,12 +91,12 @@ func (d *director) listen() {
 func TestEqualTablesHashClientsAlike(t *testing.T) {
 	for _, scheduler := range []string{"sh", "dh", "mh"} {
 		keys := fmt.Sprintf("listen='10.0.0.1:80'; scheduler='%s'; servers=", scheduler)
-		all, outage := entry(t, keys+"'10.1.0.1-9'"), entryIn(t, failing(2, 9), keys+"'10.1.0.1-9'")
+		all, outage := healthyEntry(t, keys+"'10.1.0.1-9'"), entryInState(t, stateWithFailed(2, 9), keys+"'10.1.0.1-9'")
 		for name, history := range map[string][]*health.Entry{
-			"servers were added":    {entry(t, keys+"'10.1.0.5-7'"), all},
-			"a server was removed":  {entry(t, keys+"'10.1.0.1-10'"), all},
+			"servers were added":    {healthyEntry(t, keys+"'10.1.0.5-7'"), all},
+			"a server was removed":  {healthyEntry(t, keys+"'10.1.0.1-10'"), all},
 			"during an outage":      {all, outage},
-			"a weight was set to 0": {entry(t, keys+"['10.1.0.1 weight=5', '10.1.0.2-4']"), entry(t, keys+"['10.1.0.1 weight=0', '10.1.0.2-4']")},
+			"a weight was set to 0": {healthyEntry(t, keys+"['10.1.0.1 weight=5', '10.1.0.2-4']"), healthyEntry(t, keys+"['10.1.0.1 weight=0', '10.1.0.2-4']")},
 		} {
 			t.Run(scheduler+"/"+name, func(t *testing.T) {
 				old, booted := newDirector(t), newDirector(t)
@@ -112,14 +112,14 @@ func TestEqualTablesHashClientsAlike(t *testing.T) {
 	}
 }
 
-func TestMovedServersKeepConnectionsAndTemplates(t *testing.T) {
+func TestReorderedServersKeepConnectionsAndTemplates(t *testing.T) {
 	const keys = "listen='10.0.0.1:80'; scheduler='sh'; persistent='5m'; servers="
 	d := newDirector(t)
 	d.listen()
-	d.write(entry(t, keys+"'10.1.0.2-4'"))
-	before, want := d.connect(), entry(t, keys+"'10.1.0.1-4'")
+	d.write(healthyEntry(t, keys+"'10.1.0.2-4'"))
+	before, want := d.connect(), healthyEntry(t, keys+"'10.1.0.1-4'")
 	d.write(want)
-	d.do(func() error { return d.writer.Read(want.ID, d.now) })
+	d.inNamespace(func() error { return d.writer.Read(want.ID, d.now) })
 	have, _ := d.writer.Service(want.ID)
 	var active uint32
 	for _, s := range have.Servers {

@@ -1,7 +1,7 @@
 // Package writer brings IPVS to the table that package health computes. It is the only
 // part of checkd that changes the kernel.
 //
-// Package health says which servers get no clients. Weight 0 does not always achieve that,
+// Package health decides which servers get no clients. Weight 0 does not always achieve that,
 // so this package chooses between weight 0 and deletion (see rules.go).
 //
 // What must hold:
@@ -17,7 +17,7 @@
 //   - A table that is already right causes no change, except that a Writer sets a server of
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers.
 //   - Within a service, weights rise before others fall, so it is never empty by accident.
-//   - A working server that must go keeps its connections for up to Linger, where weight 0
+//   - A working server that must go keeps its connections for up to MaxLinger, where weight 0
 //     keeps new clients away and refuses none.
 //   - A change that the kernel refuses holds up no other.
 package writer

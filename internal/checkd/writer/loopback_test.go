@@ -20,7 +20,7 @@ func TestLoopbackFallbackServesUnderNAT(t *testing.T) {
 	testnet.LinkUp(t, here, "near", "192.0.2.1/24")
 	testnet.LinkUp(t, testnet.Handle(t, client), "far", "192.0.2.2/24")
 	d.listen()
-	d.write(entryIn(t, health.Assume(health.Down), "listen='192.0.2.1:80'; forward='nat'; servers='10.1.0.1'; fallback='127.0.0.1:80'"))
+	d.write(entryInState(t, health.Assume(health.Down), "listen='192.0.2.1:80'; forward='nat'; servers='10.1.0.1'; fallback='127.0.0.1:80'"))
 	must(t, testnet.Within(client, func() error {
 		conn, err := net.DialTimeout("tcp4", "192.0.2.1:80", 20*time.Second)
 		if err != nil {

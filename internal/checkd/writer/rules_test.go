@@ -22,7 +22,8 @@ type modelHost struct {
 	readOnly   bool
 	flows      map[Flow]bool
 	lastWeight map[netip.AddrPort]uint32
-	flushed    []netip.AddrPort // These servers were deleted while ExpireConnections was on.
+	// flushed lists the servers that were deleted while ExpireConnections was on.
+	flushed []netip.AddrPort
 }
 
 func newModelHost() *modelHost {
@@ -78,8 +79,8 @@ func serverAt(n int) health.Selector {
 	return health.Selector{Server: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, 0, byte(n)}), 0)}
 }
 
-// failing returns a state in which the servers with these last bytes are down.
-func failing(servers ...int) *health.State {
+// stateWithFailed returns a state in which the servers with these last bytes are down.
+func stateWithFailed(servers ...int) *health.State {
 	st := health.Assume(health.Up)
 	for _, n := range servers {
 		st.Forced[serverAt(n)] = health.Down
@@ -88,8 +89,8 @@ func failing(servers ...int) *health.State {
 	return st
 }
 
-// settle writes an entry, and then audits it as checkd does until any move is due.
-func settle(t *testing.T, w *Writer, want *health.Entry, now *time.Time) {
+// writeAndAudit writes an entry, and then audits it as checkd does until any move is due.
+func writeAndAudit(t *testing.T, w *Writer, want *health.Entry, now *time.Time) {
 	t.Helper()
 	for range 2 {
 		_, err := w.Set(want, *now)
@@ -98,11 +99,12 @@ func settle(t *testing.T, w *Writer, want *health.Entry, now *time.Time) {
 	}
 }
 
-func TestServerWithoutWeightStaysOnlyWhereItGetsNoClients(t *testing.T) {
+func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 	const tcp, udp, persistent = "listen='10.0.0.1:80';", "listen='10.0.0.1:80'; protocol='udp';", "persistent='1m';"
 	for _, c := range []struct {
 		keys, scene string
-		want        string // It is what becomes of the first of two servers.
+		// want is what becomes of the first of two servers.
+		want string
 	}{
 		{tcp, "down", "stays"},
 		{tcp + "quiesce=false", "down", "deleted"},
@@ -124,20 +126,20 @@ func TestServerWithoutWeightStaysOnlyWhereItGetsNoClients(t *testing.T) {
 		{"mark=1", "drained flows", "stays"},
 		{"mark=1; scheduler='sh'", "down", "deleted flushed"},
 	} {
-		h, st, now := newModelHost(), failing(), epoch
+		h, st, now := newModelHost(), stateWithFailed(), epoch
 		keys, w := "servers='10.1.0.1-2';"+c.keys, New(h)
 		h.on[ExpireTemplates] = strings.Contains(c.scene, ExpireTemplates)
 		if strings.Contains(c.scene, "flows") {
 			h.flows[Flow{Server: serverAt(1).Server.Addr()}] = true
 		}
-		settle(t, w, entry(t, keys), &now)
+		writeAndAudit(t, w, healthyEntry(t, keys), &now)
 		if strings.Contains(c.scene, "down") {
-			st = failing(1)
+			st = stateWithFailed(1)
 		}
 		st.Drains[serverAt(1)] = strings.Contains(c.scene, "drained")
-		want := entryIn(t, st, keys)
-		settle(t, w, want, &now)
-		settle(t, w, want, &now)
+		want := entryInState(t, st, keys)
+		writeAndAudit(t, w, want, &now)
+		writeAndAudit(t, w, want, &now)
 		have, _ := w.Service(want.ID)
 		got := map[int]string{1: "deleted", 2: "stays"}[len(have.Servers)]
 		if len(h.flushed) > 0 {
@@ -149,14 +151,14 @@ func TestServerWithoutWeightStaysOnlyWhereItGetsNoClients(t *testing.T) {
 		if got != c.want || h.on[ExpireConnections] || have.Unfinished || have.IsAltered() {
 			t.Errorf("%s, %s: %s, want %s; sysctls %v; %+v", c.keys, c.scene, got, c.want, h.on, have)
 		}
-		settle(t, w, entry(t, keys), &now)
-		holds(t, h, entry(t, keys))
+		writeAndAudit(t, w, healthyEntry(t, keys), &now)
+		expectInKernel(t, h, healthyEntry(t, keys))
 	}
 }
 
 // One director goes through reloads, outages, drains, restarts and another program's table.
 // After each step another one boots.
-func TestHashDoesNotDependOnHistory(t *testing.T) {
+func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 	for seed := range uint64(150) {
 		random, h, now := rand.New(rand.NewPCG(seed, 0)), newModelHost(), epoch
 		pick := func(choices ...string) string { return choices[random.IntN(len(choices))] }
@@ -165,7 +167,7 @@ func TestHashDoesNotDependOnHistory(t *testing.T) {
 			pick("", "persistent='1m'", "flags='flag-1'"), pick("", "fallback='10.1.0.4'", "fallback='10.1.0.4'; forward='nat'"))
 		expires := random.IntN(2) == 0
 		h.on[ExpireConnections] = expires
-		service := toService(entry(t, keys).Virtual)
+		service := toService(healthyEntry(t, keys).Virtual)
 		foreign := []ipvs.Change{{Op: ipvs.AddService, Service: service}}
 		for _, n := range random.Perm(7) {
 			real := health.Real{Addr: netip.AddrPortFrom(serverAt(n+1).Server.Addr(), service.Addr.Port()), Weight: random.Uint32N(3)}
@@ -174,20 +176,20 @@ func TestHashDoesNotDependOnHistory(t *testing.T) {
 		h.Apply(foreign)
 		var w *Writer
 		for step := range 12 {
-			servers, st := "", failing(random.IntN(8), random.IntN(8))
+			servers, st := "", stateWithFailed(random.IntN(8), random.IntN(8))
 			st.Drains[serverAt(random.IntN(12))] = true
 			for _, n := range random.Perm(7)[:4+random.IntN(4)] {
 				servers += fmt.Sprintf("'10.1.0.%d weight=%d',", n+1, random.IntN(4))
 			}
-			want := entryIn(t, st, keys+"servers=["+servers+"]")
+			want := entryInState(t, st, keys+"servers=["+servers+"]")
 			if w == nil || random.IntN(4) == 0 {
 				w = New(h)
 				must(t, errors.Join(w.List(), w.Read(want.ID, now)))
 			}
 			h.flushed = nil
-			settle(t, w, want, &now)
+			writeAndAudit(t, w, want, &now)
 			booted := newModelHost()
-			settle(t, New(booted), want, &now)
+			writeAndAudit(t, New(booted), want, &now)
 			if a, b := h.hashInput(), booted.hashInput(); a != b {
 				t.Fatalf("seed %d, step %d: %s\nwith a history: %s\nafter a boot:   %s", seed, step, keys, a, b)
 			}
@@ -199,24 +201,24 @@ func TestHashDoesNotDependOnHistory(t *testing.T) {
 	}
 }
 
-func TestServersMoveOnlyWhenTheyKeepTheirEntries(t *testing.T) {
+func TestServersAreReorderedOnlyIfTheyKeepTheirConnections(t *testing.T) {
 	const keys = "listen='10.0.0.1:80'; scheduler='sh'; quiesce=false; servers='10.1.0.1-3'"
 	h, now := newModelHost(), epoch
 	w := New(h)
 	h.on[ExpireConnections] = true
 	set := func(st *health.State, inOrder bool, wantErr error) {
 		t.Helper()
-		want := entryIn(t, st, keys)
+		want := entryInState(t, st, keys)
 		_, err := w.Set(want, now)
 		if have, _ := w.Service(want.ID); !errors.Is(err, wantErr) || have.IsOutOfOrder() == inOrder || have.Unfinished == inOrder {
 			t.Fatalf("error %v, %+v", err, have)
 		}
 	}
-	set(failing(), true, nil)
-	set(failing(1), true, nil)
-	set(failing(), false, nil) // The kernel may still be dropping entries.
+	set(stateWithFailed(), true, nil)
+	set(stateWithFailed(1), true, nil)
+	set(stateWithFailed(), false, nil) // The kernel may still be dropping entries.
 	now, h.readOnly = now.Add(flushDuration), true
-	set(failing(), false, errors.ErrUnsupported)
+	set(stateWithFailed(), false, errors.ErrUnsupported)
 	h.readOnly = false
-	set(failing(), true, nil)
+	set(stateWithFailed(), true, nil)
 }

@@ -59,13 +59,13 @@ func onBothKernels(t *testing.T, test func(*testing.T, Kernel)) {
 	t.Run("IPVS", func(t *testing.T) { k, _ := realKernel(t); test(t, k) })
 }
 
-// entry returns the healthy table of one [[service]], whose lines end with ";".
-func entry(t *testing.T, keys string) *health.Entry {
+// healthyEntry returns the healthy table of one [[service]], whose lines end with ";".
+func healthyEntry(t *testing.T, keys string) *health.Entry {
 	t.Helper()
-	return entryIn(t, health.Assume(health.Up), keys)
+	return entryInState(t, health.Assume(health.Up), keys)
 }
 
-func entryIn(t *testing.T, st *health.State, keys string) *health.Entry {
+func entryInState(t *testing.T, st *health.State, keys string) *health.Entry {
 	t.Helper()
 	l := loader.Loader{Files: fstest.MapFS{"f": {Data: []byte("[[service]]\n" + strings.ReplaceAll(keys, ";", "\n"))}}}
 	r, err := l.Load(t.Context(), "f")
@@ -73,8 +73,8 @@ func entryIn(t *testing.T, st *health.State, keys string) *health.Entry {
 	return &r.Table(st, epoch)[0]
 }
 
-// holds asserts that a new Writer finds exactly want in the kernel, and changes nothing.
-func holds(t *testing.T, k Kernel, want *health.Entry) {
+// expectInKernel asserts that a new Writer finds exactly want in the kernel, and changes nothing.
+func expectInKernel(t *testing.T, k Kernel, want *health.Entry) {
 	t.Helper()
 	w := New(k)
 	must(t, errors.Join(w.List(), w.Read(want.ID, epoch)))
@@ -93,8 +93,8 @@ func holds(t *testing.T, k Kernel, want *health.Entry) {
 	}
 }
 
-// Reading agrees with ipvsadm's writing. TestAnyTableFollowsAnyOther shows that writing agrees with reading.
-func TestAdoptsTheTableOfIpvsadm(t *testing.T) {
+// Reading agrees with ipvsadm's writing. TestAnyTableIsChangedIntoAnyOtherInPlace shows that writing agrees with reading.
+func TestWriterAdoptsATableMadeByIpvsadm(t *testing.T) {
 	k, ipvsadm := realKernel(t)
 	for _, c := range []struct{ id, service, server, keys string }{
 		{"-t 10.0.0.1:80", "-s sh -b sh-port -p 70 -M 255.255.240.0", "10.1.0.1:81 -m -w 7 -x 9 -y 5", "listen='10.0.0.1:80'; scheduler='sh'; flags='sh-port'; persistent='70s'; netmask='20'; servers='10.1.0.1:81 forward=nat weight=7 upper=9 lower=5'"},
@@ -106,18 +106,18 @@ func TestAdoptsTheTableOfIpvsadm(t *testing.T) {
 	} {
 		ipvsadm("-A " + c.id + " " + c.service)
 		ipvsadm("-a " + c.id + " -r " + c.server)
-		holds(t, k, entry(t, c.keys))
+		expectInKernel(t, k, healthyEntry(t, c.keys))
 	}
 }
 
-// A spy fails the test at a change that would break connections without need.
-type spy struct {
+// An inPlaceChecker fails the test at a change that would break connections without need.
+type inPlaceChecker struct {
 	Kernel
 	t    *testing.T
 	want *health.Entry
 }
 
-func (s *spy) Apply(changes []ipvs.Change) (map[int]error, error) {
+func (s *inPlaceChecker) Apply(changes []ipvs.Change) (map[int]error, error) {
 	for i, c := range changes {
 		row, stays := s.want.Row(c.Dest.Addr)
 		stays = stays && (row.Weight > 0 || s.want.Scheduler != "dh")
@@ -129,7 +129,7 @@ func (s *spy) Apply(changes []ipvs.Change) (map[int]error, error) {
 	return s.Kernel.Apply(changes)
 }
 
-func TestAnyTableFollowsAnyOther(t *testing.T) {
+func TestAnyTableIsChangedIntoAnyOtherInPlace(t *testing.T) {
 	onBothKernels(t, func(t *testing.T, k Kernel) {
 		random := rand.New(rand.NewPCG(1, 2))
 		pick := func(choices ...string) string { return choices[random.IntN(len(choices))] }
@@ -138,7 +138,7 @@ func TestAnyTableFollowsAnyOther(t *testing.T) {
 			schedulers = slices.DeleteFunc(schedulers, func(s string) bool { return exec.Command("modprobe", "ip_vs_"+s).Run() != nil })
 			t.Log("this kernel's schedulers:", schedulers)
 		}
-		s := &spy{Kernel: k, t: t}
+		s := &inPlaceChecker{Kernel: k, t: t}
 		w := New(s)
 		for i := range 140 {
 			id, network := pick("listen='10.0.0.1:80'", "listen='10.0.0.1:80'; protocol='udp'; one_packet="+pick("true", "false"), "mark=5"), "10.1.0."
@@ -150,13 +150,13 @@ func TestAnyTableFollowsAnyOther(t *testing.T) {
 				servers += fmt.Sprintf("'%s%d weight=%d forward=%s %s',", network, n+1, random.IntN(3),
 					pick("dr", "nat", "tun", "gre", "gre+csum", "gue:6080", "gue:9+remcsum"), pick("", "upper=9", "upper=9 lower=4"))
 			}
-			s.want = entry(t, fmt.Sprintf("%s; scheduler='%s'; flags=[%s]; %s; servers=[%s]", id, schedulers[i%len(schedulers)],
+			s.want = healthyEntry(t, fmt.Sprintf("%s; scheduler='%s'; flags=[%s]; %s; servers=[%s]", id, schedulers[i%len(schedulers)],
 				pick("", "'flag-1'", "'flag-2','flag-3'"), pick("", "persistent='9s'; netmask='23'", "persistent='1h'; persistence_engine='sip'"), servers))
 			for _, now := range []time.Time{epoch, epoch.Add(MaxLinger)} {
 				_, err := w.Set(s.want, now)
 				must(t, err)
 			}
-			holds(t, k, s.want)
+			expectInKernel(t, k, s.want)
 		}
 		w = New(k)
 		must(t, errors.Join(w.Delete(s.want.ID), w.Delete(s.want.ID), w.List()))
@@ -166,7 +166,7 @@ func TestAnyTableFollowsAnyOther(t *testing.T) {
 	})
 }
 
-func TestRefusalsHoldUpNothingElse(t *testing.T) {
+func TestRefusedChangeDoesNotBlockOtherChanges(t *testing.T) {
 	onBothKernels(t, func(t *testing.T, k Kernel) {
 		w := New(k)
 		set := func(want *health.Entry, changes int, refusal error) {
@@ -175,7 +175,7 @@ func TestRefusalsHoldUpNothingElse(t *testing.T) {
 				t.Fatalf("%d changes and %v, want %d and %v", made, err, changes, refusal)
 			}
 		}
-		want := entry(t, "listen='10.0.0.1:80'; scheduler='missing'; servers='10.1.0.1-200'")
+		want := healthyEntry(t, "listen='10.0.0.1:80'; scheduler='missing'; servers='10.1.0.1-200'")
 		set(want, 0, unix.ENOENT)
 		want.Scheduler, want.Rows[100].Lower = "rr", 1
 		set(want, 200, unix.ERANGE)
@@ -183,13 +183,13 @@ func TestRefusalsHoldUpNothingElse(t *testing.T) {
 		set(want, 1, unix.ENOENT)
 		set(want, 0, unix.ENOENT)
 		want.Scheduler = "rr"
-		holds(t, k, want)
+		expectInKernel(t, k, want)
 	})
 }
 
-func TestWeightsRiseFirst(t *testing.T) {
-	have := diff(nil, Service{}, entry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), diffConditions{now: epoch}).next
-	changes := diff(nil, have, entry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), diffConditions{now: epoch}).changes
+func TestWeightsRiseBeforeOthersFall(t *testing.T) {
+	have := diff(nil, Service{}, healthyEntry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), diffConditions{now: epoch}).next
+	changes := diff(nil, have, healthyEntry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), diffConditions{now: epoch}).changes
 	if !slices.EqualFunc(changes, []uint32{1, 1, 0, 0}, func(c ipvs.Change, weight uint32) bool { return c.Dest.Weight == weight }) {
 		t.Errorf("%+v", changes)
 	}
@@ -216,7 +216,7 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		{"scheduler='sh'; flags='sh-fallback'", "", 0, 1, time.Second},
 		{"scheduler='mh'", "", 1, 0, MaxLinger},
 	} {
-		want := entry(t, "listen='10.0.0.1:80';"+c.keys)
+		want := healthyEntry(t, "listen='10.0.0.1:80';"+c.keys)
 		server := health.Real{Addr: netip.MustParseAddrPort("10.1.0.1:80"), Weight: 1}
 		if c.why != "" {
 			want.Rows = []health.Row{{Real: server, Reason: c.why, Absent: true}}

@@ -110,10 +110,10 @@ func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.
 	c.changes.Table = true
 }
 
-func (c *Core) indexChecks(probes []*health.TargetCheck) {
+func (c *Core) indexChecks(checks []*health.TargetCheck) {
 	old := c.checksByID
-	c.checks, c.checksByID = make([]*checkState, len(probes)), make(map[health.TargetCheckID]*checkState, len(probes))
-	for i, configured := range probes {
+	c.checks, c.checksByID = make([]*checkState, len(checks)), make(map[health.TargetCheckID]*checkState, len(checks))
+	for i, configured := range checks {
 		p := old[configured.ID]
 		if p == nil {
 			p = &checkState{sharedID: c.sharedID(configured.ID), isLocal: IsLocal(configured)}

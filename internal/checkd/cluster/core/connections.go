@@ -11,7 +11,7 @@ import (
 // maxCountRequests bounds the peers' requests that wait for the daemon.
 const maxCountRequests = 1024
 
-// A ConnCount tells how much some real servers are in use on one director.
+// A ConnCount reports how much some real servers are in use on one director.
 type ConnCount struct {
 	Connections uint32
 	// Serving is true if one of the servers has a weight above 0 in the kernel.

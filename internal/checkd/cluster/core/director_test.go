@@ -13,8 +13,8 @@ import (
 // These tests are about what holds for one director alone: its loopback address, its path to a
 // server, and its own source address.
 
-// remake returns a copy of a configuration with other addresses or checks.
-func remake(file *health.Config, change func(*netip.AddrPort, *health.Check)) *health.Config {
+// rewriteConfig returns a copy of a configuration with other addresses or checks.
+func rewriteConfig(file *health.Config, change func(*netip.AddrPort, *health.Check)) *health.Config {
 	c := &health.Config{Services: slices.Clone(file.Services)}
 	for i := range c.Services {
 		s := &c.Services[i]
@@ -37,7 +37,7 @@ var loopback = netip.MustParseAddrPort("127.0.0.1:80")
 
 // loopbackFarm returns a service whose second server is each director itself.
 func loopbackFarm(more ...*health.Check) *health.Config {
-	return remake(farm(1, 2, more...), func(a *netip.AddrPort, _ *health.Check) {
+	return rewriteConfig(farm(1, 2, more...), func(a *netip.AddrPort, _ *health.Check) {
 		if *a == server(0, 1) {
 			*a = loopback
 		}
@@ -48,46 +48,46 @@ func loopbackFarm(more ...*health.Check) *health.Config {
 func (w *world) giveOwnSources() {
 	for _, d := range w.directors {
 		d.stop()
-		d.file = remake(d.file, func(_ *netip.AddrPort, c *health.Check) { c.Source, c.Interface = d.addr.Addr(), d.addr.String() })
+		d.config = rewriteConfig(d.config, func(_ *netip.AddrPort, c *health.Check) { c.Source, c.Interface = d.addr.Addr(), d.addr.String() })
 		w.start(d)
 	}
 	w.run(3 * second)
 }
 
-func (w *world) expectEach(limit time.Duration, weights ...string) {
+func (w *world) expectWeightsOfEach(limit time.Duration, weights ...string) {
 	w.Helper()
-	w.within(limit, strings.Join(weights, " "), func() bool { return slices.Equal(w.allWeights(), weights) })
+	w.runUntil(limit, strings.Join(weights, " "), func() bool { return slices.Equal(w.allWeights(), weights) })
 }
 
-func TestEachDirectorJudgesItsOwnLoopbackServer(t *testing.T) {
+func TestEachDirectorHasItsOwnVerdictOnALoopbackServer(t *testing.T) {
 	for dead, want := range [][]string{1: {"[1 0]", "[1 1]", "[1 1]"}, 2: {"[1 0]", "[1 0]", "[1 1]"}} {
 		if want == nil {
 			continue
 		}
 		w := newWorld(t, 1, 3, loopbackFarm())
 		for _, d := range w.directors[:dead] {
-			d.misses = only(loopback)
+			d.misses = onlyServer(loopback)
 		}
-		w.hold("[1 1]", w.directors[dead:]...)
-		w.expectEach(5*second, want...)
+		w.forbidOtherWeights("[1 1]", w.directors[dead:]...)
+		w.expectWeightsOfEach(5*second, want...)
 		first := w.directors[0]
-		w.call(first, func(time.Time) { w.configure(first) })
+		w.deliverInput(first, func(time.Time) { w.configure(first) })
 		w.run(30 * second)
-		w.expectEach(0, want...)
-		if st := first.Status(); st.Blind+st.Missed != "" || first.CheckStatus(first.file.Probes[1].ID).Cause != "timeout" {
+		w.expectWeightsOfEach(0, want...)
+		if st := first.Status(); st.Blind+st.Missed != "" || first.CheckStatus(first.config.Probes[1].ID).Cause != "timeout" {
 			t.Errorf("%+v", st)
 		}
 		first.misses = nil
-		w.within(4*second, "back", func() bool { return first.weights() == "[1 1]" })
+		w.runUntil(4*second, "back", func() bool { return first.weights() == "[1 1]" })
 	}
 }
 
 func TestEachDirectorReadsItsOwnLoopbackAgent(t *testing.T) {
-	w := newWorld(t, 1, 2, loopbackFarm(agent))
+	w := newWorld(t, 1, 2, loopbackFarm(agentCheck))
 	for _, d := range w.directors {
 		say := func(line string) {
-			w.call(d, func(now time.Time) {
-				d.Report(&Result{CheckID: d.file.Probes[3].ID, Status: health.Up, Output: line}, now)
+			w.deliverInput(d, func(now time.Time) {
+				d.Report(&Result{CheckID: d.config.Probes[3].ID, Status: health.Up, Output: line}, now)
 			})
 			w.run(second)
 		}
@@ -99,11 +99,11 @@ func TestEachDirectorReadsItsOwnLoopbackAgent(t *testing.T) {
 }
 
 func TestMissedServerIsReportedAndAvoided(t *testing.T) {
-	sizes(t, farm(1, 3), []int{2, 3, 16}, func(w *world) {
+	forEachClusterSize(t, farm(1, 3), []int{2, 3, 16}, func(w *world) {
 		d := w.directors[0]
-		d.misses = only(server(0, 0))
-		w.hold("[1 1 1]", w.directors[1:]...)
-		w.within(7*second, "avoided", func() bool { return d.weights() == "[0 1 1]" })
+		d.misses = onlyServer(server(0, 0))
+		w.forbidOtherWeights("[1 1 1]", w.directors[1:]...)
+		w.runUntil(7*second, "avoided", func() bool { return d.weights() == "[0 1 1]" })
 		for range 30 {
 			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.BlindReason() != "" {
 				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.BlindReason())
@@ -113,7 +113,7 @@ func TestMissedServerIsReportedAndAvoided(t *testing.T) {
 			w.Errorf("the trouble is %q, and the status %+v", trouble, d.Status())
 		}
 		d.misses = nil
-		w.expect(3500*time.Millisecond, "[1 1 1]")
+		w.expectWeights(3500*time.Millisecond, "[1 1 1]")
 		if trouble := d.CheckingProblem(w.clock(d)); trouble != "" {
 			w.Error(trouble)
 		}
@@ -132,8 +132,8 @@ func TestMissedServerStaysWhereAvoidingItIsUnsafe(t *testing.T) {
 		change(&file.Services[0])
 		w := newWorld(t, 1, 2, file)
 		d := w.directors[0]
-		w.hold(d.weights(), w.directors...)
-		d.misses = only(server(0, 0))
+		w.forbidOtherWeights(d.weights(), w.directors...)
+		d.misses = onlyServer(server(0, 0))
 		if w.run(20 * second); d.Status().Missed == "" {
 			t.Errorf("%s: nothing is reported", name)
 		}
@@ -143,44 +143,45 @@ func TestMissedServerStaysWhereAvoidingItIsUnsafe(t *testing.T) {
 func TestMissedServerReturnsWhenItIsNeededOrForced(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	d := w.directors[0]
-	d.misses = only(server(0, 0))
-	w.expectEach(7*second, "[0 1]", "[1 1]")
-	w.order(d, (*Core).Drain, health.Selector{Server: server(0, 1)})
-	w.expect(second, "[1 0]")
-	w.order(d, (*Core).Enable, health.Selector{})
-	w.expectEach(second, "[0 1]", "[1 1]")
-	w.order(d, forceUp, health.Selector{Server: server(0, 0)})
-	w.expect(second, "[1 1]")
+	d.misses = onlyServer(server(0, 0))
+	w.expectWeightsOfEach(7*second, "[0 1]", "[1 1]")
+	w.giveOrder(d, (*Core).Drain, health.Selector{Server: server(0, 1)})
+	w.expectWeights(second, "[1 0]")
+	w.giveOrder(d, (*Core).Enable, health.Selector{})
+	w.expectWeightsOfEach(second, "[0 1]", "[1 1]")
+	w.giveOrder(d, forceUp, health.Selector{Server: server(0, 0)})
+	w.expectWeights(second, "[1 1]")
 }
 
 func TestDirectorsWithTheirOwnSourcesShareVerdicts(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 1))
 	w.giveOwnSources()
 	w.dead[server(0, 0)] = true
-	w.expect(4*second, "[0]") // one director alone would keep the last server
+	// One director alone would keep the last server, so this shows a shared verdict.
+	w.expectWeights(4*second, "[0]")
 	if p := w.directors[0].Status().Peers[0]; p.OtherConfig {
 		t.Errorf("%+v", p)
 	}
 }
 
-func TestChecksOverTwoLinksStayApart(t *testing.T) {
-	first, second := *connect, *connect
+func TestChecksOverDifferentInterfacesHaveSeparateVerdicts(t *testing.T) {
+	first, second := *connectCheck, *connectCheck
 	first.Interface, second.Interface = "eth1", "eth2"
 	file := farm(1, 1, &first, &second)
 	if w := newWorld(t, 1, 1, file); len(w.directors[0].store.records) != 3 {
-		t.Errorf("three probes have %d verdicts", len(w.directors[0].store.records))
+		t.Errorf("three checks have %d verdicts", len(w.directors[0].store.records))
 	}
 }
 
 // The third director stands for one of version 0.2.0, which sends nothing but heartbeats here.
-func TestVerdictsOutlastTheChangeOfNames(t *testing.T) {
-	file := remake(farm(1, 3, agent), func(_ *netip.AddrPort, c *health.Check) { c.Interface = "eth1" })
+func TestVerdictsSurviveSwitchBetweenExactAndSharedIDs(t *testing.T) {
+	file := rewriteConfig(farm(1, 3, agentCheck), func(_ *netip.AddrPort, c *health.Check) { c.Interface = "eth1" })
 	w := newWorld(t, 1, 3, file)
 	old := w.directors[2]
 	w.dead[server(0, 0)], w.output = true, "maxconn:9"
-	w.expect(4*second, "[0 1 1]")
+	w.expectWeights(4*second, "[0 1 1]")
 	old.frozen, w.output = true, ""
-	w.hold("[0 1 1]", w.directors[:2]...)
+	w.forbidOtherWeights("[0 1 1]", w.directors[:2]...)
 	expectDigest := func(digest uint64) {
 		t.Helper()
 		for _, d := range w.directors[:2] {
@@ -191,12 +192,12 @@ func TestVerdictsOutlastTheChangeOfNames(t *testing.T) {
 	}
 	for _, d := range w.directors[:2] {
 		header := Header{Sent: Stamp{Run: 2}, Echo: d.buildHeader(Stamp{}, w.clock(d)).Sent}
-		w.call(d, func(now time.Time) {
+		w.deliverInput(d, func(now time.Time) {
 			d.Receive(old.addr, (&Heartbeat{Config: Digest(file)}).Append(header.Append(nil)), now)
 		})
 	}
 	w.run(second)
 	expectDigest(Digest(file))
 	w.run(3 * second)
-	expectDigest(Digest(farm(1, 3, agent)))
+	expectDigest(Digest(farm(1, 3, agentCheck)))
 }

@@ -25,7 +25,7 @@ func TestEndpointsConvergeDespiteLossAndSplits(t *testing.T) {
 			} else {
 				d.WriteEndpoints("web", nil, one, w.clock(d))
 			}
-			w.run(w.upTo(time.Second))
+			w.run(w.randomDuration(time.Second))
 		}
 		for _, d := range w.directors {
 			d.side = 0
@@ -74,7 +74,7 @@ func TestNewEndpointsDoNotEndAWaitingReload(t *testing.T) {
 }
 
 // Weights that change with each answer leave many records of withdrawn endpoints.
-func TestEndpointsDoNotLeaveWhileNoneCanJoin(t *testing.T) {
+func TestNoEndpointIsWithdrawnWhileTheStoreIsFull(t *testing.T) {
 	now := time.Unix(2e9, 0)
 	c := New(Options{Run: 1}, now)
 	c.SetNames([]string{"web"}, func() {})

@@ -11,36 +11,36 @@ import (
 func TestNewServerDoesNotEndFailOpen(t *testing.T) {
 	file, next := farm(1, 2), farm(1, 3)
 	file.Services[0].FailOpen, next.Services[0].FailOpen = true, true
-	sizes(t, file, []int{1, 3}, func(w *world) {
+	forEachClusterSize(t, file, []int{1, 3}, func(w *world) {
 		for i := range 3 {
 			w.dead[server(0, i)] = true
 		}
 		w.run(20 * second)
-		w.expect(0, "[1 1]")
+		w.expectWeights(0, "[1 1]")
 		for _, d := range w.directors {
-			d.file = next
+			d.config = next
 		}
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 		for range 1000 {
 			if w.run(10 * time.Millisecond); !strings.Contains(w.directors[0].weights(), "1") {
 				w.Fatal("no server has a weight")
 			}
 		}
-		w.expect(0, "[1 1 1]")
+		w.expectWeights(0, "[1 1 1]")
 	})
 }
 
 func TestSlowStartBeginsAfterADrain(t *testing.T) {
 	file := farm(1, 2)
 	file.Services[0].SlowStart = 30 * second
-	sizes(t, file, []int{1, 3}, func(w *world) {
+	forEachClusterSize(t, file, []int{1, 3}, func(w *world) {
 		one := health.Selector{Server: server(0, 0)}
 		w.run(time.Minute)
-		w.order(w.directors[0], (*Core).Drain, one)
+		w.giveOrder(w.directors[0], (*Core).Drain, one)
 		w.run(time.Minute)
-		w.order(w.directors[0], (*Core).Enable, one)
+		w.giveOrder(w.directors[0], (*Core).Enable, one)
 		w.run(second)
-		w.expect(0, "[10 100]")
-		w.expect(30*second, "[100 100]")
+		w.expectWeights(0, "[10 100]")
+		w.expectWeights(30*second, "[100 100]")
 	})
 }

@@ -41,17 +41,17 @@ func Identify(config *health.Config) Identity {
 // computeSharedIDs returns the IDs that checks would have without their source and interface.
 // Checks that differ in nothing else, such as those over two links, are numbered in their
 // order.
-func computeSharedIDs(probes []*health.TargetCheck) map[health.TargetCheckID]health.TargetCheckID {
+func computeSharedIDs(checks []*health.TargetCheck) map[health.TargetCheckID]health.TargetCheckID {
 	isBound := func(p *health.TargetCheck) bool { return p.Check.Source.IsValid() || p.Check.Interface != "" }
-	if !slices.ContainsFunc(probes, isBound) {
+	if !slices.ContainsFunc(checks, isBound) {
 		return nil
 	}
 	ids, taken := map[health.TargetCheckID]health.TargetCheckID{}, map[health.TargetCheckID]bool{}
-	for _, p := range probes {
+	for _, p := range checks {
 		taken[p.ID] = true
 	}
 	builders := map[*health.Check]*health.TargetCheckBuilder{}
-	for _, p := range probes {
+	for _, p := range checks {
 		if !isBound(p) {
 			continue
 		}

@@ -34,7 +34,7 @@ func (w *world) downgrade(d *director) (stop func()) {
 	}
 	old = v020.New(v020.Options{
 		Name: d.addr.String(), Addr: d.addr, Run: w.Uint64() | 1,
-		Send:   func(to netip.AddrPort, b []byte) { w.carry(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
+		Send:   func(to netip.AddrPort, b []byte) { w.transmit(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
 		RunNow: func(p *health.TargetCheck) { check(p, true) },
 	}, w.clock(d))
 	var all []netip.AddrPort
@@ -42,7 +42,7 @@ func (w *world) downgrade(d *director) (stop func()) {
 		all = append(all, other.addr)
 	}
 	old.SetContacts(all)
-	old.Configure(d.file, v020.Digest(d.file), nil, w.clock(d))
+	old.Configure(d.config, v020.Digest(d.config), nil, w.clock(d))
 
 	others := w.onDatagram
 	w.onDatagram = func(from, to *director, datagram []byte) {
@@ -62,10 +62,10 @@ func (w *world) downgrade(d *director) (stop func()) {
 		for _, duty := range old.Duties() {
 			check(duty.Probe, false)
 		}
-		call(connect.Interval, round)
+		call(connectCheck.Interval, round)
 	}
 	call(0, tick)
-	call(w.upTo(connect.Interval), round)
+	call(w.randomDuration(connectCheck.Interval), round)
 	return func() { running = false }
 }
 
@@ -76,9 +76,9 @@ func TestMixedVersions(t *testing.T) {
 	t.Run("the last director fetches the verdicts after its upgrade", testLastUpgrade)
 }
 
-// Version 0.2.0 takes a server back as soon as the two owners of its probe reach it.
+// Version 0.2.0 takes a server back as soon as the two owners of its check reach it.
 func testOwnersAgainstTheMajority(t *testing.T) {
-	monitor := *connect
+	monitor := *connectCheck
 	monitor.Kind, monitor.Protocol = "program", &health.Program{Load: true}
 	for released := 1; released <= 2; released++ {
 		w := newWorld(t, 1, 5, farm(40, 3, &monitor))
@@ -98,33 +98,33 @@ func testOwnersAgainstTheMajority(t *testing.T) {
 			t.Errorf("a director uses a server that it misses")
 		}
 		w.onTable, w.dead[server(0, 1)] = nil, true
-		w.within(4*second, "a dead server is out", func() bool { return w.directors[0].kernel[0].Rows[1].Weight == 0 })
+		w.runUntil(4*second, "a dead server is out", func() bool { return w.directors[0].kernel[0].Rows[1].Weight == 0 })
 	}
 }
 
 func boundFarm(services, servers int) *health.Config {
-	return remake(farm(services, servers), func(_ *netip.AddrPort, c *health.Check) { c.Interface = "eth1" })
+	return rewriteConfig(farm(services, servers), func(_ *netip.AddrPort, c *health.Check) { c.Interface = "eth1" })
 }
 
-// Today's directors change the names of their probes each time, but not at the same moment.
+// Today's directors change the IDs of their checks each time, but not at the same moment.
 func testReleasedDirectorComesAndGoes(t *testing.T) {
 	for seed := range uint64(6) {
 		w := newWorld(t, seed, 3, boundFarm(1, 4))
 		a, b := w.directors[0], w.directors[1]
 		w.directors[2].stop()
-		a.misses, w.dead[server(0, 3)] = only(server(0, 0)), true
-		w.expectEach(8*second, "[0 1 1 0]", "[1 1 1 0]")
-		w.onTable = func(*director) { w.expectEach(0, "[0 1 1 0]", "[1 1 1 0]") }
+		a.misses, w.dead[server(0, 3)] = onlyServer(server(0, 0)), true
+		w.expectWeightsOfEach(8*second, "[0 1 1 0]", "[1 1 1 0]")
+		w.onTable = func(*director) { w.expectWeightsOfEach(0, "[0 1 1 0]", "[1 1 1 0]") }
 		w.onDatagram = func(_, _ *director, _ []byte) {
-			if a.isolated() || b.isolated() {
+			if a.isAlone() || b.isAlone() {
 				t.Fatalf("seed %d: at %v a director has left the group", seed, w.now)
 			}
 		}
 		for range 3 {
 			stop := w.downgrade(w.directors[2])
-			w.run(2*second + w.upTo(second))
+			w.run(2*second + w.randomDuration(second))
 			stop()
-			w.run(2*second + w.upTo(second))
+			w.run(2*second + w.randomDuration(second))
 		}
 	}
 }
@@ -136,7 +136,8 @@ func testReleasedDirectorHeardByOne(t *testing.T) {
 	w.downgrade(old)
 	w.run(3 * second)
 	w.dead[server(0, 0)] = true
-	w.expect(5*second, "[0]") // one director alone would keep the last server
+	// One director alone would keep the last server, so this shows a common vote.
+	w.expectWeights(5*second, "[0]")
 }
 
 func testLastUpgrade(t *testing.T) {
@@ -145,11 +146,11 @@ func testLastUpgrade(t *testing.T) {
 		last := w.directors[2]
 		stop := w.downgrade(last)
 		w.dead[server(0, 0)] = true
-		w.run(5*second + w.upTo(second))
+		w.run(5*second + w.randomDuration(second))
 		stop()
-		w.hold("[0 1 1]", w.directors...)
+		w.forbidOtherWeights("[0 1 1]", w.directors...)
 		last.kernel = nil
 		w.start(last)
-		w.expect(2*second, "[0 1 1]")
+		w.expectWeights(2*second, "[0 1 1]")
 	}
 }

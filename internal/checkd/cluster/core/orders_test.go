@@ -31,7 +31,7 @@ func overlappingFarm() *health.Config {
 	return file
 }
 
-func (w *world) anySelector() health.Selector {
+func (w *world) randomSelector() health.Selector {
 	one := server(0, w.IntN(2))
 	return health.Selector{
 		Service: health.ServiceID{Mark: w.Uint32N(3)},
@@ -39,9 +39,9 @@ func (w *world) anySelector() health.Selector {
 	}
 }
 
-// command gives an order at any director, and waits until all have it.
-func (w *world) command(give func(*Core, health.Selector, time.Time) error, s health.Selector) {
-	w.order(w.directors[w.IntN(len(w.directors))], give, s)
+// orderAnywhere gives an order at a random director, and waits until all have it.
+func (w *world) orderAnywhere(give func(*Core, health.Selector, time.Time) error, s health.Selector) {
+	w.giveOrder(w.directors[w.IntN(len(w.directors))], give, s)
 	w.run(20 * time.Millisecond)
 }
 
@@ -54,13 +54,13 @@ func (w *world) members() (all []health.Member) {
 	return all
 }
 
-func TestLatestForcedVerdictHolds(t *testing.T) {
+func TestLatestOfOverlappingForcedVerdictsWins(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newWorld(t, seed, 2, overlappingFarm())
 		forced := map[health.Member]health.Status{}
 		for range 60 {
-			s, status := w.anySelector(), health.Status(w.IntN(3))
-			w.command(func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, status, now) }, s)
+			s, status := w.randomSelector(), health.Status(w.IntN(3))
+			w.orderAnywhere(func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, status, now) }, s)
 			for _, m := range w.members() {
 				if coversMember(s, m) {
 					forced[m] = status
@@ -74,16 +74,16 @@ func TestLatestForcedVerdictHolds(t *testing.T) {
 }
 
 // A file comes and goes, among the operator's drains before it and during it.
-func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
+func TestMaintenanceFileKeepsTheOperatorsOrders(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newWorld(t, seed, 2, overlappingFarm())
 		drained := map[health.Member]bool{}
 		operate := func(drain bool) {
-			s := w.anySelector()
+			s := w.randomSelector()
 			if drain {
-				w.command((*Core).Drain, s)
+				w.orderAnywhere((*Core).Drain, s)
 			} else {
-				w.command((*Core).Enable, s)
+				w.orderAnywhere((*Core).Enable, s)
 			}
 			for _, m := range w.members() {
 				if coversMember(s, m) {
@@ -94,12 +94,13 @@ func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
 		for range 20 {
 			operate(w.IntN(2) == 0)
 			operate(false)
-			file := health.Selector{Server: w.anySelector().Server}
+			file := health.Selector{Server: w.randomSelector().Server}
 			if !file.Server.IsValid() {
 				continue
 			}
-			w.command(addFile, file)
-			w.command(addFile, file) // another director may have the file too
+			w.orderAnywhere(addFile, file)
+			// Another director may have the file too.
+			w.orderAnywhere(addFile, file)
 			for _, m := range w.members() {
 				if got := w.directors[0].OrdersFor(m).Drained; got != (drained[m] || coversMember(file, m)) {
 					t.Fatalf("seed %d: with a file for %v, the drain of %v is %t", seed, file.Server, m, got)
@@ -108,7 +109,7 @@ func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
 			if w.IntN(2) == 0 {
 				operate(true)
 			}
-			w.command(removeFile, file)
+			w.orderAnywhere(removeFile, file)
 			for _, m := range w.members() {
 				if got := w.directors[0].OrdersFor(m).Drained; got != drained[m] {
 					t.Fatalf("seed %d: after a file for %v, the drain of %v is %t: %v", seed, file.Server, m, got, w.directors[0].OrdersInForce())
@@ -120,37 +121,38 @@ func TestMaintenanceFileLeavesTheOperatorsOrders(t *testing.T) {
 
 func TestOperatorOverrulesAnAgent(t *testing.T) {
 	for _, word := range []string{"down", "drain", "0%"} {
-		w := newWorld(t, 1, 2, farm(1, 1, agent))
+		w := newWorld(t, 1, 2, farm(1, 1, agentCheck))
 		w.output = word
-		w.expect(2*second, "[0]")
-		w.command(forceUp, health.Selector{})
+		w.expectWeights(2*second, "[0]")
+		w.orderAnywhere(forceUp, health.Selector{})
 		w.run(3 * second)
-		w.expect(0, "[1]")
-		w.command(forceDown, health.Selector{})
-		w.command(unforce, health.Selector{})
-		w.output = "" // the agent has stopped
+		w.expectWeights(0, "[1]")
+		w.orderAnywhere(forceDown, health.Selector{})
+		w.orderAnywhere(unforce, health.Selector{})
+		// The agent has stopped.
+		w.output = ""
 		w.run(3 * second)
-		w.expect(0, "[0]")
-		w.command((*Core).Enable, health.Selector{Server: server(0, 0)})
-		w.expect(0, "[1]")
+		w.expectWeights(0, "[0]")
+		w.orderAnywhere((*Core).Enable, health.Selector{Server: server(0, 0)})
+		w.expectWeights(0, "[1]")
 	}
 }
 
-func TestAgentsWordOutlastsReloadsAndRestarts(t *testing.T) {
-	file, slower := farm(1, 1, agent), *agent
+func TestAgentDrainSurvivesReloadsAndRestarts(t *testing.T) {
+	file, slower := farm(1, 1, agentCheck), *agentCheck
 	slower.Interval = 2 * second
-	heavier := farm(1, 1, agent)
+	heavier := farm(1, 1, agentCheck)
 	heavier.Services[0].Servers[0].Weight = 2
-	sizes(t, file, []int{1, 3}, func(w *world) {
+	forEachClusterSize(t, file, []int{1, 3}, func(w *world) {
 		w.output = "maint"
-		w.expect(2*second, "[0]")
+		w.expectWeights(2*second, "[0]")
 		w.output = ""
-		w.hold("[0]", w.directors...)
+		w.forbidOtherWeights("[0]", w.directors...)
 		for _, next := range []*health.Config{heavier, farm(1, 1, &slower)} {
 			for _, d := range w.directors {
-				d.file = next
+				d.config = next
 			}
-			w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+			w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 			w.run(5 * second)
 		}
 		for _, d := range w.directors {
@@ -161,19 +163,21 @@ func TestAgentsWordOutlastsReloadsAndRestarts(t *testing.T) {
 		}
 		w.run(5 * second)
 		w.onTable, w.output = nil, "ready"
-		w.expect(3*second, "[1]")
+		w.expectWeights(3*second, "[1]")
 	})
 }
 
-func TestAnotherDirectorReadsTheAgent(t *testing.T) {
+func TestAnotherDirectorReadsTheAgentWhenTheWriterCannot(t *testing.T) {
 	for name, hinder := range map[string]func(*director){
 		"unable":  func(d *director) { d.unable = true },
-		"cut off": func(d *director) { d.misses = everything },
+		"cut off": func(d *director) { d.misses = allServers },
 	} {
 		t.Run(name, func(t *testing.T) {
-			file := farm(1, 12, agent)
+			file := farm(1, 12, agentCheck)
 			file.Probes = nil
-			for i := range file.Services[0].Servers { // without a verdict no director becomes blind
+			// The servers keep only the agent's check, because without a verdict no director
+			// becomes blind.
+			for i := range file.Services[0].Servers {
 				s := &file.Services[0].Servers[i]
 				s.Probes = s.Probes[1:]
 				file.Probes = append(file.Probes, s.Probes...)
@@ -182,43 +186,45 @@ func TestAnotherDirectorReadsTheAgent(t *testing.T) {
 			hinder(w.directors[0])
 			hinder(w.directors[1])
 			w.output = "drain"
-			w.expect(4*second, "[0 0 0 0 0 0 0 0 0 0 0 0]")
+			w.expectWeights(4*second, "[0 0 0 0 0 0 0 0 0 0 0 0]")
 		})
 	}
 }
 
 // One director is out of reach around the reload, or gets the file later.
-func TestDirectorThatMissedAReloadFollows(t *testing.T) {
+func TestDirectorThatMissedAReloadReloadsLater(t *testing.T) {
 	for _, away := range []bool{true, false} {
 		w := newWorld(t, 1, 3, farm(1, 2))
 		next, late := farm(1, 3), w.directors[2]
-		w.directors[0].file, w.directors[1].file = next, next
+		w.directors[0].config, w.directors[1].config = next, next
 		if away {
-			late.side, late.file = 1, next
+			late.side, late.config = 1, next
 		}
 		w.run(2 * second)
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
 		w.run(8 * second)
-		late.side, late.file = 0, next
-		w.expect(rereadInterval+second, "[1 1 1]")
+		late.side, late.config = 0, next
+		w.expectWeights(rereadInterval+second, "[1 1 1]")
 	}
 }
 
-func TestSlowStartAfterADrainIsAlikeOnDirectorsThatWereAway(t *testing.T) {
+func TestSlowStartAfterADrainIsEqualOnDirectorsThatWereCutOff(t *testing.T) {
 	file, one := farm(1, 2), health.Selector{Server: server(0, 0)}
 	file.Services[0].SlowStart = 90 * second
 	w := newWorld(t, 1, 3, file)
 	w.run(100 * second)
-	w.directors[1].side = 1 // it sees neither order
-	w.order(w.directors[0], (*Core).Drain, one)
+	// This director sees neither order.
+	w.directors[1].side = 1
+	w.giveOrder(w.directors[0], (*Core).Drain, one)
 	w.run(second)
-	w.directors[2].side = 2 // it sees the end late
-	w.order(w.directors[0], (*Core).Enable, one)
+	// This director sees the end of the drain late.
+	w.directors[2].side = 2
+	w.giveOrder(w.directors[0], (*Core).Enable, one)
 	w.run(22 * second)
-	w.hold("[30 100]", w.directors[0])
+	w.forbidOtherWeights("[30 100]", w.directors[0])
 	w.heal()
 	w.run(2 * second)
-	w.expect(0, "[30 100]")
+	w.expectWeights(0, "[30 100]")
 }
 
 // Both directors have the file. The one of version 0.2.0 sees it last, and is upgraded before it goes.
@@ -226,10 +232,10 @@ func TestMaintenanceEndsAfterAnUpgrade(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	a, b, file := w.directors[0], w.directors[1], health.Selector{Server: server(0, 0)}
 	adoptFile := func(c *Core, s health.Selector, now time.Time) error { return c.AdoptMaintenance(s.Server, now) }
-	w.order(a, addFile, file)
-	w.expect(second, "[0 1]")
-	w.order(b, (*Core).Drain, file)
-	w.order(b, adoptFile, file)
-	w.order(b, removeFile, file)
-	w.expect(second, "[1 1]")
+	w.giveOrder(a, addFile, file)
+	w.expectWeights(second, "[0 1]")
+	w.giveOrder(b, (*Core).Drain, file)
+	w.giveOrder(b, adoptFile, file)
+	w.giveOrder(b, removeFile, file)
+	w.expectWeights(second, "[1 1]")
 }

@@ -17,21 +17,21 @@ func allBlind(directors ...*director) func() bool {
 }
 
 // A rack loses its path to the servers. Its directors must not confirm each other.
-func TestBlindDirectorsNeedAMajority(t *testing.T) {
-	sizes(t, farm(1, 24), []int{4, 5, 9}, func(w *world) {
+func TestHalfOfTheDirectorsCannotVoteServersDown(t *testing.T) {
+	forEachClusterSize(t, farm(1, 24), []int{4, 5, 9}, func(w *world) {
 		rack := w.directors[:len(w.directors)/2]
-		w.hold(rack[0].weights(), w.directors...)
+		w.forbidOtherWeights(rack[0].weights(), w.directors...)
 		for _, d := range rack {
-			d.misses = everything
+			d.misses = allServers
 		}
-		w.within(15*second, "blind", allBlind(rack...))
+		w.runUntil(15*second, "blind", allBlind(rack...))
 		w.run(15 * second)
 	})
 }
 
 // The voters must not begin their timeouts only when the proposer's last one is over.
-func TestAVoteOnAHangingServerTakesNoLonger(t *testing.T) {
-	sizes(t, farm(1, 24), []int{3, 5, 9}, func(w *world) {
+func TestPollOnAHangingServerAddsNoDelay(t *testing.T) {
+	forEachClusterSize(t, farm(1, 24), []int{3, 5, 9}, func(w *world) {
 		for _, d := range w.directors {
 			d.misses = func(a netip.AddrPort) bool { return a == server(0, 0) }
 		}
@@ -39,14 +39,14 @@ func TestAVoteOnAHangingServerTakesNoLonger(t *testing.T) {
 		deciding := false
 		w.onFailure = func(d *director, _ *health.TargetCheck) {
 			failures[d]++
-			deciding = deciding || failures[d] == connect.Fall
+			deciding = deciding || failures[d] == connectCheck.Fall
 		}
-		w.within(5*second, "the deciding failure", func() bool { return deciding })
-		w.within(50*time.Millisecond, "out", func() bool { return w.directors[0].kernel[0].Rows[0].Weight == 0 && w.alike() })
+		w.runUntil(5*second, "the deciding failure", func() bool { return deciding })
+		w.runUntil(50*time.Millisecond, "out", func() bool { return w.directors[0].kernel[0].Rows[0].Weight == 0 && w.hasEqualTables() })
 	})
 }
 
-func TestABlindDirectorKeepsNoServiceDown(t *testing.T) {
+func TestBlindDirectorCannotKeepAServiceDown(t *testing.T) {
 	for name, outage := range map[string]func(w *world, blind, other *director){
 		"it boots first": func(w *world, blind, other *director) {
 			for _, d := range w.directors {
@@ -59,7 +59,7 @@ func TestABlindDirectorKeepsNoServiceDown(t *testing.T) {
 		},
 		"the servers return for the other one": func(w *world, blind, other *director) {
 			other.misses = blind.misses
-			w.expect(6*second, "[0 0 0]")
+			w.expectWeights(6*second, "[0 0 0]")
 			other.misses = nil
 		},
 	} {
@@ -68,82 +68,83 @@ func TestABlindDirectorKeepsNoServiceDown(t *testing.T) {
 			blind := w.directors[0]
 			blind.misses = func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
 			outage(w, blind, w.directors[1])
-			w.expect(12*second, "[1 1 1]")
-			w.within(12*second, "blind", allBlind(blind))
+			w.expectWeights(12*second, "[1 1 1]")
+			w.runUntil(12*second, "blind", allBlind(blind))
 		})
 	}
 }
 
-func TestADisputedServerStaysOutWhileAnotherWorks(t *testing.T) {
+func TestTiedServerStaysDownWhileAnotherServerWorks(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	w.dead[server(0, 0)] = true
-	w.expect(4*second, "[0 1]")
+	w.expectWeights(4*second, "[0 1]")
 	w.directors[0].misses = func(a netip.AddrPort) bool { return a == server(0, 0) }
 	clear(w.dead)
-	w.hold("[0 1]", w.directors...)
+	w.forbidOtherWeights("[0 1]", w.directors...)
 	w.run(30 * second)
 }
 
 // A check's program was installed on the last director only.
-func TestOneAbleDirectorIsEnough(t *testing.T) {
-	slow := *connect
-	slow.Timeout = 30 * second // ldirectord's default
+func TestVerdictsChangeIfOnlyOneDirectorCanRunTheCheck(t *testing.T) {
+	slow := *connectCheck
+	// This is ldirectord's default.
+	slow.Timeout = 30 * second
 	file := farm(1, 8)
 	for _, p := range file.Probes {
 		p.Check = &slow
 	}
-	sizes(t, file, []int{2, 3, 5}, func(w *world) {
+	forEachClusterSize(t, file, []int{2, 3, 5}, func(w *world) {
 		for _, d := range w.directors[:len(w.directors)-1] {
 			d.unable = true
 		}
 		for i := range 8 {
 			weights := []byte("[1 1 1 1 1 1 1 1]")
 			w.dead[server(0, i)], weights[1+2*i] = true, '0'
-			w.expect(6*second, string(weights))
+			w.expectWeights(6*second, string(weights))
 			clear(w.dead)
-			w.expect(4*second, "[1 1 1 1 1 1 1 1]")
+			w.expectWeights(4*second, "[1 1 1 1 1 1 1 1]")
 		}
 	})
 }
 
 // A server that refuses a connection shows that the network works.
-func TestTheLastDirectorFallsBack(t *testing.T) {
+func TestLastRunningDirectorSwitchesToTheFallback(t *testing.T) {
 	file := farm(1, 2)
 	file.Services[0].Fallback = &health.Real{Addr: server(9, 9), Weight: 1}
 	w := newWorld(t, 1, 2, file)
 	w.directors[1].stop()
 	w.run(5 * second)
 	w.dead[server(0, 0)], w.dead[server(0, 1)] = true, true
-	w.expect(5*second, "[0 0 1]")
+	w.expectWeights(5*second, "[0 0 1]")
 }
 
 // The kernel refused to be read, so one director never switches.
-func TestAFailedReloadLeavesTheGroup(t *testing.T) {
+func TestDirectorWhoseReloadFailsLeavesTheGroup(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(1, 12))
 	next, odd := farm(2, 12), w.directors[0]
 	for _, d := range w.directors {
-		d.file = next
+		d.config = next
 	}
-	odd.stuck = true
-	w.call(odd, func(now time.Time) { odd.PrepareReload(Identify(next), now) })
+	odd.failsReloads = true
+	w.deliverInput(odd, func(now time.Time) { odd.PrepareReload(Identify(next), now) })
 	w.run(15 * second)
 	for i := range 6 {
 		w.dead[server(0, i)] = true
 	}
-	w.expect(5*second, "[0 0 0 0 0 0 1 1 1 1 1 1]")
+	w.expectWeights(5*second, "[0 0 0 0 0 0 1 1 1 1 1 1]")
 	if !odd.Status().Peers[0].OtherConfig {
 		t.Errorf("the status hides the other configuration: %+v", odd.Status())
 	}
 }
 
 // Nobody can contradict the only director that runs a check, so its verdicts are lone.
-func TestOneAbleDirectorThatMissesAllLeavesTheLastServer(t *testing.T) {
-	sizes(t, farm(1, 4), []int{2, 5}, func(w *world) {
+func TestOnlyCheckingDirectorCannotTakeOutTheLastServer(t *testing.T) {
+	forEachClusterSize(t, farm(1, 4), []int{2, 5}, func(w *world) {
 		for _, d := range w.directors[1:] {
 			d.unable = true
 		}
 		w.run(3 * second)
-		w.directors[0].misses = everything
+		w.directors[0].misses = allServers
 		w.run(time.Minute)
 		for _, d := range w.directors {
 			if strings.Count(d.weights(), "1") != 1 || d.unable && d.CheckingProblem(w.clock(d)) == "" {
@@ -151,7 +152,7 @@ func TestOneAbleDirectorThatMissesAllLeavesTheLastServer(t *testing.T) {
 			}
 			d.unable = false
 		}
-		w.expect(15*second, "[1 1 1 1]")
-		w.within(15*second, "blind", allBlind(w.directors[0]))
+		w.expectWeights(15*second, "[1 1 1 1]")
+		w.runUntil(15*second, "blind", allBlind(w.directors[0]))
 	})
 }

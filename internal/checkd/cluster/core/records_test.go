@@ -10,17 +10,17 @@ import (
 	"saru/health"
 )
 
-var agent = &health.Check{Kind: "agent", Protocol: &health.Agent{}, Interval: second, Timeout: second, Fall: 3, Rise: 2}
+var agentCheck = &health.Check{Kind: "agent", Protocol: &health.Agent{}, Interval: second, Timeout: second, Fall: 3, Rise: 2}
 
-func (w *world) order(d *director, give func(*Core, health.Selector, time.Time) error, s health.Selector) {
-	w.call(d, func(now time.Time) {
+func (w *world) giveOrder(d *director, give func(*Core, health.Selector, time.Time) error, s health.Selector) {
+	w.deliverInput(d, func(now time.Time) {
 		if err := give(d.Core, s, now); err != nil {
 			w.Fatal(err)
 		}
 	})
 }
 
-func TestTheLatestOrderHolds(t *testing.T) {
+func TestLatestOfOverlappingDrainOrdersWins(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newWorld(t, seed, 3, farm(2, 2))
 		drained := map[health.Member]bool{}
@@ -34,7 +34,7 @@ func TestTheLatestOrderHolds(t *testing.T) {
 			if drain {
 				give = (*Core).Drain
 			}
-			w.order(w.directors[w.IntN(3)], give, s)
+			w.giveOrder(w.directors[w.IntN(3)], give, s)
 			w.run(20 * time.Millisecond)
 			for _, e := range w.directors[0].kernel {
 				for _, row := range e.Rows {
@@ -42,7 +42,7 @@ func TestTheLatestOrderHolds(t *testing.T) {
 					if coversService(s.Service, m.Service) && coversServer(s.Server, m.Server) {
 						drained[m] = drain
 					}
-					if drained[m] != (row.Weight == 0) || !w.alike() {
+					if drained[m] != (row.Weight == 0) || !w.hasEqualTables() {
 						t.Fatalf("seed %d: after drain=%t of %v, %v has weight %d", seed, drain, s, m, row.Weight)
 					}
 				}
@@ -54,27 +54,27 @@ func TestTheLatestOrderHolds(t *testing.T) {
 func TestOrdersSurviveRestartsAndStayCancelled(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 3))
 	a, b, first := w.directors[0], w.directors[1], health.Selector{Server: server(0, 0)}
-	w.order(a, (*Core).Drain, first)
-	w.order(b, func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Down, now) }, health.Selector{Server: server(0, 1)})
-	w.expect(second, "[0 0 1]")
+	w.giveOrder(a, (*Core).Drain, first)
+	w.giveOrder(b, func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Down, now) }, health.Selector{Server: server(0, 1)})
+	w.expectWeights(second, "[0 0 1]")
 	a.stop()
 	b.stop()
-	text, _ := json.Marshal(b.saved)
-	if b.saved, b.kernel = nil, nil; json.Unmarshal(text, &b.saved) != nil {
+	text, _ := json.Marshal(b.savedOrders)
+	if b.savedOrders, b.kernel = nil, nil; json.Unmarshal(text, &b.savedOrders) != nil {
 		t.Fatalf("cannot read %s", text)
 	}
 	w.start(b)
-	w.expect(3*second, "[0 0 1]")
-	w.order(b, (*Core).Enable, first)
-	w.hold("[1 0 1]", a, b)
+	w.expectWeights(3*second, "[0 0 1]")
+	w.giveOrder(b, (*Core).Enable, first)
+	w.forbidOtherWeights("[1 0 1]", a, b)
 	w.start(a)
-	w.expect(second, "[1 0 1]")
+	w.expectWeights(second, "[1 0 1]")
 	if a.expireRecords(w.clock(a).Add(recordRetention + time.Hour)); len(a.Orders()) != 1 {
 		t.Errorf("only the cancelled order must expire: %v", a.Orders())
 	}
 }
 
-func TestOrdersAreBounded(t *testing.T) {
+func TestNumberOfStoredOrdersIsBounded(t *testing.T) {
 	w := newWorld(t, 1, 1, farm(1, 1))
 	d := w.directors[0]
 	for i := range maxOrders + 1 {
@@ -83,16 +83,16 @@ func TestOrdersAreBounded(t *testing.T) {
 	if err := d.Drain(health.Selector{Server: server(0, 7)}, w.clock(d)); err == nil || d.Status().Dropped["store_full"] != 1 {
 		t.Errorf("error %v, dropped %v", err, d.Status().Dropped)
 	}
-	w.order(d, (*Core).Enable, health.Selector{Server: server(0, 0)})
+	w.giveOrder(d, (*Core).Enable, health.Selector{Server: server(0, 0)})
 	w.run(second)
-	w.expect(0, "[1]")
+	w.expectWeights(0, "[1]")
 }
 
-func TestSlowStartIsAlikeWithWrongClocks(t *testing.T) {
+func TestSlowStartIsEqualOnDirectorsWithWrongClocks(t *testing.T) {
 	file := farm(1, 1)
 	file.Services[0].SlowStart = 27 * second
 	w := newWorld(t, 1, 3, file)
-	w.expect(0, "[10]")
+	w.expectWeights(0, "[10]")
 	for i, want := range []string{"[20]", "[30]", "[40]", "[50]", "[60]", "[70]", "[80]", "[90]", "[100]"} {
 		d := w.directors[i%3]
 		if d.stop(); i%2 == 0 {
@@ -100,9 +100,10 @@ func TestSlowStartIsAlikeWithWrongClocks(t *testing.T) {
 		}
 		w.start(d)
 		w.run(3 * second)
-		w.expect(0, want)
+		w.expectWeights(0, want)
 	}
-	w.hold("[100]", w.directors...) // a server that is in use does not start again
+	// A server that is in use must not get another slow start.
+	w.forbidOtherWeights("[100]", w.directors...)
 	for _, d := range w.directors {
 		d.stop()
 		w.start(d)
@@ -110,8 +111,8 @@ func TestSlowStartIsAlikeWithWrongClocks(t *testing.T) {
 	w.run(5 * second)
 }
 
-func TestLoadsContinueWhenTheirReaderDies(t *testing.T) {
-	file := farm(1, 1, agent)
+func TestLoadDampingContinuesWhenItsDirectorDies(t *testing.T) {
+	file := farm(1, 1, agentCheck)
 	file.Services[0].ByLoad = true
 	w := newWorld(t, 1, 4, file)
 	w.output = "30%"
@@ -129,54 +130,54 @@ func TestLoadsContinueWhenTheirReaderDies(t *testing.T) {
 	}
 	for range 2 {
 		w.run(45 * second)
-		w.within(second, "alike", w.alike)
+		w.runUntil(second, "alike", w.hasEqualTables)
 		killReader()
 	}
 	if w.run(45 * second); last[w.running()[0]] > 50 || len(last) != 4 {
 		t.Errorf("the weights are still %v", w.allWeights())
 	}
 	w.onTable, w.output = nil, "drain"
-	w.expect(2*second, "[0]")
+	w.expectWeights(2*second, "[0]")
 	killReader()
 	w.output = "30%"
 	w.run(5 * second)
-	w.expect(0, "[0]")
+	w.expectWeights(0, "[0]")
 }
 
-func TestHysteresisIsShared(t *testing.T) {
+func TestRestartedDirectorGetsQuorumHysteresisFromPeers(t *testing.T) {
 	file := farm(1, 3)
 	s := &file.Services[0]
 	s.Quorum, s.Hysteresis, s.Fallback = 2, 1, &health.Real{Addr: server(9, 9), Weight: 1}
 	w := newWorld(t, 1, 3, file)
 	w.dead[server(0, 0)] = true
-	w.expect(4*second, "[0 1 1 0]")
-	w.hold("[0 1 1 0]", w.directors...)
+	w.expectWeights(4*second, "[0 1 1 0]")
+	w.forbidOtherWeights("[0 1 1 0]", w.directors...)
 	for _, d := range w.directors {
 		d.stop()
 		d.kernel = nil
 		w.start(d)
-		w.expect(2*second, "[0 1 1 0]")
+		w.expectWeights(2*second, "[0 1 1 0]")
 	}
 }
 
-func TestReloadSwitchesAllTogether(t *testing.T) {
-	sizes(t, farm(1, 2), []int{1, 3, 16}, func(w *world) {
+func TestReloadSwitchesAllDirectorsTogether(t *testing.T) {
+	forEachClusterSize(t, farm(1, 2), []int{1, 3, 16}, func(w *world) {
 		next := farm(2, 2)
 		for _, d := range w.directors {
-			d.file = next
+			d.config = next
 		}
-		w.hold("[1 1]", w.directors...)
-		w.call(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
-		w.within(100*time.Millisecond, "switched", func() bool { return len(w.directors[0].kernel) == 2 && w.alike() })
+		w.forbidOtherWeights("[1 1]", w.directors...)
+		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+		w.runUntil(100*time.Millisecond, "switched", func() bool { return len(w.directors[0].kernel) == 2 && w.hasEqualTables() })
 	})
 }
 
-func TestADirectorWithAnotherFileKeepsIt(t *testing.T) {
+func TestDirectorWithAnotherFileKeepsItsConfiguration(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(1, 3))
 	a, b, odd := w.directors[0], w.directors[1], w.directors[2]
-	a.file, b.file = farm(2, 3), farm(2, 3)
-	w.call(a, func(now time.Time) { a.PrepareReload(Identify(a.file), now) })
-	if took := w.within(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadTimeout {
+	a.config, b.config = farm(2, 3), farm(2, 3)
+	w.deliverInput(a, func(now time.Time) { a.PrepareReload(Identify(a.config), now) })
+	if took := w.runUntil(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadTimeout {
 		t.Errorf("the reload waited only %v", took)
 	}
 	w.run(20 * time.Millisecond)
@@ -184,11 +185,11 @@ func TestADirectorWithAnotherFileKeepsIt(t *testing.T) {
 		t.Errorf("%+v\n%+v", a.Status(), odd.Status())
 	}
 	w.dead[server(0, 0)] = true
-	w.order(odd, (*Core).Drain, health.Selector{Server: server(0, 2)})
-	w.expect(5*second, "[0 1 0]")
+	w.giveOrder(odd, (*Core).Drain, health.Selector{Server: server(0, 2)})
+	w.expectWeights(5*second, "[0 1 0]")
 }
 
-func TestOldDatagramsChangeNothing(t *testing.T) {
+func TestReplayedDatagramsAreDropped(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	a, b := w.directors[0], w.directors[1]
 	var tape [][]byte
@@ -197,11 +198,13 @@ func TestOldDatagramsChangeNothing(t *testing.T) {
 			tape = append(tape, datagram)
 		}
 	}
-	a.side = 1 // b never receives these
-	w.order(a, (*Core).Drain, health.Selector{})
+	// b never receives the datagrams from here on.
+	a.side = 1
+	w.giveOrder(a, (*Core).Drain, health.Selector{})
 	w.run(second)
 	a.stop()
-	for range 2 { // too late, and then at the same uptime of another run
+	// The datagrams are replayed twice: too late, and then at the same uptime of another run.
+	for range 2 {
 		w.run(3500 * time.Millisecond)
 		for _, datagram := range tape {
 			b.Receive(a.addr, datagram, w.clock(b))
@@ -216,12 +219,12 @@ func TestOldDatagramsChangeNothing(t *testing.T) {
 
 // Whatever a peer sends, the tables become alike again.
 func FuzzReceive(f *testing.F) {
-	file := farm(1, 2, agent)
+	file := farm(1, 2, agentCheck)
 	file.Services[0].ByLoad, file.Services[0].Hysteresis = true, 1
 	w := newWorld(f, 1, 2, file)
 	d := w.directors[0]
 	w.output = "50%"
-	w.order(d, (*Core).Drain, health.Selector{Server: server(0, 0)})
+	w.giveOrder(d, (*Core).Drain, health.Selector{Server: server(0, 0)})
 	d.SetNote("alert", 1, w.clock(d))
 	w.run(2 * second)
 	for _, r := range d.store.records {
@@ -236,6 +239,6 @@ func FuzzReceive(f *testing.F) {
 		a, b := w.directors[0], w.directors[1]
 		b.Receive(a.addr, append(a.buildHeader(a.peers[0].lastStamp, w.clock(a)).Append(nil), items...), w.clock(b))
 		w.run(second)
-		w.within(2*second, "alike", w.alike)
+		w.runUntil(2*second, "alike", w.hasEqualTables)
 	})
 }

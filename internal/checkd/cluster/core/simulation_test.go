@@ -13,9 +13,10 @@ import (
 
 var seeds = flag.Int("seeds", 16, "clusters that TestSimulation runs")
 
-// disturb does one thing that happens to clusters. Only the first director loses servers.
-// It is believed if no other one can run a check, so those two faults do not come together.
-func (w *world) disturb(withUnable bool) {
+// injectFault does one thing that happens to clusters. Only the first director misses servers.
+// Its view wins if no other director can run a check, so those two faults do not come
+// together.
+func (w *world) injectFault(withUnable bool) {
 	d, target := w.directors[w.IntN(len(w.directors))], server(1+w.IntN(3), w.IntN(3))
 	switch w.IntN(10) {
 	case 0, 1, 2:
@@ -35,16 +36,17 @@ func (w *world) disturb(withUnable bool) {
 		d.frozen = !d.frozen
 		w.tick(d)
 	case 6:
-		w.order(d, (*Core).Drain, health.Selector{Server: target})
+		w.giveOrder(d, (*Core).Drain, health.Selector{Server: target})
 	case 7:
-		w.order(d, (*Core).Enable, health.Selector{Server: target})
+		w.giveOrder(d, (*Core).Enable, health.Selector{Server: target})
 		w.output = fmt.Sprint(1+w.IntN(100), "%")
 	case 8:
 		if d.unable = withUnable && !d.unable; !withUnable {
-			w.directors[0].misses = everything
+			w.directors[0].misses = allServers
 		}
 	case 9:
-		w.directors[0].misses = only(server(1+w.IntN(3), 3)) // these servers never die
+		// The servers with index 3 never die.
+		w.directors[0].misses = onlyServer(server(1+w.IntN(3), 3))
 	}
 }
 
@@ -57,8 +59,8 @@ func (w *world) heal() {
 	}
 }
 
-// right reports whether all verdicts are true.
-func (w *world) right() bool {
+// hasCorrectVerdicts reports whether all verdicts are true.
+func (w *world) hasCorrectVerdicts() bool {
 	return !slices.ContainsFunc(w.running(), func(d *director) bool {
 		return d.BlindReason() != "" || slices.ContainsFunc(d.checks, func(p *checkState) bool {
 			return !p.isAgent() && (p.missed || p.verdictStatus() == health.Unknown || (p.verdictStatus() == health.Down) != w.dead[p.Target])
@@ -69,7 +71,8 @@ func (w *world) right() bool {
 // Clusters of 1 to 16 directors suffer splits, restarts, stalls, missed servers, checks that cannot
 // run, and up to 10 % loss.
 func TestSimulation(t *testing.T) {
-	file := farm(4, 4, agent) // the servers of the first service never fail
+	// The servers of the first service never fail.
+	file := farm(4, 4, agentCheck)
 	file.Services[1].SlowStart, file.Services[2].ByLoad = 20*second, true
 	s := &file.Services[3]
 	s.Quorum, s.Hysteresis, s.Fallback = 3, 1, &health.Real{Addr: server(9, 9), Weight: 1}
@@ -81,7 +84,7 @@ func TestSimulation(t *testing.T) {
 				w.giveOwnSources()
 			}
 			w.loss = 0.05 * float64(seed%3)
-			w.hold("[1 1 1 1]", w.directors[1:]...)
+			w.forbidOtherWeights("[1 1 1 1]", w.directors[1:]...)
 			others := w.onTable
 			w.onTable = func(d *director) {
 				if others(d); d.weights() == "[0 0 0 0]" {
@@ -90,53 +93,53 @@ func TestSimulation(t *testing.T) {
 			}
 			for range 2 {
 				for range 10 {
-					w.disturb(seed%5 < 2)
-					w.run(w.upTo(3 * second))
+					w.injectFault(seed%5 < 2)
+					w.run(w.randomDuration(3 * second))
 				}
 				w.heal()
 				healed := w.now
-				toAlike = max(toAlike, w.within(2*second, "alike", w.alike))
-				w.within(8*second, "right", w.right)
+				toAlike = max(toAlike, w.runUntil(2*second, "alike", w.hasEqualTables))
+				w.runUntil(8*second, "right", w.hasCorrectVerdicts)
 				toRight = max(toRight, w.now-healed)
-				toAlike = max(toAlike, w.within(2*second, "alike again", w.alike))
+				toAlike = max(toAlike, w.runUntil(2*second, "alike again", w.hasEqualTables))
 			}
 		})
 	}
 	t.Logf("after healing, the tables were alike within %v and right within %v", toAlike, toRight)
 }
 
-func TestLargeCluster(t *testing.T) {
+func TestLargeClusterNeedsLittleTrafficAndMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a million checks")
 	}
 	file := farm(2332, 16)
 	w := newWorld(t, 1, 3, file)
-	w.within(second, "right", w.right)
-	w.bytes, w.checks = 0, 0
-	if w.run(second); w.bytes > 10_000 || w.checks != 3*len(file.Probes) {
+	w.runUntil(second, "right", w.hasCorrectVerdicts)
+	w.bytesSent, w.checkRuns = 0, 0
+	if w.run(second); w.bytesSent > 10_000 || w.checkRuns != 3*len(file.Probes) {
 		t.Errorf("too much work at rest")
 	}
-	t.Logf("%d probes at rest: %d checks and %d bytes a second in all", len(file.Probes), w.checks, w.bytes)
+	t.Logf("%d checks at rest: %d runs and %d bytes a second in all", len(file.Probes), w.checkRuns, w.bytesSent)
 
 	d := w.directors[0]
 	d.stop()
-	d.kernel, w.bytes, w.loss = nil, 0, 0.01
+	d.kernel, w.bytesSent, w.loss = nil, 0, 0.01
 	w.start(d)
-	took := w.within(2*second, "restarted", w.alike)
-	if t.Logf("a restart: %v and %d bytes", took, w.bytes); w.bytes > 200*len(file.Probes) {
+	took := w.runUntil(2*second, "restarted", w.hasEqualTables)
+	if t.Logf("a restart: %v and %d bytes", took, w.bytesSent); w.bytesSent > 200*len(file.Probes) {
 		t.Error("too many bytes for a restart")
 	}
 
 	for _, p := range file.Probes {
 		w.dead[p.Target] = true
 	}
-	w.bytes = 0
-	took = w.within(5*second, "all down", w.right)
+	w.bytesSent = 0
+	took = w.runUntil(5*second, "all down", w.hasCorrectVerdicts)
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)
-	if t.Logf("all servers die: %v and %d bytes; the heap has %d MiB", took, w.bytes, m.HeapAlloc>>20); m.HeapAlloc > 256<<20 {
+	if t.Logf("all servers die: %v and %d bytes; the heap has %d MiB", took, w.bytesSent, m.HeapAlloc>>20); m.HeapAlloc > 256<<20 {
 		t.Error("too much memory")
 	}
-	w.within(second, "alike", w.alike)
+	w.runUntil(second, "alike", w.hasEqualTables)
 }

@@ -13,19 +13,22 @@ import (
 	"saru/health"
 )
 
-// A world simulates directors, their network and the real servers. Its seed decides all.
+// A world simulates directors, their network and the real servers. Its seed determines
+// everything that happens.
 type world struct {
 	testing.TB
 	*rand.Rand
 	now       time.Duration
-	agenda    agenda
+	queue     eventQueue
 	directors []*director
 
-	loss   float64 // of datagrams
-	dead   map[netip.AddrPort]bool
-	output string // of every check
-	checks int
-	bytes  int
+	// loss is the probability that a datagram is lost.
+	loss float64
+	dead map[netip.AddrPort]bool
+	// output is the output of every run of a check.
+	output    string
+	checkRuns int
+	bytesSent int
 
 	onTable    func(*director)
 	onFailure  func(*director, *health.TargetCheck)
@@ -35,35 +38,39 @@ type world struct {
 // A director plays the daemon around a Core, which is nil while it is stopped.
 type director struct {
 	*Core
-	addr   netip.AddrPort
-	epoch  time.Time // clocks are up to a day apart
-	file   *health.Config
-	kernel health.Table
-	saved  []Order
-	words  AgentFlags
-	side   int // of a split
+	addr netip.AddrPort
+	// epoch is the director's clock at the world's start. The clocks are up to a day apart.
+	epoch           time.Time
+	config          *health.Config
+	kernel          health.Table
+	savedOrders     []Order
+	savedAgentFlags AgentFlags
+	// side is the director's side of a split.
+	side   int
 	frozen bool
-	unable bool // to run checks
-	stuck  bool // its reloads fail at the last step
-	misses func(netip.AddrPort) bool
-	duties map[*health.TargetCheck]*ScheduledCheck
-	wakeAt time.Duration
+	// unable is true if the director cannot run checks.
+	unable bool
+	// failsReloads is true if the director's reloads fail at the last step.
+	failsReloads bool
+	misses       func(netip.AddrPort) bool
+	scheduled    map[*health.TargetCheck]*ScheduledCheck
+	wakeAt       time.Duration
 }
 
-type step struct {
+type event struct {
 	at time.Duration
 	do func()
 }
 
-type agenda []*step
+type eventQueue []*event
 
-func (a agenda) Len() int           { return len(a) }
-func (a agenda) Less(i, j int) bool { return a[i].at < a[j].at }
-func (a agenda) Swap(i, j int)      { a[i], a[j] = a[j], a[i] }
-func (a *agenda) Push(s any)        { *a = append(*a, s.(*step)) }
-func (a *agenda) Pop() (s any)      { s, *a = (*a)[len(*a)-1], (*a)[:len(*a)-1]; return s }
+func (a eventQueue) Len() int           { return len(a) }
+func (a eventQueue) Less(i, j int) bool { return a[i].at < a[j].at }
+func (a eventQueue) Swap(i, j int)      { a[i], a[j] = a[j], a[i] }
+func (a *eventQueue) Push(s any)        { *a = append(*a, s.(*event)) }
+func (a *eventQueue) Pop() (s any)      { s, *a = (*a)[len(*a)-1], (*a)[:len(*a)-1]; return s }
 
-var connect = &health.Check{Kind: "connect", Protocol: &health.Plain{}, Interval: time.Second, Timeout: time.Second, Fall: 3, Rise: 2}
+var connectCheck = &health.Check{Kind: "connect", Protocol: &health.Plain{}, Interval: time.Second, Timeout: time.Second, Fall: 3, Rise: 2}
 
 func server(service, i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(service >> 8), byte(service), byte(i + 1)}), 80)
@@ -75,13 +82,13 @@ func farm(services, servers int, more ...*health.Check) *health.Config {
 	for i := range services {
 		s := health.Service{Virtual: health.Virtual{ID: health.ServiceID{Mark: uint32(i + 1)}, Scheduler: "wlc"}}
 		for j := range servers {
-			var probes []*health.TargetCheck
-			for _, check := range append([]*health.Check{connect}, more...) {
+			var checks []*health.TargetCheck
+			for _, check := range append([]*health.Check{connectCheck}, more...) {
 				p, _ := check.ForTarget(server(i, j), s.ID)
-				probes = append(probes, p)
+				checks = append(checks, p)
 			}
-			s.Servers = append(s.Servers, health.Server{Real: health.Real{Addr: server(i, j), Weight: 1}, Probes: probes, Quiesce: true})
-			c.Probes = append(c.Probes, probes...)
+			s.Servers = append(s.Servers, health.Server{Real: health.Real{Addr: server(i, j), Weight: 1}, Probes: checks, Quiesce: true})
+			c.Probes = append(c.Probes, checks...)
 		}
 		c.Services = append(c.Services, s)
 	}
@@ -93,31 +100,34 @@ func newWorld(t testing.TB, seed uint64, directors int, file *health.Config) *wo
 	w := &world{TB: t, Rand: rand.New(rand.NewPCG(seed, 1)), dead: map[netip.AddrPort]bool{}}
 	for i := range directors {
 		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), uint16(1000+seed))
-		w.directors = append(w.directors, &director{addr: addr, file: file, epoch: time.Unix(2e9, 0).Add(w.upTo(24 * time.Hour))})
+		w.directors = append(w.directors, &director{addr: addr, config: file, epoch: time.Unix(2e9, 0).Add(w.randomDuration(24 * time.Hour))})
 	}
 	for _, d := range w.directors {
-		w.after(w.upTo(heartbeatInterval), func() { w.start(d) })
+		w.after(w.randomDuration(heartbeatInterval), func() { w.start(d) })
 	}
 	w.run(3 * time.Second)
 	return w
 }
 
-func (w *world) upTo(d time.Duration) time.Duration { return time.Duration(w.Int64N(int64(d))) }
+func (w *world) randomDuration(d time.Duration) time.Duration {
+	return time.Duration(w.Int64N(int64(d)))
+}
 
-func (w *world) after(d time.Duration, do func()) { heap.Push(&w.agenda, &step{w.now + d, do}) }
+func (w *world) after(d time.Duration, do func()) { heap.Push(&w.queue, &event{w.now + d, do}) }
 
 func (w *world) run(d time.Duration) {
 	end := w.now + d
-	for len(w.agenda) > 0 && w.agenda[0].at <= end {
-		s := heap.Pop(&w.agenda).(*step)
+	for len(w.queue) > 0 && w.queue[0].at <= end {
+		s := heap.Pop(&w.queue).(*event)
 		w.now = s.at
 		s.do()
 	}
 	w.now = end
 }
 
-// within runs until something holds, and returns how long that took.
-func (w *world) within(limit time.Duration, what string, holds func() bool) time.Duration {
+// runUntil runs until a condition holds, and returns how long that took. It fails the test
+// after the limit.
+func (w *world) runUntil(limit time.Duration, what string, holds func() bool) time.Duration {
 	w.Helper()
 	start := w.now
 	for !holds() {
@@ -135,22 +145,24 @@ func (w *world) clock(d *director) time.Time { return d.epoch.Add(w.now) }
 func (w *world) start(d *director) {
 	d.Core = New(Options{
 		Name: d.addr.String(), Addr: d.addr, Run: w.Uint64() | 1,
-		Send:   func(to netip.AddrPort, b []byte) { w.carry(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
-		RunNow: func(p *health.TargetCheck) { w.check(d, p, true) },
+		Send:   func(to netip.AddrPort, b []byte) { w.transmit(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
+		RunNow: func(p *health.TargetCheck) { w.runCheck(d, p, true) },
 	}, w.clock(d))
 	var all []netip.AddrPort
 	for _, other := range w.directors {
 		all = append(all, other.addr)
 	}
-	d.duties = nil
+	d.scheduled = nil
 	d.SetContacts(all)
-	d.RestoreOrders(d.saved)
-	d.RestoreAgentFlags(d.words)
+	d.RestoreOrders(d.savedOrders)
+	d.RestoreAgentFlags(d.savedAgentFlags)
 	w.configure(d)
 	w.tick(d)
 }
 
-func (d *director) stop() { d.saved, d.words, d.Core, d.duties = d.Orders(), d.AgentFlags(), nil, nil }
+func (d *director) stop() {
+	d.savedOrders, d.savedAgentFlags, d.Core, d.scheduled = d.Orders(), d.AgentFlags(), nil, nil
+}
 
 func (w *world) configure(d *director) {
 	adopted := map[health.Member]uint32{}
@@ -159,20 +171,20 @@ func (w *world) configure(d *director) {
 			adopted[health.Member{Service: e.ID, Server: row.Addr}] = row.Weight
 		}
 	}
-	d.Configure(d.file, Identify(d.file), adopted, w.clock(d))
+	d.Configure(d.config, Identify(d.config), adopted, w.clock(d))
 }
 
-// call gives d an input, unless it is stopped or frozen.
-func (w *world) call(d *director, input func(now time.Time)) {
+// deliverInput gives d an input, unless it is stopped or frozen.
+func (w *world) deliverInput(d *director, input func(now time.Time)) {
 	if d.Core == nil || d.frozen {
 		return
 	}
 	if input(w.clock(d)); d.NeedsTick() && d.wakeAt > w.now+time.Millisecond {
-		w.wake(d, time.Millisecond)
+		w.scheduleTick(d, time.Millisecond)
 	}
 }
 
-func (w *world) wake(d *director, in time.Duration) {
+func (w *world) scheduleTick(d *director, in time.Duration) {
 	d.wakeAt = w.now + in
 	w.after(in, func() {
 		if d.wakeAt == w.now {
@@ -182,51 +194,51 @@ func (w *world) wake(d *director, in time.Duration) {
 }
 
 func (w *world) tick(d *director) {
-	w.call(d, func(now time.Time) {
-		news, wait := d.Tick(now)
-		w.wake(d, wait)
+	w.deliverInput(d, func(now time.Time) {
+		changes, wait := d.Tick(now)
+		w.scheduleTick(d, wait)
 		d.TakeEvents()
-		if news.Schedule {
-			w.schedule(d)
+		if changes.Schedule {
+			w.scheduleChecks(d)
 		}
-		if news.Table && d.IsStartupDone() {
+		if changes.Table && d.IsStartupDone() {
 			d.kernel = append(d.kernel[:0], d.table...)
 			if w.onTable != nil {
 				w.onTable(d)
 			}
 		}
-		if news.Reread && d.IsProposedByPeer(Identify(d.file)) {
-			d.PrepareReload(Identify(d.file), now)
+		if changes.Reread && d.IsProposedByPeer(Identify(d.config)) {
+			d.PrepareReload(Identify(d.config), now)
 		}
-		if d.self.Next != 0 && d.IsReloadAgreed(now) && !d.stuck {
+		if d.self.Next != 0 && d.IsReloadAgreed(now) && !d.failsReloads {
 			w.configure(d)
 		}
 	})
 }
 
-func (w *world) schedule(d *director) {
-	old := d.duties
-	d.duties = map[*health.TargetCheck]*ScheduledCheck{}
+func (w *world) scheduleChecks(d *director) {
+	old := d.scheduled
+	d.scheduled = map[*health.TargetCheck]*ScheduledCheck{}
 	for _, duty := range d.ScheduledChecks() {
 		p := duty.TargetCheck
-		if d.duties[p] = old[p]; old[p] != nil {
+		if d.scheduled[p] = old[p]; old[p] != nil {
 			continue
 		}
-		d.duties[p] = &duty
+		d.scheduled[p] = &duty
 		var turn func()
 		turn = func() {
-			if d.duties[p] == &duty {
-				w.check(d, p, false)
+			if d.scheduled[p] == &duty {
+				w.runCheck(d, p, false)
 				w.after(p.Check.Interval, turn)
 			}
 		}
-		w.after(w.upTo(p.Check.Interval), turn)
+		w.after(w.randomDuration(p.Check.Interval), turn)
 	}
 }
 
-// check runs a probe. A dead server refuses at once, and a missed one times out.
-func (w *world) check(d *director, p *health.TargetCheck, requested bool) {
-	w.checks++
+// runCheck runs a check. A dead server refuses at once, and a missed one times out.
+func (w *world) runCheck(d *director, p *health.TargetCheck, requested bool) {
+	w.checkRuns++
 	r := Result{CheckID: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Output: w.output}
 	takes := time.Millisecond
 	if d.unable {
@@ -241,21 +253,21 @@ func (w *world) check(d *director, p *health.TargetCheck, requested bool) {
 		if r.Status == health.Down && w.onFailure != nil {
 			w.onFailure(d, p)
 		}
-		w.call(d, func(now time.Time) { d.Report(&r, now) })
+		w.deliverInput(d, func(now time.Time) { d.Report(&r, now) })
 	})
 }
 
-// carry loses datagrams and reorders them.
-func (w *world) carry(from, to *director, datagram []byte) {
-	if w.bytes += len(datagram); len(datagram) > MaxDatagram {
+// transmit delivers a datagram. It loses some datagrams, and reorders others.
+func (w *world) transmit(from, to *director, datagram []byte) {
+	if w.bytesSent += len(datagram); len(datagram) > MaxDatagram {
 		w.Fatalf("a datagram has %d bytes", len(datagram))
 	}
 	if w.onDatagram != nil {
 		w.onDatagram(from, to, datagram)
 	}
 	if from.side == to.side && w.Float64() >= w.loss {
-		w.after(w.upTo(5*time.Millisecond), func() {
-			w.call(to, func(now time.Time) { to.Receive(from.addr, datagram, now) })
+		w.after(w.randomDuration(5*time.Millisecond), func() {
+			w.deliverInput(to, func(now time.Time) { to.Receive(from.addr, datagram, now) })
 		})
 	}
 }
@@ -264,20 +276,20 @@ func (w *world) running() []*director {
 	return slices.DeleteFunc(slices.Clone(w.directors), func(d *director) bool { return d.Core == nil || d.frozen })
 }
 
-// alike compares the tables. Until a server has a verdict, each kernel keeps its own weight.
-// A director that misses a server may differ too.
-func (w *world) alike() bool {
+// hasEqualTables compares the directors' tables. Until a server has a verdict, each kernel
+// keeps its own weight. A director that misses a server may differ too.
+func (w *world) hasEqualTables() bool {
 	all := w.running()
 	return !slices.ContainsFunc(all, func(d *director) bool {
 		return !slices.EqualFunc(d.kernel, all[0].kernel, func(a, b health.Entry) bool {
-			return unjudged(a) && unjudged(b) || slices.EqualFunc(a.Rows, b.Rows, func(a, b health.Row) bool {
+			return lacksVerdicts(a) && lacksVerdicts(b) || slices.EqualFunc(a.Rows, b.Rows, func(a, b health.Row) bool {
 				return a.Real == b.Real && a.Absent == b.Absent || a.Reason == health.Missed || b.Reason == health.Missed
 			})
 		})
 	})
 }
 
-func unjudged(e health.Entry) bool {
+func lacksVerdicts(e health.Entry) bool {
 	return slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Adopted || r.Reason == health.Unchecked })
 }
 
@@ -292,7 +304,7 @@ func (w *world) logDifferences() {
 	}
 }
 
-// weights returns those of the first service, as in "[1 0 1]".
+// weights returns the weights of the first service, as in "[1 0 1]".
 func (d *director) weights() string {
 	var all []uint32
 	for _, e := range d.kernel[:min(1, len(d.kernel))] {
@@ -310,14 +322,14 @@ func (w *world) allWeights() (all []string) {
 	return all
 }
 
-// expect waits until all directors have these weights.
-func (w *world) expect(limit time.Duration, weights string) time.Duration {
+// expectWeights waits until all directors have these weights.
+func (w *world) expectWeights(limit time.Duration, weights string) time.Duration {
 	w.Helper()
-	return w.within(limit, weights, func() bool { return slices.Equal(slices.Compact(w.allWeights()), []string{weights}) })
+	return w.runUntil(limit, weights, func() bool { return slices.Equal(slices.Compact(w.allWeights()), []string{weights}) })
 }
 
-// hold fails the test as soon as one of the directors has other weights.
-func (w *world) hold(weights string, directors ...*director) {
+// forbidOtherWeights fails the test as soon as one of the directors has other weights.
+func (w *world) forbidOtherWeights(weights string, directors ...*director) {
 	w.onTable = func(d *director) {
 		if slices.Contains(directors, d) && d.weights() != weights {
 			w.Fatalf("at %v, %s has the weights %s, want %s", w.now, d.Name, d.weights(), weights)
@@ -325,13 +337,13 @@ func (w *world) hold(weights string, directors ...*director) {
 	}
 }
 
-func everything(netip.AddrPort) bool { return true }
+func allServers(netip.AddrPort) bool { return true }
 
-func only(a netip.AddrPort) func(netip.AddrPort) bool {
+func onlyServer(a netip.AddrPort) func(netip.AddrPort) bool {
 	return func(b netip.AddrPort) bool { return a == b }
 }
 
-func sizes(t *testing.T, file *health.Config, directors []int, test func(w *world)) {
+func forEachClusterSize(t *testing.T, file *health.Config, directors []int, test func(w *world)) {
 	for _, n := range directors {
 		t.Run(fmt.Sprint(n, " directors"), func(t *testing.T) { test(newWorld(t, uint64(n), n, file)) })
 	}
