@@ -11,7 +11,7 @@ import (
 	"saru/test/fixture/syncdtest"
 )
 
-// The audit takes its share of a core and no more, whatever it has to read.
+// The audit uses its fraction of a core and no more, however much it has to read.
 func TestPacerKeepsToItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var used time.Duration

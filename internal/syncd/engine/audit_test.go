@@ -16,22 +16,14 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-const closedLife = 10 * time.Second // the kernel's timeout in CLOSE
-
-// A pair is two synced directors.
-func pair(t *testing.T, seed uint64) (a, b *node) {
-	t.Helper()
-	a, b, _ = twoNodes(t, seed)
-	if !a.Synced() || !b.Synced() {
-		t.Fatal("not synced after 3 s")
-	}
-	return a, b
-}
+// closeTimeout is the kernel's timeout in the state CLOSE.
+const closedLife = 10 * time.Second
 
 // Unreported changes reach the peers' kernels.
 func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 	for name, tc := range map[string]struct {
-		do    func(a *node, c conntable.Connection) // silently, 5 s after c was told
+		// do changes a's kernel without a report, 5 s after c was announced.
+		do    func(a *node, c conntable.Connection)
 		after time.Duration
 		check func(t *testing.T, c conntable.Connection, e sourcetest.Entry, there bool)
 	}{
@@ -115,7 +107,8 @@ func TestAuditPassesOverTornEntries(t *testing.T) {
 		a.kernel.Torn = true
 		a.kernel.Unlock()
 		c := tcp(1, established, 900*time.Second)
-		a.kernel.Serve(c) // without a word
+		// The kernel does not report this packet.
+		a.kernel.Serve(c)
 		time.Sleep(10 * auditInterval)
 		if got := a.Status().Audit; got.Announced != 0 || got.Ended != 0 {
 			t.Errorf("told of torn entries: %+v", got)
@@ -171,7 +164,7 @@ func TestAuditMendsTheKernel(t *testing.T) {
 			t.Errorf("the kernel has %d entries, so this test shows nothing", len(b.kernel.Table))
 		}
 		b.kernel.Unlock()
-		// One that the kernel has in an older state.
+		// The peer's kernel has one connection in an older state.
 		closing := stale
 		closing.State, closing.Timeout = finWait, 120*time.Second
 		a.capture(closing)
@@ -206,7 +199,8 @@ func TestAuditNeverReplacesNewerState(t *testing.T) {
 		news.State, news.Timeout = finWait, 120*time.Second
 		var read atomic.Int32
 		a.kernel.Lock()
-		a.kernel.OnSlice = func() { // the slice was read when the news come
+		// The report arrives just after the slice was read.
+		a.kernel.OnSlice = func() {
 			if read.Add(1) == 1 {
 				a.Captured(&news)
 			}
@@ -301,7 +295,7 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 	}
 }
 
-// A handshake here from a port that a peer's connection had before is left alone.
+// A local handshake is left alone, even if a peer's ended connection had the same client port.
 func TestAuditLeavesANewHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 27)
@@ -335,8 +329,8 @@ func (k garbledKernel) Entries(pace func() error, fn func(*source.Entry)) error 
 	return ipvs.ParseConns(strings.NewReader(k.line), nil)
 }
 
-// With an unreadable line syncd starts, warns and audits. It does not take the line's
-// connection for ended.
+// Despite an unreadable line, syncd starts, warns and audits. It does not conclude that the
+// line's connection has ended.
 func TestUnreadableLine(t *testing.T) {
 	garbled, ended := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
 	hex := func(a netip.AddrPort) string { return fmt.Sprintf("%X %04X", a.Addr().AsSlice(), a.Port()) }

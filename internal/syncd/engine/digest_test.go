@@ -10,8 +10,8 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// toldBy puts n connections into the tables of those nodes that heard of them from
-// a director that died since.
+// addFromDeadDirector puts n connections into the mirrors of nodes, as if a director had
+// announced them and then died.
 func toldBy(nodes []*node, first, n int) {
 	dead := conntable.NodeIDOf("dead")
 	for i := range n {

@@ -24,7 +24,8 @@ func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 			}
 		}
 		conn := tcp(1, established, 900*time.Second)
-		conn.Flags |= conntable.FlagSync // it once came to a by sync: a took it over
+		// The entry was once injected into a's kernel, and a has taken it over.
+		conn.Flags |= conntable.FlagSync
 		a.capture(conn)
 		time.Sleep(time.Millisecond)
 		for _, n := range []*node{b, c} {
@@ -94,8 +95,8 @@ func TestNewestStateWins(t *testing.T) {
 		conn := tcp(1, established, 900*time.Second)
 		a.capture(conn)
 		time.Sleep(time.Second)
-		// b takes the connection over, unheard by a, and a tells an old state
-		// in the end: b's kernel must never hear of it.
+		// During a cut, a announces a state and b then takes the connection over. a's older
+		// state must never be injected into b's kernel.
 		network.SetCut(a.net, b.net, true)
 		old := conn
 		old.State = 7 // CLOSE_WAIT
@@ -263,8 +264,10 @@ func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 			caughtUp <- k.Len()
 		}()
 		synctest.Wait()
-		k.gate.open() // for the injection that is lost
-		k.gate.shut() // before it is told again
+		// Let the injection through that will be lost.
+		k.gate.open()
+		// Block the kernel before the injection is repeated.
+		k.gate.shut()
 		synctest.Wait()
 		k.gate.open()
 		if got := <-caughtUp; got != n {
@@ -285,7 +288,7 @@ func TestPowerCutComesBackEmptyAndIsTold(t *testing.T) {
 		time.Sleep(time.Second)
 		a = start(t, network, 1, sourcetest.New())
 		time.Sleep(4 * time.Second)
-		// Also what its own earlier life told.
+		// The kernel also gets the connection that a's earlier run announced.
 		if !a.Synced() || a.kernel.Len() != 2 {
 			t.Errorf("synced %v, the kernel was told %d of 2", a.Synced(), a.kernel.Len())
 		}
@@ -301,7 +304,9 @@ func TestLongCutIsHealedByAPull(t *testing.T) {
 		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		network.SetCut(a.net, b.net, true)
-		const many = 6000 // datagrams: more than the ring keeps
+		// Each connection gets its own datagram, and that is more than the retransmission ring
+		// keeps.
+		const many = 6000
 		for i := range many {
 			a.capture(tcp(i, established, 900*time.Second))
 			time.Sleep(6 * time.Millisecond)
@@ -327,7 +332,8 @@ func TestUpdatesAreCoalesced(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		conn := tcp(1, established, 900*time.Second)
 		a.capture(conn)
-		synctest.Wait() // sent at once; the next window is open
+		// The first record is sent at once, and starts a flush window.
+		synctest.Wait()
 		for range 1000 {
 			a.capture(conn)
 		}
@@ -375,7 +381,7 @@ func TestResync(t *testing.T) {
 	})
 }
 
-// A peer that falls silent is waited for no longer than it takes to notice.
+// Resync waits for a peer that falls silent only until it notices the silence.
 func TestResyncWhileAPeerFallsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 12)

@@ -15,7 +15,7 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A service that is mirrored no more is left alone, in all kernels.
+// The entries of a service that is no longer mirrored are left alone in all kernels.
 func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 3)
@@ -29,7 +29,8 @@ func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 		before := a.kernel.Injections()
 		moved := theirs
 		moved.State = closeWait
-		a.kernel.Serve(moved) // here now, without a word
+		// The connection moves to a without a report.
+		a.kernel.Serve(moved)
 		time.Sleep(5 * time.Minute)
 		if e, there := b.kernel.Entry(mine.Key); !there {
 			t.Errorf("the peer's kernel lost a living connection: %+v", e)

@@ -27,9 +27,11 @@ func TestHandshakesAreTold(t *testing.T) {
 		a.kernel.Serve(known)
 		a.kernel.Serve(half)
 		late := known
-		late.State = source.TCPSynRecv // the table was read before the mirror heard
+		// The kernel's table shows an older state than the mirror has.
+		late.State = source.TCPSynRecv
 		a.kernel.Serve(late)
-		reused := tcp(2, source.TCPClose, time.Hour) // ends, and its client uses the port again
+		// This connection ends, and its client uses the port again.
+		reused := tcp(2, source.TCPClose, time.Hour)
 		reused.Flags |= conntable.FlagInactive
 		a.Captured(&reused)
 		again := reused
@@ -39,7 +41,8 @@ func TestHandshakesAreTold(t *testing.T) {
 		if _, there := b.kernel.LastInjected(half.Key); there {
 			t.Fatal("the peer's kernel has a connection that is half open; nobody should have told it")
 		}
-		reset := tcp(3, established, time.Hour) // its server's reset was not told, and its port is used again
+		// This connection's reset by the server was not reported, and its port is used again.
+		reset := tcp(3, established, time.Hour)
 		a.Captured(&reset)
 		anew := reset
 		anew.State, anew.Dest = source.TCPSynRecv, realA
@@ -67,9 +70,8 @@ func TestHandshakesAreTold(t *testing.T) {
 	})
 }
 
-// All shares of a director that is drained ask at once, and again while buckets
-// move. The kernel's table is read for all of them together, but not before they
-// ask.
+// All shares of a draining director ask at once, and again while buckets move. They share one
+// reading of the kernel's table, but that reading must begin after their request.
 func TestManySharesAskForHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := pair(t, 53)
@@ -88,7 +90,8 @@ func TestManySharesAskForHandshakes(t *testing.T) {
 		}
 		ask(0)
 		synctest.Wait()
-		a.kernel.Serve(tcp(0, source.TCPSynRecv, time.Minute)) // the first reading is past it
+		// The first reading has already passed this entry.
+		a.kernel.Serve(tcp(0, source.TCPSynRecv, time.Minute))
 		gone, cancel := context.WithCancel(t.Context())
 		wg.Go(func() { _, _ = a.AnnounceHandshakes(gone) })
 		for range shares {
@@ -118,7 +121,8 @@ func TestHandshakesOfALongTable(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a := start(t, peertest.New(52), 1, sourcetest.New())
-				synctest.Wait() // what is there at start is found
+				// Let the startup scan finish first.
+				synctest.Wait()
 				for i := range tc.many {
 					a.kernel.Serve(tcp(i, tc.state, time.Minute))
 				}
@@ -131,8 +135,8 @@ func TestHandshakesOfALongTable(t *testing.T) {
 	}
 }
 
-// The barrier waits for the kernel's heartbeats, not for a time, when these
-// come late; but not for those of a kernel that is not heard.
+// If the tap's heartbeats come late, the barrier waits for them and not for a fixed time. It
+// does not wait for the heartbeats of a broken tap.
 func TestBarrierWaitsForHeartbeats(t *testing.T) {
 	for name, tc := range map[string]struct {
 		stats func(since time.Duration) source.Stats
@@ -186,7 +190,8 @@ func TestInTheKernelMeansDone(t *testing.T) {
 		k := sourcetest.New()
 		k.SettleDelay, k.SettleFailures = 10*time.Second, 1
 		b := start(t, network, 2, k)
-		time.Sleep(20 * time.Second) // it was stuck once
+		// The first call of Settle fails.
+		time.Sleep(20 * time.Second)
 		if b.Synced() {
 			t.Error("synced before the kernel had taken what it was told")
 		}
@@ -241,7 +246,8 @@ func TestLateScanSparesTheTakersConnection(t *testing.T) {
 				}
 				b.capture(whole)
 				time.Sleep(2 * time.Second)
-				a.kernel.RemoveSilently(whole.Key) // as before its injection
+				// Pretend that the connection was not injected yet.
+				a.kernel.RemoveSilently(whole.Key)
 				a.kernel.Serve(half)
 				if _, err := a.AnnounceHandshakes(t.Context()); err != nil {
 					t.Fatal(err)
@@ -257,7 +263,8 @@ func TestLateScanSparesTheTakersConnection(t *testing.T) {
 
 type pinningKernel struct {
 	*sourcetest.Kernel
-	pinned atomic.Int64 // when, in Unix nanoseconds
+	// pinnedAt is the time of the last call of PinServers, in Unix nanoseconds.
+	pinned atomic.Int64
 }
 
 func (k *pinningKernel) PinServers(context.Context) error {

@@ -12,8 +12,8 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// datagramPair is pair, of directors that serve datagrams with both real
-// servers; and a flow of them to the first.
+// startUDPPair starts two synced directors with a UDP service on both real servers. It also
+// returns a flow to the first server.
 func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connection) {
 	t.Helper()
 	a, b = pair(t, seed)
@@ -41,7 +41,8 @@ func TestAuditTellsOfADatagramFlowsNewServer(t *testing.T) {
 			t.Fatalf("the peer's kernel has %+v, %v", e, ok)
 		}
 		c.Dest = realB
-		a.kernel.Serve(c) // without a word
+		// The kernel does not report this packet.
+		a.kernel.Serve(c)
 		time.Sleep(10 * time.Second)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB {
 			t.Errorf("the peer's kernel has %+v, %v; want it to send to %v", e, ok, realB)
@@ -123,7 +124,8 @@ func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 			t.Errorf("the peer's kernel has %+v, %v; want what it had", e, ok)
 		}
 		b.kernel.AddTargets(datagramTarget(realB))
-		time.Sleep(servicesPollInterval + 500*time.Millisecond) // before two passes of the audit
+		// This is too short for two passes of the audit.
+		time.Sleep(servicesPollInterval + 500*time.Millisecond)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
 			t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
 		}
@@ -151,7 +153,8 @@ func TestManyDatagramFlowsMove(t *testing.T) {
 				a.capture(c)
 			}
 			time.Sleep(2 * time.Second)
-			network.SetCut(a.net, b.net, dest == realA) // so that b hears of the second server in bulk
+			// The cut makes b learn of the second server in bulk.
+			network.SetCut(a.net, b.net, dest == realA)
 			time.Sleep(2 * time.Second)
 		}
 		old := 0

@@ -12,7 +12,8 @@ import (
 	"saru/partition"
 )
 
-// Two directors that chose for one client come to one choice, in both kernels.
+// Two directors that chose different real servers for one client converge on one choice, in
+// both kernels.
 func TestTemplatesThatDisagreeAreBroughtToOne(t *testing.T) {
 	for keep, within := range []time.Duration{20 * time.Second, 45 * time.Second, 80 * time.Second} {
 		t.Run(fmt.Sprintf("%d deletions lost", keep), func(t *testing.T) { testTemplatesThatDisagree(t, keep, within) })
@@ -77,9 +78,12 @@ func TestTemplatesStateIsNoLaterChoice(t *testing.T) {
 		time.Sleep(time.Second)
 		chosen := a.clock.Now()
 		time.Sleep(10 * time.Second)
-		mine.State = 1                   // assured
-		mine.Timeout = 288 * time.Second // /proc shows what remains, and no timeout
-		a.kernel.Serve(mine)             // without a word
+		// State 1 means assured.
+		mine.State = 1
+		// /proc shows the remaining time, and no timeout.
+		mine.Timeout = 288 * time.Second
+		// The kernel does not report this change.
+		a.kernel.Serve(mine)
 		time.Sleep(20 * time.Second)
 		var r conntable.Record
 		if !b.table.Lookup(mine.Key, &r) || r.State != 1 {
@@ -116,7 +120,7 @@ func TestTemplateThatIsUsedIsNotDeleted(t *testing.T) {
 	})
 }
 
-// A template that is served here is not deleted for what a peer says.
+// A template that is served here is not deleted because of a peer's record.
 func TestTemplateThatIsServedIsNotReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 27)

@@ -44,8 +44,8 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 				}
 				time.Sleep(3 * time.Second)
 				conns := 0
-				// each tells one connection, which the others' kernels must
-				// get at once.
+				// Each node announces one connection, which the other nodes' kernels must get
+				// at once.
 				tell := func(when string) {
 					t.Helper()
 					for i, n := range nodes {
@@ -83,7 +83,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	}
 }
 
-// The seed stays what it is through all of the rotation.
+// The hash seed stays the same throughout the rotation.
 func TestSeedStaysWhileKeysRotate(t *testing.T) {
 	want := string(ring(t, syncdtest.Rotation[0]).DeriveSeed("hash seed", 4))
 	for _, text := range syncdtest.Rotation {

@@ -22,7 +22,8 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A fakeLegacy is a network of legacy directors, which takes what it is told.
+// A fakeLegacyLink stands in for the legacy directors, and keeps every record that is sent to
+// them.
 type fakeLegacy struct {
 	mu   sync.Mutex
 	told map[conntable.Key][]conntable.Connection
@@ -46,7 +47,7 @@ func (l *fakeLegacy) Send(conns []conntable.Connection) (int, error) {
 	return len(conns), nil
 }
 
-// of returns what it was told of a connection.
+// sentFor returns the records that were sent for a connection.
 func (l *fakeLegacy) of(c conntable.Connection) []conntable.Connection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,7 +61,7 @@ func startBridged(t *testing.T, network *peertest.Network, i int, k *sourcetest.
 	return startBridgedOf(t, network, i, k, 0)
 }
 
-// startBridgedOf is startBridged with a mirror of so many entries.
+// startBridgedWithLimit is startBridged with a mirror of at most limit entries.
 func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, limit int) (*node, *Bridge, *fakeLegacy) {
 	t.Helper()
 	for _, r := range []netip.AddrPort{realA, realB} {
@@ -155,7 +156,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 				t.Errorf("%s's kernel has %+v, %v", n.node, got, ok)
 			}
 		}
-		// Told once a packet, it is no news.
+		// A legacy director may repeat the record for each packet. That is not passed on.
 		for range 100 {
 			bridge.Receive(&heard)
 		}
@@ -163,7 +164,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 		if d, r := a.session.Sent(); r != 1 {
 			t.Errorf("the peers were told %d records in %d datagrams, want 1", r, d)
 		}
-		// Its life is lengthened before it ends.
+		// A later repetition extends the deadline.
 		time.Sleep(60 * time.Second)
 		bridge.Receive(&heard)
 		time.Sleep(20 * time.Millisecond)
@@ -204,14 +205,14 @@ func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 		if st := a.Status().Legacy; st.Drops["older"] != 1 {
 			t.Errorf("%+v", st)
 		}
-		// Later it is: the connection moved to the legacy director.
+		// Later the same record wins, as if the connection had moved to the legacy director.
 		time.Sleep(2 * time.Second)
 		bridge.Receive(&old)
 		time.Sleep(20 * time.Millisecond)
 		if got, ok := a.kernel.LastInjected(c.Key); !ok || got.State != established {
 			t.Errorf("the kernel has %+v, %v", got, ok)
 		}
-		// And back.
+		// The connection moves back to this director.
 		c.State = 7
 		a.capture(c)
 		bridge.Receive(&old)
@@ -229,7 +230,8 @@ func TestDigestsBesideLegacyDirectors(t *testing.T) {
 		a, bridge, _ := startBridged(t, network, 1, sourcetest.New())
 		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
-		for i := range 20_000 { // 1,000 a second
+		// The loop receives 1,000 records a second.
+		for i := range 20_000 {
 			c := tcp(i, established, 900*time.Second)
 			bridge.Receive(&c)
 			if time.Sleep(time.Millisecond); i%200 > 0 {
@@ -305,7 +307,8 @@ func TestLegacyWordOnWhatIsServedHere(t *testing.T) {
 		time.Sleep(time.Minute)
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
-		time.Sleep(10 * time.Second) // longer than a legacy director's word may be old
+		// This is longer than legacyLag.
+		time.Sleep(10 * time.Second)
 		c.State, c.Timeout = finWait, 120*time.Second
 		bridge.Receive(&c)
 		time.Sleep(20 * time.Millisecond)
@@ -346,8 +349,8 @@ func TestLegacyDirectorsAreTold(t *testing.T) {
 		if told := link.of(gone); len(told) != 2 || told[1].State != source.TCPClose || told[1].Timeout != time.Second {
 			t.Errorf("told %+v of a connection that is gone", told)
 		}
-		// All of ours, again and again, with what remains: never longer than
-		// the truth; until half of their life is over.
+		// This director's connections are sent again periodically, with no more than their
+		// remaining time, until half of their timeout is over.
 		for i := range 5 {
 			time.Sleep(time.Minute)
 			told := link.of(c)

@@ -289,8 +289,8 @@ func TestResetConnectionsDoNotReturn(t *testing.T) {
 	})
 }
 
-// With BPF a flush is cut short by the reload, after more entries than may wait and
-// fewer than half of the server's.
+// With BPF, a reload cuts a flush short. The flush has removed more than maxPendingExpiries
+// entries, but fewer than half of the server's.
 func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()

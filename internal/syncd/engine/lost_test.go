@@ -20,7 +20,8 @@ func targetOf(c conntable.Connection) source.Target {
 	return source.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}
 }
 
-// flushingPair starts two directors with expire_nodest_conn = 1 and more real servers.
+// startFlushingPair starts two directors with expire_nodest_conn = 1 and additional real
+// servers.
 func flushingPair(t *testing.T, seed uint64, more ...source.Target) (a, b *node) {
 	network := peertest.New(seed)
 	var nodes [2]*node
@@ -229,7 +230,8 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 				b.stop()
 				time.Sleep(30 * time.Second)
 				k = sourcetest.New()
-				k.RemoveTargets(targetOf(c)) // Its first check has not passed yet.
+				// The real server's first health check has not passed yet.
+				k.RemoveTargets(targetOf(c))
 				b = start(t, network, 2, k)
 				time.Sleep(3 * time.Second)
 				if eventsLost {
@@ -312,7 +314,7 @@ func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 	})
 }
 
-// A listingKernel counts the readings of its services, and can let them fail.
+// A listingKernel counts the readings of its services, and can make them fail.
 type listingKernel struct {
 	*sourcetest.Kernel
 	readings atomic.Int64

@@ -13,12 +13,13 @@ import (
 	"saru/test/fixture/syncdtest"
 )
 
-// deferring makes n hold first packets back.
+// startDeferral makes n hold first packets back.
 func (n *node) deferring(t *testing.T) *syncdtest.Gate {
 	t.Helper()
 	g := syncdtest.NewGate()
 	d := deferral.New(slog.New(slog.DiscardHandler), g, deferTest, n.session.HasLivePeer, func(k deferral.Flow) bool { return n.needsNoDeferral(k, deferTest) })
-	synctest.Wait() // the engine runs already, and looks at it when it does something
+	// The engine already runs and reads n.deferral, so wait until it is idle.
+	synctest.Wait()
 	n.deferral = d
 	syncdtest.Background(t, d)
 	return g
@@ -43,7 +44,8 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 		if d := g.ReleaseDelay(start, 1); d < 0 || d > 3*time.Millisecond {
 			t.Errorf("let go after %v, want as soon as b's kernel had the connection", d)
 		}
-		// The event may come before the packet, the other way round under NAT.
+		// The event may also arrive before the packet. Under NAT the packet's target is the
+		// real server.
 		nat := tcp(3, synRecv, time.Minute)
 		a.report(usersync.KindNew, nat)
 		time.Sleep(10 * time.Millisecond)
@@ -62,20 +64,24 @@ func TestFirstPacketWaitsNoLongerThanTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 202)
 		g := a.deferring(t)
-		network.SetCut(a.net, b.net, true) // b is believed to be up for a while
+		// a believes for a while that b is still up.
+		network.SetCut(a.net, b.net, true)
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
 		a.deferral.HandlePacket(firstPacket(1, &conn))
 		a.report(usersync.KindNew, conn)
 		time.Sleep(5 * time.Millisecond)
-		a.deferral.HandlePacket(firstPacket(2, &conn)) // the client sends it again
+		// The client retransmits its SYN.
+		a.deferral.HandlePacket(firstPacket(2, &conn))
 		other := tcp(3, synRecv, time.Minute)
-		a.deferral.HandlePacket(firstPacket(3, &other)) // nobody tells of it
+		// This connection is never reported.
+		a.deferral.HandlePacket(firstPacket(3, &other))
 		time.Sleep(100 * time.Millisecond)
 		if one, two, three := g.ReleaseDelay(start, 1), g.ReleaseDelay(start, 2), g.ReleaseDelay(start, 3); one != deferTest || two != deferTest || three != deferTest+5*time.Millisecond {
 			t.Errorf("let go after %v, %v and %v, want 20, 20 and 25 ms", one, two, three)
 		}
-		time.Sleep(3 * time.Second) // b is silent now
+		// After this time b counts as silent.
+		time.Sleep(3 * time.Second)
 		start = time.Now()
 		a.deferral.HandlePacket(firstPacket(4, &conn))
 		if d := g.ReleaseDelay(start, 4); d != 0 {
@@ -103,8 +109,8 @@ func TestReceiptIsTheKernels(t *testing.T) {
 	})
 }
 
-// A client that uses its port again begins a connection that no peer knows,
-// though all know the one before it.
+// A client that reuses its port begins a connection that no peer knows, although all know the
+// previous one.
 func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := twoNodes(t, 210)
@@ -134,7 +140,8 @@ func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 			a.report(usersync.KindState, conn)
 			time.Sleep(time.Second)
 			start = time.Now()
-			a.deferral.HandlePacket(firstPacket(100, &conn)) // sent again: its answer was lost
+			// The client retransmits its SYN, because the answer was lost.
+			a.deferral.HandlePacket(firstPacket(100, &conn))
 			if d := g.ReleaseDelay(start, 100); d != 0 {
 				t.Errorf("connection %d: held though the peers know it", id)
 			}

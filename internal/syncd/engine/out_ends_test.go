@@ -10,14 +10,18 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A director that did not hear that a connection ended does not bring it back, and
-// forgets it, too.
+// A director that missed the end of a connection does not restore the connection on the
+// others, and deletes its own entry too.
 func TestWhatEndedStaysSo(t *testing.T) {
 	for name, tc := range map[string]struct {
 		directors int
-		restart   bool // of its syncd; else it was cut off
-		away      time.Duration
-		witness   string // who saw the end: "is away" when it returns, or "restarted" before or after the end
+		// restart is true if the director's syncd was stopped, and false if the director was
+		// cut off.
+		restart bool
+		away    time.Duration
+		// witness is the state of the director that saw the end: "is away" when the other one
+		// returns, or "restarted" before or after the end.
+		witness string
 	}{
 		"its syncd was away for a while":                        {2, true, 200 * time.Second, ""},
 		"its syncd was away for long":                           {2, true, 12 * time.Minute, ""},
@@ -123,8 +127,8 @@ func TestEndsAreToldOnce(t *testing.T) {
 	})
 }
 
-// A connection that another director serves on, or that uses the port again, is no
-// old one.
+// A remembered end does not delete a connection that another director went on serving, or that
+// reuses the port.
 func TestEndSparesWhatLives(t *testing.T) {
 	for name, restart := range map[string]bool{"its syncd was away": true, "it was cut off": false} {
 		t.Run(name, func(t *testing.T) {
@@ -167,8 +171,8 @@ func TestEndSparesWhatLives(t *testing.T) {
 	}
 }
 
-// On a machine that was suspended, for however long, kernel and mirror have all
-// connections as they were. It brings none back that ended meanwhile.
+// After a suspension of any length, a machine's kernel and mirror have all connections as they
+// were. The machine must not restore those that ended meanwhile.
 func TestSuspendedBringsNothingBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 66)
@@ -198,8 +202,7 @@ func TestSuspendedBringsNothingBack(t *testing.T) {
 	})
 }
 
-// After the machine was suspended the audit still mends what its kernel lost of peers'
-// connections.
+// After the machine was suspended, the audit still repairs the peers' entries in its kernel.
 func TestAuditMendsAfterASuspension(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 73)

@@ -50,7 +50,7 @@ func TestStampsOrderTheModulesEvents(t *testing.T) {
 		if got, _ := b.kernel.LastInjected(conn.Key); got.State != established {
 			t.Errorf("the peer has state %d, want the one with the later stamp", got.State)
 		}
-		// The end of one entry, told after the beginning of the next.
+		// The end of one entry is reported after the beginning of the next.
 		end := a.event(usersync.KindExpired, conn)
 		time.Sleep(time.Millisecond)
 		a.report(usersync.KindNew, conn)
@@ -59,7 +59,7 @@ func TestStampsOrderTheModulesEvents(t *testing.T) {
 		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("the end of the entry before took the next one with it")
 		}
-		// Within a microsecond the order of coming decides.
+		// Within one microsecond, the order of arrival decides.
 		one, two := a.event(usersync.KindState, conn), a.event(usersync.KindState, conn)
 		two.State = finWait
 		a.Event(one)
@@ -90,7 +90,7 @@ func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
 		time.Sleep(300 * time.Microsecond)
 		conn.State, conn.Timeout = established, 900*time.Second
 		reports(living, usersync.KindState, conn)
-		// So that the states alone do not tell the two apart.
+		// Give both entries the same state, so that only the cookies distinguish them.
 		ended.State = established
 		time.Sleep(2 * time.Millisecond)
 		reports(old, usersync.KindExpired, ended)
@@ -98,7 +98,7 @@ func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
 		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("the end of the old entry deleted the living connection in the peer's kernel")
 		}
-		// A refresh that the peers need not hear of is of this entry, too.
+		// A suppressed refresh updates the mirror's cookie too.
 		reports(living+1, usersync.KindUpdate, conn)
 		reports(living, usersync.KindExpired, conn)
 		time.Sleep(100 * time.Millisecond)
@@ -119,7 +119,8 @@ func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
 		a, b, _ := twoNodes(t, 103)
 		conn := tcp(1, established, 900*time.Second)
 		late := a.event(usersync.KindState, conn)
-		time.Sleep(time.Second) // a's daemon is stopped
+		// a's syncd is stalled during this time.
+		time.Sleep(time.Second)
 		moved := conn
 		moved.State, moved.Timeout = finWait, 120*time.Second
 		b.report(usersync.KindAdopted, moved)
@@ -143,7 +144,8 @@ func TestExpiryOfAPeersConnectionIsNoNews(t *testing.T) {
 		a.report(usersync.KindNew, conn)
 		a.report(usersync.KindNew, other)
 		time.Sleep(100 * time.Millisecond)
-		b.report(usersync.KindExpired, conn) // b's copy was evicted
+		// b's copy was evicted.
+		b.report(usersync.KindExpired, conn)
 		// Another real server has the key by now.
 		before := other
 		before.Dest = realB
@@ -175,7 +177,7 @@ func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
 		time.Sleep(time.Second)
 		b.report(usersync.KindState, conn)
 		time.Sleep(time.Second)
-		// Its last packet came 2 s ago, before what b told.
+		// The entry's last packet came 2 s ago, before b's announcement.
 		quiet.Stamp, quiet.Remaining = a.kernelClock.now(), conn.Timeout-2*time.Second
 		if !a.MayOverwrite(quiet) {
 			t.Error("an entry without a packet since must yield to the peer")

@@ -12,8 +12,8 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A connection that talks costs the peers two records for each of its
-// timeouts, not six a minute, and never comes close to its end there.
+// An active connection costs two records per timeout, not six a minute, and never comes close
+// to expiring on the peers.
 func TestRefreshesAreHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 31)
@@ -22,7 +22,8 @@ func TestRefreshesAreHeldBack(t *testing.T) {
 		_, before := a.session.Sent()
 		const hours = 2
 		for range hours * 360 {
-			a.capture(c) // the kernel tells every 10 s
+			// The kernel reports the connection every 10 s.
+			a.capture(c)
 			time.Sleep(10 * time.Second)
 			e, ok := b.kernel.Entry(c.Key)
 			if !ok {
@@ -83,8 +84,10 @@ func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
 // The audit notices a connection that only the server keeps alive.
 func TestServerAloneKeepsAlive(t *testing.T) {
 	for _, tc := range []struct {
-		timeout          time.Duration
-		retold, toldMost uint64 // in 1000 s; by rounds, and in all
+		timeout time.Duration
+		// Within 1000 s, runRefresher must announce at least minRefreshed records, and at most
+		// maxRecords may be sent in all.
+		minRefreshed, maxRecords uint64
 	}{
 		{300 * time.Second, 6, 8}, // about once in 150 s
 		{30 * time.Second, 0, 101},
@@ -102,26 +105,28 @@ func TestServerAloneKeepsAlive(t *testing.T) {
 					}
 				}
 				sent := a.Status().Sent
-				if sent.Refreshed < tc.retold || sent.Records > tc.toldMost+1 {
-					t.Errorf("told %d times in 1000 s, %d of them by rounds; want %d at most, and %d by rounds", sent.Records, sent.Refreshed, tc.toldMost, tc.retold)
+				if sent.Refreshed < tc.minRefreshed || sent.Records > tc.maxRecords+1 {
+					t.Errorf("told %d times in 1000 s, %d of them by rounds; want %d at most, and %d by rounds", sent.Records, sent.Refreshed, tc.maxRecords, tc.minRefreshed)
 				}
 			})
 		})
 	}
 }
 
-// Templates that fell silent leave the digests of all directors at the same
-// horizon, whenever each director drops them.
+// Idle templates leave the digests of all directors at the same horizon, whenever each
+// director drops them.
 func TestSilentTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(54)
 		a := start(t, network, 1, sourcetest.New())
-		time.Sleep(500 * time.Millisecond) // so that they drop them at other moments
+		// The offset makes the two nodes drop entries at different moments.
+		time.Sleep(500 * time.Millisecond)
 		b := start(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		client := func(i int) string { return netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String() }
 		unequal := 0
-		for s := range 1000 { // one client a second, which comes twice in 100 s
+		// There is one new client a second, and each comes again after 100 s.
+		for s := range 1000 {
 			a.capture(template(client(s), realA))
 			if s >= 100 {
 				a.capture(template(client(s-100), realA))
@@ -141,7 +146,8 @@ func TestSilentTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
 func TestNothingIsToldInTimeBesideDigests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := pair(t, 35)
-		for i := range 5000 { // each comes twice, so that some are due at any moment
+		// Each connection is reported twice, so that some refreshes are due at any moment.
+		for i := range 5000 {
 			a.capture(tcp(i, established, 100*time.Second))
 			if i >= 2000 {
 				a.capture(tcp(i-2000, established, 100*time.Second))
@@ -198,8 +204,8 @@ func TestOnlyRefreshesAreHeldBack(t *testing.T) {
 	}
 }
 
-// A round of a table that is large takes longer, and no refresh is held back
-// that could then come too late.
+// A refresh round takes longer in a large mirror, and no refresh is suppressed that could then
+// come too late.
 func TestRoundsOfLargeTables(t *testing.T) {
 	for _, c := range []struct {
 		entries int
@@ -218,7 +224,7 @@ func TestRoundsOfLargeTables(t *testing.T) {
 	}
 }
 
-// BenchmarkRefresh: a record of the kernel's that the peers need not hear of.
+// BenchmarkRefresh measures a kernel report that is suppressed as a refresh.
 func BenchmarkRefresh(b *testing.B) {
 	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 	conns := make([]conntable.Connection, 1<<12)

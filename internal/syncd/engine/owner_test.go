@@ -23,7 +23,8 @@ import (
 
 var sharePlan = partition.Plan{VIPs: partition.Hosts(vip.Addr()), Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}}
 
-// serves makes saru tell n, until stop, that it serves all buckets or none.
+// simulateSaru reports to n, until stop is called, that its director serves all buckets or
+// none.
 func (n *node) serves(t *testing.T, all bool) (stop func()) {
 	t.Helper()
 	return n.servesOf(t, sharePlan, all)
@@ -53,7 +54,7 @@ func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func(
 func TestTheOwnerIsRight(t *testing.T) {
 	c := tcp(1, established, 900*time.Second)
 	for name, run := range map[string]func(t *testing.T, a, b *node){
-		// b deletes, with a newer version, what a serves.
+		// b deletes, with a newer version, a connection that a serves.
 		"a peer deletes": func(t *testing.T, a, b *node) {
 			res := b.table.Delete(c.Key, b.clock.Next(), conntable.ToPeers)
 			b.toPeers.push(res.Ref)
@@ -69,7 +70,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 				t.Errorf("the peer has %+v", r)
 			}
 		},
-		// b tells another state, with a newer version, of what a serves.
+		// b announces another state, with a newer version, of a connection that a serves.
 		"a peer tells otherwise": func(t *testing.T, a, b *node) {
 			closed := c
 			closed.State, closed.Timeout = source.TCPClose, closedLife
@@ -83,7 +84,8 @@ func TestTheOwnerIsRight(t *testing.T) {
 				t.Errorf("the peer's kernel has %+v, %v", e, ok)
 			}
 		},
-		// b told of it last, but a serves it and its kernel went on silently.
+		// b announced the connection last, but a serves it, and a's entry changed without a
+		// report.
 		"the owner's kernel went on": func(t *testing.T, a, b *node) {
 			b.capture(c)
 			time.Sleep(maxInFlightTime + time.Second)
@@ -95,7 +97,8 @@ func TestTheOwnerIsRight(t *testing.T) {
 				t.Errorf("the peer's kernel has %+v, %v; want it closed", e, ok)
 			}
 		},
-		// a's own connection is b's by now: that a's kernel lost it is no news.
+		// b announced the connection last, but a serves it. So the loss of b's entry does not
+		// end it.
 		"the other's kernel lost it": func(t *testing.T, a, b *node) {
 			b.capture(c)
 			time.Sleep(time.Second)
@@ -134,7 +137,7 @@ func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 		time.Sleep(2 * ownership.SettleTime)
 		const n = 50
 		for i := range n {
-			a.capture(tcp(2*i, established, 900*time.Second)) // to realA
+			a.capture(tcp(2*i, established, 900*time.Second)) // It goes to realA.
 		}
 		time.Sleep(time.Second)
 		for i := range n {
@@ -155,7 +158,7 @@ func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 	})
 }
 
-// However many connections are contested, a bounded number is insisted on.
+// However many connections are contested, only a bounded number is announced again.
 func TestInsistingIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var i reassertLimiter
@@ -177,7 +180,7 @@ func TestInsistingIsBounded(t *testing.T) {
 	})
 }
 
-// syncd asks the saru beside it.
+// syncd polls the local saru for its shares.
 func TestAskingSaru(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "saru.sock")
 	var omitted atomic.Int32
@@ -202,7 +205,7 @@ func TestAskingSaru(t *testing.T) {
 	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Saru: socket})
 	go func() { done <- e.pollOwnership(ctx) }()
 	testnet.Await(t, "saru was heard", func() bool { return e.owners.ShareCount(time.Now()) == 2 })
-	// The plans are told once. What is served is believed on all the same.
+	// The plans are sent only once. Later reports without them remain valid.
 	testnet.Await(t, "the plans were not told again", func() bool { return omitted.Load() > 2 })
 	if n := e.owners.ShareCount(time.Now()); n != 2 {
 		t.Errorf("%d shares are known of 2", n)

@@ -13,7 +13,7 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A turnstile lets one through at a time, and nobody while it is shut.
+// A turnstile lets one goroutine through at a time, and none while it is shut.
 type turnstile chan struct{}
 
 func newTurnstile() turnstile { g := make(turnstile, 1); g.open(); return g }
@@ -22,8 +22,8 @@ func (g turnstile) open() { g <- struct{}{} }
 
 func (g turnstile) shut() { <-g }
 
-// An orderKernel notes in which order it is told, and waits at each batch while
-// it is shut.
+// An orderKernel records the order of injections, and blocks each batch while its gate is
+// shut.
 type orderKernel struct {
 	*sourcetest.Kernel
 	gate  turnstile
@@ -39,7 +39,8 @@ func (k *orderKernel) Inject(conns []conntable.Connection) error {
 	return k.Kernel.Inject(conns)
 }
 
-// takenBefore returns how many were told before key, since told.
+// injectedBefore returns how many injections came before that of key, not counting the first
+// skip. It returns -1 if key was not injected.
 func (k *orderKernel) takenBefore(key conntable.Key, told int) int {
 	k.gate.shut()
 	defer k.gate.open()
@@ -62,14 +63,14 @@ const (
 	long    = 60 * time.Second
 )
 
-// refreshAll tells of all connections, as they are.
+// refreshAll reports all connections again, unchanged.
 func (n *node) refreshAll() {
 	for i := range pressed {
 		n.capture(tcp(i, established, long))
 	}
 }
 
-// freshAndClosing tells of a connection that is new and of one that closes.
+// captureNewAndClosing reports one new connection and one that closes.
 func (n *node) freshAndClosing() (fresh, closing conntable.Key) {
 	f, c := tcp(pressed, established, long), tcp(pressed-1, finWait, 120*time.Second)
 	n.capture(f)
@@ -77,8 +78,8 @@ func (n *node) freshAndClosing() (fresh, closing conntable.Key) {
 	return f.Key, c.Key
 }
 
-// checkOrder looks at who came first after refreshes of all connections had
-// waited: what is new, and what closes though it waited as a refresh.
+// wantUrgentFirst checks that two urgent updates overtook the waiting refreshes: a new
+// connection, and a closing one that had waited as a refresh.
 func checkOrder(t *testing.T, k *orderKernel, told int, fresh, closing conntable.Key) {
 	t.Helper()
 	for what, key := range map[string]conntable.Key{"the new connection": fresh, "the closing one": closing} {
@@ -104,7 +105,8 @@ func TestSlowKernel(t *testing.T) {
 		told := k.told()
 		k.gate.shut()
 		for range 3 {
-			time.Sleep(long/2 + time.Second) // else they are not worth telling
+			// Earlier refreshes would be suppressed.
+			time.Sleep(long/2 + time.Second)
 			a.refreshAll()
 		}
 		fresh, closing := a.freshAndClosing()
@@ -118,7 +120,7 @@ func TestSlowKernel(t *testing.T) {
 	})
 }
 
-// A fullLink sends nothing while it is shut.
+// A fullLink blocks every broadcast while its gate is shut.
 type fullLink struct {
 	*peertest.Node
 	gate turnstile
@@ -175,7 +177,7 @@ func TestSlowPeer(t *testing.T) {
 		if n := nodes[1].table.Len(); n != pressed {
 			t.Errorf("%d of %d connections", n, pressed)
 		}
-		// Seconds of it, and a pull takes no time here.
+		// The loss lasts for seconds, and a pull takes no time here, so allow a few pulls.
 		if p := nodes[1].Status().Peers[0]; p.Pulled > 6*pressed {
 			t.Errorf("%d records were pulled of a table of %d", p.Pulled, pressed)
 		}
@@ -188,8 +190,8 @@ func TestSlowPeer(t *testing.T) {
 	})
 }
 
-// A kernel that takes nothing for a while is not asked for each deletion, however many
-// wait. So the end does not wait for them, and all are done when it takes them again.
+// A stuck kernel is not asked for each deletion, however many wait. So they do not delay the
+// exit, and all are done when the kernel works again.
 func TestStuckKernelIsLeftAlone(t *testing.T) {
 	const n = 1000
 	for name, tc := range map[string]struct {

@@ -54,7 +54,7 @@ func TestQueueAgainstLists(t *testing.T) {
 	})
 }
 
-// However many wait, taking them all moves each at most once.
+// However many entries wait, taking them all moves each at most once.
 func TestTakingFromALongLane(t *testing.T) {
 	const n = 100 * maxRefreshesPerTake
 	l := lane{refs: make([]conntable.Ref, n)}
@@ -75,8 +75,9 @@ func TestTakingFromALongLane(t *testing.T) {
 // entries are done.
 func TestPrunedQueueAgainstLists(t *testing.T) {
 	type item struct {
-		ref  conntable.Ref
-		dead bool // its entry waits for nothing
+		ref conntable.Ref
+		// dead is true if the table's entry is no longer queued.
+		dead bool
 		done bool
 	}
 	table := conntable.New(1 << 20)
@@ -86,7 +87,8 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 		var lanes [2][]*item
 		var all, taken []*item
 		var waiters []flushWaiter
-		var before [][]*item // what each of them waits for
+		// before holds the items that each waiter waits for.
+		var before [][]*item
 		put := func(lane int) conntable.Ref {
 			fresh++
 			r := conntable.Record{Connection: tcp(fresh, established, time.Hour), Remaining: time.Hour}
@@ -160,8 +162,8 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 	})
 }
 
-// While the reader stands still and connections come and go, no more wait than
-// are in the table, but for minPruneLen.
+// While the reader is blocked and connections come and go, the queue is no longer than the
+// table or minPruneLen.
 func TestQueueForgetsTheDead(t *testing.T) {
 	table := conntable.New(1000)
 	q := newRefQueue(table, conntable.ToKernel)
@@ -171,7 +173,8 @@ func TestQueueForgetsTheDead(t *testing.T) {
 	for i := range n {
 		r.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), 5000)
 		r.Version.Clock = conntable.LiveClock + uint64(i)
-		r.Remaining = time.Hour + time.Duration(i)*time.Second // the first to die makes room
+		// The entry that expires first is evicted to make room.
+		r.Remaining = time.Hour + time.Duration(i)*time.Second
 		if res := table.Apply(&r, conntable.ToKernel); res.Queued != 0 {
 			q.push(res.Ref)
 		}
@@ -185,7 +188,7 @@ func TestQueueForgetsTheDead(t *testing.T) {
 	}
 }
 
-// Flushed waits for both lanes.
+// waitFlushed waits for both lanes.
 func TestFlushedWaitsForRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newRefQueue(nil, 0)
@@ -194,7 +197,8 @@ func TestFlushedWaitsForRefreshes(t *testing.T) {
 		go func() { done <- q.waitFlushed(t.Context()) }()
 		synctest.Wait()
 		refs := q.take(nil)
-		q.push(conntable.Ref{}) // comes after, and is not waited for
+		// This entry comes after the call, which does not wait for it.
+		q.push(conntable.Ref{})
 		synctest.Wait()
 		select {
 		case <-done:
@@ -209,8 +213,7 @@ func TestFlushedWaitsForRefreshes(t *testing.T) {
 	})
 }
 
-// An entry that overtakes itself again and again takes no more room than it
-// has.
+// An entry that is promoted again and again adds no more references than there are refreshes.
 func TestOvertakingIsBounded(t *testing.T) {
 	q := newRefQueue(nil, 0)
 	for range 10 {

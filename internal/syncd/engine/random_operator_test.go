@@ -22,7 +22,7 @@ import (
 
 var operatorSeeds = flag.Uint64("operator.seeds", 0, "seeds of TestNoOperatorActionEndsAConnection; 0: 96, or 12 with -short")
 
-// An operation is three directors, of which one gets the clients' packets, and an operator
+// An operatorSim has three directors, of which one gets the clients' packets, and an operator
 // who changes their tables and restarts their daemons at random.
 type operation struct {
 	t         *testing.T
@@ -41,10 +41,13 @@ type operation struct {
 
 type operatedDirector struct {
 	*node
-	stopSaru   func() // nil while saru is stopped
-	stopped    bool   // Its syncd is stopped.
-	missing    map[source.Target]struct{}
-	wholeSince time.Time // the last action that it had to recover from
+	// stopSaru is nil while saru is stopped.
+	stopSaru func()
+	// stopped is true while the director's syncd is stopped.
+	stopped bool
+	missing map[source.Target]struct{}
+	// repairedAt is when the director last got back its syncd or its real servers.
+	wholeSince time.Time
 }
 
 type operatedClient struct {
@@ -134,7 +137,7 @@ func (o *operation) open(i int) {
 	o.send(c, usersync.KindNew)
 }
 
-// talk lets some clients send. Most stay idle, but UDP flows must not time out.
+// sendTraffic lets some clients send. Most stay idle, but UDP flows must not time out.
 func (o *operation) talk() {
 	for i := range o.clients {
 		c := &o.clients[i]
@@ -163,13 +166,14 @@ func (o *operation) check(i int, when string) {
 	}
 }
 
-// canTakeOver reports whether director i has been whole for long enough.
+// canTakeOver reports whether director i has been intact for long enough.
 func (o *operation) canTakeOver(i int) bool {
 	d := &o.directors[i]
 	return !d.stopped && len(d.missing) == 0 && time.Since(d.wholeSince) > recoveryTime
 }
 
-// act does something to director i. If that is the active one, another takes over.
+// applyRandomAction does something to director i. If that is the active director, another
+// takes over.
 func (o *operation) act(i int) {
 	d := &o.directors[i]
 	what := o.rng.IntN(16)
@@ -300,7 +304,7 @@ func (o *operation) stopSyncd(i int) {
 	}
 }
 
-// tellSaru makes the saru of director i say whether it serves.
+// updateSaru makes the saru of director i report whether that director is the active one.
 func (o *operation) tellSaru(i int) {
 	o.stopSaru(i)
 	if d := &o.directors[i]; o.withSaru && !d.stopped {

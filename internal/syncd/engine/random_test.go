@@ -13,27 +13,30 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A trial is three directors without saru, and clients whose packets come to one of
-// them, while clients move, links fail and syncds restart, at random.
+// A failureSim has three directors without saru, and clients whose packets reach one of them.
+// Clients move, links fail and syncds restart at random.
 type trial struct {
 	t       *testing.T
 	rng     *rand.Rand
 	network *peertest.Network
 	nodes   []*node
-	back    [3]time.Time         // when a syncd that is away starts again
-	heals   map[[2]int]time.Time // when two directors hear each other again
+	// restartAt is when each stopped syncd starts again.
+	back [3]time.Time
+	// cutEndsAt is when two directors hear each other again.
+	heals   map[[2]int]time.Time
 	clients [200]trialClient
 }
 
 type trialClient struct {
 	conntable.Connection
-	at   int // the director that its packets come to
+	// director is the index of the director that gets the client's packets.
+	at   int
 	last time.Time
 	ends time.Time
 }
 
-// Whatever happens, in the end all kernels send each living connection to the real
-// server that the last packet was sent to.
+// Whatever happens, in the end all kernels send each live connection to the real server that
+// got its last packet.
 func TestLivingConnectionsOutliveRandomTrouble(t *testing.T) {
 	seeds := uint64(60)
 	if testing.Short() {
@@ -67,24 +70,26 @@ func TestLivingConnectionsOutliveRandomTrouble(t *testing.T) {
 	}
 }
 
-// open has client i open a connection from its port, to either real server.
+// open makes client i open a connection from its port, to either real server.
 func (tr *trial) open(i int) {
 	c := &tr.clients[i]
 	c.Connection = tcp(i, established, 900*time.Second)
 	if tr.rng.IntN(2) == 0 {
 		c.Dest = realA
 	}
-	if i%4 == 3 { // a flow of datagrams
+	// Every fourth client uses UDP.
+	if i%4 == 3 {
 		c.Protocol, c.State, c.Timeout, c.Flags = source.UDP, 0, 300*time.Second, c.Flags|conntable.FlagInactive
 	}
 	tr.pass(c)
 }
 
-// packet has client i talk, close its connection or open the next one.
+// stepClient makes client i send a packet, close its connection or open the next one.
 func (tr *trial) packet(i int) {
 	c := &tr.clients[i]
 	switch what := tr.rng.IntN(8); {
-	case time.Since(c.last) < 2*deadlineTolerance: // kernels tell whole seconds, so which packet was later is not known
+	// Kernels report whole seconds, so the order of two close packets would be unknown.
+	case time.Since(c.last) < 2*deadlineTolerance:
 	case what == 0 && c.State == established && c.Protocol == source.TCP:
 		closes(&c.Connection)
 		tr.pass(c)
@@ -95,7 +100,7 @@ func (tr *trial) packet(i int) {
 	}
 }
 
-// pass is a packet of c's at its director.
+// sendPacket simulates a packet of c at its director.
 func (tr *trial) pass(c *trialClient) {
 	c.last = time.Now()
 	c.ends = c.last.Add(c.Timeout)
@@ -106,7 +111,7 @@ func (tr *trial) pass(c *trialClient) {
 	}
 }
 
-// trouble has one thing in twenty go wrong.
+// maybeFail causes a random failure in one call of twenty.
 func (tr *trial) trouble() {
 	a, b := tr.rng.IntN(3), tr.rng.IntN(3)
 	until := time.Now().Add(time.Duration(1+tr.rng.IntN(200)) * time.Second)
@@ -126,7 +131,7 @@ func (tr *trial) trouble() {
 	}
 }
 
-// mend ends the trouble whose time has come, or all.
+// endFailures ends the failures whose time is over, or all of them.
 func (tr *trial) mend(all bool) {
 	for pair, at := range tr.heals {
 		if all || time.Now().After(at) {
@@ -136,7 +141,8 @@ func (tr *trial) mend(all bool) {
 	}
 	for i, at := range tr.back {
 		if !at.IsZero() && (all || time.Now().After(at)) {
-			tr.nodes[i].kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = time.Duration(tr.rng.IntN(2)*8) * time.Second }) // a long table
+			// Half of the restarts have a slow startup scan.
+			tr.nodes[i].kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = time.Duration(tr.rng.IntN(2)*8) * time.Second })
 			tr.nodes[i] = start(tr.t, tr.network, i+1, tr.nodes[i].kernel)
 			tr.back[i] = time.Time{}
 		}

@@ -43,7 +43,7 @@ func TestReconcile(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		told := b.kernel.Injections()
 
-		// Then a hears nothing for a while.
+		// Then a loses all events for a while.
 		k := fakeTable{}
 		injected := func(c conntable.Connection) {
 			r := a.event(usersync.KindNone, c)
@@ -83,14 +83,15 @@ func TestReconcile(t *testing.T) {
 		if got, ok := a.kernel.LastInjected(stale.Key); !ok || got.State != established {
 			t.Errorf("a's kernel was told %+v, %v, want what b told", got, ok)
 		}
-		// All peers' entries once more, to hear of their first packet.
+		// With reinjectAll, the peers' untouched entries are injected again, so that they
+		// report their first packet.
 		if out, err = a.Reconcile(k, true); err != nil || out.Reinjected != 2 || out.Updates != 0 {
 			t.Errorf("marking: %+v, %v", out, err)
 		}
 	})
 }
 
-// A lateTable has entries that came after the dump had passed their place.
+// A lateTable has entries that were added after the dump had passed their place.
 type lateTable struct{ fakeTable }
 
 func (lateTable) Dump(func(*usersync.Record) error) error { return nil }

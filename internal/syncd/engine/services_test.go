@@ -105,8 +105,8 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 	})
 }
 
-// sharedServers are 20 real servers that each of so many services has, and a
-// connection to each service.
+// sharedServers returns the given number of services that all have the same 20 real servers,
+// and a connection to each service.
 func sharedServers(services int) (*realServers, []conntable.Record) {
 	targets := map[source.Target]struct{}{}
 	var recs []conntable.Record

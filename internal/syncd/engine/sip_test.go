@@ -15,8 +15,7 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A client's calls are templates of their own, and go into the kernel as the
-// kernel has them.
+// Each SIP call of a client has its own template, and is injected in the kernel's form.
 func TestCallsOfOneClientAreApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, 51)

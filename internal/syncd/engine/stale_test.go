@@ -186,7 +186,7 @@ func TestTemplateUpdatesKeepTheDigestsEqual(t *testing.T) {
 	})
 }
 
-// A repairingKernel has lost events, and needs a second to make them good.
+// A repairingKernel has lost events, and needs a second to repair the mirror.
 type repairingKernel struct {
 	*sourcetest.Kernel
 	repair func()

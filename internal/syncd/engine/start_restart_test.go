@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,7 +33,7 @@ func (s *restartScene) stop() {
 	s.a.stop()
 }
 
-// startWith starts a's syncd on a kernel that has one entry, and lets it sync.
+// startWith starts a's syncd on a kernel that has one entry, and waits until it is synced.
 func (s *restartScene) startWith(found conntable.Connection) {
 	s.t.Helper()
 	k := sourcetest.New()
@@ -122,4 +123,39 @@ func TestRestartAnnouncesPortsReusedAfterADeletion(t *testing.T) {
 			t.Error("the peer lacks the new connection")
 		}
 	})
+}
+
+// If only syncd restarts, its kernel's table is full of entries that the peers already have.
+// The peers get only the entries that they lack.
+func TestRestartBesideAFullKernel(t *testing.T) {
+	for _, n := range []int{2, 4, 8} {
+		t.Run(fmt.Sprintf("%d directors", n), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := peertest.New(25)
+				const conns, more = 2000, 50
+				nodes := synced(t, network, n, conns)
+				nodes[0].stop()
+				k := sourcetest.New()
+				for i := range conns + more {
+					k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
+				}
+				again := start(t, network, 1, k)
+				time.Sleep(10 * time.Second)
+				if !again.Synced() {
+					t.Error("it is not synced")
+				}
+				for _, nd := range nodes[1:] {
+					if got := nd.peerOf(t, "d1"); got.Pulled != 0 || got.State != "up" || got.Missing != 0 {
+						t.Errorf("%s: %d records pulled, state %s, %d datagrams missing", nd.node, got.Pulled, got.State, got.Missing)
+					}
+					if nd.table.Len() != conns+more || nd.kernel.Len() != conns+more {
+						t.Errorf("%s: %d connections, %d in its kernel, want %d", nd.node, nd.table.Len(), nd.kernel.Len(), conns+more)
+					}
+				}
+				if _, sent := again.session.Sent(); sent != more {
+					t.Errorf("%d records sent for %d that nobody had", sent, more)
+				}
+			})
+		})
+	}
 }

@@ -17,19 +17,21 @@ import (
 // the connection.
 func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 	for name, tc := range map[string]struct {
-		begin, trouble func(*node) // before it returns, and after
-		served         bool        // saru says that it serves the connection
+		// beforeStart and afterStart run before and after the director returns.
+		beforeStart, afterStart func(*node)
+		// served is true if saru names the returned director as the owner.
+		served bool
 	}{
 		"the kernel lost it": {
-			begin: func(b *node) { b.kernel.LoseInjections = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
+			beforeStart: func(b *node) { b.kernel.LoseInjections = 1 }, afterStart: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
 		},
 		"the kernel lost it, and the director serves it": {
-			begin: func(b *node) { b.kernel.LoseInjections = 1 }, trouble: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
+			beforeStart: func(b *node) { b.kernel.LoseInjections = 1 }, afterStart: func(*node) { time.Sleep((missesBeforeEnd + 3) * auditInterval) },
 			served: true,
 		},
 		"the module is loaded before it is injected": {
-			begin: func(b *node) { b.kernel.Err = errors.New("busy") },
-			trouble: func(b *node) {
+			beforeStart: func(b *node) { b.kernel.Err = errors.New("busy") },
+			afterStart: func(b *node) {
 				if _, err := b.Reconcile(fakeTable{}, true); err != nil {
 					t.Error(err)
 				}
@@ -45,13 +47,13 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 				time.Sleep(time.Second)
 				b.stop()
 				b.kernel = sourcetest.New()
-				tc.begin(b)
+				tc.beforeStart(b)
 				b = start(t, network, 2, b.kernel)
 				if tc.served {
 					defer b.serves(t, true)()
 				}
 				time.Sleep(time.Second)
-				tc.trouble(b)
+				tc.afterStart(b)
 				time.Sleep(10 * time.Second)
 				for _, n := range []*node{a, b} {
 					if _, ok := n.kernel.Entry(c.Key); !ok {
@@ -92,8 +94,8 @@ func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 	}
 }
 
-// A server's reset is seen in the kernel's table alone. It counts although the
-// peers gave the connection back.
+// A server's reset shows only in the kernel's table. It is announced even if the mirror got
+// the connection back from the peers.
 func TestReturnedDirectorSeesAServersReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 62)

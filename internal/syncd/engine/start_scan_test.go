@@ -108,33 +108,37 @@ func TestEndWhileALongTableIsRead(t *testing.T) {
 func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*conntable.Connection)
-		peer   bool          // another director sees the change
-		told   bool          // this one took the connections over, and told of them, before
-		slow   time.Duration // for a slice of the kernel's table
-		saru   bool
+		// atPeer is true if the other director sees the change.
+		atPeer bool
+		// tookOver is true if the restarting director had taken the connections over and
+		// announced them.
+		tookOver bool
+		// slow is the delay per slice of the kernel's table.
+		slow time.Duration
+		saru bool
 	}{
 		"ports are used again":                          {change: reused},
 		"ports are used again, with saru":               {change: reused, saru: true},
 		"ports are used again, long table":              {change: reused, slow: 2 * time.Second},
-		"ports are used again after a move":             {change: reused, told: true},
-		"ports are used again after a move, long table": {change: reused, told: true, slow: 2 * time.Second},
+		"ports are used again after a move":             {change: reused, tookOver: true},
+		"ports are used again after a move, long table": {change: reused, tookOver: true, slow: 2 * time.Second},
 		"connections close":                             {change: closes},
 		"connections close, long table":                 {change: closes, slow: 2 * time.Second},
-		"connections close at the peer":                 {change: closes, peer: true},
-		"connections close at the peer, long table":     {change: closes, peer: true, slow: 2 * time.Second},
-		"ports are used again at the peer, long table":  {change: reused, peer: true, slow: 2 * time.Second},
+		"connections close at the peer":                 {change: closes, atPeer: true},
+		"connections close at the peer, long table":     {change: closes, atPeer: true, slow: 2 * time.Second},
+		"ports are used again at the peer, long table":  {change: reused, atPeer: true, slow: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 64)
 				conns := make([]conntable.Connection, 4*sourcetest.SliceLen)
 				for i := range conns {
-					conns[i] = tcp(2*i, established, 900*time.Second) // to realA
+					conns[i] = tcp(2*i, established, 900*time.Second) // It goes to realA.
 					a.capture(conns[i])
 				}
 				time.Sleep(time.Minute)
 				for i := range conns {
-					if tc.told {
+					if tc.tookOver {
 						b.capture(conns[i])
 					}
 				}
@@ -143,7 +147,7 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 				b.kernel.SliceDelay = tc.slow
 				for i := range conns {
 					tc.change(&conns[i])
-					if tc.peer {
+					if tc.atPeer {
 						a.capture(conns[i])
 					} else {
 						b.kernel.Serve(conns[i])
@@ -170,13 +174,8 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 
 func reused(c *conntable.Connection) { c.Dest = realB }
 
-func closes(c *conntable.Connection) {
-	c.State, c.Timeout, c.Flags = finWait, 120*time.Second, c.Flags|conntable.FlagInactive
-}
-
-// All syncds restart at once, as in an upgrade, and none knows any history. The
-// kernel that saw the last packet of a connection is right, though another one
-// would let it live longer.
+// All syncds restart at once, as in an upgrade, and none knows any history. The kernel that
+// saw a connection's last packet is right, although another kernel has a later deadline.
 func TestAllSyncdsRestartAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(57)
@@ -196,8 +195,8 @@ func TestAllSyncdsRestartAtOnce(t *testing.T) {
 	})
 }
 
-// Two syncds start one after the other, and none knows any history. What the second
-// one finds was used since the first one looked, though not just now.
+// Two syncds start one after the other, and neither knows any history. The entry that the
+// second one finds wins, because it was used after the first one's scan.
 func TestFoundLaterIsNewer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(58)
@@ -220,12 +219,12 @@ func TestFoundLaterIsNewer(t *testing.T) {
 	})
 }
 
-// While syncd is away, a client comes here with another connection from its port, and
-// goes back. Its director held back all refreshes since, but has the newer one.
+// While b's syncd is stopped, a client opens another connection from the same port at b, and
+// then returns to a. a has suppressed all refreshes since, but has the newer entry.
 func TestFoundIsOlderThanHeldBackRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 68)
-		c := tcp(2, established, 900*time.Second) // to realA
+		c := tcp(2, established, 900*time.Second) // It goes to realA.
 		a.capture(c)
 		time.Sleep(10 * time.Second)
 		b.stop()
@@ -246,8 +245,8 @@ func TestFoundIsOlderThanHeldBackRefreshes(t *testing.T) {
 	})
 }
 
-// While syncd was away, packets kept a connection alive. The peers let it live as long
-// as the kernel does.
+// While syncd was stopped, packets kept a connection alive. The mirror gets the kernel's later
+// deadline.
 func TestFoundLivesLongerThanWasTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b, network := twoNodes(t, 69)
@@ -258,7 +257,9 @@ func TestFoundLivesLongerThanWasTold(t *testing.T) {
 		time.Sleep(6 * time.Minute)
 		b.kernel.Serve(c)
 		b = start(t, network, 2, b.kernel)
-		time.Sleep(auditInterval - time.Second) // an audit would find it, too, but of a long table late
+		// Check before the first audit, which would find the deadline too, but late in a large
+		// table.
+		time.Sleep(auditInterval - time.Second)
 		var r conntable.Record
 		if !b.table.Lookup(c.Key, &r) || r.Remaining < 890*time.Second {
 			t.Errorf("%v remain, want about %v", r.Remaining, c.Timeout)
@@ -266,27 +267,28 @@ func TestFoundLivesLongerThanWasTold(t *testing.T) {
 	})
 }
 
-// While syncd was away, a client got another real server from the kernel here, since
-// its former one had failed. That is the later choice.
+// While syncd was stopped, the local kernel gave a client another real server, because the
+// former one had failed. That is the later choice, so it wins.
 func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 	for name, tc := range map[string]struct {
-		told bool // by this director, before
-		slow time.Duration
+		// ownTemplate is true if the restarting director announced the old template.
+		ownTemplate bool
+		slow        time.Duration
 	}{
 		"a peer's":             {},
 		"a peer's, long table": {slow: 2 * time.Second},
-		"ours":                 {told: true},
-		"ours, long table":     {told: true, slow: 2 * time.Second},
+		"ours":                 {ownTemplate: true},
+		"ours, long table":     {ownTemplate: true, slow: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 70)
 				c := template("10.2.0.1", realA)
-				teller := a
-				if tc.told {
-					teller = b
+				announcer := a
+				if tc.ownTemplate {
+					announcer = b
 				}
-				teller.capture(c)
+				announcer.capture(c)
 				for i := range 4 * sourcetest.SliceLen {
 					b.capture(tcp(i, established, 900*time.Second))
 				}
@@ -330,7 +332,7 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 				time.Sleep(servicesPollInterval + time.Second)
 				conns := make([]conntable.Connection, 4*sourcetest.SliceLen)
 				for i := range conns {
-					conns[i] = tcp(2*i, established, 300*time.Second) // to realA
+					conns[i] = tcp(2*i, established, 300*time.Second) // It goes to realA.
 					conns[i].Protocol = tc.protocol
 					if tc.protocol == source.UDP {
 						conns[i].State, conns[i].Flags = 0, conns[i].Flags|conntable.FlagInactive
@@ -357,13 +359,13 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 	}
 }
 
-// A client closed its connection at another director, and opened one here from the same
-// port at once, while syncd was away. What the peer announced of the old one does not
-// replace the new one.
+// While syncd was stopped, a client closed its connection at another director, and at once
+// opened one here from the same port. The peer's record of the old connection does not replace
+// the new one.
 func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 72)
-		c := tcp(2, established, 900*time.Second) // to realA
+		c := tcp(2, established, 900*time.Second) // It goes to realA.
 		a.capture(c)
 		for i := range 4 * sourcetest.SliceLen {
 			a.capture(tcp(2*i+4, established, 900*time.Second))
@@ -385,8 +387,8 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 	})
 }
 
-// While syncd was away, a connection went on at another director. The kernel here lets it
-// live as long, also if its table takes long to read.
+// While syncd was stopped, a connection went on at another director. The local kernel gets the
+// later deadline, even if its table takes long to read.
 func TestKernelIsToldOfALongerLife(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := twoNodes(t, 75)

@@ -40,7 +40,7 @@ func TestSheddingIsTold(t *testing.T) {
 	})
 }
 
-// FTP through LVS-NAT is conntrack's, with whatever source.
+// Status names the limit of FTP through LVS-NAT, which holds for every source.
 func TestWhatNoSourceCoversIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := start(t, peertest.New(1), 1, sourcetest.New()).Status()
@@ -50,8 +50,8 @@ func TestWhatNoSourceCoversIsTold(t *testing.T) {
 	})
 }
 
-// The metrics are as Prometheus would have them, legacy directors and a peer
-// included (promtool check metrics).
+// The metrics pass Prometheus's lint (promtool check metrics), including those of legacy
+// directors and of a peer.
 func TestMetricsLint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)

@@ -20,16 +20,18 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// Benchmarks of the way from the kernel's datagrams to sealed ones, and back,
-// without a kernel and without a network. They count processor time: two cores
-// that others use blur the time that passes.
+// These benchmarks measure the path from the kernel's datagrams to sealed ones, and back,
+// without a kernel or a network. They count processor time, because other load on the machine
+// distorts the elapsed time.
 
 const (
-	benchConns   = 1 << 20 // different connections
-	kernelBuffer = 4096    // bytes of a datagram of the kernel's sync thread
+	// benchConns is the number of different connections.
+	benchConns = 1 << 20
+	// kernelBuffer is the size in bytes of a datagram of the kernel's sync thread.
+	kernelBuffer = 4096
 )
 
-// A stillNet carries nothing. It hands what is broadcast to sent.
+// A nullTransport carries nothing. It passes every broadcast to sent.
 type stillNet struct {
 	sent    func([][]byte)
 	receive chan func([]byte, netip.AddrPort, bool)
@@ -69,8 +71,7 @@ func (n *stillNet) Receive(ctx context.Context, deliver func([]byte, netip.AddrP
 	return nil
 }
 
-// An encodingKernel takes what is injected as the tap does: it makes the
-// kernel's datagrams of it.
+// An encodingKernel encodes injections as the kernel's datagrams, as the tap does.
 type encodingKernel struct {
 	sourcetest.Kernel
 	buf []byte
@@ -89,7 +90,8 @@ func (k *encodingKernel) Inject(conns []conntable.Connection) error {
 
 // benchConn is connection i of ten services with twenty real servers each.
 func benchConn(i int) conntable.Connection {
-	n := uint32(i) * 2654435761 // all different, in no order
+	// Multiplying by an odd number gives distinct values in no order.
+	n := uint32(i) * 2654435761
 	service := byte(i % 10)
 	return conntable.Connection{
 		Key: conntable.Key{
@@ -102,7 +104,7 @@ func benchConn(i int) conntable.Connection {
 	}
 }
 
-// kernelDatagrams are those in which a kernel tells of n connections.
+// kernelDatagrams returns the datagrams in which a kernel reports n connections.
 func kernelDatagrams(b *testing.B, n int, state uint16) [][]byte {
 	var out [][]byte
 	conns := make([]conntable.Connection, 0, 255)
@@ -126,7 +128,7 @@ func benchEngine(node string, limit int, n *stillNet) *Engine {
 	return New(Config{Node: node, Keys: testKeys, Transport: n, Log: slog.New(slog.DiscardHandler), Limit: limit})
 }
 
-// flushNow is what flush does when enough waits.
+// flushNow does one round of runSender.
 func (e *Engine) flushNow(refs []conntable.Ref, recs []conntable.Record) ([]conntable.Ref, []conntable.Record) {
 	refs = e.toPeers.take(refs)
 	e.clock.ResetShared()
@@ -135,7 +137,7 @@ func (e *Engine) flushNow(refs []conntable.Ref, recs []conntable.Record) ([]conn
 	return refs, recs
 }
 
-// perCore reports n updates done in the processor time used since before.
+// reportPerCore reports the rate of n updates in the processor time used.
 func perCore(b *testing.B, n int, used time.Duration) {
 	b.ReportMetric(float64(n)/used.Seconds(), "updates/s/core")
 	b.ReportMetric(float64(used.Nanoseconds())/float64(n), "cpu-ns/update")
@@ -152,7 +154,7 @@ func cpuUsed(b *testing.B) time.Duration {
 // BenchmarkKernelToPeers goes from the kernel's datagrams to sealed ones: what
 // the owner of connections does.
 func BenchmarkKernelToPeers(b *testing.B) {
-	// Another state each time, else it would not be told to the peers.
+	// The rounds alternate between two states, because a mere refresh would be suppressed.
 	sets := [2][][]byte{kernelDatagrams(b, benchConns, established), kernelDatagrams(b, benchConns, finWait)}
 	for _, c := range []struct {
 		name   string
@@ -197,7 +199,8 @@ func BenchmarkKernelToPeers(b *testing.B) {
 				if i == len(sets[round%2]) {
 					i = 0
 					round++
-					if !c.update { // a new table, not counted
+					// Start with a new table, and do not count the time for making it.
+					if !c.update {
 						b.StopTimer()
 						at := cpuUsed(b)
 						e = benchEngine("d1", 2*benchConns, newStillNet(count))
@@ -303,8 +306,8 @@ func BenchmarkPeersToKernel(b *testing.B) {
 	}
 }
 
-// A stillEngine is an engine of which only the session runs. It hears what is
-// given to deliver.
+// A sessionOnlyEngine is an engine of which only the session runs. deliver gives it a
+// datagram.
 type stillEngine struct {
 	*Engine
 	deliver func([]byte, netip.AddrPort, bool)
@@ -337,7 +340,7 @@ func startStill(b *testing.B) *stillEngine {
 	return s
 }
 
-// inject is what the task of that name does when something waits.
+// injectQueued does one round of runInjector.
 func (s *stillEngine) inject(ctx context.Context) {
 	s.refs = s.toKernel.take(s.refs)
 	for rest := s.refs; len(rest) > 0; {
@@ -350,11 +353,13 @@ func (s *stillEngine) inject(ctx context.Context) {
 
 var _ peer.Transport = (*stillNet)(nil)
 
-// A wire has its datagrams in memory and its streams on the loopback's TCP.
+// A loopbackTransport carries datagrams in memory, and streams over TCP on the loopback
+// interface.
 type wire struct {
 	*peertest.Node
 	ln net.Listener
-	to net.Listener // the other node's
+	// peerListener is the other node's listener.
+	to net.Listener
 }
 
 func (w *wire) Listener() net.Listener { return w.ln }
@@ -399,9 +404,12 @@ func BenchmarkPull(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
 		table := conntable.New(2 * benchConns)
-		var begun time.Time // by the first record: heartbeats come before
+		// begun is the time of the first record, so that the heartbeats before it do not
+		// count.
+		var begun time.Time
 		var first sync.Once
-		var one sync.Mutex // a pull and what is live deliver side by side
+		// The pull and the live updates deliver concurrently.
+		var one sync.Mutex
 		var batch conntable.Batch
 		end := &wire{Node: network.Node(2), ln: listen(), to: near.ln}
 		near.to = end.ln

@@ -20,13 +20,14 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A streamed is the answer to one who traces.
+// A streamRecorder is the http.ResponseWriter of a trace client.
 type streamed struct {
 	header http.Header
 	code   int
 	mu     sync.Mutex
 	body   bytes.Buffer
-	stuck  chan struct{} // writes wait for it
+	// If blockUntil is not nil, writes wait until it is closed.
+	stuck chan struct{}
 }
 
 func (s *streamed) Header() http.Header { return s.header }
@@ -60,7 +61,7 @@ func (s *streamed) events(t *testing.T) (out []api.TraceEvent) {
 	}
 }
 
-// startTrace looks at n's updates until stop is called.
+// startTrace traces n's updates into s until stop is called.
 func startTrace(n *node, query string, s *streamed) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -139,7 +140,8 @@ func TestSlowTracerIsTold(t *testing.T) {
 		for i := range many {
 			a.capture(tcp(i, established, 900*time.Second))
 			if i == 0 {
-				synctest.Wait() // it is stuck with the first
+				// The client is now blocked on the first event.
+				synctest.Wait()
 			}
 		}
 		close(slow.stuck)

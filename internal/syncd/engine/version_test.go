@@ -28,7 +28,7 @@ func TestClockJumpsHours(t *testing.T) {
 				time.Sleep(time.Millisecond)
 			}
 		}
-		// All that is told from here on has later versions.
+		// All announcements from here on have later versions.
 		nodes[1].clock.Observe(nodes[1].clock.Now() + uint64(5*time.Hour/time.Microsecond))
 		tell(finWait)
 		time.Sleep(time.Second)
@@ -53,8 +53,8 @@ func TestClockJumpsHours(t *testing.T) {
 				t.Errorf("%s's clock did not follow", n.node)
 			}
 		}
-		// And one that comes back with a clock that is hours behind: it
-		// follows before it tells anything of its own.
+		// A node that restarts with a clock that is hours behind follows the cluster's clock
+		// before it announces anything.
 		nodes[2].stop()
 		nodes[2] = start(t, network, 3, sourcetest.New())
 		time.Sleep(8 * time.Second)
@@ -75,7 +75,8 @@ func TestClockJumpsHours(t *testing.T) {
 // announcements must not replace the new owner's state.
 func TestLateAnnouncementIsNoNews(t *testing.T) {
 	const remaining = 100 * time.Second
-	// closed has it close before it went to the other director.
+	// closed closes the connection in a's kernel, at a time before it moved to the other
+	// director.
 	closed := func(a *node, c conntable.Connection) conntable.Connection {
 		closes(&c)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) {
@@ -84,8 +85,9 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 		return c
 	}
 	for name, tc := range map[string]struct {
-		talks time.Duration // at the first one
-		late  func(t *testing.T, a *node, c conntable.Connection)
+		// activeFor is how long the connection is active at the first director.
+		activeFor time.Duration
+		late      func(t *testing.T, a *node, c conntable.Connection)
 	}{
 		"a refresh that was held back":                {440 * time.Second, func(*testing.T, *node, conntable.Connection) {}},
 		"a state that only the kernel's table showed": {0, func(_ *testing.T, a *node, c conntable.Connection) { closed(a, c) }},
@@ -109,15 +111,16 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b, network := twoNodes(t, 51)
-				c := tcp(2, established, 900*time.Second) // to realA
+				c := tcp(2, established, 900*time.Second) // It goes to realA.
 				a.capture(c)
-				for until := time.Now().Add(tc.talks); time.Now().Before(until); a.capture(c) {
+				for until := time.Now().Add(tc.activeFor); time.Now().Before(until); a.capture(c) {
 					time.Sleep(10 * time.Second)
 				}
 				time.Sleep(maxInFlightTime + time.Second)
 				network.SetCut(a.net, b.net, true)
 				was := c
-				c.Dest = realB // the client uses its port again
+				// The client uses its port again.
+				c.Dest = realB
 				b.capture(c)
 				time.Sleep(10 * time.Second)
 				tc.late(t, a, was)
