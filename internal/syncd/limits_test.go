@@ -35,7 +35,7 @@ var limits = []struct {
 	{`syncd_limited_total{limit="metrics_requests"}`, 10, true, scrapes},
 	{`syncd_drops_total{reason="stream"}`, 8, false, guests},
 	{`syncd_drops_total{reason="too_many_unknown"}`, 64, false, forge},
-	{`syncd_limited_total{limit="start_delay"}`, 0, false, nil}, // TestRecordingsDelayAJoiner
+	{`syncd_limited_total{limit="start_delay"}`, 0, false, nil}, // TestReplaysDelayJoinerOnlyBriefly
 }
 
 // Whoever asks d2 for ten times of everything that strangers can take meets the

@@ -12,7 +12,7 @@ import (
 )
 
 // The audit uses its fraction of a core and no more, however much it has to read.
-func TestPacerKeepsToItsShare(t *testing.T) {
+func TestCPULimiterKeepsToItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var used time.Duration
 		p := newCPULimiter(0.02, time.Second, func() time.Duration { return used })
@@ -57,11 +57,11 @@ func (k timedTable) Entries(_ func() error, fn func(*source.Entry)) error {
 }
 
 // Virtual time passes only while the audit leaves the processor to others.
-func TestAuditRests(t *testing.T) {
+func TestAuditPausesUnlessReadingProc(t *testing.T) {
 	for source, stretches := range map[string]int{source.BPF: 10, source.Module: 10, source.Daemon: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			k := timedTable{sourcetest.New(), source, map[time.Time]int{}}
-			e := benchEngine("d1", 100, newStillNet(nil))
+			e := benchEngine("d1", 100, newNullTransport(nil))
 			e.SetKernel(k)
 			newAudit(e, func() time.Duration { return 0 }).runPass(t.Context())
 			if len(k.read) != stretches {

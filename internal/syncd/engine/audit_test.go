@@ -17,10 +17,10 @@ import (
 )
 
 // closeTimeout is the kernel's timeout in the state CLOSE.
-const closedLife = 10 * time.Second
+const closeTimeout = 10 * time.Second
 
 // Unreported changes reach the peers' kernels.
-func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
+func TestAuditAnnouncesUnreportedChanges(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// do changes a's kernel without a report, 5 s after c was announced.
 		do    func(a *node, c conntable.Connection)
@@ -29,11 +29,11 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 	}{
 		"a server's reset": {
 			func(a *node, c conntable.Connection) {
-				c.State, c.Timeout, c.Flags = source.TCPClose, closedLife, c.Flags|conntable.FlagInactive
+				c.State, c.Timeout, c.Flags = source.TCPClose, closeTimeout, c.Flags|conntable.FlagInactive
 				a.kernel.Serve(c)
 			}, 6 * time.Second,
 			func(t *testing.T, _ conntable.Connection, e sourcetest.Entry, there bool) {
-				if !there || e.State != source.TCPClose || time.Until(e.ExpiresAt) > closedLife || e.Flags&conntable.FlagInactive == 0 {
+				if !there || e.State != source.TCPClose || time.Until(e.ExpiresAt) > closeTimeout || e.Flags&conntable.FlagInactive == 0 {
 					t.Errorf("the peer's kernel has %+v, %v; want a connection that is closed", e, there)
 				}
 			},
@@ -65,7 +65,7 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 21)
+				a, b := startSyncedPair(t, 21)
 				c := tcp(1, established, 900*time.Second)
 				a.capture(c)
 				time.Sleep(5 * time.Second)
@@ -83,9 +83,9 @@ func TestAuditTellsWhatTheKernelDidNot(t *testing.T) {
 }
 
 // The audit announces an unreported connection, but not a handshake.
-func TestAuditFindsWhatWasNeverTold(t *testing.T) {
+func TestAuditAnnouncesUnreportedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 22)
+		a, b := startSyncedPair(t, 22)
 		c, half := tcp(1, established, 900*time.Second), tcp(2, 3, 60*time.Second)
 		a.kernel.Serve(c)
 		a.kernel.Serve(half)
@@ -100,9 +100,9 @@ func TestAuditFindsWhatWasNeverTold(t *testing.T) {
 }
 
 // A torn entry may be older than the latest report, so it is not announced.
-func TestAuditPassesOverTornEntries(t *testing.T) {
+func TestAuditSkipsPartlyReadEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _ := pair(t, 30)
+		a, _ := startSyncedPair(t, 30)
 		a.kernel.Lock()
 		a.kernel.Torn = true
 		a.kernel.Unlock()
@@ -126,9 +126,9 @@ func TestAuditPassesOverTornEntries(t *testing.T) {
 // A client reuses its port for another real server, and closes before the
 // announcement. That record replaces the old entry, but not at once: it could be a
 // late update of a replaced connection.
-func TestAuditReplacesWhatIsOver(t *testing.T) {
+func TestAuditReplacesEntryOfReusedPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 28)
+		a, b := startSyncedPair(t, 28)
 		c := tcp(1, established, 900*time.Second)
 		c.Dest = realA
 		a.capture(c)
@@ -147,9 +147,9 @@ func TestAuditReplacesWhatIsOver(t *testing.T) {
 }
 
 // Entries that the backup thread lost are injected again, and counted.
-func TestAuditMendsTheKernel(t *testing.T) {
+func TestAuditReinjectsLostEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 23)
+		a, b := startSyncedPair(t, 23)
 		b.kernel.Lock()
 		b.kernel.LoseInjections = 3
 		b.kernel.Unlock()
@@ -190,12 +190,12 @@ func TestAuditMendsTheKernel(t *testing.T) {
 // A report that arrives during a scan is newer than the scanned entry.
 func TestAuditNeverReplacesNewerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 24)
+		a, b := startSyncedPair(t, 24)
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(5 * time.Second)
 		closed, news := c, c
-		closed.State, closed.Timeout = source.TCPClose, closedLife
+		closed.State, closed.Timeout = source.TCPClose, closeTimeout
 		news.State, news.Timeout = finWait, 120*time.Second
 		var read atomic.Int32
 		a.kernel.Lock()
@@ -218,9 +218,9 @@ func TestAuditNeverReplacesNewerState(t *testing.T) {
 }
 
 // An entry that one or two passes missed does not count as gone.
-func TestAuditDoesNotBelieveWhatItMissed(t *testing.T) {
+func TestAuditDoesNotEndBrieflyMissedEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 28)
+		a, b := startSyncedPair(t, 28)
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		for range 5 {
@@ -241,9 +241,9 @@ func TestAuditDoesNotBelieveWhatItMissed(t *testing.T) {
 }
 
 // An entry that survived its deletion is deleted again.
-func TestAuditDeletesAgain(t *testing.T) {
+func TestAuditRepeatsIneffectiveDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 25)
+		a, b := startSyncedPair(t, 25)
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(5 * time.Second)
@@ -262,11 +262,11 @@ func TestAuditDeletesAgain(t *testing.T) {
 }
 
 // An unreported local connection survives a peer's earlier deletion of the same key.
-func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
+func TestAuditDoesNotDeleteEntryInUse(t *testing.T) {
 	for name, saru := range map[string]bool{"saru tells whose it is": true, "nobody tells": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 29)
+				a, b := startSyncedPair(t, 29)
 				c := tcp(1, established, 900*time.Second)
 				a.capture(c)
 				time.Sleep(5 * time.Second)
@@ -276,8 +276,8 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 					t.Fatal("it was not deleted, so this test shows nothing")
 				}
 				if saru {
-					defer a.serves(t, false)()
-					defer b.serves(t, true)()
+					defer a.simulateSaru(t, false)()
+					defer b.simulateSaru(t, true)()
 				}
 				time.Sleep(10 * time.Second)
 				again := c
@@ -296,9 +296,9 @@ func TestAuditDoesNotDeleteWhatIsUsed(t *testing.T) {
 }
 
 // A local handshake is left alone, even if a peer's ended connection had the same client port.
-func TestAuditLeavesANewHandshake(t *testing.T) {
+func TestAuditKeepsHandshakeOnReusedPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 27)
+		a, b := startSyncedPair(t, 27)
 		for i, state := range []uint16{source.TCPTimeWait, source.TCPClose} {
 			c := tcp(2*i, state, 120*time.Second)
 			b.capture(c)
@@ -331,7 +331,7 @@ func (k garbledKernel) Entries(pace func() error, fn func(*source.Entry)) error 
 
 // Despite an unreadable line, syncd starts, warns and audits. It does not conclude that the
 // line's connection has ended.
-func TestUnreadableLine(t *testing.T) {
+func TestUnreadableProcLineDoesNotEndItsConnection(t *testing.T) {
 	garbled, ended := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
 	hex := func(a netip.AddrPort) string { return fmt.Sprintf("%X %04X", a.Addr().AsSlice(), a.Port()) }
 	for line, left := range map[string]int{
@@ -366,7 +366,7 @@ func TestOpenConnectionKeepsItsTemplateAfterAFailover(t *testing.T) {
 				for i := range nodes {
 					k := sourcetest.New()
 					k.Persistent = map[conntable.Key]source.Persistence{{Virtual: vip, Protocol: source.TCP, Template: true}: {Timeout: timeout, MaskBits: 32}}
-					nodes[i] = start(t, network, i+1, k)
+					nodes[i] = startNode(t, network, i+1, k)
 				}
 				time.Sleep(3 * time.Second)
 				c := tcp(2, established, 900*time.Second)
@@ -377,12 +377,12 @@ func TestOpenConnectionKeepsItsTemplateAfterAFailover(t *testing.T) {
 				time.Sleep(time.Second)
 				nodes[0].stop()
 				if withSaru {
-					defer nodes[1].serves(t, true)()
-					defer nodes[2].serves(t, false)()
+					defer nodes[1].simulateSaru(t, true)()
+					defer nodes[2].simulateSaru(t, false)()
 				}
 				time.Sleep(4 * timeout)
 				wantEntry(t, "while the connection is open", sticky, nodes[1:]...)
-				closes(&c)
+				setFinWait(&c)
 				nodes[1].capture(c)
 				time.Sleep(timeout + time.Second)
 				wantNoEntry(t, "a timeout after its close", sticky, nodes[1:]...)
@@ -391,7 +391,7 @@ func TestOpenConnectionKeepsItsTemplateAfterAFailover(t *testing.T) {
 	}
 }
 
-func TestSeenForgetsNothing(t *testing.T) {
+func TestBloomFilterHasNoFalseNegatives(t *testing.T) {
 	const n = 20000
 	s := newBloomFilter(n)
 	for i := range n {

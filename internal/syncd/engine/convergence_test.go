@@ -15,7 +15,7 @@ import (
 func TestClosedDuringACutStaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(17)
-		nodes := synced(t, network, 3, 0)
+		nodes := startSyncedNodes(t, network, 3, 0)
 		cut := func(v bool) {
 			network.SetCut(nodes[0].net, nodes[1].net, v)
 			network.SetCut(nodes[2].net, nodes[1].net, v)
@@ -43,7 +43,7 @@ func TestClosedDuringACutStaysClosed(t *testing.T) {
 
 // A node that was cut off for a day does not restore entries that were deleted meanwhile, and
 // learns the new ones.
-func TestDeadForADay(t *testing.T) {
+func TestMirrorsConvergeAfterDayLongCut(t *testing.T) {
 	day := 24 * time.Hour
 	if testing.Short() {
 		// Simulating a day of heartbeats takes half a minute.
@@ -51,7 +51,7 @@ func TestDeadForADay(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(16)
-		nodes := synced(t, network, 2, 100)
+		nodes := startSyncedNodes(t, network, 2, 100)
 		long := 2 * day
 		kept, gone := tcp(5000, established, long), tcp(5001, established, long)
 		nodes[0].capture(kept)
@@ -97,7 +97,7 @@ func TestDeadForADay(t *testing.T) {
 func TestConvergence(t *testing.T) {
 	worst := time.Duration(0)
 	for seed := uint64(1); seed <= 5; seed++ {
-		worst = max(worst, convergence(t, seed, 0.05, time.Second))
+		worst = max(worst, measureConvergence(t, seed, 0.05, time.Second))
 	}
 	t.Logf("equal after %v at most", worst)
 	if worst > 2*time.Second {
@@ -107,13 +107,13 @@ func TestConvergence(t *testing.T) {
 
 // measureConvergence runs three nodes that each announce 2,000 updates a second. It returns
 // how long after a blackout their mirrors agree on everything up to its end.
-func convergence(t testing.TB, seed uint64, loss float64, blackout time.Duration) (took time.Duration) {
+func measureConvergence(t testing.TB, seed uint64, loss float64, blackout time.Duration) (took time.Duration) {
 	run := func(t *testing.T) {
 		network := peertest.New(seed)
-		nodes := synced(t, network, 3, 0)
+		nodes := startSyncedNodes(t, network, 3, 0)
 		network.SetLoss(loss)
 		i := 0
-		tell := func(d time.Duration) {
+		announceFor := func(d time.Duration) {
 			for range d / (5 * time.Millisecond) {
 				for j, n := range nodes {
 					for range 10 {
@@ -130,16 +130,16 @@ func convergence(t testing.TB, seed uint64, loss float64, blackout time.Duration
 				time.Sleep(5 * time.Millisecond)
 			}
 		}
-		tell(time.Second)
+		announceFor(time.Second)
 		network.SetLoss(1)
-		tell(blackout)
+		announceFor(blackout)
 		network.SetLoss(loss)
 		end, horizon := time.Now(), nodes[0].clock.Now()
-		if same(nodes, horizon) {
+		if areEqualAt(nodes, horizon) {
 			t.Fatal("the blackout lost nothing")
 		}
-		for !same(nodes, horizon) {
-			tell(50 * time.Millisecond)
+		for !areEqualAt(nodes, horizon) {
+			announceFor(50 * time.Millisecond)
 			if took = time.Since(end); took > time.Minute {
 				t.Fatal("not equal in a minute")
 			}
@@ -153,7 +153,7 @@ func convergence(t testing.TB, seed uint64, loss float64, blackout time.Duration
 
 // areEqualAt reports whether all mirrors agree on the versions up to horizon. It digests
 // copies, because a mirror cannot make digests for a past horizon.
-func same(nodes []*node, horizon uint64) bool {
+func areEqualAt(nodes []*node, horizon uint64) bool {
 	var sums [3]conntable.Digests
 	for i, n := range nodes {
 		copied := conntable.New(1 << 20)

@@ -12,7 +12,7 @@ import (
 
 // addFromDeadDirector puts n connections into the mirrors of nodes, as if a director had
 // announced them and then died.
-func toldBy(nodes []*node, first, n int) {
+func addFromDeadDirector(nodes []*node, first, n int) {
 	dead := conntable.NodeIDOf("dead")
 	for i := range n {
 		r := conntable.Record{
@@ -27,14 +27,14 @@ func toldBy(nodes []*node, first, n int) {
 
 // A node fetches missing entries once, however many peers have them. The peers fetch
 // nothing.
-func TestOnePeerIsEnoughForARepair(t *testing.T) {
+func TestMissingEntriesAreFetchedFromOnePeerOnly(t *testing.T) {
 	for _, n := range []int{2, 4, 8, 16} {
 		t.Run(fmt.Sprintf("%d directors", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := peertest.New(26)
 				const conns, lacking = 1000, 500
-				nodes := synced(t, network, n, conns)
-				toldBy(nodes[1:], conns, lacking)
+				nodes := startSyncedNodes(t, network, n, conns)
+				addFromDeadDirector(nodes[1:], conns, lacking)
 				time.Sleep(40 * time.Second)
 				var mended, inVain uint64
 				for i, nd := range nodes {
@@ -58,12 +58,12 @@ func TestOnePeerIsEnoughForARepair(t *testing.T) {
 }
 
 // Entries that only one node has reach the majority.
-func TestWhatOnlyOneHasReachesAll(t *testing.T) {
+func TestEntriesOfOneNodeReachAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(27)
 		const conns, alone = 1000, 5
-		nodes := synced(t, network, 4, conns)
-		toldBy(nodes[:1], conns, alone)
+		nodes := startSyncedNodes(t, network, 4, conns)
+		addFromDeadDirector(nodes[:1], conns, alone)
 		time.Sleep(30 * time.Second)
 		for _, nd := range nodes {
 			if nd.table.Len() != conns+alone {

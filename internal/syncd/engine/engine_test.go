@@ -16,7 +16,7 @@ import (
 func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, b, c := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New()), start(t, network, 3, sourcetest.New())
+		a, b, c := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New()), startNode(t, network, 3, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		for _, n := range []*node{a, b, c} {
 			if !n.Synced() {
@@ -43,10 +43,10 @@ func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 	})
 }
 
-func TestLossIsRepaired(t *testing.T) {
+func TestLostDatagramsAreRetransmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(2)
-		nodes := []*node{start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New()), start(t, network, 3, sourcetest.New())}
+		nodes := []*node{startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New()), startNode(t, network, 3, sourcetest.New())}
 		time.Sleep(3 * time.Second)
 		network.SetLoss(0.3)
 		const each = 2000
@@ -90,7 +90,7 @@ func TestLossIsRepaired(t *testing.T) {
 func TestNewestStateWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(3)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		conn := tcp(1, established, 900*time.Second)
 		a.capture(conn)
@@ -122,10 +122,10 @@ func TestNewestStateWins(t *testing.T) {
 }
 
 // A queued record is not injected if a local update has superseded it.
-func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
+func TestLocalUpdateCancelsQueuedInjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(13)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		b.kernel.Lock()
 		b.kernel.Err = errors.New("stuck")
@@ -151,7 +151,7 @@ func TestLocalNewsOutrunWhatWaitsForTheKernel(t *testing.T) {
 func TestJoinerPullsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		const many = 5000
 		for i := range many {
@@ -162,7 +162,7 @@ func TestJoinerPullsEverything(t *testing.T) {
 		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)
 		a.capture(template)
 		time.Sleep(100 * time.Second)
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(time.Millisecond)
 		if b.Synced() {
 			t.Fatal("b is synced before it heard anybody")
@@ -187,15 +187,15 @@ func TestJoinerPullsEverything(t *testing.T) {
 	})
 }
 
-func TestSyncedOnlyWhenTheKernelTookIt(t *testing.T) {
+func TestNotSyncedUntilKernelAcceptsInjections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		a.capture(tcp(1, established, 900*time.Second))
 		time.Sleep(3 * time.Second)
 		k := sourcetest.New()
 		k.Err = errors.New("stuck")
-		b := start(t, network, 2, k)
+		b := startNode(t, network, 2, k)
 		time.Sleep(2200 * time.Millisecond)
 		if b.table.Len() != 1 || b.Synced() {
 			t.Fatalf("mirror %d, synced %v; want 1, and not synced while the kernel takes nothing", b.table.Len(), b.Synced())
@@ -211,10 +211,10 @@ func TestSyncedOnlyWhenTheKernelTookIt(t *testing.T) {
 }
 
 // A joiner is not synced until lost injections are repeated.
-func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
+func TestNotSyncedUntilLostInjectionsAreRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		const n = 20
 		for i := range n {
 			a.capture(tcp(i, established, 900*time.Second))
@@ -222,7 +222,7 @@ func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		k := sourcetest.New()
 		k.LoseInjections, k.UnnoticedLosses, k.SettleDelay = n, 1, 300*time.Millisecond
-		b := start(t, network, 2, k)
+		b := startNode(t, network, 2, k)
 		for !b.Synced() {
 			time.Sleep(time.Millisecond)
 		}
@@ -233,11 +233,11 @@ func TestSyncedOnlyWhenTheKernelLostNothing(t *testing.T) {
 }
 
 // Catching up also waits for losses that the injection itself notices.
-func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
+func TestAwaitInjectedWaitsForRepeatedInjections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(5)
 		k := &orderKernel{Kernel: sourcetest.New(), gate: newTurnstile()}
-		a, b := start(t, network, 1, sourcetest.New()), startOn(t, network.Node(2), 2, k, testKeys)
+		a, b := startNode(t, network, 1, sourcetest.New()), startOn(t, network.Node(2), 2, k, testKeys)
 		time.Sleep(3 * time.Second)
 		const n = 20
 		k.gate.shut()
@@ -276,17 +276,17 @@ func TestCaughtUpWhenTheKernelLostNothing(t *testing.T) {
 	})
 }
 
-func TestPowerCutComesBackEmptyAndIsTold(t *testing.T) {
+func TestRebootedDirectorGetsAllConnectionsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(7)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		a.capture(tcp(1, established, 900*time.Second))
 		b.capture(tcp(2, established, 900*time.Second))
 		time.Sleep(time.Second)
 		a.stop()
 		time.Sleep(time.Second)
-		a = start(t, network, 1, sourcetest.New())
+		a = startNode(t, network, 1, sourcetest.New())
 		time.Sleep(4 * time.Second)
 		// The kernel also gets the connection that a's earlier run announced.
 		if !a.Synced() || a.kernel.Len() != 2 {
@@ -298,10 +298,10 @@ func TestPowerCutComesBackEmptyAndIsTold(t *testing.T) {
 	})
 }
 
-func TestLongCutIsHealedByAPull(t *testing.T) {
+func TestLongNetworkCutIsRepairedByAPull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(8)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		network.SetCut(a.net, b.net, true)
 		// Each connection gets its own datagram, and that is more than the retransmission ring
@@ -328,7 +328,7 @@ func TestLongCutIsHealedByAPull(t *testing.T) {
 func TestUpdatesAreCoalesced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(10)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		conn := tcp(1, established, 900*time.Second)
 		a.capture(conn)
@@ -349,9 +349,9 @@ func TestUpdatesAreCoalesced(t *testing.T) {
 	})
 }
 
-func TestAloneIsSyncedAfterTheStartPeriod(t *testing.T) {
+func TestNodeWithoutPeersIsSyncedAfterStartPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, peertest.New(11), 1, sourcetest.New())
+		a := startNode(t, peertest.New(11), 1, sourcetest.New())
 		time.Sleep(1900 * time.Millisecond)
 		if a.Synced() {
 			t.Fatal("synced before the start period ended")
@@ -363,10 +363,10 @@ func TestAloneIsSyncedAfterTheStartPeriod(t *testing.T) {
 	})
 }
 
-func TestResync(t *testing.T) {
+func TestResyncPullsAllRecordsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(12)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		a.capture(tcp(1, established, 900*time.Second))
 		time.Sleep(time.Second)
@@ -382,9 +382,9 @@ func TestResync(t *testing.T) {
 }
 
 // Resync waits for a peer that falls silent only until it notices the silence.
-func TestResyncWhileAPeerFallsSilent(t *testing.T) {
+func TestResyncGivesUpOnSilentPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 12)
+		a, b, network := startTwoNodes(t, 12)
 		network.SetCut(a.net, b.net, true)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -398,10 +398,10 @@ func TestResyncWhileAPeerFallsSilent(t *testing.T) {
 
 // Digests find unannounced and lost entries. Both nodes repair them, and send only the
 // difference.
-func TestTablesThatDifferAreMended(t *testing.T) {
+func TestDigestsRepairDifferingMirrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		const same, missing = 2000, 5
 		for i := range same {

@@ -16,9 +16,9 @@ import (
 )
 
 // The entries of a service that is no longer mirrored are left alone in all kernels.
-func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
+func TestNarrowingTheFilterDeletesNoEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 3)
+		a, b := startSyncedPair(t, 3)
 		mine, theirs := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
 		a.capture(mine)
 		b.capture(theirs)
@@ -48,9 +48,9 @@ func TestFilterThatIsNarrowedDeletesNothing(t *testing.T) {
 }
 
 // The connections of a newly mirrored service are pulled from the peers.
-func TestFilterThatIsWidenedFetches(t *testing.T) {
+func TestWideningTheFilterPullsNewServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 4)
+		a, b := startSyncedPair(t, 4)
 		none, err := settings.ParseFilter(nil, []string{vip.String()})
 		must(t, err)
 		all, err := settings.ParseFilter(nil, nil)
@@ -72,12 +72,12 @@ func TestFilterThatIsWidenedFetches(t *testing.T) {
 }
 
 // Connections of other services are neither announced nor accepted.
-func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
+func TestOnlySelectedServicesAreMirrored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
 		f, err := settings.ParseFilter([]string{vip.String()}, nil)
 		must(t, err)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		a.SetFilter(f)
 		time.Sleep(3 * time.Second)
 		in, out := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
@@ -104,9 +104,9 @@ func TestOnlyFilteredServicesAreMirrored(t *testing.T) {
 }
 
 // Neither capture nor audit mirrors saru's probes or invalidated templates.
-func TestEntriesWithoutAClient(t *testing.T) {
+func TestProbesAndInvalidatedTemplatesAreNotMirrored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 1)
+		a, b := startSyncedPair(t, 1)
 		probe, template := tcp(1, source.TCPClose, time.Hour), tcp(2, 0, time.Hour)
 		probe.Client = netip.MustParseAddrPort("192.0.2.2:40000")
 		template.Template, template.Flags = true, template.Flags|conntable.FlagTemplate

@@ -17,9 +17,9 @@ import (
 
 // Half-open connections are announced once when buckets move, unless the mirror has
 // newer state.
-func TestHandshakesAreTold(t *testing.T) {
+func TestHalfOpenConnectionsAreAnnouncedOnRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 51)
+		a, b := startSyncedPair(t, 51)
 		half := tcp(0, source.TCPSynRecv, time.Minute)
 		half.Flags |= conntable.FlagInactive
 		known := tcp(1, established, 15*time.Minute)
@@ -72,9 +72,9 @@ func TestHandshakesAreTold(t *testing.T) {
 
 // All shares of a draining director ask at once, and again while buckets move. They share one
 // reading of the kernel's table, but that reading must begin after their request.
-func TestManySharesAskForHandshakes(t *testing.T) {
+func TestConcurrentHandshakeRequestsShareOneScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _ := pair(t, 53)
+		a, _ := startSyncedPair(t, 53)
 		const shares = 16
 		reads := 0
 		a.kernel.Lock()
@@ -108,7 +108,7 @@ func TestManySharesAskForHandshakes(t *testing.T) {
 
 // The scan for handshakes stops early in a long table, and announces only part of a
 // SYN flood.
-func TestHandshakesOfALongTable(t *testing.T) {
+func TestHandshakeScanIsBounded(t *testing.T) {
 	for name, tc := range map[string]struct {
 		state   uint16
 		many    int
@@ -120,7 +120,7 @@ func TestHandshakesOfALongTable(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := start(t, peertest.New(52), 1, sourcetest.New())
+				a := startNode(t, peertest.New(52), 1, sourcetest.New())
 				// Let the startup scan finish first.
 				synctest.Wait()
 				for i := range tc.many {
@@ -160,7 +160,7 @@ func TestBarrierWaitsForHeartbeats(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, _ := pair(t, 53)
+				a, _ := startSyncedPair(t, 53)
 				began := time.Now()
 				a.kernel.OnStats = func() source.Stats { return tc.stats(time.Since(began)) }
 				if err := a.awaitPendingReports(t.Context()); err != nil {
@@ -181,15 +181,15 @@ func TestBarrierWaitsForHeartbeats(t *testing.T) {
 
 // Waiting for the kernel ends when it has processed the injections, not when they were
 // sent.
-func TestInTheKernelMeansDone(t *testing.T) {
+func TestSyncAndBarrierWaitUntilKernelHasProcessedInjections(t *testing.T) {
 	const lag = 700 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(54)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		k := sourcetest.New()
 		k.SettleDelay, k.SettleFailures = 10*time.Second, 1
-		b := start(t, network, 2, k)
+		b := startNode(t, network, 2, k)
 		// The first call of Settle fails.
 		time.Sleep(20 * time.Second)
 		if b.Synced() {
@@ -220,9 +220,9 @@ func TestInTheKernelMeansDone(t *testing.T) {
 }
 
 // The giver lingers until the taker has its handshakes, even if no earlier scan found them.
-func TestBarrierBackDeliversHandshakes(t *testing.T) {
+func TestCatchUpBackDeliversHalfOpenConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 55)
+		a, b := startSyncedPair(t, 55)
 		half := tcp(0, source.TCPSynRecv, time.Minute)
 		a.kernel.Serve(half)
 		if err := a.CatchUpBack(t.Context(), b.node); err != nil || !b.Has(half.Key) {
@@ -233,11 +233,11 @@ func TestBarrierBackDeliversHandshakes(t *testing.T) {
 
 // A client repeats its SYN at the taker, which chooses another real server. A late scan at
 // the giver must not replace that connection. It must replace one from before the handshake.
-func TestLateScanSparesTheTakersConnection(t *testing.T) {
+func TestLateHandshakeScanKeepsNewOwnersConnection(t *testing.T) {
 	for name, stale := range map[string]bool{"handshake first": true, "connection first": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 56)
+				a, b := startSyncedPair(t, 56)
 				half, whole := tcp(0, source.TCPSynRecv, time.Minute), tcp(0, established, time.Hour)
 				half.Dest, whole.Dest = realA, realB
 				want := half.Dest
@@ -264,16 +264,16 @@ func TestLateScanSparesTheTakersConnection(t *testing.T) {
 type pinningKernel struct {
 	*sourcetest.Kernel
 	// pinnedAt is the time of the last call of PinServers, in Unix nanoseconds.
-	pinned atomic.Int64
+	pinnedAt atomic.Int64
 }
 
 func (k *pinningKernel) PinServers(context.Context) error {
-	k.pinned.Store(time.Now().UnixNano())
+	k.pinnedAt.Store(time.Now().UnixNano())
 	return nil
 }
 
 // A pin lasts a second, and saru asks again only when the scan has ended.
-func TestPinOutlastsASlowScan(t *testing.T) {
+func TestServerPinIsRenewedDuringSlowScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &pinningKernel{Kernel: sourcetest.New()}
 		a := startOn(t, peertest.New(57).Node(1), 1, k, testKeys)
@@ -282,7 +282,7 @@ func TestPinOutlastsASlowScan(t *testing.T) {
 		k.OnSlice = func() { time.Sleep(3 * time.Second) }
 		k.Unlock()
 		_, err := a.AnnounceHandshakes(t.Context())
-		if age := time.Since(time.Unix(0, k.pinned.Load())); err != nil || age >= time.Second/2 {
+		if age := time.Since(time.Unix(0, k.pinnedAt.Load())); err != nil || age >= time.Second/2 {
 			t.Errorf("the last pin is %v old: %v", age, err)
 		}
 	})

@@ -15,9 +15,9 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-func TestControl(t *testing.T) {
+func TestControlSocketServesStatusConnsAndResync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, peertest.New(1), 1, sourcetest.New())
+		n := startNode(t, peertest.New(1), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		for i := range 10 {
 			n.capture(tcp(i, established, 900*time.Second))

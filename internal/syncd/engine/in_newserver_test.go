@@ -14,11 +14,11 @@ import (
 
 // startUDPPair starts two synced directors with a UDP service on both real servers. It also
 // returns a flow to the first server.
-func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connection) {
+func startUDPPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connection) {
 	t.Helper()
-	a, b = pair(t, seed)
+	a, b = startSyncedPair(t, seed)
 	for _, n := range []*node{a, b} {
-		n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
+		n.kernel.AddTargets(udpTarget(realA), udpTarget(realB))
 	}
 	time.Sleep(servicesPollInterval + time.Second)
 	flow = tcp(1, 0, 300*time.Second)
@@ -26,15 +26,15 @@ func datagramPair(t *testing.T, seed uint64) (a, b *node, flow conntable.Connect
 	return a, b, flow
 }
 
-func datagramTarget(dest netip.AddrPort) source.Target {
+func udpTarget(dest netip.AddrPort) source.Target {
 	return source.Target{Virtual: vip, Protocol: source.UDP, Dest: dest}
 }
 
 // The audit moves a UDP flow on the peers, although kernels ignore the real server of
 // an inactive record.
-func TestAuditTellsOfADatagramFlowsNewServer(t *testing.T) {
+func TestAuditAnnouncesNewServerOfUDPFlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c := datagramPair(t, 26)
+		a, b, c := startUDPPair(t, 26)
 		a.capture(c)
 		time.Sleep(5 * time.Second)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realA {
@@ -51,7 +51,7 @@ func TestAuditTellsOfADatagramFlowsNewServer(t *testing.T) {
 }
 
 // Taking a redundant record off the kernel's queue does not drop a newer one.
-func TestNewerNewsStaysQueued(t *testing.T) {
+func TestDequeuingRedundantRecordKeepsNewerOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 		c := tcp(1, established, 900*time.Second)
@@ -70,9 +70,9 @@ func TestNewerNewsStaysQueued(t *testing.T) {
 
 // When a UDP flow changes its real server, peers first inject an active copy, which
 // replaces the entry.
-func TestDatagramFlowMoves(t *testing.T) {
+func TestUDPFlowChangesServerOnPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c := datagramPair(t, 27)
+		a, b, c := startUDPPair(t, 27)
 		for i, dest := range []netip.AddrPort{realA, realB, realA} {
 			c.Dest = dest
 			a.capture(c)
@@ -88,11 +88,11 @@ func TestDatagramFlowMoves(t *testing.T) {
 }
 
 // A UDP flow moves even if the kernel refuses or loses the first injection.
-func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
-	for what, x := range troubles {
+func TestUDPFlowChangesServerAfterFailedInjection(t *testing.T) {
+	for what, x := range injectionFailures {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, c := datagramPair(t, 30)
+				a, b, c := startUDPPair(t, 30)
 				c.Dest = realA
 				a.capture(c)
 				time.Sleep(time.Second)
@@ -111,10 +111,10 @@ func TestDatagramFlowMovesWhenTheKernelTakesIt(t *testing.T) {
 }
 
 // A UDP flow moves even if the peer gets the new real server later.
-func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
+func TestUDPFlowChangesServerOnceServerIsAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c := datagramPair(t, 29)
-		b.kernel.RemoveTargets(datagramTarget(realB))
+		a, b, c := startUDPPair(t, 29)
+		b.kernel.RemoveTargets(udpTarget(realB))
 		time.Sleep(servicesPollInterval + time.Second)
 		for _, c.Dest = range []netip.AddrPort{realA, realB} {
 			a.capture(c)
@@ -123,7 +123,7 @@ func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realA {
 			t.Errorf("the peer's kernel has %+v, %v; want what it had", e, ok)
 		}
-		b.kernel.AddTargets(datagramTarget(realB))
+		b.kernel.AddTargets(udpTarget(realB))
 		// This is too short for two passes of the audit.
 		time.Sleep(servicesPollInterval + 500*time.Millisecond)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
@@ -133,11 +133,11 @@ func TestDatagramFlowMovesOnceItsServerIsKnown(t *testing.T) {
 }
 
 // However many flows move at once, as after a cut, all of them do.
-func TestManyDatagramFlowsMove(t *testing.T) {
+func TestManyUDPFlowsChangeServerAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 56)
+		a, b, network := startTwoNodes(t, 56)
 		for _, n := range []*node{a, b} {
-			n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
+			n.kernel.AddTargets(udpTarget(realA), udpTarget(realB))
 		}
 		time.Sleep(servicesPollInterval + time.Second)
 		const flows = 20_000

@@ -11,9 +11,9 @@ import (
 )
 
 // Recent injections are repeated as soon as the kernel reports a loss.
-func TestLostByTheKernel(t *testing.T) {
+func TestInjectionsAreRepeatedAfterKernelReportsLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 31)
+		a, b := startSyncedPair(t, 31)
 		const n = 20
 		b.kernel.Lock()
 		b.kernel.LoseInjections = n
@@ -42,7 +42,7 @@ func TestLostByTheKernel(t *testing.T) {
 }
 
 // A delayed refresh does not overwrite a newer update.
-func TestToldInTimeIsNotStale(t *testing.T) {
+func TestDelayedRefreshDoesNotOverwriteNewerUpdate(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
@@ -67,20 +67,20 @@ func TestToldInTimeIsNotStale(t *testing.T) {
 }
 
 // Lost and refused deletions are repeated.
-func TestDeletionsAreToldAgain(t *testing.T) {
+func TestRefusedDeletionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 32)
+		a, b := startSyncedPair(t, 32)
 		c := tcp(1, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(time.Second)
-		b.kernel.WithLock(troubles["not taken"].begin)
+		b.kernel.WithLock(injectionFailures["not taken"].begin)
 		a.kernel.RemoveSilently(c.Key)
 		a.enqueue(a.table.Delete(c.Key, a.clock.Next(), a.outQueues()))
 		time.Sleep(500 * time.Millisecond)
 		if _, there := b.kernel.Entry(c.Key); !there {
 			t.Fatal("deleted by a kernel that takes nothing")
 		}
-		b.kernel.WithLock(troubles["not taken"].end)
+		b.kernel.WithLock(injectionFailures["not taken"].end)
 		time.Sleep(lossCheckInterval + 100*time.Millisecond)
 		if e, there := b.kernel.Entry(c.Key); there && time.Until(e.ExpiresAt) > time.Second {
 			t.Error("not deleted when the kernel took it")

@@ -11,17 +11,17 @@ import (
 
 // An earlier run's connections stay open, even if the wall clock fell behind their
 // versions and this run was synced before it saw them.
-func TestEarlierLifeAheadIsNotClosed(t *testing.T) {
+func TestConnectionsOfEarlierRunWithLaterClockStayOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(18)
-		nodes := synced(t, network, 2, 0)
+		nodes := startSyncedNodes(t, network, 2, 0)
 		nodes[0].clock.Observe(nodes[0].clock.Now() + uint64(time.Minute/time.Microsecond))
 		c := tcp(1, established, 900*time.Second)
 		nodes[0].capture(c)
 		time.Sleep(time.Second)
 		nodes[0].stop()
 		network.SetCut(nodes[0].net, nodes[1].net, true)
-		again := start(t, network, 1, sourcetest.New())
+		again := startNode(t, network, 1, sourcetest.New())
 		network.SetCut(again.net, nodes[1].net, true)
 		time.Sleep(10 * time.Second)
 		if !again.Synced() {
@@ -36,10 +36,10 @@ func TestEarlierLifeAheadIsNotClosed(t *testing.T) {
 }
 
 // A director does not close the connections of another one with the same name.
-func TestNamesakesCloseNothing(t *testing.T) {
+func TestNodesWithSameNameEndNoConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(19)
-		third := start(t, network, 3, sourcetest.New())
+		third := startNode(t, network, 3, sourcetest.New())
 		var namesakes [2]*node
 		for i := range namesakes {
 			k := sourcetest.New()

@@ -14,16 +14,16 @@ import (
 
 // Two directors that chose different real servers for one client converge on one choice, in
 // both kernels.
-func TestTemplatesThatDisagreeAreBroughtToOne(t *testing.T) {
+func TestConflictingTemplatesConverge(t *testing.T) {
 	for keep, within := range []time.Duration{20 * time.Second, 45 * time.Second, 80 * time.Second} {
-		t.Run(fmt.Sprintf("%d deletions lost", keep), func(t *testing.T) { testTemplatesThatDisagree(t, keep, within) })
+		t.Run(fmt.Sprintf("%d deletions lost", keep), func(t *testing.T) { testConflictingTemplates(t, keep, within) })
 	}
 }
 
-func testTemplatesThatDisagree(t *testing.T, keep int, within time.Duration) {
+func testConflictingTemplates(t *testing.T, lostDeletions int, within time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 27)
-		a.kernel.LoseDeletions = keep
+		a, b := startSyncedPair(t, 27)
+		a.kernel.LoseDeletions = lostDeletions
 		mine, other := template("10.1.0.9", realA), template("10.1.0.9", realB)
 		a.capture(mine)
 		time.Sleep(time.Second)
@@ -42,9 +42,9 @@ func testTemplatesThatDisagree(t *testing.T, keep int, within time.Duration) {
 
 // However many clients went to another director during a cut, the kernel that they
 // left has their new real servers soon.
-func TestManyTemplatesAreBroughtToOne(t *testing.T) {
+func TestManyConflictingTemplatesConverge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 28)
+		a, b, network := startTwoNodes(t, 28)
 		const clients = 10_000
 		client := func(i int) string { return netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String() }
 		network.SetCut(a.net, b.net, true)
@@ -69,9 +69,9 @@ func TestManyTemplatesAreBroughtToOne(t *testing.T) {
 }
 
 // The audit's update of a template does not count as a later choice of real server.
-func TestTemplatesStateIsNoLaterChoice(t *testing.T) {
+func TestTemplateStateChangeKeepsItsOldVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 27)
+		a, b := startSyncedPair(t, 27)
 		mine := template("10.1.0.9", realA)
 		mine.State = 0
 		a.capture(mine)
@@ -102,9 +102,9 @@ func TestTemplatesStateIsNoLaterChoice(t *testing.T) {
 }
 
 // A pending replacement spares a template that a packet has just renewed.
-func TestTemplateThatIsUsedIsNotDeleted(t *testing.T) {
+func TestTemplateInUseIsNotDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 27)
+		a, b := startSyncedPair(t, 27)
 		mine, other := template("10.1.0.9", realA), template("10.1.0.9", realB)
 		a.capture(mine)
 		time.Sleep(time.Second)
@@ -121,9 +121,9 @@ func TestTemplateThatIsUsedIsNotDeleted(t *testing.T) {
 }
 
 // A template that is served here is not deleted because of a peer's record.
-func TestTemplateThatIsServedIsNotReplaced(t *testing.T) {
+func TestOwnersTemplateIsNotReplacedByPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 27)
+		a, b, network := startTwoNodes(t, 27)
 		mine, other := template("10.1.0.9", realA), template("10.1.0.9", realB)
 		network.SetCut(a.net, b.net, true)
 		a.capture(mine)
@@ -131,8 +131,8 @@ func TestTemplateThatIsServedIsNotReplaced(t *testing.T) {
 		b.capture(other)
 		byClient := sharePlan
 		byClient.Default.Sense = partition.SrcAddr
-		defer a.servesOf(t, byClient, true)()
-		defer b.servesOf(t, byClient, false)()
+		defer a.simulateSaruWithPlan(t, byClient, true)()
+		defer b.simulateSaruWithPlan(t, byClient, false)()
 		time.Sleep(2 * ownership.SettleTime)
 		network.SetCut(a.net, b.net, false)
 		time.Sleep(30 * time.Second)

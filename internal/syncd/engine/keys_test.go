@@ -11,7 +11,7 @@ import (
 	"saru/test/fixture/syncdtest"
 )
 
-func ring(t *testing.T, text string) *seal.Keyring {
+func parseKeyring(t *testing.T, text string) *seal.Keyring {
 	t.Helper()
 	kr, err := seal.ParseKeyring([]byte(text))
 	if err != nil {
@@ -32,7 +32,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 		}},
 		{"restarted", func(t *testing.T, network *peertest.Network, n *node, i int, keys *seal.Keyring) *node {
 			n.stop()
-			return startWith(t, network, i+1, sourcetest.New(), keys)
+			return startNodeWithKeys(t, network, i+1, sourcetest.New(), keys)
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -40,13 +40,13 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 				network := peertest.New(21)
 				var nodes []*node
 				for i := range 3 {
-					nodes = append(nodes, startWith(t, network, i+1, sourcetest.New(), ring(t, syncdtest.Rotation[0])))
+					nodes = append(nodes, startNodeWithKeys(t, network, i+1, sourcetest.New(), parseKeyring(t, syncdtest.Rotation[0])))
 				}
 				time.Sleep(3 * time.Second)
 				conns := 0
 				// Each node announces one connection, which the other nodes' kernels must get
 				// at once.
-				tell := func(when string) {
+				announceOnAll := func(when string) {
 					t.Helper()
 					for i, n := range nodes {
 						conn := tcp(conns, established, 900*time.Second)
@@ -62,14 +62,14 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 				}
 				for _, text := range syncdtest.Rotation[1:] {
 					for i := range nodes {
-						nodes[i] = c.step(t, network, nodes[i], i, ring(t, text))
+						nodes[i] = c.step(t, network, nodes[i], i, parseKeyring(t, text))
 						time.Sleep(100 * time.Millisecond)
-						tell("after " + nodes[i].node)
+						announceOnAll("after " + nodes[i].node)
 						time.Sleep(8 * time.Second)
 						if !nodes[i].Synced() {
 							t.Fatalf("%s is not synced again", nodes[i].node)
 						}
-						tell("later, after " + nodes[i].node)
+						announceOnAll("later, after " + nodes[i].node)
 					}
 				}
 				for _, n := range nodes {
@@ -84,14 +84,14 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 }
 
 // The hash seed stays the same throughout the rotation.
-func TestSeedStaysWhileKeysRotate(t *testing.T) {
-	want := string(ring(t, syncdtest.Rotation[0]).DeriveSeed("hash seed", 4))
+func TestHashSeedSurvivesKeyRotation(t *testing.T) {
+	want := string(parseKeyring(t, syncdtest.Rotation[0]).DeriveSeed("hash seed", 4))
 	for _, text := range syncdtest.Rotation {
-		if got := string(ring(t, text).DeriveSeed("hash seed", 4)); got != want {
+		if got := string(parseKeyring(t, text).DeriveSeed("hash seed", 4)); got != want {
 			t.Errorf("another seed with\n%s", text)
 		}
 	}
-	if got := string(ring(t, syncdtest.NewKey).DeriveSeed("hash seed", 4)); got == want {
+	if got := string(parseKeyring(t, syncdtest.NewKey).DeriveSeed("hash seed", 4)); got == want {
 		t.Error("the same seed from another key")
 	}
 }

@@ -24,45 +24,45 @@ import (
 
 // A fakeLegacyLink stands in for the legacy directors, and keeps every record that is sent to
 // them.
-type fakeLegacy struct {
-	mu   sync.Mutex
-	told map[conntable.Key][]conntable.Connection
-	up   chan struct{}
+type fakeLegacyLink struct {
+	mu    sync.Mutex
+	sent  map[conntable.Key][]conntable.Connection
+	ready chan struct{}
 }
 
-func (l *fakeLegacy) Run(ctx context.Context) error { close(l.up); <-ctx.Done(); return nil }
+func (l *fakeLegacyLink) Run(ctx context.Context) error { close(l.ready); <-ctx.Done(); return nil }
 
-func (l *fakeLegacy) Ready() <-chan struct{} { return l.up }
+func (l *fakeLegacyLink) Ready() <-chan struct{} { return l.ready }
 
-func (l *fakeLegacy) String() string { return "fake legacy" }
+func (l *fakeLegacyLink) String() string { return "fake legacy" }
 
-func (l *fakeLegacy) Stats() legacy.Stats { return legacy.Stats{} }
+func (l *fakeLegacyLink) Stats() legacy.Stats { return legacy.Stats{} }
 
-func (l *fakeLegacy) Send(conns []conntable.Connection) (int, error) {
+func (l *fakeLegacyLink) Send(conns []conntable.Connection) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range conns {
-		l.told[c.Key] = append(l.told[c.Key], c)
+		l.sent[c.Key] = append(l.sent[c.Key], c)
 	}
 	return len(conns), nil
 }
 
 // sentFor returns the records that were sent for a connection.
-func (l *fakeLegacy) of(c conntable.Connection) []conntable.Connection {
+func (l *fakeLegacyLink) sentFor(c conntable.Connection) []conntable.Connection {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.told[c.Key]
+	return l.sent[c.Key]
 }
 
 // startBridged starts an engine that speaks with legacy directors, for a
 // service with the real servers realA and realB.
-func startBridged(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) (*node, *Bridge, *fakeLegacy) {
+func startBridged(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) (*node, *Bridge, *fakeLegacyLink) {
 	t.Helper()
-	return startBridgedOf(t, network, i, k, 0)
+	return startBridgedWithLimit(t, network, i, k, 0)
 }
 
 // startBridgedWithLimit is startBridged with a mirror of at most limit entries.
-func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, limit int) (*node, *Bridge, *fakeLegacy) {
+func startBridgedWithLimit(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, limit int) (*node, *Bridge, *fakeLegacyLink) {
 	t.Helper()
 	for _, r := range []netip.AddrPort{realA, realB} {
 		k.Targets[source.Target{Virtual: vip, Protocol: 6, Dest: r}] = struct{}{}
@@ -71,7 +71,7 @@ func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *sourcetes
 	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: testKeys, Transport: n.net, Log: slog.New(slog.DiscardHandler), Limit: limit})
 	n.SetKernel(k)
 	b := NewBridge(n.Engine, settings.Legacy{Interface: "eth0", SyncID: 7, Resend: time.Minute})
-	link := &fakeLegacy{told: map[conntable.Key][]conntable.Connection{}, up: make(chan struct{})}
+	link := &fakeLegacyLink{sent: map[conntable.Key][]conntable.Connection{}, ready: make(chan struct{})}
 	b.SetLink(link)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 2)
@@ -90,7 +90,7 @@ func startBridgedOf(t *testing.T, network *peertest.Network, i int, k *sourcetes
 }
 
 // The bridge is ready when its link is, but does not wait for a long startup scan.
-func TestLegacyIsReady(t *testing.T) {
+func TestBridgeIsReadyWithoutWaitingForLongScan(t *testing.T) {
 	for name, slices := range map[string]int{"a short table": 1, "a long table": 20} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -101,11 +101,11 @@ func TestLegacyIsReady(t *testing.T) {
 				}
 				_, bridge, link := startBridged(t, peertest.New(1), 1, k)
 				time.Sleep(maxStartupWait + time.Second/2)
-				if long := slices > 1; !closed(bridge.Ready()) || closed(link.up) == long {
-					t.Errorf("ready %v, heard %v; want true, %v", closed(bridge.Ready()), closed(link.up), !long)
+				if long := slices > 1; !isClosed(bridge.Ready()) || isClosed(link.ready) == long {
+					t.Errorf("ready %v, heard %v; want true, %v", isClosed(bridge.Ready()), isClosed(link.ready), !long)
 				}
 				time.Sleep(time.Duration(slices) * k.SliceDelay)
-				if !closed(link.up) {
+				if !isClosed(link.ready) {
 					t.Error("never heard")
 				}
 			})
@@ -113,7 +113,7 @@ func TestLegacyIsReady(t *testing.T) {
 	}
 }
 
-func closed(ch <-chan struct{}) bool {
+func isClosed(ch <-chan struct{}) bool {
 	select {
 	case <-ch:
 		return true
@@ -123,9 +123,9 @@ func closed(ch <-chan struct{}) bool {
 }
 
 // Legacy records leave a tenth of the mirror free, tombstones included.
-func TestLegacyLeavesRoom(t *testing.T) {
+func TestLegacyRecordsCannotFillTheMirror(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, bridge, _ := startBridgedOf(t, peertest.New(1), 1, sourcetest.New(), 10_000)
+		n, bridge, _ := startBridgedWithLimit(t, peertest.New(1), 1, sourcetest.New(), 10_000)
 		time.Sleep(3 * time.Second)
 		for i := range 9000 {
 			c := conntable.Record{Connection: tcp(i, established, 900*time.Second), Version: n.clock.Next(), Deleted: i%2 == 0}
@@ -140,11 +140,11 @@ func TestLegacyLeavesRoom(t *testing.T) {
 	})
 }
 
-func TestLegacyWordReachesAllKernels(t *testing.T) {
+func TestLegacyRecordReachesAllKernels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
 		a, bridge, link := startBridged(t, network, 1, sourcetest.New())
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(1, established, 900*time.Second)
 		heard := c
@@ -178,7 +178,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 		if got, _ := b.kernel.LastInjected(c.Key); got.State != finWait {
 			t.Errorf("b's kernel has state %d, want %d", got.State, finWait)
 		}
-		if told := link.of(c); len(told) != 0 {
+		if told := link.sentFor(c); len(told) != 0 {
 			t.Errorf("legacy directors were told what they said: %+v", told)
 		}
 		if st := a.Status().Legacy; st.Merged != 3 || st.Drops["known"] != 100 {
@@ -188,7 +188,7 @@ func TestLegacyWordReachesAllKernels(t *testing.T) {
 }
 
 // A legacy record may be seconds old, so it does not overwrite a recent local update.
-func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
+func TestLegacyRecordDoesNotOverwriteRecentUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, bridge, _ := startBridged(t, peertest.New(2), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
@@ -224,11 +224,11 @@ func TestLegacyWordIsNotTakenOverNewerState(t *testing.T) {
 }
 
 // Equal tables have equal digests while legacy records arrive.
-func TestDigestsBesideLegacyDirectors(t *testing.T) {
+func TestDigestsStayEqualWhileLegacyRecordsArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
 		a, bridge, _ := startBridged(t, network, 1, sourcetest.New())
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		// The loop receives 1,000 records a second.
 		for i := range 20_000 {
@@ -237,7 +237,7 @@ func TestDigestsBesideLegacyDirectors(t *testing.T) {
 			if time.Sleep(time.Millisecond); i%200 > 0 {
 				continue
 			}
-			for _, p := range []peer.PeerStatus{a.peerOf(t, "d2"), b.peerOf(t, "d1")} {
+			for _, p := range []peer.PeerStatus{a.peerStatus(t, "d2"), b.peerStatus(t, "d1")} {
 				if p.DigestEqual == nil || !*p.DigestEqual || p.Repairs > 0 {
 					t.Fatalf("after %d words: %+v", i, p)
 				}
@@ -251,7 +251,7 @@ func TestDigestsBesideLegacyDirectors(t *testing.T) {
 }
 
 // Legacy records for unknown services or real servers are refused.
-func TestLegacyStrangersAreRefused(t *testing.T) {
+func TestLegacyRecordsOfUnknownServicesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
 		k.Targets[source.Target{FWMark: 5, Protocol: 6, Dest: realA}] = struct{}{}
@@ -299,10 +299,10 @@ func TestLegacyStrangersAreRefused(t *testing.T) {
 }
 
 // A legacy record does not overwrite a connection that this director owns.
-func TestLegacyWordOnWhatIsServedHere(t *testing.T) {
+func TestLegacyRecordDoesNotOverwriteOwnedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, bridge, _ := startBridged(t, peertest.New(6), 1, sourcetest.New())
-		stop := a.serves(t, true)
+		stop := a.simulateSaru(t, true)
 		defer stop()
 		time.Sleep(time.Minute)
 		c := tcp(1, established, 900*time.Second)
@@ -322,7 +322,7 @@ func TestLegacyWordOnWhatIsServedHere(t *testing.T) {
 	})
 }
 
-func TestLegacyDirectorsAreTold(t *testing.T) {
+func TestOwnConnectionsAreSentToLegacyDirectors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
 		k := sourcetest.New()
@@ -330,54 +330,54 @@ func TestLegacyDirectorsAreTold(t *testing.T) {
 		k.Preexisting = []conntable.Connection{own, synced}
 		k.PreexistingSynced = map[conntable.Key]bool{synced.Key: true}
 		a, _, link := startBridged(t, network, 1, k)
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
-		if len(link.of(own)) != 1 || len(link.of(synced)) != 0 {
-			t.Errorf("at start: told %d times of a connection of ours, %d times of one that came by sync; want 1 and 0", len(link.of(own)), len(link.of(synced)))
+		if len(link.sentFor(own)) != 1 || len(link.sentFor(synced)) != 0 {
+			t.Errorf("at start: told %d times of a connection of ours, %d times of one that came by sync; want 1 and 0", len(link.sentFor(own)), len(link.sentFor(synced)))
 		}
 		c, theirs, gone := tcp(3, established, 900*time.Second), tcp(4, established, 900*time.Second), tcp(5, established, 900*time.Second)
 		a.capture(c)
 		a.capture(gone)
 		b.capture(theirs)
 		time.Sleep(20 * time.Millisecond)
-		if told := link.of(c); len(told) != 1 || told[0].State != established || told[0].Timeout != 900*time.Second {
+		if told := link.sentFor(c); len(told) != 1 || told[0].State != established || told[0].Timeout != 900*time.Second {
 			t.Errorf("told %+v of a new connection", told)
 		}
 		k.RemoveSilently(gone.Key)
 		a.enqueue(a.table.Delete(gone.Key, a.clock.Next(), a.outQueues()))
 		time.Sleep(20 * time.Millisecond)
-		if told := link.of(gone); len(told) != 2 || told[1].State != source.TCPClose || told[1].Timeout != time.Second {
+		if told := link.sentFor(gone); len(told) != 2 || told[1].State != source.TCPClose || told[1].Timeout != time.Second {
 			t.Errorf("told %+v of a connection that is gone", told)
 		}
 		// This director's connections are sent again periodically, with no more than their
 		// remaining time, until half of their timeout is over.
 		for i := range 5 {
 			time.Sleep(time.Minute)
-			told := link.of(c)
+			told := link.sentFor(c)
 			if len(told) != i+2 || told[len(told)-1].Timeout > (900-time.Duration(i)*60)*time.Second {
 				t.Fatalf("after %d minutes: told %+v", i+1, told)
 			}
 		}
 		time.Sleep(8 * time.Minute)
-		if told := link.of(c); len(told) > 9 || told[len(told)-1].Timeout < 449*time.Second {
+		if told := link.sentFor(c); len(told) > 9 || told[len(told)-1].Timeout < 449*time.Second {
 			t.Errorf("after 13 minutes of silence: told %d times, with %v at last", len(told), told[len(told)-1].Timeout)
 		}
-		if len(link.of(theirs)) != 0 {
+		if len(link.sentFor(theirs)) != 0 {
 			t.Error("told of a connection that the peer has to tell")
 		}
-		if len(link.of(gone)) != 2 {
-			t.Errorf("told %d times of a connection that is gone", len(link.of(gone)))
+		if len(link.sentFor(gone)) != 2 {
+			t.Errorf("told %d times of a connection that is gone", len(link.sentFor(gone)))
 		}
 		t300 := template("10.1.0.7", realB)
 		a.capture(t300)
 		time.Sleep(10 * time.Minute)
-		if told := link.of(t300); len(told) < 2 || len(told) > 4 {
+		if told := link.sentFor(t300); len(told) < 2 || len(told) > 4 {
 			t.Errorf("a template of 300 s was told %d times; want some, in the first half of its life", len(told))
 		}
 	})
 }
 
-func TestLegacyInStatusAndMetrics(t *testing.T) {
+func TestLegacyCountsAppearInStatusAndMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, bridge, _ := startBridged(t, peertest.New(5), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)

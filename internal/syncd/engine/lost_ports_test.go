@@ -21,8 +21,8 @@ func TestAbandonedServerEndsNoConnectionOfAnotherService(t *testing.T) {
 				web := tcp(2, established, 900*time.Second)
 				c := web
 				c.Virtual, c.Dest = withPort(vip, 8443), withPort(web.Dest, 8443)
-				a, b := flushingPair(t, 601, targetOf(c))
-				a.packet(usersync.KindNew, c)
+				a, b := startFlushingPair(t, 601, targetOf(c))
+				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(5 * time.Second)
 				a.deleteServers(targetOf(c), targetOf(web), targetOf(tcp(1, 0, 0)))
 				time.Sleep(30 * time.Second)
@@ -39,7 +39,7 @@ func TestAbandonedServerEndsNoConnectionOfAnotherService(t *testing.T) {
 
 // These connections keep the client's port, which their real server does not name. The
 // machine stays in the web service.
-func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
+func TestMultiportEntryIsNotRestoredForDeletedServer(t *testing.T) {
 	marked := tcp(2, 0, 300*time.Second)
 	marked.Protocol, marked.FWMark = source.TCP, 7
 	marked.State, marked.Virtual, marked.Dest = established, withPort(vip, 5000), withPort(realA, 5000)
@@ -54,14 +54,14 @@ func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := flushingPair(t, 604, tt.goes)
-				a.packet(usersync.KindNew, tt.c)
+				a, b := startFlushingPair(t, 604, tt.goes)
+				a.clientPacket(usersync.KindNew, tt.c)
 				time.Sleep(1500 * time.Millisecond)
 				wantEntry(t, "before", tt.c, a, b)
 				for _, n := range []*node{a, b} {
 					n.kernel.RemoveTargets(tt.goes)
 					n.kernel.RemoveSilently(tt.c.Key)
-					n.report(usersync.KindExpired, tt.c)
+					n.reportEvent(usersync.KindExpired, tt.c)
 				}
 				time.Sleep(time.Minute)
 				wantNoEntry(t, "a minute after all have deleted its server", tt.c, a, b)
@@ -71,15 +71,15 @@ func TestFlushedEntryOfManyPortsDoesNotReturnToADeletedServer(t *testing.T) {
 }
 
 // The standby's health checker is three seconds faster than the owner's. Then the owner fails.
-func TestNewerRecordIsHeldForADeletedServer(t *testing.T) {
+func TestRecordForDeletedServerIsNotInjected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := tcp(2, 0, 300*time.Second)
 		c.Protocol, c.FWMark, c.Flags, c.Dest = source.UDP, 7, conntable.FlagInactive, withPort(realA, 5301)
 		goes := source.Target{FWMark: 7, Dest: c.Dest}
-		a, b := flushingPair(t, 605, goes, source.Target{FWMark: 7, Dest: withPort(realA, 5302)})
+		a, b := startFlushingPair(t, 605, goes, source.Target{FWMark: 7, Dest: withPort(realA, 5302)})
 		b.kernel.RemoveTargets(goes)
 		time.Sleep(3 * time.Second)
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		time.Sleep(time.Second)
 		a.stop()
 		time.Sleep(time.Minute)

@@ -26,11 +26,11 @@ func TestClearedTableEndsNothingOnLegacyDirectors(t *testing.T) {
 		a, _, link := startBridged(t, peertest.New(401), 1, k)
 		time.Sleep(assumeMissingPeerFor + time.Minute)
 		c := tcp(2, established, 900*time.Second)
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		time.Sleep(5 * time.Second)
 		a.deleteServers(targetOf(c))
 		time.Sleep(20 * time.Second)
-		for _, told := range link.of(c) {
+		for _, told := range link.sentFor(c) {
 			if told.State != established {
 				t.Errorf("the legacy directors got state %d with a timeout of %v", told.State, told.Timeout)
 			}
@@ -46,12 +46,12 @@ func TestServiceOnAllPortsReplacesADeletedService(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"at once": 3 * time.Second, "later": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := flushingPair(t, 402, allPorts, targetOf(c))
+				a, b := startFlushingPair(t, 402, allPorts, targetOf(c))
 				for _, n := range []*node{a, b} {
 					n.deleteServers(targetOf(c), targetOf(tcp(1, 0, 0)), targetOf(tcp(2, 0, 0)))
 				}
 				time.Sleep(wait)
-				a.packet(usersync.KindNew, c)
+				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(30 * time.Second)
 				wantEntry(t, "a new connection", c, a, b)
 				if n := a.table.Tombstones(); n > 0 {
@@ -87,14 +87,14 @@ func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := flushingPair(t, 407, tt.goes, tt.stays)
-				a.packet(usersync.KindNew, tt.c)
+				a, b := startFlushingPair(t, 407, tt.goes, tt.stays)
+				a.clientPacket(usersync.KindNew, tt.c)
 				time.Sleep(1500 * time.Millisecond)
 				wantEntry(t, "before", tt.c, a, b)
 				for _, n := range []*node{a, b} {
 					n.kernel.RemoveTargets(tt.goes)
 					n.kernel.RemoveSilently(tt.c.Key)
-					n.report(usersync.KindExpired, tt.c)
+					n.reportEvent(usersync.KindExpired, tt.c)
 				}
 				time.Sleep(time.Minute)
 				wantNoEntry(t, "a minute after all have deleted its server", tt.c, a, b)
@@ -107,7 +107,7 @@ func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
 func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = maxStreaks + 5000
-		a, b := flushingPair(t, 408)
+		a, b := startFlushingPair(t, 408)
 		conns := make([]conntable.Connection, n)
 		for i := range conns {
 			conns[i] = tcp(2*i, established, 900*time.Second)
@@ -132,7 +132,7 @@ func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
 // so the barrier needs no audit.
 func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := flushingPair(t, 409)
+		a, b := startFlushingPair(t, 409)
 		for i := range 400 {
 			b.capture(tcp(2*i, established, 900*time.Second))
 		}
@@ -153,7 +153,7 @@ func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
 }
 
 // The taker's ring still holds the expiries of a flush when the barrier begins.
-func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
+func TestBarrierWaitsForPendingLocalEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written, merged atomic.Uint64
 		network, k := peertest.New(410), sourcetest.New()
@@ -161,15 +161,15 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 		k.OnStats = func() source.Stats {
 			return source.Stats{Source: source.BPF, EventBytesWritten: written.Load(), EventBytesMerged: merged.Load()}
 		}
-		a, b := start(t, network, 1, k), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, k), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
-		b.packet(usersync.KindNew, c)
+		b.clientPacket(usersync.KindNew, c)
 		time.Sleep(1500 * time.Millisecond)
 		k.DeleteServers(targetOf(c))
 		k.AddTargets(targetOf(c))
 		written.Add(1)
-		expiry := a.event(usersync.KindExpired, c)
+		expiry := a.newEvent(usersync.KindExpired, c)
 		time.AfterFunc(500*time.Millisecond, func() { a.Event(expiry); merged.Add(1) })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
@@ -182,10 +182,10 @@ func TestBarrierWaitsForTheTakersOwnEvents(t *testing.T) {
 // Only the peer flushes entries. The owner's kernel keeps them, and could go on.
 func TestConnectionsThatAPeerKeepsDoNotEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 412)
+		a, b, _ := startTwoNodes(t, 412)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.FlushesOnDelete = true })
 		c := tcp(2, established, 900*time.Second)
-		defer drainAfter(t, a, b, time.Minute, func() { a.packet(usersync.KindNew, c) })()
+		defer drainAfter(t, a, b, time.Minute, func() { a.clientPacket(usersync.KindNew, c) })()
 		a.deleteServers(targetOf(c))
 		b.deleteServers(targetOf(c))
 		time.Sleep(15 * time.Second)
@@ -196,9 +196,9 @@ func TestConnectionsThatAPeerKeepsDoNotEnd(t *testing.T) {
 }
 
 // The sync threads are the source, and the table is loaded again at once.
-func TestCallReturnsAfterAReload(t *testing.T) {
+func TestSIPTemplateIsRestoredAfterTableReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := flushingPair(t, 416)
+		a, b := startFlushingPair(t, 416)
 		call := template("10.2.0.1", realA)
 		call.PEName, call.PEData = "sip", []byte("call-1")
 		b.capture(call)
@@ -218,16 +218,16 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 		network := peertest.New(417)
 		ka, kb := sourcetest.New(), sourcetest.New()
 		ka.FlushesOnDelete, kb.FlushesOnDelete = true, true
-		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
+		a, b := startNode(t, network, 1, ka), startNode(t, network, 2, kb)
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		time.Sleep(time.Second)
 		a.stop()
 		ka.DeleteServers(targetOf(c))
 		b.deleteServers(targetOf(c))
 		time.Sleep(time.Second)
-		a = start(t, network, 1, ka)
+		a = startNode(t, network, 1, ka)
 		time.Sleep(2 * time.Minute)
 		ka.AddTargets(targetOf(c))
 		kb.AddTargets(targetOf(c))
@@ -237,19 +237,19 @@ func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
 }
 
 // drop_entry removes unassured templates in a SYN flood (ip_vs_random_dropentry).
-func TestDroppedTemplateStaysDropped(t *testing.T) {
+func TestTemplateDroppedInFloodIsNotRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _ := flushingPair(t, 606)
+		a, _ := startFlushingPair(t, 606)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.DropsEntries = true })
 		for i := range 20 {
-			a.packet(usersync.KindNew, tcp(2*i, established, 900*time.Second))
+			a.clientPacket(usersync.KindNew, tcp(2*i, established, 900*time.Second))
 		}
 		spoofed := template("10.2.0.1", realA)
 		spoofed.State = 0
-		a.packet(usersync.KindNew, spoofed)
+		a.clientPacket(usersync.KindNew, spoofed)
 		time.Sleep(3 * time.Second)
 		a.kernel.RemoveSilently(spoofed.Key)
-		a.report(usersync.KindExpired, spoofed)
+		a.reportEvent(usersync.KindExpired, spoofed)
 		time.Sleep(time.Second)
 		wantNoEntry(t, "after drop_entry", spoofed, a)
 	})
@@ -257,11 +257,11 @@ func TestDroppedTemplateStaysDropped(t *testing.T) {
 
 // The sync threads are the source, and the audit is slow. A NAT server's process dies, and
 // its kernel resets all connections. Their entries expire 10 s later.
-func TestResetConnectionsDoNotReturn(t *testing.T) {
+func TestResetConnectionsAreNotRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := flushingPair(t, 607)
-		defer a.serves(t, true)()
-		defer b.serves(t, false)()
+		a, b := startFlushingPair(t, 607)
+		defer a.simulateSaru(t, true)()
+		defer b.simulateSaru(t, false)()
 		time.Sleep(2 * ownership.SettleTime)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.SliceDelay = 30 * time.Second })
 		const n = 600
@@ -295,7 +295,7 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
 		k.FlushesOnDelete = true
-		a := start(t, peertest.New(608), 1, k)
+		a := startNode(t, peertest.New(608), 1, k)
 		time.Sleep(5 * time.Second)
 		const lost = maxPendingExpiries + 2000
 		conn := func(i int) conntable.Connection {
@@ -304,13 +304,13 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 			return c
 		}
 		for i := range 2*lost + 10 {
-			a.packet(usersync.KindNew, conn(i))
+			a.clientPacket(usersync.KindNew, conn(i))
 		}
 		time.Sleep(2500 * time.Millisecond)
 		a.watch.mu.Lock() // One reading, or its pause, outlasts the burst.
 		for i := range lost {
 			k.RemoveSilently(conn(i).Key)
-			a.report(usersync.KindExpired, conn(i))
+			a.reportEvent(usersync.KindExpired, conn(i))
 		}
 		a.watch.mu.Unlock()
 		time.Sleep(20 * time.Second)
@@ -328,11 +328,11 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 
 // With the sync threads, the active director's table is loaded again at once. The busy clients
 // are reset and connect again, so their server's number of connections hardly changes.
-func TestIdleConnectionReturnsAmongReconnectingClients(t *testing.T) {
+func TestIdleConnectionIsRestoredAmongReconnectingClients(t *testing.T) {
 	for name, method := range map[string]uint32{"direct routing": conntable.FlagFwdGate, "NAT": conntable.FlagFwdMasq} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := flushingPair(t, 609)
+				a, b := startFlushingPair(t, 609)
 				idle := tcp(2, established, 900*time.Second)
 				idle.Flags = method
 				a.capture(idle)

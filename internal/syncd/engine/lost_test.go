@@ -22,14 +22,14 @@ func targetOf(c conntable.Connection) source.Target {
 
 // startFlushingPair starts two directors with expire_nodest_conn = 1 and additional real
 // servers.
-func flushingPair(t *testing.T, seed uint64, more ...source.Target) (a, b *node) {
+func startFlushingPair(t *testing.T, seed uint64, more ...source.Target) (a, b *node) {
 	network := peertest.New(seed)
 	var nodes [2]*node
 	for i := range nodes {
 		k := sourcetest.New()
 		k.FlushesOnDelete = true
 		k.AddTargets(more...)
-		nodes[i] = start(t, network, i+1, k)
+		nodes[i] = startNode(t, network, i+1, k)
 	}
 	time.Sleep(3 * time.Second)
 	return nodes[0], nodes[1]
@@ -38,7 +38,7 @@ func flushingPair(t *testing.T, seed uint64, more ...source.Target) (a, b *node)
 // deleteServers deletes real servers, and reports the entries that go with them.
 func (n *node) deleteServers(targets ...source.Target) {
 	for _, c := range n.kernel.DeleteServers(targets...) {
-		n.report(usersync.KindExpired, c)
+		n.reportEvent(usersync.KindExpired, c)
 	}
 }
 
@@ -63,13 +63,13 @@ func wantNoEntry(t *testing.T, when string, c conntable.Connection, nodes ...*no
 
 // drainAfter lets a serve all buckets while serve runs, then moves them to b and waits.
 func drainAfter(t *testing.T, a, b *node, wait time.Duration, serve func()) (stop func()) {
-	stopA, stopB := a.serves(t, true), b.serves(t, false)
+	stopA, stopB := a.simulateSaru(t, true), b.simulateSaru(t, false)
 	time.Sleep(2 * ownership.SettleTime)
 	serve()
 	time.Sleep(time.Second)
 	stopA()
 	stopB()
-	stopA, stopB = a.serves(t, false), b.serves(t, true)
+	stopA, stopB = a.simulateSaru(t, false), b.simulateSaru(t, true)
 	time.Sleep(wait)
 	return func() { stopA(); stopB() }
 }
@@ -78,7 +78,7 @@ func drainAfter(t *testing.T, a, b *node, wait time.Duration, serve func()) (sto
 func TestDrainedDirectorEndsNoConnection(t *testing.T) {
 	c := tcp(2, established, 900*time.Second)
 	notices := map[string]func(t *testing.T, a *node){
-		"event": func(_ *testing.T, a *node) { a.report(usersync.KindExpired, c) },
+		"event": func(_ *testing.T, a *node) { a.reportEvent(usersync.KindExpired, c) },
 		"comparison after lost events": func(t *testing.T, a *node) {
 			_, err := a.Reconcile(fakeTable{}, false)
 			must(t, err)
@@ -89,8 +89,8 @@ func TestDrainedDirectorEndsNoConnection(t *testing.T) {
 		for _, wait := range []time.Duration{time.Second, time.Minute} {
 			t.Run(name+" after "+wait.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					a, b, _ := twoNodes(t, 301)
-					defer drainAfter(t, a, b, wait, func() { a.packet(usersync.KindNew, c) })()
+					a, b, _ := startTwoNodes(t, 301)
+					defer drainAfter(t, a, b, wait, func() { a.clientPacket(usersync.KindNew, c) })()
 					a.kernel.RemoveSilently(c.Key)
 					notice(t, a)
 					time.Sleep(time.Minute)
@@ -105,9 +105,9 @@ func TestDrainedDirectorEndsNoConnection(t *testing.T) {
 // read that expire_nodest_conn is on.
 func TestStoppedMasterEndsNoConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 300)
+		a, b, _ := startTwoNodes(t, 300)
 		c := tcp(2, established, 900*time.Second)
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		time.Sleep(1500 * time.Millisecond)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.FlushesOnDelete = true })
 		a.deleteServers(targetOf(c))
@@ -118,11 +118,11 @@ func TestStoppedMasterEndsNoConnection(t *testing.T) {
 }
 
 // The sync threads report no expiry, so only the services show what happened.
-func TestOwnConnectionsReturnWithTheirServer(t *testing.T) {
+func TestOwnConnectionsAreRestoredWhenServerIsAddedAgain(t *testing.T) {
 	for _, away := range []time.Duration{0, 3 * time.Second, time.Minute} {
 		t.Run(away.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := flushingPair(t, 302)
+				a, b := startFlushingPair(t, 302)
 				c := tcp(2, established, 900*time.Second)
 				stop := drainAfter(t, a, b, time.Minute, func() { a.capture(c) })
 				a.kernel.DeleteServers(targetOf(c))
@@ -131,8 +131,8 @@ func TestOwnConnectionsReturnWithTheirServer(t *testing.T) {
 				must(t, a.CatchUp(t.Context(), "d2"))
 				wantEntry(t, "after the barrier", c, a, b)
 				stop()
-				defer a.serves(t, true)()
-				defer b.serves(t, false)()
+				defer a.simulateSaru(t, true)()
+				defer b.simulateSaru(t, false)()
 				time.Sleep(2 * time.Minute)
 				wantEntry(t, "after the undrain", c, a, b)
 			})
@@ -143,10 +143,10 @@ func TestOwnConnectionsReturnWithTheirServer(t *testing.T) {
 // "ipvsadm -C; ipvsadm -R" takes milliseconds, and so must the return of the entries.
 func TestReloadedTableGetsItsEntriesBackAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := flushingPair(t, 303)
+		a, b := startFlushingPair(t, 303)
 		own, peers := tcp(2, established, 900*time.Second), tcp(4, established, 900*time.Second)
-		a.packet(usersync.KindNew, own)
-		b.packet(usersync.KindNew, peers)
+		a.clientPacket(usersync.KindNew, own)
+		b.clientPacket(usersync.KindNew, peers)
 		for _, away := range []time.Duration{0, 20 * time.Millisecond, 300 * time.Millisecond} {
 			time.Sleep(10*time.Second + 100*time.Millisecond)
 			a.deleteServers(targetOf(own))
@@ -172,8 +172,8 @@ func TestLostEntryWaitsForItsOwnServiceAndPort(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := flushingPair(t, 304, tt.stays...)
-				a.packet(usersync.KindNew, c)
+				a, b := startFlushingPair(t, 304, tt.stays...)
+				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(1500 * time.Millisecond)
 				a.deleteServers(tt.goes...)
 				time.Sleep(time.Minute)
@@ -192,10 +192,10 @@ func TestConnectionsEndWhenNoDirectorHasTheirServer(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				other := targetOf(tcp(2, 0, 0))
 				other.Protocol = source.UDP
-				a, b := flushingPair(t, 305)
+				a, b := startFlushingPair(t, 305)
 				b.kernel.AddTargets(other) // An unrelated difference does not matter.
 				c := tcp(2, established, 900*time.Second)
-				a.packet(usersync.KindNew, c)
+				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(time.Second)
 				b.deleteServers(targetOf(c))
 				if time.Sleep(3 * time.Second); !peerRuns {
@@ -225,14 +225,14 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 				network := peertest.New(305)
 				k := sourcetest.New()
 				k.Serve(c)
-				a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, k)
+				a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, k)
 				time.Sleep(10 * time.Second)
 				b.stop()
 				time.Sleep(30 * time.Second)
 				k = sourcetest.New()
 				// The real server's first health check has not passed yet.
 				k.RemoveTargets(targetOf(c))
-				b = start(t, network, 2, k)
+				b = startNode(t, network, 2, k)
 				time.Sleep(3 * time.Second)
 				if eventsLost {
 					_, err := b.Reconcile(fakeTable{}, false)
@@ -249,7 +249,7 @@ func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
 }
 
 // The owner has seen a reset, and its entry has expired 10 s later. syncd saw neither.
-func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
+func TestResetConnectionIsNotRestoredOnItsOwner(t *testing.T) {
 	c := tcp(2, established, 900*time.Second)
 	c.Flags = conntable.FlagFwdMasq
 	for name, notice := range map[string]func(t *testing.T, a *node){
@@ -267,10 +267,10 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 		for setting, flushes := range map[string]bool{"expire_nodest_conn 0": false, "expire_nodest_conn 1": true} {
 			t.Run(name+", "+setting, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					a, b, _ := twoNodes(t, 403)
+					a, b, _ := startTwoNodes(t, 403)
 					a.kernel.WithLock(func(k *sourcetest.Kernel) { k.FlushesOnDelete = flushes })
-					defer a.serves(t, true)()
-					defer b.serves(t, false)()
+					defer a.simulateSaru(t, true)()
+					defer b.simulateSaru(t, false)()
 					for i := range 10 {
 						a.capture(tcp(10+i, established, 900*time.Second))
 					}
@@ -292,19 +292,19 @@ func TestResetConnectionDoesNotReturnToItsOwner(t *testing.T) {
 // With drop_entry the kernel drops half-open connections when memory is short.
 func TestDroppedHandshakeIsNotInjectedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := flushingPair(t, 404)
+		a, b := startFlushingPair(t, 404)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) { k.DropsEntries = true })
-		defer a.serves(t, true)()
-		defer b.serves(t, false)()
+		defer a.simulateSaru(t, true)()
+		defer b.simulateSaru(t, false)()
 		time.Sleep(10 * time.Second)
 		c := tcp(2, synRecv, time.Minute)
 		c.Flags |= conntable.FlagInactive
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		for range 20 {
 			time.Sleep(time.Second)
 			if _, ok := a.kernel.Entry(c.Key); ok {
 				a.kernel.RemoveSilently(c.Key)
-				a.report(usersync.KindExpired, c)
+				a.reportEvent(usersync.KindExpired, c)
 			}
 		}
 		time.Sleep(time.Second)
@@ -328,24 +328,24 @@ func (k *listingKernel) Services() (source.Services, error) {
 	return k.Kernel.Services()
 }
 
-func listingPair(t *testing.T, seed uint64, flushes bool) (a *node, k *listingKernel) {
+func startListingPair(t *testing.T, seed uint64, flushes bool) (a *node, k *listingKernel) {
 	network := peertest.New(seed)
 	k = &listingKernel{Kernel: sourcetest.New()}
 	k.FlushesOnDelete = flushes
 	a = startOn(t, network.Node(1), 1, k, testKeys)
 	a.kernel = k.Kernel
-	start(t, network, 2, sourcetest.New())
+	startNode(t, network, 2, sourcetest.New())
 	time.Sleep(3 * time.Second)
 	return a, k
 }
 
-func TestEarlyExpiriesShareAReadingOfTheServices(t *testing.T) {
+func TestEarlyExpiriesDoNotEachListTheServices(t *testing.T) {
 	for name, flushes := range map[string]bool{"expire_nodest_conn 0": false, "expire_nodest_conn 1": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, k := listingPair(t, 405, flushes)
+				a, k := startListingPair(t, 405, flushes)
 				for i := range 1000 {
-					a.packet(usersync.KindNew, tcp(i, synRecv, time.Minute))
+					a.clientPacket(usersync.KindNew, tcp(i, synRecv, time.Minute))
 				}
 				time.Sleep(time.Second)
 				before := k.readings.Load()
@@ -353,7 +353,7 @@ func TestEarlyExpiriesShareAReadingOfTheServices(t *testing.T) {
 					time.Sleep(time.Millisecond)
 					c := tcp(i, synRecv, time.Minute)
 					a.kernel.RemoveSilently(c.Key)
-					a.report(usersync.KindExpired, c)
+					a.reportEvent(usersync.KindExpired, c)
 				}
 				if n := k.readings.Load() - before; n > int64(2*time.Second/minServicesPollInterval) {
 					t.Errorf("the services were read %d times in a second", n)
@@ -363,11 +363,11 @@ func TestEarlyExpiriesShareAReadingOfTheServices(t *testing.T) {
 	}
 }
 
-func TestLostEntryWaitsForASuccessfulReading(t *testing.T) {
+func TestLostEntryIsNotRestoredWhileServiceListingFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, k := listingPair(t, 406, true)
+		a, k := startListingPair(t, 406, true)
 		c := tcp(2, established, 900*time.Second)
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		time.Sleep(1500 * time.Millisecond)
 		k.fails.Store(true)
 		a.deleteServers(targetOf(c))

@@ -32,7 +32,7 @@ var (
 	firstPacket = syncdtest.FirstPacket
 )
 
-const deferTest = 20 * time.Millisecond
+const testDeferLimit = 20 * time.Millisecond
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -55,12 +55,12 @@ type node struct {
 	suspended atomic.Int64
 }
 
-func start(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) *node {
+func startNode(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) *node {
 	t.Helper()
-	return startWith(t, network, i, k, testKeys)
+	return startNodeWithKeys(t, network, i, k, testKeys)
 }
 
-func startWith(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, keys *seal.Keyring) *node {
+func startNodeWithKeys(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, keys *seal.Keyring) *node {
 	t.Helper()
 	nd := network.Node(i)
 	n := startOn(t, nd, i, k, keys)
@@ -99,30 +99,30 @@ func (n *node) capture(c conntable.Connection) {
 }
 
 // newEvent returns the event that the module would report for c now.
-func (n *node) event(kind usersync.Kind, c conntable.Connection) *usersync.Record {
+func (n *node) newEvent(kind usersync.Kind, c conntable.Connection) *usersync.Record {
 	return &usersync.Record{
 		Connection: c, Kind: kind, Stamp: n.kernelClock.now(), Cookie: 1, Packets: 1, Remaining: c.Timeout, Bound: true,
 	}
 }
 
-func (n *node) report(kind usersync.Kind, c conntable.Connection) { n.Event(n.event(kind, c)) }
+func (n *node) reportEvent(kind usersync.Kind, c conntable.Connection) { n.Event(n.newEvent(kind, c)) }
 
 // clientPacket simulates a client's packet that BPF or the module reports.
-func (n *node) packet(kind usersync.Kind, c conntable.Connection) {
+func (n *node) clientPacket(kind usersync.Kind, c conntable.Connection) {
 	n.kernel.Serve(c)
-	n.report(kind, c)
+	n.reportEvent(kind, c)
 }
 
-func twoNodes(t *testing.T, seed uint64) (a, b *node, network *peertest.Network) {
+func startTwoNodes(t *testing.T, seed uint64) (a, b *node, network *peertest.Network) {
 	t.Helper()
 	network = peertest.New(seed)
-	a, b = start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+	a, b = startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 	time.Sleep(3 * time.Second)
 	return a, b, network
 }
 
 // peerStatus returns n's status of the peer called name.
-func (n *node) peerOf(t *testing.T, name string) (p peer.PeerStatus) {
+func (n *node) peerStatus(t *testing.T, name string) (p peer.PeerStatus) {
 	t.Helper()
 	for _, p := range n.Status().Peers {
 		if p.Name == name {
@@ -134,18 +134,18 @@ func (n *node) peerOf(t *testing.T, name string) (p peer.PeerStatus) {
 }
 
 // injectionFailures are the ways in which an injection fails.
-var troubles = map[string]struct{ begin, end func(k *sourcetest.Kernel) }{
+var injectionFailures = map[string]struct{ begin, end func(k *sourcetest.Kernel) }{
 	"lost":      {func(k *sourcetest.Kernel) { k.LoseInjections = 1000 }, func(k *sourcetest.Kernel) { k.LoseInjections = 0; k.LostDatagrams.Add(1) }},
 	"not taken": {func(k *sourcetest.Kernel) { k.Err = errors.New("stuck") }, func(k *sourcetest.Kernel) { k.Err = nil }},
 }
 
 // startSyncedNodes starts nodes 1 to n, gives the first conns connections, and waits until all
 // nodes have them.
-func synced(t *testing.T, network *peertest.Network, n, conns int) []*node {
+func startSyncedNodes(t *testing.T, network *peertest.Network, n, conns int) []*node {
 	t.Helper()
 	var nodes []*node
 	for i := range n {
-		nodes = append(nodes, start(t, network, i+1, sourcetest.New()))
+		nodes = append(nodes, startNode(t, network, i+1, sourcetest.New()))
 	}
 	time.Sleep(3 * time.Second)
 	for i := range conns {
@@ -161,15 +161,15 @@ func synced(t *testing.T, network *peertest.Network, n, conns int) []*node {
 }
 
 // startSyncedPair starts two directors, and checks that both are synced.
-func pair(t *testing.T, seed uint64) (a, b *node) {
+func startSyncedPair(t *testing.T, seed uint64) (a, b *node) {
 	t.Helper()
-	a, b, _ = twoNodes(t, seed)
+	a, b, _ = startTwoNodes(t, seed)
 	if !a.Synced() || !b.Synced() {
 		t.Fatal("not synced after 3 s")
 	}
 	return a, b
 }
 
-func closes(c *conntable.Connection) {
+func setFinWait(c *conntable.Connection) {
 	c.State, c.Timeout, c.Flags = finWait, 120*time.Second, c.Flags|conntable.FlagInactive
 }

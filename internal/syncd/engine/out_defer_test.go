@@ -14,10 +14,10 @@ import (
 )
 
 // startDeferral makes n hold first packets back.
-func (n *node) deferring(t *testing.T) *syncdtest.Gate {
+func (n *node) startDeferral(t *testing.T) *syncdtest.Gate {
 	t.Helper()
 	g := syncdtest.NewGate()
-	d := deferral.New(slog.New(slog.DiscardHandler), g, deferTest, n.session.HasLivePeer, func(k deferral.Flow) bool { return n.needsNoDeferral(k, deferTest) })
+	d := deferral.New(slog.New(slog.DiscardHandler), g, testDeferLimit, n.session.HasLivePeer, func(k deferral.Flow) bool { return n.needsNoDeferral(k, testDeferLimit) })
 	// The engine already runs and reads n.deferral, so wait until it is idle.
 	synctest.Wait()
 	n.deferral = d
@@ -27,8 +27,8 @@ func (n *node) deferring(t *testing.T) *syncdtest.Gate {
 
 func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 201)
-		g := a.deferring(t)
+		a, b, _ := startTwoNodes(t, 201)
+		g := a.startDeferral(t)
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
 		a.deferral.HandlePacket(firstPacket(1, &conn))
@@ -36,7 +36,7 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 		if d := g.ReleaseDelay(start, 1); d >= 0 {
 			t.Fatalf("let go after %v, before anybody knew", d)
 		}
-		a.report(usersync.KindNew, conn)
+		a.reportEvent(usersync.KindNew, conn)
 		time.Sleep(2 * time.Millisecond)
 		if _, there := b.kernel.LastInjected(conn.Key); !there {
 			t.Fatal("b's kernel does not have it")
@@ -47,7 +47,7 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 		// The event may also arrive before the packet. Under NAT the packet's target is the
 		// real server.
 		nat := tcp(3, synRecv, time.Minute)
-		a.report(usersync.KindNew, nat)
+		a.reportEvent(usersync.KindNew, nat)
 		time.Sleep(10 * time.Millisecond)
 		start = time.Now()
 		a.deferral.HandlePacket(firstpacket.Packet{ID: 2, Client: nat.Client, Target: nat.Dest})
@@ -60,16 +60,16 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 	})
 }
 
-func TestFirstPacketWaitsNoLongerThanTold(t *testing.T) {
+func TestFirstPacketIsReleasedAtTimeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 202)
-		g := a.deferring(t)
+		a, b, network := startTwoNodes(t, 202)
+		g := a.startDeferral(t)
 		// a believes for a while that b is still up.
 		network.SetCut(a.net, b.net, true)
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
 		a.deferral.HandlePacket(firstPacket(1, &conn))
-		a.report(usersync.KindNew, conn)
+		a.reportEvent(usersync.KindNew, conn)
 		time.Sleep(5 * time.Millisecond)
 		// The client retransmits its SYN.
 		a.deferral.HandlePacket(firstPacket(2, &conn))
@@ -77,7 +77,7 @@ func TestFirstPacketWaitsNoLongerThanTold(t *testing.T) {
 		// This connection is never reported.
 		a.deferral.HandlePacket(firstPacket(3, &other))
 		time.Sleep(100 * time.Millisecond)
-		if one, two, three := g.ReleaseDelay(start, 1), g.ReleaseDelay(start, 2), g.ReleaseDelay(start, 3); one != deferTest || two != deferTest || three != deferTest+5*time.Millisecond {
+		if one, two, three := g.ReleaseDelay(start, 1), g.ReleaseDelay(start, 2), g.ReleaseDelay(start, 3); one != testDeferLimit || two != testDeferLimit || three != testDeferLimit+5*time.Millisecond {
 			t.Errorf("let go after %v, %v and %v, want 20, 20 and 25 ms", one, two, three)
 		}
 		// After this time b counts as silent.
@@ -91,34 +91,34 @@ func TestFirstPacketWaitsNoLongerThanTold(t *testing.T) {
 }
 
 // A peer sends its receipt after the injection, not on arrival.
-func TestReceiptIsTheKernels(t *testing.T) {
+func TestReceiptIsSentOnlyAfterInjection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 203)
-		g := a.deferring(t)
+		a, b, _ := startTwoNodes(t, 203)
+		g := a.startDeferral(t)
 		b.kernel.Lock()
 		b.kernel.Err = fmt.Errorf("stuck")
 		b.kernel.Unlock()
 		conn := tcp(1, synRecv, time.Minute)
 		start := time.Now()
 		a.deferral.HandlePacket(firstPacket(1, &conn))
-		a.report(usersync.KindNew, conn)
+		a.reportEvent(usersync.KindNew, conn)
 		time.Sleep(100 * time.Millisecond)
-		if d := g.ReleaseDelay(start, 1); d != deferTest {
-			t.Errorf("let go after %v though b's kernel takes nothing, want after %v", d, deferTest)
+		if d := g.ReleaseDelay(start, 1); d != testDeferLimit {
+			t.Errorf("let go after %v though b's kernel takes nothing, want after %v", d, testDeferLimit)
 		}
 	})
 }
 
 // A client that reuses its port begins a connection that no peer knows, although all know the
 // previous one.
-func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
+func TestFirstPacketFromReusedPortIsDeferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 210)
-		g := a.deferring(t)
+		a, b, _ := startTwoNodes(t, 210)
+		g := a.startDeferral(t)
 		for id, eventFirst := range []bool{false, false, true, false, true, true} {
 			conn, id := tcp(1, synRecv, time.Minute), uint32(id)
 			if eventFirst {
-				a.report(usersync.KindNew, conn)
+				a.reportEvent(usersync.KindNew, conn)
 				time.Sleep(5 * time.Millisecond)
 			}
 			start := time.Now()
@@ -127,7 +127,7 @@ func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 				t.Errorf("connection %d: the packet went before a peer knew the connection", id)
 			}
 			if !eventFirst {
-				a.report(usersync.KindNew, conn)
+				a.reportEvent(usersync.KindNew, conn)
 				time.Sleep(5 * time.Millisecond)
 			}
 			if d := g.ReleaseDelay(start, id); d < 0 || d > 5*time.Millisecond {
@@ -137,7 +137,7 @@ func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 				t.Errorf("connection %d: the peer's kernel has %+v", id, c)
 			}
 			conn.State, conn.Timeout = established, 15*time.Minute
-			a.report(usersync.KindState, conn)
+			a.reportEvent(usersync.KindState, conn)
 			time.Sleep(time.Second)
 			start = time.Now()
 			// The client retransmits its SYN, because the answer was lost.
@@ -146,7 +146,7 @@ func TestFirstPacketOfAPortThatIsUsedAgain(t *testing.T) {
 				t.Errorf("connection %d: held though the peers know it", id)
 			}
 			conn.State, conn.Timeout = finWait, 2*time.Minute
-			a.report(usersync.KindState, conn)
+			a.reportEvent(usersync.KindState, conn)
 			time.Sleep(time.Second)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 
 // A director that missed the end of a connection does not restore the connection on the
 // others, and deletes its own entry too.
-func TestWhatEndedStaysSo(t *testing.T) {
+func TestEndedConnectionIsNotRestored(t *testing.T) {
 	for name, tc := range map[string]struct {
 		directors int
 		// restart is true if the director's syncd was stopped, and false if the director was
@@ -38,7 +38,7 @@ func TestWhatEndedStaysSo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := peertest.New(63)
-				nodes := synced(t, network, tc.directors, 0)
+				nodes := startSyncedNodes(t, network, tc.directors, 0)
 				b, others := nodes[0], nodes[1:]
 				c := tcp(2, established, 900*time.Second)
 				b.capture(c)
@@ -52,18 +52,18 @@ func TestWhatEndedStaysSo(t *testing.T) {
 				restart := func(when string) {
 					if tc.witness == when {
 						others[0].stop()
-						others[0] = start(t, network, 2, others[0].kernel)
+						others[0] = startNode(t, network, 2, others[0].kernel)
 						time.Sleep(10 * time.Second)
 					}
 				}
 				restart("restarted before")
 				ended := c
-				closes(&ended)
+				setFinWait(&ended)
 				others[0].capture(ended)
 				time.Sleep(tc.away)
 				restart("restarted after")
 				if tc.restart {
-					b = start(t, network, 1, b.kernel)
+					b = startNode(t, network, 1, b.kernel)
 				}
 				if tc.witness == "is away" {
 					others[0].stop()
@@ -88,17 +88,17 @@ func TestWhatEndedStaysSo(t *testing.T) {
 }
 
 // Only one director answers a peer that brings ended connections back.
-func TestEndsAreToldOnce(t *testing.T) {
+func TestOnlyOneNodeRepeatsAConnectionsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const directors, conns = 6, 500
 		network := peertest.New(67)
-		nodes := synced(t, network, directors, conns)
+		nodes := startSyncedNodes(t, network, directors, conns)
 		b, others := nodes[0], nodes[1:]
 		b.stop()
 		for i := range conns {
 			c := tcp(i, established, 900*time.Second)
 			b.kernel.Serve(c)
-			closes(&c)
+			setFinWait(&c)
 			others[i%len(others)].capture(c)
 		}
 		time.Sleep(200 * time.Second)
@@ -111,7 +111,7 @@ func TestEndsAreToldOnce(t *testing.T) {
 			return n
 		}
 		before = sent()
-		b = start(t, network, 1, b.kernel)
+		b = startNode(t, network, 1, b.kernel)
 		time.Sleep(20 * time.Second)
 		if after = sent(); after-before > conns*3/2 {
 			t.Errorf("%d records were sent of %d ends", after-before, conns)
@@ -129,11 +129,11 @@ func TestEndsAreToldOnce(t *testing.T) {
 
 // A remembered end does not delete a connection that another director went on serving, or that
 // reuses the port.
-func TestEndSparesWhatLives(t *testing.T) {
+func TestRememberedEndDoesNotDeleteLiveConnection(t *testing.T) {
 	for name, restart := range map[string]bool{"its syncd was away": true, "it was cut off": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 65)
+				a, b, network := startTwoNodes(t, 65)
 				c := tcp(2, established, 900*time.Second)
 				b.capture(c)
 				time.Sleep(time.Second)
@@ -142,7 +142,7 @@ func TestEndSparesWhatLives(t *testing.T) {
 					b.stop()
 				}
 				ended := c
-				closes(&ended)
+				setFinWait(&ended)
 				a.capture(ended)
 				time.Sleep(150 * time.Second)
 				c.Dest = realB
@@ -153,7 +153,7 @@ func TestEndSparesWhatLives(t *testing.T) {
 				}
 				time.Sleep(50 * time.Second)
 				if restart {
-					b = start(t, network, 2, b.kernel)
+					b = startNode(t, network, 2, b.kernel)
 				}
 				network.SetCut(a.net, b.net, false)
 				time.Sleep(20 * time.Second)
@@ -173,9 +173,9 @@ func TestEndSparesWhatLives(t *testing.T) {
 
 // After a suspension of any length, a machine's kernel and mirror have all connections as they
 // were. The machine must not restore those that ended meanwhile.
-func TestSuspendedBringsNothingBack(t *testing.T) {
+func TestResumedMachineRestoresNoEndedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 66)
+		a, b, network := startTwoNodes(t, 66)
 		c := tcp(2, established, 900*time.Second)
 		b.capture(c)
 		time.Sleep(time.Second)
@@ -183,7 +183,7 @@ func TestSuspendedBringsNothingBack(t *testing.T) {
 		b.table.Lookup(c.Key, &had)
 		network.SetCut(a.net, b.net, true)
 		ended := c
-		closes(&ended)
+		setFinWait(&ended)
 		a.capture(ended)
 		time.Sleep(time.Hour)
 		b.table.Apply(&had, 0)
@@ -203,9 +203,9 @@ func TestSuspendedBringsNothingBack(t *testing.T) {
 }
 
 // After the machine was suspended, the audit still repairs the peers' entries in its kernel.
-func TestAuditMendsAfterASuspension(t *testing.T) {
+func TestAuditRepairsKernelAfterSuspension(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 73)
+		a, b := startSyncedPair(t, 73)
 		c := tcp(2, established, 900*time.Second)
 		a.capture(c)
 		time.Sleep(30 * time.Second)
@@ -215,7 +215,7 @@ func TestAuditMendsAfterASuspension(t *testing.T) {
 			t.Fatal("it was not suspended, so this test shows nothing")
 		}
 		b.kernel.WithLock(func(k *sourcetest.Kernel) { k.LoseInjections = 1 })
-		closes(&c)
+		setFinWait(&c)
 		a.capture(c)
 		time.Sleep(3 * auditInterval)
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.State != finWait {

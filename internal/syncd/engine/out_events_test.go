@@ -10,22 +10,22 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-func TestModulesEventsReachThePeer(t *testing.T) {
+func TestKernelEventsReachThePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 101)
+		a, b, _ := startTwoNodes(t, 101)
 		conn := tcp(1, synRecv, time.Minute)
-		a.report(usersync.KindNew, conn)
+		a.reportEvent(usersync.KindNew, conn)
 		time.Sleep(time.Millisecond)
 		if got, ok := b.kernel.LastInjected(conn.Key); !ok || got.State != synRecv {
 			t.Fatalf("half-open: %+v, %v", got, ok)
 		}
 		conn.State, conn.Timeout = established, 900*time.Second
-		a.report(usersync.KindState, conn)
+		a.reportEvent(usersync.KindState, conn)
 		time.Sleep(10 * time.Millisecond)
 		if got, _ := b.kernel.LastInjected(conn.Key); got.State != established {
 			t.Errorf("established: %+v", got)
 		}
-		a.report(usersync.KindExpired, conn)
+		a.reportEvent(usersync.KindExpired, conn)
 		time.Sleep(10 * time.Millisecond)
 		if _, ok := b.kernel.LastInjected(conn.Key); ok {
 			t.Error("expired before its time here, but the peer's kernel still has it")
@@ -37,30 +37,30 @@ func TestModulesEventsReachThePeer(t *testing.T) {
 }
 
 // Two CPUs report one connection in two streams. The timestamps decide the order.
-func TestStampsOrderTheModulesEvents(t *testing.T) {
+func TestEventsAreOrderedByTimestamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 102)
+		a, b, _ := startTwoNodes(t, 102)
 		conn := tcp(1, synRecv, time.Minute)
-		first := a.event(usersync.KindNew, conn)
+		first := a.newEvent(usersync.KindNew, conn)
 		time.Sleep(time.Millisecond)
 		conn.State, conn.Timeout = established, 900*time.Second
-		a.report(usersync.KindState, conn)
+		a.reportEvent(usersync.KindState, conn)
 		a.Event(first)
 		time.Sleep(100 * time.Millisecond)
 		if got, _ := b.kernel.LastInjected(conn.Key); got.State != established {
 			t.Errorf("the peer has state %d, want the one with the later stamp", got.State)
 		}
 		// The end of one entry is reported after the beginning of the next.
-		end := a.event(usersync.KindExpired, conn)
+		end := a.newEvent(usersync.KindExpired, conn)
 		time.Sleep(time.Millisecond)
-		a.report(usersync.KindNew, conn)
+		a.reportEvent(usersync.KindNew, conn)
 		a.Event(end)
 		time.Sleep(100 * time.Millisecond)
 		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("the end of the entry before took the next one with it")
 		}
 		// Within one microsecond, the order of arrival decides.
-		one, two := a.event(usersync.KindState, conn), a.event(usersync.KindState, conn)
+		one, two := a.newEvent(usersync.KindState, conn), a.newEvent(usersync.KindState, conn)
 		two.State = finWait
 		a.Event(one)
 		a.Event(two)
@@ -73,11 +73,11 @@ func TestStampsOrderTheModulesEvents(t *testing.T) {
 
 // A client uses its port again: IPVS makes the new entry at once, and ends the
 // old one of the same key at its next tick, after the new one.
-func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
+func TestExpiryOfOldEntryKeepsNewEntryWithSameKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 107)
+		a, b, _ := startTwoNodes(t, 107)
 		reports := func(cookie uint64, kind usersync.Kind, c conntable.Connection) {
-			r := a.event(kind, c)
+			r := a.newEvent(kind, c)
 			r.Cookie = cookie
 			a.Event(r)
 		}
@@ -116,14 +116,14 @@ func TestEndOfAnOldEntrySparesTheNewOne(t *testing.T) {
 // A delayed event does not outrank a peer's later update.
 func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 103)
+		a, b, _ := startTwoNodes(t, 103)
 		conn := tcp(1, established, 900*time.Second)
-		late := a.event(usersync.KindState, conn)
+		late := a.newEvent(usersync.KindState, conn)
 		// a's syncd is stalled during this time.
 		time.Sleep(time.Second)
 		moved := conn
 		moved.State, moved.Timeout = finWait, 120*time.Second
-		b.report(usersync.KindAdopted, moved)
+		b.reportEvent(usersync.KindAdopted, moved)
 		time.Sleep(100 * time.Millisecond)
 		a.Event(late)
 		time.Sleep(100 * time.Millisecond)
@@ -137,24 +137,24 @@ func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
 	})
 }
 
-func TestExpiryOfAPeersConnectionIsNoNews(t *testing.T) {
+func TestIrrelevantExpiriesAreNotAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 104)
+		a, b, _ := startTwoNodes(t, 104)
 		conn, other := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
-		a.report(usersync.KindNew, conn)
-		a.report(usersync.KindNew, other)
+		a.reportEvent(usersync.KindNew, conn)
+		a.reportEvent(usersync.KindNew, other)
 		time.Sleep(100 * time.Millisecond)
 		// b's copy was evicted.
-		b.report(usersync.KindExpired, conn)
+		b.reportEvent(usersync.KindExpired, conn)
 		// Another real server has the key by now.
 		before := other
 		before.Dest = realB
-		a.report(usersync.KindExpired, before)
+		a.reportEvent(usersync.KindExpired, before)
 		// In its last second a connection ends everywhere by itself.
 		closing := tcp(3, finWait, 2*time.Second)
-		a.report(usersync.KindState, closing)
+		a.reportEvent(usersync.KindState, closing)
 		time.Sleep(1500 * time.Millisecond)
-		a.report(usersync.KindExpired, closing)
+		a.reportEvent(usersync.KindExpired, closing)
 		time.Sleep(100 * time.Millisecond)
 		for _, c := range []conntable.Connection{conn, other} {
 			var r conntable.Record
@@ -169,20 +169,20 @@ func TestExpiryOfAPeersConnectionIsNoNews(t *testing.T) {
 }
 
 // An entry that packets have touched yields only to a peer's later record.
-func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
+func TestEntryWithNewerPacketIsNotOverwritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 106)
+		a, b, _ := startTwoNodes(t, 106)
 		conn := tcp(1, established, 900*time.Second)
-		quiet := a.event(usersync.KindNone, conn)
+		quiet := a.newEvent(usersync.KindNone, conn)
 		time.Sleep(time.Second)
-		b.report(usersync.KindState, conn)
+		b.reportEvent(usersync.KindState, conn)
 		time.Sleep(time.Second)
 		// The entry's last packet came 2 s ago, before b's announcement.
 		quiet.Stamp, quiet.Remaining = a.kernelClock.now(), conn.Timeout-2*time.Second
 		if !a.MayOverwrite(quiet) {
 			t.Error("an entry without a packet since must yield to the peer")
 		}
-		active := a.event(usersync.KindNone, conn)
+		active := a.newEvent(usersync.KindNone, conn)
 		active.State = finWait
 		active.Remaining -= 500 * time.Millisecond
 		if a.MayOverwrite(active) {
@@ -195,7 +195,7 @@ func TestNewerPacketKeepsTheKernelsEntry(t *testing.T) {
 	})
 }
 
-func BenchmarkHeard(b *testing.B) {
+func BenchmarkMergeEvent(b *testing.B) {
 	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1)})
 	recs := make([]usersync.Record, 4096)
 	for i := range recs {

@@ -14,9 +14,9 @@ import (
 
 // An active connection costs two records per timeout, not six a minute, and never comes close
 // to expiring on the peers.
-func TestRefreshesAreHeldBack(t *testing.T) {
+func TestRefreshesAreSuppressed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 31)
+		a, b := startSyncedPair(t, 31)
 		c := tcp(1, established, 900*time.Second)
 		least := c.Timeout
 		_, before := a.session.Sent()
@@ -46,13 +46,13 @@ func TestRefreshesAreHeldBack(t *testing.T) {
 
 // A connection that falls idle after suppressed refreshes expires on both nodes in the
 // same second.
-func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
+func TestIdleConnectionExpiresEverywhereAtOnce(t *testing.T) {
 	for name, c := range map[string]conntable.Connection{
 		"TCP": tcp(1, established, 900*time.Second), "template": template("10.1.0.9", realA),
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 32)
+				a, b := startSyncedPair(t, 32)
 				a.capture(c)
 				for range 10 {
 					time.Sleep(c.Timeout / 30)
@@ -82,7 +82,7 @@ func TestSilentConnectionsDieEverywhereAtOnce(t *testing.T) {
 }
 
 // The audit notices a connection that only the server keeps alive.
-func TestServerAloneKeepsAlive(t *testing.T) {
+func TestServerOnlyTrafficKeepsPeersEntryAlive(t *testing.T) {
 	for _, tc := range []struct {
 		timeout time.Duration
 		// Within 1000 s, runRefresher must announce at least minRefreshed records, and at most
@@ -94,7 +94,7 @@ func TestServerAloneKeepsAlive(t *testing.T) {
 	} {
 		t.Run(tc.timeout.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 33)
+				a, b := startSyncedPair(t, 33)
 				c := tcp(1, established, tc.timeout)
 				a.capture(c)
 				for range 100 {
@@ -115,13 +115,13 @@ func TestServerAloneKeepsAlive(t *testing.T) {
 
 // Idle templates leave the digests of all directors at the same horizon, whenever each
 // director drops them.
-func TestSilentTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
+func TestIdleTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(54)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		// The offset makes the two nodes drop entries at different moments.
 		time.Sleep(500 * time.Millisecond)
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		client := func(i int) string { return netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String() }
 		unequal := 0
@@ -143,9 +143,9 @@ func TestSilentTemplatesLeaveAllDigestsAtOnce(t *testing.T) {
 }
 
 // No delayed refresh is in flight while digests are made.
-func TestNothingIsToldInTimeBesideDigests(t *testing.T) {
+func TestNoRefreshIsSentWhileDigestsAreMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _ := pair(t, 35)
+		a, _ := startSyncedPair(t, 35)
 		// Each connection is reported twice, so that some refreshes are due at any moment.
 		for i := range 5000 {
 			a.capture(tcp(i, established, 100*time.Second))
@@ -171,7 +171,7 @@ func TestNothingIsToldInTimeBesideDigests(t *testing.T) {
 }
 
 // State changes are announced at once, and so are refreshes of short timeouts.
-func TestOnlyRefreshesAreHeldBack(t *testing.T) {
+func TestStateChangesAreNeverSuppressed(t *testing.T) {
 	for name, change := range map[string]func(*conntable.Connection){
 		"state":    func(c *conntable.Connection) { c.State = finWait },
 		"server":   func(c *conntable.Connection) { c.Dest = realA },
@@ -183,7 +183,7 @@ func TestOnlyRefreshesAreHeldBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a := start(t, peertest.New(34), 1, sourcetest.New())
+				a := startNode(t, peertest.New(34), 1, sourcetest.New())
 				c := tcp(1, established, 900*time.Second)
 				if name == "short" {
 					change(&c)
@@ -206,7 +206,7 @@ func TestOnlyRefreshesAreHeldBack(t *testing.T) {
 
 // A refresh round takes longer in a large mirror, and no refresh is suppressed that could then
 // come too late.
-func TestRoundsOfLargeTables(t *testing.T) {
+func TestRefreshRoundGrowsWithMirrorSize(t *testing.T) {
 	for _, c := range []struct {
 		entries int
 		round   time.Duration

@@ -25,12 +25,12 @@ var sharePlan = partition.Plan{VIPs: partition.Hosts(vip.Addr()), Buckets: 256, 
 
 // simulateSaru reports to n, until stop is called, that its director serves all buckets or
 // none.
-func (n *node) serves(t *testing.T, all bool) (stop func()) {
+func (n *node) simulateSaru(t *testing.T, all bool) (stop func()) {
 	t.Helper()
-	return n.servesOf(t, sharePlan, all)
+	return n.simulateSaruWithPlan(t, sharePlan, all)
 }
 
-func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func()) {
+func (n *node) simulateSaruWithPlan(t *testing.T, plan partition.Plan, all bool) (stop func()) {
 	t.Helper()
 	var set partition.Set
 	if all {
@@ -51,7 +51,7 @@ func (n *node) servesOf(t *testing.T, plan partition.Plan, all bool) (stop func(
 }
 
 // The owner's state of a connection wins, whatever the versions.
-func TestTheOwnerIsRight(t *testing.T) {
+func TestOwnersStateWinsOverNewerVersion(t *testing.T) {
 	c := tcp(1, established, 900*time.Second)
 	for name, run := range map[string]func(t *testing.T, a, b *node){
 		// b deletes, with a newer version, a connection that a serves.
@@ -73,7 +73,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 		// b announces another state, with a newer version, of a connection that a serves.
 		"a peer tells otherwise": func(t *testing.T, a, b *node) {
 			closed := c
-			closed.State, closed.Timeout = source.TCPClose, closedLife
+			closed.State, closed.Timeout = source.TCPClose, closeTimeout
 			before := a.kernel.Injections()
 			b.Captured(&closed)
 			time.Sleep(2 * time.Second)
@@ -90,7 +90,7 @@ func TestTheOwnerIsRight(t *testing.T) {
 			b.capture(c)
 			time.Sleep(maxInFlightTime + time.Second)
 			closed := c
-			closed.State, closed.Timeout = source.TCPClose, closedLife
+			closed.State, closed.Timeout = source.TCPClose, closeTimeout
 			a.kernel.Serve(closed)
 			time.Sleep(auditInterval + time.Second)
 			if e, ok := b.kernel.Entry(c.Key); !ok || e.State != source.TCPClose {
@@ -115,9 +115,9 @@ func TestTheOwnerIsRight(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 41)
-				defer a.serves(t, true)()
-				defer b.serves(t, false)()
+				a, b := startSyncedPair(t, 41)
+				defer a.simulateSaru(t, true)()
+				defer b.simulateSaru(t, false)()
 				time.Sleep(ownership.SettleTime + time.Second)
 				a.capture(c)
 				time.Sleep(2*ownership.SettleTime + maxInFlightTime)
@@ -129,11 +129,11 @@ func TestTheOwnerIsRight(t *testing.T) {
 
 // If only the clients' network is split, two directors own a connection. They do not
 // answer each other for ever, and each kernel keeps its entry.
-func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
+func TestTwoOwnersDoNotAnswerEachOtherForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 52)
-		defer a.serves(t, true)()
-		defer b.serves(t, true)()
+		a, b := startSyncedPair(t, 52)
+		defer a.simulateSaru(t, true)()
+		defer b.simulateSaru(t, true)()
 		time.Sleep(2 * ownership.SettleTime)
 		const n = 50
 		for i := range n {
@@ -159,7 +159,7 @@ func TestTwoOwnersDoNotInsistWithoutEnd(t *testing.T) {
 }
 
 // However many connections are contested, only a bounded number is announced again.
-func TestInsistingIsBounded(t *testing.T) {
+func TestReassertionsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var i reassertLimiter
 		count := func() (n int) {
@@ -181,21 +181,21 @@ func TestInsistingIsBounded(t *testing.T) {
 }
 
 // syncd polls the local saru for its shares.
-func TestAskingSaru(t *testing.T) {
+func TestOwnershipIsPolledFromSaru(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "saru.sock")
 	var omitted atomic.Int32
 	srv, err := control.Listen("saru", socket, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/ownership" {
-			told, second := ownership.NewReport(sharePlan, partition.FullSet(256)), sharePlan
+			report, second := ownership.NewReport(sharePlan, partition.FullSet(256)), sharePlan
 			second.VIPs = partition.Hosts(netip.MustParseAddr("10.9.0.101"))
-			told.Others = []ownership.Report{*ownership.NewReport(second, partition.Set{})}
-			told.ID, told.Others[0].ID = "1", "2"
-			told.OmitKnownPlan(r.URL.Query().Get("known"))
-			told.Others[0].OmitKnownPlan(r.URL.Query().Get("known"))
-			if told.Plan.Buckets+told.Others[0].Plan.Buckets == 0 {
+			report.Others = []ownership.Report{*ownership.NewReport(second, partition.Set{})}
+			report.ID, report.Others[0].ID = "1", "2"
+			report.OmitKnownPlan(r.URL.Query().Get("known"))
+			report.Others[0].OmitKnownPlan(r.URL.Query().Get("known"))
+			if report.Plan.Buckets+report.Others[0].Plan.Buckets == 0 {
 				omitted.Add(1)
 			}
-			control.WriteJSON(w, told)
+			control.WriteJSON(w, report)
 		}
 	}))
 	must(t, err)

@@ -41,10 +41,10 @@ func (k *orderKernel) Inject(conns []conntable.Connection) error {
 
 // injectedBefore returns how many injections came before that of key, not counting the first
 // skip. It returns -1 if key was not injected.
-func (k *orderKernel) takenBefore(key conntable.Key, told int) int {
+func (k *orderKernel) injectedBefore(key conntable.Key, skip int) int {
 	k.gate.shut()
 	defer k.gate.open()
-	for i, at := range k.order[told:] {
+	for i, at := range k.order[skip:] {
 		if at == key {
 			return i
 		}
@@ -52,27 +52,27 @@ func (k *orderKernel) takenBefore(key conntable.Key, told int) int {
 	return -1
 }
 
-func (k *orderKernel) told() int {
+func (k *orderKernel) injectionCount() int {
 	k.gate.shut()
 	defer k.gate.open()
 	return len(k.order)
 }
 
 const (
-	pressed = 6000
-	long    = 60 * time.Second
+	pressureConns   = 6000
+	pressureTimeout = 60 * time.Second
 )
 
 // refreshAll reports all connections again, unchanged.
 func (n *node) refreshAll() {
-	for i := range pressed {
-		n.capture(tcp(i, established, long))
+	for i := range pressureConns {
+		n.capture(tcp(i, established, pressureTimeout))
 	}
 }
 
 // captureNewAndClosing reports one new connection and one that closes.
-func (n *node) freshAndClosing() (fresh, closing conntable.Key) {
-	f, c := tcp(pressed, established, long), tcp(pressed-1, finWait, 120*time.Second)
+func (n *node) captureNewAndClosing() (fresh, closing conntable.Key) {
+	f, c := tcp(pressureConns, established, pressureTimeout), tcp(pressureConns-1, finWait, 120*time.Second)
 	n.capture(f)
 	n.capture(c)
 	return f.Key, c.Key
@@ -80,43 +80,43 @@ func (n *node) freshAndClosing() (fresh, closing conntable.Key) {
 
 // wantUrgentFirst checks that two urgent updates overtook the waiting refreshes: a new
 // connection, and a closing one that had waited as a refresh.
-func checkOrder(t *testing.T, k *orderKernel, told int, fresh, closing conntable.Key) {
+func wantUrgentFirst(t *testing.T, k *orderKernel, skip int, fresh, closing conntable.Key) {
 	t.Helper()
 	for what, key := range map[string]conntable.Key{"the new connection": fresh, "the closing one": closing} {
-		if n := k.takenBefore(key, told); n < 0 || n > maxRefreshesPerTake+2*injectChunk {
-			t.Errorf("%s came after %d others of %d", what, n, pressed)
+		if n := k.injectedBefore(key, skip); n < 0 || n > maxRefreshesPerTake+2*injectChunk {
+			t.Errorf("%s came after %d others of %d", what, n, pressureConns)
 		}
 	}
-	if n := k.told() - told; n < pressed {
-		t.Errorf("%d were told in the end, want all %d", n, pressed)
+	if n := k.injectionCount() - skip; n < pressureConns {
+		t.Errorf("%d were told in the end, want all %d", n, pressureConns)
 	}
 }
 
 // While the kernel is blocked, the queue grows with the connections, not with their
 // updates.
-func TestSlowKernel(t *testing.T) {
+func TestBlockedKernelKeepsQueueBoundedAndUrgentFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &orderKernel{Kernel: sourcetest.New(), gate: newTurnstile()}
 		network := peertest.New(31)
-		a, b := start(t, network, 1, sourcetest.New()), startOn(t, network.Node(2), 2, k, testKeys)
+		a, b := startNode(t, network, 1, sourcetest.New()), startOn(t, network.Node(2), 2, k, testKeys)
 		time.Sleep(3 * time.Second)
 		a.refreshAll()
 		time.Sleep(time.Second)
-		told := k.told()
+		told := k.injectionCount()
 		k.gate.shut()
 		for range 3 {
 			// Earlier refreshes would be suppressed.
-			time.Sleep(long/2 + time.Second)
+			time.Sleep(pressureTimeout/2 + time.Second)
 			a.refreshAll()
 		}
-		fresh, closing := a.freshAndClosing()
+		fresh, closing := a.captureNewAndClosing()
 		time.Sleep(time.Second)
-		if n := b.toKernel.len(); n > 2*pressed {
-			t.Errorf("%d wait for the kernel, of %d connections", n, pressed)
+		if n := b.toKernel.len(); n > 2*pressureConns {
+			t.Errorf("%d wait for the kernel, of %d connections", n, pressureConns)
 		}
 		k.gate.open()
 		time.Sleep(time.Second)
-		checkOrder(t, k, told, fresh, closing)
+		wantUrgentFirst(t, k, told, fresh, closing)
 	})
 }
 
@@ -132,7 +132,7 @@ func (l *fullLink) Broadcast(d [][]byte) error {
 	return l.Node.Broadcast(d)
 }
 
-func TestFullLink(t *testing.T) {
+func TestBlockedLinkKeepsQueueBoundedAndUrgentFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &orderKernel{Kernel: sourcetest.New(), gate: newTurnstile()}
 		network := peertest.New(32)
@@ -141,45 +141,45 @@ func TestFullLink(t *testing.T) {
 		startOn(t, network.Node(2), 2, k, testKeys)
 		time.Sleep(3 * time.Second)
 		a.refreshAll()
-		time.Sleep(long/2 + time.Second)
-		told := k.told()
+		time.Sleep(pressureTimeout/2 + time.Second)
+		told := k.injectionCount()
 		link.gate.shut()
 		for range 3 {
 			a.refreshAll()
-			time.Sleep(long/2 + time.Second)
+			time.Sleep(pressureTimeout/2 + time.Second)
 		}
-		fresh, closing := a.freshAndClosing()
+		fresh, closing := a.captureNewAndClosing()
 		time.Sleep(time.Second)
-		if n := a.toPeers.len(); n > 2*pressed {
-			t.Errorf("%d wait for the link, of %d connections", n, pressed)
+		if n := a.toPeers.len(); n > 2*pressureConns {
+			t.Errorf("%d wait for the link, of %d connections", n, pressureConns)
 		}
 		link.gate.open()
 		time.Sleep(time.Second)
-		checkOrder(t, k, told, fresh, closing)
+		wantUrgentFirst(t, k, told, fresh, closing)
 	})
 }
 
 // A peer that receives only some datagrams gets the whole table in the end, and stops
 // asking.
-func TestSlowPeer(t *testing.T) {
+func TestPeerWithHeavyLossCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(33)
-		nodes := synced(t, network, 2, 0)
+		nodes := startSyncedNodes(t, network, 2, 0)
 		network.SetLoss(0.9)
 		for round := range 20 {
-			for i := range pressed {
-				nodes[0].capture(tcp(i, uint16(1+3*(round%2)), long))
+			for i := range pressureConns {
+				nodes[0].capture(tcp(i, uint16(1+3*(round%2)), pressureTimeout))
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		network.SetLoss(0)
 		time.Sleep(30 * time.Second)
-		if n := nodes[1].table.Len(); n != pressed {
-			t.Errorf("%d of %d connections", n, pressed)
+		if n := nodes[1].table.Len(); n != pressureConns {
+			t.Errorf("%d of %d connections", n, pressureConns)
 		}
 		// The loss lasts for seconds, and a pull takes no time here, so allow a few pulls.
-		if p := nodes[1].Status().Peers[0]; p.Pulled > 6*pressed {
-			t.Errorf("%d records were pulled of a table of %d", p.Pulled, pressed)
+		if p := nodes[1].Status().Peers[0]; p.Pulled > 6*pressureConns {
+			t.Errorf("%d records were pulled of a table of %d", p.Pulled, pressureConns)
 		}
 		for _, n := range nodes {
 			p := n.Status().Peers[0]
@@ -192,7 +192,7 @@ func TestSlowPeer(t *testing.T) {
 
 // A stuck kernel is not asked for each deletion, however many wait. So they do not delay the
 // exit, and all are done when the kernel works again.
-func TestStuckKernelIsLeftAlone(t *testing.T) {
+func TestDeletionsPauseWhileKernelIsStuck(t *testing.T) {
 	const n = 1000
 	for name, tc := range map[string]struct {
 		conn    func(i int) conntable.Connection
@@ -215,7 +215,7 @@ func TestStuckKernelIsLeftAlone(t *testing.T) {
 		for _, end := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, end %v", name, end), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					a, b := pair(t, 74)
+					a, b := startSyncedPair(t, 74)
 					for i := range n {
 						b.capture(tc.conn(i))
 						a.kernel.Serve(tc.conn(i))

@@ -14,7 +14,7 @@ import (
 
 // The queue hands out as many entries as two plain lists do, and is idle when all are
 // finished.
-func TestQueueAgainstLists(t *testing.T) {
+func TestQueueMatchesListModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		q := newRefQueue(nil, 0)
 		var first, later, taken []conntable.Ref
@@ -55,7 +55,7 @@ func TestQueueAgainstLists(t *testing.T) {
 }
 
 // However many entries wait, taking them all moves each at most once.
-func TestTakingFromALongLane(t *testing.T) {
+func TestDrainingALongLaneTakesLinearTime(t *testing.T) {
 	const n = 100 * maxRefreshesPerTake
 	l := lane{refs: make([]conntable.Ref, n)}
 	moved := 0
@@ -73,7 +73,7 @@ func TestTakingFromALongLane(t *testing.T) {
 
 // Pruning drops no live entry, and releases a waiter exactly when its remaining
 // entries are done.
-func TestPrunedQueueAgainstLists(t *testing.T) {
+func TestPrunedQueueMatchesListModel(t *testing.T) {
 	type item struct {
 		ref conntable.Ref
 		// dead is true if the table's entry is no longer queued.
@@ -164,7 +164,7 @@ func TestPrunedQueueAgainstLists(t *testing.T) {
 
 // While the reader is blocked and connections come and go, the queue is no longer than the
 // table or minPruneLen.
-func TestQueueForgetsTheDead(t *testing.T) {
+func TestQueueDropsReferencesToEvictedEntries(t *testing.T) {
 	table := conntable.New(1000)
 	q := newRefQueue(table, conntable.ToKernel)
 	r := conntable.Record{Connection: tcp(0, established, time.Hour)}
@@ -189,7 +189,7 @@ func TestQueueForgetsTheDead(t *testing.T) {
 }
 
 // waitFlushed waits for both lanes.
-func TestFlushedWaitsForRefreshes(t *testing.T) {
+func TestWaitFlushedIncludesRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newRefQueue(nil, 0)
 		q.pushRefresh(conntable.Ref{})
@@ -214,7 +214,7 @@ func TestFlushedWaitsForRefreshes(t *testing.T) {
 }
 
 // An entry that is promoted again and again adds no more references than there are refreshes.
-func TestOvertakingIsBounded(t *testing.T) {
+func TestRepeatedPromotionKeepsQueueBounded(t *testing.T) {
 	q := newRefQueue(nil, 0)
 	for range 10 {
 		q.pushRefresh(conntable.Ref{})

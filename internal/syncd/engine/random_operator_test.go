@@ -24,7 +24,7 @@ var operatorSeeds = flag.Uint64("operator.seeds", 0, "seeds of TestNoOperatorAct
 
 // An operatorSim has three directors, of which one gets the clients' packets, and an operator
 // who changes their tables and restarts their daemons at random.
-type operation struct {
+type operatorSim struct {
 	t         *testing.T
 	rng       *rand.Rand
 	network   *peertest.Network
@@ -32,14 +32,14 @@ type operation struct {
 	withSaru  bool
 	flushes   bool
 	targets   []source.Target
-	directors [3]operatedDirector
+	directors [3]simDirector
 	active    int
-	clients   [36]operatedClient
+	clients   [36]simClient
 	began     time.Time
 	history   []string
 }
 
-type operatedDirector struct {
+type simDirector struct {
 	*node
 	// stopSaru is nil while saru is stopped.
 	stopSaru func()
@@ -47,12 +47,12 @@ type operatedDirector struct {
 	stopped bool
 	missing map[source.Target]struct{}
 	// repairedAt is when the director last got back its syncd or its real servers.
-	wholeSince time.Time
+	repairedAt time.Time
 }
 
-type operatedClient struct {
+type simClient struct {
 	conntable.Connection
-	last time.Time
+	lastPacketAt time.Time
 }
 
 // recoveryTime is how long a director may need after an action until it can take over
@@ -71,16 +71,16 @@ func TestNoOperatorActionEndsAConnection(t *testing.T) {
 		source, withSaru, flushes := sources[seed%3], seed/3%2 == 0, seed/6%4 != 3
 		t.Run(fmt.Sprintf("%d %s saru=%v flushes=%v", seed, source, withSaru, flushes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				o := &operation{t: t, rng: rand.New(rand.NewPCG(seed, 2)), network: peertest.New(seed), source: source, withSaru: withSaru, flushes: flushes}
+				o := &operatorSim{t: t, rng: rand.New(rand.NewPCG(seed, 2)), network: peertest.New(seed), source: source, withSaru: withSaru, flushes: flushes}
 				o.run()
 			})
 		})
 	}
 }
 
-func (o *operation) run() {
+func (o *operatorSim) run() {
 	for _, dest := range []netip.AddrPort{realA, realB} {
-		o.targets = append(o.targets, source.Target{Virtual: vip, Protocol: source.TCP, Dest: dest}, datagramTarget(dest),
+		o.targets = append(o.targets, source.Target{Virtual: vip, Protocol: source.TCP, Dest: dest}, udpTarget(dest),
 			source.Target{Virtual: netip.AddrPortFrom(vip.Addr(), 443), Protocol: source.TCP, Dest: dest})
 	}
 	for i := range o.directors {
@@ -93,25 +93,25 @@ func (o *operation) run() {
 	time.Sleep(recoveryTime)
 	o.began = time.Now()
 	for i := range o.clients {
-		o.open(i)
+		o.openConn(i)
 	}
 	for time.Since(o.began) < 6*time.Minute {
 		time.Sleep(time.Duration(100+o.rng.IntN(1<<o.rng.IntN(16))) * time.Millisecond)
-		o.check(o.active, "before an action")
-		o.talk()
-		o.act(o.rng.IntN(len(o.directors)))
+		o.wantAllEntries(o.active, "before an action")
+		o.sendTraffic()
+		o.applyRandomAction(o.rng.IntN(len(o.directors)))
 	}
 	for i := range o.directors {
 		o.repair(i)
 	}
-	o.talk()
+	o.sendTraffic()
 	time.Sleep((missesBeforeEnd + 3) * auditInterval)
 	for i := range o.directors {
-		o.check(i, "at the end")
+		o.wantAllEntries(i, "at the end")
 	}
 }
 
-func (o *operation) newKernel() *sourcetest.Kernel {
+func (o *operatorSim) newKernel() *sourcetest.Kernel {
 	k := sourcetest.New()
 	k.FlushesOnDelete = o.flushes
 	k.OnStats = func() source.Stats { return source.Stats{Source: o.source, Degraded: "no heartbeat is simulated"} }
@@ -119,12 +119,12 @@ func (o *operation) newKernel() *sourcetest.Kernel {
 	return k
 }
 
-func (o *operation) log(i int, format string, args ...any) {
+func (o *operatorSim) log(i int, format string, args ...any) {
 	o.history = append(o.history, fmt.Sprintf("%8.3f d%d: %s", time.Since(o.began).Seconds(), i+1, fmt.Sprintf(format, args...)))
 }
 
-// open gives client i a new connection, UDP flow or template.
-func (o *operation) open(i int) {
+// openConn gives client i a new connection, UDP flow or template.
+func (o *operatorSim) openConn(i int) {
 	c, t := &o.clients[i], o.targets[i%len(o.targets)]
 	c.Connection = tcp(i, established, 900*time.Second)
 	c.Virtual, c.Protocol, c.Dest = t.Virtual, t.Protocol, t.Dest
@@ -138,26 +138,26 @@ func (o *operation) open(i int) {
 }
 
 // sendTraffic lets some clients send. Most stay idle, but UDP flows must not time out.
-func (o *operation) talk() {
+func (o *operatorSim) sendTraffic() {
 	for i := range o.clients {
 		c := &o.clients[i]
-		if idle := time.Since(c.last); idle > 2*deadlineTolerance && o.rng.IntN(40) == 0 || c.Protocol == source.UDP && idle > 30*time.Second {
+		if idle := time.Since(c.lastPacketAt); idle > 2*deadlineTolerance && o.rng.IntN(40) == 0 || c.Protocol == source.UDP && idle > 30*time.Second {
 			o.send(c, usersync.KindUpdate)
 		}
 	}
 }
 
-func (o *operation) send(c *operatedClient, kind usersync.Kind) {
-	c.last = time.Now()
+func (o *operatorSim) send(c *simClient, kind usersync.Kind) {
+	c.lastPacketAt = time.Now()
 	if o.source == source.Daemon {
 		o.directors[o.active].capture(c.Connection)
 	} else {
-		o.directors[o.active].packet(kind, c.Connection)
+		o.directors[o.active].clientPacket(kind, c.Connection)
 	}
 }
 
-// check asserts that director i can serve every client.
-func (o *operation) check(i int, when string) {
+// wantAllEntries asserts that director i can serve every client.
+func (o *operatorSim) wantAllEntries(i int, when string) {
 	for j := range o.clients {
 		wantEntry(o.t, fmt.Sprintf("%s, client %d", when, j), o.clients[j].Connection, o.directors[i].node)
 		if o.t.Failed() {
@@ -167,14 +167,14 @@ func (o *operation) check(i int, when string) {
 }
 
 // canTakeOver reports whether director i has been intact for long enough.
-func (o *operation) canTakeOver(i int) bool {
+func (o *operatorSim) canTakeOver(i int) bool {
 	d := &o.directors[i]
-	return !d.stopped && len(d.missing) == 0 && time.Since(d.wholeSince) > recoveryTime
+	return !d.stopped && len(d.missing) == 0 && time.Since(d.repairedAt) > recoveryTime
 }
 
 // applyRandomAction does something to director i. If that is the active director, another
 // takes over.
-func (o *operation) act(i int) {
+func (o *operatorSim) applyRandomAction(i int) {
 	d := &o.directors[i]
 	what := o.rng.IntN(16)
 	switch {
@@ -224,7 +224,7 @@ func (o *operation) act(i int) {
 }
 
 // deleteServers deletes real servers, and lets the source report what the kernel flushes.
-func (o *operation) deleteServers(i int, what string, targets []source.Target) {
+func (o *operatorSim) deleteServers(i int, what string, targets []source.Target) {
 	d := &o.directors[i]
 	eventsLost := o.rng.IntN(4) == 0
 	o.log(i, "%s (%v); events are lost: %v", what, targets[0].ItemName(), eventsLost)
@@ -241,17 +241,17 @@ func (o *operation) deleteServers(i int, what string, targets []source.Target) {
 		o.reconcile(d.node)
 	default:
 		for _, c := range flushed {
-			d.report(usersync.KindExpired, c)
+			d.reportEvent(usersync.KindExpired, c)
 		}
 	}
 }
 
 // reconcile compares n's table with its mirror. Only the module can look entries up.
-func (o *operation) reconcile(n *node) {
+func (o *operatorSim) reconcile(n *node) {
 	table := fakeTable{}
 	n.kernel.WithLock(func(k *sourcetest.Kernel) {
 		for _, e := range k.Table {
-			r := n.event(usersync.KindNone, e.Connection)
+			r := n.newEvent(usersync.KindNone, e.Connection)
 			if r.Remaining = time.Until(e.ExpiresAt); e.Untouched {
 				r.Packets, r.Flags = 0, r.Flags|conntable.FlagSync
 			}
@@ -266,17 +266,17 @@ func (o *operation) reconcile(n *node) {
 	must(o.t, err)
 }
 
-func (o *operation) addServers(i int) {
+func (o *operatorSim) addServers(i int) {
 	if d := &o.directors[i]; len(d.missing) > 0 {
 		o.log(i, "all real servers are added")
 		d.kernel.AddTargets(slices.Collect(maps.Keys(d.missing))...)
 		clear(d.missing)
-		d.wholeSince = time.Now()
+		d.repairedAt = time.Now()
 	}
 }
 
 // repair starts director i's daemons and fills its table, in either order.
-func (o *operation) repair(i int) {
+func (o *operatorSim) repair(i int) {
 	if o.rng.IntN(2) == 0 {
 		o.addServers(i)
 	}
@@ -285,17 +285,17 @@ func (o *operation) repair(i int) {
 		time.Sleep(time.Duration(o.rng.IntN(4000)) * time.Millisecond)
 	}
 	o.addServers(i)
-	o.tellSaru(i)
+	o.updateSaru(i)
 }
 
-func (o *operation) startSyncd(i int) {
+func (o *operatorSim) startSyncd(i int) {
 	d := &o.directors[i]
 	o.log(i, "syncd starts")
-	d.node, d.stopped, d.wholeSince = start(o.t, o.network, i+1, d.kernel), false, time.Now()
-	o.tellSaru(i)
+	d.node, d.stopped, d.repairedAt = startNode(o.t, o.network, i+1, d.kernel), false, time.Now()
+	o.updateSaru(i)
 }
 
-func (o *operation) stopSyncd(i int) {
+func (o *operatorSim) stopSyncd(i int) {
 	if d := &o.directors[i]; !d.stopped {
 		o.log(i, "syncd stops")
 		o.stopSaru(i)
@@ -305,14 +305,14 @@ func (o *operation) stopSyncd(i int) {
 }
 
 // updateSaru makes the saru of director i report whether that director is the active one.
-func (o *operation) tellSaru(i int) {
+func (o *operatorSim) updateSaru(i int) {
 	o.stopSaru(i)
 	if d := &o.directors[i]; o.withSaru && !d.stopped {
-		d.stopSaru = d.serves(o.t, i == o.active)
+		d.stopSaru = d.simulateSaru(o.t, i == o.active)
 	}
 }
 
-func (o *operation) stopSaru(i int) {
+func (o *operatorSim) stopSaru(i int) {
 	if d := &o.directors[i]; d.stopSaru != nil {
 		d.stopSaru()
 		d.stopSaru = nil
@@ -320,7 +320,7 @@ func (o *operation) stopSaru(i int) {
 }
 
 // movePlanned moves the clients to director i behind saru's barriers, as an undrain does.
-func (o *operation) movePlanned(i int) {
+func (o *operatorSim) movePlanned(i int) {
 	taker, giver := &o.directors[i], &o.directors[o.active]
 	if i == o.active || taker.stopped || len(taker.missing) > 0 || !taker.Synced() {
 		return
@@ -335,11 +335,11 @@ func (o *operation) movePlanned(i int) {
 	o.activate(i)
 }
 
-func (o *operation) activate(i int) {
+func (o *operatorSim) activate(i int) {
 	o.log(i, "takes over")
 	old := o.active
 	o.active = i
-	o.tellSaru(old)
-	o.tellSaru(i)
-	o.check(i, "at the takeover")
+	o.updateSaru(old)
+	o.updateSaru(i)
+	o.wantAllEntries(i, "at the takeover")
 }

@@ -29,16 +29,16 @@ func (f fakeTable) Find(c *conntable.Connection) (usersync.Record, bool, error) 
 
 func (f fakeTable) put(r *usersync.Record) { f[r.Key] = *r }
 
-func TestReconcile(t *testing.T) {
+func TestReconcileRepairsMirrorAndKernelAfterLostEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 105)
+		a, b, _ := startTwoNodes(t, 105)
 		est := func(i int) conntable.Connection { return tcp(i, established, 900*time.Second) }
 		ours, changed, ended, theirs, adopted, stale, missed := est(0), est(2), est(4), est(6), est(8), est(10), est(12)
 		for _, c := range []conntable.Connection{ours, changed, ended} {
-			a.report(usersync.KindNew, c)
+			a.reportEvent(usersync.KindNew, c)
 		}
 		for _, c := range []conntable.Connection{theirs, adopted, stale} {
-			b.report(usersync.KindNew, c)
+			b.reportEvent(usersync.KindNew, c)
 		}
 		time.Sleep(100 * time.Millisecond)
 		told := b.kernel.Injections()
@@ -46,11 +46,11 @@ func TestReconcile(t *testing.T) {
 		// Then a loses all events for a while.
 		k := fakeTable{}
 		injected := func(c conntable.Connection) {
-			r := a.event(usersync.KindNone, c)
+			r := a.newEvent(usersync.KindNone, c)
 			r.Packets, r.Flags = 0, r.Flags|conntable.FlagSync
 			k.put(r)
 		}
-		k.put(a.event(usersync.KindNone, ours))
+		k.put(a.newEvent(usersync.KindNone, ours))
 		injected(theirs)
 		old := stale
 		old.State = synRecv
@@ -59,7 +59,7 @@ func TestReconcile(t *testing.T) {
 		changed.State, changed.Timeout = finWait, 120*time.Second
 		adopted.State, adopted.Timeout = finWait, 120*time.Second
 		for _, c := range []conntable.Connection{changed, adopted, missed} {
-			k.put(a.event(usersync.KindNone, c))
+			k.put(a.newEvent(usersync.KindNone, c))
 		}
 		time.Sleep(100 * time.Millisecond)
 
@@ -98,16 +98,16 @@ func (lateTable) Dump(func(*usersync.Record) error) error { return nil }
 
 // An entry that a dump missed is looked up before its end is announced. The lookup of
 // a SIP call needs its call id.
-func TestWhatADumpMissedIsNotGone(t *testing.T) {
+func TestEntryMissedByDumpIsNotEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, _, _ := twoNodes(t, 108)
+		a, _, _ := startTwoNodes(t, 108)
 		call := template("10.1.0.9", realA)
 		call.PEName, call.PEData = "sip", []byte("call 1")
 		k := lateTable{fakeTable{}}
 		for _, c := range []conntable.Connection{call, tcp(1, established, 900*time.Second)} {
-			r := a.event(usersync.KindNew, c)
+			r := a.newEvent(usersync.KindNew, c)
 			a.Event(r)
-			k.put(a.event(usersync.KindNone, c))
+			k.put(a.newEvent(usersync.KindNone, c))
 		}
 		time.Sleep(time.Second)
 		if out, err := a.Reconcile(k, false); err != nil || out.Ended != 0 || out.Updates != 0 {
@@ -127,10 +127,10 @@ func (d dumpFunc) Dump(fn func(*usersync.Record) error) error { return d(fn) }
 
 func TestSecondDumpConfirmsAnEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 109)
+		a, b, _ := startTwoNodes(t, 109)
 		ended, overlooked, reopened := tcp(1, established, time.Hour), tcp(2, established, time.Hour), tcp(3, established, time.Hour)
 		for _, c := range []conntable.Connection{ended, overlooked, reopened} {
-			a.report(usersync.KindNew, c)
+			a.reportEvent(usersync.KindNew, c)
 		}
 		time.Sleep(time.Second)
 		dumps := 0
@@ -139,8 +139,8 @@ func TestSecondDumpConfirmsAnEnd(t *testing.T) {
 				return nil
 			}
 			reopened.State = synRecv
-			a.report(usersync.KindNew, reopened)
-			return fn(a.event(usersync.KindNone, overlooked))
+			a.reportEvent(usersync.KindNew, reopened)
+			return fn(a.newEvent(usersync.KindNone, overlooked))
 		}), false)
 		must(t, err)
 		time.Sleep(time.Second)

@@ -23,7 +23,7 @@ func TestReleasedFields(t *testing.T) {
 
 func TestReleasedMetricsAndRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, peertest.New(1), 1, sourcetest.New())
+		n := startNode(t, peertest.New(1), 1, sourcetest.New())
 		st := n.Status()
 		released.FillFields(&st)
 		released.CheckOffered(t, "metrics", append(

@@ -16,10 +16,10 @@ import (
 
 // After a power cut, this director's own connections wait for their real server. They
 // do not count as gone.
-func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
+func TestOwnConnectionWaitingForServerIsNotEndedAfterReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(30)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(3, established, 900*time.Second)
 		b.capture(c)
@@ -28,7 +28,7 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: c.Dest}
 		k := sourcetest.New()
 		k.RemoveTargets(target)
-		b = start(t, network, 2, k)
+		b = startNode(t, network, 2, k)
 		time.Sleep((missesBeforeEnd + 3) * auditInterval)
 		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.HeldBack != 1 {
 			t.Fatalf("%+v %+v, so this test shows nothing", st.Connections, st.Audit)
@@ -49,9 +49,9 @@ func TestHeldOfAnEarlierLifeIsNotGone(t *testing.T) {
 }
 
 // A connection whose real server is unknown waits for it.
-func TestHeldUntilTheRealServerAppears(t *testing.T) {
+func TestInjectionWaitsUntilRealServerAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 26)
+		a, b := startSyncedPair(t, 26)
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
 		b.kernel.RemoveTargets(target)
 		time.Sleep(servicesPollInterval + time.Second)
@@ -82,7 +82,7 @@ func TestHeldUntilTheRealServerAppears(t *testing.T) {
 
 // An entry that a peer found in its kernel waits for its real server, like a reported
 // one.
-func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
+func TestPeersFoundEntryWaitsUntilRealServerAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(34)
 		c := tcp(3, established, 900*time.Second)
@@ -91,8 +91,8 @@ func TestHeldOfAPeersFoundUntilTheRealServerAppears(t *testing.T) {
 		ka.Preexisting = []conntable.Connection{c}
 		target := source.Target{Virtual: vip, Protocol: 6, Dest: realB}
 		kb.RemoveTargets(target)
-		start(t, network, 1, ka)
-		start(t, network, 2, kb)
+		startNode(t, network, 1, ka)
+		startNode(t, network, 2, kb)
 		time.Sleep(4 * time.Second)
 		if _, ok := kb.Entry(c.Key); ok {
 			t.Fatal("a connection to an unknown real server was injected")
@@ -122,12 +122,12 @@ func sharedServers(services int) (*realServers, []conntable.Record) {
 	return newRealServers(targets), recs
 }
 
-func TestServersThatManyServicesShare(t *testing.T) {
+func TestServerLookupHandlesManyServices(t *testing.T) {
 	s, recs := sharedServers(2000)
 	for i := range recs {
-		stranger := recs[i]
-		stranger.Virtual = realA
-		if !s.has(&recs[i]) || s.has(&stranger) {
+		otherService := recs[i]
+		otherService.Virtual = realA
+		if !s.has(&recs[i]) || s.has(&otherService) {
 			t.Fatalf("%v: the wrong answer", recs[i])
 		}
 	}
@@ -137,7 +137,7 @@ func TestServersThatManyServicesShare(t *testing.T) {
 	}
 }
 
-func TestServersOfAMark(t *testing.T) {
+func TestServerLookupMatchesFirewallMark(t *testing.T) {
 	s := newRealServers(map[source.Target]struct{}{
 		{FWMark: 5, Dest: realA}:                 {},
 		{Virtual: vip, Protocol: 6, Dest: realB}: {},

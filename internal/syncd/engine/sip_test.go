@@ -16,9 +16,9 @@ import (
 )
 
 // Each SIP call of a client has its own template, and is injected in the kernel's form.
-func TestCallsOfOneClientAreApart(t *testing.T) {
+func TestSIPCallsOfOneClientGetSeparateTemplates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, 51)
+		a, b := startSyncedPair(t, 51)
 		const calls = 20
 		b.kernel.Lock()
 		before := b.kernel.Injected
@@ -50,12 +50,12 @@ func TestCallsOfOneClientAreApart(t *testing.T) {
 }
 
 // Lost and refused injections of SIP calls are repeated.
-func TestCallsAreToldAgain(t *testing.T) {
+func TestFailedSIPInjectionsAreRepeated(t *testing.T) {
 	const calls = 20
-	for what, x := range troubles {
+	for what, x := range injectionFailures {
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 52)
+				a, b := startSyncedPair(t, 52)
 				b.kernel.WithLock(x.begin)
 				for i := range calls {
 					c := template("10.1.0.9", realA)
@@ -81,9 +81,9 @@ func TestCallsAreToldAgain(t *testing.T) {
 }
 
 // A call id is shown, with its control characters escaped.
-func TestCallsAreShown(t *testing.T) {
+func TestSIPCallIDIsShownEscaped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, peertest.New(1), 1, sourcetest.New())
+		n := startNode(t, peertest.New(1), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		call := template("10.1.0.9", realA)
 		call.PEName, call.PEData = "sip", []byte("a84b\\4c@h\x1b[2J\n\xff")

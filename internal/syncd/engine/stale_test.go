@@ -27,29 +27,29 @@ func (n *node) suspendAudit(suspend bool) {
 
 // The peer's kernel keeps a deleted entry for a second. A new real server within that
 // time must reach it all the same.
-func TestNewServerJustAfterADeletion(t *testing.T) {
+func TestNewServerReachesPeerJustAfterDeletion(t *testing.T) {
 	flow, halfClosed := tcp(2, 0, 300*time.Second), tcp(2, closeWait, time.Minute)
 	flow.Protocol, flow.Flags = source.UDP, flow.Flags|conntable.FlagInactive
 	halfClosed.Flags |= conntable.FlagInactive
 	for name, c := range map[string]conntable.Connection{"UDP": flow, "half-closed TCP": halfClosed, "template": template("10.2.0.1", realA)} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, _ := twoNodes(t, 304)
+				a, b, _ := startTwoNodes(t, 304)
 				for _, n := range []*node{a, b} {
-					n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
+					n.kernel.AddTargets(udpTarget(realA), udpTarget(realB))
 				}
 				time.Sleep(servicesPollInterval)
 				b.suspendAudit(true)
-				a.packet(usersync.KindNew, c)
+				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(10 * time.Second)
 				a.kernel.RemoveSilently(c.Key)
-				a.report(usersync.KindExpired, c)
+				a.reportEvent(usersync.KindExpired, c)
 				time.Sleep(200 * time.Millisecond)
 				if b.table.Tombstones() != 1 {
 					t.Fatal("the end was not announced, so this test shows nothing")
 				}
 				c.Dest = realB
-				a.packet(usersync.KindNew, c)
+				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(100 * time.Millisecond)
 				if c.Template {
 					time.Sleep(templateDeleteWait + 2*replaceStepInterval)
@@ -82,14 +82,14 @@ func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, _ := twoNodes(t, 307)
-				a.packet(usersync.KindState, tt.old)
+				a, b, _ := startTwoNodes(t, 307)
+				a.clientPacket(usersync.KindState, tt.old)
 				time.Sleep(12500 * time.Millisecond)
 				b.kernel.WithLock(func(k *sourcetest.Kernel) { k.LoseInjections, k.LoseDeletions = tt.lose, tt.lose })
 				b.suspendAudit(true)
-				a.packet(usersync.KindNew, tt.next)
-				defer a.servesOf(t, byAddress, false)()
-				defer b.servesOf(t, byAddress, true)()
+				a.clientPacket(usersync.KindNew, tt.next)
+				defer a.simulateSaruWithPlan(t, byAddress, false)()
+				defer b.simulateSaruWithPlan(t, byAddress, true)()
 				time.Sleep(2 * ownership.SettleTime)
 				b.suspendAudit(false)
 				time.Sleep(20 * time.Second)
@@ -104,18 +104,18 @@ func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
 func TestInjectionDoesNotCountAsAPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(309)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
-		a.packet(usersync.KindNew, c)
+		a.clientPacket(usersync.KindNew, c)
 		time.Sleep(time.Minute)
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		b.stop()
 		a.kernel.RemoveSilently(c.Key)
-		a.report(usersync.KindExpired, c)
+		a.reportEvent(usersync.KindExpired, c)
 		time.Sleep(time.Second)
-		b = start(t, network, 2, b.kernel)
+		b = startNode(t, network, 2, b.kernel)
 		time.Sleep(20 * time.Second)
 		wantNoEntry(t, "after its end", c, a, b)
 	})
@@ -128,7 +128,7 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 	dead.Dest = netip.AddrPortFrom(realB.Addr(), math.MaxUint16)
 	for name, appear := range map[string]func(a, b *node){
 		"from the sync threads": func(a, _ *node) { a.Captured(&dead) },
-		"in an event":           func(a, _ *node) { a.report(usersync.KindUpdate, dead) },
+		"in an event":           func(a, _ *node) { a.reportEvent(usersync.KindUpdate, dead) },
 		"in the kernel's table": func(a, _ *node) {
 			a.audit.sliceVersion = a.clock.Next()
 			a.audit.seen = newBloomFilter(1)
@@ -140,7 +140,7 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b := pair(t, 1)
+				a, b := startSyncedPair(t, 1)
 				a.capture(valid)
 				time.Sleep(maxInFlightTime + 1500*time.Millisecond)
 				synctest.Wait()
@@ -160,18 +160,18 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 func TestTemplateUpdatesKeepTheDigestsEqual(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(308)
-		a := start(t, network, 1, sourcetest.New())
+		a := startNode(t, network, 1, sourcetest.New())
 		time.Sleep(500 * time.Millisecond) // So the two expire entries at different moments.
-		b := start(t, network, 2, sourcetest.New())
+		b := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(10 * time.Second)
 		client := func(i int) conntable.Connection {
 			return template(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}).String(), realA)
 		}
 		unequal := 0
 		for s := range 700 { // There is one client a second, and its connection lasts 160 s.
-			a.packet(usersync.KindNew, client(s))
+			a.clientPacket(usersync.KindNew, client(s))
 			if s >= 160 {
-				r := a.event(usersync.KindUpdate, client(s-160))
+				r := a.newEvent(usersync.KindUpdate, client(s-160))
 				r.Remaining = 140 * time.Second
 				a.Event(r)
 			}
@@ -202,10 +202,10 @@ func TestBarrierWaitsForLostEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(306)
 		k := &repairingKernel{Kernel: sourcetest.New()}
-		a, b := startOn(t, network.Node(1), 1, k, testKeys), start(t, network, 2, sourcetest.New())
+		a, b := startOn(t, network.Node(1), 1, k, testKeys), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
-		k.repair = func() { a.report(usersync.KindNew, c) }
+		k.repair = func() { a.reportEvent(usersync.KindNew, c) }
 		must(t, a.CatchUpBack(t.Context(), "d2"))
 		if !b.Has(c.Key) {
 			t.Error("the barrier has passed, and the taker lacks the connection")
@@ -216,7 +216,7 @@ func TestBarrierWaitsForLostEvents(t *testing.T) {
 // With the sync threads a server's reset is not reported. It comes just after a takeover.
 func TestNewOwnerKeepsAStateThatFollowsThePeersRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, _ := twoNodes(t, 413)
+		a, b, _ := startTwoNodes(t, 413)
 		c := tcp(2, established, 900*time.Second)
 		closed := tcp(2, source.TCPTimeWait, 2*time.Minute)
 		closed.Flags |= conntable.FlagInactive
@@ -230,7 +230,7 @@ func TestNewOwnerKeepsAStateThatFollowsThePeersRecord(t *testing.T) {
 	})
 }
 
-func TestLegacyRecordsOfChangedServers(t *testing.T) {
+func TestLegacyRecordChangesServerUnlessTemplateIsInvalidated(t *testing.T) {
 	t.Run("an invalidated template of Linux 7.x", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n, bridge, _ := startBridged(t, peertest.New(414), 1, sourcetest.New())
@@ -248,7 +248,7 @@ func TestLegacyRecordsOfChangedServers(t *testing.T) {
 	t.Run("a UDP flow's new server", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k := sourcetest.New()
-			k.AddTargets(datagramTarget(realA), datagramTarget(realB))
+			k.AddTargets(udpTarget(realA), udpTarget(realB))
 			n, bridge, _ := startBridged(t, peertest.New(415), 1, k)
 			time.Sleep(3 * time.Second)
 			n.suspendAudit(true)

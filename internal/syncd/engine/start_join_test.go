@@ -13,17 +13,17 @@ import (
 
 // A peer that is first heard after the pull from another peer does not keep the joiner from
 // being synced, and is not pulled from.
-func TestJoinerHearsAPeerLate(t *testing.T) {
+func TestLatePeerDoesNotDelayJoiner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(16)
 		const conns = 500
-		nodes := synced(t, network, 2, conns)
+		nodes := startSyncedNodes(t, network, 2, conns)
 		late := nodes[0]
 		// Cut the link before the joiner starts, because d1 may send at any time.
 		network.SetCut(late.net, network.Node(3), true)
-		joiner := start(t, network, 3, sourcetest.New())
+		joiner := startNode(t, network, 3, sourcetest.New())
 		time.Sleep(time.Second)
-		if p := joiner.peerOf(t, "d2"); p.Pulled != conns || joiner.Synced() {
+		if p := joiner.peerStatus(t, "d2"); p.Pulled != conns || joiner.Synced() {
 			t.Fatalf("synced %v, %d of %d records pulled", joiner.Synced(), p.Pulled, conns)
 		}
 		network.SetCut(late.net, joiner.net, false)
@@ -31,7 +31,7 @@ func TestJoinerHearsAPeerLate(t *testing.T) {
 		if !joiner.Synced() || joiner.kernel.Len() != conns {
 			t.Errorf("synced %v, %d of %d connections in the kernel", joiner.Synced(), joiner.kernel.Len(), conns)
 		}
-		if p := joiner.peerOf(t, "d1"); p.State != "up" || p.Pulled != 0 {
+		if p := joiner.peerStatus(t, "d1"); p.State != "up" || p.Pulled != 0 {
 			t.Errorf("the late one: %+v", p)
 		}
 	})
@@ -41,7 +41,7 @@ func TestJoinerHearsAPeerLate(t *testing.T) {
 func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(15)
-		nodes := synced(t, network, 2, 100)
+		nodes := startSyncedNodes(t, network, 2, 100)
 		network.SetCut(nodes[0].net, nodes[1].net, true)
 		x := tcp(1000, established, 900*time.Second)
 		nodes[1].capture(x)
@@ -50,7 +50,7 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 			nodes[1].capture(tcp(1, established, 900*time.Second))
 			time.Sleep(100 * time.Millisecond)
 		}
-		joiner := start(t, network, 3, sourcetest.New())
+		joiner := startNode(t, network, 3, sourcetest.New())
 		for range 300 {
 			time.Sleep(100 * time.Millisecond)
 			if joiner.Synced() {
@@ -60,7 +60,7 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 		if _, ok := joiner.kernel.LastInjected(x.Key); !joiner.Synced() || !ok {
 			t.Errorf("synced %v, kernel has what only the other peer held: %v", joiner.Synced(), ok)
 		}
-		if p := joiner.peerOf(t, "d1"); p.Pulled != 100 {
+		if p := joiner.peerStatus(t, "d1"); p.Pulled != 100 {
 			t.Errorf("%d records pulled from d1, want it to be the source", p.Pulled)
 		}
 		if d := time.Since(joiner.startedAt); d > digestMatchTimeout {
@@ -70,12 +70,12 @@ func TestSyncedOnlyWhenTablesAgree(t *testing.T) {
 }
 
 // A joiner is not synced while datagrams arrive but every pull fails.
-func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
+func TestNotSyncedWhileEveryPullFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(16)
-		synced(t, network, 2, 100)
+		startSyncedNodes(t, network, 2, 100)
 		network.SetNoStreams(true)
-		joiner := start(t, network, 3, sourcetest.New())
+		joiner := startNode(t, network, 3, sourcetest.New())
 		time.Sleep(5 * digestMatchTimeout)
 		if joiner.Synced() {
 			t.Errorf("synced with %d of 100 connections", joiner.table.Len())
@@ -102,12 +102,12 @@ func TestNotSyncedWithoutWhatPeersHold(t *testing.T) {
 
 // A joiner is not synced when its source falls silent in mid-pull, but it does not
 // wait for ever.
-func TestNotSyncedByAPart(t *testing.T) {
+func TestNotSyncedAfterPartialPull(t *testing.T) {
 	const conns = 40_000
 	join := func(t *testing.T, network *peertest.Network, source *node) *node {
 		network.BreakStream(200_000)
 		network.SetStreamDelay(100 * time.Millisecond)
-		joiner := start(t, network, 2, sourcetest.New())
+		joiner := startNode(t, network, 2, sourcetest.New())
 		for joiner.table.Len() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -124,7 +124,7 @@ func TestNotSyncedByAPart(t *testing.T) {
 	t.Run("it comes back", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := peertest.New(21)
-			source := synced(t, network, 1, conns)[0]
+			source := startSyncedNodes(t, network, 1, conns)[0]
 			joiner := join(t, network, source)
 			network.SetCut(source.net, joiner.net, false)
 			network.SetNoStreams(false)
@@ -137,7 +137,7 @@ func TestNotSyncedByAPart(t *testing.T) {
 	t.Run("it comes back with another life", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := peertest.New(22)
-			source := synced(t, network, 1, conns)[0]
+			source := startSyncedNodes(t, network, 1, conns)[0]
 			joiner := join(t, network, source)
 			source.stop()
 			network.SetNoStreams(false)
@@ -147,7 +147,7 @@ func TestNotSyncedByAPart(t *testing.T) {
 			for i := range conns {
 				k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 			}
-			again := start(t, network, 1, k)
+			again := startNode(t, network, 1, k)
 			network.SetCut(again.net, joiner.net, false)
 			for !joiner.Synced() {
 				time.Sleep(10 * time.Millisecond)
@@ -160,7 +160,7 @@ func TestNotSyncedByAPart(t *testing.T) {
 	t.Run("it does not", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := peertest.New(23)
-			joiner := join(t, network, synced(t, network, 1, conns)[0])
+			joiner := join(t, network, startSyncedNodes(t, network, 1, conns)[0])
 			time.Sleep(20 * time.Second)
 			if !joiner.Synced() {
 				t.Error("not synced 40 s after its source died")
@@ -172,10 +172,10 @@ func TestNotSyncedByAPart(t *testing.T) {
 // Replayed datagrams of a peer that is gone do not delay a joiner for long. Anybody on the LAN
 // can record the group's datagrams and replay them to a starting node, which has no replay
 // windows yet.
-func TestRecordingsDelayAJoiner(t *testing.T) {
+func TestReplaysDelayJoinerOnlyBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		nodes := synced(t, network, 3, 0)
+		nodes := startSyncedNodes(t, network, 3, 0)
 		// record returns what d3 sends in five minutes.
 		record := func() (all [][]byte) {
 			ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -191,7 +191,7 @@ func TestRecordingsDelayAJoiner(t *testing.T) {
 		// its source.
 		first := record()
 		nodes[2].stop()
-		d3 := start(t, network, 3, sourcetest.New())
+		d3 := startNode(t, network, 3, sourcetest.New())
 		time.Sleep(time.Minute)
 		second := record()
 		d3.stop()
@@ -203,7 +203,7 @@ func TestRecordingsDelayAJoiner(t *testing.T) {
 		time.Sleep(time.Second)
 		nodes[1].stop()
 		time.Sleep(5 * time.Second)
-		d2 := start(t, network, 2, sourcetest.New())
+		d2 := startNode(t, network, 2, sourcetest.New())
 		for i := 0; !d2.Synced(); i++ {
 			tape := second
 			if i < 4 {

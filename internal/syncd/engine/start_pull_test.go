@@ -15,7 +15,7 @@ func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(11)
 		const conns = 5000
-		nodes := synced(t, network, 3, conns)
+		nodes := startSyncedNodes(t, network, 3, conns)
 		// d1 and d2 announce updates all the time, and d3 announces none.
 		state := uint16(established)
 		busy := func() {
@@ -29,7 +29,7 @@ func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
 			busy()
 			time.Sleep(100 * time.Millisecond)
 		}
-		joiner := start(t, network, 4, sourcetest.New())
+		joiner := startNode(t, network, 4, sourcetest.New())
 		for range 50 {
 			busy()
 			time.Sleep(100 * time.Millisecond)
@@ -38,7 +38,7 @@ func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
 			t.Errorf("synced %v, %d of %d connections in the kernel", joiner.Synced(), joiner.kernel.Len(), conns)
 		}
 		for name, want := range map[string]bool{"d1": false, "d2": false, "d3": true} {
-			if p := joiner.peerOf(t, name); p.Pulled > 0 != want || want && p.Pulled != conns {
+			if p := joiner.peerStatus(t, name); p.Pulled > 0 != want || want && p.Pulled != conns {
 				t.Errorf("pulled %d records from %s", p.Pulled, name)
 			}
 		}
@@ -46,13 +46,13 @@ func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
 }
 
 // A broken pull resumes where it stopped.
-func TestPullGoesOnAfterABreak(t *testing.T) {
+func TestBrokenPullResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(12)
 		const conns = 40_000
-		nodes := synced(t, network, 1, conns)
+		nodes := startSyncedNodes(t, network, 1, conns)
 		network.BreakStream(200_000)
-		joiner := start(t, network, 2, sourcetest.New())
+		joiner := startNode(t, network, 2, sourcetest.New())
 		time.Sleep(500 * time.Millisecond)
 		// These updates happen between the two streams.
 		for i := range 100 {
@@ -62,7 +62,7 @@ func TestPullGoesOnAfterABreak(t *testing.T) {
 		if !network.Broken() {
 			t.Error("the stream did not break, so this test shows nothing")
 		}
-		p := joiner.peerOf(t, "d1")
+		p := joiner.peerStatus(t, "d1")
 		if !joiner.Synced() || joiner.table.Len() != conns || p.DigestEqual == nil || !*p.DigestEqual {
 			t.Errorf("synced %v, %d of %d connections, %+v", joiner.Synced(), joiner.table.Len(), conns, p)
 		}
@@ -77,14 +77,14 @@ func TestPullGoesOnAfterABreak(t *testing.T) {
 }
 
 // A broken pull starts over if a full pull was requested meanwhile.
-func TestPullBeginsAnewWhenAllIsAskedFor(t *testing.T) {
+func TestBrokenPullRestartsAfterFullPullRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(12)
 		const conns = 40_000
-		synced(t, network, 1, conns)
+		startSyncedNodes(t, network, 1, conns)
 		network.BreakStream(200_000)
 		network.SetStreamDelay(50 * time.Millisecond)
-		joiner := start(t, network, 2, sourcetest.New())
+		joiner := startNode(t, network, 2, sourcetest.New())
 		for joiner.table.Len() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -92,24 +92,24 @@ func TestPullBeginsAnewWhenAllIsAskedFor(t *testing.T) {
 		for !network.Broken() {
 			time.Sleep(10 * time.Millisecond)
 		}
-		before := joiner.peerOf(t, "d1").PullDone
+		before := joiner.peerStatus(t, "d1").PullDone
 		if before == 0 {
 			t.Fatal("nothing came before the break, so this test shows nothing")
 		}
 		time.Sleep(10 * time.Second)
-		if p := joiner.peerOf(t, "d1"); !joiner.Synced() || p.Pulled < before+conns {
+		if p := joiner.peerStatus(t, "d1"); !joiner.Synced() || p.Pulled < before+conns {
 			t.Errorf("synced %v; %d records pulled, %d of them before the break; want all %d after it", joiner.Synced(), p.Pulled, before, conns)
 		}
 	})
 }
 
 // A pull is not enough if more updates were lost during it than can be retransmitted.
-func TestNotSyncedWithoutNewsLostDuringThePull(t *testing.T) {
+func TestNotSyncedUntilUpdatesLostDuringPullArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// Each update gets its own datagram, and that is more than the retransmission ring
 		// keeps.
 		const many = 4500
-		network, source, joiner := slowPull(t)
+		network, source, joiner := startSlowPull(t)
 		network.SetCut(source.net, joiner.net, true)
 		for i := range many {
 			source.capture(tcp(i, finWait, 120*time.Second))
@@ -118,7 +118,7 @@ func TestNotSyncedWithoutNewsLostDuringThePull(t *testing.T) {
 		network.SetCut(source.net, joiner.net, false)
 		// The joiner hears the source again.
 		time.Sleep(time.Second)
-		if p := joiner.peerOf(t, "d1"); p.State != "pulling" || p.PullDone >= slowConns {
+		if p := joiner.peerStatus(t, "d1"); p.State != "pulling" || p.PullDone >= slowConns {
 			t.Fatalf("the pull was over before the news came, so this test shows nothing: %+v", p)
 		}
 		network.SetStreamDelay(0)
@@ -136,7 +136,7 @@ func TestNotSyncedWithoutNewsLostDuringThePull(t *testing.T) {
 			}
 		}
 		if !joiner.Synced() || old > 0 {
-			t.Errorf("synced %v, without %d of %d pieces of news; %+v", joiner.Synced(), old, many, joiner.peerOf(t, "d1"))
+			t.Errorf("synced %v, without %d of %d pieces of news; %+v", joiner.Synced(), old, many, joiner.peerStatus(t, "d1"))
 		}
 	})
 }
@@ -144,18 +144,18 @@ func TestNotSyncedWithoutNewsLostDuringThePull(t *testing.T) {
 // A joiner waits for a running pull, even if its source's datagrams have stopped.
 func TestNotSyncedBeforeTheStreamEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, source, joiner := slowPull(t)
+		network, source, joiner := startSlowPull(t)
 		network.SetCut(source.net, joiner.net, true)
 		for range 10_000 {
 			if joiner.Synced() {
 				break
 			}
 			time.Sleep(100 * time.Millisecond)
-			if joiner.peerOf(t, "d1").HeardMS > 60_000 {
+			if joiner.peerStatus(t, "d1").HeardMS > 60_000 {
 				network.SetStreamDelay(0)
 			}
 		}
-		if p := joiner.peerOf(t, "d1"); !joiner.Synced() || joiner.table.Len() != slowConns || p.HeardMS < 60_000 {
+		if p := joiner.peerStatus(t, "d1"); !joiner.Synced() || joiner.table.Len() != slowConns || p.HeardMS < 60_000 {
 			t.Errorf("synced %v with %d of %d connections; %+v", joiner.Synced(), joiner.table.Len(), slowConns, p)
 		}
 	})
@@ -163,13 +163,13 @@ func TestNotSyncedBeforeTheStreamEnds(t *testing.T) {
 
 const slowConns = 40_000
 
-// slowPull starts a joiner that pulls slowConns connections for minutes.
-func slowPull(t *testing.T) (network *peertest.Network, source, joiner *node) {
+// startSlowPull starts a joiner that pulls slowConns connections for minutes.
+func startSlowPull(t *testing.T) (network *peertest.Network, source, joiner *node) {
 	network = peertest.New(12)
-	source = synced(t, network, 1, slowConns)[0]
+	source = startSyncedNodes(t, network, 1, slowConns)[0]
 	// A short delay at first keeps the stream from timing out before it begins.
 	network.SetStreamDelay(50 * time.Millisecond)
-	joiner = start(t, network, 2, sourcetest.New())
+	joiner = startNode(t, network, 2, sourcetest.New())
 	for joiner.table.Len() == 0 {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -179,12 +179,12 @@ func slowPull(t *testing.T) (network *peertest.Network, source, joiner *node) {
 
 // A restarted source may accept the stream before the joiner knows of the restart. The
 // joiner pulls from the new run.
-func TestPullOfARestartedSource(t *testing.T) {
+func TestJoinerPullsFromRestartedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(24)
 		const conns = 3000
-		source := synced(t, network, 1, conns)[0]
-		joiner := start(t, network, 2, sourcetest.New())
+		source := startSyncedNodes(t, network, 1, conns)[0]
+		joiner := startNode(t, network, 2, sourcetest.New())
 		// The joiner has not chosen its source yet.
 		time.Sleep(50 * time.Millisecond)
 		source.stop()
@@ -195,23 +195,23 @@ func TestPullOfARestartedSource(t *testing.T) {
 		for i := range conns {
 			k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 		}
-		again := start(t, network, 1, k)
+		again := startNode(t, network, 1, k)
 		time.Sleep(30 * time.Second)
 		if !again.Synced() || !joiner.Synced() || joiner.table.Len() != conns {
 			t.Errorf("source synced %v, joiner %v with %d of %d connections; %+v",
-				again.Synced(), joiner.Synced(), joiner.table.Len(), conns, joiner.peerOf(t, "d1"))
+				again.Synced(), joiner.Synced(), joiner.table.Len(), conns, joiner.peerStatus(t, "d1"))
 		}
 	})
 }
 
 // A slow pull does not delay live updates, and the joiner shows its progress.
-func TestLiveNewsDuringAPull(t *testing.T) {
+func TestPullDoesNotDelayLiveUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(13)
 		const conns = 20_000
-		nodes := synced(t, network, 2, conns)
+		nodes := startSyncedNodes(t, network, 2, conns)
 		network.SetStreamDelay(300 * time.Millisecond)
-		joiner := start(t, network, 3, sourcetest.New())
+		joiner := startNode(t, network, 3, sourcetest.New())
 		time.Sleep(2500 * time.Millisecond)
 		var before uint64
 		for i := range 10 {
@@ -224,9 +224,9 @@ func TestLiveNewsDuringAPull(t *testing.T) {
 				}
 			}
 			time.Sleep(450 * time.Millisecond)
-			p := joiner.peerOf(t, "d1")
-			if joiner.peerOf(t, "d2").Pulled+joiner.peerOf(t, "d2").PullDone > 0 {
-				p = joiner.peerOf(t, "d2")
+			p := joiner.peerStatus(t, "d1")
+			if joiner.peerStatus(t, "d2").Pulled+joiner.peerStatus(t, "d2").PullDone > 0 {
+				p = joiner.peerStatus(t, "d2")
 			}
 			if i < 5 && (p.State != "pulling" || joiner.Synced() || p.PullTotal < conns || p.PullDone < before || p.PullDone == 0) {
 				t.Fatalf("synced %v, %+v", joiner.Synced(), p)
@@ -245,9 +245,9 @@ func TestLiveNewsDuringAPull(t *testing.T) {
 func TestStalledPullerBlocksNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(14)
-		nodes := synced(t, network, 2, 20_000)
+		nodes := startSyncedNodes(t, network, 2, 20_000)
 		network.SetStreamDelay(time.Hour)
-		joiner := start(t, network, 3, sourcetest.New())
+		joiner := startNode(t, network, 3, sourcetest.New())
 		for i := range 100 {
 			c := tcp(20_000+i, established, 900*time.Second)
 			nodes[0].capture(c)

@@ -11,41 +11,41 @@ import (
 	"saru/test/fixture/sourcetest"
 )
 
-// A restartScene has two directors. The syncd of a restarts, and its kernel keeps serving.
-type restartScene struct {
+// A restartFixture has two directors. The syncd of a restarts, and its kernel keeps serving.
+type restartFixture struct {
 	t       *testing.T
 	a, b    *node
 	network *peertest.Network
 }
 
 // withRestart runs story in virtual time. No director knows c yet.
-func withRestart(t *testing.T, story func(t *testing.T, s *restartScene, c conntable.Connection)) {
+func withRestart(t *testing.T, test func(t *testing.T, s *restartFixture, c conntable.Connection)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &restartScene{t: t}
-		s.a, s.b, s.network = twoNodes(t, 6)
-		story(t, s, tcp(1, established, 900*time.Second))
+		s := &restartFixture{t: t}
+		s.a, s.b, s.network = startTwoNodes(t, 6)
+		test(t, s, tcp(1, established, 900*time.Second))
 	})
 }
 
 // stop ends a's syncd after the last updates have arrived.
-func (s *restartScene) stop() {
+func (s *restartFixture) stop() {
 	time.Sleep(time.Second)
 	s.a.stop()
 }
 
-// startWith starts a's syncd on a kernel that has one entry, and waits until it is synced.
-func (s *restartScene) startWith(found conntable.Connection) {
+// startNodeWithKeys starts a's syncd on a kernel that has one entry, and waits until it is synced.
+func (s *restartFixture) startWith(found conntable.Connection) {
 	s.t.Helper()
 	k := sourcetest.New()
 	k.Preexisting = []conntable.Connection{found}
-	s.a = start(s.t, s.network, 1, k)
+	s.a = startNode(s.t, s.network, 1, k)
 	time.Sleep(5 * time.Second)
 	if !s.a.Synced() {
 		s.t.Fatal("not synced")
 	}
 }
 
-func (s *restartScene) wantNoInjection(k conntable.Key) {
+func (s *restartFixture) wantNoInjection(k conntable.Key) {
 	s.t.Helper()
 	if got, injected := s.a.kernel.LastInjected(k); injected {
 		s.t.Errorf("the kernel's entry was overwritten with %+v", got)
@@ -53,7 +53,7 @@ func (s *restartScene) wantNoInjection(k conntable.Key) {
 }
 
 func TestRestartKeepsTheKernelsNewerState(t *testing.T) {
-	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		s.a.capture(c)
 		s.stop()
 		c.State, c.Timeout = finWait, 120*time.Second
@@ -66,7 +66,7 @@ func TestRestartKeepsTheKernelsNewerState(t *testing.T) {
 }
 
 func TestRestartYieldsToAPeerThatTookOver(t *testing.T) {
-	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		s.a.capture(c)
 		s.stop()
 		closing := c
@@ -81,7 +81,7 @@ func TestRestartYieldsToAPeerThatTookOver(t *testing.T) {
 }
 
 func TestRestartAnnouncesAnEntryThatNoPeerHas(t *testing.T) {
-	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		s.stop()
 		s.startWith(c)
 		if _, injected := s.b.kernel.LastInjected(c.Key); !injected {
@@ -91,7 +91,7 @@ func TestRestartAnnouncesAnEntryThatNoPeerHas(t *testing.T) {
 }
 
 func TestRestartDoesNotInjectAnEqualEntry(t *testing.T) {
-	withRestart(t, func(_ *testing.T, s *restartScene, c conntable.Connection) {
+	withRestart(t, func(_ *testing.T, s *restartFixture, c conntable.Connection) {
 		s.b.capture(c)
 		s.stop()
 		s.startWith(c)
@@ -100,7 +100,7 @@ func TestRestartDoesNotInjectAnEqualEntry(t *testing.T) {
 }
 
 func TestRestartKeepsTheNewServerOfReusedPorts(t *testing.T) {
-	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		c.Dest = realA
 		s.a.capture(c)
 		s.stop()
@@ -114,7 +114,7 @@ func TestRestartKeepsTheNewServerOfReusedPorts(t *testing.T) {
 }
 
 func TestRestartAnnouncesPortsReusedAfterADeletion(t *testing.T) {
-	withRestart(t, func(t *testing.T, s *restartScene, c conntable.Connection) {
+	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		s.a.capture(c)
 		s.a.enqueue(s.a.table.Delete(c.Key, s.a.clock.Next(), s.a.outQueues()))
 		s.stop()
@@ -127,25 +127,25 @@ func TestRestartAnnouncesPortsReusedAfterADeletion(t *testing.T) {
 
 // If only syncd restarts, its kernel's table is full of entries that the peers already have.
 // The peers get only the entries that they lack.
-func TestRestartBesideAFullKernel(t *testing.T) {
+func TestRestartAnnouncesOnlyEntriesThatPeersLack(t *testing.T) {
 	for _, n := range []int{2, 4, 8} {
 		t.Run(fmt.Sprintf("%d directors", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := peertest.New(25)
 				const conns, more = 2000, 50
-				nodes := synced(t, network, n, conns)
+				nodes := startSyncedNodes(t, network, n, conns)
 				nodes[0].stop()
 				k := sourcetest.New()
 				for i := range conns + more {
 					k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 				}
-				again := start(t, network, 1, k)
+				again := startNode(t, network, 1, k)
 				time.Sleep(10 * time.Second)
 				if !again.Synced() {
 					t.Error("it is not synced")
 				}
 				for _, nd := range nodes[1:] {
-					if got := nd.peerOf(t, "d1"); got.Pulled != 0 || got.State != "up" || got.Missing != 0 {
+					if got := nd.peerStatus(t, "d1"); got.Pulled != 0 || got.State != "up" || got.Missing != 0 {
 						t.Errorf("%s: %d records pulled, state %s, %d datagrams missing", nd.node, got.Pulled, got.State, got.Missing)
 					}
 					if nd.table.Len() != conns+more || nd.kernel.Len() != conns+more {

@@ -15,7 +15,7 @@ import (
 // A director that lost power gets its connections back from its peers. Its
 // kernel may lack one of them because it was never injected: that does not end
 // the connection.
-func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
+func TestRebootedDirectorDeletesNoLiveConnection(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// beforeStart and afterStart run before and after the director returns.
 		beforeStart, afterStart func(*node)
@@ -41,16 +41,16 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 60)
+				a, b, network := startTwoNodes(t, 60)
 				c := tcp(2, established, 900*time.Second)
 				b.capture(c)
 				time.Sleep(time.Second)
 				b.stop()
 				b.kernel = sourcetest.New()
 				tc.beforeStart(b)
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				if tc.served {
-					defer b.serves(t, true)()
+					defer b.simulateSaru(t, true)()
 				}
 				time.Sleep(time.Second)
 				tc.afterStart(b)
@@ -66,11 +66,11 @@ func TestReturnedDirectorDeletesNoLivingConnection(t *testing.T) {
 }
 
 // An unreported end is announced, even if the connection is older than this run.
-func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
+func TestRestartedDirectorAnnouncesUnreportedEnd(t *testing.T) {
 	for name, powerCut := range map[string]bool{"after a restart of syncd": false, "after a power cut, once a packet came": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 61)
+				a, b, network := startTwoNodes(t, 61)
 				c := tcp(2, established, 900*time.Second)
 				b.capture(c)
 				time.Sleep(time.Second)
@@ -78,7 +78,7 @@ func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 				if powerCut {
 					b.kernel = sourcetest.New()
 				}
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				time.Sleep(5 * time.Second)
 				if powerCut {
 					b.capture(c)
@@ -96,16 +96,16 @@ func TestReturnedDirectorAnnouncesWhatEnded(t *testing.T) {
 
 // A server's reset shows only in the kernel's table. It is announced even if the mirror got
 // the connection back from the peers.
-func TestReturnedDirectorSeesAServersReset(t *testing.T) {
+func TestRebootedDirectorAnnouncesServersReset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 62)
+		a, b, network := startTwoNodes(t, 62)
 		c := tcp(2, established, 900*time.Second)
 		b.capture(c)
 		time.Sleep(time.Second)
 		b.stop()
-		b = start(t, network, 2, sourcetest.New())
+		b = startNode(t, network, 2, sourcetest.New())
 		time.Sleep(2 * ownership.SettleTime)
-		c.State, c.Timeout, c.Flags = source.TCPClose, closedLife, c.Flags|conntable.FlagInactive
+		c.State, c.Timeout, c.Flags = source.TCPClose, closeTimeout, c.Flags|conntable.FlagInactive
 		b.kernel.Serve(c)
 		time.Sleep(auditInterval + time.Second)
 		for _, n := range []*node{a, b} {

@@ -14,10 +14,10 @@ import (
 
 // A director mirrors during a long startup scan, and is synced after it. Until then it
 // injects no record of an earlier run, because the kernel may have newer state.
-func TestLongTableIsReadMeanwhile(t *testing.T) {
+func TestMirroringRunsDuringLongStartupScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(6)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
 		const n, reads = 60 * 20, 19
 		var kept [n]conntable.Connection
@@ -41,7 +41,7 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 		}
 		only := tcp(2*n+2, established, 900*time.Second)
 		k.Preexisting = append(k.Preexisting, only)
-		a2 := start(t, network, 1, k)
+		a2 := startNode(t, network, 1, k)
 		time.Sleep(6 * time.Second)
 		mine, theirs := tcp(3*n, established, 900*time.Second), tcp(3*n+2, established, 900*time.Second)
 		a2.capture(mine)
@@ -83,14 +83,14 @@ func TestLongTableIsReadMeanwhile(t *testing.T) {
 }
 
 // A long startup scan does not delay the exit.
-func TestEndWhileALongTableIsRead(t *testing.T) {
+func TestLongStartupScanDoesNotDelayExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
 		k.SliceDelay = time.Second
 		for i := range 60 * 1000 {
 			k.Preexisting = append(k.Preexisting, tcp(i, established, 900*time.Second))
 		}
-		n := start(t, peertest.New(6), 1, k)
+		n := startNode(t, peertest.New(6), 1, k)
 		for _, wait := range []time.Duration{time.Second, 9 * time.Second} {
 			time.Sleep(wait)
 		}
@@ -105,7 +105,7 @@ func TestEndWhileALongTableIsRead(t *testing.T) {
 // While a director's syncd is away, connections go on, through its own kernel or
 // another director. At its return the newest state wins in both kernels, however
 // long the table takes to read.
-func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
+func TestChangesWhileSyncdIsStoppedReachBothKernels(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*conntable.Connection)
 		// atPeer is true if the other director sees the change.
@@ -117,20 +117,20 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 		slow time.Duration
 		saru bool
 	}{
-		"ports are used again":                          {change: reused},
-		"ports are used again, with saru":               {change: reused, saru: true},
-		"ports are used again, long table":              {change: reused, slow: 2 * time.Second},
-		"ports are used again after a move":             {change: reused, tookOver: true},
-		"ports are used again after a move, long table": {change: reused, tookOver: true, slow: 2 * time.Second},
-		"connections close":                             {change: closes},
-		"connections close, long table":                 {change: closes, slow: 2 * time.Second},
-		"connections close at the peer":                 {change: closes, atPeer: true},
-		"connections close at the peer, long table":     {change: closes, atPeer: true, slow: 2 * time.Second},
-		"ports are used again at the peer, long table":  {change: reused, atPeer: true, slow: 2 * time.Second},
+		"ports are used again":                          {change: changeServer},
+		"ports are used again, with saru":               {change: changeServer, saru: true},
+		"ports are used again, long table":              {change: changeServer, slow: 2 * time.Second},
+		"ports are used again after a move":             {change: changeServer, tookOver: true},
+		"ports are used again after a move, long table": {change: changeServer, tookOver: true, slow: 2 * time.Second},
+		"connections close":                             {change: setFinWait},
+		"connections close, long table":                 {change: setFinWait, slow: 2 * time.Second},
+		"connections close at the peer":                 {change: setFinWait, atPeer: true},
+		"connections close at the peer, long table":     {change: setFinWait, atPeer: true, slow: 2 * time.Second},
+		"ports are used again at the peer, long table":  {change: changeServer, atPeer: true, slow: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 64)
+				a, b, network := startTwoNodes(t, 64)
 				conns := make([]conntable.Connection, 4*sourcetest.SliceLen)
 				for i := range conns {
 					conns[i] = tcp(2*i, established, 900*time.Second) // It goes to realA.
@@ -154,10 +154,10 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 					}
 				}
 				time.Sleep(time.Second)
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				if tc.saru {
-					defer a.serves(t, false)()
-					defer b.serves(t, true)()
+					defer a.simulateSaru(t, false)()
+					defer b.simulateSaru(t, true)()
 				}
 				time.Sleep(20 * time.Second)
 				for _, n := range []*node{a, b} {
@@ -172,20 +172,20 @@ func TestConnectionsGoOnWhileSyncdIsAway(t *testing.T) {
 	}
 }
 
-func reused(c *conntable.Connection) { c.Dest = realB }
+func changeServer(c *conntable.Connection) { c.Dest = realB }
 
 // All syncds restart at once, as in an upgrade, and none knows any history. The kernel that
 // saw a connection's last packet is right, although another kernel has a later deadline.
-func TestAllSyncdsRestartAtOnce(t *testing.T) {
+func TestLastPacketWinsWhenAllSyncdsRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(57)
 		c := tcp(2, established, 900*time.Second)
 		ended := c
-		closes(&ended)
+		setFinWait(&ended)
 		ka, kb := sourcetest.New(), sourcetest.New()
 		ka.Table[c.Key] = &sourcetest.Entry{Connection: ended, ExpiresAt: time.Now().Add(100 * time.Second), Synced: false}
 		kb.Table[c.Key] = &sourcetest.Entry{Connection: c, ExpiresAt: time.Now().Add(850 * time.Second), Synced: true}
-		a, b := start(t, network, 1, ka), start(t, network, 2, kb)
+		a, b := startNode(t, network, 1, ka), startNode(t, network, 2, kb)
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, _ := n.kernel.Entry(c.Key); e.State != finWait {
@@ -197,19 +197,19 @@ func TestAllSyncdsRestartAtOnce(t *testing.T) {
 
 // Two syncds start one after the other, and neither knows any history. The entry that the
 // second one finds wins, because it was used after the first one's scan.
-func TestFoundLaterIsNewer(t *testing.T) {
+func TestMoreRecentlyUsedFoundEntryWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(58)
 		c := tcp(2, established, 900*time.Second)
 		ended := c
-		closes(&ended)
+		setFinWait(&ended)
 		ka, kb := sourcetest.New(), sourcetest.New()
 		ka.Serve(ended)
-		a := start(t, network, 1, ka)
+		a := startNode(t, network, 1, ka)
 		time.Sleep(50 * time.Second)
 		kb.Serve(c)
 		time.Sleep(10 * time.Second)
-		b := start(t, network, 2, kb)
+		b := startNode(t, network, 2, kb)
 		time.Sleep(10 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, _ := n.kernel.Entry(c.Key); e.State != established {
@@ -221,9 +221,9 @@ func TestFoundLaterIsNewer(t *testing.T) {
 
 // While b's syncd is stopped, a client opens another connection from the same port at b, and
 // then returns to a. a has suppressed all refreshes since, but has the newer entry.
-func TestFoundIsOlderThanHeldBackRefreshes(t *testing.T) {
+func TestFoundEntryLosesToSuppressedRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 68)
+		a, b, network := startTwoNodes(t, 68)
 		c := tcp(2, established, 900*time.Second) // It goes to realA.
 		a.capture(c)
 		time.Sleep(10 * time.Second)
@@ -235,7 +235,7 @@ func TestFoundIsOlderThanHeldBackRefreshes(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			a.capture(c)
 		}
-		b = start(t, network, 2, b.kernel)
+		b = startNode(t, network, 2, b.kernel)
 		time.Sleep(10 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realA {
@@ -247,16 +247,16 @@ func TestFoundIsOlderThanHeldBackRefreshes(t *testing.T) {
 
 // While syncd was stopped, packets kept a connection alive. The mirror gets the kernel's later
 // deadline.
-func TestFoundLivesLongerThanWasTold(t *testing.T) {
+func TestFoundEntryExtendsMirrorsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, b, network := twoNodes(t, 69)
+		_, b, network := startTwoNodes(t, 69)
 		c := tcp(2, established, 900*time.Second)
 		b.capture(c)
 		time.Sleep(time.Second)
 		b.stop()
 		time.Sleep(6 * time.Minute)
 		b.kernel.Serve(c)
-		b = start(t, network, 2, b.kernel)
+		b = startNode(t, network, 2, b.kernel)
 		// Check before the first audit, which would find the deadline too, but late in a large
 		// table.
 		time.Sleep(auditInterval - time.Second)
@@ -269,7 +269,7 @@ func TestFoundLivesLongerThanWasTold(t *testing.T) {
 
 // While syncd was stopped, the local kernel gave a client another real server, because the
 // former one had failed. That is the later choice, so it wins.
-func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
+func TestTemplateChosenWhileSyncdIsStoppedWins(t *testing.T) {
 	for name, tc := range map[string]struct {
 		// ownTemplate is true if the restarting director announced the old template.
 		ownTemplate bool
@@ -282,7 +282,7 @@ func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 70)
+				a, b, network := startTwoNodes(t, 70)
 				c := template("10.2.0.1", realA)
 				announcer := a
 				if tc.ownTemplate {
@@ -299,7 +299,7 @@ func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 				b.kernel.Serve(c)
 				b.kernel.SliceDelay = tc.slow
 				time.Sleep(time.Second)
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				time.Sleep(30 * time.Second)
 				for _, n := range []*node{a, b} {
 					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB {
@@ -313,21 +313,21 @@ func TestTemplateIsReplacedWhileSyncdIsAway(t *testing.T) {
 
 // Updates that syncd missed while it was down are injected right after the startup
 // scan, without an audit.
-func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
+func TestMissedUpdatesAreInjectedAfterStartupScan(t *testing.T) {
 	for name, tc := range map[string]struct {
 		protocol uint8
 		change   func(*conntable.Connection)
 		slow     time.Duration
 	}{
-		"datagram flows move":             {source.UDP, reused, 0},
-		"datagram flows move, long table": {source.UDP, reused, 2 * time.Second},
-		"connections close, long table":   {source.TCP, closes, 2 * time.Second},
+		"datagram flows move":             {source.UDP, changeServer, 0},
+		"datagram flows move, long table": {source.UDP, changeServer, 2 * time.Second},
+		"connections close, long table":   {source.TCP, setFinWait, 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 71)
+				a, b, network := startTwoNodes(t, 71)
 				for _, n := range []*node{a, b} {
-					n.kernel.AddTargets(datagramTarget(realA), datagramTarget(realB))
+					n.kernel.AddTargets(udpTarget(realA), udpTarget(realB))
 				}
 				time.Sleep(servicesPollInterval + time.Second)
 				conns := make([]conntable.Connection, 4*sourcetest.SliceLen)
@@ -347,7 +347,7 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 					a.capture(conns[i])
 				}
 				time.Sleep(time.Second)
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				time.Sleep(4*tc.slow + time.Second)
 				for _, c := range conns {
 					if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
@@ -362,9 +362,9 @@ func TestKernelIsToldWhatSyncdMissed(t *testing.T) {
 // While syncd was stopped, a client closed its connection at another director, and at once
 // opened one here from the same port. The peer's record of the old connection does not replace
 // the new one.
-func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
+func TestPeersOldRecordDoesNotReplaceFoundEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 72)
+		a, b, network := startTwoNodes(t, 72)
 		c := tcp(2, established, 900*time.Second) // It goes to realA.
 		a.capture(c)
 		for i := range 4 * sourcetest.SliceLen {
@@ -373,13 +373,13 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 		time.Sleep(time.Second)
 		b.stop()
 		ended := c
-		closes(&ended)
+		setFinWait(&ended)
 		a.capture(ended)
 		time.Sleep(time.Second)
 		c.Dest = realB
 		b.kernel.Serve(c)
 		b.kernel.SliceDelay = 2 * time.Second
-		b = start(t, network, 2, b.kernel)
+		b = startNode(t, network, 2, b.kernel)
 		time.Sleep(4*b.kernel.SliceDelay + time.Second)
 		if e, ok := b.kernel.Entry(c.Key); !b.scan.tableRead.Load() || !ok || e.Dest != realB {
 			t.Errorf("the kernel has %+v, %v; want the connection to %v", e, ok, realB)
@@ -389,9 +389,9 @@ func TestEndOfAnOldConnectionSparesTheFoundOne(t *testing.T) {
 
 // While syncd was stopped, a connection went on at another director. The local kernel gets the
 // later deadline, even if its table takes long to read.
-func TestKernelIsToldOfALongerLife(t *testing.T) {
+func TestLaterDeadlineIsInjectedAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, network := twoNodes(t, 75)
+		a, b, network := startTwoNodes(t, 75)
 		capture := func() {
 			for i := range 4 * sourcetest.SliceLen {
 				a.capture(tcp(i, established, 120*time.Second))
@@ -404,7 +404,7 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 		capture()
 		time.Sleep(time.Second)
 		b.kernel.SliceDelay = 2 * time.Second
-		b = start(t, network, 2, b.kernel)
+		b = startNode(t, network, 2, b.kernel)
 		time.Sleep(4*b.kernel.SliceDelay + time.Second)
 		for i := range 4 * sourcetest.SliceLen {
 			if e, ok := b.kernel.Entry(tcp(i, 0, 0).Key); !ok || time.Until(e.ExpiresAt) < 100*time.Second {
@@ -415,11 +415,11 @@ func TestKernelIsToldOfALongerLife(t *testing.T) {
 }
 
 // A found connection stays in use across another restart. The peers extend it too.
-func TestFoundAgainLivesLonger(t *testing.T) {
+func TestEntryFoundTwiceIsExtendedOnPeers(t *testing.T) {
 	for name, slow := range map[string]time.Duration{"short table": 0, "long table": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 76)
+				a, b, network := startTwoNodes(t, 76)
 				serve := func() {
 					for i := range 4 * sourcetest.SliceLen {
 						b.kernel.Serve(tcp(i, established, 120*time.Second))
@@ -428,14 +428,14 @@ func TestFoundAgainLivesLonger(t *testing.T) {
 				b.stop()
 				serve()
 				time.Sleep(time.Second)
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				time.Sleep(10 * time.Second)
 				b.stop()
 				time.Sleep(70 * time.Second)
 				serve()
 				time.Sleep(5 * time.Second)
 				b.kernel.SliceDelay = slow
-				b = start(t, network, 2, b.kernel)
+				b = startNode(t, network, 2, b.kernel)
 				time.Sleep(60 * time.Second)
 				for i := range 4 * sourcetest.SliceLen {
 					if _, ok := a.kernel.Entry(tcp(i, 0, 0).Key); !ok {

@@ -17,7 +17,7 @@ import (
 )
 
 // Status counts the connections that a full mirror sheds, and warns.
-func TestSheddingIsTold(t *testing.T) {
+func TestStatusReportsConnectionsDroppedByFullMirror(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Limit: 20})
 		e.SetKernel(sourcetest.New())
@@ -31,19 +31,19 @@ func TestSheddingIsTold(t *testing.T) {
 		}
 		var b strings.Builder
 		must(t, st.Print(&b))
-		says := b.String()
+		text := b.String()
 		for _, want := range []string{"  WARNING: the mirror has 20 entries, deleted ones included, and room for 20", "  shed         10 connections, and 0 records of peers"} {
-			if !strings.Contains(says, want) {
-				t.Errorf("status lacks %q:\n%s", want, says)
+			if !strings.Contains(text, want) {
+				t.Errorf("status lacks %q:\n%s", want, text)
 			}
 		}
 	})
 }
 
 // Status names the limit of FTP through LVS-NAT, which holds for every source.
-func TestWhatNoSourceCoversIsTold(t *testing.T) {
+func TestStatusListsLimitsCommonToAllSources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		st := start(t, peertest.New(1), 1, sourcetest.New()).Status()
+		st := startNode(t, peertest.New(1), 1, sourcetest.New()).Status()
 		if !slices.ContainsFunc(st.NotCovered, func(s string) bool { return strings.HasPrefix(s, "FTP through LVS-NAT") }) {
 			t.Errorf("%q", st.NotCovered)
 		}
@@ -52,11 +52,11 @@ func TestWhatNoSourceCoversIsTold(t *testing.T) {
 
 // The metrics pass Prometheus's lint (promtool check metrics), including those of legacy
 // directors and of a peer.
-func TestMetricsLint(t *testing.T) {
+func TestMetricsPassPrometheusLint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
 		a, _, _ := startBridged(t, network, 1, sourcetest.New())
-		start(t, network, 2, sourcetest.New())
+		startNode(t, network, 2, sourcetest.New())
 		time.Sleep(20 * time.Second)
 		w := httptest.NewRecorder()
 		metrics.Handler("syncd", a.Scrape).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))

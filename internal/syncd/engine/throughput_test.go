@@ -32,40 +32,40 @@ const (
 )
 
 // A nullTransport carries nothing. It passes every broadcast to sent.
-type stillNet struct {
+type nullTransport struct {
 	sent    func([][]byte)
 	receive chan func([]byte, netip.AddrPort, bool)
 	closed  chan struct{}
 	once    sync.Once
 }
 
-func newStillNet(sent func([][]byte)) *stillNet {
-	return &stillNet{sent: sent, receive: make(chan func([]byte, netip.AddrPort, bool), 1), closed: make(chan struct{})}
+func newNullTransport(sent func([][]byte)) *nullTransport {
+	return &nullTransport{sent: sent, receive: make(chan func([]byte, netip.AddrPort, bool), 1), closed: make(chan struct{})}
 }
 
-func (n *stillNet) Group() bool { return false }
+func (n *nullTransport) Group() bool { return false }
 
-func (n *stillNet) Broadcast(d [][]byte) error { n.sent(d); return nil }
+func (n *nullTransport) Broadcast(d [][]byte) error { n.sent(d); return nil }
 
-func (n *stillNet) SendTo([][]byte, netip.AddrPort) error { return nil }
+func (n *nullTransport) SendTo([][]byte, netip.AddrPort) error { return nil }
 
-func (n *stillNet) Listener() net.Listener { return n }
+func (n *nullTransport) Listener() net.Listener { return n }
 
-func (n *stillNet) Port() uint16 { return 8849 }
+func (n *nullTransport) Port() uint16 { return 8849 }
 
-func (n *stillNet) Headers() int { return 28 }
+func (n *nullTransport) Headers() int { return 28 }
 
-func (n *stillNet) Accept() (net.Conn, error) { <-n.closed; return nil, net.ErrClosed }
+func (n *nullTransport) Accept() (net.Conn, error) { <-n.closed; return nil, net.ErrClosed }
 
-func (n *stillNet) Close() error { n.once.Do(func() { close(n.closed) }); return nil }
+func (n *nullTransport) Close() error { n.once.Do(func() { close(n.closed) }); return nil }
 
-func (n *stillNet) Addr() net.Addr { return &net.TCPAddr{} }
+func (n *nullTransport) Addr() net.Addr { return &net.TCPAddr{} }
 
-func (n *stillNet) Dial(context.Context, netip.AddrPort) (net.Conn, error) {
+func (n *nullTransport) Dial(context.Context, netip.AddrPort) (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-func (n *stillNet) Receive(ctx context.Context, deliver func([]byte, netip.AddrPort, bool)) error {
+func (n *nullTransport) Receive(ctx context.Context, deliver func([]byte, netip.AddrPort, bool)) error {
 	n.receive <- deliver
 	<-ctx.Done()
 	return nil
@@ -124,7 +124,7 @@ func kernelDatagrams(b *testing.B, n int, state uint16) [][]byte {
 	return out
 }
 
-func benchEngine(node string, limit int, n *stillNet) *Engine {
+func benchEngine(node string, limit int, n *nullTransport) *Engine {
 	return New(Config{Node: node, Keys: testKeys, Transport: n, Log: slog.New(slog.DiscardHandler), Limit: limit})
 }
 
@@ -138,7 +138,7 @@ func (e *Engine) flushNow(refs []conntable.Ref, recs []conntable.Record) ([]conn
 }
 
 // reportPerCore reports the rate of n updates in the processor time used.
-func perCore(b *testing.B, n int, used time.Duration) {
+func reportPerCore(b *testing.B, n int, used time.Duration) {
 	b.ReportMetric(float64(n)/used.Seconds(), "updates/s/core")
 	b.ReportMetric(float64(used.Nanoseconds())/float64(n), "cpu-ns/update")
 }
@@ -167,7 +167,7 @@ func BenchmarkKernelToPeers(b *testing.B) {
 					bytes += len(d[i])
 				}
 			}
-			e := benchEngine("d1", 2*benchConns, newStillNet(count))
+			e := benchEngine("d1", 2*benchConns, newNullTransport(count))
 			var dec kernelsync.Decoder
 			refs, recs := make([]conntable.Ref, 0, flushChunk+255), make([]conntable.Record, 0, flushChunk)
 			n := 0
@@ -203,14 +203,14 @@ func BenchmarkKernelToPeers(b *testing.B) {
 					if !c.update {
 						b.StopTimer()
 						at := cpuUsed(b)
-						e = benchEngine("d1", 2*benchConns, newStillNet(count))
+						e = benchEngine("d1", 2*benchConns, newNullTransport(count))
 						made += cpuUsed(b) - at
 						b.StartTimer()
 					}
 				}
 				take(sets[round%2][i])
 			}
-			perCore(b, n, cpuUsed(b)-before-made)
+			reportPerCore(b, n, cpuUsed(b)-before-made)
 			b.ReportMetric(float64(bytes)/float64(n), "wire-B/update")
 		})
 	}
@@ -218,7 +218,7 @@ func BenchmarkKernelToPeers(b *testing.B) {
 
 // BenchmarkEventsToPeers goes from the events of BPF or the module to sealed datagrams.
 func BenchmarkEventsToPeers(b *testing.B) {
-	e := benchEngine("d1", 2*benchConns, newStillNet(func([][]byte) {}))
+	e := benchEngine("d1", 2*benchConns, newNullTransport(func([][]byte) {}))
 	refs, recs := make([]conntable.Ref, 0, flushChunk), make([]conntable.Record, 0, flushChunk)
 	r := usersync.Record{Kind: usersync.KindNew, Remaining: 900 * time.Second, Stamp: e.kernelClock.now()}
 	b.ReportAllocs()
@@ -231,7 +231,7 @@ func BenchmarkEventsToPeers(b *testing.B) {
 			refs, recs = e.flushNow(refs, recs)
 		}
 	}
-	perCore(b, b.N, cpuUsed(b)-before)
+	reportPerCore(b, b.N, cpuUsed(b)-before)
 }
 
 // BenchmarkPeersToKernel goes from sealed datagrams to the mirror and to the
@@ -243,14 +243,14 @@ func BenchmarkPeersToKernel(b *testing.B) {
 	}{{"new", false}, {"update", true}} {
 		b.Run(c.name, func(b *testing.B) {
 			var datagrams [][]byte
-			sender := benchEngine("d2", 2*benchConns, newStillNet(func(d [][]byte) {
+			sender := benchEngine("d2", 2*benchConns, newNullTransport(func(d [][]byte) {
 				for i := range d {
 					datagrams = append(datagrams, slices.Clone(d[i]))
 				}
 			}))
 			refs, recs := make([]conntable.Ref, 0, flushChunk), make([]conntable.Record, 0, flushChunk)
 			round := 0
-			tell := func(n int) {
+			announce := func(n int) {
 				round++
 				for i := range n {
 					c := benchConn(i % benchConns)
@@ -263,14 +263,14 @@ func BenchmarkPeersToKernel(b *testing.B) {
 					}
 				}
 			}
-			s := startStill(b)
+			s := startSessionOnly(b)
 			from := netip.MustParseAddrPort("10.0.0.2:8849")
 			if c.update {
-				tell(benchConns)
+				announce(benchConns)
 				for _, d := range datagrams {
 					s.deliver(d, from, true)
 				}
-				s.inject(b.Context())
+				s.injectQueued(b.Context())
 			}
 			b.ReportAllocs()
 			b.ResetTimer()
@@ -280,24 +280,24 @@ func BenchmarkPeersToKernel(b *testing.B) {
 				n := min(b.N-done, benchConns)
 				if done > 0 && !c.update {
 					s.stop()
-					s = startStill(b)
+					s = startSessionOnly(b)
 				}
 				datagrams = datagrams[:0]
-				tell(n)
+				announce(n)
 				b.StartTimer()
 				at := cpuUsed(b)
 				for _, d := range datagrams {
 					s.deliver(d, from, true)
 					if s.toKernel.len() >= flushChunk {
-						s.inject(b.Context())
+						s.injectQueued(b.Context())
 					}
 				}
-				s.inject(b.Context())
+				s.injectQueued(b.Context())
 				used += cpuUsed(b) - at
 				done += n
 			}
 			b.StopTimer()
-			perCore(b, b.N, used)
+			reportPerCore(b, b.N, used)
 			if got := s.injected.Load(); got < uint64(b.N)%benchConns {
 				b.Fatalf("%d were injected; outcomes %v", got, &s.outcomes)
 			}
@@ -308,7 +308,7 @@ func BenchmarkPeersToKernel(b *testing.B) {
 
 // A sessionOnlyEngine is an engine of which only the session runs. deliver gives it a
 // datagram.
-type stillEngine struct {
+type sessionOnlyEngine struct {
 	*Engine
 	deliver func([]byte, netip.AddrPort, bool)
 	stop    func()
@@ -316,9 +316,9 @@ type stillEngine struct {
 	conns   []conntable.Connection
 }
 
-func startStill(b *testing.B) *stillEngine {
-	n := newStillNet(func([][]byte) {})
-	s := &stillEngine{Engine: benchEngine("d1", 2*benchConns, n), conns: make([]conntable.Connection, 0, injectChunk)}
+func startSessionOnly(b *testing.B) *sessionOnlyEngine {
+	n := newNullTransport(func([][]byte) {})
+	s := &sessionOnlyEngine{Engine: benchEngine("d1", 2*benchConns, n), conns: make([]conntable.Connection, 0, injectChunk)}
 	k := &encodingKernel{}
 	k.Targets = map[source.Target]struct{}{}
 	for i := range 200 {
@@ -341,7 +341,7 @@ func startStill(b *testing.B) *stillEngine {
 }
 
 // injectQueued does one round of runInjector.
-func (s *stillEngine) inject(ctx context.Context) {
+func (s *sessionOnlyEngine) injectQueued(ctx context.Context) {
 	s.refs = s.toKernel.take(s.refs)
 	for rest := s.refs; len(rest) > 0; {
 		n := min(len(rest), injectChunk)
@@ -351,22 +351,22 @@ func (s *stillEngine) inject(ctx context.Context) {
 	}
 }
 
-var _ peer.Transport = (*stillNet)(nil)
+var _ peer.Transport = (*nullTransport)(nil)
 
 // A loopbackTransport carries datagrams in memory, and streams over TCP on the loopback
 // interface.
-type wire struct {
+type loopbackTransport struct {
 	*peertest.Node
 	ln net.Listener
 	// peerListener is the other node's listener.
-	to net.Listener
+	peerListener net.Listener
 }
 
-func (w *wire) Listener() net.Listener { return w.ln }
+func (w *loopbackTransport) Listener() net.Listener { return w.ln }
 
-func (w *wire) Dial(ctx context.Context, _ netip.AddrPort) (net.Conn, error) {
+func (w *loopbackTransport) Dial(ctx context.Context, _ netip.AddrPort) (net.Conn, error) {
 	var d net.Dialer
-	return d.DialContext(ctx, "tcp", w.to.Addr().String())
+	return d.DialContext(ctx, "tcp", w.peerListener.Addr().String())
 }
 
 // BenchmarkPull pulls a million connections into an empty mirror, over
@@ -380,7 +380,7 @@ func BenchmarkPull(b *testing.B) {
 		}
 		return ln
 	}
-	near := &wire{Node: network.Node(1), ln: listen()}
+	near := &loopbackTransport{Node: network.Node(1), ln: listen()}
 	source := New(Config{Node: "d1", Keys: testKeys, Transport: near, Log: slog.New(slog.DiscardHandler), Limit: 2 * benchConns})
 	for i := range benchConns {
 		c := benchConn(i)
@@ -411,8 +411,8 @@ func BenchmarkPull(b *testing.B) {
 		// The pull and the live updates deliver concurrently.
 		var one sync.Mutex
 		var batch conntable.Batch
-		end := &wire{Node: network.Node(2), ln: listen(), to: near.ln}
-		near.to = end.ln
+		end := &loopbackTransport{Node: network.Node(2), ln: listen(), peerListener: near.ln}
+		near.peerListener = end.ln
 		var at time.Duration
 		joiner := peer.NewSession(peer.Config{
 			Node: "d2", Keys: testKeys, Clock: conntable.NewClock(conntable.NodeIDOf("d2")), Transport: end,

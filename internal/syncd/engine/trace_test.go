@@ -21,31 +21,31 @@ import (
 )
 
 // A streamRecorder is the http.ResponseWriter of a trace client.
-type streamed struct {
+type streamRecorder struct {
 	header http.Header
 	code   int
 	mu     sync.Mutex
 	body   bytes.Buffer
 	// If blockUntil is not nil, writes wait until it is closed.
-	stuck chan struct{}
+	blockUntil chan struct{}
 }
 
-func (s *streamed) Header() http.Header { return s.header }
+func (s *streamRecorder) Header() http.Header { return s.header }
 
-func (s *streamed) WriteHeader(c int) { s.code = c }
+func (s *streamRecorder) WriteHeader(c int) { s.code = c }
 
-func (s *streamed) Flush() {}
+func (s *streamRecorder) Flush() {}
 
-func (s *streamed) Write(p []byte) (int, error) {
-	if s.stuck != nil {
-		<-s.stuck
+func (s *streamRecorder) Write(p []byte) (int, error) {
+	if s.blockUntil != nil {
+		<-s.blockUntil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.body.Write(p)
 }
 
-func (s *streamed) events(t *testing.T) (out []api.TraceEvent) {
+func (s *streamRecorder) events(t *testing.T) (out []api.TraceEvent) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -62,7 +62,7 @@ func (s *streamed) events(t *testing.T) (out []api.TraceEvent) {
 }
 
 // startTrace traces n's updates into s until stop is called.
-func startTrace(n *node, query string, s *streamed) (stop func()) {
+func startTrace(n *node, query string, s *streamRecorder) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	s.header = http.Header{}
@@ -74,23 +74,23 @@ func startTrace(n *node, query string, s *streamed) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-func TestTrace(t *testing.T) {
+func TestTraceShowsEachStepOfAnUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
-		a, b := start(t, network, 1, sourcetest.New()), start(t, network, 2, sourcetest.New())
+		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
-		var at, bt, only streamed
+		var at, bt, only streamRecorder
 		stops := []func(){startTrace(a, "", &at), startTrace(b, "", &bt), startTrace(b, "path=injected&state=fin_wait", &only)}
 		c := tcp(1, established, 900*time.Second)
-		tell := func() { a.capture(c); time.Sleep(20 * time.Millisecond) }
-		tell()
-		tell()
+		capture := func() { a.capture(c); time.Sleep(20 * time.Millisecond) }
+		capture()
+		capture()
 		c.State, c.Timeout = finWait, 120*time.Second
-		tell()
+		capture()
 		a.enqueue(a.table.Delete(c.Key, a.clock.Next(), conntable.ToPeers))
 		time.Sleep(20 * time.Millisecond)
 		for _, x := range []struct {
-			of   *streamed
+			of   *streamRecorder
 			want string
 		}{
 			{&at, "captured new d1, sent state d1, captured refresh d1, captured change d1, sent state d1, sent close d1"},
@@ -119,7 +119,7 @@ func TestTrace(t *testing.T) {
 		if a.tracer.IsActive() || b.tracer.IsActive() {
 			t.Error("somebody is taken to look still")
 		}
-		var more streamed
+		var more streamRecorder
 		for query, want := range map[string]int{"path=wire": http.StatusBadRequest, "proto=ipx": http.StatusBadRequest} {
 			startTrace(a, query, &more)()
 			if more.code != want {
@@ -130,11 +130,11 @@ func TestTrace(t *testing.T) {
 }
 
 // A slow client loses events and learns how many. The engine does not wait for it.
-func TestSlowTracerIsTold(t *testing.T) {
+func TestSlowTraceClientLearnsOfDroppedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := start(t, peertest.New(2), 1, sourcetest.New())
+		a := startNode(t, peertest.New(2), 1, sourcetest.New())
 		time.Sleep(3 * time.Second)
-		slow := streamed{stuck: make(chan struct{})}
+		slow := streamRecorder{blockUntil: make(chan struct{})}
 		stop := startTrace(a, "path=captured", &slow)
 		const many = 3 * api.TraceBufferLen
 		for i := range many {
@@ -144,7 +144,7 @@ func TestSlowTracerIsTold(t *testing.T) {
 				synctest.Wait()
 			}
 		}
-		close(slow.stuck)
+		close(slow.blockUntil)
 		synctest.Wait()
 		a.capture(tcp(0, established, 900*time.Second))
 		synctest.Wait()
@@ -161,9 +161,9 @@ func TestSlowTracerIsTold(t *testing.T) {
 		stop()
 		var all []func()
 		for range api.MaxTraceClients {
-			all = append(all, startTrace(a, "", &streamed{}))
+			all = append(all, startTrace(a, "", &streamRecorder{}))
 		}
-		var more streamed
+		var more streamRecorder
 		startTrace(a, "", &more)()
 		if more.code != http.StatusTooManyRequests {
 			t.Errorf("one too many: status %d", more.code)

@@ -17,12 +17,12 @@ import (
 
 // A director's wall clock jumps hours ahead under load. No entry expires early or is
 // lost, the tables stay equal, and the last update still wins.
-func TestClockJumpsHours(t *testing.T) {
+func TestClockJumpOfHoursLosesNoEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(41)
 		const conns = 300
-		nodes := synced(t, network, 3, conns)
-		tell := func(state uint16) {
+		nodes := startSyncedNodes(t, network, 3, conns)
+		captureAll := func(state uint16) {
 			for i := range conns {
 				nodes[i%3].capture(tcp(i, state, 900*time.Second))
 				time.Sleep(time.Millisecond)
@@ -30,9 +30,9 @@ func TestClockJumpsHours(t *testing.T) {
 		}
 		// All announcements from here on have later versions.
 		nodes[1].clock.Observe(nodes[1].clock.Now() + uint64(5*time.Hour/time.Microsecond))
-		tell(finWait)
+		captureAll(finWait)
 		time.Sleep(time.Second)
-		tell(established)
+		captureAll(established)
 		time.Sleep(10 * time.Second)
 		for _, n := range nodes {
 			if n.table.Len() != conns {
@@ -56,7 +56,7 @@ func TestClockJumpsHours(t *testing.T) {
 		// A node that restarts with a clock that is hours behind follows the cluster's clock
 		// before it announces anything.
 		nodes[2].stop()
-		nodes[2] = start(t, network, 3, sourcetest.New())
+		nodes[2] = startNode(t, network, 3, sourcetest.New())
 		time.Sleep(8 * time.Second)
 		if n := nodes[2].kernel.Len(); n != conns {
 			t.Errorf("its kernel was told %d of %d connections", n, conns)
@@ -73,12 +73,12 @@ func TestClockJumpsHours(t *testing.T) {
 
 // Clients move between two directors that do not hear each other. The old owner's late
 // announcements must not replace the new owner's state.
-func TestLateAnnouncementIsNoNews(t *testing.T) {
+func TestLateAnnouncementDoesNotReplaceNewOwnersState(t *testing.T) {
 	const remaining = 100 * time.Second
 	// closed closes the connection in a's kernel, at a time before it moved to the other
 	// director.
 	closed := func(a *node, c conntable.Connection) conntable.Connection {
-		closes(&c)
+		setFinWait(&c)
 		a.kernel.WithLock(func(k *sourcetest.Kernel) {
 			k.Table[c.Key] = &sourcetest.Entry{Connection: c, ExpiresAt: time.Now().Add(remaining), Synced: false}
 		})
@@ -94,10 +94,10 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 		"an end that nothing reported":                {0, func(_ *testing.T, a *node, c conntable.Connection) { a.kernel.RemoveSilently(c.Key) }},
 		"an end that the module reported": {0, func(_ *testing.T, a *node, c conntable.Connection) {
 			a.kernel.RemoveSilently(c.Key)
-			a.report(usersync.KindExpired, c)
+			a.reportEvent(usersync.KindExpired, c)
 		}},
 		"a state that the module did not report": {0, func(t *testing.T, a *node, c conntable.Connection) {
-			r := a.event(usersync.KindNone, closed(a, c))
+			r := a.newEvent(usersync.KindNone, closed(a, c))
 			r.Remaining = remaining
 			_, err := a.Reconcile(fakeTable{c.Key: *r}, false)
 			must(t, err)
@@ -110,7 +110,7 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				a, b, network := twoNodes(t, 51)
+				a, b, network := startTwoNodes(t, 51)
 				c := tcp(2, established, 900*time.Second) // It goes to realA.
 				a.capture(c)
 				for until := time.Now().Add(tc.activeFor); time.Now().Before(until); a.capture(c) {
@@ -141,7 +141,7 @@ func TestLateAnnouncementIsNoNews(t *testing.T) {
 }
 
 // The kernel stamps events by its own clock, whatever a container's shows.
-func TestStampsInATimeNamespace(t *testing.T) {
+func TestEventTimestampsAreCorrectInTimeNamespace(t *testing.T) {
 	const env = "SYNCD_TEST_STAMP"
 	mono := newMonotonicClock()
 	if stamp, err := strconv.ParseUint(os.Getenv(env), 10, 64); err == nil {
@@ -162,7 +162,7 @@ func TestStampsInATimeNamespace(t *testing.T) {
 
 // A later event must never get an older version, or the mirror keeps the earlier state.
 // This runs by the real clock, which moves between any two readings.
-func TestVersionsFollowStamps(t *testing.T) {
+func TestLaterTimestampNeverGetsOlderVersion(t *testing.T) {
 	e := &Engine{clock: conntable.NewClock(1), kernelClock: newMonotonicClock()}
 	stamp := e.kernelClock.now()
 	last, reversed, worst := e.versionAt(stamp).Clock, 0, uint64(0)
