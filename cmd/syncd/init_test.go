@@ -17,8 +17,8 @@ import (
 	"saru/test/testnet"
 )
 
-// An initd runs the init script of the package, each time in a mount namespace
-// of its own, where /etc/default/syncd says where things are.
+// An initScript runs the package's init script, each time in a mount namespace of its own, in
+// which /etc/default/syncd names the test's files.
 type initd struct {
 	t      *testing.T
 	dir    string
@@ -73,8 +73,7 @@ func (d *initd) want(what string, status int) string {
 	return out
 }
 
-// The init script starts, reloads and stops the daemon, and tells the truth
-// about it.
+// The init script starts, reloads and stops the daemon, and reports its state correctly.
 func TestInitScript(t *testing.T) {
 	need.Long(t)
 	d := newInitd(t)
@@ -109,7 +108,8 @@ func TestInitScript(t *testing.T) {
 	configuration("")
 	d.want("start", 0)
 	d.want("status", 0)
-	d.want("start", 0) // again is no error
+	// A second start is no error.
+	d.want("start", 0)
 	pid := strings.TrimSpace(string(read(t, d.path("syncd.pid"))))
 	if _, err := os.Stat(d.path("syncd.sock")); err != nil {
 		t.Error(err)
@@ -138,7 +138,7 @@ func TestInitScript(t *testing.T) {
 	if _, err := os.Stat(d.path("syncd.sock")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the control socket is left: %v", err)
 	}
-	// Killed, it is dead with a pid file, and starts again.
+	// A killed daemon is reported as dead with a pid file, and can be started again.
 	d.want("start", 0)
 	pid = strings.TrimSpace(string(read(t, d.path("syncd.pid"))))
 	proc := atoi(t, pid)

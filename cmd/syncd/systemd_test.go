@@ -16,16 +16,17 @@ import (
 	"saru/test/testnet"
 )
 
-// A systemd is a service manager with the package's unit and next to nothing
-// else, as the first process of namespaces of its own.
+// A systemd is a real service manager with little more than the package's unit. It runs as the
+// first process of its own namespaces.
 type systemd struct {
-	t     *testing.T
-	units string // the folder of its units
+	t *testing.T
+	// units is the folder of the unit files.
+	units string
 	pid   int
 }
 
-// newSystemd skips unless it is in a guest, since the unit names places such as
-// /usr/sbin and /etc/saru, and has systemd there.
+// newSystemd starts a systemd. It skips the test outside a guest with systemd, because the
+// unit names paths such as /usr/sbin and /etc/saru.
 func newSystemd(t *testing.T) *systemd {
 	t.Helper()
 	need.Guest(t, need.Dedicated)
@@ -40,7 +41,7 @@ func newSystemd(t *testing.T) *systemd {
 	}
 	s.install("../../packaging/systemd/syncd.service", filepath.Join(s.units, "syncd.service"), 0o644)
 	s.install("/lib/systemd/system/modprobe@.service", filepath.Join(s.units, "modprobe@.service"), 0o644)
-	// What is on the way to the manager's end is ended with it.
+	// --kill-child ends the manager's processes together with it.
 	cmd := exec.Command("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--uts", "--ipc", "--cgroup",
 		"sh", "-c", `mount -t tmpfs none /run && { mountpoint -q /sys/fs/cgroup || mount -t cgroup2 none /sys/fs/cgroup; } &&
 		exec "$0" --system --unit=default.target --log-target=console --log-level=notice --show-status=0`, manager)
@@ -53,7 +54,8 @@ func newSystemd(t *testing.T) *systemd {
 	}
 	t.Cleanup(func() {
 		cmd.Process.Kill()
-		cmd.Wait() // it was killed
+		// The error only shows that the process was killed.
+		cmd.Wait()
 		if t.Failed() {
 			t.Logf("systemd:\n%s", said.Bytes())
 		}
@@ -84,12 +86,12 @@ func (s *systemd) install(from, to string, mode os.FileMode) {
 	}
 }
 
-// inside is a command in the manager's namespaces.
+// command returns a command that runs in the manager's namespaces.
 func (s *systemd) inside(args ...string) *exec.Cmd {
 	return exec.Command("nsenter", append([]string{"--target", strconv.Itoa(s.pid), "--mount", "--pid", "--"}, args...)...)
 }
 
-// do runs systemctl, which must succeed or not.
+// systemctl runs systemctl, and checks that it succeeds or fails as expected.
 func (s *systemd) do(succeeds bool, args ...string) {
 	s.t.Helper()
 	out, err := s.inside(append([]string{"systemctl"}, args...)...).CombinedOutput()
@@ -99,7 +101,7 @@ func (s *systemd) do(succeeds bool, args ...string) {
 	}
 }
 
-// property is what the manager says of the service.
+// property returns a property of the service, as the manager reports it.
 func (s *systemd) property(name string) string {
 	s.t.Helper()
 	out, err := s.inside("systemctl", "show", "--value", "--property="+name, "syncd").CombinedOutput()
@@ -118,9 +120,9 @@ func (s *systemd) says(text string) {
 	})
 }
 
-// The unit of the package under a real systemd: it starts when syncd is ready,
-// reloads, starts anew a syncd that hangs, does not insist on a bad
-// configuration, and stops without leaving anything.
+// Under a real systemd the package's unit starts when syncd is ready, reloads, restarts a
+// syncd that hangs, does not retry a bad configuration, and stops without leaving anything
+// behind.
 func TestSystemd(t *testing.T) {
 	need.Long(t)
 	build := os.Getenv("SYNCD_TEST_BINARY")
@@ -137,7 +139,7 @@ func TestSystemd(t *testing.T) {
 		write(t, "/etc/saru/syncd.toml", "[sync]\npeers = [\"127.0.0.2\"]\n"+more)
 	}
 	configuration("")
-	// A watchdog for which a test can wait.
+	// Shorten the watchdog's timeout, so that the test can wait for it.
 	drop := filepath.Join(s.units, "syncd.service.d")
 	if err := os.Mkdir(drop, 0o755); err != nil {
 		t.Fatal(err)

@@ -11,11 +11,12 @@ import (
 	"saru/partition"
 )
 
-// sharesOf is a Feed that saru has told of so many shares for a while, each with
-// so many addresses, and one connection to each address.
+// newSettledFeed returns a Feed that has had reports for a while of the given number of
+// shares, each with the given number of addresses. It also returns one connection to each
+// address.
 func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*conntable.Key) {
 	tb.Helper()
-	var told Report
+	var report Report
 	var keys []*conntable.Key
 	for i := range shares {
 		p := plan
@@ -26,15 +27,15 @@ func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*connta
 			keys = append(keys, conn("10.1.2.3:4567", netip.AddrPortFrom(a, 80), false))
 		}
 		if one := *NewReport(p, partition.FullSet(p.Buckets)); i == 0 {
-			told = one
+			report = one
 		} else {
-			told.Others = append(told.Others, one)
+			report.Others = append(report.Others, one)
 		}
 	}
 	var f Feed
 	now := time.Unix(1_000_000, 0)
 	for range 2 * SettleTime / time.Second {
-		if err := f.Update(now, &told); err != nil {
+		if err := f.Update(now, &report); err != nil {
 			tb.Fatal(err)
 		}
 		now = now.Add(time.Second)
@@ -42,25 +43,23 @@ func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*connta
 	return &f, now, keys
 }
 
-// Each record of a peer asks whose its connection is, so the answer must not
-// need a look at all addresses.
+// Every record of a peer needs a lookup of its owner, so a lookup must not walk all addresses.
 func TestOfDoesNotLookAtAllAddresses(t *testing.T) {
 	f, now, keys := sharesOf(t, 8, 64)
-	// Whoever looked at one share after another, or at one address after another,
-	// would find none now.
+	// A lookup that walked the shares or their addresses would find nothing now.
 	for _, s := range f.shares {
 		clear(s.plan.VIPs)
 		clear(s.divider.VIPs)
 	}
 	f.shares = nil
 	for _, k := range keys {
-		if whose, _ := f.OwnerOf(now, k); whose != Here {
-			t.Fatalf("%v: %v, want %v", *k, whose, Here)
+		if owner, _ := f.OwnerOf(now, k); owner != Here {
+			t.Fatalf("%v: %v, want %v", *k, owner, Here)
 		}
 	}
 }
 
-// saru is asked several times a second, and mostly tells the same services.
+// saru is asked several times a second, and usually reports the same services.
 func TestSamePlanIsNotDividedAgain(t *testing.T) {
 	f, now, _ := sharesOf(t, 2, 1)
 	divider := func() *partition.Divider { return f.shares[0].divider }
@@ -94,22 +93,21 @@ func TestSamePlanIsNotDividedAgain(t *testing.T) {
 	}
 }
 
-// What is told four times a second and is as it was costs the same however many
-// addresses there are.
+// An unchanged report costs the same however many addresses it has.
 func TestSameSharesAreNotGatheredAgain(t *testing.T) {
 	again := func(addresses int) float64 {
 		f, now, _ := sharesOf(t, 16, addresses)
-		var told Report
+		var report Report
 		for i, s := range f.shares {
 			one := Report{ID: fmt.Sprint(i), Plan: s.plan, Serves: NewReport(s.plan, partition.FullSet(s.plan.Buckets)).Serves}
 			if i == 0 {
-				told = one
+				report = one
 			} else {
-				told.Others = append(told.Others, one)
+				report.Others = append(report.Others, one)
 			}
 		}
 		return testing.AllocsPerRun(10, func() {
-			if err := f.Update(now, &told); err != nil {
+			if err := f.Update(now, &report); err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -119,8 +117,7 @@ func TestSameSharesAreNotGatheredAgain(t *testing.T) {
 	}
 }
 
-// A plan with thousands of services is told once. What is served then needs a few
-// bytes each time.
+// A plan with thousands of services is sent once. Later reports need only a few bytes.
 func TestPlansAreToldOnce(t *testing.T) {
 	big := plan
 	big.Services = nil
@@ -133,23 +130,23 @@ func TestPlansAreToldOnce(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	k := conn("10.1.2.3:4567", netip.AddrPortFrom(vip.Addr(), 1007), false)
 	for i := range 10 {
-		told := NewReport(big, partition.FullSet(big.Buckets))
-		told.ID = "big"
-		told.OmitKnownPlan(f.KnownPlans())
-		text, err := json.Marshal(told)
+		report := NewReport(big, partition.FullSet(big.Buckets))
+		report.ID = "big"
+		report.OmitKnownPlan(f.KnownPlans())
+		text, err := json.Marshal(report)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if i > 0 && len(text) > 500 {
 			t.Fatalf("%d bytes were told the time after", len(text))
 		}
-		if err := f.Update(now, overJSON(t, told)); err != nil {
+		if err := f.Update(now, overJSON(t, report)); err != nil {
 			t.Fatal(err)
 		}
 		now = now.Add(time.Second)
 	}
-	if whose, _ := f.OwnerOf(now, k); whose != Here {
-		t.Errorf("%v: %v, want %v", *k, whose, Here)
+	if owner, _ := f.OwnerOf(now, k); owner != Here {
+		t.Errorf("%v: %v, want %v", *k, owner, Here)
 	}
 	if err := new(Feed).Update(now, &Report{ID: "big", Serves: NewReport(big, partition.Set{}).Serves}); err == nil {
 		t.Error("who does not know the plan takes the answer without it")
@@ -178,11 +175,11 @@ func BenchmarkUpdate(b *testing.B) {
 					Proto: partition.TCP, VIP: netip.PrefixFrom(vip.Addr(), 32), Port: uint16(i + 1), Division: partition.Division{Sense: partition.SrcAddr},
 				})
 			}
-			told := NewReport(p, partition.FullSet(p.Buckets))
+			report := NewReport(p, partition.FullSet(p.Buckets))
 			var f Feed
 			now := time.Unix(1_000_000, 0)
 			for b.Loop() {
-				if err := f.Update(now, told); err != nil {
+				if err := f.Update(now, report); err != nil {
 					b.Fatal(err)
 				}
 				now = now.Add(250 * time.Millisecond)

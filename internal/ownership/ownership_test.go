@@ -38,10 +38,10 @@ func bucketOf(t *testing.T, k *conntable.Key) int {
 	return d.Decide(&partition.Packet{Src: k.Client.Addr(), Dst: k.Virtual.Addr(), Proto: k.Protocol, SrcPort: k.Client.Port(), DstPort: k.Virtual.Port()}).Bucket
 }
 
-// overJSON is t as the other daemon gets it.
-func overJSON(t *testing.T, told *Report) *Report {
+// overJSON returns the report as syncd decodes it.
+func overJSON(t *testing.T, report *Report) *Report {
 	t.Helper()
-	b, err := json.Marshal(told)
+	b, err := json.Marshal(report)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,10 +59,10 @@ func TestFeed(t *testing.T) {
 	theirs.Remove(b)
 	var f Feed
 	now := time.Unix(1_000_000, 0)
-	want := func(what string, k *conntable.Key, whose Owner) {
+	want := func(what string, k *conntable.Key, owner Owner) {
 		t.Helper()
-		if got, _ := f.OwnerOf(now, k); got != whose {
-			t.Errorf("%s: %v, want %v", what, got, whose)
+		if got, _ := f.OwnerOf(now, k); got != owner {
+			t.Errorf("%s: %v, want %v", what, got, owner)
 		}
 	}
 	tell := func(set partition.Set, span time.Duration) {
@@ -96,12 +96,12 @@ func TestFeed(t *testing.T) {
 	want("saru is back for a while", k, Here)
 }
 
-// Of several shares each knows its own connections, and no other's; one that is
-// not told of any more knows nothing, and begins anew when it is.
+// Each of several shares determines the owners of its own connections only. The owners of a
+// share that is no longer reported are unknown, and must settle again when it returns.
 func TestSeveralShares(t *testing.T) {
 	second := plan
 	second.VIPs, second.Services = partition.Hosts(other.Addr()), nil
-	// A client of the second share in the first one's inside network.
+	// The second share's client lies in the first share's inside network.
 	first := plan
 	first.Inside = &partition.Inside{
 		Networks: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
@@ -112,10 +112,10 @@ func TestSeveralShares(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	tell := func(span time.Duration, others ...Report) {
 		t.Helper()
-		told := NewReport(first, partition.FullSet(256))
-		told.Others = others
+		report := NewReport(first, partition.FullSet(256))
+		report.Others = others
 		for end := now.Add(span); now.Before(end); now = now.Add(250 * time.Millisecond) {
-			if err := f.Update(now, overJSON(t, told)); err != nil {
+			if err := f.Update(now, overJSON(t, report)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -142,7 +142,8 @@ func TestSeveralShares(t *testing.T) {
 // A template and its client's connections have one owner.
 func TestTemplateHasItsConnectionsOwner(t *testing.T) {
 	https := netip.AddrPortFrom(vip.Addr(), 443)
-	tmpl := conn("10.1.2.0:0", https, true) // under a netmask of 24 bits
+	// The template's client has a netmask of 24 bits.
+	tmpl := conn("10.1.2.0:0", https, true)
 	var f Feed
 	now := time.Unix(1_000_000, 0)
 	for range 40 {
@@ -163,25 +164,25 @@ func TestTemplateHasItsConnectionsOwner(t *testing.T) {
 }
 
 func TestBadTellings(t *testing.T) {
-	for name, told := range map[string]*Report{
+	for name, report := range map[string]*Report{
 		"no plan": {}, "short bitmap": {Plan: plan, Serves: "00"}, "no hex": {Plan: plan, Serves: "zz"},
 		"bad plan":        {Plan: partition.Plan{Buckets: 256}, Serves: NewReport(plan, partition.Set{}).Serves},
 		"bad other share": {Plan: plan, Serves: NewReport(plan, partition.Set{}).Serves, Others: []Report{{}}},
 		"many shares":     {Plan: plan, Serves: NewReport(plan, partition.Set{}).Serves, Others: slices.Repeat([]Report{*NewReport(plan, partition.Set{})}, maxShares)},
 	} {
 		var f Feed
-		if f.Update(time.Unix(1, 0), told) == nil || f.ShareCount(time.Unix(1, 0)) > 0 {
+		if f.Update(time.Unix(1, 0), report) == nil || f.ShareCount(time.Unix(1, 0)) > 0 {
 			t.Errorf("%s was taken", name)
 		}
 	}
 }
 
-// Whatever comes out of saru's socket, syncd goes on.
+// No input from saru's socket makes syncd fail.
 func FuzzTold(f *testing.F) {
-	told := NewReport(plan, partition.SetOf(3, 200))
-	two := *told
-	two.Others = []Report{*told}
-	for _, t := range []*Report{told, &two, {}} {
+	report := NewReport(plan, partition.SetOf(3, 200))
+	two := *report
+	two.Others = []Report{*report}
+	for _, t := range []*Report{report, &two, {}} {
 		b, err := json.Marshal(t)
 		if err != nil {
 			f.Fatal(err)
@@ -189,20 +190,53 @@ func FuzzTold(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var told Report
-		if json.Unmarshal(b, &told) != nil {
+		var report Report
+		if json.Unmarshal(b, &report) != nil {
 			return
 		}
 		var feed Feed
 		now := time.Unix(1_000_000, 0)
-		err := feed.Update(now, &told)
-		if again := feed.Update(now.Add(time.Second), &told); (err == nil) != (again == nil) {
+		err := feed.Update(now, &report)
+		if again := feed.Update(now.Add(time.Second), &report); (err == nil) != (again == nil) {
 			t.Errorf("%s: %v, and then %v", b, err, again)
 		}
 		for _, k := range []*conntable.Key{conn("10.1.2.3:4567", vip, false), conn("10.1.2.0:0", vip, true)} {
-			if whose, _ := feed.OwnerOf(now.Add(time.Second), k); err != nil && whose != Unknown {
-				t.Errorf("%s is refused, and believed: %v", b, whose)
+			if owner, _ := feed.OwnerOf(now.Add(time.Second), k); err != nil && owner != Unknown {
+				t.Errorf("%s is refused, and believed: %v", b, owner)
 			}
 		}
 	})
+}
+
+func TestNewDivisionKeepsOtherServicesOwners(t *testing.T) {
+	vip := netip.MustParseAddr("10.9.0.100")
+	plan := partition.Plan{VIPs: partition.Hosts(vip), Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}}
+	var f Feed
+	now := time.Now()
+	for _, step := range []struct {
+		// persistent is the port that becomes persistent in this step, or 0.
+		persistent uint16
+		lasts      time.Duration
+		web, mail  Owner
+	}{
+		{0, 2 * SettleTime, Here, Here},
+		{80, SettleTime / 4, Unknown, Here},
+		{25, SettleTime / 4, Unknown, Unknown},
+		{0, SettleTime, Here, Here},
+	} {
+		if step.persistent != 0 {
+			plan.Services = append(plan.Services, partition.Service{VIP: plan.VIPs[0], Port: step.persistent, Division: partition.Division{Sense: partition.SrcAddr}})
+		}
+		for end := now.Add(step.lasts); now.Before(end); now = now.Add(MaxReportAge / 4) {
+			if err := f.Update(now, NewReport(plan, partition.FullSet(256))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for port, want := range map[uint16]Owner{80: step.web, 25: step.mail} {
+			k := conntable.Key{Protocol: partition.TCP, Client: netip.MustParseAddrPort("198.51.100.7:40000"), Virtual: netip.AddrPortFrom(vip, port)}
+			if got, _ := f.OwnerOf(now, &k); got != want {
+				t.Errorf("%+v: port %d is %v", step, port, got)
+			}
+		}
+	}
 }

@@ -11,7 +11,7 @@ import (
 	"saru/test/testnet"
 )
 
-// hears waits until node i is synced and lists exactly so many peers, all up.
+// awaitPeers waits until node i is synced and lists exactly the given number of peers, all up.
 func (l *daemons) hears(i, peers int) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d is synced with %d peers", i+1, peers), func() bool {
@@ -54,7 +54,8 @@ func TestOneHostName(t *testing.T) {
 	}
 }
 
-// Two directors of one name are not synced and say why, until one of them is renamed.
+// Two directors with the same name are not synced and report why, until one of them is
+// renamed.
 func TestTwoOfOneName(t *testing.T) {
 	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
@@ -68,10 +69,12 @@ func TestTwoOfOneName(t *testing.T) {
 			if i == 1 && st.Synced {
 				t.Fatal("the second of one name is synced")
 			}
-			return st.UptimeS > 4 && strings.HasPrefix(st.Headline(), want) // past the start period
+			// After 4 s the start period is over.
+			return st.UptimeS > 4 && strings.HasPrefix(st.Headline(), want)
 		})
 	}
-	for _, name := range []string{"d2", "renamed"} { // the old name does not stay as a silent peer
+	// The old name must not stay as a silent peer.
+	for _, name := range []string{"d2", "renamed"} {
 		l.stop(1)
 		l.startAs(1, name)
 		l.hears(1, 1)

@@ -23,14 +23,15 @@ import (
 // envNoBPF makes a director drop its capabilities before it can load BPF programs.
 const envNoBPF = "SYNCD_TEST_NO_BPF"
 
-// dropCapabilities does as cmd/syncd.
+// dropCapabilities keeps the same capabilities as cmd/syncd.
 func dropCapabilities() {
 	if err := cli.KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil && !errors.Is(err, cli.ErrCgoKeepsCapabilities) {
 		panic(err)
 	}
 }
 
-// newTracedLAN is a realLAN with these keys of [kernel].
+// newTracedLAN returns a realLAN on a kernel with BPF. keys are the keys of the section
+// [kernel].
 func newTracedLAN(t *testing.T, keys string) *realLAN {
 	need.Guest(t, need.SingleCPU)
 	need.BPF(t)
@@ -39,7 +40,7 @@ func newTracedLAN(t *testing.T, keys string) *realLAN {
 	return l
 }
 
-// newBPFLAN is such a LAN whose daemons run on BPF.
+// newBPFLAN is newTracedLAN with both daemons running on BPF.
 func newBPFLAN(t *testing.T, keys string) *realLAN {
 	l := newTracedLAN(t, keys)
 	l.startOn(source.BPF)
@@ -88,14 +89,15 @@ func (l *realLAN) check() (string, error) {
 	return out.String(), err
 }
 
-// ip_vs is reloaded to resize its table. It stays while syncd runs, and can go when syncd
-// has stopped. The next syncd loads it, and finds the new table.
+// ip_vs is reloaded to resize its table. The module cannot be unloaded while syncd runs, but
+// can after syncd has stopped. The next syncd loads it, and finds the new table.
 func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.Dedicated)
 	l := newTracedLAN(t, "")
 	unload := func() bool {
-		_ = unix.DeleteModule("ip_vs_rr", unix.O_NONBLOCK) // if it stays, so does ip_vs
+		// If the scheduler stays loaded, so does ip_vs, and the next line fails.
+		_ = unix.DeleteModule("ip_vs_rr", unix.O_NONBLOCK)
 		return unix.DeleteModule("ip_vs", unix.O_NONBLOCK) == nil
 	}
 	l.start(0)
@@ -169,7 +171,8 @@ func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 	}
 }
 
-// gaveWay waits until d1 uses source, and checks that one line of its status says why.
+// awaitFallback waits until d1 uses source, and checks that one warning in its status gives
+// the reason.
 func (l *realLAN) gaveWay(source, why string) {
 	l.t.Helper()
 	testnet.Await(l.t, "d1 uses source "+source, func() bool { return l.status(0).Source == source })
@@ -188,9 +191,11 @@ func TestBPFGivesWayToTheNextSource(t *testing.T) {
 	back := func() { setFtrace(t, "1"); l.awaitSource(source.BPF); l.warns(0, "") }
 	l.keepsConnections(t, []func(){leave, back}, func() {
 		l.via(0)
-		l.mirrorsHalfOpen(t) // only the programs report that
+		// Only the BPF programs report half-open connections.
+		l.mirrorsHalfOpen(t)
 		must(t, l.procs[0].Process.Kill())
-		_ = l.procs[0].Wait() // it was killed
+		// The error only shows that the process was killed.
+		_ = l.procs[0].Wait()
 		l.start(0)
 		l.synced(0)
 		l.awaitSource(source.BPF)
@@ -225,7 +230,7 @@ func TestBPFAndTheModuleTakeTurns(t *testing.T) {
 	})
 }
 
-// refuses checks that d1 exits with status 1, and one line that says why.
+// wantStartRefused checks that d1 exits with status 1, and logs one line with the reason.
 func (l *realLAN) refuses(why string) {
 	l.t.Helper()
 	var log strings.Builder

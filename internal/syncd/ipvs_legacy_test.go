@@ -23,13 +23,13 @@ import (
 	"saru/test/testnet"
 )
 
-// The tests of this file need a kernel with IPVS; the second one keepalived,
-// too. d1 is a director as they were: its kernel's own sync threads speak.
+// The tests of this file need a kernel with IPVS, and the second one needs keepalived too. d1
+// is a legacy director, which uses its kernel's own sync threads.
 
 const legacySection = "[legacy]\ninterface = \"eth0\"\nsyncid = 7\n"
 
-// syncThreads starts the kernel's own on node i, for a group or, if that is
-// "", the kernel's.
+// startSyncThreads starts the kernel's sync threads on node i. An empty group selects the
+// kernel's default.
 func (l *realLAN) syncThreads(i int, group string) {
 	for _, role := range []string{"master", "backup"} {
 		args := []string{"ipvsadm", "--start-daemon", role, "--mcast-interface", "eth0", "--syncid", "7"}
@@ -67,7 +67,8 @@ func (l *realLAN) sameTables() {
 	testnet.Await(l.t, "syncd conns lists what ipvsadm lists", func() bool { return slices.Equal(l.conns(1), l.table(1)) })
 }
 
-// conns is director i's mirror as syncd conns prints it, in table's form.
+// mirrorConns returns director i's mirror as "syncd conns" prints it, in the form of
+// kernelConns.
 func (l *realLAN) conns(i int) []string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -98,7 +99,7 @@ func (l *realLAN) established(i int) int {
 	return n
 }
 
-// dialMany opens connections and speaks on each.
+// dialMany opens n connections, and echoes a line on each.
 func (l *realLAN) dialMany(n int, what string) (conns []net.Conn) {
 	for range n {
 		conns = append(conns, l.dial())
@@ -137,7 +138,7 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 			l.start(1)
 			l.synced(1)
 
-			// What the old director serves, the new one knows.
+			// The new director learns the connections that the old one serves.
 			const many = 10
 			conns := l.dialMany(many, "by the old d1")
 			testnet.Await(t, "d2's kernel has them", func() bool { return l.established(1) == many })
@@ -145,7 +146,7 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 			l.via(1)
 			l.echoAll(conns, "by d2")
 
-			// And the other way: new ones, and what ends.
+			// The old director learns of new and closed connections too.
 			conns = append(conns, l.dialMany(many, "by d2")...)
 			testnet.Await(t, "d1's kernel has the new ones", func() bool { return l.established(0) == 2*many })
 			for _, c := range conns[:many/2] {
@@ -159,7 +160,7 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 			l.via(0)
 			l.echoAll(conns, "by the old d1 again")
 
-			// The old one goes.
+			// The old director is replaced.
 			l.via(1)
 			for _, role := range []string{"master", "backup"} {
 				l.run(0, "ipvsadm", "--stop-daemon", role)
@@ -180,7 +181,7 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 				}
 				t.Logf("d%d: %+v", i+1, *st.Legacy)
 			}
-			// Two syncds that hear each other there do not take it for news.
+			// Two syncds ignore each other's records in the legacy protocol.
 			testnet.Await(t, "d1 hears what d2 tells legacy directors", func() bool { return l.status(0).Legacy.Drops["syncd"] > 0 })
 			if st := l.status(0).Legacy; st.Merged != 0 {
 				t.Errorf("d1 took %d records", st.Merged)
@@ -213,7 +214,7 @@ virtual_server 10.97.1.100 80 {
 }
 `
 
-// rival is who takes the address from d1, and serves nothing.
+// keepalivedRival configures a keepalived that takes the address from d1, and serves nothing.
 const keepalivedRival = `global_defs { router_id rival }
 vrrp_instance VI_1 {
   state BACKUP
@@ -225,7 +226,7 @@ vrrp_instance VI_1 {
 }
 `
 
-// keepalived runs on node i until the test ends, or what it returns is called.
+// startKeepalived runs keepalived on node i until the test ends, or stop is called.
 func (l *realLAN) keepalived(i int, conf string) (stop func()) {
 	l.t.Helper()
 	path := filepath.Join(l.dir, fmt.Sprintf("keepalived%d.conf", i))
@@ -244,7 +245,8 @@ func (l *realLAN) keepalived(i int, conf string) (stop func()) {
 		}
 		done = true
 		cmd.Process.Signal(syscall.SIGTERM)
-		cmd.Wait() // its status is no matter
+		// The exit status does not matter.
+		cmd.Wait()
 		log.Close()
 		if l.t.Failed() {
 			text, _ := os.ReadFile(log.Name())
@@ -285,7 +287,7 @@ func TestKeepalivedIsReplaced(t *testing.T) {
 	conns = append(conns, l.dialMany(many, "by d2")...)
 	testnet.Await(t, "keepalived's kernel has the new ones", func() bool { return l.established(0) == 2*many })
 	l.sameTables()
-	// And back.
+	// The address moves back to d1.
 	stopRival()
 	testnet.Await(t, "keepalived's master thread again", daemon("master"))
 	l.via(0)

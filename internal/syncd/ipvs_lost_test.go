@@ -21,9 +21,9 @@ import (
 	"saru/test/testnet"
 )
 
-// startBesideSaru starts director i with a socket that answers as saru does. It says that
-// the director serves all buckets while owner is i, and otherwise none. test/e2e has the
-// tests with saru itself.
+// startBesideSaru starts director i with a socket that answers as saru does. It reports that
+// the director serves all buckets while owner is i, and otherwise none. test/e2e has the tests
+// with saru itself.
 func (l *realLAN) startBesideSaru(i int, owner *atomic.Int32) {
 	plan := partition.Plan{VIPs: partition.Hosts(netip.MustParseAddr(testVIP)), Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}}
 	socket := filepath.Join(l.dir, fmt.Sprintf("saru%d.sock", i+1))
@@ -62,8 +62,8 @@ func (l *realLAN) openIdle(n int) (conns []net.Conn) {
 	return conns
 }
 
-// A drained director's table is cleared and loaded again. The idle connections that it made
-// stay with the director that serves, and return to it.
+// A drained director's table is cleared and loaded again. The idle connections that it had
+// created survive on the serving director, and are restored on the drained one.
 func TestDrainedDirectorClearsItsTable(t *testing.T) {
 	need.EveryKernel(t)
 	for _, source := range []string{source.Auto, source.Daemon} {

@@ -22,22 +22,24 @@ import (
 	"saru/test/testnet"
 )
 
-// The mix: all kinds of connections that a stock kernel makes, through ten
-// failovers and a restart of each syncd, compared field by field between the
-// two kernels.
+// This test takes every kind of connection that a stock kernel supports through ten failovers
+// and a restart of each syncd. It compares the two kernels field by field.
 
 const (
 	testVIP6 = "fd97:1::100"
 	atVIP6   = "[" + testVIP6 + "]"
-	natHost  = "10.97.0.104" // as long as the VIP in an FTP answer, see docs/reference.md
-	natFrom  = "10.98.0.3"   // the client whose packets are masqueraded
+	// natHost has as many digits as the VIP, which FTP through NAT needs (docs/reference.md).
+	natHost = "10.97.0.104"
+	// natClient is the client whose packets are masqueraded.
+	natFrom = "10.98.0.3"
 )
 
 // A mixLAN is a realLAN with services of every kind.
 type mixLAN struct {
 	*realLAN
-	rnd   *rand.Rand
-	lacks map[string]bool // kinds that this kernel cannot have
+	rnd *rand.Rand
+	// missingModules has the kernel modules that could not be loaded.
+	lacks map[string]bool
 	flows []*mixFlow
 }
 
@@ -86,18 +88,18 @@ func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 	return l
 }
 
-// unpack lets the server take what comes through tunnels.
+// enableTunnel lets the real server receive packets through a tunnel device.
 func (l *mixLAN) unpack(module, device string) {
 	if !l.lacks[module] {
 		l.run(nodeServer, "ip", "link", "set", device, "up")
-		// The answers do not go back through it.
+		// The answers do not go back through the tunnel.
 		l.run(nodeServer, "sysctl", "-qw", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf."+device+".rp_filter=0")
 	}
 }
 
 func (l *mixLAN) services(i int) {
-	// Without be_liberal conntrack drops what comes back to a director that
-	// has not seen what passed the other meanwhile.
+	// Without be_liberal, conntrack drops a connection that returns to a director after some
+	// packets passed the other one.
 	l.run(i, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.vs.conntrack=1", "net.netfilter.nf_conntrack_tcp_be_liberal=1",
 		"net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.eth0.send_redirects=0")
 	l.run(i, "ip", "route", "add", natFrom+"/32", "via", "10.97.0.3")
@@ -137,8 +139,8 @@ func (l *mixLAN) services(i int) {
 	l.before[i] = l.run(i, "sysctl", "net.ipv4.vs")
 }
 
-// listen echoes on the server. A TCP client that says PASV is answered as FTP
-// does, one that says RST is reset.
+// listen echoes on the real server. A TCP client that sends PASV gets FTP's answer, and one
+// that sends RST is reset.
 func (l *mixLAN) listen(network, addr string, ports ...string) {
 	for _, port := range ports {
 		at := net.JoinHostPort(addr, port)
@@ -182,7 +184,7 @@ func (l *mixLAN) echo(network, at string) {
 	}()
 }
 
-// quiet listens without keepalives, which would be packets that nobody sent.
+// noKeepAlive listens without keepalives, whose packets would change the entries.
 var quiet = net.ListenConfig{KeepAlive: -1}
 
 func answer(c net.Conn) {
@@ -194,7 +196,8 @@ func answer(c net.Conn) {
 		case err != nil:
 			return
 		case strings.HasPrefix(line, "PASV"):
-			line = "227 Entering Passive Mode (" + strings.ReplaceAll(natHost, ".", ",") + ",7,228).\r\n" // 2020
+			// 7*256 + 228 is port 2020.
+			line = "227 Entering Passive Mode (" + strings.ReplaceAll(natHost, ".", ",") + ",7,228).\r\n"
 		case strings.HasPrefix(line, "RST"):
 			c.(*net.TCPConn).SetLinger(0)
 			return
@@ -221,13 +224,13 @@ func (l *mixLAN) open(kind, network, from, to string) *mixFlow {
 	return l.flow(kind, d, network, to, nil)
 }
 
-// flow opens one, and says the first line; nil is one of its kind.
+// dialFlow opens a flow and echoes its first line. makeLine may be nil for the default lines.
 func (l *mixLAN) flow(kind string, d net.Dialer, network, to string, say func(i int) string) *mixFlow {
 	l.t.Helper()
 	return l.add(kind, say, func() (net.Conn, error) { return d.Dial(network, to) })
 }
 
-// add opens a flow as it is told, on the client.
+// addFlow calls open on the client, records the flow, and echoes its first line.
 func (l *mixLAN) add(kind string, say func(i int) string, open func() (net.Conn, error)) *mixFlow {
 	l.t.Helper()
 	f := &mixFlow{kind: kind, say: say}
@@ -243,7 +246,7 @@ func (l *mixLAN) add(kind string, say func(i int) string, open func() (net.Conn,
 	return f
 }
 
-// speak says a line and waits for its echo.
+// echoLine sends line i and waits for its echo.
 func (f *mixFlow) speak(t *testing.T, i int) {
 	t.Helper()
 	line := f.say(i)
@@ -252,7 +255,8 @@ func (f *mixFlow) speak(t *testing.T, i int) {
 		t.Errorf("%s, %v: %v", f.kind, f.conn.LocalAddr(), err)
 		return
 	}
-	const head = 60 // that an IP packet may have, and that ReadFrom takes off
+	// maxIPHeader is the room for the IP header, which ReadFrom removes.
+	const head = 60
 	got := make([]byte, len(line)+head)
 	n, err := 0, error(nil)
 	if c, ok := f.conn.(*net.IPConn); ok {
@@ -265,7 +269,7 @@ func (f *mixFlow) speak(t *testing.T, i int) {
 	}
 }
 
-// kinds are what the mix is drawn from, each a way to open one.
+// flowOpeners returns a function for each kind of flow, which opens one.
 func (l *mixLAN) kinds() []func() {
 	var all []func()
 	for _, k := range []struct{ kind, network, to, needs string }{
@@ -304,13 +308,13 @@ func (l *mixLAN) mix(n int) {
 	}
 }
 
-// another opens a flow of some kind.
+// openRandomFlow opens a flow of a random kind.
 func (l *mixLAN) another() {
 	kinds := l.kinds()
 	kinds[l.rnd.IntN(len(kinds))]()
 }
 
-// sip opens a call. Its first packet must be SIP: what it says decides its
+// openSIPCall opens a call. Its first packet must be SIP, because the call ID selects the
 // template.
 func (l *mixLAN) sip() {
 	id := l.rnd.Uint32()
@@ -335,14 +339,15 @@ func (l *mixLAN) ftp() {
 	l.open("FTP data", "tcp4", natFrom, testVIP+":2020")
 }
 
-// A row is an entry as /proc/net/ip_vs_conn shows it.
+// A tableRow is an entry as /proc/net/ip_vs_conn shows it.
 type row struct {
-	what    string // all but when it expires
-	expires int    // in seconds
+	// fields has everything but the key and the expiry.
+	what    string
+	expires int // in seconds
 }
 
-// rows returns director i's entries by client, virtual address and protocol, and
-// when they were read: at once, whatever else the machine does.
+// procRows returns director i's entries by protocol, client and virtual address, and the time
+// of the reading. It reads /proc directly, so that load on the machine hardly delays it.
 func (l *mixLAN) rows(i int) (map[string]row, time.Time) {
 	l.t.Helper()
 	var text []byte
@@ -355,12 +360,14 @@ func (l *mixLAN) rows(i int) (map[string]row, time.Time) {
 	for line := range strings.Lines(string(text)) {
 		f := strings.Fields(line)
 		if len(f) < 9 || f[0] == "Pro" || strings.HasPrefix(f[1], "7F51") {
-			continue // the head, or the heartbeat's
+			// Skip the header and the tap's heartbeat.
+			continue
 		}
 		n, err := strconv.Atoi(f[8])
 		must(l.t, err)
 		key := strings.Join(f[:5], " ")
-		if len(f) > 9 { // of the templates of an engine there are many
+		// A persistence engine has many templates for one client.
+		if len(f) > 9 {
 			key += " " + strings.Join(f[9:], " ")
 		}
 		out[key] = row{strings.Join(append(slices.Clone(f[5:8]), f[9:]...), " "), n}
@@ -368,14 +375,15 @@ func (l *mixLAN) rows(i int) (map[string]row, time.Time) {
 	return out, at
 }
 
-// listed returns what ipvsadm lists on director i, as rows does.
+// ipvsadmRows is like procRows, but uses ipvsadm.
 func (l *mixLAN) listed(i int) map[string]row {
 	l.t.Helper()
 	out := map[string]row{}
 	for line := range strings.Lines(l.run(i, "ipvsadm", "-Lnc")) {
 		f := strings.Fields(line)
 		if len(f) < 6 || f[0] == "pro" || strings.HasPrefix(f[3], "127.81.") {
-			continue // the head, or the heartbeat's
+			// Skip the header and the tap's heartbeat.
+			continue
 		}
 		var minutes, seconds int
 		if _, err := fmt.Sscanf(f[1], "%d:%d", &minutes, &seconds); err != nil {
@@ -387,25 +395,26 @@ func (l *mixLAN) listed(i int) map[string]row {
 	return out
 }
 
-// ftpData is where the server's answer to PASV leads, by way of the director.
+// ftpData is the address in the answer to PASV, after the director has rewritten it.
 var ftpData = netip.MustParseAddrPort(testVIP + ":2020")
 
-// inside returns what the module tells of director i's entries, of which /proc
-// does not show the flags, how they forward, the mark, sequence numbers, and
-// whether they are of a real server.
+// moduleRows returns director i's entries as the module shows them. That includes what /proc
+// omits: the flags, the forwarding method, the mark, sequence numbers, and whether an entry is
+// bound to a real server.
 func (l *mixLAN) inside(i int) map[string]row {
 	l.t.Helper()
 	out := map[string]row{}
 	for _, r := range l.entries(i, usersync.Filter{}) {
 		if r.Client.Addr().IsLoopback() {
-			continue // the heartbeat's
+			// Skip the tap's heartbeat.
+			continue
 		}
 		var seq conntable.SeqPair
 		if r.Seq != nil {
 			seq = *r.Seq
 		}
-		// The kernel finds no real server for a masqueraded data connection that
-		// comes by sync, since that is not of the service's port (ip_vs_find_dest).
+		// The kernel binds no injected, masqueraded data connection, because it does not have
+		// the service's port (ip_vs_find_dest).
 		bound := r.Bound || r.Virtual == ftpData
 		key := fmt.Sprintf("%+v %q %q", r.Key, r.PEName, r.PEData)
 		out[key] = row{fmt.Sprintf("to %v, bound %t, flags %#x, mark %d, sequence %+v",
@@ -414,8 +423,8 @@ func (l *mixLAN) inside(i int) map[string]row {
 	return out
 }
 
-// differ says how the peer's table differs from the owner's. What talked a
-// moment ago may expire up to half of its time earlier there (engine/out_refresh.go).
+// diffTables lists the differences between the peer's table and the owner's. A recently active
+// connection may expire up to half of its timeout earlier on the peer (engine/out_refresh.go).
 func differ(owner, peer map[string]row, within func(owner, peer int) bool) (out []string) {
 	for key, o := range owner {
 		p, ok := peer[key]
@@ -442,8 +451,8 @@ func atAnyTime(owner, peer int) bool { return true }
 
 func toTheSecond(owner, peer int) bool { return max(owner-peer, peer-owner) <= 2 }
 
-// templatesLater is for templates, which a peer is told with their whole
-// timeout, and which it deletes when the mirror's is over.
+// allowLaterTemplates extends within so that a peer's template may expire later. A template is
+// injected with its full timeout, and is deleted when the mirror's entry expires.
 func templatesLater(what string, within func(owner, peer int) bool) func(owner, peer int) bool {
 	return func(owner, peer int) bool {
 		template := strings.HasSuffix(what, " NONE") || strings.HasSuffix(what, " ASSURED") || strings.Contains(what, " NONE sip")
@@ -495,7 +504,8 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 	l.ipsec()
 	l.same("quiet after the first packets", toTheSecond)
 	for round := 1; round <= 10; round++ {
-		time.Sleep(100 * time.Millisecond) // a record's way to the peer's kernel
+		// Leave time for a record to reach the peer's kernel.
+		time.Sleep(100 * time.Millisecond)
 		l.via(round % 2)
 		for _, f := range l.flows {
 			f.speak(t, round)
@@ -505,7 +515,8 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 			l.flows[at].conn.Close()
 			l.flows = slices.Delete(l.flows, at, at+1)
 		}
-		if i := round - 5; i == 0 || i == 1 { // of the director that serves, and of the other
+		// Restart the syncd of the serving director once, and that of the other once.
+		if i := round - 5; i == 0 || i == 1 {
 			l.stop(i)
 			l.start(i)
 			testnet.Await(t, fmt.Sprintf("d%d synced again", i+1), func() bool { return l.status(i).Synced })
@@ -527,8 +538,8 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 	}
 }
 
-// reset has a masqueraded server reset a connection, which the kernel tells
-// nobody.
+// checkServerReset makes a masqueraded server reset a connection, which the sync threads do
+// not report, and checks that the peer learns of it.
 func (l *mixLAN) reset() {
 	l.via(0)
 	f := l.open("reset", "tcp4", natFrom, testVIP+":21")

@@ -34,7 +34,7 @@ func newModuleLAN(t *testing.T) *realLAN {
 func (l *realLAN) startOn(source string) {
 	l.t.Helper()
 	for i := range 2 {
-		// Nobody has this real server: the handshake is never finished.
+		// No host has this real server's address, so handshakes never finish.
 		l.run(i, "ipvsadm", "-A", "-t", testVIP+":81", "-s", "rr")
 		l.run(i, "ipvsadm", "-a", "-t", testVIP+":81", "-r", "10.97.0.99:81", "-g")
 	}
@@ -89,7 +89,8 @@ func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
 		t.Errorf("d1 has %v, d2 %v", one, two)
 	}
 
-	// d1 loses it with its real server. It ends when no director has that server.
+	// d1 loses the entry with its real server. The connection ends only when no director has
+	// that server.
 	captured := l.status(0).Kernel.Captured
 	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=1")
 	l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "10.97.0.99:81")
@@ -118,11 +119,11 @@ func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
 	l.keepsConnections(t, []func(){unload, load, unload, load}, unload)
 }
 
-// keepsConnections makes changes while connections are opened. All of those must survive a
+// checkConnsSurvive makes changes while connections are opened. All connections must survive a
 // failover, a last change, and the failback.
 func (l *realLAN) keepsConnections(t *testing.T, changes []func(), last func()) {
 	var opened atomic.Int64
-	// A connection after another, all of them kept open.
+	// Open one connection after another, and keep them all open.
 	var conns []net.Conn
 	stop := make(chan struct{})
 	var dialling sync.WaitGroup
@@ -147,7 +148,8 @@ func (l *realLAN) keepsConnections(t *testing.T, changes []func(), last func()) 
 				return
 			}
 			opened.Add(1)
-			time.Sleep(20 * time.Millisecond) // the pace of the load, not a wait
+			// This sets the rate of the load, and waits for nothing.
+			time.Sleep(20 * time.Millisecond)
 		}
 	})
 	for _, change := range changes {
@@ -209,13 +211,13 @@ func (l *realLAN) defersFirstPackets(t *testing.T) {
 	}
 	st := l.status(0).Defer
 	t.Logf("%d of %d were not in d2's kernel when their client heard of them; %+v", missing, many, st)
-	// On a slow machine some may have waited in vain, or found no peer that could
-	// have answered in time.
+	// On a slow machine some packets may have timed out, or found no live peer.
 	if missing > int(st.TimedOut+st.Passed) || st.Held+st.Passed < many || st.Acked < many/2 {
 		t.Errorf("%d missing: %+v", missing, st)
 	}
 	last := l.dial()
-	l.run(0, "ip", "link", "set", "eth0", "down") // d1's power is cut in this millisecond
+	// This simulates an immediate power cut of d1.
+	l.run(0, "ip", "link", "set", "eth0", "down")
 	l.via(1)
 	echo(t, last, "by d2")
 	l.run(0, "ip", "link", "set", "eth0", "up")
@@ -227,8 +229,8 @@ func (l *realLAN) defersFirstPackets(t *testing.T) {
 	}
 }
 
-// entries returns what director i's kernel has that passes a filter, as the
-// module sees it.
+// moduleEntries returns the entries of director i's kernel that pass filter, as the module
+// sees them.
 func (l *realLAN) entries(i int, filter usersync.Filter) (all []usersync.Record) {
 	l.t.Helper()
 	must(l.t, testnet.Within(l.Nodes[i], func() error {
@@ -250,8 +252,8 @@ func (l *realLAN) entries(i int, filter usersync.Filter) (all []usersync.Record)
 	return all
 }
 
-// A service of one address family whose real server is of the other: the
-// kernel has it through tunnels, and not beside its sync threads.
+// A service's real server may be of the other address family. The kernel supports that through
+// tunnels, but not beside its sync threads.
 func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
 	need.Long(t)
 	l := newModuleLAN(t)
@@ -267,7 +269,7 @@ func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
 	l.awaitSource("module")
 	l.via(0)
 	must(t, testnet.Within(l.Nodes[nodeClient], func() error {
-		// Nobody opens the tunnel: the handshake is never finished.
+		// Nobody receives from the tunnel, so the handshake never finishes.
 		if c, err := net.DialTimeout("tcp4", testVIP+":83", 200*time.Millisecond); err == nil {
 			c.Close()
 			return fmt.Errorf("somebody answered at %v", c.RemoteAddr())

@@ -9,8 +9,8 @@ import (
 	"saru/test/testnet"
 )
 
-// A flow of datagrams whose real server goes gets another one from its
-// director, and in the peer's kernel, which counts it there as its own does.
+// A UDP flow whose real server is deleted gets another one from its director. The peer's
+// kernel follows, and counts the flow at the new server.
 func TestDatagramFlowMovesInTheKernel(t *testing.T) {
 	need.Long(t)
 	l := newRealLAN(t)

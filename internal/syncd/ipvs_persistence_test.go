@@ -26,19 +26,25 @@ const (
 )
 
 const (
-	byMark   = -1    // in place of a port: the service is that of a firewall mark
-	dataPort = 30000 // a passive FTP data connection goes to such a port
+	// byMark stands in for a port if the service is that of a firewall mark.
+	byMark = -1
+	// dataPort is the port of a passive FTP data connection.
+	dataPort = 30000
 )
 
 // A persistentKind is a way to configure a persistent service.
 type persistentKind struct {
-	name       string
-	ports      []int  // There is a service for each of these ports.
-	serverPort int    // This is the real servers' port, if it is not the service's.
-	method     string // This is ipvsadm's flag for the forwarding method.
-	scheduler  string
-	visits     [2]uint16 // A client connects to both ports.
-	// needsModule says that the kernel's backup thread cannot bind the template.
+	name string
+	// ports has one service for each port.
+	ports []int
+	// serverPort is the real servers' port, or 0 if it is the service's.
+	serverPort int
+	// method is ipvsadm's flag for the forwarding method.
+	method    string
+	scheduler string
+	// clientPorts are the two virtual ports that each client connects to.
+	visits [2]uint16
+	// needsModule is true if the kernel's backup thread cannot bind the template.
 	needsModule bool
 }
 
@@ -73,9 +79,9 @@ func (s *persistentService) addr(network, host int) netip.Addr {
 	return netip.MustParseAddr(fmt.Sprintf("2001:db8:97:%d::%d", network, host))
 }
 
-// serverAddr returns a real server's address. /proc does not show marks, so syncd tells
-// them apart by their real servers, and those of marks with a port get addresses of
-// their own. All other services share two addresses.
+// serverAddr returns a real server's address. /proc does not show marks, so syncd
+// distinguishes them by their real servers, and the servers of marks with a port get addresses
+// of their own. All other services share two addresses.
 func (s *persistentService) serverAddr(server int) netip.Addr {
 	if s.ports[0] == byMark && s.serverPort != 0 {
 		return s.addr(0, 10*s.mark+server)
@@ -238,7 +244,8 @@ type visit struct {
 	*persistentService
 	client int
 	conn   net.Conn
-	server int // This real server answered first.
+	// server is the real server that answered first.
+	server int
 }
 
 func (v *visit) String() string {
@@ -299,9 +306,9 @@ func (l *persistenceLAN) awaitEntries(director int, state string, n int) {
 	l.t.Errorf("d%d has %d entries in state %s, want %d:\n%s", director+1, strings.Count(table, " "+state+" "), state, n, table)
 }
 
-// returnTo checks that the open connections go on through a director, and that their
-// clients' new connections meet the same real servers. Where unbound says so, they
-// must meet the server that takes new clients instead. It returns the new connections.
+// checkThrough checks that the open connections go on through a director, and that their
+// clients' new connections reach the same real servers. Where unbound returns true, they must
+// reach the server that takes new clients instead. It returns the new connections.
 func (l *persistenceLAN) returnTo(director int, visits []*visit, unbound func(*visit) bool) (opened []*visit) {
 	l.t.Helper()
 	l.via(director)
@@ -363,7 +370,7 @@ func testPersistentClients(t *testing.T, sourceName string) {
 
 	opened := l.returnTo(1, visits, func(v *visit) bool { return limited(v.persistentService) })
 	l.awaitEntries(0, "ESTABLISHED", len(visits)+len(opened))
-	// The first director's own entries must take the peer's news, too.
+	// The first director's own entries must get the peer's updates too.
 	for _, v := range visits {
 		v.conn.Close()
 	}
@@ -386,8 +393,8 @@ func testPersistentClients(t *testing.T, sourceName string) {
 	l.returnTo(1, visits, none)
 }
 
-// awaitQuietAudits waits for three passes of the standby's audit. They must not take
-// the ports of injected entries for a difference.
+// awaitQuietAudits waits for three passes of the standby's audit. They must not mistake the
+// ports of injected entries for a difference.
 func (l *persistenceLAN) awaitQuietAudits() {
 	l.t.Helper()
 	repairs := func(st api.Status) uint64 { return st.Audit.Announced + st.Audit.Reinjected + st.Audit.Deleted }

@@ -11,18 +11,18 @@ import (
 	"saru/test/testnet"
 )
 
-// Protocols of the mix that package net does not know.
+// These are the mixLAN's protocols that package net does not support.
 
-// ipsec opens what IPVS makes an entry of UDP port 500 for, and packets of ESP
-// and AH, which have none of their own and follow it.
+// openIPsec opens an IKE flow on UDP port 500, for which IPVS makes an entry. It also opens
+// ESP and AH flows, which have no entries and follow the IKE flow.
 func (l *mixLAN) ipsec() {
 	l.flow("IKE", net.Dialer{LocalAddr: &net.UDPAddr{Port: 500}}, "udp4", testVIP+":500", nil)
 	l.flow("ESP", net.Dialer{}, "ip4:esp", testVIP, nil)
 	l.flow("AH", net.Dialer{}, "ip4:51", testVIP, nil)
 }
 
-// sctpSocket is bound to one address, so that the other side is told of no
-// other.
+// sctpSocket returns a socket that is bound to one address, so that the other side learns of
+// no other.
 func sctpSocket(at netip.AddrPort) (int, error) {
 	family := unix.AF_INET
 	if at.Addr().Is6() {
@@ -48,14 +48,16 @@ func (l *mixLAN) listenSCTP(vip string) {
 	if l.lacks["sctp"] {
 		return
 	}
-	for _, i := range []int{nodeClient, nodeServer} { // heartbeats would be packets that nobody sent
+	// SCTP's heartbeats would change the entries, so make them rare.
+	for _, i := range []int{nodeClient, nodeServer} {
 		l.run(i, "sysctl", "-qw", "net.sctp.hb_interval=3600000")
 	}
 	var ln net.Listener
 	must(l.t, testnet.Within(l.Nodes[nodeServer], func() error {
 		fd, err := sctpSocket(netip.AddrPortFrom(netip.MustParseAddr(vip), sctpPort))
 		f := os.NewFile(uintptr(fd), "sctp")
-		defer f.Close() // FileListener has its own
+		// FileListener duplicates the descriptor.
+		defer f.Close()
 		if err != nil {
 			return err
 		}
@@ -73,7 +75,8 @@ func (l *mixLAN) sctp(from, vip string) {
 	l.add("SCTP "+from, nil, func() (net.Conn, error) {
 		fd, err := sctpSocket(netip.AddrPortFrom(netip.MustParseAddr(from), 0))
 		f := os.NewFile(uintptr(fd), "sctp")
-		defer f.Close() // FileConn has its own
+		// FileConn duplicates the descriptor.
+		defer f.Close()
 		if err != nil {
 			return nil, err
 		}

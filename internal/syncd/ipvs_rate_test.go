@@ -21,14 +21,13 @@ import (
 	"saru/test/testnet"
 )
 
-// rateFlows is how many connections a way to synchronise is given to tell.
+// rateFlows is how many flows each method of synchronisation must mirror.
 const rateFlows = 12_000
 
-// TestMeasureRate sends new UDP flows through a director, as fast as they are
-// made, and looks how long it takes until the other director's kernel has them
-// all and what processor time that takes, by the kernel's own sync threads and
-// by syncd on each source. What the flows cost without any synchronisation is measured
-// first, and taken off.
+// TestMeasureRate sends new UDP flows through a director as fast as it can. It measures the
+// elapsed time and the processor time until the other director's kernel has them all, for the
+// kernel's own sync threads and for syncd on each source. The cost of the flows without any
+// synchronisation is measured first, and subtracted.
 func TestMeasureRate(t *testing.T) {
 	need.OnlyTarget(t, "bench-threads")
 	if os.Getenv("SARU_MEASURE") == "" {
@@ -62,16 +61,19 @@ func TestMeasureRate(t *testing.T) {
 	}
 }
 
-// A rate is what became of rateFlows.
+// A rateResult is the result of sending rateFlows flows.
 type rate struct {
-	came int           // to the other director's kernel
-	took time.Duration // until it had them
-	busy time.Duration // of all processors
+	// arrived is how many flows reached the other director's kernel.
+	came int
+	// took is the time until the last of them arrived.
+	took time.Duration
+	// busy is the processor time used meanwhile.
+	busy time.Duration
 }
 
 func (r *rate) perSecond() float64 { return float64(r.came) / r.took.Seconds() }
 
-// cost is the processor time for each update that came, beyond that of alone.
+// cost returns the processor time for each flow that arrived, beyond that of alone.
 func (r *rate) cost(alone *rate) time.Duration {
 	return (r.busy - alone.busy) / time.Duration(max(1, r.came))
 }
@@ -86,7 +88,8 @@ func measureRate(t *testing.T, way string, synchronise func(*realLAN)) (r rate) 
 		}
 		l.via(0)
 		synchronise(l)
-		l.sendFlows(1) // what is slow the first time, ARP and the like
+		// Warm up ARP and other caches.
+		l.sendFlows(1)
 		time.Sleep(2 * time.Second)
 		have, parts := l.flowsAt(1), l.parts()
 		at, start := busyTime(t), time.Now()
@@ -139,7 +142,8 @@ func (l *realLAN) sendFlows(n int) {
 		binary.BigEndian.PutUint16(b[22:], 53)
 		binary.BigEndian.PutUint16(b[24:], 12)
 		for i := range n {
-			binary.BigEndian.PutUint16(b[20:], uint16(1024+i+n%7)) // another first one for the warm-up
+			// The warm-up starts at another port than the measurement.
+			binary.BigEndian.PutUint16(b[20:], uint16(1024+i+n%7))
 			if err := unix.Sendto(fd, b, 0, &unix.SockaddrInet4{Addr: to}); err != nil {
 				return fmt.Errorf("flow %d: %w", i, err)
 			}
@@ -178,10 +182,11 @@ func (l *realLAN) flowsAt(i int) (n int) {
 	return n
 }
 
-// busyTime is for how long the first processor has run tasks
+// busyTime returns for how long the first processor has run tasks
 // (Documentation/scheduler/sched-stats.rst).
 func busyTime(t *testing.T) time.Duration {
-	time.Sleep(time.Millisecond) // the kernel adds a task's time when the task sleeps
+	// The kernel adds a task's time when the task sleeps.
+	time.Sleep(time.Millisecond)
 	text, err := os.ReadFile("/proc/schedstat")
 	must(t, err)
 	_, cpu, _ := strings.Cut(string(text), "cpu0")
@@ -190,8 +195,8 @@ func busyTime(t *testing.T) time.Duration {
 	return time.Duration(ns)
 }
 
-// parts returns the processor time of each syncd, of the kernel's sync threads, and of this
-// process. Its time includes the packets' way through IPVS.
+// cpuTimeByProcess returns the processor time of each syncd, of the kernel's sync threads, and
+// of this process. This process's time includes the packets' way through IPVS.
 func (l *realLAN) parts() map[string]time.Duration {
 	names := map[int]string{os.Getpid(): "packets"}
 	for i, p := range l.procs {
@@ -201,7 +206,8 @@ func (l *realLAN) parts() map[string]time.Duration {
 	}
 	used := map[string]time.Duration{}
 	threads, _ := filepath.Glob("/proc/[0-9]*/task/*")
-	for _, dir := range threads { // one that has ended counts as 0
+	// A thread that has ended counts as 0.
+	for _, dir := range threads {
 		var pid int
 		var ran time.Duration
 		comm, _ := os.ReadFile(dir + "/comm")

@@ -28,7 +28,7 @@ func (l *mixLAN) templateAt(i int) string {
 	return ""
 }
 
-// hears lets a director hear its peer, or not.
+// setHearsPeer lets director i hear its peer, or blocks the peer's packets.
 func (l *mixLAN) hears(i int, hears bool) {
 	if hears {
 		l.run(i, "nft", "delete table inet deaf")
@@ -38,9 +38,9 @@ func (l *mixLAN) hears(i int, hears bool) {
 		" add rule inet deaf in udp dport 8849 drop; add rule inet deaf in tcp dport 8849 drop")
 }
 
-// Two directors that did not hear each other chose different real servers for
-// one client. When they do, both kernels have the later choice, once nothing
-// uses the other any more, and the client stays there.
+// Two directors that did not hear each other chose different real servers for one client. When
+// they hear each other again and no connection uses the earlier choice, both kernels get the
+// later one, and the client stays there.
 func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 	need.Long(t)
 	l := newMixLAN(t, 1)
@@ -57,12 +57,14 @@ func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 	visit := func(from string) {
 		t.Helper()
 		f := l.open("persistent", "tcp4", from, testVIP+":81")
-		must(t, f.conn.(*net.TCPConn).SetLinger(0)) // the kernel forgets a reset one in 10 s
+		// Close with a reset, so that the kernel forgets the connection in 10 s.
+		must(t, f.conn.(*net.TCPConn).SetLinger(0))
 		f.conn.Close()
 	}
 	visit("")
 	l.via(1)
-	visit(another) // it is round robin: the next one gets the other real server
+	// This advances the round robin, so the next client gets the other real server.
+	visit(another)
 	visit("")
 	first, second := l.templateAt(0), l.templateAt(1)
 	if first == "" || second == "" || first == second {
@@ -94,8 +96,8 @@ func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 	}
 }
 
-// Templates that are found in the kernel's table have their service's timeout,
-// where several services have one address, and with marks.
+// Templates that are found in the kernel's table get their service's timeout, even if several
+// services share an address or a service has a mark.
 func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
 	l := newRealLAN(t)
 	l.via(0)
@@ -145,4 +147,29 @@ func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
 	if !maps.Equal(got, want) {
 		t.Errorf("found %v\nwant  %v\n%s", got, want, l.run(0, "ipvsadm", "-Lnc"))
 	}
+}
+
+// A persistent client keeps one connection open for longer than the persistence timeout,
+// and its director dies. Its next connection meets the same real server.
+func TestOpenConnectionKeepsItsClientsServer(t *testing.T) {
+	need.Long(t)
+	const timeout = 20 * time.Second
+	l := newRealLAN(t)
+	for i := range 2 {
+		l.run(i, "ipvsadm", "-E", "-t", testVIP+":80", "-s", "rr", "-p", "20")
+		l.start(i)
+	}
+	l.serve()
+	l.via(0)
+	l.synced(0, 1)
+	long := l.dial()
+	echo(t, long, "by d1")
+	testnet.Await(t, "d2's kernel has the connection", func() bool { return strings.Contains(l.listing(1), "ESTABLISHED") })
+	l.stop(0)
+	l.via(1)
+	// From now on only a template leads to the real server.
+	l.run(1, "ipvsadm", "-e", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g", "-w", "0")
+	time.Sleep(2 * timeout)
+	echo(t, long, "by d2")
+	echo(t, l.dial(), "a second connection")
 }

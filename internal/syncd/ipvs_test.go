@@ -30,7 +30,7 @@ import (
 
 const envDirector = "SYNCD_TEST_DIRECTOR"
 
-// runDirector is the whole daemon.
+// runDirector runs the whole daemon on the real kernel.
 func runDirector(ctx context.Context, path string) error {
 	s, err := settings.Load(path)
 	if err != nil {
@@ -44,10 +44,11 @@ func runDirector(ctx context.Context, path string) error {
 
 const testVIP = "10.97.1.100"
 
-// A realLAN is two directors, a client and a real server, forwarding gate.
+// A realLAN has two directors, a client and a real server, with direct routing.
 type realLAN struct {
 	*daemons
-	before [2]string // the directors' sysctls
+	// initialSysctls holds each director's net.ipv4.vs from before syncd started.
+	before [2]string
 }
 
 const (
@@ -189,7 +190,7 @@ func TestConnectionsOutliveTheirDirector(t *testing.T) {
 	}
 }
 
-// asBefore checks that a clean stop left nothing.
+// wantKernelRestored checks that a clean stop of director i left nothing behind.
 func (l *realLAN) asBefore(i int) {
 	t := l.t
 	t.Helper()
@@ -209,9 +210,9 @@ func (l *realLAN) asBefore(i int) {
 	}
 }
 
-// The procedure of docs/operating.md on two directors with real kernels: in
-// each round one after the other is relieved, gets the file, and is restarted.
-// No connection is lost, and everybody hears everybody.
+// This follows the key rotation of docs/operating.md on two directors with real kernels. In
+// each round, each director in turn is drained, gets the key file, and is restarted. No
+// connection is lost, and no datagram is refused.
 func TestKeysRotateOnRealDirectors(t *testing.T) {
 	need.Long(t)
 	l := newRealLAN(t)

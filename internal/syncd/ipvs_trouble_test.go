@@ -16,15 +16,14 @@ import (
 	"saru/test/testnet"
 )
 
-// The tests of this file need a kernel with IPVS, of a guest: they set its
-// clock, and fill a disk.
+// The tests of this file need a guest with IPVS, because they set its clock and fill a disk.
 
 func inGuest(t *testing.T) {
 	t.Helper()
 	need.Guest(t, need.CountedClock)
 }
 
-// jump sets the wall clock by d.
+// shiftWallClock moves the wall clock by d.
 func jump(t *testing.T, d time.Duration) {
 	t.Helper()
 	ts, err := unix.TimeToTimespec(time.Now().Round(0).Add(d))
@@ -72,7 +71,7 @@ func TestClockJumps(t *testing.T) {
 	}
 }
 
-// On a full disk syncd does not start, says so, and changes nothing.
+// On a full disk syncd does not start, logs why, and changes nothing.
 func TestFullDisk(t *testing.T) {
 	inGuest(t)
 	l := newRealLAN(t)

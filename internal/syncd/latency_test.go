@@ -15,15 +15,16 @@ import (
 
 var latencyEvents = flag.Int("latency.events", 300, "how many events TestEventToPeersKernel measures")
 
-// TestEventToPeersKernel measures the way of a module's event to the peer's
-// injection, for the log: two engines on a LAN of namespaces, their datagrams
-// sealed, so all but the kernels' own parts. quiet is one event now and then,
-// busy thousands a second. Only that they come is asserted.
+// TestEventToPeersKernel logs the latency from a module's event to the peer's injection. It
+// runs two engines with sealed datagrams on a LAN of namespaces, so it covers all but the
+// kernels' own parts. "quiet" has an event now and then, and "busy" thousands a second. The
+// test asserts only that the events arrive.
 func TestEventToPeersKernel(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		every  time.Duration
-		others int // beside each
+		name  string
+		every time.Duration
+		// others is how many more events accompany each measured one.
+		others int
 	}{{"quiet", 10 * time.Millisecond, 0}, {"busy", time.Millisecond, 5}} {
 		t.Run(c.name, func(t *testing.T) { measureEvents(t, *latencyEvents, c.every, c.others) })
 	}

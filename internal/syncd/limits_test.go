@@ -22,9 +22,9 @@ import (
 
 const metricsAt = "127.0.0.1:9647"
 
-// limits are what strangers can take of syncd, by the counter that docs/reference.md
-// has. try asks d2 for so much, ten times the limit; it runs on a host without a
-// key, or on d2 itself as any user.
+// limits lists syncd's limits on unauthenticated senders, by the counter that
+// docs/reference.md names. try exceeds the limit on d2 tenfold. It runs on a host without the
+// key, or on d2 itself if local is set.
 var limits = []struct {
 	counter string
 	most    int
@@ -35,11 +35,12 @@ var limits = []struct {
 	{`syncd_limited_total{limit="metrics_requests"}`, 10, true, scrapes},
 	{`syncd_drops_total{reason="stream"}`, 8, false, guests},
 	{`syncd_drops_total{reason="too_many_unknown"}`, 64, false, forge},
-	{`syncd_limited_total{limit="start_delay"}`, 0, false, nil}, // TestReplaysDelayJoinerOnlyBriefly
+	// Package engine tests this limit in TestReplaysDelayJoinerOnlyBriefly.
+	{`syncd_limited_total{limit="start_delay"}`, 0, false, nil},
 }
 
-// Whoever asks d2 for ten times of everything that strangers can take meets the
-// limits and is counted. What clients of d1 do reaches d2 all the same.
+// A sender that exceeds each of d2's limits tenfold is limited and counted. d1's connections
+// still reach d2.
 func TestLimits(t *testing.T) {
 	l := newLAN(t, 3)
 	d1, d2 := l.start(0), l.start(1)
@@ -80,7 +81,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// counts reports whether a counter is among the metrics and not 0.
+// isCounted reports whether a counter is among the metrics and not 0.
 func (d *daemon) counts(t *testing.T, counter string) bool {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -105,8 +106,8 @@ func TestLimitsAreListed(t *testing.T) {
 	}
 }
 
-// connect opens connections that stay until the end of the test, and says the same
-// on each.
+// connect opens connections that stay until the end of the test, and sends the same text on
+// each.
 func connect(t *testing.T, many int, to, says string) error {
 	for range many {
 		c, err := net.Dial("tcp", to)
@@ -131,7 +132,7 @@ func scrapes(t *testing.T, many int) error {
 
 func guests(t *testing.T, many int) error { return connect(t, many, "10.97.0.2:8849", "") }
 
-// forge sends datagrams of ever new senders, with the id of the directors' key,
+// sendForgedDatagrams sends datagrams of ever new senders, with the ID of the directors' key,
 // which anybody can read on the LAN.
 func forge(_ *testing.T, many int) error {
 	c, err := net.Dial("udp", "10.97.0.2:8849")
@@ -141,7 +142,8 @@ func forge(_ *testing.T, many int) error {
 	defer c.Close()
 	m, _ := seal.NewSealer(testKeys, "syncd datagram").Seal(nil, make([]byte, 200))
 	for range many {
-		rand.Read(m[8:16]) // which run of the sender it is
+		// These bytes identify the sender's run.
+		rand.Read(m[8:16])
 		if _, err := c.Write(m); err != nil {
 			return err
 		}

@@ -35,8 +35,8 @@ func newLAN(t *testing.T, nodes int) *lan {
 	return &lan{testnet.NewLAN(t, nodes), t}
 }
 
-// An nsTransport dials from its namespace; the sockets that a UDP has are
-// there already.
+// An nsTransport dials from its namespace. The sockets of the embedded UDP were opened there
+// already.
 type nsTransport struct {
 	*peer.UDP
 	ns testnet.Namespace

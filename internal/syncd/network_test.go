@@ -46,7 +46,7 @@ func TestSocketsFollowTheNetwork(t *testing.T) {
 		temporary = "sysctl -qw net.ipv6.conf.eth0.use_tempaddr=2 net.ipv6.conf.eth0.accept_dad=0; ip addr add 2001:db8:97::9/64 dev eth0 nodad mngtmpaddr; ip addr show temporary | grep -q inet6"
 	)
 	mv := strings.Replace(six, "eth0", "mv0", 1)
-	for _, c := range []struct{ name, sync, setup, damage, says, repair, addr string }{
+	for _, c := range []struct{ name, sync, setup, damage, wantText, repair, addr string }{
 		{"another IPv4 address", four, "", flush, "no IPv4 address", "ip addr add 10.97.0.9/24 dev eth0", "10.97.0.9"},
 		{"another IPv6 address beside a temporary one", six, "", flush, "no IPv6 address", temporary, "[2001:db8:97::9]"},
 		{"no interface named", routed, "", flush, "no route to 10.97.0.1", "ip addr add 10.97.0.2/24 dev eth0", "10.97.0.2"},
@@ -63,7 +63,7 @@ func TestSocketsFollowTheNetwork(t *testing.T) {
 			}
 			l.reaches(0, "")
 			l.sh(1, c.damage)
-			testnet.Await(t, "d2 is degraded: "+c.says, func() bool { return strings.Contains(l.status(1).Degraded, c.says) })
+			testnet.Await(t, "d2 is degraded: "+c.wantText, func() bool { return strings.Contains(l.status(1).Degraded, c.wantText) })
 			l.sh(1, "n=2; "+c.repair)
 			l.reaches(0, c.addr)
 			l.reaches(1, "")
@@ -86,7 +86,7 @@ func TestWaitsForTheNetwork(t *testing.T) {
 	l.log, l.more = logged, "[legacy]\ninterface = \"old0\"\n"
 	l.sh(0, "ip link del eth0; ip link set lo down")
 	l.start(0)
-	for _, step := range []struct{ says, then string }{
+	for _, step := range []struct{ wantText, then string }{
 		{`sync.interface "eth0" does not exist`, "ip link add eth0 type veth peer name port0"},
 		{`sync.interface "eth0" is down`, "ip link set eth0 up"},
 		{`sync.interface "eth0" has no carrier`, "ip link set port0 up"},
@@ -95,30 +95,32 @@ func TestWaitsForTheNetwork(t *testing.T) {
 		{`interface "lo" is down`, ""},
 	} {
 		must(t, systemd.SetDeadline(time.Now().Add(time.Minute)))
-		for b := make([]byte, 512); !strings.HasPrefix(string(b), "READY=1\nWATCHDOG=1\nSTATUS=waiting for the network: "+step.says); {
+		for b := make([]byte, 512); !strings.HasPrefix(string(b), "READY=1\nWATCHDOG=1\nSTATUS=waiting for the network: "+step.wantText); {
 			_, _, err := systemd.ReadFrom(b)
 			must(t, err)
 		}
-		if st := l.status(0); st.Synced || !strings.Contains(st.Degraded, step.says) {
-			t.Errorf("status %+v, want not synced and %s", st, step.says)
+		if st := l.status(0); st.Synced || !strings.Contains(st.Degraded, step.wantText) {
+			t.Errorf("status %+v, want not synced and %s", st, step.wantText)
 		}
-		testnet.Await(t, "the log has "+step.says, func() bool { return logged.count(strings.ReplaceAll(step.says, `"`, `\"`)) == 1 })
+		testnet.Await(t, "the log has "+step.wantText, func() bool { return logged.count(strings.ReplaceAll(step.wantText, `"`, `\"`)) == 1 })
 		l.sh(0, step.then)
 	}
-	systemd.Close() // its queue would fill
+	// Otherwise the socket's queue would fill.
+	systemd.Close()
 	if c, err := ipvs.Dial(); err == nil {
 		c.Close()
 		l.sh(0, "ip link set lo up")
 		l.synced(0)
 	}
-	l.stop(0) // with status 0, also while it waits
+	// syncd exits with status 0, even while it waits.
+	l.stop(0)
 }
 
 // The last legacy director is switched off, or its cable is pulled. syncd still starts,
 // and reports the link.
 func TestStartsWithoutTheLegacyLink(t *testing.T) {
-	for says, setup := range map[string]string{"is down": "", "has no carrier": "ip link set old0 up"} {
-		t.Run(says, func(t *testing.T) {
+	for wantText, setup := range map[string]string{"is down": "", "has no carrier": "ip link set old0 up"} {
+		t.Run(wantText, func(t *testing.T) {
 			l := newDaemons(t, 1, envProcess)
 			l.sh(0, "ip link set lo up; ip link add old0 type veth peer name port0; "+setup)
 			s := &settings.Settings{Legacy: &settings.Legacy{Interface: "old0"}}
@@ -132,7 +134,7 @@ func TestStartsWithoutTheLegacyLink(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if down := link.Stats().Down; !strings.Contains(down, says) {
+				if down := link.Stats().Down; !strings.Contains(down, wantText) {
 					t.Errorf("the link reports %q", down)
 				}
 				return link.Close()
@@ -152,6 +154,7 @@ func TestRouteToTheFirstPeerIsLost(t *testing.T) {
 	l.reaches(0, "10.97.0.2")
 	l.reaches(1, "10.97.0.1")
 
-	l.sh(1, "ip route add unreachable 10.97.0.1") // only its own address is left
+	// Of the configured peers, only d2's own address has a route now.
+	l.sh(1, "ip route add unreachable 10.97.0.1")
 	testnet.Await(t, "d2 is degraded", func() bool { return strings.Contains(l.status(1).Degraded, "no route") })
 }

@@ -32,14 +32,14 @@ import (
 	"saru/test/testnet"
 )
 
-// The tests of this file run whole processes, this test's program, in network
-// namespaces; all of syncd but the kernel, which is a fake that tells of a new
-// connection ten times a second.
+// The tests of this file run this test's program as processes in network namespaces. They run
+// all of syncd but the kernel, which is a fake that reports a new connection ten times a
+// second.
 
 const envProcess = "SYNCD_TEST_PROCESS"
 
-// child runs a syncd with the configuration at path until it is told to stop,
-// and returns its exit status.
+// runChild runs a syncd with the configuration at path until SIGTERM, and returns its exit
+// status.
 func child(path string, run func(ctx context.Context, path string) error) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -94,14 +94,19 @@ func runProcess(ctx context.Context, path string) error {
 // daemons are syncds, each a process on its node of a LAN.
 type daemons struct {
 	*lan
-	dir     string
-	env     string // tells the program which child it is
-	sync    string // of [sync]: where the peers are
-	kernel  string // keys of [kernel]; by default the source under test
-	control string // more keys of [control]
-	more    string // of the configuration, appended
-	log     io.Writer
-	procs   []*exec.Cmd
+	dir string
+	// env is the environment variable that selects the kind of child process.
+	env string
+	// sync holds the keys of [sync] that locate the peers.
+	sync string
+	// kernel holds the keys of [kernel], by default the source under test.
+	kernel string
+	// control holds additional keys of [control].
+	control string
+	// extraConfig is appended to the configuration.
+	more  string
+	log   io.Writer
+	procs []*exec.Cmd
 }
 
 var testedSource = fmt.Sprintf("source = %q", syncdtest.Source())
@@ -121,7 +126,7 @@ func (l *daemons) start(i int) {
 	l.startAs(i, fmt.Sprintf("d%d", i+1))
 }
 
-// startAs starts the one of node i, by a name.
+// startAs starts the syncd of node i under the given name.
 func (l *daemons) startAs(i int, name string) {
 	l.t.Helper()
 	path := filepath.Join(l.dir, fmt.Sprintf("d%d.toml", i+1))
@@ -149,11 +154,12 @@ func (l *daemons) stop(i int) {
 func (l *daemons) status(i int) (st api.Status) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	control.NewClient(l.socket(i)).Get(ctx, "/status", &st) // not there yet: not synced
+	// A daemon that does not answer yet counts as not synced.
+	control.NewClient(l.socket(i)).Get(ctx, "/status", &st)
 	return st
 }
 
-// synced waits until those of the given nodes are.
+// awaitSynced waits until the syncds of the given nodes are synced.
 func (l *daemons) synced(nodes ...int) {
 	l.t.Helper()
 	for _, i := range nodes {
@@ -165,8 +171,7 @@ func (l *daemons) synced(nodes ...int) {
 	}
 }
 
-// goesOn waits until news of node from reaches node to that was made after the
-// call.
+// awaitUpdate waits until node to has a connection that node from made after the call.
 func (l *daemons) goesOn(what string, from, to int) {
 	l.t.Helper()
 	already := l.status(from).Connections.Owned
@@ -205,13 +210,13 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 	must(t, nh.LinkDel(eth))
 	l.warns(1, `sync.interface "eth0" does not exist`)
 	testnet.Await(t, "d1 hears no d2 that has no interface", func() bool { return l.status(0).Peers[0].State == "silent" })
-	// Longer than it takes to notice.
+	// Wait for longer than d2 needs to notice the loss.
 	testnet.Await(t, "d2 goes on by itself", func() bool {
 		before := l.status(1).Connections.Owned
 		time.Sleep(2 * time.Second)
 		return l.status(1).Connections.Owned > before
 	})
-	// One of that name comes, first without a carrier, then without our address.
+	// A new interface of that name appears, first without a carrier, then without our address.
 	testnet.AddVeth(t, nh, "eth0", l.Nodes[1], "other0")
 	testnet.LinkUp(t, nh, "eth0")
 	l.warns(1, `sync.interface "eth0" has no carrier`)
@@ -228,7 +233,8 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 	l.same()
 }
 
-// warns waits until node i warns of what, or if that is empty of nothing.
+// awaitWarning waits until node i's warnings contain what. An empty what waits until there is
+// no warning.
 func (l *daemons) warns(i int, what string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d warns: %q", i+1, what), func() bool {
@@ -257,7 +263,7 @@ func TestStandstill(t *testing.T) {
 	l.same()
 }
 
-// same waits until both find their tables equal.
+// awaitEqualDigests waits until both nodes find their mirrors equal.
 func (l *daemons) same() {
 	l.t.Helper()
 	testnet.Await(l.t, "the tables are equal", func() bool {
@@ -303,7 +309,7 @@ func TestKeysRotateAtSIGHUP(t *testing.T) {
 	}
 }
 
-// A diary keeps what several processes log.
+// A logRecorder keeps what several processes log.
 type diary struct {
 	also io.Writer
 	mu   sync.Mutex

@@ -13,7 +13,7 @@ import (
 	"saru/syncproto/peer/peertest"
 )
 
-// configured returns where a configuration is to be, and a key file.
+// newConfigPaths returns a path for a configuration, and the path of a new key file.
 func configured(t *testing.T) (path, key string) {
 	dir := t.TempDir()
 	key = filepath.Join(dir, "key")
@@ -69,7 +69,7 @@ func TestReload(t *testing.T) {
 	})
 }
 
-// A reload does what it can while the interfaces are gone.
+// A reload applies its changes even while the interfaces are gone.
 func TestReloadWithoutInterfaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := startDirector(t, "d1", peertest.New(1).Node(1))

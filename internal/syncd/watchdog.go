@@ -13,8 +13,8 @@ import (
 
 const stateStopping = sd.SdNotifyStopping
 
-// feedWatchdog sends systemd the status and keep-alives until ctx ends, as long as the engine's
-// locks can be taken and its updates go out. Otherwise it falls silent, and systemd
+// feedWatchdog sends systemd the status and keep-alives until ctx ends, as long as the
+// engine's locks can be taken and its updates go out. Otherwise it sends nothing, and systemd
 // restarts syncd.
 func feedWatchdog(ctx context.Context, log *slog.Logger, e *engine.Engine) error {
 	watchdog, err := task.NewWatchdog(log)

@@ -20,7 +20,8 @@ import (
 	"saru/test/need"
 )
 
-// A systemd that listens to us, with a watchdog of the given period.
+// fakeSystemd returns a socket that receives our notifications, as a systemd with the given
+// watchdog timeout would.
 func fakeSystemd(t *testing.T, limit time.Duration) *net.UnixConn {
 	t.Helper()
 	need.RealTime(t, "the watchdog has a limit of milliseconds")
@@ -59,7 +60,7 @@ func TestWatchdog(t *testing.T) {
 			t.Errorf("systemd heard %q", got)
 		}
 	}
-	// Nobody sends what waits: the engine does not run.
+	// The engine does not run, so the queued update is never sent.
 	c := tcp(1, established, time.Minute)
 	e.Captured(&c)
 	for deadline := time.Now().Add(time.Minute); heard(t, systemd, time.Second) != ""; {
@@ -86,7 +87,7 @@ func TestUnit(t *testing.T) {
 	if out, err := exec.Command("systemd-analyze", "verify", "--man=no", "--recursive-errors=no", unit).CombinedOutput(); err != nil || len(bytes.TrimSpace(out)) > 0 {
 		t.Errorf("verify: %v\n%s", err, out)
 	}
-	// Its exposure, 0 to 10 in tenths; sshd's is 96.
+	// The threshold is in tenths of an exposure from 0 to 10. sshd's exposure is 96 tenths.
 	out, err := exec.Command("systemd-analyze", "security", "--offline=true", "--threshold=30", "--no-pager", unit).CombinedOutput()
 	if err != nil {
 		t.Errorf("security: %v\n%s", err, out)

@@ -11,7 +11,7 @@ import (
 	"saru/syncproto/peer"
 )
 
-// Whatever number `syncd status --json` has, Prometheus has too.
+// Every number in `syncd status --json` is also a Prometheus metric.
 func TestMetricsTellAllThatStatusDoes(t *testing.T) {
 	st := Status{Defer: &DeferCounts{}, Peers: []peer.PeerStatus{{Name: "d2", DigestEqual: new(bool)}}, Records: map[string]uint64{"added": 1}}
 	var want []figure
@@ -24,7 +24,8 @@ func TestMetricsTellAllThatStatusDoes(t *testing.T) {
 	w := httptest.NewRecorder()
 	metrics.Handler("syncd", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	for _, n := range want {
-		if n.key == "connections.owned" { // the sum of the three kinds
+		// This is the sum of three kinds that are metrics.
+		if n.key == "connections.owned" {
 			continue
 		}
 		if !strings.Contains(w.Body.String(), " "+n.text+"\n") {
@@ -36,7 +37,7 @@ func TestMetricsTellAllThatStatusDoes(t *testing.T) {
 	}
 }
 
-// A figure is one of Status's, as a metric shows it.
+// A figure is a number in Status, formatted as a metric shows it.
 type figure struct{ key, text string }
 
 // fill gives each number in v a value of its own, and appends it to out.
@@ -90,8 +91,7 @@ func printed(t *testing.T, st *Status) string {
 	return b.String()
 }
 
-// A line that is about trouble, or about what is off, is there only if there
-// is any.
+// A line about trouble or about an optional feature is printed only if it applies.
 func TestStatusForPeople(t *testing.T) {
 	for line, set := range map[string]func(*Status){
 		"shed         3 connections, and 0 records of peers not taken": func(st *Status) { st.Kernel.Shed = 3 },
@@ -125,7 +125,8 @@ func TestCrowdedKernelTableIsTold(t *testing.T) {
 		{ConnectionCounts{Mirror: 8192, Buckets: 4096}, false},
 		{ConnectionCounts{Mirror: 8193, Buckets: 4096}, true},
 		{ConnectionCounts{Kernel: 8193, Buckets: 4096}, true},
-		{ConnectionCounts{Mirror: 8193}, false}, // not known
+		// The number of buckets is unknown.
+		{ConnectionCounts{Mirror: 8193}, false},
 	} {
 		if got := c.counts.CrowdedWarning(0); (got != "") != c.want {
 			t.Errorf("%+v: %q", c.counts, got)

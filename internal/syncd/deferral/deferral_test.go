@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"saru/conntable"
 	"saru/internal/syncd/source"
 	"saru/ipvs/firstpacket"
@@ -43,8 +45,9 @@ func TestDeferTargets(t *testing.T) {
 	}
 }
 
-// deferralBehind is a deferral in which one packet waits of which no peer is
-// told, and so many came and went since.
+// newDeferralWithStuckPacket returns a deferral in which one packet waits that is never
+// announced, and after which the given number of packets were held and released. passOne holds
+// and releases one more.
 func deferralBehind(went int) (d *Deferral, g *syncdtest.Gate, one func()) {
 	g = syncdtest.NewGate()
 	d = New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Flow) bool { return false })
@@ -64,21 +67,22 @@ func deferralBehind(went int) (d *Deferral, g *syncdtest.Gate, one func()) {
 	return d, g, one
 }
 
-// A receipt looks only at the packets that it lets go, whatever waits or went
-// before.
+// A receipt looks only at the packets that it releases, however many others wait or were
+// released before.
 func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 	const went = 1000
 	d, g, one := deferralBehind(went)
 	if len(d.byDeadline) != went+1 || len(d.bySequence) != 0 {
 		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.byDeadline), len(d.bySequence))
 	}
-	// Whoever looked at them would let them go again.
+	// Mark the old packets as held, so that a scan over them would release them again.
 	for i, h := range d.byDeadline {
 		h.released, h.sequence, h.ids = false, 1, []uint32{uint32(100 + i)}
 	}
 	clear(g.Accepted)
 	one()
-	d.HandleReceipt(d.lastReceipt) // another peer's receipt
+	// Another peer sends the same receipt.
+	d.HandleReceipt(d.lastReceipt)
 	if len(g.Accepted) != 1 || d.acked.Load() != went+1 {
 		t.Errorf("a receipt for one packet looked at %d", len(g.Accepted))
 	}
@@ -142,8 +146,8 @@ func TestHeldPacketsAreBounded(t *testing.T) {
 	})
 }
 
-// Deadlines that pass one after another do not look at all that wait, and
-// receipts that never come leave nothing behind.
+// Packets are released one after another at their deadlines, and receipts that never come
+// leave no state behind.
 func TestPacketsWithoutReceipts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, g := running(t)
@@ -159,3 +163,16 @@ func TestPacketsWithoutReceipts(t *testing.T) {
 		}
 	})
 }
+
+var (
+	vip         = syncdtest.VIP
+	realA       = syncdtest.RealA
+	realB       = syncdtest.RealB
+	tcp         = syncdtest.TCP
+	must        = syncdtest.Must
+	firstPacket = syncdtest.FirstPacket
+)
+
+const synRecv = 3
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

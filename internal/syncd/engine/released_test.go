@@ -27,7 +27,7 @@ func TestReleasedMetricsAndRoutes(t *testing.T) {
 		st := n.Status()
 		released.FillFields(&st)
 		released.CheckOffered(t, "metrics", append(
-			released.Metrics(t, metrics.Handler("syncd", n.Scrape)), // with what no status has
+			released.Metrics(t, metrics.Handler("syncd", n.Scrape)), // The engine also exports metrics that Status lacks.
 			released.Metrics(t, metrics.Handler("syncd", func(s *metrics.Sink) error { st.Scrape(s); return nil }))...,
 		))
 		released.CheckRoutes(t, "routes", n.Handler())

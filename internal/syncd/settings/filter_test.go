@@ -50,7 +50,7 @@ func TestServiceFilter(t *testing.T) {
 		if got := f.Selects(&c.conn); got != c.want {
 			t.Errorf("only %q, except %q: takes %v %v, want %v", c.only, c.except, c.conn.Virtual, got, c.want)
 		}
-		// Its text means the same.
+		// Parsing the filter's text gives the same filter.
 		again, err := ParseFilter(textsOf(f))
 		syncdtest.Must(t, err)
 		if again.String() != f.String() || again.Selects(&c.conn) != c.want {
@@ -63,8 +63,8 @@ func TestServiceFilter(t *testing.T) {
 	}
 }
 
-// Each record asks whether its service is mirrored, so the answer must not need a look
-// at all services that are configured.
+// Every record needs a lookup in the filter, so a lookup must not walk all configured
+// services.
 func TestFilterOfManyServices(t *testing.T) {
 	var only []string
 	for i := range 2000 {
@@ -72,7 +72,8 @@ func TestFilterOfManyServices(t *testing.T) {
 	}
 	f, err := ParseFilter(only, []string{"10.9.0.1:1001"})
 	syncdtest.Must(t, err)
-	clear(f.only.all) // whoever looked at one after another would find none now
+	// A lookup that walked the list would find nothing now.
+	clear(f.only.all)
 	for i := range 2000 {
 		c := conntable.Connection{Key: conntable.Key{Virtual: netip.MustParseAddrPort(only[i]), Protocol: 6}}
 		if f.Selects(&c) != (i != 1) {

@@ -8,13 +8,13 @@ import (
 	"saru/test/released"
 )
 
-// A released key is there, and one that is left out means what it did.
+// Every released key still exists, with the same default.
 func TestReleasedKeys(t *testing.T) {
 	released.CheckOffered(t, "keys", released.ConfigDefaults(t, DefaultFile()))
 }
 
-// Each line of the list sets keys to values that packaging/syncd.toml of a release
-// names. They are still good, and have an effect.
+// Each line of the list sets keys to values that a release's packaging/syncd.toml names. The
+// values must still be valid, and have an effect.
 func TestReleasedValues(t *testing.T) {
 	for _, line := range released.Lines(t, "values") {
 		f, s := DefaultFile(), new(Settings)

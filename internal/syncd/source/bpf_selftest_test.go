@@ -71,7 +71,7 @@ func newSwitch(t *testing.T, p bpfPrograms) (*Switch, *strings.Builder) {
 	return s, &log
 }
 
-// wantFallBack checks that s took the sync threads, and said why in one plain line.
+// wantFallBack checks that s chose the sync threads, and logged the reason in one line.
 func wantFallBack(t *testing.T, s *Switch, log *strings.Builder, reason string) {
 	t.Helper()
 	st, line := s.Stats(), strings.TrimSpace(log.String())
@@ -101,7 +101,7 @@ func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 		t.Fatalf("without a service the source is %s: %s", source, log)
 	}
 
-	// With a service IPVS sees the proof's packet.
+	// With a service, IPVS sees the self-test's packet.
 	must(t, exec.Command("ipvsadm", "-A", "-t", vip.String(), "-s", "rr").Run())
 	defer exec.Command("ipvsadm", "-D", "-t", vip.String()).Run()
 	b := s.active.Load().bpf
@@ -123,7 +123,7 @@ func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 	s.active.Store(nil)
 	must(t, s.useBPF())
 
-	// The last entry of the proof ends while the source runs.
+	// The self-test's last entry ends while the source runs.
 	defer syncdtest.Background(t, s)()
 	before := s.Stats().EventBytesMerged
 	time.Sleep(2 * time.Second)

@@ -52,8 +52,8 @@ func (m *slowMirror) Reconcile(Dumper, bool) (ReconcileResult, error) {
 	return ReconcileResult{}, nil
 }
 
-// A machine that is too busy to hear all events is not kept busy by comparing
-// its table all the time.
+// A machine that loses events because it is busy is not kept busy by constant comparisons of
+// its table.
 func TestComparisonsRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &slowMirror{}
@@ -76,7 +76,8 @@ func TestComparisonsRest(t *testing.T) {
 func realModule(t *testing.T, m Mirror) (k *moduleKernel) {
 	t.Helper()
 	need.Guest(t, need.SingleCPU)
-	c, err := ipvs.Dial() // loads ip_vs, which the module needs
+	// Dial loads ip_vs, which the module needs.
+	c, err := ipvs.Dial()
 	if err != nil {
 		t.Skipf("needs IPVS: %v", err)
 	}
@@ -113,7 +114,7 @@ func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 	}
 }
 
-// A SIP template that packets have touched yields to newer state with another real
+// A SIP template that packets have touched is overwritten by newer state with another real
 // server. The mirror is asked by the call's key.
 func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
 	need.Long(t)

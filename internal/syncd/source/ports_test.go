@@ -11,7 +11,8 @@ import (
 	"saru/ipvs"
 )
 
-// indexOfKinds has one service of each kind. The real servers are 10.2.0.1 and 10.2.0.2.
+// newTestPortIndex returns an index with one service of each kind. The real servers are
+// 10.2.0.1 and 10.2.0.2.
 func indexOfKinds() *portIndex {
 	x := new(portIndex)
 	add := func(s ipvs.Service, virtual string, serverPort uint16) {

@@ -30,7 +30,7 @@ func TestTimeoutsOfFoundEntries(t *testing.T) {
 	}
 }
 
-// /proc does not show marks.
+// /proc does not show marks, so they are derived from the services.
 func TestMarksOfFoundEntries(t *testing.T) {
 	anyPort := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, 0) }
 	allPorts := netip.MustParseAddr("10.9.0.101")
@@ -87,8 +87,8 @@ func TestActivityOfFoundEntries(t *testing.T) {
 	}
 }
 
-// Each template gets the timeout of its own service, of which the kernel keeps
-// protocol, address and port, or the mark.
+// Each template gets the timeout of its own service, which is identified by protocol, address
+// and port, or by the mark.
 func TestTimeoutsOfFoundTemplates(t *testing.T) {
 	k := &serviceIndex{
 		forwardByAddr:   map[netip.Addr]uint32{realA.Addr(): conntable.FlagFwdMasq},
@@ -106,8 +106,10 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 	for _, s := range []ipvs.Service{
 		service("10.9.0.100:80", tcp, 100), service("10.9.0.100:81", tcp, 200), service("10.9.0.100:80", udp, 300), fleeting,
 		service("10.9.0.101:21", tcp, 400), service("10.9.0.102:0", tcp, 500),
-		service("10.9.0.103:21", tcp, 600), service("10.9.0.103:0", tcp, 700), // one template for both
-		service("10.9.0.104:0", tcp, 800), service("10.9.0.104:21", tcp, 700), // in the other order
+		// FTP and port 0 share one template.
+		service("10.9.0.103:21", tcp, 600), service("10.9.0.103:0", tcp, 700),
+		// The same holds in the other order.
+		service("10.9.0.104:0", tcp, 800), service("10.9.0.104:21", tcp, 700),
 		marked(unix.AF_INET, 7, 900), marked(unix.AF_INET6, 7, 1000), marked(unix.AF_INET, 0x0a090064, 1100),
 	} {
 		k.addPersistence(&s)
@@ -121,10 +123,12 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 		{tcp, "10.9.0.100:80", 100, 0},
 		{tcp, "10.9.0.100:81", 200, 0},
 		{udp, "10.9.0.100:80", 300, 0},
-		{tcp, "10.9.0.100:82", 0, 0}, // no persistent service, or none any more
+		// This service is not persistent, or not any more.
+		{tcp, "10.9.0.100:82", 0, 0},
 		{tcp, "10.9.0.100:0", 0, 0},
 		{tcp, "10.9.0.101:0", 400, 0},
-		{tcp, "10.9.0.101:21", 0, 0}, // there are none such
+		// FTP templates have port 0, so none has port 21.
+		{tcp, "10.9.0.101:21", 0, 0},
 		{tcp, "10.9.0.102:0", 500, 0},
 		{tcp, "10.9.0.103:0", 700, 0},
 		{tcp, "10.9.0.104:0", 800, 0},
