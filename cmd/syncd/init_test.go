@@ -19,14 +19,14 @@ import (
 
 // An initScript runs the package's init script, each time in a mount namespace of its own, in
 // which /etc/default/syncd names the test's files.
-type initd struct {
+type initScript struct {
 	t      *testing.T
 	dir    string
 	script string
 }
 
-// newInitd skips unless this kernel has IPVS, since the daemon itself is run.
-func newInitd(t *testing.T) *initd {
+// newInitScript skips unless this kernel has IPVS, since the daemon itself is run.
+func newInitScript(t *testing.T) *initScript {
 	t.Helper()
 	need.IPVS(t, need.SingleCPU)
 	need.RealTime(t, "an init script waits for a real daemon")
@@ -44,13 +44,13 @@ func newInitd(t *testing.T) *initd {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &initd{t, t.TempDir(), script}
+	return &initScript{t, t.TempDir(), script}
 }
 
-func (d *initd) path(name string) string { return filepath.Join(d.dir, name) }
+func (d *initScript) path(name string) string { return filepath.Join(d.dir, name) }
 
-// do runs the script with one argument and returns its exit status.
-func (d *initd) do(what string) (status int, out string) {
+// run runs the script with one argument and returns its exit status.
+func (d *initScript) run(what string) (status int, out string) {
 	d.t.Helper()
 	// The script's defaults file is bound over the system's, for it alone.
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", `mkdir -p /etc/default && touch /etc/default/syncd && mount --bind "$1" /etc/default/syncd && exec "$2" "$3"`,
@@ -64,9 +64,9 @@ func (d *initd) do(what string) (status int, out string) {
 	return cmd.ProcessState.ExitCode(), string(b)
 }
 
-func (d *initd) want(what string, status int) string {
+func (d *initScript) wantStatus(what string, status int) string {
 	d.t.Helper()
-	got, out := d.do(what)
+	got, out := d.run(what)
 	if got != status {
 		d.t.Errorf("%s: exit status %d, want %d", what, got, status)
 	}
@@ -74,9 +74,9 @@ func (d *initd) want(what string, status int) string {
 }
 
 // The init script starts, reloads and stops the daemon, and reports its state correctly.
-func TestInitScript(t *testing.T) {
+func TestInitScriptStartsReloadsAndStopsTheDaemon(t *testing.T) {
 	need.Long(t)
-	d := newInitd(t)
+	d := newInitScript(t)
 	bin := d.path("syncd")
 	build := os.Getenv("SYNCD_TEST_BINARY")
 	if build == "" {
@@ -99,17 +99,17 @@ func TestInitScript(t *testing.T) {
 	configuration := func(more string) {
 		write(t, d.path("syncd.toml"), "[kernel]\nsource = \""+syncdtest.Source()+"\"\n[sync]\npeers = [\"127.0.0.2\"]\nkey_file = \""+d.path("key")+"\"\n[control]\nmetrics = \"\"\nsocket = \""+d.path("syncd.sock")+"\"\n"+more)
 	}
-	t.Cleanup(func() { d.do("stop") })
+	t.Cleanup(func() { d.run("stop") })
 
-	d.want("status", 3)
+	d.wantStatus("status", 3)
 	configuration("socket = 7\n")
-	d.want("start", 1)
-	d.want("status", 3)
+	d.wantStatus("start", 1)
+	d.wantStatus("status", 3)
 	configuration("")
-	d.want("start", 0)
-	d.want("status", 0)
+	d.wantStatus("start", 0)
+	d.wantStatus("status", 0)
 	// A second start is no error.
-	d.want("start", 0)
+	d.wantStatus("start", 0)
 	pid := strings.TrimSpace(string(read(t, d.path("syncd.pid"))))
 	if _, err := os.Stat(d.path("syncd.sock")); err != nil {
 		t.Error(err)
@@ -119,7 +119,7 @@ func TestInitScript(t *testing.T) {
 		return strings.Contains(status, "CapEff:\t0000000000003000") && strings.Contains(status, "NoNewPrivs:\t1")
 	})
 	configuration("[filter]\nservices = [\"10.9.0.100:80\"]\n")
-	d.want("reload", 0)
+	d.wantStatus("reload", 0)
 	testnet.Await(t, "the filter is in force", func() bool {
 		out, err := runCommand(t, "status", "--json", "--config", d.path("syncd.toml"))
 		return err == nil && strings.Contains(out, `"filter": "10.9.0.100:80"`)
@@ -127,29 +127,29 @@ func TestInitScript(t *testing.T) {
 	if now := strings.TrimSpace(string(read(t, d.path("syncd.pid")))); now != pid {
 		t.Errorf("reload made process %s of %s", now, pid)
 	}
-	d.want("restart", 0)
-	d.want("status", 0)
+	d.wantStatus("restart", 0)
+	d.wantStatus("status", 0)
 	if now := strings.TrimSpace(string(read(t, d.path("syncd.pid")))); now == pid {
 		t.Error("restart left the process")
 	}
-	d.want("stop", 0)
-	d.want("status", 3)
-	d.want("stop", 0)
+	d.wantStatus("stop", 0)
+	d.wantStatus("status", 3)
+	d.wantStatus("stop", 0)
 	if _, err := os.Stat(d.path("syncd.sock")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the control socket is left: %v", err)
 	}
 	// A killed daemon is reported as dead with a pid file, and can be started again.
-	d.want("start", 0)
+	d.wantStatus("start", 0)
 	pid = strings.TrimSpace(string(read(t, d.path("syncd.pid"))))
 	proc := atoi(t, pid)
 	if err := syscall.Kill(proc, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	testnet.Await(t, "it is dead", func() bool { return syscall.Kill(proc, 0) != nil })
-	d.want("status", 1)
-	d.want("start", 0)
-	d.want("stop", 0)
-	d.want("dance", 2)
+	d.wantStatus("status", 1)
+	d.wantStatus("start", 0)
+	d.wantStatus("stop", 0)
+	d.wantStatus("dance", 2)
 }
 
 func read(t *testing.T, path string) []byte {

@@ -60,7 +60,7 @@ func TestBadInputIsOneLineAndStatus2(t *testing.T) {
 	}
 }
 
-func TestKernelWithoutIPVS(t *testing.T) {
+func TestRunFailsCleanlyOnKernelWithoutIPVS(t *testing.T) {
 	if c, err := ipvs.Dial(); !errors.Is(err, ipvs.ErrNotSupported) {
 		if err == nil {
 			c.Close()
@@ -87,7 +87,7 @@ metrics = ""
 	}
 }
 
-func TestAskingNobody(t *testing.T) {
+func TestCommandsReportThatNoDaemonAnswers(t *testing.T) {
 	path := write(t, filepath.Join(t.TempDir(), "syncd.toml"), "[control]\nsocket = \"/nonexistent/syncd.sock\"\n")
 	for _, cmd := range []string{"status", "conns", "resync"} {
 		_, err := runCommand(t, cmd, "--config", path)
@@ -97,7 +97,7 @@ func TestAskingNobody(t *testing.T) {
 	}
 }
 
-func TestVersion(t *testing.T) {
+func TestVersionIsPrinted(t *testing.T) {
 	for _, args := range [][]string{{"version"}, {"--version"}} {
 		if out, err := runCommand(t, args...); err != nil || !strings.Contains(out, version) {
 			t.Errorf("%v: %q, %v", args, out, err)

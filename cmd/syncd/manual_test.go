@@ -6,7 +6,9 @@ import (
 	"saru/test/fixture/clitest"
 )
 
-func TestManual(t *testing.T) { clitest.CheckManual(t, "../../packaging/man/syncd.8", rootCommand()) }
+func TestManualPageMatchesTheCommands(t *testing.T) {
+	clitest.CheckManual(t, "../../packaging/man/syncd.8", rootCommand())
+}
 
 func TestCommandsWithABrokenConfiguration(t *testing.T) {
 	clitest.CheckBrokenConfig(t, rootCommand, []string{"status"}, []string{"conns"}, []string{"trace"}, []string{"resync"})

@@ -68,7 +68,7 @@ func newSystemd(t *testing.T) *systemd {
 	var out []byte
 	var err error
 	for start := time.Now(); time.Since(start) < 2*time.Minute; time.Sleep(time.Second) {
-		if out, err = s.inside("systemctl", "list-units").CombinedOutput(); err == nil {
+		if out, err = s.command("systemctl", "list-units").CombinedOutput(); err == nil {
 			return s
 		}
 	}
@@ -87,14 +87,14 @@ func (s *systemd) install(from, to string, mode os.FileMode) {
 }
 
 // command returns a command that runs in the manager's namespaces.
-func (s *systemd) inside(args ...string) *exec.Cmd {
+func (s *systemd) command(args ...string) *exec.Cmd {
 	return exec.Command("nsenter", append([]string{"--target", strconv.Itoa(s.pid), "--mount", "--pid", "--"}, args...)...)
 }
 
 // systemctl runs systemctl, and checks that it succeeds or fails as expected.
-func (s *systemd) do(succeeds bool, args ...string) {
+func (s *systemd) systemctl(succeeds bool, args ...string) {
 	s.t.Helper()
-	out, err := s.inside(append([]string{"systemctl"}, args...)...).CombinedOutput()
+	out, err := s.command(append([]string{"systemctl"}, args...)...).CombinedOutput()
 	s.t.Logf("systemctl %s: %v %s", strings.Join(args, " "), err, bytes.TrimSpace(out))
 	if (err == nil) != succeeds {
 		s.t.Errorf("systemctl %s: %v: %s", strings.Join(args, " "), err, out)
@@ -104,18 +104,18 @@ func (s *systemd) do(succeeds bool, args ...string) {
 // property returns a property of the service, as the manager reports it.
 func (s *systemd) property(name string) string {
 	s.t.Helper()
-	out, err := s.inside("systemctl", "show", "--value", "--property="+name, "syncd").CombinedOutput()
+	out, err := s.command("systemctl", "show", "--value", "--property="+name, "syncd").CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("systemctl show: %v: %s", err, out)
 	}
 	return strings.TrimSpace(string(out))
 }
 
-// says waits until syncd's status contains text.
-func (s *systemd) says(text string) {
+// awaitStatusText waits until syncd's status contains text.
+func (s *systemd) awaitStatusText(text string) {
 	s.t.Helper()
 	testnet.Await(s.t, "status says "+text, func() bool {
-		out, err := s.inside("/usr/sbin/syncd", "status", "--json").Output()
+		out, err := s.command("/usr/sbin/syncd", "status", "--json").Output()
 		return err == nil && bytes.Contains(out, []byte(text))
 	})
 }
@@ -123,7 +123,7 @@ func (s *systemd) says(text string) {
 // Under a real systemd the package's unit starts when syncd is ready, reloads, restarts a
 // syncd that hangs, does not retry a bad configuration, and stops without leaving anything
 // behind.
-func TestSystemd(t *testing.T) {
+func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	need.Long(t)
 	build := os.Getenv("SYNCD_TEST_BINARY")
 	if build == "" {
@@ -145,39 +145,39 @@ func TestSystemd(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, filepath.Join(drop, "test.conf"), "[Service]\nWatchdogSec=6\n")
-	s.do(true, "daemon-reload")
+	s.systemctl(true, "daemon-reload")
 
-	s.do(true, "start", "syncd")
+	s.systemctl(true, "start", "syncd")
 	if got := s.property("ActiveState"); got != "active" {
 		t.Errorf("it is %s after a start", got)
 	}
 	pid := s.property("MainPID")
 	testnet.Await(t, "it gives up the capabilities that it does not need", func() bool {
-		out, err := s.inside("cat", "/proc/"+pid+"/status").Output()
+		out, err := s.command("cat", "/proc/"+pid+"/status").Output()
 		return err == nil && bytes.Contains(out, []byte("CapPrm:\t0000000000003000")) && bytes.Contains(out, []byte("Seccomp:\t2"))
 	})
-	if s.inside("sh", "-c", ": >> /proc/"+pid+"/root/proc/sys/kernel/core_pattern").Run() == nil {
+	if s.command("sh", "-c", ": >> /proc/"+pid+"/root/proc/sys/kernel/core_pattern").Run() == nil {
 		t.Error("syncd can set the program that a crash runs")
 	}
 	testnet.Await(t, "systemd is told how it is", func() bool { return strings.Contains(s.property("StatusText"), "0 of 0 peers up") })
 
 	// This systemd has its own PID namespace.
-	s.says(`"source": "daemon"`)
-	s.says("runs in a container")
-	if out, err := s.inside("/usr/sbin/syncd", "check").CombinedOutput(); err != nil || !bytes.Contains(out, []byte("runs in a container")) {
+	s.awaitStatusText(`"source": "daemon"`)
+	s.awaitStatusText("runs in a container")
+	if out, err := s.command("/usr/sbin/syncd", "check").CombinedOutput(); err != nil || !bytes.Contains(out, []byte("runs in a container")) {
 		t.Errorf("check: %v: %s", err, out)
 	}
 
 	configuration("[filter]\nservices = [\"10.9.0.100:80\"]\n")
-	s.do(true, "reload", "syncd")
-	s.says(`"filter": "10.9.0.100:80"`)
+	s.systemctl(true, "reload", "syncd")
+	s.awaitStatusText(`"filter": "10.9.0.100:80"`)
 	if now := s.property("MainPID"); now != pid {
 		t.Errorf("reload made process %s of %s", now, pid)
 	}
 
 	// The next start shows that the unit's rights suffice for BPF.
 	configuration("[kernel]\nsource = \"bpf\"\n")
-	if out, err := s.inside("kill", "-STOP", pid).CombinedOutput(); err != nil {
+	if out, err := s.command("kill", "-STOP", pid).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	for deadline := time.Now().Add(5 * time.Minute); s.property("NRestarts") == "0" || s.property("ActiveState") != "active"; time.Sleep(time.Second) {
@@ -186,8 +186,8 @@ func TestSystemd(t *testing.T) {
 				s.property("ActiveState"), s.property("Result"), s.property("ExecMainStatus"))
 		}
 	}
-	s.says(`"source": "bpf"`)
-	s.do(true, "stop", "syncd")
+	s.awaitStatusText(`"source": "bpf"`)
+	s.systemctl(true, "stop", "syncd")
 	if out, _ := exec.Command("ipvsadm", "-L", "--daemon").CombinedOutput(); len(bytes.TrimSpace(out)) > 0 {
 		t.Errorf("sync threads are left: %s", out)
 	}
@@ -198,13 +198,13 @@ func TestSystemd(t *testing.T) {
 	// docs/observer.md withholds the rights for BPF in this way.
 	write(t, filepath.Join(drop, "rights.conf"), "[Service]\nCapabilityBoundingSet=~CAP_SYS_ADMIN CAP_SYSLOG\n")
 	configuration("[kernel]\nsource = \"daemon\"\n")
-	s.do(true, "daemon-reload")
-	s.do(true, "start", "syncd")
-	s.says(`"source": "daemon"`)
-	s.do(true, "stop", "syncd")
+	s.systemctl(true, "daemon-reload")
+	s.systemctl(true, "start", "syncd")
+	s.awaitStatusText(`"source": "daemon"`)
+	s.systemctl(true, "stop", "syncd")
 
 	configuration("[kernel]\nlimit = 0\n")
-	s.do(false, "start", "syncd")
+	s.systemctl(false, "start", "syncd")
 	time.Sleep(3 * time.Second) // longer than RestartSec
 	if state, status := s.property("ActiveState"), s.property("ExecMainStatus"); state != "failed" || status != "2" {
 		t.Errorf("with a bad configuration it is %s with exit status %s", state, status)

@@ -14,7 +14,7 @@ import (
 // newSettledFeed returns a Feed that has had reports for a while of the given number of
 // shares, each with the given number of addresses. It also returns one connection to each
 // address.
-func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*conntable.Key) {
+func newSettledFeed(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*conntable.Key) {
 	tb.Helper()
 	var report Report
 	var keys []*conntable.Key
@@ -44,8 +44,8 @@ func sharesOf(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*connta
 }
 
 // Every record of a peer needs a lookup of its owner, so a lookup must not walk all addresses.
-func TestOfDoesNotLookAtAllAddresses(t *testing.T) {
-	f, now, keys := sharesOf(t, 8, 64)
+func TestOwnerLookupDoesNotWalkAllAddresses(t *testing.T) {
+	f, now, keys := newSettledFeed(t, 8, 64)
 	// A lookup that walked the shares or their addresses would find nothing now.
 	for _, s := range f.shares {
 		clear(s.plan.VIPs)
@@ -60,11 +60,11 @@ func TestOfDoesNotLookAtAllAddresses(t *testing.T) {
 }
 
 // saru is asked several times a second, and usually reports the same services.
-func TestSamePlanIsNotDividedAgain(t *testing.T) {
-	f, now, _ := sharesOf(t, 2, 1)
+func TestUnchangedPlanReusesItsDivider(t *testing.T) {
+	f, now, _ := newSettledFeed(t, 2, 1)
 	divider := func() *partition.Divider { return f.shares[0].divider }
 	was := divider()
-	tell := func(change func(*partition.Plan)) {
+	sendReport := func(change func(*partition.Plan)) {
 		t.Helper()
 		p := plan
 		p.VIPs, p.Services = partition.Hosts(netip.MustParseAddr("10.9.0.0")), nil
@@ -73,7 +73,7 @@ func TestSamePlanIsNotDividedAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if tell(func(*partition.Plan) {}); divider() != was {
+	if sendReport(func(*partition.Plan) {}); divider() != was {
 		t.Error("the same plan was divided again")
 	}
 	for _, change := range []func(*partition.Plan){
@@ -87,16 +87,16 @@ func TestSamePlanIsNotDividedAgain(t *testing.T) {
 		},
 	} {
 		before := divider()
-		if tell(change); divider() == before {
+		if sendReport(change); divider() == before {
 			t.Errorf("a change to %+v was not taken", f.shares[0].plan)
 		}
 	}
 }
 
 // An unchanged report costs the same however many addresses it has.
-func TestSameSharesAreNotGatheredAgain(t *testing.T) {
+func TestUnchangedReportCostsTheSameForAnySize(t *testing.T) {
 	again := func(addresses int) float64 {
-		f, now, _ := sharesOf(t, 16, addresses)
+		f, now, _ := newSettledFeed(t, 16, addresses)
 		var report Report
 		for i, s := range f.shares {
 			one := Report{ID: fmt.Sprint(i), Plan: s.plan, Serves: NewReport(s.plan, partition.FullSet(s.plan.Buckets)).Serves}
@@ -118,7 +118,7 @@ func TestSameSharesAreNotGatheredAgain(t *testing.T) {
 }
 
 // A plan with thousands of services is sent once. Later reports need only a few bytes.
-func TestPlansAreToldOnce(t *testing.T) {
+func TestKnownPlanIsOmittedFromReports(t *testing.T) {
 	big := plan
 	big.Services = nil
 	for i := range 2000 {
@@ -153,10 +153,10 @@ func TestPlansAreToldOnce(t *testing.T) {
 	}
 }
 
-func BenchmarkOf(b *testing.B) {
+func BenchmarkOwnerOf(b *testing.B) {
 	for _, c := range [][2]int{{1, 1}, {1, 64}, {8, 64}} {
 		b.Run(fmt.Sprintf("shares=%d/addresses=%d", c[0], c[1]), func(b *testing.B) {
-			f, now, keys := sharesOf(b, c[0], c[1])
+			f, now, keys := newSettledFeed(b, c[0], c[1])
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				f.OwnerOf(now, keys[i*7%len(keys)])

@@ -52,7 +52,7 @@ func overJSON(t *testing.T, report *Report) *Report {
 	return &out
 }
 
-func TestFeed(t *testing.T) {
+func TestOwnerIsKnownOnlyFromFreshSettledReports(t *testing.T) {
 	k := conn("10.1.2.3:4567", vip, false)
 	b := bucketOf(t, k)
 	mine, theirs := partition.SetOf(b), partition.FullSet(256)
@@ -65,7 +65,7 @@ func TestFeed(t *testing.T) {
 			t.Errorf("%s: %v, want %v", what, got, owner)
 		}
 	}
-	tell := func(set partition.Set, span time.Duration) {
+	reportFor := func(set partition.Set, span time.Duration) {
 		t.Helper()
 		for end := now.Add(span); now.Before(end); now = now.Add(250 * time.Millisecond) {
 			if err := f.Update(now, overJSON(t, NewReport(plan, set))); err != nil {
@@ -75,30 +75,30 @@ func TestFeed(t *testing.T) {
 	}
 	want("nothing told", k, Unknown)
 	came := now
-	tell(mine, SettleTime/2)
+	reportFor(mine, SettleTime/2)
 	want("just told", k, Unknown)
-	tell(mine, SettleTime)
+	reportFor(mine, SettleTime)
 	want("for a while", k, Here)
 	if _, since := f.OwnerOf(now, k); !since.Equal(came) {
 		t.Errorf("since %v, want %v", since, came)
 	}
 	want("another address", conn("10.1.2.3:4567", other, false), Unknown)
 	want("a template that the ports of its connections would divide", conn("10.1.2.3:0", vip, true), Unknown)
-	tell(theirs, SettleTime/2)
+	reportFor(theirs, SettleTime/2)
 	want("it went", k, Unknown)
-	tell(theirs, SettleTime)
+	reportFor(theirs, SettleTime)
 	want("it is gone", k, Elsewhere)
 	now = now.Add(MaxReportAge + time.Second)
 	want("saru is silent", k, Unknown)
-	tell(mine, SettleTime/2)
+	reportFor(mine, SettleTime/2)
 	want("saru is back", k, Unknown)
-	tell(mine, SettleTime)
+	reportFor(mine, SettleTime)
 	want("saru is back for a while", k, Here)
 }
 
 // Each of several shares determines the owners of its own connections only. The owners of a
 // share that is no longer reported are unknown, and must settle again when it returns.
-func TestSeveralShares(t *testing.T) {
+func TestEachShareHasItsOwnOwners(t *testing.T) {
 	second := plan
 	second.VIPs, second.Services = partition.Hosts(other.Addr()), nil
 	// The second share's client lies in the first share's inside network.
@@ -110,7 +110,7 @@ func TestSeveralShares(t *testing.T) {
 	a, b := conn("10.1.2.3:4567", vip, false), conn("10.1.2.3:4567", other, false)
 	var f Feed
 	now := time.Unix(1_000_000, 0)
-	tell := func(span time.Duration, others ...Report) {
+	reportFor := func(span time.Duration, others ...Report) {
 		t.Helper()
 		report := NewReport(first, partition.FullSet(256))
 		report.Others = others
@@ -129,13 +129,13 @@ func TestSeveralShares(t *testing.T) {
 		}
 	}
 	none := *NewReport(second, partition.Set{})
-	tell(2*SettleTime, none)
+	reportFor(2*SettleTime, none)
 	want("both are told of", Here, Elsewhere, 2)
-	tell(time.Second)
+	reportFor(time.Second)
 	want("the second does not answer", Here, Unknown, 1)
-	tell(SettleTime/2, none)
+	reportFor(SettleTime/2, none)
 	want("the second is back", Here, Unknown, 2)
-	tell(SettleTime, none)
+	reportFor(SettleTime, none)
 	want("the second is back for a while", Here, Elsewhere, 2)
 }
 
@@ -163,7 +163,7 @@ func TestTemplateHasItsConnectionsOwner(t *testing.T) {
 	}
 }
 
-func TestBadTellings(t *testing.T) {
+func TestInvalidReportsAreRefused(t *testing.T) {
 	for name, report := range map[string]*Report{
 		"no plan": {}, "short bitmap": {Plan: plan, Serves: "00"}, "no hex": {Plan: plan, Serves: "zz"},
 		"bad plan":        {Plan: partition.Plan{Buckets: 256}, Serves: NewReport(plan, partition.Set{}).Serves},
@@ -178,7 +178,7 @@ func TestBadTellings(t *testing.T) {
 }
 
 // No input from saru's socket makes syncd fail.
-func FuzzTold(f *testing.F) {
+func FuzzReport(f *testing.F) {
 	report := NewReport(plan, partition.SetOf(3, 200))
 	two := *report
 	two.Others = []Report{*report}

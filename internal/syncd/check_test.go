@@ -16,7 +16,7 @@ import (
 	"saru/test/need"
 )
 
-func TestTableVerdict(t *testing.T) {
+func TestSmallTableIsDescribedWithRemedy(t *testing.T) {
 	for _, grows := range []bool{false, true} {
 		if s := describeTableSize(1<<12, grows); !strings.Contains(s, "conn_tab_bits=20") {
 			t.Errorf("the kernel's default, grows %t: %s", grows, s)
@@ -28,7 +28,7 @@ func TestTableVerdict(t *testing.T) {
 }
 
 // Check names the obstacle, or else describes IPVS's table.
-func TestCheck(t *testing.T) {
+func TestCheckDescribesTableOrMissingIPVS(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	var out bytes.Buffer
 	err := Check(&out, &settings.Settings{Node: "d1", Source: source.Daemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})

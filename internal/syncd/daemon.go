@@ -89,7 +89,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	}
 	tasks = append(tasks, task.Func{Name: "watchdog", Do: func(ctx context.Context) error { return feedWatchdog(ctx, log, d.engine) }})
 	err = task.Run(ctx, o.Ready, tasks...)
-	notify(log, stateStopping)
+	notifySystemd(log, stateStopping)
 	log.Info("stop", "err", err)
 	return err
 }
@@ -186,7 +186,7 @@ func datagramSizeFor(mtu, headers int) int {
 }
 
 // scrape exports the status as metrics, and how often unauthenticated senders hit a limit.
-// docs/reference.md lists each limit, and TestLimits compares the two. Discards are already
+// docs/reference.md lists each limit, and TestUnauthenticatedSendersAreLimitedAndCounted compares the two. Discards are already
 // counted in drops_total.
 func (d *daemon) scrape(s *metrics.Sink) error {
 	connections, requests := d.metrics.LimitCounts()

@@ -12,7 +12,7 @@ import (
 )
 
 // awaitPeers waits until node i is synced and lists exactly the given number of peers, all up.
-func (l *daemons) hears(i, peers int) {
+func (l *daemons) awaitPeers(i, peers int) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d is synced with %d peers", i+1, peers), func() bool {
 		st := l.status(i)
@@ -21,7 +21,7 @@ func (l *daemons) hears(i, peers int) {
 }
 
 // Directors without sync.node work together, although they share host name and machine ID.
-func TestOneHostName(t *testing.T) {
+func TestDirectorsWithSameHostNameGetDistinctNames(t *testing.T) {
 	t.Parallel()
 	host, err := os.Hostname()
 	must(t, err)
@@ -30,12 +30,12 @@ func TestOneHostName(t *testing.T) {
 		l.startAs(i, "")
 	}
 	for i := range 3 {
-		l.hears(i, 2)
+		l.awaitPeers(i, 2)
 	}
 	name := l.status(1).Node
 	l.stop(1)
 	l.startAs(1, "")
-	l.hears(1, 2)
+	l.awaitPeers(1, 2)
 	if now := l.status(1).Node; now != name || !strings.HasSuffix(name, "@10.97.0.2") {
 		t.Errorf("d2 was %q and is %q after a restart", name, now)
 	}
@@ -56,11 +56,11 @@ func TestOneHostName(t *testing.T) {
 
 // Two directors with the same name are not synced and report why, until one of them is
 // renamed.
-func TestTwoOfOneName(t *testing.T) {
+func TestDirectorsWithSameNodeNameAreNotSynced(t *testing.T) {
 	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
-	l.synced(0)
+	l.awaitSynced(0)
 	l.startAs(1, "d1")
 	for i := range 2 {
 		want := fmt.Sprintf("NOT SYNCED\n  DEGRADED: another node, at 10.97.0.%d:8849, has our name", 2-i)
@@ -77,8 +77,8 @@ func TestTwoOfOneName(t *testing.T) {
 	for _, name := range []string{"d2", "renamed"} {
 		l.stop(1)
 		l.startAs(1, name)
-		l.hears(1, 1)
-		l.hears(0, 1)
+		l.awaitPeers(1, 1)
+		l.awaitPeers(0, 1)
 	}
-	l.same()
+	l.awaitEqualDigests()
 }

@@ -91,7 +91,7 @@ func (l *realLAN) check() (string, error) {
 
 // ip_vs is reloaded to resize its table. The module cannot be unloaded while syncd runs, but
 // can after syncd has stopped. The next syncd loads it, and finds the new table.
-func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
+func TestBPFWorksAfterReloadOfIPVS(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.Dedicated)
 	l := newTracedLAN(t, "")
@@ -101,7 +101,7 @@ func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 		return unix.DeleteModule("ip_vs", unix.O_NONBLOCK) == nil
 	}
 	l.start(0)
-	l.synced(0)
+	l.awaitSynced(0)
 	for i := range 2 {
 		l.run(i, "ipvsadm", "-C")
 	}
@@ -114,7 +114,7 @@ func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 	must(t, os.MkdirAll("/run/modprobe.d", 0o755))
 	must(t, os.WriteFile("/run/modprobe.d/ip_vs.conf", []byte("options ip_vs conn_tab_bits=14\n"), 0o644))
 	l.start(0)
-	l.synced(0)
+	l.awaitSynced(0)
 	// A table that grows has the parameter as its limit, and not as its size.
 	if bits, err := os.ReadFile("/sys/module/ip_vs/parameters/conn_tab_bits"); err != nil || string(bits) != "14\n" {
 		t.Errorf("conn_tab_bits is %q (%v), want 14", bits, err)
@@ -125,7 +125,7 @@ func TestBPFAcrossAReloadOfIPVS(t *testing.T) {
 	l.run(0, "ipvsadm", "-A", "-t", testVIP+":80", "-s", "rr")
 	l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g")
 	l.serve()
-	l.via(0)
+	l.routeVia(0)
 	const many = 20
 	for range many {
 		l.dial()
@@ -142,8 +142,8 @@ func TestBPFMirrorsFromTheFirstPacket(t *testing.T) {
 	if threads := l.run(0, "ipvsadm", "-L", "--daemon"); strings.Contains(threads, "master") {
 		t.Errorf("want only the backup thread: %s", threads)
 	}
-	l.mirrorsHalfOpen(t)
-	l.defersFirstPackets(t)
+	l.checkHalfOpenMirrored(t)
+	l.checkFirstPacketsDeferred(t)
 }
 
 func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
@@ -155,7 +155,7 @@ func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 	}
 	stop := func() { setFtrace(t, "0"); degraded("ftrace_enabled") }
 	start := func() { setFtrace(t, "1"); l.awaitSource(source.BPF) }
-	l.keepsConnections(t, []func(){stop, start}, func() {
+	l.checkConnsSurvive(t, []func(){stop, start}, func() {
 		l.run(0, "nft", "add table ip wall { chain in { type filter hook input priority 0; iif lo udp dport 8848 drop; }; }")
 		degraded("injection")
 		l.run(0, "nft", "delete table ip wall")
@@ -173,41 +173,41 @@ func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 
 // awaitFallback waits until d1 uses source, and checks that one warning in its status gives
 // the reason.
-func (l *realLAN) gaveWay(source, why string) {
+func (l *realLAN) awaitFallback(source, why string) {
 	l.t.Helper()
 	testnet.Await(l.t, "d1 uses source "+source, func() bool { return l.status(0).Source == source })
-	l.synced(0) // Until then the scan of the table has a warning of its own.
+	l.awaitSynced(0) // Until then the scan of the table has a warning of its own.
 	if w := l.status(0).Warnings; len(w) != 1 || !strings.Contains(w[0], why) || strings.Contains(w[0], "\n") {
 		l.t.Errorf("want one line with %q, got %q", why, w)
 	}
 }
 
-func TestBPFGivesWayToTheNextSource(t *testing.T) {
+func TestBPFFallsBackToSyncThreadsAndReturns(t *testing.T) {
 	need.Long(t)
 	need.EveryKernel(t)
 	needFtraceSwitch(t)
 	l := newBPFLAN(t, "")
-	leave := func() { setFtrace(t, "0"); l.gaveWay(source.Daemon, "ftrace_enabled") }
-	back := func() { setFtrace(t, "1"); l.awaitSource(source.BPF); l.warns(0, "") }
-	l.keepsConnections(t, []func(){leave, back}, func() {
-		l.via(0)
+	leave := func() { setFtrace(t, "0"); l.awaitFallback(source.Daemon, "ftrace_enabled") }
+	back := func() { setFtrace(t, "1"); l.awaitSource(source.BPF); l.awaitWarning(0, "") }
+	l.checkConnsSurvive(t, []func(){leave, back}, func() {
+		l.routeVia(0)
 		// Only the BPF programs report half-open connections.
-		l.mirrorsHalfOpen(t)
+		l.checkHalfOpenMirrored(t)
 		must(t, l.procs[0].Process.Kill())
 		// The error only shows that the process was killed.
 		_ = l.procs[0].Wait()
 		l.start(0)
-		l.synced(0)
+		l.awaitSynced(0)
 		l.awaitSource(source.BPF)
 	})
 }
 
 // The order of "auto" also holds while syncd runs.
-func TestBPFAndTheModuleTakeTurns(t *testing.T) {
+func TestBPFYieldsToModuleWhileItIsLoaded(t *testing.T) {
 	need.Long(t)
 	l := newBPFLAN(t, "")
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
-	load := func() { syncdtest.LoadModule(t); l.awaitSource(source.Module); l.warns(0, "") }
+	load := func() { syncdtest.LoadModule(t); l.awaitSource(source.Module); l.awaitWarning(0, "") }
 	unload := func() { syncdtest.UnloadModule(t); l.awaitSource(source.BPF) }
 	detached := func() {
 		testnet.Await(t, "no program sees packets", func() bool {
@@ -216,7 +216,7 @@ func TestBPFAndTheModuleTakeTurns(t *testing.T) {
 			return !strings.Contains(string(traced), "state_transition")
 		})
 	}
-	l.keepsConnections(t, []func(){load, detached, unload}, func() {
+	l.checkConnsSurvive(t, []func(){load, detached, unload}, func() {
 		load()
 		detached()
 		// The kernel allows this only without a sync thread, and then refuses the thread.
@@ -225,13 +225,13 @@ func TestBPFAndTheModuleTakeTurns(t *testing.T) {
 		testnet.Await(t, "status names the obstacle", func() bool { return strings.Contains(l.status(0).Degraded, "both address families") })
 		l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "[fd97::4]:81")
 		l.awaitSource(source.BPF)
-		l.via(0)
-		l.mirrorsHalfOpen(t)
+		l.routeVia(0)
+		l.checkHalfOpenMirrored(t)
 	})
 }
 
 // wantStartRefused checks that d1 exits with status 1, and logs one line with the reason.
-func (l *realLAN) refuses(why string) {
+func (l *realLAN) wantStartRefused(why string) {
 	l.t.Helper()
 	var log strings.Builder
 	l.log = &log
@@ -244,20 +244,20 @@ func (l *realLAN) refuses(why string) {
 	if d1.ProcessState.ExitCode() != 1 || len(said) != 1 || !strings.Contains(said[0], why) {
 		l.t.Errorf("%v, %q; want status 1 and one line with %q", err, said, why)
 	}
-	l.asBefore(0)
+	l.wantKernelRestored(0)
 }
 
 // A lockdown is final, so this test needs a guest of its own.
-func TestBPFAmongTheSources(t *testing.T) {
+func TestBPFObstaclesAtStartAreReported(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.Dedicated)
 	l := newTracedLAN(t, "")
 	startsWith := func(source, why string) {
 		t.Helper()
 		l.start(0)
-		l.gaveWay(source, why)
+		l.awaitFallback(source, why)
 		l.stop(0)
-		l.asBefore(0)
+		l.wantKernelRestored(0)
 	}
 	must(t, unix.Mount("none", "/sys/kernel/btf", "tmpfs", 0, ""))
 	startsWith(source.Daemon, "CONFIG_DEBUG_INFO_BTF_MODULES")
@@ -266,14 +266,14 @@ func TestBPFAmongTheSources(t *testing.T) {
 	t.Setenv(envNoBPF, "1")
 	startsWith(source.Daemon, "needs CAP_SYS_ADMIN")
 	l.kernel = "source = 'bpf'"
-	l.refuses("needs CAP_SYS_ADMIN")
+	l.wantStartRefused("needs CAP_SYS_ADMIN")
 	l.kernel = ""
 	t.Setenv(envNoBPF, "")
 
 	// The programs are attached later, without the capabilities that loaded them.
 	if trySetFtrace(t, "0") {
 		l.start(0)
-		l.gaveWay(source.Daemon, "ftrace_enabled")
+		l.awaitFallback(source.Daemon, "ftrace_enabled")
 		setFtrace(t, "1")
 		testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == source.BPF })
 		l.stop(0)
@@ -281,14 +281,14 @@ func TestBPFAmongTheSources(t *testing.T) {
 
 	syncdtest.LoadModule(t)
 	l.start(0)
-	if l.synced(0); l.status(0).Source != source.Module {
+	if l.awaitSynced(0); l.status(0).Source != source.Module {
 		t.Errorf("beside the module: %+v", l.status(0))
 	}
 	// The first release allowed this while syncd ran with the module.
 	l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "[fd97::4]:80", "-i")
 	l.stop(0)
 	syncdtest.UnloadModule(t)
-	l.refuses("both address families")
+	l.wantStartRefused("both address families")
 	l.run(0, "ipvsadm", "-C")
 
 	security := t.TempDir()

@@ -52,11 +52,11 @@ func testSecondServer(t *testing.T, source string) {
 		l.run(nodeServer, "ip", "addr", "add", address, "dev", "eth0")
 	}
 	l.serve()
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		service(i, "-E", "-s", "rr", "-p", "600")
 		l.start(i)
-		l.synced(i)
+		l.awaitSynced(i)
 	}
 	first := l.dial()
 	echo(t, first, "to the first server")
@@ -87,7 +87,7 @@ func testSecondServer(t *testing.T, source string) {
 		}
 	}
 
-	l.via(1)
+	l.routeVia(1)
 	echo(t, l.dial(), "through d2")
 	if _, all := l.realServersOf(1); !slices.Equal(all, []string{chosen[0], chosen[0]}) {
 		t.Errorf("after the failover the client's connections go to %v, want both to %s", all, chosen[0])

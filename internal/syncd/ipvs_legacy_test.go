@@ -30,7 +30,7 @@ const legacySection = "[legacy]\ninterface = \"eth0\"\nsyncid = 7\n"
 
 // startSyncThreads starts the kernel's sync threads on node i. An empty group selects the
 // kernel's default.
-func (l *realLAN) syncThreads(i int, group string) {
+func (l *realLAN) startSyncThreads(i int, group string) {
 	for _, role := range []string{"master", "backup"} {
 		args := []string{"ipvsadm", "--start-daemon", role, "--mcast-interface", "eth0", "--syncid", "7"}
 		if group != "" {
@@ -40,9 +40,9 @@ func (l *realLAN) syncThreads(i int, group string) {
 	}
 }
 
-// table returns director i's connections without their expiry, as "state
+// kernelConns returns director i's connections without their expiry, as "state
 // client virtual real", sorted.
-func (l *realLAN) table(i int) []string { return tcpLines(l.run(i, "ipvsadm", "-Lnc")) }
+func (l *realLAN) kernelConns(i int) []string { return tcpLines(l.run(i, "ipvsadm", "-Lnc")) }
 
 func tcpLines(text string) []string {
 	var out []string
@@ -55,21 +55,21 @@ func tcpLines(text string) []string {
 	return slices.Compact(out) // the kernel may list an entry twice
 }
 
-// sameTables waits until both directors' kernels list the same.
-func (l *realLAN) sameTables() {
+// awaitEqualTables waits until both directors' kernels list the same.
+func (l *realLAN) awaitEqualTables() {
 	l.t.Helper()
 	var d1, d2 []string
 	testnet.Await(l.t, "the kernels' tables are equal", func() bool {
-		d1, d2 = l.table(0), l.table(1)
+		d1, d2 = l.kernelConns(0), l.kernelConns(1)
 		return slices.Equal(d1, d2)
 	})
 	l.t.Logf("equal tables of %d connections", len(d1))
-	testnet.Await(l.t, "syncd conns lists what ipvsadm lists", func() bool { return slices.Equal(l.conns(1), l.table(1)) })
+	testnet.Await(l.t, "syncd conns lists what ipvsadm lists", func() bool { return slices.Equal(l.mirrorConns(1), l.kernelConns(1)) })
 }
 
 // mirrorConns returns director i's mirror as "syncd conns" prints it, in the form of
 // kernelConns.
-func (l *realLAN) conns(i int) []string {
+func (l *realLAN) mirrorConns(i int) []string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	body, err := control.NewClient(l.socket(i)).Do(ctx, http.MethodGet, "/conns?proto=tcp", nil)
@@ -87,9 +87,9 @@ func (l *realLAN) conns(i int) []string {
 	}
 }
 
-// established counts director i's established connections that have most of
+// countEstablished counts director i's established connections that have most of
 // their 15 minutes.
-func (l *realLAN) established(i int) int {
+func (l *realLAN) countEstablished(i int) int {
 	n := 0
 	for line := range strings.Lines(l.run(i, "ipvsadm", "-Lnc")) {
 		if f := strings.Fields(line); len(f) == 6 && f[2] == "ESTABLISHED" && (strings.HasPrefix(f[1], "14:") || f[1] == "15:00") {
@@ -117,7 +117,7 @@ func (l *realLAN) echoAll(conns []net.Conn, what string) {
 
 // A pair of directors with the kernel's own sync is replaced one at a time,
 // with flows alive.
-func TestLegacyDirectorIsReplaced(t *testing.T) {
+func TestConnectionsSurviveReplacingLegacyDirector(t *testing.T) {
 	need.Long(t)
 	for _, c := range []struct{ name, version, ports, group string }{
 		{"version 1", "1", "1", ""},
@@ -126,29 +126,29 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			l := newRealLAN(t)
-			l.more = legacySection + "version = " + c.version + "\nports = " + c.ports + "\nresend = \"10s\"\n"
+			l.extraConfig = legacySection + "version = " + c.version + "\nports = " + c.ports + "\nresend = \"10s\"\n"
 			if c.group != "" {
-				l.more += "group = \"[" + c.group + "]:8848\"\n"
+				l.extraConfig += "group = \"[" + c.group + "]:8848\"\n"
 			}
 			l.serve()
 			l.run(0, "sysctl", "-qw", "net.ipv4.vs.sync_version="+c.version, "net.ipv4.vs.sync_ports="+c.ports)
-			l.before[0] = l.run(0, "sysctl", "net.ipv4.vs")
-			l.syncThreads(0, c.group)
-			l.via(0)
+			l.initialSysctls[0] = l.run(0, "sysctl", "net.ipv4.vs")
+			l.startSyncThreads(0, c.group)
+			l.routeVia(0)
 			l.start(1)
-			l.synced(1)
+			l.awaitSynced(1)
 
 			// The new director learns the connections that the old one serves.
 			const many = 10
 			conns := l.dialMany(many, "by the old d1")
-			testnet.Await(t, "d2's kernel has them", func() bool { return l.established(1) == many })
-			l.sameTables()
-			l.via(1)
+			testnet.Await(t, "d2's kernel has them", func() bool { return l.countEstablished(1) == many })
+			l.awaitEqualTables()
+			l.routeVia(1)
 			l.echoAll(conns, "by d2")
 
 			// The old director learns of new and closed connections too.
 			conns = append(conns, l.dialMany(many, "by d2")...)
-			testnet.Await(t, "d1's kernel has the new ones", func() bool { return l.established(0) == 2*many })
+			testnet.Await(t, "d1's kernel has the new ones", func() bool { return l.countEstablished(0) == 2*many })
 			for _, c := range conns[:many/2] {
 				c.Close()
 			}
@@ -156,22 +156,22 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 			testnet.Await(t, "d1's kernel saw some close", func() bool {
 				return strings.Count(l.run(0, "ipvsadm", "-Lnc"), "FIN_WAIT") == many/2
 			})
-			l.sameTables()
-			l.via(0)
+			l.awaitEqualTables()
+			l.routeVia(0)
 			l.echoAll(conns, "by the old d1 again")
 
 			// The old director is replaced.
-			l.via(1)
+			l.routeVia(1)
 			for _, role := range []string{"master", "backup"} {
 				l.run(0, "ipvsadm", "--stop-daemon", role)
 			}
 			l.start(0)
-			l.synced(0)
-			l.via(0)
+			l.awaitSynced(0)
+			l.routeVia(0)
 			l.echoAll(conns, "by the new d1")
 			conns = append(conns, l.dialMany(many, "by the new d1")...)
-			testnet.Await(t, "d2's kernel has what the new d1 serves", func() bool { return l.established(1) == len(conns) })
-			l.via(1)
+			testnet.Await(t, "d2's kernel has what the new d1 serves", func() bool { return l.countEstablished(1) == len(conns) })
+			l.routeVia(1)
 			l.echoAll(conns, "by d2 in the end")
 
 			for i := range 2 {
@@ -188,7 +188,7 @@ func TestLegacyDirectorIsReplaced(t *testing.T) {
 			}
 			for i := range 2 {
 				l.stop(i)
-				l.asBefore(i)
+				l.wantKernelRestored(i)
 			}
 		})
 	}
@@ -227,7 +227,7 @@ vrrp_instance VI_1 {
 `
 
 // startKeepalived runs keepalived on node i until the test ends, or stop is called.
-func (l *realLAN) keepalived(i int, conf string) (stop func()) {
+func (l *realLAN) startKeepalived(i int, conf string) (stop func()) {
 	l.t.Helper()
 	path := filepath.Join(l.dir, fmt.Sprintf("keepalived%d.conf", i))
 	must(l.t, os.WriteFile(path, []byte(conf), 0o600))
@@ -257,19 +257,19 @@ func (l *realLAN) keepalived(i int, conf string) (stop func()) {
 	return stop
 }
 
-func TestKeepalivedIsReplaced(t *testing.T) {
+func TestConnectionsSurviveReplacingKeepalived(t *testing.T) {
 	need.Long(t)
 	l := newRealLAN(t)
 	if _, err := exec.LookPath("keepalived"); err != nil {
 		t.Skip("needs keepalived")
 	}
-	l.more = legacySection
+	l.extraConfig = legacySection
 	l.serve()
 	l.run(0, "ipvsadm", "-C")
-	l.via(0)
+	l.routeVia(0)
 	l.start(1)
-	l.synced(1)
-	stop := l.keepalived(0, keepalivedD1)
+	l.awaitSynced(1)
+	stop := l.startKeepalived(0, keepalivedD1)
 	daemon := func(role string) func() bool {
 		return func() bool { return strings.Contains(l.run(0, "ipvsadm", "-L", "--daemon"), role+" sync daemon") }
 	}
@@ -277,30 +277,30 @@ func TestKeepalivedIsReplaced(t *testing.T) {
 	testnet.Await(t, "keepalived's service", func() bool { return strings.Contains(l.run(0, "ipvsadm", "-Ln"), "10.97.0.4:80") })
 	const many = 10
 	conns := l.dialMany(many, "by keepalived's d1")
-	testnet.Await(t, "d2's kernel has them", func() bool { return l.established(1) == many })
+	testnet.Await(t, "d2's kernel has them", func() bool { return l.countEstablished(1) == many })
 
 	// The address moves away, and with it the clients, to d2.
-	stopRival := l.keepalived(nodeClient, keepalivedRival)
+	stopRival := l.startKeepalived(nodeClient, keepalivedRival)
 	testnet.Await(t, "keepalived's backup thread", daemon("backup"))
-	l.via(1)
+	l.routeVia(1)
 	l.echoAll(conns, "by d2")
 	conns = append(conns, l.dialMany(many, "by d2")...)
-	testnet.Await(t, "keepalived's kernel has the new ones", func() bool { return l.established(0) == 2*many })
-	l.sameTables()
+	testnet.Await(t, "keepalived's kernel has the new ones", func() bool { return l.countEstablished(0) == 2*many })
+	l.awaitEqualTables()
 	// The address moves back to d1.
 	stopRival()
 	testnet.Await(t, "keepalived's master thread again", daemon("master"))
-	l.via(0)
+	l.routeVia(0)
 	l.echoAll(conns, "by keepalived's d1 again")
 
 	// keepalived is replaced.
-	l.via(1)
+	l.routeVia(1)
 	stop()
 	l.run(0, "ipvsadm", "-A", "-t", testVIP+":80", "-s", "rr")
 	l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g")
 	l.start(0)
-	l.synced(0)
-	l.via(0)
+	l.awaitSynced(0)
+	l.routeVia(0)
 	l.echoAll(conns, "by d1 with syncd")
 	for i := range 2 {
 		l.stop(i)

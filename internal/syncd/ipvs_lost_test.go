@@ -64,26 +64,26 @@ func (l *realLAN) openIdle(n int) (conns []net.Conn) {
 
 // A drained director's table is cleared and loaded again. The idle connections that it had
 // created survive on the serving director, and are restored on the drained one.
-func TestDrainedDirectorClearsItsTable(t *testing.T) {
+func TestClearingDrainedDirectorsTableLosesNoConnection(t *testing.T) {
 	need.EveryKernel(t)
 	for _, source := range []string{source.Auto, source.Daemon} {
 		t.Run(source, func(t *testing.T) {
 			l := newRealLAN(t)
 			l.kernel = fmt.Sprintf("source = %q", source)
-			l.via(0)
+			l.routeVia(0)
 			var owner atomic.Int32
 			for i := range 2 {
 				l.run(i, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=1") // as checkd advises
 				l.startBesideSaru(i, &owner)
 			}
-			l.synced(0, 1)
+			l.awaitSynced(0, 1)
 			conns := l.openIdle(10)
 			has := func(i, n int) func() bool {
-				return func() bool { return strings.Count(l.listing(i), "ESTABLISHED") == n }
+				return func() bool { return strings.Count(l.listConns(i), "ESTABLISHED") == n }
 			}
 			testnet.Await(t, "d2's kernel has the connections", has(1, len(conns)))
 			owner.Store(1)
-			l.via(1)
+			l.routeVia(1)
 			time.Sleep(ownership.SettleTime + time.Second)
 
 			l.run(0, "ipvsadm", "-C")
@@ -95,7 +95,7 @@ func TestDrainedDirectorClearsItsTable(t *testing.T) {
 			l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g")
 			testnet.Await(t, "d1's kernel has them again", has(0, len(conns)))
 			owner.Store(0)
-			l.via(0)
+			l.routeVia(0)
 			l.echoAll(conns, "by d1 again")
 		})
 	}
@@ -114,17 +114,17 @@ func TestFlowGetsANewServerAfterADeletion(t *testing.T) {
 		l.run(i, "ipvsadm", "-a", "-u", service, "-r", second, "-g", "-w", "0")
 		l.start(i)
 	}
-	l.via(0)
-	l.synced(0, 1)
+	l.routeVia(0)
+	l.awaitSynced(0, 1)
 	l.sendFlows(1)
-	testnet.Await(t, "d2's kernel has the flow", func() bool { return strings.Contains(l.listing(1), first) })
+	testnet.Await(t, "d2's kernel has the flow", func() bool { return strings.Contains(l.listConns(1), first) })
 	for _, i := range []int{1, 0} {
 		l.run(i, "ipvsadm", "-e", "-u", service, "-r", second, "-g", "-w", "1")
 		l.run(i, "ipvsadm", "-d", "-u", service, "-r", first)
 	}
 	time.Sleep(300 * time.Millisecond)
 	l.sendFlows(1)
-	testnet.Await(t, "d2's kernel has the new server", func() bool { return strings.Contains(l.listing(1), second) })
+	testnet.Await(t, "d2's kernel has the new server", func() bool { return strings.Contains(l.listConns(1), second) })
 	if audit := l.status(1).Audit; audit.Reinjected != 0 {
 		t.Errorf("only the audit gave d2's kernel the new server: %+v", audit)
 	}

@@ -26,12 +26,12 @@ import (
 // and a restart of each syncd. It compares the two kernels field by field.
 
 const (
-	testVIP6 = "fd97:1::100"
-	atVIP6   = "[" + testVIP6 + "]"
+	testVIP6      = "fd97:1::100"
+	bracketedVIP6 = "[" + testVIP6 + "]"
 	// natHost has as many digits as the VIP, which FTP through NAT needs (docs/reference.md).
 	natHost = "10.97.0.104"
 	// natClient is the client whose packets are masqueraded.
-	natFrom = "10.98.0.3"
+	natClient = "10.98.0.3"
 )
 
 // A mixLAN is a realLAN with services of every kind.
@@ -39,18 +39,18 @@ type mixLAN struct {
 	*realLAN
 	rnd *rand.Rand
 	// missingModules has the kernel modules that could not be loaded.
-	lacks map[string]bool
-	flows []*mixFlow
+	missingModules map[string]bool
+	flows          []*mixFlow
 }
 
 type mixFlow struct {
-	kind string
-	conn net.Conn
-	say  func(i int) string
+	kind     string
+	conn     net.Conn
+	makeLine func(i int) string
 }
 
 func newMixLAN(t *testing.T, seed uint64) *mixLAN {
-	l := &mixLAN{realLAN: newRealLAN(t), rnd: rand.New(rand.NewPCG(seed, 1)), lacks: map[string]bool{}}
+	l := &mixLAN{realLAN: newRealLAN(t), rnd: rand.New(rand.NewPCG(seed, 1)), missingModules: map[string]bool{}}
 	if syncdtest.IsModuleBuilt() && syncdtest.Source() == "auto" {
 		// The tests load the module for a moment to read the tables, and "auto" would switch to it and back.
 		l.kernel = `source = "bpf"`
@@ -58,7 +58,7 @@ func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 	for _, m := range []string{"ip_vs_pe_sip", "ip_vs_ftp", "sctp", "ipip", "ip6_tunnel"} {
 		if err := exec.Command("modprobe", m).Run(); err != nil {
 			t.Logf("without %s: %v", m, err)
-			l.lacks[m] = true
+			l.missingModules[m] = true
 		}
 	}
 	for _, i := range []int{0, 1, nodeClient, nodeServer} {
@@ -70,18 +70,18 @@ func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 	l.run(nodeServer, "ip", "addr", "add", "10.97.0.5/24", "dev", "eth0")
 	l.run(nodeServer, "ip", "-6", "addr", "add", "fd97::5/64", "dev", "eth0", "nodad")
 	l.run(nodeServer, "ip", "addr", "add", natHost+"/24", "dev", "eth0")
-	l.run(nodeClient, "ip", "addr", "add", natFrom+"/32", "dev", "lo")
-	l.unpack("ipip", "tunl0")
-	l.unpack("ip6_tunnel", "ip6tnl0")
+	l.run(nodeClient, "ip", "addr", "add", natClient+"/32", "dev", "lo")
+	l.enableTunnel("ipip", "tunl0")
+	l.enableTunnel("ip6_tunnel", "ip6tnl0")
 	for i := range 2 {
-		l.services(i)
+		l.addServices(i)
 	}
 	l.listen("tcp4", testVIP, "80", "81", "82", "83")
 	l.listen("tcp6", testVIP6, "80", "81", "82", "83")
 	l.listen("udp4", testVIP, "53", "500", "5060")
 	l.listen("udp6", testVIP6, "53")
-	l.echo("ip4:esp", testVIP)
-	l.echo("ip4:51", testVIP) // AH
+	l.echoPackets("ip4:esp", testVIP)
+	l.echoPackets("ip4:51", testVIP) // AH
 	l.listenSCTP(testVIP)
 	l.listenSCTP(testVIP6)
 	l.listen("tcp4", natHost, "21", "2020")
@@ -89,20 +89,20 @@ func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 }
 
 // enableTunnel lets the real server receive packets through a tunnel device.
-func (l *mixLAN) unpack(module, device string) {
-	if !l.lacks[module] {
+func (l *mixLAN) enableTunnel(module, device string) {
+	if !l.missingModules[module] {
 		l.run(nodeServer, "ip", "link", "set", device, "up")
 		// The answers do not go back through the tunnel.
 		l.run(nodeServer, "sysctl", "-qw", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf."+device+".rp_filter=0")
 	}
 }
 
-func (l *mixLAN) services(i int) {
+func (l *mixLAN) addServices(i int) {
 	// Without be_liberal, conntrack drops a connection that returns to a director after some
 	// packets passed the other one.
 	l.run(i, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.vs.conntrack=1", "net.netfilter.nf_conntrack_tcp_be_liberal=1",
 		"net.ipv4.conf.all.send_redirects=0", "net.ipv4.conf.eth0.send_redirects=0")
-	l.run(i, "ip", "route", "add", natFrom+"/32", "via", "10.97.0.3")
+	l.run(i, "ip", "route", "add", natClient+"/32", "via", "10.97.0.3")
 	l.run(i, "nft", "add table inet mix; add chain inet mix pre { type filter hook prerouting priority mangle; };"+
 		" add rule inet mix pre ip daddr "+testVIP+" tcp dport 82 meta mark set 7;"+
 		" add rule inet mix pre ip6 daddr "+testVIP6+" tcp dport 82 meta mark set 7")
@@ -114,21 +114,21 @@ func (l *mixLAN) services(i int) {
 		needs            string
 	}{
 		{"-t " + testVIP + ":81", "-p 300", v4, ":81", "-g", ""},
-		{"-t " + atVIP6 + ":81", "-p 300", v6, ":81", "-g", ""},
+		{"-t " + bracketedVIP6 + ":81", "-p 300", v6, ":81", "-g", ""},
 		{"-f 7", "-p 300", v4, ":0", "-g", ""},
 		{"-f 7 -6", "-p 300", v6, ":0", "-g", ""},
 		{"-t " + testVIP + ":83", "", v4, ":83", "-i", "ipip"},
-		{"-t " + atVIP6 + ":83", "", v6, ":83", "-i", "ip6_tunnel"},
-		{"-t " + atVIP6 + ":80", "", v6, ":80", "-g", ""},
+		{"-t " + bracketedVIP6 + ":83", "", v6, ":83", "-i", "ip6_tunnel"},
+		{"-t " + bracketedVIP6 + ":80", "", v6, ":80", "-g", ""},
 		{"-u " + testVIP + ":53", "", v4, ":53", "-g", ""},
-		{"-u " + atVIP6 + ":53", "", v6, ":53", "-g", ""},
+		{"-u " + bracketedVIP6 + ":53", "", v6, ":53", "-g", ""},
 		{"-u " + testVIP + ":500", "", v4, ":500", "-g", ""},
 		{"-u " + testVIP + ":5060", "-p 300 --pe sip", v4, ":5060", "-g", "ip_vs_pe_sip"},
 		{"--sctp-service " + testVIP + ":9", "", v4, ":9", "-g", "sctp"},
-		{"--sctp-service " + atVIP6 + ":9", "", v6, ":9", "-g", "sctp"},
+		{"--sctp-service " + bracketedVIP6 + ":9", "", v6, ":9", "-g", "sctp"},
 		{"-t " + testVIP + ":21", "", []string{natHost}, ":21", "-m", ""},
 	} {
-		if l.lacks[s.needs] {
+		if l.missingModules[s.needs] {
 			continue
 		}
 		l.run(i, strings.Fields("ipvsadm -A "+s.service+" -s rr "+s.options)...)
@@ -136,7 +136,7 @@ func (l *mixLAN) services(i int) {
 			l.run(i, strings.Fields("ipvsadm -a "+s.service+" -r "+server+s.port+" "+s.method)...)
 		}
 	}
-	l.before[i] = l.run(i, "sysctl", "net.ipv4.vs")
+	l.initialSysctls[i] = l.run(i, "sysctl", "net.ipv4.vs")
 }
 
 // listen echoes on the real server. A TCP client that sends PASV gets FTP's answer, and one
@@ -145,11 +145,11 @@ func (l *mixLAN) listen(network, addr string, ports ...string) {
 	for _, port := range ports {
 		at := net.JoinHostPort(addr, port)
 		if strings.HasPrefix(network, "udp") {
-			l.echo(network, at)
+			l.echoPackets(network, at)
 			continue
 		}
 		var ln net.Listener
-		must(l.t, testnet.Within(l.Nodes[nodeServer], func() (err error) { ln, err = quiet.Listen(l.t.Context(), network, at); return err }))
+		must(l.t, testnet.Within(l.Nodes[nodeServer], func() (err error) { ln, err = noKeepAlive.Listen(l.t.Context(), network, at); return err }))
 		l.answerAll(ln)
 	}
 }
@@ -162,13 +162,13 @@ func (l *mixLAN) answerAll(ln net.Listener) {
 			if err != nil {
 				return
 			}
-			go answer(c)
+			go answerLines(c)
 		}
 	}()
 }
 
-// echo sends back packets on the server.
-func (l *mixLAN) echo(network, at string) {
+// echoPackets sends back packets on the server.
+func (l *mixLAN) echoPackets(network, at string) {
 	var pc net.PacketConn
 	must(l.t, testnet.Within(l.Nodes[nodeServer], func() (err error) { pc, err = net.ListenPacket(network, at); return err }))
 	l.t.Cleanup(func() { pc.Close() })
@@ -185,9 +185,9 @@ func (l *mixLAN) echo(network, at string) {
 }
 
 // noKeepAlive listens without keepalives, whose packets would change the entries.
-var quiet = net.ListenConfig{KeepAlive: -1}
+var noKeepAlive = net.ListenConfig{KeepAlive: -1}
 
-func answer(c net.Conn) {
+func answerLines(c net.Conn) {
 	defer c.Close()
 	in := bufio.NewReader(c)
 	for {
@@ -208,11 +208,11 @@ func answer(c net.Conn) {
 	}
 }
 
-// via makes client and server send through director i.
-func (l *mixLAN) via(i int) {
-	l.realLAN.via(i)
+// routeVia makes client and server send through director i.
+func (l *mixLAN) routeVia(i int) {
+	l.realLAN.routeVia(i)
 	l.run(nodeClient, "ip", "-6", "route", "replace", testVIP6+"/128", "via", fmt.Sprintf("fd97::%d", i+1))
-	l.run(nodeServer, "ip", "route", "replace", natFrom+"/32", "via", fmt.Sprintf("10.97.0.%d", i+1))
+	l.run(nodeServer, "ip", "route", "replace", natClient+"/32", "via", fmt.Sprintf("10.97.0.%d", i+1))
 }
 
 func (l *mixLAN) open(kind, network, from, to string) *mixFlow {
@@ -221,43 +221,43 @@ func (l *mixLAN) open(kind, network, from, to string) *mixFlow {
 	if from != "" {
 		d.LocalAddr = &net.TCPAddr{IP: net.ParseIP(from)}
 	}
-	return l.flow(kind, d, network, to, nil)
+	return l.dialFlow(kind, d, network, to, nil)
 }
 
 // dialFlow opens a flow and echoes its first line. makeLine may be nil for the default lines.
-func (l *mixLAN) flow(kind string, d net.Dialer, network, to string, say func(i int) string) *mixFlow {
+func (l *mixLAN) dialFlow(kind string, d net.Dialer, network, to string, makeLine func(i int) string) *mixFlow {
 	l.t.Helper()
-	return l.add(kind, say, func() (net.Conn, error) { return d.Dial(network, to) })
+	return l.addFlow(kind, makeLine, func() (net.Conn, error) { return d.Dial(network, to) })
 }
 
 // addFlow calls open on the client, records the flow, and echoes its first line.
-func (l *mixLAN) add(kind string, say func(i int) string, open func() (net.Conn, error)) *mixFlow {
+func (l *mixLAN) addFlow(kind string, makeLine func(i int) string, open func() (net.Conn, error)) *mixFlow {
 	l.t.Helper()
-	f := &mixFlow{kind: kind, say: say}
-	if say == nil {
-		f.say = func(i int) string { return fmt.Sprintf("%s %d\n", kind, i) }
+	f := &mixFlow{kind: kind, makeLine: makeLine}
+	if makeLine == nil {
+		f.makeLine = func(i int) string { return fmt.Sprintf("%s %d\n", kind, i) }
 	}
 	if err := testnet.Within(l.Nodes[nodeClient], func() (err error) { f.conn, err = open(); return err }); err != nil {
 		l.t.Fatalf("%s: %v", kind, err)
 	}
 	l.t.Cleanup(func() { f.conn.Close() })
 	l.flows = append(l.flows, f)
-	f.speak(l.t, 0)
+	f.echoLine(l.t, 0)
 	return f
 }
 
 // echoLine sends line i and waits for its echo.
-func (f *mixFlow) speak(t *testing.T, i int) {
+func (f *mixFlow) echoLine(t *testing.T, i int) {
 	t.Helper()
-	line := f.say(i)
+	line := f.makeLine(i)
 	f.conn.SetDeadline(time.Now().Add(20 * time.Second))
 	if _, err := io.WriteString(f.conn, line); err != nil {
 		t.Errorf("%s, %v: %v", f.kind, f.conn.LocalAddr(), err)
 		return
 	}
 	// maxIPHeader is the room for the IP header, which ReadFrom removes.
-	const head = 60
-	got := make([]byte, len(line)+head)
+	const maxIPHeader = 60
+	got := make([]byte, len(line)+maxIPHeader)
 	n, err := 0, error(nil)
 	if c, ok := f.conn.(*net.IPConn); ok {
 		n, _, err = c.ReadFrom(got)
@@ -270,7 +270,7 @@ func (f *mixFlow) speak(t *testing.T, i int) {
 }
 
 // flowOpeners returns a function for each kind of flow, which opens one.
-func (l *mixLAN) kinds() []func() {
+func (l *mixLAN) flowOpeners() []func() {
 	var all []func()
 	for _, k := range []struct{ kind, network, to, needs string }{
 		{"TCP", "tcp4", testVIP + ":80", ""},
@@ -278,28 +278,28 @@ func (l *mixLAN) kinds() []func() {
 		{"marked", "tcp4", testVIP + ":82", ""},
 		{"tunnelled", "tcp4", testVIP + ":83", "ipip"},
 		{"UDP", "udp4", testVIP + ":53", ""},
-		{"IPv6", "tcp6", atVIP6 + ":80", ""},
-		{"persistent IPv6", "tcp6", atVIP6 + ":81", ""},
-		{"marked IPv6", "tcp6", atVIP6 + ":82", ""},
-		{"tunnelled IPv6", "tcp6", atVIP6 + ":83", "ip6_tunnel"},
-		{"UDP IPv6", "udp6", atVIP6 + ":53", ""},
+		{"IPv6", "tcp6", bracketedVIP6 + ":80", ""},
+		{"persistent IPv6", "tcp6", bracketedVIP6 + ":81", ""},
+		{"marked IPv6", "tcp6", bracketedVIP6 + ":82", ""},
+		{"tunnelled IPv6", "tcp6", bracketedVIP6 + ":83", "ip6_tunnel"},
+		{"UDP IPv6", "udp6", bracketedVIP6 + ":53", ""},
 	} {
-		if !l.lacks[k.needs] {
+		if !l.missingModules[k.needs] {
 			all = append(all, func() { l.open(k.kind, k.network, "", k.to) })
 		}
 	}
-	if !l.lacks["sctp"] {
-		all = append(all, func() { l.sctp("10.97.0.3", testVIP) }, func() { l.sctp("fd97::3", testVIP6) })
+	if !l.missingModules["sctp"] {
+		all = append(all, func() { l.openSCTP("10.97.0.3", testVIP) }, func() { l.openSCTP("fd97::3", testVIP6) })
 	}
-	if !l.lacks["ip_vs_pe_sip"] {
-		all = append(all, l.sip)
+	if !l.missingModules["ip_vs_pe_sip"] {
+		all = append(all, l.openSIPCall)
 	}
 	return all
 }
 
-// mix opens n flows: one of each kind, then more, in any order.
-func (l *mixLAN) mix(n int) {
-	kinds := l.kinds()
+// openFlows opens n flows: one of each kind, then more, in any order.
+func (l *mixLAN) openFlows(n int) {
+	kinds := l.flowOpeners()
 	for _, i := range l.rnd.Perm(n) {
 		if i >= len(kinds) {
 			i = l.rnd.IntN(len(kinds))
@@ -309,25 +309,25 @@ func (l *mixLAN) mix(n int) {
 }
 
 // openRandomFlow opens a flow of a random kind.
-func (l *mixLAN) another() {
-	kinds := l.kinds()
+func (l *mixLAN) openRandomFlow() {
+	kinds := l.flowOpeners()
 	kinds[l.rnd.IntN(len(kinds))]()
 }
 
 // openSIPCall opens a call. Its first packet must be SIP, because the call ID selects the
 // template.
-func (l *mixLAN) sip() {
+func (l *mixLAN) openSIPCall() {
 	id := l.rnd.Uint32()
-	l.flow("SIP", net.Dialer{}, "udp4", testVIP+":5060", func(i int) string {
+	l.dialFlow("SIP", net.Dialer{}, "udp4", testVIP+":5060", func(i int) string {
 		return fmt.Sprintf("OPTIONS sip:a@b SIP/2.0\r\nCall-ID: %010d@mix\r\nCSeq: %d OPTIONS\r\n\r\n", id, i)
 	})
 }
 
-// ftp opens a control connection, and the data connection that the server's
+// openFTP opens a control connection, and the data connection that the server's
 // answer to PASV names.
-func (l *mixLAN) ftp() {
-	control := l.open("FTP", "tcp4", natFrom, testVIP+":21")
-	if l.lacks["ip_vs_ftp"] {
+func (l *mixLAN) openFTP() {
+	control := l.open("FTP", "tcp4", natClient, testVIP+":21")
+	if l.missingModules["ip_vs_ftp"] {
 		return
 	}
 	io.WriteString(control.conn, "PASV\r\n")
@@ -336,19 +336,19 @@ func (l *mixLAN) ftp() {
 	if err != nil || !strings.Contains(line, vip+",7,228") {
 		l.t.Fatalf("the answer to PASV is %q, %v; want it to name %s", line, err, testVIP)
 	}
-	l.open("FTP data", "tcp4", natFrom, testVIP+":2020")
+	l.open("FTP data", "tcp4", natClient, testVIP+":2020")
 }
 
 // A tableRow is an entry as /proc/net/ip_vs_conn shows it.
-type row struct {
+type tableRow struct {
 	// fields has everything but the key and the expiry.
-	what    string
+	fields  string
 	expires int // in seconds
 }
 
 // procRows returns director i's entries by protocol, client and virtual address, and the time
 // of the reading. It reads /proc directly, so that load on the machine hardly delays it.
-func (l *mixLAN) rows(i int) (map[string]row, time.Time) {
+func (l *mixLAN) procRows(i int) (map[string]tableRow, time.Time) {
 	l.t.Helper()
 	var text []byte
 	must(l.t, testnet.Within(l.Nodes[i], func() (err error) {
@@ -356,7 +356,7 @@ func (l *mixLAN) rows(i int) (map[string]row, time.Time) {
 		return err
 	}))
 	at := time.Now()
-	out := map[string]row{}
+	out := map[string]tableRow{}
 	for line := range strings.Lines(string(text)) {
 		f := strings.Fields(line)
 		if len(f) < 9 || f[0] == "Pro" || strings.HasPrefix(f[1], "7F51") {
@@ -370,15 +370,15 @@ func (l *mixLAN) rows(i int) (map[string]row, time.Time) {
 		if len(f) > 9 {
 			key += " " + strings.Join(f[9:], " ")
 		}
-		out[key] = row{strings.Join(append(slices.Clone(f[5:8]), f[9:]...), " "), n}
+		out[key] = tableRow{strings.Join(append(slices.Clone(f[5:8]), f[9:]...), " "), n}
 	}
 	return out, at
 }
 
 // ipvsadmRows is like procRows, but uses ipvsadm.
-func (l *mixLAN) listed(i int) map[string]row {
+func (l *mixLAN) ipvsadmRows(i int) map[string]tableRow {
 	l.t.Helper()
-	out := map[string]row{}
+	out := map[string]tableRow{}
 	for line := range strings.Lines(l.run(i, "ipvsadm", "-Lnc")) {
 		f := strings.Fields(line)
 		if len(f) < 6 || f[0] == "pro" || strings.HasPrefix(f[3], "127.81.") {
@@ -390,7 +390,7 @@ func (l *mixLAN) listed(i int) map[string]row {
 			l.t.Fatalf("%q: %v", line, err)
 		}
 		key := strings.Join(append([]string{f[0], f[3], f[4]}, f[6:]...), " ")
-		out[key] = row{strings.Join(append([]string{f[5], f[2]}, f[6:]...), " "), 60*minutes + seconds}
+		out[key] = tableRow{strings.Join(append([]string{f[5], f[2]}, f[6:]...), " "), 60*minutes + seconds}
 	}
 	return out
 }
@@ -401,10 +401,10 @@ var ftpData = netip.MustParseAddrPort(testVIP + ":2020")
 // moduleRows returns director i's entries as the module shows them. That includes what /proc
 // omits: the flags, the forwarding method, the mark, sequence numbers, and whether an entry is
 // bound to a real server.
-func (l *mixLAN) inside(i int) map[string]row {
+func (l *mixLAN) moduleRows(i int) map[string]tableRow {
 	l.t.Helper()
-	out := map[string]row{}
-	for _, r := range l.entries(i, usersync.Filter{}) {
+	out := map[string]tableRow{}
+	for _, r := range l.moduleEntries(i, usersync.Filter{}) {
 		if r.Client.Addr().IsLoopback() {
 			// Skip the tap's heartbeat.
 			continue
@@ -417,7 +417,7 @@ func (l *mixLAN) inside(i int) map[string]row {
 		// the service's port (ip_vs_find_dest).
 		bound := r.Bound || r.Virtual == ftpData
 		key := fmt.Sprintf("%+v %q %q", r.Key, r.PEName, r.PEData)
-		out[key] = row{fmt.Sprintf("to %v, bound %t, flags %#x, mark %d, sequence %+v",
+		out[key] = tableRow{fmt.Sprintf("to %v, bound %t, flags %#x, mark %d, sequence %+v",
 			r.Dest, bound, r.Flags&conntable.FlagBackupMask, r.FWMark, seq), int(r.Remaining.Seconds())}
 	}
 	return out
@@ -425,14 +425,14 @@ func (l *mixLAN) inside(i int) map[string]row {
 
 // diffTables lists the differences between the peer's table and the owner's. A recently active
 // connection may expire up to half of its timeout earlier on the peer (engine/out_refresh.go).
-func differ(owner, peer map[string]row, within func(owner, peer int) bool) (out []string) {
+func diffTables(owner, peer map[string]tableRow, within func(owner, peer int) bool) (out []string) {
 	for key, o := range owner {
 		p, ok := peer[key]
 		switch {
 		case o.expires <= 3:
 		case !ok:
 			out = append(out, fmt.Sprintf("%s: missing, the owner has %+v", key, o))
-		case p.what != o.what || !templatesLater(o.what, within)(o.expires, p.expires):
+		case p.fields != o.fields || !allowLaterTemplates(o.fields, within)(o.expires, p.expires):
 			out = append(out, fmt.Sprintf("%s: %+v, the owner has %+v", key, p, o))
 		}
 	}
@@ -445,23 +445,23 @@ func differ(owner, peer map[string]row, within func(owner, peer int) bool) (out 
 	return out
 }
 
-func halfOrMore(owner, peer int) bool { return peer >= owner/2-3 && owner >= peer/2-3 }
+func expiryWithinHalf(owner, peer int) bool { return peer >= owner/2-3 && owner >= peer/2-3 }
 
-func atAnyTime(owner, peer int) bool { return true }
+func anyExpiry(owner, peer int) bool { return true }
 
-func toTheSecond(owner, peer int) bool { return max(owner-peer, peer-owner) <= 2 }
+func expiryWithinSeconds(owner, peer int) bool { return max(owner-peer, peer-owner) <= 2 }
 
 // allowLaterTemplates extends within so that a peer's template may expire later. A template is
 // injected with its full timeout, and is deleted when the mirror's entry expires.
-func templatesLater(what string, within func(owner, peer int) bool) func(owner, peer int) bool {
+func allowLaterTemplates(what string, within func(owner, peer int) bool) func(owner, peer int) bool {
 	return func(owner, peer int) bool {
 		template := strings.HasSuffix(what, " NONE") || strings.HasSuffix(what, " ASSURED") || strings.Contains(what, " NONE sip")
 		return within(owner, peer) || template && peer > owner
 	}
 }
 
-// same waits until the kernels agree.
-func (l *mixLAN) same(when string, within func(owner, peer int) bool) {
+// awaitEqualKernels waits until the kernels agree.
+func (l *mixLAN) awaitEqualKernels(when string, within func(owner, peer int) bool) {
 	l.t.Helper()
 	inside := syncdtest.IsModuleBuilt()
 	if inside {
@@ -472,14 +472,14 @@ func (l *mixLAN) same(when string, within func(owner, peer int) bool) {
 	}
 	var diff []string
 	for start := time.Now(); time.Since(start) < 30*time.Second; time.Sleep(200 * time.Millisecond) {
-		owner, then := l.rows(0)
-		peer, now := l.rows(1)
+		owner, then := l.procRows(0)
+		peer, now := l.procRows(1)
 		later := int(now.Sub(then).Round(time.Second) / time.Second)
-		diff = differ(owner, peer, func(owner, peer int) bool { return within(owner, peer+later) })
+		diff = diffTables(owner, peer, func(owner, peer int) bool { return within(owner, peer+later) })
 		// ipvsadm takes its time to start, so its seconds are not compared.
-		diff = append(diff, differ(l.listed(0), l.listed(1), halfOrMore)...)
+		diff = append(diff, diffTables(l.ipvsadmRows(0), l.ipvsadmRows(1), expiryWithinHalf)...)
 		if len(diff) == 0 && inside {
-			diff = differ(l.inside(0), l.inside(1), atAnyTime)
+			diff = diffTables(l.moduleRows(0), l.moduleRows(1), anyExpiry)
 		}
 		if len(diff) == 0 {
 			l.t.Logf("%s, the kernels agree on %d entries", when, len(owner))
@@ -494,23 +494,23 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	l := newMixLAN(t, seed)
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		l.start(i)
-		l.synced(i)
+		l.awaitSynced(i)
 	}
-	l.mix(18)
-	l.ftp()
-	l.ipsec()
-	l.same("quiet after the first packets", toTheSecond)
+	l.openFlows(18)
+	l.openFTP()
+	l.openIPsec()
+	l.awaitEqualKernels("quiet after the first packets", expiryWithinSeconds)
 	for round := 1; round <= 10; round++ {
 		// Leave time for a record to reach the peer's kernel.
 		time.Sleep(100 * time.Millisecond)
-		l.via(round % 2)
+		l.routeVia(round % 2)
 		for _, f := range l.flows {
-			f.speak(t, round)
+			f.echoLine(t, round)
 		}
-		l.another()
+		l.openRandomFlow()
 		if at := l.rnd.IntN(len(l.flows)); l.flows[at].kind == "TCP" {
 			l.flows[at].conn.Close()
 			l.flows = slices.Delete(l.flows, at, at+1)
@@ -525,8 +525,8 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 			break
 		}
 	}
-	l.same("after ten failovers", halfOrMore)
-	l.reset()
+	l.awaitEqualKernels("after ten failovers", expiryWithinHalf)
+	l.checkServerReset()
 	for i := range 2 {
 		st := l.status(i)
 		var text strings.Builder
@@ -540,15 +540,15 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 
 // checkServerReset makes a masqueraded server reset a connection, which the sync threads do
 // not report, and checks that the peer learns of it.
-func (l *mixLAN) reset() {
-	l.via(0)
-	f := l.open("reset", "tcp4", natFrom, testVIP+":21")
+func (l *mixLAN) checkServerReset() {
+	l.routeVia(0)
+	f := l.open("reset", "tcp4", natClient, testVIP+":21")
 	port := fmt.Sprintf("%04X", f.conn.LocalAddr().(*net.TCPAddr).Port)
 	state := func(i int) string {
-		rows, _ := l.rows(i)
+		rows, _ := l.procRows(i)
 		for key, r := range rows {
 			if strings.HasPrefix(key, "TCP") && strings.Fields(key)[2] == port {
-				return r.what
+				return r.fields
 			}
 		}
 		return "gone"

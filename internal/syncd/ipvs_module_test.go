@@ -39,11 +39,11 @@ func (l *realLAN) startOn(source string) {
 		l.run(i, "ipvsadm", "-a", "-t", testVIP+":81", "-r", "10.97.0.99:81", "-g")
 	}
 	l.serve()
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		l.start(i)
 	}
-	l.synced(0, 1)
+	l.awaitSynced(0, 1)
 	l.awaitSource(source)
 }
 
@@ -57,17 +57,17 @@ func (l *realLAN) awaitSource(source string) {
 	}
 }
 
-// listing is director i's kernel table as ipvsadm prints it.
-func (l *realLAN) listing(i int) string { return l.run(i, "ipvsadm", "-Lnc") }
+// listConns is director i's kernel table as ipvsadm prints it.
+func (l *realLAN) listConns(i int) string { return l.run(i, "ipvsadm", "-Lnc") }
 
-func TestModuleTellsOfHalfOpenConnectionsAndOfTheirEnd(t *testing.T) {
+func TestModuleMirrorsHalfOpenConnectionsAndTheirEnd(t *testing.T) {
 	l := newModuleLAN(t)
 	l.startOn("module")
-	l.mirrorsHalfOpen(t)
+	l.checkHalfOpenMirrored(t)
 }
 
-// mirrorsHalfOpen checks that a half-open connection reaches the peer, and its end too.
-func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
+// checkHalfOpenMirrored checks that a half-open connection reaches the peer, and its end too.
+func (l *realLAN) checkHalfOpenMirrored(t *testing.T) {
 	drops := [2]uint64{l.status(0).Kernel.Drops, l.status(1).Kernel.Drops}
 	err := testnet.Within(l.Nodes[nodeClient], func() error {
 		_, err := net.DialTimeout("tcp4", testVIP+":81", 200*time.Millisecond)
@@ -77,7 +77,7 @@ func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
 		t.Fatal("nobody answered")
 	}
 	halfOpen := func(i int) string {
-		for line := range strings.Lines(l.listing(i)) {
+		for line := range strings.Lines(l.listConns(i)) {
 			if strings.Contains(line, "SYN_RECV") && strings.Contains(line, testVIP+":81") {
 				return line
 			}
@@ -110,18 +110,18 @@ func (l *realLAN) mirrorsHalfOpen(t *testing.T) {
 	}
 }
 
-func TestModuleComesAndGoesUnderTraffic(t *testing.T) {
+func TestModuleReloadUnderTrafficLosesNoConnection(t *testing.T) {
 	need.Long(t)
 	l := newModuleLAN(t)
 	l.startOn("module")
-	unload := func() { syncdtest.UnloadModule(t); l.awaitSource("daemon"); l.warns(0, "restart syncd") }
-	load := func() { syncdtest.LoadModule(t); l.awaitSource("module"); l.warns(0, "") }
-	l.keepsConnections(t, []func(){unload, load, unload, load}, unload)
+	unload := func() { syncdtest.UnloadModule(t); l.awaitSource("daemon"); l.awaitWarning(0, "restart syncd") }
+	load := func() { syncdtest.LoadModule(t); l.awaitSource("module"); l.awaitWarning(0, "") }
+	l.checkConnsSurvive(t, []func(){unload, load, unload, load}, unload)
 }
 
 // checkConnsSurvive makes changes while connections are opened. All connections must survive a
 // failover, a last change, and the failback.
-func (l *realLAN) keepsConnections(t *testing.T, changes []func(), last func()) {
+func (l *realLAN) checkConnsSurvive(t *testing.T, changes []func(), last func()) {
 	var opened atomic.Int64
 	// Open one connection after another, and keep them all open.
 	var conns []net.Conn
@@ -164,22 +164,22 @@ func (l *realLAN) keepsConnections(t *testing.T, changes []func(), last func()) 
 		}
 	})
 	t.Logf("%d connections", len(conns))
-	established := func(i int) int { return strings.Count(l.listing(i), "ESTABLISHED") }
+	established := func(i int) int { return strings.Count(l.listConns(i), "ESTABLISHED") }
 	testnet.Await(t, "both kernels have all connections", func() bool {
 		return established(0) == len(conns) && established(1) == len(conns)
 	})
-	l.via(1)
+	l.routeVia(1)
 	for i, c := range conns {
 		echo(t, c, fmt.Sprint("by d2, connection ", i))
 	}
 	last()
-	l.via(0)
+	l.routeVia(0)
 	for i, c := range conns {
 		echo(t, c, fmt.Sprint("by d1, connection ", i))
 	}
 	for i := range 2 {
 		l.stop(i)
-		l.asBefore(i)
+		l.wantKernelRestored(i)
 	}
 }
 
@@ -189,10 +189,10 @@ func TestFirstPacketIsHeldBack(t *testing.T) {
 	l := newModuleLAN(t)
 	l.kernel = "source = \"module\"\ndefer = \"200ms\"\n"
 	l.startOn("module")
-	l.defersFirstPackets(t)
+	l.checkFirstPacketsDeferred(t)
 }
 
-func (l *realLAN) defersFirstPackets(t *testing.T) {
+func (l *realLAN) checkFirstPacketsDeferred(t *testing.T) {
 	for i := range 2 {
 		testnet.Await(t, fmt.Sprintf("d%d synced", i+1), func() bool { st := l.status(i); return st.Synced && len(st.Peers) == 1 })
 	}
@@ -218,7 +218,7 @@ func (l *realLAN) defersFirstPackets(t *testing.T) {
 	last := l.dial()
 	// This simulates an immediate power cut of d1.
 	l.run(0, "ip", "link", "set", "eth0", "down")
-	l.via(1)
+	l.routeVia(1)
 	echo(t, last, "by d2")
 	l.run(0, "ip", "link", "set", "eth0", "up")
 	for i := range 2 {
@@ -231,7 +231,7 @@ func (l *realLAN) defersFirstPackets(t *testing.T) {
 
 // moduleEntries returns the entries of director i's kernel that pass filter, as the module
 // sees them.
-func (l *realLAN) entries(i int, filter usersync.Filter) (all []usersync.Record) {
+func (l *realLAN) moduleEntries(i int, filter usersync.Filter) (all []usersync.Record) {
 	l.t.Helper()
 	must(l.t, testnet.Within(l.Nodes[i], func() error {
 		c, err := usersync.Dial()
@@ -265,9 +265,9 @@ func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
 		l.run(i, "ipvsadm", "-a", "-t", testVIP+":83", "-r", "[fd97::4]:83", "-i")
 		l.start(i)
 	}
-	l.synced(0, 1)
+	l.awaitSynced(0, 1)
 	l.awaitSource("module")
-	l.via(0)
+	l.routeVia(0)
 	must(t, testnet.Within(l.Nodes[nodeClient], func() error {
 		// Nobody receives from the tunnel, so the handshake never finishes.
 		if c, err := net.DialTimeout("tcp4", testVIP+":83", 200*time.Millisecond); err == nil {
@@ -278,12 +278,12 @@ func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
 	}))
 	server := netip.MustParseAddrPort("[fd97::4]:83")
 	service := usersync.Filter{Virtual: netip.MustParseAddrPort(testVIP + ":83")}
-	owners := l.entries(0, service)
+	owners := l.moduleEntries(0, service)
 	if len(owners) != 1 || owners[0].Dest != server {
 		t.Fatalf("the owner's kernel has %+v", owners)
 	}
 	var peers []usersync.Record
-	testnet.Await(t, "d2's kernel has it", func() bool { peers = l.entries(1, service); return len(peers) == 1 })
+	testnet.Await(t, "d2's kernel has it", func() bool { peers = l.moduleEntries(1, service); return len(peers) == 1 })
 	o, p := owners[0], peers[0]
 	if p.Key != o.Key || p.Dest != server || p.State != o.State || p.Flags&conntable.FlagFwdMask != o.Flags&conntable.FlagFwdMask {
 		t.Errorf("the peer's kernel has %+v, the owner's %+v", p, o)

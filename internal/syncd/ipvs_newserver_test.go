@@ -11,7 +11,7 @@ import (
 
 // A UDP flow whose real server is deleted gets another one from its director. The peer's
 // kernel follows, and counts the flow at the new server.
-func TestDatagramFlowMovesInTheKernel(t *testing.T) {
+func TestUDPFlowChangesServerInPeersKernel(t *testing.T) {
 	need.Long(t)
 	l := newRealLAN(t)
 	const service, first, second = testVIP + ":53", "10.97.0.4", "10.97.0.77"
@@ -22,9 +22,9 @@ func TestDatagramFlowMovesInTheKernel(t *testing.T) {
 		l.start(i)
 	}
 	for i := range 2 {
-		l.synced(i)
+		l.awaitSynced(i)
 	}
-	l.via(0)
+	l.routeVia(0)
 	var flow net.Conn
 	must(t, testnet.Within(l.Nodes[nodeClient], func() (err error) { flow, err = net.Dial("udp4", service); return err }))
 	defer flow.Close()

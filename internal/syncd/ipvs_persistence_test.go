@@ -43,7 +43,7 @@ type persistentKind struct {
 	method    string
 	scheduler string
 	// clientPorts are the two virtual ports that each client connects to.
-	visits [2]uint16
+	clientPorts [2]uint16
 	// needsModule is true if the kernel's backup thread cannot bind the template.
 	needsModule bool
 }
@@ -160,18 +160,18 @@ func newPersistenceLAN(t *testing.T, sourceName string) *persistenceLAN {
 			}
 		}
 	}
-	l.feed(nodeClient, "ip -batch -", clients)
+	l.runWithInput(nodeClient, "ip -batch -", clients)
 	for _, i := range []int{0, 1, serverA, serverB} {
-		l.feed(i, "ip -batch -", vips+routesTo(2, nodeClient)+routesTo(3, nodeClient))
+		l.runWithInput(i, "ip -batch -", vips+routesTo(2, nodeClient)+routesTo(3, nodeClient))
 		l.run(i, "sysctl", "-qw", "net.ipv4.conf.all.arp_ignore=1", "net.ipv4.conf.all.arp_announce=2",
 			"net.ipv4.conf.eth0.accept_redirects=0", "net.ipv4.conf.all.accept_redirects=0", "net.ipv6.conf.eth0.accept_redirects=0")
 	}
 	for i := range 2 {
 		l.run(i, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1")
-		l.feed(i, "nft -f -", "table inet marks {\nchain pre {\ntype filter hook prerouting priority mangle\n"+marks+"}\n}\n")
+		l.runWithInput(i, "nft -f -", "table inet marks {\nchain pre {\ntype filter hook prerouting priority mangle\n"+marks+"}\n}\n")
 	}
 	for _, i := range []int{serverA, serverB} {
-		l.feed(i, "ip -batch -", servers[i]+"link set tunl0 up\nlink set ip6tnl0 up\n")
+		l.runWithInput(i, "ip -batch -", servers[i]+"link set tunl0 up\nlink set ip6tnl0 up\n")
 		l.run(i, "sysctl", "-qw", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.tunl0.rp_filter=0")
 		for _, port := range []int{21, 80, 8080, dataPort} {
 			l.answerWithNumber(i, port)
@@ -181,8 +181,8 @@ func newPersistenceLAN(t *testing.T, sourceName string) *persistenceLAN {
 	return l
 }
 
-// feed runs a command in a node, with input.
-func (l *persistenceLAN) feed(node int, command, input string) {
+// runWithInput runs a command in a node, with input.
+func (l *persistenceLAN) runWithInput(node int, command, input string) {
 	l.t.Helper()
 	args := strings.Fields(command)
 	cmd := exec.Command(args[0], args[1:]...)
@@ -204,22 +204,22 @@ func (l *persistenceLAN) configure(add bool, open int) {
 		rules += s.rules(add, open)
 	}
 	for i := range 2 {
-		l.feed(i, "ipvsadm -R", rules)
+		l.runWithInput(i, "ipvsadm -R", rules)
 	}
 }
 
-// via sends the clients' packets, and the answers under NAT, through a director.
-func (l *persistenceLAN) via(director int) {
-	l.feed(nodeClient, "ip -batch -", routesTo(1, director))
+// routeVia sends the clients' packets, and the answers under NAT, through a director.
+func (l *persistenceLAN) routeVia(director int) {
+	l.runWithInput(nodeClient, "ip -batch -", routesTo(1, director))
 	for _, i := range []int{serverA, serverB} {
-		l.feed(i, "ip -batch -", routesTo(3, director))
+		l.runWithInput(i, "ip -batch -", routesTo(3, director))
 	}
 }
 
 func (l *persistenceLAN) answerWithNumber(server, port int) {
 	var ln net.Listener
 	must(l.t, testnet.Within(l.Nodes[server], func() (err error) {
-		ln, err = quiet.Listen(l.t.Context(), "tcp", fmt.Sprint(":", port))
+		ln, err = noKeepAlive.Listen(l.t.Context(), "tcp", fmt.Sprint(":", port))
 		return err
 	}))
 	l.t.Cleanup(func() { ln.Close() })
@@ -239,8 +239,8 @@ func (l *persistenceLAN) answerWithNumber(server, port int) {
 	}()
 }
 
-// A visit is an open connection of one client to one service.
-type visit struct {
+// A clientConn is an open connection of one client to one service.
+type clientConn struct {
 	*persistentService
 	client int
 	conn   net.Conn
@@ -248,12 +248,12 @@ type visit struct {
 	server int
 }
 
-func (v *visit) String() string {
+func (v *clientConn) String() string {
 	return fmt.Sprintf("%s: %v to %v", v.name, v.conn.LocalAddr(), v.conn.RemoteAddr())
 }
 
 // askServer returns the real server at the other end.
-func (v *visit) askServer() (int, error) {
+func (v *clientConn) askServer() (int, error) {
 	v.conn.SetDeadline(time.Now().Add(10 * time.Second))
 	if _, err := io.WriteString(v.conn, "\n"); err != nil {
 		return 0, err
@@ -263,14 +263,14 @@ func (v *visit) askServer() (int, error) {
 	return int(answer[0]), err
 }
 
-func (l *persistenceLAN) open(s *persistentService, client int, port uint16) *visit {
+func (l *persistenceLAN) open(s *persistentService, client int, port uint16) *clientConn {
 	l.t.Helper()
 	from := s.addr(2, client)
 	if s.method == "-m" {
 		from = s.addr(3, client)
 	}
 	d := net.Dialer{Timeout: 20 * time.Second, KeepAlive: -1, LocalAddr: &net.TCPAddr{IP: from.AsSlice()}}
-	v := &visit{persistentService: s, client: client}
+	v := &clientConn{persistentService: s, client: client}
 	err := testnet.Within(l.Nodes[nodeClient], func() (err error) {
 		v.conn, err = d.Dial("tcp", netip.AddrPortFrom(s.vip, port).String())
 		return err
@@ -285,10 +285,10 @@ func (l *persistenceLAN) open(s *persistentService, client int, port uint16) *vi
 	return v
 }
 
-// visitAll connects a client to both ports of every service.
-func (l *persistenceLAN) visitAll(client int) (all []*visit) {
+// connectToAll connects a client to both ports of every service.
+func (l *persistenceLAN) connectToAll(client int) (all []*clientConn) {
 	for _, s := range l.services {
-		all = append(all, l.open(s, client, s.visits[0]), l.open(s, client, s.visits[1]))
+		all = append(all, l.open(s, client, s.clientPorts[0]), l.open(s, client, s.clientPorts[1]))
 	}
 	return all
 }
@@ -309,9 +309,9 @@ func (l *persistenceLAN) awaitEntries(director int, state string, n int) {
 // checkThrough checks that the open connections go on through a director, and that their
 // clients' new connections reach the same real servers. Where unbound returns true, they must
 // reach the server that takes new clients instead. It returns the new connections.
-func (l *persistenceLAN) returnTo(director int, visits []*visit, unbound func(*visit) bool) (opened []*visit) {
+func (l *persistenceLAN) checkThrough(director int, visits []*clientConn, unbound func(*clientConn) bool) (opened []*clientConn) {
 	l.t.Helper()
-	l.via(director)
+	l.routeVia(director)
 	for _, v := range visits {
 		if got, err := v.askServer(); err != nil || got != v.server {
 			l.t.Errorf("%v does not go on through d%d: server %d, %v", v, director+1, got, err)
@@ -355,28 +355,28 @@ func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
 func testPersistentClients(t *testing.T, sourceName string) {
 	l := newPersistenceLAN(t, sourceName)
 	limited := func(s *persistentService) bool { return s.needsModule && sourceName != source.Module }
-	none := func(*visit) bool { return false }
-	l.via(0)
-	visits := l.visitAll(1) // syncd finds these in the kernel's table.
+	none := func(*clientConn) bool { return false }
+	l.routeVia(0)
+	visits := l.connectToAll(1) // syncd finds these in the kernel's table.
 	for i := range 2 {
 		l.start(i)
 	}
-	l.synced(0, 1)
-	visits = append(visits, l.visitAll(2)...)
+	l.awaitSynced(0, 1)
+	visits = append(visits, l.connectToAll(2)...)
 	l.awaitEntries(1, "ESTABLISHED", len(visits))
 	l.configure(false, serverB) // From now on only a template leads to server A.
 	l.awaitQuietAudits()
 	l.checkFTPWarnings(limited)
 
-	opened := l.returnTo(1, visits, func(v *visit) bool { return limited(v.persistentService) })
+	opened := l.checkThrough(1, visits, func(v *clientConn) bool { return limited(v.persistentService) })
 	l.awaitEntries(0, "ESTABLISHED", len(visits)+len(opened))
 	// The first director's own entries must get the peer's updates too.
 	for _, v := range visits {
 		v.conn.Close()
 	}
 	l.awaitEntries(0, "ESTABLISHED", len(opened))
-	opened = slices.DeleteFunc(opened, func(v *visit) bool { return limited(v.persistentService) })
-	l.returnTo(0, opened, none)
+	opened = slices.DeleteFunc(opened, func(v *clientConn) bool { return limited(v.persistentService) })
+	l.checkThrough(0, opened, none)
 	if sourceName == source.Module {
 		return
 	}
@@ -386,11 +386,11 @@ func testPersistentClients(t *testing.T, sourceName string) {
 		l.run(i, "sysctl", "-qw", "net.ipv4.ip_unprivileged_port_start=0")
 	}
 	established := strings.Count(l.run(0, "cat", "/proc/net/ip_vs_conn"), " ESTABLISHED ")
-	visits = l.visitAll(3)
+	visits = l.connectToAll(3)
 	l.awaitEntries(1, "ESTABLISHED", established+len(visits))
 	l.configure(false, serverA)
 	l.checkFTPWarnings(func(*persistentService) bool { return false })
-	l.returnTo(1, visits, none)
+	l.checkThrough(1, visits, none)
 }
 
 // awaitQuietAudits waits for three passes of the standby's audit. They must not mistake the

@@ -15,10 +15,10 @@ import (
 
 // openIPsec opens an IKE flow on UDP port 500, for which IPVS makes an entry. It also opens
 // ESP and AH flows, which have no entries and follow the IKE flow.
-func (l *mixLAN) ipsec() {
-	l.flow("IKE", net.Dialer{LocalAddr: &net.UDPAddr{Port: 500}}, "udp4", testVIP+":500", nil)
-	l.flow("ESP", net.Dialer{}, "ip4:esp", testVIP, nil)
-	l.flow("AH", net.Dialer{}, "ip4:51", testVIP, nil)
+func (l *mixLAN) openIPsec() {
+	l.dialFlow("IKE", net.Dialer{LocalAddr: &net.UDPAddr{Port: 500}}, "udp4", testVIP+":500", nil)
+	l.dialFlow("ESP", net.Dialer{}, "ip4:esp", testVIP, nil)
+	l.dialFlow("AH", net.Dialer{}, "ip4:51", testVIP, nil)
 }
 
 // sctpSocket returns a socket that is bound to one address, so that the other side learns of
@@ -45,7 +45,7 @@ func sockaddr(at netip.AddrPort) unix.Sockaddr {
 const sctpPort = 9
 
 func (l *mixLAN) listenSCTP(vip string) {
-	if l.lacks["sctp"] {
+	if l.missingModules["sctp"] {
 		return
 	}
 	// SCTP's heartbeats would change the entries, so make them rare.
@@ -70,9 +70,9 @@ func (l *mixLAN) listenSCTP(vip string) {
 	l.answerAll(ln)
 }
 
-// sctp opens an association with a virtual address, from one of its family.
-func (l *mixLAN) sctp(from, vip string) {
-	l.add("SCTP "+from, nil, func() (net.Conn, error) {
+// openSCTP opens an association with a virtual address, from one of its family.
+func (l *mixLAN) openSCTP(from, vip string) {
+	l.addFlow("SCTP "+from, nil, func() (net.Conn, error) {
 		fd, err := sctpSocket(netip.AddrPortFrom(netip.MustParseAddr(from), 0))
 		f := os.NewFile(uintptr(fd), "sctp")
 		// FileConn duplicates the descriptor.

@@ -52,9 +52,9 @@ func TestMeasureRate(t *testing.T) {
 			for i := range 2 {
 				l.start(i)
 			}
-			l.synced(0, 1)
+			l.awaitSynced(0, 1)
 		})
-		if syncd.came > 0 {
+		if syncd.arrived > 0 {
 			t.Logf("source %s: %.0f updates a second, %.2f of the kernel's, %v each",
 				sourceName, syncd.perSecond(), syncd.perSecond()/threads.perSecond(), syncd.cost(&alone))
 		}
@@ -62,23 +62,23 @@ func TestMeasureRate(t *testing.T) {
 }
 
 // A rateResult is the result of sending rateFlows flows.
-type rate struct {
+type rateResult struct {
 	// arrived is how many flows reached the other director's kernel.
-	came int
+	arrived int
 	// took is the time until the last of them arrived.
 	took time.Duration
 	// busy is the processor time used meanwhile.
 	busy time.Duration
 }
 
-func (r *rate) perSecond() float64 { return float64(r.came) / r.took.Seconds() }
+func (r *rateResult) perSecond() float64 { return float64(r.arrived) / r.took.Seconds() }
 
 // cost returns the processor time for each flow that arrived, beyond that of alone.
-func (r *rate) cost(alone *rate) time.Duration {
-	return (r.busy - alone.busy) / time.Duration(max(1, r.came))
+func (r *rateResult) cost(alone *rateResult) time.Duration {
+	return (r.busy - alone.busy) / time.Duration(max(1, r.arrived))
 }
 
-func measureRate(t *testing.T, way string, synchronise func(*realLAN)) (r rate) {
+func measureRate(t *testing.T, way string, synchronise func(*realLAN)) (r rateResult) {
 	t.Run(way, func(t *testing.T) {
 		l := newRealLAN(t)
 		for i := range 2 {
@@ -86,18 +86,18 @@ func measureRate(t *testing.T, way string, synchronise func(*realLAN)) (r rate) 
 			l.run(i, "ipvsadm", "-A", "-u", testVIP+":53", "-s", "rr")
 			l.run(i, "ipvsadm", "-a", "-u", testVIP+":53", "-r", "10.97.0.4:53", "-g")
 		}
-		l.via(0)
+		l.routeVia(0)
 		synchronise(l)
 		// Warm up ARP and other caches.
 		l.sendFlows(1)
 		time.Sleep(2 * time.Second)
-		have, parts := l.flowsAt(1), l.parts()
+		have, parts := l.flowsAt(1), l.cpuTimeByProcess()
 		at, start := busyTime(t), time.Now()
 		l.sendFlows(rateFlows)
 		sent, last := time.Since(start), time.Now()
-		for r.took = sent; r.came < rateFlows && time.Since(last) < 4*time.Second; time.Sleep(5 * time.Millisecond) {
-			if now := l.flowsAt(1) - have; now > r.came {
-				r.came, last = now, time.Now()
+		for r.took = sent; r.arrived < rateFlows && time.Since(last) < 4*time.Second; time.Sleep(5 * time.Millisecond) {
+			if now := l.flowsAt(1) - have; now > r.arrived {
+				r.arrived, last = now, time.Now()
 				r.took = time.Since(start)
 			}
 			if way == "no synchronisation" {
@@ -105,14 +105,14 @@ func measureRate(t *testing.T, way string, synchronise func(*realLAN)) (r rate) 
 			}
 		}
 		r.busy = busyTime(t) - at
-		for name, used := range l.parts() {
+		for name, used := range l.cpuTimeByProcess() {
 			parts[name] = (used - parts[name]) / rateFlows
 		}
 		if l.flowsAt(0) < rateFlows {
 			t.Fatalf("only %d flows were made", l.flowsAt(0))
 		}
 		t.Logf("processor time for each flow: %v", parts)
-		t.Logf("%d flows sent in %v; %d came within %v, %.0f/s; busy %v", rateFlows, sent, r.came, r.took, r.perSecond(), r.busy)
+		t.Logf("%d flows sent in %v; %d came within %v, %.0f/s; busy %v", rateFlows, sent, r.arrived, r.took, r.perSecond(), r.busy)
 		for i := range 2 {
 			if l.procs[i] != nil {
 				t.Logf("d%d: %+v", i+1, l.status(i).Kernel)
@@ -197,7 +197,7 @@ func busyTime(t *testing.T) time.Duration {
 
 // cpuTimeByProcess returns the processor time of each syncd, of the kernel's sync threads, and
 // of this process. This process's time includes the packets' way through IPVS.
-func (l *realLAN) parts() map[string]time.Duration {
+func (l *realLAN) cpuTimeByProcess() map[string]time.Duration {
 	names := map[int]string{os.Getpid(): "packets"}
 	for i, p := range l.procs {
 		if p != nil {

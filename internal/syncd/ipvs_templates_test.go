@@ -18,18 +18,18 @@ import (
 // templateAt is the real server of the client's template for port 81 in
 // director i's kernel, "" if there is none.
 func (l *mixLAN) templateAt(i int) string {
-	rows, _ := l.rows(i)
+	rows, _ := l.procRows(i)
 	for key, r := range rows {
 		f := strings.Fields(key) // TCP, client, 0, virtual address, port
 		if f[1] == "0A610003" && f[2] == "0000" && f[4] == "0051" {
-			return strings.Fields(r.what)[0]
+			return strings.Fields(r.fields)[0]
 		}
 	}
 	return ""
 }
 
 // setHearsPeer lets director i hear its peer, or blocks the peer's packets.
-func (l *mixLAN) hears(i int, hears bool) {
+func (l *mixLAN) setHearsPeer(i int, hears bool) {
 	if hears {
 		l.run(i, "nft", "delete table inet deaf")
 		return
@@ -41,18 +41,18 @@ func (l *mixLAN) hears(i int, hears bool) {
 // Two directors that did not hear each other chose different real servers for one client. When
 // they hear each other again and no connection uses the earlier choice, both kernels get the
 // later one, and the client stays there.
-func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
+func TestConflictingTemplatesConvergeInRealKernels(t *testing.T) {
 	need.Long(t)
 	l := newMixLAN(t, 1)
 	const another = "10.97.0.33"
 	l.run(nodeClient, "ip", "addr", "add", another+"/24", "dev", "eth0")
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		l.start(i)
-		l.synced(i)
+		l.awaitSynced(i)
 	}
 	for i := range 2 {
-		l.hears(i, false)
+		l.setHearsPeer(i, false)
 	}
 	visit := func(from string) {
 		t.Helper()
@@ -62,7 +62,7 @@ func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 		f.conn.Close()
 	}
 	visit("")
-	l.via(1)
+	l.routeVia(1)
 	// This advances the round robin, so the next client gets the other real server.
 	visit(another)
 	visit("")
@@ -74,7 +74,7 @@ func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 		testnet.Await(t, "the connections are forgotten", func() bool { return strings.Count(l.run(i, "ipvsadm", "-Lnc"), " CLOSE ") == 0 })
 	}
 	for i := range 2 {
-		l.hears(i, true)
+		l.setHearsPeer(i, true)
 	}
 	defer func() {
 		t.Logf("first %s, second %s; now d1 has %s, %+v, d2 has %s, %+v", first, second, l.templateAt(0), l.status(0).Templates, l.templateAt(1), l.status(1).Templates)
@@ -83,11 +83,11 @@ func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 	if st := l.status(0).Templates; st.Conflicts != 1 || st.Skipped != 0 {
 		t.Errorf("d1: %+v", st)
 	}
-	l.via(0)
+	l.routeVia(0)
 	l.open("persistent", "tcp4", "", testVIP+":81")
-	rows, _ := l.rows(0)
+	rows, _ := l.procRows(0)
 	for key, r := range rows {
-		if f := strings.Fields(key); f[1] == "0A610003" && f[4] == "0051" && strings.Fields(r.what)[0] != second {
+		if f := strings.Fields(key); f[1] == "0A610003" && f[4] == "0051" && strings.Fields(r.fields)[0] != second {
 			t.Errorf("d1 has %s: %+v; want all at %s", key, r, second)
 		}
 	}
@@ -100,7 +100,7 @@ func TestTemplatesThatDisagreeInTwoKernels(t *testing.T) {
 // services share an address or a service has a mark.
 func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
 	l := newRealLAN(t)
-	l.via(0)
+	l.routeVia(0)
 	for _, i := range []int{0, nodeClient} {
 		l.run(i, "ip", "-6", "addr", "add", fmt.Sprintf("fd97::%d/64", i+1), "dev", "eth0", "nodad")
 	}
@@ -151,7 +151,7 @@ func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
 
 // A persistent client keeps one connection open for longer than the persistence timeout,
 // and its director dies. Its next connection meets the same real server.
-func TestOpenConnectionKeepsItsClientsServer(t *testing.T) {
+func TestOpenConnectionKeepsPersistenceAfterFailover(t *testing.T) {
 	need.Long(t)
 	const timeout = 20 * time.Second
 	l := newRealLAN(t)
@@ -160,13 +160,13 @@ func TestOpenConnectionKeepsItsClientsServer(t *testing.T) {
 		l.start(i)
 	}
 	l.serve()
-	l.via(0)
-	l.synced(0, 1)
+	l.routeVia(0)
+	l.awaitSynced(0, 1)
 	long := l.dial()
 	echo(t, long, "by d1")
-	testnet.Await(t, "d2's kernel has the connection", func() bool { return strings.Contains(l.listing(1), "ESTABLISHED") })
+	testnet.Await(t, "d2's kernel has the connection", func() bool { return strings.Contains(l.listConns(1), "ESTABLISHED") })
 	l.stop(0)
-	l.via(1)
+	l.routeVia(1)
 	// From now on only a template leads to the real server.
 	l.run(1, "ipvsadm", "-e", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g", "-w", "0")
 	time.Sleep(2 * timeout)

@@ -48,7 +48,7 @@ const testVIP = "10.97.1.100"
 type realLAN struct {
 	*daemons
 	// initialSysctls holds each director's net.ipv4.vs from before syncd started.
-	before [2]string
+	initialSysctls [2]string
 }
 
 const (
@@ -77,7 +77,7 @@ func newRealLAN(t *testing.T) *realLAN {
 	for i := range 2 {
 		l.run(i, "ipvsadm", "-A", "-t", testVIP+":80", "-s", "rr")
 		l.run(i, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g")
-		l.before[i] = l.run(i, "sysctl", "net.ipv4.vs")
+		l.initialSysctls[i] = l.run(i, "sysctl", "net.ipv4.vs")
 	}
 	l.run(nodeServer, "ip", "route", "add", "10.97.1.0/24", "dev", "eth0")
 	return l
@@ -97,8 +97,8 @@ func (l *daemons) run(i int, args ...string) string {
 	return string(out)
 }
 
-// via makes the client send to director i.
-func (l *realLAN) via(i int) {
+// routeVia makes the client send to director i.
+func (l *realLAN) routeVia(i int) {
 	l.run(nodeClient, "ip", "route", "replace", testVIP+"/32", "via", fmt.Sprintf("10.97.0.%d", i+1))
 }
 
@@ -144,10 +144,10 @@ func TestConnectionsOutliveTheirDirector(t *testing.T) {
 	need.EveryKernel(t)
 	l := newRealLAN(t)
 	l.serve()
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		l.start(i)
-		l.synced(i)
+		l.awaitSynced(i)
 	}
 	const many = 20
 	var conns []net.Conn
@@ -158,7 +158,7 @@ func TestConnectionsOutliveTheirDirector(t *testing.T) {
 	testnet.Await(t, "d2's kernel has them", func() bool {
 		return strings.Count(l.run(1, "ipvsadm", "-Lnc"), "ESTABLISHED") == many
 	})
-	l.via(1)
+	l.routeVia(1)
 	for _, c := range conns {
 		echo(t, c, "by d2")
 	}
@@ -176,7 +176,7 @@ func TestConnectionsOutliveTheirDirector(t *testing.T) {
 	l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "10.97.0.4:80", "-g")
 	l.start(0)
 	testnet.Await(t, "d1 synced again", func() bool { return l.status(0).Synced })
-	l.via(0)
+	l.routeVia(0)
 	for _, c := range conns[many/2:] {
 		echo(t, c, "by d1 again")
 	}
@@ -186,16 +186,16 @@ func TestConnectionsOutliveTheirDirector(t *testing.T) {
 			t.Errorf("d%d: %+v", i+1, st)
 		}
 		l.stop(i)
-		l.asBefore(i)
+		l.wantKernelRestored(i)
 	}
 }
 
 // wantKernelRestored checks that a clean stop of director i left nothing behind.
-func (l *realLAN) asBefore(i int) {
+func (l *realLAN) wantKernelRestored(i int) {
 	t := l.t
 	t.Helper()
-	if after := l.run(i, "sysctl", "net.ipv4.vs"); after != l.before[i] {
-		t.Errorf("d%d: sysctls before\n%s\nafter\n%s", i+1, l.before[i], after)
+	if after := l.run(i, "sysctl", "net.ipv4.vs"); after != l.initialSysctls[i] {
+		t.Errorf("d%d: sysctls before\n%s\nafter\n%s", i+1, l.initialSysctls[i], after)
 	}
 	if daemons := l.run(i, "ipvsadm", "-L", "--daemon"); strings.TrimSpace(daemons) != "" {
 		t.Errorf("d%d: sync threads are left: %s", i+1, daemons)
@@ -217,10 +217,10 @@ func TestKeysRotateOnRealDirectors(t *testing.T) {
 	need.Long(t)
 	l := newRealLAN(t)
 	l.serve()
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		l.start(i)
-		l.synced(i)
+		l.awaitSynced(i)
 	}
 	var conns []net.Conn
 	everyone := func(i int) bool {
@@ -228,7 +228,7 @@ func TestKeysRotateOnRealDirectors(t *testing.T) {
 	}
 	for round, text := range syncdtest.Rotation[1:] {
 		for i := range 2 {
-			l.via(1 - i)
+			l.routeVia(1 - i)
 			for _, c := range conns {
 				echo(t, c, fmt.Sprintf("round %d, by d%d", round+1, 2-i))
 			}

@@ -18,13 +18,13 @@ import (
 
 // The tests of this file need a guest with IPVS, because they set its clock and fill a disk.
 
-func inGuest(t *testing.T) {
+func needGuest(t *testing.T) {
 	t.Helper()
 	need.Guest(t, need.CountedClock)
 }
 
 // shiftWallClock moves the wall clock by d.
-func jump(t *testing.T, d time.Duration) {
+func shiftWallClock(t *testing.T, d time.Duration) {
 	t.Helper()
 	ts, err := unix.TimeToTimespec(time.Now().Round(0).Add(d))
 	must(t, err)
@@ -33,15 +33,15 @@ func jump(t *testing.T, d time.Duration) {
 
 // Mirroring survives clock jumps in both directions. No entry expires early, and an
 // update after a jump back still wins.
-func TestClockJumps(t *testing.T) {
+func TestMirroringSurvivesWallClockJumps(t *testing.T) {
 	need.Long(t)
-	inGuest(t)
+	needGuest(t)
 	l := newRealLAN(t)
 	l.serve()
-	l.via(0)
+	l.routeVia(0)
 	for i := range 2 {
 		l.start(i)
-		l.synced(i)
+		l.awaitSynced(i)
 	}
 	known := func(what string, want int) {
 		t.Helper()
@@ -53,7 +53,7 @@ func TestClockJumps(t *testing.T) {
 	old := l.dialMany(many, "before")
 	known("before", many)
 	for i, d := range []time.Duration{time.Hour, -3 * time.Hour, 2 * time.Hour} {
-		jump(t, d)
+		shiftWallClock(t, d)
 		left := many - 1 - i
 		conns := l.dialMany(many, "after a jump")
 		old[i].Close()
@@ -72,8 +72,8 @@ func TestClockJumps(t *testing.T) {
 }
 
 // On a full disk syncd does not start, logs why, and changes nothing.
-func TestFullDisk(t *testing.T) {
-	inGuest(t)
+func TestFullDiskPreventsStartAndChangesNothing(t *testing.T) {
+	needGuest(t)
 	l := newRealLAN(t)
 	disk := filepath.Join(l.dir, "full")
 	must(t, os.Mkdir(disk, 0o700))
@@ -92,5 +92,5 @@ func TestFullDisk(t *testing.T) {
 	if err := testnet.Within(l.Nodes[0], cmd.Run); err == nil || cmd.ProcessState.ExitCode() != 1 || !strings.Contains(said.String(), "no space left on device") {
 		t.Errorf("%v, and said %s", err, said.String())
 	}
-	l.asBefore(0)
+	l.wantKernelRestored(0)
 }

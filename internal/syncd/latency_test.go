@@ -13,13 +13,13 @@ import (
 	"saru/test/testnet"
 )
 
-var latencyEvents = flag.Int("latency.events", 300, "how many events TestEventToPeersKernel measures")
+var latencyEvents = flag.Int("latency.events", 300, "how many events TestLatencyFromEventToPeersKernel measures")
 
-// TestEventToPeersKernel logs the latency from a module's event to the peer's injection. It
+// TestLatencyFromEventToPeersKernel logs the latency from a module's event to the peer's injection. It
 // runs two engines with sealed datagrams on a LAN of namespaces, so it covers all but the
 // kernels' own parts. "quiet" has an event now and then, and "busy" thousands a second. The
 // test asserts only that the events arrive.
-func TestEventToPeersKernel(t *testing.T) {
+func TestLatencyFromEventToPeersKernel(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		every time.Duration
@@ -45,11 +45,11 @@ func measureEvents(t *testing.T, n int, every time.Duration, others int) {
 	for i := range n {
 		<-tick.C
 		for range others {
-			a.opened(t, tcp(next, synRecv, time.Minute))
+			a.reportNewConn(t, tcp(next, synRecv, time.Minute))
 			next++
 		}
 		sent[i] = time.Now()
-		a.opened(t, tcp(i, synRecv, time.Minute))
+		a.reportNewConn(t, tcp(i, synRecv, time.Minute))
 	}
 	testnet.Await(t, "all told", func() bool { return p.kernel.Injections() >= next })
 	used = processorTime(t) - used
@@ -73,8 +73,8 @@ func processorTime(t *testing.T) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// opened simulates the module's event for a new connection.
-func (d *director) opened(t *testing.T, c conntable.Connection) {
+// reportNewConn simulates the module's event for a new connection.
+func (d *director) reportNewConn(t *testing.T, c conntable.Connection) {
 	var now unix.Timespec
 	must(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
 	d.Event(&usersync.Record{Connection: c, Kind: usersync.KindNew, Stamp: uint64(now.Nano()), Remaining: c.Timeout, Cookie: 1, Packets: 1, Bound: true})

@@ -31,17 +31,17 @@ var limits = []struct {
 	local   bool
 	try     func(t *testing.T, many int) error
 }{
-	{`syncd_limited_total{limit="metrics_connections"}`, 16, true, scrapers},
-	{`syncd_limited_total{limit="metrics_requests"}`, 10, true, scrapes},
-	{`syncd_drops_total{reason="stream"}`, 8, false, guests},
-	{`syncd_drops_total{reason="too_many_unknown"}`, 64, false, forge},
+	{`syncd_limited_total{limit="metrics_connections"}`, 16, true, openMetricsConns},
+	{`syncd_limited_total{limit="metrics_requests"}`, 10, true, sendMetricsRequests},
+	{`syncd_drops_total{reason="stream"}`, 8, false, openIdleStreams},
+	{`syncd_drops_total{reason="too_many_unknown"}`, 64, false, sendForgedDatagrams},
 	// Package engine tests this limit in TestReplaysDelayJoinerOnlyBriefly.
 	{`syncd_limited_total{limit="start_delay"}`, 0, false, nil},
 }
 
 // A sender that exceeds each of d2's limits tenfold is limited and counted. d1's connections
 // still reach d2.
-func TestLimits(t *testing.T) {
+func TestUnauthenticatedSendersAreLimitedAndCounted(t *testing.T) {
 	l := newLAN(t, 3)
 	d1, d2 := l.start(0), l.start(1)
 	testnet.Await(t, "both are synced", func() bool { return d1.Synced() && d2.Synced() })
@@ -69,7 +69,7 @@ func TestLimits(t *testing.T) {
 			where = l.Nodes[1]
 		}
 		must(t, testnet.Within(where, func() error { return limit.try(t, 10*limit.most) }))
-		testnet.Await(t, limit.counter, func() bool { return d.counts(t, limit.counter) })
+		testnet.Await(t, limit.counter, func() bool { return d.isCounted(t, limit.counter) })
 	}
 	cancel()
 	for range 2 {
@@ -82,7 +82,7 @@ func TestLimits(t *testing.T) {
 }
 
 // isCounted reports whether a counter is among the metrics and not 0.
-func (d *daemon) counts(t *testing.T, counter string) bool {
+func (d *daemon) isCounted(t *testing.T, counter string) bool {
 	t.Helper()
 	w := httptest.NewRecorder()
 	metrics.Handler("syncd", d.scrape).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
@@ -90,8 +90,8 @@ func (d *daemon) counts(t *testing.T, counter string) bool {
 	return has && !strings.HasPrefix(after, "0\n")
 }
 
-// docs/reference.md lists the limits that TestLimits tries.
-func TestLimitsAreListed(t *testing.T) {
+// docs/reference.md lists the limits that TestUnauthenticatedSendersAreLimitedAndCounted tries.
+func TestLimitsAreListedInTheReference(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference.md")
 	must(t, err)
 	var listed, tested []string
@@ -108,33 +108,33 @@ func TestLimitsAreListed(t *testing.T) {
 
 // connect opens connections that stay until the end of the test, and sends the same text on
 // each.
-func connect(t *testing.T, many int, to, says string) error {
+func connect(t *testing.T, many int, to, text string) error {
 	for range many {
 		c, err := net.Dial("tcp", to)
 		if err != nil {
 			return err
 		}
 		t.Cleanup(func() { c.Close() })
-		if _, err := io.WriteString(c, says); err != nil {
+		if _, err := io.WriteString(c, text); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func scrapers(t *testing.T, many int) error {
+func openMetricsConns(t *testing.T, many int) error {
 	return connect(t, many, metricsAt, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 }
 
-func scrapes(t *testing.T, many int) error {
+func sendMetricsRequests(t *testing.T, many int) error {
 	return connect(t, 1, metricsAt, strings.Repeat("GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", many))
 }
 
-func guests(t *testing.T, many int) error { return connect(t, many, "10.97.0.2:8849", "") }
+func openIdleStreams(t *testing.T, many int) error { return connect(t, many, "10.97.0.2:8849", "") }
 
 // sendForgedDatagrams sends datagrams of ever new senders, with the ID of the directors' key,
 // which anybody can read on the LAN.
-func forge(_ *testing.T, many int) error {
+func sendForgedDatagrams(_ *testing.T, many int) error {
 	c, err := net.Dial("udp", "10.97.0.2:8849")
 	if err != nil {
 		return err

@@ -22,10 +22,10 @@ const (
 
 func TestMain(m *testing.M) {
 	if path := os.Getenv(envDirector); path != "" {
-		os.Exit(child(path, runDirector))
+		os.Exit(runChild(path, runDirector))
 	}
 	if path := os.Getenv(envProcess); path != "" {
-		os.Exit(child(path, runProcess))
+		os.Exit(runChild(path, runProcess))
 	}
 	goleak.VerifyTestMain(m)
 }

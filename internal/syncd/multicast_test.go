@@ -88,7 +88,7 @@ func (d *director) capture(c conntable.Connection) {
 	d.Captured(&c)
 }
 
-func TestThreeNodesOnALAN(t *testing.T) {
+func TestThreeNodesMirrorOverMulticastAndUnicast(t *testing.T) {
 	t.Parallel()
 	unicast := func(i, nodes int) (out []netip.AddrPort) {
 		for j := range nodes {
@@ -145,7 +145,7 @@ func TestThreeNodesOnALAN(t *testing.T) {
 
 // A datagram may fill the MTU, but not exceed it by a byte: in both families, with and
 // without an interface.
-func TestLargestDatagram(t *testing.T) {
+func TestDatagramMayFillButNotExceedMTU(t *testing.T) {
 	for _, c := range []struct{ group, peer string }{
 		{"239.192.0.81:8849", ""},
 		{"[ff12::81]:8849", ""},
@@ -178,7 +178,7 @@ func TestLargestDatagram(t *testing.T) {
 	}
 }
 
-func TestSecondOnTheSamePort(t *testing.T) {
+func TestTakenPortIsReportedWithExitStatus1(t *testing.T) {
 	l := newLAN(t, 1)
 	l.start(0)
 	err := testnet.Within(l.Nodes[0], func() error {

@@ -23,8 +23,8 @@ func (l *daemons) sh(i int, script string) {
 	l.run(i, "sh", "-ec", script)
 }
 
-// reaches waits until node i hears its only peer from addr and can pull from it.
-func (l *daemons) reaches(i int, addr string) {
+// awaitPullFrom waits until node i hears its only peer from addr and can pull from it.
+func (l *daemons) awaitPullFrom(i int, addr string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d pulls from %s", i+1, addr), func() bool {
 		var pulled api.Resynced
@@ -36,7 +36,7 @@ func (l *daemons) reaches(i int, addr string) {
 
 // Datagrams and streams work in both directions after d2's network has changed. Status
 // names the outage in the field that saru reads.
-func TestSocketsFollowTheNetwork(t *testing.T) {
+func TestSocketsRecoverFromAddressAndInterfaceChanges(t *testing.T) {
 	const (
 		four      = "interface = \"eth0\"\n"
 		six       = four + "group = \"[ff12::81]:8849\"\n"
@@ -61,12 +61,12 @@ func TestSocketsFollowTheNetwork(t *testing.T) {
 				l.sh(i, fmt.Sprintf("n=%d; %s", i+1, c.setup))
 				l.start(i)
 			}
-			l.reaches(0, "")
+			l.awaitPullFrom(0, "")
 			l.sh(1, c.damage)
 			testnet.Await(t, "d2 is degraded: "+c.wantText, func() bool { return strings.Contains(l.status(1).Degraded, c.wantText) })
 			l.sh(1, "n=2; "+c.repair)
-			l.reaches(0, c.addr)
-			l.reaches(1, "")
+			l.awaitPullFrom(0, c.addr)
+			l.awaitPullFrom(1, "")
 			if l.sync != routed && !strings.Contains(strings.ReplaceAll(l.run(1, "ip", "maddr"), "239.192.0.81", "ff12::81"), "ff12::81") {
 				t.Error("d2 has not joined the group again")
 			}
@@ -76,14 +76,14 @@ func TestSocketsFollowTheNetwork(t *testing.T) {
 
 // A starting syncd waits for each part of its network, and names it in status, in the
 // log and to systemd.
-func TestWaitsForTheNetwork(t *testing.T) {
+func TestStartWaitsForTheNetwork(t *testing.T) {
 	l := newDaemons(t, 1, envDirector)
 	systemd, err := net.ListenPacket("unixgram", filepath.Join(l.dir, "notify"))
 	must(t, err)
 	defer systemd.Close()
 	t.Setenv("NOTIFY_SOCKET", systemd.LocalAddr().String())
-	logged := &diary{also: t.Output()}
-	l.log, l.more = logged, "[legacy]\ninterface = \"old0\"\n"
+	logged := &logRecorder{copyTo: t.Output()}
+	l.log, l.extraConfig = logged, "[legacy]\ninterface = \"old0\"\n"
 	l.sh(0, "ip link del eth0; ip link set lo down")
 	l.start(0)
 	for _, step := range []struct{ wantText, then string }{
@@ -110,7 +110,7 @@ func TestWaitsForTheNetwork(t *testing.T) {
 	if c, err := ipvs.Dial(); err == nil {
 		c.Close()
 		l.sh(0, "ip link set lo up")
-		l.synced(0)
+		l.awaitSynced(0)
 	}
 	// syncd exits with status 0, even while it waits.
 	l.stop(0)
@@ -145,14 +145,14 @@ func TestStartsWithoutTheLegacyLink(t *testing.T) {
 
 // In a routed network the route to a dead director is withdrawn. The others go on
 // mirroring, also if it is the first of sync.peers.
-func TestRouteToTheFirstPeerIsLost(t *testing.T) {
+func TestMirroringSurvivesLostRouteToFirstPeer(t *testing.T) {
 	l := newDaemons(t, 2, envProcess)
 	l.sync = "peers = [\"10.97.0.9\", \"10.97.0.1\", \"10.97.0.2\"]\n"
 	l.sh(1, "ip route add unreachable 10.97.0.9")
 	l.start(0)
 	l.start(1)
-	l.reaches(0, "10.97.0.2")
-	l.reaches(1, "10.97.0.1")
+	l.awaitPullFrom(0, "10.97.0.2")
+	l.awaitPullFrom(1, "10.97.0.1")
 
 	// Of the configured peers, only d2's own address has a route now.
 	l.sh(1, "ip route add unreachable 10.97.0.1")

@@ -40,7 +40,7 @@ const envProcess = "SYNCD_TEST_PROCESS"
 
 // runChild runs a syncd with the configuration at path until SIGTERM, and returns its exit
 // status.
-func child(path string, run func(ctx context.Context, path string) error) int {
+func runChild(path string, run func(ctx context.Context, path string) error) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	err := run(ctx, path)
@@ -104,9 +104,9 @@ type daemons struct {
 	// control holds additional keys of [control].
 	control string
 	// extraConfig is appended to the configuration.
-	more  string
-	log   io.Writer
-	procs []*exec.Cmd
+	extraConfig string
+	log         io.Writer
+	procs       []*exec.Cmd
 }
 
 var testedSource = fmt.Sprintf("source = %q", syncdtest.Source())
@@ -131,7 +131,7 @@ func (l *daemons) startAs(i int, name string) {
 	l.t.Helper()
 	path := filepath.Join(l.dir, fmt.Sprintf("d%d.toml", i+1))
 	must(l.t, os.WriteFile(path, fmt.Appendf(nil, "[sync]\nnode = %q\n%skey_file = %q\n[control]\nsocket = %q\n%s[kernel]\n%s\n%s",
-		name, l.sync, filepath.Join(l.dir, "key"), l.socket(i), l.control, l.kernel, l.more), 0o600))
+		name, l.sync, filepath.Join(l.dir, "key"), l.socket(i), l.control, l.kernel, l.extraConfig), 0o600))
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), l.env+"="+path)
 	cmd.Stderr = l.log
@@ -160,7 +160,7 @@ func (l *daemons) status(i int) (st api.Status) {
 }
 
 // awaitSynced waits until the syncds of the given nodes are synced.
-func (l *daemons) synced(nodes ...int) {
+func (l *daemons) awaitSynced(nodes ...int) {
 	l.t.Helper()
 	for _, i := range nodes {
 		var st api.Status
@@ -172,7 +172,7 @@ func (l *daemons) synced(nodes ...int) {
 }
 
 // awaitUpdate waits until node to has a connection that node from made after the call.
-func (l *daemons) goesOn(what string, from, to int) {
+func (l *daemons) awaitUpdate(what string, from, to int) {
 	l.t.Helper()
 	already := l.status(from).Connections.Owned
 	testnet.Await(l.t, what, func() bool {
@@ -187,28 +187,28 @@ func (l *daemons) goesOn(what string, from, to int) {
 
 // syncd rejoins an interface that was down or recreated, without a restart or a
 // lasting loss.
-func TestInterfaceVanishesAndReturns(t *testing.T) {
+func TestMirroringResumesWhenInterfaceReturns(t *testing.T) {
 	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
 	l.start(1)
-	l.synced(0, 1)
-	l.goesOn("d1 hears d2", 1, 0)
+	l.awaitSynced(0, 1)
+	l.awaitUpdate("d1 hears d2", 1, 0)
 
 	nh := testnet.Handle(t, l.Nodes[1])
 	eth, err := nh.LinkByName("eth0")
 	must(t, err)
-	l.warns(1, "")
+	l.awaitWarning(1, "")
 	must(t, nh.LinkSetDown(eth))
-	l.warns(1, `sync.interface "eth0" is down`)
+	l.awaitWarning(1, `sync.interface "eth0" is down`)
 	testnet.Await(t, "d1 hears no d2 whose link is down", func() bool { return l.status(0).Peers[0].State == "silent" })
 	must(t, nh.LinkSetUp(eth))
-	l.goesOn("d1 hears d2 after its link was down", 1, 0)
-	l.goesOn("d2 hears d1 after its link was down", 0, 1)
-	l.warns(1, "")
+	l.awaitUpdate("d1 hears d2 after its link was down", 1, 0)
+	l.awaitUpdate("d2 hears d1 after its link was down", 0, 1)
+	l.awaitWarning(1, "")
 
 	must(t, nh.LinkDel(eth))
-	l.warns(1, `sync.interface "eth0" does not exist`)
+	l.awaitWarning(1, `sync.interface "eth0" does not exist`)
 	testnet.Await(t, "d1 hears no d2 that has no interface", func() bool { return l.status(0).Peers[0].State == "silent" })
 	// Wait for longer than d2 needs to notice the loss.
 	testnet.Await(t, "d2 goes on by itself", func() bool {
@@ -219,23 +219,23 @@ func TestInterfaceVanishesAndReturns(t *testing.T) {
 	// A new interface of that name appears, first without a carrier, then without our address.
 	testnet.AddVeth(t, nh, "eth0", l.Nodes[1], "other0")
 	testnet.LinkUp(t, nh, "eth0")
-	l.warns(1, `sync.interface "eth0" has no carrier`)
+	l.awaitWarning(1, `sync.interface "eth0" has no carrier`)
 	testnet.LinkUp(t, nh, "other0")
-	l.warns(1, `sync.interface "eth0" has no IPv4 address`)
+	l.awaitWarning(1, `sync.interface "eth0" has no IPv4 address`)
 	eth, err = nh.LinkByName("eth0")
 	must(t, err)
 	must(t, nh.LinkDel(eth))
 
 	l.Plug(1)
-	l.goesOn("d1 hears d2 on its new interface", 1, 0)
-	l.goesOn("d2 hears d1 on its new interface", 0, 1)
-	l.warns(1, "")
-	l.same()
+	l.awaitUpdate("d1 hears d2 on its new interface", 1, 0)
+	l.awaitUpdate("d2 hears d1 on its new interface", 0, 1)
+	l.awaitWarning(1, "")
+	l.awaitEqualDigests()
 }
 
 // awaitWarning waits until node i's warnings contain what. An empty what waits until there is
 // no warning.
-func (l *daemons) warns(i int, what string) {
+func (l *daemons) awaitWarning(i int, what string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d warns: %q", i+1, what), func() bool {
 		st := l.status(i)
@@ -246,25 +246,25 @@ func (l *daemons) warns(i int, what string) {
 
 // A stopped syncd is heard again when it continues, and gets the updates that it
 // missed.
-func TestStandstill(t *testing.T) {
+func TestPausedSyncdCatchesUpAfterSIGCONT(t *testing.T) {
 	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
 	l.start(0)
 	l.start(1)
-	l.synced(0, 1)
-	l.goesOn("d1 hears d2", 1, 0)
+	l.awaitSynced(0, 1)
+	l.awaitUpdate("d1 hears d2", 1, 0)
 	must(t, l.procs[1].Process.Signal(syscall.SIGSTOP))
 	testnet.Await(t, "d1 does not hear d2", func() bool { return l.status(0).Peers[0].State == "silent" })
 	missed := l.status(0).Connections.Owned
 	testnet.Await(t, "d1 goes on by itself", func() bool { return l.status(0).Connections.Owned > missed+10 })
 	must(t, l.procs[1].Process.Signal(syscall.SIGCONT))
-	l.goesOn("d1 hears d2 again", 1, 0)
-	l.goesOn("d2 hears d1 again", 0, 1)
-	l.same()
+	l.awaitUpdate("d1 hears d2 again", 1, 0)
+	l.awaitUpdate("d2 hears d1 again", 0, 1)
+	l.awaitEqualDigests()
 }
 
 // awaitEqualDigests waits until both nodes find their mirrors equal.
-func (l *daemons) same() {
+func (l *daemons) awaitEqualDigests() {
 	l.t.Helper()
 	testnet.Await(l.t, "the tables are equal", func() bool {
 		for i := range 2 {
@@ -282,12 +282,12 @@ func (l *daemons) same() {
 func TestKeysRotateAtSIGHUP(t *testing.T) {
 	t.Parallel()
 	l := newDaemons(t, 2, envProcess)
-	said := &diary{also: os.Stderr}
+	said := &logRecorder{copyTo: os.Stderr}
 	l.log = said
 	l.start(0)
 	l.start(1)
-	l.synced(0, 1)
-	l.same()
+	l.awaitSynced(0, 1)
+	l.awaitEqualDigests()
 	before := [2]api.Status{l.status(0), l.status(1)}
 	for round, text := range syncdtest.Rotation[1:] {
 		for i := range 2 {
@@ -296,11 +296,11 @@ func TestKeysRotateAtSIGHUP(t *testing.T) {
 			testnet.Await(t, fmt.Sprintf("d%d has read its keys in round %d", i+1, round+1), func() bool {
 				return said.count("changed=[sync.key_file]") == 2*round+i+1
 			})
-			l.goesOn(fmt.Sprintf("d1 hears d2, round %d", round+1), 1, 0)
-			l.goesOn(fmt.Sprintf("d2 hears d1, round %d", round+1), 0, 1)
+			l.awaitUpdate(fmt.Sprintf("d1 hears d2, round %d", round+1), 1, 0)
+			l.awaitUpdate(fmt.Sprintf("d2 hears d1, round %d", round+1), 0, 1)
 		}
 	}
-	l.same()
+	l.awaitEqualDigests()
 	for i := range 2 {
 		st, was := l.status(i), before[i].Peers[0]
 		if p := st.Peers[0]; st.Drops["unknown_key"]+st.Drops["forged"] > 0 || p.Lost > was.Lost || p.Pulled > was.Pulled {
@@ -310,20 +310,20 @@ func TestKeysRotateAtSIGHUP(t *testing.T) {
 }
 
 // A logRecorder keeps what several processes log.
-type diary struct {
-	also io.Writer
-	mu   sync.Mutex
-	text []byte
+type logRecorder struct {
+	copyTo io.Writer
+	mu     sync.Mutex
+	text   []byte
 }
 
-func (d *diary) Write(p []byte) (int, error) {
+func (d *logRecorder) Write(p []byte) (int, error) {
 	d.mu.Lock()
 	d.text = append(d.text, p...)
 	d.mu.Unlock()
-	return d.also.Write(p)
+	return d.copyTo.Write(p)
 }
 
-func (d *diary) count(what string) int {
+func (d *logRecorder) count(what string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return bytes.Count(d.text, []byte(what))

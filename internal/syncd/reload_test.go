@@ -14,17 +14,17 @@ import (
 )
 
 // newConfigPaths returns a path for a configuration, and the path of a new key file.
-func configured(t *testing.T) (path, key string) {
+func newConfigPaths(t *testing.T) (path, key string) {
 	dir := t.TempDir()
 	key = filepath.Join(dir, "key")
 	must(t, os.WriteFile(key, []byte("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 	return filepath.Join(dir, "syncd.toml"), key
 }
 
-func TestReload(t *testing.T) {
+func TestReloadAppliesValidChangesAndNamesTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := startDirector(t, "d1", peertest.New(1).Node(1))
-		path, key := configured(t)
+		path, key := newConfigPaths(t)
 		put := func(sync, more string) {
 			must(t, os.WriteFile(path, []byte("[sync]\ninterface = \"lo\"\nkey_file = \""+key+"\"\n"+sync+more), 0o600))
 		}
@@ -35,7 +35,7 @@ func TestReload(t *testing.T) {
 		var level slog.LevelVar
 		log := slog.New(slog.NewTextHandler(&out, nil))
 		r := &reloader{Options: Options{Config: path, Level: &level}, log: log, engine: a.Engine, current: s}
-		says := func(want string) {
+		reloadAndWantLog := func(want string) {
 			t.Helper()
 			out.Reset()
 			r.reload()
@@ -43,15 +43,15 @@ func TestReload(t *testing.T) {
 				t.Errorf("the log says\n%swant %s", out.String(), want)
 			}
 		}
-		says("changed=[]")
+		reloadAndWantLog("changed=[]")
 		put("", "[filter]\nservices = [\"10.9.0.100:80\"]\n[control]\ndebug = true\n")
-		says(`changed="[filter control.debug]"`)
+		reloadAndWantLog(`changed="[filter control.debug]"`)
 		if a.Status().Filter != "10.9.0.100:80" || level.Level() != slog.LevelDebug {
 			t.Errorf("filter %q, level %v", a.Status().Filter, level.Level())
 		}
-		says("changed=[]")
+		reloadAndWantLog("changed=[]")
 		put("", "[filter]\nservices = [\"web\"]\n")
-		says("the old one stays in force")
+		reloadAndWantLog("the old one stays in force")
 		refused := func() bool {
 			return strings.Contains(strings.Join(a.Status().Warnings, "\n"), "the last reload was refused")
 		}
@@ -59,21 +59,21 @@ func TestReload(t *testing.T) {
 			t.Errorf("status does not say that a reload was refused: %q", a.Status().Warnings)
 		}
 		put("node = \"d9\"\npeers = [\"10.9.0.3\"]\n", "[kernel]\nlimit = 7\n[legacy]\ninterface = \"lo\"\n[control]\nmetrics = \"\"\n")
-		says(`keys="[sync.node sync.peers kernel.limit legacy control.metrics]"`)
+		reloadAndWantLog(`keys="[sync.node sync.peers kernel.limit legacy control.metrics]"`)
 		if a.Status().Filter != "" || level.Level() != slog.LevelInfo || refused() {
 			t.Errorf("filter %q, level %v, warnings %q", a.Status().Filter, level.Level(), a.Status().Warnings)
 		}
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 		put("", "")
-		says("changed=[sync.key_file]")
+		reloadAndWantLog("changed=[sync.key_file]")
 	})
 }
 
 // A reload applies its changes even while the interfaces are gone.
-func TestReloadWithoutInterfaces(t *testing.T) {
+func TestReloadWorksWhileInterfacesAreMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := startDirector(t, "d1", peertest.New(1).Node(1))
-		path, key := configured(t)
+		path, key := newConfigPaths(t)
 		put := func(more string) {
 			must(t, os.WriteFile(path, []byte("[sync]\ninterface = \"gone0\"\nkey_file = \""+key+"\"\n[legacy]\ninterface = \"gone1\"\n"+more), 0o600))
 		}

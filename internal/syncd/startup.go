@@ -67,7 +67,7 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
 		})
 		// Report readiness now, or saru and the rest of the boot would wait too.
-		notify(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)
+		notifySystemd(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)
 		if !task.Pause(ctx, networkPollInterval) {
 			return place, ctx.Err()
 		}

@@ -21,12 +21,12 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, e *engine.Engine) error
 	if err != nil {
 		log.Warn("cannot read systemd's watchdog settings", "err", err)
 	}
-	var before progress
+	var before queueSample
 	return watchdog.FeedWithStatus(ctx, func() (line string, alive bool) {
 		line = e.Summary() // This blocks if a lock is stuck.
 		waiting, done := e.Backlog()
-		now := progress{time.Now(), waiting, done}
-		if now.stuckSince(&before, watchdog.Timeout()) {
+		now := queueSample{time.Now(), waiting, done}
+		if now.isStuckSince(&before, watchdog.Timeout()) {
 			log.Error("sending to peers is stuck; systemd's watchdog will restart syncd", "waiting", now.waiting)
 			return "", false
 		}
@@ -37,19 +37,19 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, e *engine.Engine) error
 	})
 }
 
-// progress is a sample of the queue to the peers.
-type progress struct {
+// queueSample is a sample of the queue to the peers.
+type queueSample struct {
 	at      time.Time
 	waiting int
 	done    uint64
 }
 
-// stuckSince reports whether updates have waited for half of limit without any
+// isStuckSince reports whether updates have waited for half of limit without any
 // being sent.
-func (p *progress) stuckSince(before *progress, limit time.Duration) bool {
+func (p *queueSample) isStuckSince(before *queueSample, limit time.Duration) bool {
 	return limit > 0 && p.waiting > 0 && p.done == before.done && before.waiting > 0 && p.at.Sub(before.at) > limit/2
 }
 
-func notify(log *slog.Logger, state string) {
+func notifySystemd(log *slog.Logger, state string) {
 	task.NotifySystemd(log, slog.LevelDebug, state)
 }

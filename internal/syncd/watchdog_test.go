@@ -35,8 +35,8 @@ func fakeSystemd(t *testing.T, limit time.Duration) *net.UnixConn {
 	return c
 }
 
-// heard returns the next message to systemd, or "" if there is none within d.
-func heard(t *testing.T, c *net.UnixConn, d time.Duration) string {
+// readNotification returns the next message to systemd, or "" if there is none within d.
+func readNotification(t *testing.T, c *net.UnixConn, d time.Duration) string {
 	t.Helper()
 	c.SetReadDeadline(time.Now().Add(d))
 	buf := make([]byte, 4096)
@@ -48,7 +48,7 @@ func heard(t *testing.T, c *net.UnixConn, d time.Duration) string {
 	return string(buf[:n])
 }
 
-func TestWatchdog(t *testing.T) {
+func TestWatchdogIsFedUntilSendingIsStuck(t *testing.T) {
 	systemd := fakeSystemd(t, 60*time.Millisecond)
 	e := engine.New(engine.Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 	e.SetKernel(sourcetest.New())
@@ -56,14 +56,14 @@ func TestWatchdog(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- feedWatchdog(ctx, slog.New(slog.DiscardHandler), e) }()
 	for range 3 {
-		if got := heard(t, systemd, time.Minute); !strings.Contains(got, "WATCHDOG=1") || !strings.Contains(got, "STATUS=joining, 0 of 0 peers up, 0 connections") {
+		if got := readNotification(t, systemd, time.Minute); !strings.Contains(got, "WATCHDOG=1") || !strings.Contains(got, "STATUS=joining, 0 of 0 peers up, 0 connections") {
 			t.Errorf("systemd heard %q", got)
 		}
 	}
 	// The engine does not run, so the queued update is never sent.
 	c := tcp(1, established, time.Minute)
 	e.Captured(&c)
-	for deadline := time.Now().Add(time.Minute); heard(t, systemd, time.Second) != ""; {
+	for deadline := time.Now().Add(time.Minute); readNotification(t, systemd, time.Second) != ""; {
 		if time.Now().After(deadline) {
 			t.Fatal("the watchdog is fed though news does not go out")
 		}
@@ -73,7 +73,7 @@ func TestWatchdog(t *testing.T) {
 }
 
 // systemd-analyze accepts the unit, and rates its exposure as low.
-func TestUnit(t *testing.T) {
+func TestSystemdUnitIsValidAndHardened(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip("needs systemd-analyze")
 	}

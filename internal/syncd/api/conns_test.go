@@ -16,7 +16,7 @@ var (
 	must = syncdtest.Must
 )
 
-func TestConnsAreToldAsIpvsadmDoes(t *testing.T) {
+func TestConnsPrintLikeIpvsadm(t *testing.T) {
 	for _, c := range []struct {
 		conn Conn
 		want string
@@ -42,7 +42,7 @@ func TestConnsAreToldAsIpvsadmDoes(t *testing.T) {
 	}
 }
 
-func TestFilterOfBadAddresses(t *testing.T) {
+func TestQueryWithBadAddressIsRefused(t *testing.T) {
 	for _, q := range []string{"client=10.0.0", "virtual=10.0.0.1:http", "dest=web", "proto=300"} {
 		v, err := url.ParseQuery(q)
 		must(t, err)
@@ -51,7 +51,7 @@ func TestFilterOfBadAddresses(t *testing.T) {
 	}
 }
 
-func TestOldNamesOfStates(t *testing.T) {
+func TestQueryAcceptsOldSCTPStateNames(t *testing.T) {
 	r := conntable.Record{Connection: tcp(1, 9, time.Minute)}
 	r.Protocol = source.SCTP
 	for _, name := range []string{"shutdown_sent", "S-SENT"} {

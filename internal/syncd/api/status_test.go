@@ -12,14 +12,14 @@ import (
 )
 
 // Every number in `syncd status --json` is also a Prometheus metric.
-func TestMetricsTellAllThatStatusDoes(t *testing.T) {
+func TestEveryStatusNumberIsAMetric(t *testing.T) {
 	st := Status{Defer: &DeferCounts{}, Peers: []peer.PeerStatus{{Name: "d2", DigestEqual: new(bool)}}, Records: map[string]uint64{"added": 1}}
 	var want []figure
 	for name, part := range map[string]any{
 		"": &st, "connections": &st.Connections, "kernel": &st.Kernel, "audit": &st.Audit, "ownership": &st.Ownership,
 		"templates": &st.Templates, "sent": &st.Sent, "defer": st.Defer, "peers": &st.Peers[0],
 	} {
-		want = fill(want, name, reflect.ValueOf(part).Elem())
+		want = fillNumbers(want, name, reflect.ValueOf(part).Elem())
 	}
 	w := httptest.NewRecorder()
 	metrics.Handler("syncd", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
@@ -40,8 +40,8 @@ func TestMetricsTellAllThatStatusDoes(t *testing.T) {
 // A figure is a number in Status, formatted as a metric shows it.
 type figure struct{ key, text string }
 
-// fill gives each number in v a value of its own, and appends it to out.
-func fill(out []figure, name string, v reflect.Value) []figure {
+// fillNumbers gives each number in v a value of its own, and appends it to out.
+func fillNumbers(out []figure, name string, v reflect.Value) []figure {
 	for i := range v.NumField() {
 		f, value := v.Field(i), len(out)+1001
 		key, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ",")
@@ -67,7 +67,7 @@ func fill(out []figure, name string, v reflect.Value) []figure {
 	return out
 }
 
-func TestFullMirrorIsTold(t *testing.T) {
+func TestNearlyFullMirrorGivesWarning(t *testing.T) {
 	for _, c := range []struct {
 		counts ConnectionCounts
 		want   bool
@@ -92,7 +92,7 @@ func printed(t *testing.T, st *Status) string {
 }
 
 // A line about trouble or about an optional feature is printed only if it applies.
-func TestStatusForPeople(t *testing.T) {
+func TestStatusPrintsOptionalLinesOnlyWhenRelevant(t *testing.T) {
 	for line, set := range map[string]func(*Status){
 		"shed         3 connections, and 0 records of peers not taken": func(st *Status) { st.Kernel.Shed = 3 },
 		"shed         0 connections, and 4 records of peers not taken": func(st *Status) { st.Records = map[string]uint64{"full": 4} },
@@ -111,13 +111,13 @@ func TestStatusForPeople(t *testing.T) {
 			t.Errorf("%q is shown without a reason", line)
 		}
 		set(&st)
-		if says := printed(t, &st); !strings.Contains(says, line) {
-			t.Errorf("status lacks %q:\n%s", line, says)
+		if text := printed(t, &st); !strings.Contains(text, line) {
+			t.Errorf("status lacks %q:\n%s", line, text)
 		}
 	}
 }
 
-func TestCrowdedKernelTableIsTold(t *testing.T) {
+func TestCrowdedKernelTableGivesWarning(t *testing.T) {
 	for _, c := range []struct {
 		counts ConnectionCounts
 		want   bool
@@ -134,7 +134,7 @@ func TestCrowdedKernelTableIsTold(t *testing.T) {
 	}
 }
 
-func TestGrowingTableIsJudgedByItsLimit(t *testing.T) {
+func TestCrowdingOfGrowingTableDependsOnItsLimit(t *testing.T) {
 	counts := ConnectionCounts{Mirror: 40_000, Buckets: 256}
 	if w := counts.CrowdedWarning(1 << 12); !strings.Contains(w, "4096 buckets") {
 		t.Errorf("a table that stops at 4,096 buckets: %q", w)

@@ -17,19 +17,19 @@ import (
 	"saru/test/fixture/syncdtest"
 )
 
-const deferTest = 20 * time.Millisecond
+const testLimit = 20 * time.Millisecond
 
-// running starts a deferral whose peer is up but sends no receipts.
-func running(t *testing.T) (*Deferral, *syncdtest.Gate) {
+// startDeferral starts a deferral whose peer is up but sends no receipts.
+func startDeferral(t *testing.T) (*Deferral, *syncdtest.Gate) {
 	g := syncdtest.NewGate()
-	d := New(slog.New(slog.DiscardHandler), g, deferTest, func() bool { return true }, func(Flow) bool { return false })
+	d := New(slog.New(slog.DiscardHandler), g, testLimit, func() bool { return true }, func(Flow) bool { return false })
 	syncdtest.Background(t, d)
 	return d, g
 }
 
-func TestDeferTargets(t *testing.T) {
+func TestGateTargetsAreTCPServicesAndRealServers(t *testing.T) {
 	g := &syncdtest.Gate{}
-	d := New(slog.New(slog.DiscardHandler), g, deferTest, nil, nil)
+	d := New(slog.New(slog.DiscardHandler), g, testLimit, nil, nil)
 	must(t, d.SetTargets(&source.Services{Targets: map[source.Target]struct{}{
 		{Virtual: vip, Protocol: 6, Dest: realA}: {},
 		{FWMark: 5, Dest: realB}:                 {},
@@ -48,30 +48,30 @@ func TestDeferTargets(t *testing.T) {
 // newDeferralWithStuckPacket returns a deferral in which one packet waits that is never
 // announced, and after which the given number of packets were held and released. passOne holds
 // and releases one more.
-func deferralBehind(went int) (d *Deferral, g *syncdtest.Gate, one func()) {
+func newDeferralWithStuckPacket(released int) (d *Deferral, g *syncdtest.Gate, passOne func()) {
 	g = syncdtest.NewGate()
 	d = New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Flow) bool { return false })
 	stuck := tcp(0xffff, synRecv, time.Minute)
 	d.HandlePacket(firstPacket(0, &stuck))
 	i := 0
-	one = func() {
+	passOne = func() {
 		c := tcp(i%0xffff, synRecv, time.Minute)
 		i++
 		d.HandlePacket(firstPacket(1, &c))
 		d.NoteAnnounced([]conntable.Record{{Connection: c}}, uint64(i))
 		d.HandleReceipt(uint64(i))
 	}
-	for range went {
-		one()
+	for range released {
+		passOne()
 	}
-	return d, g, one
+	return d, g, passOne
 }
 
 // A receipt looks only at the packets that it releases, however many others wait or were
 // released before.
 func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 	const went = 1000
-	d, g, one := deferralBehind(went)
+	d, g, one := newDeferralWithStuckPacket(went)
 	if len(d.byDeadline) != went+1 || len(d.bySequence) != 0 {
 		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.byDeadline), len(d.bySequence))
 	}
@@ -90,7 +90,7 @@ func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 
 // A connection may be announced before its packet arrives. The packet then waits for
 // an earlier receipt than its predecessors.
-func TestReceiptsInAnotherOrderThanPackets(t *testing.T) {
+func TestPacketsAreReleasedInOrderOfReceipts(t *testing.T) {
 	g := syncdtest.NewGate()
 	d := New(slog.New(slog.DiscardHandler), g, time.Hour, func() bool { return true }, func(Flow) bool { return false })
 	early, late := tcp(1, synRecv, time.Minute), tcp(3, synRecv, time.Minute)
@@ -113,7 +113,7 @@ func TestReceiptsInAnotherOrderThanPackets(t *testing.T) {
 func BenchmarkDefer(b *testing.B) {
 	for _, went := range []int{0, 10_000} {
 		b.Run(fmt.Sprintf("behind=%d", went), func(b *testing.B) {
-			_, _, one := deferralBehind(went)
+			_, _, one := newDeferralWithStuckPacket(went)
 			b.ReportAllocs()
 			for b.Loop() {
 				one()
@@ -124,7 +124,7 @@ func BenchmarkDefer(b *testing.B) {
 
 func TestHeldPacketsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, g := running(t)
+		d, g := startDeferral(t)
 		start := time.Now()
 		for i := range firstpacket.MaxHeld + 10 {
 			c := tcp(i, synRecv, time.Minute)
@@ -134,7 +134,7 @@ func TestHeldPacketsAreBounded(t *testing.T) {
 			t.Errorf("%+v", c)
 		}
 		time.Sleep(time.Second)
-		if first := g.ReleaseDelay(start, 0); first != deferTest || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.byDeadline) != 0 {
+		if first := g.ReleaseDelay(start, 0); first != testLimit || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.byDeadline) != 0 {
 			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.byDeadline))
 		}
 		for i := range 3 * maxRecent {
@@ -148,16 +148,16 @@ func TestHeldPacketsAreBounded(t *testing.T) {
 
 // Packets are released one after another at their deadlines, and receipts that never come
 // leave no state behind.
-func TestPacketsWithoutReceipts(t *testing.T) {
+func TestPacketsWithoutReceiptsTimeOutAndLeaveNoState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, g := running(t)
+		d, g := startDeferral(t)
 		for i := range 500 {
 			c := tcp(i, synRecv, time.Minute)
 			d.HandlePacket(firstPacket(uint32(i), &c))
 			d.NoteAnnounced([]conntable.Record{{Connection: c}}, uint64(i+1))
 			time.Sleep(100 * time.Microsecond)
 		}
-		time.Sleep(deferTest)
+		time.Sleep(testLimit)
 		if len(g.Accepted) != 500 || len(d.byDeadline) != 0 || len(d.bySequence) != 0 || len(d.waiting) != 0 {
 			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.byDeadline), len(d.bySequence), len(d.waiting))
 		}

@@ -18,7 +18,7 @@ import (
 
 var must = syncdtest.Must
 
-func TestSettings(t *testing.T) {
+func TestLoadValidatesEveryKey(t *testing.T) {
 	dir := t.TempDir()
 	key := filepath.Join(dir, "key")
 	open := filepath.Join(dir, "open")
@@ -123,7 +123,7 @@ func FuzzSettings(f *testing.F) {
 }
 
 // The reference file has every key, each with its default.
-func TestReferenceFile(t *testing.T) {
+func TestReferenceFileHasEveryKeyWithItsDefault(t *testing.T) {
 	const name = "../../../packaging/syncd.toml"
 	var f File
 	must(t, config.Load(name, &f))

@@ -9,7 +9,7 @@ import (
 	"saru/test/fixture/syncdtest"
 )
 
-func TestServiceFilter(t *testing.T) {
+func TestFilterSelectsConfiguredServices(t *testing.T) {
 	conn := func(virtual string, protocol uint8) conntable.Connection {
 		return conntable.Connection{Key: conntable.Key{Virtual: netip.MustParseAddrPort(virtual), Protocol: protocol}}
 	}
@@ -65,7 +65,7 @@ func TestServiceFilter(t *testing.T) {
 
 // Every record needs a lookup in the filter, so a lookup must not walk all configured
 // services.
-func TestFilterOfManyServices(t *testing.T) {
+func TestFilterLookupDoesNotWalkAllServices(t *testing.T) {
 	var only []string
 	for i := range 2000 {
 		only = append(only, fmt.Sprintf("10.9.0.%d:%d", i%8, 1000+i))

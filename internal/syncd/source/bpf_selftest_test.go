@@ -19,7 +19,7 @@ import (
 	"saru/test/testnet"
 )
 
-func TestProofNeedsTheEventsOfItsEntry(t *testing.T) {
+func TestBPFSelfTestNeedsEventsOfItsOwnEntry(t *testing.T) {
 	entry := selfTestEntry(1000)
 	if !ipvs.IsBeat(&entry) {
 		t.Errorf("%+v would be mirrored", entry)
@@ -88,7 +88,7 @@ func wantFallBack(t *testing.T, s *Switch, log *strings.Builder, reason string) 
 
 func kernelIsTooOldForBPF() bool { return strings.HasPrefix(rawsys.KernelRelease(), "5.") }
 
-func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
+func TestAutoUsesBPFOrLogsWhyNot(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
 	s, log := newSwitch(t, loadPrograms(Auto))
@@ -135,7 +135,7 @@ func TestAutoTakesBPFOrSaysWhyNot(t *testing.T) {
 }
 
 // Programs that observe another network namespace load and attach, but stay silent.
-func TestAutoLeavesSilentPrograms(t *testing.T) {
+func TestAutoFallsBackIfBPFReportsNothing(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
 	var p bpfPrograms

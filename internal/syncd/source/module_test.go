@@ -21,7 +21,7 @@ import (
 )
 
 // An injection is retried after ENOMEM, but not after a permanent refusal.
-func TestModuleWithoutMemory(t *testing.T) {
+func TestModuleInjectionIsRetriedAfterENOMEM(t *testing.T) {
 	k := &moduleKernel{eventFeed: newEventFeed(slog.New(slog.DiscardHandler), nil)}
 	answer := func(errno unix.Errno) error {
 		conns := []usersync.Change{{Connection: new(tcp(1, established, time.Minute))}, {Connection: new(tcp(2, established, time.Minute))}}
@@ -54,7 +54,7 @@ func (m *slowMirror) Reconcile(Dumper, bool) (ReconcileResult, error) {
 
 // A machine that loses events because it is busy is not kept busy by constant comparisons of
 // its table.
-func TestComparisonsRest(t *testing.T) {
+func TestRepairPausesBetweenComparisons(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &slowMirror{}
 		k := newEventFeed(slog.New(slog.DiscardHandler), m)
@@ -72,8 +72,8 @@ func TestComparisonsRest(t *testing.T) {
 	})
 }
 
-// realModule loads the module, and opens it in a new namespace.
-func realModule(t *testing.T, m Mirror) (k *moduleKernel) {
+// openRealModule loads the module, and opens it in a new namespace.
+func openRealModule(t *testing.T, m Mirror) (k *moduleKernel) {
 	t.Helper()
 	need.Guest(t, need.SingleCPU)
 	// Dial loads ip_vs, which the module needs.
@@ -99,9 +99,9 @@ type newerMirror struct {
 func (m newerMirror) MayOverwrite(r *usersync.Record) bool { return r.Key == m.key }
 
 // If the module is unloaded during a change, the error lets the next source retry it.
-func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
+func TestModuleUnloadDuringChangeAllowsRetry(t *testing.T) {
 	need.Long(t)
-	k := realModule(t, nil)
+	k := openRealModule(t, nil)
 	for _, refusal := range []unix.Errno{unix.EBUSY, unix.ESTALE} {
 		conn := tcp(1, established, 900*time.Second)
 		refuse := func([]usersync.Result, []usersync.Change) ([]usersync.Result, error) {
@@ -116,11 +116,11 @@ func TestModuleGoesInTheMiddleOfAChange(t *testing.T) {
 
 // A SIP template that packets have touched is overwritten by newer state with another real
 // server. The mirror is asked by the call's key.
-func TestModuleTakesAPeersNewsOfACall(t *testing.T) {
+func TestModuleOverwritesSIPTemplateWithNewerState(t *testing.T) {
 	need.Long(t)
 	call := template("10.97.1.9", realA)
 	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
-	k := realModule(t, newerMirror{key: MirrorKey(&call)})
+	k := openRealModule(t, newerMirror{key: MirrorKey(&call)})
 	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
 		t.Skipf("no SIP engine: %v", err)
 	}

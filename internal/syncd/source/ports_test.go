@@ -13,7 +13,7 @@ import (
 
 // newTestPortIndex returns an index with one service of each kind. The real servers are
 // 10.2.0.1 and 10.2.0.2.
-func indexOfKinds() *portIndex {
+func newTestPortIndex() *portIndex {
 	x := new(portIndex)
 	add := func(s ipvs.Service, virtual string, serverPort uint16) {
 		if s.Family = unix.AF_INET; s.FWMark == 0 {
@@ -39,7 +39,7 @@ func indexOfKinds() *portIndex {
 
 func TestBackupThreadGetsThePortThatBinds(t *testing.T) {
 	const tunnel, direct, template = conntable.FlagFwdTunnel, conntable.FlagFwdGate, conntable.FlagTemplate
-	x := indexOfKinds()
+	x := newTestPortIndex()
 	for _, tt := range []struct {
 		name, virtual string
 		mark, flags   uint32
@@ -78,7 +78,7 @@ func TestBackupThreadGetsThePortThatBinds(t *testing.T) {
 }
 
 func TestOnlyFTPServicesThatNeedTheirTemplatesAreNamed(t *testing.T) {
-	if got, want := indexOfKinds().unboundFTPServices(), []string{"10.9.0.1:21", "10.9.0.4:21"}; !slices.Equal(got, want) {
+	if got, want := newTestPortIndex().unboundFTPServices(), []string{"10.9.0.1:21", "10.9.0.4:21"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"saru/ipvs"
 )
 
-func TestTimeoutsOfFoundEntries(t *testing.T) {
+func TestProcEntriesGetTimeoutOfTheirState(t *testing.T) {
 	k := &serviceIndex{
 		forward: map[Target]uint32{{Virtual: vip, Protocol: 6, Dest: realA}: conntable.FlagFwdMasq},
 		marks:   map[netip.AddrPort]uint32{realB: 5},
@@ -31,7 +31,7 @@ func TestTimeoutsOfFoundEntries(t *testing.T) {
 }
 
 // /proc does not show marks, so they are derived from the services.
-func TestMarksOfFoundEntries(t *testing.T) {
+func TestProcEntriesGetMarkOfTheirService(t *testing.T) {
 	anyPort := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, 0) }
 	allPorts := netip.MustParseAddr("10.9.0.101")
 	k := &serviceIndex{
@@ -62,7 +62,7 @@ func TestMarksOfFoundEntries(t *testing.T) {
 
 // Found entries are active only in some states of TCP and SCTP, as in the kernel. The
 // peers' kernels copy that flag.
-func TestActivityOfFoundEntries(t *testing.T) {
+func TestProcEntriesAreActiveAsInTheKernel(t *testing.T) {
 	for _, tt := range []struct {
 		protocol uint8
 		state    uint16
@@ -89,7 +89,7 @@ func TestActivityOfFoundEntries(t *testing.T) {
 
 // Each template gets the timeout of its own service, which is identified by protocol, address
 // and port, or by the mark.
-func TestTimeoutsOfFoundTemplates(t *testing.T) {
+func TestProcTemplatesGetTimeoutOfTheirService(t *testing.T) {
 	k := &serviceIndex{
 		forwardByAddr:   map[netip.Addr]uint32{realA.Addr(): conntable.FlagFwdMasq},
 		persistTimeouts: map[conntable.Key]time.Duration{}, hasEngine: map[conntable.Key]bool{},
@@ -149,7 +149,7 @@ func TestTimeoutsOfFoundTemplates(t *testing.T) {
 }
 
 // /proc shows SIP calls without their ids, so they are left out.
-func TestCallsInTheKernelsTable(t *testing.T) {
+func TestSIPTemplatesAreRecognizedInProc(t *testing.T) {
 	k := serviceIndex{hasEngine: map[conntable.Key]bool{}}
 	for _, s := range []ipvs.Service{
 		{Addr: vip, Protocol: 17}, {FWMark: 7, Family: unix.AF_INET}, {FWMark: 7, Family: unix.AF_INET6},

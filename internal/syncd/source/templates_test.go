@@ -12,7 +12,7 @@ import (
 	"saru/ipvs/usersync"
 )
 
-func TestTemplateFor(t *testing.T) {
+func TestTemplateForFindsAConnectionsTemplate(t *testing.T) {
 	addr := netip.MustParseAddrPort
 	var all Services
 	for _, s := range []ipvs.Service{
