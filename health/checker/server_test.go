@@ -78,15 +78,20 @@ func serve(t *testing.T, healthy *health.TargetCheck, script string) server {
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = site, log, log, &syscall.SysProcAttr{Setpgid: true}
 	must(t, cmd.Start())
+	exited := make(chan error, 1)
+	go func() {
+		exited <- cmd.Wait()
+		close(exited)
+	}()
 	var last Result
 	t.Cleanup(func() {
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
+		// The next test would take a dying server that still has the port for its own.
+		<-exited
 		if text, _ := os.ReadFile(log.Name()); t.Failed() {
 			t.Logf("at the start: %v %s\n%s", last.Outcome, last.Cause, text)
 		}
 	})
-	exited := make(chan error, 1)
-	go func() { exited <- cmd.Wait() }()
 	testnet.Await(t, "the server passes", func() bool {
 		if len(exited) > 0 {
 			t.Fatalf("the server ended: %v", <-exited)
