@@ -186,8 +186,8 @@ func datagramSizeFor(mtu, headers int) int {
 }
 
 // scrape exports the status as metrics, and how often unauthenticated senders hit a limit.
-// docs/reference.md lists each limit, and TestUnauthenticatedSendersAreLimitedAndCounted compares the two. Discards are already
-// counted in drops_total.
+// docs/reference.md lists each limit, and limits_test.go checks that list. Discards are
+// already counted in drops_total.
 func (d *daemon) scrape(s *metrics.Sink) error {
 	connections, requests := d.metrics.LimitCounts()
 	for limit, n := range map[string]uint64{

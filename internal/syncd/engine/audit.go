@@ -93,7 +93,7 @@ func newAudit(e *Engine, cpu func() time.Duration) *audit {
 // run audits until ctx ends. It waits until the node is synced, because the mirror
 // is incomplete before.
 func (a *audit) run(ctx context.Context) error {
-	runtime.LockOSThread() // the pacer counts this thread's CPU time
+	runtime.LockOSThread() // The limiter counts this thread's CPU time.
 	defer runtime.UnlockOSThread()
 	a.limiter.start()
 	for task.Pause(ctx, auditInterval) {

@@ -42,20 +42,20 @@
 //	  │
 //	* take its newest state                 out_send.go              runSender, sendQueued, send
 //	  │
-//	encode, keep for retransmission, seal   peer/session.go          Send, sendOne
+//	encode, keep for retransmission, seal   peer/session.go          Send, sealNextDatagram
 //	  │                                     peer/paths.go            broadcast
 //	  │                                     peer/udp.go              Broadcast
 //	══╪══ UDP, to every peer
-//	  │                                     peer/udp.go              receive
+//	  │                                     peer/udp.go              receiveLoop
 //	open, note gaps      duplicate: stop    peer/receive.go          receive, onRecords
-//	  │                                     peer/decode.go           records
+//	  │                                     peer/decode.go           decodeRecords
 //	filter it                               in_merge.go              deliver, mergeAll
 //	  │
 //	merge it             not newer: stop    conntable/batch.go       ApplyAll
 //	  │                                     conntable/table.go       apply
 //	queue it for the kernel                 queue.go                 pushResults
 //	  │
-//	* take its newest state                 in_inject.go             inject, injectRefs
+//	* take its newest state                 in_inject.go             runInjector, injectRefs
 //	  │        unknown real server: wait    services.go              lacksServer
 //	  │                                     in_newserver.go          appendForKernel
 //	inject it, retry on error               in_inject.go             injectOrRetry
@@ -73,7 +73,8 @@
 //	the kernel module injects               source/module_inject.go  Inject
 //	                                        usersync/client.go       Create
 //	a template, or a possible conflict      in_merge.go              deliverOne
-//	the network lost a datagram             peer/receive.go          noteRecords, onMissing
+//	the network lost a datagram             peer/receive.go          noteSequence
+//	                                        peer/resend.go           onNACK
 //	the kernel lost a datagram              in_resend.go             requeueLost
 //	the kernel did not report a change      audit.go                 runPass
 //	the entry is older than this run        start_scan.go            scanKernel, announceScanned
@@ -83,9 +84,9 @@
 // The three look alike, but have different evidence, so they share only the small rules
 // in kernel.go, version.go and lost.go.
 //
-// The startup scan (start_scan.go) runs once, while the mirror is still filling. It
-// infers an entry's last packet from its remaining time, and the mirror's record may be
-// from an earlier run. It never ends a connection: a missing entry means a reboot.
+// The startup scan (start_scan.go) runs once, while the mirror is still filling. It infers an
+// entry's last packet from its remaining time, and the mirror's record may be from an earlier
+// run. It never ends a connection: what the kernel lacks is injected.
 //
 // Reconcile (reconcile.go) runs when the module or BPF has lost events, or has just
 // become the source. Their dumps have packet counts and timestamps, so it knows whether

@@ -51,7 +51,7 @@ type handshakeScan struct {
 // AnnounceHandshakes announces the kernel's half-open TCP connections (SYN_RECV), and
 // returns how many. The sync threads never report them; the other sources do.
 // A bucket's next owner then sends a retransmitted SYN to the same real server, and
-// a slow handshake does not depend on how long the giver lingers. An error says why
+// a slow handshake does not depend on how long the giver lingers. An error explains why
 // some were not announced.
 func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err error) {
 	if !e.needsHandshakeScan() {

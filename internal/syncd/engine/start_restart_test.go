@@ -33,7 +33,7 @@ func (s *restartFixture) stop() {
 	s.a.stop()
 }
 
-// startNodeWithKeys starts a's syncd on a kernel that has one entry, and waits until it is synced.
+// startWith starts a's syncd on a kernel that has one entry, and waits until it is synced.
 func (s *restartFixture) startWith(found conntable.Connection) {
 	s.t.Helper()
 	k := sourcetest.New()
