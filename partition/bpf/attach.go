@@ -109,7 +109,8 @@ func (p *attachment) isPreceded(ours int) bool {
 		if is, _ := p.clsact.Preceded(); is {
 			return true
 		}
-		ours-- // all of tcx runs before clsact
+		// Our program is in clsact, and every tcx program runs before it.
+		ours--
 	}
 	tcx, err := link.QueryPrograms(link.QueryOptions{Target: p.device.Attrs().Index, Attach: ebpf.AttachTCXIngress})
 	return err == nil && len(tcx.Programs) > max(ours, 0) && tcx.Programs[0].ID != p.tcx.program

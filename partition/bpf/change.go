@@ -28,7 +28,8 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	if f.maps == nil {
 		return errClosed
 	}
-	if intact, err := f.verify(); !intact { // new programs would hide that the share was closed
+	// Verify first, because new programs would hide that the old ones were detached.
+	if intact, err := f.verify(); !intact {
 		return cmp.Or(err, fmt.Errorf("bpf: another program changed the filter: %w", nft.ErrGone))
 	}
 	stage := f.staging.setPreparing(true)

@@ -178,7 +178,8 @@ func TestProbeNamesMissingCapabilities(t *testing.T) {
 	} {
 		result := make(chan error)
 		go func() {
-			runtime.LockOSThread() // for good, so the thread ends with the goroutine
+			// The thread stays locked, so that it ends with the goroutine.
+			runtime.LockOSThread()
 			low, high := uint32(set), uint32(set>>32)
 			sets := [2]unix.CapUserData{{Effective: low, Permitted: low}, {Effective: high, Permitted: high}}
 			result <- errors.Join(unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]), Probe(Options{XDP: true}))

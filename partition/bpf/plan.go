@@ -112,7 +112,8 @@ func planMaps(c *partition.Change) map[string]mapEntries {
 			services[hashKey(e.Proto, e.Addr, e.Port)] = encodePair(c.Pairs[i])
 		}
 	}
-	for rank, n := range c.Networks { // the most specific comes first
+	// The most specific network comes first, and keeps its key.
+	for rank, n := range c.Networks {
 		ranked := encodePair(c.Pairs[n.Index])
 		ranked.Rank = uint32(rank)
 		for _, proto := range partition.ProtosWithPorts {

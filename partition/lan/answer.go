@@ -26,7 +26,8 @@ func (l *LAN) serve(ctx context.Context, socket *os.File, limiter *senderLimiter
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, unix.ENETDOWN):
-			continue // reported once when the link goes down; the socket stays usable
+			// The kernel reports this once when the link goes down. The socket stays usable.
+			continue
 		case err != nil:
 			return fmt.Errorf("lan: read from %s: %w", l.cfg.Interface, err)
 		}

@@ -33,7 +33,8 @@ func (c *Changes) addLocal(l *LAN) error {
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
-	var errs []error // one failure does not stop the others
+	// One failure does not stop the other addresses.
+	var errs []error
 	for _, vip := range l.cfg.VIPs {
 		i := slices.IndexFunc(have, func(a nl.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
 		if i >= 0 && have[i].Label != addrLabel && !slices.Contains(c.state.Local, vip) {

@@ -13,7 +13,7 @@ import (
 	"saru/internal/sysctl"
 )
 
-// A undoState lists the changes that Close undoes. Each is written to a file first, so
+// An undoState lists the changes that Close undoes. Each is written to a file first, so
 // that a start after a crash can undo it too.
 type undoState struct {
 	// file is the path of the state file. If it is empty, the state is kept only in memory.

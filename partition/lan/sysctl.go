@@ -42,7 +42,8 @@ func hasStrictRPFilter(device string) (bool, error) {
 	for _, where := range []string{device, "all"} {
 		text, err := sysctl.Read(ipv4ConfKey(where, "rp_filter"))
 		if errors.Is(err, fs.ErrNotExist) {
-			return false, nil // the interface is gone for now
+			// The interface is missing at the moment.
+			return false, nil
 		}
 		n, nerr := strconv.Atoi(text)
 		if err = errors.Join(err, nerr); err != nil {

@@ -60,7 +60,9 @@ func BenchmarkAdmission(b *testing.B) {
 			for b.Loop() {
 				for _, w := range ways {
 					packets := 8192
-					if w.name == "queue" { // each batch waits for a reader's turn
+					// Send fewer packets here, since each batch waits for a reader to be
+					// scheduled.
+					if w.name == "queue" {
 						packets = 512
 					}
 					cost[w.name] = append(cost[w.name], w.run(b, packets))
@@ -314,7 +316,8 @@ func (h *host) openForwarder(b *testing.B, plan partition.Plan, all bool) {
 // (linux/netfilter/xt_cluster.h). This host stands for both of two nodes if ours is set, and
 // otherwise for neither.
 func (h *host) addClusterMatch(ours bool) error {
-	info := make([]byte, 16) // nodes, mask, seed, flags
+	// The struct holds the number of nodes, their mask, the seed and the flags.
+	info := make([]byte, 16)
 	binary.NativeEndian.PutUint32(info, 2)
 	if ours {
 		binary.NativeEndian.PutUint32(info[4:], 3)

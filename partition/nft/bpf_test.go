@@ -110,7 +110,8 @@ func (p *generatedPacket) mayHaveSplitQuote() bool {
 		return first-4*int(p.whole[0]&15) < 8+20+4
 	}
 	const fragmentHeader = 8
-	headers := (all - len(p.whole) - fragmentHeader) / (len(p.frames) - 1) // each piece repeats them
+	// Each fragment repeats these headers.
+	headers := (all - len(p.whole) - fragmentHeader) / (len(p.frames) - 1)
 	return first-headers < 8+40+fragmentHeader+4
 }
 

@@ -64,7 +64,8 @@ func (c companion) Gone() bool {
 
 // buildCompanion makes the chains of a Companion.
 func (t *table) buildCompanion(cfg *Config, s secrets) {
-	t.open, t.rest, t.owned, t.held = nil, nil, nil, nil // the program has the buckets
+	// The BPF program holds the buckets, so the table needs no sets for them.
+	t.open, t.rest, t.owned, t.held = nil, nil, nil, nil
 	t.chains = append(t.settleChains(cfg), t.dropUntaggedChain(cfg, s))
 	switch {
 	case cfg.Own:

@@ -86,7 +86,8 @@ func (t *table) icmpChains(f *servedFamily, onNeighbour exprs, rulesFor func(buc
 		for _, kind := range partition.ICMPErrors(f.is4) {
 			icmp.rules = append(icmp.rules, rule(
 				matchTransport(0, kind), l.matchQuote,
-				exprs{loadPayload(transportHeader, unix.NFT_REG_1, l.servicePort, 4)}, // both ports are there
+				// This load fails unless the quote has both ports.
+				exprs{loadPayload(transportHeader, unix.NFT_REG_1, l.servicePort, 4)},
 				goTo(prefix+"_"+f.name)))
 		}
 		for k, p := range t.change.Pairs {

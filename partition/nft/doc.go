@@ -40,7 +40,7 @@
 //	    moving:  return to judged, and on to moving
 //	    foreign: drop
 //
-//	moving: opens a flow? note it in superseded, drop     rest of such a flow? drop     else ours
+//	moving: opens a flow? add it to superseded, drop     later packet of such a flow? drop     else ours
 //	ours:   at ingress ─► admit: shared MAC? lease? tag     at input: lease? accept
 //
 //	gate (netdev), after ingress: accept tag or fragment tag? PACKET_HOST
@@ -63,7 +63,7 @@
 // remembers those flows for a minute, so that their later packets are dropped here, too.
 // That set can fill up, and the host would reset the flows that it misses. So a bucket that
 // is given away also stays in the set settling until it leaves rest. While a bucket settles,
-// this host resets none of its connections.
+// this host resets none of its unknown connections.
 //
 // # The tags
 //

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An tableEdit turns the table old into next while packets pass and buckets move. Hooks, counters
+// A tableEdit turns the table old into next while packets pass and buckets move. Hooks, counters
 // and the sets that both have stay in place, with their elements.
 //
 // A single transaction could give packets the wrong verdict. A packet that is in the rules

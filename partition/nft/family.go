@@ -61,7 +61,8 @@ var families = [...]family{
 			addrBase: transportHeader, clientAddr: icmpHeaderLen + 16, vipAddr: icmpHeaderLen + 12, addrLen: 4,
 			clientPort: icmpHeaderLen + 22, servicePort: icmpHeaderLen + 20, loadProto: loadQuotedProto(icmpHeaderLen + 9),
 			matchQuote: rule(
-				matchTransport(icmpHeaderLen, 0x45), // without options
+				// Only a quoted header without options has its ports at a fixed offset.
+				matchTransport(icmpHeaderLen, 0x45),
 				matchBits(transportHeader, icmpHeaderLen+6, []byte{0x1f, 0xff}, expr.CmpOpEq, 0, 0),
 			),
 		}},

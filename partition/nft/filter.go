@@ -110,7 +110,8 @@ func Open(cfg Config) (_ *Filter, err error) {
 	}
 	cfg.Plan, cfg.MAC = divider.Plan, slices.Clone(cfg.MAC)
 	f := &Filter{
-		cfg: cfg, allBuckets: partition.FullSet(cfg.Plan.Buckets), table: newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil), secrets: newSecrets(),
+		cfg: cfg, allBuckets: partition.FullSet(cfg.Plan.Buckets), secrets: newSecrets(),
+		table:          newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil),
 		earlierBuckets: make([]BucketStats, cfg.Plan.Buckets), lastBuckets: make([]bucketCount, cfg.Plan.Buckets),
 		settlingUntil: map[int]time.Time{}, defragment: canDefrag(), staging: stageState{optional: cfg.companion},
 	}

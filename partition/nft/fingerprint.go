@@ -224,7 +224,8 @@ func (in *inspector) readUntil(t *nftables.Table, p tablePart, expected func(dig
 func (in *inspector) read(t *nftables.Table, p tablePart) (d digest, err error) {
 	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.request, Flags: netlink.Request}
 	names := netlink.NewAttributeEncoder()
-	names.String(unix.NFTA_TABLE_NAME, t.Name) // equals NFTA_CHAIN_TABLE, NFTA_RULE_TABLE, and so on
+	// NFTA_TABLE_NAME has the same value as NFTA_CHAIN_TABLE, NFTA_RULE_TABLE and their like.
+	names.String(unix.NFTA_TABLE_NAME, t.Name)
 	switch p.request {
 	case unix.NFT_MSG_GETCHAIN:
 		names.String(unix.NFTA_CHAIN_NAME, p.chain)

@@ -206,7 +206,8 @@ func (f *Forwarder) setLocked(r Routes) error {
 }
 
 func (f *Forwarder) String() string {
-	f.mu.Lock() // Prepare and Replan replace f.t
+	// The lock is needed because Prepare and Replan replace f.t.
+	f.mu.Lock()
 	defer f.mu.Unlock()
 	return "the table " + f.t.Name
 }

@@ -242,7 +242,8 @@ func (t *table) insideDecisionChains(f *servedFamily) []chain {
 		}
 		for _, kind := range partition.ICMPErrors(f.is4) {
 			icmp.rules = append(icmp.rules, rule(matchTransport(0, kind), q.matchQuote,
-				exprs{loadPayload(transportHeader, unix.NFT_REG_1, min(q.servicePort, q.clientPort), 4)}, // both ports are there
+				// This load fails unless the quote has both ports.
+				exprs{loadPayload(transportHeader, unix.NFT_REG_1, min(q.servicePort, q.clientPort), 4)},
 				to))
 		}
 		for k, p := range t.change.Pairs {

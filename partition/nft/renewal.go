@@ -37,8 +37,9 @@ const (
 type renewer struct {
 	addr netip.AddrPort
 	mu   sync.Mutex
-	fd   int // -1 when closed
-	buf  [renewalLen]byte
+	// fd is -1 once the socket is closed.
+	fd  int
+	buf [renewalLen]byte
 	// discardBuf receives the datagrams that no rule consumed.
 	discardBuf [renewalLen]byte
 }

@@ -179,7 +179,8 @@ func (r *reader) sendVerdicts() error {
 			case m.isAck && m.sequence == listenSequence && m.err != nil:
 				return bindError(r.queue, m.err)
 			case m.acksVerdict && m.err != nil:
-				r.stats.flushed.Add(1) // only accepted packets get a verdict of their own
+				// Only accepted packets get a verdict of their own, so this one was flushed.
+				r.stats.flushed.Add(1)
 			case m.isAck:
 			case r.decider.accept(&m.queuedPacket):
 				flushDrops()
