@@ -92,7 +92,7 @@ func (l *limitedServer) refuses(port netip.AddrPort) bool {
 }
 
 func (l *limitedServer) exchange(s *session) error {
-	pl := *s.plan
+	pl := *s.compiledCheck
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		if l.refuses(s.Probe.Target) {
 			return nil, syscall.ECONNREFUSED
@@ -101,7 +101,7 @@ func (l *limitedServer) exchange(s *session) error {
 		go discardInput(far)
 		return near, near.SetDeadline(s.deadline)
 	}
-	s.plan = &pl
+	s.compiledCheck = &pl
 	return s.checkUDP(s.Probe.Check.Protocol.(*health.UDP))
 }
 

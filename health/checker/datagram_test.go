@@ -52,7 +52,7 @@ func TestLostDatagramsAreSentAgain(t *testing.T) {
 		for _, p := range udpChecks(":1") {
 			synctest.Test(t, func(t *testing.T) {
 				p.Check.Timeout = c.timeout
-				pl, start := newPlan(p.Check), time.Now()
+				pl, start := compileCheck(p.Check), time.Now()
 				var sent []time.Duration
 				var requests []string
 				pl.open = pipeTo(func(conn net.Conn) {

@@ -16,7 +16,7 @@ import (
 // the deadline.
 type openFunc func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
 
-func (pl *plan) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
+func (pl *compiledCheck) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 	kind, protocol := unix.SOCK_STREAM, unix.IPPROTO_TCP
 	if network == "udp" {
 		kind, protocol = unix.SOCK_DGRAM, unix.IPPROTO_UDP

@@ -41,14 +41,14 @@ func (c *fileCache[T]) get(maxAge time.Duration, load func() (T, error)) (T, err
 const secretFileMaxAge = time.Second
 
 // withSecretFiles returns an exchange that runs the check with the secrets that its files
-// hold at that time. A plan is made for each new set of secrets, and takes over the session.
-func withSecretFiles(template *plan, c *health.Check) exchange {
+// hold at that time. The check is compiled again for each new set of secrets, and that copy takes over the session.
+func withSecretFiles(template *compiledCheck, c *health.Check) exchange {
 	var (
-		current fileCache[*plan]
-		// secrets has the current plan's secrets by path. The lock of current guards the map.
+		current fileCache[*compiledCheck]
+		// secrets has the secrets in use by path. The lock of current guards the map.
 		secrets map[string]string
 	)
-	load := func() (*plan, error) {
+	load := func() (*compiledCheck, error) {
 		found := map[string]string{}
 		filled, err := checkspec.WithSecrets(c, func(path string) (secret string, err error) {
 			found[path], err = config.ReadSecret(path)
@@ -73,7 +73,7 @@ func withSecretFiles(template *plan, c *health.Check) exchange {
 		if err != nil {
 			return err
 		}
-		s.plan = pl
+		s.compiledCheck = pl
 		return pl.exchange(s)
 	}
 }

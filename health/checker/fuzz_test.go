@@ -53,7 +53,7 @@ func FuzzServerAnswers(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, which uint8, answer []byte) {
 		p := checks[int(which)%len(checks)]
-		pl := newPlan(p.Check)
+		pl := compileCheck(p.Check)
 		pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 			return cannedConn{bytes.NewReader(answer)}, nil
 		}

@@ -13,7 +13,7 @@ import (
 // BenchmarkPlainHTTP measures checkd's own part of the most common check, without the kernel's.
 func BenchmarkPlainHTTP(b *testing.B) {
 	p := newCheck("http", ":80", &health.HTTP{})
-	pl, h := newPlan(p.Check), &runHistory{machine: new(machineState)}
+	pl, h := compileCheck(p.Check), &runHistory{machine: new(machineState)}
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		return cannedConn{strings.NewReader(nginxResponse)}, nil
 	}

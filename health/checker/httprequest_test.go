@@ -99,7 +99,7 @@ func TestHostHeaderWithoutPortIsTriedOnlyBeforeTheFirstPass(t *testing.T) {
 			}
 			fmt.Fprintf(conn, "HTTP/1.0 %d Text\r\n\r\n", c.statuses[i])
 		}), &health.HTTP{Method: c.method})
-		pl, h := newPlan(p.Check), new(runHistory)
+		pl, h := compileCheck(p.Check), new(runHistory)
 		for i, want := range c.outcomes {
 			if r := pl.run(t.Context(), p, h); r.Outcome != want {
 				t.Errorf("%+v: run %d: %v %s", c, i, r.Outcome, r.Cause)

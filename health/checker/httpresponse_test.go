@@ -89,7 +89,7 @@ func TestResponseOfNginxTakesTheFastParser(t *testing.T) {
 // The second form of the Host header is tried only after a failure.
 func TestPassingHTTPCheckConnectsOnce(t *testing.T) {
 	p := newCheck("http", ":8080", &health.HTTP{})
-	pl, h, connections := newPlan(p.Check), new(runHistory), 0
+	pl, h, connections := compileCheck(p.Check), new(runHistory), 0
 	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		connections++
 		return cannedConn{strings.NewReader(nginxResponse)}, nil

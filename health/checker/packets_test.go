@@ -44,7 +44,7 @@ func TestOnlyChecksThatSpeakFirstDelayTheLastACK(t *testing.T) {
 	const first = "tcp grpc http https http_proxy pops imaps ldap ldaps dns sip pgsql oracle"
 	for _, p := range tcpDialogueChecks(target) {
 		delayed := onOneOfSeveralTries(func() bool {
-			conn, err := newPlan(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(longTimeout))
+			conn, err := compileCheck(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(longTimeout))
 			must(t, err)
 			defer conn.Close()
 			if quick, is := conn.(*lazyConn); is {

@@ -69,7 +69,7 @@ func TestProgramRunsAsItsUserAndLeavesNoChild(t *testing.T) {
 
 func TestMonProgramGetsItsLastResultInTheEnvironment(t *testing.T) {
 	p := scriptCheck("echo $MON_SERVICE $MON_FIRST_FAILURE $MON_LAST_SUCCESS, $MON_LAST_SUMMARY; false", health.Program{})
-	pl, h := newPlan(p.Check), new(runHistory)
+	pl, h := compileCheck(p.Check), new(runHistory)
 	want := fmt.Sprintf("test %d 0, test 0 0,\n", pl.run(t.Context(), p, h).Start.Unix())
 	if got := pl.run(t.Context(), p, h).Output; got != want {
 		t.Errorf("the second run printed %q, want %q", got, want)

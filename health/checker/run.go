@@ -14,7 +14,7 @@ import (
 
 // Run runs a check of one target once. If ctx ends first, the result is Inconclusive.
 func Run(ctx context.Context, p *health.TargetCheck) Result {
-	return newPlan(p.Check).run(ctx, p, new(runHistory))
+	return compileCheck(p.Check).run(ctx, p, new(runHistory))
 }
 
 // A runHistory is what one run of a check leaves for the next.
@@ -61,7 +61,7 @@ func (h *runHistory) add(r Result) {
 
 // A session is one run in progress.
 type session struct {
-	*plan
+	*compiledCheck
 	Result
 	// ctx does not have the deadline, which is cheaper to set on the socket.
 	ctx context.Context
@@ -97,8 +97,8 @@ func (s *session) atEnd(cleanup func()) {
 
 func (s *session) isOverdue() bool { return time.Until(s.deadline) <= 0 }
 
-func (pl *plan) run(ctx context.Context, p *health.TargetCheck, h *runHistory) Result {
-	s := &session{plan: pl, Result: Result{Probe: p, Start: time.Now(), Requested: h.requested}, ctx: ctx, history: h, machine: h.machine}
+func (pl *compiledCheck) run(ctx context.Context, p *health.TargetCheck, h *runHistory) Result {
+	s := &session{compiledCheck: pl, Result: Result{Probe: p, Start: time.Now(), Requested: h.requested}, ctx: ctx, history: h, machine: h.machine}
 	if s.machine == nil {
 		s.machine = new(machineState)
 	}

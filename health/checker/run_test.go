@@ -212,7 +212,7 @@ func TestPlainConnectsRunBetweenFullChecks(t *testing.T) {
 	var greeting atomic.Value
 	p := newCheck("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, greeting.Load().(string)) }), &health.Plain{})
 	p.Check.Connects = 2
-	pl, h := newPlan(p.Check), new(runHistory)
+	pl, h := compileCheck(p.Check), new(runHistory)
 	for i, want := range []Outcome{Passed, Passed, Passed, Failed, Failed} {
 		greeting.Store(map[bool]string{true: "200\n", false: "400\n"}[i == 0])
 		if got := pl.run(t.Context(), p, h).Outcome; got != want {

@@ -21,7 +21,7 @@ const newJobSpacing = time.Millisecond
 // so a hanging server fails once in each timeout.
 type Scheduler struct {
 	report   func(Result)
-	newPlan  func(*health.Check) *plan
+	compile  func(*health.Check) *compiledCheck
 	programs programSlots
 	machine  machineState
 	ready    chan struct{}
@@ -39,7 +39,7 @@ type Scheduler struct {
 // A jobState exists while its check is in the set, is requested, or runs.
 type jobState struct {
 	Job
-	plan *plan
+	compiled *compiledCheck
 	// timer is nil unless the check is in the set.
 	timer *time.Timer
 	// history belongs to the worker.
@@ -51,7 +51,7 @@ type jobState struct {
 // NewScheduler returns a Scheduler without jobs. It calls report with every result: in order
 // for one check, concurrently for different ones. report may call the Scheduler.
 func NewScheduler(report func(Result)) *Scheduler {
-	s := &Scheduler{report: report, newPlan: newPlan, ready: make(chan struct{}), jobs: map[health.TargetCheckID]*jobState{}}
+	s := &Scheduler{report: report, compile: compileCheck, ready: make(chan struct{}), jobs: map[health.TargetCheckID]*jobState{}}
 	s.LimitPrograms(defaultMaxPrograms)
 	return s
 }
@@ -73,12 +73,12 @@ func (s *Scheduler) Set(jobs []Job) {
 }
 
 func (s *Scheduler) setLocked(jobs []Job) {
-	plans := map[*health.Check]*plan{}
+	compiled := map[*health.Check]*compiledCheck{}
 	wanted := make(map[health.TargetCheckID]bool, len(jobs))
 	var queue time.Duration
 	for _, job := range jobs {
 		wanted[job.Probe.ID] = true
-		e := s.jobStateLocked(job.Probe, plans)
+		e := s.jobStateLocked(job.Probe, compiled)
 		e.Job = job
 		if e.timer == nil {
 			first := min(queue.Truncate(batchInterval), job.untilNextTurn(time.Now()))
@@ -100,7 +100,7 @@ func (s *Scheduler) setLocked(jobs []Job) {
 func (s *Scheduler) RunNow(p *health.TargetCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.jobStateLocked(p, map[*health.Check]*plan{})
+	e := s.jobStateLocked(p, map[*health.Check]*compiledCheck{})
 	e.requested = true
 	if s.claimLocked(e) {
 		go s.runPending(e)
@@ -135,12 +135,12 @@ func (s *Scheduler) Ready() <-chan struct{} { return s.ready }
 
 func (s *Scheduler) String() string { return "checks" }
 
-func (s *Scheduler) jobStateLocked(p *health.TargetCheck, plans map[*health.Check]*plan) *jobState {
+func (s *Scheduler) jobStateLocked(p *health.TargetCheck, compiled map[*health.Check]*compiledCheck) *jobState {
 	if s.jobs[p.ID] == nil {
-		if plans[p.Check] == nil {
-			plans[p.Check] = s.newPlan(p.Check)
+		if compiled[p.Check] == nil {
+			compiled[p.Check] = s.compile(p.Check)
 		}
-		s.jobs[p.ID] = &jobState{Job: Job{Probe: p}, plan: plans[p.Check], history: runHistory{machine: &s.machine}}
+		s.jobs[p.ID] = &jobState{Job: Job{Probe: p}, compiled: compiled[p.Check], history: runHistory{machine: &s.machine}}
 	}
 	return s.jobs[p.ID]
 }
@@ -217,7 +217,7 @@ func (s *Scheduler) runOnce(e *jobState, p *health.TargetCheck, requested bool) 
 		e.history.connectsLeft = 0
 	}
 	e.history.requested = requested
-	return e.plan.run(s.ctx, p, &e.history)
+	return e.compiled.run(s.ctx, p, &e.history)
 }
 
 // A Job is a check of one target that runs once in each of its intervals.

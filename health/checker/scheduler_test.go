@@ -28,7 +28,7 @@ func startScheduler(t *testing.T, jobs []Job, instead exchange) *recorder {
 		r.results[result.Probe] = append(r.results[result.Probe], result)
 	})
 	if instead != nil {
-		r.newPlan = func(*health.Check) *plan { return &plan{exchange: instead} }
+		r.compile = func(*health.Check) *compiledCheck { return &compiledCheck{exchange: instead} }
 	}
 	r.Set(jobs)
 	done := make(chan error)

@@ -59,7 +59,7 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 	path := secretFile(t, "old")
 	synctest.Test(t, func(t *testing.T) {
 		p := newCheck("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: path})
-		pl := newPlan(p.Check)
+		pl := compileCheck(p.Check)
 		pl.open = pipeTo(func(conn net.Conn) {
 			fmt.Fprintln(conn, "+OK")
 			for lines := bufio.NewScanner(conn); lines.Scan(); {

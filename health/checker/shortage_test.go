@@ -73,7 +73,7 @@ func TestTimeoutIsInconclusiveOnlyIfThisMachineWasLate(t *testing.T) {
 			p, h := withChange(healthyJobs(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &runHistory{machine: new(machineState)}
 			h.machine.kernel.ReadBaseline()
 			var results []Result
-			pl := &plan{exchange: func(s *session) error {
+			pl := &compiledCheck{exchange: func(s *session) error {
 				time.Sleep(min(c.answers, s.timeout))
 				h.machine.delays.nextDueAt = time.Now().Add(-c.delays[min(len(results), len(c.delays)-1)])
 				h.machine.delays.measure(time.Now())
@@ -137,7 +137,7 @@ func TestStarvedProgramIsInconclusive(t *testing.T) {
 	needNamespaces(t)
 	p := scriptCheck(`cpu=$(taskset -cp $$ | grep -o "[0-9]*$"); for i in 1 2 3 4 5 6; do taskset -c $cpu yes >/dev/null & done; wait`, health.Program{})
 	p.Check.Timeout = 500 * time.Millisecond
-	if r := newPlan(p.Check).run(t.Context(), p, &runHistory{machine: new(machineState)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
+	if r := compileCheck(p.Check).run(t.Context(), p, &runHistory{machine: new(machineState)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
 		t.Errorf("%+v", r)
 	}
 }
@@ -188,7 +188,7 @@ func TestChecksLeaveSomeFileDescriptorsFree(t *testing.T) {
 
 func TestPassingConnectAllocatesOnlyItsSession(t *testing.T) {
 	p, h := newCheck("connect", listen(t, discardInput), &health.Plain{}), &runHistory{machine: new(machineState)}
-	pl := newPlan(p.Check)
+	pl := compileCheck(p.Check)
 	if n := testing.AllocsPerRun(100, func() { pl.run(t.Context(), p, h) }); n > 1 || h.last.Outcome != Passed {
 		t.Errorf("%v allocations: %+v", n, h.last)
 	}

@@ -133,7 +133,7 @@ func TestProgramAtACgroupLimitIsInconclusive(t *testing.T) {
 		{"false", ""},
 	} {
 		p := scriptCheck(strings.ReplaceAll(c.script, "'", `"`), health.Program{})
-		if r := newPlan(p.Check).run(t.Context(), p, h); r.Shortage != c.want || (r.Outcome == Failed) != (c.want == "") {
+		if r := compileCheck(p.Check).run(t.Context(), p, h); r.Shortage != c.want || (r.Outcome == Failed) != (c.want == "") {
 			t.Errorf("%s: %+v", c.script, r)
 		}
 		write(group+"/memory.max", "max")

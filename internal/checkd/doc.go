@@ -61,7 +61,7 @@
 //	its parameters and Validate  a struct in health/protocols.go
 //	its key in [check.NAME]      a field of Check in settings/file.go
 //	its dialogue                 a method of session in a file of health/checker, and a
-//	                             case in plan.prepare there
+//	                             case in compiledCheck.prepare there
 //
 // Four more places switch on the type. Their defaults suit a dialogue over TCP without
 // secret files:
@@ -71,7 +71,7 @@
 //	it has a usual port             standardPorts in settings/check.go
 //	some of its keys need others    reportIneffectiveKeys in settings/effect.go
 //
-// If the client sends first, a case in clientSpeaksFirst in health/checker/plan.go saves a
+// If the client sends first, a case in clientSpeaksFirst in health/checker/compile.go saves a
 // packet. Describe keys in docs/checks.md, and check types in docs/checks-protocols.md.
 // A test requires each key of a check type there and in packaging/checkd.toml.
 //

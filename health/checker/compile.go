@@ -13,8 +13,8 @@ import (
 // An exchange is the dialogue of one protocol. It returns nil if the server is healthy.
 type exchange func(*session) error
 
-// A plan is a check that is ready to run. All targets of the check share it.
-type plan struct {
+// A compiledCheck is a check that is ready to run. All targets of the check share it.
+type compiledCheck struct {
 	exchange exchange
 	open     openFunc
 	// plainConnects is health.Check.Connects, or 0 unless the check uses TCP.
@@ -30,8 +30,8 @@ type plan struct {
 	clientSpeaksFirst bool
 }
 
-func newPlan(c *health.Check) *plan {
-	pl := new(plan)
+func compileCheck(c *health.Check) *compiledCheck {
+	pl := new(compiledCheck)
 	pl.open = pl.openSocket
 	filled, hasSecretFiles, err := checkspec.WithDummySecrets(c)
 	if err == nil {
@@ -40,7 +40,7 @@ func newPlan(c *health.Check) *plan {
 		}
 	}
 	if err != nil {
-		return &plan{exchange: func(*session) error { return localError{err} }}
+		return &compiledCheck{exchange: func(*session) error { return localError{err} }}
 	}
 	if pl.clientSpeaksFirst = clientSpeaksFirst(c); checkspec.AllowsPlainConnects(c) {
 		pl.plainConnects = c.Connects
@@ -58,7 +58,7 @@ func newPlan(c *health.Check) *plan {
 
 // prepare takes the parameters of a valid check, and returns its exchange, or nil for an
 // unknown kind. Each type of check has its case here.
-func (pl *plan) prepare(c *health.Check) exchange {
+func (pl *compiledCheck) prepare(c *health.Check) exchange {
 	switch p := c.Protocol.(type) {
 	case *health.Plain:
 		return map[string]exchange{"connect": (*session).checkConnect, "nntp": (*session).checkNNTP}[c.Kind]
@@ -155,7 +155,7 @@ func compilePattern(source string) *health.Pattern {
 }
 
 // matchExpected returns nil if the check expects nothing, or if one of the texts matches.
-func (pl *plan) matchExpected(texts ...[]byte) error {
+func (pl *compiledCheck) matchExpected(texts ...[]byte) error {
 	if pl.expect == nil {
 		return nil
 	}
@@ -167,7 +167,7 @@ func (pl *plan) matchExpected(texts ...[]byte) error {
 	return pl.mismatchError(texts...)
 }
 
-func (pl *plan) mismatchError(texts ...[]byte) error {
+func (pl *compiledCheck) mismatchError(texts ...[]byte) error {
 	var sample string
 	if len(texts) > 0 {
 		sample = string(texts[0])
