@@ -23,7 +23,7 @@
 //	vote for these claims                   membership/voter.go      grantClaims
 //	  │
 //	arm n: its lease counts from now        turn.go                  performActions
-//	  │                                     nft/filter.go            Arm
+//	  │                                     nft/lease.go             Arm
 //	seal it, send it on every path          send.go                  send
 //	  │                                     transport/path.go        Send
 //	══╪══ to every peer
@@ -44,8 +44,8 @@
 //	all open buckets granted? (H3)          membership/holder.go     renewLease
 //	  │
 //	renew the lease, if n is still armed    turn.go                  performActions
-//	  │                                     nft/filter.go            Confirm
-//	clients' packets pass                   nft/admit.go             leased
+//	  │                                     nft/lease.go             Confirm
+//	clients' packets pass                   nft/admit.go             matchLeased
 //
 // Without a renewal the lease expires in the kernel, even if the daemon hangs or
 // is dead. Opening or closing a bucket needs an nftables transaction, which may
