@@ -43,6 +43,18 @@ func TestUnreadableDeclarationIsRefused(t *testing.T) {
 	}
 }
 
+// An end-to-end test that is planned natively only skips. That happens if the suite does not
+// follow the test's calls to its fixture.
+func TestEndToEndTestsNeedAGuest(t *testing.T) {
+	for _, p := range mustLoadPackages(t, "saru/test/e2e") {
+		for test, n := range p.needs {
+			if !n.onlyGuest {
+				t.Errorf("the suite finds no need of a guest in %s", test)
+			}
+		}
+	}
+}
+
 func TestEveryTestHasAMakeTarget(t *testing.T) {
 	included, _ := filepath.Glob("../../../mk/*.mk") // The pattern is well-formed.
 	var makefile []byte

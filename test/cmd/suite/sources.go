@@ -133,7 +133,8 @@ func findCalls(f *ast.FuncDecl, pkg string, imports map[string]string) (calls []
 			continue
 		}
 		callee := c.Fun
-		if s, ok := callee.(*ast.SelectorExpr); ok && s.Sel.Name == "Run" && len(c.Args) == 2 {
+		// t.Run and released.ForEach run their second argument as a subtest.
+		if s, ok := callee.(*ast.SelectorExpr); ok && (s.Sel.Name == "Run" || s.Sel.Name == "ForEach") && len(c.Args) == 2 {
 			if subtest, ok := c.Args[1].(*ast.Ident); ok {
 				calls = append(calls, call{pkg, subtest.Name, nil, c.Pos()})
 			}
