@@ -11,7 +11,7 @@ import (
 )
 
 // A member of 0.2.0 sent this metadata, with every field set.
-func TestMetadataOfSecondReleaseIsUnderstood(t *testing.T) {
+func TestReleasedMetadataOf020IsUnderstood(t *testing.T) {
 	g := newOfflineNode()
 	node := &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(released.Lines(t, "0.2.0/member")[0])}
 	g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: node})
@@ -25,7 +25,7 @@ func TestMetadataOfSecondReleaseIsUnderstood(t *testing.T) {
 }
 
 // The metadata in this test is that of a member of release 0.1.0.
-func TestMetadataOfFirstReleaseIsUnderstood(t *testing.T) {
+func TestReleasedMetadataOf010IsUnderstood(t *testing.T) {
 	g := newOfflineNode()
 	for _, line := range released.Lines(t, "0.1.0/member") {
 		g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(line)}})

@@ -9,6 +9,25 @@ import (
 	"testing"
 )
 
+// docs/testing.md selects the tests of lists and captured data by the prefix TestReleased. A test
+// without the prefix would not extend its list for a new release.
+func TestReleaseListsAreCheckedUnderOnePrefix(t *testing.T) {
+	text, err := os.ReadFile(filepath.Join(root, "docs", "testing.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, tables, _ := strings.Cut(string(text), "\n### Lists\n")
+	tables, _, found := strings.Cut(tables, "\n### Released code\n")
+	if !found {
+		t.Fatal(`docs/testing.md lacks the section "Lists" or "Released code"`)
+	}
+	for _, name := range regexp.MustCompile(`\bTest[A-Z]\w*`).FindAllString(tables, -1) {
+		if !strings.HasPrefix(name, "TestReleased") {
+			t.Errorf("-run '^TestReleased' does not select %s", name)
+		}
+	}
+}
+
 // Tests that the documentation names as evidence are there.
 func TestNamedTestsExist(t *testing.T) {
 	have := map[string]bool{}

@@ -19,7 +19,7 @@ import (
 
 // A director goes through every kind of change. Its programs get the arguments and the
 // environment that a release gave them.
-func TestProgramsGetReleasedArgumentsAndEnvironment(t *testing.T) {
+func TestReleasedArgumentsAndEnvironmentReachPrograms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		share := &settings.Share{
 			Cluster: "web", Node: "d1", ID: 7, Weight: 90, Interface: "eth0",
