@@ -25,10 +25,10 @@ func TestDivisionStaysWhileNATServersFailAndReturn(t *testing.T) {
 		}
 		return nil
 	}
-	f := farmOf(newSite(t, lab.Topology{Name: "division", Directors: 2, RealServers: 3, Clients: 1},
-		setup{stopped: true, share: insideShare, ready: agrees}))
-	m := &matrix{farm: f, health: map[string]func(){}}
-	config := f.file("checkd.toml", fmt.Sprintf(`
+	f := asCheckedSite(newSite(t, lab.Topology{Name: "division", Directors: 2, RealServers: 3, Clients: 1},
+		siteOptions{manualStart: true, shareConfig: insideConfig, checkReady: agrees}))
+	m := &matrix{checkedSite: f, closeHealthPort: map[string]func(){}}
+	config := f.writeFile("checkd.toml", fmt.Sprintf(`
 check.open = { connect = {}, port = %d, fall = 1 }
 [[service]]
 listen = "10.9.0.100:80"
@@ -42,7 +42,7 @@ fallback = "10.9.0.23:8083"`, healthPort))
 	start := func(d *lab.Director, checkd, says string) {
 		f.checkd = checkd
 		f.startChecker(d, "checkd", config)
-		f.says(d, says)
+		f.awaitCheckdStatus(d, says)
 		f.startDaemon(d, "saru", "")
 	}
 	unchanged := func(what, weightsOfD2 string) {
@@ -56,7 +56,7 @@ fallback = "10.9.0.23:8083"`, healthPort))
 			return nil
 		})
 		time.Sleep(2 * time.Second) // saru reads the services each second.
-		f.whole()
+		f.awaitAllBucketsServed()
 		for _, d := range f.lab.Directors {
 			logs, _ := filepath.Glob(filepath.Join(d.Dir, "saru*.log"))
 			if len(logs) == 0 {
@@ -70,13 +70,13 @@ fallback = "10.9.0.23:8083"`, healthPort))
 		}
 	}
 
-	m.pass("r1", "r2")
+	m.setHealthy("r1", "r2")
 	for d, checkd := range map[*lab.Director]string{d1: released.Binaries(t, released.V020).Checkd, d2: current} {
 		start(d, checkd, "2 up")
 		f.startDaemon(d, "syncd", "")
 	}
 	unchanged("beside 0.2.0, with an idle fallback", "[1 1]")
-	m.pass()
+	m.setHealthy()
 	unchanged("all servers have failed", "[1]")
 
 	f.stopDaemon(d2, "saru")
@@ -87,13 +87,13 @@ fallback = "10.9.0.23:8083"`, healthPort))
 	f.checkd = current
 	f.stopDaemon(d1, "checkd")
 	f.startChecker(d1, "checkd", config)
-	f.says(d1, "2 down")
+	f.awaitCheckdStatus(d1, "2 down")
 	f.powerCut(d2)
-	f.check(d2.Boot())
-	delete(f.off, d2.Name)
+	f.must(d2.Boot())
+	delete(f.outOfService, d2.Name)
 	start(d2, current, "2 down")
 	f.startDaemon(d2, "syncd", "")
 	unchanged("a director has booted during the outage", "[1]")
-	m.pass("r1", "r2")
+	m.setHealthy("r1", "r2")
 	unchanged("the servers have returned", "[1 1]")
 }

@@ -12,25 +12,25 @@ import (
 
 // checkd has the kernel drop the flows of a failed server, and syncd injects entries that the
 // kernel has lost. Neither these flows nor their templates may lead to that server again.
-func TestMovedFlowsStayMovedOnAllDirectors(t *testing.T) {
+func TestUDPFlowsDoNotReturnToFailedServer(t *testing.T) {
 	need.Long(t)
 	const flowsPerService = 6
-	f := newFarm(t, "flows", 2)
-	m := &matrix{farm: f, health: map[string]func(){}, services: []combination{
+	f := newCheckedSite(t, "flows", 2)
+	m := &matrix{checkedSite: f, closeHealthPort: map[string]func(){}, services: []matrixService{
 		{"rr", "UDP", "DR", false, firstMatrixPort}, {"rr", "UDP", "DR", true, firstMatrixPort + 1},
 	}}
 	for _, r := range f.lab.RealServers {
-		f.check(r.Do(func() error { return m.answerAll(r) }))
+		f.must(r.Do(func() error { return m.serveAllServices(r) }))
 	}
 	var clients []*matrixClient
 	for _, c := range m.services {
 		for range flowsPerService {
-			client := &matrixClient{combination: c, from: netip.AddrPortFrom(f.lab.Clients[0].Addr, 0), to: netip.AddrPortFrom(f.lab.Topology.VIP, c.port)}
-			t.Cleanup(client.hangUp)
+			client := &matrixClient{matrixService: c, from: netip.AddrPortFrom(f.lab.Clients[0].Addr, 0), to: netip.AddrPortFrom(f.lab.Topology.VIP, c.port)}
+			t.Cleanup(client.disconnect)
 			clients = append(clients, client)
 		}
 	}
-	config := f.file("checkd.toml", fmt.Sprintf(`
+	config := f.writeFile("checkd.toml", fmt.Sprintf(`
 check.open = { connect = {}, port = %d, fall = 1 }
 service = [
   { listen = "10.9.0.100:%d", protocol = "udp", scheduler = "rr", check = "open", servers = "10.9.0.21-22" },
@@ -39,30 +39,30 @@ service = [
 	servedBy := func(what string, r *lab.Node) {
 		t.Helper()
 		for range 4 { // The sync threads report a flow only after some packets.
-			m.ask(what, clients, []string{r.Name})
+			m.assertAnsweredBy(what, clients, []string{r.Name})
 			time.Sleep(time.Second)
 		}
-		f.known(what, len(clients), func(c lab.Conn) bool {
+		f.awaitConnCount(what, len(clients), func(c lab.Conn) bool {
 			return c.Proto == "UDP" && c.Client.Addr() == f.lab.Clients[0].Addr && c.Client.Port() != 0 && c.Dest.Addr() == r.Addr
 		})
 	}
 	r1, r2 := f.lab.RealServers[0], f.lab.RealServers[1]
 
-	m.pass("r1")
+	m.setHealthy("r1")
 	for _, d := range f.lab.Directors {
 		f.startChecker(d, "checkd", config)
-		f.start(d)
+		f.startDirector(d)
 	}
-	f.whole()
-	m.awaitWeights([]string{"r1"})
+	f.awaitAllBucketsServed()
+	m.awaitServersInUse([]string{"r1"})
 	servedBy("the flows to r1", r1)
-	m.pass("r2")
-	m.awaitWeights([]string{"r2"})
+	m.setHealthy("r2")
+	m.awaitServersInUse([]string{"r2"})
 	servedBy("the flows that have left r1", r2)
-	m.pass("r1", "r2")
-	m.awaitWeights([]string{"r1", "r2"})
+	m.setHealthy("r1", "r2")
+	m.awaitServersInUse([]string{"r1", "r2"})
 	servedBy("the flows after r1 has returned", r2)
 	f.powerCut(f.lab.Directors[0])
-	f.whole()
+	f.awaitAllBucketsServed()
 	servedBy("the flows after a failover", r2)
 }

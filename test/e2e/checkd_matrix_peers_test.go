@@ -20,18 +20,18 @@ import (
 
 // This file has the clients and the real servers of a matrix. All run in the test's process.
 
-// hasTwos reports whether the kernel has the scheduler twos, which came with Linux 5.12.
-var hasTwos = sync.OnceValue(func() bool { return exec.Command("modprobe", "ip_vs_twos").Run() == nil })
+// hasTwosScheduler reports whether the kernel has the scheduler twos, which came with Linux 5.12.
+var hasTwosScheduler = sync.OnceValue(func() bool { return exec.Command("modprobe", "ip_vs_twos").Run() == nil })
 
 const (
 	clientsPerService = 2
-	matrixAddresses   = 17
+	clientAddrCount   = 17
 	matrixTimeout     = 5 * time.Second
 )
 
-func matrixAddress(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, byte(130 + i)}) }
+func matrixClientAddr(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, byte(130 + i)}) }
 
-func (c combination) ipProtocol() int {
+func (c matrixService) ipProtocol() int {
 	switch c.protocol {
 	case "TCP":
 		return unix.IPPROTO_TCP
@@ -45,8 +45,9 @@ func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	return &unix.SockaddrInet4{Addr: a.Addr().As4(), Port: int(a.Port())}
 }
 
-// boundSocket works for SCTP too, which package net lacks.
-func boundSocket(protocol int, at netip.AddrPort) (*os.File, int, error) {
+// newBoundSocket returns a non-blocking socket. It also supports SCTP, which package net
+// lacks.
+func newBoundSocket(protocol int, at netip.AddrPort) (*os.File, int, error) {
 	kind := unix.SOCK_STREAM
 	if protocol == unix.IPPROTO_UDP {
 		kind = unix.SOCK_DGRAM
@@ -65,22 +66,22 @@ func boundSocket(protocol int, at netip.AddrPort) (*os.File, int, error) {
 	return os.NewFile(uintptr(fd), "socket"), fd, nil
 }
 
-// answerAll makes a real server answer each message of each service with its name.
-func (m *matrix) answerAll(r *lab.Node) error {
+// serveAllServices makes a real server answer each message of each service with its name.
+func (m *matrix) serveAllServices(r *lab.Node) error {
 	for _, c := range m.services {
 		at := netip.AddrPortFrom(m.lab.Topology.VIP, c.port)
 		if c.forward == "NAT" {
 			at = netip.AddrPortFrom(r.Addr, c.realPort())
 		}
-		if _, err := m.answer(r.Name, c.ipProtocol(), at); err != nil {
+		if _, err := m.serveName(r.Name, c.ipProtocol(), at); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *matrix) answer(name string, protocol int, at netip.AddrPort) (stop func(), err error) {
-	file, fd, err := boundSocket(protocol, at)
+func (m *matrix) serveName(name string, protocol int, at netip.AddrPort) (stop func(), err error) {
+	file, fd, err := newBoundSocket(protocol, at)
 	if err != nil {
 		return nil, err
 	}
@@ -126,59 +127,59 @@ func (m *matrix) answer(name string, protocol int, at netip.AddrPort) (stop func
 	return func() { l.Close() }, nil
 }
 
-// pass makes exactly these servers pass their checks.
-func (m *matrix) pass(servers ...string) {
+// setHealthy makes exactly these servers pass their checks.
+func (m *matrix) setHealthy(servers ...string) {
 	for _, r := range m.lab.RealServers {
-		switch stop, passes := m.health[r.Name], slices.Contains(servers, r.Name); {
+		switch stop, passes := m.closeHealthPort[r.Name], slices.Contains(servers, r.Name); {
 		case passes && stop == nil:
-			m.check(r.Do(func() (err error) {
-				m.health[r.Name], err = m.answer(r.Name, unix.IPPROTO_TCP, netip.AddrPortFrom(r.Addr, healthPort))
+			m.must(r.Do(func() (err error) {
+				m.closeHealthPort[r.Name], err = m.serveName(r.Name, unix.IPPROTO_TCP, netip.AddrPortFrom(r.Addr, healthPort))
 				return err
 			}))
 		case !passes && stop != nil:
 			stop()
-			delete(m.health, r.Name)
+			delete(m.closeHealthPort, r.Name)
 		}
 	}
 }
 
-// A matrixClient makes a new TCP connection for each question. It keeps a UDP flow for good,
+// A matrixClient makes a new TCP connection for each request. It keeps a UDP flow for good,
 // and an SCTP association for as long as that works.
 type matrixClient struct {
-	combination
+	matrixService
 	from, to netip.AddrPort
 	conn     *os.File
 	fd       int
 }
 
-// clients returns the clients of all services, with addresses from the given one on.
-func (m *matrix) clients(firstAddress int) (all []*matrixClient) {
+// newClients returns the clients of all services, with addresses from the given one on.
+func (m *matrix) newClients(firstAddress int) (all []*matrixClient) {
 	for _, c := range m.services {
 		for range clientsPerService {
-			from := netip.AddrPortFrom(matrixAddress(firstAddress+len(all)%matrixAddresses), 0)
-			all = append(all, &matrixClient{combination: c, from: from, to: netip.AddrPortFrom(m.lab.Topology.VIP, c.port)})
+			from := netip.AddrPortFrom(matrixClientAddr(firstAddress+len(all)%clientAddrCount), 0)
+			all = append(all, &matrixClient{matrixService: c, from: from, to: netip.AddrPortFrom(m.lab.Topology.VIP, c.port)})
 		}
 	}
 	m.t.Cleanup(func() {
 		for _, c := range all {
-			c.hangUp()
+			c.disconnect()
 		}
 	})
 	return all
 }
 
-func (c *matrixClient) hangUp() {
+func (c *matrixClient) disconnect() {
 	if c.conn != nil {
 		c.conn.Close()
 		c.conn = nil
 	}
 }
 
-// ask returns the name of the server that answers.
-func (c *matrixClient) ask() (string, error) {
+// request returns the name of the server that answers.
+func (c *matrixClient) request() (string, error) {
 	reused := c.conn != nil
 	if !reused {
-		file, fd, err := boundSocket(c.ipProtocol(), c.from)
+		file, fd, err := newBoundSocket(c.ipProtocol(), c.from)
 		if err != nil {
 			return "", err
 		}
@@ -206,18 +207,20 @@ func (c *matrixClient) ask() (string, error) {
 		_, err = c.conn.Read(name)
 	}
 	if c.protocol == "TCP" || c.protocol == "SCTP" && err != nil {
-		c.hangUp()
+		c.disconnect()
 	}
 	if c.protocol == "SCTP" && reused && err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		return c.ask() // The association was aborted, as it should be when its server goes.
+		return c.request() // The association was aborted, as it should be when its server goes.
 	}
 	return string(name), err
 }
 
-// ask asserts that one of the servers answers each client at its first attempt.
-func (m *matrix) ask(what string, clients []*matrixClient, servers []string) {
+// assertAnsweredBy asserts that one of the servers answers each client at its first attempt.
+func (m *matrix) assertAnsweredBy(what string, clients []*matrixClient, servers []string) {
 	m.t.Helper()
-	const workers = 8 // The clients of one service ask in turn: ovf refuses too many at once.
+	// The clients of one service share a worker, because ovf refuses too many connections at
+	// once.
+	const workers = 8
 	results, errs := make([]string, len(clients)), make([]error, workers)
 	var group sync.WaitGroup
 	var failures atomic.Int32
@@ -228,9 +231,9 @@ func (m *matrix) ask(what string, clients []*matrixClient, servers []string) {
 					if i/clientsPerService%workers != first || failures.Load() >= 20 {
 						continue
 					}
-					if name, err := clients[i].ask(); err != nil || !slices.Contains(servers, name) {
+					if name, err := clients[i].request(); err != nil || !slices.Contains(servers, name) {
 						failures.Add(1)
-						results[i] = fmt.Sprintf("%+v: %q, %v", clients[i].combination, name, err)
+						results[i] = fmt.Sprintf("%+v: %q, %v", clients[i].matrixService, name, err)
 					}
 				}
 				return nil
@@ -238,7 +241,7 @@ func (m *matrix) ask(what string, clients []*matrixClient, servers []string) {
 		})
 	}
 	group.Wait()
-	m.check(errors.Join(errs...))
+	m.must(errors.Join(errs...))
 	if wrong := slices.DeleteFunc(results, func(r string) bool { return r == "" }); len(wrong) > 0 {
 		m.t.Fatalf("%s: these clients did not get %v:\n%s", what, servers, strings.Join(wrong, "\n"))
 	}

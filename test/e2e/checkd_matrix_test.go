@@ -20,17 +20,21 @@ import (
 	"saru/test/need"
 )
 
-// A combination is one virtual service of the matrix.
-type combination struct {
-	scheduler  string
-	protocol   string // It is TCP, UDP, SCTP, "ops" for UDP with one_packet, or "mark" for UDP with a firewall mark.
+// A matrixService is one virtual service of the matrix.
+type matrixService struct {
+	scheduler string
+	// protocol is TCP, UDP, SCTP, "ops" for UDP with one_packet, or "mark" for UDP with a
+	// firewall mark.
+	protocol   string
 	forward    string
 	persistent bool
-	port       uint16 // This is also the mark.
+	// port is also the firewall mark.
+	port uint16
 }
 
-// realPort differs from the service's port wherever it can.
-func (c combination) realPort() uint16 {
+// realPort returns the real servers' port, which differs from the service's port wherever IPVS
+// allows that.
+func (c matrixService) realPort() uint16 {
 	if c.forward == "NAT" && c.protocol != "mark" {
 		return c.port + 10_000
 	}
@@ -42,12 +46,12 @@ const (
 	healthPort      = 9
 )
 
-func combinations(schedulers string, forwards ...string) (all []combination) {
+func allCombinations(schedulers string, forwards ...string) (all []matrixService) {
 	for scheduler := range strings.FieldsSeq(schedulers) {
 		for _, protocol := range []string{"TCP", "UDP", "ops", "SCTP", "mark"} {
 			for _, forward := range forwards {
 				for _, persistent := range []bool{false, true} {
-					all = append(all, combination{scheduler, protocol, forward, persistent, firstMatrixPort + uint16(len(all))})
+					all = append(all, matrixService{scheduler, protocol, forward, persistent, firstMatrixPort + uint16(len(all))})
 				}
 			}
 		}
@@ -55,15 +59,15 @@ func combinations(schedulers string, forwards ...string) (all []combination) {
 	return all
 }
 
-// A matrixRun is a health checker with its settings.
-type matrixRun struct {
+// A checkerSettings is a health checker with its settings.
+type checkerSettings struct {
 	checker                      string
 	quiesce                      bool
 	expireConns, expireTemplates int
 }
 
 func TestCheckdGivesClientsOnlyToWorkingServers(t *testing.T) {
-	newMatrix(t, combinations("wlc sh", "NAT")).run(matrixRun{checker: "checkd", quiesce: true})
+	newMatrix(t, allCombinations("wlc sh", "NAT")).run(checkerSettings{checker: "checkd", quiesce: true})
 }
 
 // keepalived is the reference, and reads the same file as checkd. It serves all clients only
@@ -73,20 +77,20 @@ func TestCheckdGivesClientsOnlyToWorkingServersInEveryCombination(t *testing.T) 
 	const all = "rr wrr lc wlc lblc lblcr dh sh sh-fallback mh mh-fallback sed nq fo ovf twos"
 	for name, c := range map[string]struct {
 		schedulers string
-		matrixRun
+		checkerSettings
 	}{
-		"reference":        {all, matrixRun{"keepalived", false, 1, 0}},
-		"deleting":         {all, matrixRun{"checkd", false, 0, 0}},
-		"quiescing":        {all, matrixRun{"checkd", true, 0, 0}},
-		"both sysctls":     {"wlc dh sh mh", matrixRun{"checkd", true, 1, 1}},
-		"expire entries":   {"wlc sh", matrixRun{"checkd", true, 1, 0}},
-		"expire templates": {"wlc sh", matrixRun{"checkd", true, 0, 1}},
+		"reference":        {all, checkerSettings{"keepalived", false, 1, 0}},
+		"deleting":         {all, checkerSettings{"checkd", false, 0, 0}},
+		"quiescing":        {all, checkerSettings{"checkd", true, 0, 0}},
+		"both sysctls":     {"wlc dh sh mh", checkerSettings{"checkd", true, 1, 1}},
+		"expire entries":   {"wlc sh", checkerSettings{"checkd", true, 1, 0}},
+		"expire templates": {"wlc sh", checkerSettings{"checkd", true, 0, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := exec.LookPath(c.checker); err != nil && c.checker != "checkd" {
 				t.Skip(err)
 			}
-			newMatrix(t, combinations(c.schedulers, "NAT", "DR", "TUN")).run(c.matrixRun)
+			newMatrix(t, allCombinations(c.schedulers, "NAT", "DR", "TUN")).run(c.checkerSettings)
 		})
 	}
 }
@@ -94,87 +98,88 @@ func TestCheckdGivesClientsOnlyToWorkingServersInEveryCombination(t *testing.T) 
 // A matrix is a director with many services. The real servers r1 and r2 serve them all, and
 // r3 is their fallback. A failed server fails only its check, so its clients can name it.
 type matrix struct {
-	*farm
-	services []combination
-	health   map[string]func() // These close the port that a server is checked at.
+	*checkedSite
+	services []matrixService
+	// closeHealthPort has, for each healthy server, the function that closes its checked port.
+	closeHealthPort map[string]func()
 }
 
-func newMatrix(t *testing.T, services []combination) *matrix {
+func newMatrix(t *testing.T, services []matrixService) *matrix {
 	s := newSite(t, lab.Topology{
 		Name: "matrix", Directors: 1, RealServers: 3, Clients: 1, VIPOnDirectors: true,
 		// These make the lab prepare the real servers.
 		Services: []lab.Service{{Proto: "tcp", Port: 1, Forward: lab.Masq}, {Proto: "tcp", Port: 2, Forward: lab.IPIP}},
-	}, setup{stopped: true, modules: []string{"sctp"}})
-	services = slices.DeleteFunc(services, func(c combination) bool { return c.scheduler == "twos" && !hasTwos() })
-	m := &matrix{farmOf(s), services, map[string]func(){}}
+	}, siteOptions{manualStart: true, modules: []string{"sctp"}})
+	services = slices.DeleteFunc(services, func(c matrixService) bool { return c.scheduler == "twos" && !hasTwosScheduler() })
+	m := &matrix{asCheckedSite(s), services, map[string]func(){}}
 	d, marks := m.lab.Directors[0], []string{}
 	for _, c := range services {
 		if c.protocol == "mark" {
 			marks = append(marks, fmt.Sprintf("%d : %[1]d", c.port))
 		}
 	}
-	m.on(d.Node, "nft", "add table ip matrix; add chain ip matrix pre { type filter hook prerouting priority mangle; }; "+
+	m.runOn(d.Node, "nft", "add table ip matrix; add chain ip matrix pre { type filter hook prerouting priority mangle; }; "+
 		fmt.Sprintf("add rule ip matrix pre ip daddr %v meta mark set udp dport map { %s }", m.lab.Topology.VIP, strings.Join(marks, ", ")))
 	batch := fmt.Sprintf("route add %v via %v\n", m.lab.Topology.VIP, d.Addr)
-	for i := range 2 * matrixAddresses {
-		batch += fmt.Sprintf("address add %v/24 dev eth0\n", matrixAddress(i))
+	for i := range 2 * clientAddrCount {
+		batch += fmt.Sprintf("address add %v/24 dev eth0\n", matrixClientAddr(i))
 	}
-	m.on(m.lab.Clients[0], "ip", "-batch", m.file("addresses", batch))
+	m.runOn(m.lab.Clients[0], "ip", "-batch", m.writeFile("addresses", batch))
 	for _, r := range m.lab.RealServers {
-		m.check(r.Do(func() error {
+		m.must(r.Do(func() error {
 			// Answers under NAT must pass the director. All others come from the virtual address.
 			rule := netlink.NewRule()
 			rule.Table, rule.Src = 77, netlink.NewIPNet(r.Addr.AsSlice())
 			clients := &net.IPNet{IP: net.IPv4(10, 9, 0, 128), Mask: net.CIDRMask(26, 32)}
 			route := &netlink.Route{Table: rule.Table, Dst: clients, Gw: d.Addr.AsSlice()}
-			return errors.Join(netlink.RuleAdd(rule), netlink.RouteAdd(route), m.answerAll(r))
+			return errors.Join(netlink.RuleAdd(rule), netlink.RouteAdd(route), m.serveAllServices(r))
 		}))
 	}
 	return m
 }
 
-func (m *matrix) run(how matrixRun) {
+func (m *matrix) run(settings checkerSettings) {
 	d := m.lab.Directors[0]
-	sysctls := map[string]int{"expire_nodest_conn": how.expireConns, "expire_quiescent_template": how.expireTemplates}
+	sysctls := map[string]int{"expire_nodest_conn": settings.expireConns, "expire_quiescent_template": settings.expireTemplates}
 	for name, value := range sysctls {
-		m.check(d.Sysctl("net.ipv4.vs."+name, fmt.Sprint(value)))
+		m.must(d.Sysctl("net.ipv4.vs."+name, fmt.Sprint(value)))
 	}
-	regulars := m.clients(0)
+	regulars := m.newClients(0)
 	step := func(what string, clients []*matrixClient, servers ...string) {
 		m.t.Helper()
-		m.awaitWeights(servers)
-		m.ask(what, clients, servers)
+		m.awaitServersInUse(servers)
+		m.assertAnsweredBy(what, clients, servers)
 	}
-	m.pass("r1", "r2")
-	checker := m.startChecker(d, how.checker, m.configure(how.quiesce, "r1", "r2"))
+	m.setHealthy("r1", "r2")
+	checker := m.startChecker(d, settings.checker, m.writeKeepalivedConf(settings.quiesce, "r1", "r2"))
 	step("the fallback is idle", regulars, "r1", "r2")
-	m.pass("r2")
+	m.setHealthy("r2")
 	step("r1 has failed", regulars, "r2")
-	m.pass("r1")
+	m.setHealthy("r1")
 	step("r2 has failed", regulars, "r1")
-	m.pass()
+	m.setHealthy()
 	step("the fallback is in use", regulars, "r3")
-	m.pass("r1", "r2")
+	m.setHealthy("r1", "r2")
 	step("both have recovered", regulars, "r1", "r2")
-	if how.checker == "checkd" {
-		m.on(d.Node, m.checkd, "drain", m.lab.RealServers[1].Addr.String())
-		step("r2 is drained", m.clients(matrixAddresses), "r1")
-		m.on(d.Node, m.checkd, "enable", m.lab.RealServers[1].Addr.String())
+	if settings.checker == "checkd" {
+		m.runOn(d.Node, m.checkd, "drain", m.lab.RealServers[1].Addr.String())
+		step("r2 is drained", m.newClients(clientAddrCount), "r1")
+		m.runOn(d.Node, m.checkd, "enable", m.lab.RealServers[1].Addr.String())
 	}
 	for _, only := range []string{"r1", "r2"} {
-		m.configure(how.quiesce, only)
-		m.check(unix.Kill(checker.Pid(), unix.SIGHUP))
+		m.writeKeepalivedConf(settings.quiesce, only)
+		m.must(unix.Kill(checker.Pid(), unix.SIGHUP))
 		step("the file has only "+only, regulars, only)
 	}
 	for name, value := range sysctls {
-		if got := strings.TrimSpace(m.on(d.Node, "cat", "/proc/sys/net/ipv4/vs/"+name)); got != fmt.Sprint(value) {
+		if got := strings.TrimSpace(m.runOn(d.Node, "cat", "/proc/sys/net/ipv4/vs/"+name)); got != fmt.Sprint(value) {
 			m.t.Errorf("%s has changed to %s", name, got)
 		}
 	}
 }
 
-// configure writes a keepalived.conf, and returns its path.
-func (m *matrix) configure(quiesce bool, servers ...string) string {
+// writeKeepalivedConf writes a keepalived.conf, and returns its path.
+func (m *matrix) writeKeepalivedConf(quiesce bool, servers ...string) string {
 	var b strings.Builder
 	line := func(applies bool, format string, args ...any) {
 		if applies {
@@ -196,11 +201,11 @@ func (m *matrix) configure(quiesce bool, servers ...string) string {
 		}
 		line(true, "}")
 	}
-	return m.file("keepalived.conf", b.String())
+	return m.writeFile("keepalived.conf", b.String())
 }
 
-// awaitWeights waits until exactly these servers have a weight in every service.
-func (m *matrix) awaitWeights(servers []string) {
+// awaitServersInUse waits until exactly these servers have a weight in every service.
+func (m *matrix) awaitServersInUse(servers []string) {
 	m.t.Helper()
 	want := map[netip.Addr]bool{}
 	for _, r := range m.lab.RealServers {
@@ -213,7 +218,7 @@ func (m *matrix) awaitWeights(servers []string) {
 	left := m.services
 	m.eventually(fmt.Sprint("the servers in use are ", servers), func() error {
 		for ; len(left) > 0; left = left[1:] {
-			dests, err := kernel.Dests(m.serviceOf(left[0]))
+			dests, err := kernel.Dests(m.ipvsService(left[0]))
 			got := map[netip.Addr]bool{}
 			for _, d := range dests {
 				if d.Weight > 0 {
@@ -229,7 +234,7 @@ func (m *matrix) awaitWeights(servers []string) {
 	time.Sleep(2 * time.Second) // checkd finds the flows of a firewall mark at its next audit.
 }
 
-func (m *matrix) serviceOf(c combination) ipvs.Service {
+func (m *matrix) ipvsService(c matrixService) ipvs.Service {
 	if c.protocol == "mark" {
 		return ipvs.Service{Family: unix.AF_INET, FWMark: uint32(c.port)}
 	}

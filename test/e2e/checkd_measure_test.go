@@ -15,16 +15,16 @@ import (
 	"saru/test/need"
 )
 
-func measuredFarm(t *testing.T, directors int) *farm {
+func newMeasuredSite(t *testing.T, directors int) *checkedSite {
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement: make bench-checkd")
 	}
-	return newFarm(t, "measure", directors)
+	return newCheckedSite(t, "measure", directors)
 }
 
-// poll returns when is first held, to within every.
-func (f *farm) poll(every time.Duration, is func() bool) time.Time {
-	for end := time.Now().Add(time.Minute); !is(); time.Sleep(every) {
+// poll tests the condition at the given interval, and returns the time at which it first held.
+func (f *checkedSite) poll(interval time.Duration, condition func() bool) time.Time {
+	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(interval) {
 		if time.Now().After(end) {
 			f.t.Fatal("not within a minute")
 		}
@@ -32,8 +32,9 @@ func (f *farm) poll(every time.Duration, is func() bool) time.Time {
 	return time.Now()
 }
 
-// The time from a program's start until the kernel has its whole table. Each server has
-// a connect check of its own, once a day. ldirectord has none: it would run them first.
+// The test measures the time from a program's start until the kernel has its whole table. Each
+// server has a connect check of its own, once a day. ldirectord gets no checks, because it
+// would run them first.
 func TestMeasureCheckdLoad(t *testing.T) {
 	need.OnlyTarget(t, "bench-checkd")
 	layouts := map[string]struct{ top, service, server, end string }{
@@ -47,7 +48,7 @@ func TestMeasureCheckdLoad(t *testing.T) {
 	}{{"checkd", 2, 32}, {"keepalived", 2, 32}, {"ldirectord", 2, 32}, {"checkd", 2284, 37298}, {"keepalived", 2284, 37298}} {
 		t.Run(fmt.Sprint(c.program, "-", c.servers), func(t *testing.T) {
 			const firstPort = 10000
-			f, l := measuredFarm(t, 1), layouts[c.program]
+			f, l := newMeasuredSite(t, 1), layouts[c.program]
 			text := []byte(l.top)
 			for i := range c.services {
 				text = fmt.Appendf(text, l.service, firstPort+i)
@@ -56,13 +57,14 @@ func TestMeasureCheckdLoad(t *testing.T) {
 				}
 				text = append(text, l.end...)
 			}
-			d, config := f.lab.Directors[0], f.file("farm", string(text))
+			d, config := f.lab.Directors[0], f.writeFile("farm", string(text))
 			kernel := f.dialIPVS(d)
 			defer kernel.Close()
 			servers := func(i int) int {
 				return len(strings.Fields(strings.Trim(f.weights(kernel, uint16(firstPort+i)), "[]")))
 			}
-			f.on(d.Node, strings.Replace(c.program, "checkd", f.checkd, 1), "--version") // fills the page cache
+			// This fills the page cache.
+			f.runOn(d.Node, strings.Replace(c.program, "checkd", f.checkd, 1), "--version")
 
 			start, end := time.Now(), time.Time{}
 			p := f.startChecker(d, c.program, config)
@@ -71,7 +73,8 @@ func TestMeasureCheckdLoad(t *testing.T) {
 					return false
 				}
 				end = time.Now()
-				f.check(p.Suspend()) // while the rest is counted
+				// Suspend the program while the other services are counted.
+				f.must(p.Suspend())
 				defer p.Resume()
 				sum := 0
 				for i := range c.services {
@@ -84,18 +87,19 @@ func TestMeasureCheckdLoad(t *testing.T) {
 	}
 }
 
-// The time from a server's first bad answer, which decides, until it has weight 0 on the
-// first and on all of three directors. Each program checks once a second.
+// The test measures the time from a server's first bad answer, which decides the verdict,
+// until the server has weight 0 on the first and on all of three directors. Each program
+// checks once a second.
 func TestMeasureCheckdVerdict(t *testing.T) {
 	need.OnlyTarget(t, "bench-checkd")
 	for _, program := range []string{"checkd", "keepalived", "ldirectord"} {
 		t.Run(program, func(t *testing.T) {
-			f := measuredFarm(t, 3)
+			f := newMeasuredSite(t, 3)
 			var broken, fresh atomic.Bool
 			answered := make(chan time.Time, 1)
 			for i, r := range f.lab.RealServers {
 				var ln net.Listener
-				f.check(r.Do(func() (err error) { ln, err = net.Listen("tcp4", ":80"); return err }))
+				f.must(r.Do(func() (err error) { ln, err = net.Listen("tcp4", ":80"); return err }))
 				server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 					if i == 0 && broken.Load() {
 						if fresh.Swap(false) {
@@ -104,11 +108,11 @@ func TestMeasureCheckdVerdict(t *testing.T) {
 						w.WriteHeader(http.StatusServiceUnavailable)
 					}
 				})}
-				f.beside(func() { server.Close() }, func() { server.Serve(ln) })
+				f.runInBackground(func() { server.Close() }, func() { server.Serve(ln) })
 			}
-			config := f.file("farm", predecessors[program])
+			config := f.writeFile("farm", predecessorConfigs[program])
 			if program == "checkd" {
-				f.file("farm", fmt.Sprintf("ldirectord = %q", f.file("l.cf", predecessors["ldirectord"]))+f.clusterSection())
+				f.writeFile("farm", fmt.Sprintf("ldirectord = %q", f.writeFile("l.cf", predecessorConfigs["ldirectord"]))+f.clusterSection())
 			}
 			var kernels []*ipvs.Client
 			for _, d := range f.lab.Directors {
@@ -116,18 +120,20 @@ func TestMeasureCheckdVerdict(t *testing.T) {
 				defer k.Close()
 				kernels = append(kernels, k)
 				f.startChecker(d, program, config)
-				time.Sleep(1333 * time.Millisecond) // real directors do not start in step
+				// Real directors do not start at the same moment.
+				time.Sleep(1333 * time.Millisecond)
 			}
 			without := func() (n int) {
 				for _, k := range kernels {
-					n += strings.Count(f.weights(k, talkPort), "[0 1 1]")
+					n += strings.Count(f.weights(k, echoPort), "[0 1 1]")
 				}
 				return n
 			}
 			var first, all []time.Duration
 			for round := range 9 {
-				f.decided(talkPort, "[1 1 1]")
-				time.Sleep(time.Second + time.Duration(round)*time.Second/9) // at every phase of the interval
+				f.awaitAllWeights(echoPort, "[1 1 1]")
+				// Fail at every phase of the check's interval.
+				time.Sleep(time.Second + time.Duration(round)*time.Second/9)
 				fresh.Store(true)
 				broken.Store(true)
 				failed := <-answered

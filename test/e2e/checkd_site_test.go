@@ -23,66 +23,69 @@ import (
 	"saru/test/lab"
 )
 
-// A farm is a site whose IPVS is empty until a health checker fills it.
-type farm struct {
+// A checkedSite is a site whose IPVS table is empty until a health checker fills it.
+type checkedSite struct {
 	*site
-	checkd string // the program
+	// checkd is the path of the program.
+	checkd string
 }
 
-func newFarm(t *testing.T, name string, directors int) *farm {
-	s := newSite(t, lab.Topology{Name: name, Directors: directors, RealServers: 3, Clients: 1}, setup{stopped: true, modules: []string{"ip_vs_rr"}})
-	return farmOf(s)
+func newCheckedSite(t *testing.T, name string, directors int) *checkedSite {
+	s := newSite(t, lab.Topology{Name: name, Directors: directors, RealServers: 3, Clients: 1}, siteOptions{manualStart: true, modules: []string{"ip_vs_rr"}})
+	return asCheckedSite(s)
 }
 
-func farmOf(s *site) *farm { return &farm{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")} }
+func asCheckedSite(s *site) *checkedSite {
+	return &checkedSite{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}
+}
 
-func (f *farm) check(err error) {
+func (f *checkedSite) must(err error) {
 	f.t.Helper()
 	if err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f *farm) on(n *lab.Node, argv ...string) string {
+func (f *checkedSite) runOn(n *lab.Node, argv ...string) string {
 	f.t.Helper()
 	out, err := n.Run(f.t.Context(), argv...)
-	f.check(err)
+	f.must(err)
 	return out
 }
 
-// file writes a file for all directors, and returns its path.
-func (f *farm) file(name, text string) string {
+// writeFile writes a file for all directors, and returns its path.
+func (f *checkedSite) writeFile(name, text string) string {
 	path := filepath.Join(f.dir, name)
-	f.check(os.WriteFile(path, []byte(text), 0o600))
+	f.must(os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
 // clusterSection makes all directors share their checks.
-func (f *farm) clusterSection() string {
+func (f *checkedSite) clusterSection() string {
 	var peers []netip.Addr
 	for _, d := range f.lab.Directors {
 		peers = append(peers, d.Addr)
 	}
 	list, err := json.Marshal(peers)
-	f.check(err)
+	f.must(err)
 	return fmt.Sprintf("\n[cluster]\npeers = %s\nkey_file = %q\n", list, filepath.Join(f.dir, "key"))
 }
 
 // startChecker runs checkd, ldirectord or keepalived in the foreground. Each node has its
 // own /run, so sockets and pid files keep their default places.
-func (f *farm) startChecker(d *lab.Director, name, config string) *lab.Process {
+func (f *checkedSite) startChecker(d *lab.Director, name, config string) *lab.Process {
 	p, err := d.Start(f.t.Context(), name, map[string][]string{
 		"checkd":     {f.checkd, "--config", config, "--log_facility", "-"},
 		"ldirectord": {"ldirectord", config, "start"},
 		"keepalived": {"keepalived", "--dont-fork", "--log-console", "--no-syslog", "--use-file", config},
 	}[name], lab.Options{})
-	f.check(err)
+	f.must(err)
 	f.running[d.Name+" "+name] = p
 	return p
 }
 
-// says waits until a director's "checkd status" contains a text.
-func (f *farm) says(d *lab.Director, text string) {
+// awaitCheckdStatus waits until a director's "checkd status" contains a text.
+func (f *checkedSite) awaitCheckdStatus(d *lab.Director, text string) {
 	f.t.Helper()
 	f.eventually(d.Name+" says "+text, func() error {
 		var st api.Status
@@ -96,15 +99,16 @@ func (f *farm) says(d *lab.Director, text string) {
 }
 
 // dialIPVS returns a client that must be closed before its director loses power.
-func (f *farm) dialIPVS(d *lab.Director) (c *ipvs.Client) {
-	f.check(d.Do(func() (err error) { c, err = ipvs.Dial(); return err }))
+func (f *checkedSite) dialIPVS(d *lab.Director) (c *ipvs.Client) {
+	f.must(d.Do(func() (err error) { c, err = ipvs.Dial(); return err }))
 	return c
 }
 
-// weights returns those of a TCP service of the VIP in the order of the servers, as "[1 0 1]".
-func (f *farm) weights(c *ipvs.Client, port uint16) string {
+// weights returns the real servers' weights in a TCP service of the VIP, ordered by address,
+// as "[1 0 1]".
+func (f *checkedSite) weights(c *ipvs.Client, port uint16) string {
 	dests, err := c.Dests(ipvs.Service{Family: unix.AF_INET, Protocol: unix.IPPROTO_TCP, Addr: netip.AddrPortFrom(f.lab.Topology.VIP, port)})
-	f.check(err)
+	f.must(err)
 	slices.SortFunc(dests, func(a, b ipvs.Dest) int { return a.Addr.Compare(b.Addr) })
 	var weights []uint32
 	for _, d := range dests {
@@ -113,8 +117,8 @@ func (f *farm) weights(c *ipvs.Client, port uint16) string {
 	return fmt.Sprint(weights)
 }
 
-// decided waits until every director that has power has these weights.
-func (f *farm) decided(port uint16, want string) {
+// awaitAllWeights waits until every director that has power has these weights.
+func (f *checkedSite) awaitAllWeights(port uint16, want string) {
 	f.t.Helper()
 	for _, d := range f.lab.Directors {
 		if !d.Running() {
@@ -131,36 +135,38 @@ func (f *farm) decided(port uint16, want string) {
 	}
 }
 
-// serve has each real server echo at talkPort, and answer with its name by nginx at port 80.
-func (f *farm) serve() {
-	f.serveEcho(talkPort)
+// startServers makes each real server echo at echoPort, and answer with its name by nginx at
+// port 80.
+func (f *checkedSite) startServers() {
+	f.serveEcho(echoPort)
 	f.serveFiles(func(server, folder string) error {
 		return os.WriteFile(filepath.Join(folder, "index.html"), []byte(server), 0o644)
 	}, 80)
 }
 
 // signalNginx signals the master and the worker on a real server.
-func (f *farm) signalNginx(server string, s unix.Signal) {
+func (f *checkedSite) signalNginx(server string, s unix.Signal) {
 	text, err := os.ReadFile(filepath.Join(f.dir, "nginx-"+server, "pid"))
-	f.check(err)
+	f.must(err)
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-	f.check(err)
-	f.check(unix.Kill(-pid, s))
+	f.must(err)
+	f.must(unix.Kill(-pid, s))
 }
 
-// servedBy asserts that 40 new connections all succeed, and reach exactly these servers.
-func (f *farm) servedBy(want ...string) {
+// assertServedBy asserts that 40 new connections all succeed, and reach exactly these servers.
+func (f *checkedSite) assertServedBy(want ...string) {
 	f.t.Helper()
 	var got []string
 	for range 40 {
-		f.check(f.lab.Clients[0].Do(func() error {
-			c, err := net.DialTimeout("tcp4", netip.AddrPortFrom(f.lab.Topology.VIP, 80).String(), silence)
+		f.must(f.lab.Clients[0].Do(func() error {
+			c, err := net.DialTimeout("tcp4", netip.AddrPortFrom(f.lab.Topology.VIP, 80).String(), silenceLimit)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			c.SetDeadline(time.Now().Add(silence))
-			fmt.Fprint(c, "GET /\r\n") // HTTP/0.9: the answer is the bare page
+			c.SetDeadline(time.Now().Add(silenceLimit))
+			// In HTTP/0.9 the answer is the bare page.
+			fmt.Fprint(c, "GET /\r\n")
 			name, err := io.ReadAll(c)
 			got = append(got, string(name))
 			return err

@@ -16,77 +16,79 @@ import (
 
 // Three directors run all three daemons. After each decision no new connection meets a
 // dead server, and no open connection is ever lost.
-func TestCheckdFollowsServersAndDirectors(t *testing.T) {
+func TestCheckdAvoidsDeadServersWhileDirectorsFail(t *testing.T) {
 	need.Long(t)
-	f := newFarm(t, "checks", 3)
-	f.serve()
+	f := newCheckedSite(t, "checks", 3)
+	f.startServers()
 	configure := func(servers string) string {
-		return f.file("checkd.toml", fmt.Sprintf(`
+		return f.writeFile("checkd.toml", fmt.Sprintf(`
 check.web = { http = { expect = "^r" }, port = 80, timeout = "2s", fall = 2 }
 [[service]]
 listen = ["10.9.0.100:80", "10.9.0.100:%d"]
 scheduler = "rr"
 check = "web"
-servers = %q`, talkPort, servers)+f.clusterSection())
+servers = %q`, echoPort, servers)+f.clusterSection())
 	}
 	config := configure("10.9.0.21-23")
 	for _, d := range f.lab.Directors {
 		f.startChecker(d, "checkd", config)
-		f.start(d)
+		f.startDirector(d)
 	}
-	f.whole()
-	d1, d2, d3, talks := f.lab.Directors[0], f.lab.Directors[1], f.lab.Directors[2], f.talks()
+	f.awaitAllBucketsServed()
+	d1, d2, d3, talks := f.lab.Directors[0], f.lab.Directors[1], f.lab.Directors[2], f.newEchoFlows()
 	step := func(what, weights string, servers ...string) {
 		t.Helper()
-		f.decided(talkPort, weights) // port 80 is written first
-		f.servedBy(servers...)
-		talks.begin(f.lab.Clients[0], 4)
-		talks.allAnswered(what)
+		// checkd writes port 80 first, so that service is ready too.
+		f.awaitAllWeights(echoPort, weights)
+		f.assertServedBy(servers...)
+		talks.openFlows(f.lab.Clients[0], 4)
+		talks.awaitAllAnswered(what)
 	}
 	step("at the start", "[1 1 1]", "r1", "r2", "r3")
 
 	f.signalNginx("r1", unix.SIGKILL)
 	step("r1 killed", "[0 1 1]", "r2", "r3")
 
-	f.known("the talks", 8, func(c lab.Conn) bool {
-		return c.Virtual.Port() == talkPort && c.Client.Addr() == f.lab.Clients[0].Addr && c.State == "ESTABLISHED"
+	f.awaitConnCount("the talks", 8, func(c lab.Conn) bool {
+		return c.Virtual.Port() == echoPort && c.Client.Addr() == f.lab.Clients[0].Addr && c.State == "ESTABLISHED"
 	})
 	f.signalNginx("r2", unix.SIGSTOP)
 	f.powerCut(d1)
 	step("r2 hung and d1 cut", "[0 0 1]", "r3")
 
-	f.on(d2.Node, f.checkd, "drain", "10.9.0.22")
+	f.runOn(d2.Node, f.checkd, "drain", "10.9.0.22")
 	f.signalNginx("r2", unix.SIGCONT)
-	f.check(d1.Boot())
+	f.must(d1.Boot())
 	f.startChecker(d1, "checkd", config)
-	f.start(d1)
-	delete(f.off, d1.Name)
-	f.whole()
+	f.startDirector(d1)
+	delete(f.outOfService, d1.Name)
+	f.awaitAllBucketsServed()
 	step("r2 drained and d1 back", "[0 0 1]", "r3")
 
-	f.on(d1.Node, f.checkd, "enable", "10.9.0.22")
+	f.runOn(d1.Node, f.checkd, "enable", "10.9.0.22")
 	_, err := f.lab.RealServers[0].Start(t.Context(), "nginx", []string{"nginx", "-c", filepath.Join(f.dir, "nginx-r1", "nginx.conf")}, lab.Options{})
-	f.check(err)
+	f.must(err)
 	step("all back", "[1 1 1]", "r1", "r2", "r3")
 
 	// d3 alone loses the servers. They stay in, and saru gives its share away.
-	f.on(d3.Node, "ip", "rule", "add", "to", "10.9.0.20/30", "ipproto", "tcp", "dport", "80", "unreachable")
-	f.off[d3.Name] = true
-	f.whole()
+	f.runOn(d3.Node, "ip", "rule", "add", "to", "10.9.0.20/30", "ipproto", "tcp", "dport", "80", "unreachable")
+	f.outOfService[d3.Name] = true
+	f.awaitAllBucketsServed()
 	step("d3 blind", "[1 1 1]", "r1", "r2", "r3")
-	f.on(d3.Node, "ip", "rule", "del", "to", "10.9.0.20/30")
-	delete(f.off, d3.Name)
-	f.whole()
+	f.runOn(d3.Node, "ip", "rule", "del", "to", "10.9.0.20/30")
+	delete(f.outOfService, d3.Name)
+	f.awaitAllBucketsServed()
 
 	// One reload reaches all directors. r3 stays while it has connections.
 	configure("10.9.0.21-22")
-	f.on(d2.Node, f.checkd, "reload")
+	f.runOn(d2.Node, f.checkd, "reload")
 	step("r3 removed", "[1 1 0]", "r1", "r2")
-	t.Log(f.on(d1.Node, f.checkd, "status"), f.on(d2.Node, f.checkd, "events"))
+	t.Log(f.runOn(d1.Node, f.checkd, "status"), f.runOn(d2.Node, f.checkd, "events"))
 }
 
-// predecessors have one service at talkPort, whose three servers are checked by HTTP.
-var predecessors = map[string]string{
+// predecessorConfigs configure the programs that checkd replaces. Each has one service at
+// echoPort, whose three servers are checked by HTTP.
+var predecessorConfigs = map[string]string{
 	"ldirectord": `
 supervised=yes
 quiescent=yes
@@ -124,62 +126,63 @@ virtual_server 10.9.0.100 8020 {
 `,
 }
 
-// The steps of docs/checks.md, on one director after the other.
-func TestCheckdReplaces(t *testing.T) {
+// The test follows the steps of docs/checks.md on one director after the other.
+func TestCheckdReplacesLdirectordAndKeepalivedWithoutLoss(t *testing.T) {
 	need.Long(t)
-	for name, text := range predecessors {
+	for name, text := range predecessorConfigs {
 		t.Run(name, func(t *testing.T) {
 			if _, err := exec.LookPath(name); err != nil {
 				t.Skip(err)
 			}
-			f := newFarm(t, name, 2)
-			f.serve()
-			old := f.file(name+".conf", text)
+			f := newCheckedSite(t, name, 2)
+			f.startServers()
+			old := f.writeFile(name+".conf", text)
 			for _, d := range f.lab.Directors {
 				f.startChecker(d, name, old)
-				f.start(d)
+				f.startDirector(d)
 			}
-			f.whole()
-			f.decided(talkPort, "[1 1 1]")
-			talks := f.talks()
-			talks.begin(f.lab.Clients[0], 9)
+			f.awaitAllBucketsServed()
+			f.awaitAllWeights(echoPort, "[1 1 1]")
+			talks := f.newEchoFlows()
+			talks.openFlows(f.lab.Clients[0], 9)
 			f.signalNginx("r1", unix.SIGKILL)
-			f.decided(talkPort, "[0 1 1]")
+			f.awaitAllWeights(echoPort, "[0 1 1]")
 
 			services := fmt.Sprintf("ldirectord = %q", old)
 			if name == "keepalived" {
-				services = f.on(f.lab.Clients[0], f.checkd, "import", old)
+				services = f.runOn(f.lab.Clients[0], f.checkd, "import", old)
 			}
-			config := f.file("checkd.toml", services+f.clusterSection())
+			config := f.writeFile("checkd.toml", services+f.clusterSection())
 			for _, d := range f.lab.Directors {
-				if out := f.on(d.Node, f.checkd, "check", config); !strings.Contains(out, "1 services to adopt") || strings.Contains(out, "\nchange") {
+				if out := f.runOn(d.Node, f.checkd, "check", config); !strings.Contains(out, "1 services to adopt") || strings.Contains(out, "\nchange") {
 					t.Error(out)
 				}
-				f.check(f.running[d.Name+" "+name].Kill())
+				f.must(f.running[d.Name+" "+name].Kill())
 				f.startChecker(d, "checkd", config)
-				f.says(d, "2 up, 1 down")
-				f.says(d, " 0 changes")
-				talks.begin(f.lab.Clients[0], 4)
-				talks.allAnswered("replaced on " + d.Name)
+				f.awaitCheckdStatus(d, "2 up, 1 down")
+				f.awaitCheckdStatus(d, " 0 changes")
+				talks.openFlows(f.lab.Clients[0], 4)
+				talks.awaitAllAnswered("replaced on " + d.Name)
 			}
 			f.signalNginx("r2", unix.SIGKILL)
-			f.decided(talkPort, "[0 0 1]")
-			talks.allAnswered("after checkd took a server out")
+			f.awaitAllWeights(echoPort, "[0 0 1]")
+			talks.awaitAllAnswered("after checkd took a server out")
 		})
 	}
 }
 
-func TestCheckdUnderInitScripts(t *testing.T) {
+func TestInitScriptsControlCheckd(t *testing.T) {
 	need.Long(t)
-	f := newFarm(t, "init", 1)
+	f := newCheckedSite(t, "init", 1)
 	link, config := filepath.Join(f.dir, "ldirectord"), filepath.Join(f.dir, "www.cf")
-	f.check(os.Symlink(f.checkd, link))
+	f.must(os.Symlink(f.checkd, link))
 	script, err := os.ReadFile("../../packaging/sysv/checkd")
-	f.check(err)
-	sysv := f.file("sysv", strings.NewReplacer("/usr/sbin/checkd", f.checkd, "/etc/saru/checkd.toml", config).Replace(string(script)))
+	f.must(err)
+	sysv := f.writeFile("sysv", strings.NewReplacer("/usr/sbin/checkd", f.checkd, "/etc/saru/checkd.toml", config).Replace(string(script)))
 	shell := strings.NewReplacer("ldirectord", link+" "+config, "service", "sh "+sysv, "PIDFILE", "/run/ldirectord.www.cf.pid")
 	for _, c := range []struct {
-		weight, line string // "bad" is an error in the file
+		// The weight "bad" makes the file invalid.
+		weight, line string
 		status       int
 		says, table  string
 	}{
@@ -198,11 +201,11 @@ func TestCheckdUnderInitScripts(t *testing.T) {
 		{"bad", "service reload", 2, "www.cf:2", "[4]"},
 		{"bad", "service stop && service status", 3, "", "[4]"},
 	} {
-		f.file("www.cf", "virtual=10.9.0.100:8020\n\treal=10.9.0.21 gate "+c.weight+"\n\tscheduler=rr\n")
-		out := f.on(f.lab.Directors[0].Node, "sh", "-c", shell.Replace(c.line)+"; echo status $?")
+		f.writeFile("www.cf", "virtual=10.9.0.100:8020\n\treal=10.9.0.21 gate "+c.weight+"\n\tscheduler=rr\n")
+		out := f.runOn(f.lab.Directors[0].Node, "sh", "-c", shell.Replace(c.line)+"; echo status $?")
 		if !strings.Contains(out, c.says) || !strings.HasSuffix(strings.TrimSpace(out), fmt.Sprint("status ", c.status)) {
 			t.Errorf("%s: want %q and status %d, got:\n%s", c.line, c.says, c.status, out)
 		}
-		f.decided(talkPort, c.table)
+		f.awaitAllWeights(echoPort, c.table)
 	}
 }

@@ -20,14 +20,14 @@ import (
 // The checkds of version 0.2.0 are upgraded one after another. Orders and verdicts pass
 // between the versions, each alert goes out once, and each version's command line works with the
 // other's daemon. The check has an interface, which only version 0.2.0 counts in the digest.
-func TestCheckdRollingUpgrade(t *testing.T) {
+func TestCheckdVersionsCooperateDuringRollingUpgrade(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.Long(t)
-	f := newFarm(t, "checkd-upgrade", 3)
-	f.serve()
-	alerts := f.file("alerts", "")
-	alert := f.file("alert", "#!/bin/sh\necho \"$MON_ALERTTYPE\" >>"+alerts+"\n")
-	f.check(os.Chmod(alert, 0o700))
+	f := newCheckedSite(t, "checkd-upgrade", 3)
+	f.startServers()
+	alerts := f.writeFile("alerts", "")
+	alert := f.writeFile("alert", "#!/bin/sh\necho \"$MON_ALERTTYPE\" >>"+alerts+"\n")
+	f.must(os.Chmod(alert, 0o700))
 	alerted := func(want string) {
 		t.Helper()
 		f.eventually("the alerts "+want, func() error {
@@ -52,7 +52,7 @@ func TestCheckdRollingUpgrade(t *testing.T) {
 		}
 		t.Log("the directors are one group")
 	}
-	config := f.file("checkd.toml", fmt.Sprintf(`
+	config := f.writeFile("checkd.toml", fmt.Sprintf(`
 check.web = { http = { expect = "^r" }, port = 80, timeout = "2s", fall = 2, interface = %q }
 [[alert]]
 run = %q
@@ -61,64 +61,65 @@ on = ["down", "up"]
 listen = "10.9.0.100:%d"
 scheduler = "rr"
 check = "web"
-servers = "10.9.0.21-23"`, lab.Interface, alert, talkPort)+f.clusterSection())
+servers = "10.9.0.21-23"`, lab.Interface, alert, echoPort)+f.clusterSection())
 	old, current := released.Binaries(t, released.V020).Checkd, f.checkd
 	f.checkd = old
 	for _, d := range f.lab.Directors {
 		f.startChecker(d, "checkd", config)
 	}
 	d1, d2, d3 := f.lab.Directors[0], f.lab.Directors[1], f.lab.Directors[2]
-	f.says(d1, "3 up")
-	f.decided(talkPort, "[1 1 1]")
-	f.on(d1.Node, current, "drain", "10.9.0.21")
-	f.decided(talkPort, "[0 1 1]")
+	f.awaitCheckdStatus(d1, "3 up")
+	f.awaitAllWeights(echoPort, "[1 1 1]")
+	f.runOn(d1.Node, current, "drain", "10.9.0.21")
+	f.awaitAllWeights(echoPort, "[0 1 1]")
 
 	f.checkd = current
 	f.stopDaemon(d1, "checkd")
 	f.startChecker(d1, "checkd", config)
-	f.says(d1, "2 up")
-	f.decided(talkPort, "[0 1 1]")
+	f.awaitCheckdStatus(d1, "2 up")
+	f.awaitAllWeights(echoPort, "[0 1 1]")
 	oneGroup()
 	if out, err := d1.Run(t.Context(), current, "drain", "10.9.0.21", "--wait", "1m"); err != nil || !strings.Contains(out, "its checkd is version 0.2.0") {
 		t.Errorf("drain --wait beside the released directors: %s, %v", out, err)
 	}
-	f.on(d1.Node, old, "enable", "10.9.0.21")
-	f.decided(talkPort, "[1 1 1]")
+	f.runOn(d1.Node, old, "enable", "10.9.0.21")
+	f.awaitAllWeights(echoPort, "[1 1 1]")
 	f.signalNginx("r2", unix.SIGSTOP)
-	f.decided(talkPort, "[1 0 1]")
+	f.awaitAllWeights(echoPort, "[1 0 1]")
 	alerted("failure")
 
 	f.stopDaemon(d2, "checkd")
 	f.startChecker(d2, "checkd", config)
-	f.says(d2, "1 down")
+	f.awaitCheckdStatus(d2, "1 down")
 	oneGroup()
-	f.on(d3.Node, old, "drain", "10.9.0.23")
+	f.runOn(d3.Node, old, "drain", "10.9.0.23")
 	f.signalNginx("r2", unix.SIGCONT)
-	f.decided(talkPort, "[1 1 0]")
+	f.awaitAllWeights(echoPort, "[1 1 0]")
 	alerted("failure up")
 
 	f.stopDaemon(d3, "checkd")
 	f.startChecker(d3, "checkd", config)
-	f.says(d3, "2 up")
-	f.decided(talkPort, "[1 1 0]")
+	f.awaitCheckdStatus(d3, "2 up")
+	f.awaitAllWeights(echoPort, "[1 1 0]")
 	oneGroup()
-	f.on(d1.Node, current, "drain", "10.9.0.23", "--wait", "1m")
+	f.runOn(d1.Node, current, "drain", "10.9.0.23", "--wait", "1m")
 
 	// d3 alone loses a server.
-	f.on(d1.Node, current, "enable", "10.9.0.23")
-	f.on(d3.Node, "ip", "neigh", "replace", "10.9.0.21", "lladdr", "02:00:00:00:00:01", "dev", lab.Interface, "nud", "permanent")
-	f.says(d3, "1 checks fail on this director and pass on others")
+	f.runOn(d1.Node, current, "enable", "10.9.0.23")
+	f.runOn(d3.Node, "ip", "neigh", "replace", "10.9.0.21", "lladdr", "02:00:00:00:00:01", "dev", lab.Interface, "nud", "permanent")
+	f.awaitCheckdStatus(d3, "1 checks fail on this director and pass on others")
 	for d, want := range map[*lab.Director]string{d1: "[1 1 1]", d3: "[0 1 1]"} {
 		c := f.dialIPVS(d)
 		defer c.Close()
 		f.eventually(d.Name+" has the weights "+want, func() error {
-			if got := f.weights(c, talkPort); got != want {
+			if got := f.weights(c, echoPort); got != want {
 				return errors.New(got)
 			}
 			return nil
 		})
 	}
-	time.Sleep(21 * time.Second) // the last director would repeat an alert after 20 s
+	// The last director would repeat an alert after 20 s.
+	time.Sleep(21 * time.Second)
 	alerted("failure up")
-	t.Log(f.on(d3.Node, old, "status"), f.on(d3.Node, old, "explain", "10.9.0.23"))
+	t.Log(f.runOn(d3.Node, old, "status"), f.runOn(d3.Node, old, "explain", "10.9.0.23"))
 }

@@ -1,5 +1,9 @@
-// Package e2e holds the promise as a test: the demonstration in its brief
-// form, on a kernel with IPVS.
+// Package e2e tests whole clusters on a kernel with IPVS: the daemons that "make build" made
+// run on the lab's directors, and clients check that their connections survive failures and
+// maintenance.
+//
+// Most tests begin with newSite (site_test.go). The clients are in echo_test.go,
+// flows_test.go, stream_test.go and dialer_test.go.
 package e2e
 
 import (
@@ -15,12 +19,12 @@ import (
 	"saru/test/need"
 )
 
-// TestMain lets the test binary be a client's process too.
+// TestMain also lets the test binary run as a client's process in a node of the lab.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 4 && os.Args[1] == "opener" {
 		rate, err := strconv.Atoi(os.Args[3])
 		if err == nil {
-			err = openerMain(os.Args[2], rate, os.Stdout)
+			err = dialerMain(os.Args[2], rate, os.Stdout)
 		}
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -38,8 +42,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// binaries are what "make build" made.
-func binaries(t *testing.T) demo.Binaries {
+// builtBinaries returns the programs that "make build" made.
+func builtBinaries(t *testing.T) demo.Binaries {
 	t.Helper()
 	bin, err := filepath.Abs("../../bin")
 	if err != nil {
@@ -61,10 +65,10 @@ func binaries(t *testing.T) demo.Binaries {
 	return b
 }
 
-// Each director loses its power once: every flow that was established lives on.
-func TestFlowsOutliveEveryDirector(t *testing.T) {
+// Each director loses its power once, and every established flow survives.
+func TestFlowsSurvivePowerCutOfEachDirector(t *testing.T) {
 	need.EveryKernel(t)
-	keeps(t, demo.Brief())
+	runDemo(t, demo.Brief())
 }
 
 // Each director is drained and restarted, one after another, under load.
@@ -73,10 +77,10 @@ func TestFlowsOutliveARollingRestart(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes five minutes under emulation")
 	}
-	keeps(t, demo.Rolling())
+	runDemo(t, demo.Rolling())
 }
 
-func keeps(t *testing.T, plan demo.Plan) {
+func runDemo(t *testing.T, plan demo.Plan) {
 	t.Helper()
 	need.IPVS(t, need.CountedClock)
 	need.RealTime(t, "real daemons with leases")
@@ -89,7 +93,7 @@ func keeps(t *testing.T, plan demo.Plan) {
 		t.Fatal(err)
 	}
 	plan.Backend, plan.Source = string(lab.TestedBackend()), syncdtest.Source()
-	report, err := demo.Run(t.Context(), plan, binaries(t), work, t.Output())
+	report, err := demo.Run(t.Context(), plan, builtBinaries(t), work, t.Output())
 	if err != nil {
 		demo.Keep(work, dir)
 		t.Fatal(err)

@@ -21,27 +21,29 @@ import (
 
 // At these ports each real server answers every line or datagram with its own name.
 const (
-	namesTCP        = 8030
-	namesPersistent = 8031
-	namesUDP        = 8032
+	nameTCPPort        = 8030
+	namePersistentPort = 8031
+	nameUDPPort        = 8032
 )
 
 var nameServices = []lab.Service{
-	{Proto: "tcp", Port: namesTCP}, {Proto: "tcp", Port: namesPersistent, Persistent: 900}, {Proto: "udp", Port: namesUDP},
+	{Proto: "tcp", Port: nameTCPPort}, {Proto: "tcp", Port: namePersistentPort, Persistent: 900}, {Proto: "udp", Port: nameUDPPort},
 }
 
 // A flowKind is a way in which a client uses a service.
 type flowKind struct {
-	name  string
-	port  uint16
-	every time.Duration // It is 0 for a flow that speaks only on request.
+	name string
+	port uint16
+	// interval is 0 for a flow that sends only when it is woken.
+	interval time.Duration
 }
 
 var (
-	busyTCP          = flowKind{"busy TCP", namesTCP, 500 * time.Millisecond}
-	idleTCP          = flowKind{"idle TCP", namesTCP, 0}
-	udpFlow          = flowKind{"UDP", namesUDP, time.Second}
-	persistentClient = flowKind{"persistent", namesPersistent, 2 * time.Second} // It opens a new connection each time.
+	busyTCP = flowKind{"busy TCP", nameTCPPort, 500 * time.Millisecond}
+	idleTCP = flowKind{"idle TCP", nameTCPPort, 0}
+	udpFlow = flowKind{"UDP", nameUDPPort, time.Second}
+	// persistentClient opens a new connection for each request.
+	persistentClient = flowKind{"persistent", namePersistentPort, 2 * time.Second}
 )
 
 // A flow is a client that expects all its answers from the real server that gave the first.
@@ -50,13 +52,17 @@ type flow struct {
 	client *lab.Node
 	from   netip.AddrPort
 	to     netip.AddrPort
-	conn   net.Conn      // It is nil for a persistent client.
-	speak  chan struct{} // This asks for one more question.
+	// conn is nil for a persistent client.
+	conn net.Conn
+	// wakeUp makes the flow send one more request.
+	wakeUp chan struct{}
 
 	// The following fields are guarded by flows.mu.
-	server       string
-	answered     time.Time // This is when the last answered question was sent.
-	excusedUntil time.Time // A question that was sent before this time may fail.
+	server string
+	// lastAnsweredAt is when the last answered request was sent.
+	lastAnsweredAt time.Time
+	// A request that was sent before mayFailUntil may fail.
+	mayFailUntil time.Time
 	ended        bool
 }
 
@@ -69,22 +75,22 @@ func (f *flow) proto() string {
 	return "tcp"
 }
 
-// errNoAnswer says that a datagram or a new connection got no answer. That ends no flow.
+// errNoAnswer means that a datagram or a new connection got no answer. That ends no flow.
 var errNoAnswer = errors.New("no answer")
 
-// ask sends one question, and returns the name of the real server that answers it.
-func (f *flow) ask() (server string, err error) {
-	c, patience := f.conn, 2*silence // TCP doubles the time between retransmissions.
-	if f.port != namesTCP {
-		patience = time.Second
+// request sends one request, and returns the name of the real server that answers it.
+func (f *flow) request() (server string, err error) {
+	c, timeout := f.conn, 2*silenceLimit // TCP doubles the time between retransmissions.
+	if f.port != nameTCPPort {
+		timeout = time.Second
 	}
 	if c == nil {
-		if c, err = f.dial(patience); err != nil {
+		if c, err = f.dial(timeout); err != nil {
 			return "", errNoAnswer
 		}
 		defer c.Close()
 	}
-	if err = c.SetDeadline(time.Now().Add(patience)); err == nil {
+	if err = c.SetDeadline(time.Now().Add(timeout)); err == nil {
 		_, err = c.Write([]byte("?\n"))
 	}
 	if err == nil {
@@ -102,8 +108,8 @@ func (f *flow) ask() (server string, err error) {
 // server without a look at the template (net/netfilter/ipvs/ip_vs_core.c, is_new_conn_expected).
 var persistentDials atomic.Int32
 
-func (f *flow) dial(patience time.Duration) (c net.Conn, err error) {
-	dialer := net.Dialer{Timeout: patience, KeepAlive: -1}
+func (f *flow) dial(timeout time.Duration) (c net.Conn, err error) {
+	dialer := net.Dialer{Timeout: timeout, KeepAlive: -1}
 	if f.flowKind == persistentClient {
 		const first, count = 10000, 20000 // These are below the ports that the kernel chooses.
 		dialer.LocalAddr = &net.TCPAddr{Port: first + int(persistentDials.Add(1))%count}
@@ -115,22 +121,22 @@ func (f *flow) dial(patience time.Duration) (c net.Conn, err error) {
 	return c, err
 }
 
-// flows runs clients of nameServices, and collects their failures.
-type flows struct {
+// A flowSet runs clients of nameServices, and collects their failures.
+type flowSet struct {
 	*site
 	wg sync.WaitGroup
 
-	mu       sync.Mutex
-	all      []*flow
-	failures []string
-	excused  int
+	mu              sync.Mutex
+	all             []*flow
+	failures        []string
+	allowedFailures int
 }
 
-// flows starts the real servers of nameServices.
-func (s *site) flows() *flows {
-	s.serveUDP(namesUDP, func(server string, _ []byte) []byte { return []byte(server + "\n") })
+// newFlowSet starts the real servers of nameServices, and returns an empty set of clients.
+func (s *site) newFlowSet() *flowSet {
+	s.serveUDP(nameUDPPort, func(server string, _ []byte) []byte { return []byte(server + "\n") })
 	for _, r := range s.lab.RealServers {
-		for _, port := range []uint16{namesTCP, namesPersistent} {
+		for _, port := range []uint16{nameTCPPort, namePersistentPort} {
 			var ln net.Listener
 			if err := r.Do(func() (err error) {
 				// A keepalive of the server would make an idle client send.
@@ -139,29 +145,29 @@ func (s *site) flows() *flows {
 			}); err != nil {
 				s.t.Fatal(err)
 			}
-			s.accept(ln, func(c net.Conn) {
+			s.serveConns(ln, func(c net.Conn) {
 				for lines := bufio.NewScanner(c); lines.Scan(); {
 					fmt.Fprintln(c, r.Name)
 				}
 			})
 		}
 	}
-	fs := &flows{site: s}
+	fs := &flowSet{site: s}
 	s.t.Cleanup(fs.wg.Wait)
 	return fs
 }
 
 // open starts n flows of a client.
-func (fs *flows) open(kind flowKind, client *lab.Node, n int) {
+func (fs *flowSet) open(kind flowKind, client *lab.Node, n int) {
 	fs.t.Helper()
 	for range n {
 		f := &flow{
-			flowKind: kind, client: client, speak: make(chan struct{}, 1),
+			flowKind: kind, client: client, wakeUp: make(chan struct{}, 1),
 			from: netip.AddrPortFrom(client.Addr, 1), to: netip.AddrPortFrom(fs.lab.Topology.VIP, kind.port),
 		}
 		if kind != persistentClient {
 			var err error
-			if f.conn, err = f.dial(silence); err != nil {
+			if f.conn, err = f.dial(silenceLimit); err != nil {
 				fs.t.Fatalf("open a %s flow: %v", kind.name, err)
 			}
 			f.from = netip.MustParseAddrPort(f.conn.LocalAddr().String())
@@ -174,11 +180,11 @@ func (fs *flows) open(kind flowKind, client *lab.Node, n int) {
 	}
 }
 
-func (fs *flows) run(ctx context.Context, f *flow) {
-	tick := time.Tick(f.every)
+func (fs *flowSet) run(ctx context.Context, f *flow) {
+	tick := time.Tick(f.interval)
 	for {
 		sent := time.Now()
-		server, err := f.ask()
+		server, err := f.request()
 		if ctx.Err() != nil || !fs.record(f, sent, server, err) {
 			return
 		}
@@ -186,13 +192,13 @@ func (fs *flows) run(ctx context.Context, f *flow) {
 		case <-ctx.Done():
 			return
 		case <-tick:
-		case <-f.speak:
+		case <-f.wakeUp:
 		}
 	}
 }
 
-// record notes the outcome of a question, and reports whether the flow goes on.
-func (fs *flows) record(f *flow, sent time.Time, server string, err error) bool {
+// record notes the outcome of a request, and reports whether the flow goes on.
+func (fs *flowSet) record(f *flow, sent time.Time, server string, err error) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if errors.Is(err, errNoAnswer) {
@@ -203,19 +209,19 @@ func (fs *flows) record(f *flow, sent time.Time, server string, err error) bool 
 		err = fmt.Errorf("%s answered", server)
 	}
 	switch {
-	case err != nil && sent.Before(f.excusedUntil):
-		fs.excused++
+	case err != nil && sent.Before(f.mayFailUntil):
+		fs.allowedFailures++
 	case err != nil:
 		fs.failures = append(fs.failures, fmt.Sprintf("%s %v: %v", time.Now().Format(clockFormat), f, err))
 	}
-	f.server, f.answered = server, sent
+	f.server, f.lastAnsweredAt = server, sent
 	return !f.ended
 }
 
 const clockFormat = "15:04:05.000"
 
-// each calls do for every flow that has not ended.
-func (fs *flows) each(do func(*flow)) {
+// forEach calls do for every flow that has not ended.
+func (fs *flowSet) forEach(do func(*flow)) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, f := range fs.all {
@@ -225,17 +231,17 @@ func (fs *flows) each(do func(*flow)) {
 	}
 }
 
-// endExcuses makes every later question count again.
-func (fs *flows) endExcuses() {
-	fs.each(func(f *flow) {
-		if now := time.Now(); f.excusedUntil.After(now) {
-			f.excusedUntil = now
+// forbidFailures ends the time in which requests may fail, for all flows.
+func (fs *flowSet) forbidFailures() {
+	fs.forEach(func(f *flow) {
+		if now := time.Now(); f.mayFailUntil.After(now) {
+			f.mayFailUntil = now
 		}
 	})
 }
 
 // replaceEnded opens a new flow for each that has ended.
-func (fs *flows) replaceEnded() {
+func (fs *flowSet) replaceEnded() {
 	fs.mu.Lock()
 	ended := slices.DeleteFunc(slices.Clone(fs.all), func(f *flow) bool { return !f.ended })
 	fs.all = slices.DeleteFunc(fs.all, func(f *flow) bool { return f.ended })
@@ -245,23 +251,23 @@ func (fs *flows) replaceEnded() {
 	}
 }
 
-// wake makes an idle flow ask one question.
+// wake makes an idle flow send one request.
 func (f *flow) wake() {
 	select {
-	case f.speak <- struct{}{}:
+	case f.wakeUp <- struct{}{}:
 	default:
 	}
 }
 
 // awaitAnswers waits until each flow has a new answer, and asserts that none has failed. Idle
 // flows take part only if withIdle is set.
-func (fs *flows) awaitAnswers(withIdle bool) {
+func (fs *flowSet) awaitAnswers(withIdle bool) {
 	fs.t.Helper()
 	now := time.Now()
 	fs.eventually("every flow is answered", func() (err error) {
 		fs.assertNoFailure()
-		fs.each(func(f *flow) {
-			if (withIdle || f.flowKind != idleTCP) && f.answered.Before(now) {
+		fs.forEach(func(f *flow) {
+			if (withIdle || f.flowKind != idleTCP) && f.lastAnsweredAt.Before(now) {
 				f.wake()
 				err = fmt.Errorf("the %v has no answer", f)
 			}
@@ -272,7 +278,7 @@ func (fs *flows) awaitAnswers(withIdle bool) {
 }
 
 // awaitMirrored waits until the kernel of every director has each flow with its real server.
-func (fs *flows) awaitMirrored() {
+func (fs *flowSet) awaitMirrored() {
 	fs.t.Helper()
 	names := map[netip.Addr]string{}
 	for _, r := range fs.lab.RealServers {
@@ -282,7 +288,7 @@ func (fs *flows) awaitMirrored() {
 		fs.assertNoFailure()
 		for _, d := range fs.lab.Directors {
 			table, err := d.ConnTable()
-			fs.each(func(f *flow) {
+			fs.forEach(func(f *flow) {
 				from := f.from
 				if f.flowKind == persistentClient {
 					from = netip.AddrPortFrom(from.Addr(), 0) // This is its template.
@@ -301,7 +307,7 @@ func (fs *flows) awaitMirrored() {
 	})
 }
 
-func (fs *flows) assertNoFailure() {
+func (fs *flowSet) assertNoFailure() {
 	fs.t.Helper()
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

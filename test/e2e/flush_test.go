@@ -10,16 +10,17 @@ import (
 	"saru/test/need"
 )
 
-// newFlushSite has two directors with saru and syncd, and idle connections through both.
-func newFlushSite(t *testing.T, sysctls map[string]string) (*farm, *flows) {
-	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, setup{sysctls: sysctls, resetDelay: settings.AdvisedResetDelay})
-	s.whole()
-	fs := s.flows()
+// newFlushSite starts two directors with saru and syncd, and opens idle connections through
+// both.
+func newFlushSite(t *testing.T, sysctls map[string]string) (*checkedSite, *flowSet) {
+	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, siteOptions{sysctls: sysctls, resetDelay: settings.AdvisedResetDelay})
+	s.awaitAllBucketsServed()
+	fs := s.newFlowSet()
 	fs.open(idleTCP, s.lab.Clients[0], 20) // One director gets none in 1 run of a million.
 	fs.awaitAnswers(true)
 	fs.awaitMirrored()
 	time.Sleep(settings.ResetDelayAfterMove) // Until then new buckets get no resets anyway.
-	return &farm{site: s}, fs
+	return &checkedSite{site: s}, fs
 }
 
 // The table of a director that owns buckets is flushed. Its host resets no connection before
@@ -32,22 +33,22 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 
 	// The taker waits for its syncd before it takes a bucket, so the move outlasts the delay.
 	syncd := f.running["d2 syncd"]
-	f.check(syncd.Suspend())
-	f.on(d1.Node, "ipvsadm", "-C")
-	fs.each((*flow).wake)
+	f.must(syncd.Suspend())
+	f.runOn(d1.Node, "ipvsadm", "-C")
+	fs.forEach((*flow).wake)
 	time.Sleep(settings.AdvisedResetDelay + 2*time.Second)
-	if f.status(d1).Share.Buckets == 0 {
+	if f.saruStatus(d1).Share.Buckets == 0 {
 		t.Error("the buckets have moved within the delay of resets")
 	}
-	f.check(syncd.Resume())
+	f.must(syncd.Resume())
 	fs.awaitAnswers(true)
-	f.off[d1.Name] = true
-	f.whole()
+	f.outOfService[d1.Name] = true
+	f.awaitAllBucketsServed()
 
-	f.on(d2.Node, "ipvsadm", "-C")
-	fs.each((*flow).wake)
+	f.runOn(d2.Node, "ipvsadm", "-C")
+	fs.forEach((*flow).wake)
 	f.eventually("every connection is reset", func() (err error) {
-		fs.each(func(*flow) { err = errNoAnswer })
+		fs.forEach(func(*flow) { err = errNoAnswer })
 		return err
 	})
 	for _, failure := range fs.failures {
@@ -62,10 +63,10 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 func TestReloadedTableResetsNoConnection(t *testing.T) {
 	f, fs := newFlushSite(t, map[string]string{"net.ipv4.vs.expire_nodest_conn": "1"})
 	d1 := f.lab.Directors[0]
-	f.on(d1.Node, "ipvsadm", "-C")
-	fs.each((*flow).wake)
+	f.runOn(d1.Node, "ipvsadm", "-C")
+	fs.forEach((*flow).wake)
 	time.Sleep(20 * time.Millisecond)
-	f.check(d1.RestoreServices())
+	f.must(d1.RestoreServices())
 	fs.awaitAnswers(true)
 	fs.awaitMirrored()
 }
@@ -80,15 +81,15 @@ func TestStoppedDaemonResetsNoConnection(t *testing.T) {
 		for _, kill := range []bool{false, true} {
 			fs.awaitAnswers(true)
 			fs.awaitMirrored()
-			fs.each((*flow).wake)
+			fs.forEach((*flow).wake)
 			if kill {
-				f.check(f.running["d1 "+daemon].Kill())
+				f.must(f.running["d1 "+daemon].Kill())
 			} else {
 				f.stopDaemon(d1, daemon)
 			}
 			fs.awaitAnswers(true)
 			f.startDaemon(d1, daemon, "")
-			f.whole()
+			f.awaitAllBucketsServed()
 		}
 	}
 	fs.awaitAnswers(true)

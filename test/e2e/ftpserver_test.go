@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	ftpPort     = 21
-	ftpDataPort = 20 // that active data connections come from (RFC 959 section 3.2)
+	ftpPort = 21
+	// ftpDataPort is the source port of active data connections (RFC 959 section 3.2).
+	ftpDataPort = 20
 )
 
 // An ftpServer serves one file to anybody, in passive and active mode (RFC 959,
@@ -30,8 +31,7 @@ type ftpServer struct {
 	file []byte
 }
 
-// serveFTP has each real server serve a file at its own address, as under
-// LVS-NAT.
+// serveFTP makes each real server serve a file at its own address, as under LVS-NAT.
 func (s *site) serveFTP(file []byte) {
 	s.t.Helper()
 	for _, r := range s.lab.RealServers {
@@ -40,7 +40,7 @@ func (s *site) serveFTP(file []byte) {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		s.accept(ln, f.session)
+		s.serveConns(ln, f.serveSession)
 	}
 }
 
@@ -52,60 +52,60 @@ func (f *ftpServer) listen(port uint16) (ln net.Listener, err error) {
 	return ln, err
 }
 
-// session is a control connection. It ends when the client says QUIT, or with
-// the first error.
-func (f *ftpServer) session(c net.Conn) {
-	say := func(format string, args ...any) error {
+// serveSession serves a control connection until QUIT or the first error.
+func (f *ftpServer) serveSession(c net.Conn) {
+	reply := func(format string, args ...any) error {
 		_, err := fmt.Fprintf(c, format+"\r\n", args...)
 		return err
 	}
-	var data func() (net.Conn, error) // what the client has asked for last
+	// openData opens the data connection that the client last asked for.
+	var openData func() (net.Conn, error)
 	lines := bufio.NewScanner(c)
-	for err := say("220 ready"); err == nil && lines.Scan(); {
+	for err := reply("220 ready"); err == nil && lines.Scan(); {
 		command, arg, _ := strings.Cut(lines.Text(), " ")
 		switch strings.ToUpper(command) {
 		case "USER":
-			err = say("230 welcome")
+			err = reply("230 welcome")
 		case "PWD":
-			err = say(`257 "/"`)
+			err = reply(`257 "/"`)
 		case "TYPE":
-			err = say("200 as you like")
+			err = reply("200 as you like")
 		case "SIZE":
-			err = say("213 %d", len(f.file))
+			err = reply("213 %d", len(f.file))
 		case "EPSV", "PASV":
 			var ln net.Listener
 			if ln, err = f.listen(0); err != nil {
 				break
 			}
-			data = func() (net.Conn, error) {
+			openData = func() (net.Conn, error) {
 				defer ln.Close()
 				return ln.Accept()
 			}
 			port := ln.Addr().(*net.TCPAddr).Port
 			if command == "EPSV" {
-				err = say("229 Entering Extended Passive Mode (|||%d|)", port)
+				err = reply("229 Entering Extended Passive Mode (|||%d|)", port)
 			} else {
 				host := strings.ReplaceAll(f.node.Addr.String(), ".", ",")
-				err = say("227 Entering Passive Mode (%s,%d,%d).", host, port>>8, port&255)
+				err = reply("227 Entering Passive Mode (%s,%d,%d).", host, port>>8, port&255)
 			}
 		case "PORT", "EPRT":
 			var to netip.AddrPort
-			if to, err = parsePort(arg); err == nil {
-				data = func() (net.Conn, error) { return f.dial(to) }
-				err = say("200 will do")
+			if to, err = parsePortArgument(arg); err == nil {
+				openData = func() (net.Conn, error) { return f.dial(to) }
+				err = reply("200 will do")
 			}
 		case "RETR":
-			err = errors.Join(say("150 here it comes"), f.send(data), say("226 that was it"))
+			err = errors.Join(reply("150 here it comes"), f.sendFile(openData), reply("226 that was it"))
 		case "QUIT":
-			say("221 goodbye")
+			reply("221 goodbye")
 			return
 		default:
-			err = say("502 no %s here", command)
+			err = reply("502 no %s here", command)
 		}
 	}
 }
 
-// dial opens an active data connection, from the port that is for them.
+// dial opens an active data connection from ftpDataPort.
 func (f *ftpServer) dial(to netip.AddrPort) (c net.Conn, err error) {
 	d := net.Dialer{
 		LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(f.node.Addr, ftpDataPort)),
@@ -123,11 +123,11 @@ func (f *ftpServer) dial(to netip.AddrPort) (c net.Conn, err error) {
 	return c, err
 }
 
-func (f *ftpServer) send(data func() (net.Conn, error)) error {
-	if data == nil {
+func (f *ftpServer) sendFile(openData func() (net.Conn, error)) error {
+	if openData == nil {
 		return errors.New("no data connection")
 	}
-	c, err := data()
+	c, err := openData()
 	if err != nil {
 		return err
 	}
@@ -147,9 +147,9 @@ func writeSlowly(w io.Writer, b []byte) error {
 	return nil
 }
 
-// parsePort reads the argument of PORT, h1,h2,h3,h4,p1,p2, or of EPRT,
+// parsePortArgument reads the argument of PORT, h1,h2,h3,h4,p1,p2, or of EPRT,
 // |1|address|port|.
-func parsePort(arg string) (netip.AddrPort, error) {
+func parsePortArgument(arg string) (netip.AddrPort, error) {
 	if f := strings.Split(arg, "|"); len(f) == 5 {
 		return netip.ParseAddrPort(net.JoinHostPort(f[2], f[3]))
 	}

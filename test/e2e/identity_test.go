@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/control"
-	"saru/internal/syncd/api"
 	"saru/test/lab"
 	"saru/test/need"
 	"saru/test/released"
@@ -18,77 +16,78 @@ import (
 // They get their default names in a rolling upgrade, beside directors of the first
 // release, and no flow is lost then or at a power cut. A director whose syncd is given
 // the name of another takes no share.
-func TestDirectorsOfOneHostName(t *testing.T) {
+func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 	need.Long(t)
 	s := newSite(t, lab.Topology{
 		Name: "identity", Directors: 3, RealServers: 2, Clients: 1,
-		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},
-	}, setup{stopped: true})
+		Services: []lab.Service{{Proto: "tcp", Port: echoPort}},
+	}, siteOptions{manualStart: true})
 	current := s.bin
 	old := released.Binaries(t, released.V010)
 	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
-		s.start(d)
+		s.startDirector(d)
 	}
-	s.whole()
-	s.serveEcho(talkPort)
-	flows := s.talks()
-	flows.begin(s.lab.Clients[0], firstFlows)
+	s.awaitAllBucketsServed()
+	s.serveEcho(echoPort)
+	flows := s.newEchoFlows()
+	flows.openFlows(s.lab.Clients[0], initialFlows)
 
 	s.bin = current
 	for _, d := range s.lab.Directors {
 		s.stopDaemon(d, "saru")
 		s.stopDaemon(d, "syncd")
-		s.startAs(d, "syncd", "")
-		s.startAs(d, "saru", "")
-		s.whole()
-		flows.allAnswered(d.Name + " is upgraded")
+		s.startWithNodeName(d, "syncd", "")
+		s.startWithNodeName(d, "saru", "")
+		s.awaitAllBucketsServed()
+		flows.awaitAllAnswered(d.Name + " is upgraded")
 	}
 	for _, d := range s.lab.Directors {
-		if mirror, st := s.mirror(d), s.status(d); !mirror.Synced || len(mirror.Peers) != 2 || mirror.Node != st.Node {
+		if mirror, st := s.syncdStatus(d), s.saruStatus(d); !mirror.Synced || len(mirror.Peers) != 2 || mirror.Node != st.Node {
 			t.Errorf("%s: saru is %q, and syncd says %+v", d.Name, st.Node, mirror)
 		}
 	}
 	d1, d2 := s.lab.Directors[0], s.lab.Directors[1]
-	out, err := d1.Run(t.Context(), s.bin.Saru, "status", "--config", s.config(d1, "saru"))
+	out, err := d1.Run(t.Context(), s.bin.Saru, "status", "--config", s.configPath(d1, "saru"))
 	t.Logf("%s %v", out, err)
 	s.eventually("the old names leave no alarm", func() error {
-		_, err := d1.Run(t.Context(), s.bin.Saru, "health", "--config", s.config(d1, "saru"))
+		_, err := d1.Run(t.Context(), s.bin.Saru, "health", "--config", s.configPath(d1, "saru"))
 		return err
 	})
-	flows.begin(s.lab.Clients[0], firstFlows)
-	s.known("all flows", 2*firstFlows, func(c lab.Conn) bool { return c.State == "ESTABLISHED" })
+	flows.openFlows(s.lab.Clients[0], initialFlows)
+	s.awaitConnCount("all flows", 2*initialFlows, func(c lab.Conn) bool { return c.State == "ESTABLISHED" })
 	s.powerCut(d1)
-	flows.allAnswered("d1 has lost its power")
+	flows.awaitAllAnswered("d1 has lost its power")
 
 	if err := d1.Boot(); err != nil {
 		t.Fatal(err)
 	}
-	s.startAs(d1, "syncd", s.mirror(d2).Node)
-	s.startAs(d1, "saru", "")
+	s.startWithNodeName(d1, "syncd", s.syncdStatus(d2).Node)
+	s.startWithNodeName(d1, "saru", "")
 	s.eventually("d1 has had time to join, and says why it does not", func() error {
-		if m := s.mirror(d1); m.UptimeS < 3*lease.Seconds() || m.Synced || !strings.Contains(m.Degraded, "has our name") {
+		if m := s.syncdStatus(d1); m.UptimeS < 3*lease.Seconds() || m.Synced || !strings.Contains(m.Degraded, "has our name") {
 			return fmt.Errorf("%+v", m)
 		}
 		return nil
 	})
-	if st := s.status(d1); st.Share.Buckets != 0 || s.mirror(d2).Synced {
-		t.Errorf("d1 has %d buckets, and d2's syncd says %+v", st.Share.Buckets, s.mirror(d2))
+	if st := s.saruStatus(d1); st.Share.Buckets != 0 || s.syncdStatus(d2).Synced {
+		t.Errorf("d1 has %d buckets, and d2's syncd says %+v", st.Share.Buckets, s.syncdStatus(d2))
 	}
-	flows.allAnswered("two syncds have one name")
+	flows.awaitAllAnswered("two syncds have one name")
 }
 
-var nodeKey = regexp.MustCompile(`(?m)^node = .*$`)
+var nodeKeyPattern = regexp.MustCompile(`(?m)^node = .*$`)
 
-// startAs starts a daemon that ran before under another name; "" is the default.
-func (s *site) startAs(d *lab.Director, daemon, name string) {
+// startWithNodeName starts a daemon that has run before, with a new node name. "" selects the
+// default name.
+func (s *site) startWithNodeName(d *lab.Director, daemon, name string) {
 	s.t.Helper()
-	path := s.config(d, daemon)
+	path := s.configPath(d, daemon)
 	conf, err := os.ReadFile(path)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if err := os.WriteFile(path, nodeKey.ReplaceAll(conf, fmt.Appendf(nil, "node = %q", name)), 0o600); err != nil {
+	if err := os.WriteFile(path, nodeKeyPattern.ReplaceAll(conf, fmt.Appendf(nil, "node = %q", name)), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
 	program := map[string]string{"saru": s.bin.Saru, "syncd": s.bin.Syncd}[daemon]
@@ -96,13 +95,4 @@ func (s *site) startAs(d *lab.Director, daemon, name string) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-}
-
-// mirror returns the status of a director's syncd, as soon as it answers.
-func (s *site) mirror(d *lab.Director) (st api.Status) {
-	s.t.Helper()
-	s.eventually(d.Name+"'s syncd answers", func() error {
-		return control.NewClient(s.socket(d, "syncd")).Get(s.t.Context(), "/status", &st)
-	})
-	return st
 }

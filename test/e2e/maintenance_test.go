@@ -17,13 +17,13 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 	if _, err := exec.LookPath("keepalived"); err != nil {
 		t.Skip(err)
 	}
-	s := newSite(t, lab.Topology{Name: "reboot", Directors: 3, RealServers: 2, Clients: 1}, setup{stopped: true})
+	s := newSite(t, lab.Topology{Name: "reboot", Directors: 3, RealServers: 2, Clients: 1}, siteOptions{manualStart: true})
 	for _, d := range s.lab.Directors {
 		s.runKeepalived(d, "")
-		s.start(d)
+		s.startDirector(d)
 	}
-	s.whole()
-	load := s.load()
+	s.awaitAllBucketsServed()
+	load := s.startLoad()
 
 	d := s.lab.Directors[0]
 	// The units stop saru first. syncd is last here, so it sees the services go.
@@ -31,24 +31,24 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 		s.stopDaemon(d, daemon)
 	}
 	s.powerCut(d)
-	load.survived("d1 is off")
+	load.assertFlowsAlive("d1 is off")
 
 	if err := d.Boot(); err != nil {
 		t.Fatal(err)
 	}
-	s.start(d)
+	s.startDirector(d)
 	// Together these last longer than a director with services takes to join.
 	for range 2 {
-		load.short.goOn("d1 has no services")
+		load.short.awaitProgress("d1 has no services")
 	}
-	if st := s.status(d); st.Share.Buckets != 0 {
+	if st := s.saruStatus(d); st.Share.Buckets != 0 {
 		t.Errorf("d1 has no services, and takes %d buckets", st.Share.Buckets)
 	}
-	load.survived("d1 has no services")
+	load.assertFlowsAlive("d1 has no services")
 
 	s.runKeepalived(d, "")
-	delete(s.off, d.Name)
-	s.whole()
+	delete(s.outOfService, d.Name)
+	s.awaitAllBucketsServed()
 	load.finish("d1 is back")
 }
 
@@ -57,76 +57,79 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 // old directors to new ones and from new ones to old ones.
 func TestRollingUpgradeLosesNoFlow(t *testing.T) {
 	need.Long(t)
-	released.ForEach(t, rollingUpgrade)
+	released.ForEach(t, testRollingUpgrade)
 }
 
-func rollingUpgrade(t *testing.T, r released.Release) {
+func testRollingUpgrade(t *testing.T, r released.Release) {
 	s := newSite(t, lab.Topology{
 		Name: "upgrade", Directors: 3, RealServers: 2, Clients: 1,
-		Services: []lab.Service{{Proto: "tcp", Port: talkPort}},
-	}, setup{stopped: true})
+		Services: []lab.Service{{Proto: "tcp", Port: echoPort}},
+	}, siteOptions{manualStart: true})
 	current := s.bin
 	old := released.Binaries(t, r)
 	s.bin.Saru, s.bin.Syncd = old.Saru, old.Syncd
 	for _, d := range s.lab.Directors {
-		s.start(d)
+		s.startDirector(d)
 	}
-	s.whole()
-	load := s.load()
+	s.awaitAllBucketsServed()
+	load := s.startLoad()
 
-	s.bin = current // the new programs are installed, the old daemons still run
+	// The new programs are installed, but the old daemons still run.
+	s.bin = current
 	for _, d := range s.lab.Directors {
 		s.drain(d)
 		s.stopDaemon(d, "saru")
 		s.stopDaemon(d, "syncd")
-		load.survived(d.Name + " is stopped")
-		s.start(d)
-		delete(s.off, d.Name)
-		s.whole()
-		load.survived(d.Name + " is upgraded")
+		load.assertFlowsAlive(d.Name + " is stopped")
+		s.startDirector(d)
+		delete(s.outOfService, d.Name)
+		s.awaitAllBucketsServed()
+		load.assertFlowsAlive(d.Name + " is upgraded")
 	}
 	load.finish("all are upgraded")
 }
 
-// A load is long flows, and a steady stream of short connections.
-type load struct {
-	from  *lab.Node
-	long  *talks
-	short *opener
+// A clientLoad consists of long flows and a steady stream of short connections.
+type clientLoad struct {
+	client *lab.Node
+	long   *echoFlows
+	short  *connDialer
 }
 
 const (
-	loadRate   = 20 // short connections a second
-	firstFlows = 30 // one of three directors gets none in 1 run of 60,000
-	moreFlows  = 6  // at each step
+	// shortConnRate is in connections per second.
+	shortConnRate = 20
+	// With initialFlows, one of three directors gets no flow in 1 run of 60,000.
+	initialFlows = 30
+	flowsPerStep = 6
 )
 
-// load starts the real servers and a load on them.
-func (s *site) load() *load {
+// startLoad starts the real servers and a load on them.
+func (s *site) startLoad() *clientLoad {
 	s.t.Helper()
-	s.serveEcho(talkPort)
+	s.serveEcho(echoPort)
 	from := s.lab.Clients[0]
-	l := &load{from, s.talks(), s.opener(from, loadRate)}
-	l.long.begin(from, firstFlows)
-	l.short.goOn("at the start")
+	l := &clientLoad{from, s.newEchoFlows(), s.startDialer(from, shortConnRate)}
+	l.long.openFlows(from, initialFlows)
+	l.short.awaitProgress("at the start")
 	return l
 }
 
-// survived opens more flows, and asserts that every flow is answered.
-func (l *load) survived(when string) {
+// assertFlowsAlive opens more flows, and asserts that every flow is answered.
+func (l *clientLoad) assertFlowsAlive(when string) {
 	l.long.t.Helper()
-	l.long.begin(l.from, moreFlows)
-	l.long.allAnswered(when)
+	l.long.openFlows(l.client, flowsPerStep)
+	l.long.awaitAllAnswered(when)
 }
 
 // finish lets the load run for some seconds more, and asserts that no
 // connection has failed since it started.
-func (l *load) finish(when string) {
+func (l *clientLoad) finish(when string) {
 	l.long.t.Helper()
-	l.short.goOn(when)
-	l.survived(when)
+	l.short.awaitProgress(when)
+	l.assertFlowsAlive(when)
 	l.short.finish()
-	l.short.noneFailed()
-	all := l.short.read().last
+	l.short.assertNoneFailed()
+	all := l.short.readLog().last
 	l.long.t.Logf("%d short connections; the slowest took %v", all.Done, all.Slowest)
 }

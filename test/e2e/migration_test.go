@@ -3,10 +3,14 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"saru/internal/control"
 	"saru/internal/syncd/api"
@@ -14,21 +18,20 @@ import (
 	"saru/test/need"
 )
 
-// A pair with keepalived, VRRP and the kernel's own sync, becomes a pair with
-// saru and syncd, and a pair with keepalived again, while its clients talk:
-// one that hears of new MACs, and a router that keeps the MAC of the first
-// director for as long as the pair is migrated.
-func TestMigrationAndBack(t *testing.T) {
+// A pair of directors with keepalived, VRRP and the kernel's own sync migrates to saru and
+// syncd, and back, while two clients hold connections. One client learns new MAC addresses.
+// The other plays a router that keeps the first director's MAC throughout the migration.
+func TestMigrationFromKeepalivedAndBackLosesNoFlow(t *testing.T) {
 	need.Long(t)
 	if _, err := exec.LookPath("keepalived"); err != nil {
 		t.Skip(err)
 	}
 	s := newSite(t, lab.Topology{Name: "migration", Directors: 2, RealServers: 2, Clients: 2, Services: []lab.Service{
-		// So that IPVS is there, and is asked for. keepalived adds the one in use.
-		{Proto: "tcp", Port: talkPort + 1},
-	}}, setup{stopped: true})
-	s.serveEcho(talkPort)
-	m := &migration{site: s, talks: s.talks()}
+		// This service only makes the lab load IPVS. keepalived adds the one that clients use.
+		{Proto: "tcp", Port: echoPort + 1},
+	}}, siteOptions{manualStart: true})
+	s.serveEcho(echoPort)
+	m := &migration{site: s, echoFlows: s.newEchoFlows()}
 	d1, d2 := s.lab.Directors[0], s.lab.Directors[1]
 	client, router := s.lab.Clients[0], s.lab.Clients[1]
 	run := func(n *lab.Node, args ...string) string {
@@ -43,78 +46,80 @@ func TestMigrationAndBack(t *testing.T) {
 	step := func(what string) {
 		t.Helper()
 		for _, from := range []*lab.Node{client, router} {
-			m.talks.begin(from, 3)
+			m.echoFlows.openFlows(from, 3)
 		}
-		m.goOn(what)
-		time.Sleep(3 * time.Second) // the kernel's own sync tells after two
+		m.awaitProgress(what)
+		// The kernel's own sync sends its records after two seconds.
+		time.Sleep(3 * time.Second)
 	}
 
-	m.keepalived(d1, master, true)
-	m.holds(d1)
-	m.keepalived(d2, standby, true)
-	m.syncThread(d2, "backup")
+	m.configureKeepalived(d1, masterPriority, true)
+	m.awaitVRRPMaster(d1)
+	m.configureKeepalived(d2, standbyPriority, true)
+	m.awaitSyncThread(d2, "backup")
 	run(router, "ip", "neigh", "replace", vip, "lladdr", d1.MAC.String(), "dev", lab.Interface, "nud", "permanent")
 	step("keepalived on both")
 
-	m.keepalived(d2, standby, false)
-	m.noSyncThread(d2)
-	m.legacy(d2)
+	m.configureKeepalived(d2, standbyPriority, false)
+	m.stopSyncThread(d2)
+	m.startLegacySyncd(d2)
 	step("syncd hears the old master")
-	m.keepalived(d2, above, false)
-	m.holds(d2)
-	m.syncThread(d1, "backup")
+	m.configureKeepalived(d2, preemptPriority, false)
+	m.awaitVRRPMaster(d2)
+	m.awaitSyncThread(d1, "backup")
 	step("syncd tells the old director")
-	m.keepalived(d1, master, false)
-	m.noSyncThread(d1)
-	m.legacy(d1)
+	m.configureKeepalived(d1, masterPriority, false)
+	m.stopSyncThread(d1)
+	m.startLegacySyncd(d1)
 	step("syncd on both")
 	s.startDaemon(d2, "saru", "")
 	s.startDaemon(d1, "saru", "")
-	m.keepalived(d1, nowhere, false) // who has the address is the last to leave
-	m.keepalived(d2, nowhere, false)
-	s.whole()
+	// The director that has the VIP must leave VRRP last.
+	m.configureKeepalived(d1, noVRRP, false)
+	m.configureKeepalived(d2, noVRRP, false)
+	s.awaitAllBucketsServed()
 	step("saru on both")
-	if st := s.status(d1); st.Filter.Own == 0 || st.Filter.OwnSender != router.MAC.String() {
+	if st := s.saruStatus(d1); st.Filter.Own == 0 || st.Filter.OwnSender != router.MAC.String() {
 		t.Errorf("the router's old entry is not named: %d packets, of %s", st.Filter.Own, st.Filter.OwnSender)
 	}
 	run(router, "ip", "neigh", "del", vip, "dev", lab.Interface)
 	step("the router has asked again")
 
 	// And back, in the opposite order.
-	m.keepalived(d2, above, false)
-	m.holds(d2)
+	m.configureKeepalived(d2, preemptPriority, false)
+	m.awaitVRRPMaster(d2)
 	s.stopDaemon(d1, "saru")
 	s.stopDaemon(d2, "saru")
 	step("saru on none")
 	s.stopDaemon(d1, "syncd")
-	m.keepalived(d1, master, true)
-	m.syncThread(d1, "backup")
+	m.configureKeepalived(d1, masterPriority, true)
+	m.awaitSyncThread(d1, "backup")
 	step("syncd tells the director that is the old one again")
-	m.keepalived(d2, standby, false)
-	m.holds(d1)
+	m.configureKeepalived(d2, standbyPriority, false)
+	m.awaitVRRPMaster(d1)
 	step("and hears it")
 	s.stopDaemon(d2, "syncd")
-	m.keepalived(d2, standby, true)
-	m.syncThread(d2, "backup")
+	m.configureKeepalived(d2, standbyPriority, true)
+	m.awaitSyncThread(d2, "backup")
 	step("keepalived on both again")
 }
 
-// VRRP priorities. Without one there is no VRRP.
+// These are VRRP priorities.
 const (
-	nowhere = 0
-	standby = 50
-	master  = 100
-	above   = 150
+	noVRRP          = 0
+	standbyPriority = 50
+	masterPriority  = 100
+	preemptPriority = 150
 )
 
 type migration struct {
 	*site
-	*talks
+	*echoFlows
 }
 
-// keepalived starts keepalived on a director, or has it read another
-// configuration. It always has the service.
-func (m *migration) keepalived(d *lab.Director, priority int, sync bool) {
+// configureKeepalived starts or reloads keepalived on a director, with a VRRP priority and
+// perhaps the kernel's sync. The configuration always has the service.
+func (m *migration) configureKeepalived(d *lab.Director, priority int, sync bool) {
 	m.t.Helper()
 	var conf strings.Builder
 	fmt.Fprintf(&conf, "global_defs {\n router_id %s\n", d.Name)
@@ -130,9 +135,8 @@ func (m *migration) keepalived(d *lab.Director, priority int, sync bool) {
 	m.runKeepalived(d, conf.String())
 }
 
-// holds waits until a director has the virtual address by VRRP, and no other
-// has.
-func (m *migration) holds(d *lab.Director) {
+// awaitVRRPMaster waits until d, and no other director, has the virtual address.
+func (m *migration) awaitVRRPMaster(d *lab.Director) {
 	m.t.Helper()
 	vip := m.lab.Topology.VIP.String() + "/32"
 	m.eventually(d.Name+" holds the address", func() error {
@@ -149,18 +153,19 @@ func (m *migration) holds(d *lab.Director) {
 	})
 }
 
-// noSyncThread ends the sync thread of a standby: keepalived leaves it when its
-// configuration names none any more.
-func (m *migration) noSyncThread(d *lab.Director) {
+// stopSyncThread ends the sync thread of a standby. keepalived leaves the thread running when
+// a reload removes it from the configuration.
+func (m *migration) stopSyncThread(d *lab.Director) {
 	m.t.Helper()
 	if out, err := d.Run(m.t.Context(), "ipvsadm", "--stop-daemon", "backup"); err != nil {
 		m.t.Fatalf("%s: %v: %s", d.Name, err, out)
 	}
-	m.syncThread(d, "")
+	m.awaitSyncThread(d, "")
 }
 
-// syncThread waits until a director's kernel has one sync thread, or none.
-func (m *migration) syncThread(d *lab.Director, role string) {
+// awaitSyncThread waits until a director's kernel has a sync thread of the given role, or none
+// if role is empty.
+func (m *migration) awaitSyncThread(d *lab.Director, role string) {
 	m.t.Helper()
 	m.eventually(fmt.Sprintf("%s's sync thread: %q", d.Name, role), func() error {
 		out, err := d.Run(m.t.Context(), "ipvsadm", "-L", "--daemon")
@@ -174,17 +179,49 @@ func (m *migration) syncThread(d *lab.Director, role string) {
 	})
 }
 
-// legacy starts syncd, which speaks the kernel's own protocol too, and waits
-// until it is at work.
-func (m *migration) legacy(d *lab.Director) {
+// startLegacySyncd starts a syncd that also speaks the kernel's sync protocol, and waits until
+// it is synced.
+func (m *migration) startLegacySyncd(d *lab.Director) {
 	m.t.Helper()
 	m.startDaemon(d, "syncd", "[legacy]\ninterface = \"eth0\"\nsyncid = 7\nresend = \"10s\"\n")
 	m.eventually("syncd of "+d.Name, func() error {
 		var st api.Status
-		err := control.NewClient(m.socket(d, "syncd")).Get(m.t.Context(), "/status", &st)
+		err := control.NewClient(m.socketPath(d, "syncd")).Get(m.t.Context(), "/status", &st)
 		if err == nil && !st.Synced {
 			err = errors.New("not synced")
 		}
 		return err
 	})
+}
+
+// runKeepalived starts keepalived on a director, or reloads it. Its configuration is head,
+// followed by the service at echoPort.
+func (s *site) runKeepalived(d *lab.Director, head string) {
+	s.t.Helper()
+	var conf strings.Builder
+	conf.WriteString(head)
+	fmt.Fprintf(&conf, "virtual_server %v %d {\n lb_algo rr\n lb_kind DR\n protocol TCP\n", s.lab.Topology.VIP, echoPort)
+	for _, r := range s.lab.RealServers {
+		fmt.Fprintf(&conf, " real_server %v %d {\n weight 1\n }\n", r.Addr, echoPort)
+	}
+	conf.WriteString("}\n")
+	path := filepath.Join(d.Dir, "keepalived.conf")
+	if err := os.WriteFile(path, []byte(conf.String()), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+	if p := s.running[d.Name+" keepalived"]; p != nil {
+		if err := unix.Kill(p.Pid(), unix.SIGHUP); err != nil {
+			s.t.Fatal(err)
+		}
+		return
+	}
+	pid := func(what string) string { return filepath.Join(d.Dir, what+".pid") }
+	p, err := d.Start(s.t.Context(), "keepalived", []string{
+		"keepalived", "--dont-fork", "--log-console", "--use-file", path,
+		"--pid", pid("main"), "--vrrp_pid", pid("vrrp"), "--checkers_pid", pid("checkers"),
+	}, lab.Options{})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.running[d.Name+" keepalived"] = p
 }

@@ -11,19 +11,22 @@ import (
 
 // A tableEdit removes a part of one director's IPVS table for a while.
 type tableEdit struct {
-	port   uint16 // If this is not 0, only that service is removed.
-	server string // If this is not empty, only that real server is removed, from all services.
-	brief  bool   // The part is restored at once.
+	// If port is not 0, only that service is removed.
+	port uint16
+	// If server is not empty, only that real server is removed, from all services.
+	server string
+	// brief means that the removed part is restored at once.
+	brief bool
 }
 
-// restoredWithin is how long syncd may take to put the entries back after an edit.
-const restoredWithin = 5 * time.Second
+// restoreTimeout is how long syncd may take to put the entries back after an edit.
+const restoreTimeout = 5 * time.Second
 
-// excuses reports whether a flow may end or change its server if it sends to the edited
-// director during the edit, or within restoredWithin after it. These are all the exceptions.
+// mayBreak reports whether a flow may end or change its server if it sends to the edited
+// director during the edit, or within restoreTimeout after it. These are all the exceptions.
 //
 // Besides, IPVS may refuse single datagrams and new connections during an edit. Those end no flow.
-func (e tableEdit) excuses(f *flow, withSaru, expireNodest bool) bool {
+func (e tableEdit) mayBreak(f *flow, withSaru, expireNodest bool) bool {
 	flush := e.port == 0 && e.server == ""
 	switch {
 	case !flush && e.port != f.port && e.server != f.server:
@@ -43,32 +46,32 @@ func (e tableEdit) excuses(f *flow, withSaru, expireNodest bool) bool {
 	return expireNodest || flush
 }
 
-// excuseFlows excuses the flows that an edit of d may harm. The function that it returns must be
-// called when the edit is over.
-func (o *operator) excuseFlows(d *lab.Director, e tableEdit) (over func()) {
-	var excused []*flow
-	o.flows.each(func(f *flow) {
-		if e.excuses(f, o.withSaru, o.expireNodest) {
-			excused = append(excused, f)
+// allowFailures lets the flows fail that an edit of d may break. The function that it returns
+// must be called when the edit is over.
+func (o *operator) allowFailures(d *lab.Director, e tableEdit) (over func()) {
+	var affected []*flow
+	o.flows.forEach(func(f *flow) {
+		if e.mayBreak(f, o.withSaru, o.expireNodest) {
+			affected = append(affected, f)
 		}
 	})
-	excused = slices.DeleteFunc(excused, func(f *flow) bool {
+	affected = slices.DeleteFunc(affected, func(f *flow) bool {
 		if !o.withSaru {
 			return o.active != d
 		}
-		owner, _ := o.owner(fmt.Sprint(f.proto(), " ", f.from, " ", f.to))
+		owner, _ := o.ownerOf(fmt.Sprint(f.proto(), " ", f.from, " ", f.to))
 		return owner != d
 	})
-	excuseFor := func(d time.Duration) {
-		o.flows.each(func(f *flow) {
-			if slices.Contains(excused, f) {
-				f.excusedUntil = time.Now().Add(d)
+	allowFor := func(d time.Duration) {
+		o.flows.forEach(func(f *flow) {
+			if slices.Contains(affected, f) {
+				f.mayFailUntil = time.Now().Add(d)
 			}
 		})
 	}
-	excuseFor(time.Hour)
+	allowFor(time.Hour)
 	return func() {
-		excuseFor(restoredWithin)
+		allowFor(restoreTimeout)
 		o.pause(0)
 	}
 }
@@ -101,18 +104,18 @@ func (o *operator) editTable(d *lab.Director, e tableEdit, what string, commands
 	e.brief = lasts == 0
 	o.stopDaemon(d, "checkd")
 	saved := o.listTable(d)
-	defer o.excuseFlows(d, e)()
-	o.note("%s on %s for %v", what, d, lasts)
+	defer o.allowFailures(d, e)()
+	o.logAction("%s on %s for %v", what, d, lasts)
 	o.loadTable(d, commands)
 	o.pause(lasts)
 	if byCheckd {
-		o.note("checkd restores the table")
+		o.logAction("checkd restores the table")
 	} else {
-		o.note("ipvsadm restores the table")
+		o.logAction("ipvsadm restores the table")
 		left := o.listTable(d)
 		o.loadTable(d, slices.DeleteFunc(slices.Clone(saved), func(line string) bool { return slices.Contains(left, line) }))
 	}
-	o.startOne(d, "checkd")
+	o.startNamedDaemon(d, "checkd")
 	o.eventually("the table is restored", func() error {
 		if now := o.listTable(d); len(now) != len(saved) {
 			return fmt.Errorf("%s has %q", d, now)
@@ -127,22 +130,22 @@ func (o *operator) reloadIPVS(d *lab.Director) {
 	if !o.withSaru {
 		o.withdraw(d)
 	}
-	o.note("reload ip_vs on %s", d)
+	o.logAction("reload ip_vs on %s", d)
 	o.stopDaemon(d, "checkd")
 	o.stopDaemon(d, "syncd")
 	o.setExpireNodest(d, true)
 	o.loadTable(d, []string{"-C"})
 	o.pause(3 * time.Second)
 	o.setExpireNodest(d, o.expireNodest)
-	o.startOne(d, "syncd")
-	o.startOne(d, "checkd")
+	o.startNamedDaemon(d, "syncd")
+	o.startNamedDaemon(d, "checkd")
 }
 
 func (o *operator) listTable(d *lab.Director) []string {
-	return strings.FieldsFunc(o.on(d.Node, "ipvsadm", "-Sn"), func(r rune) bool { return r == '\n' })
+	return strings.FieldsFunc(o.runOn(d.Node, "ipvsadm", "-Sn"), func(r rune) bool { return r == '\n' })
 }
 
 func (o *operator) loadTable(d *lab.Director, commands []string) {
 	_, err := d.RunWith(o.t.Context(), lab.Options{Stdin: []byte(strings.Join(commands, "\n") + "\n")}, "ipvsadm", "-R")
-	o.check(err)
+	o.must(err)
 }

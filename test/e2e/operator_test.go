@@ -19,18 +19,18 @@ import (
 )
 
 var (
-	operatorSeeds = flag.String("operator.seeds", "1,3,8", "the seeds of TestOperatorEndsNoConnection, separated by commas")
+	operatorSeeds = flag.String("operator.seeds", "1,3,8", "the seeds of TestRandomOperatorActionsBreakNoConnection, separated by commas")
 	operatorSteps = flag.Int("operator.steps", 6, "the number of actions for each seed")
 )
 
 // An operator acts at random on one director after another, while clients hold flows. No flow
-// ends or changes its real server, except as tableEdit.excuses states. After each action every
-// director has every flow again.
+// ends or changes its real server, except as tableEdit.mayBreak states. After each action
+// every director has every flow again.
 //
 // Any twelve consecutive seeds cover all combinations of syncd's source, of saru or a route
 // that selects one active director, and of expire_nodest_conn. A seed takes minutes, so the
 // default is one for each source.
-func TestOperatorEndsNoConnection(t *testing.T) {
+func TestRandomOperatorActionsBreakNoConnection(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
 	for text := range strings.SplitSeq(*operatorSeeds, ",") {
@@ -44,21 +44,23 @@ func TestOperatorEndsNoConnection(t *testing.T) {
 				o.step()
 			}
 			o.flows.awaitAnswers(true)
-			t.Logf("%d failures were excused", o.flows.excused)
+			t.Logf("%d failures were excused", o.flows.allowedFailures)
 		})
 	}
 }
 
 // An operator runs a site whose directors have syncd and checkd, and perhaps saru.
 type operator struct {
-	*farm
-	flows  *flows
+	*checkedSite
+	flows  *flowSet
 	random *rand.Rand
 
 	source       string
 	withSaru     bool
 	expireNodest bool
-	active       *lab.Director // Without saru the clients' route leads to this director, as with VRRP.
+	// active is the director that the clients' route leads to when there is no saru, as with
+	// VRRP.
+	active       *lab.Director
 	checkdConfig string
 }
 
@@ -77,8 +79,8 @@ func newOperator(t *testing.T, seed uint64) *operator {
 	}
 	s := newSite(t, lab.Topology{
 		Name: "operator", Directors: directors, RealServers: 3, Clients: 2, Services: nameServices, VIPOnDirectors: !o.withSaru,
-	}, setup{stopped: true, resetDelay: settings.AdvisedResetDelay})
-	o.farm, o.flows = &farm{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}, s.flows()
+	}, siteOptions{manualStart: true, resetDelay: settings.AdvisedResetDelay})
+	o.checkedSite, o.flows = &checkedSite{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}, s.newFlowSet()
 	var config strings.Builder
 	for _, v := range nameServices {
 		fmt.Fprintf(&config, "[[service]]\nlisten = '%v:%d'\nprotocol = %q\nscheduler = 'rr'\nservers = '10.9.0.21-23'\n", s.lab.Topology.VIP, v.Port, v.Proto)
@@ -86,9 +88,9 @@ func newOperator(t *testing.T, seed uint64) *operator {
 			fmt.Fprintf(&config, "persistent = '%ds'\n", v.Persistent)
 		}
 	}
-	o.checkdConfig = o.file("checkd.toml", config.String())
+	o.checkdConfig = o.writeFile("checkd.toml", config.String())
 	for _, d := range s.lab.Directors {
-		o.startAll(d)
+		o.startAllDaemons(d)
 	}
 	if !o.withSaru {
 		o.routeTo(s.lab.Directors[0])
@@ -107,8 +109,8 @@ func newOperator(t *testing.T, seed uint64) *operator {
 
 func choose[T any](o *operator, from ...T) T { return from[o.random.IntN(len(from))] }
 
-// note logs an action. The testing package prints the log if the test fails.
-func (o *operator) note(format string, args ...any) {
+// logAction logs an action. The testing package prints the log if the test fails.
+func (o *operator) logAction(format string, args ...any) {
 	o.t.Helper()
 	o.t.Logf("%s %s", time.Now().Format(clockFormat), fmt.Sprintf(format, args...))
 }
@@ -123,28 +125,28 @@ func (o *operator) step() {
 	}
 	choose(o, o.flushTable, o.flushTable, o.deleteService, o.deleteServer, o.restartDaemon, o.restartDaemon, o.reloadIPVS, o.cutPower)(d)
 	if withdrawn && o.withSaru {
-		o.note("undrain %s", d) // It is saru's task to wait until the director has the flows.
+		o.logAction("undrain %s", d) // It is saru's task to wait until the director has the flows.
 		o.eventually("undrain", func() error {
-			_, err := d.Run(o.t.Context(), o.bin.Saru, "undrain", "--config", o.config(d, "saru"))
+			_, err := d.Run(o.t.Context(), o.bin.Saru, "undrain", "--config", o.configPath(d, "saru"))
 			return err
 		})
 	}
-	clear(o.off)
+	clear(o.outOfService)
 	o.awaitDaemons()
 	o.flows.awaitAnswers(false)
 	o.flows.replaceEnded()
 	o.flows.awaitMirrored()
-	o.flows.endExcuses()
+	o.flows.forbidFailures()
 	if !o.withSaru {
 		o.routeTo(choose(o, d, o.active))
 	}
 	o.flows.awaitAnswers(o.random.IntN(3) == 0)
 }
 
-// pause lets time pass. Some idle flows speak at its start.
+// pause lets time pass. Some idle flows send a request at its start.
 func (o *operator) pause(d time.Duration) {
 	random := rand.New(rand.NewPCG(o.random.Uint64(), 0)) // The number of flows must not change later actions.
-	o.flows.each(func(f *flow) {
+	o.flows.forEach(func(f *flow) {
 		if f.flowKind == idleTCP && random.IntN(5) == 0 {
 			f.wake()
 		}
@@ -156,7 +158,7 @@ func (o *operator) pause(d time.Duration) {
 // withdraw takes a director out of service in an orderly way.
 func (o *operator) withdraw(d *lab.Director) {
 	if o.withSaru {
-		o.note("drain %s", d)
+		o.logAction("drain %s", d)
 		o.drain(d)
 	} else if d == o.active {
 		o.routeTo(o.lab.Directors[(slices.Index(o.lab.Directors, d)+1)%len(o.lab.Directors)])
@@ -167,28 +169,28 @@ func (o *operator) routeTo(d *lab.Director) {
 	if d == o.active {
 		return
 	}
-	o.note("%s becomes active", d)
+	o.logAction("%s becomes active", d)
 	o.active = d
 	for _, client := range o.lab.Clients {
-		o.on(client, "ip", "route", "replace", o.lab.Topology.VIP.String(), "via", d.Addr.String())
+		o.runOn(client, "ip", "route", "replace", o.lab.Topology.VIP.String(), "via", d.Addr.String())
 	}
 }
 
-func (o *operator) daemons() []string {
+func (o *operator) daemonNames() []string {
 	if o.withSaru {
 		return []string{"checkd", "syncd", "saru"}
 	}
 	return []string{"checkd", "syncd"}
 }
 
-func (o *operator) startAll(d *lab.Director) {
+func (o *operator) startAllDaemons(d *lab.Director) {
 	o.setExpireNodest(d, o.expireNodest)
-	for _, daemon := range o.daemons() {
-		o.startOne(d, daemon)
+	for _, daemon := range o.daemonNames() {
+		o.startNamedDaemon(d, daemon)
 	}
 }
 
-func (o *operator) startOne(d *lab.Director, daemon string) {
+func (o *operator) startNamedDaemon(d *lab.Director, daemon string) {
 	if daemon == "checkd" {
 		o.startChecker(d, daemon, o.checkdConfig)
 	} else {
@@ -197,15 +199,16 @@ func (o *operator) startOne(d *lab.Director, daemon string) {
 }
 
 func (o *operator) setExpireNodest(d *lab.Director, on bool) {
-	o.check(d.Sysctl("net.ipv4.vs.expire_nodest_conn", map[bool]string{false: "0", true: "1"}[on]))
+	o.must(d.Sysctl("net.ipv4.vs.expire_nodest_conn", map[bool]string{false: "0", true: "1"}[on]))
 }
 
-// awaitDaemons waits until all daemons are at work.
+// awaitDaemons waits until every checkd answers, every syncd is synced, and saru serves all
+// buckets.
 func (o *operator) awaitDaemons() {
 	for _, d := range o.lab.Directors {
-		o.says(d, "")
+		o.awaitCheckdStatus(d, "")
 		o.eventually(d.Name+" is synced", func() error {
-			st := o.mirror(d)
+			st := o.syncdStatus(d)
 			if !st.Synced {
 				return errors.New("not synced")
 			}
@@ -213,32 +216,32 @@ func (o *operator) awaitDaemons() {
 		})
 	}
 	if o.withSaru {
-		o.eventually("the share is whole", o.incomplete)
+		o.eventually("the share is whole", o.checkAllBucketsServed)
 	}
 }
 
 // restartDaemon stops or kills a daemon, and starts it again at once or later.
 func (o *operator) restartDaemon(d *lab.Director) {
-	daemon, kill, down := choose(o, o.daemons()...), choose(o, false, true), choose(o, 0, 15*time.Second)
+	daemon, kill, down := choose(o, o.daemonNames()...), choose(o, false, true), choose(o, 0, 15*time.Second)
 	if kill {
-		o.note("kill %s on %s for %v", daemon, d, down)
-		o.check(o.running[d.Name+" "+daemon].Kill())
+		o.logAction("kill %s on %s for %v", daemon, d, down)
+		o.must(o.running[d.Name+" "+daemon].Kill())
 	} else {
-		o.note("stop %s on %s for %v", daemon, d, down)
+		o.logAction("stop %s on %s for %v", daemon, d, down)
 		o.stopDaemon(d, daemon)
 	}
 	o.pause(down)
-	o.startOne(d, daemon)
+	o.startNamedDaemon(d, daemon)
 }
 
 // cutPower makes the other directors take over, and boots the director again.
 func (o *operator) cutPower(d *lab.Director) {
-	o.note("cut the power of %s", d)
-	o.check(d.PowerCut())
+	o.logAction("cut the power of %s", d)
+	o.must(d.PowerCut())
 	if !o.withSaru {
 		o.withdraw(d)
 	}
 	o.pause(choose(o, 0, 15*time.Second))
-	o.check(d.Boot())
-	o.startAll(d)
+	o.must(d.Boot())
+	o.startAllDaemons(d)
 }

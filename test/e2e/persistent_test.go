@@ -14,37 +14,38 @@ import (
 	"saru/test/need"
 )
 
-// One client opens 100 connections to a persistent service, reached by IPIP
-// tunnels, while three directors lose their power one after another and its
-// real server is quiesced: all reach that server, by one template that is the
-// same everywhere, and requests larger than the tunnel's packets arrive.
+// One client opens 100 connections to a persistent service with IPIP tunnels. Meanwhile its
+// real server is quiesced, and three directors lose their power one after another. All
+// connections reach that server, every director has the same template, and requests arrive
+// that are larger than a packet of the tunnel.
 func TestPersistentClientKeepsItsServer(t *testing.T) {
 	need.Long(t)
 	need.EveryKernel(t)
-	p := startPersistent(t, lab.Service{Proto: "tcp", Port: persistentPort, Forward: lab.IPIP, Persistent: 600})
+	p := newPersistentSite(t, lab.Service{Proto: "tcp", Port: persistentPort, Forward: lab.IPIP, Persistent: 600})
 	client := p.lab.Clients[0]
-	p.ask("three directors", client, 25, persistentPort)
-	p.quiesce()
-	p.oneTemplate()
+	p.sendRequests("three directors", client, 25, persistentPort)
+	p.quiesceServer()
+	p.awaitSameTemplate()
 	for i := range 3 {
-		owner := p.ownerOf()
+		owner := p.clientOwner()
 		p.powerCut(owner)
-		p.ask(fmt.Sprintf("failover %d, of %s", i+1, owner.Name), client, 25, persistentPort)
-		if i == 1 { // one is left: let one return
-			p.restart()
-			p.quiesce()
-			p.oneTemplate()
+		p.sendRequests(fmt.Sprintf("failover %d, of %s", i+1, owner.Name), client, 25, persistentPort)
+		// Only one director is left, so bring another back.
+		if i == 1 {
+			p.bootOneDirector()
+			p.quiesceServer()
+			p.awaitSameTemplate()
 		}
 	}
-	if len(p.servers) != 1 || p.servers[p.first] != 100 {
+	if len(p.servers) != 1 || p.servers[p.firstServer] != 100 {
 		t.Errorf("requests reached %v", p.servers)
 	}
 }
 
-// A client of a group of ports that a firewall mark gathers keeps its real
-// server, whichever port it asks, and two clients of one network are one to a
-// service that has a netmask, while two directors lose their power.
-func TestPersistentGroupsKeepTheirServer(t *testing.T) {
+// Two directors lose their power. Meanwhile a client keeps its real server across the ports of
+// a firewall mark, and two clients of one network share a real server under a persistence
+// netmask.
+func TestPersistenceByMarkOrNetmaskSurvivesPowerCuts(t *testing.T) {
 	need.Long(t)
 	for _, c := range []struct {
 		name     string
@@ -57,18 +58,19 @@ func TestPersistentGroupsKeepTheirServer(t *testing.T) {
 		{"netmask", []lab.Service{{Proto: "tcp", Port: 83, Persistent: 600, Netmask: "255.255.255.0"}}, []int{83}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p := startPersistent(t, c.services...)
+			p := newPersistentSite(t, c.services...)
 			clients := p.lab.Clients
 			if c.name == "mark" {
 				clients = clients[:1]
 			}
 			for i := range 3 {
 				for _, client := range clients {
-					p.ask(fmt.Sprintf("%s, failover %d", client.Name, i), client, 6, c.ports...)
+					p.sendRequests(fmt.Sprintf("%s, failover %d", client.Name, i), client, 6, c.ports...)
 				}
 				if i < 2 {
-					time.Sleep(time.Second) // a record's way to the peers' kernels
-					d, _ := p.owner(fmt.Sprintf("tcp %v:40000 %v:%d", clients[0].Addr, p.lab.Topology.VIP, c.ports[0]))
+					// Let the template reach the peers' kernels.
+					time.Sleep(time.Second)
+					d, _ := p.ownerOf(fmt.Sprintf("tcp %v:40000 %v:%d", clients[0].Addr, p.lab.Topology.VIP, c.ports[0]))
 					p.powerCut(d)
 				}
 			}
@@ -78,16 +80,18 @@ func TestPersistentGroupsKeepTheirServer(t *testing.T) {
 
 const persistentPort = 80
 
-// A persistent lab is its state.
-type persistent struct {
+// A persistentSite has persistent services, and counts which real servers answer.
+type persistentSite struct {
 	*site
-	servers map[string]int // requests, by real server
-	first   string         // that was reached first
+	// servers counts the requests by real server.
+	servers map[string]int
+	// firstServer is the real server that answered the first request.
+	firstServer string
 }
 
-// divided asks a director for at least so many services with a division of
-// their own.
-func divided(services int) func(api.Status) error {
+// hasDividedServices returns a check that a director gives at least that many services their
+// own division.
+func hasDividedServices(services int) func(api.Status) error {
 	return func(st api.Status) error {
 		if len(st.Share.Services) < services {
 			return fmt.Errorf("divided by %v", st.Share.Services)
@@ -96,10 +100,10 @@ func divided(services int) func(api.Status) error {
 	}
 }
 
-func startPersistent(t *testing.T, services ...lab.Service) *persistent {
+func newPersistentSite(t *testing.T, services ...lab.Service) *persistentSite {
 	t.Helper()
 	topology := lab.Topology{Name: "persistent", Directors: 3, RealServers: 3, Clients: 2, Services: services}
-	p := &persistent{site: newSite(t, topology, setup{ready: divided(1)}), servers: map[string]int{}}
+	p := &persistentSite{site: newSite(t, topology, siteOptions{checkReady: hasDividedServices(1)}), servers: map[string]int{}}
 	var ports []uint16
 	for _, s := range services {
 		ports = append(ports, s.Port)
@@ -107,27 +111,27 @@ func startPersistent(t *testing.T, services ...lab.Service) *persistent {
 	p.serveFiles(func(server, folder string) error {
 		return os.WriteFile(filepath.Join(folder, "index.html"), []byte(server), 0o644)
 	}, ports...)
-	p.whole()
+	p.awaitAllBucketsServed()
 	return p
 }
 
-// ownerOf returns the director that has the client.
-func (p *persistent) ownerOf() *lab.Director {
+// clientOwner returns the director that owns the first client's bucket.
+func (p *persistentSite) clientOwner() *lab.Director {
 	p.t.Helper()
-	d, e := p.owner(fmt.Sprintf("tcp %v:40000 %v:%d", p.lab.Clients[0].Addr, p.lab.Topology.VIP, persistentPort))
+	d, e := p.ownerOf(fmt.Sprintf("tcp %v:40000 %v:%d", p.lab.Clients[0].Addr, p.lab.Topology.VIP, persistentPort))
 	if e.Sense != "src-addr" {
 		p.t.Fatalf("explained as %+v", e)
 	}
 	return d
 }
 
-// quiesce gives the client's real server no new clients: those that it has
-// stay.
-func (p *persistent) quiesce() {
+// quiesceServer sets the weight of the client's real server to 0, so that it keeps its clients
+// but gets no new ones.
+func (p *persistentSite) quiesceServer() {
 	p.t.Helper()
-	for _, d := range p.serving() {
+	for _, d := range p.servingDirectors() {
 		for _, r := range p.lab.RealServers {
-			if r.Name != p.first {
+			if r.Name != p.firstServer {
 				continue
 			}
 			out, err := d.Run(p.t.Context(), "ipvsadm", "-e", "-t", fmt.Sprintf("%v:%d", p.lab.Topology.VIP, persistentPort),
@@ -139,13 +143,13 @@ func (p *persistent) quiesce() {
 	}
 }
 
-// oneTemplate waits until each director has one template of the client, all the
-// same.
-func (p *persistent) oneTemplate() {
+// awaitSameTemplate waits until each director has one template of the client, and all name the
+// same real server.
+func (p *persistentSite) awaitSameTemplate() {
 	p.t.Helper()
 	p.eventually("one template everywhere", func() error {
 		all := map[string]bool{}
-		for _, d := range p.serving() {
+		for _, d := range p.servingDirectors() {
 			table, err := d.ConnTable()
 			if err != nil {
 				return err
@@ -168,9 +172,9 @@ func (p *persistent) oneTemplate() {
 	})
 }
 
-// ask makes requests, each by a connection of its own and larger than what
-// fits into one packet of a tunnel, to some ports in turn.
-func (p *persistent) ask(when string, client *lab.Node, n int, ports ...int) {
+// sendRequests sends n HTTP requests to the ports in turn. Each has its own connection, and is
+// larger than one packet of a tunnel.
+func (p *persistentSite) sendRequests(when string, client *lab.Node, n int, ports ...int) {
 	p.t.Helper()
 	began := time.Now()
 	argv := []string{"curl", "-sS", "-m", "60", "-w", "\\n", "-H", "Connection: close", "-H", "X-Long: " + strings.Repeat("x", 3000)}
@@ -183,8 +187,8 @@ func (p *persistent) ask(when string, client *lab.Node, n int, ports ...int) {
 	}
 	for name := range strings.FieldsSeq(out) {
 		p.servers[name]++
-		if p.first == "" {
-			p.first = name
+		if p.firstServer == "" {
+			p.firstServer = name
 		}
 	}
 	p.t.Logf("%s: %v, in %v", when, p.servers, time.Since(began).Round(time.Second))

@@ -15,20 +15,20 @@ import (
 	"saru/test/need"
 )
 
-// Directors try each other through IPVS, by every forwarding method, and leave nothing
-// in the mirror. The others serve the clients of one that has lost its
-// services, until it has them again.
-func TestDirectorsTryEachOtherThroughIPVS(t *testing.T) {
+// Directors probe each other through IPVS, by every forwarding method, and leave nothing in
+// the mirror. When one loses its services, the others serve its clients until it has them
+// again.
+func TestDirectorsProbeEachOtherThroughIPVS(t *testing.T) {
 	need.Long(t)
-	topology := lab.Topology{Name: "probes", Directors: 2, RealServers: 2, Gateway: inside, Services: []lab.Service{
+	topology := lab.Topology{Name: "probes", Directors: 2, RealServers: 2, Gateway: insideGateway, Services: []lab.Service{
 		{Proto: "tcp", Port: 80}, {Proto: "tcp", Port: 81, Forward: lab.IPIP}, {Proto: "tcp", Port: 82, Forward: lab.Masq},
 	}}
-	s := newSite(t, topology, setup{share: insideShare})
-	accepted := s.listen(80, 81, 82)
-	s.whole()
-	s.answered("answered", s.lab.Directors...)
-	s.eventually("each service is probed twice in a row without a failure", s.probedWell(6))
-	s.traceless(accepted)
+	s := newSite(t, topology, siteOptions{shareConfig: insideConfig})
+	accepted := s.countAccepts(80, 81, 82)
+	s.awaitAllBucketsServed()
+	s.awaitProbeView("answered", s.lab.Directors...)
+	s.eventually("each service is probed twice in a row without a failure", s.probesSucceed(6))
+	s.assertProbesLeaveNoConns(accepted)
 	bad, saved := s.lab.Directors[1], filepath.Join(s.dir, "services")
 	ipvs := func(command string) {
 		t.Helper()
@@ -37,20 +37,22 @@ func TestDirectorsTryEachOtherThroughIPVS(t *testing.T) {
 		}
 	}
 	ipvs("ipvsadm -Sn >" + saved + " && ipvsadm -C")
-	s.off[bad.Name] = true
-	s.whole()
+	s.outOfService[bad.Name] = true
+	s.awaitAllBucketsServed()
 	ipvs("ipvsadm -R <" + saved)
-	delete(s.off, bad.Name)
-	s.whole()
-	s.answered("answered", s.lab.Directors...)
-	s.traceless(accepted) // clients' half-open connections would have moved with the buckets
+	delete(s.outOfService, bad.Name)
+	s.awaitAllBucketsServed()
+	s.awaitProbeView("answered", s.lab.Directors...)
+	// Half-open connections of real clients would have moved with the buckets.
+	s.assertProbesLeaveNoConns(accepted)
 }
 
-// probedWell is for eventually: so many handshakes of the first director in a row are accepted.
-func (s *site) probedWell(handshakes uint64) func() error {
+// probesSucceed returns a check for eventually. It passes once that many probes of the first
+// director have been accepted in a row.
+func (s *site) probesSucceed(handshakes uint64) func() error {
 	var since map[string]uint64
 	return func() error {
-		now := s.status(s.lab.Directors[0]).Probes
+		now := s.saruStatus(s.lab.Directors[0]).Probes
 		if now["silence"]+now["declined"] != since["silence"]+since["declined"] {
 			since = now
 		}
@@ -61,8 +63,8 @@ func (s *site) probedWell(handshakes uint64) func() error {
 	}
 }
 
-// listen has each real server accept connections to some ports, and counts them.
-func (s *site) listen(ports ...uint16) (accepted *atomic.Int64) {
+// countAccepts makes each real server accept connections at the ports, and counts them.
+func (s *site) countAccepts(ports ...uint16) (accepted *atomic.Int64) {
 	s.t.Helper()
 	accepted = &atomic.Int64{}
 	for _, r := range s.lab.RealServers {
@@ -71,7 +73,7 @@ func (s *site) listen(ports ...uint16) (accepted *atomic.Int64) {
 			if err := r.Do(func() (err error) { l, err = net.Listen("tcp", fmt.Sprintf(":%d", port)); return err }); err != nil {
 				s.t.Fatal(err)
 			}
-			s.beside(func() { l.Close() }, func() {
+			s.runInBackground(func() { l.Close() }, func() {
 				for {
 					c, err := l.Accept()
 					if err != nil {
@@ -86,32 +88,33 @@ func (s *site) listen(ports ...uint16) (accepted *atomic.Int64) {
 	return accepted
 }
 
-// answered waits until all serving directors say so of clients through some.
-func (s *site) answered(seen string, through ...*lab.Director) {
+// awaitProbeView waits until every serving director's status shows the given view of the
+// clients of the probed directors.
+func (s *site) awaitProbeView(view string, probed ...*lab.Director) {
 	s.t.Helper()
 	began := time.Now()
-	s.eventually("clients are "+seen, func() error {
-		for _, d := range s.serving() {
+	s.eventually("clients are "+view, func() error {
+		for _, d := range s.servingDirectors() {
 			var st api.Status
-			if err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
+			if err := control.NewClient(s.socketPath(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
 				return err
 			}
 			for _, m := range st.Members {
-				asked := slices.ContainsFunc(through, func(o *lab.Director) bool { return o.Name == m.Name })
-				if asked && (m.Clients.View != seen || m.Clients.Fails != (seen != "answered")) {
+				asked := slices.ContainsFunc(probed, func(o *lab.Director) bool { return o.Name == m.Name })
+				if asked && (m.Clients.View != view || m.Clients.Fails != (view != "answered")) {
 					return fmt.Errorf("%s says of %s: %+v", d.Name, m.Name, m.Clients)
 				}
 			}
 		}
 		return nil
 	})
-	s.t.Logf("clients are %s after %v", seen, time.Since(began).Round(time.Second))
+	s.t.Logf("clients are %s after %v", view, time.Since(began).Round(time.Second))
 }
 
-// traceless checks that directors' attempts are no connections: neither at real
-// servers, nor in IPVS, where they stay half open or closed. A director has its own probes
-// only if they were mirrored.
-func (s *site) traceless(accepted *atomic.Int64) {
+// assertProbesLeaveNoConns asserts that no real server has accepted a probe, and that the
+// probes' entries in IPVS are half open or closed. An entry of a director's own probe would
+// show that probes are mirrored.
+func (s *site) assertProbesLeaveNoConns(accepted *atomic.Int64) {
 	s.t.Helper()
 	if n := accepted.Load(); n > 0 {
 		s.t.Errorf("real servers accepted %d connections, and no client is there", n)
@@ -124,12 +127,13 @@ func (s *site) traceless(accepted *atomic.Int64) {
 		}
 		for _, c := range table {
 			if c.Proto != "TCP" {
-				continue // syncd's own
+				// This entry is syncd's own.
+				continue
 			}
 			if entries++; c.State != "SYN_RECV" && c.State != "CLOSE" || c.Client.Addr() == d.Addr || c.Expires > time.Minute {
 				s.t.Errorf("%s has %+v", d.Name, c)
 			}
 		}
 	}
-	s.t.Logf("%d half-open entries; %v", entries, s.status(s.lab.Directors[0]).Probes)
+	s.t.Logf("%d half-open entries; %v", entries, s.saruStatus(s.lab.Directors[0]).Probes)
 }

@@ -17,25 +17,29 @@ import (
 )
 
 const (
-	editedPort    = 8021 // of a UDP service that is edited
-	bystanderPort = 8022 // of one that never is
+	// editedPort has the UDP service that is edited.
+	editedPort = 8021
+	// bystanderPort has a UDP service that is never edited.
+	bystanderPort = 8022
 )
 
-// An edit of the virtual services requires another division.
-type edit struct {
-	what     string
-	commands string   // of ipvsadm
-	concerns []uint16 // the streams that may lose datagrams
+// A serviceEdit is a change of the virtual services that requires another division.
+type serviceEdit struct {
+	description string
+	// commands are for ipvsadm -R, separated by "; ".
+	commands string
+	// affectedPorts are the ports of the streams that may lose datagrams.
+	affectedPorts []uint16
 }
 
 var (
-	allStreams = []uint16{editedPort, bystanderPort}
+	streamPorts = []uint16{editedPort, bystanderPort}
 
-	persistence = []edit{
+	persistenceEdits = []serviceEdit{
 		{"make two services persistent", "-E -u EDITED -s rr -p 60; -E -t TALK -s rr -p 60", []uint16{editedPort}},
 		{"end their persistence", "-E -u EDITED -s rr; -E -t TALK -s rr", []uint16{editedPort}},
 	}
-	everyEdit = append([]edit{
+	allEdits = append([]serviceEdit{
 		{"add a persistent service", "-A -t VIP:443 -s rr -p 60 -M 255.255.255.0", nil},
 		{"add FTP", "-A -t VIP:21 -s rr", nil},
 		{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", nil},
@@ -44,136 +48,139 @@ var (
 		{"delete it", "-D -u VIP:0", nil},
 		{"add a persistent mark", "-A -f 7 -s rr -p 60 -M 255.255.255.0", nil},
 		{"delete the mark", "-D -f 7", nil},
-	}, persistence...)
+	}, persistenceEdits...)
 )
 
 // Services are added, edited and deleted on three directors under load. No share closes,
 // no connection fails, and no datagram is accepted twice. A service loses datagrams only
 // if its own division changes, for at most 100 ms of the guest's counted clock.
-func TestServicesChange(t *testing.T) {
+func TestServiceEditsUnderLoadBreakNoConnection(t *testing.T) {
 	need.Long(t)
 	for _, c := range []struct {
 		name, share string
-		edits       []edit
+		edits       []serviceEdit
 	}{
-		{"hash", "gather = 'none'", everyEdit},
-		{"nat", "gather = 'none'\n" + insideShare, everyEdit},
-		{"gathered", "", []edit{{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", allStreams}}},
-		{"block", "method = 'block'\nsense = 'src-port'", persistence[:1]},
-		{"forward", "mode = 'forward'", persistence[:1]},
-		{"auto", "mode = 'auto'", persistence[:1]},
+		{"hash", "gather = 'none'", allEdits},
+		{"nat", "gather = 'none'\n" + insideConfig, allEdits},
+		{"gathered", "", []serviceEdit{{"add SIP", "-A -u VIP:5060 -s rr -p 60 --pe sip", streamPorts}}},
+		{"block", "method = 'block'\nsense = 'src-port'", persistenceEdits[:1]},
+		{"forward", "mode = 'forward'", persistenceEdits[:1]},
+		{"auto", "mode = 'auto'", persistenceEdits[:1]},
 		// Mode single follows services only under NAT, and divides them by address anyway.
-		{"single", "mode = 'single'\nprefer = ['d1']\n" + insideShare, []edit{{"add a netmask", "-E -u EDITED -s rr -p 60 -M 255.255.255.0", nil}}},
+		{"single", "mode = 'single'\nprefer = ['d1']\n" + insideConfig, []serviceEdit{{"add a netmask", "-E -u EDITED -s rr -p 60 -M 255.255.255.0", nil}}},
 	} {
-		t.Run(c.name, func(t *testing.T) { newEditedSite(t, c.share, 0).undergo(c.edits, 100*time.Millisecond) })
+		t.Run(c.name, func(t *testing.T) { newEditedSite(t, c.share, 0).applyUnderLoad(c.edits, 100*time.Millisecond) })
 	}
 }
 
-func TestServicesChangeOfAMark(t *testing.T) {
+func TestEditOfFirewallMarkServiceBreaksNoConnection(t *testing.T) {
 	need.Long(t)
 	s := newEditedSite(t, "gather = 'none'", 7)
-	s.undergo([]edit{{"make the mark persistent", "-E -f 7 -s rr -p 60", []uint16{editedPort}}}, 100*time.Millisecond)
+	s.applyUnderLoad([]serviceEdit{{"make the mark persistent", "-E -f 7 -s rr -p 60", []uint16{editedPort}}}, 100*time.Millisecond)
 }
 
 // Under LVS-NAT replies reach the wrong director until the division knows their service. So a
 // new service must be noticed at once. It translates to a port that is divided differently.
-func TestServicesChangeForANewNATService(t *testing.T) {
+func TestNewNATServiceChangesDivisionQuickly(t *testing.T) {
 	need.Long(t)
-	s := newEditedSite(t, insideShare, 0)
+	s := newEditedSite(t, insideConfig, 0)
 	for port := range uint16(5) {
 		port += 8030
-		e := edit{what: "add a service", commands: fmt.Sprintf("-A -u VIP:%d -s rr", port)}
+		e := serviceEdit{description: "add a service", commands: fmt.Sprintf("-A -u VIP:%d -s rr", port)}
 		for _, r := range s.lab.RealServers {
 			e.commands += fmt.Sprintf("; -a -u VIP:%d -r %v:%d -m", port, r.Addr, editedPort)
 		}
 		s.apply(e)
 		added := time.Now()
-		m := s.stream(port)
-		_, switched := s.reached("switched", s.lab.Directors...)
-		h := m.check()
+		m := s.startUDPStream(port)
+		_, switched := s.awaitStage("switched", s.lab.Directors...)
+		h := m.awaitLosses()
 		t.Logf("port %d: switched after %v; %+v", port, switched.Sub(added).Round(time.Millisecond), h)
 		// Most of that time the three directors load the division, on one processor.
-		if switched.Sub(added) > 800*time.Millisecond || h.Doubled > 0 {
+		if switched.Sub(added) > 800*time.Millisecond || h.Duplicated > 0 {
 			t.Error("the switch was late, or datagrams were accepted twice")
 		}
-		s.harmless(nil, 0)
-		s.changeEnds()
+		s.assertLossesOnlyIn(nil, 0)
+		s.awaitChangeEnd()
 	}
 }
 
-// undergo makes the edits while connections are opened. Each may take as long as gap.
-func (s *editedSite) undergo(edits []edit, gap time.Duration) {
+// applyUnderLoad makes the edits while connections are opened. Each change of the division may
+// take as long as gap.
+func (s *editedSite) applyUnderLoad(edits []serviceEdit, gap time.Duration) {
 	// A standby may switch without the stage "both".
-	holders := slices.DeleteFunc(s.serving(), func(d *lab.Director) bool { return s.status(d).Share.Buckets == 0 })
-	o := s.opener(s.lab.Clients[0], newcomersRate/10)
+	holders := slices.DeleteFunc(s.servingDirectors(), func(d *lab.Director) bool { return s.saruStatus(d).Share.Buckets == 0 })
+	o := s.startDialer(s.lab.Clients[0], newConnRate/10)
 	for _, e := range edits {
 		s.apply(e)
-		_, switched := s.reached("switched", s.lab.Directors...)
-		widened, _ := s.reached("both", holders...)
-		s.t.Logf("%s: two divisions ruled for %v", e.what, switched.Sub(widened).Round(time.Millisecond))
+		_, switched := s.awaitStage("switched", s.lab.Directors...)
+		widened, _ := s.awaitStage("both", holders...)
+		s.t.Logf("%s: two divisions ruled for %v", e.description, switched.Sub(widened).Round(time.Millisecond))
 		if switched.Sub(widened) > gap {
 			s.t.Errorf("that is longer than %v", gap)
 		}
-		s.flows.allAnswered(e.what)
-		s.harmless(e.concerns, gap)
+		s.flows.awaitAllAnswered(e.description)
+		s.assertLossesOnlyIn(e.affectedPorts, gap)
 	}
-	s.flows.goOn("while the old division lingers")
+	s.flows.awaitProgress("while the old division lingers")
 	o.finish()
-	o.noneFailed()
-	if o.read().last.Done == 0 {
+	o.assertNoneFailed()
+	if o.readLog().last.Done == 0 {
 		s.t.Error("no connection was opened")
 	}
-	s.flows.allAnswered("at the end")
-	s.harmless(nil, 0)
+	s.flows.awaitAllAnswered("at the end")
+	s.assertLossesOnlyIn(nil, 0)
 }
 
-// A director loses its power while two divisions rule. The others finish the change when its
-// lease has ended.
-func TestServicesChangeAtAPowerCut(t *testing.T) {
+// A director loses its power while two divisions are in force. The others finish the change
+// when its lease has ended.
+func TestDivisionChangeCompletesAfterPowerCut(t *testing.T) {
 	need.Long(t)
 	s := newEditedSite(t, "", 0)
 	victim := s.lab.Directors[2]
-	if err := victim.Netem(0, 300*time.Millisecond); err != nil { // draws the change out
+	// The delay prolongs the change.
+	if err := victim.Netem(0, 300*time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
-	s.apply(persistence[0])
-	s.reached("both", s.lab.Directors[0])
+	s.apply(persistenceEdits[0])
+	s.awaitStage("both", s.lab.Directors[0])
 	cut := time.Now()
 	s.powerCut(victim)
-	if _, switched := s.reached("switched", s.serving()...); switched.Before(cut) {
+	if _, switched := s.awaitStage("switched", s.servingDirectors()...); switched.Before(cut) {
 		t.Error("the change had ended before the power cut")
 	}
-	s.harmless(allStreams, lease+lease/4)
-	s.flows.allAnswered("after the power cut")
+	s.assertLossesOnlyIn(streamPorts, lease+lease/4)
+	s.flows.awaitAllAnswered("after the power cut")
 }
 
-// gatherClients adds a persistent mark with a netmask, which moves all clients to one director.
-// It returns once the old division no longer lingers.
-func (s *site) gatherClients(protocol string, port int) {
+// moveClientsToOneDirector adds a persistent mark with a netmask, which gives all clients one
+// bucket. It returns once the old division no longer lingers.
+func (s *site) moveClientsToOneDirector(protocol string, port int) {
 	s.t.Helper()
 	owners := func() int {
 		all := map[*lab.Director]bool{}
 		for _, client := range s.lab.Clients {
-			d, _ := s.owner(fmt.Sprintf("%s %v:40000 %v:%d", protocol, client.Addr, s.lab.Topology.VIP, port))
+			d, _ := s.ownerOf(fmt.Sprintf("%s %v:40000 %v:%d", protocol, client.Addr, s.lab.Topology.VIP, port))
 			all[d] = true
 		}
 		return len(all)
 	}
 	before, e := owners(), editedSite{site: s}
-	e.apply(edit{what: "add a mark", commands: "-A -f 7 -s rr -p 60 -M 255.255.255.0"})
-	e.reached("switched", s.lab.Directors...)
-	s.changeEnds()
-	s.t.Logf("the clients had %d directors", before) // by chance that may be one
+	e.apply(serviceEdit{description: "add a mark", commands: "-A -f 7 -s rr -p 60 -M 255.255.255.0"})
+	e.awaitStage("switched", s.lab.Directors...)
+	s.awaitChangeEnd()
+	// By chance they may have had only one.
+	s.t.Logf("the clients had %d directors", before)
 	if after := owners(); after != 1 {
 		s.t.Errorf("the clients have %d directors, want one", after)
 	}
 }
 
-// changeEnds waits until no old division lingers.
-func (s *site) changeEnds() {
+// awaitChangeEnd waits until no old division lingers.
+func (s *site) awaitChangeEnd() {
 	s.t.Helper()
 	s.eventually("the change ends", func() error {
-		if slices.ContainsFunc(s.lab.Directors, func(d *lab.Director) bool { return s.status(d).Share.Changing }) {
+		if slices.ContainsFunc(s.lab.Directors, func(d *lab.Director) bool { return s.saruStatus(d).Share.Changing }) {
 			return errors.New("a division lingers")
 		}
 		return nil
@@ -183,68 +190,70 @@ func (s *site) changeEnds() {
 // An editedSite has long connections and two streams.
 type editedSite struct {
 	*site
-	flows   *talks
-	streams map[uint16]*stream
-	edited  time.Time // last
+	flows   *echoFlows
+	streams map[uint16]*udpStream
+	// lastEditAt is when the last edit began.
+	lastEditAt time.Time
 }
 
-// newEditedSite starts a site. Unless mark is 0, the edited service is that firewall mark's.
+// newEditedSite starts a site. Unless mark is 0, the edited service is a service of that
+// firewall mark.
 func newEditedSite(t *testing.T, share string, mark int) *editedSite {
 	topology := lab.Topology{Name: "edits", Directors: 3, RealServers: 2, Clients: 2, NoFlood: strings.Contains(share, "mode")}
 	forward := lab.Gate
-	if strings.Contains(share, insideShare) {
-		topology.Gateway, forward = inside, lab.Masq
+	if strings.Contains(share, insideConfig) {
+		topology.Gateway, forward = insideGateway, lab.Masq
 	}
 	topology.Services = []lab.Service{
-		{Proto: "tcp", Port: talkPort, Forward: forward},
+		{Proto: "tcp", Port: echoPort, Forward: forward},
 		{Proto: "udp", Port: editedPort, Forward: forward, Mark: mark},
 		{Proto: "udp", Port: bystanderPort, Forward: forward},
 	}
-	s := &editedSite{site: newSite(t, topology, setup{share: share, modules: []string{"ip_vs_pe_sip"}}), streams: map[uint16]*stream{}}
-	s.serveEcho(talkPort)
+	s := &editedSite{site: newSite(t, topology, siteOptions{shareConfig: share, modules: []string{"ip_vs_pe_sip"}}), streams: map[uint16]*udpStream{}}
+	s.serveEcho(echoPort)
 	if strings.Contains(share, "single") {
-		s.ownedBy(s.lab.Directors[0])
+		s.awaitOwner(s.lab.Directors[0])
 	} else {
-		s.whole()
+		s.awaitAllBucketsServed()
 	}
-	s.flows = s.talks()
+	s.flows = s.newEchoFlows()
 	for _, client := range s.lab.Clients {
-		s.flows.begin(client, 8)
+		s.flows.openFlows(client, 8)
 	}
-	for _, port := range allStreams {
+	for _, port := range streamPorts {
 		s.serveUDP(port, func(_ string, datagram []byte) []byte { return datagram })
-		s.streams[port] = s.stream(port)
+		s.streams[port] = s.startUDPStream(port)
 	}
-	s.flows.allAnswered("before the edits")
+	s.flows.awaitAllAnswered("before the edits")
 	for _, m := range s.streams {
-		m.check()
+		m.awaitLosses()
 	}
 	return s
 }
 
 // apply makes an edit on one director after another.
-func (s *editedSite) apply(e edit) {
+func (s *editedSite) apply(e serviceEdit) {
 	s.t.Helper()
 	vip := s.lab.Topology.VIP
 	script := strings.NewReplacer(
-		"; ", "\n", "VIP", vip.String(), "EDITED", fmt.Sprint(vip, ":", editedPort), "TALK", fmt.Sprint(vip, ":", talkPort),
+		"; ", "\n", "VIP", vip.String(), "EDITED", fmt.Sprint(vip, ":", editedPort), "TALK", fmt.Sprint(vip, ":", echoPort),
 	).Replace(e.commands + "\n")
-	s.edited = time.Now()
+	s.lastEditAt = time.Now()
 	for _, d := range s.lab.Directors {
 		if out, err := d.RunWith(s.t.Context(), lab.Options{Stdin: []byte(script)}, "ipvsadm", "-R"); err != nil {
-			s.t.Fatalf("%s: %v: %s", e.what, err, out)
+			s.t.Fatalf("%s: %v: %s", e.description, err, out)
 		}
 	}
 }
 
-// reached waits until directors have entered a stage since the last edit, and returns when
-// the first and the last did.
-func (s *editedSite) reached(stage string, directors ...*lab.Director) (first, last time.Time) {
+// awaitStage waits until the directors have entered a stage of the division's change since the
+// last edit. It returns when the first and the last of them did.
+func (s *editedSite) awaitStage(stage string, directors ...*lab.Director) (first, last time.Time) {
 	s.t.Helper()
 	var times []time.Time
 	for _, d := range directors {
 		s.eventually(d.Name+" enters the stage "+stage, func() error {
-			events := s.events(d)
+			events := s.eventsSinceEdit(d)
 			i := slices.IndexFunc(events, func(e eventlog.Event) bool { return e.Kind == "division" && e.Is == stage })
 			if i < 0 {
 				return fmt.Errorf("its events: %+v", events)
@@ -256,10 +265,11 @@ func (s *editedSite) reached(stage string, directors ...*lab.Director) (first, l
 	return slices.MinFunc(times, time.Time.Compare), slices.MaxFunc(times, time.Time.Compare)
 }
 
-// events returns a director's events since the last edit. None may say that it has closed.
-func (s *editedSite) events(d *lab.Director) (all []eventlog.Event) {
+// eventsSinceEdit returns a director's events since the last edit. It fails the test if the
+// share has closed.
+func (s *editedSite) eventsSinceEdit(d *lab.Director) (all []eventlog.Event) {
 	s.t.Helper()
-	body, err := control.NewClient(s.socket(d, "saru")).Do(s.t.Context(), http.MethodGet, "/events", nil)
+	body, err := control.NewClient(s.socketPath(d, "saru")).Do(s.t.Context(), http.MethodGet, "/events", nil)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -269,7 +279,7 @@ func (s *editedSite) events(d *lab.Director) (all []eventlog.Event) {
 		switch err := lines.Decode(&e); {
 		case err != nil:
 			s.t.Fatal(err)
-		case e.Time.Before(s.edited):
+		case e.Time.Before(s.lastEditAt):
 		case e.Kind == "closed" || e.Kind == eventlog.Redivide || e.Kind == eventlog.Filter:
 			s.t.Fatalf("%s: %s", d.Name, e.Text)
 		default:
@@ -279,12 +289,13 @@ func (s *editedSite) events(d *lab.Director) (all []eventlog.Event) {
 	return all
 }
 
-// harmless asserts that only the streams concerned have lost datagrams, within one gap.
-func (s *editedSite) harmless(concerned []uint16, gap time.Duration) {
+// assertLossesOnlyIn asserts that only the affected streams have lost datagrams, and for no
+// longer than gap.
+func (s *editedSite) assertLossesOnlyIn(concerned []uint16, gap time.Duration) {
 	s.t.Helper()
-	for _, port := range allStreams {
-		h, report := s.streams[port].check(), s.t.Logf
-		if h.Doubled > 0 || h.Gap > gap || h.Lost > 0 && !slices.Contains(concerned, port) {
+	for _, port := range streamPorts {
+		h, report := s.streams[port].awaitLosses(), s.t.Logf
+		if h.Duplicated > 0 || h.Gap > gap || h.Lost > 0 && !slices.Contains(concerned, port) {
 			report = s.t.Errorf
 		}
 		report("port %d: %+v", port, h)

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,49 +17,60 @@ import (
 	"saru/internal/control"
 	"saru/internal/saru/api"
 	"saru/internal/seal"
+	syncdapi "saru/internal/syncd/api"
 	"saru/test/demo"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
 	"saru/test/need"
+	"saru/test/released"
 )
 
-// wholeWithin is generous: a guest loads some thirty modules for the first table.
-const wholeWithin = 150 * time.Second
+// waitTimeout is generous, because a guest loads some thirty modules for the first table.
+const waitTimeout = 150 * time.Second
 
-// lease is long: an emulated machine stands still for seconds when the real
-// one is busy.
+// lease is long, because a guest stalls for seconds when its host is busy.
 const lease = 6 * time.Second
 
-// A setup is what one site has and another has not.
-type setup struct {
-	share   string                    // more of [share]
-	modules []string                  // that the services need
-	sysctls map[string]string         // of the directors
-	ready   func(st api.Status) error // what else must hold of a director at work
-	stopped bool                      // the test starts the daemons
+// siteOptions are the settings in which the sites of different tests differ.
+type siteOptions struct {
+	// shareConfig has additional lines for [share].
+	shareConfig string
+	// modules are the kernel modules that the services need.
+	modules []string
+	// sysctls are set on every director.
+	sysctls map[string]string
+	// checkReady, if set, is a further condition for a director to count as ready.
+	checkReady func(st api.Status) error
+	// manualStart leaves it to the test to start the daemons.
+	manualStart bool
 
-	resetDelay time.Duration // timing.reset_delay
+	// resetDelay is saru's timing.reset_delay.
+	resetDelay time.Duration
 }
 
-// A site is a lab whose directors run both daemons.
+// A site is a lab whose directors run saru and syncd.
 type site struct {
-	setup
+	siteOptions
 	t   *testing.T
 	lab *lab.Lab
 	bin demo.Binaries
 	dir string
-	off map[string]bool // directors that do not serve
+	// outOfService has the names of the directors that are not expected to serve.
+	outOfService map[string]bool
 
-	running  map[string]*lab.Process // by director and daemon: "d1 saru"
-	backends map[string]lab.Backend  // as configured, by director
+	// running has the processes by director and daemon, as in "d1 saru".
+	running map[string]*lab.Process
+	// backends and sources are the configured values, by director.
+	backends map[string]lab.Backend
 	sources  map[string]string
 }
 
 // newSite makes the lab and starts all daemons, or skips the test.
-func newSite(t *testing.T, topology lab.Topology, how setup) *site {
+func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 	t.Helper()
 	need.IPVS(t, need.CountedClock)
 	need.RealTime(t, "real daemons with leases")
-	for _, m := range how.modules {
+	for _, m := range options.modules {
 		if out, err := exec.Command("modprobe", m).CombinedOutput(); err != nil {
 			t.Skipf("this kernel has no %s: %v: %s", m, err, out)
 		}
@@ -71,14 +80,14 @@ func newSite(t *testing.T, topology lab.Topology, how setup) *site {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	s := &site{setup: how, t: t, bin: binaries(t), dir: dir, off: map[string]bool{}, running: map[string]*lab.Process{}}
+	s := &site{siteOptions: options, t: t, bin: builtBinaries(t), dir: dir, outOfService: map[string]bool{}, running: map[string]*lab.Process{}}
 	s.backends, s.sources = map[string]lab.Backend{}, map[string]string{}
 	if s.lab, err = lab.New(t.Context(), topology, filepath.Join(dir, "nodes")); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			s.logs()
+			s.logDiagnostics()
 		}
 		if err := s.lab.Close(); err != nil {
 			t.Error(err)
@@ -88,97 +97,15 @@ func newSite(t *testing.T, topology lab.Topology, how setup) *site {
 		t.Fatal(err)
 	}
 	for _, d := range s.lab.Directors {
-		if !s.stopped {
-			s.start(d)
+		if !s.manualStart {
+			s.startDirector(d)
 		}
 	}
 	return s
 }
 
-// slowRate is the rate of /file, bytes/s. The server holds it: curl only pauses
-// between reads, and a small file is there before the first.
-const slowRate = 12 << 10
-
-// serveFiles has each real server serve its own folder by HTTP at some ports,
-// /file slowly; fill puts the files there.
-func (s *site) serveFiles(fill func(server, folder string) error, ports ...uint16) {
-	s.t.Helper()
-	for _, r := range s.lab.RealServers {
-		www, run := filepath.Join(s.dir, "www-"+r.Name), filepath.Join(s.dir, "nginx-"+r.Name)
-		if err := errors.Join(os.Mkdir(www, 0o755), os.Mkdir(run, 0o755), fill(r.Name, www)); err != nil {
-			s.t.Fatal(err)
-		}
-		var listen strings.Builder
-		for _, port := range ports {
-			fmt.Fprintf(&listen, "listen %d; ", port)
-		}
-		conf := filepath.Join(run, "nginx.conf")
-		if err := os.WriteFile(conf, []byte(strings.NewReplacer(
-			"RUN", run, "WWW", www, "LISTEN", listen.String(), "RATE", fmt.Sprint(slowRate),
-		).Replace(`
-daemon off;
-worker_processes 1;
-user root;
-pid RUN/pid;
-error_log RUN/error.log;
-events { }
-http {
-	access_log off;
-	client_body_temp_path RUN/tmp; proxy_temp_path RUN/tmp; fastcgi_temp_path RUN/tmp;
-	uwsgi_temp_path RUN/tmp; scgi_temp_path RUN/tmp;
-	send_timeout 600s;
-	server {
-		LISTEN
-		root WWW;
-		location = /file { limit_rate RATE; sendfile_max_chunk 6k; }
-	}
-}
-`)), 0o644); err != nil {
-			s.t.Fatal(err)
-		}
-		if _, err := r.Start(s.t.Context(), "nginx", []string{"/usr/sbin/nginx", "-c", conf}, lab.Options{}); err != nil {
-			s.t.Fatal(err)
-		}
-	}
-}
-
-// serveUDP has each real server answer datagrams to a port of the virtual
-// addresses, or of its own under LVS-NAT.
-func (s *site) serveUDP(port uint16, answer func(server string, datagram []byte) []byte) {
-	s.t.Helper()
-	vips := []netip.Addr{s.lab.Topology.VIP}
-	if s.lab.Topology.IPv6 {
-		vips = append(vips, lab.VIP6)
-	}
-	for _, r := range s.lab.RealServers {
-		if slices.ContainsFunc(s.lab.Topology.Services, func(v lab.Service) bool { return v.Port == port && v.Forward == lab.Masq }) {
-			vips = []netip.Addr{r.Addr}
-		}
-		for _, vip := range vips {
-			var pc *net.UDPConn
-			if err := r.Do(func() (err error) {
-				pc, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(vip, port)))
-				return err
-			}); err != nil {
-				s.t.Fatal(err)
-			}
-			s.beside(func() { pc.Close() }, func() {
-				buf := make([]byte, 1<<16)
-				for {
-					n, from, err := pc.ReadFromUDPAddrPort(buf)
-					if err != nil {
-						return
-					}
-					// What is lost is asked for again.
-					_, _ = pc.WriteToUDPAddrPort(answer(r.Name, buf[:n]), from)
-				}
-			})
-		}
-	}
-}
-
-// beside runs f until the test ends; its end calls stop and waits for f.
-func (s *site) beside(stop, f func()) {
+// runInBackground runs f in a goroutine. At the test's end it calls stop and waits for f.
+func (s *site) runInBackground(stop, f func()) {
 	done := make(chan struct{})
 	s.t.Cleanup(func() {
 		stop()
@@ -190,18 +117,17 @@ func (s *site) beside(stop, f func()) {
 	}()
 }
 
-// closeAtEnd closes a connection when the test ends, if that comes before stop
-// is called.
+// closeAtEnd closes c when the test ends, unless stop is called first.
 func (s *site) closeAtEnd(c io.Closer) (stop func() bool) {
 	return context.AfterFunc(s.t.Context(), func() { c.Close() })
 }
 
-func (s *site) socket(d *lab.Director, daemon string) string {
+func (s *site) socketPath(d *lab.Director, daemon string) string {
 	return filepath.Join(s.dir, d.Name+"-"+daemon+".sock")
 }
 
-// start configures and starts a director's daemons.
-func (s *site) start(d *lab.Director) {
+// startDirector configures and starts a director's daemons.
+func (s *site) startDirector(d *lab.Director) {
 	s.t.Helper()
 	for name, value := range s.sysctls {
 		if err := d.Sysctl(name, value); err != nil {
@@ -213,20 +139,20 @@ func (s *site) start(d *lab.Director) {
 	}
 }
 
-// config returns the file of a daemon's configuration.
-func (s *site) config(d *lab.Director, daemon string) string {
+// configPath returns the path of a daemon's configuration file.
+func (s *site) configPath(d *lab.Director, daemon string) string {
 	return filepath.Join(s.dir, d.Name+"-"+daemon+".toml")
 }
 
-// startDaemon starts one daemon, with more of a configuration.
-func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
+// startDaemon writes a daemon's configuration, followed by extraConfig, and starts the daemon.
+func (s *site) startDaemon(d *lab.Director, daemon, extraConfig string) *lab.Process {
 	s.t.Helper()
 	key, path, conf := filepath.Join(s.dir, "key"), s.bin.Syncd, ""
-	saru, syncd := s.socket(d, "saru"), s.socket(d, "syncd")
+	saru, syncd := s.socketPath(d, "saru"), s.socketPath(d, "syncd")
 	switch daemon {
 	case "syncd":
 		conf = fmt.Sprintf("[kernel]\nsource = %q\n[sync]\nnode = %q\ninterface = \"eth0\"\nkey_file = %q\n[control]\nsocket = %q\nsaru = %q\nmetrics = \"\"\n%s",
-			s.sourceFor(d), d.Name, key, syncd, saru, more)
+			s.sourceFor(d), d.Name, key, syncd, saru, extraConfig)
 	case "saru":
 		path = s.bin.Saru
 		var join []string
@@ -245,12 +171,12 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 		}
 		conf = fmt.Sprintf("[cluster]\nname = %q\nnode = %q\nbind = %q\njoin = [%s]\nkey_file = %q\n"+
 			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\n%s[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
-			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).ConfigLines()+s.share, lease, timing, saru, syncd, more)
+			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).ConfigLines()+s.shareConfig, lease, timing, saru, syncd, extraConfig)
 	}
-	if err := os.WriteFile(s.config(d, daemon), []byte(conf), 0o600); err != nil {
+	if err := os.WriteFile(s.configPath(d, daemon), []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)
 	}
-	p, err := d.Start(s.t.Context(), daemon, []string{path, "--config", s.config(d, daemon), "--log_facility", "-"}, lab.Options{})
+	p, err := d.Start(s.t.Context(), daemon, []string{path, "--config", s.configPath(d, daemon), "--log_facility", "-"}, lab.Options{})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -258,7 +184,8 @@ func (s *site) startDaemon(d *lab.Director, daemon, more string) *lab.Process {
 	return p
 }
 
-// stopDaemon ends a daemon as its unit does: SIGTERM, and 30 s to exit with 0.
+// stopDaemon ends a daemon as its systemd unit does. It must exit with status 0 within 30 s of
+// SIGTERM.
 func (s *site) stopDaemon(d *lab.Director, daemon string) {
 	s.t.Helper()
 	p := s.running[d.Name+" "+daemon]
@@ -268,75 +195,76 @@ func (s *site) stopDaemon(d *lab.Director, daemon string) {
 	delete(s.running, d.Name+" "+daemon)
 }
 
-// drain has a director give its share away, as before planned work.
+// drain makes a director give its share away, and waits until the others serve it.
 func (s *site) drain(d *lab.Director) {
 	s.t.Helper()
-	if out, err := d.Run(s.t.Context(), s.bin.Saru, "drain", "--config", s.config(d, "saru")); err != nil {
+	if out, err := d.Run(s.t.Context(), s.bin.Saru, "drain", "--config", s.configPath(d, "saru")); err != nil {
 		s.t.Fatalf("drain %s: %v: %s", d.Name, err, out)
 	}
-	s.off[d.Name] = true
-	s.whole()
+	s.outOfService[d.Name] = true
+	s.awaitAllBucketsServed()
 }
 
-// undrain takes a drained director back.
+// undrain ends a drain, and waits until the director has buckets again.
 func (s *site) undrain(d *lab.Director) {
 	s.t.Helper()
-	if out, err := d.Run(s.t.Context(), s.bin.Saru, "undrain", "--config", s.config(d, "saru")); err != nil {
+	if out, err := d.Run(s.t.Context(), s.bin.Saru, "undrain", "--config", s.configPath(d, "saru")); err != nil {
 		s.t.Fatalf("undrain %s: %v: %s", d.Name, err, out)
 	}
-	delete(s.off, d.Name)
-	s.whole()
+	delete(s.outOfService, d.Name)
+	s.awaitAllBucketsServed()
 }
 
-// powerCut takes a director's power, and waits until the others have its part.
+// powerCut cuts a director's power, and waits until the others serve its buckets.
 func (s *site) powerCut(d *lab.Director) {
 	s.t.Helper()
 	if err := d.PowerCut(); err != nil {
 		s.t.Fatal(err)
 	}
-	s.off[d.Name] = true
-	s.whole()
+	s.outOfService[d.Name] = true
+	s.awaitAllBucketsServed()
 }
 
-// restart boots a director that has lost its power.
-func (s *site) restart() {
+// bootOneDirector boots the first director that is out of service, and waits until it serves.
+func (s *site) bootOneDirector() {
 	s.t.Helper()
 	for _, d := range s.lab.Directors {
-		if !s.off[d.Name] {
+		if !s.outOfService[d.Name] {
 			continue
 		}
 		if err := d.Boot(); err != nil {
 			s.t.Fatal(err)
 		}
-		s.start(d)
-		delete(s.off, d.Name)
-		s.whole()
+		s.startDirector(d)
+		delete(s.outOfService, d.Name)
+		s.awaitAllBucketsServed()
 		return
 	}
 }
 
-// serving returns the directors that have power and a share.
-func (s *site) serving() []*lab.Director {
-	return slices.DeleteFunc(slices.Clone(s.lab.Directors), func(d *lab.Director) bool { return s.off[d.Name] })
+// servingDirectors returns the directors that have power and a share.
+func (s *site) servingDirectors() []*lab.Director {
+	return slices.DeleteFunc(slices.Clone(s.lab.Directors), func(d *lab.Director) bool { return s.outOfService[d.Name] })
 }
 
-// whole waits until the serving directors share all buckets.
-func (s *site) whole() {
+// awaitAllBucketsServed waits until the serving directors have all buckets between them.
+func (s *site) awaitAllBucketsServed() {
 	s.t.Helper()
 	began := time.Now()
-	s.eventually("the share is whole", s.incomplete)
-	s.t.Logf("%d directors share all buckets, after %v", len(s.serving()), time.Since(began).Round(time.Second))
-	s.usesTested()
+	s.eventually("the share is whole", s.checkAllBucketsServed)
+	s.t.Logf("%d directors share all buckets, after %v", len(s.servingDirectors()), time.Since(began).Round(time.Second))
+	s.assertBackendAndSource()
 }
 
-// incomplete says what keeps the share from being whole.
-func (s *site) incomplete() error {
+// checkAllBucketsServed returns an error unless each serving director is ready and has
+// buckets, and together they have all.
+func (s *site) checkAllBucketsServed() error {
 	sum := 0
-	for _, d := range s.serving() {
+	for _, d := range s.servingDirectors() {
 		var st api.Status
-		err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st)
-		if err == nil && s.ready != nil {
-			err = s.ready(st)
+		err := control.NewClient(s.socketPath(d, "saru")).Get(s.t.Context(), "/status", &st)
+		if err == nil && s.checkReady != nil {
+			err = s.checkReady(st)
 		}
 		if err != nil || st.State != "ready" || st.Share.Buckets == 0 {
 			return fmt.Errorf("%s: %s %s, %d buckets: %v", d.Name, st.State, st.Why, st.Share.Buckets, err)
@@ -349,13 +277,13 @@ func (s *site) incomplete() error {
 	return nil
 }
 
-// owner returns the director that has a flow, "tcp 10.9.0.11:40000
-// 10.9.0.100:80", and how that is known.
-func (s *site) owner(flow string) (*lab.Director, api.Explanation) {
+// clientOwner asks saru which director owns a flow such as "tcp 10.9.0.11:40000 10.9.0.100:80". It
+// also returns saru's explanation.
+func (s *site) ownerOf(flow string) (*lab.Director, api.Explanation) {
 	s.t.Helper()
 	var e api.Explanation
 	f := strings.Fields(flow)
-	if err := control.NewClient(s.socket(s.serving()[0], "saru")).Get(s.t.Context(), api.ExplainQuery(f[0], f[1], f[2]), &e); err != nil {
+	if err := control.NewClient(s.socketPath(s.servingDirectors()[0], "saru")).Get(s.t.Context(), api.ExplainQuery(f[0], f[1], f[2]), &e); err != nil {
 		s.t.Fatalf("explain %s: %v", flow, err)
 	}
 	i := slices.IndexFunc(s.lab.Directors, func(d *lab.Director) bool { return d.Name == e.Owner })
@@ -365,17 +293,17 @@ func (s *site) owner(flow string) (*lab.Director, api.Explanation) {
 	return s.lab.Directors[i], e
 }
 
-// known waits until every serving director's kernel has n connections that
-// count.
-func (s *site) known(what string, n int, counts func(lab.Conn) bool) {
+// awaitConnCount waits until the IPVS table of every serving director has exactly n entries
+// that match.
+func (s *site) awaitConnCount(what string, n int, matches func(lab.Conn) bool) {
 	s.t.Helper()
 	s.eventually("all directors know "+what, func() error {
-		for _, d := range s.serving() {
+		for _, d := range s.servingDirectors() {
 			table, err := d.ConnTable()
 			if err != nil {
 				return err
 			}
-			if got := slices.DeleteFunc(table, func(c lab.Conn) bool { return !counts(c) }); len(got) != n {
+			if got := slices.DeleteFunc(table, func(c lab.Conn) bool { return !matches(c) }); len(got) != n {
 				return fmt.Errorf("%s knows %d of %d: %v", d.Name, len(got), n, got)
 			}
 		}
@@ -383,30 +311,31 @@ func (s *site) known(what string, n int, counts func(lab.Conn) bool) {
 	})
 }
 
-// eventually waits until f has nothing to complain of.
+// eventually polls f until it returns nil, and fails the test after waitTimeout.
 func (s *site) eventually(what string, f func() error) {
 	s.t.Helper()
 	var err error
-	for end := time.Now().Add(wholeWithin); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
 		if err = f(); err == nil {
 			return
 		}
 	}
-	s.t.Fatalf("not in %v: %s: %v", wholeWithin, what, err)
+	s.t.Fatalf("not in %v: %s: %v", waitTimeout, what, err)
 }
 
-// status returns what a director says of itself.
-func (s *site) status(d *lab.Director) (st api.Status) {
+// saruStatus returns the status of a director's saru.
+func (s *site) saruStatus(d *lab.Director) (st api.Status) {
 	s.t.Helper()
-	if err := control.NewClient(s.socket(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
+	if err := control.NewClient(s.socketPath(d, "saru")).Get(s.t.Context(), "/status", &st); err != nil {
 		s.t.Fatalf("%s: %v", d.Name, err)
 	}
 	return st
 }
 
-// logs shows what helps to understand a failure.
-func (s *site) logs() {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // the test's own is over
+// logDiagnostics logs each director's log files, status and IPVS table.
+func (s *site) logDiagnostics() {
+	// The test's own context has ended by now.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, d := range s.lab.Directors {
 		files, _ := filepath.Glob(filepath.Join(d.Dir, "*.log"))
@@ -418,12 +347,62 @@ func (s *site) logs() {
 			continue
 		}
 		var st api.Status
-		err := control.NewClient(s.socket(d, "saru")).Get(ctx, "/status", &st)
+		err := control.NewClient(s.socketPath(d, "saru")).Get(ctx, "/status", &st)
 		text, _ := json.MarshalIndent(st, "", " ")
 		s.t.Logf("%s: %v %s", d.Name, err, text)
-		for _, argv := range [][]string{{"cat", "/proc/net/ip_vs_conn"}, {"ipvsadm", "-Ln", "--stats"}, {s.bin.Syncd, "status", "--config", s.config(d, "syncd")}} {
+		for _, argv := range [][]string{{"cat", "/proc/net/ip_vs_conn"}, {"ipvsadm", "-Ln", "--stats"}, {s.bin.Syncd, "status", "--config", s.configPath(d, "syncd")}} {
 			out, err := d.Run(ctx, argv...)
 			s.t.Logf("%s: %v: %v\n%s", d.Name, argv, err, out)
+		}
+	}
+}
+
+// syncdStatus waits until a director's syncd answers, and returns its status.
+func (s *site) syncdStatus(d *lab.Director) (st syncdapi.Status) {
+	s.t.Helper()
+	s.eventually(d.Name+"'s syncd answers", func() error {
+		return control.NewClient(s.socketPath(d, "syncd")).Get(s.t.Context(), "/status", &st)
+	})
+	return st
+}
+
+// isFirstRelease reports whether a program is of the first release, which has no BPF.
+func isFirstRelease(program string) bool { return strings.Contains(program, released.V010.Commit) }
+
+// backendFor chooses the backend for the next start of d's saru.
+func (s *site) backendFor(d *lab.Director) lab.Backend {
+	b := lab.TestedBackend()
+	switch {
+	case isFirstRelease(s.bin.Saru):
+		b = "nftables"
+	// XDP works only in mode flood.
+	case strings.Contains(s.shareConfig, "mode"):
+		b = b.WithoutXDP()
+	}
+	s.backends[d.Name] = b
+	return b
+}
+
+// sourceFor chooses the source for the next start of d's syncd.
+func (s *site) sourceFor(d *lab.Director) string {
+	source := syncdtest.Source()
+	if isFirstRelease(s.bin.Syncd) {
+		source = "daemon"
+	}
+	s.sources[d.Name] = source
+	return source
+}
+
+// assertBackendAndSource asserts that the serving directors report the chosen backend and source.
+func (s *site) assertBackendAndSource() {
+	s.t.Helper()
+	for _, d := range s.servingDirectors() {
+		filter := s.saruStatus(d).Filter
+		if err := errors.Join(
+			s.backends[d.Name].CheckInUse(filter.Backend, filter.XDP),
+			lab.CheckSourceInUse(s.sources[d.Name], s.syncdStatus(d).Source),
+		); err != nil {
+			s.t.Errorf("%s: %v", d.Name, err)
 		}
 	}
 }

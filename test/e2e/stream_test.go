@@ -11,82 +11,88 @@ import (
 )
 
 const (
-	datagramEvery = 10 * time.Millisecond
-	flowsOfEach   = 4 // client
+	datagramInterval     = 10 * time.Millisecond
+	streamFlowsPerClient = 4
 )
 
-// A stream sends numbered datagrams to a service that echoes them, over several flows in
+// A udpStream sends numbered datagrams to a service that echoes them, over several flows in
 // turn. None is repeated, so each loss and each duplicate shows.
-type stream struct {
+type udpStream struct {
 	*site
 	flows []*net.UDPConn
 
-	mu      sync.Mutex
-	sent    []time.Time // by number
-	answers []int
-	checked int // how many of them
+	mu sync.Mutex
+	// sentAt and answerCounts are indexed by the datagram's number.
+	sentAt       []time.Time
+	answerCounts []int
+	// checked is the number of datagrams that awaitLosses has already counted.
+	checked int
 }
 
-func (s *site) stream(port uint16) *stream {
+func (s *site) startUDPStream(port uint16) *udpStream {
 	s.t.Helper()
-	m := &stream{site: s}
+	m := &udpStream{site: s}
 	service := net.UDPAddrFromAddrPort(netip.AddrPortFrom(s.lab.Topology.VIP, port))
-	for i := range flowsOfEach {
+	for i := range streamFlowsPerClient {
 		for _, client := range s.lab.Clients {
 			var c *net.UDPConn
-			from := &net.UDPAddr{Port: int(port) + i*(1<<16/flowsOfEach)} // in different blocks
+			// The source ports lie in different blocks of the method "block".
+			from := &net.UDPAddr{Port: int(port) + i*(1<<16/streamFlowsPerClient)}
 			if err := client.Do(func() (err error) { c, err = net.DialUDP("udp4", from, service); return err }); err != nil {
 				s.t.Fatal(err)
 			}
 			m.flows = append(m.flows, c)
-			s.beside(func() { c.Close() }, func() { m.receive(c) })
+			s.runInBackground(func() { c.Close() }, func() { m.receive(c) })
 		}
 	}
-	s.beside(func() {}, m.send)
+	s.runInBackground(func() {}, m.send)
 	return m
 }
 
-func (m *stream) send() {
-	tick := time.Tick(datagramEvery)
+func (m *udpStream) send() {
+	tick := time.Tick(datagramInterval)
 	for n := 0; m.t.Context().Err() == nil; n++ {
 		<-tick
 		m.mu.Lock()
-		m.sent, m.answers = append(m.sent, time.Now()), append(m.answers, 0)
+		m.sentAt, m.answerCounts = append(m.sentAt, time.Now()), append(m.answerCounts, 0)
 		m.mu.Unlock()
-		_, _ = m.flows[n%len(m.flows)].Write(binary.BigEndian.AppendUint32(nil, uint32(n))) // counts as lost
+		// A datagram that cannot be sent counts as lost.
+		_, _ = m.flows[n%len(m.flows)].Write(binary.BigEndian.AppendUint32(nil, uint32(n)))
 	}
 }
 
-func (m *stream) receive(c *net.UDPConn) {
+func (m *udpStream) receive(c *net.UDPConn) {
 	for buf := make([]byte, 4); ; {
 		if _, err := c.Read(buf); errors.Is(err, net.ErrClosed) {
 			return
 		} else if err == nil {
 			m.mu.Lock()
-			m.answers[binary.BigEndian.Uint32(buf)]++
+			m.answerCounts[binary.BigEndian.Uint32(buf)]++
 			m.mu.Unlock()
 		}
 	}
 }
 
-// harm is what a stream has suffered.
-type harm struct {
-	Sent, Lost, Doubled int
-	Gap                 time.Duration // from the first loss to the last
+// lossStats counts the lost and the duplicated datagrams of a stream.
+type lossStats struct {
+	Sent, Lost, Duplicated int
+	// Gap is the time from the first loss to the last.
+	Gap time.Duration
 }
 
-// check waits until every flow is answered again, and returns the harm since the last call.
-func (m *stream) check() (h harm) {
+// awaitLosses waits until every flow is answered again, and returns the losses since the last
+// call.
+func (m *udpStream) awaitLosses() (h lossStats) {
 	m.t.Helper()
 	m.mu.Lock()
-	now := len(m.sent)
+	now := len(m.sentAt)
 	m.mu.Unlock()
 	end := now
 	m.eventually("an answer on each flow", func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		for end = now; end+len(m.flows) <= len(m.answers); end++ {
-			if !slices.Contains(m.answers[end:end+len(m.flows)], 0) {
+		for end = now; end+len(m.flows) <= len(m.answerCounts); end++ {
+			if !slices.Contains(m.answerCounts[end:end+len(m.flows)], 0) {
 				return nil
 			}
 		}
@@ -97,13 +103,13 @@ func (m *stream) check() (h harm) {
 	var firstLoss time.Time
 	for ; m.checked < end; m.checked++ {
 		h.Sent++
-		if answers := m.answers[m.checked]; answers > 1 {
-			h.Doubled++
+		if answers := m.answerCounts[m.checked]; answers > 1 {
+			h.Duplicated++
 		} else if answers == 0 {
 			if h.Lost++; h.Lost == 1 {
-				firstLoss = m.sent[m.checked]
+				firstLoss = m.sentAt[m.checked]
 			}
-			h.Gap = (m.sent[m.checked].Sub(firstLoss) + datagramEvery).Round(time.Millisecond)
+			h.Gap = (m.sentAt[m.checked].Sub(firstLoss) + datagramInterval).Round(time.Millisecond)
 		}
 	}
 	return h
