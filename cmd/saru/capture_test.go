@@ -128,7 +128,7 @@ func (c *capture) readPackets(keys *seal.Keyring) {
 			return
 		}
 		link, ok := from.(*unix.SockaddrLinklayer)
-		at, stamped := datagrams.Stamp(oob[:o])
+		at, stamped := datagrams.Timestamp(oob[:o])
 		if err != nil || !ok || !stamped || k < 42 {
 			continue
 		}

@@ -62,7 +62,7 @@ func (l *lab) startClient(name, bridge, addr string) (stop func()) {
 // duplicates counts the datagrams that were accepted more than once, and returns when the
 // first and the last of them were sent.
 func (l *lab) duplicates() (first, last time.Time, n int) {
-	for _, a := range l.ledger.Twice() {
+	for _, a := range l.ledger.Duplicates() {
 		if n == 0 || a.Sent.Before(first) {
 			first = a.Sent
 		}
@@ -76,7 +76,7 @@ func (l *lab) duplicates() (first, last time.Time, n int) {
 
 func (l *lab) checkNoDuplicates() {
 	l.Helper()
-	twice := l.ledger.Twice()
+	twice := l.ledger.Duplicates()
 	for _, a := range twice[:min(10, len(twice))] {
 		l.Errorf("datagram %d, sent at %s, was accepted by %s at %s and by %s at %s",
 			a.Number, formatSeconds(a.Sent), a.First.By, formatSeconds(a.First.At), a.By, formatSeconds(a.At))

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const firstPort = 20000
+const firstSourcePort = 20000
 
-// Listen opens a socket for a service's port, in the namespace of the calling
-// thread, which notes when the kernel took a datagram in.
+// Listen opens a socket for a service's port in the namespace of the calling thread. The
+// socket reports when the kernel received each datagram.
 func Listen(port uint16) (*net.UDPConn, error) {
 	c, err := net.ListenUDP("udp4", &net.UDPAddr{Port: int(port)})
 	if err != nil {
@@ -23,7 +23,7 @@ func Listen(port uint16) (*net.UDPConn, error) {
 	if err == nil {
 		cerr := raw.Control(func(fd uintptr) {
 			err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1)
-			// Room for all that comes while this process has no turn.
+			// Make room for everything that arrives while this process is not scheduled.
 			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 16<<20)
 		})
 		if cerr != nil {
@@ -37,7 +37,7 @@ func Listen(port uint16) (*net.UDPConn, error) {
 	return c, nil
 }
 
-// Receive notes what the director called name accepts on c until c is closed.
+// Receive records the datagrams on c as accepted by the named director, until c is closed.
 func (l *Ledger) Receive(c *net.UDPConn, name string) {
 	buf, oob := make([]byte, 64), make([]byte, 128)
 	for {
@@ -45,15 +45,15 @@ func (l *Ledger) Receive(c *net.UDPConn, name string) {
 		if err != nil {
 			return
 		}
-		if at, ok := Stamp(oob[:o]); ok && k >= 4 {
-			l.accept(binary.BigEndian.Uint32(buf), Acceptance{name, at})
+		if at, ok := Timestamp(oob[:o]); ok && k >= 4 {
+			l.recordAccepted(binary.BigEndian.Uint32(buf), Acceptance{name, at})
 		}
 	}
 }
 
-// Stamp returns the time at which the kernel took a packet in, or sent it, from
-// the control messages that came with it (SO_TIMESTAMPNS, socket(7)).
-func Stamp(oob []byte) (time.Time, bool) {
+// Timestamp returns the time at which the kernel received or sent a packet. It reads it from
+// the packet's control messages (SO_TIMESTAMPNS, socket(7)).
+func Timestamp(oob []byte) (time.Time, bool) {
 	all, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {
 		return time.Time{}, false
@@ -71,7 +71,7 @@ func Stamp(oob []byte) (time.Time, bool) {
 func (l *Ledger) Dial(to netip.AddrPort) ([]*net.UDPConn, error) {
 	var all []*net.UDPConn
 	for i := range l.Flows {
-		c, err := net.DialUDP("udp4", &net.UDPAddr{Port: firstPort + 7*i}, net.UDPAddrFromAddrPort(to))
+		c, err := net.DialUDP("udp4", &net.UDPAddr{Port: firstSourcePort + 7*i}, net.UDPAddrFromAddrPort(to))
 		if err != nil {
 			Close(all)
 			return nil, err
@@ -81,15 +81,14 @@ func (l *Ledger) Dial(to netip.AddrPort) ([]*net.UDPConn, error) {
 	return all, nil
 }
 
-// Close closes all of them.
+// Close closes all the sockets.
 func Close(all []*net.UDPConn) {
 	for _, c := range all {
 		c.Close()
 	}
 }
 
-// Send sends datagrams at a rate a second, one flow after another, until ctx
-// ends.
+// Send sends rate datagrams per second, on one flow after another, until ctx ends.
 func (l *Ledger) Send(ctx context.Context, flows []*net.UDPConn, rate int) {
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
@@ -103,11 +102,12 @@ func (l *Ledger) Send(ctx context.Context, flows []*net.UDPConn, rate int) {
 		}
 		due := int(time.Since(start).Seconds() * float64(rate))
 		if due > sent+rate/10 {
-			sent = due - rate/10 // we were away: no burst
+			// The process has stalled. Do not catch up in a burst.
+			sent = due - rate/10
 		}
 		for ; sent < due; sent++ {
-			n := l.send()
-			// Refused or unreachable only means that nobody accepts.
+			n := l.recordSent()
+			// A send error only means that no director accepts the datagram.
 			_, _ = flows[int(n)%len(flows)].Write(binary.BigEndian.AppendUint32(buf, n))
 		}
 	}

@@ -5,50 +5,50 @@ import (
 	"time"
 )
 
-// A Ledger is who accepted which datagram, when. A datagram's number is its
-// index, and its number modulo Flows the port that it was sent from. It is safe
-// for concurrent use.
+// A Ledger records which director accepted each datagram, and when. Datagrams are numbered
+// from 0, and a datagram's number modulo Flows is its flow. A Ledger is safe for concurrent
+// use.
 type Ledger struct {
 	Flows int
 
-	mu    sync.Mutex
-	sent  []time.Time
-	first []Acceptance
-	more  []Again
+	mu            sync.Mutex
+	sentAt        []time.Time
+	firstAccepted []Acceptance
+	duplicates    []Duplicate
 }
 
-// An Acceptance is one director's: the time is the kernel's, of the datagram's
-// arrival at its interface.
+// An Acceptance is the arrival of a datagram at a director, with the kernel's timestamp.
 type Acceptance struct {
 	By string
 	At time.Time
 }
 
-// An Again is a datagram's acceptance after its first.
-type Again struct {
+// A Duplicate is a further acceptance of a datagram that was already accepted.
+type Duplicate struct {
 	Number uint32
 	Sent   time.Time
 	First  Acceptance
 	Acceptance
 }
 
-func (l *Ledger) send() uint32 {
+func (l *Ledger) recordSent() uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.sent = append(l.sent, time.Now().Round(0)) // as the kernel's stamps: of the wall clock
-	l.first = append(l.first, Acceptance{})
-	return uint32(len(l.sent) - 1)
+	// Use the wall clock, as the kernel's timestamps do.
+	l.sentAt = append(l.sentAt, time.Now().Round(0))
+	l.firstAccepted = append(l.firstAccepted, Acceptance{})
+	return uint32(len(l.sentAt) - 1)
 }
 
-func (l *Ledger) accept(n uint32, a Acceptance) {
+func (l *Ledger) recordAccepted(n uint32, a Acceptance) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case int(n) >= len(l.sent):
-	case l.first[n].By == "":
-		l.first[n] = a
+	case int(n) >= len(l.sentAt):
+	case l.firstAccepted[n].By == "":
+		l.firstAccepted[n] = a
 	default:
-		l.more = append(l.more, Again{n, l.sent[n], l.first[n], a})
+		l.duplicates = append(l.duplicates, Duplicate{n, l.sentAt[n], l.firstAccepted[n], a})
 	}
 }
 
@@ -56,32 +56,35 @@ func (l *Ledger) accept(n uint32, a Acceptance) {
 func (l *Ledger) Counts() (sent, accepted int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, f := range l.first {
+	for _, f := range l.firstAccepted {
 		if f.By != "" {
 			accepted++
 		}
 	}
-	return len(l.sent), accepted
+	return len(l.sentAt), accepted
 }
 
-// Twice returns the acceptances that should not have been.
-func (l *Ledger) Twice() []Again {
+// Duplicates returns every acceptance of a datagram after its first.
+func (l *Ledger) Duplicates() []Duplicate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return append([]Again(nil), l.more...)
+	return append([]Duplicate(nil), l.duplicates...)
 }
 
-// A Summary is what became of the datagrams of some time.
+// A Summary describes the datagrams that were sent in some period.
 type Summary struct {
 	Sent, Lost int
-	Gap        time.Duration  // the longest in which none of one flow was accepted, from the first lost to the last
-	Outage     time.Duration  // the longest in which some were lost all the time, of whatever flows
-	By         map[string]int // accepted first, by director
+	// Gap is the longest run of losses on one flow, from its first lost datagram to its last.
+	Gap time.Duration
+	// Outage is the longest period of continual losses, on any flows.
+	Outage time.Duration
+	// By counts the first acceptances by director.
+	By map[string]int
 }
 
-// scattered is how far apart datagrams are lost that are no outage: of one flow
-// of many too few are sent to tell.
-const scattered = 50 * time.Millisecond
+// maxOutageSpacing is the longest time between two losses of the same outage. Outages are
+// measured across flows, because a single one of many flows sends too rarely to show them.
+const maxOutageSpacing = 50 * time.Millisecond
 
 // Between sums up the datagrams sent between two times.
 func (l *Ledger) Between(from, to time.Time) Summary {
@@ -89,15 +92,16 @@ func (l *Ledger) Between(from, to time.Time) Summary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := Summary{By: map[string]int{}}
-	down := make([]time.Time, l.Flows)
-	var out, lost time.Time // of the present outage: the first and the last
-	for n, at := range l.sent {
+	lossBegan := make([]time.Time, l.Flows)
+	// These are the first and the latest loss of the current outage.
+	var outageBegan, lastLoss time.Time
+	for n, at := range l.sentAt {
 		if at.Before(from) || at.After(to) {
 			continue
 		}
 		s.Sent++
-		since := &down[n%l.Flows]
-		if who := l.first[n].By; who != "" {
+		since := &lossBegan[n%l.Flows]
+		if who := l.firstAccepted[n].By; who != "" {
 			*since = time.Time{}
 			s.By[who]++
 			continue
@@ -107,27 +111,27 @@ func (l *Ledger) Between(from, to time.Time) Summary {
 			*since = at
 		}
 		s.Gap = max(s.Gap, at.Sub(*since))
-		if at.Sub(lost) > scattered {
-			out = at
+		if at.Sub(lastLoss) > maxOutageSpacing {
+			outageBegan = at
 		}
-		lost = at
-		s.Outage = max(s.Outage, lost.Sub(out))
+		lastLoss = at
+		s.Outage = max(s.Outage, lastLoss.Sub(outageBegan))
 	}
 	return s
 }
 
-// ArrivedAt returns when each of the datagrams that name accepted arrived
-// there, from the given time on.
+// ArrivedAt returns the arrival times of the datagrams that the named director accepted after
+// from.
 func (l *Ledger) ArrivedAt(name string, from time.Time) (at []time.Time) {
 	from = from.Round(0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, a := range l.first {
+	for _, a := range l.firstAccepted {
 		if a.By == name && a.At.After(from) {
 			at = append(at, a.At)
 		}
 	}
-	for _, m := range l.more {
+	for _, m := range l.duplicates {
 		if m.By == name && m.At.After(from) {
 			at = append(at, m.At)
 		}
@@ -135,20 +139,20 @@ func (l *Ledger) ArrivedAt(name string, from time.Time) (at []time.Time) {
 	return at
 }
 
-// Takeover returns when the first datagram arrived elsewhere of the flows whose
-// last one before the cut was accepted by victim; zero if none has yet.
+// Takeover returns when another director first accepted a datagram of a flow that victim had
+// served last before the cut. It returns the zero time if that has not happened yet.
 func (l *Ledger) Takeover(victim string, cut time.Time) (first time.Time) {
 	cut = cut.Round(0)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	owner := make([]string, l.Flows)
-	for n, a := range l.first {
+	for n, a := range l.firstAccepted {
 		who := &owner[n%l.Flows]
 		switch {
 		case a.By == "":
 		case a.At.Before(cut):
 			*who = a.By
-		case *who == victim && a.By != victim && l.sent[n].After(cut) && (first.IsZero() || a.At.Before(first)):
+		case *who == victim && a.By != victim && l.sentAt[n].After(cut) && (first.IsZero() || a.At.Before(first)):
 			first = a.At
 		}
 	}

@@ -20,16 +20,17 @@ import (
 // next byte before giving up.
 const silenceLimit = 60 * time.Second
 
-// A clientPlan is what the client's process is told, as JSON in a file.
+// A clientPlan is the input of the client's process, which reads it from a JSON file.
 type clientPlan struct {
-	Plan   Plan
-	VIP    string
-	Files  []traffic.File
-	Socket string // where it answers GET /totals, GET /flows and POST /stop
+	Plan  Plan
+	VIP   string
+	Files []traffic.File
+	// Socket is where the client answers GET /totals, GET /flows and POST /stop.
+	Socket string
 }
 
-// ClientMain is the client's process: it makes the traffic of the plan in the
-// file until it is told to stop. It runs in the client's network namespace.
+// ClientMain is the client's process, and runs in the client's network namespace. It makes the
+// traffic of the plan in the file until it is stopped.
 func ClientMain(planFile string) error {
 	b, err := os.ReadFile(planFile)
 	if err != nil {
@@ -63,18 +64,17 @@ func (p *clientPlan) run(ctx context.Context) error {
 		return err
 	}
 	work := task.Func{Name: "traffic", Do: func(ctx context.Context) error {
-		p.traffic(ctx, log, stop)
+		p.makeTraffic(ctx, log, stop)
 		close(done)
 		return nil
 	}}
 	return task.Run(ctx, nil, srv, work)
 }
 
-func (p *clientPlan) traffic(ctx context.Context, log *traffic.Log, stop <-chan struct{}) {
-	web, lines := fmt.Sprintf("%s:%d", p.VIP, httpPort), fmt.Sprintf("%s:%d", p.VIP, linePort)
+func (p *clientPlan) makeTraffic(ctx context.Context, log *traffic.Log, stop <-chan struct{}) {
+	web, lines := fmt.Sprintf("%s:%d", p.VIP, httpPort), fmt.Sprintf("%s:%d", p.VIP, redisPort)
 	var wg sync.WaitGroup
-	// A few starts at a time: the cluster is to be shown at work, not a
-	// thundering herd.
+	// Start the clients one by one, to avoid a thundering herd.
 	start := func(run func(context.Context, <-chan struct{})) {
 		wg.Go(func() { run(ctx, stop) })
 		select {
@@ -82,15 +82,15 @@ func (p *clientPlan) traffic(ctx context.Context, log *traffic.Log, stop <-chan 
 		case <-ctx.Done():
 		}
 	}
-	start((&traffic.Shorter{Log: log, To: web, Path: "/short", Pace: p.Plan.Short, Limit: 10 * time.Second, Tries: 3}).Run)
-	for i := range p.Plan.Quiet4 {
-		start((&traffic.Quieter{Log: log, ID: i, To: lines, Every: 4 * time.Second, Silence: silenceLimit}).Run)
+	start((&traffic.ShortClient{Log: log, To: web, Path: "/short", Interval: p.Plan.ShortInterval, Timeout: 10 * time.Second, MaxAttempts: 3}).Run)
+	for i := range p.Plan.QuietEvery4s {
+		start((&traffic.QuietClient{Log: log, ID: i, To: lines, Interval: 4 * time.Second, SilenceLimit: silenceLimit}).Run)
 	}
-	for i := range p.Plan.Quiet45 {
-		start((&traffic.Quieter{Log: log, ID: i + p.Plan.Quiet4, To: lines, Every: 45 * time.Second, Silence: silenceLimit}).Run)
+	for i := range p.Plan.QuietEvery45s {
+		start((&traffic.QuietClient{Log: log, ID: i + p.Plan.QuietEvery4s, To: lines, Interval: 45 * time.Second, SilenceLimit: silenceLimit}).Run)
 	}
 	for i := range p.Plan.Downloads {
-		start((&traffic.Downloader{Log: log, ID: i, To: web, Files: p.Files, Silence: silenceLimit}).Run)
+		start((&traffic.Downloader{Log: log, ID: i, To: web, Files: p.Files, SilenceLimit: silenceLimit}).Run)
 	}
 	wg.Wait()
 }

@@ -6,68 +6,82 @@ import (
 	"time"
 )
 
-// The ways to keep the directors' connection tables together.
+// These are the ways to synchronise the directors' connection tables.
 const (
-	SyncSyncd       = "syncd"        // ours
-	SyncKernel      = "kernel"       // the kernel's sync threads with their defaults
-	SyncKernelTuned = "kernel-tuned" // the same, set up as well as they can be
+	// SyncSyncd uses syncd.
+	SyncSyncd = "syncd"
+	// SyncKernel uses the kernel's sync threads with their default settings.
+	SyncKernel = "kernel"
+	// SyncKernelTuned uses the kernel's sync threads with their best settings.
+	SyncKernelTuned = "kernel-tuned"
 )
 
-// emulatedLease is many times the default: an emulated processor is so much
-// slower than a real one that directors on a loaded machine miss heartbeats,
-// close, and are slower still for opening again: with 2 s three directors on two
-// emulated processors closed and opened without end when one of them came back.
+// emulatedLease is many times the default. Emulated processors are so slow that directors on a
+// loaded machine miss heartbeats and close their shares, and opening them again adds more
+// load. With a lease of 2 s, three directors on two emulated processors closed and opened
+// endlessly after one of them had returned.
 const emulatedLease = 4 * time.Second
 
-// A Plan is what a run does.
+// A Plan describes the cluster, the traffic and the failures of a run.
 type Plan struct {
 	Directors   int
 	RealServers int
-	Downloads   int           // open at any time
-	Quiet4      int           // connections that exchange a line every 4 s
-	Quiet45     int           // and every 45 s
-	Short       time.Duration // one short request each
-	Rate        int           // of each download, bytes/s
-	Cuts        int           // power cuts, the directors in turn
-	Planned     bool          // no cuts: each director is drained, its daemons are ended by SIGTERM and started again
-	Steady      time.Duration // from all directors serving to the cut
-	Off         time.Duration // from the cut to the return
-	Lease       time.Duration
-	Sync        string
-	Backend     string // saru's share.backend, or "xdp" for bpf with XDP
-	Source      string // syncd's kernel.source
+	// Downloads is the number of downloads that are open at any time.
+	Downloads int
+	// QuietEvery4s is the number of connections that exchange a line every 4 s.
+	QuietEvery4s int
+	// QuietEvery45s is the number of connections that do so every 45 s.
+	QuietEvery45s int
+	// ShortInterval is the time between two short requests.
+	ShortInterval time.Duration
+	// Rate is the speed of each download in bytes per second.
+	Rate int
+	// Cuts is the number of power cuts, which hit the directors in turn.
+	Cuts int
+	// Planned replaces each power cut by a drain and a restart of the daemons.
+	Planned bool
+	// SteadyTime is how long all directors serve before the next cut.
+	SteadyTime time.Duration
+	// OffTime is how long a director stays off.
+	OffTime time.Duration
+	Lease   time.Duration
+	Sync    string
+	// Backend is saru's share.backend, or "xdp" for bpf with XDP.
+	Backend string
+	// Source is syncd's kernel.source.
+	Source string
 }
 
-// Full is what "make demo" does.
-func Full() Plan {
+// FullPlan returns the plan of "make demo".
+func FullPlan() Plan {
 	return Plan{
 		Directors: 3, RealServers: 2,
-		Downloads: 200, Quiet4: 100, Quiet45: 100, Short: 200 * time.Millisecond, Rate: 4 << 10,
-		Cuts: 6, Steady: 12 * time.Second, Off: 8 * time.Second,
+		Downloads: 200, QuietEvery4s: 100, QuietEvery45s: 100, ShortInterval: 200 * time.Millisecond, Rate: 4 << 10,
+		Cuts: 6, SteadyTime: 12 * time.Second, OffTime: 8 * time.Second,
 		Lease: emulatedLease, Sync: SyncSyncd, Backend: "nftables", Source: "auto",
 	}
 }
 
-// Brief is what the end-to-end test does: each director loses power once.
-func Brief() Plan {
-	p := Full()
-	p.Downloads, p.Quiet4, p.Quiet45, p.Cuts = 50, 25, 25, 3
-	p.Steady, p.Off = 6*time.Second, 4*time.Second
+// BriefPlan returns the plan of the end-to-end test, in which each director loses power once.
+func BriefPlan() Plan {
+	p := FullPlan()
+	p.Downloads, p.QuietEvery4s, p.QuietEvery45s, p.Cuts = 50, 25, 25, 3
+	p.SteadyTime, p.OffTime = 6*time.Second, 4*time.Second
 	return p
 }
 
-// plannedLease is longer still: no lease runs out in a planned restart, so
-// that it takes no more time, and a machine that is too busy shows nothing.
+// plannedLease is longer still, to tolerate a busy machine. That costs no time, because no
+// lease expires in a planned restart.
 const plannedLease = 6 * time.Second
 
-// Rolling is a planned restart of every director, one after another.
-func Rolling() Plan {
-	p := Brief()
-	p.Planned, p.Off, p.Lease = true, 2*time.Second, plannedLease
+// RollingPlan returns a planned restart of every director, one after another.
+func RollingPlan() Plan {
+	p := BriefPlan()
+	p.Planned, p.OffTime, p.Lease = true, 2*time.Second, plannedLease
 	return p
 }
 
-// Check returns what is wrong with the plan.
+// Check returns an error if the plan is invalid.
 func (p Plan) Check() error {
 	switch {
 	case p.Directors < 2 || p.Directors > 8:
@@ -86,11 +100,11 @@ func (p Plan) Check() error {
 	return nil
 }
 
-// cycle is about how long one failover takes, the directors' return included.
-func (p Plan) cycle() time.Duration { return p.Steady + p.Off + 10*time.Second }
+// cycleTime is about how long one failover takes, the directors' return included.
+func (p Plan) cycleTime() time.Duration { return p.SteadyTime + p.OffTime + 10*time.Second }
 
 // fileSize makes a download last longer than the whole run, so that one that
 // is open at the first cut meets the last one too.
 func (p Plan) fileSize() int64 {
-	return int64((time.Duration(p.Cuts)*p.cycle() + 20*time.Second).Seconds()) * int64(p.Rate)
+	return int64((time.Duration(p.Cuts)*p.cycleTime() + 20*time.Second).Seconds()) * int64(p.Rate)
 }

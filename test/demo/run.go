@@ -21,69 +21,71 @@ import (
 	"saru/test/traffic"
 )
 
-// Bounds of single steps. They are generous: the machine is emulated.
+// The timeouts are generous, because the machine is emulated.
 const (
-	joinLimit     = 90 * time.Second
-	takeoverLimit = 30 * time.Second
-	warmUp        = 120 * time.Second
-	sampleEvery   = 500 * time.Millisecond
-	// A status costs an emulated director milliseconds: asking more often
-	// would slow down what is watched.
-	watchEvery = 100 * time.Millisecond
+	joinTimeout     = 90 * time.Second
+	takeoverTimeout = 30 * time.Second
+	warmUpTimeout   = 120 * time.Second
+	sampleInterval  = 500 * time.Millisecond
+	// A status query costs an emulated director milliseconds, so polling more often would slow
+	// the directors down.
+	pollInterval = 100 * time.Millisecond
 )
 
 // Binaries are the programs under test.
 type Binaries struct {
-	Saru, Syncd string   // paths
-	Client      []string // arguments that lead to ClientMain, but for the plan's file
+	// Saru and Syncd are paths.
+	Saru, Syncd string
+	// Client is a command that calls ClientMain. The plan's file is appended to it.
+	Client []string
 }
 
-// A run is one demonstration under way.
+// A run is one demonstration in progress.
 type run struct {
-	plan   Plan
-	bin    Binaries
-	dir    string
-	out    io.Writer
-	lab    *lab.Lab
-	watch  watcher
-	client *control.Client
-	report Report
+	plan    Plan
+	bin     Binaries
+	dir     string
+	out     io.Writer
+	lab     *lab.Lab
+	watcher statusWatcher
+	client  *control.Client
+	report  Report
 
-	mu       sync.Mutex
-	accident []string // since the last sample
-	daemons  map[string]*lab.Process
+	mu sync.Mutex
+	// pendingEvents are the events since the last sample.
+	pendingEvents []string
+	daemons       map[string]*lab.Process
 }
 
-// Run makes the demonstration of plan in the lab, with everything it writes
-// below dir, and tells of it on out. The report is whole even when the error
-// says that the promise was not kept.
+// Run runs the demonstration in the lab. It writes its files below dir, and its progress to
+// out. Unless the plan is invalid it returns a report, even with an error.
 func Run(ctx context.Context, plan Plan, bin Binaries, dir string, out io.Writer) (*Report, error) {
 	if err := plan.Check(); err != nil {
 		return nil, err
 	}
 	r := &run{plan: plan, bin: bin, dir: dir, out: out, daemons: map[string]*lab.Process{}}
 	r.report = Report{Plan: plan, Kernel: kernelRelease(), Start: time.Now()}
-	err := r.all(ctx)
+	err := r.runSteps(ctx)
 	if r.lab != nil {
 		if err != nil || r.report.Err() != nil {
-			r.say("leaving logs, rules and tables in %s", dir)
+			r.logf("leaving logs, rules and tables in %s", dir)
 			err = errors.Join(err, r.lab.CollectState(context.WithoutCancel(ctx)))
 		}
-		// The flows are judged by now. A server's namespace may outlive it for
-		// minutes, while its sockets still wait for a client's last word.
+		// The flows are evaluated by now, so an error here fails nothing. A server's namespace
+		// may linger for minutes while its sockets wait for a client's last packet.
 		if cerr := r.lab.Close(); cerr != nil {
-			r.say("the lab's end: %v", cerr)
+			r.logf("the lab's end: %v", cerr)
 		}
 	}
 	return &r.report, err
 }
 
-func (r *run) say(format string, args ...any) {
+func (r *run) logf(format string, args ...any) {
 	fmt.Fprintf(r.out, "%7.1f s  %s\n", time.Since(r.report.Start).Seconds(), fmt.Sprintf(format, args...))
 }
 
-func (r *run) all(ctx context.Context) error {
-	files, err := r.build(ctx)
+func (r *run) runSteps(ctx context.Context) error {
+	files, err := r.buildLab(ctx)
 	if err != nil {
 		return err
 	}
@@ -92,11 +94,11 @@ func (r *run) all(ctx context.Context) error {
 			return err
 		}
 	}
-	if _, err := r.watch.until(ctx, time.Now(), 200*time.Millisecond, joinLimit, "all directors at work", r.everybody); err != nil {
+	if _, err := r.watcher.await(ctx, time.Now(), 200*time.Millisecond, joinTimeout, "all directors at work", r.allDirectorsServe); err != nil {
 		return err
 	}
-	r.say("all %d directors at work", r.plan.Directors)
-	if err := r.checkInUse(ctx); err != nil {
+	r.logf("all %d directors at work", r.plan.Directors)
+	if err := r.checkBackendAndSource(ctx); err != nil {
 		return err
 	}
 	if err := r.startClient(ctx, files); err != nil {
@@ -104,20 +106,20 @@ func (r *run) all(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	ctx, cancel := context.WithCancel(ctx)
-	g.Go(func() error { r.sample(ctx); return nil })
+	g.Go(func() error { r.recordTimeline(ctx); return nil })
 	g.Go(func() error {
 		defer cancel()
-		return errors.Join(r.failovers(ctx), r.finish(ctx))
+		return errors.Join(r.runFailovers(ctx), r.finishFlows(ctx))
 	})
 	return g.Wait()
 }
 
-func (r *run) everybody(seen map[string]status) bool {
-	return len(seen) == r.plan.Directors && whole(seen, r.plan.Directors)
+func (r *run) allDirectorsServe(seen map[string]status) bool {
+	return len(seen) == r.plan.Directors && allBucketsServed(seen, r.plan.Directors)
 }
 
-// build makes the lab and starts the real servers.
-func (r *run) build(ctx context.Context) ([]traffic.File, error) {
+// buildLab makes the lab and starts the real servers.
+func (r *run) buildLab(ctx context.Context) ([]traffic.File, error) {
 	www := filepath.Join(r.dir, "www")
 	if err := os.MkdirAll(www, 0o755); err != nil {
 		return nil, err
@@ -131,12 +133,12 @@ func (r *run) build(ctx context.Context) ([]traffic.File, error) {
 	}
 	r.lab, err = lab.New(ctx, lab.Topology{
 		Name: "demo", Directors: r.plan.Directors, RealServers: r.plan.RealServers, Clients: 1,
-		Services: []lab.Service{service(httpPort), service(linePort)},
+		Services: []lab.Service{service(httpPort), service(redisPort)},
 	}, filepath.Join(r.dir, "nodes"))
 	if err != nil {
 		return nil, err
 	}
-	r.say("lab up on kernel %s: a switch, %d directors, %d real servers, a client", r.report.Kernel, r.plan.Directors, r.plan.RealServers)
+	r.logf("lab up on kernel %s: a switch, %d directors, %d real servers, a client", r.report.Kernel, r.plan.Directors, r.plan.RealServers)
 	for _, s := range r.lab.RealServers {
 		nginx, err := writeNginx(filepath.Join(r.dir, s.Name), www, r.plan.Rate)
 		if err != nil {
@@ -150,79 +152,6 @@ func (r *run) build(ctx context.Context) ([]traffic.File, error) {
 	}
 	key := filepath.Join(r.dir, "cluster.key")
 	return files, os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600)
-}
-
-func (r *run) config(d *lab.Director) director {
-	c := director{
-		name: d.Name, addr: d.Addr.String(), vip: r.lab.Topology.VIP.String(), keyFile: filepath.Join(r.dir, "cluster.key"),
-		saruSocket: filepath.Join(r.dir, d.Name, "saru.sock"), syncdSocket: filepath.Join(r.dir, d.Name, "syncd.sock"),
-		backend: r.plan.Backend, source: r.plan.Source,
-	}
-	for _, o := range r.lab.Directors {
-		if o.Name != d.Name {
-			c.peers = append(c.peers, o.Addr.String())
-		}
-	}
-	return c
-}
-
-// startDirector starts a director's daemons, as its init would at boot.
-func (r *run) startDirector(ctx context.Context, d *lab.Director) error {
-	c := r.config(d)
-	own := filepath.Join(r.dir, d.Name)
-	if err := os.MkdirAll(own, 0o755); err != nil {
-		return err
-	}
-	delay := time.Duration(0)
-	if r.plan.Sync == SyncSyncd {
-		if err := r.startDaemon(ctx, d, r.bin.Syncd, "syncd", c.syncdConf()); err != nil {
-			return err
-		}
-		delay = 30 * time.Second
-	} else {
-		if err := startKernelSync(ctx, d, r.plan.Sync == SyncKernelTuned); err != nil {
-			return err
-		}
-		delay = 5 * time.Second
-	}
-	if err := r.startDaemon(ctx, d, r.bin.Saru, "saru", c.saruConf(r.plan.Lease, delay)); err != nil {
-		return err
-	}
-	r.watch.up(d.Name, c.saruSocket)
-	return nil
-}
-
-func (r *run) startDaemon(ctx context.Context, d *lab.Director, binary, name, conf string) error {
-	path := filepath.Join(r.dir, d.Name, name+".toml")
-	if err := os.WriteFile(path, []byte(conf), 0o644); err != nil {
-		return err
-	}
-	p, err := d.Start(ctx, name, []string{binary, "run", "--config", path, "--debug", "--log_facility", "-"}, lab.Options{})
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.daemons[d.Name+" "+name] = p
-	return err
-}
-
-// startKernelSync has the kernel's own threads send and receive connections.
-func startKernelSync(ctx context.Context, d *lab.Director, tuned bool) error {
-	cmds := [][]string{
-		{"ipvsadm", "--start-daemon", "master", "--mcast-interface", "eth0", "--syncid", "1"},
-		{"ipvsadm", "--start-daemon", "backup", "--mcast-interface", "eth0", "--syncid", "1"},
-	}
-	if tuned {
-		cmds = append([][]string{
-			{"sysctl", "-qw", "net.ipv4.vs.sync_threshold=0 0"},
-			{"sysctl", "-qw", "net.ipv4.vs.sync_refresh_period=10"},
-			{"sysctl", "-qw", "net.ipv4.vs.sync_retries=1"},
-		}, cmds...)
-	}
-	for _, argv := range cmds {
-		if _, err := d.Run(ctx, argv...); err != nil {
-			return fmt.Errorf("%s: %s: %w", d.Name, strings.Join(argv, " "), err)
-		}
-	}
-	return nil
 }
 
 // startClient starts the client's process, and waits until the flows of the
@@ -240,103 +169,39 @@ func (r *run) startClient(ctx context.Context, files []traffic.File) error {
 		return err
 	}
 	r.client = control.NewClient(socket)
-	want := r.plan.Downloads + r.plan.Quiet4 + r.plan.Quiet45
-	ctx, cancel := context.WithTimeout(ctx, warmUp)
+	want := r.plan.Downloads + r.plan.QuietEvery4s + r.plan.QuietEvery45s
+	ctx, cancel := context.WithTimeout(ctx, warmUpTimeout)
 	defer cancel()
 	var t traffic.Totals
 	for n := 0; ; n++ {
 		err := r.client.Get(ctx, "/totals", &t)
 		if n%20 == 0 {
-			r.say("  %d of %d flows open, %d lost, %d short requests %v", t.Open, want, t.Lost, t.Short.Done, t.Short.Reasons)
+			r.logf("  %d of %d flows open, %d lost, %d short requests %v", t.Open, want, t.Lost, t.Short.Done, t.Short.Reasons)
 		}
 		if err == nil && t.Open >= want {
-			r.say("%d downloads and %d quiet connections open, short requests running", r.plan.Downloads, r.plan.Quiet4+r.plan.Quiet45)
+			r.logf("%d downloads and %d quiet connections open, short requests running", r.plan.Downloads, r.plan.QuietEvery4s+r.plan.QuietEvery45s)
 			return nil
 		}
 		select {
-		case <-time.After(sampleEvery):
+		case <-time.After(sampleInterval):
 		case <-ctx.Done():
-			return fmt.Errorf("%d of %d flows open after %v: is the virtual service up?", t.Open, want, warmUp)
+			return fmt.Errorf("%d of %d flows open after %v: is the virtual service up?", t.Open, want, warmUpTimeout)
 		}
 	}
 }
 
-// failovers cuts the power of one director after another.
-func (r *run) failovers(ctx context.Context) error {
-	directors := r.lab.Directors
-	for i := range r.plan.Cuts {
-		if err := sleep(ctx, r.plan.Steady); err != nil {
-			return err
-		}
-		step := r.failover
-		if r.plan.Planned {
-			step = r.restart
-		}
-		if err := step(ctx, directors[i%len(directors)]); err != nil {
-			err = fmt.Errorf("failover %d: %w", i+1, err)
-			r.say("%v", err)
-			return err
-		}
-	}
-	return sleep(ctx, r.plan.Steady)
-}
-
-func (r *run) failover(ctx context.Context, d *lab.Director) error {
-	name := d.Name
-	fo := Failover{Director: name, Detected: -1, TakenOver: -1, Returned: -1}
-	r.happen("power cut %s", name)
-	r.watch.down(name)
-	fo.Cut = time.Now()
-	// The kernel takes its time to destroy a namespace; the survivors do not
-	// wait for that.
-	var gone errgroup.Group
-	gone.Go(d.PowerCut)
-	_, err := r.watch.until(ctx, fo.Cut, watchEvery, takeoverLimit, "take over the share of "+name, func(seen map[string]status) bool {
-		for _, s := range seen {
-			if fo.Detected < 0 && !s.counts(name) {
-				fo.Detected = time.Since(fo.Cut)
-			}
-		}
-		return whole(seen, r.plan.Directors-1)
-	})
-	fo.TakenOver = time.Since(fo.Cut)
-	r.say("power cut %s: detected %s, share taken over %s", name, show(fo.Detected), show(fo.TakenOver))
-	r.report.Failovers = append(r.report.Failovers, fo)
-	if err := errors.Join(err, gone.Wait()); err != nil {
-		return err
-	}
-	if err := sleep(ctx, r.plan.Off); err != nil {
-		return err
-	}
-	boot := time.Now()
-	if err := d.Boot(); err != nil {
-		return err
-	}
-	if err := r.startDirector(ctx, d); err != nil {
-		return err
-	}
-	r.happen("%s returns", name)
-	took, err := r.watch.until(ctx, boot, sampleEvery, joinLimit, "return of "+name, r.everybody)
-	if err != nil {
-		return err
-	}
-	r.report.Failovers[len(r.report.Failovers)-1].Returned = took
-	r.say("%s returned empty and holds a share again after %s", name, show(took))
-	return nil
-}
-
-func (r *run) happen(format string, args ...any) {
+func (r *run) recordEvent(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.accident = append(r.accident, fmt.Sprintf(format, args...))
+	r.pendingEvents = append(r.pendingEvents, fmt.Sprintf(format, args...))
 }
 
-// finish lets the flows come to their end, and takes their stories.
-func (r *run) finish(ctx context.Context) error {
+// finishFlows lets the flows end, and fetches their histories from the client.
+func (r *run) finishFlows(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r.say("letting the downloads finish")
+	r.logf("letting the downloads finish")
 	if err := r.client.Post(ctx, "/stop", nil, nil); err != nil {
 		return err
 	}
@@ -349,13 +214,13 @@ func (r *run) finish(ctx context.Context) error {
 	if err := r.client.Get(ctx, "/flows", &r.report.Flows); err != nil {
 		return err
 	}
-	r.report.judge()
+	r.report.countFlowsPerFailover()
 	return nil
 }
 
-// sample takes the timeline, and prints it now and then.
-func (r *run) sample(ctx context.Context) {
-	tick := time.NewTicker(sampleEvery)
+// recordTimeline takes samples until ctx ends, and prints every eighth.
+func (r *run) recordTimeline(ctx context.Context) {
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	var last Sample
 	lost := 0
@@ -370,27 +235,27 @@ func (r *run) sample(ctx context.Context) {
 			continue
 		}
 		if t.Lost > lost {
-			lost = r.explainLosses(ctx, lost)
+			lost = r.printNewLosses(ctx, lost)
 		}
 		s := Sample{
 			At: time.Now(), Bytes: t.Bytes, Lines: t.Lines, Short: t.Short.Done, Failed: t.Short.Failed,
 			Open: t.Open, Lost: t.Lost, Shares: map[string]int{},
 		}
-		for name, st := range r.watch.ask(ctx) {
+		for name, st := range r.watcher.fetchAll(ctx) {
 			s.Shares[name] = st.Share.Buckets
 		}
 		r.mu.Lock()
-		s.Accident, r.accident = strings.Join(r.accident, ", "), nil
+		s.Event, r.pendingEvents = strings.Join(r.pendingEvents, ", "), nil
 		r.mu.Unlock()
 		r.report.Samples = append(r.report.Samples, s)
 		if n%8 == 0 {
-			r.progress(last, s)
+			r.printProgress(last, s)
 			last = s
 		}
 	}
 }
 
-func (r *run) progress(last, s Sample) {
+func (r *run) printProgress(last, s Sample) {
 	if last.At.IsZero() {
 		return
 	}
@@ -400,7 +265,7 @@ func (r *run) progress(last, s Sample) {
 		shares = append(shares, fmt.Sprintf("%s %d", name, n))
 	}
 	slices.Sort(shares)
-	r.say("  %-24s | %3d flows, %d lost | %4.0f kB/s | %4.1f lines/s | %4.1f requests/s",
+	r.logf("  %-24s | %3d flows, %d lost | %4.0f kB/s | %4.1f lines/s | %4.1f requests/s",
 		strings.Join(shares, " "), s.Open, s.Lost, float64(s.Bytes-last.Bytes)/dt/1e3, float64(s.Lines-last.Lines)/dt, float64(s.Short-last.Short)/dt)
 }
 
@@ -420,4 +285,30 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// printNewLosses prints each lost flow with its entries in the directors' IPVS tables. It
+// skips the first known losses, which are printed already, and returns the new total.
+func (r *run) printNewLosses(ctx context.Context, known int) int {
+	var flows []traffic.Flow
+	if r.client.Get(ctx, "/flows", &flows) != nil {
+		return known
+	}
+	flows = slices.DeleteFunc(flows, func(f traffic.Flow) bool { return f.LossReason == "" })
+	slices.SortFunc(flows, func(a, b traffic.Flow) int { return a.Ended.Compare(b.Ended) })
+	// The key is the client's address and port.
+	entries := map[string][]string{}
+	for _, d := range r.lab.Directors {
+		// A director without power has no entries.
+		conns, _ := d.ConnTable()
+		for _, c := range conns {
+			entries[c.Client.String()] = append(entries[c.Client.String()], fmt.Sprint(d.Name, " ", c.Dest, " ", c.State))
+		}
+	}
+	at := func(t time.Time) float64 { return t.Sub(r.report.Start).Seconds() }
+	for _, f := range flows[known:] {
+		r.logf("  lost: a %s from %s: %s; opened at %.1f s, %d bytes until %.1f s; in IPVS: %q",
+			f.Kind, f.Local, f.LossReason, at(f.Opened), f.Bytes, at(f.LastProgress), entries[f.Local])
+	}
+	return len(flows)
 }

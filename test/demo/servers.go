@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// Ports of the virtual services.
+// These are the ports of the virtual services.
 const (
-	httpPort = 80
-	linePort = 6379
+	httpPort  = 80
+	redisPort = 6379
 )
 
-// nginxConf returns a configuration that serves the files in www, each
-// connection at rate bytes/s: in small pieces, so that a stall shows.
+// nginxConf returns a configuration that serves the files in www at rate bytes per second on
+// each connection. It sends small pieces, so that a stall shows.
 func nginxConf(dir, www string, rate int) string {
 	return strings.NewReplacer("DIR", dir, "WWW", www, "RATE", fmt.Sprint(rate), "PIECE", fmt.Sprint(max(512, rate/2))).Replace(`
 daemon off;
@@ -52,10 +52,10 @@ func writeNginx(dir, www string, rate int) ([]string, error) {
 	return []string{"/usr/sbin/nginx", "-c", conf}, nil
 }
 
-// redisArgs returns the arguments of a Redis server that keeps nothing.
+// redisArgs returns the arguments of a Redis server that saves nothing to disk.
 func redisArgs() []string {
 	return []string{
-		"/usr/bin/redis-server", "--port", fmt.Sprint(linePort), "--bind", "0.0.0.0", "--protected-mode", "no",
+		"/usr/bin/redis-server", "--port", fmt.Sprint(redisPort), "--bind", "0.0.0.0", "--protected-mode", "no",
 		"--save", "", "--appendonly", "no", "--timeout", "0", "--tcp-keepalive", "0", "--maxclients", "4096",
 	}
 }

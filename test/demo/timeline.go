@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// The picture's geometry, in SVG units.
+// These constants give the picture's geometry in SVG units.
 const (
 	chartLeft   = 90
 	chartWidth  = 1080
@@ -42,23 +42,23 @@ table{border-collapse:collapse}td,th{padding:.25em .9em;text-align:right;border-
 svg text{font:12px system-ui,sans-serif;fill:#444}.title{font-weight:600;fill:#222}
 </style></head><body><h1>%d power cuts, %d directors</h1><p>%s</p><p>Kernel %s, connection sync by %s. Emulated machines: compare times, do not quote them.</p>
 `, len(r.Failovers), len(r.Failovers), r.Plan.Directors, html.EscapeString(verdict), html.EscapeString(r.Kernel), html.EscapeString(r.Plan.Sync))
-	r.svg(&b)
-	r.table(&b)
+	r.writeSVG(&b)
+	r.writeTable(&b)
 	b.WriteString("</body></html>\n")
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-func (r *Report) table(b *strings.Builder) {
+func (r *Report) writeTable(b *strings.Builder) {
 	b.WriteString("<table><tr><th>#<th>director<th>detected<th>taken over<th>back with a share<th>flows open<th>lost<th>longest stall</tr>\n")
 	for i, fo := range r.Failovers {
 		fmt.Fprintf(b, "<tr><td>%d<td>%s<td>%s<td>%s<td>%s<td>%d<td>%d<td>%s</tr>\n", i+1, html.EscapeString(fo.Director),
-			show(fo.Detected), show(fo.TakenOver), show(fo.Returned), fo.Open, fo.Lost, show(fo.Stall))
+			formatDuration(fo.Detected), formatDuration(fo.TakenOver), formatDuration(fo.Returned), fo.Open, fo.Lost, formatDuration(fo.Stall))
 	}
 	b.WriteString("</table>\n")
 }
 
-func (r *Report) svg(b *strings.Builder) {
+func (r *Report) writeSVG(b *strings.Builder) {
 	if len(r.Samples) < 2 {
 		return
 	}
@@ -67,31 +67,31 @@ func (r *Report) svg(b *strings.Builder) {
 		lines []series
 	}{
 		{"share of each director (buckets, stacked)", r.shareSeries()},
-		{"downloads, kB/s verified", []series{{"", "#4269d0", r.rate(func(s *Sample) int64 { return s.Bytes }, 1e3), true}}},
+		{"downloads, kB/s verified", []series{{"", "#4269d0", r.rateSeries(func(s *Sample) int64 { return s.Bytes }, 1e3), true}}},
 		{"quiet lines and short requests, per second", []series{
-			{"short requests", "#3ca951", r.rate(func(s *Sample) int64 { return s.Short }, 1), false},
-			{"quiet lines", "#a463f2", r.rate(func(s *Sample) int64 { return s.Lines }, 1), false},
+			{"short requests", "#3ca951", r.rateSeries(func(s *Sample) int64 { return s.Short }, 1), false},
+			{"quiet lines", "#a463f2", r.rateSeries(func(s *Sample) int64 { return s.Lines }, 1), false},
 		}},
 		{"long flows", []series{
-			{"open", "#4269d0", r.values(func(s *Sample) float64 { return float64(s.Open) }), false},
-			{"lost so far", "#d62728", r.values(func(s *Sample) float64 { return float64(s.Lost) }), false},
+			{"open", "#4269d0", r.valueSeries(func(s *Sample) float64 { return float64(s.Open) }), false},
+			{"lost so far", "#d62728", r.valueSeries(func(s *Sample) float64 { return float64(s.Lost) }), false},
 		}},
 	}
 	height := chartTop + len(charts)*(chartHeight+chartGap)
 	fmt.Fprintf(b, `<svg viewBox="0 0 %d %d" xmlns="http://www.w3.org/2000/svg">`+"\n", chartLeft+chartWidth+40, height)
 	for i, c := range charts {
-		r.chart(b, chartTop+i*(chartHeight+chartGap), c.title, c.lines)
+		r.writeChart(b, chartTop+i*(chartHeight+chartGap), c.title, c.lines)
 	}
-	r.events(b, height-chartGap)
+	r.writeEvents(b, height-chartGap)
 	b.WriteString("</svg>\n")
 }
 
-func (r *Report) x(t time.Time) float64 {
+func (r *Report) xCoordinate(t time.Time) float64 {
 	span := r.Samples[len(r.Samples)-1].At.Sub(r.Samples[0].At)
 	return chartLeft + chartWidth*float64(t.Sub(r.Samples[0].At))/float64(span)
 }
 
-func (r *Report) chart(b *strings.Builder, top int, title string, lines []series) {
+func (r *Report) writeChart(b *strings.Builder, top int, title string, lines []series) {
 	highest := 1.0
 	for _, l := range lines {
 		highest = max(highest, slices.Max(l.y))
@@ -107,7 +107,7 @@ func (r *Report) chart(b *strings.Builder, top int, title string, lines []series
 			if j == 0 {
 				op = "M"
 			}
-			fmt.Fprintf(&p, "%s%.1f %.1f", op, r.x(r.Samples[j].At), base-v/highest*chartHeight)
+			fmt.Fprintf(&p, "%s%.1f %.1f", op, r.xCoordinate(r.Samples[j].At), base-v/highest*chartHeight)
 		}
 		if l.fill {
 			fmt.Fprintf(b, `<path d="%sL%d %.0fL%d %.0fZ" fill="%s" fill-opacity=".55"/>`+"\n", p.String(), chartLeft+chartWidth, base, chartLeft, base, l.colour)
@@ -121,24 +121,24 @@ func (r *Report) chart(b *strings.Builder, top int, title string, lines []series
 	}
 }
 
-func (r *Report) events(b *strings.Builder, bottom int) {
+func (r *Report) writeEvents(b *strings.Builder, bottom int) {
 	for _, s := range r.Samples {
-		if s.Accident == "" {
+		if s.Event == "" {
 			continue
 		}
 		colour := "#3ca951"
-		if strings.HasPrefix(s.Accident, "power cut") {
+		if strings.HasPrefix(s.Event, "power cut") {
 			colour = "#d62728"
 		}
-		x := r.x(s.At)
+		x := r.xCoordinate(s.At)
 		fmt.Fprintf(b, `<path d="M%.1f %dV%d" stroke="%s" stroke-dasharray="4 3"/><text x="%.1f" y="%d" transform="rotate(-20 %.1f %d)">%s</text>`+"\n",
-			x, chartTop-26, bottom, colour, x+3, chartTop-30, x+3, chartTop-30, html.EscapeString(s.Accident))
+			x, chartTop-26, bottom, colour, x+3, chartTop-30, x+3, chartTop-30, html.EscapeString(s.Event))
 	}
 	first := r.Samples[0].At
 	span := r.Samples[len(r.Samples)-1].At.Sub(first)
 	for i := range 11 {
 		t := first.Add(span * time.Duration(i) / 10)
-		fmt.Fprintf(b, `<text x="%.1f" y="%d" text-anchor="middle">%.0f s</text>`, r.x(t), bottom+18, t.Sub(first).Seconds())
+		fmt.Fprintf(b, `<text x="%.1f" y="%d" text-anchor="middle">%.0f s</text>`, r.xCoordinate(t), bottom+18, t.Sub(first).Seconds())
 	}
 }
 
@@ -165,7 +165,7 @@ func (r *Report) shareSeries() []series {
 	return out
 }
 
-func (r *Report) values(f func(*Sample) float64) []float64 {
+func (r *Report) valueSeries(f func(*Sample) float64) []float64 {
 	y := make([]float64, len(r.Samples))
 	for i := range r.Samples {
 		y[i] = f(&r.Samples[i])
@@ -173,9 +173,9 @@ func (r *Report) values(f func(*Sample) float64) []float64 {
 	return y
 }
 
-// rate turns a counter into its growth per second, over two seconds to tame
+// rateSeries turns a counter into its growth per second, averaged over two seconds to smooth
 // the samples' jitter.
-func (r *Report) rate(f func(*Sample) int64, unit float64) []float64 {
+func (r *Report) rateSeries(f func(*Sample) int64, unit float64) []float64 {
 	y := make([]float64, len(r.Samples))
 	back := 0
 	for i := range r.Samples {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/test/lab"
 )
 
 // A status is the part of "saru status --json" that the timeline shows.
@@ -28,10 +29,10 @@ type status struct {
 	} `json:"filter"`
 }
 
-const buckets = 256
+const bucketCount = 256
 
-// counts reports whether s counts the director name as one that works.
-func (s status) counts(name string) bool {
+// seesServing reports whether s lists the named director with buckets.
+func (s status) seesServing(name string) bool {
 	for _, m := range s.Members {
 		if m.Name == name {
 			return m.Buckets > 0
@@ -40,13 +41,14 @@ func (s status) counts(name string) bool {
 	return false
 }
 
-// A watcher asks the directors' daemons what they think.
-type watcher struct {
-	mu      sync.Mutex
-	sockets map[string]string // of the directors under power, by name
+// A statusWatcher polls the status of the running directors.
+type statusWatcher struct {
+	mu sync.Mutex
+	// sockets has the control socket of each running director, by name.
+	sockets map[string]string
 }
 
-func (w *watcher) up(name, socket string) {
+func (w *statusWatcher) add(name, socket string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.sockets == nil {
@@ -55,14 +57,14 @@ func (w *watcher) up(name, socket string) {
 	w.sockets[name] = socket
 }
 
-func (w *watcher) down(name string) {
+func (w *statusWatcher) remove(name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.sockets, name)
 }
 
-// ask returns the status of every director that answers.
-func (w *watcher) ask(ctx context.Context) map[string]status {
+// fetchAll returns the status of every director that answers.
+func (w *statusWatcher) fetchAll(ctx context.Context) map[string]status {
 	w.mu.Lock()
 	sockets := make(map[string]string, len(w.sockets))
 	for n, s := range w.sockets {
@@ -88,14 +90,13 @@ func (w *watcher) ask(ctx context.Context) map[string]status {
 	return out
 }
 
-// until asks again and again until ok, and returns how long after start that
-// was.
-func (w *watcher) until(ctx context.Context, start time.Time, every, limit time.Duration, what string, ok func(map[string]status) bool) (time.Duration, error) {
+// await polls until ok accepts the statuses, and returns the time since start.
+func (w *statusWatcher) await(ctx context.Context, start time.Time, every, limit time.Duration, what string, ok func(map[string]status) bool) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var last map[string]status
 	for {
-		if seen := w.ask(ctx); ctx.Err() == nil {
+		if seen := w.fetchAll(ctx); ctx.Err() == nil {
 			last = seen
 			if ok(seen) {
 				return time.Since(start), nil
@@ -104,12 +105,12 @@ func (w *watcher) until(ctx context.Context, start time.Time, every, limit time.
 		select {
 		case <-time.After(every):
 		case <-ctx.Done():
-			return -1, fmt.Errorf("%s: not within %v; last seen: %s", what, limit, describe(last))
+			return -1, fmt.Errorf("%s: not within %v; last seen: %s", what, limit, describeStatuses(last))
 		}
 	}
 }
 
-func describe(seen map[string]status) string {
+func describeStatuses(seen map[string]status) string {
 	if len(seen) == 0 {
 		return "no director answers"
 	}
@@ -121,9 +122,9 @@ func describe(seen map[string]status) string {
 	return fmt.Sprint(parts)
 }
 
-// whole reports whether the directors seen have every bucket open, and at
-// least n of them a share.
-func whole(seen map[string]status, n int) bool {
+// allBucketsServed reports whether the directors have every bucket open between them, and at
+// least n of them have some.
+func allBucketsServed(seen map[string]status, n int) bool {
 	sum, serving := 0, 0
 	for _, s := range seen {
 		sum += s.Share.Buckets
@@ -131,5 +132,33 @@ func whole(seen map[string]status, n int) bool {
 			serving++
 		}
 	}
-	return sum == buckets && serving >= n
+	return sum == bucketCount && serving >= n
+}
+
+// checkBackendAndSource fails unless the daemons' status names the plan's backend and source.
+func (r *run) checkBackendAndSource(ctx context.Context) error {
+	for _, d := range r.lab.Directors {
+		if err := r.checkDirector(ctx, r.configFor(d)); err != nil {
+			return fmt.Errorf("%s: %w", d.Name, err)
+		}
+	}
+	return nil
+}
+
+func (r *run) checkDirector(ctx context.Context, d directorConfig) error {
+	var saru status
+	if err := control.NewClient(d.saruSocket).Get(ctx, "/status", &saru); err != nil {
+		return err
+	}
+	if err := lab.Backend(d.backend).CheckInUse(saru.Filter.Backend, saru.Filter.XDP); err != nil || r.plan.Sync != SyncSyncd {
+		return err
+	}
+	var syncd struct {
+		Source string `json:"source"`
+	}
+	if err := control.NewClient(d.syncdSocket).Get(ctx, "/status", &syncd); err != nil {
+		return err
+	}
+	r.logf("  %s reports backend %s and source %s", d.name, d.backend, syncd.Source)
+	return lab.CheckSourceInUse(d.source, syncd.Source)
 }

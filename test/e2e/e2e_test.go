@@ -68,7 +68,7 @@ func builtBinaries(t *testing.T) demo.Binaries {
 // Each director loses its power once, and every established flow survives.
 func TestFlowsSurvivePowerCutOfEachDirector(t *testing.T) {
 	need.EveryKernel(t)
-	runDemo(t, demo.Brief())
+	runDemo(t, demo.BriefPlan())
 }
 
 // Each director is drained and restarted, one after another, under load.
@@ -77,7 +77,7 @@ func TestFlowsOutliveARollingRestart(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes five minutes under emulation")
 	}
-	runDemo(t, demo.Rolling())
+	runDemo(t, demo.RollingPlan())
 }
 
 func runDemo(t *testing.T, plan demo.Plan) {
@@ -95,12 +95,12 @@ func runDemo(t *testing.T, plan demo.Plan) {
 	plan.Backend, plan.Source = string(lab.TestedBackend()), syncdtest.Source()
 	report, err := demo.Run(t.Context(), plan, builtBinaries(t), work, t.Output())
 	if err != nil {
-		demo.Keep(work, dir)
+		demo.CopyLogs(work, dir)
 		t.Fatal(err)
 	}
 	report.Print(t.Output())
 	if err := report.Err(); err != nil {
-		demo.Keep(work, dir)
+		demo.CopyLogs(work, dir)
 		t.Errorf("%v; logs and tables are in %s", err, dir)
 	}
 }

@@ -1,6 +1,5 @@
-// Package traffic is what a client does in the lab: long downloads whose
-// bytes are checked, quiet connections that exchange a line now and then, and
-// short requests.
+// Package traffic has the clients of the demonstration: long downloads whose bytes are
+// checked, quiet connections that exchange a line now and then, and short requests.
 //
 // What must hold: a flow counts as lost for any reason for which a user would
 // notice it (reset, end before its time, silence for longer than the limit,

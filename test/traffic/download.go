@@ -15,9 +15,10 @@ import (
 	"time"
 )
 
-// A File is something to download, with what must arrive.
+// A File is a file to download, with its expected size and checksum.
 type File struct {
-	Path   string // in the URL, begins with /
+	// Path is the path in the URL, and begins with a slash.
+	Path   string
 	Size   int64
 	SHA256 string // hexadecimal
 }
@@ -54,15 +55,18 @@ func writeFile(path string, h io.Writer, size int64, seed byte) error {
 // Downloader downloads one file after another from one server, each over a
 // connection of its own.
 type Downloader struct {
-	Log     *Log
-	ID      int
-	To      string        // address and port
-	Files   []File        // taken in turn, from ID on
-	Silence time.Duration // no byte for so long loses the flow
+	Log *Log
+	ID  int
+	// To is the server's address and port.
+	To string
+	// Files are downloaded in turn, beginning at index ID.
+	Files []File
+	// A flow that receives no byte for SilenceLimit is lost.
+	SilenceLimit time.Duration
 }
 
-// Run downloads until stop is closed, and finishes a download of which more
-// than half is there; it ends at once, without a loss, when ctx ends. A lost
+// Run downloads until stop is closed, and then finishes the current download if more than half
+// of it has arrived. When ctx ends it returns at once, which counts as no loss. A lost
 // download is followed by the next one.
 func (d *Downloader) Run(ctx context.Context, stop <-chan struct{}) {
 	for n := d.ID; ctx.Err() == nil; n++ {
@@ -71,21 +75,21 @@ func (d *Downloader) Run(ctx context.Context, stop <-chan struct{}) {
 			return
 		default:
 		}
-		if !d.one(ctx, stop, d.Files[n%len(d.Files)]) {
-			wait(ctx, stop, time.Second)
+		if !d.downloadOne(ctx, stop, d.Files[n%len(d.Files)]) {
+			sleepUnlessStopped(ctx, stop, time.Second)
 		}
 	}
 }
 
-// one reports whether a connection was made.
-func (d *Downloader) one(ctx context.Context, stop <-chan struct{}, file File) bool {
-	c, err := dial(ctx, d.To, d.Silence)
+// downloadOne downloads a file, and reports whether it could connect.
+func (d *Downloader) downloadOne(ctx context.Context, stop <-chan struct{}, file File) bool {
+	c, err := dial(ctx, d.To, d.SilenceLimit)
 	if err != nil {
 		return false
 	}
 	defer abort(c)
-	defer closeOn(ctx, c)()
-	f := d.Log.open(&Flow{Kind: Download, ID: d.ID, Local: c.LocalAddr().String()})
+	defer interruptOnCancel(ctx, c)()
+	f := d.Log.recordOpen(&Flow{Kind: Download, ID: d.ID, Local: c.LocalAddr().String()})
 	err = d.fetch(f, c, file, stop)
 	if errors.Is(err, errAbandoned) {
 		f.Abandoned, err = true, nil
@@ -93,7 +97,7 @@ func (d *Downloader) one(ctx context.Context, stop <-chan struct{}, file File) b
 	if ctx.Err() != nil {
 		err = nil
 	}
-	d.Log.end(f, err)
+	d.Log.recordEnd(f, err)
 	return true
 }
 
@@ -109,7 +113,7 @@ func (d *Downloader) fetch(f *Flow, c deadlineConn, file File, stop <-chan struc
 	if _, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: vip\r\nConnection: close\r\n\r\n", file.Path); err != nil {
 		return err
 	}
-	if err := c.SetReadDeadline(time.Now().Add(d.Silence)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(d.SilenceLimit)); err != nil {
 		return err
 	}
 	br := bufio.NewReaderSize(c, 8<<10)
@@ -123,13 +127,13 @@ func (d *Downloader) fetch(f *Flow, c deadlineConn, file File, stop <-chan struc
 	h := sha256.New()
 	buf := make([]byte, 8<<10)
 	for {
-		if err := c.SetReadDeadline(time.Now().Add(d.Silence)); err != nil {
+		if err := c.SetReadDeadline(time.Now().Add(d.SilenceLimit)); err != nil {
 			return err
 		}
 		n, err := resp.Body.Read(buf)
 		h.Write(buf[:n])
 		if n > 0 {
-			d.Log.got(f, int64(n), false)
+			d.Log.recordProgress(f, int64(n), false)
 		}
 		if err == io.EOF {
 			break
@@ -151,7 +155,7 @@ func (d *Downloader) fetch(f *Flow, c deadlineConn, file File, stop <-chan struc
 	return nil
 }
 
-func wait(ctx context.Context, stop <-chan struct{}, d time.Duration) {
+func sleepUnlessStopped(ctx context.Context, stop <-chan struct{}, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

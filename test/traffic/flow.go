@@ -13,30 +13,42 @@ import (
 	"time"
 )
 
-// A Kind of flow.
+// A Kind is a kind of flow.
 type Kind string
 
-// The kinds of flow.
+// These are the kinds of flow.
 const (
-	Download Kind = "download" // bytes arrive all the time
-	Quiet    Kind = "quiet"    // a line each way, then silence
+	// A Download receives bytes all the time.
+	Download Kind = "download"
+	// A Quiet flow exchanges a line, and is then idle for a while.
+	Quiet Kind = "quiet"
 )
 
-// A Flow is one TCP connection's story. Times are of the machine's clock.
+// A Flow is the history of one TCP connection.
 type Flow struct {
-	Kind      Kind
-	ID        int
-	Local     string        // the client's address and port
-	Every     time.Duration // Quiet: from one line to the next
-	Opened    time.Time     // established
-	Ended     time.Time     // zero while open
-	Lost      string        // why it was lost; empty if it was not
-	Abandoned bool          // Download: begun late and not waited for at the end
-	Bytes     int64         // received and verified
-	Lines     int64         // exchanged
-	Progress  time.Time     // when it last had any
-	Waiting   bool          // Quiet: for an answer
-	Stalls    []Stall
+	Kind Kind
+	ID   int
+	// Local is the client's address and port.
+	Local string
+	// Interval is the time between two lines of a Quiet flow.
+	Interval time.Duration
+	// Opened is when the connection was established.
+	Opened time.Time
+	// Ended is zero while the connection is open.
+	Ended time.Time
+	// LossReason is empty unless the flow was lost.
+	LossReason string
+	// Abandoned marks a Download that began too late to be finished at the end.
+	Abandoned bool
+	// Bytes counts the bytes received and verified.
+	Bytes int64
+	// Lines counts the lines exchanged.
+	Lines int64
+	// LastProgress is when the flow last received data, or began to expect some.
+	LastProgress time.Time
+	// Waiting is set while a Quiet flow waits for an answer.
+	Waiting bool
+	Stalls  []Stall
 }
 
 // A Stall is a time without progress in which the flow should have had some.
@@ -45,12 +57,12 @@ type Stall struct {
 	Length time.Duration
 }
 
-// stallFloor is the shortest stall that is worth a note: well above the gap
-// between two writes of a rate-limited server.
-const stallFloor = 300 * time.Millisecond
+// minStall is the shortest stall that is recorded. It is well above the gap between two writes
+// of a rate-limited server.
+const minStall = 300 * time.Millisecond
 
-// A Log keeps every flow's story and the totals of the short requests. Its
-// methods may be called from any goroutine.
+// A Log keeps the history of every flow and the totals of the short requests. Its methods may
+// be called from any goroutine.
 type Log struct {
 	mu    sync.Mutex
 	flows []*Flow
@@ -61,41 +73,45 @@ type Log struct {
 
 // ShortStats are the totals of the short requests.
 type ShortStats struct {
-	Done    int64 // answered, at the first try or a later one
-	Retried int64 // tries that failed and were made again
-	Failed  int64 // given up
+	// Done counts the requests that were answered, at any attempt.
+	Done int64
+	// Retried counts the attempts that failed and were repeated.
+	Retried int64
+	// Failed counts the requests that were given up.
+	Failed  int64
 	Slowest time.Duration
-	Reasons map[string]int64 // of the failed tries
+	// Reasons counts the failed attempts by their reason.
+	Reasons map[string]int64
 }
 
 // NewLog returns an empty Log.
 func NewLog() *Log { return &Log{Short: ShortStats{Reasons: map[string]int64{}}} }
 
-func (l *Log) open(f *Flow) *Flow {
+func (l *Log) recordOpen(f *Flow) *Flow {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f.Opened = time.Now()
-	f.Progress = f.Opened
+	f.LastProgress = f.Opened
 	l.flows = append(l.flows, f)
 	return f
 }
 
-// await marks that the flow now expects something from its peer.
-func (l *Log) await(f *Flow) {
+// recordWaiting marks that the flow now expects something from its peer.
+func (l *Log) recordWaiting(f *Flow) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	f.Progress, f.Waiting = time.Now(), true
+	f.LastProgress, f.Waiting = time.Now(), true
 }
 
-// got notes progress: n verified bytes, or one line.
-func (l *Log) got(f *Flow, n int64, line bool) {
+// recordProgress notes progress: n verified bytes, or one line.
+func (l *Log) recordProgress(f *Flow, n int64, line bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if d := now.Sub(f.Progress); d >= stallFloor {
-		f.Stalls = append(f.Stalls, Stall{f.Progress, d})
+	if d := now.Sub(f.LastProgress); d >= minStall {
+		f.Stalls = append(f.Stalls, Stall{f.LastProgress, d})
 	}
-	f.Progress = now
+	f.LastProgress = now
 	f.Bytes += n
 	l.bytes += n
 	if line {
@@ -105,21 +121,23 @@ func (l *Log) got(f *Flow, n int64, line bool) {
 	}
 }
 
-func (l *Log) end(f *Flow, err error) {
+func (l *Log) recordEnd(f *Flow, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f.Ended = time.Now()
 	if err != nil {
-		f.Lost = Reason(err)
+		f.LossReason = Reason(err)
 	}
 }
 
 // Totals sum up a Log.
 type Totals struct {
-	Bytes int64 // verified
-	Lines int64 // exchanged
-	Open  int   // flows
-	Lost  int   // flows
+	// Bytes and Lines count what was received and verified.
+	Bytes int64
+	Lines int64
+	// Open and Lost count flows.
+	Open  int
+	Lost  int
 	Short ShortStats
 }
 
@@ -130,7 +148,7 @@ func (l *Log) Totals() Totals {
 	t := Totals{Bytes: l.bytes, Lines: l.lines, Short: l.shortLocked()}
 	for _, f := range l.flows {
 		switch {
-		case f.Lost != "":
+		case f.LossReason != "":
 			t.Lost++
 		case f.Ended.IsZero():
 			t.Open++
@@ -148,7 +166,7 @@ func (l *Log) shortLocked() ShortStats {
 	return s
 }
 
-// Flows returns a copy of every flow's story so far.
+// Flows returns a copy of every flow's history so far.
 func (l *Log) Flows() []Flow {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -166,13 +184,13 @@ func (f *Flow) OpenAt(t time.Time, age time.Duration) bool {
 	return t.Sub(f.Opened) > age && (f.Ended.IsZero() || f.Ended.After(t))
 }
 
-// LongestStall returns the longest stall that overlaps [from, to], with one
-// that is going on at time now counted as far as it has come.
+// LongestStall returns the longest stall that overlaps [from, to]. A stall that still lasts
+// counts with its length up to now.
 func (f *Flow) LongestStall(from, to, now time.Time) time.Duration {
 	var longest time.Duration
 	stalls := f.Stalls
 	if f.Ended.IsZero() && (f.Kind == Download || f.Waiting) {
-		stalls = append(slices.Clip(stalls), Stall{f.Progress, now.Sub(f.Progress)})
+		stalls = append(slices.Clip(stalls), Stall{f.LastProgress, now.Sub(f.LastProgress)})
 	}
 	for _, s := range stalls {
 		if s.Start.Before(to) && s.Start.Add(s.Length).After(from) {
@@ -182,10 +200,10 @@ func (f *Flow) LongestStall(from, to, now time.Time) time.Duration {
 	return longest
 }
 
-// errWrongBytes is the worst way to lose a flow.
+// errWrongBytes means that a flow received corrupt or unexpected data.
 var errWrongBytes = errors.New("wrong bytes")
 
-// Reason puts an error into few words, the same for the same cause.
+// Reason describes an error in a few words, which are the same for the same cause.
 func Reason(err error) string {
 	switch {
 	case errors.Is(err, errWrongBytes):
@@ -205,7 +223,8 @@ func Reason(err error) string {
 }
 
 func dial(ctx context.Context, to string, limit time.Duration) (*net.TCPConn, error) {
-	d := net.Dialer{Timeout: limit, KeepAlive: -1} // keep-alive probes would hide an idle connection's fate
+	// Keep-alive probes would hide what happens to an idle connection.
+	d := net.Dialer{Timeout: limit, KeepAlive: -1}
 	c, err := d.DialContext(ctx, "tcp", to)
 	if err != nil {
 		return nil, fmt.Errorf("connect %s: %w", to, err)
@@ -220,7 +239,7 @@ func abort(c *net.TCPConn) {
 	c.Close()
 }
 
-// closeOn closes c when ctx ends, and returns what stops the watch.
-func closeOn(ctx context.Context, c net.Conn) (stop func() bool) {
+// interruptOnCancel makes all I/O on c fail when ctx ends. Calling stop undoes that.
+func interruptOnCancel(ctx context.Context, c net.Conn) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)) })
 }

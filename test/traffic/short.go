@@ -9,24 +9,26 @@ import (
 	"time"
 )
 
-// Shorter makes short HTTP requests at a steady pace, each over a connection
-// of its own.
-type Shorter struct {
-	Log   *Log
-	To    string
-	Path  string
-	Pace  time.Duration // from one request's start to the next one's
-	Limit time.Duration // for one try
-	Tries int           // of one request, at least 1
+// A ShortClient makes short HTTP requests at a steady pace, each over its own connection.
+type ShortClient struct {
+	Log  *Log
+	To   string
+	Path string
+	// Interval is the time from the start of one request to the start of the next.
+	Interval time.Duration
+	// Timeout bounds one attempt.
+	Timeout time.Duration
+	// MaxAttempts bounds the attempts of one request, and is at least 1.
+	MaxAttempts int
 }
 
 // Run makes requests until ctx ends or stop is closed.
-func (s *Shorter) Run(ctx context.Context, stop <-chan struct{}) {
-	client := &http.Client{Timeout: s.Limit, Transport: &http.Transport{
+func (s *ShortClient) Run(ctx context.Context, stop <-chan struct{}) {
+	client := &http.Client{Timeout: s.Timeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       (&net.Dialer{Timeout: s.Limit, KeepAlive: -1}).DialContext,
+		DialContext:       (&net.Dialer{Timeout: s.Timeout, KeepAlive: -1}).DialContext,
 	}}
-	tick := time.NewTicker(s.Pace)
+	tick := time.NewTicker(s.Interval)
 	defer tick.Stop()
 	for {
 		select {
@@ -40,22 +42,22 @@ func (s *Shorter) Run(ctx context.Context, stop <-chan struct{}) {
 	}
 }
 
-func (s *Shorter) request(ctx context.Context, client *http.Client) {
+func (s *ShortClient) request(ctx context.Context, client *http.Client) {
 	start := time.Now()
 	for try := 1; ; try++ {
-		err := s.try(ctx, client)
+		err := s.attempt(ctx, client)
 		if ctx.Err() != nil {
 			return
 		}
-		if err == nil || try >= s.Tries {
-			s.note(err, true, time.Since(start))
+		if err == nil || try >= s.MaxAttempts {
+			s.recordAttempt(err, true, time.Since(start))
 			return
 		}
-		s.note(err, false, 0)
+		s.recordAttempt(err, false, 0)
 	}
 }
 
-func (s *Shorter) try(ctx context.Context, client *http.Client) error {
+func (s *ShortClient) attempt(ctx context.Context, client *http.Client) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.To+s.Path, nil)
 	if err != nil {
 		return err
@@ -74,7 +76,7 @@ func (s *Shorter) try(ctx context.Context, client *http.Client) error {
 	return nil
 }
 
-func (s *Shorter) note(err error, last bool, took time.Duration) {
+func (s *ShortClient) recordAttempt(err error, last bool, took time.Duration) {
 	l := s.Log
 	l.mu.Lock()
 	defer l.mu.Unlock()

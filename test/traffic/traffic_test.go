@@ -48,7 +48,7 @@ func firstFlow(t *testing.T, l *Log) Flow {
 	return l.Flows()[0]
 }
 
-func TestDownloadIsJudged(t *testing.T) {
+func TestBrokenDownloadIsLostWithItsReason(t *testing.T) {
 	dir := t.TempDir()
 	files, err := MakeFiles(dir, 1, 100_000)
 	if err != nil {
@@ -82,11 +82,11 @@ func TestDownloadIsJudged(t *testing.T) {
 				tc.answer(c)
 			})
 			l := NewLog()
-			d := &Downloader{Log: l, To: to, Files: files, Silence: 10 * time.Second}
-			d.one(t.Context(), nil, files[0])
+			d := &Downloader{Log: l, To: to, Files: files, SilenceLimit: 10 * time.Second}
+			d.downloadOne(t.Context(), nil, files[0])
 			f := firstFlow(t, l)
-			if !strings.HasPrefix(f.Lost, tc.lost) || (tc.lost == "") != (f.Lost == "") {
-				t.Errorf("lost = %q, want %q", f.Lost, tc.lost)
+			if !strings.HasPrefix(f.LossReason, tc.lost) || (tc.lost == "") != (f.LossReason == "") {
+				t.Errorf("lost = %q, want %q", f.LossReason, tc.lost)
 			}
 			if f.Ended.IsZero() {
 				t.Error("the flow did not end")
@@ -98,14 +98,14 @@ func TestDownloadIsJudged(t *testing.T) {
 func TestSilenceLosesAFlow(t *testing.T) {
 	to := serve(t, func(c *net.TCPConn) { io.Copy(io.Discard, c) })
 	l := NewLog()
-	q := &Quieter{Log: l, To: to, Every: time.Hour, Silence: 50 * time.Millisecond}
-	q.one(t.Context(), make(chan struct{}))
-	if f := firstFlow(t, l); f.Lost != "silence" {
-		t.Errorf("lost = %q, want silence", f.Lost)
+	q := &QuietClient{Log: l, To: to, Interval: time.Hour, SilenceLimit: 50 * time.Millisecond}
+	q.runConnection(t.Context(), make(chan struct{}))
+	if f := firstFlow(t, l); f.LossReason != "silence" {
+		t.Errorf("lost = %q, want silence", f.LossReason)
 	}
 }
 
-func TestQuietLinesAreCompared(t *testing.T) {
+func TestWrongEchoLosesAQuietFlow(t *testing.T) {
 	for _, tc := range []struct{ name, answer, lost string }{
 		{"echoed", "", ""},
 		{"another flow's line", "$13\r\nflow-8-line-0\r\n", "wrong bytes"},
@@ -127,10 +127,10 @@ func TestQuietLinesAreCompared(t *testing.T) {
 				}
 			})
 			l := NewLog()
-			q := &Quieter{Log: l, ID: 7, To: to, Every: time.Millisecond, Silence: 10 * time.Second}
+			q := &QuietClient{Log: l, ID: 7, To: to, Interval: time.Millisecond, SilenceLimit: 10 * time.Second}
 			stop := make(chan struct{})
 			done := make(chan struct{})
-			go func() { q.one(t.Context(), stop); close(done) }()
+			go func() { q.runConnection(t.Context(), stop); close(done) }()
 			for tc.lost == "" {
 				if l.Totals().Lines >= 3 {
 					break
@@ -139,8 +139,8 @@ func TestQuietLinesAreCompared(t *testing.T) {
 			}
 			close(stop)
 			<-done
-			if f := firstFlow(t, l); !strings.HasPrefix(f.Lost, tc.lost) || (tc.lost == "") != (f.Lost == "") {
-				t.Errorf("lost = %q, want %q", f.Lost, tc.lost)
+			if f := firstFlow(t, l); !strings.HasPrefix(f.LossReason, tc.lost) || (tc.lost == "") != (f.LossReason == "") {
+				t.Errorf("lost = %q, want %q", f.LossReason, tc.lost)
 			}
 		})
 	}
@@ -162,7 +162,7 @@ func TestShortRequestsAreRetriedAndCounted(t *testing.T) {
 		io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 	})
 	l := NewLog()
-	s := &Shorter{Log: l, To: to, Path: "/", Pace: time.Millisecond, Limit: 10 * time.Second, Tries: 2}
+	s := &ShortClient{Log: l, To: to, Path: "/", Interval: time.Millisecond, Timeout: 10 * time.Second, MaxAttempts: 2}
 	ctx, cancel := context.WithCancel(t.Context())
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() { s.Run(ctx, stop); close(done) }()
@@ -177,10 +177,10 @@ func TestShortRequestsAreRetriedAndCounted(t *testing.T) {
 	}
 }
 
-func TestFlowWindow(t *testing.T) {
+func TestFlowAgeAndLongestStallAreComputed(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	at := func(s float64) time.Time { return t0.Add(time.Duration(s * float64(time.Second))) }
-	f := Flow{Kind: Download, Opened: at(0), Progress: at(30), Stalls: []Stall{{at(10), 2 * time.Second}}}
+	f := Flow{Kind: Download, Opened: at(0), LastProgress: at(30), Stalls: []Stall{{at(10), 2 * time.Second}}}
 	for _, tc := range []struct {
 		t    float64
 		want bool
@@ -195,7 +195,8 @@ func TestFlowWindow(t *testing.T) {
 	}{
 		{0, 9, 30, 0},
 		{11, 20, 30, 2 * time.Second},
-		{29, 40, 35, 5 * time.Second}, // one that still goes on
+		// This stall still lasts.
+		{29, 40, 35, 5 * time.Second},
 	} {
 		if got := f.LongestStall(at(tc.from), at(tc.to), at(tc.now)); got != tc.want {
 			t.Errorf("LongestStall(%v, %v) at %v = %v, want %v", tc.from, tc.to, tc.now, got, tc.want)
@@ -203,8 +204,8 @@ func TestFlowWindow(t *testing.T) {
 	}
 }
 
-// A download that is told to stop early on is not waited for, and not lost.
-func TestDownloadBegunLate(t *testing.T) {
+// A download that is stopped before half has arrived is abandoned, and does not count as lost.
+func TestDownloadStoppedEarlyIsAbandonedNotLost(t *testing.T) {
 	files, err := MakeFiles(t.TempDir(), 1, 1000)
 	if err != nil {
 		t.Fatal(err)
@@ -217,7 +218,7 @@ func TestDownloadBegunLate(t *testing.T) {
 		io.Copy(io.Discard, c)
 	})
 	l := NewLog()
-	d := &Downloader{Log: l, To: to, Files: files, Silence: time.Minute}
+	d := &Downloader{Log: l, To: to, Files: files, SilenceLimit: time.Minute}
 	done := make(chan struct{})
 	go func() { d.Run(t.Context(), stop); close(done) }()
 	for l.Totals().Bytes < 10 {
@@ -226,7 +227,7 @@ func TestDownloadBegunLate(t *testing.T) {
 	close(stop)
 	close(more)
 	<-done
-	if f := firstFlow(t, l); !f.Abandoned || f.Lost != "" || f.Ended.IsZero() {
+	if f := firstFlow(t, l); !f.Abandoned || f.LossReason != "" || f.Ended.IsZero() {
 		t.Errorf("got %+v, want an abandoned download that is not lost", f)
 	}
 }

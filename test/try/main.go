@@ -24,9 +24,9 @@ func main() {
 	flag.Parse()
 	var err error
 	if servers := os.Getenv(envProxy); servers != "" {
-		err = proxy(strings.Split(servers, ","))
+		err = runProxy(strings.Split(servers, ","))
 	} else {
-		err = try(*bin)
+		err = runInteractively(*bin)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "try:", err)
@@ -36,7 +36,7 @@ func main() {
 
 const help = "Type 1, 2 or 3 and Enter to cut or restore a director's power, s for 'saru status', q to quit."
 
-func try(bin string) (err error) {
+func runInteractively(bin string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	began := time.Now()
@@ -48,15 +48,16 @@ func try(bin string) (err error) {
 	if err := s.start(); err != nil {
 		return err
 	}
-	var typed <-chan string // nil until all directors serve
+	// typed is nil until all directors serve.
+	var typed <-chan string
 	for tick := time.Tick(time.Second); ; {
-		t := s.round()
+		t := s.sendRound()
 		if typed == nil && s.allServe(t) {
 			fmt.Printf("All three serve, after %.1f s. Now kill one.\n%s\n\n", time.Since(began).Seconds(), help)
-			typed = lines(os.Stdin)
+			typed = readLines(os.Stdin)
 		}
 		if typed != nil {
-			fmt.Println(s.format(t))
+			fmt.Println(s.formatTally(t))
 		} else if time.Since(began) > 3*time.Minute {
 			return fmt.Errorf("not all directors serve:\n%s", s.status())
 		}
@@ -68,14 +69,14 @@ func try(bin string) (err error) {
 			if !more || line == "q" {
 				return nil
 			}
-			if err := s.obey(line); err != nil {
+			if err := s.handleInput(line); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func (s *site) obey(line string) error {
+func (s *site) handleInput(line string) error {
 	for _, d := range s.Directors {
 		switch {
 		case d.Name != line && d.Name != "d"+line:
@@ -94,8 +95,8 @@ func (s *site) obey(line string) error {
 	return nil
 }
 
-// lines reads r until it ends, or the process does.
-func lines(r io.Reader) <-chan string {
+// readLines sends the lines of r to a channel, until r or the process ends.
+func readLines(r io.Reader) <-chan string {
 	c := make(chan string)
 	go func() {
 		defer close(c)

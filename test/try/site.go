@@ -14,7 +14,7 @@ import (
 	"saru/test/lab"
 )
 
-// The addresses of the lab's default topology.
+// These are the addresses of the lab's default topology.
 const (
 	service = "10.9.0.100:80"
 	peers   = "10.9.0.3,10.9.0.4"
@@ -23,8 +23,8 @@ const (
 
 type site struct {
 	*lab.Lab
-	bin       string
-	ipvs      bool
+	binDir    string
+	hasIPVS   bool
 	listeners []net.Listener
 	serving   errgroup.Group
 }
@@ -33,8 +33,8 @@ func newSite(bin string) (s *site, err error) {
 	if err := lab.CheckRoot(); err != nil {
 		return nil, err
 	}
-	s = &site{ipvs: lab.HasIPVS()}
-	if s.bin, err = filepath.Abs(bin); err != nil {
+	s = &site{hasIPVS: lab.HasIPVS()}
+	if s.binDir, err = filepath.Abs(bin); err != nil {
 		return nil, err
 	}
 	dir, err := os.MkdirTemp("", "saru-try")
@@ -57,11 +57,11 @@ func (s *site) close() error {
 func (s *site) start() error {
 	fmt.Printf("Starting directors d1, d2 and d3 at %s, real servers r1 and r2, and a client.\nConfigurations and logs are in %s until you quit.\n", service, s.Dir)
 	for _, r := range s.RealServers {
-		if err := s.serve(r); err != nil {
+		if err := s.startWebServer(r); err != nil {
 			return err
 		}
 	}
-	if err := s.configure(); err != nil {
+	if err := s.writeConfigs(); err != nil {
 		return err
 	}
 	for _, d := range s.Directors {
@@ -72,10 +72,10 @@ func (s *site) start() error {
 	return nil
 }
 
-// configure makes the files, which all directors share.
-func (s *site) configure() error {
+// writeConfigs makes the files, which all directors share.
+func (s *site) writeConfigs() error {
 	args := []string{"init", "--address", service, "--peers", peers}
-	if s.ipvs {
+	if s.hasIPVS {
 		args = append(args, "--servers", servers)
 	} else {
 		fmt.Println("This kernel has no IPVS: a proxy on each director stands in, without syncd and checkd.")
@@ -86,12 +86,12 @@ func (s *site) configure() error {
 }
 
 func (s *site) command(program string, args ...string) []string {
-	return append([]string{filepath.Join(s.bin, program), "--config", filepath.Join(s.Dir, program+".toml")}, args...)
+	return append([]string{filepath.Join(s.binDir, program), "--config", filepath.Join(s.Dir, program+".toml")}, args...)
 }
 
 func (s *site) startDaemons(d *lab.Director) error {
 	daemons := []string{"checkd", "syncd", "saru"}
-	if !s.ipvs {
+	if !s.hasIPVS {
 		daemons = []string{"saru"}
 		if _, err := d.Start(context.Background(), "proxy", []string{"/proc/self/exe"}, lab.Options{Env: []string{envProxy + "=" + servers}}); err != nil {
 			return err
@@ -109,7 +109,8 @@ func (s *site) startDaemons(d *lab.Director) error {
 func (s *site) status() string {
 	for _, d := range s.Directors {
 		if d.Running() {
-			out, _ := d.Run(context.Background(), s.command("saru", "status")...) // out has the error
+			// On failure out has the error message.
+			out, _ := d.Run(context.Background(), s.command("saru", "status")...)
 			return out
 		}
 	}

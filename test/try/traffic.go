@@ -25,18 +25,19 @@ import (
 )
 
 const (
-	requests = 24 // in a round
-	patience = 2 * time.Second
-	failed   = "failed"
+	requestsPerRound = 24
+	requestTimeout   = 2 * time.Second
+	failedKey        = "failed"
 
 	// envProxy lists real servers, and makes this program a director's proxy.
 	envProxy = "SARU_TRY_PROXY"
 )
 
-// serve answers each request to r with its name and the name of the director.
-func (s *site) serve(r *lab.Node) error {
+// startWebServer answers each request to r with its name and the name of the director.
+func (s *site) startWebServer(r *lab.Node) error {
 	config := net.ListenConfig{Control: saveSYNs}
-	config.SetMultipathTCP(false) // it cannot save them
+	// A listener with MPTCP cannot save SYNs.
+	config.SetMultipathTCP(false)
 	var l net.Listener
 	if err := r.Do(func() (err error) { l, err = config.Listen(context.Background(), "tcp4", ":80"); return err }); err != nil {
 		return err
@@ -51,8 +52,9 @@ func (s *site) serve(r *lab.Node) error {
 				return err
 			}
 			s.serving.Go(func() error {
-				c.SetDeadline(time.Now().Add(patience))
-				if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil { // probes send none
+				c.SetDeadline(time.Now().Add(requestTimeout))
+				// Probes and health checks send no request.
+				if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 					fmt.Fprintf(c, "HTTP/1.0 200 OK\r\n\r\n%s %s", s.directorOf(c), r)
 				}
 				return c.Close()
@@ -70,8 +72,8 @@ func saveSYNs(_, _ string, c syscall.RawConn) (err error) {
 	return errors.Join(closed, err)
 }
 
-// directorOf names the director that sent c's SYN, or none after an error. Under direct
-// routing only the MAC shows it.
+// directorOf returns the name of the director that forwarded c's SYN, or "" after an error.
+// Under direct routing only the source MAC shows it.
 func (s *site) directorOf(c net.Conn) string {
 	var frame [256]byte
 	size := uint32(len(frame))
@@ -88,7 +90,7 @@ func (s *site) directorOf(c net.Conn) string {
 	return ""
 }
 
-func proxy(servers []string) error {
+func runProxy(servers []string) error {
 	return http.ListenAndServe(":80", &httputil.ReverseProxy{
 		Transport: new(http.Transport),
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -100,13 +102,13 @@ func proxy(servers []string) error {
 // A tally counts a round's answers by director and by real server, and its failures.
 type tally map[string]int
 
-func (s *site) round() tally {
-	var answers [requests]string
+func (s *site) sendRound() tally {
+	var answers [requestsPerRound]string
 	var wg sync.WaitGroup
 	for i := range answers {
 		wg.Go(func() {
-			if s.Clients[0].Do(func() (err error) { answers[i], err = get(); return err }) != nil || answers[i] == "" {
-				answers[i] = failed
+			if s.Clients[0].Do(func() (err error) { answers[i], err = fetchPage(); return err }) != nil || answers[i] == "" {
+				answers[i] = failedKey
 			}
 		})
 	}
@@ -118,14 +120,14 @@ func (s *site) round() tally {
 	return t
 }
 
-// get stays on the caller's thread, and so in its namespace. An http.Client would not.
-func get() (string, error) {
-	c, err := net.DialTimeout("tcp4", service, patience)
+// fetchPage stays on the caller's thread, and so in its namespace. An http.Client would not.
+func fetchPage() (string, error) {
+	c, err := net.DialTimeout("tcp4", service, requestTimeout)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(requestTimeout))
 	fmt.Fprint(c, "GET / HTTP/1.0\r\n\r\n")
 	answer, err := io.ReadAll(c)
 	_, body, _ := strings.Cut(string(answer), "\r\n\r\n")
@@ -133,19 +135,19 @@ func get() (string, error) {
 }
 
 func (s *site) allServe(t tally) bool {
-	return t[failed] == 0 && !slices.ContainsFunc(s.Directors, func(d *lab.Director) bool { return t[d.Name] == 0 })
+	return t[failedKey] == 0 && !slices.ContainsFunc(s.Directors, func(d *lab.Director) bool { return t[d.Name] == 0 })
 }
 
-func (s *site) format(t tally) string {
+func (s *site) formatTally(t tally) string {
 	var b strings.Builder
 	for _, d := range s.Directors {
 		bar := strings.Repeat("#", (t[d.Name]+1)/2)
 		if !d.Running() {
 			bar = "(off)"
 		}
-		fmt.Fprintf(&b, "%v %2d %-*s", d, t[d.Name], requests/2, bar)
+		fmt.Fprintf(&b, "%v %2d %-*s", d, t[d.Name], requestsPerRound/2, bar)
 	}
-	for _, name := range []string{"r1", "r2", failed} {
+	for _, name := range []string{"r1", "r2", failedKey} {
 		fmt.Fprintf(&b, "  %s %2d", name, t[name])
 	}
 	return b.String()

@@ -70,7 +70,7 @@ func Busy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (err 
 	}
 	sum := c.ledger.Between(mark, time.Now().Add(-50*time.Millisecond))
 	fmt.Fprintf(w, "%s, %v with %d busy loops on %d processors: %d of %d datagrams lost, longest gap %v, %d twice; %v\n",
-		c.Name, load.Duration, load.Spinners, runtime.NumCPU(), sum.Lost, sum.Sent, sum.Gap.Round(time.Millisecond), len(c.ledger.Twice()), leases)
+		c.Name, load.Duration, load.Spinners, runtime.NumCPU(), sum.Lost, sum.Sent, sum.Gap.Round(time.Millisecond), len(c.ledger.Duplicates()), leases)
 	return t.check(load.Duration)
 }
 

@@ -49,7 +49,7 @@ func Run(ctx context.Context, w io.Writer, dir string, kills int, systems ...Sys
 				fmt.Fprintf(w, "%-28s %3d  %7.1f ms\n", s.Name, len(r.Took), float64(took.Microseconds())/1e3)
 			})
 			slices.Sort(r.Took)
-			r.Twice = len(c.ledger.Twice())
+			r.Twice = len(c.ledger.Duplicates())
 			return errors.Join(err, c.close())
 		})
 	}

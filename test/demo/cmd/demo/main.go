@@ -1,4 +1,5 @@
-// Command demo shows the product's promise in the lab: see package demo.
+// Command demo shows in the lab that connections survive the failure of directors. See package
+// demo.
 //
 //	demo --host --kernel 6.1 --sync syncd --out DIR    boots a guest and runs there
 //	demo --out DIR                                     runs here: a kernel with IPVS, root
@@ -41,9 +42,9 @@ func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	if o.host && !lab.HasIPVS() {
-		exit(o.boot(ctx))
+		exit(o.runInGuest(ctx))
 	}
-	exit(o.run(ctx))
+	exit(o.runHere(ctx))
 }
 
 type options struct {
@@ -53,9 +54,9 @@ type options struct {
 }
 
 func (o options) plan() demo.Plan {
-	p := demo.Full()
+	p := demo.FullPlan()
 	if o.brief {
-		p = demo.Brief()
+		p = demo.BriefPlan()
 	}
 	p.Sync, p.Backend, p.Source = o.sync, o.backend, o.source
 	return p
@@ -69,8 +70,8 @@ func exit(err error) {
 	os.Exit(config.ExitStatus(err))
 }
 
-// boot runs the demonstration in a guest.
-func (o options) boot(ctx context.Context) error {
+// runInGuest runs the demonstration in a guest.
+func (o options) runInGuest(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -111,8 +112,8 @@ func (o options) boot(ctx context.Context) error {
 	return nil
 }
 
-// run makes the demonstration on this kernel.
-func (o options) run(ctx context.Context) error {
+// runHere makes the demonstration on this kernel.
+func (o options) runHere(ctx context.Context) error {
 	if !lab.HasIPVS() {
 		return config.Invalidf("this kernel has no IPVS; run the demonstration in a guest with --host")
 	}
@@ -143,7 +144,7 @@ func (o options) run(ctx context.Context) error {
 		err = report.Err()
 	}
 	if err != nil || o.keep {
-		demo.Keep(dir, o.out)
+		demo.CopyLogs(dir, o.out)
 	}
 	if err != nil {
 		return err
