@@ -2,6 +2,9 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -51,6 +54,80 @@ func TestDrainAndWeightSurviveShareRestart(t *testing.T) {
 	})
 	l.must(d.command("undrain"))
 	l.awaitBuckets("it has three quarters", func(open map[string]int) bool { return open[d.name] == 192 })
+}
+
+// A reload arrives while the share restarts. The share applies it when it runs again. A notify
+// program prolongs the restart, since a share ends only after its last programs.
+func TestReloadDuringShareRestartIsAppliedAfterwards(t *testing.T) {
+	script := filepath.Join(t.TempDir(), "role")
+	l := newLab(t, 1, fmt.Sprintf("[notify]\nkeepalived = %q\ntimeout = '10m'", script))
+	l.must(os.WriteFile(script, []byte(`[ "$3" = STOP ] || exit 0
+touch "$0.hold"
+while [ -e "$0.hold" ]; do sleep 0.1; done`), 0o700))
+	d := l.nodes[0]
+	// The second share keeps running, and shows when the process has handled the signal.
+	l.addBridge("br1")
+	l.plugInside(d.ns, "eth1", "far", "10.10.0.2")
+	l.editConfig("[share]", "[[share]]\nid = 7\naddresses = ['10.10.0.107']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]")
+	l.start()
+
+	l.run(d.ns, "ip link del eth0")
+	l.plug(d.ns, "br0", d.name, d.addr)
+	l.eventually("the first share is stopping", func() string {
+		if _, err := os.Stat(script + ".hold"); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+	l.editConfig("[cluster]", "[cluster]\nweight = 300")
+	d.signal(syscall.SIGHUP)
+	d.awaitLogText(`"the weight of this node is 300" share=7`)
+	l.must(os.Remove(script + ".hold"))
+	d.awaitLogText(`"the weight of this node is 300" share=1`)
+}
+
+// Adding a share takes a restart of saru. The status must not list the new share when only an
+// existing share has restarted.
+func TestAddedShareIsNotListedAfterShareRestart(t *testing.T) {
+	l := newLab(t, 1, "")
+	d := l.nodes[0]
+	l.start()
+	l.editConfig("[share]", "[[share]]\nid = 7\n[[share]]")
+	d.signal(syscall.SIGHUP)
+	d.awaitLogText("share 7 is new")
+	d.restartShareOnEth0()
+	d.awaitServedShares(1)
+}
+
+// restartShareOnEth0 recreates eth0, and waits until the share on it has stopped.
+func (n *node) restartShareOnEth0() {
+	n.Helper()
+	n.run(n.ns, "ip link del eth0")
+	n.plug(n.ns, "br0", n.name, n.addr)
+	n.awaitWarning("restarting the share")
+}
+
+// awaitServedShares waits until the status lists exactly the shares with the given ids, each
+// with all buckets open.
+func (n *node) awaitServedShares(ids ...int) {
+	n.Helper()
+	n.eventually(fmt.Sprint("the served shares are ", ids), func() string {
+		st, err := n.status()
+		if err != nil {
+			return err.Error()
+		}
+		var listed []int
+		for _, s := range st.Shares {
+			if s.Share.Buckets != 256 {
+				return fmt.Sprintf("share %d is %s: %s", s.Share.ID, s.State, s.Why)
+			}
+			listed = append(listed, s.Share.ID)
+		}
+		if !slices.Equal(listed, ids) {
+			return fmt.Sprint("they are ", listed)
+		}
+		return ""
+	})
 }
 
 // needLinkKind skips the test if the kernel cannot create an interface of a kind. The kernels

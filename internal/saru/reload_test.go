@@ -3,10 +3,13 @@ package saru
 import (
 	"os"
 	"path/filepath"
+	"sync"
+	"syscall"
 	"testing"
 
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
+	"saru/test/fixture/sarutest"
 )
 
 // A reload reports an added share, since nothing else shows that the share is not served.
@@ -55,5 +58,34 @@ func TestBusyShareKeepsOnlyLatestReload(t *testing.T) {
 	sh.requestReload(reloadRequest{config: latest})
 	if req := <-sh.reloads; req.config != latest || len(sh.reloads) > 0 {
 		t.Errorf("got %+v, and %d more requests", req, len(sh.reloads))
+	}
+}
+
+// If each share read the file for itself, an edit between two reads would give the shares
+// different configurations.
+func TestAllSharesGetOneReadingOfTheFile(t *testing.T) {
+	p := newTestProcess(&settings.Share{ID: 1}, &settings.Share{ID: 2})
+	p.Path = sarutest.ConfigFile(t, "[[share]]\nid = 1\n[[share]]\nid = 2\n")
+	hangups := make(chan os.Signal)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() { _ = p.reloadOnHangup(t.Context(), hangups) })
+	reload := func() reloadRequest {
+		t.Helper()
+		hangups <- syscall.SIGHUP
+		first, second := <-p.shares[0].reloads, <-p.shares[1].reloads
+		if first != second {
+			t.Errorf("the shares got %+v and %+v", first, second)
+		}
+		return first
+	}
+	if req := reload(); req.err != nil || len(req.config.Shares) != 2 {
+		t.Errorf("a valid file gives %+v", req)
+	}
+	if err := os.WriteFile(p.Path, []byte("[[share"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if req := reload(); req.err == nil {
+		t.Errorf("a broken file gives %+v", req)
 	}
 }
