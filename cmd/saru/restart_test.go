@@ -99,6 +99,45 @@ func TestAddedShareIsNotListedAfterShareRestart(t *testing.T) {
 	d.awaitServedShares(1)
 }
 
+// A share's ports, control socket and table follow from its position among the shares. A
+// reload that adds or removes a share with a lower id must not move them when the share
+// restarts. The share would lose its peers, or wait for ever for the socket of another share.
+func TestRestartedShareKeepsItsPosition(t *testing.T) {
+	const lower = "[[share]]\nid = 1\naddresses = ['10.10.0.101']\ninterface = 'eth1'\ntarget = 'local'\n"
+	const restarting = "[[share]]\nid = 7"
+	for _, c := range []struct {
+		name, before, after string
+		wantShares          []int
+		wantTables          []string
+	}{
+		{"added", restarting, lower + restarting, []int{7}, []string{"saru"}},
+		{"removed", lower + restarting, restarting, []int{1, 7}, []string{"saru", "saru-7"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			l := newLab(t, 1, "")
+			d := l.nodes[0]
+			l.addBridge("br1")
+			l.plugInside(d.ns, "eth1", "far", "10.10.0.2")
+			l.editConfig("[share]", c.before)
+			d.start()
+			d.awaitServedShares(c.wantShares...)
+			l.editConfig(c.before, c.after)
+			// The new weight shows in the log when the share has accepted the file.
+			l.editConfig("[cluster]", "[cluster]\nweight = 300")
+			d.signal(syscall.SIGHUP)
+			d.awaitLogText("the weight of this node is 300")
+			d.restartShareOnEth0()
+			d.awaitServedShares(c.wantShares...)
+			tables := l.run(d.ns, "nft list tables")
+			for _, name := range c.wantTables {
+				if !strings.Contains(tables, " "+name+"\n") {
+					t.Errorf("table %s is missing:\n%s", name, tables)
+				}
+			}
+		})
+	}
+}
+
 // restartShareOnEth0 recreates eth0, and waits until the share on it has stopped.
 func (n *node) restartShareOnEth0() {
 	n.Helper()

@@ -125,7 +125,10 @@ func (sh *share) revalidate() (*settings.Share, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := cfg.Share(sh.id)
+	s, err := cfg.ShareInPlaceOf(sh.settings())
+	if err != nil {
+		return nil, err
+	}
 	return s, errors.Join(s.Missing...)
 }
 

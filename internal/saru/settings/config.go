@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"saru/internal/config"
 )
@@ -112,6 +113,29 @@ func (c *Config) Share(id int) *Share {
 		}
 	}
 	return nil
+}
+
+// ShareInPlaceOf returns the share of c that has old's id, at old's position among the shares
+// of the process. c must have such a share.
+//
+// The position determines a share's ports, control socket and table. It differs in c if a
+// reload has added or removed shares, which only a restart of saru can apply.
+func (c *Config) ShareInPlaceOf(old *Share) (*Share, error) {
+	s := c.Share(old.ID)
+	if slices.Equal(s.ShareIDs, old.ShareIDs) {
+		return s, nil
+	}
+	s, err := s.File.validateOneShare()
+	if err != nil {
+		return nil, err
+	}
+	s.index, s.ShareIDs = old.index, old.ShareIDs
+	if s.index > 0 {
+		if err := s.assignOwnEndpoints(); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
 }
 
 // GossipKeyDays estimates after how many days a cluster of that size has used up its key.

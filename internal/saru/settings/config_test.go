@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -46,6 +47,40 @@ func TestLaterShareGetsOwnPortsSocketAndTable(t *testing.T) {
 	}
 	if cfg.Share(9) != o || cfg.Share(4) != s || cfg.Share(1) != nil {
 		t.Error("picked the wrong share")
+	}
+}
+
+func TestShareKeepsItsPositionWhenOthersAreAddedOrRemoved(t *testing.T) {
+	load := func(text string) *Config {
+		t.Helper()
+		cfg, err := Load(sarutest.ConfigFile(t, text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return cfg
+	}
+	describe := func(s *Share) string {
+		return fmt.Sprint(s.ID, s.Sense, s.Bind, s.Join, s.Metrics, s.Socket, s.TableName(), s.ShareIDs)
+	}
+	started := load(twoShares)
+	for name, text := range map[string]string{
+		"unchanged":     twoShares,
+		"added first":   twoShares + "[[share]]\nid = 1\n",
+		"added between": twoShares + "[[share]]\nid = 5\n",
+		"added last":    twoShares + "[[share]]\nid = 10\n",
+		"first removed": strings.Replace(twoShares, "[[share]]\nid = 4\n", "", 1),
+	} {
+		cfg := load(text)
+		for _, old := range started.Shares {
+			if cfg.Share(old.ID) == nil {
+				continue
+			}
+			if s, err := cfg.ShareInPlaceOf(old); err != nil {
+				t.Errorf("%s: %v", name, err)
+			} else if got, want := describe(s), describe(old); got != want {
+				t.Errorf("%s: got %s, want %s", name, got, want)
+			}
+		}
 	}
 }
 
