@@ -17,8 +17,8 @@ const maxConnSize = 352
 // kernelTypes holds the BTF of the kernel and of ip_vs. They are the same if IPVS is built in.
 type kernelTypes struct{ vmlinux, ipvs *btf.Spec }
 
-// find returns a struct or union of ip_vs or of the kernel, or nil.
-func (k kernelTypes) find(name string) btf.Type {
+// findStruct returns a struct or union of ip_vs or of the kernel, or nil.
+func (k kernelTypes) findStruct(name string) btf.Type {
 	for _, spec := range []*btf.Spec{k.ipvs, k.vmlinux} {
 		candidates, _ := spec.AnyTypesByName(name)
 		if i := slices.IndexFunc(candidates, func(t btf.Type) bool { return membersOf(t) != nil }); i >= 0 {
@@ -29,10 +29,10 @@ func (k kernelTypes) find(name string) btf.Type {
 }
 
 // hasResizableTable reports whether each network namespace has its own connection table.
-func (k kernelTypes) hasResizableTable() bool { return k.find("ip_vs_conn_hnode") != nil }
+func (k kernelTypes) hasResizableTable() bool { return k.findStruct("ip_vs_conn_hnode") != nil }
 
 // checkHelpers fails if the programs call a helper function that the kernel lacks. The
-// kernel's version cannot tell, because distributions backport helpers.
+// kernel's version does not show that, because distributions backport helpers.
 func (k kernelTypes) checkHelpers(spec *ebpf.CollectionSpec) error {
 	var helpers *btf.Enum
 	if k.vmlinux.TypeByName("bpf_func_id", &helpers) != nil {
@@ -93,11 +93,11 @@ func (k kernelTypes) checkFields(programs *btf.Spec) error {
 		if name == "" || membersOf(ours) == nil || slices.Contains(ownTypes, name) || variant != "" && variant != table {
 			continue
 		}
-		if err := compareStructs(name, ours, k.find(name)); err != nil {
+		if err := compareStructs(name, ours, k.findStruct(name)); err != nil {
 			return unavailable("%w; %s", err, upgradeRemedy)
 		}
 	}
-	if size := sizeOf(k.find("ip_vs_conn")); size > maxConnSize {
+	if size := sizeOf(k.findStruct("ip_vs_conn")); size > maxConnSize {
 		return unavailable("struct ip_vs_conn has %d bytes, and only %d fit; %s", size, maxConnSize, upgradeRemedy)
 	}
 	return nil

@@ -42,7 +42,7 @@ func (s structsByName) member(path string) *btf.Member {
 // of table, after alter has changed them.
 func kernelLike(t *testing.T, table string, alter func(structsByName)) kernelTypes {
 	all, variants := structsByName{}, []*btf.Struct{}
-	for typ, err := range programs(t).Types.All() {
+	for typ, err := range loadSpec(t).Types.All() {
 		must(t, err)
 		if s, ok := typ.(*btf.Struct); ok && strings.HasSuffix(s.Name, "___"+table) {
 			variants = append(variants, s)
@@ -100,11 +100,11 @@ func TestFieldsAreComparedWithTheKernel(t *testing.T) {
 		{"entry too large", "fixed", func(s structsByName) { s["ip_vs_conn"].Size = maxConnSize + 8 }, "only 352 fit"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			err := kernelLike(t, c.table, c.alter).checkFields(programs(t).Types)
+			err := kernelLike(t, c.table, c.alter).checkFields(loadSpec(t).Types)
 			if c.reason == "" {
 				must(t, err)
 			} else {
-				refused(t, err, c.reason)
+				checkUnavailable(t, err, c.reason)
 			}
 		})
 	}
@@ -120,40 +120,40 @@ func TestKernelWithoutAHelperIsTooOld(t *testing.T) {
 		ids.Values = append(ids.Values, btf.EnumValue{Name: "__BPF_FUNC_MAX_ID", Value: uint64(last) + 1})
 		return kernelTypes{vmlinux: specOf(t, ids)}
 	}
-	refused(t, helpersUpTo(asm.FnTaskPtRegs).checkHelpers(programs(t)), "use Linux 6.1 or newer")
-	refused(t, helpersUpTo(asm.FnLoop-1).checkHelpers(programs(t)), "use Linux 6.1 or newer")
-	must(t, helpersUpTo(asm.FnLoop).checkHelpers(programs(t)))
+	checkUnavailable(t, helpersUpTo(asm.FnTaskPtRegs).checkHelpers(loadSpec(t)), "use Linux 6.1 or newer")
+	checkUnavailable(t, helpersUpTo(asm.FnLoop-1).checkHelpers(loadSpec(t)), "use Linux 6.1 or newer")
+	must(t, helpersUpTo(asm.FnLoop).checkHelpers(loadSpec(t)))
 }
 
 // Package link returns ErrNotSupported where the kernel has no trampolines.
-func TestKernelWithoutTrampolinesIsNamed(t *testing.T) {
+func TestAttachErrorExplainsMissingTrampolines(t *testing.T) {
 	err := explainAttachError("anchor", fmt.Errorf("create raw tracepoint: %w", ebpf.ErrNotSupported))
-	refused(t, err, "arm64 has from Linux 6.4 on")
+	checkUnavailable(t, err, "arm64 has from Linux 6.4 on")
 }
 
-// Open works, or says that the kernel is too old.
+// Open works, or reports that the kernel is too old.
 func TestObserverOpensOrNamesTheRemedy(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 	o, err := Open()
 	if strings.HasPrefix(rawsys.KernelRelease(), "5.") {
-		refused(t, err, "use Linux 6.1 or newer")
+		checkUnavailable(t, err, "use Linux 6.1 or newer")
 		return
 	}
 	must(t, err)
 	must(t, o.Close())
 }
 
-func TestVerifierIsNotQuoted(t *testing.T) {
+func TestLoadErrorOmitsVerifierLog(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	needGuest(t)
-	spec := programs(t)
+	spec := loadSpec(t)
 	for _, p := range spec.Programs {
 		p.Instructions = asm.Instructions{asm.Return()} // The result is not set.
 	}
 	_, err := open(spec)
-	refused(t, err, "does not accept the programs; "+upgradeRemedy)
+	checkUnavailable(t, err, "does not accept the programs; "+upgradeRemedy)
 	verifier, ok := errors.AsType[*ebpf.VerifierError](err)
 	if !ok || strings.Contains(err.Error(), "R0") {
 		t.Errorf("got %v with the verifier's error %v", err, verifier)

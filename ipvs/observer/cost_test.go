@@ -25,11 +25,13 @@ func TestMeasureObserver(t *testing.T) {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}
 	measureStart(t)
-	const blocks, packets = 5, 3000 // four medians use up the client's ports
-	s := newSite(t, programs(t), "\n--set 0 0 3600\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -g")
+	// Four medians use up the client's ports.
+	const blocks, packets = 5, 3000
+	s := newSite(t, loadSpec(t), "\n--set 0 0 3600\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -g")
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	send, port := s.raw(t, client, unix.IPPROTO_UDP, vip), uint16(1000)
-	read := func() {} // waits for the reader
+	send, port := s.rawSender(t, client, unix.IPPROTO_UDP, vip), uint16(1000)
+	// read waits for the reader, once there is one.
+	read := func() {}
 	median := func(step uint16) time.Duration {
 		var each []time.Duration
 		for range blocks {

@@ -5,7 +5,7 @@
 //	a packet ── *_state_transition ──► new, state, adopted, update ─┐
 //	a timer ─── ip_vs_conn_expire ───► update (expiry postponed) ───┼─► ring ─► Listener
 //	the end ─── ip_vs_conn_rcu_free ─► expired ─────────────────────┘
-//	the table, a slice at a time ─────────────────────────────────────► ring ─► Dump
+//	the table, a chunk at a time ─────────────────────────────────────► ring ─► Dump
 //
 // What must hold:
 //

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// resizePoll is how often Dump looks whether a resize of the table has ended, and
-	// resizeLimit is how long it waits for that.
-	resizePoll  = 5 * time.Millisecond
-	resizeLimit = time.Minute
+	// resizePollInterval is how often Dump checks whether a resize of the table has ended, and
+	// resizeTimeout is how long it waits for that.
+	resizePollInterval = 5 * time.Millisecond
+	resizeTimeout      = time.Minute
 	// maxRestarts is how many new tables one Dump accepts. A table that doubles from
 	// the smallest size to the largest makes 19.
 	maxRestarts = 32
@@ -35,27 +35,27 @@ func (o *Observer) locateTable() error {
 }
 
 // Dump calls fn with each entry of the table, in linear time. The record is valid during the
-// call only. Unless pace is nil, Dump calls it before it reads each slice. It stops at an
+// call only. Unless pace is nil, Dump calls it before it reads each chunk. It stops at an
 // error of either. Neither holds up the kernel or another Dump.
 //
 // This is no snapshot: when IPVS moves an entry to another bucket, its neighbours may be
-// missed or repeated. So may those of a chain that is longer than a slice. If the kernel
+// missed or repeated. So may those of a chain that is longer than a chunk. If the kernel
 // resizes the table, Dump waits for the new one and lists it from its start. That repeats
 // entries, and misses none.
 func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) error {
 	dec := decoder{hz: o.hz}
-	var s slice
+	var s dumpChunk
 	for s.result != listDone {
 		if pace != nil {
 			if err := pace(); err != nil {
 				return err
 			}
 		}
-		if err := o.list(&s); err != nil {
+		if err := o.listNextChunk(&s); err != nil {
 			return fmt.Errorf("list IPVS connections: %w", err)
 		}
 		if s.result == listResizing {
-			time.Sleep(resizePoll)
+			time.Sleep(resizePollInterval)
 		}
 		for rest := s.records; len(rest) > 0; {
 			r, size, err := dec.decode(rest)
@@ -71,31 +71,34 @@ func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) erro
 	return nil
 }
 
-// A listResult is what the program list returns.
+// A listResult is the return value of the BPF program "list".
 type listResult uint32
 
 const (
 	listMore listResult = iota
 	listDone
-	listResizing // Nothing was listed, because entries are moving to a new table.
+	// listResizing means that nothing was listed, because entries are moving to a new table.
+	listResizing
 )
 
 // A cursor is a place in one generation of the table: a bucket, and the nodes passed in
 // its chain.
 type cursor struct{ Generation, Bucket, Passed uint32 }
 
-// A slice holds the records of some buckets, and the progress of its Dump.
-type slice struct {
+// A dumpChunk holds the records of some buckets, and the progress of its Dump.
+type dumpChunk struct {
 	records []byte
 	next    cursor
 	result  listResult
 
-	restarts int // restarts counts the tables that were replaced while they were listed.
-	polls    int // polls counts the latest results in a row that were listResizing.
+	// restarts counts the tables that were replaced while they were listed.
+	restarts int
+	// polls counts the latest results in a row that were listResizing.
+	polls int
 }
 
-// list replaces s with the slice that follows it.
-func (o *Observer) list(s *slice) error {
+// listNextChunk replaces s with the chunk that follows it.
+func (o *Observer) listNextChunk(s *dumpChunk) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	shared := o.bpf.Variables["cursor"]
@@ -107,8 +110,8 @@ func (o *Observer) list(s *slice) error {
 		return err
 	}
 	s.records = s.records[:0]
-	o.listed.drain(func(record []byte) { s.records = append(s.records, record...) })
-	o.listed.release()
+	o.dumpRing.drain(func(record []byte) { s.records = append(s.records, record...) })
+	o.dumpRing.release()
 	var next cursor
 	if err := shared.Get(&next); err != nil {
 		return err
@@ -116,14 +119,14 @@ func (o *Observer) list(s *slice) error {
 	return s.advance(listResult(result), next)
 }
 
-// advance notes the outcome of one run of the program list. It returns an error if the
-// Dump would not come to an end.
-func (s *slice) advance(result listResult, next cursor) error {
+// advance records the outcome of one run of the BPF program "list". It returns an error if the
+// Dump would never end.
+func (s *dumpChunk) advance(result listResult, next cursor) error {
 	from := s.next
 	s.result, s.next = result, next
 	if result == listResizing {
-		if s.polls++; s.polls > int(resizeLimit/resizePoll) {
-			return fmt.Errorf("the kernel has been resizing the table for more than %v", resizeLimit)
+		if s.polls++; s.polls > int(resizeTimeout/resizePollInterval) {
+			return fmt.Errorf("the kernel has been resizing the table for more than %v", resizeTimeout)
 		}
 		return nil
 	}

@@ -10,11 +10,12 @@ import (
 	"saru/internal/rawsys"
 )
 
-// ErrUnavailable says that this kernel or process cannot run the programs. The error that
+// ErrUnavailable means that this kernel or process cannot run the programs. The error that
 // wraps it names the kernel, the cause and the remedy, in one line.
 var ErrUnavailable = errors.New("BPF cannot observe IPVS")
 
-// ErrStopped is the one ErrUnavailable that an open Observer recovers from.
+// ErrStopped is returned while ftrace is switched off. It is the only ErrUnavailable that an
+// open Observer recovers from.
 var ErrStopped = unavailable("the sysctl kernel.ftrace_enabled is 0; set it to 1")
 
 var errNoBTF = unavailable("/sys/kernel/btf does not describe ip_vs; use a kernel built with CONFIG_DEBUG_INFO_BTF_MODULES")
@@ -33,11 +34,11 @@ type loadError struct{ explanation, cause error }
 func (e loadError) Error() string   { return e.explanation.Error() }
 func (e loadError) Unwrap() []error { return []error{e.explanation, e.cause} }
 
-// explainRefusal says why the kernel did not load the programs.
-func explainRefusal(err error) error {
+// explainLoadError describes why the kernel did not load the programs.
+func explainLoadError(err error) error {
 	var why string
 	switch {
-	case !mayReadKernel():
+	case !canReadKernelMemory():
 		why = "programs may not read kernel memory, as under lockdown=confidentiality; lockdown=integrity allows it"
 	case errors.Is(err, unix.ENOMEM):
 		why = "there is not enough memory for the programs; free some, or raise the memory limit"
@@ -49,7 +50,7 @@ func explainRefusal(err error) error {
 	return loadError{unavailable("%s", why), err}
 }
 
-// explainAttachError says why the kernel did not attach a loaded program.
+// explainAttachError describes why the kernel did not attach a loaded program.
 func explainAttachError(program string, err error) error {
 	if errors.Is(err, ebpf.ErrNotSupported) {
 		return loadError{unavailable("the kernel cannot attach programs to its functions; " +

@@ -17,7 +17,7 @@ func checkKernel(cache *btf.Cache, spec *ebpf.CollectionSpec) (types kernelTypes
 	if _, err := os.Stat("/proc/net/ip_vs"); err != nil {
 		return types, unavailable("ip_vs is not loaded; \"modprobe ip_vs\" loads it")
 	}
-	if !mayOpenBTF() {
+	if !canOpenBTF() {
 		return types, unavailable("loading the programs needs CAP_SYS_ADMIN and the system call bpf: %w; grant both", unix.EPERM)
 	}
 	if types.vmlinux, err = cache.Kernel(); err != nil {
@@ -36,9 +36,10 @@ func checkKernel(cache *btf.Cache, spec *ebpf.CollectionSpec) (types kernelTypes
 	return types, types.checkFields(spec.Types)
 }
 
-// mayReadKernel reports false if the verifier refuses a program that only reads kernel
-// memory. Package features cannot tell: under a lockdown its loader substitutes another helper.
-func mayReadKernel() bool {
+// canReadKernelMemory reports false if the verifier refuses a program that only reads kernel
+// memory. Package features of cilium/ebpf cannot detect that: under a lockdown its loader
+// substitutes another helper.
+func canReadKernelMemory() bool {
 	p, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.RawTracepoint, License: "GPL", Instructions: asm.Instructions{
 		asm.Mov.Reg(asm.R1, asm.RFP),
 		asm.Add.Imm(asm.R1, -8),
@@ -51,8 +52,8 @@ func mayReadKernel() bool {
 	return !errors.Is(err, unix.EINVAL)
 }
 
-// mayOpenBTF reports whether this thread may open a module's BTF, to name a function in it.
-func mayOpenBTF() bool {
+// canOpenBTF reports whether this thread may open a module's BTF, to name a function in it.
+func canOpenBTF() bool {
 	var all btf.HandleIterator
 	all.Next()
 	all.Handle.Close()

@@ -17,8 +17,9 @@ import (
 	"saru/test/testnet"
 )
 
-// refused checks that err is one line with the kernel, the reason and, after a semicolon, a remedy.
-func refused(t *testing.T, err error, reason string) {
+// checkUnavailable checks that err is one line with the kernel, the reason and, after a
+// semicolon, a remedy.
+func checkUnavailable(t *testing.T, err error, reason string) {
 	t.Helper()
 	if !errors.Is(err, ErrUnavailable) {
 		t.Errorf("got %v, want ErrUnavailable with %q", err, reason)
@@ -31,7 +32,7 @@ func refused(t *testing.T, err error, reason string) {
 	}
 }
 
-// openAfter calls Open on a thread of its own, which prepare may spoil.
+// openAfter calls prepare and then Open on a thread of its own, which ends afterwards.
 func openAfter(prepare func() error) error {
 	done := make(chan error)
 	go func() {
@@ -51,7 +52,7 @@ func openAfter(prepare func() error) error {
 // The first thread cannot end, so openAfter must not get it.
 func init() { runtime.LockOSThread() }
 
-func without(capability int) func() error {
+func dropCapability(capability int) func() error {
 	return func() error {
 		head, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 		if err := unix.Capget(&head, &sets[0]); err != nil {
@@ -72,19 +73,19 @@ func withoutBTF() error {
 	return unix.Mount("none", "/sys/kernel/btf", "tmpfs", 0, "")
 }
 
-func TestObserverSaysWhatIsMissing(t *testing.T) {
+func TestOpenNamesMissingBTFOrCapability(t *testing.T) {
 	need.Long(t)
 	needGuest(t)
-	refused(t, openAfter(withoutBTF), "CONFIG_DEBUG_INFO_BTF_MODULES")
-	refused(t, openAfter(without(unix.CAP_SYS_ADMIN)), "CAP_SYS_ADMIN")
-	if err := openAfter(without(unix.CAP_SYSLOG)); hasResizableTable() {
+	checkUnavailable(t, openAfter(withoutBTF), "CONFIG_DEBUG_INFO_BTF_MODULES")
+	checkUnavailable(t, openAfter(dropCapability(unix.CAP_SYS_ADMIN)), "CAP_SYS_ADMIN")
+	if err := openAfter(dropCapability(unix.CAP_SYSLOG)); hasResizableTable() {
 		must(t, err) // That table needs no symbol.
 	} else {
-		refused(t, err, "CAP_SYSLOG")
+		checkUnavailable(t, err, "CAP_SYSLOG")
 	}
 }
 
-// hasResizableTable tells by a sysctl, independently of the BTF.
+// hasResizableTable decides by a sysctl, independently of the BTF.
 func hasResizableTable() bool {
 	_, err := os.Stat(loadFactorPath)
 	return err == nil
@@ -95,7 +96,7 @@ func TestWithoutBTF(t *testing.T) {
 		t.Skip("needs a kernel without BTF: make test-without-btf")
 	}
 	_, err := Open()
-	refused(t, err, "CONFIG_DEBUG_INFO_BTF_MODULES")
+	checkUnavailable(t, err, "CONFIG_DEBUG_INFO_BTF_MODULES")
 }
 
 // loadAltered loads ip_vs, unsigned, with a name replaced by one of the same length.
@@ -110,7 +111,7 @@ func loadAltered(t *testing.T, name, other string) {
 type alteration struct{ name, other, reason string }
 
 // This test needs a guest of its own: it unloads ip_vs, and a lockdown is final.
-func TestObserverInAChangingKernel(t *testing.T) {
+func TestOpenExplainsAlteredOrLockedDownKernel(t *testing.T) {
 	need.Guest(t, need.Dedicated)
 	need.Long(t)
 	needGuest(t)
@@ -123,7 +124,7 @@ func TestObserverInAChangingKernel(t *testing.T) {
 		t.Skip("other tests have used ip_vs in this guest")
 	}
 	_, err := Open()
-	refused(t, err, "modprobe ip_vs")
+	checkUnavailable(t, err, "modprobe ip_vs")
 
 	for _, c := range []alteration{
 		{".BTF", ".OFF", "CONFIG_DEBUG_INFO_BTF_MODULES"},
@@ -133,7 +134,7 @@ func TestObserverInAChangingKernel(t *testing.T) {
 	} {
 		loadAltered(t, c.name, c.other)
 		_, err = Open()
-		refused(t, err, c.reason)
+		checkUnavailable(t, err, c.reason)
 		testnet.Await(t, "ip_vs can be unloaded", unload)
 	}
 
@@ -150,14 +151,14 @@ func TestObserverInAChangingKernel(t *testing.T) {
 	must(t, unix.Mount("none", security, "securityfs", 0, ""))
 	defer unix.Unmount(security, 0)
 	must(t, os.WriteFile(security+"/lockdown", []byte("integrity"), 0)) // as under Secure Boot
-	s := newSite(t, programs(t), "\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -m")
+	s := newSite(t, loadSpec(t), "\n-A -u $VIP:53 -s rr\n-a -u $VIP:53 -r $SERVER -m")
 	s.listen(t, s.record)
-	s.raw(t, client, unix.IPPROTO_UDP, vip)(datagram(1000, 53))
-	if r, all := s.await(t, 53, kind(usersync.KindNew)), s.table(t, 53); len(all) != 1 || all[0].Key != r.Key {
+	s.rawSender(t, client, unix.IPPROTO_UDP, vip)(datagram(1000, 53))
+	if r, all := s.await(t, 53, hasKind(usersync.KindNew)), s.table(t, 53); len(all) != 1 || all[0].Key != r.Key {
 		t.Errorf("reported %+v, listed %+v", r, all)
 	}
 
 	must(t, os.WriteFile(security+"/lockdown", []byte("confidentiality"), 0))
 	_, err = Open()
-	refused(t, err, "lockdown=confidentiality")
+	checkUnavailable(t, err, "lockdown=confidentiality")
 }

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// gather is the reader's pause after it has emptied the ring. A wake-up costs more than
-	// an event, so a busy ring is read in batches. A quiet one is read at once.
-	gather = time.Millisecond
-	// watchEvery is how often the Listener looks for losses.
-	watchEvery = 250 * time.Millisecond
+	// batchPause is the reader's pause after it has emptied the ring. A wake-up costs more
+	// than an event, so a busy ring is read in batches. A quiet one is read at once.
+	batchPause = time.Millisecond
+	// lossCheckInterval is how often the Listener looks for losses.
+	lossCheckInterval = 250 * time.Millisecond
 )
 
 // A Listener receives an Observer's events. An Observer has at most one at a time.
@@ -29,7 +29,8 @@ type Listener struct {
 	observer *Observer
 	ring     *ring
 	links    []link.Link
-	lost     atomic.Uint64 // of the losses, those reported
+	// reportedLosses is the number of lost events that Run has reported.
+	reportedLosses atomic.Uint64
 }
 
 // Listen attaches the programs. Events are queued for Run from then on.
@@ -38,17 +39,19 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 		return nil, err
 	}
 	l := &Listener{observer: o}
-	lost, err := o.lost()
+	lost, err := o.countLost()
 	if err != nil {
 		return nil, err
 	}
-	l.lost.Store(lost)
+	l.reportedLosses.Store(lost)
 	if l.ring, err = openRing(o.bpf.Maps["events"]); err != nil {
 		return nil, err
 	}
-	l.ring.drain(func([]byte) {}) // stale events, which the last Listener left
+	// Discard the stale events that the last Listener left.
+	l.ring.drain(func([]byte) {})
 	l.ring.release()
-	// By name, so that tcp_enter precedes tcp_leave. Alone, that would report every packet.
+	// The order of names attaches tcp_enter before tcp_leave. Alone, tcp_leave would report
+	// every packet.
 	for _, name := range slices.Sorted(maps.Keys(o.bpf.Programs)) {
 		if o.bpf.Programs[name].Type() != ebpf.Tracing || name == "anchor" {
 			continue
@@ -75,13 +78,13 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 		}
 	}
 	for ctx.Err() == nil {
-		if err := l.readFor(watchEvery, deliver); err != nil {
+		if err := l.readFor(lossCheckInterval, deliver); err != nil {
 			return fmt.Errorf("read IPVS events: %w", err)
 		}
-		lost, err := l.observer.lost()
-		if l.ring.drain(deliver) && lost > l.lost.Load() {
-			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.lost.Load()))
-			l.lost.Store(lost)
+		lost, err := l.observer.countLost()
+		if l.ring.drain(deliver) && lost > l.reportedLosses.Load() {
+			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.reportedLosses.Load()))
+			l.reportedLosses.Store(lost)
 		}
 		if err := errors.Join(err, CheckFtrace()); err != nil {
 			return err
@@ -101,7 +104,7 @@ func (l *Listener) readFor(d time.Duration, deliver func([]byte)) error {
 			return err
 		}
 		l.ring.drain(deliver)
-		time.Sleep(gather)
+		time.Sleep(batchPause)
 	}
 }
 
@@ -112,14 +115,14 @@ func (l *Listener) Progress() (written, delivered uint64) { return l.ring.progre
 // HasUnreportedLoss reports whether events were lost that Run has not reported yet. Any
 // goroutine may call it.
 func (l *Listener) HasUnreportedLoss() bool {
-	lost, err := l.observer.lost()
-	return err == nil && lost > l.lost.Load()
+	lost, err := l.observer.countLost()
+	return err == nil && lost > l.reportedLosses.Load()
 }
 
-// lost counts the events that found the ring full, and the runs that the kernel skipped. It
+// countLost counts the events that found the ring full, and the runs that the kernel skipped. It
 // skips a program that would interrupt itself (kernel/bpf/trampoline.c), as a received
 // packet may do to a local client's.
-func (o *Observer) lost() (n uint64, err error) {
+func (o *Observer) countLost() (n uint64, err error) {
 	if err := o.bpf.Variables["lost"].Get(&n); err != nil {
 		return 0, err
 	}

@@ -24,13 +24,14 @@ var object []byte
 type Observer struct {
 	bpf *ebpf.Collection
 	hz  uint64
-	// namespace is a socket that keeps the network namespace alive, because the program
-	// list has a pointer to it.
+	// namespace is a socket that keeps the network namespace alive, because the BPF program
+	// "list" has a pointer to it.
 	namespace *os.File
 
-	mu     sync.Mutex // held while a slice of the table is listed
-	listed *ring
-	anchor link.Link
+	// mu is held while a chunk of the table is listed.
+	mu       sync.Mutex
+	dumpRing *ring
+	anchor   link.Link
 }
 
 // Open loads the programs for the caller's network namespace. It needs ip_vs loaded,
@@ -74,13 +75,13 @@ func (o *Observer) load(spec *ebpf.CollectionSpec, cache *btf.Cache, types kerne
 	options.Programs.ExtraRelocationTargets = []*btf.Spec{types.ipvs}
 	options.Programs.KernelTypes = types.vmlinux
 	if o.bpf, err = ebpf.NewCollectionWithOptions(spec, options); err != nil {
-		return explainRefusal(err)
+		return explainLoadError(err)
 	}
 	if err = o.holdIPVS(); err == nil || errors.Is(err, ErrStopped) {
 		err = o.locateTable()
 	}
 	if err == nil {
-		o.listed, err = openRing(o.bpf.Maps["listed"])
+		o.dumpRing, err = openRing(o.bpf.Maps["listed"])
 	}
 	return err
 }
@@ -130,7 +131,7 @@ func (o *Observer) configure(spec *ebpf.CollectionSpec, resizable bool) error {
 func (o *Observer) Close() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return errors.Join(o.listed.close(), o.unload())
+	return errors.Join(o.dumpRing.close(), o.unload())
 }
 
 func (o *Observer) unload() (err error) {

@@ -14,9 +14,9 @@ import (
 )
 
 // Small rings stand in for large bursts and tables.
-func TestObserverUnderPressure(t *testing.T) {
+func TestEventsStayCorrectWithFullRings(t *testing.T) {
 	need.Long(t)
-	spec := programs(t)
+	spec := loadSpec(t)
 	spec.Maps["events"].MaxEntries = 64 << 10
 	spec.Maps["listed"].MaxEntries = 16 << 10
 	s := newSite(t, spec, `
@@ -32,7 +32,7 @@ func TestObserverUnderPressure(t *testing.T) {
 
 // Packets that change nothing cost no event, even while only some programs are attached.
 func (s *site) testAttachUnderTraffic(t *testing.T) {
-	tcp, udp := s.raw(t, client, unix.IPPROTO_TCP, vip), s.raw(t, client, unix.IPPROTO_UDP, vip)
+	tcp, udp := s.rawSender(t, client, unix.IPPROTO_TCP, vip), s.rawSender(t, client, unix.IPPROTO_UDP, vip)
 	talk := func() { tcp(segment(1000, 53, syn)); udp(datagram(1000, 53)) }
 	talk()
 	ctx, stop := context.WithCancel(t.Context())
@@ -47,17 +47,17 @@ func (s *site) testAttachUnderTraffic(t *testing.T) {
 	s.listen(t, s.record)
 	testnet.Await(t, "a later event", func() bool {
 		tcp(segment(1000, 54, syn))
-		return len(s.seen(54)) > 0
+		return len(s.eventsOf(54)) > 0
 	})
 	// A packet may be inside the function just when a program is attached.
-	if n := len(s.seen(53, kind(usersync.KindState))); n > 2 {
+	if n := len(s.eventsOf(53, hasKind(usersync.KindState))); n > 2 {
 		t.Errorf("%d changes of state were reported, and there was none", n)
 	}
 }
 
 // A stale event would bring back a connection that ended while nobody listened.
 func (s *site) testNoStaleEvents(t *testing.T) {
-	send := s.raw(t, client, unix.IPPROTO_TCP, vip)
+	send := s.rawSender(t, client, unix.IPPROTO_TCP, vip)
 	unread, err := s.Listen()
 	must(t, err)
 	send(segment(1000, 55, syn))
@@ -66,8 +66,8 @@ func (s *site) testNoStaleEvents(t *testing.T) {
 
 	s.listen(t, s.record)
 	send(segment(1000, 56, syn))
-	s.await(t, 56, kind(usersync.KindNew))
-	if stale := s.seen(55); len(stale) > 0 {
+	s.await(t, 56, hasKind(usersync.KindNew))
+	if stale := s.eventsOf(55); len(stale) > 0 {
 		t.Errorf("got %+v", stale)
 	}
 }
@@ -82,11 +82,11 @@ func (s *site) testLossInOrder(t *testing.T) {
 			late++
 		}
 		if r.Client.Port() == first+1 {
-			time.Sleep(2 * watchEvery) // a slow reader
+			time.Sleep(2 * lossCheckInterval) // a slow reader
 		}
 		s.record(r)
 	})
-	send := s.raw(t, client, unix.IPPROTO_UDP, vip)
+	send := s.rawSender(t, client, unix.IPPROTO_UDP, vip)
 	s.mu.Lock()
 	for port := uint16(first); port < marker; port++ {
 		send(datagram(port, 53))
@@ -107,7 +107,7 @@ func (s *site) testLossInOrder(t *testing.T) {
 // one chain, however large the table is.
 func (s *site) testLongChain(t *testing.T) {
 	const from, many = 5000, 500
-	send := s.raw(t, client, unix.IPPROTO_TCP, vip)
+	send := s.rawSender(t, client, unix.IPPROTO_TCP, vip)
 	for port := range uint16(many) {
 		send(segment(from, 1+port, syn))
 	}

@@ -31,17 +31,18 @@ type record struct {
 const (
 	recordSize = int(unsafe.Sizeof(record{}))
 
-	// Of struct engine.
+	// These are sizes of struct engine in record.h.
 	engineNameSize = 17
 	engineSize     = engineNameSize + math.MaxUint8
 )
 
 // A decoder decodes records without allocating.
 type decoder struct {
-	hz     uint64
-	out    usersync.Record
-	seq    conntable.SeqPair
-	engine string // the last one's name
+	hz  uint64
+	out usersync.Record
+	seq conntable.SeqPair
+	// lastEngine is the name of the last persistence engine, kept to avoid an allocation.
+	lastEngine string
 }
 
 // decode returns the first record of b, valid until the next call, and its size in b.
@@ -63,8 +64,8 @@ func (d *decoder) decode(b []byte) (*usersync.Record, int, error) {
 	r.Virtual = endpoint(in.af, &in.vaddr, in.vport)
 	r.Dest, r.Bound = endpoint(in.daf, &in.daddr, in.dport), in.bound != 0
 	r.State, r.Flags, r.FWMark, r.Packets = in.state, in.flags, in.fwmark, in.packets
-	r.Timeout = max(time.Second, d.duration(in.timeout).Truncate(time.Second))
-	r.Remaining = d.duration(in.remaining)
+	r.Timeout = max(time.Second, d.jiffiesToDuration(in.timeout).Truncate(time.Second))
+	r.Remaining = d.jiffiesToDuration(in.remaining)
 
 	r.Seq, r.PEName, r.PEData = nil, "", nil
 	if in.flags&conntable.FlagSeqMask != 0 {
@@ -72,16 +73,16 @@ func (d *decoder) decode(b []byte) (*usersync.Record, int, error) {
 		r.Seq = &d.seq
 	}
 	if engine := b[recordSize:]; in.peLen > 0 {
-		if name, _, _ := bytes.Cut(engine[:engineNameSize], []byte{0}); string(name) != d.engine {
-			d.engine = string(name)
+		if name, _, _ := bytes.Cut(engine[:engineNameSize], []byte{0}); string(name) != d.lastEngine {
+			d.lastEngine = string(name)
 		}
-		r.PEName, r.PEData = d.engine, engine[engineNameSize:][:in.peLen]
+		r.PEName, r.PEData = d.lastEngine, engine[engineNameSize:][:in.peLen]
 	}
 	return r, size, nil
 }
 
-// duration converts jiffies to whole milliseconds.
-func (d *decoder) duration(jiffies uint64) time.Duration {
+// jiffiesToDuration converts jiffies to whole milliseconds.
+func (d *decoder) jiffiesToDuration(jiffies uint64) time.Duration {
 	return time.Duration(min(jiffies, math.MaxUint32)*1000/d.hz) * time.Millisecond
 }
 

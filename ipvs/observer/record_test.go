@@ -11,8 +11,8 @@ import (
 	"saru/ipvs/usersync"
 )
 
-func TestGoAgreesWithC(t *testing.T) {
-	types := programs(t).Types
+func TestRecordLayoutMatchesC(t *testing.T) {
+	types := loadSpec(t).Types
 	var c *btf.Struct
 	must(t, types.TypeByName("record", &c))
 	if int(c.Size) != recordSize {
@@ -35,19 +35,19 @@ func TestGoAgreesWithC(t *testing.T) {
 	}
 }
 
-// full is a record with every optional part.
-var full = bytes.Repeat([]byte{0xff}, recordSize+engineSize)
+// fullRecord is a record with every optional part.
+var fullRecord = bytes.Repeat([]byte{0xff}, recordSize+engineSize)
 
 func TestDecodingAllocatesNothing(t *testing.T) {
 	d := decoder{hz: 250}
-	if n := testing.AllocsPerRun(10, func() { d.decode(full) }); n != 0 {
+	if n := testing.AllocsPerRun(10, func() { d.decode(fullRecord) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, n := range []int{0, recordSize - 1, recordSize, len(full) - 1, len(full)} {
-		f.Add(full[:n:n])
+	for _, n := range []int{0, recordSize - 1, recordSize, len(fullRecord) - 1, len(fullRecord)} {
+		f.Add(fullRecord[:n:n])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, size, err := (&decoder{hz: 100}).decode(b)

@@ -23,7 +23,7 @@ const retiredPort = 65535
 func TestObserverListsEachEntry(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
-	s := newSite(t, programs(t), `
+	s := newSite(t, loadSpec(t), `
 -A -u $VIP:53 -s rr
 -a -u $VIP:53 -r $SERVER -m
 -A -u $VIP:54 -s rr
@@ -68,7 +68,7 @@ func skipUnlessResizable(t *testing.T) {
 
 // Linux 7.x has an LVS-NAT connection in two chains, one for each direction.
 func (s *site) testNATListedOnce(t *testing.T) {
-	send := s.raw(t, client, unix.IPPROTO_UDP, vip)
+	send := s.rawSender(t, client, unix.IPPROTO_UDP, vip)
 	for i := range uint16(natConns) {
 		send(datagram(1000+i, 53))
 	}
@@ -77,7 +77,7 @@ func (s *site) testNATListedOnce(t *testing.T) {
 		return len(all) == natConns && len(s.countListings(t, nil)) == natConns
 	})
 	for _, r := range s.table(t, 53) {
-		if r.Client.Addr() != at(clientIP, 0).Addr() || r.Dest != at(serverIP, 53) {
+		if r.Client.Addr() != addrPort(clientIP, 0).Addr() || r.Dest != addrPort(serverIP, 53) {
 			t.Fatalf("listed %+v", r)
 		}
 	}
@@ -85,10 +85,10 @@ func (s *site) testNATListedOnce(t *testing.T) {
 
 // On Linux 7.x a retired template has the key of its successor.
 func (s *site) testRetiredTemplate(t *testing.T) {
-	successor := func(r usersync.Record) bool { return r.Dest == at("10.97.0.99", 80) }
-	send := s.raw(t, client, unix.IPPROTO_TCP, vip)
+	successor := func(r usersync.Record) bool { return r.Dest == addrPort("10.97.0.99", 80) }
+	send := s.rawSender(t, client, unix.IPPROTO_TCP, vip)
 	send(segment(1000, 80, syn))
-	old := s.await(t, 80, template)
+	old := s.await(t, 80, isTemplate)
 	s.sh(t, director, `echo 1 >/proc/sys/net/ipv4/vs/expire_quiescent_template
 		ipvsadm -a -t $VIP:80 -r 10.97.0.99 -g; ipvsadm -e -t $VIP:80 -r 10.97.0.98 -g -w 0`)
 	send(segment(1001, 80, syn))
@@ -97,9 +97,9 @@ func (s *site) testRetiredTemplate(t *testing.T) {
 
 	// Both templates control a connection, so their timers of 2 s end in an update. The
 	// retired template's comes first.
-	s.await(t, 80, template, successor, kind(usersync.KindUpdate))
+	s.await(t, 80, isTemplate, successor, hasKind(usersync.KindUpdate))
 	for _, port := range []uint16{80, retiredPort} {
-		if got := s.seen(port, template, func(r usersync.Record) bool { return r.Dest.Port() == retiredPort }); len(got) > 0 {
+		if got := s.eventsOf(port, isTemplate, func(r usersync.Record) bool { return r.Dest.Port() == retiredPort }); len(got) > 0 {
 			t.Errorf("reported %+v", got)
 		}
 		for _, r := range s.table(t, port) {
@@ -112,7 +112,7 @@ func (s *site) testRetiredTemplate(t *testing.T) {
 
 // tableSize returns the number of buckets that the director's kernel reports.
 func (s *site) tableSize(t *testing.T) (size int) {
-	s.in(t, director, func() error {
+	s.inNamespace(t, director, func() error {
 		text, err := os.ReadFile("/proc/thread-self/net/ip_vs")
 		if err == nil {
 			_, after, _ := strings.Cut(string(text), "size=")
@@ -128,7 +128,7 @@ const loadFactorPath = "/proc/sys/net/ipv4/vs/conn_lfactor"
 // setLoadFactor makes the kernel move all entries to a new table, which has about
 // 2^-factor buckets for each of them.
 func (s *site) setLoadFactor(t *testing.T, factor int) {
-	s.in(t, director, func() error {
+	s.inNamespace(t, director, func() error {
 		return os.WriteFile(loadFactorPath, fmt.Append(nil, factor), 0)
 	})
 }
@@ -137,7 +137,7 @@ func (s *site) testDumpDuringGrowth(t *testing.T) {
 	skipUnlessResizable(t)
 	s.setLoadFactor(t, 0)
 	testnet.Await(t, "the table is small", func() bool { return s.tableSize(t) <= 1024 })
-	send, slices := s.raw(t, client, unix.IPPROTO_UDP, vip), 0
+	send, slices := s.rawSender(t, client, unix.IPPROTO_UDP, vip), 0
 	listed := s.countListings(t, func() error {
 		if slices++; slices == 2 {
 			before := s.tableSize(t)
@@ -190,7 +190,7 @@ func outrankWorkers(t *testing.T) {
 func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
 	skipUnlessResizable(t)
 	var factor *os.File
-	s.in(t, director, func() (err error) { factor, err = os.OpenFile(loadFactorPath, os.O_WRONLY, 0); return err })
+	s.inNamespace(t, director, func() (err error) { factor, err = os.OpenFile(loadFactorPath, os.O_WRONLY, 0); return err })
 	defer factor.Close()
 	outrankWorkers(t)
 	interrupted := 0
@@ -198,8 +198,8 @@ func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
 		_, err := factor.WriteAt(fmt.Append(nil, round%2), 0)
 		must(t, err)
 		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(round+1)*25_000)), nil) // A signal only shortens the pause.
-		var first slice
-		must(t, s.list(&first))
+		var first dumpChunk
+		must(t, s.listNextChunk(&first))
 		if first.result == listResizing {
 			interrupted++
 		}
@@ -213,7 +213,7 @@ func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
 	}
 }
 
-func TestDumpComesToAnEnd(t *testing.T) {
+func TestDumpFailsInsteadOfLoopingForever(t *testing.T) {
 	for name, c := range map[string]struct {
 		run  func(i uint32) (listResult, cursor)
 		want string
@@ -222,7 +222,7 @@ func TestDumpComesToAnEnd(t *testing.T) {
 		"endless resizes":   {func(i uint32) (listResult, cursor) { return listMore, cursor{Generation: i, Bucket: 1} }, "33 times"},
 		"no progress":       {func(uint32) (listResult, cursor) { return listMore, cursor{Bucket: 7} }, "of bucket 7"},
 	} {
-		var s slice
+		var s dumpChunk
 		var err error
 		for i := uint32(0); err == nil && i < 1e5; i++ {
 			err = s.advance(c.run(i))

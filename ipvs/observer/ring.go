@@ -20,12 +20,16 @@ import (
 type ring struct {
 	file   *os.File
 	poller syscall.RawConn
-	ready  func(uintptr) bool // hasRecord, allocated once
+	// ready is the method value hasRecord, allocated once.
+	ready func(uintptr) bool
 
-	mu                 sync.Mutex // keeps close from progress
-	consumer, producer []byte     // each mapping starts with a position, in bytes
-	data               []byte     // mapped twice in a row, so that no record wraps
-	read               atomic.Uint64
+	// mu keeps close from unmapping the memory while progress reads it.
+	mu sync.Mutex
+	// consumer and producer are mappings that each start with a position, in bytes.
+	consumer, producer []byte
+	// data is mapped twice in a row, so that no record wraps.
+	data    []byte
+	readPos atomic.Uint64
 }
 
 func openRing(m *ebpf.Map) (*ring, error) {
@@ -41,11 +45,12 @@ func openRing(m *ebpf.Map) (*ring, error) {
 	r.consumer, errs[2] = unix.Mmap(fd, 0, page, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	r.producer, errs[3] = unix.Mmap(fd, int64(page), page+2*int(m.MaxEntries()), unix.PROT_READ, unix.MAP_SHARED)
 	if err := errors.Join(errs[:]...); err != nil {
-		_ = r.close() // fails for what is not mapped
+		// close fails for the parts that are not mapped.
+		_ = r.close()
 		return nil, fmt.Errorf("map ring %v: %w", m, err)
 	}
 	r.data, r.ready = r.producer[page:], r.hasRecord
-	r.read.Store(position(r.consumer).Load())
+	r.readPos.Store(position(r.consumer).Load())
 	return r, nil
 }
 
@@ -67,7 +72,7 @@ func (r *ring) recordAt(at uint64) []byte {
 // The last record stays in the ring until release. The kernel signals only the first record
 // of an empty ring, so a busy ring costs no interrupts.
 func (r *ring) drain(fn func([]byte)) bool {
-	at, end := r.read.Load(), position(r.producer).Load()
+	at, end := r.readPos.Load(), position(r.producer).Load()
 	for at < end {
 		b := r.recordAt(at)
 		if b == nil {
@@ -77,18 +82,19 @@ func (r *ring) drain(fn func([]byte)) bool {
 		fn(b)
 		at += uint64(unix.BPF_RINGBUF_HDR_SZ+len(b)+7) &^ 7
 	}
-	r.read.Store(at)
+	r.readPos.Store(at)
 	return at == end
 }
 
-func (r *ring) release() { position(r.consumer).Store(r.read.Load()) }
+func (r *ring) release() { position(r.consumer).Store(r.readPos.Load()) }
 
 // wait blocks until there is a record, or the deadline of r.file passes.
 func (r *ring) wait() error { return r.poller.Read(r.ready) }
 
 func (r *ring) hasRecord(uintptr) bool {
-	r.release() // first, or the signal for the next record could be missed
-	at := r.read.Load()
+	// Release first, or the signal for the next record could be missed.
+	r.release()
+	at := r.readPos.Load()
 	return at < position(r.producer).Load() && r.recordAt(at) != nil
 }
 
@@ -96,7 +102,7 @@ func (r *ring) hasRecord(uintptr) bool {
 func (r *ring) progress() (written, read uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if read = r.read.Load(); r.data == nil {
+	if read = r.readPos.Load(); r.data == nil {
 		return read, read
 	}
 	return position(r.producer).Load(), read

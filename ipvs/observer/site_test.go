@@ -42,7 +42,8 @@ type site struct {
 	*testnet.LAN
 	*Observer
 
-	mu     sync.Mutex // a test that holds it stalls the reader
+	// mu guards events. A test that holds it stalls the reader.
+	mu     sync.Mutex
 	events []usersync.Record
 	losses atomic.Int64
 }
@@ -62,7 +63,7 @@ func needGuest(t *testing.T) {
 	must(t, exec.Command("modprobe", "ip_vs").Run())
 }
 
-func programs(t testing.TB) *ebpf.CollectionSpec {
+func loadSpec(t testing.TB) *ebpf.CollectionSpec {
 	t.Helper()
 	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
 	must(t, err)
@@ -78,12 +79,12 @@ func newSite(t *testing.T, spec *ebpf.CollectionSpec, services string) *site {
 		echo 0 0 >vs/sync_threshold; echo 1 >vs/expire_nodest_conn
 		echo "--start-daemon backup --mcast-interface eth0`+services+`" | ipvsadm -R`)
 	s.sh(t, server, "ip route add $CLIENT via $VIP")
-	s.in(t, director, func() (err error) { s.Observer, err = open(spec); return err })
+	s.inNamespace(t, director, func() (err error) { s.Observer, err = open(spec); return err })
 	t.Cleanup(func() { must(t, s.Close()) })
 	return s
 }
 
-func (s *site) in(t *testing.T, node int, do func() error) {
+func (s *site) inNamespace(t *testing.T, node int, do func() error) {
 	t.Helper()
 	must(t, testnet.Within(s.Nodes[node], do))
 }
@@ -93,7 +94,7 @@ func (s *site) sh(t *testing.T, node int, script string) {
 	cmd := exec.Command("sh", "-ec", script)
 	cmd.Env = append(os.Environ(), "VIP="+vip, "CLIENT="+clientIP, "SERVER="+serverIP)
 	cmd.Stderr = t.Output()
-	s.in(t, node, cmd.Run)
+	s.inNamespace(t, node, cmd.Run)
 }
 
 // listen passes events to fn until the test ends.
@@ -129,12 +130,13 @@ func (s *site) record(r *usersync.Record) {
 
 type condition func(usersync.Record) bool
 
-func kind(k usersync.Kind) condition  { return func(r usersync.Record) bool { return r.Kind == k } }
-func state(n uint16) condition        { return func(r usersync.Record) bool { return r.State == n } }
-func template(r usersync.Record) bool { return r.Template }
+func hasKind(k usersync.Kind) condition { return func(r usersync.Record) bool { return r.Kind == k } }
 
-// seen returns the events of a virtual port that meet all conditions.
-func (s *site) seen(port uint16, all ...condition) []usersync.Record {
+func hasState(n uint16) condition       { return func(r usersync.Record) bool { return r.State == n } }
+func isTemplate(r usersync.Record) bool { return r.Template }
+
+// eventsOf returns the events of a virtual port that meet all conditions.
+func (s *site) eventsOf(port uint16, all ...condition) []usersync.Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(s.events), func(r usersync.Record) bool {
@@ -142,11 +144,11 @@ func (s *site) seen(port uint16, all ...condition) []usersync.Record {
 	})
 }
 
-// await returns the first such event.
+// await waits for an event that seen would return, and returns the first one.
 func (s *site) await(t *testing.T, port uint16, all ...condition) usersync.Record {
 	t.Helper()
-	testnet.Await(t, "the event", func() bool { return len(s.seen(port, all...)) > 0 })
-	return s.seen(port, all...)[0]
+	testnet.Await(t, "the event", func() bool { return len(s.eventsOf(port, all...)) > 0 })
+	return s.eventsOf(port, all...)[0]
 }
 
 // table returns the kernel's entries of a virtual port.
@@ -161,21 +163,21 @@ func (s *site) table(t *testing.T, port uint16) (all []usersync.Record) {
 	return all
 }
 
-func at(addr string, port uint16) netip.AddrPort {
+func addrPort(addr string, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(netip.MustParseAddr(addr), port)
 }
 
 func (s *site) dial(t *testing.T, node int, network, to string) (c net.Conn) {
 	t.Helper()
-	s.in(t, node, func() (err error) { c, err = net.Dial(network, to); return err })
+	s.inNamespace(t, node, func() (err error) { c, err = net.Dial(network, to); return err })
 	t.Cleanup(func() { c.Close() })
 	return c
 }
 
-// raw returns a function that sends packets of an IP protocol. ICMP errors do not disturb it.
-func (s *site) raw(t *testing.T, node, protocol int, to string) func([]byte) {
+// rawSender returns a function that sends packets of an IP protocol. ICMP errors do not disturb it.
+func (s *site) rawSender(t *testing.T, node, protocol int, to string) func([]byte) {
 	var fd int
-	s.in(t, node, func() (err error) {
+	s.inNamespace(t, node, func() (err error) {
 		fd, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, protocol)
 		return err
 	})
@@ -205,8 +207,8 @@ func (s *site) inject(t *testing.T, c conntable.Connection) {
 	t.Helper()
 	msg, _, err := kernelsync.AppendMessage(nil, 0, 1400, []conntable.Connection{c})
 	must(t, err)
-	s.in(t, client, func() error {
-		thread, err := net.DialUDP("udp4", net.UDPAddrFromAddrPort(at(clientIP, 0)), net.UDPAddrFromAddrPort(at("224.0.0.81", 8848)))
+	s.inNamespace(t, client, func() error {
+		thread, err := net.DialUDP("udp4", net.UDPAddrFromAddrPort(addrPort(clientIP, 0)), net.UDPAddrFromAddrPort(addrPort("224.0.0.81", 8848)))
 		if err != nil {
 			return err
 		}

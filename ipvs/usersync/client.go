@@ -23,14 +23,16 @@ var ErrVersion = errors.New("kernel module ip_vs_user_sync has another version o
 
 // family describes the module's generic netlink family.
 type family struct {
-	id            uint16
-	events        uint32 // multicast group
-	notifications uint32 // multicast group of the controller
+	id uint16
+	// eventsGroup is the family's multicast group for events.
+	eventsGroup uint32
+	// controllerGroup is the group in which the controller reports removed families.
+	controllerGroup uint32
 }
 
-// resolve asks for the family, which makes the kernel load the module where it
-// is installed.
-func resolve() (family, error) {
+// resolveFamily looks the family up by name, which makes the kernel load the module if it is
+// installed.
+func resolveFamily() (family, error) {
 	conn, err := genetlink.Dial(nil)
 	if err != nil {
 		return family{}, fmt.Errorf("open generic netlink: %w", err)
@@ -48,23 +50,23 @@ func resolve() (family, error) {
 			Family, ErrVersion, ours.Version, Version)
 	}
 	f := family{id: ours.ID}
-	if f.notifications, err = controllersGroup(conn); err != nil {
+	if f.controllerGroup, err = findControllerGroup(conn); err != nil {
 		return family{}, err
 	}
 	for _, g := range ours.Groups {
 		if g.Name == groupEvents {
-			f.events = g.ID
+			f.eventsGroup = g.ID
 		}
 	}
-	if f.events == 0 {
+	if f.eventsGroup == 0 {
 		return family{}, fmt.Errorf("generic netlink family %s: no group %q: %w", Family, groupEvents, ErrVersion)
 	}
 	return f, nil
 }
 
-// present returns ErrNotLoaded if the family has gone. It asks by the number, which
-// does not make the kernel load the module.
-func (f family) present() error {
+// checkLoaded returns ErrNotLoaded if the family has gone. It asks by the number, which does
+// not make the kernel load the module.
+func (f family) checkLoaded() error {
 	s, err := openSocket()
 	if err != nil {
 		return err
@@ -72,14 +74,14 @@ func (f family) present() error {
 	defer s.close()
 	err = s.send(ctrlID, unix.NLM_F_ACK, ctrlGetFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, f.id))
 	if err == nil {
-		err = s.answers(func([]byte) error { return nil })
+		err = s.readReplies(func([]byte) error { return nil })
 	}
-	return named("look up", err)
+	return explainError("look up", err)
 }
 
-// controllersGroup returns the multicast group in which the controller reports new and
+// findControllerGroup returns the multicast group in which the controller reports new and
 // removed families.
-func controllersGroup(conn *genetlink.Conn) (uint32, error) {
+func findControllerGroup(conn *genetlink.Conn) (uint32, error) {
 	ctrl, err := conn.GetFamily("nlctrl")
 	if err != nil {
 		return 0, fmt.Errorf("generic netlink family nlctrl: %w", err)
@@ -98,19 +100,21 @@ func controllersGroup(conn *genetlink.Conn) (uint32, error) {
 type Client struct {
 	family family
 
-	mu   sync.Mutex
-	sock *socket // under mu
+	mu sync.Mutex
+	// sock carries all commands but dumps. It is guarded by mu.
+	sock *socket
 
 	// A dump runs at its caller's pace, and may take minutes. It must block neither
 	// commands nor a second dump.
 	dumps [2]*socket
-	idle  chan *socket // of dumps
+	// idleDumps holds the sockets of dumps that are not in use.
+	idleDumps chan *socket
 }
 
 // Dial connects to the module. It fails with ErrNotLoaded if there is none, and with
 // ErrVersion for another version.
 func Dial() (*Client, error) {
-	f, err := resolve()
+	f, err := resolveFamily()
 	if err != nil {
 		return nil, err
 	}
@@ -118,12 +122,12 @@ func Dial() (*Client, error) {
 	if c.sock, err = openSocket(); err != nil {
 		return nil, err
 	}
-	c.idle = make(chan *socket, len(c.dumps))
+	c.idleDumps = make(chan *socket, len(c.dumps))
 	for i := range c.dumps {
 		if c.dumps[i], err = openSocket(); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
-		c.idle <- c.dumps[i]
+		c.idleDumps <- c.dumps[i]
 	}
 	return c, nil
 }
@@ -139,8 +143,8 @@ func (c *Client) Close() error {
 	return err
 }
 
-// named adds the operation to an error, and explains its errno.
-func named(what string, err error) error {
+// explainError adds the operation to an error, and explains its errno.
+func explainError(what string, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -158,9 +162,9 @@ func (c *Client) request(what string, cmd uint8, attrs []byte, fn func(attrs []b
 	defer c.mu.Unlock()
 	err := c.sock.send(c.family.id, unix.NLM_F_ACK, cmd, attrs)
 	if err == nil {
-		err = c.sock.answers(fn)
+		err = c.sock.readReplies(fn)
 	}
-	return named(what, err)
+	return explainError(what, err)
 }
 
 // Get returns the entry with that key, or false. Use Find for the templates of
@@ -172,15 +176,15 @@ func (c *Client) Get(key conntable.Key) (Record, bool, error) {
 // Find returns a connection's entry, or false. It uses conn's Key, and a template's
 // PEName and PEData.
 func (c *Client) Find(conn *conntable.Connection) (Record, bool, error) {
-	if err := check(conn); err != nil {
+	if err := checkEncodable(conn); err != nil {
 		return Record{}, false, fmt.Errorf("IPVS_SYNC get: %w", err)
 	}
 	key := conntable.Connection{Key: conn.Key, PEName: conn.PEName, PEData: conn.PEData}
-	attrs := nested(nil, attrConn, func(b []byte) []byte { return appendKey(b, &key) })
+	attrs := appendNested(nil, attrConn, func(b []byte) []byte { return appendKey(b, &key) })
 	var d decoder
 	found := false
 	err := c.request("get", cmdGet, attrs, func(attrs []byte) error {
-		_, err := d.conn(attrs)
+		_, err := d.decodeEntryMessage(attrs)
 		found = err == nil
 		d.rec.PEData = append([]byte(nil), d.rec.PEData...)
 		return err
@@ -192,18 +196,19 @@ func (c *Client) Find(conn *conntable.Connection) (Record, bool, error) {
 	return d.rec, found, err
 }
 
-// A Filter chooses entries of a dump; the zero value chooses all.
+// A Filter chooses entries of a dump. A protocol or port of 0, or an invalid address,
+// matches any value. So the zero Filter chooses all entries.
 type Filter struct {
-	Protocol uint8          // 0: any
-	Virtual  netip.AddrPort // address invalid or port 0: any
-	Dest     netip.AddrPort // address invalid or port 0: any
+	Protocol uint8
+	Virtual  netip.AddrPort
+	Dest     netip.AddrPort
 }
 
 func (f Filter) attrs() []byte {
 	if f == (Filter{}) {
 		return nil
 	}
-	return nested(nil, attrConn, func(b []byte) []byte {
+	return appendNested(nil, attrConn, func(b []byte) []byte {
 		if f.Protocol != 0 {
 			b = nl.AppendAttr(b, connProtocol, f.Protocol)
 		}
@@ -228,38 +233,43 @@ func (f Filter) attrs() []byte {
 // at least once. If fn fails, Dump discards the remaining entries and returns that
 // error. Two dumps run at a time; a third waits.
 func (c *Client) Dump(filter Filter, fn func(*Record) error) error {
-	s := <-c.idle
-	defer func() { c.idle <- s }()
+	s := <-c.idleDumps
+	defer func() { c.idleDumps <- s }()
 	if err := s.send(c.family.id, unix.NLM_F_DUMP, cmdGet, filter.attrs()); err != nil {
-		return named("dump", err)
+		return explainError("dump", err)
 	}
 	var d decoder
-	err := s.answers(func(attrs []byte) error {
-		rec, err := d.conn(attrs)
+	err := s.readReplies(func(attrs []byte) error {
+		rec, err := d.decodeEntryMessage(attrs)
 		if err != nil {
 			return err
 		}
 		return fn(rec)
 	})
-	return named("dump", err)
+	return explainError("dump", err)
 }
 
 // A Change is an entry to create or update. FlagSync is ignored. The Timeout is at
 // least a millisecond.
 type Change struct {
 	*conntable.Connection
-	Remaining time.Duration // until it expires if nothing comes; 0: Timeout
-	Packets   *uint32       // the packet count to set; nil: 0 for a new entry, else as it is
-	Expect    *uint32       // refuse with EBUSY if the entry has another packet count; nil: do not look
+	// Remaining is the time until the entry expires if no packet comes. 0 means Timeout.
+	Remaining time.Duration
+	// Packets is the packet count to set. With nil a new entry gets 0, and an existing one
+	// keeps its count.
+	Packets *uint32
+	// Expect, unless nil, makes the change fail with EBUSY if the entry has another packet
+	// count.
+	Expect *uint32
 }
 
 // A Result is the outcome of Create or Delete for one connection.
 type Result int32
 
-// Err is nil, or the kernel's errno. EBUSY: Expect was not met, or the entry is in
-// use. ENOENT: it does not exist. ESTALE: an inactive update names another real
-// server. ERANGE: invalid state or timeout. ENOPROTOOPT: no such persistence engine.
-// Also EPROTONOSUPPORT, EAFNOSUPPORT, EINVAL and ENOMEM.
+// Err returns nil, or the kernel's errno. EBUSY means that Expect was not met, or that the
+// entry is in use. ENOENT means that it does not exist. ESTALE means that an inactive update
+// names another real server. ERANGE is an invalid state or timeout, and ENOPROTOOPT an unknown
+// persistence engine. EPROTONOSUPPORT, EAFNOSUPPORT, EINVAL and ENOMEM are also possible.
 func (r Result) Err() error {
 	if r >= 0 {
 		return nil
@@ -267,7 +277,7 @@ func (r Result) Err() error {
 	return unix.Errno(-r)
 }
 
-// Created says that there was no such entry before.
+// Created reports whether the entry did not exist before.
 func (r Result) Created() bool { return r >= 0 && r&resultCreated != 0 }
 
 // Bound reports whether the entry is bound to a real server, and counted there. An
@@ -278,7 +288,7 @@ func (r Result) Bound() bool { return r >= 0 && r&resultBound != 0 }
 // to its real server if the service exists. After an error the results show how many
 // changes were processed.
 func (c *Client) Create(dst []Result, changes []Change) ([]Result, error) {
-	return each(c, "create", cmdCreate, dst, changes, func(b []byte, ch *Change) []byte {
+	return sendChanges(c, "create", cmdCreate, dst, changes, func(b []byte, ch *Change) []byte {
 		b = appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch)
 		return appendExpect(b, ch)
 	})
@@ -289,7 +299,7 @@ func (c *Client) Create(dst []Result, changes []Change) ([]Result, error) {
 // with that real server. An entry that controls others, or is handling a packet, is
 // refused with EBUSY.
 func (c *Client) Delete(dst []Result, changes []Change) ([]Result, error) {
-	return each(c, "delete", cmdDelete, dst, changes, func(b []byte, ch *Change) []byte {
+	return sendChanges(c, "delete", cmdDelete, dst, changes, func(b []byte, ch *Change) []byte {
 		b = appendKey(b, ch.Connection)
 		if ch.Dest.IsValid() {
 			b = appendDest(b, ch.Dest)
@@ -298,24 +308,17 @@ func (c *Client) Delete(dst []Result, changes []Change) ([]Result, error) {
 	})
 }
 
-func appendExpect(b []byte, ch *Change) []byte {
-	if ch.Expect == nil {
-		return b
-	}
-	return nl.AppendUint32(b, connExpectPkts, *ch.Expect)
-}
-
-// each sends changes in batches, and collects the results.
-func each(c *Client, what string, cmd uint8, dst []Result, changes []Change, put func([]byte, *Change) []byte) ([]Result, error) {
+// sendChanges sends changes in batches, and collects the results.
+func sendChanges(c *Client, what string, cmd uint8, dst []Result, changes []Change, put func([]byte, *Change) []byte) ([]Result, error) {
 	var attrs []byte
 	for len(changes) > 0 {
 		n := min(len(changes), MaxConns)
 		attrs = attrs[:0]
 		for i := range changes[:n] {
-			if err := check(changes[i].Connection); err != nil {
+			if err := checkEncodable(changes[i].Connection); err != nil {
 				return dst, fmt.Errorf("IPVS_SYNC %s: %w", what, err)
 			}
-			attrs = nested(attrs, attrConn, func(b []byte) []byte { return put(b, &changes[i]) })
+			attrs = appendNested(attrs, attrConn, func(b []byte) []byte { return put(b, &changes[i]) })
 		}
 		got := 0
 		err := c.request(what, cmd, attrs, func(attrs []byte) (err error) {
@@ -331,17 +334,6 @@ func each(c *Client, what string, cmd uint8, dst []Result, changes []Change, put
 		changes = changes[n:]
 	}
 	return dst, nil
-}
-
-// check refuses changes that cannot be encoded.
-func check(c *conntable.Connection) error {
-	switch {
-	case !c.Client.Addr().IsValid() || !c.Virtual.Addr().IsValid():
-		return fmt.Errorf("connection %v to %v: no address", c.Client, c.Virtual)
-	case len(c.PEName) > maxPEName || len(c.PEData) > maxPEData:
-		return fmt.Errorf("connection %v to %v: persistence data too long", c.Client, c.Virtual)
-	}
-	return nil
 }
 
 func appendResults(dst []Result, attrs []byte) ([]Result, int, error) {
@@ -368,17 +360,25 @@ func appendResults(dst []Result, attrs []byte) ([]Result, int, error) {
 
 // Stats are the module's counters for this network namespace.
 type Stats struct {
-	New, State, Update, Adopted, Expired uint64 // events reported
+	// These count the reported events of each Kind.
+	New, State, Update, Adopted, Expired uint64
 
-	Coalesced uint64 // events merged with the previous one
-	Batches   uint64 // messages sent
-	Overruns  uint64 // messages for which some listener's queue was full
-	Dropped   uint64 // events lost for lack of memory
+	// Coalesced counts the events that were merged with the previous one.
+	Coalesced uint64
+	// Batches counts the messages sent.
+	Batches uint64
+	// Overruns counts the messages for which some listener's queue was full.
+	Overruns uint64
+	// Dropped counts the events lost for lack of memory.
+	Dropped uint64
 
-	Created, Updated, Deleted, Refused uint64 // connections of commands
+	// These count the connections of Create and Delete, by result.
+	Created, Updated, Deleted, Refused uint64
 
-	Connections uint64 // entries that exist
-	TableSize   uint64 // hash buckets, of all namespaces
+	// Connections is the number of entries in the table.
+	Connections uint64
+	// TableSize is the number of hash buckets, which all namespaces share.
+	TableSize uint64
 }
 
 // Stats asks for the module's counters.
@@ -389,7 +389,7 @@ func (c *Client) Stats() (Stats, error) {
 }
 
 func (s *Stats) decode(attrs []byte) error {
-	// By attribute number, from 2 on.
+	// The fields are in the order of their attribute numbers, from 2 on.
 	fields := [...]*uint64{
 		&s.New, &s.State, &s.Update, &s.Adopted, &s.Expired,
 		&s.Coalesced, &s.Batches, &s.Overruns, &s.Dropped,

@@ -17,9 +17,9 @@ import (
 	"saru/internal/nl"
 )
 
-// put is a CONN as the module writes it, for the connection of a Change.
-func put(ch *Change, kind Kind, stamp, cookie uint64, flag ...uint16) []byte {
-	return nested(nil, attrConn, func(b []byte) []byte {
+// encodeConn returns a CONN attribute as the module writes it, for the connection of a Change.
+func encodeConn(ch *Change, kind Kind, stamp, cookie uint64, flag ...uint16) []byte {
+	return appendNested(nil, attrConn, func(b []byte) []byte {
 		if kind != KindNone {
 			b = nl.AppendAttr(b, connKind, byte(kind))
 		}
@@ -33,13 +33,13 @@ func put(ch *Change, kind Kind, stamp, cookie uint64, flag ...uint16) []byte {
 	})
 }
 
-func head(cpu uint32, seq, dropped uint64) []byte {
+func encodeBatchHeader(cpu uint32, seq, dropped uint64) []byte {
 	b := nl.AppendUint32(nil, attrCPU, cpu)
 	b = nl.AppendAttr(b, attrSeq, native.AppendUint64(nil, seq)...)
 	return nl.AppendAttr(b, attrDropped, native.AppendUint64(nil, dropped)...)
 }
 
-func sample() *Change {
+func sampleChange() *Change {
 	packets := uint32(7)
 	return &Change{
 		Connection: &conntable.Connection{
@@ -59,8 +59,7 @@ func sample() *Change {
 	}
 }
 
-// TestGolden: the wire format, byte by byte.
-func TestGolden(t *testing.T) {
+func TestEventMessageMatchesGoldenBytes(t *testing.T) {
 	if native.Uint16([]byte{1, 0}) != 1 {
 		t.Skip("the golden bytes are little-endian")
 	}
@@ -71,7 +70,7 @@ func TestGolden(t *testing.T) {
 		"0500020006000000" + "080003000a000001" + "060004009c400000" + "080005000a000064" + "0600060000500000" +
 		"0800070000000100" + "080008000a000102" + "060009001f900000" + "06000a0001000000" +
 		"08000c00a0bb0d00" + "08000b0003000000" + "08000d00b8b70d00" + "08000e0007000000" + "04001200"
-	got := append(head(1, 2, 0), put(sample(), KindNew, 10, 11, connBound)...)
+	got := append(encodeBatchHeader(1, 2, 0), encodeConn(sampleChange(), KindNew, 10, 11, connBound)...)
 	if hex.EncodeToString(got) != golden {
 		t.Errorf("encoded\n%x want\n%s", got, golden)
 	}
@@ -81,10 +80,10 @@ func TestGolden(t *testing.T) {
 	}
 	var d decoder
 	n := 0
-	batch, err := d.events(msg, func(r *Record) {
+	batch, err := d.decodeEvents(msg, func(r *Record) {
 		n++
 		want := Record{
-			Connection: *sample().Connection,
+			Connection: *sampleChange().Connection,
 			Kind:       KindNew, Stamp: 10, Cookie: 11, Packets: 7,
 			Remaining: 899 * time.Second, Bound: true,
 		}
@@ -97,8 +96,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// TestRoundTrip: what can be asked for can be told.
-func TestRoundTrip(t *testing.T) {
+func TestEncodedChangeDecodesToSameConnection(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		size := rapid.SampledFrom([]int{4, 16}).Draw(t, "size")
 		addr := func(name string) netip.AddrPort {
@@ -123,7 +121,7 @@ func TestRoundTrip(t *testing.T) {
 		packets := rapid.Uint32().Draw(t, "packets")
 		ch := &Change{Connection: c, Packets: &packets}
 		var d decoder
-		r, err := d.conn(put(ch, KindNone, 1, 2))
+		r, err := d.decodeEntryMessage(encodeConn(ch, KindNone, 1, 2))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,11 +131,11 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-func TestMalformedEvents(t *testing.T) {
-	good := func() []byte { return put(sample(), KindNew, 10, 11) }
+func TestMalformedEventsAreRejected(t *testing.T) {
+	good := func() []byte { return encodeConn(sampleChange(), KindNew, 10, 11) }
 	without := func(skip uint16) []byte {
 		_, v, _, _ := nl.CutAttr(good())
-		return nested(nil, attrConn, func(b []byte) []byte {
+		return appendNested(nil, attrConn, func(b []byte) []byte {
 			for len(v) > 0 {
 				kind, value, rest, ok := nl.CutAttr(v)
 				if !ok {
@@ -157,87 +155,87 @@ func TestMalformedEvents(t *testing.T) {
 	for name, body := range map[string][]byte{
 		"no head":                 {},
 		"cut":                     good()[:60],
-		"no kind":                 append(head(0, 1, 0), put(sample(), KindNone, 1, 1)...),
-		"no stamp":                append(head(0, 1, 0), without(connStamp)...),
-		"no client":               append(head(0, 1, 0), without(connCAddr)...),
-		"no state":                append(head(0, 1, 0), without(connState)...),
-		"short port":              append(head(0, 1, 0), with(connCPort, 1)...),
-		"long address":            append(head(0, 1, 0), with(connDAddr, 1, 2, 3, 4, 5)...),
-		"families differ":         append(head(0, 1, 0), with(connCAddr, make([]byte, 16)...)...),
-		"name without end":        append(head(0, 1, 0), with(connPEName, 's', 'i')...),
-		"name without data":       append(head(0, 1, 0), with(connPEName, 's', 0)...),
-		"flag with data":          append(head(0, 1, 0), with(connBound, 1)...),
-		"attribute beyond":        append(head(0, 1, 0), 0xff, 0xff, 2, 0x80),
-		"attribute without space": append(head(0, 1, 0), 1, 0, 2, 0x80),
+		"no kind":                 append(encodeBatchHeader(0, 1, 0), encodeConn(sampleChange(), KindNone, 1, 1)...),
+		"no stamp":                append(encodeBatchHeader(0, 1, 0), without(connStamp)...),
+		"no client":               append(encodeBatchHeader(0, 1, 0), without(connCAddr)...),
+		"no state":                append(encodeBatchHeader(0, 1, 0), without(connState)...),
+		"short port":              append(encodeBatchHeader(0, 1, 0), with(connCPort, 1)...),
+		"long address":            append(encodeBatchHeader(0, 1, 0), with(connDAddr, 1, 2, 3, 4, 5)...),
+		"families differ":         append(encodeBatchHeader(0, 1, 0), with(connCAddr, make([]byte, 16)...)...),
+		"name without end":        append(encodeBatchHeader(0, 1, 0), with(connPEName, 's', 'i')...),
+		"name without data":       append(encodeBatchHeader(0, 1, 0), with(connPEName, 's', 0)...),
+		"flag with data":          append(encodeBatchHeader(0, 1, 0), with(connBound, 1)...),
+		"attribute beyond":        append(encodeBatchHeader(0, 1, 0), 0xff, 0xff, 2, 0x80),
+		"attribute without space": append(encodeBatchHeader(0, 1, 0), 1, 0, 2, 0x80),
 	} {
 		var d decoder
-		if _, err := d.events(body, func(*Record) {}); !errors.Is(err, ErrMalformed) {
+		if _, err := d.decodeEvents(body, func(*Record) {}); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	// A newer module's attributes are skipped.
 	var d decoder
 	n := 0
-	if _, err := d.events(append(head(0, 1, 0), with(200, 1, 2, 3)...), func(*Record) { n++ }); err != nil || n != 1 {
+	if _, err := d.decodeEvents(append(encodeBatchHeader(0, 1, 0), with(200, 1, 2, 3)...), func(*Record) { n++ }); err != nil || n != 1 {
 		t.Errorf("unknown attribute: %d records, %v", n, err)
 	}
 }
 
-// message is a netlink message.
-func message(kind uint16, cmd uint8, attrs []byte) []byte {
-	b := native.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+genlHeader+len(attrs)))
+// encodeMessage returns a generic netlink message.
+func encodeMessage(kind uint16, cmd uint8, attrs []byte) []byte {
+	b := native.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+genlHeaderLen+len(attrs)))
 	b = native.AppendUint16(b, kind)
 	b = append(b, make([]byte, 10)...)
 	b = append(b, cmd, Version, 0, 0)
 	return append(b, attrs...)
 }
 
-// TestLost: each way in which events are lost is told, and nothing else.
-func TestLost(t *testing.T) {
+// The Handler learns of each kind of loss, and of no loss that did not happen.
+func TestListenerReportsEachKindOfLoss(t *testing.T) {
 	events, lost := 0, 0
 	l := &Listener{
 		family:  family{id: 40},
-		streams: map[uint32]stream{},
+		streams: map[uint32]cpuStream{},
 		handler: Handler{
 			Event: func(*Record) { events++ },
 			Lost:  func(err error) { t.Log(err); lost++ },
 		},
 	}
-	one := put(sample(), KindNew, 10, 11)
+	one := encodeConn(sampleChange(), KindNew, 10, 11)
 	for i, step := range []struct {
 		msg          []byte
 		events, lost int
 	}{
-		{message(40, cmdEvents, append(head(0, 5, 0), one...)), 1, 0},
-		{message(40, cmdEvents, append(head(0, 6, 0), one...)), 1, 0},
-		{message(40, cmdEvents, append(head(1, 1, 0), one...)), 1, 0}, // another CPU
-		{message(41, cmdEvents, append(head(0, 9, 0), one...)), 0, 0}, // another family
-		{message(40, cmdEvents, append(head(0, 8, 0), one...)), 1, 1}, // 7 is missing
-		{message(40, cmdEvents, head(0, 9, 3)), 0, 1},                 // three dropped
-		{message(40, cmdEvents, append(head(0, 10, 3), one...)), 1, 0},
-		{message(40, cmdEvents, append(head(2, 1, 9), one...)), 1, 1},                      // dropped, perhaps before us
-		{message(40, cmdEvents, one), 1, 1},                                                // no head
-		{append(message(40, cmdEvents, head(0, 11, 3)), 1, 2, 3), 0, 1},                    // rubbish behind
-		{message(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 41)), 0, 0}, // another's end
-		{message(ctrlID, 1 /* new */, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)), 0, 0},   // not the end
-		{message(40, cmdEvents, append(append(head(0, 12, 3), one...), one...)), 2, 0},     // two at once
-		{append(message(40, cmdEvents, head(0, 13, 3)), message(40, 99, nil)...), 0, 0},    // unknown command
+		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(0, 5, 0), one...)), 1, 0},
+		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(0, 6, 0), one...)), 1, 0},
+		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(1, 1, 0), one...)), 1, 0}, // another CPU
+		{encodeMessage(41, cmdEvents, append(encodeBatchHeader(0, 9, 0), one...)), 0, 0}, // another family
+		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(0, 8, 0), one...)), 1, 1}, // 7 is missing
+		{encodeMessage(40, cmdEvents, encodeBatchHeader(0, 9, 3)), 0, 1},                 // three dropped
+		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(0, 10, 3), one...)), 1, 0},
+		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(2, 1, 9), one...)), 1, 1},                         // dropped, perhaps before us
+		{encodeMessage(40, cmdEvents, one), 1, 1},                                                                // no head
+		{append(encodeMessage(40, cmdEvents, encodeBatchHeader(0, 11, 3)), 1, 2, 3), 0, 1},                       // rubbish behind
+		{encodeMessage(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 41)), 0, 0},                 // another's end
+		{encodeMessage(ctrlID, 1 /* new */, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)), 0, 0},                   // not the end
+		{encodeMessage(40, cmdEvents, append(append(encodeBatchHeader(0, 12, 3), one...), one...)), 2, 0},        // two at once
+		{append(encodeMessage(40, cmdEvents, encodeBatchHeader(0, 13, 3)), encodeMessage(40, 99, nil)...), 0, 0}, // unknown command
 	} {
 		events, lost = 0, 0
-		if err := l.messages(step.msg); err != nil {
+		if err := l.handleMessages(step.msg); err != nil {
 			t.Errorf("step %d: %v", i, err)
 		}
 		if events != step.events || lost != step.lost {
 			t.Errorf("step %d: %d events, %d losses, want %d and %d", i, events, lost, step.events, step.lost)
 		}
 	}
-	err := l.messages(message(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)))
+	err := l.handleMessages(encodeMessage(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)))
 	if !errors.Is(err, ErrNotLoaded) {
 		t.Errorf("the family's end: %v", err)
 	}
 }
 
-func TestResults(t *testing.T) {
+func TestResultsDecodeToFlagsAndErrno(t *testing.T) {
 	busy := unix.EBUSY
 	var v []byte
 	for _, r := range []int32{3, 2, 0, -int32(busy)} {
@@ -257,7 +255,7 @@ func TestResults(t *testing.T) {
 	}
 }
 
-// All of one read from a socket: several netlink messages.
+// FuzzNetlink feeds the decoders one read from a socket, which may hold several messages.
 func FuzzNetlink(f *testing.F) {
 	message := func(kind uint16, body ...byte) []byte {
 		b := native.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+len(body)))
@@ -265,11 +263,11 @@ func FuzzNetlink(f *testing.F) {
 		return append(append(b, make([]byte, 8)...), body...)
 	}
 	name := nl.AppendAttr([]byte{ctrlNewFamily, 1, 0, 0}, ctrlAttrFamilyName, append([]byte(Family), 0)...)
-	counters := nested([]byte{0, 0, 0, 0}, attrStats, func(b []byte) []byte { return nl.AppendAttr(b, 2, 1, 2, 3, 4, 5, 6, 7, 8) })
+	counters := appendNested([]byte{0, 0, 0, 0}, attrStats, func(b []byte) []byte { return nl.AppendAttr(b, 2, 1, 2, 3, 4, 5, 6, 7, 8) })
 	f.Add(append(message(ctrlID, name...), message(ctrlID, counters...)...))
 	f.Add(message(ctrlID, nl.AppendAttr([]byte{0, 0, 0, 0}, attrResults, 1, 0, 0, 0)...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		present(b, false)
+		isLoadedAfter(b, false)
 		for len(b) > 0 {
 			_, body, rest, ok := nl.CutMessage(b)
 			if !ok {
@@ -279,10 +277,10 @@ func FuzzNetlink(f *testing.F) {
 				t.Fatalf("%d bytes hold a body of %d, and %d are left", len(b), len(body), len(rest))
 			}
 			b = rest
-			if len(body) < genlHeader {
+			if len(body) < genlHeaderLen {
 				continue
 			}
-			attrs := body[genlHeader:]
+			attrs := body[genlHeaderLen:]
 			_ = new(Stats).decode(attrs)
 			if results, n, _ := appendResults(nil, attrs); n != len(results) {
 				t.Errorf("%d results counted, %d there", n, len(results))
@@ -292,17 +290,17 @@ func FuzzNetlink(f *testing.F) {
 }
 
 func FuzzEvents(f *testing.F) {
-	f.Add(append(head(0, 1, 0), put(sample(), KindNew, 10, 11, connBound)...))
-	six := sample()
+	f.Add(append(encodeBatchHeader(0, 1, 0), encodeConn(sampleChange(), KindNew, 10, 11, connBound)...))
+	six := sampleChange()
 	six.Client = netip.MustParseAddrPort("[2001:db8::1]:1")
 	six.Virtual = netip.MustParseAddrPort("[2001:db8::2]:2")
 	six.Seq = &conntable.SeqPair{}
 	six.PEName, six.PEData = "sip", []byte("call")
-	f.Add(append(head(0, 1, 0), put(six, KindExpired, 10, 11, connCommanded)...))
+	f.Add(append(encodeBatchHeader(0, 1, 0), encodeConn(six, KindExpired, 10, 11, connCommanded)...))
 	f.Add([]byte{4, 0, 2, 0x80})
 	f.Fuzz(func(t *testing.T, msg []byte) {
 		var d decoder
-		_, err := d.events(msg, func(r *Record) {
+		_, err := d.decodeEvents(msg, func(r *Record) {
 			if !r.Client.IsValid() || !r.Virtual.IsValid() || !r.Dest.IsValid() || r.Timeout < time.Second ||
 				r.Kind == KindNone || len(r.PEData) > maxPEData || len(r.PEName) > maxPEName {
 				t.Errorf("%+v", *r)
@@ -311,22 +309,22 @@ func FuzzEvents(f *testing.F) {
 		if err != nil && !errors.Is(err, ErrMalformed) {
 			t.Errorf("%v", err)
 		}
-		d.conn(msg)
+		d.decodeEntryMessage(msg)
 		var st Stats
 		_ = st.decode(msg)
 		_, _, _ = appendResults(nil, msg)
-		l := Listener{streams: map[uint32]stream{}, handler: Handler{Event: func(*Record) {}, Lost: func(error) {}}}
-		_ = l.messages(msg)
+		l := Listener{streams: map[uint32]cpuStream{}, handler: Handler{Event: func(*Record) {}, Lost: func(error) {}}}
+		_ = l.handleMessages(msg)
 		if h, body, _, ok := nl.CutMessage(msg); ok {
-			_ = status(h, body)
+			_ = ackError(h, body)
 		}
 	})
 }
 
-// BenchmarkEvents: a full message of IPv4 events; no allocation.
+// BenchmarkEvents decodes a full message of IPv4 events, which must not allocate.
 func BenchmarkEvents(b *testing.B) {
-	msg := head(0, 1, 0)
-	one := put(sample(), KindState, 10, 11, connBound)
+	msg := encodeBatchHeader(0, 1, 0)
+	one := encodeConn(sampleChange(), KindState, 10, 11, connBound)
 	n := 0
 	for ; len(msg)+len(one) < 7600; n++ {
 		msg = append(msg, one...)
@@ -336,14 +334,14 @@ func BenchmarkEvents(b *testing.B) {
 	fn := func(*Record) { count++ }
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := d.events(msg, fn); err != nil {
+		if _, err := d.decodeEvents(msg, fn); err != nil {
 			b.Fatal(err)
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(count), "ns/event")
 }
 
-func TestPresent(t *testing.T) {
+func TestControllerMessagesTrackModulePresence(t *testing.T) {
 	join := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	came, went := controlMessage(true, "IPVS_SYNC"), controlMessage(false, "IPVS_SYNC")
 	for _, c := range []struct {
@@ -361,13 +359,13 @@ func TestPresent(t *testing.T) {
 		{"cut", came[:len(came)-3], false, false},
 		{"nothing", nil, true, true},
 	} {
-		if got := present(c.b, c.was); got != c.want {
+		if got := isLoadedAfter(c.b, c.was); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-// controlMessage is what the controller says when a family came or went.
+// controlMessage returns the controller's message about a family that was added or removed.
 func controlMessage(came bool, name string) []byte {
 	cmd := byte(ctrlDelFamily)
 	if came {
@@ -376,7 +374,7 @@ func controlMessage(came bool, name string) []byte {
 	attrs := nl.AppendUint16(nil, ctrlAttrFamilyID, 30)
 	attrs = nl.AppendAttr(attrs, ctrlAttrFamilyName, append([]byte(name), 0)...)
 	const head = 16
-	b := native.AppendUint32(nil, uint32(head+genlHeader+len(attrs)))
+	b := native.AppendUint32(nil, uint32(head+genlHeaderLen+len(attrs)))
 	b = native.AppendUint16(b, ctrlID)
 	b = append(b, make([]byte, head-len(b))...)
 	return append(append(b, cmd, 2, 0, 0), attrs...)

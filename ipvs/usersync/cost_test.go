@@ -14,24 +14,25 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/ipvs/usersync"
+	"saru/test/testnet"
 )
 
-// How much one block of TestMeasureCost sends, and how many blocks there are of
-// each kind. A block is over before its first entry expires.
+// One block of TestMeasureCost sends costPackets, and there are costBlocks blocks of each
+// kind. A block is over before its first entry expires.
 const (
 	costPackets = 3000
 	costBlocks  = 5
 )
 
-// TestMeasureCost: what the module adds to a packet that changes nothing and to
-// one that makes an entry. To be run in a guest whose clock counts
-// instructions (SARU_LAB_ACCEL=icount, one processor), where the kinds of
-// blocks differ by what the kernel did and by hardly anything else.
+// TestMeasureCost measures what the module adds to a packet that changes nothing, and to one
+// that creates an entry. Run it in a guest whose clock counts instructions
+// (SARU_LAB_ACCEL=icount, one processor). There the kinds of blocks differ in little but the
+// kernel's work.
 func TestMeasureCost(t *testing.T) {
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}
-	if !inside(t) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -49,7 +50,9 @@ func TestMeasureCost(t *testing.T) {
 		name           string
 		loaded, listen bool
 		read           bool
-		opens, passes  []time.Duration // of one packet
+		// opens and passes are the times of one packet that creates an entry, and of one that
+		// does not.
+		opens, passes []time.Duration
 	}{
 		{name: "not loaded"},
 		{name: "nobody listens", loaded: true},
@@ -69,9 +72,9 @@ func TestMeasureCost(t *testing.T) {
 				must(t, err)
 			}
 			if k.read {
-				finish = reading(t, listener)
+				finish = runListener(t, listener)
 			}
-			// What loading has left for later shall be done before.
+			// Let the kernel finish the work that loading has deferred.
 			time.Sleep(time.Second)
 			passes := src.send(t, func(int) uint16 { return 1000 })
 			opens := src.send(t, func(i int) uint16 { return uint16(2000 + i) })
@@ -79,10 +82,11 @@ func TestMeasureCost(t *testing.T) {
 				st, err := dialModule(t).Stats()
 				must(t, err)
 				if st.New != costPackets+1 || st.Dropped != 0 || st.Overruns != 0 {
-					t.Errorf("%s: %+v, want %d new ones told and none lost", k.name, st, costPackets+1)
+					t.Errorf("%s: %+v, want %d new ones reported and none lost", k.name, st, costPackets+1)
 				}
 			}
-			time.Sleep(4 * time.Second) // of the guest's clock: all entries expire
+			// All entries expire in this time.
+			time.Sleep(4 * time.Second)
 			finish()
 			if k.listen {
 				must(t, listener.Close())
@@ -90,7 +94,8 @@ func TestMeasureCost(t *testing.T) {
 			if k.loaded {
 				unload(t)
 			}
-			if block > 0 { // the first ones resolve addresses, and fill caches
+			// The first block only resolves addresses and fills caches.
+			if block > 0 {
 				k.passes, k.opens = append(k.passes, passes), append(k.opens, opens)
 			}
 		}
@@ -110,8 +115,8 @@ func median(d []time.Duration) time.Duration {
 	return d[len(d)/2]
 }
 
-// reading runs the listener until the function is called that it returns.
-func reading(t *testing.T, l *usersync.Listener) (finish func()) {
+// runListener runs the listener until finish is called.
+func runListener(t *testing.T, l *usersync.Listener) (finish func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -122,11 +127,10 @@ func reading(t *testing.T, l *usersync.Listener) (finish func()) {
 	}
 }
 
-// sink takes the datagrams of the service at the real server, where most find
-// the queue full.
+// sink opens the real server's UDP socket. It never reads, so most datagrams are dropped.
 func (s *site) sink(t *testing.T) {
 	t.Helper()
-	must(t, in(s.server, func() error {
+	must(t, testnet.Within(s.server, func() error {
 		c, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(serverIP), Port: 5353})
 		if err != nil {
 			return err
@@ -136,16 +140,16 @@ func (s *site) sink(t *testing.T) {
 	}))
 }
 
-// A source sends datagrams of any port from the client.
-type source struct {
+// A packetSource sends datagrams from any port of the client.
+type packetSource struct {
 	fd     int
 	packet []byte
 	to     unix.SockaddrInet4
 }
 
-func (s *site) newSource(t *testing.T) *source {
+func (s *site) newSource(t *testing.T) *packetSource {
 	t.Helper()
-	src := &source{packet: make([]byte, 20+8+8)}
+	src := &packetSource{packet: make([]byte, 20+8+8)}
 	copy(src.to.Addr[:], net.ParseIP(vip).To4())
 	ip, udp := src.packet[:20], src.packet[20:]
 	ip[0], ip[8], ip[9] = 0x45, 64, unix.IPPROTO_UDP // the kernel adds length and checksum
@@ -153,7 +157,7 @@ func (s *site) newSource(t *testing.T) *source {
 	copy(ip[16:], src.to.Addr[:])
 	binary.BigEndian.PutUint16(udp[2:], 53)
 	binary.BigEndian.PutUint16(udp[4:], uint16(len(udp)))
-	must(t, in(s.client, func() (err error) {
+	must(t, testnet.Within(s.client, func() (err error) {
 		src.fd, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 		return err
 	}))
@@ -161,10 +165,9 @@ func (s *site) newSource(t *testing.T) *source {
 	return src
 }
 
-// send sends costPackets datagrams, the ith from the port that from returns,
-// and returns what each took: on one processor a datagram has gone all its way
-// when the call returns.
-func (s *source) send(t *testing.T, from func(i int) uint16) time.Duration {
+// send sends costPackets datagrams, number i from the port from(i), and returns the mean time
+// of one. On one processor a datagram has reached its end when the system call returns.
+func (s *packetSource) send(t *testing.T, from func(i int) uint16) time.Duration {
 	t.Helper()
 	start := time.Now()
 	for i := range costPackets {

@@ -3,6 +3,7 @@ package usersync_test
 import (
 	"errors"
 	"net/netip"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -15,8 +16,8 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// bulk are entries on the site's web service.
-func bulk(n int) []usersync.Change {
+// makeChanges returns n entries of the site's web service.
+func makeChanges(n int) []usersync.Change {
 	changes := make([]usersync.Change, n)
 	for i := range changes {
 		changes[i].Connection = &conntable.Connection{
@@ -33,7 +34,7 @@ func bulk(n int) []usersync.Change {
 	return changes
 }
 
-func results(t testing.TB, res []usersync.Result, err error, want func(usersync.Result) bool) {
+func checkResults(t testing.TB, res []usersync.Result, err error, want func(usersync.Result) bool) {
 	t.Helper()
 	must(t, err)
 	for i, r := range res {
@@ -43,7 +44,7 @@ func results(t testing.TB, res []usersync.Result, err error, want func(usersync.
 	}
 }
 
-// activeConns is what ipvsadm shows for the site's web service.
+// activeConns returns the number of active connections of the site's web service.
 func activeConns(t testing.TB) (active uint32) {
 	t.Helper()
 	c, err := ipvs.Dial()
@@ -64,10 +65,10 @@ func activeConns(t testing.TB) (active uint32) {
 	return active
 }
 
-// TestCreate: entries come out as they went in, changes are guarded, and what
-// cannot be is refused by name.
-func TestCreate(t *testing.T) {
-	if !inside(t) {
+// Created entries read back unchanged, updates respect their conditions, and invalid entries
+// are refused with the right errno.
+func TestCreateStoresUpdatesAndValidatesEntries(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	newSite(t)
@@ -78,7 +79,7 @@ func TestCreate(t *testing.T) {
 		must(t, err)
 		return res[0]
 	}
-	web := bulk(1)[0]
+	web := makeChanges(1)[0]
 	packets := uint32(41)
 	web.Packets, web.Remaining = &packets, 100*time.Second
 	web.Seq = &conntable.SeqPair{In: conntable.Seq{Init: 1, Delta: 2, Prev: 3}, Out: conntable.Seq{Init: 4, Delta: 5, Prev: 6}}
@@ -100,8 +101,8 @@ func TestCreate(t *testing.T) {
 		t.Errorf("ipvsadm -Lnc: %v\n%s", err, out)
 	}
 
-	// Times that are longer than 31 bits of milliseconds: ipvsadm allows 31 days.
-	days := bulk(2)[1]
+	// ipvsadm allows 31 days, which is more than 31 bits of milliseconds.
+	days := makeChanges(2)[1]
 	days.Timeout, days.Remaining = 31*24*time.Hour, 30*24*time.Hour
 	if r := one(days); !r.Created() {
 		t.Errorf("31 days: %v", r.Err())
@@ -111,9 +112,9 @@ func TestCreate(t *testing.T) {
 		t.Errorf("31 days: %+v, %v", rec, found)
 	}
 	res, err := cl.Delete(nil, []usersync.Change{days})
-	results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
 
-	// Guarded updates.
+	// An update with Expect depends on the packet count.
 	web.State, web.Timeout, web.Remaining = tcpFinWait, 120*time.Second, 0
 	web.Flags |= conntable.FlagInactive
 	wrong := uint32(40)
@@ -130,8 +131,9 @@ func TestCreate(t *testing.T) {
 	}
 	web.Expect = nil
 
-	// Another real server: old news are refused, new ones replace the entry.
-	other := bulk(1)[0]
+	// With another real server, an inactive update is refused and an active one replaces the
+	// entry.
+	other := makeChanges(1)[0]
 	other.Connection.Dest = netip.MustParseAddrPort("10.82.2.3:8080")
 	other.Flags = conntable.FlagInactive
 	if r := one(other); !errors.Is(r.Err(), unix.ESTALE) {
@@ -154,8 +156,8 @@ func TestCreate(t *testing.T) {
 		t.Errorf("delete again: %v, %v", res, err)
 	}
 
-	// Bound late: the service comes after the entry.
-	late := bulk(1)[0]
+	// An entry is bound later if its service comes after it.
+	late := makeChanges(1)[0]
 	late.Virtual = netip.MustParseAddrPort(vip + ":90")
 	if r := one(late); r.Bound() {
 		t.Error("bound to nothing")
@@ -166,17 +168,17 @@ func TestCreate(t *testing.T) {
 		t.Errorf("bound late: %v", r)
 	}
 
-	// Other families and protocols.
-	six := bulk(1)[0]
+	// Other families and protocols work too.
+	six := makeChanges(1)[0]
 	six.Client = netip.MustParseAddrPort("[2001:db8::1]:1024")
 	six.Virtual = netip.MustParseAddrPort("[2001:db8::100]:80")
 	six.Connection.Dest = netip.MustParseAddrPort("[2001:db8::5]:80")
 	six.Flags = conntable.FlagFwdGate
-	template := bulk(1)[0]
+	template := makeChanges(1)[0]
 	template.Client = netip.MustParseAddrPort(clientIP + ":0")
 	template.Virtual = netip.MustParseAddrPort(vip + ":82")
 	template.Template, template.State = true, 1
-	sctp := bulk(1)[0]
+	sctp := makeChanges(1)[0]
 	sctp.Protocol, sctp.State = 132, 13
 	for name, ch := range map[string]usersync.Change{"IPv6": six, "template": template, "SCTP": sctp} {
 		if r := one(ch); !r.Created() {
@@ -211,7 +213,7 @@ func TestCreate(t *testing.T) {
 			c.Client, c.Template, c.State, c.PEName, c.PEData = template.Client, true, 0, "nosuch", []byte("x")
 		}, unix.ENOPROTOOPT},
 	} {
-		ch := bulk(1)[0]
+		ch := makeChanges(1)[0]
 		bad.change(ch.Connection)
 		if r := one(ch); !errors.Is(r.Err(), bad.want) {
 			t.Errorf("%s: %v, want %v", bad.name, r.Err(), bad.want)
@@ -219,15 +221,15 @@ func TestCreate(t *testing.T) {
 	}
 }
 
-// TestBoundLateByTunnel: an entry that was made before its service forwards once
-// it is told again, also to a real server of the other family.
-func TestBoundLateByTunnel(t *testing.T) {
-	if !inside(t) {
+// An entry that was created before its service is bound when it is created again, even to a
+// real server of the other family.
+func TestTunnelEntryIsBoundOnceServiceExists(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	newSite(t)
 	cl := dialModule(t)
-	ch := bulk(1)[0]
+	ch := makeChanges(1)[0]
 	ch.Client, ch.Virtual = netip.MustParseAddrPort("[2001:db8::1]:1024"), netip.MustParseAddrPort("[2001:db8::100]:80")
 	ch.Connection.Dest, ch.Flags = netip.MustParseAddrPort(serverIP+":80"), conntable.FlagFwdTunnel
 	create := func(when string, bound bool) {
@@ -245,9 +247,8 @@ func TestBoundLateByTunnel(t *testing.T) {
 	create("after it", true)
 }
 
-// TestPersistenceEngine: a template's key has the engine's data in it.
-func TestPersistenceEngine(t *testing.T) {
-	if !inside(t) {
+func TestTemplateKeyIncludesPersistenceData(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	newSite(t)
@@ -255,12 +256,12 @@ func TestPersistenceEngine(t *testing.T) {
 		t.Skipf("no SIP engine: %v", err)
 	}
 	cl := dialModule(t)
-	ch := bulk(1)[0]
+	ch := makeChanges(1)[0]
 	ch.Key = conntable.Key{Client: netip.MustParseAddrPort(clientIP + ":0"), Virtual: netip.MustParseAddrPort(vip + ":5060"), Protocol: 17, Template: true}
 	ch.State, ch.PEName, ch.PEData = 0, "sip", []byte("call-1")
 	for i, want := range []bool{true, false} {
 		res, err := cl.Create(nil, []usersync.Change{ch})
-		results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil && r.Created() == want })
+		checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil && r.Created() == want })
 		n := 0
 		must(t, cl.Dump(usersync.Filter{Protocol: 17}, func(r *usersync.Record) error {
 			n++
@@ -286,7 +287,31 @@ func TestPersistenceEngine(t *testing.T) {
 		t.Errorf("a call of an engine that is not loaded: %v, %v", found, err)
 	}
 	res, err := cl.Delete(nil, []usersync.Change{ch})
-	results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
-	// The engine is referenced by nobody now.
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+	// Nothing references the engine's module any more.
 	eventually(t, "engine unloaded", func() bool { return command("rmmod", "ip_vs_pe_sip") == nil })
+}
+
+// A real server's ActiveConn and InActConn follow a mirrored connection. Kernels before
+// 6.1.187 and 6.12.105 keep a counter for each.
+func TestRealServerCountsFollowMirroredConnection(t *testing.T) {
+	if !inNewNamespace(t) {
+		return
+	}
+	newSite(t)
+	cl, err := usersync.Dial()
+	must(t, err)
+	defer cl.Close()
+	open, closing := makeChanges(1)[0], makeChanges(1)[0]
+	closing.State, closing.Flags = tcpFinWait, closing.Flags|conntable.FlagInactive
+	for i, c := range []usersync.Change{open, closing, open} {
+		res, err := cl.Create(nil, []usersync.Change{c})
+		checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+		table, err := os.ReadFile("/proc/thread-self/net/ip_vs")
+		must(t, err)
+		want := []string{":1F90 Masq 1 1 0", ":1F90 Masq 1 0 1"}[i%2] // weight, active, inactive
+		if !strings.Contains(strings.Join(strings.Fields(string(table)), " "), want) {
+			t.Errorf("step %d: no %q in\n%s", i, want, table)
+		}
+	}
 }

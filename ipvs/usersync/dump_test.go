@@ -15,8 +15,8 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// numbered is an entry that no service has.
-func numbered(i uint32, conn *conntable.Connection) usersync.Change {
+// numberedChange returns entry number i, which belongs to no service.
+func numberedChange(i uint32, conn *conntable.Connection) usersync.Change {
 	a := [4]byte{11}
 	binary.BigEndian.PutUint32(a[:], 11<<24|i)
 	*conn = conntable.Connection{
@@ -36,34 +36,33 @@ func numberedRange(from, n uint32) []usersync.Change {
 	conns := make([]conntable.Connection, n)
 	changes := make([]usersync.Change, n)
 	for i := range changes {
-		changes[i] = numbered(from+uint32(i), &conns[i])
+		changes[i] = numberedChange(from+uint32(i), &conns[i])
 	}
 	return changes
 }
 
-// dumpNumbers returns how often each numbered entry below limit was told.
+// dumpNumbers returns how often a dump lists each numbered entry below limit.
 func dumpNumbers(t *testing.T, cl *usersync.Client, limit uint32) []int {
 	t.Helper()
-	told := make([]int, limit)
+	listed := make([]int, limit)
 	must(t, cl.Dump(usersync.Filter{}, func(r *usersync.Record) error {
 		a := r.Client.Addr().As4()
 		if i := binary.BigEndian.Uint32(a[:]) & 0xffffff; a[0] == 11 && i < limit {
-			told[i]++
+			listed[i]++
 		}
 		return nil
 	}))
-	return told
+	return listed
 }
 
-// TestDumpUnderChange: whatever comes and goes, what stays is told.
-func TestDumpUnderChange(t *testing.T) {
-	if !inside(t) {
+func TestDumpListsAllLastingEntriesDuringChurn(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	cl := dialModule(t)
 	const stay = 3000
 	res, err := cl.Create(nil, numberedRange(0, stay))
-	results(t, res, err, usersync.Result.Created)
+	checkResults(t, res, err, usersync.Result.Created)
 	stop := make(chan struct{})
 	var churn sync.WaitGroup
 	churn.Go(func() {
@@ -86,35 +85,36 @@ func TestDumpUnderChange(t *testing.T) {
 	for range 15 {
 		for i, n := range dumpNumbers(t, cl, stay) {
 			if n == 0 {
-				t.Fatalf("entry %d was not told", i)
+				t.Fatalf("entry %d was not reported", i)
 			}
 			twice += n - 1
 		}
 	}
 	close(stop)
 	churn.Wait()
-	t.Logf("%d entries were told twice", twice)
-	healthy(t)
+	t.Logf("%d entries were reported twice", twice)
+	checkKernelHealth(t)
 }
 
-// TestInterruptedDump: whoever begins a dump may go away before its end,
-// and the table may be emptied meanwhile.
-func TestInterruptedDump(t *testing.T) {
-	if !inside(t) {
+// A client may close its socket during a dump, and the table may be emptied during one.
+// Neither leaks anything.
+func TestInterruptedDumpLeaksNothing(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	before := resources(t)
+	before := readKernelUsage(t)
 	cl := dialModule(t)
-	const many = 3000 // far more than one answer holds
+	// That is far more than one reply holds.
+	const many = 3000
 	create := func() {
 		t.Helper()
 		res, err := cl.Create(nil, numberedRange(0, many))
-		results(t, res, err, usersync.Result.Created)
+		checkResults(t, res, err, usersync.Result.Created)
 	}
 	remove := func() {
 		t.Helper()
 		res, err := cl.Delete(nil, numberedRange(0, many))
-		results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+		checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
 	}
 	create()
 	for i := range 300 {
@@ -122,7 +122,8 @@ func TestInterruptedDump(t *testing.T) {
 		must(t, err)
 		filter := usersync.Filter{}
 		if i%2 == 0 {
-			filter.Protocol = 6 // what is kept of it must go with the dump
+			// The kernel's copy of the filter must be freed with the dump.
+			filter.Protocol = 6
 		}
 		must(t, c.BeginDump(filter))
 		must(t, c.Close())
@@ -132,33 +133,31 @@ func TestInterruptedDump(t *testing.T) {
 	remove()
 	n, err := cl.EndDump()
 	must(t, err)
-	t.Logf("%d entries were told after they had gone", n)
+	t.Logf("%d entries were reported after they had gone", n)
 	if n > many/2 {
-		t.Errorf("%d of %d entries were told after they had gone", n, many)
+		t.Errorf("%d of %d entries were reported after they had gone", n, many)
 	}
 	create()
 	for i, n := range dumpNumbers(t, cl, many) {
 		if n != 1 {
-			t.Fatalf("the next dump: entry %d was told %d times", i, n)
+			t.Fatalf("the next dump: entry %d was reported %d times", i, n)
 		}
 	}
 	remove()
 	must(t, cl.Close())
 	// A dump that was not ended would hold the module, and its filter memory.
 	unload(t)
-	eventually(t, "as before", func() bool { return before.like(resources(t)) })
-	healthy(t)
+	eventually(t, "as before", func() bool { return before.matches(readKernelUsage(t)) })
+	checkKernelHealth(t)
 }
 
-// TestDumpBesideASlowOne: a dump may go on for minutes at its caller's pace, and
-// holds no other one up.
-func TestDumpBesideASlowOne(t *testing.T) {
-	if !inside(t) {
+func TestSlowDumpDoesNotBlockAnother(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	cl := dialModule(t)
-	res, err := cl.Create(nil, bulk(1))
-	results(t, res, err, usersync.Result.Created)
+	res, err := cl.Create(nil, makeChanges(1))
+	checkResults(t, res, err, usersync.Result.Created)
 	begun, goOn := make(chan struct{}), make(chan struct{})
 	slow, quick := make(chan error, 1), make(chan error, 1)
 	go func() {
@@ -169,17 +168,16 @@ func TestDumpBesideASlowOne(t *testing.T) {
 	select {
 	case err := <-quick:
 		must(t, err)
-	case <-time.After(patience(10 * time.Second)):
+	case <-time.After(scaleTimeout(10 * time.Second)):
 		t.Error("a dump waits for another one that goes slowly")
 	}
 	close(goOn)
 	must(t, <-slow)
 }
 
-// TestLongChains: a table that is far too small, whose buckets do not fit in
-// a message.
-func TestLongChains(t *testing.T) {
-	if !inside(t) {
+// The hash table is far too small, so one bucket's entries do not fit into a message.
+func TestDumpListsLongHashChainsOnce(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	unload := func() {
@@ -204,25 +202,24 @@ func TestLongChains(t *testing.T) {
 	}
 	const many = 70_000
 	res, err := cl.Create(nil, numberedRange(0, many))
-	results(t, res, err, usersync.Result.Created)
+	checkResults(t, res, err, usersync.Result.Created)
 	start := time.Now()
 	for i, n := range dumpNumbers(t, cl, many) {
 		if n != 1 {
-			t.Fatalf("entry %d was told %d times", i, n)
+			t.Fatalf("entry %d was reported %d times", i, n)
 		}
 	}
 	t.Logf("%d entries in %v", many, time.Since(start))
 	res, err = cl.Delete(nil, numberedRange(0, many))
-	results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
 	must(t, cl.Close())
-	healthy(t)
+	checkKernelHealth(t)
 	unload()
 	must(t, command("modprobe", "ip_vs"))
 }
 
-// TestDump: the dump is the table as /proc shows it, in its own namespace.
-func TestDump(t *testing.T) {
-	if !inside(t) {
+func TestDumpMatchesProcAndAppliesFilters(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -230,8 +227,8 @@ func TestDump(t *testing.T) {
 	cl := dialModule(t)
 	const many = 3000
 	start := time.Now()
-	res, err := cl.Create(nil, bulk(many))
-	results(t, res, err, func(r usersync.Result) bool { return r.Created() && r.Bound() })
+	res, err := cl.Create(nil, makeChanges(many))
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Created() && r.Bound() })
 	t.Logf("created %d in %v", many, time.Since(start))
 	if n := activeConns(t); n != many {
 		t.Errorf("%d active connections at the real server", n)
@@ -240,13 +237,13 @@ func TestDump(t *testing.T) {
 		_, err := s.dial(t, "tcp4", "82", 10*time.Second)
 		must(t, err)
 	}
-	s.udp(t, 5001, 53)
+	s.sendUDP(t, 5001, 53)
 
 	got := map[conntable.Key]usersync.Record{}
 	start = time.Now()
 	must(t, cl.Dump(usersync.Filter{}, func(r *usersync.Record) error {
 		if _, twice := got[r.Key]; twice {
-			t.Errorf("told twice: %+v", r.Key)
+			t.Errorf("reported twice: %+v", r.Key)
 		}
 		got[r.Key] = *r
 		return nil
@@ -256,7 +253,7 @@ func TestDump(t *testing.T) {
 	must(t, ipvs.ReadConns(nil, func(e *ipvs.Entry) error {
 		n++
 		r, ok := got[e.Key]
-		// What expires between the two counts down.
+		// The remaining time decreases between the two readings.
 		if !ok || r.Dest != e.Dest || r.State != e.State || (r.Flags&conntable.FlagSync != 0) != e.Synced ||
 			e.Expires > r.Remaining+time.Second || e.Expires < r.Remaining-20*time.Second {
 			t.Errorf("/proc has %+v, the dump %v %+v", *e, ok, r)
@@ -285,7 +282,7 @@ func TestDump(t *testing.T) {
 			t.Errorf("filter %+v: %d entries, want %d", f.Filter, n, f.want)
 		}
 	}
-	// Interrupted: the next one is whole again.
+	// After an interrupted dump the next one is complete.
 	stop := errors.New("enough")
 	if err := cl.Dump(usersync.Filter{}, func(*usersync.Record) error { return stop }); !errors.Is(err, stop) {
 		t.Errorf("interrupted dump: %v", err)
@@ -300,8 +297,8 @@ func TestDump(t *testing.T) {
 	}
 
 	start = time.Now()
-	res, err = cl.Delete(nil, bulk(many))
-	results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+	res, err = cl.Delete(nil, makeChanges(many))
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
 	t.Logf("deleted %d in %v", many, time.Since(start))
 	if n := activeConns(t); n != 0 {
 		t.Errorf("%d active connections left at the real server", n)

@@ -1,6 +1,7 @@
 package usersync_test
 
 import (
+	"context"
 	"errors"
 	"net"
 	"net/netip"
@@ -12,12 +13,11 @@ import (
 
 	"saru/conntable"
 	"saru/ipvs/usersync"
+	"saru/test/testnet"
 )
 
-// TestLifeOfAConnection: each step of a TCP connection is told, with its
-// fields, and its end.
-func TestLifeOfAConnection(t *testing.T) {
-	if !inside(t) {
+func TestEachStateOfTCPConnectionIsReported(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -27,7 +27,7 @@ func TestLifeOfAConnection(t *testing.T) {
 	must(t, err)
 	from := port(c.LocalAddr())
 
-	first := r.await(t, "new", from, 80, kind(usersync.KindNew))
+	first := r.await(t, "new", from, 80, hasKind(usersync.KindNew))
 	want := conntable.Key{
 		Client:   netip.AddrPortFrom(netip.MustParseAddr(clientIP), from),
 		Virtual:  netip.MustParseAddrPort(vip + ":80"),
@@ -37,11 +37,11 @@ func TestLifeOfAConnection(t *testing.T) {
 		first.Flags&conntable.FlagFwdMask != conntable.FlagFwdMasq || first.Flags&conntable.FlagSync != 0 {
 		t.Errorf("new: %+v", first)
 	}
-	// Established is told with it if that follows within a millisecond.
+	// The event already has the state established if that follows within a millisecond.
 	if first.State != tcpSynRecv && first.State != tcpEstablished || first.Remaining.Truncate(time.Second) != first.Timeout {
 		t.Errorf("new: %+v", first)
 	}
-	est := r.await(t, "established", from, 80, state(tcpEstablished))
+	est := r.await(t, "established", from, 80, hasState(tcpEstablished))
 	if est.Timeout != 900*time.Second || est.Cookie != first.Cookie || est.Stamp < first.Stamp || est.Flags&conntable.FlagInactive != 0 {
 		t.Errorf("established: %+v", est)
 	}
@@ -52,13 +52,13 @@ func TestLifeOfAConnection(t *testing.T) {
 		t.Errorf("closing: %+v", fin)
 	}
 	cl := dialModule(t)
-	// Rather than wait for two minutes: what ends it is the same function.
+	// Deleting uses the same kernel function as expiry, which would take two minutes.
 	eventually(t, "deleted", func() bool {
 		res, err := cl.Delete(nil, []usersync.Change{{Connection: &conntable.Connection{Key: want}}})
 		must(t, err)
 		return res[0].Err() == nil
 	})
-	end := r.await(t, "expired", from, 80, kind(usersync.KindExpired))
+	end := r.await(t, "expired", from, 80, hasKind(usersync.KindExpired))
 	if end.Cookie != first.Cookie || !end.Commanded || end.Dest != first.Dest {
 		t.Errorf("expired: %+v", end)
 	}
@@ -67,9 +67,9 @@ func TestLifeOfAConnection(t *testing.T) {
 	}
 }
 
-// TestServersReset: what no kernel's sync thread tells, the server's side.
-func TestServersReset(t *testing.T) {
-	if !inside(t) {
+// The module reports the server's reset, which the kernel's sync threads never do.
+func TestResetFromServerIsReported(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -78,24 +78,23 @@ func TestServersReset(t *testing.T) {
 	c, err := s.dial(t, "tcp4", "80", 10*time.Second)
 	must(t, err)
 	from := port(c.LocalAddr())
-	r.await(t, "established", from, 80, state(tcpEstablished))
+	r.await(t, "established", from, 80, hasState(tcpEstablished))
 	sc := <-accepted
 	must(t, sc.SetLinger(0))
 	must(t, sc.Close())
-	e := r.await(t, "reset", from, 80, state(tcpClose))
+	e := r.await(t, "reset", from, 80, hasState(tcpClose))
 	if e.Flags&conntable.FlagInactive == 0 || e.Timeout != 10*time.Second {
 		t.Errorf("reset: %+v", e)
 	}
 	// It expires by itself after 10 s.
-	end := r.await(t, "expired", from, 80, kind(usersync.KindExpired))
+	end := r.await(t, "expired", from, 80, hasKind(usersync.KindExpired))
 	if end.Commanded || end.Cookie != e.Cookie {
 		t.Errorf("expired: %+v", end)
 	}
 }
 
-// TestHalfOpen: a connection whose server never answers is told as well.
-func TestHalfOpen(t *testing.T) {
-	if !inside(t) {
+func TestHalfOpenConnectionIsReported(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -115,52 +114,51 @@ func TestHalfOpen(t *testing.T) {
 	})
 }
 
-// TestUDP: new, and told again when it talks after its share of the timeout;
-// one-packet services are not told.
-func TestUDP(t *testing.T) {
-	if !inside(t) {
+// A UDP flow is reported when it begins, and again at a packet after a fraction of its
+// timeout. One-packet connections are not reported.
+func TestUDPFlowIsReportedAndRefreshedSparingly(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
 	must(t, command("ipvsadm", "--set", "0", "0", "3"))
 	r := listen(t)
-	s.udp(t, 5000, 54)
-	s.udp(t, 5001, 53)
-	first := r.await(t, "new", 5001, 53, kind(usersync.KindNew))
+	s.sendUDP(t, 5000, 54)
+	s.sendUDP(t, 5001, 53)
+	first := r.await(t, "new", 5001, 53, hasKind(usersync.KindNew))
 	if first.Protocol != 17 || first.Timeout != 3*time.Second || first.Dest.Port() != 5353 {
 		t.Errorf("new: %+v", first)
 	}
 	eventually(t, "update", func() bool {
-		s.udp(t, 5001, 53)
-		for _, e := range r.of(5001, 53) {
+		s.sendUDP(t, 5001, 53)
+		for _, e := range r.eventsOf(5001, 53) {
 			if e.Kind == usersync.KindUpdate && e.Cookie == first.Cookie && e.Packets > first.Packets {
 				return true
 			}
 		}
 		return false
 	})
-	// Each packet tells nothing new.
-	before := len(r.of(5001, 53))
+	// Most packets cause no event.
+	before := len(r.eventsOf(5001, 53))
 	const packets = 200
 	for range packets {
-		s.udp(t, 5001, 53)
+		s.sendUDP(t, 5001, 53)
 	}
-	if n := len(r.of(5001, 53)) - before; n > packets/2 {
+	if n := len(r.eventsOf(5001, 53)) - before; n > packets/2 {
 		t.Errorf("%d events for %d packets", n, packets)
 	}
-	end := r.await(t, "expired", 5001, 53, kind(usersync.KindExpired))
+	end := r.await(t, "expired", 5001, 53, hasKind(usersync.KindExpired))
 	if end.Commanded {
 		t.Errorf("expired: %+v", end)
 	}
-	if got := r.of(5000, 54); len(got) != 0 {
+	if got := r.eventsOf(5000, 54); len(got) != 0 {
 		t.Errorf("one-packet: %+v", got)
 	}
 }
 
-// TestTemplate: a persistence template is told with its timeout and when it
-// becomes assured.
-func TestTemplate(t *testing.T) {
-	if !inside(t) {
+// A persistence template is reported with its timeout, and again when it becomes assured.
+func TestPersistenceTemplateIsReported(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -168,12 +166,12 @@ func TestTemplate(t *testing.T) {
 	r := listen(t)
 	c, err := s.dial(t, "tcp4", "82", 10*time.Second)
 	must(t, err)
-	first := r.await(t, "template", 0, 82, kind(usersync.KindNew))
+	first := r.await(t, "template", 0, 82, hasKind(usersync.KindNew))
 	if !first.Template || first.Timeout != 90*time.Second || first.Client.Addr().String() != clientIP || !first.Bound {
 		t.Errorf("template: %+v", first)
 	}
-	r.await(t, "assured", 0, 82, state(1))
-	r.await(t, "its connection", port(c.LocalAddr()), 82, state(tcpEstablished))
+	r.await(t, "assured", 0, 82, hasState(1))
+	r.await(t, "its connection", port(c.LocalAddr()), 82, hasState(tcpEstablished))
 	// A template that controls others is not deleted.
 	cl := dialModule(t)
 	res, err := cl.Delete(nil, []usersync.Change{{Connection: &conntable.Connection{Key: first.Key}}})
@@ -187,52 +185,51 @@ func TestTemplate(t *testing.T) {
 	}
 }
 
-// TestAdopted: the first packet of an entry made by command is told, so that
-// peers learn who has the connection now.
-func TestAdopted(t *testing.T) {
-	if !inside(t) {
+// The first packet of a created entry is reported, so that the peers learn which director has
+// the connection now.
+func TestFirstPacketOfCreatedEntryIsReported(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
 	cl := dialModule(t)
 	r := listen(t)
-	ch := bulk(1)[0]
+	ch := makeChanges(1)[0]
 	ch.Key = conntable.Key{Client: netip.MustParseAddrPort(clientIP + ":6000"), Virtual: netip.MustParseAddrPort(vip + ":53"), Protocol: 17}
 	ch.Connection.Dest, ch.State = netip.MustParseAddrPort(serverIP+":5353"), 0
 	res, err := cl.Create(nil, []usersync.Change{ch})
-	results(t, res, err, usersync.Result.Bound)
-	s.udp(t, 6000, 53)
-	e := r.await(t, "adopted", 6000, 53, kind(usersync.KindAdopted))
+	checkResults(t, res, err, usersync.Result.Bound)
+	s.sendUDP(t, 6000, 53)
+	e := r.await(t, "adopted", 6000, 53, hasKind(usersync.KindAdopted))
 	if e.Flags&conntable.FlagSync == 0 || e.Dest != ch.Dest {
 		t.Errorf("%+v", e)
 	}
-	if first := r.of(6000, 53)[0]; first.Kind != usersync.KindAdopted {
-		t.Errorf("told before: %+v", first)
+	if first := r.eventsOf(6000, 53)[0]; first.Kind != usersync.KindAdopted {
+		t.Errorf("reported before: %+v", first)
 	}
 }
 
-// TestCreatedTemplateIsAdopted: of a one-packet service the first datagram after a
-// peer's news of the template tells that the client's packets come here now.
+// In a one-packet service, the first datagram after a peer's update of the template shows that
+// the client's packets now come here.
 func TestCreatedTemplateIsAdopted(t *testing.T) {
-	if !inside(t) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
 	must(t, command("ipvsadm", "-A", "-u", vip+":55", "-s", "rr", "-o", "-p", "90"))
 	must(t, command("ipvsadm", "-a", "-u", vip+":55", "-r", serverIP+":5353", "-m"))
 	r := listen(t)
-	s.udp(t, 5000, 55)
-	news := r.await(t, "template", 0, 55, kind(usersync.KindNew)).Connection
+	s.sendUDP(t, 5000, 55)
+	news := r.await(t, "template", 0, 55, hasKind(usersync.KindNew)).Connection
 	news.Flags &= conntable.FlagBackupMask
 	res, err := dialModule(t).Create(nil, []usersync.Change{{Connection: &news}})
-	results(t, res, err, func(r usersync.Result) bool { return r.Err() == nil && !r.Created() })
-	s.udp(t, 5000, 55)
-	r.await(t, "adopted", 0, 55, kind(usersync.KindAdopted))
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil && !r.Created() })
+	s.sendUDP(t, 5000, 55)
+	r.await(t, "adopted", 0, 55, hasKind(usersync.KindAdopted))
 }
 
-// TestIPv6: an IPv6 connection is told with its addresses.
-func TestIPv6(t *testing.T) {
-	if !inside(t) {
+func TestIPv6ConnectionIsReported(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -243,7 +240,7 @@ func TestIPv6(t *testing.T) {
 	must(t, command("ipvsadm", "-A", "-u", "["+virtual+"]:53", "-s", "rr"))
 	must(t, command("ipvsadm", "-a", "-u", "["+virtual+"]:53", "-r", "["+server+"]:53", "-m"))
 	r := listen(t)
-	must(t, in(s.client, func() error {
+	must(t, testnet.Within(s.client, func() error {
 		err := errors.Join(
 			command("ip", "addr", "add", "2001:db8:82:1::2/64", "dev", "usyncp0", "nodad"),
 			command("ip", "route", "add", "default", "via", "2001:db8:82:1::1"),
@@ -259,7 +256,7 @@ func TestIPv6(t *testing.T) {
 		_, err = c.Write([]byte("x"))
 		return err
 	}))
-	e := r.await(t, "new", 7000, 53, kind(usersync.KindNew))
+	e := r.await(t, "new", 7000, 53, hasKind(usersync.KindNew))
 	if e.Client != netip.MustParseAddrPort("[2001:db8:82:1::2]:7000") || e.Virtual != netip.MustParseAddrPort("["+virtual+"]:53") ||
 		e.Dest != netip.MustParseAddrPort("["+server+"]:53") || !e.Bound {
 		t.Errorf("%+v", e)
@@ -270,20 +267,21 @@ func TestIPv6(t *testing.T) {
 	}
 }
 
-// TestLatency: how long events take from the kernel to the program, for the
-// log; only that they come is asserted.
-func TestLatency(t *testing.T) {
-	if !inside(t) {
+// The test logs how long events take from the kernel to the program. It asserts only that all
+// arrive.
+func TestEventsOfIdleDirectorArrive(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
 	r := listen(t)
 	const packets = 200
 	for i := range packets {
-		s.udp(t, 20000+i, 53)
-		time.Sleep(5 * time.Millisecond) // a quiet director
+		s.sendUDP(t, 20000+i, 53)
+		// The pauses imitate an idle director.
+		time.Sleep(5 * time.Millisecond)
 	}
-	eventually(t, "all told", func() bool {
+	eventually(t, "all reported", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return len(r.events) >= packets
@@ -292,4 +290,60 @@ func TestLatency(t *testing.T) {
 	defer r.mu.Unlock()
 	sorted := slices.Sorted(slices.Values(r.delays))
 	t.Logf("from kernel to program: p50 %v, p99 %v, max %v", sorted[len(sorted)/2], sorted[len(sorted)*99/100], sorted[len(sorted)-1])
+}
+
+// A kernel loop that ends many entries fills messages faster than the flush timer sends them.
+// No event may be lost.
+func TestMassExpiryLosesNoEvent(t *testing.T) {
+	if !inNewNamespace(t) {
+		return
+	}
+	unload(t)
+	must(t, command("insmod", moduleFile(), "flush_us=100000"))
+	// The next test loads the module again, with its defaults.
+	t.Cleanup(func() { unload(t) })
+	cl := dialModule(t)
+	// The recorder fails the test if events are lost.
+	r := listen(t)
+	const many = 20_000
+	res, err := cl.Create(nil, numberedRange(0, many))
+	checkResults(t, res, err, usersync.Result.Created)
+	res, err = cl.Delete(nil, numberedRange(0, many))
+	checkResults(t, res, err, func(r usersync.Result) bool { return r.Err() == nil })
+	eventually(t, "all ends reported", func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return len(r.events) == many || len(r.lost) > 0
+	})
+}
+
+// From the call of Lost on, the listener gets every event again.
+func TestEventsResumeAfterQueueOverrun(t *testing.T) {
+	if !inNewNamespace(t) {
+		return
+	}
+	s := newSite(t)
+	r := &recorder{}
+	h := r.handler()
+	lost := h.Lost
+	h.Lost = func(why error) {
+		lost(why)
+		s.sendUDP(t, 9000+len(r.lost), 53)
+	}
+	l, err := usersync.Listen(h)
+	must(t, err)
+	defer l.Close()
+	must(t, l.SetQueue(32<<10))
+	for i := range 1000 {
+		s.sendUDP(t, 10000+i, 53)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- l.Run(ctx) }()
+	r.await(t, "what came after the loss", 9001, 53, hasKind(usersync.KindNew))
+	cancel()
+	must(t, <-done)
+	if len(r.lost) != 1 {
+		t.Errorf("one loss was reported %d times: %v", len(r.lost), r.lost)
+	}
 }

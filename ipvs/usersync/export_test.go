@@ -14,12 +14,12 @@ func (c *Client) Send(flags uint16, cmd uint8, attrs []byte) error {
 	if err := c.sock.send(c.family.id, unix.NLM_F_ACK|flags, cmd, attrs); err != nil {
 		return err
 	}
-	return c.sock.answers(func([]byte) error { return nil })
+	return c.sock.readReplies(func([]byte) error { return nil })
 }
 
-// ChangeAttrs is the request of Create for one change.
+// ChangeAttrs returns the attributes of a Create request for one change.
 func ChangeAttrs(ch *Change) []byte {
-	return nested(nil, attrConn, func(b []byte) []byte {
+	return appendNested(nil, attrConn, func(b []byte) []byte {
 		return appendExpect(appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch), ch)
 	})
 }
@@ -29,14 +29,14 @@ func AppendRaw(attrs []byte, kind int, value ...byte) []byte {
 	return nl.AppendAttr(attrs, uint16(kind), value...)
 }
 
-// AppendNested puts more into the nest that is all of attrs.
+// AppendNested appends more inside attrs, which must be a single nested attribute.
 func AppendNested(attrs, more []byte) []byte {
 	attrs = append(attrs, more...)
 	native.PutUint16(attrs, uint16(len(attrs)))
 	return attrs
 }
 
-// BeginDump asks for a dump and reads one answer of many.
+// BeginDump requests a dump, and reads only its first reply.
 func (c *Client) BeginDump(filter Filter) error {
 	if err := c.dumps[0].send(c.family.id, unix.NLM_F_DUMP, cmdGet, filter.attrs()); err != nil {
 		return err
@@ -45,9 +45,9 @@ func (c *Client) BeginDump(filter Filter) error {
 	return err
 }
 
-// EndDump reads what BeginDump left, and returns how many entries that were.
+// EndDump reads the rest of the dump that BeginDump began, and returns its number of entries.
 func (c *Client) EndDump() (n int, err error) {
-	err = c.dumps[0].answers(func([]byte) error { n++; return nil })
+	err = c.dumps[0].readReplies(func([]byte) error { n++; return nil })
 	return n, err
 }
 

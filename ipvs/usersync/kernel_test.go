@@ -15,21 +15,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netns"
-
 	"saru/ipvs"
 	"saru/test/need"
+	"saru/test/testnet"
 )
 
-// The tests on a real kernel need one with IPVS, root, and the module built
-// for that kernel, which kmod/check.sh leaves below .cache: run them in the
-// lab's guests. Each test runs in a process of its own in a new network
-// namespace, the director's; a client's and a real server's hang on it.
+// The tests on a real kernel need IPVS, root, and the module that kmod/check.sh builds for
+// that kernel below .cache. Run them in the lab's guests. Each test runs in a process of its
+// own, in a new network namespace for the director. The client and the real server have
+// further namespaces.
 
 const envInside = "SARU_TEST_INSIDE"
 
 var (
-	loads = flag.Int("usync.loads", 25, "how often TestLoadUnderTraffic loads and unloads the module")
+	loads = flag.Int("usync.loads", 25, "how often TestReloadingModuleUnderTrafficLeaksNothing loads and unloads the module")
 	smp   = flag.Bool("usync.smp", false, "do so on all processors of an emulator too")
 )
 
@@ -37,7 +36,8 @@ const (
 	vip      = "10.82.0.100"
 	clientIP = "10.82.1.2"
 	serverIP = "10.82.2.2"
-	absentIP = "10.82.2.99" // nobody has it
+	// absentIP is an address that no host has.
+	absentIP = "10.82.2.99"
 )
 
 // Indexes into the protocol's table of states (include/net/ip_vs.h).
@@ -49,20 +49,20 @@ const (
 	tcpClose       = 6
 )
 
-// The process's first thread stays the main goroutine's: in takes threads for
-// other namespaces, and the first one's is what /proc/self/net shows.
+// /proc/self/net shows the namespace of the process's first thread. Reserving that thread for
+// the main goroutine keeps it out of the other namespaces.
 func init() { runtime.LockOSThread() }
 
 func TestMain(m *testing.M) {
 	if os.Getenv(envProbe) != "" {
-		probe()
+		printPermissions()
 		return
 	}
 	flag.Parse()
 	os.Exit(m.Run())
 }
 
-// moduleFile is the module built for the running kernel, or "".
+// moduleFile returns the path of the module built for the running kernel, or "".
 func moduleFile() string {
 	if f := os.Getenv("SARU_KMOD"); f != "" {
 		return f
@@ -96,10 +96,9 @@ func insmod() error {
 	return nil
 }
 
-// inside returns true in the process that runs the test proper, with the
-// module loaded. In the other it starts that process, passes its output on and
-// returns false.
-func inside(t *testing.T) bool {
+// inNewNamespace returns true in the child process that runs the test's body, with the module
+// loaded. In the parent it starts that process, logs its output, and returns false.
+func inNewNamespace(t *testing.T) bool {
 	t.Helper()
 	need.IPVS(t, need.Plain)
 	need.OnlyTarget(t, "kmod-test")
@@ -117,7 +116,7 @@ func inside(t *testing.T) bool {
 	if moduleFile() == "" {
 		t.Skip("no module for this kernel: run kmod/check.sh, or set SARU_KMOD")
 	}
-	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout="+patience(170*time.Second).String(),
+	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout="+scaleTimeout(170*time.Second).String(),
 		fmt.Sprintf("-usync.loads=%d", *loads), fmt.Sprintf("-usync.smp=%v", *smp), fmt.Sprintf("-usync.allocations=%d", *allocations))
 	cmd.Env = append(os.Environ(), envInside+"="+t.Name())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
@@ -132,62 +131,31 @@ func inside(t *testing.T) bool {
 	return false
 }
 
-// patience is how long to wait on this kernel for what takes at most d on an
-// emulated one: those with all checks are several times slower.
-func patience(d time.Duration) time.Duration {
+// scaleTimeout adapts a timeout to the running kernel. Debug kernels are several times slower.
+func scaleTimeout(d time.Duration) time.Duration {
 	if strings.HasSuffix(os.Getenv("SARU_LAB_KERNEL"), "-debug") {
 		return 4 * d
 	}
 	return d
 }
 
-// in runs fn on a thread in the namespace.
-func in(ns netns.NsHandle, fn func() error) error {
-	done := make(chan error)
-	go func() {
-		// The thread ends with the goroutine: it is not for others.
-		runtime.LockOSThread()
-		if err := netns.Set(ns); err != nil {
-			done <- err
-			return
-		}
-		done <- fn()
-	}()
-	return <-done
-}
-
-func newNamespace(t testing.TB) netns.NsHandle {
-	t.Helper()
-	var ns netns.NsHandle
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		var err error
-		ns, err = netns.New()
-		done <- err
-	}()
-	must(t, <-done)
-	t.Cleanup(func() { ns.Close() })
-	return ns
-}
-
 // A site is a director that translates addresses (masq) between a client and
 // a real server.
 type site struct {
-	client, server netns.NsHandle
+	client, server testnet.Namespace
 }
 
 func newSite(t testing.TB) *site {
 	t.Helper()
-	s := &site{newNamespace(t), newNamespace(t)}
+	s := &site{testnet.NewNamespace(t), testnet.NewNamespace(t)}
 	must(t, command("ip", "link", "set", "lo", "up"))
-	for i, ns := range []netns.NsHandle{s.client, s.server} {
+	for i, ns := range []testnet.Namespace{s.client, s.server} {
 		here, there := fmt.Sprintf("usync%d", i), fmt.Sprintf("usyncp%d", i)
 		net := fmt.Sprintf("10.82.%d.", i+1)
 		must(t, command("ip", "link", "add", here, "type", "veth", "peer", "name", there, "netns", fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns))))
 		must(t, command("ip", "addr", "add", net+"1/24", "dev", here))
 		must(t, command("ip", "link", "set", here, "up"))
-		must(t, in(ns, func() error {
+		must(t, testnet.Within(ns, func() error {
 			return errors.Join(
 				command("ip", "link", "set", "lo", "up"),
 				command("ip", "addr", "add", net+"2/24", "dev", there),
@@ -198,11 +166,11 @@ func newSite(t testing.TB) *site {
 	}
 	must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
 	must(t, command("ip", "addr", "add", vip+"/32", "dev", "lo"))
-	services(t)
+	addServices(t)
 	return s
 }
 
-func services(t testing.TB) {
+func addServices(t testing.TB) {
 	t.Helper()
 	for _, args := range []string{
 		"-A -t %v:80 -s rr", "-a -t %v:80 -r " + serverIP + ":8080 -m",
@@ -215,11 +183,11 @@ func services(t testing.TB) {
 	}
 }
 
-// serve accepts and hands the connections over.
+// serve listens on the real server, and returns the accepted connections.
 func (s *site) serve(t testing.TB) <-chan *net.TCPConn {
 	t.Helper()
 	var ln net.Listener
-	must(t, in(s.server, func() (err error) { ln, err = net.Listen("tcp4", serverIP+":8080"); return err }))
+	must(t, testnet.Within(s.server, func() (err error) { ln, err = net.Listen("tcp4", serverIP+":8080"); return err }))
 	conns := make(chan *net.TCPConn, 1000)
 	var accepting sync.WaitGroup
 	accepting.Go(func() {
@@ -239,17 +207,17 @@ func (s *site) serve(t testing.TB) <-chan *net.TCPConn {
 func (s *site) dial(t testing.TB, network, port string, wait time.Duration) (net.Conn, error) {
 	t.Helper()
 	var c net.Conn
-	err := in(s.client, func() (err error) { c, err = net.DialTimeout(network, vip+":"+port, wait); return err })
+	err := testnet.Within(s.client, func() (err error) { c, err = net.DialTimeout(network, vip+":"+port, wait); return err })
 	if err == nil {
 		t.Cleanup(func() { c.Close() })
 	}
 	return c, err
 }
 
-// udp sends one datagram from the client, of the given port.
-func (s *site) udp(t testing.TB, from, to int) {
+// sendUDP sends one datagram from the client's port from to the VIP's port to.
+func (s *site) sendUDP(t testing.TB, from, to int) {
 	t.Helper()
-	must(t, in(s.client, func() error {
+	must(t, testnet.Within(s.client, func() error {
 		c, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.ParseIP(clientIP), Port: from}, &net.UDPAddr{IP: net.ParseIP(vip), Port: to})
 		if err != nil {
 			return err

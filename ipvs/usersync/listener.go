@@ -28,12 +28,14 @@ type Listener struct {
 	sock    *socket
 	handler Handler
 	dec     decoder
-	streams map[uint32]stream // by CPU
+	// streams is indexed by CPU.
+	streams map[uint32]cpuStream
 }
 
-// stream tracks one CPU's messages.
-type stream struct {
-	seq     uint64 // of the last one; 0: unknown
+// A cpuStream tracks one CPU's messages.
+type cpuStream struct {
+	// seq is the number of the last message, or 0 if that is unknown.
+	seq     uint64
 	dropped uint64
 }
 
@@ -44,7 +46,7 @@ const ReceiveBuffer = 32 << 20
 // Listen subscribes to the events, which are queued for Run from then on. It fails
 // like Dial.
 func Listen(h Handler) (*Listener, error) {
-	f, err := resolve()
+	f, err := resolveFamily()
 	if err != nil {
 		return nil, err
 	}
@@ -67,21 +69,21 @@ func listen(f family, h Handler) (*Listener, error) {
 			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, ReceiveBuffer/2)
 		}
 		// Subscribe to the controller first, so that an unload is not missed.
-		for _, group := range []uint32{f.notifications, f.events} {
+		for _, group := range []uint32{f.controllerGroup, f.eventsGroup} {
 			if err := unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_ADD_MEMBERSHIP, int(group)); err != nil {
-				return named("subscribe", err)
+				return explainError("subscribe", err)
 			}
 		}
 		return nil
 	})
 	if err == nil {
 		// An unload before the subscription is not reported.
-		err = f.present()
+		err = f.checkLoaded()
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.close())
 	}
-	return &Listener{family: f, sock: s, handler: h, streams: map[uint32]stream{}}, nil
+	return &Listener{family: f, sock: s, handler: h, streams: map[uint32]cpuStream{}}, nil
 }
 
 // Close ends the subscription.
@@ -104,7 +106,7 @@ func (l *Listener) Run(ctx context.Context) error {
 		case errors.Is(err, unix.ENOBUFS):
 			// The queue was emptied between the two overruns.
 			if overrun != nil {
-				l.overran(overrun)
+				l.reportOverrun(overrun)
 			}
 			overrun = err
 		case ctx.Err() != nil && (overrun != nil || errors.Is(err, os.ErrDeadlineExceeded)):
@@ -113,29 +115,29 @@ func (l *Listener) Run(ctx context.Context) error {
 			return fmt.Errorf("read events: %w", err)
 		case !more:
 			// The report of an unload may be among the lost messages.
-			if err := l.family.present(); errors.Is(err, ErrNotLoaded) {
+			if err := l.family.checkLoaded(); errors.Is(err, ErrNotLoaded) {
 				return fmt.Errorf("listen for events: %w", err)
 			}
-			l.overran(overrun)
+			l.reportOverrun(overrun)
 			overrun = nil
 		default:
-			if err := l.messages(b); err != nil {
+			if err := l.handleMessages(b); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// overran reports the loss of events to a full queue.
-func (l *Listener) overran(err error) {
+// reportOverrun reports the loss of events to a full queue.
+func (l *Listener) reportOverrun(err error) {
 	// The gap in the sequence numbers needs no second report.
 	for cpu, last := range l.streams {
-		l.streams[cpu] = stream{dropped: last.dropped}
+		l.streams[cpu] = cpuStream{dropped: last.dropped}
 	}
 	l.handler.Lost(fmt.Errorf("the socket's queue was full: %w", err))
 }
 
-func (l *Listener) messages(b []byte) error {
+func (l *Listener) handleMessages(b []byte) error {
 	for len(b) > 0 {
 		h, body, rest, ok := nl.CutMessage(b)
 		if !ok {
@@ -143,28 +145,28 @@ func (l *Listener) messages(b []byte) error {
 			return nil
 		}
 		b = rest
-		if len(body) < genlHeader {
+		if len(body) < genlHeaderLen {
 			continue
 		}
-		cmd, attrs := body[0], body[genlHeader:]
+		cmd, attrs := body[0], body[genlHeaderLen:]
 		switch {
-		case h.Type == ctrlID && cmd == ctrlDelFamily && l.ours(attrs):
+		case h.Type == ctrlID && cmd == ctrlDelFamily && l.isAboutOurFamily(attrs):
 			return fmt.Errorf("listen for events: %w", ErrNotLoaded)
 		case h.Type == l.family.id && cmd == cmdEvents:
-			l.batch(attrs)
+			l.handleEvents(attrs)
 		}
 	}
 	return nil
 }
 
-// ours says whether a message of the controller is about our family.
-func (l *Listener) ours(attrs []byte) bool {
+// isAboutOurFamily reports whether a message of the controller concerns the module's family.
+func (l *Listener) isAboutOurFamily(attrs []byte) bool {
 	id := nl.FindAttr(attrs, ctrlAttrFamilyID)
 	return len(id) == 2 && native.Uint16(id) == l.family.id
 }
 
-func (l *Listener) batch(attrs []byte) {
-	b, err := l.dec.events(attrs, l.handler.Event)
+func (l *Listener) handleEvents(attrs []byte) {
+	b, err := l.dec.decodeEvents(attrs, l.handler.Event)
 	if err != nil {
 		l.handler.Lost(err)
 		return
@@ -179,5 +181,5 @@ func (l *Listener) batch(attrs []byte) {
 	case known && b.Dropped != last.dropped:
 		l.handler.Lost(fmt.Errorf("CPU %d: the module dropped %d events", b.CPU, b.Dropped-last.dropped))
 	}
-	l.streams[b.CPU] = stream{b.Seq, b.Dropped}
+	l.streams[b.CPU] = cpuStream{b.Seq, b.Dropped}
 }

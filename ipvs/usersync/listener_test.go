@@ -20,8 +20,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// interfaces makes interfaces come and go in the namespace.
-func interfaces(t *testing.T, ns testnet.Namespace) (flood func()) {
+// newEventFlooder returns a function that causes many events, by adding and deleting
+// interfaces in the namespace.
+func newEventFlooder(t *testing.T, ns testnet.Namespace) (flood func()) {
 	h := testnet.Handle(t, ns)
 	return func() {
 		for range 5 {
@@ -31,8 +32,8 @@ func interfaces(t *testing.T, ns testnet.Namespace) (flood func()) {
 	}
 }
 
-// listenToInterfaces returns a Listener of the family that tells of interfaces, in
-// the place of the module's.
+// listenToInterfaces returns a Listener of the family netdev, which stands in for the
+// module's.
 func listenToInterfaces(t *testing.T, ns testnet.Namespace, lost func(error)) *Listener {
 	t.Helper()
 	var l *Listener
@@ -46,11 +47,11 @@ func listenToInterfaces(t *testing.T, ns testnet.Namespace, lost func(error)) *L
 		if err != nil || len(netdev.Groups) == 0 {
 			t.Skipf("this kernel has no family netdev: %v", err)
 		}
-		notifications, err := controllersGroup(conn)
+		notifications, err := findControllerGroup(conn)
 		if err != nil {
 			return err
 		}
-		l, err = listen(family{id: netdev.ID, events: netdev.Groups[0].ID, notifications: notifications}, Handler{Lost: lost})
+		l, err = listen(family{id: netdev.ID, eventsGroup: netdev.Groups[0].ID, controllerGroup: notifications}, Handler{Lost: lost})
 		return err
 	})
 	must(t, err)
@@ -58,7 +59,7 @@ func listenToInterfaces(t *testing.T, ns testnet.Namespace, lost func(error)) *L
 	return l
 }
 
-func TestQueueIsAsLargeAsDocumented(t *testing.T) {
+func TestListenerQueueHasReceiveBufferSize(t *testing.T) {
 	l := listenToInterfaces(t, testnet.NewNamespace(t), nil)
 	var bytes int
 	err := l.sock.control(func(fd int) (err error) {
@@ -70,20 +71,21 @@ func TestQueueIsAsLargeAsDocumented(t *testing.T) {
 	}
 }
 
-// A full queue loses the news that the module was unloaded, too.
-func TestFamilyGoesWhileTheQueueIsFull(t *testing.T) {
+// A full queue also loses the message that the module was unloaded.
+func TestUnloadIsNoticedWhileQueueIsFull(t *testing.T) {
 	ns := testnet.NewNamespace(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	l := listenToInterfaces(t, ns, func(error) { cancel() })
 	must(t, l.SetQueue(4<<10))
-	flood := interfaces(t, ns)
+	flood := newEventFlooder(t, ns)
 	flood()
 	if err := l.Run(ctx); err != nil {
 		t.Errorf("the family is there: %v", err)
 	}
 	flood()
-	l.family.id = unix.GENL_MAX_ID // nobody has it
+	// No family has this number.
+	l.family.id = unix.GENL_MAX_ID
 	ctx, cancel = context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	if err := l.Run(ctx); !errors.Is(err, ErrNotLoaded) {
@@ -91,20 +93,19 @@ func TestFamilyGoesWhileTheQueueIsFull(t *testing.T) {
 	}
 }
 
-// busy is a socket for which more comes before each look whether it is empty.
-type busy struct {
+// A neverEmptyConn is a socket that gets more messages before each check whether it is empty.
+type neverEmptyConn struct {
 	rawConn
 	more func()
 }
 
-func (b busy) Control(f func(fd uintptr)) error {
+func (b neverEmptyConn) Control(f func(fd uintptr)) error {
 	b.more()
 	return b.rawConn.Control(f)
 }
 
-// A listener that is too slow for all that comes hears of its losses all the same,
-// and can be stopped.
-func TestQueueThatIsNeverEmpty(t *testing.T) {
+// A listener that cannot keep up still learns of its losses, and can be stopped.
+func TestSlowListenerReportsLossesAndStops(t *testing.T) {
 	ns := testnet.NewNamespace(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -115,9 +116,9 @@ func TestQueueThatIsNeverEmpty(t *testing.T) {
 		}
 	})
 	must(t, l.SetQueue(4<<10))
-	flood, floods := interfaces(t, ns), 0
+	flood, floods := newEventFlooder(t, ns), 0
 	const most = 50
-	l.sock.raw = busy{l.sock.raw, func() {
+	l.sock.raw = neverEmptyConn{l.sock.raw, func() {
 		if floods++; floods < most {
 			flood()
 		} else {
@@ -126,6 +127,6 @@ func TestQueueThatIsNeverEmpty(t *testing.T) {
 	}}
 	flood()
 	if err := l.Run(ctx); err != nil || losses < 2 || floods >= most {
-		t.Errorf("%d losses told, ended with %v after %d floods", losses, err, floods)
+		t.Errorf("%d losses reported, ended with %v after %d floods", losses, err, floods)
 	}
 }

@@ -20,21 +20,26 @@ import (
 
 	"saru/conntable"
 	"saru/ipvs/usersync"
+	"saru/test/testnet"
 )
 
-// load is what is in use of things that the module could leak.
-type load struct {
-	ipvsUsers  int // of the module ip_vs
-	conns      int // of IPVS in all namespaces; -1 where the kernel merges their cache with others
-	batches    int // objects of 8 KiB
+// A kernelUsage is the use of the kernel's resources that the module could leak.
+type kernelUsage struct {
+	// ipvsUsers is the reference count of the module ip_vs.
+	ipvsUsers int
+	// conns counts the IPVS entries of all namespaces. It is -1 if the kernel merges their
+	// cache with others.
+	conns int
+	// batches counts the objects of 8 KiB.
+	batches    int
 	percpuKB   int
 	hooks      string
 	namespaces int
 }
 
-func resources(t testing.TB) load {
+func readKernelUsage(t testing.TB) kernelUsage {
 	t.Helper()
-	var l load
+	var l kernelUsage
 	field := func(file, line string, n int) int {
 		text, err := os.ReadFile(file)
 		must(t, err)
@@ -47,7 +52,7 @@ func resources(t testing.TB) load {
 		}
 		return -1
 	}
-	// What each processor keeps for its next allocations counts as in use.
+	// Objects that a processor caches would count as in use, so shrink the caches.
 	for _, cache := range []string{"kmalloc-8k", "net_namespace", "ip_vs_conn"} {
 		_ = os.WriteFile("/sys/kernel/slab/"+cache+"/shrink", []byte("1"), 0)
 	}
@@ -70,14 +75,14 @@ func resources(t testing.TB) load {
 	return l
 }
 
-// like allows for what the rest of the kernel does meanwhile.
-func (l load) like(now load) bool {
+// matches reports whether nothing has leaked, with a margin for the rest of the kernel.
+func (l kernelUsage) matches(now kernelUsage) bool {
 	return l.ipvsUsers == now.ipvsUsers && l.hooks == now.hooks && now.conns <= l.conns &&
 		now.batches-l.batches < 10 && now.percpuKB-l.percpuKB < 200 && now.namespaces-l.namespaces < 4
 }
 
-// traffic makes connections until stop is closed.
-func (s *site) traffic(t testing.TB, stop <-chan struct{}) (wait func() uint64) {
+// startTraffic makes connections until stop is closed.
+func (s *site) startTraffic(t testing.TB, stop <-chan struct{}) (wait func() uint64) {
 	var tasks sync.WaitGroup
 	var made atomic.Uint64
 	going := func() bool {
@@ -90,7 +95,7 @@ func (s *site) traffic(t testing.TB, stop <-chan struct{}) (wait func() uint64) 
 	}
 	run := func(fn func() error) {
 		tasks.Go(func() {
-			if err := in(s.client, fn); err != nil {
+			if err := testnet.Within(s.client, fn); err != nil {
 				t.Errorf("traffic: %v", err)
 			}
 		})
@@ -114,7 +119,8 @@ func (s *site) traffic(t testing.TB, stop <-chan struct{}) (wait func() uint64) 
 		for going() {
 			c, err := net.DialTimeout("tcp4", vip+":82", 5*time.Second)
 			if err != nil {
-				continue // out of ports, for instance
+				// The client may be out of ports.
+				continue
 			}
 			_ = c.(*net.TCPConn).SetLinger(0)
 			c.Close()
@@ -125,13 +131,12 @@ func (s *site) traffic(t testing.TB, stop <-chan struct{}) (wait func() uint64) 
 	return func() uint64 { tasks.Wait(); return made.Load() }
 }
 
-// oneProcessor switches all but one off until the test ends, in an emulator
-// with a thread for each (QEMU's TCG). There a guest with two hung after some
-// hundred loads under traffic. The likely cause, which was not proven: what one
-// processor translates while another one exchanges it (as ftrace does, when the
-// module is loaded and unloaded) stays as it was, which is a breakpoint, and the
-// processor runs into it again and again. -usync.smp leaves all of them on.
-func oneProcessor(t *testing.T) {
+// useOneProcessor switches all but one processor off until the test ends, in an emulator with
+// a thread for each (QEMU's TCG). There a guest with two hung after some hundred loads under
+// traffic. The likely but unproven cause is that ftrace patches code while another processor
+// translates it. The translation then keeps a temporary breakpoint, which that processor hits
+// for ever. -usync.smp leaves all processors on.
+func useOneProcessor(t *testing.T) {
 	t.Helper()
 	info, err := os.ReadFile("/proc/cpuinfo")
 	must(t, err)
@@ -147,16 +152,16 @@ func oneProcessor(t *testing.T) {
 	t.Logf("%d processors switched off", len(others))
 }
 
-// commands are counts of what succeeded, by kind.
-type commands struct{ create, dump, remove, heard atomic.Uint64 }
+// commandCounts counts the successful commands of each kind, and the events.
+type commandCounts struct{ create, dump, remove, events atomic.Uint64 }
 
-func (c *commands) String() string {
-	return fmt.Sprintf("%d creates, %d dumps, %d deletes, %d events", c.create.Load(), c.dump.Load(), c.remove.Load(), c.heard.Load())
+func (c *commandCounts) String() string {
+	return fmt.Sprintf("%d creates, %d dumps, %d deletes, %d events", c.create.Load(), c.dump.Load(), c.remove.Load(), c.events.Load())
 }
 
-// all reports whether each kind has grown since before, and notes where it is.
-func (c *commands) all(before [4]uint64) ([4]uint64, bool) {
-	now := [4]uint64{c.create.Load(), c.dump.Load(), c.remove.Load(), c.heard.Load()}
+// allGrewSince returns the present counts, and reports whether each has grown since before.
+func (c *commandCounts) allGrewSince(before [4]uint64) ([4]uint64, bool) {
+	now := [4]uint64{c.create.Load(), c.dump.Load(), c.remove.Load(), c.events.Load()}
 	for i := range now {
 		if now[i] == before[i] {
 			return now, false
@@ -165,9 +170,9 @@ func (c *commands) all(before [4]uint64) ([4]uint64, bool) {
 	return now, true
 }
 
-// use does all that the module is for, again and again, until stop is closed.
-// Each command may find the module gone.
-func (c *commands) use(stop <-chan struct{}) (wait func()) {
+// runUntil repeats all commands and listens for events until stop is closed. Each command may
+// find the module unloaded.
+func (c *commandCounts) runUntil(stop <-chan struct{}) (wait func()) {
 	var users sync.WaitGroup
 	again := func(fn func()) {
 		users.Go(func() {
@@ -182,7 +187,7 @@ func (c *commands) use(stop <-chan struct{}) (wait func()) {
 		})
 	}
 	again(func() {
-		l, err := usersync.Listen(usersync.Handler{Event: func(*usersync.Record) { c.heard.Add(1) }, Lost: func(error) {}})
+		l, err := usersync.Listen(usersync.Handler{Event: func(*usersync.Record) { c.events.Add(1) }, Lost: func(error) {}})
 		if err != nil {
 			return
 		}
@@ -203,10 +208,10 @@ func (c *commands) use(stop <-chan struct{}) (wait func()) {
 		}
 		defer cl.Close()
 		for range 5 {
-			_, err := cl.Create(nil, bulk(100))
+			_, err := cl.Create(nil, makeChanges(100))
 			count(&c.create, err)
 			count(&c.dump, cl.Dump(usersync.Filter{}, func(*usersync.Record) error { return nil }))
-			_, err = cl.Delete(nil, bulk(100))
+			_, err = cl.Delete(nil, makeChanges(100))
 			count(&c.remove, err)
 		}
 	})
@@ -225,10 +230,9 @@ func unload(t testing.TB) {
 	})
 }
 
-// emptyTable deletes what is in the table. An entry of which somebody holds a
-// reference that nobody will put, or whose timer does not run, cannot be
-// deleted: so this finds in a moment what would live for minutes, or for ever.
-// Those that a template or a control connection controls go before it.
+// emptyTable deletes all entries. An entry with a leaked reference or a stopped timer cannot
+// be deleted, so this quickly finds entries that would stay for minutes or for ever.
+// Controlled entries go before their template or control connection.
 func emptyTable(t testing.TB, cl *usersync.Client) {
 	t.Helper()
 	var left []string
@@ -242,7 +246,7 @@ func emptyTable(t testing.TB, cl *usersync.Client) {
 		var there []usersync.Record
 		must(t, cl.Dump(usersync.Filter{}, func(r *usersync.Record) error { there = append(there, *r); return nil }))
 		if first {
-			t.Logf("left in the table: %v", tally(there))
+			t.Logf("left in the table: %v", summarize(there))
 			first = false
 		}
 		left = left[:0]
@@ -259,8 +263,8 @@ func emptyTable(t testing.TB, cl *usersync.Client) {
 	})
 }
 
-// tally counts records by what they are, with the longest time that remains.
-func tally(records []usersync.Record) map[string]string {
+// summarize counts records by kind, with the longest remaining time of each kind.
+func summarize(records []usersync.Record) map[string]string {
 	type group struct {
 		n       int
 		longest time.Duration
@@ -281,14 +285,13 @@ func tally(records []usersync.Record) map[string]string {
 	return out
 }
 
-// TestLoadUnderTraffic: the module comes and goes under traffic, with
-// listeners, dumps and commands under way; nothing is left of it, and the
-// traffic does not notice.
-func TestLoadUnderTraffic(t *testing.T) {
-	if !inside(t) {
+// The module is loaded and unloaded under traffic, with listeners, dumps and commands running.
+// It leaves nothing behind, and does not disturb the traffic.
+func TestReloadingModuleUnderTrafficLeaksNothing(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	oneProcessor(t)
+	useOneProcessor(t)
 	s := newSite(t)
 	accepted := s.serve(t)
 	go func() {
@@ -305,22 +308,22 @@ func TestLoadUnderTraffic(t *testing.T) {
 		}
 	}
 	unload(t)
-	before := resources(t)
+	before := readKernelUsage(t)
 
 	stop := make(chan struct{})
-	traffic := s.traffic(t, stop)
-	var did commands
-	users := did.use(stop)
+	traffic := s.startTraffic(t, stop)
+	var did commandCounts
+	users := did.runUntil(stop)
 	rng := rand.New(rand.NewPCG(1, 2))
 	start := time.Now()
-	// Unloading waits for each task to have slept: slow on a busy machine.
-	done, limit := 0, patience(100*time.Second)
+	// Unloading waits until each task has slept, which is slow on a busy machine.
+	done, limit := 0, scaleTimeout(100*time.Second)
 	for ; done < *loads && time.Since(start) < limit; done++ {
-		was, _ := did.all([4]uint64{})
+		was, _ := did.allGrewSince([4]uint64{})
 		enter()
 		if done%4 == 0 {
-			// Some loads last until all has been done with them.
-			eventually(t, "each kind of command, and an event", func() bool { _, ok := did.all(was); return ok })
+			// Some loads last until every kind of command has succeeded.
+			eventually(t, "each kind of command, and an event", func() bool { _, ok := did.allGrewSince(was); return ok })
 		}
 		time.Sleep(time.Duration(rng.IntN(60)) * time.Millisecond)
 		unload(t)
@@ -337,14 +340,14 @@ func TestLoadUnderTraffic(t *testing.T) {
 	must(t, cl.Close())
 	unload(t)
 	eventually(t, "as before", func() bool {
-		now := resources(t)
-		if before.like(now) {
+		now := readKernelUsage(t)
+		if before.matches(now) {
 			return true
 		}
 		t.Logf("before %+v, now %+v", before, now)
 		time.Sleep(time.Second)
 		return false
 	})
-	t.Logf("before %+v, after %+v", before, resources(t))
-	healthy(t)
+	t.Logf("before %+v, after %+v", before, readKernelUsage(t))
+	checkKernelHealth(t)
 }

@@ -18,15 +18,15 @@ import (
 	"saru/ipvs/usersync"
 )
 
-var allocations = flag.Int("usync.allocations", 400, "at how many allocations TestLoadWithoutMemory refuses memory")
+var allocations = flag.Int("usync.allocations", 400, "at how many allocations TestLoadingSurvivesAllocationFailures refuses memory")
 
 // The tests of this file need a debug kernel of the lab (test/lab/debug.config).
 
 const kmemleak = "/sys/kernel/debug/kmemleak"
 
-// leaked returns what the kernel takes for leaked memory, "" if nothing or if
-// it does not look for any.
-func leaked(t testing.TB) string {
+// leakReport returns the report of kmemleak. It is empty if nothing has leaked, or if the
+// kernel has no kmemleak.
+func leakReport(t testing.TB) string {
 	t.Helper()
 	if _, err := os.Stat(kmemleak); err != nil {
 		return ""
@@ -41,18 +41,18 @@ func leaked(t testing.TB) string {
 	return string(text)
 }
 
-// A refusal makes the kernel refuse this thread memory, once, at its nth
-// allocation from then on (fail-nth of Documentation/fault-injection).
-type refusal struct{ file *os.File }
+// An allocFault makes this thread's nth next allocation in the kernel fail (fail-nth of
+// Documentation/fault-injection).
+type allocFault struct{ file *os.File }
 
-func (r refusal) set(t testing.TB, nth int) {
+func (r allocFault) set(t testing.TB, nth int) {
 	t.Helper()
 	_, err := r.file.WriteAt(fmt.Appendf(nil, "%d", nth), 0)
 	must(t, err)
 }
 
-// done reports whether the allocation came.
-func (r refusal) done(t testing.TB) bool {
+// hasFired reports whether that allocation has happened.
+func (r allocFault) hasFired(t testing.TB) bool {
 	t.Helper()
 	left := make([]byte, 20)
 	n, err := r.file.ReadAt(left, 0)
@@ -62,25 +62,25 @@ func (r refusal) done(t testing.TB) bool {
 	return strings.TrimSpace(string(left[:n])) == "0"
 }
 
-// failing calls fn again and again: at first it is refused its first
-// allocation, then its second one, and so on, until it needs no more, or after
-// max. prepare comes before each call and is refused nothing. failing returns
-// how often an allocation was refused.
-func failing(t testing.TB, max int, prepare, fn func()) (refused int) {
+// failEachAllocation calls fn repeatedly. In the first call its first allocation fails, in the
+// second call its second one, and so on, until it needs no more or max is reached. prepare
+// runs before each call, without faults. failEachAllocation returns the number of failed
+// allocations.
+func failEachAllocation(t testing.TB, max int, prepare, fn func()) (refused int) {
 	t.Helper()
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	// Nor shall the garbage collector want memory meanwhile.
+	// The garbage collector must not allocate meanwhile.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	file, err := os.OpenFile("/proc/thread-self/fail-nth", os.O_RDWR, 0)
 	must(t, err)
 	defer file.Close()
-	r := refusal{file}
+	r := allocFault{file}
 	for nth := 1; nth <= max; nth++ {
 		prepare()
 		r.set(t, nth)
 		fn()
-		done := r.done(t)
+		done := r.hasFired(t)
 		r.set(t, 0)
 		if !done {
 			return refused
@@ -90,9 +90,9 @@ func failing(t testing.TB, max int, prepare, fn func()) (refused int) {
 	return refused
 }
 
-// faulty skips where the kernel cannot be told to refuse memory, and makes it
-// refuse any kind of it, in silence.
-func faulty(t *testing.T) {
+// enableFaultInjection lets any kind of allocation fail without a message. It skips the test
+// if the kernel has no fault injection.
+func enableFaultInjection(t *testing.T) {
 	t.Helper()
 	for file, value := range map[string]string{"ignore-gfp-wait": "N", "verbose": "0"} {
 		err := os.WriteFile("/sys/kernel/debug/failslab/"+file, []byte(value), 0)
@@ -103,18 +103,17 @@ func faulty(t *testing.T) {
 	}
 }
 
-// TestLoadWithoutMemory: loading the module fails well at each allocation that
-// it needs, and leaves nothing.
-func TestLoadWithoutMemory(t *testing.T) {
-	if !inside(t) {
+// Loading the module fails cleanly at each of its allocations, and leaks nothing.
+func TestLoadingSurvivesAllocationFailures(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	faulty(t)
+	enableFaultInjection(t)
 	newSite(t)
 	unload(t)
 	image, err := os.ReadFile(moduleFile())
 	must(t, err)
-	before := resources(t)
+	before := readKernelUsage(t)
 	errs := map[string]int{}
 	loaded := false
 	leave := func() {
@@ -122,8 +121,8 @@ func TestLoadWithoutMemory(t *testing.T) {
 			unload(t)
 		}
 	}
-	n := failing(t, *allocations, leave, func() {
-		// The kernel does without some of them, for files of sysfs for instance.
+	n := failEachAllocation(t, *allocations, leave, func() {
+		// The kernel can do without some allocations, such as those for files in sysfs.
 		err := unix.InitModule(image, "")
 		loaded = err == nil
 		errs[fmt.Sprint(err)]++
@@ -133,23 +132,23 @@ func TestLoadWithoutMemory(t *testing.T) {
 	if n < 10 {
 		t.Error("nothing was tried")
 	}
-	eventually(t, "as before", func() bool { return before.like(resources(t)) })
+	eventually(t, "as before", func() bool { return before.matches(readKernelUsage(t)) })
 	must(t, insmod())
 	emptyTable(t, dialModule(t))
-	healthy(t)
+	checkKernelHealth(t)
 }
 
-// TestCommandsWithoutMemory: each command fails well at each allocation that it
-// needs, and leaves nothing that cannot be deleted.
-func TestCommandsWithoutMemory(t *testing.T) {
-	if !inside(t) {
+// Each command fails cleanly at each of its allocations, and leaves no entry that cannot be
+// deleted.
+func TestCommandsSurviveAllocationFailures(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
-	faulty(t)
+	enableFaultInjection(t)
 	newSite(t)
 	must(t, command("modprobe", "ip_vs_pe_sip"))
-	entries := bulk(3)
-	template := bulk(1)[0]
+	entries := makeChanges(3)
+	template := makeChanges(1)[0]
 	template.Connection = &conntable.Connection{
 		Key:  conntable.Key{Client: netip.MustParseAddrPort(clientIP + ":0"), Virtual: netip.MustParseAddrPort(vip + ":5060"), Protocol: 17, Template: true},
 		Dest: template.Dest, Timeout: template.Timeout,
@@ -176,11 +175,11 @@ func TestCommandsWithoutMemory(t *testing.T) {
 	} {
 		errs := map[string]int{}
 		var cl *usersync.Client
-		n := failing(t, 200, func() {
+		n := failEachAllocation(t, 200, func() {
 			if cl != nil {
 				cl.Close()
 			}
-			// A new one: what was refused in the middle leaves an answer unread.
+			// Use a new Client, because a failure in the middle leaves a reply unread.
 			var err error
 			cl, err = usersync.Dial()
 			must(t, err)
@@ -197,10 +196,11 @@ func TestCommandsWithoutMemory(t *testing.T) {
 		}
 	}
 	cl := dialModule(t)
-	must(t, remove(cl)) // emptyTable knows no persistence data
+	// emptyTable cannot delete entries with persistence data.
+	must(t, remove(cl))
 	emptyTable(t, cl)
 	must(t, cl.Close())
 	unload(t)
 	eventually(t, "engine unloaded", func() bool { return command("rmmod", "ip_vs_pe_sip") == nil })
-	healthy(t)
+	checkKernelHealth(t)
 }

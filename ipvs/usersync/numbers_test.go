@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// enums returns the enums of the module's header: name to constants in order.
-func enums(t *testing.T) map[string][]string {
+// headerEnums returns the constants of each enum in the module's header, in order.
+func headerEnums(t *testing.T) map[string][]string {
 	t.Helper()
 	text, err := os.ReadFile("../../kmod/ip_vs_user_sync.h")
 	if err != nil {
@@ -48,9 +48,9 @@ func specNames(t *testing.T, set string) []string {
 	return names
 }
 
-// TestNumbers: the module's header, its specification and this package agree.
-func TestNumbers(t *testing.T) {
-	found := enums(t)
+// The module's header, its specification and this package must have the same numbers.
+func TestNumbersMatchModuleHeaderAndSpec(t *testing.T) {
+	found := headerEnums(t)
 	for enum, want := range map[string]map[string]int{
 		"ipvs_sync_cmd": {"CMD_GET": cmdGet, "CMD_CREATE": cmdCreate, "CMD_DELETE": cmdDelete, "CMD_STATS": cmdStats, "CMD_EVENTS": cmdEvents},
 		"ipvs_sync_attr": {

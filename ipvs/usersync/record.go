@@ -16,12 +16,17 @@ type Kind uint8
 
 // Kinds of events. A dump's records have KindNone.
 const (
-	KindNone    Kind = iota
-	KindNew          // a packet made it
-	KindState        // its state changed
-	KindUpdate       // it was refreshed, or its expiry postponed
-	KindAdopted      // the first packet of an entry that Create made or changed
-	KindExpired      // it is gone from the table
+	KindNone Kind = iota
+	// KindNew reports that a packet created the entry.
+	KindNew
+	// KindState reports that the entry's state changed.
+	KindState
+	// KindUpdate reports that the entry was refreshed, or that its expiry was postponed.
+	KindUpdate
+	// KindAdopted reports the first packet of an entry that Create made or changed.
+	KindAdopted
+	// KindExpired reports that the entry is gone from the table.
+	KindExpired
 )
 
 func (k Kind) String() string {
@@ -32,25 +37,32 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", uint8(k))
 }
 
-// A Record is one entry of the kernel's table as it was at a moment. Its
-// Timeout is cut to whole seconds, as the kernel's sync protocol does, but is
-// never 0.
+// A Record is one entry of the kernel's table at one moment. Its Timeout is truncated to whole
+// seconds, as in the kernel's sync protocol, but is never 0.
 type Record struct {
 	conntable.Connection
-	Kind      Kind
-	Stamp     uint64        // ns of CLOCK_MONOTONIC
-	Cookie    uint64        // distinguishes entries with the same key
-	Packets   uint32        // of the client, counted by the kernel
-	Remaining time.Duration // until it expires if nothing comes, ms
-	Bound     bool          // to an entry of a real server
-	Commanded bool          // expired by Delete
+	Kind Kind
+	// Stamp is the time of the record, in nanoseconds of CLOCK_MONOTONIC.
+	Stamp uint64
+	// Cookie distinguishes successive entries with the same key.
+	Cookie uint64
+	// Packets is the kernel's count of the client's packets.
+	Packets uint32
+	// Remaining is the time until the entry expires if no packet comes, in whole milliseconds.
+	Remaining time.Duration
+	// Bound is set if the entry is bound to a configured real server.
+	Bound bool
+	// Commanded is set if Delete ended the entry.
+	Commanded bool
 }
 
-// A Batch is the head of an event message.
+// A Batch is the header of an event message.
 type Batch struct {
-	CPU     uint32
-	Seq     uint64 // of the CPU's messages, without gap
-	Dropped uint64 // events lost on this CPU so far
+	CPU uint32
+	// Seq numbers the CPU's messages, without gaps.
+	Seq uint64
+	// Dropped counts the events lost on this CPU so far.
+	Dropped uint64
 }
 
 // ErrMalformed is wrapped by the errors for invalid messages.
@@ -62,8 +74,8 @@ func malformed(what string, n int) error {
 
 var native = binary.NativeEndian
 
-// genlHeader is the size of struct genlmsghdr.
-const genlHeader = 4
+// genlHeaderLen is the size of struct genlmsghdr.
+const genlHeaderLen = 4
 
 // A decoder decodes messages without allocating. It is not safe for
 // concurrent use.
@@ -72,9 +84,9 @@ type decoder struct {
 	seq conntable.SeqPair
 }
 
-// events calls fn with each record of an event message. The record is valid only
-// during the call. If the message's head was read, it is returned even with an error.
-func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
+// decodeEvents calls fn with each record of an event message. The record is valid only during
+// the call. If the message's header was read, it is returned even with an error.
+func (d *decoder) decodeEvents(b []byte, fn func(*Record)) (Batch, error) {
 	var batch Batch
 	seen := 0
 	for len(b) > 0 {
@@ -102,7 +114,7 @@ func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
 				seen |= 4
 			}
 		case attrConn:
-			if err := d.record(v); err != nil {
+			if err := d.decodeRecord(v); err != nil {
 				return batch, err
 			}
 			if d.rec.Kind == KindNone {
@@ -117,8 +129,8 @@ func (d *decoder) events(b []byte, fn func(*Record)) (Batch, error) {
 	return batch, nil
 }
 
-// conn decodes a message that describes one entry.
-func (d *decoder) conn(b []byte) (*Record, error) {
+// decodeEntryMessage decodes a message that describes one entry.
+func (d *decoder) decodeEntryMessage(b []byte) (*Record, error) {
 	for len(b) > 0 {
 		kind, v, rest, ok := nl.CutAttr(b)
 		if !ok {
@@ -126,7 +138,7 @@ func (d *decoder) conn(b []byte) (*Record, error) {
 		}
 		b = rest
 		if kind == attrConn {
-			if err := d.record(v); err != nil {
+			if err := d.decodeRecord(v); err != nil {
 				return nil, err
 			}
 			return &d.rec, nil
@@ -135,42 +147,44 @@ func (d *decoder) conn(b []byte) (*Record, error) {
 	return nil, malformed("message without an entry", 0)
 }
 
-// The parts of a record, collected until all of it was seen.
-type parts struct {
+// A partialRecord collects the addresses and ports of a record until all its attributes are
+// read.
+type partialRecord struct {
 	caddr, vaddr, daddr netip.Addr
 	cport, vport, dport uint16
 	seen                uint32
 }
 
-const mustHave = 1<<connProtocol | 1<<connCAddr | 1<<connCPort | 1<<connVAddr | 1<<connVPort |
+const requiredAttrs = 1<<connProtocol | 1<<connCAddr | 1<<connCPort | 1<<connVAddr | 1<<connVPort |
 	1<<connFlags | 1<<connDAddr | 1<<connDPort | 1<<connState | 1<<connTimeout |
 	1<<connPkts | 1<<connStamp | 1<<connCookie
 
-// record decodes one CONN into d.rec.
-func (d *decoder) record(b []byte) error {
+// decodeRecord decodes one CONN into d.rec.
+func (d *decoder) decodeRecord(b []byte) error {
 	d.rec = Record{}
-	var p parts
+	var p partialRecord
 	for len(b) > 0 {
 		kind, v, rest, ok := nl.CutAttr(b)
 		if !ok {
 			return malformed("attribute list", len(b))
 		}
 		b = rest
-		if want := connSize(kind); want >= 0 && len(v) != want {
+		if want := fixedAttrSize(kind); want >= 0 && len(v) != want {
 			return malformed(fmt.Sprintf("attribute %d", kind), len(v))
 		}
 		if kind <= connExpectPkts {
 			p.seen |= 1 << kind
 		}
-		if err := d.attr(&p, kind, v); err != nil {
+		if err := d.decodeAttr(&p, kind, v); err != nil {
 			return err
 		}
 	}
-	return d.finish(&p)
+	return d.finishRecord(&p)
 }
 
-// connSize is how long an attribute must be, or -1.
-func connSize(kind uint16) int {
+// fixedAttrSize returns the length that an attribute of a connection must have, or -1 if it
+// varies.
+func fixedAttrSize(kind uint16) int {
 	switch kind {
 	case connProtocol, connKind:
 		return 1
@@ -188,17 +202,17 @@ func connSize(kind uint16) int {
 	return -1
 }
 
-func (d *decoder) attr(p *parts, kind uint16, v []byte) (err error) {
+func (d *decoder) decodeAttr(p *partialRecord, kind uint16, v []byte) (err error) {
 	r := &d.rec
 	switch kind {
 	case connProtocol:
 		r.Protocol = v[0]
 	case connCAddr:
-		p.caddr, err = address(v)
+		p.caddr, err = decodeAddr(v)
 	case connVAddr:
-		p.vaddr, err = address(v)
+		p.vaddr, err = decodeAddr(v)
 	case connDAddr:
-		p.daddr, err = address(v)
+		p.daddr, err = decodeAddr(v)
 	case connCPort:
 		p.cport = binary.BigEndian.Uint16(v)
 	case connVPort:
@@ -212,9 +226,9 @@ func (d *decoder) attr(p *parts, kind uint16, v []byte) (err error) {
 	case connFWMark:
 		r.FWMark = native.Uint32(v)
 	case connTimeout:
-		r.Timeout = max(milliseconds(v).Truncate(time.Second), time.Second)
+		r.Timeout = max(decodeMilliseconds(v).Truncate(time.Second), time.Second)
 	case connRemaining:
-		r.Remaining = milliseconds(v)
+		r.Remaining = decodeMilliseconds(v)
 	case connPkts:
 		r.Packets = native.Uint32(v)
 	case connSeq:
@@ -248,7 +262,7 @@ func (d *decoder) attr(p *parts, kind uint16, v []byte) (err error) {
 	return err
 }
 
-func address(v []byte) (netip.Addr, error) {
+func decodeAddr(v []byte) (netip.Addr, error) {
 	a, ok := netip.AddrFromSlice(v)
 	if !ok {
 		return a, malformed("address", len(v))
@@ -256,13 +270,13 @@ func address(v []byte) (netip.Addr, error) {
 	return a, nil
 }
 
-func milliseconds(v []byte) time.Duration {
+func decodeMilliseconds(v []byte) time.Duration {
 	return time.Duration(native.Uint32(v)) * time.Millisecond
 }
 
-func (d *decoder) finish(p *parts) error {
-	if p.seen&mustHave != mustHave {
-		return fmt.Errorf("usersync: entry lacks attributes %#x: %w", mustHave&^p.seen, ErrMalformed)
+func (d *decoder) finishRecord(p *partialRecord) error {
+	if p.seen&requiredAttrs != requiredAttrs {
+		return fmt.Errorf("usersync: entry lacks attributes %#x: %w", requiredAttrs&^p.seen, ErrMalformed)
 	}
 	if p.caddr.BitLen() != p.vaddr.BitLen() {
 		return malformed("client's address", p.caddr.BitLen()/8)
@@ -276,58 +290,4 @@ func (d *decoder) finish(p *parts) error {
 	r.Virtual = netip.AddrPortFrom(p.vaddr, p.vport)
 	r.Dest = netip.AddrPortFrom(p.daddr, p.dport)
 	return nil
-}
-
-// nested appends a nest that fn fills.
-func nested(b []byte, kind uint16, fn func([]byte) []byte) []byte {
-	b, start := nl.BeginNested(b, kind)
-	return nl.EndAttr(fn(b), start)
-}
-
-// appendKey appends the attributes that identify c.
-func appendKey(b []byte, c *conntable.Connection) []byte {
-	b = nl.AppendAttr(b, connProtocol, c.Protocol)
-	b = nl.AppendAttr(b, connCAddr, c.Client.Addr().AsSlice()...)
-	b = nl.AppendPort(b, connCPort, c.Client.Port())
-	b = nl.AppendAttr(b, connVAddr, c.Virtual.Addr().AsSlice()...)
-	b = nl.AppendPort(b, connVPort, c.Virtual.Port())
-	flags := c.Flags &^ conntable.FlagTemplate
-	if c.Template {
-		flags |= conntable.FlagTemplate
-	}
-	b = nl.AppendUint32(b, connFlags, flags)
-	if len(c.PEData) > 0 {
-		b = nl.AppendString(b, connPEName, c.PEName)
-		b = nl.AppendAttr(b, connPEData, c.PEData...)
-	}
-	return b
-}
-
-func appendDest(b []byte, dest netip.AddrPort) []byte {
-	b = nl.AppendAttr(b, connDAddr, dest.Addr().AsSlice()...)
-	return nl.AppendPort(b, connDPort, dest.Port())
-}
-
-// appendState appends a Change's other attributes.
-func appendState(b []byte, ch *Change) []byte {
-	b = nl.AppendUint16(b, connState, ch.State)
-	b = nl.AppendUint32(b, connTimeout, inMilliseconds(ch.Timeout))
-	if ch.FWMark != 0 {
-		b = nl.AppendUint32(b, connFWMark, ch.FWMark)
-	}
-	if ch.Remaining > 0 {
-		b = nl.AppendUint32(b, connRemaining, inMilliseconds(ch.Remaining))
-	}
-	if ch.Packets != nil {
-		b = nl.AppendUint32(b, connPkts, *ch.Packets)
-	}
-	if s := ch.Seq; s != nil {
-		b = nl.AppendUint32(b, connSeq, s.In.Init, s.In.Delta, s.In.Prev, s.Out.Init, s.Out.Delta, s.Out.Prev)
-	}
-	return b
-}
-
-// inMilliseconds converts a duration, and caps it at 32 bits: 49 days.
-func inMilliseconds(d time.Duration) uint32 {
-	return uint32(min(max(d.Milliseconds(), 0), 1<<32-1))
 }

@@ -14,7 +14,7 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// A recorder keeps what a Listener hears.
+// A recorder stores a Listener's events and losses.
 type recorder struct {
 	mu     sync.Mutex
 	events []usersync.Record
@@ -22,7 +22,7 @@ type recorder struct {
 	lost   []error
 }
 
-func now() uint64 {
+func monotonicNow() uint64 {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
 		panic(err)
@@ -38,7 +38,7 @@ func (r *recorder) handler() usersync.Handler {
 			c := *e
 			c.PEData, c.Seq = nil, nil
 			r.events = append(r.events, c)
-			r.delays = append(r.delays, time.Duration(now()-e.Stamp))
+			r.delays = append(r.delays, time.Duration(monotonicNow()-e.Stamp))
 		},
 		Lost: func(err error) {
 			r.mu.Lock()
@@ -48,8 +48,8 @@ func (r *recorder) handler() usersync.Handler {
 	}
 }
 
-// of returns the events of the client's port and the virtual one so far.
-func (r *recorder) of(cport, vport uint16) []usersync.Record {
+// eventsOf returns the events so far with the given client port and virtual port.
+func (r *recorder) eventsOf(cport, vport uint16) []usersync.Record {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var got []usersync.Record
@@ -95,7 +95,7 @@ func dialModule(t testing.TB) *usersync.Client {
 
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	limit := patience(30 * time.Second)
+	limit := scaleTimeout(30 * time.Second)
 	for end := time.Now().Add(limit); !cond(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%s: not within %v", what, limit)
@@ -103,20 +103,19 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// await returns the first event of the connection that the condition holds
-// for.
+// await waits for an event of the connection that meets cond, and returns the first one.
 func (r *recorder) await(t testing.TB, what string, cport, vport uint16, cond func(*usersync.Record) bool) usersync.Record {
 	t.Helper()
 	var found usersync.Record
 	defer func() {
 		if t.Failed() {
-			for _, e := range r.of(cport, vport) {
+			for _, e := range r.eventsOf(cport, vport) {
 				t.Logf("%+v", e)
 			}
 		}
 	}()
 	eventually(t, what, func() bool {
-		for _, e := range r.of(cport, vport) {
+		for _, e := range r.eventsOf(cport, vport) {
 			if cond(&e) {
 				found = e
 				return true
@@ -127,11 +126,11 @@ func (r *recorder) await(t testing.TB, what string, cport, vport uint16, cond fu
 	return found
 }
 
-func kind(k usersync.Kind) func(*usersync.Record) bool {
+func hasKind(k usersync.Kind) func(*usersync.Record) bool {
 	return func(e *usersync.Record) bool { return e.Kind == k }
 }
 
-func state(s uint16) func(*usersync.Record) bool {
+func hasState(s uint16) func(*usersync.Record) bool {
 	return func(e *usersync.Record) bool { return e.State == s && e.Kind != usersync.KindExpired }
 }
 

@@ -1,6 +1,7 @@
 package usersync_test
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -19,13 +20,12 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// The tests of this file try to break the module. A guest whose kernel
-// complains gravely panics, which fails the run; kernelLog finds lesser
-// complaints.
+// The tests of this file try to break the module. A grave error makes the guest's kernel
+// panic, which fails the run. kernelErrors finds the lesser ones.
 
-// kernelLog returns the lines of the kernel's log that tell of a fault; a call
-// trace alone does not, memory that was refused has one, too.
-func kernelLog(t testing.TB) string {
+// kernelErrors returns the lines of the kernel's log that report a bug. A call trace alone
+// does not count, since a failed allocation prints one too.
+func kernelErrors(t testing.TB) string {
 	t.Helper()
 	out, err := exec.Command("dmesg").CombinedOutput()
 	must(t, err)
@@ -39,24 +39,23 @@ func kernelLog(t testing.TB) string {
 	return strings.Join(lines, "")
 }
 
-func healthy(t testing.TB) {
+func checkKernelHealth(t testing.TB) {
 	t.Helper()
-	if log := kernelLog(t); log != "" {
+	if log := kernelErrors(t); log != "" {
 		t.Errorf("the kernel says\n%s", log)
 	}
-	if objects := leaked(t); objects != "" {
+	if objects := leakReport(t); objects != "" {
 		t.Errorf("leaked, the kernel says:\n%s", objects)
 	}
 }
 
-// TestMalformed: a buggy caller gets an error, whatever it sends.
-func TestMalformed(t *testing.T) {
-	if !inside(t) {
+func TestMalformedRequestsAreRefused(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	newSite(t)
 	cl := dialModule(t)
-	good := usersync.ChangeAttrs(&bulk(1)[0])
+	good := usersync.ChangeAttrs(&makeChanges(1)[0])
 	u32 := func(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
 	var many []byte
 	for range usersync.MaxConns + 1 {
@@ -76,18 +75,18 @@ func TestMalformed(t *testing.T) {
 		{"too many", 0, create, many, unix.E2BIG},
 		{"unknown command", 0, 77, nil, unix.EOPNOTSUPP},
 		{"a notification's number", 0, events, nil, unix.EOPNOTSUPP},
-		{"an attribute that is only told", 0, create, usersync.AppendRaw(good, 4, u32(1)...), unix.EINVAL},
+		{"an attribute that is only reported", 0, create, usersync.AppendRaw(good, 4, u32(1)...), unix.EINVAL},
 		{"an attribute of a newer version", 0, create, usersync.AppendRaw(good, 100, u32(1)...), unix.EINVAL},
-		{"its like in a connection", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&bulk(1)[0]), usersync.AppendRaw(nil, 100, u32(1)...)), unix.EINVAL},
-		{"a told one in a connection", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&bulk(1)[0]), usersync.AppendRaw(nil, 21, make([]byte, 8)...)), unix.EINVAL},
+		{"its like in a connection", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&makeChanges(1)[0]), usersync.AppendRaw(nil, 100, u32(1)...)), unix.EINVAL},
+		{"a reported one in a connection", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&makeChanges(1)[0]), usersync.AppendRaw(nil, 21, make([]byte, 8)...)), unix.EINVAL},
 		{"a connection that is no nest", 0, create, usersync.AppendRaw(nil, 2, u32(1)...), unix.EINVAL},
-		{"a short number", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&bulk(1)[0]), usersync.AppendRaw(nil, 12, 1)), unix.EINVAL},
-		{"a short address", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&bulk(1)[0]), usersync.AppendRaw(nil, 3, 1)), unix.ERANGE},
-		{"rubbish behind", 0, create, append(usersync.ChangeAttrs(&bulk(1)[0]), 9, 9, 9, 9), unix.EINVAL},
+		{"a short number", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&makeChanges(1)[0]), usersync.AppendRaw(nil, 12, 1)), unix.EINVAL},
+		{"a short address", 0, create, usersync.AppendNested(usersync.ChangeAttrs(&makeChanges(1)[0]), usersync.AppendRaw(nil, 3, 1)), unix.ERANGE},
+		{"rubbish behind", 0, create, append(usersync.ChangeAttrs(&makeChanges(1)[0]), 9, 9, 9, 9), unix.EINVAL},
 		{"attributes where none belong", 0, stats, usersync.AppendRaw(nil, 4, u32(1)...), unix.EINVAL},
 		{"dump of what has no dump", unix.NLM_F_DUMP, create, nil, unix.EOPNOTSUPP},
 		{"filter with a state", unix.NLM_F_DUMP, get, good, unix.EINVAL},
-		{"created in the end", 0, create, usersync.ChangeAttrs(&bulk(1)[0]), nil},
+		{"created in the end", 0, create, usersync.ChangeAttrs(&makeChanges(1)[0]), nil},
 	} {
 		if err := cl.Send(c.flags, c.cmd, c.attrs); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
@@ -98,12 +97,12 @@ func TestMalformed(t *testing.T) {
 	if st.Connections != 1 {
 		t.Errorf("%d entries, one was asked for rightly", st.Connections)
 	}
-	healthy(t)
+	checkKernelHealth(t)
 }
 
-// TestFuzzedRequests: right requests with random faults.
-func TestFuzzedRequests(t *testing.T) {
-	if !inside(t) {
+// Valid requests with random corruptions must not harm the kernel.
+func TestCorruptedRequestsDoNotHarmKernel(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	newSite(t)
@@ -113,7 +112,7 @@ func TestFuzzedRequests(t *testing.T) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	counts := map[string]int{}
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); {
-		ch := bulk(300)[rng.IntN(300)]
+		ch := makeChanges(300)[rng.IntN(300)]
 		if rng.IntN(4) == 0 {
 			ch.Template, ch.State = true, uint16(rng.IntN(3))
 			ch.Client = netip.AddrPortFrom(ch.Client.Addr(), 0)
@@ -158,13 +157,13 @@ func TestFuzzedRequests(t *testing.T) {
 	st, err := cl.Stats()
 	must(t, err)
 	t.Logf("%d entries are left; %+v", n, st)
-	healthy(t)
+	checkKernelHealth(t)
 }
 
 const envProbe = "SARU_TEST_PROBE"
 
-// probe prints what a process may do.
-func probe() {
+// printPermissions tries each command, and prints the results.
+func printPermissions() {
 	c, err := usersync.Dial()
 	if err != nil {
 		fmt.Println("dial:", err)
@@ -180,18 +179,18 @@ func probe() {
 	say("dump", c.Dump(usersync.Filter{}, func(*usersync.Record) error { return nil }))
 	_, err = c.Stats()
 	say("stats", err)
-	_, err = c.Create(nil, bulk(1))
+	_, err = c.Create(nil, makeChanges(1))
 	say("create", err)
-	_, err = c.Delete(nil, bulk(1))
+	_, err = c.Delete(nil, makeChanges(1))
 	say("delete", err)
 	_, err = usersync.Listen(usersync.Handler{})
 	say("listen", err)
 }
 
-// TestPrivileges: nobody without CAP_NET_ADMIN hears or does anything; root of
-// a user namespace reads its own network namespace.
-func TestPrivileges(t *testing.T) {
-	if !inside(t) {
+// Without CAP_NET_ADMIN a process can neither listen nor send commands. Root of a user
+// namespace may only read its own network namespace.
+func TestCommandsRequireCapNetAdmin(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	nobody := &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
@@ -218,9 +217,8 @@ func TestPrivileges(t *testing.T) {
 	}
 }
 
-// TestUnloaded: who speaks or listens learns that the module was unloaded.
-func TestUnloaded(t *testing.T) {
-	if !inside(t) {
+func TestAllCallsFailAfterModuleIsUnloaded(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	cl := dialModule(t)
@@ -229,7 +227,7 @@ func TestUnloaded(t *testing.T) {
 	defer l.Close()
 	done := make(chan error, 1)
 	go func() { done <- l.Run(t.Context()) }()
-	if _, found, err := cl.Get(bulk(1)[0].Key); found || err != nil {
+	if _, found, err := cl.Get(makeChanges(1)[0].Key); found || err != nil {
 		t.Errorf("get before: %v, %v", found, err)
 	}
 	unload(t)
@@ -237,8 +235,8 @@ func TestUnloaded(t *testing.T) {
 		t.Errorf("listener: %v", err)
 	}
 	_, statsErr := cl.Stats()
-	_, _, getErr := cl.Get(bulk(1)[0].Key)
-	_, createErr := cl.Create(nil, bulk(1))
+	_, _, getErr := cl.Get(makeChanges(1)[0].Key)
+	_, createErr := cl.Create(nil, makeChanges(1))
 	_, dialErr := usersync.Dial()
 	_, listenErr := usersync.Listen(usersync.Handler{})
 	for what, err := range map[string]error{
@@ -251,10 +249,9 @@ func TestUnloaded(t *testing.T) {
 	}
 }
 
-// TestListenToAnotherModule: who speaks with a module that was exchanged since
-// must not hear the new one.
-func TestListenToAnotherModule(t *testing.T) {
-	if !inside(t) {
+// A Client of an unloaded module must not receive the events of its reloaded successor.
+func TestOldClientCannotListenToReloadedModule(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	cl := dialModule(t)
@@ -272,4 +269,36 @@ func TestListenToAnotherModule(t *testing.T) {
 	l, err = usersync.Listen(usersync.Handler{})
 	must(t, err)
 	must(t, l.Close())
+}
+
+// Wait returns only if the module is loaded now, and it never makes the kernel load the
+// module.
+func TestWatcherWaitsUntilModuleIsLoaded(t *testing.T) {
+	if !inNewNamespace(t) {
+		return
+	}
+	w, err := usersync.OpenWatcher()
+	must(t, err)
+	defer w.Close()
+	blocks := func(when string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		if err := w.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%s: %v, want to wait on", when, err)
+		}
+	}
+	blocks("loaded before it watched")
+	unload(t)
+	must(t, insmod())
+	unload(t)
+	blocks("loaded, and unloaded again")
+	must(t, insmod())
+	must(t, w.Wait(t.Context()))
+	blocks("reported once")
+	done := make(chan error, 1)
+	unload(t)
+	go func() { done <- w.Wait(t.Context()) }()
+	must(t, insmod())
+	must(t, <-done)
 }

@@ -16,15 +16,17 @@ import (
 // a dump (net/netlink/af_netlink.c, netlink_dump), 8 KiB of events.
 const bufSize = 64 << 10
 
-// A socket is a generic netlink socket with one buffer. The kernel lets only
-// processes with CAP_NET_ADMIN send to it besides itself.
+// A socket is a generic netlink socket with one buffer. Only the kernel and processes with
+// CAP_NET_ADMIN can send to it.
 type socket struct {
 	file *os.File
 	raw  rawConn
 	buf  []byte
 	seq  uint32
 
-	read func(fd uintptr) bool // made once, so that receiving does not allocate
+	// read is created once, so that receiving does not allocate. It stores its results in n
+	// and err.
+	read func(fd uintptr) bool
 	n    int
 	err  error
 }
@@ -115,7 +117,7 @@ func (s *socket) next(wait bool) (b []byte, more bool, err error) {
 // send sends one request.
 func (s *socket) send(family uint16, flags uint16, cmd uint8, attrs []byte) error {
 	s.seq++
-	b := make([]byte, 0, unix.SizeofNlMsghdr+genlHeader+len(attrs))
+	b := make([]byte, 0, unix.SizeofNlMsghdr+genlHeaderLen+len(attrs))
 	b, start := nl.BeginMessage(b, nl.Header{Type: family, Flags: unix.NLM_F_REQUEST | flags, Seq: s.seq})
 	b = append(b, cmd, Version, 0, 0)
 	b = nl.EndMessage(append(b, attrs...), start)
@@ -124,16 +126,16 @@ func (s *socket) send(family uint16, flags uint16, cmd uint8, attrs []byte) erro
 	})
 }
 
-// timeout is for answers, which the kernel gives before send returns or, for
-// a dump, as they are read.
-const timeout = 10 * time.Second
+// replyTimeout limits the wait for a reply. The kernel replies before send returns, or for a
+// dump as the replies are read.
+const replyTimeout = 10 * time.Second
 
-// answers calls fn with the attributes of each answer to the last request, and returns
-// the first error. It always reads all answers, so that the socket stays usable.
-func (s *socket) answers(fn func(attrs []byte) error) error {
-	var failed error
+// readReplies calls fn with the attributes of each reply to the last request, and returns the
+// first error. It always reads all replies, so that the socket stays usable.
+func (s *socket) readReplies(fn func(attrs []byte) error) error {
+	var firstErr error
 	for {
-		if err := s.file.SetReadDeadline(time.Now().Add(timeout)); err != nil {
+		if err := s.file.SetReadDeadline(time.Now().Add(replyTimeout)); err != nil {
 			return err
 		}
 		b, err := s.receive()
@@ -147,20 +149,21 @@ func (s *socket) answers(fn func(attrs []byte) error) error {
 			}
 			b = rest
 			if h.Seq != s.seq {
-				continue // of a request that was given up
+				// This is a reply to an abandoned request.
+				continue
 			}
 			switch h.Type {
 			case unix.NLMSG_ERROR, unix.NLMSG_DONE:
-				if failed == nil {
-					failed = status(h, body)
+				if firstErr == nil {
+					firstErr = ackError(h, body)
 				}
-				return failed
+				return firstErr
 			}
-			if failed == nil && len(body) < genlHeader {
-				failed = malformed("answer", len(body))
+			if firstErr == nil && len(body) < genlHeaderLen {
+				firstErr = malformed("answer", len(body))
 			}
-			if failed == nil {
-				failed = fn(body[genlHeader:])
+			if firstErr == nil {
+				firstErr = fn(body[genlHeaderLen:])
 			}
 		}
 	}
@@ -169,7 +172,8 @@ func (s *socket) answers(fn func(attrs []byte) error) error {
 // A KernelError is the kernel's errno with its extended message.
 type KernelError struct {
 	Errno unix.Errno
-	Text  string // may be empty
+	// Text may be empty.
+	Text string
 }
 
 func (e *KernelError) Error() string {
@@ -182,8 +186,8 @@ func (e *KernelError) Error() string {
 // Unwrap returns the errno.
 func (e *KernelError) Unwrap() error { return e.Errno }
 
-// status is the error in an NLMSG_ERROR or NLMSG_DONE, nil if there is none.
-func status(h nl.Header, body []byte) error {
+// ackError returns the error in an NLMSG_ERROR or NLMSG_DONE, or nil if there is none.
+func ackError(h nl.Header, body []byte) error {
 	if len(body) < 4 {
 		if h.Type == unix.NLMSG_DONE {
 			return nil
@@ -203,9 +207,11 @@ func status(h nl.Header, body []byte) error {
 // ackText finds the extended acknowledgement's message, or returns "".
 func ackText(h nl.Header, body []byte) string {
 	const ackMsg = 1 // NLMSGERR_ATTR_MSG
-	skip := 4        // of NLMSG_DONE
+	// Both kinds of message begin with an errno.
+	skip := 4
 	if h.Type == unix.NLMSG_ERROR {
-		skip += unix.SizeofNlMsghdr // the request's head, capped
+		// With NETLINK_CAP_ACK only the request's header follows.
+		skip += unix.SizeofNlMsghdr
 	}
 	if h.Flags&unix.NLM_F_ACK_TLVS == 0 || len(body) < skip {
 		return ""

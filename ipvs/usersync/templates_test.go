@@ -9,45 +9,44 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// TestTemplateOfOnePacketEntries: the template is all that is left of them.
-func TestTemplateOfOnePacketEntries(t *testing.T) {
-	if !inside(t) {
+func TestOnePacketServiceReportsOnlyItsTemplate(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
 	must(t, command("ipvsadm", "-A", "-u", vip+":55", "-s", "rr", "-o", "-p", "4"))
 	must(t, command("ipvsadm", "-a", "-u", vip+":55", "-r", serverIP+":5353", "-m"))
 	r := listen(t)
-	s.udp(t, 5000, 55)
-	first := r.await(t, "template", 0, 55, kind(usersync.KindNew))
+	s.sendUDP(t, 5000, 55)
+	first := r.await(t, "template", 0, 55, hasKind(usersync.KindNew))
 	if !first.Template || first.Timeout != 4*time.Second || first.Dest.Addr().String() != serverIP {
 		t.Errorf("template: %+v", first)
 	}
 	const packets = 200
 	for range packets {
-		s.udp(t, 5000, 55)
+		s.sendUDP(t, 5000, 55)
 	}
-	if n := len(r.of(0, 55)); n > packets/4 {
+	if n := len(r.eventsOf(0, 55)); n > packets/4 {
 		t.Errorf("%d events of the template for %d packets", n, packets)
 	}
-	// As long as datagrams come the peers must keep it.
-	last := now()
-	eventually(t, "told again", func() bool {
-		s.udp(t, 5000, 55)
-		events := r.of(0, 55)
+	// As long as datagrams come, the template is refreshed so that the peers keep it.
+	last := monotonicNow()
+	eventually(t, "reported again", func() bool {
+		s.sendUDP(t, 5000, 55)
+		events := r.eventsOf(0, 55)
 		e := events[len(events)-1]
 		return e.Kind == usersync.KindUpdate && e.Stamp > last && e.Cookie == first.Cookie
 	})
-	r.await(t, "expired", 0, 55, kind(usersync.KindExpired))
-	if got := r.of(5000, 55); len(got) != 0 {
-		t.Errorf("one-packet entries were told: %+v", got)
+	r.await(t, "expired", 0, 55, hasKind(usersync.KindExpired))
+	if got := r.eventsOf(5000, 55); len(got) != 0 {
+		t.Errorf("one-packet entries were reported: %+v", got)
 	}
 }
 
-// TestEndOfControllingEntries: a template that was never assured ends with its
-// connection, in one call of the kernel's.
-func TestEndOfControllingEntries(t *testing.T) {
-	if !inside(t) {
+// A template that was never assured ends with its connection, in one call of the kernel. Its
+// end is reported once.
+func TestUnassuredTemplateExpiresOnceWithItsConnection(t *testing.T) {
+	if !inNewNamespace(t) {
 		return
 	}
 	s := newSite(t)
@@ -58,18 +57,18 @@ func TestEndOfControllingEntries(t *testing.T) {
 	if _, err := s.dial(t, "tcp4", "83", 300*time.Millisecond); err == nil {
 		t.Fatal("nobody answered")
 	}
-	r.await(t, "template", 0, 83, kind(usersync.KindNew))
+	r.await(t, "template", 0, 83, hasKind(usersync.KindNew))
 	must(t, command("ipvsadm", "-d", "-t", vip+":83", "-r", absentIP+":8080"))
-	r.await(t, "expired", 0, 83, kind(usersync.KindExpired))
+	r.await(t, "expired", 0, 83, hasKind(usersync.KindExpired))
 	time.Sleep(50 * time.Millisecond)
 	ends := 0
-	for _, e := range r.of(0, 83) {
+	for _, e := range r.eventsOf(0, 83) {
 		if e.Kind == usersync.KindExpired {
 			ends++
 		}
 	}
 	if ends != 1 {
-		t.Errorf("the template's end was told %d times", ends)
+		t.Errorf("the template's end was reported %d times", ends)
 	}
 	must(t, dialModule(t).Dump(usersync.Filter{Virtual: netip.MustParseAddrPort(vip + ":83")}, func(e *usersync.Record) error {
 		t.Errorf("still there: %+v", e)

@@ -24,7 +24,7 @@ func OpenWatcher() (*Watcher, error) {
 		return nil, fmt.Errorf("open generic netlink: %w", err)
 	}
 	defer conn.Close()
-	group, err := controllersGroup(conn)
+	group, err := findControllerGroup(conn)
 	if err != nil {
 		return nil, err
 	}
@@ -50,12 +50,13 @@ func (w *Watcher) Wait(ctx context.Context) error {
 		return err
 	}
 	defer stop()
-	there, overrun := false, false
+	loaded, overrun := false, false
 	for ctx.Err() == nil {
-		b, more, err := w.sock.next(!there && !overrun)
+		b, more, err := w.sock.next(!loaded && !overrun)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
-			overrun = true // the lost messages are newer than the queued ones
+			// The lost messages are newer than the queued ones.
+			overrun = true
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return ctx.Err()
 		case err != nil:
@@ -63,7 +64,7 @@ func (w *Watcher) Wait(ctx context.Context) error {
 		case !more:
 			return nil
 		default:
-			there = present(b, there)
+			loaded = isLoadedAfter(b, loaded)
 		}
 	}
 	return ctx.Err()
@@ -72,25 +73,25 @@ func (w *Watcher) Wait(ctx context.Context) error {
 // Close ends the subscription. No Wait may be under way.
 func (w *Watcher) Close() error { return w.sock.close() }
 
-// present returns whether our family exists after the controller's messages b, given
+// isLoadedAfter reports whether our family exists after the controller's messages b, given
 // whether it existed before.
-func present(b []byte, was bool) bool {
+func isLoadedAfter(b []byte, was bool) bool {
 	for len(b) > 0 {
 		h, body, rest, ok := nl.CutMessage(b)
 		if !ok {
 			break
 		}
 		b = rest
-		if h.Type != ctrlID || len(body) < genlHeader {
+		if h.Type != ctrlID || len(body) < genlHeaderLen {
 			continue
 		}
-		if cmd := body[0]; (cmd == ctrlNewFamily || cmd == ctrlDelFamily) && tellsOfUs(body[genlHeader:]) {
+		if cmd := body[0]; (cmd == ctrlNewFamily || cmd == ctrlDelFamily) && namesOurFamily(body[genlHeaderLen:]) {
 			was = cmd == ctrlNewFamily
 		}
 	}
 	return was
 }
 
-func tellsOfUs(attrs []byte) bool {
+func namesOurFamily(attrs []byte) bool {
 	return string(nl.FindAttr(attrs, ctrlAttrFamilyName)) == Family+"\x00"
 }

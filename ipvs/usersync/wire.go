@@ -6,7 +6,7 @@ const (
 	Version     = 1
 	groupEvents = "events"
 
-	// MaxConns is the number of connections in one request at most.
+	// MaxConns is the largest number of connections in one request.
 	MaxConns = 256
 
 	cmdGet    = 1
