@@ -93,6 +93,32 @@ func TestRequestsEncodeToGoldenBytes(t *testing.T) {
 	}
 }
 
+// Two changes make two messages in one buffer. The golden bytes are those of a
+// little-endian machine.
+func TestChangesEncodeToGoldenBytes(t *testing.T) {
+	web := Service{
+		Family: unix.AF_INET, Protocol: 6, Addr: netip.MustParseAddrPort("10.0.0.1:80"),
+		Scheduler: "wlc", Flags: ServicePersistent | ServiceHashed, Timeout: 60, Netmask: 0xffffffff, PEName: "sip",
+	}
+	server := Dest{
+		Addr: netip.MustParseAddrPort("[2001:db8::5]:8080"), Forward: 2, Weight: 3, Upper: 5, Lower: 4,
+		Tunnel: Tunnel{TunnelGUE, 6080, TunnelChecksum},
+	}
+	first, second := Change{Op: AddService, Service: web}, Change{AddDest, Service{Family: unix.AF_INET6, FWMark: 5}, server}
+	got := second.append(first.append(nil, 33, 0), 33, 1)
+	want := unhex(t, ""+
+		"70000000 21000100 00000000 00000000 01010000 5c000180 06000100 02000000 06000200 06000000"+
+		"14000300 0a000001 00000000 00000000 00000000 06000400 00500000 08000600 776c6300 0c000700"+
+		"01000000 ffffffff 08000800 3c000000 08000900 ffffffff 08000b00 73697000"+
+		"88000000 21000100 01000000 00000000 05010000 14000180 06000100 0a000000 08000500 05000000"+
+		"60000280 06000b00 0a000000 14000100 20010db8 00000000 00000000 00000005 06000200 1f900000"+
+		"08000300 02000000 08000400 03000000 08000500 05000000 08000600 04000000 05000d00 01000000"+
+		"06000e00 17c00000 06000f00 01000000")
+	if !bytes.Equal(got, want) {
+		t.Errorf("encoded\n%x, want\n%x", got, want)
+	}
+}
+
 // The kernel may not reply to a stop. The list of running threads then decides the result.
 func TestStopDaemonWithoutReplyChecksRunningThreads(t *testing.T) {
 	for _, tt := range []struct {
