@@ -71,7 +71,8 @@ func (w *wheel) remove(entries *arena[entry], id uint32) {
 // firstDue returns an entry whose slot is due, or 0. The entry stays on the wheel.
 func (w *wheel) firstDue(now time.Duration) uint32 {
 	last := int64(now / wheelTick)
-	w.doneSecond = max(w.doneSecond, last-wheelSlots) // a turn visits every slot
+	// One turn visits every slot, so a longer pause needs no more.
+	w.doneSecond = max(w.doneSecond, last-wheelSlots)
 	for w.doneSecond < last {
 		if id := w.heads[(w.doneSecond+1)&(wheelSlots-1)]; id != 0 {
 			return id

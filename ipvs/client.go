@@ -24,7 +24,8 @@ import (
 // A Client talks to the kernel's IPVS over generic netlink, in the network
 // namespace in which it was dialled. It is safe for concurrent use.
 type Client struct {
-	mu     sync.Mutex // held from a request to its answer
+	// mu is held from a request to its reply.
+	mu     sync.Mutex
 	conn   *genetlink.Conn
 	family uint16
 }

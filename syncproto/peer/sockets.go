@@ -133,7 +133,8 @@ func (s *sockets) Close() (err error) {
 // A listener accepts streams on whichever sockets a UDP has at the time.
 type listener struct {
 	bound *netif.Binding[*sockets]
-	open  context.Context // ends at Close
+	// open is cancelled by Close.
+	open  context.Context
 	close context.CancelFunc
 }
 
