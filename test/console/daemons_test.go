@@ -15,7 +15,7 @@ import (
 	"saru/test/lab"
 )
 
-const services = `
+const checkdServices = `
 [check.port]
 connect = {}
 [[service]]
@@ -30,8 +30,8 @@ servers = "10.9.0.21-22"
 check = "port"
 `
 
-// The console shows a real syncd and checkd. Their answers are recorded for the other tests.
-func TestBesideAllDaemons(t *testing.T) {
+// The console shows a real syncd and checkd. Their answers are saved for the other tests.
+func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 	s := newSite(t, lab.Topology{Directors: 2, RealServers: 3, Clients: 1})
 	if !lab.HasIPVS() {
 		t.Fatal(lab.ErrNoIPVS)
@@ -45,12 +45,12 @@ func TestBesideAllDaemons(t *testing.T) {
 		s.serve(r, "tcp4", ":8080", http.NotFoundHandler())
 	}
 	for _, d := range s.Directors {
-		s.daemon(d, "checkd", services+"[control]")
-		s.daemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[control]", d.Name, s.key()))
+		s.startDaemon(d, "checkd", checkdServices+"[control]")
+		s.startDaemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[control]", d.Name, s.keyFile()))
 	}
 	d1 := s.Directors[0]
-	s.saru(d1, d1.Name, "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'")
-	_, address, token := s.web()
+	s.startSaru(d1, d1.Name, "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'")
+	_, address, token := s.startConsole()
 	shows := func(panel, pattern string) {
 		t.Helper()
 		s.await(pattern, func() string { return s.get(address+"api/"+panel, token) })
@@ -75,13 +75,13 @@ func TestBesideAllDaemons(t *testing.T) {
 	for _, port := range []string{"9645", "9646", "9647"} {
 		metrics += s.get("http://127.0.0.1:"+port+"/metrics", "")
 	}
-	s.must(os.WriteFile(filepath.Join(s.out, "metrics"), []byte(metrics), 0o644))
+	s.must(os.WriteFile(filepath.Join(s.outDir, "metrics"), []byte(metrics), 0o644))
 	for _, resource := range []string{"syncd/status", "syncd/conns", "checkd/status"} {
 		daemon, route, _ := strings.Cut(resource, "/")
-		body, err := control.NewClient(socket(d1, daemon)).Do(t.Context(), http.MethodGet, "/"+route, nil)
+		body, err := control.NewClient(socketPath(d1, daemon)).Do(t.Context(), http.MethodGet, "/"+route, nil)
 		s.must(err)
-		s.must(os.MkdirAll(filepath.Join(s.out, daemon), 0o755))
-		f, err := os.Create(filepath.Join(s.out, resource))
+		s.must(os.MkdirAll(filepath.Join(s.outDir, daemon), 0o755))
+		f, err := os.Create(filepath.Join(s.outDir, resource))
 		s.must(err)
 		_, err = f.ReadFrom(body)
 		s.must(errors.Join(err, f.Close(), body.Close()))

@@ -2,7 +2,7 @@
 // [notify] with the programs that read them.
 // Run "make test-console"; it leaves screenshots in out/console.
 //
-// The browser steers three real directors in network namespaces. syncd and checkd need
-// IPVS, which only a guest has, and a guest is too slow for a browser. So the console is
-// first tested beside them in a guest, and the browser gets their recorded answers.
+// The browser controls three real directors in network namespaces. syncd and checkd need IPVS,
+// which only a guest has, and a guest is too slow for a browser. So the console is first
+// tested beside them in a guest, and the browser gets their saved answers.
 package console

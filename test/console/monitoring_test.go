@@ -17,7 +17,7 @@ import (
 	"saru/test/released"
 )
 
-const monitoring = "../../packaging/monitoring/"
+const monitoringDir = "../../packaging/monitoring/"
 
 var (
 	metricName = regexp.MustCompile(`\b(?:saru|syncd|checkd)_\w+`)
@@ -25,7 +25,7 @@ var (
 	labelUse   = regexp.MustCompile(`by \((.*?)\)|\$labels\.(\w+)|\{\{(\w+)\}\}`)
 )
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -34,7 +34,7 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-func succeeds(t *testing.T, stdin string, argv ...string) string {
+func mustRun(t *testing.T, stdin string, argv ...string) string {
 	t.Helper()
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdin = strings.NewReader(stdin)
@@ -49,7 +49,7 @@ type query struct{ Expr, LegendFormat string }
 
 func dashboardQueries(t *testing.T) (all []query) {
 	var dashboard struct{ Panels []struct{ Targets []query } }
-	if err := json.Unmarshal([]byte(read(t, monitoring+"dashboard.json")), &dashboard); err != nil {
+	if err := json.Unmarshal([]byte(readFile(t, monitoringDir+"dashboard.json")), &dashboard); err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range dashboard.Panels {
@@ -60,11 +60,11 @@ func dashboardQueries(t *testing.T) (all []query) {
 
 // Every metric in the reference's table of what to watch has an alert or a panel.
 func TestDocumentedMetricsAreWatched(t *testing.T) {
-	_, table, _ := strings.Cut(read(t, "../../docs/reference.md"), "| metric | when to look |")
+	_, table, _ := strings.Cut(readFile(t, "../../docs/reference.md"), "| metric | when to look |")
 	if table, _, _ = strings.Cut(table, "\n\n"); table == "" {
 		t.Fatal("the reference has no such table")
 	}
-	watched := metricName.FindAllString(read(t, monitoring+"alerts.yml")+fmt.Sprint(dashboardQueries(t)), -1)
+	watched := metricName.FindAllString(readFile(t, monitoringDir+"alerts.yml")+fmt.Sprint(dashboardQueries(t)), -1)
 	for _, name := range metricName.FindAllString(table, -1) {
 		if !slices.Contains(watched, name) {
 			t.Errorf("%s is in no alert and no panel of packaging/monitoring", name)
@@ -74,7 +74,7 @@ func TestDocumentedMetricsAreWatched(t *testing.T) {
 
 // allSeries returns the series of the guest's daemons, and those that need other settings.
 func allSeries(t *testing.T) []string {
-	all := strings.Split(read(t, filepath.Join(outDir(t), "metrics")), "\n")
+	all := strings.Split(readFile(t, filepath.Join(outDir(t), "metrics")), "\n")
 	for prefix, st := range map[string]interface{ Scrape(*metrics.Sink) }{"saru": &saru.Status{}, "syncd": &syncd.Status{}} {
 		released.FillFields(st)
 		all = append(all, released.Metrics(t, metrics.Handler(prefix, func(s *metrics.Sink) error { st.Scrape(s); return nil }))...)
@@ -88,12 +88,13 @@ func TestWatchedMetricsExist(t *testing.T) {
 	for _, line := range allSeries(t) {
 		series[metricName.FindString(line)] += line
 	}
-	uses := strings.Split(read(t, monitoring+"alerts.yml"), "- alert:")
+	uses := strings.Split(readFile(t, monitoringDir+"alerts.yml"), "- alert:")
 	for _, q := range dashboardQueries(t) {
 		uses = append(uses, q.Expr+" "+q.LegendFormat)
 	}
 	for _, use := range uses {
-		have := `job= job!="witness" instance= rank= cluster="$cluster"` // from prometheus.yml
+		// These labels come from prometheus.yml.
+		have := `job= job!="witness" instance= rank= cluster="$cluster"`
 		need := func(list, suffix string) {
 			for label := range strings.SplitSeq(list, ", ") {
 				if !strings.Contains(have, label+suffix) {
@@ -113,25 +114,42 @@ func TestWatchedMetricsExist(t *testing.T) {
 	}
 }
 
-func TestPromtool(t *testing.T) {
-	succeeds(t, read(t, filepath.Join(outDir(t), "metrics")), "promtool", "check", "metrics")
-	succeeds(t, "", "promtool", "check", "config", monitoring+"prometheus.yml")
-	succeeds(t, "", "promtool", "test", "rules", "testdata/alerts_test.yml")
+func TestPromtoolAcceptsMetricsAlertsAndQueries(t *testing.T) {
+	mustRun(t, readFile(t, filepath.Join(outDir(t), "metrics")), "promtool", "check", "metrics")
+	mustRun(t, "", "promtool", "check", "config", monitoringDir+"prometheus.yml")
+	mustRun(t, "", "promtool", "test", "rules", "testdata/alerts_test.yml")
 	rules := "groups:\n- name: dashboard\n  rules:\n"
 	for i, q := range dashboardQueries(t) {
 		rules += fmt.Sprintf("  - {record: query%d, expr: %q}\n", i, strings.ReplaceAll(q.Expr, "$__rate_interval", "1m"))
 	}
-	succeeds(t, rules, "promtool", "check", "rules", "/dev/stdin")
+	mustRun(t, rules, "promtool", "check", "rules", "/dev/stdin")
 }
 
 func TestIcingaReadsTheExample(t *testing.T) {
 	path := filepath.Join(outDir(t), "icinga2.conf")
 	host := `object Host "d1" { check_command = "saru"; vars.saru = true }`
-	if err := os.WriteFile(path, []byte(read(t, monitoring+"icinga2.conf")+host), 0o644); err != nil {
+	if err := os.WriteFile(path, []byte(readFile(t, monitoringDir+"icinga2.conf")+host), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	out := succeeds(t, "", "icinga2", "daemon", "--validate", "--config", path, "-DRunAsUser=root", "-DRunAsGroup=root", "-DCacheDir="+t.TempDir())
+	out := mustRun(t, "", "icinga2", "daemon", "--validate", "--config", path, "-DRunAsUser=root", "-DRunAsGroup=root", "-DCacheDir="+t.TempDir())
 	if !strings.Contains(out, "Instantiated 1 Service") {
 		t.Errorf("the host has no service:\n%s", out)
+	}
+}
+
+// With saru-notify.conf, systemd finds none of the unit's restrictions left.
+func TestDropInLiftsTheSandbox(t *testing.T) {
+	dir := outDir(t)
+	assess := func(unit string) string {
+		path := filepath.Join(dir, "assessed.service")
+		if err := os.WriteFile(path, []byte(unit), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return mustRun(t, "", "systemd-analyze", "security", "--offline=true", path)
+	}
+	const units = "../../packaging/systemd/"
+	got := assess(readFile(t, units+"saru.service") + readFile(t, units+"saru-notify.conf"))
+	if want := assess("[Service]\nType=notify\nExecStart=/usr/sbin/saru\n"); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }

@@ -20,7 +20,8 @@ import (
 type site struct {
 	*testing.T
 	*lab.Lab
-	out string // for recordings and screenshots
+	// outDir is the folder for the daemons' saved answers and for screenshots.
+	outDir string
 }
 
 // outDir returns the folder that "make test-console" names, or skips the test.
@@ -33,12 +34,12 @@ func outDir(t *testing.T) string {
 }
 
 func newSite(t *testing.T, topology lab.Topology) *site {
-	s := &site{T: t, out: outDir(t)}
+	s := &site{T: t, outDir: outDir(t)}
 	var err error
 	s.Lab, err = lab.New(t.Context(), topology, t.TempDir())
 	s.must(err)
 	t.Cleanup(func() { s.must(s.Close()) })
-	s.must(os.WriteFile(s.key(), []byte(seal.NewKey()), 0o600))
+	s.must(os.WriteFile(s.keyFile(), []byte(seal.NewKey()), 0o600))
 	return s
 }
 
@@ -49,9 +50,9 @@ func (s *site) must(err error) {
 	}
 }
 
-func (s *site) key() string { return filepath.Join(s.Dir, "key") }
+func (s *site) keyFile() string { return filepath.Join(s.Dir, "key") }
 
-func socket(d *lab.Director, daemon string) string { return filepath.Join(d.Dir, daemon+".sock") }
+func socketPath(d *lab.Director, daemon string) string { return filepath.Join(d.Dir, daemon+".sock") }
 
 // await waits until text matches a pattern, and returns the groups.
 func (s *site) await(pattern string, text func() string) []string {
@@ -68,8 +69,8 @@ func (s *site) await(pattern string, text func() string) []string {
 	}
 }
 
-// start runs a command of a program with that program's configuration.
-func (s *site) start(d *lab.Director, program string, args ...string) (_ *lab.Process, output func() string) {
+// startProgram runs a command of a program with that program's configuration.
+func (s *site) startProgram(d *lab.Director, program string, args ...string) (_ *lab.Process, output func() string) {
 	path, err := filepath.Abs("../../bin/" + program)
 	s.must(err)
 	p, err := d.Start(s.Context(), program+"-"+args[0], append([]string{path, "--config", program + ".toml"}, args...), lab.Options{})
@@ -86,24 +87,25 @@ func (s *site) start(d *lab.Director, program string, args ...string) (_ *lab.Pr
 	return p, output
 }
 
-// daemon starts a daemon, and waits until it is ready. config ends within [control].
-func (s *site) daemon(d *lab.Director, name, config string) *lab.Process {
-	config += fmt.Sprintf("\nsocket = %q\n", socket(d, name))
+// startDaemon starts a daemon, and waits until it is ready. The last section of config must be
+// [control].
+func (s *site) startDaemon(d *lab.Director, name, config string) *lab.Process {
+	config += fmt.Sprintf("\nsocket = %q\n", socketPath(d, name))
 	s.must(os.WriteFile(filepath.Join(d.Dir, name+".toml"), []byte(config), 0o600))
-	p, output := s.start(d, name, "run", "--log_facility", "-")
+	p, output := s.startProgram(d, name, "run", "--log_facility", "-")
 	s.await("msg=ready", output)
 	return p
 }
 
-func (s *site) saru(d *lab.Director, node, sections string) *lab.Process {
-	return s.daemon(d, "saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\nbind = %q\njoin = ['10.9.0.2']\nkey_file = %q\n%s\n[control]",
-		node, d.Addr, s.key(), sections))
+func (s *site) startSaru(d *lab.Director, node, sections string) *lab.Process {
+	return s.startDaemon(d, "saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\nbind = %q\njoin = ['10.9.0.2']\nkey_file = %q\n%s\n[control]",
+		node, d.Addr, s.keyFile(), sections))
 }
 
-// web starts the console.
-func (s *site) web() (p *lab.Process, address, token string) {
+// startConsole starts the console.
+func (s *site) startConsole() (p *lab.Process, address, token string) {
 	d := s.Directors[0]
-	p, output := s.start(d, "saru", "web", "--syncd", socket(d, "syncd"), "--checkd", socket(d, "checkd"))
+	p, output := s.startProgram(d, "saru", "web", "--syncd", socketPath(d, "syncd"), "--checkd", socketPath(d, "checkd"))
 	m := s.await(`(http://\S+)#(\w+)\n`, output)
 	return p, m[1], m[2]
 }

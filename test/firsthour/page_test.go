@@ -13,33 +13,34 @@ import (
 // A step is a command of a page, for one host.
 type step struct {
 	host, command string
-	says          string // its output must contain this
-	repeat        bool
+	// The command's output must contain wantOutput.
+	wantOutput string
+	repeat     bool
 }
 
 var (
-	block   = regexp.MustCompile("(?ms)^ *```\\w*\n(.*?)\n(.*?)^ *```$")
-	header  = regexp.MustCompile(`^# (/\S+ )?on (.+)$`)
-	between = regexp.MustCompile(`, | and `)
-	result  = regexp.MustCompile(`# (says|repeat until) "(.+)"$`)
+	codeBlockPattern   = regexp.MustCompile("(?ms)^ *```\\w*\n(.*?)\n(.*?)^ *```$")
+	blockHeaderPattern = regexp.MustCompile(`^# (/\S+ )?on (.+)$`)
+	hostSeparator      = regexp.MustCompile(`, | and `)
+	expectationPattern = regexp.MustCompile(`# (says|repeat until) "(.+)"$`)
 )
 
-// steps returns the commands of a page's sections with the given titles, or of all.
-func steps(t *testing.T, page string, titles ...string) (all []step) {
+// readSteps returns the commands of a page's sections with the given titles, or of all.
+func readSteps(t *testing.T, page string, titles ...string) (all []step) {
 	t.Helper()
-	text, err := os.ReadFile(top(t, page))
+	text, err := os.ReadFile(repoPath(t, page))
 	must(t, err)
 	for section := range strings.SplitSeq(string(text), "\n## ") {
 		if title, _, _ := strings.Cut(section, "\n"); titles != nil && !slices.Contains(titles, title) {
 			continue
 		}
-		for _, b := range block.FindAllStringSubmatch(section, -1) {
-			h := header.FindStringSubmatch(b[1])
+		for _, b := range codeBlockPattern.FindAllStringSubmatch(section, -1) {
+			h := blockHeaderPattern.FindStringSubmatch(b[1])
 			if h == nil {
 				t.Fatalf("%s: no test can follow the block that begins with %q; see go doc ./test/firsthour", page, b[1])
 			}
-			for _, host := range between.Split(h[2], -1) {
-				all = append(all, commands(host, h[1], b[2])...)
+			for _, host := range hostSeparator.Split(h[2], -1) {
+				all = append(all, parseBlock(host, h[1], b[2])...)
 			}
 		}
 	}
@@ -49,22 +50,22 @@ func steps(t *testing.T, page string, titles ...string) (all []step) {
 	return all
 }
 
-func commands(host, file, body string) (all []step) {
+func parseBlock(host, file, body string) (all []step) {
 	if file != "" {
 		return []step{{host: host, command: "cat >" + file + "<<'END'\n" + body + "END"}}
 	}
 	for line := range strings.Lines(body) {
 		s := step{host: host, command: strings.TrimSpace(line)}
-		if m := result.FindStringSubmatch(s.command); m != nil {
-			s.says, s.repeat = m[2], m[1] != "says"
+		if m := expectationPattern.FindStringSubmatch(s.command); m != nil {
+			s.wantOutput, s.repeat = m[2], m[1] != "says"
 		}
 		all = append(all, s)
 	}
 	return all
 }
 
-// followed has the sections that the tests follow, by page.
-var followed = map[string][]string{
+// testedSections has the sections whose commands the tests run, by page.
+var testedSections = map[string][]string{
 	"README.md":                {"Try and build", "A cluster of three"},
 	"docs/installing.md":       {"From the source", "From a tarball", "Upgrading", "Removing"},
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance"},
@@ -72,16 +73,16 @@ var followed = map[string][]string{
 	"docs/guide-heartbeat.md":  {"Before", "Prepare", "Switch"},
 }
 
-func TestEveryCommandIsFollowed(t *testing.T) {
-	for page, titles := range followed {
-		if all, some := steps(t, page), steps(t, page, titles...); len(all) != len(some) {
+func TestEveryCommandInTheGuidesIsTested(t *testing.T) {
+	for page, titles := range testedSections {
+		if all, some := readSteps(t, page), readSteps(t, page, titles...); len(all) != len(some) {
 			t.Errorf("%s has commands outside of %q, which no test runs", page, titles)
 		}
 	}
 }
 
 func TestFirstClusterTakesFewCommands(t *testing.T) {
-	if n := len(steps(t, "README.md", "A cluster of three")); n >= 10 {
+	if n := len(readSteps(t, "README.md", "A cluster of three")); n >= 10 {
 		t.Errorf("%d commands on all machines together", n)
 	}
 }
@@ -93,20 +94,21 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// top returns the absolute form of a path in the repository.
-func top(t *testing.T, path string) string {
+// repoPath returns the absolute form of a path in the repository.
+func repoPath(t *testing.T, path string) string {
 	abs, err := filepath.Abs(filepath.Join("../..", path))
 	must(t, err)
 	return abs
 }
 
-// prepared skips unless the make target has prepared the path, and returns its absolute form.
-func prepared(t *testing.T, target, path string) string {
+// requirePrepared skips the test unless the make target has prepared the path. It returns the
+// absolute path.
+func requirePrepared(t *testing.T, target, path string) string {
 	t.Helper()
-	if _, err := os.Stat(top(t, path)); err != nil || testing.Short() {
+	if _, err := os.Stat(repoPath(t, path)); err != nil || testing.Short() {
 		t.Skipf("run 'make %s'", target)
 	}
-	return top(t, path)
+	return repoPath(t, path)
 }
 
 // sh runs a script in dir, and returns its output.

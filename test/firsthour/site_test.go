@@ -14,27 +14,28 @@ import (
 	"saru/test/testnet"
 )
 
-// patience bounds every command and every wait.
-const patience = 5 * time.Minute
+// waitTimeout bounds every command and every wait.
+const waitTimeout = 5 * time.Minute
 
 // A site is the machines of a page. All eth0 are on one LAN, all eth1 on another.
 type site struct {
 	*testing.T
-	page  string
-	home  string // /root of all directors
+	page string
+	// home is the folder that all directors have as /root.
+	home  string
 	hosts map[string]*host
 }
 
 type host struct {
-	net   testnet.Namespace
-	enter []string // arguments of nsenter
+	net         testnet.Namespace
+	nsenterArgs []string
 }
 
 func newSite(t *testing.T, page string) *site {
 	need.Guest(t, need.CountedClock)
 	need.OnlyTarget(t, "test-guides")
-	packages := prepared(t, "test-guides", "out/test-guides")
-	tickUntilTheEnd(t)
+	packages := requirePrepared(t, "test-guides", "out/test-guides")
+	limitClockLeaps(t)
 	s := &site{t, page, t.TempDir(), map[string]*host{}}
 	// At random addresses the emulator would translate every program again at each start.
 	sh(t, s.home, `echo 0 >/proc/sys/kernel/randomize_va_space
@@ -43,15 +44,15 @@ func newSite(t *testing.T, page string) *site {
 		echo 127.0.0.1 localhost >hosts
 		mkdir .ssh && cd .ssh && ssh-keygen -q -t ed25519 -N '' -f id_ed25519
 		cp id_ed25519.pub authorized_keys
-		echo "* $(<id_ed25519.pub)" >known_hosts`, packages, top(t, "test/firsthour/testdata/director.sh"))
-	s.add("switch")
-	s.do("switch", "ip link add eth0 up type bridge; ip link add eth1 up type bridge")
+		echo "* $(<id_ed25519.pub)" >known_hosts`, packages, repoPath(t, "test/firsthour/testdata/director.sh"))
+	s.addHost("switch")
+	s.mustRun("switch", "ip link add eth0 up type bridge; ip link add eth1 up type bridge")
 	return s
 }
 
-// tickUntilTheEnd slows the guest's clock down. The clock counts instructions, and leaps
-// to the next timer whenever the guest waits for a file.
-func tickUntilTheEnd(t *testing.T) {
+// limitClockLeaps runs a frequent timer until the test ends. The guest's clock counts
+// instructions, and leaps to the next timer whenever the guest waits for a file.
+func limitClockLeaps(t *testing.T) {
 	go func() {
 		for t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
@@ -59,8 +60,9 @@ func tickUntilTheEnd(t *testing.T) {
 	}()
 }
 
-// add makes a host with addresses on eth0 and eth1. An empty one leaves its interface out.
-func (s *site) add(name string, addresses ...string) {
+// addHost makes a host with addresses on eth0 and eth1. An empty address leaves its interface
+// out.
+func (s *site) addHost(name string, addresses ...string) {
 	ns := testnet.NewNamespace(s.T)
 	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns))
 	s.hosts[name] = &host{ns, []string{"--net=" + path}}
@@ -68,19 +70,19 @@ func (s *site) add(name string, addresses ...string) {
 	testnet.LinkUp(s.T, h, "lo")
 	for i, a := range addresses {
 		if eth := fmt.Sprint("eth", i); a != "" {
-			s.do("switch", fmt.Sprintf("ip link add %s-%s master %[2]s up type veth peer name %[2]s netns %s; echo %s %[1]s >>%[5]s/hosts", name, eth, path, a, s.home))
+			s.mustRun("switch", fmt.Sprintf("ip link add %s-%s master %[2]s up type veth peer name %[2]s netns %s; echo %s %[1]s >>%[5]s/hosts", name, eth, path, a, s.home))
 			testnet.LinkUp(s.T, h, eth, a+"/24")
 		}
 	}
 }
 
-// boot makes directors of hosts: each runs systemd in its own copy of a Debian root.
-func (s *site) boot(root string, names ...string) {
+// bootDirectors boots hosts as directors. Each runs systemd in its own copy of a Debian root.
+func (s *site) bootDirectors(root string, names ...string) {
 	const inCgroup = `echo $$ >"$(mktemp -d /sys/fs/cgroup/XXXXXX)/cgroup.procs" && exec nsenter "$@"`
-	root = top(s.T, "out/test-guides/"+root) + ":" + debian(s.T, root)
+	root = repoPath(s.T, "out/test-guides/"+root) + ":" + debianRoot(s.T, root)
 	for _, name := range names {
 		h := s.hosts[name]
-		cmd := exec.Command("sh", slices.Concat([]string{"-c", inCgroup, "sh"}, h.enter, []string{"unshare", "--cgroup"}, inRoot(s.T, root, s.home, "./director.sh", name))...)
+		cmd := exec.Command("sh", slices.Concat([]string{"-c", inCgroup, "sh"}, h.nsenterArgs, []string{"unshare", "--cgroup"}, unshareArgs(s.T, root, s.home, "./director.sh", name))...)
 		cmd.Stderr = os.Stderr
 		must(s.T, cmd.Start())
 		s.Cleanup(func() {
@@ -89,12 +91,13 @@ func (s *site) boot(root string, names ...string) {
 				s.Logf("%s:\n%s", name, out)
 			}
 			cmd.Process.Kill()
-			cmd.Wait() // it was killed
+			// The error only says that the process was killed.
+			cmd.Wait()
 		})
 		s.await("systemd on "+name, func() error {
 			child, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", cmd.Process.Pid))
 			pid := strings.TrimSpace(string(child))
-			h.enter = []string{"--target", pid, "--all", "--root", "--wd", "env", "-C", "/root"}
+			h.nsenterArgs = []string{"--target", pid, "--all", "--root", "--wd", "env", "-C", "/root"}
 			_, err := os.Stat("/proc/" + pid + "/root/run/sshd.pid")
 			return err
 		})
@@ -103,19 +106,19 @@ func (s *site) boot(root string, names ...string) {
 }
 
 func (s *site) run(host, command string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "nsenter", slices.Concat(s.hosts[host].enter, []string{"bash", "-eo", "pipefail", "-c", command})...)
+	cmd := exec.CommandContext(ctx, "nsenter", slices.Concat(s.hosts[host].nsenterArgs, []string{"bash", "-eo", "pipefail", "-c", command})...)
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
 
-func (s *site) take(st step) (out string) {
+func (s *site) runStep(st step) (out string) {
 	s.Helper()
 	once := func() (err error) {
-		if out, err = s.run(st.host, st.command); err != nil || !strings.Contains(out, st.says) {
-			return fmt.Errorf("%s# %s\n%serror %v, want %q", st.host, st.command, out, err, st.says)
+		if out, err = s.run(st.host, st.command); err != nil || !strings.Contains(out, st.wantOutput) {
+			return fmt.Errorf("%s# %s\n%serror %v, want %q", st.host, st.command, out, err, st.wantOutput)
 		}
 		return nil
 	}
@@ -127,18 +130,21 @@ func (s *site) take(st step) (out string) {
 	return out
 }
 
-func (s *site) do(host, command string) { s.take(step{host: host, command: command}) }
+func (s *site) mustRun(host, command string) { s.runStep(step{host: host, command: command}) }
 
-func (s *site) until(host, command, says string) { s.take(step{host, command, says, true}) }
+func (s *site) repeatUntil(host, command, wantOutput string) {
+	s.runStep(step{host, command, wantOutput, true})
+}
 
-// follow runs the commands of the page's sections.
-func (s *site) follow(titles ...string) {
-	for _, st := range steps(s.T, s.page, titles...) {
-		if st.command == install {
-			continue // TestInstallForGuides has run it
+// runSections runs the commands of the page's sections.
+func (s *site) runSections(titles ...string) {
+	for _, st := range readSteps(s.T, s.page, titles...) {
+		if st.command == installCommand {
+			// TestInstallForGuides has run this command.
+			continue
 		}
 		began := time.Now()
-		out := s.take(st)
+		out := s.runStep(st)
 		s.Logf("%s# %s (%.0f s)\n%s", st.host, st.command, time.Since(began).Seconds(), out)
 	}
 }
@@ -146,7 +152,7 @@ func (s *site) follow(titles ...string) {
 // await polls slowly, since each try costs the emulator much.
 func (s *site) await(what string, try func() error) {
 	s.Helper()
-	for deadline, tries := time.Now().Add(patience), 0; ; time.Sleep(time.Second) {
+	for deadline, tries := time.Now().Add(waitTimeout), 0; ; time.Sleep(time.Second) {
 		err := try()
 		if err == nil {
 			return
@@ -162,5 +168,5 @@ func (s *site) await(what string, try func() error) {
 
 // unplug takes a host off all LANs.
 func (s *site) unplug(name string) {
-	s.do("switch", "for port in $(ip -o link | grep -o '"+name+"-eth.'); do ip link set $port down; done")
+	s.mustRun("switch", "for port in $(ip -o link | grep -o '"+name+"-eth.'); do ip link set $port down; done")
 }

@@ -13,8 +13,8 @@ import (
 	"saru/test/testnet"
 )
 
-// serve starts a web server on a host. Its header Server has the host's name.
-func (s *site) serve(name string) *http.Server {
+// startWebServer starts a web server on a host. Its Server header has the host's name.
+func (s *site) startWebServer(name string) *http.Server {
 	var l net.Listener
 	must(s.T, testnet.Within(s.hosts[name].net, func() (err error) { l, err = net.Listen("tcp4", ":80"); return err }))
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -26,8 +26,8 @@ func (s *site) serve(name string) *http.Server {
 	return server
 }
 
-// ask sends a request over an open connection, and returns the server's name.
-func ask(c net.Conn) (string, error) {
+// requestServerName sends a request over an open connection, and returns the server's name.
+func requestServerName(c net.Conn) (string, error) {
 	c.SetDeadline(time.Now().Add(30 * time.Second))
 	fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: www\r\n\r\n")
 	answer, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -38,8 +38,8 @@ func ask(c net.Conn) (string, error) {
 	return answer.Header.Get("Server"), err
 }
 
-// connect waits until the client opens 24 connections in a row, to exactly these servers.
-func (s *site) connect(vip string, servers ...string) (conns []net.Conn) {
+// awaitConnsTo waits until the client opens 24 connections in a row, to exactly these servers.
+func (s *site) awaitConnsTo(vip string, servers ...string) (conns []net.Conn) {
 	s.Helper()
 	try := func() error {
 		seen := map[string]bool{}
@@ -49,7 +49,7 @@ func (s *site) connect(vip string, servers ...string) (conns []net.Conn) {
 				return err
 			}
 			s.Cleanup(func() { c.Close() })
-			name, err := ask(c)
+			name, err := requestServerName(c)
 			if err != nil {
 				return err
 			}
@@ -64,22 +64,22 @@ func (s *site) connect(vip string, servers ...string) (conns []net.Conn) {
 	return conns
 }
 
-// alive requires an answer on each connection.
-func (s *site) alive(conns []net.Conn) {
+// assertConnsAlive requires an answer on each connection.
+func (s *site) assertConnsAlive(conns []net.Conn) {
 	s.Helper()
 	for _, c := range conns {
-		if _, err := ask(c); err != nil {
+		if _, err := requestServerName(c); err != nil {
 			s.Fatalf("an open connection broke: %v", err)
 		}
 	}
 }
 
-// mirrored waits until a director's kernel has all the connections.
-func (s *site) mirrored(director string, conns []net.Conn) {
+// awaitMirrored waits until a director's kernel has all the connections.
+func (s *site) awaitMirrored(director string, conns []net.Conn) {
 	script := "table=$(</proc/net/ip_vs_conn)"
 	for _, c := range conns {
 		a := c.LocalAddr().(*net.TCPAddr)
 		script += fmt.Sprintf("; [[ $table = *'%X %04X'* ]]", []byte(a.IP.To4()), a.Port)
 	}
-	s.until(director, script, "")
+	s.repeatUntil(director, script, "")
 }

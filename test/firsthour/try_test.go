@@ -12,13 +12,13 @@ import (
 	"saru/test/need"
 )
 
-func TestTry(t *testing.T) {
+func TestTryServesThroughPowerCutAndCleansUp(t *testing.T) {
 	need.OnlyTarget(t, "test-guides", need.CountedClock)
-	tickUntilTheEnd(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	limitClockLeaps(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	tmp := t.TempDir()
-	cmd := exec.CommandContext(ctx, prepared(t, "test-guides", "bin/try"), "-bin", top(t, "bin"))
+	cmd := exec.CommandContext(ctx, requirePrepared(t, "test-guides", "bin/try"), "-bin", repoPath(t, "bin"))
 	cmd.Env = append(cmd.Environ(), "TMPDIR="+tmp)
 	keyboard, err := cmd.StdinPipe()
 	must(t, err)

@@ -2,9 +2,12 @@ package repo
 
 import (
 	"go/ast"
+	"go/parser"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -28,10 +31,10 @@ func TestReleaseListsAreCheckedUnderOnePrefix(t *testing.T) {
 	}
 }
 
-// Tests that the documentation names as evidence are there.
-func TestNamedTestsExist(t *testing.T) {
+// Every test that the documentation names exists.
+func TestTestsNamedInDocsExist(t *testing.T) {
 	have := map[string]bool{}
-	goFiles(t, func(path string) {
+	forEachGoFile(t, func(path string) {
 		if !strings.HasSuffix(path, "_test.go") {
 			return
 		}
@@ -57,4 +60,41 @@ func TestNamedTestsExist(t *testing.T) {
 			}
 		}
 	}
+}
+
+// pictureLinePattern matches a line of a picture that ends with a file and its functions.
+var pictureLinePattern = regexp.MustCompile(`(?m)^\t.*  ([\w/]+\.go) +(\w+(?:, \w+)*)$`)
+
+// The pictures in package comments name functions in the files that declare them.
+func TestPicturedFunctionsExist(t *testing.T) {
+	var files []string
+	forEachGoFile(t, func(file string) { files = append(files, file) })
+	steps := 0
+	for _, doc := range files {
+		if path.Base(doc) != "doc.go" {
+			continue
+		}
+		for _, m := range pictureLinePattern.FindAllStringSubmatch(parse(t, doc, parser.ParseComments).Doc.Text(), -1) {
+			steps++
+			file := m[1]
+			if !strings.Contains(file, "/") {
+				file = path.Join(path.Dir(doc), file)
+			}
+			for name := range strings.SplitSeq(m[2], ", ") {
+				if !slices.ContainsFunc(files, func(f string) bool { return strings.HasSuffix("/"+f, "/"+file) && declaresFunction(t, f, name) }) {
+					t.Errorf("%s: %s has no function %s", doc, file, name)
+				}
+			}
+		}
+	}
+	if steps == 0 {
+		t.Error("found no picture")
+	}
+}
+
+func declaresFunction(t *testing.T, file, function string) bool {
+	return slices.ContainsFunc(parse(t, file, 0).Decls, func(d ast.Decl) bool {
+		f, ok := d.(*ast.FuncDecl)
+		return ok && f.Name.Name == function
+	})
 }

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// stubs returns a directory with programs to be installed.
-func stubs(t *testing.T) string {
+// stubPrograms returns a folder with stand-ins for the programs to install.
+func stubPrograms(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, name := range []string{"saru", "syncd", "checkd"} {
@@ -23,21 +23,22 @@ func stubs(t *testing.T) string {
 	return dir
 }
 
-// makeIn runs a target of the Makefile, and returns what it says.
-func makeIn(t *testing.T, target string, vars ...string) (string, error) {
+// runMake runs a target of the Makefile, and returns its output.
+func runMake(t *testing.T, target string, vars ...string) (string, error) {
 	t.Helper()
 	cmd := exec.Command("make", append([]string{"-s", "-C", root, target}, vars...)...)
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool {
-		// Of a make that runs this test, and of its caller.
+		// Drop the variables of a make that runs this test, and of its caller.
 		name, _, _ := strings.Cut(v, "=")
 		return slices.Contains([]string{"MAKEFLAGS", "MFLAGS", "MAKELEVEL", "DESTDIR", "PREFIX", "SYSCONFDIR", "BIN"}, name)
-	}), "PATH=/usr/sbin:/usr/bin:/sbin:/bin") // no Go: nothing is built
+		// The PATH lacks Go, so nothing can be built.
+	}), "PATH=/usr/sbin:/usr/bin:/sbin:/bin")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
 
-// tree returns the files below dir, and what is in them.
-func tree(t *testing.T, dir string) map[string]string {
+// readTree returns the contents of the files below dir, by path.
+func readTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -54,37 +55,38 @@ func tree(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-// Everything that is shipped is installed, and what names a program names the
-// one that was.
-func TestInstall(t *testing.T) {
+// Every file in packaging is installed, and units and scripts name the installed programs.
+// "make uninstall" leaves only the operator's own file.
+func TestMakeInstallAndUninstallCoverAllFiles(t *testing.T) {
 	if _, err := exec.LookPath("make"); err != nil {
 		t.Skip(err)
 	}
 	for _, prefix := range []string{"/usr/local", "/usr"} {
 		t.Run(prefix, func(t *testing.T) {
 			dest := t.TempDir()
-			vars := []string{"DESTDIR=" + dest, "PREFIX=" + prefix, "BIN=" + stubs(t)}
+			vars := []string{"DESTDIR=" + dest, "PREFIX=" + prefix, "BIN=" + stubPrograms(t)}
 			mine := filepath.Join(dest, "etc/saru/saru.toml")
-			for range 2 { // the second time it is an upgrade
-				if out, err := makeIn(t, "install", vars...); err != nil {
+			// The second installation is an upgrade.
+			for range 2 {
+				if out, err := runMake(t, "install", vars...); err != nil {
 					t.Fatalf("make install: %v: %s", err, out)
 				}
 				if err := os.WriteFile(mine, []byte("[cluster]\n"), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}
-			have := tree(t, dest)
-			shippedAreThere(t, have, prefix)
-			programsAreThere(t, dest, have)
-			linksLeadSomewhere(t, dest, have)
-			manualsHaveAllKeys(t, have, prefix)
+			have := readTree(t, dest)
+			assertPackagingInstalled(t, have, prefix)
+			assertNamedPathsInstalled(t, dest, have)
+			assertLinksResolve(t, dest, have)
+			assertManualsHaveAllKeys(t, have, prefix)
 			if want := prefix + "/lib/systemd/system/syncd.service"; !strings.Contains(have[want], "ExecStart="+prefix+"/sbin/syncd run") {
 				t.Errorf("%s does not start %s/sbin/syncd:\n%s", want, prefix, have[want])
 			}
-			if out, err := makeIn(t, "uninstall", vars...); err != nil {
+			if out, err := runMake(t, "uninstall", vars...); err != nil {
 				t.Fatalf("make uninstall: %v: %s", err, out)
 			}
-			for path := range tree(t, dest) {
+			for path := range readTree(t, dest) {
 				if path != "/etc/saru/saru.toml" {
 					t.Errorf("%s is left by make uninstall", path)
 				}
@@ -93,14 +95,14 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// shippedAreThere looks for all of packaging, by content.
-func shippedAreThere(t *testing.T, have map[string]string, prefix string) {
+// assertPackagingInstalled looks for every file of packaging, by its contents.
+func assertPackagingInstalled(t *testing.T, have map[string]string, prefix string) {
 	t.Helper()
 	there := map[string]bool{}
 	for _, text := range have {
 		there[text] = true
 	}
-	shipped := tree(t, filepath.Join(root, "packaging"))
+	shipped := readTree(t, filepath.Join(root, "packaging"))
 	if len(shipped) == 0 {
 		t.Fatal("nothing is shipped")
 	}
@@ -113,9 +115,9 @@ func shippedAreThere(t *testing.T, have map[string]string, prefix string) {
 	}
 }
 
-// programsAreThere follows what units and scripts name: programs and documents
-// of ours.
-func programsAreThere(t *testing.T, dest string, have map[string]string) {
+// assertNamedPathsInstalled checks that our programs and documents which units and scripts
+// name are installed.
+func assertNamedPathsInstalled(t *testing.T, dest string, have map[string]string) {
 	t.Helper()
 	ours := regexp.MustCompile(`(?:/[a-z]+)+/(?:sbin/(?:saru|syncd|checkd)|share/doc/saru/[a-z]+\.md)\b`)
 	found := 0
@@ -133,12 +135,13 @@ func programsAreThere(t *testing.T, dest string, have map[string]string) {
 			t.Errorf("%s: %v, %v", path, st.Mode(), err)
 		}
 	}
-	if found < 9 { // each of five names its program, and units a document
+	// Five units and scripts each name their program, and the units also name a document.
+	if found < 9 {
 		t.Errorf("units and scripts name %d programs and documents", found)
 	}
 }
 
-func linksLeadSomewhere(t *testing.T, dest string, have map[string]string) {
+func assertLinksResolve(t *testing.T, dest string, have map[string]string) {
 	t.Helper()
 	link := regexp.MustCompile(`\]\(([^):#]+)[)#]`)
 	for path, text := range have {
@@ -153,7 +156,7 @@ func linksLeadSomewhere(t *testing.T, dest string, have map[string]string) {
 	}
 }
 
-func manualsHaveAllKeys(t *testing.T, have map[string]string, prefix string) {
+func assertManualsHaveAllKeys(t *testing.T, have map[string]string, prefix string) {
 	t.Helper()
 	key := regexp.MustCompile(`(?m)^(?:# )?(\w+) += `)
 	for path, text := range have {
@@ -169,16 +172,16 @@ func manualsHaveAllKeys(t *testing.T, have map[string]string, prefix string) {
 	}
 }
 
-func TestInstallBeforeBuild(t *testing.T) {
+func TestInstallBeforeBuildFailsWithAdvice(t *testing.T) {
 	if _, err := exec.LookPath("make"); err != nil {
 		t.Skip(err)
 	}
 	dest := t.TempDir()
-	out, err := makeIn(t, "install", "DESTDIR="+dest, "BIN="+filepath.Join(dest, "none"))
+	out, err := runMake(t, "install", "DESTDIR="+dest, "BIN="+filepath.Join(dest, "none"))
 	if err == nil || !strings.Contains(out, "make build") {
 		t.Errorf("make install without programs: %v, %q; want it to say what to do", err, out)
 	}
-	if left := tree(t, dest); len(left) != 0 {
+	if left := readTree(t, dest); len(left) != 0 {
 		t.Errorf("it installed %v", left)
 	}
 }

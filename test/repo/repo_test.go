@@ -14,8 +14,8 @@ import (
 
 const root = "../.."
 
-// goFiles calls f with every Go file's path below the repository's top.
-func goFiles(t *testing.T, f func(path string)) {
+// forEachGoFile calls f with every Go file's path below the repository's top.
+func forEachGoFile(t *testing.T, f func(path string)) {
 	t.Helper()
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -42,9 +42,9 @@ func parse(t *testing.T, path string, mode parser.Mode) *ast.File {
 	return f
 }
 
-func TestEveryPackageSaysWhatItIs(t *testing.T) {
+func TestEveryPackageHasAComment(t *testing.T) {
 	documented := map[string]bool{}
-	goFiles(t, func(path string) {
+	forEachGoFile(t, func(path string) {
 		dir := filepath.Dir(path)
 		if strings.HasSuffix(path, "_test.go") && dir != "test/repo" {
 			return
@@ -59,10 +59,10 @@ func TestEveryPackageSaysWhatItIs(t *testing.T) {
 	}
 }
 
-// layers says what each part may import of this module (a name, or all below
-// it with a slash): imports point one way, and the domain packages do not know
-// each other except by subject.
-var layers = map[string][]string{
+// allowedImports lists the packages of this module that each part may import. A name with a
+// final slash stands for all packages below it. Imports point one way, and a domain package
+// imports another only if its subject requires that.
+var allowedImports = map[string][]string{
 	"internal/config":  {"internal/limit"},
 	"internal/control": {"internal/config", "internal/web"},
 	"internal/limit":   {"internal/task"},
@@ -74,30 +74,31 @@ var layers = map[string][]string{
 	"conntable":        {"internal/"},
 	"syncproto":        {"internal/", "conntable", "syncproto/"},
 	"ipvs":             {"internal/", "conntable", "syncproto/", "ipvs/usersync"},
-	"membership":       {"internal/", "membership/", "partition"}, // bucket sets are what is claimed
-	"partition":        {"internal/", "partition/", "partition"},
+	// membership claims sets of buckets, which partition defines.
+	"membership": {"internal/", "membership/", "partition"},
+	"partition":  {"internal/", "partition/", "partition"},
 }
 
 func TestImportsPointOneWay(t *testing.T) {
-	goFiles(t, func(path string) {
+	forEachGoFile(t, func(path string) {
 		if strings.HasSuffix(path, "_test.go") {
 			return
 		}
-		allowed, ok := layerOf(path)
+		allowed, ok := allowedImportsOf(path)
 		if !ok {
 			return
 		}
 		for _, imp := range parse(t, path, parser.ImportsOnly).Imports {
 			name, ours := strings.CutPrefix(strings.Trim(imp.Path.Value, `"`), "saru/")
-			if ours && !permitted(name, allowed) {
+			if ours && !isImportAllowed(name, allowed) {
 				t.Errorf("%s imports %s, which is not below it", path, name)
 			}
 		}
 	})
 }
 
-func layerOf(path string) ([]string, bool) {
-	for prefix, allowed := range layers {
+func allowedImportsOf(path string) ([]string, bool) {
+	for prefix, allowed := range allowedImports {
 		if strings.HasPrefix(path, prefix+"/") {
 			return allowed, true
 		}
@@ -105,7 +106,7 @@ func layerOf(path string) ([]string, bool) {
 	return nil, false
 }
 
-func permitted(name string, allowed []string) bool {
+func isImportAllowed(name string, allowed []string) bool {
 	for _, a := range allowed {
 		if name == a || strings.HasSuffix(a, "/") && strings.HasPrefix(name, a) {
 			return true
@@ -116,7 +117,7 @@ func permitted(name string, allowed []string) bool {
 
 // Only programs end the process; a library returns its errors.
 func TestNoExitOutsideMain(t *testing.T) {
-	goFiles(t, func(path string) {
+	forEachGoFile(t, func(path string) {
 		if strings.HasSuffix(path, "_test.go") {
 			return
 		}
@@ -137,10 +138,10 @@ func TestNoExitOutsideMain(t *testing.T) {
 	})
 }
 
-// A rule of ours that wrote the packet's mark would reach IPVS's fwmark
+// No rule of ours may write the packet's mark, because that would select IPVS's fwmark
 // services.
 func TestNoRuleWritesTheMark(t *testing.T) {
-	goFiles(t, func(path string) {
+	forEachGoFile(t, func(path string) {
 		if !strings.HasPrefix(path, "partition/") {
 			return
 		}

@@ -36,7 +36,7 @@ func TestCitedRulesAreDefined(t *testing.T) {
 		}
 	}
 	check("docs/protocol.md", doc)
-	goFiles(t, func(path string) {
+	forEachGoFile(t, func(path string) {
 		text, err := os.ReadFile(filepath.Join(root, path))
 		if err != nil {
 			t.Fatal(err)

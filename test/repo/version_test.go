@@ -42,7 +42,7 @@ func TestVersionsFollowTagsAndRise(t *testing.T) {
 	}
 }
 
-func TestBuildNamesTheGoThatItNeeds(t *testing.T) {
+func TestBuildWithOldGoNamesRequiredVersion(t *testing.T) {
 	for version, enough := range map[string]bool{"": false, "go1.19.8": false, "go1.20": false, "go1.24.4": true} {
 		program := filepath.Join(t.TempDir(), "go")
 		text := "#!/bin/sh\nif [ $1 = env ]; then echo " + version + "; else echo $1 with $GOTOOLCHAIN; fi\n"
@@ -53,7 +53,7 @@ func TestBuildNamesTheGoThatItNeeds(t *testing.T) {
 		if enough {
 			want = "build with auto"
 		}
-		if out, err := makeIn(t, "build", "GO="+program); (err == nil) != enough || !strings.Contains(out, want) {
+		if out, err := runMake(t, "build", "GO="+program); (err == nil) != enough || !strings.Contains(out, want) {
 			t.Errorf("with %q: %v, %q; want %q", version, err, out, want)
 		}
 	}

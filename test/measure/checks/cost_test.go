@@ -16,7 +16,7 @@ import (
 	"saru/test/lab"
 )
 
-const nginxFile = `daemon off; master_process off; pid /run/nginx.pid;
+const nginxConfig = `daemon off; master_process off; pid /run/nginx.pid;
 events { worker_connections 1000; }
 http { access_log off; server { listen 80 backlog=4096; return 200 ok; } }`
 
@@ -28,12 +28,12 @@ func TestMeasureChecks(t *testing.T) {
 	if !lab.HasIPVS() {
 		checkd = []string{os.Args[0], withoutIPVS}
 	}
-	contenders := []contender{{"checkd-of-3", 3, 1000, checkd, checkdFile}, {"checkd-alone", 1, 1000, checkd, checkdFile}}
+	contenders := []checkerProgram{{"checkd-of-3", 3, 1000, checkd, checkdConfig}, {"checkd-alone", 1, 1000, checkd, checkdConfig}}
 	if lab.HasIPVS() {
 		contenders = append(contenders,
-			contender{"keepalived", 1, 1000, []string{"keepalived", "--dont-fork", "--log-console", "--check", "--use-file"}, keepalivedFile},
+			checkerProgram{"keepalived", 1, 1000, []string{"keepalived", "--dont-fork", "--log-console", "--check", "--use-file"}, keepalivedConfig},
 			// At its start ldirectord lists the whole table twice for each server.
-			contender{"ldirectord", 1, 100, []string{"sh", "-c", `exec ldirectord "$0" start`}, ldirectordFile})
+			checkerProgram{"ldirectord", 1, 100, []string{"sh", "-c", `exec ldirectord "$0" start`}, ldirectordConfig})
 	}
 	for _, kind := range []string{"connect", "http"} {
 		for _, c := range contenders {
@@ -42,22 +42,22 @@ func TestMeasureChecks(t *testing.T) {
 	}
 }
 
-func measure(t *testing.T, c contender, http bool) {
-	s := newSetup(t, c, http)
+func measure(t *testing.T, c checkerProgram, http bool) {
+	s := newWorkload(t, c, http)
 	var daemons []*lab.Process
 	for _, s.director = range s.Directors {
 		if lab.HasIPVS() {
-			run(t, s.director.Node, "ipvsadm -R", "-A -t 10.9.0.100:80\n"+s.each("-a -t 10.9.0.100:80 -r %s\n"))
+			runOn(t, s.director.Node, "ipvsadm -R", "-A -t 10.9.0.100:80\n"+s.formatServers("-a -t 10.9.0.100:80 -r %s\n"))
 		}
-		daemons = append(daemons, start(t, s.director.Node, c.command, c.configure(s)))
+		daemons = append(daemons, startDaemon(t, s.director.Node, c.command, c.configure(s)))
 	}
 	// Both readings come at the end of a round, since ldirectord checks in bursts.
 	const warmUp, rounds = 4, 3
 	round := c.servers * c.directors
-	before := readAfter(t, daemons, warmUp*round)
-	after := readAfter(t, daemons, (warmUp+rounds)*round)
+	before := readAfterChecks(t, daemons, warmUp*round)
+	after := readAfterChecks(t, daemons, (warmUp+rounds)*round)
 	if lab.HasIPVS() {
-		if n := strings.Count(run(t, s.director.Node, "ipvsadm -S -n", ""), "-w 1"); n != c.servers {
+		if n := strings.Count(runOn(t, s.director.Node, "ipvsadm -S -n", ""), "-w 1"); n != c.servers {
 			t.Errorf("%d of %d servers are in use", n, c.servers)
 		}
 	}
@@ -66,38 +66,40 @@ func measure(t *testing.T, c contender, http bool) {
 	t.Logf("%d servers; a director: %.0f checks/s, %.1f %% of a core, %.0f µs a check", c.servers, checks/seconds, 100*busy/seconds, 1e6*busy/checks)
 }
 
-func newSetup(t *testing.T, c contender, http bool) setup {
+func newWorkload(t *testing.T, c checkerProgram, http bool) workload {
 	l, err := lab.New(t.Context(), lab.Topology{Directors: c.directors, RealServers: 1}, t.TempDir())
 	must(t, err)
 	t.Cleanup(func() { must(t, l.Close()) })
-	s := setup{Lab: l, http: http}
+	s := workload{Lab: l, http: http}
 	for i := range c.servers {
 		s.servers = append(s.servers, fmt.Sprintf("10.1.%d.%d", i/250, 1+i%250))
 	}
 	must(t, os.WriteFile(s.keyFile(), []byte(seal.NewKey()), 0o600))
 	farm := l.RealServers[0]
-	run(t, farm, "ip route add local 10.1.0.0/16 dev lo", "")
-	nginx := start(t, farm, []string{"nginx", "-e", "stderr", "-c"}, nginxFile)
-	run(t, farm, "curl --noproxy * --fail --retry 5 --retry-connrefused 10.1.0.1", "")
-	for i, d := range l.Directors { // direct links: the work of the lab's switch would count as the director's
-		run(t, d.Node, "ip -batch -", fmt.Sprintf(`link add farm up type veth peer name %s netns %d
+	runOn(t, farm, "ip route add local 10.1.0.0/16 dev lo", "")
+	nginx := startDaemon(t, farm, []string{"nginx", "-e", "stderr", "-c"}, nginxConfig)
+	runOn(t, farm, "curl --noproxy * --fail --retry 5 --retry-connrefused 10.1.0.1", "")
+	// Use direct links, because the work of the lab's switch would count as the director's.
+	for i, d := range l.Directors {
+		runOn(t, d.Node, "ip -batch -", fmt.Sprintf(`link add farm up type veth peer name %s netns %d
 			address add 10.2.%d.1/24 dev farm
 			route add 10.1.0.0/16 via 10.2.%[3]d.2`, d.Name, nginx.Pid(), i))
-		run(t, farm, "ip -batch -", fmt.Sprintf("address add 10.2.%d.2/24 dev %s\nlink set dev %[2]s up", i, d.Name))
+		runOn(t, farm, "ip -batch -", fmt.Sprintf("address add 10.2.%d.2/24 dev %s\nlink set dev %[2]s up", i, d.Name))
 	}
 	return s
 }
 
-// A reading is the sum over all directors.
+// A reading has the sums of the counters of all directors.
 type reading struct {
-	at     time.Time
-	busy   time.Duration
-	opened int // connections
+	at   time.Time
+	busy time.Duration
+	// opened counts the TCP connections that the directors opened.
+	opened int
 }
 
 var activeOpens = regexp.MustCompile(`Tcp:(?: -?\d+){4} (\d+)`)
 
-func readAfter(t *testing.T, daemons []*lab.Process, checks int) (r reading) {
+func readAfterChecks(t *testing.T, daemons []*lab.Process, checks int) (r reading) {
 	for deadline := time.Now().Add(5 * time.Minute); r.opened < checks; {
 		if time.Sleep(100 * time.Millisecond); time.Now().After(deadline) {
 			t.Fatalf("%d of %d checks in five minutes", r.opened, checks)
@@ -114,12 +116,14 @@ func readAfter(t *testing.T, daemons []*lab.Process, checks int) (r reading) {
 	return r
 }
 
-// processorTime includes living children: keepalived checks in one.
+// processorTime includes living children, because keepalived runs its checks in one.
 func processorTime(t *testing.T, pid int) time.Duration {
 	var used unix.Timespec
-	must(t, unix.ClockGettime(int32(^pid<<3|2), &used)) // the clock of clock_getcpuclockid(3)
+	// This is the clock that clock_getcpuclockid(3) returns.
+	must(t, unix.ClockGettime(int32(^pid<<3|2), &used))
 	sum := time.Duration(used.Nano())
-	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", pid)) // the guests' kernels have it
+	// The guests' kernels have this file.
+	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", pid))
 	for child := range strings.FieldsSeq(string(children)) {
 		pid, _ := strconv.Atoi(child)
 		sum += processorTime(t, pid)
@@ -127,7 +131,7 @@ func processorTime(t *testing.T, pid int) time.Duration {
 	return sum
 }
 
-func start(t *testing.T, n *lab.Node, command []string, configuration string) *lab.Process {
+func startDaemon(t *testing.T, n *lab.Node, command []string, configuration string) *lab.Process {
 	file := filepath.Join(n.Dir, "daemon.conf")
 	must(t, os.WriteFile(file, []byte(configuration), 0o600))
 	p, err := n.Start(t.Context(), "daemon", append(command, file), lab.Options{})
@@ -140,7 +144,7 @@ func start(t *testing.T, n *lab.Node, command []string, configuration string) *l
 	return p
 }
 
-func run(t *testing.T, n *lab.Node, command, input string) string {
+func runOn(t *testing.T, n *lab.Node, command, input string) string {
 	t.Helper()
 	out, err := n.RunWith(t.Context(), lab.Options{Stdin: []byte(input)}, strings.Fields(command)...)
 	must(t, err)

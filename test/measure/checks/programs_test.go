@@ -1,38 +1,48 @@
 package checks
 
 import (
+	"context"
 	"fmt"
+	"log"
+	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
+	"testing"
 
+	"saru/internal/checkd"
+	"saru/internal/checkd/loader"
+	"saru/test/fixture/writertest"
 	"saru/test/lab"
 )
 
-// A contender is a program that checks each server once a second.
-type contender struct {
+// A checkerProgram is a program under measurement. It checks each server once a second.
+type checkerProgram struct {
 	name               string
 	directors, servers int
-	command            []string // the configuration file is added
-	configure          func(setup) string
+	// The configuration file's path is appended to command.
+	command   []string
+	configure func(workload) string
 }
 
-// A setup is what one director has to do.
-type setup struct {
+// A workload is the checks that one director has to run.
+type workload struct {
 	*lab.Lab
 	director *lab.Director
-	http     bool // or connect
-	servers  []string
+	// http selects HTTP checks instead of connect checks.
+	http    bool
+	servers []string
 }
 
-func (s setup) either(connect, http string) string {
+func (s workload) byCheckType(connect, http string) string {
 	if s.http {
 		return http
 	}
 	return connect
 }
 
-// each formats every server's address.
-func (s setup) each(format string) string {
+// formatServers applies the format to every server's address, and joins the results.
+func (s workload) formatServers(format string) string {
 	var b strings.Builder
 	for _, server := range s.servers {
 		fmt.Fprintf(&b, format, server)
@@ -40,11 +50,11 @@ func (s setup) each(format string) string {
 	return b.String()
 }
 
-func (s setup) keyFile() string { return filepath.Join(s.Dir, "key") }
+func (s workload) keyFile() string { return filepath.Join(s.Dir, "key") }
 
-func checkdFile(s setup) string {
+func checkdConfig(s workload) string {
 	text := fmt.Sprintf("[check.c]\n%s = {}\n[[service]]\nlisten = '10.9.0.100:80'\ncheck = 'c'\nservers = [%s]\n",
-		s.either("connect", "http"), s.each("%q,"))
+		s.byCheckType("connect", "http"), s.formatServers("%q,"))
 	var peers string
 	for _, d := range s.Directors {
 		if d != s.director {
@@ -57,13 +67,25 @@ func checkdFile(s setup) string {
 	return text
 }
 
-func keepalivedFile(s setup) string {
-	checker := s.either("TCP_CHECK {\n}", "HTTP_GET {\nurl {\npath /\n}\n}")
+func keepalivedConfig(s workload) string {
+	checker := s.byCheckType("TCP_CHECK {\n}", "HTTP_GET {\nurl {\npath /\n}\n}")
 	return "virtual_server 10.9.0.100 80 {\nprotocol TCP\nlvs_sched wlc\nlvs_method DR\ndelay_loop 1\n" +
-		s.each("real_server %s 80 {\n"+checker+"\n}\n") + "}\n"
+		s.formatServers("real_server %s 80 {\n"+checker+"\n}\n") + "}\n"
 }
 
-func ldirectordFile(s setup) string {
-	return "supervised=yes\ncheckinterval=1\nvirtual=10.9.0.100:80\n\tscheduler=wlc\n\tchecktype=" + s.either("connect", "negotiate") + "\n" +
-		s.each("\treal=%s:80 gate\n")
+func ldirectordConfig(s workload) string {
+	return "supervised=yes\ncheckinterval=1\nvirtual=10.9.0.100:80\n\tscheduler=wlc\n\tchecktype=" + s.byCheckType("connect", "negotiate") + "\n" +
+		s.formatServers("\treal=%s:80 gate\n")
+}
+
+// withoutIPVS as the first argument makes the test's binary a checkd that keeps its table
+// in memory. A machine without IPVS can then measure on its real processor.
+const withoutIPVS = "checkd-without-ipvs"
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 3 && os.Args[1] == withoutIPVS {
+		o := checkd.Options{Config: os.Args[2], Loader: loader.Loader{Files: loader.Disk{}}, Kernel: new(writertest.Kernel)}
+		log.Fatal(checkd.Run(context.Background(), slog.Default(), o))
+	}
+	m.Run()
 }

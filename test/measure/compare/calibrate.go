@@ -14,16 +14,15 @@ import (
 )
 
 const (
-	pongs    = 3000
-	pongPort = 7
+	roundTrips = 3000
+	echoPort   = 7
 )
 
-// Calibrate returns the median time of a datagram's way to another network
-// namespace and back, over a veth pair, by two blocking processes' means: in
-// microseconds. It exercises what a synchronised connection does too: system
-// calls, softirqs, the scheduler's wake-ups.
+// Calibrate returns the median round trip of a datagram between two network namespaces over a
+// veth pair, in microseconds. It exercises the same things as the synchronisation of a
+// connection: system calls, softirqs and the scheduler's wake-ups.
 func Calibrate(ctx context.Context) (float64, error) {
-	here, there, closeBoth, err := pair()
+	here, there, closeBoth, err := newSocketPair()
 	if err != nil {
 		return 0, err
 	}
@@ -39,9 +38,9 @@ func Calibrate(ctx context.Context) (float64, error) {
 		}
 	}()
 	to := netip.MustParseAddrPort("10.98.0.2:7")
-	took := make([]time.Duration, 0, pongs)
+	took := make([]time.Duration, 0, roundTrips)
 	b := make([]byte, 64)
-	for range pongs {
+	for range roundTrips {
 		if ctx.Err() != nil {
 			return 0, ctx.Err()
 		}
@@ -53,31 +52,32 @@ func Calibrate(ctx context.Context) (float64, error) {
 			return 0, err
 		}
 		if _, _, err := here.ReadFromUDPAddrPort(b); err != nil {
-			continue // lost: the first may wait for ARP
+			// The datagram was lost. The first ones may wait for ARP.
+			continue
 		}
 		took = append(took, time.Since(start))
 	}
-	if len(took) < pongs/2 {
+	if len(took) < roundTrips/2 {
 		return 0, errors.New("calibrate: most datagrams were lost")
 	}
 	slices.Sort(took)
 	return float64(took[len(took)/2].Nanoseconds()) / 1000, nil
 }
 
-// pair makes two namespaces with a veth pair, and a socket in each.
-func pair() (here, there *net.UDPConn, closeBoth func(), err error) {
-	// The thread goes with the goroutine, and the namespaces with the sockets.
+// newSocketPair makes two namespaces with a veth pair, and a socket in each.
+func newSocketPair() (here, there *net.UDPConn, closeBoth func(), err error) {
+	// The thread ends with the goroutine, and the namespaces end when the sockets are closed.
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		runtime.LockOSThread()
-		here, there, err = pairHere()
+		here, there, err = newSocketPairOnThread()
 	}()
 	<-done
 	return here, there, func() { here.Close(); there.Close() }, err
 }
 
-func pairHere() (here, there *net.UDPConn, err error) {
+func newSocketPairOnThread() (here, there *net.UDPConn, err error) {
 	far, err := netns.New()
 	if err != nil {
 		return nil, nil, err
@@ -92,11 +92,11 @@ func pairHere() (here, there *net.UDPConn, err error) {
 	if err := netlink.LinkAdd(link); err != nil {
 		return nil, nil, err
 	}
-	if here, err = address("cal0", "10.98.0.1"); err != nil {
+	if here, err = listenOnLink("cal0", "10.98.0.1"); err != nil {
 		return nil, nil, err
 	}
 	if err = netns.Set(far); err == nil {
-		there, err = address("cal1", "10.98.0.2")
+		there, err = listenOnLink("cal1", "10.98.0.2")
 	}
 	if err != nil {
 		here.Close()
@@ -104,8 +104,9 @@ func pairHere() (here, there *net.UDPConn, err error) {
 	return here, there, err
 }
 
-// address sets the interface of this thread's namespace up and listens on it.
-func address(name, ip string) (*net.UDPConn, error) {
+// listenOnLink gives an interface of this thread's namespace an address, brings it up, and
+// listens on it.
+func listenOnLink(name, ip string) (*net.UDPConn, error) {
 	link, err := netlink.LinkByName(name)
 	if err != nil {
 		return nil, err
@@ -117,5 +118,5 @@ func address(name, ip string) (*net.UDPConn, error) {
 	if err := errors.Join(netlink.AddrAdd(link, a), netlink.LinkSetUp(link)); err != nil {
 		return nil, err
 	}
-	return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(ip), Port: pongPort})
+	return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(ip), Port: echoPort})
 }

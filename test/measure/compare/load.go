@@ -12,16 +12,17 @@ import (
 	"saru/conntable"
 )
 
-// A connection is one of the client's.
+// A connection is a TCP connection of the client.
 type connection struct {
-	key  conntable.Key
-	at   time.Time // of its SYN
-	sock *os.File
+	key conntable.Key
+	// openedAt is when its SYN was sent.
+	openedAt time.Time
+	sock     *os.File
 }
 
-// open sends a SYN. The caller is on a thread of the client's. A connection to
-// the open port says something as soon as it can.
-func open(k conntable.Key) (*connection, error) {
+// openConnection sends a SYN. It must be called on a thread in the client's namespace. A
+// connection to openPort sends data as soon as it is established.
+func openConnection(k conntable.Key) (*connection, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -29,26 +30,26 @@ func open(k conntable.Key) (*connection, error) {
 	c := &connection{key: k, sock: os.NewFile(uintptr(fd), "connection")}
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
-		// A reset at the end: neither side remembers it then.
+		// Close with a reset, so that neither side keeps any state.
 		unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}),
 		unix.Bind(fd, &unix.SockaddrInet4{Addr: k.Client.Addr().As4(), Port: int(k.Client.Port())}),
 	)
 	if err != nil {
 		return nil, errors.Join(err, c.sock.Close())
 	}
-	c.at = time.Now()
+	c.openedAt = time.Now()
 	err = unix.Connect(fd, &unix.SockaddrInet4{Addr: k.Virtual.Addr().As4(), Port: int(k.Virtual.Port())})
 	if err != nil && !errors.Is(err, unix.EINPROGRESS) {
 		return nil, errors.Join(fmt.Errorf("connect %v to %v: %w", k.Client, k.Virtual, err), c.sock.Close())
 	}
 	if k.Virtual.Port() == openPort {
-		go c.talk()
+		go c.exchangeByte()
 	}
 	return c, nil
 }
 
-// talk says a byte when the handshake is over, and hears one.
-func (c *connection) talk() {
+// exchangeByte waits for the end of the handshake, sends a byte and reads one.
+func (c *connection) exchangeByte() {
 	raw, err := c.sock.SyscallConn()
 	if err != nil {
 		return
@@ -58,7 +59,8 @@ func (c *connection) talk() {
 		return err == nil
 	})
 	if err != nil {
-		return // closed before
+		// The connection was closed before it was established.
+		return
 	}
 	b := []byte("x")
 	if _, err := c.sock.Write(b); err == nil {
@@ -68,9 +70,10 @@ func (c *connection) talk() {
 
 func (c *connection) close() { c.sock.Close() }
 
-// arrive opens connections, rate a second, until ctx ends or n are open (0: no
-// limit), and hands them to take. Every silentEvery-th is half open (0: none).
-func (s *site) arrive(ctx context.Context, rate, n, silentEvery int, take func(*connection)) error {
+// openAtRate opens rate connections a second, and passes each to take. It stops when ctx ends,
+// or after n connections unless n is 0. Unless silentEvery is 0, every silentEvery-th
+// connection stays half open.
+func (s *site) openAtRate(ctx context.Context, rate, n, silentEvery int, take func(*connection)) error {
 	return s.client.Do(func() error {
 		tick := time.NewTicker(time.Second / time.Duration(rate))
 		defer tick.Stop()
@@ -84,7 +87,7 @@ func (s *site) arrive(ctx context.Context, rate, n, silentEvery int, take func(*
 			if silentEvery > 0 && i%silentEvery == 0 {
 				port = silentPort
 			}
-			c, err := open(s.key(port))
+			c, err := openConnection(s.nextKey(port))
 			if err != nil {
 				return err
 			}

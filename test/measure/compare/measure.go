@@ -19,40 +19,52 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Plan says how much is measured.
+// A Plan sets the size of each measurement.
 type Plan struct {
-	Quiet    int           // connections on a quiet director, one after another
-	Busy     int           // and beside others that arrive
-	Pause    time.Duration // between two of them, on average
-	Rate     int           // of those, a second
-	Crowd    int           // and of those beside whom as many are measured again; 0: not
-	Cuts     int           // of the active director's link
-	Growing  time.Duration // how long connections arrive before each cut
-	Costs    int           // connections for the processor time
-	Patience time.Duration // how long to look for a connection at the peer
+	// QuietSamples is the number of connections measured on a quiet director.
+	QuietSamples int
+	// BusySamples is the number of connections measured under each background load.
+	BusySamples int
+	// Pause is the mean time between two measured connections.
+	Pause time.Duration
+	// Rate is the background load of a busy director, in connections per second.
+	Rate int
+	// HeavyRate is a second, heavy background load. 0 skips that measurement.
+	HeavyRate int
+	// Cuts is how often the active director's link is cut.
+	Cuts int
+	// LoadBeforeCut is how long connections arrive before each cut.
+	LoadBeforeCut time.Duration
+	// CostSamples is the number of connections over which processor time is measured.
+	CostSamples int
+	// Timeout is how long to look for a connection at the peer.
+	Timeout time.Duration
 }
 
 // DefaultPlan fits a guest within three minutes.
 func DefaultPlan() Plan {
-	return Plan{Quiet: 40, Busy: 40, Pause: 70 * time.Millisecond, Rate: 30, Cuts: 4, Growing: 3800 * time.Millisecond, Costs: 120, Patience: 4 * time.Second}
+	return Plan{QuietSamples: 40, BusySamples: 40, Pause: 70 * time.Millisecond, Rate: 30, Cuts: 4, LoadBeforeCut: 3800 * time.Millisecond, CostSamples: 120, Timeout: 4 * time.Second}
 }
 
-// VirtualPlan does so in a guest whose clock counts instructions: there time
-// that is waited costs nothing, and more connections make it busy. The crowd is
-// half of what its processor can open and close when nobody synchronises.
+// VirtualPlan is the plan for a guest whose clock counts instructions. Waiting costs nothing
+// there, and it takes more connections to make the guest busy. HeavyRate is half of what its
+// processor can open and close without any synchronisation.
 func VirtualPlan() Plan {
-	return Plan{Quiet: 100, Busy: 100, Pause: 70 * time.Millisecond, Rate: 50, Crowd: 1500, Cuts: 3, Growing: 3800 * time.Millisecond, Costs: 200, Patience: 4 * time.Second}
+	return Plan{QuietSamples: 100, BusySamples: 100, Pause: 70 * time.Millisecond, Rate: 50, HeavyRate: 1500, Cuts: 3, LoadBeforeCut: 3800 * time.Millisecond, CostSamples: 200, Timeout: 4 * time.Second}
 }
 
-// A Latency is from the client's SYN to the peer's kernel, in milliseconds.
+// A Latency summarises the times from the client's SYN to the entry in the peer's kernel, in
+// milliseconds.
 type Latency struct {
-	N       int      `json:"n"`
-	Missing int      `json:"missing"` // not there within the plan's patience
-	P50     float64  `json:"p50_ms"`
-	P90     float64  `json:"p90_ms"`
-	P99     float64  `json:"p99_ms"`
-	Max     float64  `json:"max_ms"`
-	Slowest []Sample `json:"slowest"` // their times show a periodic cause
+	N int `json:"n"`
+	// Missing counts the connections that did not arrive within the plan's Timeout.
+	Missing int     `json:"missing"`
+	P50     float64 `json:"p50_ms"`
+	P90     float64 `json:"p90_ms"`
+	P99     float64 `json:"p99_ms"`
+	Max     float64 `json:"max_ms"`
+	// Slowest has the slowest 2 % of the samples. Their times can reveal a periodic cause.
+	Slowest []Sample `json:"slowest"`
 }
 
 // A Sample is the latency of one connection.
@@ -61,73 +73,81 @@ type Sample struct {
 	MS float64   `json:"ms"`
 }
 
-// Ages are the upper bounds of the classes by age at the cut; the last class
-// has none.
-var Ages = []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, time.Second, 3 * time.Second}
+// AgeBounds are the upper bounds of the classes by age at the cut. The last class has none.
+var AgeBounds = []time.Duration{50 * time.Millisecond, 200 * time.Millisecond, time.Second, 3 * time.Second}
 
-// A Class is the connections of one age at the cut.
-type Class struct {
-	Open     int `json:"open"` // that had exchanged bytes or were about to
-	Lost     int `json:"lost"`
-	HalfOpen int `json:"half_open"` // whose server did not answer
-	HalfLost int `json:"half_lost"`
+// An AgeClass counts the connections of one range of ages at the cut.
+type AgeClass struct {
+	// Open counts the connections that had exchanged bytes, or were about to.
+	Open int `json:"open"`
+	Lost int `json:"lost"`
+	// HalfOpen counts the connections whose server did not answer.
+	HalfOpen     int `json:"half_open"`
+	HalfOpenLost int `json:"half_lost"`
 }
 
-// What the guest's clock runs by.
+// These are the clocks that a guest can have.
 const (
-	Real    = "real"    // the machine's
-	Virtual = "virtual" // a nanosecond for each instruction of either processor
+	// RealClock is the host's clock.
+	RealClock = "real"
+	// VirtualClock advances a nanosecond for each instruction.
+	VirtualClock = "virtual"
 )
 
-// A Result is what was measured of one way.
+// A Result has the measurements of one method.
 type Result struct {
-	Way       string  `json:"way"`
-	Kernel    string  `json:"kernel"`
-	Clock     string  `json:"clock"`   // Real or Virtual
-	Rate      int     `json:"rate"`    // connections a second on busy directors
-	Pong      float64 `json:"pong_us"` // round trip between two namespaces, median
-	Quiet     Latency `json:"quiet"`
-	Busy      Latency `json:"busy"`
-	Crowd     Latency `json:"crowd"`      // beside CrowdRate others
-	CrowdRate float64 `json:"crowd_rate"` // a second, as they were opened; 0: not measured
-	Ages      []Class `json:"ages"`       // one more than Ages
-	// Processor time in microseconds for each connection, opening, a byte to
-	// and fro, and reset: of the whole machine, and of both daemons.
+	Method string `json:"way"`
+	Kernel string `json:"kernel"`
+	// Clock is RealClock or VirtualClock.
+	Clock string `json:"clock"`
+	// Rate is the background load for Busy, in connections per second.
+	Rate int `json:"rate"`
+	// RoundTripUS is the result of Calibrate in the guest.
+	RoundTripUS float64 `json:"pong_us"`
+	Quiet       Latency `json:"quiet"`
+	Busy        Latency `json:"busy"`
+	// Heavy is the latency under the heavy background load.
+	Heavy Latency `json:"crowd"`
+	// HeavyRate is the rate that this load reached, or 0 if it was not measured.
+	HeavyRate float64 `json:"crowd_rate"`
+	// Ages has one more element than AgeBounds.
+	Ages []AgeClass `json:"ages"`
+	// MachineUS and DaemonsUS are the processor time per connection in microseconds, of the
+	// whole machine and of both daemons. A connection opens, exchanges a byte and is reset.
 	MachineUS float64 `json:"machine_us"`
 	DaemonsUS float64 `json:"daemons_us"`
 }
 
-// goalMS is within how many milliseconds 99 of 100 connections that syncd tells
-// of are to be in the peer's kernel.
-const goalMS = 50
+// maxP99MS is the time in milliseconds within which syncd must bring 99 % of the connections
+// into the peer's kernel.
+const maxP99MS = 50
 
-// Goals says what of syncd's goals was missed, by a clock that shows nothing
-// but instructions.
-func (r *Result) Goals() error {
-	if r.Clock != Virtual || r.Way != Tap && r.Way != Module && r.Way != BPF {
+// CheckLatency returns an error if syncd exceeded maxP99MS or missed a connection. It checks
+// only results under the virtual clock, which other load does not disturb.
+func (r *Result) CheckLatency() error {
+	if r.Clock != VirtualClock || r.Method != Tap && r.Method != Module && r.Method != BPF {
 		return nil
 	}
 	var errs []error
 	for _, l := range []struct {
 		when string
 		Latency
-	}{{"quiet", r.Quiet}, {"busy", r.Busy}, {"beside a crowd", r.Crowd}} {
-		if l.N > 0 && (l.P99 > goalMS || l.Missing > 0) {
+	}{{"quiet", r.Quiet}, {"busy", r.Busy}, {"beside a crowd", r.Heavy}} {
+		if l.N > 0 && (l.P99 > maxP99MS || l.Missing > 0) {
 			errs = append(errs, fmt.Errorf("%s on Linux %s, %s: 99th percentile %.1f ms, %d absent; the goal is %d ms and none",
-				r.Way, r.Kernel, l.when, l.P99, l.Missing, goalMS))
+				r.Method, r.Kernel, l.when, l.P99, l.Missing, maxP99MS))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Run measures one way on this kernel, which must have IPVS. syncd and module
-// are files. say is told what it is about to do, and done the result before all
-// is taken down.
-func Run(ctx context.Context, way, clock string, syncd, module, dir string, say func(string), done func(*Result) error) (err error) {
-	// A collection in this process would count as the directors' latency.
+// Run measures one method on this kernel, which must have IPVS. syncd and module are paths. It
+// calls progress before each step, and done with the result before it removes the lab.
+func Run(ctx context.Context, method, clock string, syncd, module, dir string, progress func(string), done func(*Result) error) (err error) {
+	// A garbage collection in this process would count as the directors' latency.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
-	say("building the lab")
-	s, err := newSite(ctx, way, syncd, module, dir)
+	progress("building the lab")
+	s, err := newSite(ctx, method, syncd, module, dir)
 	if err != nil {
 		return err
 	}
@@ -137,74 +157,74 @@ func Run(ctx context.Context, way, clock string, syncd, module, dir string, say 
 		}
 	}()
 	plan := DefaultPlan()
-	if clock == Virtual {
+	if clock == VirtualClock {
 		plan = VirtualPlan()
 	}
 	switch {
-	case way == KernelDefault, way == KernelTuned && clock == Virtual:
-		// Each takes seconds there.
-		plan.Quiet, plan.Busy = min(plan.Quiet, 15), min(plan.Busy, 15)
-	case clock == Virtual && (way == Module || way == BPF):
-		// Enough for a 99th percentile that is not the maximum.
-		plan.Quiet, plan.Busy, plan.Pause = 1000, 1000, 10*time.Millisecond
+	case method == KernelDefault, method == KernelTuned && clock == VirtualClock:
+		// Each sample takes seconds with these methods.
+		plan.QuietSamples, plan.BusySamples = min(plan.QuietSamples, 15), min(plan.BusySamples, 15)
+	case clock == VirtualClock && (method == Module || method == BPF):
+		// Take enough samples for a 99th percentile that is not the maximum.
+		plan.QuietSamples, plan.BusySamples, plan.Pause = 1000, 1000, 10*time.Millisecond
 	}
-	r := &Result{Way: way, Clock: clock, Rate: plan.Rate, Ages: make([]Class, len(Ages)+1)}
-	if r.Pong, err = Calibrate(ctx); err != nil {
+	r := &Result{Method: method, Clock: clock, Rate: plan.Rate, Ages: make([]AgeClass, len(AgeBounds)+1)}
+	if r.RoundTripUS, err = Calibrate(ctx); err != nil {
 		return err
 	}
-	if way != None {
-		say("quiet directors")
-		if r.Quiet, err = s.latency(ctx, plan, plan.Quiet); err != nil {
+	if method != None {
+		progress("quiet directors")
+		if r.Quiet, err = s.measureLatency(ctx, plan, plan.QuietSamples); err != nil {
 			return err
 		}
-		say("busy directors")
-		if r.Busy, _, err = s.busy(ctx, plan, plan.Rate); err != nil {
+		progress("busy directors")
+		if r.Busy, _, err = s.measureLatencyUnderLoad(ctx, plan, plan.Rate); err != nil {
 			return err
 		}
-		if plan.Crowd > 0 {
-			say("crowded directors")
-			if r.Crowd, r.CrowdRate, err = s.busy(ctx, plan, plan.Crowd); err != nil {
+		if plan.HeavyRate > 0 {
+			progress("crowded directors")
+			if r.Heavy, r.HeavyRate, err = s.measureLatencyUnderLoad(ctx, plan, plan.HeavyRate); err != nil {
 				return err
 			}
 		}
 	}
-	say("processor time")
-	if r.MachineUS, r.DaemonsUS, err = s.costs(ctx, plan); err != nil {
+	progress("processor time")
+	if r.MachineUS, r.DaemonsUS, err = s.measureCPUPerConn(ctx, plan); err != nil {
 		return err
 	}
-	if way == None {
+	if method == None {
 		return done(r)
 	}
 	for range plan.Cuts {
-		say("power cut")
-		if err := s.cut(ctx, plan, r.Ages); err != nil {
+		progress("power cut")
+		if err := s.measureCut(ctx, plan, r.Ages); err != nil {
 			return err
 		}
 	}
 	return done(r)
 }
 
-// look is how long to wait between two looks at the peer's kernel: they take
-// processor time from what is looked at.
-const look = 500 * time.Microsecond
+// pollInterval is the pause between two look-ups in the peer's kernel, which take processor
+// time from the code under test.
+const pollInterval = 500 * time.Microsecond
 
-// latency measures n connections, one after another.
-func (s *site) latency(ctx context.Context, plan Plan, n int) (Latency, error) {
+// measureLatency measures n connections, one after another.
+func (s *site) measureLatency(ctx context.Context, plan Plan, n int) (Latency, error) {
 	var took []Sample
 	missing := 0
 	err := s.client.Do(func() error {
 		for range n {
-			// At no fixed phase of anybody's timers.
+			// A random pause avoids a fixed phase against any timer.
 			pause := unix.NsecToTimespec(int64(plan.Pause/4 + rand.N(plan.Pause*3/2)))
 			_ = unix.Nanosleep(&pause, nil)
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			c, err := open(s.key(openPort))
+			c, err := openConnection(s.nextKey(openPort))
 			if err != nil {
 				return err
 			}
-			d, err := s.await(c, plan.Patience)
+			d, err := s.awaitAtPeer(c, plan.Timeout)
 			c.close()
 			switch {
 			case err != nil:
@@ -212,35 +232,35 @@ func (s *site) latency(ctx context.Context, plan Plan, n int) (Latency, error) {
 			case d < 0:
 				missing++
 			default:
-				took = append(took, Sample{c.at, float64(d.Microseconds()) / 1000})
+				took = append(took, Sample{c.openedAt, float64(d.Microseconds()) / 1000})
 			}
 		}
 		return nil
 	})
-	l := summary(took)
+	l := summarizeLatency(took)
 	l.Missing = missing
 	return l, err
 }
 
-// await returns after which time the peer has c, -1 if it has not.
-func (s *site) await(c *connection, patience time.Duration) (time.Duration, error) {
+// awaitAtPeer returns how long after its SYN the peer had c, or -1 after the timeout.
+func (s *site) awaitAtPeer(c *connection, timeout time.Duration) (time.Duration, error) {
 	for {
-		there, err := s.has(c.key)
-		d := time.Since(c.at)
+		there, err := s.peerHas(c.key)
+		d := time.Since(c.openedAt)
 		switch {
 		case err != nil:
 			return 0, err
 		case there:
 			return d, nil
-		case d > patience:
+		case d > timeout:
 			return -1, nil
 		}
-		pause := unix.NsecToTimespec(int64(look))
+		pause := unix.NsecToTimespec(int64(pollInterval))
 		_ = unix.Nanosleep(&pause, nil)
 	}
 }
 
-func summary(took []Sample) Latency {
+func summarizeLatency(took []Sample) Latency {
 	l := Latency{N: len(took)}
 	if len(took) == 0 {
 		return l
@@ -255,20 +275,20 @@ func summary(took []Sample) Latency {
 	return l
 }
 
-// busy is latency while others arrive, rate a second. It returns at which rate
-// they did.
-func (s *site) busy(ctx context.Context, plan Plan, rate int) (l Latency, came float64, err error) {
+// measureLatencyUnderLoad measures the latency while other connections arrive at the given
+// rate. It also returns the rate that they reached.
+func (s *site) measureLatencyUnderLoad(ctx context.Context, plan Plan, rate int) (l Latency, reachedRate float64, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var g errgroup.Group
 	start, n := time.Now(), 0
 	later := closeLater(200 * time.Millisecond)
 	g.Go(func() error {
-		return s.arrive(ctx, rate, 0, 0, func(c *connection) { n++; later(c) })
+		return s.openAtRate(ctx, rate, 0, 0, func(c *connection) { n++; later(c) })
 	})
 	g.Go(func() (err error) {
 		defer stop()
-		l, err = s.latency(ctx, plan, plan.Busy)
+		l, err = s.measureLatency(ctx, plan, plan.BusySamples)
 		return err
 	})
 	err = g.Wait()
@@ -279,48 +299,49 @@ func closeLater(d time.Duration) func(*connection) {
 	return func(c *connection) { time.AfterFunc(d, c.close) }
 }
 
-// costs measures the processor time of plan.Costs connections, beyond what is
-// used without any.
-func (s *site) costs(ctx context.Context, plan Plan) (machine, daemons float64, err error) {
-	const rest = 500 * time.Millisecond // until the last are closed and told
+// measureCPUPerConn returns the processor time of one connection in microseconds, beyond that
+// of an idle site.
+func (s *site) measureCPUPerConn(ctx context.Context, plan Plan) (machine, daemons float64, err error) {
+	// In this time the last connections are closed and announced.
+	const rest = 500 * time.Millisecond
 	work := func() error {
-		err := s.arrive(ctx, plan.Rate, plan.Costs, 0, closeLater(200*time.Millisecond))
+		err := s.openAtRate(ctx, plan.Rate, plan.CostSamples, 0, closeLater(200*time.Millisecond))
 		time.Sleep(rest)
 		return err
 	}
 	idle := func() error {
-		time.Sleep(time.Second*time.Duration(plan.Costs)/time.Duration(plan.Rate) + rest)
+		time.Sleep(time.Second*time.Duration(plan.CostSamples)/time.Duration(plan.Rate) + rest)
 		return nil
 	}
-	m1, d1, err := s.using(work)
+	m1, d1, err := s.cpuTimesDuring(work)
 	if err != nil {
 		return 0, 0, err
 	}
-	m0, d0, err := s.using(idle)
-	n := float64(plan.Costs)
+	m0, d0, err := s.cpuTimesDuring(idle)
+	n := float64(plan.CostSamples)
 	return float64((m1 - m0).Microseconds()) / n, float64((d1 - d0).Microseconds()) / n, err
 }
 
-// using returns the processor time used while do runs.
-func (s *site) using(do func() error) (machine, daemons time.Duration, err error) {
-	m0, d0, err := s.used()
+// cpuTimesDuring returns the processor time used while do runs.
+func (s *site) cpuTimesDuring(do func() error) (machine, daemons time.Duration, err error) {
+	m0, d0, err := s.cpuTimes()
 	if err != nil {
 		return 0, 0, err
 	}
 	if err := do(); err != nil {
 		return 0, 0, err
 	}
-	m1, d1, err := s.used()
+	m1, d1, err := s.cpuTimes()
 	return m1 - m0, d1 - d0, err
 }
 
-// tick is the unit of processor time in /proc (USER_HZ).
-const tick = 10 * time.Millisecond
+// procTick is the unit of processor time in /proc (USER_HZ).
+const procTick = 10 * time.Millisecond
 
-// used returns the processor time so far, of the machine and of the daemons.
-// The machine's is the time that it did not idle: the kernel measures that,
-// while it samples what is busy at its ticks.
-func (s *site) used() (machine, daemons time.Duration, err error) {
+// cpuTimes returns the processor time so far, of the machine and of the daemons. The machine's
+// is computed from its idle time, which the kernel measures exactly. It only samples the busy
+// time at its ticks.
+func (s *site) cpuTimes() (machine, daemons time.Duration, err error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, 0, err
@@ -336,10 +357,10 @@ func (s *site) used() (machine, daemons time.Duration, err error) {
 		if err != nil {
 			return 0, 0, fmt.Errorf("/proc/stat: %w", err)
 		}
-		machine -= time.Duration(n) * tick
+		machine -= time.Duration(n) * procTick
 	}
 	for _, p := range s.syncds {
-		d, err := threads(p.Pid())
+		d, err := processCPUTime(p.Pid())
 		if err != nil {
 			return 0, 0, err
 		}
@@ -348,8 +369,8 @@ func (s *site) used() (machine, daemons time.Duration, err error) {
 	return machine, daemons, nil
 }
 
-// threads returns what all threads of a process have run.
-func threads(pid int) (time.Duration, error) {
+// processCPUTime returns the sum of the run times of a process's threads.
+func processCPUTime(pid int) (time.Duration, error) {
 	dir := fmt.Sprintf("/proc/%d/task", pid)
 	tasks, err := os.ReadDir(dir)
 	if err != nil {
@@ -359,7 +380,8 @@ func threads(pid int) (time.Duration, error) {
 	for _, t := range tasks {
 		text, err := os.ReadFile(dir + "/" + t.Name() + "/schedstat")
 		if err != nil {
-			continue // it ended
+			// The thread has ended.
+			continue
 		}
 		ns, _, _ := strings.Cut(string(text), " ")
 		n, err := strconv.ParseInt(ns, 10, 64)
@@ -371,26 +393,25 @@ func threads(pid int) (time.Duration, error) {
 	return sum, nil
 }
 
-// settle is how long the peer gets to deal with what it had received when the
-// link was cut.
-const settle = 1500 * time.Millisecond
+// settleTime is how long the peer gets to process what it received before the link was cut.
+const settleTime = 1500 * time.Millisecond
 
-// cut lets connections arrive, cuts the active director's link in the midst
-// and counts which ones the peer's kernel lacks.
-func (s *site) cut(ctx context.Context, plan Plan, ages []Class) error {
+// measureCut cuts the active director's link while connections arrive, and counts those that
+// the peer's kernel lacks.
+func (s *site) measureCut(ctx context.Context, plan Plan, ages []AgeClass) error {
 	var mu sync.Mutex
 	var conns []*connection
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var g errgroup.Group
 	g.Go(func() error {
-		return s.arrive(ctx, plan.Rate, 0, 4, func(c *connection) {
+		return s.openAtRate(ctx, plan.Rate, 0, 4, func(c *connection) {
 			mu.Lock()
 			defer mu.Unlock()
 			conns = append(conns, c)
 		})
 	})
-	time.Sleep(plan.Growing + time.Duration(rand.Int64N(int64(500*time.Millisecond))))
+	time.Sleep(plan.LoadBeforeCut + time.Duration(rand.Int64N(int64(500*time.Millisecond))))
 	at := time.Now()
 	err := s.active.CutLink()
 	stop()
@@ -400,18 +421,19 @@ func (s *site) cut(ctx context.Context, plan Plan, ages []Class) error {
 	if err != nil {
 		return err
 	}
-	time.Sleep(settle)
+	time.Sleep(settleTime)
 	for _, c := range conns {
-		age := at.Sub(c.at)
+		age := at.Sub(c.openedAt)
 		if age < 0 {
-			continue // never sent, or its SYN met the cut
+			// The SYN was sent after the cut.
+			continue
 		}
-		there, err := s.has(c.key)
+		there, err := s.peerHas(c.key)
 		if err != nil {
 			return err
 		}
-		class, _ := slices.BinarySearch(Ages, age)
-		count(&ages[class], c.key.Virtual.Port() == silentPort, there)
+		class, _ := slices.BinarySearch(AgeBounds, age)
+		countInClass(&ages[class], c.key.Virtual.Port() == silentPort, there)
 	}
 	for _, c := range conns {
 		c.close()
@@ -419,17 +441,18 @@ func (s *site) cut(ctx context.Context, plan Plan, ages []Class) error {
 	if err := s.active.RestoreLink(); err != nil {
 		return err
 	}
-	time.Sleep(settle) // until the directors hear each other again
+	// Wait until the directors hear each other again.
+	time.Sleep(settleTime)
 	return nil
 }
 
-func count(c *Class, halfOpen, there bool) {
+func countInClass(c *AgeClass, halfOpen, atPeer bool) {
 	n, lost := &c.Open, &c.Lost
 	if halfOpen {
-		n, lost = &c.HalfOpen, &c.HalfLost
+		n, lost = &c.HalfOpen, &c.HalfOpenLost
 	}
 	*n++
-	if !there {
+	if !atPeer {
 		*lost++
 	}
 }

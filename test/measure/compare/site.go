@@ -19,44 +19,54 @@ import (
 	"saru/test/lab"
 )
 
-// The ways.
+// These are the methods of synchronisation.
 const (
-	KernelDefault = "kernel"       // the kernel's sync threads as they are
-	KernelTuned   = "kernel-tuned" // set up to tell as soon as they can
-	Tap           = "syncd-tap"    // syncd on the sync threads
-	Module        = "syncd-module" // syncd with the module
-	BPF           = "syncd-bpf"    // syncd with BPF programs
-	None          = "none"         // nothing: what the load itself costs
+	// KernelDefault is the kernel's sync threads with their default settings.
+	KernelDefault = "kernel"
+	// KernelTuned is the sync threads, set to send as early as they can.
+	KernelTuned = "kernel-tuned"
+	// Tap is syncd with the sync threads as its source.
+	Tap = "syncd-tap"
+	// Module is syncd with the kernel module.
+	Module = "syncd-module"
+	// BPF is syncd with BPF programs.
+	BPF = "syncd-bpf"
+	// None synchronises nothing, and shows the cost of the load itself.
+	None = "none"
 )
 
-// Ways lists all of them.
-var Ways = []string{KernelDefault, KernelTuned, Tap, Module, BPF}
+// Methods lists all methods except None.
+var Methods = []string{KernelDefault, KernelTuned, Tap, Module, BPF}
 
 const (
-	openPort   = 80 // is answered
-	silentPort = 81 // SYNs vanish: handshakes stay half open
-	timeLimit  = 60 * time.Second
+	// The real server answers at openPort.
+	openPort = 80
+	// The real server drops SYNs to silentPort, so that handshakes stay half open.
+	silentPort  = 81
+	syncTimeout = 60 * time.Second
 )
 
-// A site is two directors, a real server and a client. All packets go through
-// the first director; the second one is looked at.
+// A site is two directors, a real server and a client. All packets go through the first
+// director, and the second one is observed.
 type site struct {
 	lab    *lab.Lab
 	began  time.Time
-	way    string
+	method string
 	client *lab.Node
 	active *lab.Director
 	peer   *lab.Director
-	eye    *usersync.Client // in the peer's kernel
-	server net.Listener
-	syncds []*lab.Process
-	served served
-	mu     sync.Mutex
-	port   uint16 // the client's last
+	// peerTable looks up entries in the peer's kernel.
+	peerTable *usersync.Client
+	server    net.Listener
+	syncds    []*lab.Process
+	echo      echoServer
+	mu        sync.Mutex
+	// lastPort is the source port of the client's latest connection.
+	lastPort uint16
 }
 
-func newSite(ctx context.Context, way, syncd, module, dir string) (_ *site, err error) {
-	s := &site{way: way, began: time.Now()}
+func newSite(ctx context.Context, method, syncd, module, dir string) (_ *site, err error) {
+	s := &site{method: method, began: time.Now()}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.close())
@@ -97,7 +107,7 @@ func newSite(ctx context.Context, way, syncd, module, dir string) (_ *site, err 
 	if out, err := exec.CommandContext(ctx, "insmod", module).CombinedOutput(); err != nil {
 		return s, fmt.Errorf("load %s: %w: %s", module, err, out)
 	}
-	if err := s.peer.Do(func() (err error) { s.eye, err = usersync.Dial(); return err }); err != nil {
+	if err := s.peer.Do(func() (err error) { s.peerTable, err = usersync.Dial(); return err }); err != nil {
 		return s, err
 	}
 	if err := real.Do(func() (err error) {
@@ -106,18 +116,18 @@ func newSite(ctx context.Context, way, syncd, module, dir string) (_ *site, err 
 	}); err != nil {
 		return s, err
 	}
-	go s.served.answer(s.server)
-	return s, s.synchronise(ctx, syncd, dir)
+	go s.echo.serve(s.server)
+	return s, s.startSync(ctx, syncd, dir)
 }
 
-// served are the server's connections. Those that a power cut left would keep
-// its namespace alive.
-type served struct {
+// An echoServer tracks its connections, because those left open by a cut would keep the
+// server's namespace alive.
+type echoServer struct {
 	mu    sync.Mutex
 	conns []net.Conn
 }
 
-func (s *served) close() {
+func (s *echoServer) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.conns {
@@ -125,8 +135,8 @@ func (s *served) close() {
 	}
 }
 
-// answer takes connections and answers what each says.
-func (s *served) answer(ln net.Listener) {
+// serve accepts connections and echoes their data.
+func (s *echoServer) serve(ln net.Listener) {
 	for {
 		c, err := ln.Accept()
 		if err != nil {
@@ -151,18 +161,18 @@ func (s *served) answer(ln net.Listener) {
 	}
 }
 
-// synchronise starts the way's synchronisation on both directors.
-func (s *site) synchronise(ctx context.Context, syncd, dir string) error {
+// startSync starts the site's method of synchronisation on both directors.
+func (s *site) startSync(ctx context.Context, syncd, dir string) error {
 	key := filepath.Join(dir, "key")
 	if err := os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
 		return err
 	}
 	for _, d := range s.lab.Directors {
 		var err error
-		switch s.way {
+		switch s.method {
 		case None:
 		case KernelDefault, KernelTuned:
-			err = startKernel(ctx, d, s.way == KernelTuned)
+			err = startKernelSync(ctx, d, s.method == KernelTuned)
 		default:
 			err = s.startSyncd(ctx, d, syncd, key)
 		}
@@ -178,7 +188,7 @@ func (s *site) synchronise(ctx context.Context, syncd, dir string) error {
 	return nil
 }
 
-func startKernel(ctx context.Context, d *lab.Director, tuned bool) error {
+func startKernelSync(ctx context.Context, d *lab.Director, tuned bool) error {
 	if tuned {
 		for name, value := range map[string]string{"sync_threshold": "0 0", "sync_refresh_period": "10", "sync_retries": "1"} {
 			if err := d.Sysctl("net.ipv4.vs."+name, value); err != nil {
@@ -195,7 +205,7 @@ func startKernel(ctx context.Context, d *lab.Director, tuned bool) error {
 }
 
 func (s *site) startSyncd(ctx context.Context, d *lab.Director, syncd, key string) error {
-	source := map[string]string{Tap: "daemon", Module: "module", BPF: "bpf"}[s.way]
+	source := map[string]string{Tap: "daemon", Module: "module", BPF: "bpf"}[s.method]
 	conf := fmt.Sprintf("[sync]\nnode = %q\ninterface = %q\nkey_file = %q\n[kernel]\nsource = %q\n[control]\nsocket = %q\nmetrics = \"\"\n",
 		d.Name, lab.Interface, key, source, filepath.Join(d.Dir, "s.sock"))
 	path := filepath.Join(d.Dir, "syncd.toml")
@@ -210,7 +220,7 @@ func (s *site) startSyncd(ctx context.Context, d *lab.Director, syncd, key strin
 }
 
 func awaitSynced(ctx context.Context, socket string) error {
-	ctx, cancel := context.WithTimeout(ctx, timeLimit)
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	for {
 		var st struct {
@@ -222,30 +232,30 @@ func awaitSynced(ctx context.Context, socket string) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: not synced with a peer after %v", socket, timeLimit)
+			return fmt.Errorf("%s: not synced with a peer after %v", socket, syncTimeout)
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }
 
-// key is that of the client's next connection.
-func (s *site) key(vport uint16) conntable.Key {
+// nextKey returns the key of the client's next connection.
+func (s *site) nextKey(vport uint16) conntable.Key {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.port < 20000 || s.port >= 60000 {
-		s.port = 20000
+	if s.lastPort < 20000 || s.lastPort >= 60000 {
+		s.lastPort = 20000
 	}
-	s.port++
+	s.lastPort++
 	return conntable.Key{
-		Client:   netip.AddrPortFrom(s.client.Addr, s.port),
+		Client:   netip.AddrPortFrom(s.client.Addr, s.lastPort),
 		Virtual:  netip.AddrPortFrom(s.lab.Topology.VIP, vport),
 		Protocol: 6,
 	}
 }
 
-// has reports whether the peer's kernel has the connection.
-func (s *site) has(k conntable.Key) (bool, error) {
-	_, there, err := s.eye.Get(k)
+// peerHas reports whether the peer's kernel has the connection.
+func (s *site) peerHas(k conntable.Key) (bool, error) {
+	_, there, err := s.peerTable.Get(k)
 	return there, err
 }
 
@@ -257,9 +267,9 @@ func (s *site) close() error {
 	if s.server != nil {
 		errs = append(errs, s.server.Close())
 	}
-	s.served.close()
-	if s.eye != nil {
-		errs = append(errs, s.eye.Close())
+	s.echo.close()
+	if s.peerTable != nil {
+		errs = append(errs, s.peerTable.Close())
 	}
 	if s.lab != nil {
 		errs = append(errs, s.lab.Close())

@@ -13,16 +13,17 @@ import (
 	"time"
 )
 
-// A Load is a run on busy processors.
+// A Load describes a run on busy processors.
 type Load struct {
 	Duration time.Duration
-	Spinners int // busy loops; 0 where other work loads the machine
+	// Spinners is the number of busy loops. Use 0 if other work loads the machine.
+	Spinners int
 }
 
-// Busy has directors of saru serve under a load, and prints their counts every
-// minute. It fails if a living director was taken for dead, if probes found one at fault, or
-// if too few probes were answered for that to mean anything.
-func Busy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (err error) {
+// RunBusy lets saru serve on busy processors, and prints its counters every minute. It fails
+// if a living director was taken for dead, if probes found one at fault, or if too few probes
+// were answered for that to mean anything.
+func RunBusy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for range load.Spinners {
@@ -33,38 +34,39 @@ func Busy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (err 
 		defer loop.Wait()
 		defer cancel()
 	}
-	s.share = fmt.Sprintf("probe_ports = [%d]", service)
+	s.shareConfig = fmt.Sprintf("probe_ports = [%d]", servicePort)
 	system := s.System()
-	system.settle = 0 // the probes need their servers at once
-	c, err := open(ctx, system, "busy", dir, busyRate)
+	// Start the servers for the probes without delay.
+	system.settleTime = 0
+	c, err := startCluster(ctx, system, "busy", dir, busyRate)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
 	for _, d := range c.lab.Directors {
 		var server net.Listener
-		if err := d.Do(func() (err error) { server, err = net.Listen("tcp4", fmt.Sprintf(":%d", service)); return err }); err != nil {
+		if err := d.Do(func() (err error) { server, err = net.Listen("tcp4", fmt.Sprintf(":%d", servicePort)); return err }); err != nil {
 			return err
 		}
 		defer server.Close()
 	}
-	before, err := c.tally(ctx, s.Binary)
+	before, err := c.readCounters(ctx, s.Binary)
 	if err != nil {
 		return err
 	}
-	var t tally
+	var t counters
 	mark := time.Now()
 	for left := load.Duration; left > 0; left = load.Duration - time.Since(mark) {
 		if err := sleep(ctx, min(left, time.Minute)); err != nil {
 			return err
 		}
-		if t, err = c.tally(ctx, s.Binary); err != nil {
+		if t, err = c.readCounters(ctx, s.Binary); err != nil {
 			return err
 		}
 		t = t.since(before)
 		fmt.Fprintf(w, "%v: %v\n", time.Since(mark).Round(time.Second), t)
 	}
-	leases, err := c.leases(mark)
+	leases, err := c.readLeases(mark)
 	if err != nil {
 		return err
 	}
@@ -74,23 +76,27 @@ func Busy(ctx context.Context, w io.Writer, dir string, s Saru, load Load) (err 
 	return t.check(load.Duration)
 }
 
-// A tally is what the directors and the machine have counted.
-type tally struct {
-	fences           uint64 // closings for want of a lease or a peer's answer
-	verdicts         uint64 // of directors on themselves, by the other's probes
-	answered, silent uint64 // probes
-	ticks, idle      uint64 // of all processors
-	worstTickMS      float64
+// counters are the sums of the directors' and the machine's counters.
+type counters struct {
+	// fences counts how often a director closed because it lacked a lease or a peer's answer.
+	fences uint64
+	// probeFaults counts how often a director found itself at fault by its peer's probes.
+	probeFaults uint64
+	// answered and silent count probes.
+	answered, silent uint64
+	// ticks and idle are the total and the idle time of all processors, from /proc/stat.
+	ticks, idle uint64
+	worstTickMS float64
 }
 
-func (c *cluster) tally(ctx context.Context, binary string) (t tally, err error) {
+func (c *cluster) readCounters(ctx context.Context, binary string) (t counters, err error) {
 	for _, d := range c.lab.Directors {
 		st, err := saruStatus(ctx, binary, d)
 		if err != nil {
 			return t, err
 		}
 		t.fences += st.Protocol.Fences + st.Protocol.Mutes + st.Protocol.LostGrants
-		t.verdicts += st.Members[0].Clients.Faults
+		t.probeFaults += st.Members[0].Clients.Faults
 		t.answered += st.Probes["accepted"]
 		t.silent += st.Probes["silence"]
 		t.worstTickMS = max(t.worstTickMS, st.Engine.WorstTickMS)
@@ -106,19 +112,20 @@ func (c *cluster) tally(ctx context.Context, binary string) (t tally, err error)
 	return t, err
 }
 
-func (t tally) since(o tally) tally {
-	return tally{t.fences - o.fences, t.verdicts - o.verdicts, t.answered - o.answered, t.silent - o.silent, t.ticks - o.ticks, t.idle - o.idle, t.worstTickMS}
+func (t counters) since(o counters) counters {
+	return counters{t.fences - o.fences, t.probeFaults - o.probeFaults, t.answered - o.answered, t.silent - o.silent, t.ticks - o.ticks, t.idle - o.idle, t.worstTickMS}
 }
 
-func (t tally) String() string {
+func (t counters) String() string {
 	return fmt.Sprintf("processors %d %% busy; %d probes answered, %d not; %d false verdicts, %d false fencings; worst tick %.1f ms late",
-		100-100*t.idle/max(1, t.ticks), t.answered, t.silent, t.verdicts, t.fences, t.worstTickMS)
+		100-100*t.idle/max(1, t.ticks), t.answered, t.silent, t.probeFaults, t.fences, t.worstTickMS)
 }
 
-// check says what is wrong with the tally of a run.
-func (t tally) check(d time.Duration) error {
-	switch least := uint64(1.5 * d.Seconds()); { // each director sends one a second
-	case t.verdicts > 0:
+// check returns an error if the counters of a run of length d show a failure.
+func (t counters) check(d time.Duration) error {
+	// Each director sends one probe a second.
+	switch least := uint64(1.5 * d.Seconds()); {
+	case t.probeFaults > 0:
 		return errors.New("probes found a healthy director at fault")
 	case t.answered < least:
 		return fmt.Errorf("%d probes were answered; at least %d are needed", t.answered, least)

@@ -17,15 +17,16 @@ import (
 )
 
 const (
-	service = 9000
-	flows   = 100
-	// Datagrams a second: the time of a failover needs more than an hour's losses.
-	rate, busyRate = 500, 100
-	// patience bounds each wait; nothing measured comes near it.
-	patience = 60 * time.Second
+	servicePort = 9000
+	flowCount   = 100
+	// These are datagrams per second. Timing a failover needs a higher rate than counting the
+	// losses of an hour.
+	failoverRate, busyRate = 500, 100
+	// waitTimeout bounds each wait. Nothing that is measured comes near it.
+	waitTimeout = 60 * time.Second
 )
 
-// A cluster is the directors of one system, and a client that asks all the time.
+// A cluster is the directors of one system, and a client that sends all the time.
 type cluster struct {
 	System
 	dir    string
@@ -41,9 +42,9 @@ type cluster struct {
 	listeners map[string]*net.UDPConn
 }
 
-// open starts a cluster and waits until it serves.
-func open(ctx context.Context, s System, name, dir string, rate int) (*cluster, error) {
-	c := &cluster{System: s, dir: filepath.Join(dir, name), ledger: &datagrams.Ledger{Flows: flows}, listeners: map[string]*net.UDPConn{}}
+// startCluster starts a cluster and waits until it serves.
+func startCluster(ctx context.Context, s System, name, dir string, rate int) (*cluster, error) {
+	c := &cluster{System: s, dir: filepath.Join(dir, name), ledger: &datagrams.Ledger{Flows: flowCount}, listeners: map[string]*net.UDPConn{}}
 	c.daemons = map[string]*lab.Process{}
 	if err := os.MkdirAll(c.dir, 0o755); err != nil {
 		return nil, err
@@ -55,13 +56,13 @@ func open(ctx context.Context, s System, name, dir string, rate int) (*cluster, 
 	}
 	ctx, c.stop = context.WithCancel(ctx)
 	for _, d := range c.lab.Directors {
-		if err := c.boot(ctx, d); err != nil {
+		if err := c.startDirector(ctx, d); err != nil {
 			return nil, errors.Join(err, c.close())
 		}
 	}
 	var conns []*net.UDPConn
 	if err := c.lab.Clients[0].Do(func() (err error) {
-		conns, err = c.ledger.Dial(netip.AddrPortFrom(netip.MustParseAddr(vip), service))
+		conns, err = c.ledger.Dial(netip.AddrPortFrom(netip.MustParseAddr(vip), servicePort))
 		return err
 	}); err != nil {
 		return nil, errors.Join(err, c.close())
@@ -72,16 +73,17 @@ func open(ctx context.Context, s System, name, dir string, rate int) (*cluster, 
 		c.ledger.Send(sending, conns, rate)
 		datagrams.Close(conns)
 	})
-	if err := c.serves(ctx); err != nil {
+	if err := c.awaitServing(ctx); err != nil {
 		return nil, errors.Join(err, c.close())
 	}
 	return c, nil
 }
 
-// boot starts a director's daemon, and notes what it accepts.
-func (c *cluster) boot(ctx context.Context, d *lab.Director) error {
+// startDirector starts a director's daemon, and records the datagrams that the director
+// accepts.
+func (c *cluster) startDirector(ctx context.Context, d *lab.Director) error {
 	var conn *net.UDPConn
-	if err := d.Do(func() (err error) { conn, err = datagrams.Listen(service); return err }); err != nil {
+	if err := d.Do(func() (err error) { conn, err = datagrams.Listen(servicePort); return err }); err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -93,9 +95,10 @@ func (c *cluster) boot(ctx context.Context, d *lab.Director) error {
 	return err
 }
 
-// serves waits until nothing is lost, and the directors work that should.
-func (c *cluster) serves(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// awaitServing waits until no datagram is lost, and the expected number of directors accept
+// some.
+func (c *cluster) awaitServing(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for quiet := 0; quiet < 3; {
 		mark := time.Now()
@@ -109,14 +112,15 @@ func (c *cluster) serves(ctx context.Context) error {
 			quiet = 0
 		}
 	}
-	return sleep(ctx, c.settle)
+	return sleep(ctx, c.settleTime)
 }
 
-// cut takes a director's power, and returns how long it took until another
-// accepted what was its. The director is not there afterwards.
-func (c *cluster) cut(ctx context.Context, d *lab.Director, one *sync.Mutex) (time.Duration, error) {
-	one.Lock()
-	measured := sync.OnceFunc(one.Unlock)
+// cutPower cuts a director's power, and returns how long it took until another director
+// accepted one of its flows. It holds cutLock during the measurement, and leaves the director
+// off.
+func (c *cluster) cutPower(ctx context.Context, d *lab.Director, cutLock *sync.Mutex) (time.Duration, error) {
+	cutLock.Lock()
+	measured := sync.OnceFunc(cutLock.Unlock)
 	defer measured()
 	at := time.Now()
 	if err := d.CutLink(); err != nil {
@@ -125,16 +129,18 @@ func (c *cluster) cut(ctx context.Context, d *lab.Director, one *sync.Mutex) (ti
 	var gone sync.WaitGroup
 	var goneErr error
 	c.mu.Lock()
-	c.listeners[d.Name].Close() // else it holds the namespace
+	// The open socket would keep the namespace alive.
+	c.listeners[d.Name].Close()
 	c.mu.Unlock()
 	gone.Go(func() { goneErr = d.PowerCut() })
 	defer gone.Wait()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for {
 		if first := c.ledger.Takeover(d.Name, at); !first.IsZero() {
 			measured()
-			gone.Wait() // for seconds at times
+			// This can take seconds.
+			gone.Wait()
 			return first.Sub(at.Round(0)), goneErr
 		}
 		if err := sleep(ctx, 5*time.Millisecond); err != nil {
@@ -143,8 +149,8 @@ func (c *cluster) cut(ctx context.Context, d *lab.Director, one *sync.Mutex) (ti
 	}
 }
 
-// victim returns the director that accepts most.
-func (c *cluster) victim() *lab.Director {
+// busiestDirector returns the director that accepts the most datagrams.
+func (c *cluster) busiestDirector() *lab.Director {
 	by := c.ledger.Between(time.Now().Add(-300*time.Millisecond), time.Now()).By
 	return slices.MaxFunc(c.lab.Directors, func(a, b *lab.Director) int { return by[a.Name] - by[b.Name] })
 }

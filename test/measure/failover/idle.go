@@ -14,21 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Idle prints the processor time that a director of each system takes without clients.
-func Idle(ctx context.Context, w io.Writer, dir string, d time.Duration, all ...System) error {
+// RunIdle prints the processor time that a director of each system takes without clients.
+func RunIdle(ctx context.Context, w io.Writer, dir string, d time.Duration, all ...System) error {
 	for i, s := range all {
-		c, err := open(ctx, s, fmt.Sprintf("idle%d", i), dir, rate)
+		c, err := startCluster(ctx, s, fmt.Sprintf("idle%d", i), dir, failoverRate)
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(c.idle(ctx, w, d), c.close()); err != nil {
+		if err := errors.Join(c.measureIdle(ctx, w, d), c.close()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *cluster) idle(ctx context.Context, w io.Writer, d time.Duration) error {
+func (c *cluster) measureIdle(ctx context.Context, w io.Writer, d time.Duration) error {
 	c.stopClient()
 	mark := time.Now()
 	before, err := c.processorTime()
@@ -44,7 +44,7 @@ func (c *cluster) idle(ctx context.Context, w io.Writer, d time.Duration) error 
 	}
 	part := float64(after-before) / float64(time.Since(mark)) / float64(c.directors)
 	fmt.Fprintf(w, "%-28s %5.2f %% of a processor", c.Name, 100*part)
-	leases, err := c.leases(mark)
+	leases, err := c.readLeases(mark)
 	if len(leases) > 0 {
 		fmt.Fprint(w, "; ", leases)
 	}
@@ -52,7 +52,8 @@ func (c *cluster) idle(ctx context.Context, w io.Writer, d time.Duration) error 
 	return err
 }
 
-// processorTime returns the sum over all daemons and their children. keepalived works in one.
+// processorTime returns the sum over all daemons and their children, because keepalived works
+// in a child.
 func (c *cluster) processorTime() (sum time.Duration, err error) {
 	for name, p := range c.daemons {
 		children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", p.Pid()))
@@ -62,7 +63,8 @@ func (c *cluster) processorTime() (sum time.Duration, err error) {
 		for _, field := range append(strings.Fields(string(children)), strconv.Itoa(p.Pid())) {
 			var t unix.Timespec
 			pid, err := strconv.Atoi(field)
-			clock := ^int32(pid)<<3 | 2 // what clock_getcpuclockid(3) returns
+			// This is the clock that clock_getcpuclockid(3) returns.
+			clock := ^int32(pid)<<3 | 2
 			if err := cmp.Or(err, unix.ClockGettime(clock, &t)); err != nil {
 				return 0, fmt.Errorf("processor time of %s: %w", name, err)
 			}

@@ -11,25 +11,25 @@ import (
 	"time"
 )
 
-// leaseTimes says for how long directors had each length of lease.
+// leaseTimes maps each length of the lease to the time for which directors used it.
 type leaseTimes map[time.Duration]time.Duration
 
 // leaseLine matches the log lines of a start and of a new lease.
 var leaseLine = regexp.MustCompile(`time=(\S+) .*(?:msg=start .* lease=|the lease is )([\w.]+)`)
 
-// leases reads the leases since a time from the directors' logs.
-func (c *cluster) leases(since time.Time) (leaseTimes, error) {
+// readLeases reads the leases since a time from the directors' logs.
+func (c *cluster) readLeases(since time.Time) (leaseTimes, error) {
 	t := leaseTimes{}
 	for _, p := range c.daemons {
 		log, err := os.ReadFile(p.Log)
-		if err := errors.Join(err, t.add(string(log), since, time.Now())); err != nil {
+		if err := errors.Join(err, t.addFromLog(string(log), since, time.Now())); err != nil {
 			return nil, err
 		}
 	}
 	return t, nil
 }
 
-func (t leaseTimes) add(log string, from, to time.Time) error {
+func (t leaseTimes) addFromLog(log string, from, to time.Time) error {
 	for _, m := range slices.Backward(leaseLine.FindAllStringSubmatch(log, -1)) {
 		at, badTime := time.Parse(time.RFC3339, m[1])
 		lease, badLease := time.ParseDuration(m[2])

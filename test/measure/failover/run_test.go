@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestQuantiles(t *testing.T) {
+func TestQuantilesAreComputedAndPrinted(t *testing.T) {
 	r := &Result{System: "x"}
 	if r.Quantile(0.5) != 0 {
 		t.Error("a quantile of nothing")
@@ -26,10 +26,10 @@ func TestQuantiles(t *testing.T) {
 	}
 }
 
-func TestBusyRunCannotPassIdly(t *testing.T) {
-	for run, passes := range map[tally]bool{
+func TestBusyRunFailsOnFaultsOrTooFewProbes(t *testing.T) {
+	for run, passes := range map[counters]bool{
 		{answered: 115}: true, {}: false, {answered: 60}: false,
-		{answered: 115, verdicts: 1}: false, {answered: 115, fences: 1}: false,
+		{answered: 115, probeFaults: 1}: false, {answered: 115, fences: 1}: false,
 	} {
 		if err := run.check(time.Minute); (err == nil) != passes {
 			t.Errorf("%v: %v", run, err)
@@ -43,7 +43,7 @@ time=2026-01-01T00:00:05.000Z level=INFO msg="the lease is 60ms, was 300ms" kind
 time=2026-01-01T00:00:12.000Z level=INFO msg="the lease is 90ms, was 60ms" kind=lease
 `
 	got, from := leaseTimes{}, time.Date(2026, 1, 1, 0, 0, 4, 0, time.UTC)
-	err := got.add(log, from, from.Add(10*time.Second))
+	err := got.addFromLog(log, from, from.Add(10*time.Second))
 	if want := "lease 60ms for 70.0 %, 90ms for 20.0 %, 300ms for 10.0 %"; err != nil || got.String() != want {
 		t.Errorf("%v (%v), want %s", got, err, want)
 	}

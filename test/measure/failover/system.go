@@ -16,18 +16,19 @@ import (
 
 const vip = "10.9.0.100"
 
-// A System is something that moves a virtual address between directors.
+// A System is a program, with its settings, that moves a virtual address between directors.
 type System struct {
 	Name  string
 	start func(ctx context.Context, c *cluster, d *lab.Director) (*lab.Process, error)
-	// Of so many directors, so many serve at a time.
+	// directors is the size of the cluster, and active is how many of them serve at a time.
 	directors, active int
-	// settle is how long a director that returned needs to be fit for the
-	// next failover.
-	settle time.Duration
+	// settleTime is how long a director that has returned needs to be ready for the next
+	// failover.
+	settleTime time.Duration
 }
 
-// Keepalived is VRRP with the given seconds between two advertisements.
+// Keepalived returns keepalived's VRRP as a System. advert is the seconds between two
+// advertisements.
 func Keepalived(advert string, settle time.Duration) System {
 	start := func(ctx context.Context, _ *cluster, d *lab.Director) (*lab.Process, error) {
 		conf := filepath.Join(d.Dir, "keepalived.conf")
@@ -49,20 +50,23 @@ func Keepalived(advert string, settle time.Duration) System {
 		}
 		return d.Start(ctx, "keepalived", []string{"keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", conf}, lab.Options{})
 	}
-	return System{Name: "keepalived, advert_int " + advert, start: start, directors: 2, active: 1, settle: settle}
+	return System{Name: "keepalived, advert_int " + advert, start: start, directors: 2, active: 1, settleTime: settle}
 }
 
 // A Saru is a configuration of saru.
 type Saru struct {
 	Binary    string
 	Directors int
-	Lease     string // timing.lease; with "auto" two directors trust the client as their ping node
-	Backend   string // share.backend
+	// Lease is timing.lease. With "auto", two directors trust the client as their ping node.
+	Lease string
+	// Backend is share.backend.
+	Backend string
 
-	share string // more keys of [share]
+	// shareConfig has additional lines for [share].
+	shareConfig string
 }
 
-// System returns s as a contestant.
+// System returns s as a System to measure.
 func (s Saru) System() System {
 	start := func(ctx context.Context, c *cluster, d *lab.Director) (*lab.Process, error) {
 		key := filepath.Join(c.dir, "key")
@@ -75,7 +79,7 @@ func (s Saru) System() System {
 		if s.Lease == "auto" && s.Directors == 2 {
 			ping, trust = fmt.Sprintf("ping = [%q]", c.lab.Clients[0].Addr), "trust_ping = true"
 		}
-		conf := saruConf(d)
+		conf := saruConfPath(d)
 		text := fmt.Sprintf(`[cluster]
 name = "bench"
 node = %q
@@ -95,24 +99,25 @@ lease = %q
 delay = "0s"
 [control]
 metrics = ""
-`, d.Name, d.Addr, key, ping, vip, s.Backend, s.share, s.Lease, trust)
+`, d.Name, d.Addr, key, ping, vip, s.Backend, s.shareConfig, s.Lease, trust)
 		if err := os.WriteFile(conf, []byte(text), 0o644); err != nil {
 			return nil, err
 		}
 		return d.Start(ctx, "saru", []string{s.Binary, "--config", conf, "--log_facility", "-"}, lab.Options{})
 	}
 	system := System{Name: fmt.Sprintf("saru x%d, %s, %s", s.Directors, s.Lease, s.Backend), start: start, directors: s.Directors, active: s.Directors}
-	if s.Lease == "auto" { // whichever length it has chosen by then is measured
-		system.settle = membership.DefaultCalmAfter + time.Second
+	// Wait until saru has chosen a lease, and measure whichever it is.
+	if s.Lease == "auto" {
+		system.settleTime = membership.DefaultCalmAfter + time.Second
 	}
 	return system
 }
 
-func saruConf(d *lab.Director) string { return filepath.Join(d.Dir, "saru.toml") }
+func saruConfPath(d *lab.Director) string { return filepath.Join(d.Dir, "saru.toml") }
 
-// saruStatus asks the saru of d.
+// saruStatus returns the status of d's saru.
 func saruStatus(ctx context.Context, binary string, d *lab.Director) (*api.Status, error) {
-	out, err := d.Run(ctx, binary, "status", "--json", "--config", saruConf(d))
+	out, err := d.Run(ctx, binary, "status", "--json", "--config", saruConfPath(d))
 	if err != nil {
 		return nil, err
 	}

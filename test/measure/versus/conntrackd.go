@@ -66,8 +66,8 @@ func startConntrackd(ctx context.Context, n *lab.Node) (*conntrackd, error) {
 	return c, err
 }
 
-// cached returns how many flows its cache ("internal", "external") has.
-func (c *conntrackd) cached(ctx context.Context, cache string) (int, error) {
+// countCached returns the number of flows in the daemon's "internal" or "external" cache.
+func (c *conntrackd) countCached(ctx context.Context, cache string) (int, error) {
 	out, err := c.node.Run(ctx, "conntrackd", "-C", c.conf, "-s", "cache")
 	if err != nil {
 		return 0, err
@@ -80,14 +80,15 @@ func (c *conntrackd) cached(ctx context.Context, cache string) (int, error) {
 	return 0, fmt.Errorf("conntrackd: no count of the %s cache in %q", cache, out)
 }
 
-// sinkPort is where all flows lead to; nobody answers.
+// sinkPort is the destination port of all flows. Nobody answers there.
 const sinkPort = 9
 
-// flowNet is what the flows go to, all of it the first director's own.
+// flowNet has the flows' destination addresses, which are all local to the first director.
 var flowNet = netip.MustParsePrefix("10.200.0.0/16")
 
-// prepare makes director track flows to flowNet, and the client reach it.
-func prepare(ctx context.Context, director, client *lab.Node) error {
+// setUpTracking makes the director track flows to flowNet, and routes the client's packets
+// there.
+func setUpTracking(ctx context.Context, director, client *lab.Node) error {
 	for _, argv := range [][]string{
 		{"ip", "route", "add", "local", flowNet.String(), "dev", "lo"},
 		{"nft", "table inet versus { chain input { type filter hook input priority 0; ip daddr " + flowNet.String() + " ct state new counter accept; }; chain output { type filter hook output priority 0; ip protocol icmp drop; }; }"},
@@ -100,12 +101,13 @@ func prepare(ctx context.Context, director, client *lab.Node) error {
 	return err
 }
 
-// makeFlows sends one datagram for each of n flows from the client, so many a
-// second, or as fast as it can at 0.
+// makeFlows sends one datagram for each of n flows from the client. It sends rate a second, or
+// as fast as it can if rate is 0.
 func makeFlows(client *lab.Node, n, rate int) error {
 	return client.Do(func() error {
 		var socks []*ipv4.PacketConn
-		for range (n + 65535) / 65536 { // as many source ports
+		// Each source port serves 65536 destination addresses.
+		for range (n + 65535) / 65536 {
 			c, err := net.ListenUDP("udp4", &net.UDPAddr{})
 			if err != nil {
 				return err

@@ -4,14 +4,13 @@
 // Both daemons run as a pair, one in each of two namespaces on a switch, and
 // carry the same number of new flows from the one to the other:
 //
-//   - conntrackd (FT-FW over multicast, with its external cache) is told by its
-//     kernel of UDP flows, which a third node makes with one datagram each: one
-//     event for each flow, its best case. A TCP flow is three events.
-//   - syncd has no IPVS on such a kernel. It is given the datagrams in which a
-//     kernel's sync thread would tell of the flows, and makes those in which the
-//     peer's kernel would be told. So the kernels' own work is in conntrackd's
-//     figures as far as its processes do it (netlink), and not in syncd's.
+//   - conntrackd (FT-FW over multicast, with its external cache) learns of UDP flows from
+//     its kernel. A third node makes each flow with one datagram, so each causes one
+//     event, which is conntrackd's best case. A TCP flow causes three.
+//   - syncd runs without IPVS. It is given the datagrams that a kernel's sync thread
+//     would send, and encodes those that the peer's kernel would receive. So conntrackd's
+//     figures include the kernel's work in its netlink calls, and syncd's figures do not.
 //
-// The bytes are those on the wire, with all headers. Processor time is of the
-// two processes, in user space and in the kernel.
+// Bytes are counted on the wire, with all headers. Processor time is that of the two
+// processes, in user space and in the kernel.
 package versus

@@ -24,21 +24,22 @@ import (
 )
 
 const (
-	key          = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
-	kernelBuffer = 4096 // bytes of a datagram of the kernel's sync thread
-	timeout      = 900 * time.Second
+	clusterKey = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
+	// syncMessageSize is the size in bytes of a datagram of the kernel's sync thread.
+	syncMessageSize = 4096
+	entryTimeout    = 900 * time.Second
 )
 
-// A paperKernel is told what a kernel would be told, in its own words.
-type paperKernel struct {
-	buf      []byte
-	injected atomic.Uint64
-	looked   atomic.Bool
+// A fakeKernel encodes injected connections as for a real kernel, and then discards them.
+type fakeKernel struct {
+	buf       []byte
+	injected  atomic.Uint64
+	wasListed atomic.Bool
 }
 
-func (k *paperKernel) Inject(conns []conntable.Connection) error {
+func (k *fakeKernel) Inject(conns []conntable.Connection) error {
 	for len(conns) > 0 {
-		b, n, err := kernelsync.AppendMessage(k.buf[:0], 1, kernelBuffer, conns)
+		b, n, err := kernelsync.AppendMessage(k.buf[:0], 1, syncMessageSize, conns)
 		if err != nil {
 			return err
 		}
@@ -48,64 +49,65 @@ func (k *paperKernel) Inject(conns []conntable.Connection) error {
 	return nil
 }
 
-func (k *paperKernel) Delete(conntable.Connection) error { return nil }
+func (k *fakeKernel) Delete(conntable.Connection) error { return nil }
 
-func (k *paperKernel) Settle(context.Context) error { return nil }
+func (k *fakeKernel) Settle(context.Context) error { return nil }
 
-func (k *paperKernel) Lost() uint64 { return 0 }
+func (k *fakeKernel) Lost() uint64 { return 0 }
 
-// Entries has none at start, and afterwards cannot be read, so that nothing is
+// Entries reports an empty table at the first call, and fails afterwards, so that nothing is
 // audited.
-func (k *paperKernel) Entries(func() error, func(*source.Entry)) error {
-	if k.looked.Swap(true) {
+func (k *fakeKernel) Entries(func() error, func(*source.Entry)) error {
+	if k.wasListed.Swap(true) {
 		return errors.New("a kernel of paper has no table to read")
 	}
 	return nil
 }
 
-// Services are those of flow.
-func (k *paperKernel) Services() (source.Services, error) {
+// Services returns the services that nthFlow uses.
+func (k *fakeKernel) Services() (source.Services, error) {
 	s := source.Services{Targets: map[source.Target]struct{}{}}
-	for i := range services * servers {
-		c := flow(i)
+	for i := range serviceCount * serversPerService {
+		c := nthFlow(i)
 		s.Targets[source.Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}] = struct{}{}
 	}
 	return s, nil
 }
 
-func (k *paperKernel) Stats() source.Stats {
+func (k *fakeKernel) Stats() source.Stats {
 	return source.Stats{Source: "paper", Injected: k.injected.Load()}
 }
 
 const (
-	services = 10
-	servers  = 4 // of each service
+	serviceCount      = 10
+	serversPerService = 4
 )
 
-// flow is flow i.
-func flow(i int) conntable.Connection {
-	n := uint32(i) * 2654435761 // all different, in no order
-	s := byte(i % services)
+// nthFlow returns the connection with number i.
+func nthFlow(i int) conntable.Connection {
+	// The multiplication gives distinct values in a scattered order.
+	n := uint32(i) * 2654435761
+	s := byte(i % serviceCount)
 	return conntable.Connection{
 		Key: conntable.Key{
 			Client:   netip.AddrPortFrom(netip.AddrFrom4([4]byte{100 + byte(n>>30), byte(n >> 22), byte(n >> 14), byte(n >> 6)}), 1024+uint16(n&63)),
 			Virtual:  netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 9, 0, 100 + s}), 443),
 			Protocol: 6,
 		},
-		Dest:  netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, s, 10 + byte(i/services%servers)}), 443),
-		State: 1, Flags: conntable.FlagFwdGate, Timeout: timeout,
+		Dest:  netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, s, 10 + byte(i/serviceCount%serversPerService)}), 443),
+		State: 1, Flags: conntable.FlagFwdGate, Timeout: entryTimeout,
 	}
 }
 
-// Node runs syncd's engine under a name on eth0, with its status at socket,
-// until it is told to end. At SIGUSR1 its kernel tells of so many flows, so many
-// a second, or as fast as it can at 0.
-func Node(name, socket string, flows, rate int) error {
+// RunNode runs syncd's engine under a name on eth0, with its status at socket, until SIGTERM.
+// At SIGUSR1 its kernel reports the given number of flows, rate a second, or as fast as it can
+// if rate is 0.
+func RunNode(name, socket string, flows, rate int) error {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer cancel()
 	begin := make(chan os.Signal, 1)
 	signal.Notify(begin, syscall.SIGUSR1)
-	keys, err := seal.ParseKeyring([]byte(key))
+	keys, err := seal.ParseKeyring([]byte(clusterKey))
 	if err != nil {
 		return err
 	}
@@ -119,7 +121,7 @@ func Node(name, socket string, flows, rate int) error {
 	}
 	defer udp.Close()
 	e := engine.New(engine.Config{Node: name, Keys: keys, Transport: udp, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)), Limit: 4 * flows})
-	e.SetKernel(&paperKernel{})
+	e.SetKernel(&fakeKernel{})
 	srv, err := control.Listen("syncd", socket, e.Handler())
 	if err != nil {
 		return err
@@ -133,21 +135,22 @@ func Node(name, socket string, flows, rate int) error {
 		case <-ctx.Done():
 			return nil
 		case <-begin:
-			return tell(ctx, e, messages, flows, rate)
+			return feedEngine(ctx, e, messages, flows, rate)
 		}
 	})
 	return g.Wait()
 }
 
-// kernelMessages are those in which a kernel tells of n flows.
+// kernelMessages returns the sync messages in which a kernel reports n flows.
 func kernelMessages(n int) (out [][]byte) {
 	conns := make([]conntable.Connection, 0, 255)
 	for i := range n {
-		conns = append(conns, flow(i))
+		conns = append(conns, nthFlow(i))
 		for len(conns) == cap(conns) || i == n-1 && len(conns) > 0 {
-			d, m, err := kernelsync.AppendMessage(nil, 1, kernelBuffer, conns)
+			d, m, err := kernelsync.AppendMessage(nil, 1, syncMessageSize, conns)
 			if err != nil {
-				panic(err) // flow makes what can be told
+				// nthFlow returns only connections that can be encoded.
+				panic(err)
 			}
 			out = append(out, d)
 			conns = conns[:copy(conns, conns[m:])]
@@ -156,21 +159,21 @@ func kernelMessages(n int) (out [][]byte) {
 	return out
 }
 
-func tell(ctx context.Context, e *engine.Engine, messages [][]byte, flows, rate int) error {
+func feedEngine(ctx context.Context, e *engine.Engine, messages [][]byte, flows, rate int) error {
 	var dec kernelsync.Decoder
 	var conns []conntable.Connection
-	start, told := time.Now(), 0
+	start, fed := time.Now(), 0
 	for _, m := range messages {
 		conns = conns[:0]
 		if err := dec.Decode(m, func(c *conntable.Connection) { conns = append(conns, *c) }); err != nil {
 			return err
 		}
 		e.CapturedAll(conns)
-		told += len(conns)
+		fed += len(conns)
 		if rate == 0 {
 			continue
 		}
-		ahead := time.Duration(told)*time.Second/time.Duration(rate) - time.Since(start)
+		ahead := time.Duration(fed)*time.Second/time.Duration(rate) - time.Since(start)
 		if ahead > time.Millisecond {
 			select {
 			case <-ctx.Done():

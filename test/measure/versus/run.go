@@ -17,35 +17,42 @@ import (
 	"saru/test/lab"
 )
 
-// A Result is what one daemon did with the flows of one run.
+// A Result has the measurements of one daemon.
 type Result struct {
 	Daemon string
-	Flows  int           // made
-	Synced int           // held by the peer in the end
-	Took   time.Duration // from the first flow until the peer held the last
-	Owner  time.Duration // processor time of the daemon that was told
-	Peer   time.Duration // of the other
-	Bytes  int64         // sent from the one to the other, and back
+	// Flows counts the flows that were made.
+	Flows int
+	// Synced counts the flows that the peer held in the end.
+	Synced int
+	// Took is the time from the first flow until the peer held the last.
+	Took time.Duration
+	// OwnerCPU is the processor time of the daemon whose kernel reported the flows.
+	OwnerCPU time.Duration
+	// PeerCPU is the processor time of the other daemon.
+	PeerCPU time.Duration
+	// Bytes counts the traffic in both directions.
+	Bytes int64
 }
 
 func (r Result) String() string {
 	per := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(1, r.Synced)) }
 	return fmt.Sprintf("%-10s  %7d of %7d flows in %5.2f s: %7.0f flows/s; processor us a flow %5.2f owner, %5.2f peer; %5.1f bytes a flow",
-		r.Daemon, r.Synced, r.Flows, r.Took.Seconds(), float64(r.Synced)/r.Took.Seconds(), per(r.Owner), per(r.Peer),
+		r.Daemon, r.Synced, r.Flows, r.Took.Seconds(), float64(r.Synced)/r.Took.Seconds(), per(r.OwnerCPU), per(r.PeerCPU),
 		float64(r.Bytes)/float64(max(1, r.Synced)))
 }
 
-// A daemon is a pair of nodes' daemons under test.
-type daemon struct {
-	name        string
-	owner, peer int // process ids
-	begin       func() error
-	held        func() (int, error) // by the peer
+// A daemonPair is the two running instances of a daemon under test.
+type daemonPair struct {
+	name              string
+	ownerPID, peerPID int
+	startFlows        func() error
+	// countSynced returns how many flows the peer holds.
+	countSynced func() (int, error)
 }
 
-// Run measures both daemons with so many flows at so many a second (0: as fast
-// as they come). self is this program, which runs Node when its first argument
-// says so.
+// Run measures both daemons with the given number of flows, rate a second, or as fast as
+// possible if rate is 0. self is this program, which must call RunNode when its first argument
+// is "node".
 func Run(ctx context.Context, self, dir string, flows, rate int) (results []Result, err error) {
 	l, err := lab.New(ctx, lab.Topology{Name: "versus", Directors: 2, Clients: 1}, dir)
 	if err != nil {
@@ -53,9 +60,9 @@ func Run(ctx context.Context, self, dir string, flows, rate int) (results []Resu
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a, b, c := l.Directors[0].Node, l.Directors[1].Node, l.Clients[0]
-	for _, start := range []func() (*daemon, error){
-		func() (*daemon, error) { return syncdPair(ctx, self, a, b, flows, rate) },
-		func() (*daemon, error) { return conntrackdPair(ctx, a, b, c, flows, rate) },
+	for _, start := range []func() (*daemonPair, error){
+		func() (*daemonPair, error) { return startSyncdPair(ctx, self, a, b, flows, rate) },
+		func() (*daemonPair, error) { return startConntrackdPair(ctx, a, b, c, flows, rate) },
 	} {
 		d, err := start()
 		if err != nil {
@@ -70,8 +77,8 @@ func Run(ctx context.Context, self, dir string, flows, rate int) (results []Resu
 	return results, nil
 }
 
-func conntrackdPair(ctx context.Context, a, b, c *lab.Node, flows, rate int) (*daemon, error) {
-	if err := prepare(ctx, a, c); err != nil {
+func startConntrackdPair(ctx context.Context, a, b, c *lab.Node, flows, rate int) (*daemonPair, error) {
+	if err := setUpTracking(ctx, a, c); err != nil {
 		return nil, err
 	}
 	owner, err := startConntrackd(ctx, a)
@@ -82,15 +89,15 @@ func conntrackdPair(ctx context.Context, a, b, c *lab.Node, flows, rate int) (*d
 	if err != nil {
 		return nil, err
 	}
-	return &daemon{
-		name: "conntrackd", owner: owner.proc.Pid(), peer: peer.proc.Pid(),
-		begin: func() error { return makeFlows(c, flows, rate) },
-		held:  func() (int, error) { return peer.cached(ctx, "external") },
+	return &daemonPair{
+		name: "conntrackd", ownerPID: owner.proc.Pid(), peerPID: peer.proc.Pid(),
+		startFlows:  func() error { return makeFlows(c, flows, rate) },
+		countSynced: func() (int, error) { return peer.countCached(ctx, "external") },
 	}, nil
 }
 
-func syncdPair(ctx context.Context, self string, a, b *lab.Node, flows, rate int) (*daemon, error) {
-	d := &daemon{name: "syncd"}
+func startSyncdPair(ctx context.Context, self string, a, b *lab.Node, flows, rate int) (*daemonPair, error) {
+	d := &daemonPair{name: "syncd"}
 	var procs []*lab.Process
 	var clients []*control.Client
 	for _, n := range []*lab.Node{a, b} {
@@ -101,14 +108,14 @@ func syncdPair(ctx context.Context, self string, a, b *lab.Node, flows, rate int
 		}
 		procs, clients = append(procs, p), append(clients, control.NewClient(socket))
 	}
-	d.owner, d.peer = procs[0].Pid(), procs[1].Pid()
-	d.begin = func() error { return procs[0].Signal(unix.SIGUSR1) }
-	d.held = func() (int, error) {
+	d.ownerPID, d.peerPID = procs[0].Pid(), procs[1].Pid()
+	d.startFlows = func() error { return procs[0].Signal(unix.SIGUSR1) }
+	d.countSynced = func() (int, error) {
 		var st api.Status
 		err := clients[1].Get(ctx, "/status", &st)
 		return min(st.Connections.Mirror, int(st.Kernel.Injected)), err
 	}
-	return d, until(ctx, time.Minute, func() bool {
+	return d, await(ctx, time.Minute, func() bool {
 		var st [2]api.Status
 		for i, c := range clients {
 			if c.Get(ctx, "/status", &st[i]) != nil || !st[i].Synced || len(st[i].Peers) != 1 {
@@ -119,21 +126,21 @@ func syncdPair(ctx context.Context, self string, a, b *lab.Node, flows, rate int
 	})
 }
 
-// measure lets the flows come and waits until the peer holds all, or for ten
-// seconds no more of them.
-func measure(ctx context.Context, d *daemon, a, b *lab.Node, flows int) (Result, error) {
-	if err := until(ctx, 30*time.Second, func() bool { _, err := d.held(); return err == nil }); err != nil {
+// measure starts the flows, and waits until the peer holds all of them or has gained none for
+// ten seconds.
+func measure(ctx context.Context, d *daemonPair, a, b *lab.Node, flows int) (Result, error) {
+	if err := await(ctx, 30*time.Second, func() bool { _, err := d.countSynced(); return err == nil }); err != nil {
 		return Result{}, err
 	}
 	r := Result{Daemon: d.name, Flows: flows}
-	owner, peer, bytes := processorTime(d.owner), processorTime(d.peer), sentBytes(ctx, a)+sentBytes(ctx, b)
+	owner, peer, bytes := processorTime(d.ownerPID), processorTime(d.peerPID), sentBytes(ctx, a)+sentBytes(ctx, b)
 	start := time.Now()
-	if err := d.begin(); err != nil {
+	if err := d.startFlows(); err != nil {
 		return r, err
 	}
 	at := start
 	for r.Synced < flows && time.Since(at) < 10*time.Second {
-		n, err := d.held()
+		n, err := d.countSynced()
 		if err != nil {
 			return r, err
 		}
@@ -145,12 +152,12 @@ func measure(ctx context.Context, d *daemon, a, b *lab.Node, flows int) (Result,
 		}
 	}
 	r.Took = at.Sub(start)
-	r.Owner, r.Peer = processorTime(d.owner)-owner, processorTime(d.peer)-peer
+	r.OwnerCPU, r.PeerCPU = processorTime(d.ownerPID)-owner, processorTime(d.peerPID)-peer
 	r.Bytes = sentBytes(ctx, a) + sentBytes(ctx, b) - bytes
 	return r, nil
 }
 
-func until(ctx context.Context, d time.Duration, is func() bool) error {
+func await(ctx context.Context, d time.Duration, is func() bool) error {
 	for deadline := time.Now().Add(d); !is(); {
 		if time.Now().After(deadline) {
 			return fmt.Errorf("not ready in %v", d)
@@ -171,8 +178,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// processorTime is what a process has used so far (proc(5), /proc/pid/stat:
-// utime and stime, in ticks of 10 ms).
+// processorTime returns the sum of utime and stime in /proc/pid/stat, which counts ticks of 10
+// ms. See proc(5).
 func processorTime(pid int) time.Duration {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -184,7 +191,7 @@ func processorTime(pid int) time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond
 }
 
-// sentBytes is what n sent through eth0, with Ethernet headers.
+// sentBytes returns the bytes that n has sent through eth0, with Ethernet headers.
 func sentBytes(ctx context.Context, n *lab.Node) int64 {
 	out, err := n.Run(ctx, "sed", "-n", "s/^ *eth0: *//p", "/proc/net/dev")
 	if err != nil {

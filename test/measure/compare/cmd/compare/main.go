@@ -31,9 +31,9 @@ func main() {
 	flag.BoolVar(&o.host, "host", false, "boot a guest for each way")
 	flag.BoolVar(&o.report, "report", false, "print the table of the folders given")
 	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel: 6.1 or 6.12")
-	flag.StringVar(&o.ways, "ways", strings.Join(append(compare.Ways, compare.None), ","), "the ways, for --host")
+	flag.StringVar(&o.ways, "ways", strings.Join(append(compare.Methods, compare.None), ","), "the ways, for --host")
 	flag.StringVar(&o.way, "way", "", "the way to measure here")
-	flag.StringVar(&o.clock, "clock", compare.Real, "what the guests' clock runs by: real, the machine's, or virtual, a nanosecond an instruction")
+	flag.StringVar(&o.clock, "clock", compare.RealClock, "what the guests' clock runs by: real, the machine's, or virtual, a nanosecond an instruction")
 	flag.StringVar(&o.module, "module", "", "ip_vs_user_sync.ko, built for this kernel (default: as kmod/check.sh leaves it)")
 	flag.StringVar(&o.out, "out", "out/compare", "folder for the results")
 	flag.Parse()
@@ -53,25 +53,25 @@ type options struct {
 
 func (o *options) run(ctx context.Context) error {
 	switch {
-	case o.clock != compare.Real && o.clock != compare.Virtual:
-		return config.Invalidf("--clock %q: give %s or %s", o.clock, compare.Real, compare.Virtual)
+	case o.clock != compare.RealClock && o.clock != compare.VirtualClock:
+		return config.Invalidf("--clock %q: give %s or %s", o.clock, compare.RealClock, compare.VirtualClock)
 	case o.report:
 		return report(ctx, flag.Args())
 	case o.host:
 		for _, way := range strings.Split(o.ways, ",") {
-			if err := o.boot(ctx, way); err != nil {
+			if err := o.measureInGuest(ctx, way); err != nil {
 				return err
 			}
 		}
 		return report(ctx, []string{o.out})
 	case o.way == "":
-		return config.Invalidf("give --host, --report or --way (%s)", strings.Join(compare.Ways, ", "))
+		return config.Invalidf("give --host, --report or --way (%s)", strings.Join(compare.Methods, ", "))
 	}
 	return o.measure(ctx)
 }
 
-// boot measures one way in a guest.
-func (o *options) boot(ctx context.Context, way string) error {
+// measureInGuest measures one way in a guest.
+func (o *options) measureInGuest(ctx context.Context, way string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (o *options) boot(ctx context.Context, way string) error {
 		Kernel: o.kernel, Out: o.out, Init: filepath.Join(filepath.Dir(self), "lab"),
 		Stdout: os.Stdout, Stderr: os.Stderr,
 	}
-	if o.clock == compare.Virtual {
+	if o.clock == compare.VirtualClock {
 		// Processors that take turns would wait for each other's turns.
 		c.SMP = 1
 		if err := os.Setenv("SARU_LAB_ACCEL", "icount"); err != nil {
@@ -129,15 +129,14 @@ func (o *options) measure(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return os.WriteFile(filepath.Join(o.out, r.Kernel+"-"+r.Clock+"-"+r.Way+".json"), b, 0o644)
+		return os.WriteFile(filepath.Join(o.out, r.Kernel+"-"+r.Clock+"-"+r.Method+".json"), b, 0o644)
 	})
 }
 
-// report prints what was measured into the folders. It fails if a goal was
-// missed.
+// report prints the results in the folders. It fails if syncd's latency was too high.
 func report(ctx context.Context, dirs []string) error {
 	var results []*compare.Result
-	for _, way := range append(append([]string{}, compare.Ways...), compare.None) {
+	for _, way := range append(append([]string{}, compare.Methods...), compare.None) {
 		for _, dir := range dirs {
 			files, err := filepath.Glob(filepath.Join(dir, "*-"+way+".json"))
 			if err != nil {
@@ -152,8 +151,8 @@ func report(ctx context.Context, dirs []string) error {
 				if err := json.Unmarshal(b, r); err != nil {
 					return fmt.Errorf("%s: %w", f, err)
 				}
-				// "kernel" ends no other way's name, but be exact.
-				if r.Way == way {
+				// The pattern could also match a method whose name ends with this one.
+				if r.Method == way {
 					results = append(results, r)
 				}
 			}
@@ -165,7 +164,7 @@ func report(ctx context.Context, dirs []string) error {
 	}
 	errs := []error{compare.Report(os.Stdout, results, pong)}
 	for _, r := range results {
-		errs = append(errs, r.Goals())
+		errs = append(errs, r.CheckLatency())
 	}
 	return errors.Join(errs...)
 }

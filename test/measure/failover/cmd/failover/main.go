@@ -54,13 +54,14 @@ func run() error {
 	fixed, auto := with(2, "300ms", "nftables"), with(3, "auto", "nftables")
 	switch {
 	case *busy > 0:
-		s := with(2, *lease, "nftables") // the hard case for probes: a verdict rests on one watcher
+		// Two directors are the hard case for probes, because a single peer's probes decide.
+		s := with(2, *lease, "nftables")
 		if *lease == auto.Lease {
 			s = auto
 		}
-		return failover.Busy(ctx, os.Stdout, dir, s, failover.Load{Duration: *busy, Spinners: *spinners})
+		return failover.RunBusy(ctx, os.Stdout, dir, s, failover.Load{Duration: *busy, Spinners: *spinners})
 	case *idle > 0:
-		return failover.Idle(ctx, os.Stdout, dir, *idle, with(3, "300ms", "nftables").System(), auto.System(),
+		return failover.RunIdle(ctx, os.Stdout, dir, *idle, with(3, "300ms", "nftables").System(), auto.System(),
 			failover.Keepalived("0.1", time.Second), failover.Keepalived("0.01", time.Second))
 	}
 	results, err := failover.Run(ctx, os.Stdout, dir, *kills,

@@ -32,7 +32,7 @@ func run() error {
 		if err != nil {
 			return err
 		}
-		return versus.Node(os.Args[2], os.Args[3], flows, rate)
+		return versus.RunNode(os.Args[2], os.Args[3], flows, rate)
 	}
 	flows := flag.Int("flows", 100_000, "how many new flows")
 	rate := flag.Int("rate", 20_000, "how many of them a second; 0: as fast as they can be made")
