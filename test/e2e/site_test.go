@@ -277,7 +277,7 @@ func (s *site) checkAllBucketsServed() error {
 	return nil
 }
 
-// clientOwner asks saru which director owns a flow such as "tcp 10.9.0.11:40000 10.9.0.100:80". It
+// ownerOf asks saru which director owns a flow such as "tcp 10.9.0.11:40000 10.9.0.100:80". It
 // also returns saru's explanation.
 func (s *site) ownerOf(flow string) (*lab.Director, api.Explanation) {
 	s.t.Helper()

@@ -1,4 +1,4 @@
-// Package sample has tests that fail in all the ways that the suite tells apart.
+// Package sample has tests that fail in all the ways that the suite distinguishes.
 package sample
 
 import (
