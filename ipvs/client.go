@@ -155,7 +155,7 @@ func (c *Client) Services() ([]Service, error) {
 			case svcAddr:
 				addr = ad.Bytes()
 			case svcPort:
-				port = nl.Value(ad.Bytes()).Port()
+				port = nl.AttrValue(ad.Bytes()).Port()
 			case svcFWMark:
 				s.FWMark = ad.Uint32()
 			case svcScheduler:
@@ -240,8 +240,8 @@ func (c *Client) Dests(s Service) ([]Dest, error) {
 // decodeDest returns the zero Dest for a message without one. It does not allocate:
 // all three daemons read the real servers again and again.
 func decodeDest(message []byte, family uint16) (Dest, error) {
-	var outer [attrDest + 1]nl.Value
-	var a [destTunFlags + 1]nl.Value
+	var outer [attrDest + 1]nl.AttrValue
+	var a [destTunFlags + 1]nl.AttrValue
 	if !nl.IndexAttrs(message, outer[:]) || !nl.IndexAttrs(outer[attrDest], a[:]) {
 		return Dest{}, errors.New("malformed attributes")
 	}

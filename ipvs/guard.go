@@ -32,7 +32,7 @@ import (
 type guard struct {
 	iface     string
 	port      uint16
-	installed atomic.Pointer[nl.Chain]
+	installed atomic.Pointer[nl.NftChain]
 }
 
 const guardChain = "guard"
@@ -80,16 +80,16 @@ func (g *guard) install() error {
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("guard: %w", err)
 	}
-	installed, err := nl.ReadChain(g.table(), guardChain)
+	installed, err := nl.ReadNftChain(g.table(), guardChain)
 	g.installed.Store(&installed)
 	return err
 }
 
 // isIntact reports whether the table is still as it was installed.
 func (g *guard) isIntact() (bool, error) {
-	now, err := nl.ReadChain(g.table(), guardChain)
+	now, err := nl.ReadNftChain(g.table(), guardChain)
 	installed := g.installed.Load()
-	return installed != nil && now.Intact(*installed), err
+	return installed != nil && now.IsUnchangedSince(*installed), err
 }
 
 // remove deletes the table if it is there.

@@ -18,17 +18,17 @@ import (
 func (t *Tap) newKeeper() *desired.Reconciler {
 	things := []desired.Object{sysctlResource{t}, threadsResource{t}, guardResource{t}}
 	return desired.NewReconciler(func(thing desired.Object, f desired.Outcome) {
-		if len(f.Restored) > 0 {
-			t.log.Warn("restored what another program changed", "what", thing.String(), "found", strings.Join(f.Restored, "; "))
+		if len(f.RepairedDifferences) > 0 {
+			t.log.Warn("restored what another program changed", "what", thing.String(), "found", strings.Join(f.RepairedDifferences, "; "))
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		// The guard has no case, since the tap works without it. Stats reports it.
 		switch thing.(type) {
 		case sysctlResource:
-			t.brokenSysctls = f.Broken
+			t.brokenSysctls = f.RemainingDifferences
 		case threadsResource:
-			t.brokenThreads = f.Broken
+			t.brokenThreads = f.RemainingDifferences
 		}
 	}, things...)
 }
@@ -134,7 +134,7 @@ func (k threadsResource) Found() (desired.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	found[k.cfg.Interface] = linkState(link.Up, link.MTU, link.Queue)
+	found[k.cfg.Interface] = linkState(link.Up, link.MTU, link.TxQueueLen)
 	addrs, err := k.links.Addrs(link.Index)
 	for _, a := range addrs {
 		if a.Addr() == tunAddr {

@@ -90,7 +90,7 @@ func TestGuardIsRestored(t *testing.T) {
 			}
 			return err
 		})
-		if err != nil || len(f.Restored) != want || len(f.Broken) > 0 {
+		if err != nil || len(f.RepairedDifferences) != want || len(f.RemainingDifferences) > 0 {
 			t.Errorf("%s: %+v, %v", change, f, err)
 		}
 	}

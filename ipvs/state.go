@@ -43,7 +43,7 @@ func newSavedSettings() (savedSettings, error) {
 	if err != nil {
 		return savedSettings{}, fmt.Errorf("boot id: %w", err)
 	}
-	ns, err := sysctl.Namespace()
+	ns, err := sysctl.NetNamespaceID()
 	if err != nil {
 		return savedSettings{}, fmt.Errorf("network namespace: %w", err)
 	}
@@ -53,8 +53,8 @@ func newSavedSettings() (savedSettings, error) {
 // loadSaved reads the file that an earlier Tap left. It returns now and false if there is no
 // file, or if the file is from another boot or network namespace.
 func loadSaved(path string, now savedSettings) (savedSettings, bool, error) {
-	s, found, err := sysctl.Load(sysctl.UndoFile(path), parseSaved)
-	var corrupt *sysctl.CorruptError
+	s, found, err := sysctl.LoadUndoFile(sysctl.UndoFile(path), parseSaved)
+	var corrupt *sysctl.CorruptUndoFileError
 	switch {
 	case errors.As(err, &corrupt):
 		return now, false, fmt.Errorf("saved kernel settings %s: %w", path, err)

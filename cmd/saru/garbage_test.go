@@ -52,7 +52,7 @@ func TestInvalidHeartbeatsAreCountedAndIgnored(t *testing.T) {
 			t.Errorf("%s was %+v, and is %+v", n.name, before[i], after)
 		}
 		for _, why := range []error{
-			seal.ErrShort, seal.ErrVersion, seal.ErrKey, seal.ErrForged, seal.ErrReplay,
+			seal.ErrTooShort, seal.ErrVersion, seal.ErrUnknownKey, seal.ErrForged, seal.ErrReplay,
 			membership.ErrTruncated, membership.ErrMalformed, membership.ErrVersion,
 		} {
 			if drops[why.Error()] == counted[i][why.Error()] {

@@ -9,12 +9,12 @@ import "encoding/binary"
 
 // A Reader consumes a message from its beginning. The zero value reads an empty message.
 type Reader struct {
-	rest   []byte
+	unread []byte
 	failed bool
 }
 
 // New returns a Reader of message.
-func New(message []byte) Reader { return Reader{rest: message} }
+func New(message []byte) Reader { return Reader{unread: message} }
 
 // Failed reports whether a read went past the end, or the message was found invalid.
 func (r *Reader) Failed() bool { return r.failed }
@@ -27,24 +27,24 @@ func (r *Reader) Require(ok bool) { r.failed = r.failed || !ok }
 
 // Len returns the number of unread bytes. After a failure it no longer decreases, so a
 // loop over the message must also check Failed.
-func (r *Reader) Len() int { return len(r.rest) }
+func (r *Reader) Len() int { return len(r.unread) }
 
 // Rest returns the unread bytes without consuming them.
-func (r *Reader) Rest() []byte { return r.rest }
+func (r *Reader) Rest() []byte { return r.unread }
 
 // Bytes consumes n bytes and returns them without copying. It returns nil on failure.
 func (r *Reader) Bytes(n int) []byte {
-	if r.failed || uint(n) > uint(len(r.rest)) {
+	if r.failed || uint(n) > uint(len(r.unread)) {
 		r.failed = true
 		return nil
 	}
-	b := r.rest[:n]
-	r.rest = r.rest[n:]
+	b := r.unread[:n]
+	r.unread = r.unread[n:]
 	return b
 }
 
-// Prefixed consumes a length of one byte, and returns that many following bytes.
-func (r *Reader) Prefixed() []byte { return r.Bytes(int(r.Uint8())) }
+// LengthPrefixedBytes consumes a length of one byte, and returns that many following bytes.
+func (r *Reader) LengthPrefixedBytes() []byte { return r.Bytes(int(r.Uint8())) }
 
 // Uint8 consumes one byte.
 func (r *Reader) Uint8() uint8 {
@@ -81,11 +81,11 @@ func (r *Reader) Uint64() uint64 {
 // Uvarint consumes a varint of package encoding/binary. It fails if the number exceeds
 // limit, or is not in its shortest form.
 func (r *Reader) Uvarint(limit uint64) uint64 {
-	v, n := binary.Uvarint(r.rest)
-	if r.failed || n <= 0 || v > limit || n > 1 && r.rest[n-1] == 0 {
+	v, n := binary.Uvarint(r.unread)
+	if r.failed || n <= 0 || v > limit || n > 1 && r.unread[n-1] == 0 {
 		r.failed = true
 		return 0
 	}
-	r.rest = r.rest[n:]
+	r.unread = r.unread[n:]
 	return v
 }

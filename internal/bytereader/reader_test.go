@@ -12,7 +12,7 @@ var sample = []byte{1, 0, 2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4, 0xac, 0x02, 2, 
 // readSample reads the fields of sample, and reports whether they have its values.
 func readSample(r *Reader) bool {
 	return r.Uint8() == 1 && r.Uint16() == 2 && r.Uint32() == 3 && r.Uint64() == 4 &&
-		r.Uvarint(300) == 300 && string(r.Prefixed()) == "hi"
+		r.Uvarint(300) == 300 && string(r.LengthPrefixedBytes()) == "hi"
 }
 
 func TestFieldsAreReadWithoutAllocation(t *testing.T) {
@@ -87,6 +87,6 @@ func readAndEncode(r *Reader, op byte) []byte {
 	case 4:
 		return binary.AppendUvarint(nil, r.Uvarint(math.MaxUint64))
 	}
-	b := r.Prefixed()
+	b := r.LengthPrefixedBytes()
 	return append([]byte{byte(len(b))}, b...)
 }

@@ -100,6 +100,6 @@ func (k *tableKeeper) auditService(i int) {
 		k.recordResultLocked(want.ID, err)
 	} else if k.writeEntryLocked(want) > 0 && !expected {
 		k.counters.Repairs++
-		k.events.warn(eventlog.Kernel, "restored %s, which another program had changed; to take a server out use 'checkd drain'", want.ID.Label())
+		k.events.warn(eventlog.KindKernelState, "restored %s, which another program had changed; to take a server out use 'checkd drain'", want.ID.Label())
 	}
 }

@@ -157,7 +157,7 @@ func (f *dnsFollower) applySharedEndpoints() bool {
 	next := *d.reloader.current.Load()
 	next.Settings = next.Expand(endpoints, next.serversOf)
 	if err := d.keeper.configure(&next.Config); err != nil {
-		d.events.warn(eventlog.Kernel, "cannot apply the servers from DNS: %v", err)
+		d.events.warn(eventlog.KindKernelState, "cannot apply the servers from DNS: %v", err)
 		return false
 	}
 	d.results.retainOnly(next.Probes)
@@ -264,9 +264,9 @@ func (f *dnsFollower) filterAnswerLocked(s *settings.Settings, q names.Query, n 
 	switch {
 	case a.Err != nil && n.failingSince.IsZero():
 		n.failingSince = time.Now()
-		f.d.events.warn(eventlog.Settings, "cannot resolve %v: %v", q, a.Err)
+		f.d.events.warn(eventlog.KindSettings, "cannot resolve %v: %v", q, a.Err)
 	case a.Err == nil && !n.failingSince.IsZero():
-		f.d.events.info(eventlog.Settings, "%v resolves again", q)
+		f.d.events.info(eventlog.KindSettings, "%v resolves again", q)
 	}
 	if a.Err != nil {
 		n.lastError = a.Err.Error()

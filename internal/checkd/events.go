@@ -11,7 +11,7 @@ import (
 	"saru/internal/printable"
 )
 
-// These are the kinds of events, besides eventlog.Settings and eventlog.Kernel.
+// These are the kinds of events, besides eventlog.KindSettings and eventlog.KindKernelState.
 const (
 	kindCheck    = "check"
 	kindService  = "service"
@@ -25,7 +25,7 @@ type eventLogger struct {
 }
 
 func (e *eventLogger) add(level slog.Level, event eventlog.Event) {
-	event.Text, event.Trouble = printable.Line(event.Text, '?'), level >= slog.LevelWarn
+	event.Text, event.IsTrouble = printable.Line(event.Text, '?'), level >= slog.LevelWarn
 	e.recent.Add(event)
 	e.log.Log(context.Background(), level, event.Text)
 }
@@ -45,7 +45,7 @@ func (e *eventLogger) logVerdict(v cluster.Event) {
 		return
 	}
 	level, event := slog.LevelInfo, eventlog.Event{
-		Time: v.At, Kind: kindCheck, Is: v.Status.String(), Why: v.Cause,
+		Time: v.At, Kind: kindCheck, NewValue: v.Status.String(), Reason: v.Cause,
 		Text: fmt.Sprintf("%s is %v by check %s", formatAddress(v.TargetCheck.Target), v.Status, v.TargetCheck.Check.Name),
 	}
 	if v.Status == health.Down {

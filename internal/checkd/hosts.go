@@ -65,7 +65,7 @@ func (w *hostWatcher) lookUpHosts(ctx context.Context, hosts []settings.Host) {
 				m.since = time.Now()
 			}
 			if m.newAddr = a.Endpoints[0].Addr.Addr(); m.answerCount == answersUntilMoved {
-				w.d.events.warn(eventlog.Settings, "%s", m.describe(h))
+				w.d.events.warn(eventlog.KindSettings, "%s", m.describe(h))
 			}
 		}
 		moves[h] = m

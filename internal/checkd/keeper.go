@@ -135,7 +135,7 @@ func (k *tableKeeper) publishPortsLocked() {
 		return
 	}
 	if err := natports.Write(k.portsFile, writer.NATPorts(k.config)); err != nil {
-		k.events.warn(eventlog.Settings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
+		k.events.warn(eventlog.KindSettings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
 	}
 }
 
@@ -216,7 +216,7 @@ func (k *tableKeeper) recordResultLocked(id health.ServiceID, err error) bool {
 	k.counters.KernelErrors++
 	if text := err.Error(); text != k.failures[id] {
 		k.failures[id] = text
-		k.events.warn(eventlog.Kernel, "%s", formatFailure(id, text))
+		k.events.warn(eventlog.KindKernelState, "%s", formatFailure(id, text))
 	}
 	return false
 }

@@ -196,7 +196,7 @@ func (r *reloader) apply(conf *loader.Result) error {
 	r.current.Store(&activeConfig{conf.Settings, api.Configuration{
 		File: r.source.path, Digest: d.node.Status().Config, Loaded: time.Now(), Remarks: conf.Remarks,
 	}})
-	d.events.info(eventlog.Settings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
+	d.events.info(eventlog.KindSettings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
 	for _, remark := range slices.Concat(conf.Remarks, sysctlAdvice(&conf.Config, isSysctlOff), d.shortages.neighbourWarnings()) {
 		d.events.log.Warn(remark)
 	}
@@ -216,7 +216,7 @@ func (r *reloader) recordOutcome(err error) error {
 	lines := strings.Split(err.Error(), "\n")
 	r.setStatusErrors(lines)
 	r.refused.Add(1)
-	r.d.events.warn(eventlog.Settings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
+	r.d.events.warn(eventlog.KindSettings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
 	return err
 }
 

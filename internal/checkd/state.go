@@ -52,7 +52,7 @@ func openStateFile(path string, e *eventLogger) *stateFile {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		f.state = savedState{}
-		e.warn(eventlog.Settings, "ignoring the state file %s: %v", path, err)
+		e.warn(eventlog.KindSettings, "ignoring the state file %s: %v", path, err)
 	}
 	return f
 }
@@ -75,6 +75,6 @@ func (f *stateFile) update(change func(*savedState)) {
 		err = os.Rename(f.path+".new", f.path)
 	}
 	if err != nil {
-		f.events.warn(eventlog.Settings, "cannot save drains and the list of services for the next run: %v", err)
+		f.events.warn(eventlog.KindSettings, "cannot save drains and the list of services for the next run: %v", err)
 	}
 }

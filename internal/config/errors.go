@@ -46,7 +46,7 @@ func ListenErrorf(cause error, format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 	errno, _ := errors.AsType[syscall.Errno](cause)
 	temporary := []syscall.Errno{syscall.EADDRINUSE, syscall.EADDRNOTAVAIL, syscall.ENODEV, syscall.ENETDOWN}
-	if slices.Contains(temporary, errno) || limit.IsExhausted(cause) {
+	if slices.Contains(temporary, errno) || limit.IsResourceExhausted(cause) {
 		return err
 	}
 	return Invalidf("%v", err)

@@ -1,6 +1,7 @@
 package desired
 
-// Thing is the name under which released signatures of exported packages have Object.
+// Thing is the former name of Object. The signatures of exported packages in earlier releases
+// use it.
 //
 // Deprecated: Use Object.
 type Thing = Object

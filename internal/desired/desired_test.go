@@ -53,12 +53,12 @@ func TestReconcileRepairsOrReportsDifferences(t *testing.T) {
 		fails bool
 	}{
 		{"right", fakeObject{state: "right"}, Outcome{}, false},
-		{"changed", fakeObject{state: "wrong"}, Outcome{Restored: []string{"it is wrong, must be right"}}, false},
-		{"stuck", fakeObject{state: "wrong", readOnly: true}, Outcome{Broken: []string{"it is wrong, must be right", "read-only"}}, false},
+		{"changed", fakeObject{state: "wrong"}, Outcome{RepairedDifferences: []string{"it is wrong, must be right"}}, false},
+		{"stuck", fakeObject{state: "wrong", readOnly: true}, Outcome{RemainingDifferences: []string{"it is wrong, must be right", "read-only"}}, false},
 		{"the kernel does not answer", fakeObject{state: "wrong", readErr: errors.New("no memory")}, Outcome{}, true},
 	} {
 		got, err := Reconcile(&c.thing)
-		if (err != nil) != c.fails || !slices.Equal(got.Restored, c.want.Restored) || !slices.Equal(got.Broken, c.want.Broken) {
+		if (err != nil) != c.fails || !slices.Equal(got.RepairedDifferences, c.want.RepairedDifferences) || !slices.Equal(got.RemainingDifferences, c.want.RemainingDifferences) {
 			t.Errorf("%s: %+v, %v", c.name, got, err)
 		}
 	}
@@ -71,19 +71,19 @@ func TestReconcilerRepairsPromptlyAtBoundedRate(t *testing.T) {
 		f := &fakeObject{state: "right"}
 		var reports []Outcome
 		k := NewReconciler(func(_ Object, f Outcome) { reports = append(reports, f) }, f)
-		go k.maintain(t.Context(), f, k.wake[0])
+		go k.keepReconciling(t.Context(), f, k.wakeChannels[0])
 		change := func(to func(), wake bool, after time.Duration) {
 			time.Sleep(2 * pauseAfterRestore)
 			synctest.Wait()
 			to()
 			if wake {
-				k.wake[0] <- struct{}{}
+				k.wakeChannels[0] <- struct{}{}
 			}
 			time.Sleep(after)
 			synctest.Wait()
 		}
-		change(func() { f.state = "wrong" }, true, minPause)
-		if len(reports) != 1 || len(reports[0].Restored) != 1 {
+		change(func() { f.state = "wrong" }, true, minComparisonPause)
+		if len(reports) != 1 || len(reports[0].RepairedDifferences) != 1 {
 			t.Fatalf("at a change: %+v", reports)
 		}
 		change(func() { f.state = "wrong" }, false, compareInterval+pauseAfterRestore)
@@ -92,17 +92,17 @@ func TestReconcilerRepairsPromptlyAtBoundedRate(t *testing.T) {
 		}
 		change(func() { f.state, f.readOnly = "wrong", true }, true, 3*compareInterval)
 		change(func() { f.readOnly = false; f.state = "right" }, true, 3*compareInterval)
-		if len(reports) != 4 || len(reports[2].Broken) == 0 || len(reports[3].Broken)+len(reports[3].Restored) != 0 {
+		if len(reports) != 4 || len(reports[2].RemainingDifferences) == 0 || len(reports[3].RemainingDifferences)+len(reports[3].RepairedDifferences) != 0 {
 			t.Fatalf("broken, and right again: %+v", reports)
 		}
 		before := f.reads
 		for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
 			select {
-			case k.wake[0] <- struct{}{}:
+			case k.wakeChannels[0] <- struct{}{}:
 			default:
 			}
 		}
-		if n := f.reads - before; n > int(time.Second/minPause)+2 {
+		if n := f.reads - before; n > int(time.Second/minComparisonPause)+2 {
 			t.Errorf("%d looks in a second of changes", n)
 		}
 	})
@@ -119,7 +119,7 @@ func (a *fakeAlarmingObject) Alarm() <-chan struct{} { return a.alarm }
 func TestAlarmTriggersImmediateRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &fakeAlarmingObject{fakeObject{state: "wrong"}, make(chan struct{}, 1)}
-		go NewReconciler(func(Object, Outcome) {}, a).maintain(t.Context(), a, nil)
+		go NewReconciler(func(Object, Outcome) {}, a).keepReconciling(t.Context(), a, nil)
 		for range 3 {
 			synctest.Wait()
 			if a.state != "right" {

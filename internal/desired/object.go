@@ -7,18 +7,19 @@ import (
 	"slices"
 )
 
-// A State maps the names of an Object's parts to their wanted or actual condition.
+// A State describes the parts of an Object, either as they should be or as they are. It maps
+// each part's name, such as a sysctl's key, to its value as text.
 type State map[string]string
 
-// Absent is the condition of a part that a State does not name.
-const Absent = "not there"
+// AbsentText stands in messages for the value of a part that a State lacks.
+const AbsentText = "not there"
 
 // Differences describes the entries of wanted that differ in found, sorted by name. It
 // ignores other entries of found.
 func Differences(wanted, found State) (all []string) {
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		if found[name] != wanted[name] {
-			all = append(all, fmt.Sprintf("%s is %s, must be %s", name, cmp.Or(found[name], Absent), wanted[name]))
+			all = append(all, fmt.Sprintf("%s is %s, must be %s", name, cmp.Or(found[name], AbsentText), wanted[name]))
 		}
 	}
 	return all
@@ -40,10 +41,10 @@ type Object interface {
 
 // An Outcome is the result of Reconcile. The zero Outcome means that nothing differed.
 type Outcome struct {
-	// Restored lists the differences that were repaired.
-	Restored []string
-	// Broken lists the differences that remain after Restore.
-	Broken []string
+	// RepairedDifferences lists the differences that were repaired.
+	RepairedDifferences []string
+	// RemainingDifferences lists the differences that remain after Restore.
+	RemainingDifferences []string
 	// Err is the error of Restore if differences remain. Its text is also the last element of
 	// Broken.
 	Err error
@@ -51,27 +52,27 @@ type Outcome struct {
 
 // Reconcile compares obj with the kernel, restores it if it differs, and compares again.
 func Reconcile(obj Object) (outcome Outcome, err error) {
-	before, err := compare(obj)
+	before, err := findDifferences(obj)
 	if err != nil || len(before) == 0 {
 		return outcome, err
 	}
 	restoreErr := obj.Restore()
-	after, err := compare(obj)
+	after, err := findDifferences(obj)
 	switch {
 	case err != nil:
 		return outcome, err
 	case len(after) == 0:
-		outcome.Restored = before
+		outcome.RepairedDifferences = before
 	default:
-		outcome.Broken, outcome.Err = after, restoreErr
+		outcome.RemainingDifferences, outcome.Err = after, restoreErr
 		if restoreErr != nil {
-			outcome.Broken = append(outcome.Broken, restoreErr.Error())
+			outcome.RemainingDifferences = append(outcome.RemainingDifferences, restoreErr.Error())
 		}
 	}
 	return outcome, nil
 }
 
-func compare(obj Object) ([]string, error) {
+func findDifferences(obj Object) ([]string, error) {
 	found, err := obj.Found()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", obj, err)

@@ -17,40 +17,42 @@ import (
 const (
 	// compareInterval is how often an Object is compared when the kernel reports no change.
 	compareInterval = time.Second
-	// minPause is the least time between two comparisons of an Object, however much changes.
-	minPause = 50 * time.Millisecond
-	// pauseAfterRestore replaces minPause after a Restore that changed something or failed.
-	// Another program may undo the change each time, and a Restore may be expensive.
+	// minComparisonPause is the least time between two comparisons of an Object, however much changes.
+	minComparisonPause = 50 * time.Millisecond
+	// pauseAfterRestore is the least time until the next comparison, after a Restore that
+	// changed something or failed. It is long because another program may undo the change each
+	// time, and a Restore may be expensive.
 	pauseAfterRestore = time.Second
 )
 
-// netlinkGroups are the netlink groups for links, traffic control, and addresses of both
+// watchedNetlinkGroups are the netlink groups for links, traffic control, and addresses of both
 // families. Routes and nftables are left out: other programs load hundreds of
 // thousands of those at once.
-const netlinkGroups = unix.RTMGRP_LINK | unix.RTMGRP_TC | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
+const watchedNetlinkGroups = unix.RTMGRP_LINK | unix.RTMGRP_TC | unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV6_IFADDR
 
-// An AlarmingObject notices by itself that it differs. The Reconciler then compares it without
-// a pause, so the Object must limit the rate of its alarms.
-type AlarmingObject interface {
+// A SelfWatchingObject is an Object that notices by itself when the kernel's state differs,
+// and signals that on the channel from Alarm. The Reconciler then compares it at once, so the
+// Object must limit the rate of its signals.
+type SelfWatchingObject interface {
 	Object
 	Alarm() <-chan struct{}
 }
 
-// A Reconciler keeps Objects in their desired state. It is a task. No Object waits for
-// another.
+// A Reconciler keeps Objects in their desired state. It is a task.Task. Each Object has a
+// goroutine of its own, so a slow one delays no other.
 type Reconciler struct {
-	objects []Object
-	report  func(Object, Outcome)
-	wake    []chan struct{}
-	ready   chan struct{}
+	objects       []Object
+	reportOutcome func(Object, Outcome)
+	wakeChannels  []chan struct{}
+	ready         chan struct{}
 }
 
 // NewReconciler returns a Reconciler. It calls report after a repair, and when the list of
 // remaining differences changes. Calls for different Objects may be concurrent.
 func NewReconciler(report func(Object, Outcome), objects ...Object) *Reconciler {
-	r := &Reconciler{objects: objects, report: report, ready: make(chan struct{})}
+	r := &Reconciler{objects: objects, reportOutcome: report, ready: make(chan struct{})}
 	for range objects {
-		r.wake = append(r.wake, make(chan struct{}, 1))
+		r.wakeChannels = append(r.wakeChannels, make(chan struct{}, 1))
 	}
 	return r
 }
@@ -62,7 +64,7 @@ func (r *Reconciler) String() string { return "desired state" }
 
 // Run reconciles the Objects until ctx ends.
 func (r *Reconciler) Run(ctx context.Context) error {
-	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: netlinkGroups})
+	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: watchedNetlinkGroups})
 	if err != nil {
 		return fmt.Errorf("watch links and addresses: %w", err)
 	}
@@ -71,18 +73,18 @@ func (r *Reconciler) Run(ctx context.Context) error {
 	tasks := make([]task.Task, 0, len(r.objects)+1)
 	for i, obj := range r.objects {
 		tasks = append(tasks, task.Func{Name: obj.String(), Do: func(ctx context.Context) error {
-			r.maintain(ctx, obj, r.wake[i])
+			r.keepReconciling(ctx, obj, r.wakeChannels[i])
 			return nil
 		}})
 	}
-	listen := task.Func{Name: "changes", Do: func(ctx context.Context) error { return r.watchKernel(ctx, conn) }}
+	listen := task.Func{Name: "changes", Do: func(ctx context.Context) error { return r.watchKernelChanges(ctx, conn) }}
 	close(r.ready)
 	return task.Run(ctx, nil, append(tasks, listen)...)
 }
 
-// watchKernel triggers a comparison of all Objects whenever the kernel reports any change. An
+// watchKernelChanges triggers a comparison of all Objects whenever the kernel reports any change. An
 // overrun of the socket counts as a change.
-func (r *Reconciler) watchKernel(ctx context.Context, conn *netlink.Conn) error {
+func (r *Reconciler) watchKernelChanges(ctx context.Context, conn *netlink.Conn) error {
 	for {
 		_, err := conn.Receive()
 		switch {
@@ -91,40 +93,42 @@ func (r *Reconciler) watchKernel(ctx context.Context, conn *netlink.Conn) error 
 		case err != nil && !errors.Is(err, unix.ENOBUFS):
 			return fmt.Errorf("watch links and addresses: %w", err)
 		}
-		for _, w := range r.wake {
+		for _, w := range r.wakeChannels {
 			task.Wake(w)
 		}
 	}
 }
 
-// maintain reconciles one Object again and again until ctx ends.
-func (r *Reconciler) maintain(ctx context.Context, obj Object, wake <-chan struct{}) {
+// keepReconciling reconciles one Object again and again until ctx ends.
+func (r *Reconciler) keepReconciling(ctx context.Context, obj Object, wake <-chan struct{}) {
 	var broken []string
 	var alarm <-chan struct{}
-	if a, is := obj.(AlarmingObject); is {
+	if a, is := obj.(SelfWatchingObject); is {
 		alarm = a.Alarm()
 	}
 	for ctx.Err() == nil {
-		pause := minPause
-		// After an error the last outcome stays in force.
+		pause := minComparisonPause
+		// If the kernel cannot be read, nothing is reported, and the last outcome stays in
+		// force.
 		if outcome, err := Reconcile(obj); err == nil {
-			if len(outcome.Restored) > 0 || !slices.Equal(outcome.Broken, broken) {
-				r.report(obj, outcome)
+			if len(outcome.RepairedDifferences) > 0 || !slices.Equal(outcome.RemainingDifferences, broken) {
+				r.reportOutcome(obj, outcome)
 			}
-			if len(outcome.Restored) > 0 || outcome.Err != nil {
+			if len(outcome.RepairedDifferences) > 0 || outcome.Err != nil {
 				pause = pauseAfterRestore
 			}
-			broken = outcome.Broken
+			broken = outcome.RemainingDifferences
 		}
 		awaitNextComparison(ctx, pause, wake, alarm)
 	}
 }
 
-// awaitNextComparison returns at an alarm, at the next round, or at a change in the kernel.
-// Only an alarm cuts the pause short.
+// awaitNextComparison waits until an Object should be compared again: when it signals an
+// alarm, when the kernel reports a change, or at the next multiple of compareInterval. It
+// waits at least for pause, except after an alarm.
 func awaitNextComparison(ctx context.Context, pause time.Duration, change, alarm <-chan struct{}) {
 	earliest := time.Now().Add(pause)
-	due := time.NewTimer(max(pause, task.UntilRound(compareInterval)))
+	due := time.NewTimer(max(pause, task.UntilNextPeriod(compareInterval)))
 	defer due.Stop()
 	for {
 		select {

@@ -11,48 +11,49 @@ import (
 	"time"
 )
 
-// Capacity is the number of events that a Log keeps.
-const Capacity = 1000
+// MaxEvents is the number of events that a Log keeps.
+const MaxEvents = 1000
 
-// An Event is something that happened, as 'saru events --json' prints it.
+// An Event is one entry of the log, such as a node's change of state or a move of buckets.
+// 'saru events --json' prints it in this form.
 type Event struct {
 	// Seq numbers the events from 1, since the daemon's start.
 	Seq  uint64    `json:"seq"`
 	Time time.Time `json:"time"`
 	Kind string    `json:"kind"`
-	// Epoch is the epoch of the assignment that this node followed at the time.
-	Epoch string `json:"epoch,omitempty"`
-	Node  string `json:"node,omitempty"`
-	From  string `json:"from,omitempty"`
-	To    string `json:"to,omitempty"`
-	// Was and Is are the old and the new value of what changed, such as a node's state.
-	Was string `json:"was,omitempty"`
-	Is  string `json:"is,omitempty"`
-	Why string `json:"why,omitempty"`
+	// Epoch is the version of the assignment of buckets that this node followed at the time.
+	Epoch    string `json:"epoch,omitempty"`
+	Node     string `json:"node,omitempty"`
+	FromNode string `json:"from,omitempty"`
+	ToNode   string `json:"to,omitempty"`
+	// OldValue and Is are the old and the new value of what changed, such as a node's state.
+	OldValue string `json:"was,omitempty"`
+	NewValue string `json:"is,omitempty"`
+	Reason   string `json:"why,omitempty"`
 	// Buckets is a list of ranges, such as "0-84,86".
 	Buckets string `json:"buckets,omitempty"`
-	// Count is the number of Buckets.
-	Count int `json:"count,omitempty"`
+	// BucketCount is the number of buckets that Buckets lists.
+	BucketCount int `json:"count,omitempty"`
 	// Text is the whole event as a sentence.
 	Text string `json:"text"`
-	// Trouble is set for a failure or its consequence.
-	Trouble bool `json:"trouble,omitempty"`
+	// IsTrouble is set if the event is a failure or its consequence, and not a planned change.
+	IsTrouble bool `json:"trouble,omitempty"`
 }
 
 // These are the kinds of events that the daemons add themselves. The protocol's events have
 // the names of membership.EventKind.
 const (
-	Start       = "start"
-	Filter      = "filter"
-	Syncd       = "syncd"
-	ForeignHost = "stranger"
-	Settings    = "settings"
-	LAN         = "lan"
-	Kernel      = "kernel"
-	Clients     = "clients"
-	Notify      = "notify"
-	Command     = "command"
-	Redivide    = "redivide"
+	KindStart           = "start"
+	KindPacketFilter    = "filter"
+	KindSyncd           = "syncd"
+	KindForeignHost     = "stranger"
+	KindSettings        = "settings"
+	KindLAN             = "lan"
+	KindKernelState     = "kernel"
+	KindClientService   = "clients"
+	KindNotifyProgram   = "notify"
+	KindOperatorCommand = "command"
+	KindDivisionChange  = "redivide"
 )
 
 // Print writes the event as one line.
@@ -64,26 +65,27 @@ func (e *Event) Print(w io.Writer) error {
 // A Log keeps the latest events. Its zero value is ready, and safe for concurrent use.
 type Log struct {
 	mu   sync.Mutex
-	ring [Capacity]Event
-	// total counts all events that were ever added.
-	total uint64
-	// added is closed by the next event. It is nil while no reader waits.
-	added chan struct{}
+	ring [MaxEvents]Event
+	// eventsAdded counts all events that were ever added.
+	eventsAdded uint64
+	// nextEventAdded is closed when the next event is added, which wakes the waiting readers.
+	// It is nil while no reader waits.
+	nextEventAdded chan struct{}
 }
 
 // Add numbers an event and appends it. A zero Time is replaced by the current time.
 func (l *Log) Add(e Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.Seq = l.total + 1
+	e.Seq = l.eventsAdded + 1
 	if e.Time.IsZero() {
 		e.Time = time.Now().Round(0)
 	}
-	l.ring[l.total%Capacity] = e
-	l.total++
-	if l.added != nil {
-		close(l.added)
-		l.added = nil
+	l.ring[l.eventsAdded%MaxEvents] = e
+	l.eventsAdded++
+	if l.nextEventAdded != nil {
+		close(l.nextEventAdded)
+		l.nextEventAdded = nil
 	}
 }
 
@@ -92,20 +94,21 @@ func (l *Log) Note(kind, format string, args ...any) {
 	l.Add(Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
-// After returns the latest events after number seq, at most limit of them. It also returns a
-// channel that the next event closes.
-func (l *Log) After(seq uint64, limit int) ([]Event, <-chan struct{}) {
+// EventsAfter returns the events whose Seq is above seq. If there are more than limit, it
+// returns the latest ones. It also returns a channel that is closed when the next event is
+// added.
+func (l *Log) EventsAfter(seq uint64, limit int) ([]Event, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.added == nil {
-		l.added = make(chan struct{})
+	if l.nextEventAdded == nil {
+		l.nextEventAdded = make(chan struct{})
 	}
-	first := max(seq, l.total-min(l.total, uint64(min(limit, Capacity))))
+	first := max(seq, l.eventsAdded-min(l.eventsAdded, uint64(min(limit, MaxEvents))))
 	var out []Event
-	for i := first; i < l.total; i++ {
-		out = append(out, l.ring[i%Capacity])
+	for i := first; i < l.eventsAdded; i++ {
+		out = append(out, l.ring[i%MaxEvents])
 	}
-	return out, l.added
+	return out, l.nextEventAdded
 }
 
 // Serve answers GET /events with one JSON object a line. The parameter "after" skips the
@@ -123,7 +126,7 @@ func (l *Log) Serve(w http.ResponseWriter, req *http.Request) {
 	w.Header().Set("Content-Type", "application/jsonl")
 	enc, flush := json.NewEncoder(w), http.NewResponseController(w)
 	for {
-		some, more := l.After(seq, Capacity)
+		some, more := l.EventsAfter(seq, MaxEvents)
 		for i := range some {
 			if enc.Encode(&some[i]) != nil {
 				return

@@ -9,23 +9,23 @@ import (
 // The last 1,000 events are kept in their order, and are numbered from 1.
 func TestLogKeepsTheLatestEvents(t *testing.T) {
 	var r Log
-	if some, _ := r.After(0, 10); len(some) != 0 {
+	if some, _ := r.EventsAfter(0, 10); len(some) != 0 {
 		t.Errorf("%d events before the first", len(some))
 	}
-	for i := range Capacity + 234 {
+	for i := range MaxEvents + 234 {
 		r.Note("test", "%d", i)
 	}
-	all, _ := r.After(0, Capacity)
-	if len(all) != Capacity || all[0].Seq != 235 || all[0].Text != "234" || all[Capacity-1].Seq != Capacity+234 {
+	all, _ := r.EventsAfter(0, MaxEvents)
+	if len(all) != MaxEvents || all[0].Seq != 235 || all[0].Text != "234" || all[MaxEvents-1].Seq != MaxEvents+234 {
 		t.Errorf("%d events from %+v to %+v", len(all), all[0], all[len(all)-1])
 	}
-	if some, _ := r.After(0, 3); len(some) != 3 || some[0].Seq != Capacity+232 {
+	if some, _ := r.EventsAfter(0, 3); len(some) != 3 || some[0].Seq != MaxEvents+232 {
 		t.Errorf("the last 3: %+v", some)
 	}
-	if some, _ := r.After(Capacity+232, Capacity); len(some) != 2 || some[0].Seq != Capacity+233 {
+	if some, _ := r.EventsAfter(MaxEvents+232, MaxEvents); len(some) != 2 || some[0].Seq != MaxEvents+233 {
 		t.Errorf("those after a number: %+v", some)
 	}
-	if some, _ := r.After(1<<60, Capacity); len(some) != 0 {
+	if some, _ := r.EventsAfter(1<<60, MaxEvents); len(some) != 0 {
 		t.Errorf("those after the future: %+v", some)
 	}
 }
@@ -34,8 +34,8 @@ func TestLogKeepsTheLatestEvents(t *testing.T) {
 func TestServeWritesEventsAfterANumberAsJSON(t *testing.T) {
 	var r Log
 	r.Note("test", "before")
-	_, more := r.After(0, 1)
-	want := Event{Kind: "moved", From: "d1", To: "d2", Why: "d1 drains", Buckets: "3", Count: 1, Epoch: "2.5", Text: "3 from d1 to d2: d1 drains"}
+	_, more := r.EventsAfter(0, 1)
+	want := Event{Kind: "moved", FromNode: "d1", ToNode: "d2", Reason: "d1 drains", Buckets: "3", BucketCount: 1, Epoch: "2.5", Text: "3 from d1 to d2: d1 drains"}
 	r.Add(want)
 	<-more
 	w := httptest.NewRecorder()

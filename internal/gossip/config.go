@@ -19,71 +19,75 @@ import (
 type Config struct {
 	Name, Cluster, Role, Version string
 
-	// Bind is the gossip's address. The member's own protocol uses the next port.
+	// Bind is the address on which gossip listens. The daemon's own protocol, such as saru's
+	// heartbeats, uses the next higher port.
 	Bind netip.AddrPort
-	// BindKey is the key of Bind in the configuration file, for error messages.
-	BindKey string
-	// Join lists the seeds: the gossip addresses at which other members are expected.
-	Join []netip.AddrPort
-	Keys *seal.Keyring
-	// Purpose selects the keys that are derived from Keys.
-	Purpose string
-	// Interval is the time between two pings of members. SetPunctual can lengthen it.
-	Interval time.Duration
+	// BindSettingName is the name of the setting for Bind in the configuration file, for error
+	// messages.
+	BindSettingName string
+	// Seeds lists the seeds: the gossip addresses at which other members are expected.
+	Seeds []netip.AddrPort
+	Keys  *seal.Keyring
+	// KeyPurpose is the label with which gossip's encryption keys are derived from Keys.
+	KeyPurpose string
+	// PingInterval is the time between two pings of members. Pings are rarer while all
+	// members' heartbeats arrive on time; see SetPunctualPeerCount.
+	PingInterval time.Duration
 
 	// Only saru sets the following fields. Peer explains them.
-	Weight         int
-	MAC, InsideMAC string
-	Requests       bool
+	Weight          int
+	MAC, InsideMAC  string
+	AcceptsRequests bool
 }
 
 // Open binds the gossip port.
 func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	g := &Node{
-		name: s.Name, log: log, bind: s.Bind, listener: l, ready: make(chan struct{}), eventsQueued: make(chan struct{}, 1),
+		name: s.Name, log: log, bindAddr: s.Bind, listener: l, ready: make(chan struct{}), eventsQueued: make(chan struct{}, 1),
 		ownMeta: metadata{
-			Role: s.Role, Port: s.Bind.Port() + 1, State: stateJoining, Version: s.Version,
-			Weight: s.Weight, MAC: s.MAC, InsideMAC: s.InsideMAC, Requests: s.Requests,
+			Role: s.Role, HeartbeatPort: s.Bind.Port() + 1, State: stateJoining, Version: s.Version,
+			Weight: s.Weight, MAC: s.MAC, InsideMAC: s.InsideMAC, AcceptsRequests: s.AcceptsRequests,
 		},
-		peers: map[string]Peer{}, knownAddrs: map[string]netip.AddrPort{}, joining: map[string]bool{},
+		peersByName: map[string]Peer{}, knownAddrByName: map[string]netip.AddrPort{}, joinsInProgress: map[string]bool{},
 	}
-	g.SetSeeds(s.Join)
+	g.SetSeeds(s.Seeds)
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Label = s.Name, s.Cluster
 	c.BindAddr, c.BindPort = s.Bind.Addr().String(), int(s.Bind.Port())
 	c.AdvertiseAddr, c.AdvertisePort = c.BindAddr, c.BindPort
-	// With the default lease a crash was measured to be declared in about half a second. Where
-	// heartbeats are slower, gossip may be slower too.
-	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = s.Interval, s.Interval/2, 3
+	// With these values and saru's default lease, memberlist was measured to declare a crashed
+	// member dead in about half a second. A cluster with slower heartbeats can afford slower
+	// gossip too.
+	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = s.PingInterval, s.PingInterval/2, 3
 	// Compression allocates 64 kB for each ping. Peers may still compress.
 	c.EnableCompression = false
 	c.TCPTimeout = 2 * time.Second
 	c.DeadNodeReclaimTime = time.Second
 	c.LogOutput = debugLogWriter{log}
 	c.Delegate, c.Events, c.Conflict = g, g, g
-	keys := s.Keys.Derive(s.Purpose, 32)
+	keys := s.Keys.Derive(s.KeyPurpose, 32)
 	ring, err := memberlist.NewKeyring(keys, keys[0])
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
-	c.Keyring, g.keyring, g.keyPurpose = ring, ring, s.Purpose
+	c.Keyring, g.keyring, g.keyPurpose = ring, ring, s.KeyPurpose
 	if g.transport, err = openTransport(s.Bind, g.isKnownAddr); err != nil {
-		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindKey, s.Bind, err)
+		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindSettingName, s.Bind, err)
 	}
 	c.Transport = g.transport
-	g.pacer = newPingPacer(s.Interval, g.isIdle, g.transport.ctx.Done())
-	g.pacer.attach(c)
+	g.pacer = newPingPacer(s.PingInterval, g.mayPausePings, g.transport.ctx.Done())
+	g.pacer.installIn(c)
 	if g.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.transport.Shutdown())
 	}
 	return g, nil
 }
 
-// SetSeeds replaces Config.Join.
+// SetSeeds replaces Config.Seeds.
 func (g *Node) SetSeeds(join []netip.AddrPort) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.seeds = slices.DeleteFunc(slices.Clone(join), func(a netip.AddrPort) bool { return a == g.bind })
+	g.seeds = slices.DeleteFunc(slices.Clone(join), func(a netip.AddrPort) bool { return a == g.bindAddr })
 }
 
 // SetKeys replaces Config.Keys. Calls must not overlap.

@@ -22,7 +22,8 @@ import (
 // heal a partition by itself.
 const rejoinInterval = time.Second
 
-// These constants equal those of package membership, which checkd must not link.
+// These constants are copied from package membership. checkd uses this package, and must not
+// link that one.
 const (
 	maxNameLen   = 63 // bytes
 	maxMembers   = 16
@@ -44,17 +45,17 @@ type Node struct {
 	log       *slog.Logger
 	list      *memberlist.Memberlist
 	transport *limitedTransport
-	bind      netip.AddrPort
+	bindAddr  netip.AddrPort
 	keyring   *memberlist.Keyring
 	// keyPurpose selects the keys that are derived from the cluster's key.
 	keyPurpose string
 	listener   Listener
 	ready      chan struct{}
-	// eventsQueued wakes Run when events has grown.
+	// eventsQueued wakes Run when an event was added to queuedEvents.
 	eventsQueued chan struct{}
 	pacer        *pingPacer
-	// punctualPeers is the argument of the last SetPunctual.
-	punctualPeers atomic.Int64
+	// punctualPeerCount is the number of other members whose heartbeats arrive on time.
+	punctualPeerCount atomic.Int64
 
 	mu    sync.Mutex
 	seeds []netip.AddrPort
@@ -62,15 +63,15 @@ type Node struct {
 	ownMeta metadata
 	// metaChanged is set if ownMeta has changed since it was last announced.
 	metaChanged bool
-	// announcing is set while a call of announce is handing ownMeta to memberlist.
-	announcing bool
-	events     []memberlist.NodeEvent
-	peers      map[string]Peer
-	// knownAddrs has the gossip address of every member that was seen and has not announced
+	// isAnnouncing is set while a call of updateMetadata is handing ownMeta to memberlist.
+	isAnnouncing bool
+	queuedEvents []memberlist.NodeEvent
+	peersByName  map[string]Peer
+	// knownAddrByName has the gossip address of every member that was seen and has not announced
 	// its leave.
-	knownAddrs map[string]netip.AddrPort
-	// joining has the addresses for which a join is in progress.
-	joining map[string]bool
+	knownAddrByName map[string]netip.AddrPort
+	// joinsInProgress has the addresses for which a join is in progress.
+	joinsInProgress map[string]bool
 }
 
 // Ready returns a channel that is closed once Run has begun to look for members.
@@ -85,35 +86,35 @@ func (g *Node) Run(ctx context.Context) error {
 	defer wg.Wait()
 	close(g.ready)
 	for ctx.Err() == nil {
-		for _, at := range g.startMissingJoins() {
+		for _, at := range g.reserveAddrsToJoin() {
 			// A join may block on a dead node's address. Events, other joins and the shutdown
 			// must not wait for such joins one after another.
-			wg.Go(func() { g.join(at) })
+			wg.Go(func() { g.joinAddr(at) })
 		}
 		select {
 		case <-ctx.Done():
 		case <-g.eventsQueued:
-			for _, ev := range g.takeEvents() {
+			for _, ev := range g.takeQueuedEvents() {
 				g.handleEvent(ctx, ev)
 			}
-		case <-time.After(task.UntilRound(rejoinInterval)):
+		case <-time.After(task.UntilNextPeriod(rejoinInterval)):
 		}
 	}
 	return nil
 }
 
-// startMissingJoins returns the addresses of the seeds and former members that are not members
-// now. It marks each as being joined, and does not return it again until join has finished
-// with it.
-func (g *Node) startMissingJoins() []string {
+// reserveAddrsToJoin returns the addresses of the seeds and former members that are not
+// members now. It marks each as being joined, and does not return it again until joinAddr has
+// finished with it.
+func (g *Node) reserveAddrsToJoin() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var out []string
-	for _, a := range slices.Concat(g.seeds, values(g.knownAddrs)) {
+	for _, a := range slices.Concat(g.seeds, mapValues(g.knownAddrByName)) {
 		at := netip.AddrPortFrom(a.Addr(), a.Port()+1)
-		there := slices.ContainsFunc(values(g.peers), func(p Peer) bool { return p.Addr == at })
-		if text := a.String(); !there && !g.joining[text] {
-			g.joining[text] = true
+		there := slices.ContainsFunc(mapValues(g.peersByName), func(p Peer) bool { return p.Addr == at })
+		if text := a.String(); !there && !g.joinsInProgress[text] {
+			g.joinsInProgress[text] = true
 			out = append(out, text)
 		}
 	}
@@ -129,7 +130,7 @@ func (g *Node) isKnownAddr(a netip.Addr) bool {
 			return true
 		}
 	}
-	for _, e := range g.knownAddrs {
+	for _, e := range g.knownAddrByName {
 		if e.Addr() == a {
 			return true
 		}
@@ -137,16 +138,16 @@ func (g *Node) isKnownAddr(a netip.Addr) bool {
 	return false
 }
 
-func (g *Node) join(at string) {
+func (g *Node) joinAddr(at string) {
 	if _, err := g.list.Join([]string{at}); err != nil {
 		g.log.Debug("join", "missing", at, "err", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.joining, at)
+	delete(g.joinsInProgress, at)
 }
 
-func values[K comparable, V any](m map[K]V) []V { return slices.Collect(maps.Values(m)) }
+func mapValues[K comparable, V any](m map[K]V) []V { return slices.Collect(maps.Values(m)) }
 
 func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	n := ev.Node
@@ -159,15 +160,15 @@ func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	}
 	addr, _ := netip.AddrFromSlice(n.Addr)
 	var m metadata
-	if err := json.Unmarshal(n.Meta, &m); err != nil || m.Port == 0 || !addr.Unmap().Is4() {
+	if err := json.Unmarshal(n.Meta, &m); err != nil || m.HeartbeatPort == 0 || !addr.Unmap().Is4() {
 		g.log.Warn("gossip: cannot read a member's metadata", "member", n.Name, "addr", addr, "err", err)
 		return
 	}
-	at := netip.AddrPortFrom(addr.Unmap(), m.Port)
+	at := netip.AddrPortFrom(addr.Unmap(), m.HeartbeatPort)
 	if ev.Event == memberlist.NodeJoin {
 		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.Wants, m.MAC, m.InsideMAC, m.Flooded, m.Probes, m.Requests, m.Resources})
+	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources})
 	g.listener.Discovered(ctx, n.Name, at)
 }
 
@@ -176,10 +177,10 @@ func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 func (g *Node) removeMember(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	left := g.peers[name].State == stateLeft
-	delete(g.peers, name)
+	left := g.peersByName[name].State == stateLeft
+	delete(g.peersByName, name)
 	if left {
-		delete(g.knownAddrs, name)
+		delete(g.knownAddrByName, name)
 	}
 	g.log.Info("gossip: member gone", "member", name, "left", left)
 }
@@ -192,13 +193,13 @@ const maxKnownAddrs = 4 * maxMembers
 func (g *Node) updateMember(name string, at netip.AddrPort, p Peer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.peers[name] = p
-	_, known := g.knownAddrs[name]
-	if !known && len(g.knownAddrs) >= maxKnownAddrs {
-		maps.DeleteFunc(g.knownAddrs, func(name string, _ netip.AddrPort) bool { _, there := g.peers[name]; return !there })
+	g.peersByName[name] = p
+	_, known := g.knownAddrByName[name]
+	if !known && len(g.knownAddrByName) >= maxKnownAddrs {
+		maps.DeleteFunc(g.knownAddrByName, func(name string, _ netip.AddrPort) bool { _, there := g.peersByName[name]; return !there })
 	}
-	if known || len(g.knownAddrs) < maxKnownAddrs {
-		g.knownAddrs[name] = at
+	if known || len(g.knownAddrByName) < maxKnownAddrs {
+		g.knownAddrByName[name] = at
 	}
 }
 
@@ -206,11 +207,11 @@ func (g *Node) updateMember(name string, at netip.AddrPort, p Peer) {
 func (g *Node) Members() map[string]Peer {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return maps.Clone(g.peers)
+	return maps.Clone(g.peersByName)
 }
 
 // SetState announces this node's state.
-func (g *Node) SetState(state string) { g.announce(func(m *metadata) { m.State = state }) }
+func (g *Node) SetState(state string) { g.updateMetadata(func(m *metadata) { m.State = state }) }
 
 // NotifyConflict implements memberlist.ConflictDelegate, which is called for two machines with
 // one name. A clone of this node sends no heartbeats while this node serves, so only gossip
@@ -222,20 +223,30 @@ func (g *Node) NotifyConflict(existing, other *memberlist.Node) {
 }
 
 // SetWeight announces this node's weight.
-func (g *Node) SetWeight(weight int) { g.announce(func(m *metadata) { m.Weight = weight }) }
+func (g *Node) SetWeight(weight int) { g.updateMetadata(func(m *metadata) { m.Weight = weight }) }
 
-// SetFlooded announces how much flooded traffic this node has received.
-func (g *Node) SetFlooded(f Flooded) { g.announce(func(m *metadata) { m.Flooded = f }) }
+// SetFloodedTraffic announces how many bytes this node has received at the shared MAC, to
+// which switches flood the clients' frames.
+func (g *Node) SetFloodedTraffic(f FloodedTraffic) {
+	g.updateMetadata(func(m *metadata) { m.FloodedTraffic = f })
+}
 
-// SetProbes announces this node's probe results.
-func (g *Node) SetProbes(text string) { g.announce(func(m *metadata) { m.Probes = text }) }
+// SetProbeResults announces, in encoded form, whether the test packets that this node sent
+// through other directors were answered.
+func (g *Node) SetProbeResults(text string) {
+	g.updateMetadata(func(m *metadata) { m.ProbeResults = text })
+}
 
-// SetResources announces whether this node runs the resources of [notify].
-func (g *Node) SetResources(running bool) { g.announce(func(m *metadata) { m.Resources = running }) }
+// SetRunsResources announces whether this node runs the resources: the operator's programs
+// from the section [notify], which run on only one director.
+func (g *Node) SetRunsResources(running bool) {
+	g.updateMetadata(func(m *metadata) { m.RunsResources = running })
+}
 
-// MembersRunningResources returns the other members that run the resources.
+// MembersRunningResources returns the names of the other members that have announced with
+// SetRunsResources that they run the operator's programs.
 func (g *Node) MembersRunningResources() []string {
-	return g.memberNames(func(p Peer) bool { return p.Resources })
+	return g.memberNames(func(p Peer) bool { return p.RunsResources })
 }
 
 // RateLimitDrops returns how many connections and datagrams the rate limits have refused.
@@ -243,16 +254,18 @@ func (g *Node) RateLimitDrops() (connections, datagrams uint64) {
 	return g.transport.connLimit.Refused(), g.transport.droppedDatagrams()
 }
 
-// SetWantedShape announces the shape that this node's services require. It does not wait for the
-// next rounds of gossip, because the caller has a division to load.
+// SetWantedShape announces the shape that this node's services require: the hash of how they
+// divide packets into buckets. It does not wait until gossip has sent the change, because the
+// caller must go on to load that division into the kernel.
 func (g *Node) SetWantedShape(shape string) {
 	// A timeout of 0 would wait for ever.
-	g.announceWithin(time.Nanosecond, func(m *metadata) { m.Wants = shape })
+	g.updateMetadataWithin(time.Nanosecond, func(m *metadata) { m.WantedShape = shape })
 }
 
-// DirectorsNotWanting returns the directors that have not announced this shape.
-func (g *Node) DirectorsNotWanting(shape string) []string {
-	return g.memberNames(func(p Peer) bool { return p.Role == "director" && p.Wants != shape })
+// DirectorsNotWantingShape returns the names of the directors that have not announced this
+// shape with SetWantedShape.
+func (g *Node) DirectorsNotWantingShape(shape string) []string {
+	return g.memberNames(func(p Peer) bool { return p.Role == "director" && p.WantedShape != shape })
 }
 
 // memberNames returns the sorted names of the other members that match.
@@ -266,14 +279,15 @@ func (g *Node) memberNames(match func(Peer) bool) (names []string) {
 	return names
 }
 
-// announce changes this node's metadata, and waits up to a second until that is sent.
-func (g *Node) announce(change func(m *metadata)) { g.announceWithin(time.Second, change) }
+// updateMetadata changes this node's metadata, and waits up to a second until gossip has sent
+// the change.
+func (g *Node) updateMetadata(change func(m *metadata)) { g.updateMetadataWithin(time.Second, change) }
 
-// announceWithin is like announce, but waits for the given time. memberlist's UpdateNode reads
-// the metadata first and numbers it later, without a lock, so concurrent calls could let older
-// metadata win. Therefore only one caller announces at a time, and repeats that until nothing
-// has changed meanwhile.
-func (g *Node) announceWithin(wait time.Duration, change func(m *metadata)) {
+// updateMetadataWithin is like updateMetadata, but waits for the given time. memberlist's
+// UpdateNode reads the metadata first and numbers it later, without a lock, so concurrent
+// calls could let older metadata win. Therefore only one caller at a time calls UpdateNode,
+// and repeats the call until nothing has changed meanwhile.
+func (g *Node) updateMetadataWithin(wait time.Duration, change func(m *metadata)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	was := g.ownMeta
@@ -281,15 +295,15 @@ func (g *Node) announceWithin(wait time.Duration, change func(m *metadata)) {
 		return
 	}
 	g.metaChanged = true
-	for g.metaChanged && !g.announcing {
-		g.metaChanged, g.announcing = false, true
+	for g.metaChanged && !g.isAnnouncing {
+		g.metaChanged, g.isAnnouncing = false, true
 		g.mu.Unlock()
-		g.pacer.recheck()
+		g.pacer.recheckIdle()
 		if err := g.list.UpdateNode(wait); err != nil {
 			g.log.Debug("gossip: new metadata is not sent yet", "err", err)
 		}
 		g.mu.Lock()
-		g.announcing = false
+		g.isAnnouncing = false
 	}
 }
 
@@ -314,7 +328,7 @@ func (g *Node) NodeMeta(limit int) []byte {
 	// fields are indispensable.
 	if len(b) > limit {
 		short := g.ownMeta
-		short.Probes = ""
+		short.ProbeResults = ""
 		b, err = json.Marshal(short)
 	}
 	if err != nil || len(b) > limit {
@@ -357,18 +371,18 @@ func (g *Node) queueEvent(t memberlist.NodeEventType, n *memberlist.Node) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if t == memberlist.NodeUpdate {
-		g.events = slices.DeleteFunc(g.events, func(ev memberlist.NodeEvent) bool { return ev.Event == t && ev.Node.Name == n.Name })
+		g.queuedEvents = slices.DeleteFunc(g.queuedEvents, func(ev memberlist.NodeEvent) bool { return ev.Event == t && ev.Node.Name == n.Name })
 	}
-	if len(g.events) < maxQueuedEvents {
-		g.events = append(g.events, memberlist.NodeEvent{Event: t, Node: &copied})
+	if len(g.queuedEvents) < maxQueuedEvents {
+		g.queuedEvents = append(g.queuedEvents, memberlist.NodeEvent{Event: t, Node: &copied})
 	}
 	task.Wake(g.eventsQueued)
 }
 
-func (g *Node) takeEvents() (all []memberlist.NodeEvent) {
+func (g *Node) takeQueuedEvents() (all []memberlist.NodeEvent) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all, g.events = g.events, nil
+	all, g.queuedEvents = g.queuedEvents, nil
 	return all
 }
 

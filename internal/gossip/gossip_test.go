@@ -27,14 +27,14 @@ import (
 func newOfflineNode() *Node {
 	return &Node{
 		name: "d1", log: slog.New(slog.DiscardHandler), listener: nopListener{}, pacer: &pingPacer{},
-		peers: map[string]Peer{}, knownAddrs: map[string]netip.AddrPort{}, joining: map[string]bool{},
+		peersByName: map[string]Peer{}, knownAddrByName: map[string]netip.AddrPort{}, joinsInProgress: map[string]bool{},
 	}
 }
 
 // memberEvent returns memberlist's event for a member with the gossip port 7946.
 func memberEvent(t *testing.T, kind memberlist.NodeEventType, name, addr string) memberlist.NodeEvent {
 	t.Helper()
-	b, err := json.Marshal(metadata{Port: 7947})
+	b, err := json.Marshal(metadata{HeartbeatPort: 7947})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func memberEvent(t *testing.T, kind memberlist.NodeEventType, name, addr string)
 
 // No name, address or metadata may produce an invalid member.
 func FuzzMember(f *testing.F) {
-	b, err := json.Marshal(metadata{Port: 7947, Role: "director", State: "ready", MAC: "02:00:00:00:00:01", Flooded: Flooded{Window: 1, Bytes: 2}})
+	b, err := json.Marshal(metadata{HeartbeatPort: 7947, Role: "director", State: "ready", MAC: "02:00:00:00:00:01", FloodedTraffic: FloodedTraffic{WindowNumber: 1, Bytes: 2}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -58,18 +58,18 @@ func FuzzMember(f *testing.F) {
 				t.Errorf("member %q was taken as %+v", name, p)
 			}
 		}
-		clear(g.peers)
+		clear(g.peersByName)
 	})
 }
 
 // A member that is gone is removed, even if its last metadata is unreadable. A member that did
 // not announce its leave is contacted again, by one join at a time.
-func TestOnlyMemberThatDidNotLeaveIsRejoined(t *testing.T) {
+func TestVanishedMemberIsRejoinedUnlessItAnnouncedLeave(t *testing.T) {
 	g := newOfflineNode()
 	for _, name := range []string{"d2", "d3"} {
 		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, name, "10.9.0."+name[1:]))
 	}
-	if len(g.Members()) != 2 || len(g.startMissingJoins()) != 0 {
+	if len(g.Members()) != 2 || len(g.reserveAddrsToJoin()) != 0 {
 		t.Fatalf("members %v", g.Members())
 	}
 	d2 := g.Members()["d2"]
@@ -83,7 +83,7 @@ func TestOnlyMemberThatDidNotLeaveIsRejoined(t *testing.T) {
 	if m := g.Members(); len(m) != 0 {
 		t.Errorf("still there: %v", m)
 	}
-	if m := fmt.Sprint(g.startMissingJoins(), g.startMissingJoins()); m != "[10.9.0.3:7946] []" {
+	if m := fmt.Sprint(g.reserveAddrsToJoin(), g.reserveAddrsToJoin()); m != "[10.9.0.3:7946] []" {
 		t.Errorf("looked for: %s", m)
 	}
 }
@@ -104,7 +104,7 @@ func startPair(t *testing.T) (d1, d2 *Node, stop func()) {
 	ln.Close()
 	second := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.3"), first.Port())
 	start := func(name string, bind netip.AddrPort, join ...netip.AddrPort) (g *Node, stop func()) {
-		g, err := Open(slog.New(slog.DiscardHandler), Config{Cluster: "web", Name: name, Bind: bind, Join: join, Keys: keys, Interval: 100 * time.Millisecond}, nopListener{})
+		g, err := Open(slog.New(slog.DiscardHandler), Config{Cluster: "web", Name: name, Bind: bind, Seeds: join, Keys: keys, PingInterval: 100 * time.Millisecond}, nopListener{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestMemberThatLeftIsNotRejoined(t *testing.T) {
 	d1, _, stop := startPair(t)
 	stop()
 	testnet.Await(t, "d2 is gone", func() bool { return len(d1.Members()) == 0 })
-	if m := d1.startMissingJoins(); len(m) != 0 {
+	if m := d1.reserveAddrsToJoin(); len(m) != 0 {
 		t.Errorf("looked for after a farewell: %v", m)
 	}
 }
@@ -155,8 +155,8 @@ func TestFormerMembersAreEvictedFromFullTable(t *testing.T) {
 		g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeLeave, name, "10.9.0.1"))
 	}
 	g.handleEvent(t.Context(), memberEvent(t, memberlist.NodeJoin, "d2", "10.9.9.2"))
-	if _, known := g.knownAddrs["d2"]; !known || len(g.knownAddrs) > maxKnownAddrs {
-		t.Errorf("d2 is known: %v, of %d", known, len(g.knownAddrs))
+	if _, known := g.knownAddrByName["d2"]; !known || len(g.knownAddrByName) > maxKnownAddrs {
+		t.Errorf("d2 is known: %v, of %d", known, len(g.knownAddrByName))
 	}
 }
 
@@ -243,7 +243,7 @@ func TestLastMetadataOfABurstIsKept(t *testing.T) {
 		n.Meta = fmt.Appendf(nil, `{"port":7947,"weight":%d}`, weight)
 		g.NotifyUpdate(n)
 	}
-	for _, ev := range g.takeEvents() {
+	for _, ev := range g.takeQueuedEvents() {
 		g.handleEvent(t.Context(), ev)
 	}
 	if got := g.Members()["d2"].Weight; got != 999 {
@@ -252,7 +252,7 @@ func TestLastMetadataOfABurstIsKept(t *testing.T) {
 }
 
 // memberlist would read 20 MiB from a connection before it tries a key.
-func TestGossipReadsLittleWithoutAKey(t *testing.T) {
+func TestBytesReadFromUnauthenticatedConnAreLimited(t *testing.T) {
 	n, err := openTransport(netip.MustParseAddrPort("127.0.0.1:0"), func(netip.Addr) bool { return false })
 	if err != nil {
 		t.Fatal(err)
@@ -278,10 +278,10 @@ func TestGossipReadsLittleWithoutAKey(t *testing.T) {
 
 // The essential metadata is sent, however long the probe results are.
 func TestLongProbeResultsAreDroppedFromMetadata(t *testing.T) {
-	g := &Node{ownMeta: metadata{Role: "director", Port: 7947, Probes: strings.Repeat("x", 300)}}
+	g := &Node{ownMeta: metadata{Role: "director", HeartbeatPort: 7947, ProbeResults: strings.Repeat("x", 300)}}
 	for limit, want := range map[int]int{512: 300, 256: 0} {
 		var m metadata
-		if err := json.Unmarshal(g.NodeMeta(limit), &m); err != nil || m.Port != 7947 || len(m.Probes) != want {
+		if err := json.Unmarshal(g.NodeMeta(limit), &m); err != nil || m.HeartbeatPort != 7947 || len(m.ProbeResults) != want {
 			t.Errorf("of %d bytes: %+v, %v", limit, m, err)
 		}
 	}
@@ -293,7 +293,7 @@ type nopListener struct{}
 func (nopListener) Discovered(context.Context, string, netip.AddrPort) {}
 func (nopListener) NameConflict(netip.AddrPort)                        {}
 
-func TestConstantsEqualThoseOfMembership(t *testing.T) {
+func TestCopiedConstantsMatchPackageMembership(t *testing.T) {
 	got := [...]any{maxNameLen, maxMembers, stateJoining, stateLeft}
 	want := [...]any{membership.MaxName, membership.MaxNodes, membership.Joining.String(), membership.Left.String()}
 	if got != want {

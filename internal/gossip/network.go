@@ -19,9 +19,9 @@ import (
 // Any host that reaches the gossip port can connect and send before memberlist asks for a key.
 // These limits are for such hosts. Members and seeds have allowances of their own.
 const (
-	// maxUnknownConns bounds the open connections from unknown addresses. memberlist ends each
+	// maxConnsFromUnknownAddrs bounds the open connections from unknown addresses. memberlist ends each
 	// after TCPTimeout.
-	maxUnknownConns = 64
+	maxConnsFromUnknownAddrs = 64
 	// maxConnsPerAddr bounds the open connections from one address.
 	maxConnsPerAddr = 8
 	// acceptsPerSecond bounds the connections that are accepted in a second.
@@ -29,8 +29,8 @@ const (
 	// maxBytesPerConn bounds the bytes that are read from one connection. The state of 64
 	// members takes 40 KiB.
 	maxBytesPerConn = 256 << 10
-	// unknownDatagramsPerSecond bounds the datagrams from all unknown addresses together.
-	unknownDatagramsPerSecond = 100
+	// unknownAddrDatagramsPerSecond bounds the datagrams from all unknown addresses together.
+	unknownAddrDatagramsPerSecond = 100
 	// memberDatagramsPerSecond bounds the datagrams from one member's address, which anybody
 	// can forge. A member sends about 100.
 	memberDatagramsPerSecond = 1000
@@ -40,15 +40,16 @@ const (
 
 // A limitedTransport is a memberlist.Transport with limits on unauthenticated traffic.
 type limitedTransport struct {
-	bind netip.AddrPort
-	// isKnown reports whether an address is that of a member or a seed.
-	isKnown func(netip.Addr) bool
-	tcp     net.Listener
-	udp     *net.UDPConn
-	packets chan *memberlist.Packet
-	// streams delivers the connections of memberlist, and requests all others.
-	streams  chan net.Conn
-	requests chan net.Conn
+	bindAddr netip.AddrPort
+	// isKnownAddr reports whether an address is that of a member or a seed.
+	isKnownAddr func(netip.Addr) bool
+	tcp         net.Listener
+	udp         *net.UDPConn
+	packets     chan *memberlist.Packet
+	// gossipConns delivers the accepted connections that are for memberlist. requestConns
+	// delivers all others, which carry requests from other directors.
+	gossipConns  chan net.Conn
+	requestConns chan net.Conn
 	// ctx is canceled by Shutdown.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -62,10 +63,10 @@ type limitedTransport struct {
 
 func openTransport(bind netip.AddrPort, known func(netip.Addr) bool) (*limitedTransport, error) {
 	n := &limitedTransport{
-		bind: bind, isKnown: known, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), requests: make(chan net.Conn),
-		connLimit:            limit.ConnLimiter{MaxUnknown: maxUnknownConns, MaxPerAddr: maxConnsPerAddr},
-		acceptLimit:          limit.RateLimiter{Interval: time.Second / acceptsPerSecond, Burst: maxUnknownConns},
-		unknownDatagramLimit: limit.RateLimiter{Interval: time.Second / unknownDatagramsPerSecond, Burst: unknownDatagramsPerSecond},
+		bindAddr: bind, isKnownAddr: known, packets: make(chan *memberlist.Packet), gossipConns: make(chan net.Conn), requestConns: make(chan net.Conn),
+		connLimit:            limit.ConnLimiter{MaxFromUnknownHosts: maxConnsFromUnknownAddrs, MaxPerAddr: maxConnsPerAddr},
+		acceptLimit:          limit.RateLimiter{Interval: time.Second / acceptsPerSecond, Burst: maxConnsFromUnknownAddrs},
+		unknownDatagramLimit: limit.RateLimiter{Interval: time.Second / unknownAddrDatagramsPerSecond, Burst: unknownAddrDatagramsPerSecond},
 		memberDatagramLimit:  limit.SenderLimiter{Interval: time.Second / memberDatagramsPerSecond, Burst: memberDatagramsPerSecond},
 	}
 	var err error
@@ -93,13 +94,13 @@ func (n *limitedTransport) acceptConns() {
 			continue
 		}
 		at, _ := netip.ParseAddrPort(c.RemoteAddr().String())
-		from := limit.Conn{From: at.Addr().Unmap()}
-		from.Unknown = !n.isKnown(from.From)
+		from := limit.ConnOrigin{From: at.Addr().Unmap()}
+		from.IsUnknownHost = !n.isKnownAddr(from.From)
 		if !n.connLimit.Acquire(from) {
 			c.Close()
 			continue
 		}
-		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, release: sync.OnceFunc(func() { n.connLimit.Release(from) })}
+		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, releaseSlot: sync.OnceFunc(func() { n.connLimit.Release(from) })}
 		n.tasks.Go(func() { n.routeConn(g) })
 	}
 }
@@ -127,7 +128,7 @@ func (n *limitedTransport) readDatagrams() {
 
 // allowDatagram reports whether a datagram from an address is within the rate limits.
 func (n *limitedTransport) allowDatagram(from netip.Addr) bool {
-	if n.isKnown(from) {
+	if n.isKnownAddr(from) {
 		return n.memberDatagramLimit.Allow(from, time.Now())
 	}
 	return n.unknownDatagramLimit.Allow()
@@ -142,10 +143,11 @@ func (n *limitedTransport) droppedDatagrams() uint64 {
 // connection limiter.
 type limitedConn struct {
 	net.Conn
-	// peeked is what routeConn has read ahead.
-	peeked    []byte
-	bytesLeft int
-	release   func()
+	// peeked holds the byte that routeConn has read to identify the protocol. Read returns it
+	// first.
+	peeked      []byte
+	bytesLeft   int
+	releaseSlot func()
 }
 
 func (c *limitedConn) Read(b []byte) (int, error) {
@@ -163,14 +165,14 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 }
 
 func (c *limitedConn) Close() error {
-	defer c.release()
+	defer c.releaseSlot()
 	return c.Conn.Close()
 }
 
 // FinalAdvertiseAddr, WriteTo, PacketCh, DialTimeout, StreamCh and Shutdown
 // implement memberlist.Transport.
 func (n *limitedTransport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	return n.bind.Addr().AsSlice(), int(n.bind.Port()), nil
+	return n.bindAddr.Addr().AsSlice(), int(n.bindAddr.Port()), nil
 }
 
 // WriteTo sends a datagram.
@@ -192,7 +194,7 @@ func (n *limitedTransport) DialTimeout(to string, within time.Duration) (net.Con
 }
 
 // StreamCh delivers accepted connections.
-func (n *limitedTransport) StreamCh() <-chan net.Conn { return n.streams }
+func (n *limitedTransport) StreamCh() <-chan net.Conn { return n.gossipConns }
 
 // Shutdown closes the port.
 func (n *limitedTransport) Shutdown() error {

@@ -11,16 +11,16 @@ import (
 	"saru/test/testnet"
 )
 
-func TestPingsPauseOnlyWhileAllMembersArePunctual(t *testing.T) {
-	const interval, rest = time.Second, idlePingIntervals * time.Second
+func TestPingsPauseOnlyWhileAllHeartbeatsAreOnTime(t *testing.T) {
+	const interval, rest = time.Second, idlePingIntervalFactor * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		g, ended := newOfflineNode(), make(chan struct{})
 		var c memberlist.Config
-		g.pacer = newPingPacer(interval, g.isIdle, ended)
-		g.pacer.attach(&c)
+		g.pacer = newPingPacer(interval, g.mayPausePings, ended)
+		g.pacer.installIn(&c)
 		expect := func(when string, want time.Duration, meanwhile func()) {
 			t.Helper()
-			task.NextRound(t.Context(), rest)
+			task.AwaitNextPeriod(t.Context(), rest)
 			if meanwhile != nil {
 				time.AfterFunc(interval, meanwhile)
 			}
@@ -30,17 +30,17 @@ func TestPingsPauseOnlyWhileAllMembersArePunctual(t *testing.T) {
 				t.Errorf("%s: a pause of %v, want %v", when, got, want)
 			}
 		}
-		g.peers = map[string]Peer{"d2": {}, "d3": {}}
+		g.peersByName = map[string]Peer{"d2": {}, "d3": {}}
 		expect("without heartbeats", 0, nil)
-		g.SetPunctual(2)
+		g.SetPunctualPeerCount(2)
 		expect("all are punctual", rest, nil)
-		expect("one falls silent", interval, func() { g.SetPunctual(1) })
-		g.SetPunctual(3)
+		expect("one falls silent", interval, func() { g.SetPunctualPeerCount(1) })
+		g.SetPunctualPeerCount(3)
 		expect("gossip lacks one", 0, nil)
-		g.SetPunctual(2)
-		g.announcing = true
+		g.SetPunctualPeerCount(2)
+		g.isAnnouncing = true
 		expect("with new metadata", 0, nil)
-		g.announcing = false
+		g.isAnnouncing = false
 		c.DisableTcpPingsForNode("d2")
 		for range fastPingsAfterFailure {
 			expect("after a failed ping", 0, nil)
@@ -53,7 +53,7 @@ func TestPingsPauseOnlyWhileAllMembersArePunctual(t *testing.T) {
 // A member whose gossip fails is dropped, even if its heartbeats go on.
 func TestFailedMemberIsDroppedDespiteSlowPings(t *testing.T) {
 	d1, d2, _ := startPair(t)
-	d1.SetPunctual(1)
+	d1.SetPunctualPeerCount(1)
 	if err := d2.transport.Shutdown(); err != nil {
 		t.Fatal(err)
 	}

@@ -16,8 +16,8 @@ func TestReleasedMetadataOf020IsUnderstood(t *testing.T) {
 	node := &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(released.Lines(t, "0.2.0/member")[0])}
 	g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: node})
 	want := Peer{
-		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:1"), Role: "x", Weight: 1, State: "x", Version: "x", Wants: "x",
-		MAC: "x", InsideMAC: "x", Flooded: Flooded{Window: 1, Bytes: 1}, Probes: "x", Requests: true, Resources: true,
+		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:1"), Role: "x", Weight: 1, State: "x", Version: "x", WantedShape: "x",
+		MAC: "x", InsideMAC: "x", FloodedTraffic: FloodedTraffic{WindowNumber: 1, Bytes: 1}, ProbeResults: "x", AcceptsRequests: true, RunsResources: true,
 	}
 	if got := g.Members()["d2"]; got != want {
 		t.Errorf("it is taken for %+v, want %+v", got, want)
@@ -31,7 +31,7 @@ func TestReleasedMetadataOf010IsUnderstood(t *testing.T) {
 		g.handleEvent(t.Context(), memberlist.NodeEvent{Event: memberlist.NodeJoin, Node: &memberlist.Node{Name: "d2", Addr: []byte{10, 9, 0, 3}, Port: 7946, Meta: []byte(line)}})
 	}
 	want := Peer{
-		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:7947"), Role: "director", Weight: 50, State: "ready", Version: "1", Wants: "a1", MAC: "02:00:00:00:00:01",
+		Name: "d2", Addr: netip.MustParseAddrPort("10.9.0.3:7947"), Role: "director", Weight: 50, State: "ready", Version: "1", WantedShape: "a1", MAC: "02:00:00:00:00:01",
 	}
 	if got := g.Members()["d2"]; got != want {
 		t.Errorf("it is taken for %+v, want %+v", got, want)

@@ -18,22 +18,23 @@ const (
 	connectTimeout = 2 * time.Second
 )
 
-// Requests delivers the connections that are not gossip. The receiver closes them.
-func (g *Node) Requests() <-chan net.Conn { return g.transport.requests }
+// RequestConns delivers the connections on which other directors send requests. They arrive at
+// the gossip's port too. The receiver closes them.
+func (g *Node) RequestConns() <-chan net.Conn { return g.transport.requestConns }
 
 // Dial connects to a member for a request.
 func (g *Node) Dial(ctx context.Context, name string) (net.Conn, error) {
 	g.mu.Lock()
-	p, there := g.peers[name]
-	at := g.knownAddrs[name]
+	p, there := g.peersByName[name]
+	at := g.knownAddrByName[name]
 	g.mu.Unlock()
 	switch {
 	case !there:
-		return nil, fmt.Errorf("%s is unreachable: its saru is stopped, or port %d is blocked", name, g.bind.Port())
-	case !p.Requests:
+		return nil, fmt.Errorf("%s is unreachable: its saru is stopped, or port %d is blocked", name, g.bindAddr.Port())
+	case !p.AcceptsRequests:
 		return nil, fmt.Errorf("%s runs saru %s, which takes no requests from other directors; run the command there, or upgrade it", name, p.Version)
 	}
-	d := net.Dialer{Timeout: connectTimeout, LocalAddr: &net.TCPAddr{IP: g.bind.Addr().AsSlice()}}
+	d := net.Dialer{Timeout: connectTimeout, LocalAddr: &net.TCPAddr{IP: g.bindAddr.Addr().AsSlice()}}
 	c, err := d.DialContext(ctx, "tcp", at.String())
 	if err != nil {
 		// A *net.OpError would repeat the address, so it is unwrapped.
@@ -52,9 +53,9 @@ func (n *limitedTransport) routeConn(c *limitedConn) {
 		c.Close()
 		return
 	}
-	to := n.requests
+	to := n.requestConns
 	if c.peeked = first; first[0] == memberlistFirstByte {
-		to = n.streams
+		to = n.gossipConns
 	}
 	select {
 	case to <- c:

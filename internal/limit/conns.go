@@ -5,57 +5,57 @@ import (
 	"sync"
 )
 
-// A ConnLimiter bounds the connections whose other end has not yet proved that it has the key.
-// Unknown hosts cannot use up the room of known ones: connections from a known host's address
-// are bounded for that address alone. A ConnLimiter is safe for concurrent use.
+// A ConnLimiter bounds the open connections whose other end has not yet proved that it has the
+// cluster's key. Unknown hosts cannot crowd out known ones, because a known host's connections
+// count only against the limit for its own address. A ConnLimiter is safe for concurrent use.
 type ConnLimiter struct {
-	// MaxUnknown bounds the open connections of all unknown hosts together.
-	MaxUnknown int
+	// MaxFromUnknownHosts bounds the open connections of all unknown hosts together.
+	MaxFromUnknownHosts int
 	// MaxPerAddr bounds the open connections from one address.
 	MaxPerAddr int
 
-	mu      sync.Mutex
-	unknown int
-	perAddr map[netip.Addr]int
-	refused uint64
+	mu               sync.Mutex
+	unknownHostConns int
+	connsByAddr      map[netip.Addr]int
+	refusedConns     uint64
 }
 
-// A Conn describes the origin of one connection.
-type Conn struct {
+// A ConnOrigin describes the origin of one connection.
+type ConnOrigin struct {
 	From netip.Addr
-	// Unknown is true if no known host has the address From.
-	Unknown bool
+	// IsUnknownHost is true if no known host has the address From.
+	IsUnknownHost bool
 }
 
 // Acquire reports whether there is room for one more connection. If so, the caller must call
 // Release later.
-func (l *ConnLimiter) Acquire(c Conn) bool {
+func (l *ConnLimiter) Acquire(c ConnOrigin) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.Unknown && l.unknown >= l.MaxUnknown || l.perAddr[c.From] >= l.MaxPerAddr {
-		l.refused++
+	if c.IsUnknownHost && l.unknownHostConns >= l.MaxFromUnknownHosts || l.connsByAddr[c.From] >= l.MaxPerAddr {
+		l.refusedConns++
 		return false
 	}
-	if c.Unknown {
-		l.unknown++
+	if c.IsUnknownHost {
+		l.unknownHostConns++
 	}
-	if l.perAddr == nil {
-		l.perAddr = map[netip.Addr]int{}
+	if l.connsByAddr == nil {
+		l.connsByAddr = map[netip.Addr]int{}
 	}
-	l.perAddr[c.From]++
+	l.connsByAddr[c.From]++
 	return true
 }
 
-// Release frees the room of a connection that has ended, or whose other end has proved that it
-// has the key.
-func (l *ConnLimiter) Release(c Conn) {
+// Release stops counting a connection. Call it when the connection has ended, or its other end
+// has proved that it has the cluster's key.
+func (l *ConnLimiter) Release(c ConnOrigin) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.Unknown {
-		l.unknown--
+	if c.IsUnknownHost {
+		l.unknownHostConns--
 	}
-	if l.perAddr[c.From]--; l.perAddr[c.From] == 0 {
-		delete(l.perAddr, c.From)
+	if l.connsByAddr[c.From]--; l.connsByAddr[c.From] == 0 {
+		delete(l.connsByAddr, c.From)
 	}
 }
 
@@ -63,5 +63,5 @@ func (l *ConnLimiter) Release(c Conn) {
 func (l *ConnLimiter) Refused() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refused
+	return l.refusedConns
 }

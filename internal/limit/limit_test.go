@@ -55,7 +55,7 @@ func TestRateLimiterWaitAllowsBurstThenSteadyRate(t *testing.T) {
 }
 
 // A call that Allow refuses takes no turn from later callers.
-func TestRateLimiterAllowRefusesWithoutTakingTurn(t *testing.T) {
+func TestRefusedAllowCallUsesNoToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := RateLimiter{Interval: 100 * time.Millisecond, Burst: 5}
 		allowed := func(calls int) (n int) {
@@ -88,11 +88,11 @@ func TestZeroRateLimiterDelaysNobody(t *testing.T) {
 // Unknown hosts are bounded by address and in total. A known host is bounded by its address
 // alone.
 func TestConnLimiterKeepsRoomForKnownHosts(t *testing.T) {
-	g := ConnLimiter{MaxUnknown: 4, MaxPerAddr: 2}
+	g := ConnLimiter{MaxFromUnknownHosts: 4, MaxPerAddr: 2}
 	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, i}) }
 	acquire := func(i byte, unknown, want bool) {
 		t.Helper()
-		if got := g.Acquire(Conn{at(i), unknown}); got != want {
+		if got := g.Acquire(ConnOrigin{at(i), unknown}); got != want {
 			t.Errorf("a connection of 10.9.0.%d, unknown %v: acquired %v", i, unknown, got)
 		}
 	}
@@ -105,7 +105,7 @@ func TestConnLimiterKeepsRoomForKnownHosts(t *testing.T) {
 	acquire(5, false, true)
 	acquire(5, false, true)
 	acquire(5, false, false)
-	g.Release(Conn{at(1), true})
+	g.Release(ConnOrigin{at(1), true})
 	acquire(4, true, true)
 	if n := g.Refused(); n != 3 {
 		t.Errorf("%d refused, want 3", n)

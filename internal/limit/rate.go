@@ -15,15 +15,15 @@ type RateLimiter struct {
 	Burst    int
 
 	mu sync.Mutex
-	// lastTurn is the time of the latest turn that was taken. It lies in the past while some
-	// of the burst is left.
-	lastTurn time.Time
-	delayed  uint64
+	// lastTurnAt is the time for which the latest caller was scheduled; callers' turns are
+	// Interval apart. It lies in the past while some of the burst is left.
+	lastTurnAt   time.Time
+	delayedCalls uint64
 }
 
-// Wait blocks until the caller's turn, or returns false when ctx ends. A cancelled caller
-// always gives its turn back, so clients that send requests and hang up cannot delay later
-// ones. golang.org/x/time/rate does not promise that: it keeps the turn used up if other
+// Wait blocks until the rate allows one more call, or returns false when ctx ends. A cancelled
+// caller always gives its token back, so clients that send requests and hang up cannot delay
+// later ones. golang.org/x/time/rate does not promise that: the token stays used up if other
 // callers wait behind it.
 func (l *RateLimiter) Wait(ctx context.Context) bool {
 	wait := l.reserveTurn(time.Now())
@@ -35,40 +35,41 @@ func (l *RateLimiter) Wait(ctx context.Context) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lastTurn = l.lastTurn.Add(-l.Interval)
+	l.lastTurnAt = l.lastTurnAt.Add(-l.Interval)
 	return false
 }
 
-// Allow reports whether it is the caller's turn now. A caller that is refused is
-// counted, and takes no turn.
+// Allow reports whether the rate allows one more call now. A caller that is refused is
+// counted, and uses up no token.
 func (l *RateLimiter) Allow() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	next := l.nextTurn(now)
+	next := l.nextTurnAt(now)
 	if next.After(now) {
-		l.delayed++
+		l.delayedCalls++
 		return false
 	}
-	l.lastTurn = next
+	l.lastTurnAt = next
 	return true
 }
 
-// reserveTurn takes the next turn, and returns how long the caller must wait for it.
+// reserveTurn takes the next token, and returns how long the caller must wait until that token
+// is available.
 func (l *RateLimiter) reserveTurn(now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lastTurn = l.nextTurn(now)
-	wait := l.lastTurn.Sub(now)
+	l.lastTurnAt = l.nextTurnAt(now)
+	wait := l.lastTurnAt.Sub(now)
 	if wait > 0 {
-		l.delayed++
+		l.delayedCalls++
 	}
 	return wait
 }
 
-// nextTurn returns the time of the next free turn.
-func (l *RateLimiter) nextTurn(now time.Time) time.Time {
-	next := l.lastTurn
+// nextTurnAt returns when the next token is available.
+func (l *RateLimiter) nextTurnAt(now time.Time) time.Time {
+	next := l.lastTurnAt
 	if full := now.Add(-time.Duration(l.Burst) * l.Interval); next.Before(full) {
 		next = full
 	}
@@ -79,5 +80,5 @@ func (l *RateLimiter) nextTurn(now time.Time) time.Time {
 func (l *RateLimiter) Delayed() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.delayed
+	return l.delayedCalls
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// bucketsPerRow is the number of token buckets in each of a SenderLimiter's two rows.
-const bucketsPerRow = 128
+// tokenBucketsPerRow is the number of token buckets in each of a SenderLimiter's two rows.
+const tokenBucketsPerRow = 128
 
 // A SenderLimiter allows each address Burst messages at once, and one more after each
 // Interval. A secret hash maps addresses to 256 token buckets, which bounds the total too.
@@ -18,14 +18,14 @@ type SenderLimiter struct {
 	Interval time.Duration
 	Burst    int
 
-	mu      sync.Mutex
-	seed    maphash.Seed
-	refused uint64
-	buckets [2][bucketsPerRow]tokenBucket
+	mu              sync.Mutex
+	hashSeed        maphash.Seed
+	refusedMessages uint64
+	buckets         [2][tokenBucketsPerRow]tokenBucket
 }
 
 type tokenBucket struct {
-	used       int
+	tokensUsed int
 	refilledAt time.Time
 }
 
@@ -33,31 +33,31 @@ type tokenBucket struct {
 func (l *SenderLimiter) Allow(from netip.Addr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.seed == (maphash.Seed{}) {
-		l.seed = maphash.MakeSeed()
+	if l.hashSeed == (maphash.Seed{}) {
+		l.hashSeed = maphash.MakeSeed()
 	}
 	a := from.As16()
-	hash := maphash.Bytes(l.seed, a[:])
-	first := l.takeToken(&l.buckets[0][hash%bucketsPerRow], now)
-	second := l.takeToken(&l.buckets[1][hash/bucketsPerRow%bucketsPerRow], now)
+	hash := maphash.Bytes(l.hashSeed, a[:])
+	first := l.takeToken(&l.buckets[0][hash%tokenBucketsPerRow], now)
+	second := l.takeToken(&l.buckets[1][hash/tokenBucketsPerRow%tokenBucketsPerRow], now)
 	if !first && !second {
-		l.refused++
+		l.refusedMessages++
 	}
 	return first || second
 }
 
 // takeToken takes a token from a bucket, if it has one.
 func (l *SenderLimiter) takeToken(b *tokenBucket, now time.Time) bool {
-	if refill := int(now.Sub(b.refilledAt) / l.Interval); refill >= b.used {
-		b.used, b.refilledAt = 0, now
+	if refill := int(now.Sub(b.refilledAt) / l.Interval); refill >= b.tokensUsed {
+		b.tokensUsed, b.refilledAt = 0, now
 	} else if refill > 0 {
 		// The remainder of an interval counts towards the next token.
-		b.used, b.refilledAt = b.used-refill, b.refilledAt.Add(time.Duration(refill)*l.Interval)
+		b.tokensUsed, b.refilledAt = b.tokensUsed-refill, b.refilledAt.Add(time.Duration(refill)*l.Interval)
 	}
-	if b.used >= l.Burst {
+	if b.tokensUsed >= l.Burst {
 		return false
 	}
-	b.used++
+	b.tokensUsed++
 	return true
 }
 
@@ -65,5 +65,5 @@ func (l *SenderLimiter) takeToken(b *tokenBucket, now time.Time) bool {
 func (l *SenderLimiter) Refused() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refused
+	return l.refusedMessages
 }

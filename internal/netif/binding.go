@@ -14,12 +14,12 @@ import (
 	"saru/internal/task"
 )
 
-// A Binding keeps a set of sockets S open at the Location that a Spec asks for. It is a
-// desired.Object, and safe for concurrent use.
+// A Binding keeps a set of sockets S open on the interface and address that a Spec describes,
+// and reopens them when these change. It is a desired.Object, and safe for concurrent use.
 type Binding[S io.Closer] struct {
-	spec   Spec
-	kernel *nl.Conn
-	open   func(Location) (S, error)
+	spec        Spec
+	netlinkConn *nl.Conn
+	openSockets func(Location) (S, error)
 
 	mu      sync.Mutex
 	sockets S
@@ -28,8 +28,8 @@ type Binding[S io.Closer] struct {
 	location Location
 	// problem is why the sockets do not work, or nil.
 	problem error
-	// replaced is closed when the sockets are replaced.
-	replaced chan struct{}
+	// socketsReplaced is closed when the sockets are replaced.
+	socketsReplaced chan struct{}
 }
 
 // Bind opens the sockets. open must leave nothing behind if it fails.
@@ -38,9 +38,9 @@ func Bind[S io.Closer](spec Spec, open func(Location) (S, error)) (*Binding[S], 
 	if err != nil {
 		return nil, err
 	}
-	b := &Binding[S]{spec: spec, kernel: k, open: open, replaced: make(chan struct{})}
+	b := &Binding[S]{spec: spec, netlinkConn: k, openSockets: open, socketsReplaced: make(chan struct{})}
 	err = b.Restore()
-	canWait := spec.Optional && config.IsNotReady(err) && !errors.Is(err, ErrNoInterface)
+	canWait := spec.MayStartDown && config.IsNotReady(err) && !errors.Is(err, ErrNoInterface)
 	if !b.isOpen && !canWait {
 		return nil, errors.Join(err, k.Close())
 	}
@@ -64,12 +64,12 @@ func (b *Binding[S]) Problem() string {
 	return b.problem.Error()
 }
 
-// Use calls f with the current sockets, and again with their replacements if f fails with
+// WithSockets calls f with the current sockets, and again with their replacements if f fails with
 // net.ErrClosed. It returns any other result of f, or ctx's error.
-func (b *Binding[S]) Use(ctx context.Context, f func(S) error) error {
+func (b *Binding[S]) WithSockets(ctx context.Context, f func(S) error) error {
 	for ctx.Err() == nil {
 		b.mu.Lock()
-		s, ok, changed := b.sockets, b.isOpen, b.replaced
+		s, ok, changed := b.sockets, b.isOpen, b.socketsReplaced
 		b.mu.Unlock()
 		if ok {
 			if err := f(s); !errors.Is(err, net.ErrClosed) {
@@ -88,7 +88,7 @@ func (b *Binding[S]) Use(ctx context.Context, f func(S) error) error {
 // set of sockets; read must return when they are closed or its context ends.
 func (b *Binding[S]) Run(ctx context.Context, log *slog.Logger, read func(context.Context, S) error) error {
 	return task.Run(ctx, nil, b.newReconciler(log), task.Func{Name: b.String(), Do: func(ctx context.Context) error {
-		if err := b.Use(ctx, func(s S) error { return read(ctx, s) }); ctx.Err() == nil {
+		if err := b.WithSockets(ctx, func(s S) error { return read(ctx, s) }); ctx.Err() == nil {
 			return err
 		}
 		return nil
@@ -97,18 +97,18 @@ func (b *Binding[S]) Run(ctx context.Context, log *slog.Logger, read func(contex
 
 func (b *Binding[S]) newReconciler(log *slog.Logger) *desired.Reconciler {
 	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
-		if len(f.Broken) > 0 {
+		if len(f.RemainingDifferences) > 0 {
 			log.Warn("network lost; waiting for it", "why", b.Problem())
 		} else {
-			log.Info("sockets reopened after a change of the network", "for", b.spec.Key)
+			log.Info("sockets reopened after a change of the network", "for", b.spec.SettingName)
 		}
 	}, b)
 }
 
-func (b *Binding[S]) String() string { return b.spec.Key }
+func (b *Binding[S]) String() string { return b.spec.SettingName }
 
 // Wanted implements desired.Object.
-func (b *Binding[S]) Wanted() desired.State { return desired.State{b.spec.Key: "bound"} }
+func (b *Binding[S]) Wanted() desired.State { return desired.State{b.spec.SettingName: "bound"} }
 
 // Found implements desired.Object.
 func (b *Binding[S]) Found() (desired.State, error) {
@@ -116,26 +116,26 @@ func (b *Binding[S]) Found() (desired.State, error) {
 	if err != nil && !config.IsNotReady(err) {
 		return nil, err
 	}
-	left := err == nil && b.hasLeftGroup(place)
+	left := err == nil && b.hasLeftMulticastGroup(place)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err != nil {
 		b.problem = err
 	}
 	if b.problem != nil || place != b.location || left {
-		return desired.State{b.spec.Key: "stale"}, nil
+		return desired.State{b.spec.SettingName: "stale"}, nil
 	}
 	return b.Wanted(), nil
 }
 
-// hasLeftGroup reports whether the interface is known not to be in the sockets' multicast
-// group. That is the only trace of an interface that was recreated with the same index between
-// two comparisons.
-func (b *Binding[S]) hasLeftGroup(at Location) bool {
-	if !b.spec.Group.IsMulticast() {
+// hasLeftMulticastGroup reports whether the interface is known not to be in the sockets'
+// multicast group. If an interface was deleted and recreated with the same index between two
+// comparisons, the lost membership is the only sign of that.
+func (b *Binding[S]) hasLeftMulticastGroup(at Location) bool {
+	if !b.spec.MulticastGroup.IsMulticast() {
 		return false
 	}
-	member, err := b.kernel.Member(at.Index, b.spec.Group)
+	member, err := b.netlinkConn.HasJoinedGroup(at.Index, b.spec.MulticastGroup)
 	return err == nil && !member
 }
 
@@ -145,7 +145,7 @@ func (b *Binding[S]) locate() (Location, error) {
 	b.mu.Lock()
 	inUse := b.location.Addr
 	b.mu.Unlock()
-	return locate(b.kernel, b.spec, inUse)
+	return locate(b.netlinkConn, b.spec, inUse)
 }
 
 // Restore implements desired.Object: it opens the sockets again if that is possible.
@@ -162,13 +162,13 @@ func (b *Binding[S]) Restore() error {
 	if err != nil && !errors.Is(err, errNoCarrier) {
 		return err
 	}
-	s, err := b.open(place)
+	s, err := b.openSockets(place)
 	if err != nil {
 		b.problem = err
 		return err
 	}
-	close(b.replaced)
-	b.sockets, b.isOpen, b.location, b.replaced = s, true, place, make(chan struct{})
+	close(b.socketsReplaced)
+	b.sockets, b.isOpen, b.location, b.socketsReplaced = s, true, place, make(chan struct{})
 	return b.problem
 }
 
@@ -176,7 +176,7 @@ func (b *Binding[S]) Restore() error {
 func (b *Binding[S]) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return errors.Join(b.closeLocked(), b.kernel.Close())
+	return errors.Join(b.closeLocked(), b.netlinkConn.Close())
 }
 
 func (b *Binding[S]) closeLocked() error {

@@ -31,7 +31,7 @@ func TestBindingDetectsLostGroupMembership(t *testing.T) {
 			if err := sh(create); err != nil {
 				return err
 			}
-			b, err := Bind(Spec{Key: "interface", Name: "mv0", Group: group.Addr()}, join)
+			b, err := Bind(Spec{SettingName: "interface", InterfaceName: "mv0", MulticastGroup: group.Addr()}, join)
 			if err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package netif
 
-// Place is the name under which released signatures of exported packages have Location.
+// Place is the former name of Location. The signatures of exported packages in earlier
+// releases use it.
 //
 // Deprecated: Use Location.
 type Place = Location

@@ -14,21 +14,23 @@ import (
 	"saru/internal/nl"
 )
 
-// A Spec says where sockets belong.
+// A Spec describes the interface on which sockets should be opened: by its name, or by the
+// route to a peer.
 type Spec struct {
-	// Key is the configuration key that messages name.
-	Key string
-	// Name is the interface's name. If it is empty, the route to Peer decides.
-	Name string
+	// SettingName is the key in the configuration file that this Spec comes from. Errors and
+	// the log name it.
+	SettingName string
+	// InterfaceName is the interface's name. If it is empty, the route to Peer decides.
+	InterfaceName string
 	// Peer is a destination. If it is set, the sockets need a source address of its family.
 	Peer netip.Addr
-	// OtherPeers are further destinations. Their routes count if the route to Peer is
-	// withdrawn.
+	// OtherPeers are further destinations. The route to one of them gives the source address
+	// if there is no route to Peer.
 	OtherPeers []netip.Addr
-	// Group is the multicast group that the sockets join, if any.
-	Group netip.Addr
-	// Optional lets Bind succeed while the interface is down. Run opens the sockets later.
-	Optional bool
+	// MulticastGroup is the multicast group that the sockets join, if any.
+	MulticastGroup netip.Addr
+	// MayStartDown lets Bind succeed while the interface is down. Run opens the sockets later.
+	MayStartDown bool
 }
 
 // A Location is the interface and address where the sockets of a Spec belong at present. An
@@ -64,9 +66,10 @@ func Locate(spec Spec) (Location, error) {
 	return locate(k, spec, netip.Addr{})
 }
 
-// locate keeps the source address inUse unless there is a better one.
+// locate finds the interface and source address for spec. It keeps the current source address,
+// inUse, unless there is a better one.
 func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
-	if spec.Name == "" {
+	if spec.InterfaceName == "" {
 		return locateByRoute(k, spec, inUse)
 	}
 	p, err := locateOnInterface(k, spec, inUse)
@@ -74,7 +77,7 @@ func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
 		err = config.NotReadyf("%w", ErrNoInterface)
 	}
 	if err != nil {
-		return p, fmt.Errorf("%s %q %w", spec.Key, spec.Name, err)
+		return p, fmt.Errorf("%s %q %w", spec.SettingName, spec.InterfaceName, err)
 	}
 	return p, nil
 }
@@ -83,8 +86,8 @@ func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
 // source. Otherwise it takes the source of the first route.
 func locateByRoute(k *nl.Conn, spec Spec, inUse netip.Addr) (p Location, err error) {
 	for i, to := range append([]netip.Addr{spec.Peer}, spec.OtherPeers...) {
-		switch from, err := k.Source(to); {
-		case limit.IsExhausted(err):
+		switch from, err := k.RouteSourceAddr(to); {
+		case limit.IsResourceExhausted(err):
 			return Location{}, err
 		// OtherPeers may include this machine.
 		case !from.IsValid(), i > 0 && from == to:
@@ -95,28 +98,28 @@ func locateByRoute(k *nl.Conn, spec Spec, inUse netip.Addr) (p Location, err err
 		}
 	}
 	if !p.Addr.IsValid() {
-		err = config.NotReadyf("%s: no route to %v; check the addresses and routes of this machine", spec.Key, spec.Peer)
+		err = config.NotReadyf("%s: no route to %v; check the addresses and routes of this machine", spec.SettingName, spec.Peer)
 	}
 	return p, err
 }
 
 func locateOnInterface(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
-	link, err := k.Link(spec.Name)
+	link, err := k.Link(spec.InterfaceName)
 	var addrs []nl.Addr
 	if err == nil && spec.Peer.IsValid() {
 		addrs, err = k.Addrs(link.Index)
 		addrs = slices.DeleteFunc(addrs, func(a nl.Addr) bool { return a.Addr().Is4() != spec.Peer.Is4() })
 	}
-	p := Location{spec.Name, link.Index, link.MTU, chooseSourceAddr(addrs, inUse)}
+	p := Location{spec.InterfaceName, link.Index, link.MTU, chooseSourceAddr(addrs, inUse)}
 	switch lacksAddress := spec.Peer.IsValid() && !p.Addr.IsValid(); {
 	case err != nil:
 		return Location{}, fmt.Errorf("cannot be read: %w", err)
 	case !link.Up:
-		return Location{}, config.NotReadyf("is down; bring it up ('ip link set %s up')", spec.Name)
+		return Location{}, config.NotReadyf("is down; bring it up ('ip link set %s up')", spec.InterfaceName)
 	// Network managers add the address only when there is a carrier.
-	case !link.Carrier && lacksAddress:
+	case !link.HasCarrier && lacksAddress:
 		return Location{}, config.NotReadyf("has no carrier and no address; check the cable and the switch")
-	case !link.Carrier:
+	case !link.HasCarrier:
 		return p, config.NotReadyf("%w", errNoCarrier)
 	case lacksAddress && spec.Peer.Is4():
 		return Location{}, config.NotReadyf("has no IPv4 address; give it one")
@@ -135,11 +138,11 @@ func chooseSourceAddr(addrs []nl.Addr, inUse netip.Addr) netip.Addr {
 		if a.Addr() == inUse && !isTentative(a) {
 			current = a
 		}
-		if rankAddr(a) > rankAddr(best) {
+		if rankSourceAddr(a) > rankSourceAddr(best) {
 			best = a
 		}
 	}
-	if isTentative(best) || rankAddr(current) == rankAddr(best) {
+	if isTentative(best) || rankSourceAddr(current) == rankSourceAddr(best) {
 		return current.Addr()
 	}
 	return best.Addr()
@@ -147,9 +150,9 @@ func chooseSourceAddr(addrs []nl.Addr, inUse netip.Addr) netip.Addr {
 
 func isTentative(a nl.Addr) bool { return a.Flags&unix.IFA_F_TENTATIVE != 0 }
 
-// rankAddr is higher for an address that reaches further or stays longer, and 0 for an
-// unusable one.
-func rankAddr(a nl.Addr) int {
+// rankSourceAddr rates a as a source address, and higher is better. From 0 up, the ranks are:
+// unusable, IPv6 link-local, temporary or deprecated, and all others.
+func rankSourceAddr(a nl.Addr) int {
 	switch {
 	case !a.IsValid() || a.Flags&unix.IFA_F_DADFAILED != 0:
 		return 0

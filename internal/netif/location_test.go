@@ -49,7 +49,7 @@ func TestLocateCostDoesNotGrowWithOtherInterfaces(t *testing.T) {
 	}
 	defer k.Close()
 	look := func() {
-		p, err := locate(k, Spec{Name: "eth0", Peer: netip.MustParseAddr("10.97.0.2")}, netip.Addr{})
+		p, err := locate(k, Spec{InterfaceName: "eth0", Peer: netip.MustParseAddr("10.97.0.2")}, netip.Addr{})
 		if err != nil || p.Addr.String() != "10.97.0.1" {
 			t.Fatal(p, err)
 		}

@@ -8,16 +8,16 @@ import (
 	"github.com/google/nftables"
 )
 
-// A Chain is an nftables chain as the kernel describes it: its table's flags, its hook
-// and policy, and its rules. The zero Chain does not exist.
-type Chain struct {
+// An NftChain is an nftables chain as the kernel describes it: its table's flags, its hook and
+// policy, and its rules. The zero value stands for a chain that does not exist.
+type NftChain struct {
 	table *nftables.Table
 	chain *nftables.Chain
 	rules []*nftables.Rule
 }
 
-// ReadChain reads one chain, however large the ruleset is.
-func ReadChain(t *nftables.Table, name string) (c Chain, err error) {
+// ReadNftChain reads one chain, however large the ruleset is.
+func ReadNftChain(t *nftables.Table, name string) (c NftChain, err error) {
 	conn, err := nftables.New(nftables.AsLasting())
 	if err != nil {
 		return c, err
@@ -29,10 +29,13 @@ func ReadChain(t *nftables.Table, name string) (c Chain, err error) {
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return Chain{}, nil
+		return NftChain{}, nil
 	}
 	return c, err
 }
 
-// Intact reports whether c has rules and equals an earlier reading.
-func (c Chain) Intact(earlier Chain) bool { return len(c.rules) > 0 && reflect.DeepEqual(c, earlier) }
+// IsUnchangedSince reports whether c has rules and equals an earlier reading of the same
+// chain.
+func (c NftChain) IsUnchangedSince(earlier NftChain) bool {
+	return len(c.rules) > 0 && reflect.DeepEqual(c, earlier)
+}

@@ -21,59 +21,62 @@ import (
 
 // A filter is named "saru-fence", or "saru-fence-hook" if saru added the qdisc.
 const (
-	namePrefix = "saru-"
-	hookSuffix = "-hook"
+	filterNamePrefix   = "saru-"
+	ownQdiscNameSuffix = "-hook"
 )
 
-// An IngressKind is a program of which each share can have one on an interface.
-type IngressKind struct {
+// An IngressFilterKind is one kind of saru's BPF programs for an interface's ingress. Each
+// share can attach one program of each kind to an interface.
+type IngressFilterKind struct {
 	// Name is a part of the filter's name, such as "fence".
 	Name string
 	// Priority is the filter's priority for share 0. Lower priorities run first.
 	Priority uint16
 }
 
-// An IngressFilter is the place of one share's program on one interface.
+// An IngressFilter is the tc filter that runs one share's BPF program on one interface's
+// ingress. It need not be attached yet.
 type IngressFilter struct {
-	handle   *netlink.Handle
-	link     netlink.Link
-	name     string
-	priority uint16
+	netlinkHandle *netlink.Handle
+	link          netlink.Link
+	name          string
+	priority      uint16
 	// filterHandle identifies the filter within its priority, which other filters may
 	// share. With 0 the kernel chooses a handle.
 	filterHandle uint32
 	ownsQdisc    bool
 }
 
-// On returns the place of a share's program. The filter uses h, and does not close it.
-func (k IngressKind) On(h *netlink.Handle, link netlink.Link, share int) *IngressFilter {
-	return &IngressFilter{handle: h, link: link, name: namePrefix + k.Name, priority: k.Priority + uint16(share)}
+// FilterOn returns the filter of this kind for a share on link, without attaching it. The
+// filter uses h, and does not close it.
+func (k IngressFilterKind) FilterOn(h *netlink.Handle, link netlink.Link, share int) *IngressFilter {
+	return &IngressFilter{netlinkHandle: h, link: link, name: filterNamePrefix + k.Name, priority: k.Priority + uint16(share)}
 }
 
 // Attach puts the program with descriptor fd in place, and replaces an earlier one.
 func (f *IngressFilter) Attach(fd int) error {
-	if _, err := f.Program(); err != nil { // This call also sets ownsQdisc.
+	if _, err := f.AttachedProgramID(); err != nil { // This call also sets ownsQdisc.
 		return err
 	}
-	switch err := f.handle.QdiscAdd(f.qdisc()); {
+	switch err := f.netlinkHandle.QdiscAdd(f.newClsactQdisc()); {
 	case err == nil:
 		f.ownsQdisc = true
 	case !errors.Is(err, unix.EEXIST):
-		return fmt.Errorf("traffic control on %s: %w; the kernel needs CONFIG_NET_SCH_INGRESS", f.device(), err)
+		return fmt.Errorf("traffic control on %s: %w; the kernel needs CONFIG_NET_SCH_INGRESS", f.deviceName(), err)
 	}
-	if err := f.handle.FilterReplace(f.filter(fd)); err != nil {
-		return fmt.Errorf("filter on %s: %w; the kernel needs CONFIG_NET_CLS_BPF, and priority %d must be free", f.device(), err, f.priority)
+	if err := f.netlinkHandle.FilterReplace(f.newBPFFilter(fd)); err != nil {
+		return fmt.Errorf("filter on %s: %w; the kernel needs CONFIG_NET_CLS_BPF, and priority %d must be free", f.deviceName(), err, f.priority)
 	}
 	return nil
 }
 
-// Program returns the kernel's ID of the attached program, or 0 if there is none.
-func (f *IngressFilter) Program() (id int, err error) {
-	all, err := f.list(netlink.HANDLE_MIN_INGRESS)
+// AttachedProgramID returns the kernel's ID of the attached program, or 0 if there is none.
+func (f *IngressFilter) AttachedProgramID() (id int, err error) {
+	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
 	f.filterHandle = 0
 	for _, other := range all {
-		if bpf, ok := other.(*netlink.BpfFilter); ok && strings.HasPrefix(bpf.Name, namePrefix) {
-			f.ownsQdisc = f.ownsQdisc || strings.HasSuffix(bpf.Name, hookSuffix)
+		if bpf, ok := other.(*netlink.BpfFilter); ok && strings.HasPrefix(bpf.Name, filterNamePrefix) {
+			f.ownsQdisc = f.ownsQdisc || strings.HasSuffix(bpf.Name, ownQdiscNameSuffix)
 			if bpf.Priority == f.priority {
 				id, f.filterHandle = bpf.Id, bpf.Handle
 			}
@@ -82,43 +85,43 @@ func (f *IngressFilter) Program() (id int, err error) {
 	return id, err
 }
 
-// Preceded reports whether another tool's filter runs before this one.
-func (f *IngressFilter) Preceded() (bool, error) {
-	all, err := f.list(netlink.HANDLE_MIN_INGRESS)
+// IsPrecededByForeignFilter reports whether another tool's filter runs before this one.
+func (f *IngressFilter) IsPrecededByForeignFilter() (bool, error) {
+	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
 	return slices.ContainsFunc(all, func(other netlink.Filter) bool {
 		bpf, ok := other.(*netlink.BpfFilter)
-		return other.Attrs().Priority <= f.priority && !(ok && strings.HasPrefix(bpf.Name, namePrefix))
+		return other.Attrs().Priority <= f.priority && !(ok && strings.HasPrefix(bpf.Name, filterNamePrefix))
 	}), err
 }
 
 // Detach removes the program if it is there, and the qdisc if it is ours and unused.
 func (f *IngressFilter) Detach() error {
-	id, err := f.Program()
+	id, err := f.AttachedProgramID()
 	if err != nil {
 		return err
 	}
 	if id != 0 {
-		if err := f.handle.FilterDel(f.filter(0)); err != nil && !isGoneError(err) {
-			return fmt.Errorf("remove the filter from %s: %w", f.device(), err)
+		if err := f.netlinkHandle.FilterDel(f.newBPFFilter(0)); err != nil && !isGoneError(err) {
+			return fmt.Errorf("remove the filter from %s: %w", f.deviceName(), err)
 		}
 	}
 	if !f.ownsQdisc {
 		return nil
 	}
 	for _, parent := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
-		if others, err := f.list(parent); err != nil || len(others) > 0 {
+		if others, err := f.listFilters(parent); err != nil || len(others) > 0 {
 			return err
 		}
 	}
-	if err := f.handle.QdiscDel(f.qdisc()); err != nil && !isGoneError(err) {
-		return fmt.Errorf("remove traffic control from %s: %w", f.device(), err)
+	if err := f.netlinkHandle.QdiscDel(f.newClsactQdisc()); err != nil && !isGoneError(err) {
+		return fmt.Errorf("remove traffic control from %s: %w", f.deviceName(), err)
 	}
 	return nil
 }
 
-// Tidy removes the programs of this kind that no share needs, from all interfaces, and
+// RemoveUnneeded removes the programs of this kind that no share needs, from all interfaces, and
 // returns where they were.
-func (k IngressKind) Tidy(needed func(device string, share int) bool) (removed []string, err error) {
+func (k IngressFilterKind) RemoveUnneeded(needed func(device string, share int) bool) (removed []string, err error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open a netlink socket: %w", err)
@@ -130,14 +133,14 @@ func (k IngressKind) Tidy(needed func(device string, share int) bool) (removed [
 	}
 	var errs []error
 	for _, link := range links {
-		all, err := k.On(h, link, 0).list(netlink.HANDLE_MIN_INGRESS)
+		all, err := k.FilterOn(h, link, 0).listFilters(netlink.HANDLE_MIN_INGRESS)
 		errs = append(errs, err)
-		for _, f := range slices.DeleteFunc(all, k.isForeign) {
+		for _, f := range slices.DeleteFunc(all, k.isOtherKind) {
 			device, share := link.Attrs().Name, int(f.Attrs().Priority-k.Priority)
 			if needed(device, share) {
 				continue
 			}
-			if err := k.On(h, link, share).Detach(); err != nil {
+			if err := k.FilterOn(h, link, share).Detach(); err != nil {
 				errs = append(errs, err)
 				continue
 			}
@@ -147,24 +150,24 @@ func (k IngressKind) Tidy(needed func(device string, share int) bool) (removed [
 	return removed, errors.Join(errs...)
 }
 
-func (k IngressKind) isForeign(f netlink.Filter) bool {
+func (k IngressFilterKind) isOtherKind(f netlink.Filter) bool {
 	bpf, ok := f.(*netlink.BpfFilter)
-	return !ok || strings.TrimSuffix(bpf.Name, hookSuffix) != namePrefix+k.Name
+	return !ok || strings.TrimSuffix(bpf.Name, ownQdiscNameSuffix) != filterNamePrefix+k.Name
 }
 
-func (f *IngressFilter) device() string { return f.link.Attrs().Name }
+func (f *IngressFilter) deviceName() string { return f.link.Attrs().Name }
 
-func (f *IngressFilter) qdisc() netlink.Qdisc {
+func (f *IngressFilter) newClsactQdisc() netlink.Qdisc {
 	return &netlink.GenericQdisc{
 		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: f.link.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT},
 		QdiscType:  "clsact",
 	}
 }
 
-func (f *IngressFilter) filter(fd int) *netlink.BpfFilter {
+func (f *IngressFilter) newBPFFilter(fd int) *netlink.BpfFilter {
 	name := f.name
 	if f.ownsQdisc {
-		name += hookSuffix
+		name += ownQdiscNameSuffix
 	}
 	return &netlink.BpfFilter{
 		FilterAttrs: netlink.FilterAttrs{
@@ -174,10 +177,10 @@ func (f *IngressFilter) filter(fd int) *netlink.BpfFilter {
 	}
 }
 
-func (f *IngressFilter) list(parent uint32) ([]netlink.Filter, error) {
-	all, err := ListConsistently(func() ([]netlink.Filter, error) { return f.handle.FilterList(f.link, parent) })
+func (f *IngressFilter) listFilters(parent uint32) ([]netlink.Filter, error) {
+	all, err := ListConsistently(func() ([]netlink.Filter, error) { return f.netlinkHandle.FilterList(f.link, parent) })
 	if err != nil && !isGoneError(err) {
-		return nil, fmt.Errorf("list the filters of %s: %w", f.device(), err)
+		return nil, fmt.Errorf("list the filters of %s: %w", f.deviceName(), err)
 	}
 	return all, nil
 }

@@ -73,7 +73,7 @@ func CutAttr(b []byte) (typ uint16, value, rest []byte, ok bool) {
 
 // FindAttr returns the value of the first attribute of a type. It returns nil if there is
 // none before the end of attrs, or before a malformed attribute.
-func FindAttr(attrs []byte, want uint16) Value {
+func FindAttr(attrs []byte, want uint16) AttrValue {
 	for {
 		typ, value, rest, ok := CutAttr(attrs)
 		if !ok || typ == want {
@@ -85,7 +85,7 @@ func FindAttr(attrs []byte, want uint16) Value {
 
 // IndexAttrs stores the value of each attribute in byType, at the index of its type. It
 // skips types beyond the end of byType, and reports whether attrs is well formed.
-func IndexAttrs(attrs []byte, byType []Value) bool {
+func IndexAttrs(attrs []byte, byType []AttrValue) bool {
 	for len(attrs) > 0 {
 		typ, value, rest, ok := CutAttr(attrs)
 		if !ok {
@@ -99,12 +99,12 @@ func IndexAttrs(attrs []byte, byType []Value) bool {
 	return true
 }
 
-// A Value is the content of an attribute. Its methods return 0 if the attribute is
+// A AttrValue is the content of an attribute. Its methods return 0 if the attribute is
 // missing or too short.
-type Value []byte
+type AttrValue []byte
 
 // Uint8 returns the first byte.
-func (v Value) Uint8() uint8 {
+func (v AttrValue) Uint8() uint8 {
 	if len(v) < 1 {
 		return 0
 	}
@@ -112,7 +112,7 @@ func (v Value) Uint8() uint8 {
 }
 
 // Uint16 returns a number in host byte order.
-func (v Value) Uint16() uint16 {
+func (v AttrValue) Uint16() uint16 {
 	if len(v) < 2 {
 		return 0
 	}
@@ -120,7 +120,7 @@ func (v Value) Uint16() uint16 {
 }
 
 // Uint32 returns a number in host byte order.
-func (v Value) Uint32() uint32 {
+func (v AttrValue) Uint32() uint32 {
 	if len(v) < 4 {
 		return 0
 	}
@@ -128,7 +128,7 @@ func (v Value) Uint32() uint32 {
 }
 
 // Port returns a port number, which is in network byte order.
-func (v Value) Port() uint16 {
+func (v AttrValue) Port() uint16 {
 	if len(v) < 2 {
 		return 0
 	}

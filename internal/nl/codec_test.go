@@ -56,7 +56,7 @@ func TestRoundTripDoesNotAllocate(t *testing.T) {
 		if !ok || h != (Header{40, unix.NLM_F_REQUEST, 7}) || len(rest) != 0 {
 			t.Fatalf("header %+v, %d bytes left, ok %v", h, len(rest), ok)
 		}
-		var v [7]Value // Type 7 does not fit, and must be skipped.
+		var v [7]AttrValue // Type 7 does not fit, and must be skipped.
 		if !IndexAttrs(body, v[:]) || v[0] != nil || v[1].Uint8() != 0xab || string(v[2]) != "wrr\x00" ||
 			v[3].Uint16() != 0x1234 || v[4].Uint32() != 0x01020304 || v[6].Port() != 8080 {
 			t.Fatal("the values differ from those encoded")
@@ -70,8 +70,8 @@ func TestRoundTripDoesNotAllocate(t *testing.T) {
 	}
 }
 
-func TestShortValueReadsAsZero(t *testing.T) {
-	if Value(nil).Uint8() != 0 || (Value{1}).Uint16() != 0 || (Value{1}).Port() != 0 || (Value{1, 2, 3}).Uint32() != 0 {
+func TestTruncatedAttributeReadsAsZero(t *testing.T) {
+	if AttrValue(nil).Uint8() != 0 || (AttrValue{1}).Uint16() != 0 || (AttrValue{1}).Port() != 0 || (AttrValue{1, 2, 3}).Uint32() != 0 {
 		t.Error("a short value is not 0")
 	}
 }
@@ -86,7 +86,7 @@ func FuzzAttrs(f *testing.F) {
 	f.Add(append(AppendAttr(nil, 1), 0, 0))
 	f.Add(make([]byte, 8)) // The length is less than that of a header.
 	f.Fuzz(func(t *testing.T, attrs []byte) {
-		var byType [16]Value
+		var byType [16]AttrValue
 		wellFormed := IndexAttrs(attrs, byType[:])
 		seen := map[uint16]bool{}
 		b := attrs

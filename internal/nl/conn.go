@@ -16,8 +16,8 @@ import (
 // netlink.AddrList fetch all interfaces or addresses of the machine instead, which is
 // too expensive to repeat on a host of containers.
 
-// Interface returns the interface with a name.
-func Interface(name string) (*net.Interface, error) {
+// InterfaceByName is like net.InterfaceByName, but does not list all interfaces.
+func InterfaceByName(name string) (*net.Interface, error) {
 	link, err := route.LinkByName(name)
 	if err != nil {
 		return nil, err
@@ -26,9 +26,9 @@ func Interface(name string) (*net.Interface, error) {
 	return &net.Interface{Index: a.Index, MTU: a.MTU, Name: a.Name, HardwareAddr: a.HardwareAddr, Flags: a.Flags}, nil
 }
 
-// A Conn reads lists of single interfaces in the network namespace in which it was
-// dialed. It is safe for concurrent use. The error for a deleted interface may be
-// unix.ENODEV.
+// A Conn queries single interfaces over route netlink: their state, addresses and multicast
+// groups. It works in the network namespace in which it was dialed, and is safe for concurrent
+// use. The error for a deleted interface may be unix.ENODEV.
 type Conn struct{ conn *netlink.Conn }
 
 // Dial opens a Conn.
@@ -55,7 +55,7 @@ type Addr struct {
 
 // Addrs returns the addresses of an interface, of both families.
 func (c *Conn) Addrs(index int) (all []Addr, err error) {
-	err = c.list(unix.RTM_GETADDR, unix.SizeofIfAddrmsg, unix.AF_UNSPEC, index, func(header []byte, attrs map[uint16][]byte) {
+	err = c.dumpForInterface(unix.RTM_GETADDR, unix.SizeofIfAddrmsg, unix.AF_UNSPEC, index, func(header []byte, attrs map[uint16][]byte) {
 		own := attrs[unix.IFA_LOCAL] // If IFA_LOCAL is present, IFA_ADDRESS may be the far end's.
 		if own == nil {
 			own = attrs[unix.IFA_ADDRESS]
@@ -67,9 +67,9 @@ func (c *Conn) Addrs(index int) (all []Addr, err error) {
 	return all, err
 }
 
-// Groups6 returns the IPv6 multicast groups that an interface has joined.
-func (c *Conn) Groups6(index int) (all []netip.Addr, err error) {
-	err = c.list(unix.RTM_GETMULTICAST, unix.SizeofIfAddrmsg, unix.AF_INET6, index, func(_ []byte, attrs map[uint16][]byte) {
+// IPv6MulticastGroups returns the IPv6 multicast groups that an interface has joined.
+func (c *Conn) IPv6MulticastGroups(index int) (all []netip.Addr, err error) {
+	err = c.dumpForInterface(unix.RTM_GETMULTICAST, unix.SizeofIfAddrmsg, unix.AF_INET6, index, func(_ []byte, attrs map[uint16][]byte) {
 		if a, ok := netip.AddrFromSlice(attrs[unix.IFA_MULTICAST]); ok {
 			all = append(all, a)
 		}
@@ -77,10 +77,10 @@ func (c *Conn) Groups6(index int) (all []netip.Addr, err error) {
 	return all, err
 }
 
-// MACs returns the addresses that an interface receives frames for besides its own, as
+// ExtraMACs returns the addresses that an interface receives frames for besides its own, as
 // "bridge fdb show dev" lists them. Some drivers list none.
-func (c *Conn) MACs(index int) (all [][6]byte, err error) {
-	err = c.list(unix.RTM_GETNEIGH, unix.SizeofNdMsg, unix.AF_BRIDGE, index, func(_ []byte, attrs map[uint16][]byte) {
+func (c *Conn) ExtraMACs(index int) (all [][6]byte, err error) {
+	err = c.dumpForInterface(unix.RTM_GETNEIGH, unix.SizeofNdMsg, unix.AF_BRIDGE, index, func(_ []byte, attrs map[uint16][]byte) {
 		if mac := attrs[unix.NDA_LLADDR]; len(mac) == 6 {
 			all = append(all, [6]byte(mac))
 		}
@@ -88,9 +88,10 @@ func (c *Conn) MACs(index int) (all [][6]byte, err error) {
 	return all, err
 }
 
-// list calls each for the entries of one interface. Their header has size bytes. Both
-// struct ifaddrmsg and struct ndmsg have the family at 0 and the index at 4 (rtnetlink(7)).
-func (c *Conn) list(kind netlink.HeaderType, size int, family byte, index int, each func(header []byte, attrs map[uint16][]byte)) error {
+// dumpForInterface dumps a kernel table, and calls each for the entries of the interface with
+// that index. An entry's fixed header has size bytes. Both struct ifaddrmsg and struct ndmsg
+// have the family at offset 0 and the index at 4 (rtnetlink(7)).
+func (c *Conn) dumpForInterface(kind netlink.HeaderType, size int, family byte, index int, each func(header []byte, attrs map[uint16][]byte)) error {
 	request := make([]byte, size)
 	request[0] = family
 	binary.NativeEndian.PutUint32(request[4:], uint32(index))
@@ -133,9 +134,9 @@ func (c *Conn) query(kind netlink.HeaderType, flags netlink.HeaderFlags, header 
 // A Link is the state of an interface.
 type Link struct {
 	Index, MTU int
-	// Queue is the length of the transmit queue (txqueuelen), in packets.
-	Queue       int
-	Up, Carrier bool
+	// TxQueueLen is the length of the transmit queue (txqueuelen), in packets.
+	TxQueueLen     int
+	Up, HasCarrier bool
 }
 
 // Link returns the named interface. The error is unix.ENODEV if there is none.
@@ -144,15 +145,15 @@ func (c *Conn) Link(name string) (l Link, err error) {
 	err = c.query(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), func(header []byte, attrs map[uint16][]byte) {
 		flags := readInt(header[8:])
 		l = Link{
-			Index: readInt(header[4:]), MTU: readInt(attrs[unix.IFLA_MTU]), Queue: readInt(attrs[unix.IFLA_TXQLEN]),
-			Up: flags&unix.IFF_UP != 0, Carrier: flags&unix.IFF_LOWER_UP != 0,
+			Index: readInt(header[4:]), MTU: readInt(attrs[unix.IFLA_MTU]), TxQueueLen: readInt(attrs[unix.IFLA_TXQLEN]),
+			Up: flags&unix.IFF_UP != 0, HasCarrier: flags&unix.IFF_LOWER_UP != 0,
 		}
 	}, named)
 	return l, err
 }
 
-// Source returns the source address of the route to an address.
-func (c *Conn) Source(to netip.Addr) (from netip.Addr, err error) {
+// RouteSourceAddr returns the source address of the route to an address.
+func (c *Conn) RouteSourceAddr(to netip.Addr) (from netip.Addr, err error) {
 	request := make([]byte, unix.SizeofRtMsg)
 	request[0], request[1] = unix.AF_INET6, byte(to.BitLen())
 	if to.Is4() {
@@ -164,12 +165,12 @@ func (c *Conn) Source(to netip.Addr) (from netip.Addr, err error) {
 	return from, err
 }
 
-// Member reports whether an interface that is up has joined a multicast group. Older
+// HasJoinedGroup reports whether an interface that is up has joined a multicast group. Older
 // kernels list no IPv4 groups, but mark the route to a joined one as local
 // (__mkroute_output in net/ipv4/route.c).
-func (c *Conn) Member(index int, group netip.Addr) (member bool, err error) {
+func (c *Conn) HasJoinedGroup(index int, group netip.Addr) (member bool, err error) {
 	if group.Is6() {
-		all, err := c.Groups6(index)
+		all, err := c.IPv6MulticastGroups(index)
 		return slices.Contains(all, group.WithZone("")), err
 	}
 	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
@@ -184,4 +185,4 @@ func (c *Conn) Member(index int, group netip.Addr) (member bool, err error) {
 }
 
 // readInt reads 32 bits in host byte order. A missing attribute reads as 0.
-func readInt(b []byte) int { return int(Value(b).Uint32()) }
+func readInt(b []byte) int { return int(AttrValue(b).Uint32()) }

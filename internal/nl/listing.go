@@ -6,7 +6,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// maxListAttempts is how often an interrupted list is read.
+// maxListAttempts is how often a netlink dump is tried if the kernel keeps interrupting it.
 const maxListAttempts = 10
 
 // ListConsistently calls list until the kernel does not interrupt it. After a few

@@ -8,7 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-func TestInterruptedListIsReadAgain(t *testing.T) {
+func TestInterruptedDumpIsRetried(t *testing.T) {
 	refused := errors.New("refused")
 	for what, c := range map[string]struct {
 		answers []error // Each call returns one. Later calls are always interrupted.

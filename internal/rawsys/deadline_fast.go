@@ -26,8 +26,8 @@ func exitsyscall()
 //go:nocheckptr
 func (d *Deadline) Wait() {
 	entersyscallblock()
-	for passed := int64(0); d.at > passed; {
-		at := d.at
+	for passed := int64(0); d.expiresAtNanos > passed; {
+		at := d.expiresAtNanos
 		t := unix.Timespec{Sec: at / 1e9, Nsec: at % 1e9}
 		_, _, errno := syscall.RawSyscall6(unix.SYS_CLOCK_NANOSLEEP, unix.CLOCK_MONOTONIC, unix.TIMER_ABSTIME, uintptr(unsafe.Pointer(&t)), 0, 0, 0)
 		if errno != unix.EINTR {

@@ -8,8 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Wait returns when the deadline has passed. It makes ordinary system calls: with 32 bits a
-// division is a call into the runtime, which needs a P.
+// Wait returns when the deadline has passed. Unlike the 64-bit version it makes ordinary
+// system calls. On 32 bits a 64-bit division calls into the Go runtime, which a goroutine must
+// not do after it has given up its scheduler context (P).
 func (d *Deadline) Wait() {
 	for atomic.LoadInt64(&d.at) > int64(Clock(unix.CLOCK_MONOTONIC)) {
 		t := unix.NsecToTimespec(atomic.LoadInt64(&d.at))

@@ -11,7 +11,7 @@ import (
 // as a suspension.
 func TestSuspendClockCountsOnlySuspensions(t *testing.T) {
 	var boot, monotonic time.Duration = time.Hour, time.Minute
-	c := SuspendClock{Read: func(clock int32) time.Duration {
+	c := SuspendClock{ReadClock: func(clock int32) time.Duration {
 		if clock == unix.CLOCK_BOOTTIME {
 			return boot
 		}
@@ -32,13 +32,13 @@ func TestSuspendClockCountsOnlySuspensions(t *testing.T) {
 		{"suspended for a moment", 30 * time.Millisecond, 0, 30 * time.Millisecond},
 	} {
 		boot, monotonic = boot+s.boot, monotonic+s.other
-		if got := c.SinceLastCall(); got != s.more {
+		if got := c.SuspendedSinceLastCall(); got != s.more {
 			t.Errorf("%s: %v, want %v", s.what, got, s.more)
 		}
 	}
 	var real SuspendClock
 	for range 2 {
-		if real.SinceLastCall() != 0 {
+		if real.SuspendedSinceLastCall() != 0 {
 			t.Error("this machine was suspended just now")
 		}
 	}
@@ -50,16 +50,16 @@ func TestSuspendClockIgnoresInitialOffset(t *testing.T) {
 	for _, apart := range []time.Duration{-time.Hour, 0, time.Hour} {
 		for _, delay := range []time.Duration{0, time.Second} {
 			now, slept, held := 24*time.Hour, apart, delay
-			c := SuspendClock{Read: func(clock int32) time.Duration {
+			c := SuspendClock{ReadClock: func(clock int32) time.Duration {
 				if clock == unix.CLOCK_BOOTTIME {
 					return now + slept
 				}
 				now, held = now+held, 0
 				return now
 			}}
-			awake := c.SinceLastCall() + c.SinceLastCall()
+			awake := c.SuspendedSinceLastCall() + c.SuspendedSinceLastCall()
 			slept += time.Minute
-			if got := c.SinceLastCall(); awake != 0 || got != time.Minute {
+			if got := c.SuspendedSinceLastCall(); awake != 0 || got != time.Minute {
 				t.Errorf("%v apart, held up for %v: %v while awake, and %v after a minute's suspension", apart, delay, awake, got)
 			}
 		}

@@ -40,8 +40,8 @@ func HasEpollEvent(epoll int) (bool, error) {
 	return n > 0, err
 }
 
-// Clock is clock_gettime(2). It returns 0 for an unknown clock.
-func Clock(id int32) time.Duration {
+// ReadClock is clock_gettime(2). It returns 0 for an unknown clock.
+func ReadClock(id int32) time.Duration {
 	var t unix.Timespec
 	_, _, _ = unix.RawSyscall(unix.SYS_CLOCK_GETTIME, uintptr(id), uintptr(unsafe.Pointer(&t)), 0)
 	return time.Duration(t.Nano())

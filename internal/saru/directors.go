@@ -51,7 +51,7 @@ func (rs *runningShare) serveRemoteRequests(ctx context.Context) error {
 	defer serving.Wait()
 	for {
 		select {
-		case c := <-rs.gossip.Requests():
+		case c := <-rs.gossip.RequestConns():
 			serving.Go(func() { rs.remoteServer.Serve(ctx, c) })
 		case <-ctx.Done():
 			return nil
@@ -68,7 +68,7 @@ func (rs *runningShare) handleRemoteRequest(ctx context.Context, r *remote.Reque
 	if r.IsCommand() {
 		command, _, _ := strings.Cut(r.Resource[1:], "?")
 		rs.log.Info("command from another director", "command", command, "from", r.From)
-		rs.events.Note(eventlog.Command, "%s was requested from %.64q", command, r.From)
+		rs.events.Note(eventlog.KindOperatorCommand, "%s was requested from %.64q", command, r.From)
 	}
 	answer, err := rs.share.client().Do(ctx, r.Method, r.Resource, strings.NewReader(r.Body))
 	if err != nil {

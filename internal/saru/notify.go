@@ -43,7 +43,7 @@ type resourceCluster struct {
 	leaveCtx context.Context
 }
 
-func (c resourceCluster) SetResources(running bool) { c.gossip.SetResources(running) }
+func (c resourceCluster) SetResources(running bool) { c.gossip.SetRunsResources(running) }
 
 func (c resourceCluster) SetBroken(why string) {
 	c.engine.SetFault(c.leaveCtx, fault.Fault{Source: fault.Resources, Effect: fault.Degrade, Message: why})
@@ -62,7 +62,7 @@ func (c resourceCluster) Claimants(ctx context.Context) (claimants, silent []str
 	peers := c.gossip.Members()
 	for _, m := range snap.Members[1:] {
 		p, inGossip := peers[m.Name]
-		if !m.Heard || m.Role != "director" || m.State == membership.Left.String() || inGossip && !p.Requests { // A release without requests has no [notify] either.
+		if !m.Heard || m.Role != "director" || m.State == membership.Left.String() || inGossip && !p.AcceptsRequests { // A release without requests has no [notify] either.
 			continue
 		}
 		answer, err := c.askDirector(ctx, &remote.Request{From: c.settings.Node, To: m.Name, Method: http.MethodGet, Resource: "/resources"})

@@ -75,7 +75,7 @@ func (rs *runningShare) handleReloads(ctx context.Context) error {
 			err := rs.reload(ctx, req)
 			rs.share.recordReload(err)
 			if err != nil {
-				rs.events.Note(eventlog.Settings, "the configuration was not reloaded: %v", err)
+				rs.events.Note(eventlog.KindSettings, "the configuration was not reloaded: %v", err)
 			}
 		}
 	}
@@ -154,5 +154,5 @@ func (rs *runningShare) applyChange(ctx context.Context, c settings.Change, cfg 
 // logSetting logs a change of settings, and keeps it as an event.
 func (rs *runningShare) logSetting(format string, args ...any) {
 	rs.log.Info(fmt.Sprintf(format, args...))
-	rs.events.Note(eventlog.Settings, format, args...)
+	rs.events.Note(eventlog.KindSettings, format, args...)
 }

@@ -39,7 +39,7 @@ func TestReloadReportsChangesAndNewShares(t *testing.T) {
 		if err := rs.reload(t.Context(), reloadRequest{next, err}); err != nil {
 			t.Fatal(err)
 		}
-		last, _ := rs.events.After(0, 1)
+		last, _ := rs.events.EventsAfter(0, 1)
 		if len(last) != 1 || last[0].Text != step.wantEvent {
 			t.Errorf("the last event is %+v, want %q", last, step.wantEvent)
 		}

@@ -78,12 +78,12 @@ func (rs *runningShare) newReconciler(ctx context.Context) *desired.Reconciler {
 func (rs *runningShare) reportRepair(ctx context.Context, o requiredObject, outcome desired.Outcome) {
 	// The engine logs the repairs of its own table.
 	if _, isTable := o.Object.(*engine.KernelFilter); !isTable {
-		for _, what := range outcome.Restored {
+		for _, what := range outcome.RepairedDifferences {
 			rs.log.Warn("restored kernel state that another program changed", "state", what)
-			rs.events.Note(eventlog.Kernel, "restored kernel state that another program changed: %s", what)
+			rs.events.Note(eventlog.KindKernelState, "restored kernel state that another program changed: %s", what)
 		}
 	}
-	message := strings.ReplaceAll(strings.Join(outcome.Broken, "; "), "\n", "; ")
+	message := strings.ReplaceAll(strings.Join(outcome.RemainingDifferences, "; "), "\n", "; ")
 	if o.onlyIfRefused && outcome.Err == nil {
 		message = ""
 	}

@@ -66,7 +66,7 @@ func (l leaseRoute) Wanted() desired.State { return desired.State{l.String(): "i
 
 func (l leaseRoute) Found() (desired.State, error) {
 	switch err := l.Renewable(); {
-	case limit.IsExhausted(err):
+	case limit.IsResourceExhausted(err):
 		return nil, err
 	case err != nil:
 		return nil, nil

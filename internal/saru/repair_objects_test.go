@@ -26,7 +26,7 @@ func TestDisabledIPForwardingIsReported(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if len(f.Restored) > 0 || (value == "0") != slices.Contains(f.Broken, strings.ReplaceAll(key, "/", ".")+" is 0, must be 1") {
+				if len(f.RepairedDifferences) > 0 || (value == "0") != slices.Contains(f.RemainingDifferences, strings.ReplaceAll(key, "/", ".")+" is 0, must be 1") {
 					t.Errorf("%s = %s: %+v", key, value, f)
 				}
 			}

@@ -18,7 +18,7 @@ func TestAbsentShareHasNoEvents(t *testing.T) {
 	for _, others := range [][]*settings.Share{nil, {{ID: 2}}} {
 		p := newTestProcess(append([]*settings.Share{{ID: 1}}, others...)...)
 		rs := newRunningShare(p.shares[0])
-		rs.events.Note(eventlog.Start, "started")
+		rs.events.Note(eventlog.KindStart, "started")
 		for query, want := range map[string]bool{"": true, "?share=1": true, "?share=3": false} {
 			w := httptest.NewRecorder()
 			p.newRouter(rs.share, rs).handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/events"+query, nil))

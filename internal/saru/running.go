@@ -203,7 +203,7 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c.OnVIPsTaken, c.OnHoldings = rs.announceSoon, rs.modeHooks.onHoldings
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
 	c.OnPing = func(n uint64) { rs.pinger.PingNow(n) }
-	c.OnPunctual = func(peers int) { rs.gossip.SetPunctual(peers) }
+	c.OnPunctual = func(peers int) { rs.gossip.SetPunctualPeerCount(peers) }
 	rs.engine, err = engine.New(leaveCtx, c)
 	return err
 }
@@ -211,9 +211,9 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 func (rs *runningShare) gossipConfig() gossip.Config {
 	s := rs.settings
 	c := gossip.Config{
-		Name: s.Node, Cluster: s.Cluster, Role: s.Role(), Version: rs.process.Version, Weight: s.Weight, Requests: true,
-		Bind: s.Bind, BindKey: "cluster.bind", Join: s.Join,
-		Keys: s.Keys, Purpose: "gossip", Interval: s.GossipInterval(),
+		Name: s.Node, Cluster: s.Cluster, Role: s.Role(), Version: rs.process.Version, Weight: s.Weight, AcceptsRequests: true,
+		Bind: s.Bind, BindSettingName: "cluster.bind", Seeds: s.Join,
+		Keys: s.Keys, KeyPurpose: "gossip", PingInterval: s.GossipInterval(),
 	}
 	if s.Inside != nil {
 		c.InsideMAC = s.Inside.OwnMAC.String()

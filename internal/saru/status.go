@@ -67,7 +67,7 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	}
 	st.Notify, st.RequestsRefused = rs.notifier.Status(), rs.remoteServer.Refused()
 	st.Limited = rs.limitCounts(snap.Limited)
-	st.Changes, _ = rs.events.After(0, eventsInStatus)
+	st.Changes, _ = rs.events.EventsAfter(0, eventsInStatus)
 	return st, nil
 }
 

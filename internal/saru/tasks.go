@@ -27,7 +27,7 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)
 	}
-	rs.events.Note(eventlog.Start, "saru %s starts", rs.process.Version)
+	rs.events.Note(eventlog.KindStart, "saru %s starts", rs.process.Version)
 	if len(s.VIPs) == 0 && !s.Witness {
 		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}
@@ -118,7 +118,7 @@ func (rs *runningShare) gossipState(ctx context.Context) error {
 			return nil // Do fails only when ctx has ended.
 		}
 		rs.gossip.SetState(state)
-		if !task.NextRound(ctx, time.Second) {
+		if !task.AwaitNextPeriod(ctx, time.Second) {
 			return nil
 		}
 	}

@@ -117,7 +117,7 @@ func (ws *waitingShare) setReason(missing error) {
 	reason := strings.ReplaceAll(missing.Error(), "\n", "; ")
 	if old := ws.reason.Swap(&reason); old == nil || *old != reason {
 		ws.share.log.Warn("waiting to start", "why", reason)
-		ws.events.Note(eventlog.Start, "waiting to start: %s", reason)
+		ws.events.Note(eventlog.KindStart, "waiting to start: %s", reason)
 	}
 }
 
@@ -149,7 +149,7 @@ func (ws *waitingShare) status(context.Context) (*api.Status, error) {
 	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []api.AddressConflict{}, []api.RejectedPeer{}, []string{}, []api.ServiceStatus{}
 	st.Limited, st.Probes, st.Engine.Drops = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
 	st.Members[0].Clients.By = []string{}
-	st.Changes, _ = ws.events.After(0, eventsInStatus)
+	st.Changes, _ = ws.events.EventsAfter(0, eventsInStatus)
 	return st, nil
 }
 

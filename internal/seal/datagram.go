@@ -19,11 +19,11 @@ const (
 	// BootIDOffset is the offset of the sender's boot ID in the header.
 	BootIDOffset = 8
 	// Overhead is the number of bytes that sealing adds.
-	Overhead = HeaderSize + tagSize
+	Overhead = HeaderSize + authTagSize
 
-	version   = 1
-	tagSize   = 16
-	nonceSize = 12
+	formatVersion = 1
+	authTagSize   = 16
+	nonceSize     = 12
 
 	// maxSenders bounds the replay windows that an Opener keeps. A cluster has at most 128
 	// nodes; the rest is room for their earlier runs.
@@ -38,9 +38,9 @@ const (
 // These errors say why a datagram did not open. The receiver has a counter for each. Do not
 // reword them: they are keys in saru's JSON status.
 var (
-	ErrShort          = errors.New("shorter than a sealed datagram")
+	ErrTooShort       = errors.New("shorter than a sealed datagram")
 	ErrVersion        = errors.New("unknown seal version")
-	ErrKey            = errors.New("sealed with a key that is not in the keyring")
+	ErrUnknownKey     = errors.New("sealed with a key that is not in the keyring")
 	ErrForged         = errors.New("does not open: forged or damaged")
 	ErrReplay         = errors.New("replayed or too old")
 	ErrTooManySenders = errors.New("too many unknown senders at this address")
@@ -58,14 +58,14 @@ type Sealer struct {
 	nonce  [nonceSize]byte
 	seq    uint64
 
-	purpose string
+	keyPurpose string
 }
 
 // NewSealer returns a Sealer with a new random boot ID.
 func NewSealer(kr *Keyring, purpose string) *Sealer {
-	s := &Sealer{purpose: purpose}
+	s := &Sealer{keyPurpose: purpose}
 	k := &kr.keys[0]
-	s.header[0] = version
+	s.header[0] = formatVersion
 	binary.BigEndian.PutUint32(s.header[4:], k.id)
 	rand.Read(s.header[8:16])
 	s.aead = newAEAD(deriveKey(k, s.header[8:16], purpose, 32))
@@ -79,7 +79,7 @@ func (s *Sealer) SetKeys(kr *Keyring) {
 	defer s.mu.Unlock()
 	k := &kr.keys[0]
 	binary.BigEndian.PutUint32(s.header[4:], k.id)
-	s.aead = newAEAD(deriveKey(k, s.header[8:16], s.purpose, 32))
+	s.aead = newAEAD(deriveKey(k, s.header[8:16], s.keyPurpose, 32))
 }
 
 // BootID returns the sender's boot ID, as receivers see it.
@@ -103,28 +103,29 @@ func (s *Sealer) Seal(dst, plaintext []byte) ([]byte, uint64) {
 type Opener struct {
 	mu               sync.Mutex
 	keyring          *Keyring
-	purpose          string
-	senders          map[senderKey]*sender
+	keyPurpose       string
+	senders          map[senderKey]*senderState
 	newSenderLimiter limit.SenderLimiter
-	// openCount counts the datagrams that opened. It serves as the clock for sender.lastUsed.
-	openCount uint64
-	nonce     [nonceSize]byte
+	// openedDatagrams counts the datagrams that were decrypted and accepted. It serves as a
+	// logical clock, to find the sender that has been silent longest.
+	openedDatagrams uint64
+	nonce           [nonceSize]byte
 }
 
 type senderKey struct {
-	keyID uint32
-	boot  BootID
+	keyID  uint32
+	bootID BootID
 }
 
-type sender struct {
-	aead     cipher.AEAD
-	window   replayWindow
-	lastUsed uint64
+type senderState struct {
+	aead          cipher.AEAD
+	replayWindow  replayWindow
+	lastUsedOrder uint64
 }
 
 // NewOpener returns an Opener for datagrams of one purpose.
 func NewOpener(kr *Keyring, purpose string) *Opener {
-	return &Opener{keyring: kr, purpose: purpose, senders: map[senderKey]*sender{}, newSenderLimiter: limit.SenderLimiter{Interval: newSenderInterval, Burst: newSenderBurst}}
+	return &Opener{keyring: kr, keyPurpose: purpose, senders: map[senderKey]*senderState{}, newSenderLimiter: limit.SenderLimiter{Interval: newSenderInterval, Burst: newSenderBurst}}
 }
 
 // SetKeys switches to the keys of kr, and forgets the senders of other keys.
@@ -151,9 +152,9 @@ func (o *Opener) Open(dst, datagram []byte) ([]byte, BootID, uint64, error) {
 // that address, or at the few with the same hash.
 func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID, uint64, error) {
 	if len(datagram) < Overhead {
-		return dst, BootID{}, 0, ErrShort
+		return dst, BootID{}, 0, ErrTooShort
 	}
-	if datagram[0] != version || datagram[1]|datagram[2]|datagram[3] != 0 {
+	if datagram[0] != formatVersion || datagram[1]|datagram[2]|datagram[3] != 0 {
 		return dst, BootID{}, 0, ErrVersion
 	}
 	sk := senderKey{binary.BigEndian.Uint32(datagram[4:]), BootID(datagram[8:16])}
@@ -166,13 +167,13 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 	if !known {
 		k := o.keyring.keyByID(sk.keyID)
 		if k == nil {
-			return dst, BootID{}, 0, ErrKey
+			return dst, BootID{}, 0, ErrUnknownKey
 		}
 		if from.IsValid() && !o.newSenderLimiter.Allow(from, time.Now()) {
 			return dst, BootID{}, 0, ErrTooManySenders
 		}
-		s = newSender(k, sk.boot, o.purpose)
-	} else if !s.window.isFresh(seq) {
+		s = newSenderState(k, sk.bootID, o.keyPurpose)
+	} else if !s.replayWindow.isFresh(seq) {
 		return dst, BootID{}, 0, ErrReplay
 	}
 	binary.BigEndian.PutUint64(o.nonce[nonceSize-8:], seq)
@@ -180,31 +181,32 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 	if err != nil {
 		return dst, BootID{}, 0, ErrForged
 	}
-	if !s.window.accept(seq) {
+	if !s.replayWindow.accept(seq) {
 		return dst, BootID{}, 0, ErrReplay
 	}
-	o.openCount++
-	s.lastUsed = o.openCount
+	o.openedDatagrams++
+	s.lastUsedOrder = o.openedDatagrams
 	if !known {
 		o.addSender(sk, s)
 	}
-	return plain, sk.boot, seq, nil
+	return plain, sk.bootID, seq, nil
 }
 
-// newSender takes boot by value, so that the caller's copy stays off the heap.
-func newSender(k *key, boot BootID, purpose string) *sender {
-	return &sender{aead: newAEAD(deriveKey(k, boot[:], purpose, 32))}
+// newSenderState derives the cipher for a sender that was not seen before. It takes boot by
+// value, so that the caller's copy stays off the heap.
+func newSenderState(k *clusterKey, boot BootID, purpose string) *senderState {
+	return &senderState{aead: newAEAD(deriveKey(k, boot[:], purpose, 32))}
 }
 
 // addSender remembers a sender whose first datagram opened. If there are too many senders, it
 // forgets the one that has been silent longest.
-func (o *Opener) addSender(sk senderKey, s *sender) {
+func (o *Opener) addSender(sk senderKey, s *senderState) {
 	if len(o.senders) >= maxSenders {
 		var oldest senderKey
 		least := uint64(1<<64 - 1)
 		for k, v := range o.senders {
-			if v.lastUsed < least {
-				oldest, least = k, v.lastUsed
+			if v.lastUsedOrder < least {
+				oldest, least = k, v.lastUsedOrder
 			}
 		}
 		delete(o.senders, oldest)

@@ -23,17 +23,18 @@ const (
 	MaxKeys = 8
 )
 
-type key struct {
+type clusterKey struct {
 	secret [KeySize]byte
 	id     uint32
 }
 
-// A Keyring has the cluster's keys: the first seals, and all open. Values that must survive a
-// rotation derive from the seed. The seed is the first key, unless the file has a seed line.
-// Exported packages take a Keyring, so the names of its methods must not change.
+// A Keyring has the cluster's keys. The first key encrypts, and any of them may decrypt.
+// Values that must survive a rotation of keys derive from the seed. The seed is the first key,
+// unless the key file has a seed line. Exported packages take a Keyring, so the names of its
+// methods must not change.
 type Keyring struct {
-	keys []key
-	seed *key
+	keys    []clusterKey
+	seedKey *clusterKey
 }
 
 // NewKey returns a fresh random key as one line of a key file.
@@ -92,11 +93,11 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 			return nil, fmt.Errorf("line %d is not a base64 key of %d bytes; make one with 'saru keygen'", n, KeySize)
 		}
 		if isSeed {
-			if kr.seed != nil {
+			if kr.seedKey != nil {
 				return nil, fmt.Errorf("line %d is a second seed; keep one", n)
 			}
 			k := newKey(raw)
-			kr.seed = &k
+			kr.seedKey = &k
 			continue
 		}
 		if len(kr.keys) == MaxKeys {
@@ -117,15 +118,15 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 	return kr, nil
 }
 
-func newKey(raw []byte) key {
-	var k key
+func newKey(raw []byte) clusterKey {
+	var k clusterKey
 	copy(k.secret[:], raw)
 	sum := sha256.Sum256(append([]byte("saru key id v1\x00"), raw...))
 	k.id = binary.BigEndian.Uint32(sum[:])
 	return k
 }
 
-func (kr *Keyring) keyByID(id uint32) *key {
+func (kr *Keyring) keyByID(id uint32) *clusterKey {
 	for i := range kr.keys {
 		if kr.keys[i].id == id {
 			return &kr.keys[i]
@@ -147,14 +148,14 @@ func (kr *Keyring) Derive(purpose string, size int) [][]byte {
 // DeriveSeed returns size bytes for a purpose from the seed. The result stays the same as long
 // as the seed does, whatever keys come and go.
 func (kr *Keyring) DeriveSeed(purpose string, size int) []byte {
-	k := kr.seed
+	k := kr.seedKey
 	if k == nil {
 		k = &kr.keys[0]
 	}
 	return deriveKey(k, nil, purpose, size)
 }
 
-func deriveKey(k *key, salt []byte, info string, size int) []byte {
+func deriveKey(k *clusterKey, salt []byte, info string, size int) []byte {
 	b, err := hkdf.Key(sha256.New, k.secret[:], salt, "saru v1 "+info, size)
 	if err != nil {
 		// This fails only for sizes over 8,160 bytes.

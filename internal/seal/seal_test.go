@@ -30,7 +30,7 @@ func fixedKey(b byte) string {
 	return base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{b}, KeySize))
 }
 
-func TestDatagramOpensOnceAndWhole(t *testing.T) {
+func TestDatagramOpensOnlyOnceAndOnlyUnaltered(t *testing.T) {
 	kr := mustKeyring(t, NewKey())
 	s, o := NewSealer(kr, "heartbeat"), NewOpener(kr, "heartbeat")
 	d, seq := s.Seal(nil, []byte("alive"))
@@ -60,12 +60,12 @@ func TestInvalidDatagramsAreRejectedAndLeaveNoState(t *testing.T) {
 		d    []byte
 		want error
 	}{
-		{"empty", nil, ErrShort},
-		{"one byte short of empty plaintext", good[:Overhead-1], ErrShort},
+		{"empty", nil, ErrTooShort},
+		{"one byte short of empty plaintext", good[:Overhead-1], ErrTooShort},
 		{"truncated", good[:len(good)-1], ErrForged},
 		{"unknown version", change(0), ErrVersion},
 		{"reserved bits set", change(3), ErrVersion},
-		{"foreign key", foreign, ErrKey},
+		{"foreign key", foreign, ErrUnknownKey},
 		{"another purpose", other, ErrForged},
 		{"boot changed", change(8), ErrForged},
 		{"sequence changed", change(23), ErrForged},
@@ -101,7 +101,7 @@ func TestDatagramsOpenAtEveryStepOfKeyRotation(t *testing.T) {
 	}
 }
 
-func TestSendersAreBounded(t *testing.T) {
+func TestOpenerRemembersBoundedNumberOfSenders(t *testing.T) {
 	kr := mustKeyring(t, fixedKey(1))
 	o := NewOpener(kr, "p")
 	for range maxSenders + 50 {
@@ -127,7 +127,7 @@ func TestReplayWindowAgreesWithSetOfSeenNumbers(t *testing.T) {
 			if r.IntN(100) == 0 {
 				seq += uint64(r.IntN(3000))
 			}
-			want := seq != 0 && !seen[seq] && (seq > top || top-seq < windowSize)
+			want := seq != 0 && !seen[seq] && (seq > top || top-seq < replayWindowSize)
 			if got := w.accept(seq); got != want {
 				t.Fatalf("seed %d: accept(%d) with newest %d = %v, want %v", seed, seq, top, got, want)
 			}
@@ -224,7 +224,7 @@ func FuzzStream(f *testing.F) {
 			f.Fatal(err)
 		}
 	}
-	hello := append([]byte{version, 0, 0, 0}, binary.BigEndian.AppendUint32(nil, kr.keys[0].id)...)
+	hello := append([]byte{formatVersion, 0, 0, 0}, binary.BigEndian.AppendUint32(nil, kr.keys[0].id)...)
 	f.Add(sent.Bytes())
 	f.Add(append(append(hello, salt[:32]...), sent.Bytes()...))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -300,7 +300,7 @@ func TestSealOpenDoNotAllocate(t *testing.T) {
 	}
 }
 
-func TestSeedLineIsValidatedAndOpensNothing(t *testing.T) {
+func TestKeyFileSeedIsValidatedAndCannotDecrypt(t *testing.T) {
 	a, b := NewKey(), NewKey()
 	for _, c := range []struct{ name, text, want string }{
 		{"a seed alone", "seed " + a, "holds no key"},
@@ -316,7 +316,7 @@ func TestSeedLineIsValidatedAndOpensNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	sealed, _ := NewSealer(mustKeyring(t, b), "x").Seal(nil, nil)
-	if _, _, _, err := NewOpener(kr, "x").Open(nil, sealed); err != ErrKey {
+	if _, _, _, err := NewOpener(kr, "x").Open(nil, sealed); err != ErrUnknownKey {
 		t.Errorf("the seed opens: %v", err)
 	}
 }
@@ -343,7 +343,7 @@ func TestSetKeysRotatesWithoutChangingBootID(t *testing.T) {
 	o.SetKeys(mustKeyring(t, b))
 	open(nil)
 	s.SetKeys(mustKeyring(t, a))
-	open(ErrKey)
+	open(ErrUnknownKey)
 }
 
 // A key file of another user is refused: that user could read and change it.

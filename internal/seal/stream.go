@@ -11,30 +11,30 @@ import (
 // MaxFrame is the largest plaintext of one frame of a Stream, in bytes.
 const MaxFrame = 64 << 10
 
-// helloSize is the size of the client's first message: the version with padding, the key's ID
+// clientHelloSize is the size of the client's first message: the version with padding, the key's ID
 // and a salt.
-const helloSize = 4 + 4 + 32
+const clientHelloSize = 4 + 4 + 32
 
 // A Stream is a sealed connection of frames over a byte stream such as TCP.
 //
 // docs/formats.md, "Sealed streams", draws the handshake and the frames. One goroutine
 // may read while another writes.
 type Stream struct {
-	rw       io.ReadWriter
-	in, out  halfConn
-	inBuf    []byte
-	outBuf   []byte
-	plainBuf []byte
+	rw                      io.ReadWriter
+	readCipher, writeCipher directionCipher
+	inBuf                   []byte
+	outBuf                  []byte
+	plainBuf                []byte
 }
 
-// A halfConn is the cipher state of one direction of a Stream.
-type halfConn struct {
+// A directionCipher is the cipher state of one direction of a Stream.
+type directionCipher struct {
 	aead  cipher.AEAD
 	nonce [nonceSize]byte
 	seq   uint64
 }
 
-func (h *halfConn) nextNonce() []byte {
+func (h *directionCipher) nextNonce() []byte {
 	h.seq++
 	binary.BigEndian.PutUint64(h.nonce[nonceSize-8:], h.seq)
 	return h.nonce[:]
@@ -45,8 +45,8 @@ func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	k := &kr.keys[0]
 	var salt [64]byte
 	rand.Read(salt[:32])
-	var hello [helloSize]byte
-	hello[0] = version
+	var hello [clientHelloSize]byte
+	hello[0] = formatVersion
 	binary.BigEndian.PutUint32(hello[4:], k.id)
 	copy(hello[8:], salt[:32])
 	if _, err := rw.Write(hello[:]); err != nil {
@@ -68,16 +68,16 @@ func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 // Server opens a Stream as the side that accepted. The caller sets deadlines.
 // The client has proved that it holds the key once its first frame was read.
 func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
-	var hello [helloSize]byte
+	var hello [clientHelloSize]byte
 	if _, err := io.ReadFull(rw, hello[:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: hello: %w", err)
 	}
-	if hello[0] != version {
+	if hello[0] != formatVersion {
 		return nil, ErrVersion
 	}
 	k := kr.keyByID(binary.BigEndian.Uint32(hello[4:]))
 	if k == nil {
-		return nil, ErrKey
+		return nil, ErrUnknownKey
 	}
 	var salt [64]byte
 	copy(salt[:32], hello[8:])
@@ -89,14 +89,14 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	return s, s.Write(nil)
 }
 
-func newStream(rw io.ReadWriter, k *key, salt []byte, purpose string, client bool) *Stream {
+func newStream(rw io.ReadWriter, k *clusterKey, salt []byte, purpose string, client bool) *Stream {
 	s := &Stream{rw: rw}
 	c2s := newAEAD(deriveKey(k, salt, purpose+" client to server", 32))
 	s2c := newAEAD(deriveKey(k, salt, purpose+" server to client", 32))
 	if client {
-		s.out.aead, s.in.aead = c2s, s2c
+		s.writeCipher.aead, s.readCipher.aead = c2s, s2c
 	} else {
-		s.out.aead, s.in.aead = s2c, c2s
+		s.writeCipher.aead, s.readCipher.aead = s2c, c2s
 	}
 	return s
 }
@@ -107,8 +107,8 @@ func (s *Stream) Write(p []byte) error {
 		return fmt.Errorf("sealed stream: frame of %d bytes is over %d", len(p), MaxFrame)
 	}
 	b := append(s.outBuf[:0], 0, 0, 0, 0)
-	binary.BigEndian.PutUint32(b, uint32(len(p)+tagSize))
-	b = s.out.aead.Seal(b, s.out.nextNonce(), p, b[:4])
+	binary.BigEndian.PutUint32(b, uint32(len(p)+authTagSize))
+	b = s.writeCipher.aead.Seal(b, s.writeCipher.nextNonce(), p, b[:4])
 	s.outBuf = b
 	_, err := s.rw.Write(b)
 	return err
@@ -121,7 +121,7 @@ func (s *Stream) Read() ([]byte, error) {
 		return nil, err
 	}
 	n := binary.BigEndian.Uint32(head[:])
-	if n < tagSize || n > MaxFrame+tagSize {
+	if n < authTagSize || n > MaxFrame+authTagSize {
 		return nil, ErrForged
 	}
 	if cap(s.inBuf) < int(n) {
@@ -131,7 +131,7 @@ func (s *Stream) Read() ([]byte, error) {
 	if _, err := io.ReadFull(s.rw, s.inBuf); err != nil {
 		return nil, err
 	}
-	p, err := s.in.aead.Open(s.plainBuf[:0], s.in.nextNonce(), s.inBuf, head[:])
+	p, err := s.readCipher.aead.Open(s.plainBuf[:0], s.readCipher.nextNonce(), s.inBuf, head[:])
 	if err != nil {
 		return nil, ErrForged
 	}

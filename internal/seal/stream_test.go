@@ -52,7 +52,7 @@ func TestStreamRefusesWrongKeyOrPurpose(t *testing.T) {
 		cp, sp         string
 		want           error
 	}{
-		{"foreign key", mustKeyring(t, fixedKey(2)), mustKeyring(t, fixedKey(1)), "p", "p", ErrKey},
+		{"foreign key", mustKeyring(t, fixedKey(2)), mustKeyring(t, fixedKey(1)), "p", "p", ErrUnknownKey},
 		{"other purpose", mustKeyring(t, fixedKey(1)), mustKeyring(t, fixedKey(1)), "p", "q", nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestTruncatedHandshakeIsEOFNotForgery(t *testing.T) {
 		a, b := net.Pipe()
 		go func() {
 			defer b.Close()
-			io.ReadFull(b, make([]byte, helloSize))
+			io.ReadFull(b, make([]byte, clientHelloSize))
 			b.Write(make([]byte, sent))
 		}()
 		_, err := Client(a, mustKeyring(t, fixedKey(1)), "p")

@@ -66,7 +66,7 @@ func testStreamVectors(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 	}
 	checkVector(t, "the server's frame", s2c.Bytes(), v.Bytes("server's frame"))
 	checkVector(t, "the client's frame", c2s.Bytes(), v.Bytes("client's frame"))
-	for name, h := range map[string]halfConn{"client's key": client.out, "server's key": server.out} {
+	for name, h := range map[string]directionCipher{"client's key": client.writeCipher, "server's key": server.writeCipher} {
 		text := []byte("what both seal")
 		want := newAEAD(v.Bytes(name)).Seal(nil, make([]byte, nonceSize), text, nil)
 		checkVector(t, "what the "+name+" seals", h.aead.Seal(nil, make([]byte, nonceSize), text, nil), want)

@@ -1,25 +1,25 @@
 package seal
 
 const (
-	windowWords = 16
-	// windowSize is how many sequence numbers a datagram may lag behind the newest one. The
+	replayWindowWords = 16
+	// replayWindowSize is how many sequence numbers a datagram may lag behind the newest one. The
 	// method is that of RFC 6479.
-	windowSize = (windowWords - 1) * 64
+	replayWindowSize = (replayWindowWords - 1) * 64
 )
 
 // A replayWindow remembers which sequence numbers of one sender were accepted. The
 // zero value is ready; sequence number 0 is never accepted.
 type replayWindow struct {
-	newest uint64
-	ring   [windowWords]uint64
+	highestSeq uint64
+	seenBits   [replayWindowWords]uint64
 }
 
-// isFresh reports whether accept would accept seq.
+// isFresh reports whether seq has not been seen yet and is not too old. It changes nothing.
 func (w *replayWindow) isFresh(seq uint64) bool {
-	if seq == 0 || (w.newest > windowSize && seq <= w.newest-windowSize) {
+	if seq == 0 || (w.highestSeq > replayWindowSize && seq <= w.highestSeq-replayWindowSize) {
 		return false
 	}
-	return seq > w.newest || w.ring[seq/64%windowWords]&(1<<(seq%64)) == 0
+	return seq > w.highestSeq || w.seenBits[seq/64%replayWindowWords]&(1<<(seq%64)) == 0
 }
 
 // accept marks seq as seen, and reports whether it was fresh.
@@ -27,13 +27,13 @@ func (w *replayWindow) accept(seq uint64) bool {
 	if !w.isFresh(seq) {
 		return false
 	}
-	if seq > w.newest {
-		cur, next := w.newest/64, seq/64
-		for i := cur + 1; i <= next && i <= cur+windowWords; i++ {
-			w.ring[i%windowWords] = 0
+	if seq > w.highestSeq {
+		cur, next := w.highestSeq/64, seq/64
+		for i := cur + 1; i <= next && i <= cur+replayWindowWords; i++ {
+			w.seenBits[i%replayWindowWords] = 0
 		}
-		w.newest = seq
+		w.highestSeq = seq
 	}
-	w.ring[seq/64%windowWords] |= 1 << (seq % 64)
+	w.seenBits[seq/64%replayWindowWords] |= 1 << (seq % 64)
 	return true
 }

@@ -16,9 +16,9 @@ import (
 type MulticastConfig struct {
 	// Device is the interface to bind to, or "" for any.
 	Device string
-	// Buffer is the size of the receive buffer in bytes, which the kernel doubles. 0 keeps the
+	// ReceiveBufferSize is the size of the receive buffer in bytes, which the kernel doubles. 0 keeps the
 	// system's default.
-	Buffer int
+	ReceiveBufferSize int
 	// DontFragment makes the kernel refuse datagrams that exceed the path's MTU.
 	DontFragment bool
 }
@@ -46,8 +46,8 @@ func ListenMulticast(addr netip.AddrPort, cfg MulticastConfig) (*net.UDPConn, er
 			return nil, fmt.Errorf("UDP socket: %s: %w", o.name, err)
 		}
 	}
-	if cfg.Buffer > 0 && unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, cfg.Buffer) != nil {
-		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, cfg.Buffer); err != nil {
+	if cfg.ReceiveBufferSize > 0 && unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, cfg.ReceiveBufferSize) != nil {
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, cfg.ReceiveBufferSize); err != nil {
 			return nil, fmt.Errorf("UDP socket: receive buffer: %w", err)
 		}
 	}
@@ -127,9 +127,9 @@ func NewBatchConn(c *net.UDPConn, v6 bool) BatchConn {
 	return ipv4.NewPacketConn(c)
 }
 
-// SendOnLink makes c's multicast leave by ifi and stay on that link: the hop limit is 1, and
+// RestrictMulticastToLink makes c's multicast leave by ifi and stay on that link: the hop limit is 1, and
 // loopback is off.
-func SendOnLink(c BatchConn, ifi *net.Interface) error {
+func RestrictMulticastToLink(c BatchConn, ifi *net.Interface) error {
 	var hops error
 	switch c := c.(type) {
 	case *ipv4.PacketConn:

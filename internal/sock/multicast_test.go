@@ -18,7 +18,7 @@ import (
 func openSocket(t *testing.T, ns testnet.Namespace, at, group netip.AddrPort) (c *net.UDPConn) {
 	t.Helper()
 	err := testnet.Within(ns, func() (err error) {
-		if c, err = ListenMulticast(at, MulticastConfig{Device: "eth0", Buffer: 1 << 20, DontFragment: true}); err != nil {
+		if c, err = ListenMulticast(at, MulticastConfig{Device: "eth0", ReceiveBufferSize: 1 << 20, DontFragment: true}); err != nil {
 			return err
 		}
 		ifi, err := net.InterfaceByName("eth0")
@@ -27,7 +27,7 @@ func openSocket(t *testing.T, ns testnet.Namespace, at, group netip.AddrPort) (c
 		}
 		conn := NewBatchConn(c, at.Addr().Is6())
 		if at != group {
-			return SendOnLink(conn, ifi)
+			return RestrictMulticastToLink(conn, ifi)
 		}
 		return conn.JoinGroup(ifi, net.UDPAddrFromAddrPort(group))
 	})

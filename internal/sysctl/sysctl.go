@@ -23,5 +23,5 @@ func Read(key string) (string, error) {
 // Write sets the value of a key. The error is fs.ErrNotExist if the kernel lacks the key.
 func Write(key, value string) error { return os.WriteFile(Path(key), []byte(value+"\n"), 0o644) }
 
-// Namespace identifies the network namespace of the calling thread, within one boot.
-func Namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }
+// NetNamespaceID identifies the network namespace of the calling thread, within one boot.
+func NetNamespaceID() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }

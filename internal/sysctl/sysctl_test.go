@@ -25,13 +25,13 @@ func TestUndoFileIsLoadedUntilRemoved(t *testing.T) {
 	if err := errors.Join(f.Store([]byte("1")), f.Store([]byte("2"))); err != nil {
 		t.Fatal(err)
 	}
-	if got, found, err := Load(f, parseNumber); got != 2 || !found || err != nil {
+	if got, found, err := LoadUndoFile(f, parseNumber); got != 2 || !found || err != nil {
 		t.Errorf("after Store: %d, %t, %v", got, found, err)
 	}
 	if err := errors.Join(f.Remove(), f.Remove()); err != nil {
 		t.Error(err)
 	}
-	if _, found, err := Load(f, parseNumber); found || err != nil {
+	if _, found, err := LoadUndoFile(f, parseNumber); found || err != nil {
 		t.Errorf("after Remove: %t, %v", found, err)
 	}
 }
@@ -44,7 +44,7 @@ func TestFailedStoreKeepsOldContent(t *testing.T) {
 	if f.Store([]byte("2")) == nil {
 		t.Error("Store succeeded without its temporary file")
 	}
-	if got, _, err := Load(f, parseNumber); got != 1 || err != nil {
+	if got, _, err := LoadUndoFile(f, parseNumber); got != 1 || err != nil {
 		t.Errorf("got %d, %v", got, err)
 	}
 }
@@ -55,11 +55,11 @@ func TestLoadDistinguishesCorruptFromUnreadableFile(t *testing.T) {
 	if err := f.Store([]byte("x")); err != nil {
 		t.Fatal(err)
 	}
-	var corrupt *CorruptError
-	if _, found, err := Load(f, parseNumber); found || !errors.As(err, &corrupt) || !errors.Is(err, strconv.ErrSyntax) {
+	var corrupt *CorruptUndoFileError
+	if _, found, err := LoadUndoFile(f, parseNumber); found || !errors.As(err, &corrupt) || !errors.Is(err, strconv.ErrSyntax) {
 		t.Errorf("a corrupt file: %t, %v", found, err)
 	}
-	if _, found, err := Load(UndoFile(dir), parseNumber); found || err == nil || errors.As(err, &corrupt) {
+	if _, found, err := LoadUndoFile(UndoFile(dir), parseNumber); found || err == nil || errors.As(err, &corrupt) {
 		t.Errorf("a directory: %t, %v", found, err)
 	}
 }

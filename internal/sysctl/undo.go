@@ -11,22 +11,24 @@ import (
 // Its owner stores the list before it changes a setting, and removes the file when it has
 // restored all of them. So a file that exists at a start was left by a crash.
 //
-// The format is the owner's, since it must stay compatible with the owner's releases.
+// The caller chooses the format, since the file must stay compatible with that daemon's
+// earlier releases.
 type UndoFile string
 
-// A CorruptError reports an UndoFile that was read, but whose content was rejected.
-type CorruptError struct {
+// A CorruptUndoFileError reports an UndoFile that was read, but whose content was rejected.
+type CorruptUndoFileError struct {
 	Err error
 }
 
-func (e *CorruptError) Error() string { return e.Err.Error() }
-func (e *CorruptError) Unwrap() error { return e.Err }
+func (e *CorruptUndoFileError) Error() string { return e.Err.Error() }
+func (e *CorruptUndoFileError) Unwrap() error { return e.Err }
 
-// Load reads and parses a file. A missing file is no error, and found is false then. An
-// error of parse is returned as a *CorruptError.
+// LoadUndoFile reads and parses a file. A missing file is no error, and found is false then. An
+// error of parse is returned as a *CorruptUndoFileError.
 //
-// parse must reject keys that the owner never changes, because the owner will write to them.
-func Load[T any](f UndoFile, parse func([]byte) (T, error)) (list T, found bool, err error) {
+// parse must reject keys that the caller never changes, because the caller will write the
+// loaded values to those keys.
+func LoadUndoFile[T any](f UndoFile, parse func([]byte) (T, error)) (list T, found bool, err error) {
 	b, err := os.ReadFile(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
 		return list, false, nil
@@ -36,7 +38,7 @@ func Load[T any](f UndoFile, parse func([]byte) (T, error)) (list T, found bool,
 	}
 	parsed, err := parse(b)
 	if err != nil {
-		return list, false, &CorruptError{err}
+		return list, false, &CorruptUndoFileError{err}
 	}
 	return parsed, true, nil
 }

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// feedsPerTimeout is how many keep-alives are sent within the watchdog's timeout.
-	feedsPerTimeout = 3
+	// keepAlivesPerTimeout is how many keep-alives are sent within the watchdog's timeout.
+	keepAlivesPerTimeout = 3
 	// maxStatusInterval is the longest time between two status lines.
 	maxStatusInterval = 10 * time.Second
 )
@@ -42,7 +42,7 @@ func (w Watchdog) Timeout() time.Duration { return w.timeout }
 func (w Watchdog) Feed(ctx context.Context, checkAlive func() error) {
 	for w.timeout > 0 && checkAlive() == nil {
 		NotifySystemd(w.log, slog.LevelWarn, systemd.SdNotifyWatchdog)
-		if !Pause(ctx, w.timeout/feedsPerTimeout) {
+		if !Pause(ctx, w.timeout/keepAlivesPerTimeout) {
 			return
 		}
 	}
@@ -57,7 +57,7 @@ func (w Watchdog) FeedWithStatus(ctx context.Context, status func() (line string
 	}
 	interval, keepAlive := maxStatusInterval, ""
 	if w.timeout > 0 {
-		interval, keepAlive = min(interval, w.timeout/feedsPerTimeout), "\n"+systemd.SdNotifyWatchdog
+		interval, keepAlive = min(interval, w.timeout/keepAlivesPerTimeout), "\n"+systemd.SdNotifyWatchdog
 	}
 	return Every(ctx, interval, func() {
 		if line, alive := status(); alive {

@@ -11,7 +11,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestFirstErrorEndsAllAndNamesTheTask(t *testing.T) {
+func TestFirstErrorStopsAllTasksAndNamesFailedTask(t *testing.T) {
 	boom := errors.New("boom")
 	ended := false
 	err := Run(t.Context(), nil,

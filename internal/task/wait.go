@@ -50,19 +50,21 @@ func Every(ctx context.Context, interval time.Duration, do func()) error {
 	}
 }
 
-// roundOrigin is the time from which all rounds of this process count. It differs between
-// machines, so they are not all busy at the same moment.
-var roundOrigin = time.Now()
+// alignmentOrigin is the time from which this process counts the periods of UntilNextPeriod.
+// It differs between machines, so they are not all busy at the same moment.
+var alignmentOrigin = time.Now()
 
-// UntilRound returns the time until the next round, which begins at each multiple of period.
-// The result is more than 0, and at most period. Periodic tasks that wait for a round run
-// together. That saves processor time: waking an idle process costs more than most tasks do.
-func UntilRound(period time.Duration) time.Duration {
-	past := time.Since(roundOrigin) % period
+// UntilNextPeriod returns the time until the next multiple of period, counted from the start
+// of the process. The result is more than 0, and at most period. Periodic tasks that wait this
+// way wake up together. That saves processor time: waking an idle process costs more than most
+// tasks do.
+func UntilNextPeriod(period time.Duration) time.Duration {
+	past := time.Since(alignmentOrigin) % period
 	return period - (past+period)%period // A test's clock may be before the origin.
 }
 
-// NextRound waits for the next round; see UntilRound. It returns false if ctx ends first.
-func NextRound(ctx context.Context, period time.Duration) bool {
-	return Pause(ctx, UntilRound(period))
+// AwaitNextPeriod waits until the next multiple of period; see UntilNextPeriod. It returns
+// false if ctx ends first.
+func AwaitNextPeriod(ctx context.Context, period time.Duration) bool {
+	return Pause(ctx, UntilNextPeriod(period))
 }

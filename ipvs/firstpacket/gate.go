@@ -39,7 +39,7 @@ type Gate struct {
 	reader   *reader
 
 	mu        sync.Mutex
-	installed nl.Chain
+	installed nl.NftChain
 	targets   map[netip.AddrPort]struct{}
 }
 
@@ -61,7 +61,7 @@ func Open(arrived func(Packet)) (*Gate, error) {
 
 func (g *Gate) install() (err error) {
 	if err = installTable(queueNumber); err == nil {
-		g.installed, err = nl.ReadChain(table(), chainName)
+		g.installed, err = nl.ReadNftChain(table(), chainName)
 	}
 	return err
 }

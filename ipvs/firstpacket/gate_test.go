@@ -223,7 +223,7 @@ func TestFirewallReloadIsRepairedAndDropsAreCounted(t *testing.T) {
 		testnet.Await(t, "its loss is counted", func() bool { return g.Dropped() == uint64(n+1) })
 		in(router, func() error {
 			f, err := desired.Reconcile(g.Table())
-			if len(f.Restored) != 1 {
+			if len(f.RepairedDifferences) != 1 {
 				t.Errorf("not restored: %+v", f)
 			}
 			return err

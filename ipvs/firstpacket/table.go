@@ -137,13 +137,13 @@ func updateTargets(add, remove []netip.AddrPort) error {
 
 // countTargets returns the number of targets in the table, or -1 if its rules were flushed or
 // changed.
-func countTargets(installed nl.Chain) (targets int, err error) {
+func countTargets(installed nl.NftChain) (targets int, err error) {
 	c, err := nftables.New()
 	if err != nil {
 		return 0, fmt.Errorf("defer: %w", err)
 	}
-	now, err := nl.ReadChain(table(), chainName)
-	if err == nil && !now.Intact(installed) {
+	now, err := nl.ReadNftChain(table(), chainName)
+	if err == nil && !now.IsUnchangedSince(installed) {
 		return -1, nil
 	}
 	for _, ipv6 := range []bool{false, true} {

@@ -18,21 +18,21 @@ var ErrXDP = errors.New("cannot attach an XDP program")
 
 // earlyClsact is the program's place on kernels without tcx. It has an early priority, because
 // another filter's verdict would hide frames from the program.
-var earlyClsact = nl.IngressKind{Name: "filter", Priority: 0x100}
+var earlyClsact = nl.IngressFilterKind{Name: "filter", Priority: 0x100}
 
 // lateClsact is the place for Options.Late, after the programs of package forward.
-var lateClsact = nl.IngressKind{Name: "late-filter", Priority: 0x5c00}
+var lateClsact = nl.IngressFilterKind{Name: "late-filter", Priority: 0x5c00}
 
 // Tidy removes the programs that a crash left and that no share needs, and returns where they
 // were. Such programs would drop another backend's packets. Only a program in clsact outlives
 // its process.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
-	return earlyClsact.Tidy(needed)
+	return earlyClsact.RemoveUnneeded(needed)
 }
 
 // TidyLate is Tidy for programs that were attached with Options.Late.
 func TidyLate(needed func(device string, share int) bool) (removed []string, err error) {
-	return lateClsact.Tidy(needed)
+	return lateClsact.RemoveUnneeded(needed)
 }
 
 // An attachment is an interface with the programs that are attached to it.
@@ -58,7 +58,7 @@ func (p *attachment) attach(programs map[string]*ebpf.Program) error {
 	// Kernels before Linux 6.6 have no tcx.
 	if errors.Is(err, ebpf.ErrNotSupported) {
 		if err = p.clsact.Attach(programs[admitProgram].FD()); err == nil {
-			p.clsactID, err = p.clsact.Program()
+			p.clsactID, err = p.clsact.AttachedProgramID()
 		}
 	}
 	if err != nil {
@@ -91,7 +91,7 @@ func explainXDPError(err error, mtu int) string {
 // isIntact reports whether the programs are where attach put them.
 func (p *attachment) isIntact() (bool, error) {
 	if p.clsactID != 0 {
-		if id, err := p.clsact.Program(); id != p.clsactID {
+		if id, err := p.clsact.AttachedProgramID(); id != p.clsactID {
 			return false, err
 		}
 	}
@@ -106,7 +106,7 @@ func (p *attachment) isIntact() (bool, error) {
 // names needs CAP_SYS_ADMIN. The result is a hint, so an error yields false.
 func (p *attachment) isPreceded(ours int) bool {
 	if p.clsactID != 0 {
-		if is, _ := p.clsact.Preceded(); is {
+		if is, _ := p.clsact.IsPrecededByForeignFilter(); is {
 			return true
 		}
 		// Our program is in clsact, and every tcx program runs before it.

@@ -48,7 +48,7 @@ func TestOtherToolsFiltersStayAttached(t *testing.T) {
 		before := h.sh(list)
 		routing, device := h.lan0()
 		for share := range 3 {
-			ours := earlyClsact.On(routing, device, share)
+			ours := earlyClsact.FilterOn(routing, device, share)
 			must(t, errors.Join(ours.Attach(h.newMonitorProgram().FD()), ours.Attach(h.newMonitorProgram().FD())))
 			if both := h.sh(list); strings.Count(both, "saru-filter") != 1 || !strings.Contains(both, "monitor") {
 				t.Errorf("%s, share %d: attached:\n%s", qdisc, share, both)

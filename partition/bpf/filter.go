@@ -184,7 +184,7 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	if f.options.Late {
 		place = lateClsact
 	}
-	f.attachments[name] = &attachment{device: device, clsact: place.On(f.routeHandle, device, f.cfg.ShareID), late: f.options.Late}
+	f.attachments[name] = &attachment{device: device, clsact: place.FilterOn(f.routeHandle, device, f.cfg.ShareID), late: f.options.Late}
 	return ifindex, err
 }
 

@@ -197,7 +197,7 @@ func TestTidyRemovesUnneededPrograms(t *testing.T) {
 	device, err := routing.LinkByName("lan0")
 	must(t, err)
 	fd := newProgramRunner(t, oneBucketPlan).programs[admitProgram].FD()
-	must(t, errors.Join(earlyClsact.On(routing, device, 1).Attach(fd), earlyClsact.On(routing, device, 7).Attach(fd)))
+	must(t, errors.Join(earlyClsact.FilterOn(routing, device, 1).Attach(fd), earlyClsact.FilterOn(routing, device, 7).Attach(fd)))
 	for _, c := range []struct {
 		needed        int
 		removed, left string

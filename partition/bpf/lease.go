@@ -107,6 +107,6 @@ func bootClock() (func() time.Duration, error) {
 		}
 	}
 	return func() time.Duration {
-		return rawsys.Clock(unix.CLOCK_BOOTTIME) - time.Duration(seconds*1e9+nanoseconds)
+		return rawsys.ReadClock(unix.CLOCK_BOOTTIME) - time.Duration(seconds*1e9+nanoseconds)
 	}, nil
 }

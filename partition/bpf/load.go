@@ -77,7 +77,7 @@ func Probe(o Options) error {
 	if version, unknown := features.LinuxVersionCode(); unknown == nil {
 		err = explainOldKernel(err, version)
 	}
-	if err != nil && !limit.IsExhausted(err) {
+	if err != nil && !limit.IsResourceExhausted(err) {
 		return fmt.Errorf("%w: %w", err, nft.ErrNotSupported)
 	}
 	return err

@@ -25,7 +25,7 @@ type Fence struct {
 }
 
 // fenceKind has a late priority, so that other programs' filters run first.
-var fenceKind = nl.IngressKind{Name: "fence", Priority: 0x5a00}
+var fenceKind = nl.IngressFilterKind{Name: "fence", Priority: 0x5a00}
 
 // OpenFence attaches the program. It replaces one that a crash left.
 func OpenFence(device string, share int, vips []netip.Prefix) (*Fence, error) {
@@ -42,7 +42,7 @@ func openFence(device string, share int, code []byte) (*Fence, error) {
 		h.Close()
 		return nil, fmt.Errorf("forward: interface %q: %w", device, err)
 	}
-	f := &Fence{handle: h, filter: fenceKind.On(h, link, share), device: device, code: code}
+	f := &Fence{handle: h, filter: fenceKind.FilterOn(h, link, share), device: device, code: code}
 	if err := f.Restore(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -66,7 +66,7 @@ func (f *Fence) Restore() error {
 
 // Intact reports whether the program is in place.
 func (f *Fence) Intact() (bool, error) {
-	id, err := f.filter.Program()
+	id, err := f.filter.AttachedProgramID()
 	return id != 0, err
 }
 
@@ -84,7 +84,7 @@ func (f *Fence) Close() error {
 // them. needed reports whether a share needs its Fence on an interface. Call Tidy when
 // all Fences are open.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
-	return fenceKind.Tidy(needed)
+	return fenceKind.RemoveUnneeded(needed)
 }
 
 // loadProgram loads a program into the kernel (bpf(2), BPF_PROG_LOAD). If that fails, it tries

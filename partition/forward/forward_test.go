@@ -42,7 +42,7 @@ func TestReconcileRestoresFenceAndRules(t *testing.T) {
 		p.run(p.director, c.done)
 		look, err := desired.Reconcile(f)
 		must(t, err)
-		if restored := strings.Join(look.Restored, "; "); len(look.Broken) > 0 || (restored == "") != (c.named == "") || !strings.Contains(restored, c.named) {
+		if restored := strings.Join(look.RepairedDifferences, "; "); len(look.RemainingDifferences) > 0 || (restored == "") != (c.named == "") || !strings.Contains(restored, c.named) {
 			t.Errorf("%s: %+v, want %q restored", c.done, look, c.named)
 		}
 		if out := p.run(p.director, "nft list map netdev saru_forward open"); !strings.Contains(out, "02:02:00:00:00:00") {

@@ -45,7 +45,7 @@ func (l *LAN) serve(ctx context.Context, socket *os.File, limiter *senderLimiter
 // interface counts as temporary, because the caller that watches Link handles it.
 func isTemporarySendError(err error) bool {
 	var gone netlink.LinkNotFoundError
-	return limit.IsExhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
+	return limit.IsResourceExhausted(err) || errors.As(err, &gone) || slices.ContainsFunc([]error{unix.ENETDOWN, unix.EAGAIN, unix.ENXIO, unix.ENODEV},
 		func(e error) bool { return errors.Is(err, e) })
 }
 

@@ -131,7 +131,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", cfg.Interface)
 	}
 	l.ifindex, l.ownMAC = ifi.Index, ifi.HardwareAddr
-	if l.netns, err = sysctl.Namespace(); err != nil {
+	if l.netns, err = sysctl.NetNamespaceID(); err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
 	defer func() {

@@ -207,7 +207,7 @@ func findVIPsOnInterface(get func(net.IP, *netlink.RouteGetOptions) ([]netlink.R
 	for _, v := range vips {
 		// Ask for the route through this interface, which ignores the addresses of lo.
 		routes, err := get(v.Addr().AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, OifIndex: index})
-		if limit.IsExhausted(err) {
+		if limit.IsResourceExhausted(err) {
 			return nil, fmt.Errorf("lan: ask for %v: %w", v, err)
 		}
 		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL && v.IsSingleIP() {

@@ -74,7 +74,7 @@ func (l *LAN) foundMemberships() (desired.State, error) {
 }
 
 func (l *LAN) addFoundGroups(found desired.State) error {
-	groups, err := l.listConn.Groups6(l.ifindex)
+	groups, err := l.listConn.IPv6MulticastGroups(l.ifindex)
 	if err != nil {
 		return fmt.Errorf("list the groups of %s: %w", l.cfg.Interface, err)
 	}
@@ -94,7 +94,7 @@ func (l *LAN) hasSharedMAC() (bool, error) {
 	if l.cfg.Own {
 		return false, nil
 	}
-	macs, err := l.listConn.MACs(l.ifindex)
+	macs, err := l.listConn.ExtraMACs(l.ifindex)
 	if err != nil {
 		return false, fmt.Errorf("list the MACs of %s: %w", l.cfg.Interface, err)
 	}

@@ -22,7 +22,7 @@ const probeRounds = 3
 // 5.4). It returns, for each address, the last MAC that answered within the given time. It
 // changes nothing in the kernel.
 func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.Duration) (map[netip.Addr]net.HardwareAddr, error) {
-	ifi, err := nl.Interface(device)
+	ifi, err := nl.InterfaceByName(device)
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface %q: %w", device, err)
 	}

@@ -73,7 +73,7 @@ func (l *LAN) Found() (desired.State, error) {
 	}
 	for _, v := range l.cfg.VIPs {
 		routes, err := l.handle.RouteGet(v.Addr().AsSlice())
-		if limit.IsExhausted(err) {
+		if limit.IsResourceExhausted(err) {
 			return nil, fmt.Errorf("ask for %v: %w", v, err)
 		}
 		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
@@ -103,7 +103,7 @@ func (l *LAN) Restore() error {
 func (l *LAN) inOwnNamespace(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	here, err := sysctl.Namespace()
+	here, err := sysctl.NetNamespaceID()
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (l *LAN) inOwnNamespace(f func() error) error {
 // reconciler returns the task that repairs the LAN's kernel state unless Config.Kept is set.
 func (l *LAN) reconciler() *desired.Reconciler {
 	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
-		for _, what := range append(f.Restored, f.Broken...) {
+		for _, what := range append(f.RepairedDifferences, f.RemainingDifferences...) {
 			if l.cfg.Changed != nil {
 				l.cfg.Changed(what)
 			}

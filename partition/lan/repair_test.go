@@ -40,7 +40,7 @@ func TestReconcileRepairsAddressesAndSysctls(t *testing.T) {
 			run(c.done)
 			look, err := desired.Reconcile(l)
 			must(t, err)
-			if len(look.Broken) > 0 || (c.named == "") != (len(look.Restored) == 0) || !strings.Contains(strings.Join(look.Restored, "; "), c.named) {
+			if len(look.RemainingDifferences) > 0 || (c.named == "") != (len(look.RepairedDifferences) == 0) || !strings.Contains(strings.Join(look.RepairedDifferences, "; "), c.named) {
 				t.Errorf("%s: %+v, want %q restored", c.done, look, c.named)
 			}
 			if now := vipsOnLo(t); !slices.Equal(now, all) || readARPSysctls(t) != [4]string{"1", "2", "1", "2"} {
@@ -60,7 +60,7 @@ func TestReconcileRepairsAddressesAndSysctls(t *testing.T) {
 		run("sysctl -qw net.ipv6.conf.lo.disable_ipv6=1; ip addr del 10.9.0.100/32 dev lo")
 		look, err := desired.Reconcile(l)
 		must(t, err)
-		if broken := strings.Join(look.Broken, "; "); !strings.Contains(broken, "2001:db8:9::100 is not there, must be on lo") || strings.Contains(broken, "10.9.0.100") {
+		if broken := strings.Join(look.RemainingDifferences, "; "); !strings.Contains(broken, "2001:db8:9::100 is not there, must be on lo") || strings.Contains(broken, "10.9.0.100") {
 			t.Errorf("IPv6 is off: %+v", look)
 		}
 		must(t, os.WriteFile("/proc/sys/net/ipv6/conf/lo/disable_ipv6", []byte("0"), 0))

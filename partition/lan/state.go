@@ -38,8 +38,8 @@ func openState(file string) (s undoState, damaged, err error) {
 	if file == "" {
 		return s, nil, nil
 	}
-	loaded, found, err := sysctl.Load(sysctl.UndoFile(file), parseState)
-	var corrupt *sysctl.CorruptError
+	loaded, found, err := sysctl.LoadUndoFile(sysctl.UndoFile(file), parseState)
+	var corrupt *sysctl.CorruptUndoFileError
 	if errors.As(err, &corrupt) {
 		damaged, err = fmt.Errorf("%s%s: %w", file, corruptSuffix, corrupt.Err), os.Rename(file, file+corruptSuffix)
 	}

@@ -27,13 +27,13 @@ func TestStrictRPFilterIsLooseWhileOpen(t *testing.T) {
 				t.Errorf("all %s, eth0 %s: %s while it is open, want %s (%v)", c.all, c.in, got, c.open, err)
 			}
 			look, err := desired.Reconcile(l)
-			if must(t, err); len(look.Restored)+len(look.Broken) > 0 {
+			if must(t, err); len(look.RepairedDifferences)+len(look.RemainingDifferences) > 0 {
 				t.Errorf("all %s, eth0 %s: %+v", c.all, c.in, look)
 			}
 			if c.open == "2" && c.in != "2" {
 				must(t, sysctl.Write(in, "1"))
 				look, err := desired.Reconcile(l)
-				if must(t, err); len(look.Restored) != 1 || !strings.Contains(look.Restored[0], "net.ipv4.conf.eth0.rp_filter is strict") {
+				if must(t, err); len(look.RepairedDifferences) != 1 || !strings.Contains(look.RepairedDifferences[0], "net.ipv4.conf.eth0.rp_filter is strict") {
 					t.Errorf("all %s, eth0 %s: %+v", c.all, c.in, look)
 				}
 			}

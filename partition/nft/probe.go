@@ -114,7 +114,7 @@ func (ft *feature) probe() error {
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("nft: %w", unix.EPERM)
 	// A lack of resources reveals nothing about the kernel's features.
-	case limit.IsExhausted(err):
+	case limit.IsResourceExhausted(err):
 		return fmt.Errorf("nft: try %s: %w", ft.name, err)
 	case err == nil:
 		return fmt.Errorf("nft: the kernel created table %s twice; remove it with: nft delete table inet %s", t.Name, t.Name)

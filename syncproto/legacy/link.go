@@ -116,7 +116,7 @@ type Link struct {
 
 // Open joins the group. If the interface is down, Run joins it later.
 func Open(cfg Config) (*Link, error) {
-	bound, err := netif.Bind(netif.Spec{Key: "legacy.interface", Name: cfg.Interface, Group: cfg.Group.Addr(), Optional: true}, func(at netif.Location) (*sockets, error) {
+	bound, err := netif.Bind(netif.Spec{SettingName: "legacy.interface", InterfaceName: cfg.Interface, MulticastGroup: cfg.Group.Addr(), MayStartDown: true}, func(at netif.Location) (*sockets, error) {
 		return openSockets(at.Interface(), cfg.Group, cfg.Ports)
 	})
 	if err != nil {

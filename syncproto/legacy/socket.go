@@ -60,7 +60,7 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 		return err
 	}
 	s.batchWriter = sock.NewBatchConn(s.sender, v6)
-	failed := sock.SendOnLink(s.batchWriter, s.ifi)
+	failed := sock.RestrictMulticastToLink(s.batchWriter, s.ifi)
 	for i := range uint16(ports) {
 		c, err := s.listen(netip.AddrPortFrom(group.Addr(), group.Port()+i))
 		if err != nil {
@@ -78,7 +78,7 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 // listen binds to exactly at on the interface. The kernel's backup thread of
 // the tap may have the same address and port on another interface.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.ifi.Name, Buffer: receiveBuffer})
+	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.ifi.Name, ReceiveBufferSize: receiveBuffer})
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
 		return nil, config.ListenErrorf(err, "legacy.group: UDP %v on %s: %w; stop the program that uses it ('ipvsadm --stop-daemon backup', or lvs_sync_daemon in keepalived.conf)", at, s.ifi.Name, err)

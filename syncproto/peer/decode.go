@@ -163,7 +163,7 @@ func decodeExtras(c *reader, r *conntable.Record) {
 			return
 		}
 		r.PEName = string(c.Bytes(n))
-		r.PEData = slices.Clone(c.Prefixed())
+		r.PEData = slices.Clone(c.LengthPrefixedBytes())
 	}
 	if which&extraDest != 0 {
 		r.Dest = netip.AddrPortFrom(c.addr(r.Client.Addr().Is4()), r.Dest.Port())

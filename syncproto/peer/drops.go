@@ -71,11 +71,11 @@ func (d *dropCounters) count(why Drop) { d[why].Add(1) }
 
 func dropForSealError(err error) Drop {
 	switch {
-	case errors.Is(err, seal.ErrShort):
+	case errors.Is(err, seal.ErrTooShort):
 		return DropShort
 	case errors.Is(err, seal.ErrVersion):
 		return DropSeal
-	case errors.Is(err, seal.ErrKey):
+	case errors.Is(err, seal.ErrUnknownKey):
 		return DropKey
 	case errors.Is(err, seal.ErrReplay):
 		return DropReplay

@@ -239,7 +239,7 @@ func (h *heartbeat) parseTail(c *reader) {
 // parseName reads a name: 1 to MaxName printable ASCII bytes, since it goes
 // to logs and terminals.
 func parseName(c *reader) []byte {
-	name := c.Prefixed()
+	name := c.LengthPrefixedBytes()
 	c.Require(len(name) > 0 && len(name) <= MaxName)
 	for _, ch := range name {
 		c.Require(ch > ' ' && ch <= '~')

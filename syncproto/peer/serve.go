@@ -31,15 +31,15 @@ const (
 )
 
 // classifyConn returns a connection's remote address, and whether that is a live peer's.
-func (s *Session) classifyConn(conn net.Conn) limit.Conn {
+func (s *Session) classifyConn(conn net.Conn) limit.ConnOrigin {
 	at, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
-	c := limit.Conn{From: at.Addr().Unmap(), Unknown: true}
+	c := limit.ConnOrigin{From: at.Addr().Unmap(), IsUnknownHost: true}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	for _, p := range s.peers {
 		if p.addr.Addr() == c.From && p.isUp(now) {
-			c.Unknown = false
+			c.IsUnknownHost = false
 		}
 	}
 	return c
@@ -52,7 +52,7 @@ func (s *Session) serveStreams(ctx context.Context) error {
 	defer stop()
 	var streams sync.WaitGroup
 	defer streams.Wait()
-	srv := streamServer{session: s, unauthenticated: limit.ConnLimiter{MaxUnknown: maxUnauthenticated, MaxPerAddr: maxUnauthenticatedPerAddr}, slots: make(chan struct{}, maxPulls)}
+	srv := streamServer{session: s, unauthenticated: limit.ConnLimiter{MaxFromUnknownHosts: maxUnauthenticated, MaxPerAddr: maxUnauthenticatedPerAddr}, slots: make(chan struct{}, maxPulls)}
 	for {
 		conn, err := ln.Accept()
 		if ctx.Err() != nil {
@@ -101,7 +101,7 @@ type streamServer struct {
 var errBusy = errors.New("as many streams as there may be are served already")
 
 // serve authenticates a connection, and serves it if a slot is free.
-func (v *streamServer) serve(conn net.Conn, from limit.Conn) error {
+func (v *streamServer) serve(conn net.Conn, from limit.ConnOrigin) error {
 	st, first, err := v.session.authenticate(conn)
 	v.unauthenticated.Release(from)
 	if err != nil {

@@ -378,8 +378,8 @@ func (s *Session) requestServiceList(ctx context.Context, t pullTarget) (service
 // parseItems reads a frame of the list, and appends to items.
 func parseItems(c *reader, items []ServiceItem) ([]ServiceItem, error) {
 	for c.Len() > 0 {
-		name := c.Prefixed()
-		value := c.Prefixed()
+		name := c.LengthPrefixedBytes()
+		value := c.LengthPrefixedBytes()
 		if c.Failed() || len(items) >= maxServiceItems {
 			return nil, errMalformed
 		}

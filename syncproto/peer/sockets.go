@@ -62,7 +62,7 @@ func (s *sockets) open(cfg *UDPConfig) error {
 		return err
 	}
 	err = sock.NewBatchConn(s.multicast, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
-	if err = errors.Join(err, sock.SendOnLink(s.batchWriter, s.Interface())); err != nil {
+	if err = errors.Join(err, sock.RestrictMulticastToLink(s.batchWriter, s.Interface())); err != nil {
 		return fmt.Errorf("sync.interface = %q: cannot do multicast to %v: %w; use an interface that can, or list the other directors in sync.peers", s.Name, cfg.Group, err)
 	}
 	return nil
@@ -83,7 +83,7 @@ func (s *sockets) bindIfLinkLocal(other netip.Addr) func(_, _ string, c syscall.
 // listen opens a UDP socket on exactly the address at. The socket is bound to the interface,
 // since a datagram from another one is not from a peer. It never fragments a datagram.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.Name, Buffer: receiveBuffer, DontFragment: true})
+	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.Name, ReceiveBufferSize: receiveBuffer, DontFragment: true})
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, explainListenError("UDP", at, err)
 	}
@@ -144,7 +144,7 @@ func newListener(bound *netif.Binding[*sockets]) *listener {
 }
 
 func (l *listener) Accept() (c net.Conn, err error) {
-	err = l.bound.Use(l.open, func(s *sockets) (err error) {
+	err = l.bound.WithSockets(l.open, func(s *sockets) (err error) {
 		defer context.AfterFunc(l.open, func() { s.ln.SetDeadline(longAgo) })()
 		c, err = s.ln.Accept()
 		return err

@@ -79,13 +79,13 @@ func (cfg *UDPConfig) Locate() (netif.Location, error) { return netif.Locate(cfg
 func (cfg *UDPConfig) want() netif.Spec {
 	to := cfg.destinations()[0].Addr()
 	if cfg.Interface != nil {
-		w := netif.Spec{Key: "sync.interface", Name: cfg.Interface.Name, Peer: to}
+		w := netif.Spec{SettingName: "sync.interface", InterfaceName: cfg.Interface.Name, Peer: to}
 		if to.IsMulticast() {
-			w.Group = to
+			w.MulticastGroup = to
 		}
 		return w
 	}
-	w := netif.Spec{Key: "sync.peers", Name: to.Zone(), Peer: to}
+	w := netif.Spec{SettingName: "sync.peers", InterfaceName: to.Zone(), Peer: to}
 	for _, other := range cfg.destinations()[1:] {
 		w.OtherPeers = append(w.OtherPeers, other.Addr())
 	}

@@ -254,7 +254,7 @@ func (s *editedSite) awaitStage(stage string, directors ...*lab.Director) (first
 	for _, d := range directors {
 		s.eventually(d.Name+" enters the stage "+stage, func() error {
 			events := s.eventsSinceEdit(d)
-			i := slices.IndexFunc(events, func(e eventlog.Event) bool { return e.Kind == "division" && e.Is == stage })
+			i := slices.IndexFunc(events, func(e eventlog.Event) bool { return e.Kind == "division" && e.NewValue == stage })
 			if i < 0 {
 				return fmt.Errorf("its events: %+v", events)
 			}
@@ -280,7 +280,7 @@ func (s *editedSite) eventsSinceEdit(d *lab.Director) (all []eventlog.Event) {
 		case err != nil:
 			s.t.Fatal(err)
 		case e.Time.Before(s.lastEditAt):
-		case e.Kind == "closed" || e.Kind == eventlog.Redivide || e.Kind == eventlog.Filter:
+		case e.Kind == "closed" || e.Kind == eventlog.KindDivisionChange || e.Kind == eventlog.KindPacketFilter:
 			s.t.Fatalf("%s: %s", d.Name, e.Text)
 		default:
 			all = append(all, e)

@@ -27,7 +27,7 @@ const (
 
 // dropReasons names the counters of datagrams that do not open.
 var dropReasons = map[error]string{
-	seal.ErrShort: "malformed", seal.ErrVersion: "version", seal.ErrKey: "unknown_key",
+	seal.ErrTooShort: "malformed", seal.ErrVersion: "version", seal.ErrUnknownKey: "unknown_key",
 	seal.ErrForged: "forged", seal.ErrReplay: "replay", seal.ErrTooManySenders: "sender_limit",
 }
 
@@ -57,8 +57,8 @@ func openLink(n *Node, at *resolvedSettings) (*link, error) {
 		// The address names the member, since cloned machines share all other names.
 		l.gossip, err = gossip.Open(n.options.Log, gossip.Config{
 			Name: at.bind.String(), Cluster: "checkd", Role: "checkd", Version: n.options.Version,
-			Bind: at.bind, BindKey: "cluster.listen", Join: at.seeds,
-			Keys: at.keys, Purpose: gossipPurpose, Interval: time.Second,
+			Bind: at.bind, BindSettingName: "cluster.listen", Seeds: at.seeds,
+			Keys: at.keys, KeyPurpose: gossipPurpose, PingInterval: time.Second,
 		}, l)
 	}
 	if err != nil {

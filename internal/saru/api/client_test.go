@@ -29,7 +29,7 @@ func TestFeedContinuesAfterFailedShare(t *testing.T) {
 		st.Shares = append(st.Shares, ShareSummary{Share: ShareStatus{ID: id}})
 	}
 	var log eventlog.Log
-	log.Note(eventlog.Start, "started")
+	log.Note(eventlog.KindStart, "started")
 	ln, err := net.Listen("unix", t.TempDir()+"/sock")
 	if err != nil {
 		t.Fatal(err)

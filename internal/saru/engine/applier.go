@@ -142,7 +142,7 @@ func (a *applier) resetFilter(why error) (admitted admittedBuckets, err error) {
 		return admittedBuckets{}, fmt.Errorf("%w: %w", ErrFilterUnknown, err)
 	}
 	a.log.Warn("replaced "+a.filter.Description()+" that another program changed; the share reopens with the next lease", "why", why)
-	a.events.Note(eventlog.Filter, "another program changed %s (%v); the share is closed until the next lease", a.filter.Description(), why)
+	a.events.Note(eventlog.KindPacketFilter, "another program changed %s (%v); the share is closed until the next lease", a.filter.Description(), why)
 	a.applied = admittedBuckets{}
 	return a.applied, nil
 }

@@ -20,14 +20,14 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 		e.Why = cmp.Or(degradedReason, e.Why)
 	}
 	out := eventlog.Event{
-		Kind: e.Kind.String(), Node: e.Node, From: e.From, To: e.To, Was: e.Was, Is: e.Is, Why: e.Why, Text: e.String(),
-		Trouble: e.Trouble(),
+		Kind: e.Kind.String(), Node: e.Node, FromNode: e.From, ToNode: e.To, OldValue: e.Was, NewValue: e.Is, Reason: e.Why, Text: e.String(),
+		IsTrouble: e.Trouble(),
 	}
 	if e.Epoch != (membership.Epoch{}) {
 		out.Epoch = e.Epoch.String()
 	}
 	if !e.Buckets.Empty() {
-		out.Buckets, out.Count = e.Buckets.String(), e.Buckets.Len()
+		out.Buckets, out.BucketCount = e.Buckets.String(), e.Buckets.Len()
 	}
 	return out
 }

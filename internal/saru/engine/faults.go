@@ -47,11 +47,11 @@ func (e *Engine) logFault(previous, f fault.Fault) {
 	case f.Source == fault.Kernel:
 		if f.IsActive() && text != previous.Text() {
 			e.log.Warn("cannot restore kernel state", "fault", text)
-			e.events.Note(eventlog.Kernel, "cannot restore kernel state: %s", text)
+			e.events.Note(eventlog.KindKernelState, "cannot restore kernel state: %s", text)
 		}
 	case f.IsWarning() && !previous.IsActive():
 		e.log.Warn("detected a LAN fault", "fault", text)
-		e.events.Note(eventlog.LAN, "%s", text)
+		e.events.Note(eventlog.KindLAN, "%s", text)
 	}
 }
 

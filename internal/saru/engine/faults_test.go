@@ -96,7 +96,7 @@ func TestNewFaultSourceNeedsOnlyOneCall(t *testing.T) {
 				if r.Open.Empty() == c.keepsShare || (r.Why == text) == slices.Contains(st.LAN, text) {
 					t.Errorf("%d buckets, reason %q, warnings %q", r.Open.Len(), r.Why, st.LAN)
 				}
-				events, _ := e.events.After(0, 100)
+				events, _ := e.events.EventsAfter(0, 100)
 				if events = slices.DeleteFunc(events, func(e eventlog.Event) bool { return !strings.Contains(e.Text, text) }); len(events) != 1 {
 					t.Errorf("events that name the fault: %+v", events)
 				}

@@ -72,7 +72,7 @@ func (e *Engine) Hold(ctx context.Context) error {
 		err := e.postAndWait(ctx, func(now time.Duration) {
 			if !e.isHeld {
 				e.isHeld = true
-				e.events.Note(eventlog.Redivide, "the share closes, to be divided in another way")
+				e.events.Note(eventlog.KindDivisionChange, "the share closes, to be divided in another way")
 				e.core.SetLink(now, false)
 				return
 			}

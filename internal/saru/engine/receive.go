@@ -90,7 +90,7 @@ func (e *Engine) isFromDuplicateName(m membership.Message) bool {
 	return is && hb.From == e.nodeID && hb.Host != e.hostID
 }
 
-func isUnknownKey(err error) bool { return err == seal.ErrKey }
+func isUnknownKey(err error) bool { return err == seal.ErrUnknownKey }
 
 // rejectSender records and logs the sender of a message that is not for us. A frame to the
 // shared MAC means that the sender serves our addresses, so it also counts as a
@@ -118,7 +118,7 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 		return
 	}
 	e.log.Warn("rejecting heartbeats", "from", source, "name", name, "why", why)
-	e.events.Note(eventlog.ForeignHost, "%s", peer.Text())
+	e.events.Note(eventlog.KindForeignHost, "%s", peer.Text())
 }
 
 // noteAddressConflict reports to the core that a host without our key seems to serve the

@@ -80,9 +80,9 @@ func FuzzReceive(f *testing.F) {
 		if len(e.peers) > 1 {
 			t.Errorf("%x: %d ways to one sender", b, len(e.peers))
 		}
-		told, _ := e.events.After(0, eventlog.Capacity)
+		told, _ := e.events.EventsAfter(0, eventlog.MaxEvents)
 		for _, ev := range told {
-			if strings.ContainsFunc(ev.Text+ev.Why+ev.Node, func(c rune) bool { return !strconv.IsPrint(c) }) {
+			if strings.ContainsFunc(ev.Text+ev.Reason+ev.Node, func(c rune) bool { return !strconv.IsPrint(c) }) {
 				t.Errorf("%x: %+q is told", b, ev.Text)
 			}
 		}

@@ -42,7 +42,7 @@ func TestRejectedPeersAreListedOnceAndExpire(t *testing.T) {
 func TestRejectedPeersDoNotFloodEventLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &Engine{log: slog.New(slog.DiscardHandler), events: &eventlog.Log{}, start: time.Now(), rejectedPeers: newRejectionList()}
-		e.events.Note(eventlog.Start, "saru starts")
+		e.events.Note(eventlog.KindStart, "saru starts")
 		// This takes three hours of virtual time.
 		for i := range 3 * 60 * 6 {
 			for j := range 2 * maxRejections {
@@ -51,8 +51,8 @@ func TestRejectedPeersDoNotFloodEventLog(t *testing.T) {
 			}
 			time.Sleep(rejectionLifetime + time.Millisecond)
 		}
-		all, _ := e.events.After(0, eventlog.Capacity)
-		if all[0].Kind != eventlog.Start || len(all) < maxRejections {
+		all, _ := e.events.EventsAfter(0, eventlog.MaxEvents)
+		if all[0].Kind != eventlog.KindStart || len(all) < maxRejections {
 			t.Errorf("%d events are left, the first is %+v", len(all), all[0])
 		}
 		if e.rejectedPeers.unreported == 0 {

@@ -30,7 +30,7 @@ var errForeignChange = errors.New("it differs from the table that saru wrote")
 
 func (t *KernelFilter) String() string { return "the table " + t.name }
 
-// Alarm implements desired.AlarmingObject. It fires when a heartbeat finds the filter gone.
+// Alarm implements desired.SelfWatchingObject. It fires when a heartbeat finds the filter gone.
 func (t *KernelFilter) Alarm() <-chan struct{} { return t.applier.verifyNow }
 
 // Wanted implements desired.Object.

@@ -28,7 +28,7 @@ const (
 // filter delays resets by itself. Without such a director the clients are better off with a
 // reset.
 func (e *Engine) suppressResetsWithoutServices(ctx context.Context) error {
-	for task.NextRound(ctx, suppressionInterval) {
+	for task.AwaitNextPeriod(ctx, suppressionInterval) {
 		mute, err := query(ctx, e, func(now time.Duration) bool {
 			return e.faults.Get(fault.IPVS, "").Kind == fault.Outage && e.hasHealthyPeer(now)
 		})

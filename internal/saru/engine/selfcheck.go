@@ -87,7 +87,7 @@ func (s *selfCheck) countLateTicks(total uint64) (inWindow uint64) {
 // watchFitness runs the self-check and the hysteresis of the table of faults, until ctx ends.
 func (e *Engine) watchFitness(ctx context.Context) error {
 	self := selfCheck{tickInterval: e.interval}
-	for task.NextRound(ctx, fault.TickInterval) {
+	for task.AwaitNextPeriod(ctx, fault.TickInterval) {
 		var counters selfCheckCounters
 		if e.filter != nil {
 			counters.overruns = e.filter.Overruns() // This may block, so it is outside the turn.

@@ -126,7 +126,7 @@ func (e *Engine) runTimers() {
 	switch now := clock.Sub(e.start); {
 	case now >= e.nextTickAt:
 		e.worstTickDelay = max(e.worstTickDelay, now-e.nextTickAt)
-		if e.suspendClock.SinceLastCall() > 0 {
+		if e.suspendClock.SuspendedSinceLastCall() > 0 {
 			e.core.Suspended(now)
 			e.performActions()
 		}

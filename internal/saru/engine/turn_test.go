@@ -38,7 +38,7 @@ func TestDirectorClosesShareAfterSuspend(t *testing.T) {
 	p.awaitServing(t)
 	e := p.engines[0]
 	var slept time.Duration
-	e.suspendClock = rawsys.SuspendClock{Read: func(clock int32) time.Duration {
+	e.suspendClock = rawsys.SuspendClock{ReadClock: func(clock int32) time.Duration {
 		if clock == unix.CLOCK_BOOTTIME {
 			return slept
 		}
@@ -72,8 +72,8 @@ func TestLogEventHasTheProtocolEventsFields(t *testing.T) {
 	got := toLogEvent(&membership.Event{
 		Kind: membership.Moved, From: "d1", To: "d2", Why: "d1 drains", Buckets: moved, Epoch: membership.Epoch{Term: 2, Counter: 5},
 	}, "")
-	if got.Kind != "moved" || got.From != "d1" || got.To != "d2" || got.Why != "d1 drains" ||
-		got.Buckets != "3" || got.Count != 1 || got.Epoch != "2.5" || !strings.Contains(got.Text, "from d1 to d2: d1 drains") {
+	if got.Kind != "moved" || got.FromNode != "d1" || got.ToNode != "d2" || got.Reason != "d1 drains" ||
+		got.Buckets != "3" || got.BucketCount != 1 || got.Epoch != "2.5" || !strings.Contains(got.Text, "from d1 to d2: d1 drains") {
 		t.Errorf("%+v", got)
 	}
 }

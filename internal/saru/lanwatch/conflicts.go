@@ -91,7 +91,7 @@ func (w *Watcher) HandleClaim(addr netip.Addr, mac net.HardwareAddr) {
 	w.Engine.LookUpDirector(mac, func(name string, _ bool) {
 		s.Director = name
 		w.Conflicts.setDirector(s.MAC, s.Director)
-		w.Events.Note(eventlog.ForeignHost, "%s", s.Text())
+		w.Events.Note(eventlog.KindForeignHost, "%s", s.Text())
 	})
 }
 

@@ -36,11 +36,11 @@ type stormCheck struct {
 
 // compare compares this director's count with those of its peers. It returns the fault's
 // message, or "".
-func (c *stormCheck) compare(own gossip.Flooded, peers map[string]gossip.Peer) string {
+func (c *stormCheck) compare(own gossip.FloodedTraffic, peers map[string]gossip.Peer) string {
 	most, by := own.Bytes, ""
 	for name, p := range peers {
-		if p.Flooded.Window == own.Window && p.Flooded.Bytes > most {
-			most, by = p.Flooded.Bytes, name
+		if p.FloodedTraffic.WindowNumber == own.WindowNumber && p.FloodedTraffic.Bytes > most {
+			most, by = p.FloodedTraffic.Bytes, name
 		}
 	}
 	if by == "" || most < minFloodBytes || float64(own.Bytes) >= minFloodRatio*float64(most) {
@@ -70,14 +70,14 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 			known = false
 			continue
 		}
-		own := gossip.Flooded{Window: window.UnixNano() / int64(floodWindow), Bytes: st.Bytes - previousBytes}
+		own := gossip.FloodedTraffic{WindowNumber: window.UnixNano() / int64(floodWindow), Bytes: st.Bytes - previousBytes}
 		previousBytes = st.Bytes
 		if !known {
 			// The count does not cover a whole window.
 			known = true
 			continue
 		}
-		w.Gossip.SetFlooded(own)
+		w.Gossip.SetFloodedTraffic(own)
 		// Wait for the others' counts.
 		if !task.Pause(ctx, floodWindow/2) {
 			return nil

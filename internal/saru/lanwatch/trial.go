@@ -108,7 +108,7 @@ func (t *FloodTrial) Run(ctx context.Context) (err error) {
 }
 
 func openBallotConn(s *settings.Share) (*transport.FrameConn, error) {
-	ifi, err := nl.Interface(s.Interface)
+	ifi, err := nl.InterfaceByName(s.Interface)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func (t *FloodTrial) publish(whyNot string) {
 		text = "using mode forward: " + whyNot
 	}
 	t.Log.Info(text)
-	t.Events.Note(eventlog.LAN, "%s", text)
+	t.Events.Note(eventlog.KindLAN, "%s", text)
 }
 
 // receiveBallots adds the waiting ballots of a share to p. It returns how many frames were no

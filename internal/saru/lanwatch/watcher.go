@@ -47,7 +47,7 @@ const (
 // protocol notices missing frames only if another director receives them.
 func (w *Watcher) WatchFlooding(ctx context.Context) error {
 	since := time.Now()
-	for task.NextRound(ctx, time.Second) {
+	for task.AwaitNextPeriod(ctx, time.Second) {
 		missing, err := w.Engine.MissesFloodedFrames(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.

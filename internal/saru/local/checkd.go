@@ -15,7 +15,7 @@ const checkdPollInterval = time.Second
 // finds that only this director cannot reach the real servers.
 func WatchCheckd(ctx context.Context, socket string, setFault func(context.Context, fault.Fault)) error {
 	client, last := control.NewClient(socket), ""
-	for task.NextRound(ctx, checkdPollInterval) {
+	for task.AwaitNextPeriod(ctx, checkdPollInterval) {
 		if message := fetchCheckdFault(ctx, client); message != last {
 			last = message
 			setFault(ctx, fault.Fault{Source: fault.Checkd, Effect: fault.Degrade, Message: message})

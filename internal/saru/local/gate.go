@@ -77,7 +77,7 @@ func (g *SyncdGate) Run(ctx context.Context) error {
 	var previous syncdState
 	for start := time.Now(); ; {
 		state, err := g.poll(ctx, time.Since(start))
-		if limit.IsExhausted(err) { // The error is this process's, so syncd's last answer holds.
+		if limit.IsResourceExhausted(err) { // The error is this process's, so syncd's last answer holds.
 			if !task.Pause(ctx, unsyncedPollInterval) {
 				return nil
 			}
@@ -92,7 +92,7 @@ func (g *SyncdGate) Run(ctx context.Context) error {
 		if state.join == fault.JoinAlways {
 			interval = syncedPollInterval
 		}
-		if !task.NextRound(ctx, interval) {
+		if !task.AwaitNextPeriod(ctx, interval) {
 			return nil
 		}
 	}
@@ -126,10 +126,10 @@ func (g *SyncdGate) updateGone(now time.Time, err error) bool {
 	switch {
 	case gone && !g.isGone:
 		g.log.Warn(api.SyncdGone, "err", err)
-		g.events.Note(eventlog.Syncd, "%s", api.SyncdGone)
+		g.events.Note(eventlog.KindSyncd, "%s", api.SyncdGone)
 	case !gone && g.isGone:
 		g.log.Info("syncd answers again")
-		g.events.Note(eventlog.Syncd, "syncd answers again")
+		g.events.Note(eventlog.KindSyncd, "syncd answers again")
 	}
 	g.isGone = gone
 	return gone

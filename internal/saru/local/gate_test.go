@@ -39,7 +39,7 @@ func TestSyncdIsGoneOnlyAfterItHasAnswered(t *testing.T) {
 			t.Errorf("step %d: lost %v, want %v", i, got, c.lost)
 		}
 	}
-	if some, _ := g.events.After(0, 10); len(some) != 2 || some[0].Text != api.SyncdGone || some[1].Text != "syncd answers again" {
+	if some, _ := g.events.EventsAfter(0, 10); len(some) != 2 || some[0].Text != api.SyncdGone || some[1].Text != "syncd answers again" {
 		t.Errorf("events: %+v", some)
 	}
 }
@@ -48,11 +48,11 @@ func TestSyncdIsGoneOnlyAfterItHasAnswered(t *testing.T) {
 func TestLackOfDescriptorsIsNotTakenForMissingSyncd(t *testing.T) {
 	g := NewSyncdGate(nil, nil, filepath.Join(t.TempDir(), "syncd.sock"), 0, nil)
 	sarutest.WithoutDescriptors(t, func() {
-		if _, err := g.poll(t.Context(), 0); !limit.IsExhausted(err) {
+		if _, err := g.poll(t.Context(), 0); !limit.IsResourceExhausted(err) {
 			t.Errorf("syncd: %v, want an error that says nothing of it", err)
 		}
 	})
-	if _, err := g.poll(t.Context(), 0); err == nil || limit.IsExhausted(err) {
+	if _, err := g.poll(t.Context(), 0); err == nil || limit.IsResourceExhausted(err) {
 		t.Errorf("syncd is not there: %v, want an error that says so", err)
 	}
 }

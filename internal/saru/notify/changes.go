@@ -72,13 +72,13 @@ func (t *tracker) apply(e *eventlog.Event) change {
 	// The list of buckets is in ascending order.
 	hasFirst := strings.HasPrefix(e.Buckets, "0")
 	switch e.Kind {
-	case eventlog.Redivide:
+	case eventlog.KindDivisionChange:
 		t.redividing, t.removedReason = true, e.Text
 	case membership.Moved.String():
-		if e.To == t.node {
-			t.assignedReason = e.Why
-		} else if e.From == t.node {
-			t.removedReason = e.Why
+		if e.ToNode == t.node {
+			t.assignedReason = e.Reason
+		} else if e.FromNode == t.node {
+			t.removedReason = e.Reason
 		}
 	case membership.Opened.String():
 		if t.assignedReason != "" {
@@ -87,10 +87,10 @@ func (t *tracker) apply(e *eventlog.Event) change {
 		if t.buckets == 0 {
 			c.event = "taken"
 		}
-		t.buckets, t.hasBucketZero = t.buckets+e.Count, t.hasBucketZero || hasFirst
+		t.buckets, t.hasBucketZero = t.buckets+e.BucketCount, t.hasBucketZero || hasFirst
 		t.assignedReason, t.removedReason, t.redividing = "", "", false
 	case membership.Closed.String():
-		t.buckets, t.hasBucketZero = t.buckets-e.Count, t.hasBucketZero && !hasFirst
+		t.buckets, t.hasBucketZero = t.buckets-e.BucketCount, t.hasBucketZero && !hasFirst
 		c.event, c.reason = t.applyClosed(e)
 	case membership.MasterChanged.String():
 		// A joining director briefly knows no master, which is no change.
@@ -107,9 +107,9 @@ func (t *tracker) apply(e *eventlog.Event) change {
 // applyClosed returns the SARU_EVENT and the reason for an event of closed buckets.
 func (t *tracker) applyClosed(e *eventlog.Event) (event, reason string) {
 	reason, t.removedReason = t.removedReason, ""
-	unplanned := e.Trouble && !t.redividing
+	unplanned := e.IsTrouble && !t.redividing
 	if unplanned || reason == "" {
-		reason = e.Why
+		reason = e.Reason
 	}
 	switch {
 	case t.buckets > 0:
@@ -124,22 +124,22 @@ func (t *tracker) applyClosed(e *eventlog.Event) (event, reason string) {
 func (t *tracker) applyStateChange(e *eventlog.Event) (event string) {
 	if e.Node != t.node {
 		switch "unreachable" {
-		case e.Is:
+		case e.NewValue:
 			return "member_down"
-		case e.Was:
+		case e.OldValue:
 			return "member_up"
 		}
 		return ""
 	}
 	// A fenced director stays in the state Joining for as long as its fault lasts.
-	if e.Is != membership.Joining.String() {
-		t.unfit = e.Is == membership.Fenced.String() || e.Is == membership.Degraded.String()
+	if e.NewValue != membership.Joining.String() {
+		t.unfit = e.NewValue == membership.Fenced.String() || e.NewValue == membership.Degraded.String()
 	}
-	switch t.state = e.Is; {
-	case e.Is == membership.Degraded.String() && !t.degraded:
+	switch t.state = e.NewValue; {
+	case e.NewValue == membership.Degraded.String() && !t.degraded:
 		t.degraded = true
 		return "degraded"
-	case e.Is == membership.Ready.String() && t.degraded:
+	case e.NewValue == membership.Ready.String() && t.degraded:
 		t.degraded = false
 		return "recovered"
 	}

@@ -89,7 +89,7 @@ func (n *Notifier) setFault(key string, err error) {
 	} else if text := fmt.Sprintf("notify.%s: %v", key, err); text != n.faults[key] {
 		n.faults[key] = text
 		n.log.Warn(text)
-		n.events.Add(eventlog.Event{Kind: eventlog.Notify, Text: text, Trouble: true})
+		n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Text: text, IsTrouble: true})
 	}
 }
 

@@ -121,14 +121,14 @@ func (n *Notifier) followEvents(ctx context.Context) {
 	)
 	for ended := false; !ended; {
 		ended = ctx.Err() != nil
-		events, more := n.events.After(seq, eventlog.Capacity)
+		events, more := n.events.EventsAfter(seq, eventlog.MaxEvents)
 		for _, e := range events {
 			c := t.apply(&e)
 			n.sendChange(c)
 			if seq = e.Seq; c.role() != latest.role() {
 				latest = c
 			}
-			if e.Kind == eventlog.Redivide && hold == nil {
+			if e.Kind == eventlog.KindDivisionChange && hold == nil {
 				hold = time.After(redivideGrace)
 			} else if e.Kind == membership.Opened.String() {
 				hold = nil

@@ -16,14 +16,14 @@ import (
 )
 
 var (
-	taken    = eventlog.Event{Kind: "opened", Buckets: "0-255", Count: 256}
-	released = eventlog.Event{Kind: "closed", Buckets: "0-255", Count: 256}
-	lost     = eventlog.Event{Kind: "closed", Buckets: "0-255", Count: 256, Trouble: true, Why: "no lease"}
-	redivide = eventlog.Event{Kind: eventlog.Redivide, Text: "another way"}
+	taken    = eventlog.Event{Kind: "opened", Buckets: "0-255", BucketCount: 256}
+	released = eventlog.Event{Kind: "closed", Buckets: "0-255", BucketCount: 256}
+	lost     = eventlog.Event{Kind: "closed", Buckets: "0-255", BucketCount: 256, IsTrouble: true, Reason: "no lease"}
+	redivide = eventlog.Event{Kind: eventlog.KindDivisionChange, Text: "another way"}
 )
 
 func state(node, was, is string) eventlog.Event {
-	return eventlog.Event{Kind: "state", Node: node, Was: was, Is: is}
+	return eventlog.Event{Kind: "state", Node: node, OldValue: was, NewValue: is}
 }
 
 func TestEventsBecomeChangesAndRoles(t *testing.T) {
@@ -36,9 +36,9 @@ func TestEventsBecomeChangesAndRoles(t *testing.T) {
 		{eventlog.Event{Kind: "master", Node: "d1"}, "master", "", roleBackup},
 		{eventlog.Event{Kind: "master"}, "", "", roleBackup},
 		{eventlog.Event{Kind: "master", Node: "d1"}, "", "", roleBackup},
-		{eventlog.Event{Kind: "moved", To: "d1", Why: "d2 drains"}, "", "", roleBackup},
-		{eventlog.Event{Kind: "opened", Buckets: "10-255", Count: 246}, "taken", "d2 drains", roleBackup},
-		{eventlog.Event{Kind: "opened", Buckets: "0-9", Count: 10}, "", "", roleMaster},
+		{eventlog.Event{Kind: "moved", ToNode: "d1", Reason: "d2 drains"}, "", "", roleBackup},
+		{eventlog.Event{Kind: "opened", Buckets: "10-255", BucketCount: 246}, "taken", "d2 drains", roleBackup},
+		{eventlog.Event{Kind: "opened", Buckets: "0-9", BucketCount: 10}, "", "", roleMaster},
 		{state("d2", "ready", "unreachable"), "member_down", "", roleMaster},
 		{state("d2", "unreachable", "degraded"), "member_up", "", roleMaster},
 		{state("d1", "ready", "degraded"), "degraded", "", roleMaster},
@@ -50,7 +50,7 @@ func TestEventsBecomeChangesAndRoles(t *testing.T) {
 		{redivide, "", "another way", roleMaster},
 		{lost, "released", "another way", roleBackup},
 		{taken, "taken", "", roleMaster},
-		{eventlog.Event{Kind: "closed", Buckets: "0", Count: 1}, "", "", roleBackup},
+		{eventlog.Event{Kind: "closed", Buckets: "0", BucketCount: 1}, "", "", roleBackup},
 	} {
 		if c := tr.apply(&step.Event); c.event != step.event || c.reason != step.reason || c.role() != step.role {
 			t.Errorf("step %d: %+v as %s, want %q because %q as %s", i, c, c.role(), step.event, step.reason, step.role)

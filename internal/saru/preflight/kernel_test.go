@@ -17,11 +17,11 @@ func TestLackOfDescriptorsIsNotBlamedOnKernel(t *testing.T) {
 	need.Root(t)
 	sarutest.WithoutDescriptors(t, func() {
 		for _, backend := range []string{settings.BackendNftables, settings.BackendNfqueue} {
-			if err := probeFilter(backend); !limit.IsExhausted(err) || config.ExitStatus(err) != 1 {
+			if err := probeFilter(backend); !limit.IsResourceExhausted(err) || config.ExitStatus(err) != 1 {
 				t.Errorf("%s: %v, exit status %d, want 1", backend, err, config.ExitStatus(err))
 			}
 		}
-		if err := forward.Probe(); !limit.IsExhausted(err) {
+		if err := forward.Probe(); !limit.IsResourceExhausted(err) {
 			t.Errorf("mode forward: %v", err)
 		}
 	})

@@ -85,7 +85,7 @@ func (x *frameExchange) frameFor(to string, gossips bool, own string) []byte {
 }
 
 func openFrameTransport(s *settings.Share) (*frameTransport, error) {
-	ifi, err := nl.Interface(s.Interface)
+	ifi, err := nl.InterfaceByName(s.Interface)
 	if err != nil {
 		return nil, err
 	}

@@ -175,7 +175,7 @@ func (m *Monitor) Run(ctx context.Context) (err error) {
 			if err != nil {
 				return nil // The call fails only when ctx has ended.
 			}
-			next = m.now() + task.UntilRound(interval)
+			next = m.now() + task.UntilNextPeriod(interval)
 			continue
 		}
 		due := next
@@ -270,7 +270,7 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance probe.Allowance) e
 		level = slog.LevelWarn
 	}
 	m.log.Log(ctx, level, "this director "+text)
-	m.cfg.Events.Note(eventlog.Clients, "%s %s", m.node, text)
+	m.cfg.Events.Note(eventlog.KindClientService, "%s %s", m.node, text)
 	m.cfg.Engine.SetFault(ctx, faultFor(allowance))
 	costly, err := m.cfg.Engine.IsTrialCostly(ctx)
 	if err == nil {

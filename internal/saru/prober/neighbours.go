@@ -67,7 +67,7 @@ func (n *neighbourMonitor) currentReach() probe.Reach {
 func (n *neighbourMonitor) run(ctx context.Context) {
 	var checkedAt time.Time
 	var learnt []netip.Addr
-	for task.NextRound(ctx, neighbourTimeout) {
+	for task.AwaitNextPeriod(ctx, neighbourTimeout) {
 		alone := n.missesPeerFrames.Load()
 		if !alone && time.Since(checkedAt) < routeCheckInterval {
 			continue

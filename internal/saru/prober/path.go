@@ -174,7 +174,7 @@ func (p *probePath) refresh(s *settings.Share, readServices func() ([]services.V
 
 // findSourceAddr returns the interface's own address that probes come from.
 func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
-	ifi, err := nl.Interface(s.Interface)
+	ifi, err := nl.InterfaceByName(s.Interface)
 	if err != nil {
 		return own
 	}

@@ -89,7 +89,7 @@ func (m *Monitor) gossipReports(ctx context.Context) {
 				last, n = text, 0
 			}
 			n = min(n+1, repeats)
-			m.cfg.Gossip.SetProbes(text + " " + strconv.Itoa(n))
+			m.cfg.Gossip.SetProbeResults(text + " " + strconv.Itoa(n))
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
 	for name := range m.histories {
 		text, ok := m.frames.reportsFrom(name)
 		if !ok {
-			text = peers[name].Probes
+			text = peers[name].ProbeResults
 		}
 		all[name] = parseReportSet(text)
 	}

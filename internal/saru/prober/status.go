@@ -95,11 +95,11 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 		case (status.Fails || status.IsUnanswered() && assessment.AllFail) && !m.loggedFailures[name]:
 			m.loggedFailures[name] = true
 			m.log.Warn("clients get nothing through a director", "director", name, "connections", status.View, "from", status.By, "way", status.Way, "answered_through", cmp.Or(assessment.ComparedWith, "-"))
-			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Why: status.View, Text: "clients get nothing through " + name + ": " + status.FailureText()})
+			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Reason: status.View, Text: "clients get nothing through " + name + ": " + status.FailureText()})
 		case assessment.View == probe.Serving && !status.Fails && m.loggedFailures[name]:
 			delete(m.loggedFailures, name)
 			m.log.Info("clients are answered through a director again", "director", name)
-			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.Clients, Node: name, Text: fmt.Sprintf("clients are answered through %s again", name)})
+			m.cfg.Events.Add(eventlog.Event{Kind: eventlog.KindClientService, Node: name, Text: fmt.Sprintf("clients are answered through %s again", name)})
 		}
 	}
 	return failing

@@ -137,7 +137,7 @@ func (r *Follower) logServices(services []partition.Service) {
 
 // Run follows the services until ctx ends. changed is Reader.Changed.
 func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Kernel, changed func() <-chan struct{}) error {
-	r.protocol, r.announceShape, r.directorsNotWanting, r.kernel = p, peers.SetWantedShape, peers.DirectorsNotWanting, k
+	r.protocol, r.announceShape, r.directorsNotWanting, r.kernel = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
 	tick := time.NewTicker(ReadInterval)
 	defer tick.Stop()
 	for {

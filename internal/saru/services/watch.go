@@ -37,7 +37,7 @@ func (r *Reader) Watch(ctx context.Context) error {
 func (r *Reader) watch(ctx context.Context, readDigest func() (uint32, error)) {
 	var last uint32
 	var took time.Duration
-	for every := minWatchInterval; task.NextRound(ctx, every); {
+	for every := minWatchInterval; task.AwaitNextPeriod(ctx, every); {
 		start, before := time.Now(), took
 		digest, err := readDigest()
 		// The Followers still read the services every second.

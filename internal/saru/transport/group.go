@@ -80,7 +80,7 @@ func (g *GroupMembership) Restore() error {
 // interfaceOf returns the index of the interface that has an address, 0 if none has.
 func interfaceOf(a netip.Addr) (index int, err error) {
 	routes, err := netlink.RouteGetWithOptions(a.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
-	if limit.IsExhausted(err) {
+	if limit.IsResourceExhausted(err) {
 		return 0, fmt.Errorf("ask for the interface of %v: %w", a, err)
 	}
 	if err != nil || len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL {

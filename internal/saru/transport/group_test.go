@@ -34,7 +34,7 @@ func TestGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 		t.Helper()
 		within(func() error {
 			f, err := desired.Reconcile(g)
-			if len(f.Restored) != restored || len(f.Broken) != broken {
+			if len(f.RepairedDifferences) != restored || len(f.RemainingDifferences) != broken {
 				t.Errorf("%s: %+v", what, f)
 			}
 			return err

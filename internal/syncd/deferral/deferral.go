@@ -97,12 +97,12 @@ func Open(log *slog.Logger, limit time.Duration, usable func() bool, known func(
 
 // onRepair records and logs the outcome of a repair of the gate's table.
 func (d *Deferral) onRepair(table desired.Object, f desired.Outcome) {
-	why := strings.Join(f.Broken, "; ")
+	why := strings.Join(f.RemainingDifferences, "; ")
 	d.trouble.Store(&why)
 	switch {
 	case why != "":
 		d.log.Warn("first packets are not deferred", "why", why)
-	case len(f.Restored) > 0:
+	case len(f.RepairedDifferences) > 0:
 		d.log.Warn("restored what another program changed", "what", table.String())
 	}
 }

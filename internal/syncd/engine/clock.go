@@ -45,7 +45,7 @@ func (m *monotonicClock) now() uint64 { return m.baseNanos + uint64(time.Since(m
 // noteSuspend ages the mirror by the time for which this machine was suspended. The machine's
 // timers stood still, while other directors went on serving.
 func (e *Engine) noteSuspend() {
-	if slept := e.suspendClock.SinceLastCall(); slept > 0 {
+	if slept := e.suspendClock.SuspendedSinceLastCall(); slept > 0 {
 		now := time.Now()
 		e.table.NoteSuspend(slept)
 		e.resumedAt.Store(&now)

@@ -80,7 +80,7 @@ func startOn(t *testing.T, tr peer.Transport, i int, k source.Kernel, keys *seal
 	}
 	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	n.SetKernel(k)
-	n.suspendClock.Read = func(clock int32) time.Duration {
+	n.suspendClock.ReadClock = func(clock int32) time.Duration {
 		if clock == unix.CLOCK_BOOTTIME {
 			return time.Duration(n.suspended.Load())
 		}

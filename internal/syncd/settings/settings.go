@@ -65,13 +65,13 @@ func (s *Settings) Locate() (netif.Location, error) {
 	if err == nil && s.Legacy != nil {
 		// The interface only has to exist: the legacy director at the other end may be off for
 		// good.
-		if _, err := netif.Locate(netif.Spec{Key: "legacy.interface", Name: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
+		if _, err := netif.Locate(netif.Spec{SettingName: "legacy.interface", InterfaceName: s.Legacy.Interface}); errors.Is(err, netif.ErrNoInterface) {
 			return place, err
 		}
 	}
 	if err == nil && s.Source != source.Module {
 		// The tap injects through the loopback interface.
-		_, err = netif.Locate(netif.Spec{Key: "interface", Name: "lo"})
+		_, err = netif.Locate(netif.Spec{SettingName: "interface", InterfaceName: "lo"})
 	}
 	return place, err
 }

@@ -90,7 +90,7 @@ func (r *reader) id() (id [16]byte) {
 	return id
 }
 
-func (r *reader) text() string { return string(r.Prefixed()) }
+func (r *reader) text() string { return string(r.LengthPrefixedBytes()) }
 
 func (r *reader) ballot() Ballot {
 	id, round, flags := r.id(), r.Uint32(), r.Uint8()
