@@ -31,7 +31,7 @@ bench-wire: ## bytes that a connection takes on the wire
 
 .PHONY: bench-convergence
 bench-convergence: ## seconds until tables are equal, after 5 % loss and a blackout, in virtual time
-	$(GO) test -count=1 -run '^TestConvergence$$' -v ./internal/syncd/engine
+	$(GO) test -count=1 -run '^TestMirrorsConvergeSoonAfterBlackout$$' -v ./internal/syncd/engine
 
 .PHONY: bench-memory
 bench-memory: ## resident memory of the mirror, of one million connections and of MILLIONS=10

@@ -136,7 +136,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var done api.Resynced
+			var done api.ResyncResponse
 			erase := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), func(ctx context.Context) string { return pullProgress(ctx, c) })
 			err = c.Post(cmd.Context(), "/resync", struct{}{}, &done)
 			erase()

@@ -47,9 +47,9 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
 	return syncd.Run(ctx, log, s, syncd.Options{
-		Keep: f.Keep, Level: &f.Level, Debug: f.Debug, Hangup: hangup, Config: f.Config,
-		Ready: ready,
-		Opened: func() {
+		KeepKernelState: f.Keep, LogLevel: &f.Level, ForceDebug: f.Debug, ReloadSignals: hangup, ConfigPath: f.Config,
+		OnReady: ready,
+		OnKernelOpened: func() {
 			// Modules and BPF programs are loaded and files are open, so only these
 			// capabilities are still needed.
 			if err := cli.KeepCapabilities(unix.CAP_NET_ADMIN, unix.CAP_NET_RAW); err != nil {

@@ -60,7 +60,7 @@ func TestReleasedConfigurations(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			note("syncd", struct{ Peers, Source, Key any }{m.UDP.Peers, m.Source, m.Keys.Derive("test", 8)})
+			note("syncd", struct{ Peers, Source, Key any }{m.UDP.Peers, m.KernelSource, m.Keys.Derive("test", 8)})
 			c, err := (&loader.Loader{Files: loader.Disk{}}).Load(t.Context(), filepath.Join(dir, checkdFile))
 			if err != nil {
 				return err

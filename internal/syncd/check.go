@@ -16,12 +16,12 @@ import (
 // not mirror. It changes nothing, but its query may make the kernel load a module, and it may
 // attach the BPF programs for a moment.
 func Check(w io.Writer, s *settings.Settings) error {
-	place, err := s.Locate()
+	place, err := s.LocateInterface()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.Name(place.Addr), s.Source, s.Limit)
-	module := checkModule()
+	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.NodeName(place.Addr), s.KernelSource, s.MirrorLimit)
+	module := checkKernelModule()
 	fmt.Fprintf(w, "module         %s\n", yesOrReason(module))
 	c, err := ipvs.Dial()
 	if err != nil {
@@ -45,15 +45,15 @@ func Check(w io.Writer, s *settings.Settings) error {
 	for _, d := range daemons {
 		fmt.Fprintf(w, "sync threads   %v on %s, sync ID %d: syncd's own if it runs, else in its way\n", d.Role, d.Interface, d.SyncID)
 	}
-	if s.Source == source.BPF || s.Source == source.Auto {
-		err := source.CheckBPF(s.Source)
+	if s.KernelSource == source.NameBPF || s.KernelSource == source.NameAuto {
+		err := source.CheckBPF(s.KernelSource)
 		fmt.Fprintf(w, "BPF            %s\n", yesOrReason(err))
-		if s.Source == source.BPF {
+		if s.KernelSource == source.NameBPF {
 			return source.ExplainBPFError(err)
 		}
 	}
-	if s.Source == source.Module && module != nil {
-		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.Source, module, source.Auto)
+	if s.KernelSource == source.NameModule && module != nil {
+		return config.NotReadyf("kernel.source = %q: %v; load ip_vs_user_sync, or use %q", s.KernelSource, module, source.NameAuto)
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func yesOrReason(err error) string {
 	return "yes"
 }
 
-func checkModule() error {
+func checkKernelModule() error {
 	c, err := usersync.Dial()
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 	"saru/test/need"
 )
 
-func TestSmallTableIsDescribedWithRemedy(t *testing.T) {
+func TestSmallHashTableIsReportedWithRemedy(t *testing.T) {
 	for _, grows := range []bool{false, true} {
 		if s := describeTableSize(1<<12, grows); !strings.Contains(s, "conn_tab_bits=20") {
 			t.Errorf("the kernel's default, grows %t: %s", grows, s)
@@ -28,10 +28,10 @@ func TestSmallTableIsDescribedWithRemedy(t *testing.T) {
 }
 
 // Check names the obstacle, or else describes IPVS's table.
-func TestCheckDescribesTableOrMissingIPVS(t *testing.T) {
+func TestCheckCommandShowsTableSizeOrMissingIPVS(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	var out bytes.Buffer
-	err := Check(&out, &settings.Settings{Node: "d1", Source: source.Daemon, Limit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
+	err := Check(&out, &settings.Settings{Node: "d1", KernelSource: source.NameSyncThreads, MirrorLimit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {
 		c.Close()
 		if err != nil || !strings.Contains(out.String(), "buckets") || !strings.Contains(out.String(), "sync threads") {
@@ -44,18 +44,18 @@ func TestCheckDescribesTableOrMissingIPVS(t *testing.T) {
 	}
 }
 
-func TestCheckNamesAMissingInterface(t *testing.T) {
+func TestCheckCommandNamesMissingInterface(t *testing.T) {
 	s := &settings.Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
 	syncdtest.WantNotReady(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
 }
 
 // Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits buckets.
-func TestCheckAdvisesALargerTable(t *testing.T) {
+func TestCheckCommandAdvisesLargerHashTable(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.EveryKernel(t)
 	var out bytes.Buffer
 	must(t, Check(&out, &settings.Settings{
-		Node: "d1", Source: source.Daemon, Limit: 5,
+		Node: "d1", KernelSource: source.NameSyncThreads, MirrorLimit: 5,
 		UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup},
 	}))
 	bits, err := os.ReadFile("/sys/module/ip_vs/parameters/conn_tab_bits")

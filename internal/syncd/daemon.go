@@ -26,21 +26,23 @@ import (
 
 // Options configure Run. The zero value is valid.
 type Options struct {
-	// Keep leaves the kernel's sync threads and settings in place at the end.
-	Keep bool
-	// Opened is called once the kernel is open, before any input from the network is read.
-	Opened func()
-	// Ready is called once everything works.
-	Ready func()
+	// KeepKernelState leaves the kernel's sync threads and settings in place at the end.
+	KeepKernelState bool
+	// OnKernelOpened is called once syncd has opened its access to IPVS, before any input from
+	// the network is read.
+	OnKernelOpened func()
+	// OnReady is called once all of the daemon's tasks have started.
+	OnReady func()
 
-	// Hangup delivers the requests for a reload.
-	Hangup <-chan os.Signal
-	// Config is the path of the configuration, for reloads.
-	Config string
-	// Level is the log's level, which the configuration sets.
-	Level *slog.LevelVar
-	// Debug keeps the configuration from changing Level.
-	Debug bool
+	// ReloadSignals delivers the requests for a reload.
+	ReloadSignals <-chan os.Signal
+	// ConfigPath is the path of the configuration, for reloads.
+	ConfigPath string
+	// LogLevel is the log's level, which the configuration sets.
+	LogLevel *slog.LevelVar
+	// ForceDebug keeps the configuration file from changing LogLevel, as the flag --debug
+	// asks.
+	ForceDebug bool
 }
 
 // Run is the daemon. It mirrors until ctx ends, and then restores the kernel unless
@@ -48,89 +50,91 @@ type Options struct {
 func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (err error) {
 	d := &daemon{}
 	defer func() { err = errors.Join(err, d.close()) }()
-	// The control socket comes first: its owner is the only syncd here.
-	if d.control, err = control.Listen("syncd", s.Socket, &d.handler); err != nil {
+	// Open the control socket first. Only one process can hold it, so a second syncd stops
+	// here, before it touches the kernel.
+	if d.controlServer, err = control.Listen("syncd", s.ControlSocket, &d.controlHandler); err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return d.control.Run(ctx) })
+	g.Go(func() error { return d.controlServer.Run(ctx) })
 	g.Go(func() error { return d.run(ctx, log, s, o) })
 	return g.Wait()
 }
 
 // run waits for the network, and then mirrors until ctx ends.
 func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) error {
-	place, err := d.handler.awaitNetwork(ctx, log, s)
+	place, err := d.controlHandler.awaitNetwork(ctx, log, s)
 	if err != nil {
 		if errors.Is(err, ctx.Err()) {
 			return nil
 		}
 		return err
 	}
-	if err := d.open(log, s, place, o.Keep); err != nil {
+	if err := d.open(log, s, place, o.KeepKernelState); err != nil {
 		return err
 	}
-	if o.Opened != nil {
-		o.Opened()
+	if o.OnKernelOpened != nil {
+		o.OnKernelOpened()
 	}
-	d.handler.engine.Store(new(d.engine.Handler()))
-	log.Info("start", "node", s.Name(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
+	d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
+	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
 	r := &reloader{Options: o, log: log, engine: d.engine, current: s}
-	r.setLevel(s.Level)
+	r.setLogLevel(s.LogLevel)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.deferral != nil {
 		tasks = append(tasks, d.deferral.Tasks()...)
 	}
-	if d.bridge != nil {
-		tasks = append(tasks, d.bridge)
+	if d.legacyBridge != nil {
+		tasks = append(tasks, d.legacyBridge)
 	}
-	if d.metrics != nil {
-		tasks = append(tasks, d.metrics)
+	if d.metricsServer != nil {
+		tasks = append(tasks, d.metricsServer)
 	}
 	tasks = append(tasks, task.Func{Name: "watchdog", Do: func(ctx context.Context) error { return feedWatchdog(ctx, log, d.engine) }})
-	err = task.Run(ctx, o.Ready, tasks...)
-	notifySystemd(log, stateStopping)
+	err = task.Run(ctx, o.OnReady, tasks...)
+	notifySystemd(log, systemdStateStopping)
 	log.Info("stop", "err", err)
 	return err
 }
 
 // A daemon holds the resources that Run opened.
 type daemon struct {
-	handler  startupHandler
-	control  *web.Server
-	udp      *peer.UDP
-	metrics  *metrics.Server
-	kernel   *source.Switch
-	engine   *engine.Engine
-	legacy   *legacy.Link
-	bridge   *engine.Bridge
-	deferral *deferral.Deferral
+	controlHandler startupHandler
+	controlServer  *web.Server
+	peerTransport  *peer.UDP
+	metricsServer  *metrics.Server
+	kernel         *source.Switch
+	engine         *engine.Engine
+	legacyLink     *legacy.Link
+	legacyBridge   *engine.LegacyBridge
+	deferral       *deferral.Deferral
 }
 
-// open opens everything, the kernel last.
+// open opens the peers' sockets, the engine, the legacy link and the metrics server, and IPVS
+// last, so that bad settings never change the kernel.
 func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Location, keep bool) (err error) {
 	s.UDP.Log = log
-	if d.udp, err = peer.NewUDP(s.UDP); err != nil {
+	if d.peerTransport, err = peer.NewUDP(s.UDP); err != nil {
 		return err
 	}
-	d.engine = engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: d.udp, Log: log, Limit: s.Limit, Saru: s.Saru, Datagram: datagramSizeFor(place.MTU, d.udp.Headers())})
+	d.engine = engine.New(engine.Config{NodeName: s.NodeName(place.Addr), Keys: s.Keys, Transport: d.peerTransport, Log: log, MaxEntries: s.MirrorLimit, SaruSocket: s.SaruSocket, DatagramSize: datagramSizeFor(place.MTU, d.peerTransport.Headers())})
 	d.engine.SetFilter(s.Filter)
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err
 	}
-	if s.Metrics != "" {
-		if d.metrics, err = metrics.Listen(log, s.Metrics, metrics.Handler("syncd", d.scrape)); err != nil {
+	if s.MetricsAddr != "" {
+		if d.metricsServer, err = metrics.Listen(log, s.MetricsAddr, metrics.Handler("syncd", d.writeMetrics)); err != nil {
 			return err
 		}
 	}
 	// The state file is named after the socket, so each syncd has its own.
-	state := filepath.Clean(strings.TrimSuffix(s.Socket, ".sock") + ".tap.json")
-	if d.kernel, err = source.Open(log, s.Source, state, keep, d.engine); err != nil {
+	state := filepath.Clean(strings.TrimSuffix(s.ControlSocket, ".sock") + ".tap.json")
+	if d.kernel, err = source.Open(log, s.KernelSource, state, keep, d.engine); err != nil {
 		return err
 	}
 	d.engine.SetKernel(d.kernel)
-	if s.Defer > 0 {
-		d.deferral, err = d.engine.DeferFirstPackets(s.Defer, d.kernel.ReportsFirstPackets)
+	if s.MaxFirstPacketDelay > 0 {
+		d.deferral, err = d.engine.DeferFirstPackets(s.MaxFirstPacketDelay, d.kernel.ReportsFirstPackets)
 		return err
 	}
 	if err := firstpacket.Clean(); err != nil {
@@ -144,11 +148,11 @@ func (d *daemon) openLegacy(log *slog.Logger, s *settings.Legacy) (err error) {
 	if s == nil {
 		return nil
 	}
-	d.bridge = engine.NewBridge(d.engine, *s)
-	d.legacy, err = legacy.Open(legacy.Config{
-		Interface: s.Interface, Group: s.Group, Ports: s.Ports, SyncID: s.SyncID, Version: s.Version, Log: log, Deliver: d.bridge.Receive,
+	d.legacyBridge = engine.NewLegacyBridge(d.engine, *s)
+	d.legacyLink, err = legacy.Open(legacy.Config{
+		Interface: s.Interface, Group: s.Group, Ports: s.PortCount, SyncID: s.SyncID, Version: s.ProtocolVersion, Log: log, Deliver: d.legacyBridge.Receive,
 	})
-	d.bridge.SetLink(d.legacy)
+	d.legacyBridge.SetLink(d.legacyLink)
 	return err
 }
 
@@ -160,17 +164,17 @@ func (d *daemon) close() error {
 	if d.kernel != nil {
 		errs = append(errs, d.kernel.Close())
 	}
-	if d.legacy != nil {
-		errs = append(errs, d.legacy.Close())
+	if d.legacyLink != nil {
+		errs = append(errs, d.legacyLink.Close())
 	}
-	if d.udp != nil {
-		errs = append(errs, d.udp.Close())
+	if d.peerTransport != nil {
+		errs = append(errs, d.peerTransport.Close())
 	}
-	if d.metrics != nil {
-		errs = append(errs, d.metrics.Close())
+	if d.metricsServer != nil {
+		errs = append(errs, d.metricsServer.Close())
 	}
-	if d.control != nil {
-		errs = append(errs, d.control.Close())
+	if d.controlServer != nil {
+		errs = append(errs, d.controlServer.Close())
 	}
 	return errors.Join(errs...)
 }
@@ -185,15 +189,15 @@ func datagramSizeFor(mtu, headers int) int {
 	return max(peer.MinDatagram, min(mtu-headers, peer.MaxDatagram))
 }
 
-// scrape exports the status as metrics, and how often unauthenticated senders hit a limit.
-// docs/reference.md lists each limit, and limits_test.go checks that list. Discards are
+// writeMetrics exports the status as metrics, and how often unauthenticated senders hit a
+// limit. docs/reference.md lists each limit, and limits_test.go checks that list. Discards are
 // already counted in drops_total.
-func (d *daemon) scrape(s *metrics.Sink) error {
-	connections, requests := d.metrics.LimitCounts()
+func (d *daemon) writeMetrics(s *metrics.Sink) error {
+	connections, requests := d.metricsServer.LimitCounts()
 	for limit, n := range map[string]uint64{
 		"metrics_connections": connections,
 		"metrics_requests":    requests,
-		"start_delay":         d.engine.DelayedStarts(),
+		"start_delay":         d.engine.UnansweringPeersAtStart(),
 	} {
 		s.Counter("limited_total", "Times that strangers met a limit.", n, "limit", limit)
 	}

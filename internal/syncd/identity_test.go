@@ -42,12 +42,12 @@ func TestDirectorsWithSameHostNameGetDistinctNames(t *testing.T) {
 	// d2's saru has the default name, is a voter, uses another network, or has a name set.
 	for _, inSaru := range []string{name, host, host + "@192.0.2.2", "d2"} {
 		for _, back := range []bool{false, true} {
-			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", api.Barrier{Peer: inSaru, Back: back}, nil))
+			must(t, control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", api.BarrierRequest{Peer: inSaru, IsOutbound: back}, nil))
 		}
 	}
 	// A fourth director's syncd is not running. No other one may answer for it.
 	for _, back := range []bool{false, true} {
-		b := api.Barrier{Peer: host + "@10.97.0.9", Back: back, Others: []string{name, l.status(2).Node}}
+		b := api.BarrierRequest{Peer: host + "@10.97.0.9", IsOutbound: back, OtherDirectors: []string{name, l.status(2).Node}}
 		if err := control.NewClient(l.socket(0)).Post(t.Context(), "/barrier", b, nil); err == nil {
 			t.Errorf("%+v was reached", b)
 		}
@@ -70,7 +70,7 @@ func TestDirectorsWithSameNodeNameAreNotSynced(t *testing.T) {
 				t.Fatal("the second of one name is synced")
 			}
 			// After 4 s the start period is over.
-			return st.UptimeS > 4 && strings.HasPrefix(st.Headline(), want)
+			return st.UptimeSeconds > 4 && strings.HasPrefix(st.Headline(), want)
 		})
 	}
 	// The old name must not stay as a silent peer.

@@ -43,7 +43,7 @@ func newTracedLAN(t *testing.T, keys string) *realLAN {
 // newBPFLAN is newTracedLAN with both daemons running on BPF.
 func newBPFLAN(t *testing.T, keys string) *realLAN {
 	l := newTracedLAN(t, keys)
-	l.startOn(source.BPF)
+	l.startOn(source.NameBPF)
 	t.Cleanup(func() { setFtrace(t, "1") })
 	return l
 }
@@ -132,7 +132,7 @@ func TestBPFWorksAfterReloadOfIPVS(t *testing.T) {
 	}
 	testnet.Await(t, "the programs report and list all connections", func() bool {
 		st := l.status(0)
-		return st.Source == source.BPF && st.Kernel.Captured >= many && st.Audit.Entries == many
+		return st.Source == source.NameBPF && st.Kernel.RecordsCaptured >= many && st.Audit.KernelEntries == many
 	})
 }
 
@@ -151,15 +151,15 @@ func TestBPFStopsAndReturnsUnderTraffic(t *testing.T) {
 	needFtraceSwitch(t)
 	l := newBPFLAN(t, "source = 'bpf'")
 	degraded := func(why string) {
-		testnet.Await(t, "status says "+why, func() bool { return strings.Contains(l.status(0).Degraded, why) })
+		testnet.Await(t, "status says "+why, func() bool { return strings.Contains(l.status(0).DegradedReason, why) })
 	}
 	stop := func() { setFtrace(t, "0"); degraded("ftrace_enabled") }
-	start := func() { setFtrace(t, "1"); l.awaitSource(source.BPF) }
+	start := func() { setFtrace(t, "1"); l.awaitSource(source.NameBPF) }
 	l.checkConnsSurvive(t, []func(){stop, start}, func() {
 		l.run(0, "nft", "add table ip wall { chain in { type filter hook input priority 0; iif lo udp dport 8848 drop; }; }")
 		degraded("injection")
 		l.run(0, "nft", "delete table ip wall")
-		l.awaitSource(source.BPF)
+		l.awaitSource(source.NameBPF)
 	})
 
 	if out, err := l.check(); err != nil || !strings.Contains(out, "BPF            yes") {
@@ -187,8 +187,8 @@ func TestBPFFallsBackToSyncThreadsAndReturns(t *testing.T) {
 	need.EveryKernel(t)
 	needFtraceSwitch(t)
 	l := newBPFLAN(t, "")
-	leave := func() { setFtrace(t, "0"); l.awaitFallback(source.Daemon, "ftrace_enabled") }
-	back := func() { setFtrace(t, "1"); l.awaitSource(source.BPF); l.awaitWarning(0, "") }
+	leave := func() { setFtrace(t, "0"); l.awaitFallback(source.NameSyncThreads, "ftrace_enabled") }
+	back := func() { setFtrace(t, "1"); l.awaitSource(source.NameBPF); l.awaitWarning(0, "") }
 	l.checkConnsSurvive(t, []func(){leave, back}, func() {
 		l.routeVia(0)
 		// Only the BPF programs report half-open connections.
@@ -198,7 +198,7 @@ func TestBPFFallsBackToSyncThreadsAndReturns(t *testing.T) {
 		_ = l.procs[0].Wait()
 		l.start(0)
 		l.awaitSynced(0)
-		l.awaitSource(source.BPF)
+		l.awaitSource(source.NameBPF)
 	})
 }
 
@@ -207,8 +207,8 @@ func TestBPFYieldsToModuleWhileItIsLoaded(t *testing.T) {
 	need.Long(t)
 	l := newBPFLAN(t, "")
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
-	load := func() { syncdtest.LoadModule(t); l.awaitSource(source.Module); l.awaitWarning(0, "") }
-	unload := func() { syncdtest.UnloadModule(t); l.awaitSource(source.BPF) }
+	load := func() { syncdtest.LoadModule(t); l.awaitSource(source.NameModule); l.awaitWarning(0, "") }
+	unload := func() { syncdtest.UnloadModule(t); l.awaitSource(source.NameBPF) }
 	detached := func() {
 		testnet.Await(t, "no program sees packets", func() bool {
 			traced, err := os.ReadFile("/sys/kernel/tracing/enabled_functions")
@@ -222,9 +222,9 @@ func TestBPFYieldsToModuleWhileItIsLoaded(t *testing.T) {
 		// The kernel allows this only without a sync thread, and then refuses the thread.
 		l.run(0, "ipvsadm", "-a", "-t", testVIP+":81", "-r", "[fd97::4]:81", "-i")
 		syncdtest.UnloadModule(t)
-		testnet.Await(t, "status names the obstacle", func() bool { return strings.Contains(l.status(0).Degraded, "both address families") })
+		testnet.Await(t, "status names the obstacle", func() bool { return strings.Contains(l.status(0).DegradedReason, "both address families") })
 		l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "[fd97::4]:81")
-		l.awaitSource(source.BPF)
+		l.awaitSource(source.NameBPF)
 		l.routeVia(0)
 		l.checkHalfOpenMirrored(t)
 	})
@@ -248,7 +248,7 @@ func (l *realLAN) wantStartRefused(why string) {
 }
 
 // A lockdown is final, so this test needs a guest of its own.
-func TestBPFObstaclesAtStartAreReported(t *testing.T) {
+func TestStartReportsWhyBPFCannotBeUsed(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.Dedicated)
 	l := newTracedLAN(t, "")
@@ -260,11 +260,11 @@ func TestBPFObstaclesAtStartAreReported(t *testing.T) {
 		l.wantKernelRestored(0)
 	}
 	must(t, unix.Mount("none", "/sys/kernel/btf", "tmpfs", 0, ""))
-	startsWith(source.Daemon, "CONFIG_DEBUG_INFO_BTF_MODULES")
+	startsWith(source.NameSyncThreads, "CONFIG_DEBUG_INFO_BTF_MODULES")
 	must(t, unix.Unmount("/sys/kernel/btf", 0))
 
 	t.Setenv(envNoBPF, "1")
-	startsWith(source.Daemon, "needs CAP_SYS_ADMIN")
+	startsWith(source.NameSyncThreads, "needs CAP_SYS_ADMIN")
 	l.kernel = "source = 'bpf'"
 	l.wantStartRefused("needs CAP_SYS_ADMIN")
 	l.kernel = ""
@@ -273,15 +273,15 @@ func TestBPFObstaclesAtStartAreReported(t *testing.T) {
 	// The programs are attached later, without the capabilities that loaded them.
 	if trySetFtrace(t, "0") {
 		l.start(0)
-		l.awaitFallback(source.Daemon, "ftrace_enabled")
+		l.awaitFallback(source.NameSyncThreads, "ftrace_enabled")
 		setFtrace(t, "1")
-		testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == source.BPF })
+		testnet.Await(t, "d1 changes to BPF", func() bool { return l.status(0).Source == source.NameBPF })
 		l.stop(0)
 	}
 
 	syncdtest.LoadModule(t)
 	l.start(0)
-	if l.awaitSynced(0); l.status(0).Source != source.Module {
+	if l.awaitSynced(0); l.status(0).Source != source.NameModule {
 		t.Errorf("beside the module: %+v", l.status(0))
 	}
 	// The first release allowed this while syncd ran with the module.
@@ -295,5 +295,5 @@ func TestBPFObstaclesAtStartAreReported(t *testing.T) {
 	must(t, unix.Mount("none", security, "securityfs", 0, ""))
 	defer unix.Unmount(security, 0)
 	must(t, os.WriteFile(security+"/lockdown", []byte("confidentiality"), 0))
-	startsWith(source.Daemon, "lockdown=confidentiality")
+	startsWith(source.NameSyncThreads, "lockdown=confidentiality")
 }

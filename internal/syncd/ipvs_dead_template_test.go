@@ -35,10 +35,10 @@ func TestPersistentClientKeepsItsSecondServer(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.EveryKernel(t)
 	need.Long(t)
-	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, source.Daemon) })
+	t.Run("table read from proc", func(t *testing.T) { testSecondServer(t, source.NameSyncThreads) })
 	t.Run("table read by BPF", func(t *testing.T) {
 		need.BPF(t)
-		testSecondServer(t, source.BPF)
+		testSecondServer(t, source.NameBPF)
 	})
 }
 
@@ -83,7 +83,7 @@ func testSecondServer(t *testing.T, source string) {
 	for range 8 {
 		time.Sleep(5 * time.Second)
 		if !mirrored() {
-			t.Fatalf("d2 lost the template for %s; d1 announced %d corrections", chosen[0], l.status(0).Audit.Announced)
+			t.Fatalf("d2 lost the template for %s; d1 announced %d corrections", chosen[0], l.status(0).Audit.ChangesAnnounced)
 		}
 	}
 

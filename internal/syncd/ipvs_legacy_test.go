@@ -176,15 +176,15 @@ func TestConnectionsSurviveReplacingLegacyDirector(t *testing.T) {
 
 			for i := range 2 {
 				st := l.status(i)
-				if st.Kernel.Drops != 0 || st.Legacy.Down != "" || st.Legacy.Drops["unsound"]+st.Legacy.Drops["datagram_malformed"]+st.Legacy.Drops["datagram_send"] != 0 {
+				if st.Kernel.RecordsDropped != 0 || st.Legacy.DownReason != "" || st.Legacy.DropsByReason["unsound"]+st.Legacy.DropsByReason["datagram_malformed"]+st.Legacy.DropsByReason["datagram_send"] != 0 {
 					t.Errorf("d%d: %+v %+v", i+1, st, st.Legacy)
 				}
 				t.Logf("d%d: %+v", i+1, *st.Legacy)
 			}
 			// Two syncds ignore each other's records in the legacy protocol.
-			testnet.Await(t, "d1 hears what d2 tells legacy directors", func() bool { return l.status(0).Legacy.Drops["syncd"] > 0 })
-			if st := l.status(0).Legacy; st.Merged != 0 {
-				t.Errorf("d1 took %d records", st.Merged)
+			testnet.Await(t, "d1 hears what d2 tells legacy directors", func() bool { return l.status(0).Legacy.DropsByReason["syncd"] > 0 })
+			if st := l.status(0).Legacy; st.RecordsMerged != 0 {
+				t.Errorf("d1 took %d records", st.RecordsMerged)
 			}
 			for i := range 2 {
 				l.stop(i)

@@ -66,7 +66,7 @@ func (l *realLAN) openIdle(n int) (conns []net.Conn) {
 // created survive on the serving director, and are restored on the drained one.
 func TestClearingDrainedDirectorsTableLosesNoConnection(t *testing.T) {
 	need.EveryKernel(t)
-	for _, source := range []string{source.Auto, source.Daemon} {
+	for _, source := range []string{source.NameAuto, source.NameSyncThreads} {
 		t.Run(source, func(t *testing.T) {
 			l := newRealLAN(t)
 			l.kernel = fmt.Sprintf("source = %q", source)

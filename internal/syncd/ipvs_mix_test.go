@@ -532,8 +532,8 @@ func TestMixedConnectionsOutliveTenFailovers(t *testing.T) {
 		var text strings.Builder
 		must(t, st.Print(&text))
 		t.Logf("status of %s", text.String())
-		if st.Kernel.Drops != 0 || st.Degraded != "" || st.Templates.Conflicts != 0 {
-			t.Errorf("d%d: %+v %+v %q", i+1, st.Kernel, st.Templates, st.Degraded)
+		if st.Kernel.RecordsDropped != 0 || st.DegradedReason != "" || st.Templates.Conflicts != 0 {
+			t.Errorf("d%d: %+v %+v %q", i+1, st.Kernel, st.Templates, st.DegradedReason)
 		}
 	}
 }

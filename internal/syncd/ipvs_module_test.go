@@ -52,7 +52,7 @@ func (l *realLAN) awaitSource(source string) {
 	for i := range 2 {
 		testnet.Await(l.t, fmt.Sprintf("d%d reads the kernel by %s", i+1, source), func() bool {
 			st := l.status(i)
-			return st.Source == source && st.Degraded == ""
+			return st.Source == source && st.DegradedReason == ""
 		})
 	}
 }
@@ -68,7 +68,7 @@ func TestModuleMirrorsHalfOpenConnectionsAndTheirEnd(t *testing.T) {
 
 // checkHalfOpenMirrored checks that a half-open connection reaches the peer, and its end too.
 func (l *realLAN) checkHalfOpenMirrored(t *testing.T) {
-	drops := [2]uint64{l.status(0).Kernel.Drops, l.status(1).Kernel.Drops}
+	drops := [2]uint64{l.status(0).Kernel.RecordsDropped, l.status(1).Kernel.RecordsDropped}
 	err := testnet.Within(l.Nodes[nodeClient], func() error {
 		_, err := net.DialTimeout("tcp4", testVIP+":81", 200*time.Millisecond)
 		return err
@@ -91,10 +91,10 @@ func (l *realLAN) checkHalfOpenMirrored(t *testing.T) {
 
 	// d1 loses the entry with its real server. The connection ends only when no director has
 	// that server.
-	captured := l.status(0).Kernel.Captured
+	captured := l.status(0).Kernel.RecordsCaptured
 	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=1")
 	l.run(0, "ipvsadm", "-d", "-t", testVIP+":81", "-r", "10.97.0.99:81")
-	testnet.Await(t, "d1's kernel reports the end", func() bool { return l.status(0).Kernel.Captured > captured })
+	testnet.Await(t, "d1's kernel reports the end", func() bool { return l.status(0).Kernel.RecordsCaptured > captured })
 	time.Sleep(2 * time.Second) // A deletion takes d2's kernel a second.
 	if halfOpen(1) == "" {
 		t.Error("d2 still has the real server, and has lost the connection")
@@ -104,7 +104,7 @@ func (l *realLAN) checkHalfOpenMirrored(t *testing.T) {
 	testnet.Await(t, "d2's kernel has it no more", func() bool { return halfOpen(1) == "" })
 	l.run(0, "sysctl", "-qw", "net.ipv4.vs.expire_nodest_conn=0")
 	for i := range 2 {
-		if st := l.status(i); st.Kernel.Drops != drops[i] {
+		if st := l.status(i); st.Kernel.RecordsDropped != drops[i] {
 			t.Errorf("d%d: %+v", i+1, st.Kernel)
 		}
 	}
@@ -212,7 +212,7 @@ func (l *realLAN) checkFirstPacketsDeferred(t *testing.T) {
 	st := l.status(0).Defer
 	t.Logf("%d of %d were not in d2's kernel when their client heard of them; %+v", missing, many, st)
 	// On a slow machine some packets may have timed out, or found no live peer.
-	if missing > int(st.TimedOut+st.Passed) || st.Held+st.Passed < many || st.Acked < many/2 {
+	if missing > int(st.ReleasedByTimeout+st.PassedWithoutHolding) || st.Held+st.PassedWithoutHolding < many || st.ReleasedByReceipt < many/2 {
 		t.Errorf("%d missing: %+v", missing, st)
 	}
 	last := l.dial()
@@ -289,8 +289,8 @@ func TestModuleMirrorsBothFamiliesInOneService(t *testing.T) {
 		t.Errorf("the peer's kernel has %+v, the owner's %+v", p, o)
 	}
 	for i := range 2 {
-		if st := l.status(i); st.Kernel.Drops != 0 || st.Degraded != "" {
-			t.Errorf("d%d: %+v %q", i+1, st.Kernel, st.Degraded)
+		if st := l.status(i); st.Kernel.RecordsDropped != 0 || st.DegradedReason != "" {
+			t.Errorf("d%d: %+v %q", i+1, st.Kernel, st.DegradedReason)
 		}
 		l.stop(i)
 	}

@@ -332,13 +332,13 @@ func (l *persistenceLAN) checkThrough(director int, visits []*clientConn, unboun
 func TestPersistentClientsKeepTheirServerWithBPF(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.CountedClock)
-	testPersistentClients(t, source.BPF)
+	testPersistentClients(t, source.NameBPF)
 }
 
 func TestPersistentClientsKeepTheirServerWithSyncThreads(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
-	testPersistentClients(t, source.Daemon)
+	testPersistentClients(t, source.NameSyncThreads)
 }
 
 func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
@@ -346,7 +346,7 @@ func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
 	need.Long(t)
 	syncdtest.LoadModule(t)
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
-	testPersistentClients(t, source.Module)
+	testPersistentClients(t, source.NameModule)
 }
 
 // testPersistentClients checks that persistent clients keep their connections through a
@@ -354,7 +354,7 @@ func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
 // the module FTP's templates are the exception, which the status names.
 func testPersistentClients(t *testing.T, sourceName string) {
 	l := newPersistenceLAN(t, sourceName)
-	limited := func(s *persistentService) bool { return s.needsModule && sourceName != source.Module }
+	limited := func(s *persistentService) bool { return s.needsModule && sourceName != source.NameModule }
 	none := func(*clientConn) bool { return false }
 	l.routeVia(0)
 	visits := l.connectToAll(1) // syncd finds these in the kernel's table.
@@ -377,7 +377,7 @@ func testPersistentClients(t *testing.T, sourceName string) {
 	l.awaitEntries(0, "ESTABLISHED", len(opened))
 	opened = slices.DeleteFunc(opened, func(v *clientConn) bool { return limited(v.persistentService) })
 	l.checkThrough(0, opened, none)
-	if sourceName == source.Module {
+	if sourceName == source.NameModule {
 		return
 	}
 
@@ -397,7 +397,9 @@ func testPersistentClients(t *testing.T, sourceName string) {
 // ports of injected entries for a difference.
 func (l *persistenceLAN) awaitQuietAudits() {
 	l.t.Helper()
-	repairs := func(st api.Status) uint64 { return st.Audit.Announced + st.Audit.Reinjected + st.Audit.Deleted }
+	repairs := func(st api.Status) uint64 {
+		return st.Audit.ChangesAnnounced + st.Audit.Reinjected + st.Audit.EntriesDeleted
+	}
 	before := l.status(1)
 	after := before
 	for deadline := time.Now().Add(10 * time.Minute); after.Audit.Passes < before.Audit.Passes+3; after = l.status(1) {

@@ -43,9 +43,9 @@ func TestMeasureRate(t *testing.T) {
 		}
 	})
 	t.Logf("the kernel's sync threads: %.0f updates a second, %v each", threads.perSecond(), threads.cost(&alone))
-	for _, sourceName := range []string{source.Daemon, source.BPF, source.Module} {
+	for _, sourceName := range []string{source.NameSyncThreads, source.NameBPF, source.NameModule} {
 		syncd := measureRate(t, "source "+sourceName, func(l *realLAN) {
-			if sourceName == source.Module {
+			if sourceName == source.NameModule {
 				syncdtest.LoadModule(l.t)
 			}
 			l.kernel = fmt.Sprintf("source = %q", sourceName)

@@ -80,7 +80,7 @@ func TestConflictingTemplatesConvergeInRealKernels(t *testing.T) {
 		t.Logf("first %s, second %s; now d1 has %s, %+v, d2 has %s, %+v", first, second, l.templateAt(0), l.status(0).Templates, l.templateAt(1), l.status(1).Templates)
 	}()
 	testnet.Await(t, "both kernels have the later choice", func() bool { return l.templateAt(0) == second && l.templateAt(1) == second })
-	if st := l.status(0).Templates; st.Conflicts != 1 || st.Skipped != 0 {
+	if st := l.status(0).Templates; st.Conflicts != 1 || st.ConflictsSkipped != 0 {
 		t.Errorf("d1: %+v", st)
 	}
 	l.routeVia(0)
@@ -98,7 +98,7 @@ func TestConflictingTemplatesConvergeInRealKernels(t *testing.T) {
 
 // Templates that are found in the kernel's table get their service's timeout, even if several
 // services share an address or a service has a mark.
-func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
+func TestScannedTemplatesHaveTheirServicesTimeouts(t *testing.T) {
 	l := newRealLAN(t)
 	l.routeVia(0)
 	for _, i := range []int{0, nodeClient} {
@@ -138,7 +138,7 @@ func TestFoundTemplatesHaveTheirTimeouts(t *testing.T) {
 			return err
 		}
 		defer client.Close()
-		return source.ReadProc(client, func() error { return nil }, func(e *source.Entry) {
+		return source.ReadProcEntries(client, func() error { return nil }, func(e *source.Entry) {
 			if e.Template {
 				got[source.ProtocolName(e.Protocol)+" "+e.Virtual.String()] = e.Timeout
 			}

@@ -39,7 +39,7 @@ func runDirector(ctx context.Context, path string) error {
 	if os.Getenv(envNoBPF) != "" {
 		dropCapabilities()
 	}
-	return Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, nil)), s, Options{Opened: dropCapabilities})
+	return Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, nil)), s, Options{OnKernelOpened: dropCapabilities})
 }
 
 const testVIP = "10.97.1.100"
@@ -182,7 +182,7 @@ func TestConnectionsOutliveTheirDirector(t *testing.T) {
 	}
 	for i := range 2 {
 		st := l.status(i)
-		if st.Kernel.Drops != 0 || len(st.Peers) != 1 || st.Connections.Mirror != many {
+		if st.Kernel.RecordsDropped != 0 || len(st.Peers) != 1 || st.Connections.InMirror != many {
 			t.Errorf("d%d: %+v", i+1, st)
 		}
 		l.stop(i)
@@ -245,8 +245,8 @@ func TestKeysRotateOnRealDirectors(t *testing.T) {
 		}
 	}
 	for i := range 2 {
-		if st := l.status(i); st.Drops["unknown_key"]+st.Drops["forged"] > 0 {
-			t.Errorf("d%d: drops %v", i+1, st.Drops)
+		if st := l.status(i); st.DropsByReason["unknown_key"]+st.DropsByReason["forged"] > 0 {
+			t.Errorf("d%d: drops %v", i+1, st.DropsByReason)
 		}
 		l.stop(i)
 	}

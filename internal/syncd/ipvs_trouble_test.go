@@ -65,7 +65,7 @@ func TestMirroringSurvivesWallClockJumps(t *testing.T) {
 	}
 	for i := range 2 {
 		st := l.status(i)
-		if st.Drops["late"] != 0 || st.Records["late"] != 0 || len(st.Peers) != 1 || st.Peers[0].State != "up" {
+		if st.DropsByReason["late"] != 0 || st.RecordsByOutcome["late"] != 0 || len(st.Peers) != 1 || st.Peers[0].State != "up" {
 			t.Errorf("d%d: %+v", i+1, st)
 		}
 	}

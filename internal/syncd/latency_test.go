@@ -77,5 +77,5 @@ func processorTime(t *testing.T) time.Duration {
 func (d *director) reportNewConn(t *testing.T, c conntable.Connection) {
 	var now unix.Timespec
 	must(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
-	d.Event(&usersync.Record{Connection: c, Kind: usersync.KindNew, Stamp: uint64(now.Nano()), Remaining: c.Timeout, Cookie: 1, Packets: 1, Bound: true})
+	d.HandleEvent(&usersync.Record{Connection: c, Kind: usersync.KindNew, Stamp: uint64(now.Nano()), Remaining: c.Timeout, Cookie: 1, Packets: 1, Bound: true})
 }

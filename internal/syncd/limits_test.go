@@ -35,7 +35,7 @@ var limits = []struct {
 	{`syncd_limited_total{limit="metrics_requests"}`, 10, true, sendMetricsRequests},
 	{`syncd_drops_total{reason="stream"}`, 8, false, openIdleStreams},
 	{`syncd_drops_total{reason="too_many_unknown"}`, 64, false, sendForgedDatagrams},
-	// Package engine tests this limit in TestReplaysDelayJoinerOnlyBriefly.
+	// Package engine tests this limit in TestReplayedMessagesDelayJoiningNodeOnlyBriefly.
 	{`syncd_limited_total{limit="start_delay"}`, 0, false, nil},
 }
 
@@ -47,12 +47,12 @@ func TestUnauthenticatedSendersAreLimitedAndCounted(t *testing.T) {
 	testnet.Await(t, "both are synced", func() bool { return d1.Synced() && d2.Synced() })
 	d := &daemon{engine: d2.Engine}
 	must(t, testnet.Within(l.Nodes[1], func() (err error) {
-		d.metrics, err = metrics.Listen(slog.New(slog.DiscardHandler), metricsAt, metrics.Handler("syncd", d.scrape))
+		d.metricsServer, err = metrics.Listen(slog.New(slog.DiscardHandler), metricsAt, metrics.Handler("syncd", d.writeMetrics))
 		return err
 	}))
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 2)
-	go func() { ended <- d.metrics.Run(ctx) }()
+	go func() { ended <- d.metricsServer.Run(ctx) }()
 	conns := 0
 	go func() {
 		for ; task.Pause(ctx, time.Millisecond); conns++ {
@@ -85,13 +85,13 @@ func TestUnauthenticatedSendersAreLimitedAndCounted(t *testing.T) {
 func (d *daemon) isCounted(t *testing.T, counter string) bool {
 	t.Helper()
 	w := httptest.NewRecorder()
-	metrics.Handler("syncd", d.scrape).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	metrics.Handler("syncd", d.writeMetrics).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	_, after, has := strings.Cut(w.Body.String(), counter+" ")
 	return has && !strings.HasPrefix(after, "0\n")
 }
 
 // docs/reference.md lists the limits that TestUnauthenticatedSendersAreLimitedAndCounted tries.
-func TestLimitsAreListedInTheReference(t *testing.T) {
+func TestEveryRateLimitMetricIsInReferenceManual(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference.md")
 	must(t, err)
 	var listed, tested []string

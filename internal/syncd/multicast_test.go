@@ -76,7 +76,7 @@ type director struct {
 
 func startDirector(t *testing.T, name string, tr peer.Transport) *director {
 	d := &director{node: name, kernel: sourcetest.New()}
-	d.Engine = engine.New(engine.Config{Node: name, Keys: testKeys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
+	d.Engine = engine.New(engine.Config{NodeName: name, Keys: testKeys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	d.SetKernel(d.kernel)
 	syncdtest.Background(t, d)
 	return d
@@ -85,7 +85,7 @@ func startDirector(t *testing.T, name string, tr peer.Transport) *director {
 // capture simulates a client's packet that the sync threads report.
 func (d *director) capture(c conntable.Connection) {
 	d.kernel.Serve(c)
-	d.Captured(&c)
+	d.HandleCaptured(&c)
 }
 
 func TestThreeNodesMirrorOverMulticastAndUnicast(t *testing.T) {
@@ -135,7 +135,7 @@ func TestThreeNodesMirrorOverMulticastAndUnicast(t *testing.T) {
 			}
 			for _, n := range append(nodes, joiner) {
 				st := n.Status()
-				if len(st.Peers) != 2 || st.Drops["own"] != 0 || st.Drops["forged"] != 0 {
+				if len(st.Peers) != 2 || st.DropsByReason["own"] != 0 || st.DropsByReason["forged"] != 0 {
 					t.Errorf("%s: %+v", n.node, st)
 				}
 			}

@@ -27,9 +27,9 @@ func (l *daemons) sh(i int, script string) {
 func (l *daemons) awaitPullFrom(i int, addr string) {
 	l.t.Helper()
 	testnet.Await(l.t, fmt.Sprintf("d%d pulls from %s", i+1, addr), func() bool {
-		var pulled api.Resynced
+		var pulled api.ResyncResponse
 		st := l.status(i)
-		return st.Degraded == "" && len(st.Peers) == 1 && st.Peers[0].State == "up" && strings.Contains(st.Peers[0].Addr, addr) &&
+		return st.DegradedReason == "" && len(st.Peers) == 1 && st.Peers[0].State == "up" && strings.Contains(st.Peers[0].Addr, addr) &&
 			control.NewClient(l.socket(i)).Post(l.t.Context(), "/resync", nil, &pulled) == nil && pulled.Peers == 1
 	})
 }
@@ -63,7 +63,7 @@ func TestSocketsRecoverFromAddressAndInterfaceChanges(t *testing.T) {
 			}
 			l.awaitPullFrom(0, "")
 			l.sh(1, c.damage)
-			testnet.Await(t, "d2 is degraded: "+c.wantText, func() bool { return strings.Contains(l.status(1).Degraded, c.wantText) })
+			testnet.Await(t, "d2 is degraded: "+c.wantText, func() bool { return strings.Contains(l.status(1).DegradedReason, c.wantText) })
 			l.sh(1, "n=2; "+c.repair)
 			l.awaitPullFrom(0, c.addr)
 			l.awaitPullFrom(1, "")
@@ -99,7 +99,7 @@ func TestStartWaitsForTheNetwork(t *testing.T) {
 			_, _, err := systemd.ReadFrom(b)
 			must(t, err)
 		}
-		if st := l.status(0); st.Synced || !strings.Contains(st.Degraded, step.wantText) {
+		if st := l.status(0); st.Synced || !strings.Contains(st.DegradedReason, step.wantText) {
 			t.Errorf("status %+v, want not synced and %s", st, step.wantText)
 		}
 		testnet.Await(t, "the log has "+step.wantText, func() bool { return logged.count(strings.ReplaceAll(step.wantText, `"`, `\"`)) == 1 })
@@ -118,7 +118,7 @@ func TestStartWaitsForTheNetwork(t *testing.T) {
 
 // The last legacy director is switched off, or its cable is pulled. syncd still starts,
 // and reports the link.
-func TestStartsWithoutTheLegacyLink(t *testing.T) {
+func TestDaemonStartsWhileLegacyLinkIsDown(t *testing.T) {
 	for wantText, setup := range map[string]string{"is down": "", "has no carrier": "ip link set old0 up"} {
 		t.Run(wantText, func(t *testing.T) {
 			l := newDaemons(t, 1, envProcess)
@@ -127,7 +127,7 @@ func TestStartsWithoutTheLegacyLink(t *testing.T) {
 			s.UDP.Interface, s.UDP.Group = &net.Interface{Name: "eth0"}, peer.DefaultGroup
 			testnet.Await(t, "eth0 has its carrier", func() bool { return strings.Contains(l.run(0, "ip", "link", "show", "eth0"), "state UP") })
 			must(t, testnet.Within(l.Nodes[0], func() error {
-				if _, err := s.Locate(); err != nil {
+				if _, err := s.LocateInterface(); err != nil {
 					return fmt.Errorf("syncd would wait: %w", err)
 				}
 				link, err := legacy.Open(legacy.Config{Interface: "old0", Group: legacy.DefaultGroup, Ports: 1})
@@ -156,5 +156,5 @@ func TestMirroringSurvivesLostRouteToFirstPeer(t *testing.T) {
 
 	// Of the configured peers, only d2's own address has a route now.
 	l.sh(1, "ip route add unreachable 10.97.0.1")
-	testnet.Await(t, "d2 is degraded", func() bool { return strings.Contains(l.status(1).Degraded, "no route") })
+	testnet.Await(t, "d2 is degraded", func() bool { return strings.Contains(l.status(1).DegradedReason, "no route") })
 }

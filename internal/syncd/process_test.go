@@ -67,9 +67,9 @@ func runProcess(ctx context.Context, path string) error {
 		return err
 	}
 	defer udp.Close()
-	e := engine.New(engine.Config{Node: s.Name(place.Addr), Keys: s.Keys, Transport: udp, Log: log})
+	e := engine.New(engine.Config{NodeName: s.NodeName(place.Addr), Keys: s.Keys, Transport: udp, Log: log})
 	e.SetKernel(sourcetest.New())
-	ctl, err := control.Listen("syncd", s.Socket, e.Handler())
+	ctl, err := control.Listen("syncd", s.ControlSocket, e.Handler())
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func runProcess(ctx context.Context, path string) error {
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
-	r := &reloader{Options: Options{Hangup: hangup, Config: path}, log: log, engine: e, current: s}
+	r := &reloader{Options: Options{ReloadSignals: hangup, ConfigPath: path}, log: log, engine: e, current: s}
 	n := uint32(0)
 	addr := conntable.NodeIDOf(filepath.Base(path))
 	traffic := task.Func{Name: "traffic", Do: func(ctx context.Context) error {
@@ -85,7 +85,7 @@ func runProcess(ctx context.Context, path string) error {
 			n++
 			c := tcp(0, established, 900*time.Second)
 			c.Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(addr), byte(n >> 8), byte(n)}), 1024)
-			e.Captured(&c)
+			e.HandleCaptured(&c)
 		})
 	}}
 	return task.Run(ctx, nil, e, ctl, r, traffic)
@@ -177,7 +177,7 @@ func (l *daemons) awaitUpdate(what string, from, to int) {
 	already := l.status(from).Connections.Owned
 	testnet.Await(l.t, what, func() bool {
 		for _, p := range l.status(to).Peers {
-			if p.State == "up" && p.Missing == 0 && l.status(to).Connections.Mirror-l.status(to).Connections.Owned > already {
+			if p.State == "up" && p.Missing == 0 && l.status(to).Connections.InMirror-l.status(to).Connections.Owned > already {
 				return true
 			}
 		}
@@ -303,8 +303,8 @@ func TestKeysRotateAtSIGHUP(t *testing.T) {
 	l.awaitEqualDigests()
 	for i := range 2 {
 		st, was := l.status(i), before[i].Peers[0]
-		if p := st.Peers[0]; st.Drops["unknown_key"]+st.Drops["forged"] > 0 || p.Lost > was.Lost || p.Pulled > was.Pulled {
-			t.Errorf("d%d: drops %v, %+v, before %+v", i+1, st.Drops, p, was)
+		if p := st.Peers[0]; st.DropsByReason["unknown_key"]+st.DropsByReason["forged"] > 0 || p.Lost > was.Lost || p.Pulled > was.Pulled {
+			t.Errorf("d%d: drops %v, %+v, before %+v", i+1, st.DropsByReason, p, was)
 		}
 	}
 }

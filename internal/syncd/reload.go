@@ -20,26 +20,26 @@ type reloader struct {
 	current *settings.Settings
 }
 
-// Run reloads until ctx ends.
+// Run reloads the configuration at each SIGHUP, until ctx ends.
 func (r *reloader) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-r.Hangup:
+		case <-r.ReloadSignals:
 			r.reload()
 		}
 	}
 }
 
-// Ready is always closed.
+// Ready returns a closed channel, because a reloader needs no time to start.
 func (r *reloader) Ready() <-chan struct{} { return task.Func{}.Ready() }
 
 func (r *reloader) String() string { return "reload" }
 
 // reload reads and applies the configuration. An invalid one changes nothing.
 func (r *reloader) reload() {
-	s, err := settings.Load(r.Config)
+	s, err := settings.Load(r.ConfigPath)
 	if err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
 		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
@@ -51,23 +51,23 @@ func (r *reloader) reload() {
 		r.engine.SetFilter(s.Filter)
 		applied = append(applied, "filter")
 	}
-	if s.Level != r.current.Level {
-		r.setLevel(s.Level)
+	if s.LogLevel != r.current.LogLevel {
+		r.setLogLevel(s.LogLevel)
 		applied = append(applied, "control.debug")
 	}
 	if !reflect.DeepEqual(s.Keys, r.current.Keys) {
 		r.engine.SetKeys(s.Keys)
 		applied = append(applied, "sync.key_file")
 	}
-	r.current.Filter, r.current.Level, r.current.Keys = s.Filter, s.Level, s.Keys
-	if pending := settings.NeedRestart(r.current, s); len(pending) > 0 {
+	r.current.Filter, r.current.LogLevel, r.current.Keys = s.Filter, s.LogLevel, s.Keys
+	if pending := settings.KeysNeedingRestart(r.current, s); len(pending) > 0 {
 		r.log.Warn("reload: these changes need a restart of syncd", "keys", pending)
 	}
 	r.log.Info("reload: the configuration was read again", "changed", applied)
 }
 
-func (r *reloader) setLevel(l slog.Level) {
-	if r.Level != nil && !r.Debug {
-		r.Level.Set(l)
+func (r *reloader) setLogLevel(l slog.Level) {
+	if r.LogLevel != nil && !r.ForceDebug {
+		r.LogLevel.Set(l)
 	}
 }

@@ -21,7 +21,7 @@ func newConfigPaths(t *testing.T) (path, key string) {
 	return filepath.Join(dir, "syncd.toml"), key
 }
 
-func TestReloadAppliesValidChangesAndNamesTheRest(t *testing.T) {
+func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := startDirector(t, "d1", peertest.New(1).Node(1))
 		path, key := newConfigPaths(t)
@@ -34,7 +34,7 @@ func TestReloadAppliesValidChangesAndNamesTheRest(t *testing.T) {
 		var out bytes.Buffer
 		var level slog.LevelVar
 		log := slog.New(slog.NewTextHandler(&out, nil))
-		r := &reloader{Options: Options{Config: path, Level: &level}, log: log, engine: a.Engine, current: s}
+		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: log, engine: a.Engine, current: s}
 		reloadAndWantLog := func(want string) {
 			t.Helper()
 			out.Reset()
@@ -82,7 +82,7 @@ func TestReloadWorksWhileInterfacesAreMissing(t *testing.T) {
 		must(t, err)
 		var out bytes.Buffer
 		var level slog.LevelVar
-		r := &reloader{Options: Options{Config: path, Level: &level}, log: slog.New(slog.NewTextHandler(&out, nil)), engine: a.Engine, current: s}
+		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: slog.New(slog.NewTextHandler(&out, nil)), engine: a.Engine, current: s}
 		put("[filter]\nservices = [\"10.9.0.100:80\"]\n[control]\ndebug = true\n")
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 		r.reload()

@@ -26,18 +26,18 @@ const networkPollInterval = 250 * time.Millisecond
 type startupHandler struct {
 	// waitingStatus is the status to report while syncd waits for its network, or nil.
 	waitingStatus atomic.Pointer[api.Status]
-	engine        atomic.Pointer[http.Handler]
+	engineHandler atomic.Pointer[http.Handler]
 }
 
 func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	for {
-		switch engine, st := r.engine.Load(), r.waitingStatus.Load(); {
+		switch engine, st := r.engineHandler.Load(), r.waitingStatus.Load(); {
 		case engine != nil:
 			(*engine).ServeHTTP(w, req)
 		case st != nil && req.Method == http.MethodGet && req.URL.Path == "/status":
 			control.WriteJSON(w, st)
 		case st != nil:
-			http.Error(w, "syncd is "+st.Degraded, http.StatusServiceUnavailable)
+			http.Error(w, "syncd is "+st.DegradedReason, http.StatusServiceUnavailable)
 		// The engine is being opened, so try again shortly.
 		case task.Pause(req.Context(), 10*time.Millisecond):
 			continue
@@ -53,7 +53,7 @@ func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // would hear no peer and call itself synced.
 func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Location, error) {
 	for start, last := time.Now(), ""; ; {
-		place, err := s.Locate()
+		place, err := s.LocateInterface()
 		if !config.IsNotReady(err) {
 			return place, err
 		}
@@ -63,8 +63,8 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 			last = why
 		}
 		r.waitingStatus.Store(&api.Status{
-			Node: s.Node, Source: "none", Waiting: err.Error(), Degraded: why, UptimeS: time.Since(start).Seconds(),
-			NotCovered: []string{}, Peers: []peer.PeerStatus{}, Records: map[string]uint64{},
+			Node: s.Node, Source: "none", WaitingFor: err.Error(), DegradedReason: why, UptimeSeconds: time.Since(start).Seconds(),
+			Limitations: []string{}, Peers: []peer.PeerStatus{}, RecordsByOutcome: map[string]uint64{},
 		})
 		// Report readiness now, or saru and the rest of the boot would wait too.
 		notifySystemd(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)

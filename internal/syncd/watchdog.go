@@ -11,7 +11,7 @@ import (
 	"saru/internal/task"
 )
 
-const stateStopping = sd.SdNotifyStopping
+const systemdStateStopping = sd.SdNotifyStopping
 
 // feedWatchdog sends systemd the status and keep-alives until ctx ends, as long as the
 // engine's locks can be taken and its updates go out. Otherwise it sends nothing, and systemd
@@ -21,33 +21,34 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, e *engine.Engine) error
 	if err != nil {
 		log.Warn("cannot read systemd's watchdog settings", "err", err)
 	}
-	var before queueSample
+	var before sendQueueSample
 	return watchdog.FeedWithStatus(ctx, func() (line string, alive bool) {
 		line = e.Summary() // This blocks if a lock is stuck.
-		waiting, done := e.Backlog()
-		now := queueSample{time.Now(), waiting, done}
+		waiting, done := e.SendBacklog()
+		now := sendQueueSample{time.Now(), waiting, done}
 		if now.isStuckSince(&before, watchdog.Timeout()) {
-			log.Error("sending to peers is stuck; systemd's watchdog will restart syncd", "waiting", now.waiting)
+			log.Error("sending to peers is stuck; systemd's watchdog will restart syncd", "waiting", now.updatesWaiting)
 			return "", false
 		}
-		if now.done != before.done || before.waiting == 0 || now.waiting == 0 {
+		if now.updatesSent != before.updatesSent || before.updatesWaiting == 0 || now.updatesWaiting == 0 {
 			before = now
 		}
 		return line, true
 	})
 }
 
-// queueSample is a sample of the queue to the peers.
-type queueSample struct {
-	at      time.Time
-	waiting int
-	done    uint64
+// A sendQueueSample holds the counts of the queue of updates to the peers at one moment. The
+// watchdog compares two samples to see whether sending is stuck.
+type sendQueueSample struct {
+	takenAt        time.Time
+	updatesWaiting int
+	updatesSent    uint64
 }
 
 // isStuckSince reports whether updates have waited for half of limit without any
 // being sent.
-func (p *queueSample) isStuckSince(before *queueSample, limit time.Duration) bool {
-	return limit > 0 && p.waiting > 0 && p.done == before.done && before.waiting > 0 && p.at.Sub(before.at) > limit/2
+func (p *sendQueueSample) isStuckSince(before *sendQueueSample, limit time.Duration) bool {
+	return limit > 0 && p.updatesWaiting > 0 && p.updatesSent == before.updatesSent && before.updatesWaiting > 0 && p.takenAt.Sub(before.takenAt) > limit/2
 }
 
 func notifySystemd(log *slog.Logger, state string) {

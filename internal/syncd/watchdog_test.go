@@ -50,7 +50,7 @@ func readNotification(t *testing.T, c *net.UnixConn, d time.Duration) string {
 
 func TestWatchdogIsFedUntilSendingIsStuck(t *testing.T) {
 	systemd := fakeSystemd(t, 60*time.Millisecond)
-	e := engine.New(engine.Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
+	e := engine.New(engine.Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 	e.SetKernel(sourcetest.New())
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -62,7 +62,7 @@ func TestWatchdogIsFedUntilSendingIsStuck(t *testing.T) {
 	}
 	// The engine does not run, so the queued update is never sent.
 	c := tcp(1, established, time.Minute)
-	e.Captured(&c)
+	e.HandleCaptured(&c)
 	for deadline := time.Now().Add(time.Minute); readNotification(t, systemd, time.Second) != ""; {
 		if time.Now().After(deadline) {
 			t.Fatal("the watchdog is fed though news does not go out")

@@ -65,7 +65,7 @@ func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 	s.startWithNodeName(d1, "syncd", s.syncdStatus(d2).Node)
 	s.startWithNodeName(d1, "saru", "")
 	s.eventually("d1 has had time to join, and says why it does not", func() error {
-		if m := s.syncdStatus(d1); m.UptimeS < 3*lease.Seconds() || m.Synced || !strings.Contains(m.Degraded, "has our name") {
+		if m := s.syncdStatus(d1); m.UptimeSeconds < 3*lease.Seconds() || m.Synced || !strings.Contains(m.DegradedReason, "has our name") {
 			return fmt.Errorf("%+v", m)
 		}
 		return nil

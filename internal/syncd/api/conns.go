@@ -13,58 +13,59 @@ import (
 
 // A Conn is a connection in the output of GET /conns, one JSON object per line.
 type Conn struct {
-	Protocol string  `json:"proto"`
-	State    string  `json:"state"`
-	ExpireS  float64 `json:"expire_s"`
-	Client   string  `json:"client"`
-	Virtual  string  `json:"virtual"`
-	Dest     string  `json:"dest"`
-	FWMark   uint32  `json:"fwmark,omitempty"`
-	// Forward is the forwarding method: masq, gate, ipip, local or bypass.
-	Forward  string `json:"forward"`
-	Template bool   `json:"template,omitempty"`
-	Deleted  bool   `json:"deleted,omitempty"`
+	Protocol        string  `json:"proto"`
+	State           string  `json:"state"`
+	SecondsToExpiry float64 `json:"expire_s"`
+	Client          string  `json:"client"`
+	Virtual         string  `json:"virtual"`
+	Dest            string  `json:"dest"`
+	FWMark          uint32  `json:"fwmark,omitempty"`
+	// ForwardMethod is the forwarding method: masq, gate, ipip, local or bypass.
+	ForwardMethod string `json:"forward"`
+	Template      bool   `json:"template,omitempty"`
+	Deleted       bool   `json:"deleted,omitempty"`
 	// Owned is true if this node announced the connection last.
 	Owned bool `json:"owned"`
-	// Clock is the clock of the connection's version, in microseconds since 1970.
-	Clock uint64 `json:"clock"`
+	// VersionClock is the clock of the connection's version, in microseconds since 1970.
+	VersionClock uint64 `json:"clock"`
 	// PEName names the persistence engine, and PEData is its data, such as a SIP call ID. Both
 	// are escaped for printing.
 	PEName string `json:"pe_name,omitempty"`
 	PEData string `json:"pe_data,omitempty"`
 }
 
-// ConnOf returns r as the node self shows it.
+// ConnOf converts the mirror's record r for output. self is the local node, which decides the
+// field Owned.
 func ConnOf(r *conntable.Record, self conntable.NodeID) Conn {
 	return Conn{
-		Protocol: source.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), ExpireS: r.Remaining.Seconds(),
+		Protocol: source.ProtocolName(r.Protocol), State: ipvs.StateName(r.Protocol, r.Template, r.State), SecondsToExpiry: r.Remaining.Seconds(),
 		Client: source.KernelClient(&r.Key).String(), Virtual: r.Virtual.String(), Dest: r.Dest.String(), FWMark: r.FWMark,
-		Forward: source.ForwardName(r.Flags), Template: r.Template, Deleted: r.Deleted,
-		Owned: isOwnedBy(r, self), Clock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
+		ForwardMethod: source.ForwardMethodName(r.Flags), Template: r.Template, Deleted: r.Deleted,
+		Owned: isOwnedBy(r, self), VersionClock: r.Version.Clock, PEName: printable.Escape(r.PEName), PEData: printable.Escape(r.PEData),
 	}
 }
 
-const connFormat = "%-3s %-6s %-11s %-18s %-18s %s\n"
+const connLineFormat = "%-3s %-6s %-11s %-18s %-18s %s\n"
 
 // PrintConnsHeader writes the header of ipvsadm -Lnc.
 func PrintConnsHeader(w io.Writer) error {
 	if _, err := fmt.Fprintln(w, "IPVS connection entries"); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, connFormat, "pro", "expire", "state", "source", "virtual", "destination")
+	_, err := fmt.Fprintf(w, connLineFormat, "pro", "expire", "state", "source", "virtual", "destination")
 	return err
 }
 
 // Print writes c as ipvsadm -Lnc does. A persistence engine's data is added as with ipvsadm's
 // --persistent-conn.
 func (c *Conn) Print(w io.Writer) error {
-	left := time.Duration(c.ExpireS * float64(time.Second)).Round(time.Second)
+	left := time.Duration(c.SecondsToExpiry * float64(time.Second)).Round(time.Second)
 	expire := fmt.Sprintf("%02d:%02d", int(left/time.Minute), int(left%time.Minute/time.Second))
 	dest := c.Dest
 	if c.PEData != "" {
 		dest = fmt.Sprintf("%-16s %-18s %s", dest, c.PEName, c.PEData)
 	}
-	_, err := fmt.Fprintf(w, connFormat, c.Protocol, expire, c.State, c.Client, c.Virtual, dest)
+	_, err := fmt.Fprintf(w, connLineFormat, c.Protocol, expire, c.State, c.Client, c.Virtual, dest)
 	return err
 }
 

@@ -22,15 +22,15 @@ func TestConnsPrintLikeIpvsadm(t *testing.T) {
 		want string
 	}{
 		{
-			Conn{Protocol: "TCP", State: "ESTABLISHED", ExpireS: 899.6, Client: "10.9.0.1:49808", Virtual: "10.9.0.100:80", Dest: "10.9.0.21:80"},
+			Conn{Protocol: "TCP", State: "ESTABLISHED", SecondsToExpiry: 899.6, Client: "10.9.0.1:49808", Virtual: "10.9.0.100:80", Dest: "10.9.0.21:80"},
 			"TCP 15:00  ESTABLISHED 10.9.0.1:49808     10.9.0.100:80      10.9.0.21:80\n",
 		},
 		{
-			Conn{Protocol: "UDP", State: "UDP", ExpireS: 61, Client: "10.9.0.1:53", Virtual: "10.9.0.100:53", Dest: "10.9.0.21:53"},
+			Conn{Protocol: "UDP", State: "UDP", SecondsToExpiry: 61, Client: "10.9.0.1:53", Virtual: "10.9.0.100:53", Dest: "10.9.0.21:53"},
 			"UDP 01:01  UDP         10.9.0.1:53        10.9.0.100:53      10.9.0.21:53\n",
 		},
 		{
-			Conn{Protocol: "UDP", State: "NONE", ExpireS: 300, Client: "10.9.0.1:0", Virtual: "10.9.0.100:5060", Dest: "10.9.0.21:0", PEName: "sip", PEData: "a84b4c@10.9.0.1"},
+			Conn{Protocol: "UDP", State: "NONE", SecondsToExpiry: 300, Client: "10.9.0.1:0", Virtual: "10.9.0.100:5060", Dest: "10.9.0.21:0", PEName: "sip", PEData: "a84b4c@10.9.0.1"},
 			"UDP 05:00  NONE        10.9.0.1:0         10.9.0.100:5060    10.9.0.21:0      sip                a84b4c@10.9.0.1\n",
 		},
 	} {

@@ -15,50 +15,50 @@ import (
 // Print writes st for people.
 func (st *Status) Print(w io.Writer) error {
 	ew := &errWriter{w: w}
-	if st.Waiting != "" {
-		fmt.Fprintf(ew, "%s: NOT SYNCED: %s\n", st.Node, st.Degraded)
+	if st.WaitingFor != "" {
+		fmt.Fprintf(ew, "%s: NOT SYNCED: %s\n", st.Node, st.DegradedReason)
 		return ew.err
 	}
 	fmt.Fprintf(ew, "%s: %s\n\n", st.Node, st.Headline())
 	fmt.Fprintf(ew, "  connections  %d in the mirror (limit %d), %d of them this director's own; %d at the kernel's real servers\n",
-		st.Connections.Mirror, st.Connections.Limit, st.Connections.Owned, st.Connections.Kernel)
+		st.Connections.InMirror, st.Connections.MirrorLimit, st.Connections.Owned, st.Connections.InKernel)
 	if st.Filter != "" {
-		fmt.Fprintf(ew, "  mirrored     only %s; %d records of others\n", st.Filter, st.Filtered)
+		fmt.Fprintf(ew, "  mirrored     only %s; %d records of others\n", st.Filter, st.RecordsFilteredOut)
 	}
 	fmt.Fprintf(ew, "  kernel       %d records captured, %d injected, %d injected again, %d dropped, %d waiting; source %s\n",
-		st.Kernel.Captured, st.Kernel.Injected, st.Kernel.Reinjected, st.Kernel.Drops, st.Kernel.Waiting, st.Source)
-	if st.Kernel.HeldBack > 0 {
-		fmt.Fprintf(ew, "  held back    %d records whose real server is unknown here\n", st.Kernel.HeldBack)
+		st.Kernel.RecordsCaptured, st.Kernel.Injected, st.Kernel.Reinjected, st.Kernel.RecordsDropped, st.Kernel.AwaitingInjection, st.Source)
+	if st.Kernel.RecordsWithoutServer > 0 {
+		fmt.Fprintf(ew, "  held back    %d records whose real server is unknown here\n", st.Kernel.RecordsWithoutServer)
 	}
-	if full := st.Records[conntable.Full.String()]; st.Kernel.Shed > 0 || full > 0 {
-		fmt.Fprintf(ew, "  shed         %d connections, and %d records of peers not taken, while the mirror was full\n", st.Kernel.Shed, full)
+	if full := st.RecordsByOutcome[conntable.Full.String()]; st.Kernel.DroppedMirrorFull > 0 || full > 0 {
+		fmt.Fprintf(ew, "  shed         %d connections, and %d records of peers not taken, while the mirror was full\n", st.Kernel.DroppedMirrorFull, full)
 	}
 	st.Defer.print(ew)
 	fmt.Fprintf(ew, "  audit        pass %d took %.1f s for %d entries; %d announced, %d gone, %d injected again, %d deleted, %d held; %.1f %% of one core\n",
-		st.Audit.Passes, st.Audit.PassS, st.Audit.Entries, st.Audit.Announced, st.Audit.Ended, st.Audit.Reinjected, st.Audit.Deleted, st.Audit.HeldBack, 100*st.Audit.CPUShare)
-	if st.Ownership.Known {
+		st.Audit.Passes, st.Audit.LastPassSeconds, st.Audit.KernelEntries, st.Audit.ChangesAnnounced, st.Audit.ConnsEnded, st.Audit.Reinjected, st.Audit.EntriesDeleted, st.Audit.EntriesWithoutServer, 100*st.Audit.CPUFraction)
+	if st.Ownership.ReportedBySaru {
 		fmt.Fprintf(ew, "  ownership    reported by saru for %s; %d peer records refused for connections served here\n",
-			pluralize(st.Ownership.Shares, "share"), st.Ownership.Contested)
+			pluralize(st.Ownership.ShareCount, "share"), st.Ownership.PeerRecordsRejected)
 	} else {
 		fmt.Fprintf(ew, "  ownership    unknown, saru is not running; the last sender counts as owner\n")
 	}
 	if st.Templates.Conflicts > 0 {
-		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.Skipped)
+		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.ConflictsSkipped)
 	}
 	more := ""
-	if st.Sent.RoundS > MinRefreshRound.Seconds() {
-		more = fmt.Sprintf(", others up to %.0f s late", st.Sent.RoundS)
+	if st.Sent.RefreshScanSeconds > MinRefreshRound.Seconds() {
+		more = fmt.Sprintf(", others up to %.0f s late", st.Sent.RefreshScanSeconds)
 	}
-	if st.Sent.Handshakes > 0 {
-		more += fmt.Sprintf(", %d handshakes as buckets moved", st.Sent.Handshakes)
+	if st.Sent.HalfOpenConns > 0 {
+		more += fmt.Sprintf(", %d handshakes as buckets moved", st.Sent.HalfOpenConns)
 	}
 	fmt.Fprintf(ew, "  sent         %d records in %d datagrams, %d refreshes suppressed%s; up for %v\n",
-		st.Sent.Records, st.Sent.Datagrams, st.Sent.Suppressed, more, time.Duration(st.UptimeS*float64(time.Second)).Round(time.Second))
+		st.Sent.Records, st.Sent.Datagrams, st.Sent.RefreshesSuppressed, more, time.Duration(st.UptimeSeconds*float64(time.Second)).Round(time.Second))
 	st.Legacy.print(ew)
 	fmt.Fprintln(ew)
 	st.printPeers(ew)
 	st.printDrops(ew)
-	for _, what := range st.NotCovered {
+	for _, what := range st.Limitations {
 		fmt.Fprintf(ew, "  not covered  %s\n", what)
 	}
 	return ew.err
@@ -74,7 +74,7 @@ func (st *Status) Headline() string {
 	}
 	var s string
 	switch {
-	case !st.Synced && st.Degraded != "":
+	case !st.Synced && st.DegradedReason != "":
 		s = "NOT SYNCED"
 	case !st.Synced:
 		s = "NOT SYNCED YET: still fetching the peers' connections"
@@ -85,11 +85,11 @@ func (st *Status) Headline() string {
 	default:
 		s = "synced with " + pluralize(up, "peer")
 	}
-	if st.Degraded != "" {
-		s += "\n  DEGRADED: " + st.Degraded
+	if st.DegradedReason != "" {
+		s += "\n  DEGRADED: " + st.DegradedReason
 	}
 	for _, w := range st.Warnings {
-		if w != st.Degraded {
+		if w != st.DegradedReason {
 			s += "\n  WARNING: " + w
 		}
 	}
@@ -117,10 +117,10 @@ func (st *Status) printPeers(w io.Writer) {
 		if p.DigestEqual != nil {
 			same = map[bool]string{true: "yes", false: "NO"}[*p.DigestEqual]
 		}
-		fmt.Fprintf(t, "  %s\t%s\t%s\t%.0f ms\t%d\t%d\t%d\t%s\n", p.Name, p.Addr, peerState(p), p.LagMS, p.Received, p.Lost, p.Repaired, same)
+		fmt.Fprintf(t, "  %s\t%s\t%s\t%.0f ms\t%d\t%d\t%d\t%s\n", p.Name, p.Addr, formatPeerState(p), p.LagMS, p.Received, p.Lost, p.Repaired, same)
 	}
 	t.Flush()
-	if st.serviceDifferences() > 0 {
+	if st.countServiceDifferences() > 0 {
 		fmt.Fprintln(w, "\n  SERVICES DIFFER:")
 	}
 	for i := range st.Peers {
@@ -135,8 +135,8 @@ func (st *Status) printPeers(w io.Writer) {
 	}
 }
 
-// peerState formats p's state, with the progress of a running pull.
-func peerState(p *peer.PeerStatus) string {
+// formatPeerState formats p's state, with the progress of a running pull.
+func formatPeerState(p *peer.PeerStatus) string {
 	if p.State != "pulling" || p.PullTotal == 0 {
 		return p.State
 	}
@@ -144,7 +144,7 @@ func peerState(p *peer.PeerStatus) string {
 }
 
 func (st *Status) printDrops(w io.Writer) {
-	if s := formatCounts(st.Drops); s != "" {
+	if s := formatCounts(st.DropsByReason); s != "" {
 		fmt.Fprintf(w, "\n  dropped      %s\n", s)
 	}
 }
@@ -174,8 +174,8 @@ func (e *errWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// serviceDifferences counts the differences between the local services and those of all peers.
-func (st *Status) serviceDifferences() int {
+// countServiceDifferences counts the differences between the local services and those of all peers.
+func (st *Status) countServiceDifferences() int {
 	n := 0
 	for i := range st.Peers {
 		n += len(st.Peers[i].Drift)
@@ -188,9 +188,9 @@ func (c *DeferCounts) print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "  defer        %s held back, %d of them until a peer had the connection, %d for all of %d ms; %d passed, %d waiting\n",
-		pluralize(int(c.Held), "first packet"), c.Acked, c.TimedOut, c.MaxMS, c.Passed, c.Waiting)
-	if c.Dropped > 0 {
-		fmt.Fprintf(w, "               %d dropped by the kernel, as at a firewall reload; clients send them again\n", c.Dropped)
+		pluralize(int(c.Held), "first packet"), c.ReleasedByReceipt, c.ReleasedByTimeout, c.MaxDelayMS, c.PassedWithoutHolding, c.HeldNow)
+	if c.DroppedByKernel > 0 {
+		fmt.Fprintf(w, "               %d dropped by the kernel, as at a firewall reload; clients send them again\n", c.DroppedByKernel)
 	}
 	if !c.InEffect {
 		fmt.Fprintf(w, "  DEFER IS NOT IN EFFECT: no peer is heard, or neither BPF nor the kernel module captures\n")
@@ -202,11 +202,11 @@ func (l *LegacyStatus) print(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "  legacy       on %s, syncid %d: %d records received, %d of them new; %d sent, %d of them repeated\n",
-		l.Interface, l.SyncID, l.Received, l.Merged, l.Sent, l.Resent)
-	if l.Down != "" {
-		fmt.Fprintf(w, "  LEGACY SYNC IS CUT: %s\n", l.Down)
+		l.Interface, l.SyncID, l.RecordsReceived, l.RecordsMerged, l.RecordsSent, l.RecordsResent)
+	if l.DownReason != "" {
+		fmt.Fprintf(w, "  LEGACY SYNC IS CUT: %s\n", l.DownReason)
 	}
-	if s := formatCounts(l.Drops); s != "" {
+	if s := formatCounts(l.DropsByReason); s != "" {
 		fmt.Fprintf(w, "               not taken: %s\n", s)
 	}
 }

@@ -44,14 +44,14 @@ func (f Query) Values() url.Values {
 // A Matcher is a parsed Query.
 type Matcher struct {
 	// proto is -1 for any protocol.
-	proto                 int
-	client, virtual, dest func(netip.AddrPort) bool
-	state                 string
-	owned, foreign        bool
+	proto                                      int
+	matchesClient, matchesVirtual, matchesDest func(netip.AddrPort) bool
+	state                                      string
+	onlyOwned, onlyForeign                     bool
 }
 
-// stateAliases are the names that the first release had for states of SCTP.
-var stateAliases = map[string]string{
+// oldSCTPStateNames are the names that the first release had for states of SCTP.
+var oldSCTPStateNames = map[string]string{
 	"COOKIE_SENT": "C-SENT", "COOKIE_REPLIED": "C-REPLIED", "COOKIE_WAIT": "C-WAIT", "COOKIE_ECHOED": "C-ECHOED",
 	"SHUTDOWN_SENT": "S-SENT", "SHUTDOWN_RECEIVED": "S-RECEIVED", "SHUTDOWN_ACK_SENT": "S-ACK-SENT",
 }
@@ -59,21 +59,21 @@ var stateAliases = map[string]string{
 // ParseQuery checks a query of GET /conns.
 func ParseQuery(v url.Values) (*Matcher, error) {
 	p := &Matcher{state: v.Get("state")}
-	p.state = cmp.Or(stateAliases[strings.ToUpper(p.state)], p.state)
+	p.state = cmp.Or(oldSCTPStateNames[strings.ToUpper(p.state)], p.state)
 	var errs [6]error
 	p.proto, errs[0] = parseProtocol(v.Get("proto"))
-	p.client, errs[1] = parseAddrFilter("client", v.Get("client"))
-	p.virtual, errs[2] = parseAddrFilter("virtual", v.Get("virtual"))
-	p.dest, errs[3] = parseAddrFilter("dest", v.Get("dest"))
+	p.matchesClient, errs[1] = parseAddrFilter("client", v.Get("client"))
+	p.matchesVirtual, errs[2] = parseAddrFilter("virtual", v.Get("virtual"))
+	p.matchesDest, errs[3] = parseAddrFilter("dest", v.Get("dest"))
 	if names := ipvs.StateNames(); p.state != "" && !slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, p.state) }) {
 		errs[5] = config.Invalidf("--state %q is no state; use one of %s", p.state, strings.Join(names, ", "))
 	}
 	switch owner := v.Get("owner"); owner {
 	case "":
 	case "owned":
-		p.owned = true
+		p.onlyOwned = true
 	case "foreign":
-		p.foreign = true
+		p.onlyForeign = true
 	default:
 		errs[4] = config.Invalidf("--owner %q: use owned, for connections that this node announced last, or foreign", owner)
 	}
@@ -82,9 +82,9 @@ func ParseQuery(v url.Values) (*Matcher, error) {
 
 // Matches reports whether the query selects r, on the node self.
 func (p *Matcher) Matches(r *conntable.Record, self conntable.NodeID) bool {
-	return (p.proto < 0 || p.proto == int(r.Protocol)) && p.client(r.Client) && p.virtual(r.Virtual) && p.dest(r.Dest) &&
+	return (p.proto < 0 || p.proto == int(r.Protocol)) && p.matchesClient(r.Client) && p.matchesVirtual(r.Virtual) && p.matchesDest(r.Dest) &&
 		(p.state == "" || strings.EqualFold(p.state, ipvs.StateName(r.Protocol, r.Template, r.State))) &&
-		(!p.owned || isOwnedBy(r, self)) && (!p.foreign || !isOwnedBy(r, self))
+		(!p.onlyOwned || isOwnedBy(r, self)) && (!p.onlyForeign || !isOwnedBy(r, self))
 }
 
 func parseProtocol(s string) (int, error) {

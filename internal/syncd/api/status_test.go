@@ -13,7 +13,7 @@ import (
 
 // Every number in `syncd status --json` is also a Prometheus metric.
 func TestEveryStatusNumberIsAMetric(t *testing.T) {
-	st := Status{Defer: &DeferCounts{}, Peers: []peer.PeerStatus{{Name: "d2", DigestEqual: new(bool)}}, Records: map[string]uint64{"added": 1}}
+	st := Status{Defer: &DeferCounts{}, Peers: []peer.PeerStatus{{Name: "d2", DigestEqual: new(bool)}}, RecordsByOutcome: map[string]uint64{"added": 1}}
 	var want []figure
 	for name, part := range map[string]any{
 		"": &st, "connections": &st.Connections, "kernel": &st.Kernel, "audit": &st.Audit, "ownership": &st.Ownership,
@@ -72,13 +72,13 @@ func TestNearlyFullMirrorGivesWarning(t *testing.T) {
 		counts ConnectionCounts
 		want   bool
 	}{
-		{ConnectionCounts{Limit: 1}, false},
-		{ConnectionCounts{Mirror: 949, Limit: 1000}, false},
-		{ConnectionCounts{Mirror: 950, Limit: 1000}, true},
-		{ConnectionCounts{Mirror: 900, Tombstones: 50, Limit: 1000}, true},
-		{ConnectionCounts{Mirror: 1 << 30, Limit: 1 << 30}, true},
+		{ConnectionCounts{MirrorLimit: 1}, false},
+		{ConnectionCounts{InMirror: 949, MirrorLimit: 1000}, false},
+		{ConnectionCounts{InMirror: 950, MirrorLimit: 1000}, true},
+		{ConnectionCounts{InMirror: 900, Tombstones: 50, MirrorLimit: 1000}, true},
+		{ConnectionCounts{InMirror: 1 << 30, MirrorLimit: 1 << 30}, true},
 	} {
-		if got := c.counts.FullWarning(); (got != "") != c.want {
+		if got := c.counts.FullMirrorWarning(); (got != "") != c.want {
 			t.Errorf("%+v: %q", c.counts, got)
 		}
 	}
@@ -94,15 +94,15 @@ func printed(t *testing.T, st *Status) string {
 // A line about trouble or about an optional feature is printed only if it applies.
 func TestStatusPrintsOptionalLinesOnlyWhenRelevant(t *testing.T) {
 	for line, set := range map[string]func(*Status){
-		"shed         3 connections, and 0 records of peers not taken": func(st *Status) { st.Kernel.Shed = 3 },
-		"shed         0 connections, and 4 records of peers not taken": func(st *Status) { st.Records = map[string]uint64{"full": 4} },
-		"held back    5 records":                           func(st *Status) { st.Kernel.HeldBack = 5 },
+		"shed         3 connections, and 0 records of peers not taken": func(st *Status) { st.Kernel.DroppedMirrorFull = 3 },
+		"shed         0 connections, and 4 records of peers not taken": func(st *Status) { st.RecordsByOutcome = map[string]uint64{"full": 4} },
+		"held back    5 records":                           func(st *Status) { st.Kernel.RecordsWithoutServer = 5 },
 		"templates    2 that directors disagreed on":       func(st *Status) { st.Templates.Conflicts = 2 },
-		"refreshes suppressed, others up to 42 s late; up": func(st *Status) { st.Sent.RoundS = 42 },
-		"refreshes suppressed, 7 handshakes as buckets":    func(st *Status) { st.Sent.RoundS, st.Sent.Handshakes = 15, 7 },
+		"refreshes suppressed, others up to 42 s late; up": func(st *Status) { st.Sent.RefreshScanSeconds = 42 },
+		"refreshes suppressed, 7 handshakes as buckets":    func(st *Status) { st.Sent.RefreshScanSeconds, st.Sent.HalfOpenConns = 15, 7 },
 		"1 first packet held back, 0 of them until a peer": func(st *Status) { st.Defer = &DeferCounts{Held: 1, InEffect: true} },
 		"9 first packets held back, 6 of them until a peer had the connection, 2 for all of 20 ms; 4 passed, 1 waiting": func(st *Status) {
-			st.Defer = &DeferCounts{Held: 9, Acked: 6, TimedOut: 2, MaxMS: 20, Passed: 4, Waiting: 1, InEffect: true}
+			st.Defer = &DeferCounts{Held: 9, ReleasedByReceipt: 6, ReleasedByTimeout: 2, MaxDelayMS: 20, PassedWithoutHolding: 4, HeldNow: 1, InEffect: true}
 		},
 		"DEFER IS NOT IN EFFECT": func(st *Status) { st.Defer = &DeferCounts{} },
 	} {
@@ -122,24 +122,24 @@ func TestCrowdedKernelTableGivesWarning(t *testing.T) {
 		counts ConnectionCounts
 		want   bool
 	}{
-		{ConnectionCounts{Mirror: 8192, Buckets: 4096}, false},
-		{ConnectionCounts{Mirror: 8193, Buckets: 4096}, true},
-		{ConnectionCounts{Kernel: 8193, Buckets: 4096}, true},
+		{ConnectionCounts{InMirror: 8192, KernelHashBuckets: 4096}, false},
+		{ConnectionCounts{InMirror: 8193, KernelHashBuckets: 4096}, true},
+		{ConnectionCounts{InKernel: 8193, KernelHashBuckets: 4096}, true},
 		// The number of buckets is unknown.
-		{ConnectionCounts{Mirror: 8193}, false},
+		{ConnectionCounts{InMirror: 8193}, false},
 	} {
-		if got := c.counts.CrowdedWarning(0); (got != "") != c.want {
+		if got := c.counts.CrowdedTableWarning(0); (got != "") != c.want {
 			t.Errorf("%+v: %q", c.counts, got)
 		}
 	}
 }
 
-func TestCrowdingOfGrowingTableDependsOnItsLimit(t *testing.T) {
-	counts := ConnectionCounts{Mirror: 40_000, Buckets: 256}
-	if w := counts.CrowdedWarning(1 << 12); !strings.Contains(w, "4096 buckets") {
+func TestCrowdedTableWarningUsesMaxSizeOfGrowingTable(t *testing.T) {
+	counts := ConnectionCounts{InMirror: 40_000, KernelHashBuckets: 256}
+	if w := counts.CrowdedTableWarning(1 << 12); !strings.Contains(w, "4096 buckets") {
 		t.Errorf("a table that stops at 4,096 buckets: %q", w)
 	}
-	if w := counts.CrowdedWarning(1 << 20); w != "" {
+	if w := counts.CrowdedTableWarning(1 << 20); w != "" {
 		t.Errorf("a table that can grow enough: %q", w)
 	}
 }

@@ -37,19 +37,20 @@ type Tracer struct {
 type traceClient struct {
 	matches func(*conntable.Record) bool
 	// paths are the paths that the client wants. Empty means all.
-	paths   []TracePath
-	events  chan tracedUpdate
-	dropped atomic.Uint64
+	paths         []TracePath
+	events        chan tracedUpdate
+	droppedEvents atomic.Uint64
 }
 
 type tracedUpdate struct {
-	at   time.Time
-	path TracePath
-	what string
-	r    conntable.Record
+	tracedAt time.Time
+	path     TracePath
+	kind     string
+	record   conntable.Record
 }
 
-// IsActive reports whether there is a client.
+// IsActive reports whether any client is tracing now. Callers skip the work of tracing if none
+// is.
 func (t *Tracer) IsActive() bool { return t.clientCount.Load() > 0 }
 
 // publish sends r to the clients whose filters match.
@@ -64,7 +65,7 @@ func (t *Tracer) publish(path TracePath, what string, r *conntable.Record) {
 		select {
 		case l.events <- tracedUpdate{now, path, what, *r}:
 		default:
-			l.dropped.Add(1)
+			l.droppedEvents.Add(1)
 		}
 	}
 }
@@ -88,7 +89,8 @@ func (t *Tracer) TraceMerge(path TracePath, r *conntable.Record, res *conntable.
 	t.publish(path, what, r)
 }
 
-// TraceOutgoing traces an outgoing record, whose previous state is not needed.
+// TraceOutgoing traces a record that leaves the mirror, for the peers, the kernel or a legacy
+// director.
 func (t *Tracer) TraceOutgoing(path TracePath, r *conntable.Record) {
 	if r.Deleted {
 		t.publish(path, "close", r)
@@ -121,15 +123,15 @@ type TracePath string
 // An update is captured from the kernel and sent to the peers, or received from a peer and
 // injected into the kernel. The last two paths are those of legacy directors.
 const (
-	PathCaptured   TracePath = "captured"
-	PathSent       TracePath = "sent"
-	PathReceived   TracePath = "received"
-	PathInjected   TracePath = "injected"
-	PathFromLegacy TracePath = "legacy_heard"
-	PathToLegacy   TracePath = "legacy_told"
+	TraceFromKernel TracePath = "captured"
+	TraceToPeers    TracePath = "sent"
+	TraceFromPeer   TracePath = "received"
+	TraceToKernel   TracePath = "injected"
+	TraceFromLegacy TracePath = "legacy_heard"
+	TraceToLegacy   TracePath = "legacy_told"
 )
 
-var tracePaths = []TracePath{PathCaptured, PathSent, PathReceived, PathInjected, PathFromLegacy, PathToLegacy}
+var tracePaths = []TracePath{TraceFromKernel, TraceToPeers, TraceFromPeer, TraceToKernel, TraceFromLegacy, TraceToLegacy}
 
 // ParseTracePaths checks the list of paths of GET /trace.
 func ParseTracePaths(v url.Values) (out []TracePath, err error) {
@@ -147,23 +149,23 @@ func ParseTracePaths(v url.Values) (out []TracePath, err error) {
 type TraceEvent struct {
 	At   time.Time `json:"at"`
 	Path TracePath `json:"path,omitempty"`
-	// What is the kind of update (new, change, refresh, close, state), or why it changed
+	// Kind is the kind of update (new, change, refresh, close, state), or why it changed
 	// nothing (same, stale, late, full, absurd).
-	What string `json:"what,omitempty"`
+	Kind string `json:"what,omitempty"`
 	// Node is the node that made the update's version.
-	Node    string `json:"node,omitempty"`
-	Dropped uint64 `json:"dropped,omitempty"`
+	Node           string `json:"node,omitempty"`
+	DroppedUpdates uint64 `json:"dropped,omitempty"`
 	*Conn
 }
 
 // Print writes ev on one line.
 func (ev *TraceEvent) Print(w io.Writer) error {
 	at := ev.At.Format("15:04:05.000000")
-	if ev.Dropped > 0 {
-		_, err := fmt.Fprintf(w, "%s ... %d updates dropped: this terminal is too slow; use filters\n", at, ev.Dropped)
+	if ev.DroppedUpdates > 0 {
+		_, err := fmt.Fprintf(w, "%s ... %d updates dropped: this terminal is too slow; use filters\n", at, ev.DroppedUpdates)
 		return err
 	}
-	if _, err := fmt.Fprintf(w, "%s %-12s %-7s %-10s ", at, ev.Path, ev.What, ev.Node); err != nil {
+	if _, err := fmt.Fprintf(w, "%s %-12s %-7s %-10s ", at, ev.Path, ev.Kind, ev.Node); err != nil {
 		return err
 	}
 	return ev.Conn.Print(w)
@@ -193,13 +195,13 @@ func (t *Tracer) Serve(w http.ResponseWriter, r *http.Request, self conntable.No
 	// The header shows the client that the trace has started.
 	flush.Flush()
 	bw := bufio.NewWriterSize(w, 64<<10)
-	out := eventWriter{enc: json.NewEncoder(bw), self: self, names: nodeNameCache{load: names}}
+	out := traceEventWriter{enc: json.NewEncoder(bw), selfID: self, names: nodeNameCache{load: names}}
 	for {
 		select {
 		case <-r.Context().Done():
 			return
 		case ev := <-l.events:
-			err := out.write(&ev, l.dropped.Swap(0))
+			err := out.write(&ev, l.droppedEvents.Swap(0))
 			if len(l.events) == 0 {
 				err = cmp.Or(err, bw.Flush(), flush.Flush())
 			}
@@ -210,20 +212,20 @@ func (t *Tracer) Serve(w http.ResponseWriter, r *http.Request, self conntable.No
 	}
 }
 
-type eventWriter struct {
-	enc   *json.Encoder
-	self  conntable.NodeID
-	names nodeNameCache
+type traceEventWriter struct {
+	enc    *json.Encoder
+	selfID conntable.NodeID
+	names  nodeNameCache
 }
 
-func (w *eventWriter) write(ev *tracedUpdate, dropped uint64) error {
+func (w *traceEventWriter) write(ev *tracedUpdate, dropped uint64) error {
 	if dropped > 0 {
-		if err := w.enc.Encode(TraceEvent{At: ev.at, Dropped: dropped}); err != nil {
+		if err := w.enc.Encode(TraceEvent{At: ev.tracedAt, DroppedUpdates: dropped}); err != nil {
 			return err
 		}
 	}
-	c := ConnOf(&ev.r, w.self)
-	return w.enc.Encode(TraceEvent{At: ev.at, Path: ev.path, What: ev.what, Node: w.names.lookup(ev.r.Version.Node, ev.at), Conn: &c})
+	c := ConnOf(&ev.record, w.selfID)
+	return w.enc.Encode(TraceEvent{At: ev.tracedAt, Path: ev.path, Kind: ev.kind, Node: w.names.lookup(ev.record.Version.Node, ev.tracedAt), Conn: &c})
 }
 
 // nameCacheTTL is how long node names are cached.

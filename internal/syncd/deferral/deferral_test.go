@@ -27,7 +27,7 @@ func startDeferral(t *testing.T) (*Deferral, *syncdtest.Gate) {
 	return d, g
 }
 
-func TestGateTargetsAreTCPServicesAndRealServers(t *testing.T) {
+func TestPacketsAreHeldOnlyForTCPServicesAndRealServers(t *testing.T) {
 	g := &syncdtest.Gate{}
 	d := New(slog.New(slog.DiscardHandler), g, testLimit, nil, nil)
 	must(t, d.SetTargets(&source.Services{Targets: map[source.Target]struct{}{
@@ -72,18 +72,18 @@ func newDeferralWithStuckPacket(released int) (d *Deferral, g *syncdtest.Gate, p
 func TestOnePacketThatWaitsDoesNotSlowTheOthers(t *testing.T) {
 	const went = 1000
 	d, g, one := newDeferralWithStuckPacket(went)
-	if len(d.byDeadline) != went+1 || len(d.bySequence) != 0 {
-		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.byDeadline), len(d.bySequence))
+	if len(d.heldByDeadline) != went+1 || len(d.heldBySequence) != 0 {
+		t.Fatalf("%d packets are in order, %d wait for a receipt", len(d.heldByDeadline), len(d.heldBySequence))
 	}
 	// Mark the old packets as held, so that a scan over them would release them again.
-	for i, h := range d.byDeadline {
-		h.released, h.sequence, h.ids = false, 1, []uint32{uint32(100 + i)}
+	for i, h := range d.heldByDeadline {
+		h.isReleased, h.sequence, h.packetIDs = false, 1, []uint32{uint32(100 + i)}
 	}
 	clear(g.Accepted)
 	one()
 	// Another peer sends the same receipt.
-	d.HandleReceipt(d.lastReceipt)
-	if len(g.Accepted) != 1 || d.acked.Load() != went+1 {
+	d.HandleReceipt(d.highestConfirmedSequence)
+	if len(g.Accepted) != 1 || d.releasedByReceipt.Load() != went+1 {
 		t.Errorf("a receipt for one packet looked at %d", len(g.Accepted))
 	}
 }
@@ -130,18 +130,18 @@ func TestHeldPacketsAreBounded(t *testing.T) {
 			c := tcp(i, synRecv, time.Minute)
 			d.HandlePacket(firstPacket(uint32(i), &c))
 		}
-		if c := d.Counts(); c.Waiting != firstpacket.MaxHeld || c.Passed != 10 {
+		if c := d.Counts(); c.HeldNow != firstpacket.MaxHeld || c.PassedWithoutHolding != 10 {
 			t.Errorf("%+v", c)
 		}
 		time.Sleep(time.Second)
-		if first := g.ReleaseDelay(start, 0); first != testLimit || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.byDeadline) != 0 {
-			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.byDeadline))
+		if first := g.ReleaseDelay(start, 0); first != testLimit || len(g.Accepted) != firstpacket.MaxHeld+10 || len(d.heldByDeadline) != 0 {
+			t.Errorf("the first after %v, %d let go, %d remembered", first, len(g.Accepted), len(d.heldByDeadline))
 		}
-		for i := range 3 * maxRecent {
+		for i := range 3 * maxAnnouncedEarly {
 			d.NoteAnnounced([]conntable.Record{{Connection: tcp(i, synRecv, time.Minute)}}, 1)
 		}
-		if len(d.recent) > maxRecent || len(d.recentOrder) > maxRecent {
-			t.Errorf("%d and %d remembered", len(d.recent), len(d.recentOrder))
+		if len(d.earlySequenceByFlow) > maxAnnouncedEarly || len(d.earlyFlowsByAge) > maxAnnouncedEarly {
+			t.Errorf("%d and %d remembered", len(d.earlySequenceByFlow), len(d.earlyFlowsByAge))
 		}
 	})
 }
@@ -158,8 +158,8 @@ func TestPacketsWithoutReceiptsTimeOutAndLeaveNoState(t *testing.T) {
 			time.Sleep(100 * time.Microsecond)
 		}
 		time.Sleep(testLimit)
-		if len(g.Accepted) != 500 || len(d.byDeadline) != 0 || len(d.bySequence) != 0 || len(d.waiting) != 0 {
-			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.byDeadline), len(d.bySequence), len(d.waiting))
+		if len(g.Accepted) != 500 || len(d.heldByDeadline) != 0 || len(d.heldBySequence) != 0 || len(d.heldByFlow) != 0 {
+			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.heldByDeadline), len(d.heldBySequence), len(d.heldByFlow))
 		}
 	})
 }

@@ -9,48 +9,51 @@ import (
 	"saru/internal/task"
 )
 
-// A cpuLimiter is a token bucket for one goroutine's CPU time. It fills at rate, up to burst.
-// In any period t the work uses at most rate*t + burst, plus one slice.
+// A cpuLimiter is a token bucket for one goroutine's CPU time. It fills at coreFraction, up to
+// burst. In any period t the goroutine uses at most coreFraction*t + burst, plus the work
+// between two calls of waitForBudget.
 type cpuLimiter struct {
-	rate  float64
-	burst time.Duration
-	// readCPU returns the CPU time that the thread has used so far.
-	readCPU func() time.Duration
+	coreFraction float64
+	burst        time.Duration
+	// readCPUTime returns the CPU time that the thread has used so far.
+	readCPUTime func() time.Duration
 	// budget is the CPU time that may still be used. It is negative after an overrun.
 	budget time.Duration
-	// used is the CPU time used since start.
-	used time.Duration
-	// accountedAt and accountedCPU are the time and the CPU time at the last call of account.
+	// totalUsed is the CPU time that the thread has used since startMeasuring.
+	totalUsed time.Duration
+	// accountedAt and accountedCPU are the time and the thread's CPU time at the last call of
+	// updateBudget.
 	accountedAt  time.Time
 	accountedCPU time.Duration
 }
 
 func newCPULimiter(rate float64, burst time.Duration, cpu func() time.Duration) *cpuLimiter {
-	return &cpuLimiter{rate: rate, burst: burst, readCPU: cpu, budget: burst}
+	return &cpuLimiter{coreFraction: rate, burst: burst, readCPUTime: cpu, budget: burst}
 }
 
-// start begins to measure the calling thread.
-func (p *cpuLimiter) start() { p.accountedAt, p.accountedCPU = time.Now(), p.readCPU() }
+// startMeasuring begins to measure the calling thread.
+func (p *cpuLimiter) startMeasuring() { p.accountedAt, p.accountedCPU = time.Now(), p.readCPUTime() }
 
-// account credits the elapsed time and charges the CPU time used.
-func (p *cpuLimiter) account() {
-	now, cpu := time.Now(), p.readCPU()
+// updateBudget adds to the budget for the time since its last call, and subtracts the CPU time
+// that the thread has used meanwhile.
+func (p *cpuLimiter) updateBudget() {
+	now, cpu := time.Now(), p.readCPUTime()
 	used := cpu - p.accountedCPU
-	p.used += used
-	p.budget = min(p.burst, p.budget+time.Duration(p.rate*float64(now.Sub(p.accountedAt)))) - used
+	p.totalUsed += used
+	p.budget = min(p.burst, p.budget+time.Duration(p.coreFraction*float64(now.Sub(p.accountedAt)))) - used
 	p.accountedAt, p.accountedCPU = now, cpu
 }
 
 // waitForBudget waits until the budget reaches d, or burst if that is less. It returns false
 // if ctx ended.
 func (p *cpuLimiter) waitForBudget(ctx context.Context, d time.Duration) bool {
-	p.account()
+	p.updateBudget()
 	d = min(d, p.burst)
 	for p.budget < d {
-		if !task.Pause(ctx, time.Duration(float64(d-p.budget)/p.rate)+1) {
+		if !task.Pause(ctx, time.Duration(float64(d-p.budget)/p.coreFraction)+1) {
 			return false
 		}
-		p.account()
+		p.updateBudget()
 	}
 	return ctx.Err() == nil
 }

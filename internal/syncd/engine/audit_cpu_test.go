@@ -16,7 +16,7 @@ func TestCPULimiterKeepsToItsRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var used time.Duration
 		p := newCPULimiter(0.02, time.Second, func() time.Duration { return used })
-		p.start()
+		p.startMeasuring()
 		start := time.Now()
 		for range 10_000 {
 			if !p.waitForBudget(t.Context(), 0) {
@@ -48,8 +48,8 @@ type timedTable struct {
 
 func (k timedTable) Stats() source.Stats { return source.Stats{Source: k.source} }
 
-func (k timedTable) Entries(_ func() error, fn func(*source.Entry)) error {
-	for range 10 * auditEntriesPerPause {
+func (k timedTable) ForEachEntry(_ func() error, fn func(*source.Entry)) error {
+	for range 10 * auditEntriesPerYield {
 		k.read[time.Now()]++
 		fn(&source.Entry{Connection: syncdtest.TCP(1, 1, time.Minute)})
 	}
@@ -57,8 +57,8 @@ func (k timedTable) Entries(_ func() error, fn func(*source.Entry)) error {
 }
 
 // Virtual time passes only while the audit leaves the processor to others.
-func TestAuditPausesUnlessReadingProc(t *testing.T) {
-	for source, stretches := range map[string]int{source.BPF: 10, source.Module: 10, source.Daemon: 1} {
+func TestAuditYieldsCPUUnlessReadingProc(t *testing.T) {
+	for source, stretches := range map[string]int{source.NameBPF: 10, source.NameModule: 10, source.NameSyncThreads: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			k := timedTable{sourcetest.New(), source, map[time.Time]int{}}
 			e := benchEngine("d1", 100, newNullTransport(nil))

@@ -10,14 +10,14 @@ import (
 // with allowable errors", 1970). With 16 bits per key, at most 5 lookups in 1,000 are false
 // positives. Each filter has its own seed, so the next filter errs on other keys.
 type bloomFilter struct {
-	seed maphash.Seed
-	bits []uint64
-	mask uint64
+	seed         maphash.Seed
+	bits         []uint64
+	bitIndexMask uint64
 }
 
 const (
 	bloomBitsPerKey = 16
-	bloomHashes     = 4
+	bloomHashCount  = 4
 )
 
 // newBloomFilter returns a set with room for n keys.
@@ -26,19 +26,19 @@ func newBloomFilter(n int) *bloomFilter {
 	for words*64 < uint64(n)*bloomBitsPerKey {
 		words *= 2
 	}
-	return &bloomFilter{seed: maphash.MakeSeed(), bits: make([]uint64, words), mask: words*64 - 1}
+	return &bloomFilter{seed: maphash.MakeSeed(), bits: make([]uint64, words), bitIndexMask: words*64 - 1}
 }
 
 func (s *bloomFilter) add(k *conntable.Key) {
-	for h, i := maphash.Comparable(s.seed, *k), 0; i < bloomHashes; i++ {
-		s.bits[h&s.mask/64] |= 1 << (h % 64)
+	for h, i := maphash.Comparable(s.seed, *k), 0; i < bloomHashCount; i++ {
+		s.bits[h&s.bitIndexMask/64] |= 1 << (h % 64)
 		h = rehash(h)
 	}
 }
 
 func (s *bloomFilter) has(k *conntable.Key) bool {
-	for h, i := maphash.Comparable(s.seed, *k), 0; i < bloomHashes; i++ {
-		if s.bits[h&s.mask/64]&(1<<(h%64)) == 0 {
+	for h, i := maphash.Comparable(s.seed, *k), 0; i < bloomHashCount; i++ {
+		if s.bits[h&s.bitIndexMask/64]&(1<<(h%64)) == 0 {
 			return false
 		}
 		h = rehash(h)
@@ -54,25 +54,31 @@ func rehash(h uint64) uint64 {
 	return h ^ h>>31
 }
 
-// maxStreaks bounds the entries remembered from one pass to the next. Further
-// ones wait for a later pass.
-const maxStreaks = 1 << 16
+// maxStreakKeys bounds the keys whose differences the audit remembers from one pass to the
+// next. Further ones wait for a later pass.
+const maxStreakKeys = 1 << 16
 
 // A streakCounter counts the consecutive audit passes in which a key showed a difference.
 type streakCounter struct {
-	lastPass, thisPass map[conntable.Key]int
+	lastPassStreaks, thisPassStreaks map[conntable.Key]int
 }
 
-func newStreakCounter() *streakCounter { return &streakCounter{thisPass: map[conntable.Key]int{}} }
+func newStreakCounter() *streakCounter {
+	return &streakCounter{thisPassStreaks: map[conntable.Key]int{}}
+}
 
-// beginPass begins a pass.
-func (s *streakCounter) beginPass() { s.lastPass, s.thisPass = s.thisPass, map[conntable.Key]int{} }
+// beginPass starts a new audit pass. A key that was not incremented in the pass just ended
+// loses its streak.
+func (s *streakCounter) beginPass() {
+	s.lastPassStreaks, s.thisPassStreaks = s.thisPassStreaks, map[conntable.Key]int{}
+}
 
-// increment records k for this pass, and returns its count.
+// increment notes that k differs in this pass, and returns in how many consecutive passes it
+// has differed.
 func (s *streakCounter) increment(k *conntable.Key) int {
-	n := s.lastPass[*k] + 1
-	if len(s.thisPass) < maxStreaks {
-		s.thisPass[*k] = n
+	n := s.lastPassStreaks[*k] + 1
+	if len(s.thisPassStreaks) < maxStreakKeys {
+		s.thisPassStreaks[*k] = n
 	}
 	return n
 }

@@ -93,7 +93,7 @@ func TestAuditAnnouncesUnreportedConnection(t *testing.T) {
 		if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != established {
 			t.Errorf("the peer's kernel has %+v, %v", e, ok)
 		}
-		if _, ok := b.kernel.Entry(half.Key); ok || a.table.Len() != 1 {
+		if _, ok := b.kernel.Entry(half.Key); ok || a.mirror.Len() != 1 {
 			t.Errorf("a half-open connection was told")
 		}
 	})
@@ -110,14 +110,14 @@ func TestAuditSkipsPartlyReadEntries(t *testing.T) {
 		// The kernel does not report this packet.
 		a.kernel.Serve(c)
 		time.Sleep(10 * auditInterval)
-		if got := a.Status().Audit; got.Announced != 0 || got.Ended != 0 {
+		if got := a.Status().Audit; got.ChangesAnnounced != 0 || got.ConnsEnded != 0 {
 			t.Errorf("told of torn entries: %+v", got)
 		}
 		a.kernel.Lock()
 		a.kernel.Torn = false
 		a.kernel.Unlock()
 		time.Sleep(4 * auditInterval)
-		if got := a.Status().Audit; got.Announced != 1 {
+		if got := a.Status().Audit; got.ChangesAnnounced != 1 {
 			t.Errorf("did not tell of a whole one: %+v", got)
 		}
 	})
@@ -181,7 +181,7 @@ func TestAuditReinjectsLostEntries(t *testing.T) {
 		if st := b.Status(); st.Kernel.Reinjected < 4 || st.Audit.Reinjected != st.Kernel.Reinjected {
 			t.Errorf("%+v %+v", st.Kernel, st.Audit)
 		}
-		if st := a.Status(); st.Audit.Announced+st.Audit.Ended+st.Audit.Reinjected != 0 {
+		if st := a.Status(); st.Audit.ChangesAnnounced+st.Audit.ConnsEnded+st.Audit.Reinjected != 0 {
 			t.Errorf("the owner's audit changed something: %+v", st.Audit)
 		}
 	})
@@ -202,7 +202,7 @@ func TestAuditNeverReplacesNewerState(t *testing.T) {
 		// The report arrives just after the slice was read.
 		a.kernel.OnSlice = func() {
 			if read.Add(1) == 1 {
-				a.Captured(&news)
+				a.HandleCaptured(&news)
 			}
 		}
 		a.kernel.Unlock()
@@ -234,7 +234,7 @@ func TestAuditDoesNotEndBrieflyMissedEntry(t *testing.T) {
 			a.kernel.Table[c.Key] = kept
 			a.kernel.Unlock()
 		}
-		if _, ok := b.kernel.Entry(c.Key); !ok || a.Status().Audit.Ended != 0 {
+		if _, ok := b.kernel.Entry(c.Key); !ok || a.Status().Audit.ConnsEnded != 0 {
 			t.Errorf("told to be gone: %+v", a.Status().Audit)
 		}
 	})
@@ -255,7 +255,7 @@ func TestAuditRepeatsIneffectiveDeletion(t *testing.T) {
 		b.kernel.Table[c.Key] = &sourcetest.Entry{Connection: kept, ExpiresAt: time.Now().Add(700 * time.Second), Synced: true}
 		b.kernel.Unlock()
 		time.Sleep(6 * time.Second)
-		if _, ok := b.kernel.Entry(c.Key); ok || b.Status().Audit.Deleted != 1 {
+		if _, ok := b.kernel.Entry(c.Key); ok || b.Status().Audit.EntriesDeleted != 1 {
 			t.Errorf("the kernel still has it: %v, %+v", ok, b.Status().Audit)
 		}
 	})
@@ -284,7 +284,7 @@ func TestAuditDoesNotDeleteEntryInUse(t *testing.T) {
 				again.Dest = realA
 				b.kernel.Serve(again)
 				time.Sleep(2*auditInterval + time.Second)
-				if e, ok := b.kernel.Entry(c.Key); !ok || b.Status().Audit.Deleted != 0 {
+				if e, ok := b.kernel.Entry(c.Key); !ok || b.Status().Audit.EntriesDeleted != 0 {
 					t.Errorf("the kernel has %+v, %v; %+v", e, ok, b.Status().Audit)
 				}
 				if e, ok := a.kernel.Entry(c.Key); !ok || e.Dest != realA {
@@ -322,8 +322,8 @@ type garbledKernel struct {
 	line string
 }
 
-func (k garbledKernel) Entries(pace func() error, fn func(*source.Entry)) error {
-	if err := k.Kernel.Entries(pace, fn); err != nil {
+func (k garbledKernel) ForEachEntry(pace func() error, fn func(*source.Entry)) error {
+	if err := k.Kernel.ForEachEntry(pace, fn); err != nil {
 		return err
 	}
 	return ipvs.ParseConns(strings.NewReader(k.line), nil)
@@ -341,13 +341,13 @@ func TestUnreadableProcLineDoesNotEndItsConnection(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := startOn(t, peertest.New(1).Node(1), 1, garbledKernel{sourcetest.New(), line}, testKeys)
 			time.Sleep(3 * time.Second)
-			n.Captured(&garbled)
-			n.Captured(&ended)
+			n.HandleCaptured(&garbled)
+			n.HandleCaptured(&ended)
 			time.Sleep(time.Minute)
 			var r conntable.Record
 			st := n.Status()
-			if !st.Synced || st.Audit.FailedPasses > 0 || st.Connections.Mirror != left || !strings.Contains(st.Headline(), "unreadable") ||
-				!n.table.Lookup(garbled.Key, &r) || r.Deleted {
+			if !st.Synced || st.Audit.FailedPasses > 0 || st.Connections.InMirror != left || !strings.Contains(st.Headline(), "unreadable") ||
+				!n.mirror.Lookup(garbled.Key, &r) || r.Deleted {
 				t.Errorf("%s: %+v", line, st)
 			}
 		})

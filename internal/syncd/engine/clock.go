@@ -39,16 +39,17 @@ func (m *monotonicClock) toTime(ns uint64) time.Time {
 	return m.baseTime.Add(time.Duration(ns - m.baseNanos))
 }
 
-// now returns the clock's reading.
+// now returns the current value of CLOCK_MONOTONIC in nanoseconds.
 func (m *monotonicClock) now() uint64 { return m.baseNanos + uint64(time.Since(m.baseTime)) }
 
-// noteSuspend ages the mirror by the time for which this machine was suspended. The machine's
-// timers stood still, while other directors went on serving.
-func (e *Engine) noteSuspend() {
+// ageMirrorAfterSuspend shortens the remaining time of all mirrored entries by the time for
+// which this machine was suspended, if it was. The machine's timers stood still, while other
+// directors went on serving.
+func (e *Engine) ageMirrorAfterSuspend() {
 	if slept := e.suspendClock.SuspendedSinceLastCall(); slept > 0 {
 		now := time.Now()
-		e.table.NoteSuspend(slept)
-		e.resumedAt.Store(&now)
+		e.mirror.NoteSuspend(slept)
+		e.resumedFromSuspendAt.Store(&now)
 		e.log.Warn("this machine was suspended: connections have that much less time left", "for", slept)
 	}
 }
@@ -57,6 +58,6 @@ func (e *Engine) noteSuspend() {
 // this machine was suspended. Its deadline is then too late by the length of the
 // suspension, and must not be announced.
 func (e *Engine) isIdleSinceSuspend(k *source.Entry) bool {
-	woke := e.resumedAt.Load()
+	woke := e.resumedFromSuspendAt.Load()
 	return woke != nil && k.Timeout-k.Remaining >= time.Since(*woke)
 }

@@ -12,7 +12,7 @@ import (
 
 // A connection that closed and expired on the nodes that knew of the close is not restored by
 // a node that missed it.
-func TestClosedDuringACutStaysClosed(t *testing.T) {
+func TestConnectionClosedDuringNetworkOutageStaysClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(17)
 		nodes := startSyncedNodes(t, network, 3, 0)
@@ -28,14 +28,14 @@ func TestClosedDuringACutStaysClosed(t *testing.T) {
 		nodes[0].capture(c)
 		nodes[0].kernel.Serve(c)
 		time.Sleep(200 * time.Second)
-		if nodes[0].table.Len() != 0 || nodes[1].table.Len() != 1 {
-			t.Fatalf("%d connections and %d, so this test shows nothing", nodes[0].table.Len(), nodes[1].table.Len())
+		if nodes[0].mirror.Len() != 0 || nodes[1].mirror.Len() != 1 {
+			t.Fatalf("%d connections and %d, so this test shows nothing", nodes[0].mirror.Len(), nodes[1].mirror.Len())
 		}
 		cut(false)
 		time.Sleep(15 * time.Second)
 		for _, n := range nodes {
-			if _, ok := n.kernel.Entry(c.Key); ok || n.table.Len() != 0 {
-				t.Errorf("%s: %d connections; in its kernel: %v", n.node, n.table.Len(), ok)
+			if _, ok := n.kernel.Entry(c.Key); ok || n.mirror.Len() != 0 {
+				t.Errorf("%s: %d connections; in its kernel: %v", n.nodeName, n.mirror.Len(), ok)
 			}
 		}
 	})
@@ -43,7 +43,7 @@ func TestClosedDuringACutStaysClosed(t *testing.T) {
 
 // A node that was cut off for a day does not restore entries that were deleted meanwhile, and
 // learns the new ones.
-func TestMirrorsConvergeAfterDayLongCut(t *testing.T) {
+func TestMirrorsConvergeAfterDayLongNetworkOutage(t *testing.T) {
 	day := 24 * time.Hour
 	if testing.Short() {
 		// Simulating a day of heartbeats takes half a minute.
@@ -62,7 +62,7 @@ func TestMirrorsConvergeAfterDayLongCut(t *testing.T) {
 		if err := nodes[0].kernel.Delete(gone); err != nil {
 			t.Fatal(err)
 		}
-		if got := nodes[0].table.Delete(gone.Key, nodes[0].clock.Next(), conntable.ToPeers); got.Outcome != conntable.Updated {
+		if got := nodes[0].mirror.Delete(gone.Key, nodes[0].clock.Next(), conntable.ToPeers); got.Outcome != conntable.Updated {
 			t.Fatalf("delete: %v", got.Outcome)
 		}
 		fresh := tcp(6000, established, long)
@@ -72,20 +72,20 @@ func TestMirrorsConvergeAfterDayLongCut(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, n := range nodes {
 			var r conntable.Record
-			if n.table.Lookup(gone.Key, &r) && !r.Deleted {
-				t.Errorf("%s: the deleted connection is back", n.node)
+			if n.mirror.Lookup(gone.Key, &r) && !r.Deleted {
+				t.Errorf("%s: the deleted connection is back", n.nodeName)
 			}
 			for _, c := range []conntable.Connection{kept, fresh} {
-				if !n.table.Lookup(c.Key, &r) || r.Deleted {
-					t.Errorf("%s: connection %v is not there", n.node, c.Client)
+				if !n.mirror.Lookup(c.Key, &r) || r.Deleted {
+					t.Errorf("%s: connection %v is not there", n.nodeName, c.Client)
 				}
 			}
-			if n.table.Len() != 2 {
-				t.Errorf("%s: %d connections, want 2", n.node, n.table.Len())
+			if n.mirror.Len() != 2 {
+				t.Errorf("%s: %d connections, want 2", n.nodeName, n.mirror.Len())
 			}
 			for _, p := range n.Status().Peers {
 				if p.DigestEqual == nil || !*p.DigestEqual {
-					t.Errorf("%s of %s: %+v", n.node, p.Name, p)
+					t.Errorf("%s of %s: %+v", n.nodeName, p.Name, p)
 				}
 			}
 		}
@@ -94,7 +94,7 @@ func TestMirrorsConvergeAfterDayLongCut(t *testing.T) {
 
 // The test measures how soon tables are equal after a blackout of one second, at 5 %
 // loss.
-func TestConvergence(t *testing.T) {
+func TestMirrorsConvergeSoonAfterBlackout(t *testing.T) {
 	worst := time.Duration(0)
 	for seed := uint64(1); seed <= 5; seed++ {
 		worst = max(worst, measureConvergence(t, seed, 0.05, time.Second))
@@ -157,7 +157,7 @@ func areEqualAt(nodes []*node, horizon uint64) bool {
 	var sums [3]conntable.Digests
 	for i, n := range nodes {
 		copied := conntable.New(1 << 20)
-		n.table.Each(func(r *conntable.Record) bool {
+		n.mirror.Each(func(r *conntable.Record) bool {
 			if r.Version.Clock <= horizon {
 				copied.Apply(r, 0)
 			}

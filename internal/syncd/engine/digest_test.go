@@ -20,7 +20,7 @@ func addFromDeadDirector(nodes []*node, first, n int) {
 			Version: conntable.Version{Clock: nodes[0].clock.Now(), Node: dead},
 		}
 		for _, nd := range nodes {
-			nd.table.Apply(&r, 0)
+			nd.mirror.Apply(&r, 0)
 		}
 	}
 }
@@ -38,8 +38,8 @@ func TestMissingEntriesAreFetchedFromOnePeerOnly(t *testing.T) {
 				time.Sleep(40 * time.Second)
 				var mended, inVain uint64
 				for i, nd := range nodes {
-					if nd.table.Len() != conns+lacking || !nd.session.MatchesSyncedPeers() {
-						t.Errorf("%s: %d connections, want %d; equal to all: %v", nd.node, nd.table.Len(), conns+lacking, nd.session.MatchesSyncedPeers())
+					if nd.mirror.Len() != conns+lacking || !nd.peerSession.MatchesSyncedPeers() {
+						t.Errorf("%s: %d connections, want %d; equal to all: %v", nd.nodeName, nd.mirror.Len(), conns+lacking, nd.peerSession.MatchesSyncedPeers())
 					}
 					for _, p := range nd.Status().Peers {
 						if i == 0 {
@@ -66,8 +66,8 @@ func TestEntriesOfOneNodeReachAllNodes(t *testing.T) {
 		addFromDeadDirector(nodes[:1], conns, alone)
 		time.Sleep(30 * time.Second)
 		for _, nd := range nodes {
-			if nd.table.Len() != conns+alone {
-				t.Errorf("%s: %d connections, want %d", nd.node, nd.table.Len(), conns+alone)
+			if nd.mirror.Len() != conns+alone {
+				t.Errorf("%s: %d connections, want %d", nd.nodeName, nd.mirror.Len(), conns+alone)
 			}
 		}
 	})

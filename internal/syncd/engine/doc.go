@@ -34,7 +34,7 @@
 //	the master sync thread reports it       ipvs/tap.go              readRecords
 //	  │                                     kernelsync/decode.go     Decode
 //	  │                                     source/switch.go         onTapRecord
-//	filter it, give it a version            out_capture.go           Captured, CapturedAll, mergeCaptured
+//	filter it, give it a version            out_capture.go           Captured, HandleCapturedBatch, mergeCaptured
 //	  │
 //	merge it         early refresh: stop    conntable/batch.go       ApplyAllLocal
 //	  │                                     conntable/table.go       apply
@@ -49,14 +49,14 @@
 //	  │                                     peer/udp.go              receiveLoop
 //	open, note gaps      duplicate: stop    peer/receive.go          receive, onRecords
 //	  │                                     peer/decode.go           decodeRecords
-//	filter it                               in_merge.go              deliver, mergeAll
+//	filter it                               in_merge.go              deliver, mergePeerBatch
 //	  │
 //	merge it             not newer: stop    conntable/batch.go       ApplyAll
 //	  │                                     conntable/table.go       apply
 //	queue it for the kernel                 queue.go                 pushResults
 //	  │
 //	* take its newest state                 in_inject.go             runInjector, injectRefs
-//	  │        unknown real server: wait    services.go              lacksServer
+//	  │        unknown real server: wait    services.go              kernelLacksServer
 //	  │                                     in_newserver.go          appendForKernel
 //	inject it, retry on error               in_inject.go             injectOrRetry
 //	  │                                     source/switch.go         Inject
@@ -72,12 +72,12 @@
 //	                                        out_events.go            Event, mergeEvent
 //	the kernel module injects               source/module_inject.go  Inject
 //	                                        usersync/client.go       Create
-//	a template, or a possible conflict      in_merge.go              deliverOne
+//	a template, or a possible conflict      in_merge.go              mergeWithConflictChecks
 //	the network lost a datagram             peer/receive.go          noteSequence
 //	                                        peer/resend.go           onNACK
-//	the kernel lost a datagram              in_resend.go             requeueLost
+//	the kernel lost a datagram              in_resend.go             requeueLostInjections
 //	the kernel did not report a change      audit.go                 runPass
-//	the entry is older than this run        start_scan.go            scanKernel, announceScanned
+//	the entry is older than this run        start_scan.go            scanKernel, announceScannedEntries
 //
 // # Three comparisons of kernel and mirror
 //
@@ -100,7 +100,7 @@
 // # What must hold
 //
 //   - Every kernel report is a local update, and gets its version here. It is
-//     announced at once on a quiet system, and within flushWindow on a busy one.
+//     announced at once on a quiet system, and within sendBatchWindow on a busy one.
 //   - The kernel does not check injected state. So syncd injects only state that is
 //     newer than every local update, and a local update only if the kernel lost it.
 //   - A change of this director's table ends no connection on another (lost.go).

@@ -20,7 +20,7 @@ func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		for _, n := range []*node{a, b, c} {
 			if !n.Synced() {
-				t.Fatalf("%s is not synced after 3 s", n.node)
+				t.Fatalf("%s is not synced after 3 s", n.nodeName)
 			}
 		}
 		conn := tcp(1, established, 900*time.Second)
@@ -31,10 +31,10 @@ func TestOneConnectionReachesAllKernelsAtOnce(t *testing.T) {
 		for _, n := range []*node{b, c} {
 			got, ok := n.kernel.LastInjected(conn.Key)
 			if !ok {
-				t.Fatalf("%s: the kernel was not told within 1 ms", n.node)
+				t.Fatalf("%s: the kernel was not told within 1 ms", n.nodeName)
 			}
 			if got.Dest != conn.Dest || got.State != established || got.Timeout != 900*time.Second || got.Flags != conntable.FlagFwdGate {
-				t.Errorf("%s: the kernel was told %+v", n.node, got)
+				t.Errorf("%s: the kernel was told %+v", n.nodeName, got)
 			}
 		}
 		if a.kernel.Len() != 0 {
@@ -63,15 +63,15 @@ func TestLostDatagramsAreRetransmitted(t *testing.T) {
 			t.Fatalf("only %d datagrams were lost", network.Lost())
 		}
 		for _, n := range nodes {
-			if got := n.table.Len(); got != 3*each {
-				t.Errorf("%s mirrors %d connections, want %d", n.node, got, 3*each)
+			if got := n.mirror.Len(); got != 3*each {
+				t.Errorf("%s mirrors %d connections, want %d", n.nodeName, got, 3*each)
 			}
 			if got := n.kernel.Len(); got != 2*each {
-				t.Errorf("%s: the kernel was told %d connections, want %d", n.node, got, 2*each)
+				t.Errorf("%s: the kernel was told %d connections, want %d", n.nodeName, got, 2*each)
 			}
 			for _, p := range n.Status().Peers {
 				if p.Lost == 0 || p.Repaired == 0 || p.Missing != 0 || p.LagMS != 0 {
-					t.Errorf("%s of %s: %+v", n.node, p.Name, p)
+					t.Errorf("%s of %s: %+v", n.nodeName, p.Name, p)
 				}
 			}
 		}
@@ -80,14 +80,14 @@ func TestLostDatagramsAreRetransmitted(t *testing.T) {
 		for _, n := range nodes {
 			for _, p := range n.Status().Peers {
 				if p.DigestEqual == nil || !*p.DigestEqual {
-					t.Errorf("%s: digest of %s not equal", n.node, p.Name)
+					t.Errorf("%s: digest of %s not equal", n.nodeName, p.Name)
 				}
 			}
 		}
 	})
 }
 
-func TestNewestStateWins(t *testing.T) {
+func TestNewestConnectionStateWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(3)
 		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
@@ -115,7 +115,7 @@ func TestNewestStateWins(t *testing.T) {
 			t.Errorf("a's kernel has state %d, want b's newer %d", got.State, finWait)
 		}
 		var r conntable.Record
-		if !a.table.Lookup(conn.Key, &r) || r.State != finWait || r.Version.Node != b.self {
+		if !a.mirror.Lookup(conn.Key, &r) || r.State != finWait || r.Version.Node != b.selfID {
 			t.Errorf("a's mirror has %+v", r)
 		}
 	})
@@ -148,7 +148,7 @@ func TestLocalUpdateCancelsQueuedInjection(t *testing.T) {
 	})
 }
 
-func TestJoinerPullsEverything(t *testing.T) {
+func TestJoiningNodePullsAllConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(4)
 		a := startNode(t, network, 1, sourcetest.New())
@@ -168,8 +168,8 @@ func TestJoinerPullsEverything(t *testing.T) {
 			t.Fatal("b is synced before it heard anybody")
 		}
 		time.Sleep(5 * time.Second)
-		if !b.Synced() || b.table.Len() != many+1 || b.kernel.Len() != many+1 {
-			t.Fatalf("synced %v, mirror %d, kernel %d; want all %d", b.Synced(), b.table.Len(), b.kernel.Len(), many+1)
+		if !b.Synced() || b.mirror.Len() != many+1 || b.kernel.Len() != many+1 {
+			t.Fatalf("synced %v, mirror %d, kernel %d; want all %d", b.Synced(), b.mirror.Len(), b.kernel.Len(), many+1)
 		}
 		got, _ := b.kernel.LastInjected(tcp(7, 0, 0).Key)
 		if got.Timeout < 797*time.Second || got.Timeout > 801*time.Second {
@@ -179,8 +179,8 @@ func TestJoinerPullsEverything(t *testing.T) {
 			t.Errorf("a template was injected with %v, want its whole timeout", got.Timeout)
 		}
 		var ra, rb conntable.Record
-		a.table.Lookup(tcp(7, 0, 0).Key, &ra)
-		b.table.Lookup(tcp(7, 0, 0).Key, &rb)
+		a.mirror.Lookup(tcp(7, 0, 0).Key, &ra)
+		b.mirror.Lookup(tcp(7, 0, 0).Key, &rb)
 		if ra.Version != rb.Version || (ra.Remaining-rb.Remaining).Abs() > 10*time.Millisecond {
 			t.Errorf("versions %+v and %+v, remaining %v and %v", ra.Version, rb.Version, ra.Remaining, rb.Remaining)
 		}
@@ -197,8 +197,8 @@ func TestNotSyncedUntilKernelAcceptsInjections(t *testing.T) {
 		k.Err = errors.New("stuck")
 		b := startNode(t, network, 2, k)
 		time.Sleep(2200 * time.Millisecond)
-		if b.table.Len() != 1 || b.Synced() {
-			t.Fatalf("mirror %d, synced %v; want 1, and not synced while the kernel takes nothing", b.table.Len(), b.Synced())
+		if b.mirror.Len() != 1 || b.Synced() {
+			t.Fatalf("mirror %d, synced %v; want 1, and not synced while the kernel takes nothing", b.mirror.Len(), b.Synced())
 		}
 		k.Lock()
 		k.Err = nil
@@ -253,7 +253,7 @@ func TestAwaitInjectedWaitsForRepeatedInjections(t *testing.T) {
 			a.capture(tcp(i, established, 900*time.Second))
 		}
 		time.Sleep(500 * time.Millisecond)
-		if got := b.Status().Kernel.Waiting; got != n {
+		if got := b.Status().Kernel.AwaitingInjection; got != n {
 			t.Errorf("%d are said to wait for the kernel, want all %d", got, n)
 		}
 		caughtUp := make(chan int, 1)
@@ -298,7 +298,7 @@ func TestRebootedDirectorGetsAllConnectionsBack(t *testing.T) {
 	})
 }
 
-func TestLongNetworkCutIsRepairedByAPull(t *testing.T) {
+func TestLongNetworkOutageIsRepairedByAPull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(8)
 		a, b := startNode(t, network, 1, sourcetest.New()), startNode(t, network, 2, sourcetest.New())
@@ -316,8 +316,8 @@ func TestLongNetworkCutIsRepairedByAPull(t *testing.T) {
 		}
 		network.SetCut(a.net, b.net, false)
 		time.Sleep(5 * time.Second)
-		if b.table.Len() != many || b.kernel.Len() != many {
-			t.Errorf("mirror %d, kernel %d, want %d", b.table.Len(), b.kernel.Len(), many)
+		if b.mirror.Len() != many || b.kernel.Len() != many {
+			t.Errorf("mirror %d, kernel %d, want %d", b.mirror.Len(), b.kernel.Len(), many)
 		}
 		if p := b.Status().Peers[0]; p.Missing != 0 || p.State != "up" || p.Pulled == 0 {
 			t.Errorf("%+v", p)
@@ -340,7 +340,7 @@ func TestUpdatesAreCoalesced(t *testing.T) {
 		conn.State = finWait
 		a.capture(conn)
 		time.Sleep(time.Second)
-		if d, r := a.session.Sent(); d != 2 || r != 2 {
+		if d, r := a.peerSession.Sent(); d != 2 || r != 2 {
 			t.Errorf("%d records in %d datagrams, want 2 in 2", r, d)
 		}
 		if got, _ := b.kernel.LastInjected(conn.Key); got.State != finWait {
@@ -410,7 +410,7 @@ func TestDigestsRepairDifferingMirrors(t *testing.T) {
 		untold := func(n *node, i int) conntable.Key {
 			r := conntable.Record{Connection: tcp(i, established, time.Hour), Version: n.clock.Next(), Remaining: time.Hour}
 			n.kernel.Serve(r.Connection)
-			n.table.Apply(&r, 0)
+			n.mirror.Apply(&r, 0)
 			return r.Key
 		}
 		var lost []conntable.Key
@@ -419,15 +419,15 @@ func TestDigestsRepairDifferingMirrors(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {
-			if got := n.table.Len(); got != same+2*missing {
-				t.Errorf("%s holds %d connections, want %d", n.node, got, same+2*missing)
+			if got := n.mirror.Len(); got != same+2*missing {
+				t.Errorf("%s holds %d connections, want %d", n.nodeName, got, same+2*missing)
 			}
 			p := n.Status().Peers[0]
 			if p.DigestEqual == nil || !*p.DigestEqual || p.Repairs == 0 {
-				t.Errorf("%s: %+v, want equal tables after a repair", n.node, p)
+				t.Errorf("%s: %+v, want equal tables after a repair", n.nodeName, p)
 			}
 			if p.Mended > same/10 {
-				t.Errorf("%s: %d records were sent to mend %d", n.node, p.Mended, missing)
+				t.Errorf("%s: %d records were sent to mend %d", n.nodeName, p.Mended, missing)
 			}
 		}
 		for i, key := range lost {

@@ -5,18 +5,20 @@ import (
 	"saru/internal/syncd/api"
 )
 
-// outQueues returns the queues that local updates go to.
-func (e *Engine) outQueues() conntable.Queue {
+// localUpdateQueues returns the queues for changes that happen on this director: the one to
+// the peers, and the one to legacy directors if there are any.
+func (e *Engine) localUpdateQueues() conntable.Queue {
 	if e.toLegacy != nil {
 		return conntable.ToPeers | conntable.ToLegacy
 	}
 	return conntable.ToPeers
 }
 
-// enqueue pushes a merged entry onto the queues that res names.
+// enqueue takes the result of merging a record into the mirror, and pushes the entry onto each
+// queue that res.Queued names.
 func (e *Engine) enqueue(res conntable.Result) {
 	if res.Outcome == conntable.Full {
-		e.shed.Add(1)
+		e.droppedMirrorFull.Add(1)
 	}
 	e.toPeers.pushResult(&res, res.Queued&conntable.ToPeers != 0)
 	if res.Queued&conntable.ToKernel != 0 {
@@ -30,7 +32,7 @@ func (e *Engine) enqueue(res conntable.Result) {
 // queueForKernel queues the entry of k for injection. It reports false if the entry is
 // already queued or does not exist.
 func (e *Engine) queueForKernel(k *conntable.Key) bool {
-	ref, queued := e.table.Enqueue(*k, conntable.ToKernel)
+	ref, queued := e.mirror.Enqueue(*k, conntable.ToKernel)
 	if queued == 0 {
 		return false
 	}
@@ -38,26 +40,26 @@ func (e *Engine) queueForKernel(k *conntable.Key) bool {
 	return true
 }
 
-// noteLocalOutcome counts and traces the outcome of merging the local update r.
-func (e *Engine) noteLocalOutcome(r *conntable.Record, res *conntable.Result) {
+// countAndTraceLocalUpdate counts and traces the outcome of merging the local update r.
+func (e *Engine) countAndTraceLocalUpdate(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome == conntable.Extended {
-		e.suppressed.Add(1)
+		e.refreshesSuppressed.Add(1)
 	}
 	if e.tracer.IsActive() {
 		// The copies keep r and res off the heap.
 		record, result := *r, *res
-		e.tracer.TraceMerge(api.PathCaptured, &record, &result)
+		e.tracer.TraceMerge(api.TraceFromKernel, &record, &result)
 	}
 }
 
-// announceAgain announces r again. It reports false, and does nothing, if the entry has
-// changed since it was read at version seen.
-func (e *Engine) announceAgain(seen conntable.Version, r *conntable.Record) bool {
-	res := e.table.CompareAndApply(seen, r, e.outQueues())
+// announceIfUnchanged merges r as a local update and queues it for the peers. It reports
+// false, and does nothing, if the mirror's entry no longer has the version seen.
+func (e *Engine) announceIfUnchanged(seen conntable.Version, r *conntable.Record) bool {
+	res := e.mirror.CompareAndApply(seen, r, e.localUpdateQueues())
 	if res.Outcome == conntable.Stale {
 		return false
 	}
-	e.noteLocalOutcome(r, &res)
+	e.countAndTraceLocalUpdate(r, &res)
 	e.enqueue(res)
 	return true
 }

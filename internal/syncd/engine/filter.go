@@ -12,31 +12,31 @@ import (
 // services are pulled from the peers.
 func (e *Engine) SetFilter(f *settings.Filter) {
 	e.filter.Store(f)
-	e.session.PullAll()
+	e.peerSession.PullAll()
 }
 
 // isMirrored reports whether the filter selects c's service.
 func (e *Engine) isMirrored(c *conntable.Connection) bool { return e.filter.Load().Selects(c) }
 
-// checkFilter is like isMirrored, and counts the records that it rejects.
-func (e *Engine) checkFilter(c *conntable.Connection) bool {
+// passesFilter is like isMirrored, and counts the records that it rejects.
+func (e *Engine) passesFilter(c *conntable.Connection) bool {
 	if e.isMirrored(c) {
 		return true
 	}
-	e.filtered.Add(1)
+	e.recordsFilteredOut.Add(1)
 	return false
 }
 
-// shouldAnnounce is checkFilter for an entry of the local kernel. It also rejects entries
-// without a client.
+// shouldAnnounce reports whether an entry of the local kernel is sent to the peers: it must
+// have a real client, and its service must be mirrored. Entries of other services are counted.
 func (e *Engine) shouldAnnounce(c *conntable.Connection) bool {
-	return !e.hasNoClient(c) && e.checkFilter(c)
+	return !e.hasNoClient(c) && e.passesFilter(c)
 }
 
 // hasNoClient reports whether no client will ever use an entry of the local kernel. That holds
 // for saru's probes and for invalidated templates.
 func (e *Engine) hasNoClient(c *conntable.Connection) bool {
-	return isInvalidatedTemplate(c) || e.owners.IsProbe(&c.Key)
+	return isInvalidatedTemplate(c) || e.ownership.IsProbe(&c.Key)
 }
 
 // isInvalidatedTemplate reports whether c is a template that IPVS has given up because its real

@@ -41,8 +41,8 @@ func TestNarrowingTheFilterDeletesNoEntries(t *testing.T) {
 		if n := a.kernel.Injections() - before; n != 0 {
 			t.Errorf("the kernel was told %d times of a service that is not mirrored", n)
 		}
-		if st := a.Status(); st.Filtered != 2 || st.Audit.Ended != 0 {
-			t.Errorf("%d filtered, %d gone; want the two that were pulled again, and none", st.Filtered, st.Audit.Ended)
+		if st := a.Status(); st.RecordsFilteredOut != 2 || st.Audit.ConnsEnded != 0 {
+			t.Errorf("%d filtered, %d gone; want the two that were pulled again, and none", st.RecordsFilteredOut, st.Audit.ConnsEnded)
 		}
 	})
 }
@@ -88,11 +88,11 @@ func TestOnlySelectedServicesAreMirrored(t *testing.T) {
 			b.capture(c)
 		}
 		time.Sleep(20 * time.Millisecond)
-		if a.kernel.Len() != 1 || b.kernel.Len() != 1 || a.table.Len() != 2 {
-			t.Errorf("a's kernel was told %d, b's %d, a mirrors %d; want 1, 1, 2", a.kernel.Len(), b.kernel.Len(), a.table.Len())
+		if a.kernel.Len() != 1 || b.kernel.Len() != 1 || a.mirror.Len() != 2 {
+			t.Errorf("a's kernel was told %d, b's %d, a mirrors %d; want 1, 1, 2", a.kernel.Len(), b.kernel.Len(), a.mirror.Len())
 		}
-		if st := a.Status(); st.Filter != vip.String() || st.Filtered != 2 {
-			t.Errorf("filter %q kept out %d", st.Filter, st.Filtered)
+		if st := a.Status(); st.Filter != vip.String() || st.RecordsFilteredOut != 2 {
+			t.Errorf("filter %q kept out %d", st.Filter, st.RecordsFilteredOut)
 		}
 		a.SetFilter(nil)
 		a.capture(out)
@@ -114,13 +114,13 @@ func TestProbesAndInvalidatedTemplatesAreNotMirrored(t *testing.T) {
 		template.Virtual, template.Dest = netip.AddrPortFrom(vip.Addr(), 65535), netip.AddrPortFrom(template.Dest.Addr(), 65535)
 		told := ownership.NewReport(sharePlan, partition.FullSet(sharePlan.Buckets))
 		told.Probers = []netip.Addr{probe.Client.Addr()}
-		must(t, a.owners.Update(time.Now(), told))
+		must(t, a.ownership.Update(time.Now(), told))
 		for _, c := range []conntable.Connection{probe, template, tcp(3, established, time.Hour)} {
 			a.capture(c)
 		}
 		time.Sleep(time.Minute)
-		if st := a.Status(); b.table.Len() != 1 || st.Filtered+st.Audit.Announced != 0 {
-			t.Errorf("the peer has %d entries, want the client's alone; %+v", b.table.Len(), st)
+		if st := a.Status(); b.mirror.Len() != 1 || st.RecordsFilteredOut+st.Audit.ChangesAnnounced != 0 {
+			t.Errorf("the peer has %d entries, want the client's alone; %+v", b.mirror.Len(), st)
 		}
 	})
 }

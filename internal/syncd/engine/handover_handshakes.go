@@ -22,30 +22,33 @@ const (
 	maxHandshakesPerScan    = 1 << 12
 	handshakeScanTimeout    = 5 * time.Second
 
-	// pinRenewInterval is how often source.Pinner's setting is renewed. The setting lasts a
-	// second, which leaves time for saru's next request.
+	// pinRenewInterval is how often syncd renews the kernel setting that keeps a reused client
+	// port on its real server (source.ServerPinner). The setting lasts a second, which leaves
+	// time for saru's next request.
 	pinRenewInterval = 400 * time.Millisecond
-	// synRecvTimeout is fixed: tcp_timeouts in net/netfilter/ipvs/ip_vs_proto_tcp.c.
+	// synRecvTimeout is the kernel's timeout in the state SYN_RECV, which cannot be configured
+	// (tcp_timeouts in net/netfilter/ipvs/ip_vs_proto_tcp.c).
 	synRecvTimeout = time.Minute
 )
 
 var (
-	errTableTooLarge     = fmt.Errorf("the kernel's table has more than %d connections: too many to look for handshakes among them", maxHandshakeScanEntries)
-	errTooManyHandshakes = fmt.Errorf("more than %d handshakes are under way: the others are not announced", maxHandshakesPerScan)
+	errTableTooLargeToScan = fmt.Errorf("the kernel's table has more than %d connections: too many to look for handshakes among them", maxHandshakeScanEntries)
+	errTooManyHandshakes   = fmt.Errorf("more than %d handshakes are under way: the others are not announced", maxHandshakesPerScan)
 )
 
-// A handshakeScan lets concurrent callers share one scan of the kernel's table. All shares of
-// a draining director call at once.
+// A handshakeScan lets concurrent callers share one scan of the kernel's table for half-open
+// connections. When a director is drained, saru asks for a scan for each of its shares at the
+// same moment.
 type handshakeScan struct {
 	// lock holds a token while the table is read.
 	lock chan struct{}
 	// scansStarted counts the scans, and so numbers them.
 	scansStarted atomic.Uint64
-	// announced and err are the results of the last scan that was not cancelled, and lastScan
-	// is its number.
-	announced int
-	err       error
-	lastScan  uint64
+	// lastAnnouncedCount and lastErr are the results of the last scan that was not cancelled,
+	// and lastScanNumber is its number.
+	lastAnnouncedCount int
+	lastErr            error
+	lastScanNumber     uint64
 }
 
 // AnnounceHandshakes announces the kernel's half-open TCP connections (SYN_RECV), and
@@ -57,10 +60,10 @@ func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err err
 	if !e.needsHandshakeScan() {
 		return 0, nil
 	}
-	// A handshake that begins after the scan is announced too late for a taker that still has
-	// the last connection from the same client port. So the handshake must go to that
-	// connection's real server.
-	if k, ok := e.kernel.(source.Pinner); ok && e.pinServers(ctx, k) {
+	// A handshake that begins after the scan is announced too late for the bucket's next
+	// owner, which may still have the previous connection from the same client port. So make
+	// the kernel send such a handshake to the previous connection's real server.
+	if k, ok := e.kernel.(source.ServerPinner); ok && e.pinServers(ctx, k) {
 		var renewal sync.WaitGroup
 		defer renewal.Wait()
 		scanning, done := context.WithCancel(ctx)
@@ -77,7 +80,7 @@ func (e *Engine) needsHandshakeScan() bool {
 	return !source.ReportsFirstPackets(e.kernel.Stats().Source)
 }
 
-func (e *Engine) pinServers(ctx context.Context, k source.Pinner) (ok bool) {
+func (e *Engine) pinServers(ctx context.Context, k source.ServerPinner) (ok bool) {
 	err := k.PinServers(ctx)
 	if err != nil && ctx.Err() == nil {
 		e.log.Warn("a client that reuses a port may be reset while buckets move", "err", err)
@@ -85,7 +88,8 @@ func (e *Engine) pinServers(ctx context.Context, k source.Pinner) (ok bool) {
 	return err == nil
 }
 
-// scanHandshakes returns the result of a scan that starts after the call.
+// scanHandshakes announces the kernel's half-open connections, and returns how many.
+// Concurrent callers may share a scan, but only one that starts after their call.
 func (e *Engine) scanHandshakes(ctx context.Context) (announced int, err error) {
 	h := &e.handshakeScan
 	before := h.scansStarted.Load()
@@ -96,13 +100,13 @@ func (e *Engine) scanHandshakes(ctx context.Context) (announced int, err error) 
 		return 0, ctx.Err()
 	}
 	// The last scan started after this call, so its result is fresh enough.
-	if h.lastScan > before {
-		return h.announced, h.err
+	if h.lastScanNumber > before {
+		return h.lastAnnouncedCount, h.lastErr
 	}
 	number := h.scansStarted.Add(1)
 	announced, err = e.readHandshakes(ctx)
 	if ctx.Err() == nil {
-		h.announced, h.err, h.lastScan = announced, err, number
+		h.lastAnnouncedCount, h.lastErr, h.lastScanNumber = announced, err, number
 	}
 	return announced, err
 }
@@ -112,10 +116,10 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 	defer cancel()
 	var at conntable.Version
 	read := 0
-	_, err = e.readTable(func() error {
+	_, err = e.readKernelTable(func() error {
 		switch {
 		case read > maxHandshakeScanEntries:
-			return errTableTooLarge
+			return errTableTooLargeToScan
 		case announced >= maxHandshakesPerScan:
 			return errTooManyHandshakes
 		}
@@ -125,23 +129,23 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 		return ctx.Err()
 	}, func(k *source.Entry) {
 		read++
-		if k.Protocol == kernelsync.ProtoTCP && k.State == source.TCPSynRecv && !k.Synced && e.shouldAnnounce(&k.Connection) && e.announceHandshake(k, at) {
+		if k.Protocol == kernelsync.ProtoTCP && k.State == source.TCPSynRecv && !k.WasInjected && e.shouldAnnounce(&k.Connection) && e.announceHandshake(k, at) {
 			announced++
 		}
 	})
-	e.handshakes.Add(uint64(announced))
+	e.handshakesAnnounced.Add(uint64(announced))
 	return announced, err
 }
 
-// announceHandshake announces one handshake, unless the mirror has it or another
-// director owns it. The new owner has itself scheduled any SYN that was
-// retransmitted after the move.
+// announceHandshake announces one half-open connection, unless the mirror has it or another
+// director owns it. That director has chosen a real server itself for any SYN that was
+// retransmitted after the bucket moved.
 func (e *Engine) announceHandshake(k *source.Entry, at conntable.Version) bool {
-	if owner, _ := e.owners.OwnerOf(time.Now(), &k.Key); owner == ownership.Elsewhere {
+	if owner, _ := e.ownership.OwnerOf(time.Now(), &k.Key); owner == ownership.Elsewhere {
 		return false
 	}
 	var known conntable.Record
-	inMirror := e.table.Lookup(k.Key, &known)
+	inMirror := e.mirror.Lookup(k.Key, &known)
 	portReused := inMirror && (known.Dest != k.Dest || !known.Deleted && hasEnded(&known.Connection))
 	if inMirror && !known.Deleted && (!portReused || e.wasRetriedAtPeer(&known, k)) {
 		return false
@@ -157,7 +161,7 @@ func (e *Engine) announceHandshake(k *source.Entry, at conntable.Version) bool {
 	if portReused {
 		r.Flags &^= conntable.FlagInactive
 	}
-	e.enqueue(e.table.Apply(&r, e.outQueues()))
+	e.enqueue(e.mirror.Apply(&r, e.localUpdateQueues()))
 	return true
 }
 
@@ -165,5 +169,5 @@ func (e *Engine) announceHandshake(k *source.Entry, at conntable.Version) bool {
 // the local handshake k. The client has then repeated its SYN at that peer.
 func (e *Engine) wasRetriedAtPeer(r *conntable.Record, k *source.Entry) bool {
 	lastPacket := time.Now().Add(k.Remaining - synRecvTimeout)
-	return r.Version.Node != e.self && !hasEnded(&r.Connection) && r.Version.Clock > e.clock.At(lastPacket)
+	return r.Version.Node != e.selfID && !hasEnded(&r.Connection) && r.Version.Clock > e.clock.At(lastPacket)
 }

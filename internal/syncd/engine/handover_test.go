@@ -23,7 +23,7 @@ func TestHalfOpenConnectionsAreAnnouncedOnRequest(t *testing.T) {
 		half := tcp(0, source.TCPSynRecv, time.Minute)
 		half.Flags |= conntable.FlagInactive
 		known := tcp(1, established, 15*time.Minute)
-		a.Captured(&known)
+		a.HandleCaptured(&known)
 		a.kernel.Serve(known)
 		a.kernel.Serve(half)
 		late := known
@@ -33,7 +33,7 @@ func TestHalfOpenConnectionsAreAnnouncedOnRequest(t *testing.T) {
 		// This connection ends, and its client uses the port again.
 		reused := tcp(2, source.TCPClose, time.Hour)
 		reused.Flags |= conntable.FlagInactive
-		a.Captured(&reused)
+		a.HandleCaptured(&reused)
 		again := reused
 		again.State, again.Dest = source.TCPSynRecv, realB
 		a.kernel.Serve(again)
@@ -43,7 +43,7 @@ func TestHalfOpenConnectionsAreAnnouncedOnRequest(t *testing.T) {
 		}
 		// This connection's reset by the server was not reported, and its port is used again.
 		reset := tcp(3, established, time.Hour)
-		a.Captured(&reset)
+		a.HandleCaptured(&reset)
 		anew := reset
 		anew.State, anew.Dest = source.TCPSynRecv, realA
 		a.kernel.Serve(anew)
@@ -53,7 +53,7 @@ func TestHalfOpenConnectionsAreAnnouncedOnRequest(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if n := a.Status().Sent.Handshakes; n != 3 {
+		if n := a.Status().Sent.HalfOpenConns; n != 3 {
 			t.Errorf("the status counts %d handshakes told, want 3", n)
 		}
 		if c, there := b.kernel.LastInjected(half.Key); !there || c.State != source.TCPSynRecv || c.Dest != half.Dest || c.Flags&conntable.FlagInactive == 0 {
@@ -115,7 +115,7 @@ func TestHandshakeScanIsBounded(t *testing.T) {
 		told    int
 		because error
 	}{
-		"long":    {established, 2 * maxHandshakeScanEntries, 0, errTableTooLarge},
+		"long":    {established, 2 * maxHandshakeScanEntries, 0, errTableTooLargeToScan},
 		"a flood": {source.TCPSynRecv, 2 * maxHandshakesPerScan, maxHandshakesPerScan, errTooManyHandshakes},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -137,41 +137,41 @@ func TestHandshakeScanIsBounded(t *testing.T) {
 
 // If the tap's heartbeats come late, the barrier waits for them and not for a fixed time. It
 // does not wait for the heartbeats of a broken tap.
-func TestBarrierWaitsForHeartbeats(t *testing.T) {
+func TestBarrierWaitsForSyncThreadHeartbeats(t *testing.T) {
 	for name, tc := range map[string]struct {
 		stats func(since time.Duration) source.Stats
 		after time.Duration
 	}{
 		"quiet": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.Daemon, Beats: uint64(d / (50 * time.Millisecond))}
-		}, captureLag},
+			return source.Stats{Source: source.NameSyncThreads, HeartbeatsReturned: uint64(d / (50 * time.Millisecond))}
+		}, maxCaptureLag},
 		"late": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.Daemon, Beats: uint64(d / time.Second)}
+			return source.Stats{Source: source.NameSyncThreads, HeartbeatsReturned: uint64(d / time.Second)}
 		}, 2 * time.Second},
 		"not heard": {func(time.Duration) source.Stats {
-			return source.Stats{Source: source.Daemon, Degraded: "capture: no heartbeat"}
-		}, captureLag},
+			return source.Stats{Source: source.NameSyncThreads, DegradedReason: "capture: no heartbeat"}
+		}, maxCaptureLag},
 		"a full ring": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.BPF, EventBytesWritten: uint64(time.Second + d), EventBytesMerged: uint64(d)}
+			return source.Stats{Source: source.NameBPF, EventBytesWritten: uint64(time.Second + d), EventBytesMerged: uint64(d)}
 		}, time.Second},
 		"the module": {func(time.Duration) source.Stats {
-			return source.Stats{Source: source.Module}
-		}, captureLag},
+			return source.Stats{Source: source.NameModule}
+		}, maxCaptureLag},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, _ := startSyncedPair(t, 53)
 				began := time.Now()
 				a.kernel.OnStats = func() source.Stats { return tc.stats(time.Since(began)) }
-				if err := a.awaitPendingReports(t.Context()); err != nil {
+				if err := a.awaitPendingKernelReports(t.Context()); err != nil {
 					t.Error(err)
 				}
-				if took := time.Since(began); took < tc.after || took > tc.after+captureLag {
+				if took := time.Since(began); took < tc.after || took > tc.after+maxCaptureLag {
 					t.Errorf("waited %v, want %v", took, tc.after)
 				}
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
-				if err := a.awaitPendingReports(ctx); !errors.Is(err, context.Canceled) {
+				if err := a.awaitPendingKernelReports(ctx); !errors.Is(err, context.Canceled) {
 					t.Errorf("after the caller's end: %v", err)
 				}
 			})
@@ -202,7 +202,7 @@ func TestSyncAndBarrierWaitUntilKernelHasProcessedInjections(t *testing.T) {
 		k.SetSettleDelay(lag)
 		for what, wait := range map[string]func(context.Context) error{
 			"resync":  func(ctx context.Context) error { _, err := b.Resync(ctx); return err },
-			"barrier": func(ctx context.Context) error { return b.CatchUp(ctx, a.node) },
+			"barrier": func(ctx context.Context) error { return b.AwaitPeerConns(ctx, a.nodeName) },
 		} {
 			began := time.Now()
 			if err := wait(t.Context()); err != nil || time.Since(began) < lag {
@@ -220,13 +220,13 @@ func TestSyncAndBarrierWaitUntilKernelHasProcessedInjections(t *testing.T) {
 }
 
 // The giver lingers until the taker has its handshakes, even if no earlier scan found them.
-func TestCatchUpBackDeliversHalfOpenConnections(t *testing.T) {
+func TestBarrierAfterMoveDeliversHalfOpenConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startSyncedPair(t, 55)
 		half := tcp(0, source.TCPSynRecv, time.Minute)
 		a.kernel.Serve(half)
-		if err := a.CatchUpBack(t.Context(), b.node); err != nil || !b.Has(half.Key) {
-			t.Errorf("the taker has the handshake: %v, %v", b.Has(half.Key), err)
+		if err := a.AwaitConnsDeliveredTo(t.Context(), b.nodeName); err != nil || !b.HasEntry(half.Key) {
+			t.Errorf("the taker has the handshake: %v, %v", b.HasEntry(half.Key), err)
 		}
 	})
 }
@@ -273,7 +273,7 @@ func (k *pinningKernel) PinServers(context.Context) error {
 }
 
 // A pin lasts a second, and saru asks again only when the scan has ended.
-func TestServerPinIsRenewedDuringSlowScan(t *testing.T) {
+func TestReusedPortsStayPinnedDuringSlowHandshakeScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &pinningKernel{Kernel: sourcetest.New()}
 		a := startOn(t, peertest.New(57).Node(1), 1, k, testKeys)

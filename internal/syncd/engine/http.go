@@ -33,7 +33,7 @@ func (e *Engine) Handler() http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
-		control.WriteJSON(w, api.Resynced{Peers: n, Connections: e.table.Len()})
+		control.WriteJSON(w, api.ResyncResponse{Peers: n, Connections: e.mirror.Len()})
 	})
 	mux.HandleFunc("POST /barrier", e.serveBarrier)
 	mux.HandleFunc("POST /handshakes", e.serveHandshakes)
@@ -41,14 +41,14 @@ func (e *Engine) Handler() http.Handler {
 }
 
 func (e *Engine) serveBarrier(w http.ResponseWriter, r *http.Request) {
-	var b api.Barrier
+	var b api.BarrierRequest
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&b); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	reach := func(ctx context.Context) error { return e.CatchUp(ctx, b.Peer, b.Others...) }
-	if b.Back {
-		reach = func(ctx context.Context) error { return e.CatchUpBack(ctx, b.Peer, b.Others...) }
+	reach := func(ctx context.Context) error { return e.AwaitPeerConns(ctx, b.Peer, b.OtherDirectors...) }
+	if b.IsOutbound {
+		reach = func(ctx context.Context) error { return e.AwaitConnsDeliveredTo(ctx, b.Peer, b.OtherDirectors...) }
 	}
 	switch err := reach(r.Context()); {
 	case errors.Is(err, peer.ErrUnknownPeer):
@@ -68,7 +68,7 @@ func (e *Engine) serveHandshakes(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	control.WriteJSON(w, api.Handshakes{Announced: n})
+	control.WriteJSON(w, api.HandshakesResponse{Announced: n})
 }
 
 func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
@@ -85,7 +85,7 @@ func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/jsonl")
 	bw := bufio.NewWriterSize(w, 64<<10)
 	enc := json.NewEncoder(bw)
-	e.Conns(pick, func(c api.Conn) bool {
+	e.ForEachConn(pick, func(c api.Conn) bool {
 		limit--
 		return enc.Encode(c) == nil && limit != 0
 	})
@@ -93,19 +93,19 @@ func (e *Engine) serveConns(w http.ResponseWriter, r *http.Request) {
 }
 
 func (e *Engine) serveTrace(w http.ResponseWriter, r *http.Request) {
-	e.tracer.Serve(w, r, e.self, func() map[conntable.NodeID]string {
-		names := map[conntable.NodeID]string{e.self: e.node, conntable.LegacyNode: "legacy"}
-		for _, p := range e.session.Peers() {
+	e.tracer.Serve(w, r, e.selfID, func() map[conntable.NodeID]string {
+		names := map[conntable.NodeID]string{e.selfID: e.nodeName, conntable.LegacyNode: "legacy"}
+		for _, p := range e.peerSession.Peers() {
 			names[conntable.NodeIDOf(p.Name)] = p.Name
 		}
 		return names
 	})
 }
 
-// Conns calls yield with each live connection that matches the query, until yield returns
+// ForEachConn calls yield with each live connection that matches the query, until yield returns
 // false.
-func (e *Engine) Conns(pick *api.Matcher, yield func(api.Conn) bool) {
-	e.table.Each(func(r *conntable.Record) bool {
-		return r.Deleted || !pick.Matches(r, e.self) || yield(api.ConnOf(r, e.self))
+func (e *Engine) ForEachConn(pick *api.Matcher, yield func(api.Conn) bool) {
+	e.mirror.Each(func(r *conntable.Record) bool {
+		return r.Deleted || !pick.Matches(r, e.selfID) || yield(api.ConnOf(r, e.selfID))
 	})
 }

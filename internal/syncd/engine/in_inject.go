@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// injectChunk is how many entries are taken off the kernel's queue at once.
-	injectChunk = 255
+	// injectBatchSize is how many entries are taken off the kernel's queue at once.
+	injectBatchSize = 255
 	// injectRetryInterval is the pause after a failed injection.
 	injectRetryInterval = time.Second
 )
@@ -19,38 +19,39 @@ const (
 // runInjector moves queued records into the kernel until ctx ends.
 func (e *Engine) runInjector(ctx context.Context) error {
 	var refs []conntable.Ref
-	conns := make([]conntable.Connection, 0, injectChunk)
-	lossCheck := time.NewTicker(lossCheckInterval)
+	conns := make([]conntable.Connection, 0, injectBatchSize)
+	lossCheck := time.NewTicker(injectionLossCheckInterval)
 	defer lossCheck.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-lossCheck.C:
-			e.requeueLost()
-			e.requeueDeletions()
+			e.requeueLostInjections()
+			e.requeueFailedDeletions()
 		case <-e.toKernel.readableChan():
 		}
-		refs = e.toKernel.take(refs)
+		refs = e.toKernel.dequeueBatch(refs)
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {
-			n := min(len(rest), injectChunk)
+			n := min(len(rest), injectBatchSize)
 			conns = e.injectRefs(ctx, rest[:n], conns[:0])
-			e.requeueLost()
-			e.toKernel.finish(n)
+			e.requeueLostInjections()
+			e.toKernel.markDone(n)
 			rest = rest[n:]
 		}
 	}
 }
 
-// injectRefs gives the kernel the newest state of each entry in refs, unless that state came
-// from the local kernel or must wait. It returns the buffer conns.
+// injectRefs gives the kernel the newest state of each entry in refs. It skips state that came
+// from the local kernel, and entries that wait for the startup scan, their real server or an
+// old template's deletion. It returns conns for reuse as a buffer.
 func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
-	e.injectBuf = e.table.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
+	e.injectBuf = e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
 	for i := range e.injectBuf {
 		r := &e.injectBuf[i]
 		switch {
 		case e.isCurrentInKernel(r):
-			e.superseded.Add(1)
+			e.supersededInjections.Add(1)
 		case !e.isMirrored(&r.Connection):
 		case e.mustWaitForScan(r):
 		case r.Deleted:
@@ -60,11 +61,12 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 				e.kernelErrors.Add(1)
 				e.failedDeletions = append(e.failedDeletions, r.Key)
 			}
-		case e.lacksServer(r):
-			e.heldBack.Add(1)
+		case e.kernelLacksServer(r):
+			e.recordsWithoutServer.Add(1)
 			if r.Moved {
-				// Keep the mark until r is injected.
-				e.table.NoteMove(r.Key)
+				// Taking r cleared its mark of a changed real server. Set it again for the
+				// later injection.
+				e.mirror.NoteMove(r.Key)
 			}
 		// The new template is injected when the old one is gone.
 		case e.isReplacingTemplate(&r.Key):
@@ -78,16 +80,17 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 }
 
 // injectOrRetry injects conns, and retries until the kernel takes them. Blocking is safe here:
-// the queue behind it is bounded, and the node is not synced without these connections.
+// the queue to the kernel is bounded, and the node is not synced without these connections.
 func (e *Engine) injectOrRetry(ctx context.Context, conns []conntable.Connection) {
-	for k, moved := range injectionsOf(conns) {
-		// Record the injection before the kernel can lose it.
+	for k, moved := range injectedKeys(conns) {
+		// Remember the injection first, so that requeueLostInjections can repeat it if the
+		// kernel drops the datagram.
 		e.recentInjections.add(k, moved)
 	}
 	for len(conns) > 0 {
 		err := e.kernel.Inject(conns)
 		if err == nil {
-			e.injected.Add(uint64(len(conns)))
+			e.recordsInjected.Add(uint64(len(conns)))
 			return
 		}
 		e.kernelErrors.Add(uint64(len(conns)))
@@ -103,16 +106,16 @@ func (e *Engine) injectOrRetry(ctx context.Context, conns []conntable.Connection
 // now. That includes injecting lost records again.
 func (e *Engine) awaitInjected(ctx context.Context) error {
 	for {
-		lossesBefore := e.recentInjections.lossCount()
+		lossesBefore := e.recentInjections.lostDatagramCount()
 		if err := e.toKernel.waitFlushed(ctx); err != nil {
 			return err
 		}
-		err := e.kernel.Settle(ctx)
-		e.requeueLost()
+		err := e.kernel.AwaitProcessed(ctx)
+		e.requeueLostInjections()
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case err == nil && e.recentInjections.lossCount() == lossesBefore:
+		case err == nil && e.recentInjections.lostDatagramCount() == lossesBefore:
 			return nil
 		case err == nil:
 			// Lost records were queued again, so wait for those too.
@@ -130,8 +133,8 @@ func (e *Engine) awaitInjected(ctx context.Context) error {
 func (e *Engine) reloadFromMirror(conns []conntable.Connection) []conntable.Connection {
 	keep := conns[:0]
 	var r conntable.Record
-	for k, moved := range injectionsOf(conns) {
-		if e.table.Lookup(k, &r) && !e.isCurrentInKernel(&r) && !r.Deleted {
+	for k, moved := range injectedKeys(conns) {
+		if e.mirror.Lookup(k, &r) && !e.isCurrentInKernel(&r) && !r.Deleted {
 			keep = appendForKernel(keep, &r, moved)
 		}
 	}
@@ -140,6 +143,6 @@ func (e *Engine) reloadFromMirror(conns []conntable.Connection) []conntable.Conn
 
 func (e *Engine) traceInjected(r *conntable.Record) {
 	if e.tracer.IsActive() {
-		e.tracer.TraceOutgoing(api.PathInjected, r)
+		e.tracer.TraceOutgoing(api.TraceToKernel, r)
 	}
 }

@@ -14,29 +14,30 @@ import (
 // mirror's entry is marked for this (conntable.Table.NoteMove), so any number of connections
 // may change their server.
 
-// noteServerChange marks the entry if a peer's record changed its real server. The kernel
-// may still have a deleted entry, because the sync threads delete by a timeout of
-// a second.
+// noteServerChange marks the mirror's entry if the peer's record r changed its real server, so
+// that the injection replaces the kernel's entry. That includes an entry that was deleted: the
+// kernel may still have it, because the sync threads delete by setting a timeout of one
+// second.
 func (e *Engine) noteServerChange(r *conntable.Record, res *conntable.Result) {
 	if res.Outcome != conntable.Updated || res.Prev.SameTo || r.Deleted || r.Template {
 		return
 	}
 	if canChangeServer(&r.Key) || res.Prev.Deleted || isClosingState(r.Protocol, res.Prev.State) {
-		e.table.NoteMove(r.Key)
+		e.mirror.NoteMove(r.Key)
 	}
 }
 
-// canChangeServer reports whether an inactive record of k should replace an entry with another
-// real server. For TCP and SCTP the record may really be a late update of the replaced
-// connection. So for those the audit decides, unless the entry was closing and the client has
-// evidently used its port again.
+// canChangeServer reports whether a record with key k and the flag "inactive" should replace a
+// kernel entry that has another real server. For TCP and SCTP it should not, because the
+// record may be a late update of an earlier connection from the same port. For those the audit
+// decides, unless the entry was closing and the client has evidently used its port again.
 func canChangeServer(k *conntable.Key) bool {
 	return !k.Template && k.Protocol != source.TCP && k.Protocol != source.SCTP
 }
 
-// injectionsOf yields the mirror's key of each connection in conns, and whether its real
+// injectedKeys yields the mirror's key of each connection in conns, and whether its real
 // server changed. Such a connection is in conns twice.
-func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
+func injectedKeys(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	return func(yield func(conntable.Key, bool) bool) {
 		for i := 0; i < len(conns); i++ {
 			k := source.MirrorKey(&conns[i])
@@ -51,7 +52,8 @@ func injectionsOf(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	}
 }
 
-// appendForKernel appends the one or two records that inject r.
+// appendForKernel appends r to conns in the kernel's form. If its real server has changed and
+// r is inactive, an active copy goes first, because only that replaces the kernel's entry.
 func appendForKernel(conns []conntable.Connection, r *conntable.Record, moved bool) []conntable.Connection {
 	c := connForKernel(r)
 	if moved && c.Flags&conntable.FlagInactive != 0 {

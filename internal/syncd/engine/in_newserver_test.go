@@ -53,15 +53,15 @@ func TestAuditAnnouncesNewServerOfUDPFlow(t *testing.T) {
 // Taking a redundant record off the kernel's queue does not drop a newer one.
 func TestDequeuingRedundantRecordKeepsNewerOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
+		e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 		c := tcp(1, established, 900*time.Second)
-		e.addFound(&source.Entry{Connection: c, Remaining: 900 * time.Second}, 0)
+		e.addFoundEntry(&source.Entry{Connection: c, Remaining: 900 * time.Second}, 0)
 		clock := conntable.NewClock(7)
 		same := conntable.Record{Connection: c, Version: clock.Next(), Remaining: 900 * time.Second}
-		res := e.table.Apply(&same, conntable.ToKernel)
+		res := e.mirror.Apply(&same, conntable.ToKernel)
 		newer := same
 		newer.Version, newer.State = clock.Next(), finWait
-		e.table.Apply(&newer, conntable.ToKernel)
+		e.mirror.Apply(&newer, conntable.ToKernel)
 		if !e.dequeueIfRedundant(&same, &res) || e.toKernel.len() != 1 {
 			t.Errorf("%d wait for the kernel, want the newer one", e.toKernel.len())
 		}
@@ -101,7 +101,7 @@ func TestUDPFlowChangesServerAfterFailedInjection(t *testing.T) {
 				a.capture(c)
 				time.Sleep(500 * time.Millisecond)
 				b.kernel.WithLock(x.end)
-				time.Sleep(lossCheckInterval + injectRetryInterval)
+				time.Sleep(injectionLossCheckInterval + injectRetryInterval)
 				if e, ok := b.kernel.Entry(c.Key); !ok || e.Dest != realB || e.Flags&conntable.FlagInactive == 0 {
 					t.Errorf("the peer's kernel has %+v, %v; want an inactive one to %v", e, ok, realB)
 				}

@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// lossCheckInterval is the longest time between two checks for lost injections.
-	lossCheckInterval = time.Second
-	// resendWindow is how many recent injections are repeated after a loss: those that
-	// the kernel may not have read, plus the chunks sent between checks.
-	resendWindow = ipvs.MaxUnreadRecords + 2*injectChunk
+	// injectionLossCheckInterval is the longest time between two checks for lost injections.
+	injectionLossCheckInterval = time.Second
+	// injectionRingSize is how many recent injections are repeated after the kernel dropped a
+	// datagram: those that the kernel may not have read yet, plus the batches sent between two
+	// checks.
+	injectionRingSize = ipvs.MaxUnreadRecords + 2*injectBatchSize
 )
 
-// injectionRing is a ring of the most recent injections.
+// An injectionRing remembers the most recent injections, so that they can be repeated if the
+// kernel drops a datagram.
 type injectionRing struct {
 	mu   sync.Mutex
-	ring [resendWindow]injection
-	// added counts all injections, including those that the ring has overwritten.
-	added int
-	// handledLosses is the kernel's count of lost datagrams when requeueLost last ran.
-	handledLosses uint64
+	ring [injectionRingSize]recentInjection
+	// totalAdded counts all injections, including those that the ring has overwritten.
+	totalAdded int
+	// handledLostDatagrams is the kernel's count of lost datagrams when requeueLostInjections last ran.
+	handledLostDatagrams uint64
 }
 
-type injection struct {
+type recentInjection struct {
 	key           conntable.Key
 	serverChanged bool
 }
@@ -36,44 +38,44 @@ type injection struct {
 func (l *injectionRing) add(k conntable.Key, moved bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ring[l.added%resendWindow] = injection{k, moved}
-	l.added++
+	l.ring[l.totalAdded%injectionRingSize] = recentInjection{k, moved}
+	l.totalAdded++
 }
 
-// lossCount returns how many lost datagrams requeueLost has handled.
-func (l *injectionRing) lossCount() uint64 {
+// lostDatagramCount returns how many lost datagrams requeueLostInjections has handled.
+func (l *injectionRing) lostDatagramCount() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.handledLosses
+	return l.handledLostDatagrams
 }
 
-// requeueLost queues the recent injections again if the kernel lost a datagram. The
+// requeueLostInjections queues the recent injections again if the kernel lost a datagram. The
 // audit would repair the loss too, but later, and not for SIP calls.
-func (e *Engine) requeueLost() {
+func (e *Engine) requeueLostInjections() {
 	last := &e.recentInjections
 	last.mu.Lock()
 	defer last.mu.Unlock()
-	lost, before := e.kernel.Lost(), last.handledLosses
-	last.handledLosses = lost
-	// The count falls when the source changes.
+	lost, before := e.kernel.LostDatagramCount(), last.handledLostDatagrams
+	last.handledLostDatagrams = lost
+	// The count starts again from 0 when syncd switches to another source.
 	if lost <= before {
 		return
 	}
 	n := uint64(0)
-	for _, t := range last.ring[:min(last.added, resendWindow)] {
+	for _, t := range last.ring[:min(last.totalAdded, injectionRingSize)] {
 		if t.serverChanged {
-			e.table.NoteMove(t.key)
+			e.mirror.NoteMove(t.key)
 		}
 		if e.queueForKernel(&t.key) {
 			n++
 		}
 	}
-	e.reinjected.Add(n)
+	e.entriesReinjected.Add(n)
 	e.log.Warn("kernel dropped sync datagrams; injecting their connections again", "datagrams", lost-before, "connections", n)
 }
 
-// requeueDeletions queues failed deletions again.
-func (e *Engine) requeueDeletions() {
+// requeueFailedDeletions queues failed deletions again.
+func (e *Engine) requeueFailedDeletions() {
 	for i := range e.failedDeletions {
 		e.queueForKernel(&e.failedDeletions[i])
 	}
@@ -87,12 +89,12 @@ var errDeletionsPaused = errors.New("the kernel does not take deletions")
 // data is unknown is left to expire.
 //
 // A stuck kernel blocks every attempt. So after one failure all deletions fail at
-// once, until shortly before requeueDeletions runs again.
+// once, until shortly before requeueFailedDeletions runs again.
 func (e *Engine) deleteFromKernel(c conntable.Connection) error {
 	if source.IsPETemplate(&c.Key) && len(c.PEData) == 0 {
 		return nil
 	}
-	if at := e.deleteFailedAt.Load(); at != nil && time.Since(*at) < lossCheckInterval/2 {
+	if at := e.deleteFailedAt.Load(); at != nil && time.Since(*at) < injectionLossCheckInterval/2 {
 		return errDeletionsPaused
 	}
 	c.Client = source.KernelClient(&c.Key)

@@ -25,7 +25,7 @@ func TestInjectionsAreRepeatedAfterKernelReportsLoss(t *testing.T) {
 		if b.kernel.LostDatagrams.Add(1); b.kernel.Injections() != n {
 			t.Fatalf("%d injections, want %d", b.kernel.Injections(), n)
 		}
-		time.Sleep(lossCheckInterval + 100*time.Millisecond)
+		time.Sleep(injectionLossCheckInterval + 100*time.Millisecond)
 		for i := range n {
 			if _, ok := b.kernel.Entry(tcp(2*i, established, 0).Key); !ok {
 				t.Errorf("connection %d is not in the peer's kernel", i)
@@ -34,7 +34,7 @@ func TestInjectionsAreRepeatedAfterKernelReportsLoss(t *testing.T) {
 		if got := b.Status(); got.Kernel.Reinjected != n || got.Audit.Reinjected != 0 {
 			t.Errorf("%d told again, %d of them by the audit; want %d and none", got.Kernel.Reinjected, got.Audit.Reinjected, n)
 		}
-		time.Sleep(10 * lossCheckInterval)
+		time.Sleep(10 * injectionLossCheckInterval)
 		if got := b.kernel.Injections(); got != 2*n {
 			t.Errorf("%d injections, want %d", got, 2*n)
 		}
@@ -45,21 +45,21 @@ func TestInjectionsAreRepeatedAfterKernelReportsLoss(t *testing.T) {
 func TestDelayedRefreshDoesNotOverwriteNewerUpdate(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
+			e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 			c := tcp(1, established, 900*time.Second)
-			e.Captured(&c)
+			e.HandleCaptured(&c)
 			time.Sleep(500 * time.Second)
-			e.table.Extend(c.Key, 900*time.Second)
+			e.mirror.Extend(c.Key, 900*time.Second)
 			var seen, now conntable.Record
-			e.table.Lookup(c.Key, &seen)
+			e.mirror.Lookup(c.Key, &seen)
 			want := c
 			if closes {
 				want.State, want.Timeout = finWait, 120*time.Second
-				e.Captured(&want)
+				e.HandleCaptured(&want)
 			}
 			e.refreshIfDue(&seen)
-			e.table.Lookup(c.Key, &now)
-			if told := e.refreshed.Load() == 1; now.State != want.State || told == closes {
+			e.mirror.Lookup(c.Key, &now)
+			if told := e.refreshesSent.Load() == 1; now.State != want.State || told == closes {
 				t.Errorf("it closes: %v; told again: %v, the mirror has state %d", closes, told, now.State)
 			}
 		})
@@ -75,13 +75,13 @@ func TestRefusedDeletionIsRetried(t *testing.T) {
 		time.Sleep(time.Second)
 		b.kernel.WithLock(injectionFailures["not taken"].begin)
 		a.kernel.RemoveSilently(c.Key)
-		a.enqueue(a.table.Delete(c.Key, a.clock.Next(), a.outQueues()))
+		a.enqueue(a.mirror.Delete(c.Key, a.clock.Next(), a.localUpdateQueues()))
 		time.Sleep(500 * time.Millisecond)
 		if _, there := b.kernel.Entry(c.Key); !there {
 			t.Fatal("deleted by a kernel that takes nothing")
 		}
 		b.kernel.WithLock(injectionFailures["not taken"].end)
-		time.Sleep(lossCheckInterval + 100*time.Millisecond)
+		time.Sleep(injectionLossCheckInterval + 100*time.Millisecond)
 		if e, there := b.kernel.Entry(c.Key); there && time.Until(e.ExpiresAt) > time.Second {
 			t.Error("not deleted when the kernel took it")
 		}

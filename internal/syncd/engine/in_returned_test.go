@@ -11,7 +11,7 @@ import (
 
 // An earlier run's connections stay open, even if the wall clock fell behind their
 // versions and this run was synced before it saw them.
-func TestConnectionsOfEarlierRunWithLaterClockStayOpen(t *testing.T) {
+func TestConnectionsStayOpenAfterRestartWithClockSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(18)
 		nodes := startSyncedNodes(t, network, 2, 0)
@@ -29,8 +29,8 @@ func TestConnectionsOfEarlierRunWithLaterClockStayOpen(t *testing.T) {
 		}
 		network.SetCut(again.net, nodes[1].net, false)
 		time.Sleep(15 * time.Second)
-		if _, ok := nodes[1].kernel.Entry(c.Key); !ok || nodes[1].table.Len() != 1 {
-			t.Errorf("the peer has %d connections; in its kernel: %v", nodes[1].table.Len(), ok)
+		if _, ok := nodes[1].kernel.Entry(c.Key); !ok || nodes[1].mirror.Len() != 1 {
+			t.Errorf("the peer has %d connections; in its kernel: %v", nodes[1].mirror.Len(), ok)
 		}
 	})
 }
@@ -56,7 +56,7 @@ func TestNodesWithSameNameEndNoConnections(t *testing.T) {
 				t.Errorf("connection %d was deleted", i)
 			}
 		}
-		if n := third.table.Tombstones(); n > 0 {
+		if n := third.mirror.Tombstones(); n > 0 {
 			t.Errorf("%d connections were told to be over", n)
 		}
 	})

@@ -31,10 +31,10 @@ func testConflictingTemplates(t *testing.T, lostDeletions int, within time.Durat
 		time.Sleep(within)
 		for _, n := range []*node{a, b} {
 			if e, ok := n.kernel.Entry(mine.Key); !ok || e.Dest != realB {
-				t.Errorf("%s: the kernel has %+v, %v; want the later choice %v", n.node, e, ok, realB)
+				t.Errorf("%s: the kernel has %+v, %v; want the later choice %v", n.nodeName, e, ok, realB)
 			}
 		}
-		if st := a.Status().Templates; st.Conflicts != 1 || st.Skipped != 0 {
+		if st := a.Status().Templates; st.Conflicts != 1 || st.ConflictsSkipped != 0 {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -86,7 +86,7 @@ func TestTemplateStateChangeKeepsItsOldVersion(t *testing.T) {
 		a.kernel.Serve(mine)
 		time.Sleep(20 * time.Second)
 		var r conntable.Record
-		if !b.table.Lookup(mine.Key, &r) || r.State != 1 {
+		if !b.mirror.Lookup(mine.Key, &r) || r.State != 1 {
 			t.Fatalf("the peer has %+v; want state 1", r)
 		}
 		if r.Version.Clock >= chosen {
@@ -138,7 +138,7 @@ func TestOwnersTemplateIsNotReplacedByPeers(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, ok := n.kernel.Entry(mine.Key); !ok || e.Dest != realA {
-				t.Errorf("%s: the kernel has %+v, %v; want the choice of the director that serves it", n.node, e, ok)
+				t.Errorf("%s: the kernel has %+v, %v; want the choice of the director that serves it", n.nodeName, e, ok)
 			}
 		}
 		if a.kernel.Deleted != 0 {

@@ -14,30 +14,33 @@ const (
 	// deadlineTolerance is by how much the mirror's and the kernel's deadlines may differ. The
 	// kernel reports whole seconds, and connForKernel rounds up.
 	deadlineTolerance = 3 * time.Second
-	// nearExpiry is the remaining time up to which an entry is not worth repairing.
+	// nearExpiry is the remaining time below which an entry is so close to expiring that a
+	// difference between kernel and mirror is not worth repairing.
 	nearExpiry = 3 * time.Second
 )
 
-// refreshSlack is how much later than the kernel's a peer's deadline must be to
-// justify an injection.
-const refreshSlack = 15 * time.Second
+// minDeadlineExtension is by how much one copy of an entry must outlive another before the
+// later deadline is injected or announced.
+const minDeadlineExtension = 15 * time.Second
 
-// readTable is like Kernel.Entries, but unreadable lines are not an error. It returns those
-// lines, and the status warns of them until a reading has none.
-func (e *Engine) readTable(pace func() error, fn func(*source.Entry)) (skipped *ipvs.UnreadableError, err error) {
-	if err := e.kernel.Entries(pace, fn); err != nil && !errors.As(err, &skipped) {
+// readKernelTable calls fn for each entry of the kernel's table, as Kernel.ForEachEntry does.
+// Lines that cannot be parsed are not an error: it returns them, and the status warns of them
+// until a reading has none.
+func (e *Engine) readKernelTable(pace func() error, fn func(*source.Entry)) (skipped *ipvs.UnreadableError, err error) {
+	if err := e.kernel.ForEachEntry(pace, fn); err != nil && !errors.As(err, &skipped) {
 		return nil, err
 	}
-	e.unreadable.Store(skipped)
+	e.unreadableLines.Store(skipped)
 	return skipped, nil
 }
 
-// recordOfEntry converts k to a record without a version.
+// recordOfEntry converts the kernel's entry k to a record for the mirror. The caller sets the
+// version.
 func recordOfEntry(k *source.Entry) conntable.Record {
 	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}
 	r.Timeout = max(r.Timeout, k.Remaining)
 	source.ToMirrorForm(&r.Connection)
-	if k.Synced {
+	if k.WasInjected {
 		r.Flags |= conntable.FlagSync
 	}
 	return r
@@ -62,9 +65,9 @@ func connForKernel(r *conntable.Record) conntable.Connection {
 	return c
 }
 
-// isReportedState reports whether the kernel's sync threads report entries in k's state
+// isStateReportedBySyncThreads reports whether the kernel's sync threads report entries in k's state
 // (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
-func isReportedState(k *source.Entry) bool {
+func isStateReportedBySyncThreads(k *source.Entry) bool {
 	if k.Template {
 		return true
 	}

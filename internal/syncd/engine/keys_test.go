@@ -55,7 +55,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 						time.Sleep(10 * time.Millisecond)
 						for j, to := range nodes {
 							if _, ok := to.kernel.LastInjected(conn.Key); i != j && !ok {
-								t.Fatalf("%s: %s did not get %s's news in 10 ms", when, to.node, n.node)
+								t.Fatalf("%s: %s did not get %s's news in 10 ms", when, to.nodeName, n.nodeName)
 							}
 						}
 					}
@@ -64,18 +64,18 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 					for i := range nodes {
 						nodes[i] = c.step(t, network, nodes[i], i, parseKeyring(t, text))
 						time.Sleep(100 * time.Millisecond)
-						announceOnAll("after " + nodes[i].node)
+						announceOnAll("after " + nodes[i].nodeName)
 						time.Sleep(8 * time.Second)
 						if !nodes[i].Synced() {
-							t.Fatalf("%s is not synced again", nodes[i].node)
+							t.Fatalf("%s is not synced again", nodes[i].nodeName)
 						}
-						announceOnAll("later, after " + nodes[i].node)
+						announceOnAll("later, after " + nodes[i].nodeName)
 					}
 				}
 				for _, n := range nodes {
 					st := n.Status()
-					if st.Drops["unknown_key"]+st.Drops["forged"] > 0 || st.Connections.Mirror != conns {
-						t.Errorf("%s: %d of %d connections, drops %v", n.node, st.Connections.Mirror, conns, st.Drops)
+					if st.DropsByReason["unknown_key"]+st.DropsByReason["forged"] > 0 || st.Connections.InMirror != conns {
+						t.Errorf("%s: %d of %d connections, drops %v", n.nodeName, st.Connections.InMirror, conns, st.DropsByReason)
 					}
 				}
 			})

@@ -15,15 +15,16 @@ import (
 	"saru/syncproto/legacy"
 )
 
-// A LegacyLink is the transport to legacy directors (legacy.Link).
+// A LegacyLink sends connections to directors that use the kernel's own sync protocol.
+// legacy.Link implements it.
 type LegacyLink interface {
 	task.Task
 	Send(conns []conntable.Connection) (int, error)
 	Stats() legacy.Stats
 }
 
-// A Bridge connects the mirror to legacy directors, which use the kernel's own sync
-// protocol. It is a task.
+// A LegacyBridge connects the mirror to legacy directors, which use the kernel's own sync
+// protocol. It implements task.Task.
 //
 // The legacy directors' records go to the local kernel and to the peers. The records get a
 // version of conntable.LegacyNode, backdated by legacyLag, so they never overwrite newer state
@@ -32,40 +33,40 @@ type LegacyLink interface {
 // Local updates go to the legacy directors at once, and are repeated periodically because the
 // legacy protocol does not repair losses. Each director sends only its own connections. Legacy
 // records are never sent back.
-type Bridge struct {
+type LegacyBridge struct {
 	settings.Legacy
-	e             *Engine
+	engine        *Engine
 	log           *slog.Logger
 	link          LegacyLink
-	localServices legacyServices
+	localServices serviceAllowlist
 	ready         chan struct{}
 
 	// These counters count the received records that were merged, and those that were dropped.
-	merged, droppedOlder, droppedKnown, droppedUnknownService, droppedInvalid, droppedFull, droppedServedHere atomic.Uint64
-	// resent counts the connections sent again, and resendPasses the complete walks of the
-	// mirror.
-	resent, resendPasses atomic.Uint64
+	recordsMerged, droppedOutdated, droppedRepetitions, droppedUnknownService, droppedInvalid, droppedMirrorFull, droppedServedHere atomic.Uint64
+	// connsResent counts the connections that were repeated to legacy directors in case of
+	// loss, and resendPasses how often the whole mirror was walked for that.
+	connsResent, resendPasses atomic.Uint64
 }
 
-// NewBridge connects e to legacy directors. It must be called before e runs. The link delivers
+// NewLegacyBridge connects e to legacy directors. It must be called before e runs. The link delivers
 // records to Receive.
-func NewBridge(e *Engine, s settings.Legacy) *Bridge {
-	e.toLegacy = newRefQueue(e.table, conntable.ToLegacy)
-	b := &Bridge{Legacy: s, e: e, log: e.log, ready: make(chan struct{})}
-	e.bridge = b
+func NewLegacyBridge(e *Engine, s settings.Legacy) *LegacyBridge {
+	e.toLegacy = newRefQueue(e.mirror, conntable.ToLegacy)
+	b := &LegacyBridge{Legacy: s, engine: e, log: e.log, ready: make(chan struct{})}
+	e.legacyBridge = b
 	return b
 }
 
 // SetLink sets the transport. Call it before Run.
-func (b *Bridge) SetLink(l LegacyLink) { b.link = l }
+func (b *LegacyBridge) SetLink(l LegacyLink) { b.link = l }
 
 // Run receives and sends until ctx ends.
-func (b *Bridge) Run(ctx context.Context) error {
-	f := b.e.scan
-	if !task.Await(ctx, f.mayMirror) {
+func (b *LegacyBridge) Run(ctx context.Context) error {
+	f := b.engine.startupScan
+	if !task.Await(ctx, f.mirroringMayStart) {
 		return nil
 	}
-	late := !f.tableRead.Load()
+	late := !f.isTableRead.Load()
 	if late {
 		b.log.Info("legacy sync starts after the kernel's table has been read")
 		close(b.ready)
@@ -87,15 +88,15 @@ func (b *Bridge) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Ready is closed when the link receives. If the startup scan is slow it is closed
-// earlier, because a service manager does not wait for minutes.
-func (b *Bridge) Ready() <-chan struct{} { return b.ready }
+// Ready is closed when records from legacy directors can be received. If the startup scan is
+// slow it is closed earlier, because a service manager does not wait for minutes.
+func (b *LegacyBridge) Ready() <-chan struct{} { return b.ready }
 
-func (b *Bridge) String() string { return "legacy bridge" }
+func (b *LegacyBridge) String() string { return "legacy bridge" }
 
 // forEachDropReason calls yield with each drop reason and its count. Reasons that begin
 // with "datagram" count datagrams, the others records.
-func (b *Bridge) forEachDropReason(yield func(why string, n uint64)) {
+func (b *LegacyBridge) forEachDropReason(yield func(why string, n uint64)) {
 	st := b.link.Stats()
 	d := &st.Decoded
 	for _, x := range [...]struct {
@@ -103,12 +104,12 @@ func (b *Bridge) forEachDropReason(yield func(why string, n uint64)) {
 		n   uint64
 	}{
 		{"syncd", st.Syncd},
-		{"known", b.droppedKnown.Load()},
-		{"older", b.droppedOlder.Load()},
+		{"known", b.droppedRepetitions.Load()},
+		{"older", b.droppedOutdated.Load()},
 		{"unknown_service", b.droppedUnknownService.Load()},
 		{"served_here", b.droppedServedHere.Load()},
 		{"unsound", b.droppedInvalid.Load()},
-		{"full", b.droppedFull.Load()},
+		{"full", b.droppedMirrorFull.Load()},
 		{"flood", st.Flood},
 		{"unsayable", st.Untold},
 		{"record", d.UnknownOption + d.Protocol + d.State + d.OnePacket + d.Template + d.PE},
@@ -120,22 +121,23 @@ func (b *Bridge) forEachDropReason(yield func(why string, n uint64)) {
 	}
 }
 
-// Status returns the present status.
-func (b *Bridge) Status() *api.LegacyStatus {
+// Status returns the state of the link to legacy directors, and the counts of records sent,
+// received and dropped.
+func (b *LegacyBridge) Status() *api.LegacyStatus {
 	st := b.link.Stats()
 	out := &api.LegacyStatus{
-		Interface: b.Interface, SyncID: b.SyncID, Down: st.Down, Received: st.Heard, Merged: b.merged.Load(), Sent: st.Told,
-		Resent: b.resent.Load(), Passes: b.resendPasses.Load(), Drops: map[string]uint64{},
+		Interface: b.Interface, SyncID: b.SyncID, DownReason: st.Down, RecordsReceived: st.Heard, RecordsMerged: b.recordsMerged.Load(), RecordsSent: st.Told,
+		RecordsResent: b.connsResent.Load(), ResendPasses: b.resendPasses.Load(), DropsByReason: map[string]uint64{},
 	}
 	b.forEachDropReason(func(why string, n uint64) {
 		if n > 0 {
-			out.Drops[why] = n
+			out.DropsByReason[why] = n
 		}
 	})
 	return out
 }
 
-func (b *Bridge) scrape(s *metrics.Sink) {
+func (b *LegacyBridge) writeMetrics(s *metrics.Sink) {
 	if b == nil {
 		return
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// legacyLag is how old a legacy record may be on arrival.
+	// legacyLag is how old a legacy director's record may be on arrival. Its version is
+	// backdated by that much.
 	legacyLag = conntable.LegacyLag
 
 	// A legacy director reports a busy connection many times a second. A refresh is
@@ -19,7 +20,8 @@ const (
 	// timeout.
 	legacyMinExtension = 30 * time.Second
 
-	// Legacy directors can send any timeout. Longer ones are cut to these.
+	// Legacy directors can send any timeout. A longer one is cut to legacyMaxTimeout for a
+	// connection, and to legacyMaxTemplateTimeout for a template.
 	legacyMaxTimeout         = 24 * time.Hour
 	legacyMaxTemplateTimeout = 31 * 24 * time.Hour
 )
@@ -29,65 +31,67 @@ const (
 const legacyTemplateTimeout = 3 * time.Minute
 
 // Receive checks and merges a legacy director's record. It does not retain c.
-func (b *Bridge) Receive(c *conntable.Connection) {
+func (b *LegacyBridge) Receive(c *conntable.Connection) {
 	r := conntable.Record{Connection: *c}
 	if !normalizeLegacyRecord(&r) {
 		b.droppedInvalid.Add(1)
 		return
 	}
 	source.ToMirrorForm(&r.Connection)
-	if !b.e.checkFilter(c) {
+	if !b.engine.passesFilter(c) {
 		return
 	}
-	if !b.localServices.has(b.e.services.Load(), c) {
+	if !b.localServices.allows(b.engine.services.Load(), c) {
 		b.droppedUnknownService.Add(1)
 		return
 	}
 	var have conntable.Record
-	switch found := b.e.table.Lookup(r.Key, &have); {
-	case found && isRepetition(&have, &r):
-		b.droppedKnown.Add(1)
+	switch found := b.engine.mirror.Lookup(r.Key, &have); {
+	case found && isLegacyRepetition(&have, &r):
+		b.droppedRepetitions.Add(1)
 		return
-	case !found && b.e.mirrorSize() >= b.e.table.Limit()/10*9:
+	case !found && b.engine.mirrorSize() >= b.engine.mirror.Limit()/10*9:
 		// The last tenth of the mirror is reserved for authenticated records.
-		b.droppedFull.Add(1)
+		b.droppedMirrorFull.Add(1)
 		return
 	}
-	b.merge(&r, &have)
+	b.mergeRecord(&r, &have)
 }
 
-// merge applies r. have is the mirror's previous record of its key, if any.
-func (b *Bridge) merge(r, have *conntable.Record) {
+// mergeRecord gives a legacy director's record r a version, merges it into the mirror, and
+// queues it for the kernel and the peers. have is the mirror's previous record of its key, if
+// any.
+func (b *LegacyBridge) mergeRecord(r, have *conntable.Record) {
 	if r.Seq != nil {
 		r.Seq = &conntable.SeqPair{In: r.Seq.In, Out: r.Seq.Out}
 	}
 	r.PEData = slices.Clone(r.PEData)
-	r.Version = conntable.Version{Clock: b.e.clock.Next().Clock - uint64(legacyLag/time.Microsecond), Node: conntable.LegacyNode}
+	r.Version = conntable.Version{Clock: b.engine.clock.Next().Clock - uint64(legacyLag/time.Microsecond), Node: conntable.LegacyNode}
 	var old conntable.Record
-	if b.e.isContested(r, &old) {
+	if b.engine.isContested(r, &old) {
 		b.droppedServedHere.Add(1)
 		return
 	}
-	res := b.e.table.Apply(r, conntable.ToKernel|conntable.ToPeers)
-	if b.e.tracer.IsActive() {
-		b.e.tracer.TraceMerge(api.PathFromLegacy, r, &res)
+	res := b.engine.mirror.Apply(r, conntable.ToKernel|conntable.ToPeers)
+	if b.engine.tracer.IsActive() {
+		b.engine.tracer.TraceMerge(api.TraceFromLegacy, r, &res)
 	}
 	switch res.Outcome {
 	case conntable.Added, conntable.Updated:
-		b.merged.Add(1)
+		b.recordsMerged.Add(1)
 	case conntable.Stale, conntable.Same:
-		b.droppedOlder.Add(1)
+		b.droppedOutdated.Add(1)
 	case conntable.Full:
-		b.droppedFull.Add(1)
+		b.droppedMirrorFull.Add(1)
 	}
-	if r.Template && res.Outcome == conntable.Updated && have.Dest != r.Dest && !b.e.isServedHere(r) {
-		b.e.replaceTemplate(have.Connection)
+	if r.Template && res.Outcome == conntable.Updated && have.Dest != r.Dest && !b.engine.isServedHere(r) {
+		b.engine.replaceTemplate(have.Connection)
 	}
-	b.e.noteServerChange(r, &res)
-	if b.e.dequeueIfRedundant(r, &res) {
+	b.engine.noteServerChange(r, &res)
+	if b.engine.dequeueIfRedundant(r, &res) {
 		res.Queued &^= conntable.ToKernel
 	}
-	b.e.enqueue(res)
+	b.engine.enqueue(res)
 }
 
 // normalizeLegacyRecord normalises a legacy record's flags and timeout, and reports whether
@@ -121,38 +125,39 @@ func legacyDefaultTimeout(r *conntable.Record) time.Duration {
 	if t := source.DefaultTimeout(r.Protocol, r.State); t > 0 {
 		return t
 	}
-	return fallbackTimeout
+	return fallbackEntryTimeout
 }
 
-// isRepetition reports whether r adds nothing to the mirror's record have (see
-// legacyMinExtension).
-func isRepetition(have, r *conntable.Record) bool {
+// isLegacyRepetition reports whether the legacy record r only repeats the mirror's record
+// have: it has the same state and real server, and extends the deadline by too little
+// (legacyMinExtension).
+func isLegacyRepetition(have, r *conntable.Record) bool {
 	return !have.Deleted && have.Version.Node == conntable.LegacyNode && have.Dest == r.Dest && have.State == r.State &&
 		have.Flags&conntable.FlagBackupMask == r.Flags && have.Seq == nil && r.Seq == nil &&
 		have.Remaining > r.Remaining-min(legacyMinExtension, r.Remaining/2)
 }
 
-// legacyServices caches the addresses and marks of the local services. Legacy
+// serviceAllowlist caches the addresses and marks of the local services. Legacy
 // records are not authenticated, so they must not make this director forward to
 // destinations outside its configuration.
-type legacyServices struct {
-	builtFrom *source.Services
-	vips      map[netip.Addr]struct{}
-	dests     map[netip.Addr]struct{}
-	fwmarks   map[uint32]struct{}
+type serviceAllowlist struct {
+	builtFrom       *source.Services
+	vips            map[netip.Addr]struct{}
+	realServerAddrs map[netip.Addr]struct{}
+	fwmarks         map[uint32]struct{}
 }
 
-// has reports whether c's service and real server are configured here. Ports are
+// allows reports whether c's service and real server are configured here. Ports are
 // not compared, because FTP data connections and templates do not have the
 // service's port.
-func (k *legacyServices) has(now *source.Services, c *conntable.Connection) bool {
+func (k *serviceAllowlist) allows(now *source.Services, c *conntable.Connection) bool {
 	if now == nil {
 		return false
 	}
 	if now != k.builtFrom {
 		k.rebuild(now)
 	}
-	if _, ok := k.dests[c.Dest.Addr()]; !ok {
+	if _, ok := k.realServerAddrs[c.Dest.Addr()]; !ok {
 		return false
 	}
 	if _, ok := k.vips[c.Virtual.Addr()]; ok {
@@ -163,10 +168,10 @@ func (k *legacyServices) has(now *source.Services, c *conntable.Connection) bool
 	return ok && mark != 0
 }
 
-func (k *legacyServices) rebuild(now *source.Services) {
-	*k = legacyServices{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
+func (k *serviceAllowlist) rebuild(now *source.Services) {
+	*k = serviceAllowlist{now, map[netip.Addr]struct{}{}, map[netip.Addr]struct{}{}, map[uint32]struct{}{}}
 	for t := range now.Targets {
-		k.dests[t.Dest.Addr()] = struct{}{}
+		k.realServerAddrs[t.Dest.Addr()] = struct{}{}
 		if t.FWMark != 0 {
 			k.fwmarks[t.FWMark] = struct{}{}
 		} else {

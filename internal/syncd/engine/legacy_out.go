@@ -20,10 +20,10 @@ const (
 
 // runSender sends local updates to legacy directors, at a limited rate. It also sends
 // all our connections at start, and again periodically.
-func (b *Bridge) runSender(ctx context.Context) error {
+func (b *LegacyBridge) runSender(ctx context.Context) error {
 	tick := time.NewTicker(legacySendInterval)
 	defer tick.Stop()
-	w := legacyResender{b: b, nextPassAt: time.Now()}
+	w := legacyResender{bridge: b, nextPassAt: time.Now()}
 	var refs, rest []conntable.Ref
 	conns := make([]conntable.Connection, 0, legacyUpdatesPerSend+legacyResendsPerSend)
 	for {
@@ -33,14 +33,14 @@ func (b *Bridge) runSender(ctx context.Context) error {
 		case <-tick.C:
 		}
 		if len(rest) == 0 {
-			refs = b.e.toLegacy.take(refs)
+			refs = b.engine.toLegacy.dequeueBatch(refs)
 			rest = refs
 		}
 		n := min(len(rest), legacyUpdatesPerSend)
 		conns = b.appendQueued(rest[:n], conns[:0])
 		rest = rest[n:]
-		b.e.toLegacy.finish(n)
-		conns = w.appendNext(conns)
+		b.engine.toLegacy.markDone(n)
+		conns = w.appendNextBatch(conns)
 		if len(conns) == 0 {
 			continue
 		}
@@ -52,13 +52,13 @@ func (b *Bridge) runSender(ctx context.Context) error {
 }
 
 // appendQueued appends the connections of refs to conns.
-func (b *Bridge) appendQueued(refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
+func (b *LegacyBridge) appendQueued(refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
 	var r conntable.Record
 	for _, ref := range refs {
 		// Skip entries that a peer or a legacy director has updated since.
-		if b.e.table.Take(ref, conntable.ToLegacy, &r) && r.Version.Node == b.e.self {
-			if b.e.tracer.IsActive() {
-				b.e.tracer.TraceOutgoing(api.PathToLegacy, &r)
+		if b.engine.mirror.Take(ref, conntable.ToLegacy, &r) && r.Version.Node == b.engine.selfID {
+			if b.engine.tracer.IsActive() {
+				b.engine.tracer.TraceOutgoing(api.TraceToLegacy, &r)
 			}
 			conns = append(conns, connForLegacy(&r))
 		}
@@ -79,46 +79,50 @@ func connForLegacy(r *conntable.Record) conntable.Connection {
 	return c
 }
 
-// A legacyResender walks the mirror in small steps, and starts a new pass every Bridge.Resend.
+// A legacyResender repeats this director's connections to the legacy directors, whose protocol
+// does not repair losses. It walks the mirror in small steps, and starts a new pass every
+// LegacyBridge.Resend.
 type legacyResender struct {
-	b *Bridge
+	bridge *LegacyBridge
 	// nextPassAt is when the next pass may begin.
-	nextPassAt time.Time
-	inPass     bool
-	cursor     conntable.Cursor
-	recs       [legacyResendsPerSend]conntable.Record
+	nextPassAt    time.Time
+	isPassRunning bool
+	cursor        conntable.Cursor
+	recordBuf     [legacyResendsPerSend]conntable.Record
 }
 
-// appendNext appends some connections of this director to conns.
-func (w *legacyResender) appendNext(conns []conntable.Connection) []conntable.Connection {
+// appendNextBatch walks on through the mirror, and appends the next few connections that are
+// due for repetition to conns. Between two passes it appends none.
+func (w *legacyResender) appendNextBatch(conns []conntable.Connection) []conntable.Connection {
 	now := time.Now()
-	if !w.inPass {
+	if !w.isPassRunning {
 		if now.Before(w.nextPassAt) {
 			return conns
 		}
-		w.inPass, w.nextPassAt, w.cursor = true, now.Add(w.b.Resend), conntable.Cursor{}
+		w.isPassRunning, w.nextPassAt, w.cursor = true, now.Add(w.bridge.ResendInterval), conntable.Cursor{}
 	}
-	n := w.b.e.table.Walk(&w.cursor, nil, w.recs[:])
+	n := w.bridge.engine.mirror.Walk(&w.cursor, nil, w.recordBuf[:])
 	if n == 0 {
-		w.inPass = false
-		w.b.resendPasses.Add(1)
+		w.isPassRunning = false
+		w.bridge.resendPasses.Add(1)
 		return conns
 	}
-	for i := range w.recs[:n] {
-		if r := &w.recs[i]; w.b.shouldResend(r) {
+	for i := range w.recordBuf[:n] {
+		if r := &w.recordBuf[i]; w.bridge.shouldResend(r) {
 			conns = append(conns, connForLegacy(r))
-			w.b.resent.Add(1)
+			w.bridge.connsResent.Add(1)
 		}
 	}
 	return conns
 }
 
-// shouldResend reports whether this director should send r again. r must be this node's; a
-// found entry counts only if a local packet created it. An entry in the second half of its
-// timeout is not sent again: the legacy director may serve it by now, and its kernel adopts
-// the timeout that we send, which for a template is the full one.
-func (b *Bridge) shouldResend(r *conntable.Record) bool {
-	if r.Deleted || r.Version.Node != b.e.self || isFoundVersion(r.Version) && r.Flags&conntable.FlagSync != 0 {
+// shouldResend reports whether r should be repeated to the legacy directors. r must be this
+// node's; an entry from a scan of the kernel's table counts only if a local packet created it.
+// An entry in the second half of its timeout is not sent again: the legacy director may serve
+// it by now, and its kernel adopts the timeout that we send, which for a template is the full
+// one.
+func (b *LegacyBridge) shouldResend(r *conntable.Record) bool {
+	if r.Deleted || r.Version.Node != b.engine.selfID || isFoundVersion(r.Version) && r.Flags&conntable.FlagSync != 0 {
 		return false
 	}
 	return r.Remaining > r.Timeout/2

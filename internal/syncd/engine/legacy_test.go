@@ -56,21 +56,21 @@ func (l *fakeLegacyLink) sentFor(c conntable.Connection) []conntable.Connection 
 
 // startBridged starts an engine that speaks with legacy directors, for a
 // service with the real servers realA and realB.
-func startBridged(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) (*node, *Bridge, *fakeLegacyLink) {
+func startBridged(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel) (*node, *LegacyBridge, *fakeLegacyLink) {
 	t.Helper()
 	return startBridgedWithLimit(t, network, i, k, 0)
 }
 
 // startBridgedWithLimit is startBridged with a mirror of at most limit entries.
-func startBridgedWithLimit(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, limit int) (*node, *Bridge, *fakeLegacyLink) {
+func startBridgedWithLimit(t *testing.T, network *peertest.Network, i int, k *sourcetest.Kernel, limit int) (*node, *LegacyBridge, *fakeLegacyLink) {
 	t.Helper()
 	for _, r := range []netip.AddrPort{realA, realB} {
 		k.Targets[source.Target{Virtual: vip, Protocol: 6, Dest: r}] = struct{}{}
 	}
 	n := &node{kernel: k, net: network.Node(i)}
-	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: testKeys, Transport: n.net, Log: slog.New(slog.DiscardHandler), Limit: limit})
+	n.Engine = New(Config{NodeName: fmt.Sprintf("d%d", i), Keys: testKeys, Transport: n.net, Log: slog.New(slog.DiscardHandler), MaxEntries: limit})
 	n.SetKernel(k)
-	b := NewBridge(n.Engine, settings.Legacy{Interface: "eth0", SyncID: 7, Resend: time.Minute})
+	b := NewLegacyBridge(n.Engine, settings.Legacy{Interface: "eth0", SyncID: 7, ResendInterval: time.Minute})
 	link := &fakeLegacyLink{sent: map[conntable.Key][]conntable.Connection{}, ready: make(chan struct{})}
 	b.SetLink(link)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -81,7 +81,7 @@ func startBridgedWithLimit(t *testing.T, network *peertest.Network, i int, k *so
 		cancel()
 		for range 2 {
 			if err := <-done; err != nil {
-				t.Errorf("%s: %v", n.node, err)
+				t.Errorf("%s: %v", n.nodeName, err)
 			}
 		}
 	})
@@ -90,7 +90,7 @@ func startBridgedWithLimit(t *testing.T, network *peertest.Network, i int, k *so
 }
 
 // The bridge is ready when its link is, but does not wait for a long startup scan.
-func TestBridgeIsReadyWithoutWaitingForLongScan(t *testing.T) {
+func TestLegacyBridgeIsReadyDuringLongStartupScan(t *testing.T) {
 	for name, slices := range map[string]int{"a short table": 1, "a long table": 20} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -130,11 +130,11 @@ func TestLegacyRecordsCannotFillTheMirror(t *testing.T) {
 		for i := range 9000 {
 			c := conntable.Record{Connection: tcp(i, established, 900*time.Second), Version: n.clock.Next(), Deleted: i%2 == 0}
 			c.Remaining = c.Timeout
-			n.table.Apply(&c, 0)
+			n.mirror.Apply(&c, 0)
 		}
 		c := tcp(9000, established, 900*time.Second)
 		bridge.Receive(&c)
-		if st := n.Status().Legacy; st.Merged != 0 || st.Drops["full"] != 1 {
+		if st := n.Status().Legacy; st.RecordsMerged != 0 || st.DropsByReason["full"] != 1 {
 			t.Errorf("with 9,000 of 10,000 places taken: %+v", st)
 		}
 	})
@@ -153,7 +153,7 @@ func TestLegacyRecordReachesAllKernels(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 		for _, n := range []*node{a, b} {
 			if got, ok := n.kernel.LastInjected(c.Key); !ok || got.State != established || got.Dest != c.Dest || got.Timeout != 900*time.Second || got.Flags != c.Flags {
-				t.Errorf("%s's kernel has %+v, %v", n.node, got, ok)
+				t.Errorf("%s's kernel has %+v, %v", n.nodeName, got, ok)
 			}
 		}
 		// A legacy director may repeat the record for each packet. That is not passed on.
@@ -161,7 +161,7 @@ func TestLegacyRecordReachesAllKernels(t *testing.T) {
 			bridge.Receive(&heard)
 		}
 		time.Sleep(20 * time.Millisecond)
-		if d, r := a.session.Sent(); r != 1 {
+		if d, r := a.peerSession.Sent(); r != 1 {
 			t.Errorf("the peers were told %d records in %d datagrams, want 1", r, d)
 		}
 		// A later repetition extends the deadline.
@@ -169,7 +169,7 @@ func TestLegacyRecordReachesAllKernels(t *testing.T) {
 		bridge.Receive(&heard)
 		time.Sleep(20 * time.Millisecond)
 		var r conntable.Record
-		if !b.table.Lookup(c.Key, &r) || r.Remaining < 899*time.Second {
+		if !b.mirror.Lookup(c.Key, &r) || r.Remaining < 899*time.Second {
 			t.Errorf("b has it for %v more, want 900 s", r.Remaining)
 		}
 		heard.State, heard.Timeout = finWait, 120*time.Second
@@ -181,7 +181,7 @@ func TestLegacyRecordReachesAllKernels(t *testing.T) {
 		if told := link.sentFor(c); len(told) != 0 {
 			t.Errorf("legacy directors were told what they said: %+v", told)
 		}
-		if st := a.Status().Legacy; st.Merged != 3 || st.Drops["known"] != 100 {
+		if st := a.Status().Legacy; st.RecordsMerged != 3 || st.DropsByReason["known"] != 100 {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -199,10 +199,10 @@ func TestLegacyRecordDoesNotOverwriteRecentUpdate(t *testing.T) {
 		bridge.Receive(&old)
 		time.Sleep(20 * time.Millisecond)
 		var r conntable.Record
-		if !a.table.Lookup(c.Key, &r) || r.State != finWait || a.kernel.Injections() != 0 {
+		if !a.mirror.Lookup(c.Key, &r) || r.State != finWait || a.kernel.Injections() != 0 {
 			t.Errorf("mirror has state %d, the kernel was told %d records", r.State, a.kernel.Injections())
 		}
-		if st := a.Status().Legacy; st.Drops["older"] != 1 {
+		if st := a.Status().Legacy; st.DropsByReason["older"] != 1 {
 			t.Errorf("%+v", st)
 		}
 		// Later the same record wins, as if the connection had moved to the legacy director.
@@ -217,7 +217,7 @@ func TestLegacyRecordDoesNotOverwriteRecentUpdate(t *testing.T) {
 		a.capture(c)
 		bridge.Receive(&old)
 		time.Sleep(20 * time.Millisecond)
-		if !a.table.Lookup(c.Key, &r) || r.State != 7 || r.Version.Node != a.self {
+		if !a.mirror.Lookup(c.Key, &r) || r.State != 7 || r.Version.Node != a.selfID {
 			t.Errorf("mirror has %+v", r)
 		}
 	})
@@ -244,7 +244,7 @@ func TestDigestsStayEqualWhileLegacyRecordsArrive(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if n := b.table.Len(); n != 20_000 {
+		if n := b.mirror.Len(); n != 20_000 {
 			t.Errorf("the peer has %d connections", n)
 		}
 	})
@@ -280,19 +280,19 @@ func TestLegacyRecordsOfUnknownServicesAreRefused(t *testing.T) {
 			x.change(&c)
 			bridge.Receive(&c)
 			var r conntable.Record
-			if got := a.table.Lookup(c.Key, &r); got != x.taken {
+			if got := a.mirror.Lookup(c.Key, &r); got != x.taken {
 				t.Errorf("%s: taken %v, want %v", name, got, x.taken)
 			}
 		}
 		long := tcp(4, established, 1<<31*time.Second)
 		bridge.Receive(&long)
 		var r conntable.Record
-		if !a.table.Lookup(long.Key, &r) || r.Remaining > legacyMaxTimeout {
+		if !a.mirror.Lookup(long.Key, &r) || r.Remaining > legacyMaxTimeout {
 			t.Errorf("a life of %v was believed", r.Remaining)
 		}
 		untold := tcp(6, finWait, 0)
 		bridge.Receive(&untold)
-		if !a.table.Lookup(untold.Key, &r) || r.Timeout != 120*time.Second {
+		if !a.mirror.Lookup(untold.Key, &r) || r.Timeout != 120*time.Second {
 			t.Errorf("timeout %v where none was told, want the kernel's 120 s", r.Timeout)
 		}
 	})
@@ -313,10 +313,10 @@ func TestLegacyRecordDoesNotOverwriteOwnedConnection(t *testing.T) {
 		bridge.Receive(&c)
 		time.Sleep(20 * time.Millisecond)
 		var r conntable.Record
-		if !a.table.Lookup(c.Key, &r) || r.State != established || a.kernel.Injections() != 0 {
+		if !a.mirror.Lookup(c.Key, &r) || r.State != established || a.kernel.Injections() != 0 {
 			t.Errorf("mirror has state %d, the kernel was told %d records", r.State, a.kernel.Injections())
 		}
-		if st := a.Status().Legacy; st.Drops["served_here"] != 1 {
+		if st := a.Status().Legacy; st.DropsByReason["served_here"] != 1 {
 			t.Errorf("%+v", st)
 		}
 	})
@@ -344,7 +344,7 @@ func TestOwnConnectionsAreSentToLegacyDirectors(t *testing.T) {
 			t.Errorf("told %+v of a new connection", told)
 		}
 		k.RemoveSilently(gone.Key)
-		a.enqueue(a.table.Delete(gone.Key, a.clock.Next(), a.outQueues()))
+		a.enqueue(a.mirror.Delete(gone.Key, a.clock.Next(), a.localUpdateQueues()))
 		time.Sleep(20 * time.Millisecond)
 		if told := link.sentFor(gone); len(told) != 2 || told[1].State != source.TCPClose || told[1].Timeout != time.Second {
 			t.Errorf("told %+v of a connection that is gone", told)

@@ -27,38 +27,39 @@ import (
 type absenceCause uint8
 
 const (
-	// causeEnded means that the connection is over.
-	causeEnded absenceCause = iota
-	// causeLost means that the kernel must get the entry again.
-	causeLost
-	// causeUnknown means that either the connection has ended unseen, or its real server was
+	// absentBecauseEnded means that the connection is over.
+	absentBecauseEnded absenceCause = iota
+	// absentBecauseLost means that the kernel removed the entry although its connection may
+	// live on, so the entry must be injected again.
+	absentBecauseLost
+	// absentForUnknownCause means that either the connection has ended unseen, or its real server was
 	// deleted and added again.
-	causeUnknown
+	absentForUnknownCause
 )
 
 // causeOfAbsence decides why the kernel's table lacks r. Except for a closed connection, the
 // result is valid only if the services were read after the entry was missed.
 func (e *Engine) causeOfAbsence(r *conntable.Record) absenceCause {
 	// While the bucket moves, the owner is unknown and since is not zero.
-	owner, since := e.owners.OwnerOf(time.Now(), &r.Key)
+	owner, since := e.ownership.OwnerOf(time.Now(), &r.Key)
 	switch {
 	case !e.isFromLocalKernel(r), owner == ownership.Elsewhere, owner == ownership.Unknown && !since.IsZero():
-		return causeLost
+		return absentBecauseLost
 	case hasEnded(&r.Connection):
-		return causeEnded
-	case e.lacksServer(r):
-		return causeLost
-	case e.watch.everFlushed.Load():
-		return causeUnknown
+		return absentBecauseEnded
+	case e.kernelLacksServer(r):
+		return absentBecauseLost
+	case e.serviceWatch.kernelMayFlush.Load():
+		return absentForUnknownCause
 	}
-	return causeEnded
+	return absentBecauseEnded
 }
 
-// restore queues r for the kernel, which lacks it, even if this node announced r. It
-// reports whether r was not queued yet.
-func (e *Engine) restore(r *conntable.Record) bool {
-	if r.Version.Node == e.self {
-		e.table.MarkRestored(r.Key, r.Version)
+// restoreToKernel queues r for injection because the kernel has lost its entry, even if r came
+// from this node's own kernel. It reports whether r was not queued yet.
+func (e *Engine) restoreToKernel(r *conntable.Record) bool {
+	if r.Version.Node == e.selfID {
+		e.mirror.MarkRestored(r.Key, r.Version)
 	}
 	return e.queueForKernel(&r.Key)
 }
@@ -69,81 +70,84 @@ func (e *Engine) isCurrentInKernel(r *conntable.Record) bool {
 	return e.isFromThisRun(r.Version) && e.isFromLocalKernel(r)
 }
 
-// maxPendingExpiries bounds the early expiries that wait for a reading of the services. Beyond
-// that number, only an expiry's real server is noted.
+// maxPendingExpiries bounds the entries that left the kernel before their deadline and wait
+// for the next reading of the services. Beyond that number, only the entry's real server is
+// noted.
 const maxPendingExpiries = 1 << 16
 
 // pendingExpiries holds the open connections whose entries a source has reported as gone. They
 // wait for the next reading of the services, because an entry that is injected without its
 // real server would keep sending clients there.
 type pendingExpiries struct {
-	mu      sync.Mutex
-	waiting []expiry
-	// overflow has the real servers of the expiries that found no room.
-	overflow    map[source.Target]bool
-	lastAddedAt time.Time
+	mu    sync.Mutex
+	queue []earlyExpiry
+	// overflowedServers has the real servers of the expiries that exceeded maxPendingExpiries.
+	overflowedServers map[source.Target]bool
+	lastAddedAt       time.Time
 }
 
-type expiry struct {
+type earlyExpiry struct {
 	key     conntable.Key
 	version conntable.Version
 }
 
-// noteExpiry handles a source's report that r's entry has left the kernel's table.
-func (e *Engine) noteExpiry(r *conntable.Record) {
+// handleKernelExpiry handles a source's report that r's entry has left the kernel's table.
+func (e *Engine) handleKernelExpiry(r *conntable.Record) {
 	if hasEnded(&r.Connection) {
-		if e.causeOfAbsence(r) == causeEnded {
+		if e.causeOfAbsence(r) == absentBecauseEnded {
 			e.announceEnd(r)
 		}
 		return
 	}
-	x := &e.expiries
+	x := &e.pendingExpiries
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if x.lastAddedAt = time.Now(); len(x.waiting) < maxPendingExpiries {
-		x.waiting = append(x.waiting, expiry{r.Key, r.Version})
-	} else if s := e.servers.Load(); s != nil {
+	if x.lastAddedAt = time.Now(); len(x.queue) < maxPendingExpiries {
+		x.queue = append(x.queue, earlyExpiry{r.Key, r.Version})
+	} else if s := e.realServers.Load(); s != nil {
 		if t, _, ok := s.present.targetOf(r); ok {
-			x.overflow[t] = true
+			x.overflowedServers[t] = true
 		}
 	}
-	task.Wake(e.watch.wake)
+	task.Wake(e.serviceWatch.readRequests)
 }
 
-// state returns how many expiries wait, and when the last one came.
-func (x *pendingExpiries) state() (waiting int, last time.Time) {
+// countAndLastAddedAt returns how many expiries wait, and when the last one came.
+func (x *pendingExpiries) countAndLastAddedAt() (waiting int, last time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return len(x.waiting), x.lastAddedAt
+	return len(x.queue), x.lastAddedAt
 }
 
-// take removes and returns the first n expiries, and the overflow.
-func (x *pendingExpiries) take(n int) (first []expiry, overflow map[source.Target]bool) {
+// dequeue removes and returns the oldest n expiries, and the real servers of those that found
+// no room.
+func (x *pendingExpiries) dequeue(n int) (first []earlyExpiry, overflow map[source.Target]bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	first, overflow = x.waiting[:n:n], x.overflow
-	if x.waiting, x.overflow = x.waiting[n:], map[source.Target]bool{}; len(x.waiting) == 0 {
-		x.waiting = nil
+	first, overflow = x.queue[:n:n], x.overflowedServers
+	if x.queue, x.overflowedServers = x.queue[n:], map[source.Target]bool{}; len(x.queue) == 0 {
+		x.queue = nil
 	}
 	return first, overflow
 }
 
-// resolveExpiries ends or restores the first n waiting connections, unless they have changed.
-// Nothing is restored while the kernel drops entries to survive a flood.
+// resolveExpiries decides about the oldest n entries that left the kernel early: it announces
+// the connection's end, or injects the entry again. It skips entries that have changed since.
+// Nothing is injected while the kernel drops entries to survive a flood.
 func (e *Engine) resolveExpiries(n int, services *source.Services) {
 	var r conntable.Record
-	first, overflow := e.expiries.take(n)
+	first, overflow := e.pendingExpiries.dequeue(n)
 	for _, x := range first {
 		switch {
-		case !e.table.Lookup(x.key, &r) || r.Deleted || r.Version != x.version:
-		case e.causeOfAbsence(&r) == causeEnded:
+		case !e.mirror.Lookup(x.key, &r) || r.Deleted || r.Version != x.version:
+		case e.causeOfAbsence(&r) == absentBecauseEnded:
 			e.announceEnd(&r)
-		// The source would have reported a close, so even an entry with causeUnknown is lost.
-		case !services.DropsEntries:
-			e.restore(&r)
+		// The source would have reported a close, so even an entry with absentForUnknownCause is lost.
+		case !services.DropsRandomEntries:
+			e.restoreToKernel(&r)
 		}
 	}
-	if len(overflow) > 0 && services.FlushesOnDelete && !services.DropsEntries {
+	if len(overflow) > 0 && services.FlushesDeletedServers && !services.DropsRandomEntries {
 		e.restoreMatching(func(t source.Target, _ *conntable.Record) bool { return overflow[t] })
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // The former master's table is cleared. Later the new master's health checker removes
 // one real server from another service of the same address.
-func TestAbandonedServerEndsNoConnectionOfAnotherService(t *testing.T) {
+func TestDeletingServerEverywhereEndsNoConnectionOfAnotherService(t *testing.T) {
 	for name, fails := range map[string]bool{"control": false, "the other port fails": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

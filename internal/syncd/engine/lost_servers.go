@@ -14,57 +14,61 @@ import (
 
 // A deletedServer is a deleted real server whose connections may still be served elsewhere.
 type deletedServer struct {
-	// itemName is the name under which peers list the real server.
-	itemName string
+	// serviceItemName is the real server's name in the list of services that peers publish.
+	serviceItemName string
 	// lastSeenAt is the last time at which some director may have had the real server.
 	lastSeenAt time.Time
 }
 
-// shrunkenServers holds the real servers whose number of entries has halved. They may have
-// been deleted and added again between two readings.
+// shrunkenServers holds the real servers whose number of kernel entries has halved between two
+// readings of the services. Such a server may have been deleted and added again, which removes
+// its entries.
 type shrunkenServers struct {
-	// servers maps each of them to whether it lost half of its active connections too. When a
+	// lostActiveByServer maps each of them to whether it lost half of its active connections too. When a
 	// server resets its connections, they become inactive some readings before they leave the
 	// table.
-	servers map[source.Target]bool
+	lostActiveByServer map[source.Target]bool
 	// lostEntries is how many entries the servers have lost.
 	lostEntries int
-	// checkedAt is when the mirror was last searched for their entries.
-	checkedAt time.Time
+	// mirrorSearchedAt is when the mirror was last searched for their entries.
+	mirrorSearchedAt time.Time
 }
 
-// noteFlushes looks for signs that the kernel has flushed entries since the last reading.
-func (e *Engine) noteFlushes(before, current *source.Services) {
-	w := e.watch
+// noteDeletedAndShrunkenServers compares two readings of the services. It notes the real
+// servers that were deleted or have lost half of their entries, because the kernel may have
+// flushed live connections.
+func (e *Engine) noteDeletedAndShrunkenServers(before, current *source.Services) {
+	w := e.serviceWatch
 	for t := range before.Targets {
 		_, there := current.Targets[t]
-		switch had, has := before.Entries[t], current.Entries[t]; {
-		case !there && len(w.deletions) < maxDeletedServers:
-			w.deletions[t] = deletedServer{t.ItemName(), time.Now()}
-			delete(w.shrunken.servers, t)
-		case there && 2*has.All < had.All && len(w.shrunken.servers) < maxDeletedServers:
-			w.shrunken.servers[t] = w.shrunken.servers[t] || 2*has.Active < had.Active
+		switch had, has := before.EntryCountsByTarget[t], current.EntryCountsByTarget[t]; {
+		case !there && len(w.deletedServers) < maxDeletedServers:
+			w.deletedServers[t] = deletedServer{t.ServiceItemName(), time.Now()}
+			delete(w.shrunken.lostActiveByServer, t)
+		case there && 2*has.All < had.All && len(w.shrunken.lostActiveByServer) < maxDeletedServers:
+			w.shrunken.lostActiveByServer[t] = w.shrunken.lostActiveByServer[t] || 2*has.Active < had.Active
 			w.shrunken.lostEntries += had.All - has.All
 		}
 	}
 }
 
-// restoreShrunkenServers restores the entries of each shrunken real server that has less than half
-// of what the mirror has for it. When connections simply end, the mirror shrinks too.
+// restoreShrunkenServers injects the entries of a real server again if the kernel's count of
+// them has halved, and is now less than half of the mirror's count. When connections simply
+// end, the mirror shrinks too.
 //
 // That takes a walk of the whole mirror, and little-used servers shrink all the time. So
 // unless urgent is set, a loss of few entries waits for as long as a refresh round takes.
 func (e *Engine) restoreShrunkenServers(services *source.Services, urgent bool) {
 	// A loss of less than one entry in so many counts as small.
 	const fewEntries = 64
-	s, entries := e.watch.shrunken, e.mirrorSize()
-	if len(s.servers) == 0 || !urgent && s.lostEntries < entries/fewEntries && time.Since(s.checkedAt) < refreshRoundTime(entries) {
+	s, entries := e.serviceWatch.shrunken, e.mirrorSize()
+	if len(s.lostActiveByServer) == 0 || !urgent && s.lostEntries < entries/fewEntries && time.Since(s.mirrorSearchedAt) < refreshRoundTime(entries) {
 		return
 	}
-	e.watch.shrunken = shrunkenServers{servers: map[source.Target]bool{}, checkedAt: time.Now()}
+	e.serviceWatch.shrunken = shrunkenServers{lostActiveByServer: map[source.Target]bool{}, mirrorSearchedAt: time.Now()}
 	suspect := func(t source.Target, r *conntable.Record) bool {
-		lostActive, ok := s.servers[t]
-		return ok && (lostActive || !source.CountsActive(&r.Connection)) && !isHandshake(r)
+		lostActive, ok := s.lostActiveByServer[t]
+		return ok && (lostActive || !source.CountsAsActive(&r.Connection)) && !isHandshake(r)
 	}
 	mirrored := map[source.Target]int{}
 	e.forEachRecordWithServer(func(t source.Target, r *conntable.Record) {
@@ -72,8 +76,8 @@ func (e *Engine) restoreShrunkenServers(services *source.Services, urgent bool) 
 			mirrored[t]++
 		}
 	})
-	maps.DeleteFunc(s.servers, func(t source.Target, _ bool) bool { return 2*services.Entries[t].All >= mirrored[t] })
-	if len(s.servers) > 0 {
+	maps.DeleteFunc(s.lostActiveByServer, func(t source.Target, _ bool) bool { return 2*services.EntryCountsByTarget[t].All >= mirrored[t] })
+	if len(s.lostActiveByServer) > 0 {
 		e.restoreMatching(suspect)
 	}
 }
@@ -81,8 +85,8 @@ func (e *Engine) restoreShrunkenServers(services *source.Services, urgent bool) 
 // forEachRecordWithServer calls fn for each live record that is older than the last reading of the
 // services, and whose real server the kernel has.
 func (e *Engine) forEachRecordWithServer(fn func(source.Target, *conntable.Record)) {
-	present, read := &e.servers.Load().present, e.clock.At(e.watch.readAt)
-	e.table.Each(func(r *conntable.Record) bool {
+	present, read := &e.realServers.Load().present, e.clock.At(e.serviceWatch.lastReadAt)
+	e.mirror.Each(func(r *conntable.Record) bool {
 		if r.Deleted || r.Remaining <= nearExpiry || r.Version.Clock > read || !e.isMirrored(&r.Connection) {
 			return true
 		}
@@ -93,16 +97,17 @@ func (e *Engine) forEachRecordWithServer(fn func(source.Target, *conntable.Recor
 	})
 }
 
-// restoreMatching restores the records that lost selects.
+// restoreMatching queues for injection each live record for which lost returns true, if the
+// kernel has its real server.
 func (e *Engine) restoreMatching(lost func(source.Target, *conntable.Record) bool) {
 	n := uint64(0)
 	e.forEachRecordWithServer(func(t source.Target, r *conntable.Record) {
-		if lost(t, r) && e.restore(r) {
+		if lost(t, r) && e.restoreToKernel(r) {
 			n++
 		}
 	})
 	if n > 0 {
-		e.reinjected.Add(n)
+		e.entriesReinjected.Add(n)
 		e.log.Info("real servers lost their entries; injecting them again", "connections", n)
 	}
 }
@@ -113,34 +118,34 @@ func isHandshake(r *conntable.Record) bool {
 	return r.Protocol == source.TCP && r.State == source.TCPSynRecv && !r.Template
 }
 
-// abandonAfter is how long all directors must lack a real server before its lost connections
-// end. By then, a peer that has added the server again has published that.
-const abandonAfter = 3 * servicesPollInterval
+// abandonedServerTimeout is how long all directors must lack a real server before syncd ends
+// its connections. By then, a peer that has added the server again has published that.
+const abandonedServerTimeout = 3 * servicesPollInterval
 
-// endAbandonedConns ends the connections of real servers that no director has any more.
+// endConnsOfAbandonedServers ends the connections of real servers that no director has any more.
 // They would otherwise return with their server, and count as its load until their
 // timeout.
-func (e *Engine) endAbandonedConns() {
-	if len(e.watch.deletions) == 0 {
+func (e *Engine) endConnsOfAbandonedServers() {
+	if len(e.serviceWatch.deletedServers) == 0 {
 		return
 	}
 	// Legacy directors do not publish their services.
-	now, unsure := time.Now(), e.bridge != nil || e.mayLackPeer()
+	now, unsure := time.Now(), e.legacyBridge != nil || e.mayBeMissingPeer()
 	abandoned := map[source.Target]bool{}
-	for t, d := range e.watch.deletions {
+	for t, d := range e.serviceWatch.deletedServers {
 		switch {
-		case unsure || e.session.PeerMayHaveService(d.itemName):
-			e.watch.deletions[t] = deletedServer{d.itemName, now}
-		case now.Sub(d.lastSeenAt) >= abandonAfter:
+		case unsure || e.peerSession.PeerMayHaveService(d.serviceItemName):
+			e.serviceWatch.deletedServers[t] = deletedServer{d.serviceItemName, now}
+		case now.Sub(d.lastSeenAt) >= abandonedServerTimeout:
 			abandoned[t] = true
-			delete(e.watch.deletions, t)
+			delete(e.serviceWatch.deletedServers, t)
 		}
 	}
 	if len(abandoned) == 0 {
 		return
 	}
-	all, ends := e.servers.Load(), 0
-	e.table.Each(func(r *conntable.Record) bool {
+	all, ends := e.realServers.Load(), 0
+	e.mirror.Each(func(r *conntable.Record) bool {
 		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && e.isResponsibleFor(r) {
 			e.announceEnd(r)
 			ends++
@@ -152,12 +157,13 @@ func (e *Engine) endAbandonedConns() {
 	}
 }
 
-// isResponsibleFor reports whether this node must announce the changes that follow from r.
-// That is the task of the connection's owner. If the owner is unknown, it is the last
-// announcer's task, or every node's if the last announcer has gone or restarted.
+// isResponsibleFor reports whether this node, and not a peer, must announce changes that
+// follow from r, such as its end or its template's renewal. That is the task of the director
+// that serves the connection. If that is unknown, it is the task of the node that announced r,
+// or of every node if that one has gone or restarted.
 func (e *Engine) isResponsibleFor(r *conntable.Record) bool {
-	if owner, _ := e.owners.OwnerOf(time.Now(), &r.Key); owner != ownership.Unknown {
+	if owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key); owner != ownership.Unknown {
 		return owner == ownership.Here
 	}
-	return r.Version.Node == e.self || !e.session.IsAuthorStillUp(r.Version)
+	return r.Version.Node == e.selfID || !e.peerSession.IsAuthorStillUp(r.Version)
 }

@@ -54,7 +54,7 @@ func TestServiceOnAllPortsReplacesADeletedService(t *testing.T) {
 				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(30 * time.Second)
 				wantEntry(t, "a new connection", c, a, b)
-				if n := a.table.Tombstones(); n > 0 {
+				if n := a.mirror.Tombstones(); n > 0 {
 					t.Errorf("%d live connection was announced as ended", n)
 				}
 			})
@@ -104,22 +104,22 @@ func TestLostEntryDoesNotReturnToADeletedServer(t *testing.T) {
 }
 
 // The sync threads are the source, and a drained director's table is loaded again at once.
-func TestBarrierRestoresALargeReloadedTable(t *testing.T) {
+func TestBarrierReinjectsEntriesAfterLargeIPVSReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const n = maxStreaks + 5000
+		const n = maxStreakKeys + 5000
 		a, b := startFlushingPair(t, 408)
 		conns := make([]conntable.Connection, n)
 		for i := range conns {
 			conns[i] = tcp(2*i, established, 900*time.Second)
 			b.kernel.Serve(conns[i])
 		}
-		b.CapturedAll(conns)
+		b.HandleCapturedBatch(conns)
 		time.Sleep(7500 * time.Millisecond)
 		if flushed := a.kernel.DeleteServers(targetOf(conns[0])); len(flushed) != n {
 			t.Fatalf("only %d entries were mirrored", len(flushed))
 		}
 		a.kernel.AddTargets(targetOf(conns[0]))
-		must(t, a.CatchUp(t.Context(), "d2"))
+		must(t, a.AwaitPeerConns(t.Context(), "d2"))
 		a.kernel.WithLock(func(k *sourcetest.Kernel) {
 			if len(k.Table) != n {
 				t.Errorf("the barrier has passed, and the kernel has %d of %d entries", len(k.Table), n)
@@ -145,7 +145,7 @@ func TestBarrierDoesNotWaitForTheAuditAfterADeletion(t *testing.T) {
 			n.kernel.DeleteServers(targetOf(tcp(2, 0, 0)))
 		}
 		began := time.Now()
-		must(t, a.CatchUp(t.Context(), "d2"))
+		must(t, a.AwaitPeerConns(t.Context(), "d2"))
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("the barrier took %v, and nothing was to be restored", took)
 		}
@@ -159,7 +159,7 @@ func TestBarrierWaitsForPendingLocalEvents(t *testing.T) {
 		network, k := peertest.New(410), sourcetest.New()
 		k.FlushesOnDelete = true
 		k.OnStats = func() source.Stats {
-			return source.Stats{Source: source.BPF, EventBytesWritten: written.Load(), EventBytesMerged: merged.Load()}
+			return source.Stats{Source: source.NameBPF, EventBytesWritten: written.Load(), EventBytesMerged: merged.Load()}
 		}
 		a, b := startNode(t, network, 1, k), startNode(t, network, 2, sourcetest.New())
 		time.Sleep(3 * time.Second)
@@ -170,10 +170,10 @@ func TestBarrierWaitsForPendingLocalEvents(t *testing.T) {
 		k.AddTargets(targetOf(c))
 		written.Add(1)
 		expiry := a.newEvent(usersync.KindExpired, c)
-		time.AfterFunc(500*time.Millisecond, func() { a.Event(expiry); merged.Add(1) })
+		time.AfterFunc(500*time.Millisecond, func() { a.HandleEvent(expiry); merged.Add(1) })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		must(t, a.CatchUp(ctx, "d2"))
+		must(t, a.AwaitPeerConns(ctx, "d2"))
 		wantEntry(t, "after the barrier", c, a)
 		time.Sleep(time.Second)
 	})
@@ -206,14 +206,14 @@ func TestSIPTemplateIsRestoredAfterTableReload(t *testing.T) {
 		wantEntry(t, "before", call, a)
 		a.kernel.DeleteServers(targetOf(call))
 		a.kernel.AddTargets(targetOf(call))
-		must(t, a.CatchUp(t.Context(), "d2"))
+		must(t, a.AwaitPeerConns(t.Context(), "d2"))
 		time.Sleep(time.Minute)
 		wantEntry(t, "a minute after the barrier", call, a)
 	})
 }
 
 // syncd restarts after a real server has failed for all directors.
-func TestConnectionsEndWithoutTheirServerAfterARestart(t *testing.T) {
+func TestConnectionsOfDeletedServerEndAfterSyncdRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(417)
 		ka, kb := sourcetest.New(), sourcetest.New()
@@ -291,7 +291,7 @@ func TestResetConnectionsAreNotRestored(t *testing.T) {
 
 // With BPF, a reload cuts a flush short. The flush has removed more than maxPendingExpiries
 // entries, but fewer than half of the server's.
-func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
+func TestEntriesOfPartlyFlushedRealServerAreReinjected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := sourcetest.New()
 		k.FlushesOnDelete = true
@@ -307,12 +307,12 @@ func TestPartialFlushOfALargeServerIsRestored(t *testing.T) {
 			a.clientPacket(usersync.KindNew, conn(i))
 		}
 		time.Sleep(2500 * time.Millisecond)
-		a.watch.mu.Lock() // One reading, or its pause, outlasts the burst.
+		a.serviceWatch.mu.Lock() // One reading, or its pause, outlasts the burst.
 		for i := range lost {
 			k.RemoveSilently(conn(i).Key)
 			a.reportEvent(usersync.KindExpired, conn(i))
 		}
-		a.watch.mu.Unlock()
+		a.serviceWatch.mu.Unlock()
 		time.Sleep(20 * time.Second)
 		missing := 0
 		for i := range lost {

@@ -47,7 +47,7 @@ func wantEntry(t *testing.T, when string, c conntable.Connection, nodes ...*node
 	t.Helper()
 	for _, n := range nodes {
 		if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
-			t.Errorf("%s: the kernel of %s has an entry: %v, state %d to %v; want state %d to %v", when, n.node, ok, e.State, e.Dest, c.State, c.Dest)
+			t.Errorf("%s: the kernel of %s has an entry: %v, state %d to %v; want state %d to %v", when, n.nodeName, ok, e.State, e.Dest, c.State, c.Dest)
 		}
 	}
 }
@@ -56,7 +56,7 @@ func wantNoEntry(t *testing.T, when string, c conntable.Connection, nodes ...*no
 	t.Helper()
 	for _, n := range nodes {
 		if e, ok := n.kernel.Entry(c.Key); ok {
-			t.Errorf("%s: the kernel of %s has the entry for another %v", when, n.node, time.Until(e.ExpiresAt))
+			t.Errorf("%s: the kernel of %s has the entry for another %v", when, n.nodeName, time.Until(e.ExpiresAt))
 		}
 	}
 }
@@ -103,7 +103,7 @@ func TestDrainedDirectorEndsNoConnection(t *testing.T) {
 
 // Beside VRRP, keepalived stops on the master and clears its table. syncd has not yet
 // read that expire_nodest_conn is on.
-func TestStoppedMasterEndsNoConnection(t *testing.T) {
+func TestStoppingKeepalivedOnVRRPMasterEndsNoConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := startTwoNodes(t, 300)
 		c := tcp(2, established, 900*time.Second)
@@ -128,7 +128,7 @@ func TestOwnConnectionsAreRestoredWhenServerIsAddedAgain(t *testing.T) {
 				a.kernel.DeleteServers(targetOf(c))
 				time.Sleep(away)
 				a.kernel.AddTargets(targetOf(c))
-				must(t, a.CatchUp(t.Context(), "d2"))
+				must(t, a.AwaitPeerConns(t.Context(), "d2"))
 				wantEntry(t, "after the barrier", c, a, b)
 				stop()
 				defer a.simulateSaru(t, true)()
@@ -141,7 +141,7 @@ func TestOwnConnectionsAreRestoredWhenServerIsAddedAgain(t *testing.T) {
 }
 
 // "ipvsadm -C; ipvsadm -R" takes milliseconds, and so must the return of the entries.
-func TestReloadedTableGetsItsEntriesBackAtOnce(t *testing.T) {
+func TestEntriesAreReinjectedAtOnceAfterIPVSReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startFlushingPair(t, 303)
 		own, peers := tcp(2, established, 900*time.Second), tcp(4, established, 900*time.Second)
@@ -160,7 +160,7 @@ func TestReloadedTableGetsItsEntriesBackAtOnce(t *testing.T) {
 }
 
 // An entry that is injected without its real server would still send clients there.
-func TestLostEntryWaitsForItsOwnServiceAndPort(t *testing.T) {
+func TestLostEntryIsReinjectedOnlyWhenItsServiceAndPortReturn(t *testing.T) {
 	c := tcp(2, established, 900*time.Second)
 	otherService, otherPort := targetOf(c), targetOf(c)
 	otherService.Virtual = netip.AddrPortFrom(vip.Addr(), 443)
@@ -217,7 +217,7 @@ func TestConnectionsEndWhenNoDirectorHasTheirServer(t *testing.T) {
 }
 
 // syncd starts beside a connection, as at its installation. Then the director reboots.
-func TestFoundEntriesAreRestoredAfterAReboot(t *testing.T) {
+func TestScannedEntriesAreRestoredAfterAReboot(t *testing.T) {
 	c := tcp(2, established, 900*time.Second)
 	for name, eventsLost := range map[string]bool{"the real server comes late": false, "and events are lost before that": true} {
 		t.Run(name, func(t *testing.T) {
@@ -258,7 +258,7 @@ func TestResetConnectionIsNotRestoredOnItsOwner(t *testing.T) {
 		},
 		"lost events": func(t *testing.T, a *node) {
 			a.kernel.WithLock(func(k *sourcetest.Kernel) {
-				k.OnStats = func() source.Stats { return source.Stats{Source: source.BPF} }
+				k.OnStats = func() source.Stats { return source.Stats{Source: source.NameBPF} }
 			})
 			_, err := a.Reconcile(fakeTable{}, false)
 			must(t, err)
@@ -339,7 +339,7 @@ func startListingPair(t *testing.T, seed uint64, flushes bool) (a *node, k *list
 	return a, k
 }
 
-func TestEarlyExpiriesDoNotEachListTheServices(t *testing.T) {
+func TestManyEarlyExpiriesCauseFewServiceListings(t *testing.T) {
 	for name, flushes := range map[string]bool{"expire_nodest_conn 0": false, "expire_nodest_conn 1": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

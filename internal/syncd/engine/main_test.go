@@ -78,7 +78,7 @@ func startOn(t *testing.T, tr peer.Transport, i int, k source.Kernel, keys *seal
 	case *orderKernel:
 		n.kernel = k.Kernel
 	}
-	n.Engine = New(Config{Node: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
+	n.Engine = New(Config{NodeName: fmt.Sprintf("d%d", i), Keys: keys, Transport: tr, Log: slog.New(slog.DiscardHandler)})
 	n.SetKernel(k)
 	n.suspendClock.ReadClock = func(clock int32) time.Duration {
 		if clock == unix.CLOCK_BOOTTIME {
@@ -95,7 +95,7 @@ func startOn(t *testing.T, tr peer.Transport, i int, k source.Kernel, keys *seal
 // capture simulates a client's packet that the sync threads report.
 func (n *node) capture(c conntable.Connection) {
 	n.kernel.Serve(c)
-	n.Captured(&c)
+	n.HandleCaptured(&c)
 }
 
 // newEvent returns the event that the module would report for c now.
@@ -105,7 +105,9 @@ func (n *node) newEvent(kind usersync.Kind, c conntable.Connection) *usersync.Re
 	}
 }
 
-func (n *node) reportEvent(kind usersync.Kind, c conntable.Connection) { n.Event(n.newEvent(kind, c)) }
+func (n *node) reportEvent(kind usersync.Kind, c conntable.Connection) {
+	n.HandleEvent(n.newEvent(kind, c))
+}
 
 // clientPacket simulates a client's packet that BPF or the module reports.
 func (n *node) clientPacket(kind usersync.Kind, c conntable.Connection) {
@@ -129,7 +131,7 @@ func (n *node) peerStatus(t *testing.T, name string) (p peer.PeerStatus) {
 			return p
 		}
 	}
-	t.Fatalf("%s does not know %s", n.node, name)
+	t.Fatalf("%s does not know %s", n.nodeName, name)
 	return p
 }
 
@@ -153,8 +155,8 @@ func startSyncedNodes(t *testing.T, network *peertest.Network, n, conns int) []*
 	}
 	time.Sleep(5 * time.Second)
 	for _, nd := range nodes {
-		if !nd.Synced() || nd.table.Len() != conns {
-			t.Fatalf("%s: synced %v, %d connections", nd.node, nd.Synced(), nd.table.Len())
+		if !nd.Synced() || nd.mirror.Len() != conns {
+			t.Fatalf("%s: synced %v, %d connections", nd.nodeName, nd.Synced(), nd.mirror.Len())
 		}
 	}
 	return nodes

@@ -10,13 +10,13 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// fallbackTimeout is used for entries that the kernel reports without a timeout (sync
+// fallbackEntryTimeout is used for entries that the kernel reports without a timeout (sync
 // version 0).
-const fallbackTimeout = time.Minute
+const fallbackEntryTimeout = time.Minute
 
-// captureChunk is how many captured records are merged at once: one full kernel
+// captureBatchSize is how many captured records are merged at once: one full kernel
 // sync datagram.
-const captureChunk = kernelsync.MaxRecords
+const captureBatchSize = kernelsync.MaxRecords
 
 // A captureBuffer holds the buffers for merging captured records.
 type captureBuffer struct {
@@ -25,25 +25,25 @@ type captureBuffer struct {
 	batch conntable.Batch
 }
 
-// Captured merges a connection that the kernel reported. It does not retain c.
-func (e *Engine) Captured(c *conntable.Connection) {
+// HandleCaptured merges a connection that the kernel reported. It does not retain c.
+func (e *Engine) HandleCaptured(c *conntable.Connection) {
 	one := [1]conntable.Connection{*c}
-	e.CapturedAll(one[:])
+	e.HandleCapturedBatch(one[:])
 }
 
-// CapturedAll merges connections that the kernel reported, such as those of one
+// HandleCapturedBatch merges connections that the kernel reported, such as those of one
 // datagram. It does not retain conns.
 //
 // The kernel reports a connection when a client's packet passes through it here,
 // never because of an injection. So every report is a local update. If the entry
 // has the sync flag, this director has taken the connection over.
-func (e *Engine) CapturedAll(conns []conntable.Connection) {
-	e.captured.Add(uint64(len(conns)))
+func (e *Engine) HandleCapturedBatch(conns []conntable.Connection) {
+	e.recordsCaptured.Add(uint64(len(conns)))
 	c := &e.captureBuf
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(conns) > 0 {
-		n := min(len(conns), captureChunk)
+		n := min(len(conns), captureBatchSize)
 		c.recs = slices.Grow(c.recs[:0], n)
 		v := e.clock.Shared()
 		for i := range conns[:n] {
@@ -67,22 +67,22 @@ func fillRecord(c *conntable.Connection, v conntable.Version, r *conntable.Recor
 	r.PEData = slices.Clone(c.PEData)
 	source.ToMirrorForm(&r.Connection)
 	if r.Timeout <= 0 {
-		r.Timeout, r.Remaining = fallbackTimeout, fallbackTimeout
+		r.Timeout, r.Remaining = fallbackEntryTimeout, fallbackEntryTimeout
 	}
 }
 
 // mergeCaptured merges c's records as local updates, and queues them for the peers.
 func (e *Engine) mergeCaptured(c *captureBuffer) {
-	results := e.table.ApplyAllLocal(&c.batch, c.recs, e.outQueues(), minSuppressedTimeout(e.mirrorSize()))
+	results := e.mirror.ApplyAllLocal(&c.batch, c.recs, e.localUpdateQueues(), minSuppressedTimeout(e.mirrorSize()))
 	for i := range results {
 		switch res := &results[i]; res.Outcome {
 		case conntable.Same, conntable.Stale:
-			e.mergeLocal(&c.recs[i])
+			e.mergeLocalUpdate(&c.recs[i])
 			continue
 		case conntable.Full:
-			e.shed.Add(1)
+			e.droppedMirrorFull.Add(1)
 		}
-		e.noteLocalOutcome(&c.recs[i], &results[i])
+		e.countAndTraceLocalUpdate(&c.recs[i], &results[i])
 	}
 	e.toPeers.pushResults(results)
 	if e.toLegacy != nil {
@@ -90,17 +90,17 @@ func (e *Engine) mergeCaptured(c *captureBuffer) {
 	}
 }
 
-// mergeLocal merges a local update and queues it for the peers.
-func (e *Engine) mergeLocal(r *conntable.Record) {
-	res := e.table.Apply(r, e.outQueues())
+// mergeLocalUpdate merges a local update and queues it for the peers.
+func (e *Engine) mergeLocalUpdate(r *conntable.Record) {
+	res := e.mirror.Apply(r, e.localUpdateQueues())
 	if res.Outcome == conntable.Same || res.Outcome == conntable.Stale {
 		// The shared version is not newer than the entry's, so take a fresh one.
 		r.Version = e.clock.Next()
-		res = e.table.Apply(r, e.outQueues())
+		res = e.mirror.Apply(r, e.localUpdateQueues())
 	}
-	e.noteLocalOutcome(r, &res)
+	e.countAndTraceLocalUpdate(r, &res)
 	e.enqueue(res)
 }
 
-// Has reports whether the mirror knows the connection, alive or deleted.
-func (e *Engine) Has(k conntable.Key) bool { return e.table.Lookup(k, new(conntable.Record)) }
+// HasEntry reports whether the mirror knows the connection, alive or deleted.
+func (e *Engine) HasEntry(k conntable.Key) bool { return e.mirror.Lookup(k, new(conntable.Record)) }

@@ -17,7 +17,7 @@ import (
 func (n *node) startDeferral(t *testing.T) *syncdtest.Gate {
 	t.Helper()
 	g := syncdtest.NewGate()
-	d := deferral.New(slog.New(slog.DiscardHandler), g, testDeferLimit, n.session.HasLivePeer, func(k deferral.Flow) bool { return n.needsNoDeferral(k, testDeferLimit) })
+	d := deferral.New(slog.New(slog.DiscardHandler), g, testDeferLimit, n.peerSession.HasLivePeer, func(k deferral.Flow) bool { return n.canSYNPassAtOnce(k, testDeferLimit) })
 	// The engine already runs and reads n.deferral, so wait until it is idle.
 	synctest.Wait()
 	n.deferral = d
@@ -54,7 +54,7 @@ func TestFirstPacketWaitsForThePeersKernel(t *testing.T) {
 		if d := g.ReleaseDelay(start, 2); d != 0 {
 			t.Errorf("let go after %v, want at once: b knew it before", d)
 		}
-		if c := a.deferral.Counts(); c.Acked != 1 || c.TimedOut != 0 || c.Passed != 1 || c.Waiting != 0 {
+		if c := a.deferral.Counts(); c.ReleasedByReceipt != 1 || c.ReleasedByTimeout != 0 || c.PassedWithoutHolding != 1 || c.HeldNow != 0 {
 			t.Errorf("%+v", c)
 		}
 	})

@@ -9,46 +9,47 @@ import (
 // announceEnd announces that r's connection has ended in the kernel. It does
 // nothing if the mirror's entry has changed since r was read.
 func (e *Engine) announceEnd(r *conntable.Record) {
-	v := e.lateVersion(r.Version, e.clock.Now(), r.Timeout, r.Remaining)
-	e.enqueue(e.table.DeleteIf(r, v, e.outQueues()))
+	v := e.backdatedVersion(r.Version, e.clock.Now(), r.Timeout, r.Remaining)
+	e.enqueue(e.mirror.DeleteIf(r, v, e.localUpdateQueues()))
 }
 
-// endRetention is how long the mirror goes on keeping the ends of connections after a
-// peer was last missing. The session forgets a silent peer after 10 minutes, but
-// that peer's kernel keeps an established TCP connection for 15.
-const endRetention = 5 * time.Minute
+// endMarkerRetention is how long the mirror goes on remembering ended connections after a peer
+// was last missing. The session forgets a silent peer after 10 minutes, but that peer's kernel
+// keeps an established TCP connection for 15.
+const endMarkerRetention = 5 * time.Minute
 
 // assumeMissingPeerFor is how long after its start a director without peers assumes that a
 // peer is missing. The session remembers a silent peer equally long.
 const assumeMissingPeerFor = 10 * time.Minute
 
-// mayLackPeer reports whether there may be a director that this node does not hear, or
+// mayBeMissingPeer reports whether there may be a director that this node does not hear, or
 // that is not synced.
-func (e *Engine) mayLackPeer() bool {
-	return e.session.HasSilentOrUnsyncedPeer() || !e.session.HasLivePeer() && time.Since(e.startedAt) < assumeMissingPeerFor
+func (e *Engine) mayBeMissingPeer() bool {
+	return e.peerSession.HasSilentOrUnsyncedPeer() || !e.peerSession.HasLivePeer() && time.Since(e.startedAt) < assumeMissingPeerFor
 }
 
-// updateEndRetention makes the mirror remember ended connections for as long as a peer that
+// updateEndMarkerRetention makes the mirror remember ended connections for as long as a peer that
 // missed their end may return. Such a peer was cut off, or its syncd was not running.
-func (e *Engine) updateEndRetention() {
-	if e.mayLackPeer() {
+func (e *Engine) updateEndMarkerRetention() {
+	if e.mayBeMissingPeer() {
 		e.peerMissingAt = time.Now()
 	}
-	e.table.SetKeepEndMarkers(!e.peerMissingAt.IsZero() && time.Since(e.peerMissingAt) < endRetention)
+	e.mirror.SetKeepEndMarkers(!e.peerMissingAt.IsZero() && time.Since(e.peerMissingAt) < endMarkerRetention)
 }
 
-// repeatEnd answers a peer's record r with a deletion, because the connection ended at version
-// end. All peers know of the end, so only the node that announced it answers. If that node is
-// silent or has restarted, the others answer.
-func (e *Engine) repeatEnd(r *conntable.Record, end conntable.Version) {
-	if r.Deleted || end.Node != e.self && e.session.IsAuthorStillUp(end) {
+// reannounceEnd sends a deletion in answer to a peer's record r of a connection that has
+// already ended, at version end. All other peers know of the end, so only the node that
+// announced it answers. If that node is silent or has restarted, the others answer.
+func (e *Engine) reannounceEnd(r *conntable.Record, end conntable.Version) {
+	if r.Deleted || end.Node != e.selfID && e.peerSession.IsAuthorStillUp(end) {
 		return
 	}
 	tombstone := conntable.Record{Connection: r.Connection, Remaining: r.Remaining, Deleted: true}
 	tombstone.Seq, tombstone.PEName, tombstone.PEData = nil, "", nil
-	tombstone.Version = conntable.Version{Clock: end.Clock + 1, Node: e.self}
-	// Version plus timeout must equal r's deadline.
+	tombstone.Version = conntable.Version{Clock: end.Clock + 1, Node: e.selfID}
+	// Peers compute the deadline as version plus timeout, so choose the timeout that gives r's
+	// deadline.
 	now := e.clock.Now()
 	tombstone.Timeout = ceilToSeconds(r.Remaining + time.Duration(now-min(tombstone.Version.Clock, now))*time.Microsecond)
-	e.enqueue(e.table.Apply(&tombstone, e.outQueues()))
+	e.enqueue(e.mirror.Apply(&tombstone, e.localUpdateQueues()))
 }

@@ -71,15 +71,15 @@ func TestEndedConnectionIsNotRestored(t *testing.T) {
 					time.Sleep(2 * time.Second)
 				}
 				for _, n := range others {
-					if n.table.Len() != 0 {
-						t.Fatalf("%s has %d connections, want none", n.node, n.table.Len())
+					if n.mirror.Len() != 0 {
+						t.Fatalf("%s has %d connections, want none", n.nodeName, n.mirror.Len())
 					}
 					network.SetCut(n.net, b.net, false)
 				}
 				time.Sleep(20 * time.Second)
 				for _, n := range append(others, b) {
 					if e, ok := n.kernel.Entry(c.Key); ok {
-						t.Errorf("%s: the kernel has it in state %d for %v", n.node, e.State, time.Until(e.ExpiresAt))
+						t.Errorf("%s: the kernel has it in state %d for %v", n.nodeName, e.State, time.Until(e.ExpiresAt))
 					}
 				}
 			})
@@ -88,7 +88,7 @@ func TestEndedConnectionIsNotRestored(t *testing.T) {
 }
 
 // Only one director answers a peer that brings ended connections back.
-func TestOnlyOneNodeRepeatsAConnectionsEnd(t *testing.T) {
+func TestOnlyOneNodeReannouncesEndOfConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const directors, conns = 6, 500
 		network := peertest.New(67)
@@ -105,7 +105,7 @@ func TestOnlyOneNodeRepeatsAConnectionsEnd(t *testing.T) {
 		var before, after uint64
 		sent := func() (n uint64) {
 			for _, nd := range others {
-				_, records := nd.session.Sent()
+				_, records := nd.peerSession.Sent()
 				n += records
 			}
 			return n
@@ -117,19 +117,19 @@ func TestOnlyOneNodeRepeatsAConnectionsEnd(t *testing.T) {
 			t.Errorf("%d records were sent of %d ends", after-before, conns)
 		}
 		for _, n := range nodes[1:] {
-			if n.table.Len() != 0 {
-				t.Errorf("%s: %d connections are back", n.node, n.table.Len())
+			if n.mirror.Len() != 0 {
+				t.Errorf("%s: %d connections are back", n.nodeName, n.mirror.Len())
 			}
 		}
-		if b.table.Len() != 0 {
-			t.Errorf("%d are left where they came from", b.table.Len())
+		if b.mirror.Len() != 0 {
+			t.Errorf("%d are left where they came from", b.mirror.Len())
 		}
 	})
 }
 
 // A remembered end does not delete a connection that another director went on serving, or that
 // reuses the port.
-func TestRememberedEndDoesNotDeleteLiveConnection(t *testing.T) {
+func TestEndOfOldConnectionDoesNotDeleteLiveOne(t *testing.T) {
 	for name, restart := range map[string]bool{"its syncd was away": true, "it was cut off": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -159,11 +159,11 @@ func TestRememberedEndDoesNotDeleteLiveConnection(t *testing.T) {
 				time.Sleep(20 * time.Second)
 				for _, n := range []*node{a, b} {
 					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB {
-						t.Errorf("%s: the kernel has %+v, %v; want the connection to %v", n.node, e, ok, realB)
+						t.Errorf("%s: the kernel has %+v, %v; want the connection to %v", n.nodeName, e, ok, realB)
 					}
 				}
 				var r conntable.Record
-				if !a.table.Lookup(c.Key, &r) || r.Deleted {
+				if !a.mirror.Lookup(c.Key, &r) || r.Deleted {
 					t.Errorf("the peer's mirror has %+v", r)
 				}
 			})
@@ -180,13 +180,13 @@ func TestResumedMachineRestoresNoEndedConnection(t *testing.T) {
 		b.capture(c)
 		time.Sleep(time.Second)
 		var had conntable.Record
-		b.table.Lookup(c.Key, &had)
+		b.mirror.Lookup(c.Key, &had)
 		network.SetCut(a.net, b.net, true)
 		ended := c
 		setFinWait(&ended)
 		a.capture(ended)
 		time.Sleep(time.Hour)
-		b.table.Apply(&had, 0)
+		b.mirror.Apply(&had, 0)
 		b.kernel.Serve(c)
 		synctest.Wait()
 		b.suspended.Add(int64(10000 * time.Hour))
@@ -196,14 +196,14 @@ func TestResumedMachineRestoresNoEndedConnection(t *testing.T) {
 		if e, ok := a.kernel.Entry(c.Key); ok {
 			t.Errorf("the peer's kernel has it again, in state %d for %v", e.State, time.Until(e.ExpiresAt))
 		}
-		if b.table.Len() != 0 {
+		if b.mirror.Len() != 0 {
 			t.Error("its mirror still has it")
 		}
 	})
 }
 
 // After the machine was suspended, the audit still repairs the peers' entries in its kernel.
-func TestAuditRepairsKernelAfterSuspension(t *testing.T) {
+func TestAuditRepairsKernelAfterMachineSuspend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startSyncedPair(t, 73)
 		c := tcp(2, established, 900*time.Second)
@@ -211,7 +211,7 @@ func TestAuditRepairsKernelAfterSuspension(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		b.suspended.Add(int64(10 * time.Second))
 		time.Sleep(time.Second)
-		if b.resumedAt.Load() == nil {
+		if b.resumedFromSuspendAt.Load() == nil {
 			t.Fatal("it was not suspended, so this test shows nothing")
 		}
 		b.kernel.WithLock(func(k *sourcetest.Kernel) { k.LoseInjections = 1 })

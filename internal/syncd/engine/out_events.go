@@ -10,18 +10,18 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// negligibleRemaining is the remaining time up to which an expiry is not announced: the
+// negligibleTimeLeft is the remaining time up to which an expiry is not announced: the
 // peers' entries are about to expire too.
-const negligibleRemaining = 2 * time.Second
+const negligibleTimeLeft = 2 * time.Second
 
-// Event merges an event from the module or BPF. It does not retain k. Both report
+// HandleEvent merges an event from the module or BPF. It does not retain k. Both report
 // local packets and expiries, never injections, so every event is a local update.
-func (e *Engine) Event(k *usersync.Record) {
+func (e *Engine) HandleEvent(k *usersync.Record) {
 	if ipvs.IsBeat(&k.Connection) {
 		// This is a heartbeat of a tap that is being closed.
 		return
 	}
-	e.captured.Add(1)
+	e.recordsCaptured.Add(1)
 	source.ToMirrorForm(&k.Connection)
 	switch {
 	case !e.shouldAnnounce(&k.Connection):
@@ -34,19 +34,20 @@ func (e *Engine) Event(k *usersync.Record) {
 	}
 }
 
-// templateVersion dates the event k by the start of the template's timer. A template is
-// reported with the packets of its connections, which do not restart that timer, and
-// version plus timeout must be its deadline.
+// templateVersion returns the version for the event k of a template: the time at which the
+// template's timer last started. A template is reported with the packets of its connections,
+// which do not restart that timer, and peers compute its deadline as version plus timeout.
 func (e *Engine) templateVersion(k *usersync.Record) conntable.Version {
 	at := e.versionAt(k.Stamp)
 	var seen conntable.Record
-	if e.table.Lookup(k.Key, &seen) && seen.Version.Compare(at) >= 0 {
+	if e.mirror.Lookup(k.Key, &seen) && seen.Version.Compare(at) >= 0 {
 		return at // The event is late, and must not outrank what came after it.
 	}
-	return e.lateVersion(seen.Version, at.Clock, k.Timeout, k.Remaining)
+	return e.backdatedVersion(seen.Version, at.Clock, k.Timeout, k.Remaining)
 }
 
-// mergeEvent merges k as a local update with version v.
+// mergeEvent merges the kernel's event k into the mirror with version v, and queues it for the
+// peers.
 func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 	r := conntable.Record{Connection: k.Connection, Version: v, Remaining: k.Remaining, Cookie: cookieOf(k)}
 	r.Flags &= conntable.FlagBackupMask
@@ -60,8 +61,8 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 	}
 	// Of two events in the same microsecond, the later arrival wins.
 	for range 4 {
-		res := e.table.ApplyLocal(&r, e.outQueues(), minSuppressed)
-		e.noteLocalOutcome(&r, &res)
+		res := e.mirror.ApplyLocal(&r, e.localUpdateQueues(), minSuppressed)
+		e.countAndTraceLocalUpdate(&r, &res)
 		e.enqueue(res)
 		if res.Outcome != conntable.Same {
 			return
@@ -70,8 +71,9 @@ func (e *Engine) mergeEvent(k *usersync.Record, v conntable.Version) {
 	}
 }
 
-// cookieOf shortens the entry's cookie to the 16 bits that the mirror keeps. It
-// never returns 0.
+// cookieOf returns the low 16 bits of the cookie, which tells apart kernel entries that have
+// the same key. The mirror keeps no more bits. The result is never 0, which stands for an
+// unknown cookie.
 func cookieOf(k *usersync.Record) uint16 { return max(uint16(k.Cookie), 1) }
 
 // mergeExpiry handles an entry that left the kernel's table before its deadline, if the mirror
@@ -79,7 +81,7 @@ func cookieOf(k *usersync.Record) uint16 { return max(uint16(k.Cookie), 1) }
 // entry after it made the new one, which has the same key and often the same real server.
 func (e *Engine) mergeExpiry(k *usersync.Record) {
 	var r conntable.Record
-	if k.Commanded || !e.table.Lookup(k.Key, &r) || r.Deleted || r.Dest != k.Dest || r.Remaining <= negligibleRemaining {
+	if k.Commanded || !e.mirror.Lookup(k.Key, &r) || r.Deleted || r.Dest != k.Dest || r.Remaining <= negligibleTimeLeft {
 		return
 	}
 	if r.Cookie != 0 && r.Cookie != cookieOf(k) || e.versionAt(k.Stamp).Compare(r.Version) < 0 {
@@ -88,11 +90,11 @@ func (e *Engine) mergeExpiry(k *usersync.Record) {
 	if hasEnded(&k.Connection) {
 		r.State = k.State // The event of the last state may come later, or be lost.
 	}
-	e.noteExpiry(&r)
+	e.handleKernelExpiry(&r)
 }
 
-// lastPacketStamp returns when the last packet restarted k's timer. Packets must have
-// touched k.
+// lastPacketStamp returns the CLOCK_MONOTONIC time, in nanoseconds, of the last packet of the
+// kernel's entry k. The entry must have seen a packet.
 func lastPacketStamp(k *usersync.Record) uint64 {
 	return k.Stamp - min(k.Stamp, uint64(max(0, k.Timeout-k.Remaining)))
 }
@@ -105,7 +107,7 @@ const maxJiffy = 10 * time.Millisecond
 // packet. If the packet is newer, MayOverwrite merges k as a local update.
 func (e *Engine) MayOverwrite(k *usersync.Record) bool {
 	var r conntable.Record
-	if !e.table.Lookup(k.Key, &r) || r.Version.Node == e.self {
+	if !e.mirror.Lookup(k.Key, &r) || r.Version.Node == e.selfID {
 		return false
 	}
 	active := e.versionAt(lastPacketStamp(k))

@@ -45,7 +45,7 @@ func TestEventsAreOrderedByTimestamp(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		conn.State, conn.Timeout = established, 900*time.Second
 		a.reportEvent(usersync.KindState, conn)
-		a.Event(first)
+		a.HandleEvent(first)
 		time.Sleep(100 * time.Millisecond)
 		if got, _ := b.kernel.LastInjected(conn.Key); got.State != established {
 			t.Errorf("the peer has state %d, want the one with the later stamp", got.State)
@@ -54,7 +54,7 @@ func TestEventsAreOrderedByTimestamp(t *testing.T) {
 		end := a.newEvent(usersync.KindExpired, conn)
 		time.Sleep(time.Millisecond)
 		a.reportEvent(usersync.KindNew, conn)
-		a.Event(end)
+		a.HandleEvent(end)
 		time.Sleep(100 * time.Millisecond)
 		if _, ok := b.kernel.LastInjected(conn.Key); !ok {
 			t.Error("the end of the entry before took the next one with it")
@@ -62,8 +62,8 @@ func TestEventsAreOrderedByTimestamp(t *testing.T) {
 		// Within one microsecond, the order of arrival decides.
 		one, two := a.newEvent(usersync.KindState, conn), a.newEvent(usersync.KindState, conn)
 		two.State = finWait
-		a.Event(one)
-		a.Event(two)
+		a.HandleEvent(one)
+		a.HandleEvent(two)
 		time.Sleep(100 * time.Millisecond)
 		if got, _ := b.kernel.LastInjected(conn.Key); got.State != finWait {
 			t.Errorf("state %d of two tellings in one microsecond, want the last", got.State)
@@ -79,7 +79,7 @@ func TestExpiryOfOldEntryKeepsNewEntryWithSameKey(t *testing.T) {
 		reports := func(cookie uint64, kind usersync.Kind, c conntable.Connection) {
 			r := a.newEvent(kind, c)
 			r.Cookie = cookie
-			a.Event(r)
+			a.HandleEvent(r)
 		}
 		const old, living = 0x1d72_0003, 0xf282_0004
 		ended := tcp(1, finWait, 120*time.Second)
@@ -114,7 +114,7 @@ func TestExpiryOfOldEntryKeepsNewEntryWithSameKey(t *testing.T) {
 }
 
 // A delayed event does not outrank a peer's later update.
-func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
+func TestDelayedKernelEventsDoNotOverwritePeersNewerUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := startTwoNodes(t, 103)
 		conn := tcp(1, established, 900*time.Second)
@@ -125,10 +125,10 @@ func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
 		moved.State, moved.Timeout = finWait, 120*time.Second
 		b.reportEvent(usersync.KindAdopted, moved)
 		time.Sleep(100 * time.Millisecond)
-		a.Event(late)
+		a.HandleEvent(late)
 		time.Sleep(100 * time.Millisecond)
 		var r conntable.Record
-		if !a.table.Lookup(conn.Key, &r) || r.State != finWait || r.Version.Node != b.self {
+		if !a.mirror.Lookup(conn.Key, &r) || r.State != finWait || r.Version.Node != b.selfID {
 			t.Errorf("a has %+v, want b's", r)
 		}
 		if b.kernel.Len() != 0 {
@@ -137,7 +137,7 @@ func TestDelayedEventsDoNotOutrankThePeer(t *testing.T) {
 	})
 }
 
-func TestIrrelevantExpiriesAreNotAnnounced(t *testing.T) {
+func TestIrrelevantKernelExpiriesAreNotAnnounced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := startTwoNodes(t, 104)
 		conn, other := tcp(1, established, 900*time.Second), tcp(2, established, 900*time.Second)
@@ -158,11 +158,11 @@ func TestIrrelevantExpiriesAreNotAnnounced(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		for _, c := range []conntable.Connection{conn, other} {
 			var r conntable.Record
-			if !a.table.Lookup(c.Key, &r) || r.Deleted {
+			if !a.mirror.Lookup(c.Key, &r) || r.Deleted {
 				t.Errorf("%v is deleted", c.Client)
 			}
 		}
-		if n := a.table.Tombstones() + b.table.Tombstones(); n != 0 {
+		if n := a.mirror.Tombstones() + b.mirror.Tombstones(); n != 0 {
 			t.Errorf("%d tombstones", n)
 		}
 	})
@@ -196,22 +196,22 @@ func TestEntryWithNewerPacketIsNotOverwritten(t *testing.T) {
 }
 
 func BenchmarkMergeEvent(b *testing.B) {
-	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1)})
+	e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1)})
 	recs := make([]usersync.Record, 4096)
 	for i := range recs {
 		recs[i] = usersync.Record{Connection: tcp(i, established, 900*time.Second), Kind: usersync.KindNew, Remaining: 900 * time.Second}
 	}
-	refs := e.toPeers.take(nil)
+	refs := e.toPeers.dequeueBatch(nil)
 	var r conntable.Record
 	b.ReportAllocs()
 	for i := range b.N {
 		rec := &recs[i%len(recs)]
 		rec.Stamp = e.kernelClock.now()
-		e.Event(rec)
+		e.HandleEvent(rec)
 		if i%len(recs) == 0 {
-			refs = e.toPeers.take(refs)
+			refs = e.toPeers.dequeueBatch(refs)
 			for _, ref := range refs {
-				e.table.Take(ref, conntable.ToPeers, &r)
+				e.mirror.Take(ref, conntable.ToPeers, &r)
 			}
 		}
 	}

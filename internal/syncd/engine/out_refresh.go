@@ -26,28 +26,31 @@ import (
 // The peers' deadline is not stored: it is version plus timeout.
 
 const (
-	// minRefreshRound is the shortest duration of one scan for due refreshes. A scan covers at
-	// most refreshScanRate entries a second, in one step per refreshStepInterval.
-	minRefreshRound     = api.MinRefreshRound
-	refreshScanRate     = 100_000
-	refreshStepInterval = 100 * time.Millisecond
-	// minRefreshTimeout is the shortest timeout whose refreshes may be suppressed.
-	minRefreshTimeout = 4 * minRefreshRound
+	// A refresh round is one walk through the mirror, in search of entries that the peers
+	// would soon expire. minRefreshRound is its shortest duration. It covers at most
+	// refreshEntriesPerSecond entries a second, in one step per refreshStepInterval.
+	minRefreshRound         = api.MinRefreshRound
+	refreshEntriesPerSecond = 100_000
+	refreshStepInterval     = 100 * time.Millisecond
+	// minSuppressibleTimeout is the shortest timeout whose refreshes may be suppressed.
+	minSuppressibleTimeout = 4 * minRefreshRound
 )
 
-// refreshRoundTime returns the duration of a scan over entries, tombstones included.
+// refreshRoundTime returns how long runRefresher takes to walk once through a mirror with that
+// many entries, tombstones included.
 func refreshRoundTime(entries int) time.Duration {
-	return max(minRefreshRound, time.Duration(entries)*time.Second/refreshScanRate)
+	return max(minRefreshRound, time.Duration(entries)*time.Second/refreshEntriesPerSecond)
 }
 
-// minSuppressedTimeout returns the shortest timeout whose refreshes are suppressed in a mirror
-// of this size. A scan must fit into half of it.
+// minSuppressedTimeout returns the shortest timeout that an entry must have for syncd to
+// postpone announcing its refreshes, in a mirror of this size. One walk of runRefresher
+// through the mirror must fit into half of that timeout.
 func minSuppressedTimeout(entries int) time.Duration {
-	return max(minRefreshTimeout, 2*refreshRoundTime(entries))
+	return max(minSuppressibleTimeout, 2*refreshRoundTime(entries))
 }
 
-// remainingOnPeers returns the time left on the peers' copy of our entry r.
-func (e *Engine) remainingOnPeers(r *conntable.Record) time.Duration {
+// timeLeftOnPeers returns the time left on the peers' copy of our entry r.
+func (e *Engine) timeLeftOnPeers(r *conntable.Record) time.Duration {
 	age := int64(e.clock.Now() - r.Version.Clock)
 	return r.Timeout - time.Duration(age)*time.Microsecond
 }
@@ -60,13 +63,13 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 	steps := 0
 	for task.Pause(ctx, refreshStepInterval) {
 		steps++
-		e.noteSuspend()
-		if isNearDigest(e.clock.Now()) {
+		e.ageMirrorAfterSuspend()
+		if isNearDigestTime(e.clock.Now()) {
 			continue
 		}
 		left := steps * e.entriesPerRefreshStep()
 		for steps = 0; left > 0; {
-			n := e.table.Walk(&c, nil, recs[:min(left, len(recs))])
+			n := e.mirror.Walk(&c, nil, recs[:min(left, len(recs))])
 			if n == 0 {
 				c = conntable.Cursor{}
 				break
@@ -83,31 +86,32 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 // entriesPerRefreshStep returns how many entries to scan in one step.
 func (e *Engine) entriesPerRefreshStep() int {
 	const perSecond = int(time.Second / refreshStepInterval)
-	return min(e.mirrorSize()/int(minRefreshRound/refreshStepInterval)+1, refreshScanRate/perSecond)
+	return min(e.mirrorSize()/int(minRefreshRound/refreshStepInterval)+1, refreshEntriesPerSecond/perSecond)
 }
 
-// refreshIfDue announces r if its refresh is due. The version is the time of its last
-// packet (version.go).
+// refreshIfDue announces this node's entry r again if the peers' copy has less than half of
+// its timeout left, and r lives longer here. The version is the time of r's last packet
+// (version.go).
 func (e *Engine) refreshIfDue(r *conntable.Record) {
-	if r.Deleted || !e.isOwnUpdate(r.Version) || r.Timeout < minRefreshTimeout {
+	if r.Deleted || !e.isOwnUpdate(r.Version) || r.Timeout < minSuppressibleTimeout {
 		return
 	}
-	left := e.remainingOnPeers(r)
+	left := e.timeLeftOnPeers(r)
 	if left >= r.Timeout/2 || r.Remaining <= max(left, 0)+deadlineTolerance {
 		return
 	}
 	seen := r.Version
 	r.Timeout = max(r.Timeout, ceilToSeconds(r.Remaining))
-	r.Version = e.lateVersion(seen, e.clock.Now(), r.Timeout, r.Remaining)
-	if e.announceAgain(seen, r) {
-		e.refreshed.Add(1)
+	r.Version = e.backdatedVersion(seen, e.clock.Now(), r.Timeout, r.Remaining)
+	if e.announceIfUnchanged(seen, r) {
+		e.refreshesSent.Add(1)
 	}
 }
 
-// isNearDigest reports whether all nodes make digests at about this moment. A delayed refresh
+// isNearDigestTime reports whether all nodes make digests at about this moment. A delayed refresh
 // has a past version, and so changes past digests at once. Such a refresh must not be in
 // flight while digests are made.
-func isNearDigest(now uint64) bool {
-	_, in := nextDigest(now)
+func isNearDigestTime(now uint64) bool {
+	_, in := nextDigestTime(now)
 	return in < refreshStepInterval/2 || in > digestInterval-refreshStepInterval/2
 }

@@ -14,12 +14,12 @@ import (
 
 // An active connection costs two records per timeout, not six a minute, and never comes close
 // to expiring on the peers.
-func TestRefreshesAreSuppressed(t *testing.T) {
+func TestDeadlineOnlyUpdatesAreSuppressed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := startSyncedPair(t, 31)
 		c := tcp(1, established, 900*time.Second)
 		least := c.Timeout
-		_, before := a.session.Sent()
+		_, before := a.peerSession.Sent()
 		const hours = 2
 		for range hours * 360 {
 			// The kernel reports the connection every 10 s.
@@ -31,14 +31,14 @@ func TestRefreshesAreSuppressed(t *testing.T) {
 			}
 			least = min(least, time.Until(e.ExpiresAt))
 		}
-		_, after := a.session.Sent()
+		_, after := a.peerSession.Sent()
 		if sent := after - before; sent > hours*8+1 {
 			t.Errorf("%d records in %d hours; want 8 an hour", sent, hours)
 		}
 		if least < c.Timeout/2-minRefreshRound {
 			t.Errorf("%v remained at the peer at the least; want half of %v", least, c.Timeout)
 		}
-		if p := b.Status().Peers[0]; p.DigestEqual == nil || !*p.DigestEqual || a.Status().Sent.Suppressed < 600 {
+		if p := b.Status().Peers[0]; p.DigestEqual == nil || !*p.DigestEqual || a.Status().Sent.RefreshesSuppressed < 600 {
 			t.Errorf("%+v %+v", p, a.Status().Sent)
 		}
 	})
@@ -58,7 +58,7 @@ func TestIdleConnectionExpiresEverywhereAtOnce(t *testing.T) {
 					time.Sleep(c.Timeout / 30)
 					a.capture(c)
 				}
-				if a.Status().Sent.Suppressed == 0 {
+				if a.Status().Sent.RefreshesSuppressed == 0 {
 					t.Fatal("no refresh was held back, so this test shows nothing")
 				}
 				last := time.Now()
@@ -69,12 +69,12 @@ func TestIdleConnectionExpiresEverywhereAtOnce(t *testing.T) {
 					t.Errorf("the peer's kernel lets it die %v before its owner's, %v", early, ok)
 				}
 				var ra, rb conntable.Record
-				if !a.table.Lookup(c.Key, &ra) || !b.table.Lookup(c.Key, &rb) || (ra.Remaining-rb.Remaining).Abs() > time.Second {
+				if !a.mirror.Lookup(c.Key, &ra) || !b.mirror.Lookup(c.Key, &rb) || (ra.Remaining-rb.Remaining).Abs() > time.Second {
 					t.Errorf("in the mirrors %v and %v remain", ra.Remaining, rb.Remaining)
 				}
 				time.Sleep(time.Until(last.Add(want + deadlineTolerance)))
-				if a.table.Len() != 0 || b.table.Len() != 0 {
-					t.Errorf("%d and %d connections outlived their timeout", a.table.Len(), b.table.Len())
+				if a.mirror.Len() != 0 || b.mirror.Len() != 0 {
+					t.Errorf("%d and %d connections outlived their timeout", a.mirror.Len(), b.mirror.Len())
 				}
 			})
 		})
@@ -105,8 +105,8 @@ func TestServerOnlyTrafficKeepsPeersEntryAlive(t *testing.T) {
 					}
 				}
 				sent := a.Status().Sent
-				if sent.Refreshed < tc.minRefreshed || sent.Records > tc.maxRecords+1 {
-					t.Errorf("told %d times in 1000 s, %d of them by rounds; want %d at most, and %d by rounds", sent.Records, sent.Refreshed, tc.maxRecords, tc.minRefreshed)
+				if sent.RefreshesSent < tc.minRefreshed || sent.Records > tc.maxRecords+1 {
+					t.Errorf("told %d times in 1000 s, %d of them by rounds; want %d at most, and %d by rounds", sent.Records, sent.RefreshesSent, tc.maxRecords, tc.minRefreshed)
 				}
 			})
 		})
@@ -155,11 +155,11 @@ func TestNoRefreshIsSentWhileDigestsAreMade(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		const look = 10 * time.Millisecond
-		beside, last := 0, a.refreshed.Load()
+		beside, last := 0, a.refreshesSent.Load()
 		for range 3000 {
 			time.Sleep(look)
-			now := a.refreshed.Load()
-			if _, in := nextDigest(a.clock.Now()); now != last && (in < 4*look || in > digestInterval-4*look) {
+			now := a.refreshesSent.Load()
+			if _, in := nextDigestTime(a.clock.Now()); now != last && (in < 4*look || in > digestInterval-4*look) {
 				beside++
 			}
 			last = now
@@ -190,13 +190,13 @@ func TestStateChangesAreNeverSuppressed(t *testing.T) {
 				}
 				a.capture(c)
 				time.Sleep(time.Second)
-				_, before := a.session.Sent()
+				_, before := a.peerSession.Sent()
 				if name != "short" {
 					change(&c)
 				}
 				a.capture(c)
 				time.Sleep(time.Second)
-				if _, after := a.session.Sent(); after != before+1 {
+				if _, after := a.peerSession.Sent(); after != before+1 {
 					t.Errorf("%d records sent, want 1", after-before)
 				}
 			})
@@ -206,7 +206,7 @@ func TestStateChangesAreNeverSuppressed(t *testing.T) {
 
 // A refresh round takes longer in a large mirror, and no refresh is suppressed that could then
 // come too late.
-func TestRefreshRoundGrowsWithMirrorSize(t *testing.T) {
+func TestRefreshScanTakesLongerForLargerMirror(t *testing.T) {
 	for _, c := range []struct {
 		entries int
 		round   time.Duration
@@ -226,19 +226,19 @@ func TestRefreshRoundGrowsWithMirrorSize(t *testing.T) {
 
 // BenchmarkRefresh measures a kernel report that is suppressed as a refresh.
 func BenchmarkRefresh(b *testing.B) {
-	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
+	e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler)})
 	conns := make([]conntable.Connection, 1<<12)
 	for i := range conns {
 		conns[i] = tcp(i, established, 900*time.Second)
-		e.Captured(&conns[i])
+		e.HandleCaptured(&conns[i])
 	}
 	b.ReportAllocs()
 	i := 0
 	for b.Loop() {
-		e.Captured(&conns[i&(len(conns)-1)])
+		e.HandleCaptured(&conns[i&(len(conns)-1)])
 		i++
 	}
-	if e.suppressed.Load() == 0 {
+	if e.refreshesSuppressed.Load() == 0 {
 		b.Fatal("nothing was held back")
 	}
 }

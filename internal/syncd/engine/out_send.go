@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	// flushWindow is how long updates are batched after a flush. On a quiet system
-	// nothing waits.
-	flushWindow = 2 * time.Millisecond
-	// flushChunk is how many records the session gets at once. If that many are waiting,
-	// runSender does not wait for flushWindow.
-	flushChunk = 2048
+	// sendBatchWindow is how long updates are collected after a send to the peers, before the
+	// next send. On a quiet system nothing waits.
+	sendBatchWindow = 2 * time.Millisecond
+	// sendBatchSize is how many records the session gets at once. If that many are waiting,
+	// runSender does not wait for sendBatchWindow.
+	sendBatchSize = 2048
 )
 
 // minRefreshBatch is about one datagram of refreshes. Fewer refreshes than that are sent
@@ -23,10 +23,10 @@ const (
 const minRefreshBatch = 128
 
 // runSender announces queued updates to the peers. After an idle period it sends at
-// once; otherwise it batches for flushWindow.
+// once; otherwise it batches for sendBatchWindow.
 func (e *Engine) runSender(ctx context.Context) error {
 	var refs []conntable.Ref
-	recs := make([]conntable.Record, 0, flushChunk)
+	recs := make([]conntable.Record, 0, sendBatchSize)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	last := time.Time{}
@@ -36,7 +36,7 @@ func (e *Engine) runSender(ctx context.Context) error {
 			return nil
 		case <-e.toPeers.readableChan():
 		}
-		if rest := flushWindow - time.Since(last); rest > 0 && e.toPeers.len() < flushChunk {
+		if rest := sendBatchWindow - time.Since(last); rest > 0 && e.toPeers.len() < sendBatchSize {
 			timer.Reset(rest)
 			select {
 			case <-ctx.Done():
@@ -44,39 +44,39 @@ func (e *Engine) runSender(ctx context.Context) error {
 			case <-timer.C:
 			}
 		}
-		refs = e.toPeers.take(refs)
+		refs = e.toPeers.dequeueBatch(refs)
 		e.clock.ResetShared()
 		last = time.Now()
 		// Send urgent updates separately, unless only a few refreshes follow.
-		n := e.toPeers.urgentCount()
+		n := e.toPeers.urgentInProgress()
 		if len(refs)-n < minRefreshBatch {
 			n = len(refs)
 		}
 		recs = e.sendQueued(refs[:n], recs)
 		recs = e.sendQueued(refs[n:], recs)
-		e.toPeers.finish(len(refs))
+		e.toPeers.markDone(len(refs))
 	}
 }
 
 // sendQueued announces the newest state of each entry in refs. It returns the buffer recs.
 func (e *Engine) sendQueued(refs []conntable.Ref, recs []conntable.Record) []conntable.Record {
 	for len(refs) > 0 {
-		n := min(len(refs), flushChunk)
-		recs = e.selectAnnounceable(e.table.TakeAll(refs[:n], conntable.ToPeers, recs[:0]))
+		n := min(len(refs), sendBatchSize)
+		recs = e.selectAnnounceable(e.mirror.TakeAll(refs[:n], conntable.ToPeers, recs[:0]))
 		refs = refs[n:]
 		if len(recs) > 0 {
-			e.send(recs)
+			e.sendToPeers(recs)
 		}
 	}
 	return recs
 }
 
-// send announces recs to the peers. If first packets are deferred, it also
+// sendToPeers announces recs to the peers. If first packets are deferred, it also
 // asks for a receipt.
-func (e *Engine) send(recs []conntable.Record) {
-	e.session.Send(recs)
+func (e *Engine) sendToPeers(recs []conntable.Record) {
+	e.peerSession.Send(recs)
 	if e.deferral != nil {
-		e.deferral.NoteAnnounced(recs, e.session.RequestReceipts())
+		e.deferral.NoteAnnounced(recs, e.peerSession.RequestReceipts())
 	}
 }
 
@@ -86,11 +86,11 @@ func (e *Engine) selectAnnounceable(recs []conntable.Record) []conntable.Record 
 	n := 0
 	for i := range recs {
 		r := &recs[i]
-		if r.Version.Node != e.self && r.Version.Node != conntable.LegacyNode {
+		if r.Version.Node != e.selfID && r.Version.Node != conntable.LegacyNode {
 			continue
 		}
 		if e.tracer.IsActive() {
-			e.tracer.TraceOutgoing(api.PathSent, r)
+			e.tracer.TraceOutgoing(api.TraceToPeers, r)
 		}
 		if n != i {
 			recs[n] = *r
@@ -102,16 +102,16 @@ func (e *Engine) selectAnnounceable(recs []conntable.Record) []conntable.Record 
 
 const (
 
-	// Digests cover the versions older than digestAge. They are made at multiples of
+	// Digests cover the versions older than digestHorizonAge. They are made at multiples of
 	// digestInterval on the cluster's clock.
-	digestInterval = conntable.HorizonTick * time.Microsecond
-	digestAge      = 2 * time.Second
+	digestInterval   = conntable.HorizonTick * time.Microsecond
+	digestHorizonAge = 2 * time.Second
 )
 
-// runDigests publishes the table's digests every digestInterval.
-func (e *Engine) runDigests(ctx context.Context) error {
+// runDigestPublisher publishes the table's digests every digestInterval.
+func (e *Engine) runDigestPublisher(ctx context.Context) error {
 	for {
-		horizon, in := nextDigest(e.clock.Now())
+		horizon, in := nextDigestTime(e.clock.Now())
 		if !task.Pause(ctx, in) {
 			return nil
 		}
@@ -120,18 +120,19 @@ func (e *Engine) runDigests(ctx context.Context) error {
 	}
 }
 
-// nextDigest returns the next horizon, and the time until all nodes make its
-// digests.
-func nextDigest(now uint64) (horizon uint64, in time.Duration) {
-	const step, age = uint64(digestInterval / time.Microsecond), uint64(digestAge / time.Microsecond)
+// nextDigestTime returns the clock value as of which the next digests are computed, and the
+// time until all nodes compute them.
+func nextDigestTime(now uint64) (horizon uint64, in time.Duration) {
+	const step, age = uint64(digestInterval / time.Microsecond), uint64(digestHorizonAge / time.Microsecond)
 	horizon = (now-age)/step*step + step
 	return horizon, time.Duration(horizon+age-now) * time.Microsecond
 }
 
-// publishDigests publishes the table's digests at horizon. A horizon of 0 means none yet.
+// publishDigests computes the mirror's checksums as of the clock value horizon, and gives them
+// to the session for comparison with the peers'. It does nothing for a horizon of 0.
 func (e *Engine) publishDigests(horizon uint64) {
 	var d conntable.Digests
-	if horizon != 0 && e.table.Digests(horizon, &d) {
-		e.session.SetDigests(horizon, &d)
+	if horizon != 0 && e.mirror.Digests(horizon, &d) {
+		e.peerSession.SetDigests(horizon, &d)
 	}
 }

@@ -32,7 +32,7 @@ const (
 // the connection yet.
 func (e *Engine) isActiveHere(r *conntable.Record) (here, known bool) {
 	own := e.isFromLocalKernel(r)
-	switch owner, _ := e.owners.OwnerOf(time.Now(), &r.Key); owner {
+	switch owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key); owner {
 	case ownership.Here:
 		return true, true
 	case ownership.Elsewhere:
@@ -46,22 +46,22 @@ func (e *Engine) isActiveHere(r *conntable.Record) (here, known bool) {
 // peers restored after a restart may never have reached the kernel, and a lost one has left
 // the kernel (lost.go).
 func (e *Engine) isFromLocalKernel(r *conntable.Record) bool {
-	return r.Version.Node == e.self && r.Flags&conntable.FlagRestored == 0
+	return r.Version.Node == e.selfID && r.Flags&conntable.FlagRestored == 0
 }
 
 // isServedHere reports whether saru names this director as the owner of r's
 // connection.
 func (e *Engine) isServedHere(r *conntable.Record) bool {
-	owner, _ := e.owners.OwnerOf(time.Now(), &r.Key)
+	owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key)
 	return owner == ownership.Here
 }
 
-// isContested reports whether a peer's record r would delete a connection or overwrite a local
-// update, although this director owned the connection when r was made. In that case the
-// mirror's record, which is copied to old, wins whatever the versions.
+// isContested reports whether a peer's record r must be rejected although its version is
+// newer: r would delete a connection or overwrite a local update, but this director served the
+// connection when r was made. The mirror's record is copied to old.
 func (e *Engine) isContested(r, old *conntable.Record) bool {
-	owner, since := e.owners.OwnerOf(time.Now(), &r.Key)
-	if owner != ownership.Here || !e.table.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
+	owner, since := e.ownership.OwnerOf(time.Now(), &r.Key)
+	if owner != ownership.Here || !e.mirror.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
 		return false
 	}
 	if !e.isFromThisRun(old.Version) && !r.Deleted {
@@ -102,10 +102,10 @@ func (e *Engine) pollOwnership(ctx context.Context) error {
 	for {
 		var report ownership.Report
 		limited, cancel := context.WithTimeout(ctx, ownership.MaxReportAge/2)
-		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.owners.KnownPlans()}}.Encode(), &report)
+		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.ownership.KnownPlans()}}.Encode(), &report)
 		cancel()
 		if err == nil {
-			err = e.owners.Update(time.Now(), &report)
+			err = e.ownership.Update(time.Now(), &report)
 		}
 		if (err == nil) != (lastErr == nil) && !errors.Is(err, control.ErrNotRunning) {
 			e.log.Debug("cannot read saru's shares", "known", err == nil, "err", err)

@@ -41,7 +41,7 @@ func (n *node) simulateSaruWithPlan(t *testing.T, plan partition.Plan, all bool)
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
-			if err := n.owners.Update(time.Now(), ownership.NewReport(plan, set)); err != nil {
+			if err := n.ownership.Update(time.Now(), ownership.NewReport(plan, set)); err != nil {
 				t.Error(err)
 			}
 			task.Pause(ctx, ownershipPollInterval)
@@ -56,17 +56,17 @@ func TestOwnersStateWinsOverNewerVersion(t *testing.T) {
 	for name, run := range map[string]func(t *testing.T, a, b *node){
 		// b deletes, with a newer version, a connection that a serves.
 		"a peer deletes": func(t *testing.T, a, b *node) {
-			res := b.table.Delete(c.Key, b.clock.Next(), conntable.ToPeers)
+			res := b.mirror.Delete(c.Key, b.clock.Next(), conntable.ToPeers)
 			b.toPeers.push(res.Ref)
 			time.Sleep(2 * time.Second)
 			if e, ok := a.kernel.Entry(c.Key); !ok || e.Synced {
 				t.Errorf("the owner's kernel has %+v, %v", e, ok)
 			}
-			if got := a.Status().Ownership; !got.Known || got.Contested != 1 {
+			if got := a.Status().Ownership; !got.ReportedBySaru || got.PeerRecordsRejected != 1 {
 				t.Errorf("%+v", got)
 			}
 			var r conntable.Record
-			if !b.table.Lookup(c.Key, &r) || r.Deleted || r.Version.Node != a.self {
+			if !b.mirror.Lookup(c.Key, &r) || r.Deleted || r.Version.Node != a.selfID {
 				t.Errorf("the peer has %+v", r)
 			}
 		},
@@ -75,7 +75,7 @@ func TestOwnersStateWinsOverNewerVersion(t *testing.T) {
 			closed := c
 			closed.State, closed.Timeout = source.TCPClose, closeTimeout
 			before := a.kernel.Injections()
-			b.Captured(&closed)
+			b.HandleCaptured(&closed)
 			time.Sleep(2 * time.Second)
 			if a.kernel.Injections() != before {
 				t.Error("the owner's kernel was told a state of a connection that it serves")
@@ -105,10 +105,10 @@ func TestOwnersStateWinsOverNewerVersion(t *testing.T) {
 			b.kernel.RemoveSilently(c.Key)
 			time.Sleep(5 * auditInterval)
 			var r conntable.Record
-			if !a.table.Lookup(c.Key, &r) || r.Deleted {
+			if !a.mirror.Lookup(c.Key, &r) || r.Deleted {
 				t.Errorf("the owner's mirror lost it: %+v", r)
 			}
-			if got := b.Status().Audit; got.Ended != 0 {
+			if got := b.Status().Audit; got.ConnsEnded != 0 {
 				t.Errorf("%+v", got)
 			}
 		},
@@ -145,21 +145,21 @@ func TestTwoOwnersDoNotAnswerEachOtherForever(t *testing.T) {
 			c.Dest = realB
 			b.capture(c)
 		}
-		_, before := a.session.Sent()
+		_, before := a.peerSession.Sent()
 		time.Sleep(time.Minute)
-		if _, after := a.session.Sent(); after-before > 2*n*uint64(time.Minute/reassertPeriod) {
+		if _, after := a.peerSession.Sent(); after-before > 2*n*uint64(time.Minute/reassertPeriod) {
 			t.Errorf("%d records in a minute of %d connections", after-before, n)
 		}
 		for node, want := range map[*node]netip.AddrPort{a: realA, b: realB} {
 			if e, ok := node.kernel.Entry(tcp(0, 0, 0).Key); !ok || e.Dest != want {
-				t.Errorf("%s: the kernel has %+v, %v; want its own connection", node.node, e, ok)
+				t.Errorf("%s: the kernel has %+v, %v; want its own connection", node.nodeName, e, ok)
 			}
 		}
 	})
 }
 
 // However many connections are contested, only a bounded number is announced again.
-func TestReassertionsAreBounded(t *testing.T) {
+func TestAnswersToConflictingPeerRecordsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var i reassertLimiter
 		count := func() (n int) {
@@ -202,12 +202,12 @@ func TestOwnershipIsPolledFromSaru(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 2)
 	go func() { done <- srv.Run(ctx) }()
-	e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Saru: socket})
+	e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), SaruSocket: socket})
 	go func() { done <- e.pollOwnership(ctx) }()
-	testnet.Await(t, "saru was heard", func() bool { return e.owners.ShareCount(time.Now()) == 2 })
+	testnet.Await(t, "saru was heard", func() bool { return e.ownership.ShareCount(time.Now()) == 2 })
 	// The plans are sent only once. Later reports without them remain valid.
 	testnet.Await(t, "the plans were not told again", func() bool { return omitted.Load() > 2 })
-	if n := e.owners.ShareCount(time.Now()); n != 2 {
+	if n := e.ownership.ShareCount(time.Now()); n != 2 {
 		t.Errorf("%d shares are known of 2", n)
 	}
 	cancel()

@@ -83,7 +83,7 @@ func (n *node) captureNewAndClosing() (fresh, closing conntable.Key) {
 func wantUrgentFirst(t *testing.T, k *orderKernel, skip int, fresh, closing conntable.Key) {
 	t.Helper()
 	for what, key := range map[string]conntable.Key{"the new connection": fresh, "the closing one": closing} {
-		if n := k.injectedBefore(key, skip); n < 0 || n > maxRefreshesPerTake+2*injectChunk {
+		if n := k.injectedBefore(key, skip); n < 0 || n > maxRefreshesPerBatch+2*injectBatchSize {
 			t.Errorf("%s came after %d others of %d", what, n, pressureConns)
 		}
 	}
@@ -174,7 +174,7 @@ func TestPeerWithHeavyLossCatchesUp(t *testing.T) {
 		}
 		network.SetLoss(0)
 		time.Sleep(30 * time.Second)
-		if n := nodes[1].table.Len(); n != pressureConns {
+		if n := nodes[1].mirror.Len(); n != pressureConns {
 			t.Errorf("%d of %d connections", n, pressureConns)
 		}
 		// The loss lasts for seconds, and a pull takes no time here, so allow a few pulls.
@@ -184,7 +184,7 @@ func TestPeerWithHeavyLossCatchesUp(t *testing.T) {
 		for _, n := range nodes {
 			p := n.Status().Peers[0]
 			if p.DigestEqual == nil || !*p.DigestEqual || p.Missing > 0 {
-				t.Errorf("%s: %+v", n.node, p)
+				t.Errorf("%s: %+v", n.nodeName, p)
 			}
 		}
 	})
@@ -202,7 +202,7 @@ func TestDeletionsPauseWhileKernelIsStuck(t *testing.T) {
 			func(i int) conntable.Connection { return tcp(2*i, established, 900*time.Second) },
 			func(a *node, c conntable.Connection) {
 				a.kernel.RemoveSilently(c.Key)
-				a.enqueue(a.table.Delete(c.Key, a.clock.Next(), a.outQueues()))
+				a.enqueue(a.mirror.Delete(c.Key, a.clock.Next(), a.localUpdateQueues()))
 			},
 		},
 		"templates": {

@@ -8,11 +8,12 @@ import (
 	"saru/internal/task"
 )
 
-// maxRefreshesPerTake bounds the refreshes taken at once, so that they do not delay urgent
+// maxRefreshesPerBatch bounds the refreshes taken at once, so that they do not delay urgent
 // updates.
-const maxRefreshesPerTake = 2048
+const maxRefreshesPerBatch = 2048
 
-// minPruneLen is the length above which a queue is pruned.
+// minPruneLen is the length up to which a queue is never searched for stale and duplicate
+// references.
 const minPruneLen = 1 << 20
 
 // A refQueue holds references to entries for one reader. The table ensures that no
@@ -28,28 +29,29 @@ type refQueue struct {
 	kind  conntable.Queue
 
 	mu sync.Mutex
-	// pruneLen is the length above which the queue is pruned.
-	pruneLen  int
-	urgent    lane
-	refreshes lane
-	// promoted counts the entries that were pushed to urgent although they may wait in
-	// refreshes. It is at most the length of refreshes.
-	promoted int
-	waiters  []flushWaiter
+	// pruneThreshold is the length above which stale and duplicate references are next
+	// dropped.
+	pruneThreshold int
+	urgentLane     queueLane
+	refreshLane    queueLane
+	// promotedCount counts the entries that were pushed to urgentLane although they may also
+	// wait in refreshLane. It is at most the length of refreshLane.
+	promotedCount int
+	flushWaiters  []flushWaiter
 	// readable holds a token while there may be something to read.
 	readable chan struct{}
 }
 
-// A flushWaiter is a call of waitFlushed. It waits until each lane has finished the given
-// number of entries.
+// A flushWaiter is a pending call of waitFlushed. It waits until each lane's count of finished
+// entries has reached its target.
 type flushWaiter struct {
-	urgent, refreshes uint64
-	done              chan struct{}
+	urgentDoneTarget, refreshDoneTarget uint64
+	done                                chan struct{}
 }
 
 // newRefQueue returns an empty queue for the entries that table marks with kind.
 func newRefQueue(table *conntable.Table, kind conntable.Queue) *refQueue {
-	return &refQueue{table: table, kind: kind, pruneLen: minPruneLen, readable: make(chan struct{}, 1)}
+	return &refQueue{table: table, kind: kind, pruneThreshold: minPruneLen, readable: make(chan struct{}, 1)}
 }
 
 // readableChan delivers a token when there may be entries to read.
@@ -58,37 +60,38 @@ func (q *refQueue) readableChan() <-chan struct{} { return q.readable }
 // push adds an urgent entry.
 func (q *refQueue) push(ref conntable.Ref) {
 	q.mu.Lock()
-	q.urgent.push(ref)
+	q.urgentLane.push(ref)
 	q.pruneLocked()
 	q.mu.Unlock()
-	q.signal()
+	q.wakeReader()
 }
 
-// pushRefresh adds an entry that is not urgent.
+// pushRefresh queues an entry of which only the deadline has changed. The reader gets it after
+// the urgent ones.
 func (q *refQueue) pushRefresh(ref conntable.Ref) {
 	q.mu.Lock()
-	q.refreshes.push(ref)
+	q.refreshLane.push(ref)
 	q.pruneLocked()
 	q.mu.Unlock()
-	q.signal()
+	q.wakeReader()
 }
 
-// promote adds a queued entry to the urgent lane, in case it waits among the
+// promoteToUrgent adds a queued entry to the urgent lane, in case it waits among the
 // refreshes.
-func (q *refQueue) promote(ref conntable.Ref) {
+func (q *refQueue) promoteToUrgent(ref conntable.Ref) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.promoteLocked(ref)
+	q.promoteToUrgentLocked(ref)
 }
 
-func (q *refQueue) promoteLocked(ref conntable.Ref) {
-	if q.promoted < len(q.refreshes.refs) {
-		q.promoted++
-		q.urgent.push(ref)
+func (q *refQueue) promoteToUrgentLocked(ref conntable.Ref) {
+	if q.promotedCount < len(q.refreshLane.refs) {
+		q.promotedCount++
+		q.urgentLane.push(ref)
 	}
 }
 
-func (q *refQueue) signal() {
+func (q *refQueue) wakeReader() {
 	task.Wake(q.readable)
 }
 
@@ -100,82 +103,84 @@ func (q *refQueue) isIdle() bool {
 }
 
 func (q *refQueue) isIdleLocked() bool {
-	return q.urgent.done == q.urgent.pushed && q.refreshes.done == q.refreshes.pushed
+	return q.urgentLane.doneCount == q.urgentLane.pushedCount && q.refreshLane.doneCount == q.refreshLane.pushedCount
 }
 
 // len is how many entries wait.
 func (q *refQueue) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.urgent.refs) + len(q.refreshes.refs)
+	return len(q.urgentLane.refs) + len(q.refreshLane.refs)
 }
 
-// take returns all urgent entries in order, then up to maxRefreshesPerTake others. The queue
-// keeps buf for reuse. The caller must finish all entries before the next take.
-func (q *refQueue) take(buf []conntable.Ref) []conntable.Ref {
+// dequeueBatch removes and returns all urgent entries in order, then up to
+// maxRefreshesPerBatch refreshes. The queue keeps buf for reuse. The caller must call markDone
+// for all of them before the next dequeueBatch.
+func (q *refQueue) dequeueBatch(buf []conntable.Ref) []conntable.Ref {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	refs := q.urgent.refs
-	q.urgent.taken += uint64(len(refs))
-	q.urgent.refs = buf[:0]
-	refs = q.refreshes.take(refs, maxRefreshesPerTake)
-	q.promoted = min(q.promoted, len(q.refreshes.refs))
-	if len(q.refreshes.refs) > 0 {
-		q.signal()
+	refs := q.urgentLane.refs
+	q.urgentLane.dequeuedCount += uint64(len(refs))
+	q.urgentLane.refs = buf[:0]
+	refs = q.refreshLane.dequeueInto(refs, maxRefreshesPerBatch)
+	q.promotedCount = min(q.promotedCount, len(q.refreshLane.refs))
+	if len(q.refreshLane.refs) > 0 {
+		q.wakeReader()
 	}
 	return refs
 }
 
-// urgentCount returns how many of the unfinished entries from take are urgent. They come first
-// in its result.
-func (q *refQueue) urgentCount() int {
+// urgentInProgress returns how many entries from dequeueBatch are urgent and not yet done.
+// They come first in its result.
+func (q *refQueue) urgentInProgress() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return int(q.urgent.taken - q.urgent.done)
+	return int(q.urgentLane.dequeuedCount - q.urgentLane.doneCount)
 }
 
-// finish marks the next n entries from take as done.
-func (q *refQueue) finish(n int) {
+// markDone records that the reader has processed the next n entries from dequeueBatch, and
+// wakes callers of waitFlushed.
+func (q *refQueue) markDone(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.refreshes.finish(uint64(n) - q.urgent.finish(uint64(n)))
+	q.refreshLane.markDone(uint64(n) - q.urgentLane.markDone(uint64(n)))
 	q.wakeWaitersLocked()
 }
 
 // wakeWaitersLocked releases the waiters whose entries are all done. q.mu must be held.
 func (q *refQueue) wakeWaitersLocked() {
-	keep := q.waiters[:0]
-	for _, w := range q.waiters {
-		if w.urgent <= q.urgent.done && w.refreshes <= q.refreshes.done {
+	keep := q.flushWaiters[:0]
+	for _, w := range q.flushWaiters {
+		if w.urgentDoneTarget <= q.urgentLane.doneCount && w.refreshDoneTarget <= q.refreshLane.doneCount {
 			close(w.done)
 		} else {
 			keep = append(keep, w)
 		}
 	}
-	q.waiters = keep
+	q.flushWaiters = keep
 }
 
 // pruneLocked drops stale and duplicate references if the queue is long. q.mu must be
 // held.
 func (q *refQueue) pruneLocked() {
-	if len(q.urgent.refs)+len(q.refreshes.refs) <= q.pruneLen {
+	if len(q.urgentLane.refs)+len(q.refreshLane.refs) <= q.pruneThreshold {
 		return
 	}
-	first, later := make([]*uint64, len(q.waiters)), make([]*uint64, len(q.waiters))
-	for i := range q.waiters {
-		first[i], later[i] = &q.waiters[i].urgent, &q.waiters[i].refreshes
+	first, later := make([]*uint64, len(q.flushWaiters)), make([]*uint64, len(q.flushWaiters))
+	for i := range q.flushWaiters {
+		first[i], later[i] = &q.flushWaiters[i].urgentDoneTarget, &q.flushWaiters[i].refreshDoneTarget
 	}
 	waits := func(ref conntable.Ref) bool { return q.table.Mark(ref, q.kind) }
-	q.urgent.prune(waits, first)
-	q.refreshes.prune(waits, later)
-	for _, l := range []*lane{&q.urgent, &q.refreshes} {
+	q.urgentLane.prune(waits, first)
+	q.refreshLane.prune(waits, later)
+	for _, l := range []*queueLane{&q.urgentLane, &q.refreshLane} {
 		for _, ref := range l.refs {
 			q.table.Unmark(ref, q.kind)
 		}
 	}
 	// The duplicates were dropped from the lane of refreshes.
-	q.promoted = 0
-	q.pruneLen = max(minPruneLen, 2*(len(q.urgent.refs)+len(q.refreshes.refs)))
+	q.promotedCount = 0
+	q.pruneThreshold = max(minPruneLen, 2*(len(q.urgentLane.refs)+len(q.refreshLane.refs)))
 	q.wakeWaitersLocked()
 }
 
@@ -186,8 +191,8 @@ func (q *refQueue) waitFlushed(ctx context.Context) error {
 		q.mu.Unlock()
 		return nil
 	}
-	w := flushWaiter{q.urgent.pushed, q.refreshes.pushed, make(chan struct{})}
-	q.waiters = append(q.waiters, w)
+	w := flushWaiter{q.urgentLane.pushedCount, q.refreshLane.pushedCount, make(chan struct{})}
+	q.flushWaiters = append(q.flushWaiters, w)
 	q.mu.Unlock()
 	select {
 	case <-ctx.Done():
@@ -197,16 +202,17 @@ func (q *refQueue) waitFlushed(ctx context.Context) error {
 	}
 }
 
-// progress returns how many entries are pending, and how many are done.
-func (q *refQueue) progress() (waiting int, done uint64) {
+// waitingAndDoneCounts returns how many entries are pending, and how many are done.
+func (q *refQueue) waitingAndDoneCounts() (waiting int, done uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	done = q.urgent.done + q.refreshes.done
-	return int(q.urgent.pushed + q.refreshes.pushed - done), done
+	done = q.urgentLane.doneCount + q.refreshLane.doneCount
+	return int(q.urgentLane.pushedCount + q.refreshLane.pushedCount - done), done
 }
 
-// pushResult pushes a merged entry onto the lane that fits res. queued means that the
-// table has just marked it for this queue; otherwise it may be waiting already.
+// pushResult queues the entry that a merge has changed: as a refresh if only its deadline
+// changed, and otherwise as urgent. queued means that the table has just marked it for this
+// queue; otherwise it may be waiting already.
 func (q *refQueue) pushResult(res *conntable.Result, queued bool) {
 	switch {
 	case queued && res.Refresh:
@@ -214,29 +220,29 @@ func (q *refQueue) pushResult(res *conntable.Result, queued bool) {
 	case queued:
 		q.push(res.Ref)
 	case !res.Refresh && res.Outcome == conntable.Updated:
-		q.promote(res.Ref)
+		q.promoteToUrgent(res.Ref)
 	}
 }
 
-// pushResults is Offer for many results, under one lock.
+// pushResults is pushResult for many results, under one lock.
 func (q *refQueue) pushResults(results []conntable.Result) {
 	q.mu.Lock()
-	before := len(q.urgent.refs) + len(q.refreshes.refs)
+	before := len(q.urgentLane.refs) + len(q.refreshLane.refs)
 	for i := range results {
 		switch res := &results[i]; {
 		case res.Queued&q.kind != 0 && res.Refresh:
-			q.refreshes.push(res.Ref)
+			q.refreshLane.push(res.Ref)
 		case res.Queued&q.kind != 0:
-			q.urgent.push(res.Ref)
+			q.urgentLane.push(res.Ref)
 		case !res.Refresh && res.Outcome == conntable.Updated:
-			q.promoteLocked(res.Ref)
+			q.promoteToUrgentLocked(res.Ref)
 		}
 	}
-	more := len(q.urgent.refs)+len(q.refreshes.refs) > before
+	more := len(q.urgentLane.refs)+len(q.refreshLane.refs) > before
 	q.pruneLocked()
 	q.mu.Unlock()
 	if more {
-		q.signal()
+		q.wakeReader()
 	}
 }
 
@@ -249,25 +255,25 @@ func (q *refQueue) pushAllUrgent(results []conntable.Result) {
 	}
 }
 
-// A lane is a first-in, first-out list. It counts the entries that were pushed, taken by the
-// reader, and done.
-type lane struct {
-	refs   []conntable.Ref
-	pushed uint64
-	taken  uint64
-	done   uint64
+// A queueLane is the first-in, first-out list of one priority in a refQueue. It counts the
+// entries that were pushed, dequeued by the reader, and done.
+type queueLane struct {
+	refs          []conntable.Ref
+	pushedCount   uint64
+	dequeuedCount uint64
+	doneCount     uint64
 }
 
-func (l *lane) push(ref conntable.Ref) {
+func (l *queueLane) push(ref conntable.Ref) {
 	l.refs = append(l.refs, ref)
-	l.pushed++
+	l.pushedCount++
 }
 
-// take moves up to n references to the end of buf.
-func (l *lane) take(buf []conntable.Ref, n int) []conntable.Ref {
+// dequeueInto moves up to n references to the end of buf.
+func (l *queueLane) dequeueInto(buf []conntable.Ref, n int) []conntable.Ref {
 	n = min(n, len(l.refs))
 	buf = append(buf, l.refs[:n]...)
-	l.taken += uint64(n)
+	l.dequeuedCount += uint64(n)
 	rest := l.refs[n:]
 	if len(rest) <= n {
 		// Move a short rest to the front, to reuse the buffer. Moving a long one every
@@ -278,29 +284,29 @@ func (l *lane) take(buf []conntable.Ref, n int) []conntable.Ref {
 	return buf
 }
 
-// finish marks up to n of the taken entries as done, and returns how many.
-func (l *lane) finish(n uint64) uint64 {
-	n = min(n, l.taken-l.done)
-	l.done += n
+// markDone marks up to n of the taken entries as done, and returns how many.
+func (l *queueLane) markDone(n uint64) uint64 {
+	n = min(n, l.dequeuedCount-l.doneCount)
+	l.doneCount += n
 	return n
 }
 
-// prune drops entries that no longer wait. upTo holds positions in the lane,
-// ascending, and is adjusted to match.
-func (l *lane) prune(waits func(conntable.Ref) bool, upTo []*uint64) {
+// prune drops the references for which waits returns false. upTo points to the targets of the
+// flushWaiters, in ascending order; they are lowered to match the shorter lane.
+func (l *queueLane) prune(waits func(conntable.Ref) bool, upTo []*uint64) {
 	refs := l.refs
 	l.refs = refs[:0]
 	for i, ref := range refs {
-		for len(upTo) > 0 && *upTo[0] <= l.taken+uint64(i) {
-			*upTo[0] = min(*upTo[0], l.taken+uint64(len(l.refs)))
+		for len(upTo) > 0 && *upTo[0] <= l.dequeuedCount+uint64(i) {
+			*upTo[0] = min(*upTo[0], l.dequeuedCount+uint64(len(l.refs)))
 			upTo = upTo[1:]
 		}
 		if waits(ref) {
 			l.refs = append(l.refs, ref)
 		}
 	}
-	l.pushed = l.taken + uint64(len(l.refs))
+	l.pushedCount = l.dequeuedCount + uint64(len(l.refs))
 	for _, p := range upTo {
-		*p = min(*p, l.pushed)
+		*p = min(*p, l.pushedCount)
 	}
 }

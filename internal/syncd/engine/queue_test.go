@@ -14,7 +14,7 @@ import (
 
 // The queue hands out as many entries as two plain lists do, and is idle when all are
 // finished.
-func TestQueueMatchesListModel(t *testing.T) {
+func TestQueueBehavesLikeSimpleList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		q := newRefQueue(nil, 0)
 		var first, later, taken []conntable.Ref
@@ -28,20 +28,20 @@ func TestQueueMatchesListModel(t *testing.T) {
 				if len(taken) > 0 {
 					return
 				}
-				got := q.take(nil)
-				want := len(first) + min(len(later), maxRefreshesPerTake)
+				got := q.dequeueBatch(nil)
+				want := len(first) + min(len(later), maxRefreshesPerBatch)
 				if len(got) != want {
 					t.Fatalf("took %d, want %d", len(got), want)
 				}
 				taken = got
-				first, later = nil, later[min(len(later), maxRefreshesPerTake):]
+				first, later = nil, later[min(len(later), maxRefreshesPerBatch):]
 			},
 			"finish": func(t *rapid.T) {
 				if len(taken) == 0 {
 					return
 				}
 				k := rapid.IntRange(1, len(taken)).Draw(t, "n")
-				q.finish(k)
+				q.markDone(k)
 				taken = taken[k:]
 				finished += k
 			},
@@ -55,25 +55,25 @@ func TestQueueMatchesListModel(t *testing.T) {
 }
 
 // However many entries wait, taking them all moves each at most once.
-func TestDrainingALongLaneTakesLinearTime(t *testing.T) {
-	const n = 100 * maxRefreshesPerTake
-	l := lane{refs: make([]conntable.Ref, n)}
+func TestDrainingALongQueueTakesLinearTime(t *testing.T) {
+	const n = 100 * maxRefreshesPerBatch
+	l := queueLane{refs: make([]conntable.Ref, n)}
 	moved := 0
-	for len(l.refs) > maxRefreshesPerTake {
-		next := &l.refs[maxRefreshesPerTake]
-		l.take(nil, maxRefreshesPerTake)
+	for len(l.refs) > maxRefreshesPerBatch {
+		next := &l.refs[maxRefreshesPerBatch]
+		l.dequeueInto(nil, maxRefreshesPerBatch)
 		if &l.refs[0] != next {
 			moved += len(l.refs)
 		}
 	}
-	if l.take(nil, maxRefreshesPerTake); moved > n || l.taken != n || len(l.refs) > 0 {
-		t.Errorf("%d were moved of %d that waited; %d were taken, and %d are left", moved, n, l.taken, len(l.refs))
+	if l.dequeueInto(nil, maxRefreshesPerBatch); moved > n || l.dequeuedCount != n || len(l.refs) > 0 {
+		t.Errorf("%d were moved of %d that waited; %d were taken, and %d are left", moved, n, l.dequeuedCount, len(l.refs))
 	}
 }
 
 // Pruning drops no live entry, and releases a waiter exactly when its remaining
 // entries are done.
-func TestPrunedQueueMatchesListModel(t *testing.T) {
+func TestPrunedQueueBehavesLikeSimpleList(t *testing.T) {
 	type item struct {
 		ref conntable.Ref
 		// dead is true if the table's entry is no longer queued.
@@ -111,7 +111,7 @@ func TestPrunedQueueMatchesListModel(t *testing.T) {
 			},
 			"prune": func(t *rapid.T) {
 				q.mu.Lock()
-				q.pruneLen = 0
+				q.pruneThreshold = 0
 				q.pruneLocked()
 				q.mu.Unlock()
 				for i := range lanes {
@@ -122,18 +122,18 @@ func TestPrunedQueueMatchesListModel(t *testing.T) {
 				if q.isIdle() {
 					return
 				}
-				w := flushWaiter{q.urgent.pushed, q.refreshes.pushed, make(chan struct{})}
-				q.waiters, waiters = append(q.waiters, w), append(waiters, w)
+				w := flushWaiter{q.urgentLane.pushedCount, q.refreshLane.pushedCount, make(chan struct{})}
+				q.flushWaiters, waiters = append(q.flushWaiters, w), append(waiters, w)
 				before = append(before, slices.Clone(all))
 			},
 			"swap": func(t *rapid.T) {
 				if len(taken) > 0 {
 					return
 				}
-				n := min(len(lanes[1]), maxRefreshesPerTake)
+				n := min(len(lanes[1]), maxRefreshesPerBatch)
 				taken = append(lanes[0], lanes[1][:n]...)
 				lanes[0], lanes[1] = nil, lanes[1][n:]
-				got := q.take(nil)
+				got := q.dequeueBatch(nil)
 				if !slices.EqualFunc(got, taken, func(r conntable.Ref, x *item) bool { return r == x.ref }) {
 					t.Fatalf("took %v, want %v", got, taken)
 				}
@@ -144,7 +144,7 @@ func TestPrunedQueueMatchesListModel(t *testing.T) {
 					x.done = true
 				}
 				taken = taken[k:]
-				q.finish(k)
+				q.markDone(k)
 			},
 			"": func(t *rapid.T) {
 				open := slices.ContainsFunc(all, func(x *item) bool { return !x.done })
@@ -153,7 +153,7 @@ func TestPrunedQueueMatchesListModel(t *testing.T) {
 				}
 				for i, w := range waiters {
 					open := slices.ContainsFunc(before[i], func(x *item) bool { return !x.done })
-					if goes := !slices.ContainsFunc(q.waiters, func(x flushWaiter) bool { return x.done == w.done }); goes == open {
+					if goes := !slices.ContainsFunc(q.flushWaiters, func(x flushWaiter) bool { return x.done == w.done }); goes == open {
 						t.Fatalf("let go: %v, while what it waits for is done: %v", goes, !open)
 					}
 				}
@@ -183,7 +183,7 @@ func TestQueueDropsReferencesToEvictedEntries(t *testing.T) {
 		t.Errorf("%d wait of a table of %d, of which %d were shed", q.len(), table.Len()+table.Tombstones(), table.Evictions())
 	}
 	live := table.Len() + table.Tombstones()
-	if got := len(table.TakeAll(q.take(nil), conntable.ToKernel, nil)); got != live {
+	if got := len(table.TakeAll(q.dequeueBatch(nil), conntable.ToKernel, nil)); got != live {
 		t.Errorf("took %d of %d", got, live)
 	}
 }
@@ -196,7 +196,7 @@ func TestWaitFlushedIncludesRefreshes(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- q.waitFlushed(t.Context()) }()
 		synctest.Wait()
-		refs := q.take(nil)
+		refs := q.dequeueBatch(nil)
 		// This entry comes after the call, which does not wait for it.
 		q.push(conntable.Ref{})
 		synctest.Wait()
@@ -205,7 +205,7 @@ func TestWaitFlushedIncludesRefreshes(t *testing.T) {
 			t.Fatal("let go before it was done")
 		default:
 		}
-		q.finish(len(refs))
+		q.markDone(len(refs))
 		synctest.Wait()
 		if err := <-done; err != nil {
 			t.Fatal(err)
@@ -214,13 +214,13 @@ func TestWaitFlushedIncludesRefreshes(t *testing.T) {
 }
 
 // An entry that is promoted again and again adds no more references than there are refreshes.
-func TestRepeatedPromotionKeepsQueueBounded(t *testing.T) {
+func TestRepeatedPromotionToUrgentKeepsQueueBounded(t *testing.T) {
 	q := newRefQueue(nil, 0)
 	for range 10 {
 		q.pushRefresh(conntable.Ref{})
 	}
 	for range 1000 {
-		q.promote(conntable.Ref{})
+		q.promoteToUrgent(conntable.Ref{})
 	}
 	if n := q.len(); n != 20 {
 		t.Errorf("%d entries wait, want 20 at most", n)

@@ -66,7 +66,7 @@ func TestNoOperatorActionEndsAConnection(t *testing.T) {
 	if seeds == 0 {
 		seeds = map[bool]uint64{false: 96, true: 12}[testing.Short()]
 	}
-	sources := []string{source.Daemon, source.BPF, source.Module}
+	sources := []string{source.NameSyncThreads, source.NameBPF, source.NameModule}
 	for seed := range seeds {
 		source, withSaru, flushes := sources[seed%3], seed/3%2 == 0, seed/6%4 != 3
 		t.Run(fmt.Sprintf("%d %s saru=%v flushes=%v", seed, source, withSaru, flushes), func(t *testing.T) {
@@ -114,7 +114,9 @@ func (o *operatorSim) run() {
 func (o *operatorSim) newKernel() *sourcetest.Kernel {
 	k := sourcetest.New()
 	k.FlushesOnDelete = o.flushes
-	k.OnStats = func() source.Stats { return source.Stats{Source: o.source, Degraded: "no heartbeat is simulated"} }
+	k.OnStats = func() source.Stats {
+		return source.Stats{Source: o.source, DegradedReason: "no heartbeat is simulated"}
+	}
 	clear(k.Targets)
 	return k
 }
@@ -149,7 +151,7 @@ func (o *operatorSim) sendTraffic() {
 
 func (o *operatorSim) send(c *simClient, kind usersync.Kind) {
 	c.lastPacketAt = time.Now()
-	if o.source == source.Daemon {
+	if o.source == source.NameSyncThreads {
 		o.directors[o.active].capture(c.Connection)
 	} else {
 		o.directors[o.active].clientPacket(kind, c.Connection)
@@ -227,7 +229,7 @@ func (o *operatorSim) applyRandomAction(i int) {
 func (o *operatorSim) deleteServers(i int, what string, targets []source.Target) {
 	d := &o.directors[i]
 	eventsLost := o.rng.IntN(4) == 0
-	o.log(i, "%s (%v); events are lost: %v", what, targets[0].ItemName(), eventsLost)
+	o.log(i, "%s (%v); events are lost: %v", what, targets[0].ServiceItemName(), eventsLost)
 	for _, t := range targets {
 		d.missing[t] = struct{}{}
 	}
@@ -236,7 +238,7 @@ func (o *operatorSim) deleteServers(i int, what string, targets []source.Target)
 		o.addServers(i)
 	}
 	switch time.Sleep(10 * time.Millisecond); {
-	case d.stopped || o.source == source.Daemon:
+	case d.stopped || o.source == source.NameSyncThreads:
 	case eventsLost:
 		o.reconcile(d.node)
 	default:
@@ -258,8 +260,8 @@ func (o *operatorSim) reconcile(n *node) {
 			table.put(r)
 		}
 	})
-	var dumper source.Dumper = table
-	if o.source == source.BPF {
+	var dumper source.TableDumper = table
+	if o.source == source.NameBPF {
 		dumper = dumpFunc(table.Dump)
 	}
 	_, err := n.Reconcile(dumper, false)
@@ -330,8 +332,8 @@ func (o *operatorSim) movePlanned(i int) {
 	}
 	ctx, cancel := context.WithTimeout(o.t.Context(), 10*time.Second)
 	defer cancel()
-	must(o.t, giver.CatchUpBack(ctx, taker.node.node))
-	must(o.t, taker.CatchUp(ctx, giver.node.node))
+	must(o.t, giver.AwaitConnsDeliveredTo(ctx, taker.node.nodeName))
+	must(o.t, taker.AwaitPeerConns(ctx, giver.node.nodeName))
 	o.activate(i)
 }
 

@@ -157,7 +157,7 @@ func (tr *failureSim) wantAllEntries() {
 		}
 		for _, n := range tr.nodes {
 			if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
-				tr.t.Errorf("client %d, at d%d: the kernel of %s has %v, state %d to %v; want state %d to %v", i, c.director+1, n.node, ok, e.State, e.Dest, c.State, c.Dest)
+				tr.t.Errorf("client %d, at d%d: the kernel of %s has %v, state %d to %v; want state %d to %v", i, c.director+1, n.nodeName, ok, e.State, e.Dest, c.State, c.Dest)
 			}
 		}
 	}

@@ -17,7 +17,7 @@ import (
 // was only injected is overwritten from the mirror. With reinjectAll, the peers' untouched
 // connections are all injected again, because entries that the sync threads created do not
 // report their first local packet.
-func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.ReconcileResult, error) {
+func (e *Engine) Reconcile(k source.TableDumper, reinjectAll bool) (source.ReconcileResult, error) {
 	var out source.ReconcileResult
 	before := e.versionAt(e.kernelClock.now())
 	seed := maphash.MakeSeed()
@@ -29,7 +29,7 @@ func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.ReconcileR
 		}
 		source.ToMirrorForm(&r.Connection)
 		seen[maphash.Comparable(seed, r.Key)] = struct{}{}
-		out.Entries++
+		out.KernelEntries++
 		e.reconcileEntry(r, reinjectAll, &out)
 		return nil
 	})
@@ -37,14 +37,14 @@ func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.ReconcileR
 		return out, err
 	}
 	var missing []conntable.Key
-	e.table.Each(func(r *conntable.Record) bool {
+	e.mirror.Each(func(r *conntable.Record) bool {
 		_, there := seen[maphash.Comparable(seed, r.Key)]
 		if !there && e.belongsInKernel(r) && r.Version.Compare(before) < 0 {
 			missing = append(missing, r.Key)
 		}
 		return true
 	})
-	if finder, ok := k.(source.Finder); ok {
+	if finder, ok := k.(source.EntryFinder); ok {
 		err = e.confirmMissingByLookup(finder, missing, &out)
 	} else if len(missing) > 0 {
 		err = e.confirmMissingByDump(k, missing, before, &out)
@@ -54,7 +54,7 @@ func (e *Engine) Reconcile(k source.Dumper, reinjectAll bool) (source.ReconcileR
 
 // confirmMissingByDump is confirmMissingByLookup for a source without lookups. A connection is
 // absent if a second dump lacks it too, and its version is still older than before.
-func (e *Engine) confirmMissingByDump(k source.Dumper, missing []conntable.Key, before conntable.Version, out *source.ReconcileResult) error {
+func (e *Engine) confirmMissingByDump(k source.TableDumper, missing []conntable.Key, before conntable.Version, out *source.ReconcileResult) error {
 	gone := make(map[conntable.Key]bool, len(missing))
 	for _, key := range missing {
 		gone[key] = true
@@ -72,40 +72,42 @@ func (e *Engine) confirmMissingByDump(k source.Dumper, missing []conntable.Key, 
 	var mirrored conntable.Record
 	now := time.Now()
 	for key := range gone {
-		if e.table.Lookup(key, &mirrored) && !mirrored.Deleted && mirrored.Version.Compare(before) < 0 {
+		if e.mirror.Lookup(key, &mirrored) && !mirrored.Deleted && mirrored.Version.Compare(before) < 0 {
 			e.reconcileAbsence(&mirrored, now, out)
 		}
 	}
 	return nil
 }
 
-// belongsInKernel reports whether the kernel should have an entry for r.
+// belongsInKernel reports whether the kernel should have an entry for r: r is alive, not about
+// to expire, and either came from this kernel or can be injected.
 func (e *Engine) belongsInKernel(r *conntable.Record) bool {
-	return !r.Deleted && r.Remaining > negligibleRemaining && e.isMirrored(&r.Connection) && (e.isFromLocalKernel(r) || !e.lacksServer(r) && !hasEnded(&r.Connection))
+	return !r.Deleted && r.Remaining > negligibleTimeLeft && e.isMirrored(&r.Connection) && (e.isFromLocalKernel(r) || !e.kernelLacksServer(r) && !hasEnded(&r.Connection))
 }
 
-// reconcileAbsence ends or restores r, which the kernel lacked at the given time.
+// reconcileAbsence handles a record r that the kernel's table lacked at the given time: it
+// announces the connection's end, or injects r again if the entry was lost.
 func (e *Engine) reconcileAbsence(r *conntable.Record, at time.Time, out *source.ReconcileResult) {
-	if !e.readServicesSince(at) {
+	if !e.ensureServicesReadSince(at) {
 		// The next audit pass will handle the entry.
 		return
 	}
 	switch cause := e.causeOfAbsence(r); {
-	case cause == causeEnded:
-		out.Ended++
+	case cause == absentBecauseEnded:
+		out.ConnsEnded++
 		e.announceEnd(r)
-	case cause == causeLost && e.restore(r):
-		out.Reinjected++
+	case cause == absentBecauseLost && e.restoreToKernel(r):
+		out.ConnsReinjected++
 	}
 }
 
 // confirmMissingByLookup looks up each missing connection, and ends or restores it if the kernel
 // really lacks it.
-func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key, out *source.ReconcileResult) error {
+func (e *Engine) confirmMissingByLookup(k source.EntryFinder, missing []conntable.Key, out *source.ReconcileResult) error {
 	var mirrored conntable.Record
 	dumped := time.Now()
 	for _, key := range missing {
-		if !e.table.Lookup(key, &mirrored) || mirrored.Deleted {
+		if !e.mirror.Lookup(key, &mirrored) || mirrored.Deleted {
 			continue
 		}
 		query := mirrored.Connection
@@ -124,26 +126,27 @@ func (e *Engine) confirmMissingByLookup(k source.Finder, missing []conntable.Key
 	return nil
 }
 
-// reconcileEntry reconciles one kernel entry with the mirror.
+// reconcileEntry compares the kernel's entry k with the mirror. It announces k if that is
+// newer, and injects the mirror's record if that is newer.
 func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *source.ReconcileResult) {
 	var m conntable.Record
-	known := e.table.Lookup(k.Key, &m)
+	known := e.mirror.Lookup(k.Key, &m)
 	touched := k.Packets > 0
-	own := known && m.Version.Node == e.self && (touched || e.isFromLocalKernel(&m))
+	own := known && m.Version.Node == e.selfID && (touched || e.isFromLocalKernel(&m))
 	switch {
 	case !known && (touched || k.Flags&conntable.FlagSync == 0), own && hasUnmirroredChange(k, &m):
-		out.Updates++
-		e.mergeEvent(k, e.lateVersion(m.Version, e.versionAt(k.Stamp).Clock, k.Timeout, k.Remaining))
+		out.UpdatesAnnounced++
+		e.mergeEvent(k, e.backdatedVersion(m.Version, e.versionAt(k.Stamp).Clock, k.Timeout, k.Remaining))
 	case !known || own:
 	case touched && !e.MayOverwrite(k):
-		out.Updates++
+		out.UpdatesAnnounced++
 	case reinjectAll && !touched || m.Deleted || m.State != k.State || m.Dest != k.Dest:
-		out.Reinjected++
+		out.ConnsReinjected++
 		e.queueForKernel(&k.Key)
 	}
 }
 
 // hasUnmirroredChange reports whether k has a change that the mirror's record m lacks.
 func hasUnmirroredChange(k *usersync.Record, m *conntable.Record) bool {
-	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+refreshSlack
+	return m.Deleted || m.State != k.State || m.Dest != k.Dest || k.Remaining > m.Remaining+minDeadlineExtension
 }

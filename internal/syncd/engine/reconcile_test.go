@@ -65,7 +65,7 @@ func TestReconcileRepairsMirrorAndKernelAfterLostEvents(t *testing.T) {
 
 		out, err := a.Reconcile(k, false)
 		must(t, err)
-		if want := (source.ReconcileResult{Entries: 6, Updates: 3, Ended: 1, Reinjected: 1}); out != want {
+		if want := (source.ReconcileResult{KernelEntries: 6, UpdatesAnnounced: 3, ConnsEnded: 1, ConnsReinjected: 1}); out != want {
 			t.Errorf("found %+v, want %+v", out, want)
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -85,7 +85,7 @@ func TestReconcileRepairsMirrorAndKernelAfterLostEvents(t *testing.T) {
 		}
 		// With reinjectAll, the peers' untouched entries are injected again, so that they
 		// report their first packet.
-		if out, err = a.Reconcile(k, true); err != nil || out.Reinjected != 2 || out.Updates != 0 {
+		if out, err = a.Reconcile(k, true); err != nil || out.ConnsReinjected != 2 || out.UpdatesAnnounced != 0 {
 			t.Errorf("marking: %+v, %v", out, err)
 		}
 	})
@@ -106,15 +106,15 @@ func TestEntryMissedByDumpIsNotEnded(t *testing.T) {
 		k := lateTable{fakeTable{}}
 		for _, c := range []conntable.Connection{call, tcp(1, established, 900*time.Second)} {
 			r := a.newEvent(usersync.KindNew, c)
-			a.Event(r)
+			a.HandleEvent(r)
 			k.put(a.newEvent(usersync.KindNone, c))
 		}
 		time.Sleep(time.Second)
-		if out, err := a.Reconcile(k, false); err != nil || out.Ended != 0 || out.Updates != 0 {
+		if out, err := a.Reconcile(k, false); err != nil || out.ConnsEnded != 0 || out.UpdatesAnnounced != 0 {
 			t.Errorf("%+v, %v", out, err)
 		}
 		clear(k.fakeTable)
-		if out, err := a.Reconcile(k, false); err != nil || out.Ended != 2 {
+		if out, err := a.Reconcile(k, false); err != nil || out.ConnsEnded != 2 {
 			t.Errorf("both are gone now: %+v, %v", out, err)
 		}
 	})
@@ -125,7 +125,7 @@ type dumpFunc func(fn func(*usersync.Record) error) error
 
 func (d dumpFunc) Dump(fn func(*usersync.Record) error) error { return d(fn) }
 
-func TestSecondDumpConfirmsAnEnd(t *testing.T) {
+func TestMissingEntryEndsOnlyAfterSecondTableDump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := startTwoNodes(t, 109)
 		ended, overlooked, reopened := tcp(1, established, time.Hour), tcp(2, established, time.Hour), tcp(3, established, time.Hour)

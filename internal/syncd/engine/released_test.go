@@ -14,7 +14,7 @@ import (
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": api.Status{}, "conns": api.Conn{}, "trace": api.TraceEvent{}, "barrier": api.Barrier{}, "handshakes": api.Handshakes{}, "resync": api.Resynced{},
+		"status": api.Status{}, "conns": api.Conn{}, "trace": api.TraceEvent{}, "barrier": api.BarrierRequest{}, "handshakes": api.HandshakesResponse{}, "resync": api.ResyncResponse{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
 	}

@@ -15,54 +15,56 @@ import (
 	"saru/syncproto/peer"
 )
 
-const expireInterval = time.Second
+const housekeepingInterval = time.Second
 
 // maxClockSkew is by how much directors' wall clocks may differ
 // (conntable.Table.RefuseLate).
 const maxClockSkew = 12 * time.Hour
 
-// Config configures an Engine. Limit, Saru, StartPeriod and Datagram are optional.
+// Config configures an Engine. MaxEntries, SaruSocket, StartPeriod and DatagramSize are
+// optional.
 type Config struct {
-	Node      string
+	NodeName  string
 	Keys      *seal.Keyring
 	Transport peer.Transport
 	Log       *slog.Logger
-	// Limit is the most connections to mirror. 0 means settings.DefaultLimit.
-	Limit int
-	// Saru is the path of saru's control socket, which reports ownership. It may be empty.
-	Saru string
-	// StartPeriod and Datagram are passed on to peer.Config.
-	StartPeriod time.Duration
-	Datagram    int
+	// MaxEntries is the most connections to mirror. 0 means settings.DefaultMirrorLimit.
+	MaxEntries int
+	// SaruSocket is the path of saru's control socket, which reports ownership. It may be empty.
+	SaruSocket string
+	// StartPeriod and DatagramSize are passed on to the session with the peers; see
+	// peer.Config.
+	StartPeriod  time.Duration
+	DatagramSize int
 }
 
 // New returns an Engine. Call SetKernel before Run. The two steps are separate
 // because a Kernel needs the Engine to report to as soon as it is opened.
 func New(cfg Config) *Engine {
-	if cfg.Limit == 0 {
-		cfg.Limit = settings.DefaultLimit
+	if cfg.MaxEntries == 0 {
+		cfg.MaxEntries = settings.DefaultMirrorLimit
 	}
-	self := conntable.NodeIDOf(cfg.Node)
-	table := conntable.New(cfg.Limit)
+	self := conntable.NodeIDOf(cfg.NodeName)
+	table := conntable.New(cfg.MaxEntries)
 	e := &Engine{
-		log: cfg.Log, node: cfg.Node, saruSocket: cfg.Saru, self: self, clock: conntable.NewClock(self), kernelClock: newMonotonicClock(),
-		table: table, toPeers: newRefQueue(table, conntable.ToPeers), toKernel: newRefQueue(table, conntable.ToKernel),
-		scan: newStartupScan(), ready: make(chan struct{}), startedAt: time.Now(), handshakeScan: handshakeScan{lock: make(chan struct{}, 1)},
-		watch: newServiceWatch(), expiries: pendingExpiries{overflow: map[source.Target]bool{}},
+		log: cfg.Log, nodeName: cfg.NodeName, saruSocket: cfg.SaruSocket, selfID: self, clock: conntable.NewClock(self), kernelClock: newMonotonicClock(),
+		mirror: table, toPeers: newRefQueue(table, conntable.ToPeers), toKernel: newRefQueue(table, conntable.ToKernel),
+		startupScan: newStartupScan(), ready: make(chan struct{}), startedAt: time.Now(), handshakeScan: handshakeScan{lock: make(chan struct{}, 1)},
+		serviceWatch: newServiceWatch(), pendingExpiries: pendingExpiries{overflowedServers: map[source.Target]bool{}},
 	}
 	e.mergeBuffers.New = func() any { return new(mergeBuffer) }
-	e.table.RefuseLate(e.clock, maxClockSkew)
-	e.runStart.Store(e.clock.Now())
+	e.mirror.RefuseLate(e.clock, maxClockSkew)
+	e.runStartClock.Store(e.clock.Now())
 	e.audit = newAudit(e, threadCPUTime)
-	e.session = peer.NewSession(peer.Config{
-		Node: cfg.Node, Keys: cfg.Keys, Clock: e.clock, Transport: cfg.Transport, Log: cfg.Log,
-		StartPeriod: cfg.StartPeriod, Datagram: cfg.Datagram, TellsFound: true,
+	e.peerSession = peer.NewSession(peer.Config{
+		Node: cfg.NodeName, Keys: cfg.Keys, Clock: e.clock, Transport: cfg.Transport, Log: cfg.Log,
+		StartPeriod: cfg.StartPeriod, Datagram: cfg.DatagramSize, TellsFound: true,
 		Received: func(sequence uint64) {
 			if e.deferral != nil {
 				e.deferral.HandleReceipt(sequence)
 			}
 		},
-		Deliver: e.deliver, Ranked: e.table.RankedCursor, Walk: e.table.Walk, Len: e.table.Len,
+		Deliver: e.mergePeerRecords, Ranked: e.mirror.RankedCursor, Walk: e.mirror.Walk, Len: e.mirror.Len,
 	})
 	return e
 }
@@ -72,27 +74,27 @@ func New(cfg Config) *Engine {
 func (e *Engine) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return e.scanKernel(ctx) })
-	if !task.Await(ctx, e.scan.mayMirror) {
+	if !task.Await(ctx, e.startupScan.mirroringMayStart) {
 		return g.Wait()
 	}
 	e.readServices()
-	g.Go(func() error { return e.session.Run(ctx) })
+	g.Go(func() error { return e.peerSession.Run(ctx) })
 	g.Go(func() error { return e.runSender(ctx) })
 	g.Go(func() error { return e.runInjector(ctx) })
 	g.Go(func() error { return e.sendReceipts(ctx) })
-	g.Go(func() error { return e.join(ctx) })
-	g.Go(func() error { return task.Every(ctx, expireInterval, e.expire) })
+	g.Go(func() error { return e.joinCluster(ctx) })
+	g.Go(func() error { return task.Every(ctx, housekeepingInterval, e.runHousekeeping) })
 	g.Go(func() error { return e.watchServices(ctx) })
-	g.Go(func() error { return task.Every(ctx, replaceStepInterval, e.advanceReplacements) })
+	g.Go(func() error { return task.Every(ctx, templateStepInterval, e.advanceTemplateReplacements) })
 	g.Go(func() error { return e.audit.run(ctx) })
 	g.Go(func() error { return e.runRefresher(ctx) })
 	if e.saruSocket != "" {
 		g.Go(func() error { return e.pollOwnership(ctx) })
 	}
-	g.Go(func() error { return e.runDigests(ctx) })
+	g.Go(func() error { return e.runDigestPublisher(ctx) })
 	g.Go(func() error {
 		select {
-		case <-e.session.Ready():
+		case <-e.peerSession.Ready():
 			close(e.ready)
 		case <-ctx.Done():
 		}
@@ -106,12 +108,12 @@ func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
 func (e *Engine) String() string { return "engine" }
 
-// expire drops expired entries, and does the other work that is due once a second. It renews
-// the clock's shared version, which then is never older than a second, even while runSender is
-// blocked.
-func (e *Engine) expire() {
+// runHousekeeping drops expired entries from the mirror, and does the other work that is due
+// once a second. It also discards the version that captured records share (conntable.Clock),
+// so that this version is never older than a second, even while runSender is blocked.
+func (e *Engine) runHousekeeping() {
 	e.clock.ResetShared()
 	e.setCertainRunStart()
-	e.updateEndRetention()
-	e.expired.Add(uint64(e.table.Expire()))
+	e.updateEndMarkerRetention()
+	e.entriesExpired.Add(uint64(e.mirror.Expire()))
 }

@@ -11,17 +11,18 @@ import (
 // however many services share a server.
 type targetIndex struct {
 	targets map[source.Target]struct{}
-	// services has each target without its real server.
+	// services is the set of virtual services, each as a Target whose Dest is zero.
 	services map[source.Target]struct{}
-	// byAddress has each target by its service and its real server's address, with port 0.
-	byAddress map[source.Target]source.Target
+	// targetsByServerAddr finds a target by its service and its real server's address alone:
+	// the keys have 0 as the server's port.
+	targetsByServerAddr map[source.Target]source.Target
 }
 
 func newTargetIndex(targets map[source.Target]struct{}) targetIndex {
 	x := targetIndex{targets, map[source.Target]struct{}{}, map[source.Target]source.Target{}}
 	for t := range targets {
 		x.services[withDest(t, netip.AddrPort{})] = struct{}{}
-		x.byAddress[withDest(t, withPort(t.Dest, 0))] = t
+		x.targetsByServerAddr[withDest(t, withPort(t.Dest, 0))] = t
 	}
 	return x
 }
@@ -50,10 +51,10 @@ func (x *targetIndex) serviceOf(r *conntable.Record) (source.Target, bool) {
 	return source.Target{}, false
 }
 
-// find returns r's real server in a service, and whether it has r's real port or port 0
+// findInService returns r's real server in a service, and whether it has r's real port or port 0
 // (ip_vs_ctl.c, ip_vs_find_dest). The entries of a persistent service on many ports have the
 // client's port instead of the server's, so for those the address is enough.
-func (x *targetIndex) find(service source.Target, r *conntable.Record) (t source.Target, exact, ok bool) {
+func (x *targetIndex) findInService(service source.Target, r *conntable.Record) (t source.Target, exact, ok bool) {
 	anyPort := withDest(service, withPort(r.Dest, 0))
 	for _, t := range [...]source.Target{withDest(service, r.Dest), anyPort} {
 		if _, ok := x.targets[t]; ok {
@@ -64,23 +65,23 @@ func (x *targetIndex) find(service source.Target, r *conntable.Record) (t source
 	if onOwnPort || r.Dest.Port() != r.Virtual.Port() && service.Virtual.Port() != source.PortFTP {
 		return source.Target{}, false, false
 	}
-	t, ok = x.byAddress[anyPort]
+	t, ok = x.targetsByServerAddr[anyPort]
 	return t, false, ok
 }
 
 // targetOf returns r's real server.
 func (x *targetIndex) targetOf(r *conntable.Record) (t source.Target, exact, ok bool) {
 	if service, ok := x.serviceOf(r); ok {
-		return x.find(service, r)
+		return x.findInService(service, r)
 	}
 	return source.Target{}, false, false
 }
 
 // A serverAddr pairs a real server's address with a virtual address or a firewall mark.
 type serverAddr struct {
-	dest, virtual netip.Addr
-	protocol      uint8
-	mark          uint32
+	realServer, virtual netip.Addr
+	protocol            uint8
+	fwmark              uint32
 }
 
 // A serverAddrSet is a set of real servers that ignores all ports.
@@ -96,9 +97,9 @@ func newServerAddrSet(targets map[source.Target]struct{}) serverAddrSet {
 
 // has reports whether r's real server belongs to r's mark or virtual address.
 func (s serverAddrSet) has(r *conntable.Record) bool {
-	_, has := s[serverAddr{dest: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
+	_, has := s[serverAddr{realServer: r.Dest.Addr(), virtual: r.Virtual.Addr(), protocol: r.Protocol}]
 	if !has && r.FWMark != 0 {
-		_, has = s[serverAddr{dest: r.Dest.Addr(), mark: r.FWMark}]
+		_, has = s[serverAddr{realServer: r.Dest.Addr(), fwmark: r.FWMark}]
 	}
 	return has
 }
@@ -107,18 +108,18 @@ func (s serverAddrSet) has(r *conntable.Record) bool {
 // this run. It does not change once the engine has published it.
 type realServers struct {
 	present, deleted targetIndex
-	addresses        serverAddrSet
+	presentAddrs     serverAddrSet
 }
 
 // maxDeletedServers bounds the deleted real servers that are remembered.
 const maxDeletedServers = 1 << 16
 
 func newRealServers(targets map[source.Target]struct{}) *realServers {
-	return &realServers{present: newTargetIndex(targets), addresses: newServerAddrSet(targets)}
+	return &realServers{present: newTargetIndex(targets), presentAddrs: newServerAddrSet(targets)}
 }
 
-// noteDeletions remembers the real servers that s lacks, but that were present or deleted in
-// earlier.
+// noteDeletions fills s.deleted with the real servers that s lacks, but that the previous
+// reading, earlier, had or remembered as deleted.
 func (s *realServers) noteDeletions(earlier *realServers) {
 	deleted := map[source.Target]struct{}{}
 	for _, x := range []*targetIndex{&earlier.present, &earlier.deleted} {
@@ -134,7 +135,7 @@ func (s *realServers) noteDeletions(earlier *realServers) {
 // has reports whether the kernel has r's real server.
 func (s *realServers) has(r *conntable.Record) bool {
 	if service, ok := s.present.serviceOf(r); ok {
-		_, exact, ok := s.present.find(service, r)
+		_, exact, ok := s.present.findInService(service, r)
 		switch {
 		case exact:
 			return true
@@ -150,7 +151,7 @@ func (s *realServers) has(r *conntable.Record) bool {
 	// ip_vs_ftp can serve other ports than 21, and then no service names its data connections.
 	// A marked connection may come from a director that has no service for the mark.
 	_, _, wasDeleted := s.deleted.targetOf(r)
-	return !wasDeleted && s.addresses.has(r)
+	return !wasDeleted && s.presentAddrs.has(r)
 }
 
 // deletedTargetOf returns r's real server if the kernel had it and lacks it now.

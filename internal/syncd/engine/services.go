@@ -21,27 +21,28 @@ const (
 	minServicesPollInterval = 50 * time.Millisecond
 )
 
-// A serviceWatch is the state between two readings of the services. IPVS does not
-// report changes of its configuration.
+// A serviceWatch holds what syncd remembers from one reading of the IPVS services to the next.
+// syncd must poll, because IPVS does not report changes of its configuration.
 type serviceWatch struct {
-	// wake asks for a reading now, and for more frequent readings afterwards.
-	wake chan struct{}
-	// everFlushed is set for good once expire_nodest_conn was seen switched on. The audit may
-	// notice a flush long after the setting was switched off again.
-	everFlushed atomic.Bool
+	// readRequests asks for a reading now, and for more frequent readings afterwards.
+	readRequests chan struct{}
+	// kernelMayFlush is set for good once net.ipv4.vs.expire_nodest_conn was seen switched on,
+	// with which the kernel removes a deleted real server's entries. The audit may notice such
+	// a removal long after the setting was switched off again.
+	kernelMayFlush atomic.Bool
 
 	// mu is held during a reading, and guards the fields below.
 	mu sync.Mutex
-	// readAt is when the last successful reading began.
-	readAt    time.Time
-	deletions map[source.Target]deletedServer
-	shrunken  shrunkenServers
+	// lastReadAt is when the last successful reading began.
+	lastReadAt     time.Time
+	deletedServers map[source.Target]deletedServer
+	shrunken       shrunkenServers
 }
 
 func newServiceWatch() *serviceWatch {
 	return &serviceWatch{
-		wake: make(chan struct{}, 1), deletions: map[source.Target]deletedServer{},
-		shrunken: shrunkenServers{servers: map[source.Target]bool{}},
+		readRequests: make(chan struct{}, 1), deletedServers: map[source.Target]deletedServer{},
+		shrunken: shrunkenServers{lostActiveByServer: map[source.Target]bool{}},
 	}
 }
 
@@ -55,19 +56,19 @@ func (e *Engine) watchServices(ctx context.Context) error {
 			return nil
 		case <-regular.C:
 			e.readServices()
-		case <-e.watch.wake:
+		case <-e.serviceWatch.readRequests:
 			e.readServicesOften(ctx)
 		}
 	}
 }
 
-// readServicesOften reads the services at pauses that grow with the time since the last
-// early expiry. It leaves nine tenths of the time to other work.
+// readServicesOften polls the services quickly after entries left the kernel early, and slows
+// down as the last such expiry gets older. It leaves nine tenths of the time to other work.
 func (e *Engine) readServicesOften(ctx context.Context) {
 	for {
 		select {
 		// The reading below answers this request.
-		case <-e.watch.wake:
+		case <-e.serviceWatch.readRequests:
 		default:
 		}
 		start := time.Now()
@@ -75,7 +76,7 @@ func (e *Engine) readServicesOften(ctx context.Context) {
 		if !task.Pause(ctx, min(max(minServicesPollInterval, 9*time.Since(start)), servicesPollInterval)) {
 			return
 		}
-		_, last := e.expiries.state()
+		_, last := e.pendingExpiries.countAndLastAddedAt()
 		pause := time.Since(last) / 4
 		if pause >= servicesPollInterval {
 			return
@@ -83,63 +84,67 @@ func (e *Engine) readServicesOften(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-e.watch.wake:
+		case <-e.serviceWatch.readRequests:
 		case <-time.After(pause - time.Since(start)):
 		}
 	}
 }
 
 // readServices reads the services now, and reports whether it could.
-func (e *Engine) readServices() bool { return e.readServicesSince(time.Now()) }
+func (e *Engine) readServices() bool { return e.ensureServicesReadSince(time.Now()) }
 
-// readServicesSince reads the services, unless the last reading began after the given time.
+// ensureServicesReadSince reads the services, unless the last reading began after the given time.
 // It reports whether there has been such a reading.
-func (e *Engine) readServicesSince(at time.Time) bool {
-	w := e.watch
+func (e *Engine) ensureServicesReadSince(at time.Time) bool {
+	w := e.serviceWatch
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.readAt.After(at) {
+	if w.lastReadAt.After(at) {
 		return true
 	}
 	began := time.Now()
-	expired, _ := e.expiries.state()
+	expired, _ := e.pendingExpiries.countAndLastAddedAt()
 	now, err := e.kernel.Services()
 	if err != nil {
 		e.log.Debug("list services", "err", err)
 		return false
 	}
 	e.applyServices(&now)
-	w.readAt = began
+	w.lastReadAt = began
 	e.resolveExpiries(expired, &now)
 	e.restoreShrunkenServers(&now, false)
-	e.endAbandonedConns()
+	e.endConnsOfAbandonedServers()
 	return true
 }
 
-// restoreLostNow queues every entry that the services show to be lost and restorable.
+// restoreLostNow reads the services at once, and queues for injection the entries that the
+// kernel has lost although it has their real server.
 func (e *Engine) restoreLostNow() error {
-	if !e.readServices() && e.watch.everFlushed.Load() {
+	if !e.readServices() && e.serviceWatch.kernelMayFlush.Load() {
 		return errors.New("cannot read the IPVS services, so the kernel may lack connections")
 	}
-	// The other sources report each lost entry.
+	// BPF and the module report each lost entry. With the sync threads only the real servers'
+	// counts show a loss.
 	if !source.ReportsFirstPackets(e.kernel.Stats().Source) {
-		e.watch.mu.Lock()
-		defer e.watch.mu.Unlock()
+		e.serviceWatch.mu.Lock()
+		defer e.serviceWatch.mu.Unlock()
 		e.restoreShrunkenServers(e.services.Load(), true)
 	}
 	return nil
 }
 
-// applyServices acts on the changes since the last reading. The caller holds e.watch.mu.
+// applyServices stores a new reading of the services, and passes it to the peers and the
+// deferral. It injects the connections of real servers that have appeared, and notes those
+// that were deleted. The caller holds e.serviceWatch.mu.
 func (e *Engine) applyServices(current *source.Services) {
-	if current.FlushesOnDelete {
-		e.watch.everFlushed.Store(true)
+	if current.FlushesDeletedServers {
+		e.serviceWatch.kernelMayFlush.Store(true)
 	}
-	all, previous := newRealServers(current.Targets), e.servers.Load()
+	all, previous := newRealServers(current.Targets), e.realServers.Load()
 	if previous != nil {
 		all.noteDeletions(previous)
 	}
-	e.servers.Store(all)
+	e.realServers.Store(all)
 	e.publishServices(current)
 	if e.deferral != nil {
 		if err := e.deferral.SetTargets(current); err != nil {
@@ -154,17 +159,17 @@ func (e *Engine) applyServices(current *source.Services) {
 	for t := range current.Targets {
 		if _, ok := before.Targets[t]; !ok {
 			appeared[t] = struct{}{}
-			delete(e.watch.deletions, t)
+			delete(e.serviceWatch.deletedServers, t)
 		}
 	}
-	if !before.FlushesOnDelete {
+	if !before.FlushesDeletedServers {
 		previous = nil // The entries of a missing real server may have stayed.
 	}
 	if len(appeared) > 0 {
 		e.reinjectForNewServers(newServerAddrSet(appeared), previous)
 	}
-	if current.FlushesOnDelete {
-		e.noteFlushes(before, current)
+	if current.FlushesDeletedServers {
+		e.noteDeletedAndShrunkenServers(before, current)
 	}
 }
 
@@ -173,20 +178,20 @@ func (e *Engine) applyServices(current *source.Services) {
 // (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_proc_conn). If previous is not nil, then at the last
 // reading the kernel had flushed the entries of all real servers that previous lacks.
 func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realServers) {
-	n, lastReading := uint64(0), e.clock.At(e.watch.readAt)
-	e.table.Each(func(r *conntable.Record) bool {
+	n, lastReading := uint64(0), e.clock.At(e.serviceWatch.lastReadAt)
+	e.mirror.Each(func(r *conntable.Record) bool {
 		if r.Deleted || !appeared.has(r) {
 			return true
 		}
 		inKernel := e.isFromLocalKernel(r) && (e.isFromThisRun(r.Version) || isFoundVersion(r.Version))
 		flushed := previous != nil && !previous.has(r) && r.Version.Clock < lastReading
-		if flushed && e.restore(r) || !inKernel && e.queueForKernel(&r.Key) {
+		if flushed && e.restoreToKernel(r) || !inKernel && e.queueForKernel(&r.Key) {
 			n++
 		}
 		return true
 	})
 	if n > 0 {
-		e.reinjected.Add(n)
+		e.entriesReinjected.Add(n)
 		e.log.Info("real servers appeared; injecting their connections again", "real_servers", len(appeared), "connections", n)
 	}
 }
@@ -194,18 +199,18 @@ func (e *Engine) reinjectForNewServers(appeared serverAddrSet, previous *realSer
 // publishServices publishes the local services and filter, so that peers can detect
 // differences.
 func (e *Engine) publishServices(s *source.Services) {
-	items := s.Items
+	items := s.ItemsForPeers
 	if f := e.filter.Load().String(); f != "" {
 		items = append(items[:len(items):len(items)], peer.ServiceItem{Name: "syncd's filter", Value: f})
 	}
-	e.session.SetServices(items)
+	e.peerSession.SetServices(items)
 }
 
-// lacksServer reports whether the kernel lacks r's real server. Such a connection waits in
+// kernelLacksServer reports whether the kernel lacks r's real server. Such a connection waits in
 // the mirror until the server appears. Injected now, it would be unbound: it would
 // count at no server, drop packets that it should tunnel, and stay unbound after
 // the server appears.
-func (e *Engine) lacksServer(r *conntable.Record) bool {
-	s := e.servers.Load()
+func (e *Engine) kernelLacksServer(r *conntable.Record) bool {
+	s := e.realServers.Load()
 	return s != nil && !s.has(r)
 }

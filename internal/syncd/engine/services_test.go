@@ -30,14 +30,14 @@ func TestOwnConnectionWaitingForServerIsNotEndedAfterReboot(t *testing.T) {
 		k.RemoveTargets(target)
 		b = startNode(t, network, 2, k)
 		time.Sleep((missesBeforeEnd + 3) * auditInterval)
-		if st := b.Status(); !b.Synced() || st.Connections.Mirror != 1 || st.Audit.HeldBack != 1 {
+		if st := b.Status(); !b.Synced() || st.Connections.InMirror != 1 || st.Audit.EntriesWithoutServer != 1 {
 			t.Fatalf("%+v %+v, so this test shows nothing", st.Connections, st.Audit)
 		}
-		if found, err := b.Reconcile(fakeTable{}, false); err != nil || found.Ended != 0 {
+		if found, err := b.Reconcile(fakeTable{}, false); err != nil || found.ConnsEnded != 0 {
 			t.Errorf("compared with the module's table: %+v, %v", found, err)
 		}
 		time.Sleep(time.Second)
-		if _, ok := a.kernel.Entry(c.Key); !ok || b.Status().Audit.Ended != 0 {
+		if _, ok := a.kernel.Entry(c.Key); !ok || b.Status().Audit.ConnsEnded != 0 {
 			t.Errorf("deleted at the peer: %v, %+v", !ok, b.Status().Audit)
 		}
 		k.AddTargets(target)
@@ -65,7 +65,7 @@ func TestInjectionWaitsUntilRealServerAppears(t *testing.T) {
 		if _, ok := b.kernel.Entry(toB.Key); ok {
 			t.Error("a connection to an unknown real server was injected")
 		}
-		if st := b.Status(); st.Kernel.HeldBack != 1 || st.Audit.HeldBack != 1 || st.Connections.Mirror != 2 {
+		if st := b.Status(); st.Kernel.RecordsWithoutServer != 1 || st.Audit.EntriesWithoutServer != 1 || st.Connections.InMirror != 2 {
 			t.Errorf("%+v %+v", st.Kernel, st.Audit)
 		}
 		before := b.kernel.Injections()
@@ -82,7 +82,7 @@ func TestInjectionWaitsUntilRealServerAppears(t *testing.T) {
 
 // An entry that a peer found in its kernel waits for its real server, like a reported
 // one.
-func TestPeersFoundEntryWaitsUntilRealServerAppears(t *testing.T) {
+func TestPeersScannedEntryWaitsUntilRealServerAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(34)
 		c := tcp(3, established, 900*time.Second)
@@ -132,7 +132,7 @@ func TestServerLookupHandlesManyServices(t *testing.T) {
 		}
 	}
 	// A real server has no list of its services that a look-up would walk through.
-	if size := reflect.TypeOf(s.addresses).Elem().Size() + reflect.TypeOf(s.present.targets).Elem().Size(); size != 0 {
+	if size := reflect.TypeOf(s.presentAddrs).Elem().Size() + reflect.TypeOf(s.present.targets).Elem().Size(); size != 0 {
 		t.Errorf("a look-up finds %d bytes more than the answer", size)
 	}
 }

@@ -29,10 +29,10 @@ func TestSIPCallsOfOneClientGetSeparateTemplates(t *testing.T) {
 				c.Dest = realB
 			}
 			c.PEName, c.PEData = "sip", fmt.Appendf(nil, "call %d", i)
-			a.Captured(&c)
+			a.HandleCaptured(&c)
 		}
 		time.Sleep(time.Second)
-		if got := b.table.Len(); got != calls {
+		if got := b.mirror.Len(); got != calls {
 			t.Errorf("the mirror has %d calls, want %d", got, calls)
 		}
 		if got := b.kernel.Injections() - before; got != calls {
@@ -60,7 +60,7 @@ func TestFailedSIPInjectionsAreRepeated(t *testing.T) {
 				for i := range calls {
 					c := template("10.1.0.9", realA)
 					c.PEName, c.PEData = "sip", fmt.Appendf(nil, "call %d", i)
-					a.Captured(&c)
+					a.HandleCaptured(&c)
 				}
 				time.Sleep(500 * time.Millisecond)
 				told := map[string]int{}

@@ -45,14 +45,14 @@ func TestNewServerReachesPeerJustAfterDeletion(t *testing.T) {
 				a.kernel.RemoveSilently(c.Key)
 				a.reportEvent(usersync.KindExpired, c)
 				time.Sleep(200 * time.Millisecond)
-				if b.table.Tombstones() != 1 {
+				if b.mirror.Tombstones() != 1 {
 					t.Fatal("the end was not announced, so this test shows nothing")
 				}
 				c.Dest = realB
 				a.clientPacket(usersync.KindNew, c)
 				time.Sleep(100 * time.Millisecond)
 				if c.Template {
-					time.Sleep(templateDeleteWait + 2*replaceStepInterval)
+					time.Sleep(templateDeleteWait + 2*templateStepInterval)
 				}
 				wantEntry(t, "after the new choice", c, b)
 			})
@@ -62,7 +62,7 @@ func TestNewServerReachesPeerJustAfterDeletion(t *testing.T) {
 
 // A kernel misses a record, and then the bucket moves there. No packet has touched its
 // entry, so the audit must not announce it.
-func TestNewOwnerDoesNotTrustAnUntouchedEntry(t *testing.T) {
+func TestNewOwnerPrefersPeersRecordToKernelEntryWithoutPackets(t *testing.T) {
 	open, closed := tcp(2, established, 900*time.Second), tcp(2, source.TCPTimeWait, 2*time.Minute)
 	closed.Flags |= conntable.FlagInactive
 	toB := func(c conntable.Connection) conntable.Connection { c.Dest = realB; return c }
@@ -127,15 +127,15 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 	dead := valid
 	dead.Dest = netip.AddrPortFrom(realB.Addr(), math.MaxUint16)
 	for name, appear := range map[string]func(a, b *node){
-		"from the sync threads": func(a, _ *node) { a.Captured(&dead) },
+		"from the sync threads": func(a, _ *node) { a.HandleCaptured(&dead) },
 		"in an event":           func(a, _ *node) { a.reportEvent(usersync.KindUpdate, dead) },
 		"in the kernel's table": func(a, _ *node) {
-			a.audit.sliceVersion = a.clock.Next()
-			a.audit.seen = newBloomFilter(1)
+			a.audit.chunkStartVersion = a.clock.Next()
+			a.audit.keysInKernel = newBloomFilter(1)
 			a.audit.compareEntry(&source.Entry{Connection: dead, Remaining: dead.Timeout})
 		},
 		"from an older release": func(a, b *node) {
-			b.deliver([]conntable.Record{{Connection: dead, Version: a.clock.Next(), Remaining: dead.Timeout}})
+			b.mergePeerRecords([]conntable.Record{{Connection: dead, Version: a.clock.Next(), Remaining: dead.Timeout}})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestInvalidatedTemplateDoesNotReplaceItsSuccessor(t *testing.T) {
 				appear(a, b)
 				time.Sleep(time.Second)
 				var r conntable.Record
-				if !b.table.Lookup(valid.Key, &r) || r.Dest != valid.Dest {
+				if !b.mirror.Lookup(valid.Key, &r) || r.Dest != valid.Dest {
 					t.Errorf("the peer sends the client to %v, want %v", r.Dest, valid.Dest)
 				}
 			})
@@ -173,7 +173,7 @@ func TestTemplateUpdatesKeepTheDigestsEqual(t *testing.T) {
 			if s >= 160 {
 				r := a.newEvent(usersync.KindUpdate, client(s-160))
 				r.Remaining = 140 * time.Second
-				a.Event(r)
+				a.HandleEvent(r)
 			}
 			time.Sleep(time.Second)
 			if s >= 500 && !*b.Status().Peers[0].DigestEqual {
@@ -206,15 +206,15 @@ func TestBarrierWaitsForLostEvents(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		c := tcp(2, established, 900*time.Second)
 		k.repair = func() { a.reportEvent(usersync.KindNew, c) }
-		must(t, a.CatchUpBack(t.Context(), "d2"))
-		if !b.Has(c.Key) {
+		must(t, a.AwaitConnsDeliveredTo(t.Context(), "d2"))
+		if !b.HasEntry(c.Key) {
 			t.Error("the barrier has passed, and the taker lacks the connection")
 		}
 	})
 }
 
 // With the sync threads a server's reset is not reported. It comes just after a takeover.
-func TestNewOwnerKeepsAStateThatFollowsThePeersRecord(t *testing.T) {
+func TestNewOwnerKeepsKernelStateNewerThanPeersRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _ := startTwoNodes(t, 413)
 		c := tcp(2, established, 900*time.Second)

@@ -7,23 +7,23 @@ import (
 	"saru/internal/task"
 )
 
-// digestMatchTimeout is how long a joining node waits, after its pulls, for its
-// digests to match the peers'.
+// digestMatchTimeout is how long a starting node, after it has fetched the peers' mirrors,
+// waits for its mirror's checksums to match theirs.
 const digestMatchTimeout = 30 * time.Second
 
-// join marks this node as synced once the peers' connections are in the mirror and the kernel,
+// joinCluster marks this node as synced once the peers' connections are in the mirror and the kernel,
 // and the digests match.
-func (e *Engine) join(ctx context.Context) error {
+func (e *Engine) joinCluster(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-e.session.Joined():
+	case <-e.peerSession.Joined():
 	}
-	e.announceScanned()
-	if !task.Await(ctx, e.scan.done) {
+	e.announceScannedEntries()
+	if !task.Await(ctx, e.startupScan.done) {
 		return nil
 	}
-	for e.session.NameConflict() != "" {
+	for e.peerSession.NameConflict() != "" {
 		if !task.Pause(ctx, time.Second) {
 			return nil
 		}
@@ -32,8 +32,8 @@ func (e *Engine) join(ctx context.Context) error {
 		return nil
 	}
 	e.synced.Store(true)
-	e.session.SetSynced(true)
-	e.log.Info("synced", "connections", e.table.Len(), "peers", len(e.session.Peers()),
+	e.peerSession.SetSynced(true)
+	e.log.Info("synced", "connections", e.mirror.Len(), "peers", len(e.peerSession.Peers()),
 		"after", time.Since(e.startedAt).Round(time.Millisecond))
 	return nil
 }
@@ -45,10 +45,10 @@ func (e *Engine) awaitMatchingDigests(ctx context.Context) bool {
 	timeout := time.NewTimer(digestMatchTimeout)
 	defer timeout.Stop()
 	for {
-		compared := e.session.NextComparison()
+		compared := e.peerSession.NextComparison()
 		// Publish the digests again, because pulled records change past digests.
 		e.publishDigests(e.digestHorizon.Load())
-		differ := e.session.DifferingPeers()
+		differ := e.peerSession.DifferingPeers()
 		if len(differ) == 0 {
 			return true
 		}
@@ -57,12 +57,12 @@ func (e *Engine) awaitMatchingDigests(ctx context.Context) bool {
 			return false
 		case <-compared:
 		case <-timeout.C:
-			if unread := e.session.UnpulledPeers(); len(unread) > 0 {
+			if unread := e.peerSession.UnpulledPeers(); len(unread) > 0 {
 				e.log.Warn("not synced: peers hold connections that cannot be pulled from them; is their TCP port open to us?", "peers", unread)
 				timeout.Reset(digestMatchTimeout)
 				continue
 			}
-			if differ = e.session.DifferingPeers(); len(differ) > 0 {
+			if differ = e.peerSession.DifferingPeers(); len(differ) > 0 {
 				e.log.Warn("synced, although tables differ; repairs go on", "peers", differ)
 			}
 			return true
@@ -73,7 +73,7 @@ func (e *Engine) awaitMatchingDigests(ctx context.Context) bool {
 // Resync pulls everything again from all peers, and waits until it is in the
 // kernel. It returns how many peers were asked.
 func (e *Engine) Resync(ctx context.Context) (int, error) {
-	n, err := e.session.Resync(ctx)
+	n, err := e.peerSession.Resync(ctx)
 	if err != nil {
 		return n, err
 	}

@@ -13,7 +13,7 @@ import (
 
 // A peer that is first heard after the pull from another peer does not keep the joiner from
 // being synced, and is not pulled from.
-func TestLatePeerDoesNotDelayJoiner(t *testing.T) {
+func TestLatePeerDoesNotDelayJoiningNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(16)
 		const conns = 500
@@ -78,7 +78,7 @@ func TestNotSyncedWhileEveryPullFails(t *testing.T) {
 		joiner := startNode(t, network, 3, sourcetest.New())
 		time.Sleep(5 * digestMatchTimeout)
 		if joiner.Synced() {
-			t.Errorf("synced with %d of 100 connections", joiner.table.Len())
+			t.Errorf("synced with %d of 100 connections", joiner.mirror.Len())
 		}
 		// That holds however long it takes, even if the peers fall silent now and then.
 		for range 10 {
@@ -89,13 +89,13 @@ func TestNotSyncedWhileEveryPullFails(t *testing.T) {
 				time.Sleep(20 * time.Second)
 			}
 			if joiner.Synced() {
-				t.Fatalf("synced with %d of 100 connections, %v after its start", joiner.table.Len(), time.Since(joiner.startedAt))
+				t.Fatalf("synced with %d of 100 connections, %v after its start", joiner.mirror.Len(), time.Since(joiner.startedAt))
 			}
 		}
 		network.SetNoStreams(false)
 		time.Sleep(15 * time.Second)
-		if !joiner.Synced() || joiner.table.Len() != 100 {
-			t.Errorf("synced %v with %d of 100 connections", joiner.Synced(), joiner.table.Len())
+		if !joiner.Synced() || joiner.mirror.Len() != 100 {
+			t.Errorf("synced %v with %d of 100 connections", joiner.Synced(), joiner.mirror.Len())
 		}
 	})
 }
@@ -108,7 +108,7 @@ func TestNotSyncedAfterPartialPull(t *testing.T) {
 		network.BreakStream(200_000)
 		network.SetStreamDelay(100 * time.Millisecond)
 		joiner := startNode(t, network, 2, sourcetest.New())
-		for joiner.table.Len() == 0 {
+		for joiner.mirror.Len() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
 		network.SetCut(source.net, joiner.net, true)
@@ -116,7 +116,7 @@ func TestNotSyncedAfterPartialPull(t *testing.T) {
 		network.SetNoStreams(true)
 		time.Sleep(20 * time.Second)
 		network.SetStreamDelay(0)
-		if n := joiner.table.Len(); joiner.Synced() || n >= conns {
+		if n := joiner.mirror.Len(); joiner.Synced() || n >= conns {
 			t.Fatalf("synced %v, with %d of %d connections", joiner.Synced(), n, conns)
 		}
 		return joiner
@@ -129,7 +129,7 @@ func TestNotSyncedAfterPartialPull(t *testing.T) {
 			network.SetCut(source.net, joiner.net, false)
 			network.SetNoStreams(false)
 			time.Sleep(10 * time.Second)
-			if n := joiner.table.Len(); !joiner.Synced() || n != conns {
+			if n := joiner.mirror.Len(); !joiner.Synced() || n != conns {
 				t.Errorf("synced %v, with %d of %d connections", joiner.Synced(), n, conns)
 			}
 		})
@@ -152,7 +152,7 @@ func TestNotSyncedAfterPartialPull(t *testing.T) {
 			for !joiner.Synced() {
 				time.Sleep(10 * time.Millisecond)
 			}
-			if n := joiner.table.Len(); !again.Synced() || n != conns {
+			if n := joiner.mirror.Len(); !again.Synced() || n != conns {
 				t.Errorf("synced, as its source is: %v, with %d of %d connections", again.Synced(), n, conns)
 			}
 		})
@@ -172,7 +172,7 @@ func TestNotSyncedAfterPartialPull(t *testing.T) {
 // Replayed datagrams of a peer that is gone do not delay a joiner for long. Anybody on the LAN
 // can record the group's datagrams and replay them to a starting node, which has no replay
 // windows yet.
-func TestReplaysDelayJoinerOnlyBriefly(t *testing.T) {
+func TestReplayedMessagesDelayJoiningNodeOnlyBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
 		nodes := startSyncedNodes(t, network, 3, 0)
@@ -212,10 +212,10 @@ func TestReplaysDelayJoinerOnlyBriefly(t *testing.T) {
 			network.Inject(2, tape[i], netip.MustParseAddrPort("10.0.0.66:8849"))
 			time.Sleep(time.Second)
 			if time.Since(d2.startedAt) > time.Minute {
-				t.Fatalf("not synced after a minute: it waits for %q", d2.session.UnpulledPeers())
+				t.Fatalf("not synced after a minute: it waits for %q", d2.peerSession.UnpulledPeers())
 			}
 		}
-		if n := d2.table.Len(); n != 100 {
+		if n := d2.mirror.Len(); n != 100 {
 			t.Errorf("synced with %d of 100 connections", n)
 		}
 		t.Logf("synced after %v", time.Since(d2.startedAt))

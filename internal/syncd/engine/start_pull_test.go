@@ -11,7 +11,7 @@ import (
 )
 
 // A joiner pulls the table once, from the least loaded peer.
-func TestJoinerPullsFromTheLeastLoaded(t *testing.T) {
+func TestJoiningNodePullsFromLeastLoadedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(11)
 		const conns = 5000
@@ -63,8 +63,8 @@ func TestBrokenPullResumes(t *testing.T) {
 			t.Error("the stream did not break, so this test shows nothing")
 		}
 		p := joiner.peerStatus(t, "d1")
-		if !joiner.Synced() || joiner.table.Len() != conns || p.DigestEqual == nil || !*p.DigestEqual {
-			t.Errorf("synced %v, %d of %d connections, %+v", joiner.Synced(), joiner.table.Len(), conns, p)
+		if !joiner.Synced() || joiner.mirror.Len() != conns || p.DigestEqual == nil || !*p.DigestEqual {
+			t.Errorf("synced %v, %d of %d connections, %+v", joiner.Synced(), joiner.mirror.Len(), conns, p)
 		}
 		// The records between the last resume mark and the break are sent again.
 		if p.Pulled < conns || p.Pulled > conns+2*4096 {
@@ -85,10 +85,10 @@ func TestBrokenPullRestartsAfterFullPullRequest(t *testing.T) {
 		network.BreakStream(200_000)
 		network.SetStreamDelay(50 * time.Millisecond)
 		joiner := startNode(t, network, 2, sourcetest.New())
-		for joiner.table.Len() == 0 {
+		for joiner.mirror.Len() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
-		joiner.session.PullAll()
+		joiner.peerSession.PullAll()
 		for !network.Broken() {
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -131,7 +131,7 @@ func TestNotSyncedUntilUpdatesLostDuringPullArrive(t *testing.T) {
 		old := 0
 		for i := range many {
 			var r conntable.Record
-			if k := tcp(i, 0, 0).Key; !joiner.table.Lookup(k, &r) || r.State != finWait {
+			if k := tcp(i, 0, 0).Key; !joiner.mirror.Lookup(k, &r) || r.State != finWait {
 				old++
 			}
 		}
@@ -142,7 +142,7 @@ func TestNotSyncedUntilUpdatesLostDuringPullArrive(t *testing.T) {
 }
 
 // A joiner waits for a running pull, even if its source's datagrams have stopped.
-func TestNotSyncedBeforeTheStreamEnds(t *testing.T) {
+func TestNodeIsNotSyncedBeforePullEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, source, joiner := startSlowPull(t)
 		network.SetCut(source.net, joiner.net, true)
@@ -155,8 +155,8 @@ func TestNotSyncedBeforeTheStreamEnds(t *testing.T) {
 				network.SetStreamDelay(0)
 			}
 		}
-		if p := joiner.peerStatus(t, "d1"); !joiner.Synced() || joiner.table.Len() != slowConns || p.HeardMS < 60_000 {
-			t.Errorf("synced %v with %d of %d connections; %+v", joiner.Synced(), joiner.table.Len(), slowConns, p)
+		if p := joiner.peerStatus(t, "d1"); !joiner.Synced() || joiner.mirror.Len() != slowConns || p.HeardMS < 60_000 {
+			t.Errorf("synced %v with %d of %d connections; %+v", joiner.Synced(), joiner.mirror.Len(), slowConns, p)
 		}
 	})
 }
@@ -170,7 +170,7 @@ func startSlowPull(t *testing.T) (network *peertest.Network, source, joiner *nod
 	// A short delay at first keeps the stream from timing out before it begins.
 	network.SetStreamDelay(50 * time.Millisecond)
 	joiner = startNode(t, network, 2, sourcetest.New())
-	for joiner.table.Len() == 0 {
+	for joiner.mirror.Len() == 0 {
 		time.Sleep(10 * time.Millisecond)
 	}
 	network.SetStreamDelay(6 * time.Second)
@@ -179,7 +179,7 @@ func startSlowPull(t *testing.T) (network *peertest.Network, source, joiner *nod
 
 // A restarted source may accept the stream before the joiner knows of the restart. The
 // joiner pulls from the new run.
-func TestJoinerPullsFromRestartedPeer(t *testing.T) {
+func TestJoiningNodePullsFromRestartedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(24)
 		const conns = 3000
@@ -197,9 +197,9 @@ func TestJoinerPullsFromRestartedPeer(t *testing.T) {
 		}
 		again := startNode(t, network, 1, k)
 		time.Sleep(30 * time.Second)
-		if !again.Synced() || !joiner.Synced() || joiner.table.Len() != conns {
+		if !again.Synced() || !joiner.Synced() || joiner.mirror.Len() != conns {
 			t.Errorf("source synced %v, joiner %v with %d of %d connections; %+v",
-				again.Synced(), joiner.Synced(), joiner.table.Len(), conns, joiner.peerStatus(t, "d1"))
+				again.Synced(), joiner.Synced(), joiner.mirror.Len(), conns, joiner.peerStatus(t, "d1"))
 		}
 	})
 }
@@ -220,7 +220,7 @@ func TestPullDoesNotDelayLiveUpdates(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 			for _, n := range []*node{nodes[1], joiner} {
 				if _, ok := n.kernel.LastInjected(c.Key); !ok {
-					t.Fatalf("%s's kernel was not told within 50 ms", n.node)
+					t.Fatalf("%s's kernel was not told within 50 ms", n.nodeName)
 				}
 			}
 			time.Sleep(450 * time.Millisecond)
@@ -242,7 +242,7 @@ func TestPullDoesNotDelayLiveUpdates(t *testing.T) {
 }
 
 // A puller that stops reading does not block its source.
-func TestStalledPullerBlocksNobody(t *testing.T) {
+func TestPeerThatStallsItsPullBlocksNoOtherPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(14)
 		nodes := startSyncedNodes(t, network, 2, 20_000)

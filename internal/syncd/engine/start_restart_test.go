@@ -65,7 +65,7 @@ func TestRestartKeepsTheKernelsNewerState(t *testing.T) {
 	})
 }
 
-func TestRestartYieldsToAPeerThatTookOver(t *testing.T) {
+func TestRestartedNodeAcceptsStateOfPeerThatTookOver(t *testing.T) {
 	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		s.a.capture(c)
 		s.stop()
@@ -116,7 +116,7 @@ func TestRestartKeepsTheNewServerOfReusedPorts(t *testing.T) {
 func TestRestartAnnouncesPortsReusedAfterADeletion(t *testing.T) {
 	withRestart(t, func(t *testing.T, s *restartFixture, c conntable.Connection) {
 		s.a.capture(c)
-		s.a.enqueue(s.a.table.Delete(c.Key, s.a.clock.Next(), s.a.outQueues()))
+		s.a.enqueue(s.a.mirror.Delete(c.Key, s.a.clock.Next(), s.a.localUpdateQueues()))
 		s.stop()
 		s.startWith(c)
 		if _, there := s.b.kernel.Entry(c.Key); !there {
@@ -146,13 +146,13 @@ func TestRestartAnnouncesOnlyEntriesThatPeersLack(t *testing.T) {
 				}
 				for _, nd := range nodes[1:] {
 					if got := nd.peerStatus(t, "d1"); got.Pulled != 0 || got.State != "up" || got.Missing != 0 {
-						t.Errorf("%s: %d records pulled, state %s, %d datagrams missing", nd.node, got.Pulled, got.State, got.Missing)
+						t.Errorf("%s: %d records pulled, state %s, %d datagrams missing", nd.nodeName, got.Pulled, got.State, got.Missing)
 					}
-					if nd.table.Len() != conns+more || nd.kernel.Len() != conns+more {
-						t.Errorf("%s: %d connections, %d in its kernel, want %d", nd.node, nd.table.Len(), nd.kernel.Len(), conns+more)
+					if nd.mirror.Len() != conns+more || nd.kernel.Len() != conns+more {
+						t.Errorf("%s: %d connections, %d in its kernel, want %d", nd.nodeName, nd.mirror.Len(), nd.kernel.Len(), conns+more)
 					}
 				}
-				if _, sent := again.session.Sent(); sent != more {
+				if _, sent := again.peerSession.Sent(); sent != more {
 					t.Errorf("%d records sent for %d that nobody had", sent, more)
 				}
 			})

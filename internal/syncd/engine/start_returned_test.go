@@ -57,7 +57,7 @@ func TestRebootedDirectorDeletesNoLiveConnection(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				for _, n := range []*node{a, b} {
 					if _, ok := n.kernel.Entry(c.Key); !ok {
-						t.Errorf("%s: the kernel lacks a living connection", n.node)
+						t.Errorf("%s: the kernel lacks a living connection", n.nodeName)
 					}
 				}
 			})
@@ -96,7 +96,7 @@ func TestRestartedDirectorAnnouncesUnreportedEnd(t *testing.T) {
 
 // A server's reset shows only in the kernel's table. It is announced even if the mirror got
 // the connection back from the peers.
-func TestRebootedDirectorAnnouncesServersReset(t *testing.T) {
+func TestRebootedDirectorAnnouncesResetByRealServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := startTwoNodes(t, 62)
 		c := tcp(2, established, 900*time.Second)
@@ -110,7 +110,7 @@ func TestRebootedDirectorAnnouncesServersReset(t *testing.T) {
 		time.Sleep(auditInterval + time.Second)
 		for _, n := range []*node{a, b} {
 			if e, ok := n.kernel.Entry(c.Key); ok && e.State != source.TCPClose {
-				t.Errorf("%s: the kernel has state %d of a closed connection", n.node, e.State)
+				t.Errorf("%s: the kernel has state %d of a closed connection", n.nodeName, e.State)
 			}
 		}
 	})

@@ -25,49 +25,51 @@ const maxStartupWait = 2 * time.Second
 // announced before this start. Such records wait until the scan ends. They are then
 // injected if the kernel lacks the entry or has an older one.
 type startupScan struct {
-	entries atomic.Int64
-	// mayMirror is closed after maxStartupWait, or when the scan ends if that is sooner.
-	mayMirror chan struct{}
+	entriesRead atomic.Int64
+	// mirroringMayStart is closed after maxStartupWait, or when the scan ends if that is sooner.
+	mirroringMayStart chan struct{}
 	// done is closed when the scan has ended and the waiting records are queued.
 	done chan struct{}
 	seed maphash.Seed
-	// inBackground is true if the scan has outlasted maxStartupWait.
-	inBackground bool
-	// announcing is true once found entries are announced at once.
-	announcing atomic.Bool
+	// outlastedStartupWait is true if the scan took longer than maxStartupWait, and so goes on
+	// while mirroring runs.
+	outlastedStartupWait bool
+	// announcesImmediately is true once the peers' mirrors were pulled. From then on each
+	// entry that the scan finds is queued for the peers.
+	announcesImmediately atomic.Bool
 
-	// mu guards foundKeys, outdatedKeys, and the change of tableRead.
+	// mu guards foundKeyHashes, outdatedKeys, and the change of isTableRead.
 	mu sync.Mutex
-	// tableRead is true once the whole table has been read.
-	tableRead atomic.Bool
-	// foundKeys holds hashes of the found keys, for a scan that outlasts maxStartupWait.
-	foundKeys map[uint64]struct{}
+	// isTableRead is true once the whole table has been read.
+	isTableRead atomic.Bool
+	// foundKeyHashes holds hashes of the found keys, for a scan that outlasts maxStartupWait.
+	foundKeyHashes map[uint64]struct{}
 	// outdatedKeys lists the found entries for which the mirror has newer state.
 	outdatedKeys []conntable.Key
 }
 
 func newStartupScan() *startupScan {
-	return &startupScan{mayMirror: make(chan struct{}), done: make(chan struct{}), seed: maphash.MakeSeed()}
+	return &startupScan{mirroringMayStart: make(chan struct{}), done: make(chan struct{}), seed: maphash.MakeSeed()}
 }
 
 // warnings returns a warning while the table is still being read.
 func (f *startupScan) warnings() []string {
-	if f.tableRead.Load() {
+	if f.isTableRead.Load() {
 		return nil
 	}
-	return []string{fmt.Sprintf("the kernel's table is still being read, as long as it is: %d entries so far; not synced before that is done", f.entries.Load())}
+	return []string{fmt.Sprintf("the kernel's table is still being read, as long as it is: %d entries so far; not synced before that is done", f.entriesRead.Load())}
 }
 
 // scanKernel runs the startup scan. Found entries get versions older than any
 // reported update.
 func (e *Engine) scanKernel(ctx context.Context) error {
-	f := e.scan
+	f := e.startupScan
 	start := time.Now()
-	_, err := e.readTable(func() error {
-		if !f.inBackground && time.Since(start) >= maxStartupWait {
-			f.inBackground = true
-			e.log.Info("the kernel's table is large; mirroring starts while it is read", "entries", f.entries.Load())
-			close(f.mayMirror)
+	_, err := e.readKernelTable(func() error {
+		if !f.outlastedStartupWait && time.Since(start) >= maxStartupWait {
+			f.outlastedStartupWait = true
+			e.log.Info("the kernel's table is large; mirroring starts while it is read", "entries", f.entriesRead.Load())
+			close(f.mirroringMayStart)
 		}
 		return ctx.Err()
 	}, e.mergeScannedEntry)
@@ -78,27 +80,27 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 		return fmt.Errorf("read the kernel's connections at start: %w", err)
 	}
 	f.mu.Lock()
-	f.tableRead.Store(true)
+	f.isTableRead.Store(true)
 	f.mu.Unlock()
-	if f.inBackground {
-		e.injectPostponed()
-		e.log.Info("the kernel's table was read", "entries", f.entries.Load(), "after", time.Since(start).Round(time.Millisecond))
+	if f.outlastedStartupWait {
+		e.injectRecordsHeldForScan()
+		e.log.Info("the kernel's table was read", "entries", f.entriesRead.Load(), "after", time.Since(start).Round(time.Millisecond))
 	} else {
-		close(f.mayMirror)
+		close(f.mirroringMayStart)
 	}
-	f.foundKeys, f.outdatedKeys = nil, nil
+	f.foundKeyHashes, f.outdatedKeys = nil, nil
 	close(f.done)
 	return nil
 }
 
 // mergeScannedEntry merges one entry of the startup scan.
 func (e *Engine) mergeScannedEntry(k *source.Entry) {
-	f := e.scan
-	f.entries.Add(1)
+	f := e.startupScan
+	f.entriesRead.Add(1)
 	source.ToMirrorForm(&k.Connection)
-	f.noteFound(&k.Key)
+	f.noteFoundKey(&k.Key)
 	var mirrored conntable.Record
-	if e.table.Lookup(k.Key, &mirrored) {
+	if e.mirror.Lookup(k.Key, &mirrored) {
 		earlier := e.isOwnUpdate(mirrored.Version) && !e.isFromThisRun(mirrored.Version)
 		conflicts, found := mirrored.Dest != k.Dest || mirrored.Deleted, recordOfEntry(k)
 		switch {
@@ -106,38 +108,38 @@ func (e *Engine) mergeScannedEntry(k *source.Entry) {
 			e.updateFromScan(k, &found, &mirrored)
 			return
 		case e.isFromThisRun(mirrored.Version):
-		case !conflicts && mirrored.State == k.State && (mirrored.Remaining-k.Remaining).Abs() <= refreshSlack:
-		case earlier && e.isFoundCurrent(&found, &mirrored), e.wasFoundUsedAfter(&found, &mirrored):
+		case !conflicts && mirrored.State == k.State && (mirrored.Remaining-k.Remaining).Abs() <= minDeadlineExtension:
+		case earlier && e.isFoundEntryCurrent(&found, &mirrored), e.wasFoundEntryUsedAfter(&found, &mirrored):
 			if e.shouldAnnounce(&k.Connection) {
 				e.announceSuperseding(mirrored.Version, &found)
 			}
 			return
 		default:
-			f.noteOutdated(&k.Key)
+			f.noteOutdatedKey(&k.Key)
 		}
 	}
 	q := conntable.Queue(0)
-	if f.inBackground {
-		q = e.outQueues()
+	if f.outlastedStartupWait {
+		q = e.localUpdateQueues()
 	}
-	if !f.announcing.Load() {
-		// announceScanned announces these entries later.
+	if !f.announcesImmediately.Load() {
+		// announceScannedEntries announces these entries later.
 		q &^= conntable.ToPeers
 	}
-	e.addFound(k, q)
+	e.addFoundEntry(k, q)
 }
 
-func (f *startupScan) noteFound(k *conntable.Key) {
+func (f *startupScan) noteFoundKey(k *conntable.Key) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.foundKeys == nil {
-		f.foundKeys = map[uint64]struct{}{}
+	if f.foundKeyHashes == nil {
+		f.foundKeyHashes = map[uint64]struct{}{}
 	}
 	// If two keys have the same hash, the second may be missed. The chance is one in 2^64.
-	f.foundKeys[maphash.Comparable(f.seed, *k)] = struct{}{}
+	f.foundKeyHashes[maphash.Comparable(f.seed, *k)] = struct{}{}
 }
 
-func (f *startupScan) noteOutdated(k *conntable.Key) {
+func (f *startupScan) noteOutdatedKey(k *conntable.Key) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.outdatedKeys = append(f.outdatedKeys, *k)
@@ -146,54 +148,54 @@ func (f *startupScan) noteOutdated(k *conntable.Key) {
 // mustWaitForScan reports whether r's injection must wait for the end of the startup scan,
 // because the kernel may have newer state.
 func (e *Engine) mustWaitForScan(r *conntable.Record) bool {
-	f := e.scan
-	if f.tableRead.Load() || r.Version.Node != e.self && !e.wasAnnouncedBeforeStart(r) {
+	f := e.startupScan
+	if f.isTableRead.Load() || r.Version.Node != e.selfID && !e.wasAnnouncedBeforeStart(r) {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.tableRead.Load() {
+	if f.isTableRead.Load() {
 		return false
 	}
-	if _, found := f.foundKeys[maphash.Comparable(f.seed, r.Key)]; found {
+	if _, found := f.foundKeyHashes[maphash.Comparable(f.seed, r.Key)]; found {
 		// r arrived after the scan had passed its entry.
 		f.outdatedKeys = append(f.outdatedKeys, r.Key)
 	}
 	return true
 }
 
-// announceScanned announces the found entries that no peer has. It runs after the peers'
+// announceScannedEntries announces the found entries that no peer has. It runs after the peers'
 // mirrors were pulled. The peers' versions are newer, so an entry that still has its found
 // version is unknown to them.
-func (e *Engine) announceScanned() {
-	e.scan.announcing.Store(true)
-	e.table.Each(func(r *conntable.Record) bool {
-		if r.Version.Node != e.self || !isFoundVersion(r.Version) || r.Deleted {
+func (e *Engine) announceScannedEntries() {
+	e.startupScan.announcesImmediately.Store(true)
+	e.mirror.Each(func(r *conntable.Record) bool {
+		if r.Version.Node != e.selfID || !isFoundVersion(r.Version) || r.Deleted {
 			return true
 		}
-		if ref, queued := e.table.Enqueue(r.Key, conntable.ToPeers); queued != 0 {
+		if ref, queued := e.mirror.Enqueue(r.Key, conntable.ToPeers); queued != 0 {
 			e.toPeers.pushRefresh(ref)
 		}
 		return true
 	})
-	e.session.NoteFoundAnnounced()
+	e.peerSession.NoteFoundAnnounced()
 }
 
-// injectPostponed queues the records that waited for the startup scan, unless the kernel
+// injectRecordsHeldForScan queues the records that waited for the startup scan, unless the kernel
 // has the same or newer state.
-func (e *Engine) injectPostponed() {
-	e.table.Each(func(r *conntable.Record) bool {
-		_, found := e.scan.foundKeys[maphash.Comparable(e.scan.seed, r.Key)]
+func (e *Engine) injectRecordsHeldForScan() {
+	e.mirror.Each(func(r *conntable.Record) bool {
+		_, found := e.startupScan.foundKeyHashes[maphash.Comparable(e.startupScan.seed, r.Key)]
 		if !found && !r.Deleted && e.wasAnnouncedBeforeStart(r) {
 			e.queueForKernel(&r.Key)
 		}
 		return true
 	})
-	for i := range e.scan.outdatedKeys {
-		k := &e.scan.outdatedKeys[i]
+	for i := range e.startupScan.outdatedKeys {
+		k := &e.startupScan.outdatedKeys[i]
 		// The kernel may have another real server.
 		if canChangeServer(k) {
-			e.table.NoteMove(*k)
+			e.mirror.NoteMove(*k)
 		}
 		e.queueForKernel(k)
 	}
@@ -202,5 +204,5 @@ func (e *Engine) injectPostponed() {
 // wasAnnouncedBeforeStart reports whether r was announced before this run started. Entries
 // found in the local kernel do not count, unless a peer returned them.
 func (e *Engine) wasAnnouncedBeforeStart(r *conntable.Record) bool {
-	return r.Version.Clock < e.runStart.Load() && (!e.isFromLocalKernel(r) || !isFoundVersion(r.Version))
+	return r.Version.Clock < e.runStartClock.Load() && (!e.isFromLocalKernel(r) || !isFoundVersion(r.Version))
 }

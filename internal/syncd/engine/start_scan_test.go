@@ -163,7 +163,7 @@ func TestChangesWhileSyncdIsStoppedReachBothKernels(t *testing.T) {
 				for _, n := range []*node{a, b} {
 					for _, c := range conns {
 						if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != c.Dest || e.State != c.State {
-							t.Fatalf("%s: the kernel has %+v, %v; want %+v", n.node, e, ok, c)
+							t.Fatalf("%s: the kernel has %+v, %v; want %+v", n.nodeName, e, ok, c)
 						}
 					}
 				}
@@ -176,7 +176,7 @@ func changeServer(c *conntable.Connection) { c.Dest = realB }
 
 // All syncds restart at once, as in an upgrade, and none knows any history. The kernel that
 // saw a connection's last packet is right, although another kernel has a later deadline.
-func TestLastPacketWinsWhenAllSyncdsRestart(t *testing.T) {
+func TestMostRecentlyUsedEntryWinsWhenAllSyncdsRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(57)
 		c := tcp(2, established, 900*time.Second)
@@ -189,7 +189,7 @@ func TestLastPacketWinsWhenAllSyncdsRestart(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, _ := n.kernel.Entry(c.Key); e.State != finWait {
-				t.Errorf("%s: the kernel has state %d for %v, want the closed connection", n.node, e.State, time.Until(e.ExpiresAt))
+				t.Errorf("%s: the kernel has state %d for %v, want the closed connection", n.nodeName, e.State, time.Until(e.ExpiresAt))
 			}
 		}
 	})
@@ -197,7 +197,7 @@ func TestLastPacketWinsWhenAllSyncdsRestart(t *testing.T) {
 
 // Two syncds start one after the other, and neither knows any history. The entry that the
 // second one finds wins, because it was used after the first one's scan.
-func TestMoreRecentlyUsedFoundEntryWins(t *testing.T) {
+func TestMoreRecentlyUsedScannedEntryWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(58)
 		c := tcp(2, established, 900*time.Second)
@@ -213,7 +213,7 @@ func TestMoreRecentlyUsedFoundEntryWins(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, _ := n.kernel.Entry(c.Key); e.State != established {
-				t.Errorf("%s: the kernel has state %d, want the living connection", n.node, e.State)
+				t.Errorf("%s: the kernel has state %d, want the living connection", n.nodeName, e.State)
 			}
 		}
 	})
@@ -221,7 +221,7 @@ func TestMoreRecentlyUsedFoundEntryWins(t *testing.T) {
 
 // While b's syncd is stopped, a client opens another connection from the same port at b, and
 // then returns to a. a has suppressed all refreshes since, but has the newer entry.
-func TestFoundEntryLosesToSuppressedRefreshes(t *testing.T) {
+func TestScannedEntryLosesToPeersMoreRecentlyUsedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := startTwoNodes(t, 68)
 		c := tcp(2, established, 900*time.Second) // It goes to realA.
@@ -239,7 +239,7 @@ func TestFoundEntryLosesToSuppressedRefreshes(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, n := range []*node{a, b} {
 			if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realA {
-				t.Errorf("%s: the kernel has %+v, %v; want the connection to %v", n.node, e, ok, realA)
+				t.Errorf("%s: the kernel has %+v, %v; want the connection to %v", n.nodeName, e, ok, realA)
 			}
 		}
 	})
@@ -247,7 +247,7 @@ func TestFoundEntryLosesToSuppressedRefreshes(t *testing.T) {
 
 // While syncd was stopped, packets kept a connection alive. The mirror gets the kernel's later
 // deadline.
-func TestFoundEntryExtendsMirrorsDeadline(t *testing.T) {
+func TestScannedEntryExtendsMirrorsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, b, network := startTwoNodes(t, 69)
 		c := tcp(2, established, 900*time.Second)
@@ -261,7 +261,7 @@ func TestFoundEntryExtendsMirrorsDeadline(t *testing.T) {
 		// table.
 		time.Sleep(auditInterval - time.Second)
 		var r conntable.Record
-		if !b.table.Lookup(c.Key, &r) || r.Remaining < 890*time.Second {
+		if !b.mirror.Lookup(c.Key, &r) || r.Remaining < 890*time.Second {
 			t.Errorf("%v remain, want about %v", r.Remaining, c.Timeout)
 		}
 	})
@@ -303,7 +303,7 @@ func TestTemplateChosenWhileSyncdIsStoppedWins(t *testing.T) {
 				time.Sleep(30 * time.Second)
 				for _, n := range []*node{a, b} {
 					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB {
-						t.Errorf("%s: the kernel has %+v, %v; want a template for %v", n.node, e, ok, realB)
+						t.Errorf("%s: the kernel has %+v, %v; want a template for %v", n.nodeName, e, ok, realB)
 					}
 				}
 			})
@@ -362,7 +362,7 @@ func TestMissedUpdatesAreInjectedAfterStartupScan(t *testing.T) {
 // While syncd was stopped, a client closed its connection at another director, and at once
 // opened one here from the same port. The peer's record of the old connection does not replace
 // the new one.
-func TestPeersOldRecordDoesNotReplaceFoundEntry(t *testing.T) {
+func TestPeersOldRecordDoesNotReplaceScannedKernelEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, network := startTwoNodes(t, 72)
 		c := tcp(2, established, 900*time.Second) // It goes to realA.
@@ -381,7 +381,7 @@ func TestPeersOldRecordDoesNotReplaceFoundEntry(t *testing.T) {
 		b.kernel.SliceDelay = 2 * time.Second
 		b = startNode(t, network, 2, b.kernel)
 		time.Sleep(4*b.kernel.SliceDelay + time.Second)
-		if e, ok := b.kernel.Entry(c.Key); !b.scan.tableRead.Load() || !ok || e.Dest != realB {
+		if e, ok := b.kernel.Entry(c.Key); !b.startupScan.isTableRead.Load() || !ok || e.Dest != realB {
 			t.Errorf("the kernel has %+v, %v; want the connection to %v", e, ok, realB)
 		}
 	})
@@ -415,7 +415,7 @@ func TestLaterDeadlineIsInjectedAfterRestart(t *testing.T) {
 }
 
 // A found connection stays in use across another restart. The peers extend it too.
-func TestEntryFoundTwiceIsExtendedOnPeers(t *testing.T) {
+func TestEntryScannedAtTwoStartsGetsLaterDeadlineOnPeers(t *testing.T) {
 	for name, slow := range map[string]time.Duration{"short table": 0, "long table": 2 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

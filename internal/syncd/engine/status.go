@@ -12,64 +12,65 @@ import (
 	"saru/internal/syncd/source"
 )
 
-// Status returns the present status. It does not look at all connections.
+// Status returns what "syncd status" shows. It reads counters only, and does not walk the
+// mirror.
 func (e *Engine) Status() api.Status {
 	k := e.kernel.Stats()
-	waiting, _ := e.toKernel.progress()
+	waiting, _ := e.toKernel.waitingAndDoneCounts()
 	st := api.Status{
-		Node: e.node, Synced: e.Synced(), Source: k.Source, NotCovered: slices.Concat(k.NotCovered, source.CommonLimits),
-		Degraded: cmp.Or(e.session.NameConflict(), e.session.Trouble(), k.Degraded, e.deferral.Trouble()),
-		Filter:   e.filter.Load().String(), Filtered: e.filtered.Load(),
-		UptimeS: time.Since(e.startedAt).Round(time.Millisecond).Seconds(),
+		Node: e.nodeName, Synced: e.Synced(), Source: k.Source, Limitations: slices.Concat(k.Limitations, source.CommonLimitations),
+		DegradedReason: cmp.Or(e.peerSession.NameConflict(), e.peerSession.Trouble(), k.DegradedReason, e.deferral.RepairFailure()),
+		Filter:         e.filter.Load().String(), RecordsFilteredOut: e.recordsFilteredOut.Load(),
+		UptimeSeconds: time.Since(e.startedAt).Round(time.Millisecond).Seconds(),
 		Connections: api.ConnectionCounts{
-			Mirror: e.table.Len(), Tombstones: e.table.Tombstones(), Limit: e.table.Limit(),
+			InMirror: e.mirror.Len(), Tombstones: e.mirror.Tombstones(), MirrorLimit: e.mirror.Limit(),
 		},
-		Peers: e.session.Peers(), Warnings: slices.Concat(e.scan.warnings(), k.Warnings, e.session.Warnings()),
+		Peers: e.peerSession.Peers(), Warnings: slices.Concat(e.startupScan.warnings(), k.Warnings, e.peerSession.Warnings()),
 		Kernel: api.KernelCounts{
-			Captured: e.captured.Load(), Found: e.found.Load(), Injected: e.injected.Load(),
-			Drops: k.Drops + e.kernelErrors.Load(), Reinjected: e.reinjected.Load(), Shed: e.shed.Load() + e.table.Evictions(), Waiting: waiting,
+			RecordsCaptured: e.recordsCaptured.Load(), FoundByScan: e.entriesFoundByScan.Load(), Injected: e.recordsInjected.Load(),
+			RecordsDropped: k.RecordsDropped + e.kernelErrors.Load(), Reinjected: e.entriesReinjected.Load(), DroppedMirrorFull: e.droppedMirrorFull.Load() + e.mirror.Evictions(), AwaitingInjection: waiting,
 		},
-		Records: map[string]uint64{}, Drops: map[string]uint64{},
+		RecordsByOutcome: map[string]uint64{}, DropsByReason: map[string]uint64{},
 	}
-	o := e.table.CountOwned(e.self)
-	st.Connections.Owned, st.Connections.Active, st.Connections.Inactive, st.Connections.Templates = o.Active+o.Inactive+o.Templates, o.Active, o.Inactive, o.Templates
-	if e.bridge != nil {
-		st.Legacy = e.bridge.Status()
+	o := e.mirror.CountOwned(e.selfID)
+	st.Connections.Owned, st.Connections.OwnedActive, st.Connections.OwnedInactive, st.Connections.OwnedTemplates = o.Active+o.Inactive+o.Templates, o.Active, o.Inactive, o.Templates
+	if e.legacyBridge != nil {
+		st.Legacy = e.legacyBridge.Status()
 	}
 	st.Defer = e.deferral.Counts()
-	if w := st.Connections.FullWarning(); w != "" {
+	if w := st.Connections.FullMirrorWarning(); w != "" {
 		st.Warnings = append(st.Warnings, w)
 	}
-	if skipped := e.unreadable.Load(); skipped != nil {
+	if skipped := e.unreadableLines.Load(); skipped != nil {
 		st.Warnings = append(st.Warnings, "the kernel's connection table: "+skipped.Error())
 	}
-	if w := e.warning.Load(); w != nil && *w != "" {
+	if w := e.daemonWarning.Load(); w != nil && *w != "" {
 		st.Warnings = append(st.Warnings, *w)
 	}
 	if s := e.services.Load(); s != nil {
-		st.Connections.Kernel, st.Connections.Buckets = s.Connections, s.Buckets
-		if w := st.Connections.CrowdedWarning(s.MaxBuckets); w != "" {
+		st.Connections.InKernel, st.Connections.KernelHashBuckets = s.TotalConnections, s.HashBuckets
+		if w := st.Connections.CrowdedTableWarning(s.MaxHashBuckets); w != "" {
 			st.Warnings = append(st.Warnings, w)
 		}
 	}
-	shares := e.owners.ShareCount(time.Now())
-	st.Ownership = api.OwnershipStatus{Known: shares > 0, Shares: shares, Contested: e.contested.Load()}
-	st.Kernel.HeldBack, st.Audit = e.heldBack.Load(), e.audit.Counts()
-	st.Templates.Conflicts, st.Templates.Skipped = e.templates.counts()
-	st.Sent.Datagrams, st.Sent.Records = e.session.Sent()
-	st.Sent.Suppressed, st.Sent.Refreshed, st.Sent.Handshakes = e.suppressed.Load(), e.refreshed.Load(), e.handshakes.Load()
-	st.Sent.RoundS = refreshRoundTime(e.mirrorSize()).Seconds()
-	for o := range e.outcomes {
-		st.Records[conntable.Outcome(o).String()] = e.outcomes[o].Load()
+	shares := e.ownership.ShareCount(time.Now())
+	st.Ownership = api.OwnershipStatus{ReportedBySaru: shares > 0, ShareCount: shares, PeerRecordsRejected: e.peerRecordsRejected.Load()}
+	st.Kernel.RecordsWithoutServer, st.Audit = e.recordsWithoutServer.Load(), e.audit.Counts()
+	st.Templates.Conflicts, st.Templates.ConflictsSkipped = e.templateReplacer.conflictCounts()
+	st.Sent.Datagrams, st.Sent.Records = e.peerSession.Sent()
+	st.Sent.RefreshesSuppressed, st.Sent.RefreshesSent, st.Sent.HalfOpenConns = e.refreshesSuppressed.Load(), e.refreshesSent.Load(), e.handshakesAnnounced.Load()
+	st.Sent.RefreshScanSeconds = refreshRoundTime(e.mirrorSize()).Seconds()
+	for o := range e.mergeOutcomes {
+		st.RecordsByOutcome[conntable.Outcome(o).String()] = e.mergeOutcomes[o].Load()
 	}
-	e.session.Drops(func(why string, n uint64) {
+	e.peerSession.Drops(func(why string, n uint64) {
 		if n > 0 {
-			st.Drops[why] = n
+			st.DropsByReason[why] = n
 		}
 	})
-	for why, n := range k.Malformed {
+	for why, n := range k.MalformedByReason {
 		if n > 0 {
-			st.Drops[why] = n
+			st.DropsByReason[why] = n
 		}
 	}
 	return st
@@ -79,21 +80,21 @@ func (e *Engine) Status() api.Status {
 func (e *Engine) Scrape(s *metrics.Sink) error {
 	st := e.Status()
 	st.Scrape(s)
-	s.Counter("mirror_expired_total", "Connections that left the mirror at their deadline.", e.expired.Load())
-	s.Counter("kernel_outrun_total", "Peers' records not injected since newer state was here.", e.superseded.Load())
-	e.session.Drops(func(why string, n uint64) {
+	s.Counter("mirror_expired_total", "Connections that left the mirror at their deadline.", e.entriesExpired.Load())
+	s.Counter("kernel_outrun_total", "Peers' records not injected since newer state was here.", e.supersededInjections.Load())
+	e.peerSession.Drops(func(why string, n uint64) {
 		s.Counter("drops_total", "Datagrams, records and streams dropped, by reason.", n, "reason", why)
 	})
-	for why, n := range e.kernel.Stats().Malformed {
+	for why, n := range e.kernel.Stats().MalformedByReason {
 		s.Counter("drops_total", "Datagrams, records and streams dropped, by reason.", n, "reason", why)
 	}
-	e.bridge.scrape(s)
+	e.legacyBridge.writeMetrics(s)
 	return nil
 }
 
 // Summary returns the status in one line.
 func (e *Engine) Summary() string {
-	peers := e.session.Peers()
+	peers := e.peerSession.Peers()
 	up := 0
 	for i := range peers {
 		if peers[i].State != "silent" {
@@ -104,18 +105,18 @@ func (e *Engine) Summary() string {
 	if e.Synced() {
 		state = "synced"
 	}
-	line := fmt.Sprintf("%s, %d of %d peers up, %d connections", state, up, len(peers), e.table.Len())
-	if why := cmp.Or(e.session.NameConflict(), e.session.Trouble()); why != "" {
+	line := fmt.Sprintf("%s, %d of %d peers up, %d connections", state, up, len(peers), e.mirror.Len())
+	if why := cmp.Or(e.peerSession.NameConflict(), e.peerSession.Trouble()); why != "" {
 		line += "; " + why
 	}
 	return line
 }
 
-// Backlog returns how many updates wait for the peers, and how many have gone out.
-func (e *Engine) Backlog() (waiting int, done uint64) { return e.toPeers.progress() }
+// SendBacklog returns how many updates wait for the peers, and how many have gone out.
+func (e *Engine) SendBacklog() (waiting int, done uint64) { return e.toPeers.waitingAndDoneCounts() }
 
-// DelayedStarts returns how many peers this node joined without, as they never answered.
-func (e *Engine) DelayedStarts() uint64 { return e.session.UnverifiedPeerCount() }
+// UnansweringPeersAtStart returns how many peers this node joined without, as they never answered.
+func (e *Engine) UnansweringPeersAtStart() uint64 { return e.peerSession.UnverifiedPeerCount() }
 
 // SetWarning makes Status show the caller's warning w. An empty w removes it.
-func (e *Engine) SetWarning(w string) { e.warning.Store(&w) }
+func (e *Engine) SetWarning(w string) { e.daemonWarning.Store(&w) }

@@ -19,14 +19,14 @@ import (
 // Status counts the connections that a full mirror sheds, and warns.
 func TestStatusReportsConnectionsDroppedByFullMirror(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		e := New(Config{Node: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), Limit: 20})
+		e := New(Config{NodeName: "d1", Keys: testKeys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler), MaxEntries: 20})
 		e.SetKernel(sourcetest.New())
 		for i := range 30 {
 			c := tcp(i, established, 900*time.Second)
-			e.Captured(&c)
+			e.HandleCaptured(&c)
 		}
 		st := e.Status()
-		if st.Kernel.Shed != 10 || st.Connections.Mirror != 20 {
+		if st.Kernel.DroppedMirrorFull != 10 || st.Connections.InMirror != 20 {
 			t.Fatalf("%+v %+v", st.Kernel, st.Connections)
 		}
 		var b strings.Builder
@@ -41,11 +41,11 @@ func TestStatusReportsConnectionsDroppedByFullMirror(t *testing.T) {
 }
 
 // Status names the limit of FTP through LVS-NAT, which holds for every source.
-func TestStatusListsLimitsCommonToAllSources(t *testing.T) {
+func TestStatusListsLimitationsOfEveryKernelSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st := startNode(t, peertest.New(1), 1, sourcetest.New()).Status()
-		if !slices.ContainsFunc(st.NotCovered, func(s string) bool { return strings.HasPrefix(s, "FTP through LVS-NAT") }) {
-			t.Errorf("%q", st.NotCovered)
+		if !slices.ContainsFunc(st.Limitations, func(s string) bool { return strings.HasPrefix(s, "FTP through LVS-NAT") }) {
+			t.Errorf("%q", st.Limitations)
 		}
 	})
 }

@@ -125,15 +125,15 @@ func kernelDatagrams(b *testing.B, n int, state uint16) [][]byte {
 }
 
 func benchEngine(node string, limit int, n *nullTransport) *Engine {
-	return New(Config{Node: node, Keys: testKeys, Transport: n, Log: slog.New(slog.DiscardHandler), Limit: limit})
+	return New(Config{NodeName: node, Keys: testKeys, Transport: n, Log: slog.New(slog.DiscardHandler), MaxEntries: limit})
 }
 
 // flushNow does one round of runSender.
 func (e *Engine) flushNow(refs []conntable.Ref, recs []conntable.Record) ([]conntable.Ref, []conntable.Record) {
-	refs = e.toPeers.take(refs)
+	refs = e.toPeers.dequeueBatch(refs)
 	e.clock.ResetShared()
 	recs = e.sendQueued(refs, recs)
-	e.toPeers.finish(len(refs))
+	e.toPeers.markDone(len(refs))
 	return refs, recs
 }
 
@@ -169,7 +169,7 @@ func BenchmarkKernelToPeers(b *testing.B) {
 			}
 			e := benchEngine("d1", 2*benchConns, newNullTransport(count))
 			var dec kernelsync.Decoder
-			refs, recs := make([]conntable.Ref, 0, flushChunk+255), make([]conntable.Record, 0, flushChunk)
+			refs, recs := make([]conntable.Ref, 0, sendBatchSize+255), make([]conntable.Record, 0, sendBatchSize)
 			n := 0
 			var conns []conntable.Connection
 			take := func(d []byte) {
@@ -178,8 +178,8 @@ func BenchmarkKernelToPeers(b *testing.B) {
 					b.Fatal(err)
 				}
 				n += len(conns)
-				e.CapturedAll(conns)
-				if e.toPeers.len() >= flushChunk {
+				e.HandleCapturedBatch(conns)
+				if e.toPeers.len() >= sendBatchSize {
 					refs, recs = e.flushNow(refs, recs)
 				}
 			}
@@ -219,15 +219,15 @@ func BenchmarkKernelToPeers(b *testing.B) {
 // BenchmarkEventsToPeers goes from the events of BPF or the module to sealed datagrams.
 func BenchmarkEventsToPeers(b *testing.B) {
 	e := benchEngine("d1", 2*benchConns, newNullTransport(func([][]byte) {}))
-	refs, recs := make([]conntable.Ref, 0, flushChunk), make([]conntable.Record, 0, flushChunk)
+	refs, recs := make([]conntable.Ref, 0, sendBatchSize), make([]conntable.Record, 0, sendBatchSize)
 	r := usersync.Record{Kind: usersync.KindNew, Remaining: 900 * time.Second, Stamp: e.kernelClock.now()}
 	b.ReportAllocs()
 	before := cpuUsed(b)
 	for i := 0; b.Loop(); i++ {
 		r.Connection = benchConn(i % benchConns)
 		r.Stamp += 500
-		e.Event(&r)
-		if i%flushChunk == 0 {
+		e.HandleEvent(&r)
+		if i%sendBatchSize == 0 {
 			refs, recs = e.flushNow(refs, recs)
 		}
 	}
@@ -248,7 +248,7 @@ func BenchmarkPeersToKernel(b *testing.B) {
 					datagrams = append(datagrams, slices.Clone(d[i]))
 				}
 			}))
-			refs, recs := make([]conntable.Ref, 0, flushChunk), make([]conntable.Record, 0, flushChunk)
+			refs, recs := make([]conntable.Ref, 0, sendBatchSize), make([]conntable.Record, 0, sendBatchSize)
 			round := 0
 			announce := func(n int) {
 				round++
@@ -257,8 +257,8 @@ func BenchmarkPeersToKernel(b *testing.B) {
 					if c.State = established; round%2 == 0 {
 						c.State = finWait
 					}
-					sender.Captured(&c)
-					if sender.toPeers.len() >= flushChunk || i == n-1 {
+					sender.HandleCaptured(&c)
+					if sender.toPeers.len() >= sendBatchSize || i == n-1 {
 						refs, recs = sender.flushNow(refs, recs)
 					}
 				}
@@ -288,7 +288,7 @@ func BenchmarkPeersToKernel(b *testing.B) {
 				at := cpuUsed(b)
 				for _, d := range datagrams {
 					s.deliver(d, from, true)
-					if s.toKernel.len() >= flushChunk {
+					if s.toKernel.len() >= sendBatchSize {
 						s.injectQueued(b.Context())
 					}
 				}
@@ -298,8 +298,8 @@ func BenchmarkPeersToKernel(b *testing.B) {
 			}
 			b.StopTimer()
 			reportPerCore(b, b.N, used)
-			if got := s.injected.Load(); got < uint64(b.N)%benchConns {
-				b.Fatalf("%d were injected; outcomes %v", got, &s.outcomes)
+			if got := s.recordsInjected.Load(); got < uint64(b.N)%benchConns {
+				b.Fatalf("%d were injected; outcomes %v", got, &s.mergeOutcomes)
 			}
 			s.stop()
 		})
@@ -318,7 +318,7 @@ type sessionOnlyEngine struct {
 
 func startSessionOnly(b *testing.B) *sessionOnlyEngine {
 	n := newNullTransport(func([][]byte) {})
-	s := &sessionOnlyEngine{Engine: benchEngine("d1", 2*benchConns, n), conns: make([]conntable.Connection, 0, injectChunk)}
+	s := &sessionOnlyEngine{Engine: benchEngine("d1", 2*benchConns, n), conns: make([]conntable.Connection, 0, injectBatchSize)}
 	k := &encodingKernel{}
 	k.Targets = map[source.Target]struct{}{}
 	for i := range 200 {
@@ -329,7 +329,7 @@ func startSessionOnly(b *testing.B) *sessionOnlyEngine {
 	s.readServices()
 	ctx, cancel := context.WithCancel(b.Context())
 	done := make(chan error, 1)
-	go func() { done <- s.session.Run(ctx) }()
+	go func() { done <- s.peerSession.Run(ctx) }()
 	s.deliver = <-n.receive
 	s.stop = func() {
 		cancel()
@@ -342,11 +342,11 @@ func startSessionOnly(b *testing.B) *sessionOnlyEngine {
 
 // injectQueued does one round of runInjector.
 func (s *sessionOnlyEngine) injectQueued(ctx context.Context) {
-	s.refs = s.toKernel.take(s.refs)
+	s.refs = s.toKernel.dequeueBatch(s.refs)
 	for rest := s.refs; len(rest) > 0; {
-		n := min(len(rest), injectChunk)
+		n := min(len(rest), injectBatchSize)
 		s.conns = s.injectRefs(ctx, rest[:n], s.conns[:0])
-		s.toKernel.finish(n)
+		s.toKernel.markDone(n)
 		rest = rest[n:]
 	}
 }
@@ -381,10 +381,10 @@ func BenchmarkPull(b *testing.B) {
 		return ln
 	}
 	near := &loopbackTransport{Node: network.Node(1), ln: listen()}
-	source := New(Config{Node: "d1", Keys: testKeys, Transport: near, Log: slog.New(slog.DiscardHandler), Limit: 2 * benchConns})
+	source := New(Config{NodeName: "d1", Keys: testKeys, Transport: near, Log: slog.New(slog.DiscardHandler), MaxEntries: 2 * benchConns})
 	for i := range benchConns {
 		c := benchConn(i)
-		source.Captured(&c)
+		source.HandleCaptured(&c)
 	}
 	run := func(s *peer.Session) func() {
 		ctx, cancel := context.WithCancel(b.Context())
@@ -397,9 +397,9 @@ func BenchmarkPull(b *testing.B) {
 			}
 		}
 	}
-	stop := run(source.session)
+	stop := run(source.peerSession)
 	defer stop()
-	source.session.SetSynced(true)
+	source.peerSession.SetSynced(true)
 	var used, passed time.Duration
 	for range b.N {
 		b.StopTimer()

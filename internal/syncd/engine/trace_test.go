@@ -87,7 +87,7 @@ func TestTraceShowsEachStepOfAnUpdate(t *testing.T) {
 		capture()
 		c.State, c.Timeout = finWait, 120*time.Second
 		capture()
-		a.enqueue(a.table.Delete(c.Key, a.clock.Next(), conntable.ToPeers))
+		a.enqueue(a.mirror.Delete(c.Key, a.clock.Next(), conntable.ToPeers))
 		time.Sleep(20 * time.Millisecond)
 		for _, x := range []struct {
 			of   *streamRecorder
@@ -99,8 +99,8 @@ func TestTraceShowsEachStepOfAnUpdate(t *testing.T) {
 		} {
 			var got []string
 			for _, ev := range x.of.events(t) {
-				got = append(got, string(ev.Path)+" "+ev.What+" "+ev.Node)
-				if ev.Client != c.Client.String() || ev.Clock == 0 {
+				got = append(got, string(ev.Path)+" "+ev.Kind+" "+ev.Node)
+				if ev.Client != c.Client.String() || ev.VersionClock == 0 {
 					t.Errorf("%+v", ev.Conn)
 				}
 			}
@@ -150,7 +150,7 @@ func TestSlowTraceClientLearnsOfDroppedEvents(t *testing.T) {
 		synctest.Wait()
 		seen, dropped := 0, uint64(0)
 		for _, ev := range slow.events(t) {
-			dropped += ev.Dropped
+			dropped += ev.DroppedUpdates
 			if ev.Conn != nil && ev.Client != "" {
 				seen++
 			}

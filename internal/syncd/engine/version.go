@@ -9,7 +9,7 @@ import (
 // A version names the node that made it, and its clock shows in which way. This node's
 // versions lie on the clock as follows:
 //
-//	0               conntable.LiveClock           runStart
+//	0               conntable.LiveClock           runStartClock
 //	├─ found entries ─┼─ updates of earlier runs ─┼─ updates of this run ─>
 //	  isFoundVersion  ├───────────────── isOwnUpdate ─────────────────────>
 //	                                              ├──── isFromThisRun ────>
@@ -17,18 +17,19 @@ import (
 // These three predicates look at the version alone. isFromLocalKernel (owner.go) asks
 // whether the kernel has the entry, and in_returned.go handles wrong wall clocks.
 
-// isFoundVersion reports whether v belongs to an entry that some node found in its
-// kernel's table. Such a version is not a time.
+// isFoundVersion reports whether v belongs to an entry that some node read from its kernel's
+// table, instead of getting a report. Such a version is lower than all others, and is not a
+// time.
 func isFoundVersion(v conntable.Version) bool { return v.Clock < conntable.LiveClock }
 
 // isOwnUpdate reports whether v belongs to a local update, of this or an earlier run.
 func (e *Engine) isOwnUpdate(v conntable.Version) bool {
-	return v.Node == e.self && !isFoundVersion(v)
+	return v.Node == e.selfID && !isFoundVersion(v)
 }
 
 // isFromThisRun reports whether v belongs to a local update of this run.
 func (e *Engine) isFromThisRun(v conntable.Version) bool {
-	return v.Node == e.self && v.Clock >= e.runStart.Load()
+	return v.Node == e.selfID && v.Clock >= e.runStartClock.Load()
 }
 
 // Some announcements are late: a suppressed refresh, or a change that only a scan
@@ -61,10 +62,10 @@ func sawPacketAfter(now uint64, c *conntable.Connection, remaining time.Duration
 	return remaining <= c.Timeout && lastPacketClock(now, c.Timeout, remaining) > since+uint64(deadlineTolerance/time.Microsecond)
 }
 
-// lateVersion returns the version for a late announcement. The result is newer than seen,
-// which is the mirror's version.
-func (e *Engine) lateVersion(seen conntable.Version, now uint64, timeout, remaining time.Duration) conntable.Version {
-	return conntable.Version{Clock: max(seen.Clock+1, lastPacketClock(now, timeout, remaining)), Node: e.self}
+// backdatedVersion returns the version for a change that is announced late: the time of the
+// connection's last packet, but at least just above seen, the mirror's version.
+func (e *Engine) backdatedVersion(seen conntable.Version, now uint64, timeout, remaining time.Duration) conntable.Version {
+	return conntable.Version{Clock: max(seen.Clock+1, lastPacketClock(now, timeout, remaining)), Node: e.selfID}
 }
 
 // ceilToSeconds rounds d up to seconds, the unit of timeouts on the wire.
@@ -76,5 +77,5 @@ func ceilToSeconds(d time.Duration) time.Duration {
 // time. So events from two CPUs may arrive in any order, and a delayed event does
 // not outrank a peer's later update.
 func (e *Engine) versionAt(stamp uint64) conntable.Version {
-	return conntable.Version{Clock: max(e.runStart.Load(), e.clock.At(e.kernelClock.toTime(stamp))), Node: e.self}
+	return conntable.Version{Clock: max(e.runStartClock.Load(), e.clock.At(e.kernelClock.toTime(stamp))), Node: e.selfID}
 }

@@ -35,22 +35,22 @@ func TestClockJumpOfHoursLosesNoEntry(t *testing.T) {
 		captureAll(established)
 		time.Sleep(10 * time.Second)
 		for _, n := range nodes {
-			if n.table.Len() != conns {
-				t.Errorf("%s: %d of %d connections", n.node, n.table.Len(), conns)
+			if n.mirror.Len() != conns {
+				t.Errorf("%s: %d of %d connections", n.nodeName, n.mirror.Len(), conns)
 			}
-			n.table.Each(func(r *conntable.Record) bool {
+			n.mirror.Each(func(r *conntable.Record) bool {
 				if r.State != established || r.Remaining < 880*time.Second {
-					t.Errorf("%s: state %d, %v remain", n.node, r.State, r.Remaining)
+					t.Errorf("%s: state %d, %v remain", n.nodeName, r.State, r.Remaining)
 				}
 				return !t.Failed()
 			})
 			for _, p := range n.Status().Peers {
 				if p.DigestEqual == nil || !*p.DigestEqual {
-					t.Errorf("%s of %s: %+v", n.node, p.Name, p)
+					t.Errorf("%s of %s: %+v", n.nodeName, p.Name, p)
 				}
 			}
 			if ahead := int64(n.clock.Now()) - time.Now().UnixMicro(); ahead < int64((5*time.Hour-time.Second)/time.Microsecond) {
-				t.Errorf("%s's clock did not follow", n.node)
+				t.Errorf("%s's clock did not follow", n.nodeName)
 			}
 		}
 		// A node that restarts with a clock that is hours behind follows the cluster's clock
@@ -65,7 +65,7 @@ func TestClockJumpOfHoursLosesNoEntry(t *testing.T) {
 		nodes[2].capture(closed)
 		time.Sleep(time.Second)
 		var r conntable.Record
-		if !nodes[0].table.Lookup(closed.Key, &r) || r.State != finWait {
+		if !nodes[0].mirror.Lookup(closed.Key, &r) || r.State != finWait {
 			t.Errorf("what it told lost against what was told before: %+v", r)
 		}
 	})
@@ -132,7 +132,7 @@ func TestLateAnnouncementDoesNotReplaceNewOwnersState(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				for _, n := range []*node{a, b} {
 					if e, ok := n.kernel.Entry(c.Key); !ok || e.Dest != realB || e.State != established {
-						t.Errorf("%s: the kernel has %+v, %v; want a living connection to %v", n.node, e, ok, realB)
+						t.Errorf("%s: the kernel has %+v, %v; want a living connection to %v", n.nodeName, e, ok, realB)
 					}
 				}
 			})

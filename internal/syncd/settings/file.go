@@ -22,8 +22,8 @@ import (
 // DefaultConfigPath is the default location of the configuration.
 const DefaultConfigPath = "/etc/saru/syncd.toml"
 
-// DefaultLimit is the mirror's default capacity, in connections.
-const DefaultLimit = 4 << 20
+// DefaultMirrorLimit is the mirror's default capacity, in connections.
+const DefaultMirrorLimit = 4 << 20
 
 // A File is syncd.toml as it is written. packaging/syncd.toml explains the keys.
 type File struct {
@@ -65,7 +65,7 @@ func DefaultFile() File {
 	f.Sync.Group = peer.DefaultGroup.String()
 	f.Sync.KeyFile = "/etc/saru/cluster.key"
 	f.Kernel.Source = "auto"
-	f.Kernel.Limit = DefaultLimit
+	f.Kernel.Limit = DefaultMirrorLimit
 	f.Legacy.Group = legacy.DefaultGroup.String()
 	f.Legacy.Ports = 1
 	f.Legacy.Version = 1
@@ -76,15 +76,16 @@ func DefaultFile() File {
 	return f
 }
 
-// maxDefer bounds the delay of a client's first packet. It is far below one second, after
+// maxFirstPacketDelay bounds the delay of a client's first packet. It is far below one second, after
 // which the client retransmits.
-const maxDefer = 200 * time.Millisecond
+const maxFirstPacketDelay = 200 * time.Millisecond
 
-// maxLimit is the most entries that the table can address.
-const maxLimit = 1 << 30
+// maxMirrorLimit is the highest value of kernel.limit: the most entries that the mirror can
+// address.
+const maxMirrorLimit = 1 << 30
 
-// Load reads and checks the configuration at path. It does not look at the network,
-// which may come later: UDP.Interface has only the name.
+// Load reads and checks the configuration at path. It does not look at the network, which may
+// come up later, so only the name is set in UDP.Interface.
 func Load(path string) (*Settings, error) {
 	f := DefaultFile()
 	if err := config.Load(path, &f); err != nil {
@@ -94,7 +95,7 @@ func Load(path string) (*Settings, error) {
 }
 
 func (f *File) check() (*Settings, error) {
-	s := &Settings{Node: f.Sync.Node, Limit: f.Kernel.Limit, Socket: f.Control.Socket, Saru: f.Control.Saru, Metrics: f.Control.Metrics}
+	s := &Settings{Node: f.Sync.Node, MirrorLimit: f.Kernel.Limit, ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
 	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl, f.checkKeys} {
 		if err := step(s); err != nil {
 			return nil, err
@@ -176,23 +177,23 @@ func checkInterfaceName(key, name string) error {
 
 func (f *File) checkKernel(s *Settings) error {
 	switch f.Kernel.Source {
-	case source.Auto, source.BPF, source.Module, source.Daemon:
-		s.Source = f.Kernel.Source
+	case source.NameAuto, source.NameBPF, source.NameModule, source.NameSyncThreads:
+		s.KernelSource = f.Kernel.Source
 	default:
 		return config.Invalidf("kernel.source = %q: must be \"auto\", \"bpf\", \"module\" or \"daemon\"", f.Kernel.Source)
 	}
-	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxDefer || f.Kernel.Source == source.Daemon) {
-		return config.Invalidf("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxDefer)
+	if d := f.Kernel.Defer.Std(); d != 0 && (d < time.Millisecond || d > maxFirstPacketDelay || f.Kernel.Source == source.NameSyncThreads) {
+		return config.Invalidf("kernel.defer = %q: must be 1ms to %v, or \"0s\" for off, and needs kernel.source \"auto\", \"bpf\" or \"module\"", d, maxFirstPacketDelay)
 	}
-	s.Defer = f.Kernel.Defer.Std()
-	if f.Kernel.Limit < 1 || f.Kernel.Limit > maxLimit {
-		return config.Invalidf("kernel.limit = %d: must be 1 to %d connections", f.Kernel.Limit, maxLimit)
+	s.MaxFirstPacketDelay = f.Kernel.Defer.Std()
+	if f.Kernel.Limit < 1 || f.Kernel.Limit > maxMirrorLimit {
+		return config.Invalidf("kernel.limit = %d: must be 1 to %d connections", f.Kernel.Limit, maxMirrorLimit)
 	}
 	return nil
 }
 
-// minResendInterval keeps the network of legacy directors from being flooded.
-const minResendInterval = 10 * time.Second
+// minLegacyResendInterval keeps the network of legacy directors from being flooded.
+const minLegacyResendInterval = 10 * time.Second
 
 func (f *File) checkLegacy(s *Settings) error {
 	l := &f.Legacy
@@ -206,8 +207,8 @@ func (f *File) checkLegacy(s *Settings) error {
 		return config.Invalidf("legacy.syncid = %d: must be 0 to 255, that of the other directors' sync daemons", l.SyncID)
 	case l.Version != 0 && l.Version != 1:
 		return config.Invalidf("legacy.version = %d: must be 1, or 0 for directors with net.ipv4.vs.sync_version=0 or a kernel before 2.6.39", l.Version)
-	case l.Resend.Std() < minResendInterval:
-		return config.Invalidf("legacy.resend = %q: must be at least %q", l.Resend.Std(), minResendInterval)
+	case l.Resend.Std() < minLegacyResendInterval:
+		return config.Invalidf("legacy.resend = %q: must be at least %q", l.Resend.Std(), minLegacyResendInterval)
 	case l.Interface == "":
 		return nil
 	case group.Addr() == s.UDP.Group.Addr() && uint(s.UDP.Group.Port()-group.Port()) < uint(l.Ports):
@@ -224,7 +225,7 @@ func (f *File) checkFilter(s *Settings) (err error) {
 
 func (f *File) checkControl(s *Settings) error {
 	if f.Control.Debug {
-		s.Level = slog.LevelDebug
+		s.LogLevel = slog.LevelDebug
 	}
 	if err := config.CheckSocketPath("control.socket", f.Control.Socket); err != nil {
 		return err

@@ -71,7 +71,7 @@ func TestLoadValidatesEveryKey(t *testing.T) {
 		must(t, os.WriteFile(path, []byte(text), 0o600))
 		s, err := Load(path)
 		must(t, err)
-		_, err = s.Locate()
+		_, err = s.LocateInterface()
 		syncdtest.WantNotReady(t, err, key+`.interface "nope0" does not exist`)
 	}
 
@@ -79,7 +79,7 @@ func TestLoadValidatesEveryKey(t *testing.T) {
 	must(t, os.WriteFile(path, []byte(good+"peers = [\"10.9.0.3\", \"10.9.0.4:9000\"]\n[filter]\n[control]\nmetrics = \"\"\n"), 0o600))
 	s, err := Load(path)
 	must(t, err)
-	if len(s.UDP.Peers) != 2 || s.UDP.Peers[0].String() != "10.9.0.3:8849" || s.UDP.Peers[1].String() != "10.9.0.4:9000" || s.Node == "" || s.Metrics != "" {
+	if len(s.UDP.Peers) != 2 || s.UDP.Peers[0].String() != "10.9.0.3:8849" || s.UDP.Peers[1].String() != "10.9.0.4:9000" || s.Node == "" || s.MetricsAddr != "" {
 		t.Errorf("%+v", s)
 	}
 	if s.Legacy != nil {
@@ -116,7 +116,7 @@ func FuzzSettings(f *testing.F) {
 			if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q, exit status %d", text, err, config.ExitStatus(err))
 			}
-		case s.Node == "" || s.Limit < 1 || !s.UDP.Group.Addr().IsMulticast() || s.UDP.Interface == nil && len(s.UDP.Peers) == 0:
+		case s.Node == "" || s.MirrorLimit < 1 || !s.UDP.Group.Addr().IsMulticast() || s.UDP.Interface == nil && len(s.UDP.Peers) == 0:
 			t.Errorf("%q was taken: %+v", text, s)
 		}
 	})

@@ -16,17 +16,17 @@ import (
 // all. All directors of a cluster need the same filter, or their tables never
 // match.
 type Filter struct {
-	only, except matchIndex
+	included, excluded patternIndex
 }
 
-// A serviceMatch is a mark, or a prefix with an optional port and protocol.
-type serviceMatch struct {
+// A servicePattern is a mark, or a prefix with an optional port and protocol.
+type servicePattern struct {
 	prefix netip.Prefix
 	// port is 0 for any port, and protocol is -1 for any protocol.
 	port     uint16
 	protocol int
-	// mark is a firewall mark. If it is not 0, the other fields are unused.
-	mark uint32
+	// fwmark is a firewall mark. If it is not 0, the other fields are unused.
+	fwmark uint32
 }
 
 // ParseFilter parses the lists filter.services and filter.except. Each
@@ -36,19 +36,19 @@ type serviceMatch struct {
 func ParseFilter(services, except []string) (*Filter, error) {
 	var f Filter
 	var err error
-	if f.only, err = parseServices("filter.services", services); err != nil {
+	if f.included, err = parseServices("filter.services", services); err != nil {
 		return nil, err
 	}
-	if f.except, err = parseServices("filter.except", except); err != nil {
+	if f.excluded, err = parseServices("filter.except", except); err != nil {
 		return nil, err
 	}
-	if len(f.only.all) == 0 && len(f.except.all) == 0 {
+	if len(f.included.patterns) == 0 && len(f.excluded.patterns) == 0 {
 		return nil, nil
 	}
 	return &f, nil
 }
 
-func parseServices(key string, list []string) (out matchIndex, err error) {
+func parseServices(key string, list []string) (out patternIndex, err error) {
 	for _, s := range list {
 		m, ok := parseService(s)
 		if !ok {
@@ -59,11 +59,11 @@ func parseServices(key string, list []string) (out matchIndex, err error) {
 	return out, nil
 }
 
-func parseService(s string) (m serviceMatch, ok bool) {
+func parseService(s string) (m servicePattern, ok bool) {
 	m.protocol = -1
 	if mark, is := strings.CutPrefix(s, "fwmark "); is {
 		n, err := strconv.ParseUint(mark, 0, 32)
-		m.mark = uint32(n)
+		m.fwmark = uint32(n)
 		return m, err == nil && n != 0
 	}
 	if at := strings.LastIndexByte(s, '/'); at >= 0 {
@@ -87,54 +87,55 @@ func parseService(s string) (m serviceMatch, ok bool) {
 // Selects reports whether c's service is mirrored. A template without a port matches
 // every port of its address.
 func (f *Filter) Selects(c *conntable.Connection) bool {
-	return f == nil || (len(f.only.all) == 0 || f.only.matches(c)) && !f.except.matches(c)
+	return f == nil || (len(f.included.patterns) == 0 || f.included.matches(c)) && !f.excluded.matches(c)
 }
 
-// matchIndex indexes the configured matches. There may be thousands, and every
+// patternIndex indexes the configured matches. There may be thousands, and every
 // record needs a lookup.
-type matchIndex struct {
-	all      []serviceMatch
-	marks    map[uint32]bool
-	networks map[netip.Prefix]map[endpoint]bool
-	// byAddr finds the values of networks by an address in the network.
-	byAddr prefix.Map[map[endpoint]bool]
+type patternIndex struct {
+	patterns      []servicePattern
+	fwmarks       map[uint32]bool
+	portsByPrefix map[netip.Prefix]map[portAndProtocol]bool
+	// portsByAddr finds the values of networks by an address in the network.
+	portsByAddr prefix.Map[map[portAndProtocol]bool]
 }
 
-// An endpoint is the port and protocol of a serviceMatch.
-type endpoint struct {
+// An portAndProtocol is the port and protocol of a servicePattern.
+type portAndProtocol struct {
 	// port is 0 for any port, and protocol is -1 for any protocol.
 	port     uint16
 	protocol int
-	// portless marks the endpoint that matches templates without a port.
-	portless bool
+	// forPortlessTemplates marks the extra key that matches templates with virtual port 0,
+	// whatever port the filter names.
+	forPortlessTemplates bool
 }
 
-func (s *matchIndex) add(m serviceMatch) {
-	if s.marks == nil {
-		s.marks, s.networks = map[uint32]bool{}, map[netip.Prefix]map[endpoint]bool{}
+func (s *patternIndex) add(m servicePattern) {
+	if s.fwmarks == nil {
+		s.fwmarks, s.portsByPrefix = map[uint32]bool{}, map[netip.Prefix]map[portAndProtocol]bool{}
 	}
-	s.all = append(s.all, m)
-	if m.mark != 0 {
-		s.marks[m.mark] = true
+	s.patterns = append(s.patterns, m)
+	if m.fwmark != 0 {
+		s.fwmarks[m.fwmark] = true
 		return
 	}
-	if s.networks[m.prefix] == nil {
-		s.networks[m.prefix] = map[endpoint]bool{}
-		s.byAddr.Set(m.prefix, s.networks[m.prefix])
+	if s.portsByPrefix[m.prefix] == nil {
+		s.portsByPrefix[m.prefix] = map[portAndProtocol]bool{}
+		s.portsByAddr.Set(m.prefix, s.portsByPrefix[m.prefix])
 	}
-	s.networks[m.prefix][endpoint{port: m.port, protocol: m.protocol}] = true
-	s.networks[m.prefix][endpoint{protocol: m.protocol, portless: true}] = true
+	s.portsByPrefix[m.prefix][portAndProtocol{port: m.port, protocol: m.protocol}] = true
+	s.portsByPrefix[m.prefix][portAndProtocol{protocol: m.protocol, forPortlessTemplates: true}] = true
 }
 
-func (s *matchIndex) matches(c *conntable.Connection) bool {
-	if s.marks[source.MarkOf(c)] {
+func (s *patternIndex) matches(c *conntable.Connection) bool {
+	if s.fwmarks[source.MarkOf(c)] {
 		return true
 	}
 	port := c.Virtual.Port()
-	return s.byAddr.ContainsFunc(c.Virtual.Addr(), func(in map[endpoint]bool) bool {
+	return s.portsByAddr.ContainsFunc(c.Virtual.Addr(), func(in map[portAndProtocol]bool) bool {
 		for _, protocol := range [...]int{-1, int(c.Protocol)} {
-			if in[endpoint{protocol: protocol}] || in[endpoint{port: port, protocol: protocol}] ||
-				c.Template && port == 0 && in[endpoint{protocol: protocol, portless: true}] {
+			if in[portAndProtocol{protocol: protocol}] || in[portAndProtocol{port: port, protocol: protocol}] ||
+				c.Template && port == 0 && in[portAndProtocol{protocol: protocol, forPortlessTemplates: true}] {
 				return true
 			}
 		}
@@ -148,20 +149,20 @@ func (f *Filter) String() string {
 		return ""
 	}
 	var s []string
-	for i := range f.only.all {
-		s = append(s, f.only.all[i].String())
+	for i := range f.included.patterns {
+		s = append(s, f.included.patterns[i].String())
 	}
-	for i := range f.except.all {
-		s = append(s, "not "+f.except.all[i].String())
+	for i := range f.excluded.patterns {
+		s = append(s, "not "+f.excluded.patterns[i].String())
 	}
 	return strings.Join(s, ", ")
 }
 
-func (m *serviceMatch) String() string {
+func (m *servicePattern) String() string {
 	s := m.prefix.String()
 	switch {
-	case m.mark != 0:
-		return fmt.Sprintf("fwmark %d", m.mark)
+	case m.fwmark != 0:
+		return fmt.Sprintf("fwmark %d", m.fwmark)
 	case m.port != 0:
 		s = netip.AddrPortFrom(m.prefix.Addr(), m.port).String()
 	case m.prefix.IsSingleIP():

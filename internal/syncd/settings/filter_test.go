@@ -73,7 +73,7 @@ func TestFilterLookupDoesNotWalkAllServices(t *testing.T) {
 	f, err := ParseFilter(only, []string{"10.9.0.1:1001"})
 	syncdtest.Must(t, err)
 	// A lookup that walked the list would find nothing now.
-	clear(f.only.all)
+	clear(f.included.patterns)
 	for i := range 2000 {
 		c := conntable.Connection{Key: conntable.Key{Virtual: netip.MustParseAddrPort(only[i]), Protocol: 6}}
 		if f.Selects(&c) != (i != 1) {
@@ -93,11 +93,11 @@ func textsOf(f *Filter) (only, except []string) {
 	if f == nil {
 		return nil, nil
 	}
-	for i := range f.only.all {
-		only = append(only, f.only.all[i].String())
+	for i := range f.included.patterns {
+		only = append(only, f.included.patterns[i].String())
 	}
-	for i := range f.except.all {
-		except = append(except, f.except.all[i].String())
+	for i := range f.excluded.patterns {
+		except = append(except, f.excluded.patterns[i].String())
 	}
 	return only, except
 }

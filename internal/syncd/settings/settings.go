@@ -22,45 +22,46 @@ type Settings struct {
 	nodeIsDefault bool
 	UDP           peer.UDPConfig
 	Keys          *seal.Keyring
-	// Source is source.Auto or the name of one source.
-	Source string
-	// Defer is how long a first packet may be held back, or 0 if none is.
-	Defer time.Duration
-	Limit int
+	// KernelSource is source.NameAuto or the name of one source.
+	KernelSource string
+	// MaxFirstPacketDelay is how long a first packet may be held back, or 0 if none is.
+	MaxFirstPacketDelay time.Duration
+	MirrorLimit         int
 	// Filter is nil if all services are mirrored.
 	Filter *Filter
 	// Legacy is nil without legacy directors.
-	Legacy *Legacy
-	Socket string
-	// Saru is the path of saru's control socket, or "" if syncd does not ask saru.
-	Saru string
-	// Metrics is the address of the metrics server, or "" for none.
-	Metrics string
-	// Level is slog.LevelInfo or slog.LevelDebug.
-	Level slog.Level
+	Legacy        *Legacy
+	ControlSocket string
+	// SaruSocket is the path of saru's control socket, or "" if syncd does not ask saru.
+	SaruSocket string
+	// MetricsAddr is the address of the metrics server, or "" for none.
+	MetricsAddr string
+	// LogLevel is slog.LevelInfo or slog.LevelDebug.
+	LogLevel slog.Level
 }
 
 // Legacy holds the settings of the link to legacy directors.
 type Legacy struct {
-	Interface string
-	Group     netip.AddrPort
-	Ports     int
-	SyncID    uint8
-	Version   int
-	Resend    time.Duration
+	Interface       string
+	Group           netip.AddrPort
+	PortCount       int
+	SyncID          uint8
+	ProtocolVersion int
+	ResendInterval  time.Duration
 }
 
-// Name returns the name of a node that peers reach at addr.
-func (s *Settings) Name(addr netip.Addr) string {
+// NodeName returns sync.node if it is set, and otherwise a name made of the host name and
+// addr, the address at which peers reach this node.
+func (s *Settings) NodeName(addr netip.Addr) string {
 	if s.nodeIsDefault {
 		return config.DefaultNodeName(s.Node, addr)
 	}
 	return s.Node
 }
 
-// Locate returns the interface and address by which the peers are reached. Its error names
+// LocateInterface returns the interface and address by which the peers are reached. Its error names
 // what the network still lacks.
-func (s *Settings) Locate() (netif.Location, error) {
+func (s *Settings) LocateInterface() (netif.Location, error) {
 	place, err := s.UDP.Locate()
 	if err == nil && s.Legacy != nil {
 		// The interface only has to exist: the legacy director at the other end may be off for
@@ -69,15 +70,15 @@ func (s *Settings) Locate() (netif.Location, error) {
 			return place, err
 		}
 	}
-	if err == nil && s.Source != source.Module {
+	if err == nil && s.KernelSource != source.NameModule {
 		// The tap injects through the loopback interface.
 		_, err = netif.Locate(netif.Spec{SettingName: "interface", InterfaceName: "lo"})
 	}
 	return place, err
 }
 
-// NeedRestart returns the changed keys that a running daemon cannot apply.
-func NeedRestart(a, b *Settings) (keys []string) {
+// KeysNeedingRestart returns the changed keys that a running daemon cannot apply.
+func KeysNeedingRestart(a, b *Settings) (keys []string) {
 	for _, x := range []struct {
 		key string
 		of  func(*Settings) any
@@ -86,13 +87,13 @@ func NeedRestart(a, b *Settings) (keys []string) {
 		{"sync.interface", func(s *Settings) any { return syncInterfaceName(s) }},
 		{"sync.group", func(s *Settings) any { return s.UDP.Group }},
 		{"sync.peers", func(s *Settings) any { return s.UDP.Peers }},
-		{"kernel.source", func(s *Settings) any { return s.Source }},
-		{"kernel.defer", func(s *Settings) any { return s.Defer }},
-		{"kernel.limit", func(s *Settings) any { return s.Limit }},
+		{"kernel.source", func(s *Settings) any { return s.KernelSource }},
+		{"kernel.defer", func(s *Settings) any { return s.MaxFirstPacketDelay }},
+		{"kernel.limit", func(s *Settings) any { return s.MirrorLimit }},
 		{"legacy", func(s *Settings) any { return s.Legacy }},
-		{"control.socket", func(s *Settings) any { return s.Socket }},
-		{"control.saru", func(s *Settings) any { return s.Saru }},
-		{"control.metrics", func(s *Settings) any { return s.Metrics }},
+		{"control.socket", func(s *Settings) any { return s.ControlSocket }},
+		{"control.saru", func(s *Settings) any { return s.SaruSocket }},
+		{"control.metrics", func(s *Settings) any { return s.MetricsAddr }},
 	} {
 		if !reflect.DeepEqual(x.of(a), x.of(b)) {
 			keys = append(keys, x.key)

@@ -24,8 +24,9 @@ type bpfKernel struct {
 	// stopErr is why the kernel has stopped the programs, or nil while they run.
 	stopErr atomic.Pointer[error]
 
-	// selfTestRecords is how many of the tap's injections were made by testCapture.
-	selfTestRecords uint64
+	// selfTestInjections is how many records the self-test (testCapture) has injected. Stats
+	// leaves them out.
+	selfTestInjections uint64
 }
 
 func openBPF(log *slog.Logger, p *bpfPrograms, cfg ipvs.Config, mirror Mirror) (*bpfKernel, error) {
@@ -45,7 +46,7 @@ func openBPF(log *slog.Logger, p *bpfPrograms, cfg ipvs.Config, mirror Mirror) (
 	}
 	return &bpfKernel{
 		tapKernel: tap, eventFeed: newEventFeed(log, mirror), observer: p.observer, listener: p.listener,
-		selfTestRecords: tap.tap.Stats().Injected,
+		selfTestInjections: tap.tap.Stats().Injected,
 	}, nil
 }
 
@@ -66,29 +67,30 @@ func (k *bpfKernel) run(ctx context.Context, keepRunning bool) error {
 	g.Go(func() error { k.runRepair(ctx, bpfTable{k.observer, ctx.Err, k.restorePort}); return nil })
 	g.Go(func() error {
 		for {
-			err := k.listener.Run(ctx, usersync.Handler{Event: k.forwardClientEvent, Lost: k.noteLoss})
+			err := k.listener.Run(ctx, usersync.Handler{Event: k.forwardClientEvent, Lost: k.noteLostEvents})
 			if !keepRunning || !errors.Is(err, observer.ErrStopped) {
 				return err
 			}
 			k.log.Error("local connections are not captured", "err", err)
 			k.stopErr.Store(&err)
 			awaitFtrace(ctx)
-			k.noteLoss(err)
+			k.noteLostEvents(err)
 			k.stopErr.Store(nil)
 		}
 	})
 	return g.Wait()
 }
 
-// bpfTable is the Dumper of the BPF programs. A dump ends when interrupted returns an error.
+// bpfTable reads the kernel's connection table through the BPF programs. A dump ends when
+// checkInterrupted returns an error.
 type bpfTable struct {
 	*observer.Observer
-	interrupted func() error
-	restorePort func(*conntable.Connection)
+	checkInterrupted func() error
+	restorePort      func(*conntable.Connection)
 }
 
 func (t bpfTable) Dump(fn func(*usersync.Record) error) error {
-	return t.Observer.Dump(t.interrupted, func(r *usersync.Record) error {
+	return t.Observer.Dump(t.checkInterrupted, func(r *usersync.Record) error {
 		t.restorePort(&r.Connection)
 		return fn(r)
 	})
@@ -99,7 +101,7 @@ func (k *bpfKernel) forwardEvent(r *usersync.Record) {
 	k.eventFeed.forwardEvent(r)
 }
 
-func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
+func (k *bpfKernel) ForEachEntry(pace func() error, fn func(*Entry)) error {
 	timeouts, err := k.client.Timeouts()
 	if err != nil {
 		return err
@@ -116,19 +118,19 @@ func (k *bpfKernel) Entries(pace func() error, fn func(*Entry)) error {
 
 func (k *bpfKernel) Stats() Stats {
 	st := k.tapKernel.Stats()
-	st.Source, st.NotCovered = BPF, []string{mixedFamiliesLimit}
-	st.Captured = k.captured.Load()
-	st.Injected -= k.selfTestRecords
+	st.Source, st.Limitations = NameBPF, []string{mixedFamiliesLimitation}
+	st.RecordsCaptured = k.eventsCaptured.Load()
+	st.RecordsInjected -= k.selfTestInjections
 	st.EventBytesWritten, st.EventBytesMerged = k.listener.Progress()
-	st.Drops += k.losses.Load()
+	st.RecordsDropped += k.eventLossCount.Load()
 	injects, whyNot := k.tap.Healthy()
 	switch stopped := k.stopErr.Load(); {
 	case stopped != nil:
-		st.Degraded = "capture: " + (*stopped).Error()
+		st.DegradedReason = "capture: " + (*stopped).Error()
 	case !injects:
-		st.Degraded = "injection: " + whyNot
+		st.DegradedReason = "injection: " + whyNot
 	case !k.isRepaired():
-		st.Degraded = "events of the BPF programs were lost; the table is being compared"
+		st.DegradedReason = "events of the BPF programs were lost; the table is being compared"
 	}
 	return st
 }

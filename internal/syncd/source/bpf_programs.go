@@ -12,7 +12,8 @@ import (
 	"saru/ipvs/observer"
 )
 
-// ftracePollInterval is how often syncd checks whether stopped programs can run again.
+// ftracePollInterval is how often syncd checks whether ftrace is enabled again, without which
+// the kernel does not run the BPF programs.
 const ftracePollInterval = 250 * time.Millisecond
 
 // bpfPrograms holds the BPF programs. They stay loaded while another source is in use, because
@@ -52,7 +53,8 @@ func (p *bpfPrograms) checkUsable() error {
 	return observer.CheckFtrace()
 }
 
-// attach makes the programs queue events, unless they already do.
+// attach attaches the BPF programs to IPVS, unless they already are. From then on they queue
+// events for p.listener.
 func (p *bpfPrograms) attach() error {
 	err := p.checkUsable()
 	if err == nil && p.listener == nil {
@@ -75,7 +77,8 @@ func (p *bpfPrograms) unload() (err error) {
 	return err
 }
 
-// awaitFtrace waits until the kernel runs attached programs. It reports false if ctx ended.
+// awaitFtrace waits until ftrace is enabled, so that the kernel runs attached BPF programs. It
+// reports false if ctx ended.
 func awaitFtrace(ctx context.Context) bool {
 	for task.Pause(ctx, ftracePollInterval) {
 		if observer.CheckFtrace() == nil {
@@ -89,17 +92,17 @@ func awaitFtrace(ctx context.Context) bool {
 // include/linux/proc_ns.h).
 const hostPIDNamespaceInode = 0xEFFFFFFC
 
-// errContainer is the reason why "auto" avoids BPF in a PID namespace. When the namespace is
+// errBPFUnsafeInContainer is the reason why "auto" avoids BPF in a PID namespace. When the namespace is
 // killed, its init waits for syncd to exit (zap_pid_ns_processes). syncd's exit detaches the
 // programs, and on Linux 6.1 detaching waits for that init (synchronize_rcu_tasks). ftrace's
 // lock then stays taken until the host reboots.
-var errContainer = errors.New("syncd runs in a container, and killing that could deadlock the host's kernel; share the host's PID namespace")
+var errBPFUnsafeInContainer = errors.New("syncd runs in a container, and killing that could deadlock the host's kernel; share the host's PID namespace")
 
-// checkPIDNamespace returns errContainer under "auto", in a PID namespace other than the host's.
+// checkPIDNamespace returns errBPFUnsafeInContainer under "auto", in a PID namespace other than the host's.
 func checkPIDNamespace(mode string) error {
 	var ns unix.Stat_t
-	if mode == Auto && unix.Stat("/proc/self/ns/pid", &ns) == nil && ns.Ino != hostPIDNamespaceInode {
-		return errContainer
+	if mode == NameAuto && unix.Stat("/proc/self/ns/pid", &ns) == nil && ns.Ino != hostPIDNamespaceInode {
+		return errBPFUnsafeInContainer
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ var (
 // If the tap cannot inject, nothing is known about the programs, and the result is nil. The
 // sync threads would do no better, and the tap reports that fault itself.
 func testCapture(log *slog.Logger, tap *ipvs.Tap, listener *observer.Listener) error {
-	entry, err := provokeEvents(tap)
+	entry, err := provokeSelfTestEvents(tap)
 	if err != nil {
 		log.Debug("cannot test the BPF programs", "err", err)
 		return nil
@@ -48,7 +48,7 @@ func testCapture(log *slog.Logger, tap *ipvs.Tap, listener *observer.Listener) e
 	p := selfTest{entry: entry}
 	err = listener.Run(ctx, usersync.Handler{
 		Event: func(r *usersync.Record) {
-			if p.observe(r) {
+			if p.observeEvent(r) {
 				stop()
 			}
 		},
@@ -62,16 +62,16 @@ func testCapture(log *slog.Logger, tap *ipvs.Tap, listener *observer.Listener) e
 		"use a release of syncd that supports this kernel", observer.ErrUnavailable, rawsys.KernelRelease())
 }
 
-// provokeEvents injects an entry, sends it a packet and ends it. IPVS sees the packet only if
+// provokeSelfTestEvents injects an entry, sends it a packet and ends it. IPVS sees the packet only if
 // it has an IPv4 service and no firewall drops the packet. The end is reported in any case.
-func provokeEvents(tap *ipvs.Tap) (conntable.Connection, error) {
+func provokeSelfTestEvents(tap *ipvs.Tap) (conntable.Connection, error) {
 	socket, err := net.DialUDP("udp4", net.UDPAddrFromAddrPort(selfTestClient), net.UDPAddrFromAddrPort(selfTestVirtual))
 	if err != nil {
 		return conntable.Connection{}, err
 	}
 	defer socket.Close()
 	entry := selfTestEntry(uint16(socket.LocalAddr().(*net.UDPAddr).Port))
-	if err := injectAndSettle(tap, entry); err != nil {
+	if err := injectAndWait(tap, entry); err != nil {
 		return entry, err
 	}
 	// The entry's packet count shows whether this packet arrived.
@@ -81,7 +81,7 @@ func provokeEvents(tap *ipvs.Tap) (conntable.Connection, error) {
 	// A deletion would take a second.
 	successor := entry
 	successor.Dest, successor.Timeout = netip.AddrPortFrom(entry.Dest.Addr(), entry.Dest.Port()+1), time.Second
-	return entry, injectAndSettle(tap, successor)
+	return entry, injectAndWait(tap, successor)
 }
 
 func selfTestEntry(clientPort uint16) conntable.Connection {
@@ -92,7 +92,7 @@ func selfTestEntry(clientPort uint16) conntable.Connection {
 	}
 }
 
-func injectAndSettle(tap *ipvs.Tap, c conntable.Connection) error {
+func injectAndWait(tap *ipvs.Tap, c conntable.Connection) error {
 	ctx, stop := context.WithTimeout(context.Background(), selfTestInjectTimeout)
 	defer stop()
 	if err := tap.Inject([]conntable.Connection{c}); err != nil {
@@ -107,9 +107,10 @@ type selfTest struct {
 	passed bool
 }
 
-// observe takes an event, and reports whether it decides the test. The entry's end passes the
-// test only if the entry had no packet, because a packet must have been reported before.
-func (p *selfTest) observe(r *usersync.Record) (decided bool) {
+// observeEvent reports whether the event r belongs to the test entry, and so decides the test.
+// The entry's end passes the test only if the entry had no packet, because a packet must have
+// been reported before.
+func (p *selfTest) observeEvent(r *usersync.Record) (decided bool) {
 	if r.Key != p.entry.Key || r.Dest != p.entry.Dest {
 		return false
 	}

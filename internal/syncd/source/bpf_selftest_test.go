@@ -42,7 +42,7 @@ func TestBPFSelfTestNeedsEventsOfItsOwnEntry(t *testing.T) {
 	} {
 		p, decided := selfTest{entry: entry}, false
 		for _, r := range c.events {
-			decided = p.observe(&r)
+			decided = p.observeEvent(&r)
 		}
 		if decided != c.decided || p.passed != c.proven {
 			t.Errorf("%s: decided %v and proven %v, want %v and %v", name, decided, p.passed, c.decided, c.proven)
@@ -56,15 +56,15 @@ type countingMirror struct {
 	reports atomic.Int64
 }
 
-func (m *countingMirror) Event(*usersync.Record)         { m.reports.Add(1) }
-func (m *countingMirror) Captured(*conntable.Connection) { m.reports.Add(1) }
+func (m *countingMirror) HandleEvent(*usersync.Record)         { m.reports.Add(1) }
+func (m *countingMirror) HandleCaptured(*conntable.Connection) { m.reports.Add(1) }
 
 // newSwitch returns a Switch for "auto" without a source, and its log of warnings.
 func newSwitch(t *testing.T, p bpfPrograms) (*Switch, *strings.Builder) {
 	var log strings.Builder
 	s := &Switch{
-		log:  slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})),
-		mode: Auto, mirror: new(countingMirror), programs: p, ready: make(chan struct{}),
+		log:              slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		configuredSource: NameAuto, mirror: new(countingMirror), programs: p, ready: make(chan struct{}),
 	}
 	s.tapConfig = ipvs.Config{OnRecord: s.onTapRecord, StateFile: filepath.Join(t.TempDir(), "tap.json")}
 	t.Cleanup(func() { must(t, s.Close()) })
@@ -76,8 +76,8 @@ func wantFallBack(t *testing.T, s *Switch, log *strings.Builder, reason string) 
 	t.Helper()
 	st, line := s.Stats(), strings.TrimSpace(log.String())
 	t.Log(line)
-	if st.Source != Daemon || strings.Contains(line, "\n") {
-		t.Errorf("the source is %s, want %s and one warning", st.Source, Daemon)
+	if st.Source != NameSyncThreads || strings.Contains(line, "\n") {
+		t.Errorf("the source is %s, want %s and one warning", st.Source, NameSyncThreads)
 	}
 	for _, want := range []string{"Linux " + rawsys.KernelRelease(), reason, "; use "} {
 		if !strings.Contains(line, want) || !strings.Contains(strings.Join(st.Warnings, "\n"), want) {
@@ -88,16 +88,16 @@ func wantFallBack(t *testing.T, s *Switch, log *strings.Builder, reason string) 
 
 func kernelIsTooOldForBPF() bool { return strings.HasPrefix(rawsys.KernelRelease(), "5.") }
 
-func TestAutoUsesBPFOrLogsWhyNot(t *testing.T) {
+func TestAutoSourceUsesBPFOrLogsWhyNot(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
-	s, log := newSwitch(t, loadPrograms(Auto))
-	must(t, s.useStockSource())
+	s, log := newSwitch(t, loadPrograms(NameAuto))
+	must(t, s.useBPFOrTap())
 	if kernelIsTooOldForBPF() {
 		wantFallBack(t, s, log, "use Linux 6.1 or newer")
 		return
 	}
-	if source := s.Stats().Source; source != BPF {
+	if source := s.Stats().Source; source != NameBPF {
 		t.Fatalf("without a service the source is %s: %s", source, log)
 	}
 
@@ -105,7 +105,7 @@ func TestAutoUsesBPFOrLogsWhyNot(t *testing.T) {
 	must(t, exec.Command("ipvsadm", "-A", "-t", vip.String(), "-s", "rr").Run())
 	defer exec.Command("ipvsadm", "-D", "-t", vip.String()).Run()
 	b := s.active.Load().bpf
-	entry, err := provokeEvents(b.tap)
+	entry, err := provokeSelfTestEvents(b.tap)
 	must(t, err)
 	ctx, stop := context.WithTimeout(t.Context(), selfTestEventTimeout)
 	defer stop()
@@ -129,19 +129,19 @@ func TestAutoUsesBPFOrLogsWhyNot(t *testing.T) {
 	time.Sleep(2 * time.Second)
 	testnet.Await(t, "the end is delivered", func() bool { return s.Stats().EventBytesMerged > before })
 	st, reports := s.Stats(), s.mirror.(*countingMirror).reports.Load()
-	if reports != 0 || st.Captured != 0 || st.Injected != 0 || st.Drops != 0 || st.Degraded != "" {
+	if reports != 0 || st.RecordsCaptured != 0 || st.RecordsInjected != 0 || st.RecordsDropped != 0 || st.DegradedReason != "" {
 		t.Errorf("the proof left %d reports in the mirror, and %+v", reports, st)
 	}
 }
 
 // Programs that observe another network namespace load and attach, but stay silent.
-func TestAutoFallsBackIfBPFReportsNothing(t *testing.T) {
+func TestAutoSourceFallsBackIfBPFReportsNothing(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.BPF(t)
 	var p bpfPrograms
-	must(t, testnet.Within(testnet.NewNamespace(t), func() error { p = loadPrograms(Auto); return p.loadErr }))
+	must(t, testnet.Within(testnet.NewNamespace(t), func() error { p = loadPrograms(NameAuto); return p.loadErr }))
 	s, log := newSwitch(t, p)
-	must(t, s.useStockSource())
+	must(t, s.useBPFOrTap())
 	wantFallBack(t, s, log, "did not report a test connection")
 	if s.programs.observer != nil {
 		t.Error("the programs stay loaded")

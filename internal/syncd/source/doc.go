@@ -21,6 +21,6 @@
 //   - A switch loses no connection: the new source captures first, and then the
 //     kernel's table is compared with the mirror.
 //   - An error of Inject or Delete asks for a retry. Permanent refusals are counted.
-//   - A source names what it cannot report in Stats.NotCovered.
+//   - A source names what it cannot report in Stats.Limitations.
 //   - The Mirror decides which state is newer. No source knows versions or peers.
 package source

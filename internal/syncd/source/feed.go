@@ -20,42 +20,48 @@ type eventFeed struct {
 	log    *slog.Logger
 	mirror Mirror
 
-	// requests carries the reason for the next comparison of kernel and mirror.
-	requests chan error
-	// skipPause ends the pause between two comparisons.
-	skipPause chan struct{}
-	// requested counts the requests for a comparison. completed is the value that requested
-	// had when the last successful comparison began.
-	requested, completed atomic.Uint64
+	// reconcileRequests asks runRepair to compare the kernel's table with the mirror. The
+	// value is the reason, for the log.
+	reconcileRequests chan error
+	// skipReconcilePause ends the pause between two comparisons.
+	skipReconcilePause chan struct{}
+	// reconcilesRequested counts the requests to compare the kernel's table with the mirror.
+	// reconcilesCovered is the value that it had when the last successful comparison began.
+	reconcilesRequested, reconcilesCovered atomic.Uint64
 
-	captured, losses atomic.Uint64
+	eventsCaptured, eventLossCount atomic.Uint64
 }
 
 func newEventFeed(log *slog.Logger, mirror Mirror) *eventFeed {
-	return &eventFeed{log: log, mirror: mirror, requests: make(chan error, 1), skipPause: make(chan struct{})}
+	return &eventFeed{log: log, mirror: mirror, reconcileRequests: make(chan error, 1), skipReconcilePause: make(chan struct{})}
 }
 
-var errLossAtBarrier = errors.New("events were lost before a planned move")
+var errEventsLostBeforeMove = errors.New("events were lost before a planned move")
 
-// isRepaired reports whether every loss so far was followed by a complete comparison.
-func (f *eventFeed) isRepaired() bool { return f.completed.Load() >= f.requested.Load() }
+// isRepaired reports whether the kernel's whole table has been compared with the mirror since
+// events were last lost.
+func (f *eventFeed) isRepaired() bool {
+	return f.reconcilesCovered.Load() >= f.reconcilesRequested.Load()
+}
 
 func (f *eventFeed) forwardEvent(r *usersync.Record) {
-	f.captured.Add(1)
-	f.mirror.Event(r)
+	f.eventsCaptured.Add(1)
+	f.mirror.HandleEvent(r)
 }
 
-// noteLoss notes that events were lost.
-func (f *eventFeed) noteLoss(why error) {
-	f.losses.Add(1)
+// noteLostEvents counts a loss of events, and asks for the kernel's table to be compared with
+// the mirror.
+func (f *eventFeed) noteLostEvents(why error) {
+	f.eventLossCount.Add(1)
 	f.requestReconcile(why)
 }
 
-// requestReconcile asks runRepair for a comparison.
+// requestReconcile asks runRepair to compare the kernel's table with the mirror. It does not
+// block.
 func (f *eventFeed) requestReconcile(why error) {
-	f.requested.Add(1)
+	f.reconcilesRequested.Add(1)
 	select {
-	case f.requests <- why:
+	case f.reconcileRequests <- why:
 	default:
 	}
 }
@@ -71,17 +77,17 @@ const (
 )
 
 // runRepair compares mirror and kernel after each loss of events until ctx ends.
-func (f *eventFeed) runRepair(ctx context.Context, table Dumper) {
+func (f *eventFeed) runRepair(ctx context.Context, table TableDumper) {
 	// The select alone could prefer a waiting loss to the ended context, and so delay a
 	// shutdown by whole comparisons.
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case why := <-f.requests:
+		case why := <-f.reconcileRequests:
 			took := f.reconcile(ctx, table, false, why)
 			select {
 			case <-ctx.Done():
-			case <-f.skipPause:
+			case <-f.skipReconcilePause:
 			case <-time.After(min(repairPauseFactor*took, maxRepairPause)):
 			}
 		}
@@ -90,16 +96,16 @@ func (f *eventFeed) runRepair(ctx context.Context, table Dumper) {
 
 // reconcile retries Mirror.Reconcile until it succeeds, the module is gone or ctx
 // ends. It returns how long the last attempt took.
-func (f *eventFeed) reconcile(ctx context.Context, table Dumper, reinjectAll bool, why error) time.Duration {
+func (f *eventFeed) reconcile(ctx context.Context, table TableDumper, reinjectAll bool, why error) time.Duration {
 	for {
-		wanted := f.requested.Load() // A loss from now on needs another comparison.
+		wanted := f.reconcilesRequested.Load() // A loss from now on needs another comparison.
 		start := time.Now()
 		done, err := f.mirror.Reconcile(table, reinjectAll)
 		took := time.Since(start)
 		if err == nil {
-			f.completed.Store(wanted)
-			f.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.Entries, "updates", done.Updates,
-				"gone", done.Ended, "reinjected", done.Reinjected, "took", took.Round(time.Millisecond))
+			f.reconcilesCovered.Store(wanted)
+			f.log.Info("compared the kernel's table with the mirror", "why", why, "entries", done.KernelEntries, "updates", done.UpdatesAnnounced,
+				"gone", done.ConnsEnded, "reinjected", done.ConnsReinjected, "took", took.Round(time.Millisecond))
 			return took
 		}
 		if errors.Is(err, usersync.ErrNotLoaded) || ctx.Err() != nil {
@@ -112,16 +118,17 @@ func (f *eventFeed) reconcile(ctx context.Context, table Dumper, reinjectAll boo
 	}
 }
 
-// fillFromRecord makes e a copy of a dumped record. It reports false for a record that Entries
-// leaves out.
+// fillFromRecord makes e a copy of a record from a dump of the kernel's table. It reports
+// false for a record to be skipped: an expired entry, a heartbeat of the tap, or a superseded
+// template.
 func (e *Entry) fillFromRecord(r *usersync.Record, timeouts ipvs.Timeouts) bool {
 	if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) || isSupersededTemplate(&r.Connection) {
 		return false
 	}
 	*e = Entry{
-		Connection: r.Connection,
-		Remaining:  (r.Remaining + time.Second - 1).Truncate(time.Second),
-		Synced:     r.Flags&conntable.FlagSync != 0,
+		Connection:  r.Connection,
+		Remaining:   (r.Remaining + time.Second - 1).Truncate(time.Second),
+		WasInjected: r.Flags&conntable.FlagSync != 0,
 	}
 	e.Flags &= conntable.FlagBackupMask
 	if r.Packets == 0 && !r.Template {
@@ -136,10 +143,11 @@ func (e *Entry) fillFromRecord(r *usersync.Record, timeouts ipvs.Timeouts) bool 
 	return true
 }
 
-// A Repairer is a Kernel that notices when events are lost, and then compares its table
+// A EventLossRepairer is a Kernel that notices when events are lost, and then compares its table
 // with the mirror.
-type Repairer interface {
-	// AwaitRepair waits for a comparison that began after all losses so far.
+type EventLossRepairer interface {
+	// AwaitRepair waits until the kernel's table has been compared with the mirror, in a
+	// comparison that began after the last loss of events.
 	AwaitRepair(ctx context.Context) error
 }
 
@@ -168,13 +176,13 @@ func (s *Switch) AwaitRepair(ctx context.Context) error {
 // returns whether the source knows of a loss that it has not passed on yet.
 func (f *eventFeed) awaitRepair(ctx context.Context, replaced <-chan struct{}, unreported func() bool) error {
 	if unreported() {
-		f.requestReconcile(errLossAtBarrier)
+		f.requestReconcile(errEventsLostBeforeMove)
 	}
-	for wanted := f.requested.Load(); f.completed.Load() < wanted; {
+	for wanted := f.reconcilesRequested.Load(); f.reconcilesCovered.Load() < wanted; {
 		select {
 		case <-replaced:
 			return nil
-		case f.skipPause <- struct{}{}:
+		case f.skipReconcilePause <- struct{}{}:
 		default:
 		}
 		if !task.Pause(ctx, repairPollInterval) {

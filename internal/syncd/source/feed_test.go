@@ -14,7 +14,7 @@ import (
 
 // A barrier waits for a whole comparison that began after the loss, and does not wait for
 // the pause between two comparisons.
-func TestAwaitRepairNeedsALaterComparison(t *testing.T) {
+func TestAwaitRepairWaitsForDumpStartedAfterLastLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newEventFeed(slog.New(slog.DiscardHandler), &slowMirror{})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -30,12 +30,12 @@ func TestAwaitRepairNeedsALaterComparison(t *testing.T) {
 		}
 		await("no loss", false, 0)
 
-		f.noteLoss(errors.New("first"))
+		f.noteLostEvents(errors.New("first"))
 		time.Sleep(500 * time.Millisecond)
 		if f.isRepaired() {
 			t.Error("repaired while the comparison still runs")
 		}
-		f.noteLoss(errors.New("second"))
+		f.noteLostEvents(errors.New("second"))
 		await("a loss during a comparison", false, 1500*time.Millisecond)
 
 		await("a loss that the source has yet to report", true, time.Second)

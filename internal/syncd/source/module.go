@@ -23,7 +23,7 @@ type moduleKernel struct {
 	listener *usersync.Listener
 	serviceLister
 
-	injected, skippedNewer, contested, refused atomic.Uint64
+	changesApplied, skippedKernelNewer, entryInUseConflicts, changesRefused atomic.Uint64
 }
 
 // openModule connects to the module. Events are queued for Run from then on. The
@@ -38,7 +38,7 @@ func openModule(log *slog.Logger, mirror Mirror) (*moduleKernel, error) {
 	if k.serviceLister.client, err = ipvs.Dial(); err != nil {
 		return nil, errors.Join(err, k.client.Close())
 	}
-	k.listener, err = k.client.Listen(usersync.Handler{Event: k.forwardEvent, Lost: k.noteLoss})
+	k.listener, err = k.client.Listen(usersync.Handler{Event: k.forwardEvent, Lost: k.noteLostEvents})
 	if err != nil {
 		return nil, errors.Join(err, k.serviceLister.client.Close(), k.client.Close())
 	}
@@ -51,14 +51,15 @@ func (k *moduleKernel) close() error {
 }
 
 // Run receives events until ctx ends. It returns usersync.ErrNotLoaded if the module is
-// unloaded. With afterSwitch it starts with Mirror.Reconcile.
+// unloaded. If afterSwitch is true, because another source ran before, Run first compares the
+// kernel's table with the mirror.
 func (k *moduleKernel) Run(ctx context.Context, afterSwitch bool) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.listener.Run(ctx) })
 	g.Go(func() error {
 		table := moduleTable{k.client}
 		if afterSwitch {
-			k.requested.Add(1)
+			k.reconcilesRequested.Add(1)
 			k.reconcile(ctx, table, true, errors.New("the module was loaded"))
 		}
 		k.runRepair(ctx, table)
@@ -67,16 +68,17 @@ func (k *moduleKernel) Run(ctx context.Context, afterSwitch bool) error {
 	return g.Wait()
 }
 
-// moduleTable is the module's Dumper and Finder.
+// moduleTable reads the kernel's connection table through the module. It implements
+// TableDumper and EntryFinder.
 type moduleTable struct{ *usersync.Client }
 
 func (t moduleTable) Dump(fn func(*usersync.Record) error) error {
 	return t.Client.Dump(usersync.Filter{}, fn)
 }
 
-// Entries dumps the kernel's table. The dump costs little, so pace is called only every few
+// ForEachEntry dumps the kernel's table. The dump costs little, so pace is called only every few
 // thousand entries.
-func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
+func (k *moduleKernel) ForEachEntry(pace func() error, fn func(*Entry)) error {
 	const slice = 4096
 	timeouts, err := k.serviceLister.client.Timeouts()
 	if err != nil {
@@ -98,13 +100,14 @@ func (k *moduleKernel) Entries(pace func() error, fn func(*Entry)) error {
 	})
 }
 
-// Stats returns the counters.
+// Stats returns the module's counts of captured, injected and dropped records, and whether
+// lost events are still being repaired.
 func (k *moduleKernel) Stats() Stats {
 	st := Stats{
-		Source: "module", Captured: k.captured.Load(), Injected: k.injected.Load(), Drops: k.refused.Load() + k.losses.Load(),
+		Source: "module", RecordsCaptured: k.eventsCaptured.Load(), RecordsInjected: k.changesApplied.Load(), RecordsDropped: k.changesRefused.Load() + k.eventLossCount.Load(),
 	}
 	if !k.isRepaired() {
-		st.Degraded = "events of the kernel module were lost; the table is being compared"
+		st.DegradedReason = "events of the kernel module were lost; the table is being compared"
 	}
 	return st
 }

@@ -27,11 +27,11 @@ func (k *moduleKernel) Delete(c conntable.Connection) error {
 	return k.applyChanges("delete", []usersync.Change{{Connection: &c, Expect: new(uint32)}}, k.client.Delete)
 }
 
-// Settle returns at once: the module executes each command before it answers.
-func (k *moduleKernel) Settle(context.Context) error { return nil }
+// AwaitProcessed returns at once: the module executes each command before it answers.
+func (k *moduleKernel) AwaitProcessed(context.Context) error { return nil }
 
-// Lost returns 0: the module answers each command.
-func (k *moduleKernel) Lost() uint64 { return 0 }
+// LostDatagramCount returns 0: the module answers each command.
+func (k *moduleKernel) LostDatagramCount() uint64 { return 0 }
 
 // A moduleCommand is the Create or Delete method of usersync.Client.
 type moduleCommand func([]usersync.Result, []usersync.Change) ([]usersync.Result, error)
@@ -58,15 +58,15 @@ func (k *moduleKernel) handleResult(what string, ch *usersync.Change, err error,
 	}
 	switch {
 	case err == nil:
-		k.injected.Add(1)
+		k.changesApplied.Add(1)
 	case errors.Is(err, usersync.ErrNotLoaded), errors.Is(err, unix.ENOMEM):
 		return err
-	case errors.Is(err, errKernelNewer):
-		k.skippedNewer.Add(1)
+	case errors.Is(err, errKernelEntryNewer):
+		k.skippedKernelNewer.Add(1)
 	// The entry is already gone.
 	case errors.Is(err, unix.ENOENT):
 	default:
-		if k.refused.Add(1) == 1 {
+		if k.changesRefused.Add(1) == 1 {
 			k.log.Warn("the kernel refuses a connection, further ones are counted", "what", what, "client", ch.Client, "virtual", ch.Virtual,
 				"dest", ch.Dest, "state", ch.State, "err", withRemedy(err, ch))
 		}
@@ -74,8 +74,8 @@ func (k *moduleKernel) handleResult(what string, ch *usersync.Change, err error,
 	return nil
 }
 
-// errKernelNewer means that a change was skipped because the kernel's entry is newer.
-var errKernelNewer = errors.New("the kernel's entry is newer")
+// errKernelEntryNewer means that a change was skipped because the kernel's entry is newer.
+var errKernelEntryNewer = errors.New("the kernel's entry is newer")
 
 // maxOverwriteAttempts bounds the attempts when packets arrive between lookup and change.
 const maxOverwriteAttempts = 3
@@ -83,7 +83,7 @@ const maxOverwriteAttempts = 3
 // overwriteIfOlder changes an entry that packets have touched, if the mirror's state is
 // newer.
 func (k *moduleKernel) overwriteIfOlder(ch *usersync.Change, do moduleCommand) error {
-	k.contested.Add(1)
+	k.entryInUseConflicts.Add(1)
 	for range maxOverwriteAttempts {
 		rec, there, err := k.client.Find(ch.Connection)
 		ToMirrorForm(&rec.Connection)
@@ -91,7 +91,7 @@ func (k *moduleKernel) overwriteIfOlder(ch *usersync.Change, do moduleCommand) e
 		case err != nil:
 			return err
 		case there && !k.mirror.MayOverwrite(&rec):
-			return errKernelNewer
+			return errKernelEntryNewer
 		}
 		again := *ch
 		if there {
@@ -106,7 +106,7 @@ func (k *moduleKernel) overwriteIfOlder(ch *usersync.Change, do moduleCommand) e
 		}
 	}
 	// Packets keep arriving, so the entry is in use here.
-	return errKernelNewer
+	return errKernelEntryNewer
 }
 
 // replaceEntry deletes an untouched entry with another real server, and creates the
@@ -121,7 +121,7 @@ func (k *moduleKernel) replaceEntry(ch *usersync.Change) error {
 	}
 	switch err := res[0].Err(); {
 	case errors.Is(err, unix.EBUSY):
-		return errKernelNewer
+		return errKernelEntryNewer
 	case err != nil && !errors.Is(err, unix.ENOENT):
 		return err
 	}

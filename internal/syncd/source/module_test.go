@@ -35,8 +35,8 @@ func TestModuleInjectionIsRetriedAfterENOMEM(t *testing.T) {
 	if err := answer(unix.ENOMEM); !errors.Is(err, unix.ENOMEM) {
 		t.Errorf("no memory: %v, want an error, so that the engine tries again", err)
 	}
-	if k.refused.Load() != 1 {
-		t.Errorf("%d refused, want 1", k.refused.Load())
+	if k.changesRefused.Load() != 1 {
+		t.Errorf("%d refused, want 1", k.changesRefused.Load())
 	}
 }
 
@@ -46,7 +46,7 @@ type slowMirror struct {
 	dumps int
 }
 
-func (m *slowMirror) Reconcile(Dumper, bool) (ReconcileResult, error) {
+func (m *slowMirror) Reconcile(TableDumper, bool) (ReconcileResult, error) {
 	m.dumps++
 	time.Sleep(time.Second)
 	return ReconcileResult{}, nil
@@ -54,7 +54,7 @@ func (m *slowMirror) Reconcile(Dumper, bool) (ReconcileResult, error) {
 
 // A machine that loses events because it is busy is not kept busy by constant comparisons of
 // its table.
-func TestRepairPausesBetweenComparisons(t *testing.T) {
+func TestRepairAfterLostEventsPausesBetweenTableDumps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &slowMirror{}
 		k := newEventFeed(slog.New(slog.DiscardHandler), m)
@@ -62,7 +62,7 @@ func TestRepairPausesBetweenComparisons(t *testing.T) {
 		defer cancel()
 		go func() {
 			for task.Pause(ctx, 10*time.Millisecond) {
-				k.noteLoss(errors.New("busy"))
+				k.noteLostEvents(errors.New("busy"))
 			}
 		}()
 		k.runRepair(ctx, nil)
@@ -131,7 +131,7 @@ func TestModuleOverwritesSIPTemplateWithNewerState(t *testing.T) {
 	moved.Dest = realB
 	must(t, k.Inject([]conntable.Connection{moved}))
 	got, there, err := k.client.Find(&call)
-	if err != nil || !there || got.Dest != realB || k.injected.Load() != 1 {
-		t.Errorf("the kernel has %+v, %v, %v; yielded %d", got, there, err, k.skippedNewer.Load())
+	if err != nil || !there || got.Dest != realB || k.changesApplied.Load() != 1 {
+		t.Errorf("the kernel has %+v, %v, %v; yielded %d", got, there, err, k.skippedKernelNewer.Load())
 	}
 }

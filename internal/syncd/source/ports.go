@@ -46,13 +46,13 @@ func MayBelongToFTP(c *conntable.Connection) bool {
 type serviceID struct {
 	virtual  netip.AddrPort
 	protocol uint8
-	mark     uint32
+	fwmark   uint32
 	ipv6     bool
 }
 
 func serviceIDOf(s *ipvs.Service) serviceID {
 	if s.FWMark != 0 {
-		return serviceID{mark: s.FWMark, ipv6: s.Family == unix.AF_INET6}
+		return serviceID{fwmark: s.FWMark, ipv6: s.Family == unix.AF_INET6}
 	}
 	return serviceID{virtual: s.Addr, protocol: s.Protocol}
 }
@@ -65,31 +65,33 @@ func (id serviceID) withPort(port uint16) serviceID {
 
 // A multiportServer is a real server of a persistent service on many ports.
 type multiportServer struct {
-	port    uint16
-	forward uint32
+	port          uint16
+	forwardMethod uint32
 }
 
 // A portIndex finds the real servers of persistent services on many ports.
 type portIndex struct {
-	// services has every service. Its map of real servers is nil unless the service is
+	// serversByService has every service. Its map of real servers is nil unless the service is
 	// persistent and on many ports.
-	services map[serviceID]map[netip.Addr]multiportServer
-	// hasMultiport is true if at least one service is persistent and on many ports.
+	serversByService map[serviceID]map[netip.Addr]multiportServer
+	// hasMultiport is true if at least one service is persistent and takes connections to many
+	// ports.
 	hasMultiport bool
-	// ftpServices lists the FTP services that depend on their templates.
+	// ftpServices lists the persistent FTP services whose clients could get another real
+	// server if their template were lost.
 	ftpServices []serviceID
 }
 
-// add records a service. Of several real servers with one address only the first counts,
+// addService records a service. Of several real servers with one address only the first counts,
 // because the entries do not distinguish them.
-func (x *portIndex) add(s *ipvs.Service, dests []ipvs.Dest) {
-	if x.services == nil {
-		x.services = map[serviceID]map[netip.Addr]multiportServer{}
+func (x *portIndex) addService(s *ipvs.Service, dests []ipvs.Dest) {
+	if x.serversByService == nil {
+		x.serversByService = map[serviceID]map[netip.Addr]multiportServer{}
 	}
 	id := serviceIDOf(s)
 	ftp := s.FWMark == 0 && s.Protocol == TCP && s.Addr.Port() == PortFTP
 	if s.Flags&ipvs.ServicePersistent == 0 || s.FWMark == 0 && s.Addr.Port() != 0 && !ftp {
-		x.services[id] = nil
+		x.serversByService[id] = nil
 		return
 	}
 	servers := make(map[netip.Addr]multiportServer, len(dests))
@@ -98,34 +100,34 @@ func (x *portIndex) add(s *ipvs.Service, dests []ipvs.Dest) {
 			servers[d.Addr.Addr()] = multiportServer{d.Addr.Port(), d.Forward}
 		}
 	}
-	x.services[id], x.hasMultiport = servers, true
+	x.serversByService[id], x.hasMultiport = servers, true
 	if ftp && len(servers) > 1 && !hashesClientAddress(s) {
 		x.ftpServices = append(x.ftpServices, id)
 	}
 }
 
-// find returns c's real server, if c belongs to a persistent service on many ports. It
+// findMultiportServer returns c's real server, if c belongs to a persistent service on many ports. It
 // tries the services in the order of ip_vs_service_find.
-func (x *portIndex) find(c *conntable.Connection) (server multiportServer, ok bool) {
+func (x *portIndex) findMultiportServer(c *conntable.Connection) (server multiportServer, ok bool) {
 	var (
 		servers map[netip.Addr]multiportServer
 		found   bool
 	)
 	id, port := serviceID{virtual: c.Virtual, protocol: c.Protocol}, c.Virtual.Port()
 	if c.FWMark != 0 {
-		servers, found = x.services[serviceID{mark: c.FWMark, ipv6: c.Client.Addr().Is6()}]
+		servers, found = x.serversByService[serviceID{fwmark: c.FWMark, ipv6: c.Client.Addr().Is6()}]
 	}
 	if !found {
-		if servers, found = x.services[id]; found && port != 0 {
+		if servers, found = x.serversByService[id]; found && port != 0 {
 			return server, false // A connection to its service's port has the server's port.
 		}
 	}
 	// The kernel takes this step for port 0 only if no port is privileged.
 	if !found && MayBelongToFTP(c) {
-		servers, found = x.services[id.withPort(PortFTP)]
+		servers, found = x.serversByService[id.withPort(PortFTP)]
 	}
 	if !found {
-		servers = x.services[id.withPort(0)]
+		servers = x.serversByService[id.withPort(0)]
 	}
 	server, ok = servers[c.Dest.Addr()]
 	return server, ok
@@ -135,13 +137,14 @@ func isTunnelled(c *conntable.Connection) bool {
 	return !c.Template && c.Flags&conntable.FlagFwdMask == conntable.FlagFwdTunnel
 }
 
-// bindingPort returns the real server's port with which the backup thread binds c, and whether
-// c needs that port instead of its own.
+// bindingPort returns the real server's configured port, which an injected record needs so
+// that the kernel's backup sync thread links the entry c to that server. needed is false if
+// c's own port will do.
 func (x *portIndex) bindingPort(c *conntable.Connection) (port uint16, needed bool) {
 	if !x.hasMultiport || !isTunnelled(c) && (!c.Template || c.Virtual.Port() != 0) {
 		return 0, false
 	}
-	server, ok := x.find(c)
+	server, ok := x.findMultiportServer(c)
 	return server.port, ok && server.port != 0 && server.port != c.Dest.Port()
 }
 
@@ -164,13 +167,14 @@ func (x *portIndex) appendForBackupThread(out []conntable.Connection, c *conntab
 	return out
 }
 
-// restorePort undoes appendForBackupThread in a connection that was read from the
-// kernel. ToMirrorForm does the same for templates.
+// restorePort gives a tunnelled connection that was read from the kernel the port that the
+// client chose, where appendForBackupThread had put the real server's configured port.
+// ToMirrorForm does the same for templates.
 func (x *portIndex) restorePort(c *conntable.Connection) {
 	if !x.hasMultiport || !isTunnelled(c) || c.Dest.Port() == c.Virtual.Port() {
 		return
 	}
-	if _, ok := x.find(c); ok {
+	if _, ok := x.findMultiportServer(c); ok {
 		c.Dest = netip.AddrPortFrom(c.Dest.Addr(), c.Virtual.Port())
 	}
 }
@@ -180,21 +184,22 @@ func (x *portIndex) restorePort(c *conntable.Connection) {
 // (net/netfilter/ipvs/ip_vs_ctl.c, ip_vs_service_find). No field of a sync message
 // changes that, so syncd can only name the services that are affected.
 
-// schedulerHashesPort is IP_VS_SVC_F_SCHED2: sh-port for sh, and mh-port for mh.
-const schedulerHashesPort = 0x10
+// flagSchedulerHashesPort is IP_VS_SVC_F_SCHED2: sh-port for sh, and mh-port for mh.
+const flagSchedulerHashesPort = 0x10
 
 // hashesClientAddress reports whether every director gives a client the same real
 // server, even without a template.
 func hashesClientAddress(s *ipvs.Service) bool {
-	return (s.Scheduler == "sh" || s.Scheduler == "mh") && s.Flags&schedulerHashesPort == 0
+	return (s.Scheduler == "sh" || s.Scheduler == "mh") && s.Flags&flagSchedulerHashesPort == 0
 }
 
-// unboundFTPServices returns the addresses of the FTP services that depend on their templates,
-// and have a real server that no service on port 0 of the same address has.
+// unboundFTPServices returns the addresses of the FTP services whose injected templates the
+// kernel cannot link to their real server. That is so unless a service on port 0 of the same
+// address has the same real servers.
 func (x *portIndex) unboundFTPServices() (addresses []string) {
 	for _, id := range x.ftpServices {
-		beside := x.services[id.withPort(0)]
-		for server := range x.services[id] {
+		beside := x.serversByService[id.withPort(0)]
+		for server := range x.serversByService[id] {
 			if _, ok := beside[server]; !ok {
 				addresses = append(addresses, id.virtual.String())
 				break

@@ -19,7 +19,7 @@ func newTestPortIndex() *portIndex {
 		if s.Family = unix.AF_INET; s.FWMark == 0 {
 			s.Protocol, s.Addr = TCP, netip.MustParseAddrPort(virtual)
 		}
-		x.add(&s, []ipvs.Dest{
+		x.addService(&s, []ipvs.Dest{
 			{Addr: netip.AddrPortFrom(netip.MustParseAddr("10.2.0.1"), serverPort)},
 			{Addr: netip.AddrPortFrom(netip.MustParseAddr("10.2.0.2"), serverPort)},
 		})
@@ -30,14 +30,14 @@ func newTestPortIndex() *portIndex {
 	add(ipvs.Service{Flags: persistent}, "10.9.0.2:21", 21)
 	add(ipvs.Service{Flags: persistent}, "10.9.0.2:0", 0)
 	add(ipvs.Service{Flags: persistent, Scheduler: "mh"}, "10.9.0.3:21", 21)
-	add(ipvs.Service{Flags: persistent | schedulerHashesPort, Scheduler: "mh"}, "10.9.0.4:21", 21)
+	add(ipvs.Service{Flags: persistent | flagSchedulerHashesPort, Scheduler: "mh"}, "10.9.0.4:21", 21)
 	add(ipvs.Service{}, "10.9.0.5:21", 21)
 	add(ipvs.Service{Flags: persistent, FWMark: 1}, "", 80)
 	add(ipvs.Service{FWMark: 2}, "", 80)
 	return x
 }
 
-func TestBackupThreadGetsThePortThatBinds(t *testing.T) {
+func TestInjectedRecordHasRealServersConfiguredPort(t *testing.T) {
 	const tunnel, direct, template = conntable.FlagFwdTunnel, conntable.FlagFwdGate, conntable.FlagTemplate
 	x := newTestPortIndex()
 	for _, tt := range []struct {
@@ -77,7 +77,7 @@ func TestBackupThreadGetsThePortThatBinds(t *testing.T) {
 	}
 }
 
-func TestOnlyFTPServicesThatNeedTheirTemplatesAreNamed(t *testing.T) {
+func TestWarningNamesOnlyFTPServicesThatNeedTemplates(t *testing.T) {
 	if got, want := newTestPortIndex().unboundFTPServices(), []string{"10.9.0.1:21", "10.9.0.4:21"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

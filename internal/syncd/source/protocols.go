@@ -31,11 +31,11 @@ const (
 // SCTPEstablished is IP_VS_SCTP_S_ESTABLISHED. The states after it are those of a shutdown.
 const SCTPEstablished = 8
 
-// CountsActive reports whether the kernel counts c among its real server's active
+// CountsAsActive reports whether the kernel counts c among its real server's active
 // connections: TCP and SCTP in some of their states, nothing else, and no
 // template (net/netfilter/ipvs/ip_vs_proto_tcp.c, tcp_state_active_table,
 // ip_vs_proto_sctp.c, set_sctp_state, and ip_vs_ctl.c, __ip_vs_update_dest).
-func CountsActive(c *conntable.Connection) bool {
+func CountsAsActive(c *conntable.Connection) bool {
 	switch {
 	case c.Template:
 		return false
@@ -103,10 +103,10 @@ func ProtocolName(p uint8) string {
 	return strconv.Itoa(int(p))
 }
 
-var forwardNames = map[uint32]string{
+var forwardMethodNames = map[uint32]string{
 	conntable.FlagFwdMasq: "masq", conntable.FlagFwdLocal: "local", conntable.FlagFwdTunnel: "ipip",
 	conntable.FlagFwdGate: "gate", conntable.FlagFwdBypass: "bypass",
 }
 
-// ForwardName names the forwarding method in a connection's or real server's flags.
-func ForwardName(flags uint32) string { return forwardNames[flags&conntable.FlagFwdMask] }
+// ForwardMethodName names the forwarding method in a connection's or real server's flags.
+func ForwardMethodName(flags uint32) string { return forwardMethodNames[flags&conntable.FlagFwdMask] }

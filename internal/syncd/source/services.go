@@ -24,8 +24,9 @@ type Target struct {
 	Dest     netip.AddrPort
 }
 
-// ItemName returns the name of t among Services.Items.
-func (t Target) ItemName() string { return t.serviceName() + " to " + t.Dest.String() }
+// ServiceItemName returns t's name in the list of services that peers compare, such as
+// "10.0.0.1:80/tcp to 10.0.1.1:80".
+func (t Target) ServiceItemName() string { return t.serviceName() + " to " + t.Dest.String() }
 
 func (t Target) serviceName() string {
 	if t.FWMark != 0 {
@@ -34,27 +35,29 @@ func (t Target) serviceName() string {
 	return t.Virtual.String() + "/" + strings.ToLower(ProtocolName(t.Protocol))
 }
 
-// Services is the IPVS configuration.
+// Services is one reading of the IPVS configuration: the virtual services, their real servers,
+// and the settings that matter to syncd.
 type Services struct {
 	Targets map[Target]struct{}
-	// Entries has the counts of each real server that has any entries.
-	Entries map[Target]EntryCounts
-	// Connections counts the active and inactive connections of all real servers.
-	Connections int
-	// Buckets is the size of the kernel's connection table, or 0 if it is unknown.
-	Buckets int
-	// MaxBuckets is the size to which that table can grow, or 0 if it is unknown.
-	MaxBuckets int
-	// FlushesOnDelete is true if deleting a real server removes its entries
+	// EntryCountsByTarget has the counts of each real server that has any entries.
+	EntryCountsByTarget map[Target]EntryCounts
+	// TotalConnections counts the active and inactive connections of all real servers.
+	TotalConnections int
+	// HashBuckets is the size of the kernel's connection table, or 0 if it is unknown.
+	HashBuckets int
+	// MaxHashBuckets is the size to which that table can grow, or 0 if it is unknown.
+	MaxHashBuckets int
+	// FlushesDeletedServers is true if deleting a real server removes its entries
 	// (expire_nodest_conn).
-	FlushesOnDelete bool
-	// DropsEntries is true while the kernel drops entries at random, to survive a flood
+	FlushesDeletedServers bool
+	// DropsRandomEntries is true while the kernel drops entries at random, to survive a flood
 	// (drop_entry).
-	DropsEntries bool
-	// Items describes the configuration for comparison with the peers'.
-	Items []peer.ServiceItem
-	// Persistent has the persistent services, by the key of their templates without a client.
-	Persistent map[conntable.Key]Persistence
+	DropsRandomEntries bool
+	// ItemsForPeers lists each service and real server with its settings as text. Peers
+	// compare these lists, and warn of differences.
+	ItemsForPeers []peer.ServiceItem
+	// PersistenceByKey has the persistent services, by the key of their templates without a client.
+	PersistenceByKey map[conntable.Key]Persistence
 
 	ports *portIndex
 }
@@ -68,16 +71,16 @@ type serviceLister struct {
 }
 
 func (k serviceLister) Services() (Services, error) {
-	out := Services{Targets: map[Target]struct{}{}, Entries: map[Target]EntryCounts{}, ports: new(portIndex)}
+	out := Services{Targets: map[Target]struct{}{}, EntryCountsByTarget: map[Target]EntryCounts{}, ports: new(portIndex)}
 	err := k.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
-		out.ports.add(s, dests)
+		out.ports.addService(s, dests)
 		out.addPersistence(s)
-		out.Items = appendItems(out.Items, s, dests)
+		out.ItemsForPeers = appendServiceItems(out.ItemsForPeers, s, dests)
 		for i := range dests {
 			out.Targets[newTarget(s, &dests[i])] = struct{}{}
-			out.Connections += int(dests[i].Active + dests[i].Inactive)
+			out.TotalConnections += int(dests[i].Active + dests[i].Inactive)
 			if n := int(dests[i].Active + dests[i].Inactive + dests[i].Persisted); n > 0 {
-				out.Entries[newTarget(s, &dests[i])] = EntryCounts{n, int(dests[i].Active)}
+				out.EntryCountsByTarget[newTarget(s, &dests[i])] = EntryCounts{n, int(dests[i].Active)}
 			}
 		}
 	})
@@ -87,9 +90,9 @@ func (k serviceLister) Services() (Services, error) {
 	// An unreadable setting counts as the one that keeps more connections. drop_entry is 2
 	// while the defence is at work, and 3 if it always is (ip_vs_ctl.c, update_defense_level).
 	drops := readSysctl("drop_entry")
-	out.FlushesOnDelete, out.DropsEntries = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
+	out.FlushesDeletedServers, out.DropsRandomEntries = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
 	info, err := k.client.Info()
-	out.Buckets, out.MaxBuckets = int(info.TableSize), tablesize.Max(info)
+	out.HashBuckets, out.MaxHashBuckets = int(info.TableSize), tablesize.Max(info)
 	return out, err
 }
 
@@ -121,19 +124,19 @@ func newTarget(s *ipvs.Service, d *ipvs.Dest) Target {
 	return Target{Virtual: s.Addr, Protocol: s.Protocol, Dest: d.Addr}
 }
 
-// appendItems appends the names and settings of a service and its real servers, in
+// appendServiceItems appends the names and settings of a service and its real servers, in
 // ipvsadm's terms. Directors need equal items to send a client to the same real
 // server, and to take over each other's connections.
-func appendItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) []peer.ServiceItem {
+func appendServiceItems(items []peer.ServiceItem, s *ipvs.Service, dests []ipvs.Dest) []peer.ServiceItem {
 	name := newTarget(s, &ipvs.Dest{}).serviceName()
 	items = append(items, peer.ServiceItem{Name: name, Value: describeService(s)})
 	for i := range dests {
 		d := &dests[i]
-		value := fmt.Sprintf("weight %d, %s", d.Weight, ForwardName(d.Forward))
+		value := fmt.Sprintf("weight %d, %s", d.Weight, ForwardMethodName(d.Forward))
 		if d.Upper != 0 || d.Lower != 0 {
 			value += fmt.Sprintf(", thresholds %d and %d", d.Upper, d.Lower)
 		}
-		items = append(items, peer.ServiceItem{Name: newTarget(s, d).ItemName(), Value: value})
+		items = append(items, peer.ServiceItem{Name: newTarget(s, d).ServiceItemName(), Value: value})
 	}
 	return items
 }
@@ -142,7 +145,7 @@ func describeService(s *ipvs.Service) string {
 	value := s.Scheduler
 	if s.Flags&ipvs.ServicePersistent != 0 {
 		value += fmt.Sprintf(", persistent %d s", s.Timeout)
-		if n, all := maskBits(s); n != all && n != 0 {
+		if n, all := persistenceMaskBits(s); n != all && n != 0 {
 			value += fmt.Sprintf(" by /%d", n)
 		}
 		if s.PEName != "" {
@@ -159,9 +162,9 @@ func describeService(s *ipvs.Service) string {
 	return value
 }
 
-// maskBits returns the length of the persistence prefix, and of a whole address.
+// persistenceMaskBits returns the length of the persistence prefix, and of a whole address.
 // The kernel stores a mask for IPv4, and a length for IPv6.
-func maskBits(s *ipvs.Service) (n, all int) {
+func persistenceMaskBits(s *ipvs.Service) (n, all int) {
 	if s.Family == unix.AF_INET6 {
 		return int(s.Netmask), 128
 	}

@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	// switchTimeout is how long Inject waits for the next Kernel during a switch.
+	// switchTimeout is how long Inject and Delete wait for the next source while syncd changes
+	// from one source to another.
 	switchTimeout = 5 * time.Second
 	// tapRetryInterval is the pause after a failure to open the tap.
 	tapRetryInterval = 5 * time.Second
 )
 
-// A Switch is the Kernel that the daemon uses. Under "auto" it changes to the best source
-// that works: the module, BPF, the tap. It is a task.
+// A Switch is the Kernel that the daemon uses. It passes calls on to the source in use, and
+// under "auto" changes to the best source that works: the module, BPF, the tap. It implements
+// task.Task.
 //
 // A switch loses no connection: the new Kernel starts to capture first, and then
 // the kernel's table is compared with the mirror.
@@ -35,13 +37,13 @@ const (
 //	to BPF          the module was unloaded, or ftrace is on again; attach, dump the table
 //	to the tap      neither works; start it, read /proc for connections made in the gap
 type Switch struct {
-	log       *slog.Logger
-	mode      string
-	mirror    Mirror
-	tapConfig ipvs.Config
-	// watcher waits for the module to be loaded. It is nil if the mode excludes the module.
-	watcher  *usersync.Watcher
-	programs bpfPrograms
+	log              *slog.Logger
+	configuredSource string
+	mirror           Mirror
+	tapConfig        ipvs.Config
+	// moduleWatcher waits for the module to be loaded. It is nil if the mode excludes the module.
+	moduleWatcher *usersync.Watcher
+	programs      bpfPrograms
 
 	active atomic.Pointer[activeSource]
 	ready  chan struct{}
@@ -56,9 +58,9 @@ type activeSource struct {
 	tap    *tapKernel
 	// bpfErr is why "auto" uses the tap instead of BPF.
 	bpfErr error
-	// transitional is true if this source only stands in while its successor is being opened.
-	transitional bool
-	// earlierStats holds the totals of the sources before this one.
+	// isPlaceholder is true if this source only stands in while its successor is being opened.
+	isPlaceholder bool
+	// earlierStats holds the summed counters of the sources that were in use before this one.
 	earlierStats Stats
 	// replaced is closed when another source takes over.
 	replaced chan struct{}
@@ -67,17 +69,17 @@ type activeSource struct {
 // Open opens the source that mode names. stateFile and keep are passed to the tap
 // (ipvs.Config).
 func Open(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*Switch, error) {
-	s := &Switch{log: log, mode: mode, mirror: mirror, ready: make(chan struct{})}
+	s := &Switch{log: log, configuredSource: mode, mirror: mirror, ready: make(chan struct{})}
 	s.tapConfig = ipvs.Config{OnRecord: s.onTapRecord, StateFile: stateFile, Keep: keep}
 	switch mode {
-	case Daemon:
+	case NameSyncThreads:
 		return s, s.useTap(nil)
-	case BPF:
+	case NameBPF:
 		s.programs = loadPrograms(mode)
 		return s, ExplainBPFError(s.useBPF())
 	}
 	var err error
-	if s.watcher, err = usersync.OpenWatcher(); err != nil {
+	if s.moduleWatcher, err = usersync.OpenWatcher(); err != nil {
 		return nil, err
 	}
 	// An installed module comes first. With BPF the backup thread runs, and the kernel then
@@ -86,12 +88,12 @@ func Open(log *slog.Logger, mode, stateFile string, keep bool, mirror Mirror) (*
 	switch {
 	case err == nil:
 		s.programs.loadErr = errStartedOnModule
-	case mode == Module:
+	case mode == NameModule:
 		err = explainModuleError(err)
 	default:
 		log.Info("the kernel module is not the source", "why", err)
 		s.programs = loadPrograms(mode)
-		err = s.useStockSource()
+		err = s.useBPFOrTap()
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -108,8 +110,8 @@ func explainModuleError(err error) error {
 	return err
 }
 
-// setActive replaces the source in use with k. Only one goroutine calls it.
-func (s *Switch) setActive(k *activeSource) {
+// setActiveSource replaces the source in use with k. Only one goroutine calls it.
+func (s *Switch) setActiveSource(k *activeSource) {
 	k.replaced = make(chan struct{})
 	old := s.active.Load()
 	if old != nil {
@@ -124,15 +126,15 @@ func (s *Switch) setActive(k *activeSource) {
 // totalStats returns the counters of this source plus those of its predecessors.
 func (a *activeSource) totalStats() Stats {
 	st := a.Stats()
-	st.Captured += a.earlierStats.Captured
-	st.Injected += a.earlierStats.Injected
-	st.Drops += a.earlierStats.Drops
-	st.Beats += a.earlierStats.Beats
-	if st.Malformed == nil {
-		st.Malformed = map[string]uint64{}
+	st.RecordsCaptured += a.earlierStats.RecordsCaptured
+	st.RecordsInjected += a.earlierStats.RecordsInjected
+	st.RecordsDropped += a.earlierStats.RecordsDropped
+	st.HeartbeatsReturned += a.earlierStats.HeartbeatsReturned
+	if st.MalformedByReason == nil {
+		st.MalformedByReason = map[string]uint64{}
 	}
-	for why, n := range a.earlierStats.Malformed {
-		st.Malformed[why] += n
+	for why, n := range a.earlierStats.MalformedByReason {
+		st.MalformedByReason[why] += n
 	}
 	return st
 }
@@ -140,7 +142,7 @@ func (a *activeSource) totalStats() Stats {
 func (s *Switch) useModule() error {
 	m, err := openModule(s.log, s.mirror)
 	if err == nil {
-		s.setActive(&activeSource{Kernel: m, module: m})
+		s.setActiveSource(&activeSource{Kernel: m, module: m})
 	}
 	return err
 }
@@ -148,17 +150,17 @@ func (s *Switch) useModule() error {
 func (s *Switch) useTap(bpfErr error) error {
 	t, err := openTap(s.log, s.tapConfig)
 	if err == nil {
-		s.setActive(&activeSource{Kernel: t, tap: t, bpfErr: bpfErr})
+		s.setActiveSource(&activeSource{Kernel: t, tap: t, bpfErr: bpfErr})
 	}
 	return err
 }
 
-func (s *Switch) useNoSource(why string) { s.setActive(&activeSource{Kernel: noSource{why}}) }
+func (s *Switch) useNoSource(why string) { s.setActiveSource(&activeSource{Kernel: noSource{why}}) }
 
 // onTapRecord passes the tap's reports to the engine, unless the module is in use.
 func (s *Switch) onTapRecord(c *conntable.Connection) {
 	if a := s.active.Load(); a == nil || a.module == nil {
-		s.mirror.Captured(c)
+		s.mirror.HandleCaptured(c)
 	}
 }
 
@@ -171,16 +173,16 @@ func (s *Switch) ReportsFirstPackets() bool {
 // Run captures until ctx ends.
 func (s *Switch) Run(ctx context.Context) error {
 	for first := true; ctx.Err() == nil; first = false {
-		if err := s.runActive(ctx, !first); err != nil {
+		if err := s.runActiveSource(ctx, !first); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// runActive runs the source in use until ctx ends or another source replaces it. afterSwitch
+// runActiveSource runs the source in use until ctx ends or another source replaces it. afterSwitch
 // is true if it has a predecessor.
-func (s *Switch) runActive(ctx context.Context, afterSwitch bool) error {
+func (s *Switch) runActiveSource(ctx context.Context, afterSwitch bool) error {
 	switch a := s.active.Load(); {
 	case a.bpf != nil:
 		return s.runBPF(ctx, a.bpf, afterSwitch)
@@ -216,18 +218,18 @@ func (s *Switch) runModule(ctx context.Context, m *moduleKernel, afterSwitch boo
 	g.Go(s.programs.detach)
 	err := g.Wait()
 	if errors.Is(err, usersync.ErrNotLoaded) {
-		s.log.Warn("the kernel module was unloaded", "source", s.mode)
-		s.useFallback()
+		s.log.Warn("the kernel module was unloaded", "source", s.configuredSource)
+		s.useNonModuleSource()
 		return m.close()
 	}
 	return err
 }
 
-// useFallback opens the best source other than the module, if the mode allows one.
-func (s *Switch) useFallback() {
-	if s.mode == Module {
+// useNonModuleSource opens the best source other than the module, if the mode allows one.
+func (s *Switch) useNonModuleSource() {
+	if s.configuredSource == NameModule {
 		s.useNoSource("the kernel module ip_vs_user_sync is not loaded; \"modprobe ip_vs_user_sync\" loads it")
-	} else if err := s.useStockSource(); err != nil {
+	} else if err := s.useBPFOrTap(); err != nil {
 		s.log.Error("the kernel's sync threads cannot be used", "err", err)
 		s.useNoSource(fmt.Sprintf("the kernel module is not loaded, and the sync threads cannot be used: %v", err))
 	}
@@ -250,15 +252,17 @@ func (s *Switch) runTap(ctx context.Context, t *tapKernel, afterSwitch bool) err
 		}
 		return nil
 	}
-	return s.runStockSource(ctx, t.tap.Run, ready, fill, s.awaitBPF)
+	return s.runBPFOrTap(ctx, t.tap.Run, ready, fill, s.awaitBPF)
 }
 
-// errChooseAgain asks runStockSource for a new choice between BPF and the tap.
-var errChooseAgain = errors.New("the source is changing")
+// errReselectSource makes runBPFOrTap close the source in use, and choose between BPF and the
+// tap again.
+var errReselectSource = errors.New("the source is changing")
 
-// runStockSource runs the jobs of BPF or the tap, the two sources of a stock kernel. It
-// returns when ctx ends, a job returns an error, or the module is loaded and takes over.
-func (s *Switch) runStockSource(ctx context.Context, jobs ...func(context.Context) error) error {
+// runBPFOrTap runs the goroutines (jobs) of BPF or the tap, the two sources that need no extra
+// kernel module. It returns when ctx ends, a job returns an error, or the module is loaded and
+// takes over.
+func (s *Switch) runBPFOrTap(ctx context.Context, jobs ...func(context.Context) error) error {
 	a := s.active.Load()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -266,11 +270,11 @@ func (s *Switch) runStockSource(ctx context.Context, jobs ...func(context.Contex
 	for _, job := range jobs {
 		g.Go(func() error { return job(ctx) })
 	}
-	if s.watcher != nil {
+	if s.moduleWatcher != nil {
 		g.Go(func() error { defer stop(); return s.awaitModule(ctx) })
 	}
 	err := g.Wait()
-	again := errors.Is(err, errChooseAgain)
+	again := errors.Is(err, errReselectSource)
 	if again {
 		err = nil
 	}
@@ -279,18 +283,19 @@ func (s *Switch) runStockSource(ctx context.Context, jobs ...func(context.Contex
 		err = errors.Join(err, a.close())
 	// Close the old source first, because both sources need the backup thread.
 	case again:
-		s.setActive(&activeSource{Kernel: noSource{errChooseAgain.Error()}, transitional: true})
+		s.setActiveSource(&activeSource{Kernel: noSource{errReselectSource.Error()}, isPlaceholder: true})
 		if err = a.close(); err == nil {
-			s.useFallback()
+			s.useNonModuleSource()
 		}
 	}
 	return err
 }
 
-// awaitModule returns when the module is in use, or ctx ended.
+// awaitModule waits until the kernel module is loaded and makes it the source, or until ctx
+// ends.
 func (s *Switch) awaitModule(ctx context.Context) error {
 	for {
-		if err := s.watcher.Wait(ctx); err != nil {
+		if err := s.moduleWatcher.Wait(ctx); err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -311,8 +316,8 @@ func (s *Switch) awaitAnySource(ctx context.Context) error {
 	if err := s.awaitModule(ctx); err != nil {
 		return err
 	}
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) && s.mode == Auto && s.active.Load().module == nil {
-		if err := s.useStockSource(); err != nil {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) && s.configuredSource == NameAuto && s.active.Load().module == nil {
+		if err := s.useBPFOrTap(); err != nil {
 			s.log.Debug("the kernel's sync threads cannot be used", "err", err)
 		}
 	}
@@ -322,12 +327,12 @@ func (s *Switch) awaitAnySource(ctx context.Context) error {
 // captureMissedConns announces connections that were made while no source captured.
 func (s *Switch) captureMissedConns(ctx context.Context, t *tapKernel) {
 	found := 0
-	err := t.Entries(func() error { return ctx.Err() }, func(k *Entry) {
-		if k.Synced || s.mirror.Has(k.Key) {
+	err := t.ForEachEntry(func() error { return ctx.Err() }, func(k *Entry) {
+		if k.WasInjected || s.mirror.HasEntry(k.Key) {
 			return
 		}
 		found++
-		s.mirror.Captured(&k.Connection)
+		s.mirror.HandleCaptured(&k.Connection)
 	})
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("cannot read all of the kernel's table after a change of source", "err", err)
@@ -352,8 +357,8 @@ func (a *activeSource) close() error {
 // Close closes the source in use, the programs and the watcher. Run must have returned.
 func (s *Switch) Close() error {
 	errs := []error{s.active.Load().close(), s.programs.unload()}
-	if s.watcher != nil {
-		errs = append(errs, s.watcher.Close())
+	if s.moduleWatcher != nil {
+		errs = append(errs, s.moduleWatcher.Close())
 	}
 	return errors.Join(errs...)
 }
@@ -369,18 +374,21 @@ func (s *Switch) Delete(c conntable.Connection) error {
 	return s.retryAcrossSwitch(func(k Kernel) error { return k.Delete(c) })
 }
 
-// Settle waits for the source in use. A replaced source finishes its pending injections when
+// AwaitProcessed waits for the source in use. A replaced source finishes its pending injections when
 // it closes (ipvs.Tap.Close).
-func (s *Switch) Settle(ctx context.Context) error { return s.active.Load().Settle(ctx) }
+func (s *Switch) AwaitProcessed(ctx context.Context) error {
+	return s.active.Load().AwaitProcessed(ctx)
+}
 
-// Lost returns the losses of the source in use.
-func (s *Switch) Lost() uint64 { return s.active.Load().Lost() }
+// LostDatagramCount returns how many injected datagrams the kernel has dropped under the source in
+// use.
+func (s *Switch) LostDatagramCount() uint64 { return s.active.Load().LostDatagramCount() }
 
 func (s *Switch) retryAcrossSwitch(op func(Kernel) error) error {
 	for {
 		a := s.active.Load()
 		err := op(a)
-		replaced := a.transitional || s.active.Load() != a || errors.Is(err, usersync.ErrNotLoaded)
+		replaced := a.isPlaceholder || s.active.Load() != a || errors.Is(err, usersync.ErrNotLoaded)
 		if err == nil || !replaced {
 			return err
 		}
@@ -392,9 +400,9 @@ func (s *Switch) retryAcrossSwitch(op func(Kernel) error) error {
 	}
 }
 
-// Entries reads the kernel's table through the source in use.
-func (s *Switch) Entries(pace func() error, fn func(*Entry)) error {
-	return s.active.Load().Entries(pace, fn)
+// ForEachEntry reads the kernel's table through the source in use.
+func (s *Switch) ForEachEntry(pace func() error, fn func(*Entry)) error {
+	return s.active.Load().ForEachEntry(pace, fn)
 }
 
 // Services returns the IPVS configuration.
@@ -419,40 +427,41 @@ func (a noSource) Inject([]conntable.Connection) error { return errNoSource }
 
 func (a noSource) Delete(conntable.Connection) error { return errNoSource }
 
-// Settle returns at once, because nothing is in flight.
-func (a noSource) Settle(context.Context) error { return nil }
+// AwaitProcessed returns at once, because nothing is in flight.
+func (a noSource) AwaitProcessed(context.Context) error { return nil }
 
-func (a noSource) Lost() uint64 { return 0 }
+func (a noSource) LostDatagramCount() uint64 { return 0 }
 
-func (a noSource) Entries(func() error, func(*Entry)) error { return errNoSource }
+func (a noSource) ForEachEntry(func() error, func(*Entry)) error { return errNoSource }
 
 func (a noSource) Services() (Services, error) { return Services{}, errNoSource }
 
-func (a noSource) Stats() Stats { return Stats{Source: "none", Degraded: a.reason} }
+func (a noSource) Stats() Stats { return Stats{Source: "none", DegradedReason: a.reason} }
 
 // ExplainBPFError adds a remedy to an error that keeps syncd from using source = "bpf".
 func ExplainBPFError(err error) error {
 	if errors.Is(err, observer.ErrUnavailable) {
-		return config.NotReadyf("kernel.source = %q: %v; or use %q", BPF, err, Auto)
+		return config.NotReadyf("kernel.source = %q: %v; or use %q", NameBPF, err, NameAuto)
 	}
 	return err
 }
 
-// errStartedOnModule is why the tap follows a module that syncd started with. The module's
-// users get no tracing programs into their kernel.
+// errStartedOnModule explains why syncd falls back to the tap, not BPF, when the module that
+// it started with is unloaded. syncd loads no tracing programs into the kernel of those who
+// use the module.
 var errStartedOnModule = errors.New("syncd started with the kernel module, and loads BPF programs only at its start; load the module, or restart syncd")
 
 func (s *Switch) useBPF() error {
 	b, err := openBPF(s.log, &s.programs, s.tapConfig, s.mirror)
 	if err == nil {
-		s.setActive(&activeSource{Kernel: b, bpf: b})
+		s.setActiveSource(&activeSource{Kernel: b, bpf: b})
 	}
 	return err
 }
 
-// useStockSource opens the best source of a stock kernel: BPF, or else the tap. If that is the
-// tap, the BPF programs stay loaded only while they wait for ftrace.
-func (s *Switch) useStockSource() error {
+// useBPFOrTap opens the best source that needs no extra kernel module: BPF, or else the tap.
+// With the tap, the BPF programs stay loaded only if all they lack is that ftrace is enabled.
+func (s *Switch) useBPFOrTap() error {
 	why := s.useBPF()
 	if why == nil {
 		return nil
@@ -481,31 +490,33 @@ func (s *Switch) runBPF(ctx context.Context, b *bpfKernel, afterSwitch bool) err
 	if afterSwitch {
 		b.requestReconcile(errors.New("the source changed"))
 	}
-	return s.runStockSource(ctx, func(ctx context.Context) error {
-		err := b.run(ctx, s.mode == BPF)
+	return s.runBPFOrTap(ctx, func(ctx context.Context) error {
+		err := b.run(ctx, s.configuredSource == NameBPF)
 		if errors.Is(err, observer.ErrStopped) {
-			return errChooseAgain
+			return errReselectSource
 		}
 		return err
 	})
 }
 
-// awaitBPF returns errChooseAgain when programs that waited for ftrace can run.
+// awaitBPF waits until ftrace is enabled, if loaded BPF programs wait for that, and then
+// returns errReselectSource.
 func (s *Switch) awaitBPF(ctx context.Context) error {
 	if s.programs.observer != nil && awaitFtrace(ctx) {
-		return errChooseAgain
+		return errReselectSource
 	}
 	return nil
 }
 
-// A Pinner is a Kernel that can briefly keep a reused client port on the real server of its
+// A ServerPinner is a Kernel that can briefly keep a reused client port on the real server of its
 // last connection (ipvs.Tap.PinServers).
-type Pinner interface {
+type ServerPinner interface {
 	PinServers(ctx context.Context) error
 }
 
-// pinTimeout bounds the wait for a tap that is being replaced.
-const pinTimeout = time.Second
+// pinServersTimeout is how long PinServers waits for the tap, which does not answer while it
+// is being replaced.
+const pinServersTimeout = time.Second
 
 // PinServers implements Pinner. Only the tap needs it: the other sources report a new
 // choice of a real server at the SYN.
@@ -514,7 +525,7 @@ func (s *Switch) PinServers(ctx context.Context) error {
 	if k == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pinServersTimeout)
 	defer cancel()
 	return k.tap.PinServers(ctx)
 }

@@ -12,19 +12,21 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// A tapKernel is the Kernel behind the kernel's own sync threads.
+// A tapKernel is the Kernel that captures and injects through the kernel's own sync threads,
+// to which syncd talks on a private interface, the tap.
 type tapKernel struct {
 	tap *ipvs.Tap
 	serviceLister
-	// ports is the index from the last call of Services.
+	// ports has the real servers' configured ports, as of the last call of Services
+	// (ports.go).
 	ports atomic.Pointer[portIndex]
-	// buffers holds values of type *[]conntable.Connection for Inject.
-	buffers sync.Pool
+	// injectBuffers holds values of type *[]conntable.Connection for Inject.
+	injectBuffers sync.Pool
 }
 
 // openTap starts the sync threads.
 func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
-	k := &tapKernel{buffers: sync.Pool{New: func() any { return new([]conntable.Connection) }}}
+	k := &tapKernel{injectBuffers: sync.Pool{New: func() any { return new([]conntable.Connection) }}}
 	k.ports.Store(new(portIndex))
 	if captured := cfg.OnRecord; captured != nil {
 		cfg.OnRecord = func(c *conntable.Connection) {
@@ -48,7 +50,7 @@ func openTap(log *slog.Logger, cfg ipvs.Config) (*tapKernel, error) {
 	return k, nil
 }
 
-// Services also renews the index of the real servers' ports.
+// Services reads the IPVS configuration, and updates k.ports from it.
 func (k *tapKernel) Services() (Services, error) {
 	s, err := k.serviceLister.Services()
 	if err == nil {
@@ -66,8 +68,8 @@ func (k *tapKernel) Inject(conns []conntable.Connection) error {
 	if !ports.hasMultiport {
 		return k.tap.Inject(conns)
 	}
-	records := k.buffers.Get().(*[]conntable.Connection)
-	defer k.buffers.Put(records)
+	records := k.injectBuffers.Get().(*[]conntable.Connection)
+	defer k.injectBuffers.Put(records)
 	*records = (*records)[:0]
 	for i := range conns {
 		*records = ports.appendForBackupThread(*records, &conns[i])
@@ -88,22 +90,22 @@ func (k *tapKernel) Delete(c conntable.Connection) error {
 	return nil
 }
 
-func (k *tapKernel) Settle(ctx context.Context) error { return k.tap.Settle(ctx) }
+func (k *tapKernel) AwaitProcessed(ctx context.Context) error { return k.tap.Settle(ctx) }
 
-func (k *tapKernel) Lost() uint64 { return k.tap.Lost() }
+func (k *tapKernel) LostDatagramCount() uint64 { return k.tap.Lost() }
 
 func (k *tapKernel) Stats() Stats {
 	s := k.tap.Stats()
 	st := Stats{
-		Source: "daemon", NotCovered: tapLimits, Captured: s.Captured.Records, Injected: s.Injected, Beats: s.Captured.Beats,
-		Drops: s.CaptureDrops + s.InjectDrops + s.Unencodable, Malformed: dropsByReason(&s.Decoded),
+		Source: "daemon", Limitations: tapLimitations, RecordsCaptured: s.Captured.Records, RecordsInjected: s.Injected, HeartbeatsReturned: s.Captured.Beats,
+		RecordsDropped: s.CaptureDrops + s.InjectDrops + s.Unencodable, MalformedByReason: dropsByReason(&s.Decoded),
 	}
 	if !s.Guarded {
 		st.Warnings = append(st.Warnings, "other local processes can reach the tap: nftables cannot guard it here (see the log)")
 	}
 	st.Warnings = append(st.Warnings, k.ports.Load().ftpWarnings()...)
 	if ok, why := k.tap.Healthy(); !ok {
-		st.Degraded = "capture: " + why
+		st.DegradedReason = "capture: " + why
 	}
 	return st
 }
@@ -118,19 +120,19 @@ func dropsByReason(c *kernelsync.Counts) map[string]uint64 {
 	}
 }
 
-const mixedFamiliesLimit = "services with real servers of both address families: the kernel allows none beside its sync threads; " +
+const mixedFamiliesLimitation = "services with real servers of both address families: the kernel allows none beside its sync threads; " +
 	"they need the kernel module"
 
-// tapLimits lists the limits of the sync threads and /proc.
-var tapLimits = []string{
+// tapLimitations describes, for the operator, what the sync threads and /proc cannot mirror.
+var tapLimitations = []string{
 	"half-open connections (except TCP while saru moves buckets) and one-packet UDP: the kernel does not report them",
 	"overflows of the kernel's sync queue (net.ipv4.vs.sync_qlen_max): they have no counter, and only the audit finds them",
 	"a server's resets, and connections on which only the server sends: only the audit finds them",
-	mixedFamiliesLimit,
+	mixedFamiliesLimitation,
 	"data missing from /proc: sequence numbers (FTP) and SIP call ids of connections that are older than syncd; " +
 		"a SIP call that was lost on the way from the kernel",
 }
 
-func (k *tapKernel) Entries(pace func() error, fn func(*Entry)) error {
-	return ReadProc(k.client, pace, fn)
+func (k *tapKernel) ForEachEntry(pace func() error, fn func(*Entry)) error {
+	return ReadProcEntries(k.client, pace, fn)
 }

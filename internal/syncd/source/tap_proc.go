@@ -12,9 +12,10 @@ import (
 	"saru/ipvs"
 )
 
-// ReadProc implements Kernel.Entries by /proc. It derives the forwarding method,
-// timeout and mark from the services, because /proc omits them.
-func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
+// ReadProcEntries calls fn for each entry of the kernel's table, as read from /proc (see
+// Kernel.ForEachEntry). It derives the forwarding method, timeout and mark from the services,
+// because /proc omits them.
+func ReadProcEntries(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
 	known, err := serviceLister{client}.indexServices()
 	if err != nil {
 		return err
@@ -33,30 +34,30 @@ func ReadProc(client *ipvs.Client, pace func() error, fn func(*Entry)) error {
 
 // A serviceIndex holds the service settings that complete the entries from /proc.
 type serviceIndex struct {
-	// forward has the forwarding method of each real server.
-	forward map[Target]uint32
-	// marks has the marks of fwmark services, by real server. The server's port may be 0.
-	marks map[netip.AddrPort]uint32
+	// forwardByTarget has the forwarding method of each real server.
+	forwardByTarget map[Target]uint32
+	// fwmarkByServer has the marks of fwmark services, by real server. The server's port may be 0.
+	fwmarkByServer map[netip.AddrPort]uint32
 	// forwardByAddr has the forwarding method by address alone, for templates and fwmark
 	// services.
 	forwardByAddr map[netip.Addr]uint32
 	// persistTimeouts has the timeouts of persistent services, by templateKeyOf.
 	persistTimeouts map[conntable.Key]time.Duration
-	// hasEngine marks the services with a persistence engine, by templateKeyOf.
-	hasEngine map[conntable.Key]bool
+	// hasPersistenceEngine marks the services with a persistence engine, by templateKeyOf.
+	hasPersistenceEngine map[conntable.Key]bool
 
-	// persistentMarks has the marks of persistent services, by real server. Their
+	// persistentFWMarkByServer has the marks of persistent services, by real server. Their
 	// connections keep the client's port, whichever port the server has.
-	persistentMarks map[netip.Addr]uint32
-	ports           portIndex
-	timeouts        ipvs.Timeouts
+	persistentFWMarkByServer map[netip.Addr]uint32
+	ports                    portIndex
+	timeouts                 ipvs.Timeouts
 }
 
 func (k serviceLister) indexServices() (*serviceIndex, error) {
 	out := &serviceIndex{
-		forward: map[Target]uint32{}, marks: map[netip.AddrPort]uint32{}, forwardByAddr: map[netip.Addr]uint32{},
-		persistTimeouts: map[conntable.Key]time.Duration{}, hasEngine: map[conntable.Key]bool{},
-		persistentMarks: map[netip.Addr]uint32{},
+		forwardByTarget: map[Target]uint32{}, fwmarkByServer: map[netip.AddrPort]uint32{}, forwardByAddr: map[netip.Addr]uint32{},
+		persistTimeouts: map[conntable.Key]time.Duration{}, hasPersistenceEngine: map[conntable.Key]bool{},
+		persistentFWMarkByServer: map[netip.Addr]uint32{},
 	}
 	var err error
 	if out.timeouts, err = k.client.Timeouts(); err != nil {
@@ -64,16 +65,16 @@ func (k serviceLister) indexServices() (*serviceIndex, error) {
 	}
 	err = k.forEachService(func(s *ipvs.Service, dests []ipvs.Dest) {
 		out.addPersistence(s)
-		out.ports.add(s, dests)
+		out.ports.addService(s, dests)
 		for i := range dests {
 			d := &dests[i]
-			out.forward[newTarget(s, d)] = d.Forward
+			out.forwardByTarget[newTarget(s, d)] = d.Forward
 			out.forwardByAddr[d.Addr.Addr()] = d.Forward
 			if s.FWMark != 0 {
-				out.marks[d.Addr] = s.FWMark
+				out.fwmarkByServer[d.Addr] = s.FWMark
 			}
 			if s.FWMark != 0 && s.Flags&ipvs.ServicePersistent != 0 {
-				out.persistentMarks[d.Addr.Addr()] = s.FWMark
+				out.persistentFWMarkByServer[d.Addr.Addr()] = s.FWMark
 			}
 		}
 	})
@@ -83,7 +84,7 @@ func (k serviceLister) indexServices() (*serviceIndex, error) {
 // addPersistence records a service's persistence settings.
 func (k *serviceIndex) addPersistence(s *ipvs.Service) {
 	if s.PEName != "" {
-		k.hasEngine[templateKeyOf(s)] = true
+		k.hasPersistenceEngine[templateKeyOf(s)] = true
 	}
 	if s.Flags&ipvs.ServicePersistent != 0 {
 		// FTP and port 0 of one address share their templates. A template has the
@@ -117,17 +118,18 @@ func templateKeyOf(s *ipvs.Service) conntable.Key {
 // isPETemplate reports whether c is a persistence engine's template. For these, /proc shows
 // either the engine's data or the entry's origin, never both.
 func (k *serviceIndex) isPETemplate(c *conntable.Connection) bool {
-	return k.hasEngine[withoutClient(&c.Key)]
+	return k.hasPersistenceEngine[keyWithoutClient(&c.Key)]
 }
 
-// withoutClient returns a template's key as templateKeyOf does.
-func withoutClient(k *conntable.Key) conntable.Key {
+// keyWithoutClient returns k without its client, which gives the key that all templates of a
+// service share (templateKeyOf).
+func keyWithoutClient(k *conntable.Key) conntable.Key {
 	return conntable.Key{Virtual: k.Virtual, Protocol: k.Protocol, Template: k.Template}
 }
 
 // fillMissingFields sets c's forwarding method, timeout and mark.
 func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
-	fwd, ok := k.forward[Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}]
+	fwd, ok := k.forwardByTarget[Target{Virtual: c.Virtual, Protocol: c.Protocol, Dest: c.Dest}]
 	if !ok {
 		c.FWMark = k.markOf(c)
 		fwd, ok = k.forwardByAddr[c.Dest.Addr()]
@@ -141,8 +143,8 @@ func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 			c.FWMark = binary.BigEndian.Uint32(b[:])
 		}
 	}
-	if server, multiport := k.ports.find(c); multiport {
-		fwd, ok = server.forward, true
+	if server, multiport := k.ports.findMultiportServer(c); multiport {
+		fwd, ok = server.forwardMethod, true
 	}
 	if !ok {
 		// Direct routing is a harmless guess: packets go to Dest unchanged.
@@ -152,11 +154,11 @@ func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 	switch {
 	case c.Template:
 		c.Flags |= conntable.FlagTemplate
-		c.Timeout = k.persistTimeouts[withoutClient(&c.Key)]
+		c.Timeout = k.persistTimeouts[keyWithoutClient(&c.Key)]
 	default:
 		c.Timeout = stateTimeout(k.timeouts, c.Protocol, c.State)
 	}
-	if !CountsActive(c) {
+	if !CountsAsActive(c) {
 		c.Flags |= conntable.FlagInactive
 	}
 }
@@ -165,15 +167,15 @@ func (k *serviceIndex) fillMissingFields(c *conntable.Connection) {
 // returns 0 if there is none, or if c may belong to a service on all ports or to FTP.
 // A real server's port 0 stands for the port that the client used.
 func (k *serviceIndex) markOf(c *conntable.Connection) uint32 {
-	if _, multiport := k.ports.find(c); multiport || c.Template {
+	if _, multiport := k.ports.findMultiportServer(c); multiport || c.Template {
 		return 0
 	}
-	if mark := k.marks[c.Dest]; mark != 0 {
+	if mark := k.fwmarkByServer[c.Dest]; mark != 0 {
 		return mark
 	}
 	anyPort := netip.AddrPortFrom(c.Dest.Addr(), 0)
-	if _, ok := k.forward[Target{Virtual: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol, Dest: anyPort}]; ok || c.Dest.Port() != c.Virtual.Port() {
+	if _, ok := k.forwardByTarget[Target{Virtual: netip.AddrPortFrom(c.Virtual.Addr(), 0), Protocol: c.Protocol, Dest: anyPort}]; ok || c.Dest.Port() != c.Virtual.Port() {
 		return 0
 	}
-	return cmp.Or(k.marks[anyPort], k.persistentMarks[c.Dest.Addr()])
+	return cmp.Or(k.fwmarkByServer[anyPort], k.persistentFWMarkByServer[c.Dest.Addr()])
 }

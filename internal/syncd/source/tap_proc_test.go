@@ -13,8 +13,8 @@ import (
 
 func TestProcEntriesGetTimeoutOfTheirState(t *testing.T) {
 	k := &serviceIndex{
-		forward: map[Target]uint32{{Virtual: vip, Protocol: 6, Dest: realA}: conntable.FlagFwdMasq},
-		marks:   map[netip.AddrPort]uint32{realB: 5},
+		forwardByTarget: map[Target]uint32{{Virtual: vip, Protocol: 6, Dest: realA}: conntable.FlagFwdMasq},
+		fwmarkByServer:  map[netip.AddrPort]uint32{realB: 5},
 
 		timeouts: ipvs.Timeouts{TCP: 800 * time.Second, TCPFin: 110 * time.Second, UDP: 200 * time.Second},
 	}
@@ -35,11 +35,11 @@ func TestProcEntriesGetMarkOfTheirService(t *testing.T) {
 	anyPort := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, 0) }
 	allPorts := netip.MustParseAddr("10.9.0.101")
 	k := &serviceIndex{
-		forward: map[Target]uint32{
+		forwardByTarget: map[Target]uint32{
 			{Virtual: vip, Protocol: 6, Dest: realA}:                               conntable.FlagFwdGate,
 			{Virtual: anyPort(allPorts), Protocol: 6, Dest: anyPort(realA.Addr())}: conntable.FlagFwdGate,
 		},
-		marks: map[netip.AddrPort]uint32{anyPort(realA.Addr()): 5, realB: 7},
+		fwmarkByServer: map[netip.AddrPort]uint32{anyPort(realA.Addr()): 5, realB: 7},
 	}
 	for _, tt := range []struct {
 		name          string
@@ -92,7 +92,7 @@ func TestProcEntriesAreActiveAsInTheKernel(t *testing.T) {
 func TestProcTemplatesGetTimeoutOfTheirService(t *testing.T) {
 	k := &serviceIndex{
 		forwardByAddr:   map[netip.Addr]uint32{realA.Addr(): conntable.FlagFwdMasq},
-		persistTimeouts: map[conntable.Key]time.Duration{}, hasEngine: map[conntable.Key]bool{},
+		persistTimeouts: map[conntable.Key]time.Duration{}, hasPersistenceEngine: map[conntable.Key]bool{},
 	}
 	const tcp, udp = 6, 17
 	service := func(addr string, protocol uint8, timeout uint32) ipvs.Service {
@@ -150,7 +150,7 @@ func TestProcTemplatesGetTimeoutOfTheirService(t *testing.T) {
 
 // /proc shows SIP calls without their ids, so they are left out.
 func TestSIPTemplatesAreRecognizedInProc(t *testing.T) {
-	k := serviceIndex{hasEngine: map[conntable.Key]bool{}}
+	k := serviceIndex{hasPersistenceEngine: map[conntable.Key]bool{}}
 	for _, s := range []ipvs.Service{
 		{Addr: vip, Protocol: 17}, {FWMark: 7, Family: unix.AF_INET}, {FWMark: 7, Family: unix.AF_INET6},
 	} {

@@ -44,7 +44,8 @@ func MirrorKey(c *conntable.Connection) conntable.Key {
 // IsPETemplate reports whether k is the key of a persistence engine's template.
 func IsPETemplate(k *conntable.Key) bool { return k.Template && k.Client.Port() != 0 }
 
-// KernelClient returns the client as the kernel shows it.
+// KernelClient returns k's client address as the kernel has it. For a template that means port
+// 0, where the mirror may keep a hash of the persistence engine's data.
 func KernelClient(k *conntable.Key) netip.AddrPort {
 	if k.Template {
 		return netip.AddrPortFrom(k.Client.Addr(), 0)
@@ -74,7 +75,7 @@ func isSupersededTemplate(c *conntable.Connection) bool {
 	return c.Template && c.Dest.Port() == math.MaxUint16 && c.Virtual.Port() != math.MaxUint16
 }
 
-// A Persistence is the setting of a persistent service.
+// A Persistence holds the timeout and netmask of a persistent service.
 type Persistence struct {
 	Timeout time.Duration
 	// MaskBits is the length of the prefix within which clients share a template.
@@ -86,13 +87,13 @@ func (all *Services) addPersistence(s *ipvs.Service) {
 	if s.Flags&ipvs.ServicePersistent == 0 || s.PEName != "" {
 		return
 	}
-	if all.Persistent == nil {
-		all.Persistent = map[conntable.Key]Persistence{}
+	if all.PersistenceByKey == nil {
+		all.PersistenceByKey = map[conntable.Key]Persistence{}
 	}
 	// FTP and port 0 of one address share their templates.
 	key := templateKeyOf(s)
-	bits, _ := maskBits(s)
-	all.Persistent[key] = Persistence{max(all.Persistent[key].Timeout, time.Duration(s.Timeout)*time.Second), bits}
+	bits, _ := persistenceMaskBits(s)
+	all.PersistenceByKey[key] = Persistence{max(all.PersistenceByKey[key].Timeout, time.Duration(s.Timeout)*time.Second), bits}
 }
 
 // TemplateFor returns the key of the template that the connection c was scheduled by, and
@@ -108,7 +109,7 @@ func (all *Services) TemplateFor(c *conntable.Connection) (conntable.Key, time.D
 	}
 	for i := range candidates {
 		key := templateKeyOf(&candidates[i])
-		p, ok := all.Persistent[key]
+		p, ok := all.PersistenceByKey[key]
 		if !ok {
 			continue
 		}

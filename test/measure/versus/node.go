@@ -51,13 +51,13 @@ func (k *fakeKernel) Inject(conns []conntable.Connection) error {
 
 func (k *fakeKernel) Delete(conntable.Connection) error { return nil }
 
-func (k *fakeKernel) Settle(context.Context) error { return nil }
+func (k *fakeKernel) AwaitProcessed(context.Context) error { return nil }
 
-func (k *fakeKernel) Lost() uint64 { return 0 }
+func (k *fakeKernel) LostDatagramCount() uint64 { return 0 }
 
-// Entries reports an empty table at the first call, and fails afterwards, so that nothing is
+// ForEachEntry reports an empty table at the first call, and fails afterwards, so that nothing is
 // audited.
-func (k *fakeKernel) Entries(func() error, func(*source.Entry)) error {
+func (k *fakeKernel) ForEachEntry(func() error, func(*source.Entry)) error {
 	if k.wasListed.Swap(true) {
 		return errors.New("a kernel of paper has no table to read")
 	}
@@ -75,7 +75,7 @@ func (k *fakeKernel) Services() (source.Services, error) {
 }
 
 func (k *fakeKernel) Stats() source.Stats {
-	return source.Stats{Source: "paper", Injected: k.injected.Load()}
+	return source.Stats{Source: "paper", RecordsInjected: k.injected.Load()}
 }
 
 const (
@@ -120,7 +120,7 @@ func RunNode(name, socket string, flows, rate int) error {
 		return err
 	}
 	defer udp.Close()
-	e := engine.New(engine.Config{Node: name, Keys: keys, Transport: udp, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)), Limit: 4 * flows})
+	e := engine.New(engine.Config{NodeName: name, Keys: keys, Transport: udp, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)), MaxEntries: 4 * flows})
 	e.SetKernel(&fakeKernel{})
 	srv, err := control.Listen("syncd", socket, e.Handler())
 	if err != nil {
@@ -168,7 +168,7 @@ func feedEngine(ctx context.Context, e *engine.Engine, messages [][]byte, flows,
 		if err := dec.Decode(m, func(c *conntable.Connection) { conns = append(conns, *c) }); err != nil {
 			return err
 		}
-		e.CapturedAll(conns)
+		e.HandleCapturedBatch(conns)
 		fed += len(conns)
 		if rate == 0 {
 			continue

@@ -113,7 +113,7 @@ func startSyncdPair(ctx context.Context, self string, a, b *lab.Node, flows, rat
 	d.countSynced = func() (int, error) {
 		var st api.Status
 		err := clients[1].Get(ctx, "/status", &st)
-		return min(st.Connections.Mirror, int(st.Kernel.Injected)), err
+		return min(st.Connections.InMirror, int(st.Kernel.Injected)), err
 	}
 	return d, await(ctx, time.Minute, func() bool {
 		var st [2]api.Status
