@@ -40,14 +40,14 @@ func Assign(prev []string, members []Member, buckets int) []string {
 
 	// Each member keeps its buckets, up to its quota. The other buckets go to the members that
 	// are below their quota, in the order of their names.
-	index := make(map[string]*quota, len(quotas))
+	index := make(map[string]*memberQuota, len(quotas))
 	for i := range quotas {
 		index[quotas[i].name] = &quotas[i]
 	}
 	for b, name := range prev {
-		if s := index[name]; s != nil && s.want > 0 {
+		if s := index[name]; s != nil && s.bucketsDue > 0 {
 			owners[b] = name
-			s.want--
+			s.bucketsDue--
 		}
 	}
 	taker := 0
@@ -55,70 +55,72 @@ func Assign(prev []string, members []Member, buckets int) []string {
 		if owners[b] != "" {
 			continue
 		}
-		for quotas[taker].want == 0 {
+		for quotas[taker].bucketsDue == 0 {
 			taker++
 		}
 		owners[b] = quotas[taker].name
-		quotas[taker].want--
+		quotas[taker].bucketsDue--
 	}
 	return owners
 }
 
-// A quota is the number of buckets that one member gets.
-type quota struct {
+// A memberQuota is the number of buckets that one member gets.
+type memberQuota struct {
 	name string
-	// want is how many buckets the member gets. Assign counts it down.
-	want int
-	// previous is how many buckets the member has in the previous assignment.
-	previous int
-	// remainder is the fraction that rounding down cut off, in units of 1/total weight.
-	remainder int
+	// bucketsDue is how many buckets the member gets. Assign counts it down as it hands them
+	// out.
+	bucketsDue int
+	// previousBuckets is how many buckets the member has in the previous assignment.
+	previousBuckets int
+	// roundingRemainder is the fraction of a bucket that rounding down cut off, in units of
+	// 1/total weight.
+	roundingRemainder int
 }
 
 // computeQuotas returns each member's quota, sorted by name. Rounding down leaves some buckets
 // over, and no member gets more than one of them. They go first to members that already have
 // more than their rounded quota, which saves moves, and then to those with the largest
 // remainders (Hamilton's method). A member without a remainder gets none.
-func computeQuotas(prev []string, members []Member, buckets int) []quota {
+func computeQuotas(prev []string, members []Member, buckets int) []memberQuota {
 	total := 0
 	for _, m := range members {
 		total += m.clampedWeight()
 	}
-	quotas := make([]quota, len(members))
-	index := make(map[string]*quota, len(members))
+	quotas := make([]memberQuota, len(members))
+	index := make(map[string]*memberQuota, len(members))
 	left := buckets
 	for i, m := range members {
 		exact := buckets * m.clampedWeight()
-		quotas[i] = quota{name: m.Name, want: exact / total, remainder: exact % total}
+		quotas[i] = memberQuota{name: m.Name, bucketsDue: exact / total, roundingRemainder: exact % total}
 		index[m.Name] = &quotas[i]
 		left -= exact / total
 	}
 	for _, name := range prev {
 		if s := index[name]; s != nil {
-			s.previous++
+			s.previousBuckets++
 		}
 	}
-	slices.SortFunc(quotas, func(a, b quota) int {
+	slices.SortFunc(quotas, func(a, b memberQuota) int {
 		return cmp.Or(
-			-cmp.Compare(leftoverPriority(a), leftoverPriority(b)),
-			-cmp.Compare(a.remainder, b.remainder),
+			-cmp.Compare(leftoverBucketPriority(a), leftoverBucketPriority(b)),
+			-cmp.Compare(a.roundingRemainder, b.roundingRemainder),
 			cmp.Compare(a.name, b.name),
 		)
 	})
 	for i := range left {
-		quotas[i].want++
+		quotas[i].bucketsDue++
 	}
-	slices.SortFunc(quotas, func(a, b quota) int { return cmp.Compare(a.name, b.name) })
+	slices.SortFunc(quotas, func(a, b memberQuota) int { return cmp.Compare(a.name, b.name) })
 	return quotas
 }
 
-// leftoverPriority ranks a member's claim to a bucket that rounding left over. The highest
-// wins.
-func leftoverPriority(s quota) int {
+// leftoverBucketPriority ranks the members for the buckets that are left over when all quotas are
+// rounded down. The member with the highest rank gets one first.
+func leftoverBucketPriority(s memberQuota) int {
 	switch {
-	case s.remainder == 0:
+	case s.roundingRemainder == 0:
 		return 0
-	case s.previous > s.want:
+	case s.previousBuckets > s.bucketsDue:
 		return 2
 	}
 	return 1

@@ -42,7 +42,7 @@ func countMoved(prev, owners []string, members []Member) int {
 	return n
 }
 
-func TestAssignIsProportionalStableAndMovesFewest(t *testing.T) {
+func TestAssignIsProportionalStableAndMovesFewestBuckets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		buckets := drawBuckets.Draw(t, "buckets")
 		prev := Assign(nil, drawMembers.Draw(t, "before"), buckets)

@@ -20,12 +20,12 @@ func (p *Plan) Bucket(d Division, client, vip netip.AddrPort) int {
 	if v := vip.Addr().Unmap(); v.Is4() {
 		client, vip = netip.AddrPortFrom(client.Addr().Unmap(), client.Port()), netip.AddrPortFrom(v, vip.Port())
 	}
-	return p.packetBucket(d, client, vip)
+	return p.bucketWithoutUnmapping(d, client, vip)
 }
 
-// packetBucket is like Bucket, but does not unmap the addresses: in a packet, an IPv4-mapped
-// address has 16 bytes.
-func (p *Plan) packetBucket(d Division, client, vip netip.AddrPort) int {
+// bucketWithoutUnmapping is like Bucket, but hashes an IPv4-mapped address as the 16 bytes
+// that it has in an IPv6 packet, as the kernel's rules do.
+func (p *Plan) bucketWithoutUnmapping(d Division, client, vip netip.AddrPort) int {
 	if d.Method == ByBlock {
 		return p.bucketByBlock(d, client, vip)
 	}
@@ -49,9 +49,9 @@ func (p *Plan) packetBucket(d Division, client, vip netip.AddrPort) int {
 // AddrBucket returns the bucket of a packet without ports, such as an ICMP echo request. Only
 // the source address is hashed, regardless of the plan's divisions. An IPv4-mapped address
 // counts as IPv4.
-func (p *Plan) AddrBucket(src netip.Addr) int { return p.packetAddrBucket(src.Unmap()) }
+func (p *Plan) AddrBucket(src netip.Addr) int { return p.addrBucketWithoutUnmapping(src.Unmap()) }
 
-func (p *Plan) packetAddrBucket(src netip.Addr) int {
+func (p *Plan) addrBucketWithoutUnmapping(src netip.Addr) int {
 	var buf [16]byte
 	return p.hashToBucket(appendAddr(buf[:0], src))
 }
@@ -78,13 +78,15 @@ func (p *Plan) bucketByBlock(d Division, client, vip netip.AddrPort) int {
 	return p.blockIndex(uint32(vip.Port()), 16)
 }
 
-// blockIndex returns the block that contains value, for a field that is width bits wide.
+// blockIndex cuts the range of a packet field that is width bits wide into p.Buckets equal
+// blocks (method ByBlock), and returns the number of the block that contains value.
 func (p *Plan) blockIndex(value uint32, width int) int {
 	return int(uint64(value) * uint64(p.Buckets) >> width)
 }
 
-// BlockStart returns the first value of a bucket's block, for a field that is width bits wide.
-// A block ends where the next one starts.
+// BlockStart returns the lowest value of a packet field (a port or an address, width bits
+// wide) that the method ByBlock maps to bucket. A bucket's block of values ends where the next
+// one starts.
 func (p *Plan) BlockStart(bucket, width int) uint64 {
 	return uint64(bucket) << width / uint64(p.Buckets)
 }

@@ -28,7 +28,7 @@ func TestJhashMatchesReferenceValues(t *testing.T) {
 
 // Both methods reach every bucket and none beyond the last. Blocks begin where BlockStart
 // reports.
-func TestPortsReachEveryBucket(t *testing.T) {
+func TestHashAndBlockSpreadPortsOverAllBuckets(t *testing.T) {
 	for _, m := range []Method{ByHash, ByBlock} {
 		p := Plan{Buckets: 256, Seed: rand.Uint32()}
 		d := Division{Sense: SrcPort, Method: m}

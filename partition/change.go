@@ -15,13 +15,15 @@ import (
 //
 // The filters build their rules from the fields, which must not be modified.
 type Change struct {
+	// From is the old plan, and To is the new one.
 	From, To *Divider
 
-	// Pairs lists each pair of divisions that occurs, once. Pairs[0] has the two defaults.
+	// Pairs lists each combination of an old and a new division that some flow has, once.
+	// Pairs[0] holds the two plans' default divisions.
 	Pairs []Pair
 
-	// These tables are searched like the Divider's fields of the same names. Their values are
-	// indexes into Pairs.
+	// These tables find a flow's entry in Pairs: their values are indexes into it. They are
+	// searched in the same order as the Divider's fields of the same names.
 	Exact, AnyPort map[Endpoint]int
 	Networks       []Network
 	Replies        map[ReplyPort]int
@@ -35,8 +37,8 @@ type Pair struct{ From, To Division }
 // Differs reports whether the two plans divide these flows differently.
 func (p Pair) Differs() bool { return p.From != p.To }
 
-// IdentityChange returns the change from d to itself, which a filter uses while no change is
-// under way.
+// IdentityChange returns a Change whose old and new plan are both d. The filters always build
+// their rules from a Change, and use this one while the plan is not changing.
 func (d *Divider) IdentityChange() *Change {
 	c := &Change{From: d, To: d, Exact: d.Exact, AnyPort: d.AnyPort, Networks: d.Networks, Replies: d.Replies}
 	for _, division := range d.Divisions {
@@ -48,14 +50,14 @@ func (d *Divider) IdentityChange() *Change {
 // NewChange returns the change between two plans. They may differ only in Default,
 // Services and Inside.Replies.
 func NewChange(from, to *Divider) (*Change, error) {
-	if from.fixedShape() != to.fixedShape() {
+	if from.immutableShape() != to.immutableShape() {
 		return nil, errors.New("addresses, buckets and seed cannot change while the share is open")
 	}
 	if from.Shape() == to.Shape() {
 		return to.IdentityChange(), nil
 	}
 	c := &Change{From: from, To: to, Exact: map[Endpoint]int{}, AnyPort: map[Endpoint]int{}, Replies: map[ReplyPort]int{}}
-	c.internPair(0, 0)
+	c.findOrAddPair(0, 0)
 	for _, d := range []*Divider{from, to} {
 		for e := range d.Exact {
 			c.addEndpoint(c.Exact, e)
@@ -67,16 +69,16 @@ func NewChange(from, to *Divider) (*Change, error) {
 			}
 		}
 		for r := range d.Replies {
-			c.Replies[r] = c.internPair(from.replyDivisionIndex(r), to.replyDivisionIndex(r))
+			c.Replies[r] = c.findOrAddPair(from.replyDivisionIndex(r), to.replyDivisionIndex(r))
 		}
 	}
-	c.addNetworks()
+	c.mergeNetworks()
 	return c, nil
 }
 
-// Next returns the change that follows c, which is at stage s. The plan from must be the only
-// ruling plan at that stage, so that preparing the new change does not alter which flows a
-// filter admits.
+// Next returns the change between the plans from and to, for a filter that is at stage s of
+// the change c. It fails unless from is the only plan that decides new flows at that stage,
+// because preparing the new change must not alter which flows the filter admits.
 func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
 	next, err := NewChangeFromPlans(from, to)
 	if err != nil {
@@ -102,9 +104,9 @@ func NewChangeFromPlans(from, to Plan) (*Change, error) {
 // Differs reports whether the two plans divide any flow differently.
 func (c *Change) Differs() bool { return slices.ContainsFunc(c.Pairs, Pair.Differs) }
 
-// internPair returns the index in c.Pairs of the pair with the given division indexes. It adds
+// findOrAddPair returns the index in c.Pairs of the pair with the given division indexes. It adds
 // the pair if it is new.
-func (c *Change) internPair(from, to int) int {
+func (c *Change) findOrAddPair(from, to int) int {
 	p := Pair{c.From.divisionAt(from), c.To.divisionAt(to)}
 	if !slices.Contains(c.Pairs, p) {
 		c.Pairs = append(c.Pairs, p)
@@ -114,13 +116,13 @@ func (c *Change) internPair(from, to int) int {
 
 func (c *Change) addEndpoint(table map[Endpoint]int, e Endpoint) {
 	dst := netip.AddrPortFrom(e.Addr, e.Port)
-	table[e] = c.internPair(c.From.divisionIndex(e.Proto, dst), c.To.divisionIndex(e.Proto, dst))
+	table[e] = c.findOrAddPair(c.From.divisionIndex(e.Proto, dst), c.To.divisionIndex(e.Proto, dst))
 }
 
-// addNetworks gives each network of either plan entries for all its protocols and ports. The
-// longest prefix comes first, because the longest match determines which other networks
-// contain an address.
-func (c *Change) addNetworks() {
+// mergeNetworks fills c.Networks from the services that either plan has on networks of virtual
+// addresses. Each network gets entries for all its protocols and ports. The longest prefix
+// comes first, because the longest match determines which other networks contain an address.
+func (c *Change) mergeNetworks() {
 	prefixes := map[netip.Prefix]bool{}
 	for _, n := range slices.Concat(c.From.Networks, c.To.Networks) {
 		prefixes[n.VIP] = true
@@ -130,7 +132,7 @@ func (c *Change) addNetworks() {
 		for _, port := range append(c.portsOfEnclosingNetworks(vip), 0) {
 			for _, proto := range ProtosWithPorts {
 				s := Service{Proto: proto, VIP: vip, Port: port}
-				c.Networks = append(c.Networks, Network{s, c.internPair(c.From.networkDivisionIndex(s), c.To.networkDivisionIndex(s))})
+				c.Networks = append(c.Networks, Network{s, c.findOrAddPair(c.From.networkDivisionIndex(s), c.To.networkDivisionIndex(s))})
 			}
 		}
 	}
@@ -152,8 +154,9 @@ func containsPrefix(outer, inner netip.Prefix) bool {
 	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
 
-// networkDivisionIndex returns the division index of the first network that covers s, or that
-// of the default.
+// networkDivisionIndex returns the index in d.Divisions of the first entry of d.Networks that
+// covers all of the service s. If there is none, it returns 0, the index of the default
+// division.
 func (d *Divider) networkDivisionIndex(s Service) int {
 	for _, n := range d.Networks {
 		if (n.Proto == 0 || n.Proto == s.Proto) && (n.Port == 0 || n.Port == s.Port) && containsPrefix(n.VIP, s.VIP) {
@@ -178,8 +181,9 @@ func (d *Divider) divisionAt(i int) Division {
 	return d.Divisions[i]
 }
 
-// fixedShape returns the part of the shape that no Change may alter.
-func (d *Divider) fixedShape() string {
+// immutableShape is like Shape, but describes only the settings that no Change may alter: the
+// virtual addresses, the number of buckets, the seed, and the real servers' networks.
+func (d *Divider) immutableShape() string {
 	bare := Divider{Plan: d.Plan, Divisions: []Division{OutboundDivision}}
 	if d.Inside != nil {
 		bare.Inside = &Inside{Networks: d.Inside.Networks}

@@ -109,7 +109,7 @@ func FuzzChange(f *testing.F) {
 	})
 }
 
-func TestChangeMustStartFromRulingPlanAndKeepFixedFields(t *testing.T) {
+func TestChangeMustStartFromActivePlanAndKeepImmutableFields(t *testing.T) {
 	g := generator{rand.New(rand.NewPCG(1, 0))}
 	plans := []Plan{g.plan(), g.plan(), g.plan()}
 	c, err := NewChangeFromPlans(plans[0], plans[1])

@@ -5,8 +5,9 @@ import (
 	"net/netip"
 )
 
-// A Class is a kind of packet. It determines which of a director's sets of buckets applies to
-// the packet.
+// A Class is a kind of packet, such as one that opens a flow or one of an established flow. A
+// director keeps one set of buckets for each of those two kinds, and the class selects the
+// set.
 type Class uint8
 
 const (
@@ -43,12 +44,12 @@ func (c Class) String() string {
 	return names[c]
 }
 
-// ByAddress is the Decision.Division of packets whose bucket depends only on the client's
-// address.
+// ByAddress is the value of Decision.Division for a packet that no service's division applies
+// to, such as a ping. Only the client's address is hashed to find its bucket.
 const ByAddress = -1
 
-// A Decision is a packet's class and bucket. The packet belongs to the director that has
-// Bucket in its set for Class.
+// A Decision is a packet's class and bucket. The director that admits packets of this Class in
+// this Bucket gets the packet.
 type Decision struct {
 	Class Class
 	// Bucket is -1 unless Class is Open or Rest.
@@ -71,7 +72,7 @@ func (d *Divider) Decide(p *Packet) Decision {
 	case p.Fragment:
 		return Decision{Class: Fragment, Bucket: -1, Division: ByAddress}
 	case !outside:
-		return d.decideInside(p)
+		return d.decideFromRealServer(p)
 	}
 	switch p.Proto {
 	case TCP, SCTP:
@@ -85,7 +86,7 @@ func (d *Divider) Decide(p *Packet) Decision {
 	case protoICMP, protoICMPv6:
 		return d.decideICMP(p)
 	}
-	return d.decideBySource(p)
+	return d.decideBySourceAddr(p)
 }
 
 func (d *Divider) decideByPorts(p *Packet, class Class) Decision {
@@ -94,7 +95,7 @@ func (d *Divider) decideByPorts(p *Packet, class Class) Decision {
 	}
 	client, vip := netip.AddrPortFrom(p.Src, p.SrcPort), netip.AddrPortFrom(p.Dst, p.DstPort)
 	i := d.divisionIndex(p.Proto, vip)
-	return Decision{Class: class, Bucket: d.packetBucket(d.Divisions[i], client, vip), Division: i}
+	return Decision{Class: class, Bucket: d.bucketWithoutUnmapping(d.Divisions[i], client, vip), Division: i}
 }
 
 // decideICMP gives an ICMP error the bucket of the flow that it quotes, so that the flow's
@@ -108,15 +109,15 @@ func (d *Divider) decideICMP(p *Packet) Decision {
 	q := p.Quote
 	switch {
 	case !q.Dst.IsValid():
-		return d.decideBySource(p)
+		return d.decideBySourceAddr(p)
 	case !q.Readable:
-		return Decision{Class: Open, Bucket: d.packetAddrBucket(q.Dst), Division: ByAddress, Quoted: true}
+		return Decision{Class: Open, Bucket: d.addrBucketWithoutUnmapping(q.Dst), Division: ByAddress, Quoted: true}
 	}
 	client, vip := netip.AddrPortFrom(q.Dst, q.DstPort), netip.AddrPortFrom(q.Src, q.SrcPort)
 	i := d.divisionIndex(q.Proto, vip)
-	return Decision{Class: Open, Bucket: d.packetBucket(d.Divisions[i], client, vip), Division: i, Quoted: true}
+	return Decision{Class: Open, Bucket: d.bucketWithoutUnmapping(d.Divisions[i], client, vip), Division: i, Quoted: true}
 }
 
-func (d *Divider) decideBySource(p *Packet) Decision {
-	return Decision{Class: Open, Bucket: d.packetAddrBucket(p.Src), Division: ByAddress}
+func (d *Divider) decideBySourceAddr(p *Packet) Decision {
+	return Decision{Class: Open, Bucket: d.addrBucketWithoutUnmapping(p.Src), Division: ByAddress}
 }

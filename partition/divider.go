@@ -37,9 +37,10 @@ type Divider struct {
 	Replies map[ReplyPort]int
 
 	vips prefix.Map[struct{}]
-	// serviceByEndpoint holds indexes into Services, for the services on a single address.
-	// Unlike in Exact, protocol 0 is not expanded.
-	serviceByEndpoint map[Endpoint]int
+	// serviceIndexByEndpoint holds indexes into Services, for the services on a single
+	// address. A service for all protocols has one entry with protocol 0, whereas in Exact it
+	// has one for each protocol.
+	serviceIndexByEndpoint map[Endpoint]int
 }
 
 // A Network is a service on a network of virtual addresses.
@@ -58,12 +59,12 @@ func NewDivider(p Plan) (*Divider, error) {
 		return nil, err
 	}
 	d := &Divider{
-		Plan: p, Exact: make(map[Endpoint]int), AnyPort: make(map[Endpoint]int), serviceByEndpoint: make(map[Endpoint]int),
+		Plan: p, Exact: make(map[Endpoint]int), AnyPort: make(map[Endpoint]int), serviceIndexByEndpoint: make(map[Endpoint]int),
 	}
 	for _, v := range d.VIPs {
 		d.vips.Set(v, struct{}{})
 	}
-	d.internDivision(p.Default)
+	d.findOrAddDivision(p.Default)
 	// Sort the most specific services first, since the first entry for a key wins.
 	slices.SortStableFunc(d.Services, func(a, b Service) int {
 		return cmp.Or(
@@ -73,25 +74,25 @@ func NewDivider(p Plan) (*Divider, error) {
 		)
 	})
 	for i, s := range d.Services {
-		d.addService(s, d.internDivision(s.Division))
+		d.indexService(s, d.findOrAddDivision(s.Division))
 		if e := (Endpoint{Proto: s.Proto, Addr: s.VIP.Addr(), Port: s.Port}); s.VIP.IsSingleIP() {
-			if _, taken := d.serviceByEndpoint[e]; !taken {
-				d.serviceByEndpoint[e] = i
+			if _, taken := d.serviceIndexByEndpoint[e]; !taken {
+				d.serviceIndexByEndpoint[e] = i
 			}
 		}
 	}
 	if p.Inside != nil {
 		d.Replies = make(map[ReplyPort]int)
 		for _, r := range p.Inside.Replies {
-			d.Replies[ReplyPort{r.Proto, r.Port}] = d.internDivision(r.Division)
+			d.Replies[ReplyPort{r.Proto, r.Port}] = d.findOrAddDivision(r.Division)
 		}
 	}
 	return d, nil
 }
 
-// internDivision returns the index of a division in d.Divisions, and adds the division if it
+// findOrAddDivision returns the index of a division in d.Divisions, and adds the division if it
 // is new. It first clears netmasks that have no effect.
-func (d *Divider) internDivision(want Division) int {
+func (d *Divider) findOrAddDivision(want Division) int {
 	if want.Sense&SrcAddr == 0 || want.Bits4 == 32 {
 		want.Bits4 = 0
 	}
@@ -105,9 +106,9 @@ func (d *Divider) internDivision(want Division) int {
 	return len(d.Divisions) - 1
 }
 
-// addService enters a service into the lookup tables, except where a more specific service
-// already has the entry.
-func (d *Divider) addService(s Service, index int) {
+// indexService enters a service into the lookup table Exact, AnyPort or Networks, with the
+// index of its division. It does not replace the entry of a more specific service.
+func (d *Divider) indexService(s Service, index int) {
 	if !s.VIP.IsSingleIP() {
 		n := Network{Service: s, Index: index}
 		if !slices.ContainsFunc(d.Networks, func(m Network) bool { return compareNetworks(m, n) == 0 }) {

@@ -10,7 +10,7 @@
 //
 //	the router asks for the VIP's MAC        lan/answer.go  answerARP, answerND
 //	  │ the master answers with the shared MAC
-//	the switch floods the frame to all       lan/arp.go     openARP
+//	the switch floods the frame to all       lan/arp.go     openARPSocket
 //	  │ the kernel marks it "for another host"
 //	for a VIP?            no: untouched      nft/admit.go   ingressChains
 //	  │
@@ -22,15 +22,15 @@
 //	  │
 //	whose bucket?         another's: drop    nft/stage.go   verdictRules
 //	  │                                      nft/apply.go   verdictFor
-//	is the bucket moving? new flow: drop     nft/decide.go  movingChains
+//	is the bucket moving? new flow: drop     nft/decide.go  movingBucketChains
 //	  │
-//	is the lease live?    no: drop           nft/admit.go   oursChain, matchLeased
+//	is the lease live?    no: drop           nft/admit.go   ownedBucketChain, matchLeaseLive
 //	  │
-//	mark it "for this host"                  nft/admit.go   gateChain
+//	mark it "for this host"                  nft/admit.go   setPacketHostChain
 //	  │
 //	IPVS, or a local socket                  nft/admit.go   inputChains
 //	  │
-//	unknown connection of a bucket           nft/settle.go  muteChains, backstopChains
+//	unknown connection of a bucket           nft/settle.go  dropResetChains, dropUnknownSCTPChains
 //	that has just moved: no reset
 //
 // The variants change one part each:
@@ -38,10 +38,10 @@
 //	mode forward     one director gets the frame   forward/program.go      assembleFence
 //	                 and forwards it to the owner  nft/forwarder_table.go  familyChains
 //	backend nfqueue  user space finds the bucket   queue/reader.go         sendVerdicts
-//	                                               queue/share.go          accept
+//	                                               queue/share.go          shouldAccept
 //	backend bpf      one program does all steps    bpf/filter.bpf.c        saru_admit
 //	                 up to "for this host"
-//	LVS-NAT          replies are hashed mirrored   nft/inside.go           insideDecisionChains
+//	LVS-NAT          replies are hashed mirrored   nft/inside.go           realServerDecisionChains
 //	fragments        decided after reassembly      nft/admit.go            inputChains
 //	services change  two plans decide together     nft/stage.go            verdictRules
 //

@@ -9,16 +9,20 @@ import (
 // An Explanation states which bucket a flow falls into, and why. All directors with the same
 // plan give the same explanation.
 type Explanation struct {
+	// Flow is the flow in the form of Flow.String.
 	Flow string `json:"flow"`
 	// Service names the service whose division applies, such as "tcp 10.9.0.100:80". It is
 	// "default" if no service matches, and "none" for a protocol without ports.
 	Service string `json:"service"`
 	// Sense includes the netmask, if there is one: "src-addr/24".
-	Sense  string `json:"sense"`
+	Sense string `json:"sense"`
+	// Method is "hash" or "block".
 	Method string `json:"method"`
 	Bucket int    `json:"bucket"`
-	Rule   string `json:"rule"`
-	Why    string `json:"why"`
+	// Rule names the service together with its division: "default: src-port by hash".
+	Rule string `json:"rule"`
+	// Why is a sentence for operators that gives the reason for this division.
+	Why string `json:"why"`
 	// Capture is a pcap-filter(7) expression that matches the flow.
 	Capture string `json:"capture"`
 }
@@ -90,7 +94,7 @@ func (d Division) netmaskSuffix(is4 bool) string {
 func (d *Divider) findService(f Flow) (Service, bool) {
 	a, port := f.VIP.Addr(), f.VIP.Port()
 	for _, e := range [...]Endpoint{{f.Proto, a, port}, {0, a, port}, {f.Proto, a, 0}, {0, a, 0}} {
-		if i, is := d.serviceByEndpoint[e]; is {
+		if i, is := d.serviceIndexByEndpoint[e]; is {
 			return d.Services[i], true
 		}
 	}
@@ -107,8 +111,9 @@ func (d *Divider) DivisionOf(proto uint8, vip netip.AddrPort) Division {
 	return d.Divisions[d.divisionIndex(proto, vip)]
 }
 
-// ReasonForDivision returns the text for Service.Why of a service that is given the division
-// has. That division may differ from the service's division in this plan.
+// ReasonForDivision returns the text for Service.Why, which explains to operators why the
+// service at vip gets the division has. The argument has may differ from the division that
+// this plan gives the service.
 func (d *Divider) ReasonForDivision(proto uint8, vip netip.AddrPort, has Division) string {
 	if s, ok := d.findService(Flow{Proto: proto, VIP: vip}); ok && s.Division == has {
 		return s.Why

@@ -104,10 +104,10 @@ func (f Flow) protoName() string {
 
 // Capture returns a pcap-filter(7) expression that matches both directions of the flow.
 func (f Flow) Capture() string {
-	return fmt.Sprintf("%s and (%s or %s)", f.captureProto(), captureDirection(f.Client, f.VIP), captureDirection(f.VIP, f.Client))
+	return fmt.Sprintf("%s and (%s or %s)", f.pcapFilterProto(), pcapFilterOneWay(f.Client, f.VIP), pcapFilterOneWay(f.VIP, f.Client))
 }
 
-func (f Flow) captureProto() string {
+func (f Flow) pcapFilterProto() string {
 	switch f.Proto {
 	case TCP, UDP, SCTP:
 		return ProtoName(f.Proto)
@@ -122,7 +122,7 @@ func (f Flow) captureProto() string {
 	return fmt.Sprintf("ip6 proto %d", f.Proto)
 }
 
-func captureDirection(from, to netip.AddrPort) string {
+func pcapFilterOneWay(from, to netip.AddrPort) string {
 	hosts := fmt.Sprintf("src host %v and dst host %v", from.Addr(), to.Addr())
 	if from.Port() == 0 && to.Port() == 0 {
 		return "(" + hosts + ")"

@@ -19,11 +19,13 @@ import (
 // its bucket. The answers to such flows come to the masquerading address, which needs a
 // Service with OutboundDivision so that they fall into the same bucket.
 
-// An Inside is the real servers' side of a share.
+// An Inside describes the real servers' side of a share under LVS-NAT: where their packets
+// come from, and how those packets map to buckets.
 type Inside struct {
 	// Networks contain the real servers' addresses.
 	Networks []netip.Prefix
-	Replies  []Reply
+	// Replies has an entry for each port from which real servers answer clients.
+	Replies []Reply
 }
 
 // A Reply gives the division of the packets that real servers send from one port. It is the
@@ -35,7 +37,7 @@ type Reply struct {
 	Division
 }
 
-// A ReplyPort is the key of a Reply.
+// A ReplyPort is a protocol and a source port from which real servers answer clients.
 type ReplyPort struct {
 	Proto uint8
 	Port  uint16
@@ -45,16 +47,16 @@ type ReplyPort struct {
 // in the role of the client. It yields the same bucket as AddrBucket.
 var OutboundDivision = Division{Sense: SrcAddr, Method: ByHash}
 
-var errNoNetworks = errors.New("inside: no networks of real servers given")
+var errNoRealServerNetworks = errors.New("inside: no networks of real servers given")
 
-func (p *Plan) checkInside() error {
+func (p *Plan) checkRealServerSide() error {
 	if p.Inside == nil {
 		return nil
 	}
 	in := &Inside{slices.Clone(p.Inside.Networks), slices.Clone(p.Inside.Replies)}
 	p.Inside = in
 	if len(in.Networks) == 0 {
-		return errNoNetworks
+		return errNoRealServerNetworks
 	}
 	for i, n := range in.Networks {
 		if !n.IsValid() || n.Addr().Is4In6() {
@@ -67,11 +69,11 @@ func (p *Plan) checkInside() error {
 			}
 		}
 	}
-	if err := checkClientFieldsOnly(p.Default); err != nil {
+	if err := checkHashesOnlyClientFields(p.Default); err != nil {
 		return err
 	}
 	for _, s := range p.Services {
-		if err := checkClientFieldsOnly(s.Division); err != nil {
+		if err := checkHashesOnlyClientFields(s.Division); err != nil {
 			return fmt.Errorf("service %v: %w", s, err)
 		}
 	}
@@ -85,16 +87,16 @@ func (p *Plan) checkInside() error {
 		if i > 0 && in.Replies[i-1].Proto == r.Proto && in.Replies[i-1].Port == r.Port {
 			return fmt.Errorf("inside: replies from %s port %d are named twice", ProtoName(r.Proto), r.Port)
 		}
-		if err := errors.Join(r.Division.check(), checkClientFieldsOnly(r.Division)); err != nil {
+		if err := errors.Join(r.Division.check(), checkHashesOnlyClientFields(r.Division)); err != nil {
 			return fmt.Errorf("inside: replies from %s port %d: %w", ProtoName(r.Proto), r.Port, err)
 		}
 	}
 	return nil
 }
 
-// checkClientFieldsOnly rejects a division that hashes the virtual address or port, because a
-// real server's reply contains neither.
-func checkClientFieldsOnly(d Division) error {
+// checkHashesOnlyClientFields rejects a division that hashes the virtual address or port,
+// because a real server's reply contains neither.
+func checkHashesOnlyClientFields(d Division) error {
 	if d.Sense&(DstAddr|DstPort) != 0 {
 		return fmt.Errorf("sense %v: a real server's reply does not show which virtual address and port it belongs to; "+
 			"under LVS-NAT use src-port, src-addr or both", d.Sense)
@@ -107,8 +109,8 @@ func (p *Plan) isRealServerAddr(a netip.Addr) bool {
 	return p.Inside != nil && slices.ContainsFunc(p.Inside.Networks, func(n netip.Prefix) bool { return n.Contains(a) })
 }
 
-// decideInside is Decide for a packet from a real server.
-func (d *Divider) decideInside(p *Packet) Decision {
+// decideFromRealServer is Decide for a packet from a real server.
+func (d *Divider) decideFromRealServer(p *Packet) Decision {
 	class := Open
 	switch p.Proto {
 	case TCP, SCTP:
@@ -121,22 +123,22 @@ func (d *Divider) decideInside(p *Packet) Decision {
 			return Decision{Class: Malformed, Bucket: -1, Division: ByAddress}
 		}
 		if i, ok := d.Replies[ReplyPort{p.Proto, p.SrcPort}]; ok {
-			return d.decideReply(i, class, netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort))
+			return d.decideRealServerReply(i, class, netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort))
 		}
 	case protoICMP, protoICMPv6:
 		// An ICMP error from a real server quotes a packet that a client sent.
 		q := &p.Quote
 		if i, ok := d.Replies[ReplyPort{q.Proto, q.DstPort}]; ok && q.Readable {
-			decision := d.decideReply(i, Open, netip.AddrPortFrom(q.Src, q.SrcPort), netip.AddrPortFrom(q.Dst, q.DstPort))
+			decision := d.decideRealServerReply(i, Open, netip.AddrPortFrom(q.Src, q.SrcPort), netip.AddrPortFrom(q.Dst, q.DstPort))
 			decision.Quoted = true
 			return decision
 		}
 	}
-	return Decision{Class: class, Bucket: d.packetAddrBucket(p.Dst), Division: ByAddress}
+	return Decision{Class: class, Bucket: d.addrBucketWithoutUnmapping(p.Dst), Division: ByAddress}
 }
 
-func (d *Divider) decideReply(division int, class Class, client, server netip.AddrPort) Decision {
-	return Decision{Class: class, Bucket: d.packetBucket(d.Divisions[division], client, server), Division: division}
+func (d *Divider) decideRealServerReply(division int, class Class, client, server netip.AddrPort) Decision {
+	return Decision{Class: class, Bucket: d.bucketWithoutUnmapping(d.Divisions[division], client, server), Division: division}
 }
 
 // shape returns the part of Divider.Shape that describes the real servers' side.

@@ -9,13 +9,13 @@ import (
 
 // These protocol numbers and types affect a packet's class or bucket.
 const (
-	protoICMP     = 1
-	protoICMPv6   = 58
-	protoFragment = 44 // IPv6 fragment header (RFC 8200 section 4.5)
+	protoICMP         = 1
+	protoICMPv6       = 58
+	protoIPv6Fragment = 44 // IPv6 fragment header (RFC 8200 section 4.5)
 
-	// sctpInit is the type of the INIT chunk, which is always alone in its packet (RFC 9260
+	// sctpChunkInit is the type of the INIT chunk, which is always alone in its packet (RFC 9260
 	// section 3.2).
-	sctpInit = 1
+	sctpChunkInit = 1
 )
 
 // A Packet holds the fields of an IP packet that decide its class and bucket.
@@ -28,16 +28,17 @@ type Packet struct {
 	// an IPv6 fragment header. The fields below are then zero.
 	Fragment bool
 
-	// Short is set if the transport header ends before the fields below.
+	// Short is set if the packet is truncated: it ends before the ports, the TCP flags, the
+	// SCTP chunk type or the ICMP type.
 	Short bool
 
 	// SrcPort and DstPort are set for the ProtosWithPorts.
 	SrcPort, DstPort uint16
-	// Opens is set for a TCP SYN without ACK, and for an SCTP INIT.
+	// Opens is set if the packet opens a connection: a TCP SYN without ACK, or an SCTP INIT.
 	Opens bool
 	// ICMP is the type of an ICMP or ICMPv6 message.
 	ICMP uint8
-	// Quote is set for an ICMP error.
+	// Quote is set for an ICMP error. It describes the packet that caused the error.
 	Quote Quote
 }
 
@@ -118,7 +119,7 @@ func parseIPv6(b []byte, whole int) (Packet, error) {
 		return Packet{}, ErrBadHeader
 	}
 	p := Packet{Src: netip.AddrFrom16([16]byte(b[8:])), Dst: netip.AddrFrom16([16]byte(b[24:]))}
-	proto, rest, fragment, ok := skipExtensions(b[6], b[header:min(total, len(b))])
+	proto, rest, fragment, ok := skipIPv6ExtensionHeaders(b[6], b[header:min(total, len(b))])
 	if !ok {
 		return Packet{}, ErrBadHeader
 	}
@@ -127,10 +128,10 @@ func parseIPv6(b []byte, whole int) (Packet, error) {
 	return p, nil
 }
 
-// skipExtensions finds the header that follows the IPv6 extension headers. It matches
+// skipIPv6ExtensionHeaders finds the header that follows the IPv6 extension headers. It matches
 // ipv6_find_hdr in net/ipv6/exthdrs_core.c as nftables calls it, so an authentication header
 // ends the search (IP6_FH_F_AUTH).
-func skipExtensions(next uint8, b []byte) (proto uint8, rest []byte, fragment, ok bool) {
+func skipIPv6ExtensionHeaders(next uint8, b []byte) (proto uint8, rest []byte, fragment, ok bool) {
 	const (
 		hopByHop, routing, authentication, destination = 0, 43, 51, 60 // RFC 8200, RFC 4302
 	)
@@ -144,7 +145,7 @@ func skipExtensions(next uint8, b []byte) (proto uint8, rest []byte, fragment, o
 			size = (int(b[1]) + 1) * 8
 		case authentication:
 			return next, b, fragment, len(b) >= 2
-		case protoFragment:
+		case protoIPv6Fragment:
 			if len(b) < 8 {
 				return 0, nil, false, false
 			}
@@ -152,7 +153,7 @@ func skipExtensions(next uint8, b []byte) (proto uint8, rest []byte, fragment, o
 			if binary.BigEndian.Uint16(b[2:])&0xfff8 != 0 {
 				// This is not the first fragment. If another extension header follows, the
 				// kernel cannot know where the headers end, and rejects the packet.
-				last := !slices.Contains([]uint8{hopByHop, routing, protoFragment, authentication, destination}, b[0])
+				last := !slices.Contains([]uint8{hopByHop, routing, protoIPv6Fragment, authentication, destination}, b[0])
 				return b[0], nil, true, last
 			}
 		default:
@@ -184,7 +185,7 @@ func (p *Packet) parseTransport(b []byte) {
 		const chunk = 12
 		if p.Short = len(b) <= chunk; !p.Short {
 			p.parsePorts(b)
-			p.Opens = b[chunk] == sctpInit
+			p.Opens = b[chunk] == sctpChunkInit
 		}
 	case protoICMP, protoICMPv6:
 		// The quote follows an ICMP header of this length.
@@ -195,10 +196,10 @@ func (p *Packet) parseTransport(b []byte) {
 		p.ICMP = b[0]
 		switch {
 		case len(b) < icmpHeaderLen:
-		case p.Proto == protoICMP && p.Src.Is4() && slices.Contains(icmpErrors, p.ICMP):
-			p.Quote = parseQuoteIPv4(b[icmpHeaderLen:])
-		case p.Proto == protoICMPv6 && p.Src.Is6() && slices.Contains(icmpv6Errors, p.ICMP):
-			p.Quote = parseQuoteIPv6(b[icmpHeaderLen:])
+		case p.Proto == protoICMP && p.Src.Is4() && slices.Contains(icmpErrorTypes, p.ICMP):
+			p.Quote = parseICMPQuoteIPv4(b[icmpHeaderLen:])
+		case p.Proto == protoICMPv6 && p.Src.Is6() && slices.Contains(icmpv6ErrorTypes, p.ICMP):
+			p.Quote = parseICMPQuoteIPv6(b[icmpHeaderLen:])
 		}
 	}
 }
@@ -209,26 +210,26 @@ func (p *Packet) parsePorts(b []byte) {
 
 // These are the types of the messages that quote a packet.
 var (
-	icmpErrors   = []uint8{3, 4, 11, 12} // RFC 792: unreachable, quench, time exceeded, parameter
-	icmpv6Errors = []uint8{1, 2, 3, 4}   // RFC 4443: unreachable, too big, time exceeded, parameter
+	icmpErrorTypes   = []uint8{3, 4, 11, 12} // RFC 792: unreachable, quench, time exceeded, parameter
+	icmpv6ErrorTypes = []uint8{1, 2, 3, 4}   // RFC 4443: unreachable, too big, time exceeded, parameter
 )
 
 // ICMPErrors returns the types of the ICMP messages, or the ICMPv6 messages,
 // that quote a packet.
 func ICMPErrors(is4 bool) []uint8 {
 	if is4 {
-		return slices.Clone(icmpErrors)
+		return slices.Clone(icmpErrorTypes)
 	}
-	return slices.Clone(icmpv6Errors)
+	return slices.Clone(icmpv6ErrorTypes)
 }
 
 // NeighbourDiscoveryTypes holds the first and the last ICMPv6 type of router and neighbour
 // discovery (RFC 4861 section 4).
 var NeighbourDiscoveryTypes = [2]uint8{133, 137}
 
-// parseQuoteIPv4 parses a quoted IPv4 packet. The nftables rules read fields only at fixed
+// parseICMPQuoteIPv4 parses a quoted IPv4 packet. The nftables rules read fields only at fixed
 // offsets, so a packet with options is not Readable.
-func parseQuoteIPv4(b []byte) Quote {
+func parseICMPQuoteIPv4(b []byte) Quote {
 	if len(b) < 20 || b[0]>>4 != 4 {
 		return Quote{}
 	}
@@ -241,15 +242,15 @@ func parseQuoteIPv4(b []byte) Quote {
 	return q
 }
 
-// parseQuoteIPv6 parses a quoted IPv6 packet. It is Readable only if it has no extension
+// parseICMPQuoteIPv6 parses a quoted IPv6 packet. It is Readable only if it has no extension
 // header, or just the fragment header of a first fragment.
-func parseQuoteIPv6(b []byte) Quote {
+func parseICMPQuoteIPv6(b []byte) Quote {
 	if len(b) < 40 || b[0]>>4 != 6 {
 		return Quote{}
 	}
 	q := Quote{Src: netip.AddrFrom16([16]byte(b[8:])), Dst: netip.AddrFrom16([16]byte(b[24:]))}
 	proto, rest := b[6], b[40:]
-	if proto == protoFragment && len(rest) >= 12 && binary.BigEndian.Uint16(rest[2:])&0xfff8 == 0 {
+	if proto == protoIPv6Fragment && len(rest) >= 12 && binary.BigEndian.Uint16(rest[2:])&0xfff8 == 0 {
 		proto, rest = rest[0], rest[8:]
 	}
 	if len(rest) < 4 || !slices.Contains(ProtosWithPorts, proto) {

@@ -176,7 +176,7 @@ func (p *Plan) check() error {
 		}
 		named[key] = s.Division
 	}
-	return p.checkInside()
+	return p.checkRealServerSide()
 }
 
 // IsVIP reports whether a is a virtual address of the plan. It scans all addresses;

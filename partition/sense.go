@@ -9,7 +9,8 @@ import (
 // address and port. Real servers' replies are divided in the mirrored sense.
 type Sense uint8
 
-// The fields, in the order in which they enter the hash.
+// These are the packet fields that a Sense can contain, in the order in which they enter the
+// hash.
 const (
 	SrcAddr Sense = 1 << iota
 	DstAddr

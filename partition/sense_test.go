@@ -30,7 +30,7 @@ func TestSenseIsParsedPrintedAndMirrored(t *testing.T) {
 }
 
 // For a sense of one field, the mirrored sense puts both directions of a flow into one bucket.
-func TestMirroredSenseGivesReplyTheSameBucket(t *testing.T) {
+func TestSwappingSourceAndDestinationGivesReplyTheSameBucket(t *testing.T) {
 	client, server := netip.MustParseAddrPort("192.0.2.7:40001"), netip.MustParseAddrPort("198.51.100.1:80")
 	for _, s := range []Sense{SrcAddr, DstAddr, SrcPort, DstPort} {
 		p := Plan{Buckets: 256, Seed: 7}

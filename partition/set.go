@@ -17,7 +17,7 @@ func ValidBuckets(n int) bool {
 // A Set is a set of buckets, numbered from 0 to MaxBuckets-1. The zero value
 // is the empty set. It is a value: assignment copies it, == compares it.
 type Set struct {
-	words [MaxBuckets / 64]uint64
+	bitmap [MaxBuckets / 64]uint64
 }
 
 // SetOf returns the set of the given buckets.
@@ -50,20 +50,20 @@ func Owned(owners []string, name string) Set {
 }
 
 // Add puts bucket b into s. It panics unless 0 <= b < MaxBuckets.
-func (s *Set) Add(b int) { s.words[b/64] |= 1 << (b % 64) }
+func (s *Set) Add(b int) { s.bitmap[b/64] |= 1 << (b % 64) }
 
 // Remove takes bucket b out of s. It panics unless 0 <= b < MaxBuckets.
-func (s *Set) Remove(b int) { s.words[b/64] &^= 1 << (b % 64) }
+func (s *Set) Remove(b int) { s.bitmap[b/64] &^= 1 << (b % 64) }
 
 // Has reports whether bucket b is in s. It returns false if b is out of range.
 func (s *Set) Has(b int) bool {
-	return b >= 0 && b < MaxBuckets && s.words[b/64]&(1<<(b%64)) != 0
+	return b >= 0 && b < MaxBuckets && s.bitmap[b/64]&(1<<(b%64)) != 0
 }
 
 // Len returns the number of buckets in s.
 func (s *Set) Len() int {
 	n := 0
-	for _, w := range s.words {
+	for _, w := range s.bitmap {
 		n += bits.OnesCount64(w)
 	}
 	return n
@@ -74,24 +74,24 @@ func (s *Set) Empty() bool { return *s == Set{} }
 
 // Union returns the buckets that are in s or in t.
 func (s Set) Union(t Set) Set {
-	for i := range s.words {
-		s.words[i] |= t.words[i]
+	for i := range s.bitmap {
+		s.bitmap[i] |= t.bitmap[i]
 	}
 	return s
 }
 
 // Intersect returns the buckets that are in s and in t.
 func (s Set) Intersect(t Set) Set {
-	for i := range s.words {
-		s.words[i] &= t.words[i]
+	for i := range s.bitmap {
+		s.bitmap[i] &= t.bitmap[i]
 	}
 	return s
 }
 
 // Minus returns the buckets that are in s and not in t.
 func (s Set) Minus(t Set) Set {
-	for i := range s.words {
-		s.words[i] &^= t.words[i]
+	for i := range s.bitmap {
+		s.bitmap[i] &^= t.bitmap[i]
 	}
 	return s
 }
@@ -108,7 +108,7 @@ func (s Set) Contains(t Set) bool {
 // All yields the buckets in ascending order.
 func (s Set) All() iter.Seq[int] {
 	return func(yield func(int) bool) {
-		for i, w := range s.words {
+		for i, w := range s.bitmap {
 			for ; w != 0; w &= w - 1 {
 				if !yield(i*64 + bits.TrailingZeros64(w)) {
 					return
@@ -122,7 +122,7 @@ func (s Set) All() iter.Seq[int] {
 // b is bit b%8 of byte b/8.
 func (s Set) AppendBits(dst []byte, n int) []byte {
 	var all [MaxBuckets / 8]byte
-	for i, w := range s.words {
+	for i, w := range s.bitmap {
 		binary.LittleEndian.PutUint64(all[i*8:], w)
 	}
 	return append(dst, all[:(n+7)/8]...)
@@ -137,8 +137,8 @@ func ParseBits(src []byte, n int) (Set, error) {
 	}
 	var all [MaxBuckets / 8]byte
 	copy(all[:], src)
-	for i := range s.words {
-		s.words[i] = binary.LittleEndian.Uint64(all[i*8:])
+	for i := range s.bitmap {
+		s.bitmap[i] = binary.LittleEndian.Uint64(all[i*8:])
 	}
 	if !FullSet(n).Contains(s) {
 		return Set{}, fmt.Errorf("partition: bitmap holds a bucket beyond the last, %d", n-1)

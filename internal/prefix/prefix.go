@@ -10,21 +10,22 @@ import (
 // lengths, and not with the number of networks. The zero Map is empty. Concurrent lookups are
 // safe.
 type Map[T any] struct {
-	// v4 and v6 are sorted by prefix length, longest first.
-	v4, v6 []lengthGroup[T]
+	// v4Groups and v6Groups hold each family's networks, sorted by prefix length, longest
+	// first.
+	v4Groups, v6Groups []prefixLenGroup[T]
 }
 
-// A lengthGroup holds the networks that have one prefix length, keyed by network address.
-type lengthGroup[T any] struct {
-	bits   int
-	values map[netip.Addr]T
+// A prefixLenGroup holds the networks that have one prefix length, keyed by network address.
+type prefixLenGroup[T any] struct {
+	prefixLen      int
+	valueByNetwork map[netip.Addr]T
 }
 
-func (m *Map[T]) groupsFor(a netip.Addr) *[]lengthGroup[T] {
+func (m *Map[T]) groupsOfFamily(a netip.Addr) *[]prefixLenGroup[T] {
 	if a.Is4() {
-		return &m.v4
+		return &m.v4Groups
 	}
-	return &m.v6
+	return &m.v6Groups
 }
 
 // Set maps the network p to v. It ignores an invalid p.
@@ -32,12 +33,12 @@ func (m *Map[T]) Set(p netip.Prefix, v T) {
 	if !p.IsValid() {
 		return
 	}
-	all := m.groupsFor(p.Addr())
-	i, found := slices.BinarySearchFunc(*all, p.Bits(), func(l lengthGroup[T], bits int) int { return bits - l.bits })
+	all := m.groupsOfFamily(p.Addr())
+	i, found := slices.BinarySearchFunc(*all, p.Bits(), func(l prefixLenGroup[T], bits int) int { return bits - l.prefixLen })
 	if !found {
-		*all = slices.Insert(*all, i, lengthGroup[T]{p.Bits(), map[netip.Addr]T{}})
+		*all = slices.Insert(*all, i, prefixLenGroup[T]{p.Bits(), map[netip.Addr]T{}})
 	}
-	(*all)[i].values[p.Masked().Addr()] = v
+	(*all)[i].valueByNetwork[p.Masked().Addr()] = v
 }
 
 // Get returns the value of the longest prefix that contains a. As in netip.Prefix.Contains, an
@@ -54,16 +55,16 @@ func (m *Map[T]) ContainsFunc(a netip.Addr, match func(T) bool) bool {
 	if a.Zone() != "" {
 		return false
 	}
-	for _, l := range *m.groupsFor(a) {
+	for _, l := range *m.groupsOfFamily(a) {
 		network := a
-		if l.bits < a.BitLen() {
-			p, err := a.Prefix(l.bits)
+		if l.prefixLen < a.BitLen() {
+			p, err := a.Prefix(l.prefixLen)
 			if err != nil {
 				break
 			}
 			network = p.Addr()
 		}
-		if v, there := l.values[network]; there && match(v) {
+		if v, there := l.valueByNetwork[network]; there && match(v) {
 			return true
 		}
 	}

@@ -41,13 +41,13 @@ func TestGetFindsLongestPrefix(t *testing.T) {
 }
 
 // A lookup needs one map for each prefix length, however many networks there are.
-func TestNetworksOfOneLengthShareOneMap(t *testing.T) {
+func TestNetworksOfOnePrefixLengthShareOneMap(t *testing.T) {
 	var m Map[int]
 	for i := range 4096 {
 		m.Set(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}), 32), i)
 	}
-	if len(m.v4) != 1 || len(m.v6) != 0 {
-		t.Errorf("a look-up asks %d maps of IPv4 and %d of IPv6", len(m.v4), len(m.v6))
+	if len(m.v4Groups) != 1 || len(m.v6Groups) != 0 {
+		t.Errorf("a look-up asks %d maps of IPv4 and %d of IPv6", len(m.v4Groups), len(m.v6Groups))
 	}
 }
 

@@ -16,41 +16,43 @@ import (
 // gives the reason.
 var ErrXDP = errors.New("cannot attach an XDP program")
 
-// earlyClsact is the program's place on kernels without tcx. It has an early priority, because
-// another filter's verdict would hide frames from the program.
-var earlyClsact = nl.IngressFilterKind{Name: "filter", Priority: 0x100}
+// earlyClsactFilter is the tc filter that holds the program on kernels without tcx. It has an
+// early priority, because another filter's verdict would hide frames from the program.
+var earlyClsactFilter = nl.IngressFilterKind{Name: "filter", Priority: 0x100}
 
-// lateClsact is the place for Options.Late, after the programs of package forward.
-var lateClsact = nl.IngressFilterKind{Name: "late-filter", Priority: 0x5c00}
+// lateClsactFilter is the tc filter that holds the program with Options.Late. It runs after
+// the programs of package forward.
+var lateClsactFilter = nl.IngressFilterKind{Name: "late-filter", Priority: 0x5c00}
 
 // Tidy removes the programs that a crash left and that no share needs, and returns where they
 // were. Such programs would drop another backend's packets. Only a program in clsact outlives
 // its process.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
-	return earlyClsact.RemoveUnneeded(needed)
+	return earlyClsactFilter.RemoveUnneeded(needed)
 }
 
 // TidyLate is Tidy for programs that were attached with Options.Late.
 func TidyLate(needed func(device string, share int) bool) (removed []string, err error) {
-	return lateClsact.RemoveUnneeded(needed)
+	return lateClsactFilter.RemoveUnneeded(needed)
 }
 
-// An attachment is an interface with the programs that are attached to it.
-type attachment struct {
+// An interfaceAttachment is an interface with the programs that are attached to it.
+type interfaceAttachment struct {
 	device   netlink.Link
-	tcx, xdp linkHook
+	tcx, xdp programLink
 	clsact   *nl.IngressFilter
 	// clsactID is the ID of the program in clsact, or 0 if tcx is used.
 	clsactID int
-	// late forbids tcx, which runs before clsact.
-	late bool
+	// runsAfterRelabeler is Options.Late. It forbids tcx, which would run before the Relabeler
+	// in clsact.
+	runsAfterRelabeler bool
 }
 
 // attach puts the programs in place. It replaces earlier ones without a gap.
-func (p *attachment) attach(programs map[string]*ebpf.Program) error {
+func (p *interfaceAttachment) attach(programs map[string]*ebpf.Program) error {
 	device := p.device.Attrs()
 	err := p.tcx.setProgram(programs[admitProgram], func(prog *ebpf.Program) (link.Link, error) {
-		if p.late {
+		if p.runsAfterRelabeler {
 			return nil, ebpf.ErrNotSupported
 		}
 		return link.AttachTCX(link.TCXOptions{Program: prog, Interface: device.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})
@@ -64,11 +66,11 @@ func (p *attachment) attach(programs map[string]*ebpf.Program) error {
 	if err != nil {
 		return fmt.Errorf("bpf: attach to %s: %w", device.Name, err)
 	}
-	if programs[refuseProgram] == nil {
+	if programs[xdpDropProgram] == nil {
 		return nil
 	}
 	// Never in generic mode, which is slower than tc alone.
-	if err := p.xdp.setProgram(programs[refuseProgram], func(prog *ebpf.Program) (link.Link, error) {
+	if err := p.xdp.setProgram(programs[xdpDropProgram], func(prog *ebpf.Program) (link.Link, error) {
 		return link.AttachXDP(link.XDPOptions{Program: prog, Interface: device.Index, Flags: link.XDPDriverMode})
 	}); err != nil {
 		return fmt.Errorf("%w to %s: %s", ErrXDP, device.Name, explainXDPError(err, device.MTU))
@@ -89,7 +91,7 @@ func explainXDPError(err error, mtu int) string {
 }
 
 // isIntact reports whether the programs are where attach put them.
-func (p *attachment) isIntact() (bool, error) {
+func (p *interfaceAttachment) isIntact() (bool, error) {
 	if p.clsactID != 0 {
 		if id, err := p.clsact.AttachedProgramID(); id != p.clsactID {
 			return false, err
@@ -101,10 +103,10 @@ func (p *attachment) isIntact() (bool, error) {
 	return p.xdp.isIntact()
 }
 
-// isPreceded reports whether another tool's program may run before ours. ours is the most
-// programs that saru may have attached. It only counts the tcx programs, because reading their
-// names needs CAP_SYS_ADMIN. The result is a hint, so an error yields false.
-func (p *attachment) isPreceded(ours int) bool {
+// isPrecededByOtherTool reports whether another tool's program may run before ours. ours is
+// the most programs that saru may have attached. It only counts the tcx programs, because
+// reading their names needs CAP_SYS_ADMIN. The result is a hint, so an error yields false.
+func (p *interfaceAttachment) isPrecededByOtherTool(ours int) bool {
 	if p.clsactID != 0 {
 		if is, _ := p.clsact.IsPrecededByForeignFilter(); is {
 			return true
@@ -113,23 +115,23 @@ func (p *attachment) isPreceded(ours int) bool {
 		ours--
 	}
 	tcx, err := link.QueryPrograms(link.QueryOptions{Target: p.device.Attrs().Index, Attach: ebpf.AttachTCXIngress})
-	return err == nil && len(tcx.Programs) > max(ours, 0) && tcx.Programs[0].ID != p.tcx.program
+	return err == nil && len(tcx.Programs) > max(ours, 0) && tcx.Programs[0].ID != p.tcx.programID
 }
 
-func (p *attachment) detach() error {
+func (p *interfaceAttachment) detach() error {
 	return errors.Join(p.xdp.close(), p.tcx.close(), p.clsact.Detach())
 }
 
-// A linkHook attaches a program through a BPF link, which ends with the process. The zero
+// A programLink attaches a program through a BPF link, which ends with the process. The zero
 // value is not attached.
-type linkHook struct {
-	link    link.Link
-	program ebpf.ProgramID
+type programLink struct {
+	link      link.Link
+	programID ebpf.ProgramID
 }
 
 // setProgram attaches prog. It updates the existing link if it can, because many drivers take
 // the interface down for a new XDP link.
-func (h *linkHook) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
+func (h *programLink) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
 	if h.link == nil || h.link.Update(prog) != nil {
 		fresh, err := attach(prog)
 		if err != nil {
@@ -141,12 +143,12 @@ func (h *linkHook) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (li
 	}
 	info, err := h.link.Info()
 	if err == nil {
-		h.program = info.Program
+		h.programID = info.Program
 	}
 	return err
 }
 
-func (h *linkHook) isIntact() (bool, error) {
+func (h *programLink) isIntact() (bool, error) {
 	if h.link == nil {
 		return true, nil
 	}
@@ -155,10 +157,10 @@ func (h *linkHook) isIntact() (bool, error) {
 		return false, fmt.Errorf("bpf: read a link: %w", err)
 	}
 	attached := info.TCX() != nil && info.TCX().Ifindex != 0 || info.XDP() != nil && info.XDP().Ifindex != 0
-	return attached && info.Program == h.program, nil
+	return attached && info.Program == h.programID, nil
 }
 
-func (h *linkHook) close() error {
+func (h *programLink) close() error {
 	if h.link == nil {
 		return nil
 	}

@@ -43,12 +43,12 @@ func TestOtherToolsFiltersStayAttached(t *testing.T) {
 	for _, qdisc := range []string{"clsact", "ingress"} {
 		h := newHost(t)
 		h.sh("tc qdisc add dev lan0 " + qdisc)
-		h.addMonitor(earlyClsact.Priority + 1)
+		h.addMonitor(earlyClsactFilter.Priority + 1)
 		const list = "tc filter show dev lan0 ingress"
 		before := h.sh(list)
 		routing, device := h.lan0()
 		for share := range 3 {
-			ours := earlyClsact.FilterOn(routing, device, share)
+			ours := earlyClsactFilter.FilterOn(routing, device, share)
 			must(t, errors.Join(ours.Attach(h.newMonitorProgram().FD()), ours.Attach(h.newMonitorProgram().FD())))
 			if both := h.sh(list); strings.Count(both, "saru-filter") != 1 || !strings.Contains(both, "monitor") {
 				t.Errorf("%s, share %d: attached:\n%s", qdisc, share, both)
@@ -62,7 +62,7 @@ func TestOtherToolsFiltersStayAttached(t *testing.T) {
 }
 
 // Another tool's program before ours is reported. Another share's is not.
-func TestPrecededReportsOnlyOtherToolsPrograms(t *testing.T) {
+func TestOnlyOtherToolsProgramsAreReportedAsRunningBeforeOurs(t *testing.T) {
 	for _, o := range []Options{{}, {Late: true}} {
 		h := newHost(t)
 		first, err := h.open("lan0", 1, o)
@@ -78,7 +78,7 @@ func TestPrecededReportsOnlyOtherToolsPrograms(t *testing.T) {
 			})
 		}
 		expect(false)
-		if p := first.attachments["lan0"]; p.clsactID != 0 {
+		if p := first.attachmentByInterface["lan0"]; p.clsactID != 0 {
 			h.addMonitor(1)
 		} else {
 			var l link.Link

@@ -24,7 +24,7 @@ func TestApplyDoesNotWaitForProgramLoad(t *testing.T) {
 	want := nft.Desired{Open: all, Rest: all}
 	must(t, f.Settle(&all, time.Minute))
 	must(t, f.Apply(want))
-	if got := f.maps.share.loadBuckets(); got != want {
+	if got := f.maps.shared.loadBuckets(); got != want {
 		t.Errorf("the program has %v", got)
 	}
 }
@@ -61,9 +61,9 @@ func FuzzDecideDuringChange(f *testing.F) {
 		must(t, err)
 		r := newProgramRunnerForChange(t, c)
 		for b := range c.From.Buckets {
-			r.share.holdings[b].Store(pick[uint32](g, holdingForeign, holdingMoving, holdingOurs))
+			r.shared.holdingByBucket[b].Store(pick[uint32](g, bucketForeign, bucketMoving, bucketOurs))
 		}
-		held := r.share.loadBuckets()
+		held := r.shared.loadBuckets()
 		superseded := map[partition.Flow]bool{}
 		for range 2000 {
 			packet, stage := g.packet(), partition.Stage(g.IntN(4))
@@ -72,9 +72,9 @@ func FuzzDecideDuringChange(f *testing.F) {
 			if err != nil || v.Bucket < 0 {
 				continue
 			}
-			r.share.stages[0].Store(uint32(stage))
+			r.shared.stages[0].Store(uint32(stage))
 			if v.Holding != partition.Foreign {
-				r.expect(refuseProgram, packet, "untouched")
+				r.expect(xdpDropProgram, packet, "untouched")
 			}
 			switch moving := v.Holding == partition.InMotion; {
 			case !v.Admits():

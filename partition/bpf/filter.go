@@ -21,7 +21,8 @@ type Options struct {
 	// program. Many drivers take the link down for a moment at Open and at Close.
 	XDP bool
 
-	// Late makes the program run after a forward.Relabeler.
+	// Late attaches the program with a late tc priority, so that it runs after a
+	// forward.Relabeler.
 	Late bool
 }
 
@@ -30,13 +31,13 @@ var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)
 // A Filter holds the programs of one share, and their lease. Its methods are safe for
 // concurrent use. Arm, Confirm and Apply do not wait for the other methods' system calls.
 type Filter struct {
-	options   Options
-	companion nft.Companion
-	lease     lease
-	// namespace identifies the network namespace of Open.
-	namespace string
-	cfg       nft.Config
-	staging   stageState
+	options        Options
+	companionTable nft.Companion
+	lease          lease
+	// netns identifies the network namespace in which Open was called.
+	netns           string
+	cfg             nft.Config
+	planChangeStage stageTracker
 
 	// programsMu serialises everything that replaces or removes the programs. It is taken
 	// before mu.
@@ -46,18 +47,19 @@ type Filter struct {
 	stageSlot uint8
 
 	mu sync.Mutex
-	// maps is nil once the Filter is closed. It is written only while both locks are held.
-	maps        *persistentMaps
-	routeHandle *netlink.Handle
-	// attachments is keyed by interface name.
-	attachments map[string]*attachment
+	// maps is nil once the Filter is closed. It is written only while both programsMu and mu
+	// are held.
+	maps          *persistentMaps
+	netlinkHandle *netlink.Handle
+	// attachmentByInterface is keyed by interface name.
+	attachmentByInterface map[string]*interfaceAttachment
 
 	// bucketsMu is the only lock that Apply needs. It is taken last, and is never held across
 	// a system call.
 	bucketsMu sync.Mutex
-	// attached is set if all interfaces have the programs for change.
-	attached bool
-	applied  nft.Desired
+	// isAttached is set if all interfaces have the programs for the current plans, f.change.
+	isAttached     bool
+	appliedBuckets nft.Desired
 }
 
 // Open attaches the programs with all buckets closed, and replaces programs that a crash left.
@@ -69,15 +71,15 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 	case cfg.Own && (o.XDP || cfg.Inside != nil):
 		return nil, errors.New("bpf: XDP and LVS-NAT need a shared MAC")
 	}
-	f := &Filter{cfg: cfg, options: o, lease: lease{length: cfg.Lease}, attachments: map[string]*attachment{}}
+	f := &Filter{cfg: cfg, options: o, lease: lease{duration: cfg.Lease}, attachmentByInterface: map[string]*interfaceAttachment{}}
 	if f.lease.now, err = bootClock(); err != nil {
 		return nil, err
 	}
-	if f.namespace, err = namespace(); err != nil {
+	if f.netns, err = currentNetns(); err != nil {
 		return nil, fmt.Errorf("bpf: %w", err)
 	}
 	// The companion comes first: it checks cfg, and locks out a second daemon.
-	if f.companion, err = nft.OpenCompanion(cfg); err != nil {
+	if f.companionTable, err = nft.OpenCompanion(cfg); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -88,21 +90,21 @@ func Open(cfg nft.Config, o Options) (_ *Filter, err error) {
 	if f.maps, err = newPersistentMaps(cfg.Plan.Buckets); err != nil {
 		return nil, err
 	}
-	f.lease.deadline = &f.maps.share.leaseEnd
-	if f.routeHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+	f.lease.deadline = &f.maps.shared.leaseEnd
+	if f.netlinkHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("bpf: open a netlink socket: %w", err)
 	}
-	if err := f.install(&cfg.Plan); err != nil {
+	if err := f.reinstallPrograms(&cfg.Plan); err != nil {
 		return nil, err
 	}
 	return f, nil
 }
 
-func namespace() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }
+func currentNetns() (string, error) { return os.Readlink("/proc/thread-self/ns/net") }
 
-// install closes all buckets and replaces the programs. If next is nil, the plan stays. The
-// caller holds programsMu.
-func (f *Filter) install(next *partition.Plan) error {
+// reinstallPrograms closes all buckets and replaces the programs. If next is nil, the plan
+// stays. The caller holds programsMu.
+func (f *Filter) reinstallPrograms(next *partition.Plan) error {
 	if f.maps == nil {
 		return errClosed
 	}
@@ -114,8 +116,8 @@ func (f *Filter) install(next *partition.Plan) error {
 		}
 		f.beginChange(d.IdentityChange())
 	}
-	f.staging.restore()
-	loaded, err := f.load(f.change, f.stageSlot)
+	f.planChangeStage.rewriteSlot()
+	loaded, err := f.loadProgramsForInterfaces(f.change, f.stageSlot)
 	if err != nil {
 		return err
 	}
@@ -129,14 +131,15 @@ func (f *Filter) closeBuckets() {
 	f.bucketsMu.Lock()
 	defer f.bucketsMu.Unlock()
 	f.lease.revoke()
-	f.attached, f.applied = false, nft.Desired{}
-	f.maps.share.storeBuckets(f.applied)
+	f.isAttached, f.appliedBuckets = false, nft.Desired{}
+	f.maps.shared.storeBuckets(f.appliedBuckets)
 }
 
-// load looks up the interfaces, and loads the programs for them into the kernel.
-func (f *Filter) load(c *partition.Change, slot uint8) (*ebpf.Collection, error) {
+// loadProgramsForInterfaces looks up the interfaces, and loads the programs for them into the
+// kernel.
+func (f *Filter) loadProgramsForInterfaces(c *partition.Change, slot uint8) (*ebpf.Collection, error) {
 	// A link names its interface by index, in the namespace of the calling thread.
-	if here, _ := namespace(); here != f.namespace {
+	if here, _ := currentNetns(); here != f.netns {
 		return nil, errors.New("bpf: called outside the filter's network namespace")
 	}
 	inside, err := f.resolveInterface(f.cfg.Interface)
@@ -146,14 +149,14 @@ func (f *Filter) load(c *partition.Change, slot uint8) (*ebpf.Collection, error)
 	if err != nil {
 		return nil, err
 	}
-	return loadPrograms(f.maps, c, slot, lanConstants(&f.cfg, inside, f.companion.Pass()), f.options.XDP)
+	return loadPrograms(f.maps, c, slot, lanConstants(&f.cfg, inside, f.companionTable.Pass()), f.options.XDP)
 }
 
 // attach replaces the programs on all interfaces. If it fails, it closes all buckets.
 func (f *Filter) attach(loaded *ebpf.Collection) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, p := range f.attachments {
+	for _, p := range f.attachmentByInterface {
 		if err := p.attach(loaded.Programs); err != nil {
 			f.closeBuckets()
 			return err
@@ -161,30 +164,31 @@ func (f *Filter) attach(loaded *ebpf.Collection) error {
 	}
 	f.bucketsMu.Lock()
 	defer f.bucketsMu.Unlock()
-	f.attached = true
+	f.isAttached = true
 	return nil
 }
 
-// resolveInterface makes f.attachments[name] refer to the interface that has this name now.
+// resolveInterface makes f.attachmentByInterface[name] refer to the interface that has this
+// name now.
 func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	device, err := f.routeHandle.LinkByName(name)
+	device, err := f.netlinkHandle.LinkByName(name)
 	if err != nil {
 		return 0, fmt.Errorf("bpf: interface %q: %w", name, err)
 	}
 	ifindex = device.Attrs().Index
-	if old := f.attachments[name]; old != nil {
+	if old := f.attachmentByInterface[name]; old != nil {
 		if old.device.Attrs().Index == ifindex {
 			return ifindex, nil
 		}
 		err = old.detach()
 	}
-	place := earlyClsact
+	place := earlyClsactFilter
 	if f.options.Late {
-		place = lateClsact
+		place = lateClsactFilter
 	}
-	f.attachments[name] = &attachment{device: device, clsact: place.FilterOn(f.routeHandle, device, f.cfg.ShareID), late: f.options.Late}
+	f.attachmentByInterface[name] = &interfaceAttachment{device: device, clsact: place.FilterOn(f.netlinkHandle, device, f.cfg.ShareID), runsAfterRelabeler: f.options.Late}
 	return ifindex, err
 }
 
@@ -193,7 +197,7 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 func (f *Filter) Reset() error {
 	f.programsMu.Lock()
 	defer f.programsMu.Unlock()
-	return errors.Join(f.install(nil), f.companion.Reset())
+	return errors.Join(f.reinstallPrograms(nil), f.companionTable.Reset())
 }
 
 // Replan is Reset with another plan, which must have the same number of buckets. After
@@ -202,37 +206,40 @@ func (f *Filter) Reset() error {
 func (f *Filter) Replan(p partition.Plan) error {
 	f.programsMu.Lock()
 	defer f.programsMu.Unlock()
-	tableErr := f.companion.Replan(p)
+	tableErr := f.companionTable.Replan(p)
 	if tableErr != nil && !errors.Is(tableErr, nft.ErrUnknown) {
 		return tableErr
 	}
-	if err := f.install(&p); err != nil {
+	if err := f.reinstallPrograms(&p); err != nil {
 		return fmt.Errorf("%w: %w", nft.ErrUnknown, err)
 	}
 	return tableErr
 }
 
-// Arm is like [nft.Filter.Arm]. It does not notice a missing program; Verify does.
-func (f *Filter) Arm(n uint64) error { return f.orTableGone(f.lease.arm(n)) }
+// Arm records that heartbeat n is being sent, like [nft.Filter.Arm]. It does not notice a
+// missing program; Verify does.
+func (f *Filter) Arm(n uint64) error { return f.errOrTableGone(f.lease.arm(n)) }
 
-// orTableGone returns err unless it is nil. It then returns nft.ErrGone if the companion's
-// table is missing.
-func (f *Filter) orTableGone(err error) error {
-	if err == nil && f.companion.Gone() {
+// errOrTableGone returns err if that is not nil. Otherwise it returns nft.ErrGone if the
+// companion's nftables table is missing, and nil if it is not.
+func (f *Filter) errOrTableGone(err error) error {
+	if err == nil && f.companionTable.Gone() {
 		return nft.ErrGone
 	}
 	return err
 }
 
-// Confirm is like [nft.Filter.Confirm].
+// Confirm renews the lease if heartbeat n is still armed, like [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.lease.confirm(n) }
 
-// ArmShort is [nft.Filter.ArmShort], for any length up to Config.Lease.
+// ArmShort is like Arm, but for a lease of any duration up to Config.Lease; see
+// [nft.Filter.ArmShort].
 func (f *Filter) ArmShort(n uint64, lease time.Duration) error {
-	return f.orTableGone(f.lease.armFor(n, min(lease, f.lease.length)))
+	return f.errOrTableGone(f.lease.armFor(n, min(lease, f.lease.duration)))
 }
 
-// ConfirmShort is Confirm: the heartbeat was armed with its length.
+// ConfirmShort is the same as Confirm. It ignores the duration, because ArmShort has stored
+// that with the heartbeat.
 func (f *Filter) ConfirmShort(n uint64, _ time.Duration) error { return f.Confirm(n) }
 
 // Renewable always returns nil, because a renewal is only a store to memory.
@@ -248,17 +255,18 @@ func (f *Filter) Apply(d nft.Desired) error {
 		return errors.New("bpf: every bucket of Open must be in Rest, too")
 	case !partition.FullSet(f.cfg.Plan.Buckets).Contains(d.Rest):
 		return fmt.Errorf("bpf: bucket beyond the last, %d", f.cfg.Plan.Buckets-1)
-	case !f.attached: // a program of an older plan may still run
+	case !f.isAttached: // a program of an older plan may still run
 		return fmt.Errorf("bpf: the program is not attached: %w", nft.ErrGone)
 	}
-	f.applied = d
-	f.maps.share.storeBuckets(d)
+	f.appliedBuckets = d
+	f.maps.shared.storeBuckets(d)
 	return nil
 }
 
-// Settle is like [nft.Filter.Settle].
+// Settle keeps the buckets' unknown connections from being reset for the next d; see
+// [nft.Filter.Settle].
 func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
-	return f.companion.Settle(buckets, d)
+	return f.companionTable.Settle(buckets, d)
 }
 
 // Verify reports whether the programs, the buckets and the table are as Reset and Apply
@@ -274,7 +282,7 @@ func (f *Filter) Verify() (bool, error) {
 }
 
 func (f *Filter) verify() (bool, error) {
-	if ok, err := f.companion.Verify(); !ok {
+	if ok, err := f.companionTable.Verify(); !ok {
 		return false, err
 	}
 	f.mu.Lock()
@@ -283,15 +291,15 @@ func (f *Filter) verify() (bool, error) {
 }
 
 func (f *Filter) isIntactLocked() (bool, error) {
-	for _, p := range f.attachments {
+	for _, p := range f.attachmentByInterface {
 		if ok, err := p.isIntact(); !ok {
 			return false, err
 		}
 	}
 	f.bucketsMu.Lock()
-	applied := f.attached && f.maps.share.loadBuckets() == f.applied
+	applied := f.isAttached && f.maps.shared.loadBuckets() == f.appliedBuckets
 	f.bucketsMu.Unlock()
-	return applied && f.staging.isIntact(), nil
+	return applied && f.planChangeStage.isIntact(), nil
 }
 
 // Preceded reports whether another tool's program or filter may run before ours. Its verdict
@@ -300,8 +308,8 @@ func (f *Filter) isIntactLocked() (bool, error) {
 func (f *Filter) Preceded(shares int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, p := range f.attachments {
-		if p.isPreceded(shares) {
+	for _, p := range f.attachmentByInterface {
+		if p.isPrecededByOtherTool(shares) {
 			return true
 		}
 	}
@@ -311,7 +319,7 @@ func (f *Filter) Preceded(shares int) bool {
 // Stats is like [nft.Filter.Stats]. A dropped datagram counts once for each fragment, and
 // Pieces counts the fragments that end before the deciding fields.
 func (f *Filter) Stats() (nft.Stats, error) {
-	s, err := f.companion.Stats()
+	s, err := f.companionTable.Stats()
 	if err != nil {
 		return s, err
 	}
@@ -321,18 +329,18 @@ func (f *Filter) Stats() (nft.Stats, error) {
 		return s, errClosed
 	}
 	f.bucketsMu.Lock()
-	held := f.maps.share.loadBuckets()
+	held := f.maps.shared.loadBuckets()
 	f.bucketsMu.Unlock()
-	s.Open, s.Rest, s.OwnSender = held.Open, held.Rest, f.maps.share.lastOwnSender(f.lease.now())
+	s.Open, s.Rest, s.OwnSender = held.Open, held.Rest, f.maps.shared.lastOwnMACSender(f.lease.now())
 	f.lease.fillStats(&s)
 	if s.Intact {
 		s.Intact, err = f.isIntactLocked()
 	}
-	err = errors.Join(err, f.maps.addCounts(&s))
+	err = errors.Join(err, f.maps.addPacketTotalsTo(&s))
 	return s, err
 }
 
-// Buckets is like [nft.Filter.Buckets].
+// Buckets returns the packet counters of each bucket.
 func (f *Filter) Buckets() ([]nft.BucketStats, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -351,15 +359,15 @@ func (f *Filter) Close() (err error) {
 	if f.maps != nil {
 		f.closeBuckets()
 		f.lease.close()
-		f.staging.close()
+		f.planChangeStage.close()
 		err = f.maps.close()
 	}
-	for _, p := range f.attachments {
+	for _, p := range f.attachmentByInterface {
 		err = errors.Join(err, p.detach())
 	}
-	if f.routeHandle != nil {
-		f.routeHandle.Close()
+	if f.netlinkHandle != nil {
+		f.netlinkHandle.Close()
 	}
-	f.maps, f.attachments, f.routeHandle = nil, nil, nil
-	return errors.Join(err, f.companion.Close())
+	f.maps, f.attachmentByInterface, f.netlinkHandle = nil, nil, nil
+	return errors.Join(err, f.companionTable.Close())
 }

@@ -79,30 +79,30 @@ func TestResetRepairsEachKindOfDamage(t *testing.T) {
 	f, err := h.open("lan0", 1, Options{XDP: true})
 	must(t, err)
 	whole, beat := h.listInstalled("lan0"), uint64(0)
-	for name, damage := range map[string]func(*attachment){
-		"tc program removed": func(p *attachment) {
+	for name, damage := range map[string]func(*interfaceAttachment){
+		"tc program removed": func(p *interfaceAttachment) {
 			if p.tcx.link == nil {
 				h.sh("tc qdisc del dev lan0 clsact")
 			} else {
 				must(t, p.tcx.link.Detach())
 			}
 		},
-		"tc program replaced": func(p *attachment) {
+		"tc program replaced": func(p *interfaceAttachment) {
 			if other := newProgramRunner(t, oneBucketPlan).programs[admitProgram]; p.tcx.link == nil {
 				must(t, p.clsact.Attach(other.FD()))
 			} else {
 				must(t, p.tcx.link.Update(other))
 			}
 		},
-		"XDP program removed": func(p *attachment) { must(t, p.xdp.link.Detach()) },
-		"stage changed":       func(*attachment) { f.staging.slot.Add(1) },
-		"bucket changed":      func(*attachment) { f.maps.share.holdings[0].Store(holdingMoving) },
-		"ruleset flushed":     func(*attachment) { h.sh("nft flush ruleset") },
-		"interface recreated": func(*attachment) { h.sh("ip link del lan0; " + addLAN) },
+		"XDP program removed": func(p *interfaceAttachment) { must(t, p.xdp.link.Detach()) },
+		"stage changed":       func(*interfaceAttachment) { f.planChangeStage.slot.Add(1) },
+		"bucket changed":      func(*interfaceAttachment) { f.maps.shared.holdingByBucket[0].Store(bucketMoving) },
+		"ruleset flushed":     func(*interfaceAttachment) { h.sh("nft flush ruleset") },
+		"interface recreated": func(*interfaceAttachment) { h.sh("ip link del lan0; " + addLAN) },
 	} {
 		beat++
 		must(t, errors.Join(f.Apply(allBucketsOpen), f.Arm(beat), f.Confirm(beat)))
-		damage(f.attachments["lan0"])
+		damage(f.attachmentByInterface["lan0"])
 		if ok, err := f.Verify(); ok || err != nil {
 			t.Errorf("%s: Verify: %v, %v", name, ok, err)
 		}
@@ -197,7 +197,7 @@ func TestTidyRemovesUnneededPrograms(t *testing.T) {
 	device, err := routing.LinkByName("lan0")
 	must(t, err)
 	fd := newProgramRunner(t, oneBucketPlan).programs[admitProgram].FD()
-	must(t, errors.Join(earlyClsact.FilterOn(routing, device, 1).Attach(fd), earlyClsact.FilterOn(routing, device, 7).Attach(fd)))
+	must(t, errors.Join(earlyClsactFilter.FilterOn(routing, device, 1).Attach(fd), earlyClsactFilter.FilterOn(routing, device, 7).Attach(fd)))
 	for _, c := range []struct {
 		needed        int
 		removed, left string

@@ -17,30 +17,31 @@ import (
 )
 
 // A lease manages the deadline at which the program stops admitting packets. arm reads the
-// clock before a heartbeat is sent, and confirm stores that reading plus the lease's length.
+// clock before a heartbeat is sent, and confirm stores that reading plus the lease's duration.
 // So a process that is stopped in between stores a deadline that has already passed.
 type lease struct {
-	length time.Duration
+	duration time.Duration
 	// now reads the same clock as the program.
 	now func() time.Duration
 
 	mu sync.Mutex
 	// deadline points into the shared memory, and is nil once that is unmapped.
-	deadline  *atomic.Int64
-	lastArmed uint64
-	// recent holds the last armed heartbeats, indexed by their number modulo its length.
-	recent [256]armedHeartbeat
+	deadline           *atomic.Int64
+	lastArmedHeartbeat uint64
+	// recentHeartbeats holds the last armed heartbeats, indexed by their number modulo the
+	// array's length.
+	recentHeartbeats [256]armedHeartbeat
 
-	armedCount, confirmedCount uint64
+	heartbeatsArmed, heartbeatsConfirmed uint64
 }
 
 type armedHeartbeat struct {
-	n       uint64
-	armedAt time.Duration
-	length  time.Duration
+	number        uint64
+	armedAt       time.Duration
+	leaseDuration time.Duration
 }
 
-func (l *lease) arm(n uint64) error { return l.armFor(n, l.length) }
+func (l *lease) arm(n uint64) error { return l.armFor(n, l.duration) }
 
 func (l *lease) armFor(n uint64, length time.Duration) error {
 	l.mu.Lock()
@@ -48,25 +49,26 @@ func (l *lease) armFor(n uint64, length time.Duration) error {
 	switch {
 	case l.deadline == nil:
 		return errClosed
-	case n <= l.lastArmed:
+	case n <= l.lastArmedHeartbeat:
 		return nft.ErrNotArmed
 	}
-	l.lastArmed = n
-	l.recent[n%uint64(len(l.recent))] = armedHeartbeat{n, l.now(), length}
-	l.armedCount++
+	l.lastArmedHeartbeat = n
+	l.recentHeartbeats[n%uint64(len(l.recentHeartbeats))] = armedHeartbeat{n, l.now(), length}
+	l.heartbeatsArmed++
 	return nil
 }
 
-// confirm accepts a heartbeat for a third of the lease, as nftables does.
+// confirm extends the lease to the end that heartbeat n has earned. It fails if n was armed
+// more than a third of its lease ago, as the nftables backend does.
 func (l *lease) confirm(n uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	h := l.recent[n%uint64(len(l.recent))]
-	if l.deadline == nil || n == 0 || h.n != n || l.now()-h.armedAt > h.length/3 {
+	h := l.recentHeartbeats[n%uint64(len(l.recentHeartbeats))]
+	if l.deadline == nil || n == 0 || h.number != n || l.now()-h.armedAt > h.leaseDuration/3 {
 		return nft.ErrNotArmed
 	}
-	l.deadline.Store(max(l.deadline.Load(), int64(h.armedAt+h.length)))
-	l.confirmedCount++
+	l.deadline.Store(max(l.deadline.Load(), int64(h.armedAt+h.leaseDuration)))
+	l.heartbeatsConfirmed++
 	return nil
 }
 
@@ -75,7 +77,7 @@ func (l *lease) revoke() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deadline.Store(0)
-	clear(l.recent[:])
+	clear(l.recentHeartbeats[:])
 }
 
 // close ends the lease permanently. The shared memory may be unmapped afterwards.
@@ -89,7 +91,7 @@ func (l *lease) close() {
 func (l *lease) fillStats(s *nft.Stats) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s.Armed, s.Confirmed = l.armedCount, l.confirmedCount
+	s.Armed, s.Confirmed = l.heartbeatsArmed, l.heartbeatsConfirmed
 	s.LeaseLeft = max(0, time.Duration(l.deadline.Load())-l.now())
 }
 

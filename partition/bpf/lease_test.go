@@ -18,7 +18,7 @@ func TestLeaseCountsFromArming(t *testing.T) {
 	const length = 300
 	rapid.Check(t, func(t *rapid.T) {
 		var now, want time.Duration
-		l := lease{length: length, now: func() time.Duration { return now }, deadline: new(atomic.Int64)}
+		l := lease{duration: length, now: func() time.Duration { return now }, deadline: new(atomic.Int64)}
 		armedAt, newest := map[uint64]time.Duration{}, uint64(0)
 		t.Repeat(map[string]func(*rapid.T){
 			"pause":  func(t *rapid.T) { now += time.Duration(rapid.IntRange(1, length).Draw(t, "for")) },
@@ -31,7 +31,7 @@ func TestLeaseCountsFromArming(t *testing.T) {
 				}
 			},
 			"confirm": func(t *rapid.T) {
-				n := newest + uint64(rapid.SampledFrom([]int{0, -1, -2, 1, len(l.recent)}).Draw(t, "n"))
+				n := newest + uint64(rapid.SampledFrom([]int{0, -1, -2, 1, len(l.recentHeartbeats)}).Draw(t, "n"))
 				at, armed := armedAt[n]
 				inTime := armed && now-at <= length/3
 				if inTime {
@@ -52,16 +52,16 @@ func TestLeaseCountsFromArming(t *testing.T) {
 
 // The daemon and the program read the same clock: a lease that ends now is over for the
 // very next packet.
-func TestProcessAndProgramShareClock(t *testing.T) {
+func TestDaemonAndBPFProgramReadSameClock(t *testing.T) {
 	r := newProgramRunner(t, oneBucketPlan)
-	r.share.storeBuckets(allBucketsOpen)
+	r.shared.storeBuckets(allBucketsOpen)
 	now, err := bootClock()
 	must(t, err)
 	packet := ipPacket(client4, vip4, partition.UDP, 0, udpHeader)
 	for range 100 {
-		r.share.leaseEnd.Store(int64(now() + time.Minute))
+		r.shared.leaseEnd.Store(int64(now() + time.Minute))
 		r.expect(admitProgram, packet, "accepted")
-		r.share.leaseEnd.Store(int64(now()))
+		r.shared.leaseEnd.Store(int64(now()))
 		r.expect(admitProgram, packet, "lapsed")
 	}
 }
@@ -71,20 +71,20 @@ func TestClockIgnoresTimeNamespaceOffset(t *testing.T) {
 	if err := exec.Command("unshare", "--time", "true").Run(); err != nil {
 		t.Skip("no time namespaces: ", err)
 	}
-	if out, err := exec.Command("unshare", "--time", "--fork", "--boottime=3600", os.Args[0], "-test.run=^TestProcessAndProgramShareClock$").CombinedOutput(); err != nil {
+	if out, err := exec.Command("unshare", "--time", "--fork", "--boottime=3600", os.Args[0], "-test.run=^TestDaemonAndBPFProgramReadSameClock$").CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }
 
 // The program reuses its reading of the clock, but never past the lease's end.
-func TestLeaseEndsUnderTraffic(t *testing.T) {
+func TestLeaseExpiresWhilePacketsKeepArriving(t *testing.T) {
 	r := newProgramRunner(t, oneBucketPlan)
-	r.share.storeBuckets(allBucketsOpen)
+	r.shared.storeBuckets(allBucketsOpen)
 	now, err := bootClock()
 	must(t, err)
 	packet := ipPacket(client4, vip4, partition.UDP, 0, udpHeader)
 	end := now() + 150*time.Millisecond
-	r.share.leaseEnd.Store(int64(end))
+	r.shared.leaseEnd.Store(int64(end))
 	for now() < end {
 		r.run(admitProgram, packet)
 	}

@@ -25,8 +25,8 @@ var objectFile []byte
 
 // These are the names of the programs in the object.
 const (
-	admitProgram  = "saru_admit"
-	refuseProgram = "saru_refuse"
+	admitProgram   = "saru_admit"
+	xdpDropProgram = "saru_refuse"
 )
 
 // objectSpec returns the parsed object. Copy it before changing it.
@@ -37,12 +37,12 @@ var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 	return ebpf.LoadCollectionSpecFromReader(bytes.NewReader(objectFile))
 })
 
-// loadPrograms loads the programs for a change into the kernel. They use the maps of s, and
-// find their stage in the given slot.
-func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l lan, xdp bool) (*ebpf.Collection, error) {
+// loadPrograms loads the programs for the plans of c into the kernel. They use the maps of s,
+// and read the stage of the change from sharedMemory.stages[slot].
+func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, xdp bool) (*ebpf.Collection, error) {
 	spec := s.spec.Copy()
 	if !xdp {
-		delete(spec.Programs, refuseProgram)
+		delete(spec.Programs, xdpDropProgram)
 	}
 	if err := errors.Join(spec.Variables["plan"].Set(planConstants(c, slot)), spec.Variables["lan"].Set(l)); err != nil {
 		return nil, fmt.Errorf("bpf: set the constants: %w", err)
@@ -68,7 +68,7 @@ func Probe(o Options) error {
 	if err := checkCapabilities(); err != nil {
 		return err
 	}
-	err := tryLoading(o)
+	err := tryLoadingPrograms(o)
 	// The verifier needs the kernel's types to pass the context to a global function
 	// (kernel/bpf/btf.c, btf_get_prog_ctx_type).
 	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && slices.Contains(refusal.Log, "btf_vmlinux is malformed") {
@@ -94,7 +94,7 @@ func explainOldKernel(err error, version uint32) error {
 	return err
 }
 
-func tryLoading(o Options) error {
+func tryLoadingPrograms(o Options) error {
 	s, err := newPersistentMaps(1)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func tryLoading(o Options) error {
 	if err != nil {
 		return err
 	}
-	programs, err := loadPrograms(s, d.IdentityChange(), 0, lan{}, o.XDP)
+	programs, err := loadPrograms(s, d.IdentityChange(), 0, cLAN{}, o.XDP)
 	if err != nil {
 		return err
 	}

@@ -26,14 +26,14 @@ func TestProgramsLoadUnderKernelLockdown(t *testing.T) {
 	must(t, Probe(Options{XDP: true}))
 	_, err := newHost(t).open("lan0", 1, Options{XDP: true})
 	must(t, err)
-	TestProcessAndProgramShareClock(t)
+	TestDaemonAndBPFProgramReadSameClock(t)
 }
 
 // A lease runs out while the machine is suspended to RAM.
 func TestLeaseExpiresDuringSuspend(t *testing.T) {
 	needOwnGuest(t)
 	r := newProgramRunner(t, oneBucketPlan)
-	r.share.storeBuckets(allBucketsOpen)
+	r.shared.storeBuckets(allBucketsOpen)
 	now, err := bootClock()
 	must(t, err)
 	// The guest's file system does not survive a suspend.
@@ -41,7 +41,7 @@ func TestLeaseExpiresDuringSuspend(t *testing.T) {
 	packet := ipPacket(client4, vip4, partition.UDP, 0, udpHeader)
 	const lease = 20 * time.Second
 	start := time.Now()
-	r.share.leaseEnd.Store(int64(now() + lease))
+	r.shared.leaseEnd.Store(int64(now() + lease))
 	r.expect(admitProgram, packet, "accepted")
 	must(t, os.WriteFile("/sys/class/rtc/rtc0/wakealarm", []byte("+25"), 0))
 	must(t, os.WriteFile("/sys/power/state", []byte("mem"), 0))

@@ -11,97 +11,99 @@ import (
 	"saru/partition/nft"
 )
 
-// These types have the layouts of the C types of the same names in plan.h and filter.bpf.c.
+// These types have the layouts of the C structs in plan.h and filter.bpf.c, field by field:
+// cPlan is struct plan, and so on.
 type (
-	address [16]byte
+	cAddress [16]byte
 
-	division struct {
+	cDivision struct {
 		Sense, Method uint16
 		Mask4         [4]byte
-		Mask6         address
+		Mask6         cAddress
 	}
 
-	pair struct {
-		From, To division
-		Rank     uint32
-		Differs  bool
-		_        [3]byte
+	cPair struct {
+		From, To        cDivision
+		MatchOrder      uint32
+		DivisionsDiffer bool
+		_               [3]byte
 	}
 
-	network struct {
-		Address, Mask address
-		Version       uint32
+	cNetwork struct {
+		Address, Mask cAddress
+		IPVersion     uint32
 	}
 
-	endpoint struct {
-		Bits           uint32
-		Version, Proto uint8
-		Port           [2]byte
-		Address        address
+	cEndpoint struct {
+		PrefixLen        uint32
+		IPVersion, Proto uint8
+		Port             [2]byte
+		Address          cAddress
 	}
 
-	plan struct {
-		Buckets, Seed       uint32
-		Standard, ByAddress pair
-		VIPs                [maxInlineVIPs]network
+	cPlan struct {
+		Buckets, Seed                       uint32
+		DefaultDivisions, PortlessDivisions cPair
+		VIPs                                [maxInlineVIPs]cNetwork
 
-		HasMoreVIPs, HasExact, HasAnyPort, HasNetworks bool
+		HasMoreVIPs, HasExactPortServices, HasAnyPortServices, HasNetworkServices bool
 
-		Differs bool
-		Slot    uint8
-		_       [2]byte
+		PlansDiffer bool
+		StageSlot   uint8
+		_           [2]byte
 	}
 
-	lan struct {
-		SharedMAC, SecondMAC [8]byte
-		InsideIfindex        uint64
-		FragmentInterval     time.Duration
-		Pass                 [4]byte
-		Forwards             bool
-		_                    [3]byte
+	cLAN struct {
+		SharedMAC, SecondSharedMAC [8]byte
+		InsideIfindex              uint64
+		FragmentInterval           time.Duration
+		AcceptTag                  [4]byte
+		IsForwardMode              bool
+		_                          [3]byte
 	}
 )
 
 const (
-	// maxInlineVIPs is how many virtual addresses the struct plan holds. The rest are in the
-	// map more_vips.
+	// maxInlineVIPs is how many virtual addresses a cPlan holds. The rest are in the BPF map
+	// more_vips.
 	maxInlineVIPs = 4
 
-	// endpointHeadBits is the length of an endpoint's version, protocol and port.
+	// endpointHeadBits is how many bits of a cEndpoint key come before its address: the IP
+	// version, the protocol and the port.
 	endpointHeadBits = 32
-	endpointBits     = endpointHeadBits + 128
+	endpointKeyBits  = endpointHeadBits + 128
 )
 
-func lanConstants(cfg *nft.Config, insideIfindex int, pass [4]byte) lan {
-	l := lan{FragmentInterval: time.Second / time.Duration(cmp.Or(cfg.Fragments, nft.DefaultFragments))}
-	l.Pass, l.Forwards = pass, cfg.Own
+func lanConstants(cfg *nft.Config, insideIfindex int, pass [4]byte) cLAN {
+	l := cLAN{FragmentInterval: time.Second / time.Duration(cmp.Or(cfg.Fragments, nft.DefaultFragments))}
+	l.AcceptTag, l.IsForwardMode = pass, cfg.Own
 	copy(l.SharedMAC[:], cfg.MAC)
-	l.SecondMAC = l.SharedMAC
-	copy(l.SecondMAC[:], cfg.Flooded)
+	l.SecondSharedMAC = l.SharedMAC
+	copy(l.SecondSharedMAC[:], cfg.Flooded)
 	if cfg.Inside != nil {
-		copy(l.SecondMAC[:], cfg.Inside.MAC)
+		copy(l.SecondSharedMAC[:], cfg.Inside.MAC)
 		l.InsideIfindex = uint64(insideIfindex)
 	}
 	return l
 }
 
-func planConstants(c *partition.Change, slot uint8) plan {
+func planConstants(c *partition.Change, slot uint8) cPlan {
 	d := c.From
-	p := plan{
-		Buckets: uint32(d.Buckets), Seed: d.Seed, Differs: c.Differs(), Slot: slot,
-		Standard: encodePair(c.Pairs[0]), ByAddress: encodePair(partition.Pair{From: partition.OutboundDivision, To: partition.OutboundDivision}),
-		HasMoreVIPs: len(d.VIPs) > maxInlineVIPs,
-		HasExact:    len(c.Exact) > 0, HasAnyPort: len(c.AnyPort) > 0, HasNetworks: len(c.Networks) > 0,
+	p := cPlan{
+		Buckets: uint32(d.Buckets), Seed: d.Seed, PlansDiffer: c.Differs(), StageSlot: slot,
+		DefaultDivisions: encodePair(c.Pairs[0]), PortlessDivisions: encodePair(partition.Pair{From: partition.OutboundDivision, To: partition.OutboundDivision}),
+		HasMoreVIPs:          len(d.VIPs) > maxInlineVIPs,
+		HasExactPortServices: len(c.Exact) > 0, HasAnyPortServices: len(c.AnyPort) > 0, HasNetworkServices: len(c.Networks) > 0,
 	}
 	for i, v := range d.VIPs[:min(len(d.VIPs), maxInlineVIPs)] {
-		e := trieKey(0, v, 0)
-		p.VIPs[i] = network{e.Address, address(net.CIDRMask(v.Bits(), 128)), uint32(e.Version)}
+		e := lpmTrieKey(0, v, 0)
+		p.VIPs[i] = cNetwork{e.Address, cAddress(net.CIDRMask(v.Bits(), 128)), uint32(e.IPVersion)}
 	}
 	return p
 }
 
 // mapEntries is the content of one of the maps in plan.h.
-type mapEntries map[endpoint]any
+type mapEntries map[cEndpoint]any
 
 // planMaps returns the contents of the maps in plan.h, by name.
 func planMaps(c *partition.Change) map[string]mapEntries {
@@ -109,21 +111,22 @@ func planMaps(c *partition.Change) map[string]mapEntries {
 	services, networks, replies := mapEntries{}, mapEntries{}, mapEntries{}
 	for _, level := range []map[partition.Endpoint]int{c.Exact, c.AnyPort} {
 		for e, i := range level {
-			services[hashKey(e.Proto, e.Addr, e.Port)] = encodePair(c.Pairs[i])
+			services[hashMapKey(e.Proto, e.Addr, e.Port)] = encodePair(c.Pairs[i])
 		}
 	}
-	// The most specific network comes first, and keeps its key.
+	// c.Networks has the most specific service first, so a later one must not overwrite its
+	// entry.
 	for rank, n := range c.Networks {
 		ranked := encodePair(c.Pairs[n.Index])
-		ranked.Rank = uint32(rank)
+		ranked.MatchOrder = uint32(rank)
 		for _, proto := range partition.ProtosWithPorts {
-			if key := trieKey(proto, n.VIP, n.Port); (n.Proto == 0 || n.Proto == proto) && networks[key] == nil {
+			if key := lpmTrieKey(proto, n.VIP, n.Port); (n.Proto == 0 || n.Proto == proto) && networks[key] == nil {
 				networks[key] = ranked
 			}
 		}
 	}
 	for r, i := range c.Replies {
-		replies[hashKey(r.Proto, netip.Addr{}, r.Port)] = encodePair(c.Pairs[i])
+		replies[hashMapKey(r.Proto, netip.Addr{}, r.Port)] = encodePair(c.Pairs[i])
 	}
 	all := map[string]mapEntries{
 		"more_vips": prefixSet(d.VIPs[min(len(d.VIPs), maxInlineVIPs):]), "services": services, "networks": networks, "replies": replies,
@@ -137,37 +140,37 @@ func planMaps(c *partition.Change) map[string]mapEntries {
 func prefixSet(networks []netip.Prefix) mapEntries {
 	set := mapEntries{}
 	for _, n := range networks {
-		set[trieKey(0, n, 0)] = true
+		set[lpmTrieKey(0, n, 0)] = true
 	}
 	return set
 }
 
-func encodePair(p partition.Pair) pair {
-	return pair{From: encodeDivision(p.From), To: encodeDivision(p.To), Differs: p.Differs()}
+func encodePair(p partition.Pair) cPair {
+	return cPair{From: encodeDivision(p.From), To: encodeDivision(p.To), DivisionsDiffer: p.Differs()}
 }
 
-func encodeDivision(d partition.Division) division {
-	return division{
+func encodeDivision(d partition.Division) cDivision {
+	return cDivision{
 		Sense: uint16(d.Sense), Method: uint16(d.Method),
-		Mask4: [4]byte(net.CIDRMask(d.Bits(true), 32)), Mask6: address(net.CIDRMask(d.Bits(false), 128)),
+		Mask4: [4]byte(net.CIDRMask(d.Bits(true), 32)), Mask6: cAddress(net.CIDRMask(d.Bits(false), 128)),
 	}
 }
 
-func hashKey(proto uint8, a netip.Addr, port uint16) endpoint {
-	e := endpoint{Bits: endpointBits, Proto: proto}
+func hashMapKey(proto uint8, a netip.Addr, port uint16) cEndpoint {
+	e := cEndpoint{PrefixLen: endpointKeyBits, Proto: proto}
 	switch {
 	case a.Is4():
-		e.Version = 4
+		e.IPVersion = 4
 	case a.Is6():
-		e.Version = 6
+		e.IPVersion = 6
 	}
 	binary.BigEndian.PutUint16(e.Port[:], port)
 	copy(e.Address[:], a.AsSlice())
 	return e
 }
 
-func trieKey(proto uint8, n netip.Prefix, port uint16) endpoint {
-	e := hashKey(proto, n.Addr(), port)
-	e.Bits = endpointHeadBits + uint32(n.Bits())
+func lpmTrieKey(proto uint8, n netip.Prefix, port uint16) cEndpoint {
+	e := hashMapKey(proto, n.Addr(), port)
+	e.PrefixLen = endpointHeadBits + uint32(n.Bits())
 	return e
 }

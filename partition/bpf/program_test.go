@@ -69,7 +69,7 @@ func newProgramRunnerForChange(t *testing.T, c *partition.Change) *programRunner
 	loaded, err := loadPrograms(s, c, 0, lanConstants(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), true)
 	must(t, err)
 	t.Cleanup(loaded.Close)
-	s.share.leaseEnd.Store(math.MaxInt64)
+	s.shared.leaseEnd.Store(math.MaxInt64)
 	return &programRunner{t, s, loaded.Programs}
 }
 
@@ -85,10 +85,10 @@ func frame(packet []byte) []byte {
 func (r *programRunner) run(program string, packet []byte) string {
 	r.Helper()
 	var a, b nft.Stats
-	must(r.T, r.addCounts(&a))
+	must(r.T, r.addPacketTotalsTo(&a))
 	verdict, err := r.programs[program].Run(&ebpf.RunOptions{Data: frame(packet)})
-	must(r.T, errors.Join(err, r.addCounts(&b)))
-	drop := map[string]uint32{admitProgram: 2, refuseProgram: 1} // TC_ACT_SHOT, XDP_DROP
+	must(r.T, errors.Join(err, r.addPacketTotalsTo(&b)))
+	drop := map[string]uint32{admitProgram: 2, xdpDropProgram: 1} // TC_ACT_SHOT, XDP_DROP
 	if dropped := b.Dropped() - a.Dropped(); (verdict == drop[program]) != (dropped == 1) {
 		r.Fatalf("%s returns %d and counts %d drops: % x", program, int32(verdict), dropped, packet)
 	}
@@ -148,10 +148,10 @@ func (r *programRunner) compareWithDecide(d *partition.Divider, packet []byte, c
 	switch decision := d.Decide(&p); decision.Class {
 	case partition.Fragment: // Decide needs the whole datagram: see TestLaterFragmentsFollowFirstFragment
 	case partition.NotOurs:
-		r.expect(refuseProgram, packet, "untouched")
+		r.expect(xdpDropProgram, packet, "untouched")
 		r.expect(admitProgram, packet, "untouched")
 	case partition.Neighbour, partition.Malformed:
-		r.expect(refuseProgram, packet, "untouched")
+		r.expect(xdpDropProgram, packet, "untouched")
 		r.expect(admitProgram, packet, decision.Class.String())
 	default:
 		b := decision.Bucket
@@ -159,15 +159,15 @@ func (r *programRunner) compareWithDecide(d *partition.Divider, packet []byte, c
 		if decision.Class == partition.Rest {
 			ours, foreign = &counts[b].RestOurs, &counts[b].RestForeign
 		}
-		r.share.holdings[b].Store(holdingOurs)
-		r.expect(refuseProgram, packet, "untouched")
+		r.shared.holdingByBucket[b].Store(bucketOurs)
+		r.expect(xdpDropProgram, packet, "untouched")
 		r.expect(admitProgram, packet, "accepted")
 		*ours++
-		r.share.holdings[b].Store(holdingForeign)
+		r.shared.holdingByBucket[b].Store(bucketForeign)
 		r.expect(admitProgram, packet, "foreign")
 		*foreign++
 		if usual := slices.Contains(partition.ProtosWithPorts, p.Proto) && (p.Src.Is4() || packet[6] == p.Proto); usual {
-			r.expect(refuseProgram, packet, "foreign")
+			r.expect(xdpDropProgram, packet, "foreign")
 			*foreign++
 		}
 	}
@@ -189,13 +189,13 @@ func TestLaterFragmentsFollowFirstFragment(t *testing.T) {
 	r := newProgramRunner(t, oneBucketPlan)
 	for _, is4 := range []bool{true, false} {
 		first, later := fragment(is4, 1, 0, partition.UDP, udpHeader), fragment(is4, 1, 1, partition.UDP, udpHeader)
-		r.share.storeBuckets(nft.Desired{})
-		r.share.leaseEnd.Store(0)
+		r.shared.storeBuckets(nft.Desired{})
+		r.shared.leaseEnd.Store(0)
 		r.expect(admitProgram, later, "lapsed")
-		r.share.leaseEnd.Store(math.MaxInt64)
+		r.shared.leaseEnd.Store(math.MaxInt64)
 		r.expect(admitProgram, later, "fragment")
 
-		r.expect(refuseProgram, first, "untouched")
+		r.expect(xdpDropProgram, first, "untouched")
 		for try := 0; r.run(admitProgram, first) != "foreign" || r.run(admitProgram, later) != "foreign"; try++ {
 			if try == 3 { // a refusal expires, so a stalled machine gets more tries
 				t.Fatal("a fragment of a foreign datagram was admitted")
@@ -204,7 +204,7 @@ func TestLaterFragmentsFollowFirstFragment(t *testing.T) {
 		r.expect(admitProgram, fragment(is4, 2, 1, partition.UDP, udpHeader), "fragment")
 
 		// The bucket becomes ours, and the sender reuses the identification.
-		r.share.storeBuckets(allBucketsOpen)
+		r.shared.storeBuckets(allBucketsOpen)
 		r.expect(admitProgram, first, "accepted")
 		r.expect(admitProgram, later, "fragment")
 	}
@@ -213,7 +213,7 @@ func TestLaterFragmentsFollowFirstFragment(t *testing.T) {
 // The program drops what it might decide differently from nftables.
 func TestUndecidablePacketsAreDropped(t *testing.T) {
 	r := newProgramRunner(t, oneBucketPlan)
-	r.share.storeBuckets(allBucketsOpen)
+	r.shared.storeBuckets(allBucketsOpen)
 	extended := func(headers int) []byte {
 		chain := bytes.Repeat([]byte{unix.IPPROTO_DSTOPTS, 0, 0, 0, 0, 0, 0, 0}, headers)
 		chain[len(chain)-8] = partition.UDP
@@ -231,7 +231,7 @@ func TestUndecidablePacketsAreDropped(t *testing.T) {
 }
 
 // The share is closed while a new plan is verified, so that must be quick on every kernel.
-func TestVerifiedInstructionCountIsSmall(t *testing.T) {
+func TestKernelVerifierProcessesFewInstructions(t *testing.T) {
 	for name, program := range newProgramRunner(t, generator{rand.New(rand.NewPCG(1, 0))}.plan()).programs {
 		info, err := program.Info()
 		must(t, err)
@@ -264,16 +264,16 @@ func TestPlanWithThousandsOfServicesLoads(t *testing.T) {
 	}
 	h.sh("nft list table inet saru-1 | grep -o '10.8.[0-9.]* . \\(tcp . \\)\\?53' | sort -u | wc -l | grep -x 2500")
 	r := newProgramRunner(t, p)
-	r.share.storeBuckets(allBucketsOpen)
+	r.shared.storeBuckets(allBucketsOpen)
 	for _, vip := range p.VIPs {
 		r.expect(admitProgram, ipPacket(client4, vip.Addr(), partition.UDP, 0, udpHeader), "accepted")
 	}
 }
 
 // When more flows open during a move than the map holds, it forgets the oldest.
-func TestFullSupersededMapForgetsOldestFlows(t *testing.T) {
+func TestFullMapOfNewOwnersFlowsForgetsOldest(t *testing.T) {
 	r := newProgramRunner(t, oneBucketPlan)
-	r.share.storeBuckets(nft.Desired{Rest: allBucketsOpen.Rest})
+	r.shared.storeBuckets(nft.Desired{Rest: allBucketsOpen.Rest})
 	const syn, ack = 0x02, 0x10
 	segment := func(flow int, flags byte) []byte {
 		return ipPacket(client4, vip4, partition.TCP, 0, []byte{0, byte(flow >> 16), byte(flow >> 8), byte(flow), 13: flags, 19: 0})

@@ -15,29 +15,30 @@ import (
 	"saru/partition/nft"
 )
 
-// These are the holdings of a bucket, with the same values as in filter.bpf.c.
+// These values state whether a bucket is another director's, is moving, or is ours. They equal
+// enum holding in filter.bpf.c.
 const (
-	holdingForeign = iota
-	holdingMoving
-	holdingOurs
+	bucketForeign = iota
+	bucketMoving
+	bucketOurs
 )
 
 // sharedMemory has the layout of struct share in filter.bpf.c. The process and the programs
 // both access it.
 type sharedMemory struct {
-	leaseEnd  atomic.Int64
-	stages    [2]atomic.Uint32
-	holdings  [4096]atomic.Uint32
-	_         uint64 // next_fragment
-	ownSender atomic.Uint64
-	ownSentAt atomic.Int64
+	leaseEnd        atomic.Int64
+	stages          [2]atomic.Uint32
+	holdingByBucket [4096]atomic.Uint32
+	_               uint64 // next_fragment
+	ownMACSender    atomic.Uint64
+	ownMACFrameAt   atomic.Int64
 }
 
-// totalCounts has the layout of the per-CPU counters in the map totals.
-type totalCounts struct {
-	Accepted, Fragment, OwnMAC, Discovery uint64
+// packetTotals has the layout of the per-CPU counters in the map totals.
+type packetTotals struct {
+	Accepted, FragmentsAdmitted, SentToOwnMAC, NeighbourDiscovery uint64
 
-	Foreign, Superseding, Superseded, Lapsed, Flood, Piece, Malformed, Broadcast uint64
+	ForeignBucketDrops, SupersedingOpens, SupersededFlowDrops, NoLeaseDrops, FragmentFloodDrops, ShortFragmentDrops, MalformedDrops, BroadcastDrops uint64
 
 	Bytes uint64
 
@@ -48,45 +49,46 @@ type totalCounts struct {
 // storeBuckets changes one bucket after another. At any time each has its old holding or its
 // new one.
 func (s *sharedMemory) storeBuckets(d nft.Desired) {
-	for b := range s.holdings {
-		h := uint32(holdingForeign)
+	for b := range s.holdingByBucket {
+		h := uint32(bucketForeign)
 		if d.Open.Has(b) {
-			h = holdingOurs
+			h = bucketOurs
 		} else if d.Rest.Has(b) {
-			h = holdingMoving
+			h = bucketMoving
 		}
-		s.holdings[b].Store(h)
+		s.holdingByBucket[b].Store(h)
 	}
 }
 
 func (s *sharedMemory) loadBuckets() (d nft.Desired) {
-	for b := range s.holdings {
-		switch s.holdings[b].Load() {
-		case holdingOurs:
+	for b := range s.holdingByBucket {
+		switch s.holdingByBucket[b].Load() {
+		case bucketOurs:
 			d.Open.Add(b)
 			d.Rest.Add(b)
-		case holdingMoving:
+		case bucketMoving:
 			d.Rest.Add(b)
 		}
 	}
 	return d
 }
 
-// lastOwnSender returns nft.Stats.OwnSender.
-func (s *sharedMemory) lastOwnSender(now time.Duration) net.HardwareAddr {
-	if at := time.Duration(s.ownSentAt.Load()); at == 0 || now-at > time.Hour {
+// lastOwnMACSender returns the MAC of the last host that sent a packet for a VIP to the
+// interface's own MAC, or nil if none did within an hour.
+func (s *sharedMemory) lastOwnMACSender(now time.Duration) net.HardwareAddr {
+	if at := time.Duration(s.ownMACFrameAt.Load()); at == 0 || now-at > time.Hour {
 		return nil
 	}
-	return binary.LittleEndian.AppendUint64(nil, s.ownSender.Load())[:6]
+	return binary.LittleEndian.AppendUint64(nil, s.ownMACSender.Load())[:6]
 }
 
 // persistentMaps holds the maps that survive a replacement of the programs.
 type persistentMaps struct {
-	spec   *ebpf.CollectionSpec
-	byName map[string]*ebpf.Map
-	memory []byte
-	// share points into memory.
-	share *sharedMemory
+	spec      *ebpf.CollectionSpec
+	byName    map[string]*ebpf.Map
+	mmapBytes []byte
+	// shared is mmapBytes, viewed as the struct that the programs use.
+	shared *sharedMemory
 }
 
 func newPersistentMaps(buckets int) (*persistentMaps, error) {
@@ -101,33 +103,33 @@ func newPersistentMaps(buckets int) (*persistentMaps, error) {
 			return nil, errors.Join(fmt.Errorf("bpf: map %s: %w", name, err), s.close())
 		}
 	}
-	s.memory, err = unix.Mmap(s.byName["share"].FD(), 0, int(unsafe.Sizeof(sharedMemory{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	s.mmapBytes, err = unix.Mmap(s.byName["share"].FD(), 0, int(unsafe.Sizeof(sharedMemory{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("bpf: map the share into memory: %w", err), s.close())
 	}
-	s.share = (*sharedMemory)(unsafe.Pointer(&s.memory[0]))
+	s.shared = (*sharedMemory)(unsafe.Pointer(&s.mmapBytes[0]))
 	return s, nil
 }
 
-// addCounts adds the program's counters to st.
-func (s *persistentMaps) addCounts(st *nft.Stats) error {
-	var perCPU []totalCounts
+// addPacketTotalsTo adds the program's counters to st.
+func (s *persistentMaps) addPacketTotalsTo(st *nft.Stats) error {
+	var perCPU []packetTotals
 	if err := s.byName["totals"].Lookup(uint32(0), &perCPU); err != nil {
 		return fmt.Errorf("bpf: read the counters: %w", err)
 	}
 	for _, t := range perCPU {
 		st.Accepted += t.Accepted
-		st.Fragments += t.Fragment
-		st.Own += t.OwnMAC
-		st.Neighbour += t.Discovery
-		st.Foreign += t.Foreign + t.Superseding
-		st.Superseding += t.Superseding
-		st.Superseded += t.Superseded
-		st.Lapsed += t.Lapsed
-		st.Flood += t.Flood
-		st.Pieces += t.Piece
-		st.Malformed += t.Malformed
-		st.Broadcast += t.Broadcast
+		st.Fragments += t.FragmentsAdmitted
+		st.Own += t.SentToOwnMAC
+		st.Neighbour += t.NeighbourDiscovery
+		st.Foreign += t.ForeignBucketDrops + t.SupersedingOpens
+		st.Superseding += t.SupersedingOpens
+		st.Superseded += t.SupersededFlowDrops
+		st.Lapsed += t.NoLeaseDrops
+		st.Flood += t.FragmentFloodDrops
+		st.Pieces += t.ShortFragmentDrops
+		st.Malformed += t.MalformedDrops
+		st.Broadcast += t.BroadcastDrops
 		st.Bytes += t.Bytes
 	}
 	return nil
@@ -153,8 +155,8 @@ func (s *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {
 }
 
 func (s *persistentMaps) close() (err error) {
-	if s.memory != nil {
-		err = unix.Munmap(s.memory)
+	if s.mmapBytes != nil {
+		err = unix.Munmap(s.mmapBytes)
 	}
 	for _, m := range s.byName {
 		err = errors.Join(err, m.Close())

@@ -14,18 +14,20 @@ import (
 	"saru/internal/nl"
 )
 
-// A Fence marks frames for a share's virtual addresses as PACKET_OTHERHOST, on one
-// interface.
+// A Fence is a tc program that marks frames for a share's virtual addresses as
+// PACKET_OTHERHOST, on one interface. The IP layer then drops them unless the share's Filter
+// admits them.
 type Fence struct {
-	// handle is nil once the Fence is closed.
-	handle *netlink.Handle
-	filter *nl.IngressFilter
-	device string
-	code   []byte
+	// netlinkHandle is nil once the Fence is closed.
+	netlinkHandle *netlink.Handle
+	tcFilter      *nl.IngressFilter
+	device        string
+	bytecode      []byte
 }
 
-// fenceKind has a late priority, so that other programs' filters run first.
-var fenceKind = nl.IngressFilterKind{Name: "fence", Priority: 0x5a00}
+// fenceTCFilter is the tc filter that holds a Fence. It has a late priority, so that other
+// programs' filters run first.
+var fenceTCFilter = nl.IngressFilterKind{Name: "fence", Priority: 0x5a00}
 
 // OpenFence attaches the program. It replaces one that a crash left.
 func OpenFence(device string, share int, vips []netip.Prefix) (*Fence, error) {
@@ -42,7 +44,7 @@ func openFence(device string, share int, code []byte) (*Fence, error) {
 		h.Close()
 		return nil, fmt.Errorf("forward: interface %q: %w", device, err)
 	}
-	f := &Fence{handle: h, filter: fenceKind.FilterOn(h, link, share), device: device, code: code}
+	f := &Fence{netlinkHandle: h, tcFilter: fenceTCFilter.FilterOn(h, link, share), device: device, bytecode: code}
 	if err := f.Restore(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -53,12 +55,12 @@ func (f *Fence) String() string { return "the fence on " + f.device }
 
 // Restore attaches the program, or replaces it.
 func (f *Fence) Restore() error {
-	fd, err := loadProgram(f.code)
+	fd, err := loadProgram(f.bytecode)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	if err := f.filter.Attach(fd); err != nil {
+	if err := f.tcFilter.Attach(fd); err != nil {
 		return fmt.Errorf("forward: %w", err)
 	}
 	return nil
@@ -66,25 +68,25 @@ func (f *Fence) Restore() error {
 
 // Intact reports whether the program is in place.
 func (f *Fence) Intact() (bool, error) {
-	id, err := f.filter.AttachedProgramID()
+	id, err := f.tcFilter.AttachedProgramID()
 	return id != 0, err
 }
 
 // Close removes the program, and the hook if nobody else uses it. It may be
 // called twice.
 func (f *Fence) Close() error {
-	if f.handle == nil {
+	if f.netlinkHandle == nil {
 		return nil
 	}
-	defer func() { f.handle.Close(); f.handle = nil }()
-	return f.filter.Detach()
+	defer func() { f.netlinkHandle.Close(); f.netlinkHandle = nil }()
+	return f.tcFilter.Detach()
 }
 
 // Tidy removes the unneeded Fences that a crash left on any interface, and describes
 // them. needed reports whether a share needs its Fence on an interface. Call Tidy when
 // all Fences are open.
 func Tidy(needed func(device string, share int) bool) (removed []string, err error) {
-	return fenceKind.RemoveUnneeded(needed)
+	return fenceTCFilter.RemoveUnneeded(needed)
 }
 
 // loadProgram loads a program into the kernel (bpf(2), BPF_PROG_LOAD). If that fails, it tries

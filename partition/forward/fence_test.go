@@ -131,7 +131,7 @@ func TestFenceBlocksOnlyVirtualAddresses(t *testing.T) {
 }
 
 // Close leaves other programs' filters, and the clsact hook that they use.
-func TestFenceLeavesOtherFilters(t *testing.T) {
+func TestClosingFenceLeavesOtherToolsTCFilters(t *testing.T) {
 	p := newHostPair(t)
 	p.run(p.director, "tc qdisc add dev eth0 clsact")
 	p.run(p.director, "tc filter add dev eth0 ingress protocol ip pref 7 u32 match ip dst 10.9.0.77/32 flowid 1:1")
@@ -187,7 +187,7 @@ func TestTidyRemovesUnneededFences(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			f.handle.Close()
+			f.netlinkHandle.Close()
 		}
 		return nil
 	}))

@@ -38,7 +38,8 @@ func (f *Forwarder) Set(r nft.Routes) error { return f.rules.Set(r) }
 // Replan changes how flows are divided.
 func (f *Forwarder) Replan(p partition.Plan) error { return f.rules.Replan(p) }
 
-// Prepare is [nft.Forwarder.Prepare].
+// Prepare begins a change of the plan: frames then go to their owner under each of the two
+// plans. See [nft.Forwarder.Prepare].
 func (f *Forwarder) Prepare(from, to partition.Plan) error { return f.rules.Prepare(from, to) }
 
 // Probe checks that the kernel can load a Fence's program. It changes nothing.
@@ -65,29 +66,31 @@ func (f *Forwarder) RepairFence() (wasIntact bool, err error) {
 // String implements desired.Object.
 func (f *Forwarder) String() string { return "forwarding on " + f.fence.device }
 
-// These are the states of the Fence and of the rules, for package desired.
+// These are the values that Wanted and Found give for the Fence and for the rules.
 const (
-	stateInPlace = "in place"
-	stateChanged = "gone or changed"
+	stateInPlace       = "in place"
+	stateGoneOrChanged = "gone or changed"
 )
 
-// Wanted implements desired.Object.
+// Wanted returns the state in which the Fence and the rules are both in place. It implements
+// desired.Object.
 func (f *Forwarder) Wanted() desired.State {
 	return desired.State{f.fence.String(): stateInPlace, f.rules.String(): stateInPlace}
 }
 
-// Found implements desired.Object.
+// Found reads from the kernel whether the Fence and the rules are in place. It implements
+// desired.Object.
 func (f *Forwarder) Found() (desired.State, error) {
 	fence, err := f.fence.Intact()
 	if err != nil {
 		return nil, err
 	}
 	rules, err := f.rules.Intact()
-	is := map[bool]string{true: stateInPlace, false: stateChanged}
+	is := map[bool]string{true: stateInPlace, false: stateGoneOrChanged}
 	return desired.State{f.fence.String(): is[fence], f.rules.String(): is[rules]}, err
 }
 
-// Restore implements desired.Object.
+// Restore installs the Fence and the rules again. It implements desired.Object.
 func (f *Forwarder) Restore() error { return errors.Join(f.fence.Restore(), f.rules.Restore()) }
 
 // Close removes the Fence and the rules. It may be called twice.

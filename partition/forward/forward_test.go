@@ -122,7 +122,7 @@ func equalRoutes(a, b map[int]nft.MAC) bool {
 
 // For any claims of the peers, a route leads only to a director that claims the bucket, and no
 // bucket that is open here is forwarded.
-func TestRoutesLeadOnlyToClaimingDirectors(t *testing.T) {
+func TestRoutesLeadOnlyToDirectorsThatClaimTheBucket(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		set := func(what string) (s partition.Set) {
 			for _, b := range rapid.SliceOfN(rapid.IntRange(0, 31), 0, 40).Draw(t, what) {

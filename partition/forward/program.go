@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A program assembles the Fence's eBPF instructions (linux/bpf.h). It uses the legacy packet
+// A bpfAssembler assembles the Fence's eBPF instructions (linux/bpf.h). It uses the legacy packet
 // loads, which need no bounds checks. A load beyond the packet's end makes the program return
 // 0, "accept", and the IP layer then drops the truncated packet.
 //
@@ -17,10 +17,11 @@ import (
 //	leave
 //	mark: bpf_skb_change_type(r6, PACKET_OTHERHOST)
 //	leave: return -1, "go on with the next filter"
-type program struct {
-	code []byte
-	// markJumps lists the jumps whose target is the instruction "mark".
-	markJumps []int
+type bpfAssembler struct {
+	bytecode []byte
+	// jumpsToMark has the indexes of the jumps that are taken for a virtual address. Their
+	// target, the code that marks the packet as PACKET_OTHERHOST, is patched in later.
+	jumpsToMark []int
 }
 
 const (
@@ -52,33 +53,33 @@ const (
 	// skbProtocolOffset locates __sk_buff.protocol, which is in network order.
 	skbProtocolOffset   = 16
 	networkHeaderOffset = -0x100000 // SKF_NET_OFF
-	helperChangeType    = 32        // BPF_FUNC_skb_change_type
-	actionNextFilter    = -1        // TC_ACT_UNSPEC
+	helperSkbChangeType = 32        // BPF_FUNC_skb_change_type
+	tcActionNextFilter  = -1        // TC_ACT_UNSPEC
 )
 
-func (p *program) len() int { return len(p.code) / insnSize }
+func (p *bpfAssembler) instructionCount() int { return len(p.bytecode) / insnSize }
 
-func (p *program) emit(op, dst, src byte, off int16, imm int32) {
-	p.code = append(p.code, op, dst|src<<4)
-	p.code = binary.NativeEndian.AppendUint16(p.code, uint16(off))
-	p.code = binary.NativeEndian.AppendUint32(p.code, uint32(imm))
+func (p *bpfAssembler) emit(op, dst, src byte, off int16, imm int32) {
+	p.bytecode = append(p.bytecode, op, dst|src<<4)
+	p.bytecode = binary.NativeEndian.AppendUint16(p.bytecode, uint16(off))
+	p.bytecode = binary.NativeEndian.AppendUint32(p.bytecode, uint32(imm))
 }
 
 // patchJump sets the target of the jump at index from.
-func (p *program) patchJump(from, to int) {
-	binary.NativeEndian.PutUint16(p.code[from*insnSize+2:], uint16(int16(to-from-1)))
+func (p *bpfAssembler) patchJump(from, to int) {
+	binary.NativeEndian.PutUint16(p.bytecode[from*insnSize+2:], uint16(int16(to-from-1)))
 }
 
 // assembleFence returns the program that marks packets for vips as PACKET_OTHERHOST.
 func assembleFence(vips []netip.Prefix) []byte {
-	p := &program{}
-	p.markVIPs(vips)
+	p := &bpfAssembler{}
+	p.emitMarkVIPs(vips)
 	return p.finish()
 }
 
-// markVIPs emits the instructions that mark packets for vips. They take the context in r1, and
-// leave it in r6.
-func (p *program) markVIPs(vips []netip.Prefix) {
+// emitMarkVIPs emits the instructions that mark packets for vips as PACKET_OTHERHOST. They
+// take the context in r1, and leave it in r6.
+func (p *bpfAssembler) emitMarkVIPs(vips []netip.Prefix) {
 	p.emit(opMovReg, r6, r1, 0, 0)
 	p.emit(opLoadMem, r0, r6, skbProtocolOffset, 0)
 	var leaveJumps []int
@@ -87,7 +88,7 @@ func (p *program) markVIPs(vips []netip.Prefix) {
 		if is4 {
 			ether = unix.ETH_P_IP
 		}
-		otherFamilyJump := p.len()
+		otherFamilyJump := p.instructionCount()
 		p.emit(opJumpIfNotEqual, r0, 0, 0, int32(binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, ether))))
 		if is4 {
 			p.emit(opLoadPacket, 0, 0, 0, networkHeaderOffset+16)
@@ -95,60 +96,60 @@ func (p *program) markVIPs(vips []netip.Prefix) {
 		}
 		for _, v := range vips {
 			if v.Addr().Is4() == is4 && is4 {
-				p.matchIPv4(v)
+				p.emitMatchIPv4(v)
 			} else if v.Addr().Is4() == is4 {
-				p.matchIPv6(v)
+				p.emitMatchIPv6(v)
 			}
 		}
-		leaveJumps = append(leaveJumps, p.len())
+		leaveJumps = append(leaveJumps, p.instructionCount())
 		p.emit(opJump, 0, 0, 0, 0)
-		p.patchJump(otherFamilyJump, p.len())
+		p.patchJump(otherFamilyJump, p.instructionCount())
 	}
-	leaveJumps = append(leaveJumps, p.len())
+	leaveJumps = append(leaveJumps, p.instructionCount())
 	p.emit(opJump, 0, 0, 0, 0)
-	mark := p.len()
+	mark := p.instructionCount()
 	p.emit(opMovReg, r1, r6, 0, 0)
 	p.emit(opMovImm, r2, 0, 0, unix.PACKET_OTHERHOST)
-	p.emit(opCall, 0, 0, 0, helperChangeType)
-	for _, at := range p.markJumps {
+	p.emit(opCall, 0, 0, 0, helperSkbChangeType)
+	for _, at := range p.jumpsToMark {
 		p.patchJump(at, mark)
 	}
 	for _, at := range leaveJumps {
-		p.patchJump(at, p.len())
+		p.patchJump(at, p.instructionCount())
 	}
 }
 
 // finish emits the instructions that pass the packet to the next filter, and returns the
 // program.
-func (p *program) finish() []byte {
-	p.emit(opMovImm, r0, 0, 0, actionNextFilter)
+func (p *bpfAssembler) finish() []byte {
+	p.emit(opMovImm, r0, 0, 0, tcActionNextFilter)
 	p.emit(opExit, 0, 0, 0, 0)
-	return p.code
+	return p.bytecode
 }
 
-// matchIPv4 emits a jump to "mark" that is taken if the address in r7 is in v.
-func (p *program) matchIPv4(v netip.Prefix) {
+// emitMatchIPv4 emits a jump to "mark" that is taken if the address in r7 is in v.
+func (p *bpfAssembler) emitMatchIPv4(v netip.Prefix) {
 	a := v.Masked().Addr().As4()
 	p.emit(opMovReg, r8, r7, 0, 0)
 	p.emit(opAnd32Imm, r8, 0, 0, int32(prefixMask(v.Bits())))
-	p.markJumps = append(p.markJumps, p.len())
+	p.jumpsToMark = append(p.jumpsToMark, p.instructionCount())
 	p.emit(opJumpIfEqual, r8, 0, 0, int32(binary.BigEndian.Uint32(a[:])))
 }
 
-// matchIPv6 emits a jump to "mark" that is taken if the packet's destination is in v.
-func (p *program) matchIPv6(v netip.Prefix) {
+// emitMatchIPv6 emits a jump to "mark" that is taken if the packet's destination is in v.
+func (p *bpfAssembler) emitMatchIPv6(v netip.Prefix) {
 	a := v.Masked().Addr().As16()
 	var mismatchJumps []int
 	for i := 0; i*32 < v.Bits(); i++ {
 		p.emit(opLoadPacket, 0, 0, 0, int32(networkHeaderOffset+24+4*i))
 		p.emit(opAnd32Imm, r0, 0, 0, int32(prefixMask(min(32, v.Bits()-32*i))))
-		mismatchJumps = append(mismatchJumps, p.len())
+		mismatchJumps = append(mismatchJumps, p.instructionCount())
 		p.emit(opJumpIfNotEqual, r0, 0, 0, int32(binary.BigEndian.Uint32(a[4*i:])))
 	}
-	p.markJumps = append(p.markJumps, p.len())
+	p.jumpsToMark = append(p.jumpsToMark, p.instructionCount())
 	p.emit(opJump, 0, 0, 0, 0)
 	for _, at := range mismatchJumps {
-		p.patchJump(at, p.len())
+		p.patchJump(at, p.instructionCount())
 	}
 }
 

@@ -29,13 +29,13 @@ func OpenRelabeler(device string, share int, vips []netip.Prefix, to net.Hardwar
 	return Relabeler{f}, err
 }
 
-// Wanted implements desired.Object.
+// Wanted returns the state in which the program is attached. It implements desired.Object.
 func (r Relabeler) Wanted() desired.State { return desired.State{r.String(): stateInPlace} }
 
-// Found implements desired.Object.
+// Found reads from the kernel whether the program is attached. It implements desired.Object.
 func (r Relabeler) Found() (desired.State, error) {
 	if intact, err := r.Intact(); !intact {
-		return desired.State{r.String(): stateChanged}, err
+		return desired.State{r.String(): stateGoneOrChanged}, err
 	}
 	return r.Wanted(), nil
 }
@@ -48,8 +48,8 @@ const (
 	// Offsets in struct __sk_buff.
 	skbPktTypeOffset, skbVLANPresentOffset, skbVLANTagOffset = 4, 20, 24
 
-	vlanIDMask       = 0xfff
-	helperStoreBytes = 9 // BPF_FUNC_skb_store_bytes
+	vlanIDMask          = 0xfff
+	helperSkbStoreBytes = 9 // BPF_FUNC_skb_store_bytes
 )
 
 // assembleRelabeler returns the Fence's program with a step before and after it:
@@ -58,11 +58,11 @@ const (
 //	for a VIP? mark it PACKET_OTHERHOST
 //	marked? bpf_skb_store_bytes(r6, 0, to, 6, 0)
 func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
-	p := &program{}
+	p := &bpfAssembler{}
 	var leaveJumps []int
 	leaveIf := func(context byte, field int16, test byte, value int32) {
 		p.emit(opLoadMem, r0, context, field, 0)
-		leaveJumps = append(leaveJumps, p.len())
+		leaveJumps = append(leaveJumps, p.instructionCount())
 		p.emit(test, r0, 0, 0, value)
 	}
 	p.emit(opLoadMem, r0, r1, skbVLANPresentOffset, 0)
@@ -71,7 +71,7 @@ func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
 	p.emit(opJumpIfEqual, r0, 0, 2, 0)
 	leaveIf(r1, skbVLANTagOffset, opJumpIfAnyBit, vlanIDMask)
 	leaveIf(r1, skbPktTypeOffset, opJumpIfNotEqual, unix.PACKET_HOST)
-	p.markVIPs(vips)
+	p.emitMarkVIPs(vips)
 	leaveIf(r6, skbPktTypeOffset, opJumpIfNotEqual, unix.PACKET_OTHERHOST)
 
 	var mac [8]byte
@@ -84,9 +84,9 @@ func assembleRelabeler(vips []netip.Prefix, to net.HardwareAddr) []byte {
 	p.emit(opAddImm, r3, 0, 0, -8)
 	p.emit(opMovImm, r4, 0, 0, int32(len(to)))
 	p.emit(opMovImm, r5, 0, 0, 0)
-	p.emit(opCall, 0, 0, 0, helperStoreBytes)
+	p.emit(opCall, 0, 0, 0, helperSkbStoreBytes)
 	for _, at := range leaveJumps {
-		p.patchJump(at, p.len())
+		p.patchJump(at, p.instructionCount())
 	}
 	return p.finish()
 }

@@ -72,11 +72,11 @@ func (l *LAN) onLinkNetworks() (announced, tooLarge []netip.Prefix, err error) {
 }
 
 func (l *LAN) announceAddr(vip netip.Addr, own [6]byte) error {
-	var buf [ndLen]byte
+	var buf [ndFrameLen]byte
 	if vip.Is4() {
-		p := arpPacket{op: opRequest, senderMAC: l.advertisedMAC(), sender: vip, target: vip}
-		return l.writeFrame(l.arp, p.appendFrame(buf[:0], broadcast, own))
+		p := arpPacket{op: arpOpRequest, senderMAC: l.advertisedMAC(), senderIP: vip, targetIP: vip}
+		return l.writeFrame(l.arpSocket, p.appendFrame(buf[:0], broadcastMAC, own))
 	}
-	p := ndPacket{kind: advertisement, flags: l.ndFlags(), src: vip, dst: allNodes, target: vip, mac: l.advertisedMAC()}
-	return l.writeFrame(l.nd, p.appendFrame(buf[:0], multicastMAC(allNodes), own))
+	p := ndPacket{icmpType: neighbourAdvertisement, flags: l.advertisementFlags(), src: vip, dst: allNodesGroup, target: vip, mac: l.advertisedMAC()}
+	return l.writeFrame(l.ndSocket, p.appendFrame(buf[:0], multicastMAC(allNodesGroup), own))
 }

@@ -30,15 +30,15 @@ func TestOnLinkNetworksAreAnnouncedWithOwnMAC(t *testing.T) {
 			must(t, l.Announce())
 			for _, vip := range want {
 				p, _ := w.next(t)
-				if p.sender.String() != vip || p.target != p.sender || p.senderMAC != [6]byte(cfg.MAC) {
+				if p.senderIP.String() != vip || p.targetIP != p.senderIP || p.senderMAC != [6]byte(cfg.MAC) {
 					t.Errorf("own MAC %v: announced %+v, want %s", own, p, vip)
 				}
 			}
 			// A second announcement starts with the first address, so nothing else was sent in
 			// between.
 			must(t, l.Announce())
-			if p, _ := w.next(t); p.sender != vip {
-				t.Errorf("own MAC %v: announced %v, too", own, p.sender)
+			if p, _ := w.next(t); p.senderIP != vip {
+				t.Errorf("own MAC %v: announced %v, too", own, p.senderIP)
 			}
 			tooLarge, err := l.UnannouncedNetworks()
 			if must(t, err); own != slices.Equal(tooLarge, []netip.Prefix{large}) {
@@ -60,12 +60,12 @@ func TestAnnounceContinuesAfterFailedAddress(t *testing.T) {
 		defer l.Close()
 		w := openWire(t)
 		defer w.Close()
-		must(t, l.nd.Close())
+		must(t, l.ndSocket.Close())
 		if err := l.Announce(); err == nil {
 			t.Error("no error of the address that was not announced")
 		}
-		if p, _ := w.next(t); p.sender != vip {
-			t.Errorf("announced %v, want %v", p.sender, vip)
+		if p, _ := w.next(t); p.senderIP != vip {
+			t.Errorf("announced %v, want %v", p.senderIP, vip)
 		}
 	})
 }

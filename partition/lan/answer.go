@@ -15,11 +15,11 @@ import (
 	"saru/internal/limit"
 )
 
-// serve answers the requests on one socket until ctx ends.
-func (l *LAN) serve(ctx context.Context, socket *os.File, limiter *senderLimiter, answer func(frame []byte) error) error {
+// answerRequests answers the requests on one socket until ctx ends.
+func (l *LAN) answerRequests(ctx context.Context, socket *os.File, limiter *senderLimiter, answer func(frame []byte) error) error {
 	stop := context.AfterFunc(ctx, func() { socket.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	buf := make([]byte, maxFrame)
+	buf := make([]byte, maxFrameLen)
 	for ctx.Err() == nil {
 		n, err := socket.Read(buf)
 		switch {
@@ -63,15 +63,18 @@ func (l *LAN) advertisedMAC() [6]byte {
 	if len(l.cfg.Flooded) == 6 && l.cfg.Floods() {
 		return [6]byte(l.cfg.Flooded)
 	}
-	return l.mac
+	return l.vipMAC
 }
 
-// isOurMAC reports whether advertisedMAC can ever return mac.
-func (l *LAN) isOurMAC(mac [6]byte) bool { return mac == l.mac || slices.Equal(mac[:], l.cfg.Flooded) }
+// isOurMAC reports whether mac is one that this director gives out for the virtual addresses:
+// Config.MAC or Config.Flooded.
+func (l *LAN) isOurMAC(mac [6]byte) bool {
+	return mac == l.vipMAC || slices.Equal(mac[:], l.cfg.Flooded)
+}
 
 // reportConflict counts and reports another host's claim to a virtual address.
 func (l *LAN) reportConflict(addr netip.Addr, mac [6]byte) {
-	l.conflicts.Add(1)
+	l.addressConflicts.Add(1)
 	if l.cfg.Claimed != nil {
 		l.cfg.Claimed(addr, mac[:])
 	}
@@ -80,28 +83,28 @@ func (l *LAN) reportConflict(addr netip.Addr, mac [6]byte) {
 // shouldAnswer counts a request for a virtual address, and reports whether this director
 // answers it.
 func (l *LAN) shouldAnswer(sender netip.Addr) bool {
-	l.requests.Add(1)
+	l.vipRequestsSeen.Add(1)
 	return l.cfg.Answer != nil && l.cfg.Answer(sender)
 }
 
 func (l *LAN) answerARP(frame []byte) error {
 	p, err := parseARP(frame)
 	if err != nil {
-		l.malformed.Add(1)
+		l.malformedMessages.Add(1)
 		return nil
 	}
-	if l.isVIP(p.sender) && !l.isOurMAC(p.senderMAC) {
-		l.reportConflict(p.sender, p.senderMAC)
+	if l.isVIP(p.senderIP) && !l.isOurMAC(p.senderMAC) {
+		l.reportConflict(p.senderIP, p.senderMAC)
 		return nil
 	}
-	if p.op != opRequest || p.sender == p.target || !l.isVIP(p.target) || !isUnicast(p.senderMAC) || !l.shouldAnswer(p.sender) {
+	if p.op != arpOpRequest || p.senderIP == p.targetIP || !l.isVIP(p.targetIP) || !isUnicast(p.senderMAC) || !l.shouldAnswer(p.senderIP) {
 		return nil
 	}
-	reply := arpPacket{op: opReply, senderMAC: l.advertisedMAC(), sender: p.target, targetMAC: p.senderMAC, target: p.sender}
-	if err := l.send(l.arp, reply.appendFrame, p.senderMAC); err != nil {
+	reply := arpPacket{op: arpOpReply, senderMAC: l.advertisedMAC(), senderIP: p.targetIP, targetMAC: p.senderMAC, targetIP: p.senderIP}
+	if err := l.send(l.arpSocket, reply.appendFrame, p.senderMAC); err != nil {
 		return err
 	}
-	l.answers.Add(1)
+	l.answersSent.Add(1)
 	return nil
 }
 
@@ -109,57 +112,57 @@ func (l *LAN) answerARP(frame []byte) error {
 func (l *LAN) answerND(frame []byte) error {
 	p, err := parseND(frame)
 	if err != nil {
-		l.malformed.Add(1)
+		l.malformedMessages.Add(1)
 		return nil
 	}
-	claims := p.kind == advertisement && l.isVIP(p.target) || p.kind == solicitation && l.isVIP(p.src)
+	claims := p.icmpType == neighbourAdvertisement && l.isVIP(p.target) || p.icmpType == neighbourSolicitation && l.isVIP(p.src)
 	if claims && !l.isOurMAC(p.mac) {
 		claimed := p.target
-		if p.kind == solicitation {
+		if p.icmpType == neighbourSolicitation {
 			claimed = p.src
 		}
 		l.reportConflict(claimed, p.mac)
 		return nil
 	}
-	if p.kind != solicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(p.src) {
+	if p.icmpType != neighbourSolicitation || !l.isVIP(p.target) || p.src == p.target || !l.shouldAnswer(p.src) {
 		return nil
 	}
-	reply := ndPacket{kind: advertisement, flags: flagSolicited | l.ndFlags(), src: p.target, dst: p.src, target: p.target, mac: l.advertisedMAC()}
+	reply := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagSolicited | l.advertisementFlags(), src: p.target, dst: p.src, target: p.target, mac: l.advertisedMAC()}
 	to := p.mac
 	switch {
-	case p.src == unspecified: // duplicate address detection (RFC 4862 section 5.4.3)
-		reply.flags, reply.dst, to = l.ndFlags(), allNodes, multicastMAC(allNodes)
+	case p.src == unspecifiedIPv6: // duplicate address detection (RFC 4862 section 5.4.3)
+		reply.flags, reply.dst, to = l.advertisementFlags(), allNodesGroup, multicastMAC(allNodesGroup)
 	case !isUnicast(to):
 		to = [6]byte(frame[6:])
 	}
-	if !isUnicast(to) && reply.dst != allNodes {
-		l.malformed.Add(1)
+	if !isUnicast(to) && reply.dst != allNodesGroup {
+		l.malformedMessages.Add(1)
 		return nil
 	}
-	if err := l.send(l.nd, reply.appendFrame, to); err != nil {
+	if err := l.send(l.ndSocket, reply.appendFrame, to); err != nil {
 		return err
 	}
-	l.answers.Add(1)
+	l.answersSent.Add(1)
 	return nil
 }
 
-// ndFlags returns the flags that all advertisements carry.
-func (l *LAN) ndFlags() byte {
+// advertisementFlags returns the flags that all advertisements carry.
+func (l *LAN) advertisementFlags() byte {
 	if l.cfg.Router {
-		return flagRouter | flagOverride
+		return ndFlagRouter | ndFlagOverride
 	}
-	return flagOverride
+	return ndFlagOverride
 }
 
 // sourceMAC returns the Ethernet source for outgoing frames. That is the interface's current
 // MAC, and must never be the shared MAC.
 func (l *LAN) sourceMAC() (own [6]byte, err error) {
-	link, err := l.handle.LinkByIndex(l.ifindex)
+	link, err := l.netlinkHandle.LinkByIndex(l.ifindex)
 	if err != nil {
 		return own, fmt.Errorf("lan: interface %s: %w", l.cfg.Interface, err)
 	}
 	mac := link.Attrs().HardwareAddr
-	if len(mac) != 6 || [6]byte(mac) == l.mac && !l.cfg.Own {
+	if len(mac) != 6 || [6]byte(mac) == l.vipMAC && !l.cfg.Own {
 		return own, fmt.Errorf("lan: interface %s has the address %v: nothing may be sent from the shared MAC", l.cfg.Interface, mac)
 	}
 	return [6]byte(mac), nil
@@ -171,7 +174,7 @@ func (l *LAN) send(socket *os.File, appendFrame func(b []byte, dst, src [6]byte)
 	if err != nil {
 		return err
 	}
-	var buf [ndLen]byte
+	var buf [ndFrameLen]byte
 	return l.writeFrame(socket, appendFrame(buf[:0], dst, own))
 }
 

@@ -14,36 +14,36 @@ import (
 	"saru/internal/sock"
 )
 
-// arpLen is the length of an ARP frame on Ethernet (RFC 826). The offsets below count from the
-// start of the frame:
+// arpFrameLen is the length of an ARP frame on Ethernet (RFC 826). The offsets below count
+// from the start of the frame:
 //
 //	 0 destination   6 source        12 ethertype 0x0806
 //	14 hardware 1   16 protocol 0x0800   18 sizes 6, 4   20 operation
 //	22 sender MAC   28 sender IP     32 target MAC   38 target IP   42 end
-const arpLen = 42
+const arpFrameLen = 42
 
 const (
-	opRequest = 1
-	opReply   = 2
+	arpOpRequest = 1
+	arpOpReply   = 2
 )
 
 // An arpPacket is the content of an ARP frame.
 type arpPacket struct {
 	op                   uint16
 	senderMAC, targetMAC [6]byte
-	sender, target       netip.Addr
+	senderIP, targetIP   netip.Addr
 }
 
 var errNotARP = errors.New("not an ARP packet for IPv4 on Ethernet")
 
 // parseARP reads a frame, and ignores its padding.
 func parseARP(b []byte) (p arpPacket, err error) {
-	if len(b) < arpLen || string(b[12:20]) != "\x08\x06\x00\x01\x08\x00\x06\x04" {
+	if len(b) < arpFrameLen || string(b[12:20]) != "\x08\x06\x00\x01\x08\x00\x06\x04" {
 		return p, errNotARP
 	}
 	p.op = binary.BigEndian.Uint16(b[20:])
 	p.senderMAC, p.targetMAC = [6]byte(b[22:]), [6]byte(b[32:])
-	p.sender, p.target = netip.AddrFrom4([4]byte(b[28:])), netip.AddrFrom4([4]byte(b[38:]))
+	p.senderIP, p.targetIP = netip.AddrFrom4([4]byte(b[28:])), netip.AddrFrom4([4]byte(b[38:]))
 	return p, nil
 }
 
@@ -54,19 +54,19 @@ func (p *arpPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 	b = append(b, "\x08\x06\x00\x01\x08\x00\x06\x04"...)
 	b = binary.BigEndian.AppendUint16(b, p.op)
 	b = append(b, p.senderMAC[:]...)
-	b = append(b, p.sender.AsSlice()...)
+	b = append(b, p.senderIP.AsSlice()...)
 	b = append(b, p.targetMAC[:]...)
-	return append(b, p.target.AsSlice()...)
+	return append(b, p.targetIP.AsSlice()...)
 }
 
-var broadcast = [6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+var broadcastMAC = [6]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
 func isUnicast(mac [6]byte) bool { return mac[0]&1 == 0 && mac != [6]byte{} }
 
-// openARP opens a socket for ARP frames on one interface. The socket also makes the interface
-// receive frames for mac. If addresses are given, it receives only packets whose sender or
-// target is one of them.
-func openARP(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.File, error) {
+// openARPSocket opens a socket for ARP frames on one interface. The socket also makes the
+// interface receive frames for mac. If addresses are given, it receives only packets whose
+// sender or target is one of them.
+func openARPSocket(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err

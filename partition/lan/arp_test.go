@@ -9,10 +9,10 @@ import (
 // The expected bytes are the ARP announcement of RFC 5227 section 2.3 for 10.9.0.100.
 func TestARPAnnouncementMatchesGoldenBytes(t *testing.T) {
 	p := arpPacket{
-		op: opRequest, senderMAC: [6]byte{0x02, 0, 0x5e, 0, 1, 0xc9},
-		sender: netip.MustParseAddr("10.9.0.100"), target: netip.MustParseAddr("10.9.0.100"),
+		op: arpOpRequest, senderMAC: [6]byte{0x02, 0, 0x5e, 0, 1, 0xc9},
+		senderIP: netip.MustParseAddr("10.9.0.100"), targetIP: netip.MustParseAddr("10.9.0.100"),
 	}
-	got := hex.EncodeToString(p.appendFrame(nil, broadcast, [6]byte{2, 0, 0, 0, 0, 1}))
+	got := hex.EncodeToString(p.appendFrame(nil, broadcastMAC, [6]byte{2, 0, 0, 0, 0, 1}))
 	const want = "ffffffffffff" + "020000000001" + "0806" +
 		"0001" + "0800" + "06" + "04" + "0001" +
 		"02005e0001c9" + "0a090064" + "000000000000" + "0a090064"
@@ -32,7 +32,7 @@ func FuzzParseARP(f *testing.F) {
 			return
 		}
 		again := p.appendFrame(nil, [6]byte(b), [6]byte(b[6:]))
-		if string(again) != string(b[:arpLen]) {
+		if string(again) != string(b[:arpFrameLen]) {
 			t.Errorf("% x\ncame back as\n% x", b, again)
 		}
 	})

@@ -20,8 +20,8 @@ import (
 type Changes struct {
 	mu    sync.Mutex
 	state undoState
-	// lans are the open LANs.
-	lans []*LAN
+	// openLANs are the open LANs.
+	openLANs []*LAN
 
 	// Damaged has an error for each state file that could not be parsed. Of the changes in
 	// such a file, only addresses and routes can be undone, because they carry our label or
@@ -81,56 +81,58 @@ func (c *Changes) SaveError() error {
 	return c.state.saveErr
 }
 
-// addLAN registers a LAN, and makes the changes that it needs.
+// addLAN registers a LAN as open, sets the ARP and rp_filter sysctls that it needs, and adds
+// its virtual addresses to lo.
 func (c *Changes) addLAN(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lans = append(c.lans, l)
-	return c.applyLocked(l)
+	c.openLANs = append(c.openLANs, l)
+	return c.setSysctlsAndAddVIPsLocked(l)
 }
 
-// reapply makes a LAN's changes again, after another program has undone them.
+// reapply sets a LAN's sysctls and adds its virtual addresses to lo again, after another
+// program has undone them.
 func (c *Changes) reapply(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.applyLocked(l)
+	return c.setSysctlsAndAddVIPsLocked(l)
 }
 
-func (c *Changes) applyLocked(l *LAN) error {
+func (c *Changes) setSysctlsAndAddVIPsLocked(l *LAN) error {
 	// The sysctls come first: the kernel must never answer for the addresses.
 	var errs []error
 	for _, s := range l.requiredSysctls() {
 		errs = append(errs, c.state.setSysctl(s.key, s.value))
 	}
-	if l.hasIPv4() {
+	if l.hasIPv4VIP() {
 		errs = append(errs, c.state.loosenRPFilter(l.cfg.Interface))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	return c.addLocal(l)
+	return c.addVIPsToLo(l)
 }
 
-// removeLAN unregisters a LAN, and undoes the changes that no other LAN needs. It may be
-// called twice.
+// removeLAN unregisters a LAN. It removes the addresses from lo, and restores the sysctls,
+// that no other open LAN needs. It may be called twice.
 func (c *Changes) removeLAN(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i := slices.Index(c.lans, l)
+	i := slices.Index(c.openLANs, l)
 	if i < 0 {
 		return nil
 	}
-	c.lans = slices.Delete(c.lans, i, i+1)
-	_, err := c.undoLocked(l.handle)
+	c.openLANs = slices.Delete(c.openLANs, i, i+1)
+	_, err := c.undoUnneededLocked(l.netlinkHandle)
 	return err
 }
 
-// undoLeftovers undoes the changes that a crash left and that l does not need. l must be the
-// only LAN.
-func (c *Changes) undoLeftovers(l *LAN) error {
+// undoCrashLeftovers removes the addresses and restores the sysctls that a crashed run left
+// and that l does not need. l must be the only open LAN.
+func (c *Changes) undoCrashLeftovers(l *LAN) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, err := c.undoLocked(l.handle)
+	_, err := c.undoUnneededLocked(l.netlinkHandle)
 	return err
 }
 
@@ -143,7 +145,7 @@ func (c *Changes) Tidy() (undone []string, err error) {
 		return nil, fmt.Errorf("lan: open a netlink socket: %w", err)
 	}
 	defer h.Close()
-	marked, err := listMarkedLocal(h)
+	marked, err := listOurVIPsOnLo(h)
 	if err != nil {
 		return nil, err
 	}
@@ -154,13 +156,13 @@ func (c *Changes) Tidy() (undone []string, err error) {
 			c.state.Local = append(c.state.Local, vip)
 		}
 	}
-	return c.undoLocked(h)
+	return c.undoUnneededLocked(h)
 }
 
-// undoLocked undoes the changes that no open LAN needs. Those that fail stay in the
-// file.
-func (c *Changes) undoLocked(h *netlink.Handle) (undone []string, err error) {
-	removed, err := c.removeLocal(h)
+// undoUnneededLocked removes the addresses from lo, and restores the sysctls, that no open LAN
+// needs. Those that fail stay in the state file.
+func (c *Changes) undoUnneededLocked(h *netlink.Handle) (undone []string, err error) {
+	removed, err := c.removeUnneededVIPsFromLo(h)
 	restored, serr := c.state.restoreSysctls(c.needsSysctl)
 	if err = errors.Join(err, serr); len(c.state.Local)+len(c.state.Sysctls) == 0 {
 		err = errors.Join(err, c.state.removeFile())
@@ -170,13 +172,13 @@ func (c *Changes) undoLocked(h *netlink.Handle) (undone []string, err error) {
 	return append(removed, restored...), err
 }
 
-func (c *Changes) needsLocal(vip netip.Prefix) bool {
-	return slices.ContainsFunc(c.lans, func(l *LAN) bool { return slices.Contains(l.cfg.VIPs, vip) })
+func (c *Changes) needsVIPOnLo(vip netip.Prefix) bool {
+	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool { return slices.Contains(l.cfg.VIPs, vip) })
 }
 
 func (c *Changes) needsSysctl(key string) bool {
-	return slices.ContainsFunc(c.lans, func(l *LAN) bool {
-		return l.hasIPv4() && key == ipv4ConfKey(l.cfg.Interface, "rp_filter") ||
+	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool {
+		return l.hasIPv4VIP() && key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") ||
 			slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})
 }

@@ -33,7 +33,7 @@ func vipsOnLo(t *testing.T) (all []string) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	must(t, err)
 	defer h.Close()
-	marked, err := listMarkedLocal(h)
+	marked, err := listOurVIPsOnLo(h)
 	must(t, err)
 	for _, v := range marked {
 		if !v.IsSingleIP() {
@@ -46,12 +46,12 @@ func vipsOnLo(t *testing.T) (all []string) {
 
 // crash closes a LAN's sockets without undoing its changes, as the death of its process would.
 func (l *LAN) crash() {
-	for _, f := range []*os.File{l.arp, l.nd, l.groups} {
+	for _, f := range []*os.File{l.arpSocket, l.ndSocket, l.multicastSocket} {
 		if f != nil {
 			f.Close()
 		}
 	}
-	l.handle.Close()
+	l.netlinkHandle.Close()
 }
 
 // When one of two LANs closes, the sysctls that both need must stay. Otherwise the kernel
@@ -92,7 +92,7 @@ func TestTidyUndoesOnlyUnneededChangesAfterCrash(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		dir := t.TempDir()
 		first, second := filepath.Join(dir, "saru.lan.json"), filepath.Join(dir, "saru.sock.7.lan.json")
-		redirects := ipv4ConfKey("eth0", "send_redirects")
+		redirects := ipv4SysctlPath("eth0", "send_redirects")
 		must(t, sysctl.Write(redirects, "1"))
 		before := readARPSysctls(t)
 		lo, err := netlink.LinkByName("lo")
@@ -160,7 +160,7 @@ func TestFailedUndoStaysInStateFile(t *testing.T) {
 	must(t, os.WriteFile(file, []byte(`{"Sysctls":{"net/ipv4/conf/all":{"Old":"0","New":"1"}},"Local":[]}`), 0o600))
 	changes, err := OpenChanges(file)
 	must(t, err)
-	if _, err := changes.undoLocked(nil); err == nil || !strings.Contains(err.Error(), "net/ipv4/conf/all") {
+	if _, err := changes.undoUnneededLocked(nil); err == nil || !strings.Contains(err.Error(), "net/ipv4/conf/all") {
 		t.Errorf("undo: %v", err)
 	}
 	if _, err := os.Stat(file); errors.Is(err, os.ErrNotExist) {
@@ -189,7 +189,7 @@ func TestCorruptStateFileIsSetAside(t *testing.T) {
 		if len(changes.Damaged) != 1 || len(changes.state.Sysctls) != 1 || len(changes.state.Local) != 1 {
 			t.Errorf("%s: damaged %v, %+v", name, changes.Damaged, changes.state)
 		}
-		if kept, err := os.ReadFile(file + corruptSuffix); err != nil || string(kept) != text {
+		if kept, err := os.ReadFile(file + corruptFileSuffix); err != nil || string(kept) != text {
 			t.Errorf("%s: kept %q, %v", name, kept, err)
 		}
 	}

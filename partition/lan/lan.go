@@ -65,8 +65,9 @@ type Config struct {
 	// has failed to. One of Run's goroutines calls it.
 	Changed func(what string)
 
-	// Kept is set if the caller repairs the LAN's kernel state, as a desired.Object. Otherwise
-	// Run repairs it.
+	// Kept is set if the caller itself restores the addresses, sysctls and memberships that
+	// other programs change, by using the LAN as a desired.Object. Otherwise Run restores
+	// them.
 	Kept bool
 
 	// Changes records the kernel changes that Close undoes. LANs that are open at the same
@@ -77,37 +78,38 @@ type Config struct {
 	State   string
 }
 
-// maxFrame is the size of the read buffer, and exceeds an Ethernet frame. Neighbour discovery
+// maxFrameLen is the size of the read buffer, and exceeds an Ethernet frame. Neighbour discovery
 // messages can be long: a signature alone takes more than 256 bytes (RFC 3971 section 5.2).
-const maxFrame = 2048
+const maxFrameLen = 2048
 
-// A LAN attaches a director to the shared network. It is a task: Run answers ARP
-// requests and neighbour solicitations.
+// A LAN makes a director receive the frames for the virtual addresses on one interface. Its
+// Run method answers ARP requests and neighbour solicitations for them.
 type LAN struct {
 	cfg     Config
-	mac     [6]byte
+	vipMAC  [6]byte
 	ifindex int
 	// ownMAC is the interface's MAC at the time of Open.
 	ownMAC net.HardwareAddr
-	// driverListsMAC is set if the driver lists the shared MAC, so that its loss can be
-	// detected.
-	driverListsMAC bool
-	handle         *netlink.Handle
-	listConn       *nl.Conn
-	changes        *Changes
+	// driverListsSharedMAC is set if the shared MAC appears in the interface's list of unicast
+	// addresses. Only then can its removal be detected.
+	driverListsSharedMAC bool
+	netlinkHandle        *netlink.Handle
+	netlinkDumpConn      *nl.Conn
+	changes              *Changes
 	// netns identifies the network namespace in which Open was called.
 	netns string
-	// arp is the ARP socket. It also holds the interface's membership of the shared MAC.
-	arp *os.File
-	// nd receives neighbour discovery messages, and groups holds the multicast memberships.
-	// Both are nil if there is no virtual IPv6 address.
-	nd        *os.File
-	groups    *os.File
-	ready     chan struct{}
-	readyOnce sync.Once
+	// arpSocket sends and receives ARP frames. It also holds the interface's membership of the
+	// shared MAC.
+	arpSocket *os.File
+	// ndSocket receives neighbour discovery messages, and multicastSocket holds the multicast
+	// memberships. Both are nil if there is no virtual IPv6 address.
+	ndSocket        *os.File
+	multicastSocket *os.File
+	ready           chan struct{}
+	readyOnce       sync.Once
 
-	arpLimiter, ndLimiter                             *senderLimiter
-	requests, answers, conflicts, malformed, restored atomic.Uint64
+	arpLimiter, ndLimiter                                                          *senderLimiter
+	vipRequestsSeen, answersSent, addressConflicts, malformedMessages, repairCount atomic.Uint64
 }
 
 // Open adds the virtual addresses to lo, sets the sysctls, and joins the shared MAC and the
@@ -117,7 +119,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if len(cfg.MAC) != 6 || cfg.MAC[0]&1 != 0 {
 		return nil, fmt.Errorf("lan: shared MAC %q: use a unicast Ethernet address such as 02:00:5e:00:01:c9", cfg.MAC)
 	}
-	l := &LAN{cfg: cfg, mac: [6]byte(cfg.MAC), ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
+	l := &LAN{cfg: cfg, vipMAC: [6]byte(cfg.MAC), ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
 	for _, v := range cfg.VIPs {
 		if !v.IsValid() || v != v.Masked() || v.Addr().Is4In6() {
 			return nil, fmt.Errorf("lan: virtual address %v: use an address or a network", v)
@@ -139,19 +141,19 @@ func Open(cfg Config) (_ *LAN, err error) {
 			err = errors.Join(err, l.Close())
 		}
 	}()
-	if l.handle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
+	if l.netlinkHandle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return nil, fmt.Errorf("lan: open a netlink socket: %w", err)
 	}
-	if l.arp, err = openARP(ifi, l.mac, cfg.VIPs...); err != nil {
+	if l.arpSocket, err = openARPSocket(ifi, l.vipMAC, cfg.VIPs...); err != nil {
 		return nil, fmt.Errorf("lan: join %v on %s: %w", cfg.MAC, cfg.Interface, err)
 	}
-	if l.listConn, err = nl.Dial(); err == nil {
-		l.driverListsMAC, err = l.hasSharedMAC()
+	if l.netlinkDumpConn, err = nl.Dial(); err == nil {
+		l.driverListsSharedMAC, err = l.hasSharedMAC()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
-	if err := l.openND(ifi); err != nil {
+	if err := l.openIPv6Sockets(ifi); err != nil {
 		return nil, fmt.Errorf("lan: IPv6 on %s: %w", cfg.Interface, err)
 	}
 	if l.changes = cfg.Changes; l.changes != nil {
@@ -161,31 +163,31 @@ func Open(cfg Config) (_ *LAN, err error) {
 		return nil, err
 	}
 	if err = l.changes.addLAN(l); err == nil {
-		err = l.changes.undoLeftovers(l)
+		err = l.changes.undoCrashLeftovers(l)
 	}
 	return l, err
 }
 
 // requiredSysctls returns the sysctls that the virtual addresses need.
 func (l *LAN) requiredSysctls() []sysctlSetting {
-	if !l.hasIPv4() {
+	if !l.hasIPv4VIP() {
 		return nil
 	}
 	return ipv4Sysctls(l.cfg.Interface, l.cfg.NoRedirects)
 }
 
-func (l *LAN) hasIPv4() bool {
+func (l *LAN) hasIPv4VIP() bool {
 	return slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() })
 }
 
-func (l *LAN) openND(ifi *net.Interface) (err error) {
+func (l *LAN) openIPv6Sockets(ifi *net.Interface) (err error) {
 	if !slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return v.Addr().Is6() }) {
 		return nil
 	}
-	if l.nd, err = openND(ifi, l.cfg.VIPs...); err != nil {
+	if l.ndSocket, err = openNDSocket(ifi, l.cfg.VIPs...); err != nil {
 		return err
 	}
-	l.groups, err = joinGroups(ifi, l.singleIPv6VIPs())
+	l.multicastSocket, err = joinSolicitedNodeGroups(ifi, l.singleIPv6VIPs())
 	return err
 }
 
@@ -196,19 +198,19 @@ func (l *LAN) Close() error {
 	if l.changes != nil {
 		errs = append(errs, l.changes.removeLAN(l))
 	}
-	for _, f := range []**os.File{&l.arp, &l.nd, &l.groups} {
+	for _, f := range []**os.File{&l.arpSocket, &l.ndSocket, &l.multicastSocket} {
 		if *f != nil {
 			errs = append(errs, (*f).Close())
 			*f = nil
 		}
 	}
-	if l.listConn != nil {
-		errs = append(errs, l.listConn.Close())
-		l.listConn = nil
+	if l.netlinkDumpConn != nil {
+		errs = append(errs, l.netlinkDumpConn.Close())
+		l.netlinkDumpConn = nil
 	}
-	if l.handle != nil {
-		l.handle.Close()
-		l.handle = nil
+	if l.netlinkHandle != nil {
+		l.netlinkHandle.Close()
+		l.netlinkHandle = nil
 	}
 	return errors.Join(errs...)
 }
@@ -225,12 +227,12 @@ func (l *LAN) Device() string { return l.cfg.Interface }
 // sysctls, until ctx ends.
 func (l *LAN) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return l.serve(ctx, l.arp, l.arpLimiter, l.answerARP) })
-	if l.nd != nil {
-		group.Go(func() error { return l.serve(ctx, l.nd, l.ndLimiter, l.answerND) })
+	group.Go(func() error { return l.answerRequests(ctx, l.arpSocket, l.arpLimiter, l.answerARP) })
+	if l.ndSocket != nil {
+		group.Go(func() error { return l.answerRequests(ctx, l.ndSocket, l.ndLimiter, l.answerND) })
 	}
 	if !l.cfg.Kept {
-		group.Go(func() error { return l.reconciler().Run(ctx) })
+		group.Go(func() error { return l.newReconciler().Run(ctx) })
 	}
 	l.readyOnce.Do(func() { close(l.ready) })
 	return group.Wait()
@@ -244,6 +246,8 @@ type Stats struct {
 	Answers uint64
 	// Conflicts counts other hosts' claims to a virtual address; see Config.Claimed.
 	Conflicts uint64
+	// Malformed counts the messages that could not be parsed, or that named no MAC to answer
+	// to.
 	Malformed uint64
 	// Restored counts the repairs of addresses or sysctls.
 	Restored uint64
@@ -254,7 +258,7 @@ type Stats struct {
 // Stats returns the counts since Open.
 func (l *LAN) Stats() Stats {
 	return Stats{
-		l.requests.Load(), l.answers.Load(), l.conflicts.Load(), l.malformed.Load(), l.restored.Load(),
+		l.vipRequestsSeen.Load(), l.answersSent.Load(), l.addressConflicts.Load(), l.malformedMessages.Load(), l.repairCount.Load(),
 		l.arpLimiter.delayedCount() + l.ndLimiter.delayedCount(),
 	}
 }

@@ -143,8 +143,8 @@ func TestCleanStopAfterCrashRestoresOriginalState(t *testing.T) {
 		addrs, before := loAddrs(t), readARPSysctls(t)
 		crashed, err := Open(cfg)
 		must(t, err)
-		must(t, crashed.arp.Close())
-		crashed.handle.Close()
+		must(t, crashed.arpSocket.Close())
+		crashed.netlinkHandle.Close()
 		l, err := Open(cfg)
 		must(t, err)
 		must(t, l.Close())
@@ -166,14 +166,14 @@ type wire struct{ *os.File }
 func openWire(t *testing.T) wire {
 	ifi, err := net.InterfaceByName("wire")
 	must(t, err)
-	f, err := openARP(ifi, askerMAC)
+	f, err := openARPSocket(ifi, askerMAC)
 	must(t, err)
 	must(t, f.SetReadDeadline(time.Now().Add(5*time.Second)))
 	return wire{f}
 }
 
 func (w wire) send(t *testing.T, p arpPacket) {
-	_, err := w.Write(p.appendFrame(nil, broadcast, askerMAC))
+	_, err := w.Write(p.appendFrame(nil, broadcastMAC, askerMAC))
 	must(t, err)
 }
 
@@ -198,7 +198,7 @@ func TestSocketFilterDropsUnrelatedARP(t *testing.T) {
 		}
 		eth0, err := net.InterfaceByName("eth0")
 		must(t, err)
-		f, err := openARP(eth0, [6]byte(sharedMAC), about...)
+		f, err := openARPSocket(eth0, [6]byte(sharedMAC), about...)
 		must(t, err)
 		defer f.Close()
 		must(t, f.SetReadDeadline(time.Now().Add(5*time.Second)))
@@ -207,13 +207,13 @@ func TestSocketFilterDropsUnrelatedARP(t *testing.T) {
 		at := netip.MustParseAddr
 		router := at("10.9.0.1")
 		for range 100 {
-			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: router, target: at("10.9.0.90")})
-			w.send(t, arpPacket{op: opReply, senderMAC: askerMAC, sender: at("10.9.16.0"), target: router})
+			w.send(t, arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: router, targetIP: at("10.9.0.90")})
+			w.send(t, arpPacket{op: arpOpReply, senderMAC: askerMAC, senderIP: at("10.9.16.0"), targetIP: router})
 		}
 		for _, p := range []arpPacket{
-			{op: opRequest, senderMAC: askerMAC, sender: router, target: at("10.9.0.161")},
-			{op: opReply, senderMAC: askerMAC, sender: at("10.9.0.100"), target: router},
-			{op: opRequest, senderMAC: askerMAC, sender: router, target: at("10.9.15.255")},
+			{op: arpOpRequest, senderMAC: askerMAC, senderIP: router, targetIP: at("10.9.0.161")},
+			{op: arpOpReply, senderMAC: askerMAC, senderIP: at("10.9.0.100"), targetIP: router},
+			{op: arpOpRequest, senderMAC: askerMAC, senderIP: router, targetIP: at("10.9.15.255")},
 		} {
 			w.send(t, p)
 			if got, _ := (wire{f}).next(t); got != p {
@@ -240,14 +240,14 @@ func TestARPReplyCarriesSharedMAC(t *testing.T) {
 		go func() { done <- l.Run(ctx) }()
 		<-l.Ready()
 
-		request := arpPacket{op: opRequest, senderMAC: askerMAC, sender: router, target: vip}
+		request := arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: router, targetIP: vip}
 		for _, change := range []func(*arpPacket){
-			func(p *arpPacket) { p.target = netip.MustParseAddr("10.9.0.101") },
-			func(p *arpPacket) { p.sender = refused },
-			func(p *arpPacket) { p.op = opReply },
-			func(p *arpPacket) { p.senderMAC = broadcast },
+			func(p *arpPacket) { p.targetIP = netip.MustParseAddr("10.9.0.101") },
+			func(p *arpPacket) { p.senderIP = refused },
+			func(p *arpPacket) { p.op = arpOpReply },
+			func(p *arpPacket) { p.senderMAC = broadcastMAC },
 			// This sender claims the VIP.
-			func(p *arpPacket) { p.sender = vip },
+			func(p *arpPacket) { p.senderIP = vip },
 		} {
 			p := request
 			change(&p)
@@ -256,13 +256,13 @@ func TestARPReplyCarriesSharedMAC(t *testing.T) {
 		w.send(t, request)
 		// A reply to one of the refused requests would arrive first.
 		p, from := w.next(t)
-		want := arpPacket{op: opReply, senderMAC: [6]byte(sharedMAC), sender: vip, targetMAC: askerMAC, target: router}
+		want := arpPacket{op: arpOpReply, senderMAC: [6]byte(sharedMAC), senderIP: vip, targetMAC: askerMAC, targetIP: router}
 		if p != want || from.String() != interfaceMAC.String() {
 			t.Errorf("got %+v from %v", p, from)
 		}
 		must(t, l.Announce())
 		p, from = w.next(t)
-		want = arpPacket{op: opRequest, senderMAC: [6]byte(sharedMAC), sender: vip, target: vip}
+		want = arpPacket{op: arpOpRequest, senderMAC: [6]byte(sharedMAC), senderIP: vip, targetIP: vip}
 		if p != want || from.String() != interfaceMAC.String() {
 			t.Errorf("announcement %+v from %v", p, from)
 		}
@@ -305,9 +305,9 @@ func TestARPFloodIsRateLimited(t *testing.T) {
 		<-l.Ready()
 		start, sent := time.Now(), uint64(0)
 		for ; time.Since(start) < 2*time.Second; sent++ {
-			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
+			w.send(t, arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: netip.MustParseAddr("10.9.0.66"), targetIP: vip})
 		}
-		got, most := l.Stats(), messageBurst+uint64(messagesPerSecond*time.Since(start).Seconds())
+		got, most := l.Stats(), messageBurst+uint64(maxMessagesPerSecond*time.Since(start).Seconds())
 		limited := sent > most && got.Requests > most*19/20 // a slow machine does not reach the limit
 		if got.Requests > most || got.Answers == 0 || limited && got.Delayed == 0 {
 			t.Errorf("%+v of %d questions, want at most %d requests", got, sent, most)

@@ -29,7 +29,7 @@ const LinkNewMAC = "using a new MAC"
 // what is wrong. After an error the state is unknown. Link opens no file descriptor, so it
 // works when the process has none left.
 func (l *LAN) Link() (status string, err error) {
-	raw, err := l.arp.SyscallConn()
+	raw, err := l.arpSocket.SyscallConn()
 	if err != nil {
 		return "", err
 	}
@@ -39,11 +39,11 @@ func (l *LAN) Link() (status string, err error) {
 	if err != nil || status != LinkUp {
 		return status, err
 	}
-	link, err := l.handle.LinkByIndex(l.ifindex)
+	link, err := l.netlinkHandle.LinkByIndex(l.ifindex)
 	if err != nil {
 		return "gone", ignoreLinkNotFound(err)
 	}
-	switch master, err := masterOf(l.handle, link); {
+	switch master, err := bridgeOrBondOf(l.netlinkHandle, link); {
 	case err != nil:
 		return "", err
 	case master != nil:
@@ -51,7 +51,7 @@ func (l *LAN) Link() (status string, err error) {
 	case !bytes.Equal(link.Attrs().HardwareAddr, l.ownMAC):
 		return LinkNewMAC, nil
 	}
-	switch vlan, err := findVLANWithoutReorderHdr(l.handle, link); {
+	switch vlan, err := findVLANWithoutReorderHdr(l.netlinkHandle, link); {
 	case err != nil:
 		return "", err
 	case vlan != "":
@@ -72,7 +72,7 @@ func WhyUnusable(ifi *net.Interface, shared bool) (string, error) {
 	if err != nil {
 		return "", ignoreLinkNotFound(err)
 	}
-	master, err := masterOf(h, link)
+	master, err := bridgeOrBondOf(h, link)
 	switch {
 	case master != nil:
 		return fmt.Sprintf("is %s, which takes all its frames; name %s", describePortOf(master), master.Attrs().Name), nil
@@ -115,9 +115,9 @@ func receivesOnlyOwnMAC(link netlink.Link) bool {
 	return is && m.Mode != netlink.MACVLAN_MODE_PASSTHRU && m.Mode != netlink.MACVLAN_MODE_SOURCE
 }
 
-// masterOf returns the bridge or bond that takes all frames of link, or nil. A VRF is a master
-// too, but takes no frames.
-func masterOf(h *netlink.Handle, link netlink.Link) (netlink.Link, error) {
+// bridgeOrBondOf returns the bridge or bond that takes all frames of link, or nil. A VRF is a
+// master too, but takes no frames.
+func bridgeOrBondOf(h *netlink.Handle, link netlink.Link) (netlink.Link, error) {
 	if link.Attrs().MasterIndex == 0 {
 		return nil, nil
 	}
@@ -182,12 +182,12 @@ func linkStateOfSocket(fd int, device string) (string, error) {
 // That is a mistake: the kernel answers ARP requests and solicitations for them, so clients
 // send all packets to this director.
 func (l *LAN) VIPsOnInterface() ([]netip.Addr, error) {
-	return findVIPsOnInterface(l.handle.RouteGetWithOptions, l.ifindex, l.cfg.VIPs)
+	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.ifindex, l.cfg.VIPs)
 }
 
 // Addrs returns the addresses of the interface, each with the length of its subnet.
 func (l *LAN) Addrs() (all []netip.Prefix, err error) {
-	addrs, err := l.listConn.Addrs(l.ifindex)
+	addrs, err := l.netlinkDumpConn.Addrs(l.ifindex)
 	for _, a := range addrs {
 		all = append(all, a.Prefix)
 	}

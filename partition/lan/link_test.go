@@ -51,7 +51,7 @@ func TestLinkReportsEachInterfaceState(t *testing.T) {
 
 // An interface that returns from another network namespace has its old index, but no socket is
 // bound to it any more.
-func TestLinkDetectsReplacementWithSameIndex(t *testing.T) {
+func TestLinkDetectsRecreatedInterfaceWithSameIndex(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		l, err := Open(testConfig())
 		must(t, err)

@@ -14,22 +14,22 @@ import (
 	"saru/internal/nl"
 )
 
-// addrLabel marks the IPv4 addresses that we added to lo. IPv6 addresses cannot have a label,
+// ourAddrLabel marks the IPv4 addresses that we added to lo. IPv6 addresses cannot have a label,
 // so only the state file identifies them.
-const addrLabel = "lo:saru"
+const ourAddrLabel = "lo:saru"
 
-// routeProto marks our routes (proto in ip-route(8)). The number is unassigned in
+// ourRouteProtocol marks our routes (proto in ip-route(8)). The number is unassigned in
 // /etc/iproute2/rt_protos.
-const routeProto = 201
+const ourRouteProtocol = 201
 
-// addLocal adds single virtual addresses to lo, and networks as local routes. Those
-// that the operator added remain the operator's.
-func (c *Changes) addLocal(l *LAN) error {
-	lo, err := l.handle.LinkByName("lo")
+// addVIPsToLo adds a LAN's single virtual addresses to lo, and its virtual networks as local
+// routes. Those that the operator had already added are not recorded, so Close leaves them.
+func (c *Changes) addVIPsToLo(l *LAN) error {
+	lo, err := l.netlinkHandle.LinkByName("lo")
 	if err != nil {
 		return fmt.Errorf("lan: interface lo: %w", err)
 	}
-	have, err := l.listConn.Addrs(lo.Attrs().Index)
+	have, err := l.netlinkDumpConn.Addrs(lo.Attrs().Index)
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
@@ -37,45 +37,46 @@ func (c *Changes) addLocal(l *LAN) error {
 	var errs []error
 	for _, vip := range l.cfg.VIPs {
 		i := slices.IndexFunc(have, func(a nl.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
-		if i >= 0 && have[i].Label != addrLabel && !slices.Contains(c.state.Local, vip) {
+		if i >= 0 && have[i].Label != ourAddrLabel && !slices.Contains(c.state.Local, vip) {
 			continue
 		}
-		c.state.recordLocal(vip)
+		c.state.recordVIPOnLo(vip)
 		if i >= 0 {
 			continue
 		}
 		if !vip.IsSingleIP() {
-			err = l.handle.RouteAdd(localRoute(lo, vip))
+			err = l.netlinkHandle.RouteAdd(localRoute(lo, vip))
 			if errors.Is(err, unix.EEXIST) {
-				err = c.keepOnlyIfOurs(l.handle, lo, vip)
+				err = c.forgetRouteUnlessOurs(l.netlinkHandle, lo, vip)
 			}
 		} else {
-			err = l.handle.AddrAdd(lo, loAddr(vip))
+			err = l.netlinkHandle.AddrAdd(lo, loAddr(vip))
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("lan: add %v to lo: %w%s", vip, err, addFailureHint(vip)))
+			errs = append(errs, fmt.Errorf("lan: add %v to lo: %w%s", vip, err, hintForFailedAddrAdd(vip)))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// addFailureHint returns the likely cause when lo refuses a virtual address, as a suffix for
-// the error.
-func addFailureHint(vip netip.Prefix) string {
+// hintForFailedAddrAdd returns the likely cause when lo refuses a virtual address, as a suffix
+// for the error.
+func hintForFailedAddrAdd(vip netip.Prefix) string {
 	if vip.Addr().Is4() {
 		return ""
 	}
 	return "; is IPv6 switched off there?"
 }
 
-// keepOnlyIfOurs handles a local route that already exists. Unless the route has our protocol
-// number, it is the operator's, and is removed from the state so that Close leaves it.
-func (c *Changes) keepOnlyIfOurs(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
+// forgetRouteUnlessOurs handles a local route that already exists. Unless the route has our
+// protocol number, it is the operator's, and is removed from the state so that Close leaves
+// it.
+func (c *Changes) forgetRouteUnlessOurs(h *netlink.Handle, lo netlink.Link, vip netip.Prefix) error {
 	have, err := nl.ListConsistently(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(familyOf(vip), localRoute(lo, vip), netlink.RT_FILTER_TABLE|netlink.RT_FILTER_DST)
 	})
-	if err == nil && !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.Protocol == routeProto }) {
-		c.state.forgetLocal(vip)
+	if err == nil && !slices.ContainsFunc(have, func(r netlink.Route) bool { return r.Protocol == ourRouteProtocol }) {
+		c.state.forgetVIPOnLo(vip)
 	}
 	return err
 }
@@ -97,7 +98,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 // all directors have it.
 func loAddr(vip netip.Prefix) *netlink.Addr {
 	if vip.Addr().Is4() {
-		return &netlink.Addr{IPNet: ipNet(vip), Label: addrLabel, Scope: unix.RT_SCOPE_UNIVERSE}
+		return &netlink.Addr{IPNet: ipNet(vip), Label: ourAddrLabel, Scope: unix.RT_SCOPE_UNIVERSE}
 	}
 	return &netlink.Addr{IPNet: ipNet(vip), Flags: unix.IFA_F_NODAD, ValidLft: math.MaxUint32, PreferedLft: 0}
 }
@@ -105,14 +106,14 @@ func loAddr(vip netip.Prefix) *netlink.Addr {
 func localRoute(lo netlink.Link, vip netip.Prefix) *netlink.Route {
 	return &netlink.Route{
 		LinkIndex: lo.Attrs().Index, Dst: ipNet(vip), Type: unix.RTN_LOCAL, Table: unix.RT_TABLE_LOCAL,
-		Scope: unix.RT_SCOPE_HOST, Protocol: routeProto, Family: familyOf(vip),
+		Scope: unix.RT_SCOPE_HOST, Protocol: ourRouteProtocol, Family: familyOf(vip),
 	}
 }
 
-// removeLocal removes the virtual addresses from lo that no open LAN needs, and
+// removeUnneededVIPsFromLo removes the virtual addresses from lo that no open LAN needs, and
 // returns them.
-func (c *Changes) removeLocal(h *netlink.Handle) (removed []string, err error) {
-	if !slices.ContainsFunc(c.state.Local, func(vip netip.Prefix) bool { return !c.needsLocal(vip) }) {
+func (c *Changes) removeUnneededVIPsFromLo(h *netlink.Handle) (removed []string, err error) {
+	if !slices.ContainsFunc(c.state.Local, func(vip netip.Prefix) bool { return !c.needsVIPOnLo(vip) }) {
 		return nil, nil
 	}
 	lo, err := h.LinkByName("lo")
@@ -121,7 +122,7 @@ func (c *Changes) removeLocal(h *netlink.Handle) (removed []string, err error) {
 	}
 	var errs []error
 	for _, vip := range slices.Clone(c.state.Local) {
-		if c.needsLocal(vip) {
+		if c.needsVIPOnLo(vip) {
 			continue
 		}
 		if vip.IsSingleIP() {
@@ -133,15 +134,15 @@ func (c *Changes) removeLocal(h *netlink.Handle) (removed []string, err error) {
 			errs = append(errs, fmt.Errorf("lan: remove %v from lo: %w", vip, err))
 			continue
 		}
-		c.state.forgetLocal(vip)
+		c.state.forgetVIPOnLo(vip)
 		removed = append(removed, fmt.Sprintf("%v on lo", vip))
 	}
 	return removed, errors.Join(errs...)
 }
 
-// listMarkedLocal returns the addresses on lo that have our label, and the local routes that
+// listOurVIPsOnLo returns the addresses on lo that have our label, and the local routes that
 // have our protocol number. It cannot find IPv6 addresses, which have no label.
-func listMarkedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
+func listOurVIPsOnLo(h *netlink.Handle) (vips []netip.Prefix, err error) {
 	lo, err := h.LinkByName("lo")
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface lo: %w", err)
@@ -151,11 +152,11 @@ func listMarkedLocal(h *netlink.Handle) (vips []netip.Prefix, err error) {
 		return nil, fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
 	for _, a := range addrs {
-		if a.Label == addrLabel {
+		if a.Label == ourAddrLabel {
 			vips = append(vips, prefixOf(a.IPNet))
 		}
 	}
-	ours := &netlink.Route{LinkIndex: lo.Attrs().Index, Table: unix.RT_TABLE_LOCAL, Protocol: routeProto}
+	ours := &netlink.Route{LinkIndex: lo.Attrs().Index, Table: unix.RT_TABLE_LOCAL, Protocol: ourRouteProtocol}
 	routes, err := nl.ListConsistently(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(netlink.FAMILY_ALL, ours, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL)
 	})
@@ -184,7 +185,7 @@ func HostAddrs() (hosts []netip.Addr, err error) {
 	// loAddr gives these flags to our IPv6 addresses.
 	const ourIPv6Flags = unix.IFA_F_NODAD | unix.IFA_F_DEPRECATED
 	for _, a := range all {
-		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == addrLabel || a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags)
+		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == ourAddrLabel || a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags)
 		if !virtual {
 			hosts = append(hosts, prefixOf(a.IPNet).Addr())
 		}

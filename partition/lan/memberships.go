@@ -20,7 +20,7 @@ import (
 // stay open. "bridge fdb del" removes the MAC, and an MTU below IPv6's minimum removes the
 // groups.
 
-const stateJoined = "joined"
+const stateMembershipJoined = "joined"
 
 func (l *LAN) membershipKey(of fmt.Stringer) string {
 	return fmt.Sprintf("%v on %s", of, l.cfg.Interface)
@@ -36,34 +36,36 @@ func (l *LAN) singleIPv6VIPs() (all []netip.Addr) {
 	return all
 }
 
-// wantedMemberships returns the desired state of the memberships. It includes that IPv6 is
-// enabled on the interface, which only the operator can repair.
+// wantedMemberships returns the memberships that the interface should have: the shared MAC,
+// and the IPv6 multicast groups. The result also requires that IPv6 is enabled on the
+// interface, which only the operator can repair.
 func (l *LAN) wantedMemberships() desired.State {
 	want := desired.State{}
-	if l.driverListsMAC {
-		want[l.membershipKey(l.cfg.MAC)] = stateJoined
+	if l.driverListsSharedMAC {
+		want[l.membershipKey(l.cfg.MAC)] = stateMembershipJoined
 	}
 	for _, a := range l.singleIPv6VIPs() {
-		want[l.membershipKey(solicitedNode(a))] = stateJoined
+		want[l.membershipKey(solicitedNodeGroup(a))] = stateMembershipJoined
 	}
-	if l.nd != nil {
-		want[dottedKey(l.disableIPv6Key())] = "0"
+	if l.ndSocket != nil {
+		want[dottedSysctlName(l.disableIPv6Sysctl())] = "0"
 	}
 	return want
 }
 
-func (l *LAN) disableIPv6Key() string { return "net/ipv6/conf/" + l.cfg.Interface + "/disable_ipv6" }
+func (l *LAN) disableIPv6Sysctl() string { return "net/ipv6/conf/" + l.cfg.Interface + "/disable_ipv6" }
 
-// foundMemberships returns the actual state of the memberships. While the link is not up it
-// returns the desired state instead, because Link already reports the cause.
-func (l *LAN) foundMemberships() (desired.State, error) {
+// readMemberships returns which of the shared MAC and the multicast groups the interface has
+// joined. While the link is not up it returns wantedMemberships instead, because Link already
+// reports the cause.
+func (l *LAN) readMemberships() (desired.State, error) {
 	found := desired.State{}
 	has, err := l.hasSharedMAC()
 	if has {
-		found[l.membershipKey(l.cfg.MAC)] = stateJoined
+		found[l.membershipKey(l.cfg.MAC)] = stateMembershipJoined
 	}
-	if l.nd != nil {
-		err = cmp.Or(err, l.addFoundGroups(found))
+	if l.ndSocket != nil {
+		err = cmp.Or(err, l.addJoinedGroupsTo(found))
 	}
 	if err != nil || len(desired.Differences(l.wantedMemberships(), found)) > 0 {
 		if is, err := l.Link(); err != nil || is != LinkUp {
@@ -73,15 +75,15 @@ func (l *LAN) foundMemberships() (desired.State, error) {
 	return found, err
 }
 
-func (l *LAN) addFoundGroups(found desired.State) error {
-	groups, err := l.listConn.IPv6MulticastGroups(l.ifindex)
+func (l *LAN) addJoinedGroupsTo(found desired.State) error {
+	groups, err := l.netlinkDumpConn.IPv6MulticastGroups(l.ifindex)
 	if err != nil {
 		return fmt.Errorf("list the groups of %s: %w", l.cfg.Interface, err)
 	}
 	for _, g := range groups {
-		found[l.membershipKey(g)] = stateJoined
+		found[l.membershipKey(g)] = stateMembershipJoined
 	}
-	found[dottedKey(l.disableIPv6Key())], err = sysctl.Read(l.disableIPv6Key())
+	found[dottedSysctlName(l.disableIPv6Sysctl())], err = sysctl.Read(l.disableIPv6Sysctl())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -94,43 +96,43 @@ func (l *LAN) hasSharedMAC() (bool, error) {
 	if l.cfg.Own {
 		return false, nil
 	}
-	macs, err := l.listConn.ExtraMACs(l.ifindex)
+	macs, err := l.netlinkDumpConn.ExtraMACs(l.ifindex)
 	if err != nil {
 		return false, fmt.Errorf("list the MACs of %s: %w", l.cfg.Interface, err)
 	}
-	return slices.Contains(macs, l.mac), nil
+	return slices.Contains(macs, l.vipMAC), nil
 }
 
-// rejoin renews the memberships that the interface has lost. The socket must drop a membership
-// first, because the kernel still counts the socket as a member.
-func (l *LAN) rejoin() error {
-	found, err := l.foundMemberships()
+// rejoinMACAndGroups renews the memberships that the interface has lost. The socket must drop
+// a membership first, because the kernel still counts the socket as a member.
+func (l *LAN) rejoinMACAndGroups() error {
+	found, err := l.readMemberships()
 	if err != nil {
 		return err
 	}
-	if l.driverListsMAC && found[l.membershipKey(l.cfg.MAC)] != stateJoined {
-		if err := l.rejoinMAC(); err != nil {
+	if l.driverListsSharedMAC && found[l.membershipKey(l.cfg.MAC)] != stateMembershipJoined {
+		if err := l.rejoinSharedMAC(); err != nil {
 			return fmt.Errorf("join %s: %w", l.membershipKey(l.cfg.MAC), err)
 		}
 	}
-	if slices.ContainsFunc(l.singleIPv6VIPs(), func(a netip.Addr) bool { return found[l.membershipKey(solicitedNode(a))] != stateJoined }) {
-		if l.groups != nil {
-			l.groups.Close()
+	if slices.ContainsFunc(l.singleIPv6VIPs(), func(a netip.Addr) bool { return found[l.membershipKey(solicitedNodeGroup(a))] != stateMembershipJoined }) {
+		if l.multicastSocket != nil {
+			l.multicastSocket.Close()
 		}
-		l.groups, err = joinGroups(&net.Interface{Index: l.ifindex, Name: l.cfg.Interface}, l.singleIPv6VIPs())
+		l.multicastSocket, err = joinSolicitedNodeGroups(&net.Interface{Index: l.ifindex, Name: l.cfg.Interface}, l.singleIPv6VIPs())
 	}
 	return err
 }
 
-func (l *LAN) rejoinMAC() error {
-	raw, err := l.arp.SyscallConn()
+func (l *LAN) rejoinSharedMAC() error {
+	raw, err := l.arpSocket.SyscallConn()
 	if err != nil {
 		return err
 	}
 	closed := raw.Control(func(fd uintptr) {
 		err = cmp.Or(
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, macMembershipRequest(l.ifindex, l.mac)),
-			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(l.ifindex, l.mac)))
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_DROP_MEMBERSHIP, macMembershipRequest(l.ifindex, l.vipMAC)),
+			unix.SetsockoptPacketMreq(int(fd), unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(l.ifindex, l.vipMAC)))
 	})
 	return cmp.Or(closed, err)
 }

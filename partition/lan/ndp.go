@@ -26,24 +26,24 @@ const (
 	ndHeaderOffset  = 54
 	ndTargetOffset  = 62
 	ndOptionsOffset = 78
-	// ndLen is the length of a frame with one link-layer address option.
-	ndLen = ndOptionsOffset + 8
+	// ndFrameLen is the length of a frame with one link-layer address option.
+	ndFrameLen = ndOptionsOffset + 8
 
-	solicitation  = 135
-	advertisement = 136
+	neighbourSolicitation  = 135
+	neighbourAdvertisement = 136
 
 	// These options hold the MAC of a solicitation's sender, and of an advertisement's target.
-	optionSource = 1
-	optionTarget = 2
+	ndOptionSourceMAC = 1
+	ndOptionTargetMAC = 2
 
-	flagRouter    = 0x80
-	flagSolicited = 0x40
-	flagOverride  = 0x20
+	ndFlagRouter    = 0x80
+	ndFlagSolicited = 0x40
+	ndFlagOverride  = 0x20
 )
 
-// An ndPacket is the content of a neighbour message.
+// An ndPacket is the content of an IPv6 neighbour solicitation or advertisement.
 type ndPacket struct {
-	kind byte
+	icmpType byte
 	// flags is used only in advertisements.
 	flags    byte
 	src, dst netip.Addr
@@ -56,8 +56,8 @@ var (
 	errNotND      = errors.New("not a neighbour solicitation or advertisement")
 	errNDChecksum = errors.New("neighbour message with a wrong checksum")
 
-	allNodes    = netip.MustParseAddr("ff02::1")
-	unspecified = netip.IPv6Unspecified()
+	allNodesGroup   = netip.MustParseAddr("ff02::1")
+	unspecifiedIPv6 = netip.IPv6Unspecified()
 )
 
 // parseND reads a frame, and validates it by RFC 4861 sections 7.1.1 and 7.1.2. It
@@ -67,7 +67,7 @@ func parseND(b []byte) (p ndPacket, err error) {
 		return p, errNotND
 	}
 	end := ndHeaderOffset + int(binary.BigEndian.Uint16(b[18:]))
-	if end < ndOptionsOffset || end > len(b) || b[55] != 0 || b[ndHeaderOffset] != solicitation && b[ndHeaderOffset] != advertisement {
+	if end < ndOptionsOffset || end > len(b) || b[55] != 0 || b[ndHeaderOffset] != neighbourSolicitation && b[ndHeaderOffset] != neighbourAdvertisement {
 		return p, errNotND
 	}
 	b = b[:end]
@@ -75,7 +75,7 @@ func parseND(b []byte) (p ndPacket, err error) {
 		return p, errNDChecksum
 	}
 	p = ndPacket{
-		kind: b[ndHeaderOffset], flags: b[58], src: netip.AddrFrom16([16]byte(b[22:])), dst: netip.AddrFrom16([16]byte(b[38:])),
+		icmpType: b[ndHeaderOffset], flags: b[58], src: netip.AddrFrom16([16]byte(b[22:])), dst: netip.AddrFrom16([16]byte(b[38:])),
 		target: netip.AddrFrom16([16]byte(b[ndTargetOffset:])),
 	}
 	if p.target.IsMulticast() {
@@ -89,7 +89,7 @@ func parseND(b []byte) (p ndPacket, err error) {
 		if size == 0 || size > len(o) {
 			return p, errNotND
 		}
-		if size == 8 && (o[0] == optionSource && p.kind == solicitation || o[0] == optionTarget && p.kind == advertisement) {
+		if size == 8 && (o[0] == ndOptionSourceMAC && p.icmpType == neighbourSolicitation || o[0] == ndOptionTargetMAC && p.icmpType == neighbourAdvertisement) {
 			p.mac = [6]byte(o[2:])
 		}
 		o = o[size:]
@@ -105,11 +105,11 @@ func (p *ndPacket) appendFrame(b []byte, dst, src [6]byte) []byte {
 	b = append(b, "\x86\xdd\x60\x00\x00\x00\x00\x20\x3a\xff"...)
 	b = append(b, p.src.AsSlice()...)
 	b = append(b, p.dst.AsSlice()...)
-	b = append(b, p.kind, 0, 0, 0, p.flags, 0, 0, 0)
+	b = append(b, p.icmpType, 0, 0, 0, p.flags, 0, 0, 0)
 	b = append(b, p.target.AsSlice()...)
-	option := byte(optionSource)
-	if p.kind == advertisement {
-		option = optionTarget
+	option := byte(ndOptionSourceMAC)
+	if p.icmpType == neighbourAdvertisement {
+		option = ndOptionTargetMAC
 	}
 	b = append(b, option, 1)
 	b = append(b, p.mac[:]...)
@@ -133,9 +133,9 @@ func icmpChecksum(frame []byte) uint16 {
 	return ^uint16(sum)
 }
 
-// solicitedNode returns the group that solicitations of an address are sent to
+// solicitedNodeGroup returns the group that solicitations of an address are sent to
 // (RFC 4291 section 2.7.1).
-func solicitedNode(a netip.Addr) netip.Addr {
+func solicitedNodeGroup(a netip.Addr) netip.Addr {
 	g := [16]byte{0xff, 2, 11: 1, 12: 0xff}
 	b := a.As16()
 	copy(g[13:], b[13:])
@@ -149,9 +149,9 @@ func multicastMAC(group netip.Addr) [6]byte {
 	return [6]byte{0x33, 0x33, g[12], g[13], g[14], g[15]}
 }
 
-// openND opens a socket for neighbour discovery messages on one interface. If addresses are
+// openNDSocket opens a socket for neighbour discovery messages on one interface. If addresses are
 // given, it receives only messages whose source or target is one of them.
-func openND(ifi *net.Interface, addrs ...netip.Prefix) (*os.File, error) {
+func openNDSocket(ifi *net.Interface, addrs ...netip.Prefix) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -172,27 +172,27 @@ func attachNDFilter(fd, ifindex int, addrs []netip.Prefix) error {
 		bpf.LoadAbsolute{Off: 20, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 3},
 		bpf.LoadAbsolute{Off: ndHeaderOffset, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: solicitation, SkipTrue: 2},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: advertisement, SkipTrue: 1},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: neighbourSolicitation, SkipTrue: 2},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: neighbourAdvertisement, SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	)
 	return sock.AttachFilter(fd, append(program, addressFilter(addrs, false, 22, ndTargetOffset)...)...)
 }
 
-// joinGroups returns a socket that keeps the interface in the addresses'
+// joinSolicitedNodeGroups returns a socket that keeps the interface in the addresses'
 // solicited-node groups. The kernel reports them by MLD (RFC 3810), so that snooping
 // switches deliver solicitations.
-func joinGroups(ifi *net.Interface, vips []netip.Addr) (*os.File, error) {
+func joinSolicitedNodeGroups(ifi *net.Interface, vips []netip.Addr) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
 	for _, a := range vips {
-		mreq := &unix.IPv6Mreq{Multiaddr: solicitedNode(a).As16(), Interface: uint32(ifi.Index)}
+		mreq := &unix.IPv6Mreq{Multiaddr: solicitedNodeGroup(a).As16(), Interface: uint32(ifi.Index)}
 		err := unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP, mreq)
 		if err != nil && !errors.Is(err, unix.EADDRINUSE) { // two addresses may have one group
 			unix.Close(fd)
-			return nil, fmt.Errorf("join %v, the group of %v: %w; is IPv6 on there?", solicitedNode(a), a, err)
+			return nil, fmt.Errorf("join %v, the group of %v: %w; is IPv6 on there?", solicitedNodeGroup(a), a, err)
 		}
 	}
 	return os.NewFile(uintptr(fd), "groups "+ifi.Name), nil

@@ -40,8 +40,8 @@ func mustDecodeHex(t testing.TB, text string) []byte {
 
 func TestNDFrameMatchesGoldenBytesAndIsValidated(t *testing.T) {
 	frame := mustDecodeHex(t, goldenSolicitation)
-	want := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: askerMAC}
-	if got := want.appendFrame(nil, multicastMAC(solicitedNode(vip6)), askerMAC); !bytes.Equal(got, frame) {
+	want := ndPacket{icmpType: neighbourSolicitation, src: asker6, dst: solicitedNodeGroup(vip6), target: vip6, mac: askerMAC}
+	if got := want.appendFrame(nil, multicastMAC(solicitedNodeGroup(vip6)), askerMAC); !bytes.Equal(got, frame) {
 		t.Errorf("got\n%x\nwant\n%x", got, frame)
 	}
 	if got, err := parseND(append(bytes.Clone(frame), 0, 0)); err != nil || got != want {
@@ -67,10 +67,10 @@ func TestNDFrameMatchesGoldenBytesAndIsValidated(t *testing.T) {
 
 func FuzzParseND(f *testing.F) {
 	f.Add(mustDecodeHex(f, goldenSolicitation))
-	f.Add((&ndPacket{kind: advertisement, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}).appendFrame(nil, broadcast, askerMAC))
+	f.Add((&ndPacket{icmpType: neighbourAdvertisement, src: vip6, dst: allNodesGroup, target: vip6, mac: askerMAC}).appendFrame(nil, broadcastMAC, askerMAC))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p, err := parseND(b)
-		if err != nil || len(b) < ndLen {
+		if err != nil || len(b) < ndFrameLen {
 			return
 		}
 		again, err := parseND(p.appendFrame(nil, [6]byte(b), [6]byte(b[6:])))
@@ -97,7 +97,7 @@ func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 		must(t, err)
 		ifi, err := net.InterfaceByName("wire")
 		must(t, err)
-		w, err := openND(ifi)
+		w, err := openNDSocket(ifi)
 		must(t, err)
 		defer w.Close()
 		ctx, cancel := context.WithCancel(context.Background())
@@ -106,7 +106,7 @@ func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 		<-l.Ready()
 
 		solicit := func(src, target netip.Addr, mac [6]byte) {
-			p := ndPacket{kind: solicitation, src: src, dst: solicitedNode(target), target: target, mac: mac}
+			p := ndPacket{icmpType: neighbourSolicitation, src: src, dst: solicitedNodeGroup(target), target: target, mac: mac}
 			_, err := w.Write(p.appendFrame(nil, multicastMAC(p.dst), askerMAC))
 			must(t, err)
 		}
@@ -118,15 +118,15 @@ func testSolicitationIsAnswered(t *testing.T, router bool, flags byte) {
 		_, err = w.Write(signedSolicitation(t, asker6, vip6))
 		must(t, err)
 		// This is duplicate address detection.
-		solicit(unspecified, vip6, [6]byte{})
+		solicit(unspecifiedIPv6, vip6, [6]byte{})
 		own6 := [6]byte(interfaceMAC)
 		for _, want := range []struct {
 			dst [6]byte
 			ndPacket
 		}{
-			{askerMAC, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(sharedMAC)}},
-			{askerMAC, ndPacket{advertisement, flagSolicited | flags, vip6, asker6, vip6, [6]byte(sharedMAC)}},
-			{multicastMAC(allNodes), ndPacket{advertisement, flags, vip6, allNodes, vip6, [6]byte(sharedMAC)}},
+			{askerMAC, ndPacket{neighbourAdvertisement, ndFlagSolicited | flags, vip6, asker6, vip6, [6]byte(sharedMAC)}},
+			{askerMAC, ndPacket{neighbourAdvertisement, ndFlagSolicited | flags, vip6, asker6, vip6, [6]byte(sharedMAC)}},
+			{multicastMAC(allNodesGroup), ndPacket{neighbourAdvertisement, flags, vip6, allNodesGroup, vip6, [6]byte(sharedMAC)}},
 		} {
 			frame := nextAdvertisement(t, w)
 			p, err := parseND(frame)
@@ -160,7 +160,7 @@ func TestSocketFilterDropsUnrelatedND(t *testing.T) {
 		open := func(name string, about ...netip.Prefix) *os.File {
 			ifi, err := net.InterfaceByName(name)
 			must(t, err)
-			f, err := openND(ifi, about...)
+			f, err := openNDSocket(ifi, about...)
 			must(t, err)
 			must(t, f.SetReadDeadline(time.Now().Add(5*time.Second)))
 			return f
@@ -169,18 +169,18 @@ func TestSocketFilterDropsUnrelatedND(t *testing.T) {
 		defer f.Close()
 		defer w.Close()
 		send := func(p ndPacket) {
-			_, err := w.Write(p.appendFrame(nil, multicastMAC(allNodes), askerMAC))
+			_, err := w.Write(p.appendFrame(nil, multicastMAC(allNodesGroup), askerMAC))
 			must(t, err)
 		}
-		router, buf := at("2001:db8::1"), make([]byte, maxFrame)
+		router, buf := at("2001:db8::1"), make([]byte, maxFrameLen)
 		for range 100 {
-			send(ndPacket{kind: solicitation, src: router, dst: allNodes, target: at("2001:db8::5a"), mac: askerMAC})
-			send(ndPacket{kind: advertisement, src: router, dst: allNodes, target: at("2001:db8:7:9000::"), mac: askerMAC})
+			send(ndPacket{icmpType: neighbourSolicitation, src: router, dst: allNodesGroup, target: at("2001:db8::5a"), mac: askerMAC})
+			send(ndPacket{icmpType: neighbourAdvertisement, src: router, dst: allNodesGroup, target: at("2001:db8:7:9000::"), mac: askerMAC})
 		}
 		for _, p := range []ndPacket{
-			{kind: solicitation, src: router, dst: allNodes, target: at("2001:db8::a1"), mac: askerMAC},
-			{kind: advertisement, src: router, dst: allNodes, target: at("2001:db8:7:8fff::1"), mac: askerMAC},
-			{kind: solicitation, src: at("2001:db8::64"), dst: allNodes, target: router, mac: askerMAC},
+			{icmpType: neighbourSolicitation, src: router, dst: allNodesGroup, target: at("2001:db8::a1"), mac: askerMAC},
+			{icmpType: neighbourAdvertisement, src: router, dst: allNodesGroup, target: at("2001:db8:7:8fff::1"), mac: askerMAC},
+			{icmpType: neighbourSolicitation, src: at("2001:db8::64"), dst: allNodesGroup, target: router, mac: askerMAC},
 		} {
 			send(p)
 			n, err := f.Read(buf)
@@ -196,7 +196,7 @@ func TestSocketFilterDropsUnrelatedND(t *testing.T) {
 // section 5.1). A receiver that does not check signatures must ignore the option.
 func signedSolicitation(t *testing.T, src, target netip.Addr) []byte {
 	const units, optionCGA = 24, 11
-	p := ndPacket{kind: solicitation, src: src, dst: solicitedNode(target), target: target, mac: askerMAC}
+	p := ndPacket{icmpType: neighbourSolicitation, src: src, dst: solicitedNodeGroup(target), target: target, mac: askerMAC}
 	frame := append(p.appendFrame(nil, multicastMAC(p.dst), askerMAC), optionCGA, units)
 	frame = append(frame, make([]byte, units*8-2)...)
 	binary.BigEndian.PutUint16(frame[18:], uint16(len(frame)-ndHeaderOffset))
@@ -216,7 +216,7 @@ func nextAdvertisement(t *testing.T, w *os.File) []byte {
 	for {
 		n, err := w.Read(buf)
 		must(t, err)
-		if p, err := parseND(buf[:n]); err == nil && p.kind == advertisement && p.target == vip6 {
+		if p, err := parseND(buf[:n]); err == nil && p.icmpType == neighbourAdvertisement && p.target == vip6 {
 			return buf[:n]
 		}
 	}

@@ -29,18 +29,18 @@ func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.D
 	if len(ifi.HardwareAddr) != 6 {
 		return nil, fmt.Errorf("lan: interface %q is not Ethernet", device)
 	}
-	p := conflictProber{ownMAC: [6]byte(ifi.HardwareAddr), found: map[netip.Addr]net.HardwareAddr{}}
+	p := conflictProber{ownMAC: [6]byte(ifi.HardwareAddr), macByAddr: map[netip.Addr]net.HardwareAddr{}}
 	// Unrelated traffic would fill the sockets, which are read in turn.
 	var about []netip.Prefix
 	for _, a := range addrs {
 		about = append(about, netip.PrefixFrom(a, a.BitLen()))
 	}
-	arp, err := openARP(ifi, p.ownMAC, about...)
+	arp, err := openARPSocket(ifi, p.ownMAC, about...)
 	if err != nil {
 		return nil, fmt.Errorf("lan: %s: %w", device, err)
 	}
 	defer arp.Close()
-	nd, err := openND(ifi, about...)
+	nd, err := openNDSocket(ifi, about...)
 	if err != nil {
 		return nil, fmt.Errorf("lan: %s: %w", device, err)
 	}
@@ -60,26 +60,26 @@ func Probe(ctx context.Context, device string, addrs []netip.Addr, within time.D
 			end = time.Now().Add(10 * time.Millisecond)
 		}
 	}
-	return p.found, ctx.Err()
+	return p.macByAddr, ctx.Err()
 }
 
 // A conflictProber collects the hosts that answer for an address.
 type conflictProber struct {
-	ownMAC [6]byte
-	found  map[netip.Addr]net.HardwareAddr
+	ownMAC    [6]byte
+	macByAddr map[netip.Addr]net.HardwareAddr
 }
 
 func (p *conflictProber) sendRequest(a netip.Addr, arp, nd *os.File) error {
 	if a.Is4() {
-		q := arpPacket{op: opRequest, senderMAC: p.ownMAC, sender: netip.IPv4Unspecified(), target: a}
-		_, err := arp.Write(q.appendFrame(nil, broadcast, p.ownMAC))
+		q := arpPacket{op: arpOpRequest, senderMAC: p.ownMAC, senderIP: netip.IPv4Unspecified(), targetIP: a}
+		_, err := arp.Write(q.appendFrame(nil, broadcastMAC, p.ownMAC))
 		return err
 	}
-	group := solicitedNode(a)
-	q := ndPacket{kind: solicitation, src: unspecified, dst: group, target: a}
+	group := solicitedNodeGroup(a)
+	q := ndPacket{icmpType: neighbourSolicitation, src: unspecifiedIPv6, dst: group, target: a}
 	// Duplicate address detection sends no link-layer address option.
 	frame := q.appendFrame(nil, multicastMAC(group), p.ownMAC)[:ndOptionsOffset]
-	frame[19] -= ndLen - ndOptionsOffset
+	frame[19] -= ndFrameLen - ndOptionsOffset
 	frame[56], frame[57] = 0, 0
 	sum := icmpChecksum(frame)
 	frame[56], frame[57] = byte(sum>>8), byte(sum)
@@ -92,7 +92,7 @@ func (p *conflictProber) readAnswers(ctx context.Context, socket *os.File, deadl
 	if err := socket.SetReadDeadline(deadline); err != nil {
 		return err
 	}
-	buf := make([]byte, maxFrame)
+	buf := make([]byte, maxFrameLen)
 	for ctx.Err() == nil {
 		n, err := socket.Read(buf)
 		switch {
@@ -103,10 +103,10 @@ func (p *conflictProber) readAnswers(ctx context.Context, socket *os.File, deadl
 		case err != nil:
 			return err
 		}
-		if a, err := parseARP(buf[:n]); err == nil && a.sender.IsValid() && !a.sender.IsUnspecified() {
-			p.recordAnswer(a.sender, a.senderMAC)
+		if a, err := parseARP(buf[:n]); err == nil && a.senderIP.IsValid() && !a.senderIP.IsUnspecified() {
+			p.recordAnswer(a.senderIP, a.senderMAC)
 		}
-		if a, err := parseND(buf[:n]); err == nil && a.kind == advertisement {
+		if a, err := parseND(buf[:n]); err == nil && a.icmpType == neighbourAdvertisement {
 			p.recordAnswer(a.target, a.mac)
 		}
 	}
@@ -115,6 +115,6 @@ func (p *conflictProber) readAnswers(ctx context.Context, socket *os.File, deadl
 
 func (p *conflictProber) recordAnswer(a netip.Addr, mac [6]byte) {
 	if mac != p.ownMAC && isUnicast(mac) {
-		p.found[a] = bytes.Clone(mac[:])
+		p.macByAddr[a] = bytes.Clone(mac[:])
 	}
 }

@@ -45,29 +45,29 @@ func TestProbeFindsHostThatUsesAddress(t *testing.T) {
 }
 
 // Probe finds an answer among thousands of unrelated advertisements.
-func TestProbeFindsAnswerOnBusyLAN(t *testing.T) {
+func TestConflictProbeFindsAnswerOnBusyLAN(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		ifi, err := net.InterfaceByName("wire")
 		must(t, err)
-		w, err := openND(ifi, hostPrefixes(vip6)...)
+		w, err := openNDSocket(ifi, hostPrefixes(vip6)...)
 		must(t, err)
 		defer w.Close()
 		answered := make(chan error)
 		go func() {
-			buf := make([]byte, maxFrame)
+			buf := make([]byte, maxFrameLen)
 			for {
 				if _, err := w.Read(buf); err != nil {
 					answered <- err
 					return
 				}
 				for i := range 2001 {
-					a := ndPacket{kind: advertisement, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}
+					a := ndPacket{icmpType: neighbourAdvertisement, src: vip6, dst: allNodesGroup, target: vip6, mac: askerMAC}
 					// Advertisements for other addresses come first.
 					if i < 2000 {
 						a.src = netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 13: 1, 14: byte(i >> 8), 15: byte(i)})
 						a.target = a.src
 					}
-					_, _ = w.Write(a.appendFrame(nil, multicastMAC(allNodes), askerMAC))
+					_, _ = w.Write(a.appendFrame(nil, multicastMAC(allNodesGroup), askerMAC))
 				}
 			}
 		}()

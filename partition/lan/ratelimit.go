@@ -16,12 +16,12 @@ import (
 // the other hosts' messages among them. The kernel drops messages that overflow the
 // socket.
 const (
-	messagesPerSecond = 2500
-	messageBurst      = 1000
+	maxMessagesPerSecond = 2500
+	messageBurst         = 1000
 	// The limit for one host is generous, since a router asks for many addresses at once.
-	messagesPerHostPerSecond = 250
+	maxMessagesPerHostPerSecond = 250
 	// Reading and refusing a message costs about 2 µs.
-	refusedPerSecond = 50000
+	maxDiscardsPerSecond = 50000
 )
 
 // growReceiveBuffer makes room for a burst in a socket's buffer. The kernel charges 1 to 2 KiB
@@ -33,30 +33,34 @@ func growReceiveBuffer(fd int) error {
 
 // A senderLimiter rate-limits one kind of message, for each sender and in total.
 type senderLimiter struct {
-	perSender      limit.SenderLimiter
-	total, refused limit.RateLimiter
+	perSenderLimiter limit.SenderLimiter
+	// totalLimiter limits the messages of all senders that are answered. discardLimiter limits
+	// how fast the messages beyond a sender's limit are read and discarded.
+	totalLimiter, discardLimiter limit.RateLimiter
 }
 
 func newSenderLimiter() *senderLimiter {
 	return &senderLimiter{
-		perSender: limit.SenderLimiter{Interval: time.Second / messagesPerHostPerSecond, Burst: messageBurst},
-		total:     limit.RateLimiter{Interval: time.Second / messagesPerSecond, Burst: messageBurst},
-		refused:   limit.RateLimiter{Interval: time.Second / refusedPerSecond, Burst: messageBurst},
+		perSenderLimiter: limit.SenderLimiter{Interval: time.Second / maxMessagesPerHostPerSecond, Burst: messageBurst},
+		totalLimiter:     limit.RateLimiter{Interval: time.Second / maxMessagesPerSecond, Burst: messageBurst},
+		discardLimiter:   limit.RateLimiter{Interval: time.Second / maxDiscardsPerSecond, Burst: messageBurst},
 	}
 }
 
 // allow waits until the rate limit permits the next message, and reports whether to answer
 // this frame.
 func (c *senderLimiter) allow(ctx context.Context, frame []byte) bool {
-	if c.perSender.Allow(senderKey(frame), time.Now()) {
-		return c.total.Wait(ctx)
+	if c.perSenderLimiter.Allow(senderKey(frame), time.Now()) {
+		return c.totalLimiter.Wait(ctx)
 	}
-	c.refused.Wait(ctx)
+	c.discardLimiter.Wait(ctx)
 	return false
 }
 
 // delayedCount returns how many messages had to wait or were refused.
-func (c *senderLimiter) delayedCount() uint64 { return c.total.Delayed() + c.perSender.Refused() }
+func (c *senderLimiter) delayedCount() uint64 {
+	return c.totalLimiter.Delayed() + c.perSenderLimiter.Refused()
+}
 
 // senderKey returns a frame's source MAC, encoded as an IP address because limit.SenderLimiter
 // uses those as keys.

@@ -31,13 +31,13 @@ func TestFloodingHostDoesNotStarveOthers(t *testing.T) {
 		w, flood := openWire(t), openWire(t)
 		defer w.Close()
 		defer flood.Close()
-		question := arpPacket{op: opRequest, senderMAC: askerMAC, sender: netip.MustParseAddr("10.9.0.66"), target: vip}
-		frame := question.appendFrame(nil, broadcast, askerMAC)
+		question := arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: netip.MustParseAddr("10.9.0.66"), targetIP: vip}
+		frame := question.appendFrame(nil, broadcastMAC, askerMAC)
 		var flooding sync.WaitGroup
 		flooding.Go(func() {
 			for start, sent := time.Now(), 0; task.Pause(ctx, time.Millisecond); {
 				// A slow machine never catches up, so the loop must also end with ctx.
-				for due := int(10 * messagesPerSecond * time.Since(start).Seconds()); sent < due && ctx.Err() == nil; sent++ {
+				for due := int(10 * maxMessagesPerSecond * time.Since(start).Seconds()); sent < due && ctx.Err() == nil; sent++ {
 					_, _ = flood.Write(frame)
 				}
 			}
@@ -51,11 +51,11 @@ func TestFloodingHostDoesNotStarveOthers(t *testing.T) {
 		for i := range byte(20) {
 			waiting[netip.AddrFrom4([4]byte{10, 9, 1, i})] = [6]byte{2, 0, 0, 1, 0, i}
 		}
-		buf := make([]byte, maxFrame)
+		buf := make([]byte, maxFrameLen)
 		for range 3 {
 			for host, mac := range waiting {
-				q := arpPacket{op: opRequest, senderMAC: mac, sender: host, target: vip}
-				_, err := w.Write(q.appendFrame(nil, broadcast, mac))
+				q := arpPacket{op: arpOpRequest, senderMAC: mac, senderIP: host, targetIP: vip}
+				_, err := w.Write(q.appendFrame(nil, broadcastMAC, mac))
 				must(t, err)
 			}
 			must(t, w.SetReadDeadline(time.Now().Add(time.Second)))
@@ -64,8 +64,8 @@ func TestFloodingHostDoesNotStarveOthers(t *testing.T) {
 				if err != nil {
 					break
 				}
-				if p, err := parseARP(buf[:n]); err == nil && p.op == opReply {
-					delete(waiting, p.target)
+				if p, err := parseARP(buf[:n]); err == nil && p.op == arpOpReply {
+					delete(waiting, p.targetIP)
 				}
 			}
 		}
@@ -90,7 +90,7 @@ func TestRunSurvivesInterfaceDeletion(t *testing.T) {
 		w := openWire(t)
 		defer w.Close()
 		for range 10 {
-			w.send(t, arpPacket{op: opRequest, senderMAC: askerMAC, sender: netip.MustParseAddr("10.9.0.66"), target: vip})
+			w.send(t, arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: netip.MustParseAddr("10.9.0.66"), targetIP: vip})
 		}
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
@@ -121,15 +121,15 @@ func TestBurstFromManyHostsIsFullyAnswered(t *testing.T) {
 		defer w.Close()
 		ifi, err := net.InterfaceByName("wire")
 		must(t, err)
-		w6, err := openND(ifi)
+		w6, err := openNDSocket(ifi)
 		must(t, err)
 		defer w6.Close()
 		for i := range messageBurst {
 			mac := [6]byte{2, 0, 0, 1, byte(i >> 8), byte(i)}
-			q := arpPacket{op: opRequest, senderMAC: mac, sender: netip.AddrFrom4([4]byte{10, 9, byte(1 + i>>8), byte(i)}), target: vip}
-			_, err := w.Write(q.appendFrame(nil, broadcast, mac))
+			q := arpPacket{op: arpOpRequest, senderMAC: mac, senderIP: netip.AddrFrom4([4]byte{10, 9, byte(1 + i>>8), byte(i)}), targetIP: vip}
+			_, err := w.Write(q.appendFrame(nil, broadcastMAC, mac))
 			must(t, err)
-			q6 := ndPacket{kind: solicitation, src: netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 14: byte(i >> 8), 15: byte(i)}), dst: solicitedNode(vip6), target: vip6, mac: mac}
+			q6 := ndPacket{icmpType: neighbourSolicitation, src: netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 14: byte(i >> 8), 15: byte(i)}), dst: solicitedNodeGroup(vip6), target: vip6, mac: mac}
 			_, err = w6.Write(q6.appendFrame(nil, multicastMAC(q6.dst), mac))
 			must(t, err)
 		}

@@ -19,10 +19,10 @@ import (
 // This file makes a LAN a desired.Object, whose state is its addresses, sysctls and
 // memberships. An address counts as present if the kernel routes it to this host.
 
-// The wanted states of an address and of a reverse path filter.
+// These are the values that Wanted gives for a virtual address and for the sysctl rp_filter.
 const (
-	stateOnLo      = "on lo"
-	stateNotStrict = "loose, or off"
+	stateVIPOnLo           = "on lo"
+	stateRPFilterNotStrict = "loose, or off"
 )
 
 // A new IPv6 address becomes usable some milliseconds later, after a kernel worker has
@@ -32,26 +32,28 @@ const (
 	addrReadyAttempts = 20
 )
 
-// Wanted implements desired.Object.
+// Wanted returns the addresses, sysctls and memberships that the LAN needs. It implements
+// desired.Object.
 func (l *LAN) Wanted() desired.State {
 	want := l.wantedMemberships()
 	for _, s := range l.requiredSysctls() {
-		want[dottedKey(s.key)] = s.value
+		want[dottedSysctlName(s.key)] = s.value
 	}
-	if l.hasIPv4() {
-		want[dottedKey(ipv4ConfKey(l.cfg.Interface, "rp_filter"))] = stateNotStrict
+	if l.hasIPv4VIP() {
+		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = stateRPFilterNotStrict
 	}
 	for _, v := range l.cfg.VIPs {
-		want[vipName(v)] = stateOnLo
+		want[formatVIP(v)] = stateVIPOnLo
 	}
 	return want
 }
 
-// Found implements desired.Object. The sysctls of a missing interface count as correct.
+// Found reads the addresses, sysctls and memberships from the kernel. It implements
+// desired.Object. The sysctls of a missing interface count as correct.
 func (l *LAN) Found() (desired.State, error) {
 	var found desired.State
 	err := l.inOwnNamespace(func() (err error) {
-		if found, err = l.foundMemberships(); err != nil {
+		if found, err = l.readMemberships(); err != nil {
 			return err
 		}
 		for _, s := range l.requiredSysctls() {
@@ -62,31 +64,32 @@ func (l *LAN) Found() (desired.State, error) {
 			if err != nil {
 				return fmt.Errorf("sysctl: %w", err)
 			}
-			found[dottedKey(s.key)] = is
+			found[dottedSysctlName(s.key)] = is
 		}
 		is, err := hasStrictRPFilter(l.cfg.Interface)
-		found[dottedKey(ipv4ConfKey(l.cfg.Interface, "rp_filter"))] = map[bool]string{true: "strict", false: stateNotStrict}[is]
+		found[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = map[bool]string{true: "strict", false: stateRPFilterNotStrict}[is]
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	for _, v := range l.cfg.VIPs {
-		routes, err := l.handle.RouteGet(v.Addr().AsSlice())
+		routes, err := l.netlinkHandle.RouteGet(v.Addr().AsSlice())
 		if limit.IsResourceExhausted(err) {
 			return nil, fmt.Errorf("ask for %v: %w", v, err)
 		}
 		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
-			found[vipName(v)] = stateOnLo
+			found[formatVIP(v)] = stateVIPOnLo
 		}
 	}
 	return found, nil
 }
 
-// Restore implements desired.Object.
+// Restore puts back the addresses, sysctls and memberships, and waits briefly until they take
+// effect. It implements desired.Object.
 func (l *LAN) Restore() error {
-	l.restored.Add(1)
-	if err := l.inOwnNamespace(func() error { return errors.Join(l.changes.reapply(l), l.rejoin()) }); err != nil {
+	l.repairCount.Add(1)
+	if err := l.inOwnNamespace(func() error { return errors.Join(l.changes.reapply(l), l.rejoinMACAndGroups()) }); err != nil {
 		return err
 	}
 	for range addrReadyAttempts {
@@ -113,8 +116,8 @@ func (l *LAN) inOwnNamespace(f func() error) error {
 	return f()
 }
 
-// reconciler returns the task that repairs the LAN's kernel state unless Config.Kept is set.
-func (l *LAN) reconciler() *desired.Reconciler {
+// newReconciler returns the task that repairs the LAN's kernel state unless Config.Kept is set.
+func (l *LAN) newReconciler() *desired.Reconciler {
 	return desired.NewReconciler(func(_ desired.Object, f desired.Outcome) {
 		for _, what := range append(f.RepairedDifferences, f.RemainingDifferences...) {
 			if l.cfg.Changed != nil {
@@ -124,11 +127,11 @@ func (l *LAN) reconciler() *desired.Reconciler {
 	}, l)
 }
 
-func vipName(v netip.Prefix) string {
+func formatVIP(v netip.Prefix) string {
 	if v.IsSingleIP() {
 		return v.Addr().String()
 	}
 	return v.String()
 }
 
-func dottedKey(key string) string { return strings.ReplaceAll(key, "/", ".") }
+func dottedSysctlName(key string) string { return strings.ReplaceAll(key, "/", ".") }

@@ -13,11 +13,12 @@ import (
 	"saru/internal/sysctl"
 )
 
-// An undoState lists the changes that Close undoes. Each is written to a file first, so
-// that a start after a crash can undo it too.
+// An undoState lists the sysctls that were changed and the addresses that were added to lo,
+// which Close undoes. Each is written to a file first, so that a start after a crash can undo
+// it too.
 type undoState struct {
-	// file is the path of the state file. If it is empty, the state is kept only in memory.
-	file string
+	// path is the path of the state file. If it is empty, the state is kept only in memory.
+	path string
 	// saveErr is the error of the last attempt to write the file.
 	saveErr error
 
@@ -34,14 +35,14 @@ type sysctlChange struct{ Old, New string }
 // corrupt file does not prevent the start. It is renamed with the suffix unreadable,
 // and damaged has the reason.
 func openState(file string) (s undoState, damaged, err error) {
-	s = undoState{file: file, Sysctls: make(map[string]sysctlChange)}
+	s = undoState{path: file, Sysctls: make(map[string]sysctlChange)}
 	if file == "" {
 		return s, nil, nil
 	}
 	loaded, found, err := sysctl.LoadUndoFile(sysctl.UndoFile(file), parseState)
 	var corrupt *sysctl.CorruptUndoFileError
 	if errors.As(err, &corrupt) {
-		damaged, err = fmt.Errorf("%s%s: %w", file, corruptSuffix, corrupt.Err), os.Rename(file, file+corruptSuffix)
+		damaged, err = fmt.Errorf("%s%s: %w", file, corruptFileSuffix, corrupt.Err), os.Rename(file, file+corruptFileSuffix)
 	}
 	if err != nil {
 		return s, nil, fmt.Errorf("lan: state file: %w", err)
@@ -49,12 +50,12 @@ func openState(file string) (s undoState, damaged, err error) {
 	if !found {
 		return s, damaged, nil
 	}
-	loaded.file = file
+	loaded.path = file
 	return loaded, nil, nil
 }
 
-// corruptSuffix is the suffix for a corrupt file.
-const corruptSuffix = ".unreadable"
+// corruptFileSuffix is appended to the name of a state file that cannot be parsed.
+const corruptFileSuffix = ".unreadable"
 
 // parseState decodes a state file. It ignores unknown fields, which a later version may have
 // written, and rejects sysctls that this package never changes.
@@ -78,15 +79,15 @@ func parseState(b []byte) (s undoState, err error) {
 	return s, nil
 }
 
-// recordLocal records an address in the file before it is added to lo.
-func (s *undoState) recordLocal(vip netip.Prefix) {
+// recordVIPOnLo records an address in the file before it is added to lo.
+func (s *undoState) recordVIPOnLo(vip netip.Prefix) {
 	if !slices.Contains(s.Local, vip) {
 		s.Local = append(s.Local, vip)
 		s.save()
 	}
 }
 
-func (s *undoState) forgetLocal(vip netip.Prefix) {
+func (s *undoState) forgetVIPOnLo(vip netip.Prefix) {
 	s.Local = slices.DeleteFunc(s.Local, func(p netip.Prefix) bool { return p == vip })
 }
 
@@ -95,12 +96,12 @@ func (s *undoState) forgetLocal(vip netip.Prefix) {
 func (s *undoState) save() { s.saveErr = s.writeFile() }
 
 func (s *undoState) writeFile() error {
-	if s.file == "" {
+	if s.path == "" {
 		return nil
 	}
 	b, err := json.Marshal(s)
 	if err == nil {
-		err = sysctl.UndoFile(s.file).Store(b)
+		err = sysctl.UndoFile(s.path).Store(b)
 	}
 	if err != nil {
 		return fmt.Errorf("lan: state file: %w", err)
@@ -109,10 +110,10 @@ func (s *undoState) writeFile() error {
 }
 
 func (s *undoState) removeFile() error {
-	if s.file == "" {
+	if s.path == "" {
 		return nil
 	}
-	if err := sysctl.UndoFile(s.file).Remove(); err != nil {
+	if err := sysctl.UndoFile(s.path).Remove(); err != nil {
 		return fmt.Errorf("lan: state file: %w", err)
 	}
 	return nil

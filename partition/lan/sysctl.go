@@ -18,15 +18,15 @@ type sysctlSetting struct{ key, value string }
 // larger value counts. noRedirects also turns off ICMP redirects.
 func ipv4Sysctls(device string, noRedirects bool) (all []sysctlSetting) {
 	for _, where := range []string{"all", device} {
-		all = append(all, sysctlSetting{ipv4ConfKey(where, "arp_ignore"), "1"}, sysctlSetting{ipv4ConfKey(where, "arp_announce"), "2"})
+		all = append(all, sysctlSetting{ipv4SysctlPath(where, "arp_ignore"), "1"}, sysctlSetting{ipv4SysctlPath(where, "arp_announce"), "2"})
 		if noRedirects {
-			all = append(all, sysctlSetting{ipv4ConfKey(where, "send_redirects"), "0"})
+			all = append(all, sysctlSetting{ipv4SysctlPath(where, "send_redirects"), "0"})
 		}
 	}
 	return all
 }
 
-func ipv4ConfKey(where, name string) string { return "net/ipv4/conf/" + where + "/" + name }
+func ipv4SysctlPath(where, name string) string { return "net/ipv4/conf/" + where + "/" + name }
 
 // The values of rp_filter (RFC 3704).
 const (
@@ -40,7 +40,7 @@ const (
 func hasStrictRPFilter(device string) (bool, error) {
 	effective := 0
 	for _, where := range []string{device, "all"} {
-		text, err := sysctl.Read(ipv4ConfKey(where, "rp_filter"))
+		text, err := sysctl.Read(ipv4SysctlPath(where, "rp_filter"))
 		if errors.Is(err, fs.ErrNotExist) {
 			// The interface is missing at the moment.
 			return false, nil
@@ -60,7 +60,7 @@ func (s *undoState) loosenRPFilter(device string) error {
 	if is, err := hasStrictRPFilter(device); err != nil || !is {
 		return err
 	}
-	return s.setSysctl(ipv4ConfKey(device, "rp_filter"), strconv.Itoa(rpFilterLoose))
+	return s.setSysctl(ipv4SysctlPath(device, "rp_filter"), strconv.Itoa(rpFilterLoose))
 }
 
 // LogsMartians reports whether the kernel logs every packet that arrives on an interface with
@@ -68,7 +68,7 @@ func (s *undoState) loosenRPFilter(device string) error {
 // for the interface.
 func LogsMartians(device string) bool {
 	for _, where := range []string{"all", device} {
-		if v, err := sysctl.Read(ipv4ConfKey(where, "log_martians")); err == nil && v != "0" {
+		if v, err := sysctl.Read(ipv4SysctlPath(where, "log_martians")); err == nil && v != "0" {
 			return true
 		}
 	}
@@ -90,7 +90,7 @@ func (s *undoState) setSysctl(key, value string) error {
 		s.save()
 	}
 	if err := sysctl.Write(key, value); err != nil {
-		return fmt.Errorf("lan: sysctl %s is %s and must be %s: %w", dottedKey(key), old, value, err)
+		return fmt.Errorf("lan: sysctl %s is %s and must be %s: %w", dottedSysctlName(key), old, value, err)
 	}
 	return nil
 }
@@ -112,7 +112,7 @@ func (s *undoState) restoreSysctls(needed func(key string) bool) (restored []str
 			continue
 		}
 		delete(s.Sysctls, key)
-		restored = append(restored, dottedKey(key))
+		restored = append(restored, dottedSysctlName(key))
 	}
 	return restored, errors.Join(errs...)
 }

@@ -16,7 +16,7 @@ func TestStrictRPFilterIsLooseWhileOpen(t *testing.T) {
 		for _, c := range []struct{ all, in, open string }{
 			{"0", "1", "2"}, {"1", "0", "2"}, {"1", "1", "2"}, {"0", "0", "0"}, {"2", "1", "1"}, {"1", "2", "2"},
 		} {
-			all, in := ipv4ConfKey("all", "rp_filter"), ipv4ConfKey("eth0", "rp_filter")
+			all, in := ipv4SysctlPath("all", "rp_filter"), ipv4SysctlPath("eth0", "rp_filter")
 			must(t, sysctl.Write(all, c.all))
 			must(t, sysctl.Write(in, c.in))
 			cfg := testConfig()
@@ -47,9 +47,9 @@ func TestStrictRPFilterIsLooseWhileOpen(t *testing.T) {
 
 // If real servers and clients are on one LAN, the director must not redirect either to the
 // other.
-func TestNoRedirectsDisablesSendRedirects(t *testing.T) {
+func TestNoRedirectsOptionClearsSendRedirectsSysctl(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
-		keys := []string{ipv4ConfKey("all", "send_redirects"), ipv4ConfKey("eth0", "send_redirects")}
+		keys := []string{ipv4SysctlPath("all", "send_redirects"), ipv4SysctlPath("eth0", "send_redirects")}
 		for _, key := range keys {
 			must(t, sysctl.Write(key, "1"))
 		}
@@ -73,14 +73,14 @@ func TestNoRedirectsDisablesSendRedirects(t *testing.T) {
 }
 
 // log_martians is on if it is set for "all" or for the interface.
-func TestLogsMartiansReadsAllAndInterface(t *testing.T) {
+func TestLogsMartiansChecksGlobalAndInterfaceSysctl(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		for _, c := range []struct {
 			all, in string
 			want    bool
 		}{{"0", "0", false}, {"1", "0", true}, {"0", "1", true}} {
-			must(t, sysctl.Write(ipv4ConfKey("all", "log_martians"), c.all))
-			must(t, sysctl.Write(ipv4ConfKey("eth0", "log_martians"), c.in))
+			must(t, sysctl.Write(ipv4SysctlPath("all", "log_martians"), c.all))
+			must(t, sysctl.Write(ipv4SysctlPath("eth0", "log_martians"), c.in))
 			if got := LogsMartians("eth0"); got != c.want {
 				t.Errorf("all %s, eth0 %s: %v", c.all, c.in, got)
 			}

@@ -51,7 +51,7 @@ func testOtherVLAN(t *testing.T, device bool) {
 	defer w.Close()
 	ifi, err := net.InterfaceByName("wire")
 	must(t, err)
-	w6, err := openND(ifi)
+	w6, err := openNDSocket(ifi)
 	must(t, err)
 	defer w6.Close()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -60,22 +60,22 @@ func testOtherVLAN(t *testing.T, device bool) {
 	<-l.Ready()
 
 	router := netip.MustParseAddr("10.9.0.1")
-	ask := arpPacket{op: opRequest, senderMAC: askerMAC, sender: router, target: vip}
-	claim := arpPacket{op: opRequest, senderMAC: askerMAC, sender: vip, target: vip}
-	solicit := ndPacket{kind: solicitation, src: asker6, dst: solicitedNode(vip6), target: vip6, mac: askerMAC}
-	advertise := ndPacket{kind: advertisement, flags: flagOverride, src: vip6, dst: allNodes, target: vip6, mac: askerMAC}
+	ask := arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: router, targetIP: vip}
+	claim := arpPacket{op: arpOpRequest, senderMAC: askerMAC, senderIP: vip, targetIP: vip}
+	solicit := ndPacket{icmpType: neighbourSolicitation, src: asker6, dst: solicitedNodeGroup(vip6), target: vip6, mac: askerMAC}
+	advertise := ndPacket{icmpType: neighbourAdvertisement, flags: ndFlagOverride, src: vip6, dst: allNodesGroup, target: vip6, mac: askerMAC}
 	for _, frame := range [][]byte{
-		withVLANTag(ask.appendFrame(nil, broadcast, askerMAC), other),
-		withVLANTag(claim.appendFrame(nil, broadcast, askerMAC), other),
+		withVLANTag(ask.appendFrame(nil, broadcastMAC, askerMAC), other),
+		withVLANTag(claim.appendFrame(nil, broadcastMAC, askerMAC), other),
 		withVLANTag(solicit.appendFrame(nil, multicastMAC(solicit.dst), askerMAC), other),
-		withVLANTag(advertise.appendFrame(nil, multicastMAC(allNodes), askerMAC), other),
+		withVLANTag(advertise.appendFrame(nil, multicastMAC(allNodesGroup), askerMAC), other),
 		withVLANTag(solicit.appendFrame(nil, multicastMAC(solicit.dst), askerMAC), 0),
-		withVLANTag(ask.appendFrame(nil, broadcast, askerMAC), 0),
+		withVLANTag(ask.appendFrame(nil, broadcastMAC, askerMAC), 0),
 	} {
 		_, err := w.Write(frame)
 		must(t, err)
 	}
-	if p, _ := w.next(t); p.op != opReply || p.target != router {
+	if p, _ := w.next(t); p.op != arpOpReply || p.targetIP != router {
 		t.Errorf("got %+v", p)
 	}
 	nextAdvertisement(t, w6)

@@ -13,110 +13,113 @@ import (
 
 // These are the chains' priorities. The lease chain runs before connection tracking (-200),
 // its defragmentation (-400), and any usual chain of an operator. The input chain runs before
-// IPVS (98, 99) and the usual filter chains (0). The backstop runs after IPVS, so it sees only
-// the packets that IPVS did not take.
+// IPVS (98, 99) and the usual filter chains (0). The chain "backstop" runs after IPVS, so it
+// sees only the packets that IPVS did not take.
 const (
-	leasePriority    = -1000
-	ingressPriority  = 0
-	inputPriority    = -10
-	backstopPriority = 110
+	leaseChainPriority = -1000
+	ingressPriority    = 0
+	inputPriority      = -10
+	afterIPVSPriority  = 110
 )
 
-// inetIngress is NF_INET_INGRESS of linux/netfilter.h: the ingress hook of the
+// inetIngressHook is NF_INET_INGRESS of linux/netfilter.h: the ingress hook of the
 // inet family, since Linux 5.10. (The library's constant is that of the
 // netdev family.)
-const inetIngress nftables.ChainHook = 5
+const inetIngressHook nftables.ChainHook = 5
 
-// build makes all chains of the table. If defragment is set, it makes the kernel reassemble
-// IPv6 before the input hook.
-func (t *table) build(cfg *Config, s secrets, defragment bool) {
-	t.addDelaySets(cfg)
+// buildChains makes all chains of the table. If defragment is set, it adds a chain that makes
+// the kernel reassemble IPv6 before the input hook.
+func (t *table) buildChains(cfg *Config, s filterSecrets, defragment bool) {
+	t.addResetDelaySets(cfg)
 	switch {
-	case cfg.companion:
-		t.buildCompanion(cfg, s)
+	case cfg.isCompanion:
+		t.buildBPFCompanionChains(cfg, s)
 	case cfg.Queues != nil:
-		t.gateChains = gateChains(cfg, s)
-		t.buildQueued(cfg, s, canQueue())
+		t.netdevChains = setPacketHostChains(cfg, s)
+		t.buildNFQueueChains(cfg, s, hasNativeQueueStatement())
 	default:
-		t.gateChains = gateChains(cfg, s)
+		t.netdevChains = setPacketHostChains(cfg, s)
 		t.chains = append(t.ingressChains(cfg, s), t.inputChains(cfg, s)...)
 		for i := range t.families {
 			t.chains = append(t.chains, t.decisionChains(&t.families[i])...)
 		}
-		t.chains = slices.Concat(t.chains, t.movingChains(), []chain{t.oursChain()}, t.renewalChains(cfg, s), t.settleChains(cfg))
+		t.chains = slices.Concat(t.chains, t.movingBucketChains(), []chain{t.ownedBucketChain()}, t.leaseRenewalChains(cfg, s), t.settleChains(cfg))
 	}
 	if cfg.Relabeled {
 		t.chains = append(t.chains, t.dropUnrelabeledChain(cfg))
 	}
 	t.pruneUnusedChains()
-	if defragment && slices.ContainsFunc(t.families, func(f servedFamily) bool { return !f.is4 }) {
+	if defragment && slices.ContainsFunc(t.families, func(f vipFamily) bool { return !f.is4 }) {
 		t.chains = append(t.chains, defragChain())
 	}
 }
 
 // ingressChains returns the chains of the LAN interface's ingress hook.
-func (t *table) ingressChains(cfg *Config, s secrets) []chain {
-	hook := inetIngress
+func (t *table) ingressChains(cfg *Config, s filterSecrets) []chain {
+	hook := inetIngressHook
 	base := chain{name: "ingress", hook: &hook, priority: ingressPriority, device: cfg.Interface}
-	chains := append(t.ownAndFragmentChains(cfg, s), chain{name: "admit", rules: []exprs{
-		rule(t.matchLeased(), count(counterAccepted), setPriorityVia(keyReg, s.acceptTag), accept()),
-		rule(cfg.matchForeignMAC(), accept()),
-		rule(count(counterNoLease), drop()),
+	chains := append(t.ownMACAndFragmentChains(cfg, s), chain{name: "admit", rules: []exprs{
+		rule(t.matchLeaseLive(), incrementCounter(counterAccepted), setPriorityVia(keyReg, s.acceptTag), accept()),
+		rule(cfg.matchNoSharedMAC(), accept()),
+		rule(incrementCounter(counterNoLease), drop()),
 	}})
 	for _, f := range t.families {
 		base.rules = append(base.rules, f.vipRules(goTo("vip_"+f.name))...)
-		rules := append([]exprs{divertUnsharedMAC(cfg)}, f.unfragmentedRules(goTo("judged_"+f.name))...)
+		rules := append([]exprs{divertUnsharedMACRule(cfg)}, f.unfragmentedRules(goTo("judged_"+f.name))...)
 		chains = append(chains, chain{name: "vip_" + f.name, rules: append(rules,
 			rule(f.matchFragment, goTo("fragment")),
-			// These two rules repeat the chain judged, which saves most packets a jump.
+			// These two rules are a copy of the chain "judged", which saves most packets a
+			// jump to it.
 			jump("judge_"+f.name),
-			goTo(chainMoving),
+			goTo(chainMovingBucket),
 		)})
 	}
 	if cfg.Inside != nil {
-		chains = append(chains, t.insideChains(cfg, s, &base)...)
+		chains = append(chains, t.lvsNATChains(cfg, s, &base)...)
 	}
 	return append(chains, base)
 }
 
-// ownAndFragmentChains returns the chain own, for frames that are not addressed to the shared
-// MAC, and the chain fragment.
-func (t *table) ownAndFragmentChains(cfg *Config, s secrets) []chain {
+// ownMACAndFragmentChains returns the chain "own", for frames that are not addressed to the
+// shared MAC, and the chain "fragment", which lets IP fragments in for reassembly.
+func (t *table) ownMACAndFragmentChains(cfg *Config, s filterSecrets) []chain {
 	return []chain{
 		// A broadcast is dropped, because it reaches every director and UDP would accept it on
 		// each. A frame to the interface's own MAC is served, since no other director gets it.
 		// Its sender is a router with a stale ARP entry or with ECMP, and is recorded in the
 		// set senders. The update comes last because a full set ends the rule.
 		{name: "own", rules: []exprs{
-			rule(matchMulticastMAC(), count(counterBroadcast), drop()),
-			rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), count(counterOwnMAC),
-				exprs{loadPayload(linkHeader, keyReg, 6, 6), updateElement(t.senders, keyReg, senderTimeout)}),
+			rule(matchMulticastMAC(), incrementCounter(counterBroadcast), drop()),
+			rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_HOST), incrementCounter(counterOwnMAC),
+				exprs{loadPayload(linkHeader, keyReg, 6, 6), updateElement(t.ownMACSenders, keyReg, ownMACSenderTimeout)}),
 			accept(),
 		}},
 		// The MAC is the most expensive test, so it is made only here. A frame to
 		// another host's MAC stays untouched.
 		{name: "fragment", rules: []exprs{
-			rule(cfg.matchForeignMAC(), accept()),
-			t.dropUnleased(),
-			rule(matchOverRate(cfg.fragmentLimit()), count(counterFragmentFlood), drop()),
-			rule(count(counterFragments), setPriority(s.fragmentTag), accept()),
+			rule(cfg.matchNoSharedMAC(), accept()),
+			t.dropWithoutLeaseRule(),
+			rule(matchOverRateLimit(cfg.fragmentLimit()), incrementCounter(counterFragmentFlood), drop()),
+			rule(incrementCounter(counterFragments), setPriority(s.fragmentTag), accept()),
 		}},
 	}
 }
 
-// oursChain returns the chain for packets of our buckets. Both hooks use it. The packet type
+// ownedBucketChain returns the chain "ours", which admits the packets of this director's
+// buckets while the lease is live. Both the ingress and the input hook use it. The packet type
 // distinguishes them: it is PACKET_OTHERHOST only at ingress.
-func (t *table) oursChain() chain {
-	return chain{name: chainOurs, rules: []exprs{
+func (t *table) ownedBucketChain() chain {
+	return chain{name: chainOwnedBucket, rules: []exprs{
 		rule(matchMeta(expr.MetaKeyPKTTYPE, unix.PACKET_OTHERHOST), goTo("admit")),
-		t.dropUnleased(),
-		rule(count(counterAccepted), accept()),
+		t.dropWithoutLeaseRule(),
+		rule(incrementCounter(counterAccepted), accept()),
 	}}
 }
 
-// divertUnsharedMAC returns the rule that sends frames that are not for the shared MAC to the
-// chain own. With Config.Own these are only broadcasts and multicasts.
-func divertUnsharedMAC(cfg *Config) exprs {
+// divertUnsharedMACRule returns the rule that sends frames that are not for the shared MAC to
+// the chain "own". If the directors use their own MACs (Config.Own), these are only broadcasts
+// and multicasts.
+func divertUnsharedMACRule(cfg *Config) exprs {
 	if cfg.Own {
 		return rule(matchMulticastMAC(), goTo("own"))
 	}
@@ -128,55 +131,56 @@ func matchNotOtherHost() exprs {
 	return exprs{&expr.Meta{Key: expr.MetaKeyPKTTYPE, Register: unix.NFT_REG_1}, compare(expr.CmpOpNeq, unix.PACKET_OTHERHOST)}
 }
 
-// matchLeased matches frames to a shared MAC while the lease is live. One lookup checks both,
-// since the MAC is the key of the set lease.
-func (t *table) matchLeased() exprs {
-	return exprs{loadPayload(linkHeader, keyReg, 0, 6), inSet(t.lease, keyReg)}
+// matchLeaseLive matches frames to a shared MAC while the lease is live. One lookup checks
+// both, since the MAC is the key of the set "lease", whose elements expire with the lease.
+func (t *table) matchLeaseLive() exprs {
+	return exprs{loadPayload(linkHeader, keyReg, 0, 6), inSet(t.leasedMACs, keyReg)}
 }
 
-// dropUnleased returns the rule that drops frames unless their destination MAC has a live
+// dropWithoutLeaseRule returns the rule that drops frames unless their destination MAC has a live
 // lease.
-func (t *table) dropUnleased() exprs {
-	return rule(exprs{loadPayload(linkHeader, keyReg, 0, 6), notInSet(t.lease, keyReg)}, count(counterNoLease), drop())
+func (t *table) dropWithoutLeaseRule() exprs {
+	return rule(exprs{loadPayload(linkHeader, keyReg, 0, 6), notInSet(t.leasedMACs, keyReg)}, incrementCounter(counterNoLease), drop())
 }
 
-// gateChains returns a gate for each interface.
-func gateChains(cfg *Config, s secrets) []chain {
-	all := []chain{gateChain("gate", cfg.Interface, s)}
+// setPacketHostChains returns the netdev table's chains: one for the LAN interface, and one
+// for the real servers' interface if that is another.
+func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
+	all := []chain{setPacketHostChain("gate", cfg.Interface, s)}
 	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
-		all = append(all, gateChain("gate_inside", cfg.Inside.Interface, s))
+		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s))
 	}
 	return all
 }
 
-// gateChain returns the gate of an interface: the netdev chain that marks tagged packets as
-// PACKET_HOST. It clears the fragment tag, because the reassembled datagram could inherit the
-// tag, and must still be decided at input.
-func gateChain(name, device string, s secrets) chain {
+// setPacketHostChain returns the netdev chain that marks an interface's tagged packets as
+// PACKET_HOST, so that the IP layer takes them. It clears the fragment tag, because the
+// reassembled datagram could inherit the tag, and must still be decided at input.
+func setPacketHostChain(name, device string, s filterSecrets) chain {
 	return chain{name: name, hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []exprs{
 		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPacketHost(unix.NFT_REG_1)),
 		admitFragmentRule(s),
 	}}
 }
 
-func admitFragmentRule(s secrets) exprs {
+func admitFragmentRule(s filterSecrets) exprs {
 	return rule(matchMeta(expr.MetaKeyPRIORITY, s.fragmentTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), setPacketHost(unix.NFT_REG_1))
 }
 
-// inputChains returns the chains of the input hook. They accept packets that have the accept
-// tag, and clear the tag. They decide all other packets, which are reassembled datagrams and
-// packets that another program admitted. The chains are bound to no interface, so they survive
-// an interface's deletion.
-func (t *table) inputChains(cfg *Config, s secrets) []chain {
+// inputChains returns the chains of the input hook. They accept packets that the ingress
+// chains have tagged as accepted, and clear the tag. They decide all other packets, which are
+// reassembled datagrams and packets that another program admitted. The chains are bound to no
+// interface, so they survive an interface's deletion.
+func (t *table) inputChains(cfg *Config, s filterSecrets) []chain {
 	base := baseInputChain(s)
 	var chains []chain
 	for _, f := range t.families {
 		for _, mac := range cfg.sharedMACs() {
 			base.rules = append(base.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), goTo("input_"+f.name)))...)
 		}
-		base.rules = append(base.rules, f.vipRules(rule(matchMulticastMAC(), count(counterBroadcast), drop()))...)
+		base.rules = append(base.rules, f.vipRules(rule(matchMulticastMAC(), incrementCounter(counterBroadcast), drop()))...)
 		chains = append(chains, chain{name: "input_" + f.name, rules: []exprs{
-			rule(f.matchFragment, count(counterUnreassembled), drop()),
+			rule(f.matchFragment, incrementCounter(counterUnreassembled), drop()),
 			goTo("judged_" + f.name),
 		}})
 	}
@@ -185,7 +189,7 @@ func (t *table) inputChains(cfg *Config, s secrets) []chain {
 
 // baseInputChain returns the input chain with only its first rules, which accept tagged
 // packets and packets from lo.
-func baseInputChain(s secrets) chain {
+func baseInputChain(s filterSecrets) chain {
 	return chain{name: "input", hook: nftables.ChainHookInput, priority: inputPriority, rules: []exprs{
 		rule(matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...), setPriorityVia(unix.NFT_REG_1, [4]byte{}), accept()),
 		rule(matchFromLoopback(), accept()),
@@ -218,8 +222,8 @@ func defragRule() exprs {
 }
 
 // dropUnrelabeledChain returns the chain for Config.Relabeled. It drops packets for a VIP that
-// still have the interface's own MAC. Such packets show that the Relabeler is missing, so no
-// lease was checked.
+// still have the interface's own MAC. The forward.Relabeler would have rewritten that MAC, so
+// it must be missing, and no lease was checked for these packets.
 //
 // The chain is in the input hook, because at ingress an interface also sees the frames of its
 // VLANs. It matches interfaces by name, so it also guards one that was recreated.
@@ -236,7 +240,7 @@ func (t *table) dropUnrelabeledChain(cfg *Config) chain {
 		var name [unix.IFNAMSIZ]byte
 		copy(name[:], device)
 		for _, f := range t.families {
-			c.rules = append(c.rules, f.vipRules(rule(matchMeta(expr.MetaKeyIIFNAME, name[:]...), count(counterNoLease), drop()))...)
+			c.rules = append(c.rules, f.vipRules(rule(matchMeta(expr.MetaKeyIIFNAME, name[:]...), incrementCounter(counterNoLease), drop()))...)
 		}
 	}
 	return c

@@ -16,7 +16,8 @@ import (
 	"saru/partition"
 )
 
-// Desired is what a Filter admits while its lease lives.
+// Desired is the desired state of a Filter: the buckets that it admits while its lease is
+// live.
 type Desired struct {
 	// Open has the buckets whose new flows are admitted.
 	Open partition.Set
@@ -27,31 +28,34 @@ type Desired struct {
 
 func (d *Desired) holding(b int) partition.Holding { return partition.HoldingOf(b, &d.Open, &d.Rest) }
 
-// bucketMaps returns the maps open and rest, in this order. They hold a verdict for each
-// bucket. It returns nil if queues or a BPF program decide the packets.
-func (t *table) bucketMaps() []*nftables.Set {
-	if t.open == nil {
+// bucketVerdictMaps returns the maps "open" (for new flows) and "rest" (for established
+// flows), in this order. They hold a verdict for each bucket. It returns nil if queues or a
+// BPF program decide the packets.
+func (t *table) bucketVerdictMaps() []*nftables.Set {
+	if t.openVerdicts == nil {
 		return nil
 	}
-	return []*nftables.Set{t.open, t.rest}
+	return []*nftables.Set{t.openVerdicts, t.restVerdicts}
 }
 
-// verdictFor returns the verdict that both maps hold for a bucket. A verdict never names a
-// chain. If it did, the kernel would walk all chains and map elements at each change, which
-// takes a thousand times as long (nft_chain_validate in net/netfilter/nf_tables_api.c).
+// verdictFor returns the nftables verdict that the maps "open" and "rest" hold for a bucket
+// with holding h. A verdict never names a chain. If it did, the kernel would walk all chains
+// and map elements at each change, which takes a thousand times as long (nft_chain_validate in
+// net/netfilter/nf_tables_api.c).
 func verdictFor(h partition.Holding) expr.VerdictKind {
 	switch h {
 	case partition.Ours:
-		// The rule continues, and goes to the chain ours.
+		// The rule continues with its next expression, which goes to the chain "ours".
 		return expr.VerdictContinue
 	case partition.InMotion:
-		// The calling chain goes on to the chain moving.
+		// The packet returns to the calling chain, whose next rule goes to the chain "moving".
 		return expr.VerdictReturn
 	}
 	return expr.VerdictDrop
 }
 
-// bucketElements returns the elements that both maps must have for the given buckets.
+// bucketElements returns the elements of the maps "open" and "rest" for the given buckets:
+// each bucket's number with its verdict under d.
 func bucketElements(buckets partition.Set, d Desired) []nftables.SetElement {
 	es := make([]nftables.SetElement, 0, buckets.Len())
 	for b := range buckets.All() {
@@ -109,13 +113,13 @@ func (f *Filter) Apply(d Desired) error {
 	}
 	f.writeMu.Lock()
 	defer f.writeMu.Unlock()
-	f.setPending(d)
+	f.recordPendingBuckets(d)
 	// If another program has changed the maps, the second try replaces all elements.
 	var err, readErr error
 	var got Desired
-	for _, replaceAll := range []bool{f.stateUnknown.Load(), true} {
-		err = f.sendBuckets(d, replaceAll)
-		if got, readErr = f.readBack(d); readErr == nil && got == d || errors.Is(readErr, unix.ENOENT) {
+	for _, replaceAll := range []bool{f.isStateUnknown.Load(), true} {
+		err = f.writeBuckets(d, replaceAll)
+		if got, readErr = f.readBackBuckets(d); readErr == nil && got == d || errors.Is(readErr, unix.ENOENT) {
 			break
 		}
 	}
@@ -123,79 +127,80 @@ func (f *Filter) Apply(d Desired) error {
 	case errors.Is(readErr, unix.ENOENT):
 		return fmt.Errorf("nft: table %s: %w", f.cfg.Name, ErrGone)
 	case readErr == nil && got == d:
-		f.setApplied(d)
+		f.recordAppliedBuckets(d)
 		return nil
-	case readErr == nil && got == f.applied && err != nil:
-		f.setPending(got)
+	case readErr == nil && got == f.appliedBuckets && err != nil:
+		f.recordPendingBuckets(got)
 		return fmt.Errorf("nft: table %s: share not changed: %w", f.cfg.Name, err)
 	}
-	f.stateUnknown.Store(true)
+	f.isStateUnknown.Store(true)
 	return fmt.Errorf("nft: table %s: %w: %w", f.cfg.Name, ErrUnknown, errors.Join(err, readErr))
 }
 
-// setPending records the buckets of the next transaction. It also reads the buckets' counters,
-// since replacing a bucket's element resets them.
-func (f *Filter) setPending(d Desired) {
+// recordPendingBuckets records the buckets that the next transaction writes, so that Verify
+// accepts them. It also reads the buckets' counters, since replacing a bucket's element resets
+// them.
+func (f *Filter) recordPendingBuckets(d Desired) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	f.pending = d
+	f.pendingBuckets = d
 	// An error can be ignored here, since it recurs when d is read back.
 	f.readBuckets()
 }
 
-func (f *Filter) setApplied(d Desired) {
+func (f *Filter) recordAppliedBuckets(d Desired) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	f.applied, f.expected, f.verifiedGen = d, d, 0
-	f.stateUnknown.Store(false)
+	f.appliedBuckets, f.expectedBuckets, f.verifiedGeneration = d, d, 0
+	f.isStateUnknown.Store(false)
 }
 
-// sendBuckets sends one transaction that sets the maps to d. If replaceAll is set it rewrites
-// every element, and otherwise only those that differ from f.applied.
-func (f *Filter) sendBuckets(d Desired, replaceAll bool) error {
+// writeBuckets sends one transaction that sets the bucket maps to d. If replaceAll is set it
+// rewrites every element, and otherwise only those that differ from f.appliedBuckets.
+func (f *Filter) writeBuckets(d Desired, replaceAll bool) error {
 	var changed partition.Set
 	for b := range f.allBuckets.All() {
-		if replaceAll || f.applied.holding(b) != d.holding(b) {
+		if replaceAll || f.appliedBuckets.holding(b) != d.holding(b) {
 			changed.Add(b)
 		}
 	}
-	for _, m := range f.table.bucketMaps() {
+	for _, m := range f.table.bucketVerdictMaps() {
 		if replaceAll {
 			f.writeConn.FlushSet(m)
-		} else if err := f.writeConn.SetDeleteElements(m, bucketElements(changed, f.applied)); err != nil {
+		} else if err := f.writeConn.SetDeleteElements(m, bucketElements(changed, f.appliedBuckets)); err != nil {
 			return err
 		}
 		if err := f.writeConn.SetAddElements(m, bucketElements(changed, d)); err != nil {
 			return err
 		}
 	}
-	had := f.table.bucketSets(f.applied)
-	for s, buckets := range f.table.bucketSets(d) {
+	had := f.table.bucketLookupSets(f.appliedBuckets)
+	for s, buckets := range f.table.bucketLookupSets(d) {
 		if replaceAll {
 			f.writeConn.FlushSet(s)
-		} else if err := f.writeConn.SetDeleteElements(s, keyElements(had[s].Minus(buckets))); err != nil {
+		} else if err := f.writeConn.SetDeleteElements(s, numbersToSetElements(had[s].Minus(buckets))); err != nil {
 			return err
 		}
-		if err := f.writeConn.SetAddElements(s, keyElements(buckets.Intersect(changed))); err != nil {
+		if err := f.writeConn.SetAddElements(s, numbersToSetElements(buckets.Intersect(changed))); err != nil {
 			return err
 		}
 	}
 	return f.writeConn.Flush()
 }
 
-func (f *Filter) readBack(d Desired) (Desired, error) {
+func (f *Filter) readBackBuckets(d Desired) (Desired, error) {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	return f.readBackLocked(d)
+	return f.readBackBucketsLocked(d)
 }
 
-// readBackLocked reads the buckets until they equal one of expected, at most maxReadAttempts
-// times. A dump that another transaction interrupts may be incomplete.
-func (f *Filter) readBackLocked(expected ...Desired) (got Desired, err error) {
+// readBackBucketsLocked reads the buckets until they equal one of expected, at most
+// maxReadAttempts times. A dump that another transaction interrupts may be incomplete.
+func (f *Filter) readBackBucketsLocked(expected ...Desired) (got Desired, err error) {
 	for range maxReadAttempts {
 		got, err = f.readBuckets()
-		for s, buckets := range f.table.bucketSets(got) {
-			err = cmp.Or(err, f.checkElements(s, keyElements(buckets)))
+		for s, buckets := range f.table.bucketLookupSets(got) {
+			err = cmp.Or(err, f.checkSetElements(s, numbersToSetElements(buckets)))
 		}
 		if err == nil && slices.Contains(expected, got) || errors.Is(err, unix.ENOENT) {
 			break
@@ -215,15 +220,16 @@ func (f *Filter) readBucketsWithRetry() (d Desired, err error) {
 	return d, err
 }
 
-// readBuckets reads both maps, and collects their counters.
+// readBuckets reads from the kernel's maps "open" and "rest" which buckets are admitted. It
+// also stores the maps' per-bucket counters in f.
 func (f *Filter) readBuckets() (d Desired, err error) {
-	if f.table.open == nil {
+	if f.table.openVerdicts == nil {
 		return d, nil
 	}
 	n := f.cfg.Plan.Buckets
 	now := make([]bucketCount, n)
 	seen := make([][2]bool, n)
-	for i, m := range f.table.bucketMaps() {
+	for i, m := range f.table.bucketVerdictMaps() {
 		found, err := f.readConn.GetSetElements(m)
 		if err != nil {
 			return d, fmt.Errorf("read map %s: %w", m.Name, err)

@@ -34,18 +34,18 @@ func TestBPFBackendPassesCommonTests(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	backend(openTC).runTests(t, commonTests...)
-	backend(openTC).runTests(t, TestRealServerPacketsReachOwnerAndNeverLeak, TestReplanClosesBucketsAndUsesNewPlan, TestArmAndConfirmDoNotAllocate, TestHeadersOutsideLinearDataAreRead, TestFramesAreForwardedToOwner, TestDeadDirectorsKernelKeepsForwarding)
-	backend(openTC).runTests(t, TestNATVerdictsMatchReferenceDuringChange, TestForwardingReachesOwnersDuringChange, TestApplyDoesNotWaitForPrepare, TestResetReplanAndCloseWaitForPrepare)
+	backend(openTC).runTests(t, TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated, TestReplanClosesBucketsAndUsesNewPlan, TestArmAndConfirmDoNotAllocate, TestHeadersOutsideLinearPartOfSkbAreRead, TestFramesAreForwardedToOwner, TestDeadDirectorsKernelKeepsForwarding)
+	backend(openTC).runTests(t, TestNATVerdictsMatchReferenceDuringPlanChange, TestForwardingReachesOwnersDuringPlanChange, TestApplyDoesNotWaitForPrepare, TestResetReplanAndCloseWaitForPrepare)
 }
 
 func TestXDPBackendPassesCommonTests(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
-	backend(openXDP).runTests(t, TestVerdictsMatchReferenceForGeneratedPackets, TestRealServerPacketsReachOwnerAndNeverLeak, TestGiverDropsFlowsThatTakerOpened, TestBucketCountersSurviveMoves, TestReplanClosesBucketsAndUsesNewPlan, TestVerdictsMatchReferenceInEachStage, TestUnchangedServiceLosesNoPacketDuringChange)
+	backend(openXDP).runTests(t, TestVerdictsMatchReferenceForGeneratedPackets, TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated, TestOldOwnerDropsFlowsThatNewOwnerOpened, TestBucketCountersSurviveMoves, TestReplanClosesBucketsAndUsesNewPlan, TestVerdictsMatchReferenceInEachStageOfPlanChange, TestUnchangedServiceLosesNoPacketDuringPlanChange)
 }
 
 // Directors with different backends can serve one share together.
-func TestDifferentBackendsDivideAlike(t *testing.T) {
+func TestDifferentBackendsAssignSameBuckets(t *testing.T) {
 	need.BPF(t)
 	need.Kernel(t, need.Cluster)
 	n := 0
@@ -57,7 +57,7 @@ func TestDifferentBackendsDivideAlike(t *testing.T) {
 
 // Some drivers leave all but the Ethernet header outside the linear part of an sk_buff.
 // A packet socket does the same with a frame that is larger than a page.
-func TestHeadersOutsideLinearDataAreRead(t *testing.T) {
+func TestHeadersOutsideLinearPartOfSkbAreRead(t *testing.T) {
 	need.BPF(t)
 	client, d := newHost(t, "client"), newHost(t, "d1")
 	client.connect(d, "eth1")

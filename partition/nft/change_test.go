@@ -90,7 +90,7 @@ func (d *director) expectedVerdict(steady *partition.Divider, p *partition.Packe
 
 // In each stage, packets of every kind are accepted, silenced and counted as
 // partition.Change.Decide specifies. Buckets move meanwhile, and one filter is reset.
-func TestVerdictsMatchReferenceInEachStage(t *testing.T) {
+func TestVerdictsMatchReferenceInEachStageOfPlanChange(t *testing.T) {
 	from, to := changingPlans()
 	to.Services[1].Division = byBlock
 	cfg := testConfig(time.Hour)
@@ -140,7 +140,7 @@ func (d *director) checkBucketCounts(sent []generatedPacket) {
 }
 
 // One port of the real servers is added, one is divided differently, and one is deleted.
-func TestNATVerdictsMatchReferenceDuringChange(t *testing.T) {
+func TestNATVerdictsMatchReferenceDuringPlanChange(t *testing.T) {
 	to := insideConfig().Plan
 	to.Services[1].Division = byNetwork
 	to.Inside.Replies = []partition.Reply{
@@ -151,7 +151,7 @@ func TestNATVerdictsMatchReferenceDuringChange(t *testing.T) {
 
 // In mode forward, each director gets one copy of every packet that it would accept from a
 // switch that floods.
-func TestForwardingReachesOwnersDuringChange(t *testing.T) {
+func TestForwardingReachesOwnersDuringPlanChange(t *testing.T) {
 	from, to := changingPlans()
 	w, all := newForwardingNetwork(t, 3, from)
 	w.renewLeases(1)
@@ -173,7 +173,7 @@ func TestForwardingReachesOwnersDuringChange(t *testing.T) {
 
 // Other services change back and forth under one lease. An unchanged service with its own
 // division loses no packet, and accepts none of another director's.
-func TestUnchangedServiceLosesNoPacketDuringChange(t *testing.T) {
+func TestUnchangedServiceLosesNoPacketDuringPlanChange(t *testing.T) {
 	from, to := changingPlans()
 	cfg := testConfig(time.Hour)
 	cfg.Plan, cfg.Backstop = from, true
@@ -249,9 +249,9 @@ func repeatInBackground(t testing.TB, f func()) (stop func()) {
 }
 
 // A service moves from one director to another. The taker does not reset an older connection,
-// and the giver leaves a new one alone. With the backstop, each director plays a real server
+// and the giver leaves a new one alone. With Config.Backstop, each director plays a real server
 // of its own IPVS.
-func TestChangeKeepsConnections(t *testing.T) {
+func TestPlanChangeKeepsConnections(t *testing.T) {
 	for _, ipvs := range []bool{true, false} {
 		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { testChangeKeepsConnections(t, ipvs) })
 	}
@@ -305,7 +305,7 @@ func testChangeKeepsConnections(t *testing.T, ipvs bool) {
 
 // Enter is no transaction, and does not wait for one. So another program's ruleset cannot
 // prolong the stage Both, in which flows are refused.
-func TestEnterWaitsForNoTransaction(t *testing.T) {
+func TestEnteringStageDoesNotWaitForOtherNftablesTransaction(t *testing.T) {
 	d := newDirectorWithChange(t)
 	d.addRecorder()
 	before, err := d.conn.GetGen()
@@ -332,7 +332,7 @@ func newDirectorWithChange(t *testing.T) *director {
 
 // Verify notices damage to the sets and chains of a change, and Prepare does not hide the
 // damage.
-func TestDamageToPreparedChangeIsDetected(t *testing.T) {
+func TestTamperingWithPreparedPlanChangeIsDetected(t *testing.T) {
 	d := newDirectorWithChange(t)
 	d.enter(partition.Switched)
 	for _, damage := range []string{
@@ -359,7 +359,7 @@ func TestDamageToPreparedChangeIsDetected(t *testing.T) {
 }
 
 // The BPF program needs no loopback interface for its lease, and so none for a change.
-func TestBPFChangeNeedsNoLoopback(t *testing.T) {
+func TestBPFPlanChangeWorksWithoutLoopbackInterface(t *testing.T) {
 	openFilter = openTC
 	defer func() { openFilter = openNftables }()
 	d := newDirectorWithChange(t)

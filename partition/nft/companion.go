@@ -11,23 +11,26 @@ import (
 	"saru/partition"
 )
 
-// A Companion is the table that accompanies the BPF program of package bpf. The program
-// decides the packets. The table has the chains that run after IPVS: mute and the backstop,
-// and under LVS-NAT leaks and masquerade. It also holds the lock against a second daemon.
-// Methods without a comment behave like those of Filter.
+// A Companion is the nftables table that accompanies the BPF program of package bpf. The
+// program decides the packets. The table has the chains that run after IPVS: those that keep
+// unknown connections from being reset, and under LVS-NAT those that drop or masquerade
+// untranslated packets. It also holds the lock against a second daemon. Methods without a
+// comment behave like those of Filter.
 //
 // The program gives the accept tag to each packet that it admits, and the table drops untagged
 // packets to a shared MAC. So nothing is accepted without the program, even on an interface
 // that marks every frame as PACKET_HOST, as a macvlan in mode passthru does.
 //
-// Two kinds of packets also need the table's gate, and so stop when the table is removed:
+// Two kinds of packets also need the netdev table to mark them as PACKET_HOST, and so stop
+// when the table is removed:
 //
 //   - real servers' packets, which must not leave untranslated;
 //   - all packets with Config.Own, which the kernel would otherwise accept unchecked.
 type Companion interface {
 	// Pass returns the accept tag: the value of skb->priority that marks an admitted packet.
 	Pass() [4]byte
-	// Gone reports whether a table with a gate was removed. It costs as much as Arm.
+	// Gone reports whether the table was removed, in the two cases above in which packets need
+	// it. Otherwise it returns false. It sends one datagram, as Arm does.
 	Gone() bool
 
 	Settle(buckets *partition.Set, d time.Duration) error
@@ -42,70 +45,71 @@ type Companion interface {
 
 // OpenCompanion is Open for a Companion.
 func OpenCompanion(cfg Config) (Companion, error) {
-	cfg.companion = true
+	cfg.isCompanion = true
 	f, err := Open(cfg)
 	if err != nil {
 		return nil, err
 	}
-	return companion{f}, nil
+	return bpfCompanion{f}, nil
 }
 
-type companion struct{ *Filter }
+type bpfCompanion struct{ *Filter }
 
-func (c companion) Pass() [4]byte { return c.secrets.acceptTag }
+func (c bpfCompanion) Pass() [4]byte { return c.secrets.acceptTag }
 
-func (c companion) Gone() bool {
+func (c bpfCompanion) Gone() bool {
 	if !c.cfg.Own && c.cfg.Inside == nil {
 		return false
 	}
-	consumed, err := c.renewer.send(opArm, 0)
+	consumed, err := c.leaseRenewer.send(opArmLease, 0)
 	return err == nil && !consumed
 }
 
-// buildCompanion makes the chains of a Companion.
-func (t *table) buildCompanion(cfg *Config, s secrets) {
+// buildBPFCompanionChains makes the chains of a Companion.
+func (t *table) buildBPFCompanionChains(cfg *Config, s filterSecrets) {
 	// The BPF program holds the buckets, so the table needs no sets for them.
-	t.open, t.rest, t.owned, t.held = nil, nil, nil, nil
+	t.openVerdicts, t.restVerdicts, t.openBuckets, t.restBuckets = nil, nil, nil, nil
 	t.chains = append(t.settleChains(cfg), t.dropUntaggedChain(cfg, s))
 	switch {
 	case cfg.Own:
-		t.gateChains = gateChains(cfg, s)
-		t.chains = append(t.chains, t.renewalChains(cfg, s)...)
+		t.netdevChains = setPacketHostChains(cfg, s)
+		t.chains = append(t.chains, t.leaseRenewalChains(cfg, s)...)
 	case cfg.Inside != nil:
-		ingress, gate := t.insideGateChains(cfg.Inside, s)
-		t.gateChains = []chain{gate}
-		t.chains = slices.Concat(t.chains, t.renewalChains(cfg, s), t.untranslatedChains(cfg), []chain{ingress})
-	case t.stage != nil:
-		t.chains = append(t.chains, t.renewalChains(cfg, s)...)
+		ingress, gate := t.insideAdmissionChains(cfg.Inside, s)
+		t.netdevChains = []chain{gate}
+		t.chains = slices.Concat(t.chains, t.leaseRenewalChains(cfg, s), t.untranslatedPacketChains(cfg), []chain{ingress})
+	case t.stageSet != nil:
+		t.chains = append(t.chains, t.leaseRenewalChains(cfg, s)...)
 	}
 }
 
 // dropUntaggedChain returns the input chain that drops packets for a VIP unless they have the
 // accept tag. It is bound to no interface, so it also guards an interface that was recreated.
-func (t *table) dropUntaggedChain(cfg *Config, s secrets) chain {
+func (t *table) dropUntaggedChain(cfg *Config, s filterSecrets) chain {
 	c := baseInputChain(s)
 	for _, f := range t.families {
 		for _, mac := range cfg.sharedMACs() {
-			c.rules = append(c.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), count(counterNoLease), drop()))...)
+			c.rules = append(c.rules, f.vipRules(rule(matchDstMAC(mac, expr.CmpOpEq), incrementCounter(counterNoLease), drop()))...)
 		}
 	}
 	return c
 }
 
-// insideGateChains returns one chain for the inet table and one for the netdev table. A real
-// server's packet needs both: the first replaces its accept tag with the fragment tag, which
-// the second admits. A packet for a VIP is already PACKET_HOST, and keeps its accept tag for
+// insideAdmissionChains returns the chains that admit the real servers' packets which the BPF
+// program has tagged: one chain for the inet table and one for the netdev table. Such a packet
+// needs both: the first replaces its accept tag with the fragment tag, which the second
+// admits. A packet for a VIP is already PACKET_HOST, and keeps its accept tag for
 // dropUntaggedChain.
-func (t *table) insideGateChains(in *Inside, s secrets) (ingress, gate chain) {
-	hook, device, hasTag := inetIngress, in.Interface, matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...)
+func (t *table) insideAdmissionChains(in *Inside, s filterSecrets) (ingress, gate chain) {
+	hook, device, hasTag := inetIngressHook, in.Interface, matchMeta(expr.MetaKeyPRIORITY, s.acceptTag[:]...)
 	ingress = chain{name: "ingress_inside", hook: &hook, priority: ingressPriority, device: device, rules: []exprs{
 		rule(hasTag, matchNotOtherHost(), accept()),
 		rule(hasTag, setPriorityVia(unix.NFT_REG_1, s.fragmentTag), accept()),
 	}}
 	for _, f := range t.families {
-		if f.inside != nil {
+		if f.realServerNetworks != nil {
 			ingress.rules = append(ingress.rules,
-				rule(matchNotOtherHost(), f.matchFromRealServer(), matchDstMAC(in.MAC, expr.CmpOpEq), count(counterNoLease), drop()))
+				rule(matchNotOtherHost(), f.matchFromRealServer(), matchDstMAC(in.MAC, expr.CmpOpEq), incrementCounter(counterNoLease), drop()))
 		}
 	}
 	gate = chain{name: "gate_inside", hook: nftables.ChainHookIngress, priority: ingressPriority + 1, device: device, rules: []exprs{

@@ -29,7 +29,8 @@ type Config struct {
 	// ShareID is 1 to 255, and unique among the shares of one network namespace.
 	ShareID int
 
-	// ShortLeases are the lengths for ArmShort: at most 8, each MinLease to Lease.
+	// ShortLeases are the lease durations that ArmShort may use instead of Lease. There are at
+	// most 8, each from MinLease to Lease.
 	ShortLeases []time.Duration
 
 	// Fragments limits how many fragments per second are admitted for reassembly. Zero means
@@ -42,8 +43,9 @@ type Config struct {
 	// PACKET_OTHERHOST. If the Fence is missing, the input hook still decides them.
 	Own bool
 
-	// Flooded is an optional shared MAC for use with Own. Frames to either MAC are treated
-	// alike, so the LAN may use both. It cannot be combined with Queues.
+	// Flooded is an optional shared MAC, which switches flood, for use with Own. Frames to it
+	// are treated like frames to MAC, so the LAN may use both. It cannot be combined with
+	// Queues.
 	Flooded net.HardwareAddr
 
 	// Relabeled is set if a forward.Relabeler readdresses all frames for a virtual address to
@@ -58,9 +60,10 @@ type Config struct {
 	// packets. It is nil if the real servers' packets do not pass this director.
 	Inside *Inside
 
-	// Backstop is set if IPVS takes the packets. SCTP packets that IPVS does not know are then
-	// dropped in the buckets given to Settle. Without IPVS (target "local") that would drop
-	// all SCTP. TCP needs no backstop, because this host's resets are dropped instead.
+	// Backstop adds a chain after IPVS, and must be set only if IPVS takes the packets. In the
+	// buckets given to Settle, the chain drops SCTP packets that IPVS does not know, so that
+	// the host does not abort their associations. Without IPVS (target "local") that would
+	// drop all SCTP. TCP needs no such chain, because this host's resets are dropped instead.
 	Backstop bool
 
 	// ResetDelay holds back the host's resets of each unknown TCP connection for this long
@@ -69,8 +72,9 @@ type Config struct {
 	// sends again after the delay. It is 0 for no delay, or 10 ms to 1 min with Backstop.
 	ResetDelay time.Duration
 
-	// companion is set by OpenCompanion.
-	companion bool
+	// isCompanion is set by OpenCompanion: a BPF program decides the packets, and the table
+	// only accompanies it.
+	isCompanion bool
 }
 
 // MinLease is the shortest lease. The kernel's timers have a resolution of up to 10 ms, and an
@@ -83,7 +87,8 @@ const DefaultFragments = 80_000
 
 func (c *Config) fragmentLimit() int { return cmp.Or(c.Fragments, DefaultFragments) }
 
-// armTimeout returns how long an armed heartbeat can be confirmed.
+// armTimeout returns for how long after Arm a heartbeat can still be confirmed: a third of the
+// lease.
 func (c *Config) armTimeout() time.Duration { return (c.Lease / 3).Truncate(time.Millisecond) }
 
 // leaseTimeout returns how long the lease lasts after a confirmation. Together with armTimeout
@@ -92,8 +97,8 @@ func (c *Config) leaseTimeout() time.Duration {
 	return c.Lease.Truncate(time.Millisecond) - c.armTimeout()
 }
 
-// matchForeignMAC matches frames to none of the shared MACs.
-func (c *Config) matchForeignMAC() exprs {
+// matchNoSharedMAC matches frames to none of the shared MACs.
+func (c *Config) matchNoSharedMAC() exprs {
 	var p exprs
 	for _, mac := range c.sharedMACs() {
 		p = rule(p, matchDstMAC(mac, expr.CmpOpNeq))

@@ -13,43 +13,45 @@ import (
 
 // This file expresses partition.Divider.Decide as rules.
 //
-// The maps open and rest hold a verdict for each bucket. A packet of one of our buckets
-// continues to the chain ours. A packet of a foreign bucket is dropped. A packet of a moving
-// bucket returns to the chain judged, which sends it to the chain moving. A packet that
-// matches no rule is dropped.
+// The maps "open" and "rest" hold a verdict for each bucket. A packet of one of our buckets
+// continues to the chain "ours". A packet of another director's bucket is dropped. A packet of
+// a moving bucket returns to the chain "judged", which sends it to the chain "moving". A
+// packet that matches no rule is dropped.
 
 // decisionChains returns the chains that decide the clients' packets of one family.
-func (t *table) decisionChains(f *servedFamily) []chain {
+func (t *table) decisionChains(f *vipFamily) []chain {
 	chains := []chain{
-		{name: "other_" + f.name, rules: append(t.verdictRules(kindDatagram, nil, bucketExprs{from: t.computeAddrBucket(&f.packet)}), drop())},
+		{name: "other_" + f.name, rules: append(t.verdictRules(kindDatagram, nil, bucketExprs{underOldPlan: t.computeAddrBucket(&f.packetLayout)}), drop())},
 	}
 	for k, p := range t.change.Pairs {
-		chains = append(chains, t.flowChains(f, t.nameSuffix(k), t.computeBuckets(f.family, &f.packet, p), matchBothPorts(p))...)
+		chains = append(chains, t.flowChains(f, t.nameSuffix(k), t.computeBuckets(f.ipFamily, &f.packetLayout, p), matchBothPorts(p))...)
 	}
-	chains = append(chains, t.icmpChains(f, rule(count(counterNeighbour), accept()), func(b bucketExprs) []exprs {
+	chains = append(chains, t.icmpChains(f, rule(incrementCounter(counterNeighbourDiscovery), accept()), func(b bucketExprs) []exprs {
 		return append(t.verdictRules(kindDatagram, nil, b), goTo("other_"+f.name))
 	})...)
-	services := t.serviceDispatchRules(f, &f.packet, partition.ProtosWithPorts, func(proto uint8, k int) string {
-		return t.flowChainName(partition.ProtoName(proto), k, f.family)
+	services := t.serviceDispatchRules(f, &f.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
+		return t.flowChainName(partition.ProtoName(proto), k, f.ipFamily)
 	})
 	return append(chains,
 		chain{name: "judge_" + f.name, rules: append(services,
-			rule(matchL4Proto(f.family.icmpProto), goTo("icmp_"+f.name)),
+			rule(matchL4Proto(f.ipFamily.icmpProto), goTo("icmp_"+f.name)),
 			goTo("other_"+f.name),
 		)},
-		chain{name: "judged_" + f.name, rules: []exprs{jump("judge_" + f.name), goTo(chainMoving)}},
+		chain{name: "judged_" + f.name, rules: []exprs{jump("judge_" + f.name), goTo(chainMovingBucket)}},
 	)
 }
 
-// flowChainName returns the name of the chain for the flows of Change.Pairs[k].
-func (t *table) flowChainName(prefix string, k int, f *family) string {
+// flowChainName returns the name of the chain for the flows whose old and new division are
+// Change.Pairs[k], such as tcp_0_ip.
+func (t *table) flowChainName(prefix string, k int, f *ipFamily) string {
 	return prefix + "_" + t.nameSuffix(k) + "_" + f.name
 }
 
-// flowChains returns a chain for each protocol with ports. matchPorts matches packets that
+// flowChains returns a chain each for TCP, UDP and SCTP, which computes a packet's bucket with
+// b and applies the bucket's verdict. matchPorts matches packets that are long enough to
 // contain both ports. It is nil if b reads the ports anyway.
-func (t *table) flowChains(f *servedFamily, suffix string, b bucketExprs, matchPorts exprs) []chain {
-	malformed := []exprs{rule(count(counterMalformed), drop())}
+func (t *table) flowChains(f *vipFamily, suffix string, b bucketExprs, matchPorts exprs) []chain {
+	malformed := []exprs{rule(incrementCounter(counterMalformed), drop())}
 	connections := func(opens func(bool) exprs) []exprs {
 		return slices.Concat(t.verdictRules(kindEstablished, opens(false), b), t.verdictRules(kindOpening, opens(true), b), malformed)
 	}
@@ -73,31 +75,31 @@ func matchBothPorts(p partition.Pair) exprs {
 // or to the quoted client if the quote has no ports. Other messages are decided by their
 // source address. rulesFor returns the rules that act on a quoted flow's bucket, and
 // onNeighbour is the action for neighbour discovery.
-func (t *table) icmpChains(f *servedFamily, onNeighbour exprs, rulesFor func(bucketExprs) []exprs) []chain {
-	byClient := chain{name: "quoted_" + f.name, rules: rulesFor(bucketExprs{from: t.computeAddrBucket(&f.quotes[0])})}
+func (t *table) icmpChains(f *vipFamily, onNeighbour exprs, rulesFor func(bucketExprs) []exprs) []chain {
+	byClient := chain{name: "quoted_" + f.name, rules: rulesFor(bucketExprs{underOldPlan: t.computeAddrBucket(&f.quoteLayouts[0])})}
 	chains := []chain{byClient}
 	icmp := chain{name: "icmp_" + f.name}
 	if !f.is4 {
 		icmp.rules = append(icmp.rules, rule(matchNeighbourDiscovery(), onNeighbour))
 	}
-	for i := range f.quotes {
-		l := &f.quotes[i]
+	for i := range f.quoteLayouts {
+		l := &f.quoteLayouts[i]
 		prefix := fmt.Sprintf("quote%d", i)
 		for _, kind := range partition.ICMPErrors(f.is4) {
 			icmp.rules = append(icmp.rules, rule(
-				matchTransport(0, kind), l.matchQuote,
+				matchTransportBytes(0, kind), l.matchICMPQuote,
 				// This load fails unless the quote has both ports.
-				exprs{loadPayload(transportHeader, unix.NFT_REG_1, l.servicePort, 4)},
+				exprs{loadPayload(transportHeader, unix.NFT_REG_1, l.servicePortOffset, 4)},
 				goTo(prefix+"_"+f.name)))
 		}
 		for k, p := range t.change.Pairs {
-			chains = append(chains, chain{name: t.flowChainName(prefix, k, f.family), rules: rulesFor(t.computeBuckets(f.family, l, p))})
+			chains = append(chains, chain{name: t.flowChainName(prefix, k, f.ipFamily), rules: rulesFor(t.computeBuckets(f.ipFamily, l, p))})
 		}
-		services := t.serviceDispatchRules(f, l, partition.ProtosWithPorts, func(_ uint8, k int) string { return t.flowChainName(prefix, k, f.family) })
+		services := t.serviceDispatchRules(f, l, partition.ProtosWithPorts, func(_ uint8, k int) string { return t.flowChainName(prefix, k, f.ipFamily) })
 		chains = append(chains, chain{name: prefix + "_" + f.name, rules: append(services, goTo(byClient.name))})
 	}
 	for _, kind := range partition.ICMPErrors(f.is4) {
-		icmp.rules = append(icmp.rules, rule(matchTransport(0, kind), f.matchQuotedAddresses(), goTo(byClient.name)))
+		icmp.rules = append(icmp.rules, rule(matchTransportBytes(0, kind), f.matchQuotedAddresses(), goTo(byClient.name)))
 	}
 	icmp.rules = append(icmp.rules, goTo("other_"+f.name))
 	return append(chains, icmp)
@@ -117,7 +119,7 @@ func matchNeighbourDiscovery() exprs {
 // serviceDispatchRules returns the rules that send a packet to the chain for its protocol and
 // its service's division. They search in the same order as partition.Divider. Packets of
 // protocols that are not in protos match none of the rules.
-func (t *table) serviceDispatchRules(f *servedFamily, l *layout, protos []uint8, chainName func(proto uint8, division int) string) []exprs {
+func (t *table) serviceDispatchRules(f *vipFamily, l *headerLayout, protos []uint8, chainName func(proto uint8, division int) string) []exprs {
 	var rules []exprs
 	words := l.addrLen / 4
 	for _, level := range []struct {
@@ -128,18 +130,18 @@ func (t *table) serviceDispatchRules(f *servedFamily, l *layout, protos []uint8,
 	}{
 		{
 			"services", t.change.Exact,
-			exprs{l.loadProto, loadPayload(l.addrBase, protoReg+1, l.vipAddr, l.addrLen), loadPayload(transportHeader, protoReg+1+words, l.servicePort, 2)},
+			exprs{l.loadProto, loadPayload(l.addrBase, protoReg+1, l.vipOffset, l.addrLen), loadPayload(transportHeader, protoReg+1+words, l.servicePortOffset, 2)},
 			[]nftables.SetDatatype{nftables.TypeInetProto, f.addrType, nftables.TypeInetService},
 		},
 		{
 			"addresses", t.change.AnyPort,
-			exprs{l.loadProto, loadPayload(l.addrBase, protoReg+1, l.vipAddr, l.addrLen)},
+			exprs{l.loadProto, loadPayload(l.addrBase, protoReg+1, l.vipOffset, l.addrLen)},
 			[]nftables.SetDatatype{nftables.TypeInetProto, f.addrType},
 		},
 	} {
 		var elements []nftables.SetElement
 		for e, k := range level.where {
-			if f.hasAddr(e.Addr) && slices.Contains(protos, e.Proto) {
+			if f.isFamilyOf(e.Addr) && slices.Contains(protos, e.Proto) {
 				elements = append(elements, nftables.SetElement{
 					Key:         endpointKey(e),
 					VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chainName(e.Proto, k)},
@@ -151,12 +153,12 @@ func (t *table) serviceDispatchRules(f *servedFamily, l *layout, protos []uint8,
 		}
 		m := t.newSet(fmt.Sprintf("%s_%s_%s", level.what, f.name, t.nameSuffix(len(t.constantSets))), nftables.MustConcatSetType(level.types...))
 		m.IsMap, m.DataType, m.Concatenation, m.Constant = true, nftables.TypeVerdict, true, true
-		t.constantSets = append(t.constantSets, filledSet{m, elements})
+		t.constantSets = append(t.constantSets, setWithElements{m, elements})
 		rules = append(rules, rule(level.key, exprs{verdictMap(m, protoReg)}))
 	}
 	for _, n := range t.change.Networks {
 		for _, proto := range protos {
-			if f.hasAddr(n.VIP.Addr()) && (n.Proto == 0 || n.Proto == proto) {
+			if f.isFamilyOf(n.VIP.Addr()) && (n.Proto == 0 || n.Proto == proto) {
 				rules = append(rules, rule(matchProto(l, proto), matchDstNetwork(l, n.VIP.Bits(), n.VIP.Addr().AsSlice()),
 					matchDstPort(l, n.Port), goTo(chainName(proto, n.Index))))
 			}
@@ -178,49 +180,51 @@ func endpointKey(e partition.Endpoint) []byte {
 	return key
 }
 
-func matchProto(l *layout, proto uint8) exprs {
+func matchProto(l *headerLayout, proto uint8) exprs {
 	return exprs{l.loadProto, &expr.Cmp{Op: expr.CmpOpEq, Register: protoReg, Data: []byte{proto}}}
 }
 
-func matchDstNetwork(l *layout, bits int, network []byte) exprs {
+func matchDstNetwork(l *headerLayout, bits int, network []byte) exprs {
 	return exprs{
-		loadPayload(l.addrBase, unix.NFT_REG_1, l.vipAddr, l.addrLen), andMask(unix.NFT_REG_1, prefixMask(bits, int(l.addrLen))),
+		loadPayload(l.addrBase, unix.NFT_REG_1, l.vipOffset, l.addrLen), andMask(unix.NFT_REG_1, prefixMask(bits, int(l.addrLen))),
 		compare(expr.CmpOpEq, network...),
 	}
 }
 
-func matchDstPort(l *layout, port uint16) exprs {
+func matchDstPort(l *headerLayout, port uint16) exprs {
 	if port == 0 {
 		return nil
 	}
-	return matchBytes(transportHeader, l.servicePort, expr.CmpOpEq, byte(port>>8), byte(port))
+	return matchBytes(transportHeader, l.servicePortOffset, expr.CmpOpEq, byte(port>>8), byte(port))
 }
 
-// These chains receive the packets that the maps open and rest do not drop.
+// These chains receive the packets of this director's open buckets, and of the buckets that
+// are moving to or from it.
 const (
-	chainOurs   = "ours"
-	chainMoving = "moving"
+	chainOwnedBucket  = "ours"
+	chainMovingBucket = "moving"
 )
 
-// movingChains returns the chains for moving buckets. The other director admits any packet
-// that opens a flow, and then owns that flow. This holds even for a retransmitted SYN of one
-// of our flows, since the other director has scheduled it again.
-func (t *table) movingChains() []chain {
-	record := chain{name: chainSupersede}
-	c := chain{name: chainMoving}
+// movingBucketChains returns the chains for buckets in which this director admits only
+// established flows. The bucket's other director admits any packet that opens a flow, and then
+// owns that flow, so these chains drop the flow's later packets. This holds even for a
+// retransmitted SYN of one of our flows, since the other director has scheduled it again.
+func (t *table) movingBucketChains() []chain {
+	record := chain{name: chainRecordSuperseded}
+	c := chain{name: chainMovingBucket}
 	for _, f := range t.families {
 		for _, p := range []struct {
 			proto byte
 			opens func(bool) exprs
 		}{{unix.IPPROTO_TCP, matchTCPSyn}, {unix.IPPROTO_SCTP, matchSCTPInit}} {
 			flow := rule(f.matchFamily(), matchL4Proto(p.proto), p.opens(true), f.loadFlowKey())
-			record.rules = append(record.rules, rule(flow, exprs{updateElement(f.superseded, keyReg, supersededTimeout)}, count(counterSuperseding)))
+			record.rules = append(record.rules, rule(flow, exprs{updateElement(f.supersededFlows, keyReg, supersededFlowTimeout)}, incrementCounter(counterSupersedingOpens)))
 			flow = rule(f.matchFamily(), matchL4Proto(p.proto), p.opens(false), f.loadFlowKey())
 			c.rules = append(c.rules,
-				rule(flow, exprs{inSet(f.superseded, keyReg)}, count(counterSuperseded), drop()),
-				rule(flow, goTo(chainOurs)))
+				rule(flow, exprs{inSet(f.supersededFlows, keyReg)}, incrementCounter(counterSupersededDrops), drop()),
+				rule(flow, goTo(chainOwnedBucket)))
 		}
 	}
-	c.rules = append(c.rules, jump(chainSupersede), drop())
+	c.rules = append(c.rules, jump(chainRecordSuperseded), drop())
 	return []chain{c, record}
 }

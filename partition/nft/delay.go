@@ -25,61 +25,64 @@ const (
 	// not delayed.
 	maxDelayedResets = 65535
 
-	// unknownResetTimeout is how long after the delay a reset is remembered. It is longer than the 120 s
-	// between two retransmissions (TCP_RTO_MAX) and the 75 s between two keepalives of Linux.
-	unknownResetTimeout = 130 * time.Second
+	// seenResetTimeout is how long after its delay a reset is remembered, so that a repetition
+	// is not delayed again. It is longer than the 120 s between two retransmissions
+	// (TCP_RTO_MAX) and the 75 s between two keepalives of Linux.
+	seenResetTimeout = 130 * time.Second
 
-	// probeAnswerTimeout is how long the host may take to answer a probe.
+	// probeAnswerTimeout is how long after another director's probe arrives this host's reset
+	// of it is exempt from the delay.
 	probeAnswerTimeout = time.Second
 
 	tcpSeqOffset, tcpAckOffset = 4, 8 // These are offsets in the TCP header.
 )
 
-// addDelaySets gives each family the sets unknown and delayed, if resets are delayed.
-func (t *table) addDelaySets(cfg *Config) {
+// addResetDelaySets gives each address family the two sets that remember this host's TCP
+// resets, if Config.ResetDelay is set.
+func (t *table) addResetDelaySets(cfg *Config) {
 	if cfg.ResetDelay == 0 {
 		return
 	}
 	for i := range t.families {
 		f := &t.families[i]
 		key := nftables.MustConcatSetType(f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeMark)
-		f.unknown, f.delayed = t.newDynamicSet("unknown_"+f.name, key, maxDelayedResets), t.newDynamicSet("delayed_"+f.name, key, maxDelayedResets)
-		f.unknown.Concatenation, f.delayed.Concatenation = true, true
+		f.seenResets, f.delayedResets = t.newDynamicSet("unknown_"+f.name, key, maxDelayedResets), t.newDynamicSet("delayed_"+f.name, key, maxDelayedResets)
+		f.seenResets.Concatenation, f.delayedResets.Concatenation = true, true
 	}
 }
 
-// delayResetChains appends a jump to the chain muted for each family, and returns the jumps'
-// targets. Those chains drop a reset until its delay is over.
+// delayResetChains returns a chain for each address family that drops a TCP reset until its
+// delay is over. It appends the jumps to those chains to the chain muted.
 func (t *table) delayResetChains(cfg *Config, muted *chain) (chains []chain) {
 	if cfg.ResetDelay == 0 {
 		return nil
 	}
 	for i := range t.families {
-		f := t.families[i].mirror()
+		f := t.families[i].reversed()
 		name, key := "delay_"+f.name, f.loadResetKey(tcpSeqOffset)
 		muted.rules = append(muted.rules, f.vipRules(jump(name))...)
 		chains = append(chains, chain{name: name, rules: []exprs{
-			rule(key, exprs{inSet(f.unknown, keyReg), notInSet(f.delayed, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
+			rule(key, exprs{inSet(f.seenResets, keyReg), notInSet(f.delayedResets, keyReg), &expr.Verdict{Kind: expr.VerdictReturn}}),
 			// In the other order, a second processor could find a new key in unknown alone.
-			rule(key, exprs{insertElement(f.delayed, keyReg, cfg.ResetDelay), insertElement(f.unknown, keyReg, cfg.ResetDelay+unknownResetTimeout)},
-				count(counterSilenced), drop()),
-			count(counterUndelayed),
+			rule(key, exprs{insertElement(f.delayedResets, keyReg, cfg.ResetDelay), insertElement(f.seenResets, keyReg, cfg.ResetDelay+seenResetTimeout)},
+				incrementCounter(counterResetsSuppressed), drop()),
+			incrementCounter(counterResetsUndelayed),
 		}})
 	}
 	return chains
 }
 
-// probeExemptionRules returns rules for the input hook after IPVS. When another director's
+// exemptProbesFromDelayRules returns rules for the input hook after IPVS. When another director's
 // probe arrives, they record its reset in advance, so that the reset passes at once. A probe
 // is never retransmitted.
 //
 // A probe is a bare ACK without options, with a window of 64240 and with 0 as its IPv4
 // identification or IPv6 flow label (saru/internal/saru/prober). A client's ACK that looks the same
 // is merely reset without delay.
-func (t *table) probeExemptionRules() (rules []exprs) {
+func (t *table) exemptProbesFromDelayRules() (rules []exprs) {
 	for i := range t.families {
 		f := &t.families[i]
-		if f.unknown == nil {
+		if f.seenResets == nil {
 			continue
 		}
 		lengthAndID := []byte{0, 40, 0, 0}
@@ -87,17 +90,18 @@ func (t *table) probeExemptionRules() (rules []exprs) {
 			lengthAndID = []byte{0, 0, 0, 20}
 		}
 		rules = append(rules, f.vipRules(rule(
-			matchL4Proto(unix.IPPROTO_TCP), matchTransport(12, 0x50, 0x10, 0xfa, 0xf0), matchBytes(networkHeader, 2, expr.CmpOpEq, lengthAndID...),
-			f.loadResetKey(tcpAckOffset), exprs{insertElement(f.unknown, keyReg, probeAnswerTimeout)},
+			matchL4Proto(unix.IPPROTO_TCP), matchTransportBytes(12, 0x50, 0x10, 0xfa, 0xf0), matchBytes(networkHeader, 2, expr.CmpOpEq, lengthAndID...),
+			f.loadResetKey(tcpAckOffset), exprs{insertElement(f.seenResets, keyReg, probeAnswerTimeout)},
 		))...)
 	}
 	return rules
 }
 
-// loadResetKey loads a key of the sets unknown and delayed at keyReg. It is loadFlowKey with the
-// number at an offset of the TCP header in place of the protocol.
-func (f *family) loadResetKey(number uint32) exprs {
+// loadResetKey loads the key that identifies a TCP reset into the registers from keyReg on:
+// the addresses, the ports, and the sequence or acknowledgement number. number is the offset
+// of that field in the TCP header.
+func (f *ipFamily) loadResetKey(number uint32) exprs {
 	key := f.loadFlowKey()
-	key[len(key)-1] = loadPayload(transportHeader, keyReg+f.packet.addrLen/2+2, number, 4)
+	key[len(key)-1] = loadPayload(transportHeader, keyReg+f.packetLayout.addrLen/2+2, number, 4)
 	return key
 }

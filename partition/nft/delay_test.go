@@ -65,7 +65,7 @@ func (s *delayNetwork) awaitSilenced(n uint64) uint64 {
 
 // A connection survives a short time at a director that does not know it. If that happens
 // again and lasts, the connection gets the whole delay once more, and then a reset.
-func TestResetIsDelayed(t *testing.T) {
+func TestTCPResetOfUnknownConnectionIsDelayed(t *testing.T) {
 	s := newDelayNetwork(t)
 	var silenced uint64
 	for _, service := range s.services {
@@ -107,7 +107,7 @@ func TestResetIsDelayed(t *testing.T) {
 }
 
 // A SYN to a closed port and another director's probe are reset at once. Each is sent only once.
-func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
+func TestResetsForClosedPortsAndProbesAreNotDelayed(t *testing.T) {
 	s := newDelayNetwork(t)
 	s.giveAll(0)
 	var questions []prober.Request
@@ -129,7 +129,7 @@ func TestRefusalsAndProbesAreNotDelayed(t *testing.T) {
 
 // Resets that the filter has no room to remember pass at once, and are counted. Otherwise their
 // clients would never get one.
-func TestResetsBeyondTheLimitAreNotDelayed(t *testing.T) {
+func TestTCPResetsAreNotDelayedWhenDelaySetIsFull(t *testing.T) {
 	need.Long(t)
 	const limit, more = 65535, 10
 	d := newDelayNetwork(t).directors[0]

@@ -70,7 +70,7 @@
 // A chain of family inet may set the packet type only in prerouting, which a frame for
 // another host never reaches (nft_meta_set_validate in net/netfilter/nft_meta.c). A netdev
 // chain may, but no table can see another table's sets. So the inet table marks our packets
-// with the accept tag, and the netdev table's chain, the gate, admits them. The tag is a random
+// with the accept tag, and the netdev table's chain, named gate, admits them. The tag is a random
 // value, new at each Open, in skb->priority, which is 0 on arrival. Companion and the BPF
 // program call it the pass. If either table is missing, nothing is admitted. The input chain
 // clears the tag.

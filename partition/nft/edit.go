@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A tableEdit turns the table old into next while packets pass and buckets move. Hooks, counters
-// and the sets that both have stay in place, with their elements.
+// A tableEdit turns oldTable into newTable while packets pass and buckets move. Hooks,
+// counters and the sets that both have stay in place, with their elements.
 //
 // A single transaction could give packets the wrong verdict. A packet that is in the rules
 // during a commit finishes with the old rules, but looks up elements of the new generation. It
@@ -29,48 +29,49 @@ import (
 //
 // A name must mean the same in both tables: see table.nameSuffix.
 type tableEdit struct {
-	// conn is used only by the edit.
-	conn      *nftables.Conn
-	inspector *inspector
+	// conn is a netlink connection that only the edit uses, so other calls cannot flush its
+	// half-built transactions.
+	conn           *nftables.Conn
+	tamperDetector *tamperDetector
 	// writeMu is the lock of the methods that move buckets. The edit holds it for one
 	// transaction at a time.
 	writeMu sync.Locker
 
-	old, next         *table
-	oldSets, nextSets []filledSet
+	oldTable, newTable *table
+	oldSets, newSets   []setWithElements
 
-	// bucketSets returns the sets of next that depend on the buckets, with their current
-	// elements. It is called under writeMu, before step 2.
-	bucketSets func() []filledSet
-	// adopt makes next the table whose sets are kept up to date. It is called under writeMu,
-	// after step 2.
-	adopt func()
+	// currentBucketSets returns the sets of the new table that depend on the buckets, with
+	// their current elements. It is called under writeMu, before step 2.
+	currentBucketSets func() []setWithElements
+	// switchToNewTable makes the Filter or Forwarder write its buckets to the new table's sets
+	// from now on. It is called under writeMu, after step 2.
+	switchToNewTable func()
 }
 
 // run carries out the edit. It renews the fingerprint only for the chains that it writes. So
 // damage to any other part is still detected afterwards, and so is an unfinished edit.
 func (e *tableEdit) run() error {
-	added, addedSets := exceptNamed(e.next.chains, e.old.chains), exceptNamed(e.nextSets, e.oldSets)
-	if err := errors.Join(e.next.queueCreate(e.conn, added, addedSets), e.commit()); err != nil {
+	added, addedSets := subtractByName(e.newTable.chains, e.oldTable.chains), subtractByName(e.newSets, e.oldSets)
+	if err := errors.Join(e.newTable.enqueueCreate(e.conn, added, addedSets), e.commit()); err != nil {
 		return err
 	}
-	shared := exceptNamed(e.next.chains, added)
+	shared := subtractByName(e.newTable.chains, added)
 	err := e.addRules(added)
 	if err == nil {
 		err = e.rewriteSharedChains(shared)
 	}
 	if err != nil {
-		return errors.Join(err, e.delete(added, addedSets))
+		return errors.Join(err, e.deleteChainsAndSets(added, addedSets))
 	}
-	if err := e.inspector.recordRules(e.next.Table, shared); err != nil {
+	if err := e.tamperDetector.recordRules(e.newTable.Table, shared); err != nil {
 		return err
 	}
-	awaitPacketsInHooks()
-	stale, staleSets := exceptNamed(e.old.chains, shared), exceptNamed(e.oldSets, e.nextSets)
-	if err := e.delete(stale, staleSets); err != nil {
+	waitForPacketsToLeaveHooks()
+	stale, staleSets := subtractByName(e.oldTable.chains, shared), subtractByName(e.oldSets, e.newSets)
+	if err := e.deleteChainsAndSets(stale, staleSets); err != nil {
 		return err
 	}
-	e.inspector.adjustCounts(e.next.Table, len(added)-len(stale), len(addedSets)-len(staleSets))
+	e.tamperDetector.adjustExpectedCounts(e.newTable.Table, len(added)-len(stale), len(addedSets)-len(staleSets))
 	return nil
 }
 
@@ -85,61 +86,64 @@ func (e *tableEdit) commit() error {
 func (e *tableEdit) addRules(chains []chain) error {
 	for batch := range chainBatches(chains) {
 		for _, ch := range batch {
-			ch.queueRules(e.conn, e.next.Table)
+			ch.enqueueRules(e.conn, e.newTable.Table)
 		}
 		if err := e.commit(); err != nil {
 			return err
 		}
-		if err := e.inspector.recordChains(e.next.Table, batch); err != nil {
+		if err := e.tamperDetector.recordChains(e.newTable.Table, batch); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// rewriteSharedChains is step 2. It also fills the new sets of buckets, which may have moved since step 1.
+// rewriteSharedChains replaces the rules of the chains that both tables have, in one
+// transaction (step 2 of the edit). It also fills the new sets of buckets, since buckets may
+// have moved since those sets were created.
 func (e *tableEdit) rewriteSharedChains(chains []chain) (err error) {
 	for _, ch := range chains {
-		e.conn.FlushChain(&nftables.Chain{Name: ch.name, Table: e.next.Table})
-		ch.queueRules(e.conn, e.next.Table)
+		e.conn.FlushChain(&nftables.Chain{Name: ch.name, Table: e.newTable.Table})
+		ch.enqueueRules(e.conn, e.newTable.Table)
 	}
 	yieldCPU()
 	e.writeMu.Lock()
 	defer e.writeMu.Unlock()
-	for _, s := range exceptNamed(e.bucketSets(), e.oldSets) {
+	for _, s := range subtractByName(e.currentBucketSets(), e.oldSets) {
 		err = errors.Join(err, e.conn.SetAddElements(s.Set, s.elements))
 	}
 	if err = errors.Join(err, e.conn.Flush()); err == nil {
-		e.adopt()
+		e.switchToNewTable()
 	}
 	return err
 }
 
-// delete removes chains and sets, which may refer to each other.
-func (e *tableEdit) delete(chains []chain, sets []filledSet) error {
+// deleteChainsAndSets removes chains and sets, which may refer to each other.
+func (e *tableEdit) deleteChainsAndSets(chains []chain, sets []setWithElements) error {
 	for _, ch := range chains {
-		e.conn.FlushChain(&nftables.Chain{Name: ch.name, Table: e.next.Table})
+		e.conn.FlushChain(&nftables.Chain{Name: ch.name, Table: e.newTable.Table})
 	}
 	for _, s := range sets {
 		e.conn.DelSet(s.Set)
 	}
 	for _, ch := range chains {
-		e.conn.DelChain(&nftables.Chain{Name: ch.name, Table: e.next.Table})
+		e.conn.DelChain(&nftables.Chain{Name: ch.name, Table: e.newTable.Table})
 	}
-	e.inspector.forgetChains(e.next.Table, chains)
+	e.tamperDetector.forgetChains(e.newTable.Table, chains)
 	return e.commit()
 }
 
-// batchRules is the number of rules at which a batch is full.
-const batchRules = 128
+// rulesPerBatch is about how many rules are written or verified at once, before other threads
+// get a turn.
+const rulesPerBatch = 128
 
-// chainBatches yields the chains in batches of about batchRules rules, and lets other threads
+// chainBatches yields the chains in batches of about rulesPerBatch rules, and lets other threads
 // run in between.
 func chainBatches(chains []chain) iter.Seq[[]chain] {
 	return func(yield func([]chain) bool) {
 		first, rules := 0, 0
 		for i, ch := range chains {
-			if rules >= batchRules {
+			if rules >= rulesPerBatch {
 				if !yield(chains[first:i]) {
 					return
 				}
@@ -158,19 +162,21 @@ func chainBatches(chains []chain) iter.Seq[[]chain] {
 // middle of an edit.
 var yieldCPU = func() { time.Sleep(100 * time.Microsecond) }
 
-// nameSuffix formats an index for the name of a chain or set. An index has another meaning
-// after each edit, so the suffix includes the table's edition.
+// nameSuffix formats an index for the name of a chain or set, such as "3" or "3v2". An index
+// has another meaning after each edit of the table, so the suffix includes the number of
+// edits.
 func (t *table) nameSuffix(number int) string {
-	if t.edition == 0 {
+	if t.editCount == 0 {
 		return fmt.Sprint(number)
 	}
-	return fmt.Sprintf("%dv%d", number, t.edition)
+	return fmt.Sprintf("%dv%d", number, t.editCount)
 }
 
-// queueCreate queues empty chains, and sets that may refer to them.
-func (t *table) queueCreate(c *nftables.Conn, chains []chain, sets []filledSet) error {
+// enqueueCreate adds the creation of empty chains, and of sets that may refer to them, to the
+// pending transaction of c.
+func (t *table) enqueueCreate(c *nftables.Conn, chains []chain, sets []setWithElements) error {
 	for _, ch := range chains {
-		ch.queueDeclare(c, t.Table)
+		ch.enqueueDeclare(c, t.Table)
 	}
 	for _, s := range sets {
 		if err := c.AddSet(s.Set, s.elements); err != nil {
@@ -180,22 +186,22 @@ func (t *table) queueCreate(c *nftables.Conn, chains []chain, sets []filledSet) 
 	return nil
 }
 
-// queueCreateWithRules is like queueCreate, and also queues the chains' rules.
-func (t *table) queueCreateWithRules(c *nftables.Conn, chains []chain, sets []filledSet) error {
-	if err := t.queueCreate(c, chains, sets); err != nil {
+// enqueueCreateWithRules is like enqueueCreate, and also adds the chains' rules.
+func (t *table) enqueueCreateWithRules(c *nftables.Conn, chains []chain, sets []setWithElements) error {
+	if err := t.enqueueCreate(c, chains, sets); err != nil {
 		return err
 	}
 	for _, ch := range chains {
-		ch.queueRules(c, t.Table)
+		ch.enqueueRules(c, t.Table)
 	}
 	return nil
 }
 
-func (ch chain) key() string    { return ch.name }
-func (s filledSet) key() string { return s.Name }
+func (ch chain) key() string          { return ch.name }
+func (s setWithElements) key() string { return s.Name }
 
-// exceptNamed returns the items of all whose names do not occur in others.
-func exceptNamed[T interface{ key() string }](all, others []T) []T {
+// subtractByName returns the items of all whose names do not occur in others.
+func subtractByName[T interface{ key() string }](all, others []T) []T {
 	names := make(map[string]bool, len(others))
 	for _, o := range others {
 		names[o.key()] = true
@@ -203,9 +209,10 @@ func exceptNamed[T interface{ key() string }](all, others []T) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(a T) bool { return names[a.key()] })
 }
 
-// awaitPacketsInHooks waits until all packets that are in a hook have left it. The system call
-// is synchronize_rcu (kernel/sched/membarrier.c). A kernel with nohz_full refuses it.
-func awaitPacketsInHooks() {
+// waitForPacketsToLeaveHooks waits until all packets that are in a hook have left it. The
+// system call is synchronize_rcu (kernel/sched/membarrier.c). A kernel with nohz_full refuses
+// it.
+func waitForPacketsToLeaveHooks() {
 	const global = 1 // MEMBARRIER_CMD_GLOBAL
 	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, global, 0, 0); errno != 0 {
 		time.Sleep(100 * time.Millisecond)

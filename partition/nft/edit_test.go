@@ -10,7 +10,7 @@ import (
 )
 
 // Damage at any step of an edit must not become part of the next fingerprint.
-func TestDamageDuringEditIsDetected(t *testing.T) {
+func TestTamperingDuringTableEditIsDetected(t *testing.T) {
 	d := newDirectorWithChange(t)
 	from, to := d.change.From.Plan, d.change.To.Plan
 	steps := nft.AtEachStep(func() { d.prepare(from, to) }, func(int) {})

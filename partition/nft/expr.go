@@ -23,7 +23,7 @@ const (
 	bucketReg = unix.NFT_REG32_12
 )
 
-// exprs is a rule, or a part of one.
+// exprs is a list of nftables expressions: a rule, or a part of one.
 type exprs = []expr.Any
 
 func rule(phrases ...exprs) exprs { return slices.Concat(phrases...) }
@@ -62,11 +62,11 @@ func andMask(reg uint32, mask []byte) expr.Any {
 	}
 }
 
-func matchTransport(offset uint32, want ...byte) exprs {
+func matchTransportBytes(offset uint32, want ...byte) exprs {
 	return matchBytes(transportHeader, offset, expr.CmpOpEq, want...)
 }
 
-func matchTransportNot(offset uint32, want ...byte) exprs {
+func matchTransportBytesNot(offset uint32, want ...byte) exprs {
 	return matchBytes(transportHeader, offset, expr.CmpOpNeq, want...)
 }
 
@@ -106,9 +106,9 @@ func matchUnknownConnReset() exprs {
 func matchSCTPInit(opens bool) exprs {
 	const chunk, init = 12, 1
 	if opens {
-		return matchTransport(chunk, init)
+		return matchTransportBytes(chunk, init)
 	}
-	return matchTransportNot(chunk, init)
+	return matchTransportBytesNot(chunk, init)
 }
 
 func inSet(set *nftables.Set, reg uint32) expr.Any {
@@ -157,16 +157,16 @@ func deleteElement(set *nftables.Set, reg uint32) expr.Any {
 	return &expr.Dynset{SrcRegKey: reg, SetName: set.Name, SetID: set.ID, Operation: opDelete}
 }
 
-// matchOverRate matches the packets that exceed a rate. It allows a burst of a quarter of a
+// matchOverRateLimit matches the packets that exceed a rate. It allows a burst of a quarter of a
 // second.
-func matchOverRate(perSecond int) exprs {
+func matchOverRateLimit(perSecond int) exprs {
 	return exprs{&expr.Limit{
 		Type: expr.LimitTypePkts, Rate: uint64(perSecond), Unit: expr.LimitTimeSecond,
 		Burst: uint32(max(perSecond/4, 1)), Over: true,
 	}}
 }
 
-func count(name string) exprs {
+func incrementCounter(name string) exprs {
 	return exprs{&expr.Objref{Type: unix.NFT_OBJECT_COUNTER, Name: name}}
 }
 
@@ -177,8 +177,8 @@ func overwriteReg(reg uint32, value [4]byte) expr.Any {
 	return &expr.Bitwise{SourceRegister: reg, DestRegister: reg, Len: 4, Mask: make([]byte, 4), Xor: value[:]}
 }
 
-// setPriorityVia is a faster setPriority. It needs a register that the rule has already
-// written.
+// setPriorityVia writes skb->priority, like setPriority but faster. It reuses the register
+// reg, which the rule must have written before.
 func setPriorityVia(reg uint32, value [4]byte) exprs {
 	return exprs{overwriteReg(reg, value), &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg, SourceRegister: true}}
 }

@@ -11,8 +11,8 @@ import (
 	"saru/partition"
 )
 
-// A family holds the differences between IPv4 and IPv6.
-type family struct {
+// An ipFamily holds what the rules need to know about IPv4 or about IPv6.
+type ipFamily struct {
 	// name is the suffix of the family's chains and sets.
 	name      string
 	is4       bool
@@ -24,24 +24,27 @@ type family struct {
 	// nextHeaderOffset locates the next header field, for a cheap test that rules out
 	// fragments. It is 0 for IPv4, where matchFragment is cheap itself.
 	nextHeaderOffset uint32
-	packet           layout
-	// quotes are the layouts of the packets that an ICMP error can quote.
-	quotes []layout
+	// packetLayout locates the addresses and ports of the packet itself.
+	packetLayout headerLayout
+	// quoteLayouts locate the addresses and ports of the packet that an ICMP error quotes.
+	// IPv6 has a second layout, for a quote with a fragment header.
+	quoteLayouts []headerLayout
 }
 
-// A layout locates the fields that decide the bucket, by their role. A quoted packet went from
-// the service to the client, so its source and destination are exchanged.
-type layout struct {
-	// addrBase is the header from which the offsets clientAddr and vipAddr count.
-	addrBase            expr.PayloadBase
-	clientAddr, vipAddr uint32
-	addrLen             uint32
-	// clientPort and servicePort count from the transport header.
-	clientPort, servicePort uint32
+// A headerLayout gives the offsets of the fields that decide the bucket: the client's and the
+// service's address and port. A quoted packet went from the service to the client, so its
+// source and destination are exchanged.
+type headerLayout struct {
+	// addrBase is the header from which clientAddrOffset and vipOffset count.
+	addrBase                    expr.PayloadBase
+	clientAddrOffset, vipOffset uint32
+	addrLen                     uint32
+	// clientPortOffset and servicePortOffset count from the transport header.
+	clientPortOffset, servicePortOffset uint32
 	// loadProto loads the protocol number into protoReg.
 	loadProto expr.Any
-	// matchQuote matches the ICMP errors whose quote has this layout.
-	matchQuote exprs
+	// matchICMPQuote matches the ICMP errors whose quote has this layout.
+	matchICMPQuote exprs
 }
 
 const (
@@ -50,19 +53,19 @@ const (
 	ip6HeaderLen  = 40
 )
 
-var families = [...]family{
+var ipFamilies = [...]ipFamily{
 	{
 		name: "ip", is4: true, etherType: unix.ETH_P_IP, addrType: nftables.TypeIPAddr, icmpProto: unix.IPPROTO_ICMP,
 		// A fragment has the flag "more fragments" or an offset (RFC 791 section 3.1). The
 		// load includes the identification, since the kernel loads four bytes faster than two.
 		matchFragment: matchBits(networkHeader, 4, []byte{0, 0, 0x3f, 0xff}, expr.CmpOpNeq, 0, 0, 0, 0),
-		packet:        layout{addrBase: networkHeader, clientAddr: 12, vipAddr: 16, addrLen: 4, clientPort: 0, servicePort: 2, loadProto: loadPayload(networkHeader, protoReg, 9, 1)},
-		quotes: []layout{{
-			addrBase: transportHeader, clientAddr: icmpHeaderLen + 16, vipAddr: icmpHeaderLen + 12, addrLen: 4,
-			clientPort: icmpHeaderLen + 22, servicePort: icmpHeaderLen + 20, loadProto: loadQuotedProto(icmpHeaderLen + 9),
-			matchQuote: rule(
+		packetLayout:  headerLayout{addrBase: networkHeader, clientAddrOffset: 12, vipOffset: 16, addrLen: 4, clientPortOffset: 0, servicePortOffset: 2, loadProto: loadPayload(networkHeader, protoReg, 9, 1)},
+		quoteLayouts: []headerLayout{{
+			addrBase: transportHeader, clientAddrOffset: icmpHeaderLen + 16, vipOffset: icmpHeaderLen + 12, addrLen: 4,
+			clientPortOffset: icmpHeaderLen + 22, servicePortOffset: icmpHeaderLen + 20, loadProto: loadQuotedProto(icmpHeaderLen + 9),
+			matchICMPQuote: rule(
 				// Only a quoted header without options has its ports at a fixed offset.
-				matchTransport(icmpHeaderLen, 0x45),
+				matchTransportBytes(icmpHeaderLen, 0x45),
 				matchBits(transportHeader, icmpHeaderLen+6, []byte{0x1f, 0xff}, expr.CmpOpEq, 0, 0),
 			),
 		}},
@@ -76,11 +79,11 @@ var families = [...]family{
 			},
 			compare(expr.CmpOpEq, 1),
 		},
-		packet: layout{addrBase: networkHeader, clientAddr: 8, vipAddr: 24, addrLen: 16, clientPort: 0, servicePort: 2, loadProto: loadL4Proto()},
-		quotes: []layout{
-			quotedIPv6Layout(ip6HeaderLen, loadQuotedProto(icmpHeaderLen+6), matchTransportNot(icmpHeaderLen+6, unix.IPPROTO_FRAGMENT)),
+		packetLayout: headerLayout{addrBase: networkHeader, clientAddrOffset: 8, vipOffset: 24, addrLen: 16, clientPortOffset: 0, servicePortOffset: 2, loadProto: loadL4Proto()},
+		quoteLayouts: []headerLayout{
+			quotedIPv6Layout(ip6HeaderLen, loadQuotedProto(icmpHeaderLen+6), matchTransportBytesNot(icmpHeaderLen+6, unix.IPPROTO_FRAGMENT)),
 			quotedIPv6Layout(ip6HeaderLen+8, loadQuotedProto(icmpHeaderLen+ip6HeaderLen),
-				matchTransport(icmpHeaderLen+6, unix.IPPROTO_FRAGMENT),
+				matchTransportBytes(icmpHeaderLen+6, unix.IPPROTO_FRAGMENT),
 				matchBits(transportHeader, icmpHeaderLen+ip6HeaderLen+2, []byte{0xff, 0xf8}, expr.CmpOpEq, 0, 0)),
 		},
 	},
@@ -88,11 +91,11 @@ var families = [...]family{
 
 // quotedIPv6Layout returns the layout of a quoted IPv6 packet whose ports are at the given
 // offset.
-func quotedIPv6Layout(ports uint32, proto expr.Any, also ...exprs) layout {
-	return layout{
-		addrBase: transportHeader, clientAddr: icmpHeaderLen + 24, vipAddr: icmpHeaderLen + 8, addrLen: 16,
-		clientPort: icmpHeaderLen + ports + 2, servicePort: icmpHeaderLen + ports, loadProto: proto,
-		matchQuote: rule(append([]exprs{matchBits(transportHeader, icmpHeaderLen, []byte{0xf0}, expr.CmpOpEq, 0x60)}, also...)...),
+func quotedIPv6Layout(ports uint32, proto expr.Any, also ...exprs) headerLayout {
+	return headerLayout{
+		addrBase: transportHeader, clientAddrOffset: icmpHeaderLen + 24, vipOffset: icmpHeaderLen + 8, addrLen: 16,
+		clientPortOffset: icmpHeaderLen + ports + 2, servicePortOffset: icmpHeaderLen + ports, loadProto: proto,
+		matchICMPQuote: rule(append([]exprs{matchBits(transportHeader, icmpHeaderLen, []byte{0xf0}, expr.CmpOpEq, 0x60)}, also...)...),
 	}
 }
 
@@ -107,14 +110,14 @@ func loadQuotedProto(offset uint32) expr.Any {
 // port.
 const protoReg = keyReg
 
-func (f *family) matchFamily() exprs {
+func (f *ipFamily) matchFamily() exprs {
 	return matchMeta(expr.MetaKeyPROTOCOL, binary.BigEndian.AppendUint16(nil, f.etherType)...)
 }
 
 // unfragmentedRules returns rules that apply action to TCP and UDP packets without extension
 // headers, which cannot be fragments. They spare most IPv6 packets the costly matchFragment.
 // IPv4 needs no such rules.
-func (f *family) unfragmentedRules(action exprs) (rules []exprs) {
+func (f *ipFamily) unfragmentedRules(action exprs) (rules []exprs) {
 	for _, proto := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		if f.nextHeaderOffset != 0 {
 			rules = append(rules, rule(matchBytes(networkHeader, f.nextHeaderOffset, expr.CmpOpEq, proto), action))
@@ -123,53 +126,54 @@ func (f *family) unfragmentedRules(action exprs) (rules []exprs) {
 	return rules
 }
 
-// hasAddr reports whether an address is of this family.
-func (f *family) hasAddr(a netip.Addr) bool { return a.Is4() == f.is4 }
+// isFamilyOf reports whether an address is of this family.
+func (f *ipFamily) isFamilyOf(a netip.Addr) bool { return a.Is4() == f.is4 }
 
-// loadFlowKey loads a flow's addresses, ports and protocol at keyReg, as a key of the set
-// superseded.
-func (f *family) loadFlowKey() exprs {
-	l := &f.packet
+// loadFlowKey loads a flow's addresses, ports and protocol into the registers from keyReg on.
+// That is the key of the set "superseded", which holds the flows that another director has
+// opened.
+func (f *ipFamily) loadFlowKey() exprs {
+	l := &f.packetLayout
 	words := l.addrLen / 4
 	return exprs{
-		loadPayload(l.addrBase, keyReg, l.clientAddr, l.addrLen),
-		loadPayload(l.addrBase, keyReg+words, l.vipAddr, l.addrLen),
-		loadPayload(transportHeader, keyReg+2*words, l.clientPort, 2),
-		loadPayload(transportHeader, keyReg+2*words+1, l.servicePort, 2),
+		loadPayload(l.addrBase, keyReg, l.clientAddrOffset, l.addrLen),
+		loadPayload(l.addrBase, keyReg+words, l.vipOffset, l.addrLen),
+		loadPayload(transportHeader, keyReg+2*words, l.clientPortOffset, 2),
+		loadPayload(transportHeader, keyReg+2*words+1, l.servicePortOffset, 2),
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: keyReg + 2*words + 2},
 	}
 }
 
-// computeBucket leaves a flow's bucket in bucketReg. It is the kernel's version of
-// partition.Plan.Bucket.
-func (t *table) computeBucket(f *family, l *layout, d partition.Division) exprs {
+// computeBucket returns expressions that compute a flow's bucket into bucketReg. They are the
+// kernel's version of partition.Plan.Bucket.
+func (t *table) computeBucket(f *ipFamily, l *headerLayout, d partition.Division) exprs {
 	if d.Method == partition.ByBlock {
 		return t.computeBlockBucket(f, l, d)
 	}
 	var key exprs
 	reg := uint32(keyReg)
 	if d.Sense&partition.SrcAddr != 0 {
-		key = append(key, loadClient(f, l, d, reg)...)
+		key = append(key, loadMaskedClientAddr(f, l, d, reg)...)
 		reg += l.addrLen / 4
 	}
 	if d.Sense&partition.DstAddr != 0 {
-		key = append(key, loadPayload(l.addrBase, reg, l.vipAddr, l.addrLen))
+		key = append(key, loadPayload(l.addrBase, reg, l.vipOffset, l.addrLen))
 		reg += l.addrLen / 4
 	}
 	if d.Sense&partition.SrcPort != 0 {
-		key = append(key, loadPayload(transportHeader, reg, l.clientPort, 2))
+		key = append(key, loadPayload(transportHeader, reg, l.clientPortOffset, 2))
 		reg++
 	}
 	if d.Sense&partition.DstPort != 0 {
-		key = append(key, loadPayload(transportHeader, reg, l.servicePort, 2))
+		key = append(key, loadPayload(transportHeader, reg, l.servicePortOffset, 2))
 		reg++
 	}
 	return append(key, t.hashToBucket(4*(reg-keyReg)))
 }
 
-// loadClient loads the client's address, and applies the division's netmask.
-func loadClient(f *family, l *layout, d partition.Division, reg uint32) exprs {
-	p := exprs{loadPayload(l.addrBase, reg, l.clientAddr, l.addrLen)}
+// loadMaskedClientAddr loads the client's address, and applies the division's netmask.
+func loadMaskedClientAddr(f *ipFamily, l *headerLayout, d partition.Division, reg uint32) exprs {
+	p := exprs{loadPayload(l.addrBase, reg, l.clientAddrOffset, l.addrLen)}
 	if bits := d.Bits(f.is4); bits < int(l.addrLen)*8 {
 		p = append(p, andMask(reg, prefixMask(bits, int(l.addrLen))))
 	}
@@ -186,37 +190,37 @@ func prefixMask(bits, length int) []byte {
 
 // computeBlockBucket is computeBucket for partition.ByBlock. It looks the division's field up
 // in an interval map.
-func (t *table) computeBlockBucket(f *family, l *layout, d partition.Division) exprs {
+func (t *table) computeBlockBucket(f *ipFamily, l *headerLayout, d partition.Division) exprs {
 	var key exprs
-	blocks := t.portBlocks
+	blocks := t.bucketByPortRange
 	switch d.Sense {
 	case partition.SrcAddr:
-		blocks, key = t.addrBlocks, loadClient(f, l, d, keyReg)
+		blocks, key = t.bucketByAddrRange, loadMaskedClientAddr(f, l, d, keyReg)
 	case partition.DstAddr:
-		blocks, key = t.addrBlocks, exprs{loadPayload(l.addrBase, keyReg, l.vipAddr, 4)}
+		blocks, key = t.bucketByAddrRange, exprs{loadPayload(l.addrBase, keyReg, l.vipOffset, 4)}
 	case partition.SrcPort:
-		key = exprs{loadPayload(transportHeader, keyReg, l.clientPort, 2)}
+		key = exprs{loadPayload(transportHeader, keyReg, l.clientPortOffset, 2)}
 	default:
-		key = exprs{loadPayload(transportHeader, keyReg, l.servicePort, 2)}
+		key = exprs{loadPayload(transportHeader, keyReg, l.servicePortOffset, 2)}
 	}
 	return append(key, lookupValue(blocks, keyReg, bucketReg))
 }
 
-// computeAddrBucket leaves the bucket of a packet without ports in bucketReg. It is the
-// kernel's version of partition.Plan.AddrBucket.
-func (t *table) computeAddrBucket(l *layout) exprs {
-	return exprs{loadPayload(l.addrBase, keyReg, l.clientAddr, l.addrLen), t.hashToBucket(l.addrLen)}
+// computeAddrBucket returns expressions that compute the bucket of a packet without ports into
+// bucketReg. They are the kernel's version of partition.Plan.AddrBucket.
+func (t *table) computeAddrBucket(l *headerLayout) exprs {
+	return exprs{loadPayload(l.addrBase, keyReg, l.clientAddrOffset, l.addrLen), t.hashToBucket(l.addrLen)}
 }
 
 // matchQuotedAddresses matches an ICMP error that quotes an IP header.
-func (f *family) matchQuotedAddresses() exprs {
+func (f *ipFamily) matchQuotedAddresses() exprs {
 	version := byte(0x60)
 	if f.is4 {
 		version = 0x40
 	}
-	l := &f.quotes[0]
+	l := &f.quoteLayouts[0]
 	return rule(matchBits(transportHeader, icmpHeaderLen, []byte{0xf0}, expr.CmpOpEq, version),
-		exprs{loadPayload(l.addrBase, unix.NFT_REG_1, l.clientAddr+l.addrLen-4, 4)})
+		exprs{loadPayload(l.addrBase, unix.NFT_REG_1, l.clientAddrOffset+l.addrLen-4, 4)})
 }
 
 func (t *table) hashToBucket(length uint32) expr.Any {

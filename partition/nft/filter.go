@@ -43,61 +43,69 @@ var errClosed = fmt.Errorf("nft: %w", os.ErrClosed)
 // in parts, and another program's transaction between two parts can corrupt it.
 const maxReadAttempts = 10
 
-// A Filter is our table in the kernel, with its lease. Its methods are safe for concurrent
-// use, and Arm and Confirm never wait for the others.
+// A Filter is the nftables table that admits only this director's buckets, and only while its
+// lease is live. Its methods are safe for concurrent use, and Arm and Confirm never wait for
+// the others.
 type Filter struct {
 	cfg        Config
 	allBuckets partition.Set
-	// table is replaced only while all three locks are held.
-	table   *table
-	secrets secrets
-	renewer *renewer
-	// stateUnknown is set from an ErrUnknown until the buckets have been read back again.
-	stateUnknown atomic.Bool
-	// lastArmed is the number of the last heartbeat that was armed.
-	lastArmed atomic.Uint64
-	staging   stageState
+	// table is replaced only while rulesMu, writeMu and readMu are all held.
+	table        *table
+	secrets      filterSecrets
+	leaseRenewer *leaseRenewer
+	// isStateUnknown is set when a call fails with ErrUnknown, and cleared once the buckets
+	// have been read back from the kernel again.
+	isStateUnknown atomic.Bool
+	// lastArmedHeartbeat is the number of the last heartbeat that was passed to Arm.
+	lastArmedHeartbeat atomic.Uint64
+	planChangeStage    stageTracker
 
-	// defragment is set if the kernel can reassemble IPv6 before the input hook.
-	defragment bool
+	// canDefragIPv6 is set if the kernel can reassemble IPv6 before the input hook.
+	canDefragIPv6 bool
 
 	// The locks are taken in this order: rulesMu, writeMu, readMu.
 	//
 	// rulesMu serialises everything that writes or reads rules. That can take long, so Apply
 	// and Settle do not take it.
-	rulesMu   sync.Mutex
-	editConn  *nftables.Conn
-	inspector inspector
-	// editing is set while Prepare runs.
-	editing atomic.Bool
+	rulesMu        sync.Mutex
+	editConn       *nftables.Conn
+	tamperDetector tamperDetector
+	// isPreparing is set while Prepare edits the table.
+	isPreparing atomic.Bool
 
 	// writeMu serialises transactions. It may be held for as long as another program's
 	// transaction takes.
-	writeMu   sync.Mutex
-	writeConn *nftables.Conn
-	applied   Desired
+	writeMu        sync.Mutex
+	writeConn      *nftables.Conn
+	appliedBuckets Desired
 
 	// readMu serialises reads of sets and counters, which never wait for a transaction.
 	readMu   sync.Mutex
 	readConn *nftables.Conn
-	// verifiedGen is the ruleset's generation in which the table was last found intact.
-	verifiedGen uint32
-	// expected holds the buckets that an intact table has.
-	expected Desired
-	// pending holds the buckets of the transaction in flight, which are also valid.
-	pending Desired
-	// settlingUntil has the end of the settling time for each bucket.
+	// verifiedGeneration is the generation number of the nftables ruleset in which the table
+	// was last found intact. Each transaction of any program advances the generation.
+	verifiedGeneration uint32
+	// expectedBuckets holds the buckets that Verify expects to find in the kernel.
+	expectedBuckets Desired
+	// pendingBuckets holds the buckets that Apply is writing at the moment. Verify accepts
+	// these, too.
+	pendingBuckets Desired
+	// settlingUntil has, for each bucket that was passed to Settle, the time until which its
+	// unknown connections get no reset.
 	settlingUntil map[int]time.Time
-	// earlierCounts sums the counters of the tables that Reset has replaced.
-	earlierCounts counterValues
-	// lastCounts holds the current table's counters as last read.
-	lastCounts counterValues
+	// replacedTableCounts sums the counters of the tables that Reset has replaced.
+	replacedTableCounts counterValues
+	// currentTableCounts holds the current table's counters as last read.
+	currentTableCounts counterValues
 
-	// earlierBuckets and earlierBytes sum the counters of the map elements that were replaced.
-	earlierBuckets []BucketStats
-	earlierBytes   uint64
-	// lastBuckets holds the current elements' counters as last read.
-	lastBuckets []bucketCount
+	// replacedBucketStats and replacedBucketBytes sum the counters of the bucket maps'
+	// replaced elements. An element is replaced, and its counter restarts, whenever its bucket
+	// moves.
+	replacedBucketStats []BucketStats
+	replacedBucketBytes uint64
+	// currentBucketCounts holds the counters of the bucket maps' current elements as last
+	// read.
+	currentBucketCounts []bucketCount
 }
 
 // Open installs the table with all buckets closed. One transaction creates it and removes a
@@ -111,12 +119,12 @@ func Open(cfg Config) (_ *Filter, err error) {
 	cfg.Plan, cfg.MAC = divider.Plan, slices.Clone(cfg.MAC)
 	f := &Filter{
 		cfg: cfg, allBuckets: partition.FullSet(cfg.Plan.Buckets), secrets: newSecrets(),
-		table:          newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil),
-		earlierBuckets: make([]BucketStats, cfg.Plan.Buckets), lastBuckets: make([]bucketCount, cfg.Plan.Buckets),
-		settlingUntil: map[int]time.Time{}, defragment: canDefrag(), staging: stageState{optional: cfg.companion},
+		table:               newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil),
+		replacedBucketStats: make([]BucketStats, cfg.Plan.Buckets), currentBucketCounts: make([]bucketCount, cfg.Plan.Buckets),
+		settlingUntil: map[int]time.Time{}, canDefragIPv6: canDefragIPv6(), planChangeStage: stageTracker{ignoresSendErrors: cfg.isCompanion},
 	}
-	f.table.build(&cfg, f.secrets, f.defragment)
-	if f.renewer, err = newRenewer(cfg.renewalAddr(), f.secrets.datagramKey); err != nil {
+	f.table.buildChains(&cfg, f.secrets, f.canDefragIPv6)
+	if f.leaseRenewer, err = newLeaseRenewer(cfg.leaseRenewalAddr(), f.secrets.renewalKey); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -129,17 +137,17 @@ func Open(cfg Config) (_ *Filter, err error) {
 			return nil, fmt.Errorf("nft: open a netlink socket: %w", err)
 		}
 	}
-	if err := f.inspector.open(); err != nil {
+	if err := f.tamperDetector.open(); err != nil {
 		return nil, err
 	}
 	if err := f.Reset(); err != nil {
 		return nil, err
 	}
-	// A Companion holds no lease.
-	if cfg.companion {
+	// A Companion's lease is in the BPF program, so there is no renewal by datagrams to check.
+	if cfg.isCompanion {
 		return f, nil
 	}
-	if err := f.checkRenewal(); err != nil {
+	if err := f.checkLeaseRenewalWorks(); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -159,12 +167,12 @@ func (f *Filter) Reset() error {
 }
 
 func (f *Filter) resetLocked() error {
-	f.table.queueRemove(f.writeConn)
-	if err := f.table.queueDeclare(f.writeConn); err != nil {
+	f.table.enqueueRemove(f.writeConn)
+	if err := f.table.enqueueDeclare(f.writeConn); err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
 	sendErr := f.writeConn.Flush()
-	d, err := f.readBackLocked(Desired{})
+	d, err := f.readBackBucketsLocked(Desired{})
 	switch open := err == nil && !d.Rest.Empty(); {
 	case open && sendErr == nil:
 		err = fmt.Errorf("%w: %d buckets are open in a closed table", errUnexpectedElement, d.Rest.Len())
@@ -172,19 +180,19 @@ func (f *Filter) resetLocked() error {
 		return fmt.Errorf("nft: replace table %s: %w", f.cfg.Name, sendErr)
 	}
 	if err == nil {
-		err = errors.Join(f.staging.restore(f.table, f.renewer), f.inspector.record(f.table, len(f.table.initialSets()), len(counterNames)))
+		err = errors.Join(f.planChangeStage.resendToNewTable(f.table, f.leaseRenewer), f.tamperDetector.recordFingerprint(f.table, len(f.table.initialSets()), len(counterNames)))
 	}
 	if err != nil {
-		f.stateUnknown.Store(true)
+		f.isStateUnknown.Store(true)
 		return fmt.Errorf("nft: table %s: %w: %w", f.cfg.Name, ErrUnknown, errors.Join(sendErr, err))
 	}
-	for i := range f.lastCounts {
-		f.earlierCounts[i] += f.lastCounts[i]
+	for i := range f.currentTableCounts {
+		f.replacedTableCounts[i] += f.currentTableCounts[i]
 	}
-	f.lastCounts, f.verifiedGen = counterValues{}, 0
-	f.applied, f.expected, f.pending = Desired{}, Desired{}, Desired{}
+	f.currentTableCounts, f.verifiedGeneration = counterValues{}, 0
+	f.appliedBuckets, f.expectedBuckets, f.pendingBuckets = Desired{}, Desired{}, Desired{}
 	clear(f.settlingUntil)
-	f.stateUnknown.Store(false)
+	f.isStateUnknown.Store(false)
 	return nil
 }
 
@@ -209,7 +217,7 @@ func (f *Filter) Replan(p partition.Plan) error {
 	}
 	cfg.Plan = divider.Plan
 	next := newTable(cfg.Name, divider.IdentityChange(), 0, cfg.Queues != nil)
-	next.build(&cfg, f.secrets, f.defragment)
+	next.buildChains(&cfg, f.secrets, f.canDefragIPv6)
 	was, wasPlan := f.table, f.cfg.Plan
 	f.table, f.cfg.Plan = next, cfg.Plan
 	if err = f.resetLocked(); err != nil && !errors.Is(err, ErrUnknown) {
@@ -231,7 +239,7 @@ func (f *Filter) wrapError(what string, err error) error {
 // is cheap while this network namespace's ruleset does not change. During a Prepare it reports
 // true, because Prepare verifies the table at its end.
 func (f *Filter) Verify() (bool, error) {
-	if f.editing.Load() {
+	if f.isPreparing.Load() {
 		return true, nil
 	}
 	f.rulesMu.Lock()
@@ -249,22 +257,22 @@ func (f *Filter) verifyLocked() (bool, error) {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
 	f.readMu.Lock()
-	transaction := gen.ID != f.verifiedGen
+	transaction := gen.ID != f.verifiedGeneration
 	f.readMu.Unlock()
-	if same, err := f.inspector.isUnchanged(f.table, transaction); !same || !transaction {
+	if same, err := f.tamperDetector.isUnchanged(f.table, transaction); !same || !transaction {
 		return same, err
 	}
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
-	got, err := f.readBackLocked(f.expected, f.pending)
+	got, err := f.readBackBucketsLocked(f.expectedBuckets, f.pendingBuckets)
 	switch err := cmp.Or(err, f.checkStage()); {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, errUnexpectedElement):
 		return false, nil
 	case err != nil:
 		return false, fmt.Errorf("nft: %w", err)
-	case got == f.expected:
-		f.verifiedGen = gen.ID
-	case got != f.pending:
+	case got == f.expectedBuckets:
+		f.verifiedGeneration = gen.ID
+	case got != f.pendingBuckets:
 		return false, nil
 	}
 	return true, nil
@@ -279,7 +287,7 @@ func (f *Filter) Close() error {
 	defer f.writeMu.Unlock()
 	err := closeConn(&f.editConn)
 	if f.writeConn != nil {
-		f.table.queueRemove(f.writeConn)
+		f.table.enqueueRemove(f.writeConn)
 		if ferr := f.writeConn.Flush(); ferr != nil {
 			err = fmt.Errorf("nft: remove table %s: %w", f.cfg.Name, ferr)
 		}
@@ -288,9 +296,9 @@ func (f *Filter) Close() error {
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
 	if f.readConn != nil {
-		err = errors.Join(err, closeConn(&f.readConn), f.inspector.close())
+		err = errors.Join(err, closeConn(&f.readConn), f.tamperDetector.close())
 	}
-	return errors.Join(err, f.renewer.close())
+	return errors.Join(err, f.leaseRenewer.close())
 }
 
 // closeConn closes *c unless it is nil, and sets it to nil.
@@ -301,8 +309,8 @@ func closeConn(c **nftables.Conn) (err error) {
 	return err
 }
 
-// forwarderSuffix distinguishes the table of a Forwarder from the table of its Filter.
-const forwarderSuffix = "_forward"
+// forwarderTableSuffix distinguishes the table of a Forwarder from the table of its Filter.
+const forwarderTableSuffix = "_forward"
 
 // Tidy removes the unneeded tables that a crash left, and returns their names. The tables of
 // Filters are named base or base-N, where N is a number. filters and forwarders list the
@@ -318,7 +326,7 @@ func Tidy(base string, filters, forwarders []string) (removed []string, err erro
 	}
 	var errs []error
 	for _, t := range tables {
-		name, forwards := strings.CutSuffix(t.Name, forwarderSuffix)
+		name, forwards := strings.CutSuffix(t.Name, forwarderTableSuffix)
 		needed := filters
 		if forwards {
 			needed = forwarders

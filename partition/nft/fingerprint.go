@@ -16,7 +16,7 @@ import (
 // A fingerprint identifies a table as the kernel describes it, without the elements of its
 // sets. It has one digest for each part of the table, so that an edit can renew just the parts
 // that it writes.
-type fingerprint map[tablePart]digest
+type fingerprint map[tablePart]partDigest
 
 // A tablePart is the piece of a table that one netlink request returns. Rules are requested
 // chain by chain, because the kernel begins each datagram of a listing by skipping all earlier
@@ -27,145 +27,150 @@ type tablePart struct {
 	chain   string
 }
 
-func flagsPart(t *nftables.Table) tablePart {
+func tableFlagsPart(t *nftables.Table) tablePart {
 	return tablePart{unix.NFT_MSG_GETTABLE, t.Family, ""}
 }
 
-func setsPart(t *nftables.Table) tablePart {
+func setListPart(t *nftables.Table) tablePart {
 	return tablePart{unix.NFT_MSG_GETSET, t.Family, ""}
 }
 
-func countersPart(t *nftables.Table) tablePart {
+func counterListPart(t *nftables.Table) tablePart {
 	return tablePart{unix.NFT_MSG_GETOBJ, t.Family, ""}
 }
 
-func hookPart(t *nftables.Table, c chain) tablePart {
+func chainHookPart(t *nftables.Table, c chain) tablePart {
 	return tablePart{unix.NFT_MSG_GETCHAIN, t.Family, c.name}
 }
 
-func rulesPart(t *nftables.Table, c chain) tablePart {
+func chainRulesPart(t *nftables.Table, c chain) tablePart {
 	return tablePart{unix.NFT_MSG_GETRULE, t.Family, c.name}
 }
 
-// hashedAttrs lists the attributes that enter the digest, for each type of request.
-var hashedAttrs = map[netlink.HeaderType][]uint16{
+// hashedAttrsByRequest lists the attributes that enter the digest, for each type of request.
+var hashedAttrsByRequest = map[netlink.HeaderType][]uint16{
 	unix.NFT_MSG_GETTABLE: {unix.NFTA_TABLE_FLAGS},
 	unix.NFT_MSG_GETCHAIN: {unix.NFTA_CHAIN_HOOK, unix.NFTA_CHAIN_POLICY},
 	unix.NFT_MSG_GETRULE:  {unix.NFTA_RULE_HANDLE, unix.NFTA_RULE_EXPRESSIONS},
 }
 
-type digest struct {
+// A partDigest summarises what the kernel returned for one tablePart.
+type partDigest struct {
 	sum [sha256.Size]byte
-	// members is the length of a listing. For the table itself it is the total of its chains,
-	// sets and counters.
-	members int
+	// memberCount is the number of rules, sets or counters in a listing. For the table itself
+	// it is the total of its chains, sets and counters.
+	memberCount int
 }
 
 // matches reports whether d equals the recorded digest of part p. A table may appear to have
 // fewer members than recorded, because the kernel subtracts those that a transaction deletes
 // before it commits or aborts (nft_delchain). "nft -c" causes that with a file that flushes
 // the ruleset. A member that is really gone shows in another part.
-func (f fingerprint) matches(p tablePart, d digest) bool {
+func (f fingerprint) matches(p tablePart, d partDigest) bool {
 	if p.request == unix.NFT_MSG_GETTABLE {
-		return d.sum == f[p].sum && d.members <= f[p].members
+		return d.sum == f[p].sum && d.memberCount <= f[p].memberCount
 	}
 	return d == f[p]
 }
 
-// An inspector notices when another program changes a table. It reads only that table, however
-// large the ruleset is. It uses netlink directly, because package nftables drops a hook's
-// devices. It is not safe for concurrent use.
-type inspector struct {
-	conn     *netlink.Conn
-	recorded fingerprint
+// A tamperDetector notices when another program changes a table, by comparing it with a
+// recorded fingerprint. It reads only that table, however large the ruleset is. It uses
+// netlink directly, because package nftables drops a hook's devices. It is not safe for
+// concurrent use.
+type tamperDetector struct {
+	conn                *netlink.Conn
+	recordedFingerprint fingerprint
 
-	// undercounted is set if the last check found too few members; see fingerprint.matches. It
+	// sawTooFewMembers is set if the kernel last reported fewer chains, sets and counters than
+	// recorded, as it does during another program's transaction; see fingerprint.matches. It
 	// forces a full check next time, because an added chain shows in no other part, and an
 	// aborted transaction starts no new generation.
-	undercounted bool
+	sawTooFewMembers bool
 }
 
-func (in *inspector) open() (err error) {
+func (in *tamperDetector) open() (err error) {
 	if in.conn, err = netlink.Dial(unix.NETLINK_NETFILTER, nil); err != nil {
 		return fmt.Errorf("nft: open a netlink socket: %w", err)
 	}
 	return nil
 }
 
-func (in *inspector) close() error {
+func (in *tamperDetector) close() error {
 	if in.conn == nil {
 		return nil
 	}
 	return in.conn.Close()
 }
 
-var errChanged = fmt.Errorf("another program changed it: %w", ErrGone)
+var errTableChanged = fmt.Errorf("another program changed it: %w", ErrGone)
 
-// record takes the fingerprint of a table that was just written. sets and counters are how
-// many of each the inet table has. The netdev table has none.
-func (in *inspector) record(t *table, sets, counters int) (err error) {
-	in.recorded = fingerprint{}
-	members := map[tablePart]int{setsPart(t.Table): sets, countersPart(t.Table): counters}
+// recordFingerprint takes the fingerprint of a table that was just written. sets and counters
+// are how many of each the inet table has. The netdev table has none.
+func (in *tamperDetector) recordFingerprint(t *table, sets, counters int) (err error) {
+	in.recordedFingerprint = fingerprint{}
+	members := map[tablePart]int{setListPart(t.Table): sets, counterListPart(t.Table): counters}
 	for kt, chains := range t.kernelTables {
-		err = cmp.Or(err, in.recordPart(kt, flagsPart(kt)))
-		for _, p := range []tablePart{setsPart(kt), countersPart(kt)} {
+		err = cmp.Or(err, in.recordPart(kt, tableFlagsPart(kt)))
+		for _, p := range []tablePart{setListPart(kt), counterListPart(kt)} {
 			err = cmp.Or(err, in.recordListing(kt, p, members[p]))
 		}
 		// The kernel's count may be too low (see fingerprint.matches), so compute it.
-		flags := in.recorded[flagsPart(kt)]
-		flags.members = len(chains) + in.recorded[setsPart(kt)].members + in.recorded[countersPart(kt)].members
-		in.recorded[flagsPart(kt)] = flags
+		flags := in.recordedFingerprint[tableFlagsPart(kt)]
+		flags.memberCount = len(chains) + in.recordedFingerprint[setListPart(kt)].memberCount + in.recordedFingerprint[counterListPart(kt)].memberCount
+		in.recordedFingerprint[tableFlagsPart(kt)] = flags
 		err = cmp.Or(err, in.recordChains(kt, chains))
 	}
 	return err
 }
 
-// recordChains records the hooks and rules of new chains.
-func (in *inspector) recordChains(t *nftables.Table, chains []chain) (err error) {
+// recordChains adds the digests of new chains' hooks and rules to the fingerprint.
+func (in *tamperDetector) recordChains(t *nftables.Table, chains []chain) (err error) {
 	for _, c := range chains {
 		if c.hook != nil {
-			err = cmp.Or(err, in.recordPart(t, hookPart(t, c)))
+			err = cmp.Or(err, in.recordPart(t, chainHookPart(t, c)))
 		}
 	}
 	return cmp.Or(err, in.recordRules(t, chains))
 }
 
-func (in *inspector) recordPart(t *nftables.Table, p tablePart) (err error) {
-	in.recorded[p], err = in.readUntil(t, p, func(digest) bool { return true })
+func (in *tamperDetector) recordPart(t *nftables.Table, p tablePart) (err error) {
+	in.recordedFingerprint[p], err = in.readDigestUntil(t, p, func(partDigest) bool { return true })
 	return err
 }
 
-// recordListing records a listing, and fails unless it has exactly n members. Another
-// program's transaction can corrupt a listing; see maxReadAttempts.
-func (in *inspector) recordListing(t *nftables.Table, p tablePart, n int) (err error) {
-	in.recorded[p], err = in.readUntil(t, p, func(d digest) bool { return d.members == n })
+// recordListing adds the digest of a list of rules, sets or counters to the fingerprint, and
+// fails unless the list has exactly n members. Another program's transaction can corrupt a
+// listing; see maxReadAttempts.
+func (in *tamperDetector) recordListing(t *nftables.Table, p tablePart, n int) (err error) {
+	in.recordedFingerprint[p], err = in.readDigestUntil(t, p, func(d partDigest) bool { return d.memberCount == n })
 	return err
 }
 
-// recordRules records rules that were just written.
-func (in *inspector) recordRules(t *nftables.Table, chains []chain) error {
+// recordRules adds the digests of the chains' rules to the fingerprint. Call it right after
+// writing those rules.
+func (in *tamperDetector) recordRules(t *nftables.Table, chains []chain) error {
 	for _, c := range chains {
-		if err := in.recordListing(t, rulesPart(t, c), len(c.rules)); err != nil {
+		if err := in.recordListing(t, chainRulesPart(t, c), len(c.rules)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (in *inspector) forgetChains(t *nftables.Table, chains []chain) {
+func (in *tamperDetector) forgetChains(t *nftables.Table, chains []chain) {
 	for _, c := range chains {
-		delete(in.recorded, hookPart(t, c))
-		delete(in.recorded, rulesPart(t, c))
+		delete(in.recordedFingerprint, chainHookPart(t, c))
+		delete(in.recordedFingerprint, chainRulesPart(t, c))
 	}
 }
 
-// adjustCounts adds to the expected numbers of a table's chains and sets. The arguments may be
-// negative.
-func (in *inspector) adjustCounts(t *nftables.Table, chains, sets int) {
-	for p, n := range map[tablePart]int{flagsPart(t): chains + sets, setsPart(t): sets} {
-		d := in.recorded[p]
-		d.members += n
-		in.recorded[p] = d
+// adjustExpectedCounts adds to the expected numbers of a table's chains and sets. The
+// arguments may be negative.
+func (in *tamperDetector) adjustExpectedCounts(t *nftables.Table, chains, sets int) {
+	for p, n := range map[tablePart]int{tableFlagsPart(t): chains + sets, setListPart(t): sets} {
+		d := in.recordedFingerprint[p]
+		d.memberCount += n
+		in.recordedFingerprint[p] = d
 	}
 }
 
@@ -175,53 +180,53 @@ func (in *inspector) adjustCounts(t *nftables.Table, chains, sets int) {
 // Without a transaction only the hooks on interfaces are read. They change when their
 // interface is deleted: Linux 6.1 drops the chain, and 6.12.113 keeps it without a hook
 // (nft_netdev_event in net/netfilter/nft_chain_filter.c).
-func (in *inspector) isUnchanged(t *table, transaction bool) (same bool, err error) {
-	transaction = transaction || in.undercounted
+func (in *tamperDetector) isUnchanged(t *table, transaction bool) (same bool, err error) {
+	transaction = transaction || in.sawTooFewMembers
 	undercounted := false
 	for kt, chains := range t.kernelTables {
-		check := func(p tablePart) (d digest) {
+		check := func(p tablePart) (d partDigest) {
 			if err == nil {
-				d, err = in.readUntil(kt, p, func(d digest) bool { return in.recorded.matches(p, d) })
+				d, err = in.readDigestUntil(kt, p, func(d partDigest) bool { return in.recordedFingerprint.matches(p, d) })
 			}
 			return d
 		}
 		for _, c := range chains {
 			if c.hook != nil && (transaction || c.device != "") {
-				check(hookPart(kt, c))
+				check(chainHookPart(kt, c))
 			}
 		}
 		if !transaction {
 			continue
 		}
-		if flags := flagsPart(kt); check(flags).members < in.recorded[flags].members {
+		if flags := tableFlagsPart(kt); check(flags).memberCount < in.recordedFingerprint[flags].memberCount {
 			undercounted = true
 		}
-		check(setsPart(kt))
-		check(countersPart(kt))
+		check(setListPart(kt))
+		check(counterListPart(kt))
 		for batch := range chainBatches(chains) {
 			for _, c := range batch {
-				check(rulesPart(kt, c))
+				check(chainRulesPart(kt, c))
 			}
 		}
 	}
-	in.undercounted = undercounted
-	if err != nil && !errors.Is(err, errChanged) && !errors.Is(err, unix.ENOENT) {
+	in.sawTooFewMembers = undercounted
+	if err != nil && !errors.Is(err, errTableChanged) && !errors.Is(err, unix.ENOENT) {
 		return false, fmt.Errorf("nft: read table %s: %w", t.Name, err)
 	}
 	return err == nil, nil
 }
 
-// readUntil reads a part until it is as expected, at most maxReadAttempts times.
-func (in *inspector) readUntil(t *nftables.Table, p tablePart, expected func(digest) bool) (d digest, err error) {
+// readDigestUntil reads a part until it is as expected, at most maxReadAttempts times.
+func (in *tamperDetector) readDigestUntil(t *nftables.Table, p tablePart, expected func(partDigest) bool) (d partDigest, err error) {
 	for range maxReadAttempts {
-		if d, err = in.read(t, p); err == nil && expected(d) {
+		if d, err = in.readDigest(t, p); err == nil && expected(d) {
 			return d, nil
 		}
 	}
-	return digest{}, cmp.Or(err, errChanged)
+	return partDigest{}, cmp.Or(err, errTableChanged)
 }
 
-func (in *inspector) read(t *nftables.Table, p tablePart) (d digest, err error) {
+func (in *tamperDetector) readDigest(t *nftables.Table, p tablePart) (d partDigest, err error) {
 	header := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | p.request, Flags: netlink.Request}
 	names := netlink.NewAttributeEncoder()
 	// NFTA_TABLE_NAME has the same value as NFTA_CHAIN_TABLE, NFTA_RULE_TABLE and their like.
@@ -245,7 +250,7 @@ func (in *inspector) read(t *nftables.Table, p tablePart) (d digest, err error) 
 		return d, err
 	}
 	h := sha256.New()
-	d.members = len(answers)
+	d.memberCount = len(answers)
 	for _, m := range answers {
 		all, err := netlink.NewAttributeDecoder(m.Data[min(len(nfgenmsg), len(m.Data)):])
 		if err != nil {
@@ -253,10 +258,10 @@ func (in *inspector) read(t *nftables.Table, p tablePart) (d digest, err error) 
 		}
 		all.ByteOrder = binary.BigEndian
 		for all.Next() {
-			if slices.Contains(hashedAttrs[p.request], all.Type()) {
+			if slices.Contains(hashedAttrsByRequest[p.request], all.Type()) {
 				h.Write(all.Bytes())
-			} else if p == flagsPart(t) && all.Type() == unix.NFTA_TABLE_USE {
-				d.members = int(all.Uint32())
+			} else if p == tableFlagsPart(t) && all.Type() == unix.NFTA_TABLE_USE {
+				d.memberCount = int(all.Uint32())
 			}
 		}
 	}
@@ -266,7 +271,7 @@ func (in *inspector) read(t *nftables.Table, p tablePart) (d digest, err error) 
 
 // kernelTables yields the one or two nftables tables that t consists of, each with its chains.
 func (t *table) kernelTables(yield func(*nftables.Table, []chain) bool) {
-	if yield(t.Table, t.chains) && len(t.gateChains) > 0 {
-		yield(t.gateTable, t.gateChains)
+	if yield(t.Table, t.chains) && len(t.netdevChains) > 0 {
+		yield(t.netdevTable, t.netdevChains)
 	}
 }

@@ -89,7 +89,7 @@ func TestMixedSizeUDPFlowStaysOnOneDirector(t *testing.T) {
 // A router in front of a link with a smaller MTU sends "packet too big" to the virtual
 // address. The error must reach the director that has the connection, or none of its large
 // packets would ever pass.
-func TestPacketTooBigReachesFlowsDirector(t *testing.T) {
+func TestICMPPacketTooBigReachesDirectorOfQuotedFlow(t *testing.T) {
 	const content = 300_000
 	w, plan := newDualStackNetwork(t, 3)
 	router, far := newHost(t, "router"), newHost(t, "far")

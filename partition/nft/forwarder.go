@@ -35,25 +35,28 @@ import (
 // directors. That director has forgotten this one by then, and forwards the frame as if it
 // came from a router.
 type Forwarder struct {
-	// forwarderTable is replaced only while both locks are held.
+	// forwarderTable is replaced only while both rulesMu and mu are held.
 	forwarderTable
 
 	// rulesMu serialises everything that writes or reads rules. It is taken before mu.
-	rulesMu   sync.Mutex
-	editConn  *nftables.Conn
-	inspector inspector
+	rulesMu        sync.Mutex
+	editConn       *nftables.Conn
+	tamperDetector tamperDetector
 
 	mu        sync.Mutex
 	writeConn *nftables.Conn
 	readConn  *nftables.Conn
 	routes    Routes
-	// inSync is set if the kernel is known to have the table with routes.
-	inSync bool
+	// isKernelInSync is set if the kernel is known to have the table with f.routes. Otherwise
+	// the next Set replaces the whole table.
+	isKernelInSync bool
 
-	// verifiedGen is the ruleset's generation in which the table was last found intact.
-	verifiedGen uint32
-	// liveRenewedAt is when the element of the set live was last written.
-	liveRenewedAt time.Time
+	// verifiedGeneration is the generation number of the nftables ruleset in which the table
+	// was last found intact.
+	verifiedGeneration uint32
+	// livenessRenewedAt is when the set "live" last got a fresh element, which shows the rules
+	// that this process is alive.
+	livenessRenewedAt time.Time
 }
 
 // MaxPeers is how many other directors a Forwarder can know.
@@ -72,7 +75,8 @@ type Routes struct {
 	Open map[int]MAC
 	// Rest maps a bucket to the director that gets its established flows.
 	Rest map[int]MAC
-	// Held has the buckets whose frames this director's Filter gets, too.
+	// Held has the buckets in which this director itself admits some flows. Their frames go on
+	// to its Filter, whether or not a copy is forwarded.
 	Held partition.Set
 	// All lists the other directors' MACs, sorted. There are at most MaxPeers.
 	All []MAC
@@ -101,7 +105,7 @@ func OpenForwarder(cfg Config) (_ *Forwarder, err error) {
 			return nil, errors.Join(fmt.Errorf("nft: open a netlink socket: %w", err), f.Close())
 		}
 	}
-	if err := f.inspector.open(); err != nil {
+	if err := f.tamperDetector.open(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	if err := f.Set(Routes{}); err != nil {
@@ -124,8 +128,8 @@ func (f *Forwarder) Replan(p partition.Plan) error {
 	}
 	f.cfg = cfg
 	f.build(divider.IdentityChange(), 0)
-	f.inSync = false
-	return f.setLocked(f.routes)
+	f.isKernelInSync = false
+	return f.setRoutesLocked(f.routes)
 }
 
 // Prepare is like Filter.Prepare, but a Forwarder has no stages. It forwards a frame to its
@@ -142,12 +146,12 @@ func (f *Forwarder) Prepare(from, to partition.Plan) error {
 		return errClosed
 	}
 	next := f.forwarderTable
-	next.build(change, f.t.edition+1)
+	next.build(change, f.table.editCount+1)
 	e := tableEdit{
-		conn: f.editConn, inspector: &f.inspector, writeMu: &f.mu,
-		old: f.t, next: next.t, oldSets: f.sets(Routes{}), nextSets: next.sets(Routes{}),
-		bucketSets: func() []filledSet { return next.variableSets(f.routes) },
-		adopt:      func() { f.forwarderTable = next },
+		conn: f.editConn, tamperDetector: &f.tamperDetector, writeMu: &f.mu,
+		oldTable: f.table, newTable: next.table, oldSets: f.allSets(Routes{}), newSets: next.allSets(Routes{}),
+		currentBucketSets: func() []setWithElements { return next.variableSets(f.routes) },
+		switchToNewTable:  func() { f.forwarderTable = next },
 	}
 	intact := func() bool {
 		is, _ := f.isIntactLocked()
@@ -156,8 +160,8 @@ func (f *Forwarder) Prepare(from, to partition.Plan) error {
 	edited := intact() && e.run() == nil && intact()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.forwarderTable, f.inSync = next, f.inSync && edited
-	return f.setLocked(f.routes)
+	f.forwarderTable, f.isKernelInSync = next, f.isKernelInSync && edited
+	return f.setRoutesLocked(f.routes)
 }
 
 // Set makes the kernel forward frames by r, in one transaction. It replaces the whole table on
@@ -165,43 +169,43 @@ func (f *Forwarder) Prepare(from, to partition.Plan) error {
 // even if the routes have not changed.
 func (f *Forwarder) Set(r Routes) error {
 	f.mu.Lock()
-	if !f.inSync {
+	if !f.isKernelInSync {
 		f.mu.Unlock()
 		f.rulesMu.Lock()
 		defer f.rulesMu.Unlock()
 		f.mu.Lock()
 	}
 	defer f.mu.Unlock()
-	return f.setLocked(r)
+	return f.setRoutesLocked(r)
 }
 
-// setLocked is Set. The caller holds mu, and also rulesMu unless f.inSync is set.
-func (f *Forwarder) setLocked(r Routes) error {
+// setRoutesLocked is Set. The caller holds mu, and also rulesMu unless f.isKernelInSync is set.
+func (f *Forwarder) setRoutesLocked(r Routes) error {
 	if len(r.All) > MaxPeers {
 		return fmt.Errorf("nft: %d other directors: at most %d", len(r.All), MaxPeers)
 	}
-	if f.inSync && r.equal(&f.routes) {
-		return f.renewLive()
+	if f.isKernelInSync && r.equal(&f.routes) {
+		return f.renewLiveness()
 	}
-	if f.inSync {
+	if f.isKernelInSync {
 		for _, s := range f.variableSets(r) {
 			f.writeConn.FlushSet(s.Set)
 			if err := f.writeConn.SetAddElements(s.Set, s.elements); err != nil {
 				return fmt.Errorf("nft: %w", err)
 			}
 		}
-	} else if err := f.queueReplaceTable(r); err != nil {
+	} else if err := f.enqueueReplaceTable(r); err != nil {
 		return fmt.Errorf("nft: %w", err)
 	}
 	err := f.writeConn.Flush()
-	if err == nil && !f.inSync {
-		err = f.inspector.record(f.t, len(f.sets(r)), len(forwarderCounters))
+	if err == nil && !f.isKernelInSync {
+		err = f.tamperDetector.recordFingerprint(f.table, len(f.allSets(r)), len(forwarderCounters))
 	}
 	if err != nil {
-		f.inSync = false
-		return fmt.Errorf("nft: table %s: %w", f.t.Name, err)
+		f.isKernelInSync = false
+		return fmt.Errorf("nft: table %s: %w", f.table.Name, err)
 	}
-	f.routes, f.inSync, f.liveRenewedAt = r, true, time.Now()
+	f.routes, f.isKernelInSync, f.livenessRenewedAt = r, true, time.Now()
 	return nil
 }
 
@@ -209,7 +213,7 @@ func (f *Forwarder) String() string {
 	// The lock is needed because Prepare and Replan replace f.t.
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return "the table " + f.t.Name
+	return "the table " + f.table.Name
 }
 
 // Intact reports whether the table is as Set left it: its hook, rules and routes.
@@ -226,9 +230,9 @@ func (f *Forwarder) isIntactLocked() (bool, error) {
 		return false, fmt.Errorf("nft: read the generation: %w", err)
 	}
 	f.mu.Lock()
-	transaction := gen.ID != f.verifiedGen
+	transaction := gen.ID != f.verifiedGeneration
 	f.mu.Unlock()
-	if same, err := f.inspector.isUnchanged(f.t, transaction); !same || !transaction {
+	if same, err := f.tamperDetector.isUnchanged(f.table, transaction); !same || !transaction {
 		return same, err
 	}
 	f.mu.Lock()
@@ -237,13 +241,13 @@ func (f *Forwarder) isIntactLocked() (bool, error) {
 	for _, s := range f.routeSets() {
 		found, err := f.readConn.GetSetElements(s)
 		if err != nil {
-			return false, fmt.Errorf("nft: read table %s, set %s: %w", f.t.Name, s.Name, err)
+			return false, fmt.Errorf("nft: read table %s, set %s: %w", f.table.Name, s.Name, err)
 		}
 		if !sameElements(found, want[s]) {
 			return false, nil
 		}
 	}
-	f.verifiedGen = gen.ID
+	f.verifiedGeneration = gen.ID
 	return true, nil
 }
 
@@ -263,45 +267,48 @@ func (f *Forwarder) Restore() error {
 	defer f.rulesMu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.inSync = false
-	return f.setLocked(f.routes)
+	f.isKernelInSync = false
+	return f.setRoutesLocked(f.routes)
 }
 
-// liveElements returns the only element of the set live.
-func liveElements() []nftables.SetElement {
+// livenessElements returns the only element of the set "live". It expires after RoutesTTL, and
+// the rules then assume that this process is dead.
+func livenessElements() []nftables.SetElement {
 	return []nftables.SetElement{{Key: nativeUint32(0), Timeout: RoutesTTL}}
 }
 
-// renewLive keeps the element of the set live from expiring.
-func (f *Forwarder) renewLive() error {
-	if time.Since(f.liveRenewedAt) < RoutesTTL/4 {
+// renewLiveness rewrites the element of the set "live" before it expires, so that the rules go
+// on treating this process as alive.
+func (f *Forwarder) renewLiveness() error {
+	if time.Since(f.livenessRenewedAt) < RoutesTTL/4 {
 		return nil
 	}
-	f.writeConn.FlushSet(f.live)
-	err := f.writeConn.SetAddElements(f.live, liveElements())
+	f.writeConn.FlushSet(f.liveness)
+	err := f.writeConn.SetAddElements(f.liveness, livenessElements())
 	if err == nil {
 		err = f.writeConn.Flush()
 	}
 	if err != nil {
-		f.inSync = false
-		return fmt.Errorf("nft: table %s: %w", f.t.Name, err)
+		f.isKernelInSync = false
+		return fmt.Errorf("nft: table %s: %w", f.table.Name, err)
 	}
-	f.liveRenewedAt = time.Now()
+	f.livenessRenewedAt = time.Now()
 	// Our own transaction is no reason to read the table again.
-	f.verifiedGen++
+	f.verifiedGeneration++
 	return nil
 }
 
-// queueReplaceTable queues the whole table in place of any existing one.
-func (f *Forwarder) queueReplaceTable(r Routes) error {
+// enqueueReplaceTable adds the removal of any existing table, and the creation of the whole
+// new one, to the pending transaction.
+func (f *Forwarder) enqueueReplaceTable(r Routes) error {
 	c := f.writeConn
-	c.AddTable(f.t.Table)
-	c.DelTable(f.t.Table)
-	c.AddTable(f.t.Table)
+	c.AddTable(f.table.Table)
+	c.DelTable(f.table.Table)
+	c.AddTable(f.table.Table)
 	for _, name := range forwarderCounters {
-		c.AddObj(&nftables.NamedObj{Table: f.t.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
+		c.AddObj(&nftables.NamedObj{Table: f.table.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
-	return f.t.queueCreateWithRules(c, f.t.chains, f.sets(r))
+	return f.table.enqueueCreateWithRules(c, f.table.chains, f.allSets(r))
 }
 
 // ForwarderStats holds the kernel's packet counts since the table was installed.
@@ -318,13 +325,13 @@ type ForwarderStats struct {
 func (f *Forwarder) Stats() (s ForwarderStats, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	objs, err := f.readConn.GetNamedObjects(f.t.Table)
+	objs, err := f.readConn.GetNamedObjects(f.table.Table)
 	if errors.Is(err, unix.ENOENT) || err == nil && len(objs) == 0 {
-		f.inSync = false
-		return s, fmt.Errorf("nft: table %s: %w", f.t.Name, ErrGone)
+		f.isKernelInSync = false
+		return s, fmt.Errorf("nft: table %s: %w", f.table.Name, ErrGone)
 	}
 	if err != nil {
-		return s, fmt.Errorf("nft: read table %s: %w", f.t.Name, err)
+		return s, fmt.Errorf("nft: read table %s: %w", f.table.Name, err)
 	}
 	for _, o := range objs {
 		named, _ := o.(*nftables.NamedObj)
@@ -333,7 +340,7 @@ func (f *Forwarder) Stats() (s ForwarderStats, err error) {
 		}
 		if counter, ok := named.Obj.(*expr.Counter); ok && named.Name == counterForwarded {
 			s.Forwarded = counter.Packets
-		} else if ok && named.Name == counterCopied {
+		} else if ok && named.Name == counterFragmentCopies {
 			s.Copied = counter.Packets
 		}
 	}
@@ -348,15 +355,15 @@ func (f *Forwarder) Close() error {
 	defer f.mu.Unlock()
 	err := closeConn(&f.editConn)
 	if f.writeConn != nil {
-		f.writeConn.AddTable(f.t.Table)
-		f.writeConn.DelTable(f.t.Table)
+		f.writeConn.AddTable(f.table.Table)
+		f.writeConn.DelTable(f.table.Table)
 		if ferr := f.writeConn.Flush(); ferr != nil {
-			err = fmt.Errorf("nft: remove table %s: %w", f.t.Name, ferr)
+			err = fmt.Errorf("nft: remove table %s: %w", f.table.Name, ferr)
 		}
 		err = errors.Join(err, closeConn(&f.writeConn))
 	}
 	if f.readConn != nil {
-		err = errors.Join(err, closeConn(&f.readConn), f.inspector.close())
+		err = errors.Join(err, closeConn(&f.readConn), f.tamperDetector.close())
 	}
 	return err
 }

@@ -16,16 +16,18 @@ import (
 type forwarderTable struct {
 	cfg     Config
 	ifindex uint32
-	t       *table
+	table   *table
 
-	// These are the table's sets. open and rest map a bucket to the MAC of its director, and
-	// foreign lists the buckets that the Filter does not need. peers maps an index to a peer's
-	// MAC, and directors lists those MACs. live has one element, which expires after
-	// RoutesTTL. fallbacks, the map heirs, then picks a peer by a hash.
-	open, rest, foreign, peers, directors, live, fallbacks *nftables.Set
+	// These are the table's sets. openRoutes and restRoutes map a bucket to the MAC of the
+	// director that gets its new flows and its established flows. foreignBuckets lists the
+	// buckets that this director's Filter does not need. peerMACByIndex maps an index to a
+	// peer's MAC, and peerMACs lists those MACs. liveness has one element, which expires after
+	// RoutesTTL. fallbackMACByHash, named "heirs" in the kernel, then picks a peer by a hash.
+	openRoutes, restRoutes, foreignBuckets, peerMACByIndex, peerMACs, liveness, fallbackMACByHash *nftables.Set
 
-	// routeKeySets is nil except during a change. It has a set for open and one for rest,
-	// which hold their elements as keys of bucket and MAC.
+	// routeKeySets is nil except during a change of the plan. It maps openRoutes and
+	// restRoutes each to a set that has their entries as keys of bucket and MAC. With that set
+	// a rule can test whether a frame's first copy already went to a bucket's director.
 	routeKeySets map[*nftables.Set]*nftables.Set
 }
 
@@ -40,23 +42,24 @@ const (
 	forwarderBaseChain = "ingress"
 
 	counterForwarded = "forwarded"
-	// counterCopied counts the copies of fragments.
-	counterCopied = "copied"
+	// counterFragmentCopies counts the copies of fragments.
+	counterFragmentCopies = "copied"
 )
 
-var forwarderCounters = [...]string{counterForwarded, counterCopied}
+var forwarderCounters = [...]string{counterForwarded, counterFragmentCopies}
 
-// build describes the table for a change, in place of the previous description.
+// build computes the table's sets and chains for the plans of c, and replaces the previous
+// ones in f. It writes nothing to the kernel.
 func (f *forwarderTable) build(c *partition.Change, edition uint32) {
 	t := &table{
-		Table:  &nftables.Table{Name: f.cfg.Name + forwarderSuffix, Family: nftables.TableFamilyNetdev},
-		change: c, divider: c.From, edition: edition,
+		Table:  &nftables.Table{Name: f.cfg.Name + forwarderTableSuffix, Family: nftables.TableFamilyNetdev},
+		change: c, divider: c.From, editCount: edition,
 	}
-	f.t, f.routeKeySets = t, nil
-	t.portBlocks = t.addBlockMap("blocks_port", nftables.TypeInetService)
-	t.addrBlocks = t.addBlockMap("blocks_address", nftables.TypeIPAddr)
-	for i := range families {
-		t.addFamily(&families[i])
+	f.table, f.routeKeySets = t, nil
+	t.bucketByPortRange = t.addRangeToBucketMap("blocks_port", nftables.TypeInetService)
+	t.bucketByAddrRange = t.addRangeToBucketMap("blocks_address", nftables.TypeIPAddr)
+	for i := range ipFamilies {
+		t.addFamily(&ipFamilies[i])
 	}
 	f.addRouteSets()
 	f.addChains()
@@ -64,15 +67,15 @@ func (f *forwarderTable) build(c *partition.Change, edition uint32) {
 }
 
 func (f *forwarderTable) addRouteSets() {
-	t := f.t
-	f.open, f.rest = f.newMACMap("open", nftables.TypeMark), f.newMACMap("rest", nftables.TypeMark)
-	f.peers = f.newMACMap("peers", nftables.TypeMark)
-	f.foreign, f.directors = t.newSet("foreign", nftables.TypeMark), t.newSet("directors", nftables.TypeEtherAddr)
-	f.fallbacks, f.live = f.newMACMap("heirs", nftables.TypeMark), t.newSet("live", nftables.TypeMark)
-	f.live.HasTimeout = true
+	t := f.table
+	f.openRoutes, f.restRoutes = f.newMACMap("open", nftables.TypeMark), f.newMACMap("rest", nftables.TypeMark)
+	f.peerMACByIndex = f.newMACMap("peers", nftables.TypeMark)
+	f.foreignBuckets, f.peerMACs = t.newSet("foreign", nftables.TypeMark), t.newSet("directors", nftables.TypeEtherAddr)
+	f.fallbackMACByHash, f.liveness = f.newMACMap("heirs", nftables.TypeMark), t.newSet("live", nftables.TypeMark)
+	f.liveness.HasTimeout = true
 	if t.change.Differs() {
 		f.routeKeySets = map[*nftables.Set]*nftables.Set{}
-		for _, m := range []*nftables.Set{f.open, f.rest} {
+		for _, m := range []*nftables.Set{f.openRoutes, f.restRoutes} {
 			f.routeKeySets[m] = t.newSet(m.Name+"_listed", nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeEtherAddr))
 			f.routeKeySets[m].Concatenation = true
 		}
@@ -85,7 +88,7 @@ func (f *forwarderTable) addRouteSets() {
 }
 
 func (f *forwarderTable) addChains() {
-	t, cfg := f.t, &f.cfg
+	t, cfg := f.table, &f.cfg
 	// send addresses the frame from us to the MAC in macReg, and sends a copy of it.
 	send := exprs{
 		writeMAC(macReg, 0), immediate(keyReg, cfg.MAC...), writeMAC(keyReg, 6),
@@ -98,14 +101,14 @@ func (f *forwarderTable) addChains() {
 	for i := range t.families {
 		base.rules = append(base.rules, t.families[i].vipRules(goTo("vip_"+t.families[i].name))...)
 	}
-	fragments := chain{name: "pieces", rules: []exprs{rule(f.matchRoutesExpired(), goTo("orphans")), rule(matchOverRate(cfg.fragmentLimit()), accept())}}
+	fragments := chain{name: "pieces", rules: []exprs{rule(f.matchRoutesExpired(), goTo("orphans")), rule(matchOverRateLimit(cfg.fragmentLimit()), accept())}}
 	for i := range MaxPeers {
 		fragments.rules = append(fragments.rules, rule(
-			exprs{immediate(bucketReg, nativeUint32(uint32(i))...), lookupValue(f.peers, bucketReg, macReg)}, count(counterCopied), send))
+			exprs{immediate(bucketReg, nativeUint32(uint32(i))...), lookupValue(f.peerMACByIndex, bucketReg, macReg)}, incrementCounter(counterFragmentCopies), send))
 	}
 	fragments.rules = append(fragments.rules, f.restoreDstMACRule())
 	orphans := chain{name: "orphans", rules: []exprs{
-		rule(f.computeFallbackKey(), exprs{lookupValue(f.fallbacks, bucketReg, macReg)}, count(counterForwarded), send),
+		rule(f.computeFallbackKey(), exprs{lookupValue(f.fallbackMACByHash, bucketReg, macReg)}, incrementCounter(counterForwarded), send),
 		f.restoreDstMACRule(),
 	}}
 	t.chains = append(t.chains, fragments, orphans, base)
@@ -113,11 +116,12 @@ func (f *forwarderTable) addChains() {
 
 // matchRoutesExpired matches when Set has not been called for RoutesTTL.
 func (f *forwarderTable) matchRoutesExpired() exprs {
-	return exprs{immediate(bucketReg, nativeUint32(0)...), notInSet(f.live, bucketReg)}
+	return exprs{immediate(bucketReg, nativeUint32(0)...), notInSet(f.liveness, bucketReg)}
 }
 
-// computeFallbackKey leaves a key of the map heirs in bucketReg. It hashes the IPv4 source
-// address, or a part of the IPv6 one, so all fragments of a datagram get the same key.
+// computeFallbackKey returns expressions that compute a key of fallbackMACByHash into
+// bucketReg. They hash the IPv4 source address, or a part of the IPv6 one, so all fragments of
+// a datagram get the same key.
 func (f *forwarderTable) computeFallbackKey() exprs {
 	return exprs{loadPayload(networkHeader, keyReg, 12, 4), &expr.Hash{
 		SourceRegister: keyReg, DestRegister: bucketReg, Length: 4, Modulus: MaxPeers + 1, Type: expr.HashTypeJenkins,
@@ -125,29 +129,29 @@ func (f *forwarderTable) computeFallbackKey() exprs {
 }
 
 // familyChains returns the chains that forward one family's frames.
-func (f *forwarderTable) familyChains(v *servedFamily, cfg *Config, send exprs) []chain {
-	t := f.t
+func (f *forwarderTable) familyChains(v *vipFamily, cfg *Config, send exprs) []chain {
+	t := f.table
 	datagrams := func(match exprs, b bucketExprs) []exprs {
-		return append(f.routeRules(f.open, match, b, send), f.passToFilterRules()...)
+		return append(f.routeRules(f.openRoutes, match, b, send), f.passToFilterRules()...)
 	}
 	connections := func(opens func(bool) exprs, b bucketExprs) []exprs {
-		return append(f.routeRules(f.rest, opens(false), b, send), datagrams(opens(true), b)...)
+		return append(f.routeRules(f.restRoutes, opens(false), b, send), datagrams(opens(true), b)...)
 	}
-	chains := []chain{{name: "other_" + v.name, rules: datagrams(nil, bucketExprs{from: t.computeAddrBucket(&v.packet)})}}
+	chains := []chain{{name: "other_" + v.name, rules: datagrams(nil, bucketExprs{underOldPlan: t.computeAddrBucket(&v.packetLayout)})}}
 	for k, p := range t.change.Pairs {
-		b := t.computeBuckets(v.family, &v.packet, p)
+		b := t.computeBuckets(v.ipFamily, &v.packetLayout, p)
 		chains = append(chains,
-			chain{name: t.flowChainName("tcp", k, v.family), rules: connections(matchTCPSyn, b)},
-			chain{name: t.flowChainName("udp", k, v.family), rules: datagrams(matchBothPorts(p), b)},
-			chain{name: t.flowChainName("sctp", k, v.family), rules: connections(matchSCTPInit, b)})
+			chain{name: t.flowChainName("tcp", k, v.ipFamily), rules: connections(matchTCPSyn, b)},
+			chain{name: t.flowChainName("udp", k, v.ipFamily), rules: datagrams(matchBothPorts(p), b)},
+			chain{name: t.flowChainName("sctp", k, v.ipFamily), rules: connections(matchSCTPInit, b)})
 	}
 	chains = append(chains, t.icmpChains(v, accept(), func(b bucketExprs) []exprs { return datagrams(nil, b) })...)
-	services := t.serviceDispatchRules(v, &v.packet, partition.ProtosWithPorts, func(proto uint8, k int) string {
-		return t.flowChainName(partition.ProtoName(proto), k, v.family)
+	services := t.serviceDispatchRules(v, &v.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
+		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
 	})
 	rules := []exprs{
 		rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept()),
-		rule(exprs{loadPayload(linkHeader, keyReg, 6, 6), inSet(f.directors, keyReg)}, accept()),
+		rule(exprs{loadPayload(linkHeader, keyReg, 6, 6), inSet(f.peerMACs, keyReg)}, accept()),
 	}
 	rules = append(rules, v.unfragmentedRules(goTo("flow_"+v.name))...)
 	rules = append(rules, rule(v.matchFragment, goTo("pieces")), goTo("flow_"+v.name))
@@ -161,18 +165,18 @@ func (f *forwarderTable) familyChains(v *servedFamily, cfg *Config, send exprs) 
 // frame would copy the bytes. That is why a frame is dropped at once if the Filter does not
 // need it.
 func (f *forwarderTable) routeRules(m *nftables.Set, match exprs, b bucketExprs, send exprs) []exprs {
-	forward := rule(exprs{lookupValue(m, bucketReg, macReg)}, count(counterForwarded), send)
-	foreign := exprs{inSet(f.foreign, bucketReg)}
-	if b.to == nil {
-		return []exprs{rule(match, b.from, forward, foreign, drop())}
+	forward := rule(exprs{lookupValue(m, bucketReg, macReg)}, incrementCounter(counterForwarded), send)
+	foreign := exprs{inSet(f.foreignBuckets, bucketReg)}
+	if b.underNewPlan == nil {
+		return []exprs{rule(match, b.underOldPlan, forward, foreign, drop())}
 	}
 	// The frame's destination shows where the first copy went. No director may get two.
 	another := exprs{loadPayload(linkHeader, bucketReg+1, 0, 6), notInSet(f.routeKeySets[m], bucketReg)}
 	sent := matchBytes(linkHeader, 6, expr.CmpOpEq, f.cfg.MAC...)
 	return []exprs{
-		rule(match, b.from, forward),
-		rule(match, b.to, another, forward),
-		rule(match, sent, b.from, foreign, b.to, foreign, drop()),
+		rule(match, b.underOldPlan, forward),
+		rule(match, b.underNewPlan, another, forward),
+		rule(match, sent, b.underOldPlan, foreign, b.underNewPlan, foreign, drop()),
 	}
 }
 
@@ -197,41 +201,42 @@ func writeMAC(reg, offset uint32) expr.Any {
 }
 
 func (f *forwarderTable) newMACMap(name string, key nftables.SetDatatype) *nftables.Set {
-	s := f.t.newSet(name, key)
+	s := f.table.newSet(name, key)
 	s.IsMap, s.DataType = true, nftables.TypeEtherAddr
 	return s
 }
 
 // routeSets returns the sets that hold the Routes.
 func (f *forwarderTable) routeSets() []*nftables.Set {
-	return slices.AppendSeq([]*nftables.Set{f.open, f.rest, f.foreign, f.peers, f.directors, f.fallbacks}, maps.Values(f.routeKeySets))
+	return slices.AppendSeq([]*nftables.Set{f.openRoutes, f.restRoutes, f.foreignBuckets, f.peerMACByIndex, f.peerMACs, f.fallbackMACByHash}, maps.Values(f.routeKeySets))
 }
 
-// variableSets returns the sets that Set writes, with their elements for r.
-func (f *forwarderTable) variableSets(r Routes) []filledSet {
-	sets, elements := []filledSet{{f.live, liveElements()}}, f.routeElements(r)
+// variableSets returns the sets that Forwarder.Set rewrites, with their elements for the
+// routes r.
+func (f *forwarderTable) variableSets(r Routes) []setWithElements {
+	sets, elements := []setWithElements{{f.liveness, livenessElements()}}, f.routeElements(r)
 	for _, s := range f.routeSets() {
-		sets = append(sets, filledSet{s, elements[s]})
+		sets = append(sets, setWithElements{s, elements[s]})
 	}
 	return sets
 }
 
-func (f *forwarderTable) sets(r Routes) []filledSet {
-	return slices.Concat(f.t.constantSets, f.variableSets(r))
+func (f *forwarderTable) allSets(r Routes) []setWithElements {
+	return slices.Concat(f.table.constantSets, f.variableSets(r))
 }
 
 // routeElements returns the content of the routeSets for r.
 func (f *forwarderTable) routeElements(r Routes) map[*nftables.Set][]nftables.SetElement {
-	all := partition.FullSet(f.t.divider.Buckets)
+	all := partition.FullSet(f.table.divider.Buckets)
 	elements := map[*nftables.Set][]nftables.SetElement{}
 	for b := range all.All() {
-		for m, route := range map[*nftables.Set]map[int]MAC{f.open: r.Open, f.rest: r.Rest} {
+		for m, route := range map[*nftables.Set]map[int]MAC{f.openRoutes: r.Open, f.restRoutes: r.Rest} {
 			if mac, ok := route[b]; ok {
 				elements[m] = append(elements[m], nftables.SetElement{Key: nativeUint32(uint32(b)), Val: bytes.Clone(mac[:])})
 			}
 		}
 		if !r.Held.Has(b) {
-			elements[f.foreign] = append(elements[f.foreign], nftables.SetElement{Key: nativeUint32(uint32(b))})
+			elements[f.foreignBuckets] = append(elements[f.foreignBuckets], nftables.SetElement{Key: nativeUint32(uint32(b))})
 		}
 	}
 	for m, listed := range f.routeKeySets {
@@ -240,12 +245,12 @@ func (f *forwarderTable) routeElements(r Routes) map[*nftables.Set][]nftables.Se
 		}
 	}
 	for i, mac := range r.All {
-		elements[f.peers] = append(elements[f.peers], nftables.SetElement{Key: nativeUint32(uint32(i)), Val: bytes.Clone(mac[:])})
-		elements[f.directors] = append(elements[f.directors], nftables.SetElement{Key: bytes.Clone(mac[:])})
+		elements[f.peerMACByIndex] = append(elements[f.peerMACByIndex], nftables.SetElement{Key: nativeUint32(uint32(i)), Val: bytes.Clone(mac[:])})
+		elements[f.peerMACs] = append(elements[f.peerMACs], nftables.SetElement{Key: bytes.Clone(mac[:])})
 	}
 	for i := 0; i <= MaxPeers && len(r.All) > 0; i++ {
 		mac := r.All[i%len(r.All)]
-		elements[f.fallbacks] = append(elements[f.fallbacks], nftables.SetElement{Key: nativeUint32(uint32(i)), Val: bytes.Clone(mac[:])})
+		elements[f.fallbackMACByHash] = append(elements[f.fallbackMACByHash], nftables.SetElement{Key: nativeUint32(uint32(i)), Val: bytes.Clone(mac[:])})
 	}
 	return elements
 }

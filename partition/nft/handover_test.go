@@ -14,7 +14,7 @@ import (
 
 // A director that has a bucket only in its established set keeps serving its connections, and
 // accepts no new flow.
-func TestEstablishedSetAdmitsNoNewFlow(t *testing.T) {
+func TestBucketHeldOnlyForEstablishedFlowsAdmitsNoNewFlow(t *testing.T) {
 	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 1, cfg)
 	w.pinSharedMAC()
@@ -86,7 +86,7 @@ func (f flow) packet(number int, opens bool) []byte {
 // packet that opens a flow goes to the taker, and so do all later packets of that flow, even
 // if the giver had known the flow. Both directors accept the packets of other established
 // flows.
-func TestGiverDropsFlowsThatTakerOpened(t *testing.T) {
+func TestOldOwnerDropsFlowsThatNewOwnerOpened(t *testing.T) {
 	cfg := testConfig(time.Minute)
 	cfg.Plan.VIPs = append(cfg.Plan.VIPs, partition.Hosts(netip.MustParseAddr("2001:db8:9::100"))...)
 	w := newNetwork(t, 2, cfg)

@@ -31,13 +31,14 @@ import (
 //
 // IPVS runs in the forward hook at the priorities 99 and 100. A packet that still has a real
 // server's source address after that belongs to no connection that IPVS knows. If it is a
-// reply, the chain leaks drops it, since the client would answer it with a reset of the real
+// reply, the chain "leaks" drops it, since the client would answer it with a reset of the real
 // server's socket. The flows that real servers open are masqueraded to the first virtual
 // address, and keep their port if it is free.
 
 // An Inside is the real servers' side of a share under LVS-NAT. The real servers' networks are
 // in the plan.
 type Inside struct {
+	// Interface is the interface on which the real servers' packets arrive.
 	Interface string
 	// MAC is the shared MAC to which the real servers send. It must differ from Config.MAC.
 	MAC net.HardwareAddr
@@ -46,54 +47,54 @@ type Inside struct {
 }
 
 const (
-	forwardPriority = inputPriority
-	leaksPriority   = backstopPriority
-	natPriority     = 100 // srcnat
+	forwardPriority           = inputPriority
+	untranslatedChainPriority = afterIPVSPriority
+	natPriority               = 100 // srcnat
 )
 
 // The states of connection tracking (enum ip_conntrack_info in
 // linux/netfilter/nf_conntrack_common.h; NF_CT_STATE_BIT).
-const ctInvalid, ctUntracked = 1, 1 << 6
+const ctStateInvalid, ctStateUntracked = 1, 1 << 6
 
-// mirror returns the layout with source and destination exchanged, for a packet that the
+// reversed returns the layout with source and destination exchanged, for a packet that the
 // service sends.
-func (l layout) mirror() layout {
-	l.clientAddr, l.vipAddr = l.vipAddr, l.clientAddr
-	l.clientPort, l.servicePort = l.servicePort, l.clientPort
+func (l headerLayout) reversed() headerLayout {
+	l.clientAddrOffset, l.vipOffset = l.vipOffset, l.clientAddrOffset
+	l.clientPortOffset, l.servicePortOffset = l.servicePortOffset, l.clientPortOffset
 	return l
 }
 
-// addInsideSet gives a family the set of the real servers' networks, if it has any.
-func (t *table) addInsideSet(f *servedFamily) {
+// addRealServerNetworkSet gives a family the set of the real servers' networks, if it has any.
+func (t *table) addRealServerNetworkSet(f *vipFamily) {
 	if t.divider.Inside == nil {
 		return
 	}
 	var networks []netip.Prefix
 	for _, n := range t.divider.Inside.Networks {
-		if f.hasAddr(n.Addr()) {
+		if f.isFamilyOf(n.Addr()) {
 			networks = append(networks, n)
 		}
 	}
 	if len(networks) == 0 {
 		return
 	}
-	f.inside = t.addAddressSet("inside_"+f.name, f.family, networks, true)
+	f.realServerNetworks = t.addAddressSet("inside_"+f.name, f.ipFamily, networks, true)
 }
 
 // matchFromRealServer matches packets whose source is a real server.
-func (f *servedFamily) matchFromRealServer() exprs {
-	return rule(f.matchFamily(), exprs{loadPayload(networkHeader, keyReg, f.packet.clientAddr, f.packet.addrLen), inSet(f.inside, keyReg)})
+func (f *vipFamily) matchFromRealServer() exprs {
+	return rule(f.matchFamily(), exprs{loadPayload(networkHeader, keyReg, f.packetLayout.clientAddrOffset, f.packetLayout.addrLen), inSet(f.realServerNetworks, keyReg)})
 }
 
 // matchToRealServer matches packets whose destination is a real server.
-func (f *servedFamily) matchToRealServer() exprs {
-	return exprs{loadPayload(networkHeader, keyReg, f.packet.vipAddr, f.packet.addrLen), inSet(f.inside, keyReg)}
+func (f *vipFamily) matchToRealServer() exprs {
+	return exprs{loadPayload(networkHeader, keyReg, f.packetLayout.vipOffset, f.packetLayout.addrLen), inSet(f.realServerNetworks, keyReg)}
 }
 
-// insideChains returns the chains of LVS-NAT. base is the ingress chain of the LAN interface,
+// lvsNATChains returns the chains of LVS-NAT. base is the ingress chain of the LAN interface,
 // which gets further rules if the real servers are on that interface, too.
-func (t *table) insideChains(cfg *Config, s secrets, base *chain) []chain {
-	hook := inetIngress
+func (t *table) lvsNATChains(cfg *Config, s filterSecrets, base *chain) []chain {
+	hook := inetIngressHook
 	ingress := chain{name: "ingress_inside", hook: &hook, priority: ingressPriority, device: cfg.Inside.Interface}
 	sameInterface := cfg.Inside.Interface == cfg.Interface
 	into := &ingress
@@ -109,33 +110,34 @@ func (t *table) insideChains(cfg *Config, s secrets, base *chain) []chain {
 		if !sameInterface {
 			into.rules = append(into.rules, f.vipRules(goTo("vip_"+f.name))...)
 		}
-		if f.inside == nil {
+		if f.realServerNetworks == nil {
 			continue
 		}
 		into.rules = append(into.rules, rule(f.matchFromRealServer(), goTo("inside_"+f.name)))
 		forward.rules = append(forward.rules,
 			rule(f.matchFromRealServer(), matchDstMAC(cfg.Inside.MAC, expr.CmpOpEq), goTo("forward_"+f.name)),
-			rule(f.matchFromRealServer(), matchMulticastMAC(), count(counterBroadcast), drop()))
-		chains = append(chains, t.insideDecisionChains(f)...)
+			rule(f.matchFromRealServer(), matchMulticastMAC(), incrementCounter(counterBroadcast), drop()))
+		chains = append(chains, t.realServerDecisionChains(f)...)
 	}
-	chains = append(append(chains, forward), t.untranslatedChains(cfg)...)
+	chains = append(append(chains, forward), t.untranslatedPacketChains(cfg)...)
 	if !sameInterface {
 		chains = append(chains, ingress)
 	}
 	return chains
 }
 
-// untranslatedChains returns the chains for real servers' packets that IPVS did not translate.
-func (t *table) untranslatedChains(cfg *Config) []chain {
-	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: leaksPriority}
+// untranslatedPacketChains returns the chains for real servers' packets that IPVS did not
+// translate.
+func (t *table) untranslatedPacketChains(cfg *Config) []chain {
+	leaks := chain{name: "leaks", hook: nftables.ChainHookForward, priority: untranslatedChainPriority}
 	nat := chain{name: "masquerade", chainType: nftables.ChainTypeNAT, hook: nftables.ChainHookPostrouting, priority: natPriority}
 	for i := range t.families {
 		f := &t.families[i]
-		if f.inside == nil {
+		if f.realServerNetworks == nil {
 			continue
 		}
-		leaks.rules = append(leaks.rules, t.leakRules(f)...)
-		if f.hasAddr(cfg.Inside.From) {
+		leaks.rules = append(leaks.rules, t.dropUntranslatedRules(f)...)
+		if f.isFamilyOf(cfg.Inside.From) {
 			nat.rules = append(nat.rules, rule(f.matchFromRealServer(), t.matchNotToRealServer(f), snat(f, cfg.Inside.From)))
 		}
 	}
@@ -143,13 +145,13 @@ func (t *table) untranslatedChains(cfg *Config) []chain {
 }
 
 // matchNotToRealServer matches packets whose destination is not a real server.
-func (t *table) matchNotToRealServer(f *servedFamily) exprs {
-	return exprs{loadPayload(networkHeader, keyReg, f.packet.vipAddr, f.packet.addrLen), notInSet(f.inside, keyReg)}
+func (t *table) matchNotToRealServer(f *vipFamily) exprs {
+	return exprs{loadPayload(networkHeader, keyReg, f.packetLayout.vipOffset, f.packetLayout.addrLen), notInSet(f.realServerNetworks, keyReg)}
 }
 
 // snat translates a packet's source address to from. The packet keeps its port if that is
 // free.
-func snat(f *servedFamily, from netip.Addr) exprs {
+func snat(f *vipFamily, from netip.Addr) exprs {
 	proto := uint32(unix.NFPROTO_IPV6)
 	if f.is4 {
 		proto = unix.NFPROTO_IPV4
@@ -160,21 +162,21 @@ func snat(f *servedFamily, from netip.Addr) exprs {
 	}
 }
 
-// leakRules returns the rules that keep packets from leaving with a real server's address.
-// They drop replies that IPVS did not know, and packets that connection tracking cannot
-// translate.
-func (t *table) leakRules(f *servedFamily) []exprs {
-	l := f.packet.mirror()
+// dropUntranslatedRules returns the rules that keep packets from leaving with a real server's
+// address. They drop replies that IPVS did not know, and packets that connection tracking
+// cannot translate.
+func (t *table) dropUntranslatedRules(f *vipFamily) []exprs {
+	l := f.packetLayout.reversed()
 	rules := []exprs{rule(f.matchFromRealServer(), f.matchToRealServer(), accept())}
 	if ports := t.addReplyPortSet(f); ports != nil {
 		rules = append(rules, rule(f.matchFromRealServer(),
-			exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePort, 2), inSet(ports, protoReg)}, count(counterLeaks), drop()))
+			exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePortOffset, 2), inSet(ports, protoReg)}, incrementCounter(counterUntranslatedDrops), drop()))
 	}
 	untranslatable := exprs{
-		&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, andMask(unix.NFT_REG_1, nativeUint32(ctInvalid|ctUntracked)),
+		&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, andMask(unix.NFT_REG_1, nativeUint32(ctStateInvalid|ctStateUntracked)),
 		compare(expr.CmpOpNeq, 0, 0, 0, 0),
 	}
-	return append(rules, rule(f.matchFromRealServer(), untranslatable, count(counterLeaks), drop()))
+	return append(rules, rule(f.matchFromRealServer(), untranslatable, incrementCounter(counterUntranslatedDrops), drop()))
 }
 
 func portKey(proto uint8, port uint16) []byte {
@@ -185,7 +187,7 @@ var protoPortType = nftables.MustConcatSetType(nftables.TypeInetProto, nftables.
 
 // addReplyPortSet adds and returns the set of the ports from which real servers reply. It
 // returns nil if there are none.
-func (t *table) addReplyPortSet(f *servedFamily) *nftables.Set {
+func (t *table) addReplyPortSet(f *vipFamily) *nftables.Set {
 	var elements []nftables.SetElement
 	for r := range t.change.Replies {
 		elements = append(elements, nftables.SetElement{Key: portKey(r.Proto, r.Port)})
@@ -195,13 +197,13 @@ func (t *table) addReplyPortSet(f *servedFamily) *nftables.Set {
 	}
 	s := t.newSet("reply_ports_"+f.name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
 	s.Concatenation, s.Constant = true, true
-	t.constantSets = append(t.constantSets, filledSet{s, elements})
+	t.constantSets = append(t.constantSets, setWithElements{s, elements})
 	return s
 }
 
 // replyDispatchRule returns a rule that sends a packet from a reply port to the chain for its
 // protocol and division. It returns nil if there are no reply ports.
-func (t *table) replyDispatchRule(name string, l *layout, chainName func(proto uint8, division int) string) exprs {
+func (t *table) replyDispatchRule(name string, l *headerLayout, chainName func(proto uint8, division int) string) exprs {
 	var elements []nftables.SetElement
 	for r, k := range t.change.Replies {
 		elements = append(elements, nftables.SetElement{
@@ -213,64 +215,66 @@ func (t *table) replyDispatchRule(name string, l *layout, chainName func(proto u
 	}
 	m := t.newSet(name+"_"+t.nameSuffix(len(t.constantSets)), protoPortType)
 	m.IsMap, m.DataType, m.Concatenation, m.Constant = true, nftables.TypeVerdict, true, true
-	t.constantSets = append(t.constantSets, filledSet{m, elements})
-	return exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePort, 2), verdictMap(m, protoReg)}
+	t.constantSets = append(t.constantSets, setWithElements{m, elements})
+	return exprs{l.loadProto, loadPayload(transportHeader, protoReg+1, l.servicePortOffset, 2), verdictMap(m, protoReg)}
 }
 
-// computeOutboundBucket leaves the bucket of a flow that a real server opened in bucketReg.
-func (t *table) computeOutboundBucket(f *family) exprs {
-	l := f.packet.mirror()
+// computeOutboundBucket returns expressions that compute into bucketReg the bucket of a flow
+// that a real server opened. Only the remote address counts.
+func (t *table) computeOutboundBucket(f *ipFamily) exprs {
+	l := f.packetLayout.reversed()
 	return t.computeAddrBucket(&l)
 }
 
-// insideDecisionChains returns the chains that decide the real servers' packets of one family.
-func (t *table) insideDecisionChains(f *servedFamily) []chain {
-	l := f.packet.mirror()
-	remote := bucketExprs{from: t.computeOutboundBucket(f.family)}
+// realServerDecisionChains returns the chains that decide the real servers' packets of one
+// family.
+func (t *table) realServerDecisionChains(f *vipFamily) []chain {
+	l := f.packetLayout.reversed()
+	remote := bucketExprs{underOldPlan: t.computeOutboundBucket(f.ipFamily)}
 	chains := t.flowChains(f, "in_out", remote, exprs{loadPayload(transportHeader, unix.NFT_REG_1, 0, 4)})
 	for k, p := range t.change.Pairs {
-		chains = append(chains, t.flowChains(f, "in_"+t.nameSuffix(k), t.computeBuckets(f.family, &l, p), matchBothPorts(p))...)
+		chains = append(chains, t.flowChains(f, "in_"+t.nameSuffix(k), t.computeBuckets(f.ipFamily, &l, p), matchBothPorts(p))...)
 	}
 	other := chain{name: "other_in_" + f.name, rules: append(t.verdictRules(kindDatagram, nil, remote), drop())}
 	icmp := chain{name: "icmp_in_" + f.name}
-	for i := range f.quotes {
-		q := f.quotes[i].mirror()
+	for i := range f.quoteLayouts {
+		q := f.quoteLayouts[i].reversed()
 		prefix := fmt.Sprintf("quote_in%d", i)
-		to := t.replyDispatchRule("quoted_"+f.name, &q, func(_ uint8, k int) string { return t.flowChainName(prefix, k, f.family) })
+		to := t.replyDispatchRule("quoted_"+f.name, &q, func(_ uint8, k int) string { return t.flowChainName(prefix, k, f.ipFamily) })
 		if to == nil {
 			continue
 		}
 		for _, kind := range partition.ICMPErrors(f.is4) {
-			icmp.rules = append(icmp.rules, rule(matchTransport(0, kind), q.matchQuote,
+			icmp.rules = append(icmp.rules, rule(matchTransportBytes(0, kind), q.matchICMPQuote,
 				// This load fails unless the quote has both ports.
-				exprs{loadPayload(transportHeader, unix.NFT_REG_1, min(q.servicePort, q.clientPort), 4)},
+				exprs{loadPayload(transportHeader, unix.NFT_REG_1, min(q.servicePortOffset, q.clientPortOffset), 4)},
 				to))
 		}
 		for k, p := range t.change.Pairs {
-			rules := append(t.verdictRules(kindDatagram, nil, t.computeBuckets(f.family, &q, p)), goTo(other.name))
-			chains = append(chains, chain{name: t.flowChainName(prefix, k, f.family), rules: rules})
+			rules := append(t.verdictRules(kindDatagram, nil, t.computeBuckets(f.ipFamily, &q, p)), goTo(other.name))
+			chains = append(chains, chain{name: t.flowChainName(prefix, k, f.ipFamily), rules: rules})
 		}
 	}
 	icmp.rules = append(icmp.rules, goTo(other.name))
 	dispatch := chain{name: "judge_inside_" + f.name}
 	if to := t.replyDispatchRule("replies_"+f.name, &l, func(proto uint8, k int) string {
-		return t.flowChainName(partition.ProtoName(proto)+"_in", k, f.family)
+		return t.flowChainName(partition.ProtoName(proto)+"_in", k, f.ipFamily)
 	}); to != nil {
 		dispatch.rules = append(dispatch.rules, to)
 	}
 	for _, proto := range partition.ProtosWithPorts {
 		dispatch.rules = append(dispatch.rules, rule(matchProto(&l, proto), goTo(fmt.Sprintf("%s_in_out_%s", partition.ProtoName(proto), f.name))))
 	}
-	dispatch.rules = append(dispatch.rules, rule(matchL4Proto(f.family.icmpProto), goTo(icmp.name)), goTo(other.name))
+	dispatch.rules = append(dispatch.rules, rule(matchL4Proto(f.ipFamily.icmpProto), goTo(icmp.name)), goTo(other.name))
 	return append(chains, other, icmp, dispatch,
-		chain{name: "judged_inside_" + f.name, rules: []exprs{jump(dispatch.name), goTo(chainMoving)}},
+		chain{name: "judged_inside_" + f.name, rules: []exprs{jump(dispatch.name), goTo(chainMovingBucket)}},
 		chain{name: "inside_" + f.name, rules: []exprs{
 			rule(matchNotOtherHost(), accept()),
 			rule(f.matchFragment, goTo("fragment")),
 			goTo("judged_inside_" + f.name),
 		}},
 		chain{name: "forward_" + f.name, rules: []exprs{
-			rule(f.matchFragment, count(counterUnreassembled), drop()),
+			rule(f.matchFragment, incrementCounter(counterUnreassembled), drop()),
 			goTo("judged_inside_" + f.name),
 		}})
 }

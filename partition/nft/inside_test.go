@@ -108,7 +108,7 @@ func (g *generator) realServerPacket(number int) generatedPacket {
 // A real server's packet is accepted by exactly the director that the plan names. An
 // untranslated packet never leaves. The real servers' own flows leave with the virtual address
 // and their own port.
-func TestRealServerPacketsReachOwnerAndNeverLeak(t *testing.T) { testInside(t, nil) }
+func TestRealServerPacketsReachOwnerAndNeverLeaveUntranslated(t *testing.T) { testInside(t, nil) }
 
 // testInside runs in the middle of a change to next, if that is set.
 func testInside(t *testing.T, next *partition.Plan) {

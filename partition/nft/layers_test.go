@@ -14,7 +14,7 @@ import (
 
 // In mode forward the kernel would accept every frame. The BPF program, the Fence and the
 // table each prevent that on their own. Only the program and the table together admit a frame.
-func TestForwardModeNeedsBothProgramAndTable(t *testing.T) {
+func TestForwardModeAdmitsOnlyWithBothBPFProgramAndTable(t *testing.T) {
 	need.BPF(t)
 	const (
 		program = "tc filter del dev eth0 ingress pref 23553"

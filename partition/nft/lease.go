@@ -12,62 +12,63 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// renewalAddr returns the source and destination of a Filter's datagrams. Every loopback
-// interface has this address. The port is 257 to 511, so only root can bind it, and it is
-// below the range that RPC programs use.
-func (c *Config) renewalAddr() netip.AddrPort {
+// leaseRenewalAddr returns the loopback address and port from which and to which a Filter
+// sends the datagrams that renew its lease. Every loopback interface has this address. The
+// port is 257 to 511, so only root can bind it, and it is below the range that RPC programs
+// use.
+func (c *Config) leaseRenewalAddr() netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 'S', 'A', 'R'}), uint16(512-c.ShareID))
 }
 
-// renewalChains returns the chains that consume the lease's datagrams; see "The lease" in the
-// package comment. renewal.go has the datagrams' layout. The host's other packets pass after
-// one comparison.
-func (t *table) renewalChains(cfg *Config, s secrets) []chain {
-	to := cfg.renewalAddr().Addr().As4()
-	port := cfg.renewalAddr().Port()
+// leaseRenewalChains returns the chains that consume the lease's datagrams; see "The lease" in
+// the package comment. renewal.go has the datagrams' layout. The host's other packets pass
+// after one comparison.
+func (t *table) leaseRenewalChains(cfg *Config, s filterSecrets) []chain {
+	to := cfg.leaseRenewalAddr().Addr().As4()
+	port := cfg.leaseRenewalAddr().Port()
 	authentic := rule(
-		families[0].matchFamily(), matchL4Proto(unix.IPPROTO_UDP),
+		ipFamilies[0].matchFamily(), matchL4Proto(unix.IPPROTO_UDP),
 		matchMeta(expr.MetaKeySKUID, nativeUint32(uint32(os.Geteuid()))...),
-		matchTransport(2, byte(port>>8), byte(port)),
-		matchTransport(udpHeaderLen, s.datagramKey[:]...),
+		matchTransportBytes(2, byte(port>>8), byte(port)),
+		matchTransportBytes(udpHeaderLen, s.renewalKey[:]...),
 	)
-	base := chain{name: "lease", hook: nftables.ChainHookOutput, priority: leasePriority, rules: []exprs{
-		rule(matchBytes(networkHeader, families[0].packet.vipAddr, expr.CmpOpEq, to[:]...), goTo("renewal")),
+	base := chain{name: "lease", hook: nftables.ChainHookOutput, priority: leaseChainPriority, rules: []exprs{
+		rule(matchBytes(networkHeader, ipFamilies[0].packetLayout.vipOffset, expr.CmpOpEq, to[:]...), goTo("renewal")),
 	}}
-	rules := t.renewalRules(cfg, authentic, opArm, opConfirm)
+	rules := t.leaseRenewalRules(cfg, authentic, opArmLease, opConfirmLease)
 	for i, lease := range cfg.ShortLeases {
 		short := *cfg
 		short.Lease = lease
-		arm, confirm := shortOps(i)
-		rules = append(rules, t.renewalRules(&short, authentic, arm, confirm)...)
+		arm, confirm := shortLeaseOps(i)
+		rules = append(rules, t.leaseRenewalRules(&short, authentic, arm, confirm)...)
 	}
 	return []chain{base, {name: "renewal", rules: append(rules, t.stageRules(authentic)...)}}
 }
 
-// renewalRules returns the rules for one pair of arm and confirm operations, which give a
+// leaseRenewalRules returns the rules for one pair of arm and confirm operations, which give a
 // lease of cfg.Lease.
-func (t *table) renewalRules(cfg *Config, authentic exprs, arm, confirm byte) []exprs {
+func (t *table) leaseRenewalRules(cfg *Config, authentic exprs, arm, confirm byte) []exprs {
 	// Packets look the lease up by their destination MAC, so each MAC gets an element.
 	var renew exprs
 	for _, mac := range cfg.sharedMACs() {
-		renew = append(renew, immediate(keyReg, mac...), updateElement(t.lease, keyReg, cfg.leaseTimeout()))
+		renew = append(renew, immediate(keyReg, mac...), updateElement(t.leasedMACs, keyReg, cfg.leaseTimeout()))
 	}
 	heartbeat := loadPayload(transportHeader, keyReg, udpHeaderLen+renewalHeartbeatOffset, 4)
 	return []exprs{
-		rule(authentic, matchTransport(udpHeaderLen+renewalOpOffset, arm),
-			exprs{heartbeat, updateElement(t.armed, keyReg, cfg.armTimeout())},
-			count(counterArmed), drop()),
-		rule(authentic, matchTransport(udpHeaderLen+renewalOpOffset, confirm),
-			exprs{heartbeat, inSet(t.armed, keyReg)}, renew, count(counterConfirmed), drop()),
+		rule(authentic, matchTransportBytes(udpHeaderLen+renewalOpOffset, arm),
+			exprs{heartbeat, updateElement(t.armedHeartbeats, keyReg, cfg.armTimeout())},
+			incrementCounter(counterHeartbeatsArmed), drop()),
+		rule(authentic, matchTransportBytes(udpHeaderLen+renewalOpOffset, confirm),
+			exprs{heartbeat, inSet(t.armedHeartbeats, keyReg)}, renew, incrementCounter(counterHeartbeatsConfirmed), drop()),
 	}
 }
 
-// checkRenewal checks that a datagram reaches the lease's rules, and that no earlier chain
-// drops it.
-func (f *Filter) checkRenewal() error {
-	consumed, err := f.renewer.send(opArm, 0)
+// checkLeaseRenewalWorks checks that a datagram reaches the lease's rules, and that no earlier
+// chain drops it.
+func (f *Filter) checkLeaseRenewalWorks() error {
+	consumed, err := f.leaseRenewer.send(opArmLease, 0)
 	if err != nil {
-		return fmt.Errorf("nft: send to %v: %w; is the loopback interface up?", f.cfg.renewalAddr(), err)
+		return fmt.Errorf("nft: send to %v: %w; is the loopback interface up?", f.cfg.leaseRenewalAddr(), err)
 	}
 	s, err := f.Stats()
 	if err != nil {
@@ -75,28 +76,29 @@ func (f *Filter) checkRenewal() error {
 	}
 	if !consumed || s.Armed == 0 {
 		return fmt.Errorf("nft: the lease's datagram to %v did not reach our rule: "+
-			"some output chain of a priority below %d takes it; let it pass there", f.cfg.renewalAddr(), leasePriority)
+			"some output chain of a priority below %d takes it; let it pass there", f.cfg.leaseRenewalAddr(), leaseChainPriority)
 	}
 	return nil
 }
 
-// Arm arms heartbeat n, which must be greater than all earlier ones. Call it just before the
-// heartbeat is sent: the lease that n may earn ends Config.Lease after this call. Arm does not
-// allocate, and waits for no transaction. It fails with ErrGone, or with ErrNotArmed if n is
-// not greater than the last.
-func (f *Filter) Arm(n uint64) error { return f.arm(opArm, n) }
+// Arm is the first step of renewing the lease: it records in the kernel that heartbeat n is
+// being sent. n must be greater than all earlier ones. Call Arm just before the heartbeat is
+// sent: the lease that n may earn ends Config.Lease after this call. Arm does not allocate,
+// and waits for no transaction. It fails with ErrGone, or with ErrNotArmed if n is not greater
+// than the last.
+func (f *Filter) Arm(n uint64) error { return f.arm(opArmLease, n) }
 
 func (f *Filter) arm(op byte, n uint64) error {
 	for {
-		last := f.lastArmed.Load()
+		last := f.lastArmedHeartbeat.Load()
 		if n <= last {
 			return ErrNotArmed
 		}
-		if f.lastArmed.CompareAndSwap(last, n) {
+		if f.lastArmedHeartbeat.CompareAndSwap(last, n) {
 			break
 		}
 	}
-	consumed, err := f.renewer.send(op, n)
+	consumed, err := f.leaseRenewer.send(op, n)
 	switch {
 	case err != nil:
 		return fmt.Errorf("nft: arm heartbeat %d: %w", n, err)
@@ -109,16 +111,16 @@ func (f *Filter) arm(op byte, n uint64) error {
 // Confirm renews the lease if heartbeat n is still armed in the kernel. It does not allocate,
 // and waits for no transaction. It fails with ErrNotArmed, also if the table is missing. It
 // fails with ErrUnknown after an Apply that returned ErrUnknown, or after a failed Enter.
-func (f *Filter) Confirm(n uint64) error { return f.confirm(opConfirm, n) }
+func (f *Filter) Confirm(n uint64) error { return f.confirm(opConfirmLease, n) }
 
 func (f *Filter) confirm(op byte, n uint64) error {
-	if f.stateUnknown.Load() || f.staging.failed.Load() {
+	if f.isStateUnknown.Load() || f.planChangeStage.lastSendFailed.Load() {
 		return ErrUnknown
 	}
-	if n == 0 || n > f.lastArmed.Load() {
+	if n == 0 || n > f.lastArmedHeartbeat.Load() {
 		return ErrNotArmed
 	}
-	consumed, err := f.renewer.send(op, n)
+	consumed, err := f.leaseRenewer.send(op, n)
 	switch {
 	case err != nil:
 		return fmt.Errorf("nft: confirm heartbeat %d: %w", n, err)
@@ -130,31 +132,35 @@ func (f *Filter) confirm(op byte, n uint64) error {
 
 // Renewable returns why the datagrams of Arm and Confirm cannot be sent, or nil. They
 // need the loopback interface and its addresses.
-func (f *Filter) Renewable() error { return f.renewer.connect() }
+func (f *Filter) Renewable() error { return f.leaseRenewer.connect() }
 
-// maxShortLeases bounds Config.ShortLeases. Each takes two rules.
+// maxShortLeases limits the length of Config.ShortLeases, because each duration adds two rules
+// to the table.
 const maxShortLeases = 8
 
-// shortOps returns the operations of a renewal by Config.ShortLeases[i].
-func shortOps(i int) (arm, confirm byte) { return 0x80 + byte(i), 0xc0 + byte(i) }
+// shortLeaseOps returns the operation codes of the datagrams that arm and confirm a lease of
+// the duration Config.ShortLeases[i].
+func shortLeaseOps(i int) (arm, confirm byte) { return 0x80 + byte(i), 0xc0 + byte(i) }
 
-// ArmShort is Arm for one of Config.ShortLeases. Only ConfirmShort with the same length may
-// confirm n. Any other length is ErrNotArmed.
+// ArmShort is like Arm, but for a shorter lease, whose duration must be one of
+// Config.ShortLeases. Any other duration fails with ErrNotArmed. Only ConfirmShort with the
+// same duration may confirm n.
 func (f *Filter) ArmShort(n uint64, lease time.Duration) error {
 	i := slices.Index(f.cfg.ShortLeases, lease)
 	if i < 0 {
 		return ErrNotArmed
 	}
-	op, _ := shortOps(i)
+	op, _ := shortLeaseOps(i)
 	return f.arm(op, n)
 }
 
-// ConfirmShort is Confirm for a heartbeat of ArmShort. It may cut a longer lease short.
+// ConfirmShort is like Confirm, for a heartbeat that was armed with ArmShort. The short lease
+// replaces the current one, even if that would have lasted longer.
 func (f *Filter) ConfirmShort(n uint64, lease time.Duration) error {
 	i := slices.Index(f.cfg.ShortLeases, lease)
 	if i < 0 {
 		return ErrNotArmed
 	}
-	_, op := shortOps(i)
+	_, op := shortLeaseOps(i)
 	return f.confirm(op, n)
 }

@@ -62,7 +62,7 @@ func TestLeaseExpiresCountingFromArm(t *testing.T) {
 }
 
 // A heartbeat that was never armed, or was armed too long ago, cannot be confirmed.
-func TestLateOrUnarmedConfirmIsRejected(t *testing.T) {
+func TestConfirmOfExpiredOrUnarmedHeartbeatIsRejected(t *testing.T) {
 	w := newNetwork(t, 1, testConfig(300*time.Millisecond))
 	w.pinSharedMAC()
 	f := w.directors[0].filter

@@ -16,7 +16,8 @@ import (
 type Obstacle struct {
 	// Where locates the obstacle: "table inet filter, chain forward, rule handle 7".
 	Where string
-	What  string
+	// What describes how the obstacle harms the share's packets.
+	What string
 }
 
 func (o Obstacle) String() string { return o.Where + ": " + o.What }
@@ -125,7 +126,7 @@ func obstaclesIn(c *nftables.Conn, ch *nftables.Chain, nat bool) (all []Obstacle
 				"it answers handshakes itself (synproxy): no other director knows the sequence numbers that it makes up, so its connections end at a failover",
 			})
 		}
-		if forwards && dropsInvalid(c, ch.Table, r.Exprs) {
+		if forwards && dropsInvalidCTState(c, ch.Table, r.Exprs) {
 			all = append(all, Obstacle{
 				here,
 				"it drops what connection tracking calls invalid: that includes real servers' replies, as IPVS bypasses connection tracking; accept what comes from the real servers before it",
@@ -135,10 +136,10 @@ func obstaclesIn(c *nftables.Conn, ch *nftables.Chain, nat bool) (all []Obstacle
 	return all, nil
 }
 
-// dropsInvalid reports whether a rule drops packets for being invalid: "ct
+// dropsInvalidCTState reports whether a rule drops packets for being invalid: "ct
 // state invalid drop", "ct state { invalid, untracked } reject", or a map with
 // "invalid : drop".
-func dropsInvalid(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
+func dropsInvalidCTState(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
 	state, invalid := uint32(0), false
 	for _, e := range rule {
 		switch e := e.(type) {
@@ -149,13 +150,13 @@ func dropsInvalid(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
 			}
 		case *expr.Bitwise:
 			if state != 0 && e.SourceRegister == state && len(e.Mask) == 4 {
-				invalid = binaryutil.NativeEndian.Uint32(e.Mask)&ctInvalid != 0
+				invalid = binaryutil.NativeEndian.Uint32(e.Mask)&ctStateInvalid != 0
 			}
 		case *expr.Lookup:
 			if state == 0 || e.SourceRegister != state {
 				continue
 			}
-			found, kind := findInvalidState(c, t, e)
+			found, kind := findInvalidCTState(c, t, e)
 			if e.IsDestRegSet && kind == expr.VerdictDrop {
 				return true
 			}
@@ -173,16 +174,16 @@ func dropsInvalid(c *nftables.Conn, t *nftables.Table, rule []expr.Any) bool {
 	return false
 }
 
-// findInvalidState reports whether a set contains the conntrack state "invalid". For a verdict
+// findInvalidCTState reports whether a set contains the conntrack state "invalid". For a verdict
 // map it also returns that state's verdict.
-func findInvalidState(c *nftables.Conn, t *nftables.Table, l *expr.Lookup) (found bool, kind expr.VerdictKind) {
+func findInvalidCTState(c *nftables.Conn, t *nftables.Table, l *expr.Lookup) (found bool, kind expr.VerdictKind) {
 	elements, err := c.GetSetElements(&nftables.Set{Table: t, Name: l.SetName, KeyType: nftables.TypeCTState, Anonymous: true})
 	if err != nil {
 		// A set that cannot be read is not reported.
 		return false, 0
 	}
 	for _, e := range elements {
-		if len(e.Key) == 4 && binaryutil.NativeEndian.Uint32(e.Key) == ctInvalid {
+		if len(e.Key) == 4 && binaryutil.NativeEndian.Uint32(e.Key) == ctStateInvalid {
 			if kind, err = parseVerdict(e.Val); err != nil {
 				// The elements of a plain set have no verdict.
 				kind = expr.VerdictContinue

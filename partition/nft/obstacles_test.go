@@ -22,7 +22,7 @@ func (h *host) tryRun(command string) (out string, err error) {
 }
 
 // Obstacles reports each rule that drops a share's packets, and no other rule.
-func TestObstaclesFindsDroppingRules(t *testing.T) {
+func TestObstaclesFindsOtherProgramsRulesThatDropPackets(t *testing.T) {
 	for what, c := range map[string]struct {
 		rules string
 		nat   bool

@@ -21,7 +21,7 @@ import (
 // A macvlan in mode passthru marks every unicast frame as this host's, so the IP layer
 // does not drop the frames to the shared MAC there. A director whose saru has died must
 // still accept nothing after its lease.
-func TestDeadDirectorOnPassthruAcceptsNothing(t *testing.T) {
+func TestDeadDirectorOnPassthruMacvlanAcceptsNothing(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	const lease = 2 * time.Second
 	client, server := netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("192.168.6.21")

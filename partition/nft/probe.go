@@ -14,36 +14,37 @@ import (
 	"saru/partition"
 )
 
-// A feature is a kernel feature that the filter needs, with a rule that uses it.
-type feature struct {
+// A kernelFeature is a kernel feature that the filter needs, with a rule that uses it.
+type kernelFeature struct {
 	name string
 	hook nftables.ChainHook
 	// rule is nil if the chain's hook is the feature.
 	rule func(t *table) exprs
 
-	// rulesOnly is set if the feature is not needed with Config.Queues.
-	rulesOnly bool
+	// unneededWithQueues is set if only the rules that find a packet's bucket use the feature.
+	// With Config.Queues user space does that instead.
+	unneededWithQueues bool
 }
 
-var features = []feature{
-	{"nf_tables with an ingress hook in family inet (Linux 5.10)", inetIngress, nil, false},
-	{"meta priority (nft_meta)", inetIngress, func(*table) exprs { return setPriority([4]byte{}) }, false},
-	{"sets and lookups (nft_set_hash)", inetIngress, func(t *table) exprs {
-		return rule(exprs{immediate(keyReg, make([]byte, 6)...), inSet(t.lease, keyReg)})
+var requiredKernelFeatures = []kernelFeature{
+	{"nf_tables with an ingress hook in family inet (Linux 5.10)", inetIngressHook, nil, false},
+	{"meta priority (nft_meta)", inetIngressHook, func(*table) exprs { return setPriority([4]byte{}) }, false},
+	{"sets and lookups (nft_set_hash)", inetIngressHook, func(t *table) exprs {
+		return rule(exprs{immediate(keyReg, make([]byte, 6)...), inSet(t.leasedMACs, keyReg)})
 	}, false},
-	{"jhash (nft_hash)", inetIngress, func(t *table) exprs { return t.computeAddrBucket(&families[0].packet) }, true},
-	{"verdict maps with counters (nft_set_hash)", inetIngress, func(t *table) exprs {
-		return exprs{immediate(keyReg, 0, 0, 0, 0), verdictMap(t.open, keyReg)}
+	{"jhash (nft_hash)", inetIngressHook, func(t *table) exprs { return t.computeAddrBucket(&ipFamilies[0].packetLayout) }, true},
+	{"verdict maps with counters (nft_set_hash)", inetIngressHook, func(t *table) exprs {
+		return exprs{immediate(keyReg, 0, 0, 0, 0), verdictMap(t.openVerdicts, keyReg)}
 	}, true},
-	{"IPv6 extension headers (nft_exthdr)", inetIngress, func(*table) exprs { return families[1].matchFragment }, false},
+	{"IPv6 extension headers (nft_exthdr)", inetIngressHook, func(*table) exprs { return ipFamilies[1].matchFragment }, false},
 	{"sets renewed by packets, with timeouts (nft_dynset)", *nftables.ChainHookOutput, func(t *table) exprs {
-		return exprs{immediate(keyReg, make([]byte, 6)...), updateElement(t.lease, keyReg, senderTimeout)}
+		return exprs{immediate(keyReg, make([]byte, 6)...), updateElement(t.leasedMACs, keyReg, ownMACSenderTimeout)}
 	}, false},
 	{"meta skuid (nft_meta)", *nftables.ChainHookOutput, func(*table) exprs {
 		return matchMeta(expr.MetaKeySKUID, 0, 0, 0, 0)
 	}, false},
-	{"limits (nft_limit)", inetIngress, func(*table) exprs { return matchOverRate(1) }, false},
-	{"named counters (nft_objref)", inetIngress, func(*table) exprs { return count(counterAccepted) }, false},
+	{"limits (nft_limit)", inetIngressHook, func(*table) exprs { return matchOverRateLimit(1) }, false},
+	{"named counters (nft_objref)", inetIngressHook, func(*table) exprs { return incrementCounter(counterAccepted) }, false},
 }
 
 // Probe checks that the kernel has the features that a Filter needs. The error wraps
@@ -51,7 +52,7 @@ var features = []feature{
 // other error is inconclusive. Probe changes nothing, because each trial is a transaction that
 // is made to fail at its end.
 func Probe() error {
-	for _, ft := range features {
+	for _, ft := range requiredKernelFeatures {
 		if err := ft.probe(); err != nil {
 			return err
 		}
@@ -59,15 +60,15 @@ func Probe() error {
 	return nil
 }
 
-// canDefrag reports whether a rule can make the kernel reassemble IPv6 before the input hook.
+// canDefragIPv6 reports whether a rule can make the kernel reassemble IPv6 before the input hook.
 // If it cannot, and IPVS does not request reassembly either, the input hook drops and counts
 // IPv6 fragments.
-func canDefrag() bool {
-	ft := feature{"transparent proxy (nft_tproxy)", *nftables.ChainHookPrerouting, func(*table) exprs { return defragRule() }, false}
+func canDefragIPv6() bool {
+	ft := kernelFeature{"transparent proxy (nft_tproxy)", *nftables.ChainHookPrerouting, func(*table) exprs { return defragRule() }, false}
 	return !errors.Is(ft.probe(), ErrNotSupported)
 }
 
-func (ft *feature) probe() error {
+func (ft *kernelFeature) probe() error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("nft: %w", err)
@@ -82,14 +83,14 @@ func (ft *feature) probe() error {
 	t := newTable("saru-probe", d.IdentityChange(), 0, false)
 	c.AddTable(t.Table)
 	ch := chain{name: "probe", hook: &ft.hook, rules: nil}
-	if ft.hook == inetIngress {
+	if ft.hook == inetIngressHook {
 		ch.device = "lo"
 	}
 	if ft.rule != nil {
 		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: counterAccepted, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
-		sets := []*nftables.Set{t.lease}
-		if ft.rulesOnly {
-			sets = append(sets, t.open)
+		sets := []*nftables.Set{t.leasedMACs}
+		if ft.unneededWithQueues {
+			sets = append(sets, t.openVerdicts)
 		}
 		for _, s := range sets {
 			if err := c.AddSet(s, nil); err != nil {
@@ -98,12 +99,12 @@ func (ft *feature) probe() error {
 		}
 		ch.rules = []exprs{ft.rule(t)}
 	}
-	ch.queueDeclare(c, t.Table)
-	ch.queueRules(c, t.Table)
-	c.AddTable(t.gateTable)
-	g := gateChain("gate", "lo", secrets{})
-	g.queueDeclare(c, t.gateTable)
-	g.queueRules(c, t.gateTable)
+	ch.enqueueDeclare(c, t.Table)
+	ch.enqueueRules(c, t.Table)
+	c.AddTable(t.netdevTable)
+	g := setPacketHostChain("gate", "lo", filterSecrets{})
+	g.enqueueDeclare(c, t.netdevTable)
+	g.enqueueRules(c, t.netdevTable)
 	// Creating the table a second time makes the transaction fail with EEXIST. The kernel
 	// tries all messages and reports their errors in order, so this error comes last.
 	c.CreateTable(t.Table)
@@ -128,33 +129,33 @@ func (ft *feature) probe() error {
 
 // ProbeInside is like Probe, for the additional features that LVS-NAT needs.
 func ProbeInside() error {
-	ft := feature{"connection tracking (nft_ct)", *nftables.ChainHookForward, func(*table) exprs {
-		return exprs{&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, compare(expr.CmpOpEq, nativeUint32(ctInvalid)...)}
+	ft := kernelFeature{"connection tracking (nft_ct)", *nftables.ChainHookForward, func(*table) exprs {
+		return exprs{&expr.Ct{Register: unix.NFT_REG_1, Key: expr.CtKeySTATE}, compare(expr.CmpOpEq, nativeUint32(ctStateInvalid)...)}
 	}, false}
 	return ft.probe()
 }
 
-// canQueue reports whether nf_tables has its own queue statement.
-func canQueue() bool {
-	ft := feature{"", *nftables.ChainHookInput, func(*table) exprs { return toQueue(1, 1, true) }, false}
+// hasNativeQueueStatement reports whether nf_tables has its own queue statement.
+func hasNativeQueueStatement() bool {
+	ft := kernelFeature{"", *nftables.ChainHookInput, func(*table) exprs { return toQueue(1, 1, true) }, false}
 	return !errors.Is(ft.probe(), ErrNotSupported)
 }
 
 // ProbeQueues is Probe for a Filter with Queues, which needs no hash and no
 // maps of verdicts.
 func ProbeQueues() error {
-	for _, ft := range features {
-		if ft.rulesOnly {
+	for _, ft := range requiredKernelFeatures {
+		if ft.unneededWithQueues {
 			continue
 		}
 		if err := ft.probe(); err != nil {
 			return err
 		}
 	}
-	if canQueue() {
+	if hasNativeQueueStatement() {
 		return nil
 	}
-	ft := feature{
+	ft := kernelFeature{
 		"queues (nft_queue, or nft_compat with xt_NFQUEUE)", *nftables.ChainHookInput,
 		func(*table) exprs { return toQueue(1, 1, false) }, false,
 	}

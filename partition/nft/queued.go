@@ -28,21 +28,23 @@ type Queues struct {
 	N uint16
 }
 
-// backstopQueue returns the number of the queue that follows the others. It gets this host's
-// resets, and the SCTP packets that IPVS did not take.
-func (q *Queues) backstopQueue() uint16 { return q.First + q.N }
+// unknownConnQueue returns the number of the extra queue that follows the others. It gets this
+// host's TCP resets, and the SCTP packets that IPVS did not take, so that user space can drop
+// them while their bucket settles.
+func (q *Queues) unknownConnQueue() uint16 { return q.First + q.N }
 
-// afterQueuePriority is the priority of the chain judged, which runs right after the queues.
+// afterQueuePriority is the priority of the chain "judged", which checks the lease again right
+// after user space has accepted a packet.
 const afterQueuePriority = inputPriority + 1
 
-// buildQueued makes the chains that let user space decide the packets.
-func (t *table) buildQueued(cfg *Config, s secrets, native bool) {
-	hook := inetIngress
+// buildNFQueueChains makes the chains that let user space decide the packets.
+func (t *table) buildNFQueueChains(cfg *Config, s filterSecrets, native bool) {
+	hook := inetIngressHook
 	ingress := chain{name: "ingress", hook: &hook, priority: ingressPriority, device: cfg.Interface}
-	all := t.ownAndFragmentChains(cfg, s)
+	all := t.ownMACAndFragmentChains(cfg, s)
 	all = append(all, chain{name: "queued", rules: []exprs{
 		rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept()),
-		t.dropUnleased(),
+		t.dropWithoutLeaseRule(),
 		rule(setPriority(s.acceptTag), accept()),
 	}})
 	// Clear the accept tag. The following rules queue a packet whether or not it had the tag.
@@ -53,34 +55,34 @@ func (t *table) buildQueued(cfg *Config, s secrets, native bool) {
 	judged := chain{name: "judged", hook: nftables.ChainHookInput, priority: afterQueuePriority, rules: []exprs{rule(matchFromLoopback(), accept())}}
 	muted := chain{name: "muted", rules: []exprs{rule(matchToLoopback(), accept())}}
 	all = append(all, t.delayResetChains(cfg, &muted)...)
-	backstop := chain{name: "backstop", hook: nftables.ChainHookInput, priority: backstopPriority, rules: []exprs{rule(matchFromLoopback(), accept())}}
-	toBackstopQueue := toQueue(cfg.Queues.backstopQueue(), 1, native)
+	backstop := chain{name: "backstop", hook: nftables.ChainHookInput, priority: afterIPVSPriority, rules: []exprs{rule(matchFromLoopback(), accept())}}
+	toBackstopQueue := toQueue(cfg.Queues.unknownConnQueue(), 1, native)
 	for i := range t.families {
 		f := &t.families[i]
 		ingress.rules = append(ingress.rules, f.vipRules(goTo("vip_"+f.name))...)
-		vip := chain{name: "vip_" + f.name, rules: []exprs{divertUnsharedMAC(cfg)}}
+		vip := chain{name: "vip_" + f.name, rules: []exprs{divertUnsharedMACRule(cfg)}}
 		if !f.is4 {
-			vip.rules = append(vip.rules, rule(matchL4Proto(f.family.icmpProto), matchNeighbourDiscovery(), count(counterNeighbour), accept()))
+			vip.rules = append(vip.rules, rule(matchL4Proto(f.ipFamily.icmpProto), matchNeighbourDiscovery(), incrementCounter(counterNeighbourDiscovery), accept()))
 		}
 		vip.rules = append(vip.rules, f.unfragmentedRules(goTo("queued"))...)
 		vip.rules = append(vip.rules, rule(f.matchFragment, goTo("fragment")), goTo("queued"))
 		input.rules = append(input.rules, f.vipRules(rule(matchDstMAC(cfg.MAC, expr.CmpOpEq), goTo("input_"+f.name)))...)
-		input.rules = append(input.rules, f.vipRules(rule(matchMulticastMAC(), count(counterBroadcast), drop()))...)
+		input.rules = append(input.rules, f.vipRules(rule(matchMulticastMAC(), incrementCounter(counterBroadcast), drop()))...)
 		judged.rules = append(judged.rules, f.vipRules(rule(matchDstMAC(cfg.MAC, expr.CmpOpEq), goTo("judged_"+f.name)))...)
 		backstop.rules = append(backstop.rules, f.vipRules(rule(matchL4Proto(unix.IPPROTO_SCTP), matchSCTPInit(false), toBackstopQueue))...)
-		muted.rules = append(muted.rules, f.mirror().vipRules(toBackstopQueue)...)
+		muted.rules = append(muted.rules, f.reversed().vipRules(toBackstopQueue)...)
 		all = append(all, vip, chain{name: "input_" + f.name, rules: []exprs{
-			rule(f.matchFragment, count(counterUnreassembled), drop()),
-			t.dropUnleased(),
+			rule(f.matchFragment, incrementCounter(counterUnreassembled), drop()),
+			t.dropWithoutLeaseRule(),
 			toQueue(cfg.Queues.First, cfg.Queues.N, native),
 		}}, chain{name: "judged_" + f.name, rules: []exprs{
-			t.dropUnleased(),
-			rule(count(counterAccepted), accept()),
+			t.dropWithoutLeaseRule(),
+			rule(incrementCounter(counterAccepted), accept()),
 		}})
 	}
-	t.chains = append(append(all, ingress, input, judged, muted, muteBaseChain(goTo(muted.name))), t.renewalChains(cfg, s)...)
+	t.chains = append(append(all, ingress, input, judged, muted, dropResetBaseChain(goTo(muted.name))), t.leaseRenewalChains(cfg, s)...)
 	if cfg.Backstop {
-		backstop.rules = append(backstop.rules, t.probeExemptionRules()...)
+		backstop.rules = append(backstop.rules, t.exemptProbesFromDelayRules()...)
 		t.chains = append(t.chains, backstop)
 	}
 }

@@ -25,31 +25,31 @@ const (
 	renewalSecretLen       = 16
 	renewalOpOffset        = 16
 	renewalHeartbeatOffset = 24
-	renewalLen             = 28
+	renewalPayloadLen      = 28
 
 	udpHeaderLen = 8
 
-	opArm     = 'A'
-	opConfirm = 'C'
+	opArmLease     = 'A'
+	opConfirmLease = 'C'
 )
 
-// A renewer sends the datagrams that renew the lease. Its socket is connected to itself.
-type renewer struct {
+// A leaseRenewer sends the datagrams that renew the lease. Its socket is connected to itself.
+type leaseRenewer struct {
 	addr netip.AddrPort
 	mu   sync.Mutex
 	// fd is -1 once the socket is closed.
 	fd  int
-	buf [renewalLen]byte
+	buf [renewalPayloadLen]byte
 	// discardBuf receives the datagrams that no rule consumed.
-	discardBuf [renewalLen]byte
+	discardBuf [renewalPayloadLen]byte
 }
 
-func newRenewer(addr netip.AddrPort, secret [renewalSecretLen]byte) (*renewer, error) {
+func newLeaseRenewer(addr netip.AddrPort, secret [renewalSecretLen]byte) (*leaseRenewer, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("nft: open a socket: %w", err)
 	}
-	r := &renewer{addr: addr, fd: fd}
+	r := &leaseRenewer{addr: addr, fd: fd}
 	copy(r.buf[:], secret[:])
 	self := &unix.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}
 	switch err := unix.Bind(fd, self); {
@@ -69,7 +69,7 @@ func newRenewer(addr netip.AddrPort, secret [renewalSecretLen]byte) (*renewer, e
 
 // connect connects the socket to itself. Each call makes the kernel look up the route,
 // and repairs a socket that "ss --kill" has disconnected.
-func (r *renewer) connect() error {
+func (r *leaseRenewer) connect() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := unix.Connect(r.fd, &unix.SockaddrInet4{Addr: r.addr.Addr().As4(), Port: int(r.addr.Port())}); err != nil {
@@ -80,14 +80,14 @@ func (r *renewer) connect() error {
 
 // send sends one datagram, and reports whether a rule consumed it. A drop in an output chain
 // makes the send fail with EPERM. send does not allocate.
-func (r *renewer) send(op byte, n uint64) (consumed bool, err error) {
+func (r *leaseRenewer) send(op byte, n uint64) (consumed bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.fd < 0 {
 		return false, unix.EBADF
 	}
 	r.buf[renewalOpOffset] = op
-	binary.BigEndian.PutUint64(r.buf[renewalLen-8:], n)
+	binary.BigEndian.PutUint64(r.buf[renewalPayloadLen-8:], n)
 	for {
 		err = rawsys.Send(r.fd, r.buf[:])
 		if err != unix.EINTR {
@@ -107,7 +107,7 @@ func (r *renewer) send(op byte, n uint64) (consumed bool, err error) {
 	return false, err
 }
 
-func (r *renewer) close() error {
+func (r *leaseRenewer) close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.fd < 0 {

@@ -94,7 +94,7 @@ func TestSuccessiveSettleCallsLoseNoBucket(t *testing.T) {
 
 // More connections open during a move than the giver can remember. The giver must not reset
 // the ones that it does not know, so that the taker can serve them.
-func TestGiverResetsNothingWhenSupersededSetIsFull(t *testing.T) {
+func TestOldOwnerResetsNothingWhenItCannotRememberNewOwnersFlows(t *testing.T) {
 	for _, ipvs := range []bool{true, false} {
 		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { testBurstDuringMove(t, ipvs) })
 	}
@@ -136,7 +136,7 @@ func testBurstDuringMove(t *testing.T, ipvs bool) {
 
 // A connection whose bucket moves to another director gets no answer while the bucket settles
 // there, and is reset afterwards.
-func TestResetsAreDroppedWhileSettling(t *testing.T) {
+func TestTCPResetsAreDroppedWhileBucketSettles(t *testing.T) {
 	for _, ipvs := range []bool{true, false} {
 		t.Run(fmt.Sprintf("backstop %v", ipvs), func(t *testing.T) { testResetsWhileSettling(t, ipvs) })
 	}
@@ -186,7 +186,7 @@ func testResetsWhileSettling(t *testing.T, ipvs bool) {
 // IPv6 resets are also dropped while a bucket settles, even if the host has no socket on the
 // port, and under connection tracking. Connection tracking keeps no entry for the unknown
 // connection.
-func TestIPv6ResetsAreDroppedWhileSettling(t *testing.T) {
+func TestIPv6TCPResetsAreDroppedWhileBucketSettles(t *testing.T) {
 	service := netip.AddrPortFrom(netip.MustParseAddr("fd00:9::100"), port)
 	cfg := testConfig(time.Minute)
 	cfg.Backstop, cfg.Plan.VIPs = true, partition.Hosts(vip, service.Addr())
@@ -233,7 +233,7 @@ func TestIPv6ResetsAreDroppedWhileSettling(t *testing.T) {
 
 // A connection moves to a director whose IPVS does not know it. It gets no answer while the
 // bucket settles, and a reset afterwards.
-func TestConnectionUnknownToIPVSSurvivesSettling(t *testing.T) {
+func TestConnectionUnknownToIPVSIsResetOnlyAfterBucketSettles(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	const service = 4343
 	cfg := testConfig(time.Minute)

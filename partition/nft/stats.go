@@ -36,9 +36,11 @@ type Stats struct {
 	Own uint64
 	// Neighbour counts the neighbour discovery messages, which are left to packet sockets.
 	Neighbour uint64
-	// Superseding counts those of the Foreign packets that open a flow in a moving bucket.
+	// Superseding counts those of the Foreign packets that open a flow in a moving bucket. The
+	// bucket's other director gets that flow.
 	Superseding uint64
-	// Superseded counts the later packets of such flows, which are dropped.
+	// Superseded counts the packets dropped because another director had opened their flow
+	// while its bucket moved.
 	Superseded uint64
 	// Silenced counts the resets and SCTP packets that were dropped to protect an unknown
 	// connection.
@@ -67,12 +69,16 @@ type Stats struct {
 
 	// OwnSender is the last host that sent to the interface's own MAC within an hour, or nil.
 	OwnSender net.HardwareAddr
-	Open      partition.Set
-	Rest      partition.Set
-	Settling  partition.Set
-	// LeaseLeft is zero if the lease has expired.
+	// Open has the buckets whose new flows are admitted.
+	Open partition.Set
+	// Rest has the buckets whose established flows are admitted.
+	Rest partition.Set
+	// Settling has the buckets whose unknown connections get no reset at present; see
+	// Filter.Settle.
+	Settling partition.Set
+	// LeaseLeft is the time until the lease ends, or zero if it has expired.
 	LeaseLeft time.Duration
-	// Intact is the result of Verify.
+	// Intact is set if no other program has changed the filter, as Verify reports.
 	Intact bool
 }
 
@@ -83,9 +89,11 @@ type counterValues [len(counterNames)]uint64
 // then dropped as superseded or for lack of a lease. Some packets are missed while the
 // bucket's map element is replaced.
 type BucketStats struct {
-	// OpenOurs and OpenForeign count the packets of class partition.Open.
+	// OpenOurs and OpenForeign count the packets that may open a flow (class partition.Open),
+	// by whether the bucket was this director's or another's at the time.
 	OpenOurs, OpenForeign uint64
-	// RestOurs and RestForeign count the packets of class partition.Rest.
+	// RestOurs and RestForeign count the packets of established flows (class partition.Rest),
+	// by whether this director admitted such flows in the bucket at the time.
 	RestOurs, RestForeign uint64
 }
 
@@ -109,6 +117,8 @@ func (s *Stats) Dropped() uint64 {
 // A bucketCount holds the counters of one bucket's elements in the maps open and rest.
 type bucketCount struct {
 	holding partition.Holding
+	// packets has the count of the map "open" at index 0, and that of the map "rest" at index
+	// 1.
 	packets [2]uint64
 	// bytes is the sum over both maps.
 	bytes uint64
@@ -119,17 +129,17 @@ type bucketCount struct {
 // the totals.
 func (f *Filter) updateBucketCounts(now []bucketCount) {
 	for b, c := range now {
-		if was := f.lastBuckets[b]; c.holding != was.holding || c.packets[0] < was.packets[0] || c.packets[1] < was.packets[1] {
-			f.earlierBuckets[b].add(was)
-			f.earlierBytes += was.bytes
+		if was := f.currentBucketCounts[b]; c.holding != was.holding || c.packets[0] < was.packets[0] || c.packets[1] < was.packets[1] {
+			f.replacedBucketStats[b].add(was)
+			f.replacedBucketBytes += was.bytes
 		}
 	}
-	f.lastBuckets = now
+	f.currentBucketCounts = now
 }
 
-func (f *Filter) bytesLocked() uint64 {
-	sum := f.earlierBytes
-	for _, c := range f.lastBuckets {
+func (f *Filter) totalBytesLocked() uint64 {
+	sum := f.replacedBucketBytes
+	for _, c := range f.currentBucketCounts {
 		sum += c.bytes
 	}
 	return sum
@@ -143,13 +153,13 @@ func (f *Filter) Buckets() ([]BucketStats, error) {
 	if _, err := f.readBucketsWithRetry(); err != nil {
 		return nil, f.wrapError("read buckets", err)
 	}
-	return f.bucketsLocked(), nil
+	return f.bucketStatsLocked(), nil
 }
 
-func (f *Filter) bucketsLocked() []BucketStats {
-	all := slices.Clone(f.earlierBuckets)
+func (f *Filter) bucketStatsLocked() []BucketStats {
+	all := slices.Clone(f.replacedBucketStats)
 	for b := range all {
-		all[b].add(f.lastBuckets[b])
+		all[b].add(f.currentBucketCounts[b])
 	}
 	return all
 }
@@ -175,27 +185,27 @@ func (f *Filter) readStats() (Stats, error) {
 		&s.Accepted, &s.Fragments, &s.Flood, &s.Pieces, &s.Malformed, &s.Broadcast, &s.Lapsed, &s.Own, &s.Neighbour,
 		&s.Superseding, &s.Superseded, &s.Silenced, &s.Armed, &s.Confirmed, &s.Leaks,
 	} {
-		*to = f.earlierCounts[i] + f.lastCounts[i]
+		*to = f.replacedTableCounts[i] + f.currentTableCounts[i]
 	}
 	d, err := f.readBucketsWithRetry()
 	if err != nil {
 		return s, f.wrapError("read buckets", err)
 	}
-	s.Open, s.Rest, s.Bytes = d.Open, d.Rest, f.bytesLocked()
-	for _, b := range f.bucketsLocked() {
+	s.Open, s.Rest, s.Bytes = d.Open, d.Rest, f.totalBytesLocked()
+	for _, b := range f.bucketStatsLocked() {
 		s.Foreign += b.OpenForeign + b.RestForeign
 	}
-	if s.Settling, err = f.readSettling(); err != nil {
+	if s.Settling, err = f.readSettlingBuckets(); err != nil {
 		return s, f.wrapError("read buckets", err)
 	}
-	lease, err := f.readConn.GetSetElements(f.table.lease)
+	lease, err := f.readConn.GetSetElements(f.table.leasedMACs)
 	if err != nil {
 		return s, f.wrapError("read the lease", err)
 	}
 	for _, e := range lease {
 		s.LeaseLeft = max(s.LeaseLeft, e.Expires)
 	}
-	if s.OwnSender, err = f.readSender(); err != nil {
+	if s.OwnSender, err = f.readLastOwnMACSender(); err != nil {
 		return s, f.wrapError("read senders", err)
 	}
 	return s, nil
@@ -217,15 +227,15 @@ func (f *Filter) readCounters() error {
 		}
 		counter, _ := named.Obj.(*expr.Counter)
 		if i := slices.Index(counterNames[:], named.Name); i >= 0 && counter != nil {
-			f.lastCounts[i] = counter.Packets
+			f.currentTableCounts[i] = counter.Packets
 		}
 	}
 	return nil
 }
 
-// readSender returns the last host that sent to the interface's own MAC, or nil.
-func (f *Filter) readSender() (sender net.HardwareAddr, err error) {
-	senders, err := f.readConn.GetSetElements(f.table.senders)
+// readLastOwnMACSender returns the last host that sent to the interface's own MAC, or nil.
+func (f *Filter) readLastOwnMACSender() (sender net.HardwareAddr, err error) {
+	senders, err := f.readConn.GetSetElements(f.table.ownMACSenders)
 	if err != nil {
 		return nil, err
 	}

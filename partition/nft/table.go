@@ -19,94 +19,105 @@ import (
 // These limits apply to the sets that packets fill. Expired elements count until the kernel's
 // garbage collector has run, which a busy ruleset can delay for minutes.
 const (
-	maxArmed      = 65535
-	maxSenders    = 256
-	senderTimeout = time.Hour
-	maxSuperseded = 65535
+	maxArmedHeartbeats  = 65535
+	maxMACSetSize       = 256
+	ownMACSenderTimeout = time.Hour
+	maxSupersededFlows  = 65535
 
-	// supersededTimeout is how long a flow's packets are dropped after another director
+	// supersededFlowTimeout is how long a flow's packets are dropped after another director
 	// admitted its opening packet.
-	supersededTimeout = 60 * time.Second
+	supersededFlowTimeout = 60 * time.Second
 )
 
-// These are the named counters, one for each outcome of a packet. The fields of Stats describe
-// them. The elements of the maps open and rest count each bucket's packets.
+// These are the names of the table's counters, one for each outcome of a packet. The fields of
+// Stats describe them. The elements of the maps "open" and "rest" count each bucket's packets.
 const (
-	counterAccepted      = "accepted"
-	counterFragments     = "fragments"
-	counterFragmentFlood = "flood"
-	counterUnreassembled = "pieces"
-	counterMalformed     = "malformed"
-	counterBroadcast     = "broadcast"
-	counterNoLease       = "lapsed"
-	counterOwnMAC        = "own"
-	counterNeighbour     = "neighbour"
-	counterSuperseding   = "superseding"
-	counterSuperseded    = "superseded"
-	counterSilenced      = "silenced"
-	// counterUndelayed is not in Stats. It counts the resets that were not delayed because
-	// their sets were full.
-	counterUndelayed = "undelayed"
-	counterLeaks     = "leaks"
-	counterArmed     = "armed"
-	counterConfirmed = "confirmed"
+	counterAccepted           = "accepted"
+	counterFragments          = "fragments"
+	counterFragmentFlood      = "flood"
+	counterUnreassembled      = "pieces"
+	counterMalformed          = "malformed"
+	counterBroadcast          = "broadcast"
+	counterNoLease            = "lapsed"
+	counterOwnMAC             = "own"
+	counterNeighbourDiscovery = "neighbour"
+	counterSupersedingOpens   = "superseding"
+	counterSupersededDrops    = "superseded"
+	counterResetsSuppressed   = "silenced"
+	// counterResetsUndelayed is not in Stats. It counts the TCP resets that were not delayed
+	// because the sets that remember them were full.
+	counterResetsUndelayed     = "undelayed"
+	counterUntranslatedDrops   = "leaks"
+	counterHeartbeatsArmed     = "armed"
+	counterHeartbeatsConfirmed = "confirmed"
 )
 
 var counterNames = [...]string{
-	counterAccepted, counterFragments, counterFragmentFlood, counterUnreassembled, counterMalformed, counterBroadcast, counterNoLease, counterOwnMAC, counterNeighbour,
-	counterSuperseding, counterSuperseded, counterSilenced, counterArmed, counterConfirmed, counterLeaks, counterUndelayed,
+	counterAccepted, counterFragments, counterFragmentFlood, counterUnreassembled, counterMalformed, counterBroadcast, counterNoLease, counterOwnMAC, counterNeighbourDiscovery,
+	counterSupersedingOpens, counterSupersededDrops, counterResetsSuppressed, counterHeartbeatsArmed, counterHeartbeatsConfirmed, counterUntranslatedDrops, counterResetsUndelayed,
 }
 
 // A table describes a Filter's two nftables tables: their chains, rules and sets.
 type table struct {
 	// Table is the table of family inet, which decides the packets.
 	*nftables.Table
-	// gateTable is the table of family netdev, which admits the tagged packets.
-	gateTable *nftables.Table
-	change    *partition.Change
+	// netdevTable is the table of family netdev, which admits the tagged packets.
+	netdevTable *nftables.Table
+	// change holds the old and the new plan. They are equal while the plan is not changing.
+	change *partition.Change
 	// divider is change.From. It is used only for the fields that both plans share.
 	divider *partition.Divider
-	// edition counts the edits that led to this table.
-	edition  uint32
-	families []servedFamily
+	// editCount counts the edits (calls of Prepare) that led to this table. It keeps the names
+	// of new chains and sets apart from the old ones.
+	editCount uint32
+	families  []vipFamily
 
-	// open and rest map each bucket to a verdict.
-	open, rest                      *nftables.Set
-	settling, armed, lease, senders *nftables.Set
-	// portBlocks and addrBlocks map a range of ports or addresses to its bucket.
-	portBlocks, addrBlocks *nftables.Set
-	// stage, owned and held exist only during a change; see stage.go.
-	stage, owned, held *nftables.Set
+	// openVerdicts and restVerdicts map each bucket to the verdict for its new flows and for
+	// its established flows.
+	openVerdicts, restVerdicts *nftables.Set
+	// settlingBuckets holds the buckets whose unknown connections get no reset.
+	// armedHeartbeats holds the heartbeats that can still be confirmed. leasedMACs holds the
+	// shared MACs until the lease ends. ownMACSenders holds the hosts that sent to the
+	// interface's own MAC.
+	settlingBuckets, armedHeartbeats, leasedMACs, ownMACSenders *nftables.Set
+	// bucketByPortRange and bucketByAddrRange map a range of ports or addresses to its bucket,
+	// for partition.ByBlock.
+	bucketByPortRange, bucketByAddrRange *nftables.Set
+	// These sets exist only during a change of the plan; see stage.go. stageSet holds the
+	// current stage. openBuckets and restBuckets list the buckets whose new flows and
+	// established flows are admitted.
+	stageSet, openBuckets, restBuckets *nftables.Set
 
-	// chains belong to the inet table, and gateChains to the netdev table.
-	chains     []chain
-	gateChains []chain
+	// chains belong to the inet table, and netdevChains to the netdev table.
+	chains       []chain
+	netdevChains []chain
 	// constantSets are the sets and maps whose elements never change.
-	constantSets []filledSet
+	constantSets []setWithElements
 }
 
-// A servedFamily is an address family that has a virtual address, with its sets.
-type servedFamily struct {
-	*family
+// A vipFamily is an address family that has a virtual address, with its sets.
+type vipFamily struct {
+	*ipFamily
 	// inlineVIPs are the virtual addresses if there are few enough to compare each.
 	inlineVIPs []netip.Addr
-	// vips is the set of the virtual addresses otherwise.
-	vips       *nftables.Set
-	superseded *nftables.Set
-	// inside is the set of the real servers' networks, or nil.
-	inside *nftables.Set
+	// vipSet holds the virtual addresses if inlineVIPs does not.
+	vipSet *nftables.Set
+	// supersededFlows holds the flows that another director has opened in a moving bucket.
+	supersededFlows *nftables.Set
+	// realServerNetworks is the set of the real servers' networks under LVS-NAT, or nil.
+	realServerNetworks *nftables.Set
 
-	// unknown holds the resets that were seen, and delayed those that must still wait. Both
-	// are nil without Config.ResetDelay.
-	unknown, delayed *nftables.Set
+	// seenResets holds this host's recent TCP resets of unknown connections, and delayedResets
+	// those of them that must still wait. Both are nil without Config.ResetDelay.
+	seenResets, delayedResets *nftables.Set
 }
 
 // maxInlineVIPs is the most virtual addresses for which comparing each is faster than a set
 // lookup.
 const maxInlineVIPs = 3
 
-// A filledSet is a set together with its elements.
-type filledSet struct {
+// A setWithElements is a set together with its elements.
+type setWithElements struct {
 	*nftables.Set
 	elements []nftables.SetElement
 }
@@ -114,31 +125,31 @@ type filledSet struct {
 func newTable(name string, c *partition.Change, edition uint32, queued bool) *table {
 	d := c.From
 	t := &table{
-		Table:     &nftables.Table{Name: name, Family: nftables.TableFamilyINet},
-		gateTable: &nftables.Table{Name: name, Family: nftables.TableFamilyNetdev},
-		change:    c, divider: d, edition: edition,
+		Table:       &nftables.Table{Name: name, Family: nftables.TableFamilyINet},
+		netdevTable: &nftables.Table{Name: name, Family: nftables.TableFamilyNetdev},
+		change:      c, divider: d, editCount: edition,
 	}
 	// Buckets have the type TypeMark only because it is four bytes in host order, like the
 	// result of the hash. The packet mark is neither read nor written.
 	if !queued {
-		t.open = t.newBucketMap("open", d.Buckets)
-		t.rest = t.newBucketMap("rest", d.Buckets)
-		t.portBlocks = t.addBlockMap("blocks_port", nftables.TypeInetService)
-		t.addrBlocks = t.addBlockMap("blocks_address", nftables.TypeIPAddr)
+		t.openVerdicts = t.newBucketMap("open", d.Buckets)
+		t.restVerdicts = t.newBucketMap("rest", d.Buckets)
+		t.bucketByPortRange = t.addRangeToBucketMap("blocks_port", nftables.TypeInetService)
+		t.bucketByAddrRange = t.addRangeToBucketMap("blocks_address", nftables.TypeIPAddr)
 	}
 	if c.Differs() {
-		t.stage = t.newDynamicSet(fmt.Sprint("stage_v", edition), nftables.TypeMark, maxArmed)
-		t.owned, t.held = t.newSet("owned", nftables.TypeMark), t.newSet("held", nftables.TypeMark)
+		t.stageSet = t.newDynamicSet(fmt.Sprint("stage_v", edition), nftables.TypeMark, maxArmedHeartbeats)
+		t.openBuckets, t.restBuckets = t.newSet("owned", nftables.TypeMark), t.newSet("held", nftables.TypeMark)
 		// A set with a fixed size never resizes itself.
-		t.owned.Size, t.held.Size = uint32(2*d.Buckets), uint32(2*d.Buckets)
+		t.openBuckets.Size, t.restBuckets.Size = uint32(2*d.Buckets), uint32(2*d.Buckets)
 	}
-	t.settling = t.newSet("settling", nftables.TypeMark)
-	t.settling.HasTimeout = true
-	t.armed = t.newDynamicSet("armed", nftables.TypeMark, maxArmed)
-	t.lease = t.newDynamicSet("lease", nftables.TypeEtherAddr, maxSenders)
-	t.senders = t.newDynamicSet("senders", nftables.TypeEtherAddr, maxSenders)
-	for i := range families {
-		t.addFamily(&families[i])
+	t.settlingBuckets = t.newSet("settling", nftables.TypeMark)
+	t.settlingBuckets.HasTimeout = true
+	t.armedHeartbeats = t.newDynamicSet("armed", nftables.TypeMark, maxArmedHeartbeats)
+	t.leasedMACs = t.newDynamicSet("lease", nftables.TypeEtherAddr, maxMACSetSize)
+	t.ownMACSenders = t.newDynamicSet("senders", nftables.TypeEtherAddr, maxMACSetSize)
+	for i := range ipFamilies {
+		t.addFamily(&ipFamilies[i])
 	}
 	return t
 }
@@ -166,9 +177,9 @@ func (t *table) newBucketMap(name string, buckets int) *nftables.Set {
 	return s
 }
 
-// addBlockMap adds and returns the interval map from a field's value to its bucket. It returns
-// nil if no division uses partition.ByBlock on a field of this type.
-func (t *table) addBlockMap(name string, key nftables.SetDatatype) *nftables.Set {
+// addRangeToBucketMap adds and returns the interval map from a field's value to its bucket. It
+// returns nil if no division uses partition.ByBlock on a field of this type.
+func (t *table) addRangeToBucketMap(name string, key nftables.SetDatatype) *nftables.Set {
 	const addrs = partition.SrcAddr | partition.DstAddr
 	isAddr := key == nftables.TypeIPAddr
 	if !slices.ContainsFunc(slices.Concat(t.change.From.Divisions, t.change.To.Divisions), func(d partition.Division) bool {
@@ -186,40 +197,40 @@ func (t *table) addBlockMap(name string, key nftables.SetDatatype) *nftables.Set
 		}
 		elements = append(elements, nftables.SetElement{Key: start, Val: nativeUint32(uint32(b))})
 	}
-	t.constantSets = append(t.constantSets, filledSet{s, elements})
+	t.constantSets = append(t.constantSets, setWithElements{s, elements})
 	return s
 }
 
 // addFamily adds a family and its sets to the table, if the family has a virtual address.
-func (t *table) addFamily(f *family) {
+func (t *table) addFamily(f *ipFamily) {
 	var vips []netip.Prefix
 	networks := false
 	for _, v := range t.divider.VIPs {
-		if f.hasAddr(v.Addr()) {
+		if f.isFamilyOf(v.Addr()) {
 			vips, networks = append(vips, v), networks || !v.IsSingleIP()
 		}
 	}
 	if len(vips) == 0 {
 		return
 	}
-	s := servedFamily{family: f}
+	s := vipFamily{ipFamily: f}
 	if !networks && len(vips) <= maxInlineVIPs {
 		for _, v := range vips {
 			s.inlineVIPs = append(s.inlineVIPs, v.Addr())
 		}
 	} else {
-		s.vips = t.addAddressSet("vips_"+f.name, f, vips, networks)
+		s.vipSet = t.addAddressSet("vips_"+f.name, f, vips, networks)
 	}
-	s.superseded = t.newDynamicSet("superseded_"+f.name, nftables.MustConcatSetType(
-		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto), maxSuperseded)
-	s.superseded.Concatenation = true
-	t.addInsideSet(&s)
+	s.supersededFlows = t.newDynamicSet("superseded_"+f.name, nftables.MustConcatSetType(
+		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto), maxSupersededFlows)
+	s.supersededFlows.Concatenation = true
+	t.addRealServerNetworkSet(&s)
 	t.families = append(t.families, s)
 }
 
 // addAddressSet adds and returns a constant set of addresses. If networks is set, it is an
 // interval set.
-func (t *table) addAddressSet(name string, f *family, prefixes []netip.Prefix, networks bool) *nftables.Set {
+func (t *table) addAddressSet(name string, f *ipFamily, prefixes []netip.Prefix, networks bool) *nftables.Set {
 	set := t.newSet(name, f.addrType)
 	set.Constant, set.Interval = true, networks
 	var elements []nftables.SetElement
@@ -229,28 +240,28 @@ func (t *table) addAddressSet(name string, f *family, prefixes []netip.Prefix, n
 			elements = append(elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
-	t.constantSets = append(t.constantSets, filledSet{set, elements})
+	t.constantSets = append(t.constantSets, setWithElements{set, elements})
 	return set
 }
 
 // vipRules returns rules that apply action to the packets for a virtual address.
-func (s *servedFamily) vipRules(action exprs) (rules []exprs) {
+func (s *vipFamily) vipRules(action exprs) (rules []exprs) {
 	for _, a := range s.inlineVIPs {
-		rules = append(rules, rule(s.matchFamily(), matchBytes(networkHeader, s.packet.vipAddr, expr.CmpOpEq, a.AsSlice()...), action))
+		rules = append(rules, rule(s.matchFamily(), matchBytes(networkHeader, s.packetLayout.vipOffset, expr.CmpOpEq, a.AsSlice()...), action))
 	}
-	if s.vips != nil {
+	if s.vipSet != nil {
 		rules = append(rules, rule(s.matchFamily(),
-			exprs{loadPayload(networkHeader, keyReg, s.packet.vipAddr, s.packet.addrLen), inSet(s.vips, keyReg)}, action))
+			exprs{loadPayload(networkHeader, keyReg, s.packetLayout.vipOffset, s.packetLayout.addrLen), inSet(s.vipSet, keyReg)}, action))
 	}
 	return rules
 }
 
-// mirror returns the family for packets from a virtual address, with source and destination
+// reversed returns the family for packets from a virtual address, with source and destination
 // exchanged.
-func (s servedFamily) mirror() *servedFamily {
-	f := *s.family
-	f.packet = f.packet.mirror()
-	s.family = &f
+func (s vipFamily) reversed() *vipFamily {
+	f := *s.ipFamily
+	f.packetLayout = f.packetLayout.reversed()
+	s.ipFamily = &f
 	return &s
 }
 
@@ -287,10 +298,10 @@ func (t *table) pruneUnusedChains() {
 	t.chains = slices.DeleteFunc(t.chains, func(ch chain) bool { return ch.hook == nil && !referenced[ch.name] })
 }
 
-// queueRemove queues the removal of both nftables tables. It adds each first, so that a
-// missing table is no error.
-func (t *table) queueRemove(c *nftables.Conn) {
-	for _, kt := range []*nftables.Table{t.Table, t.gateTable} {
+// enqueueRemove adds the removal of both nftables tables to the pending transaction of c. It
+// creates each first, so that a missing table is no error.
+func (t *table) enqueueRemove(c *nftables.Conn) {
+	for _, kt := range []*nftables.Table{t.Table, t.netdevTable} {
 		if kt != nil {
 			c.AddTable(kt)
 			c.DelTable(kt)
@@ -298,58 +309,61 @@ func (t *table) queueRemove(c *nftables.Conn) {
 	}
 }
 
-// queueDeclare queues the whole table on c, with all buckets closed and no lease.
-func (t *table) queueDeclare(c *nftables.Conn) error {
+// enqueueDeclare adds the creation of the whole table to the pending transaction of c, with
+// all buckets closed and no lease.
+func (t *table) enqueueDeclare(c *nftables.Conn) error {
 	for kt := range t.kernelTables {
 		c.AddTable(kt)
 	}
 	for _, name := range counterNames {
 		c.AddObj(&nftables.NamedObj{Table: t.Table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
 	}
-	if err := t.queueCreateWithRules(c, t.chains, t.initialSets()); err != nil {
+	if err := t.enqueueCreateWithRules(c, t.chains, t.initialSets()); err != nil {
 		return err
 	}
-	for i := range t.gateChains {
-		t.gateChains[i].queueDeclare(c, t.gateTable)
-		t.gateChains[i].queueRules(c, t.gateTable)
+	for i := range t.netdevChains {
+		t.netdevChains[i].enqueueDeclare(c, t.netdevTable)
+		t.netdevChains[i].enqueueRules(c, t.netdevTable)
 	}
 	return nil
 }
 
 // initialSets returns all sets of a Filter's table, with all buckets closed.
-func (t *table) initialSets() []filledSet {
+func (t *table) initialSets() []setWithElements {
 	sets := slices.Clone(t.constantSets)
-	for _, plain := range []*nftables.Set{t.settling, t.armed, t.lease, t.senders} {
-		sets = append(sets, filledSet{Set: plain})
+	for _, plain := range []*nftables.Set{t.settlingBuckets, t.armedHeartbeats, t.leasedMACs, t.ownMACSenders} {
+		sets = append(sets, setWithElements{Set: plain})
 	}
 	for _, f := range t.families {
-		sets = append(sets, filledSet{Set: f.superseded})
-		if f.unknown != nil {
-			sets = append(sets, filledSet{Set: f.unknown}, filledSet{Set: f.delayed})
+		sets = append(sets, setWithElements{Set: f.supersededFlows})
+		if f.seenResets != nil {
+			sets = append(sets, setWithElements{Set: f.seenResets}, setWithElements{Set: f.delayedResets})
 		}
 	}
-	for _, m := range t.bucketMaps() {
-		sets = append(sets, filledSet{m, bucketElements(partition.FullSet(t.divider.Buckets), Desired{})})
+	for _, m := range t.bucketVerdictMaps() {
+		sets = append(sets, setWithElements{m, bucketElements(partition.FullSet(t.divider.Buckets), Desired{})})
 	}
-	sets = append(sets, t.filledBucketSets(Desired{})...)
-	if t.stage != nil {
-		sets = append(sets, filledSet{t.stage, stageElements(partition.Prepared)})
+	sets = append(sets, t.filledBucketLookupSets(Desired{})...)
+	if t.stageSet != nil {
+		sets = append(sets, setWithElements{t.stageSet, stageElements(partition.Prepared)})
 	}
 	return sets
 }
 
-// secrets holds random values that each Open chooses anew.
-type secrets struct {
-	// datagramKey authenticates the Filter's datagrams.
-	datagramKey [renewalSecretLen]byte
-	// acceptTag marks a packet of one of our buckets, for the gate and the input chain.
+// filterSecrets holds random values that each Open chooses anew.
+type filterSecrets struct {
+	// renewalKey authenticates the Filter's datagrams.
+	renewalKey [renewalSecretLen]byte
+	// acceptTag is the value of skb->priority that marks a packet of one of our buckets, so
+	// that the netdev table and the input chain admit it.
 	acceptTag [4]byte
-	// fragmentTag marks a fragment that the gate lets in for reassembly.
+	// fragmentTag is the value of skb->priority that marks a fragment, so that the netdev
+	// table lets it in for reassembly.
 	fragmentTag [4]byte
 }
 
-func newSecrets() (s secrets) {
-	rand.Read(s.datagramKey[:])
+func newSecrets() (s filterSecrets) {
+	rand.Read(s.renewalKey[:])
 	for s.acceptTag == [4]byte{} || s.fragmentTag == [4]byte{} || s.acceptTag == s.fragmentTag {
 		rand.Read(s.acceptTag[:])
 		rand.Read(s.fragmentTag[:])
@@ -368,9 +382,9 @@ type chain struct {
 	rules     []exprs
 }
 
-// queueDeclare queues the chain without its rules, since these may refer to chains and sets
-// that do not exist yet.
-func (ch *chain) queueDeclare(c *nftables.Conn, t *nftables.Table) {
+// enqueueDeclare adds the chain to the pending transaction of c. It leaves out the rules,
+// since these may refer to chains and sets that do not exist yet.
+func (ch *chain) enqueueDeclare(c *nftables.Conn, t *nftables.Table) {
 	nc := &nftables.Chain{Name: ch.name, Table: t}
 	if ch.hook != nil {
 		policy := nftables.ChainPolicyAccept
@@ -379,8 +393,8 @@ func (ch *chain) queueDeclare(c *nftables.Conn, t *nftables.Table) {
 	c.AddChain(nc)
 }
 
-// queueRules queues the chain's rules.
-func (ch *chain) queueRules(c *nftables.Conn, t *nftables.Table) {
+// enqueueRules adds the chain's rules to the pending transaction of c.
+func (ch *chain) enqueueRules(c *nftables.Conn, t *nftables.Table) {
 	nc := &nftables.Chain{Name: ch.name, Table: t}
 	for _, r := range ch.rules {
 		c.AddRule(&nftables.Rule{Table: t, Chain: nc, Exprs: r})

@@ -41,7 +41,7 @@ func TestInetOrNetdevTableAloneAdmitsNothing(t *testing.T) {
 
 // If another program marks the frames as PACKET_HOST and our ingress chain is gone, the input
 // chain still divides the packets.
-func TestInputChainDividesWithoutIngressChain(t *testing.T) {
+func TestInputChainFiltersBucketsWhenIngressChainIsGone(t *testing.T) {
 	cfg := testConfig(time.Minute)
 	w := newNetwork(t, 2, cfg)
 	w.pinSharedMAC()
@@ -126,7 +126,7 @@ func TestFlushedRulesetAdmitsNothingUntilReset(t *testing.T) {
 }
 
 // Apply sets the wanted buckets even if another program has changed the maps.
-func TestApplyRepairsChangedMaps(t *testing.T) {
+func TestApplyRepairsMapsThatAnotherProgramChanged(t *testing.T) {
 	w := newNetwork(t, 1, testConfig(time.Second))
 	d := w.directors[0]
 	for _, edit := range []string{

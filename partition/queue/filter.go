@@ -14,29 +14,30 @@ import (
 	"saru/partition/nft"
 )
 
-// firstQueue is the number of the first queue of share 0. Each share has queuesPerShare
+// firstQueueNumber is the number of the first queue of share 0. Each share has queuesPerShare
 // numbers.
 const (
-	firstQueue     = 0x5300
-	queuesPerShare = 32
-	// One queue of each share is the backstop's.
+	firstQueueNumber = 0x5300
+	queuesPerShare   = 32
+	// One of a share's queue numbers is reserved for this host's resets; see
+	// unknownConnDecider.
 	maxQueues = queuesPerShare - 1
 )
 
 // maxReadAttempts is how often Apply reads the table before it counts as unreadable.
 const maxReadAttempts = 5
 
-// A Filter is like nft.Filter, but decides packets in user space. It is a task: nothing is
-// accepted unless Run is running.
+// A Filter is like nft.Filter, but decides packets in user space. Nothing is accepted unless
+// Run is running.
 type Filter struct {
 	table      *nft.Filter
-	share      *share
+	share      *shareState
 	allBuckets partition.Set
 	readers    []*reader
 	queues     nft.Queues
-	// procFile is /proc/net/netfilter/nfnetlink_queue, which has the kernel's statistics.
-	procFile *os.File
-	ready    chan struct{}
+	// queueStatsFile is /proc/net/netfilter/nfnetlink_queue, which has the kernel's statistics.
+	queueStatsFile *os.File
+	ready          chan struct{}
 }
 
 // Open installs the closed table, and binds one queue for each CPU.
@@ -46,8 +47,8 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 		return nil, fmt.Errorf("queue: %w", err)
 	}
 	f := &Filter{
-		share: newShare(divider), allBuckets: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
-		queues: nft.Queues{First: uint16(firstQueue + queuesPerShare*cfg.ShareID), N: uint16(min(runtime.NumCPU(), maxQueues))},
+		share: newShareState(divider), allBuckets: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
+		queues: nft.Queues{First: uint16(firstQueueNumber + queuesPerShare*cfg.ShareID), N: uint16(min(runtime.NumCPU(), maxQueues))},
 	}
 	cfg.Queues = &f.queues
 	if f.table, err = nft.Open(cfg); err != nil {
@@ -59,23 +60,23 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 		}
 	}()
 	for i := range f.queues.N {
-		if err = f.addReader(f.queues.First+i, &shareDecider{share: f.share}); err != nil {
+		if err = f.addReader(f.queues.First+i, &bucketDecider{shareState: f.share}); err != nil {
 			return nil, err
 		}
 	}
-	if err = f.addReader(f.queues.First+f.queues.N, &backstopDecider{shareDecider{share: f.share}}); err != nil {
+	if err = f.addReader(f.queues.First+f.queues.N, &unknownConnDecider{bucketDecider{shareState: f.share}}); err != nil {
 		return nil, err
 	}
 	// The file exists once binding a queue has loaded the module. It shows the
 	// namespace in which it was opened.
-	if f.procFile, err = os.Open("/proc/thread-self/net/netfilter/nfnetlink_queue"); err != nil {
+	if f.queueStatsFile, err = os.Open("/proc/thread-self/net/netfilter/nfnetlink_queue"); err != nil {
 		return nil, fmt.Errorf("queue: this kernel has no nfnetlink_queue: %w", err)
 	}
 	return f, nil
 }
 
 func (f *Filter) addReader(queue uint16, d decider) error {
-	r, err := newReader(queue, d, &f.share.stats)
+	r, err := newReader(queue, d, &f.share.counters)
 	if err == nil {
 		f.readers = append(f.readers, r)
 	}
@@ -108,16 +109,17 @@ func (f *Filter) Ready() <-chan struct{} { return f.ready }
 
 func (f *Filter) String() string { return "queues" }
 
-// Arm is [nft.Filter.Arm]: the kernel holds the lease.
+// Arm records in the kernel that heartbeat n is being sent; see [nft.Filter.Arm]. The nftables
+// table holds the lease.
 func (f *Filter) Arm(n uint64) error { return f.table.Arm(n) }
 
-// Confirm is [nft.Filter.Confirm].
+// Confirm renews the lease if heartbeat n is still armed; see [nft.Filter.Confirm].
 func (f *Filter) Confirm(n uint64) error { return f.table.Confirm(n) }
 
-// ArmShort is [nft.Filter.ArmShort].
+// ArmShort is like Arm, for a shorter lease; see [nft.Filter.ArmShort].
 func (f *Filter) ArmShort(n uint64, lease time.Duration) error { return f.table.ArmShort(n, lease) }
 
-// ConfirmShort is [nft.Filter.ConfirmShort].
+// ConfirmShort is like Confirm, for a heartbeat that was armed with ArmShort.
 func (f *Filter) ConfirmShort(n uint64, lease time.Duration) error {
 	return f.table.ConfirmShort(n, lease)
 }
@@ -133,7 +135,7 @@ func (f *Filter) Apply(d nft.Desired) error {
 	if !f.allBuckets.Contains(d.Rest) {
 		return fmt.Errorf("queue: bucket beyond the last, %d", f.allBuckets.Len()-1)
 	}
-	f.share.apply(d)
+	f.share.applyBuckets(d)
 	// Reading the table never blocks. It may fail for lack of memory, or during another
 	// program's change.
 	var err error
@@ -142,25 +144,27 @@ func (f *Filter) Apply(d nft.Desired) error {
 			break
 		}
 	}
-	return f.share.closeOnError(err)
+	return f.share.closeBucketsOnError(err)
 }
 
-// Settle is like [nft.Filter.Settle].
+// Settle keeps the buckets' unknown connections from being reset for the next d; see
+// [nft.Filter.Settle].
 func (f *Filter) Settle(buckets *partition.Set, d time.Duration) error {
-	f.share.settle(buckets, time.Now().Add(d))
+	f.share.setSettlingUntil(buckets, time.Now().Add(d))
 	return nil
 }
 
-// Renewable is [nft.Filter.Renewable].
+// Renewable returns why the datagrams that renew the lease cannot be sent, or nil.
 func (f *Filter) Renewable() error { return f.table.Renewable() }
 
-// Verify is [nft.Filter.Verify].
+// Verify reports whether no other program has changed the nftables table; see
+// [nft.Filter.Verify].
 func (f *Filter) Verify() (bool, error) { return f.table.Verify() }
 
 // Reset closes all buckets, and replaces the table. The kernel drops the queued
 // packets.
 func (f *Filter) Reset() error {
-	f.share.apply(nft.Desired{})
+	f.share.applyBuckets(nft.Desired{})
 	return f.table.Reset()
 }
 
@@ -171,21 +175,21 @@ func (f *Filter) Replan(p partition.Plan) error {
 	if err != nil {
 		return fmt.Errorf("queue: %w", err)
 	}
-	f.share.apply(nft.Desired{})
+	f.share.applyBuckets(nft.Desired{})
 	if err = f.table.Replan(p); err == nil {
-		f.share.replan(divider)
+		f.share.replacePlan(divider)
 	}
 	return err
 }
 
-// Prepare is like nft.Filter.Prepare. It needs no transaction, since the table knows
-// nothing of services.
+// Prepare begins a change of the plan, like nft.Filter.Prepare. It needs no nftables
+// transaction, since only user space knows the services.
 func (f *Filter) Prepare(from, to partition.Plan) error {
 	s := f.share
 	s.mu.RLock()
 	last, stage := s.change, s.stage
 	s.mu.RUnlock()
-	// This is too slow to do under the lock, for which packets wait.
+	// Building the change is too slow to do under s.mu, because packets wait for that lock.
 	next, err := last.Next(stage, from, to)
 	if err != nil {
 		return fmt.Errorf("queue: %w", err)
@@ -199,7 +203,8 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	return nil
 }
 
-// Enter is like nft.Filter.Enter. It waits for pending verdicts, as Apply does.
+// Enter advances the prepared change of the plan to the given stage, like nft.Filter.Enter. It
+// waits for pending verdicts, as Apply does.
 func (f *Filter) Enter(stage partition.Stage) error {
 	f.share.mu.Lock()
 	defer f.share.mu.Unlock()
@@ -210,7 +215,7 @@ func (f *Filter) Enter(stage partition.Stage) error {
 // Close removes the table, and releases the queues. It may be called twice, but not
 // during Run.
 func (f *Filter) Close() error {
-	f.share.apply(nft.Desired{})
+	f.share.applyBuckets(nft.Desired{})
 	var errs []error
 	if f.table != nil {
 		errs = append(errs, f.table.Close())
@@ -219,9 +224,9 @@ func (f *Filter) Close() error {
 		errs = append(errs, r.close())
 	}
 	f.readers = nil
-	if f.procFile != nil {
-		errs = append(errs, f.procFile.Close())
-		f.procFile = nil
+	if f.queueStatsFile != nil {
+		errs = append(errs, f.queueStatsFile.Close())
+		f.queueStatsFile = nil
 	}
 	return errors.Join(errs...)
 }

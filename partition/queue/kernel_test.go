@@ -70,7 +70,7 @@ type testDirector struct {
 	stop         func() error
 }
 
-func newTestDirector(cfg nft.Config, wrap func(*shareDecider) decider) (_ *testDirector, err error) {
+func newTestDirector(cfg nft.Config, wrap func(*bucketDecider) decider) (_ *testDirector, err error) {
 	if err := nft.ProbeQueues(); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func newTestDirector(cfg nft.Config, wrap func(*shareDecider) decider) (_ *testD
 		return nil, err
 	}
 	for _, r := range w.readers {
-		if v, is := r.decider.(*shareDecider); is && wrap != nil {
+		if v, is := r.decider.(*bucketDecider); is && wrap != nil {
 			r.decider = wrap(v)
 		}
 	}
@@ -113,7 +113,7 @@ func (w *testDirector) openSockets() error {
 }
 
 // withDirector runs fn with a testDirector in a new namespace.
-func withDirector(t *testing.T, cfg nft.Config, wrap func(*shareDecider) decider, fn func(w *testDirector) error) {
+func withDirector(t *testing.T, cfg nft.Config, wrap func(*bucketDecider) decider, fn func(w *testDirector) error) {
 	t.Helper()
 	inNamespace(t, func() error {
 		w, err := newTestDirector(cfg, wrap)
@@ -214,12 +214,12 @@ func awaitLeaseEnd(w *testDirector) error {
 
 // A slowDecider pauses between a decision and its verdict.
 type slowDecider struct {
-	shareDecider
+	bucketDecider
 	decided chan struct{}
 }
 
 func (s *slowDecider) accept(q *queuedPacket) bool {
-	ok := s.shareDecider.accept(q)
+	ok := s.bucketDecider.shouldAccept(q)
 	s.decided <- struct{}{}
 	time.Sleep(100 * time.Millisecond)
 	return ok
@@ -230,7 +230,7 @@ func (s *slowDecider) accept(q *queuedPacket) bool {
 func TestNoOldVerdictTakesEffectAfterApply(t *testing.T) {
 	inNamespace(t, func() error {
 		decided := make(chan struct{})
-		w, err := newTestDirector(testConfig(time.Minute), func(v *shareDecider) decider { return &slowDecider{*v, decided} })
+		w, err := newTestDirector(testConfig(time.Minute), func(v *bucketDecider) decider { return &slowDecider{*v, decided} })
 		if err != nil {
 			return err
 		}
@@ -321,12 +321,12 @@ func TestNothingIsAcceptedWithoutReader(t *testing.T) {
 		if err := w.openAllBuckets(); err != nil {
 			return err
 		}
-		if _, err := newReader(w.queues.First, &shareDecider{share: w.share}, &w.share.stats); !errors.Is(err, unix.EPERM) {
+		if _, err := newReader(w.queues.First, &bucketDecider{shareState: w.share}, &w.share.counters); !errors.Is(err, unix.EPERM) {
 			t.Errorf("a queue taken twice: %v", err)
 		}
 		// Close the readers as the kernel does when the process is killed.
 		for _, r := range w.readers {
-			if err := r.file.SetReadDeadline(time.Unix(1, 0)); err != nil {
+			if err := r.socket.SetReadDeadline(time.Unix(1, 0)); err != nil {
 				return err
 			}
 			if err := r.close(); err != nil {

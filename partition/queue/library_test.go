@@ -96,8 +96,8 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 			return wait, err
 		}
 		c, err := nfqueue.Open(&nfqueue.Config{
-			NfQueue: r.queue, MaxQueueLen: maxQueueLen, Flags: nfqueue.NfQaCfgFlagGSO,
-			Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copyLen,
+			NfQueue: r.queueNumber, MaxQueueLen: maxQueueLen, Flags: nfqueue.NfQaCfgFlagGSO,
+			Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: packetCopyLen,
 		})
 		if err != nil {
 			return wait, err
@@ -105,14 +105,14 @@ func runLibraryReaders(ctx context.Context, f *Filter) (wait func() error, err e
 		conns = append(conns, c)
 		var q queuedPacket
 		decidePacket := func(a nfqueue.Attribute) int {
-			q = queuedPacket{id: *a.PacketID, head: *a.Payload, totalLen: len(*a.Payload)}
+			q = queuedPacket{id: *a.PacketID, copiedBytes: *a.Payload, totalLen: len(*a.Payload)}
 			if a.CapLen != nil {
 				q.totalLen = int(*a.CapLen)
 			}
 			r.decider.lock(time.Now())
 			defer r.decider.unlock()
 			verdict := nfqueue.NfDrop
-			if r.decider.accept(&q) {
+			if r.decider.shouldAccept(&q) {
 				verdict = nfqueue.NfAccept
 			}
 			if c.SetVerdict(q.id, verdict) != nil {

@@ -16,9 +16,9 @@ const (
 	// batchSize is how many packets are read, decided and answered together.
 	batchSize = 64
 
-	// copyLen is how many bytes of a packet user space sees. That covers a whole Ethernet
+	// packetCopyLen is how many bytes of a packet user space sees. That covers a whole Ethernet
 	// payload, or the headers of a reassembled datagram.
-	copyLen = 2048
+	packetCopyLen = 2048
 
 	// maxQueueLen is how many packets of a queue may wait for a verdict. The kernel drops
 	// further packets. At 5 µs a packet, the last one waits 10 ms.
@@ -27,35 +27,36 @@ const (
 	// socketBufferSize has room for all waiting packets, with the kernel's overhead.
 	socketBufferSize = 16 << 20
 
-	bindSequence, listenSequence = 1, 2
+	bindRequestSeq, listenRequestSeq = 1, 2
 )
 
-// A decider decides packets. A reader locks it from the first decision of a batch until the
-// batch's verdicts have taken effect.
+// A decider decides whether to accept queued packets. A reader locks it from the first
+// decision of a batch until the batch's verdicts have taken effect.
 type decider interface {
 	lock(now time.Time)
-	accept(q *queuedPacket) bool
+	shouldAccept(q *queuedPacket) bool
 	unlock()
 }
 
-// A reader serves one queue.
+// A reader receives the packets of one netfilter queue, and sends the kernel a verdict for
+// each.
 type reader struct {
-	queue   uint16
-	decider decider
-	file    *os.File
-	raw     syscall.RawConn
+	queueNumber uint16
+	decider     decider
+	socket      *os.File
+	rawConn     syscall.RawConn
 
-	buffers  [batchSize][copyLen + 256]byte
-	vectors  [batchSize]unix.Iovec
-	headers  [batchSize]mmsghdr
-	received int
-	errno    unix.Errno
+	buffers       [batchSize][packetCopyLen + 256]byte
+	iovecs        [batchSize]unix.Iovec
+	headers       [batchSize]mmsghdr
+	receivedCount int
+	lastErrno     unix.Errno
 	// receiveFunc and writeFunc are method values that are made once, so that a batch
 	// allocates nothing.
 	receiveFunc func(fd uintptr) bool
 	writeFunc   func(fd uintptr) bool
-	verdicts    []byte
-	stats       *stats
+	verdictBuf  []byte
+	counters    *packetCounters
 }
 
 // mmsghdr is the argument of recvmmsg(2).
@@ -66,24 +67,24 @@ type mmsghdr struct {
 }
 
 // newReader binds a queue. Packets arrive only during run.
-func newReader(queue uint16, d decider, s *stats) (_ *reader, err error) {
+func newReader(queue uint16, d decider, s *packetCounters) (_ *reader, err error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return nil, fmt.Errorf("queue: open a netlink socket: %w", err)
 	}
-	r := &reader{queue: queue, decider: d, stats: s, file: os.NewFile(uintptr(fd), fmt.Sprintf("nfqueue %d", queue))}
+	r := &reader{queueNumber: queue, decider: d, counters: s, socket: os.NewFile(uintptr(fd), fmt.Sprintf("nfqueue %d", queue))}
 	defer func() {
 		if err != nil {
-			r.file.Close()
+			r.socket.Close()
 		}
 	}()
-	if r.raw, err = r.file.SyscallConn(); err != nil {
+	if r.rawConn, err = r.socket.SyscallConn(); err != nil {
 		return nil, fmt.Errorf("queue: %w", err)
 	}
 	for i := range r.headers {
-		r.vectors[i].Base = &r.buffers[i][0]
-		r.vectors[i].SetLen(len(r.buffers[i]))
-		r.headers[i].header.Iov = &r.vectors[i]
+		r.iovecs[i].Base = &r.buffers[i][0]
+		r.iovecs[i].SetLen(len(r.buffers[i]))
+		r.headers[i].header.Iov = &r.iovecs[i]
 		r.headers[i].header.SetIovlen(1)
 	}
 	r.receiveFunc, r.writeFunc = r.receiveBatch, r.writeVerdicts
@@ -97,15 +98,15 @@ func newReader(queue uint16, d decider, s *stats) (_ *reader, err error) {
 		return nil, fmt.Errorf("queue: %w", err)
 	}
 	// The kernel answers before the write returns.
-	if _, err = r.file.Write(appendBind(nil, bindSequence, queue, maxQueueLen)); err != nil {
+	if _, err = r.socket.Write(appendBindRequest(nil, bindRequestSeq, queue, maxQueueLen)); err != nil {
 		return nil, bindError(queue, err)
 	}
-	n, err := r.file.Read(r.buffers[0][:])
+	n, err := r.socket.Read(r.buffers[0][:])
 	if err != nil {
 		return nil, bindError(queue, err)
 	}
 	m, _, err := parseMessage(r.buffers[0][:n])
-	if err == nil && (!m.isAck || m.sequence != bindSequence) {
+	if err == nil && (!m.isAck || m.sequence != bindRequestSeq) {
 		err = errInvalidMessage
 	}
 	if err = errors.Join(err, m.err); err != nil {
@@ -117,16 +118,16 @@ func newReader(queue uint16, d decider, s *stats) (_ *reader, err error) {
 // run gives verdicts on packets until ctx ends. It calls listening once it has asked for
 // packets.
 func (r *reader) run(ctx context.Context, listening func()) error {
-	stop := context.AfterFunc(ctx, func() { r.file.SetReadDeadline(time.Unix(1, 0)) })
+	stop := context.AfterFunc(ctx, func() { r.socket.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if _, err := r.file.Write(appendListen(nil, listenSequence, r.queue, copyLen)); err != nil {
-		return bindError(r.queue, err)
+	if _, err := r.socket.Write(appendListenRequest(nil, listenRequestSeq, r.queueNumber, packetCopyLen)); err != nil {
+		return bindError(r.queueNumber, err)
 	}
 	listening()
 	for {
-		err := r.raw.Read(r.receiveFunc)
-		if err == nil && r.errno != 0 {
-			err = r.errno
+		err := r.rawConn.Read(r.receiveFunc)
+		if err == nil && r.lastErrno != 0 {
+			err = r.lastErrno
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -134,7 +135,7 @@ func (r *reader) run(ctx context.Context, listening func()) error {
 		case errors.Is(err, unix.EINTR):
 			continue
 		case err != nil:
-			return fmt.Errorf("queue: read number %d: %w", r.queue, err)
+			return fmt.Errorf("queue: read number %d: %w", r.queueNumber, err)
 		}
 		if err := r.sendVerdicts(); err != nil {
 			return err
@@ -148,9 +149,9 @@ func (r *reader) receiveBatch(fd uintptr) bool {
 	if errno == unix.EAGAIN {
 		return false
 	}
-	r.received, r.errno = int(n), errno
+	r.receivedCount, r.lastErrno = int(n), errno
 	if errno != 0 {
-		r.received = 0
+		r.receivedCount = 0
 	}
 	return true
 }
@@ -160,15 +161,15 @@ func (r *reader) receiveBatch(fd uintptr) bool {
 func (r *reader) sendVerdicts() error {
 	r.decider.lock(time.Now())
 	defer r.decider.unlock()
-	r.verdicts = r.verdicts[:0]
+	r.verdictBuf = r.verdictBuf[:0]
 	dropped, last := false, uint32(0)
 	flushDrops := func() {
 		if dropped {
-			r.verdicts = appendVerdict(r.verdicts, msgVerdictBatch, r.queue, verdictDrop, last)
+			r.verdictBuf = appendVerdict(r.verdictBuf, msgVerdictBatch, r.queueNumber, verdictDrop, last)
 			dropped = false
 		}
 	}
-	for i := range r.received {
+	for i := range r.receivedCount {
 		for b := r.buffers[i][:min(int(r.headers[i].length), len(r.buffers[i]))]; len(b) > 0; {
 			m, rest, err := parseMessage(b)
 			if err != nil {
@@ -176,29 +177,30 @@ func (r *reader) sendVerdicts() error {
 			}
 			b = rest
 			switch {
-			case m.isAck && m.sequence == listenSequence && m.err != nil:
-				return bindError(r.queue, m.err)
+			case m.isAck && m.sequence == listenRequestSeq && m.err != nil:
+				return bindError(r.queueNumber, m.err)
 			case m.acksVerdict && m.err != nil:
-				// Only accepted packets get a verdict of their own, so this one was flushed.
-				r.stats.flushed.Add(1)
+				// The kernel no longer had the packet, because it had emptied the queue. Only
+				// accepted packets get a verdict of their own, so an accepted packet was lost.
+				r.counters.flushedPackets.Add(1)
 			case m.isAck:
-			case r.decider.accept(&m.queuedPacket):
+			case r.decider.shouldAccept(&m.queuedPacket):
 				flushDrops()
-				r.verdicts = appendVerdict(r.verdicts, msgVerdict, r.queue, verdictAccept, m.id)
+				r.verdictBuf = appendVerdict(r.verdictBuf, msgVerdict, r.queueNumber, verdictAccept, m.id)
 			default:
 				dropped, last = true, m.id
 			}
 		}
 	}
 	flushDrops()
-	if len(r.verdicts) == 0 {
+	if len(r.verdictBuf) == 0 {
 		return nil
 	}
-	if err := r.raw.Write(r.writeFunc); err != nil {
-		return fmt.Errorf("queue: write to number %d: %w", r.queue, err)
+	if err := r.rawConn.Write(r.writeFunc); err != nil {
+		return fmt.Errorf("queue: write to number %d: %w", r.queueNumber, err)
 	}
-	if r.errno != 0 {
-		return fmt.Errorf("queue: give verdicts to number %d: %w", r.queue, r.errno)
+	if r.lastErrno != 0 {
+		return fmt.Errorf("queue: give verdicts to number %d: %w", r.queueNumber, r.lastErrno)
 	}
 	return nil
 }
@@ -206,14 +208,14 @@ func (r *reader) sendVerdicts() error {
 // writeVerdicts is the callback for RawConn.Write. It never blocks, because the kernel handles
 // the message within the call.
 func (r *reader) writeVerdicts(fd uintptr) bool {
-	r.errno = 0
+	r.lastErrno = 0
 	for {
-		_, _, errno := unix.Syscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(&r.verdicts[0])), uintptr(len(r.verdicts)), 0, 0, 0)
+		_, _, errno := unix.Syscall6(unix.SYS_SENDTO, fd, uintptr(unsafe.Pointer(&r.verdictBuf[0])), uintptr(len(r.verdictBuf)), 0, 0, 0)
 		if errno != unix.EINTR {
-			r.errno = errno
+			r.lastErrno = errno
 			return true
 		}
 	}
 }
 
-func (r *reader) close() error { return r.file.Close() }
+func (r *reader) close() error { return r.socket.Close() }

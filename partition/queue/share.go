@@ -12,155 +12,156 @@ import (
 	"saru/partition/nft"
 )
 
-// A share holds this director's plan and buckets, by which all readers decide packets.
-type share struct {
-	stats stats
-	start time.Time
+// A shareState holds this director's plan and buckets, by which all readers decide packets.
+type shareState struct {
+	counters  packetCounters
+	createdAt time.Time
 
-	mu         sync.RWMutex
-	change     *partition.Change
-	stage      partition.Stage
-	buckets    nft.Desired
-	superseded supersededFlows
-	// settlingUntil has the end of each bucket's settling time, in nanoseconds since start on
-	// the monotonic clock.
+	mu              sync.RWMutex
+	change          *partition.Change
+	stage           partition.Stage
+	appliedBuckets  nft.Desired
+	supersededFlows supersededFlows
+	// settlingUntil has, for each bucket, the time until which its unknown connections get no
+	// reset. It is in nanoseconds since createdAt, on the monotonic clock.
 	settlingUntil []atomic.Int64
 }
 
-func newShare(d *partition.Divider) *share {
-	return &share{
-		change: d.IdentityChange(), start: time.Now(), settlingUntil: make([]atomic.Int64, d.Buckets),
-		stats:      stats{buckets: make([]bucketStats, d.Buckets)},
-		superseded: supersededFlows{expiresAt: map[flow]time.Time{}},
+func newShareState(d *partition.Divider) *shareState {
+	return &shareState{
+		change: d.IdentityChange(), createdAt: time.Now(), settlingUntil: make([]atomic.Int64, d.Buckets),
+		counters:        packetCounters{byBucket: make([]bucketPacketCounters, d.Buckets)},
+		supersededFlows: supersededFlows{expiresAt: map[flow]time.Time{}},
 	}
 }
 
-// apply sets the buckets to d. It waits until all earlier decisions have taken effect.
-func (s *share) apply(d nft.Desired) {
+// applyBuckets sets the buckets to d. It waits until all earlier decisions have taken effect.
+func (s *shareState) applyBuckets(d nft.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.buckets = d
+	s.appliedBuckets = d
 }
 
-// closeOnError takes the result of reading the table after an apply. If that is an error, it
-// closes all buckets, and returns the error as nft.ErrGone or nft.ErrUnknown. To the caller of
-// Apply any other error would mean that the old buckets are still open.
-func (s *share) closeOnError(err error) error {
+// closeBucketsOnError takes the result of reading the table after an Apply. If that is an
+// error, it closes all buckets, and returns the error as nft.ErrGone or nft.ErrUnknown. To the
+// caller of Apply any other error would mean that the old buckets are still open.
+func (s *shareState) closeBucketsOnError(err error) error {
 	if err == nil {
 		return nil
 	}
-	s.apply(nft.Desired{})
+	s.applyBuckets(nft.Desired{})
 	if errors.Is(err, nft.ErrGone) {
 		return err
 	}
 	return fmt.Errorf("queue: %w: %w", nft.ErrUnknown, err)
 }
 
-// replan replaces the plan.
-func (s *share) replan(d *partition.Divider) {
+// replacePlan replaces the plan.
+func (s *shareState) replacePlan(d *partition.Divider) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.change, s.stage = d.IdentityChange(), partition.Prepared
 }
 
-// A shareDecider is one reader's access to the share. It decides the packets of all queues but
-// the backstop's.
-type shareDecider struct {
-	*share
-	now time.Time
+// A bucketDecider accepts the clients' packets that are in this director's buckets. Each
+// reader has its own, and all use one shareState.
+type bucketDecider struct {
+	*shareState
+	batchStartedAt time.Time
 }
 
-func (v *shareDecider) lock(now time.Time) {
+func (v *bucketDecider) lock(now time.Time) {
 	v.mu.RLock()
-	v.now = now
+	v.batchStartedAt = now
 }
 
-func (v *shareDecider) unlock() { v.mu.RUnlock() }
+func (v *bucketDecider) unlock() { v.mu.RUnlock() }
 
-func (v *shareDecider) verdict(p *partition.Packet) partition.Verdict {
-	return v.change.Decide(p, v.stage, &v.buckets.Open, &v.buckets.Rest)
+func (v *bucketDecider) decide(p *partition.Packet) partition.Verdict {
+	return v.change.Decide(p, v.stage, &v.appliedBuckets.Open, &v.appliedBuckets.Rest)
 }
 
-// accept reports whether to accept a packet. It matches the maps and the chain moving of
-// partition/nft.
-func (v *shareDecider) accept(q *queuedPacket) bool {
-	p, err := partition.ParseHead(q.head, q.totalLen)
+// shouldAccept reports whether to accept a packet, and counts it. It decides as the rules of
+// partition/nft do, also in moving buckets.
+func (v *bucketDecider) shouldAccept(q *queuedPacket) bool {
+	p, err := partition.ParseHead(q.copiedBytes, q.totalLen)
 	if err != nil {
-		v.stats.malformed.Add(1)
+		v.counters.malformedPackets.Add(1)
 		return false
 	}
-	d := v.verdict(&p)
+	d := v.decide(&p)
 	switch d.Class {
 	case partition.Open, partition.Rest:
-		return v.acceptByHolding(&p, d)
+		return v.shouldAcceptInBucket(&p, d)
 	case partition.Neighbour:
-		v.stats.neighbour.Add(1)
+		v.counters.neighbourDiscoveryPackets.Add(1)
 	default:
-		v.stats.malformed.Add(1)
+		v.counters.malformedPackets.Add(1)
 	}
 	return false
 }
 
-func (v *shareDecider) acceptByHolding(p *partition.Packet, d partition.Verdict) bool {
+func (v *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Verdict) bool {
 	open, rest := d.Holding == partition.Ours, d.Holding != partition.Foreign
-	count := &v.stats.buckets[d.Bucket]
+	count := &v.counters.byBucket[d.Bucket]
 	switch {
 	case d.Class == partition.Open && open:
-		count.openOurs.Add(1)
+		count.openingOurs.Add(1)
 		return true
 	case d.Class == partition.Open:
-		count.openForeign.Add(1)
-		if rest && p.Opens && v.superseded.add(flowOf(p), v.now) {
-			v.stats.superseding.Add(1)
+		count.openingForeign.Add(1)
+		if rest && p.Opens && v.supersededFlows.add(flowOf(p), v.batchStartedAt) {
+			v.counters.supersedingOpens.Add(1)
 		}
 		return false
 	case !rest:
-		count.restForeign.Add(1)
+		count.establishedForeign.Add(1)
 		return false
 	}
-	count.restOurs.Add(1)
-	if !open && v.superseded.has(flowOf(p), v.now) {
-		v.stats.superseded.Add(1)
+	count.establishedOurs.Add(1)
+	if !open && v.supersededFlows.has(flowOf(p), v.batchStartedAt) {
+		v.counters.supersededFlowDrops.Add(1)
 		return false
 	}
 	return true
 }
 
-// A backstopDecider keeps unknown connections in settling buckets from being reset. It drops
+// A unknownConnDecider keeps unknown connections in settling buckets from being reset. It drops
 // this host's TCP resets, and the SCTP packets that IPVS did not take.
-type backstopDecider struct{ shareDecider }
+type unknownConnDecider struct{ bucketDecider }
 
-func (b *backstopDecider) accept(q *queuedPacket) bool {
-	p, err := partition.ParseHead(q.head, q.totalLen)
+func (b *unknownConnDecider) shouldAccept(q *queuedPacket) bool {
+	p, err := partition.ParseHead(q.copiedBytes, q.totalLen)
 	if err != nil {
-		// A shareDecider has already accepted this packet.
+		// Only packets that a bucketDecider has accepted, and this host's answers to them,
+		// come here.
 		return true
 	}
 	// A packet from a VIP is this host's reset, so turn it into the client's direction.
 	if !b.change.From.IsVIP(p.Dst) {
 		p.Src, p.Dst, p.SrcPort, p.DstPort = p.Dst, p.Src, p.DstPort, p.SrcPort
 	}
-	d := b.verdict(&p)
-	if d.Class == partition.Rest && (d.Concerned || b.isSettling(d.Bucket, b.now)) {
-		b.stats.silenced.Add(1)
+	d := b.decide(&p)
+	if d.Class == partition.Rest && (d.Concerned || b.isSettling(d.Bucket, b.batchStartedAt)) {
+		b.counters.resetsSuppressed.Add(1)
 		return false
 	}
 	return true
 }
 
-func (s *share) settle(buckets *partition.Set, until time.Time) {
+func (s *shareState) setSettlingUntil(buckets *partition.Set, until time.Time) {
 	for b := range buckets.All() {
 		if b < len(s.settlingUntil) {
-			s.settlingUntil[b].Store(int64(until.Sub(s.start)))
+			s.settlingUntil[b].Store(int64(until.Sub(s.createdAt)))
 		}
 	}
 }
 
-func (s *share) isSettling(bucket int, now time.Time) bool {
-	return s.settlingUntil[bucket].Load() > int64(now.Sub(s.start))
+func (s *shareState) isSettling(bucket int, now time.Time) bool {
+	return s.settlingUntil[bucket].Load() > int64(now.Sub(s.createdAt))
 }
 
-func (s *share) settlingAt(now time.Time) (set partition.Set) {
+func (s *shareState) settlingBucketsAt(now time.Time) (set partition.Set) {
 	for b := range s.settlingUntil {
 		if s.isSettling(b, now) {
 			set.Add(b)
@@ -169,10 +170,11 @@ func (s *share) settlingAt(now time.Time) (set partition.Set) {
 	return set
 }
 
-// These limits equal those of the set superseded in partition/nft.
+// These limit how many flows that another director has opened are remembered, and for how
+// long. They equal the limits in partition/nft.
 const (
-	maxSuperseded     = 65535
-	supersededTimeout = 60 * time.Second
+	maxSupersededFlows    = 65535
+	supersededFlowTimeout = 60 * time.Second
 )
 
 // A flow is the key of a connection.
@@ -193,11 +195,11 @@ type supersededFlows struct {
 	lastSweptAt time.Time
 }
 
-// add remembers a flow for supersededTimeout. It returns false if the table is full.
+// add remembers a flow for supersededFlowTimeout. It returns false if the table is full.
 func (s *supersededFlows) add(f flow, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, known := s.expiresAt[f]; !known && len(s.expiresAt) >= maxSuperseded {
+	if _, known := s.expiresAt[f]; !known && len(s.expiresAt) >= maxSupersededFlows {
 		if now.Sub(s.lastSweptAt) < time.Second {
 			return false
 		}
@@ -207,11 +209,11 @@ func (s *supersededFlows) add(f flow, now time.Time) bool {
 				delete(s.expiresAt, f)
 			}
 		}
-		if len(s.expiresAt) >= maxSuperseded {
+		if len(s.expiresAt) >= maxSupersededFlows {
 			return false
 		}
 	}
-	s.expiresAt[f] = now.Add(supersededTimeout)
+	s.expiresAt[f] = now.Add(supersededFlowTimeout)
 	return true
 }
 

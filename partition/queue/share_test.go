@@ -28,12 +28,12 @@ func queuedTCP(opens bool, from uint16) *queuedPacket {
 	}
 	b := []byte{0x45, 0, 0, 40, 0, 1, 0, 0, 64, partition.TCP, 0, 0, 192, 0, 2, 7, 10, 9, 0, 100}
 	b = append(b, byte(from>>8), byte(from), 0, 80, 0, 0, 0, 1, 0, 0, 0, 1, 0x50, flags, 1, 0, 0, 0, 0, 0)
-	return &queuedPacket{id: 1, head: b, totalLen: len(b)}
+	return &queuedPacket{id: 1, copiedBytes: b, totalLen: len(b)}
 }
 
 // While a bucket moves, a new flow belongs to the taker, and so do that flow's later packets.
 // A director that has the bucket open accepts all its packets.
-func TestMovingBucketDropsSupersededFlows(t *testing.T) {
+func TestMovingBucketDropsFlowsThatNewOwnerOpened(t *testing.T) {
 	divider, err := partition.NewDivider(testConfig(time.Second).Plan)
 	if err != nil {
 		t.Fatal(err)
@@ -41,8 +41,8 @@ func TestMovingBucketDropsSupersededFlows(t *testing.T) {
 	client := netip.MustParseAddr("192.0.2.7")
 	bucket := divider.Bucket(divider.Divisions[0], netip.AddrPortFrom(client, 40001), netip.AddrPortFrom(vip, 80))
 	one := partition.SetOf(bucket)
-	s := newShare(divider)
-	v := &shareDecider{share: s}
+	s := newShareState(divider)
+	v := &bucketDecider{shareState: s}
 	now := time.Now()
 	for i, step := range []struct {
 		held  nft.Desired
@@ -62,25 +62,25 @@ func TestMovingBucketDropsSupersededFlows(t *testing.T) {
 		{nft.Desired{Open: one, Rest: one}, 0, false, true},
 		{nft.Desired{Rest: one}, 2 * time.Second, false, true},
 	} {
-		s.apply(step.held)
+		s.applyBuckets(step.held)
 		now = now.Add(step.after)
 		v.lock(now)
-		if got := v.accept(queuedTCP(step.opens, 40001)); got != step.want {
+		if got := v.shouldAccept(queuedTCP(step.opens, 40001)); got != step.want {
 			t.Errorf("step %d: %v", i, got)
 		}
 		v.unlock()
 	}
 	if n := testing.AllocsPerRun(100, func() {
 		v.lock(now)
-		v.accept(tcpPacket)
+		v.shouldAccept(tcpPacket)
 		v.unlock()
 	}); n != 0 {
 		t.Errorf("%v allocations a packet", n)
 	}
 	v.lock(now)
 	cut := queuedTCP(true, 40001)
-	cut.head = cut.head[:22]
-	if v.accept(cut) || s.stats.malformed.Load() != 1 {
+	cut.copiedBytes = cut.copiedBytes[:22]
+	if v.shouldAccept(cut) || s.counters.malformedPackets.Load() != 1 {
 		t.Error("a packet cut off before its flags was accepted, or not counted")
 	}
 	v.unlock()
@@ -89,49 +89,50 @@ func TestMovingBucketDropsSupersededFlows(t *testing.T) {
 var tcpPacket = queuedTCP(false, 40001)
 
 // The table of superseded flows is bounded, and has room again when its entries expire.
-func TestSupersededTableIsBounded(t *testing.T) {
+func TestTableOfNewOwnersFlowsIsBounded(t *testing.T) {
 	s := supersededFlows{expiresAt: map[flow]time.Time{}}
 	now := time.Now()
 	of := func(i int) flow {
 		return flow{netip.AddrPortFrom(vip, uint16(i)), netip.AddrPortFrom(vip, uint16(i>>16)), 6}
 	}
-	for i := range maxSuperseded + 10 {
-		if s.add(of(i), now) != (i < maxSuperseded) {
+	for i := range maxSupersededFlows + 10 {
+		if s.add(of(i), now) != (i < maxSupersededFlows) {
 			t.Fatalf("flow %d", i)
 		}
 	}
-	if !s.add(of(5), now) || s.has(of(maxSuperseded+1), now) || !s.has(of(5), now) {
+	if !s.add(of(5), now) || s.has(of(maxSupersededFlows+1), now) || !s.has(of(5), now) {
 		t.Error("a known flow was forgotten, or a refused one is known")
 	}
-	now = now.Add(supersededTimeout + time.Second)
-	if !s.add(of(maxSuperseded+1), now) || len(s.expiresAt) != 1 {
+	now = now.Add(supersededFlowTimeout + time.Second)
+	if !s.add(of(maxSupersededFlows+1), now) || len(s.expiresAt) != 1 {
 		t.Errorf("%d flows after a minute", len(s.expiresAt))
 	}
 }
 
 // A giver whose table of superseded flows is full accepts packets of the taker's flows. While
-// the bucket settles, the backstop must drop both such a packet and the host's answer to it.
-func TestBackstopCoversFullSupersededTable(t *testing.T) {
+// the bucket settles, unknownConnDecider must drop both such a packet and the host's answer to
+// it.
+func TestOldOwnerSendsNoResetWhenItCannotRememberNewOwnersFlows(t *testing.T) {
 	d, err := partition.NewDivider(testConfig(time.Second).Plan)
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, s, now := partition.FullSet(d.Buckets), newShare(d), time.Now()
-	s.apply(nft.Desired{Rest: all})
-	front, behind := &shareDecider{share: s}, &backstopDecider{shareDecider{share: s}}
+	all, s, now := partition.FullSet(d.Buckets), newShareState(d), time.Now()
+	s.applyBuckets(nft.Desired{Rest: all})
+	front, behind := &bucketDecider{shareState: s}, &unknownConnDecider{bucketDecider{shareState: s}}
 	front.lock(now)
 	behind.lock(now)
-	for from := range maxSuperseded + 1 {
-		front.accept(queuedTCP(true, uint16(from)))
+	for from := range maxSupersededFlows + 1 {
+		front.shouldAccept(queuedTCP(true, uint16(from)))
 	}
-	last := queuedTCP(false, maxSuperseded)
+	last := queuedTCP(false, maxSupersededFlows)
 	answer := queuedTCP(false, 80)
-	copy(answer.head[12:], []byte{10, 9, 0, 100, 192, 0, 2, 7, 0, 80, 0xff, 0xff})
-	if !front.accept(last) || !behind.accept(last) || !behind.accept(answer) {
+	copy(answer.copiedBytes[12:], []byte{10, 9, 0, 100, 192, 0, 2, 7, 0, 80, 0xff, 0xff})
+	if !front.shouldAccept(last) || !behind.shouldAccept(last) || !behind.shouldAccept(answer) {
 		t.Error("one flow more than are remembered is known, or silenced in a bucket that does not settle")
 	}
-	s.settle(&all, now.Add(time.Minute))
-	if !front.accept(last) || behind.accept(last) || behind.accept(answer) {
+	s.setSettlingUntil(&all, now.Add(time.Minute))
+	if !front.shouldAccept(last) || behind.shouldAccept(last) || behind.shouldAccept(answer) {
 		t.Error("what is not known here is answered")
 	}
 	front.unlock()
@@ -152,20 +153,20 @@ func TestQueueStatisticsLineIsParsed(t *testing.T) {
 
 // If the table cannot be read after an Apply, all buckets close. The error must not suggest
 // that the old buckets are still open, because no director would serve them then.
-func TestUnreadableTableClosesAllBuckets(t *testing.T) {
+func TestUnreadableNftablesTableClosesAllBuckets(t *testing.T) {
 	d, err := partition.NewDivider(partition.Plan{VIPs: partition.Hosts(vip), Buckets: 16, Default: partition.Division{Sense: partition.SrcPort}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newShare(d)
+	s := newShareState(d)
 	held := nft.Desired{Open: partition.FullSet(8), Rest: partition.FullSet(16)}
 	for _, c := range []struct{ said, want error }{{nil, nil}, {nft.ErrGone, nft.ErrGone}, {unix.ENOBUFS, nft.ErrUnknown}} {
-		s.apply(held)
-		got := s.closeOnError(c.said)
+		s.applyBuckets(held)
+		got := s.closeBucketsOnError(c.said)
 		if !errors.Is(got, c.want) || !errors.Is(got, c.said) {
 			t.Errorf("%v: %v, want %v", c.said, got, c.want)
 		}
-		if kept := s.buckets == held; kept != (c.want == nil) {
+		if kept := s.appliedBuckets == held; kept != (c.want == nil) {
 			t.Errorf("%v: what was to be held is: %v", c.said, kept)
 		}
 	}

@@ -11,16 +11,18 @@ import (
 	"saru/partition/nft"
 )
 
-// stats has the packet counters of user space.
-type stats struct {
-	malformed, neighbour, superseding, superseded, silenced atomic.Uint64
+// packetCounters counts the outcomes of the packets that user space decides. The fields of
+// nft.Stats describe them.
+type packetCounters struct {
+	malformedPackets, neighbourDiscoveryPackets, supersedingOpens, supersededFlowDrops, resetsSuppressed atomic.Uint64
 
-	// flushed counts the packets that we accepted after the kernel had dropped them.
-	flushed atomic.Uint64
-	buckets []bucketStats
+	// flushedPackets counts the packets that we accepted after the kernel had emptied their
+	// queue, and so had dropped them.
+	flushedPackets atomic.Uint64
+	byBucket       []bucketPacketCounters
 }
 
-type bucketStats struct{ openOurs, openForeign, restOurs, restForeign atomic.Uint64 }
+type bucketPacketCounters struct{ openingOurs, openingForeign, establishedOurs, establishedForeign atomic.Uint64 }
 
 // Stats returns the counters of the kernel and of user space.
 func (f *Filter) Stats() (nft.Stats, error) {
@@ -28,13 +30,13 @@ func (f *Filter) Stats() (nft.Stats, error) {
 	if err != nil {
 		return s, err
 	}
-	own := &f.share.stats
-	s.Malformed += own.malformed.Load()
-	s.Neighbour += own.neighbour.Load()
-	s.Superseding += own.superseding.Load()
-	s.Superseded += own.superseded.Load()
-	s.Silenced += own.silenced.Load()
-	s.Flushed = own.flushed.Load()
+	own := &f.share.counters
+	s.Malformed += own.malformedPackets.Load()
+	s.Neighbour += own.neighbourDiscoveryPackets.Load()
+	s.Superseding += own.supersedingOpens.Load()
+	s.Superseded += own.supersededFlowDrops.Load()
+	s.Silenced += own.resetsSuppressed.Load()
+	s.Flushed = own.flushedPackets.Load()
 	buckets, err := f.Buckets()
 	if err != nil {
 		return s, err
@@ -43,21 +45,21 @@ func (f *Filter) Stats() (nft.Stats, error) {
 		s.Foreign += b.OpenForeign + b.RestForeign
 	}
 	f.share.mu.RLock()
-	s.Open, s.Rest = f.share.buckets.Open, f.share.buckets.Rest
+	s.Open, s.Rest = f.share.appliedBuckets.Open, f.share.appliedBuckets.Rest
 	f.share.mu.RUnlock()
-	s.Settling = f.share.settlingAt(time.Now())
+	s.Settling = f.share.settlingBucketsAt(time.Now())
 	s.Waiting, s.Overruns, err = f.readQueueCounts()
 	return s, err
 }
 
 // Buckets returns the counters of each bucket.
 func (f *Filter) Buckets() ([]nft.BucketStats, error) {
-	all := make([]nft.BucketStats, len(f.share.stats.buckets))
+	all := make([]nft.BucketStats, len(f.share.counters.byBucket))
 	for i := range all {
-		b := &f.share.stats.buckets[i]
+		b := &f.share.counters.byBucket[i]
 		all[i] = nft.BucketStats{
-			OpenOurs: b.openOurs.Load(), OpenForeign: b.openForeign.Load(),
-			RestOurs: b.restOurs.Load(), RestForeign: b.restForeign.Load(),
+			OpenOurs: b.openingOurs.Load(), OpenForeign: b.openingForeign.Load(),
+			RestOurs: b.establishedOurs.Load(), RestForeign: b.establishedForeign.Load(),
 		}
 	}
 	return all, nil
@@ -68,7 +70,7 @@ func (f *Filter) Buckets() ([]nft.BucketStats, error) {
 func (f *Filter) readQueueCounts() (waiting, dropped uint64, err error) {
 	// A line has about 60 characters, and a namespace has few queues.
 	buf := make([]byte, 1<<16)
-	n, err := f.procFile.ReadAt(buf, 0)
+	n, err := f.queueStatsFile.ReadAt(buf, 0)
 	if n == 0 && err != nil && len(f.readers) > 0 {
 		return 0, 0, fmt.Errorf("queue: %w", err)
 	}
@@ -76,9 +78,9 @@ func (f *Filter) readQueueCounts() (waiting, dropped uint64, err error) {
 	lines := bufio.NewScanner(bytes.NewReader(buf[:n]))
 	for lines.Scan() {
 		q, ok := parseQueueCounts(lines.Bytes())
-		if ok && q.number >= first && q.number <= last {
-			waiting += q.waiting
-			dropped += q.dropped
+		if ok && q.queueNumber >= first && q.queueNumber <= last {
+			waiting += q.waitingPackets
+			dropped += q.droppedPackets
 		}
 	}
 	return waiting, dropped, nil
@@ -88,7 +90,7 @@ func (f *Filter) readQueueCounts() (waiting, dropped uint64, err error) {
 // net/netfilter/nfnetlink_queue.c). The columns are the queue's number, its reader's port, the
 // waiting packets, the copy mode, the copy range, the drops by the queue, the drops by the
 // socket, the last packet ID, and 1.
-type queueCounts struct{ number, waiting, dropped uint64 }
+type queueCounts struct{ queueNumber, waitingPackets, droppedPackets uint64 }
 
 func parseQueueCounts(line []byte) (c queueCounts, ok bool) {
 	var values [9]uint64

@@ -31,20 +31,20 @@ const (
 
 	// These are the attributes of a packet and of a verdict. The comments give their fields'
 	// sizes in bytes.
-	attrPacketHeader = 1  // packet ID 4, ethertype 2, hook 1
-	attrVerdict      = 2  // verdict 4, packet ID 4
-	attrPayload      = 10 // the packet, from its IP header on
-	attrWholeLength  = 13 // length 4; present only if the payload was cut
+	attrPacketHeader   = 1  // packet ID 4, ethertype 2, hook 1
+	attrVerdict        = 2  // verdict 4, packet ID 4
+	attrPayload        = 10 // the packet, from its IP header on
+	attrOriginalLength = 13 // length 4; present only if the payload was cut
 
 	// These are the attributes of a configuration request, and their values.
-	attrCommand  = 1 // command 1, padding 1, family 2
-	attrParams   = 2 // copy length 4, mode 1
-	attrMaxLen   = 3 // packets 4
-	attrMask     = 4 // flags 4
-	attrFlags    = 5 // flags 4
-	commandBind  = 1
-	copyPacket   = 2
-	flagFailOpen = 1
+	attrCommand     = 1 // command 1, padding 1, family 2
+	attrCopyParams  = 2 // copy length 4, mode 1
+	attrQueueMaxLen = 3 // packets 4
+	attrFlagsMask   = 4 // flags 4
+	attrFlags       = 5 // flags 4
+	commandBind     = 1
+	copyModePacket  = 2
+	flagFailOpen    = 1
 	// flagGSO keeps the kernel from segmenting GSO packets.
 	flagGSO = 4
 
@@ -55,14 +55,14 @@ const (
 // A queuedPacket is a packet that waits for a verdict.
 type queuedPacket struct {
 	id uint32
-	// head is the copied part of the packet, from the IP header on.
-	head []byte
+	// copiedBytes is the copied part of the packet, from the IP header on.
+	copiedBytes []byte
 	// totalLen is the length of the whole packet.
 	totalLen int
 }
 
-// A message is a queued packet, or the kernel's answer to a request.
-type message struct {
+// A netlinkMessage is a queued packet, or the kernel's answer to a request.
+type netlinkMessage struct {
 	queuedPacket
 	// isAck is set if the message answers a request. The remaining fields are then valid.
 	isAck bool
@@ -78,14 +78,14 @@ var errInvalidMessage = errors.New("queue: not a message of nfnetlink_queue")
 
 // parseMessage reads the first message of b and returns the rest of b. It does not
 // allocate for packets.
-func parseMessage(b []byte) (m message, rest []byte, err error) {
+func parseMessage(b []byte) (m netlinkMessage, rest []byte, err error) {
 	h, body, rest, ok := nl.CutMessage(b)
 	if !ok || len(body) < nfgenmsgLen {
 		return m, nil, errInvalidMessage
 	}
 	switch h.Type {
 	case msgPacket:
-		m.queuedPacket, err = parseQueued(body[nfgenmsgLen:])
+		m.queuedPacket, err = parseQueuedPacket(body[nfgenmsgLen:])
 		return m, rest, err
 	case unix.NLMSG_ERROR:
 		m.isAck, m.sequence = true, h.Seq
@@ -99,7 +99,7 @@ func parseMessage(b []byte) (m message, rest []byte, err error) {
 	return m, nil, errInvalidMessage
 }
 
-func parseQueued(b []byte) (q queuedPacket, err error) {
+func parseQueuedPacket(b []byte) (q queuedPacket, err error) {
 	hasID := false
 	for len(b) >= unix.NLA_HDRLEN {
 		typ, v, rest, ok := nl.CutAttr(b)
@@ -113,8 +113,8 @@ func parseQueued(b []byte) (q queuedPacket, err error) {
 			}
 			q.id, hasID = binary.BigEndian.Uint32(v), true
 		case attrPayload:
-			q.head = v
-		case attrWholeLength:
+			q.copiedBytes = v
+		case attrOriginalLength:
 			if len(v) < 4 {
 				return q, errInvalidMessage
 			}
@@ -125,7 +125,7 @@ func parseQueued(b []byte) (q queuedPacket, err error) {
 	if !hasID {
 		return q, errInvalidMessage
 	}
-	q.totalLen = max(q.totalLen, len(q.head))
+	q.totalLen = max(q.totalLen, len(q.copiedBytes))
 	return q, nil
 }
 
@@ -143,20 +143,20 @@ func appendVerdict(b []byte, msg, queue uint16, verdict, id uint32) []byte {
 	return nl.EndMessage(nl.AppendBigEndian32(b, attrVerdict, verdict, id), start)
 }
 
-// appendBind appends the request that binds a queue. The kernel drops packets until a
+// appendBindRequest appends the request that binds a queue. The kernel drops packets until a
 // copy mode is set.
-func appendBind(b []byte, sequence uint32, queue uint16, maxLen uint32) []byte {
+func appendBindRequest(b []byte, sequence uint32, queue uint16, maxLen uint32) []byte {
 	b, start := beginRequest(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
 	b = nl.AppendAttr(b, attrCommand, commandBind, 0, 0, 0)
-	b = nl.AppendBigEndian32(b, attrMaxLen, maxLen)
-	b = nl.AppendBigEndian32(b, attrMask, flagFailOpen|flagGSO)
+	b = nl.AppendBigEndian32(b, attrQueueMaxLen, maxLen)
+	b = nl.AppendBigEndian32(b, attrFlagsMask, flagFailOpen|flagGSO)
 	return nl.EndMessage(nl.AppendBigEndian32(b, attrFlags, flagGSO), start)
 }
 
-// appendListen appends the request that sets the copy mode, and so starts delivery.
-func appendListen(b []byte, sequence uint32, queue uint16, copyRange uint32) []byte {
+// appendListenRequest appends the request that sets the copy mode, and so starts delivery.
+func appendListenRequest(b []byte, sequence uint32, queue uint16, copyRange uint32) []byte {
 	b, start := beginRequest(b, msgConfig, unix.NLM_F_ACK, sequence, queue)
-	return nl.EndMessage(nl.AppendAttr(b, attrParams, append(binary.BigEndian.AppendUint32(nil, copyRange), copyPacket)...), start)
+	return nl.EndMessage(nl.AppendAttr(b, attrCopyParams, append(binary.BigEndian.AppendUint32(nil, copyRange), copyModePacket)...), start)
 }
 
 // bindError explains why a queue could not be bound. The kernel returns EPERM both for

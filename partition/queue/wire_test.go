@@ -34,11 +34,11 @@ func TestRequestsMatchGoldenBytes(t *testing.T) {
 			"20000000 0303 0100 00000000 00000000 00 00 5320  0c00 0200 00000000 01020304",
 		},
 		{
-			"bind", appendBind(nil, 1, 5, 2048),
+			"bind", appendBindRequest(nil, 1, 5, 2048),
 			"34000000 0203 0500 01000000 00000000 00 00 0005  0800 0100 01000000  0800 0300 00000800  0800 0400 00000005  0800 0500 00000004",
 		},
 		{
-			"listen", appendListen(nil, 2, 5, 2048),
+			"listen", appendListenRequest(nil, 2, 5, 2048),
 			"20000000 0203 0500 02000000 00000000 00 00 0005  0900 0200 00000800 02 000000",
 		},
 	} {
@@ -48,10 +48,10 @@ func TestRequestsMatchGoldenBytes(t *testing.T) {
 	}
 }
 
-func TestParseReadsPacketsAndErrors(t *testing.T) {
+func TestParseMessageReadsPacketsAndErrors(t *testing.T) {
 	packet := "38000000 0003 0000 00000000 00000000 02 00 5320  0b00 0100 0000002a 0800 01 00  0800 0d00 000005dc  0800 0500 00000002  0700 0a00 450102 00"
 	m, rest, err := parseMessage(unhex(t, packet+"ff"))
-	if err != nil || m.id != 42 || m.totalLen != 1500 || !bytes.Equal(m.head, []byte{0x45, 1, 2}) || m.isAck || len(rest) != 1 {
+	if err != nil || m.id != 42 || m.totalLen != 1500 || !bytes.Equal(m.copiedBytes, []byte{0x45, 1, 2}) || m.isAck || len(rest) != 1 {
 		t.Errorf("%+v, % x, %v", m, rest, err)
 	}
 	m, rest, err = parseMessage(unhex(t, "24000000 0200 0000 01000000 00000000 f0ffffff 34000000 0203 0500 01000000 00000000"))
@@ -79,7 +79,7 @@ func FuzzParseMessage(f *testing.F) {
 	f.Add(unhex(f, "2c000000 0003 0000 00000000 00000000 02 00 5320 0b00 0100 0000002a 0800 01 00 0700 0a00 450102 00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, rest, err := parseMessage(b)
-		if err == nil && (len(rest) >= len(b) || m.totalLen < len(m.head)) {
+		if err == nil && (len(rest) >= len(b) || m.totalLen < len(m.copiedBytes)) {
 			t.Errorf("%+v, %d of %d bytes left", m, len(rest), len(b))
 		}
 	})

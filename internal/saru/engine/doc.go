@@ -45,7 +45,7 @@
 //	  │
 //	renew the lease, if n is still armed    turn.go                  performActions
 //	  │                                     nft/lease.go             Confirm
-//	clients' packets pass                   nft/admit.go             matchLeased
+//	clients' packets pass                   nft/admit.go             matchLeaseLive
 //
 // Without a renewal the lease expires in the kernel, even if the daemon hangs or
 // is dead. Opening or closing a bucket needs an nftables transaction, which may
