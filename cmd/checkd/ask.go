@@ -16,10 +16,12 @@ import (
 	"saru/internal/eventlog"
 )
 
-// requestTimeout allows for a name server that is slow.
+// requestTimeout bounds a request to the daemon. It is long, because the daemon may have to
+// wait for a slow name server.
 const requestTimeout = time.Minute
 
-// A remoteDaemon is the running checkd that the flags name.
+// A remoteDaemon sends commands to the running checkd, whose control socket it finds through
+// the command-line flags.
 type remoteDaemon struct{ *cli.Flags }
 
 func (d remoteDaemon) commands() []*cobra.Command {

@@ -12,7 +12,8 @@ import (
 // Reading a real server from IPVS costs about a third as much as a connect check. So each
 // audit reads only a part of the table, unless a service gives it a reason.
 const (
-	// auditsPerRound is the number of audits in which each service has one turn.
+	// auditsPerRound is the number of audits, one a second, over which the whole table is read
+	// once.
 	auditsPerRound = 10
 	// minAuditRows is the least that one audit reads, so a small table is read whole each
 	// time. Each service and each server counts as a row.
@@ -22,7 +23,8 @@ const (
 	maxAuditRows = 4096
 )
 
-// An auditRotation decides which services have their turn to be audited.
+// An auditRotation goes round the table, and picks the services that each audit compares with
+// the kernel.
 type auditRotation struct {
 	// nextIndex is the index of the service that has the next turn.
 	nextIndex int
@@ -81,7 +83,8 @@ func (k *tableKeeper) servicesToAudit(turns *auditRotation) (due []int) {
 	return due
 }
 
-// isUnfinishedLocked reports whether a service has a refused change, or one that had to wait.
+// hasPendingChangesLocked reports whether the service at index i has a change that the kernel
+// refused, or one that had to be put off.
 func (k *tableKeeper) isUnfinishedLocked(i int) bool {
 	id := k.table[i].ID
 	have, _ := k.writer.Service(id)

@@ -78,7 +78,8 @@ func warnOfSecretFiles(out io.Writer, checks []*health.TargetCheck) {
 // Servers that are missing there or have weight 0 may simply have failed.
 func describeChanges(have *writer.Service, want *health.Entry) (all []string) {
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
-	// During an outage checkd gives sh and mh their fallback flag, so that difference is no
+	// While a server has weight 0, checkd sets the flag sh-fallback or mh-fallback on a
+	// service with the scheduler sh or mh. So that flag in the kernel is not reported as a
 	// change.
 	flagged := want.Virtual
 	if want.RefusesAtWeightZero() && slices.ContainsFunc(have.Servers, func(s writer.Server) bool { return s.Weight == 0 }) {
@@ -128,7 +129,8 @@ var sysctlHazards = []struct {
 	},
 }
 
-// sysctlAdvice names each hazard of c once, with the first service that has it.
+// sysctlAdvice returns a warning for each IPVS sysctl that is off although a service of c
+// would lose TCP connections needlessly without it. Each warning names the first such service.
 func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []string) {
 	for _, h := range sysctlHazards {
 		for i := range c.Services {

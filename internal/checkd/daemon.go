@@ -29,7 +29,7 @@ type Options struct {
 
 	// The remaining fields are optional.
 	Socket string
-	// Kernel replaces this machine's IPVS.
+	// Kernel, if set, is used instead of this machine's IPVS.
 	Kernel writer.Kernel
 	// Hangup requests a reload.
 	Hangup <-chan os.Signal
@@ -139,7 +139,8 @@ func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task)
 	return err
 }
 
-// prepareFirstTable runs when the peers' records have arrived, and before the first table is
+// prepareFirstTable applies the servers from DNS that the peers share, and the drains from
+// maintenance_dir. It runs when the peers' records have arrived, and before the first table is
 // written.
 func (d *daemon) prepareFirstTable(ctx context.Context) {
 	d.dns.applySharedEndpoints()

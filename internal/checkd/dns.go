@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// endpointBatchDelay is the pause that lets the records of one answer arrive together.
+	// endpointBatchDelay is how long to wait after a shared address has changed before the
+	// table is rebuilt, so that the other addresses of the same DNS answer arrive first.
 	endpointBatchDelay = 20 * time.Millisecond
 
 	// An update rebuilds the whole table, and verdicts wait meanwhile. So the next update
@@ -27,9 +28,10 @@ const (
 	maxUpdatePause    = 2 * time.Second
 )
 
-// A dnsFollower keeps the servers of the lines with resolve= up to date. Its lookups only
-// change the endpoints that the directors share, and the configuration follows the shared
-// endpoints. So a director whose resolver fails or lags has the same table as the others.
+// A dnsUpdater keeps the real servers that come from DNS (those with resolve=) up to date. Its
+// lookups only change the endpoints that the directors share, and the configuration is built
+// from the shared endpoints. So a director whose resolver fails or lags has the same table as
+// the others.
 type dnsFollower struct {
 	d                 *daemon
 	changed, reloaded chan struct{}
@@ -43,7 +45,8 @@ type dnsFollower struct {
 	prefetched map[names.Query]names.Answer
 }
 
-// A followedName is the state of one name with resolve=.
+// A dnsNameState is the state of one DNS name that is looked up regularly, because a server
+// line has it with resolve=.
 type followedName struct {
 	// endpoints are those that the configuration has now. They are sorted.
 	endpoints       []names.Endpoint
@@ -98,7 +101,8 @@ func (f *dnsFollower) configure(conf *loader.Result) error {
 	return nil
 }
 
-// newNameLocked begins with the endpoints of the last run, or else with the first answer.
+// newNameStateLocked returns the state for a name that is new in the configuration. It begins
+// with the endpoints in the state file, or else with the prefetched answer.
 func (f *dnsFollower) newNameLocked(s *settings.Settings, q names.Query) *followedName {
 	n := new(followedName)
 	if a, asked := f.prefetched[q]; asked {
@@ -124,8 +128,9 @@ func (f *dnsFollower) saveEndpointsLocked() {
 	}
 }
 
-// runUpdates applies the shared endpoints whenever they change. It runs before the first table
-// too, because a starting director accepts verdicts only on servers that it has.
+// runUpdates rebuilds the configuration whenever the endpoints that the directors share
+// change. It already runs before the first table is written, because a starting director
+// accepts the peers' verdicts only on servers that it has.
 func (f *dnsFollower) runUpdates(ctx context.Context) error {
 	for task.Await(ctx, f.changed) && task.Pause(ctx, endpointBatchDelay) {
 		start := time.Now()
@@ -138,8 +143,9 @@ func (f *dnsFollower) runUpdates(ctx context.Context) error {
 	return nil
 }
 
-// applySharedEndpoints brings the configuration to the shared endpoints. It is not a reload:
-// it reads no file, and the digest stays. It reports false if the kernel could not be read.
+// applySharedEndpoints replaces the servers from DNS by the endpoints that the directors
+// share. It is not a reload: it reads no file, and the configuration's digest stays. It
+// reports false if the kernel could not be read.
 func (f *dnsFollower) applySharedEndpoints() bool {
 	d := f.d
 	d.reloader.mu.Lock()
@@ -276,8 +282,9 @@ func (f *dnsFollower) filterAnswerLocked(s *settings.Settings, q names.Query, n 
 	return a
 }
 
-// serversOf lists the servers of a service. A service that took its servers from the kernel
-// thus keeps those that have lost their weight since.
+// serversOf lists the servers that a service has in the active configuration. A service whose
+// DNS name has never resolved took its servers from the kernel, and thus keeps even those that
+// have lost their weight since.
 func (l *activeConfig) serversOf(id health.ServiceID) (all []netip.AddrPort) {
 	i := slices.IndexFunc(l.Services, func(s health.Service) bool { return s.ID == id })
 	for _, server := range l.Services[i].Servers {

@@ -16,7 +16,7 @@ import (
 // maxNameProblems keeps the status readable when a name server fails for all names.
 const maxNameProblems = 20
 
-// addToStatus adds the followed names and their problems to a status.
+// addToStatus adds the DNS names with resolve=, and their problems, to a status.
 func (f *dnsFollower) addToStatus(st *api.Status) {
 	s := f.d.reloader.current.Load().Settings
 	servers := map[names.Query]int{}
@@ -65,8 +65,9 @@ func (n *followedName) describeProblem(q names.Query, servers int) string {
 	return ""
 }
 
-// serversForName returns the servers that a followed name or an SRV target stands for now, on
-// any port if port is 0. It asks no name server, whose answer might differ from the table.
+// serversForName returns the servers that a name with resolve= or an SRV target stands for
+// now, on any port if port is 0. It asks no name server, whose answer might differ from the
+// table.
 func serversForName(s *settings.Settings, name string, port uint16) (all []netip.AddrPort, followed bool) {
 	followed = slices.ContainsFunc(s.Queries, func(q names.Query) bool { return names.Equal(q.Name, name) })
 	for m, ofServer := range s.Sources {

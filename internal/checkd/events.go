@@ -38,7 +38,8 @@ func (e *eventLogger) warn(kind, format string, args ...any) {
 	e.add(slog.LevelWarn, eventlog.Event{Kind: kind, Text: fmt.Sprintf(format, args...)})
 }
 
-// logVerdict leaves out first passes, because a start would push all other events out of the
+// logVerdict logs that a check has declared a server up or down. It leaves out a check's first
+// verdict if that is up, because a start would otherwise push all other events out of the
 // list.
 func (e *eventLogger) logVerdict(v cluster.Event) {
 	if v.First && v.Status == health.Up {
@@ -72,7 +73,8 @@ func (e *eventLogger) logEntryChange(old, next *health.Entry) {
 	}
 }
 
-// isNoteworthy reports whether a reason adds something to the event of a verdict.
+// isReasonWorthLogging reports whether a reason for a server's weight says more than that its
+// check went up or down, which is logged anyway.
 func isNoteworthy(r health.Reason) bool {
 	return r == health.Missed || r == health.Drained || r == health.Withdrawn || r == health.Spared || r == health.FailedOpen || r == health.FallenBack
 }

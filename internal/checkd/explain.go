@@ -107,8 +107,9 @@ func (e *serviceDescriber) addChecks(r *api.Server, checks []*health.TargetCheck
 	}
 }
 
-// drainCaveat returns a text to append to the cause if a drained server does not simply finish
-// its connections. The cause in r must still be that of its checks.
+// drainCaveat returns a text to append to a drained server's cause if the server has also
+// failed, or still gets persistent clients. r.Cause must still be the one from the server's
+// checks.
 func (s *serviceSnapshot) drainCaveat(r *api.Server) string {
 	switch {
 	case r.State != api.Drained:

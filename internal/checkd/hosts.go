@@ -25,8 +25,8 @@ const (
 	answersUntilMoved = 2
 )
 
-// A hostWatcher reports names without resolve= that no longer have the address in use. It does
-// not follow them: such a name stands for one address until the next reload.
+// A hostWatcher warns when a host name without resolve= no longer resolves to the address in
+// use. It changes nothing: such a name stands for one address until the next reload.
 type hostWatcher struct {
 	d *daemon
 

@@ -178,8 +178,8 @@ func (k *tableKeeper) writeChangesLocked() {
 	k.afterWrite()
 }
 
-// hasSameRows compares by identity. It relies on cluster.Node.Table, where an entry keeps its
-// slice of rows until it changes.
+// hasSameRows reports whether two entries share one slice of rows. That means that the service
+// is unchanged, because cluster.Node.Table gives an entry a new slice whenever it changes.
 func hasSameRows(a, b *health.Entry) bool {
 	return len(a.Rows) == len(b.Rows) && (len(a.Rows) == 0 || &a.Rows[0] == &b.Rows[0])
 }

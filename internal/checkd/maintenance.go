@@ -30,8 +30,9 @@ type maintenanceFile struct {
 // firstLookupTimeout is how long a name server may delay the first table.
 const firstLookupTimeout = 2 * time.Second
 
-// start runs before the first table is written, so that a server in maintenance never gets
-// traffic. The names of the last run need no name server.
+// start applies the files in maintenance_dir once. It runs before the first table is written,
+// so that a server in maintenance never gets traffic. File names that were resolved before the
+// restart come from the state file, and need no name server.
 func (m *maintenanceWatcher) start(ctx context.Context) {
 	m.files = map[string]maintenanceFile{}
 	for name, servers := range m.d.state.get().MaintenanceByFile {
@@ -78,7 +79,8 @@ func (m *maintenanceWatcher) readDirectory(ctx context.Context, dir string) (wan
 func (m *maintenanceWatcher) resolveFile(ctx context.Context, name string) maintenanceFile {
 	f, known := m.files[name]
 	if isFollowed(m.d.reloader.current.Load().Settings, name) {
-		// The servers of a followed name change, and the drain moves with them.
+		// The servers of a name with resolve= change, so the name is resolved again each time,
+		// and the drain moves with them.
 		f = maintenanceFile{}
 	}
 	if f.servers != nil || time.Now().Before(f.retryAt) {
@@ -112,7 +114,8 @@ func (m *maintenanceWatcher) updateDrains(wanted []health.Selector) (err error) 
 		}
 	}
 	for _, s := range wanted {
-		// A file that went may have restored an exception within this one's servers.
+		// Removing the file for another port of this address may have restored an older
+		// exception from this drain, so the drain is given again.
 		ended := func(h health.Selector) bool { return h.Server.Addr() == s.Server.Addr() && !slices.Contains(wanted, h) }
 		if !slices.Contains(had, s) || slices.ContainsFunc(had, ended) {
 			err = errors.Join(err, m.d.node.BeginMaintenance(s.Server))

@@ -39,8 +39,9 @@ func (d *daemon) listOrders() (all []api.Order) {
 	return all
 }
 
-// addOrderedServers returns the services, and one more for each order. An order may outlast
-// its server or its service, and "enable" must still find it.
+// appendServersNamedByOrders returns the services, plus a made-up service with the server of
+// each drain or forced verdict. An order may outlast its server or its service in the
+// configuration, and "checkd enable" must still find it.
 func (d *daemon) addOrderedServers(services []health.Service) []health.Service {
 	all := slices.Clone(services)
 	for _, o := range d.node.OrdersInForce() {

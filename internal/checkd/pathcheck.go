@@ -14,9 +14,9 @@ func isPathCheck(p *health.TargetCheck) bool {
 	return is
 }
 
-// addRemedy names the fault and the remedy of a server that fails a path check. While another
-// check fails too, the server is probably just down, so it is named only if it claims the
-// virtual address on the LAN.
+// addPathCheckRemedy sets the cause and the remedy of a server that fails a path check. While
+// another check fails too, the server is probably just down, so they are set only if the
+// server claims the virtual address on the LAN.
 func (e *serviceDescriber) addRemedy(r *api.Server, checks []*health.TargetCheck) {
 	if !slices.ContainsFunc(checks, isPathCheck) {
 		return
@@ -44,8 +44,9 @@ func (e *serviceDescriber) addRemedy(r *api.Server, checks []*health.TargetCheck
 	}
 }
 
-// pathProblems collects a problem for the servers that are set up wrongly. Unlike a server that
-// is down, such a server looks healthy to its own monitoring.
+// pathProblems sums up the servers that fail their path check, as one problem for the status.
+// Such a server is set up wrongly, and unlike one that is down it looks healthy to its own
+// monitoring.
 type pathProblems struct {
 	first string
 	count int

@@ -20,7 +20,8 @@ import (
 // fileWatchInterval is how often the daemon looks at ldirectord.cf and maintenance_dir.
 const fileWatchInterval = time.Second
 
-// rereadRetryInterval is the pause before a failed read on behalf of a peer is repeated.
+// rereadRetryInterval is the pause before the configuration file is read again, after a reload
+// that a peer triggered has failed.
 const rereadRetryInterval = 10 * time.Second
 
 // errSuperseded ends a load that nobody asked for, because an operator's reload has come.
@@ -33,8 +34,9 @@ type reloader struct {
 	source   configSource
 	requests chan chan<- error
 
-	// rereadRetry is set while the error in the status comes only from a read on behalf of a
-	// peer. Only the goroutine of run uses it.
+	// rereadRetry fires when a failed reload that a peer triggered is to be tried again. It is
+	// nil unless the error in the status comes only from such a reload. Only the goroutine of
+	// run uses it.
 	rereadRetry <-chan time.Time
 
 	// mu is held to replace current, which the dnsFollower does too.
@@ -122,8 +124,9 @@ func (r *reloader) loadInterruptibly(ctx context.Context, s *configSource) (conf
 	return nil, errSuperseded
 }
 
-// reloadChangedFile reloads without a request. A copy that stalls leaves a valid file, and a
-// deleted service loses its connections, so the loss of most services needs an operator.
+// reloadChangedFile reloads because ldirectord.cf has changed. It refuses a file that has lost
+// more than half of the services: a half-copied file is valid too, and a deleted service loses
+// its connections. The operator must then reload explicitly.
 func (r *reloader) reloadChangedFile(ctx context.Context) error {
 	conf, err := r.loadInterruptibly(ctx, &r.source)
 	if err != nil {
@@ -135,10 +138,11 @@ func (r *reloader) reloadChangedFile(ctx context.Context) error {
 	return r.agreeAndApply(ctx, conf)
 }
 
-// reloadWithPeer reloads only if the file here is the one that a peer proposes or uses. Any
-// other file may be half edited. The call repeats while a peer differs, so an error is
-// recorded only once. The error leaves the status when its cause ends, unless it has replaced
-// the error of a reload.
+// reloadWithPeer reads the configuration file because a peer has a different configuration. It
+// reloads only if the file here is the one that a peer proposes or uses, since any other file
+// may be half edited. The call repeats while a peer differs, so an error is recorded only
+// once. The error leaves the status when its cause ends, unless it has replaced the error of
+// an ordinary reload.
 func (r *reloader) reloadWithPeer(ctx context.Context) {
 	trial := r.source
 	conf, err := r.loadInterruptibly(ctx, &trial)

@@ -14,7 +14,7 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// A selection is an api.Selection with its names resolved.
+// A selection is the real servers that a command names, with host and service names resolved.
 type selection []health.Selector
 
 // resolveSelection fails unless s matches something in the services, because a typing error

@@ -13,8 +13,9 @@ import (
 	"saru/internal/shortage"
 )
 
-// A shortageTracker sums up the runs for which this director lacked something, so that the
-// operator gets one problem for each cause and not one for each server.
+// A shortageTracker counts the runs of checks that were inconclusive because this director ran
+// out of a resource, such as file descriptors. The operator then gets one problem for each
+// resource and not one for each server.
 type shortageTracker struct {
 	mu      sync.Mutex
 	kinds   map[string]*shortageRecord

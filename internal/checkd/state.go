@@ -12,7 +12,8 @@ import (
 	"saru/internal/eventlog"
 )
 
-// A savedState is what one run leaves for the next. Its slices are replaced, never modified.
+// A savedState is the content of the state file, which lets a restarted checkd continue. Its
+// slices are replaced, never modified.
 type savedState struct {
 	// Services lists the services that belong to this daemon. They are listed before they
 	// enter the kernel.
@@ -23,11 +24,11 @@ type savedState struct {
 
 	// MaintenanceByFile has the servers of Maintenance by the name of their file.
 	MaintenanceByFile map[string][]health.Selector `json:"resolved"`
-	// HasMarks is true if the drains of Maintenance have marks, which version 0.2.0 did not
-	// write.
+	// HasFileMarkers is true if the cluster's orders record that the drains of
+	// MaintenanceServers come from files. Version 0.2.0 did not record that.
 	HasMarks bool `json:"marked"`
 
-	// AgentFlags has the flags by which agents keep servers out.
+	// AgentFlags has the down and drain flags that agents on the real servers have set.
 	AgentFlags cluster.AgentFlags `json:"words,omitempty"`
 	// Names has the last endpoints of each name with resolve=.
 	Names map[string][]string `json:"names,omitempty"`

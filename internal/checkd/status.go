@@ -89,8 +89,8 @@ func (d *daemon) status(withServices bool) *api.Status {
 	return st
 }
 
-// sparedServerProblem returns a problem if failed servers get traffic although no setting asks
-// for that.
+// failedServerInUseProblem returns a problem if a failed server still gets traffic because
+// only this director has seen it fail.
 func (snap *tableSnapshot) sparedServerProblem() []string {
 	for _, s := range snap.services {
 		if i := slices.IndexFunc(s.want.Rows, func(r health.Row) bool { return r.Reason == health.Spared }); i >= 0 {

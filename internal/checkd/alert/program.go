@@ -52,9 +52,10 @@ func (a *alert) virtualAddress() string {
 	return string(a.Service.Addr.AppendTo(nil))
 }
 
-// monCall follows call_alert in mon 1.3.6. The virtual service is mon's service, and its
-// name is the group. The script's own arguments come last. mon's manual also names -l,
-// but mon does not pass it, and irc.alert would misread the arguments behind it.
+// monArgsAndEnv returns the arguments and the environment that mon 1.3.6 gives an alert script
+// (call_alert). The virtual service is mon's service, and its name is the group. The script's
+// own arguments come last. mon's manual also names -l, but mon does not pass it, and irc.alert
+// would misread the arguments behind it.
 func (a *alert) monCall(output string) (args, env []string) {
 	service, group, host := cmp.Or(a.virtualAddress(), a.eventName), cmp.Or(a.label, "checkd"), "localhost"
 	if addr := cmp.Or(a.Member.Server, a.Service.Addr); addr.IsValid() {

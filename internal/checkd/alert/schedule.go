@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	// takeoverDelay is how long a director waits for each director whose turn comes before its
-	// own.
+	// takeoverDelay is how long a director gives each director ranked before it to send an
+	// alert, before it sends the alert itself.
 	takeoverDelay = 10 * time.Second
-	// claimRenewInterval is how often a busy lane renews its claim.
+	// claimRenewInterval is how often a director that is delivering alerts informs the others
+	// of that, so that they do not take over.
 	claimRenewInterval = 3 * time.Second
 	retryInterval      = time.Minute
 	// mailPause is the pause between two mails of a rule.
@@ -41,7 +42,8 @@ type rule struct {
 func (r *rule) isHook() bool { return r.Command != nil && r.Convention != health.Mon }
 
 func (r *rule) wantsEvent(event string) bool {
-	// A hook or a narrower rule may act on the service, so it gets no alert on the director.
+	// An alert about the director itself goes only to rules that want both server and service
+	// failures and are no hooks. The other rules' programs may act on a service.
 	if event == onCheckingProblem {
 		return !r.isHook() && r.wantsEvent(settings.OnDown) && r.wantsEvent(settings.OnServiceDown)
 	}
@@ -58,12 +60,14 @@ func (r *rule) coversSubject(s *subject) bool {
 type lane struct {
 	name string
 	busy bool
-	// createdAt is the earliest time at which the directors' turns for an alert begin.
+	// createdAt is when the queue first existed. The waits before a director takes an alert
+	// over count from this time at the earliest.
 	createdAt time.Time
 	claimedAt time.Time
 	resumeAt  time.Time
 
-	// deferred has, by key, the alerts that some recipients still wait for.
+	// deferredByKey has the mailed alerts that the mail server has deferred for some
+	// recipients, by alert.key.
 	deferred map[string]alert
 }
 
@@ -84,7 +88,8 @@ type alert struct {
 	retryAt            time.Time
 }
 
-// isLocal reports whether each director sends the alert for itself.
+// isSentByEachDirector reports whether every director sends the alert for itself, instead of
+// one director for all.
 func (a *alert) isLocal() bool {
 	return a.isHook() || a.isDirector() || slices.ContainsFunc(a.checks, core.IsLocal)
 }
@@ -131,7 +136,8 @@ func (s *schedule) configure(set *settings.Settings) {
 	s.setSubjects(&set.Config)
 }
 
-// takeDueBatches returns the batches to deliver now, and marks their lanes busy.
+// takeDueBatches returns the alerts that this director must deliver now, grouped by their
+// queues, and marks those queues busy.
 func (s *schedule) takeDueBatches(now time.Time) map[*lane][]alert {
 	for _, l := range s.lanes {
 		l.createdAt = cmp.Or(l.createdAt, now)
@@ -191,12 +197,16 @@ func (s *schedule) nextAlert(r *rule, x *subject) (a alert, at time.Time, owed b
 	return a, note.At.Add(r.Every), r.Every > 0 && (r.Limit == 0 || int(note.Count) < r.Limit)
 }
 
-// ownTurnAt returns when this director sends an alert that is due at the given time.
+// sendTimeHere returns when this director sends an alert that is due at the given time. It
+// waits takeoverDelay for each director that is ranked before it, and also while another one
+// is delivering.
 func (s *schedule) ownTurnAt(a *alert, at time.Time) time.Time {
 	if a.isLocal() {
 		return at
 	}
-	// If an alert is overdue from the start, all turns would come at once.
+	// Count from the subject's last change or the queue's creation, if those are later.
+	// Otherwise all directors would send an alert at once that is already overdue when they
+	// start.
 	at = slices.MaxFunc([]time.Time{at, a.since, a.lane.createdAt}, time.Time.Compare)
 	rank := s.notes.JobRank(a.name)
 	if claim := s.notes.Note(a.name); claim.At.After(at) && int(claim.Count) != rank {
@@ -218,7 +228,8 @@ func (s *schedule) renewClaims(now time.Time) {
 // markSent records that an alert needs no further attempt.
 func (s *schedule) markSent(a *alert, now time.Time) {
 	if !a.isLocal() {
-		// If the cluster has no room for the note, this director's own note below must do.
+		// If the cluster has no room for the shared note, only this director's own note below
+		// records that the alert was sent.
 		s.notes.SetNote(a.key(), a.count)
 	}
 	if x := s.subjects[a.Member]; x != nil {

@@ -21,7 +21,8 @@ const (
 	deliveryTimeout = 30 * time.Second
 	// stopTimeout bounds the delivery of the alerts on "stop".
 	stopTimeout = 3 * time.Second
-	// gatherInterval is the shortest pause between two looks at the table.
+	// minTableScanInterval is the shortest pause between two scans of the table for changes to
+	// report.
 	gatherInterval = 50 * time.Millisecond
 )
 
@@ -67,14 +68,16 @@ func New(log *slog.Logger, c Cluster) *Sender {
 	}
 }
 
-// Configure sets the rules. The first call is the event "start", and each later one "reload".
+// Configure sets the alert rules and the servers to report on. The first call triggers the
+// alerts for the event "start", and each later one those for "reload".
 func (s *Sender) Configure(set *settings.Settings) {
 	s.settings.Store(new(*set))
 	s.loads.Add(1)
 	s.Wake()
 }
 
-// Update follows a change of the real servers that is not a reload.
+// UpdateServers is like Configure, but triggers no "reload" alert. It is for real servers that
+// change through DNS.
 func (s *Sender) Update(set *settings.Settings) {
 	s.settings.Store(new(*set))
 	s.Wake()
@@ -191,7 +194,8 @@ func (s *Sender) deliverBatch(ctx context.Context, l *lane, batch []alert) {
 
 // deliver sends alerts of one rule. It reports false if they should be tried again.
 func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
-	// A rule for recoveries alone must still note the outages, and the other way round.
+	// An alert whose event the rule does not want counts as delivered without being sent. A
+	// rule for recoveries alone thus still records the outages, and the other way round.
 	if alerts = slices.DeleteFunc(slices.Clone(alerts), func(a alert) bool { return !a.wantsEvent(a.eventName) }); len(alerts) == 0 {
 		return true
 	}

@@ -12,8 +12,8 @@ import (
 // onCheckingProblem is the event of a director whose checks do not work, and of its recovery.
 const onCheckingProblem = "trouble"
 
-// A subject is a real server of a service or, with a zero Server, the service. With a zero
-// Member it is this director.
+// A subject is what an alert is about: a real server of a service or, with a zero Server, the
+// service. With a zero Member it is this director.
 type subject struct {
 	health.Member
 	// label is the service's name.
@@ -48,7 +48,8 @@ func (s *subject) eventFor(status health.Status) string {
 // A subjectTracker follows the health of all subjects in the table.
 type subjectTracker struct {
 	subjects map[health.Member]*subject
-	// firstRows has each entry's first row, which shows whether the entry has changed.
+	// firstRowByService points to the first row of each service as it was last seen. A changed
+	// service gets a new slice of rows, so the same pointer means no change.
 	firstRows map[health.ServiceID]*health.Row
 	// pending lists the subjects on which an alert may be owed.
 	pending []*subject
@@ -106,7 +107,8 @@ func (w *subjectTracker) observeTable(table health.Table, now time.Time) {
 	}
 }
 
-// observeCheckingProblem takes the result of Cluster.CheckingProblem.
+// observeCheckingProblem marks this director as down while its checks do not work, and as up
+// when problem is "". problem comes from Cluster.CheckingProblem.
 func (w *subjectTracker) observeCheckingProblem(problem string, now time.Time) {
 	status := health.Up
 	if problem != "" {
@@ -119,7 +121,8 @@ func (w *subjectTracker) observeCheckingProblem(problem string, now time.Time) {
 // server, so maintenance silences the server's alerts.
 func statusOf(r health.Reason) health.Status {
 	switch r {
-	// A missed server is this director's problem, and not the server's.
+	// A server that fails on this director alone is this director's problem, and not the
+	// server's.
 	case health.Healthy, health.Starting, health.Loaded, health.NoQuorum, health.Missed:
 		return health.Up
 	case health.Failed, health.FailedOpen, health.Spared, health.Withdrawn:

@@ -47,11 +47,12 @@ func (n *Node) Table() health.Table {
 // TakeEvents returns the changes of verdicts since the last call.
 func (n *Node) TakeEvents() []Event { return withCore(n, (*core.Core).TakeEvents) }
 
-// Orders returns the drains and forced verdicts, for Options.Orders of the next run.
+// Orders returns the drains and forced verdicts, including cancelled ones. The daemon saves
+// them, and passes them in Options.Orders after a restart.
 func (n *Node) Orders() []Order { return withCore(n, (*core.Core).Orders) }
 
-// AgentFlags returns the flags by which agents keep their servers out, for Options.AgentFlags
-// of the next run.
+// AgentFlags returns the down and drain flags that agents on the real servers have set. The
+// daemon saves them, and passes them in Options.AgentFlags after a restart.
 func (n *Node) AgentFlags() AgentFlags { return withCore(n, (*core.Core).AgentFlags) }
 
 // OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now.
@@ -117,17 +118,20 @@ func (n *Node) Force(s health.Selector, status health.Status) error {
 	return withCore(n, func(c *core.Core) error { return c.Force(s, status, time.Now()) })
 }
 
-// Note returns the cluster's note on a subject.
+// Note returns the shared count and time that SetNote last stored for a subject, on any
+// director.
 func (n *Node) Note(subject string) core.Note {
 	return withCore(n, func(c *core.Core) core.Note { return c.Note(subject) })
 }
 
-// SetNote writes a note on all directors. It reports false if there are too many.
+// SetNote stores a count and the current time for a subject on all directors. It reports false
+// if there are too many notes.
 func (n *Node) SetNote(subject string, count uint32) bool {
 	return withCore(n, func(c *core.Core) bool { return c.SetNote(subject, count, time.Now()) })
 }
 
-// JobRank returns the number of directors whose turn for a job comes before this one's.
+// JobRank returns this director's place, from 0, in an order of the directors that they all
+// compute alike for the named job, such as sending an alert.
 func (n *Node) JobRank(job string) int {
 	return withCore(n, func(c *core.Core) int { return c.JobRank(job) })
 }
@@ -169,7 +173,8 @@ func (n *Node) RestoreEndpoints(q names.Query, endpoints []names.Endpoint) {
 }
 
 const (
-	// surveyTimeout is how long a peer may take to count before it is reported as silent.
+	// surveyTimeout is how long a peer may take to report its connection counts before it is
+	// listed as silent.
 	surveyTimeout      = 5 * time.Second
 	surveyPollInterval = 10 * time.Millisecond
 )
@@ -194,7 +199,8 @@ func (n *Node) CountOnPeers(ctx context.Context, selectors []health.Selector) []
 	}
 }
 
-// answerCountRequests has its own goroutine, because counting waits for the kernel.
+// answerCountRequests answers the peers that ask how many connections a drained server has
+// here. It has its own goroutine, because counting waits for the kernel.
 func (n *Node) answerCountRequests(ctx context.Context) error {
 	for {
 		select {

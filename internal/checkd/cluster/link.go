@@ -21,7 +21,8 @@ const (
 	datagramPurpose = "checkd datagram"
 	gossipPurpose   = "checkd gossip"
 
-	// socketBufferSize, in bytes, leaves room for a burst of repairs from every peer.
+	// socketBufferSize, in bytes, leaves room for every peer to send a burst of missing
+	// records at once.
 	socketBufferSize = 4 << 20
 )
 
@@ -67,7 +68,8 @@ func openLink(n *Node, at *resolvedSettings) (*link, error) {
 	return l, nil
 }
 
-// growBuffers ignores errors: smaller buffers lose datagrams, and repair makes up for that.
+// growSocketBuffers ignores errors. Smaller buffers only lose datagrams, and lost records are
+// fetched again when the checksums differ.
 func (l *link) growBuffers() {
 	_ = l.raw.Control(func(fd uintptr) {
 		for _, option := range []int{unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE} {

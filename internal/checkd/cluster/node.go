@@ -35,7 +35,8 @@ type Options struct {
 	Orders     []Order
 	AgentFlags AgentFlags
 
-	// CountConns answers a peer that waits for the end of a drain. It may call the Node.
+	// CountConns returns the selected servers' connections on this director, for a peer that
+	// waits for the end of a drain. It may call the Node.
 	CountConns func(context.Context, health.Selector) ConnCount
 }
 
@@ -99,7 +100,7 @@ func (n *Node) String() string { return "cluster" }
 // be used before.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// Run works until ctx ends.
+// Run exchanges datagrams with the peers and drives the core's timers until ctx ends.
 func (n *Node) Run(ctx context.Context) error {
 	tasks := []task.Task{task.Func{Name: "verdicts", Do: n.runTicks}}
 	if n.link != nil {
@@ -188,7 +189,8 @@ func (n *Node) logPeerChanges() {
 	}
 }
 
-// lock returns the time, read under the lock so that the core never sees it go back.
+// lock takes the Node's lock and returns the current time. The time is read under the lock, so
+// that the core never sees it go back.
 func (n *Node) lock() time.Time {
 	n.mu.Lock()
 	return time.Now()

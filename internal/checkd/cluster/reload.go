@@ -12,7 +12,8 @@ import (
 	"saru/internal/config"
 )
 
-// Configure switches to a configuration. adopted is health.State.Adopted. The Node keeps both.
+// Configure switches to a configuration. adopted has the weights that the servers have in the
+// kernel now; see health.State.Adopted. The Node keeps both arguments.
 func (n *Node) Configure(c *health.Config, adopted map[health.Member]uint32) {
 	id := core.Identify(c)
 	now := n.lock()
@@ -69,8 +70,8 @@ func (n *Node) Reload(ctx context.Context, s settings.Cluster) error {
 	return nil
 }
 
-// applySettings passes the contacts and the gateway to the core. It forgets the directors that
-// gossip has lost.
+// applySettings passes the other directors' addresses and the gateway's ping to the core. It
+// forgets the directors that are neither configured nor gossip members any more.
 func (n *Node) applySettings(at *resolvedSettings) {
 	n.lock()
 	defer n.unlock()

@@ -29,10 +29,12 @@ type Loader struct {
 	// ID is keepalived's configuration id.
 	ID string
 
-	// Converting is settings.File.Converting.
+	// IsImporting is true if another program's file is read to be written as TOML, by "checkd
+	// import". See settings.File.IsImporting.
 	Converting bool
 
-	// DeferNames leaves the names with resolve= without servers. The daemon follows them itself.
+	// SkipDNSServers leaves the names with resolve= without servers. The daemon sets it,
+	// because it looks those names up itself.
 	DeferNames bool
 }
 

@@ -18,7 +18,7 @@ const (
 	maxTargetLength = 180
 )
 
-// A Query is a DNS name whose addresses checkd follows.
+// A Query is a DNS name that checkd looks up regularly to find real servers.
 type Query struct {
 	// Name is in lower case. It ends with a dot only if it was written so.
 	Name string

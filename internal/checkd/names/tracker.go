@@ -12,7 +12,7 @@ import (
 // that is rolled back makes one swap too, so it takes several.
 const (
 	rotationSwaps = 3
-	// rotationMemoryHolds is for how many hold times addresses and swaps are remembered.
+	// rotationMemoryFactor times Options.Hold is how long addresses and swaps are remembered.
 	rotationMemoryHolds = 20
 )
 
@@ -23,9 +23,11 @@ type Tracker struct {
 	misses map[Endpoint]int
 
 	seen map[netip.AddrPort]sighting
-	// clock is the sum of the intervals of all answers.
+	// clock advances by one Options.Interval with each answer, so it stands still while
+	// lookups fail.
 	clock time.Duration
-	// swaps has the times of the latest swaps.
+	// swapTimes has the values of clock at the latest answers in which one address returned
+	// and another disappeared.
 	swaps []time.Duration
 }
 
@@ -73,7 +75,8 @@ func (t *Tracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, no
 			confirm = append(confirm, e)
 		}
 	}
-	// Counting answers keeps the time in which the resolver failed out of the hold time.
+	// An endpoint is withdrawn only after enough answers without it, not merely after enough
+	// time. The time in which the resolver failed thus does not count towards the hold time.
 	misses := map[Endpoint]int{}
 	for e, confirmed := range shared {
 		if present[e] || slices.Contains(a.Unresolved, e.Target) {

@@ -35,7 +35,8 @@ type Host struct {
 	Addr netip.Addr
 }
 
-// A dnsPool is a line of Service.Servers with resolve=, in one virtual service.
+// A dnsPool is the real servers that one DNS name gives one virtual service. It comes from a
+// line of Service.Servers with resolve=.
 type dnsPool struct {
 	query      names.Query
 	service    health.ServiceID
@@ -58,7 +59,8 @@ func (b *builder) buildDNSOptions(f *File) {
 	o.Interval = b.validateDuration(&f.Origin, "dns.interval", valueOr(f.DNS.Interval, config.Duration(defaultDNSInterval)), 100*time.Millisecond)
 	o.Hold, o.DetectRotation = 6*o.Interval, f.DNS.Hold == nil
 	if f.DNS.Hold != nil {
-		// With less, one director would remove what another has not yet confirmed again.
+		// The hold time must be at least three intervals. With less, one director would remove
+		// an address before another has confirmed it again.
 		o.Hold = b.validateDuration(&f.Origin, "dns.hold", *f.DNS.Hold, 3*o.Interval)
 	}
 	for _, server := range f.DNS.Servers {

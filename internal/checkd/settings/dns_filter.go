@@ -36,10 +36,10 @@ func (s *Settings) FilterAnswer(q names.Query, a names.Answer) (_ names.Answer, 
 	return a, b.errors.lines()
 }
 
-// serverLimit returns how many servers p may have at a time. FilterAnswer applies the largest
-// max= of a name to each answer. The line with that max= gets as much room again for the
-// servers of earlier answers, or new servers that are not checked yet would displace those in
-// use.
+// serverLimit returns how many servers p may have at a time. FilterAnswer cuts each DNS answer
+// to the largest max= among the lines with that name. The line with that max= may have twice
+// as many, to leave room for the servers of earlier answers. Otherwise new servers that are
+// not checked yet would displace those in use.
 func (b *builder) serverLimit(p *dnsPool) int {
 	if slices.ContainsFunc(b.poolsByName[p.query], func(other *dnsPool) bool { return other.maxServers > p.maxServers }) {
 		return p.maxServers

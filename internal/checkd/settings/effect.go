@@ -59,7 +59,8 @@ func (b *builder) reportIneffectiveKeys(c *health.Check, filled health.Protocol,
 	}
 }
 
-// reportIneffectiveCommonKeys looks at the keys that stand beside the protocol.
+// reportIneffectiveCommonKeys reports the keys that all kinds of checks have, such as port or
+// source, if they have no effect on this kind.
 func (b *builder) reportIneffectiveCommonKeys(c *health.Check, f *Check) {
 	switch at := f.At("proxy_protocol"); {
 	case c.ProxyProtocol == "":

@@ -26,13 +26,15 @@ type Service struct {
 	// ReadAt is when the connections were counted.
 	ReadAt time.Time
 
-	// Unfinished is true if the service will need changes although its entry stays the same.
+	// HasPendingChanges is true if a later Set will have changes to make even if the wanted
+	// entry stays the same, such as deleting a server that is finishing its connections.
 	Unfinished bool
 
 	// written is what the last Set wanted the kernel to have.
 	written health.Virtual
 
-	// hadFlows has the failed servers of a firewall mark that were deleted for their flows.
+	// deletedForFlows has the failed servers of a firewall-mark service that were deleted, and
+	// not just given weight 0, because they had UDP or SCTP flows.
 	hadFlows map[netip.AddrPort]bool
 }
 
@@ -95,7 +97,8 @@ type diffConditions struct {
 	now time.Time
 	// expiresTemplates is true if the sysctl expire_quiescent_template is on.
 	expiresTemplates bool
-	// mayMove is true if a server that is deleted and added again will keep its entries.
+	// mayReorder is true if a server may be deleted and added again to change its place in the
+	// kernel's list, because it will keep its connections.
 	mayMove bool
 }
 
@@ -105,8 +108,8 @@ type edit struct {
 	// next is the service after the changes.
 	next Service
 
-	// deletionsFrom is the index of the first change that deletes a server for good. Servers
-	// are moved only by the changes before it.
+	// firstDeletionIndex is the index of the first change that deletes a server for good. The
+	// changes that delete a server only to add it again all come before it.
 	deletionsFrom          int
 	hasMoves, hasDeletions bool
 	// endsFlows is true if a deleted server may have flows, which must get another server.
@@ -122,8 +125,8 @@ type edit struct {
 func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *edit {
 	e := &edit{
 		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.hadFlows}, mayMove: c.mayMove, service: toService(want.Virtual),
-		// The service's own change is known last, but may have to come first, so it gets a
-		// slot here.
+		// The first slot is reserved for the change of the service itself. That change is
+		// computed last, but may have to be applied first.
 		changes: append(changes, ipvs.Change{}),
 		next:    Service{ReadAt: have.ReadAt, Servers: make([]Server, 0, len(want.Rows))},
 	}
@@ -214,8 +217,9 @@ func (e *edit) placeRows(have *Service, want *health.Entry) {
 	}
 }
 
-// lingerServer lets a server finish its connections with weight 0. Under mh it gives up its
-// slots, so that the hash is the same as on a director that has deleted it.
+// keepLeavingServer keeps a server that must go in the kernel with weight 0, so that it can
+// finish its connections. Under mh it gives up its slots, so that the hash is the same as on a
+// director that has deleted it.
 func (e *edit) lingerServer(s Server, now time.Time) {
 	if s.LeavingSince.IsZero() {
 		s.LeavingSince = now
@@ -257,8 +261,9 @@ func (e *edit) moveServer(s *Server, real health.Real) bool {
 	return true
 }
 
-// setService fills in the first change, or removes it. sh and mh refuse the clients of a
-// server of weight 0, so they get their fallback flag for as long as they have such a server.
+// setService puts the change of the virtual service itself into the reserved first slot, or
+// removes that slot. The schedulers sh and mh refuse the clients of a server of weight 0, so
+// they get their fallback flag for as long as they have such a server.
 func (e *edit) setService(have *Service, want health.Virtual) {
 	refuses := func(s Server) bool { return s.Weight == 0 && (want.Scheduler == "sh" || s.lastWeight != 0) }
 	inUse := func(s Server) bool { return s.Weight > 0 }

@@ -81,7 +81,8 @@ func (System) Flows() (map[Flow]bool, error) {
 	return found, err
 }
 
-// An expirySysctl changes the sysctl ExpireConnections for the time of one Set.
+// An expirySysctl changes the sysctl expire_nodest_conn during one call of Writer.Set, and
+// restores it afterwards.
 type expirySysctl struct {
 	host              Host
 	isKnown           bool

@@ -16,7 +16,8 @@ type serviceRules struct {
 	// isNew is true if the kernel lacks the service.
 	isNew bool
 
-	// hadFlows is Service.hadFlows.
+	// deletedForFlows has the failed servers that were deleted because they had UDP or SCTP
+	// flows. They must not be added again with weight 0.
 	hadFlows map[netip.AddrPort]bool
 }
 
@@ -61,7 +62,8 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 		return false
 	case row.Reason == health.Drained && row.Status == health.Up:
 		return true
-	// A missed server has the copies of other directors' flows and templates.
+	// A server that fails on this director alone stays, because it has the copies of other
+	// directors' flows and templates.
 	case row.Reason == health.Missed:
 		return true
 	case row.Reason == health.Unchecked, row.Reason == health.Drained && row.Status == health.Unknown:

@@ -8,11 +8,12 @@ import (
 )
 
 const (
-	// reloadTimeout is how long a reload waits for directors that have another file.
+	// reloadAgreementTimeout is how long a reload waits for all peers to load the same new
+	// configuration. After that this director switches without them.
 	reloadTimeout = 5 * time.Second
 
-	// rereadInterval is how often a director reads its file while a peer has another
-	// configuration.
+	// configRereadInterval is how often a director reads its configuration file again while a
+	// peer uses a different configuration.
 	rereadInterval = 10 * time.Second
 )
 
@@ -38,8 +39,9 @@ func (c *Core) IsReloadAgreed(now time.Time) bool {
 	return c.reload.hasPeerSwitched || !now.Before(c.reload.deadline) || !slices.ContainsFunc(c.peers, lags)
 }
 
-// expireReload withdraws a configuration that the daemon failed to switch to. This director
-// would otherwise count on a group whose verdicts it does not receive.
+// expireReload stops announcing a prepared configuration if the daemon has failed to switch to
+// it in time. Otherwise this director would count the peers that did switch as members of its
+// group, although it does not receive their verdicts.
 func (c *Core) expireReload(now time.Time) {
 	if c.self.Next != 0 && now.Sub(c.reload.deadline) > reloadTimeout {
 		c.self.Next, c.nextRereadAt = 0, now.Add(rereadInterval)
@@ -75,11 +77,14 @@ func (c *Core) requestRereadIfPeerDiffers(now time.Time) {
 	}
 }
 
-// Configure switches to a configuration with the given Identity. Checks that stay keep their
-// verdicts. adopted is health.State.Adopted.
+// Configure switches to a configuration with the given Identity. Checks that are in both the
+// old and the new configuration keep their verdicts. adopted has the weights that the servers
+// have in the kernel now; see health.State.Adopted.
 func (c *Core) Configure(config *health.Config, id Identity, adopted map[health.Member]uint32, now time.Time) {
 	agentFlags := c.AgentFlags()
-	if next := c.nextDigest(id); next != c.self.Config || next == c.self.Next { // New servers from DNS do not end a reload that waits.
+	// A change of the servers from DNS also calls Configure, and must not cancel a reload that
+	// waits for the peers.
+	if next := c.nextDigest(id); next != c.self.Config || next == c.self.Next {
 		c.self.Config, c.self.Next = c.currentDigest(id), 0
 	}
 	c.identity = id
@@ -149,7 +154,8 @@ func (c *Core) indexServices(services []health.Service) {
 		if s.Hysteresis > 0 {
 			s.quorumKey = recordKey(kindQuorum, s.ID.String())
 			c.servicesByQuorumKey[s.quorumKey] = s
-			// This value holds until a record of the quorum arrives.
+			// Until the group's record of the quorum arrives, assume that the service has its
+			// quorum if the kernel was sending clients to its servers.
 			c.state.Quorate[s.ID] = c.wasServing(s)
 		}
 		for j := range s.Servers {

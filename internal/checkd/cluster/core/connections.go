@@ -8,7 +8,8 @@ import (
 	"saru/health"
 )
 
-// maxCountRequests bounds the peers' requests that wait for the daemon.
+// maxQueuedCountRequests bounds the peers' requests for connection counts that the daemon has
+// not answered yet.
 const maxCountRequests = 1024
 
 // A ConnCount reports how much some real servers are in use on one director.
@@ -29,7 +30,8 @@ type PeerConnCount struct {
 // A Survey asks all peers for their ConnCount of some real servers.
 type Survey struct {
 	selectors []health.Selector
-	// firstRound is the round of the first selector. Each further selector has the next round.
+	// firstRound is the request number for the first selector, which the answers repeat. Each
+	// further selector has the next number.
 	firstRound uint32
 	answers    map[surveyAnswerKey]ConnCount
 }
@@ -39,7 +41,8 @@ type surveyAnswerKey struct {
 	selector int
 }
 
-// OpenSurvey begins a survey. Its requests are repeated until CloseSurvey.
+// OpenSurvey asks all peers how many connections the selected servers have there. The requests
+// are repeated until they are answered or CloseSurvey is called.
 func (c *Core) OpenSurvey(selectors []health.Selector, now time.Time) *Survey {
 	s := &Survey{selectors, c.lastRound + 1, map[surveyAnswerKey]ConnCount{}}
 	c.lastRound += uint32(len(selectors))
@@ -48,7 +51,7 @@ func (c *Core) OpenSurvey(selectors []health.Selector, now time.Time) *Survey {
 	return s
 }
 
-// CloseSurvey ends a survey.
+// CloseSurvey stops repeating the survey's requests and collecting its answers.
 func (c *Core) CloseSurvey(s *Survey) {
 	c.surveys = slices.DeleteFunc(c.surveys, func(open *Survey) bool { return open == s })
 }
@@ -122,7 +125,7 @@ func (c *Core) TakeCountRequests() (requests []CountRequest) {
 	return requests
 }
 
-// AnswerCount answers a request.
+// AnswerCount sends the connection count n to the peer that made the request r.
 func (c *Core) AnswerCount(r CountRequest, n ConnCount, now time.Time) {
 	if p := c.findPeer(r.from); p != nil {
 		c.queueItem(p, CountItem{Round: r.round, Connections: n.Connections, Serving: n.Serving}.Append(c.itemBuffer[:0]), now)

@@ -45,7 +45,9 @@ type Core struct {
 	// that answer there.
 	contacts []netip.AddrPort
 	peers    []*peer
-	// voters is the group without its blind members. It may include self.
+	// voters are the directors whose check results count in polls: those with this
+	// configuration, except the ones that cannot reach the real servers. The list may include
+	// self.
 	voters []*peer
 	self   *peer
 	// inbox is the last parsed datagram. Its memory is reused.
@@ -61,11 +63,13 @@ type Core struct {
 	endpoints endpointSets
 
 	identity Identity
-	// usesExactIDs is true while a peer of version 0.2.0 is heard. See Identity.
+	// usesExactIDs is true while a peer runs version 0.2.0. The check IDs and digests in
+	// datagrams then cover each check's source address and interface, as that version expects.
+	// See Identity.
 	usesExactIDs bool
 	reload       pendingReload
-	// nextRereadAt is the earliest time to read the file again for a peer that has reloaded
-	// already.
+	// nextRereadAt is the earliest time at which to ask the daemon again to read its
+	// configuration file because a peer uses a different configuration.
 	nextRereadAt time.Time
 
 	checks []*checkState
@@ -73,9 +77,11 @@ type Core struct {
 	// interface.
 	checksByID, checksBySharedID map[health.TargetCheckID]*checkState
 	gauges                       map[Key]*loadGauge
-	// restoredAgentFlags come from the last run, and wait for the first configuration.
+	// restoredAgentFlags are the agents' down and drain flags that the daemon saved before its
+	// restart. The next Configure applies and clears them.
 	restoredAgentFlags AgentFlags
-	// isBlindnessStale is true if updateBlindness must run at the next heartbeat.
+	// isReachabilityStale is true if a verdict, a local failure or the group has changed, so
+	// that updateServerReachability must run at the next heartbeat.
 	isBlindnessStale bool
 
 	surveys       []*Survey
@@ -84,11 +90,13 @@ type Core struct {
 	polls []*poll
 	// lastRound is the last number that was given to a poll or a survey.
 	lastRound uint32
-	// gateway is the ping of cluster.gateway, or nil.
+	// gatewayCheck pings the router in cluster.gateway, to show that this director's network
+	// works. It is nil if no gateway is configured.
 	gateway *health.TargetCheck
 	// lastAnswerAt is the start of the latest check that another machine answered.
 	lastAnswerAt time.Time
-	// lastWarningAt is when Changes.CheckingProblem was last set.
+	// lastWarningAt is when the daemon was last asked to log that this director's checks do
+	// not work.
 	lastWarningAt time.Time
 	blindReason   string
 
@@ -98,7 +106,8 @@ type Core struct {
 	servicesByQuorumKey map[Key]*service
 	// staleServices are the services whose entries in table must be computed again.
 	staleServices []*service
-	// slowStartServices has the services with a slow start, by their readmissionNoteValue.
+	// slowStartServicesByNote finds the services with a slow start by the hash of their ID,
+	// which is the value of their servers' readmission notes.
 	slowStartServices map[string][]*service
 	table             health.Table
 
@@ -111,16 +120,20 @@ type Core struct {
 type Changes struct {
 	// Table is true if the table or the orders have changed.
 	Table bool
-	// Schedule is true if the result of Core.ScheduledChecks has changed.
+	// ScheduleChanged is true if the checks that this director must run, or their phases, have
+	// changed. See Core.ScheduledChecks.
 	Schedule bool
-	// Peers is true if the peers or this director's blindness have changed.
+	// PeersChanged is true if the peers have changed, or if this director has lost or regained
+	// its ability to reach the real servers.
 	Peers bool
-	// CheckingProblem asks the daemon to log Core.CheckingProblem. It repeats each minute.
+	// ShouldLogProblem asks the daemon to log the text of Core.CheckingProblem. It is set once
+	// a minute while the problem lasts.
 	CheckingProblem bool
 	// Reread asks the daemon to read its file, because a peer wants to reload or has another
 	// configuration.
 	Reread bool
-	// TakeCountRequests is true if Core.TakeCountRequests has requests to return.
+	// HasCountRequests is true if peers wait for connection counts. Core.TakeCountRequests
+	// returns their requests.
 	CountRequests bool
 }
 
@@ -164,7 +177,8 @@ func (c *Core) Tick(now time.Time) (changes Changes, wait time.Duration) {
 func (c *Core) runPeriodicWork(now time.Time) {
 	switch {
 	case c.lastHeartbeatAt.IsZero():
-		// Reading the configuration may have taken long, so the start counts from here.
+		// Reading the configuration may have taken long, so the startup timeouts count from
+		// the first tick.
 		c.startedAt = now
 	case now.Sub(c.lastHeartbeatAt) > peerTimeout && len(c.peers) > 0:
 		// This process stalled, and the peers went on without it.

@@ -8,8 +8,9 @@ import (
 // the name's ID, a byte that is 1 while the endpoint is present, and the endpoint's text.
 // Package names has the rules for writing these records.
 const (
-	// kindEndpoint is below kindOrder, so these records stay within a group. A director
-	// that does not know them cannot load their configuration, and never gets one.
+	// kindEndpoint is below kindOrder, so these records go only to directors with the same
+	// configuration. An older checkd that does not know this kind cannot load a configuration
+	// with resolve=, and so never receives one.
 	kindEndpoint = 0
 
 	nameIDSize = 8
@@ -17,8 +18,9 @@ const (
 	// maxEndpoints bounds the records of one name, those of withdrawn endpoints included.
 	maxEndpoints = 1 << 14
 
-	// withdrawnRetention is how long the record of a withdrawn endpoint is kept. A director
-	// that stays away for longer may bring the endpoint back for one hold time.
+	// withdrawnEndpointRetention is how long the record of an address that has left a DNS name
+	// is kept. A director that is absent for longer may bring the address back, until dns.hold
+	// removes it again.
 	withdrawnRetention = time.Hour
 )
 
@@ -44,8 +46,9 @@ func (r *record) isWithdrawn() bool {
 	return r.Kind == kindEndpoint && len(r.value) > nameIDSize && r.value[nameIDSize] == 0
 }
 
-// SetNames sets the names that have endpoints, and forgets the others. changed is called
-// when an endpoint comes or goes. It must not call the Core.
+// SetNames sets the DNS names whose addresses the directors share, and deletes the records of
+// all other names. changed is called when a name gains or loses an endpoint. It must not call
+// the Core.
 func (c *Core) SetNames(names []string, changed func()) {
 	old := c.endpoints.byID
 	c.endpoints = endpointSets{map[string]endpointSet{}, changed}
@@ -111,8 +114,9 @@ func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.
 	}
 }
 
-// RestoreEndpoints adds endpoints that were known earlier. Their records lose against any
-// that a director has written, and reach the peers by repair.
+// RestoreEndpoints adds the addresses that this director knew for a DNS name before, such as
+// those in its state file. Their records lose against any that a director has written. They
+// are not sent at once: the peers pull them when the checksums differ.
 func (c *Core) RestoreEndpoints(name string, endpoints []string, now time.Time) {
 	for _, endpoint := range endpoints {
 		if r := endpointRecord(nameID(name), endpoint, true, now); c.store.records[r.Key] == nil {

@@ -27,14 +27,16 @@ func (c *Core) ScheduledChecks() []ScheduledCheck {
 	return scheduled
 }
 
-// isInGroup reports whether p uses this director's configuration. The group holds together
-// while its members switch to the next one.
+// isInGroup reports whether p uses this director's configuration. During a reload a peer also
+// counts if one of the two directors already uses the configuration that the other has
+// prepared.
 func (c *Core) isInGroup(p *peer) bool {
 	return c.hasSameConfig(p) || p.Next == c.self.Config || p.Config == c.self.Next
 }
 
-// hasSameConfig accepts both digests of an Identity, because the directors do not notice a
-// peer of version 0.2.0 at the same moment.
+// hasSameConfig reports whether p announces this director's configuration, by either of the
+// two digests of its Identity. Both count, because the directors change digests at different
+// moments when a peer of version 0.2.0 comes or goes.
 func (c *Core) hasSameConfig(p *peer) bool {
 	return p.Config == c.identity.sharedDigest || p.Config == c.identity.exactDigest
 }
@@ -66,9 +68,9 @@ func (p *peer) rendezvousScore(id [16]byte) uint64 {
 	return x ^ x>>31
 }
 
-// isWriterOf reports whether this director writes a value that must have a single writer. The
-// writer is the voter with the highest score, among those that are not skipped. skip may be
-// nil.
+// isElectedWriter reports whether this director is the one that writes the shared value with
+// this ID, such as a server's load. That is the voter with the highest rendezvous hash for the
+// ID, among those for which skip is false. skip may be nil.
 func (c *Core) isWriterOf(id [16]byte, skip func(*peer) bool) bool {
 	return slices.Contains(c.voters, c.self) && !slices.ContainsFunc(c.voters, func(p *peer) bool {
 		return p.rendezvousScore(id) > c.self.rendezvousScore(id) && (skip == nil || !skip(p))

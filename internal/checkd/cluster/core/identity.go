@@ -12,11 +12,12 @@ import (
 	"saru/health"
 )
 
-// An Identity is how directors name a configuration and its checks to each other.
+// An Identity holds the digests and check IDs by which directors refer to a configuration and
+// its checks in their datagrams.
 //
-// A check's source and interface belong to one director, so they are not a part of the shared
-// names. They are for version 0.2.0, so while a director of that version is heard, all
-// directors use the exact names.
+// A check's source address and interface differ between directors, so the shared digest and
+// IDs leave them out. Version 0.2.0 includes them. While a peer runs that version, all
+// directors therefore use the exact digest and IDs, which include them too.
 type Identity struct {
 	// exactDigest covers the checks' sources and interfaces, and sharedDigest leaves them out.
 	// The two are equal unless a check has a source or an interface.
@@ -76,11 +77,14 @@ func computeSharedIDs(checks []*health.TargetCheck) map[health.TargetCheckID]hea
 	return ids
 }
 
-// Digest identifies all of a configuration that the table depends on, as version 0.2.0 does.
-// Names and the order of the services do not count. It is never 0.
+// Digest returns a hash of every part of a configuration that the IPVS table depends on,
+// computed as version 0.2.0 does. Names and the order of the services do not count. It is
+// never 0.
 func Digest(config *health.Config) uint64 { return computeDigest(config, nil) }
 
-// computeDigest lists the fields one by one, since directors of different versions must agree.
+// computeDigest hashes a configuration, with the IDs in sharedIDs in place of the checks' own.
+// It names each field explicitly, so that a new field cannot change the digest between
+// versions.
 func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]health.TargetCheckID) (sum uint64) {
 	if config.Template != nil {
 		config = config.Template
@@ -159,8 +163,9 @@ func (c *Core) adaptToPeerVersions() {
 	c.rekeyChecks()
 }
 
-// rekeyChecks gives each check its current shared ID, and moves its verdict and its loads to
-// the new keys. One check may take the ID that another has just had.
+// rekeyChecks gives each check the ID that the present peers expect, and moves its verdict and
+// load records to the keys for that ID. All records are removed before any is put back,
+// because one check's new ID may be another's old one.
 func (c *Core) rekeyChecks() {
 	var moved []record
 	move := func(from, to Key) {

@@ -23,13 +23,16 @@ type isolationGuard struct {
 	isCleared bool
 }
 
+// isBlockingFailure reports whether the check failed while no peer was heard, and has not
+// failed again since the network was seen to work.
 func (c *isolationGuard) isHolding() bool { return !c.aloneSince.IsZero() && !c.isCleared }
 
-// isHeld reports whether the isolation guard keeps a failure of p from becoming the verdict.
+// isFailureHeldBack reports whether p fails here, but its server stays up because this
+// director may have lost its own network.
 func (p *checkState) isHeld() bool { return p.poll != nil && p.isolationGuard.isHolding() }
 
-// isHeldTooLong reports whether a working network would have cleared the isolation guard by
-// now.
+// isFailureHeldTooLong reports whether a failure has been held back for longer than a working
+// network would need to confirm it.
 func (p *checkState) isHeldTooLong(now time.Time) bool {
 	return p.isHeld() && now.Sub(p.isolationGuard.aloneSince) > p.pollTimeout()+p.Check.Interval
 }
@@ -54,8 +57,8 @@ func (c *Core) advanceIsolationGuard(p *checkState, now time.Time) bool {
 	return p.isolationGuard.isHolding()
 }
 
-// holdBackFailure keeps a verdict against this director's own finding. If that lasts, the
-// operator gets a warning each minute.
+// holdBackFailure leaves a server up although its check fails here, because this director may
+// be cut off. If that lasts, the operator gets a warning each minute.
 func (c *Core) holdBackFailure(p *checkState, now time.Time) {
 	if c.isAlone() {
 		c.markVerdictStale(p)

@@ -49,8 +49,8 @@ func (c *Core) addGauge(p *checkState, weight uint32, old map[Key]*loadGauge) {
 	c.gauges[g.key], p.gauges = g, append(p.gauges, g)
 }
 
-// markAbsentReader records that a peer cannot read the load of p, so that the peer is skipped
-// when the writer of the load is chosen.
+// markPeerUnableToReadLoad records that a peer cannot get the server's load from the check p.
+// For a while, another director is then chosen to publish that load.
 func (p *checkState) markAbsentReader(from *peer, now time.Time) {
 	if len(p.gauges) == 0 {
 		return
@@ -62,7 +62,8 @@ func (p *checkState) markAbsentReader(from *peer, now time.Time) {
 	p.absentReaders[from.addr] = now.Add(p.Check.Interval + p.pollTimeout())
 }
 
-// measureLoad takes the load from a result that passed, if this director is the load's writer.
+// measureLoad reads the server's load from the output of a check that passed, and publishes it
+// if it has changed. Only the director that was elected for this load does so.
 func (c *Core) measureLoad(p *checkState, r *Result, now time.Time) {
 	isAbsent := func(other *peer) bool { return now.Before(p.absentReaders[other.addr]) }
 	if len(p.gauges) == 0 || !p.isLocal && !c.isWriterOf(p.sharedID, isAbsent) {
@@ -119,13 +120,14 @@ func (c *Core) adoptLoad(g *loadGauge, b [loadSize]byte, since time.Time) {
 	c.changes.Table = true
 }
 
-// AgentFlags has, for each agent, the flags that keep its servers out: "down", "drain" and
-// "0%". An agent may send such a word once and then stop, so the flags must outlast reloads
-// and restarts.
+// AgentFlags has, for each load-reporting agent on a real server, the flags by which it keeps
+// its servers from getting clients: "down", "drain" and "0%". An agent may send such a word
+// once and then stop, so the flags must outlast reloads and restarts.
 type AgentFlags map[string]byte
 
-// agentKey names an agent by its address and its question, so that its flags also outlast a
-// change of the check's other keys. The question is hashed, because it may hold a password.
+// agentKey returns the key of an agent check in AgentFlags: the agent's address and the text
+// that is sent to it. The flags thus outlast a change of the check's other settings. The text
+// is hashed, because it may hold a password.
 func (p *checkState) agentKey() string {
 	if agent, is := p.Check.Protocol.(*health.Agent); is {
 		return fmt.Sprintf("%v %x", p.Target, hash64([]byte(agent.Send)))
@@ -150,8 +152,8 @@ func (c *Core) AgentFlags() AgentFlags {
 // RestoreAgentFlags gives the next Configure the flags of an earlier run.
 func (c *Core) RestoreAgentFlags(flags AgentFlags) { c.restoredAgentFlags = flags }
 
-// resumeLoads gives the agents' flags to the gauges that have no record. Any peer's record
-// replaces them.
+// restoreLoads puts the agents' saved down and drain flags back into effect for each load that
+// has no record yet. Any peer's record replaces them.
 func (c *Core) resumeLoads(agentFlags AgentFlags, now time.Time) {
 	c.restoredAgentFlags = nil
 	for _, g := range c.gauges {
@@ -182,7 +184,8 @@ func (c *Core) clearAgentFlags(s health.Selector, now time.Time) {
 	}
 }
 
-// combinedLoad combines a server's gauges. The most restrictive values count.
+// combinedLoad merges the loads that a server's checks report. The most restrictive values
+// count.
 func (c *Core) combinedLoad(server *health.Server) (all health.Load) {
 	for _, p := range server.Probes {
 		if g := c.gauges[gaugeKey(c.sharedID(p.ID), server.Weight)]; g != nil {

@@ -8,13 +8,14 @@ import (
 	"saru/health"
 )
 
-// A file in maintenance_dir drains its server by ordinary orders, which directors of all
-// versions obey. Each such order has a mark. A mark is a later order on the same selector, but
-// with markPrefix before the protocol, so that it matches no service. When the file goes, the
-// orders that nobody has written since their marks are undone. The operator's drains therefore
-// stay.
+// A file in maintenance_dir drains its server by ordinary drain orders, which directors of all
+// versions obey. To tell them from the operator's, each such order is followed by a marker: a
+// second order with the same selector, but with fileMarkerPrefix before the protocol, so that
+// it matches no service. When the file is removed, only the orders that are still older than
+// their markers are undone. A drain that the operator gave later therefore stays.
 //
-// A mark's value is "no" if the order replaced an exception, and "yes" if it replaced nothing.
+// A marker's value is "no" if the file's order replaced an exception from a wider drain, and
+// "yes" if it replaced nothing.
 const markPrefix = "file-"
 
 func markSelector(s health.Selector) health.Selector {
@@ -24,7 +25,8 @@ func markSelector(s health.Selector) health.Selector {
 
 func (o *Order) isMark() bool { return strings.HasPrefix(o.Selector.Service.Protocol, markPrefix) }
 
-// findDrainOrder returns the drain or the mark with exactly this selector, or a zero Order.
+// findDrainOrder returns the drain order or the maintenance file's marker with exactly this
+// selector, or a zero Order.
 func (c *Core) findDrainOrder(s health.Selector) (o Order) {
 	if r := c.store.records[newOrderRecord(topicDrain, s, "", time.Time{}).Key]; r != nil {
 		o, _ = r.parseOrder()
@@ -32,7 +34,8 @@ func (c *Core) findDrainOrder(s health.Selector) (o Order) {
 	return o
 }
 
-// isFromFile reports whether a file wrote the drain with exactly this selector.
+// isDrainedByFile reports whether the drain with exactly this selector comes from a file in
+// maintenance_dir, and not from the operator.
 func (c *Core) isFromFile(s health.Selector) bool {
 	mark := c.findDrainOrder(markSelector(s))
 	return mark.Value != "" && mark.Serial > c.findDrainOrder(s).Serial
@@ -56,7 +59,8 @@ func (c *Core) BeginMaintenance(server netip.AddrPort, now time.Time) error {
 	return c.publishOrders(records, now)
 }
 
-// AdoptMaintenance marks a drain that version 0.2.0 gave for a file.
+// AdoptMaintenance records that an existing drain, which version 0.2.0 gave without a marker,
+// comes from a file in maintenance_dir. EndMaintenance can then end it.
 func (c *Core) AdoptMaintenance(server netip.AddrPort, now time.Time) error {
 	if whole := (health.Selector{Server: server}); c.state.Drains[whole] && !c.isFromFile(whole) {
 		return c.publishOrders([]record{newOrderRecord(topicDrain, markSelector(whole), "yes", now)}, now)
@@ -64,7 +68,8 @@ func (c *Core) AdoptMaintenance(server netip.AddrPort, now time.Time) error {
 	return nil
 }
 
-// EndMaintenance undoes BeginMaintenance.
+// EndMaintenance ends the drain that BeginMaintenance gave for a file in maintenance_dir. The
+// operator's drains stay.
 func (c *Core) EndMaintenance(server netip.AddrPort, now time.Time) {
 	for _, mark := range c.Orders() {
 		s := mark.Selector

@@ -7,15 +7,17 @@ import (
 	"saru/health"
 )
 
-// A director misses a check if its own runs fail while the group's verdict stays up. It
-// reports that, and gives the server no new clients where that is safe. A director is blind if
-// it misses most servers of a service.
+// A director "misses" a check if the check fails on this director while the group's verdict
+// stays up. The director reports that, and gives the server no new clients where that is safe.
+// A director that misses most servers of a service cannot reach the servers, which the status
+// calls "blind".
 //
-// A server that answers at random must not make a director blind. So a miss has to last for
-// maxLostPolls polls, and one missed check is not enough where there are more.
+// A server that answers at random must not make a director count as blind. So the director
+// must be outvoted in maxLostPolls polls in a row, and on at least two checks if two or more
+// are up.
 
-// BlindReason returns why this director should give its clients away, or "" if it is not
-// blind.
+// UnreachableServersProblem describes the service of which this director cannot reach most
+// healthy servers, or returns "". Such a director should give its clients to the others.
 func (c *Core) BlindReason() string { return c.blindReason }
 
 func (c *Core) setMissed(p *checkState, missed bool) {
@@ -30,8 +32,8 @@ func (c *Core) hasCheckWhere(server *health.Server, holds func(*checkState) bool
 	return slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return holds(c.checksByID[p.ID]) })
 }
 
-// updateBlindness finds the services that have missed checks, and decides whether this
-// director is blind.
+// updateServerReachability finds the services with checks that fail only on this director, and
+// decides whether this director counts as unable to reach the real servers.
 func (c *Core) updateBlindness() {
 	for _, s := range c.services {
 		if s.hasMissedCheck {
@@ -69,8 +71,8 @@ func (c *Core) updateBlindness() {
 	}
 }
 
-// blindReasonFor describes the problem if this director misses most of the healthy servers of
-// s. Otherwise it returns "".
+// describeUnreachableServers describes the problem if most of the healthy servers of s fail
+// their checks on this director alone. Otherwise it returns "".
 func (c *Core) blindReasonFor(s *service) string {
 	up, missed := 0, 0
 	for i := range s.Servers {
@@ -92,9 +94,9 @@ func (c *Core) blindReasonFor(s *service) string {
 // director must not start to use the standby by itself.
 var interchangeableSchedulers = []string{"rr", "wrr", "lc", "wlc", "sed", "nq", "twos", "ovf", "lblc", "lblcr"}
 
-// avoidMissedServers gives the missed servers of an entry weight 0, provided that the servers
-// which pass here have at least half of the weight. The rows stay in the kernel, because they
-// have the copies of other directors' connections.
+// avoidLocallyFailingServers gives weight 0 to the servers that fail on this director alone,
+// provided that the servers which pass here have at least half of the weight. The servers stay
+// in the kernel, because they have the copies of other directors' connections.
 func (c *Core) avoidMissedServers(s *service, e *health.Entry) {
 	if !slices.Contains(interchangeableSchedulers, s.Scheduler) {
 		return

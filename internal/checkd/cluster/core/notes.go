@@ -21,7 +21,8 @@ type Note struct {
 	At time.Time
 }
 
-// Note returns the note on a subject.
+// Note returns the shared count and time that SetNote last stored for a subject, on any
+// director.
 func (c *Core) Note(subject string) Note {
 	r := c.store.records[recordKey(kindNote, subject)]
 	if r == nil {
@@ -30,13 +31,15 @@ func (c *Core) Note(subject string) Note {
 	return Note{binary.BigEndian.Uint32([]byte(r.value)), r.since}
 }
 
-// SetNote writes a note. It reports false if there are too many.
+// SetNote stores a count and the current time for a subject on all directors. It reports false
+// if there are too many notes.
 func (c *Core) SetNote(subject string, count uint32, now time.Time) bool {
 	return c.writeRecord(recordKey(kindNote, subject), string(binary.BigEndian.AppendUint32(nil, count)), now)
 }
 
-// JobRank returns the number of directors whose turn for a job comes before this one's.
-// Directors with another configuration count too.
+// JobRank returns this director's place, from 0, in an order of the directors that they all
+// compute alike for the named job, such as sending an alert. Directors with another
+// configuration count too.
 func (c *Core) JobRank(job string) (rank int) {
 	id := recordKey(kindNote, job).ID
 	for _, p := range c.peers {
@@ -47,12 +50,13 @@ func (c *Core) JobRank(job string) (rank int) {
 	return rank
 }
 
-// A server is readmitted when a drain, a forced verdict or an agent's flag ends, and its slow
-// start begins then. A director may learn of that late, or not at all, so the time is shared
-// as a note on the server. The note's value is a hash of the service, which identifies the
-// entry that the note changes.
+// A server is readmitted when a drain, a forced verdict or an agent's down or drain flag ends,
+// and its slow start begins then. A director may learn of that late, or not at all, so the
+// time is shared as a note on the server. The note's value is a hash of the service, so that a
+// receiver knows which service's weights to compute again.
 
-// readmissionTolerance is how much the directors' times of one readmission may differ.
+// readmissionTolerance is how much later than the shared time this director may see a server
+// come back from a drain, and still take both for the same event.
 const readmissionTolerance = time.Second
 
 func readmissionNoteValue(id health.ServiceID) string {
@@ -68,16 +72,17 @@ func (c *Core) applyNote(r *record) bool {
 	return len(r.value) == noteSize
 }
 
-// recordReadmissionCause records the time of an order or an agent's flag that may readmit a
-// server.
+// recordReadmissionCause records when a drain, a forced verdict or an agent's flag of the
+// service last changed. If that brings a server back, its slow start begins at that time.
 func (s *service) recordReadmissionCause(at time.Time) {
 	if at.After(s.readmissionCauseAt) {
 		s.readmissionCauseAt = at
 	}
 }
 
-// shareReadmissions updates health.State.Readmitted for the servers of s, and exchanges the
-// times with the peers.
+// shareSlowStartTimes finds the servers of s that have just come back from a drain, and
+// publishes when. It copies the published times to health.State.Readmitted, so that a slow
+// start is equal on all directors.
 func (c *Core) shareReadmissions(s *service, now time.Time) {
 	at, changed := cmp.Or(s.readmissionCauseAt, now), s.hasNewReadmissionNote
 	s.readmissionCauseAt, s.hasNewReadmissionNote = time.Time{}, false
@@ -97,7 +102,8 @@ func (c *Core) shareReadmissions(s *service, now time.Time) {
 		}
 		if r := c.store.records[key]; r != nil {
 			c.state.Readmitted[m] = r.since
-			// During the startup, the peers have a note if the server was really readmitted.
+			// During the startup, a server without a note was not really readmitted: the peers
+			// would have one.
 		} else if !c.isStartupDone {
 			delete(c.state.Readmitted, m)
 		}

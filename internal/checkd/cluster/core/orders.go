@@ -120,7 +120,8 @@ func (c *Core) Orders() (all []Order) {
 	return all
 }
 
-// OrdersInForce returns the orders without the cancelled ones and the marks of files.
+// OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now. It
+// leaves out cancelled orders and the markers of maintenance files.
 func (c *Core) OrdersInForce() []Order {
 	return slices.DeleteFunc(c.Orders(), func(o Order) bool { return o.Value == "" || o.isMark() })
 }
@@ -170,7 +171,8 @@ func (c *Core) Enable(s health.Selector, now time.Time) error {
 	return err
 }
 
-// splitsDrain reports whether s selects a part of some drain, but not all of it.
+// selectsPartOfDrain reports whether s selects some, but not all, of the servers that an
+// existing drain covers.
 func (c *Core) splitsDrain(s health.Selector) bool {
 	for other, drained := range c.state.Drains {
 		if both, overlap := intersectSelectors(s, other); drained && overlap && both != other {
@@ -188,8 +190,9 @@ func (c *Core) Force(s health.Selector, status health.Status, now time.Time) err
 	return c.issueOrder(topicForce, s, status.String(), now)
 }
 
-// endForce cancels the forced verdicts that overlap s. Version 0.2.0 knows no exceptions from
-// forced verdicts, so a wider one is replaced by an order for each of its members outside s.
+// endForcedVerdicts cancels the forced verdicts of the servers that s selects. Version 0.2.0
+// knows no exceptions from forced verdicts, so an order that also covers other servers is
+// replaced by one order for each of those.
 func (c *Core) endForce(s health.Selector, now time.Time) error {
 	var wider []health.Selector
 	for _, o := range c.OrdersInForce() {
@@ -206,7 +209,8 @@ func (c *Core) endForce(s health.Selector, now time.Time) error {
 			}
 		}
 	}
-	// Under direct routing to a mark, a member has port 0, and its selector may be a wider one.
+	// A directly routed server of a firewall mark has port 0. Its new order may therefore have
+	// the same selector as a wider one, which must then not be cancelled.
 	for _, w := range wider {
 		if cancel := newOrderRecord(topicForce, w, "", now); !slices.ContainsFunc(records, func(r record) bool { return r.Key == cancel.Key }) {
 			records = append(records, cancel)
@@ -218,8 +222,9 @@ func (c *Core) endForce(s health.Selector, now time.Time) error {
 	return c.issueOrder(topicForce, s, "", now)
 }
 
-// issueOrder makes an order hold for all of s. In the table the narrowest order holds, so the
-// orders within s are cancelled, and those that partly overlap s get an exception.
+// issueOrder makes a drain or a forced verdict hold for all servers that s selects. Where
+// orders overlap the narrowest one wins. So older orders within s are cancelled, and for those
+// that partly overlap s the new order is repeated on the overlap.
 func (c *Core) issueOrder(topic string, s health.Selector, value string, now time.Time) error {
 	order := func(s health.Selector, value string) record { return newOrderRecord(topic, s, value, now) }
 	if _, valid := new(order(s, value)).parseOrder(); !valid {
@@ -236,7 +241,8 @@ func (c *Core) issueOrder(topic string, s health.Selector, value string, now tim
 		case old.Topic != topic || !overlap:
 		case both == old.Selector && (both != s || value == ""):
 			cancelled = append(cancelled, order(both, ""))
-		// The old order may be a file's drain that hides an exception.
+		// An old order with the same value counts too if it comes from a maintenance file,
+		// because removing the file may bring an earlier exception back.
 		case both != s && value != "" && (old.Value != value || c.isFromFile(old.Selector)):
 			added = append(added, order(both, value))
 		}
@@ -244,7 +250,8 @@ func (c *Core) issueOrder(topic string, s health.Selector, value string, now tim
 	return c.publishOrders(slices.Concat(cancelled, added), now)
 }
 
-// publishOrders writes all records or none. Cancelling always works.
+// publishOrders stores all records and sends them to the peers, or none if that would exceed
+// maxOrders. Cancellations are never refused.
 func (c *Core) publishOrders(records []record, now time.Time) error {
 	added := 0
 	for _, r := range records {

@@ -13,7 +13,8 @@ const (
 	// MaxContacts bounds the addresses of other directors.
 	MaxContacts = 64
 
-	// maxEchoAge is how long an echoed stamp proves that a datagram is recent.
+	// maxEchoAge is the replay window: a datagram is accepted only if it echoes a timestamp
+	// that this director sent at most so long ago.
 	maxEchoAge = 2 * time.Second
 )
 
@@ -32,7 +33,8 @@ type peer struct {
 	// syncedPages marks the pages whose checksums have been equal on both directors at least
 	// once.
 	syncedPages [pageCount]bool
-	// requestedBuckets are the buckets that the peer has pulled and not yet received.
+	// requestedBuckets are the store's buckets whose records the peer has asked for and not
+	// yet been sent.
 	requestedBuckets []int
 	lastPushAt       time.Time
 }
@@ -72,7 +74,8 @@ func (c *Core) Receive(from netip.AddrPort, datagram []byte, now time.Time) {
 		c.CountDrop("malformed")
 	case !slices.Contains(c.contacts, from) || m.Sent.Run == c.Run:
 		c.CountDrop("stranger")
-	// A hello may be a replay, so it leaves no state.
+	// A datagram without an echo is a hello. It may be a replay, so it gets a heartbeat in
+	// answer but changes no state.
 	case m.Echo.Run == 0:
 		c.sendDatagram(from, c.buildHeartbeat().Append(c.buildHeader(m.Sent, now).Append(nil)))
 	case m.Echo.Run != c.Run || age < 0 || age > maxEchoAge:
@@ -118,7 +121,7 @@ func (c *Core) handleMessage(from netip.AddrPort, m *Message, now time.Time) {
 	}
 }
 
-// addPeer adds a peer, or resets it when it has begun another run.
+// addPeer adds a peer, or resets its state if its daemon has restarted.
 func (c *Core) addPeer(addr netip.AddrPort, stamp Stamp, now time.Time) *peer {
 	p := c.findPeer(addr)
 	if p == nil {
@@ -153,7 +156,8 @@ func (c *Core) expirePeers(now time.Time) {
 	}
 }
 
-// sendHellos sends a hello to each contact that is silent.
+// sendHellos sends an empty datagram to each known director that has not been heard lately.
+// The answer echoes its timestamp, which lets the two exchange heartbeats.
 func (c *Core) sendHellos(now time.Time) {
 	for _, addr := range c.contacts {
 		if p := c.findPeer(addr); p == nil || now.Sub(p.lastHeardAt) > peerTimeout/2 {

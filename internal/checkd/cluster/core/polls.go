@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// After losing maxLostPolls polls in a row, a director waits lostPollBackoff between
-	// further ones.
+	// After being outvoted in maxLostPolls polls in a row on one check, a director waits
+	// lostPollBackoff before each further poll on it.
 	maxLostPolls    = 3
 	lostPollBackoff = 10 * time.Second
 
@@ -20,14 +20,14 @@ const (
 	maxRepeatedQuestions = 2048
 )
 
-// A poll compares this director's finding with the latest results of all voters. A check has
-// at most one open poll. The method tally has the rules for the outcome.
+// A poll asks all voters whether their latest result of a check agrees with this director's. A
+// check has at most one open poll. The method tallyPoll has the rules for the outcome.
 //
 //	most agree ──▶ verdict      nobody answers ──▶ lone verdict      otherwise ──▶ lost poll
 type poll struct {
 	check *checkState
 	round uint32
-	// passed is the finding that is put to the vote.
+	// proposesUp is true if this director asks to declare the server up, and false for down.
 	passed   bool
 	deadline time.Time
 	answers  map[netip.AddrPort]Ballot
@@ -35,11 +35,12 @@ type poll struct {
 
 func (v *poll) isOpen() bool { return v.check.poll == v }
 
-// pollTimeout allows for a run that is under way, one more, and lost datagrams.
+// pollTimeout is how long a poll waits for the peers' answers. A peer may have to finish a run
+// of the check that is under way and then make a new one, and datagrams may be lost.
 func (p *checkState) pollTimeout() time.Duration { return 2*p.Check.Timeout + peerTimeout }
 
-// openPollIfNeeded opens a poll if this director's finding would change the verdict, or would
-// confirm a lone one.
+// openPollIfNeeded asks the peers to vote if this director's results contradict the verdict,
+// or if the verdict is a failure that no second director has confirmed yet.
 func (c *Core) openPollIfNeeded(p *checkState, now time.Time) {
 	confirms := c.hasLoneVerdict(p) && len(c.voters) > 1 && !p.isLocal
 	if p.finding == health.Unknown || p.finding == p.verdictStatus() && !confirms || p.poll != nil || now.Before(p.nextPollAt) || !c.isStartupDone {
@@ -132,8 +133,9 @@ func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 	return yes + 1, no, awaited
 }
 
-// tally closes a poll once its outcome is certain. A blind director polls only to learn
-// whether it is still blind.
+// tallyPoll counts the votes, and closes the poll once its outcome is certain. A director that
+// cannot reach the real servers changes no verdict: it polls only to learn whether the others
+// still disagree with it.
 func (c *Core) tally(v *poll, now time.Time) {
 	p, isVoter := v.check, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.countVotes(v, now)
@@ -142,16 +144,17 @@ func (c *Core) tally(v *poll, now time.Time) {
 	case awaited > 0 && (vetoed || yes <= no+awaited && no <= yes+awaited):
 		// The missing answers could still change the outcome, so the poll stays open.
 	case vetoed, yes < no, yes == no && !(isVoter && v.passed && c.doesPassWinTie(p)):
-		// The poll is lost, and the verdict stays. A director whose failures keep losing
-		// misses the server.
+		// The poll is lost, and the verdict stays. If this director keeps being outvoted on a
+		// failure, the check counts as failing here alone.
 		p.poll = nil
 		if p.lostPolls++; p.lostPolls >= maxLostPolls {
 			p.nextPollAt = now.Add(lostPollBackoff)
 			c.setMissed(p, !v.passed && p.verdictStatus() == health.Up)
 		}
 	case !isVoter, p.finding == p.verdictStatus() && (yes == 1 || !c.hasLoneVerdict(p)):
-		// The poll is won, but there is nothing to write: a blind director decides nothing,
-		// and an unchanged verdict is written again only to confirm a lone one.
+		// The poll is won, but there is nothing to write. A director that is no voter decides
+		// nothing, and an unchanged verdict is written again only when a second director first
+		// confirms a failure.
 		p.resetPolls()
 	case !v.passed && c.advanceIsolationGuard(p, now):
 		// The failure may be this director's own, so the poll stays open until its network
@@ -164,9 +167,11 @@ func (c *Core) tally(v *poll, now time.Time) {
 	}
 }
 
-// mayOldOwnersUndoFailure reports whether a director of version 0.2.0 may undo a failure. That
-// version takes a server back when the two voters with the highest scores pass it. The server
-// would flap if the majority insisted, so the majority misses it instead.
+// mayOlderReleaseUndoFailure reports whether a director of version 0.2.0 may declare the
+// server up again after this poll has failed it. That version does so when the check passes on
+// its two owners, the voters with the highest rendezvous scores. The server would flap if the
+// majority insisted, so the verdict stays up, and the check counts as failing locally on the
+// majority.
 func (c *Core) mayOldOwnersUndoFailure(v *poll, now time.Time) (hasOldOwner bool) {
 	if !c.usesExactIDs {
 		return false
@@ -183,9 +188,10 @@ func (c *Core) mayOldOwnersUndoFailure(v *poll, now time.Time) (hasOldOwner bool
 	return hasOldOwner
 }
 
-// doesPassWinTie reports whether a server is up if half of the voters reach it. A tie usually
-// keeps the verdict. But a lasting tie must not keep a whole service down, so its servers then
-// enter the table, and the directors that miss them become blind.
+// doesPassWinTie reports whether a server becomes up when exactly half of the voters reach it.
+// A tie usually keeps the verdict. But a lasting tie must not keep a whole service down. Its
+// servers then become up, and the directors that do not reach them report that they cannot
+// reach the real servers.
 func (c *Core) doesPassWinTie(p *checkState) bool {
 	needed := func(u dependent) bool { return !c.hasUndisputedServer(u.service) }
 	return p.verdictStatus() == health.Unknown || c.hasLoneVerdict(p) || p.lostPolls >= maxLostPolls-1 && slices.ContainsFunc(p.dependents, needed)
@@ -198,5 +204,6 @@ func (c *Core) hasUndisputedServer(s *service) bool {
 	})
 }
 
-// resetPolls closes p's poll and forgets the lost ones.
+// resetPolls closes the check's open poll, and clears the count of lost polls and the wait
+// that they caused.
 func (p *checkState) resetPolls() { p.poll, p.lostPolls, p.nextPollAt = nil, 0, time.Time{} }

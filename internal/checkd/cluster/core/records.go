@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// A peer that has pulled buckets gets about pushBatchSize records in each pushInterval.
+	// A peer that has asked for the records of differing buckets gets about pushBatchSize of
+	// them in each pushInterval.
 	pushInterval  = 20 * time.Millisecond
 	pushBatchSize = 1024
 
@@ -102,7 +103,8 @@ func (c *Core) expireRecords(now time.Time) {
 	}
 }
 
-// sharesPage reports whether p and this director keep the same records in a page.
+// sharesPage reports whether p and this director should hold the same records in a page of the
+// store. The first groupPages pages are shared only by directors with the same configuration.
 func (c *Core) sharesPage(p *peer, page int) bool {
 	return page >= groupPages || p.Config == c.self.Config
 }
@@ -156,7 +158,8 @@ func (c *Core) handlePull(p *peer, pull *Pull) {
 	}
 }
 
-// pushBuckets sends the next of the buckets that p has pulled.
+// sendRequestedBuckets sends p the records of the next buckets that it has asked for, at most
+// one batch in each pushInterval.
 func (c *Core) pushBuckets(p *peer, now time.Time) {
 	if now.Sub(p.lastPushAt) < pushInterval {
 		return

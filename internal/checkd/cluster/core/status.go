@@ -53,7 +53,7 @@ type Counters struct {
 	Dropped map[string]uint64 `json:"dropped"`
 }
 
-// CountDrop counts something that was discarded.
+// CountDrop counts a discarded datagram, record or event under the given reason.
 func (c *Core) CountDrop(reason string) { c.counters.Dropped[reason]++ }
 
 // Status describes this director and its peers.
@@ -61,13 +61,15 @@ type Status struct {
 	Node string `json:"node"`
 	// Config is the configuration's digest.
 	Config string `json:"config"`
-	// Blind is Core.BlindReason. saru reads this field.
+	// UnreachableServersProblem is set if this director cannot reach most real servers of a
+	// service although other directors can. saru reads this field.
 	Blind string `json:"blind,omitempty"`
 	// Checks counts the checks of the configuration, and ChecksHere those that this director
 	// runs.
 	Checks     int `json:"probes"`
 	ChecksHere int `json:"checked"`
-	// Held counts the checks whose CheckStatus.Held is true.
+	// HeldBackFailures counts the checks that fail here but whose servers stay up, because
+	// this director may be cut off from the network.
 	Held int `json:"held"`
 	// Unable explains why checks cannot run on this director.
 	Unable string `json:"unable,omitempty"`
@@ -90,7 +92,7 @@ type PeerStatus struct {
 	Blind       bool `json:"blind"`
 }
 
-// Status returns a snapshot.
+// Status returns a snapshot of this director's checks, problems, peers and counters.
 func (c *Core) Status() Status {
 	digest := func(p *peer) string { return fmt.Sprintf("%016x", p.Config) }
 	st := Status{Node: c.Name, Config: digest(c.self), Blind: c.blindReason, Checks: len(c.checks), Peers: []PeerStatus{}, Counters: c.counters}
@@ -122,7 +124,7 @@ type CheckStatus struct {
 	Voters []string
 	// Missed is the cause of the failure if the check fails on this director alone.
 	Missed string
-	// Lone is true if no second director has confirmed the failure.
+	// IsUnconfirmed is true if no second director has confirmed the failure.
 	Lone bool
 	// Held is true if the check fails but the verdict stays, because this director may be cut
 	// off from the network.

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// These are the kinds of records. Those below kindOrder refer to a configuration, stay within
-// a group, and fill the first groupPages pages. The others go to all peers.
+// These are the kinds of records. Those below kindOrder refer to a configuration, go only to
+// the peers that have the same one, and fill the first groupPages pages of the store. The
+// others go to all peers.
 const (
 	kindVerdict = 1 + iota
 	kindLoad
@@ -26,7 +27,8 @@ const (
 const (
 	// precedenceStale marks a version that its director has reason to think out of date.
 	precedenceStale = iota
-	// precedenceIsolated marks a failure that was found by a director without a group.
+	// precedenceIsolated marks a failure that a director found while it heard no peer with its
+	// configuration.
 	precedenceIsolated
 	precedenceNormal
 )

@@ -17,17 +17,18 @@ type service struct {
 	isStale   bool
 	// isTimeDependent is true if the entry may change merely because time passes.
 	isTimeDependent bool
-	// hasMissedCheck is true if this director misses one of the service's checks.
+	// hasLocallyFailingCheck is true if one of the service's checks fails on this director
+	// while the others pass it.
 	hasMissedCheck bool
-	// hasLocalCheck is true if one of the checks is local. Each director then keeps its own
-	// hysteresis.
+	// hasLoopbackCheck is true if one of the checks goes to a loopback address. The directors'
+	// tables may then differ, so each keeps its own quorum hysteresis.
 	hasLocalCheck bool
 
-	// hasNewReadmissionNote is true if a note has arrived since the last call of
-	// shareReadmissions.
+	// hasNewReadmissionNote is true if the start time of a server's slow start may have
+	// arrived since the last call of shareSlowStartTimes.
 	hasNewReadmissionNote bool
-	// readmissionCauseAt is the time of the latest order or agent's flag since the entry was
-	// last computed.
+	// readmissionCauseAt is when a drain, a forced verdict or an agent's flag of this service
+	// last changed, or zero if none has since the entry was last computed.
 	readmissionCauseAt time.Time
 }
 
@@ -57,7 +58,9 @@ func (c *Core) recomputeEntries(now time.Time) {
 		if e.Quorate != s.entry.Quorate || !slices.Equal(e.Rows, s.entry.Rows) {
 			*s.entry, c.changes.Table = e, true
 		}
-		// Hysteresis depends on the past, which each director saw in its own order.
+		// With hysteresis, whether a service has its quorum depends on earlier changes, which
+		// each director saw in its own order. So one director decides it, and shares it as a
+		// record.
 		unrecorded := e.Quorate != c.state.Quorate[s.ID] || c.store.records[s.quorumKey] == nil
 		switch {
 		case s.Hysteresis == 0 || !c.isStartupDone:

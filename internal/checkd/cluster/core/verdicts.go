@@ -48,7 +48,8 @@ type checkState struct {
 	*health.TargetCheck
 	// sharedID is the check's ID in datagrams. See Identity.
 	sharedID health.TargetCheckID
-	// isLocal caches the result of IsLocal.
+	// isLoopback is true if the check goes to a loopback address, so that each director has
+	// its own verdict.
 	isLocal    bool
 	dependents []dependent
 	gauges     []*loadGauge
@@ -56,8 +57,8 @@ type checkState struct {
 	// verdict is the version of the verdict's record that is in effect.
 	verdict record
 	tracker health.Tracker
-	// finding is the status that this director's results call for. It is Unknown if they are
-	// mixed.
+	// finding is the status that this director's own results call for, after fall failures or
+	// rise passes in a row. It is Unknown if they are mixed.
 	finding        health.Status
 	lastResult     health.Status
 	lastCause      string
@@ -77,7 +78,8 @@ type checkState struct {
 	poll *poll
 	// lostPolls counts the polls that this director has lost in a row.
 	lostPolls int
-	// isDisputed is the verdict's flagDisputed.
+	// isVerdictTied is true if the verdict was reached with as many votes against it as for
+	// it.
 	isDisputed bool
 	nextPollAt time.Time
 	// missed is true if the check's runs fail on this director alone.
@@ -140,10 +142,10 @@ func (c *Core) Report(r *Result, now time.Time) {
 	}
 }
 
-// announceNoResult informs the voters that this director has no result of p for them. The next
-// director then records the load. A director of version 0.2.0 leaves most checks to two
-// owners, and acts as an owner on this notice. So it gets no notice for agents, or for a run
-// that merely failed.
+// announceNoResult informs the voters that this director has no result of p for them, so that
+// another director takes over publishing the server's load. A director of version 0.2.0 leaves
+// most checks to two other directors, and begins to run the check itself on this notice. So it
+// gets no notice for agents, or for a run that merely failed.
 func (c *Core) announceNoResult(p *checkState, now time.Time) {
 	needsReader, needsOwner := len(p.gauges) > 0 && !p.isLocal, !p.isAgent() && (p.isUnrunnable() || p.isLocal)
 	for _, to := range c.voters {
@@ -153,7 +155,8 @@ func (c *Core) announceNoResult(p *checkState, now time.Time) {
 	}
 }
 
-// updateFinding turns a pass or a failure into this director's finding.
+// updateFinding counts a pass or a failure towards the check's rise or fall, and opens a poll
+// if this director's view then differs from the verdict.
 func (c *Core) updateFinding(p *checkState, r *Result, now time.Time) {
 	passed := r.Status == health.Up
 	if r.Status != p.lastResult {
@@ -187,7 +190,7 @@ func (c *Core) decideVerdict(p *checkState, yes, no int, now time.Time) {
 	cause := strings.ToValidUTF8(p.lastCause[:min(len(p.lastCause), maxCauseSize)], "")
 
 	r := record{Key: p.verdictKey(), precedence: precedenceNormal, value: string([]byte{flags}) + cause, since: now}
-	// A confirmed lone verdict keeps its time.
+	// A failure that a second director has only now confirmed keeps its original time.
 	if old.Status == p.finding {
 		r.since = old.Since
 	}
@@ -215,8 +218,8 @@ func (c *Core) applyVerdict(r *record) bool {
 	if p == nil || p.verdictKey() != r.Key || r.value == "" {
 		return false
 	}
-	// The record of a local check comes from version 0.2.0, and is only stored to keep the
-	// checksums equal.
+	// Only version 0.2.0 sends a verdict on a loopback check. It has no effect here, and is
+	// stored only to keep the directors' checksums equal.
 	if !p.isLocal {
 		c.adoptVerdict(p, *r)
 	}
@@ -241,8 +244,8 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 	}
 	p.tracker.Adopt(p.Check, v)
 
-	// The directors' kernels had different tables, so the deciding director's flag determines
-	// whether the server starts slowly.
+	// A server that already had traffic needs no slow start. The directors' kernels may differ
+	// on that, so all follow the flag that the deciding director has set.
 	if v.First = false; v.Status == health.Up && flags&flagInUse != 0 {
 		v.Since = time.Time{}
 	}

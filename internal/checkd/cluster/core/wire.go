@@ -27,7 +27,8 @@ const (
 	pageCount      = 32
 	bucketsPerPage = 64
 
-	// maxSerial leaves room to count on from any serial that was received.
+	// maxSerial is the highest serial number that a record may have. It is far below the limit
+	// of uint64, so adding to a received serial cannot overflow.
 	maxSerial = 1 << 62
 )
 
@@ -43,14 +44,16 @@ const (
 
 var be = binary.BigEndian
 
-// A Stamp is a moment in one run of a daemon.
+// A Stamp is a timestamp that needs no common clock: it names one run of a daemon, and the
+// time since that run began.
 type Stamp struct {
 	// Run is random, and never 0.
 	Run    uint64
 	Uptime time.Duration
 }
 
-// A Header proves that a datagram is recent.
+// A Header begins each datagram. It proves that the datagram is no replay, by echoing a recent
+// timestamp of the receiver.
 type Header struct {
 	Sent Stamp
 	// Echo is the latest stamp that the sender has received from the receiver. It is zero in a
@@ -67,8 +70,9 @@ func (h Header) Append(b []byte) []byte {
 
 // A Heartbeat describes its sender.
 type Heartbeat struct {
-	// Settled is true once the sender's startup is done. Blind is true if the sender misses
-	// most servers of a service.
+	// Settled is true once the sender has fetched its peers' records after its start.
+	// CannotReachServers is true if most healthy servers of a service fail their checks on the
+	// sender.
 	Settled, Blind bool
 	// ChecksAll is true if the sender runs every check and answers a CountRequestItem, unlike
 	// version 0.2.0.
@@ -98,7 +102,8 @@ type Key struct {
 // A RecordItem is one version of a shared value, as a datagram carries it.
 type RecordItem struct {
 	Key
-	// Standing is the record's precedence.
+	// Standing is compared before Serial to decide which version of a record wins. It is lower
+	// for a version that may be out of date; see precedenceStale.
 	Standing uint8
 	Serial   uint64
 	Age      time.Duration
@@ -137,7 +142,8 @@ func (v Ballot) appendAs(b []byte, itemType byte) []byte {
 	return endItem(append(b, packFlags(v.Passed, v.Unable)), body)
 }
 
-// A Pull asks for the records of those buckets of a page whose sums differ.
+// A Pull asks a peer for the records that this director may lack. It carries the checksums of
+// the buckets of one page of the store, and the peer sends each bucket whose checksum differs.
 type Pull struct {
 	Page uint8
 	Sums [bucketsPerPage]uint32

@@ -38,7 +38,8 @@ func (n *node) last(names ...string) *node {
 	return nil
 }
 
-// first is like last, for the statements whose repetitions keepalived ignores.
+// firstChild returns the first child with the name, and marks it as used. It is for the
+// statements whose repetitions keepalived ignores.
 func (n *node) first(name string) *node {
 	for _, child := range n.children {
 		if child.name == name {
@@ -49,8 +50,8 @@ func (n *node) first(name string) *node {
 	return nil
 }
 
-// inherited is like last, in the innermost block that has the statement, short of the top
-// level.
+// findInherited returns the last statement with one of the names in n, or else in the nearest
+// enclosing block that has one. It does not search the top level.
 func (n *node) inherited(names ...string) (innermost *node) {
 	for ; n.parent != nil; n = n.parent {
 		if found := n.last(names...); innermost == nil {

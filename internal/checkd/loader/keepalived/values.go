@@ -61,7 +61,8 @@ func (r *reader) isEnabled(n *node) bool {
 	return false
 }
 
-// blocks is like n.all, for statements that need a block.
+// childBlocks returns the children of n with one of the names, and reports an error for each
+// that lacks its braces.
 func (r *reader) blocks(n *node, names ...string) []*node {
 	found := n.all(names...)
 	for _, child := range found {

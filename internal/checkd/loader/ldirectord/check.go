@@ -15,16 +15,17 @@ import (
 var serviceNames = strings.Fields(`dns ftp http https http_proxy imap imaps ldap ldaps mysql nntp none oracle
 	pgsql pop pops radius simpletcp sip smtp submission`)
 
-// A dialogue is the request and receive of a virtual, or of one real server.
+// A requestReceive holds the directives request and receive, of a virtual service or of one
+// real server: what a check sends, and what it expects.
 type dialogue struct{ request, receive string }
 
-// A checkVariant is all that the checks of one virtual's servers can differ in.
+// A checkVariant is all that the checks of one virtual service's servers can differ in.
 type checkVariant struct {
 	dialogue
 	port uint16
 }
 
-// A checkBuilder makes the checks of one virtual.
+// A checkBuilder makes the checks of one virtual service.
 type checkBuilder struct {
 	*reader
 	*virtual
@@ -85,7 +86,8 @@ func (c *checkBuilder) interval() time.Duration {
 	return cmp.Or(c.readSeconds(c.inherited(c.virtual, "checkinterval"), 1), 10*time.Second)
 }
 
-// timeout follows ld_setup: each of the two limits stands in for the other.
+// timeout returns the timeout for a kind of check. As in ldirectord's ld_setup, checktimeout
+// and negotiatetimeout each stand in for the other if that is missing.
 func (c *checkBuilder) timeout(kind string) time.Duration {
 	name, other, standard := "negotiatetimeout", "checktimeout", 30*time.Second
 	switch kind {

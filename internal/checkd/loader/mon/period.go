@@ -10,7 +10,8 @@ import (
 	"saru/internal/config"
 )
 
-// A period is the outcome of a block "period".
+// A period holds the alerts and the calls of lvs.alert that were read from one "period" block
+// of mon.cf.
 type period struct {
 	// lvsCalls are the calls of lvs.alert, each with its arguments as the text.
 	lvsCalls []line
