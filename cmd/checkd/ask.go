@@ -32,12 +32,12 @@ func (d remoteDaemon) commands() []*cobra.Command {
 		},
 	}
 	force.AddCommand(
-		d.selectionCommand("up", "Count a real server as healthy", d.orderAction("/force/up")),
-		d.selectionCommand("down", "Count a real server as failed", d.orderAction("/force/down")))
+		d.newServerCommand("up", "Count a real server as healthy", d.newPostAction("/force/up")),
+		d.newServerCommand("down", "Count a real server as failed", d.newPostAction("/force/down")))
 	return []*cobra.Command{
 		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Response { return new(api.Status) }),
-		d.selectionCommand("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
-		d.selectionCommand("enable", "End a drain, a forced verdict or an agent's word on all directors", d.orderAction("/enable")),
+		d.newServerCommand("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
+		d.newServerCommand("enable", "End a drain, a forced verdict or an agent's word on all directors", d.newPostAction("/enable")),
 		d.drainCommand(), d.eventsCommand(), d.reloadCommand(), force,
 	}
 }
@@ -49,7 +49,7 @@ func (d remoteDaemon) client() (*control.Client, error) {
 		return control.NewClient(d.Socket), nil
 	}
 	socket, err := config.ReadSocketPath(d.Config, api.DefaultSocket)
-	if d.Config == defaultConfig && errors.Is(err, os.ErrNotExist) {
+	if d.Config == defaultConfigPath && errors.Is(err, os.ErrNotExist) {
 		socket, err = api.DefaultSocket, nil
 	}
 	return control.NewClient(socket), err
@@ -70,24 +70,24 @@ func (d remoteDaemon) call(ctx context.Context, resource string, in, out any) er
 }
 
 // A serverAction does something to real servers, and returns their state.
-type serverAction func(context.Context, api.Selection) (api.Explanation, error)
+type serverAction func(context.Context, api.ServerSelection) (api.ServerExplanation, error)
 
-func (d remoteDaemon) explain(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
+func (d remoteDaemon) explain(ctx context.Context, s api.ServerSelection) (e api.ServerExplanation, err error) {
 	err = d.call(ctx, s.ExplainPath(), nil, &e)
 	return e, err
 }
 
-func (d remoteDaemon) orderAction(resource string) serverAction {
-	return func(ctx context.Context, s api.Selection) (e api.Explanation, err error) {
+func (d remoteDaemon) newPostAction(resource string) serverAction {
+	return func(ctx context.Context, s api.ServerSelection) (e api.ServerExplanation, err error) {
 		err = d.call(ctx, resource, s, &e)
 		return e, err
 	}
 }
 
-// selectionCommand returns a command that applies act to the servers that its arguments
+// newServerCommand returns a command that applies act to the servers that its arguments
 // select.
-func (d remoteDaemon) selectionCommand(name, short string, act serverAction) *cobra.Command {
-	var s api.Selection
+func (d remoteDaemon) newServerCommand(name, short string, act serverAction) *cobra.Command {
+	var s api.ServerSelection
 	c := &cobra.Command{Use: name + " [SERVER[:PORT]]", Short: short}
 	c.Flags().StringVar(&s.Service, "service", "", "only in this service: ADDRESS:PORT, mark or name")
 	asJSON := c.Flags().Bool("json", false, "print JSON")

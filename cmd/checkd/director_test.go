@@ -114,14 +114,14 @@ func webService(mark int, servers ...string) string {
 }
 
 func (d *director) options() *checkd.Options {
-	return &checkd.Options{Config: d.path("c.toml"), Loader: loader.Loader{Files: loader.Disk{}, Resolver: d}, Kernel: &d.kernel}
+	return &checkd.Options{ConfigPath: d.path("c.toml"), Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: d}, Kernel: &d.kernel}
 }
 
 func (d *director) start() error {
 	ctx, cancel := context.WithCancel(d.Context())
 	d.Cleanup(cancel)
 	o, result := d.options(), make(chan error, 2)
-	o.Ready = func() { result <- nil }
+	o.OnReady = func() { result <- nil }
 	go func() { result <- checkd.Run(ctx, slog.New(slog.NewTextHandler(d.Output(), nil)), *o) }()
 	if err := <-result; err != nil {
 		return err
@@ -163,9 +163,9 @@ func (d *director) status() (st api.Status) {
 func (d *director) table() string {
 	var services []string
 	w := writer.New(&d.kernel)
-	err := w.List()
-	for _, id := range w.IDs() {
-		err = errors.Join(err, w.Read(id, time.Now()))
+	err := w.ReadServices()
+	for _, id := range w.ServiceIDs() {
+		err = errors.Join(err, w.ReadServers(id, time.Now()))
 		s, _ := w.Service(id)
 		text := fmt.Sprint(id.Mark, ":")
 		for _, r := range s.Servers {

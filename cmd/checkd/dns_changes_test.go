@@ -30,11 +30,11 @@ func TestDNSAnswersWithoutARealServerKeepTheServers(t *testing.T) {
 	d.must(d.start())
 	d.awaitTable("0: 1=1")
 	for _, addr := range []string{"10.9.0.3", "127.0.0.2", "169.254.7.7", "255.255.255.255"} {
-		before := d.status().Counters.Changes
+		before := d.status().Counters.KernelChanges
 		u.serve(records("web A " + addr))
 		testnet.Await(t, "the answer", func() bool {
 			st := d.status()
-			return st.Counters.Changes != before || strings.Contains(fmt.Sprint(st.Problems), addr+" gets no clients")
+			return st.Counters.KernelChanges != before || strings.Contains(fmt.Sprint(st.Problems), addr+" gets no clients")
 		})
 		d.expectTable("0: 1=1")
 		d.run("status", 0, "keeps its last servers")
@@ -97,9 +97,9 @@ func TestDNSUnresolvedServiceKeepsKernelServersWhileOthersChange(t *testing.T) {
 	d.must(d.start())
 	d.run("drain 10.9.0.2", 0)
 	u.serve(webRecords(1, 3))
-	testnet.Await(t, "the new server", func() bool { return d.stateOf("10.9.0.3") == api.Up })
+	testnet.Await(t, "the new server", func() bool { return d.stateOf("10.9.0.3") == api.ServerUp })
 	d.run("enable 10.9.0.2", 0)
-	testnet.Await(t, "the checks", func() bool { return d.status().Totals.Unchecked == 0 })
+	testnet.Await(t, "the checks", func() bool { return d.status().Totals.ServersUnchecked == 0 })
 	d.expectTable("1: 1=1 3=1; 2: 1=1 2=1")
 }
 
@@ -131,12 +131,12 @@ check = 'passes'
 slow_start = '1h'
 servers = '`+allOfWeb+"'")
 	d.must(d.start())
-	testnet.Await(t, "the first server", func() bool { return d.stateOf("2001:db8::1") == api.Up })
+	testnet.Await(t, "the first server", func() bool { return d.stateOf("2001:db8::1") == api.ServerUp })
 	before := d.status().Services[0].Servers[0]
 	u.serve(records("web AAAA 2001:db8::1", "web AAAA 2001:db8::2"))
-	testnet.Await(t, "the second server", func() bool { return d.stateOf("2001:db8::2") == api.Up })
+	testnet.Await(t, "the second server", func() bool { return d.stateOf("2001:db8::2") == api.ServerUp })
 	for _, s := range d.status().Services[0].Servers {
-		if s.Weight != before.Weight || s.Weight == 0 || s.Weight >= s.Configured {
+		if s.Weight != before.Weight || s.Weight == 0 || s.Weight >= s.ConfiguredWeight {
 			t.Errorf("%+v is not in its slow start; the first server was %+v", s, before)
 		}
 	}

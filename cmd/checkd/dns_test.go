@@ -59,7 +59,7 @@ func (d *director) waitOutHoldTime() {
 	end := time.Now().Add(3 * testHold)
 	testnet.Await(d.T, "more answers", func() bool {
 		time.Sleep(testHold / 3)
-		return d.status().Names[0].Answered.After(end)
+		return d.status().DNSNames[0].LastAnswerAt.After(end)
 	})
 }
 
@@ -96,12 +96,12 @@ func TestDNSServersFollowTheirName(t *testing.T) {
 	d.awaitTable("1: 1=0 3=3")
 	d.run("events", 0, "now has 10.9.0.3", "no longer has 10.9.0.2")
 
-	changes := d.status().Counters.Changes
+	changes := d.status().Counters.KernelChanges
 	d.waitOutHoldTime() // Unbound changes the order of its records.
 	after := d.status()
-	if _, err := os.Stat(d.path("reloads")); err == nil || after.Counters.Reloads > 0 || after.Counters.Changes != changes || after.Problems != nil ||
-		after.Configuration.Digest != before.Configuration.Digest || !after.Configuration.Loaded.Equal(before.Configuration.Loaded) ||
-		!after.Services[0].Servers[0].Since.Equal(before.Services[0].Servers[0].Since) {
+	if _, err := os.Stat(d.path("reloads")); err == nil || after.Counters.Reloads > 0 || after.Counters.KernelChanges != changes || after.Problems != nil ||
+		after.Configuration.Digest != before.Configuration.Digest || !after.Configuration.LoadedAt.Equal(before.Configuration.LoadedAt) ||
+		!after.Services[0].Servers[0].LastVerdictAt.Equal(before.Services[0].Servers[0].LastVerdictAt) {
 		t.Errorf("the alert's file: %v\nbefore: %+v\nafter: %+v", err, before, after)
 	}
 
@@ -112,7 +112,7 @@ func TestDNSServersFollowTheirName(t *testing.T) {
 	d.write("maintenance/web.example.test", "")
 	d.awaitTable("1: 1=0 3=0")
 	u.serve(webRecords(1, 2, 3))
-	testnet.Await(t, "the new server is drained", func() bool { return d.status().Totals.Drained == 3 })
+	testnet.Await(t, "the new server is drained", func() bool { return d.status().Totals.ServersDrained == 3 })
 
 	d.configureWithDNS("'127.0.0.53'", file)
 	d.run("reload", 0)
@@ -147,7 +147,7 @@ func TestDNSFailuresKeepTheServers(t *testing.T) {
 		time.Sleep(2 * testHold)
 		d.expectTable(all)
 	}
-	since := d.status().Names[0].FailingSince
+	since := d.status().DNSNames[0].FailingSince
 	d.run("status", 0, "keeps its last servers", "since "+since.Local().Format(time.DateTime))
 	d.broken[1].Store(true) // The lookups hang now, and the verdict does not wait for them.
 	d.awaitTable("1: 1=0 2=1 3=1")
@@ -265,19 +265,20 @@ func TestDNSGivesThreeDirectorsOneTable(t *testing.T) {
 		directors[i] = &director{T: t, dir: site.path(fmt.Sprint(i)), port: site.port}
 		resolvers[i] = newUnbound(t, fmt.Sprint("127.0.0.5", i), webRecords(1))
 	}
-	// Each director has the table, keeps it for several hold times, and is in one group with the others.
+	// Each director has the table, keeps it for several hold times, and is in one group with
+	// the others.
 	settle := func(table string) {
 		t.Helper()
 		var changes [3]uint64
 		for i, d := range directors {
 			d.awaitTable(table)
 			testnet.Await(t, "two peers", func() bool { return len(d.status().Peers) == 2 })
-			changes[i] = d.status().Counters.Changes
+			changes[i] = d.status().Counters.KernelChanges
 		}
 		directors[0].waitOutHoldTime()
 		for i, d := range directors {
 			d.expectTable(table)
-			if st := d.status(); st.Counters.Changes != changes[i] || strings.Contains(fmt.Sprint(st.Problems), "another configuration") {
+			if st := d.status(); st.Counters.KernelChanges != changes[i] || strings.Contains(fmt.Sprint(st.Problems), "another configuration") {
 				t.Errorf("director %d had made %d changes: %+v", i, changes[i], st)
 			}
 		}

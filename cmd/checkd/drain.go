@@ -18,12 +18,12 @@ import (
 func (d remoteDaemon) drainCommand() (c *cobra.Command) {
 	var wait time.Duration
 	var strict bool
-	c = d.selectionCommand("drain", "Give a real server no new connections on any director, until 'enable'",
-		func(ctx context.Context, s api.Selection) (api.Explanation, error) {
+	c = d.newServerCommand("drain", "Give a real server no new connections on any director, until 'enable'",
+		func(ctx context.Context, s api.ServerSelection) (api.ServerExplanation, error) {
 			if strict && wait <= 0 {
-				return api.Explanation{}, config.Invalidf("--strict needs --wait, such as --wait 10m")
+				return api.ServerExplanation{}, config.Invalidf("--strict needs --wait, such as --wait 10m")
 			}
-			e, err := d.orderAction("/drain")(ctx, s)
+			e, err := d.newPostAction("/drain")(ctx, s)
 			if err != nil || wait <= 0 {
 				return e, err
 			}
@@ -41,10 +41,10 @@ func (d remoteDaemon) drainCommand() (c *cobra.Command) {
 // awaitDrain waits until no director is known to use the selected servers, and describes the
 // directors that cannot report. Those are waited for only with strict, because a drain must
 // work while a director is down.
-func (d remoteDaemon) awaitDrain(ctx context.Context, s api.Selection, wait time.Duration, strict bool) (api.Explanation, []string, error) {
-	users := busyPeers{}
+func (d remoteDaemon) awaitDrain(ctx context.Context, s api.ServerSelection, wait time.Duration, strict bool) (api.ServerExplanation, []string, error) {
+	users := peersStillUsingServers{}
 	for end := time.Now().Add(wait); ; {
-		var e api.Explanation
+		var e api.ServerExplanation
 		if err := d.call(ctx, s.ExplainWithPeersPath(), nil, &e); err != nil {
 			return e, nil, err
 		}
@@ -58,19 +58,21 @@ func (d remoteDaemon) awaitDrain(ctx context.Context, s api.Selection, wait time
 	}
 }
 
-// busyPeers describes, by their names, the peers that used the servers at their latest report.
-// A peer that falls silent stays in the map, because connections outlast a checkd.
-type busyPeers map[string]string
+// peersStillUsingServers describes, by their names, the peers that used the servers at their
+// latest report. A peer that falls silent stays in the map, because connections outlast a
+// checkd.
+type peersStillUsingServers map[string]string
 
-// update adds an answer. It describes the directors that use the servers, and those that do not report.
-func (u busyPeers) update(e *api.Explanation) (busy, unknown []string) {
+// update adds an answer. It describes the directors that use the servers, and those that do not
+// report.
+func (u peersStillUsingServers) update(e *api.ServerExplanation) (busy, unknown []string) {
 	for _, p := range e.Peers {
 		switch {
-		case p.Unknown != "":
-			unknown = append(unknown, fmt.Sprintf("%s cannot report (%s)", p.Node, p.Unknown))
+		case p.NoReportReason != "":
+			unknown = append(unknown, fmt.Sprintf("%s cannot report (%s)", p.Node, p.NoReportReason))
 		case p.Connections > 0:
 			u[p.Node] = fmt.Sprintf("%d connections are still open on %s", p.Connections, p.Node)
-		case p.Serving:
+		case p.HasWeight:
 			u[p.Node] = p.Node + " still gives it new connections"
 		default:
 			delete(u, p.Node)

@@ -11,7 +11,7 @@ func TestForcedDownServerDoesNotFailOpen(t *testing.T) {
 	d.run("force down 127.0.0.1", 0)
 	d.broken[2].Store(true)
 	d.broken[3].Store(true)
-	testnet.Await(t, "the verdicts", func() bool { return d.status().Totals.Down == 3 })
+	testnet.Await(t, "the verdicts", func() bool { return d.status().Totals.ServersDown == 3 })
 	d.awaitTable("1: 1=0 2=1 3=1")
 	d.run("force down --service 1", 0)
 	d.expectTable("1: 1=0 2=0 3=0")

@@ -51,10 +51,10 @@ func tableCommand(l *loader.Loader) *cobra.Command {
 		}
 		table := r.Table(health.Assume(status), time.Now())
 		for i := range table {
-			table[i] = writer.Preview(&table[i])
+			table[i] = writer.PreviewKernelEntry(&table[i])
 		}
 		printWarnings(c, r.Remarks...)
-		if slices.ContainsFunc(table, hasFailedOpen) {
+		if slices.ContainsFunc(table, keepsFailedServersInUse) {
 			printWarnings(c, "services without a fallback keep their servers when all of them fail; see fail_open")
 		}
 		_, err = fmt.Fprint(c.OutOrStdout(), table)
@@ -63,7 +63,7 @@ func tableCommand(l *loader.Loader) *cobra.Command {
 	return c
 }
 
-func hasFailedOpen(e health.Entry) bool {
+func keepsFailedServersInUse(e health.Entry) bool {
 	return slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.FailedOpen })
 }
 
@@ -72,12 +72,12 @@ func importCommand(l *loader.Loader) *cobra.Command {
 		Use: "import FILE", Short: "Print ldirectord.cf, keepalived.conf or mon.cf as TOML, with remarks on all that is left out",
 		RunE: func(c *cobra.Command, args []string) error {
 			converter := *l
-			converter.Converting = true
+			converter.IsImporting = true
 			r, err := loadConfig(c, &converter, args)
 			if err != nil {
 				return err
 			}
-			text, err := r.File.TOML(r.Remarks)
+			text, err := r.File.EncodeTOML(r.Remarks)
 			if err != nil {
 				return err
 			}
@@ -89,7 +89,7 @@ func importCommand(l *loader.Loader) *cobra.Command {
 
 // loadConfig loads the one file that args names. It prints the file's errors itself, so that
 // each has a line of its own.
-func loadConfig(c *cobra.Command, l *loader.Loader, args []string) (*loader.Result, error) {
+func loadConfig(c *cobra.Command, l *loader.Loader, args []string) (*loader.LoadedConfig, error) {
 	if len(args) != 1 {
 		return nil, config.Invalidf("name one file; see '%s --help'", c.CommandPath())
 	}

@@ -26,22 +26,22 @@ const (
 	startStopPollInterval   = 50 * time.Millisecond
 )
 
-// An instance is the background daemon of one configuration, under the file names that
+// An ldirectordInstance is the background daemon of one configuration, under the file names that
 // ldirectord uses. A pid file never leads to a signal to an unrelated process. start returns
 // when the table is in the kernel, and stop when the daemon is gone.
-type instance struct {
-	Config, PIDFile string
+type ldirectordInstance struct {
+	ConfigPath, PIDFile string
 	// PID is 0 if the daemon does not run. The process may be a real ldirectord.
 	PID int
 }
 
-// findInstance returns the instance for ldirectord's argument CONFIG, which may be empty.
-func findInstance(name string) *instance {
-	i := &instance{PIDFile: "/var/run/ldirectord." + filepath.Base(cmp.Or(name, "ldirectord")) + ".pid"}
+// findLdirectordInstance returns the instance for ldirectord's argument CONFIG, which may be empty.
+func findLdirectordInstance(name string) *ldirectordInstance {
+	i := &ldirectordInstance{PIDFile: "/var/run/ldirectord." + filepath.Base(cmp.Or(name, "ldirectord")) + ".pid"}
 	name = cmp.Or(name, defaultLdirectordConfig)
 	given, _ := filepath.Abs(name)
-	for _, i.Config = range []string{filepath.Join("/etc/ha.d", name), filepath.Join("/etc/ha.d/conf", name), given} {
-		if st, err := os.Stat(i.Config); err == nil && !st.IsDir() {
+	for _, i.ConfigPath = range []string{filepath.Join("/etc/ha.d", name), filepath.Join("/etc/ha.d/conf", name), given} {
+		if st, err := os.Stat(i.ConfigPath); err == nil && !st.IsDir() {
 			break
 		}
 	}
@@ -61,8 +61,8 @@ func isDaemonProcess(pid int) bool {
 
 // controlSocket returns the control socket. Several instances may run, so all but the usual
 // one replace the default with a name of their own.
-func (i *instance) controlSocket(configured string) string {
-	if name := filepath.Base(i.Config); configured == api.DefaultSocket && name != defaultLdirectordConfig && name != "checkd.toml" {
+func (i *ldirectordInstance) controlSocket(configured string) string {
+	if name := filepath.Base(i.ConfigPath); configured == api.DefaultSocket && name != defaultLdirectordConfig && name != "checkd.toml" {
 		return strings.TrimSuffix(configured, "sock") + name + ".sock"
 	}
 	return configured
@@ -70,7 +70,7 @@ func (i *instance) controlSocket(configured string) string {
 
 // start runs the daemon, and waits until it answers at socket. The caller must exit
 // soon: it collects the daemon's standard error until then.
-func (i *instance) start(ctx context.Context, program string, argv []string, socket string) error {
+func (i *ldirectordInstance) start(ctx context.Context, program string, argv []string, socket string) error {
 	var stderr strings.Builder
 	cmd := &exec.Cmd{Path: program, Args: argv, Dir: "/", Stderr: &stderr, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	if err := cmd.Start(); err != nil {
@@ -100,7 +100,7 @@ func (i *instance) start(ctx context.Context, program string, argv []string, soc
 }
 
 // stop ends the daemon if it runs, and removes its pid file.
-func (i *instance) stop(ctx context.Context) error {
+func (i *ldirectordInstance) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startStopTimeout)
 	defer cancel()
 	if i.PID != 0 {

@@ -31,7 +31,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 			c.PrintErrln("Usage:", c.Use)
 			return cli.ExitError(255)
 		}
-		i := findInstance(args[0])
+		i := findLdirectordInstance(args[0])
 		switch action, running := args[1], i.PID != 0; {
 		case action == "status":
 			return printLdirectordStatus(c, i)
@@ -39,7 +39,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 			return i.stop(c.Context())
 		case strings.HasSuffix(action, "reload"):
 			if !running {
-				return fmt.Errorf("ldirectord is stopped for %s; start it", i.Config)
+				return fmt.Errorf("ldirectord is stopped for %s; start it", i.ConfigPath)
 			}
 			return syscall.Kill(i.PID, syscall.SIGHUP)
 		case action == "start" && running, action == "try-restart" && !running:
@@ -50,14 +50,14 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 	return c
 }
 
-func printLdirectordStatus(c *cobra.Command, i *instance) error {
+func printLdirectordStatus(c *cobra.Command, i *ldirectordInstance) error {
 	if i.PID != 0 {
-		c.PrintErrf("ldirectord for %s is running with pid: %d\n", i.Config, i.PID)
+		c.PrintErrf("ldirectord for %s is running with pid: %d\n", i.ConfigPath, i.PID)
 		return nil
 	}
-	fmt.Fprintf(c.OutOrStdout(), "ldirectord is stopped for %s\n", i.Config)
+	fmt.Fprintf(c.OutOrStdout(), "ldirectord is stopped for %s\n", i.ConfigPath)
 	if _, err := os.Stat(i.PIDFile); err == nil {
-		c.PrintErrf("ldirectord stale pid file %s for %s\n", i.PIDFile, i.Config)
+		c.PrintErrf("ldirectord stale pid file %s for %s\n", i.PIDFile, i.ConfigPath)
 		return cli.ExitError(1)
 	}
 	return cli.ExitError(3)
@@ -65,8 +65,8 @@ func printLdirectordStatus(c *cobra.Command, i *instance) error {
 
 // restartLdirectord starts or restarts the daemon. It leaves a running daemon alone if the
 // file has an error.
-func restartLdirectord(c *cobra.Command, l *loader.Loader, i *instance, debug bool) error {
-	r, err := loadConfig(c, l, []string{i.Config})
+func restartLdirectord(c *cobra.Command, l *loader.Loader, i *ldirectordInstance, debug bool) error {
+	r, err := loadConfig(c, l, []string{i.ConfigPath})
 	if err != nil {
 		return err
 	}
@@ -77,9 +77,9 @@ func restartLdirectord(c *cobra.Command, l *loader.Loader, i *instance, debug bo
 	if err := i.stop(c.Context()); err != nil {
 		return err
 	}
-	socket := i.controlSocket(r.Socket)
-	argv := []string{"checkd", "run", "--config", i.Config, "--socket", socket, "--format", l.Format, "--id", l.ID}
-	if debug || r.File.Supervised {
+	socket := i.controlSocket(r.SocketPath)
+	argv := []string{"checkd", "run", "--config", i.ConfigPath, "--socket", socket, "--format", l.Format, "--id", l.KeepalivedID}
+	if debug || r.File.StaysInForeground {
 		return syscall.Exec(self, append(argv, "--log_facility", "-", fmt.Sprint("--debug=", debug)), os.Environ())
 	}
 	return i.start(c.Context(), self, argv, socket)

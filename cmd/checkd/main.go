@@ -24,10 +24,10 @@ import (
 // version is set by the linker.
 var version = "devel"
 
-const defaultConfig = "/etc/saru/checkd.toml"
+const defaultConfigPath = "/etc/saru/checkd.toml"
 
 func main() {
-	root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver}})
+	root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver}})
 	if filepath.Base(os.Args[0]) == "ldirectord" {
 		root.SetArgs(append([]string{"ldirectord"}, os.Args[1:]...))
 	}
@@ -37,15 +37,16 @@ func main() {
 func rootCommand(o *checkd.Options) *cobra.Command {
 	p := &cli.Program{
 		Name: "checkd", Short: "Keep virtual services and their healthy real servers in IPVS",
-		Version: version, ConfigPath: defaultConfig,
+		Version: version, ConfigPath: defaultConfigPath,
 		Run: func(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
 			hangup := make(chan os.Signal, 1)
 			signal.Notify(hangup, syscall.SIGHUP)
 			defer signal.Stop(hangup)
-			o.Config, o.Socket, o.Version, o.Hangup = f.Config, f.Socket, version, hangup
-			// The heap only grows during the start. Collecting it as usual takes a quarter of the time.
+			o.ConfigPath, o.SocketPath, o.Version, o.ReloadSignals = f.Config, f.Socket, version, hangup
+			// The heap only grows during the start. Collecting it as usual takes a quarter of
+			// the time.
 			usual := debug.SetGCPercent(5000)
-			o.Ready = func() {
+			o.OnReady = func() {
 				debug.SetGCPercent(usual)
 				ready()
 			}
@@ -59,7 +60,7 @@ func rootCommand(o *checkd.Options) *cobra.Command {
 	host, _, _ = strings.Cut(host, ".")
 	root.PersistentFlags().StringVar(&f.Socket, "socket", "", "control socket (default: control.socket of the configuration)")
 	root.PersistentFlags().StringVar(&l.Format, "format", "", "toml, ldirectord, keepalived or mon (default: by the file's content)")
-	root.PersistentFlags().StringVar(&l.ID, "id", host, "configuration id for the @ conditions of keepalived.conf")
+	root.PersistentFlags().StringVar(&l.KeepalivedID, "id", host, "configuration id for the @ conditions of keepalived.conf")
 	root.AddCommand(checkCommand(l, f), tableCommand(l), importCommand(l), ldirectordCommand(l))
 	root.AddCommand(remoteDaemon{f}.commands()...)
 	return root

@@ -28,7 +28,7 @@ func TestFileCommandsGiveExpectedOutputAndExitStatus(t *testing.T) {
 	run := func(line string) (status int, stdout, stderr string) {
 		var out, errs strings.Builder
 		// No file here has a name to resolve, so there is no resolver.
-		root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}})
+		root := rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}}})
 		root.SetArgs(strings.Fields(line))
 		root.SetOut(&out)
 		root.SetErr(&errs)
@@ -75,7 +75,7 @@ func TestPackagedExampleConfigurationLoads(t *testing.T) {
 	}
 	all := regexp.MustCompile(`(?m)^# ([\w.]+ = |\[)`).ReplaceAll(bytes.ReplaceAll(text, []byte("/etc/ha.d/"), nil), []byte("$1"))
 	for _, text := range [][]byte{text, all} {
-		l := loader.Loader{DeferNames: true, Files: fstest.MapFS{"checkd.toml": {Data: text}, "ldirectord.cf": {Data: []byte("virtual=1")}}}
+		l := loader.Loader{SkipDNSServers: true, Files: fstest.MapFS{"checkd.toml": {Data: text}, "ldirectord.cf": {Data: []byte("virtual=1")}}}
 		if _, err := l.Load(t.Context(), "checkd.toml"); err != nil {
 			t.Error(err)
 		}

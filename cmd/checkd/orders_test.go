@@ -26,7 +26,7 @@ func (d *director) startAgent(line string) (check string, agent io.Closer) {
 	return fmt.Sprintf("check.agent = { agent = {}, port = %d, interval = '100ms', timeout = '1m' }\n", l.Addr().(*net.TCPAddr).Port), l
 }
 
-func TestDownFromAStoppedAgentLastsUntilEnable(t *testing.T) {
+func TestServerSetDownByAStoppedAgentStaysDownUntilEnabled(t *testing.T) {
 	d := newDirector(t)
 	check, agent := d.startAgent("down")
 	d.configure(check + webService(1, "127.0.0.1 check=web,agent") + "slow_start = '0s'")
@@ -43,7 +43,7 @@ func TestDownFromAStoppedAgentLastsUntilEnable(t *testing.T) {
 	d.expectTable("1: 1=100")
 }
 
-func TestEnableEndsAPartOfAForcedVerdict(t *testing.T) {
+func TestEnableEndsAForcedVerdictOnlyForTheSelectedServers(t *testing.T) {
 	d := newDirector(t)
 	d.configure(webService(1, "127.0.0.1-2") + webService(2, "127.0.0.1-2"))
 	d.must(d.start())
@@ -54,7 +54,7 @@ func TestEnableEndsAPartOfAForcedVerdict(t *testing.T) {
 	d.run("status", 0, "force down 127.0.0.2 in fwm 2")
 }
 
-func TestOrderCanBeEndedAfterItsServerOrServiceLeft(t *testing.T) {
+func TestOperatorOrderCanBeEndedAfterItsServerOrServiceIsRemoved(t *testing.T) {
 	d := newDirector(t)
 	d.configure(webService(1, "127.0.0.1-3") + webService(2, "127.0.0.1"))
 	d.must(d.start())

@@ -18,20 +18,20 @@ import (
 	"saru/test/released"
 )
 
-func TestReleasedCommands(t *testing.T) {
+func TestReleasedCommandsAndFlagsStillExist(t *testing.T) {
 	// The default of --id is the host's name.
 	isHostName := func(line string) bool { return strings.Contains(line, " --id = ") }
 	released.CheckOffered(t, "commands", slices.DeleteFunc(clitest.ListCommands(rootCommand(new(checkd.Options))), isHostName))
 }
 
-func TestReleasedExitStatuses(t *testing.T) {
+func TestReleasedExitStatusesAreUnchanged(t *testing.T) {
 	clitest.CheckReleasedExitStatuses(t, func() *cobra.Command {
-		return rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.Disk{}}})
+		return rootCommand(&checkd.Options{Loader: loader.Loader{Files: loader.OSFiles{}}})
 	})
 }
 
 // The director is a cluster of one, because only a cluster counts discarded datagrams.
-func TestReleasedMetrics(t *testing.T) {
+func TestReleasedMetricsStillExist(t *testing.T) {
 	d := newDirector(t)
 	d.write("key", seal.NewKey())
 	d.configure("cluster = { listen = '127.0.0.10:PORT', peers = '127.0.0.10:PORT', key_file = 'DIR/key' }\n" + webService(1, "127.0.0.1"))
@@ -46,7 +46,7 @@ func TestReleasedMetrics(t *testing.T) {
 
 // A checkd of 0.2.0 left this file. It owned the marks 1 to 3, an operator had drained
 // server 1 of mark 1 and forced server 3 of mark 2 down, and maintenance_dir named web_2.
-func TestReleasedState(t *testing.T) {
+func TestReleasedStateFileIsStillRead(t *testing.T) {
 	d := newDirector(t)
 	state, err := os.ReadFile("testdata/released/0.2.0/checkd.state.json")
 	d.must(err)

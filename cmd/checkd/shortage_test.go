@@ -98,7 +98,7 @@ func testFullNeighbourTable(t *testing.T, version, director, first, group string
 	time.Sleep(6 * time.Second)
 	st := d.status()
 	t.Logf("%s; %+v\n%q\n%q", st.Totals.Summary(), st.Counters, st.Problems, st.Configuration.Remarks)
-	if inUse() != total || st.Counters.Failed > 0 || st.Counters.Inconclusive == 0 || len(st.Problems) != 1 {
+	if inUse() != total || st.Counters.ChecksFailed > 0 || st.Counters.ChecksInconclusive == 0 || len(st.Problems) != 1 {
 		t.Errorf("%d servers are in use", inUse())
 	}
 	remedy := fmt.Sprintf("%s=%d and %s=%d", limit, advised, softLimit, advised/2)
@@ -125,6 +125,6 @@ func testFullNeighbourTable(t *testing.T, version, director, first, group string
 	testnet.Await(t, "all is well", func() bool {
 		time.Sleep(time.Second)
 		st = d.status()
-		return st.Totals.Up == total-1 && len(st.Problems) == 0 && !strings.Contains(fmt.Sprint(st.Configuration.Remarks), limit)
+		return st.Totals.ServersUp == total-1 && len(st.Problems) == 0 && !strings.Contains(fmt.Sprint(st.Configuration.Remarks), limit)
 	})
 }

@@ -358,7 +358,9 @@ func TestDirectorCutOffFromServersGivesShareAway(t *testing.T) {
 	l.start()
 
 	routes := http.NewServeMux()
-	routes.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, core.Status{Blind: reason}) })
+	routes.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) {
+		control.WriteJSON(w, core.Status{UnreachableServersProblem: reason})
+	})
 	checkd, err := control.Listen("checkd", socket, routes)
 	l.must(err)
 	ctx, kill := context.WithCancel(t.Context())

@@ -12,9 +12,9 @@ import (
 // Reading a real server from IPVS costs about a third as much as a connect check. So each
 // audit reads only a part of the table, unless a service gives it a reason.
 const (
-	// auditsPerRound is the number of audits, one a second, over which the whole table is read
+	// auditsPerFullTable is the number of audits, one a second, over which the whole table is read
 	// once.
-	auditsPerRound = 10
+	auditsPerFullTable = 10
 	// minAuditRows is the least that one audit reads, so a small table is read whole each
 	// time. Each service and each server counts as a row.
 	minAuditRows = 64
@@ -28,8 +28,8 @@ const (
 type auditRotation struct {
 	// nextIndex is the index of the service that has the next turn.
 	nextIndex int
-	// excessRows is how many rows earlier audits have read beyond their quota.
-	excessRows int
+	// rowsReadOverQuota is how many rows earlier audits have read beyond their quota.
+	rowsReadOverQuota int
 }
 
 // nextBatch returns the services of one audit: count services from first on, wrapping around
@@ -43,11 +43,11 @@ func (r *auditRotation) nextBatch(table health.Table) (first, count int) {
 		rows += 1 + len(table[i].Rows)
 	}
 	first = r.nextIndex % len(table)
-	r.excessRows = min(r.excessRows, rows) - min(max((rows+auditsPerRound-1)/auditsPerRound, minAuditRows), maxAuditRows)
-	for ; r.excessRows < 0 && count < len(table); count++ {
-		r.excessRows += 1 + len(table[(first+count)%len(table)].Rows)
+	r.rowsReadOverQuota = min(r.rowsReadOverQuota, rows) - min(max((rows+auditsPerFullTable-1)/auditsPerFullTable, minAuditRows), maxAuditRows)
+	for ; r.rowsReadOverQuota < 0 && count < len(table); count++ {
+		r.rowsReadOverQuota += 1 + len(table[(first+count)%len(table)].Rows)
 	}
-	r.nextIndex, r.excessRows = first+count, max(r.excessRows, 0)
+	r.nextIndex, r.rowsReadOverQuota = first+count, max(r.rowsReadOverQuota, 0)
 	return first, count
 }
 
@@ -69,14 +69,14 @@ func (k *tableKeeper) auditEverySecond(ctx context.Context) error {
 func (k *tableKeeper) servicesToAudit(turns *auditRotation) (due []int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.recordResultLocked(allServices, k.writer.List()) {
+	if !k.recordKernelResultLocked(allServices, k.writer.ReadServices()) {
 		return nil
 	}
-	k.deleteRetiredLocked()
+	k.deleteUnconfiguredServicesLocked()
 	first, count := turns.nextBatch(k.table)
 	for n := range k.table {
 		i := (first + n) % len(k.table)
-		if have, exists := k.writer.Service(k.table[i].ID); n < count || !exists || have.IsAltered() || k.isUnfinishedLocked(i) {
+		if have, exists := k.writer.Service(k.table[i].ID); n < count || !exists || have.DiffersFromLastWrite() || k.hasPendingChangesLocked(i) {
 			due = append(due, i)
 		}
 	}
@@ -85,10 +85,10 @@ func (k *tableKeeper) servicesToAudit(turns *auditRotation) (due []int) {
 
 // hasPendingChangesLocked reports whether the service at index i has a change that the kernel
 // refused, or one that had to be put off.
-func (k *tableKeeper) isUnfinishedLocked(i int) bool {
+func (k *tableKeeper) hasPendingChangesLocked(i int) bool {
 	id := k.table[i].ID
 	have, _ := k.writer.Service(id)
-	return k.failures[id] != "" || have.Unfinished
+	return k.kernelErrorByService[id] != "" || have.HasPendingChanges
 }
 
 func (k *tableKeeper) auditService(i int) {
@@ -98,11 +98,11 @@ func (k *tableKeeper) auditService(i int) {
 	if i >= len(k.table) {
 		return
 	}
-	want, expected := &k.table[i], k.isUnfinishedLocked(i)
-	if err := k.writer.Read(want.ID, time.Now()); err != nil {
-		k.recordResultLocked(want.ID, err)
+	want, expected := &k.table[i], k.hasPendingChangesLocked(i)
+	if err := k.writer.ReadServers(want.ID, time.Now()); err != nil {
+		k.recordKernelResultLocked(want.ID, err)
 	} else if k.writeEntryLocked(want) > 0 && !expected {
-		k.counters.Repairs++
+		k.counters.KernelRepairs++
 		k.events.warn(eventlog.KindKernelState, "restored %s, which another program had changed; to take a server out use 'checkd drain'", want.ID.Label())
 	}
 }

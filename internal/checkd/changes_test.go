@@ -46,7 +46,7 @@ func TestCheckCommandListsReorderedServersButNotTheFallbackFlag(t *testing.T) {
 	kernel := new(writertest.Kernel)
 	_, err := kernel.Apply(table)
 	w := writer.New(kernel)
-	err = errors.Join(err, w.List(), w.Read(want.ID, time.Now()))
+	err = errors.Join(err, w.ReadServices(), w.ReadServers(want.ID, time.Now()))
 	have, _ := w.Service(want.ID)
 	if got := describeChanges(&have, &want); err != nil || len(got) != 1 || !strings.Contains(got[0], "order") {
 		t.Errorf("got %q, %v", got, err)

@@ -35,12 +35,12 @@ func CompareWithKernel(out io.Writer, s *settings.Settings) error {
 	}
 	defer c.Close()
 	w := writer.New(c)
-	if err := w.List(); err != nil {
+	if err := w.ReadServices(); err != nil {
 		return err
 	}
 	adopted := 0
 	for _, want := range s.Table(health.Assume(health.Up), time.Now()) {
-		if err := w.Read(want.ID, time.Now()); err != nil {
+		if err := w.ReadServers(want.ID, time.Now()); err != nil {
 			return err
 		}
 		have, exists := w.Service(want.ID)
@@ -52,7 +52,7 @@ func CompareWithKernel(out io.Writer, s *settings.Settings) error {
 			fmt.Fprintf(out, "change         %s %s\n", want.ID.Label(), change)
 		}
 	}
-	fmt.Fprintf(out, "IPVS           yes: %d services to adopt, %d to add, %d others\n", adopted, len(s.Services)-adopted, w.Len()-adopted)
+	fmt.Fprintf(out, "IPVS           yes: %d services to adopt, %d to add, %d others\n", adopted, len(s.Services)-adopted, w.ServiceCount()-adopted)
 	for _, advice := range append(sysctlAdvice(&s.Config, isSysctlOff), shortage.NeighbourWarnings(serverAddresses(&s.Config))...) {
 		fmt.Fprintf(out, "warning        %s\n", advice)
 	}
@@ -85,11 +85,11 @@ func describeChanges(have *writer.Service, want *health.Entry) (all []string) {
 	if want.RefusesAtWeightZero() && slices.ContainsFunc(have.Servers, func(s writer.Server) bool { return s.Weight == 0 }) {
 		flagged.Flags |= health.Flag1
 	}
-	want = new(writer.Preview(want))
+	want = new(writer.PreviewKernelEntry(want))
 	if have.Virtual != want.Virtual && have.Virtual != flagged {
 		add("gets another scheduler, persistence or flags")
 	}
-	if have.IsOutOfOrder() {
+	if have.HasServersOutOfOrder() {
 		add("gets its servers in the order of their addresses, which hashes new clients to other servers")
 	}
 	for _, server := range have.Servers {
@@ -117,13 +117,13 @@ var sysctlHazards = []struct {
 	text    string
 }{
 	{
-		writer.ExpireTemplates,
+		writer.SysctlExpireTemplates,
 		func(s *health.Service, removable bool) bool { return s.Persistent > 0 && !removable },
 		"a failed server is deleted despite quiesce, so that its persistent clients move; " +
 			"to keep its connections set the sysctl net.ipv4.vs.expire_quiescent_template=1",
 	},
 	{
-		writer.ExpireConnections,
+		writer.SysctlExpireConnections,
 		func(_ *health.Service, removable bool) bool { return removable },
 		"connections to a failed server hang until they time out; set the sysctl net.ipv4.vs.expire_nodest_conn=1",
 	},

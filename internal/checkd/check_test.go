@@ -11,7 +11,7 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-func TestSysctlAdviceNamesEachHazardOnce(t *testing.T) {
+func TestSysctlAdviceWarnsOnceForEachSysctl(t *testing.T) {
 	for _, c := range []struct {
 		virtual            health.Virtual
 		quiesce, sysctlOff bool

@@ -22,38 +22,38 @@ import (
 
 // Options configure Run.
 type Options struct {
-	// Config is the path of the configuration file, in any format.
-	Config  string
-	Loader  loader.Loader
-	Version string
+	// ConfigPath is the path of the configuration file, in any format.
+	ConfigPath string
+	Loader     loader.Loader
+	Version    string
 
 	// The remaining fields are optional.
-	Socket string
+	SocketPath string
 	// Kernel, if set, is used instead of this machine's IPVS.
 	Kernel writer.Kernel
-	// Hangup requests a reload.
-	Hangup <-chan os.Signal
-	// Ready is called once the table is in the kernel.
-	Ready func()
+	// ReloadSignals requests a reload.
+	ReloadSignals <-chan os.Signal
+	// OnReady is called once the table is in the kernel.
+	OnReady func()
 }
 
 // A daemon holds the parts of a running checkd.
 type daemon struct {
 	Options
-	startedAt time.Time
-	events    *eventLogger
-	state     *stateFile
-	results   resultLog
-	shortages shortageTracker
+	startedAt    time.Time
+	events       *eventLogger
+	state        *stateFile
+	checkResults resultLog
+	shortages    shortageTracker
 
-	scheduler   *checker.Scheduler
-	node        *cluster.Node
-	alerts      *alert.Sender
-	keeper      *tableKeeper
-	reloader    *reloader
-	maintenance *maintenanceWatcher
-	dns         *dnsFollower
-	hosts       *hostWatcher
+	checkScheduler *checker.Scheduler
+	node           *cluster.Node
+	alerts         *alert.Sender
+	tableKeeper    *tableKeeper
+	reloader       *reloader
+	maintenance    *maintenanceWatcher
+	dns            *dnsUpdater
+	hostWatcher    *hostWatcher
 }
 
 // Run is the daemon. It refuses bad input before it changes the kernel.
@@ -65,7 +65,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		return err
 	}
 	// The control socket comes first: its owner is the only writer of the state file.
-	socket := cmp.Or(o.Socket, conf.Socket)
+	socket := cmp.Or(o.SocketPath, conf.SocketPath)
 	var routes web.DeferredHandler
 	server, err := control.Listen("checkd", socket, &routes)
 	if err != nil {
@@ -81,52 +81,52 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		defer client.Close()
 		d.Kernel = writer.System{Client: client}
 	}
-	d.scheduler = checker.NewScheduler(func(r checker.Result) {
-		d.node.Report(r)
-		d.results.add(&r)
+	d.checkScheduler = checker.NewScheduler(func(r checker.Result) {
+		d.node.ReportResult(r)
+		d.checkResults.add(&r)
 		if r.Shortage != "" {
 			if line := d.shortages.recordRun(&r, time.Now()); line != "" {
-				d.events.warn(kindCheck, "%s", line)
+				d.events.warn(eventKindCheck, "%s", line)
 			}
 		}
 	})
 	d.node, err = cluster.Open(ctx, cluster.Options{
-		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.scheduler,
-		Orders: d.state.get().Orders, AgentFlags: d.state.get().AgentFlags, CountConns: d.countConnsForPeer,
+		Log: log, Settings: conf.Cluster, Version: o.Version, Checker: d.checkScheduler,
+		SavedOrders: d.state.get().Orders, SavedAgentFlags: d.state.get().AgentFlags, CountConns: d.countConnsForPeer,
 	})
 	if err != nil {
 		return err
 	}
 	defer d.node.Close()
 	d.alerts = alert.New(log, d.node)
-	d.maintenance = &maintenanceWatcher{d: d}
-	d.dns, d.hosts = newDNSFollower(d), &hostWatcher{d: d}
-	d.keeper = newTableKeeper(d.Kernel, d.node, d.state, d.events, d.prepareFirstTable, d.alerts.Wake)
+	d.maintenance = &maintenanceWatcher{daemon: d}
+	d.dns, d.hostWatcher = newDNSUpdater(d), &hostWatcher{daemon: d}
+	d.tableKeeper = newTableKeeper(d.Kernel, d.node, d.state, d.events, d.prepareFirstTable, d.alerts.Wake)
 	if o.Kernel == nil {
-		d.keeper.portsFile = natports.File(natports.Dir, socket)
+		d.tableKeeper.natPortsFile = natports.File(natports.Dir, socket)
 	}
 	routes.Handler = d.routes()
 	return d.run(ctx, conf, server)
 }
 
-func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task) error {
-	d.dns.prefetch(ctx, conf.Settings)
+func (d *daemon) run(ctx context.Context, conf *loader.LoadedConfig, server task.Task) error {
+	d.dns.prefetchNewNames(ctx, conf.Settings)
 	if err := d.reloader.apply(conf); err != nil {
 		return err
 	}
 	tasks := []task.Task{
-		server, d.node, d.keeper,
+		server, d.node, d.tableKeeper,
 		task.Func{Name: "endpoints", Do: d.dns.runUpdates},
 		d.taskAfterFirstTable("lookups", d.dns.runLookups),
-		d.taskAfterFirstTable("hosts", d.hosts.run),
+		d.taskAfterFirstTable("hosts", d.hostWatcher.run),
 		d.taskAfterFirstTable("alerts", d.alerts.Run),
-		d.taskAfterFirstTable("checks", d.scheduler.Run),
-		d.taskAfterFirstTable("audit", d.keeper.auditEverySecond),
+		d.taskAfterFirstTable("checks", d.checkScheduler.Run),
+		d.taskAfterFirstTable("audit", d.tableKeeper.auditEverySecond),
 		d.taskAfterFirstTable("reload", d.reloader.run),
 		d.taskAfterFirstTable("maintenance", d.maintenance.run),
 		d.taskAfterFirstTable("watchdog", d.feedWatchdog),
 	}
-	if at := conf.Metrics; at != "" {
+	if at := conf.MetricsAddr; at != "" {
 		m, err := metrics.Listen(d.events.log, at, metrics.Handler("checkd", d.collectMetrics))
 		if err != nil {
 			return err
@@ -134,7 +134,7 @@ func (d *daemon) run(ctx context.Context, conf *loader.Result, server task.Task)
 		defer m.Close()
 		tasks = append(tasks, m)
 	}
-	err := task.Run(ctx, d.Ready, tasks...)
+	err := task.Run(ctx, d.OnReady, tasks...)
 	d.events.log.Info("stop; the table stays in the kernel", "err", err)
 	return err
 }
@@ -150,7 +150,7 @@ func (d *daemon) prepareFirstTable(ctx context.Context) {
 // taskAfterFirstTable returns a task that begins when the first table is in the kernel.
 func (d *daemon) taskAfterFirstTable(name string, run func(context.Context) error) task.Task {
 	return task.Func{Name: name, Do: func(ctx context.Context) error {
-		if !task.Await(ctx, d.keeper.Ready()) {
+		if !task.Await(ctx, d.tableKeeper.Ready()) {
 			return nil
 		}
 		return run(ctx)

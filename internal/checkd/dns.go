@@ -22,123 +22,123 @@ const (
 	endpointBatchDelay = 20 * time.Millisecond
 
 	// An update rebuilds the whole table, and verdicts wait meanwhile. So the next update
-	// follows only after updatePauseFactor times as long as the last one took, or after
-	// maxUpdatePause.
-	updatePauseFactor = 4
-	maxUpdatePause    = 2 * time.Second
+	// follows only after dnsUpdatePauseFactor times as long as the last one took, or after
+	// maxDNSUpdatePause.
+	dnsUpdatePauseFactor = 4
+	maxDNSUpdatePause    = 2 * time.Second
 )
 
 // A dnsUpdater keeps the real servers that come from DNS (those with resolve=) up to date. Its
 // lookups only change the endpoints that the directors share, and the configuration is built
 // from the shared endpoints. So a director whose resolver fails or lags has the same table as
 // the others.
-type dnsFollower struct {
-	d                 *daemon
-	changed, reloaded chan struct{}
+type dnsUpdater struct {
+	daemon                           *daemon
+	endpointsChanged, configReloaded chan struct{}
 
 	// mu is taken after reloader.mu, and is never held during a lookup.
-	mu    sync.Mutex
-	names map[names.Query]*followedName
+	mu          sync.Mutex
+	stateByName map[names.Query]*dnsNameState
 	// settings is the configuration that has these names.
 	settings *settings.Settings
-	// prefetched has the first answers for a configuration that is being loaded.
-	prefetched map[names.Query]names.Answer
+	// prefetchedAnswers has the first answers for a configuration that is being loaded.
+	prefetchedAnswers map[names.Query]names.Answer
 }
 
 // A dnsNameState is the state of one DNS name that is looked up regularly, because a server
 // line has it with resolve=.
-type followedName struct {
+type dnsNameState struct {
 	// endpoints are those that the configuration has now. They are sorted.
 	endpoints       []names.Endpoint
-	tracker         names.Tracker
+	tracker         names.EndpointTracker
 	isLookupRunning bool
 
 	// failingSince is the time of the first of the latest consecutive failures, or zero.
 	lastAnswerAt, failingSince time.Time
 	lastError                  string
-	// leftOut explains which endpoints of the last answer cannot be used.
-	leftOut []string
+	// unusableEndpointReasons explains which endpoints of the last answer cannot be used.
+	unusableEndpointReasons []string
 }
 
-func newDNSFollower(d *daemon) *dnsFollower {
-	return &dnsFollower{d: d, changed: make(chan struct{}, 1), reloaded: make(chan struct{}, 1)}
+func newDNSUpdater(d *daemon) *dnsUpdater {
+	return &dnsUpdater{daemon: d, endpointsChanged: make(chan struct{}, 1), configReloaded: make(chan struct{}, 1)}
 }
 
-// prefetch looks up the names that are new in a configuration. A server that is in use
+// prefetchNewNames looks up the names that are new in a configuration. A server that is in use
 // and now comes from a name then keeps its verdict and its weight.
-func (f *dnsFollower) prefetch(ctx context.Context, s *settings.Settings) {
-	saved := f.d.state.get().Names
-	unknown := slices.DeleteFunc(slices.Clone(s.Queries), func(q names.Query) bool { return len(saved[q.String()]) > 0 })
+func (f *dnsUpdater) prefetchNewNames(ctx context.Context, s *settings.Settings) {
+	saved := f.daemon.state.get().EndpointsByDNSName
+	unknown := slices.DeleteFunc(slices.Clone(s.DNSQueries), func(q names.Query) bool { return len(saved[q.String()]) > 0 })
 	ctx, cancel := context.WithTimeout(ctx, firstLookupTimeout)
 	defer cancel()
-	answers := names.NewResolver(f.d.Loader.Resolver, s.DNS.Servers).LookupAll(ctx, unknown)
+	answers := names.NewResolver(f.daemon.Loader.Resolver, s.DNS.Servers).LookupAll(ctx, unknown)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.prefetched = answers
+	f.prefetchedAnswers = answers
 }
 
 // configure fills in the servers of a loaded configuration, and hands it to the tableKeeper.
 // After an error nothing has changed. The caller holds reloader.mu.
-func (f *dnsFollower) configure(conf *loader.Result) error {
+func (f *dnsUpdater) configure(conf *loader.LoadedConfig) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	next, endpoints := map[names.Query]*followedName{}, map[names.Query][]names.Endpoint{}
-	for _, q := range conf.Queries {
-		if next[q] = f.names[q]; next[q] == nil {
-			next[q] = f.newNameLocked(conf.Settings, q)
+	next, endpoints := map[names.Query]*dnsNameState{}, map[names.Query][]names.Endpoint{}
+	for _, q := range conf.DNSQueries {
+		if next[q] = f.stateByName[q]; next[q] == nil {
+			next[q] = f.newNameStateLocked(conf.Settings, q)
 		}
 		endpoints[q] = next[q].endpoints
 	}
-	conf.Settings = conf.Expand(endpoints, f.d.keeper.serversInUse())
-	if err := f.d.keeper.configure(&conf.Config); err != nil {
+	conf.Settings = conf.WithDNSServers(endpoints, f.daemon.tableKeeper.kernelServerLister())
+	if err := f.daemon.tableKeeper.configure(&conf.Config); err != nil {
 		return err
 	}
-	f.names, f.settings, f.prefetched = next, conf.Settings, nil
-	f.d.node.SetNames(conf.Queries, func() { task.Wake(f.changed) })
+	f.stateByName, f.settings, f.prefetchedAnswers = next, conf.Settings, nil
+	f.daemon.node.SetDNSNames(conf.DNSQueries, func() { task.Wake(f.endpointsChanged) })
 	f.saveEndpointsLocked()
-	task.Wake(f.changed)
-	task.Wake(f.reloaded)
+	task.Wake(f.endpointsChanged)
+	task.Wake(f.configReloaded)
 	return nil
 }
 
 // newNameStateLocked returns the state for a name that is new in the configuration. It begins
 // with the endpoints in the state file, or else with the prefetched answer.
-func (f *dnsFollower) newNameLocked(s *settings.Settings, q names.Query) *followedName {
-	n := new(followedName)
-	if a, asked := f.prefetched[q]; asked {
+func (f *dnsUpdater) newNameStateLocked(s *settings.Settings, q names.Query) *dnsNameState {
+	n := new(dnsNameState)
+	if a, asked := f.prefetchedAnswers[q]; asked {
 		n.endpoints = slices.Clone(f.filterAnswerLocked(s, q, n, a).Endpoints)
 	}
-	for _, text := range f.d.state.get().Names[q.String()] {
-		if e, valid := q.Parse(text); valid {
+	for _, text := range f.daemon.state.get().EndpointsByDNSName[q.String()] {
+		if e, valid := q.ParseEndpoint(text); valid {
 			n.endpoints = append(n.endpoints, e)
 		}
 	}
 	slices.SortFunc(n.endpoints, names.Endpoint.Compare)
-	n.tracker.Remember(n.endpoints)
+	n.tracker.MarkSeen(n.endpoints)
 	return n
 }
 
-func (f *dnsFollower) saveEndpointsLocked() {
+func (f *dnsUpdater) saveEndpointsLocked() {
 	saved := map[string][]string{}
-	for q, n := range f.names {
-		saved[q.String()] = names.Strings(n.endpoints)
+	for q, n := range f.stateByName {
+		saved[q.String()] = names.ToStrings(n.endpoints)
 	}
-	if !maps.EqualFunc(saved, f.d.state.get().Names, slices.Equal) {
-		f.d.state.update(func(s *savedState) { s.Names = saved })
+	if !maps.EqualFunc(saved, f.daemon.state.get().EndpointsByDNSName, slices.Equal) {
+		f.daemon.state.update(func(s *savedState) { s.EndpointsByDNSName = saved })
 	}
 }
 
 // runUpdates rebuilds the configuration whenever the endpoints that the directors share
 // change. It already runs before the first table is written, because a starting director
 // accepts the peers' verdicts only on servers that it has.
-func (f *dnsFollower) runUpdates(ctx context.Context) error {
-	for task.Await(ctx, f.changed) && task.Pause(ctx, endpointBatchDelay) {
+func (f *dnsUpdater) runUpdates(ctx context.Context) error {
+	for task.Await(ctx, f.endpointsChanged) && task.Pause(ctx, endpointBatchDelay) {
 		start := time.Now()
 		if !f.applySharedEndpoints() && task.Pause(ctx, time.Second) {
-			task.Wake(f.changed)
+			task.Wake(f.endpointsChanged)
 			continue
 		}
-		task.Pause(ctx, min(updatePauseFactor*time.Since(start), maxUpdatePause))
+		task.Pause(ctx, min(dnsUpdatePauseFactor*time.Since(start), maxDNSUpdatePause))
 	}
 	return nil
 }
@@ -146,34 +146,34 @@ func (f *dnsFollower) runUpdates(ctx context.Context) error {
 // applySharedEndpoints replaces the servers from DNS by the endpoints that the directors
 // share. It is not a reload: it reads no file, and the configuration's digest stays. It
 // reports false if the kernel could not be read.
-func (f *dnsFollower) applySharedEndpoints() bool {
-	d := f.d
+func (f *dnsUpdater) applySharedEndpoints() bool {
+	d := f.daemon
 	d.reloader.mu.Lock()
 	defer d.reloader.mu.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	endpoints, differs := map[names.Query][]names.Endpoint{}, false
-	for q, n := range f.names {
+	for q, n := range f.stateByName {
 		endpoints[q] = f.sharedEndpointsLocked(q, n)
 		differs = differs || !slices.Equal(endpoints[q], n.endpoints)
 	}
 	if !differs {
 		return true
 	}
-	next := *d.reloader.current.Load()
-	next.Settings = next.Expand(endpoints, next.serversOf)
-	if err := d.keeper.configure(&next.Config); err != nil {
+	next := *d.reloader.activeConfig.Load()
+	next.Settings = next.WithDNSServers(endpoints, next.serversOf)
+	if err := d.tableKeeper.configure(&next.Config); err != nil {
 		d.events.warn(eventlog.KindKernelState, "cannot apply the servers from DNS: %v", err)
 		return false
 	}
-	d.results.retainOnly(next.Probes)
+	d.checkResults.retainOnly(next.Probes)
 	d.shortages.configure(&next.Config)
-	d.alerts.Update(next.Settings)
-	d.reloader.current.Store(&next)
-	for _, q := range next.Queries {
-		f.logChange(q, "now has", endpoints[q], f.names[q].endpoints)
-		f.logChange(q, "no longer has", f.names[q].endpoints, endpoints[q])
-		f.names[q].endpoints = endpoints[q]
+	d.alerts.UpdateServers(next.Settings)
+	d.reloader.activeConfig.Store(&next)
+	for _, q := range next.DNSQueries {
+		f.logEndpointDifference(q, "now has", endpoints[q], f.stateByName[q].endpoints)
+		f.logEndpointDifference(q, "no longer has", f.stateByName[q].endpoints, endpoints[q])
+		f.stateByName[q].endpoints = endpoints[q]
 	}
 	f.saveEndpointsLocked()
 	return true
@@ -181,20 +181,20 @@ func (f *dnsFollower) applySharedEndpoints() bool {
 
 // sharedEndpointsLocked returns the shared endpoints of a name. If the directors turn out to
 // have none, this director's last endpoints stay, and become the shared ones.
-func (f *dnsFollower) sharedEndpointsLocked(q names.Query, n *followedName) []names.Endpoint {
-	if shared := f.d.node.Endpoints(q); len(shared) > 0 {
+func (f *dnsUpdater) sharedEndpointsLocked(q names.Query, n *dnsNameState) []names.Endpoint {
+	if shared := f.daemon.node.Endpoints(q); len(shared) > 0 {
 		return slices.SortedFunc(maps.Keys(shared), names.Endpoint.Compare)
 	}
 	select {
-	case <-f.d.node.Ready():
-		f.d.node.RestoreEndpoints(q, n.endpoints)
+	case <-f.daemon.node.Ready():
+		f.daemon.node.RestoreEndpoints(q, n.endpoints)
 	default:
 	}
 	return n.endpoints
 }
 
-// logChange names the endpoints that are in a but not in b.
-func (f *dnsFollower) logChange(q names.Query, verb string, a, b []names.Endpoint) {
+// logEndpointDifference names the endpoints that are in a but not in b.
+func (f *dnsUpdater) logEndpointDifference(q names.Query, verb string, a, b []names.Endpoint) {
 	var list []string
 	for _, e := range a {
 		if _, inBoth := slices.BinarySearchFunc(b, e, names.Endpoint.Compare); !inBoth {
@@ -202,18 +202,18 @@ func (f *dnsFollower) logChange(q names.Query, verb string, a, b []names.Endpoin
 		}
 	}
 	if list != nil {
-		f.d.events.info(kindService, "%v %s %s", q, verb, abridgeList(list))
+		f.daemon.events.info(eventKindService, "%v %s %s", q, verb, abridgeList(list))
 	}
 }
 
 // runLookups looks up each name once in each interval. A slow name delays only itself.
-func (f *dnsFollower) runLookups(ctx context.Context) error {
+func (f *dnsUpdater) runLookups(ctx context.Context) error {
 	var lookups sync.WaitGroup
 	defer lookups.Wait()
-	slots := make(chan struct{}, names.MaxLookups)
+	slots := make(chan struct{}, names.MaxConcurrentLookups)
 	for {
-		idle, o, hasNames := f.takeIdleNames()
-		resolver := names.NewResolver(f.d.Loader.Resolver, o.Servers)
+		idle, o, hasNames := f.claimNamesForLookup()
+		resolver := names.NewResolver(f.daemon.Loader.Resolver, o.Servers)
 		for q, n := range idle {
 			lookups.Go(func() {
 				slots <- struct{}{}
@@ -231,48 +231,48 @@ func (f *dnsFollower) runLookups(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-next:
-		case <-f.reloaded:
+		case <-f.configReloaded:
 			// The first answer for a new name must be shared before the second arrives.
 			f.applySharedEndpoints()
 		}
 	}
 }
 
-// takeIdleNames returns the names that are not being looked up, and marks them as being looked
+// claimNamesForLookup returns the names that are not being looked up, and marks them as being looked
 // up. hasNames is false if the configuration has no names at all.
-func (f *dnsFollower) takeIdleNames() (idle map[names.Query]*followedName, o names.Options, hasNames bool) {
+func (f *dnsUpdater) claimNamesForLookup() (idle map[names.Query]*dnsNameState, o names.Options, hasNames bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	idle = map[names.Query]*followedName{}
-	for q, n := range f.names {
+	idle = map[names.Query]*dnsNameState{}
+	for q, n := range f.stateByName {
 		if !n.isLookupRunning {
 			n.isLookupRunning, idle[q] = true, n
 		}
 	}
-	return idle, f.settings.DNS, len(f.names) > 0
+	return idle, f.settings.DNS, len(f.stateByName) > 0
 }
 
-func (f *dnsFollower) handleAnswer(q names.Query, n *followedName, a names.Answer, o names.Options) {
+func (f *dnsUpdater) handleAnswer(q names.Query, n *dnsNameState, a names.Answer, o names.Options) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if n.isLookupRunning = false; f.names[q] != n {
+	if n.isLookupRunning = false; f.stateByName[q] != n {
 		return // A reload has removed the name.
 	}
 	a = f.filterAnswerLocked(f.settings, q, n, a)
-	confirm, withdraw := n.tracker.Observe(a, f.d.node.Endpoints(q), o, time.Now())
-	f.d.node.WriteEndpoints(q, confirm, withdraw)
+	confirm, withdraw := n.tracker.Observe(a, f.daemon.node.Endpoints(q), o, time.Now())
+	f.daemon.node.WriteEndpoints(q, confirm, withdraw)
 }
 
 // filterAnswerLocked returns the usable part of an answer, and records its problems for the
 // status.
-func (f *dnsFollower) filterAnswerLocked(s *settings.Settings, q names.Query, n *followedName, a names.Answer) names.Answer {
-	a, n.leftOut = s.FilterAnswer(q, a)
+func (f *dnsUpdater) filterAnswerLocked(s *settings.Settings, q names.Query, n *dnsNameState, a names.Answer) names.Answer {
+	a, n.unusableEndpointReasons = s.FilterDNSAnswer(q, a)
 	switch {
 	case a.Err != nil && n.failingSince.IsZero():
 		n.failingSince = time.Now()
-		f.d.events.warn(eventlog.KindSettings, "cannot resolve %v: %v", q, a.Err)
+		f.daemon.events.warn(eventlog.KindSettings, "cannot resolve %v: %v", q, a.Err)
 	case a.Err == nil && !n.failingSince.IsZero():
-		f.d.events.info(eventlog.KindSettings, "%v resolves again", q)
+		f.daemon.events.info(eventlog.KindSettings, "%v resolves again", q)
 	}
 	if a.Err != nil {
 		n.lastError = a.Err.Error()
@@ -293,14 +293,14 @@ func (l *activeConfig) serversOf(id health.ServiceID) (all []netip.AddrPort) {
 	return all
 }
 
-// serversInUse returns a function that lists the servers with a weight in the kernel. The
+// kernelServerLister returns a function that lists the servers with a weight in the kernel. The
 // function lists none if the kernel cannot be read, and configure then fails too.
-func (k *tableKeeper) serversInUse() func(health.ServiceID) []netip.AddrPort {
-	list := sync.OnceValue(k.writer.List)
+func (k *tableKeeper) kernelServerLister() func(health.ServiceID) []netip.AddrPort {
+	list := sync.OnceValue(k.writer.ReadServices)
 	return func(id health.ServiceID) (all []netip.AddrPort) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if list() != nil || k.writer.Read(id, time.Now()) != nil {
+		if list() != nil || k.writer.ReadServers(id, time.Now()) != nil {
 			return nil
 		}
 		s, _ := k.writer.Service(id)

@@ -13,14 +13,14 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// maxNameProblems keeps the status readable when a name server fails for all names.
-const maxNameProblems = 20
+// maxDNSProblemsInStatus keeps the status readable when a name server fails for all names.
+const maxDNSProblemsInStatus = 20
 
 // addToStatus adds the DNS names with resolve=, and their problems, to a status.
-func (f *dnsFollower) addToStatus(st *api.Status) {
-	s := f.d.reloader.current.Load().Settings
+func (f *dnsUpdater) addToStatus(st *api.Status) {
+	s := f.daemon.reloader.activeConfig.Load().Settings
 	servers := map[names.Query]int{}
-	for _, all := range s.Sources {
+	for _, all := range s.DNSSourcesByServer {
 		for i, found := range all {
 			// Several SRV targets may have one address, which counts once.
 			if i == 0 || found.Query != all[i-1].Query {
@@ -31,35 +31,35 @@ func (f *dnsFollower) addToStatus(st *api.Status) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var problems []string
-	leftOut := slices.Clone(s.LeftOut)
-	for _, q := range s.Queries {
-		n := f.names[q]
+	leftOut := slices.Clone(s.UnusableEndpointReasons)
+	for _, q := range s.DNSQueries {
+		n := f.stateByName[q]
 		// A name is missing while a reload is under way.
 		if n == nil {
 			continue
 		}
-		st.Names = append(st.Names, api.Name{
-			Name: q.Name, Type: q.Type(), Servers: servers[q], Rotating: n.tracker.IsRotating(),
-			Answered: n.lastAnswerAt, FailingSince: n.failingSince, Error: n.lastError,
+		st.DNSNames = append(st.DNSNames, api.DNSName{
+			Name: q.Name, RecordType: q.RecordType(), ServerCount: servers[q], HasRotatingAnswers: n.tracker.IsRotating(),
+			LastAnswerAt: n.lastAnswerAt, FailingSince: n.failingSince, Error: n.lastError,
 		})
 		if problem := n.describeProblem(q, servers[q]); problem != "" {
 			problems = append(problems, problem)
 		}
-		leftOut = append(leftOut, n.leftOut...)
+		leftOut = append(leftOut, n.unusableEndpointReasons...)
 	}
 	slices.Sort(leftOut)
 	problems = append(problems, slices.Compact(leftOut)...)
-	st.Problems = append(st.Problems, problems[:min(len(problems), maxNameProblems)]...)
+	st.Problems = append(st.Problems, problems[:min(len(problems), maxDNSProblemsInStatus)]...)
 }
 
-func (n *followedName) describeProblem(q names.Query, servers int) string {
+func (n *dnsNameState) describeProblem(q names.Query, servers int) string {
 	since := n.failingSince.Local().Format(time.DateTime)
 	switch {
 	case n.lastError != "" && servers > 0:
 		return fmt.Sprintf("%v keeps its last servers, because it has not resolved here since %s: %s; check the name and its name server", q, since, n.lastError)
 	case n.lastError != "":
 		return fmt.Sprintf("%v has no servers, and has not resolved here since %s: %s; check the name and its name server", q, since, n.lastError)
-	case slices.Equal(n.endpoints, []names.Endpoint{names.NoService}):
+	case slices.Equal(n.endpoints, []names.Endpoint{names.NoServiceEndpoint}):
 		return fmt.Sprintf(`%v has no servers, because its target is "."; give it SRV records, or remove it from the file`, q)
 	}
 	return ""
@@ -69,14 +69,14 @@ func (n *followedName) describeProblem(q names.Query, servers int) string {
 // now, on any port if port is 0. It asks no name server, whose answer might differ from the
 // table.
 func serversForName(s *settings.Settings, name string, port uint16) (all []netip.AddrPort, followed bool) {
-	followed = slices.ContainsFunc(s.Queries, func(q names.Query) bool { return names.Equal(q.Name, name) })
-	for m, ofServer := range s.Sources {
+	followed = slices.ContainsFunc(s.DNSQueries, func(q names.Query) bool { return names.EqualHostNames(q.Name, name) })
+	for m, ofServer := range s.DNSSourcesByServer {
 		for _, found := range ofServer {
-			if !names.Equal(found.Query.Name, name) && (found.Target == "" || !names.Equal(found.Target, name)) {
+			if !names.EqualHostNames(found.Query.Name, name) && (found.Target == "" || !names.EqualHostNames(found.Target, name)) {
 				continue
 			}
 			switch followed = true; {
-			case names.Equal(found.Target, name), !found.Query.SRV:
+			case names.EqualHostNames(found.Target, name), !found.Query.SRV:
 				all = append(all, netip.AddrPortFrom(m.Server.Addr(), port))
 			case port == 0 || port == m.Server.Port():
 				all = append(all, m.Server) // The host's other ports may belong to other names.
@@ -87,8 +87,8 @@ func serversForName(s *settings.Settings, name string, port uint16) (all []netip
 	return slices.Compact(all), followed
 }
 
-// isFollowed reports whether NAME or NAME:PORT stands for servers that come from DNS.
-func isFollowed(s *settings.Settings, server string) bool {
+// isDNSServerName reports whether NAME or NAME:PORT stands for servers that come from DNS.
+func isDNSServerName(s *settings.Settings, server string) bool {
 	name, port, _ := settings.SplitPort(server)
 	_, followed := serversForName(s, name, port)
 	return followed
@@ -104,7 +104,7 @@ func firstDNSName(found []settings.DNSSource) string {
 
 func describeEndpoint(q names.Query, e names.Endpoint) string {
 	switch {
-	case e == names.NoService:
+	case e == names.NoServiceEndpoint:
 		return `the target "."`
 	case q.SRV:
 		return fmt.Sprintf("%v (priority %d, weight %d)", e.Addr, e.Priority, e.Weight)

@@ -68,7 +68,7 @@
 //
 //	it does not use TCP             UsesTCP in internal/checkspec
 //	it takes secrets from files     fillProtocol in internal/checkspec
-//	it has a usual port             standardPorts in settings/check.go
+//	it has a usual port             standardPortByCheckKind in settings/check.go
 //	some of its keys need others    reportIneffectiveKeys in settings/effect.go
 //
 // If the client sends first, a case in clientSpeaksFirst in health/checker/compile.go saves a

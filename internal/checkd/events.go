@@ -13,20 +13,20 @@ import (
 
 // These are the kinds of events, besides eventlog.KindSettings and eventlog.KindKernelState.
 const (
-	kindCheck    = "check"
-	kindService  = "service"
-	kindOperator = "operator"
+	eventKindCheck    = "check"
+	eventKindService  = "service"
+	eventKindOperator = "operator"
 )
 
 // An eventLogger writes to the log and to the list that "checkd events" shows.
 type eventLogger struct {
-	log    *slog.Logger
-	recent eventlog.Log
+	log          *slog.Logger
+	recentEvents eventlog.Log
 }
 
 func (e *eventLogger) add(level slog.Level, event eventlog.Event) {
 	event.Text, event.IsTrouble = printable.Line(event.Text, '?'), level >= slog.LevelWarn
-	e.recent.Add(event)
+	e.recentEvents.Add(event)
 	e.log.Log(context.Background(), level, event.Text)
 }
 
@@ -41,12 +41,12 @@ func (e *eventLogger) warn(kind, format string, args ...any) {
 // logVerdict logs that a check has declared a server up or down. It leaves out a check's first
 // verdict if that is up, because a start would otherwise push all other events out of the
 // list.
-func (e *eventLogger) logVerdict(v cluster.Event) {
-	if v.First && v.Status == health.Up {
+func (e *eventLogger) logVerdict(v cluster.VerdictEvent) {
+	if v.IsFirstVerdict && v.Status == health.Up {
 		return
 	}
 	level, event := slog.LevelInfo, eventlog.Event{
-		Time: v.At, Kind: kindCheck, NewValue: v.Status.String(), Reason: v.Cause,
+		Time: v.At, Kind: eventKindCheck, NewValue: v.Status.String(), Reason: v.Cause,
 		Text: fmt.Sprintf("%s is %v by check %s", formatAddress(v.TargetCheck.Target), v.Status, v.TargetCheck.Check.Name),
 	}
 	if v.Status == health.Down {
@@ -61,20 +61,20 @@ func (e *eventLogger) logEntryChange(old, next *health.Entry) {
 	for _, row := range next.Rows {
 		before, _ := old.Row(row.Addr)
 		checked = checked && before.Reason != health.Unchecked
-		if before.Reason != row.Reason && (isNoteworthy(before.Reason) || isNoteworthy(row.Reason)) {
-			e.info(kindService, "%s: %v has weight %d: %s", next.ID.Label(), row.Addr, row.Weight, row.Reason)
+		if before.Reason != row.Reason && (isReasonWorthLogging(before.Reason) || isReasonWorthLogging(row.Reason)) {
+			e.info(eventKindService, "%s: %v has weight %d: %s", next.ID.Label(), row.Addr, row.Weight, row.Reason)
 		}
 	}
 	switch {
 	case old.Up() && !next.Up():
-		e.warn(kindService, "%s is down: too few real servers are up", next.ID.Label())
+		e.warn(eventKindService, "%s is down: too few real servers are up", next.ID.Label())
 	case !old.Up() && next.Up() && checked:
-		e.info(kindService, "%s is up", next.ID.Label())
+		e.info(eventKindService, "%s is up", next.ID.Label())
 	}
 }
 
 // isReasonWorthLogging reports whether a reason for a server's weight says more than that its
 // check went up or down, which is logged anyway.
-func isNoteworthy(r health.Reason) bool {
+func isReasonWorthLogging(r health.Reason) bool {
 	return r == health.Missed || r == health.Drained || r == health.Withdrawn || r == health.Spared || r == health.FailedOpen || r == health.FallenBack
 }

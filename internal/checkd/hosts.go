@@ -16,34 +16,35 @@ import (
 )
 
 const (
-	// hostRoundInterval is the pause between two rounds over the names without resolve=, and
+	// hostRecheckInterval is the pause between two rounds over the names without resolve=, and
 	// hostLookupPause the pause between two names. A file may have thousands.
-	hostRoundInterval = 10 * time.Second
-	hostLookupPause   = 20 * time.Millisecond
+	hostRecheckInterval = 10 * time.Second
+	hostLookupPause     = 20 * time.Millisecond
 
-	// answersUntilMoved is the number of answers in a row that must lack the address in use.
-	answersUntilMoved = 2
+	// answersToConfirmAddressChange is the number of answers in a row that must lack the
+	// address in use.
+	answersToConfirmAddressChange = 2
 )
 
 // A hostWatcher warns when a host name without resolve= no longer resolves to the address in
 // use. It changes nothing: such a name stands for one address until the next reload.
 type hostWatcher struct {
-	d *daemon
+	daemon *daemon
 
-	mu      sync.Mutex
-	changes map[settings.Host]addressChange
+	mu                  sync.Mutex
+	addressChangeByHost map[settings.Host]addressChange
 }
 
 // An addressChange records that the answers for a name lack the address in use.
 type addressChange struct {
-	answerCount int
-	since       time.Time
-	newAddr     netip.Addr
+	answersWithoutOldAddr int
+	since                 time.Time
+	newAddr               netip.Addr
 }
 
 func (w *hostWatcher) run(ctx context.Context) error {
-	for task.Pause(ctx, hostRoundInterval) {
-		w.lookUpHosts(ctx, w.d.reloader.current.Load().Hosts)
+	for task.Pause(ctx, hostRecheckInterval) {
+		w.lookUpHosts(ctx, w.daemon.reloader.activeConfig.Load().ResolvedHosts)
 	}
 	return nil
 }
@@ -55,24 +56,24 @@ func (w *hostWatcher) lookUpHosts(ctx context.Context, hosts []settings.Host) {
 			return
 		}
 		// Reading needs no lock, because only this goroutine writes the field.
-		m := w.changes[h]
-		a := names.NewResolver(w.d.Loader.Resolver, nil).Lookup(ctx, names.Query{Name: h.Name, IPv6: h.Addr.Is6()})
+		m := w.addressChangeByHost[h]
+		a := names.NewResolver(w.daemon.Loader.Resolver, nil).Lookup(ctx, names.Query{Name: h.Name, IPv6: h.Addr.Is6()})
 		if slices.ContainsFunc(a.Endpoints, func(e names.Endpoint) bool { return e.Addr.Addr() == h.Addr }) {
 			continue
 		}
 		if a.Err == nil {
-			if m.answerCount++; m.answerCount == 1 {
+			if m.answersWithoutOldAddr++; m.answersWithoutOldAddr == 1 {
 				m.since = time.Now()
 			}
-			if m.newAddr = a.Endpoints[0].Addr.Addr(); m.answerCount == answersUntilMoved {
-				w.d.events.warn(eventlog.KindSettings, "%s", m.describe(h))
+			if m.newAddr = a.Endpoints[0].Addr.Addr(); m.answersWithoutOldAddr == answersToConfirmAddressChange {
+				w.daemon.events.warn(eventlog.KindSettings, "%s", m.describe(h))
 			}
 		}
 		moves[h] = m
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.changes = moves
+	w.addressChangeByHost = moves
 }
 
 func (m addressChange) describe(h settings.Host) string {
@@ -85,8 +86,8 @@ func (w *hostWatcher) addToStatus(st *api.Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	reported := 0
-	for _, h := range w.d.reloader.current.Load().Hosts {
-		if m := w.changes[h]; m.answerCount >= answersUntilMoved && reported < maxNameProblems {
+	for _, h := range w.daemon.reloader.activeConfig.Load().ResolvedHosts {
+		if m := w.addressChangeByHost[h]; m.answersWithoutOldAddr >= answersToConfirmAddressChange && reported < maxDNSProblemsInStatus {
 			st.Problems, reported = append(st.Problems, m.describe(h)), reported+1
 		}
 	}

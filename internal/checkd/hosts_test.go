@@ -28,8 +28,8 @@ func (a fixedAnswer) LookupNetIP(context.Context, string, string) (all []netip.A
 func TestHostNameWithANewAddressIsReportedAsAProblem(t *testing.T) {
 	d := &daemon{events: &eventLogger{log: slog.New(slog.DiscardHandler)}, reloader: new(reloader)}
 	hosts := []settings.Host{{Name: "web", Addr: netip.MustParseAddr("10.0.0.2")}}
-	d.reloader.current.Store(&activeConfig{Settings: &settings.Settings{Hosts: hosts}})
-	w := hostWatcher{d: d}
+	d.reloader.activeConfig.Store(&activeConfig{Settings: &settings.Settings{ResolvedHosts: hosts}})
+	w := hostWatcher{daemon: d}
 	for i, step := range []struct {
 		answer fixedAnswer
 		moved  bool

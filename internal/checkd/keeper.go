@@ -24,12 +24,12 @@ type tableKeeper struct {
 	// beforeFirstTable is called once, before the first table is written.
 	beforeFirstTable func(context.Context)
 	// afterWrite is called after each new table.
-	afterWrite func()
-	ready      chan struct{}
+	afterWrite        func()
+	firstTableWritten chan struct{}
 
-	// portsFile is where saru finds the ports of the servers under NAT. It is empty for a
+	// natPortsFile is where saru finds the ports of the servers under NAT. It is empty for a
 	// table that is not this machine's.
-	portsFile string
+	natPortsFile string
 
 	mu     sync.Mutex
 	writer *writer.Writer
@@ -37,21 +37,21 @@ type tableKeeper struct {
 	// table is the table as it was last written, in the order of config. It is nil before
 	// that.
 	table health.Table
-	// retired lists the services that this daemon created, that are no longer configured, and
-	// that are not deleted yet.
-	retired []health.ServiceID
-	// failures has the kernel's last error for each service that has one.
-	failures map[health.ServiceID]string
+	// servicesToDelete lists the services that this daemon created, that are no longer
+	// configured, and that are not deleted yet.
+	servicesToDelete []health.ServiceID
+	// kernelErrorByService has the kernel's last error for each service that has one.
+	kernelErrorByService map[health.ServiceID]string
 	// counters has only the counters that concern the kernel.
 	counters api.Counters
 }
 
 // allServices is the zero ServiceID. In selectors it matches every service, and in
-// tableKeeper.failures it is the key for an error that concerns the whole table.
+// tableKeeper.kernelErrorByService it is the key for an error that concerns the whole table.
 var allServices health.ServiceID
 
 func newTableKeeper(kernel writer.Kernel, node *cluster.Node, state *stateFile, e *eventLogger, prepare func(context.Context), changed func()) *tableKeeper {
-	return &tableKeeper{node: node, state: state, events: e, beforeFirstTable: prepare, afterWrite: changed, ready: make(chan struct{}), writer: writer.New(kernel)}
+	return &tableKeeper{node: node, state: state, events: e, beforeFirstTable: prepare, afterWrite: changed, firstTableWritten: make(chan struct{}), writer: writer.New(kernel)}
 }
 
 // Run writes every new table. It waits for the peers' verdicts first.
@@ -61,15 +61,15 @@ func (k *tableKeeper) Run(ctx context.Context) error {
 	}
 	k.beforeFirstTable(ctx)
 	k.writeChanges()
-	close(k.ready)
-	for task.Await(ctx, k.node.Changed()) {
+	close(k.firstTableWritten)
+	for task.Await(ctx, k.node.TableChanged()) {
 		k.writeChanges()
 	}
 	return nil
 }
 
 // Ready is closed when the first table is in the kernel.
-func (k *tableKeeper) Ready() <-chan struct{} { return k.ready }
+func (k *tableKeeper) Ready() <-chan struct{} { return k.firstTableWritten }
 
 func (k *tableKeeper) String() string { return "table" }
 
@@ -82,14 +82,14 @@ func (k *tableKeeper) configure(c *health.Config) error {
 		return err
 	}
 	running := k.table != nil
-	k.config, k.table, k.failures = c, nil, map[health.ServiceID]string{}
+	k.config, k.table, k.kernelErrorByService = c, nil, map[health.ServiceID]string{}
 	configured := map[health.ServiceID]bool{}
 	for i := range c.Services {
 		configured[c.Services[i].ID] = true
 	}
-	k.retired = slices.DeleteFunc(slices.Clone(k.state.get().Services), func(id health.ServiceID) bool { return configured[id] })
+	k.servicesToDelete = slices.DeleteFunc(slices.Clone(k.state.get().OwnedServices), func(id health.ServiceID) bool { return configured[id] })
 	k.saveOwnedServicesLocked()
-	k.publishPortsLocked()
+	k.writeNATPortsFileLocked()
 	k.node.Configure(c, adopted)
 	if running {
 		k.writeChangesLocked()
@@ -99,7 +99,7 @@ func (k *tableKeeper) configure(c *health.Config) error {
 
 // readKernelWeightsLocked returns the kernel's weights in the services of c.
 func (k *tableKeeper) readKernelWeightsLocked(c *health.Config) (map[health.Member]uint32, error) {
-	if err := k.writer.List(); err != nil {
+	if err := k.writer.ReadServices(); err != nil {
 		return nil, err
 	}
 	adopted := map[health.Member]uint32{}
@@ -107,7 +107,7 @@ func (k *tableKeeper) readKernelWeightsLocked(c *health.Config) (map[health.Memb
 		id := c.Services[i].ID
 		// The audit keeps the servers of the other services current.
 		if s, _ := k.writer.Service(id); s.Servers == nil {
-			if err := k.writer.Read(id, time.Now()); err != nil {
+			if err := k.writer.ReadServers(id, time.Now()); err != nil {
 				return nil, err
 			}
 		}
@@ -121,20 +121,20 @@ func (k *tableKeeper) readKernelWeightsLocked(c *health.Config) (map[health.Memb
 
 // saveOwnedServicesLocked writes to the state file which services belong to this daemon.
 func (k *tableKeeper) saveOwnedServicesLocked() {
-	ours := slices.Clone(k.retired)
+	ours := slices.Clone(k.servicesToDelete)
 	for i := range k.config.Services {
 		ours = append(ours, k.config.Services[i].ID)
 	}
-	k.state.update(func(s *savedState) { s.Services = ours })
+	k.state.update(func(s *savedState) { s.OwnedServices = ours })
 }
 
-// publishPortsLocked lets saru know the ports of all configured servers under NAT, before
+// writeNATPortsFileLocked lets saru know the ports of all configured servers under NAT, before
 // any of them can be missing from the kernel.
-func (k *tableKeeper) publishPortsLocked() {
-	if k.portsFile == "" {
+func (k *tableKeeper) writeNATPortsFileLocked() {
+	if k.natPortsFile == "" {
 		return
 	}
-	if err := natports.Write(k.portsFile, writer.NATPorts(k.config)); err != nil {
+	if err := natports.Write(k.natPortsFile, writer.NATPorts(k.config)); err != nil {
 		k.events.warn(eventlog.KindSettings, "cannot save the ports of the servers under NAT, which saru needs if it starts while they are down: %v", err)
 	}
 }
@@ -160,7 +160,7 @@ func (k *tableKeeper) writeChangesLocked() {
 			changed = append(changed, i)
 		}
 	}
-	k.deleteRetiredLocked()
+	k.deleteUnconfiguredServicesLocked()
 
 	// The kernel is up to date. Only now is there time for the log and the state file.
 	for _, v := range k.node.TakeEvents() {
@@ -186,42 +186,42 @@ func hasSameRows(a, b *health.Entry) bool {
 
 func (k *tableKeeper) writeEntryLocked(e *health.Entry) (changes int) {
 	changes, err := k.writer.Set(e, time.Now())
-	k.counters.Changes += uint64(changes)
-	k.recordResultLocked(e.ID, err)
+	k.counters.KernelChanges += uint64(changes)
+	k.recordKernelResultLocked(e.ID, err)
 	return changes
 }
 
-func (k *tableKeeper) deleteRetiredLocked() {
-	before := len(k.retired)
-	k.retired = slices.DeleteFunc(k.retired, func(id health.ServiceID) bool {
-		if !k.recordResultLocked(id, k.writer.Delete(id)) {
+func (k *tableKeeper) deleteUnconfiguredServicesLocked() {
+	before := len(k.servicesToDelete)
+	k.servicesToDelete = slices.DeleteFunc(k.servicesToDelete, func(id health.ServiceID) bool {
+		if !k.recordKernelResultLocked(id, k.writer.Delete(id)) {
 			return false
 		}
-		k.counters.Changes++
-		k.events.info(kindService, "%s left the configuration and is deleted", id.Label())
+		k.counters.KernelChanges++
+		k.events.info(eventKindService, "%s left the configuration and is deleted", id.Label())
 		return true
 	})
-	if len(k.retired) < before {
+	if len(k.servicesToDelete) < before {
 		k.saveOwnedServicesLocked()
 	}
 }
 
-// recordResultLocked keeps the kernel's last answer on a service, and reports whether it was a
+// recordKernelResultLocked keeps the kernel's last answer on a service, and reports whether it was a
 // success. An error that repeats is logged once.
-func (k *tableKeeper) recordResultLocked(id health.ServiceID, err error) bool {
+func (k *tableKeeper) recordKernelResultLocked(id health.ServiceID, err error) bool {
 	if err == nil {
-		delete(k.failures, id)
+		delete(k.kernelErrorByService, id)
 		return true
 	}
 	k.counters.KernelErrors++
-	if text := err.Error(); text != k.failures[id] {
-		k.failures[id] = text
-		k.events.warn(eventlog.KindKernelState, "%s", formatFailure(id, text))
+	if text := err.Error(); text != k.kernelErrorByService[id] {
+		k.kernelErrorByService[id] = text
+		k.events.warn(eventlog.KindKernelState, "%s", formatKernelError(id, text))
 	}
 	return false
 }
 
-func formatFailure(id health.ServiceID, text string) string {
+func formatKernelError(id health.ServiceID, text string) string {
 	if id == allServices {
 		return text
 	}

@@ -15,8 +15,8 @@ import (
 
 // A maintenanceWatcher drains a server while a file in maintenance_dir is named after it.
 type maintenanceWatcher struct {
-	d     *daemon
-	files map[string]maintenanceFile
+	daemon *daemon
+	files  map[string]maintenanceFile
 	// lastError is kept so that an error is logged only once.
 	lastError string
 }
@@ -35,7 +35,7 @@ const firstLookupTimeout = 2 * time.Second
 // restart come from the state file, and need no name server.
 func (m *maintenanceWatcher) start(ctx context.Context) {
 	m.files = map[string]maintenanceFile{}
-	for name, servers := range m.d.state.get().MaintenanceByFile {
+	for name, servers := range m.daemon.state.get().MaintenanceByFile {
 		m.files[name] = maintenanceFile{servers: servers}
 	}
 	ctx, cancel := context.WithTimeout(ctx, firstLookupTimeout)
@@ -48,7 +48,7 @@ func (m *maintenanceWatcher) run(ctx context.Context) error {
 }
 
 func (m *maintenanceWatcher) syncWithDirectory(ctx context.Context) {
-	wanted, err := m.readDirectory(ctx, m.d.reloader.current.Load().Maintenance)
+	wanted, err := m.readDirectory(ctx, m.daemon.reloader.activeConfig.Load().MaintenanceDir)
 	if err == nil {
 		err = m.updateDrains(wanted)
 	}
@@ -56,7 +56,7 @@ func (m *maintenanceWatcher) syncWithDirectory(ctx context.Context) {
 		m.lastError = ""
 	} else if err.Error() != m.lastError {
 		m.lastError = err.Error()
-		m.d.events.warn(kindOperator, "maintenance_dir: %v", err)
+		m.daemon.events.warn(eventKindOperator, "maintenance_dir: %v", err)
 	}
 }
 
@@ -78,7 +78,7 @@ func (m *maintenanceWatcher) readDirectory(ctx context.Context, dir string) (wan
 
 func (m *maintenanceWatcher) resolveFile(ctx context.Context, name string) maintenanceFile {
 	f, known := m.files[name]
-	if isFollowed(m.d.reloader.current.Load().Settings, name) {
+	if isDNSServerName(m.daemon.reloader.activeConfig.Load().Settings, name) {
 		// The servers of a name with resolve= change, so the name is resolved again each time,
 		// and the drain moves with them.
 		f = maintenanceFile{}
@@ -86,9 +86,9 @@ func (m *maintenanceWatcher) resolveFile(ctx context.Context, name string) maint
 	if f.servers != nil || time.Now().Before(f.retryAt) {
 		return f
 	}
-	addrs, err := m.d.resolveServer(ctx, name)
+	addrs, err := m.daemon.resolveServer(ctx, name)
 	if err != nil && !known {
-		m.d.events.warn(kindOperator, "ignoring a file in maintenance_dir: %v", err)
+		m.daemon.events.warn(eventKindOperator, "ignoring a file in maintenance_dir: %v", err)
 	}
 	for _, a := range addrs {
 		f.servers = append(f.servers, health.Selector{Server: a})
@@ -100,17 +100,17 @@ func (m *maintenanceWatcher) resolveFile(ctx context.Context, name string) maint
 // updateDrains acts only when a file comes or goes, so directors whose directories differ do
 // not undo each other's drains.
 func (m *maintenanceWatcher) updateDrains(wanted []health.Selector) (err error) {
-	saved := m.d.state.get()
-	had := saved.Maintenance
-	if slices.Equal(had, wanted) && (saved.HasMarks || len(had) == 0) {
+	saved := m.daemon.state.get()
+	had := saved.MaintenanceServers
+	if slices.Equal(had, wanted) && (saved.HasFileMarkers || len(had) == 0) {
 		return nil
 	}
 	for _, s := range had {
-		if !saved.HasMarks {
-			err = errors.Join(err, m.d.node.AdoptMaintenance(s.Server))
+		if !saved.HasFileMarkers {
+			err = errors.Join(err, m.daemon.node.AdoptMaintenance(s.Server))
 		}
 		if !slices.Contains(wanted, s) {
-			m.d.node.EndMaintenance(s.Server)
+			m.daemon.node.EndMaintenance(s.Server)
 		}
 	}
 	for _, s := range wanted {
@@ -118,17 +118,17 @@ func (m *maintenanceWatcher) updateDrains(wanted []health.Selector) (err error) 
 		// exception from this drain, so the drain is given again.
 		ended := func(h health.Selector) bool { return h.Server.Addr() == s.Server.Addr() && !slices.Contains(wanted, h) }
 		if !slices.Contains(had, s) || slices.ContainsFunc(had, ended) {
-			err = errors.Join(err, m.d.node.BeginMaintenance(s.Server))
+			err = errors.Join(err, m.daemon.node.BeginMaintenance(s.Server))
 		}
 	}
 	if err == nil {
-		m.d.events.info(kindOperator, "maintenance_dir now names %d servers", len(wanted))
+		m.daemon.events.info(eventKindOperator, "maintenance_dir now names %d servers", len(wanted))
 		resolved := map[string][]health.Selector{}
 		for name, f := range m.files {
 			resolved[name] = f.servers
 		}
-		m.d.state.update(func(s *savedState) {
-			s.Maintenance, s.MaintenanceByFile, s.HasMarks, s.Orders = wanted, resolved, true, m.d.node.Orders()
+		m.daemon.state.update(func(s *savedState) {
+			s.MaintenanceServers, s.MaintenanceByFile, s.HasFileMarkers, s.Orders = wanted, resolved, true, m.daemon.node.Orders()
 		})
 	}
 	return err

@@ -8,11 +8,11 @@ import (
 	"saru/internal/checkd/api"
 )
 
-// listOrders lists the drains and forced verdicts in force, the oldest first.
-func (d *daemon) listOrders() (all []api.Order) {
-	services := d.reloader.current.Load().Services
+// listOperatorOrders lists the drains and forced verdicts in force, the oldest first.
+func (d *daemon) listOperatorOrders() (all []api.OperatorOrder) {
+	services := d.reloader.activeConfig.Load().Services
 	for _, o := range d.node.OrdersInForce() {
-		v := api.Order{Command: o.Topic + " " + o.Value, Since: o.Since}
+		v := api.OperatorOrder{Command: o.Topic + " " + o.Value, Since: o.Since}
 		switch o.Value {
 		case "yes":
 			v.Command = "drain"
@@ -25,15 +25,15 @@ func (d *daemon) listOrders() (all []api.Order) {
 		if o.Selector.Service != allServices {
 			v.Service = o.Selector.Service.Label()
 		}
-		v.Unused = true
-		for i := 0; i < len(services) && v.Unused; i++ {
-			v.Unused = !selection{o.Selector}.selectsPartOf(&services[i])
+		v.MatchesNoServer = true
+		for i := 0; i < len(services) && v.MatchesNoServer; i++ {
+			v.MatchesNoServer = !serverSelection{o.Selector}.selectsPartOf(&services[i])
 		}
-		if !v.Unused || o.Value != "no" {
+		if !v.MatchesNoServer || o.Value != "no" {
 			all = append(all, v)
 		}
 	}
-	slices.SortFunc(all, func(a, b api.Order) int {
+	slices.SortFunc(all, func(a, b api.OperatorOrder) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Server, b.Server), cmp.Compare(a.Service, b.Service))
 	})
 	return all
@@ -42,7 +42,7 @@ func (d *daemon) listOrders() (all []api.Order) {
 // appendServersNamedByOrders returns the services, plus a made-up service with the server of
 // each drain or forced verdict. An order may outlast its server or its service in the
 // configuration, and "checkd enable" must still find it.
-func (d *daemon) addOrderedServers(services []health.Service) []health.Service {
+func (d *daemon) appendServersNamedByOrders(services []health.Service) []health.Service {
 	all := slices.Clone(services)
 	for _, o := range d.node.OrdersInForce() {
 		if o.Value == "no" {

@@ -17,7 +17,7 @@ func isPathCheck(p *health.TargetCheck) bool {
 // addPathCheckRemedy sets the cause and the remedy of a server that fails a path check. While
 // another check fails too, the server is probably just down, so they are set only if the
 // server claims the virtual address on the LAN.
-func (e *serviceDescriber) addRemedy(r *api.Server, checks []*health.TargetCheck) {
+func (e *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.TargetCheck) {
 	if !slices.ContainsFunc(checks, isPathCheck) {
 		return
 	}
@@ -31,8 +31,9 @@ func (e *serviceDescriber) addRemedy(r *api.Server, checks []*health.TargetCheck
 			otherFails = true
 		case failed == nil:
 			failed, cause = p, v.Cause
-			// A verdict keeps its first cause, but a server may have rebooted or been half repaired since.
-			if last := e.results.lastResults(p.ID); len(last) > 0 {
+			// A verdict keeps its first cause, but a server may have rebooted or been half
+			// repaired since.
+			if last := e.checkResults.lastResults(p.ID); len(last) > 0 {
 				if latest := last[len(last)-1]; latest.Time.After(v.Since) && clientpath.Remedy(p, latest.Error) != nil {
 					cause = latest.Error
 				}
@@ -40,35 +41,35 @@ func (e *serviceDescriber) addRemedy(r *api.Server, checks []*health.TargetCheck
 		}
 	}
 	if failed != nil && (!otherFails || clientpath.Fault(cause).DivertsClients()) {
-		r.Cause, r.Remedy = cause, clientpath.Remedy(failed, cause)
+		r.StateCause, r.RemedyCommands = cause, clientpath.Remedy(failed, cause)
 	}
 }
 
-// pathProblems sums up the servers that fail their path check, as one problem for the status.
+// pathCheckProblems sums up the servers that fail their path check, as one problem for the status.
 // Such a server is set up wrongly, and unlike one that is down it looks healthy to its own
 // monitoring.
-type pathProblems struct {
-	first string
-	count int
+type pathCheckProblems struct {
+	firstMessage      string
+	failedServerCount int
 }
 
-func (p *pathProblems) add(s *api.Service) {
+func (p *pathCheckProblems) add(s *api.Service) {
 	for _, r := range s.Servers {
-		if r.Remedy == nil || r.State != api.Down && !clientpath.Fault(r.Cause).DivertsClients() {
+		if r.RemedyCommands == nil || r.State != api.ServerDown && !clientpath.Fault(r.StateCause).DivertsClients() {
 			continue
 		}
-		if p.count++; p.count == 1 {
-			p.first = fmt.Sprintf("%s: %v fails the path check: %s; 'checkd explain %[2]v' has the remedy", s.ID, r.Address.Addr(), r.Cause)
+		if p.failedServerCount++; p.failedServerCount == 1 {
+			p.firstMessage = fmt.Sprintf("%s: %v fails the path check: %s; 'checkd explain %[2]v' has the remedy", s.ID, r.Address.Addr(), r.StateCause)
 		}
 	}
 }
 
-func (p *pathProblems) lines() []string {
-	switch p.count {
+func (p *pathCheckProblems) lines() []string {
+	switch p.failedServerCount {
 	case 0:
 		return nil
 	case 1:
-		return []string{p.first}
+		return []string{p.firstMessage}
 	}
-	return []string{fmt.Sprintf("%s (%d servers fail it)", p.first, p.count)}
+	return []string{fmt.Sprintf("%s (%d servers fail it)", p.firstMessage, p.failedServerCount)}
 }

@@ -9,23 +9,23 @@ import (
 	"saru/test/released"
 )
 
-func TestReleasedFields(t *testing.T) {
+func TestReleasedFieldsStillExistInJSON(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": api.Status{}, "explain": api.Explanation{}, "reload": api.Configuration{}, "selection": api.Selection{},
+		"status": api.Status{}, "explain": api.ServerExplanation{}, "reload": api.Configuration{}, "selection": api.ServerSelection{},
 		"event": eventlog.Event{}, "cluster": cluster.Status{}, "state file": savedState{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
 	}
-	for _, kind := range []string{kindCheck, kindService, kindOperator} {
+	for _, kind := range []string{eventKindCheck, eventKindService, eventKindOperator} {
 		all = append(all, "event.kind = "+kind)
 	}
-	for _, state := range []string{api.Up, api.Down, api.Drained, api.Unchecked, api.Fallback, api.Leaving} {
+	for _, state := range []string{api.ServerUp, api.ServerDown, api.ServerDrained, api.ServerUnchecked, api.ServerFallback, api.ServerLeaving} {
 		all = append(all, "status.services[].servers[].state = "+state)
 	}
 	released.CheckOffered(t, "fields", all)
 }
 
-func TestReleasedRoutes(t *testing.T) {
+func TestReleasedRoutesStillExist(t *testing.T) {
 	released.CheckRoutes(t, "routes", (&daemon{events: new(eventLogger)}).routes())
 }

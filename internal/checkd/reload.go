@@ -20,29 +20,29 @@ import (
 // fileWatchInterval is how often the daemon looks at ldirectord.cf and maintenance_dir.
 const fileWatchInterval = time.Second
 
-// rereadRetryInterval is the pause before the configuration file is read again, after a reload
+// peerReloadRetryInterval is the pause before the configuration file is read again, after a reload
 // that a peer triggered has failed.
-const rereadRetryInterval = 10 * time.Second
+const peerReloadRetryInterval = 10 * time.Second
 
-// errSuperseded ends a load that nobody asked for, because an operator's reload has come.
-var errSuperseded = errors.New("a reload was requested meanwhile")
+// errLoadSuperseded ends a load that nobody asked for, because an operator's reload has come.
+var errLoadSuperseded = errors.New("a reload was requested meanwhile")
 
 // A reloader replaces the configuration: on request, at SIGHUP, when a peer does, and
 // when ldirectord.cf changes.
 type reloader struct {
-	d        *daemon
-	source   configSource
-	requests chan chan<- error
+	daemon         *daemon
+	source         configSource
+	reloadRequests chan chan<- error
 
-	// rereadRetry fires when a failed reload that a peer triggered is to be tried again. It is
+	// peerReloadRetry fires when a failed reload that a peer triggered is to be tried again. It is
 	// nil unless the error in the status comes only from such a reload. Only the goroutine of
 	// run uses it.
-	rereadRetry <-chan time.Time
+	peerReloadRetry <-chan time.Time
 
-	// mu is held to replace current, which the dnsFollower does too.
-	mu                sync.Mutex
-	current           atomic.Pointer[activeConfig]
-	accepted, refused atomic.Uint64
+	// mu is held to replace activeConfig, which the dnsUpdater does too.
+	mu                              sync.Mutex
+	activeConfig                    atomic.Pointer[activeConfig]
+	acceptedReloads, refusedReloads atomic.Uint64
 }
 
 // An activeConfig is the configuration in use. It is never modified.
@@ -52,7 +52,7 @@ type activeConfig struct {
 }
 
 func newReloader(d *daemon) *reloader {
-	return &reloader{d: d, source: configSource{path: d.Config, loader: d.Loader}, requests: make(chan chan<- error)}
+	return &reloader{daemon: d, source: configSource{path: d.ConfigPath, loader: d.Loader}, reloadRequests: make(chan chan<- error)}
 }
 
 func (r *reloader) run(ctx context.Context) error {
@@ -62,17 +62,17 @@ func (r *reloader) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case done := <-r.requests:
+		case done := <-r.reloadRequests:
 			done <- r.reload(ctx)
-		case <-r.d.Hangup:
+		case <-r.daemon.ReloadSignals:
 			r.reload(ctx)
 		case <-tick.C:
 			if r.source.needsReload() {
 				r.recordOutcome(r.reloadChangedFile(ctx))
 			}
-		case <-r.d.node.RereadRequests():
+		case <-r.daemon.node.ConfigRereadRequests():
 			r.reloadWithPeer(ctx)
-		case <-r.rereadRetry:
+		case <-r.peerReloadRetry:
 			r.reloadWithPeer(ctx)
 		}
 	}
@@ -82,7 +82,7 @@ func (r *reloader) run(ctx context.Context) error {
 func (r *reloader) requestReload(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
-	case r.requests <- done:
+	case r.reloadRequests <- done:
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()
@@ -93,15 +93,15 @@ func (r *reloader) requestReload(ctx context.Context) error {
 func (r *reloader) reload(ctx context.Context) error {
 	conf, err := r.source.load(ctx)
 	if err == nil {
-		err = r.agreeAndApply(ctx, conf)
+		err = r.awaitPeersAndApply(ctx, conf)
 	}
 	return r.recordOutcome(err)
 }
 
 // loadInterruptibly loads from a source, unless an operator's reload comes first. A silent
 // name server would hold the operator's reload up, so that reload is done at once, and the
-// error is errSuperseded.
-func (r *reloader) loadInterruptibly(ctx context.Context, s *configSource) (conf *loader.Result, err error) {
+// error is errLoadSuperseded.
+func (r *reloader) loadInterruptibly(ctx context.Context, s *configSource) (conf *loader.LoadedConfig, err error) {
 	loading, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan struct{})
@@ -113,15 +113,15 @@ func (r *reloader) loadInterruptibly(ctx context.Context, s *configSource) (conf
 	select {
 	case <-ended:
 		return conf, err
-	case done = <-r.requests:
-	case <-r.d.Hangup:
+	case done = <-r.reloadRequests:
+	case <-r.daemon.ReloadSignals:
 	}
 	cancel()
 	<-ended
 	if result := r.reload(ctx); done != nil {
 		done <- result
 	}
-	return nil, errSuperseded
+	return nil, errLoadSuperseded
 }
 
 // reloadChangedFile reloads because ldirectord.cf has changed. It refuses a file that has lost
@@ -132,10 +132,10 @@ func (r *reloader) reloadChangedFile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if had, has := len(r.current.Load().Services), len(conf.Services); 2*has < had {
-		return fmt.Errorf("%s: only %d of %d services are left; if the file is complete, run 'checkd reload'", cmp.Or(conf.Ldirectord, r.source.path), has, had)
+	if had, has := len(r.activeConfig.Load().Services), len(conf.Services); 2*has < had {
+		return fmt.Errorf("%s: only %d of %d services are left; if the file is complete, run 'checkd reload'", cmp.Or(conf.LdirectordPath, r.source.path), has, had)
 	}
-	return r.agreeAndApply(ctx, conf)
+	return r.awaitPeersAndApply(ctx, conf)
 }
 
 // reloadWithPeer reads the configuration file because a peer has a different configuration. It
@@ -146,59 +146,59 @@ func (r *reloader) reloadChangedFile(ctx context.Context) error {
 func (r *reloader) reloadWithPeer(ctx context.Context) {
 	trial := r.source
 	conf, err := r.loadInterruptibly(ctx, &trial)
-	if errors.Is(err, errSuperseded) {
+	if errors.Is(err, errLoadSuperseded) {
 		return
 	}
-	shown := r.current.Load().status.Errors
-	ownsErrors := shown == nil || r.rereadRetry != nil
+	shown := r.activeConfig.Load().status.ReloadErrors
+	ownsErrors := shown == nil || r.peerReloadRetry != nil
 	if err == nil {
-		if !r.d.node.IsProposedByPeer(&conf.Config) {
-			if r.rereadRetry != nil {
+		if !r.daemon.node.IsProposedByPeer(&conf.Config) {
+			if r.peerReloadRetry != nil {
 				r.setStatusErrors(nil)
 			}
-			r.rereadRetry = nil
+			r.peerReloadRetry = nil
 			return
 		}
 		r.source = trial
-		err = r.agreeAndApply(ctx, conf)
+		err = r.awaitPeersAndApply(ctx, conf)
 	}
 	if err == nil || err.Error() != strings.Join(shown, "\n") {
 		r.recordOutcome(err)
 	}
 	if err != nil && ownsErrors {
-		r.rereadRetry = time.After(rereadRetryInterval)
+		r.peerReloadRetry = time.After(peerReloadRetryInterval)
 	}
 }
 
-// agreeAndApply waits until the peers are ready for conf, and then applies it.
-func (r *reloader) agreeAndApply(ctx context.Context, conf *loader.Result) error {
-	if old := r.current.Load(); conf.Socket != old.Socket || conf.Metrics != old.Metrics {
+// awaitPeersAndApply waits until the peers are ready for conf, and then applies it.
+func (r *reloader) awaitPeersAndApply(ctx context.Context, conf *loader.LoadedConfig) error {
+	if old := r.activeConfig.Load(); conf.SocketPath != old.SocketPath || conf.MetricsAddr != old.MetricsAddr {
 		return fmt.Errorf("%s: [control] cannot change at a reload; restart checkd, which disturbs no traffic", r.source.path)
 	}
-	if err := r.d.node.Reload(ctx, conf.Cluster); err != nil {
+	if err := r.daemon.node.ReloadClusterSettings(ctx, conf.Cluster); err != nil {
 		return err
 	}
-	r.d.dns.prefetch(ctx, conf.Settings)
-	r.d.node.AgreeOnReload(ctx, &conf.Config)
+	r.daemon.dns.prefetchNewNames(ctx, conf.Settings)
+	r.daemon.node.AgreeOnReload(ctx, &conf.Config)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	return r.apply(conf)
 }
 
-func (r *reloader) apply(conf *loader.Result) error {
-	d := r.d
+func (r *reloader) apply(conf *loader.LoadedConfig) error {
+	d := r.daemon
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := d.dns.configure(conf); err != nil {
 		return err
 	}
-	d.results.retainOnly(conf.Probes)
+	d.checkResults.retainOnly(conf.Probes)
 	d.shortages.configure(&conf.Config)
-	d.scheduler.LimitPrograms(conf.MaxPrograms)
+	d.checkScheduler.LimitPrograms(conf.MaxPrograms)
 	d.alerts.Configure(conf.Settings)
-	r.current.Store(&activeConfig{conf.Settings, api.Configuration{
-		File: r.source.path, Digest: d.node.Status().Config, Loaded: time.Now(), Remarks: conf.Remarks,
+	r.activeConfig.Store(&activeConfig{conf.Settings, api.Configuration{
+		File: r.source.path, Digest: d.node.Status().ConfigDigest, LoadedAt: time.Now(), Remarks: conf.Remarks,
 	}})
 	d.events.info(eventlog.KindSettings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
 	for _, remark := range slices.Concat(conf.Remarks, sysctlAdvice(&conf.Config, isSysctlOff), d.shortages.neighbourWarnings()) {
@@ -210,24 +210,24 @@ func (r *reloader) apply(conf *loader.Result) error {
 // recordOutcome counts a reload as accepted or refused, and reports its error, which it
 // returns.
 func (r *reloader) recordOutcome(err error) error {
-	if errors.Is(err, errSuperseded) {
+	if errors.Is(err, errLoadSuperseded) {
 		return err
 	}
-	if r.rereadRetry = nil; err == nil {
-		r.accepted.Add(1)
+	if r.peerReloadRetry = nil; err == nil {
+		r.acceptedReloads.Add(1)
 		return nil
 	}
 	lines := strings.Split(err.Error(), "\n")
 	r.setStatusErrors(lines)
-	r.refused.Add(1)
-	r.d.events.warn(eventlog.KindSettings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
+	r.refusedReloads.Add(1)
+	r.daemon.events.warn(eventlog.KindSettings, "reload refused, the old configuration stays: %s", strings.Join(lines, "; "))
 	return err
 }
 
 func (r *reloader) setStatusErrors(lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	next := *r.current.Load()
-	next.status.Errors = lines
-	r.current.Store(&next)
+	next := *r.activeConfig.Load()
+	next.status.ReloadErrors = lines
+	r.activeConfig.Store(&next)
 }

@@ -11,15 +11,15 @@ import (
 // A resultLog keeps the last results of each check, for "checkd explain".
 type resultLog struct {
 	mu sync.Mutex
-	// histories has an entry for each configured check. The entry is nil until the check has
+	// historyByCheck has an entry for each configured check. The entry is nil until the check has
 	// run here.
-	histories map[health.TargetCheckID]*resultHistory
-	outcomes  [checker.Failed + 1]uint64
+	historyByCheck    map[health.TargetCheckID]*resultHistory
+	runCountByOutcome [checker.Failed + 1]uint64
 }
 
 type resultHistory struct {
-	ring  [10]api.Result
-	added int
+	ring       [10]api.CheckResult
+	totalAdded int
 }
 
 // retainOnly forgets the results of all checks but the given ones.
@@ -28,32 +28,32 @@ func (r *resultLog) retainOnly(checks []*health.TargetCheck) {
 	defer r.mu.Unlock()
 	kept := make(map[health.TargetCheckID]*resultHistory, len(checks))
 	for _, p := range checks {
-		kept[p.ID] = r.histories[p.ID]
+		kept[p.ID] = r.historyByCheck[p.ID]
 	}
-	r.histories = kept
+	r.historyByCheck = kept
 }
 
 func (r *resultLog) add(result *checker.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.outcomes[result.Outcome]++
-	h, configured := r.histories[result.Probe.ID]
+	r.runCountByOutcome[result.Outcome]++
+	h, configured := r.historyByCheck[result.Probe.ID]
 	if !configured {
 		return
 	}
 	if h == nil {
 		h = new(resultHistory)
-		r.histories[result.Probe.ID] = h
+		r.historyByCheck[result.Probe.ID] = h
 	}
-	h.ring[h.added%len(h.ring)] = api.Result{Time: result.Start, Seconds: result.Duration.Seconds(), Error: result.Cause}
-	h.added++
+	h.ring[h.totalAdded%len(h.ring)] = api.CheckResult{Time: result.Start, DurationSeconds: result.Duration.Seconds(), Error: result.Cause}
+	h.totalAdded++
 }
 
-func (r *resultLog) lastResults(id health.TargetCheckID) (last []api.Result) {
+func (r *resultLog) lastResults(id health.TargetCheckID) (last []api.CheckResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if h := r.histories[id]; h != nil {
-		for i := max(h.added-len(h.ring), 0); i < h.added; i++ {
+	if h := r.historyByCheck[id]; h != nil {
+		for i := max(h.totalAdded-len(h.ring), 0); i < h.totalAdded; i++ {
 			last = append(last, h.ring[i%len(h.ring)])
 		}
 	}
@@ -63,5 +63,5 @@ func (r *resultLog) lastResults(id health.TargetCheckID) (last []api.Result) {
 func (r *resultLog) fillCounters(c *api.Counters) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c.Passed, c.Failed, c.Inconclusive = r.outcomes[checker.Passed], r.outcomes[checker.Failed], r.outcomes[checker.Inconclusive]
+	c.ChecksPassed, c.ChecksFailed, c.ChecksInconclusive = r.runCountByOutcome[checker.Passed], r.runCountByOutcome[checker.Failed], r.runCountByOutcome[checker.Inconclusive]
 }

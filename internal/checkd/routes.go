@@ -15,13 +15,15 @@ import (
 // routes returns the control socket's handler, which package api describes.
 func (d *daemon) routes() http.Handler {
 	force := func(status health.Status) func(health.Selector) error {
-		return func(s health.Selector) error { return d.node.Force(s, status) }
+		return func(s health.Selector) error { return d.node.ForceVerdict(s, status) }
 	}
-	enable := func(s health.Selector) error { return errors.Join(d.node.Force(s, health.Unknown), d.node.Enable(s)) }
+	enable := func(s health.Selector) error {
+		return errors.Join(d.node.ForceVerdict(s, health.Unknown), d.node.EnableServers(s))
+	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /events", d.events.recent.Serve)
+	mux.HandleFunc("GET /events", d.events.recentEvents.Serve)
 	mux.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, d.node.Status()) })
-	for pattern, answer := range map[string]answerFunc{
+	for pattern, answer := range map[string]controlHandlerFunc{
 		"GET /status":      func(r *http.Request) (any, error) { return d.status(r.FormValue("brief") == ""), nil },
 		"GET /explain":     d.answerExplain,
 		"POST /reload":     d.answerReload,
@@ -32,7 +34,7 @@ func (d *daemon) routes() http.Handler {
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			r.Body = http.MaxBytesReader(w, r.Body, 4096)
-			if !task.Await(r.Context(), d.keeper.Ready()) {
+			if !task.Await(r.Context(), d.tableKeeper.Ready()) {
 				http.Error(w, "checkd is stopping", http.StatusServiceUnavailable)
 			} else if v, err := answer(r); err != nil {
 				http.Error(w, err.Error(), http.StatusBadRequest)
@@ -44,11 +46,11 @@ func (d *daemon) routes() http.Handler {
 	return mux
 }
 
-// An answerFunc answers a request once the table is in the kernel. Its errors are bad input.
-type answerFunc func(*http.Request) (any, error)
+// A controlHandlerFunc answers a request once the table is in the kernel. Its errors are bad input.
+type controlHandlerFunc func(*http.Request) (any, error)
 
 func (d *daemon) answerExplain(r *http.Request) (any, error) {
-	s, err := d.resolveSelection(r.Context(), api.Selection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.current.Load().Services)
+	s, err := d.resolveSelection(r.Context(), api.ServerSelection{Server: r.FormValue("server"), Service: r.FormValue("service")}, d.reloader.activeConfig.Load().Services)
 	if err != nil {
 		return nil, err
 	}
@@ -56,42 +58,42 @@ func (d *daemon) answerExplain(r *http.Request) (any, error) {
 	if r.FormValue("peers") != "" {
 		peers = d.countConnsOnPeers(r.Context(), s)
 	}
-	e := d.explain(s, true)
+	e := d.explainServers(s, true)
 	e.Peers = peers
 	return e, nil
 }
 
 func (d *daemon) answerReload(r *http.Request) (any, error) {
 	err := d.reloader.requestReload(r.Context())
-	return d.reloader.current.Load().status, err
+	return d.reloader.activeConfig.Load().status, err
 }
 
 // orderHandler returns the handler of an order. The handler answers when this director's
 // kernel follows the order.
-func (d *daemon) orderHandler(name string, give func(health.Selector) error) answerFunc {
+func (d *daemon) orderHandler(name string, give func(health.Selector) error) controlHandlerFunc {
 	return func(r *http.Request) (any, error) {
-		var requested api.Selection
+		var requested api.ServerSelection
 		body := json.NewDecoder(r.Body)
 		// A misspelt "server" would otherwise select the whole service.
 		body.DisallowUnknownFields()
 		if err := body.Decode(&requested); err != nil {
 			return nil, err
 		}
-		services := d.reloader.current.Load().Services
+		services := d.reloader.activeConfig.Load().Services
 		if name == "enable" {
-			services = d.addOrderedServers(services)
+			services = d.appendServersNamedByOrders(services)
 		}
 		s, err := d.resolveSelection(r.Context(), requested, services)
 		if err != nil {
 			return nil, err
 		}
-		d.events.info(kindOperator, "%s %s in %s", name, cmp.Or(requested.Server, "all servers"), cmp.Or(requested.Service, "all services"))
+		d.events.info(eventKindOperator, "%s %s in %s", name, cmp.Or(requested.Server, "all servers"), cmp.Or(requested.Service, "all services"))
 		for _, one := range s {
 			if err := give(one); err != nil {
 				return nil, err
 			}
 		}
-		d.keeper.writeChanges()
-		return d.explain(s, false), nil
+		d.tableKeeper.writeChanges()
+		return d.explainServers(s, false), nil
 	}
 }

@@ -42,7 +42,7 @@ func RunChecksOnce(ctx context.Context, out io.Writer, s *settings.Settings) err
 			failed++
 		}
 	}
-	printUncheckedPaths(out, results[len(s.Probes):])
+	printExtraPathCheckResults(out, results[len(s.Probes):])
 	if failed > 0 {
 		return fmt.Errorf("%d of %d checks did not pass", failed, len(s.Probes))
 	}
@@ -62,7 +62,7 @@ func missingPathChecks(c *health.Config) (checks []*health.TargetCheck) {
 	return checks
 }
 
-func printUncheckedPaths(out io.Writer, results []checker.Result) {
+func printExtraPathCheckResults(out io.Writer, results []checker.Result) {
 	passed, failed, obstacles := 0, 0, []string(nil)
 	for _, r := range results {
 		switch {

@@ -14,14 +14,14 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// A selection is the real servers that a command names, with host and service names resolved.
-type selection []health.Selector
+// A serverSelection is the real servers that a command names, with host and service names resolved.
+type serverSelection []health.Selector
 
 // resolveSelection fails unless s matches something in the services, because a typing error
 // must not pass for a drain.
-func (d *daemon) resolveSelection(ctx context.Context, s api.Selection, services []health.Service) (found selection, err error) {
+func (d *daemon) resolveSelection(ctx context.Context, s api.ServerSelection, services []health.Service) (found serverSelection, err error) {
 	s.Server, s.Service = strings.TrimSpace(s.Server), strings.TrimSpace(s.Service)
-	if s == (api.Selection{}) {
+	if s == (api.ServerSelection{}) {
 		return nil, errors.New("name a real server, or a service with --service")
 	}
 	servers := []netip.AddrPort{{}}
@@ -34,7 +34,7 @@ func (d *daemon) resolveSelection(ctx context.Context, s api.Selection, services
 	for _, service := range services {
 		var id health.ServiceID
 		if s.Service != "" {
-			if service.ID == allServices || !hasName(&service, s.Service) {
+			if service.ID == allServices || !serviceHasName(&service, s.Service) {
 				continue
 			}
 			id, named = service.ID, true
@@ -63,7 +63,7 @@ func (d *daemon) resolveServer(ctx context.Context, server string) (all []netip.
 	if addr, err := netip.ParseAddr(name); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(addr.Unmap(), port)}, nil
 	}
-	if all, followed := serversForName(d.reloader.current.Load().Settings, name, port); followed {
+	if all, followed := serversForName(d.reloader.activeConfig.Load().Settings, name, port); followed {
 		return all, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
@@ -78,9 +78,9 @@ func (d *daemon) resolveServer(ctx context.Context, server string) (all []netip.
 	return all, nil
 }
 
-// hasName reports whether name stands for the service. It accepts the service's name, its
+// serviceHasName reports whether name stands for the service. It accepts the service's name, its
 // label with or without the first word, and its ID as ipvsadm prints it.
-func hasName(s *health.Service, name string) bool {
+func serviceHasName(s *health.Service, name string) bool {
 	_, short, _ := strings.Cut(s.ID.Label(), " ")
 	return slices.ContainsFunc([]string{s.Name, s.ID.Label(), short, s.ID.String()}, func(n string) bool {
 		return slices.EqualFunc(strings.Fields(n), strings.Fields(name), strings.EqualFold)
@@ -97,7 +97,7 @@ func matchesServer(pattern, server netip.AddrPort) bool {
 }
 
 // selectsPartOf reports whether s selects any part of a service.
-func (s selection) selectsPartOf(service *health.Service) bool {
+func (s serverSelection) selectsPartOf(service *health.Service) bool {
 	return slices.ContainsFunc(s, func(one health.Selector) bool {
 		return (one.Service == allServices || one.Service == service.ID) && hasServer(service, one.Server)
 	})
@@ -105,7 +105,7 @@ func (s selection) selectsPartOf(service *health.Service) bool {
 
 // selectsServer reports whether s selects a server. The caller has made sure that s selects a
 // part of the server's service.
-func (s selection) selectsServer(server netip.AddrPort) bool {
+func (s serverSelection) selectsServer(server netip.AddrPort) bool {
 	return slices.ContainsFunc(s, func(one health.Selector) bool { return matchesServer(one.Server, server) })
 }
 

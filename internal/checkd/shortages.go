@@ -17,17 +17,17 @@ import (
 // out of a resource, such as file descriptors. The operator then gets one problem for each
 // resource and not one for each server.
 type shortageTracker struct {
-	mu      sync.Mutex
-	kinds   map[string]*shortageRecord
-	servers []netip.Addr
+	mu            sync.Mutex
+	recordsByKind map[string]*shortageRecord
+	servers       []netip.Addr
 
-	// warnings caches the warnings about the neighbour table until warningsExpireAt.
-	warnings         []string
-	warningsExpireAt time.Time
+	// cachedNeighbourWarnings caches the warnings about the neighbour table until warningsExpireAt.
+	cachedNeighbourWarnings []string
+	warningsExpireAt        time.Time
 }
 
 type shortageRecord struct {
-	runs uint64
+	affectedCheckRuns uint64
 	// expiresAt is when the shortage counts as over, unless another run meets it.
 	expiresAt    time.Time
 	lastLoggedAt time.Time
@@ -60,15 +60,15 @@ func (s *shortageTracker) configure(c *health.Config) {
 func (s *shortageTracker) recordRun(r *checker.Result, now time.Time) (line string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.kinds == nil {
-		s.kinds = map[string]*shortageRecord{}
+	if s.recordsByKind == nil {
+		s.recordsByKind = map[string]*shortageRecord{}
 	}
-	record := s.kinds[r.Shortage]
+	record := s.recordsByKind[r.Shortage]
 	if record == nil {
 		record = new(shortageRecord)
-		s.kinds[r.Shortage] = record
+		s.recordsByKind[r.Shortage] = record
 	}
-	record.runs++
+	record.affectedCheckRuns++
 	// The problem stays until the check has run again, even if that run has an extended
 	// timeout.
 	const margin = 5 * time.Second
@@ -92,7 +92,7 @@ func (s *shortageTracker) addProblems(problems []string, now time.Time) []string
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, kind := range shortage.Kinds {
-		if record := s.kinds[kind]; record != nil && now.Before(record.expiresAt) {
+		if record := s.recordsByKind[kind]; record != nil && now.Before(record.expiresAt) {
 			problems = slices.DeleteFunc(problems, func(p string) bool { return strings.HasSuffix(p, shortage.Cause(kind)) })
 			problems = append(problems, s.describeLocked(kind))
 		}
@@ -104,8 +104,8 @@ func (s *shortageTracker) addProblems(problems []string, now time.Time) []string
 func (s *shortageTracker) stats(kind string, now time.Time) (runs uint64, present bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if record := s.kinds[kind]; record != nil {
-		return record.runs, now.Before(record.expiresAt)
+	if record := s.recordsByKind[kind]; record != nil {
+		return record.affectedCheckRuns, now.Before(record.expiresAt)
 	}
 	return 0, false
 }
@@ -114,7 +114,7 @@ func (s *shortageTracker) stats(kind string, now time.Time) (runs uint64, presen
 // routes is slow on a router, so the answer is cached for twenty times as long as it took.
 func (s *shortageTracker) neighbourWarnings() []string {
 	s.mu.Lock()
-	warnings, servers, start := s.warnings, s.servers, time.Now()
+	warnings, servers, start := s.cachedNeighbourWarnings, s.servers, time.Now()
 	current := start.Before(s.warningsExpireAt)
 	s.mu.Unlock()
 	if current {
@@ -123,6 +123,6 @@ func (s *shortageTracker) neighbourWarnings() []string {
 	warnings = shortage.NeighbourWarnings(servers)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.warnings, s.warningsExpireAt = warnings, time.Now().Add(20*time.Since(start))
+	s.cachedNeighbourWarnings, s.warningsExpireAt = warnings, time.Now().Add(20*time.Since(start))
 	return warnings
 }

@@ -40,15 +40,15 @@ type configSource struct {
 
 // load loads the configuration. If a name server failed, the error is one of config.NotReadyf,
 // because the file may be right.
-func (s *configSource) load(ctx context.Context) (*loader.Result, error) {
+func (s *configSource) load(ctx context.Context) (*loader.LoadedConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	l := s.loader
-	w := &loadObserver{Files: l.Files, resolver: l.Resolver, stamps: map[string]fileStamp{s.watchedPath: stampOf(s.watchedPath)}, digests: map[string]fileDigest{}}
-	l.Files, l.Resolver, l.DeferNames = w, w, true
+	w := &loadObserver{Files: l.Files, resolver: l.Resolver, stamps: map[string]fileStamp{s.watchedPath: readFileStamp(s.watchedPath)}, digests: map[string]fileDigest{}}
+	l.Files, l.Resolver, l.SkipDNSServers = w, w, true
 	conf, err := l.Load(ctx, s.path)
 	if err == nil {
-		s.watchedPath = conf.Ldirectord
+		s.watchedPath = conf.LdirectordPath
 	}
 	s.loadedStamp, s.loadedDigest, s.retryAt = w.stamps[s.watchedPath], w.digests[s.watchedPath], time.Time{}
 	if err != nil && w.hasResolverFailed {
@@ -63,7 +63,7 @@ func (s *configSource) load(ctx context.Context) (*loader.Result, error) {
 // with the same content is no change: ldirectord's callback makes one at each reload.
 func (s *configSource) needsReload() bool {
 	before := s.lastSeenStamp
-	s.lastSeenStamp = stampOf(s.watchedPath)
+	s.lastSeenStamp = readFileStamp(s.watchedPath)
 	if s.lastSeenStamp == before && s.lastSeenStamp != s.loadedStamp {
 		if text, err := s.loader.Files.ReadFile(s.watchedPath); err == nil && sha256.Sum256(text) == s.loadedDigest {
 			s.loadedStamp = s.lastSeenStamp
@@ -76,12 +76,12 @@ type fileDigest = [sha256.Size]byte
 
 // A fileStamp changes whenever its file does. It is zero for a missing file.
 type fileStamp struct {
-	inode   uint64
-	size    int64
-	changed unix.Timespec
+	inode uint64
+	size  int64
+	ctime unix.Timespec
 }
 
-func stampOf(path string) fileStamp {
+func readFileStamp(path string) fileStamp {
 	var st unix.Stat_t
 	if unix.Stat(path, &st) != nil {
 		return fileStamp{}
@@ -102,7 +102,7 @@ type loadObserver struct {
 }
 
 func (w *loadObserver) ReadFile(name string) ([]byte, error) {
-	w.stamps[name] = stampOf(name)
+	w.stamps[name] = readFileStamp(name)
 	text, err := w.Files.ReadFile(name)
 	w.digests[name] = sha256.Sum256(text)
 	return text, err

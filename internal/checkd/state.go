@@ -15,23 +15,23 @@ import (
 // A savedState is the content of the state file, which lets a restarted checkd continue. Its
 // slices are replaced, never modified.
 type savedState struct {
-	// Services lists the services that belong to this daemon. They are listed before they
+	// OwnedServices lists the services that belong to this daemon. They are listed before they
 	// enter the kernel.
-	Services []health.ServiceID `json:"services"`
-	Orders   []cluster.Order    `json:"orders"`
-	// Maintenance lists the servers that files in maintenance_dir drain.
-	Maintenance []health.Selector `json:"maintenance"`
+	OwnedServices []health.ServiceID `json:"services"`
+	Orders        []cluster.Order    `json:"orders"`
+	// MaintenanceServers lists the servers that files in maintenance_dir drain.
+	MaintenanceServers []health.Selector `json:"maintenance"`
 
-	// MaintenanceByFile has the servers of Maintenance by the name of their file.
+	// MaintenanceByFile has the entries of MaintenanceServers by the name of their file.
 	MaintenanceByFile map[string][]health.Selector `json:"resolved"`
 	// HasFileMarkers is true if the cluster's orders record that the drains of
 	// MaintenanceServers come from files. Version 0.2.0 did not record that.
-	HasMarks bool `json:"marked"`
+	HasFileMarkers bool `json:"marked"`
 
 	// AgentFlags has the down and drain flags that agents on the real servers have set.
 	AgentFlags cluster.AgentFlags `json:"words,omitempty"`
-	// Names has the last endpoints of each name with resolve=.
-	Names map[string][]string `json:"names,omitempty"`
+	// EndpointsByDNSName has the last endpoints of each name with resolve=.
+	EndpointsByDNSName map[string][]string `json:"names,omitempty"`
 }
 
 // A stateFile lies beside the control socket, so a reboot removes it together with the

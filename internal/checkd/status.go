@@ -15,20 +15,20 @@ import (
 // A tableSnapshot is the tableKeeper's state at one moment. It is read without the keeper's
 // lock.
 type tableSnapshot struct {
-	services []serviceSnapshot
-	failures []string
-	// foreignServices counts the services of other programs.
-	foreignServices int
-	counters        api.Counters
+	services     []serviceSnapshot
+	kernelErrors []string
+	// foreignServiceCount counts the services of other programs.
+	foreignServiceCount int
+	counters            api.Counters
 }
 
 // A serviceSnapshot is one virtual service as it is configured, as it is wanted, and as the
 // kernel has it.
 type serviceSnapshot struct {
 	*health.Service
-	want    health.Entry
-	have    writer.Service
-	failure string
+	wantedEntry   health.Entry
+	kernelService writer.Service
+	kernelError   string
 	// keepsPersistentClients is true if known clients keep coming to a server of weight 0.
 	keepsPersistentClients bool
 }
@@ -36,48 +36,48 @@ type serviceSnapshot struct {
 func (k *tableKeeper) snapshot() tableSnapshot {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	snap := tableSnapshot{services: make([]serviceSnapshot, len(k.table)), foreignServices: k.writer.Len(), counters: k.counters}
+	snap := tableSnapshot{services: make([]serviceSnapshot, len(k.table)), foreignServiceCount: k.writer.ServiceCount(), counters: k.counters}
 	for i, want := range k.table {
 		have, exists := k.writer.Service(want.ID)
 		if exists {
-			snap.foreignServices--
+			snap.foreignServiceCount--
 		}
 		sticky := want.Persistent > 0 && !k.writer.ExpiresTemplates()
-		snap.services[i] = serviceSnapshot{&k.config.Services[i], want, have, k.failures[want.ID], sticky}
+		snap.services[i] = serviceSnapshot{&k.config.Services[i], want, have, k.kernelErrorByService[want.ID], sticky}
 	}
-	for id, text := range k.failures {
-		snap.failures = append(snap.failures, formatFailure(id, text))
+	for id, text := range k.kernelErrorByService {
+		snap.kernelErrors = append(snap.kernelErrors, formatKernelError(id, text))
 	}
-	slices.Sort(snap.failures)
+	slices.Sort(snap.kernelErrors)
 	return snap
 }
 
 func (d *daemon) status(withServices bool) *api.Status {
-	snap, shared, alerts := d.keeper.snapshot(), d.node.Status(), d.alerts.Stats()
+	snap, shared, alerts := d.tableKeeper.snapshot(), d.node.Status(), d.alerts.Stats()
 	st := &api.Status{
-		Node: shared.Node, PID: os.Getpid(), Started: d.startedAt, Blind: shared.Blind,
-		Configuration: d.reloader.current.Load().status, Counters: snap.counters,
-		Totals: api.Totals{Foreign: snap.foreignServices, Checks: shared.Checks, ChecksHere: shared.ChecksHere},
+		Node: shared.Node, PID: os.Getpid(), StartedAt: d.startedAt, UnreachableServersProblem: shared.UnreachableServersProblem,
+		Configuration: d.reloader.activeConfig.Load().status, Counters: snap.counters,
+		Totals: api.Totals{ForeignServices: snap.foreignServiceCount, Checks: shared.CheckCount, ChecksRunHere: shared.ChecksRunHere},
 	}
-	st.Configuration.Digest, st.Orders = shared.Config, d.listOrders()
-	d.results.fillCounters(&st.Counters)
-	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.accepted.Load(), d.reloader.refused.Load()
-	st.Counters.Alerts, st.Counters.FailedAlerts = alerts.Sent, alerts.Failed
+	st.Configuration.Digest, st.Orders = shared.ConfigDigest, d.listOperatorOrders()
+	d.checkResults.fillCounters(&st.Counters)
+	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.acceptedReloads.Load(), d.reloader.refusedReloads.Load()
+	st.Counters.AlertsSent, st.Counters.FailedAlerts = alerts.Sent, alerts.Failed
 	for _, p := range shared.Peers {
-		st.Peers = append(st.Peers, api.Peer{Node: p.Name, Address: p.Addr.String(), Digest: p.Config, Blind: p.Blind})
+		st.Peers = append(st.Peers, api.Peer{Node: p.Name, Address: p.Addr.String(), ConfigDigest: p.ConfigDigest, CannotReachServers: p.CannotReachServers})
 	}
-	for _, line := range st.Configuration.Errors {
+	for _, line := range st.Configuration.ReloadErrors {
 		st.Problems = append(st.Problems, "reload refused: "+line)
 	}
 	// The list is cut short, because each service names its own failure too.
 	const maxFailures = 20
-	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.sparedServerProblem(), snap.failures[:min(len(snap.failures), maxFailures)])
+	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.failedServerInUseProblem(), snap.kernelErrors[:min(len(snap.kernelErrors), maxFailures)])
 	d.dns.addToStatus(st)
-	d.hosts.addToStatus(st)
-	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, sysctlAdvice(&d.reloader.current.Load().Config, isSysctlOff), d.shortages.neighbourWarnings())
+	d.hostWatcher.addToStatus(st)
+	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, sysctlAdvice(&d.reloader.activeConfig.Load().Config, isSysctlOff), d.shortages.neighbourWarnings())
 	st.Problems = d.shortages.addProblems(st.Problems, time.Now())
 	e := serviceDescriber{daemon: d}
-	var paths pathProblems
+	var paths pathCheckProblems
 	for _, s := range snap.services {
 		v := e.describeService(&s)
 		paths.add(&v)
@@ -91,11 +91,11 @@ func (d *daemon) status(withServices bool) *api.Status {
 
 // failedServerInUseProblem returns a problem if a failed server still gets traffic because
 // only this director has seen it fail.
-func (snap *tableSnapshot) sparedServerProblem() []string {
+func (snap *tableSnapshot) failedServerInUseProblem() []string {
 	for _, s := range snap.services {
-		if i := slices.IndexFunc(s.want.Rows, func(r health.Row) bool { return r.Reason == health.Spared }); i >= 0 {
+		if i := slices.IndexFunc(s.wantedEntry.Rows, func(r health.Row) bool { return r.Reason == health.Spared }); i >= 0 {
 			return []string{fmt.Sprintf("%s: %s has failed but stays in use: one director alone takes out at most half of a service in %v, "+
-				"and never its last server; set a fallback, or use 'checkd force down'", s.ID.Label(), formatAddress(s.want.Rows[i].Addr), health.GuardWindow)}
+				"and never its last server; set a fallback, or use 'checkd force down'", s.ID.Label(), formatAddress(s.wantedEntry.Rows[i].Addr), health.GuardWindow)}
 		}
 	}
 	return nil
@@ -103,26 +103,26 @@ func (snap *tableSnapshot) sparedServerProblem() []string {
 
 func clusterProblems(st *cluster.Status) (problems []string) {
 	add := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
-	if st.Blind != "" {
-		add("%s", st.Blind)
+	if st.UnreachableServersProblem != "" {
+		add("%s", st.UnreachableServersProblem)
 	}
-	if st.Unable != "" {
-		add("%s", st.Unable)
+	if st.UnrunnableChecksProblem != "" {
+		add("%s", st.UnrunnableChecksProblem)
 	}
-	if st.Missed != "" {
-		add("%s", st.Missed)
+	if st.LocalFailuresProblem != "" {
+		add("%s", st.LocalFailuresProblem)
 	}
-	if st.Held > 0 {
-		add("%d checks fail, but their servers stay in use: this director may be cut off from the network", st.Held)
+	if st.HeldBackFailures > 0 {
+		add("%d checks fail, but their servers stay in use: this director may be cut off from the network", st.HeldBackFailures)
 	}
-	for _, addr := range st.Missing {
+	for _, addr := range st.SilentPeers {
 		add("the checkd at %v does not answer", addr)
 	}
 	for _, p := range st.Peers {
-		if p.OtherConfig {
+		if p.HasOtherConfig {
 			add("%s has another configuration, so its table may differ; copy the file and reload", p.Name)
 		}
-		if p.Blind {
+		if p.CannotReachServers {
 			add("%s cannot reach real servers that other directors reach", p.Name)
 		}
 	}

@@ -114,7 +114,7 @@ func countFailureRows(s checkd.Service) (rows int) {
 	return rows
 }
 
-func isDown(s checkd.Server) bool { return s.State == checkd.Down }
+func isDown(s checkd.Server) bool { return s.State == checkd.ServerDown }
 
 // moveToFront returns the elements in their order, but with the urgent ones first.
 func moveToFront[T any](all []T, urgent func(T) bool) []T {

@@ -61,8 +61,8 @@ func TestSelectRowsFiltersAndPutsFailuresFirst(t *testing.T) {
 	}
 	for find, want := range map[string]string{"": "mail 4 3 web 1 +1", "WEB": "web 1 2 +0", "down": "mail 4 +0", "21:2": "web 2 +0", "x": "+0"} {
 		shown, omitted := selectRows([]checkd.Service{
-			{Name: "web", Up: true, Servers: []checkd.Server{server(1, checkd.Up), server(2, checkd.Up)}},
-			{Name: "mail", Up: true, Servers: []checkd.Server{server(3, checkd.Up), server(4, checkd.Down)}},
+			{Name: "web", Up: true, Servers: []checkd.Server{server(1, checkd.ServerUp), server(2, checkd.ServerUp)}},
+			{Name: "mail", Up: true, Servers: []checkd.Server{server(3, checkd.ServerUp), server(4, checkd.ServerDown)}},
 		}, find, 3)
 		got := ""
 		for _, s := range shown {
@@ -85,14 +85,14 @@ func TestSelectRowsShowsFailuresOfAllServices(t *testing.T) {
 		for i := range all {
 			all[i] = checkd.Service{Up: true, Servers: make([]checkd.Server, each)}
 			for j := range failed {
-				all[i].Servers[each-1-j].State = checkd.Down
+				all[i].Servers[each-1-j].State = checkd.ServerDown
 			}
 		}
 		shown, omitted := selectRows(all, "", maxServers)
 		rows, down := 0, 0
 		for _, s := range shown {
 			for _, r := range s.Servers {
-				if rows++; r.State == checkd.Down {
+				if rows++; r.State == checkd.ServerDown {
 					down++
 				}
 			}

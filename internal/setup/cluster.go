@@ -33,7 +33,7 @@ type shareSpec struct {
 	ports     []int
 	inside    *insideSpec
 	resources []string
-	scripts   keepalived.Scripts
+	scripts   keepalived.NotifyScripts
 }
 
 // An insideSpec is the real servers' side of a share under LVS-NAT. The virtual address is
@@ -73,7 +73,7 @@ func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Fi
 }
 
 func (p *clusterSpec) remarkf(file, format string, args ...any) {
-	p.Remarkf(checks.Place{File: file}, format, args...)
+	p.Remarkf(checks.FileLine{File: file}, format, args...)
 }
 
 func (p *clusterSpec) isVirtual(a netip.Addr) bool {
@@ -164,7 +164,7 @@ func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.
 	for _, host := range hosts {
 		a, err := netip.ParseAddr(host)
 		if err != nil {
-			if strings.EqualFold(shortName(host), m.ID) {
+			if strings.EqualFold(shortName(host), m.KeepalivedID) {
 				continue
 			}
 			if found, _ := m.Resolver.LookupNetIP(ctx, "ip4", host); len(found) > 0 {
@@ -186,7 +186,7 @@ func (p *clusterSpec) removeCheckSources() {
 		source, _ := netip.ParseAddr(strings.Join(c.Source, ","))
 		if len(p.directors) > 1 && slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == source }) {
 			c.Source = nil
-			p.Remarkf(c.At("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
+			p.Remarkf(c.KeyLine("source"), "the check's source %v is not taken: only this director has it, so each uses the source of its route", source)
 		}
 	}
 }

@@ -137,7 +137,7 @@ func TestRefusalsWriteNothing(t *testing.T) {
 
 func TestValidationResolvesPathsRelativeToCheckdFile(t *testing.T) {
 	m, dir := newMachine(nil), t.TempDir()
-	m.Files = loader.Disk{}
+	m.Files = loader.OSFiles{}
 	must(t, os.WriteFile(filepath.Join(dir, "www.cf"), []byte(natServers), 0o600))
 	if _, err := (Files{checkdFile: []byte(`ldirectord = "gone.cf"`)}).Write(t.Context(), m, dir); err == nil {
 		t.Error("a missing file was accepted")

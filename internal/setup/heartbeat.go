@@ -59,7 +59,7 @@ func (s *sourceConfig) readHeartbeat(ctx context.Context, m *Machine, name strin
 	}
 	// ldirectord often runs on both directors, and is no resource then.
 	if name = filepath.Join(h.dir, "ldirectord.cf"); len(s.checkd.Services) == 0 && m.hasFile(name) {
-		h.includeServices(checks.Place{File: name}, ldirectord.Read, name)
+		h.includeServices(checks.FileLine{File: name}, ldirectord.Read, name)
 	}
 	return s.buildServices(ctx, m, &h.serviceReport)
 }
@@ -109,7 +109,7 @@ func (h *heartbeatReader) readDirectives(name string, text []byte) {
 
 // convertResource converts a resource whose work the daemons take over, such as an address or
 // ldirectord. It reports false for any other resource.
-func (h *heartbeatReader) convertResource(at checks.Place, resource string) bool {
+func (h *heartbeatReader) convertResource(at checks.FileLine, resource string) bool {
 	script, arg, _ := strings.Cut(resource, "::")
 	host, _, _ := strings.Cut(resource, "/")
 	if _, err := netip.ParseAddr(host); err == nil || unicode.IsDigit(rune(resource[0])) {
@@ -141,7 +141,7 @@ func (h *heartbeatReader) convertResource(at checks.Place, resource string) bool
 }
 
 // includeServices adds the services of the first file that can be read.
-func (h *heartbeatReader) includeServices(at checks.Place, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
+func (h *heartbeatReader) includeServices(at checks.FileLine, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
 	for _, name := range names {
 		if text, err := h.machine.Files.ReadFile(name); err == nil {
 			read(h.checkd, name, text, &h.serviceReport)
@@ -152,9 +152,9 @@ func (h *heartbeatReader) includeServices(at checks.Place, read func(*checks.Fil
 }
 
 // splitStatements iterates over the words of each statement. A backslash continues a line.
-func splitStatements(name string, text []byte) iter.Seq2[checks.Place, []string] {
-	return func(yield func(checks.Place, []string) bool) {
-		var start checks.Place
+func splitStatements(name string, text []byte) iter.Seq2[checks.FileLine, []string] {
+	return func(yield func(checks.FileLine, []string) bool) {
+		var start checks.FileLine
 		var words []string
 		for at, line := range checks.Lines(name, text) {
 			if len(words) == 0 {

@@ -28,20 +28,20 @@ func readTable() (_ []*checks.Service, err error) {
 // servicesOf returns the sections of checkd.toml that describe the kernel's IPVS table.
 func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 	w := writer.New(k)
-	if err := w.List(); err != nil {
+	if err := w.ReadServices(); err != nil {
 		return nil, err
 	}
-	ids := w.IDs()
+	ids := w.ServiceIDs()
 	slices.SortFunc(ids, func(a, b health.ServiceID) int { return cmp.Compare(a.String(), b.String()) })
 	for _, id := range ids {
-		if err := w.Read(id, time.Now()); err != nil {
+		if err := w.ReadServers(id, time.Now()); err != nil {
 			return nil, err
 		}
 		service, _ := w.Service(id)
 		s := serviceSection(service.Virtual)
 		for _, r := range service.Servers {
 			s.AddServer(s.Start, checks.Server{
-				Address: r.Addr.String(), Forward: forwardMethod(r.Real), Weight: r.Weight, Upper: r.Upper, Lower: r.Lower, Quiesce: true,
+				Address: r.Addr.String(), ForwardingMethod: forwardMethod(r.Real), Weight: r.Weight, UpperThreshold: r.Upper, LowerThreshold: r.Lower, Quiesce: true,
 			})
 		}
 		all = append(all, s)
@@ -49,21 +49,21 @@ func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 	return all, nil
 }
 
-var kernelPlace = checks.Place{File: "IPVS"}
+var kernelPlace = checks.FileLine{File: "IPVS"}
 
 func serviceSection(v health.Virtual) *checks.Service {
 	s := &checks.Service{
-		Origin: checks.Origin{Start: kernelPlace}, Protocol: v.ID.Protocol, Scheduler: v.Scheduler,
-		OnePacket: v.OnePacket, Persistent: config.Duration(v.Persistent), Engine: v.Engine,
+		SectionOrigin: checks.SectionOrigin{Start: kernelPlace}, Protocol: v.ID.Protocol, Scheduler: v.Scheduler,
+		OnePacket: v.OnePacket, PersistenceTimeout: config.Duration(v.Persistent), PersistenceEngine: v.Engine,
 	}
 	if v.ID.Mark != 0 {
-		s.Marks, s.IPv6 = checks.Marks{v.ID.Mark}, v.ID.IPv6
+		s.Marks, s.IPv6 = checks.FirewallMarks{v.ID.Mark}, v.ID.IPv6
 	} else {
-		s.Listen = checks.List{v.ID.Addr.String()}
+		s.Listen = checks.StringList{v.ID.Addr.String()}
 	}
 	for i, flag := range []health.SchedulerFlags{health.Flag1, health.Flag2, health.Flag3} {
 		if v.Flags&flag != 0 {
-			s.Flags = append(s.Flags, fmt.Sprintf("flag-%d", i+1))
+			s.SchedulerFlags = append(s.SchedulerFlags, fmt.Sprintf("flag-%d", i+1))
 		}
 	}
 	if v.Netmask.Is4() {

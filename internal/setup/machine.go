@@ -30,7 +30,7 @@ type interfaceAddr struct {
 func Inspect() (*Machine, error) {
 	// Without a host name, no name matches this machine.
 	host, _ := os.Hostname()
-	m := &Machine{Loader: loader.Loader{Files: loader.Disk{}, Resolver: net.DefaultResolver, ID: shortName(host), Converting: true}, readIPVSTable: readTable}
+	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortName(host), IsImporting: true}, readIPVSTable: readTable}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)

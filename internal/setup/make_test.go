@@ -44,7 +44,7 @@ func (fakeDisk) LookupNetIP(_ context.Context, _, name string) ([]netip.Addr, er
 func newMachine(d fakeDisk) *Machine {
 	p := netip.MustParsePrefix
 	return &Machine{
-		Loader:        loader.Loader{Files: d, Resolver: d, ID: "walter"},
+		Loader:        loader.Loader{Files: d, Resolver: d, KeepalivedID: "walter"},
 		addresses:     []interfaceAddr{{p("10.9.0.100/32"), "eth0"}, {p("10.9.0.2/24"), "eth0"}, {p("192.168.6.2/24"), "eth1"}, {p("192.168.6.1/24"), "eth1"}},
 		readIPVSTable: func() ([]*checks.Service, error) { return nil, nil },
 	}

@@ -14,7 +14,7 @@ const notifyHeader = "[share.notify]"
 
 // A resourceGroup is one line of haresources, without the resources that the daemons replace.
 type resourceGroup struct {
-	at        checks.Place
+	at        checks.FileLine
 	addresses []virtualAddr
 	scripts   []string
 }
@@ -56,7 +56,7 @@ func (p *clusterSpec) shareWith(addresses []virtualAddr) *shareSpec {
 
 // mergeScripts adds the scripts of from that fit into to, and makes a remark for each other
 // one. A share has one script of each kind, and one user.
-func (p *clusterSpec) mergeScripts(to *keepalived.Scripts, from keepalived.Scripts) {
+func (p *clusterSpec) mergeScripts(to *keepalived.NotifyScripts, from keepalived.NotifyScripts) {
 	for _, c := range from.Calls {
 		if c.User == "root" || c.User == "root:root" {
 			// root is saru's own user, which needs no systemd drop-in.
@@ -65,13 +65,13 @@ func (p *clusterSpec) mergeScripts(to *keepalived.Scripts, from keepalived.Scrip
 		switch _, err := settings.CommandLine(c.Command); {
 		case err != nil:
 			p.Remarkf(c.At, "%s is not taken: %v", c.Keyword, err)
-		case slices.ContainsFunc(to.Calls, func(had keepalived.Call) bool { return had.Keyword == c.Keyword }):
+		case slices.ContainsFunc(to.Calls, func(had keepalived.NotifyCall) bool { return had.Keyword == c.Keyword }):
 			p.Remarkf(c.At, "%s is not taken: its share has one already; call both from one script", c.Keyword)
 		case len(to.Calls) > 0 && to.Calls[0].User != c.User:
 			p.Remarkf(c.At, "%s is not taken: its share's scripts run as another user", c.Keyword)
 		default:
 			if to.Calls = append(to.Calls, c); c.Keyword == "notify" {
-				to.Name, to.Group = from.Name, from.Group
+				to.InstanceOrGroupName, to.IsSyncGroup = from.InstanceOrGroupName, from.IsSyncGroup
 			}
 			if p.Mode != settings.ModeSingle.String() {
 				p.Remarkf(c.At, "%s is a comment in %s: a BACKUP serves clients too; remove the # if the script allows that, or use --mode single", c.Keyword, saruFile)
@@ -101,7 +101,7 @@ func (p *clusterSpec) renderNotify(t *tomlWriter, s *shareSpec) {
 		}
 		t.set(key, c.Command)
 	}
-	if t.set("instance", s.scripts.Name); s.scripts.Group {
+	if t.set("instance", s.scripts.InstanceOrGroupName); s.scripts.IsSyncGroup {
 		t.set("group", true)
 	}
 	t.set("user", s.scripts.Calls[0].User)

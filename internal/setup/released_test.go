@@ -61,11 +61,11 @@ func TestReleasedConfigurations(t *testing.T) {
 				return err
 			}
 			note("syncd", struct{ Peers, Source, Key any }{m.UDP.Peers, m.KernelSource, m.Keys.Derive("test", 8)})
-			c, err := (&loader.Loader{Files: loader.Disk{}}).Load(t.Context(), filepath.Join(dir, checkdFile))
+			c, err := (&loader.Loader{Files: loader.OSFiles{}}).Load(t.Context(), filepath.Join(dir, checkdFile))
 			if err != nil {
 				return err
 			}
-			note("checkd", struct{ Peers, Digest any }{c.Cluster.Peers, core.Digest(&c.Config)})
+			note("checkd", struct{ Peers, Digest any }{c.Cluster.Peers, core.ConfigDigest(&c.Config)})
 			return nil
 		}))
 	}

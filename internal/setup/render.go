@@ -105,7 +105,7 @@ func (p *clusterSpec) renderSyncd(key string) ([]byte, error) {
 		}
 		t.section("[legacy]")
 		t.set("interface", old.Interface)
-		t.set("group", net.JoinHostPort(cmp.Or(old.Group, "224.0.0.81"), cmp.Or(old.Port, "8848")))
+		t.set("group", net.JoinHostPort(cmp.Or(old.MulticastGroup, "224.0.0.81"), cmp.Or(old.Port, "8848")))
 		t.set("syncid", id)
 		p.remarkf(syncdFile, "[legacy] exchanges connections with the old directors, without a key; remove it when all run syncd")
 	}
@@ -119,7 +119,7 @@ func (p *clusterSpec) renderCheckd(key string) ([]byte, error) {
 	if len(p.checkdRemarks) > 0 {
 		p.remarkf(checkdFile, "its first lines list the statements that checkd does not take")
 	}
-	body, err := p.checkd.TOML(p.checkdRemarks)
+	body, err := p.checkd.EncodeTOML(p.checkdRemarks)
 	return append(newTOMLWriter(checkdFile).Bytes(), body...), err
 }
 

@@ -28,7 +28,7 @@ type sourceConfig struct {
 	prefer           []string
 	noFailback       bool
 	syncDaemon       keepalived.SyncDaemon
-	scripts          []keepalived.Scripts
+	scripts          []keepalived.NotifyScripts
 	resourceGroups   []resourceGroup
 
 	checkd *checks.File
@@ -87,8 +87,8 @@ func (s *sourceConfig) readFile(ctx context.Context, m *Machine, name string) er
 		return err
 	}
 	s.checkd, s.services, s.checkdRemarks = r.File, r.Services, r.Remarks
-	vrrp := keepalived.ReadVRRP(name, text, m.ID, m.Files, &s.Report)
-	s.peers, s.noFailback, s.syncDaemon, s.scripts = vrrp.Peers, vrrp.NoPreempt, vrrp.Sync, vrrp.Scripts
+	vrrp := keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &s.Report)
+	s.peers, s.noFailback, s.syncDaemon, s.scripts = vrrp.Peers, vrrp.NoPreempt, vrrp.SyncDaemon, vrrp.Scripts
 	for _, a := range vrrp.Addresses {
 		host, _, _ := strings.Cut(a.Text, "/")
 		// VRRP for IPv6 lists a link-local address first.
@@ -102,7 +102,7 @@ func (s *sourceConfig) readFile(ctx context.Context, m *Machine, name string) er
 }
 
 // addVirtual adds a virtual address. The text may end with a port or with a prefix length.
-func (s *sourceConfig) addVirtual(at checks.Place, text, device string) {
+func (s *sourceConfig) addVirtual(at checks.FileLine, text, device string) {
 	host, rest, _ := strings.Cut(text, "/")
 	length, _, _ := strings.Cut(rest, "/")
 	// haresources may have an interface in place of the length.
@@ -122,7 +122,7 @@ func (s *sourceConfig) applyFlags(ctx context.Context, m *Machine, r *Request) e
 		s.virtualAddrs = nil
 	}
 	for _, text := range r.Addresses {
-		s.addVirtual(checks.Place{File: "--address"}, text, "")
+		s.addVirtual(checks.FileLine{File: "--address"}, text, "")
 	}
 	if err := s.Err(); err != nil || len(r.Servers) == 0 {
 		return err
@@ -133,12 +133,12 @@ func (s *sourceConfig) applyFlags(ctx context.Context, m *Machine, r *Request) e
 	if i := slices.IndexFunc(s.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 {
 		return config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtualAddrs[i].Addr, 80))
 	}
-	service := &checks.Service{Origin: checks.Origin{Start: checks.Place{File: "--servers"}}, Servers: checks.List(r.Servers), Check: s.addConnectCheck()}
+	service := &checks.Service{SectionOrigin: checks.SectionOrigin{Start: checks.FileLine{File: "--servers"}}, Servers: checks.StringList(r.Servers), CheckNames: s.addConnectCheck()}
 	for _, v := range s.virtualAddrs {
 		service.Listen = append(service.Listen, netip.AddrPortFrom(v.Addr, v.port).String())
 	}
 	if r.Gateway != "" && r.Gateway != none {
-		service.Forward = "nat"
+		service.ForwardingMethod = "nat"
 	}
 	s.checkd.Services = []*checks.Service{service}
 	return s.buildServices(ctx, m, new(checks.Report))
@@ -150,7 +150,7 @@ func (s *sourceConfig) readKernel(ctx context.Context, m *Machine) (err error) {
 	}
 	for _, service := range s.checkd.Services {
 		if service.Protocol == "tcp" && !strings.HasSuffix(service.Listen[0], ":0") {
-			service.Check = s.addConnectCheck()
+			service.CheckNames = s.addConnectCheck()
 		}
 	}
 	s.Remarkf(kernelPlace, "a table has no health checks: TCP servers get a connect check, others none")
@@ -158,8 +158,8 @@ func (s *sourceConfig) readKernel(ctx context.Context, m *Machine) (err error) {
 	return s.buildServices(ctx, m, new(checks.Report))
 }
 
-func (s *sourceConfig) addConnectCheck() checks.List {
-	return checks.List{s.checkd.AddCheck(&checks.Check{Connect: new(health.Plain)})}
+func (s *sourceConfig) addConnectCheck() checks.StringList {
+	return checks.StringList{s.checkd.AddCheck(&checks.Check{Connect: new(health.Plain)})}
 }
 
 // buildServices validates s.checkd, and sets s.services. report has the errors and remarks

@@ -15,9 +15,9 @@ import (
 )
 
 func TestComposedMailParsesToTheSameContent(t *testing.T) {
-	r := &rule{AlertRule: &settings.AlertRule{Mail: []string{"root", "Jörg <j@example.com>"}}}
+	r := &rule{AlertRule: &settings.AlertRule{Recipients: []string{"root", "Jörg <j@example.com>"}}}
 	for _, label := range []string{"shop", "Büro\r\nBcc: x@example.com", strings.Repeat("€", 500)} {
-		a := alert{rule: r, cause: "a=b\n.\n" + strings.Repeat("x", 2000), subject: subject{label: label, status: health.Down}}
+		a := alert{rule: r, cause: "a=b\n.\n" + strings.Repeat("x", 2000), alertSubject: alertSubject{serviceName: label, status: health.Down}}
 		a.Member.Server = server(1)
 		m, err := composeMessage("checkd", "d1", []alert{a, a})
 		must(t, err)
@@ -36,9 +36,9 @@ func TestComposedMailParsesToTheSameContent(t *testing.T) {
 		must(t, err)
 		body, err := io.ReadAll(quotedprintable.NewReader(read.Body))
 		must(t, err)
-		if subject != headline([]alert{a, a}) || to[1].Name != "Jörg" || read.Header.Get("Bcc") != "" ||
+		if subject != mailSubjectLine([]alert{a, a}) || to[1].Name != "Jörg" || read.Header.Get("Bcc") != "" ||
 			!slices.Equal(m.to, []string{"root@localhost", "j@example.com"}) ||
-			strings.ReplaceAll(string(body), "\r", "") != a.text("d1")+"\n"+a.text("d1") {
+			strings.ReplaceAll(string(body), "\r", "") != a.formatBody("d1")+"\n"+a.formatBody("d1") {
 			t.Errorf("the mail to %q is\n%s", m.to, m.text)
 		}
 	}

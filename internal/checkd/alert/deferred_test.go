@@ -65,9 +65,9 @@ func TestOnlyDeferredRecipientsAreTriedAgain(t *testing.T) {
 		"and refused ones never":   {{0, health.Down, never, "<ops@x>"}, {2 * retryInterval, health.Down, ok, ""}},
 	} {
 		now := time.Now()
-		set := newSettings(1, settings.AlertRule{Mail: []string{"ops@x", "pager@x"}, On: []string{"down"}})
+		set := newSettings(1, settings.AlertRule{Recipients: []string{"ops@x", "pager@x"}, Events: []string{"down"}})
 		s := New(slog.New(slog.NewTextHandler(t.Output(), nil)), noCauses{})
-		s.schedule.notes = fakeNotes{map[string]core.Note{}, &now, 0}
+		s.schedule.notes = fakeNotes{map[string]core.SharedNote{}, &now, 0}
 		s.schedule.configure(set)
 		for i, step := range steps {
 			l, err := net.Listen("tcp", "127.0.0.1:0")

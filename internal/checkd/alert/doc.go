@@ -1,8 +1,8 @@
 // Package alert reports outages by mail and through programs.
 //
-//	table ── schedule ── due alerts ── one lane for each rule ── mail, program
-//	            ▲                                                     │
-//	            └────────────── the cluster's notes ◀─────────────────┘
+//	table ── schedule ── due alerts ── one queue for each rule ── mail, program
+//	            ▲                                                      │
+//	            └────────────── the cluster's notes ◀──────────────────┘
 //
 // An alert is due while the table differs from what the notes say was reported. So no
 // queue can overflow, and any director can continue the work of another.

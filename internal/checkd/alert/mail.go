@@ -16,8 +16,8 @@ import (
 	"saru/internal/program"
 )
 
-// A message is a mail and its envelope.
-type message struct {
+// A mailMessage is a mail and its envelope.
+type mailMessage struct {
 	from string
 	to   []string
 	text []byte
@@ -32,7 +32,7 @@ func (s *Sender) sendMail(ctx context.Context, alerts []alert) (sent bool, err e
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
 	via := s.settings.Load().Mail
-	m, err := composeMessage(cmp.Or(via.From, "checkd@"+s.host), s.host, alerts)
+	m, err := composeMessage(cmp.Or(via.From, "checkd@"+s.hostname), s.hostname, alerts)
 	if err != nil {
 		return false, fmt.Errorf("compose mail: %w", err)
 	}
@@ -46,17 +46,17 @@ func (s *Sender) sendMail(ctx context.Context, alerts []alert) (sent bool, err e
 	if sent || m.isRetry {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.schedule.setDeferred(alerts, deferred, time.Now())
+		s.schedule.setDeferredRecipients(alerts, deferred, time.Now())
 	}
 	return sent, err
 }
 
 // sendByLocalMailer is like sendBySMTP, for the local mailer.
-func (s *Sender) sendByLocalMailer(ctx context.Context, m *message) (sent bool, deferred []string, err error) {
-	args := []string{s.sendmail, "-oi", "-t"}
+func (s *Sender) sendByLocalMailer(ctx context.Context, m *mailMessage) (sent bool, deferred []string, err error) {
+	args := []string{s.sendmailPath, "-oi", "-t"}
 	// A retry gets here if a reload has removed mail.server.
 	if m.isRetry {
-		args = append([]string{s.sendmail, "-oi", "--"}, m.to...)
+		args = append([]string{s.sendmailPath, "-oi", "--"}, m.to...)
 	}
 	text := bytes.ReplaceAll(m.text, []byte("\r\n"), []byte("\n"))
 	if _, err := runCommand(ctx, program.Command{Args: args, Stdin: text, KeepChildren: true}); err != nil {
@@ -66,9 +66,9 @@ func (s *Sender) sendByLocalMailer(ctx context.Context, m *message) (sent bool, 
 }
 
 // composeMessage writes the message of RFC 5322 that reports the alerts.
-func composeMessage(from, host string, alerts []alert) (*message, error) {
+func composeMessage(from, host string, alerts []alert) (*mailMessage, error) {
 	var addresses, names []string
-	for _, mailbox := range append([]string{from}, alerts[0].Mail...) {
+	for _, mailbox := range append([]string{from}, alerts[0].Recipients...) {
 		a, err := mail.ParseAddress(qualifyMailbox(mailbox))
 		if err != nil {
 			return nil, fmt.Errorf("%q: %w", mailbox, err)
@@ -76,7 +76,7 @@ func composeMessage(from, host string, alerts []alert) (*message, error) {
 		addresses, names = append(addresses, a.Address), append(names, a.String())
 	}
 	// A line may have 998 bytes. Encoded words are longer than their text, but can be folded.
-	subject := mime.QEncoding.Encode("UTF-8", fmt.Sprintf("%.900s", headline(alerts)))
+	subject := mime.QEncoding.Encode("UTF-8", fmt.Sprintf("%.900s", mailSubjectLine(alerts)))
 	var text bytes.Buffer
 	for _, field := range [][2]string{
 		{"Date", time.Now().Format(time.RFC1123Z)},
@@ -95,10 +95,10 @@ func composeMessage(from, host string, alerts []alert) (*message, error) {
 	// The first empty line ends the header.
 	for i := range alerts {
 		// Writing to a bytes.Buffer cannot fail.
-		_, _ = io.WriteString(body, "\n"+alerts[i].text(host))
+		_, _ = io.WriteString(body, "\n"+alerts[i].formatBody(host))
 	}
 	_ = body.Close()
-	m := &message{from: addresses[0], to: addresses[1:], text: text.Bytes(), isRetry: alerts[0].isRetry()}
+	m := &mailMessage{from: addresses[0], to: addresses[1:], text: text.Bytes(), isRetry: alerts[0].isRetry()}
 	if m.isRetry {
 		m.to = alerts[0].deferredRecipients
 	}

@@ -74,7 +74,7 @@ func TestMailIsDeliveredDespiteTLSErrorsAndRefusedRecipients(t *testing.T) {
 		})
 		s := New(slog.New(slog.NewTextHandler(t.Output(), nil)), nil)
 		s.Configure(&settings.Settings{Mail: settings.Mail{Server: l.Addr().String()}})
-		r := &rule{AlertRule: &settings.AlertRule{Mail: strings.Fields(c.to), On: []string{"start"}}}
+		r := &rule{AlertRule: &settings.AlertRule{Recipients: strings.Fields(c.to), Events: []string{"start"}}}
 		done := s.deliver(t.Context(), []alert{{rule: r, eventName: "start"}})
 		l.Close()
 		if server.Wait(); got != c.want || done != (got != "") || s.Stats().Failed != c.failed {

@@ -12,7 +12,7 @@ import (
 
 // Three directors look at the same moment, and the lower ranks have the quicker mailers.
 func TestNoAlertGoesOutTwice(t *testing.T) {
-	rule := settings.AlertRule{On: []string{"down", "up"}, Every: 90 * time.Second}
+	rule := settings.AlertRule{Events: []string{"down", "up"}, RepeatInterval: 90 * time.Second}
 	up, down, drained := health.Assume(health.Up), health.Assume(health.Down), &health.State{Drains: map[health.Selector]bool{{}: true}}
 	for name, c := range map[string]struct {
 		servers, seconds int
@@ -21,7 +21,7 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 		state    func(director, second int) *health.State
 		want     int
 	}{
-		"more mails than fit into the takeover time": {servers: 11 * maxBatch, seconds: 13, want: 11 * maxBatch},
+		"more mails than fit into the takeover time": {servers: 11 * maxAlertsPerBatch, seconds: 13, want: 11 * maxAlertsPerBatch},
 		"a new rule for an old outage":               {servers: 1, seconds: 80, ruleFrom: 40, want: 1},
 		"a reminder that a drain put off": {servers: 1, seconds: 200, want: 2, state: func(_, second int) *health.State {
 			if second > 5 && second < 150 {
@@ -38,7 +38,7 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 	} {
 		var now time.Time
 		var directors [3]schedule
-		set, notes, got := newSettings(c.servers, rule), map[string]core.Note{}, 0
+		set, notes, got := newSettings(c.servers, rule), map[string]core.SharedNote{}, 0
 		for i := range directors {
 			directors[i].notes = fakeNotes{notes, &now, i}
 			directors[i].configure(newSettings(c.servers))
@@ -64,7 +64,7 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 			for i, batch := range batches {
 				for _, a := range batch {
 					directors[i].markSent(&a, now)
-					a.lane.busy, a.lane.resumeAt = false, now.Add(time.Duration(1+i)*mailPause)
+					a.queue.isDelivering, a.queue.pausedUntil = false, now.Add(time.Duration(1+i)*pauseBetweenMails)
 					got++
 				}
 			}
@@ -77,7 +77,7 @@ func TestNoAlertGoesOutTwice(t *testing.T) {
 
 // The server at 127.0.0.1 is another machine on each director, so no director can speak for another.
 func TestEachDirectorReportsItsOwnLoopbackServer(t *testing.T) {
-	set, notes, now := newSettings(1, settings.AlertRule{On: []string{"down", "up"}}), map[string]core.Note{}, time.Unix(1, 0)
+	set, notes, now := newSettings(1, settings.AlertRule{Events: []string{"down", "up"}}), map[string]core.SharedNote{}, time.Unix(1, 0)
 	set.Services[0].Servers[0].Probes = []*health.TargetCheck{{Target: netip.MustParseAddrPort("127.0.0.1:80")}}
 	for rank, status := range []health.Status{health.Down, health.Up, health.Down} {
 		d := schedule{notes: fakeNotes{notes, &now, rank}}

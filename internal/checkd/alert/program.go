@@ -20,10 +20,10 @@ import (
 // it may have paged somebody already.
 func (s *Sender) runProgram(ctx context.Context, a *alert) (ran bool, err error) {
 	c := program.Command{Args: a.Command, User: a.User, Timeout: deliveryTimeout, KeepChildren: true}
-	switch a.Convention {
+	switch a.CallingConvention {
 	case health.Mon:
-		text := a.text(s.host)
-		c.Args, c.Env = a.monCall(text)
+		text := a.formatBody(s.hostname)
+		c.Args, c.Env = a.monArgsAndEnv(text)
 		c.Stdin = []byte(text)
 	case health.Ldirectord:
 		c.Args = slices.Concat(a.Command, a.ldirectordArgs())
@@ -56,33 +56,33 @@ func (a *alert) virtualAddress() string {
 // (call_alert). The virtual service is mon's service, and its name is the group. The script's
 // own arguments come last. mon's manual also names -l, but mon does not pass it, and irc.alert
 // would misread the arguments behind it.
-func (a *alert) monCall(output string) (args, env []string) {
-	service, group, host := cmp.Or(a.virtualAddress(), a.eventName), cmp.Or(a.label, "checkd"), "localhost"
+func (a *alert) monArgsAndEnv(output string) (args, env []string) {
+	service, group, host := cmp.Or(a.virtualAddress(), a.eventName), cmp.Or(a.serviceName, "checkd"), "localhost"
 	if addr := cmp.Or(a.Member.Server, a.Service.Addr); addr.IsValid() {
 		host = addr.Addr().String()
 	}
-	args = []string{a.Command[0], "-s", service, "-g", group, "-h", host, "-t", unixTime(a.since)}
+	args = []string{a.Command[0], "-s", service, "-g", group, "-h", host, "-t", formatUnixTime(a.statusChangedAt)}
 	kind, retval, opstatus := "startup", "0", "1"
-	failed, passed := a.previousSince, a.since
+	failed, passed := a.previousChangeAt, a.statusChangedAt
 	switch {
 	case a.status == health.Up:
 		kind, args = "up", append(args, "-u")
-	case a.status == health.Down, a.eventName == settings.OnStop:
+	case a.status == health.Down, a.eventName == settings.EventStop:
 		kind, retval, opstatus = "failure", "1", "0"
 		failed, passed = passed, failed
 	}
 	summary, _, _ := strings.Cut(output, "\n")
 	return append(args, a.Command[1:]...), []string{
-		"MON_SERVICE=" + service, "MON_GROUP=" + group, "MON_DESCRIPTION=" + a.label,
+		"MON_SERVICE=" + service, "MON_GROUP=" + group, "MON_DESCRIPTION=" + a.serviceName,
 		"MON_ALERTTYPE=" + kind, "MON_RETVAL=" + retval, "MON_OPSTATUS=" + opstatus,
 		"MON_LAST_SUMMARY=" + summary, "MON_LAST_OUTPUT=" + output,
-		"MON_FIRST_FAILURE=" + unixTime(failed), "MON_LAST_FAILURE=" + unixTime(a.since),
-		"MON_FIRST_SUCCESS=" + unixTime(passed), "MON_LAST_SUCCESS=" + unixTime(a.since),
+		"MON_FIRST_FAILURE=" + formatUnixTime(failed), "MON_LAST_FAILURE=" + formatUnixTime(a.statusChangedAt),
+		"MON_FIRST_SUCCESS=" + formatUnixTime(passed), "MON_LAST_SUCCESS=" + formatUnixTime(a.statusChangedAt),
 		"MON_LOGDIR=/var/log/mon", "MON_STATEDIR=/var/lib/mon", "MON_CFBASEDIR=/etc/mon",
 	}
 }
 
-func unixTime(t time.Time) string { return strconv.FormatInt(max(t.Unix(), 0), 10) }
+func formatUnixTime(t time.Time) string { return strconv.FormatInt(max(t.Unix(), 0), 10) }
 
 // ldirectordArgs returns the arguments of ldirectord's fallbackcommand or callback.
 func (a *alert) ldirectordArgs() []string {
@@ -92,5 +92,5 @@ func (a *alert) ldirectordArgs() []string {
 	case health.Up:
 		return []string{"stop", a.virtualAddress(), protocol}
 	}
-	return []string{a.File}
+	return []string{a.ConfigFile}
 }

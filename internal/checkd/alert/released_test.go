@@ -12,7 +12,7 @@ import (
 )
 
 // An alert's program gets the arguments and the environment that a release gave it.
-func TestReleasedCalls(t *testing.T) {
+func TestReleasedCallsOfAlertProgramsAreUnchanged(t *testing.T) {
 	b := newHarness(t)
 	// The summary and the output are text for people, so only their presence counts.
 	script := b.script(`

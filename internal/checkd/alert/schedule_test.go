@@ -28,16 +28,16 @@ func newSettings(servers int, rules ...settings.AlertRule) *settings.Settings {
 
 // A fakeNotes is one director's view of notes that replicate at once.
 type fakeNotes struct {
-	notes map[string]core.Note
+	notes map[string]core.SharedNote
 	now   *time.Time
 	rank  int
 }
 
-func (n fakeNotes) Note(subject string) core.Note { return n.notes[subject] }
-func (n fakeNotes) JobRank(string) int            { return n.rank }
+func (n fakeNotes) Note(subject string) core.SharedNote { return n.notes[subject] }
+func (n fakeNotes) JobRank(string) int                  { return n.rank }
 
 func (n fakeNotes) SetNote(subject string, count uint32) bool {
-	n.notes[subject] = core.Note{Count: count, At: *n.now}
+	n.notes[subject] = core.SharedNote{Count: count, WrittenAt: *n.now}
 	return true
 }
 
@@ -54,10 +54,10 @@ func TestAlertsAreSentOnTimeByTheRightDirector(t *testing.T) {
 		want                  string
 	}{
 		"once":            {want: "a10 down, a100 up"},
-		"after and every": {rule: rule{After: 30 * s, Every: 25 * s}, want: "a40 down, a65 down, a90 down, a100 up"},
-		"limit":           {rule: rule{Every: 5 * s, Limit: 2}, want: "a10 down, a15 down, a100 up"},
-		"short outage":    {rule: rule{After: 95 * s}},
-		"recovery only":   {rule: rule{On: []string{"up"}}, want: "a100 up"},
+		"after and every": {rule: rule{FirstAlertDelay: 30 * s, RepeatInterval: 25 * s}, want: "a40 down, a65 down, a90 down, a100 up"},
+		"limit":           {rule: rule{RepeatInterval: 5 * s, MaxAlertsPerOutage: 2}, want: "a10 down, a15 down, a100 up"},
+		"short outage":    {rule: rule{FirstAlertDelay: 95 * s}},
+		"recovery only":   {rule: rule{Events: []string{"up"}}, want: "a100 up"},
 		"other server":    {rule: rule{Server: server(2)}},
 		"other service":   {rule: rule{Services: []health.ServiceID{{Mark: 1}}}},
 		"listed twice":    {rule: rule{Services: []health.ServiceID{web, web}}, want: "a10 down, a100 up"},
@@ -65,18 +65,18 @@ func TestAlertsAreSentOnTimeByTheRightDirector(t *testing.T) {
 		"slow sender":     {takes: 25, want: "a35 down, a125 up"},
 		"dies sending":    {takes: 25, dies: 15, want: "b48 down, b135 up"},
 		"restart":         {restarts: 50, want: "a10 down, a100 up"},
-		"maintenance":     {rule: rule{Every: 20 * s}, drained: 40, want: "a10 down, a30 down"},
-		"hook":            {rule: rule{Command: []string{"x"}, Convention: health.Keepalived, On: []string{"down"}}, want: "a10 down, b10 down, c10 down"},
+		"maintenance":     {rule: rule{RepeatInterval: 20 * s}, drained: 40, want: "a10 down, a30 down"},
+		"hook":            {rule: rule{Command: []string{"x"}, CallingConvention: health.Keepalived, Events: []string{"down"}}, want: "a10 down, b10 down, c10 down"},
 	} {
-		if c.rule.On == nil {
-			c.rule.On = []string{"down", "up", "service_down", "service_up"}
+		if c.rule.Events == nil {
+			c.rule.Events = []string{"down", "up", "service_down", "service_up"}
 		}
 		var (
 			now       time.Time
 			directors [3]schedule
 			got       []string
 		)
-		set, notes, arrivals := newSettings(2, c.rule), map[string]core.Note{}, map[[2]int][]alert{}
+		set, notes, arrivals := newSettings(2, c.rule), map[string]core.SharedNote{}, map[[2]int][]alert{}
 		for second := range 200 {
 			now = time.Unix(int64(second), 0)
 			first := health.Selector{Server: server(1)}
@@ -99,14 +99,14 @@ func TestAlertsAreSentOnTimeByTheRightDirector(t *testing.T) {
 				}
 				for _, a := range arrivals[[2]int{i, second}] {
 					d.markSent(&a, now)
-					if a.lane.busy = false; a.wantsEvent(a.eventName) {
+					if a.queue.isDelivering = false; a.wantsEvent(a.eventName) {
 						got = append(got, fmt.Sprintf("%c%d %s", 'a'+i, second, a.eventName))
 					}
 				}
 			}
 		}
-		if got := strings.Join(got, ", "); got != c.want || len(directors[2].pending) > 0 {
-			t.Errorf("%s: got %q, want %q; %d pending", name, got, c.want, len(directors[2].pending))
+		if got := strings.Join(got, ", "); got != c.want || len(directors[2].subjectsToReport) > 0 {
+			t.Errorf("%s: got %q, want %q; %d pending", name, got, c.want, len(directors[2].subjectsToReport))
 		}
 	}
 }

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	// maxDeliveries bounds the deliveries that run at once.
-	maxDeliveries   = 16
-	deliveryTimeout = 30 * time.Second
-	// stopTimeout bounds the delivery of the alerts on "stop".
-	stopTimeout = 3 * time.Second
+	// maxConcurrentDeliveries bounds the deliveries that run at once.
+	maxConcurrentDeliveries = 16
+	deliveryTimeout         = 30 * time.Second
+	// stopAlertTimeout bounds the delivery of the alerts on "stop".
+	stopAlertTimeout = 3 * time.Second
 	// minTableScanInterval is the shortest pause between two scans of the table for changes to
 	// report.
-	gatherInterval = 50 * time.Millisecond
+	minTableScanInterval = 50 * time.Millisecond
 )
 
 // A Cluster has the table and the notes. *cluster.Node is one.
 type Cluster interface {
-	Notes
+	SharedNotes
 	Ready() <-chan struct{}
 	Table() health.Table
 	CheckStatus(health.TargetCheckID) core.CheckStatus
@@ -43,16 +43,16 @@ type Stats struct {
 
 // A Sender sends the alerts. It is a task, and only Run blocks.
 type Sender struct {
-	log                 *slog.Logger
-	cluster             Cluster
-	host, sendmail      string
-	settings            atomic.Pointer[settings.Settings]
-	wake, deliverySlots chan struct{}
-	sent, failed        atomic.Uint64
-	// loads counts the calls of Configure.
-	loads atomic.Uint64
-	// announcing is true while the alerts on a start or a reload are being delivered.
-	announcing atomic.Bool
+	log                      *slog.Logger
+	cluster                  Cluster
+	hostname, sendmailPath   string
+	settings                 atomic.Pointer[settings.Settings]
+	wake, deliverySlots      chan struct{}
+	alertsSent, alertsFailed atomic.Uint64
+	// configLoadCount counts the calls of Configure.
+	configLoadCount atomic.Uint64
+	// isSendingDaemonAlerts is true while the alerts on a start or a reload are being delivered.
+	isSendingDaemonAlerts atomic.Bool
 
 	mu       sync.Mutex
 	schedule schedule
@@ -63,8 +63,8 @@ func New(log *slog.Logger, c Cluster) *Sender {
 	// The name is only a label, so an error does not matter.
 	host, _ := os.Hostname()
 	return &Sender{
-		log: log, cluster: c, host: host, sendmail: "/usr/sbin/sendmail", schedule: schedule{notes: c},
-		wake: make(chan struct{}, 1), deliverySlots: make(chan struct{}, maxDeliveries),
+		log: log, cluster: c, hostname: host, sendmailPath: "/usr/sbin/sendmail", schedule: schedule{notes: c},
+		wake: make(chan struct{}, 1), deliverySlots: make(chan struct{}, maxConcurrentDeliveries),
 	}
 }
 
@@ -72,13 +72,13 @@ func New(log *slog.Logger, c Cluster) *Sender {
 // alerts for the event "start", and each later one those for "reload".
 func (s *Sender) Configure(set *settings.Settings) {
 	s.settings.Store(new(*set))
-	s.loads.Add(1)
+	s.configLoadCount.Add(1)
 	s.Wake()
 }
 
 // UpdateServers is like Configure, but triggers no "reload" alert. It is for real servers that
 // change through DNS.
-func (s *Sender) Update(set *settings.Settings) {
+func (s *Sender) UpdateServers(set *settings.Settings) {
 	s.settings.Store(new(*set))
 	s.Wake()
 }
@@ -89,7 +89,7 @@ func (s *Sender) Wake() {
 }
 
 // Stats returns the counters.
-func (s *Sender) Stats() Stats { return Stats{s.sent.Load(), s.failed.Load()} }
+func (s *Sender) Stats() Stats { return Stats{s.alertsSent.Load(), s.alertsFailed.Load()} }
 
 func (s *Sender) String() string { return "alerts" }
 
@@ -106,15 +106,15 @@ func (s *Sender) Run(ctx context.Context) error {
 	var deliveries sync.WaitGroup
 	var configured *settings.Settings
 	var announced uint64
-	event := settings.OnStart
-	for ok := true; ok; ok = task.Pause(ctx, gatherInterval) {
-		loads, set := s.loads.Load(), s.settings.Load()
+	event := settings.EventStart
+	for ok := true; ok; ok = task.Pause(ctx, minTableScanInterval) {
+		loads, set := s.configLoadCount.Load(), s.settings.Load()
 		for l, batch := range s.dueBatches(set, set != configured) {
 			deliveries.Go(func() { s.deliverBatch(ctx, l, batch) })
 		}
-		if configured = set; loads != announced && s.announcing.CompareAndSwap(false, true) {
-			alerts := s.alertsOn(event)
-			announced, event = loads, settings.OnReload
+		if configured = set; loads != announced && s.isSendingDaemonAlerts.CompareAndSwap(false, true) {
+			alerts := s.alertsForDaemonEvent(event)
+			announced, event = loads, settings.EventReload
 			deliveries.Go(func() { s.deliverDaemonAlerts(ctx, alerts) })
 		}
 		select {
@@ -124,13 +124,13 @@ func (s *Sender) Run(ctx context.Context) error {
 		}
 	}
 	deliveries.Wait()
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopAlertTimeout)
 	defer cancel()
-	s.deliverDaemonAlerts(last, s.alertsOn(settings.OnStop))
+	s.deliverDaemonAlerts(last, s.alertsForDaemonEvent(settings.EventStop))
 	return nil
 }
 
-func (s *Sender) dueBatches(set *settings.Settings, isNew bool) map[*lane][]alert {
+func (s *Sender) dueBatches(set *settings.Settings, isNew bool) map[*deliveryQueue][]alert {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if isNew {
@@ -144,10 +144,10 @@ func (s *Sender) dueBatches(set *settings.Settings, isNew bool) map[*lane][]aler
 	return s.schedule.takeDueBatches(time.Now())
 }
 
-func (s *Sender) alertsOn(event string) (alerts []alert) {
+func (s *Sender) alertsForDaemonEvent(event string) (alerts []alert) {
 	for _, r := range s.schedule.allRules {
 		if r.wantsEvent(event) {
-			alerts = append(alerts, alert{rule: r, eventName: event, subject: subject{since: time.Now()}})
+			alerts = append(alerts, alert{rule: r, eventName: event, alertSubject: alertSubject{statusChangedAt: time.Now()}})
 		}
 	}
 	return alerts
@@ -160,14 +160,14 @@ func (s *Sender) deliverDaemonAlerts(ctx context.Context, alerts []alert) {
 		all.Go(func() { s.deliver(ctx, one) })
 	}
 	all.Wait()
-	s.announcing.Store(false)
+	s.isSendingDaemonAlerts.Store(false)
 }
 
 // deliverBatch delivers a batch as one mail, or by one run of the program for each alert.
-func (s *Sender) deliverBatch(ctx context.Context, l *lane, batch []alert) {
+func (s *Sender) deliverBatch(ctx context.Context, l *deliveryQueue, batch []alert) {
 	size, pause := 1, time.Duration(0)
 	if batch[0].Command == nil {
-		size, pause = len(batch), mailPause
+		size, pause = len(batch), pauseBetweenMails
 	}
 	for part := range slices.Chunk(batch, size) {
 		// The cluster's notes already have these alerts as sent.
@@ -175,8 +175,8 @@ func (s *Sender) deliverBatch(ctx context.Context, l *lane, batch []alert) {
 			s.deliver(ctx, part)
 			continue
 		}
-		// A hook gets one attempt, since it shares its lane with all others.
-		if !s.deliver(ctx, part) && !part[0].isHook() {
+		// A hook gets one attempt, since it shares its queue with all others.
+		if !s.deliver(ctx, part) && !part[0].runsLocalHookProgram() {
 			pause = retryInterval
 			break
 		}
@@ -188,7 +188,7 @@ func (s *Sender) deliverBatch(ctx context.Context, l *lane, batch []alert) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l.busy, l.resumeAt = false, time.Now().Add(pause)
+	l.isDelivering, l.pausedUntil = false, time.Now().Add(pause)
 	s.Wake()
 }
 
@@ -205,7 +205,7 @@ func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 		return false
 	}
 	for i := range alerts {
-		alerts[i].cause = s.causeOf(&alerts[i])
+		alerts[i].cause = s.failureCause(&alerts[i])
 	}
 	var err error
 	if alerts[0].Command != nil {
@@ -214,16 +214,16 @@ func (s *Sender) deliver(ctx context.Context, alerts []alert) (done bool) {
 		done, err = s.sendMail(ctx, alerts)
 	}
 	if err != nil {
-		s.failed.Add(1)
-		s.log.Warn("alert failed", "alert", headline(alerts), "err", err)
+		s.alertsFailed.Add(1)
+		s.log.Warn("alert failed", "alert", mailSubjectLine(alerts), "err", err)
 		return done
 	}
-	s.sent.Add(1)
-	s.log.Info("alert sent", "alert", headline(alerts))
+	s.alertsSent.Add(1)
+	s.log.Info("alert sent", "alert", mailSubjectLine(alerts))
 	return true
 }
 
-func (s *Sender) causeOf(a *alert) string {
+func (s *Sender) failureCause(a *alert) string {
 	for _, p := range a.checks {
 		if st := s.cluster.CheckStatus(p.ID); st.Status == health.Down {
 			return p.Check.Name + ": " + st.Cause

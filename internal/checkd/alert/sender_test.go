@@ -59,7 +59,7 @@ func (b *harness) start(set *settings.Settings) {
 	must(b.T, err)
 	node.Configure(&set.Config, nil)
 	b.node, b.sender = node, New(log, node)
-	b.sender.sendmail = b.script(`echo "sendmail $*"; cat`)
+	b.sender.sendmailPath = b.script(`echo "sendmail $*"; cat`)
 	b.sender.Configure(set)
 	ended := make(chan error, 1)
 	go func() { ended <- task.Run(ctx, nil, node, b.sender) }()
@@ -68,7 +68,7 @@ func (b *harness) start(set *settings.Settings) {
 }
 
 func (b *harness) force(status health.Status) {
-	must(b.T, b.node.Force(health.Selector{}, status))
+	must(b.T, b.node.ForceVerdict(health.Selector{}, status))
 	b.sender.Wake()
 }
 
@@ -83,7 +83,7 @@ func (b *harness) expect(parts ...string) {
 }
 
 func programRule(convention, on string, command ...string) settings.AlertRule {
-	return settings.AlertRule{Command: command, Convention: convention, On: strings.Fields(on), File: "web.cf"}
+	return settings.AlertRule{Command: command, CallingConvention: convention, Events: strings.Fields(on), ConfigFile: "web.cf"}
 }
 
 func TestAlertProgramsGetTheArgumentsOfTheirConvention(t *testing.T) {
@@ -127,7 +127,7 @@ func TestAlertScriptsOfMonWork(t *testing.T) {
 
 func TestMassFailureIsBatchedIntoFewMails(t *testing.T) {
 	b := newHarness(t)
-	set := newSettings(1500, settings.AlertRule{Mail: []string{"root"}, On: []string{"down", "service_down"}})
+	set := newSettings(1500, settings.AlertRule{Recipients: []string{"root"}, Events: []string{"down", "service_down"}})
 	set.Services[0].Name = "shop\nsecond line"
 	b.start(set)
 	b.force(health.Down)
@@ -140,7 +140,7 @@ func TestAlertIsMailedBySMTP(t *testing.T) {
 	must(t, err)
 	defer l.Close()
 	b := newHarness(t)
-	set := newSettings(1, settings.AlertRule{Mail: []string{"a@example.com", "b@example.com"}, On: []string{"down", "up"}})
+	set := newSettings(1, settings.AlertRule{Recipients: []string{"a@example.com", "b@example.com"}, Events: []string{"down", "up"}})
 	set.Mail = settings.Mail{From: "lb@example.com", Server: l.Addr().String()}
 	b.start(set)
 	b.force(health.Down)

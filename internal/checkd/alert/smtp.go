@@ -16,7 +16,7 @@ import (
 
 // sendBySMTP sends a message to the recipients that the server accepts. It returns those that
 // neither got the message nor were refused for good. ctx must end afterwards.
-func (s *Sender) sendBySMTP(ctx context.Context, server string, m *message) (sent bool, deferred []string, err error) {
+func (s *Sender) sendBySMTP(ctx context.Context, server string, m *mailMessage) (sent bool, deferred []string, err error) {
 	c, err := s.dialSMTP(ctx, server, true)
 	if err != nil {
 		return false, m.to, err
@@ -66,7 +66,7 @@ func (s *Sender) dialSMTP(ctx context.Context, server string, tryTLS bool) (*smt
 	context.AfterFunc(ctx, func() { conn.Close() })
 	c, err := smtp.NewClient(conn, host)
 	if err == nil {
-		err = c.Hello(cmp.Or(s.host, "localhost"))
+		err = c.Hello(cmp.Or(s.hostname, "localhost"))
 	}
 	if err != nil {
 		return nil, err

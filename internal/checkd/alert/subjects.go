@@ -9,63 +9,63 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// onCheckingProblem is the event of a director whose checks do not work, and of its recovery.
-const onCheckingProblem = "trouble"
+// eventCheckingProblem is the event of a director whose checks do not work, and of its recovery.
+const eventCheckingProblem = "trouble"
 
-// A subject is what an alert is about: a real server of a service or, with a zero Server, the
+// An alertSubject is what an alert is about: a real server of a service or, with a zero Server, the
 // service. With a zero Member it is this director.
-type subject struct {
+type alertSubject struct {
 	health.Member
-	// label is the service's name.
-	label  string
-	checks []*health.TargetCheck
+	// serviceName is the service's name.
+	serviceName string
+	checks      []*health.TargetCheck
 
 	status health.Status
 	reason health.Reason
-	// since is the time of the last change of status, and previousSince that of the change
-	// before.
-	since, previousSince time.Time
-	pending              bool
+	// statusChangedAt is the time of the last change of status, and previousChangeAt that of
+	// the change before.
+	statusChangedAt, previousChangeAt time.Time
+	mayNeedAlert                      bool
 
-	// notes has, by rule, the last alert that this director sent.
-	notes map[string]core.Note
+	// lastAlertByRule has, by rule, the last alert that this director sent.
+	lastAlertByRule map[string]core.SharedNote
 }
 
-func (s *subject) isServer() bool { return s.Server.IsValid() }
+func (s *alertSubject) isServer() bool { return s.Server.IsValid() }
 
-func (s *subject) isDirector() bool { return s.Member == health.Member{} }
+func (s *alertSubject) isDirector() bool { return s.Member == health.Member{} }
 
-func (s *subject) eventFor(status health.Status) string {
+func (s *alertSubject) eventFor(status health.Status) string {
 	if s.isDirector() {
-		return onCheckingProblem
+		return eventCheckingProblem
 	}
 	if s.isServer() {
-		return [...]string{health.Up: settings.OnUp, health.Down: settings.OnDown}[status]
+		return [...]string{health.Up: settings.EventServerUp, health.Down: settings.EventServerDown}[status]
 	}
-	return [...]string{health.Up: settings.OnServiceUp, health.Down: settings.OnServiceDown}[status]
+	return [...]string{health.Up: settings.EventServiceUp, health.Down: settings.EventServiceDown}[status]
 }
 
 // A subjectTracker follows the health of all subjects in the table.
 type subjectTracker struct {
-	subjects map[health.Member]*subject
+	subjects map[health.Member]*alertSubject
 	// firstRowByService points to the first row of each service as it was last seen. A changed
 	// service gets a new slice of rows, so the same pointer means no change.
-	firstRows map[health.ServiceID]*health.Row
-	// pending lists the subjects on which an alert may be owed.
-	pending []*subject
+	firstRowByService map[health.ServiceID]*health.Row
+	// subjectsToReport lists the subjects on which an alert may be owed.
+	subjectsToReport []*alertSubject
 }
 
 func (w *subjectTracker) setSubjects(config *health.Config) {
 	old := w.subjects
-	*w = subjectTracker{subjects: map[health.Member]*subject{}, firstRows: map[health.ServiceID]*health.Row{}}
+	*w = subjectTracker{subjects: map[health.Member]*alertSubject{}, firstRowByService: map[health.ServiceID]*health.Row{}}
 	add := func(s *health.Service, server netip.AddrPort, checks []*health.TargetCheck) {
 		m := health.Member{Service: s.ID, Server: server}
 		x := old[m]
 		if x == nil {
-			x = &subject{Member: m}
+			x = &alertSubject{Member: m}
 		}
-		x.label, x.checks, x.pending = s.Name, checks, true
-		w.subjects[m], w.pending = x, append(w.pending, x)
+		x.serviceName, x.checks, x.mayNeedAlert = s.Name, checks, true
+		w.subjects[m], w.subjectsToReport = x, append(w.subjectsToReport, x)
 	}
 	add(new(health.Service), netip.AddrPort{}, nil)
 	for i := range config.Services {
@@ -84,13 +84,13 @@ func (w *subjectTracker) observeTable(table health.Table, now time.Time) {
 		if x := w.subjects[health.Member{Service: e.ID}]; len(e.Rows) == 0 && x != nil && x.status == health.Up {
 			w.setStatus(x.Member, health.Down, health.NoQuorum, now)
 		}
-		if len(e.Rows) == 0 || w.firstRows[e.ID] == &e.Rows[0] {
+		if len(e.Rows) == 0 || w.firstRowByService[e.ID] == &e.Rows[0] {
 			continue
 		}
-		w.firstRows[e.ID] = &e.Rows[0]
+		w.firstRowByService[e.ID] = &e.Rows[0]
 		anyUp, unchecked := false, false
 		for _, row := range e.Rows {
-			status := statusOf(row.Reason)
+			status := alertStatusForReason(row.Reason)
 			// An idle backup has checks, and may have recovered.
 			if row.Reason == health.Standby {
 				status = row.Status
@@ -117,9 +117,9 @@ func (w *subjectTracker) observeCheckingProblem(problem string, now time.Time) {
 	w.setStatus(health.Member{}, status, health.Reason(problem), now)
 }
 
-// statusOf returns the status that alerts report for a reason. It is Unknown for a drained
-// server, so maintenance silences the server's alerts.
-func statusOf(r health.Reason) health.Status {
+// alertStatusForReason returns the status that alerts report for a reason. It is Unknown for a
+// drained server, so maintenance silences the server's alerts.
+func alertStatusForReason(r health.Reason) health.Status {
 	switch r {
 	// A server that fails on this director alone is this director's problem, and not the
 	// server's.
@@ -140,8 +140,8 @@ func (w *subjectTracker) setStatus(m health.Member, status health.Status, reason
 	if x.reason = reason; status == x.status {
 		return
 	}
-	x.status, x.since, x.previousSince = status, now, x.since
-	if !x.pending {
-		x.pending, w.pending = true, append(w.pending, x)
+	x.status, x.statusChangedAt, x.previousChangeAt = status, now, x.statusChangedAt
+	if !x.mayNeedAlert {
+		x.mayNeedAlert, w.subjectsToReport = true, append(w.subjectsToReport, x)
 	}
 }

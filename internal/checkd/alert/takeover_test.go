@@ -35,7 +35,7 @@ func TestNextDirectorSendsAlertsWhenTheFirstCannot(t *testing.T) {
 	defer stop()
 
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
-	set := newSettings(1, settings.AlertRule{Mail: []string{"root"}, On: []string{"down", "up"}})
+	set := newSettings(1, settings.AlertRule{Recipients: []string{"root"}, Events: []string{"down", "up"}})
 	peers := []string{"127.0.9.1", "127.0.9.2", "127.0.9.3"}
 	var nodes []*cluster.Node
 	for _, own := range peers {
@@ -56,7 +56,7 @@ func TestNextDirectorSendsAlertsWhenTheFirstCannot(t *testing.T) {
 		s.Configure(set)
 		s.schedule.configure(set)
 		rank := n.JobRank(s.schedule.allRules[0].name)
-		s.sendmail = b.script(fmt.Sprintf("test %d != 0 && sed -n 's/^Subject.* is /%[1]d /p'", rank))
+		s.sendmailPath = b.script(fmt.Sprintf("test %d != 0 && sed -n 's/^Subject.* is /%[1]d /p'", rank))
 		tasks.Go(func() { s.Run(ctx) })
 		b.node, b.sender = n, s
 	}

@@ -22,18 +22,18 @@ func (a *alert) summary() string {
 	if a.isServer() {
 		what = fmt.Sprintf("real server %v of %s", a.Member.Server, a.Service.Label())
 	}
-	if a.label != "" {
-		what = "[" + strings.Join(strings.Fields(a.label), " ") + "] " + what
+	if a.serviceName != "" {
+		what = "[" + strings.Join(strings.Fields(a.serviceName), " ") + "] " + what
 	}
-	if a.count > 1 {
+	if a.countInOutage > 1 {
 		still = "still "
 	}
 	return fmt.Sprintf("%s is %s%v", what, still, a.status)
 }
 
-// text is the summary and the details.
-func (a *alert) text(director string) string {
-	text := fmt.Sprintf("%s\nsince:    %s\n", a.summary(), a.since.Format(time.RFC3339))
+// formatBody is the summary and the details.
+func (a *alert) formatBody(director string) string {
+	text := fmt.Sprintf("%s\nsince:    %s\n", a.summary(), a.statusChangedAt.Format(time.RFC3339))
 	if a.reason != "" {
 		text += "state:    " + string(a.reason) + "\n"
 	}
@@ -43,8 +43,8 @@ func (a *alert) text(director string) string {
 	return text + "director: " + director + "\n"
 }
 
-// headline names the most important of some alerts: a whole service comes first.
-func headline(alerts []alert) string {
+// mailSubjectLine names the most important of some alerts: a whole service comes first.
+func mailSubjectLine(alerts []alert) string {
 	top := &alerts[0]
 	if len(alerts) == 1 {
 		return top.summary()

@@ -3,8 +3,8 @@
 //	GET  /status    Status; with ?brief=1 without its Services
 //	GET  /cluster   cluster.Status, which saru polls
 //	GET  /events    one eventlog.Event a line; ?after=SEQ, ?follow=1
-//	GET  /explain   Explanation of the Selection in the query; with ?peers=1 also its Peers
-//	POST /drain     Selection → Explanation, like the next three
+//	GET  /explain   ServerExplanation of the ServerSelection in the query; with ?peers=1 also its Peers
+//	POST /drain     ServerSelection → ServerExplanation, like the next three
 //	POST /enable    ends a drain, a forced verdict and the flags of an agent
 //	POST /force/up
 //	POST /force/down

@@ -12,69 +12,70 @@ const DefaultSocket = "/run/saru/checkd.sock"
 
 // Status is the state of one checkd.
 type Status struct {
-	Node    string    `json:"node"`
-	PID     int       `json:"pid"`
-	Started time.Time `json:"started"`
+	Node      string    `json:"node"`
+	PID       int       `json:"pid"`
+	StartedAt time.Time `json:"started"`
 	// Problems lists all that needs the operator, except failed servers.
 	Problems []string `json:"problems,omitempty"`
-	// Blind explains why this director alone cannot reach real servers.
-	Blind         string        `json:"blind,omitempty"`
-	Configuration Configuration `json:"configuration"`
-	Peers         []Peer        `json:"peers,omitempty"`
-	Names         []Name        `json:"names,omitempty"`
-	Orders        []Order       `json:"orders,omitempty"`
-	Totals        Totals        `json:"totals"`
-	Counters      Counters      `json:"counters"`
-	Services      []Service     `json:"services,omitempty"`
+	// UnreachableServersProblem explains why this director alone cannot reach real servers.
+	UnreachableServersProblem string          `json:"blind,omitempty"`
+	Configuration             Configuration   `json:"configuration"`
+	Peers                     []Peer          `json:"peers,omitempty"`
+	DNSNames                  []DNSName       `json:"names,omitempty"`
+	Orders                    []OperatorOrder `json:"orders,omitempty"`
+	Totals                    Totals          `json:"totals"`
+	Counters                  Counters        `json:"counters"`
+	Services                  []Service       `json:"services,omitempty"`
 }
 
 // Configuration describes the configuration in use, and the last attempt to replace it.
 type Configuration struct {
 	File string `json:"file"`
 	// Digest identifies the services and checks. It should be equal on all directors.
-	Digest  string    `json:"digest"`
-	Loaded  time.Time `json:"loaded"`
-	Remarks []string  `json:"remarks,omitempty"`
-	// Errors are those of a refused reload, each with file, line and cause.
-	Errors []string `json:"errors,omitempty"`
+	Digest   string    `json:"digest"`
+	LoadedAt time.Time `json:"loaded"`
+	Remarks  []string  `json:"remarks,omitempty"`
+	// ReloadErrors are those of a refused reload, each with file, line and cause.
+	ReloadErrors []string `json:"errors,omitempty"`
 }
 
 // A Peer is another director's checkd that is alive.
 type Peer struct {
 	Node    string `json:"node"`
 	Address string `json:"address"`
-	// Digest identifies the peer's configuration.
-	Digest string `json:"digest"`
-	Blind  bool   `json:"blind,omitempty"`
+	// ConfigDigest identifies the peer's configuration.
+	ConfigDigest       string `json:"digest"`
+	CannotReachServers bool   `json:"blind,omitempty"`
 }
 
-// An Order is a drain or a forced verdict in force. An empty Server or Service stands for all.
-type Order struct {
+// An OperatorOrder is a drain or a forced verdict in force. An empty Server or Service stands
+// for all.
+type OperatorOrder struct {
 	// Command is "drain", "force up", "force down", or "enable" as an exception from a wider
 	// drain.
 	Command string    `json:"command"`
 	Server  string    `json:"server,omitempty"`
 	Service string    `json:"service,omitempty"`
 	Since   time.Time `json:"since"`
-	// Unused is true if no configured server matches the order now.
-	Unused bool `json:"unused,omitempty"`
+	// MatchesNoServer is true if no configured server matches the order now.
+	MatchesNoServer bool `json:"unused,omitempty"`
 }
 
 // Totals sum up the table. A server counts once for each of its services.
 type Totals struct {
 	Services     int `json:"services"`
 	ServicesDown int `json:"services_down"`
-	// Foreign counts the services of other programs.
-	Foreign int `json:"foreign_services"`
+	// ForeignServices counts the services of other programs.
+	ForeignServices int `json:"foreign_services"`
 	// Servers does not count fallbacks.
-	Servers   int `json:"servers"`
-	Up        int `json:"servers_up"`
-	Down      int `json:"servers_down"`
-	Drained   int `json:"servers_drained"`
-	Unchecked int `json:"servers_unchecked"`
-	Checks    int `json:"checks"`
-	// ChecksHere counts the checks that this director runs.
-	ChecksHere int `json:"checks_here"`
+	Servers          int `json:"servers"`
+	ServersUp        int `json:"servers_up"`
+	ServersDown      int `json:"servers_down"`
+	ServersDrained   int `json:"servers_drained"`
+	ServersUnchecked int `json:"servers_unchecked"`
+	Checks           int `json:"checks"`
+	// ChecksRunHere counts the checks that this director runs.
+	ChecksRunHere int `json:"checks_here"`
 }
 
 // Add counts a service and its servers.
@@ -83,7 +84,7 @@ func (t *Totals) Add(s *Service) {
 	if !s.Up {
 		t.ServicesDown++
 	}
-	counts := map[string]*int{Up: &t.Up, Down: &t.Down, Drained: &t.Drained, Unchecked: &t.Unchecked}
+	counts := map[string]*int{ServerUp: &t.ServersUp, ServerDown: &t.ServersDown, ServerDrained: &t.ServersDrained, ServerUnchecked: &t.ServersUnchecked}
 	for _, r := range s.Servers {
 		if count := counts[r.State]; count != nil {
 			*count++
@@ -94,17 +95,17 @@ func (t *Totals) Add(s *Service) {
 
 // Counters count from the daemon's start.
 type Counters struct {
-	Passed uint64 `json:"checks_passed"`
-	Failed uint64 `json:"checks_failed"`
-	// Inconclusive counts the runs that this machine could not carry out.
-	Inconclusive uint64 `json:"checks_inconclusive"`
-	Changes      uint64 `json:"kernel_changes"`
-	// Repairs counts the services that were restored after another program had changed them.
-	Repairs        uint64 `json:"kernel_repairs"`
+	ChecksPassed uint64 `json:"checks_passed"`
+	ChecksFailed uint64 `json:"checks_failed"`
+	// ChecksInconclusive counts the runs that this machine could not carry out.
+	ChecksInconclusive uint64 `json:"checks_inconclusive"`
+	KernelChanges      uint64 `json:"kernel_changes"`
+	// KernelRepairs counts the services that were restored after another program had changed them.
+	KernelRepairs  uint64 `json:"kernel_repairs"`
 	KernelErrors   uint64 `json:"kernel_errors"`
 	Reloads        uint64 `json:"reloads"`
 	RefusedReloads uint64 `json:"reloads_refused"`
-	Alerts         uint64 `json:"alerts_sent"`
+	AlertsSent     uint64 `json:"alerts_sent"`
 	FailedAlerts   uint64 `json:"alerts_failed"`
 }
 
@@ -123,44 +124,44 @@ type Service struct {
 
 // The states of a Server.
 const (
-	Up        = "up"
-	Down      = "down"
-	Drained   = "drained"
-	Unchecked = "unchecked"
-	// A Fallback server is in use if it has a weight.
-	Fallback = "fallback"
-	// A Leaving server is no longer configured, and finishes its connections.
-	Leaving = "leaving"
+	ServerUp        = "up"
+	ServerDown      = "down"
+	ServerDrained   = "drained"
+	ServerUnchecked = "unchecked"
+	// A ServerFallback server is in use if it has a weight.
+	ServerFallback = "fallback"
+	// A ServerLeaving server is no longer configured, and finishes its connections.
+	ServerLeaving = "leaving"
 )
 
 // A Server is a real server of one service.
 type Server struct {
 	Address netip.AddrPort `json:"address"`
-	// Name is the DNS name that gave the server, if its line has resolve=.
-	Name string `json:"name,omitempty"`
-	// Forward is the forwarding method as ipvsadm prints it.
-	Forward string `json:"forward"`
-	State   string `json:"state"`
-	// Reason explains the server's weight.
-	Reason string `json:"reason"`
-	// Cause explains why the server failed or is drained.
-	Cause string `json:"cause,omitempty"`
-	// Remedy has the shell commands that fix a failed path check on the server.
-	Remedy []string `json:"remedy,omitempty"`
-	// Since is the time of the server's latest verdict.
-	Since  time.Time `json:"since,omitzero"`
-	Weight uint32    `json:"weight"`
-	// Configured is the configured weight, on the scale of Weight.
-	Configured uint32 `json:"configured_weight"`
-	InKernel   bool   `json:"in_kernel"`
+	// DNSName is the DNS name that gave the server, if its line has resolve=.
+	DNSName string `json:"name,omitempty"`
+	// ForwardingMethod is the forwarding method as ipvsadm prints it.
+	ForwardingMethod string `json:"forward"`
+	State            string `json:"state"`
+	// WeightReason explains the server's weight.
+	WeightReason string `json:"reason"`
+	// StateCause explains why the server failed or is drained.
+	StateCause string `json:"cause,omitempty"`
+	// RemedyCommands has the shell commands that fix a failed path check on the server.
+	RemedyCommands []string `json:"remedy,omitempty"`
+	// LastVerdictAt is the time of the server's latest verdict.
+	LastVerdictAt time.Time `json:"since,omitzero"`
+	Weight        uint32    `json:"weight"`
+	// ConfiguredWeight is the configured weight, on the scale of Weight.
+	ConfiguredWeight uint32 `json:"configured_weight"`
+	InKernel         bool   `json:"in_kernel"`
 	// Connections is IPVS's ActiveConn, or the number of UDP flows.
 	Connections uint32 `json:"connections"`
-	// Checks is set only in an Explanation.
+	// Checks is set only in a ServerExplanation.
 	Checks []Check `json:"checks,omitempty"`
 }
 
-// An Explanation has the selected servers, with their checks.
-type Explanation struct {
+// A ServerExplanation has the selected servers, with their checks.
+type ServerExplanation struct {
 	Services []Service `json:"services"`
 	// Peers is set only if the query asks for it.
 	Peers []PeerConnections `json:"peers,omitempty"`
@@ -170,14 +171,14 @@ type Explanation struct {
 type PeerConnections struct {
 	Node        string `json:"node"`
 	Connections uint32 `json:"connections"`
-	// Serving is true if one of the servers has a weight above 0 on that director.
-	Serving bool `json:"serving,omitempty"`
-	// Unknown is the reason why the director has not reported.
-	Unknown string `json:"unknown,omitempty"`
+	// HasWeight is true if one of the servers has a weight above 0 on that director.
+	HasWeight bool `json:"serving,omitempty"`
+	// NoReportReason is the reason why the director has not reported.
+	NoReportReason string `json:"unknown,omitempty"`
 }
 
 // Connections returns the sum of the servers' connections on this director.
-func (e *Explanation) Connections() (n uint32) {
+func (e *ServerExplanation) Connections() (n uint32) {
 	for _, s := range e.Services {
 		for _, r := range s.Servers {
 			n += r.Connections
@@ -192,65 +193,65 @@ type Check struct {
 	Kind   string         `json:"kind"`
 	Target netip.AddrPort `json:"target"`
 	// Verdict is "up", "down" or "unknown".
-	Verdict string    `json:"verdict"`
-	Since   time.Time `json:"since,omitzero"`
-	Cause   string    `json:"cause,omitempty"`
-	// Owners names the directors that run the check.
-	Owners []string `json:"owners"`
-	// Results has this director's last ten results, oldest first.
-	Results []Result `json:"results,omitempty"`
+	Verdict      string    `json:"verdict"`
+	VerdictSince time.Time `json:"since,omitzero"`
+	FailureCause string    `json:"cause,omitempty"`
+	// CheckingDirectors names the directors that run the check.
+	CheckingDirectors []string `json:"owners"`
+	// RecentResults has this director's last ten results, oldest first.
+	RecentResults []CheckResult `json:"results,omitempty"`
 }
 
-// A Result is the outcome of one run of a check.
-type Result struct {
-	Time    time.Time `json:"time"`
-	Seconds float64   `json:"seconds"`
+// A CheckResult is the outcome of one run of a check.
+type CheckResult struct {
+	Time            time.Time `json:"time"`
+	DurationSeconds float64   `json:"seconds"`
 	// Error is empty if the run passed.
 	Error string `json:"error,omitempty"`
 }
 
-// A Selection names real servers. An empty field matches all, but one must be set.
-type Selection struct {
+// A ServerSelection names real servers. An empty field matches all, but one must be set.
+type ServerSelection struct {
 	// Server is an address or a host name, with or without a port.
 	Server string `json:"server,omitempty"`
 	// Service is a service's ID, ADDRESS:PORT, mark or name.
 	Service string `json:"service,omitempty"`
 }
 
-// ExplainWithPeersPath is like ExplainPath, but also asks for Explanation.Peers.
-func (s Selection) ExplainWithPeersPath() string { return s.ExplainPath() + "&peers=1" }
+// ExplainWithPeersPath is like ExplainPath, but also asks for ServerExplanation.Peers.
+func (s ServerSelection) ExplainWithPeersPath() string { return s.ExplainPath() + "&peers=1" }
 
 // ExplainPath returns the path and query of the request that explains s.
-func (s Selection) ExplainPath() string {
+func (s ServerSelection) ExplainPath() string {
 	return "/explain?" + url.Values{"server": {s.Server}, "service": {s.Service}}.Encode()
 }
 
-// A Name is a DNS name that real servers come from. Its times and its error are those of
+// A DNSName is a DNS name that real servers come from. Its times and its error are those of
 // this director's resolver.
-type Name struct {
+type DNSName struct {
 	Name string `json:"name"`
-	// Type is "A", "AAAA", "SRV+A" or "SRV+AAAA".
-	Type string `json:"type"`
-	// Servers counts each server once for each of its services.
-	Servers int `json:"servers"`
-	// Rotating is true if the answers seem to be rotating subsets.
-	Rotating bool `json:"rotating,omitempty"`
-	// Answered is the time of the last complete answer.
-	Answered     time.Time `json:"answered,omitzero"`
+	// RecordType is "A", "AAAA", "SRV+A" or "SRV+AAAA".
+	RecordType string `json:"type"`
+	// ServerCount counts each server once for each of its services.
+	ServerCount int `json:"servers"`
+	// HasRotatingAnswers is true if the answers seem to be rotating subsets.
+	HasRotatingAnswers bool `json:"rotating,omitempty"`
+	// LastAnswerAt is the time of the last complete answer.
+	LastAnswerAt time.Time `json:"answered,omitzero"`
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Error        string    `json:"error,omitempty"`
 }
 
-func (n *Name) print(p textWriter) {
+func (n *DNSName) print(p textWriter) {
 	state := "not answered yet"
-	if !n.Answered.IsZero() {
-		state = "answered " + formatTime(n.Answered)
+	if !n.LastAnswerAt.IsZero() {
+		state = "answered " + formatTime(n.LastAnswerAt)
 	}
-	if n.Rotating {
+	if n.HasRotatingAnswers {
 		state += ", in rotating subsets"
 	}
 	if n.Error != "" {
 		state += fmt.Sprintf(", failing since %s", formatTime(n.FailingSince))
 	}
-	p.printLine("name\t%s (%s): %d servers, %s", n.Name, n.Type, n.Servers, state)
+	p.printLine("name\t%s (%s): %d servers, %s", n.Name, n.RecordType, n.ServerCount, state)
 }

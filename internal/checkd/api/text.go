@@ -33,30 +33,30 @@ func formatTime(t time.Time) string { return t.Local().Format(time.DateTime) }
 // Summary returns the totals as one line.
 func (t *Totals) Summary() string {
 	return fmt.Sprintf("%d of %d services up; real servers: %d up, %d down, %d drained, %d unchecked",
-		t.Services-t.ServicesDown, t.Services, t.Up, t.Down, t.Drained, t.Unchecked)
+		t.Services-t.ServicesDown, t.Services, t.ServersUp, t.ServersDown, t.ServersDrained, t.ServersUnchecked)
 }
 
 // Print writes the status as text.
 func (st *Status) Print(w io.Writer) error {
 	p := newTextWriter(w)
-	p.printLine("node\t%s, running since %s", st.Node, formatTime(st.Started))
+	p.printLine("node\t%s, running since %s", st.Node, formatTime(st.StartedAt))
 	p.printLine("health\t%s", st.Totals.Summary())
 	for _, problem := range st.Problems {
 		p.printLine("PROBLEM\t%s", problem)
 	}
 	st.Configuration.print(p)
-	p.printLine("checks\t%d; runs: %d passed, %d failed", st.Totals.Checks, st.Counters.Passed, st.Counters.Failed)
+	p.printLine("checks\t%d; runs: %d passed, %d failed", st.Totals.Checks, st.Counters.ChecksPassed, st.Counters.ChecksFailed)
 	p.printLine("kernel\t%d changes, %d repairs, %d errors; %d services of other programs",
-		st.Counters.Changes, st.Counters.Repairs, st.Counters.KernelErrors, st.Totals.Foreign)
+		st.Counters.KernelChanges, st.Counters.KernelRepairs, st.Counters.KernelErrors, st.Totals.ForeignServices)
 	for _, peer := range st.Peers {
-		p.printLine("peer\t%s at %s, configuration %s", peer.Node, peer.Address, peer.Digest)
+		p.printLine("peer\t%s at %s, configuration %s", peer.Node, peer.Address, peer.ConfigDigest)
 	}
-	for _, n := range st.Names {
+	for _, n := range st.DNSNames {
 		n.print(p)
 	}
 	for _, o := range st.Orders {
 		unused := ""
-		if o.Unused {
+		if o.MatchesNoServer {
 			unused = "; no server matches it now, and 'checkd enable' ends it"
 		}
 		p.printLine("order\t%s %s in %s, since %s%s", o.Command, cmp.Or(o.Server, "all servers"), cmp.Or(o.Service, "all services"), formatTime(o.Since), unused)
@@ -76,38 +76,38 @@ func (c *Configuration) Print(w io.Writer) error {
 }
 
 func (c *Configuration) print(p textWriter) {
-	p.printLine("configuration\t%s (%s), loaded %s", c.File, c.Digest, formatTime(c.Loaded))
+	p.printLine("configuration\t%s (%s), loaded %s", c.File, c.Digest, formatTime(c.LoadedAt))
 	for _, remark := range c.Remarks {
 		p.printLine("remark\t%s", remark)
 	}
 }
 
 // Print writes the explanation as text.
-func (e *Explanation) Print(w io.Writer) error {
+func (e *ServerExplanation) Print(w io.Writer) error {
 	p := newTextWriter(w)
 	for _, s := range e.Services {
 		s.print(p)
 	}
 	for _, peer := range e.Peers {
-		p.printLine("on %s: %s", peer.Node, cmp.Or(peer.Unknown, fmt.Sprint(peer.Connections, " connections")))
+		p.printLine("on %s: %s", peer.Node, cmp.Or(peer.NoReportReason, fmt.Sprint(peer.Connections, " connections")))
 	}
 	return p.Flush()
 }
 
 func (s *Service) print(p textWriter) {
-	state := Down
+	state := ServerDown
 	if s.Up {
-		state = Up
+		state = ServerUp
 	}
 	p.printLine("%s %s%s: %s%s", s.ID, s.Scheduler, formatIfSet(" (%s)", s.Name), state, formatIfSet("; %s", s.Error))
 	for _, r := range s.Servers {
 		weight, connections := "not in IPVS", "-"
 		if r.InKernel {
-			weight, connections = fmt.Sprintf("weight %d of %d", r.Weight, r.Configured), fmt.Sprint(r.Connections, " connections")
+			weight, connections = fmt.Sprintf("weight %d of %d", r.Weight, r.ConfiguredWeight), fmt.Sprint(r.Connections, " connections")
 		}
 		p.printLine("  -> %v%s\t%s\t%s\t%s\t%s\t%s%s",
-			r.Address, formatIfSet(" (%s)", r.Name), r.Forward, r.State, weight, connections, r.Reason, formatIfSet(": %s", r.Cause))
-		for i, line := range r.Remedy {
+			r.Address, formatIfSet(" (%s)", r.DNSName), r.ForwardingMethod, r.State, weight, connections, r.WeightReason, formatIfSet(": %s", r.StateCause))
+		for i, line := range r.RemedyCommands {
 			if i == 0 {
 				p.printLine("       # on %v", r.Address.Addr())
 			}
@@ -121,12 +121,12 @@ func (s *Service) print(p textWriter) {
 
 func (c *Check) print(p textWriter) {
 	verdict := c.Verdict
-	if !c.Since.IsZero() {
-		verdict += " since " + formatTime(c.Since)
+	if !c.VerdictSince.IsZero() {
+		verdict += " since " + formatTime(c.VerdictSince)
 	}
-	p.printLine("     check %s (%s %v): %s, run by %s", c.Name, c.Kind, c.Target, verdict, strings.Join(c.Owners, ", "))
-	for _, r := range c.Results {
-		p.printLine("       %s %8.1f ms  %s", formatTime(r.Time), 1000*r.Seconds, cmp.Or(r.Error, "passed"))
+	p.printLine("     check %s (%s %v): %s, run by %s", c.Name, c.Kind, c.Target, verdict, strings.Join(c.CheckingDirectors, ", "))
+	for _, r := range c.RecentResults {
+		p.printLine("       %s %8.1f ms  %s", formatTime(r.Time), 1000*r.DurationSeconds, cmp.Or(r.Error, "passed"))
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 
 // Package core describes these types.
 type (
-	Event         = core.Event
+	VerdictEvent  = core.VerdictEvent
 	Order         = core.Order
 	Status        = core.Status
 	PeerStatus    = core.PeerStatus
@@ -24,19 +24,19 @@ type (
 	PeerConnCount = core.PeerConnCount
 )
 
-// Report handles a result of the Checker. A result that changes nothing wakes no goroutine.
-func (n *Node) Report(r checker.Result) {
+// ReportResult handles a result of the Checker. A result that changes nothing wakes no goroutine.
+func (n *Node) ReportResult(r checker.Result) {
 	status := [...]health.Status{checker.Passed: health.Up, checker.Failed: health.Down}[r.Outcome]
 	now := n.lock()
 	defer n.unlock()
-	n.core.Report(&core.Result{
-		CheckID: r.Probe.ID, Status: status, Start: r.Start, Requested: r.Requested, Answered: r.Answered,
+	n.core.ReportResult(&core.CheckResult{
+		CheckID: r.Probe.ID, Status: status, StartedAt: r.Start, WasRunOnDemand: r.Requested, DidServerAnswer: r.Answered,
 		Cause: r.Cause, Output: r.Output, ExitStatus: r.Status,
 	}, now)
 }
 
-// Changed signals one receiver when Table, TakeEvents or Orders would return something new.
-func (n *Node) Changed() <-chan struct{} { return n.changed }
+// TableChanged signals one receiver when Table, TakeEvents or Orders would return something new.
+func (n *Node) TableChanged() <-chan struct{} { return n.tableChanged }
 
 // Table returns the current table. An unchanged entry keeps its slice of rows, which
 // nobody may modify.
@@ -45,30 +45,30 @@ func (n *Node) Table() health.Table {
 }
 
 // TakeEvents returns the changes of verdicts since the last call.
-func (n *Node) TakeEvents() []Event { return withCore(n, (*core.Core).TakeEvents) }
+func (n *Node) TakeEvents() []VerdictEvent { return withCore(n, (*core.Core).TakeEvents) }
 
 // Orders returns the drains and forced verdicts, including cancelled ones. The daemon saves
-// them, and passes them in Options.Orders after a restart.
+// them, and passes them in Options.SavedOrders after a restart.
 func (n *Node) Orders() []Order { return withCore(n, (*core.Core).Orders) }
 
 // AgentFlags returns the down and drain flags that agents on the real servers have set. The
-// daemon saves them, and passes them in Options.AgentFlags after a restart.
+// daemon saves them, and passes them in Options.SavedAgentFlags after a restart.
 func (n *Node) AgentFlags() AgentFlags { return withCore(n, (*core.Core).AgentFlags) }
 
 // OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now.
 func (n *Node) OrdersInForce() []Order { return withCore(n, (*core.Core).OrdersInForce) }
 
 // OrdersFor returns the orders that hold for one real server of one service.
-func (n *Node) OrdersFor(m health.Member) core.MemberOrders {
-	return withCore(n, func(c *core.Core) core.MemberOrders { return c.OrdersFor(m) })
+func (n *Node) OrdersFor(m health.Member) core.ServerOrders {
+	return withCore(n, func(c *core.Core) core.ServerOrders { return c.OrdersFor(m) })
 }
 
 // Status describes this director and its peers.
 func (n *Node) Status() Status {
 	st := withCore(n, (*core.Core).Status)
-	if n.link != nil {
-		connections, datagrams := n.link.gossip.RateLimitDrops()
-		st.Dropped["gossip_limit"] = connections + datagrams
+	if n.transport != nil {
+		connections, datagrams := n.transport.gossip.RateLimitDrops()
+		st.DropsByReason["gossip_limit"] = connections + datagrams
 	}
 	return st
 }
@@ -89,10 +89,10 @@ func (n *Node) Drain(s health.Selector) error {
 	return withCore(n, func(c *core.Core) error { return c.Drain(s, time.Now()) })
 }
 
-// Enable ends the drains and clears the agents' flags of the selected servers on all
+// EnableServers ends the drains and clears the agents' flags of the selected servers on all
 // directors.
-func (n *Node) Enable(s health.Selector) error {
-	return withCore(n, func(c *core.Core) error { return c.Enable(s, time.Now()) })
+func (n *Node) EnableServers(s health.Selector) error {
+	return withCore(n, func(c *core.Core) error { return c.EnableServers(s, time.Now()) })
 }
 
 // BeginMaintenance drains a server on all directors, for a file in maintenance_dir.
@@ -112,16 +112,16 @@ func (n *Node) EndMaintenance(server netip.AddrPort) {
 	n.core.EndMaintenance(server, now)
 }
 
-// Force overrules the checks of the selected servers on all directors. The status Unknown ends
+// ForceVerdict overrules the checks of the selected servers on all directors. The status Unknown ends
 // that.
-func (n *Node) Force(s health.Selector, status health.Status) error {
-	return withCore(n, func(c *core.Core) error { return c.Force(s, status, time.Now()) })
+func (n *Node) ForceVerdict(s health.Selector, status health.Status) error {
+	return withCore(n, func(c *core.Core) error { return c.ForceVerdict(s, status, time.Now()) })
 }
 
 // Note returns the shared count and time that SetNote last stored for a subject, on any
 // director.
-func (n *Node) Note(subject string) core.Note {
-	return withCore(n, func(c *core.Core) core.Note { return c.Note(subject) })
+func (n *Node) Note(subject string) core.SharedNote {
+	return withCore(n, func(c *core.Core) core.SharedNote { return c.Note(subject) })
 }
 
 // SetNote stores a count and the current time for a subject on all directors. It reports false
@@ -136,12 +136,12 @@ func (n *Node) JobRank(job string) int {
 	return withCore(n, func(c *core.Core) int { return c.JobRank(job) })
 }
 
-// SetNames sets the DNS names whose endpoints the directors share. changed is called when an
+// SetDNSNames sets the DNS names whose endpoints the directors share. changed is called when an
 // endpoint comes or goes. It must neither block nor call the Node.
-func (n *Node) SetNames(queries []names.Query, changed func()) {
+func (n *Node) SetDNSNames(queries []names.Query, changed func()) {
 	n.lock()
 	defer n.unlock()
-	n.core.SetNames(names.Strings(queries), changed)
+	n.core.SetDNSNames(names.ToStrings(queries), changed)
 }
 
 // Endpoints returns the shared endpoints of a name, and when each was last confirmed.
@@ -151,7 +151,7 @@ func (n *Node) Endpoints(q names.Query) map[names.Endpoint]time.Time {
 	n.unlock()
 	all := make(map[names.Endpoint]time.Time, len(texts))
 	for text, confirmed := range texts {
-		if e, valid := q.Parse(text); valid {
+		if e, valid := q.ParseEndpoint(text); valid {
 			all[e] = confirmed
 		}
 	}
@@ -162,28 +162,28 @@ func (n *Node) Endpoints(q names.Query) map[names.Endpoint]time.Time {
 func (n *Node) WriteEndpoints(q names.Query, confirm, withdraw []names.Endpoint) {
 	now := n.lock()
 	defer n.unlock()
-	n.core.WriteEndpoints(q.String(), names.Strings(confirm), names.Strings(withdraw), now)
+	n.core.WriteEndpoints(q.String(), names.ToStrings(confirm), names.ToStrings(withdraw), now)
 }
 
 // RestoreEndpoints shares endpoints that were known earlier, unless a director has withdrawn them.
 func (n *Node) RestoreEndpoints(q names.Query, endpoints []names.Endpoint) {
 	now := n.lock()
 	defer n.unlock()
-	n.core.RestoreEndpoints(q.String(), names.Strings(endpoints), now)
+	n.core.RestoreEndpoints(q.String(), names.ToStrings(endpoints), now)
 }
 
 const (
-	// surveyTimeout is how long a peer may take to report its connection counts before it is
+	// connCountTimeout is how long a peer may take to report its connection counts before it is
 	// listed as silent.
-	surveyTimeout      = 5 * time.Second
-	surveyPollInterval = 10 * time.Millisecond
+	connCountTimeout      = 5 * time.Second
+	connCountPollInterval = 10 * time.Millisecond
 )
 
-// CountOnPeers asks all other directors how much the selected servers are in use there.
-func (n *Node) CountOnPeers(ctx context.Context, selectors []health.Selector) []PeerConnCount {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+// CountConnsOnPeers asks all other directors how much the selected servers are in use there.
+func (n *Node) CountConnsOnPeers(ctx context.Context, selectors []health.Selector) []PeerConnCount {
+	ctx, cancel := context.WithTimeout(ctx, connCountTimeout)
 	defer cancel()
-	survey := withCore(n, func(c *core.Core) *core.Survey { return c.OpenSurvey(selectors, time.Now()) })
+	survey := withCore(n, func(c *core.Core) *core.ConnCountSurvey { return c.OpenSurvey(selectors, time.Now()) })
 	for {
 		n.lock()
 		counts, waiting := n.core.SurveyResult(survey)
@@ -195,7 +195,7 @@ func (n *Node) CountOnPeers(ctx context.Context, selectors []health.Selector) []
 		if done {
 			return counts
 		}
-		task.Pause(ctx, surveyPollInterval)
+		task.Pause(ctx, connCountPollInterval)
 	}
 }
 
@@ -206,7 +206,7 @@ func (n *Node) answerCountRequests(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-n.countRequested:
+		case <-n.connCountRequested:
 		}
 		for _, request := range withCore(n, (*core.Core).TakeCountRequests) {
 			count := n.options.CountConns(ctx, request.Selector)

@@ -18,48 +18,48 @@ import (
 )
 
 const (
-	datagramPurpose = "checkd datagram"
-	gossipPurpose   = "checkd gossip"
+	datagramKeyPurpose = "checkd datagram"
+	gossipKeyPurpose   = "checkd gossip"
 
 	// socketBufferSize, in bytes, leaves room for every peer to send a burst of missing
 	// records at once.
 	socketBufferSize = 4 << 20
 )
 
-// dropReasons names the counters of datagrams that do not open.
-var dropReasons = map[error]string{
+// dropReasonByError names the counters of datagrams that do not open.
+var dropReasonByError = map[error]string{
 	seal.ErrTooShort: "malformed", seal.ErrVersion: "version", seal.ErrUnknownKey: "unknown_key",
 	seal.ErrForged: "forged", seal.ErrReplay: "replay", seal.ErrTooManySenders: "sender_limit",
 }
 
-// A link is a Node's connection to the other directors.
-type link struct {
-	node   *Node
-	bind   netip.AddrPort
-	gossip *gossip.Node
-	conn   *net.UDPConn
-	raw    syscall.RawConn
-	sealer *seal.Sealer
-	opener *seal.Opener
+// A peerTransport is a Node's connection to the other directors.
+type peerTransport struct {
+	node       *Node
+	gossipAddr netip.AddrPort
+	gossip     *gossip.Node
+	conn       *net.UDPConn
+	rawConn    syscall.RawConn
+	sealer     *seal.Sealer
+	opener     *seal.Opener
 	// sendBuffer is guarded by the Node's lock.
 	sendBuffer []byte
 }
 
-func openLink(n *Node, at *resolvedSettings) (*link, error) {
-	conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(datagramAddress(at.bind)))
+func openPeerTransport(n *Node, at *resolvedSettings) (*peerTransport, error) {
+	conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(datagramAddress(at.gossipAddr)))
 	if errors.Is(err, unix.EADDRNOTAVAIL) {
-		return nil, config.NotReadyf("cluster.listen = %q: no interface of this machine has this address", at.bind)
+		return nil, config.NotReadyf("cluster.listen = %q: no interface of this machine has this address", at.gossipAddr)
 	} else if err != nil {
-		return nil, config.ListenErrorf(err, "cluster.listen = %q: %w; checkd needs this port and the next", at.bind, err)
+		return nil, config.ListenErrorf(err, "cluster.listen = %q: %w; checkd needs this port and the next", at.gossipAddr, err)
 	}
-	l := &link{node: n, bind: at.bind, conn: conn, sealer: seal.NewSealer(at.keys, datagramPurpose), opener: seal.NewOpener(at.keys, datagramPurpose)}
-	if l.raw, err = conn.SyscallConn(); err == nil {
-		l.growBuffers()
+	l := &peerTransport{node: n, gossipAddr: at.gossipAddr, conn: conn, sealer: seal.NewSealer(at.keys, datagramKeyPurpose), opener: seal.NewOpener(at.keys, datagramKeyPurpose)}
+	if l.rawConn, err = conn.SyscallConn(); err == nil {
+		l.growSocketBuffers()
 		// The address names the member, since cloned machines share all other names.
 		l.gossip, err = gossip.Open(n.options.Log, gossip.Config{
-			Name: at.bind.String(), Cluster: "checkd", Role: "checkd", Version: n.options.Version,
-			Bind: at.bind, BindSettingName: "cluster.listen", Seeds: at.seeds,
-			Keys: at.keys, KeyPurpose: gossipPurpose, PingInterval: time.Second,
+			Name: at.gossipAddr.String(), Cluster: "checkd", Role: "checkd", Version: n.options.Version,
+			Bind: at.gossipAddr, BindSettingName: "cluster.listen", Seeds: at.seeds,
+			Keys: at.keys, KeyPurpose: gossipKeyPurpose, PingInterval: time.Second,
 		}, l)
 	}
 	if err != nil {
@@ -70,17 +70,17 @@ func openLink(n *Node, at *resolvedSettings) (*link, error) {
 
 // growSocketBuffers ignores errors. Smaller buffers only lose datagrams, and lost records are
 // fetched again when the checksums differ.
-func (l *link) growBuffers() {
-	_ = l.raw.Control(func(fd uintptr) {
+func (l *peerTransport) growSocketBuffers() {
+	_ = l.rawConn.Control(func(fd uintptr) {
 		for _, option := range []int{unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE} {
 			_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, socketBufferSize)
 		}
 	})
 }
 
-func (l *link) close() error { return errors.Join(l.gossip.Close(), l.conn.Close()) }
+func (l *peerTransport) close() error { return errors.Join(l.gossip.Close(), l.conn.Close()) }
 
-func (l *link) reload(at *resolvedSettings) error {
+func (l *peerTransport) updateKeysAndSeeds(at *resolvedSettings) error {
 	l.opener.SetKeys(at.keys)
 	l.sealer.SetKeys(at.keys)
 	l.gossip.SetSeeds(at.seeds)
@@ -89,10 +89,10 @@ func (l *link) reload(at *resolvedSettings) error {
 
 // send runs under the Node's lock. It uses the system call directly, because package net would
 // wait for room in the socket's buffer.
-func (l *link) send(to netip.AddrPort, datagram []byte) {
+func (l *peerTransport) send(to netip.AddrPort, datagram []byte) {
 	l.sendBuffer, _ = l.sealer.Seal(l.sendBuffer[:0], datagram)
 	var sendErr error
-	err := l.raw.Control(func(fd uintptr) {
+	err := l.rawConn.Control(func(fd uintptr) {
 		sendErr = unix.Sendto(int(fd), l.sendBuffer, 0, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
 	})
 	if err != nil || sendErr != nil {
@@ -100,9 +100,9 @@ func (l *link) send(to netip.AddrPort, datagram []byte) {
 	}
 }
 
-func (l *link) receiveDatagrams(ctx context.Context) error {
+func (l *peerTransport) receiveDatagrams(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { _ = l.conn.SetReadDeadline(time.Unix(1, 0)) })()
-	sealed, plain := make([]byte, core.MaxDatagram+seal.Overhead), make([]byte, 0, core.MaxDatagram)
+	sealed, plain := make([]byte, core.MaxDatagramSize+seal.Overhead), make([]byte, 0, core.MaxDatagramSize)
 	for ctx.Err() == nil {
 		size, from, err := l.conn.ReadFromUDPAddrPort(sealed)
 		// Reading fails when ctx has ended, or when memory is short for a moment.
@@ -112,7 +112,7 @@ func (l *link) receiveDatagrams(ctx context.Context) error {
 		}
 		datagram, _, _, err := l.opener.OpenFrom(plain, sealed[:size], from.Addr())
 		if now := l.node.lock(); err != nil {
-			l.node.core.CountDrop(dropReasons[err])
+			l.node.core.CountDrop(dropReasonByError[err])
 		} else {
 			l.node.core.Receive(from, datagram, now)
 		}
@@ -122,7 +122,9 @@ func (l *link) receiveDatagrams(ctx context.Context) error {
 }
 
 // Discovered implements gossip.Listener.
-func (l *link) Discovered(_ context.Context, _ string, at netip.AddrPort) { l.node.addContact(at) }
+func (l *peerTransport) Discovered(_ context.Context, _ string, at netip.AddrPort) {
+	l.node.addPeerAddr(at)
+}
 
 // NameConflict implements gossip.Listener. Names that are addresses do not conflict.
-func (*link) NameConflict(netip.AddrPort) {}
+func (*peerTransport) NameConflict(netip.AddrPort) {}

@@ -73,7 +73,7 @@ func TestMixedVersions(t *testing.T) {
 	must(t, first.Drain(health.Selector{Server: s.config.Probes[1].Target}))
 	old := s.startReleased(settings020.Cluster{Listen: fmt.Sprint("127.0.9.2:", s.port), Peers: peers, KeyFile: s.keyFile})
 	last := s.start(settings.Cluster{Listen: fmt.Sprint("127.0.9.3:", s.port), Peers: peers, KeyFile: s.keyFile})
-	s.await(first.ticked, "all peers", func() bool {
+	s.await(first.tickFinished, "all peers", func() bool {
 		return len(first.Status().Peers) == 2 && len(last.Status().Peers) == 2 && len(old.Status().Peers) == 2
 	})
 	expect := func(weights ...uint32) {
@@ -96,7 +96,7 @@ func TestMixedVersions(t *testing.T) {
 		t.Errorf("the released director is in a group of its own: %+v", st)
 	}
 
-	s.await(first.ticked, "the released director's verdicts on its loopback server", func() bool {
+	s.await(first.tickFinished, "the released director's verdicts on its loopback server", func() bool {
 		return !slices.ContainsFunc(local, func(p *health.TargetCheck) bool { return old.Probe(p.ID).Status != health.Up })
 	})
 
@@ -107,19 +107,19 @@ func TestMixedVersions(t *testing.T) {
 	expect(1, 1)
 	must(t, old.Force(health.Selector{Service: s.config.Services[0].ID}, health.Down))
 	expect(0, 0)
-	must(t, first.Force(health.Selector{Server: server}, health.Unknown))
+	must(t, first.ForceVerdict(health.Selector{Server: server}, health.Unknown))
 	expect(0, 1)
 	must(t, old.Force(health.Selector{}, health.Unknown))
 	expect(1, 1)
 
-	counts := first.CountOnPeers(t.Context(), []health.Selector{{Server: server}})
-	if len(counts) != 2 || counts[0].Unknown != "its checkd is version 0.2.0" || counts[1].Connections != 7 {
+	counts := first.CountConnsOnPeers(t.Context(), []health.Selector{{Server: server}})
+	if len(counts) != 2 || counts[0].NoReportReason != "its checkd is version 0.2.0" || counts[1].Connections != 7 {
 		t.Errorf("the peers' connections are %+v", counts)
 	}
 
 	old.SetNote("theirs", 1)
 	first.SetNote("ours", 2)
-	s.await(first.ticked, "the notes", func() bool { return last.Note("theirs").Count == 1 && old.Note("ours").Count == 2 })
+	s.await(first.tickFinished, "the notes", func() bool { return last.Note("theirs").Count == 1 && old.Note("ours").Count == 2 })
 
 	next := s.config
 	next.Services = slices.Clone(next.Services)
@@ -128,7 +128,7 @@ func TestMixedVersions(t *testing.T) {
 	reloaded := make(chan struct{}, 3)
 	go func() { old.Agree(t.Context(), &next); old.Configure(&next, nil); reloaded <- struct{}{} }()
 	for _, n := range s.nodes {
-		s.await(n.RereadRequests(), "the released director's proposal", func() bool { return n.IsProposedByPeer(&next) })
+		s.await(n.ConfigRereadRequests(), "the released director's proposal", func() bool { return n.IsProposedByPeer(&next) })
 		go func() { n.AgreeOnReload(t.Context(), &next); n.Configure(&next, nil); reloaded <- struct{}{} }()
 	}
 	for range cap(reloaded) {
@@ -136,7 +136,7 @@ func TestMixedVersions(t *testing.T) {
 	}
 	expect(1, 5)
 
-	for _, dropped := range []map[string]uint64{old.Status().Dropped, first.Status().Dropped, last.Status().Dropped} {
+	for _, dropped := range []map[string]uint64{old.Status().Dropped, first.Status().DropsByReason, last.Status().DropsByReason} {
 		if dropped["version"]+dropped["malformed"]+dropped["forged"]+dropped["unknown_key"]+dropped["bad_record"] > 0 {
 			t.Errorf("dropped: %v", dropped)
 		}

@@ -19,7 +19,7 @@ import (
 	"saru/internal/task"
 )
 
-// A Checker runs checks and passes the results to Node.Report. *checker.Scheduler is one.
+// A Checker runs checks and passes the results to Node.ReportResult. *checker.Scheduler is one.
 type Checker interface {
 	Set([]checker.Job)
 	RunNow(*health.TargetCheck)
@@ -31,9 +31,9 @@ type Options struct {
 	Settings settings.Cluster
 	Version  string
 	Checker  Checker
-	// Orders and AgentFlags are those that the previous run saved.
-	Orders     []Order
-	AgentFlags AgentFlags
+	// SavedOrders and SavedAgentFlags are those that the previous run saved.
+	SavedOrders     []Order
+	SavedAgentFlags AgentFlags
 
 	// CountConns returns the selected servers' connections on this director, for a peer that
 	// waits for the end of a drain. It may call the Node.
@@ -43,27 +43,27 @@ type Options struct {
 // A Node is this director's part of the cluster. It is a task, and safe for concurrent use.
 type Node struct {
 	options Options
-	// link is nil without a cluster.
-	link *link
+	// transport is nil without a cluster.
+	transport *peerTransport
 
 	ready chan struct{}
 	// Each of these channels wakes one goroutine. See task.Wake.
-	wake, changed, rereadRequested, ticked, countRequested chan struct{}
-	// lastLogged is the status whose peers were last logged. Only Run's goroutine uses it.
-	lastLogged Status
+	tickNeeded, tableChanged, configRereadRequested, tickFinished, connCountRequested chan struct{}
+	// lastLoggedStatus is the status whose peers were last logged. Only Run's goroutine uses it.
+	lastLoggedStatus Status
 
 	mu   sync.Mutex
 	core *core.Core
-	// contacts has the directors' addresses from the settings and from gossip.
-	contacts []netip.AddrPort
+	// peerAddrs has the directors' addresses from the settings and from gossip.
+	peerAddrs []netip.AddrPort
 }
 
 // Open binds the cluster's ports, if there is a cluster. An error may be one of config.NotReadyf.
 func Open(ctx context.Context, o Options) (*Node, error) {
 	n := &Node{
 		options: o, ready: make(chan struct{}),
-		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1),
-		rereadRequested: make(chan struct{}, 1), ticked: make(chan struct{}, 1), countRequested: make(chan struct{}, 1),
+		tickNeeded: make(chan struct{}, 1), tableChanged: make(chan struct{}, 1),
+		configRereadRequested: make(chan struct{}, 1), tickFinished: make(chan struct{}, 1), connCountRequested: make(chan struct{}, 1),
 	}
 	at, err := resolveSettings(ctx, o.Settings)
 	if err != nil {
@@ -71,27 +71,27 @@ func Open(ctx context.Context, o Options) (*Node, error) {
 	}
 	// The name is only a label, so an error does not matter.
 	host, _ := os.Hostname()
-	self := core.Options{Name: cmp.Or(o.Settings.Node, host), Run: rand.Uint64() | 1, RunNow: o.Checker.RunNow}
-	if at.bind.IsValid() {
-		if n.link, err = openLink(n, at); err != nil {
+	self := core.Options{Name: cmp.Or(o.Settings.Node, host), Incarnation: rand.Uint64() | 1, RunCheckNow: o.Checker.RunNow}
+	if at.gossipAddr.IsValid() {
+		if n.transport, err = openPeerTransport(n, at); err != nil {
 			return nil, err
 		}
-		self.Name = cmp.Or(o.Settings.Node, config.DefaultNodeName(host, at.bind.Addr()))
-		self.Addr, self.Send = datagramAddress(at.bind), n.link.send
+		self.Name = cmp.Or(o.Settings.Node, config.DefaultNodeName(host, at.gossipAddr.Addr()))
+		self.Addr, self.Send = datagramAddress(at.gossipAddr), n.transport.send
 	}
 	n.core = core.New(self, time.Now())
-	n.core.RestoreOrders(o.Orders)
-	n.core.RestoreAgentFlags(o.AgentFlags)
+	n.core.RestoreOrders(o.SavedOrders)
+	n.core.RestoreAgentFlags(o.SavedAgentFlags)
 	n.applySettings(at)
 	return n, nil
 }
 
 // Close leaves the cluster. Call it after Run has returned.
 func (n *Node) Close() error {
-	if n.link == nil {
+	if n.transport == nil {
 		return nil
 	}
-	return n.link.close()
+	return n.transport.close()
 }
 
 func (n *Node) String() string { return "cluster" }
@@ -103,8 +103,8 @@ func (n *Node) Ready() <-chan struct{} { return n.ready }
 // Run exchanges datagrams with the peers and drives the core's timers until ctx ends.
 func (n *Node) Run(ctx context.Context) error {
 	tasks := []task.Task{task.Func{Name: "verdicts", Do: n.runTicks}}
-	if n.link != nil {
-		tasks = append(tasks, n.link.gossip, task.Func{Name: "datagrams", Do: n.link.receiveDatagrams}, task.Func{Name: "counts", Do: n.answerCountRequests})
+	if n.transport != nil {
+		tasks = append(tasks, n.transport.gossip, task.Func{Name: "datagrams", Do: n.transport.receiveDatagrams}, task.Func{Name: "counts", Do: n.answerCountRequests})
 	}
 	return task.Run(ctx, nil, tasks...)
 }
@@ -117,7 +117,7 @@ func (n *Node) runTicks(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-n.wake:
+		case <-n.tickNeeded:
 		case <-timer.C:
 		}
 		n.mu.Lock()
@@ -128,7 +128,7 @@ func (n *Node) runTicks(ctx context.Context) error {
 		if settled {
 			markReady()
 		}
-		changes.Table = changes.Table && settled
+		changes.TableChanged = changes.TableChanged && settled
 		n.dispatchChanges(changes)
 	}
 }
@@ -136,55 +136,55 @@ func (n *Node) runTicks(ctx context.Context) error {
 // dispatchChanges passes the result of a tick on to the goroutines that wait for it, to the
 // Checker and to the log.
 func (n *Node) dispatchChanges(changes core.Changes) {
-	task.Wake(n.ticked)
-	if changes.Table {
-		task.Wake(n.changed)
+	task.Wake(n.tickFinished)
+	if changes.TableChanged {
+		task.Wake(n.tableChanged)
 	}
-	if changes.Reread {
-		task.Wake(n.rereadRequested)
+	if changes.ShouldRereadConfig {
+		task.Wake(n.configRereadRequested)
 	}
-	if changes.CountRequests {
-		task.Wake(n.countRequested)
+	if changes.HasCountRequests {
+		task.Wake(n.connCountRequested)
 	}
-	if changes.Schedule {
+	if changes.ScheduleChanged {
 		var jobs []checker.Job
 		for _, d := range withCore(n, (*core.Core).ScheduledChecks) {
 			jobs = append(jobs, checker.Job{Probe: d.TargetCheck, Phase: d.Phase})
 		}
 		n.options.Checker.Set(jobs)
 	}
-	if changes.CheckingProblem {
+	if changes.ShouldLogProblem {
 		if trouble := n.CheckingProblem(); trouble != "" {
 			n.options.Log.Warn(trouble)
 		}
 	}
-	if changes.Peers {
+	if changes.PeersChanged {
 		n.logPeerChanges()
 	}
 }
 
 func (n *Node) logPeerChanges() {
-	log, old, st := n.options.Log, n.lastLogged, n.Status()
-	n.lastLogged = st
+	log, old, st := n.options.Log, n.lastLoggedStatus, n.Status()
+	n.lastLoggedStatus = st
 	for _, p := range st.Peers {
 		switch {
 		case slices.Contains(old.Peers, p):
-		case p.OtherConfig:
-			log.Warn("peer has another configuration; copy the file to all directors and reload", "peer", p.Name, "config", p.Config, "own", st.Config)
-		case p.Blind:
+		case p.HasOtherConfig:
+			log.Warn("peer has another configuration; copy the file to all directors and reload", "peer", p.Name, "config", p.ConfigDigest, "own", st.ConfigDigest)
+		case p.CannotReachServers:
 			log.Warn("peer cannot reach the real servers", "peer", p.Name)
 		default:
-			log.Info("peer shares its verdicts", "peer", p.Name, "config", p.Config)
+			log.Info("peer shares its verdicts", "peer", p.Name, "config", p.ConfigDigest)
 		}
 	}
 	for _, p := range old.Peers {
-		if slices.Contains(st.Missing, p.Addr) {
+		if slices.Contains(st.SilentPeers, p.Addr) {
 			log.Warn("peer stopped answering", "peer", p.Name)
 		}
 	}
-	if st.Blind != "" && old.Blind == "" {
-		log.Warn(st.Blind)
-	} else if st.Blind == "" && old.Blind != "" {
+	if st.UnreachableServersProblem != "" && old.UnreachableServersProblem == "" {
+		log.Warn(st.UnreachableServersProblem)
+	} else if st.UnreachableServersProblem == "" && old.UnreachableServersProblem != "" {
 		log.Info("no peer contradicts this director's checks any more")
 	}
 }
@@ -198,7 +198,7 @@ func (n *Node) lock() time.Time {
 
 func (n *Node) unlock() {
 	if n.core.NeedsTick() {
-		task.Wake(n.wake)
+		task.Wake(n.tickNeeded)
 	}
 	n.mu.Unlock()
 }

@@ -107,7 +107,7 @@ func (s *site) addDirectors(directors int) {
 		s.start(settings.Cluster{Listen: fmt.Sprintf("127.0.9.%d:%d", len(s.nodes)+1, s.port), Peers: []string{"127.0.9.1"}, KeyFile: s.keyFile})
 	}
 	for _, n := range s.nodes {
-		s.await(n.ticked, "all peers", func() bool { return len(n.Status().Peers) == len(s.nodes)-1 })
+		s.await(n.tickFinished, "all peers", func() bool { return len(n.Status().Peers) == len(s.nodes)-1 })
 	}
 	s.expectWeights(1, 1)
 }
@@ -117,7 +117,7 @@ func (s *site) start(c settings.Cluster) (n *Node) {
 		if r.Outcome == checker.Failed {
 			s.firstFailureAt.CompareAndSwap(nil, new(time.Now()))
 		}
-		n.Report(r)
+		n.ReportResult(r)
 	})
 	count := func(context.Context, health.Selector) ConnCount { return ConnCount{Connections: 7} }
 	n, err := Open(s.Context(), Options{Log: slog.New(slog.DiscardHandler), Settings: c, Checker: onLoopback{checks}, CountConns: count})
@@ -145,7 +145,7 @@ func (s *site) expectWeights(weights ...uint32) {
 	s.Helper()
 	for _, n := range s.nodes {
 		<-n.Ready()
-		s.await(n.Changed(), fmt.Sprint(weights), func() bool {
+		s.await(n.TableChanged(), fmt.Sprint(weights), func() bool {
 			return slices.EqualFunc(n.Table()[0].Rows, weights, func(r health.Row, w uint32) bool { return r.Weight == w })
 		})
 	}
@@ -153,7 +153,7 @@ func (s *site) expectWeights(weights ...uint32) {
 
 func TestNodeWithoutClusterNeedsNoKeyAndNoSocket(t *testing.T) {
 	s := newSite(t)
-	if n := s.start(settings.Cluster{KeyFile: s.keyFile}); n.link != nil {
+	if n := s.start(settings.Cluster{KeyFile: s.keyFile}); n.transport != nil {
 		t.Error("a socket is open")
 	}
 	s.expectWeights(1, 1)
@@ -181,7 +181,7 @@ func TestDirectorsShareVerdictsAndReloads(t *testing.T) {
 	defer all.Wait()
 	for i, n := range s.nodes {
 		if i > 0 {
-			s.await(n.RereadRequests(), "the proposal", func() bool { return n.IsProposedByPeer(&next) })
+			s.await(n.ConfigRereadRequests(), "the proposal", func() bool { return n.IsProposedByPeer(&next) })
 		}
 		all.Go(func() { n.AgreeOnReload(t.Context(), &next); n.Configure(&next, nil) })
 	}
@@ -196,16 +196,16 @@ func TestClusterKeysRotateWithoutDrops(t *testing.T) {
 	for _, keys := range [][]string{{old, next}, {next, old}, {next}} {
 		s.writeKeys(keys...)
 		for _, n := range s.nodes {
-			must(t, n.Reload(t.Context(), n.options.Settings))
+			must(t, n.ReloadClusterSettings(t.Context(), n.options.Settings))
 			must(t, s.nodes[0].Drain(health.Selector{}))
 			s.expectWeights(0, 0)
-			must(t, s.nodes[1].Enable(health.Selector{}))
+			must(t, s.nodes[1].EnableServers(health.Selector{}))
 			s.expectWeights(1, 1)
 		}
 	}
 	// The new director joins through gossip, with the new key alone.
 	s.addDirectors(1)
-	if dropped := s.nodes[0].Status().Dropped; dropped["unknown_key"] > 0 {
+	if dropped := s.nodes[0].Status().DropsByReason; dropped["unknown_key"] > 0 {
 		t.Errorf("dropped: %v", dropped)
 	}
 }
@@ -216,7 +216,7 @@ func TestDropsAreCountedByReason(t *testing.T) {
 	s.writeKeys(key)
 	s.addDirectors(1)
 	n := s.nodes[0]
-	conn, err := net.Dial("udp", datagramAddress(n.link.bind).String())
+	conn, err := net.Dial("udp", datagramAddress(n.transport.gossipAddr).String())
 	must(t, err)
 	defer conn.Close()
 	sealed := func(key, purpose string, plain []byte) []byte {
@@ -225,21 +225,21 @@ func TestDropsAreCountedByReason(t *testing.T) {
 		b, _ := seal.NewSealer(keys, purpose).Seal(nil, plain)
 		return b
 	}
-	hello := sealed(key, datagramPurpose, core.Header{Sent: core.Stamp{Run: 2}}.Append(nil))
+	hello := sealed(key, datagramKeyPurpose, core.Header{Sent: core.Stamp{Run: 2}}.Append(nil))
 	for _, c := range []struct {
 		reason   string
 		datagram []byte
 	}{
 		{"malformed", []byte("hello")},
-		{"unknown_key", sealed(seal.NewKey(), datagramPurpose, nil)},
+		{"unknown_key", sealed(seal.NewKey(), datagramKeyPurpose, nil)},
 		{"forged", sealed(key, "another daemon", nil)},
-		{"version", sealed(key, datagramPurpose, []byte{core.ProtocolVersion + 1})},
+		{"version", sealed(key, datagramKeyPurpose, []byte{core.ProtocolVersion + 1})},
 		{"stranger", hello},
 		{"replay", hello},
 	} {
 		_, err := conn.Write(c.datagram)
 		must(t, err)
-		testnet.Await(t, c.reason, func() bool { return n.Status().Dropped[c.reason] == 1 })
+		testnet.Await(t, c.reason, func() bool { return n.Status().DropsByReason[c.reason] == 1 })
 	}
 }
 
@@ -247,7 +247,7 @@ func TestDirectorFindsItsOwnAddressAmongThePeers(t *testing.T) {
 	s := newSite(t)
 	s.writeKeys(seal.NewKey())
 	c := settings.Cluster{Peers: []string{"127.0.9.1", "127.0.0.1"}, KeyFile: s.keyFile}
-	if at, err := resolveSettings(context.Background(), c); err != nil || at.bind.String() != "127.0.0.1:7944" {
+	if at, err := resolveSettings(context.Background(), c); err != nil || at.gossipAddr.String() != "127.0.0.1:7944" {
 		t.Errorf("%+v, %v", at, err)
 	}
 	c.Peers = c.Peers[:1]

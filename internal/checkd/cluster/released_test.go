@@ -22,9 +22,9 @@ func TestBesideTheReleasedVersion(t *testing.T) {
 
 // The capture has one datagram of each size that a director of 0.2.0 sent to another while
 // a server failed and came back, and while it drained one, forced a verdict and wrote a note.
-func TestReleasedDatagrams(t *testing.T) {
+func TestReleasedDatagramsStillParse(t *testing.T) {
 	var all []string
-	for i, plain := range released.OpenDatagrams(t, "0.2.0/datagrams", datagramPurpose) {
+	for i, plain := range released.OpenDatagrams(t, "0.2.0/datagrams", datagramKeyPurpose) {
 		var m core.Message
 		if err := m.Parse(plain); err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
@@ -34,7 +34,7 @@ func TestReleasedDatagrams(t *testing.T) {
 	released.CheckOffered(t, "0.2.0/contents", all)
 }
 
-func TestReleasedGossip(t *testing.T) {
+func TestReleasedGossipPingIsAnswered(t *testing.T) {
 	from, to := netip.MustParseAddrPort("127.0.9.1:7944"), netip.MustParseAddrPort("127.0.9.2:7944")
 	c := settings.Cluster{Listen: to.Addr().String(), Peers: []string{from.Addr().String()}, KeyFile: released.KeyFile(t)}
 	released.CheckAnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {

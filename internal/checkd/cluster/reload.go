@@ -15,7 +15,7 @@ import (
 // Configure switches to a configuration. adopted has the weights that the servers have in the
 // kernel now; see health.State.Adopted. The Node keeps both arguments.
 func (n *Node) Configure(c *health.Config, adopted map[health.Member]uint32) {
-	id := core.Identify(c)
+	id := core.IdentifyConfig(c)
 	now := n.lock()
 	defer n.unlock()
 	n.core.Configure(c, id, adopted, now)
@@ -24,7 +24,7 @@ func (n *Node) Configure(c *health.Config, adopted map[health.Member]uint32) {
 // AgreeOnReload asks the peers to read their files. It returns when all of them are ready for
 // next, after 5 s, or when ctx ends. Configure must follow. Calls must not overlap.
 func (n *Node) AgreeOnReload(ctx context.Context, next *health.Config) {
-	id := core.Identify(next)
+	id := core.IdentifyConfig(next)
 	now := n.lock()
 	n.core.PrepareReload(id, now)
 	n.unlock()
@@ -32,37 +32,37 @@ func (n *Node) AgreeOnReload(ctx context.Context, next *health.Config) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.ticked:
+		case <-n.tickFinished:
 		}
 	}
 }
 
-// RereadRequests signals that a peer reloads, and each 10 s that a peer has another
+// ConfigRereadRequests signals that a peer reloads, and each 10 s that a peer has another
 // configuration. The daemon then reads its own file, and reloads too if IsProposedByPeer
 // accepts it.
-func (n *Node) RereadRequests() <-chan struct{} { return n.rereadRequested }
+func (n *Node) ConfigRereadRequests() <-chan struct{} { return n.configRereadRequested }
 
 // IsProposedByPeer reports whether next is new to this director, and a peer uses or prepares it.
 func (n *Node) IsProposedByPeer(next *health.Config) bool {
-	id := core.Identify(next)
+	id := core.IdentifyConfig(next)
 	return withCore(n, func(c *core.Core) bool { return c.IsProposedByPeer(id) })
 }
 
-// Reload reads the key file again, and switches to the peers and the gateway of s.
-func (n *Node) Reload(ctx context.Context, s settings.Cluster) error {
+// ReloadClusterSettings reads the key file again, and switches to the peers and the gateway of s.
+func (n *Node) ReloadClusterSettings(ctx context.Context, s settings.Cluster) error {
 	at, err := resolveSettings(ctx, s)
 	if err != nil {
 		return err
 	}
 	var bind netip.AddrPort
-	if n.link != nil {
-		bind = n.link.bind
+	if n.transport != nil {
+		bind = n.transport.gossipAddr
 	}
-	if at.bind != bind || s.Node != n.options.Settings.Node {
+	if at.gossipAddr != bind || s.Node != n.options.Settings.Node {
 		return config.Invalidf("this director's name or address in [cluster] has changed; restart checkd, which leaves IPVS as it is")
 	}
-	if n.link != nil {
-		if err := n.link.reload(at); err != nil {
+	if n.transport != nil {
+		if err := n.transport.updateKeysAndSeeds(at); err != nil {
 			return err
 		}
 	}
@@ -75,28 +75,28 @@ func (n *Node) Reload(ctx context.Context, s settings.Cluster) error {
 func (n *Node) applySettings(at *resolvedSettings) {
 	n.lock()
 	defer n.unlock()
-	n.contacts = nil
+	n.peerAddrs = nil
 	for _, seed := range at.seeds {
-		n.contacts = append(n.contacts, datagramAddress(seed))
+		n.peerAddrs = append(n.peerAddrs, datagramAddress(seed))
 	}
-	if n.link != nil {
-		for _, member := range n.link.gossip.Members() {
-			n.contacts = append(n.contacts, member.Addr)
+	if n.transport != nil {
+		for _, member := range n.transport.gossip.Members() {
+			n.peerAddrs = append(n.peerAddrs, member.Addr)
 		}
 	}
-	n.core.SetContacts(n.contacts)
-	n.core.SetGateway(at.gateway)
+	n.core.SetPeerAddrs(n.peerAddrs)
+	n.core.SetGateway(at.gatewayCheck)
 }
 
-func (n *Node) addContact(addr netip.AddrPort) {
+func (n *Node) addPeerAddr(addr netip.AddrPort) {
 	n.lock()
 	defer n.unlock()
 	switch {
-	case slices.Contains(n.contacts, addr):
-	case len(n.contacts) >= core.MaxContacts:
+	case slices.Contains(n.peerAddrs, addr):
+	case len(n.peerAddrs) >= core.MaxPeerAddrs:
 		n.core.CountDrop("peers_full")
 	default:
-		n.contacts = append(n.contacts, addr)
-		n.core.SetContacts(n.contacts)
+		n.peerAddrs = append(n.peerAddrs, addr)
+		n.core.SetPeerAddrs(n.peerAddrs)
 	}
 }

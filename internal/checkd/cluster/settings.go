@@ -17,12 +17,12 @@ import (
 
 // A resolvedSettings is the section [cluster] with its names resolved and its key file read.
 type resolvedSettings struct {
-	// bind is the gossip address. It is invalid without a cluster.
-	bind  netip.AddrPort
-	seeds []netip.AddrPort
-	keys  *seal.Keyring
-	// gateway is the ping of cluster.gateway, or nil.
-	gateway *health.TargetCheck
+	// gossipAddr is the gossip address. It is invalid without a cluster.
+	gossipAddr netip.AddrPort
+	seeds      []netip.AddrPort
+	keys       *seal.Keyring
+	// gatewayCheck is the ping of cluster.gateway, or nil.
+	gatewayCheck *health.TargetCheck
 }
 
 func datagramAddress(gossip netip.AddrPort) netip.AddrPort {
@@ -33,7 +33,7 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 	at = new(resolvedSettings)
 	if gateway, _ := netip.ParseAddr(s.Gateway); gateway.IsValid() {
 		ping := health.Check{Name: "gateway", Kind: "ping", Protocol: &health.Ping{}, Interval: time.Second, Timeout: time.Second}
-		if at.gateway, err = ping.ForTarget(netip.AddrPortFrom(gateway, 0), health.ServiceID{}); err != nil {
+		if at.gatewayCheck, err = ping.ForTarget(netip.AddrPortFrom(gateway, 0), health.ServiceID{}); err != nil {
 			return nil, err
 		}
 	}
@@ -44,19 +44,19 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 		return nil, err
 	}
 	if s.Listen != "" {
-		if at.bind, err = resolveAddress(ctx, "cluster.listen", s.Listen, settings.ClusterPort); err != nil {
+		if at.gossipAddr, err = resolveAddress(ctx, "cluster.listen", s.Listen, settings.ClusterPort); err != nil {
 			return nil, err
 		}
 	}
 	for _, peer := range s.Peers {
-		seed, err := resolveAddress(ctx, "cluster.peers", peer, cmp.Or(at.bind.Port(), settings.ClusterPort))
+		seed, err := resolveAddress(ctx, "cluster.peers", peer, cmp.Or(at.gossipAddr.Port(), settings.ClusterPort))
 		if err != nil {
 			return nil, err
 		}
 		at.seeds = append(at.seeds, seed)
 	}
-	if !at.bind.IsValid() {
-		at.bind, err = findOwnAddress(at.seeds)
+	if !at.gossipAddr.IsValid() {
+		at.gossipAddr, err = findOwnAddress(at.seeds)
 	}
 	return at, err
 }

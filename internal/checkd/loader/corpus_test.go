@@ -18,7 +18,7 @@ var corpus = flag.String("corpus", "../../../../shared/configs", "directory of r
 
 // eachInCorpus calls accepted for the files that load. refused has parts of the others'
 // errors, by the number that begins the file's name.
-func eachInCorpus(t *testing.T, pattern string, refused map[string][]string, accepted func(t *testing.T, path, number string, r *Result)) {
+func eachInCorpus(t *testing.T, pattern string, refused map[string][]string, accepted func(t *testing.T, path, number string, r *LoadedConfig)) {
 	paths, _ := filepath.Glob(filepath.Join(*corpus, pattern))
 	if len(paths) == 0 {
 		t.Skipf("no files in %s; see -corpus", *corpus)
@@ -40,7 +40,7 @@ func eachInCorpus(t *testing.T, pattern string, refused map[string][]string, acc
 	}
 }
 
-func countServicesAndServers(r *Result) string {
+func countServicesAndServers(r *LoadedConfig) string {
 	servers := 0
 	for _, s := range r.Services {
 		servers += len(s.Servers)
@@ -56,8 +56,9 @@ func TestCorpusGivesTheSameTablesAsLdirectord(t *testing.T) {
 		"06": {"f:7: this line is not a directive", "service=ssh"},
 	}
 	twins := map[string]string{"19": "20-shipped-sample-no-sip", "21": "10-callback-two-logfiles"}
-	eachInCorpus(t, "ldirectord/*.cf", refused, func(t *testing.T, path, number string, r *Result) {
-		// ldirectord refuses or misreads the spelling of these. It made the table from a corrected copy.
+	eachInCorpus(t, "ldirectord/*.cf", refused, func(t *testing.T, path, number string, r *LoadedConfig) {
+		// ldirectord refuses or misreads the spelling of these. It made the table from a
+		// corrected copy.
 		switch number {
 		case "08", "13", "14", "15":
 			path = filepath.Join("testdata", "corrected", number)
@@ -106,7 +107,7 @@ func TestKeepalivedCorpusLoadsOrIsRefusedAsExpected(t *testing.T) {
 		"01": "1/3", "02": "1/1", "03": "1/1", "04": "1/3", "06": "1/2", "08": "1/1", "09": "1/1", "11": "1/2", "12": "13/26",
 		"13": "1/1", "14": "1/10", "15": "1/1", "17": "1/1", "18": "0/0", "19": "1/1", "20": "1/1", "21": "1/2",
 	}
-	eachInCorpus(t, "keepalived/*.conf", refused, func(t *testing.T, _, number string, r *Result) {
+	eachInCorpus(t, "keepalived/*.conf", refused, func(t *testing.T, _, number string, r *LoadedConfig) {
 		if countServicesAndServers(r) != sizes[number] {
 			t.Errorf("%s services/servers, want %s", countServicesAndServers(r), sizes[number])
 		}

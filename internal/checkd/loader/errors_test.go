@@ -105,7 +105,7 @@ func TestCheckWithTwoProtocolsGetsOneErrorWithTheRemedy(t *testing.T) {
 	}
 }
 
-func TestRemarksNameLineAndCause(t *testing.T) {
+func TestConfigRemarksNameLineAndCause(t *testing.T) {
 	for _, tc := range [][2]string{
 		{service, "f:1: this service has no real servers"},
 		{service + "servers = ['10.1.0.1',|'web_01']", "f:4: real server 10.1.0.1:80 is listed twice; using the first entry, at f:3"},

@@ -11,10 +11,10 @@ import (
 	"saru/internal/config"
 )
 
-func FuzzTOML(f *testing.F)       { fuzz(f, TOML) }
-func FuzzLdirectord(f *testing.F) { fuzz(f, Ldirectord) }
-func FuzzKeepalived(f *testing.F) { fuzz(f, Keepalived) }
-func FuzzMon(f *testing.F)        { fuzz(f, Mon) }
+func FuzzTOML(f *testing.F)       { fuzz(f, FormatTOML) }
+func FuzzLdirectord(f *testing.F) { fuzz(f, FormatLdirectord) }
+func FuzzKeepalived(f *testing.F) { fuzz(f, FormatKeepalived) }
+func FuzzMon(f *testing.F)        { fuzz(f, FormatMon) }
 
 func fuzz(f *testing.F, format string) {
 	f.Add(read(f, "testdata/"+samples[format]))

@@ -15,10 +15,10 @@ const largeServices, largeServers = 2284, 37298
 // layouts write one farm in each format. A server's arguments are its address, its
 // weight and its VIP.
 var layouts = []struct{ format, top, head, server, tail string }{
-	{TOML, "[check.web]\nhttp = {}\n", "[[service]]\nlisten = '%s:80'\ncheck = 'web'\nservers = [\n", "'%[1]s weight=%[2]d',\n", "]\n"},
-	{Ldirectord, "", "virtual=%s:80\n\tscheduler=wlc\n", "\treal=%[1]s:80 gate %[2]d\n", ""},
-	{Keepalived, "", "virtual_server %s 80 {\nprotocol TCP\nlb_kind DR\n", "real_server %[1]s 80 {\nweight %[2]d\nHTTP_GET {\nurl {\npath /\n}\n}\n}\n", "}\n"},
-	{Mon, "", "# %s\n", "watch %[1]s\nservice http\ninterval 1s\nmonitor http.monitor\nperiod\nalert lvs.alert -V %[3]s:80 -R %[1]s -W %[2]d\n\n", ""},
+	{FormatTOML, "[check.web]\nhttp = {}\n", "[[service]]\nlisten = '%s:80'\ncheck = 'web'\nservers = [\n", "'%[1]s weight=%[2]d',\n", "]\n"},
+	{FormatLdirectord, "", "virtual=%s:80\n\tscheduler=wlc\n", "\treal=%[1]s:80 gate %[2]d\n", ""},
+	{FormatKeepalived, "", "virtual_server %s 80 {\nprotocol TCP\nlb_kind DR\n", "real_server %[1]s 80 {\nweight %[2]d\nHTTP_GET {\nurl {\npath /\n}\n}\n}\n", "}\n"},
+	{FormatMon, "", "# %s\n", "watch %[1]s\nservice http\ninterval 1s\nmonitor http.monitor\nperiod\nalert lvs.alert -V %[3]s:80 -R %[1]s -W %[2]d\n\n", ""},
 }
 
 func farm(layout, services, servers int) string {

@@ -26,32 +26,32 @@ type Loader struct {
 	Resolver settings.Resolver
 	// Format is one of the formats, or "" to detect it.
 	Format string
-	// ID is keepalived's configuration id.
-	ID string
+	// KeepalivedID is keepalived's configuration id.
+	KeepalivedID string
 
 	// IsImporting is true if another program's file is read to be written as TOML, by "checkd
 	// import". See settings.File.IsImporting.
-	Converting bool
+	IsImporting bool
 
 	// SkipDNSServers leaves the names with resolve= without servers. The daemon sets it,
 	// because it looks those names up itself.
-	DeferNames bool
+	SkipDNSServers bool
 }
 
-// A Result is an accepted configuration.
-type Result struct {
+// A LoadedConfig is an accepted configuration.
+type LoadedConfig struct {
 	*settings.Settings
 	// File includes the content of an ldirectord.cf that the file names.
 	File    *settings.File
 	Remarks []string
 
-	// Ldirectord is the path of the ldirectord.cf that was read, if any.
-	Ldirectord string
+	// LdirectordPath is the path of the ldirectord.cf that was read, if any.
+	LdirectordPath string
 }
 
 // Load reads and validates the file called name. Its errors are those of config.Invalidf, with
 // one line for each mistake.
-func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
+func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	var report settings.Report
 	text, err := l.readNonEmpty(name)
 	if err != nil {
@@ -65,19 +65,19 @@ func (l *Loader) Load(ctx context.Context, name string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Result{File: f}
-	if format == Ldirectord {
-		r.Ldirectord = name
-	} else if other := f.Ldirectord; other != "" {
+	r := &LoadedConfig{File: f}
+	if format == FormatLdirectord {
+		r.LdirectordPath = name
+	} else if other := f.LdirectordPath; other != "" {
 		if !filepath.IsAbs(other) {
 			other = filepath.Join(filepath.Dir(name), other)
 		}
 		text, err := l.readNonEmpty(other)
 		if err != nil {
-			return nil, config.Invalidf("%v: %w", f.At("ldirectord"), err)
+			return nil, config.Invalidf("%v: %w", f.KeyLine("ldirectord"), err)
 		}
 		ldirectord.Read(f, other, text, &report)
-		r.Ldirectord, f.Ldirectord = other, ""
+		r.LdirectordPath, f.LdirectordPath = other, ""
 	}
 	if r.Settings, err = f.Build(ctx, l.Resolver, &report); err != nil {
 		return nil, err
@@ -97,15 +97,15 @@ func (l *Loader) readNonEmpty(name string) ([]byte, error) {
 }
 
 func (l *Loader) parse(name, format string, text []byte, report *settings.Report) (*settings.File, error) {
-	f := &settings.File{Origin: settings.Origin{Start: settings.Place{File: name}}, Converting: l.Converting}
+	f := &settings.File{SectionOrigin: settings.SectionOrigin{Start: settings.FileLine{File: name}}, IsImporting: l.IsImporting}
 	switch format {
-	case TOML:
+	case FormatTOML:
 		return settings.Parse(name, text)
-	case Ldirectord:
+	case FormatLdirectord:
 		ldirectord.Read(f, name, text, report)
-	case Keepalived:
-		keepalived.Read(f, name, text, l.ID, l.Files, report)
-	case Mon:
+	case FormatKeepalived:
+		keepalived.Read(f, name, text, l.KeepalivedID, l.Files, report)
+	case FormatMon:
 		mon.Read(f, name, text, report)
 	default:
 		return nil, config.Invalidf("%s: unknown format; use --format with toml, ldirectord, keepalived or mon", name)
@@ -115,11 +115,11 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 
 const maxFileSize = 32 << 20
 
-// Disk is the machine's file system.
-type Disk struct{}
+// OSFiles is the machine's file system.
+type OSFiles struct{}
 
 // ReadFile reads a file of at most 32 MiB.
-func (Disk) ReadFile(name string) ([]byte, error) {
+func (OSFiles) ReadFile(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -133,14 +133,14 @@ func (Disk) ReadFile(name string) ([]byte, error) {
 }
 
 // Glob is filepath.Glob.
-func (Disk) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
+func (OSFiles) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
 
 // The formats.
 const (
-	TOML       = "toml"
-	Ldirectord = "ldirectord"
-	Keepalived = "keepalived"
-	Mon        = "mon"
+	FormatTOML       = "toml"
+	FormatLdirectord = "ldirectord"
+	FormatKeepalived = "keepalived"
+	FormatMon        = "mon"
 )
 
 // formatSignatures match lines that only one format has.
@@ -148,17 +148,17 @@ var formatSignatures = []struct {
 	format string
 	line   *regexp.Regexp
 }{
-	{TOML, regexp.MustCompile(`^(\[+\s*(service|alert|check)\s*[\].]|ldirectord\s*=)`)},
-	{Ldirectord, regexp.MustCompile(`(?i)^(virtual6?|real6?|checktimeout|checkinterval|quiescent|autoreload)[\s\pZ]*=`)},
-	{Keepalived, regexp.MustCompile(`^(virtual_server|global_defs|vrrp_|include\s)`)},
-	{Mon, regexp.MustCompile(`^(hostgroup|watch|mondir|alertdir)\b`)},
+	{FormatTOML, regexp.MustCompile(`^(\[+\s*(service|alert|check)\s*[\].]|ldirectord\s*=)`)},
+	{FormatLdirectord, regexp.MustCompile(`(?i)^(virtual6?|real6?|checktimeout|checkinterval|quiescent|autoreload)[\s\pZ]*=`)},
+	{FormatKeepalived, regexp.MustCompile(`^(virtual_server|global_defs|vrrp_|include\s)`)},
+	{FormatMon, regexp.MustCompile(`^(hostgroup|watch|mondir|alertdir)\b`)},
 }
 
 // detectFormat returns a file's format, or "". Its content counts before its name, except
 // for *.toml.
 func detectFormat(name string, text []byte) string {
 	if filepath.Ext(name) == ".toml" {
-		return TOML
+		return FormatTOML
 	}
 	for _, line := range settings.Lines(name, text) {
 		for _, s := range formatSignatures {
@@ -177,20 +177,20 @@ func detectFormat(name string, text []byte) string {
 
 // resolveNames fills in the servers of the lines with resolve=. A name that fails is only
 // remarked on, because the daemon starts without it too.
-func (l *Loader) resolveNames(ctx context.Context, r *Result) {
+func (l *Loader) resolveNames(ctx context.Context, r *LoadedConfig) {
 	endpoints := map[names.Query][]names.Endpoint{}
-	if !l.DeferNames {
-		answers := names.NewResolver(l.Resolver, r.DNS.Servers).LookupAll(ctx, r.Queries)
-		for _, q := range r.Queries {
-			a, leftOut := r.FilterAnswer(q, answers[q])
+	if !l.SkipDNSServers {
+		answers := names.NewResolver(l.Resolver, r.DNS.Servers).LookupAll(ctx, r.DNSQueries)
+		for _, q := range r.DNSQueries {
+			a, leftOut := r.FilterDNSAnswer(q, answers[q])
 			r.Remarks = append(r.Remarks, leftOut...)
 			if endpoints[q] = a.Endpoints; a.Err != nil {
 				r.Remarks = append(r.Remarks, fmt.Sprintf("cannot resolve %v: %v; checkd keeps asking while it runs", q, a.Err))
 			}
 		}
 	}
-	r.Settings = r.Expand(endpoints, nil)
-	for _, text := range r.LeftOut {
+	r.Settings = r.WithDNSServers(endpoints, nil)
+	for _, text := range r.UnusableEndpointReasons {
 		if !slices.Contains(r.Remarks, text) {
 			r.Remarks = append(r.Remarks, text)
 		}

@@ -21,7 +21,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/*.golden")
 
-var samples = map[string]string{TOML: "checkd.toml", Ldirectord: "ldirectord.cf", Keepalived: "keepalived.conf", Mon: "mon.cf"}
+var samples = map[string]string{FormatTOML: "checkd.toml", FormatLdirectord: "ldirectord.cf", FormatKeepalived: "keepalived.conf", FormatMon: "mon.cf"}
 
 // hosts is the only resolver that the tests use.
 type hosts map[string]string
@@ -45,16 +45,16 @@ var knownHosts = hosts{
 }
 
 // load loads text as the file "f". others are pairs of a name and a text.
-func load(format, text string, others ...string) (*Result, error) {
+func load(format, text string, others ...string) (*LoadedConfig, error) {
 	files := fstest.MapFS{"f": {Data: []byte(text)}}
 	for pair := range slices.Chunk(others, 2) {
 		files[pair[0]] = &fstest.MapFile{Data: []byte(pair[1])}
 	}
-	l := Loader{Files: files, Resolver: knownHosts, Format: format, ID: "one"}
+	l := Loader{Files: files, Resolver: knownHosts, Format: format, KeepalivedID: "one"}
 	return l.Load(context.Background(), "f")
 }
 
-func mustLoad(t testing.TB, text string, others ...string) *Result {
+func mustLoad(t testing.TB, text string, others ...string) *LoadedConfig {
 	t.Helper()
 	r, err := load("", text, others...)
 	if err != nil {
@@ -72,7 +72,7 @@ func read(t testing.TB, path string) string {
 	return string(text)
 }
 
-func table(r *Result, status health.Status) health.Table {
+func table(r *LoadedConfig, status health.Status) health.Table {
 	return r.Table(health.Assume(status), time.Unix(1e9, 0))
 }
 
@@ -81,17 +81,17 @@ func tables(up, down health.Table) string {
 }
 
 // roundTripTOML returns r as TOML, and verifies that this loads to the same settings.
-func roundTripTOML(t *testing.T, r *Result) string {
+func roundTripTOML(t *testing.T, r *LoadedConfig) string {
 	t.Helper()
-	text, err := r.File.TOML(r.Remarks)
+	text, err := r.File.EncodeTOML(r.Remarks)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := load(TOML, string(text))
+	again, err := load(FormatTOML, string(text))
 	if err != nil {
 		t.Fatalf("%v in:\n%s", err, text)
 	}
-	dump := func(r *Result) string {
+	dump := func(r *LoadedConfig) string {
 		b, err := json.Marshal(r.Settings)
 		if err != nil {
 			t.Fatal(err)

@@ -40,21 +40,21 @@ func TestDigestCoversAResolveLineButNotItsAddresses(t *testing.T) {
 		"dns.hold = '1m'\n" + withServers("pool resolve=all"),
 	} {
 		r := mustLoad(t, text)
-		digest := core.Digest(&r.Config)
+		digest := core.ConfigDigest(&r.Config)
 		if other, same := seen[digest]; same {
 			t.Errorf("one digest for\n%s\nand\n%s", text, other)
 		}
 		seen[digest] = text
-		for _, q := range r.Queries {
-			moved := r.Expand(map[names.Query][]names.Endpoint{q: {{Addr: netip.MustParseAddrPort("10.7.7.7:0")}}}, nil)
-			if core.Digest(&moved.Config) != digest || len(moved.Services[0].Servers) != 1 {
+		for _, q := range r.DNSQueries {
+			moved := r.WithDNSServers(map[names.Query][]names.Endpoint{q: {{Addr: netip.MustParseAddrPort("10.7.7.7:0")}}}, nil)
+			if core.ConfigDigest(&moved.Config) != digest || len(moved.Services[0].Servers) != 1 {
 				t.Errorf("%s: another address gives another digest, or the servers %v", text, moved.Services[0].Servers)
 			}
 		}
 	}
 }
 
-func TestMistakesWithResolveAreRefused(t *testing.T) {
+func TestInvalidResolveOptionsAreRefused(t *testing.T) {
 	good := withServers("pool resolve=all")
 	for text, want := range map[string]string{
 		withServers("pool resolve"):                      "f:5: resolve: use resolve=all",
@@ -73,7 +73,7 @@ func TestMistakesWithResolveAreRefused(t *testing.T) {
 		withServers("pool") + "[dns]\ninterval = '1s'":   "f:7: [dns] has no effect",
 		"check.c.source = '2001:db8::1'\n" + good + "\n": "cannot reach pool from",
 	} {
-		if _, err := load(TOML, text); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := load(FormatTOML, text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngives %v, want %q", text, err, want)
 		}
 	}

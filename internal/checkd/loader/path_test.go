@@ -69,7 +69,7 @@ func TestAddPathCheckSkipsServersUnderNAT(t *testing.T) {
 	if !before.File.AddPathCheck() || before.File.AddPathCheck() {
 		t.Fatal("the check was not added exactly once")
 	}
-	text, err := before.File.TOML(nil)
+	text, err := before.File.EncodeTOML(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

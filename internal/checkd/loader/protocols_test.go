@@ -16,7 +16,7 @@ func withCheck(keys string) string {
 	return "[check.c]\n" + strings.ReplaceAll(keys, "|", "\n") + "\n[[service]]\nlisten = '10.0.0.1:80'\nservers = '10.0.0.2'\ncheck = 'c'"
 }
 
-func TestNewKeysWithoutEffectAreRefused(t *testing.T) {
+func TestIneffectiveKeysUnknownToOlderReleaseAreRefused(t *testing.T) {
 	const secrets = "|secret_files = { s = '/s' }"
 	for keys, want := range map[string]string{
 		"udp = {}|proxy_protocol = 'v1'":                                     "f:3: proxy_protocol needs TCP",
@@ -63,7 +63,7 @@ func TestNewKeysWithoutEffectAreRefused(t *testing.T) {
 		"radius = { user = 'a', secret_file = 'hunter2' }":                   "secret_file: use the absolute path",
 		"sip = { status = '100' }":                                           "from 200 to 699",
 	} {
-		if _, err := load(TOML, withCheck(keys)); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+		if _, err := load(FormatTOML, withCheck(keys)); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s:\n got %v\nwant %s", keys, err, want)
 		}
 	}
@@ -135,7 +135,7 @@ func TestEveryKeyOfAProtocolIsDocumented(t *testing.T) {
 func TestImportConvertsRequireReplyToExpectHex(t *testing.T) {
 	text := strings.ReplaceAll(block+"UDP_CHECK {|require_reply Ab12f x 4X|}|}|}", "|", "\n")
 	for converting, want := range map[bool]string{false: "", true: "Ab120f0x4X"} {
-		l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, Converting: converting}
+		l := Loader{Files: fstest.MapFS{"f": {Data: []byte(text)}}, IsImporting: converting}
 		r, err := l.Load(t.Context(), "f")
 		if err != nil {
 			t.Fatal(err)

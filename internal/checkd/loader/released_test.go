@@ -15,12 +15,12 @@ import (
 	"saru/test/released"
 )
 
-func TestReleasedKeys(t *testing.T) {
+func TestReleasedKeysStillExist(t *testing.T) {
 	released.CheckOffered(t, "keys", released.ConfigKeys(t, settings.File{}))
 }
 
 // loadWith loads a small configuration, in which the keys of a line of TOML replace others.
-func loadWith(t *testing.T, line string) *Result {
+func loadWith(t *testing.T, line string) *LoadedConfig {
 	t.Helper()
 	var file, change map[string]any
 	for text, to := range map[string]*map[string]any{line: &change, `
@@ -42,14 +42,14 @@ func loadWith(t *testing.T, line string) *Result {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := load(TOML, string(text), "ldirectord.cf", "virtual=1\n\treal=10.9.0.22 gate")
+	r, err := load(FormatTOML, string(text), "ldirectord.cf", "virtual=1\n\treal=10.9.0.22 gate")
 	if err != nil {
 		t.Fatalf("%s: %v", line, err)
 	}
 	return r
 }
 
-func settingsText(t *testing.T, r *Result) string {
+func settingsText(t *testing.T, r *LoadedConfig) string {
 	t.Helper()
 	text, err := json.Marshal(r.Settings)
 	if err != nil {
@@ -59,7 +59,7 @@ func settingsText(t *testing.T, r *Result) string {
 }
 
 // Each line of the list spells out a default, so it changes nothing.
-func TestReleasedDefaults(t *testing.T) {
+func TestReleasedDefaultsAreUnchanged(t *testing.T) {
 	want := settingsText(t, loadWith(t, ""))
 	for _, line := range released.Lines(t, "defaults") {
 		if got := settingsText(t, loadWith(t, line)); got != want {
@@ -71,7 +71,7 @@ func TestReleasedDefaults(t *testing.T) {
 // Each line of the list has values that a release accepts. They still have an effect, and
 // give the digest that they gave. The digest covers services, servers and checks with all
 // their defaults, and directors whose digests differ report different configurations.
-func TestReleasedValues(t *testing.T) {
+func TestReleasedValuesKeepTheirDigests(t *testing.T) {
 	var digests []string
 	plain := settingsText(t, loadWith(t, ""))
 	for _, line := range released.Lines(t, "values") {
@@ -79,17 +79,17 @@ func TestReleasedValues(t *testing.T) {
 		if settingsText(t, r) == plain {
 			t.Errorf("%s has no effect", line)
 		}
-		digests = append(digests, fmt.Sprintf("%s has the digest %016x", line, core.Digest(&r.Config)))
+		digests = append(digests, fmt.Sprintf("%s has the digest %016x", line, core.ConfigDigest(&r.Config)))
 	}
 	released.CheckOffered(t, "digests", digests)
 }
 
 // A file of each format gives the tables and the digest that it gave in a release.
-func TestReleasedFormats(t *testing.T) {
+func TestReleasedFileFormatsGiveTheSameTables(t *testing.T) {
 	var all []string
 	for _, name := range samples {
 		r := mustLoad(t, read(t, "testdata/released/files/"+name))
-		all = append(all, fmt.Sprintf("%s has the digest %016x", name, core.Digest(&r.Config)))
+		all = append(all, fmt.Sprintf("%s has the digest %016x", name, core.ConfigDigest(&r.Config)))
 		for _, status := range []health.Status{health.Up, health.Down} {
 			for _, entry := range table(r, status) {
 				all = append(all, fmt.Sprintf("%s, all %v: %s", name, status, strings.Join(strings.Fields(health.Table{entry}.String()), " ")))

@@ -1,8 +1,8 @@
 // Package names finds real servers in DNS. The directors share one set of endpoints for
 // each name, and each of them corrects that set by the answers of its own resolver:
 //
-//	name server ── Resolver ── Answer ── Tracker ── confirm, withdraw ──┐
-//	                                        └────── the shared set ─────┴── table
+//	name server ── Resolver ── Answer ── EndpointTracker ── confirm, withdraw ──┐
+//	                                        └────────── the shared set ─────────┴── table
 //
 // What must hold:
 //
@@ -10,5 +10,5 @@
 //     seen it for the hold time. Resolvers that disagree therefore do not fight.
 //   - A failed lookup and an empty answer remove nothing.
 //   - The order of the records in an answer has no effect.
-//   - MaxEndpoints bounds every answer, and what a Tracker remembers of them.
+//   - MaxEndpoints bounds every answer, and what an EndpointTracker remembers of them.
 package names

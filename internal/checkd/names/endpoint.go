@@ -13,9 +13,9 @@ const (
 	// MaxEndpoints is the most endpoints that are taken from one answer.
 	MaxEndpoints = 4096
 
-	// maxTargetLength is the length at which a target's name is cut, so that an endpoint fits
+	// maxSRVTargetLength is the length at which a target's name is cut, so that an endpoint fits
 	// into one of the cluster's records.
-	maxTargetLength = 180
+	maxSRVTargetLength = 180
 )
 
 // A Query is a DNS name that checkd looks up regularly to find real servers.
@@ -27,8 +27,8 @@ type Query struct {
 	IPv6 bool
 }
 
-// Type returns the types of the records that q asks for, such as "A" or "SRV+AAAA".
-func (q Query) Type() string {
+// RecordType returns the types of the records that q asks for, such as "A" or "SRV+AAAA".
+func (q Query) RecordType() string {
 	kind := "A"
 	if q.IPv6 {
 		kind = "AAAA"
@@ -40,10 +40,10 @@ func (q Query) Type() string {
 }
 
 // String identifies q among the directors and in the state file.
-func (q Query) String() string { return q.Name + " (" + q.Type() + ")" }
+func (q Query) String() string { return q.Name + " (" + q.RecordType() + ")" }
 
-// Equal reports whether two host names differ at most in case and in a final dot.
-func Equal(a, b string) bool {
+// EqualHostNames reports whether two host names differ at most in case and in a final dot.
+func EqualHostNames(a, b string) bool {
 	return strings.EqualFold(strings.TrimSuffix(a, "."), strings.TrimSuffix(b, "."))
 }
 
@@ -54,27 +54,27 @@ type Endpoint struct {
 	Target           string
 }
 
-// NoService stands for the SRV target ".", which means that the service is decidedly not
+// NoServiceEndpoint stands for the SRV target ".", which means that the service is decidedly not
 // available (RFC 2782). With it, a name that has ever been answered has some endpoint.
-var NoService = Endpoint{Target: "."}
+var NoServiceEndpoint = Endpoint{Target: "."}
 
 // Compare orders by address. Of two endpoints with one address the preferred one is first.
 func (e Endpoint) Compare(o Endpoint) int {
 	return cmp.Or(e.Addr.Compare(o.Addr), cmp.Compare(e.Priority, o.Priority), cmp.Compare(o.Weight, e.Weight), cmp.Compare(e.Target, o.Target))
 }
 
-// String returns "ADDRESS:PORT,PRIORITY,WEIGHT,TARGET", which Parse reads.
+// String returns "ADDRESS:PORT,PRIORITY,WEIGHT,TARGET", which ParseEndpoint reads.
 func (e Endpoint) String() string {
 	return fmt.Sprintf("%s,%d,%d,%s", e.Addr.AppendTo(nil), e.Priority, e.Weight, e.Target)
 }
 
-// Parse reads an endpoint of q from a peer or from the state file.
-func (q Query) Parse(text string) (e Endpoint, valid bool) {
+// ParseEndpoint reads an endpoint of q from a peer or from the state file.
+func (q Query) ParseEndpoint(text string) (e Endpoint, valid bool) {
 	addr, rest, _ := strings.Cut(text, ",")
 	// A field that does not parse fails the comparison below.
 	e.Addr, _ = netip.ParseAddrPort(addr)
 	_, _ = fmt.Sscanf(rest, "%d,%d,%s", &e.Priority, &e.Weight, &e.Target)
-	return e, e.String() == text && text == printable.Line(text, '?') && (e == NoService || q.acceptsAddr(e.Addr.Addr()))
+	return e, e.String() == text && text == printable.Line(text, '?') && (e == NoServiceEndpoint || q.acceptsAddr(e.Addr.Addr()))
 }
 
 // acceptsAddr reports whether IPVS can send to addr in a service of q's family.
@@ -82,8 +82,8 @@ func (q Query) acceptsAddr(addr netip.Addr) bool {
 	return addr.IsValid() && addr.Is6() == q.IPv6 && !addr.Is4In6() && addr.Zone() == "" && !addr.IsUnspecified() && !addr.IsMulticast()
 }
 
-// Strings returns the texts of queries or endpoints.
-func Strings[T fmt.Stringer](all []T) []string {
+// ToStrings returns the texts of queries or endpoints.
+func ToStrings[T fmt.Stringer](all []T) []string {
 	texts := make([]string, len(all))
 	for i, one := range all {
 		texts[i] = one.String()

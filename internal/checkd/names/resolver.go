@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	// serverTimeout is how long one of Options.Servers may take before the next is asked.
-	serverTimeout = 2 * time.Second
+	// nameServerTimeout is how long one of Options.Servers may take before the next is asked.
+	nameServerTimeout = 2 * time.Second
 	// lookupTimeout bounds a whole Lookup, with all targets of an SRV name.
 	lookupTimeout = 30 * time.Second
 
-	// MaxLookups is the most names that are looked up at once. Each may have a socket open
-	// for maxTargetLookups of its targets.
-	MaxLookups       = 32
-	maxTargetLookups = 8
+	// MaxConcurrentLookups is the most names that are looked up at once. Each may have a socket open
+	// for maxConcurrentTargetLookups of its targets.
+	MaxConcurrentLookups       = 32
+	maxConcurrentTargetLookups = 8
 )
 
 // Options are the section [dns].
@@ -35,7 +35,8 @@ type Options struct {
 	Interval time.Duration
 	Hold     time.Duration
 
-	// DetectRotation lets a Tracker hold endpoints for longer if answers are rotating subsets.
+	// DetectRotation lets an EndpointTracker hold endpoints for longer if answers are rotating
+	// subsets.
 	DetectRotation bool
 }
 
@@ -53,15 +54,15 @@ type srvClient interface {
 type Answer struct {
 	// Endpoints is sorted, and has no duplicates.
 	Endpoints []Endpoint
-	// Unresolved has the targets that failed.
-	Unresolved []string
-	Err        error
+	// UnresolvedTargets has the targets that failed.
+	UnresolvedTargets []string
+	Err               error
 }
 
 // A Resolver asks name servers. Package net repeats a truncated answer over TCP.
 type Resolver struct {
-	system  Client
-	servers []netip.AddrPort
+	systemResolver Client
+	servers        []netip.AddrPort
 }
 
 // NewResolver returns a Resolver that asks the servers in turn, or system if there are none.
@@ -80,7 +81,7 @@ func (r Resolver) LookupAll(ctx context.Context, queries []Query) map[Query]Answ
 		mu sync.Mutex
 		g  errgroup.Group
 	)
-	g.SetLimit(MaxLookups)
+	g.SetLimit(MaxConcurrentLookups)
 	answers := make(map[Query]Answer, len(queries))
 	for _, q := range queries {
 		g.Go(func() error {
@@ -102,7 +103,7 @@ func (r Resolver) Lookup(ctx context.Context, q Query) (a Answer) {
 	// A server that is down costs its timeout once, and not again for each target.
 	s := &lookupSession{Resolver: r}
 	if q.SRV {
-		a = s.lookupService(ctx, q)
+		a = s.lookupSRV(ctx, q)
 	} else {
 		a.Endpoints, a.Err = s.lookupHost(ctx, q, q.Name)
 	}
@@ -115,8 +116,8 @@ func (r Resolver) Lookup(ctx context.Context, q Query) (a Answer) {
 // A lookupSession is one call of Lookup.
 type lookupSession struct {
 	Resolver
-	// firstServer is the index of the name server that answered for the SRV name.
-	firstServer int
+	// preferredServerIndex is the index of the name server that answered for the SRV name.
+	preferredServerIndex int
 }
 
 func (s *lookupSession) lookupHost(ctx context.Context, q Query, name string) (all []Endpoint, _ error) {
@@ -143,9 +144,9 @@ func (s *lookupSession) lookupHost(ctx context.Context, q Query, name string) (a
 	return all, nil
 }
 
-func (s *lookupSession) lookupService(ctx context.Context, q Query) (a Answer) {
+func (s *lookupSession) lookupSRV(ctx context.Context, q Query) (a Answer) {
 	var records []*net.SRV
-	s.firstServer, a.Err = s.askServers(ctx, q.Name, func(ctx context.Context, c Client, name string) (err error) {
+	s.preferredServerIndex, a.Err = s.askServers(ctx, q.Name, func(ctx context.Context, c Client, name string) (err error) {
 		client, able := c.(srvClient)
 		if !able {
 			return errors.ErrUnsupported
@@ -161,12 +162,12 @@ func (s *lookupSession) lookupService(ctx context.Context, q Query) (a Answer) {
 	}
 	byTarget := map[string][]*net.SRV{}
 	for _, record := range records {
-		if target := strings.ToLower(record.Target); target != NoService.Target {
+		if target := strings.ToLower(record.Target); target != NoServiceEndpoint.Target {
 			byTarget[target] = append(byTarget[target], record)
 		}
 	}
 	if len(byTarget) == 0 {
-		return Answer{Endpoints: []Endpoint{NoService}}
+		return Answer{Endpoints: []Endpoint{NoServiceEndpoint}}
 	}
 	return s.lookupTargets(ctx, q, byTarget)
 }
@@ -175,7 +176,7 @@ func (s *lookupSession) lookupTargets(ctx context.Context, q Query, byTarget map
 	targets := slices.Sorted(maps.Keys(byTarget))
 	hosts := make([]Answer, len(targets))
 	var g errgroup.Group
-	g.SetLimit(maxTargetLookups)
+	g.SetLimit(maxConcurrentTargetLookups)
 	for i, target := range targets {
 		g.Go(func() error {
 			found, err := s.lookupHost(ctx, q, target)
@@ -186,9 +187,9 @@ func (s *lookupSession) lookupTargets(ctx context.Context, q Query, byTarget map
 	}
 	_ = g.Wait() // The errors are in hosts.
 	for i, target := range targets {
-		label := target[:min(len(target), maxTargetLength)]
+		label := target[:min(len(target), maxSRVTargetLength)]
 		if err := hosts[i].Err; err != nil {
-			a.Unresolved, a.Err = append(a.Unresolved, label), cmp.Or(a.Err, fmt.Errorf("target %s: %w", target, err))
+			a.UnresolvedTargets, a.Err = append(a.UnresolvedTargets, label), cmp.Or(a.Err, fmt.Errorf("target %s: %w", target, err))
 		}
 		records := byTarget[target]
 		slices.SortFunc(records, func(a, b *net.SRV) int { return cmp.Compare(a.Port, b.Port) })
@@ -205,17 +206,17 @@ func (s *lookupSession) lookupTargets(ctx context.Context, q Query, byTarget map
 // that server's index.
 func (s *lookupSession) askServers(ctx context.Context, name string, lookup func(context.Context, Client, string) error) (server int, err error) {
 	if len(s.servers) == 0 {
-		return 0, simplifyError(lookup(ctx, s.system, name))
+		return 0, simplifyError(lookup(ctx, s.systemResolver, name))
 	}
 	// The machine's search domains belong to the machine's name servers.
 	name = strings.TrimSuffix(name, ".") + "."
 	for i := range s.servers {
-		server = (s.firstServer + i) % len(s.servers)
+		server = (s.preferredServerIndex + i) % len(s.servers)
 		addr := s.servers[server].String()
 		client := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}}
-		ctx, cancel := context.WithTimeout(ctx, serverTimeout)
+		ctx, cancel := context.WithTimeout(ctx, nameServerTimeout)
 		err = simplifyError(lookup(ctx, client, name))
 		cancel()
 		if err == nil || errors.Is(err, errNotFound) {

@@ -11,51 +11,51 @@ import (
 // swap: an address returns in the same answer from which another one disappears. A change
 // that is rolled back makes one swap too, so it takes several.
 const (
-	rotationSwaps = 3
+	swapsToDetectRotation = 3
 	// rotationMemoryFactor times Options.Hold is how long addresses and swaps are remembered.
-	rotationMemoryHolds = 20
+	rotationMemoryFactor = 20
 )
 
-// A Tracker turns one director's answers for one name into changes of the shared set. It
+// An EndpointTracker turns one director's answers for one name into changes of the shared set. It
 // does no I/O and reads no clock. The zero value is ready.
-type Tracker struct {
-	// misses counts the answers in a row that lacked an endpoint of the shared set.
-	misses map[Endpoint]int
+type EndpointTracker struct {
+	// absencesByEndpoint counts the answers in a row that lacked an endpoint of the shared set.
+	absencesByEndpoint map[Endpoint]int
 
-	seen map[netip.AddrPort]sighting
+	lastSightingByAddr map[netip.AddrPort]endpointSighting
 	// clock advances by one Options.Interval with each answer, so it stands still while
 	// lookups fail.
 	clock time.Duration
 	// swapTimes has the values of clock at the latest answers in which one address returned
 	// and another disappeared.
-	swaps []time.Duration
+	swapTimes []time.Duration
 }
 
-type sighting struct {
+type endpointSighting struct {
 	Endpoint
-	at time.Duration
+	seenAt time.Duration
 }
 
-// Remember adds endpoints that were seen before this run of the daemon.
-func (t *Tracker) Remember(endpoints []Endpoint) {
-	if t.seen == nil {
-		t.seen = map[netip.AddrPort]sighting{}
+// MarkSeen adds endpoints that were seen before this run of the daemon.
+func (t *EndpointTracker) MarkSeen(endpoints []Endpoint) {
+	if t.lastSightingByAddr == nil {
+		t.lastSightingByAddr = map[netip.AddrPort]endpointSighting{}
 	}
 	// Going backward lets the preferred endpoint of an address win.
 	for _, e := range slices.Backward(endpoints) {
-		if _, known := t.seen[e.Addr]; known || len(t.seen) < 2*MaxEndpoints {
-			t.seen[e.Addr] = sighting{e, t.clock}
+		if _, known := t.lastSightingByAddr[e.Addr]; known || len(t.lastSightingByAddr) < 2*MaxEndpoints {
+			t.lastSightingByAddr[e.Addr] = endpointSighting{e, t.clock}
 		}
 	}
 }
 
 // IsRotating reports whether the answers seem to be rotating subsets.
-func (t *Tracker) IsRotating() bool { return len(t.swaps) >= rotationSwaps }
+func (t *EndpointTracker) IsRotating() bool { return len(t.swapTimes) >= swapsToDetectRotation }
 
 // Observe takes an answer, of which there is one in each o.Interval. shared has the time at
 // which each endpoint of the shared set was last confirmed, by any director. Observe returns
 // the endpoints to add or to confirm again, and those to remove.
-func (t *Tracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, now time.Time) (confirm, withdraw []Endpoint) {
+func (t *EndpointTracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, now time.Time) (confirm, withdraw []Endpoint) {
 	if len(a.Endpoints) == 0 {
 		return nil, nil
 	}
@@ -64,7 +64,7 @@ func (t *Tracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, no
 		present[e] = true
 	}
 	if t.detectRotation(a.Endpoints, o); t.IsRotating() {
-		for _, s := range t.seen {
+		for _, s := range t.lastSightingByAddr {
 			if _, isShared := shared[s.Endpoint]; isShared {
 				present[s.Endpoint] = true
 			}
@@ -79,41 +79,41 @@ func (t *Tracker) Observe(a Answer, shared map[Endpoint]time.Time, o Options, no
 	// time. The time in which the resolver failed thus does not count towards the hold time.
 	misses := map[Endpoint]int{}
 	for e, confirmed := range shared {
-		if present[e] || slices.Contains(a.Unresolved, e.Target) {
+		if present[e] || slices.Contains(a.UnresolvedTargets, e.Target) {
 			continue
 		}
-		if misses[e] = t.misses[e] + 1; misses[e] > int(o.Hold/o.Interval) && now.Sub(confirmed) >= o.Hold {
+		if misses[e] = t.absencesByEndpoint[e] + 1; misses[e] > int(o.Hold/o.Interval) && now.Sub(confirmed) >= o.Hold {
 			withdraw = append(withdraw, e)
 		}
 	}
-	t.misses = misses
+	t.absencesByEndpoint = misses
 	slices.SortFunc(confirm, Endpoint.Compare)
 	slices.SortFunc(withdraw, Endpoint.Compare)
 	return confirm, withdraw
 }
 
-func (t *Tracker) detectRotation(answer []Endpoint, o Options) {
+func (t *EndpointTracker) detectRotation(answer []Endpoint, o Options) {
 	if !o.DetectRotation {
-		t.seen, t.swaps = nil, nil
+		t.lastSightingByAddr, t.swapTimes = nil, nil
 		return
 	}
 	// The tracker's clock advances with the answers, so it stands while the resolver fails.
 	previous := t.clock
 	t.clock += o.Interval
-	old := func(at time.Duration) bool { return t.clock-at > rotationMemoryHolds*o.Hold }
-	maps.DeleteFunc(t.seen, func(_ netip.AddrPort, s sighting) bool { return old(s.at) })
-	t.swaps = slices.DeleteFunc(t.swaps, old)
+	old := func(at time.Duration) bool { return t.clock-at > rotationMemoryFactor*o.Hold }
+	maps.DeleteFunc(t.lastSightingByAddr, func(_ netip.AddrPort, s endpointSighting) bool { return old(s.seenAt) })
+	t.swapTimes = slices.DeleteFunc(t.swapTimes, old)
 
 	returned := slices.ContainsFunc(answer, func(e Endpoint) bool {
-		s, known := t.seen[e.Addr]
-		return known && s.at != previous
+		s, known := t.lastSightingByAddr[e.Addr]
+		return known && s.seenAt != previous
 	})
-	t.Remember(answer)
+	t.MarkSeen(answer)
 	disappeared := false
-	for _, s := range t.seen {
-		disappeared = disappeared || s.at == previous
+	for _, s := range t.lastSightingByAddr {
+		disappeared = disappeared || s.seenAt == previous
 	}
 	if returned && disappeared {
-		t.swaps = append(t.swaps[max(len(t.swaps)-rotationSwaps+1, 0):], t.clock)
+		t.swapTimes = append(t.swapTimes[max(len(t.swapTimes)-swapsToDetectRotation+1, 0):], t.clock)
 	}
 }

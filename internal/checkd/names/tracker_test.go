@@ -16,7 +16,7 @@ type group struct {
 	*rand.Rand
 	options  Options
 	now      time.Time
-	trackers []Tracker
+	trackers []EndpointTracker
 	shared   map[Endpoint]time.Time
 	// changes counts the endpoints that came or went.
 	changes int
@@ -24,7 +24,7 @@ type group struct {
 
 func newGroup(seed uint64) *group {
 	g := &group{Rand: rand.New(rand.NewPCG(seed, 0)), options: defaults, now: time.Unix(2e9, 0), shared: map[Endpoint]time.Time{}}
-	g.trackers = make([]Tracker, 1+g.IntN(5))
+	g.trackers = make([]EndpointTracker, 1+g.IntN(5))
 	return g
 }
 
@@ -132,8 +132,8 @@ func TestRolledBackDNSChangeIsNotTakenForRotation(t *testing.T) {
 }
 
 func FuzzParseEndpoint(f *testing.F) {
-	for _, text := range []string{"10.0.0.1:0,0,0,", "10.0.0.1:80,1,2,a.test.", NoService.String()} {
-		if _, valid := (Query{}).Parse(text); !valid {
+	for _, text := range []string{"10.0.0.1:0,0,0,", "10.0.0.1:80,1,2,a.test.", NoServiceEndpoint.String()} {
+		if _, valid := (Query{}).ParseEndpoint(text); !valid {
 			f.Errorf("%q is refused", text)
 		}
 		f.Add(text)
@@ -141,8 +141,8 @@ func FuzzParseEndpoint(f *testing.F) {
 	f.Add("0.0.0.0:80,0,0,")
 	f.Add("[::1]:80,0,0,")
 	f.Fuzz(func(t *testing.T, text string) {
-		e, valid := Query{}.Parse(text)
-		if addr := e.Addr.Addr(); valid && e != NoService && (!addr.Is4() || addr.IsUnspecified() || e.String() != text) {
+		e, valid := Query{}.ParseEndpoint(text)
+		if addr := e.Addr.Addr(); valid && e != NoServiceEndpoint && (!addr.Is4() || addr.IsUnspecified() || e.String() != text) {
 			t.Errorf("%q gives %v", text, e)
 		}
 	})

@@ -16,8 +16,8 @@ type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// maxRange is the most addresses in one range.
-const maxRange = 4096
+// maxAddressesPerRange is the most addresses in one range.
+const maxAddressesPerRange = 4096
 
 // SplitPort splits "HOSTS", "HOSTS:PORT" or "[HOSTS]:PORT". The port is a number or a
 // name, and 0 if there is none.
@@ -33,11 +33,11 @@ func SplitPort(s string) (hosts string, port uint16, err error) {
 	return s, port, err
 }
 
-// commonPorts has names that must work without /etc/services, besides those of package net.
-var commonPorts = map[string]uint16{"www": 80, "nntp": 119, "ldap": 389, "submission": 587, "ldaps": 636, "radius": 1812, "mysql": 3306, "sip": 5060, "postgresql": 5432}
+// portByServiceName has names that must work without /etc/services, besides those of package net.
+var portByServiceName = map[string]uint16{"www": 80, "nntp": 119, "ldap": 389, "submission": 587, "ldaps": 636, "radius": 1812, "mysql": 3306, "sip": 5060, "postgresql": 5432}
 
 func parsePort(s string) (uint16, error) {
-	if port, ok := commonPorts[s]; ok {
+	if port, ok := portByServiceName[s]; ok {
 		return port, nil
 	}
 	for _, network := range []string{"tcp", "udp"} {
@@ -50,7 +50,7 @@ func parsePort(s string) (uint16, error) {
 
 // parseAddresses expands an address, a name or a range, with an optional port. ipv6 selects
 // the family for names.
-func (b *builder) parseAddresses(s string, ipv6 bool, at Place) ([]netip.AddrPort, error) {
+func (b *builder) parseAddresses(s string, ipv6 bool, at FileLine) ([]netip.AddrPort, error) {
 	hosts, port, err := SplitPort(s)
 	if err != nil {
 		return nil, err
@@ -72,8 +72,8 @@ func (b *builder) parseAddresses(s string, ipv6 bool, at Place) ([]netip.AddrPor
 	}
 	var all []netip.AddrPort
 	for a := first; a.IsValid() && !last.Less(a); a = a.Next() {
-		if len(all) == maxRange {
-			return nil, fmt.Errorf("the range %s has more than %d addresses; split it", hosts, maxRange)
+		if len(all) == maxAddressesPerRange {
+			return nil, fmt.Errorf("the range %s has more than %d addresses; split it", hosts, maxAddressesPerRange)
 		}
 		all = append(all, netip.AddrPortFrom(a, port))
 	}
@@ -111,7 +111,7 @@ type (
 )
 
 // resolveHost returns the address that s is, or the lowest address of the name s.
-func (b *builder) resolveHost(s string, ipv6 bool, at Place) (netip.Addr, error) {
+func (b *builder) resolveHost(s string, ipv6 bool, at FileLine) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(s); err == nil {
 		if a.Zone() != "" || a.Unmap().IsUnspecified() {
 			return a, fmt.Errorf("IPVS cannot use the address %s; name one host, without a zone", s)
@@ -127,7 +127,7 @@ func (b *builder) resolveHost(s string, ipv6 bool, at Place) (netip.Addr, error)
 	}
 	a, known := b.hostAnswers[q]
 	if !known {
-		a.addrs, a.err = b.lookup(q)
+		a.addrs, a.err = b.lookupHost(q)
 		b.hostAnswers[q] = a
 	}
 	if a.err == nil && len(a.addrs) == 0 {

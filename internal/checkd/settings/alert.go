@@ -9,71 +9,71 @@ import (
 
 // The events that an alert can be sent on.
 const (
-	// OnDown and OnUp are the events of a real server.
-	OnDown = "down"
-	OnUp   = "up"
-	// OnServiceDown and OnServiceUp are the loss and the return of a service's quorum.
-	OnServiceDown = "service_down"
-	OnServiceUp   = "service_up"
-	// OnStart, OnStop and OnReload are the events of checkd itself.
-	OnStart  = "start"
-	OnStop   = "stop"
-	OnReload = "reload"
+	// EventServerDown and EventServerUp are the events of a real server.
+	EventServerDown = "down"
+	EventServerUp   = "up"
+	// EventServiceDown and EventServiceUp are the loss and the return of a service's quorum.
+	EventServiceDown = "service_down"
+	EventServiceUp   = "service_up"
+	// EventStart, EventStop and EventReload are the events of checkd itself.
+	EventStart  = "start"
+	EventStop   = "stop"
+	EventReload = "reload"
 )
 
-// An AlertRule is a validated Alert. It has either Mail or Command.
+// An AlertRule is a validated Alert. It has either Recipients or Command.
 type AlertRule struct {
-	Mail             []string
-	Command          []string
-	Convention, User string
-	// File is the file that has the rule. It is the argument of ldirectord's callback.
-	File string `json:"-"`
+	Recipients              []string
+	Command                 []string
+	CallingConvention, User string
+	// ConfigFile is the file that has the rule. It is the argument of ldirectord's callback.
+	ConfigFile string `json:"-"`
 
-	On []string
+	Events []string
 	// Services is nil if the rule applies to all services.
 	Services []health.ServiceID
 	// Server is zero if the rule applies to all servers. Port 0 stands for all ports.
 	Server netip.AddrPort
 
-	// After is the delay of the first alert. Every is the time between reminders, or 0 for
-	// none.
-	After, Every time.Duration
-	// Limit is the number of alerts for one outage, or 0 for any number.
-	Limit int
+	// FirstAlertDelay is the delay of the first alert. RepeatInterval is the time between
+	// reminders, or 0 for none.
+	FirstAlertDelay, RepeatInterval time.Duration
+	// MaxAlertsPerOutage is the number of alerts for one outage, or 0 for any number.
+	MaxAlertsPerOutage int
 }
 
 func (b *builder) addAlert(f *Alert, services []health.ServiceID) {
 	a := AlertRule{
-		Mail: f.Mail, File: f.Start.File, User: f.User, On: f.On, Services: services, Limit: int(f.Limit),
-		Convention: b.validateChoice(&f.Origin, "convention", f.Convention, health.Mon, health.Ldirectord, health.Keepalived),
-		After:      b.validateDuration(&f.Origin, "after", f.After, 0),
-		Every:      b.validateDuration(&f.Origin, "every", f.Every, 0),
+		Recipients: f.Recipients, ConfigFile: f.Start.File, User: f.User, Events: f.Events, Services: services, MaxAlertsPerOutage: int(f.MaxAlertsPerOutage),
+		CallingConvention: b.validateChoice(&f.SectionOrigin, "convention", f.CallingConvention, health.Mon, health.Ldirectord, health.Keepalived),
+		FirstAlertDelay:   b.validateDuration(&f.SectionOrigin, "after", f.FirstAlertDelay, 0),
+		RepeatInterval:    b.validateDuration(&f.SectionOrigin, "every", f.RepeatInterval, 0),
 	}
-	if (f.Run == "") == (len(f.Mail) == 0) {
+	if (f.Command == "") == (len(f.Recipients) == 0) {
 		b.Errorf(f.Start, "an alert needs either mail or run")
-	} else if f.Run != "" {
+	} else if f.Command != "" {
 		var err error
-		a.Command, err = health.SplitCommand(f.Run)
-		b.succeeded(f.At("run"), err)
+		a.Command, err = health.SplitCommand(f.Command)
+		b.reportIfError(f.KeyLine("run"), err)
 	}
-	for i, to := range f.Mail {
+	for i, to := range f.Recipients {
 		if !isMailbox(to) {
-			b.Errorf(f.elementAt("mail", i), "%q is not a mail address", to)
+			b.Errorf(f.elementLine("mail", i), "%q is not a mail address", to)
 		}
 	}
-	for _, event := range f.On {
-		b.validateChoice(&f.Origin, "on", event, OnDown, OnUp, OnServiceDown, OnServiceUp, OnStart, OnStop, OnReload)
+	for _, event := range f.Events {
+		b.validateChoice(&f.SectionOrigin, "on", event, EventServerDown, EventServerUp, EventServiceDown, EventServiceUp, EventStart, EventStop, EventReload)
 	}
-	if len(f.On) == 0 {
-		a.On = []string{OnDown, OnUp, OnServiceDown, OnServiceUp}
+	if len(f.Events) == 0 {
+		a.Events = []string{EventServerDown, EventServerUp, EventServiceDown, EventServiceUp}
 	}
-	if at := f.At("server"); f.Server != "" {
+	if at := f.KeyLine("server"); f.Server != "" {
 		addrs, err := b.parseAddresses(f.Server, len(services) > 0 && services[0].IPv6, at)
 		if len(addrs) == 1 {
 			a.Server = addrs[0]
-		} else if b.succeeded(at, err) {
+		} else if b.reportIfError(at, err) {
 			b.Errorf(at, "server = %q: name one server", f.Server)
 		}
 	}
-	b.out.Alerts = append(b.out.Alerts, a)
+	b.result.Alerts = append(b.result.Alerts, a)
 }

@@ -22,71 +22,71 @@ import (
 type Settings struct {
 	health.Config
 	Alerts []AlertRule
-	// Maintenance is the directory in which a file drains the server that it is named after.
-	Maintenance string
+	// MaintenanceDir is the directory in which a file drains the server that it is named after.
+	MaintenanceDir string
 	// MaxPrograms is the number of external programs that may run at once.
 	MaxPrograms int
 	Cluster     Cluster
-	Socket      string
-	// Metrics is the address at which metrics are served, or "" for none.
-	Metrics string
-	Mail    Mail
+	SocketPath  string
+	// MetricsAddr is the address at which metrics are served, or "" for none.
+	MetricsAddr string
+	Mail        Mail
 
 	DNS names.Options
-	// Queries has the names with resolve=, each once. Expand fills in their servers.
-	Queries []names.Query
-	// Hosts has all other names.
-	Hosts []Host
+	// DNSQueries has the names with resolve=, each once. WithDNSServers fills in their servers.
+	DNSQueries []names.Query
+	// ResolvedHosts has all other names.
+	ResolvedHosts []Host
 
-	// Sources has, for each server that comes from DNS, the names that stand for it.
-	Sources map[health.Member][]DNSSource `json:"-"`
-	// LeftOut explains which endpoints of the Queries are not servers, and why.
-	LeftOut []string
-	// builder is kept for Expand. It is nil without Queries.
+	// DNSSourcesByServer has, for each server that comes from DNS, the names that stand for it.
+	DNSSourcesByServer map[health.Member][]DNSSource `json:"-"`
+	// UnusableEndpointReasons explains which endpoints of the DNSQueries are not servers, and why.
+	UnusableEndpointReasons []string
+	// builder is kept for WithDNSServers. It is nil without DNSQueries.
 	builder *builder
 }
 
 const (
-	// maxEntries bounds the services, the servers and their checks together.
-	maxEntries = 1_000_000
+	// maxConfigEntries bounds the services, the servers and their checks together.
+	maxConfigEntries = 1_000_000
 	// maxDuration bounds every duration in the file.
 	maxDuration = 31 * 24 * time.Hour
 )
 
-// defaultMetrics is the default of control.metrics. The ports of saru and syncd begin above
+// defaultMetricsAddr is the default of control.metrics. The ports of saru and syncd begin above
 // it.
-const defaultMetrics = "127.0.0.1:9645"
+const defaultMetricsAddr = "127.0.0.1:9645"
 
 // A builder validates a File and builds its Settings.
 type builder struct {
 	*Report
-	out        Settings
+	result     Settings
 	entryCount int
 
-	lookup       func(hostQuery) ([]netip.Addr, error)
-	hostAnswers  map[hostQuery]hostAnswer
-	checks       map[string]*definedCheck
-	targetChecks map[health.TargetCheckID]*health.TargetCheck
-	services     map[health.ServiceID]Place
+	lookupHost         func(hostQuery) ([]netip.Addr, error)
+	hostAnswers        map[hostQuery]hostAnswer
+	checks             map[string]*definedCheck
+	targetChecks       map[health.TargetCheckID]*health.TargetCheck
+	definedAtByService map[health.ServiceID]FileLine
 
-	pools       map[health.ServiceID][]*dnsPool
-	poolsByName map[names.Query][]*dnsPool
+	dnsPoolsByService map[health.ServiceID][]*dnsPool
+	poolsByName       map[names.Query][]*dnsPool
 }
 
 // Build validates f and resolves its names. It fails if r has any error afterwards, including
-// those of the file's reader. Names with resolve= are left to Settings.Expand.
+// those of the file's reader. Names with resolve= are left to Settings.WithDNSServers.
 func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settings, error) {
 	servers := 0
 	for _, s := range f.Services {
 		servers += len(s.Servers)
 	}
 	b := &builder{
-		Report:       r,
-		lookup:       func(q hostQuery) ([]netip.Addr, error) { return resolver.LookupNetIP(ctx, q.network, q.name) },
-		hostAnswers:  map[hostQuery]hostAnswer{},
-		checks:       map[string]*definedCheck{},
-		targetChecks: make(map[health.TargetCheckID]*health.TargetCheck, min(servers, maxEntries)),
-		services:     map[health.ServiceID]Place{},
+		Report:             r,
+		lookupHost:         func(q hostQuery) ([]netip.Addr, error) { return resolver.LookupNetIP(ctx, q.network, q.name) },
+		hostAnswers:        map[hostQuery]hostAnswer{},
+		checks:             map[string]*definedCheck{},
+		targetChecks:       make(map[health.TargetCheckID]*health.TargetCheck, min(servers, maxConfigEntries)),
+		definedAtByService: map[health.ServiceID]FileLine{},
 	}
 	b.buildGlobals(f)
 	b.buildDNSOptions(f)
@@ -100,40 +100,40 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 		b.addAlert(a, nil)
 	}
 	for name, c := range b.checks {
-		if !c.used {
-			b.Remarkf(c.file.Start, "no server uses check %q", name)
+		if !c.isUsed {
+			b.Remarkf(c.section.Start, "no server uses check %q", name)
 		}
 	}
 	if len(f.Services) == 0 {
-		b.Remarkf(Place{File: f.Start.File}, "there is no virtual service")
+		b.Remarkf(FileLine{File: f.Start.File}, "there is no virtual service")
 	}
-	s := b.collectNames(f)
+	s := b.collectDNSNames(f)
 	if err := r.Err(); err != nil {
 		return nil, err
 	}
-	return s.Expand(nil, nil), nil
+	return s.WithDNSServers(nil, nil), nil
 }
 
 func (b *builder) buildGlobals(f *File) {
-	s := &b.out
-	s.Maintenance, s.Cluster, s.Mail = f.Maintenance, f.Cluster, f.Mail
+	s := &b.result
+	s.MaintenanceDir, s.Cluster, s.Mail = f.MaintenanceDir, f.Cluster, f.Mail
 	s.MaxPrograms = cmp.Or(int(f.MaxPrograms), 32)
 	s.Cluster.KeyFile = cmp.Or(s.Cluster.KeyFile, "/etc/saru/cluster.key")
-	s.Socket, s.Metrics = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetrics)
+	s.SocketPath, s.MetricsAddr = cmp.Or(f.Control.Socket, api.DefaultSocket), valueOr(f.Control.Metrics, defaultMetricsAddr)
 
-	b.succeeded(f.At("control.socket"), config.CheckSocketPath("control.socket", s.Socket))
-	b.succeeded(f.At("control.metrics"), metrics.CheckAddress(s.Metrics, defaultMetrics))
+	b.reportIfError(f.KeyLine("control.socket"), config.CheckSocketPath("control.socket", s.SocketPath))
+	b.reportIfError(f.KeyLine("control.metrics"), metrics.CheckAddress(s.MetricsAddr, defaultMetricsAddr))
 	if s.Cluster.Node != "" {
-		b.succeeded(f.At("cluster.node"), config.CheckName("cluster.node", s.Cluster.Node, 64))
+		b.reportIfError(f.KeyLine("cluster.node"), config.CheckName("cluster.node", s.Cluster.Node, 64))
 	}
 	require := func(key, remedy string, valid func(string) bool, values ...string) {
 		for _, value := range values {
 			if value != "" && !valid(value) {
-				b.Errorf(f.At(key), "%s = %q: use %s", key, value, remedy)
+				b.Errorf(f.KeyLine(key), "%s = %q: use %s", key, value, remedy)
 			}
 		}
 	}
-	require("maintenance_dir", "an absolute path", filepath.IsAbs, s.Maintenance)
+	require("maintenance_dir", "an absolute path", filepath.IsAbs, s.MaintenanceDir)
 	require("cluster.key_file", "an absolute path", filepath.IsAbs, s.Cluster.KeyFile)
 	require("cluster.listen", "one IPv4 address of this director, with or without a port below 65535", isListenAddress, s.Cluster.Listen)
 	require("cluster.peers", "a name or an IPv4 address, with or without a port below 65535", isDirectorAddress, s.Cluster.Peers...)
@@ -141,7 +141,7 @@ func (b *builder) buildGlobals(f *File) {
 	require("mail.server", "HOST or HOST:PORT", isHost, s.Mail.Server)
 	require("mail.from", "a mail address", isMailbox, s.Mail.From)
 	if len(s.Cluster.Peers) > maxPeers {
-		b.Errorf(f.At("cluster.peers"), "cluster.peers has %d entries; use at most %d", len(s.Cluster.Peers), maxPeers)
+		b.Errorf(f.KeyLine("cluster.peers"), "cluster.peers has %d entries; use at most %d", len(s.Cluster.Peers), maxPeers)
 	}
 }
 
@@ -161,8 +161,8 @@ func isMailbox(s string) bool {
 	return err == nil && s[0] != '-'
 }
 
-// succeeded reports whether err is nil, and otherwise records it.
-func (b *builder) succeeded(at Place, err error) bool {
+// reportIfError reports whether err is nil, and otherwise records it.
+func (b *builder) reportIfError(at FileLine, err error) bool {
 	if err != nil {
 		b.Errorf(at, "%v", err)
 	}
@@ -170,25 +170,25 @@ func (b *builder) succeeded(at Place, err error) bool {
 }
 
 // reserveEntries counts n more entries, and reports whether they are within the limit.
-func (b *builder) reserveEntries(at Place, n int) bool {
-	if b.entryCount += n; b.entryCount > maxEntries {
-		b.Errorf(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxEntries)
+func (b *builder) reserveEntries(at FileLine, n int) bool {
+	if b.entryCount += n; b.entryCount > maxConfigEntries {
+		b.Errorf(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxConfigEntries)
 	}
-	return b.entryCount <= maxEntries
+	return b.entryCount <= maxConfigEntries
 }
 
 // validateChoice validates a key that has one of some values, and returns the value. The first
 // known value is the default.
-func (b *builder) validateChoice(o *Origin, key, value string, known ...string) string {
+func (b *builder) validateChoice(o *SectionOrigin, key, value string, known ...string) string {
 	if value != "" && !slices.Contains(known, value) {
-		b.Errorf(o.At(key), "%s = %q: use one of %s", key, value, strings.Join(known, ", "))
+		b.Errorf(o.KeyLine(key), "%s = %q: use one of %s", key, value, strings.Join(known, ", "))
 	}
 	return cmp.Or(value, known[0])
 }
 
-func (b *builder) validateDuration(o *Origin, key string, d config.Duration, least time.Duration) time.Duration {
+func (b *builder) validateDuration(o *SectionOrigin, key string, d config.Duration, least time.Duration) time.Duration {
 	if d.Std() < least || d.Std() > maxDuration {
-		b.Errorf(o.At(key), "%s = %q: use %v to 31 days", key, d, least)
+		b.Errorf(o.KeyLine(key), "%s = %q: use %v to 31 days", key, d, least)
 	}
 	return d.Std()
 }

@@ -15,23 +15,23 @@ import (
 	"saru/internal/perlre"
 )
 
-// noCheck stands where the name of a check is expected and none is wanted.
-const noCheck = "none"
+// noCheckName stands where the name of a check is expected and none is wanted.
+const noCheckName = "none"
 
 var checkNamePattern = regexp.MustCompile(`^[\w.-]+$`)
 
-var standardPorts = map[string]uint16{
+var standardPortByCheckKind = map[string]uint16{
 	"ftp": 21, "smtp": 25, "dns": 53, "http": 80, "pop": 110, "nntp": 119, "imap": 143, "ldap": 389,
 	"https": 443, "submission": 587, "ldaps": 636, "imaps": 993, "pops": 995, "oracle": 1521,
 	"radius": 1812, "http_proxy": 3128, "mysql": 3306, "sip": 5060, "pgsql": 5432,
 }
 
 // StandardPort returns the usual port of a kind of check, or 0.
-func StandardPort(kind string) uint16 { return standardPorts[kind] }
+func StandardPort(kind string) uint16 { return standardPortByCheckKind[kind] }
 
-// StandardKind returns the usual kind of check for a port, or "".
-func StandardKind(port uint16) string {
-	for kind, p := range standardPorts {
+// CheckKindForPort returns the usual kind of check for a port, or "".
+func CheckKindForPort(port uint16) string {
+	for kind, p := range standardPortByCheckKind {
 		if p == port {
 			return kind
 		}
@@ -62,8 +62,8 @@ func (c *Check) SetProtocol(kind string, p health.Protocol) {
 // A definedCheck is a validated section [check.NAME].
 type definedCheck struct {
 	health.TargetCheckBuilder
-	file *Check
-	used bool
+	section *Check
+	isUsed  bool
 }
 
 func (b *builder) buildCheck(name string, f *Check) *definedCheck {
@@ -71,33 +71,33 @@ func (b *builder) buildCheck(name string, f *Check) *definedCheck {
 	interval := valueOr(f.Interval, config.Duration(time.Second))
 	c := &health.Check{
 		Name:     name,
-		Interval: b.validateDuration(&f.Origin, "interval", interval, shortest),
+		Interval: b.validateDuration(&f.SectionOrigin, "interval", interval, shortest),
 		Timeout:  interval.Std(),
-		Damping:  b.validateDuration(&f.Origin, "damping", f.Damping, 0),
+		Damping:  b.validateDuration(&f.SectionOrigin, "damping", f.Damping, 0),
 		Fall:     valueOr(f.Fall, 3), Rise: valueOr(f.Rise, 2),
-		Connects: int(f.Connects), Interface: f.Interface, Mark: f.Mark,
+		Connects: int(f.ConnectOnlyRuns), Interface: f.Interface, Mark: f.Mark,
 	}
 	if f.Timeout != nil {
-		c.Timeout = b.validateDuration(&f.Origin, "timeout", *f.Timeout, shortest)
+		c.Timeout = b.validateDuration(&f.SectionOrigin, "timeout", *f.Timeout, shortest)
 	}
-	if !checkNamePattern.MatchString(name) || name == noCheck {
-		b.Errorf(f.Start, "a check cannot be named %q; use letters, digits, _, . and -, and not %q", name, noCheck)
+	if !checkNamePattern.MatchString(name) || name == noCheckName {
+		b.Errorf(f.Start, "a check cannot be named %q; use letters, digits, _, . and -, and not %q", name, noCheckName)
 	}
 	for key, n := range map[string]int{"fall": c.Fall, "rise": c.Rise} {
 		if n < 1 || n > 1000 {
-			b.Errorf(f.At(key), "%s = %d: use 1 to 1000", key, n)
+			b.Errorf(f.KeyLine(key), "%s = %d: use 1 to 1000", key, n)
 		}
 	}
 	c.Source = b.sourceAddress(f)
 	if f.Interface != "" {
-		b.succeeded(f.At("interface"), config.CheckName("interface", f.Interface, 15))
+		b.reportIfError(f.KeyLine("interface"), config.CheckName("interface", f.Interface, 15))
 	}
 	c.ProxyProtocol, c.SecretFiles = f.ProxyProtocol, f.SecretFiles
 	b.setProtocol(c, f)
 	if f.Path != nil {
-		b.refusePathKeys(f)
+		b.refuseKeysInvalidForPathCheck(f)
 	}
-	return &definedCheck{TargetCheckBuilder: health.TargetCheckBuilder{Check: c}, file: f}
+	return &definedCheck{TargetCheckBuilder: health.TargetCheckBuilder{Check: c}, section: f}
 }
 
 // setProtocol sets the kind and the parameters of c, whose other fields are set.
@@ -113,31 +113,31 @@ func (b *builder) setProtocol(c *health.Check, f *Check) {
 		return
 	}
 	c.Kind, c.Protocol = kinds[0], p
-	b.remarkOnPatterns(f.At(c.Kind), reflect.ValueOf(p))
+	b.remarkOnPatterns(f.KeyLine(c.Kind), reflect.ValueOf(p))
 	switch filled, _, err := checkspec.WithDummySecrets(c); {
 	case err != nil:
-		b.Errorf(f.At(c.Kind), "%s: %v", c.Kind, err)
+		b.Errorf(f.KeyLine(c.Kind), "%s: %v", c.Kind, err)
 	case f.Agent != nil && f.Port == 0:
-		b.Errorf(f.At(c.Kind), "check %q needs the agent's port", c.Name)
+		b.Errorf(f.KeyLine(c.Kind), "check %q needs the agent's port", c.Name)
 	default:
 		b.reportIneffectiveKeys(c, filled.Protocol, f)
 	}
 }
 
-// applyCheck applies the named check to a server. The check's own address and port take
+// buildTargetCheck applies the named check to a server. The check's own address and port take
 // precedence over the server's.
-func (b *builder) applyCheck(name string, server netip.AddrPort, service health.ServiceID) (*health.TargetCheck, error) {
+func (b *builder) buildTargetCheck(name string, server netip.AddrPort, service health.ServiceID) (*health.TargetCheck, error) {
 	c, addr := b.checks[name], server.Addr()
-	if c.file.Address != "" {
+	if c.section.Address != "" {
 		var err error
-		if addr, err = b.resolveHost(c.file.Address, addr.Is6(), c.file.At("address")); err != nil {
+		if addr, err = b.resolveHost(c.section.Address, addr.Is6(), c.section.KeyLine("address")); err != nil {
 			return nil, fmt.Errorf("address of check %q: %w", name, err)
 		}
 	}
 	if c.Source.IsValid() && c.Source.Is4() != addr.Is4() {
 		return nil, fmt.Errorf("check %q cannot reach %v from its source %v", name, addr, c.Source)
 	}
-	p, err := c.ForTarget(netip.AddrPortFrom(addr, cmp.Or(c.file.Port, server.Port(), StandardPort(c.Kind))), service)
+	p, err := c.ForTarget(netip.AddrPortFrom(addr, cmp.Or(c.section.Port, server.Port(), StandardPort(c.Kind))), service)
 	if err != nil {
 		return nil, err
 	}
@@ -149,16 +149,16 @@ func (b *builder) internCheck(p *health.TargetCheck) *health.TargetCheck {
 	if shared := b.targetChecks[p.ID]; shared != nil {
 		return shared
 	}
-	b.targetChecks[p.ID], b.out.Probes = p, append(b.out.Probes, p)
+	b.targetChecks[p.ID], b.result.Probes = p, append(b.result.Probes, p)
 	return p
 }
 
 // knownChecks returns the names that are defined, and records errors for the others.
-func (b *builder) knownChecks(at Place, names []string) (known []string) {
+func (b *builder) knownChecks(at FileLine, names []string) (known []string) {
 	for _, name := range names {
 		if c := b.checks[name]; c != nil {
-			c.used, known = true, append(known, name)
-		} else if name != noCheck {
+			c.isUsed, known = true, append(known, name)
+		} else if name != noCheckName {
 			b.Errorf(at, "unknown check %q; define it as [check.%s]", name, name)
 		}
 	}
@@ -167,7 +167,7 @@ func (b *builder) knownChecks(at Place, names []string) (known []string) {
 
 // remarkOnPatterns remarks on the patterns in a check's parameters, at any depth, that may
 // not mean what they mean in Perl.
-func (b *builder) remarkOnPatterns(at Place, parameters reflect.Value) {
+func (b *builder) remarkOnPatterns(at FileLine, parameters reflect.Value) {
 	switch v := reflect.Indirect(parameters); v.Kind() {
 	case reflect.Slice:
 		for _, element := range v.Seq2() {

@@ -24,9 +24,9 @@ const (
 
 // DNS is the section [dns], which applies to the servers with the option resolve=.
 type DNS struct {
-	Servers  List             `toml:"servers,omitempty"`
+	Servers  StringList       `toml:"servers,omitempty"`
 	Interval *config.Duration `toml:"interval,omitempty"`
-	Hold     *config.Duration `toml:"hold,omitempty"`
+	HoldTime *config.Duration `toml:"hold,omitempty"`
 }
 
 // A Host is a name without resolve=, and the one address that it stands for until a reload.
@@ -40,67 +40,67 @@ type Host struct {
 type dnsPool struct {
 	query      names.Query
 	service    health.ServiceID
-	at         Place
+	definedAt  FileLine
 	maxServers int
 
 	// These fields are needed to make an ordinary line for each endpoint.
-	port      uint16
-	options   string
-	defaults  Server
-	checkPort uint16
+	port        uint16
+	optionsText string
+	defaults    Server
+	checkPort   uint16
 
-	// placeholder takes the place of the servers while the file is validated, and in the
+	// placeholderAddr takes the place of the servers while the file is validated, and in the
 	// digest. It is derived from all that decides which servers there will be.
-	placeholder netip.Addr
+	placeholderAddr netip.Addr
 }
 
 func (b *builder) buildDNSOptions(f *File) {
-	o := &b.out.DNS
-	o.Interval = b.validateDuration(&f.Origin, "dns.interval", valueOr(f.DNS.Interval, config.Duration(defaultDNSInterval)), 100*time.Millisecond)
-	o.Hold, o.DetectRotation = 6*o.Interval, f.DNS.Hold == nil
-	if f.DNS.Hold != nil {
+	o := &b.result.DNS
+	o.Interval = b.validateDuration(&f.SectionOrigin, "dns.interval", valueOr(f.DNS.Interval, config.Duration(defaultDNSInterval)), 100*time.Millisecond)
+	o.Hold, o.DetectRotation = 6*o.Interval, f.DNS.HoldTime == nil
+	if f.DNS.HoldTime != nil {
 		// The hold time must be at least three intervals. With less, one director would remove
 		// an address before another has confirmed it again.
-		o.Hold = b.validateDuration(&f.Origin, "dns.hold", *f.DNS.Hold, 3*o.Interval)
+		o.Hold = b.validateDuration(&f.SectionOrigin, "dns.hold", *f.DNS.HoldTime, 3*o.Interval)
 	}
 	for _, server := range f.DNS.Servers {
 		host, port, err := SplitPort(strings.TrimSpace(server))
 		if err != nil || !isUnicast(host) {
-			b.Errorf(f.At("dns.servers"), "dns.servers = %q: use an address, with or without a port", server)
+			b.Errorf(f.KeyLine("dns.servers"), "dns.servers = %q: use an address, with or without a port", server)
 			continue
 		}
 		o.Servers = append(o.Servers, netip.AddrPortFrom(netip.MustParseAddr(host), cmp.Or(port, 53)))
 	}
 	if len(o.Servers) > maxNameServers {
-		b.Errorf(f.At("dns.servers"), "dns.servers has %d entries; use at most %d", len(o.Servers), maxNameServers)
+		b.Errorf(f.KeyLine("dns.servers"), "dns.servers has %d entries; use at most %d", len(o.Servers), maxNameServers)
 	}
 }
 
-// registerPool returns an ordinary line as it is. If the line has resolve=, it adds a dnsPool
+// registerDNSPool returns an ordinary line as it is. If the line has resolve=, it adds a dnsPool
 // and returns the line of the pool's placeholder. It reports false after an error.
-func (b *builder) registerPool(at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) (string, bool) {
+func (b *builder) registerDNSPool(at FileLine, line string, defaults Server, id health.ServiceID, checkPort uint16) (string, bool) {
 	if !strings.Contains(line, "resolve") && !strings.Contains(line, "max") {
 		return line, true
 	}
-	p := &dnsPool{service: id, at: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
+	p := &dnsPool{service: id, definedAt: at, defaults: defaults, checkPort: checkPort, query: names.Query{IPv6: id.IPv6}}
 	followed, err := p.parse(line)
-	if !b.succeeded(at, err) || !followed {
+	if !b.reportIfError(at, err) || !followed {
 		return line, err == nil
 	}
-	sum := sha256.Sum256(fmt.Appendln(nil, p.query, p.maxServers, p.hasWeight(), len(b.pools[id]), b.out.DNS.Interval, b.out.DNS.Hold, b.out.DNS.DetectRotation))
+	sum := sha256.Sum256(fmt.Appendln(nil, p.query, p.maxServers, p.hasWeight(), len(b.dnsPoolsByService[id]), b.result.DNS.Interval, b.result.DNS.Hold, b.result.DNS.DetectRotation))
 	// No real server is in 240.0.0.0/4, which is reserved, or in 100::/64, which is discarded.
-	p.placeholder = netip.AddrFrom4([4]byte{sum[0] | 0xf0, sum[1], sum[2], sum[3]})
+	p.placeholderAddr = netip.AddrFrom4([4]byte{sum[0] | 0xf0, sum[1], sum[2], sum[3]})
 	if id.IPv6 {
-		p.placeholder = netip.AddrFrom16([16]byte(append([]byte{1, 7: 0}, sum[:8]...)))
+		p.placeholderAddr = netip.AddrFrom16([16]byte(append([]byte{1, 7: 0}, sum[:8]...)))
 	}
-	if b.pools == nil {
-		b.pools = map[health.ServiceID][]*dnsPool{}
+	if b.dnsPoolsByService == nil {
+		b.dnsPoolsByService = map[health.ServiceID][]*dnsPool{}
 	}
-	b.pools[id] = append(b.pools[id], p)
+	b.dnsPoolsByService[id] = append(b.dnsPoolsByService[id], p)
 	if p.query.SRV {
-		return p.serverLine(netip.AddrPortFrom(p.placeholder, cmp.Or(id.Addr.Port(), 1))), true
+		return p.serverLine(netip.AddrPortFrom(p.placeholderAddr, cmp.Or(id.Addr.Port(), 1))), true
 	}
-	return p.serverLine(netip.AddrPortFrom(p.placeholder, p.port)), true
+	return p.serverLine(netip.AddrPortFrom(p.placeholderAddr, p.port)), true
 }
 
 // parse reads the name and the options of DNS, and keeps the other options as text.
@@ -119,7 +119,7 @@ func (p *dnsPool) parse(line string) (followed bool, err error) {
 				return false, fmt.Errorf("%s: use 1 to %d", word, names.MaxEndpoints)
 			}
 		default:
-			p.options += " " + word
+			p.optionsText += " " + word
 		}
 	}
 	if !followed {
@@ -140,9 +140,9 @@ func (p *dnsPool) parse(line string) (followed bool, err error) {
 	return true, err
 }
 
-func (p *dnsPool) hasWeight() bool { return strings.Contains(p.options, " weight=") }
+func (p *dnsPool) hasWeight() bool { return strings.Contains(p.optionsText, " weight=") }
 
-func (p *dnsPool) serverLine(addr netip.AddrPort) string { return formatServer(addr) + p.options }
+func (p *dnsPool) serverLine(addr netip.AddrPort) string { return formatServer(addr) + p.optionsText }
 
 // formatServer leaves out port 0.
 func formatServer(addr netip.AddrPort) string {
@@ -152,30 +152,30 @@ func formatServer(addr netip.AddrPort) string {
 	return addr.String()
 }
 
-// collectNames lists the names of a file whose services are built, and returns its settings.
-func (b *builder) collectNames(f *File) *Settings {
-	s := new(b.out)
+// collectDNSNames lists the names of a file whose services are built, and returns its settings.
+func (b *builder) collectDNSNames(f *File) *Settings {
+	s := new(b.result)
 	for q, a := range b.hostAnswers {
 		if len(a.addrs) > 0 {
-			s.Hosts = append(s.Hosts, Host{q.name, slices.MinFunc(a.addrs, netip.Addr.Compare).Unmap()})
+			s.ResolvedHosts = append(s.ResolvedHosts, Host{q.name, slices.MinFunc(a.addrs, netip.Addr.Compare).Unmap()})
 		}
 	}
-	slices.SortFunc(s.Hosts, func(a, b Host) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.Addr.Compare(b.Addr)) })
-	if b.pools == nil {
-		if len(f.DNS.Servers) > 0 || f.DNS.Interval != nil || f.DNS.Hold != nil {
-			at := cmp.Or(slices.Concat(f.values["dns.servers"], f.values["dns.interval"], f.values["dns.hold"], []Place{f.Start})...)
+	slices.SortFunc(s.ResolvedHosts, func(a, b Host) int { return cmp.Or(cmp.Compare(a.Name, b.Name), a.Addr.Compare(b.Addr)) })
+	if b.dnsPoolsByService == nil {
+		if len(f.DNS.Servers) > 0 || f.DNS.Interval != nil || f.DNS.HoldTime != nil {
+			at := cmp.Or(slices.Concat(f.linesByKey["dns.servers"], f.linesByKey["dns.interval"], f.linesByKey["dns.hold"], []FileLine{f.Start})...)
 			b.Errorf(at, "[dns] has no effect, because no server has resolve=; add that option, or remove the section")
 		}
 		return s
 	}
 	b.poolsByName = map[names.Query][]*dnsPool{}
 	for i := range s.Services {
-		for _, p := range b.pools[s.Services[i].ID] {
+		for _, p := range b.dnsPoolsByService[s.Services[i].ID] {
 			if b.poolsByName[p.query] == nil {
-				s.Queries = append(s.Queries, p.query)
+				s.DNSQueries = append(s.DNSQueries, p.query)
 			}
 			b.poolsByName[p.query] = append(b.poolsByName[p.query], p)
-			b.errors.replace(p.placeholder.String(), p.query.Name)
+			b.errors.replace(p.placeholderAddr.String(), p.query.Name)
 		}
 	}
 	s.builder = b

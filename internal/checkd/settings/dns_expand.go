@@ -19,25 +19,25 @@ type DNSSource struct {
 	Target string
 }
 
-// Expand returns s with the given endpoints, which are sorted, as the servers of its
-// Queries. It reads no file and asks no name server. Calls must not overlap.
+// WithDNSServers returns s with the given endpoints, which are sorted, as the servers of its
+// DNSQueries. It reads no file and asks no name server. Calls must not overlap.
 //
 // A name without endpoints has never been answered. If that would leave a service without
 // servers, it gets those that inKernel returns. inKernel may be nil.
-func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel func(health.ServiceID) []netip.AddrPort) *Settings {
+func (s *Settings) WithDNSServers(endpoints map[names.Query][]names.Endpoint, inKernel func(health.ServiceID) []netip.AddrPort) *Settings {
 	if s.builder == nil {
 		return s
 	}
-	x := expansion{builder: *s.builder, endpoints: endpoints, inKernel: inKernel, sources: map[health.Member][]DNSSource{}}
-	x.Report, x.targetChecks, x.out.Probes = new(Report), maps.Clone(x.targetChecks), nil
+	x := dnsExpansion{builder: *s.builder, endpoints: endpoints, serversInKernel: inKernel, sources: map[health.Member][]DNSSource{}}
+	x.Report, x.targetChecks, x.result.Probes = new(Report), maps.Clone(x.targetChecks), nil
 
 	out := *s
-	out.Template = &s.builder.out.Config
+	out.Template = &s.builder.result.Config
 	out.Services, out.Probes = slices.Clone(out.Template.Services), nil
 	listed := map[health.TargetCheckID]bool{}
 	for i := range out.Services {
 		service := &out.Services[i]
-		if x.pools[service.ID] != nil {
+		if x.dnsPoolsByService[service.ID] != nil {
 			x.replacePlaceholders(service)
 		}
 		for _, server := range service.Servers {
@@ -48,24 +48,24 @@ func (s *Settings) Expand(endpoints map[names.Query][]names.Endpoint, inKernel f
 			}
 		}
 	}
-	out.Sources, out.LeftOut = x.sources, x.errors.lines()
+	out.DNSSourcesByServer, out.UnusableEndpointReasons = x.sources, x.errors.lines()
 	return &out
 }
 
-// An expansion is one call of Expand. Its errors explain which endpoints were left out.
-type expansion struct {
+// A dnsExpansion is one call of WithDNSServers. Its errors explain which endpoints were left out.
+type dnsExpansion struct {
 	builder
-	endpoints map[names.Query][]names.Endpoint
-	inKernel  func(health.ServiceID) []netip.AddrPort
-	sources   map[health.Member][]DNSSource
+	endpoints       map[names.Query][]names.Endpoint
+	serversInKernel func(health.ServiceID) []netip.AddrPort
+	sources         map[health.Member][]DNSSource
 }
 
 // replacePlaceholders gives a service the servers of its pools. Of two servers with one
 // address, one that is written in the file comes first, and then that of the earlier line.
-func (x *expansion) replacePlaceholders(s *health.Service) {
-	pools := x.pools[s.ID]
+func (x *dnsExpansion) replacePlaceholders(s *health.Service) {
+	pools := x.dnsPoolsByService[s.ID]
 	s.Servers = slices.DeleteFunc(slices.Clone(s.Servers), func(r health.Server) bool {
-		return slices.ContainsFunc(pools, func(p *dnsPool) bool { return p.placeholder == r.Addr.Addr() })
+		return slices.ContainsFunc(pools, func(p *dnsPool) bool { return p.placeholderAddr == r.Addr.Addr() })
 	})
 	taken := map[netip.AddrPort]bool{}
 	for _, r := range s.Servers {
@@ -75,9 +75,9 @@ func (x *expansion) replacePlaceholders(s *health.Service) {
 		x.addEndpoints(s, p, x.usableEndpoints(p, x.endpoints[p.query]), taken)
 	}
 	unanswered := slices.IndexFunc(pools, func(p *dnsPool) bool { return len(x.endpoints[p.query]) == 0 })
-	if len(s.Servers) == 0 && unanswered >= 0 && x.inKernel != nil {
+	if len(s.Servers) == 0 && unanswered >= 0 && x.serversInKernel != nil {
 		var kept []names.Endpoint
-		for _, addr := range x.inKernel(s.ID) {
+		for _, addr := range x.serversInKernel(s.ID) {
 			if s.Fallback == nil || s.Fallback.Addr != addr {
 				kept = append(kept, names.Endpoint{Addr: addr})
 			}
@@ -87,7 +87,7 @@ func (x *expansion) replacePlaceholders(s *health.Service) {
 	slices.SortFunc(s.Servers, func(a, b health.Server) int { return a.Addr.Compare(b.Addr) })
 }
 
-func (x *expansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
+func (x *dnsExpansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []names.Endpoint, taken map[netip.AddrPort]bool) {
 	added, most, tier := 0, x.serverLimit(p), uint16(0)
 	for i, e := range endpoints {
 		if i > 0 && e.Priority != endpoints[i-1].Priority {
@@ -98,10 +98,10 @@ func (x *expansion) addEndpoints(s *health.Service, p *dnsPool, endpoints []name
 			// In RFC 2782 weight 0 is the smallest share. In IPVS it would be none.
 			line += fmt.Sprint(" weight=", max(e.Weight, 1))
 		}
-		for _, server := range x.appendServers(nil, p.at, line, p.defaults, s.ID, p.checkPort) {
+		for _, server := range x.appendServers(nil, p.definedAt, line, p.defaults, s.ID, p.checkPort) {
 			if !taken[server.Addr] {
 				if added++; added > most {
-					x.reportExcess(p)
+					x.reportTooManyServers(p)
 					return
 				}
 				server.Tier = tier

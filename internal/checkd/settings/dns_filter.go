@@ -10,20 +10,20 @@ import (
 	"saru/internal/checkd/names"
 )
 
-// FilterAnswer removes from an answer the endpoints that no line of q can use, and those
+// FilterDNSAnswer removes from an answer the endpoints that no line of q can use, and those
 // beyond max=. leftOut gives the reasons. An answer of which nothing remains becomes a
 // failure, so that the name keeps its last servers.
-func (s *Settings) FilterAnswer(q names.Query, a names.Answer) (_ names.Answer, leftOut []string) {
+func (s *Settings) FilterDNSAnswer(q names.Query, a names.Answer) (_ names.Answer, leftOut []string) {
 	if len(a.Endpoints) == 0 {
 		return a, nil
 	}
-	b := builder{Report: new(Report), services: s.builder.services}
-	wanted := map[names.Endpoint]bool{names.NoService: true}
+	b := builder{Report: new(Report), definedAtByService: s.builder.definedAtByService}
+	wanted := map[names.Endpoint]bool{names.NoServiceEndpoint: true}
 	for _, p := range s.builder.poolsByName[q] {
 		servers := map[netip.AddrPort]bool{}
 		for _, e := range b.usableEndpoints(p, a.Endpoints) {
 			if servers[e.Addr] = true; len(servers) > p.maxServers {
-				b.reportExcess(p)
+				b.reportTooManyServers(p)
 				break
 			}
 			wanted[e] = true
@@ -36,7 +36,7 @@ func (s *Settings) FilterAnswer(q names.Query, a names.Answer) (_ names.Answer, 
 	return a, b.errors.lines()
 }
 
-// serverLimit returns how many servers p may have at a time. FilterAnswer cuts each DNS answer
+// serverLimit returns how many servers p may have at a time. FilterDNSAnswer cuts each DNS answer
 // to the largest max= among the lines with that name. The line with that max= may have twice
 // as many, to leave room for the servers of earlier answers. Otherwise new servers that are
 // not checked yet would displace those in use.
@@ -47,25 +47,25 @@ func (b *builder) serverLimit(p *dnsPool) int {
 	return 2 * p.maxServers
 }
 
-func (b *builder) reportExcess(p *dnsPool) {
-	b.Errorf(p.at, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.maxServers)
+func (b *builder) reportTooManyServers(p *dnsPool) {
+	b.Errorf(p.definedAt, "some servers of %s get no clients, because it has more than %d; raise max=", p.query.Name, p.maxServers)
 }
 
 // usableEndpoints returns the endpoints that can be real servers of p, by priority. It reports the
 // first one that is left out for each reason.
 func (b *builder) usableEndpoints(p *dnsPool, endpoints []names.Endpoint) (all []names.Endpoint) {
 	// Build has validated the line.
-	line, _ := p.defaults.parse(p.query.Name + p.options)
+	line, _ := p.defaults.parse(p.query.Name + p.optionsText)
 	reported := map[string]bool{}
 	for _, e := range endpoints {
-		if e == names.NoService {
+		if e == names.NoServiceEndpoint {
 			continue
 		}
-		if reason := b.whyUnusable(p, e.Addr, line.Forward == "nat"); reason == "" {
+		if reason := b.whyUnusable(p, e.Addr, line.ForwardingMethod == "nat"); reason == "" {
 			all = append(all, e)
 		} else if !reported[reason] {
 			reported[reason] = true
-			b.Errorf(p.at, "%s gets no clients%s", formatServer(e.Addr), reason)
+			b.Errorf(p.definedAt, "%s gets no clients%s", formatServer(e.Addr), reason)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b names.Endpoint) int { return cmp.Compare(a.Priority, b.Priority) })
@@ -79,7 +79,7 @@ func (b *builder) whyUnusable(p *dnsPool, addr netip.AddrPort, nat bool) string 
 	if target.Addr = netip.AddrPortFrom(addr.Addr(), port); nat {
 		target.Addr = netip.AddrPortFrom(addr.Addr(), cmp.Or(p.port, addr.Port(), port))
 	}
-	_, isVirtual := b.services[target]
+	_, isVirtual := b.definedAtByService[target]
 	switch {
 	case !addr.Addr().IsGlobalUnicast():
 		return fmt.Sprintf(": loopback, link-local and broadcast addresses are not taken from DNS; correct %s, or write the address in the file", p.query.Name)

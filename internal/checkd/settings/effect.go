@@ -10,24 +10,24 @@ import (
 	"saru/internal/checkspec"
 )
 
-// An effectReport reports the keys of one check that would have no effect. Keys that
+// An ineffectiveKeyReport reports the keys of one check that would have no effect. Keys that
 // version 0.2.0 accepted get a remark, so that its files still load. The others are refused.
-type effectReport struct {
+type ineffectiveKeyReport struct {
 	*Report
-	kind string
+	checkKind string
 	// at is where the file has the protocol's key.
-	at Place
+	at FileLine
 }
 
-func (r effectReport) refuseIf(when bool, text string) {
+func (r ineffectiveKeyReport) refuseIf(when bool, text string) {
 	if when {
-		r.Errorf(r.at, "%s: %s", r.kind, text)
+		r.Errorf(r.at, "%s: %s", r.checkKind, text)
 	}
 }
 
-func (r effectReport) remarkIf(when bool, text string) {
+func (r ineffectiveKeyReport) remarkIf(when bool, text string) {
 	if when {
-		r.Remarkf(r.at, "%s: %s", r.kind, text)
+		r.Remarkf(r.at, "%s: %s", r.checkKind, text)
 	}
 }
 
@@ -35,7 +35,7 @@ func (r effectReport) remarkIf(when bool, text string) {
 // the check's protocol with dummy secrets.
 func (b *builder) reportIneffectiveKeys(c *health.Check, filled health.Protocol, f *Check) {
 	b.reportIneffectiveCommonKeys(c, f)
-	r := effectReport{b.Report, c.Kind, f.At(c.Kind)}
+	r := ineffectiveKeyReport{b.Report, c.Kind, f.KeyLine(c.Kind)}
 	r.remarkIf(checkspec.LacksSecretFiles(c), "a text has ${...}, which stays as it is; to fill in a secret, name its file in secret_files")
 	switch p := c.Protocol.(type) {
 	case *health.HTTP:
@@ -62,24 +62,24 @@ func (b *builder) reportIneffectiveKeys(c *health.Check, filled health.Protocol,
 // reportIneffectiveCommonKeys reports the keys that all kinds of checks have, such as port or
 // source, if they have no effect on this kind.
 func (b *builder) reportIneffectiveCommonKeys(c *health.Check, f *Check) {
-	switch at := f.At("proxy_protocol"); {
+	switch at := f.KeyLine("proxy_protocol"); {
 	case c.ProxyProtocol == "":
 	case !checkspec.UsesTCP(c):
 		b.Errorf(at, "proxy_protocol needs TCP, which this %s check does not use; remove it", c.Kind)
 	default:
-		b.validateChoice(&f.Origin, "proxy_protocol", c.ProxyProtocol, "v1", "v2")
+		b.validateChoice(&f.SectionOrigin, "proxy_protocol", c.ProxyProtocol, "v1", "v2")
 	}
 	if c.SecretFiles != nil && len(*c.SecretFiles) == 0 {
-		b.Errorf(f.At("secret_files"), `secret_files is empty; write the likes of { token = "/etc/saru/token" }, or remove it`)
+		b.Errorf(f.KeyLine("secret_files"), `secret_files is empty; write the likes of { token = "/etc/saru/token" }, or remove it`)
 	}
 	if c.Connects > 0 && !checkspec.AllowsPlainConnects(c) {
-		b.Remarkf(f.At("connects"), "connects has no effect on this %s check: each run is a full one", c.Kind)
+		b.Remarkf(f.KeyLine("connects"), "connects has no effect on this %s check: each run is a full one", c.Kind)
 	}
 	// The importers fill in some of these keys for every kind, so only written ones count.
 	ignored := func(why string, keys ...string) {
 		for _, key := range keys {
-			if len(f.values[key]) > 0 {
-				b.Remarkf(f.At(key), "%s has no effect: %s", key, why)
+			if len(f.linesByKey[key]) > 0 {
+				b.Remarkf(f.KeyLine(key), "%s has no effect: %s", key, why)
 			}
 		}
 	}
@@ -99,28 +99,28 @@ func (b *builder) reportIneffectiveCommonKeys(c *health.Check, f *Check) {
 	}
 }
 
-func (r effectReport) checkStartTLS(on bool, tls *health.TLS) {
-	always := strings.HasSuffix(r.kind, "s")
-	r.refuseIf(on && always, "this kind begins with TLS; remove starttls, or write "+strings.TrimSuffix(r.kind, "s"))
+func (r ineffectiveKeyReport) checkStartTLS(on bool, tls *health.TLS) {
+	always := strings.HasSuffix(r.checkKind, "s")
+	r.refuseIf(on && always, "this kind begins with TLS; remove starttls, or write "+strings.TrimSuffix(r.checkKind, "s"))
 	if on || always || tls == nil {
 		return
 	}
-	if StandardPort(r.kind+"s") != 0 {
-		r.Errorf(r.at, "%s does not use TLS; write %[1]ss, add starttls = true, or remove tls", r.kind)
+	if StandardPort(r.checkKind+"s") != 0 {
+		r.Errorf(r.at, "%s does not use TLS; write %[1]ss, add starttls = true, or remove tls", r.checkKind)
 	} else {
-		r.Errorf(r.at, "%s does not use TLS; add starttls = true, or remove tls", r.kind)
+		r.Errorf(r.at, "%s does not use TLS; add starttls = true, or remove tls", r.checkKind)
 	}
 }
 
-func (r effectReport) checkHTTPKeys(p *health.HTTP) {
-	if r.kind == "http" && p.TLS != nil {
+func (r ineffectiveKeyReport) checkHTTPKeys(p *health.HTTP) {
+	if r.checkKind == "http" && p.TLS != nil {
 		r.Errorf(r.at, "http does not use TLS; write https, or remove tls")
 	}
 	u, err := url.Parse(p.Path)
 	if err != nil || !u.IsAbs() {
 		u = new(url.URL)
 	}
-	proxy := r.kind == "http_proxy"
+	proxy := r.checkKind == "http_proxy"
 	r.refuseIf(proxy && p.HTTP2, "proxies are checked with HTTP/1.1; remove http2")
 	if p.TLS != nil {
 		r.refuseIf(p.HTTP2 && p.TLS.ALPN != "", "http2 always offers h2; remove alpn")
@@ -146,7 +146,7 @@ func (r effectReport) checkHTTPKeys(p *health.HTTP) {
 		r.remarkIf(p.Host != "" && u.Host != "", "host has no effect, because the URL in path names the host")
 		r.remarkIf(p.TLS != nil && u.Scheme != "https" && !p.Follow, `tls has no effect unless path begins with "https://"`)
 	} else {
-		r.remarkIf(cmp.Or(u.Scheme, r.kind) != r.kind, "the scheme of the URL in path has no effect; the check uses "+r.kind)
+		r.remarkIf(cmp.Or(u.Scheme, r.checkKind) != r.checkKind, "the scheme of the URL in path has no effect; the check uses "+r.checkKind)
 	}
 }
 

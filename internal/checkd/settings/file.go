@@ -11,37 +11,37 @@ import (
 // A File is a configuration as it is written. Zero values stand for the defaults.
 // docs/checks.md describes the keys.
 type File struct {
-	Origin      `toml:"-"`
-	Ldirectord  string            `toml:"ldirectord,omitempty"`
-	Maintenance string            `toml:"maintenance_dir,omitempty"`
-	MaxPrograms uint16            `toml:"max_programs,omitempty"`
-	Cluster     Cluster           `toml:"cluster,omitempty"`
-	Control     Control           `toml:"control,omitempty"`
-	DNS         DNS               `toml:"dns,omitempty"`
-	Mail        Mail              `toml:"mail,omitempty"`
-	Checks      map[string]*Check `toml:"check,omitempty"`
-	Services    []*Service        `toml:"service,omitempty"`
-	Alerts      []*Alert          `toml:"alert,omitempty"`
+	SectionOrigin  `toml:"-"`
+	LdirectordPath string            `toml:"ldirectord,omitempty"`
+	MaintenanceDir string            `toml:"maintenance_dir,omitempty"`
+	MaxPrograms    uint16            `toml:"max_programs,omitempty"`
+	Cluster        Cluster           `toml:"cluster,omitempty"`
+	Control        Control           `toml:"control,omitempty"`
+	DNS            DNS               `toml:"dns,omitempty"`
+	Mail           Mail              `toml:"mail,omitempty"`
+	Checks         map[string]*Check `toml:"check,omitempty"`
+	Services       []*Service        `toml:"service,omitempty"`
+	Alerts         []*Alert          `toml:"alert,omitempty"`
 
-	// Supervised is true if "ldirectord start" stays in the foreground.
-	Supervised bool `toml:"-"`
+	// StaysInForeground is true if "ldirectord start" stays in the foreground.
+	StaysInForeground bool `toml:"-"`
 
-	// Converting is true if another program's file is read to be written as TOML. Only then
+	// IsImporting is true if another program's file is read to be written as TOML. Only then
 	// may its reader use keys that version 0.2.0 lacks. Such keys change the IDs of checks,
 	// and directors of both versions must agree on a file that they run as it is.
-	Converting bool `toml:"-"`
+	IsImporting bool `toml:"-"`
 
-	// checkNames has the names of the added checks by their content.
-	checkNames map[string]string
+	// checkNameByContent has the names of the added checks by their content.
+	checkNameByContent map[string]string
 }
 
 // Cluster names the directors that share the checks. Without peers checkd is alone.
 type Cluster struct {
-	Node    string `toml:"node,omitempty"`
-	Listen  string `toml:"listen,omitempty"`
-	Peers   List   `toml:"peers,omitempty"`
-	KeyFile string `toml:"key_file,omitempty"`
-	Gateway string `toml:"gateway,omitempty"`
+	Node    string     `toml:"node,omitempty"`
+	Listen  string     `toml:"listen,omitempty"`
+	Peers   StringList `toml:"peers,omitempty"`
+	KeyFile string     `toml:"key_file,omitempty"`
+	Gateway string     `toml:"gateway,omitempty"`
 }
 
 // Control sets where checkd answers queries.
@@ -58,7 +58,7 @@ type Mail struct {
 
 // A Check is a section [check.NAME]. Exactly one of its protocols is set.
 type Check struct {
-	Origin `toml:"-" json:"-"`
+	SectionOrigin `toml:"-" json:"-"`
 
 	Connect    *health.Plain   `toml:"connect,omitempty,inline"`
 	Path       *health.Path    `toml:"path,omitempty,inline"`
@@ -67,7 +67,7 @@ type Check struct {
 	UDP        *health.UDP     `toml:"udp,omitempty,inline"`
 	HTTP       *health.HTTP    `toml:"http,omitempty,inline"`
 	HTTPS      *health.HTTP    `toml:"https,omitempty,inline"`
-	Proxy      *health.HTTP    `toml:"http_proxy,omitempty,inline"`
+	HTTPProxy  *health.HTTP    `toml:"http_proxy,omitempty,inline"`
 	GRPC       *health.GRPC    `toml:"grpc,omitempty,inline"`
 	SMTP       *health.SMTP    `toml:"smtp,omitempty,inline"`
 	Submission *health.SMTP    `toml:"submission,omitempty,inline"`
@@ -88,17 +88,17 @@ type Check struct {
 	Program    *health.Program `toml:"program,omitempty,inline"`
 	Agent      *health.Agent   `toml:"agent,omitempty,inline"`
 
-	Address   string           `toml:"address,omitempty"`
-	Port      uint16           `toml:"port,omitempty"`
-	Interval  *config.Duration `toml:"interval,omitempty"`
-	Timeout   *config.Duration `toml:"timeout,omitempty"`
-	Fall      *int             `toml:"fall,omitempty"`
-	Rise      *int             `toml:"rise,omitempty"`
-	Damping   config.Duration  `toml:"damping,omitempty"`
-	Connects  uint16           `toml:"connects,omitempty"`
-	Source    List             `toml:"source,omitempty"`
-	Interface string           `toml:"interface,omitempty"`
-	Mark      uint32           `toml:"mark,omitempty"`
+	Address         string           `toml:"address,omitempty"`
+	Port            uint16           `toml:"port,omitempty"`
+	Interval        *config.Duration `toml:"interval,omitempty"`
+	Timeout         *config.Duration `toml:"timeout,omitempty"`
+	Fall            *int             `toml:"fall,omitempty"`
+	Rise            *int             `toml:"rise,omitempty"`
+	Damping         config.Duration  `toml:"damping,omitempty"`
+	ConnectOnlyRuns uint16           `toml:"connects,omitempty"`
+	Source          StringList       `toml:"source,omitempty"`
+	Interface       string           `toml:"interface,omitempty"`
+	Mark            uint32           `toml:"mark,omitempty"`
 
 	ProxyProtocol string             `toml:"proxy_protocol,omitempty"`
 	SecretFiles   *map[string]string `toml:"secret_files,omitempty,inline"`
@@ -113,64 +113,64 @@ func (c *Check) SetTiming(interval, timeout time.Duration, fall int) {
 
 // A Service is a section [[service]]: one virtual service for each address and mark.
 type Service struct {
-	Origin     `toml:"-"`
-	Name       string           `toml:"name,omitempty"`
-	Listen     List             `toml:"listen,omitempty"`
-	Marks      Marks            `toml:"mark,omitempty"`
-	IPv6       bool             `toml:"ipv6,omitempty"`
-	Protocol   string           `toml:"protocol,omitempty"`
-	Scheduler  string           `toml:"scheduler,omitempty"`
-	Flags      List             `toml:"flags,omitempty"`
-	OnePacket  bool             `toml:"one_packet,omitempty"`
-	Persistent config.Duration  `toml:"persistent,omitempty"`
-	Netmask    string           `toml:"netmask,omitempty"`
-	Engine     string           `toml:"persistence_engine,omitempty"`
-	Forward    string           `toml:"forward,omitempty"`
-	Check      List             `toml:"check,omitempty"`
-	Port       uint16           `toml:"port,omitempty"`
-	Quiesce    *bool            `toml:"quiesce,omitempty"`
-	FailOpen   *bool            `toml:"fail_open,omitempty"`
-	Quorum     uint32           `toml:"quorum,omitempty"`
-	Hysteresis uint32           `toml:"hysteresis,omitempty"`
-	SlowStart  *config.Duration `toml:"slow_start,omitempty"`
-	Fallback   string           `toml:"fallback,omitempty"`
-	Servers    List             `toml:"servers,omitempty,multiline"`
-	Alerts     []*Alert         `toml:"alert,omitempty"`
+	SectionOrigin      `toml:"-"`
+	Name               string           `toml:"name,omitempty"`
+	Listen             StringList       `toml:"listen,omitempty"`
+	Marks              FirewallMarks    `toml:"mark,omitempty"`
+	IPv6               bool             `toml:"ipv6,omitempty"`
+	Protocol           string           `toml:"protocol,omitempty"`
+	Scheduler          string           `toml:"scheduler,omitempty"`
+	SchedulerFlags     StringList       `toml:"flags,omitempty"`
+	OnePacket          bool             `toml:"one_packet,omitempty"`
+	PersistenceTimeout config.Duration  `toml:"persistent,omitempty"`
+	Netmask            string           `toml:"netmask,omitempty"`
+	PersistenceEngine  string           `toml:"persistence_engine,omitempty"`
+	ForwardingMethod   string           `toml:"forward,omitempty"`
+	CheckNames         StringList       `toml:"check,omitempty"`
+	CheckPort          uint16           `toml:"port,omitempty"`
+	Quiesce            *bool            `toml:"quiesce,omitempty"`
+	FailOpen           *bool            `toml:"fail_open,omitempty"`
+	Quorum             uint32           `toml:"quorum,omitempty"`
+	Hysteresis         uint32           `toml:"hysteresis,omitempty"`
+	SlowStart          *config.Duration `toml:"slow_start,omitempty"`
+	Fallback           string           `toml:"fallback,omitempty"`
+	Servers            StringList       `toml:"servers,omitempty,multiline"`
+	Alerts             []*Alert         `toml:"alert,omitempty"`
 }
 
 // An Alert is a section [[alert]] or [[service.alert]].
 type Alert struct {
-	Origin     `toml:"-"`
-	Mail       List            `toml:"mail,omitempty"`
-	Run        string          `toml:"run,omitempty"`
-	Convention string          `toml:"convention,omitempty"`
-	User       string          `toml:"user,omitempty"`
-	On         List            `toml:"on,omitempty"`
-	Server     string          `toml:"server,omitempty"`
-	After      config.Duration `toml:"after,omitempty"`
-	Every      config.Duration `toml:"every,omitempty"`
-	Limit      uint16          `toml:"limit,omitempty"`
+	SectionOrigin      `toml:"-"`
+	Recipients         StringList      `toml:"mail,omitempty"`
+	Command            string          `toml:"run,omitempty"`
+	CallingConvention  string          `toml:"convention,omitempty"`
+	User               string          `toml:"user,omitempty"`
+	Events             StringList      `toml:"on,omitempty"`
+	Server             string          `toml:"server,omitempty"`
+	FirstAlertDelay    config.Duration `toml:"after,omitempty"`
+	RepeatInterval     config.Duration `toml:"every,omitempty"`
+	MaxAlertsPerOutage uint16          `toml:"limit,omitempty"`
 }
 
-// A List is a list of strings. A single one needs no brackets.
-type List []string
+// A StringList is a list of strings. A single one needs no brackets.
+type StringList []string
 
 // UnmarshalText reads the form without brackets.
-func (l *List) UnmarshalText(text []byte) error {
-	*l = List{string(text)}
+func (l *StringList) UnmarshalText(text []byte) error {
+	*l = StringList{string(text)}
 	return nil
 }
 
-// Marks is a list of firewall marks. A single one needs no brackets.
-type Marks []uint32
+// FirewallMarks is a list of firewall marks. A single one needs no brackets.
+type FirewallMarks []uint32
 
 // UnmarshalText reads the form without brackets. A bad value becomes the invalid mark 0:
 // Build knows its line, and the decoder does not.
-func (m *Marks) UnmarshalText(text []byte) error {
+func (m *FirewallMarks) UnmarshalText(text []byte) error {
 	n, err := strconv.ParseUint(string(text), 0, 32)
 	if err != nil {
 		n = 0
 	}
-	*m = Marks{uint32(n)}
+	*m = FirewallMarks{uint32(n)}
 	return nil
 }

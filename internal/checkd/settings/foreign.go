@@ -13,9 +13,9 @@ import (
 )
 
 // Lines iterates over the lines of another program's file, in any editor's encoding.
-func Lines(name string, text []byte) iter.Seq2[Place, string] {
-	return func(yield func(Place, string) bool) {
-		at := Place{File: name}
+func Lines(name string, text []byte) iter.Seq2[FileLine, string] {
+	return func(yield func(FileLine, string) bool) {
+		at := FileLine{File: name}
 		for line := range strings.Lines(string(config.NormalizeText(text))) {
 			if at.Line++; !yield(at, strings.TrimRightFunc(line, IsBlank)) {
 				return
@@ -28,7 +28,7 @@ func Lines(name string, text []byte) iter.Seq2[Place, string] {
 func IsBlank(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c) }
 
 // ToUTF8 returns a value in UTF-8, which TOML requires. It reads other text as Latin-1.
-func (r *Report) ToUTF8(at Place, value string) string {
+func (r *Report) ToUTF8(at FileLine, value string) string {
 	if utf8.ValidString(value) {
 		return value
 	}
@@ -44,29 +44,29 @@ func (r *Report) ToUTF8(at Place, value string) string {
 func (f *File) AddCheck(c *Check) string {
 	// Marshal cannot fail, because a Check holds only strings and numbers.
 	content, _ := json.Marshal(c)
-	if name, ok := f.checkNames[string(content)]; ok {
+	if name, ok := f.checkNameByContent[string(content)]; ok {
 		return name
 	}
 	if f.Checks == nil {
 		f.Checks = map[string]*Check{}
 	}
-	if f.checkNames == nil {
-		f.checkNames = map[string]string{}
+	if f.checkNameByContent == nil {
+		f.checkNameByContent = map[string]string{}
 	}
 	kinds, _ := c.protocols()
 	var name string
 	for n := len(f.Checks) + 1; name == "" || f.Checks[name] != nil; n++ {
 		name = fmt.Sprintf("%s-%d", strings.Join(kinds, "-"), n)
 	}
-	f.Checks[name], f.checkNames[string(content)] = c, name
+	f.Checks[name], f.checkNameByContent[string(content)] = c, name
 	return name
 }
 
 // AddServer appends a server. The first one sets the service's defaults, so that the
 // others only name their differences.
-func (s *Service) AddServer(at Place, server Server) {
+func (s *Service) AddServer(at FileLine, server Server) {
 	if len(s.Servers) == 0 {
-		s.Forward, s.Check, s.Quiesce = server.Forward, server.Checks, &server.Quiesce
+		s.ForwardingMethod, s.CheckNames, s.Quiesce = server.ForwardingMethod, server.Checks, &server.Quiesce
 	}
 	words := []string{server.Address}
 	option := func(differs bool, name string, value any) {
@@ -75,30 +75,30 @@ func (s *Service) AddServer(at Place, server Server) {
 		}
 	}
 	option(server.Weight != 1, "weight", server.Weight)
-	option(server.Forward != s.Forward, "forward", server.Forward)
-	option(server.Upper != 0, "upper", server.Upper)
-	option(server.Lower != 0, "lower", server.Lower)
+	option(server.ForwardingMethod != s.ForwardingMethod, "forward", server.ForwardingMethod)
+	option(server.UpperThreshold != 0, "upper", server.UpperThreshold)
+	option(server.LowerThreshold != 0, "lower", server.LowerThreshold)
 	option(server.Quiesce != *s.Quiesce, "quiesce", server.Quiesce)
 	if len(server.Checks) == 0 {
-		option(len(s.Check) > 0, "check", noCheck)
+		option(len(s.CheckNames) > 0, "check", noCheckName)
 	} else {
-		option(!slices.Equal(server.Checks, s.Check), "check", strings.Join(server.Checks, ","))
+		option(!slices.Equal(server.Checks, s.CheckNames), "check", strings.Join(server.Checks, ","))
 	}
 	s.Servers = append(s.Servers, strings.Join(words, " "))
-	s.Record("servers", at)
+	s.RecordKeyLine("servers", at)
 }
 
-// WarnOfShell remarks on an imported command that seems to rely on a shell.
-func (r *Report) WarnOfShell(at Place, command string) {
+// RemarkOnShellSyntax remarks on an imported command that seems to rely on a shell.
+func (r *Report) RemarkOnShellSyntax(at FileLine, command string) {
 	if strings.ContainsAny(command, "|&;<>$`") {
 		r.Remarkf(at, "no shell reads this command; move it into a script if it needs one")
 	}
 }
 
 // SetFallback sets the fallback. Call it after AddServer.
-func (s *Service) SetFallback(at Place, address, forward string) {
-	if s.Fallback = address; forward != s.Forward {
+func (s *Service) SetFallback(at FileLine, address, forward string) {
+	if s.Fallback = address; forward != s.ForwardingMethod {
 		s.Fallback += " forward=" + forward
 	}
-	s.Record("fallback", at)
+	s.RecordKeyLine("fallback", at)
 }

@@ -10,29 +10,29 @@ import (
 	"saru/health"
 )
 
-// refusePathKeys refuses the keys that would have no effect on a path check.
-func (b *builder) refusePathKeys(f *Check) {
-	for key, isSet := range map[string]bool{"interface": f.Interface != "", "mark": f.Mark != 0, "connects": f.Connects != 0} {
+// refuseKeysInvalidForPathCheck refuses the keys that would have no effect on a path check.
+func (b *builder) refuseKeysInvalidForPathCheck(f *Check) {
+	for key, isSet := range map[string]bool{"interface": f.Interface != "", "mark": f.Mark != 0, "connects": f.ConnectOnlyRuns != 0} {
 		if isSet {
-			b.Errorf(f.At(key), "%s has no effect on a path check, which sends its packets as IPVS does; remove it", key)
+			b.Errorf(f.KeyLine(key), "%s has no effect on a path check, which sends its packets as IPVS does; remove it", key)
 		}
 	}
 }
 
-// applyPathCheck applies a path check to a server, or remarks why it cannot and returns nil.
-func (b *builder) applyPathCheck(at Place, c *definedCheck, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
+// buildPathTargetCheck applies a path check to a server, or remarks why it cannot and returns nil.
+func (b *builder) buildPathTargetCheck(at FileLine, c *definedCheck, server health.Real, id health.ServiceID) (*health.TargetCheck, error) {
 	if server.Forward == health.NAT {
 		b.Remarkf(at, "check %q leaves out servers under NAT, because they do not need the virtual address", c.Name)
 		return nil, nil
 	}
 	addr := id.Addr.Addr()
-	if c.file.Address != "" {
+	if c.section.Address != "" {
 		var err error
-		if addr, err = b.resolveHost(c.file.Address, id.IPv6, c.file.At("address")); err != nil {
+		if addr, err = b.resolveHost(c.section.Address, id.IPv6, c.section.KeyLine("address")); err != nil {
 			return nil, fmt.Errorf("address of check %q: %w", c.Name, err)
 		}
 	}
-	virtual := health.ServiceID{Protocol: cmp.Or(id.Protocol, "tcp"), Addr: netip.AddrPortFrom(addr, cmp.Or(c.file.Port, id.Addr.Port())), IPv6: id.IPv6}
+	virtual := health.ServiceID{Protocol: cmp.Or(id.Protocol, "tcp"), Addr: netip.AddrPortFrom(addr, cmp.Or(c.section.Port, id.Addr.Port())), IPv6: id.IPv6}
 	switch {
 	case !addr.IsValid():
 		b.Remarkf(at, "check %q leaves out services of a firewall mark; give it their virtual address as address", c.Name)
@@ -41,9 +41,9 @@ func (b *builder) applyPathCheck(at Place, c *definedCheck, server health.Real, 
 		return nil, fmt.Errorf("the address of check %q and its service differ in address family; use a check for each family", c.Name)
 	case c.Source.IsValid() && (c.Source.Is6() != id.IPv6 || c.Source == addr):
 		return nil, fmt.Errorf("check %q cannot reach %v from its source %v; use an address of the director alone, of the same family", c.Name, addr, c.Source)
-	case c.file.Path.UDP && virtual.Addr.Port() == 0:
+	case c.section.Path.UDP && virtual.Addr.Port() == 0:
 		return nil, fmt.Errorf("check %q has udp = true, but no port; give it one", c.Name)
-	case c.file.Path.UDP:
+	case c.section.Path.UDP:
 		virtual.Protocol = "udp"
 	}
 	p, err := c.ForPath(server, virtual)
@@ -66,7 +66,7 @@ func (f *File) AddPathCheck() (added bool) {
 		name += "_"
 	}
 	for _, s := range f.Services {
-		added = len(s.Marks) == 0 && s.addCheckOutsideNAT(name) || added
+		added = len(s.Marks) == 0 && s.addCheckToNonNATServers(name) || added
 	}
 	if added && f.Checks == nil {
 		f.Checks = map[string]*Check{}
@@ -77,17 +77,17 @@ func (f *File) AddPathCheck() (added bool) {
 	return added
 }
 
-// addCheckOutsideNAT adds a check to the service, or to the servers that have their own list.
-func (s *Service) addCheckOutsideNAT(name string) (added bool) {
-	with := func(checks []string) List {
-		return append(slices.DeleteFunc(slices.Clone(checks), func(c string) bool { return c == noCheck }), name)
+// addCheckToNonNATServers adds a check to the service, or to the servers that have their own list.
+func (s *Service) addCheckToNonNATServers(name string) (added bool) {
+	with := func(checks []string) StringList {
+		return append(slices.DeleteFunc(slices.Clone(checks), func(c string) bool { return c == noCheckName }), name)
 	}
-	inherited := slices.Clone(s.Check)
-	if s.Forward != "nat" && len(s.Servers) > 0 {
-		s.Check, added = with(inherited), true
+	inherited := slices.Clone(s.CheckNames)
+	if s.ForwardingMethod != "nat" && len(s.Servers) > 0 {
+		s.CheckNames, added = with(inherited), true
 	}
 	for i, line := range s.Servers {
-		forward, checks, words := s.Forward, inherited, []string(nil)
+		forward, checks, words := s.ForwardingMethod, inherited, []string(nil)
 		for _, word := range strings.Fields(line) {
 			if list, is := strings.CutPrefix(word, "check="); is {
 				checks = strings.Split(list, ",")
@@ -101,8 +101,8 @@ func (s *Service) addCheckOutsideNAT(name string) (added bool) {
 		if forward != "nat" {
 			checks, added = with(checks), true
 		}
-		if !slices.Equal(checks, s.Check) {
-			words = append(words, "check="+cmp.Or(strings.Join(checks, ","), noCheck))
+		if !slices.Equal(checks, s.CheckNames) {
+			words = append(words, "check="+cmp.Or(strings.Join(checks, ","), noCheckName))
 		}
 		s.Servers[i] = strings.Join(words, " ")
 	}

@@ -10,38 +10,38 @@ import (
 	"saru/internal/printable"
 )
 
-// A Place is a line of a file, or with line 0 the whole file.
-type Place struct {
+// A FileLine is a line of a file, or with line 0 the whole file.
+type FileLine struct {
 	File string
 	Line int
 }
 
-func (p Place) String() string {
+func (p FileLine) String() string {
 	if p.Line == 0 {
 		return p.File
 	}
 	return fmt.Sprintf("%s:%d", p.File, p.Line)
 }
 
-// An Origin records where a section and its values were written.
-type Origin struct {
-	Start  Place
-	values map[string][]Place
+// A SectionOrigin records where a section and its values were written.
+type SectionOrigin struct {
+	Start      FileLine
+	linesByKey map[string][]FileLine
 }
 
-// Record adds the place of a key's value, or of the next element of its list.
-func (o *Origin) Record(key string, at Place) {
-	if o.values == nil {
-		o.values = map[string][]Place{}
+// RecordKeyLine adds the place of a key's value, or of the next element of its list.
+func (o *SectionOrigin) RecordKeyLine(key string, at FileLine) {
+	if o.linesByKey == nil {
+		o.linesByKey = map[string][]FileLine{}
 	}
-	o.values[key] = append(o.values[key], at)
+	o.linesByKey[key] = append(o.linesByKey[key], at)
 }
 
-// At returns the place of a key, or else that of the section.
-func (o *Origin) At(key string) Place { return o.elementAt(key, 0) }
+// KeyLine returns the place of a key, or else that of the section.
+func (o *SectionOrigin) KeyLine(key string) FileLine { return o.elementLine(key, 0) }
 
-func (o *Origin) elementAt(key string, i int) Place {
-	if all := o.values[key]; len(all) > 0 {
+func (o *SectionOrigin) elementLine(key string, i int) FileLine {
+	if all := o.linesByKey[key]; len(all) > 0 {
 		return all[min(i, len(all)-1)]
 	}
 	return o.Start
@@ -51,12 +51,12 @@ func (o *Origin) elementAt(key string, i int) Place {
 type Report struct{ errors, remarks messageSet }
 
 // Errorf records a reason to refuse the configuration.
-func (r *Report) Errorf(at Place, format string, args ...any) {
+func (r *Report) Errorf(at FileLine, format string, args ...any) {
 	r.errors.add(at, fmt.Sprintf(format, args...))
 }
 
 // Remarkf records something that was left out, changed or guessed.
-func (r *Report) Remarkf(at Place, format string, args ...any) {
+func (r *Report) Remarkf(at FileLine, format string, args ...any) {
 	r.remarks.add(at, fmt.Sprintf(format, args...))
 }
 
@@ -78,9 +78,9 @@ func (r *Report) Err() error {
 
 // A messageSet has the places of each message. Generated files repeat a mistake hundreds of
 // times.
-type messageSet map[string][]Place
+type messageSet map[string][]FileLine
 
-func (n *messageSet) add(at Place, text string) {
+func (n *messageSet) add(at FileLine, text string) {
 	if *n == nil {
 		*n = messageSet{}
 	}
@@ -88,7 +88,7 @@ func (n *messageSet) add(at Place, text string) {
 }
 
 func (n messageSet) lines() []string {
-	order := func(a, b Place) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) }
+	order := func(a, b FileLine) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) }
 	var lines []string
 	for text, places := range n {
 		slices.SortFunc(places, order)

@@ -13,11 +13,11 @@ import (
 
 // A Server is an element of Service.Servers, such as "10.0.0.1-9:8080 weight=2".
 type Server struct {
-	Address              string
-	Forward              string
-	Weight, Upper, Lower uint32
-	Checks               []string
-	Quiesce              bool
+	Address                                string
+	ForwardingMethod                       string
+	Weight, UpperThreshold, LowerThreshold uint32
+	Checks                                 []string
+	Quiesce                                bool
 }
 
 // parse returns s with the address and options of line.
@@ -33,11 +33,11 @@ func (s Server) parse(line string) (Server, error) {
 		case "weight":
 			s.Weight, err = ParseCount(value)
 		case "upper":
-			s.Upper, err = ParseCount(value)
+			s.UpperThreshold, err = ParseCount(value)
 		case "lower":
-			s.Lower, err = ParseCount(value)
+			s.LowerThreshold, err = ParseCount(value)
 		case "forward":
-			s.Forward = value
+			s.ForwardingMethod = value
 		case "check":
 			s.Checks = strings.Split(value, ",")
 		case "quiesce":
@@ -51,8 +51,8 @@ func (s Server) parse(line string) (Server, error) {
 			return s, fmt.Errorf("%s: %w", word, err)
 		}
 	}
-	if s.Lower > s.Upper {
-		return s, fmt.Errorf("the lower threshold %d is above the upper threshold %d", s.Lower, s.Upper)
+	if s.LowerThreshold > s.UpperThreshold {
+		return s, fmt.Errorf("the lower threshold %d is above the upper threshold %d", s.LowerThreshold, s.UpperThreshold)
 	}
 	return s, nil
 }
@@ -87,21 +87,21 @@ func parseForward(s string) (health.Forward, health.Tunnel, error) {
 
 func (b *builder) buildServers(f *Service, id health.ServiceID) (all []health.Server, fallback *health.Real) {
 	defaults := Server{
-		Forward: cmp.Or(f.Forward, "dr"), Weight: 1, Quiesce: valueOr(f.Quiesce, true),
-		Checks: b.knownChecks(f.At("check"), f.Check),
+		ForwardingMethod: cmp.Or(f.ForwardingMethod, "dr"), Weight: 1, Quiesce: valueOr(f.Quiesce, true),
+		Checks: b.knownChecks(f.KeyLine("check"), f.CheckNames),
 	}
-	if _, _, err := parseForward(defaults.Forward); !b.succeeded(f.At("forward"), err) {
+	if _, _, err := parseForward(defaults.ForwardingMethod); !b.reportIfError(f.KeyLine("forward"), err) {
 		return nil, nil
 	}
-	seen, all := make(map[netip.AddrPort]Place, len(f.Servers)), slices.Grow(all, len(f.Servers))
+	seen, all := make(map[netip.AddrPort]FileLine, len(f.Servers)), slices.Grow(all, len(f.Servers))
 	var ofLine []health.Server
 	for i, line := range f.Servers {
-		at := f.elementAt("servers", i)
-		line, valid := b.registerPool(at, line, defaults, id, f.Port)
+		at := f.elementLine("servers", i)
+		line, valid := b.registerDNSPool(at, line, defaults, id, f.CheckPort)
 		if !valid {
 			continue
 		}
-		ofLine = b.appendServers(ofLine[:0], at, line, defaults, id, f.Port)
+		ofLine = b.appendServers(ofLine[:0], at, line, defaults, id, f.CheckPort)
 		for _, s := range ofLine {
 			if first, twice := seen[s.Addr]; twice {
 				b.Remarkf(at, "real server %v is listed twice; using the first entry, at %v", s.Addr, first)
@@ -115,10 +115,10 @@ func (b *builder) buildServers(f *Service, id health.ServiceID) (all []health.Se
 		return all, nil
 	}
 	defaults.Checks = nil
-	switch found := b.appendServers(nil, f.At("fallback"), f.Fallback, defaults, id, 0); {
+	switch found := b.appendServers(nil, f.KeyLine("fallback"), f.Fallback, defaults, id, 0); {
 	case len(found) == 0:
 	case len(found) > 1 || len(found[0].Probes) > 0:
-		b.Errorf(f.At("fallback"), "fallback = %q: name one server, without a check", f.Fallback)
+		b.Errorf(f.KeyLine("fallback"), "fallback = %q: name one server, without a check", f.Fallback)
 	default:
 		fallback = &found[0].Real
 	}
@@ -126,17 +126,17 @@ func (b *builder) buildServers(f *Service, id health.ServiceID) (all []health.Se
 }
 
 // appendServers appends the servers of one line, or records an error and returns none.
-func (b *builder) appendServers(all []health.Server, at Place, line string, defaults Server, id health.ServiceID, checkPort uint16) []health.Server {
+func (b *builder) appendServers(all []health.Server, at FileLine, line string, defaults Server, id health.ServiceID, checkPort uint16) []health.Server {
 	f, err := defaults.parse(line)
-	if !b.succeeded(at, err) || !b.reserveEntries(at, 0) {
+	if !b.reportIfError(at, err) || !b.reserveEntries(at, 0) {
 		return nil
 	}
-	forward, tunnel, err := parseForward(f.Forward)
-	if !b.succeeded(at, err) {
+	forward, tunnel, err := parseForward(f.ForwardingMethod)
+	if !b.reportIfError(at, err) {
 		return nil
 	}
 	addrs, err := b.parseAddresses(f.Address, id.IPv6, at)
-	if !b.reserveEntries(at, max(len(addrs), 1)*(1+len(f.Checks))) || !b.succeeded(at, err) {
+	if !b.reserveEntries(at, max(len(addrs), 1)*(1+len(f.Checks))) || !b.reportIfError(at, err) {
 		return nil
 	}
 	if addrs[0].Addr().Is6() != id.IPv6 && forward != health.Tunneling {
@@ -160,16 +160,16 @@ func (b *builder) appendServers(all []health.Server, at Place, line string, defa
 	for _, a := range addrs {
 		s := health.Server{Quiesce: f.Quiesce, Real: health.Real{
 			Addr: netip.AddrPortFrom(a.Addr(), port), Forward: forward, Tunnel: tunnel,
-			Weight: f.Weight, Upper: f.Upper, Lower: f.Lower,
+			Weight: f.Weight, Upper: f.UpperThreshold, Lower: f.LowerThreshold,
 		}}
 		for _, name := range checks {
 			var p *health.TargetCheck
 			if c := b.checks[name]; c.Kind == "path" {
-				p, err = b.applyPathCheck(at, c, s.Real, id)
+				p, err = b.buildPathTargetCheck(at, c, s.Real, id)
 			} else {
-				p, err = b.applyCheck(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
+				p, err = b.buildTargetCheck(name, netip.AddrPortFrom(a.Addr(), checkPort), id)
 			}
-			if !b.succeeded(at, err) {
+			if !b.reportIfError(at, err) {
 				return nil
 			}
 			if p != nil {

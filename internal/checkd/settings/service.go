@@ -35,7 +35,7 @@ func (b *builder) addServices(f *Service) {
 	}
 	ids := b.serviceIDs(f)
 	for _, id := range ids {
-		if !b.reserveEntries(f.Start, len(f.Flags)+len(f.Check)) {
+		if !b.reserveEntries(f.Start, len(f.SchedulerFlags)+len(f.CheckNames)) {
 			return
 		}
 		s := health.Service{
@@ -43,8 +43,8 @@ func (b *builder) addServices(f *Service) {
 			FailOpen: valueOr(f.FailOpen, true), Quorum: cmp.Or(f.Quorum, 1), Hysteresis: f.Hysteresis,
 		}
 		s.Servers, s.Fallback = b.buildServers(f, id)
-		b.setWeighting(f, &s)
-		b.out.Services = append(b.out.Services, s)
+		b.setLoadWeightingAndSlowStart(f, &s)
+		b.result.Services = append(b.result.Services, s)
 	}
 	for _, a := range f.Alerts {
 		b.addAlert(a, ids)
@@ -52,24 +52,24 @@ func (b *builder) addServices(f *Service) {
 }
 
 func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
-	add := func(at Place, id health.ServiceID) {
-		if first, twice := b.services[id]; twice {
+	add := func(at FileLine, id health.ServiceID) {
+		if first, twice := b.definedAtByService[id]; twice {
 			b.Errorf(at, "service %s is already defined at %v; remove one", strings.Join(strings.Fields(id.String()), " "), first)
 			return
 		}
-		b.services[id], ids = at, append(ids, id)
+		b.definedAtByService[id], ids = at, append(ids, id)
 	}
 	if len(f.Listen)+len(f.Marks) == 0 {
 		b.Errorf(f.Start, `a service needs listen = "ADDRESS:PORT" or mark = NUMBER`)
 	}
-	protocol := b.validateChoice(&f.Origin, "protocol", f.Protocol, "tcp", "udp", "sctp")
+	protocol := b.validateChoice(&f.SectionOrigin, "protocol", f.Protocol, "tcp", "udp", "sctp")
 	for i, listen := range f.Listen {
-		at := f.elementAt("listen", i)
+		at := f.elementLine("listen", i)
 		addrs, err := b.parseAddresses(listen, f.IPv6, at)
 		if !b.reserveEntries(at, len(addrs)) {
 			return nil
 		}
-		if b.succeeded(at, err) && addrs[0].Port() == 0 && f.Persistent == 0 {
+		if b.reportIfError(at, err) && addrs[0].Port() == 0 && f.PersistenceTimeout == 0 {
 			b.Errorf(at, "%s has no port; add one, or make the service persistent to serve all ports", listen)
 		}
 		for _, a := range addrs {
@@ -77,7 +77,7 @@ func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
 		}
 	}
 	for i, mark := range f.Marks {
-		if at := f.elementAt("mark", i); mark == 0 {
+		if at := f.elementLine("mark", i); mark == 0 {
 			b.Errorf(at, "a firewall mark must be a number from 1 to 4294967295")
 		} else if b.reserveEntries(at, 1) {
 			add(at, health.ServiceID{Mark: mark, IPv6: f.IPv6})
@@ -88,27 +88,27 @@ func (b *builder) serviceIDs(f *Service) (ids []health.ServiceID) {
 
 func (b *builder) buildVirtual(f *Service, id health.ServiceID) health.Virtual {
 	v := health.Virtual{
-		ID: id, Scheduler: cmp.Or(f.Scheduler, "wlc"), OnePacket: f.OnePacket, Engine: f.Engine,
-		Persistent: b.validateDuration(&f.Origin, "persistent", f.Persistent, 0),
+		ID: id, Scheduler: cmp.Or(f.Scheduler, "wlc"), OnePacket: f.OnePacket, Engine: f.PersistenceEngine,
+		Persistent: b.validateDuration(&f.SectionOrigin, "persistent", f.PersistenceTimeout, 0),
 	}
 	if !moduleNamePattern.MatchString(v.Scheduler) {
-		b.Errorf(f.At("scheduler"), "scheduler = %q: use a name such as wlc, wrr or mh", v.Scheduler)
+		b.Errorf(f.KeyLine("scheduler"), "scheduler = %q: use a name such as wlc, wrr or mh", v.Scheduler)
 	} else if !IsKnownScheduler(v.Scheduler) {
-		b.Remarkf(f.At("scheduler"), "Linux has no scheduler %q; it needs a module ip_vs_%s", v.Scheduler, v.Scheduler)
+		b.Remarkf(f.KeyLine("scheduler"), "Linux has no scheduler %q; it needs a module ip_vs_%s", v.Scheduler, v.Scheduler)
 	}
-	for _, name := range f.Flags {
+	for _, name := range f.SchedulerFlags {
 		if v.Flags |= schedulerFlags[name]; schedulerFlags[name] == 0 {
-			b.Errorf(f.At("flags"), "unknown scheduler flag %q; use sh-port, sh-fallback, mh-port, mh-fallback, or flag-1 to flag-3", name)
+			b.Errorf(f.KeyLine("flags"), "unknown scheduler flag %q; use sh-port, sh-fallback, mh-port, mh-fallback, or flag-1 to flag-3", name)
 		}
 	}
 	if v.OnePacket && id.Mark == 0 && id.Protocol != "udp" {
-		b.Errorf(f.At("one_packet"), "one_packet needs UDP or a mark")
+		b.Errorf(f.KeyLine("one_packet"), "one_packet needs UDP or a mark")
 	}
 	if v.Persistent%time.Second != 0 {
-		b.Errorf(f.At("persistent"), "persistent = %q: use whole seconds", f.Persistent)
+		b.Errorf(f.KeyLine("persistent"), "persistent = %q: use whole seconds", f.PersistenceTimeout)
 	}
 	if !moduleNamePattern.MatchString(v.Engine) || v.Engine != "" && v.Persistent == 0 {
-		b.Errorf(f.At("persistence_engine"), `persistence_engine = %q: use a name such as "sip", together with persistent`, v.Engine)
+		b.Errorf(f.KeyLine("persistence_engine"), `persistence_engine = %q: use a name such as "sip", together with persistent`, v.Engine)
 	}
 	if f.Netmask != "" {
 		v.Netmask = b.parseNetmask(f, id.IPv6)
@@ -130,37 +130,37 @@ func (b *builder) parseNetmask(f *Service, ipv6 bool) netip.Addr {
 	}
 	switch {
 	case mask.BitLen() != width:
-		b.Errorf(f.At("netmask"), "netmask = %q: use a prefix length from 1 to %d, or for IPv4 a mask such as 255.255.255.0", f.Netmask, width)
-	case f.Persistent == 0:
-		b.Remarkf(f.At("netmask"), "netmask has no effect without persistent")
+		b.Errorf(f.KeyLine("netmask"), "netmask = %q: use a prefix length from 1 to %d, or for IPv4 a mask such as 255.255.255.0", f.Netmask, width)
+	case f.PersistenceTimeout == 0:
+		b.Remarkf(f.KeyLine("netmask"), "netmask has no effect without persistent")
 	case mask.Next().IsValid():
 		return mask
 	}
 	return netip.Addr{}
 }
 
-// setWeighting decides whether the weights of s vary, and validates them.
-func (b *builder) setWeighting(f *Service, s *health.Service) {
+// setLoadWeightingAndSlowStart decides whether the weights of s vary, and validates them.
+func (b *builder) setLoadWeightingAndSlowStart(f *Service, s *health.Service) {
 	var total, heaviest int64
 	for _, server := range s.Servers {
 		total, heaviest = total+int64(server.Weight), max(heaviest, int64(server.Weight))
 		s.ByLoad = s.ByLoad || slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return p.Check.ReportsLoad() })
 	}
 	if s.ByLoad && !s.Proportional() {
-		b.Remarkf(f.At("scheduler"), "weights do not follow load with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
+		b.Remarkf(f.KeyLine("scheduler"), "weights do not follow load with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
 		s.ByLoad = false
 	}
 	if s.ByLoad {
 		s.SlowStart = 30 * time.Second
 	}
-	s.SlowStart = b.validateDuration(&f.Origin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
+	s.SlowStart = b.validateDuration(&f.SectionOrigin, "slow_start", valueOr(f.SlowStart, config.Duration(s.SlowStart)), 0)
 	if s.SlowStart > 0 && !s.Proportional() {
-		b.Errorf(f.At("slow_start"), "slow_start does not work with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
+		b.Errorf(f.KeyLine("slow_start"), "slow_start does not work with scheduler %s; use wrr, wlc, sed, nq or twos", s.Scheduler)
 	}
 	if most := math.MaxInt32 / int64(s.Scale()); heaviest > most {
-		b.Errorf(f.At("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)
+		b.Errorf(f.KeyLine("servers"), "weight %d is too large for slow start and weights from load; use at most %d", heaviest, most)
 	}
-	if needed := int64(s.Quorum) + int64(s.Hysteresis); needed > max(total, 1) && b.pools[s.ID] == nil {
-		b.Remarkf(f.At("quorum"), "the quorum is never reached: it takes a weight of %d, and the servers have %d", needed, total)
+	if needed := int64(s.Quorum) + int64(s.Hysteresis); needed > max(total, 1) && b.dnsPoolsByService[s.ID] == nil {
+		b.Remarkf(f.KeyLine("quorum"), "the quorum is never reached: it takes a weight of %d, and the servers have %d", needed, total)
 	}
 }

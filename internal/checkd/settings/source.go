@@ -21,7 +21,7 @@ func (b *builder) sourceAddress(f *Check) netip.Addr {
 			network, err = netip.ParsePrefix(strings.TrimSpace(text))
 		}
 		if err != nil || len(allowed) > 0 && network.Addr().Is4() != allowed[0].Addr().Is4() {
-			b.Errorf(f.At("source"), "source = %q: use an address, a network, or a list of them in one address family", text)
+			b.Errorf(f.KeyLine("source"), "source = %q: use an address, a network, or a list of them in one address family", text)
 			return netip.Addr{}
 		}
 		allowed = append(allowed, network)
@@ -33,7 +33,7 @@ func (b *builder) sourceAddress(f *Check) netip.Addr {
 		return own
 	}
 	// The file may be right for the directors, and be read on another machine.
-	b.Remarkf(f.At("source"), "source: this machine has no address in %s, so the check cannot run here; add one and reload", strings.Join(f.Source, ", "))
+	b.Remarkf(f.KeyLine("source"), "source: this machine has no address in %s, so the check cannot run here; add one and reload", strings.Join(f.Source, ", "))
 	return allowed[0].Addr()
 }
 

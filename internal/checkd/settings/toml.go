@@ -22,8 +22,8 @@ func Parse(name string, text []byte) (*File, error) {
 	return f, nil
 }
 
-// TOML returns the file's text, with the remarks as comments at the top.
-func (f *File) TOML(remarks []string) ([]byte, error) {
+// EncodeTOML returns the file's text, with the remarks as comments at the top.
+func (f *File) EncodeTOML(remarks []string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, remark := range remarks {
 		fmt.Fprintln(&b, "#", remark)
@@ -39,18 +39,18 @@ func (f *File) TOML(remarks []string) ([]byte, error) {
 
 // recordOrigins fills in the origins of a decoded file. The decoder does not keep positions.
 func (f *File) recordOrigins(name string, text []byte) {
-	l := locator{name: name, sections: map[string]*Origin{}, arrayLengths: map[string]int{}}
+	l := tomlLocator{fileName: name, originByPath: map[string]*SectionOrigin{}, arrayLengths: map[string]int{}}
 	for i, c := range text {
 		if c == '\n' {
-			l.newlines = append(l.newlines, uint32(i))
+			l.newlineOffsets = append(l.newlineOffsets, uint32(i))
 		}
 	}
 	l.scan(text)
 
-	f.Origin = *l.section("", Place{File: name})
+	f.SectionOrigin = *l.section("", FileLine{File: name})
 	for _, table := range []string{"cluster", "control", "dns", "mail"} {
-		for key, places := range l.section("/"+table, f.Start).values {
-			f.Record(table+"."+key, places[0])
+		for key, places := range l.section("/"+table, f.Start).linesByKey {
+			f.RecordKeyLine(table+"."+key, places[0])
 		}
 	}
 	for key, c := range f.Checks {
@@ -58,26 +58,26 @@ func (f *File) recordOrigins(name string, text []byte) {
 			c = new(Check)
 			f.Checks[key] = c
 		}
-		c.Origin = *l.section("/check/"+strings.ToLower(key), f.Start)
+		c.SectionOrigin = *l.section("/check/"+strings.ToLower(key), f.Start)
 	}
 	alerts := func(path string, all []*Alert) {
 		for i, a := range all {
-			a.Origin = *l.section(indexedPath(path+"/alert", i), f.Start)
+			a.SectionOrigin = *l.section(indexedPath(path+"/alert", i), f.Start)
 		}
 	}
 	alerts("", f.Alerts)
 	for i, s := range f.Services {
-		s.Origin = *l.section(indexedPath("/service", i), f.Start)
+		s.SectionOrigin = *l.section(indexedPath("/service", i), f.Start)
 		alerts(indexedPath("/service", i), s.Alerts)
 	}
 }
 
-// A locator finds the origins of all tables. Their paths look like "/service/2/alert/1".
-type locator struct {
-	name string
-	// newlines has the offset of each line end.
-	newlines []uint32
-	sections map[string]*Origin
+// A tomlLocator finds the origins of all tables. Their paths look like "/service/2/alert/1".
+type tomlLocator struct {
+	fileName string
+	// newlineOffsets has the offset of each line end.
+	newlineOffsets []uint32
+	originByPath   map[string]*SectionOrigin
 	// arrayLengths has the number of elements so far of each array of tables.
 	arrayLengths map[string]int
 }
@@ -90,19 +90,19 @@ func indexedPath(path string, i int) string {
 	return fmt.Sprintf("%s/%d", path, i)
 }
 
-func (l *locator) section(path string, start Place) *Origin {
-	if l.sections[path] == nil {
-		l.sections[path] = &Origin{Start: start}
+func (l *tomlLocator) section(path string, start FileLine) *SectionOrigin {
+	if l.originByPath[path] == nil {
+		l.originByPath[path] = &SectionOrigin{Start: start}
 	}
-	return l.sections[path]
+	return l.originByPath[path]
 }
 
-func (l *locator) placeOf(n *unstable.Node) Place {
-	before, _ := slices.BinarySearch(l.newlines, n.Raw.Offset)
-	return Place{l.name, before + 1}
+func (l *tomlLocator) lineOf(n *unstable.Node) FileLine {
+	before, _ := slices.BinarySearch(l.newlineOffsets, n.Raw.Offset)
+	return FileLine{l.fileName, before + 1}
 }
 
-func (l *locator) scan(text []byte) {
+func (l *tomlLocator) scan(text []byte) {
 	var p unstable.Parser
 	p.Reset(text)
 	table := ""
@@ -122,9 +122,9 @@ func (l *locator) scan(text []byte) {
 }
 
 // walkKey walks a dotted key from a table. It returns the key's last part and its table.
-func (l *locator) walkKey(table string, n *unstable.Node) (parent, key string, at Place) {
+func (l *tomlLocator) walkKey(table string, n *unstable.Node) (parent, key string, at FileLine) {
 	for parts := n.Key(); parts.Next(); {
-		key, at = strings.ToLower(string(parts.Node().Data)), l.placeOf(parts.Node())
+		key, at = strings.ToLower(string(parts.Node().Data)), l.lineOf(parts.Node())
 		l.section(table, at)
 		if !parts.IsLast() {
 			table += "/" + key
@@ -134,13 +134,13 @@ func (l *locator) walkKey(table string, n *unstable.Node) (parent, key string, a
 	return table, key, at
 }
 
-func (l *locator) recordAssignment(table string, n *unstable.Node) {
+func (l *tomlLocator) recordAssignment(table string, n *unstable.Node) {
 	table, key, at := l.walkKey(table, n)
 	record := func(value *unstable.Node, i int) {
 		if value.Raw.Length > 0 {
-			at = l.placeOf(value)
+			at = l.lineOf(value)
 		}
-		l.sections[table].Record(key, at)
+		l.originByPath[table].RecordKeyLine(key, at)
 		if value.Kind == unstable.InlineTable {
 			for inner := value.Children(); inner.Next(); {
 				l.recordAssignment(indexedPath(table+"/"+key, i), inner.Node())

@@ -33,7 +33,7 @@ func newDirector(t *testing.T) *director {
 		}
 		t.Cleanup(func() { c.Close() })
 		d.writer = New(System{c})
-		return System{}.SetSysctl(ExpireConnections, true)
+		return System{}.SetSysctl(SysctlExpireConnections, true)
 	})
 	return d
 }
@@ -46,7 +46,7 @@ func (d *director) inNamespace(f func() error) {
 func (d *director) write(history ...*health.Entry) {
 	d.Helper()
 	for _, e := range history {
-		d.now = d.now.Add(flushDuration)
+		d.now = d.now.Add(connFlushDuration)
 		d.inNamespace(func() error { _, err := d.writer.Set(e, d.now); return err })
 		time.Sleep(50 * time.Millisecond) // This lets the kernel drop the entries of deleted servers.
 	}
@@ -119,13 +119,13 @@ func TestReorderedServersKeepConnectionsAndTemplates(t *testing.T) {
 	d.write(healthyEntry(t, keys+"'10.1.0.2-4'"))
 	before, want := d.connect(), healthyEntry(t, keys+"'10.1.0.1-4'")
 	d.write(want)
-	d.inNamespace(func() error { return d.writer.Read(want.ID, d.now) })
+	d.inNamespace(func() error { return d.writer.ReadServers(want.ID, d.now) })
 	have, _ := d.writer.Service(want.ID)
 	var active uint32
 	for _, s := range have.Servers {
-		active += s.Active
+		active += s.ActiveConns
 	}
-	if after := d.entries(); have.IsOutOfOrder() || active != 50 || len(before) != 100 || !maps.Equal(before, after) {
+	if after := d.entries(); have.HasServersOutOfOrder() || active != 50 || len(before) != 100 || !maps.Equal(before, after) {
 		t.Errorf("%d entries became %d; the service is %+v", len(before), len(after), have)
 	}
 }

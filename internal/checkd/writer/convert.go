@@ -15,14 +15,14 @@ import (
 	"saru/ipvs"
 )
 
-// A mapping pairs values of package health with the kernel's. Both directions give the zero
+// A kernelMapping pairs values of package health with the kernel's. Both directions give the zero
 // value for anything else.
-type mapping[Ours, Kernel comparable] []struct {
+type kernelMapping[Ours, Kernel comparable] []struct {
 	ours   Ours
 	kernel Kernel
 }
 
-func (d mapping[Ours, Kernel]) toKernel(v Ours) (none Kernel) {
+func (d kernelMapping[Ours, Kernel]) toKernel(v Ours) (none Kernel) {
 	for _, pair := range d {
 		if pair.ours == v {
 			return pair.kernel
@@ -31,7 +31,7 @@ func (d mapping[Ours, Kernel]) toKernel(v Ours) (none Kernel) {
 	return none
 }
 
-func (d mapping[Ours, Kernel]) fromKernel(v Kernel) (none Ours) {
+func (d kernelMapping[Ours, Kernel]) fromKernel(v Kernel) (none Ours) {
 	for _, pair := range d {
 		if pair.kernel == v {
 			return pair.ours
@@ -41,10 +41,10 @@ func (d mapping[Ours, Kernel]) fromKernel(v Kernel) (none Ours) {
 }
 
 var (
-	protocols = mapping[string, uint8]{{"tcp", unix.IPPROTO_TCP}, {"udp", unix.IPPROTO_UDP}, {"sctp", unix.IPPROTO_SCTP}}
-	tunnels   = mapping[string, uint8]{{"gue", ipvs.TunnelGUE}, {"gre", ipvs.TunnelGRE}}
-	checksums = mapping[string, uint16]{{"csum", ipvs.TunnelChecksum}, {"remcsum", ipvs.TunnelRemoteChecksum}}
-	forwards  = mapping[health.Forward, uint32]{
+	protocolMapping         = kernelMapping[string, uint8]{{"tcp", unix.IPPROTO_TCP}, {"udp", unix.IPPROTO_UDP}, {"sctp", unix.IPPROTO_SCTP}}
+	tunnelTypeMapping       = kernelMapping[string, uint8]{{"gue", ipvs.TunnelGUE}, {"gre", ipvs.TunnelGRE}}
+	tunnelChecksumMapping   = kernelMapping[string, uint16]{{"csum", ipvs.TunnelChecksum}, {"remcsum", ipvs.TunnelRemoteChecksum}}
+	forwardingMethodMapping = kernelMapping[health.Forward, uint32]{
 		{health.NAT, conntable.FlagFwdMasq},
 		{health.Tunneling, conntable.FlagFwdTunnel},
 		{health.DirectRouting, conntable.FlagFwdGate},
@@ -53,7 +53,7 @@ var (
 
 func toService(v health.Virtual) ipvs.Service {
 	s := ipvs.Service{
-		Family: unix.AF_INET, Protocol: protocols.toKernel(v.ID.Protocol), Addr: v.ID.Addr, FWMark: v.ID.Mark,
+		Family: unix.AF_INET, Protocol: protocolMapping.toKernel(v.ID.Protocol), Addr: v.ID.Addr, FWMark: v.ID.Mark,
 		Scheduler: v.Scheduler, Flags: uint32(v.Flags) * ipvs.ServiceSched1,
 		Timeout: uint32(v.Persistent / time.Second), Netmask: math.MaxUint32, PEName: v.Engine,
 	}
@@ -77,7 +77,7 @@ func toService(v health.Virtual) ipvs.Service {
 
 func fromService(s ipvs.Service) health.Virtual {
 	v := health.Virtual{
-		ID:        health.ServiceID{Protocol: protocols.fromKernel(s.Protocol), Addr: s.Addr, Mark: s.FWMark, IPv6: s.Family == unix.AF_INET6},
+		ID:        health.ServiceID{Protocol: protocolMapping.fromKernel(s.Protocol), Addr: s.Addr, Mark: s.FWMark, IPv6: s.Family == unix.AF_INET6},
 		Scheduler: s.Scheduler, Engine: s.PEName, OnePacket: s.Flags&ipvs.ServiceOnePacket != 0,
 		Flags: health.SchedulerFlags(s.Flags/ipvs.ServiceSched1) & (health.Flag1 | health.Flag2 | health.Flag3),
 	}
@@ -112,14 +112,14 @@ func NATPorts(c *health.Config) natports.Ports {
 
 func toDest(r health.Real) ipvs.Dest {
 	return ipvs.Dest{
-		Addr: r.Addr, Forward: forwards.toKernel(r.Forward), Weight: r.Weight, Upper: r.Upper, Lower: r.Lower,
-		Tunnel: ipvs.Tunnel{Type: tunnels.toKernel(r.Tunnel.Type), Port: r.Tunnel.Port, Flags: checksums.toKernel(r.Tunnel.Checksum)},
+		Addr: r.Addr, Forward: forwardingMethodMapping.toKernel(r.Forward), Weight: r.Weight, Upper: r.Upper, Lower: r.Lower,
+		Tunnel: ipvs.Tunnel{Type: tunnelTypeMapping.toKernel(r.Tunnel.Type), Port: r.Tunnel.Port, Flags: tunnelChecksumMapping.toKernel(r.Tunnel.Checksum)},
 	}
 }
 
 func fromDest(d ipvs.Dest) Server {
-	return Server{Active: d.Active, Inactive: d.Inactive, Real: health.Real{
-		Addr: d.Addr, Forward: forwards.fromKernel(d.Forward), Weight: d.Weight, Upper: d.Upper, Lower: d.Lower,
-		Tunnel: health.Tunnel{Type: tunnels.fromKernel(d.Tunnel.Type), Port: d.Tunnel.Port, Checksum: checksums.fromKernel(d.Tunnel.Flags)},
+	return Server{ActiveConns: d.Active, InactiveConns: d.Inactive, Real: health.Real{
+		Addr: d.Addr, Forward: forwardingMethodMapping.fromKernel(d.Forward), Weight: d.Weight, Upper: d.Upper, Lower: d.Lower,
+		Tunnel: health.Tunnel{Type: tunnelTypeMapping.fromKernel(d.Tunnel.Type), Port: d.Tunnel.Port, Checksum: tunnelChecksumMapping.fromKernel(d.Tunnel.Flags)},
 	}}
 }

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// MaxLinger is the longest time that a leaving server keeps its connections.
-	MaxLinger = 5 * time.Minute
+	// MaxLeavingTime is the longest time that a leaving server keeps its connections.
+	MaxLeavingTime = 5 * time.Minute
 	// handshakeGrace is the time that a leaving server's last connections get to become
 	// active.
 	handshakeGrace = 500 * time.Millisecond
@@ -28,35 +28,35 @@ type Service struct {
 
 	// HasPendingChanges is true if a later Set will have changes to make even if the wanted
 	// entry stays the same, such as deleting a server that is finishing its connections.
-	Unfinished bool
+	HasPendingChanges bool
 
-	// written is what the last Set wanted the kernel to have.
-	written health.Virtual
+	// lastWritten is what the last Set wanted the kernel to have.
+	lastWritten health.Virtual
 
 	// deletedForFlows has the failed servers of a firewall-mark service that were deleted, and
 	// not just given weight 0, because they had UDP or SCTP flows.
-	hadFlows map[netip.AddrPort]bool
+	deletedForFlows map[netip.AddrPort]bool
 }
 
-// IsAltered reports whether the kernel's service differs from what the last Set wanted.
+// DiffersFromLastWrite reports whether the kernel's service differs from what the last Set wanted.
 // It does not compare the real servers.
-func (s *Service) IsAltered() bool { return s.Virtual != s.written }
+func (s *Service) DiffersFromLastWrite() bool { return s.Virtual != s.lastWritten }
 
 // A Server is a real server in the kernel.
 type Server struct {
 	health.Real
-	// Active and Inactive count connections as IPVS does.
-	Active, Inactive uint32
+	// ActiveConns and InactiveConns count connections as IPVS does.
+	ActiveConns, InactiveConns uint32
 	// LeavingSince is when the server began to wait for its deletion. It is zero for other
 	// servers.
 	LeavingSince time.Time
 
-	// rank is higher for a server that was added later, which the kernel lists earlier.
-	rank int
-	// lastWeight is what mh uses instead of Weight: the last weight above 0, or 0 for a server
+	// insertionOrder is higher for a server that was added later, which the kernel lists earlier.
+	insertionOrder int
+	// lastNonzeroWeight is what mh uses instead of Weight: the last weight above 0, or 0 for a server
 	// that was added with weight 0 (last_weight in ip_vs_ctl.c). It is -1 if unknown.
-	lastWeight int64
-	flows      flowState
+	lastNonzeroWeight int64
+	flows             flowState
 }
 
 // A flowState records whether a server of weight 0 has UDP or SCTP entries.
@@ -84,13 +84,13 @@ func (s *Service) findServer(addr netip.AddrPort) *Server {
 	return &s.Servers[i]
 }
 
-// IsOutOfOrder reports whether the service hashes clients otherwise than it would if its
+// HasServersOutOfOrder reports whether the service hashes clients otherwise than it would if its
 // servers had been added in the order of their addresses.
-func (s *Service) IsOutOfOrder() bool {
-	return serviceRules{Virtual: &s.Virtual}.isHashing() && !slices.IsSortedFunc(s.Servers, func(a, b Server) int { return a.rank - b.rank })
+func (s *Service) HasServersOutOfOrder() bool {
+	return serviceRules{Virtual: &s.Virtual}.hasHashingScheduler() && !slices.IsSortedFunc(s.Servers, func(a, b Server) int { return a.insertionOrder - b.insertionOrder })
 }
 
-func byAddress(a, b Server) int { return a.Addr.Compare(b.Addr) }
+func compareByAddress(a, b Server) int { return a.Addr.Compare(b.Addr) }
 
 // diffConditions are all that a diff depends on besides the two tables.
 type diffConditions struct {
@@ -99,57 +99,58 @@ type diffConditions struct {
 	expiresTemplates bool
 	// mayReorder is true if a server may be deleted and added again to change its place in the
 	// kernel's list, because it will keep its connections.
-	mayMove bool
+	mayReorder bool
 }
 
-// An edit brings one service from what the kernel has to what is wanted.
-type edit struct {
+// A serviceEdit brings one service from what the kernel has to what is wanted.
+type serviceEdit struct {
 	changes []ipvs.Change
-	// next is the service after the changes.
-	next Service
+	// resultingService is the service after the changes.
+	resultingService Service
 
 	// firstDeletionIndex is the index of the first change that deletes a server for good. The
 	// changes that delete a server only to add it again all come before it.
-	deletionsFrom          int
-	hasMoves, hasDeletions bool
-	// endsFlows is true if a deleted server may have flows, which must get another server.
-	endsFlows bool
+	firstDeletionIndex            int
+	reordersServers, hasDeletions bool
+	// deletesServerWithFlows is true if a deleted server may have flows, which must get another
+	// server.
+	deletesServerWithFlows bool
 
-	rules   serviceRules
-	mayMove bool
-	service ipvs.Service
-	topRank int
+	rules              serviceRules
+	mayReorder         bool
+	service            ipvs.Service
+	lastInsertionOrder int
 }
 
 // diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
-func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *edit {
-	e := &edit{
-		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.hadFlows}, mayMove: c.mayMove, service: toService(want.Virtual),
+func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *serviceEdit {
+	e := &serviceEdit{
+		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.deletedForFlows}, mayReorder: c.mayReorder, service: toService(want.Virtual),
 		// The first slot is reserved for the change of the service itself. That change is
 		// computed last, but may have to be applied first.
-		changes: append(changes, ipvs.Change{}),
-		next:    Service{ReadAt: have.ReadAt, Servers: make([]Server, 0, len(want.Rows))},
+		changes:          append(changes, ipvs.Change{}),
+		resultingService: Service{ReadAt: have.ReadAt, Servers: make([]Server, 0, len(want.Rows))},
 	}
 	for i := range have.Servers {
-		e.topRank = max(e.topRank, have.Servers[i].rank)
+		e.lastInsertionOrder = max(e.lastInsertionOrder, have.Servers[i].insertionOrder)
 	}
-	e.placeRows(&have, want)
+	e.addAndUpdateServers(&have, want)
 	var gone []health.Real
-	staying := len(e.next.Servers)
+	staying := len(e.resultingService.Servers)
 	for _, s := range have.Servers {
 		switch row, listed := want.Row(s.Addr); {
 		case listed && e.rules.belongsInKernel(&row, &s):
-		case e.rules.mayLinger(&s, &row) && !have.hasFinishedLeaving(&s, c.now):
-			e.lingerServer(s, c.now)
+		case e.rules.mayFinishConnections(&s, &row) && !have.hasFinishedLeaving(&s, c.now):
+			e.keepLeavingServer(s, c.now)
 		default:
 			gone = append(gone, s.Real)
-			e.endsFlows = e.endsFlows || e.rules.mayHaveFlows() && s.flows != noFlows
+			e.deletesServerWithFlows = e.deletesServerWithFlows || e.rules.mayHaveFlows() && s.flows != noFlows
 		}
 	}
-	if len(e.next.Servers) > staying {
-		slices.SortFunc(e.next.Servers, byAddress)
+	if len(e.resultingService.Servers) > staying {
+		slices.SortFunc(e.resultingService.Servers, compareByAddress)
 	}
-	e.deletionsFrom, e.hasDeletions = len(e.changes), len(gone) > 0
+	e.firstDeletionIndex, e.hasDeletions = len(e.changes), len(gone) > 0
 	for _, real := range gone {
 		e.addChange(ipvs.DeleteDest, real)
 	}
@@ -157,16 +158,16 @@ func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditi
 	return e
 }
 
-func (e *edit) addChange(op ipvs.Op, r health.Real) {
+func (e *serviceEdit) addChange(op ipvs.Op, r health.Real) {
 	e.changes = append(e.changes, ipvs.Change{Op: op, Service: e.service, Dest: toDest(r)})
 }
 
-// placeRows adds and updates the servers that belong in the kernel. Weights fall last.
+// addAndUpdateServers adds and updates the servers that belong in the kernel. Weights fall last.
 //
 // The kernel puts a new server at the head of its list. So with a hashing scheduler, each
 // server that does not already follow its predecessor is added again, and with it all later
 // ones.
-func (e *edit) placeRows(have *Service, want *health.Entry) {
+func (e *serviceEdit) addAndUpdateServers(have *Service, want *health.Entry) {
 	type fall struct {
 		index int
 		to    health.Real
@@ -177,17 +178,17 @@ func (e *edit) placeRows(have *Service, want *health.Entry) {
 		row := &want.Rows[i]
 		old := have.findServer(row.Addr)
 		if !e.rules.belongsInKernel(row, old) {
-			if have.hadFlows[row.Addr] || old != nil && old.flows == someFlows {
-				if e.next.hadFlows == nil {
-					e.next.hadFlows = map[netip.AddrPort]bool{}
+			if have.deletedForFlows[row.Addr] || old != nil && old.flows == someFlows {
+				if e.resultingService.deletedForFlows == nil {
+					e.resultingService.deletedForFlows = map[netip.AddrPort]bool{}
 				}
-				e.next.hadFlows[row.Addr] = true
+				e.resultingService.deletedForFlows[row.Addr] = true
 			}
 			continue
 		}
 		// mh keeps the slots of a server whose weight fell to 0, but gives none to one that
 		// was added with weight 0. So every server first gets its configured weight.
-		real := e.rules.kernelForm(row)
+		real := e.rules.serverForKernel(row)
 		first := real
 		if e.rules.Scheduler == "mh" && real.Weight == 0 {
 			first.Weight = max(row.Configured, 1)
@@ -196,85 +197,85 @@ func (e *edit) placeRows(have *Service, want *health.Entry) {
 		if old != nil {
 			s, s.LeavingSince = *old, time.Time{}
 		}
-		switch misplaced := e.rules.isHashing() && s.rank < lastRank; {
+		switch misplaced := e.rules.hasHashingScheduler() && s.insertionOrder < lastRank; {
 		case old == nil:
 			e.addServer(&s, first)
-		case misplaced && e.moveServer(&s, first):
-		case first != real && s.lastWeight != int64(first.Weight):
+		case misplaced && e.reinsertServer(&s, first):
+		case first != real && s.lastNonzeroWeight != int64(first.Weight):
 			e.setServer(&s, first)
 		}
 		if old != nil && s.Real == old.Real && s.Weight > real.Weight {
-			falls = append(falls, fall{len(e.next.Servers), real})
+			falls = append(falls, fall{len(e.resultingService.Servers), real})
 		} else {
 			e.setServer(&s, real)
 		}
-		lastRank = max(lastRank, s.rank)
-		e.next.Servers = append(e.next.Servers, s)
-		e.next.Unfinished = e.next.Unfinished || real.Weight == 0 && s.flows == unknownFlows && e.rules.needsFlowScan()
+		lastRank = max(lastRank, s.insertionOrder)
+		e.resultingService.Servers = append(e.resultingService.Servers, s)
+		e.resultingService.HasPendingChanges = e.resultingService.HasPendingChanges || real.Weight == 0 && s.flows == unknownFlows && e.rules.needsFlowScan()
 	}
 	for _, f := range falls {
-		e.setServer(&e.next.Servers[f.index], f.to)
+		e.setServer(&e.resultingService.Servers[f.index], f.to)
 	}
 }
 
 // keepLeavingServer keeps a server that must go in the kernel with weight 0, so that it can
 // finish its connections. Under mh it gives up its slots, so that the hash is the same as on a
 // director that has deleted it.
-func (e *edit) lingerServer(s Server, now time.Time) {
+func (e *serviceEdit) keepLeavingServer(s Server, now time.Time) {
 	if s.LeavingSince.IsZero() {
 		s.LeavingSince = now
 	}
 	real := s.Real
-	if real.Weight = 0; e.rules.Scheduler == "mh" && s.lastWeight != 0 {
-		e.moveServer(&s, real)
+	if real.Weight = 0; e.rules.Scheduler == "mh" && s.lastNonzeroWeight != 0 {
+		e.reinsertServer(&s, real)
 	}
 	e.setServer(&s, real)
-	e.next.Servers, e.next.Unfinished = append(e.next.Servers, s), true
+	e.resultingService.Servers, e.resultingService.HasPendingChanges = append(e.resultingService.Servers, s), true
 }
 
-func (e *edit) addServer(s *Server, real health.Real) {
+func (e *serviceEdit) addServer(s *Server, real health.Real) {
 	e.addChange(ipvs.AddDest, real)
-	e.topRank++
-	s.Real, s.rank, s.lastWeight = real, e.topRank, int64(real.Weight)
+	e.lastInsertionOrder++
+	s.Real, s.insertionOrder, s.lastNonzeroWeight = real, e.lastInsertionOrder, int64(real.Weight)
 }
 
-func (e *edit) setServer(s *Server, real health.Real) {
+func (e *serviceEdit) setServer(s *Server, real health.Real) {
 	if s.Real == real {
 		return
 	}
 	e.addChange(ipvs.SetDest, real)
 	if s.Real = real; real.Weight > 0 {
-		s.lastWeight, s.flows = int64(real.Weight), unknownFlows
+		s.lastNonzeroWeight, s.flows = int64(real.Weight), unknownFlows
 	}
 }
 
-// moveServer deletes a server and adds it again, and reports whether it may do so now. The kernel
+// reinsertServer deletes a server and adds it again, and reports whether it may do so now. The kernel
 // takes the server back from its trash, with all its entries (ip_vs_add_dest in ip_vs_ctl.c).
-func (e *edit) moveServer(s *Server, real health.Real) bool {
-	if !e.mayMove {
-		e.next.Unfinished = true
+func (e *serviceEdit) reinsertServer(s *Server, real health.Real) bool {
+	if !e.mayReorder {
+		e.resultingService.HasPendingChanges = true
 		return false
 	}
 	e.addChange(ipvs.DeleteDest, s.Real)
 	e.addServer(s, real)
-	e.hasMoves = true
+	e.reordersServers = true
 	return true
 }
 
 // setService puts the change of the virtual service itself into the reserved first slot, or
 // removes that slot. The schedulers sh and mh refuse the clients of a server of weight 0, so
 // they get their fallback flag for as long as they have such a server.
-func (e *edit) setService(have *Service, want health.Virtual) {
-	refuses := func(s Server) bool { return s.Weight == 0 && (want.Scheduler == "sh" || s.lastWeight != 0) }
+func (e *serviceEdit) setService(have *Service, want health.Virtual) {
+	refuses := func(s Server) bool { return s.Weight == 0 && (want.Scheduler == "sh" || s.lastNonzeroWeight != 0) }
 	inUse := func(s Server) bool { return s.Weight > 0 }
 	flagged := want
 	if want.RefusesAtWeightZero() {
 		flagged.Flags |= health.Flag1
 	}
-	if slices.ContainsFunc(e.next.Servers, refuses) && slices.ContainsFunc(e.next.Servers, inUse) {
+	if slices.ContainsFunc(e.resultingService.Servers, refuses) && slices.ContainsFunc(e.resultingService.Servers, inUse) {
 		want = flagged
 	}
-	e.next.Virtual, e.next.written = want, want
+	e.resultingService.Virtual, e.resultingService.lastWritten = want, want
 	change := ipvs.Change{Op: ipvs.SetService, Service: toService(want)}
 	if have.ID != want.ID {
 		change.Op = ipvs.AddService
@@ -283,7 +284,7 @@ func (e *edit) setService(have *Service, want health.Virtual) {
 		e.changes[0] = change
 		return
 	}
-	e.changes, e.deletionsFrom = slices.Delete(e.changes, 0, 1), e.deletionsFrom-1
+	e.changes, e.firstDeletionIndex = slices.Delete(e.changes, 0, 1), e.firstDeletionIndex-1
 	// The fallback flag is removed only after the last server of weight 0.
 	if have.Virtual != want {
 		e.changes = append(e.changes, change)
@@ -296,14 +297,14 @@ func (s *Service) hasFinishedLeaving(server *Server, now time.Time) bool {
 		return false
 	}
 	idle := server.Connections(s.ID) == 0 && s.ReadAt.Sub(server.LeavingSince) >= handshakeGrace
-	return idle || now.Sub(server.LeavingSince) >= MaxLinger
+	return idle || now.Sub(server.LeavingSince) >= MaxLeavingTime
 }
 
 // Connections returns the number of connections that deleting s from a service would break.
 func (s *Server) Connections(service health.ServiceID) uint32 {
 	if service.Protocol == "tcp" {
-		return s.Active
+		return s.ActiveConns
 	}
 	// IPVS counts every UDP flow as inactive.
-	return s.Active + s.Inactive
+	return s.ActiveConns + s.InactiveConns
 }

@@ -17,7 +17,7 @@
 //   - A table that is already right causes no change, except that a Writer sets a server of
 //     weight 0 under mh once: the kernel does not reveal the weight that mh remembers.
 //   - Within a service, weights rise before others fall, so it is never empty by accident.
-//   - A working server that must go keeps its connections for up to MaxLinger, where weight 0
+//   - A working server that must go keeps its connections for up to MaxLeavingTime, where weight 0
 //     keeps new clients away and refuses none.
 //   - A change that the kernel refuses holds up no other.
 package writer

@@ -16,8 +16,8 @@ import (
 // These are the sysctls below net.ipv4.vs that decide what becomes of a server's entries
 // (Documentation/networking/ipvs-sysctl.rst).
 const (
-	ExpireTemplates   = "expire_quiescent_template"
-	ExpireConnections = "expire_nodest_conn"
+	SysctlExpireTemplates   = "expire_quiescent_template"
+	SysctlExpireConnections = "expire_nodest_conn"
 )
 
 // A Host is the part of IPVS that netlink does not offer. A Kernel that is not a Host is taken
@@ -30,9 +30,9 @@ type Host interface {
 
 // A Flow stands for the UDP or SCTP entries that lead from one virtual address to one server.
 type Flow struct {
-	// To is the address that clients use, because entries show no firewall mark.
-	To     health.ServiceID
-	Server netip.Addr
+	// Service is the address that clients use, because entries show no firewall mark.
+	Service health.ServiceID
+	Server  netip.Addr
 }
 
 // System is the Kernel and Host of the calling thread's network namespace.
@@ -60,22 +60,22 @@ func (System) SetSysctl(sysctl string, on bool) error {
 // the order of a hash, so the first ones are a fair sample.
 const maxScannedEntries = 10_000
 
-var errEnoughEntries = errors.New("enough entries were read")
+var errScanLimitReached = errors.New("enough entries were read")
 
 // Flows returns the flows among the kernel's entries.
 func (System) Flows() (map[Flow]bool, error) {
 	found, read := map[Flow]bool{}, 0
 	err := ipvs.ReadConns(nil, func(e *ipvs.Entry) error {
 		if !e.Template && (e.Protocol == unix.IPPROTO_UDP || e.Protocol == unix.IPPROTO_SCTP) {
-			to := health.ServiceID{Protocol: protocols.fromKernel(uint8(e.Protocol)), Addr: e.Virtual, IPv6: e.Virtual.Addr().Is6()}
+			to := health.ServiceID{Protocol: protocolMapping.fromKernel(uint8(e.Protocol)), Addr: e.Virtual, IPv6: e.Virtual.Addr().Is6()}
 			found[Flow{to, e.Dest.Addr()}] = true
 		}
 		if read++; read == maxScannedEntries {
-			return errEnoughEntries
+			return errScanLimitReached
 		}
 		return nil
 	})
-	if errors.Is(err, errEnoughEntries) {
+	if errors.Is(err, errScanLimitReached) {
 		err = nil
 	}
 	return found, err
@@ -84,40 +84,40 @@ func (System) Flows() (map[Flow]bool, error) {
 // An expirySysctl changes the sysctl expire_nodest_conn during one call of Writer.Set, and
 // restores it afterwards.
 type expirySysctl struct {
-	host              Host
-	isKnown           bool
-	original, current bool
+	host                     Host
+	wasRead                  bool
+	wasOriginallyOn, isOnNow bool
 	// err is the first failure.
 	err error
 }
 
 // wasOn returns the operator's setting.
 func (s *expirySysctl) wasOn() bool {
-	if !s.isKnown {
-		s.isKnown, s.original = true, s.host.IsSysctlOn(ExpireConnections)
-		s.current = s.original
+	if !s.wasRead {
+		s.wasRead, s.wasOriginallyOn = true, s.host.IsSysctlOn(SysctlExpireConnections)
+		s.isOnNow = s.wasOriginallyOn
 	}
-	return s.original
+	return s.wasOriginallyOn
 }
 
 // set sets the sysctl, and reports whether it has that value now. purpose is used in the
 // error.
 func (s *expirySysctl) set(on bool, purpose string) bool {
-	if s.wasOn(); s.current == on {
+	if s.wasOn(); s.isOnNow == on {
 		return true
 	}
-	if err := s.host.SetSysctl(ExpireConnections, on); err != nil {
+	if err := s.host.SetSysctl(SysctlExpireConnections, on); err != nil {
 		s.err = cmp.Or(s.err, fmt.Errorf("cannot %s: %w; let checkd write that file", purpose, err))
 		return false
 	}
-	s.current = on
+	s.isOnNow = on
 	return true
 }
 
 // restore puts the operator's setting back, and returns the first failure.
 func (s *expirySysctl) restore() error {
-	if s.isKnown {
-		s.set(s.original, "restore a sysctl")
+	if s.wasRead {
+		s.set(s.wasOriginallyOn, "restore a sysctl")
 	}
 	return s.err
 }

@@ -13,17 +13,17 @@ type serviceRules struct {
 	*health.Virtual
 	// expiresTemplates is true if the sysctl expire_quiescent_template is on.
 	expiresTemplates bool
-	// isNew is true if the kernel lacks the service.
-	isNew bool
+	// isNewService is true if the kernel lacks the service.
+	isNewService bool
 
 	// deletedForFlows has the failed servers that were deleted because they had UDP or SCTP
 	// flows. They must not be added again with weight 0.
-	hadFlows map[netip.AddrPort]bool
+	deletedForFlows map[netip.AddrPort]bool
 }
 
-// isHashing reports whether the scheduler fills a hash table from the list of servers. The
+// hasHashingScheduler reports whether the scheduler fills a hash table from the list of servers. The
 // order of that list then decides which server a client gets.
-func (r serviceRules) isHashing() bool {
+func (r serviceRules) hasHashingScheduler() bool {
 	return r.Scheduler == "sh" || r.Scheduler == "dh" || r.Scheduler == "mh"
 }
 
@@ -38,7 +38,7 @@ func (r serviceRules) mayHaveFlows() bool {
 // flows. A firewall mark has no protocol, and most marks carry only TCP. With a hashing
 // scheduler there is no scan, because the table must not depend on what one director has seen.
 func (r serviceRules) needsFlowScan() bool {
-	return r.ID.Mark != 0 && r.mayHaveFlows() && !r.isHashing()
+	return r.ID.Mark != 0 && r.mayHaveFlows() && !r.hasHashingScheduler()
 }
 
 // keepsClientsAtWeightZero reports whether clients go on reaching a server of weight 0, through their
@@ -58,7 +58,7 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 	case r.Scheduler == "dh":
 		return false
 	// An idle fallback would take a part of the hash table for good.
-	case row.Reason == health.Standby && r.isHashing():
+	case row.Reason == health.Standby && r.hasHashingScheduler():
 		return false
 	case row.Reason == health.Drained && row.Status == health.Up:
 		return true
@@ -68,29 +68,29 @@ func (r serviceRules) belongsInKernel(row *health.Row, s *Server) bool {
 		return true
 	case row.Reason == health.Unchecked, row.Reason == health.Drained && row.Status == health.Unknown:
 		// Adding a server that was deleted for a failure would bring its templates back.
-		return s != nil || r.isNew || !r.keepsClientsAtWeightZero()
-	case r.needsFlowScan() && (r.hadFlows[row.Addr] || s != nil && s.flows == someFlows):
+		return s != nil || r.isNewService || !r.keepsClientsAtWeightZero()
+	case r.needsFlowScan() && (r.deletedForFlows[row.Addr] || s != nil && s.flows == someFlows):
 		return false
 	}
 	return !r.keepsClientsAtWeightZero()
 }
 
-// mayLinger reports whether a server that must go may first finish its connections, with
+// mayFinishConnections reports whether a server that must go may first finish its connections, with
 // weight 0. The row is zero for a server that is not configured.
 //
 // Under sh and dh a server of weight 0 takes buckets, so the hash would depend on the time at
 // which each director deletes it. An operator who has set the flag sh-fallback accepts that
 // for as long as the server has connections.
-func (r serviceRules) mayLinger(s *Server, row *health.Row) bool {
+func (r serviceRules) mayFinishConnections(s *Server, row *health.Row) bool {
 	why := row.Reason
 	works := why == "" || why == health.NoQuorum || why == health.Standby || why == health.Drained && row.Status == health.Up
 	return works && !r.keepsClientsAtWeightZero() && s.flows != someFlows && (r.Scheduler == "mh" || !r.RefusesAtWeightZero())
 }
 
-// kernelForm returns a row's server as the kernel must get it. IPVS drops the packets of
+// serverForKernel returns a row's server as the kernel must get it. IPVS drops the packets of
 // clients that it would have to translate to a loopback address (ip_vs_nat_xmit in
 // ip_vs_xmit.c). Direct routing delivers them to the director, but cannot change the port.
-func (r serviceRules) kernelForm(row *health.Row) health.Real {
+func (r serviceRules) serverForKernel(row *health.Row) health.Real {
 	real := row.Real
 	if real.Forward == health.NAT && real.Addr.Addr().IsLoopback() && real.Addr.Port() == r.ID.Addr.Port() {
 		real.Forward = health.DirectRouting
@@ -98,19 +98,19 @@ func (r serviceRules) kernelForm(row *health.Row) health.Real {
 	return real
 }
 
-// Preview returns what a kernel with default sysctls holds for an entry.
-func Preview(want *health.Entry) health.Entry {
+// PreviewKernelEntry returns what a kernel with default sysctls holds for an entry.
+func PreviewKernelEntry(want *health.Entry) health.Entry {
 	have := Service{Virtual: want.Virtual}
 	for _, row := range want.Rows {
 		if !row.Absent {
 			have.Servers = append(have.Servers, Server{Real: row.Real})
 		}
 	}
-	next := diff(nil, have, want, diffConditions{now: time.Now()}).next
+	next := diff(nil, have, want, diffConditions{now: time.Now()}).resultingService
 	e := health.Entry{Virtual: next.Virtual, Quorate: want.Quorate, Rows: make([]health.Row, len(want.Rows))}
 	for i, row := range want.Rows {
 		_, held := next.Server(row.Addr)
-		row.Real, row.Absent = serviceRules{Virtual: &want.Virtual}.kernelForm(&row), !held
+		row.Real, row.Absent = serviceRules{Virtual: &want.Virtual}.serverForKernel(&row), !held
 		e.Rows[i] = row
 	}
 	return e

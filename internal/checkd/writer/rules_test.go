@@ -22,7 +22,7 @@ type modelHost struct {
 	readOnly   bool
 	flows      map[Flow]bool
 	lastWeight map[netip.AddrPort]uint32
-	// flushed lists the servers that were deleted while ExpireConnections was on.
+	// flushed lists the servers that were deleted while SysctlExpireConnections was on.
 	flushed []netip.AddrPort
 }
 
@@ -53,7 +53,7 @@ func (h *modelHost) Apply(changes []ipvs.Change) (map[int]error, error) {
 	for _, c := range changes {
 		if c.Op == ipvs.AddDest || c.Op == ipvs.SetDest && c.Dest.Weight > 0 {
 			h.lastWeight[c.Dest.Addr] = c.Dest.Weight
-		} else if c.Op == ipvs.DeleteDest && h.on[ExpireConnections] {
+		} else if c.Op == ipvs.DeleteDest && h.on[SysctlExpireConnections] {
 			h.flushed = append(h.flushed, c.Dest.Addr)
 		}
 	}
@@ -94,8 +94,8 @@ func writeAndAudit(t *testing.T, w *Writer, want *health.Entry, now *time.Time) 
 	t.Helper()
 	for range 2 {
 		_, err := w.Set(want, *now)
-		*now = now.Add(flushDuration)
-		must(t, errors.Join(err, w.List(), w.Read(want.ID, *now)))
+		*now = now.Add(connFlushDuration)
+		must(t, errors.Join(err, w.ReadServices(), w.ReadServers(want.ID, *now)))
 	}
 }
 
@@ -111,7 +111,7 @@ func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 		{tcp + "forward='nat'; quiesce=false", "down", "stays"},
 		{tcp + persistent + "forward='nat'", "down", "deleted"},
 		{tcp + persistent, "down", "deleted"},
-		{tcp + persistent, "down " + ExpireTemplates, "stays"},
+		{tcp + persistent, "down " + SysctlExpireTemplates, "stays"},
 		{tcp + persistent, "drained", "stays"},
 		{tcp + persistent, "drained down", "deleted"},
 		{tcp + "scheduler='sh'", "down", "stays flagged"},
@@ -128,7 +128,7 @@ func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 	} {
 		h, st, now := newModelHost(), stateWithFailed(), epoch
 		keys, w := "servers='10.1.0.1-2';"+c.keys, New(h)
-		h.on[ExpireTemplates] = strings.Contains(c.scene, ExpireTemplates)
+		h.on[SysctlExpireTemplates] = strings.Contains(c.scene, SysctlExpireTemplates)
 		if strings.Contains(c.scene, "flows") {
 			h.flows[Flow{Server: serverAt(1).Server.Addr()}] = true
 		}
@@ -148,7 +148,7 @@ func TestServerOfWeightZeroIsDeletedIfItWouldStillGetClients(t *testing.T) {
 		if have.Flags != 0 {
 			got += " flagged"
 		}
-		if got != c.want || h.on[ExpireConnections] || have.Unfinished || have.IsAltered() {
+		if got != c.want || h.on[SysctlExpireConnections] || have.HasPendingChanges || have.DiffersFromLastWrite() {
 			t.Errorf("%s, %s: %s, want %s; sysctls %v; %+v", c.keys, c.scene, got, c.want, h.on, have)
 		}
 		writeAndAudit(t, w, healthyEntry(t, keys), &now)
@@ -166,7 +166,7 @@ func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 			pick("listen='10.0.0.1:80'", "listen='10.0.0.1:80'; protocol='udp'", "mark=1"), pick("true", "false"),
 			pick("", "persistent='1m'", "flags='flag-1'"), pick("", "fallback='10.1.0.4'", "fallback='10.1.0.4'; forward='nat'"))
 		expires := random.IntN(2) == 0
-		h.on[ExpireConnections] = expires
+		h.on[SysctlExpireConnections] = expires
 		service := toService(healthyEntry(t, keys).Virtual)
 		foreign := []ipvs.Change{{Op: ipvs.AddService, Service: service}}
 		for _, n := range random.Perm(7) {
@@ -184,7 +184,7 @@ func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 			want := entryInState(t, st, keys+"servers=["+servers+"]")
 			if w == nil || random.IntN(4) == 0 {
 				w = New(h)
-				must(t, errors.Join(w.List(), w.Read(want.ID, now)))
+				must(t, errors.Join(w.ReadServices(), w.ReadServers(want.ID, now)))
 			}
 			h.flushed = nil
 			writeAndAudit(t, w, want, &now)
@@ -194,7 +194,7 @@ func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %s\nwith a history: %s\nafter a boot:   %s", seed, step, keys, a, b)
 			}
 			have, _ := w.Service(want.ID)
-			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.findServer(a) != nil }) || h.on[ExpireConnections] != expires {
+			if slices.ContainsFunc(h.flushed, func(a netip.AddrPort) bool { return have.findServer(a) != nil }) || h.on[SysctlExpireConnections] != expires {
 				t.Fatalf("seed %d, step %d: flushed %v, which leaves %+v and %v", seed, step, h.flushed, have.Servers, h.on)
 			}
 		}
@@ -205,19 +205,19 @@ func TestServersAreReorderedOnlyIfTheyKeepTheirConnections(t *testing.T) {
 	const keys = "listen='10.0.0.1:80'; scheduler='sh'; quiesce=false; servers='10.1.0.1-3'"
 	h, now := newModelHost(), epoch
 	w := New(h)
-	h.on[ExpireConnections] = true
+	h.on[SysctlExpireConnections] = true
 	set := func(st *health.State, inOrder bool, wantErr error) {
 		t.Helper()
 		want := entryInState(t, st, keys)
 		_, err := w.Set(want, now)
-		if have, _ := w.Service(want.ID); !errors.Is(err, wantErr) || have.IsOutOfOrder() == inOrder || have.Unfinished == inOrder {
+		if have, _ := w.Service(want.ID); !errors.Is(err, wantErr) || have.HasServersOutOfOrder() == inOrder || have.HasPendingChanges == inOrder {
 			t.Fatalf("error %v, %+v", err, have)
 		}
 	}
 	set(stateWithFailed(), true, nil)
 	set(stateWithFailed(1), true, nil)
 	set(stateWithFailed(), false, nil) // The kernel may still be dropping entries.
-	now, h.readOnly = now.Add(flushDuration), true
+	now, h.readOnly = now.Add(connFlushDuration), true
 	set(stateWithFailed(), false, errors.ErrUnsupported)
 	h.readOnly = false
 	set(stateWithFailed(), true, nil)

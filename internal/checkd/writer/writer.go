@@ -23,7 +23,7 @@ type Kernel interface {
 }
 
 // A Writer changes IPVS. It remembers the kernel's table, so a change needs no query.
-// List and Read find the changes of other programs. It is not safe for concurrent use.
+// ReadServices and ReadServers find the changes of other programs. It is not safe for concurrent use.
 type Writer struct {
 	kernel   Kernel
 	host     Host
@@ -31,25 +31,25 @@ type Writer struct {
 	// changeBuffer is reused by each Set.
 	changeBuffer []ipvs.Change
 
-	// expiresTemplates is the sysctl ExpireTemplates at the last List.
+	// expiresTemplates is the sysctl expire_quiescent_template at the last ReadServices.
 	expiresTemplates bool
-	// flushEndsAt is the time until which the kernel may be dropping the entries of deleted
+	// connFlushEndsAt is the time until which the kernel may be dropping the entries of deleted
 	// servers.
-	flushEndsAt time.Time
+	connFlushEndsAt time.Time
 }
 
-// flushDuration is the time that the kernel gets to drop the entries of deleted servers. It walks
+// connFlushDuration is the time that the kernel gets to drop the entries of deleted servers. It walks
 // all entries in the background, and would also drop those of a server that is being moved
 // (ip_vs_expire_nodest_conn_flush in ip_vs_conn.c).
-const flushDuration = 2 * time.Second
+const connFlushDuration = 2 * time.Second
 
-// New returns a Writer that takes the kernel's table for empty until List is called.
+// New returns a Writer that takes the kernel's table for empty until ReadServices is called.
 func New(k Kernel) *Writer {
 	host, is := k.(Host)
 	if !is {
 		host = noHost{}
 	}
-	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsSysctlOn(ExpireTemplates)}
+	return &Writer{kernel: k, host: host, services: map[health.ServiceID]Service{}, expiresTemplates: host.IsSysctlOn(SysctlExpireTemplates)}
 }
 
 // ExpiresTemplates reports whether weight 0 sends a server's persistent clients elsewhere.
@@ -61,31 +61,31 @@ func (w *Writer) Service(id health.ServiceID) (Service, bool) {
 	return s, ok
 }
 
-// Len returns the number of services in the kernel, those of other programs included.
-func (w *Writer) Len() int { return len(w.services) }
+// ServiceCount returns the number of services in the kernel, those of other programs included.
+func (w *Writer) ServiceCount() int { return len(w.services) }
 
-// IDs returns the IDs of all services in the kernel, in any order.
-func (w *Writer) IDs() []health.ServiceID { return slices.Collect(maps.Keys(w.services)) }
+// ServiceIDs returns the IDs of all services in the kernel, in any order.
+func (w *Writer) ServiceIDs() []health.ServiceID { return slices.Collect(maps.Keys(w.services)) }
 
-// List reads all virtual services, without their real servers.
-func (w *Writer) List() error {
+// ReadServices reads all virtual services, without their real servers.
+func (w *Writer) ReadServices() error {
 	listed, err := w.kernel.Services()
 	if err != nil {
 		return err
 	}
-	services, expires := make(map[health.ServiceID]Service, len(listed)), w.host.IsSysctlOn(ExpireTemplates)
+	services, expires := make(map[health.ServiceID]Service, len(listed)), w.host.IsSysctlOn(SysctlExpireTemplates)
 	for _, l := range listed {
 		v := fromService(l)
 		s := w.services[v.ID]
-		s.Virtual, s.Unfinished = v, s.Unfinished || v.Persistent > 0 && expires != w.expiresTemplates
+		s.Virtual, s.HasPendingChanges = v, s.HasPendingChanges || v.Persistent > 0 && expires != w.expiresTemplates
 		services[v.ID] = s
 	}
 	w.services, w.expiresTemplates = services, expires
 	return nil
 }
 
-// Read reads the real servers of a service, if the kernel is known to have it.
-func (w *Writer) Read(id health.ServiceID, now time.Time) error {
+// ReadServers reads the real servers of a service, if the kernel is known to have it.
+func (w *Writer) ReadServers(id health.ServiceID, now time.Time) error {
 	old, ok := w.services[id]
 	if !ok {
 		return nil
@@ -97,15 +97,15 @@ func (w *Writer) Read(id health.ServiceID, now time.Time) error {
 	servers := make([]Server, len(dests))
 	for i, d := range dests {
 		s := fromDest(d)
-		s.rank, s.lastWeight = len(dests)-i, int64(d.Weight)
+		s.insertionOrder, s.lastNonzeroWeight = len(dests)-i, int64(d.Weight)
 		if before := old.findServer(d.Addr); d.Weight == 0 && before != nil && before.Weight == 0 {
-			s.LeavingSince, s.lastWeight, s.flows = before.LeavingSince, before.lastWeight, before.flows
+			s.LeavingSince, s.lastNonzeroWeight, s.flows = before.LeavingSince, before.lastNonzeroWeight, before.flows
 		} else if d.Weight == 0 {
-			s.lastWeight = -1
+			s.lastNonzeroWeight = -1
 		}
 		servers[i] = s
 	}
-	slices.SortFunc(servers, byAddress)
+	slices.SortFunc(servers, compareByAddress)
 	if (serviceRules{Virtual: &old.Virtual}).needsFlowScan() {
 		w.scanForFlows(servers)
 	}
@@ -117,27 +117,27 @@ func (w *Writer) Read(id health.ServiceID, now time.Time) error {
 // scanForFlows finds out which servers of weight 0 have flows. Such a server gets no new
 // flow, so one look is enough. If the entries cannot be read, any of them may be a flow.
 func (w *Writer) scanForFlows(servers []Server) {
-	read := sync.OnceValues(w.serversWithMarkedFlows)
+	read := sync.OnceValues(w.serversWithFwmarkFlows)
 	hasFlows := func(server netip.Addr) bool {
 		found, err := read()
 		return err != nil || found[server]
 	}
 	for i := range servers {
 		if s := &servers[i]; s.Weight == 0 && s.flows == unknownFlows {
-			if s.flows = noFlows; s.Active+s.Inactive > 0 && hasFlows(s.Addr.Addr()) {
+			if s.flows = noFlows; s.ActiveConns+s.InactiveConns > 0 && hasFlows(s.Addr.Addr()) {
 				s.flows = someFlows
 			}
 		}
 	}
 }
 
-// serversWithMarkedFlows returns the servers that have flows of a firewall mark. A flow to the
+// serversWithFwmarkFlows returns the servers that have flows of a firewall mark. A flow to the
 // address of another service is taken to belong to that service.
-func (w *Writer) serversWithMarkedFlows() (map[netip.Addr]bool, error) {
+func (w *Writer) serversWithFwmarkFlows() (map[netip.Addr]bool, error) {
 	found, err := w.host.Flows()
 	servers := map[netip.Addr]bool{}
 	for flow := range found {
-		if _, unmarked := w.services[flow.To]; !unmarked {
+		if _, unmarked := w.services[flow.Service]; !unmarked {
 			servers[flow.Server] = true
 		}
 	}
@@ -147,16 +147,16 @@ func (w *Writer) serversWithMarkedFlows() (map[netip.Addr]bool, error) {
 // Set brings one service to want. It returns the number of changes that the kernel
 // made, and its first refusal.
 func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
-	have, c := w.services[want.ID], diffConditions{now, w.expiresTemplates, !now.Before(w.flushEndsAt)}
+	have, c := w.services[want.ID], diffConditions{now, w.expiresTemplates, !now.Before(w.connFlushEndsAt)}
 	e := diff(w.changeBuffer[:0], have, want, c)
 	if w.changeBuffer = e.changes; len(e.changes) == 0 {
-		w.services[want.ID] = e.next
+		w.services[want.ID] = e.resultingService
 		return 0, nil
 	}
 	expiry := expirySysctl{host: w.host}
 	defer func() { err = errors.Join(err, expiry.restore()) }()
-	if e.hasMoves && !expiry.set(false, "put the servers in the order that the other directors have") {
-		c.mayMove = false
+	if e.reordersServers && !expiry.set(false, "put the servers in the order that the other directors have") {
+		c.mayReorder = false
 		e = diff(w.changeBuffer[:0], have, want, c)
 	}
 	refused, err := w.apply(e, &expiry, now)
@@ -164,37 +164,37 @@ func (w *Writer) Set(want *health.Entry, now time.Time) (made int, err error) {
 		return 0, err
 	}
 	if made = len(e.changes) - len(refused); len(refused) == 0 {
-		w.services[want.ID] = e.next
+		w.services[want.ID] = e.resultingService
 		return made, nil
 	}
 	switch op := e.changes[0].Op; {
 	case refused[0] != nil && op == ipvs.AddService:
 		return made, refused[0]
 	case refused[0] != nil && op == ipvs.SetService:
-		e.next.Virtual = have.Virtual
+		e.resultingService.Virtual = have.Virtual
 	}
-	w.services[want.ID] = e.next
+	w.services[want.ID] = e.resultingService
 	first := slices.Min(slices.Collect(maps.Keys(refused)))
-	return made, errors.Join(refused[first], w.Read(want.ID, now))
+	return made, errors.Join(refused[first], w.ReadServers(want.ID, now))
 }
 
-// apply makes the changes of an edit. Servers that may have flows are deleted with
-// ExpireConnections on. Otherwise the kernel would discard each flow's packets until its entry
+// apply makes the changes of a serviceEdit. Servers that may have flows are deleted with
+// SysctlExpireConnections on. Otherwise the kernel would discard each flow's packets until its entry
 // timed out, instead of choosing another server (ip_vs_in_hook in ip_vs_core.c).
-func (w *Writer) apply(e *edit, expiry *expirySysctl, now time.Time) (map[int]error, error) {
+func (w *Writer) apply(e *serviceEdit, expiry *expirySysctl, now time.Time) (map[int]error, error) {
 	if !e.hasDeletions {
 		return w.kernel.Apply(e.changes)
 	}
-	refused, err := w.kernel.Apply(e.changes[:e.deletionsFrom])
+	refused, err := w.kernel.Apply(e.changes[:e.firstDeletionIndex])
 	if err != nil {
 		return nil, err
 	}
-	if flush := e.endsFlows || expiry.wasOn(); flush && expiry.set(true, "move the flows of deleted servers") {
-		w.flushEndsAt = now.Add(flushDuration)
+	if flush := e.deletesServerWithFlows || expiry.wasOn(); flush && expiry.set(true, "move the flows of deleted servers") {
+		w.connFlushEndsAt = now.Add(connFlushDuration)
 	}
-	later, err := w.kernel.Apply(e.changes[e.deletionsFrom:])
+	later, err := w.kernel.Apply(e.changes[e.firstDeletionIndex:])
 	for i, refusal := range later {
-		refused[e.deletionsFrom+i] = refusal
+		refused[e.firstDeletionIndex+i] = refusal
 	}
 	return refused, err
 }
@@ -206,8 +206,8 @@ func (w *Writer) Delete(id health.ServiceID) error {
 		return err
 	}
 	delete(w.services, id)
-	if w.host.IsSysctlOn(ExpireConnections) {
-		w.flushEndsAt = time.Now().Add(flushDuration)
+	if w.host.IsSysctlOn(SysctlExpireConnections) {
+		w.connFlushEndsAt = time.Now().Add(connFlushDuration)
 	}
 	return nil
 }

@@ -77,23 +77,24 @@ func entryInState(t *testing.T, st *health.State, keys string) *health.Entry {
 func expectInKernel(t *testing.T, k Kernel, want *health.Entry) {
 	t.Helper()
 	w := New(k)
-	must(t, errors.Join(w.List(), w.Read(want.ID, epoch)))
+	must(t, errors.Join(w.ReadServices(), w.ReadServers(want.ID, epoch)))
 	got, _ := w.Service(want.ID)
-	shown := Preview(want)
+	shown := PreviewKernelEntry(want)
 	shown.Rows = slices.DeleteFunc(shown.Rows, func(r health.Row) bool { return r.Absent })
 	if got.Virtual != shown.Virtual || !slices.EqualFunc(got.Servers, shown.Rows, func(s Server, r health.Row) bool { return s.Real == r.Real }) {
 		t.Fatalf("the kernel has\n%+v, want\n%+v", got, want)
 	}
 	if want.Scheduler == "mh" && slices.ContainsFunc(want.Rows, func(r health.Row) bool { return r.Weight == 0 }) {
 		_, err := w.Set(want, epoch) // The first Set defines the weights that mh remembers.
-		must(t, errors.Join(err, w.Read(want.ID, epoch)))
+		must(t, errors.Join(err, w.ReadServers(want.ID, epoch)))
 	}
 	if made, err := w.Set(want, epoch); made > 0 || err != nil {
 		t.Fatalf("%d needless changes, error %v", made, err)
 	}
 }
 
-// Reading agrees with ipvsadm's writing. TestAnyTableIsChangedIntoAnyOtherInPlace shows that writing agrees with reading.
+// Reading agrees with ipvsadm's writing. TestAnyTableIsChangedIntoAnyOtherInPlace shows that
+// writing agrees with reading.
 func TestWriterAdoptsATableMadeByIpvsadm(t *testing.T) {
 	k, ipvsadm := realKernel(t)
 	for _, c := range []struct{ id, service, server, keys string }{
@@ -121,7 +122,7 @@ func (s *inPlaceChecker) Apply(changes []ipvs.Change) (map[int]error, error) {
 	for i, c := range changes {
 		row, stays := s.want.Row(c.Dest.Addr)
 		stays = stays && (row.Weight > 0 || s.want.Scheduler != "dh")
-		moves := serviceRules{Virtual: &s.want.Virtual}.isHashing() && i+1 < len(changes) && changes[i+1].Op == ipvs.AddDest && changes[i+1].Dest.Addr == c.Dest.Addr
+		moves := serviceRules{Virtual: &s.want.Virtual}.hasHashingScheduler() && i+1 < len(changes) && changes[i+1].Op == ipvs.AddDest && changes[i+1].Dest.Addr == c.Dest.Addr
 		if c.Op == ipvs.DeleteService || c.Op == ipvs.DeleteDest && stays && !moves {
 			s.t.Errorf("not in place: %+v", c)
 		}
@@ -152,16 +153,16 @@ func TestAnyTableIsChangedIntoAnyOtherInPlace(t *testing.T) {
 			}
 			s.want = healthyEntry(t, fmt.Sprintf("%s; scheduler='%s'; flags=[%s]; %s; servers=[%s]", id, schedulers[i%len(schedulers)],
 				pick("", "'flag-1'", "'flag-2','flag-3'"), pick("", "persistent='9s'; netmask='23'", "persistent='1h'; persistence_engine='sip'"), servers))
-			for _, now := range []time.Time{epoch, epoch.Add(MaxLinger)} {
+			for _, now := range []time.Time{epoch, epoch.Add(MaxLeavingTime)} {
 				_, err := w.Set(s.want, now)
 				must(t, err)
 			}
 			expectInKernel(t, k, s.want)
 		}
 		w = New(k)
-		must(t, errors.Join(w.Delete(s.want.ID), w.Delete(s.want.ID), w.List()))
-		if _, there := w.Service(s.want.ID); there || w.Len() != 4 {
-			t.Errorf("after a deletion: %v", w.IDs())
+		must(t, errors.Join(w.Delete(s.want.ID), w.Delete(s.want.ID), w.ReadServices()))
+		if _, there := w.Service(s.want.ID); there || w.ServiceCount() != 4 {
+			t.Errorf("after a deletion: %v", w.ServiceIDs())
 		}
 	})
 }
@@ -188,7 +189,7 @@ func TestRefusedChangeDoesNotBlockOtherChanges(t *testing.T) {
 }
 
 func TestWeightsRiseBeforeOthersFall(t *testing.T) {
-	have := diff(nil, Service{}, healthyEntry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), diffConditions{now: epoch}).next
+	have := diff(nil, Service{}, healthyEntry(t, "mark=1; servers=['10.1.0.1-2', '10.1.0.3 weight=0']"), diffConditions{now: epoch}).resultingService
 	changes := diff(nil, have, healthyEntry(t, "mark=1; servers=['10.1.0.2 weight=0', '10.1.0.3-4']"), diffConditions{now: epoch}).changes
 	if !slices.EqualFunc(changes, []uint32{1, 1, 0, 0}, func(c ipvs.Change, weight uint32) bool { return c.Dest.Weight == weight }) {
 		t.Errorf("%+v", changes)
@@ -202,29 +203,29 @@ func TestLeavingServerKeepsItsConnections(t *testing.T) {
 		active, inactive uint32
 		stays            time.Duration
 	}{
-		{"", "", 1, 0, MaxLinger},
+		{"", "", 1, 0, MaxLeavingTime},
 		{"", "", 0, 1, time.Second},
 		{"protocol='udp'", "", 0, 1, 0},
-		{"protocol='udp'; one_packet=true", "", 0, 1, MaxLinger},
+		{"protocol='udp'; one_packet=true", "", 0, 1, MaxLeavingTime},
 		{"persistent='1m'", "", 1, 0, 0},
-		{"", health.NoQuorum, 1, 0, MaxLinger},
-		{"", health.Standby, 1, 0, MaxLinger},
+		{"", health.NoQuorum, 1, 0, MaxLeavingTime},
+		{"", health.Standby, 1, 0, MaxLeavingTime},
 		{"persistent='1m'", health.Standby, 1, 0, 0},
 		{"", health.Failed, 1, 0, 0},
 		{"scheduler='sh'", "", 1, 0, 0},
-		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, MaxLinger},
+		{"scheduler='sh'; flags='sh-fallback'", "", 1, 0, MaxLeavingTime},
 		{"scheduler='sh'; flags='sh-fallback'", "", 0, 1, time.Second},
-		{"scheduler='mh'", "", 1, 0, MaxLinger},
+		{"scheduler='mh'", "", 1, 0, MaxLeavingTime},
 	} {
 		want := healthyEntry(t, "listen='10.0.0.1:80';"+c.keys)
 		server := health.Real{Addr: netip.MustParseAddrPort("10.1.0.1:80"), Weight: 1}
 		if c.why != "" {
 			want.Rows = []health.Row{{Real: server, Reason: c.why, Absent: true}}
 		}
-		have := Service{Virtual: want.Virtual, Servers: []Server{{Real: server, Active: c.active, Inactive: c.inactive}}}
+		have := Service{Virtual: want.Virtual, Servers: []Server{{Real: server, ActiveConns: c.active, InactiveConns: c.inactive}}}
 		for after := time.Duration(0); after <= c.stays; after += time.Second {
 			have.ReadAt = epoch.Add(after)
-			have = diff(nil, have, want, diffConditions{now: have.ReadAt, mayMove: true}).next
+			have = diff(nil, have, want, diffConditions{now: have.ReadAt, mayReorder: true}).resultingService
 			if s, there := have.Server(server.Addr); there != (after < c.stays) || s.Weight > 0 {
 				t.Fatalf("%+v: after %v: %+v", c, after, have.Servers)
 			}

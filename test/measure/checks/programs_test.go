@@ -84,7 +84,7 @@ const withoutIPVS = "checkd-without-ipvs"
 
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == withoutIPVS {
-		o := checkd.Options{Config: os.Args[2], Loader: loader.Loader{Files: loader.Disk{}}, Kernel: new(writertest.Kernel)}
+		o := checkd.Options{ConfigPath: os.Args[2], Loader: loader.Loader{Files: loader.OSFiles{}}, Kernel: new(writertest.Kernel)}
 		log.Fatal(checkd.Run(context.Background(), slog.Default(), o))
 	}
 	m.Run()

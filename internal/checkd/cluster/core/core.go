@@ -23,13 +23,13 @@ type Options struct {
 	Name string
 	// Addr is this director's datagram address, as the peers see it.
 	Addr netip.AddrPort
-	// Run identifies this run of the daemon. It is random, and not 0.
-	Run uint64
+	// Incarnation identifies this run of the daemon. It is random, and not 0.
+	Incarnation uint64
 
-	// Send sends a datagram, and RunNow runs a check at once. Neither function may call the
+	// Send sends a datagram, and RunCheckNow runs a check at once. Neither function may call the
 	// Core. Send must not keep the datagram.
-	Send   func(to netip.AddrPort, datagram []byte)
-	RunNow func(*health.TargetCheck)
+	Send        func(to netip.AddrPort, datagram []byte)
+	RunCheckNow func(*health.TargetCheck)
 }
 
 // A Core is one director's state in the protocol. Call Tick after any call that makes
@@ -37,117 +37,117 @@ type Options struct {
 // for concurrent use.
 type Core struct {
 	Options
-	random                                   *rand.Rand
-	startedAt, lastHeartbeatAt, nextExpiryAt time.Time
-	isStartupDone, needsTick                 bool
+	random                                         *rand.Rand
+	startedAt, lastHeartbeatAt, nextRecordExpiryAt time.Time
+	isStartupDone, needsTick                       bool
 
-	// contacts are the addresses at which other directors may run, and peers are the directors
-	// that answer there.
-	contacts []netip.AddrPort
-	peers    []*peer
+	// candidatePeerAddrs are the addresses at which other directors may run, and peers are the
+	// directors that answer there.
+	candidatePeerAddrs []netip.AddrPort
+	peers              []*peer
 	// voters are the directors whose check results count in polls: those with this
 	// configuration, except the ones that cannot reach the real servers. The list may include
 	// self.
 	voters []*peer
 	self   *peer
-	// inbox is the last parsed datagram. Its memory is reused.
-	inbox Message
+	// parsedMessage is the last parsed datagram. Its memory is reused.
+	parsedMessage Message
 	// itemBuffer is reused to encode one item.
 	itemBuffer []byte
 
-	store        store
-	pullAttempts [pageCount]pullAttempts
-	// highestSerial is the highest serial of any record so far.
-	highestSerial uint64
+	store              recordStore
+	pullAttemptsByPage [storePageCount]pullAttempts
+	// highestRecordSerial is the highest serial of any record so far.
+	highestRecordSerial uint64
 
 	endpoints endpointSets
 
-	identity Identity
-	// usesExactIDs is true while a peer runs version 0.2.0. The check IDs and digests in
+	configIdentity ConfigIdentity
+	// usesOlderReleaseIDs is true while a peer runs version 0.2.0. The check IDs and digests in
 	// datagrams then cover each check's source address and interface, as that version expects.
-	// See Identity.
-	usesExactIDs bool
-	reload       pendingReload
-	// nextRereadAt is the earliest time at which to ask the daemon again to read its
+	// See ConfigIdentity.
+	usesOlderReleaseIDs bool
+	pendingReload       pendingReload
+	// nextConfigRereadAt is the earliest time at which to ask the daemon again to read its
 	// configuration file because a peer uses a different configuration.
-	nextRereadAt time.Time
+	nextConfigRereadAt time.Time
 
 	checks []*checkState
 	// checksByID has all checks. checksBySharedID has only those with a source or an
 	// interface.
 	checksByID, checksBySharedID map[health.TargetCheckID]*checkState
-	gauges                       map[Key]*loadGauge
+	loadGaugesByKey              map[Key]*loadGauge
 	// restoredAgentFlags are the agents' down and drain flags that the daemon saved before its
 	// restart. The next Configure applies and clears them.
 	restoredAgentFlags AgentFlags
 	// isReachabilityStale is true if a verdict, a local failure or the group has changed, so
 	// that updateServerReachability must run at the next heartbeat.
-	isBlindnessStale bool
+	isReachabilityStale bool
 
-	surveys       []*Survey
-	countRequests []CountRequest
+	surveys       []*ConnCountSurvey
+	countRequests []ConnCountRequest
 
-	polls []*poll
-	// lastRound is the last number that was given to a poll or a survey.
-	lastRound uint32
+	openPolls []*poll
+	// lastRequestNumber is the last number that was given to a poll or a survey.
+	lastRequestNumber uint32
 	// gatewayCheck pings the router in cluster.gateway, to show that this director's network
 	// works. It is nil if no gateway is configured.
-	gateway *health.TargetCheck
-	// lastAnswerAt is the start of the latest check that another machine answered.
-	lastAnswerAt time.Time
+	gatewayCheck *health.TargetCheck
+	// lastNetworkAnswerAt is the start of the latest check that another machine answered.
+	lastNetworkAnswerAt time.Time
 	// lastWarningAt is when the daemon was last asked to log that this director's checks do
 	// not work.
-	lastWarningAt time.Time
-	blindReason   string
+	lastWarningAt             time.Time
+	unreachableServersProblem string
 
 	state               health.State
-	loneVerdicts        health.LoneVerdicts
-	services            []*service
-	servicesByQuorumKey map[Key]*service
+	unconfirmedFailures health.LoneVerdicts
+	services            []*serviceState
+	servicesByQuorumKey map[Key]*serviceState
 	// staleServices are the services whose entries in table must be computed again.
-	staleServices []*service
+	staleServices []*serviceState
 	// slowStartServicesByNote finds the services with a slow start by the hash of their ID,
 	// which is the value of their servers' readmission notes.
-	slowStartServices map[string][]*service
-	table             health.Table
+	slowStartServicesByNote map[string][]*serviceState
+	table                   health.Table
 
-	changes  Changes
-	events   []Event
-	counters Counters
+	changesSinceTick Changes
+	events           []VerdictEvent
+	counters         Counters
 }
 
 // Changes reports what has changed since the last Tick.
 type Changes struct {
-	// Table is true if the table or the orders have changed.
-	Table bool
+	// TableChanged is true if the table or the orders have changed.
+	TableChanged bool
 	// ScheduleChanged is true if the checks that this director must run, or their phases, have
 	// changed. See Core.ScheduledChecks.
-	Schedule bool
+	ScheduleChanged bool
 	// PeersChanged is true if the peers have changed, or if this director has lost or regained
 	// its ability to reach the real servers.
-	Peers bool
+	PeersChanged bool
 	// ShouldLogProblem asks the daemon to log the text of Core.CheckingProblem. It is set once
 	// a minute while the problem lasts.
-	CheckingProblem bool
-	// Reread asks the daemon to read its file, because a peer wants to reload or has another
-	// configuration.
-	Reread bool
+	ShouldLogProblem bool
+	// ShouldRereadConfig asks the daemon to read its file, because a peer wants to reload or
+	// has another configuration.
+	ShouldRereadConfig bool
 	// HasCountRequests is true if peers wait for connection counts. Core.TakeCountRequests
 	// returns their requests.
-	CountRequests bool
+	HasCountRequests bool
 }
 
 // New returns a director without services and peers.
 func New(o Options, now time.Time) *Core {
 	c := &Core{
-		Options: o, random: rand.New(rand.NewPCG(o.Run, 0)), startedAt: now,
+		Options: o, random: rand.New(rand.NewPCG(o.Incarnation, 0)), startedAt: now,
 		self:     newPeer(o.Addr),
-		store:    store{records: map[Key]*record{}},
+		store:    recordStore{records: map[Key]*record{}},
 		state:    health.State{Drains: map[health.Selector]bool{}, Forced: map[health.Selector]health.Status{}},
-		counters: Counters{Dropped: map[string]uint64{}},
+		counters: Counters{DropsByReason: map[string]uint64{}},
 	}
-	c.self.Name, c.self.ChecksAll = o.Name, true
-	c.Configure(&health.Config{}, Identify(&health.Config{}), nil, now)
+	c.self.Name, c.self.RunsAllChecks = o.Name, true
+	c.Configure(&health.Config{}, IdentifyConfig(&health.Config{}), nil, now)
 	return c
 }
 
@@ -163,12 +163,12 @@ func (c *Core) Tick(now time.Time) (changes Changes, wait time.Duration) {
 	c.recomputeEntries(now)
 	wait = c.lastHeartbeatAt.Add(heartbeatInterval).Sub(now)
 	for _, p := range c.peers {
-		if c.pushBuckets(p, now); len(p.requestedBuckets) > 0 {
-			wait = min(wait, pushInterval)
+		if c.sendRequestedBuckets(p, now); len(p.requestedBuckets) > 0 {
+			wait = min(wait, recordBatchInterval)
 		}
-		c.flushOutbox(p, now)
+		c.sendPendingDatagram(p, now)
 	}
-	changes, c.changes, c.needsTick = c.changes, Changes{}, false
+	changes, c.changesSinceTick, c.needsTick = c.changesSinceTick, Changes{}, false
 	return changes, wait
 }
 
@@ -192,15 +192,15 @@ func (c *Core) runPeriodicWork(now time.Time) {
 	c.expireReload(now)
 	c.finishStartupIfDue(now)
 	c.requestRereadIfPeerDiffers(now)
-	if c.isBlindnessStale {
-		c.updateBlindness()
+	if c.isReachabilityStale {
+		c.updateServerReachability()
 	}
 	c.sendHellos(now)
 	c.sendHeartbeats(now)
 	c.pullDifferingPages(now)
 	c.advancePolls(now)
 	for _, s := range c.surveys {
-		c.requestCounts(s, now)
+		c.requestConnCounts(s, now)
 	}
 	for _, s := range c.services {
 		if s.isTimeDependent {
@@ -225,14 +225,14 @@ func (c *Core) finishStartupIfDue(now time.Time) {
 			timeout = recordFetchTimeout
 		}
 	}
-	fetched := len(c.peers) >= len(c.contacts) || timeout == recordFetchTimeout && !c.isAlone()
+	fetched := len(c.peers) >= len(c.candidatePeerAddrs) || timeout == recordFetchTimeout && !c.isAlone()
 	for _, p := range c.peers {
-		for page := range pageCount {
-			fetched = fetched && (p.syncedPages[page] || page < groupPages && !c.hasSameConfig(p))
+		for page := range storePageCount {
+			fetched = fetched && (p.syncedPages[page] || page < configScopedPageCount && !c.hasSameConfig(p))
 		}
 	}
 	if c.isStartupDone = fetched || now.Sub(c.startedAt) >= timeout; c.isStartupDone {
-		c.changes.Table = true
+		c.changesSinceTick.TableChanged = true
 		c.invalidateHysteresisEntries()
 		for _, p := range c.checks {
 			c.openPollIfNeeded(p, now)

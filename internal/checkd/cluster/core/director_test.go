@@ -74,7 +74,7 @@ func TestEachDirectorHasItsOwnVerdictOnALoopbackServer(t *testing.T) {
 		w.deliverInput(first, func(time.Time) { w.configure(first) })
 		w.run(30 * second)
 		w.expectWeightsOfEach(0, want...)
-		if st := first.Status(); st.Blind+st.Missed != "" || first.CheckStatus(first.config.Probes[1].ID).Cause != "timeout" {
+		if st := first.Status(); st.UnreachableServersProblem+st.LocalFailuresProblem != "" || first.CheckStatus(first.config.Probes[1].ID).Cause != "timeout" {
 			t.Errorf("%+v", st)
 		}
 		first.misses = nil
@@ -87,7 +87,7 @@ func TestEachDirectorReadsItsOwnLoopbackAgent(t *testing.T) {
 	for _, d := range w.directors {
 		say := func(line string) {
 			w.deliverInput(d, func(now time.Time) {
-				d.Report(&Result{CheckID: d.config.Probes[3].ID, Status: health.Up, Output: line}, now)
+				d.ReportResult(&CheckResult{CheckID: d.config.Probes[3].ID, Status: health.Up, Output: line}, now)
 			})
 			w.run(second)
 		}
@@ -98,18 +98,18 @@ func TestEachDirectorReadsItsOwnLoopbackAgent(t *testing.T) {
 	}
 }
 
-func TestMissedServerIsReportedAndAvoided(t *testing.T) {
+func TestServerFailingOnOneDirectorIsReportedAndAvoidedThere(t *testing.T) {
 	forEachClusterSize(t, farm(1, 3), []int{2, 3, 16}, func(w *world) {
 		d := w.directors[0]
 		d.misses = onlyServer(server(0, 0))
 		w.forbidOtherWeights("[1 1 1]", w.directors[1:]...)
 		w.runUntil(7*second, "avoided", func() bool { return d.weights() == "[0 1 1]" })
 		for range 30 {
-			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.BlindReason() != "" {
-				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.BlindReason())
+			if w.run(second); d.weights() != "[0 1 1]" || d.kernel[0].Rows[0].Absent || d.UnreachableServersProblem() != "" {
+				w.Fatalf("at %v the rows are %v; blind: %q", w.now, d.kernel[0].Rows, d.UnreachableServersProblem())
 			}
 		}
-		if trouble := d.CheckingProblem(w.clock(d)); !strings.Contains(trouble, "10.0.0.1: timeout") || d.Status().Missed != trouble {
+		if trouble := d.CheckingProblem(w.clock(d)); !strings.Contains(trouble, "10.0.0.1: timeout") || d.Status().LocalFailuresProblem != trouble {
 			w.Errorf("the trouble is %q, and the status %+v", trouble, d.Status())
 		}
 		d.misses = nil
@@ -120,7 +120,7 @@ func TestMissedServerIsReportedAndAvoided(t *testing.T) {
 	})
 }
 
-func TestMissedServerStaysWhereAvoidingItIsUnsafe(t *testing.T) {
+func TestServerFailingOnOneDirectorKeepsItsWeightIfAvoidingItIsUnsafe(t *testing.T) {
 	for name, change := range map[string]func(*health.Service){
 		"sh":                 func(s *health.Service) { s.Scheduler = "sh" },
 		"mh":                 func(s *health.Service) { s.Scheduler, s.Flags = "mh", health.Flag1 },
@@ -134,32 +134,32 @@ func TestMissedServerStaysWhereAvoidingItIsUnsafe(t *testing.T) {
 		d := w.directors[0]
 		w.forbidOtherWeights(d.weights(), w.directors...)
 		d.misses = onlyServer(server(0, 0))
-		if w.run(20 * second); d.Status().Missed == "" {
+		if w.run(20 * second); d.Status().LocalFailuresProblem == "" {
 			t.Errorf("%s: nothing is reported", name)
 		}
 	}
 }
 
-func TestMissedServerReturnsWhenItIsNeededOrForced(t *testing.T) {
+func TestServerFailingOnOneDirectorReturnsWhenNeededOrForcedUp(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	d := w.directors[0]
 	d.misses = onlyServer(server(0, 0))
 	w.expectWeightsOfEach(7*second, "[0 1]", "[1 1]")
 	w.giveOrder(d, (*Core).Drain, health.Selector{Server: server(0, 1)})
 	w.expectWeights(second, "[1 0]")
-	w.giveOrder(d, (*Core).Enable, health.Selector{})
+	w.giveOrder(d, (*Core).EnableServers, health.Selector{})
 	w.expectWeightsOfEach(second, "[0 1]", "[1 1]")
 	w.giveOrder(d, forceUp, health.Selector{Server: server(0, 0)})
 	w.expectWeights(second, "[1 1]")
 }
 
-func TestDirectorsWithTheirOwnSourcesShareVerdicts(t *testing.T) {
+func TestDirectorsWithDifferentSourceAddressesShareVerdicts(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 1))
 	w.giveOwnSources()
 	w.dead[server(0, 0)] = true
 	// One director alone would keep the last server, so this shows a shared verdict.
 	w.expectWeights(4*second, "[0]")
-	if p := w.directors[0].Status().Peers[0]; p.OtherConfig {
+	if p := w.directors[0].Status().Peers[0]; p.HasOtherConfig {
 		t.Errorf("%+v", p)
 	}
 }
@@ -174,7 +174,7 @@ func TestChecksOverDifferentInterfacesHaveSeparateVerdicts(t *testing.T) {
 }
 
 // The third director stands for one of version 0.2.0, which sends nothing but heartbeats here.
-func TestVerdictsSurviveSwitchBetweenExactAndSharedIDs(t *testing.T) {
+func TestVerdictsSurviveSwitchToCheckIDsOfOlderReleaseAndBack(t *testing.T) {
 	file := rewriteConfig(farm(1, 3, agentCheck), func(_ *netip.AddrPort, c *health.Check) { c.Interface = "eth1" })
 	w := newWorld(t, 1, 3, file)
 	old := w.directors[2]
@@ -185,7 +185,7 @@ func TestVerdictsSurviveSwitchBetweenExactAndSharedIDs(t *testing.T) {
 	expectDigest := func(digest uint64) {
 		t.Helper()
 		for _, d := range w.directors[:2] {
-			if d.self.Config != digest || len(d.store.records) != 5 || d.store.pageSums != w.directors[0].store.pageSums {
+			if d.self.Config != digest || len(d.store.records) != 5 || d.store.pageChecksums != w.directors[0].store.pageChecksums {
 				t.Fatalf("%s has the digest %x, want %x, and %d records", d.Name, d.self.Config, digest, len(d.store.records))
 			}
 		}
@@ -193,11 +193,11 @@ func TestVerdictsSurviveSwitchBetweenExactAndSharedIDs(t *testing.T) {
 	for _, d := range w.directors[:2] {
 		header := Header{Sent: Stamp{Run: 2}, Echo: d.buildHeader(Stamp{}, w.clock(d)).Sent}
 		w.deliverInput(d, func(now time.Time) {
-			d.Receive(old.addr, (&Heartbeat{Config: Digest(file)}).Append(header.Append(nil)), now)
+			d.Receive(old.addr, (&Heartbeat{Config: ConfigDigest(file)}).Append(header.Append(nil)), now)
 		})
 	}
 	w.run(second)
-	expectDigest(Digest(file))
+	expectDigest(ConfigDigest(file))
 	w.run(3 * second)
-	expectDigest(Digest(farm(1, 3, agentCheck)))
+	expectDigest(ConfigDigest(farm(1, 3, agentCheck)))
 }

@@ -11,10 +11,10 @@
 //
 // # From a result to the table
 //
-//	a run ends                            verdicts.go  Report, updateFinding
-//	the finding differs from the verdict  polls.go     openPollIfNeeded, sendQuestions
-//	a peer gives its latest result        polls.go     answerQuestion
-//	the outcome is certain                polls.go     handleAnswer, tally
+//	a run ends                            verdicts.go  ReportResult, updateLocalStatus
+//	the finding differs from the verdict  polls.go     openPollIfNeeded, sendPollQuestions
+//	a peer gives its latest result        polls.go     answerPollQuestion
+//	the outcome is certain                polls.go     handlePollAnswer, tallyPoll
 //	the finding becomes the verdict       verdicts.go  decideVerdict
 //	all directors get the record          records.go   publishRecord, mergeRecord
 //	the verdict takes effect              verdicts.go  applyVerdict, adoptVerdict

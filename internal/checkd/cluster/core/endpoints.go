@@ -13,68 +13,68 @@ const (
 	// with resolve=, and so never receives one.
 	kindEndpoint = 0
 
-	nameIDSize = 8
+	dnsNameIDSize = 8
 
-	// maxEndpoints bounds the records of one name, those of withdrawn endpoints included.
-	maxEndpoints = 1 << 14
+	// maxEndpointsPerName bounds the records of one name, those of withdrawn endpoints included.
+	maxEndpointsPerName = 1 << 14
 
 	// withdrawnEndpointRetention is how long the record of an address that has left a DNS name
 	// is kept. A director that is absent for longer may bring the address back, until dns.hold
 	// removes it again.
-	withdrawnRetention = time.Hour
+	withdrawnEndpointRetention = time.Hour
 )
 
 // endpointSets has the endpoints of each DNS name of the configuration, by the name's ID.
 type endpointSets struct {
-	byID     map[string]endpointSet
+	byNameID map[string]endpointSet
 	onChange func()
 }
 
 // An endpointSet has the keys of one name's records, and whether each endpoint is present.
 type endpointSet map[Key]bool
 
-func nameID(name string) string {
+func dnsNameID(name string) string {
 	id := recordKey(kindEndpoint, name).ID
-	return string(id[:nameIDSize])
+	return string(id[:dnsNameIDSize])
 }
 
-func endpointRecord(id, endpoint string, present bool, now time.Time) record {
-	return record{Key: recordKey(kindEndpoint, id+endpoint), value: id + string([]byte{packFlags(present)}) + endpoint, since: now}
+func newEndpointRecord(id, endpoint string, present bool, now time.Time) record {
+	return record{Key: recordKey(kindEndpoint, id+endpoint), value: id + string([]byte{packFlags(present)}) + endpoint, writtenAt: now}
 }
 
-func (r *record) isWithdrawn() bool {
-	return r.Kind == kindEndpoint && len(r.value) > nameIDSize && r.value[nameIDSize] == 0
+func (r *record) isWithdrawnEndpoint() bool {
+	return r.Kind == kindEndpoint && len(r.value) > dnsNameIDSize && r.value[dnsNameIDSize] == 0
 }
 
-// SetNames sets the DNS names whose addresses the directors share, and deletes the records of
+// SetDNSNames sets the DNS names whose addresses the directors share, and deletes the records of
 // all other names. changed is called when a name gains or loses an endpoint. It must not call
 // the Core.
-func (c *Core) SetNames(names []string, changed func()) {
-	old := c.endpoints.byID
+func (c *Core) SetDNSNames(names []string, changed func()) {
+	old := c.endpoints.byNameID
 	c.endpoints = endpointSets{map[string]endpointSet{}, changed}
 	for _, name := range names {
-		id := nameID(name)
-		if c.endpoints.byID[id] = old[id]; old[id] == nil {
-			c.endpoints.byID[id] = endpointSet{}
+		id := dnsNameID(name)
+		if c.endpoints.byNameID[id] = old[id]; old[id] == nil {
+			c.endpoints.byNameID[id] = endpointSet{}
 		}
 	}
 	for id, set := range old {
 		for key := range set {
-			if r := c.store.records[key]; r != nil && c.endpoints.byID[id] == nil {
+			if r := c.store.records[key]; r != nil && c.endpoints.byNameID[id] == nil {
 				c.store.remove(r)
 			}
 		}
 	}
 }
 
-func (c *Core) applyEndpoint(r *record) bool {
-	if len(r.value) <= nameIDSize {
+func (c *Core) applyEndpointRecord(r *record) bool {
+	if len(r.value) <= dnsNameIDSize {
 		return false
 	}
-	id, present := r.value[:nameIDSize], !r.isWithdrawn()
-	set := c.endpoints.byID[id]
+	id, present := r.value[:dnsNameIDSize], !r.isWithdrawnEndpoint()
+	set := c.endpoints.byNameID[id]
 	was, known := set[r.Key]
-	if set == nil || !known && len(set) >= maxEndpoints || r.Key != recordKey(kindEndpoint, id+r.value[nameIDSize+1:]) {
+	if set == nil || !known && len(set) >= maxEndpointsPerName || r.Key != recordKey(kindEndpoint, id+r.value[dnsNameIDSize+1:]) {
 		return false
 	}
 	if set[r.Key] = present; present != was {
@@ -85,13 +85,13 @@ func (c *Core) applyEndpoint(r *record) bool {
 
 // Endpoints returns the present endpoints of a name, and when each was last confirmed.
 func (c *Core) Endpoints(name string) map[string]time.Time {
-	set, all := c.endpoints.byID[nameID(name)], map[string]time.Time{}
+	set, all := c.endpoints.byNameID[dnsNameID(name)], map[string]time.Time{}
 	for key, present := range set {
 		// The record may have expired.
 		if r := c.store.records[key]; r == nil {
 			delete(set, key)
 		} else if present {
-			all[r.value[nameIDSize+1:]] = r.since
+			all[r.value[dnsNameIDSize+1:]] = r.writtenAt
 		}
 	}
 	return all
@@ -100,16 +100,16 @@ func (c *Core) Endpoints(name string) map[string]time.Time {
 // WriteEndpoints confirms and withdraws endpoints of a name on all directors. If there is no
 // room for a new endpoint it withdraws none, or the name would end up without servers.
 func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.Time) {
-	id, isFull := nameID(name), false
+	id, isFull := dnsNameID(name), false
 	for _, endpoint := range confirm {
-		r := endpointRecord(id, endpoint, true, now)
+		r := newEndpointRecord(id, endpoint, true, now)
 		isFull = !c.writeRecord(r.Key, r.value, now) || isFull
 	}
 	if isFull {
 		return
 	}
 	for _, endpoint := range withdraw {
-		r := endpointRecord(id, endpoint, false, now)
+		r := newEndpointRecord(id, endpoint, false, now)
 		c.writeRecord(r.Key, r.value, now)
 	}
 }
@@ -119,7 +119,7 @@ func (c *Core) WriteEndpoints(name string, confirm, withdraw []string, now time.
 // are not sent at once: the peers pull them when the checksums differ.
 func (c *Core) RestoreEndpoints(name string, endpoints []string, now time.Time) {
 	for _, endpoint := range endpoints {
-		if r := endpointRecord(nameID(name), endpoint, true, now); c.store.records[r.Key] == nil {
+		if r := newEndpointRecord(dnsNameID(name), endpoint, true, now); c.store.records[r.Key] == nil {
 			c.storeRecord(r)
 		}
 	}

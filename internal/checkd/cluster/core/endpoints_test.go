@@ -13,7 +13,7 @@ func TestEndpointsConvergeDespiteLossAndSplits(t *testing.T) {
 		w := newWorld(t, seed, 3, farm(1, 1))
 		w.loss = 0.2
 		for _, d := range w.directors {
-			d.SetNames([]string{"web"}, func() {})
+			d.SetDNSNames([]string{"web"}, func() {})
 		}
 		w.directors[0].WriteEndpoints("web", []string{"gone"}, nil, w.clock(w.directors[0]))
 		w.directors[0].WriteEndpoints("web", nil, []string{"gone"}, w.clock(w.directors[0]))
@@ -42,33 +42,33 @@ func TestEndpointsConvergeDespiteLossAndSplits(t *testing.T) {
 
 func TestEndpointRecordsAreBoundedAndForgotten(t *testing.T) {
 	now := time.Unix(2e9, 0)
-	c := New(Options{Run: 1}, now)
-	c.SetNames([]string{"web"}, func() {})
+	c := New(Options{Incarnation: 1}, now)
+	c.SetDNSNames([]string{"web"}, func() {})
 	var many []string
-	for i := range maxEndpoints + 1 {
+	for i := range maxEndpointsPerName + 1 {
 		many = append(many, fmt.Sprint(i))
 	}
 	c.WriteEndpoints("other", many[:1], nil, now)
 	c.WriteEndpoints("web", many[:1], many[1:], now)
-	if got := len(c.store.records); got != maxEndpoints {
+	if got := len(c.store.records); got != maxEndpointsPerName {
 		t.Errorf("%d records", got)
 	}
-	if c.expireRecords(now.Add(withdrawnRetention + time.Second)); len(c.store.records) != 1 || len(c.Endpoints("web")) != 1 {
+	if c.expireRecords(now.Add(withdrawnEndpointRetention + time.Second)); len(c.store.records) != 1 || len(c.Endpoints("web")) != 1 {
 		t.Errorf("%d records after the retention", len(c.store.records))
 	}
-	if c.SetNames(nil, nil); len(c.store.records) != 0 {
+	if c.SetDNSNames(nil, nil); len(c.store.records) != 0 {
 		t.Errorf("%d records without a name", len(c.store.records))
 	}
 }
 
-func TestNewEndpointsDoNotEndAWaitingReload(t *testing.T) {
-	now, file, next := time.Unix(2e9, 0), farm(1, 1), Identify(farm(2, 1))
-	c := New(Options{Run: 1}, now)
-	c.Configure(file, Identify(file), nil, now)
+func TestNewDNSEndpointsDoNotCancelAPendingReload(t *testing.T) {
+	now, file, next := time.Unix(2e9, 0), farm(1, 1), IdentifyConfig(farm(2, 1))
+	c := New(Options{Incarnation: 1}, now)
+	c.Configure(file, IdentifyConfig(file), nil, now)
 	c.PrepareReload(next, now)
 	grown := farm(1, 2)
 	grown.Template = file
-	if c.Configure(grown, Identify(grown), nil, now); c.self.Next != next.sharedDigest {
+	if c.Configure(grown, IdentifyConfig(grown), nil, now); c.self.PendingConfig != next.digestWithoutSources {
 		t.Error("the reload is withdrawn")
 	}
 }
@@ -76,10 +76,10 @@ func TestNewEndpointsDoNotEndAWaitingReload(t *testing.T) {
 // Weights that change with each answer leave many records of withdrawn endpoints.
 func TestNoEndpointIsWithdrawnWhileTheStoreIsFull(t *testing.T) {
 	now := time.Unix(2e9, 0)
-	c := New(Options{Run: 1}, now)
-	c.SetNames([]string{"web"}, func() {})
+	c := New(Options{Incarnation: 1}, now)
+	c.SetDNSNames([]string{"web"}, func() {})
 	var earlier []string
-	for i := range maxEndpoints - 1 {
+	for i := range maxEndpointsPerName - 1 {
 		earlier = append(earlier, fmt.Sprint(i))
 	}
 	c.WriteEndpoints("web", []string{"old"}, earlier, now)

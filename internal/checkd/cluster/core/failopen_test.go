@@ -20,7 +20,7 @@ func TestNewServerDoesNotEndFailOpen(t *testing.T) {
 		for _, d := range w.directors {
 			d.config = next
 		}
-		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(IdentifyConfig(next), now) })
 		for range 1000 {
 			if w.run(10 * time.Millisecond); !strings.Contains(w.directors[0].weights(), "1") {
 				w.Fatal("no server has a weight")
@@ -38,7 +38,7 @@ func TestSlowStartBeginsAfterADrain(t *testing.T) {
 		w.run(time.Minute)
 		w.giveOrder(w.directors[0], (*Core).Drain, one)
 		w.run(time.Minute)
-		w.giveOrder(w.directors[0], (*Core).Enable, one)
+		w.giveOrder(w.directors[0], (*Core).EnableServers, one)
 		w.run(second)
 		w.expectWeights(0, "[10 100]")
 		w.expectWeights(30*second, "[100 100]")

@@ -21,8 +21,8 @@ func (c *Core) ScheduledChecks() []ScheduledCheck {
 	for _, p := range c.checks {
 		scheduled = append(scheduled, ScheduledCheck{p.TargetCheck, phase})
 	}
-	if c.gateway != nil {
-		scheduled = append(scheduled, ScheduledCheck{TargetCheck: c.gateway})
+	if c.gatewayCheck != nil {
+		scheduled = append(scheduled, ScheduledCheck{TargetCheck: c.gatewayCheck})
 	}
 	return scheduled
 }
@@ -31,14 +31,14 @@ func (c *Core) ScheduledChecks() []ScheduledCheck {
 // counts if one of the two directors already uses the configuration that the other has
 // prepared.
 func (c *Core) isInGroup(p *peer) bool {
-	return c.hasSameConfig(p) || p.Next == c.self.Config || p.Config == c.self.Next
+	return c.hasSameConfig(p) || p.PendingConfig == c.self.Config || p.Config == c.self.PendingConfig
 }
 
 // hasSameConfig reports whether p announces this director's configuration, by either of the
-// two digests of its Identity. Both count, because the directors change digests at different
+// two digests of its ConfigIdentity. Both count, because the directors change digests at different
 // moments when a peer of version 0.2.0 comes or goes.
 func (c *Core) hasSameConfig(p *peer) bool {
-	return p.Config == c.identity.sharedDigest || p.Config == c.identity.exactDigest
+	return p.Config == c.configIdentity.digestWithoutSources || p.Config == c.configIdentity.digestWithSources
 }
 
 // isAlone reports whether no peer is in this director's group.
@@ -48,12 +48,12 @@ func (c *Core) isAlone() bool { return !slices.ContainsFunc(c.peers, c.isInGroup
 func (c *Core) updateGroup() {
 	c.adaptToPeerVersions()
 	group := append(slices.DeleteFunc(slices.Clone(c.peers), func(p *peer) bool { return !c.isInGroup(p) }), c.self)
-	if c.voters = slices.DeleteFunc(slices.Clone(group), func(p *peer) bool { return p.Blind }); len(c.voters) == 0 {
+	if c.voters = slices.DeleteFunc(slices.Clone(group), func(p *peer) bool { return p.CannotReachServers }); len(c.voters) == 0 {
 		c.voters = group
 	}
-	c.isBlindnessStale, c.changes.Peers, c.changes.Schedule, c.needsTick = true, true, true, true
+	c.isReachabilityStale, c.changesSinceTick.PeersChanged, c.changesSinceTick.ScheduleChanged, c.needsTick = true, true, true, true
 	// A new voter must get its full time to answer the open polls.
-	for _, v := range c.polls {
+	for _, v := range c.openPolls {
 		v.deadline = c.lastHeartbeatAt.Add(v.check.pollTimeout())
 	}
 	c.invalidateHysteresisEntries()
@@ -71,7 +71,7 @@ func (p *peer) rendezvousScore(id [16]byte) uint64 {
 // isElectedWriter reports whether this director is the one that writes the shared value with
 // this ID, such as a server's load. That is the voter with the highest rendezvous hash for the
 // ID, among those for which skip is false. skip may be nil.
-func (c *Core) isWriterOf(id [16]byte, skip func(*peer) bool) bool {
+func (c *Core) isElectedWriter(id [16]byte, skip func(*peer) bool) bool {
 	return slices.Contains(c.voters, c.self) && !slices.ContainsFunc(c.voters, func(p *peer) bool {
 		return p.rendezvousScore(id) > c.self.rendezvousScore(id) && (skip == nil || !skip(p))
 	})

@@ -12,29 +12,29 @@ import (
 	"saru/health"
 )
 
-// An Identity holds the digests and check IDs by which directors refer to a configuration and
+// A ConfigIdentity holds the digests and check IDs by which directors refer to a configuration and
 // its checks in their datagrams.
 //
 // A check's source address and interface differ between directors, so the shared digest and
 // IDs leave them out. Version 0.2.0 includes them. While a peer runs that version, all
 // directors therefore use the exact digest and IDs, which include them too.
-type Identity struct {
-	// exactDigest covers the checks' sources and interfaces, and sharedDigest leaves them out.
-	// The two are equal unless a check has a source or an interface.
-	exactDigest, sharedDigest uint64
-	// sharedIDs maps the ID of each check with a source or an interface to its shared ID.
-	sharedIDs map[health.TargetCheckID]health.TargetCheckID
+type ConfigIdentity struct {
+	// digestWithSources covers the checks' sources and interfaces, and digestWithoutSources
+	// leaves them out. The two are equal unless a check has a source or an interface.
+	digestWithSources, digestWithoutSources uint64
+	// sharedIDByCheckID maps the ID of each check with a source or an interface to its shared ID.
+	sharedIDByCheckID map[health.TargetCheckID]health.TargetCheckID
 }
 
-// Identify returns the identity of a configuration.
-func Identify(config *health.Config) Identity {
-	id := Identity{exactDigest: Digest(config), sharedIDs: computeSharedIDs(config.Probes)}
-	ids := id.sharedIDs
+// IdentifyConfig returns the identity of a configuration.
+func IdentifyConfig(config *health.Config) ConfigIdentity {
+	id := ConfigIdentity{digestWithSources: ConfigDigest(config), sharedIDByCheckID: computeSharedIDs(config.Probes)}
+	ids := id.sharedIDByCheckID
 	if config.Template != nil {
 		ids = computeSharedIDs(config.Template.Probes)
 	}
-	if id.sharedDigest = id.exactDigest; len(ids) > 0 {
-		id.sharedDigest = computeDigest(config, ids)
+	if id.digestWithoutSources = id.digestWithSources; len(ids) > 0 {
+		id.digestWithoutSources = computeDigest(config, ids)
 	}
 	return id
 }
@@ -77,10 +77,10 @@ func computeSharedIDs(checks []*health.TargetCheck) map[health.TargetCheckID]hea
 	return ids
 }
 
-// Digest returns a hash of every part of a configuration that the IPVS table depends on,
+// ConfigDigest returns a hash of every part of a configuration that the IPVS table depends on,
 // computed as version 0.2.0 does. Names and the order of the services do not count. It is
 // never 0.
-func Digest(config *health.Config) uint64 { return computeDigest(config, nil) }
+func ConfigDigest(config *health.Config) uint64 { return computeDigest(config, nil) }
 
 // computeDigest hashes a configuration, with the IDs in sharedIDs in place of the checks' own.
 // It names each field explicitly, so that a new field cannot change the digest between
@@ -95,7 +95,7 @@ func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]hea
 		b = fmt.Appendln(b[:0], s.ID, s.Scheduler, uint8(s.Flags), s.OnePacket, int64(s.Persistent), s.Netmask.AsSlice(), s.Engine,
 			s.FailOpen, s.Quorum, s.Hysteresis, int64(s.SlowStart), s.ByLoad, len(s.Servers))
 		for _, server := range s.Servers {
-			b = append(appendReal(b, &server.Real), packFlags(server.Quiesce), byte(len(server.Probes)))
+			b = append(appendRealServer(b, &server.Real), packFlags(server.Quiesce), byte(len(server.Probes)))
 			for _, p := range server.Probes {
 				id, isBound := sharedIDs[p.ID]
 				if !isBound {
@@ -105,14 +105,14 @@ func computeDigest(config *health.Config, sharedIDs map[health.TargetCheckID]hea
 			}
 		}
 		if s.Fallback != nil {
-			b = appendReal(b, s.Fallback)
+			b = appendRealServer(b, s.Fallback)
 		}
 		sum += xxhash.Sum64(b)
 	}
 	return sum | 1
 }
 
-func appendReal(b []byte, r *health.Real) []byte {
+func appendRealServer(b []byte, r *health.Real) []byte {
 	b = append(append(r.Addr.AppendTo(b), r.Tunnel.Type...), r.Tunnel.Checksum...)
 	for _, n := range [...]uint32{uint32(r.Forward), uint32(r.Tunnel.Port), r.Weight, r.Upper, r.Lower} {
 		b = binary.BigEndian.AppendUint32(b, n)
@@ -121,24 +121,24 @@ func appendReal(b []byte, r *health.Real) []byte {
 }
 
 // currentDigest returns the digest of id that the present peers understand.
-func (c *Core) currentDigest(id Identity) uint64 {
-	if c.usesExactIDs {
-		return id.exactDigest
+func (c *Core) currentDigest(id ConfigIdentity) uint64 {
+	if c.usesOlderReleaseIDs {
+		return id.digestWithSources
 	}
-	return id.sharedDigest
+	return id.digestWithoutSources
 }
 
-// nextDigest returns the digest that announces a reload. If only sources or interfaces change, it is
-// the current one with a bit flipped, so that the peers still read their files.
-func (c *Core) nextDigest(id Identity) uint64 {
-	if c.currentDigest(id) == c.self.Config && id.exactDigest != c.identity.exactDigest {
+// reloadDigest returns the digest that announces a reload. If only sources or interfaces
+// change, it is the current one with a bit flipped, so that the peers still read their files.
+func (c *Core) reloadDigest(id ConfigIdentity) uint64 {
+	if c.currentDigest(id) == c.self.Config && id.digestWithSources != c.configIdentity.digestWithSources {
 		return c.self.Config ^ 2
 	}
 	return c.currentDigest(id)
 }
 
 func (c *Core) sharedID(id health.TargetCheckID) health.TargetCheckID {
-	if shared, isBound := c.identity.sharedIDs[id]; isBound && !c.usesExactIDs {
+	if shared, isBound := c.configIdentity.sharedIDByCheckID[id]; isBound && !c.usesOlderReleaseIDs {
 		return shared
 	}
 	return id
@@ -152,13 +152,13 @@ func (c *Core) findCheck(id health.TargetCheckID) *checkState {
 // adaptToPeerVersions switches to the exact IDs when the first director of version 0.2.0
 // comes, and back to the shared IDs when the last one goes.
 func (c *Core) adaptToPeerVersions() {
-	exact := slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.ChecksAll })
-	if exact == c.usesExactIDs {
+	exact := slices.ContainsFunc(c.peers, func(p *peer) bool { return !p.RunsAllChecks })
+	if exact == c.usesOlderReleaseIDs {
 		return
 	}
-	c.usesExactIDs = exact
-	if c.self.Config = c.currentDigest(c.identity); c.self.Next != 0 {
-		c.self.Next = c.nextDigest(c.reload.next)
+	c.usesOlderReleaseIDs = exact
+	if c.self.Config = c.currentDigest(c.configIdentity); c.self.PendingConfig != 0 {
+		c.self.PendingConfig = c.reloadDigest(c.pendingReload.next)
 	}
 	c.rekeyChecks()
 }
@@ -175,22 +175,22 @@ func (c *Core) rekeyChecks() {
 			moved = append(moved, *r)
 		}
 	}
-	gauges := make(map[Key]*loadGauge, len(c.gauges))
+	gauges := make(map[Key]*loadGauge, len(c.loadGaugesByKey))
 	for _, p := range c.checks {
 		if id := c.sharedID(p.ID); id != p.sharedID {
 			move(p.verdictKey(), Key{Kind: kindVerdict, ID: id})
-			for _, g := range p.gauges {
-				move(g.key, gaugeKey(id, g.weight))
-				g.key = gaugeKey(id, g.weight)
+			for _, g := range p.loadGauges {
+				move(g.recordKey, loadRecordKey(id, g.configuredWeight))
+				g.recordKey = loadRecordKey(id, g.configuredWeight)
 			}
 			p.sharedID = id
 		}
-		for _, g := range p.gauges {
-			gauges[g.key] = g
+		for _, g := range p.loadGauges {
+			gauges[g.recordKey] = g
 		}
 	}
 	for _, r := range moved {
 		c.store.put(r)
 	}
-	c.gauges = gauges
+	c.loadGaugesByKey = gauges
 }

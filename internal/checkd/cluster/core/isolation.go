@@ -19,27 +19,31 @@ type isolationGuard struct {
 	aloneSince time.Time
 	// networkSeenAt is when this director learned, after aloneSince, that its network works.
 	networkSeenAt time.Time
-	// isCleared is true once a run that began after networkSeenAt has failed too.
-	isCleared bool
+	// isFailureConfirmed is true once a run that began after networkSeenAt has failed too.
+	isFailureConfirmed bool
 }
 
 // isBlockingFailure reports whether the check failed while no peer was heard, and has not
 // failed again since the network was seen to work.
-func (c *isolationGuard) isHolding() bool { return !c.aloneSince.IsZero() && !c.isCleared }
+func (c *isolationGuard) isBlockingFailure() bool {
+	return !c.aloneSince.IsZero() && !c.isFailureConfirmed
+}
 
 // isFailureHeldBack reports whether p fails here, but its server stays up because this
 // director may have lost its own network.
-func (p *checkState) isHeld() bool { return p.poll != nil && p.isolationGuard.isHolding() }
+func (p *checkState) isFailureHeldBack() bool {
+	return p.openPoll != nil && p.isolationGuard.isBlockingFailure()
+}
 
 // isFailureHeldTooLong reports whether a failure has been held back for longer than a working
 // network would need to confirm it.
-func (p *checkState) isHeldTooLong(now time.Time) bool {
-	return p.isHeld() && now.Sub(p.isolationGuard.aloneSince) > p.pollTimeout()+p.Check.Interval
+func (p *checkState) isFailureHeldTooLong(now time.Time) bool {
+	return p.isFailureHeldBack() && now.Sub(p.isolationGuard.aloneSince) > p.pollTimeout()+p.Check.Interval
 }
 
 // SetGateway sets a check whose passing shows that this director's network works, or nil.
 func (c *Core) SetGateway(p *health.TargetCheck) {
-	c.gateway, c.changes.Schedule, c.needsTick = p, true, true
+	c.gatewayCheck, c.changesSinceTick.ScheduleChanged, c.needsTick = p, true, true
 }
 
 // advanceIsolationGuard updates the guard of a failing check, and reports whether this
@@ -47,14 +51,14 @@ func (c *Core) SetGateway(p *health.TargetCheck) {
 // nobody to ask, so its guard never holds.
 func (c *Core) advanceIsolationGuard(p *checkState, now time.Time) bool {
 	switch guard := &p.isolationGuard; {
-	case guard.aloneSince.IsZero() && len(c.peers) == 0 && (len(c.contacts) > 0 || c.gateway != nil):
+	case guard.aloneSince.IsZero() && len(c.peers) == 0 && (len(c.candidatePeerAddrs) > 0 || c.gatewayCheck != nil):
 		guard.aloneSince = now
-	case guard.isHolding() && guard.networkSeenAt.IsZero() && (len(c.peers) > 0 || c.lastAnswerAt.After(guard.aloneSince)):
-		if guard.networkSeenAt = now; p.poll != nil {
-			c.RunNow(p.TargetCheck)
+	case guard.isBlockingFailure() && guard.networkSeenAt.IsZero() && (len(c.peers) > 0 || c.lastNetworkAnswerAt.After(guard.aloneSince)):
+		if guard.networkSeenAt = now; p.openPoll != nil {
+			c.RunCheckNow(p.TargetCheck)
 		}
 	}
-	return p.isolationGuard.isHolding()
+	return p.isolationGuard.isBlockingFailure()
 }
 
 // holdBackFailure leaves a server up although its check fails here, because this director may
@@ -63,8 +67,8 @@ func (c *Core) holdBackFailure(p *checkState, now time.Time) {
 	if c.isAlone() {
 		c.markVerdictStale(p)
 	}
-	if p.isHeldTooLong(now) {
-		c.requestWarning(now)
+	if p.isFailureHeldTooLong(now) {
+		c.requestProblemWarning(now)
 	}
 }
 
@@ -72,13 +76,13 @@ func (c *Core) holdBackFailure(p *checkState, now time.Time) {
 // was seen to work.
 func (c *Core) recordFailureInGuard(p *checkState, started, now time.Time) {
 	if guard := &p.isolationGuard; c.advanceIsolationGuard(p, now) && !guard.networkSeenAt.IsZero() && !started.Before(guard.networkSeenAt) {
-		guard.isCleared = true
+		guard.isFailureConfirmed = true
 	}
 }
 
 // recordNetworkAnswer records that another machine answered a check, even if with a refusal.
 func (c *Core) recordNetworkAnswer(p *health.TargetCheck, started time.Time) {
-	if !IsLocal(p) && started.After(c.lastAnswerAt) {
-		c.lastAnswerAt = started
+	if !IsLoopbackCheck(p) && started.After(c.lastNetworkAnswerAt) {
+		c.lastNetworkAnswerAt = started
 	}
 }

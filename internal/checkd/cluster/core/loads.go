@@ -12,25 +12,25 @@ import (
 	"saru/health"
 )
 
-// loadSize is the length of a load record's value: percent, flags, and four bytes of maxconn.
-const loadSize = 6
+// loadRecordSize is the length of a load record's value: percent, flags, and four bytes of maxconn.
+const loadRecordSize = 6
 
 // A loadGauge holds the load that a check reports. One of the directors that can read the load
 // runs the Damper, and the others keep their Dampers ready to take over.
 type loadGauge struct {
-	key   Key
-	check *checkState
-	// weight is the servers' configured weight, to which keepalived's exit status refers.
-	weight uint32
-	damper health.Damper
+	recordKey Key
+	check     *checkState
+	// configuredWeight is the servers' configured weight, to which keepalived's exit status refers.
+	configuredWeight uint32
+	damper           health.Damper
 }
 
-func gaugeKey(id health.TargetCheckID, weight uint32) Key {
+func loadRecordKey(id health.TargetCheckID, weight uint32) Key {
 	return recordKey(kindLoad, string(binary.BigEndian.AppendUint32(id[:], weight)))
 }
 
-// encode returns the value of the gauge's record.
-func (g *loadGauge) encode() (b [loadSize]byte) {
+// encode returns the load as the value of the record that the directors share.
+func (g *loadGauge) encode() (b [loadRecordSize]byte) {
 	load := g.damper.Load()
 	byPercent, byWord := g.damper.DrainCauses()
 	b[0], b[1] = byte(load.Percent), packFlags(load.Down, byPercent, byWord)
@@ -38,44 +38,44 @@ func (g *loadGauge) encode() (b [loadSize]byte) {
 	return b
 }
 
-func (c *Core) addGauge(p *checkState, weight uint32, old map[Key]*loadGauge) {
-	if slices.ContainsFunc(p.gauges, func(g *loadGauge) bool { return g.weight == weight }) {
+func (c *Core) addLoadGauge(p *checkState, weight uint32, old map[Key]*loadGauge) {
+	if slices.ContainsFunc(p.loadGauges, func(g *loadGauge) bool { return g.configuredWeight == weight }) {
 		return
 	}
-	g := &loadGauge{key: gaugeKey(p.sharedID, weight), check: p, weight: weight}
-	if was := old[g.key]; was != nil {
+	g := &loadGauge{recordKey: loadRecordKey(p.sharedID, weight), check: p, configuredWeight: weight}
+	if was := old[g.recordKey]; was != nil {
 		g.damper = was.damper
 	}
-	c.gauges[g.key], p.gauges = g, append(p.gauges, g)
+	c.loadGaugesByKey[g.recordKey], p.loadGauges = g, append(p.loadGauges, g)
 }
 
 // markPeerUnableToReadLoad records that a peer cannot get the server's load from the check p.
 // For a while, another director is then chosen to publish that load.
-func (p *checkState) markAbsentReader(from *peer, now time.Time) {
-	if len(p.gauges) == 0 {
+func (p *checkState) markPeerUnableToReadLoad(from *peer, now time.Time) {
+	if len(p.loadGauges) == 0 {
 		return
 	}
-	maps.DeleteFunc(p.absentReaders, func(_ netip.AddrPort, until time.Time) bool { return now.After(until) })
-	if p.absentReaders == nil {
-		p.absentReaders = map[netip.AddrPort]time.Time{}
+	maps.DeleteFunc(p.peersUnableToReadLoad, func(_ netip.AddrPort, until time.Time) bool { return now.After(until) })
+	if p.peersUnableToReadLoad == nil {
+		p.peersUnableToReadLoad = map[netip.AddrPort]time.Time{}
 	}
-	p.absentReaders[from.addr] = now.Add(p.Check.Interval + p.pollTimeout())
+	p.peersUnableToReadLoad[from.addr] = now.Add(p.Check.Interval + p.pollTimeout())
 }
 
 // measureLoad reads the server's load from the output of a check that passed, and publishes it
 // if it has changed. Only the director that was elected for this load does so.
-func (c *Core) measureLoad(p *checkState, r *Result, now time.Time) {
-	isAbsent := func(other *peer) bool { return now.Before(p.absentReaders[other.addr]) }
-	if len(p.gauges) == 0 || !p.isLocal && !c.isWriterOf(p.sharedID, isAbsent) {
+func (c *Core) measureLoad(p *checkState, r *CheckResult, now time.Time) {
+	isAbsent := func(other *peer) bool { return now.Before(p.peersUnableToReadLoad[other.addr]) }
+	if len(p.loadGauges) == 0 || !p.isLoopback && !c.isElectedWriter(p.sharedID, isAbsent) {
 		return
 	}
-	for _, g := range p.gauges {
+	for _, g := range p.loadGauges {
 		before := g.encode()
 		switch program, is := p.Check.Protocol.(*health.Program); {
 		case !is:
 			g.damper.RecordAgentLine(r.Output, now)
 		case program.Convention == health.Keepalived:
-			g.damper.RecordExitStatus(r.ExitStatus, g.weight, now)
+			g.damper.RecordExitStatus(r.ExitStatus, g.configuredWeight, now)
 		default:
 			g.damper.RecordSummary(r.Output, now)
 		}
@@ -85,39 +85,39 @@ func (c *Core) measureLoad(p *checkState, r *Result, now time.Time) {
 	}
 }
 
-func (c *Core) recordLoad(g *loadGauge, value [loadSize]byte, now time.Time) {
-	if g.check.isLocal {
+func (c *Core) recordLoad(g *loadGauge, value [loadRecordSize]byte, now time.Time) {
+	if g.check.isLoopback {
 		c.adoptLoad(g, value, now)
 	} else {
-		c.writeRecord(g.key, string(value[:]), now)
+		c.writeRecord(g.recordKey, string(value[:]), now)
 	}
 }
 
-func (c *Core) applyLoad(r *record) bool {
-	g, b := c.gauges[r.Key], []byte(r.value)
-	if g == nil || len(b) != loadSize || b[0] > 100 {
+func (c *Core) applyLoadRecord(r *record) bool {
+	g, b := c.loadGaugesByKey[r.Key], []byte(r.value)
+	if g == nil || len(b) != loadRecordSize || b[0] > 100 {
 		return false
 	}
-	if !g.check.isLocal {
-		c.adoptLoad(g, [loadSize]byte(b), r.since)
+	if !g.check.isLoopback {
+		c.adoptLoad(g, [loadRecordSize]byte(b), r.writtenAt)
 	}
 	return true
 }
 
-func (c *Core) adoptLoad(g *loadGauge, b [loadSize]byte, since time.Time) {
+func (c *Core) adoptLoad(g *loadGauge, b [loadRecordSize]byte, since time.Time) {
 	flagsChanged := g.encode()[1] != b[1]
 	if g.encode() != b {
 		load := health.Load{Percent: uint32(b[0]), Down: b[1]&1 != 0, MaxConn: binary.BigEndian.Uint32(b[2:])}
 		g.damper.Resume(load, b[1]&2 != 0, b[1]&4 != 0, since)
 	}
-	for _, u := range g.check.dependents {
+	for _, u := range g.check.dependentServers {
 		c.state.Loads[u.member()] = c.combinedLoad(u.server)
 		if c.invalidateEntry(u.service); flagsChanged {
 			u.service.recordReadmissionCause(since)
 		}
 	}
 	// The daemon must save the AgentFlags, even if no weight changes.
-	c.changes.Table = true
+	c.changesSinceTick.TableChanged = true
 }
 
 // AgentFlags has, for each load-reporting agent on a real server, the flags by which it keeps
@@ -138,7 +138,7 @@ func (p *checkState) agentKey() string {
 // AgentFlags returns the flags that are in force.
 func (c *Core) AgentFlags() AgentFlags {
 	all := maps.Clone(c.restoredAgentFlags)
-	for _, g := range c.gauges {
+	for _, g := range c.loadGaugesByKey {
 		if flags := g.encode()[1]; flags != 0 {
 			if all == nil {
 				all = AgentFlags{}
@@ -154,19 +154,19 @@ func (c *Core) RestoreAgentFlags(flags AgentFlags) { c.restoredAgentFlags = flag
 
 // restoreLoads puts the agents' saved down and drain flags back into effect for each load that
 // has no record yet. Any peer's record replaces them.
-func (c *Core) resumeLoads(agentFlags AgentFlags, now time.Time) {
+func (c *Core) restoreLoads(agentFlags AgentFlags, now time.Time) {
 	c.restoredAgentFlags = nil
-	for _, g := range c.gauges {
+	for _, g := range c.loadGaugesByKey {
 		value := g.encode()
-		if len(agentFlags) > 0 && value == [loadSize]byte{} {
+		if len(agentFlags) > 0 && value == [loadRecordSize]byte{} {
 			value[1] = agentFlags[g.check.agentKey()] & 7
 		}
 		switch {
-		case value == [loadSize]byte{}:
-		case g.check.isLocal:
+		case value == [loadRecordSize]byte{}:
+		case g.check.isLoopback:
 			c.adoptLoad(g, value, now)
-		case c.store.records[g.key] == nil:
-			c.storeRecord(record{Key: g.key, precedence: precedenceStale, value: string(value[:]), since: now})
+		case c.store.records[g.recordKey] == nil:
+			c.storeRecord(record{Key: g.recordKey, precedence: precedenceStale, value: string(value[:]), writtenAt: now})
 		}
 	}
 }
@@ -175,8 +175,8 @@ func (c *Core) resumeLoads(agentFlags AgentFlags, now time.Time) {
 // may set them again.
 func (c *Core) clearAgentFlags(s health.Selector, now time.Time) {
 	for _, p := range c.checks {
-		for _, g := range p.gauges {
-			if value := g.encode(); value[1] != 0 && slices.ContainsFunc(p.dependents, func(u dependent) bool { return coversMember(s, u.member()) }) {
+		for _, g := range p.loadGauges {
+			if value := g.encode(); value[1] != 0 && slices.ContainsFunc(p.dependentServers, func(u dependentServer) bool { return coversMember(s, u.member()) }) {
 				value[1] = 0
 				c.recordLoad(g, value, now)
 			}
@@ -188,7 +188,7 @@ func (c *Core) clearAgentFlags(s health.Selector, now time.Time) {
 // count.
 func (c *Core) combinedLoad(server *health.Server) (all health.Load) {
 	for _, p := range server.Probes {
-		if g := c.gauges[gaugeKey(c.sharedID(p.ID), server.Weight)]; g != nil {
+		if g := c.loadGaugesByKey[loadRecordKey(c.sharedID(p.ID), server.Weight)]; g != nil {
 			l := g.damper.Load()
 			all.Percent, all.MaxConn = tighterLimit(all.Percent, l.Percent), tighterLimit(all.MaxConn, l.MaxConn)
 			all.Drain, all.Down = all.Drain || l.Drain, all.Down || l.Down

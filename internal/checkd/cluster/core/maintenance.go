@@ -16,19 +16,21 @@ import (
 //
 // A marker's value is "no" if the file's order replaced an exception from a wider drain, and
 // "yes" if it replaced nothing.
-const markPrefix = "file-"
+const fileMarkerPrefix = "file-"
 
-func markSelector(s health.Selector) health.Selector {
-	s.Service.Protocol = markPrefix + s.Service.Protocol
+func fileMarkerSelector(s health.Selector) health.Selector {
+	s.Service.Protocol = fileMarkerPrefix + s.Service.Protocol
 	return s
 }
 
-func (o *Order) isMark() bool { return strings.HasPrefix(o.Selector.Service.Protocol, markPrefix) }
+func (o *Order) isFileMarker() bool {
+	return strings.HasPrefix(o.Selector.Service.Protocol, fileMarkerPrefix)
+}
 
 // findDrainOrder returns the drain order or the maintenance file's marker with exactly this
 // selector, or a zero Order.
 func (c *Core) findDrainOrder(s health.Selector) (o Order) {
-	if r := c.store.records[newOrderRecord(topicDrain, s, "", time.Time{}).Key]; r != nil {
+	if r := c.store.records[newOrderRecord(orderTopicDrain, s, "", time.Time{}).Key]; r != nil {
 		o, _ = r.parseOrder()
 	}
 	return o
@@ -36,8 +38,8 @@ func (c *Core) findDrainOrder(s health.Selector) (o Order) {
 
 // isDrainedByFile reports whether the drain with exactly this selector comes from a file in
 // maintenance_dir, and not from the operator.
-func (c *Core) isFromFile(s health.Selector) bool {
-	mark := c.findDrainOrder(markSelector(s))
+func (c *Core) isDrainedByFile(s health.Selector) bool {
+	mark := c.findDrainOrder(fileMarkerSelector(s))
 	return mark.Value != "" && mark.Serial > c.findDrainOrder(s).Serial
 }
 
@@ -45,14 +47,14 @@ func (c *Core) isFromFile(s health.Selector) bool {
 func (c *Core) BeginMaintenance(server netip.AddrPort, now time.Time) error {
 	var records []record
 	replace := func(s health.Selector, markValue string) {
-		records = append(records, newOrderRecord(topicDrain, s, "yes", now), newOrderRecord(topicDrain, markSelector(s), markValue, now))
+		records = append(records, newOrderRecord(orderTopicDrain, s, "yes", now), newOrderRecord(orderTopicDrain, fileMarkerSelector(s), markValue, now))
 	}
 	whole := health.Selector{Server: server}
 	if _, exists := c.state.Drains[whole]; !exists {
 		replace(whole, "yes")
 	}
 	for _, o := range c.OrdersInForce() {
-		if o.Topic == topicDrain && o.Value == "no" && coversServer(server, o.Selector.Server) {
+		if o.Topic == orderTopicDrain && o.Value == "no" && coversServer(server, o.Selector.Server) {
 			replace(o.Selector, "no")
 		}
 	}
@@ -62,8 +64,8 @@ func (c *Core) BeginMaintenance(server netip.AddrPort, now time.Time) error {
 // AdoptMaintenance records that an existing drain, which version 0.2.0 gave without a marker,
 // comes from a file in maintenance_dir. EndMaintenance can then end it.
 func (c *Core) AdoptMaintenance(server netip.AddrPort, now time.Time) error {
-	if whole := (health.Selector{Server: server}); c.state.Drains[whole] && !c.isFromFile(whole) {
-		return c.publishOrders([]record{newOrderRecord(topicDrain, markSelector(whole), "yes", now)}, now)
+	if whole := (health.Selector{Server: server}); c.state.Drains[whole] && !c.isDrainedByFile(whole) {
+		return c.publishOrders([]record{newOrderRecord(orderTopicDrain, fileMarkerSelector(whole), "yes", now)}, now)
 	}
 	return nil
 }
@@ -73,18 +75,18 @@ func (c *Core) AdoptMaintenance(server netip.AddrPort, now time.Time) error {
 func (c *Core) EndMaintenance(server netip.AddrPort, now time.Time) {
 	for _, mark := range c.Orders() {
 		s := mark.Selector
-		s.Service.Protocol = strings.TrimPrefix(s.Service.Protocol, markPrefix)
+		s.Service.Protocol = strings.TrimPrefix(s.Service.Protocol, fileMarkerPrefix)
 		wroteIt := s == health.Selector{Server: server} || mark.Value == "no" && coversServer(server, s.Server)
-		if !mark.isMark() || mark.Value == "" || !wroteIt {
+		if !mark.isFileMarker() || mark.Value == "" || !wroteIt {
 			continue
 		}
 		former := ""
 		if mark.Value == "no" {
 			former = "no"
 		}
-		if c.isFromFile(s) {
-			c.publishRecord(newOrderRecord(topicDrain, s, former, now), now)
+		if c.isDrainedByFile(s) {
+			c.publishRecord(newOrderRecord(orderTopicDrain, s, former, now), now)
 		}
-		c.publishRecord(newOrderRecord(topicDrain, mark.Selector, "", now), now)
+		c.publishRecord(newOrderRecord(orderTopicDrain, mark.Selector, "", now), now)
 	}
 }

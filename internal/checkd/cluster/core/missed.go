@@ -18,15 +18,15 @@ import (
 
 // UnreachableServersProblem describes the service of which this director cannot reach most
 // healthy servers, or returns "". Such a director should give its clients to the others.
-func (c *Core) BlindReason() string { return c.blindReason }
+func (c *Core) UnreachableServersProblem() string { return c.unreachableServersProblem }
 
-func (c *Core) setMissed(p *checkState, missed bool) {
-	if missed != p.missed {
-		p.missed, c.isBlindnessStale = missed, true
+func (c *Core) setFailingOnlyHere(p *checkState, missed bool) {
+	if missed != p.failsOnlyHere {
+		p.failsOnlyHere, c.isReachabilityStale = missed, true
 	}
 }
 
-func (p *checkState) isMissed() bool { return p.missed }
+func (p *checkState) isFailingOnlyHere() bool { return p.failsOnlyHere }
 
 func (c *Core) hasCheckWhere(server *health.Server, holds func(*checkState) bool) bool {
 	return slices.ContainsFunc(server.Probes, func(p *health.TargetCheck) bool { return holds(c.checksByID[p.ID]) })
@@ -34,52 +34,52 @@ func (c *Core) hasCheckWhere(server *health.Server, holds func(*checkState) bool
 
 // updateServerReachability finds the services with checks that fail only on this director, and
 // decides whether this director counts as unable to reach the real servers.
-func (c *Core) updateBlindness() {
+func (c *Core) updateServerReachability() {
 	for _, s := range c.services {
-		if s.hasMissedCheck {
+		if s.hasLocallyFailingCheck {
 			c.invalidateEntry(s)
 		}
-		s.hasMissedCheck = false
+		s.hasLocallyFailingCheck = false
 	}
 	up, missed, alone := 0, 0, c.isAlone()
 	for _, p := range c.checks {
 		// Without a group, no peer contradicts this director any more.
-		if alone && (p.lostPolls > 0 || p.missed) {
+		if alone && (p.consecutiveLostPolls > 0 || p.failsOnlyHere) {
 			p.resetPolls()
-			p.missed = false
+			p.failsOnlyHere = false
 		}
-		if p.verdictStatus() == health.Up && !p.isLocal {
+		if p.verdictStatus() == health.Up && !p.isLoopback {
 			up++
 		}
-		if p.missed {
+		if p.failsOnlyHere {
 			missed++
-			for _, u := range p.dependents {
-				u.service.hasMissedCheck = true
+			for _, u := range p.dependentServers {
+				u.service.hasLocallyFailingCheck = true
 				c.invalidateEntry(u.service)
 			}
 		}
 	}
-	c.blindReason, c.isBlindnessStale = "", false
+	c.unreachableServersProblem, c.isReachabilityStale = "", false
 	for _, s := range c.services {
-		if s.hasMissedCheck && missed >= min(2, up) && c.blindReason == "" {
-			c.blindReason = c.blindReasonFor(s)
+		if s.hasLocallyFailingCheck && missed >= min(2, up) && c.unreachableServersProblem == "" {
+			c.unreachableServersProblem = c.describeUnreachableServers(s)
 		}
 	}
-	if blind := c.blindReason != ""; blind != c.self.Blind {
-		c.self.Blind = blind
+	if blind := c.unreachableServersProblem != ""; blind != c.self.CannotReachServers {
+		c.self.CannotReachServers = blind
 		c.updateGroup()
 	}
 }
 
 // describeUnreachableServers describes the problem if most of the healthy servers of s fail
 // their checks on this director alone. Otherwise it returns "".
-func (c *Core) blindReasonFor(s *service) string {
+func (c *Core) describeUnreachableServers(s *serviceState) string {
 	up, missed := 0, 0
 	for i := range s.Servers {
 		if c.hasCheckWhere(&s.Servers[i], func(p *checkState) bool { return p.verdictStatus() == health.Down }) {
 			continue
 		}
-		if up++; c.hasCheckWhere(&s.Servers[i], (*checkState).isMissed) {
+		if up++; c.hasCheckWhere(&s.Servers[i], (*checkState).isFailingOnlyHere) {
 			missed++
 		}
 	}
@@ -89,16 +89,16 @@ func (c *Core) blindReasonFor(s *service) string {
 	return fmt.Sprintf("this director cannot reach %d of the %d healthy real servers of %s", missed, up, s.ID.Label())
 }
 
-// interchangeableSchedulers lists the schedulers with which it does not matter which server a new
-// client gets. With sh, dh and mh all directors must choose the same one, and with fo a
-// director must not start to use the standby by itself.
-var interchangeableSchedulers = []string{"rr", "wrr", "lc", "wlc", "sed", "nq", "twos", "ovf", "lblc", "lblcr"}
+// schedulersWithInterchangeableServers lists the schedulers with which it does not matter which
+// server a new client gets. With sh, dh and mh all directors must choose the same one, and with
+// fo a director must not start to use the standby by itself.
+var schedulersWithInterchangeableServers = []string{"rr", "wrr", "lc", "wlc", "sed", "nq", "twos", "ovf", "lblc", "lblcr"}
 
 // avoidLocallyFailingServers gives weight 0 to the servers that fail on this director alone,
 // provided that the servers which pass here have at least half of the weight. The servers stay
 // in the kernel, because they have the copies of other directors' connections.
-func (c *Core) avoidMissedServers(s *service, e *health.Entry) {
-	if !slices.Contains(interchangeableSchedulers, s.Scheduler) {
+func (c *Core) avoidLocallyFailingServers(s *serviceState, e *health.Entry) {
+	if !slices.Contains(schedulersWithInterchangeableServers, s.Scheduler) {
 		return
 	}
 	var missed []*health.Row
@@ -111,7 +111,7 @@ func (c *Core) avoidMissedServers(s *service, e *health.Entry) {
 		}
 		_, forced := c.state.Orders(health.Member{Service: s.ID, Server: row.Addr})
 		switch total += uint64(row.Weight); {
-		case forced != health.Up && c.hasCheckWhere(&s.Servers[at], (*checkState).isMissed):
+		case forced != health.Up && c.hasCheckWhere(&s.Servers[at], (*checkState).isFailingOnlyHere):
 			missed = append(missed, row)
 		case !c.hasCheckWhere(&s.Servers[at], func(p *checkState) bool { return p.lastResult == health.Down }):
 			passing += uint64(row.Weight)

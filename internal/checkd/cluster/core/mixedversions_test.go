@@ -132,7 +132,7 @@ func testReleasedDirectorComesAndGoes(t *testing.T) {
 func testReleasedDirectorHeardByOne(t *testing.T) {
 	w := newWorld(t, 1, 3, boundFarm(1, 1))
 	a, b, old := w.directors[0], w.directors[1], w.directors[2]
-	b.SetContacts([]netip.AddrPort{a.addr})
+	b.SetPeerAddrs([]netip.AddrPort{a.addr})
 	w.downgrade(old)
 	w.run(3 * second)
 	w.dead[server(0, 0)] = true

@@ -10,25 +10,25 @@ import (
 )
 
 const (
-	maxNotes = 1 << 18
-	noteSize = 4
+	maxNotes      = 1 << 18
+	noteValueSize = 4
 )
 
-// A Note records on all directors how often something was done, such as sending an alert.
-type Note struct {
+// A SharedNote records on all directors how often something was done, such as sending an alert.
+type SharedNote struct {
 	Count uint32
-	// At is when the note was written. It is zero if there is no note.
-	At time.Time
+	// WrittenAt is when the note was written. It is zero if there is no note.
+	WrittenAt time.Time
 }
 
 // Note returns the shared count and time that SetNote last stored for a subject, on any
 // director.
-func (c *Core) Note(subject string) Note {
+func (c *Core) Note(subject string) SharedNote {
 	r := c.store.records[recordKey(kindNote, subject)]
 	if r == nil {
-		return Note{}
+		return SharedNote{}
 	}
-	return Note{binary.BigEndian.Uint32([]byte(r.value)), r.since}
+	return SharedNote{binary.BigEndian.Uint32([]byte(r.value)), r.writtenAt}
 }
 
 // SetNote stores a count and the current time for a subject on all directors. It reports false
@@ -61,20 +61,20 @@ const readmissionTolerance = time.Second
 
 func readmissionNoteValue(id health.ServiceID) string {
 	key := recordKey(kindNote, id.String())
-	return string(key.ID[:noteSize])
+	return string(key.ID[:noteValueSize])
 }
 
-func (c *Core) applyNote(r *record) bool {
-	for _, s := range c.slowStartServices[r.value] {
+func (c *Core) applyNoteRecord(r *record) bool {
+	for _, s := range c.slowStartServicesByNote[r.value] {
 		s.hasNewReadmissionNote = true
 		c.invalidateEntry(s)
 	}
-	return len(r.value) == noteSize
+	return len(r.value) == noteValueSize
 }
 
 // recordReadmissionCause records when a drain, a forced verdict or an agent's flag of the
 // service last changed. If that brings a server back, its slow start begins at that time.
-func (s *service) recordReadmissionCause(at time.Time) {
+func (s *serviceState) recordReadmissionCause(at time.Time) {
 	if at.After(s.readmissionCauseAt) {
 		s.readmissionCauseAt = at
 	}
@@ -83,25 +83,25 @@ func (s *service) recordReadmissionCause(at time.Time) {
 // shareSlowStartTimes finds the servers of s that have just come back from a drain, and
 // publishes when. It copies the published times to health.State.Readmitted, so that a slow
 // start is equal on all directors.
-func (c *Core) shareReadmissions(s *service, now time.Time) {
+func (c *Core) shareSlowStartTimes(s *serviceState, now time.Time) {
 	at, changed := cmp.Or(s.readmissionCauseAt, now), s.hasNewReadmissionNote
 	s.readmissionCauseAt, s.hasNewReadmissionNote = time.Time{}, false
-	if s.UpdateReadmissions(&c.state, now); s.SlowStart == 0 || s.hasLocalCheck {
+	if s.UpdateReadmissions(&c.state, now); s.SlowStart == 0 || s.hasLoopbackCheck {
 		return
 	}
 	for i := range s.Servers {
-		m := dependent{s, &s.Servers[i]}.member()
+		m := dependentServer{s, &s.Servers[i]}.member()
 		readmittedAt, noted := c.state.Readmitted[m]
 		isNew := readmittedAt.Equal(now)
 		if keptOut := noted && readmittedAt.IsZero(); keptOut || !isNew && !changed {
 			continue
 		}
 		key := recordKey(kindNote, fmt.Sprint("released ", m.Service, " ", m.Server))
-		if r := c.store.records[key]; isNew && c.isStartupDone && (r == nil || at.Sub(r.since) > readmissionTolerance) {
-			c.publishRecord(record{Key: key, precedence: precedenceNormal, value: readmissionNoteValue(s.ID), since: at}, now)
+		if r := c.store.records[key]; isNew && c.isStartupDone && (r == nil || at.Sub(r.writtenAt) > readmissionTolerance) {
+			c.publishRecord(record{Key: key, precedence: precedenceNormal, value: readmissionNoteValue(s.ID), writtenAt: at}, now)
 		}
 		if r := c.store.records[key]; r != nil {
-			c.state.Readmitted[m] = r.since
+			c.state.Readmitted[m] = r.writtenAt
 			// During the startup, a server without a note was not really readmitted: the peers
 			// would have one.
 		} else if !c.isStartupDone {

@@ -20,10 +20,10 @@ var errTooManyOrders = fmt.Errorf("the cluster remembers %d drains and forced ve
 
 // The two topics of orders, and their values. The empty value cancels an order.
 const (
-	// topicDrain has the value "yes", or "no" as an exception from a wider drain.
-	topicDrain = "drain"
-	// topicForce has the value "up" or "down".
-	topicForce = "force"
+	// orderTopicDrain has the value "yes", or "no" as an exception from a wider drain.
+	orderTopicDrain = "drain"
+	// orderTopicForce has the value "up" or "down".
+	orderTopicForce = "force"
 )
 
 // An Order is an operator's command that holds on all directors.
@@ -64,7 +64,7 @@ func newOrderRecord(topic string, s health.Selector, value string, now time.Time
 	return (&Order{Topic: topic, Selector: s, Value: value, Since: now}).toRecord()
 }
 
-func (r *record) isCancelled() bool { return strings.HasSuffix(r.value, ",") }
+func (r *record) isCancelledOrder() bool { return strings.HasSuffix(r.value, ",") }
 
 func (r *record) parseOrder() (o Order, valid bool) {
 	first, last := strings.Index(r.value, ","), strings.LastIndex(r.value, ",")
@@ -73,17 +73,17 @@ func (r *record) parseOrder() (o Order, valid bool) {
 	}
 	// A bad selector fails the comparison below.
 	s, _ := parseSelector(r.value[first+1 : last])
-	o = Order{r.value[:first], s, r.value[last+1:], r.serial, r.since}
+	o = Order{r.value[:first], s, r.value[last+1:], r.serial, r.writtenAt}
 	return o, o.toRecord() == *r
 }
 
-func (c *Core) applyOrder(r *record) bool {
+func (c *Core) applyOrderRecord(r *record) bool {
 	o, valid := r.parseOrder()
 	if !valid {
 		return false
 	}
-	if o.isMark() {
-		c.changes.Table, c.needsTick = true, true
+	if o.isFileMarker() {
+		c.changesSinceTick.TableChanged, c.needsTick = true, true
 		return true
 	}
 	switch o.Topic + "=" + o.Value {
@@ -102,18 +102,18 @@ func (c *Core) applyOrder(r *record) bool {
 	}
 	for _, s := range c.services {
 		if coversService(o.Selector.Service, s.ID) {
-			s.recordReadmissionCause(r.since)
+			s.recordReadmissionCause(r.writtenAt)
 			c.invalidateEntry(s)
 		}
 	}
-	c.changes.Table, c.needsTick = true, true
+	c.changesSinceTick.TableChanged, c.needsTick = true, true
 	return true
 }
 
 // Orders returns all orders, with the cancelled ones.
 func (c *Core) Orders() (all []Order) {
 	for _, r := range c.store.clusterWideRecords(kindOrder) {
-		// applyOrder has validated the record.
+		// applyOrderRecord has validated the record.
 		o, _ := r.parseOrder()
 		all = append(all, o)
 	}
@@ -123,28 +123,28 @@ func (c *Core) Orders() (all []Order) {
 // OrdersInForce returns the drains, their exceptions and the forced verdicts that hold now. It
 // leaves out cancelled orders and the markers of maintenance files.
 func (c *Core) OrdersInForce() []Order {
-	return slices.DeleteFunc(c.Orders(), func(o Order) bool { return o.Value == "" || o.isMark() })
+	return slices.DeleteFunc(c.Orders(), func(o Order) bool { return o.Value == "" || o.isFileMarker() })
 }
 
-// MemberOrders are the orders that hold for one real server of one service.
-type MemberOrders struct {
-	Drained bool
-	// ByFile is true if a file in some director's maintenance_dir drains the server.
-	ByFile bool
-	Forced health.Status
+// ServerOrders are the orders that hold for one real server of one service.
+type ServerOrders struct {
+	IsDrained bool
+	// IsDrainedByFile is true if a file in some director's maintenance_dir drains the server.
+	IsDrainedByFile bool
+	ForcedStatus    health.Status
 }
 
 // OrdersFor returns the orders that hold for m.
-func (c *Core) OrdersFor(m health.Member) (o MemberOrders) {
-	o.Drained, o.Forced = c.state.Orders(m)
-	o.ByFile = o.Drained && (c.isFromFile(health.Selector{Server: m.Server}) || c.isFromFile(health.Selector{Server: netip.AddrPortFrom(m.Server.Addr(), 0)}))
+func (c *Core) OrdersFor(m health.Member) (o ServerOrders) {
+	o.IsDrained, o.ForcedStatus = c.state.Orders(m)
+	o.IsDrainedByFile = o.IsDrained && (c.isDrainedByFile(health.Selector{Server: m.Server}) || c.isDrainedByFile(health.Selector{Server: netip.AddrPortFrom(m.Server.Addr(), 0)}))
 	return o
 }
 
 // RestoreOrders adds the orders of an earlier run. The peers' newer ones will replace them.
 func (c *Core) RestoreOrders(orders []Order) {
 	for _, o := range orders {
-		if r := o.toRecord(); r.serial <= maxSerial && r.supersedes(c.store.records[r.Key]) {
+		if r := o.toRecord(); r.serial <= maxRecordSerial && r.supersedes(c.store.records[r.Key]) {
 			c.storeRecord(r)
 		}
 	}
@@ -152,20 +152,20 @@ func (c *Core) RestoreOrders(orders []Order) {
 
 // Drain gives the selected servers weight 0.
 func (c *Core) Drain(s health.Selector, now time.Time) error {
-	return c.issueOrder(topicDrain, s, "yes", now)
+	return c.issueOrder(orderTopicDrain, s, "yes", now)
 }
 
-// Enable ends every drain of the selected servers, and clears the flags of their agents.
-func (c *Core) Enable(s health.Selector, now time.Time) error {
+// EnableServers ends every drain of the selected servers, and clears the flags of their agents.
+func (c *Core) EnableServers(s health.Selector, now time.Time) error {
 	c.clearAgentFlags(s, now)
-	if c.splitsDrain(s) {
-		return c.issueOrder(topicDrain, s, "no", now)
+	if c.selectsPartOfDrain(s) {
+		return c.issueOrder(orderTopicDrain, s, "no", now)
 	}
-	err := c.issueOrder(topicDrain, s, "", now)
+	err := c.issueOrder(orderTopicDrain, s, "", now)
 	for _, o := range c.OrdersInForce() {
 		// An exception whose drain has ended is cancelled too.
-		if o.Value == "no" && !c.splitsDrain(o.Selector) {
-			c.publishRecord(newOrderRecord(topicDrain, o.Selector, "", now), now)
+		if o.Value == "no" && !c.selectsPartOfDrain(o.Selector) {
+			c.publishRecord(newOrderRecord(orderTopicDrain, o.Selector, "", now), now)
 		}
 	}
 	return err
@@ -173,7 +173,7 @@ func (c *Core) Enable(s health.Selector, now time.Time) error {
 
 // selectsPartOfDrain reports whether s selects some, but not all, of the servers that an
 // existing drain covers.
-func (c *Core) splitsDrain(s health.Selector) bool {
+func (c *Core) selectsPartOfDrain(s health.Selector) bool {
 	for other, drained := range c.state.Drains {
 		if both, overlap := intersectSelectors(s, other); drained && overlap && both != other {
 			return true
@@ -182,44 +182,44 @@ func (c *Core) splitsDrain(s health.Selector) bool {
 	return false
 }
 
-// Force overrules the checks of the selected servers. The status Unknown ends that.
-func (c *Core) Force(s health.Selector, status health.Status, now time.Time) error {
+// ForceVerdict overrules the checks of the selected servers. The status Unknown ends that.
+func (c *Core) ForceVerdict(s health.Selector, status health.Status, now time.Time) error {
 	if status == health.Unknown {
-		return c.endForce(s, now)
+		return c.endForcedVerdicts(s, now)
 	}
-	return c.issueOrder(topicForce, s, status.String(), now)
+	return c.issueOrder(orderTopicForce, s, status.String(), now)
 }
 
 // endForcedVerdicts cancels the forced verdicts of the servers that s selects. Version 0.2.0
 // knows no exceptions from forced verdicts, so an order that also covers other servers is
 // replaced by one order for each of those.
-func (c *Core) endForce(s health.Selector, now time.Time) error {
+func (c *Core) endForcedVerdicts(s health.Selector, now time.Time) error {
 	var wider []health.Selector
 	for _, o := range c.OrdersInForce() {
-		if both, overlap := intersectSelectors(s, o.Selector); o.Topic == topicForce && overlap && both != o.Selector {
+		if both, overlap := intersectSelectors(s, o.Selector); o.Topic == orderTopicForce && overlap && both != o.Selector {
 			wider = append(wider, o.Selector)
 		}
 	}
 	var records []record
 	for _, service := range c.services {
 		for i := 0; i < len(service.Servers) && len(wider) > 0; i++ {
-			m := dependent{service, &service.Servers[i]}.member()
+			m := dependentServer{service, &service.Servers[i]}.member()
 			if !coversMember(s, m) && slices.ContainsFunc(wider, func(w health.Selector) bool { return coversMember(w, m) }) {
-				records = append(records, newOrderRecord(topicForce, health.Selector(m), c.OrdersFor(m).Forced.String(), now))
+				records = append(records, newOrderRecord(orderTopicForce, health.Selector(m), c.OrdersFor(m).ForcedStatus.String(), now))
 			}
 		}
 	}
 	// A directly routed server of a firewall mark has port 0. Its new order may therefore have
 	// the same selector as a wider one, which must then not be cancelled.
 	for _, w := range wider {
-		if cancel := newOrderRecord(topicForce, w, "", now); !slices.ContainsFunc(records, func(r record) bool { return r.Key == cancel.Key }) {
+		if cancel := newOrderRecord(orderTopicForce, w, "", now); !slices.ContainsFunc(records, func(r record) bool { return r.Key == cancel.Key }) {
 			records = append(records, cancel)
 		}
 	}
 	if err := c.publishOrders(records, now); err != nil {
 		return err
 	}
-	return c.issueOrder(topicForce, s, "", now)
+	return c.issueOrder(orderTopicForce, s, "", now)
 }
 
 // issueOrder makes a drain or a forced verdict hold for all servers that s selects. Where
@@ -233,7 +233,7 @@ func (c *Core) issueOrder(topic string, s health.Selector, value string, now tim
 	var cancelled, added []record
 	// A cancellation is recorded too while a director is absent, because that one may hold the
 	// order.
-	if value != "" || len(c.peers) < len(c.contacts) {
+	if value != "" || len(c.peers) < len(c.candidatePeerAddrs) {
 		added = append(added, order(s, value))
 	}
 	for _, old := range c.OrdersInForce() {
@@ -243,7 +243,7 @@ func (c *Core) issueOrder(topic string, s health.Selector, value string, now tim
 			cancelled = append(cancelled, order(both, ""))
 		// An old order with the same value counts too if it comes from a maintenance file,
 		// because removing the file may bring an earlier exception back.
-		case both != s && value != "" && (old.Value != value || c.isFromFile(old.Selector)):
+		case both != s && value != "" && (old.Value != value || c.isDrainedByFile(old.Selector)):
 			added = append(added, order(both, value))
 		}
 	}
@@ -255,7 +255,7 @@ func (c *Core) issueOrder(topic string, s health.Selector, value string, now tim
 func (c *Core) publishOrders(records []record, now time.Time) error {
 	added := 0
 	for _, r := range records {
-		if !r.isCancelled() && c.store.records[r.Key] == nil {
+		if !r.isCancelledOrder() && c.store.records[r.Key] == nil {
 			added++
 		}
 	}

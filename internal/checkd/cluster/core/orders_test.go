@@ -8,11 +8,17 @@ import (
 	"saru/health"
 )
 
-func forceUp(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Up, now) }
+func forceUp(c *Core, s health.Selector, now time.Time) error {
+	return c.ForceVerdict(s, health.Up, now)
+}
 
-func forceDown(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Down, now) }
+func forceDown(c *Core, s health.Selector, now time.Time) error {
+	return c.ForceVerdict(s, health.Down, now)
+}
 
-func unforce(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Unknown, now) }
+func unforce(c *Core, s health.Selector, now time.Time) error {
+	return c.ForceVerdict(s, health.Unknown, now)
+}
 
 func addFile(c *Core, s health.Selector, now time.Time) error {
 	return c.BeginMaintenance(s.Server, now)
@@ -48,7 +54,7 @@ func (w *world) orderAnywhere(give func(*Core, health.Selector, time.Time) error
 func (w *world) members() (all []health.Member) {
 	for _, s := range w.directors[0].services {
 		for i := range s.Servers {
-			all = append(all, dependent{s, &s.Servers[i]}.member())
+			all = append(all, dependentServer{s, &s.Servers[i]}.member())
 		}
 	}
 	return all
@@ -60,12 +66,12 @@ func TestLatestOfOverlappingForcedVerdictsWins(t *testing.T) {
 		forced := map[health.Member]health.Status{}
 		for range 60 {
 			s, status := w.randomSelector(), health.Status(w.IntN(3))
-			w.orderAnywhere(func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, status, now) }, s)
+			w.orderAnywhere(func(c *Core, s health.Selector, now time.Time) error { return c.ForceVerdict(s, status, now) }, s)
 			for _, m := range w.members() {
 				if coversMember(s, m) {
 					forced[m] = status
 				}
-				if got := w.directors[0].OrdersFor(m).Forced; got != forced[m] {
+				if got := w.directors[0].OrdersFor(m).ForcedStatus; got != forced[m] {
 					t.Fatalf("seed %d: after forcing %v to %v, %v is %v", seed, s, status, m, got)
 				}
 			}
@@ -74,7 +80,7 @@ func TestLatestOfOverlappingForcedVerdictsWins(t *testing.T) {
 }
 
 // A file comes and goes, among the operator's drains before it and during it.
-func TestMaintenanceFileKeepsTheOperatorsOrders(t *testing.T) {
+func TestMaintenanceFileDoesNotUndoTheOperatorsDrains(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newWorld(t, seed, 2, overlappingFarm())
 		drained := map[health.Member]bool{}
@@ -83,7 +89,7 @@ func TestMaintenanceFileKeepsTheOperatorsOrders(t *testing.T) {
 			if drain {
 				w.orderAnywhere((*Core).Drain, s)
 			} else {
-				w.orderAnywhere((*Core).Enable, s)
+				w.orderAnywhere((*Core).EnableServers, s)
 			}
 			for _, m := range w.members() {
 				if coversMember(s, m) {
@@ -102,7 +108,7 @@ func TestMaintenanceFileKeepsTheOperatorsOrders(t *testing.T) {
 			// Another director may have the file too.
 			w.orderAnywhere(addFile, file)
 			for _, m := range w.members() {
-				if got := w.directors[0].OrdersFor(m).Drained; got != (drained[m] || coversMember(file, m)) {
+				if got := w.directors[0].OrdersFor(m).IsDrained; got != (drained[m] || coversMember(file, m)) {
 					t.Fatalf("seed %d: with a file for %v, the drain of %v is %t", seed, file.Server, m, got)
 				}
 			}
@@ -111,7 +117,7 @@ func TestMaintenanceFileKeepsTheOperatorsOrders(t *testing.T) {
 			}
 			w.orderAnywhere(removeFile, file)
 			for _, m := range w.members() {
-				if got := w.directors[0].OrdersFor(m).Drained; got != drained[m] {
+				if got := w.directors[0].OrdersFor(m).IsDrained; got != drained[m] {
 					t.Fatalf("seed %d: after a file for %v, the drain of %v is %t: %v", seed, file.Server, m, got, w.directors[0].OrdersInForce())
 				}
 			}
@@ -133,7 +139,7 @@ func TestOperatorOverrulesAnAgent(t *testing.T) {
 		w.output = ""
 		w.run(3 * second)
 		w.expectWeights(0, "[0]")
-		w.orderAnywhere((*Core).Enable, health.Selector{Server: server(0, 0)})
+		w.orderAnywhere((*Core).EnableServers, health.Selector{Server: server(0, 0)})
 		w.expectWeights(0, "[1]")
 	}
 }
@@ -152,7 +158,7 @@ func TestAgentDrainSurvivesReloadsAndRestarts(t *testing.T) {
 			for _, d := range w.directors {
 				d.config = next
 			}
-			w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+			w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(IdentifyConfig(next), now) })
 			w.run(5 * second)
 		}
 		for _, d := range w.directors {
@@ -167,7 +173,7 @@ func TestAgentDrainSurvivesReloadsAndRestarts(t *testing.T) {
 	})
 }
 
-func TestAnotherDirectorReadsTheAgentWhenTheWriterCannot(t *testing.T) {
+func TestAnotherDirectorPublishesTheLoadWhenTheElectedOneCannotReadIt(t *testing.T) {
 	for name, hinder := range map[string]func(*director){
 		"unable":  func(d *director) { d.unable = true },
 		"cut off": func(d *director) { d.misses = allServers },
@@ -201,10 +207,10 @@ func TestDirectorThatMissedAReloadReloadsLater(t *testing.T) {
 			late.side, late.config = 1, next
 		}
 		w.run(2 * second)
-		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(IdentifyConfig(next), now) })
 		w.run(8 * second)
 		late.side, late.config = 0, next
-		w.expectWeights(rereadInterval+second, "[1 1 1]")
+		w.expectWeights(configRereadInterval+second, "[1 1 1]")
 	}
 }
 
@@ -219,7 +225,7 @@ func TestSlowStartAfterADrainIsEqualOnDirectorsThatWereCutOff(t *testing.T) {
 	w.run(second)
 	// This director sees the end of the drain late.
 	w.directors[2].side = 2
-	w.giveOrder(w.directors[0], (*Core).Enable, one)
+	w.giveOrder(w.directors[0], (*Core).EnableServers, one)
 	w.run(22 * second)
 	w.forbidOtherWeights("[30 100]", w.directors[0])
 	w.heal()
@@ -227,7 +233,8 @@ func TestSlowStartAfterADrainIsEqualOnDirectorsThatWereCutOff(t *testing.T) {
 	w.expectWeights(0, "[30 100]")
 }
 
-// Both directors have the file. The one of version 0.2.0 sees it last, and is upgraded before it goes.
+// Both directors have the file. The one of version 0.2.0 sees it last, and is upgraded before
+// it goes.
 func TestMaintenanceEndsAfterAnUpgrade(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	a, b, file := w.directors[0], w.directors[1], health.Selector{Server: server(0, 0)}

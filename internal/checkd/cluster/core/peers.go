@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// MaxContacts bounds the addresses of other directors.
-	MaxContacts = 64
+	// MaxPeerAddrs bounds the addresses of other directors.
+	MaxPeerAddrs = 64
 
 	// maxEchoAge is the replay window: a datagram is accepted only if it echoes a timestamp
 	// that this director sent at most so long ago.
@@ -28,27 +28,27 @@ type peer struct {
 	lastStamp   Stamp
 	lastHeardAt time.Time
 
-	// outbox is the datagram that is being filled.
-	outbox []byte
+	// pendingDatagram is the datagram that is being filled.
+	pendingDatagram []byte
 	// syncedPages marks the pages whose checksums have been equal on both directors at least
 	// once.
-	syncedPages [pageCount]bool
+	syncedPages [storePageCount]bool
 	// requestedBuckets are the store's buckets whose records the peer has asked for and not
 	// yet been sent.
-	requestedBuckets []int
-	lastPushAt       time.Time
+	requestedBuckets  []int
+	lastRecordBatchAt time.Time
 }
 
 func newPeer(addr netip.AddrPort) *peer {
 	return &peer{addr: addr, hashSeed: hash64([]byte(addr.String()))}
 }
 
-// SetContacts sets the addresses at which other directors may run.
-func (c *Core) SetContacts(addrs []netip.AddrPort) {
-	c.contacts = nil
+// SetPeerAddrs sets the addresses at which other directors may run.
+func (c *Core) SetPeerAddrs(addrs []netip.AddrPort) {
+	c.candidatePeerAddrs = nil
 	for _, a := range addrs {
-		if a != c.Addr && !slices.Contains(c.contacts, a) && len(c.contacts) < MaxContacts {
-			c.contacts = append(c.contacts, a)
+		if a != c.Addr && !slices.Contains(c.candidatePeerAddrs, a) && len(c.candidatePeerAddrs) < MaxPeerAddrs {
+			c.candidatePeerAddrs = append(c.candidatePeerAddrs, a)
 		}
 	}
 }
@@ -64,21 +64,21 @@ func (c *Core) findPeer(addr netip.AddrPort) *peer {
 
 // Receive handles an authentic datagram.
 func (c *Core) Receive(from netip.AddrPort, datagram []byte, now time.Time) {
-	c.counters.Received++
-	m := &c.inbox
+	c.counters.DatagramsReceived++
+	m := &c.parsedMessage
 	err := m.Parse(datagram)
 	switch age := now.Sub(c.startedAt) - m.Echo.Uptime; {
-	case errors.Is(err, errVersion):
+	case errors.Is(err, errUnknownVersion):
 		c.CountDrop("version")
 	case err != nil:
 		c.CountDrop("malformed")
-	case !slices.Contains(c.contacts, from) || m.Sent.Run == c.Run:
+	case !slices.Contains(c.candidatePeerAddrs, from) || m.Sent.Run == c.Incarnation:
 		c.CountDrop("stranger")
 	// A datagram without an echo is a hello. It may be a replay, so it gets a heartbeat in
 	// answer but changes no state.
 	case m.Echo.Run == 0:
 		c.sendDatagram(from, c.buildHeartbeat().Append(c.buildHeader(m.Sent, now).Append(nil)))
-	case m.Echo.Run != c.Run || age < 0 || age > maxEchoAge:
+	case m.Echo.Run != c.Incarnation || age < 0 || age > maxEchoAge:
 		c.CountDrop("stale")
 	default:
 		c.handleMessage(from, m, now)
@@ -105,16 +105,16 @@ func (c *Core) handleMessage(from netip.AddrPort, m *Message, now time.Time) {
 		c.mergeRecord(p, r, now)
 	}
 	for _, b := range m.Questions {
-		c.answerQuestion(p, b, now)
+		c.answerPollQuestion(p, b, now)
 	}
 	for _, b := range m.Answers {
-		c.handleAnswer(p, b, now)
+		c.handlePollAnswer(p, b, now)
 	}
 	for _, r := range m.CountRequests {
 		c.queueCountRequest(p, r)
 	}
-	for _, n := range m.Counts {
-		c.handleCount(p, n)
+	for _, n := range m.ConnCounts {
+		c.handleConnCount(p, n)
 	}
 	for i := range m.Pulls {
 		c.handlePull(p, &m.Pulls[i])
@@ -140,9 +140,9 @@ func (c *Core) handleHeartbeat(p *peer, h *Heartbeat) {
 	p.Heartbeat = *h
 	p.Name = printable.Line(h.Name, '?')
 	for page, sum := range h.Sums {
-		p.syncedPages[page] = p.syncedPages[page] || c.sharesPage(p, page) && sum == c.store.pageSums[page]
+		p.syncedPages[page] = p.syncedPages[page] || c.sharesPage(p, page) && sum == c.store.pageChecksums[page]
 	}
-	if old.Config != h.Config || old.Next != h.Next || old.Blind != h.Blind {
+	if old.Config != h.Config || old.PendingConfig != h.PendingConfig || old.CannotReachServers != h.CannotReachServers {
 		c.trackPeerReload(&old, h)
 		c.updateGroup()
 	}
@@ -159,7 +159,7 @@ func (c *Core) expirePeers(now time.Time) {
 // sendHellos sends an empty datagram to each known director that has not been heard lately.
 // The answer echoes its timestamp, which lets the two exchange heartbeats.
 func (c *Core) sendHellos(now time.Time) {
-	for _, addr := range c.contacts {
+	for _, addr := range c.candidatePeerAddrs {
 		if p := c.findPeer(addr); p == nil || now.Sub(p.lastHeardAt) > peerTimeout/2 {
 			c.sendDatagram(addr, c.buildHeader(Stamp{}, now).Append(c.itemBuffer[:0]))
 		}
@@ -173,35 +173,35 @@ func (c *Core) sendHeartbeats(now time.Time) {
 }
 
 func (c *Core) buildHeartbeat() *Heartbeat {
-	c.self.Settled, c.self.Sums = c.isStartupDone, c.store.pageSums
+	c.self.Settled, c.self.Sums = c.isStartupDone, c.store.pageChecksums
 	return &c.self.Heartbeat
 }
 
 func (c *Core) buildHeader(echo Stamp, now time.Time) Header {
-	return Header{Sent: Stamp{Run: c.Run, Uptime: now.Sub(c.startedAt)}, Echo: echo}
+	return Header{Sent: Stamp{Run: c.Incarnation, Uptime: now.Sub(c.startedAt)}, Echo: echo}
 }
 
 // queueItem adds an item to the next datagram for p. It takes over the item's memory.
 func (c *Core) queueItem(p *peer, item []byte, now time.Time) {
-	if len(p.outbox)+len(item) > MaxDatagram {
-		c.flushOutbox(p, now)
+	if len(p.pendingDatagram)+len(item) > MaxDatagramSize {
+		c.sendPendingDatagram(p, now)
 	}
-	if len(p.outbox) == 0 {
-		// This only reserves room for the header, which flushOutbox fills in.
-		p.outbox = Header{}.Append(p.outbox)
+	if len(p.pendingDatagram) == 0 {
+		// This only reserves room for the header, which sendPendingDatagram fills in.
+		p.pendingDatagram = Header{}.Append(p.pendingDatagram)
 	}
-	p.outbox, c.itemBuffer, c.needsTick = append(p.outbox, item...), item, true
+	p.pendingDatagram, c.itemBuffer, c.needsTick = append(p.pendingDatagram, item...), item, true
 }
 
-func (c *Core) flushOutbox(p *peer, now time.Time) {
-	if len(p.outbox) > 0 {
-		c.buildHeader(p.lastStamp, now).Append(p.outbox[:0])
-		c.sendDatagram(p.addr, p.outbox)
-		p.outbox = p.outbox[:0]
+func (c *Core) sendPendingDatagram(p *peer, now time.Time) {
+	if len(p.pendingDatagram) > 0 {
+		c.buildHeader(p.lastStamp, now).Append(p.pendingDatagram[:0])
+		c.sendDatagram(p.addr, p.pendingDatagram)
+		p.pendingDatagram = p.pendingDatagram[:0]
 	}
 }
 
 func (c *Core) sendDatagram(to netip.AddrPort, datagram []byte) {
-	c.counters.Sent++
+	c.counters.DatagramsSent++
 	c.Send(to, datagram)
 }

@@ -15,9 +15,9 @@ const (
 	maxLostPolls    = 3
 	lostPollBackoff = 10 * time.Second
 
-	// maxRepeatedQuestions bounds the polls that repeat their questions in one heartbeat
+	// maxPollResendsPerHeartbeat bounds the polls that repeat their questions in one heartbeat
 	// interval.
-	maxRepeatedQuestions = 2048
+	maxPollResendsPerHeartbeat = 2048
 )
 
 // A poll asks all voters whether their latest result of a check agrees with this director's. A
@@ -28,12 +28,12 @@ type poll struct {
 	check *checkState
 	round uint32
 	// proposesUp is true if this director asks to declare the server up, and false for down.
-	passed   bool
-	deadline time.Time
-	answers  map[netip.AddrPort]Ballot
+	proposesUp    bool
+	deadline      time.Time
+	answersByPeer map[netip.AddrPort]Ballot
 }
 
-func (v *poll) isOpen() bool { return v.check.poll == v }
+func (v *poll) isOpen() bool { return v.check.openPoll == v }
 
 // pollTimeout is how long a poll waits for the peers' answers. A peer may have to finish a run
 // of the check that is under way and then make a new one, and datagrams may be lost.
@@ -42,30 +42,30 @@ func (p *checkState) pollTimeout() time.Duration { return 2*p.Check.Timeout + pe
 // openPollIfNeeded asks the peers to vote if this director's results contradict the verdict,
 // or if the verdict is a failure that no second director has confirmed yet.
 func (c *Core) openPollIfNeeded(p *checkState, now time.Time) {
-	confirms := c.hasLoneVerdict(p) && len(c.voters) > 1 && !p.isLocal
-	if p.finding == health.Unknown || p.finding == p.verdictStatus() && !confirms || p.poll != nil || now.Before(p.nextPollAt) || !c.isStartupDone {
+	confirms := c.hasUnconfirmedFailure(p) && len(c.voters) > 1 && !p.isLoopback
+	if p.localStatus == health.Unknown || p.localStatus == p.verdictStatus() && !confirms || p.openPoll != nil || now.Before(p.nextPollAt) || !c.isStartupDone {
 		return
 	}
-	if p.isLocal {
+	if p.isLoopback {
 		c.decideVerdict(p, 1, 0, now)
 		return
 	}
-	c.lastRound++
-	v := &poll{p, c.lastRound, p.finding == health.Up, now.Add(p.pollTimeout()), map[netip.AddrPort]Ballot{}}
-	if p.poll = v; len(c.voters) > 1 {
-		c.counters.Votes++
+	c.lastRequestNumber++
+	v := &poll{p, c.lastRequestNumber, p.localStatus == health.Up, now.Add(p.pollTimeout()), map[netip.AddrPort]Ballot{}}
+	if p.openPoll = v; len(c.voters) > 1 {
+		c.counters.PollsOpened++
 	}
-	if c.tally(v, now); v.isOpen() {
-		c.polls = append(c.polls, v)
-		c.sendQuestions(v, now)
+	if c.tallyPoll(v, now); v.isOpen() {
+		c.openPolls = append(c.openPolls, v)
+		c.sendPollQuestions(v, now)
 	}
 }
 
-// sendQuestions asks the voters that have not answered yet.
-func (c *Core) sendQuestions(v *poll, now time.Time) {
+// sendPollQuestions asks the voters that have not answered yet.
+func (c *Core) sendPollQuestions(v *poll, now time.Time) {
 	for _, p := range c.voters {
-		if _, answered := v.answers[p.addr]; !answered && p != c.self {
-			c.queueItem(p, Ballot{Probe: v.check.sharedID, Round: v.round, Passed: v.passed}.AppendQuestion(c.itemBuffer[:0]), now)
+		if _, answered := v.answersByPeer[p.addr]; !answered && p != c.self {
+			c.queueItem(p, Ballot{Probe: v.check.sharedID, Round: v.round, Passed: v.proposesUp}.AppendQuestion(c.itemBuffer[:0]), now)
 		}
 	}
 }
@@ -73,25 +73,25 @@ func (c *Core) sendQuestions(v *poll, now time.Time) {
 // advancePolls applies deadlines and changes of the group to the open polls, and repeats their
 // questions.
 func (c *Core) advancePolls(now time.Time) {
-	c.polls = slices.DeleteFunc(c.polls, func(v *poll) bool { return !v.isOpen() })
-	for _, v := range c.polls {
-		if c.tally(v, now); v.isOpen() && c.random.IntN(len(c.polls)) < maxRepeatedQuestions {
-			c.sendQuestions(v, now)
+	c.openPolls = slices.DeleteFunc(c.openPolls, func(v *poll) bool { return !v.isOpen() })
+	for _, v := range c.openPolls {
+		if c.tallyPoll(v, now); v.isOpen() && c.random.IntN(len(c.openPolls)) < maxPollResendsPerHeartbeat {
+			c.sendPollQuestions(v, now)
 		}
 	}
 }
 
-// answerQuestion replies with this director's latest result. If that result contradicts the
+// answerPollQuestion replies with this director's latest result. If that result contradicts the
 // question, the server may just have changed, so the check runs at once. The asker repeats a
 // question that gets no reply.
-func (c *Core) answerQuestion(from *peer, b Ballot, now time.Time) {
+func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 	switch p := c.findCheck(b.Probe); {
 	case p == nil:
 		c.CountDrop("other_config")
-	case b.Unable:
-		p.markAbsentReader(from, now)
-	case p.isUnrunnable() || p.isLocal || p.isAgent():
-		b.Unable = true
+	case b.CannotRunCheck:
+		p.markPeerUnableToReadLoad(from, now)
+	case p.isUnrunnable() || p.isLoopback || p.isAgent():
+		b.CannotRunCheck = true
 		c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
 	default:
 		// A run that has just begun to hang leaves an old pass, which must not outvote a failure.
@@ -101,7 +101,7 @@ func (c *Core) answerQuestion(from *peer, b Ballot, now time.Time) {
 		}
 		recent := now.Sub(p.lastResultAt) <= validFor+2*heartbeatInterval
 		if !agrees || !recent {
-			c.RunNow(p.TargetCheck)
+			c.RunCheckNow(p.TargetCheck)
 		}
 		if b.Passed = p.lastResult == health.Up; recent {
 			c.queueItem(from, b.AppendAnswer(c.itemBuffer[:0]), now)
@@ -109,10 +109,10 @@ func (c *Core) answerQuestion(from *peer, b Ballot, now time.Time) {
 	}
 }
 
-func (c *Core) handleAnswer(from *peer, b Ballot, now time.Time) {
-	if p := c.findCheck(b.Probe); p != nil && p.poll != nil && p.poll.round == b.Round {
-		p.poll.answers[from.addr] = b
-		c.tally(p.poll, now)
+func (c *Core) handlePollAnswer(from *peer, b Ballot, now time.Time) {
+	if p := c.findCheck(b.Probe); p != nil && p.openPoll != nil && p.openPoll.round == b.Round {
+		p.openPoll.answersByPeer[from.addr] = b
+		c.tallyPoll(p.openPoll, now)
 	}
 }
 
@@ -120,9 +120,9 @@ func (c *Core) handleAnswer(from *peer, b Ballot, now time.Time) {
 // cannot run the check abstain, and so do those that are silent after the deadline.
 func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 	for _, p := range c.voters {
-		switch answer, answered := v.answers[p.addr]; {
-		case p == c.self, answer.Unable:
-		case answered && answer.Passed == v.passed:
+		switch answer, answered := v.answersByPeer[p.addr]; {
+		case p == c.self, answer.CannotRunCheck:
+		case answered && answer.Passed == v.proposesUp:
 			yes++
 		case answered:
 			no++
@@ -136,33 +136,33 @@ func (c *Core) countVotes(v *poll, now time.Time) (yes, no, awaited int) {
 // tallyPoll counts the votes, and closes the poll once its outcome is certain. A director that
 // cannot reach the real servers changes no verdict: it polls only to learn whether the others
 // still disagree with it.
-func (c *Core) tally(v *poll, now time.Time) {
+func (c *Core) tallyPoll(v *poll, now time.Time) {
 	p, isVoter := v.check, slices.Contains(c.voters, c.self)
 	yes, no, awaited := c.countVotes(v, now)
-	vetoed := !v.passed && c.mayOldOwnersUndoFailure(v, now)
+	vetoed := !v.proposesUp && c.mayOlderReleaseUndoFailure(v, now)
 	switch {
 	case awaited > 0 && (vetoed || yes <= no+awaited && no <= yes+awaited):
 		// The missing answers could still change the outcome, so the poll stays open.
-	case vetoed, yes < no, yes == no && !(isVoter && v.passed && c.doesPassWinTie(p)):
+	case vetoed, yes < no, yes == no && !(isVoter && v.proposesUp && c.doesPassWinTie(p)):
 		// The poll is lost, and the verdict stays. If this director keeps being outvoted on a
 		// failure, the check counts as failing here alone.
-		p.poll = nil
-		if p.lostPolls++; p.lostPolls >= maxLostPolls {
+		p.openPoll = nil
+		if p.consecutiveLostPolls++; p.consecutiveLostPolls >= maxLostPolls {
 			p.nextPollAt = now.Add(lostPollBackoff)
-			c.setMissed(p, !v.passed && p.verdictStatus() == health.Up)
+			c.setFailingOnlyHere(p, !v.proposesUp && p.verdictStatus() == health.Up)
 		}
-	case !isVoter, p.finding == p.verdictStatus() && (yes == 1 || !c.hasLoneVerdict(p)):
+	case !isVoter, p.localStatus == p.verdictStatus() && (yes == 1 || !c.hasUnconfirmedFailure(p)):
 		// The poll is won, but there is nothing to write. A director that is no voter decides
 		// nothing, and an unchanged verdict is written again only when a second director first
 		// confirms a failure.
 		p.resetPolls()
-	case !v.passed && c.advanceIsolationGuard(p, now):
+	case !v.proposesUp && c.advanceIsolationGuard(p, now):
 		// The failure may be this director's own, so the poll stays open until its network
 		// is seen to work.
 		c.holdBackFailure(p, now)
 	default:
 		// The poll is won, and the finding becomes the verdict.
-		p.poll = nil
+		p.openPoll = nil
 		c.decideVerdict(p, yes, no, now)
 	}
 }
@@ -172,18 +172,18 @@ func (c *Core) tally(v *poll, now time.Time) {
 // its two owners, the voters with the highest rendezvous scores. The server would flap if the
 // majority insisted, so the verdict stays up, and the check counts as failing locally on the
 // majority.
-func (c *Core) mayOldOwnersUndoFailure(v *poll, now time.Time) (hasOldOwner bool) {
-	if !c.usesExactIDs {
+func (c *Core) mayOlderReleaseUndoFailure(v *poll, now time.Time) (hasOldOwner bool) {
+	if !c.usesOlderReleaseIDs {
 		return false
 	}
 	id := v.check.sharedID
 	byScore := slices.SortedFunc(slices.Values(c.voters), func(a, b *peer) int { return cmp.Compare(b.rendezvousScore(id), a.rendezvousScore(id)) })
 	for _, owner := range byScore[:min(2, len(byScore))] {
-		answer, answered := v.answers[owner.addr]
-		if passes := answer.Passed && !answer.Unable; owner == c.self || !passes && (answered || !now.Before(v.deadline)) {
+		answer, answered := v.answersByPeer[owner.addr]
+		if passes := answer.Passed && !answer.CannotRunCheck; owner == c.self || !passes && (answered || !now.Before(v.deadline)) {
 			return false
 		}
-		hasOldOwner = hasOldOwner || !owner.ChecksAll
+		hasOldOwner = hasOldOwner || !owner.RunsAllChecks
 	}
 	return hasOldOwner
 }
@@ -193,17 +193,19 @@ func (c *Core) mayOldOwnersUndoFailure(v *poll, now time.Time) (hasOldOwner bool
 // servers then become up, and the directors that do not reach them report that they cannot
 // reach the real servers.
 func (c *Core) doesPassWinTie(p *checkState) bool {
-	needed := func(u dependent) bool { return !c.hasUndisputedServer(u.service) }
-	return p.verdictStatus() == health.Unknown || c.hasLoneVerdict(p) || p.lostPolls >= maxLostPolls-1 && slices.ContainsFunc(p.dependents, needed)
+	needed := func(u dependentServer) bool { return !c.hasServerUpByMajority(u.service) }
+	return p.verdictStatus() == health.Unknown || c.hasUnconfirmedFailure(p) || p.consecutiveLostPolls >= maxLostPolls-1 && slices.ContainsFunc(p.dependentServers, needed)
 }
 
-func (c *Core) hasUndisputedServer(s *service) bool {
+func (c *Core) hasServerUpByMajority(s *serviceState) bool {
 	return slices.ContainsFunc(s.Servers, func(server health.Server) bool {
-		row, _ := s.entry.Row(server.Addr)
-		return row.Weight > 0 && !c.hasCheckWhere(&server, func(p *checkState) bool { return p.verdictStatus() == health.Down || p.isDisputed })
+		row, _ := s.tableEntry.Row(server.Addr)
+		return row.Weight > 0 && !c.hasCheckWhere(&server, func(p *checkState) bool { return p.verdictStatus() == health.Down || p.isVerdictTied })
 	})
 }
 
 // resetPolls closes the check's open poll, and clears the count of lost polls and the wait
 // that they caused.
-func (p *checkState) resetPolls() { p.poll, p.lostPolls, p.nextPollAt = nil, 0, time.Time{} }
+func (p *checkState) resetPolls() {
+	p.openPoll, p.consecutiveLostPolls, p.nextPollAt = nil, 0, time.Time{}
+}

@@ -12,7 +12,7 @@ import (
 
 func allBlind(directors ...*director) func() bool {
 	return func() bool {
-		return !slices.ContainsFunc(directors, func(d *director) bool { return d.BlindReason() == "" })
+		return !slices.ContainsFunc(directors, func(d *director) bool { return d.UnreachableServersProblem() == "" })
 	}
 }
 
@@ -46,7 +46,7 @@ func TestPollOnAHangingServerAddsNoDelay(t *testing.T) {
 	})
 }
 
-func TestBlindDirectorCannotKeepAServiceDown(t *testing.T) {
+func TestDirectorThatCannotReachServersCannotKeepAServiceDown(t *testing.T) {
 	for name, outage := range map[string]func(w *world, blind, other *director){
 		"it boots first": func(w *world, blind, other *director) {
 			for _, d := range w.directors {
@@ -74,7 +74,7 @@ func TestBlindDirectorCannotKeepAServiceDown(t *testing.T) {
 	}
 }
 
-func TestTiedServerStaysDownWhileAnotherServerWorks(t *testing.T) {
+func TestServerWithATiedVoteStaysDownWhileAnotherServerWorks(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 2))
 	w.dead[server(0, 0)] = true
 	w.expectWeights(4*second, "[0 1]")
@@ -126,19 +126,19 @@ func TestDirectorWhoseReloadFailsLeavesTheGroup(t *testing.T) {
 		d.config = next
 	}
 	odd.failsReloads = true
-	w.deliverInput(odd, func(now time.Time) { odd.PrepareReload(Identify(next), now) })
+	w.deliverInput(odd, func(now time.Time) { odd.PrepareReload(IdentifyConfig(next), now) })
 	w.run(15 * second)
 	for i := range 6 {
 		w.dead[server(0, i)] = true
 	}
 	w.expectWeights(5*second, "[0 0 0 0 0 0 1 1 1 1 1 1]")
-	if !odd.Status().Peers[0].OtherConfig {
+	if !odd.Status().Peers[0].HasOtherConfig {
 		t.Errorf("the status hides the other configuration: %+v", odd.Status())
 	}
 }
 
 // Nobody can contradict the only director that runs a check, so its verdicts are lone.
-func TestOnlyCheckingDirectorCannotTakeOutTheLastServer(t *testing.T) {
+func TestSoleDirectorAbleToRunACheckCannotTakeOutTheLastServer(t *testing.T) {
 	forEachClusterSize(t, farm(1, 4), []int{2, 5}, func(w *world) {
 		for _, d := range w.directors[1:] {
 			d.unable = true

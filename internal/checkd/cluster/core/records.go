@@ -6,10 +6,10 @@ import (
 )
 
 const (
-	// A peer that has asked for the records of differing buckets gets about pushBatchSize of
-	// them in each pushInterval.
-	pushInterval  = 20 * time.Millisecond
-	pushBatchSize = 1024
+	// A peer that has asked for the records of differing buckets gets about recordBatchSize of
+	// them in each recordBatchInterval.
+	recordBatchInterval = 20 * time.Millisecond
+	recordBatchSize     = 1024
 
 	// recordRetention is how long notes and cancelled orders are kept. A director that stays
 	// away for longer may bring a cancelled order back.
@@ -18,19 +18,19 @@ const (
 
 // writeRecord replaces a value on all directors. It reports false if there is no room.
 func (c *Core) writeRecord(key Key, value string, now time.Time) bool {
-	return c.publishRecord(record{Key: key, precedence: precedenceNormal, value: value, since: now}, now)
+	return c.publishRecord(record{Key: key, precedence: precedenceNormal, value: value, writtenAt: now}, now)
 }
 
 // publishRecord numbers a record, stores it and sends it. The serial exceeds all that this
 // director has seen, so a wrong clock cannot make a version lose against its predecessor.
 // The random step keeps two writers from giving versions of different ages the same serial.
 func (c *Core) publishRecord(r record, now time.Time) bool {
-	r.serial = min(max(c.highestSerial+1+c.random.Uint64N(1<<16), uint64(max(now.UnixMicro(), 0))), maxSerial)
+	r.serial = min(max(c.highestRecordSerial+1+c.random.Uint64N(1<<16), uint64(max(now.UnixMicro(), 0))), maxRecordSerial)
 	if !c.storeRecord(r) {
 		return false
 	}
 	for _, p := range c.peers {
-		if c.sharesPage(p, r.page()) {
+		if c.sharesPage(p, r.pageIndex()) {
 			c.queueItem(p, r.appendItem(c.itemBuffer[:0], now), now)
 		}
 	}
@@ -40,7 +40,7 @@ func (c *Core) publishRecord(r record, now time.Time) bool {
 // mergeRecord stores a peer's record if it supersedes this director's version.
 func (c *Core) mergeRecord(from *peer, w RecordItem, now time.Time) {
 	r := record{w.Key, min(w.Standing, precedenceNormal), w.Serial, w.Value, now.Add(-w.Age)}
-	if !c.sharesPage(from, r.page()) {
+	if !c.sharesPage(from, r.pageIndex()) {
 		c.CountDrop("other_config")
 	} else if r.supersedes(c.store.records[r.Key]) && !r.isExpired(now) {
 		c.storeRecord(r)
@@ -58,7 +58,7 @@ func (c *Core) storeRecord(r record) bool {
 		c.CountDrop("bad_record")
 	default:
 		c.store.put(r)
-		c.highestSerial = max(c.highestSerial, r.serial)
+		c.highestRecordSerial = max(c.highestRecordSerial, r.serial)
 		return true
 	}
 	return false
@@ -71,31 +71,31 @@ func (c *Core) applyRecord(r *record) bool {
 	case kindVerdict:
 		return c.applyVerdict(r)
 	case kindLoad:
-		return c.applyLoad(r)
+		return c.applyLoadRecord(r)
 	case kindQuorum:
-		return c.applyQuorum(r)
+		return c.applyQuorumRecord(r)
 	case kindEndpoint:
-		return c.applyEndpoint(r)
+		return c.applyEndpointRecord(r)
 	case kindOrder:
-		return c.applyOrder(r)
+		return c.applyOrderRecord(r)
 	case kindNote:
-		return c.applyNote(r)
+		return c.applyNoteRecord(r)
 	}
 	return false
 }
 
 func (r *record) isExpired(now time.Time) bool {
-	if r.isWithdrawn() {
-		return now.Sub(r.since) > withdrawnRetention
+	if r.isWithdrawnEndpoint() {
+		return now.Sub(r.writtenAt) > withdrawnEndpointRetention
 	}
-	return now.Sub(r.since) > recordRetention && (r.Kind == kindNote || r.Kind == kindOrder && r.isCancelled())
+	return now.Sub(r.writtenAt) > recordRetention && (r.Kind == kindNote || r.Kind == kindOrder && r.isCancelledOrder())
 }
 
 func (c *Core) expireRecords(now time.Time) {
-	if now.Before(c.nextExpiryAt) {
+	if now.Before(c.nextRecordExpiryAt) {
 		return
 	}
-	c.nextExpiryAt = now.Add(time.Minute)
+	c.nextRecordExpiryAt = now.Add(time.Minute)
 	for _, r := range c.store.records {
 		if r.isExpired(now) {
 			c.store.remove(r)
@@ -104,16 +104,17 @@ func (c *Core) expireRecords(now time.Time) {
 }
 
 // sharesPage reports whether p and this director should hold the same records in a page of the
-// store. The first groupPages pages are shared only by directors with the same configuration.
+// store. The first configScopedPageCount pages are shared only by directors with the same
+// configuration.
 func (c *Core) sharesPage(p *peer, page int) bool {
-	return page >= groupPages || p.Config == c.self.Config
+	return page >= configScopedPageCount || p.Config == c.self.Config
 }
 
 // A pullAttempts counts the heartbeat intervals in a row in which a page was pulled while its
 // local checksum stayed the same.
 type pullAttempts struct {
-	sum   uint32
-	count int
+	localChecksum uint32
+	count         int
 }
 
 // pullDifferingPages asks for each page whose checksum differs from a peer's. It asks one
@@ -121,21 +122,21 @@ type pullAttempts struct {
 // without effect it asks two peers.
 func (c *Core) pullDifferingPages(now time.Time) {
 	var sources []*peer
-	for page, sum := range c.store.pageSums {
+	for page, sum := range c.store.pageChecksums {
 		sources = sources[:0]
 		for _, p := range c.peers {
 			if c.sharesPage(p, page) && p.Sums[page] != sum && p.Sums[page] != 0 {
 				sources = append(sources, p)
 			}
 		}
-		pulled := &c.pullAttempts[page]
-		if len(sources) == 0 || pulled.sum != sum {
-			*pulled = pullAttempts{sum: sum}
+		pulled := &c.pullAttemptsByPage[page]
+		if len(sources) == 0 || pulled.localChecksum != sum {
+			*pulled = pullAttempts{localChecksum: sum}
 		}
 		if len(sources) == 0 {
 			continue
 		}
-		pull := Pull{Page: uint8(page), Sums: c.store.bucketSums[page]}
+		pull := PullRequest{Page: uint8(page), Sums: c.store.bucketChecksums[page]}
 		first := c.random.IntN(len(sources))
 		c.queueItem(sources[first], pull.Append(c.itemBuffer[:0]), now)
 		if pulled.count++; pulled.count > 2 && len(sources) > 1 {
@@ -145,13 +146,13 @@ func (c *Core) pullDifferingPages(now time.Time) {
 }
 
 // handlePull queues the buckets of a page whose checksums differ from the peer's.
-func (c *Core) handlePull(p *peer, pull *Pull) {
+func (c *Core) handlePull(p *peer, pull *PullRequest) {
 	page := int(pull.Page)
 	if !c.sharesPage(p, page) {
 		c.CountDrop("other_config")
 		return
 	}
-	for i, sum := range c.store.bucketSums[page] {
+	for i, sum := range c.store.bucketChecksums[page] {
 		if bucket := page*bucketsPerPage + i; sum != pull.Sums[i] && !slices.Contains(p.requestedBuckets, bucket) {
 			p.requestedBuckets, c.needsTick = append(p.requestedBuckets, bucket), true
 		}
@@ -159,17 +160,17 @@ func (c *Core) handlePull(p *peer, pull *Pull) {
 }
 
 // sendRequestedBuckets sends p the records of the next buckets that it has asked for, at most
-// one batch in each pushInterval.
-func (c *Core) pushBuckets(p *peer, now time.Time) {
-	if now.Sub(p.lastPushAt) < pushInterval {
+// one batch in each recordBatchInterval.
+func (c *Core) sendRequestedBuckets(p *peer, now time.Time) {
+	if now.Sub(p.lastRecordBatchAt) < recordBatchInterval {
 		return
 	}
-	for sent := 0; sent < pushBatchSize && len(p.requestedBuckets) > 0; p.requestedBuckets = p.requestedBuckets[1:] {
+	for sent := 0; sent < recordBatchSize && len(p.requestedBuckets) > 0; p.requestedBuckets = p.requestedBuckets[1:] {
 		for _, r := range c.store.buckets[p.requestedBuckets[0]] {
 			c.queueItem(p, r.appendItem(c.itemBuffer[:0], now), now)
-			c.counters.Repairs++
+			c.counters.RecordsResent++
 			sent++
 		}
-		p.lastPushAt = now
+		p.lastRecordBatchAt = now
 	}
 }

@@ -30,7 +30,7 @@ func TestLatestOfOverlappingDrainOrdersWins(t *testing.T) {
 				Service: health.ServiceID{Mark: w.Uint32N(3)},
 				Server:  []netip.AddrPort{one, netip.AddrPortFrom(one.Addr(), 0), {}}[w.IntN(3)],
 			}
-			drain, give := w.IntN(2) == 0, (*Core).Enable
+			drain, give := w.IntN(2) == 0, (*Core).EnableServers
 			if drain {
 				give = (*Core).Drain
 			}
@@ -51,11 +51,11 @@ func TestLatestOfOverlappingDrainOrdersWins(t *testing.T) {
 	}
 }
 
-func TestOrdersSurviveRestartsAndStayCancelled(t *testing.T) {
+func TestOperatorOrdersAndTheirCancellationsSurviveRestarts(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 3))
 	a, b, first := w.directors[0], w.directors[1], health.Selector{Server: server(0, 0)}
 	w.giveOrder(a, (*Core).Drain, first)
-	w.giveOrder(b, func(c *Core, s health.Selector, now time.Time) error { return c.Force(s, health.Down, now) }, health.Selector{Server: server(0, 1)})
+	w.giveOrder(b, func(c *Core, s health.Selector, now time.Time) error { return c.ForceVerdict(s, health.Down, now) }, health.Selector{Server: server(0, 1)})
 	w.expectWeights(second, "[0 0 1]")
 	a.stop()
 	b.stop()
@@ -65,7 +65,7 @@ func TestOrdersSurviveRestartsAndStayCancelled(t *testing.T) {
 	}
 	w.start(b)
 	w.expectWeights(3*second, "[0 0 1]")
-	w.giveOrder(b, (*Core).Enable, first)
+	w.giveOrder(b, (*Core).EnableServers, first)
 	w.forbidOtherWeights("[1 0 1]", a, b)
 	w.start(a)
 	w.expectWeights(second, "[1 0 1]")
@@ -78,12 +78,12 @@ func TestNumberOfStoredOrdersIsBounded(t *testing.T) {
 	w := newWorld(t, 1, 1, farm(1, 1))
 	d := w.directors[0]
 	for i := range maxOrders + 1 {
-		d.RestoreOrders([]Order{{Topic: topicDrain, Selector: health.Selector{Server: server(i, 0)}, Value: "yes"}})
+		d.RestoreOrders([]Order{{Topic: orderTopicDrain, Selector: health.Selector{Server: server(i, 0)}, Value: "yes"}})
 	}
-	if err := d.Drain(health.Selector{Server: server(0, 7)}, w.clock(d)); err == nil || d.Status().Dropped["store_full"] != 1 {
-		t.Errorf("error %v, dropped %v", err, d.Status().Dropped)
+	if err := d.Drain(health.Selector{Server: server(0, 7)}, w.clock(d)); err == nil || d.Status().DropsByReason["store_full"] != 1 {
+		t.Errorf("error %v, dropped %v", err, d.Status().DropsByReason)
 	}
-	w.giveOrder(d, (*Core).Enable, health.Selector{Server: server(0, 0)})
+	w.giveOrder(d, (*Core).EnableServers, health.Selector{Server: server(0, 0)})
 	w.run(second)
 	w.expectWeights(0, "[1]")
 }
@@ -126,7 +126,7 @@ func TestLoadDampingContinuesWhenItsDirectorDies(t *testing.T) {
 	}
 	killReader := func() {
 		all := w.running()
-		all[slices.IndexFunc(all, func(d *director) bool { return d.isWriterOf(file.Probes[1].ID, nil) })].stop()
+		all[slices.IndexFunc(all, func(d *director) bool { return d.isElectedWriter(file.Probes[1].ID, nil) })].stop()
 	}
 	for range 2 {
 		w.run(45 * second)
@@ -167,7 +167,7 @@ func TestReloadSwitchesAllDirectorsTogether(t *testing.T) {
 			d.config = next
 		}
 		w.forbidOtherWeights("[1 1]", w.directors...)
-		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(Identify(next), now) })
+		w.deliverInput(w.directors[0], func(now time.Time) { w.directors[0].PrepareReload(IdentifyConfig(next), now) })
 		w.runUntil(100*time.Millisecond, "switched", func() bool { return len(w.directors[0].kernel) == 2 && w.hasEqualTables() })
 	})
 }
@@ -176,12 +176,12 @@ func TestDirectorWithAnotherFileKeepsItsConfiguration(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(1, 3))
 	a, b, odd := w.directors[0], w.directors[1], w.directors[2]
 	a.config, b.config = farm(2, 3), farm(2, 3)
-	w.deliverInput(a, func(now time.Time) { a.PrepareReload(Identify(a.config), now) })
-	if took := w.runUntil(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadTimeout {
+	w.deliverInput(a, func(now time.Time) { a.PrepareReload(IdentifyConfig(a.config), now) })
+	if took := w.runUntil(6*second, "switched", func() bool { return len(a.kernel) == 2 }); took < reloadAgreementTimeout {
 		t.Errorf("the reload waited only %v", took)
 	}
 	w.run(20 * time.Millisecond)
-	if p := a.Status().Peers; len(b.kernel) != 2 || len(odd.kernel) != 1 || p[0].OtherConfig || !p[1].OtherConfig || !odd.Status().Peers[0].OtherConfig {
+	if p := a.Status().Peers; len(b.kernel) != 2 || len(odd.kernel) != 1 || p[0].HasOtherConfig || !p[1].HasOtherConfig || !odd.Status().Peers[0].HasOtherConfig {
 		t.Errorf("%+v\n%+v", a.Status(), odd.Status())
 	}
 	w.dead[server(0, 0)] = true
@@ -209,7 +209,7 @@ func TestReplayedDatagramsAreDropped(t *testing.T) {
 		for _, datagram := range tape {
 			b.Receive(a.addr, datagram, w.clock(b))
 		}
-		if st := b.Status(); len(st.Peers) > 0 || len(b.Orders()) > 0 || st.Dropped["stale"] == 0 {
+		if st := b.Status(); len(st.Peers) > 0 || len(b.Orders()) > 0 || st.DropsByReason["stale"] == 0 {
 			t.Fatalf("%+v", st)
 		}
 		b.stop()
@@ -228,12 +228,12 @@ func FuzzReceive(f *testing.F) {
 	d.SetNote("alert", 1, w.clock(d))
 	w.run(2 * second)
 	for _, r := range d.store.records {
-		r.serial = maxSerial
-		f.Add(r.appendItem(nil, r.since))
+		r.serial = maxRecordSerial
+		f.Add(r.appendItem(nil, r.writtenAt))
 	}
 	ballot := Ballot{Probe: file.Probes[0].ID}
-	f.Add(new(Pull).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.buildHeartbeat().Append(nil)))))
-	f.Add(CountItem{Round: 1}.Append(CountRequestItem{Selector: formatSelector(health.Selector{})}.Append(nil)))
+	f.Add(new(PullRequest).Append(ballot.AppendAnswer(ballot.AppendQuestion(d.buildHeartbeat().Append(nil)))))
+	f.Add(ConnCountItem{Round: 1}.Append(ConnCountRequestItem{Selector: formatSelector(health.Selector{})}.Append(nil)))
 	f.Fuzz(func(t *testing.T, items []byte) {
 		w := newWorld(t, 1, 2, file)
 		a, b := w.directors[0], w.directors[1]

@@ -15,10 +15,11 @@ func (w *world) reload(next func(*director) *health.Config) {
 		d.config = next(d)
 	}
 	first := w.directors[0]
-	w.deliverInput(first, func(now time.Time) { first.PrepareReload(Identify(first.config), now) })
+	w.deliverInput(first, func(now time.Time) { first.PrepareReload(IdentifyConfig(first.config), now) })
 }
 
-// servicesWithOneServer returns one service for each check. All have the same server, and no other check.
+// servicesWithOneServer returns one service for each check. All have the same server, and no
+// other check.
 func servicesWithOneServer(checks ...*health.Check) *health.Config {
 	c := new(health.Config)
 	for i, check := range checks {
@@ -43,7 +44,7 @@ func TestReloadOfAnInterfaceReachesAllDirectors(t *testing.T) {
 				})
 			})
 			w.runUntil(second, "all check through "+name, func() bool {
-				return !slices.ContainsFunc(w.directors, func(d *director) bool { return d.checks[0].Check.Interface != name || d.self.Next != 0 })
+				return !slices.ContainsFunc(w.directors, func(d *director) bool { return d.checks[0].Check.Interface != name || d.self.PendingConfig != 0 })
 			})
 			w.run(second)
 		}
@@ -75,7 +76,7 @@ func TestAgentDrainAppliesOnlyToItsOwnService(t *testing.T) {
 	shop.Protocol, blog.Protocol = &health.Agent{Send: "shop\n"}, &health.Agent{Send: "blog\n"}
 	w := newWorld(t, 1, 1, servicesWithOneServer(&shop, &blog))
 	d := w.directors[0]
-	d.Report(&Result{CheckID: d.config.Probes[0].ID, Status: health.Up, Output: "drain"}, w.clock(d))
+	d.ReportResult(&CheckResult{CheckID: d.config.Probes[0].ID, Status: health.Up, Output: "drain"}, w.clock(d))
 	expect := func(when string) {
 		w.run(2 * second)
 		if a, b := d.kernel[0].Rows[0], d.kernel[1].Rows[0]; a.Reason != health.Drained || b.Reason == health.Drained {

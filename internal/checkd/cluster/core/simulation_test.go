@@ -38,7 +38,7 @@ func (w *world) injectFault(withUnable bool) {
 	case 6:
 		w.giveOrder(d, (*Core).Drain, health.Selector{Server: target})
 	case 7:
-		w.giveOrder(d, (*Core).Enable, health.Selector{Server: target})
+		w.giveOrder(d, (*Core).EnableServers, health.Selector{Server: target})
 		w.output = fmt.Sprint(1+w.IntN(100), "%")
 	case 8:
 		if d.unable = withUnable && !d.unable; !withUnable {
@@ -62,8 +62,8 @@ func (w *world) heal() {
 // hasCorrectVerdicts reports whether all verdicts are true.
 func (w *world) hasCorrectVerdicts() bool {
 	return !slices.ContainsFunc(w.running(), func(d *director) bool {
-		return d.BlindReason() != "" || slices.ContainsFunc(d.checks, func(p *checkState) bool {
-			return !p.isAgent() && (p.missed || p.verdictStatus() == health.Unknown || (p.verdictStatus() == health.Down) != w.dead[p.Target])
+		return d.UnreachableServersProblem() != "" || slices.ContainsFunc(d.checks, func(p *checkState) bool {
+			return !p.isAgent() && (p.failsOnlyHere || p.verdictStatus() == health.Unknown || (p.verdictStatus() == health.Down) != w.dead[p.Target])
 		})
 	})
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // These are the kinds of records. Those below kindOrder refer to a configuration, go only to
-// the peers that have the same one, and fill the first groupPages pages of the store. The
+// the peers that have the same one, and fill the first configScopedPageCount pages of the store. The
 // others go to all peers.
 const (
 	kindVerdict = 1 + iota
@@ -17,9 +17,9 @@ const (
 	kindQuorum
 	kindOrder
 	kindNote
-	kindCount
+	recordKindCount
 
-	groupPages = pageCount / 2
+	configScopedPageCount = storePageCount / 2
 )
 
 // When two versions of a record are compared, their precedence counts before their serial.
@@ -39,8 +39,8 @@ type record struct {
 	precedence uint8
 	serial     uint64
 	value      string
-	// since is when the value was written, by this director's clock.
-	since time.Time
+	// writtenAt is when the value was written, by this director's clock.
+	writtenAt time.Time
 }
 
 // supersedes reports whether r replaces old. It is a total order on the versions of a record.
@@ -49,11 +49,11 @@ func (r *record) supersedes(old *record) bool {
 }
 
 func (r *record) appendItem(b []byte, now time.Time) []byte {
-	return RecordItem{Key: r.Key, Standing: r.precedence, Serial: r.serial, Age: now.Sub(r.since), Value: r.value}.Append(b)
+	return RecordItem{Key: r.Key, Standing: r.precedence, Serial: r.serial, Age: now.Sub(r.writtenAt), Value: r.value}.Append(b)
 }
 
-func (r *record) bucket() int {
-	const buckets = groupPages * bucketsPerPage
+func (r *record) bucketIndex() int {
+	const buckets = configScopedPageCount * bucketsPerPage
 	b := int(binary.BigEndian.Uint16(r.ID[:])) % buckets
 	if r.Kind >= kindOrder {
 		b += buckets
@@ -61,24 +61,24 @@ func (r *record) bucket() int {
 	return b
 }
 
-func (r *record) page() int { return r.bucket() / bucketsPerPage }
+func (r *record) pageIndex() int { return r.bucketIndex() / bucketsPerPage }
 
-// A store holds the records under a tree of checksums with two levels: pages, and the buckets
+// A recordStore holds the records under a tree of checksums with two levels: pages, and the buckets
 // of each page.
-type store struct {
-	records     map[Key]*record
-	countByKind [kindCount]int
-	buckets     [pageCount * bucketsPerPage][]*record
-	bucketSums  [pageCount][bucketsPerPage]uint32
-	pageSums    [pageCount]uint32
+type recordStore struct {
+	records         map[Key]*record
+	countByKind     [recordKindCount]int
+	buckets         [storePageCount * bucketsPerPage][]*record
+	bucketChecksums [storePageCount][bucketsPerPage]uint32
+	pageChecksums   [storePageCount]uint32
 }
 
-func (s *store) put(r record) {
+func (s *recordStore) put(r record) {
 	held := s.records[r.Key]
 	if held == nil {
 		held = new(record)
 		s.records[r.Key] = held
-		s.buckets[r.bucket()] = append(s.buckets[r.bucket()], held)
+		s.buckets[r.bucketIndex()] = append(s.buckets[r.bucketIndex()], held)
 		s.countByKind[r.Kind]++
 	} else {
 		s.toggleChecksums(held)
@@ -87,26 +87,26 @@ func (s *store) put(r record) {
 	s.toggleChecksums(held)
 }
 
-func (s *store) remove(r *record) {
+func (s *recordStore) remove(r *record) {
 	s.toggleChecksums(r)
 	delete(s.records, r.Key)
-	s.buckets[r.bucket()] = slices.DeleteFunc(s.buckets[r.bucket()], func(other *record) bool { return other == r })
+	s.buckets[r.bucketIndex()] = slices.DeleteFunc(s.buckets[r.bucketIndex()], func(other *record) bool { return other == r })
 	s.countByKind[r.Kind]--
 }
 
 // toggleChecksums adds a record to the checksums, or takes it out again.
-func (s *store) toggleChecksums(r *record) {
-	sum := uint32(hash64(r.appendItem(make([]byte, 0, 2*maxTextSize), r.since)) >> 32)
-	s.bucketSums[r.page()][r.bucket()%bucketsPerPage] ^= sum
-	s.pageSums[r.page()] ^= sum
+func (s *recordStore) toggleChecksums(r *record) {
+	sum := uint32(hash64(r.appendItem(make([]byte, 0, 2*maxTextSize), r.writtenAt)) >> 32)
+	s.bucketChecksums[r.pageIndex()][r.bucketIndex()%bucketsPerPage] ^= sum
+	s.pageChecksums[r.pageIndex()] ^= sum
 }
 
 // clusterWideRecords returns the records of a kind that goes to all peers.
-func (s *store) clusterWideRecords(kind uint8) (all []*record) {
+func (s *recordStore) clusterWideRecords(kind uint8) (all []*record) {
 	if s.countByKind[kind] == 0 {
 		return nil
 	}
-	for _, bucket := range s.buckets[groupPages*bucketsPerPage:] {
+	for _, bucket := range s.buckets[configScopedPageCount*bucketsPerPage:] {
 		for _, r := range bucket {
 			if r.Kind == kind {
 				all = append(all, r)

@@ -7,22 +7,22 @@ import (
 	"saru/health"
 )
 
-// A service is a health.Service and the state of its entry in the table.
-type service struct {
+// A serviceState is a health.Service and the state of its entry in the table.
+type serviceState struct {
 	*health.Service
-	entry *health.Entry
+	tableEntry *health.Entry
 	// quorumKey is the key of the record that shares whether the service has its quorum. It is
 	// zero without hysteresis.
-	quorumKey Key
-	isStale   bool
+	quorumKey    Key
+	isEntryStale bool
 	// isTimeDependent is true if the entry may change merely because time passes.
 	isTimeDependent bool
 	// hasLocallyFailingCheck is true if one of the service's checks fails on this director
 	// while the others pass it.
-	hasMissedCheck bool
+	hasLocallyFailingCheck bool
 	// hasLoopbackCheck is true if one of the checks goes to a loopback address. The directors'
 	// tables may then differ, so each keeps its own quorum hysteresis.
-	hasLocalCheck bool
+	hasLoopbackCheck bool
 
 	// hasNewReadmissionNote is true if the start time of a server's slow start may have
 	// arrived since the last call of shareSlowStartTimes.
@@ -39,9 +39,9 @@ func (c *Core) Table(now time.Time) health.Table {
 	return slices.Clone(c.table)
 }
 
-func (c *Core) invalidateEntry(s *service) {
-	if !s.isStale {
-		s.isStale, c.staleServices, c.needsTick = true, append(c.staleServices, s), true
+func (c *Core) invalidateEntry(s *serviceState) {
+	if !s.isEntryStale {
+		s.isEntryStale, c.staleServices, c.needsTick = true, append(c.staleServices, s), true
 	}
 }
 
@@ -50,13 +50,13 @@ func (c *Core) recomputeEntries(now time.Time) {
 	// A record that is written in this loop may add a service to the list.
 	for i := 0; i < len(c.staleServices); i++ {
 		s := c.staleServices[i]
-		c.shareReadmissions(s, now)
-		e := s.GuardedEntry(&c.state, c.loneVerdicts, now)
-		if s.hasMissedCheck {
-			c.avoidMissedServers(s, &e)
+		c.shareSlowStartTimes(s, now)
+		e := s.GuardedEntry(&c.state, c.unconfirmedFailures, now)
+		if s.hasLocallyFailingCheck {
+			c.avoidLocallyFailingServers(s, &e)
 		}
-		if e.Quorate != s.entry.Quorate || !slices.Equal(e.Rows, s.entry.Rows) {
-			*s.entry, c.changes.Table = e, true
+		if e.Quorate != s.tableEntry.Quorate || !slices.Equal(e.Rows, s.tableEntry.Rows) {
+			*s.tableEntry, c.changesSinceTick.TableChanged = e, true
 		}
 		// With hysteresis, whether a service has its quorum depends on earlier changes, which
 		// each director saw in its own order. So one director decides it, and shares it as a
@@ -64,21 +64,22 @@ func (c *Core) recomputeEntries(now time.Time) {
 		unrecorded := e.Quorate != c.state.Quorate[s.ID] || c.store.records[s.quorumKey] == nil
 		switch {
 		case s.Hysteresis == 0 || !c.isStartupDone:
-		case s.hasLocalCheck:
+		case s.hasLoopbackCheck:
 			c.state.Quorate[s.ID] = e.Quorate
-		case unrecorded && c.isWriterOf(s.quorumKey.ID, nil):
+		case unrecorded && c.isElectedWriter(s.quorumKey.ID, nil):
 			c.writeRecord(s.quorumKey, string([]byte{packFlags(e.Quorate)}), now)
 		}
-		s.isTimeDependent = s.hasMissedCheck || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
-		s.isStale = false
+		s.isTimeDependent = s.hasLocallyFailingCheck || slices.ContainsFunc(e.Rows, func(r health.Row) bool { return r.Reason == health.Starting || r.Reason == health.Spared })
+		s.isEntryStale = false
 	}
 	c.staleServices = c.staleServices[:0]
 }
 
-// wasServing reports whether the kernel gave traffic to a server of s other than the fallback.
-func (c *Core) wasServing(s *service) bool {
+// hadTrafficInKernel reports whether the kernel gave traffic to a server of s other than the
+// fallback.
+func (c *Core) hadTrafficInKernel(s *serviceState) bool {
 	return slices.ContainsFunc(s.Servers, func(server health.Server) bool {
-		return c.state.Adopted[dependent{s, &server}.member()] > 0 && (s.Fallback == nil || s.Fallback.Addr != server.Addr)
+		return c.state.Adopted[dependentServer{s, &server}.member()] > 0 && (s.Fallback == nil || s.Fallback.Addr != server.Addr)
 	})
 }
 
@@ -90,12 +91,12 @@ func (c *Core) invalidateHysteresisEntries() {
 	}
 }
 
-func (c *Core) applyQuorum(r *record) bool {
+func (c *Core) applyQuorumRecord(r *record) bool {
 	s := c.servicesByQuorumKey[r.Key]
 	if s == nil || len(r.value) != 1 {
 		return false
 	}
-	if !s.hasLocalCheck {
+	if !s.hasLoopbackCheck {
 		c.state.Quorate[s.ID] = r.value[0]&1 != 0
 		c.invalidateEntry(s)
 	}

@@ -12,15 +12,16 @@ import (
 
 // A verdict's value is a byte of these flags, then the cause.
 const (
-	flagUp = 1 << iota
-	// flagFirst is set if the check had no verdict before.
-	flagFirst
-	// flagInUse is set if the server had traffic before.
-	flagInUse
-	// flagLone is set on a failure of a server in use that no second director has confirmed.
-	flagLone
-	// flagDisputed is set if the verdict won a tie.
-	flagDisputed
+	verdictFlagUp = 1 << iota
+	// verdictFlagFirst is set if the check had no verdict before.
+	verdictFlagFirst
+	// verdictFlagHadTraffic is set if the server had traffic before.
+	verdictFlagHadTraffic
+	// verdictFlagUnconfirmed is set on a failure of a server in use that no second director has
+	// confirmed.
+	verdictFlagUnconfirmed
+	// verdictFlagTied is set if the verdict won a tie.
+	verdictFlagTied
 
 	maxCauseSize = 120 // bytes
 
@@ -29,37 +30,37 @@ const (
 	maxInconclusiveRuns = 2
 )
 
-// A Result is the outcome of one run of a check.
-type Result struct {
+// A CheckResult is the outcome of one run of a check.
+type CheckResult struct {
 	CheckID health.TargetCheckID
 	// Status is Unknown if this machine could not run the check.
-	Status health.Status
-	Start  time.Time
-	// Requested is true if the run answers a call of Options.RunNow.
-	Requested bool
-	// Answered is true if the server sent something.
-	Answered      bool
-	Cause, Output string
-	ExitStatus    int
+	Status    health.Status
+	StartedAt time.Time
+	// WasRunOnDemand is true if the run answers a call of Options.RunCheckNow.
+	WasRunOnDemand bool
+	// DidServerAnswer is true if the server sent something.
+	DidServerAnswer bool
+	Cause, Output   string
+	ExitStatus      int
 }
 
 // A checkState is this director's knowledge of one health.TargetCheck.
 type checkState struct {
 	*health.TargetCheck
-	// sharedID is the check's ID in datagrams. See Identity.
+	// sharedID is the check's ID in datagrams. See ConfigIdentity.
 	sharedID health.TargetCheckID
 	// isLoopback is true if the check goes to a loopback address, so that each director has
 	// its own verdict.
-	isLocal    bool
-	dependents []dependent
-	gauges     []*loadGauge
+	isLoopback       bool
+	dependentServers []dependentServer
+	loadGauges       []*loadGauge
 
 	// verdict is the version of the verdict's record that is in effect.
 	verdict record
 	tracker health.Tracker
-	// finding is the status that this director's own results call for, after fall failures or
+	// localStatus is the status that this director's own results call for, after fall failures or
 	// rise passes in a row. It is Unknown if they are mixed.
-	finding        health.Status
+	localStatus    health.Status
 	lastResult     health.Status
 	lastCause      string
 	lastResultAt   time.Time
@@ -71,36 +72,36 @@ type checkState struct {
 	inconclusiveCause string
 	consecutivePasses int
 
-	// absentReaders has the peers that cannot read the check's load, each with the time until
+	// peersUnableToReadLoad has the peers that cannot read the check's load, each with the time until
 	// which that holds.
-	absentReaders map[netip.AddrPort]time.Time
+	peersUnableToReadLoad map[netip.AddrPort]time.Time
 
-	poll *poll
-	// lostPolls counts the polls that this director has lost in a row.
-	lostPolls int
+	openPoll *poll
+	// consecutiveLostPolls counts the polls that this director has lost in a row.
+	consecutiveLostPolls int
 	// isVerdictTied is true if the verdict was reached with as many votes against it as for
 	// it.
-	isDisputed bool
-	nextPollAt time.Time
-	// missed is true if the check's runs fail on this director alone.
-	missed bool
+	isVerdictTied bool
+	nextPollAt    time.Time
+	// failsOnlyHere is true if the check's runs fail on this director alone.
+	failsOnlyHere bool
 }
 
-// A dependent is a real server whose health depends on a check.
-type dependent struct {
-	service *service
+// A dependentServer is a real server whose health depends on a check.
+type dependentServer struct {
+	service *serviceState
 	server  *health.Server
 }
 
-func (u dependent) member() health.Member {
+func (u dependentServer) member() health.Member {
 	return health.Member{Service: u.service.ID, Server: u.server.Addr}
 }
 
 func (p *checkState) verdictKey() Key { return Key{Kind: kindVerdict, ID: p.sharedID} }
 
-// IsLocal reports whether a check tests a different machine on each director, as a check of
+// IsLoopbackCheck reports whether a check tests a different machine on each director, as a check of
 // 127.0.0.1 does. Each director then has its own verdict and load.
-func IsLocal(p *health.TargetCheck) bool { return p.Target.Addr().IsLoopback() }
+func IsLoopbackCheck(p *health.TargetCheck) bool { return p.Target.Addr().IsLoopback() }
 
 // isUnrunnable reports whether this director cannot run p, for lack of a program, a file or
 // descriptors. The director then abstains from polls on p.
@@ -108,20 +109,20 @@ func (p *checkState) isUnrunnable() bool { return p.inconclusiveRuns >= maxIncon
 
 func (p *checkState) verdictStatus() health.Status { return p.tracker.Verdict().Status }
 
-func (c *Core) hasLoneVerdict(p *checkState) bool { return c.loneVerdicts[p.ID] > 0 }
+func (c *Core) hasUnconfirmedFailure(p *checkState) bool { return c.unconfirmedFailures[p.ID] > 0 }
 
 func (p *checkState) isAgent() bool {
 	_, is := p.Check.Protocol.(*health.Agent)
 	return is
 }
 
-// Report handles the result of a run.
-func (c *Core) Report(r *Result, now time.Time) {
+// ReportResult handles the result of a run.
+func (c *Core) ReportResult(r *CheckResult, now time.Time) {
 	p, passed := c.checksByID[r.CheckID], r.Status == health.Up
-	if r.Answered && p != nil {
-		c.recordNetworkAnswer(p.TargetCheck, r.Start)
-	} else if passed && c.gateway != nil && r.CheckID == c.gateway.ID {
-		c.recordNetworkAnswer(c.gateway, r.Start)
+	if r.DidServerAnswer && p != nil {
+		c.recordNetworkAnswer(p.TargetCheck, r.StartedAt)
+	} else if passed && c.gatewayCheck != nil && r.CheckID == c.gatewayCheck.ID {
+		c.recordNetworkAnswer(c.gatewayCheck, r.StartedAt)
 	}
 	if p == nil {
 		return
@@ -129,16 +130,16 @@ func (c *Core) Report(r *Result, now time.Time) {
 	if r.Status != health.Unknown {
 		p.inconclusiveRuns = 0
 	} else if p.inconclusiveRuns, p.inconclusiveCause = p.inconclusiveRuns+1, r.Cause; p.isUnrunnable() {
-		c.requestWarning(now)
+		c.requestProblemWarning(now)
 	}
-	if !r.Requested && (p.isUnrunnable() || p.isLocal || r.Status == health.Down && len(p.gauges) > 0) {
+	if !r.WasRunOnDemand && (p.isUnrunnable() || p.isLoopback || r.Status == health.Down && len(p.loadGauges) > 0) {
 		c.announceNoResult(p, now)
 	}
 	if passed && c.isStartupDone {
 		c.measureLoad(p, r, now)
 	}
 	if r.Status != health.Unknown && !p.isAgent() {
-		c.updateFinding(p, r, now)
+		c.updateLocalStatus(p, r, now)
 	}
 }
 
@@ -147,59 +148,59 @@ func (c *Core) Report(r *Result, now time.Time) {
 // most checks to two other directors, and begins to run the check itself on this notice. So it
 // gets no notice for agents, or for a run that merely failed.
 func (c *Core) announceNoResult(p *checkState, now time.Time) {
-	needsReader, needsOwner := len(p.gauges) > 0 && !p.isLocal, !p.isAgent() && (p.isUnrunnable() || p.isLocal)
+	needsReader, needsOwner := len(p.loadGauges) > 0 && !p.isLoopback, !p.isAgent() && (p.isUnrunnable() || p.isLoopback)
 	for _, to := range c.voters {
-		if to != c.self && (to.ChecksAll && needsReader || !to.ChecksAll && needsOwner) {
-			c.queueItem(to, Ballot{Probe: p.sharedID, Unable: true}.AppendQuestion(c.itemBuffer[:0]), now)
+		if to != c.self && (to.RunsAllChecks && needsReader || !to.RunsAllChecks && needsOwner) {
+			c.queueItem(to, Ballot{Probe: p.sharedID, CannotRunCheck: true}.AppendQuestion(c.itemBuffer[:0]), now)
 		}
 	}
 }
 
-// updateFinding counts a pass or a failure towards the check's rise or fall, and opens a poll
+// updateLocalStatus counts a pass or a failure towards the check's rise or fall, and opens a poll
 // if this director's view then differs from the verdict.
-func (c *Core) updateFinding(p *checkState, r *Result, now time.Time) {
+func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	passed := r.Status == health.Up
 	if r.Status != p.lastResult {
 		p.isolationGuard, p.consecutivePasses = isolationGuard{}, 0
 		p.resetPolls()
 	}
-	if p.lastResult, p.lastResultAt = r.Status, now; !passed || !p.missed {
+	if p.lastResult, p.lastResultAt = r.Status, now; !passed || !p.failsOnlyHere {
 		p.lastCause = r.Cause
 	}
 	if passed {
 		p.consecutivePasses++
-		c.setMissed(p, p.missed && p.consecutivePasses < p.Check.Rise)
-	} else if p.missed {
-		c.requestWarning(now)
+		c.setFailingOnlyHere(p, p.failsOnlyHere && p.consecutivePasses < p.Check.Rise)
+	} else if p.failsOnlyHere {
+		c.requestProblemWarning(now)
 	}
 	if !passed {
-		c.recordFailureInGuard(p, r.Start, now)
+		c.recordFailureInGuard(p, r.StartedAt, now)
 	}
-	if p.finding = p.tracker.Observe(p.Check, passed, now); p.finding != r.Status {
-		p.finding = health.Unknown
+	if p.localStatus = p.tracker.Observe(p.Check, passed, now); p.localStatus != r.Status {
+		p.localStatus = health.Unknown
 	}
 	c.openPollIfNeeded(p, now)
 }
 
 // decideVerdict makes this director's finding the verdict, with the given votes.
 func (c *Core) decideVerdict(p *checkState, yes, no int, now time.Time) {
-	old, up := p.tracker.Verdict(), p.finding == health.Up
+	old, up := p.tracker.Verdict(), p.localStatus == health.Up
 	first := old.Status == health.Unknown
-	inUse := old.Status == health.Up || first && slices.ContainsFunc(p.dependents, func(u dependent) bool { return c.state.Adopted[u.member()] > 0 })
+	inUse := old.Status == health.Up || first && slices.ContainsFunc(p.dependentServers, func(u dependentServer) bool { return c.state.Adopted[u.member()] > 0 })
 	flags := packFlags(up, first, inUse, yes == 1 && inUse && !up, yes == no)
 	cause := strings.ToValidUTF8(p.lastCause[:min(len(p.lastCause), maxCauseSize)], "")
 
-	r := record{Key: p.verdictKey(), precedence: precedenceNormal, value: string([]byte{flags}) + cause, since: now}
+	r := record{Key: p.verdictKey(), precedence: precedenceNormal, value: string([]byte{flags}) + cause, writtenAt: now}
 	// A failure that a second director has only now confirmed keeps its original time.
-	if old.Status == p.finding {
-		r.since = old.Since
+	if old.Status == p.localStatus {
+		r.writtenAt = old.Since
 	}
 	if !up && c.isAlone() {
 		r.precedence = precedenceIsolated
 	}
-	c.counters.Decisions++
-	if p.isLocal {
-		r.serial = c.counters.Decisions
+	c.counters.VerdictsDecided++
+	if p.isLoopback {
+		r.serial = c.counters.VerdictsDecided
 		c.adoptVerdict(p, r)
 	} else {
 		c.publishRecord(r, now)
@@ -209,7 +210,7 @@ func (c *Core) decideVerdict(p *checkState, yes, no int, now time.Time) {
 // markVerdictStale lets any peer's verdict on p replace this director's.
 func (c *Core) markVerdictStale(p *checkState) {
 	if r := c.store.records[p.verdictKey()]; r != nil && r.precedence != precedenceStale {
-		c.store.put(record{r.Key, precedenceStale, r.serial, r.value, r.since})
+		c.store.put(record{r.Key, precedenceStale, r.serial, r.value, r.writtenAt})
 	}
 }
 
@@ -220,7 +221,7 @@ func (c *Core) applyVerdict(r *record) bool {
 	}
 	// Only version 0.2.0 sends a verdict on a loopback check. It has no effect here, and is
 	// stored only to keep the directors' checksums equal.
-	if !p.isLocal {
+	if !p.isLoopback {
 		c.adoptVerdict(p, *r)
 	}
 	return true
@@ -229,28 +230,28 @@ func (c *Core) applyVerdict(r *record) bool {
 func (c *Core) adoptVerdict(p *checkState, r record) {
 	p.verdict = r
 	flags := r.value[0]
-	v := health.Verdict{Status: health.Down, Since: r.since, First: flags&flagFirst != 0}
-	p.isDisputed = flags&flagDisputed != 0
-	delete(c.loneVerdicts, p.ID)
-	if flags&flagUp != 0 {
+	v := health.Verdict{Status: health.Down, Since: r.writtenAt, First: flags&verdictFlagFirst != 0}
+	p.isVerdictTied = flags&verdictFlagTied != 0
+	delete(c.unconfirmedFailures, p.ID)
+	if flags&verdictFlagUp != 0 {
 		v.Status = health.Up
-	} else if flags&flagLone != 0 {
-		c.loneVerdicts[p.ID] = r.serial
+	} else if flags&verdictFlagUnconfirmed != 0 {
+		c.unconfirmedFailures[p.ID] = r.serial
 	}
 	if v.Status != p.verdictStatus() {
-		c.addEvent(Event{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.since, p.verdictStatus() == health.Unknown})
+		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown})
 		p.resetPolls()
-		p.finding, p.missed, c.isBlindnessStale = health.Unknown, false, true
+		p.localStatus, p.failsOnlyHere, c.isReachabilityStale = health.Unknown, false, true
 	}
 	p.tracker.Adopt(p.Check, v)
 
 	// A server that already had traffic needs no slow start. The directors' kernels may differ
 	// on that, so all follow the flag that the deciding director has set.
-	if v.First = false; v.Status == health.Up && flags&flagInUse != 0 {
+	if v.First = false; v.Status == health.Up && flags&verdictFlagHadTraffic != 0 {
 		v.Since = time.Time{}
 	}
 	c.state.Verdicts[p.ID] = v
-	for _, u := range p.dependents {
+	for _, u := range p.dependentServers {
 		c.invalidateEntry(u.service)
 	}
 }

@@ -32,7 +32,7 @@ func TestVerdictReachesAllTablesAtOnce(t *testing.T) {
 	})
 }
 
-func TestEachDirectorRunsEveryCheckInItsOwnPhase(t *testing.T) {
+func TestEachDirectorRunsEveryCheckAtADifferentTimeOffset(t *testing.T) {
 	w := newWorld(t, 1, 5, farm(20, 10))
 	for range 3 {
 		w.checkRuns = 0
@@ -48,17 +48,17 @@ func TestEachDirectorRunsEveryCheckInItsOwnPhase(t *testing.T) {
 	}
 }
 
-func TestDirectorThatReachesNoServerReportsItselfBlind(t *testing.T) {
+func TestDirectorThatReachesNoServerReportsTheProblem(t *testing.T) {
 	forEachClusterSize(t, farm(3, 3), []int{2, 3, 16}, func(w *world) {
 		blind := w.directors[0]
 		blind.misses = allServers
 		w.forbidOtherWeights("[1 1 1]", w.directors...)
-		w.Log("blind after", w.runUntil(12*second, "blind", func() bool { return blind.BlindReason() != "" }))
+		w.Log("blind after", w.runUntil(12*second, "blind", func() bool { return blind.UnreachableServersProblem() != "" }))
 		for range 25 {
 			w.run(second)
 			for _, d := range w.directors {
-				if (d.BlindReason() != "") != (d == blind) {
-					w.Fatalf("at %v, %s says %q", w.now, d.Name, d.BlindReason())
+				if (d.UnreachableServersProblem() != "") != (d == blind) {
+					w.Fatalf("at %v, %s says %q", w.now, d.Name, d.UnreachableServersProblem())
 				}
 			}
 		}
@@ -67,27 +67,27 @@ func TestDirectorThatReachesNoServerReportsItselfBlind(t *testing.T) {
 		clear(w.dead)
 		w.expectWeights(3*second, "[1 1 1]")
 		blind.misses = nil
-		w.runUntil(3*second, "not blind", func() bool { return blind.BlindReason() == "" })
+		w.runUntil(3*second, "not blind", func() bool { return blind.UnreachableServersProblem() == "" })
 	})
 }
 
-func TestMissingAWholeServiceMakesADirectorBlindButOneServerDoesNot(t *testing.T) {
+func TestDirectorReportsUnreachableServersForAWholeServiceButNotForOneServer(t *testing.T) {
 	w := newWorld(t, 1, 3, farm(5, 6))
 	d := w.directors[0]
 	w.forbidOtherWeights("[1 1 1 1 1 1]", w.directors[1:]...)
 	d.misses = onlyServer(server(0, 0))
-	if w.run(30 * second); d.BlindReason() != "" || d.Status().Votes == 0 {
+	if w.run(30 * second); d.UnreachableServersProblem() != "" || d.Status().PollsOpened == 0 {
 		t.Fatalf("with one missed server: %+v", d.Status())
 	}
 	d.misses = func(a netip.AddrPort) bool { return a.Compare(server(1, 0)) < 0 }
-	w.runUntil(12*second, "blind", func() bool { return strings.Contains(d.BlindReason(), "6 of the 6") })
+	w.runUntil(12*second, "blind", func() bool { return strings.Contains(d.UnreachableServersProblem(), "6 of the 6") })
 }
 
-func TestErraticServerMakesNoDirectorBlind(t *testing.T) {
+func TestErraticServerMakesNoDirectorReportUnreachableServers(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(2, 1))
 	for range 3000 {
 		w.dead[server(0, 0)] = w.IntN(3) > 0
-		if w.run(100 * time.Millisecond); w.directors[0].BlindReason()+w.directors[1].BlindReason() != "" {
+		if w.run(100 * time.Millisecond); w.directors[0].UnreachableServersProblem()+w.directors[1].UnreachableServersProblem() != "" {
 			t.Fatal("blind at", w.now)
 		}
 	}
@@ -127,7 +127,7 @@ func TestDirectorWithoutNetworkFailsNoServer(t *testing.T) {
 		d := w.directors[0]
 		d.side, d.misses, w.dead[server(0, 0)] = 1, allServers, true
 		w.forbidOtherWeights("[1 1 1 1]", d)
-		if w.run(30 * second); d.Status().Held != 8 || !strings.Contains(d.CheckingProblem(w.clock(d)), "cut off") {
+		if w.run(30 * second); d.Status().HeldBackFailures != 8 || !strings.Contains(d.CheckingProblem(w.clock(d)), "cut off") {
 			w.Errorf("%+v", d.Status())
 		}
 		d.side, d.misses = 0, nil
@@ -186,8 +186,8 @@ func TestUnchangedResultNeedsNoAllocationOrTick(t *testing.T) {
 	w := newWorld(t, 1, 2, farm(1, 3))
 	d := w.directors[0]
 	w.tick(d)
-	r := Result{CheckID: d.checks[0].ID, Status: health.Up}
-	if n := testing.AllocsPerRun(100, func() { d.Report(&r, w.clock(d)) }); n > 0 || d.NeedsTick() {
+	r := CheckResult{CheckID: d.checks[0].ID, Status: health.Up}
+	if n := testing.AllocsPerRun(100, func() { d.ReportResult(&r, w.clock(d)) }); n > 0 || d.NeedsTick() {
 		t.Errorf("%v allocations, urgent: %t", n, d.NeedsTick())
 	}
 }

@@ -18,31 +18,31 @@ import (
 const (
 	ProtocolVersion = 1
 	headerSize      = 33
-	// MaxDatagram is the largest datagram before sealing.
-	MaxDatagram = 1200
+	// MaxDatagramSize is the largest datagram before sealing.
+	MaxDatagramSize = 1200
 	// maxTextSize is the longest name or record value.
 	maxTextSize = 255
 
-	// The store has pageCount pages of bucketsPerPage buckets.
-	pageCount      = 32
+	// The store has storePageCount pages of bucketsPerPage buckets.
+	storePageCount = 32
 	bucketsPerPage = 64
 
-	// maxSerial is the highest serial number that a record may have. It is far below the limit
+	// maxRecordSerial is the highest serial number that a record may have. It is far below the limit
 	// of uint64, so adding to a received serial cannot overflow.
-	maxSerial = 1 << 62
+	maxRecordSerial = 1 << 62
 )
 
 const (
-	typeHeartbeat = 1 + iota
-	typeRecord
-	typeQuestion
-	typeAnswer
-	typePull
-	typeCountRequest
-	typeCount
+	itemTypeHeartbeat = 1 + iota
+	itemTypeRecord
+	itemTypePollQuestion
+	itemTypePollAnswer
+	itemTypePull
+	itemTypeConnCountRequest
+	itemTypeConnCount
 )
 
-var be = binary.BigEndian
+var bigEndian = binary.BigEndian
 
 // A Stamp is a timestamp that needs no common clock: it names one run of a daemon, and the
 // time since that run began.
@@ -64,8 +64,8 @@ type Header struct {
 // Append appends the header to b.
 func (h Header) Append(b []byte) []byte {
 	b = append(b, ProtocolVersion)
-	b = appendDuration(be.AppendUint64(b, h.Sent.Run), h.Sent.Uptime)
-	return appendDuration(be.AppendUint64(b, h.Echo.Run), h.Echo.Uptime)
+	b = appendDuration(bigEndian.AppendUint64(b, h.Sent.Run), h.Sent.Uptime)
+	return appendDuration(bigEndian.AppendUint64(b, h.Echo.Run), h.Echo.Uptime)
 }
 
 // A Heartbeat describes its sender.
@@ -73,24 +73,24 @@ type Heartbeat struct {
 	// Settled is true once the sender has fetched its peers' records after its start.
 	// CannotReachServers is true if most healthy servers of a service fail their checks on the
 	// sender.
-	Settled, Blind bool
-	// ChecksAll is true if the sender runs every check and answers a CountRequestItem, unlike
+	Settled, CannotReachServers bool
+	// RunsAllChecks is true if the sender runs every check and answers a ConnCountRequestItem, unlike
 	// version 0.2.0.
-	ChecksAll bool
-	// Config is the digest of the configuration in use. Next is the digest of one that waits
+	RunsAllChecks bool
+	// Config is the digest of the configuration in use. PendingConfig is the digest of one that waits
 	// for a reload, or 0.
-	Config, Next uint64
+	Config, PendingConfig uint64
 	// Sums has the checksum of each page of the sender's store.
-	Sums [pageCount]uint32
+	Sums [storePageCount]uint32
 	Name string
 }
 
 // Append appends the item to b.
 func (h *Heartbeat) Append(b []byte) []byte {
-	b, body := beginItem(b, typeHeartbeat)
-	b = append(b, packFlags(h.Settled, h.Blind, h.ChecksAll))
-	b = be.AppendUint64(be.AppendUint64(b, h.Config), h.Next)
-	return endItem(appendText(appendSums(b, h.Sums[:]), h.Name), body)
+	b, body := beginItem(b, itemTypeHeartbeat)
+	b = append(b, packFlags(h.Settled, h.CannotReachServers, h.RunsAllChecks))
+	b = bigEndian.AppendUint64(bigEndian.AppendUint64(b, h.Config), h.PendingConfig)
+	return endItem(appendText(appendChecksums(b, h.Sums[:]), h.Name), body)
 }
 
 // A Key names a record.
@@ -112,9 +112,9 @@ type RecordItem struct {
 
 // Append appends the item to b.
 func (r RecordItem) Append(b []byte) []byte {
-	b, body := beginItem(b, typeRecord)
+	b, body := beginItem(b, itemTypeRecord)
 	b = append(append(b, r.Kind), r.ID[:]...)
-	b = be.AppendUint64(append(b, r.Standing), r.Serial)
+	b = bigEndian.AppendUint64(append(b, r.Standing), r.Serial)
 	return endItem(appendText(appendDuration(b, r.Age), r.Value), body)
 }
 
@@ -126,58 +126,58 @@ type Ballot struct {
 	// Round identifies the poll. An answer repeats the Round of its question.
 	Round  uint32
 	Passed bool
-	// Unable is true if the sender cannot run the check. Passed then means nothing.
-	Unable bool
+	// CannotRunCheck is true if the sender cannot run the check. Passed then means nothing.
+	CannotRunCheck bool
 }
 
 // AppendQuestion appends the ballot to b as a question.
-func (v Ballot) AppendQuestion(b []byte) []byte { return v.appendAs(b, typeQuestion) }
+func (v Ballot) AppendQuestion(b []byte) []byte { return v.appendAs(b, itemTypePollQuestion) }
 
 // AppendAnswer appends the ballot to b as an answer.
-func (v Ballot) AppendAnswer(b []byte) []byte { return v.appendAs(b, typeAnswer) }
+func (v Ballot) AppendAnswer(b []byte) []byte { return v.appendAs(b, itemTypePollAnswer) }
 
 func (v Ballot) appendAs(b []byte, itemType byte) []byte {
 	b, body := beginItem(b, itemType)
-	b = be.AppendUint32(append(b, v.Probe[:]...), v.Round)
-	return endItem(append(b, packFlags(v.Passed, v.Unable)), body)
+	b = bigEndian.AppendUint32(append(b, v.Probe[:]...), v.Round)
+	return endItem(append(b, packFlags(v.Passed, v.CannotRunCheck)), body)
 }
 
-// A Pull asks a peer for the records that this director may lack. It carries the checksums of
+// A PullRequest asks a peer for the records that this director may lack. It carries the checksums of
 // the buckets of one page of the store, and the peer sends each bucket whose checksum differs.
-type Pull struct {
+type PullRequest struct {
 	Page uint8
 	Sums [bucketsPerPage]uint32
 }
 
 // Append appends the item to b.
-func (p *Pull) Append(b []byte) []byte {
-	b, body := beginItem(b, typePull)
-	return endItem(appendSums(append(b, p.Page), p.Sums[:]), body)
+func (p *PullRequest) Append(b []byte) []byte {
+	b, body := beginItem(b, itemTypePull)
+	return endItem(appendChecksums(append(b, p.Page), p.Sums[:]), body)
 }
 
-// A CountRequestItem asks how much some real servers are in use on the receiver.
-type CountRequestItem struct {
+// A ConnCountRequestItem asks how much some real servers are in use on the receiver.
+type ConnCountRequestItem struct {
 	Round    uint32
 	Selector string
 }
 
 // Append appends the item to b.
-func (r CountRequestItem) Append(b []byte) []byte {
-	b, body := beginItem(b, typeCountRequest)
-	return endItem(appendText(be.AppendUint32(b, r.Round), r.Selector), body)
+func (r ConnCountRequestItem) Append(b []byte) []byte {
+	b, body := beginItem(b, itemTypeConnCountRequest)
+	return endItem(appendText(bigEndian.AppendUint32(b, r.Round), r.Selector), body)
 }
 
-// A CountItem answers the CountRequestItem with the same Round.
-type CountItem struct {
+// A ConnCountItem answers the ConnCountRequestItem with the same Round.
+type ConnCountItem struct {
 	Round, Connections uint32
-	// Serving is true if one of the servers has a weight above 0.
-	Serving bool
+	// HasWeight is true if one of the servers has a weight above 0.
+	HasWeight bool
 }
 
 // Append appends the item to b.
-func (n CountItem) Append(b []byte) []byte {
-	b, body := beginItem(b, typeCount)
-	return endItem(append(be.AppendUint32(be.AppendUint32(b, n.Round), n.Connections), packFlags(n.Serving)), body)
+func (n ConnCountItem) Append(b []byte) []byte {
+	b, body := beginItem(b, itemTypeConnCount)
+	return endItem(append(bigEndian.AppendUint32(bigEndian.AppendUint32(b, n.Round), n.Connections), packFlags(n.HasWeight)), body)
 }
 
 // packFlags packs up to eight bits, the first into the lowest.
@@ -195,12 +195,12 @@ func beginItem(b []byte, itemType byte) (_ []byte, body int) {
 }
 
 func endItem(b []byte, body int) []byte {
-	be.PutUint16(b[body-2:], uint16(len(b)-body))
+	bigEndian.PutUint16(b[body-2:], uint16(len(b)-body))
 	return b
 }
 
 func appendDuration(b []byte, d time.Duration) []byte {
-	return be.AppendUint64(b, uint64(min(max(d, 0), maxDuration).Milliseconds()))
+	return bigEndian.AppendUint64(b, uint64(min(max(d, 0), maxWireDuration).Milliseconds()))
 }
 
 func appendText(b []byte, s string) []byte {
@@ -208,9 +208,9 @@ func appendText(b []byte, s string) []byte {
 	return append(append(b, byte(len(s))), s...)
 }
 
-func appendSums(b []byte, sums []uint32) []byte {
+func appendChecksums(b []byte, sums []uint32) []byte {
 	for _, sum := range sums {
-		b = be.AppendUint32(b, sum)
+		b = bigEndian.AppendUint32(b, sum)
 	}
 	return b
 }

@@ -29,7 +29,7 @@ func (m *Message) encode() []byte {
 	for _, r := range m.CountRequests {
 		b = r.Append(b)
 	}
-	for _, n := range m.Counts {
+	for _, n := range m.ConnCounts {
 		b = n.Append(b)
 	}
 	return b
@@ -37,14 +37,14 @@ func (m *Message) encode() []byte {
 
 var exampleMessage = Message{
 	Header:     Header{Stamp{1, time.Second}, Stamp{2, 3 * time.Millisecond}},
-	Heartbeats: []Heartbeat{{Blind: true, ChecksAll: true, Config: 4, Next: 5, Sums: [pageCount]uint32{6}, Name: "d1"}},
+	Heartbeats: []Heartbeat{{CannotReachServers: true, RunsAllChecks: true, Config: 4, PendingConfig: 5, Sums: [storePageCount]uint32{6}, Name: "d1"}},
 	Records:    []RecordItem{{Key{1, [16]byte{0xaa}}, 2, 7, 8 * time.Millisecond, "\x01"}},
 	Questions:  []Ballot{{[16]byte{0xbb}, 9, true, false}},
 	Answers:    []Ballot{{[16]byte{0xcc}, 10, false, false}},
-	Pulls:      []Pull{{31, [bucketsPerPage]uint32{11}}},
+	Pulls:      []PullRequest{{31, [bucketsPerPage]uint32{11}}},
 
-	CountRequests: []CountRequestItem{{12, "s"}},
-	Counts:        []CountItem{{12, 13, true}},
+	CountRequests: []ConnCountRequestItem{{12, "s"}},
+	ConnCounts:    []ConnCountItem{{12, 13, true}},
 }
 
 func TestMessageEncodesToGoldenBytes(t *testing.T) {
@@ -70,7 +70,7 @@ func TestMessageEncodesToGoldenBytes(t *testing.T) {
 		"cut":             {golden[:len(golden)-2], errMalformed},
 		"no such page":    {strings.Replace(golden, "0501011f", "05010120", 1), errMalformed},
 		"empty":           {"", errMalformed},
-		"next version":    {"02" + golden[2:], errVersion},
+		"next version":    {"02" + golden[2:], errUnknownVersion},
 	} {
 		var m Message
 		b, _ := hex.DecodeString(c.hex)

@@ -144,16 +144,16 @@ func (w *world) clock(d *director) time.Time { return d.epoch.Add(w.now) }
 
 func (w *world) start(d *director) {
 	d.Core = New(Options{
-		Name: d.addr.String(), Addr: d.addr, Run: w.Uint64() | 1,
-		Send:   func(to netip.AddrPort, b []byte) { w.transmit(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
-		RunNow: func(p *health.TargetCheck) { w.runCheck(d, p, true) },
+		Name: d.addr.String(), Addr: d.addr, Incarnation: w.Uint64() | 1,
+		Send:        func(to netip.AddrPort, b []byte) { w.transmit(d, w.directors[to.Addr().As4()[3]], bytes.Clone(b)) },
+		RunCheckNow: func(p *health.TargetCheck) { w.runCheck(d, p, true) },
 	}, w.clock(d))
 	var all []netip.AddrPort
 	for _, other := range w.directors {
 		all = append(all, other.addr)
 	}
 	d.scheduled = nil
-	d.SetContacts(all)
+	d.SetPeerAddrs(all)
 	d.RestoreOrders(d.savedOrders)
 	d.RestoreAgentFlags(d.savedAgentFlags)
 	w.configure(d)
@@ -171,7 +171,7 @@ func (w *world) configure(d *director) {
 			adopted[health.Member{Service: e.ID, Server: row.Addr}] = row.Weight
 		}
 	}
-	d.Configure(d.config, Identify(d.config), adopted, w.clock(d))
+	d.Configure(d.config, IdentifyConfig(d.config), adopted, w.clock(d))
 }
 
 // deliverInput gives d an input, unless it is stopped or frozen.
@@ -198,19 +198,19 @@ func (w *world) tick(d *director) {
 		changes, wait := d.Tick(now)
 		w.scheduleTick(d, wait)
 		d.TakeEvents()
-		if changes.Schedule {
+		if changes.ScheduleChanged {
 			w.scheduleChecks(d)
 		}
-		if changes.Table && d.IsStartupDone() {
+		if changes.TableChanged && d.IsStartupDone() {
 			d.kernel = append(d.kernel[:0], d.table...)
 			if w.onTable != nil {
 				w.onTable(d)
 			}
 		}
-		if changes.Reread && d.IsProposedByPeer(Identify(d.config)) {
-			d.PrepareReload(Identify(d.config), now)
+		if changes.ShouldRereadConfig && d.IsProposedByPeer(IdentifyConfig(d.config)) {
+			d.PrepareReload(IdentifyConfig(d.config), now)
 		}
-		if d.self.Next != 0 && d.IsReloadAgreed(now) && !d.failsReloads {
+		if d.self.PendingConfig != 0 && d.IsReloadAgreed(now) && !d.failsReloads {
 			w.configure(d)
 		}
 	})
@@ -239,7 +239,7 @@ func (w *world) scheduleChecks(d *director) {
 // runCheck runs a check. A dead server refuses at once, and a missed one times out.
 func (w *world) runCheck(d *director, p *health.TargetCheck, requested bool) {
 	w.checkRuns++
-	r := Result{CheckID: p.ID, Status: health.Up, Start: w.clock(d), Requested: requested, Output: w.output}
+	r := CheckResult{CheckID: p.ID, Status: health.Up, StartedAt: w.clock(d), WasRunOnDemand: requested, Output: w.output}
 	takes := time.Millisecond
 	if d.unable {
 		r.Status, r.Cause = health.Unknown, "no such file"
@@ -248,18 +248,18 @@ func (w *world) runCheck(d *director, p *health.TargetCheck, requested bool) {
 	} else if w.dead[p.Target] {
 		r.Status, r.Cause = health.Down, "connection refused"
 	}
-	r.Answered = !d.unable && takes == time.Millisecond
+	r.DidServerAnswer = !d.unable && takes == time.Millisecond
 	w.after(takes, func() {
 		if r.Status == health.Down && w.onFailure != nil {
 			w.onFailure(d, p)
 		}
-		w.deliverInput(d, func(now time.Time) { d.Report(&r, now) })
+		w.deliverInput(d, func(now time.Time) { d.ReportResult(&r, now) })
 	})
 }
 
 // transmit delivers a datagram. It loses some datagrams, and reorders others.
 func (w *world) transmit(from, to *director, datagram []byte) {
-	if w.bytesSent += len(datagram); len(datagram) > MaxDatagram {
+	if w.bytesSent += len(datagram); len(datagram) > MaxDatagramSize {
 		w.Fatalf("a datagram has %d bytes", len(datagram))
 	}
 	if w.onDatagram != nil {

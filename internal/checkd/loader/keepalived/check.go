@@ -10,12 +10,12 @@ import (
 )
 
 // readChecks adds the checkers of a real server to the file and returns their names.
-func (r *reader) readChecks(real *node) (names []string) {
-	for _, n := range real.all("TCP_CHECK", "HTTP_GET", "SSL_GET", "SMTP_CHECK", "DNS_CHECK", "MISC_CHECK", "UDP_CHECK", "PING_CHECK") {
+func (r *reader) readChecks(real *statement) (names []string) {
+	for _, n := range real.childrenNamed("TCP_CHECK", "HTTP_GET", "SSL_GET", "SMTP_CHECK", "DNS_CHECK", "MISC_CHECK", "UDP_CHECK", "PING_CHECK") {
 		if len(n.args) > 0 {
 			r.Errorf(n.at, `%s: unexpected %q; write "{" after the checker's name`, n.name, n.arg(0))
 		}
-		add := func(block *node, kind string, p health.Protocol) {
+		add := func(block *statement, kind string, p health.Protocol) {
 			c := r.readCommonOptions(block, n.name)
 			c.SetProtocol(kind, p)
 			names = append(names, r.file.AddCheck(c))
@@ -30,10 +30,10 @@ func (r *reader) readChecks(real *node) (names []string) {
 		case "MISC_CHECK":
 			add(n, "program", r.readProgram(n))
 		case "DNS_CHECK":
-			add(n, "dns", &health.DNS{Name: r.readText(n.last("name")), Type: strings.ToUpper(cmp.Or(r.readText(n.last("type")), "SOA"))})
+			add(n, "dns", &health.DNS{Name: r.readText(n.lastChild("name")), Type: strings.ToUpper(cmp.Or(r.readText(n.lastChild("type")), "SOA"))})
 		case "SMTP_CHECK":
 			for _, host := range r.subBlocksOrSelf(n, "host") {
-				add(host, "smtp", &health.SMTP{Helo: r.readText(n.last("helo_name"))})
+				add(host, "smtp", &health.SMTP{Helo: r.readText(n.lastChild("helo_name"))})
 			}
 		case "HTTP_GET":
 			for _, url := range r.subBlocksOrSelf(n, "url") {
@@ -50,77 +50,77 @@ func (r *reader) readChecks(real *node) (names []string) {
 
 // subBlocksOrSelf returns the inner blocks that each become a check, or else the checker
 // itself.
-func (r *reader) subBlocksOrSelf(checker *node, name string) []*node {
-	if found := r.blocks(checker, name); len(found) > 0 {
+func (r *reader) subBlocksOrSelf(checker *statement, name string) []*statement {
+	if found := r.childBlocks(checker, name); len(found) > 0 {
 		return found
 	}
-	return []*node{checker}
+	return []*statement{checker}
 }
 
 // readCommonOptions reads the options that all checkers have.
-func (r *reader) readCommonOptions(n *node, checker string) *settings.Check {
-	c := &settings.Check{Origin: settings.Origin{Start: n.at}}
-	retry := n.inherited("retry", "nb_get_retry")
+func (r *reader) readCommonOptions(n *statement, checker string) *settings.Check {
+	c := &settings.Check{SectionOrigin: settings.SectionOrigin{Start: n.at}}
+	retry := n.findInherited("retry", "nb_get_retry")
 	if retry != nil && retry.name == "nb_get_retry" && !strings.HasSuffix(retry.parent.name, "_GET") {
 		r.Remarkf(retry.at, "nb_get_retry is read as retry; keepalived ignores it here")
 	}
-	interval := r.readSeconds(n.inherited("delay_loop"), time.Minute)
+	interval := r.readSeconds(n.findInherited("delay_loop"), time.Minute)
 	retries := uint32(1)
 	switch checker {
 	case "DNS_CHECK":
 		retries = 3
 	case "MISC_CHECK":
-		c.SetTiming(interval, r.readSeconds(n.last("misc_timeout"), interval), 1+int(r.readNumber(retry, 16, 0)))
+		c.SetTiming(interval, r.readSeconds(n.lastChild("misc_timeout"), interval), 1+int(r.readNumber(retry, 16, 0)))
 		return c
 	}
-	c.SetTiming(interval, r.readSeconds(n.inherited("connect_timeout"), 5*time.Second), 1+int(r.readNumber(retry, 16, retries)))
-	c.Address, c.Port = r.readText(n.inherited("connect_ip")), uint16(r.readNumber(n.inherited("connect_port"), 16, 0))
-	c.Interface, c.Mark = r.readText(n.inherited("bind_if")), r.readNumber(n.inherited("fwmark"), 32, 0)
-	if source := n.inherited("bindto"); source != nil {
-		c.Source = settings.List{r.readText(source)}
-		c.Record("source", source.at)
+	c.SetTiming(interval, r.readSeconds(n.findInherited("connect_timeout"), 5*time.Second), 1+int(r.readNumber(retry, 16, retries)))
+	c.Address, c.Port = r.readText(n.findInherited("connect_ip")), uint16(r.readNumber(n.findInherited("connect_port"), 16, 0))
+	c.Interface, c.Mark = r.readText(n.findInherited("bind_if")), r.readNumber(n.findInherited("fwmark"), 32, 0)
+	if source := n.findInherited("bindto"); source != nil {
+		c.Source = settings.StringList{r.readText(source)}
+		c.RecordKeyLine("source", source.at)
 	}
 	return c
 }
 
 var regexFlags = map[string]string{"caseless": "(?i)", "dotall": "(?s)", "multiline": "(?m)", "ungreedy": "(?U)"}
 
-func (r *reader) readHTTP(url *node, tls *health.TLS) *health.HTTP {
+func (r *reader) readHTTP(url *statement, tls *health.TLS) *health.HTTP {
 	p := &health.HTTP{
-		Path: r.readText(url.last("path")), Host: r.readText(url.inherited("virtualhost")),
-		MD5: r.readText(url.last("digest")), Expect: r.readText(url.last("regex")), TLS: tls,
+		Path: r.readText(url.lastChild("path")), Host: r.readText(url.findInherited("virtualhost")),
+		MD5: r.readText(url.lastChild("digest")), Expect: r.readText(url.lastChild("regex")), TLS: tls,
 	}
-	for _, n := range url.all("status_code") {
+	for _, n := range url.childrenNamed("status_code") {
 		p.Status = strings.TrimSpace(p.Status + " " + strings.Join(n.args, " "))
 	}
 	if p.Expect == "" {
 		return p
 	}
-	for _, n := range url.all("regex_options") {
+	for _, n := range url.childrenNamed("regex_options") {
 		for _, option := range n.args {
 			if p.Expect = regexFlags[option] + p.Expect; regexFlags[option] == "" {
 				r.Remarkf(n.at, "regex option %s is not taken", option)
 			}
 		}
 	}
-	if url.last("regex_no_match") != nil {
+	if url.lastChild("regex_no_match") != nil {
 		p.Expect, p.Reject = "", p.Expect
 	}
 	return p
 }
 
 func (r *reader) readTLS() *health.TLS {
-	cert := r.readText(r.ssl.last("certificate"))
+	cert := r.readText(r.sslBlock.lastChild("certificate"))
 	if cert == "" {
 		return nil
 	}
-	return &health.TLS{Cert: cert, Key: cmp.Or(r.readText(r.ssl.last("key")), cert)}
+	return &health.TLS{Cert: cert, Key: cmp.Or(r.readText(r.sslBlock.lastChild("key")), cert)}
 }
 
-func (r *reader) readUDP(n *node) *health.UDP {
-	reply := n.last("require_reply")
-	p := &health.UDP{Reply: reply != nil, Payload: hexDigits(n.last("payload"))}
-	if content := hexDigits(reply); r.file.Converting {
+func (r *reader) readUDP(n *statement) *health.UDP {
+	reply := n.lastChild("require_reply")
+	p := &health.UDP{Reply: reply != nil, Payload: hexDigits(n.lastChild("payload"))}
+	if content := hexDigits(reply); r.file.IsImporting {
 		p.ExpectHex = content
 	} else if content != "" {
 		r.Remarkf(reply.at, `the content of require_reply is not taken: any reply passes; "checkd import" converts it to expect_hex`)
@@ -129,7 +129,7 @@ func (r *reader) readUDP(n *node) *health.UDP {
 }
 
 // hexDigits returns the arguments as whole bytes. keepalived reads "12f" as 12 0f.
-func hexDigits(n *node) (digits string) {
+func hexDigits(n *statement) (digits string) {
 	if n == nil {
 		return ""
 	}
@@ -142,13 +142,13 @@ func hexDigits(n *node) (digits string) {
 	return digits
 }
 
-func (r *reader) readProgram(n *node) *health.Program {
-	p := &health.Program{Convention: health.Keepalived, User: r.readUser(n.last("user"), 0)}
-	if path := n.last("misc_path"); path != nil {
+func (r *reader) readProgram(n *statement) *health.Program {
+	p := &health.Program{Convention: health.Keepalived, User: r.readUser(n.lastChild("user"), 0)}
+	if path := n.lastChild("misc_path"); path != nil {
 		p.Run = r.readText(path)
-		r.WarnOfShell(path.at, p.Run)
+		r.RemarkOnShellSyntax(path.at, p.Run)
 	}
-	if dynamic := n.last("misc_dynamic"); dynamic != nil {
+	if dynamic := n.lastChild("misc_dynamic"); dynamic != nil {
 		p.Load = true
 		r.Remarkf(dynamic.at, "misc_dynamic cannot exceed the server's weight; set that to the most that the program asks for")
 	}

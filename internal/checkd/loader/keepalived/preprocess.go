@@ -17,11 +17,11 @@ type Files interface {
 
 // These limit includes and parameters, which may refer to themselves.
 const (
-	maxDepth = 32
-	// maxLine bounds the bytes of a line after substitution.
-	maxLine = 64 << 10
-	// maxExpansion bounds the bytes of all expansions together.
-	maxExpansion = 64 << 20
+	maxNestingDepth = 32
+	// maxLineBytes bounds the bytes of a line after substitution.
+	maxLineBytes = 64 << 10
+	// maxExpandedBytes bounds the bytes of all expansions together.
+	maxExpandedBytes = 64 << 20
 )
 
 var (
@@ -33,18 +33,18 @@ var (
 
 // A preprocessor resolves conditions, parameters and includes, and feeds a tree.
 type preprocessor struct {
-	*tree
-	id             string
-	files          Files
-	parameters     map[string]string
-	expandedBytes  int
-	exceededLimits bool
+	*treeBuilder
+	configID          string
+	files             Files
+	parameters        map[string]string
+	expandedBytes     int
+	hasExceededLimits bool
 }
 
 func (p *preprocessor) processFile(name string, text []byte, depth int) {
 	// pending has the lines of a continued definition so far.
 	var pending []string
-	var start settings.Place
+	var start settings.FileLine
 	for at, line := range settings.Lines(name, text) {
 		if line = p.ToUTF8(at, strings.TrimFunc(cutComment(line), settings.IsBlank)); line == "" {
 			continue
@@ -64,32 +64,32 @@ func (p *preprocessor) processFile(name string, text []byte, depth int) {
 	}
 }
 
-// chargeExpansion counts some expanded bytes, and reports whether the limits are kept.
-func (p *preprocessor) chargeExpansion(at settings.Place, depth, size int) bool {
-	if p.expandedBytes += size; depth > maxDepth || p.expandedBytes > maxExpansion {
+// countExpandedBytes counts some expanded bytes, and reports whether the limits are kept.
+func (p *preprocessor) countExpandedBytes(at settings.FileLine, depth, size int) bool {
+	if p.expandedBytes += size; depth > maxNestingDepth || p.expandedBytes > maxExpandedBytes {
 		p.reportExceededLimits(at)
 	}
-	return !p.exceededLimits
+	return !p.hasExceededLimits
 }
 
-func (p *preprocessor) reportExceededLimits(at settings.Place) {
-	if !p.exceededLimits {
+func (p *preprocessor) reportExceededLimits(at settings.FileLine) {
+	if !p.hasExceededLimits {
 		p.Errorf(at, "includes or parameters expand too far; one of them may refer to itself")
 	}
-	p.exceededLimits = true
+	p.hasExceededLimits = true
 }
 
-func (p *preprocessor) processLine(at settings.Place, line string, depth int) {
-	if line = strings.TrimSpace(line); !p.chargeExpansion(at, depth, len(line)+1) || line == "" {
+func (p *preprocessor) processLine(at settings.FileLine, line string, depth int) {
+	if line = strings.TrimSpace(line); !p.countExpandedBytes(at, depth, len(line)+1) || line == "" {
 		return
 	}
 	if line[0] == '@' {
 		condition := strings.Fields(line)[0]
-		id, negated := strings.CutPrefix(p.substitute(at, condition[1:]), "^")
-		if (id == p.id) != negated {
+		id, negated := strings.CutPrefix(p.substituteParameters(at, condition[1:]), "^")
+		if (id == p.configID) != negated {
 			p.processLine(at, line[len(condition):], depth+1)
 		} else {
-			p.Remarkf(at, "%s is not taken: the configuration id is %q; see --id", condition, p.id)
+			p.Remarkf(at, "%s is not taken: the configuration id is %q; see --id", condition, p.configID)
 		}
 		return
 	}
@@ -97,8 +97,8 @@ func (p *preprocessor) processLine(at settings.Place, line string, depth int) {
 		p.parameters[m[1]] = m[2]
 		return
 	}
-	if replaced := p.substitute(at, line); replaced != line {
-		if len(replaced) > maxLine {
+	if replaced := p.substituteParameters(at, line); replaced != line {
+		if len(replaced) > maxLineBytes {
 			p.reportExceededLimits(at)
 		}
 		for part := range strings.SplitSeq(replaced, "\n") {
@@ -121,8 +121,8 @@ func (p *preprocessor) processLine(at settings.Place, line string, depth int) {
 	}
 }
 
-// substitute replaces the defined parameters of a line once.
-func (p *preprocessor) substitute(at settings.Place, line string) string {
+// substituteParameters replaces the defined parameters of a line once.
+func (p *preprocessor) substituteParameters(at settings.FileLine, line string) string {
 	if !strings.Contains(line, "$") {
 		return line
 	}
@@ -130,14 +130,14 @@ func (p *preprocessor) substitute(at settings.Place, line string) string {
 	return parameterPattern.ReplaceAllStringFunc(line, func(match string) string {
 		name := strings.TrimSpace(match)
 		value, defined := p.parameters[strings.Trim(name, "${}")]
-		if !defined || !p.chargeExpansion(at, 0, len(value)) {
+		if !defined || !p.countExpandedBytes(at, 0, len(value)) {
 			return match
 		}
 		return value + match[len(name):]
 	})
 }
 
-func (p *preprocessor) include(at settings.Place, pattern string, depth int) {
+func (p *preprocessor) include(at settings.FileLine, pattern string, depth int) {
 	if strings.Contains(pattern, "{") {
 		p.Errorf(at, "include %s: braces are not supported; write one include for each alternative", pattern)
 		return
@@ -160,7 +160,7 @@ func (p *preprocessor) include(at settings.Place, pattern string, depth int) {
 	for _, name := range names {
 		if text, err := p.files.ReadFile(name); err != nil {
 			p.Errorf(at, "include: %v", err)
-		} else if p.chargeExpansion(at, depth, len(text)) {
+		} else if p.countExpandedBytes(at, depth, len(text)) {
 			p.processFile(name, text, depth)
 		}
 	}

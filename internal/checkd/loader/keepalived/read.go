@@ -26,44 +26,44 @@ var ignoredStatements = map[string]string{
 
 type reader struct {
 	*settings.Report
-	file         *settings.File
-	globals, ssl *node
-	groups       map[string]*node
-	recipients   []string
+	file                 *settings.File
+	globalDefs, sslBlock *statement
+	serverGroupsByName   map[string]*statement
+	recipients           []string
 }
 
 // Read adds the virtual servers of the file called name to f, and reports errors and
 // remarks. Lines that begin with "@" are compared with id.
 func Read(f *settings.File, name string, text []byte, id string, files Files, report *settings.Report) {
-	root := new(node)
-	p := preprocessor{tree: &tree{report, root}, id: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-	if p.processFile(name, text, 0); p.exceededLimits {
+	root := new(statement)
+	p := preprocessor{treeBuilder: &treeBuilder{report, root}, configID: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
+	if p.processFile(name, text, 0); p.hasExceededLimits {
 		return
 	}
 	if p.openBlock != root {
 		report.Errorf(p.openBlock.at, `%s lacks its "}"`, p.openBlock.name)
 	}
-	r := &reader{Report: report, file: f, globals: new(node), ssl: root.last("SSL"), groups: map[string]*node{}}
-	for _, n := range root.all("global_defs") {
-		r.globals.children = append(r.globals.children, n.children...)
+	r := &reader{Report: report, file: f, globalDefs: new(statement), sslBlock: root.lastChild("SSL"), serverGroupsByName: map[string]*statement{}}
+	for _, n := range root.childrenNamed("global_defs") {
+		r.globalDefs.children = append(r.globalDefs.children, n.children...)
 	}
 	for _, n := range root.children {
 		if n.name == "virtual_server_group" {
-			r.groups[n.arg(0)] = n
+			r.serverGroupsByName[n.arg(0)] = n
 		}
 	}
 	r.readMail()
-	for _, n := range r.blocks(root, "virtual_server") {
+	for _, n := range r.childBlocks(root, "virtual_server") {
 		r.readService(n)
 	}
 	r.reportUnused(root)
 }
 
 // reportUnused reports the unused statements. It omits their arguments, which may be secret.
-func (r *reader) reportUnused(n *node) {
+func (r *reader) reportUnused(n *statement) {
 	for _, child := range n.children {
 		switch {
-		case child.used:
+		case child.isUsed:
 			r.reportUnused(child)
 		case strings.ContainsFunc(child.name, unicode.IsControl):
 			r.Errorf(child.at, "%q contains a control character", child.name)
@@ -78,64 +78,64 @@ func (r *reader) reportUnused(n *node) {
 }
 
 func (r *reader) readMail() {
-	if n := r.globals.last("notification_email_from"); n != nil {
+	if n := r.globalDefs.lastChild("notification_email_from"); n != nil {
 		r.file.Mail.From = r.readText(n)
-		r.file.Record("mail.from", n.at)
+		r.file.RecordKeyLine("mail.from", n.at)
 	}
-	server := r.globals.last("smtp_server")
+	server := r.globalDefs.lastChild("smtp_server")
 	if server == nil {
 		// Without a server keepalived sends no mail.
 		return
 	}
 	r.file.Mail.Server = joinHostPort(server.arg(0), server.arg(1))
-	r.file.Record("mail.server", server.at)
-	for _, list := range r.globals.all("notification_email") {
+	r.file.RecordKeyLine("mail.server", server.at)
+	for _, list := range r.globalDefs.childrenNamed("notification_email") {
 		r.recipients = append(r.recipients, list.args...)
 		for _, n := range list.children {
-			n.used, r.recipients = true, append(append(r.recipients, n.name), n.args...)
+			n.isUsed, r.recipients = true, append(append(r.recipients, n.name), n.args...)
 		}
 	}
 }
 
 // wantsMail reports whether changes of a virtual or real server are mailed.
-func (r *reader) wantsMail(n *node, otherwise bool) bool {
+func (r *reader) wantsMail(n *statement, otherwise bool) bool {
 	if len(r.recipients) == 0 {
 		return false
 	}
-	if set := cmp.Or(n.last("smtp_alert"), r.globals.last("smtp_alert_checker"), r.globals.last("smtp_alert")); set != nil {
+	if set := cmp.Or(n.lastChild("smtp_alert"), r.globalDefs.lastChild("smtp_alert_checker"), r.globalDefs.lastChild("smtp_alert")); set != nil {
 		return r.isEnabled(set)
 	}
 	return otherwise
 }
 
-func (r *reader) readAlerts(virtual *node, reals []*node) (all []*settings.Alert) {
+func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*settings.Alert) {
 	mail := func(server string, on ...string) {
-		origin := settings.Origin{Start: r.globals.last("notification_email").at}
-		all = append(all, &settings.Alert{Origin: origin, Mail: r.recipients, Server: server, On: on})
+		origin := settings.SectionOrigin{Start: r.globalDefs.lastChild("notification_email").at}
+		all = append(all, &settings.Alert{SectionOrigin: origin, Recipients: r.recipients, Server: server, Events: on})
 	}
-	run := func(n *node, server, on string) {
+	run := func(n *statement, server, on string) {
 		if n != nil {
-			r.WarnOfShell(n.at, n.arg(0))
+			r.RemarkOnShellSyntax(n.at, n.arg(0))
 			all = append(all, &settings.Alert{
-				Origin: settings.Origin{Start: n.at}, Run: n.arg(0), Convention: health.Keepalived,
-				User: r.readUser(n, 1), Server: server, On: []string{on},
+				SectionOrigin: settings.SectionOrigin{Start: n.at}, Command: n.arg(0), CallingConvention: health.Keepalived,
+				User: r.readUser(n, 1), Server: server, Events: []string{on},
 			})
 		}
 	}
-	run(virtual.first("quorum_down"), "", settings.OnServiceDown)
-	run(virtual.first("quorum_up"), "", settings.OnServiceUp)
+	run(virtual.firstChild("quorum_down"), "", settings.EventServiceDown)
+	run(virtual.firstChild("quorum_up"), "", settings.EventServiceUp)
 	if r.wantsMail(virtual, false) {
-		mail("", settings.OnServiceDown, settings.OnServiceUp)
+		mail("", settings.EventServiceDown, settings.EventServiceUp)
 	}
 	var mailed []string
 	for _, n := range reals {
 		// Only NAT keeps the server's port in the table.
 		server := n.arg(0)
-		if r.readForward(n.inherited("lvs_method", "lb_kind")) == "nat" {
+		if r.readForward(n.findInherited("lvs_method", "lb_kind")) == "nat" {
 			server = joinHostPort(server, n.arg(1))
 		}
-		run(n.first("notify_down"), server, settings.OnDown)
-		run(n.first("notify_up"), server, settings.OnUp)
+		run(n.firstChild("notify_down"), server, settings.EventServerDown)
+		run(n.firstChild("notify_up"), server, settings.EventServerUp)
 		if r.wantsMail(n, true) {
 			mailed = append(mailed, server)
 		}
@@ -144,15 +144,15 @@ func (r *reader) readAlerts(virtual *node, reals []*node) (all []*settings.Alert
 		mailed = []string{""}
 	}
 	for _, server := range mailed {
-		mail(server, settings.OnDown, settings.OnUp)
+		mail(server, settings.EventServerDown, settings.EventServerUp)
 	}
 	return all
 }
 
 // readUser returns the user and group in the arguments of n from i on, or else the global ones.
-func (r *reader) readUser(n *node, i int) string {
+func (r *reader) readUser(n *statement, i int) string {
 	if n.arg(i) == "" {
-		n, i = r.globals.last("script_user"), 0
+		n, i = r.globalDefs.lastChild("script_user"), 0
 	}
 	return strings.TrimSuffix(n.arg(i)+":"+n.arg(i+1), ":")
 }

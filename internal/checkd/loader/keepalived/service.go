@@ -11,33 +11,33 @@ import (
 	"saru/internal/config"
 )
 
-func (r *reader) readService(n *node) {
-	reals := r.blocks(n, "real_server")
+func (r *reader) readService(n *statement) {
+	reals := r.childBlocks(n, "real_server")
 	if len(reals) == 0 {
 		r.Remarkf(n.at, "a virtual_server without real servers is left out, as in keepalived")
 		return
 	}
 	s := &settings.Service{
-		Origin:     settings.Origin{Start: n.at},
-		Name:       r.readText(n.last("snmp_name")),
-		Quorum:     r.readNumber(n.last("quorum"), 32, 0),
-		Hysteresis: r.readNumber(n.last("hysteresis"), 32, 0),
-		FailOpen:   new(false),
-		Alerts:     r.readAlerts(n, reals),
+		SectionOrigin: settings.SectionOrigin{Start: n.at},
+		Name:          r.readText(n.lastChild("snmp_name")),
+		Quorum:        r.readNumber(n.lastChild("quorum"), 32, 0),
+		Hysteresis:    r.readNumber(n.lastChild("hysteresis"), 32, 0),
+		FailOpen:      new(false),
+		Alerts:        r.readAlerts(n, reals),
 	}
 	for _, real := range reals {
 		s.AddServer(real.at, settings.Server{
-			Address: joinHostPort(real.arg(0), real.arg(1)),
-			Forward: r.readForward(real.inherited("lvs_method", "lb_kind")),
-			Weight:  r.readNumber(real.last("weight"), 31, 1),
-			Upper:   r.readNumber(real.last("uthreshold"), 31, 0),
-			Lower:   r.readNumber(real.last("lthreshold"), 31, 0),
-			Quiesce: r.isEnabled(real.inherited("inhibit_on_failure")),
-			Checks:  r.readChecks(real),
+			Address:          joinHostPort(real.arg(0), real.arg(1)),
+			ForwardingMethod: r.readForward(real.findInherited("lvs_method", "lb_kind")),
+			Weight:           r.readNumber(real.lastChild("weight"), 31, 1),
+			UpperThreshold:   r.readNumber(real.lastChild("uthreshold"), 31, 0),
+			LowerThreshold:   r.readNumber(real.lastChild("lthreshold"), 31, 0),
+			Quiesce:          r.isEnabled(real.findInherited("inhibit_on_failure")),
+			Checks:           r.readChecks(real),
 		})
 	}
-	if sorry := n.last("sorry_server"); sorry != nil {
-		method := cmp.Or(n.last("sorry_server_lvs_method"), n.last("lvs_method", "lb_kind"))
+	if sorry := n.lastChild("sorry_server"); sorry != nil {
+		method := cmp.Or(n.lastChild("sorry_server_lvs_method"), n.lastChild("lvs_method", "lb_kind"))
 		s.SetFallback(sorry.at, joinHostPort(sorry.arg(0), sorry.arg(1)), r.readForward(method))
 	}
 	r.readPersistence(n, s)
@@ -54,48 +54,48 @@ func (r *reader) readService(n *node) {
 }
 
 // isIPv6 returns the family of a virtual server's marks. Tunneled servers do not imply one.
-func (r *reader) isIPv6(n *node, reals []*node) bool {
-	if family := n.last("ip_family"); family != nil {
+func (r *reader) isIPv6(n *statement, reals []*statement) bool {
+	if family := n.lastChild("ip_family"); family != nil {
 		return r.readText(family) == "inet6"
 	}
-	if mask := n.last("persistence_granularity"); mask != nil {
+	if mask := n.lastChild("persistence_granularity"); mask != nil {
 		return !strings.Contains(mask.arg(0), ".")
 	}
-	return slices.ContainsFunc(reals, func(real *node) bool {
-		return strings.Contains(real.arg(0), ":") && !strings.EqualFold(real.inherited("lvs_method", "lb_kind").arg(0), "TUN")
+	return slices.ContainsFunc(reals, func(real *statement) bool {
+		return strings.Contains(real.arg(0), ":") && !strings.EqualFold(real.findInherited("lvs_method", "lb_kind").arg(0), "TUN")
 	})
 }
 
 // readListen sets the addresses and marks of s. It returns the marks of the other family.
-func (r *reader) readListen(n *node, s *settings.Service, ipv6 bool) (other settings.Marks) {
+func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other settings.FirewallMarks) {
 	s.IPv6 = ipv6
-	members := []*node{{at: n.at, name: n.arg(0), args: []string{n.arg(1), n.arg(2)}}}
+	members := []*statement{{at: n.at, name: n.arg(0), args: []string{n.arg(1), n.arg(2)}}}
 	if n.arg(0) == "group" {
-		group := r.groups[n.arg(1)]
+		group := r.serverGroupsByName[n.arg(1)]
 		if group == nil || len(group.children) == 0 {
 			r.Errorf(n.at, "virtual_server_group %q is missing or empty", n.arg(1))
 			return nil
 		}
-		group.used, members = true, group.children
+		group.isUsed, members = true, group.children
 	}
 	for _, m := range members {
-		switch m.used = true; {
+		switch m.isUsed = true; {
 		case m.name != "fwmark":
 			s.Listen = append(s.Listen, joinHostPort(prefixAsRange(m.name), m.arg(0)))
-			s.Record("listen", m.at)
+			s.RecordKeyLine("listen", m.at)
 		case m.arg(1) != "" && (m.arg(1) == "inet6") != ipv6:
 			other = append(other, r.parseNumber(m, m.arg(0), 32))
 		default:
 			s.Marks = append(s.Marks, r.parseNumber(m, m.arg(0), 32))
-			s.Record("mark", m.at)
+			s.RecordKeyLine("mark", m.at)
 		}
 	}
 	if len(s.Listen) == 0 {
 		return other
 	}
-	if protocol := n.last("protocol"); protocol != nil {
+	if protocol := n.lastChild("protocol"); protocol != nil {
 		s.Protocol = strings.ToLower(r.readText(protocol))
-		s.Record("protocol", protocol.at)
+		s.RecordKeyLine("protocol", protocol.at)
 	} else {
 		s.Protocol = "udp"
 		r.Remarkf(n.at, "protocol is missing; using UDP, as keepalived does")
@@ -117,43 +117,43 @@ func prefixAsRange(s string) string {
 	return prefix.Masked().Addr().String() + "-" + last.String()
 }
 
-func (r *reader) readScheduler(n *node, s *settings.Service) {
-	if scheduler := n.last("lvs_sched", "lb_algo"); settings.IsKnownScheduler(r.readText(scheduler)) {
+func (r *reader) readScheduler(n *statement, s *settings.Service) {
+	if scheduler := n.lastChild("lvs_sched", "lb_algo"); settings.IsKnownScheduler(r.readText(scheduler)) {
 		s.Scheduler = scheduler.arg(0)
 	} else if scheduler != nil {
 		r.Remarkf(scheduler.at, "unknown scheduler %q; using wlc, as keepalived does", scheduler.arg(0))
 	}
-	for _, flag := range n.all("flag-1", "flag-2", "flag-3", "sh-port", "sh-fallback", "mh-port", "mh-fallback") {
-		s.Flags = append(s.Flags, flag.name)
+	for _, flag := range n.childrenNamed("flag-1", "flag-2", "flag-3", "sh-port", "sh-fallback", "mh-port", "mh-fallback") {
+		s.SchedulerFlags = append(s.SchedulerFlags, flag.name)
 	}
-	s.OnePacket = (s.Protocol == "udp" || len(s.Listen) == 0) && n.last("ops") != nil
+	s.OnePacket = (s.Protocol == "udp" || len(s.Listen) == 0) && n.lastChild("ops") != nil
 }
 
-func (r *reader) readPersistence(n *node, s *settings.Service) {
+func (r *reader) readPersistence(n *statement, s *settings.Service) {
 	const standard = 360 * time.Second
-	timeout, mask := n.last("persistence_timeout"), n.last("persistence_granularity")
+	timeout, mask := n.lastChild("persistence_timeout"), n.lastChild("persistence_granularity")
 	switch {
 	case timeout.arg(0) == "0":
 		r.Remarkf(timeout.at, "persistence_timeout 0 is ignored, as in keepalived")
 	case timeout.arg(0) != "":
-		s.Persistent = config.Duration(r.readSeconds(timeout, standard))
-		s.Record("persistent", timeout.at)
+		s.PersistenceTimeout = config.Duration(r.readSeconds(timeout, standard))
+		s.RecordKeyLine("persistent", timeout.at)
 	case timeout != nil:
-		s.Persistent = config.Duration(standard)
+		s.PersistenceTimeout = config.Duration(standard)
 	}
 	if mask != nil {
 		// keepalived's pgr_handler makes the service persistent too.
-		s.Persistent = cmp.Or(s.Persistent, config.Duration(standard))
+		s.PersistenceTimeout = cmp.Or(s.PersistenceTimeout, config.Duration(standard))
 		s.Netmask = r.readText(mask)
-		s.Record("netmask", mask.at)
+		s.RecordKeyLine("netmask", mask.at)
 	}
-	if s.Persistent > 0 {
-		s.Engine = r.readText(n.last("persistence_engine"))
+	if s.PersistenceTimeout > 0 {
+		s.PersistenceEngine = r.readText(n.lastChild("persistence_engine"))
 	}
 }
 
 // readForward translates: NAT | DR | TUN [type ipip|gue port N|gre] [nocsum|csum|remcsum].
-func (r *reader) readForward(n *node) string {
+func (r *reader) readForward(n *statement) string {
 	if n == nil {
 		return "nat"
 	}

@@ -6,33 +6,33 @@ import (
 	"saru/internal/checkd/settings"
 )
 
-// A node is a statement with its block. A nil node stands for a missing statement.
-type node struct {
-	at       settings.Place
+// A statement is a statement with its block. A nil node stands for a missing statement.
+type statement struct {
+	at       settings.FileLine
 	name     string
 	args     []string
 	hasBlock bool
-	parent   *node
-	children []*node
-	used     bool
+	parent   *statement
+	children []*statement
+	isUsed   bool
 }
 
-// all returns the children with one of the names, and marks them as used.
-func (n *node) all(names ...string) (found []*node) {
+// childrenNamed returns the children with one of the names, and marks them as used.
+func (n *statement) childrenNamed(names ...string) (found []*statement) {
 	if n == nil {
 		return nil
 	}
 	for _, child := range n.children {
 		if slices.Contains(names, child.name) {
-			child.used, found = true, append(found, child)
+			child.isUsed, found = true, append(found, child)
 		}
 	}
 	return found
 }
 
-// last returns the last child with one of the names.
-func (n *node) last(names ...string) *node {
-	if found := n.all(names...); len(found) > 0 {
+// lastChild returns the last child with one of the names.
+func (n *statement) lastChild(names ...string) *statement {
+	if found := n.childrenNamed(names...); len(found) > 0 {
 		return found[len(found)-1]
 	}
 	return nil
@@ -40,10 +40,10 @@ func (n *node) last(names ...string) *node {
 
 // firstChild returns the first child with the name, and marks it as used. It is for the
 // statements whose repetitions keepalived ignores.
-func (n *node) first(name string) *node {
+func (n *statement) firstChild(name string) *statement {
 	for _, child := range n.children {
 		if child.name == name {
-			child.used = true
+			child.isUsed = true
 			return child
 		}
 	}
@@ -52,31 +52,31 @@ func (n *node) first(name string) *node {
 
 // findInherited returns the last statement with one of the names in n, or else in the nearest
 // enclosing block that has one. It does not search the top level.
-func (n *node) inherited(names ...string) (innermost *node) {
+func (n *statement) findInherited(names ...string) (innermost *statement) {
 	for ; n.parent != nil; n = n.parent {
-		if found := n.last(names...); innermost == nil {
+		if found := n.lastChild(names...); innermost == nil {
 			innermost = found
 		}
 	}
 	return innermost
 }
 
-func (n *node) arg(i int) string {
+func (n *statement) arg(i int) string {
 	if n == nil || i >= len(n.args) {
 		return ""
 	}
 	return n.args[i]
 }
 
-// A tree assembles lines into nested statements.
-type tree struct {
+// A treeBuilder assembles lines into nested statements.
+type treeBuilder struct {
 	*settings.Report
 	// openBlock is the innermost open block.
-	openBlock *node
+	openBlock *statement
 }
 
-func (t *tree) addLine(at settings.Place, words []word) {
-	var current *node
+func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
+	var current *statement
 	for _, w := range words {
 		switch siblings := t.openBlock.children; {
 		case w == word{text: "{"} && len(siblings) > 0 && !siblings[len(siblings)-1].hasBlock:
@@ -87,7 +87,7 @@ func (t *tree) addLine(at settings.Place, words []word) {
 		case w == word{text: "{"}, w == word{text: "}"}:
 			t.Errorf(at, "unexpected %q; check the braces above", w.text)
 		case current == nil:
-			current = &node{at: at, name: w.text, parent: t.openBlock}
+			current = &statement{at: at, name: w.text, parent: t.openBlock}
 			t.openBlock.children = append(siblings, current)
 		default:
 			current.args = append(current.args, w.text)

@@ -8,7 +8,7 @@ import (
 )
 
 // readText returns the only argument of n, or "" if n is missing.
-func (r *reader) readText(n *node) string {
+func (r *reader) readText(n *statement) string {
 	switch {
 	case n == nil:
 	case len(n.args) == 0:
@@ -20,14 +20,14 @@ func (r *reader) readText(n *node) string {
 }
 
 // readNumber returns the argument of n, which must fit in so many bits.
-func (r *reader) readNumber(n *node, bits int, otherwise uint32) uint32 {
+func (r *reader) readNumber(n *statement, bits int, otherwise uint32) uint32 {
 	if r.readText(n) == "" {
 		return otherwise
 	}
 	return r.parseNumber(n, n.arg(0), bits)
 }
 
-func (r *reader) parseNumber(n *node, s string, bits int) uint32 {
+func (r *reader) parseNumber(n *statement, s string, bits int) uint32 {
 	value, err := strconv.ParseUint(s, 10, bits)
 	if err != nil {
 		r.Errorf(n.at, "%s: %q is not a number from 0 to %d", n.name, s, uint64(1)<<bits-1)
@@ -36,7 +36,7 @@ func (r *reader) parseNumber(n *node, s string, bits int) uint32 {
 	return uint32(value)
 }
 
-func (r *reader) readSeconds(n *node, otherwise time.Duration) time.Duration {
+func (r *reader) readSeconds(n *statement, otherwise time.Duration) time.Duration {
 	s := r.readText(n)
 	if s == "" {
 		return otherwise
@@ -50,7 +50,7 @@ func (r *reader) readSeconds(n *node, otherwise time.Duration) time.Duration {
 }
 
 // isEnabled reports whether n is there and does not switch itself off.
-func (r *reader) isEnabled(n *node) bool {
+func (r *reader) isEnabled(n *statement) bool {
 	switch strings.ToLower(n.arg(0)) {
 	case "", "on", "true", "yes":
 		return n != nil
@@ -63,8 +63,8 @@ func (r *reader) isEnabled(n *node) bool {
 
 // childBlocks returns the children of n with one of the names, and reports an error for each
 // that lacks its braces.
-func (r *reader) blocks(n *node, names ...string) []*node {
-	found := n.all(names...)
+func (r *reader) childBlocks(n *statement, names ...string) []*statement {
+	found := n.childrenNamed(names...)
 	for _, child := range found {
 		if !child.hasBlock {
 			r.Errorf(child.at, `%s lacks its "{"`, child.name)

@@ -17,34 +17,34 @@ var serviceNames = strings.Fields(`dns ftp http https http_proxy imap imaps ldap
 
 // A requestReceive holds the directives request and receive, of a virtual service or of one
 // real server: what a check sends, and what it expects.
-type dialogue struct{ request, receive string }
+type requestReceive struct{ request, receive string }
 
 // A checkVariant is all that the checks of one virtual service's servers can differ in.
 type checkVariant struct {
-	dialogue
+	requestReceive
 	port uint16
 }
 
 // A checkBuilder makes the checks of one virtual service.
 type checkBuilder struct {
 	*reader
-	*virtual
+	*virtualSection
 	checktype, service string
 	// transport is "tcp", "udp", or "" for a mark.
-	transport      string
-	port, connects uint16
-	namesByVariant map[checkVariant][]string
+	transport             string
+	port, connectOnlyRuns uint16
+	checkNamesByVariant   map[checkVariant][]string
 }
 
-func (r *reader) newCheckBuilder(v *virtual, port uint16, transport string) *checkBuilder {
+func (r *reader) newCheckBuilder(v *virtualSection, port uint16, transport string) *checkBuilder {
 	c := &checkBuilder{
-		reader: r, virtual: v, transport: transport, namesByVariant: map[checkVariant][]string{},
-		service: cmp.Or(r.readChoice(v.directives["service"], serviceNames...), settings.StandardKind(port), "none"),
+		reader: r, virtualSection: v, transport: transport, checkNamesByVariant: map[checkVariant][]string{},
+		service: cmp.Or(r.readChoice(v.directives["service"], serviceNames...), settings.CheckKindForPort(port), "none"),
 		port:    uint16(r.readNumber(v.directives["checkport"], 1, math.MaxUint16)),
 	}
 	d := v.directives["checktype"]
 	if leadingDigits.MatchString(d.value) {
-		c.connects = uint16(r.readNumber(d, 0, math.MaxUint16))
+		c.connectOnlyRuns = uint16(r.readNumber(d, 0, math.MaxUint16))
 	} else {
 		c.checktype = r.readChoice(d, "negotiate", "connect", "ping", "external", "external-perl", "on", "off")
 	}
@@ -58,32 +58,32 @@ func (r *reader) newCheckBuilder(v *virtual, port uint16, transport string) *che
 }
 
 // checksFor returns the names of a real server's checks: one, or none.
-func (c *checkBuilder) checksFor(address string, e dialogue) []string {
+func (c *checkBuilder) checksFor(address string, e requestReceive) []string {
 	v := checkVariant{e, c.port}
 	// This follows ldirectord's ld_checkport.
 	if _, port, _ := settings.SplitPort(address); port == 0 {
 		v.port = cmp.Or(v.port, settings.StandardPort(c.service))
 	}
-	names, ok := c.namesByVariant[v]
+	names, ok := c.checkNamesByVariant[v]
 	if ok {
 		return names
 	}
 	if kind, protocol := c.protocol(e); protocol != nil {
-		check := &settings.Check{Origin: settings.Origin{Start: c.head.at}, Port: v.port, Connects: c.connects}
-		check.Record(kind, cmp.Or(c.directives["receive"], c.directives["checkcommand"], c.head).at)
+		check := &settings.Check{SectionOrigin: settings.SectionOrigin{Start: c.virtualDirective.at}, Port: v.port, ConnectOnlyRuns: c.connectOnlyRuns}
+		check.RecordKeyLine(kind, cmp.Or(c.directives["receive"], c.directives["checkcommand"], c.virtualDirective).at)
 		check.SetProtocol(kind, protocol)
-		check.SetTiming(c.interval(), c.timeout(kind), max(c.readNumber(c.inherited(c.virtual, "failurecount"), 1, 1000), 1))
+		check.SetTiming(c.interval(), c.timeout(kind), max(c.readNumber(c.ownOrGlobalDirective(c.virtualSection, "failurecount"), 1, 1000), 1))
 		names = []string{c.file.AddCheck(check)}
 	}
-	c.namesByVariant[v] = names
+	c.checkNamesByVariant[v] = names
 	return names
 }
 
 func (c *checkBuilder) interval() time.Duration {
-	if d, ok := c.directives["checkinterval"]; ok && !c.isYes(c.global["fork"]) {
+	if d, ok := c.directives["checkinterval"]; ok && !c.isYes(c.globalDirectives["fork"]) {
 		c.Remarkf(d.at, "this checkinterval is used; ldirectord ignores it without fork=yes")
 	}
-	return cmp.Or(c.readSeconds(c.inherited(c.virtual, "checkinterval"), 1), 10*time.Second)
+	return cmp.Or(c.readSeconds(c.ownOrGlobalDirective(c.virtualSection, "checkinterval"), 1), 10*time.Second)
 }
 
 // timeout returns the timeout for a kind of check. As in ldirectord's ld_setup, checktimeout
@@ -94,10 +94,10 @@ func (c *checkBuilder) timeout(kind string) time.Duration {
 	case "connect", "ping", "program", "ldap", "ldaps", "radius":
 		name, other, standard = other, name, 5*time.Second
 	}
-	return cmp.Or(c.readSeconds(cmp.Or(c.directives[name], c.directives[other], c.global[name], c.global[other]), 1), standard)
+	return cmp.Or(c.readSeconds(cmp.Or(c.directives[name], c.directives[other], c.globalDirectives[name], c.globalDirectives[other]), 1), standard)
 }
 
-func (c *checkBuilder) protocol(e dialogue) (kind string, p health.Protocol) {
+func (c *checkBuilder) protocol(e requestReceive) (kind string, p health.Protocol) {
 	switch c.checktype {
 	case "on":
 		return "", nil
@@ -111,15 +111,15 @@ func (c *checkBuilder) protocol(e dialogue) (kind string, p health.Protocol) {
 		return cmp.Or(c.transport, "tcp"), p
 	case "mysql", "pgsql", "oracle", "radius":
 		if p.Validate() != nil {
-			c.Remarkf(c.head.at, "service=%s lacks its login or secret and could never pass; read as checktype=connect", c.service)
+			c.Remarkf(c.virtualDirective.at, "service=%s lacks its login or secret and could never pass; read as checktype=connect", c.service)
 			return c.reachabilityCheck()
 		}
 	case "none":
-		if c.connects > 0 {
+		if c.connectOnlyRuns > 0 {
 			return c.reachabilityCheck()
 		}
 		if c.directives["service"].value == "" {
-			c.Remarkf(c.head.at, "these real servers are not checked; set service or checktype")
+			c.Remarkf(c.virtualDirective.at, "these real servers are not checked; set service or checktype")
 		}
 	}
 	return c.service, p
@@ -127,12 +127,12 @@ func (c *checkBuilder) protocol(e dialogue) (kind string, p health.Protocol) {
 
 func (c *checkBuilder) reachabilityCheck() (kind string, p health.Protocol) {
 	if c.transport == "udp" || c.checktype == "ping" {
-		return "ping", &health.Ping{Tries: uint8(c.readNumber(c.inherited(c.virtual, "checkcount"), 1, math.MaxUint8))}
+		return "ping", &health.Ping{Tries: uint8(c.readNumber(c.ownOrGlobalDirective(c.virtualSection, "checkcount"), 1, math.MaxUint8))}
 	}
 	return "connect", &health.Plain{}
 }
 
-func (c *checkBuilder) negotiateProtocol(e dialogue) health.Protocol {
+func (c *checkBuilder) negotiateProtocol(e requestReceive) health.Protocol {
 	request := strings.TrimPrefix(e.request, "/")
 	user, password := c.directives["login"].value, c.directives["passwd"].value
 	switch c.service {

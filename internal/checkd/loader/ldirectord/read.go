@@ -21,16 +21,16 @@ var ignoredDirectives = map[string]string{
 
 type reader struct {
 	*settings.Report
-	file     *settings.File
-	global   section
-	virtuals []*virtual
+	file             *settings.File
+	globalDirectives section
+	virtuals         []*virtualSection
 }
 
 // Read adds the content of the file called name to f, and reports errors and remarks.
 // Global settings that f already has stay as they are.
 func Read(f *settings.File, name string, text []byte, report *settings.Report) {
-	r := &reader{Report: report, file: f, global: section{}}
-	r.scan(name, text)
+	r := &reader{Report: report, file: f, globalDirectives: section{}}
+	r.splitIntoSections(name, text)
 	r.readGlobals()
 	for _, v := range r.virtuals {
 		r.readService(v)
@@ -39,21 +39,21 @@ func Read(f *settings.File, name string, text []byte, report *settings.Report) {
 
 func (r *reader) readGlobals() {
 	for _, name := range []string{"cleanstop", "fork", "quiescent", "readdquiescent"} {
-		r.isYes(r.global[name])
+		r.isYes(r.globalDirectives[name])
 	}
 	for _, name := range []string{"checkcount", "checkinterval", "checktimeout", "failurecount", "negotiatetimeout"} {
 		// The value is validated even if no service uses it.
-		r.readSeconds(r.global[name], 1)
+		r.readSeconds(r.globalDirectives[name], 1)
 	}
-	if d, ok := r.global["autoreload"]; ok && !r.isYes(d) {
+	if d, ok := r.globalDirectives["autoreload"]; ok && !r.isYes(d) {
 		r.Remarkf(d.at, "autoreload=no is not taken: checkd rereads this file when it changes")
 	}
-	r.file.Supervised = r.isYes(r.global["supervised"])
-	r.setGlobal("maintenance_dir", &r.file.Maintenance, r.global["maintenancedir"])
-	r.setGlobal("mail.from", &r.file.Mail.From, r.global["emailalertfrom"])
-	r.setGlobal("mail.server", &r.file.Mail.Server, r.global["smtp"])
-	if d, ok := r.global["callback"]; ok {
-		r.file.Alerts = append(r.file.Alerts, r.commandAlert(d, settings.OnReload))
+	r.file.StaysInForeground = r.isYes(r.globalDirectives["supervised"])
+	r.setGlobal("maintenance_dir", &r.file.MaintenanceDir, r.globalDirectives["maintenancedir"])
+	r.setGlobal("mail.from", &r.file.Mail.From, r.globalDirectives["emailalertfrom"])
+	r.setGlobal("mail.server", &r.file.Mail.Server, r.globalDirectives["smtp"])
+	if d, ok := r.globalDirectives["callback"]; ok {
+		r.file.Alerts = append(r.file.Alerts, r.commandAlert(d, settings.EventReload))
 	}
 }
 
@@ -62,30 +62,30 @@ func (r *reader) setGlobal(key string, to *string, d directive) {
 	case d.value == "" || d.value == *to:
 	case *to == "":
 		*to = d.value
-		r.file.Record(key, d.at)
+		r.file.RecordKeyLine(key, d.at)
 	default:
 		r.Remarkf(d.at, "%s is not taken: %s is already %q", d.name, key, *to)
 	}
 }
 
-// inherited returns a virtual's own directive, or else the global one.
-func (r *reader) inherited(v *virtual, name string) directive {
-	return cmp.Or(v.directives[name], r.global[name])
+// ownOrGlobalDirective returns a virtual's own directive, or else the global one.
+func (r *reader) ownOrGlobalDirective(v *virtualSection, name string) directive {
+	return cmp.Or(v.directives[name], r.globalDirectives[name])
 }
 
 func (r *reader) commandAlert(d directive, on ...string) *settings.Alert {
-	r.WarnOfShell(d.at, d.value)
-	return &settings.Alert{Origin: settings.Origin{Start: d.at}, Run: d.value, Convention: health.Ldirectord, On: on}
+	r.RemarkOnShellSyntax(d.at, d.value)
+	return &settings.Alert{SectionOrigin: settings.SectionOrigin{Start: d.at}, Command: d.value, CallingConvention: health.Ldirectord, Events: on}
 }
 
-func (r *reader) readAlerts(v *virtual) (all []*settings.Alert) {
-	if d := r.inherited(v, "fallbackcommand"); d.value != "" {
-		all = append(all, r.commandAlert(d, settings.OnServiceDown, settings.OnServiceUp))
+func (r *reader) readAlerts(v *virtualSection) (all []*settings.Alert) {
+	if d := r.ownOrGlobalDirective(v, "fallbackcommand"); d.value != "" {
+		all = append(all, r.commandAlert(d, settings.EventServiceDown, settings.EventServiceUp))
 	}
 	r.setGlobal("mail.server", &r.file.Mail.Server, v.directives["smtp"])
-	every := config.Duration(r.readSeconds(r.inherited(v, "emailalertfreq"), 0))
+	every := config.Duration(r.readSeconds(r.ownOrGlobalDirective(v, "emailalertfreq"), 0))
 
-	status := r.inherited(v, "emailalertstatus")
+	status := r.ownOrGlobalDirective(v, "emailalertstatus")
 	wanted := status.value == ""
 	for _, word := range splitList(strings.ToLower(status.value)) {
 		switch r.readChoice(directive{status.at, status.name, word}, "all", "none", "starting", "running", "stopping", "reloading") {
@@ -95,8 +95,8 @@ func (r *reader) readAlerts(v *virtual) (all []*settings.Alert) {
 			r.Remarkf(status.at, "emailalertstatus=%s is not taken: only changes of health are mailed", word)
 		}
 	}
-	if d := r.inherited(v, "emailalert"); d.value != "" && wanted {
-		all = append(all, &settings.Alert{Origin: settings.Origin{Start: d.at}, Mail: splitList(d.value), Every: every})
+	if d := r.ownOrGlobalDirective(v, "emailalert"); d.value != "" && wanted {
+		all = append(all, &settings.Alert{SectionOrigin: settings.SectionOrigin{Start: d.at}, Recipients: splitList(d.value), RepeatInterval: every})
 	}
 	return all
 }

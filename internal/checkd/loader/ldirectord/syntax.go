@@ -19,59 +19,59 @@ var (
 	virtualDirectives = strings.Fields(`checkcommand checkport checktype comment database httpmethod load login
 		monitorfile netmask ops passwd persistent protocol real real6 receive request schedflags scheduler
 		secret service servicename virtualhost`)
-	sharedDirectives = strings.Fields(`checkcount checkinterval checktimeout cleanstop emailalert emailalertfreq
+	globalOrVirtualDirectives = strings.Fields(`checkcount checkinterval checktimeout cleanstop emailalert emailalertfreq
 		emailalertstatus failurecount fallback fallback6 fallbackcommand negotiatetimeout quiescent smtp`)
 )
 
 // A directive is a line "name = value". The zero value stands for a missing one.
 type directive struct {
-	at          settings.Place
+	at          settings.FileLine
 	name, value string
 }
 
 // A section has the last directive of each name.
 type section map[string]directive
 
-// A virtual is the section of a virtual service.
-type virtual struct {
-	head       directive
-	directives section
-	reals      []directive
+// A virtualSection is the section of a virtual service.
+type virtualSection struct {
+	virtualDirective     directive
+	directives           section
+	realServerDirectives []directive
 }
 
-var directiveName = regexp.MustCompile(`^\w+$`)
+var directiveNamePattern = regexp.MustCompile(`^\w+$`)
 
-// scan sorts the directives into sections. Indentation matters only for the
+// splitIntoSections sorts the directives into sections. Indentation matters only for the
 // directives that may stand anywhere.
-func (r *reader) scan(name string, text []byte) {
-	var open *virtual
+func (r *reader) splitIntoSections(name string, text []byte) {
+	var open *virtualSection
 	for at, line := range settings.Lines(name, text) {
 		trimmed := strings.TrimLeftFunc(line, settings.IsBlank)
 		d, ok := r.parseDirective(at, trimmed)
 		switch indented := trimmed != line; {
 		case !ok:
 		case d.name == "virtual" || d.name == "virtual6":
-			open = &virtual{head: d, directives: section{}}
+			open = &virtualSection{virtualDirective: d, directives: section{}}
 			r.virtuals = append(r.virtuals, open)
-		case slices.Contains(globalDirectives, d.name), slices.Contains(sharedDirectives, d.name) && (open == nil || !indented):
-			if r.global[d.name] = d; !indented {
+		case slices.Contains(globalDirectives, d.name), slices.Contains(globalOrVirtualDirectives, d.name) && (open == nil || !indented):
+			if r.globalDirectives[d.name] = d; !indented {
 				open = nil
 			}
 		case d.name == "timeout" || d.name == "connecttimeout":
 			r.Errorf(at, "%s is obsolete; write checktimeout or negotiatetimeout", d.name)
-		case !slices.Contains(virtualDirectives, d.name) && !slices.Contains(sharedDirectives, d.name):
+		case !slices.Contains(virtualDirectives, d.name) && !slices.Contains(globalOrVirtualDirectives, d.name):
 			r.Errorf(at, "unknown directive %q", d.name)
 		case open == nil || !indented:
 			r.Errorf(at, "%s belongs to a virtual service; indent it, and all lines between it and virtual=", d.name)
 		case d.name == "real" || d.name == "real6":
-			open.reals = append(open.reals, d)
+			open.realServerDirectives = append(open.realServerDirectives, d)
 		default:
 			open.directives[d.name] = d
 		}
 	}
 }
 
-func (r *reader) parseDirective(at settings.Place, line string) (directive, bool) {
+func (r *reader) parseDirective(at settings.FileLine, line string) (directive, bool) {
 	line = strings.TrimFunc(cutComment(line), settings.IsBlank)
 	name, value, hasValue := strings.Cut(r.ToUTF8(at, line), "=")
 	d := directive{at, strings.ToLower(strings.TrimFunc(name, settings.IsBlank)), strings.TrimFunc(value, settings.IsBlank)}
@@ -80,7 +80,7 @@ func (r *reader) parseDirective(at settings.Place, line string) (directive, bool
 		return d, false
 	case line == "supervised":
 		d.value = "yes"
-	case !hasValue || !directiveName.MatchString(d.name):
+	case !hasValue || !directiveNamePattern.MatchString(d.name):
 		r.Errorf(at, `this line is not a directive; write name=value, or begin a comment with "#"`)
 		return d, false
 	}
@@ -94,13 +94,13 @@ func (r *reader) parseDirective(at settings.Place, line string) (directive, bool
 	return d, true
 }
 
-const quotes = `"“”„`
+const quoteChars = `"“”„`
 
 // cutComment cuts a line at the first "#" that is not between two quotes.
 func cutComment(line string) string {
-	quoted, last := false, strings.LastIndexAny(line, quotes)
+	quoted, last := false, strings.LastIndexAny(line, quoteChars)
 	for i, c := range line {
-		if strings.ContainsRune(quotes, c) {
+		if strings.ContainsRune(quoteChars, c) {
 			quoted = !quoted
 		} else if c == '#' && (!quoted || i > last) {
 			return line[:i]
@@ -115,11 +115,11 @@ func (r *reader) unquote(d directive) string {
 	if strings.ContainsRune("'‘’", first) && d.name != "comment" && d.name != "servicename" {
 		r.Errorf(d.at, `%s: use double quotes`, d.name)
 	}
-	if !strings.ContainsRune(quotes, first) || d.name == "emailalertfrom" && strings.HasSuffix(d.value, ">") {
+	if !strings.ContainsRune(quoteChars, first) || d.name == "emailalertfrom" && strings.HasSuffix(d.value, ">") {
 		return d.value
 	}
 	rest := d.value[size:]
-	end := strings.LastIndexAny(rest, quotes)
+	end := strings.LastIndexAny(rest, quoteChars)
 	if end < 0 {
 		r.Errorf(d.at, "%s lacks its closing quote", d.name)
 		return d.value

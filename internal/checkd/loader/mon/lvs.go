@@ -10,15 +10,15 @@ import (
 
 type virtualKey struct{ protocol, address string }
 
-type memberKey struct {
+type realServerKey struct {
 	virtualKey
 	server string
 }
 
-// A member is a real server, assembled from all calls of lvs.alert that name it.
-type member struct {
+// A realServer is a real server, assembled from all calls of lvs.alert that name it.
+type realServer struct {
 	settings.Server
-	at      settings.Place
+	at      settings.FileLine
 	service *settings.Service
 }
 
@@ -47,8 +47,8 @@ func (r *reader) readLVSOptions(call line) map[string]string {
 	return options
 }
 
-// memberFor returns the real server that a call names, or nil after an error.
-func (r *reader) memberFor(call line) *member {
+// realServerForCall returns the real server that a call names, or nil after an error.
+func (r *reader) realServerForCall(call line) *realServer {
 	o := r.readLVSOptions(call)
 	weight, err := settings.ParseCount(cmp.Or(o["-W"], "1"))
 	forward := forwardMethods[strings.ToLower(cmp.Or(o["-F"], "dr"))]
@@ -56,24 +56,24 @@ func (r *reader) memberFor(call line) *member {
 		r.Errorf(call.at, "write lvs.alert -P tcp|udp -V VIP:PORT -R SERVER[:PORT] -W WEIGHT -F dr|nat|tun")
 		return nil
 	}
-	key := memberKey{virtualKey{strings.ToLower(cmp.Or(o["-P"], "tcp")), o["-V"]}, o["-R"]}
-	m := r.members[key]
+	key := realServerKey{virtualKey{strings.ToLower(cmp.Or(o["-P"], "tcp")), o["-V"]}, o["-R"]}
+	m := r.realServersByKey[key]
 	if m == nil {
-		m = &member{at: call.at, service: r.virtualFor(call.at, key.virtualKey)}
-		r.members[key], r.membersInOrder = m, append(r.membersInOrder, m)
+		m = &realServer{at: call.at, service: r.findOrAddService(call.at, key.virtualKey)}
+		r.realServersByKey[key], r.realServersInOrder = m, append(r.realServersInOrder, m)
 	}
 	// The call that adds the server decides its weight and its method.
 	if m.Address == "" || call.keyword == "upalert" {
-		m.Address, m.Weight, m.Forward = key.server, weight, forward
+		m.Address, m.Weight, m.ForwardingMethod = key.server, weight, forward
 	}
 	return m
 }
 
-func (r *reader) virtualFor(at settings.Place, key virtualKey) *settings.Service {
-	if r.virtuals[key] == nil {
+func (r *reader) findOrAddService(at settings.FileLine, key virtualKey) *settings.Service {
+	if r.servicesByKey[key] == nil {
 		r.Remarkf(at, "mon.cf has no scheduler or persistence; using wlc without persistence, so compare with ipvsadm -L")
-		s := &settings.Service{Origin: settings.Origin{Start: at}, Listen: []string{key.address}, Protocol: key.protocol, FailOpen: new(false)}
-		r.virtuals[key], r.file.Services = s, append(r.file.Services, s)
+		s := &settings.Service{SectionOrigin: settings.SectionOrigin{Start: at}, Listen: []string{key.address}, Protocol: key.protocol, FailOpen: new(false)}
+		r.servicesByKey[key], r.file.Services = s, append(r.file.Services, s)
 	}
-	return r.virtuals[key]
+	return r.servicesByKey[key]
 }

@@ -13,23 +13,23 @@ import (
 // A period holds the alerts and the calls of lvs.alert that were read from one "period" block
 // of mon.cf.
 type period struct {
-	// lvsCalls are the calls of lvs.alert, each with its arguments as the text.
-	lvsCalls []line
-	alerts   []settings.Alert
-	// failures is the number of failures in a row before the first alert.
-	failures int
+	// lvsAlertCalls are the calls of lvs.alert, each with its arguments as the text.
+	lvsAlertCalls []line
+	alerts        []settings.Alert
+	// failuresBeforeAlert is the number of failures in a row before the first alert.
+	failuresBeforeAlert int
 }
 
 var (
-	alwaysPattern  = regexp.MustCompile(`(?i)^(\w+\s*:)?\s*(wd\s*\{\s*(sun-sat|mon-sun|1-7)\s*\})?$`)
-	eventByKeyword = map[string]string{"alert": settings.OnDown, "upalert": settings.OnUp, "startupalert": settings.OnStart}
+	alwaysActivePeriodPattern = regexp.MustCompile(`(?i)^(\w+\s*:)?\s*(wd\s*\{\s*(sun-sat|mon-sun|1-7)\s*\})?$`)
+	eventByKeyword            = map[string]string{"alert": settings.EventServerDown, "upalert": settings.EventServerUp, "startupalert": settings.EventStart}
 )
 
 func (r *reader) readPeriod(b *block, interval time.Duration) period {
-	if !alwaysPattern.MatchString(b.text) {
+	if !alwaysActivePeriodPattern.MatchString(b.text) {
 		r.Remarkf(b.at, "period %s is not taken: its alerts apply at all times", b.text)
 	}
-	p := period{failures: 1}
+	p := period{failuresBeforeAlert: 1}
 	// Without alertevery, mon alerts at each failure.
 	every, limit := interval, uint16(0)
 	for _, l := range b.lines {
@@ -39,7 +39,7 @@ func (r *reader) readPeriod(b *block, interval time.Duration) period {
 		case "numalerts":
 			limit = r.readCount(l)
 		case "alertafter":
-			p.failures = r.readAlertAfter(l, interval)
+			p.failuresBeforeAlert = r.readAlertAfter(l, interval)
 		case "alert", "upalert", "startupalert":
 			r.readAlert(l, &p)
 		default:
@@ -47,11 +47,11 @@ func (r *reader) readPeriod(b *block, interval time.Duration) period {
 		}
 	}
 	for i := range p.alerts {
-		if a := &p.alerts[i]; a.On[0] == settings.OnDown {
-			a.Every, a.Limit = config.Duration(every), limit
+		if a := &p.alerts[i]; a.Events[0] == settings.EventServerDown {
+			a.RepeatInterval, a.MaxAlertsPerOutage = config.Duration(every), limit
 			// With lvs.alert, the check counts the failures instead.
-			if len(p.lvsCalls) == 0 {
-				a.After = config.Duration(time.Duration(p.failures-1) * interval)
+			if len(p.lvsAlertCalls) == 0 {
+				a.FirstAlertDelay = config.Duration(time.Duration(p.failuresBeforeAlert-1) * interval)
 			}
 		}
 	}
@@ -76,10 +76,10 @@ func (r *reader) readAlert(l line, p *period) {
 		l.text = rest
 	}
 	if program, args := firstWord(l.text); path.Base(program) == "lvs.alert" {
-		p.lvsCalls = append(p.lvsCalls, line{l.at, l.keyword, args})
+		p.lvsAlertCalls = append(p.lvsAlertCalls, line{l.at, l.keyword, args})
 		return
 	}
 	p.alerts = append(p.alerts, settings.Alert{
-		Origin: settings.Origin{Start: l.at}, Run: r.absoluteCommand("alertdir", l.text), On: []string{eventByKeyword[l.keyword]},
+		SectionOrigin: settings.SectionOrigin{Start: l.at}, Command: r.absoluteCommand("alertdir", l.text), Events: []string{eventByKeyword[l.keyword]},
 	})
 }

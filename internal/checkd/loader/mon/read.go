@@ -13,27 +13,27 @@ import (
 type reader struct {
 	*settings.Report
 	file *settings.File
-	// dirs has the values of basedir, mondir and alertdir.
-	dirs map[string]string
-	// groups has the hosts of each group.
-	groups map[string][]string
+	// dirByKeyword has the values of basedir, mondir and alertdir.
+	dirByKeyword map[string]string
+	// hostsByGroup has the hosts of each group.
+	hostsByGroup map[string][]string
 
-	virtuals       map[virtualKey]*settings.Service
-	members        map[memberKey]*member
-	membersInOrder []*member
+	servicesByKey      map[virtualKey]*settings.Service
+	realServersByKey   map[realServerKey]*realServer
+	realServersInOrder []*realServer
 }
 
 // Read adds the real servers of the file called name to f, and reports errors and remarks.
 func Read(f *settings.File, name string, text []byte, report *settings.Report) {
 	r := &reader{
-		Report: report, file: f, groups: map[string][]string{},
-		dirs:     map[string]string{"basedir": "/usr/lib/mon", "mondir": "mon.d", "alertdir": "alert.d"},
-		virtuals: map[virtualKey]*settings.Service{}, members: map[memberKey]*member{},
+		Report: report, file: f, hostsByGroup: map[string][]string{},
+		dirByKeyword:  map[string]string{"basedir": "/usr/lib/mon", "mondir": "mon.d", "alertdir": "alert.d"},
+		servicesByKey: map[virtualKey]*settings.Service{}, realServersByKey: map[realServerKey]*realServer{},
 	}
-	for _, s := range r.scan(r.logicalLines(name, text)) {
+	for _, s := range r.parseSections(r.logicalLines(name, text)) {
 		r.readService(s)
 	}
-	for _, m := range r.membersInOrder {
+	for _, m := range r.realServersInOrder {
 		m.service.AddServer(m.at, m.Server)
 	}
 }
@@ -46,7 +46,7 @@ func (r *reader) readGlobal(l line) {
 	switch l.keyword {
 	case "basedir", "mondir", "alertdir":
 		first, _, several := strings.Cut(l.text, ":")
-		if r.dirs[l.keyword] = strings.TrimSpace(first); several {
+		if r.dirByKeyword[l.keyword] = strings.TrimSpace(first); several {
 			r.Remarkf(l.at, "%s: only the first directory is taken; check the programs' paths", l.keyword)
 		}
 	case "maxprocs":
@@ -58,8 +58,8 @@ func (r *reader) readGlobal(l line) {
 
 // absoluteCommand puts the directory that dir names before a command's program.
 func (r *reader) absoluteCommand(dir, text string) string {
-	if dir = r.dirs[dir]; !path.IsAbs(dir) {
-		dir = path.Join(r.dirs["basedir"], dir)
+	if dir = r.dirByKeyword[dir]; !path.IsAbs(dir) {
+		dir = path.Join(r.dirByKeyword["basedir"], dir)
 	}
 	if text == "" || path.IsAbs(text) {
 		return text
@@ -69,17 +69,17 @@ func (r *reader) absoluteCommand(dir, text string) string {
 
 // A monitor is a service's program with its schedule and its hosts.
 type monitor struct {
-	at       settings.Place
+	at       settings.FileLine
 	program  *health.Program
 	interval time.Duration
 	hosts    []string
 }
 
 func (r *reader) readMonitor(s *service) monitor {
-	m := monitor{hosts: slices.Clone(r.groups[s.group])}
+	m := monitor{hosts: slices.Clone(r.hostsByGroup[s.hostGroup])}
 	if len(m.hosts) == 0 {
 		// A watch without a group names a host.
-		m.hosts = []string{s.group}
+		m.hosts = []string{s.hostGroup}
 	}
 	for _, l := range s.lines {
 		switch l.keyword {
@@ -103,20 +103,20 @@ func (r *reader) readMonitor(s *service) monitor {
 
 func (r *reader) readService(s *service) {
 	m := r.readMonitor(s)
-	var members []*member
+	var members []*realServer
 	var alerts []settings.Alert
 	for _, b := range s.periods {
 		p := r.readPeriod(b, m.interval)
 		alerts = append(alerts, p.alerts...)
-		for _, call := range p.lvsCalls {
-			if member := r.memberFor(call); member != nil && !slices.Contains(members, member) {
+		for _, call := range p.lvsAlertCalls {
+			if member := r.realServerForCall(call); member != nil && !slices.Contains(members, member) {
 				members = append(members, member)
-				member.Checks = append(member.Checks, r.addChecks(s, m, member.Address, p.failures)...)
+				member.Checks = append(member.Checks, r.addChecks(s, m, member.Address, p.failuresBeforeAlert)...)
 			}
 		}
 	}
 	if len(members) == 0 {
-		r.Remarkf(s.at, "service %s of %s calls no lvs.alert: its hosts (%s) and alerts are not taken", s.text, s.group, strings.Join(m.hosts, " "))
+		r.Remarkf(s.at, "service %s of %s calls no lvs.alert: its hosts (%s) and alerts are not taken", s.text, s.hostGroup, strings.Join(m.hosts, " "))
 		r.addChecks(s, m, "", 1)
 		return
 	}
@@ -147,11 +147,11 @@ func (r *reader) addChecks(s *service, m monitor, server string, fall int) (name
 		addresses = []string{""}
 	} else if slices.Contains(m.hosts, host) {
 		if addresses = []string{""}; len(m.hosts) > 1 {
-			r.Remarkf(s.at, "each real server follows its own check; in mon any host of %s takes all of them out", s.group)
+			r.Remarkf(s.at, "each real server follows its own check; in mon any host of %s takes all of them out", s.hostGroup)
 		}
 	}
 	for _, address := range addresses {
-		c := &settings.Check{Origin: settings.Origin{Start: m.at}, Program: m.program, Address: address}
+		c := &settings.Check{SectionOrigin: settings.SectionOrigin{Start: m.at}, Program: m.program, Address: address}
 		// mon has no time limit, because its monitors have their own.
 		c.SetTiming(m.interval, max(m.interval, time.Minute), fall)
 		names = append(names, r.file.AddCheck(c))

@@ -12,7 +12,7 @@ import (
 
 // A line is a keyword with the text after it.
 type line struct {
-	at            settings.Place
+	at            settings.FileLine
 	keyword, text string
 }
 
@@ -25,9 +25,9 @@ type block struct {
 // A service is one monitor of a watched host group.
 type service struct {
 	block
-	group   string
-	env     []string
-	periods []*block
+	hostGroup string
+	env       []string
+	periods   []*block
 }
 
 var (
@@ -42,7 +42,7 @@ var (
 // logicalLines drops the comments and joins the lines that end in a backslash.
 func (r *reader) logicalLines(name string, text []byte) (all []line) {
 	var joined strings.Builder
-	var start settings.Place
+	var start settings.FileLine
 	for at, s := range settings.Lines(name, text) {
 		if s = strings.TrimLeftFunc(s, settings.IsBlank); strings.HasPrefix(s, "#") {
 			continue
@@ -71,9 +71,9 @@ func firstWord(s string) (word, rest string) {
 	return s, ""
 }
 
-// scan reads the globals and host groups, and returns the services. An empty line ends a
+// parseSections reads the globals and host groups, and returns the services. An empty line ends a
 // host group. In mon it also ends a watch, which only makes the next line an error.
-func (r *reader) scan(lines []line) (all []*service) {
+func (r *reader) parseSections(lines []line) (all []*service) {
 	var section, group string
 	var s *service
 	for _, l := range lines {
@@ -92,16 +92,16 @@ func (r *reader) scan(lines []line) (all []*service) {
 			if section, group, s = l.keyword, name, nil; name == "" {
 				r.Errorf(l.at, "%s has no name", l.keyword)
 			} else if section == "hostgroup" {
-				r.groups[group] = strings.Fields(hosts)
+				r.hostsByGroup[group] = strings.Fields(hosts)
 			}
 		case l.keyword == "alias" || l.keyword == "view":
 			section, s = l.keyword, nil
 			r.remarkIgnored(l)
 		case section == "alias" || section == "view":
 		case section == "hostgroup":
-			r.groups[group] = append(r.groups[group], strings.Fields(l.keyword+" "+l.text)...)
+			r.hostsByGroup[group] = append(r.hostsByGroup[group], strings.Fields(l.keyword+" "+l.text)...)
 		case section == "watch" && l.keyword == "service":
-			s = &service{block: block{line: l}, group: group}
+			s = &service{block: block{line: l}, hostGroup: group}
 			all = append(all, s)
 		case s == nil:
 			r.Errorf(l.at, "unexpected %q outside a service; if the file uses m4, run that first", l.keyword)
@@ -122,8 +122,8 @@ func (r *reader) scan(lines []line) (all []*service) {
 }
 
 var (
-	durationPattern = regexp.MustCompile(`^(\d{1,5}(?:\.\d+)?)([smhd])$`)
-	units           = map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour}
+	durationPattern  = regexp.MustCompile(`^(\d{1,5}(?:\.\d+)?)([smhd])$`)
+	durationBySuffix = map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": 24 * time.Hour}
 )
 
 // readDuration reads the first word of l.
@@ -138,7 +138,7 @@ func (r *reader) readDuration(l line) time.Duration {
 		r.Remarkf(l.at, "%s: %q is not taken", l.keyword, rest)
 	}
 	n, _ := strconv.ParseFloat(m[1], 64)
-	return time.Duration(n * float64(units[m[2]])).Round(time.Millisecond)
+	return time.Duration(n * float64(durationBySuffix[m[2]])).Round(time.Millisecond)
 }
 
 func (r *reader) readCount(l line) uint16 {
