@@ -3,8 +3,8 @@ package conntable
 import "encoding/binary"
 
 const (
-	segmentBits = 10
-	segmentLen  = 1 << segmentBits
+	arenaSegmentBits = 10
+	arenaSegmentLen  = 1 << arenaSegmentBits
 )
 
 // An arena holds values of T in segments of fixed size. It grows one segment at a
@@ -13,44 +13,44 @@ const (
 //
 // Ids count from 1. 0 means none, so zeroed links are empty.
 type arena[T any] struct {
-	segments []*[segmentLen]T
-	// used counts the ids that were ever handed out.
-	used uint32
+	segments []*[arenaSegmentLen]T
+	// highestID is the highest id that alloc has returned, and so the number of slots.
+	highestID uint32
 }
 
 // at returns the value of id, which must have been handed out.
 func (a *arena[T]) at(id uint32) *T {
-	return &a.segments[id>>segmentBits][id&(segmentLen-1)]
+	return &a.segments[id>>arenaSegmentBits][id&(arenaSegmentLen-1)]
 }
 
 // alloc hands out a new id.
 func (a *arena[T]) alloc() uint32 {
-	a.used++
-	if int(a.used>>segmentBits) == len(a.segments) {
-		a.segments = append(a.segments, new([segmentLen]T))
+	a.highestID++
+	if int(a.highestID>>arenaSegmentBits) == len(a.segments) {
+		a.segments = append(a.segments, new([arenaSegmentLen]T))
 	}
-	return a.used
+	return a.highestID
 }
 
-// An addrPool holds IPv6 client addresses. A free slot stores the next free id in its first
+// An ipv6AddrPool holds IPv6 client addresses. A free slot stores the next free id in its first
 // bytes.
-type addrPool struct {
-	arena    arena[[16]byte]
-	freeHead uint32
+type ipv6AddrPool struct {
+	arena       arena[[16]byte]
+	firstFreeID uint32
 }
 
-func (a *addrPool) add(addr [16]byte) uint32 {
-	id := a.freeHead
+func (a *ipv6AddrPool) add(addr [16]byte) uint32 {
+	id := a.firstFreeID
 	if id == 0 {
 		id = a.arena.alloc()
 	} else {
-		a.freeHead = binary.NativeEndian.Uint32(a.arena.at(id)[:])
+		a.firstFreeID = binary.NativeEndian.Uint32(a.arena.at(id)[:])
 	}
 	*a.arena.at(id) = addr
 	return id
 }
 
-func (a *addrPool) remove(id uint32) {
-	binary.NativeEndian.PutUint32(a.arena.at(id)[:], a.freeHead)
-	a.freeHead = id
+func (a *ipv6AddrPool) remove(id uint32) {
+	binary.NativeEndian.PutUint32(a.arena.at(id)[:], a.firstFreeID)
+	a.firstFreeID = id
 }

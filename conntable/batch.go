@@ -10,26 +10,28 @@ import "time"
 //
 // The zero Batch is ready for use. It is not safe for concurrent use.
 type Batch struct {
-	hashes []uint64
-	// order holds the indices of the records, stably sorted by shard.
-	order []int32
-	// keys holds the lookup keys of the current shard's records.
-	keys []lookupKey
-	// prefetchIDs is scratch space for prefetch. It holds first the buckets of the keys, then
-	// the first entry of each bucket.
+	keyHashes []uint64
+	// indicesByShard holds the indices of the batch's records, sorted by shard. Within a shard
+	// they keep their order.
+	indicesByShard []int32
+	// lookupKeys holds the lookup keys of the current shard's records.
+	lookupKeys []lookupKey
+	// prefetchIDs is scratch space for prefetchEntries. It first holds each key's bucket
+	// number in the hash index, and then the id of the first entry in that bucket.
 	prefetchIDs []uint32
 	results     []Result
 	// prefetchSink keeps the compiler from optimising the prefetches away.
 	prefetchSink uint64
 }
 
-// ApplyAll is Apply for each of recs. Records of one key are merged in order. The
-// results match recs by index, and are valid until b is used again.
+// ApplyAll merges each of recs into the table, as Apply does. Records of one key are merged in
+// order. The results match recs by index, and are valid until b is used again.
 func (t *Table) ApplyAll(b *Batch, recs []Record, q Queue) []Result {
 	return t.applyAll(b, recs, q, 0)
 }
 
-// ApplyAllLocal is like ApplyAll, but uses ApplyLocal.
+// ApplyAllLocal is like ApplyAll, for updates that happened on this director. It merges each
+// record as ApplyLocal does, and so suppresses needless refreshes.
 func (t *Table) ApplyAllLocal(b *Batch, recs []Record, q Queue, minTimeout time.Duration) []Result {
 	return t.applyAll(b, recs, q, minTimeout)
 }
@@ -38,7 +40,7 @@ func (t *Table) applyAll(b *Batch, recs []Record, q Queue, minTimeout time.Durat
 	from := b.groupByShard(recs)
 	now := t.readClocks()
 	for at := range t.shards {
-		if own := b.order[from[at]:from[at+1]]; len(own) > 0 {
+		if own := b.indicesByShard[from[at]:from[at+1]]; len(own) > 0 {
 			b.applyInShard(t, int32(at), recs, own, q, minTimeout, &now)
 		}
 	}
@@ -46,19 +48,19 @@ func (t *Table) applyAll(b *Batch, recs []Record, q Queue, minTimeout time.Durat
 }
 
 // groupByShard hashes recs and groups them by shard. The records of shard n are
-// b.order[from[n]:from[n+1]].
+// b.indicesByShard[from[n]:from[n+1]].
 func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
-	if cap(b.hashes) < len(recs) {
-		b.hashes, b.order = make([]uint64, len(recs)), make([]int32, len(recs))
-		b.keys, b.prefetchIDs = make([]lookupKey, len(recs)), make([]uint32, len(recs))
+	if cap(b.keyHashes) < len(recs) {
+		b.keyHashes, b.indicesByShard = make([]uint64, len(recs)), make([]int32, len(recs))
+		b.lookupKeys, b.prefetchIDs = make([]lookupKey, len(recs)), make([]uint32, len(recs))
 		b.results = make([]Result, len(recs))
 	}
-	b.hashes, b.order = b.hashes[:len(recs)], b.order[:len(recs)]
-	b.keys, b.prefetchIDs, b.results = b.keys[:len(recs)], b.prefetchIDs[:len(recs)], b.results[:len(recs)]
+	b.keyHashes, b.indicesByShard = b.keyHashes[:len(recs)], b.indicesByShard[:len(recs)]
+	b.lookupKeys, b.prefetchIDs, b.results = b.lookupKeys[:len(recs)], b.prefetchIDs[:len(recs)], b.results[:len(recs)]
 	var next [shardCount]int32
 	for i := range recs {
-		b.hashes[i] = keyHash(&recs[i].Key)
-		next[shardOf(b.hashes[i])]++
+		b.keyHashes[i] = keyHash(&recs[i].Key)
+		next[shardOf(b.keyHashes[i])]++
 	}
 	at := int32(0)
 	for n, count := range next {
@@ -66,9 +68,9 @@ func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
 		at += count
 	}
 	from[shardCount] = at
-	for i, hash := range b.hashes {
+	for i, hash := range b.keyHashes {
 		n := shardOf(hash)
-		b.order[next[n]] = int32(i)
+		b.indicesByShard[next[n]] = int32(i)
 		next[n]++
 	}
 	return from
@@ -80,32 +82,34 @@ func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for n, i := range indices {
-		b.keys[n] = s.lookupKeyOf(&recs[i].Key)
+		b.lookupKeys[n] = s.lookupKeyOf(&recs[i].Key)
 	}
 	generation := s.services.generation
 	if len(indices) > 1 {
-		b.prefetch(s, len(indices))
+		b.prefetchEntries(s, len(indices))
 	}
 	for n, i := range indices {
-		// A key contains its service's id, which an earlier record may have assigned or freed.
+		// A lookup key contains the id of its interned service. An earlier record of this
+		// batch may have added or freed a service, so the key must be computed again.
 		if generation != s.services.generation {
-			b.keys[n] = s.lookupKeyOf(&recs[i].Key)
+			b.lookupKeys[n] = s.lookupKeyOf(&recs[i].Key)
 		}
-		b.results[i] = s.apply(t, shardIndex, b.hashes[i], &b.keys[n], &recs[i], q, minTimeout, now)
+		b.results[i] = s.applyRecord(t, shardIndex, b.keyHashes[i], &b.lookupKeys[n], &recs[i], q, minTimeout, now)
 	}
 }
 
-// prefetch reads the memory that merging the first n of b.keys will need. It does not change
-// the table. Its loops are short, so the processor can run far ahead.
-func (b *Batch) prefetch(s *shard, n int) {
+// prefetchEntries loads into the processor's cache the buckets and entries that the first n of
+// b.lookupKeys lead to. It does not change the table. Its loops are short, so the processor
+// can run far ahead.
+func (b *Batch) prefetchEntries(s *shard, n int) {
 	x := &s.index
 	places := b.prefetchIDs[:n]
 	for i := range places {
-		places[i] = x.bucketOf(b.keys[i].hash(s.seed))
+		places[i] = x.bucketOf(b.lookupKeys[i].hash(s.hashSeed))
 	}
 	misses := uint32(0)
 	for i, at := range places {
-		places[i] = *x.bucket(at)
+		places[i] = *x.bucketAt(at)
 	}
 	for _, id := range places {
 		if id != 0 {
@@ -114,33 +118,35 @@ func (b *Batch) prefetch(s *shard, n int) {
 			misses++
 		}
 	}
-	// New entries make the index split these buckets.
-	for at := x.buckets; at < min(x.buckets+bucketsPerEntry*misses, 2*x.roundSize); at++ {
-		if id := *x.bucket(at - x.roundSize); id != 0 {
+	// Each new entry makes the hash index split some buckets. Load the first entry of those
+	// buckets too.
+	for at := x.bucketCount; at < min(x.bucketCount+bucketsPerEntry*misses, 2*x.bucketsAtRoundStart); at++ {
+		if id := *x.bucketAt(at - x.bucketsAtRoundStart); id != 0 {
 			b.prefetchSink += s.entries.at(id).prefetch()
 		}
 	}
 }
 
-// prefetch reads both ends of e, which may span two cache lines.
-func (e *entry) prefetch() uint64 { return e.clock + uint64(e.bits) }
+// prefetch loads e into the processor's cache by reading its first and one of its last fields,
+// since e may span two cache lines. The result has no meaning.
+func (e *entry) prefetch() uint64 { return e.versionClock + uint64(e.flagBits) }
 
-// TakeAll is Take for each of refs. It appends the records that Take yields to
-// recs.
+// TakeAll takes the entries at refs off queue q, as Take does, and appends their records to
+// recs. It skips entries that are gone, expired or not on q.
 func (t *Table) TakeAll(refs []Ref, q Queue, recs []Record) []Record {
-	now := t.elapsed()
+	now := t.age()
 	for len(refs) > 0 {
 		n := 1
 		for n < len(refs) && refs[n].shard == refs[0].shard {
 			n++
 		}
-		recs = t.shards[refs[0].shard].takeAll(refs[:n], q, recs, now)
+		recs = t.shards[refs[0].shard].dequeueRecords(refs[:n], q, recs, now)
 		refs = refs[n:]
 	}
 	return recs
 }
 
-func (s *shard) takeAll(refs []Ref, q Queue, recs []Record, now time.Duration) []Record {
+func (s *shard) dequeueRecords(refs []Ref, q Queue, recs []Record, now time.Duration) []Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, ref := range refs {
@@ -150,7 +156,7 @@ func (s *shard) takeAll(refs []Ref, q Queue, recs []Record, now time.Duration) [
 		} else {
 			recs = append(recs, Record{})
 		}
-		if r = &recs[len(recs)-1]; !s.take(uint32(ref.slot), q, r, now) {
+		if r = &recs[len(recs)-1]; !s.dequeueRecord(uint32(ref.entryID), q, r, now) {
 			recs = recs[:len(recs)-1]
 		}
 	}

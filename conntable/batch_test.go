@@ -24,7 +24,7 @@ var oneShardKeys = func() (keys []Key) {
 
 // A batch has the same results as single calls. That holds even if the table is full, so that
 // evictions add and remove services in the middle of the batch.
-func TestBatchEqualsSingleCalls(t *testing.T) {
+func TestApplyAllEqualsApplyOfEachRecord(t *testing.T) {
 	for name, c := range map[string]struct {
 		keys  []Key
 		limit int

@@ -149,7 +149,7 @@ func BenchmarkExpire(b *testing.B) {
 			r.Version = clock.Next()
 			tab.Apply(&r, 0)
 		}
-		tab.start = tab.start.Add(-1000 * time.Second) // time passes
+		tab.createdAt = tab.createdAt.Add(-1000 * time.Second) // time passes
 	}
 	round()
 	tab.Expire()

@@ -7,34 +7,38 @@ import (
 )
 
 const (
-	// SliceCount is the number of slices of the key space.
+	// SliceCount is the number of slices into which a hash divides all keys. Each slice has
+	// its own digest, so that two nodes need to exchange only the slices that differ.
 	SliceCount = 1024
 
-	// HorizonTick is the resolution of horizons, in the microseconds of
-	// Version.Clock. A horizon is rounded down to the last complete tick.
-	HorizonTick = 1 << horizonBits
-	horizonBits = 20
+	// HorizonTick is the resolution of horizons, the past moments as of which two tables are
+	// compared. It is about one second, in the microseconds of Version.Clock. A horizon is
+	// rounded down to the last complete tick.
+	HorizonTick     = 1 << horizonTickBits
+	horizonTickBits = 20
 
-	// HorizonReach is how far a horizon may lie behind the newest version.
-	HorizonReach = reachTicks * HorizonTick
-	reachTicks   = 32
+	// HorizonReach is how far back Table.Digests can look: the greatest distance, in
+	// microseconds, from the table's newest version to a horizon.
+	HorizonReach      = horizonReachTicks * HorizonTick
+	horizonReachTicks = 32
 
-	sliceBits   = 10
-	shardSlices = SliceCount / shardCount
+	sliceIndexBits = 10
+	slicesPerShard = SliceCount / shardCount
 )
 
-// SliceOf returns the slice of k, the same on all nodes.
-func SliceOf(k *Key) int { return int(keyHash(k) >> (64 - sliceBits)) }
+// SliceOf returns the number of the slice (the part of the key space) that k hashes to. It is
+// the same on all nodes.
+func SliceOf(k *Key) int { return int(keyHash(k) >> (64 - sliceIndexBits)) }
 
-// Digests are the digests of all slices at one horizon. Equal tables have equal
-// Digests.
+// Digests holds a checksum for each slice of a table, as of one past moment (the horizon).
+// Equal tables have equal Digests.
 type Digests [SliceCount]uint64
 
 // Sum combines all digests into one.
 func (d *Digests) Sum() uint64 {
 	var h uint64
 	for _, s := range d {
-		h = mix(h, s)
+		h = mixHash(h, s)
 	}
 	return h
 }
@@ -50,7 +54,7 @@ func (d *Digests) Diff(e *Digests) Slices {
 	return diff
 }
 
-// Slices is a set of slices.
+// Slices is a bit set of slice numbers (see SliceOf).
 type Slices [SliceCount / 64]uint64
 
 // Add adds slice i.
@@ -72,7 +76,7 @@ func (s *Slices) Len() int {
 // reports false if the horizon is too old: a later one was already requested, or
 // the table has versions more than HorizonReach after it.
 func (t *Table) Digests(horizon uint64, d *Digests) bool {
-	tick := int64(min(horizon, MaxClock)>>horizonBits) - 1
+	tick := int64(min(horizon, MaxClock)>>horizonTickBits) - 1
 	for i := range t.shards {
 		if !t.shards[i].copyDigests(i, tick, d) {
 			return false
@@ -84,41 +88,43 @@ func (t *Table) Digests(horizon uint64, d *Digests) bool {
 func (s *shard) copyDigests(n int, tick int64, d *Digests) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.calendar.currentTick > tick {
+	if s.digests.currentTick > tick {
 		return false
 	}
-	s.calendar.advance(tick)
-	for j, sum := range s.calendar.sums {
+	s.digests.advanceTo(tick)
+	for j, sum := range s.digests.digestBySlice {
 		d[j*shardCount+n] = sum
 	}
 	return true
 }
 
-// A digestTerm is one record's contribution to its slice's digest, from tick enter until
-// tick leave.
+// A digestTerm is the number that one record contributes to the XOR digest of its slice, and
+// the time for which it does so: from enterTick until leaveTick.
 //
-// leave is the quantised deadline. It depends only on version and timeout, never on
-// a node's own clock. So all nodes drop the term between the same two horizons,
+// leaveTick is the record's deadline, rounded down. It depends only on version and timeout,
+// never on a node's own clock. So all nodes drop the term between the same two horizons,
 // shortly before any of them expires the entry.
 type digestTerm struct {
-	sum uint64
-	// enter and leave are ticks of Version.Clock.
-	enter, leave int64
-	// level is the calendar level on which leave is scheduled.
-	level uint8
+	recordHash uint64
+	// enterTick and leaveTick are readings of Version.Clock, in units of HorizonTick.
+	enterTick, leaveTick int64
+	// calendarLevel is the level of the digestCalendar that holds the term's removal at
+	// leaveTick.
+	calendarLevel uint8
 }
 
 const (
-	calendarLevels = 7
-	calendarSlots  = 64
+	calendarLevels        = 7
+	calendarSlotsPerLevel = 64
 
-	// neverTick is the leave tick for timeouts beyond the calendar's reach of 101 days.
+	// neverTick is the leaveTick of a record that stays in the digests for ever, because its
+	// timeout exceeds the 101 days that the calendar covers.
 	neverTick = 1<<63 - 1
 
-	// A term leaves early by two ticks, for the record's transit to the peers, and by
-	// 1/1024 of the timeout, for clock drift.
-	transitTicks = 2
-	driftDivisor = 1024
+	// A record leaves the digests shortly before it expires. The margin is two ticks for its
+	// transit to the peers, plus 1/1024 of its timeout for clock drift.
+	transitMarginTicks = 2
+	clockDriftDivisor  = 1024
 )
 
 // LegacyNode is the node in the versions of records from legacy directors, which
@@ -130,44 +136,45 @@ var LegacyNode = NodeIDOf("legacy directors")
 // (include/net/ip_vs.h, IPVS_SYNC_FLUSH_TIME, IPVS_SYNC_CHECK_PERIOD).
 const LegacyLag = 3 * time.Second
 
-// legacyTicks is LegacyLag, rounded up.
-const legacyTicks = (int64(LegacyLag/time.Microsecond) + HorizonTick - 1) >> horizonBits
+// legacyLagTicks is LegacyLag, rounded up.
+const legacyLagTicks = (int64(LegacyLag/time.Microsecond) + HorizonTick - 1) >> horizonTickBits
 
-// enterTickOf returns the tick at which a record with version v enters the digests.
+// digestEnterTickOf returns the tick at which a record with version v enters the digests.
 // That is the version's tick, plus LegacyLag for a legacy record. Otherwise a
 // legacy record would miss its horizon on all nodes but the one that received it.
-func enterTickOf(v Version) int64 {
-	tick := int64(v.Clock >> horizonBits)
+func digestEnterTickOf(v Version) int64 {
+	tick := int64(v.Clock >> horizonTickBits)
 	if v.Node == LegacyNode {
-		tick += legacyTicks
+		tick += legacyLagTicks
 	}
 	return tick
 }
 
-// termOf returns the term of a record whose key has this hash. A found entry has an
-// empty term, because its version is not a time.
-func termOf(hash uint64, v Version, timeout time.Duration) digestTerm {
+// digestTermOf returns what a record contributes to the digests, given the hash of its key. An
+// entry that was read from the kernel's table (v below LiveClock) contributes nothing, because
+// its version is not a time.
+func digestTermOf(hash uint64, v Version, timeout time.Duration) digestTerm {
 	if v.Clock < LiveClock {
 		return digestTerm{}
 	}
 	life := uint64(max(0, timeout) / time.Microsecond)
-	tm := digestTerm{sum: mix(mix(hash, v.Clock), uint64(v.Node)), enter: enterTickOf(v), leave: neverTick}
-	ticks := int64(life >> horizonBits)
+	tm := digestTerm{recordHash: mixHash(mixHash(hash, v.Clock), uint64(v.Node)), enterTick: digestEnterTickOf(v), leaveTick: neverTick}
+	ticks := int64(life >> horizonTickBits)
 	for level := range uint8(calendarLevels) {
-		if ticks < calendarSlots/2<<(3*level) {
-			last := int64((v.Clock+life-life/driftDivisor)>>horizonBits) - transitTicks
-			tm.level, tm.leave = level, last&^(1<<(3*level)-1)
+		if ticks < calendarSlotsPerLevel/2<<(3*level) {
+			last := int64((v.Clock+life-life/clockDriftDivisor)>>horizonTickBits) - transitMarginTicks
+			tm.calendarLevel, tm.leaveTick = level, last&^(1<<(3*level)-1)
 			break
 		}
 	}
-	if tm.leave <= tm.enter {
+	if tm.leaveTick <= tm.enterTick {
 		return digestTerm{}
 	}
 	return tm
 }
 
-// A calendar holds the digests of a shard's slices at currentTick, and their scheduled
-// changes.
+// A digestCalendar holds the digests of a shard's slices as of currentTick. It also holds the
+// changes that take effect at later ticks, when records enter or leave the digests.
 //
 // Sums are XORs, so adding and removing a term are the same operation. All changes
 // to a slice in one tick combine into one number. A table change thus costs a few
@@ -175,71 +182,73 @@ func termOf(hash uint64, v Version, timeout time.Duration) digestTerm {
 //
 // Level l has 64 slots of 8^l ticks. Ticks within HorizonReach are exact. A later
 // deadline has the precision of its level, between 1/4 and 1/32 of the timeout.
-type calendar struct {
-	currentTick int64
-	sums        [shardSlices]uint64
-	levels      [calendarLevels]*[calendarSlots][shardSlices]uint64
+type digestCalendar struct {
+	currentTick      int64
+	digestBySlice    [slicesPerShard]uint64
+	scheduledChanges [calendarLevels]*[calendarSlotsPerLevel][slicesPerShard]uint64
 }
 
-// toggle XORs sum into the slice at tick, or at once if tick has passed. tick must be a
-// multiple of 8^level, and within the level's reach. A second toggle undoes the first.
-func (c *calendar) toggle(slice int, sum uint64, tick int64, level uint8) {
+// toggleTerm adds a record's hash to the slice's digest at tick, or at once if tick has
+// passed. The digest is an XOR, so a second call undoes the first. tick must be a multiple of
+// 8^level, and within the time that the level covers.
+func (c *digestCalendar) toggleTerm(slice int, sum uint64, tick int64, level uint8) {
 	switch {
 	case tick == neverTick:
 	case tick <= c.currentTick:
-		c.sums[slice] ^= sum
+		c.digestBySlice[slice] ^= sum
 	default:
-		if c.levels[level] == nil {
-			c.levels[level] = new([calendarSlots][shardSlices]uint64)
+		if c.scheduledChanges[level] == nil {
+			c.scheduledChanges[level] = new([calendarSlotsPerLevel][slicesPerShard]uint64)
 		}
-		c.levels[level][(tick>>(3*level))%calendarSlots][slice] ^= sum
+		c.scheduledChanges[level][(tick>>(3*level))%calendarSlotsPerLevel][slice] ^= sum
 	}
 }
 
-// replace swaps the term old for next. The old term leaves at enter, the new record's tick,
-// and not at the new record's time of arrival. So each horizon's sum has the record that was
-// newest at that horizon, despite delays, duplicates and skipped records.
+// replaceTerm updates a slice's digest when a record is replaced by a newer one. The old term
+// leaves at enter, the tick of the new record's version, and not when the new record arrives.
+// So each horizon's digest has the record that was newest at that horizon, despite delays,
+// duplicates and skipped records.
 //
 // One exception: if a node's own record closely follows a legacy record, two tables
 // may differ until the legacy record's enter tick.
-func (c *calendar) replace(slice int, old, next *digestTerm, enter int64) {
-	c.advance(enter - reachTicks)
-	enter = max(enter, old.enter)
-	if old.sum != 0 && old.leave > enter {
-		c.toggle(slice, old.sum, old.leave, old.level)
-		c.toggle(slice, old.sum, enter, 0)
+func (c *digestCalendar) replaceTerm(slice int, old, next *digestTerm, enter int64) {
+	c.advanceTo(enter - horizonReachTicks)
+	enter = max(enter, old.enterTick)
+	if old.recordHash != 0 && old.leaveTick > enter {
+		c.toggleTerm(slice, old.recordHash, old.leaveTick, old.calendarLevel)
+		c.toggleTerm(slice, old.recordHash, enter, 0)
 	}
-	if next.sum != 0 {
-		c.toggle(slice, next.sum, next.enter, 0)
-		c.toggle(slice, next.sum, next.leave, next.level)
-	}
-}
-
-// drop removes a term from all horizons.
-func (c *calendar) drop(slice int, tm *digestTerm) {
-	if tm.sum != 0 {
-		c.toggle(slice, tm.sum, tm.enter, 0)
-		c.toggle(slice, tm.sum, tm.leave, tm.level)
+	if next.recordHash != 0 {
+		c.toggleTerm(slice, next.recordHash, next.enterTick, 0)
+		c.toggleTerm(slice, next.recordHash, next.leaveTick, next.calendarLevel)
 	}
 }
 
-// advance moves the sums forward to tick. It costs at most one turn of each level, whatever
-// the distance.
-func (c *calendar) advance(tick int64) {
+// removeTerm takes a record out of its slice's digest, at all horizons.
+func (c *digestCalendar) removeTerm(slice int, tm *digestTerm) {
+	if tm.recordHash != 0 {
+		c.toggleTerm(slice, tm.recordHash, tm.enterTick, 0)
+		c.toggleTerm(slice, tm.recordHash, tm.leaveTick, tm.calendarLevel)
+	}
+}
+
+// advanceTo applies the scheduled changes up to tick to the digests. It visits each slot at
+// most once, however far away tick is.
+func (c *digestCalendar) advanceTo(tick int64) {
 	if tick <= c.currentTick {
 		return
 	}
-	for l, slots := range c.levels {
+	for l, slots := range c.scheduledChanges {
 		if slots == nil {
 			continue
 		}
 		from, to := c.currentTick>>(3*l), tick>>(3*l)
-		for n := max(from, to-calendarSlots) + 1; n <= to; n++ {
-			slot := &slots[n%calendarSlots]
+		for n := max(from, to-calendarSlotsPerLevel) + 1; n <= to; n++ {
+			slot := &slots[n%calendarSlotsPerLevel]
 			for i := range slot {
-				c.sums[i] ^= slot[i]
+				c.digestBySlice[i] ^= slot[i]
 			}
-			*slot = [shardSlices]uint64{}
+			*slot = [slicesPerShard]uint64{}
 		}
 	}
 	c.currentTick = tick
@@ -253,15 +262,15 @@ func keyHash(k *Key) uint64 {
 		kind = 1
 	}
 	kind = kind<<2 | uint64(familyOf(k.Client.Addr()))
-	h := mix(0, binary.BigEndian.Uint64(client[:8]))
-	h = mix(h, binary.BigEndian.Uint64(client[8:]))
-	h = mix(h, binary.BigEndian.Uint64(virtual[:8]))
-	h = mix(h, binary.BigEndian.Uint64(virtual[8:]))
-	return mix(h, uint64(k.Client.Port())<<32|uint64(k.Virtual.Port())<<16|uint64(k.Protocol)<<8|kind)
+	h := mixHash(0, binary.BigEndian.Uint64(client[:8]))
+	h = mixHash(h, binary.BigEndian.Uint64(client[8:]))
+	h = mixHash(h, binary.BigEndian.Uint64(virtual[:8]))
+	h = mixHash(h, binary.BigEndian.Uint64(virtual[8:]))
+	return mixHash(h, uint64(k.Client.Port())<<32|uint64(k.Virtual.Port())<<16|uint64(k.Protocol)<<8|kind)
 }
 
-// mix folds v into h (the multiplier is 2^64 over the golden ratio).
-func mix(h, v uint64) uint64 {
+// mixHash combines the value v with the hash h. The multiplier is 2^64 over the golden ratio.
+func mixHash(h, v uint64) uint64 {
 	hi, lo := bits.Mul64(h^v^0x9e3779b97f4a7c15, 0x9e3779b97f4a7c15)
 	return (hi ^ lo) + v
 }

@@ -11,22 +11,22 @@ import (
 
 // referenceDigests computes the digests at horizon directly from all applied records.
 func referenceDigests(applied []Record, horizon uint64) (d Digests) {
-	tick := int64(horizon>>horizonBits) - 1
+	tick := int64(horizon>>horizonTickBits) - 1
 	newest := map[Key]Record{}
 	for _, r := range applied {
-		if int64(r.Version.Clock>>horizonBits) <= tick && r.Version.Compare(newest[r.Key].Version) > 0 {
+		if int64(r.Version.Clock>>horizonTickBits) <= tick && r.Version.Compare(newest[r.Key].Version) > 0 {
 			newest[r.Key] = r
 		}
 	}
 	for _, r := range newest {
-		if tm := termOf(keyHash(&r.Key), r.Version, r.Timeout); tick < tm.leave {
-			d[SliceOf(&r.Key)] ^= tm.sum
+		if tm := digestTermOf(keyHash(&r.Key), r.Version, r.Timeout); tick < tm.leaveTick {
+			d[SliceOf(&r.Key)] ^= tm.recordHash
 		}
 	}
 	return d
 }
 
-func TestDigestsDescribeStateAtHorizon(t *testing.T) {
+func TestDigestsDescribeTableAsOfPastHorizon(t *testing.T) {
 	checkInVirtualTime(t, func(t *rapid.T) error {
 		tab, clock := New(1000), NewClock(1)
 		var applied []Record
@@ -240,7 +240,7 @@ func TestDigestsOmitEvictedAndExpiredEntries(t *testing.T) {
 			}
 		}
 		// Wait for the wheel's next tick, so that Expire finds every expired entry.
-		time.Sleep(wheelTick - time.Since(tab.start)%wheelTick)
+		time.Sleep(wheelSlotDuration - time.Since(tab.createdAt)%wheelSlotDuration)
 		tab.Expire()
 		fresh := New(limit)
 		tab.Each(func(r *Record) bool { return fresh.Apply(r, 0).Outcome == Added })

@@ -38,12 +38,13 @@
 //
 //	Batch   batch.go    many records at a time
 //	shard   table.go    16 of them, by the key's slice; a lock each
-//	 ├ index       index.go    key hash -> chain of entries
-//	 ├ entries     arena.go    id -> entry (entry.go)
-//	 ├ services, dests, attrs  id -> value (intern.go)
-//	 ├ clients, extras         IPv6, sequence numbers, engine data
-//	 ├ wheel       wheel.go    second -> entries to check (expire.go, endmarker.go)
-//	 └ calendar    digest.go   digests of 64 slices, and their changes to come
+//	 ├ index        index.go    key hash -> chain of entries
+//	 ├ entries      arena.go    id -> entry (entry.go)
+//	 ├ services, dests, attrs   id -> value (intern.go)
+//	 ├ ipv6Clients  arena.go    id -> a client's IPv6 address
+//	 ├ extraFieldsByID          sequence numbers, persistence data
+//	 ├ expiryWheel  wheel.go    second -> entries to check (expire.go, endmarker.go)
+//	 └ digests      digest.go   digests of 64 slices, and their changes to come
 //
 // record.go and version.go define what is stored. queue.go hands changed entries to
 // their readers, and walk.go lists all entries.
@@ -63,7 +64,7 @@
 //     second. A lost refresh is detected, because every announced refresh has its
 //     own version. A suppressed refresh gets none (ApplyLocal, Extend).
 //   - A state that was replaced before it was announced is in no digest
-//     (inheritsVersion in table.go).
+//     (shouldKeepUnannouncedVersion in table.go).
 //
 // The table computes past digests without keeping past records. Digests are XOR
 // sums, and horizons fall on ticks of about one second of the version clock. The

@@ -9,11 +9,12 @@ import "time"
 // not see it. A full table evicts end markers first.
 
 const (
-	// endMarkerUnit is the unit of connAttrs.endMarkerLife.
-	endMarkerUnit = time.Minute
-	// endMarkerSlack is how long after the end a packet must arrive to prove a new
-	// connection. Kernels report whole seconds.
-	endMarkerSlack = 3 * time.Second
+	// endMarkerLifetimeUnit is the unit of time in which an entry stores how long its end
+	// marker must stay.
+	endMarkerLifetimeUnit = time.Minute
+	// newConnectionMargin is how long after a connection's end a packet must arrive to count
+	// as a new connection with the same key. Kernels report whole seconds.
+	newConnectionMargin = 3 * time.Second
 )
 
 // SetKeepEndMarkers sets whether Expire keeps a marker of each closed connection, so that a
@@ -21,57 +22,58 @@ const (
 // than half of the table is used.
 func (t *Table) SetKeepEndMarkers(keep bool) { t.keepEndMarkers.Store(keep) }
 
-// endMarkerLife returns how long other nodes may keep e's present state after its replacement
-// r has expired at deadline. The unit is endMarkerUnit.
-func (s *shard) endMarkerLife(e *entry, r *Record, deadline, now time.Duration) uint16 {
-	m := s.attrs.at(e.attrs)
+// endMarkerLifetime returns how long an end marker must stay once r, which replaces e and
+// expires at deadline, is gone. That is how much longer a node that missed r would keep e. The
+// unit is endMarkerLifetimeUnit.
+func (s *shard) endMarkerLifetime(e *entry, r *Record, deadline, now time.Duration) uint16 {
+	m := s.attrs.at(e.attrsID)
 	if r.Deleted || r.Template || m.deleted {
 		return 0
 	}
-	longer := e.expiresAt(now) + time.Duration(m.endMarkerLife)*endMarkerUnit - deadline
-	if longer < endMarkerUnit {
+	longer := e.expiresAt(now) + time.Duration(m.endMarkerLifetime)*endMarkerLifetimeUnit - deadline
+	if longer < endMarkerLifetimeUnit {
 		return 0
 	}
-	return uint16(min((longer+endMarkerUnit-1)/endMarkerUnit, 1<<16-1))
+	return uint16(min((longer+endMarkerLifetimeUnit-1)/endMarkerLifetimeUnit, 1<<16-1))
 }
 
-// keepEndMarker turns the expired entry id into an end marker if one is needed, and reports
+// convertToEndMarker turns the expired entry id into an end marker if one is needed, and reports
 // whether it did.
-func (s *shard) keepEndMarker(t *Table, id uint32, now time.Duration, tick int64) bool {
+func (s *shard) convertToEndMarker(t *Table, id uint32, now time.Duration, tick int64) bool {
 	e := s.entries.at(id)
-	m := s.attrs.at(e.attrs)
-	if m.endMarkerLife == 0 || !t.keepEndMarkers.Load() || t.used.Load() > t.limit/2 {
+	m := s.attrs.at(e.attrsID)
+	if m.endMarkerLifetime == 0 || !t.keepEndMarkers.Load() || t.entryCount.Load() > t.maxEntries/2 {
 		return false
 	}
-	s.dropLingeringTerm(e, tick)
-	until := now + time.Duration(m.endMarkerLife)*endMarkerUnit
-	// The marker has no timeout, so that it has no term in the digests.
-	end := connAttrs{node: m.node, deleted: true}
-	s.attrs.replace(&e.attrs, &end)
-	s.setExtra(id, e, &Record{})
-	s.wheel.remove(&s.entries, id)
-	e.bits |= bitDeleted | bitEndMarker
-	t.tombstones.Add(1)
-	e.deadline = toDeadlineTicks(until)
-	s.endWheel.add(&s.entries, id, until)
+	s.removeExpiredFromDigests(e, tick)
+	until := now + time.Duration(m.endMarkerLifetime)*endMarkerLifetimeUnit
+	// The marker has no timeout, which keeps it out of the digests.
+	end := connAttrs{versionNode: m.versionNode, deleted: true}
+	s.attrs.replace(&e.attrsID, &end)
+	s.setExtraFields(id, e, &Record{})
+	s.expiryWheel.remove(&s.entries, id)
+	e.flagBits |= bitDeleted | bitEndMarker
+	t.tombstoneCount.Add(1)
+	e.deadline = toDeadlineUnits(until)
+	s.endMarkerWheel.add(&s.entries, id, until)
 	return true
 }
 
-// wheelOf returns the wheel that e is on. End markers have their own, so that a full table
-// finds them.
-func (s *shard) wheelOf(e *entry) *wheel {
-	if e.bits&bitEndMarker != 0 {
-		return &s.endWheel
+// wheelOf returns the timer wheel that e is on. End markers have their own wheel, so that a
+// full table can evict them first.
+func (s *shard) wheelOf(e *entry) *timerWheel {
+	if e.flagBits&bitEndMarker != 0 {
+		return &s.endMarkerWheel
 	}
-	return &s.wheel
+	return &s.expiryWheel
 }
 
 // isEndMarkerFor reports whether e is an end marker and r belongs to the ended connection: r
 // is no newer than the marker, and shows no later packet.
 func (e *entry) isEndMarkerFor(r *Record, now *clockReading) bool {
-	if e.bits&bitEndMarker == 0 || e.expiresAt(now.elapsed) <= now.elapsed || r.Version.Clock > e.clock {
+	if e.flagBits&bitEndMarker == 0 || e.expiresAt(now.tableAge) <= now.tableAge || r.Version.Clock > e.versionClock {
 		return false
 	}
 	idle := uint64(max(0, r.Timeout-r.Remaining) / time.Microsecond)
-	return now.clock-min(idle, now.clock) <= e.clock+uint64(endMarkerSlack/time.Microsecond)
+	return now.versionClock-min(idle, now.versionClock) <= e.versionClock+uint64(newConnectionMargin/time.Microsecond)
 }

@@ -22,7 +22,7 @@ func TestEntriesExpireAtTheirNewestDeadline(t *testing.T) {
 		// This connection is refreshed, and so expires later.
 		tab.Apply(newRecord(4, Version{2, 1}, 1, 900*time.Second), 0)
 		for _, step := range []struct{ after, left int }{{4, 4}, {6, 3}, {11, 2}, {899, 2}, {902, 1}, {4999, 1}, {5001, 0}} {
-			for time.Since(tab.start) < time.Duration(step.after)*time.Second {
+			for time.Since(tab.createdAt) < time.Duration(step.after)*time.Second {
 				time.Sleep(time.Second)
 				tab.Expire()
 			}
@@ -199,7 +199,7 @@ func TestRecordOlderThanItsTimeoutIsRefused(t *testing.T) {
 }
 
 // An entry that is past its deadline refuses no record, whether or not Expire has dropped it.
-func TestExpiredEntryDoesNotRefuseFoundEntry(t *testing.T) {
+func TestEntryReadFromKernelReplacesExpiredEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, expired := range []bool{false, true} {
 			tab, clock := New(10), NewClock(1)

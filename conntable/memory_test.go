@@ -177,7 +177,7 @@ func TestTableOperationsDoNotAllocate(t *testing.T) {
 		}},
 		{"digests", func() { tab.Digests(clock.Now(), &d) }},
 		{"expiry and insertion", func() {
-			tab.start = tab.start.Add(-2 * time.Hour) // time passes
+			tab.createdAt = tab.createdAt.Add(-2 * time.Hour) // time passes
 			tab.Expire()
 			for range 100 {
 				tab.Apply(turn(), 0)

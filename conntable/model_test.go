@@ -111,7 +111,7 @@ func (m *model) apply(r *Record) Outcome {
 func (e *modelEntry) compare(got *Record) error {
 	want := e.rec
 	want.Remaining = time.Until(e.deadline)
-	if d := want.Remaining - got.Remaining; d < 0 || d >= deadlineTick {
+	if d := want.Remaining - got.Remaining; d < 0 || d >= deadlineUnit {
 		return fmt.Errorf("%v remain, want %v", got.Remaining, want.Remaining)
 	}
 	want.Remaining = got.Remaining
@@ -228,18 +228,18 @@ func TestTableMatchesMapModel(t *testing.T) {
 
 // checkEmpty returns an error if the shard still holds anything of its dropped entries.
 func (s *shard) checkEmpty() error {
-	held := s.index.size > 0 || countReferenced(&s.services)+countReferenced(&s.dests)+countReferenced(&s.attrs)+len(s.extras) > 0 || s.wheel.earliest() != 0
+	held := s.index.entryCount > 0 || countReferenced(&s.services)+countReferenced(&s.dests)+countReferenced(&s.attrs)+len(s.extraFieldsByID) > 0 || s.expiryWheel.earliestEntry() != 0
 	free := uint32(0)
-	for id := s.freeHead; id != 0; id = s.entries.at(id).chainNext {
+	for id := s.firstFreeID; id != 0; id = s.entries.at(id).chainNext {
 		free++
 	}
 	addrs := uint32(0)
-	for id := s.clients.freeHead; id != 0; id = binary.NativeEndian.Uint32(s.clients.arena.at(id)[:]) {
+	for id := s.ipv6Clients.firstFreeID; id != 0; id = binary.NativeEndian.Uint32(s.ipv6Clients.arena.at(id)[:]) {
 		addrs++
 	}
-	if held || free != s.entries.used || addrs != s.clients.arena.used {
+	if held || free != s.entries.highestID || addrs != s.ipv6Clients.arena.highestID {
 		return fmt.Errorf("an empty shard holds %+v; %d of %d entries and %d of %d addresses free",
-			s.index, free, s.entries.used, addrs, s.clients.arena.used)
+			s.index, free, s.entries.highestID, addrs, s.ipv6Clients.arena.highestID)
 	}
 	return nil
 }
@@ -248,7 +248,7 @@ func (s *shard) checkEmpty() error {
 func countReferenced[T internable](in *internTable[T]) int {
 	n := 0
 	for i := range in.values {
-		if in.values[i].refs > 0 {
+		if in.values[i].refCount > 0 {
 			n++
 		}
 	}

@@ -7,7 +7,7 @@ import "time"
 // turn is not queued twice.
 type Queue uint8
 
-// Queues.
+// The queues, named after the destination of their entries.
 const (
 	// ToPeers holds local updates that wait to be announced.
 	ToPeers Queue = 1 << iota
@@ -17,15 +17,16 @@ const (
 	ToLegacy
 )
 
-// A Ref names an entry for Take. It may outlive the entry.
-type Ref struct{ shard, slot int32 }
+// A Ref is the position of an entry in the table. Callers keep Refs in their queues, and pass
+// them to Take. A Ref may outlive its entry.
+type Ref struct{ shard, entryID int32 }
 
 // enqueue puts e on the queues q, and returns those that it was not yet on.
 func (e *entry) enqueue(q Queue) Queue {
 	added := q &^ e.queues
 	e.queues |= q
 	if added&ToPeers != 0 {
-		e.bits &^= bitWalked
+		e.flagBits &^= bitSeenByWalk
 	}
 	return added
 }
@@ -37,7 +38,7 @@ func (t *Table) Enqueue(k Key, q Queue) (ref Ref, queued Queue) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	id := s.find(&p)
+	id := s.findEntry(&p)
 	if id == 0 {
 		return ref, 0
 	}
@@ -51,18 +52,18 @@ func (t *Table) Take(ref Ref, q Queue, r *Record) bool {
 	s := &t.shards[ref.shard]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.take(uint32(ref.slot), q, r, t.elapsed())
+	return s.dequeueRecord(uint32(ref.entryID), q, r, t.age())
 }
 
-func (s *shard) take(id uint32, q Queue, r *Record, now time.Duration) bool {
-	if id == 0 || id > s.entries.used || s.entries.at(id).queues&q == 0 {
+func (s *shard) dequeueRecord(id uint32, q Queue, r *Record, now time.Duration) bool {
+	if id == 0 || id > s.entries.highestID || s.entries.at(id).queues&q == 0 {
 		return false
 	}
 	e := s.entries.at(id)
 	e.queues &^= q
-	moved := e.bits&bitMoved != 0
+	moved := e.flagBits&bitDestMoved != 0
 	if q&ToKernel != 0 {
-		e.bits &^= bitMoved
+		e.flagBits &^= bitDestMoved
 	}
 	alive := s.readRecord(id, r, now)
 	r.Moved = moved
@@ -76,33 +77,34 @@ func (t *Table) NoteMove(k Key) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	if id := s.find(&p); id != 0 {
-		s.entries.at(id).bits |= bitMoved
+	if id := s.findEntry(&p); id != 0 {
+		s.entries.at(id).flagBits |= bitDestMoved
 	}
 }
 
-// markShift is the position of the marks within entry.queues.
-const markShift = 4
+// queueMarkShift is the distance within entry.queues from a queue's bit to the bit that
+// Table.Mark sets for that queue.
+const queueMarkShift = 4
 
-// Mark marks the entry at ref for queue q. It reports whether the entry is on q and
-// was unmarked. A queue uses it to find Refs that are stale, or duplicated because
-// another entry reused the slot.
+// Mark sets a flag on the entry at ref, for queue q. It reports whether the entry is on q and
+// did not have the flag yet. By marking all its Refs, a queue finds those that are stale, or
+// duplicated because another entry reused the slot.
 func (t *Table) Mark(ref Ref, q Queue) bool {
 	s := &t.shards[ref.shard]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.entries.at(uint32(ref.slot))
-	if e.queues&q == 0 || e.queues&(q<<markShift) != 0 {
+	e := s.entries.at(uint32(ref.entryID))
+	if e.queues&q == 0 || e.queues&(q<<queueMarkShift) != 0 {
 		return false
 	}
-	e.queues |= q << markShift
+	e.queues |= q << queueMarkShift
 	return true
 }
 
-// Unmark undoes Mark.
+// Unmark clears the flag that Mark set on the entry at ref for queue q.
 func (t *Table) Unmark(ref Ref, q Queue) {
 	s := &t.shards[ref.shard]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.entries.at(uint32(ref.slot)).queues &^= q << markShift
+	s.entries.at(uint32(ref.entryID)).queues &^= q << queueMarkShift
 }

@@ -8,7 +8,8 @@ import (
 // Flags of a connection, as the kernel's sync protocol carries them
 // (include/uapi/linux/ip_vs.h, IP_VS_CONN_F_*).
 const (
-	// FlagFwdMask selects the forwarding method, which is one of the next five values.
+	// FlagFwdMask selects the forwarding method, which is one of the next five values: NAT,
+	// the local node, tunnelling, direct routing ("gatewaying") or bypass.
 	FlagFwdMask   uint32 = 0x0007
 	FlagFwdMasq   uint32 = 0
 	FlagFwdLocal  uint32 = 1
@@ -26,15 +27,16 @@ const (
 	// FlagNoCPort marks a connection whose client port is not known yet.
 	FlagNoCPort uint32 = 0x0800
 	// FlagTemplate marks a persistence template.
-	FlagTemplate   uint32 = 0x1000
-	FlagOnePacket  uint32 = 0x2000
-	FlagBackupMask        = FlagFwdMask | FlagNoOutput | FlagInactive | FlagSeqMask | FlagNoCPort | FlagTemplate
+	FlagTemplate  uint32 = 0x1000
+	FlagOnePacket uint32 = 0x2000
+	// FlagBackupMask has the flags that the kernel's backup thread takes from a sync message.
+	FlagBackupMask = FlagFwdMask | FlagNoOutput | FlagInactive | FlagSeqMask | FlagNoCPort | FlagTemplate
 )
 
 // FlagRestored marks a connection that this node announced, and that its kernel may lack:
 // peers gave it back after a restart, or the kernel lost it. The flag exists only in this
-// node's Table, and is passed neither to the kernel nor to peers. A packet that passes this
-// node clears it (ApplyLocal, Extend).
+// node's Table, and is passed neither to the kernel nor to peers. The connection's next packet
+// through this director clears it (see ApplyLocal and Extend).
 const FlagRestored uint32 = 1 << 31
 
 // A Key identifies a connection. The kernel looks entries up by the same fields
@@ -77,10 +79,12 @@ type Connection struct {
 // Seq is the adjustment of one direction's TCP sequence numbers
 // (include/net/ip_vs.h, struct ip_vs_seq).
 type Seq struct {
+	// Init is the sequence number from which on the offset Delta applies. Prev is the offset
+	// for earlier packets.
 	Init, Delta, Prev uint32
 }
 
-// A SeqPair is both directions' Seq.
+// A SeqPair holds the adjustments of TCP sequence numbers for both directions of a connection.
 type SeqPair struct {
 	In, Out Seq
 }
@@ -96,7 +100,7 @@ type Record struct {
 	// Cookie distinguishes the local kernel's successive entries of one key. It is 0 if
 	// unknown, and is not sent to peers.
 	Cookie uint16
-	// Moved reports that Table.NoteMove was called for the entry. Only Take and TakeAll set
-	// it.
+	// Moved reports that the kernel's entry has another real server than this record, as noted
+	// by Table.NoteMove. Only Take and TakeAll set it.
 	Moved bool
 }

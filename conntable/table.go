@@ -8,34 +8,36 @@ import (
 )
 
 const (
-	shardBits  = 4
-	shardCount = 1 << shardBits
+	shardIndexBits = 4
+	shardCount     = 1 << shardIndexBits
 
-	// expireChunk bounds the entries that Expire handles under one lock.
-	expireChunk = 256
+	// maxExpiriesPerLock bounds the entries that Expire handles under one lock.
+	maxExpiriesPerLock = 256
 
 	// maxEvictionTries bounds the candidates that a full table examines for one eviction.
 	maxEvictionTries = 16
 
-	maxLimit = 1 << 30
+	maxTableEntries = 1 << 30
 )
 
-// An Outcome is the effect of Apply on a record.
+// An Outcome is what Table.Apply did with a record: it stored it, or ignored it for some
+// reason.
 type Outcome uint8
 
-// NumOutcomes.
+// The outcomes of Apply.
 const (
-	// Added means that the key was not known.
+	// Added means that the record was stored in a new entry, because its key was not known.
 	Added Outcome = iota
-	// Updated means that the key had an older version.
+	// Updated means that the record replaced an older version of its key.
 	Updated
-	// Same means that the key already has this version.
+	// Same means that the record was ignored, because the table already has this version.
 	Same
-	// Stale means that the key has a newer version.
+	// Stale means that the record was ignored, because the table has a newer version.
 	Stale
-	// Late means that the record is past its own deadline.
+	// Late means that the record was ignored, because it had expired before it arrived.
 	Late
-	// Full means that the key is new, and no entry could be evicted for it.
+	// Full means that the record was refused: its key is new, the table is full, and no entry
+	// could be evicted.
 	Full
 	// InvalidVersion means that the version is higher than MaxClock.
 	InvalidVersion
@@ -51,13 +53,15 @@ var outcomeNames = [NumOutcomes]string{"added", "updated", "same", "stale", "lat
 
 func (o Outcome) String() string { return outcomeNames[o] }
 
-// A Result holds the outcome of Apply and the previous state.
+// A Result describes what Table.Apply did with a record, and what the entry held before.
 type Result struct {
 	Outcome Outcome
-	// Queued names the queues that the caller must now put Ref on.
+	// Queued has the queues that the entry has newly joined. The table only notes that; the
+	// caller must append Ref to each of them.
 	Queued Queue
 	Ref    Ref
-	// Prev is set for the outcomes Updated, Same, Stale and Ended.
+	// Prev is the entry's state before the call. It is set for the outcomes Updated, Same,
+	// Stale and Ended.
 	Prev Prev
 	// Refresh reports that the outcome is Updated, and that the state and the real server are
 	// unchanged.
@@ -74,44 +78,47 @@ type Prev struct {
 	SameTo bool
 }
 
-// A Table is the mirror. It is safe for concurrent use.
+// A Table is the mirror: this node's copy of the connections of all directors. It is safe for
+// concurrent use.
 type Table struct {
-	// start is the origin of all deadlines. They count monotonic time plus the time suspended.
-	start time.Time
-	limit int64
-	// used counts the entries, including tombstones.
-	used       atomic.Int64
-	tombstones atomic.Int64
-	evictions  atomic.Uint64
+	// createdAt is the origin of all deadlines. They count monotonic time since then, plus the
+	// time for which the machine was suspended.
+	createdAt  time.Time
+	maxEntries int64
+	// entryCount counts the entries, including tombstones.
+	entryCount     atomic.Int64
+	tombstoneCount atomic.Int64
+	evictions      atomic.Uint64
 
 	keepEndMarkers atomic.Bool
-	// suspended is the sum of the durations passed to NoteSuspend, in nanoseconds.
-	suspended atomic.Int64
+	// suspendedNanos is the total time for which the machine was suspended (see NoteSuspend).
+	suspendedNanos atomic.Int64
 
 	clock *Clock
-	// lateSlack is the tolerance given to RefuseLate. With 0 no record is refused for its age.
-	lateSlack time.Duration
-	shards    [shardCount]shard
+	// lateRecordSlack is how long after its version plus its timeout a record is still
+	// accepted (see RefuseLate). With 0 no record is refused for its age.
+	lateRecordSlack time.Duration
+	shards          [shardCount]shard
 }
 
 // A shard is a part of the table with its own lock. It holds whole slices of the key space, so
 // each slice is under one lock.
 type shard struct {
-	mu      sync.Mutex
-	seed    uint64
-	index   index
-	entries arena[entry]
-	// freeHead is the first free entry. The free entries are linked by entry.chainNext.
-	freeHead uint32
-	services internTable[service]
-	dests    internTable[endpoint]
-	attrs    internTable[connAttrs]
-	clients  addrPool
-	extras   map[uint32]extraFields
-	wheel    wheel
-	// endWheel is the timer wheel of the end markers (endmarker.go).
-	endWheel wheel
-	calendar calendar
+	mu       sync.Mutex
+	hashSeed uint64
+	index    hashIndex
+	entries  arena[entry]
+	// firstFreeID is the first free entry. The free entries are linked by entry.chainNext.
+	firstFreeID     uint32
+	services        internTable[service]
+	dests           internTable[endpoint]
+	attrs           internTable[connAttrs]
+	ipv6Clients     ipv6AddrPool
+	extraFieldsByID map[uint32]extraFields
+	expiryWheel     timerWheel
+	// endMarkerWheel is the timer wheel of the end markers (endmarker.go).
+	endMarkerWheel timerWheel
+	digests        digestCalendar
 	// The padding keeps the shards' locks in separate cache lines.
 	_ [64]byte
 }
@@ -119,11 +126,11 @@ type shard struct {
 // New returns an empty Table for at most limit entries, tombstones included;
 // limit is at most 1<<30.
 func New(limit int) *Table {
-	t := &Table{start: time.Now(), limit: int64(min(limit, maxLimit)), clock: NewClock(0)}
+	t := &Table{createdAt: time.Now(), maxEntries: int64(min(limit, maxTableEntries)), clock: NewClock(0)}
 	seed := rand.Uint64()
 	for i := range t.shards {
 		s := &t.shards[i]
-		s.seed = seed
+		s.hashSeed = seed
 		s.index.init()
 		s.services.init(seed)
 		s.dests.init(seed)
@@ -132,41 +139,44 @@ func New(limit int) *Table {
 	return t
 }
 
-// RefuseLate makes Apply refuse a record whose version plus timeout is more than
-// slack behind clock. Its sender was frozen, so its remaining time is wrong. slack
-// must exceed the error of the directors' wall clocks, because clock follows the
-// highest of them. Call RefuseLate before the table is used.
-func (t *Table) RefuseLate(clock *Clock, slack time.Duration) { t.clock, t.lateSlack = clock, slack }
+// RefuseLate makes Apply refuse a record that should have expired long ago: one whose version
+// plus timeout is more than slack behind clock. Its sender must have stalled before sending
+// it, so its remaining time is wrong. slack must exceed the error of the directors' wall
+// clocks, because clock follows the highest of them. Call RefuseLate before the table is used.
+func (t *Table) RefuseLate(clock *Clock, slack time.Duration) {
+	t.clock, t.lateRecordSlack = clock, slack
+}
 
 // Len returns the number of connections, tombstones not counted.
-func (t *Table) Len() int { return int(t.used.Load() - t.tombstones.Load()) }
+func (t *Table) Len() int { return int(t.entryCount.Load() - t.tombstoneCount.Load()) }
 
 // Tombstones returns the number of deleted entries still remembered.
-func (t *Table) Tombstones() int { return int(t.tombstones.Load()) }
+func (t *Table) Tombstones() int { return int(t.tombstoneCount.Load()) }
 
 // Limit returns the most entries that the table takes.
-func (t *Table) Limit() int { return int(t.limit) }
+func (t *Table) Limit() int { return int(t.maxEntries) }
 
 // Evictions returns how many entries were evicted since New.
 func (t *Table) Evictions() uint64 { return t.evictions.Load() }
 
-func (t *Table) elapsed() time.Duration { return t.elapsedAt(time.Now()) }
+func (t *Table) age() time.Duration { return t.ageAt(time.Now()) }
 
-func (t *Table) elapsedAt(at time.Time) time.Duration {
-	return at.Sub(t.start) + time.Duration(t.suspended.Load())
+func (t *Table) ageAt(at time.Time) time.Duration {
+	return at.Sub(t.createdAt) + time.Duration(t.suspendedNanos.Load())
 }
 
 // NoteSuspend records that the machine was suspended for d. The monotonic clock stood still
 // meanwhile, so all entries have that much less time remaining.
-func (t *Table) NoteSuspend(d time.Duration) { t.suspended.Add(int64(d)) }
+func (t *Table) NoteSuspend(d time.Duration) { t.suspendedNanos.Add(int64(d)) }
 
-// Apply merges r. If that changes the entry, Apply puts it on the queues q. The
-// table retains r's Seq and PEData, which must not change later. It drops the zones
-// of addresses. It stores the remaining time in units of 1/128 s, up to 194 days.
+// Apply stores r unless the table has the same or a newer version of its key. If that changes
+// the entry, Apply puts it on the queues q. The table retains r's Seq and PEData, which must
+// not change later. It drops the zones of addresses. It stores the remaining time in units of
+// 1/128 s, up to 194 days.
 //
 // A local update (q has ToPeers) may find its entry still waiting to be announced. The update
-// may then inherit the waiting version (see inheritsVersion), and is accepted even if it has
-// the same version (Clock.Shared).
+// may then inherit the waiting version (see shouldKeepUnannouncedVersion), and is accepted
+// even if it has the same version (Clock.Shared).
 //
 // In a full table a new key evicts the entry of its shard that expires first, if
 // the new one lives longer.
@@ -181,15 +191,15 @@ func (t *Table) CompareAndApply(seen Version, r *Record, q Queue) Result {
 	defer s.mu.Unlock()
 	now := t.readClocks()
 	p := s.lookupKeyOf(&r.Key)
-	id := s.find(&p)
+	id := s.findEntry(&p)
 	if id == 0 {
 		return Result{Outcome: Stale}
 	}
 	// Several updates may share a version, so compare the state too.
-	if has := s.prevState(id, r, now.elapsed); has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
+	if has := s.prevState(id, r, now.tableAge); has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
 		return Result{Outcome: Stale}
 	}
-	return s.apply(t, at, hash, &p, r, q, 0, &now)
+	return s.applyRecord(t, at, hash, &p, r, q, 0, &now)
 }
 
 // ApplyLocal is Apply for local updates, and suppresses needless refreshes. A refresh is
@@ -211,35 +221,37 @@ func (t *Table) lockAndApply(r *Record, q Queue, minTimeout time.Duration) Resul
 	defer s.mu.Unlock()
 	now := t.readClocks()
 	p := s.lookupKeyOf(&r.Key)
-	return s.apply(t, shardIndex, hash, &p, r, q, minTimeout, &now)
+	return s.applyRecord(t, shardIndex, hash, &p, r, q, minTimeout, &now)
 }
 
-// A clockReading is one reading of all the table's clocks.
+// A clockReading is one moment in the three time scales that the table uses.
 type clockReading struct {
-	at time.Time
-	// elapsed is the time since Table.start, the scale of deadlines.
-	elapsed time.Duration
-	// clock is the reading of the clock that makes versions.
-	clock uint64
+	wallTime time.Time
+	// tableAge is the time since Table.createdAt, the scale of deadlines.
+	tableAge time.Duration
+	// versionClock is the reading of the clock that makes versions.
+	versionClock uint64
 }
 
 func (t *Table) readClocks() clockReading {
 	at := time.Now()
-	return clockReading{at, t.elapsedAt(at), t.clock.readingAt(at)}
+	return clockReading{at, t.ageAt(at), t.clock.readingAt(at)}
 }
 
-// apply merges one record, for Apply, ApplyLocal and their batches. The caller holds s's lock.
-func (s *shard) apply(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, q Queue, minTimeout time.Duration, now *clockReading) Result {
-	id := s.find(p)
+// applyRecord merges one record, for Apply, ApplyLocal and their batches. The caller holds s's
+// lock.
+func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, q Queue, minTimeout time.Duration, now *clockReading) Result {
+	id := s.findEntry(p)
 	if id != 0 {
 		e := s.entries.at(id)
 		if e.isEndMarkerFor(r, now) {
-			return Result{Outcome: Ended, Prev: s.prevState(id, r, now.elapsed)}
+			return Result{Outcome: Ended, Prev: s.prevState(id, r, now.tableAge)}
 		}
-		// Any live version is newer than that of a found entry. So an expired entry, which
-		// Expire is about to drop, would refuse the found entry.
-		if e.bits&bitEndMarker != 0 || r.Version.Clock < LiveClock && e.expiresAt(now.elapsed) <= now.elapsed {
-			s.dropLingeringTerm(e, int64(now.clock>>horizonBits))
+		// The version of an entry that was read from the kernel's table (below LiveClock) is
+		// older than that of any reported update. An expired entry that Expire has not dropped
+		// yet would refuse such a record, so it is dropped now.
+		if e.flagBits&bitEndMarker != 0 || r.Version.Clock < LiveClock && e.expiresAt(now.tableAge) <= now.tableAge {
+			s.removeExpiredFromDigests(e, int64(now.versionClock>>horizonTickBits))
 			t.dropEntry(s, id)
 			id = 0
 		}
@@ -250,10 +262,11 @@ func (s *shard) apply(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *
 			res.Outcome = Extended
 			return res
 		}
-		res.Prev = s.prevState(id, r, now.elapsed)
+		res.Prev = s.prevState(id, r, now.tableAge)
 		switch c := r.Version.Compare(res.Prev.Version); {
 		case c == 0 && q&ToPeers != 0 && s.isUnannounced(s.entries.at(id)):
-			// This is a further update under the shared version, which is not announced yet.
+			// Local updates share one version until they are announced (Clock.Shared). So this
+			// is no duplicate, but a further update.
 		case c == 0:
 			res.Outcome = Same
 			return res
@@ -270,20 +283,21 @@ func (s *shard) apply(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *
 		res.Outcome = Late
 		return res
 	}
-	t.clock.observe(r.Version.Clock, now.at)
-	// Round like the entry's deadline, so that the wheel agrees with it.
-	deadline := (now.elapsed + min(r.Remaining, maxRemaining)).Truncate(deadlineTick)
+	t.clock.observe(r.Version.Clock, now.wallTime)
+	// Round as entry.deadline does, so that the timer wheel and the entry agree on the time of
+	// expiry.
+	deadline := (now.tableAge + min(r.Remaining, maxRemainingTime)).Truncate(deadlineUnit)
 	if id != 0 {
-		s.updateEntry(t, id, hash, r, q, deadline, now.elapsed)
+		s.updateEntry(t, id, hash, r, q, deadline, now.tableAge)
 		res.Outcome = Updated
 		res.Refresh = res.Prev.SameTo && res.Prev.State == r.State && !res.Prev.Deleted && !r.Deleted
 	} else {
-		if !t.reserveEntry(s, deadline, now.elapsed) {
+		if !t.reserveEntry(s, deadline, now.tableAge) {
 			res.Outcome = Full
 			return res
 		}
 		id = s.insertRecord(t, p, hash, r, deadline)
-		res.Outcome, res.Ref.slot = Added, int32(id)
+		res.Outcome, res.Ref.entryID = Added, int32(id)
 	}
 	res.Queued = s.entries.at(id).enqueue(q)
 	return res
@@ -293,16 +307,16 @@ func (s *shard) apply(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *
 // ApplyLocal). It reports whether it did.
 func (s *shard) suppressRefresh(id uint32, r *Record, minTimeout time.Duration, now *clockReading) bool {
 	e := s.entries.at(id)
-	if r.Timeout < minTimeout || e.clock < LiveClock || e.expiresAt(now.elapsed) <= now.elapsed || !s.differsOnlyInDeadline(id, e, r) {
+	if r.Timeout < minTimeout || e.versionClock < LiveClock || e.expiresAt(now.tableAge) <= now.tableAge || !s.differsOnlyInDeadline(id, e, r) {
 		return false
 	}
-	age := time.Duration(int64(now.clock-e.clock)) * time.Microsecond
-	// The last record may have announced less than its full timeout. The peers'
-	// deadline is then no later than this table's.
-	if min(s.attrs.at(e.attrs).timeout-age, e.expiresAt(now.elapsed)-now.elapsed) < r.Timeout/2 {
+	age := time.Duration(int64(now.versionClock-e.versionClock)) * time.Microsecond
+	// The last announced record may have had less than its full timeout remaining. The peers'
+	// copy then expires no later than this entry, so the earlier of both times counts.
+	if min(s.attrs.at(e.attrsID).timeout-age, e.expiresAt(now.tableAge)-now.tableAge) < r.Timeout/2 {
 		return false
 	}
-	s.extendDeadline(e, r.Remaining, now.elapsed)
+	s.extendDeadline(e, r.Remaining, now.tableAge)
 	e.cookie = r.Cookie
 	return true
 }
@@ -311,17 +325,17 @@ func (s *shard) suppressRefresh(id uint32, r *Record, minTimeout time.Duration, 
 // only in their deadline. r may also have a longer timeout, unless it is a
 // template: the peers' kernels keep a template's timeout.
 func (s *shard) differsOnlyInDeadline(id uint32, e *entry, r *Record) bool {
-	m := s.attrs.at(e.attrs)
-	if m.node != r.Version.Node || m.deleted || r.Deleted || m.state != r.State || m.flags&^FlagRestored != r.Flags || m.fwmark != r.FWMark ||
+	m := s.attrs.at(e.attrsID)
+	if m.versionNode != r.Version.Node || m.deleted || r.Deleted || m.state != r.State || m.flags&^FlagRestored != r.Flags || m.fwmark != r.FWMark ||
 		m.timeout > r.Timeout || m.timeout < r.Timeout && r.Template {
 		return false
 	}
-	if dest := endpointOf(r.Dest); *s.dests.at(e.dest) != dest {
+	if dest := endpointOf(r.Dest); *s.dests.at(e.destID) != dest {
 		return false
 	}
 	var x extraFields
-	if e.bits&bitExtra != 0 {
-		x = s.extras[id]
+	if e.flagBits&bitHasExtraFields != 0 {
+		x = s.extraFieldsByID[id]
 	}
 	return x.matches(r)
 }
@@ -344,7 +358,7 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 	now := t.readClocks()
 	p := s.lookupKeyOf(k)
 	var r Record
-	if id := s.find(&p); id == 0 || !s.readRecord(id, &r, now.elapsed) || r.Deleted || seen != nil && r.Version != *seen {
+	if id := s.findEntry(&p); id == 0 || !s.readRecord(id, &r, now.tableAge) || r.Deleted || seen != nil && r.Version != *seen {
 		return Result{Outcome: Late}
 	}
 	r.Version, r.Deleted = v, true
@@ -353,10 +367,10 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 	// seconds on the wire.
 	r.Timeout = r.Remaining + time.Second - 1
 	if v.Clock >= LiveClock {
-		r.Timeout += time.Duration(now.clock-min(v.Clock, now.clock)) * time.Microsecond
+		r.Timeout += time.Duration(now.versionClock-min(v.Clock, now.versionClock)) * time.Microsecond
 	}
 	r.Timeout = r.Timeout.Truncate(time.Second)
-	return s.apply(t, at, hash, &p, &r, q, 0, &now)
+	return s.applyRecord(t, at, hash, &p, &r, q, 0, &now)
 }
 
 // Extend moves the deadline of k to remaining from now, if that is later. Like a suppressed
@@ -366,9 +380,9 @@ func (t *Table) Extend(k Key, remaining time.Duration) bool {
 	s, _ := t.shardFor(keyHash(&k))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := t.elapsed()
+	now := t.age()
 	p := s.lookupKeyOf(&k)
-	id := s.find(&p)
+	id := s.findEntry(&p)
 	if id == 0 {
 		return false
 	}
@@ -380,102 +394,107 @@ func (t *Table) Extend(k Key, remaining time.Duration) bool {
 	return true
 }
 
-// extendDeadline moves e's deadline to remaining from now, if that is later. The wheel
-// notices at the old deadline. A packet was seen, so extend clears FlagRestored.
+// extendDeadline moves e's deadline to remaining from now, if that is later. The entry stays
+// in its slot of the timer wheel, and is moved when that is due. A packet was seen, so
+// extendDeadline also clears FlagRestored.
 func (s *shard) extendDeadline(e *entry, remaining, now time.Duration) {
-	e.deadline = toDeadlineTicks(max(e.expiresAt(now), now+min(remaining, maxRemaining)))
-	if m := *s.attrs.at(e.attrs); m.flags&FlagRestored != 0 {
+	e.deadline = toDeadlineUnits(max(e.expiresAt(now), now+min(remaining, maxRemainingTime)))
+	if m := *s.attrs.at(e.attrsID); m.flags&FlagRestored != 0 {
 		m.flags &^= FlagRestored
-		s.attrs.replace(&e.attrs, &m)
+		s.attrs.replace(&e.attrsID, &m)
 	}
 }
 
-// isLate reports whether RefuseLate refuses r.
+// isLate reports whether r should have expired more than lateRecordSlack ago, going by its
+// version and timeout.
 func (t *Table) isLate(r *Record, now *clockReading) bool {
-	return t.lateSlack > 0 && r.Version.Clock >= LiveClock &&
-		now.clock > r.Version.Clock+uint64(max(0, r.Timeout+t.lateSlack)/time.Microsecond)
+	return t.lateRecordSlack > 0 && r.Version.Clock >= LiveClock &&
+		now.versionClock > r.Version.Clock+uint64(max(0, r.Timeout+t.lateRecordSlack)/time.Microsecond)
 }
 
 // prevState returns the state of entry id before r is merged into it.
 func (s *shard) prevState(id uint32, r *Record, now time.Duration) Prev {
 	e := s.entries.at(id)
-	m := s.attrs.at(e.attrs)
+	m := s.attrs.at(e.attrsID)
 	dest := endpointOf(r.Dest)
-	return Prev{Version{e.clock, m.node}, e.expiresAt(now) - now, m.state, e.isDeleted(), *s.dests.at(e.dest) == dest}
+	return Prev{Version{e.versionClock, m.versionNode}, e.expiresAt(now) - now, m.state, e.isDeleted(), *s.dests.at(e.destID) == dest}
 }
 
 // updateEntry overwrites entry id with the newer record r.
 func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue, deadline, now time.Duration) {
 	e := s.entries.at(id)
-	m := s.attrs.at(e.attrs)
-	old := termOf(hash, Version{e.clock, m.node}, m.timeout)
+	m := s.attrs.at(e.attrsID)
+	old := digestTermOf(hash, Version{e.versionClock, m.versionNode}, m.timeout)
 	v := r.Version
-	if q&ToPeers != 0 && s.inheritsVersion(e, r.Version) {
-		v.Clock = e.clock
+	if q&ToPeers != 0 && s.shouldKeepUnannouncedVersion(e, r.Version) {
+		v.Clock = e.versionClock
 	}
 	dest, attrs := endpointOf(r.Dest), attrsOf(r, v)
-	attrs.endMarkerLife = s.endMarkerLife(e, r, deadline, now)
-	s.dests.replace(&e.dest, &dest)
-	s.attrs.replace(&e.attrs, &attrs)
-	e.clock, e.deadline = v.Clock, toDeadlineTicks(deadline)
-	s.storeExtras(t, id, e, r)
-	s.wheel.ensureDueBy(&s.entries, id, deadline)
+	attrs.endMarkerLifetime = s.endMarkerLifetime(e, r, deadline, now)
+	s.dests.replace(&e.destID, &dest)
+	s.attrs.replace(&e.attrsID, &attrs)
+	e.versionClock, e.deadline = v.Clock, toDeadlineUnits(deadline)
+	s.storeExtrasAndFlags(t, id, e, r)
+	s.expiryWheel.ensureDueBy(&s.entries, id, deadline)
 	s.updateDigests(hash, &old, v, r.Timeout)
 }
 
-// inheritsVersion reports whether an update with version v should inherit the version of the
-// unannounced entry e. That is so if v falls into the next horizon tick.
+// shouldKeepUnannouncedVersion reports whether a local update with version v should take the
+// version of entry e instead. It should if e is not announced yet, and v is less than a
+// horizon tick newer but falls into the next tick.
 //
-// The peers never see the waiting state. At a horizon between the two versions our
-// digest would have it and theirs would not. If the new state takes the older
-// version, which nobody has seen, both digests have the new state. This is safe:
-// the versions are less than a tick apart, and a third version between them would
-// come from a node that knew neither.
-func (s *shard) inheritsVersion(e *entry, v Version) bool {
-	return s.isUnannounced(e) && s.attrs.at(e.attrs).node == v.Node &&
-		v.Clock>>horizonBits != e.clock>>horizonBits && v.Clock-e.clock < HorizonTick
+// The peers never see e's present state. At a horizon between the two versions our digest
+// would have that state and theirs would not. If the new state takes the older version, which
+// nobody has seen, both digests have the new state. This is safe: the versions are less than a
+// tick apart, and a third version between them would come from a node that knew neither.
+func (s *shard) shouldKeepUnannouncedVersion(e *entry, v Version) bool {
+	return s.isUnannounced(e) && s.attrs.at(e.attrsID).versionNode == v.Node &&
+		v.Clock>>horizonTickBits != e.versionClock>>horizonTickBits && v.Clock-e.versionClock < HorizonTick
 }
 
 // isUnannounced reports whether e is a local update that no peer can have seen yet.
 func (s *shard) isUnannounced(e *entry) bool {
-	return e.queues&ToPeers != 0 && e.bits&bitWalked == 0 && e.clock >= LiveClock
+	return e.queues&ToPeers != 0 && e.flagBits&bitSeenByWalk == 0 && e.versionClock >= LiveClock
 }
 
 // insertRecord creates an entry for r. The table must have no entry with the key p.
 func (s *shard) insertRecord(t *Table, p *lookupKey, hash uint64, r *Record, deadline time.Duration) uint32 {
 	id, e := s.allocEntry(&r.Key, p)
 	dest, attrs := endpointOf(r.Dest), attrsOf(r, r.Version)
-	e.dest, e.attrs = s.dests.acquire(&dest), s.attrs.acquire(&attrs)
-	e.clock, e.deadline = r.Version.Clock, toDeadlineTicks(deadline)
-	s.storeExtras(t, id, e, r)
-	s.wheel.add(&s.entries, id, deadline)
+	e.destID, e.attrsID = s.dests.acquire(&dest), s.attrs.acquire(&attrs)
+	e.versionClock, e.deadline = r.Version.Clock, toDeadlineUnits(deadline)
+	s.storeExtrasAndFlags(t, id, e, r)
+	s.expiryWheel.add(&s.entries, id, deadline)
 	s.updateDigests(hash, &digestTerm{}, r.Version, r.Timeout)
 	return id
 }
 
-// storeExtras stores r's extras, cookie and deleted flag in e.
-func (s *shard) storeExtras(t *Table, id uint32, e *entry, r *Record) {
-	s.setExtra(id, e, r)
+// storeExtrasAndFlags stores r's sequence numbers, persistence data, cookie and deleted flag
+// in e, and keeps the count of tombstones.
+func (s *shard) storeExtrasAndFlags(t *Table, id uint32, e *entry, r *Record) {
+	s.setExtraFields(id, e, r)
 	e.cookie = r.Cookie
 	if r.Deleted == e.isDeleted() {
 		return
 	}
-	e.bits ^= bitDeleted
+	e.flagBits ^= bitDeleted
 	if r.Deleted {
-		t.tombstones.Add(1)
+		t.tombstoneCount.Add(1)
 	} else {
-		t.tombstones.Add(-1)
+		t.tombstoneCount.Add(-1)
 	}
 }
 
-// updateDigests replaces the term old in the digests with the term of version v.
+// updateDigests takes a key's previous record (old) out of the digests, and puts in the new
+// one with version v.
 func (s *shard) updateDigests(hash uint64, old *digestTerm, v Version, timeout time.Duration) {
 	if v.Clock < LiveClock {
-		// Found versions are in no digest, and the old version is lower still.
+		// Entries that were read from the kernel's table (below LiveClock) are in no digest.
+		// Nor is the replaced record, whose version is lower still.
 		return
 	}
-	next := termOf(hash, v, timeout)
-	s.calendar.replace(sliceInShard(hash), old, &next, enterTickOf(v))
+	next := digestTermOf(hash, v, timeout)
+	s.digests.replaceTerm(sliceInShard(hash), old, &next, digestEnterTickOf(v))
 }
 
 // MarkRestored sets FlagRestored on the entry of k if it still has version v, and
@@ -485,14 +504,14 @@ func (t *Table) MarkRestored(k Key, v Version) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	id := s.find(&p)
+	id := s.findEntry(&p)
 	if id == 0 {
 		return
 	}
 	e := s.entries.at(id)
-	if m := *s.attrs.at(e.attrs); !m.deleted && v == (Version{e.clock, m.node}) {
+	if m := *s.attrs.at(e.attrsID); !m.deleted && v == (Version{e.versionClock, m.versionNode}) {
 		m.flags |= FlagRestored
-		s.attrs.replace(&e.attrs, &m)
+		s.attrs.replace(&e.attrsID, &m)
 		e.cookie = 0
 	}
 }
@@ -504,8 +523,8 @@ func (t *Table) Lookup(k Key, r *Record) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.lookupKeyOf(&k)
-	id := s.find(&p)
-	return id != 0 && s.readRecord(id, r, t.elapsed())
+	id := s.findEntry(&p)
+	return id != 0 && s.readRecord(id, r, t.age())
 }
 
 func (t *Table) shardFor(hash uint64) (*shard, int32) {
@@ -513,20 +532,21 @@ func (t *Table) shardFor(hash uint64) (*shard, int32) {
 	return &t.shards[at], at
 }
 
-func shardOf(hash uint64) int32 { return int32(hash>>(64-sliceBits)) % shardCount }
+func shardOf(hash uint64) int32 { return int32(hash>>(64-sliceIndexBits)) % shardCount }
 
 // sliceInShard returns the index of a key's slice within its shard.
-func sliceInShard(hash uint64) int { return int(hash>>(64-sliceBits)) / shardCount }
+func sliceInShard(hash uint64) int { return int(hash>>(64-sliceIndexBits)) / shardCount }
 
-// OwnedCounts counts the connections whose newest record is from one node, in the classes that
-// real servers count.
+// OwnedCounts counts the connections whose newest record is from one node. Its classes are
+// those of IPVS's counters for a real server.
 type OwnedCounts struct {
 	Active, Inactive, Templates int
 }
 
-// CountOwned counts the connections whose version is from node. It excludes tombstones, and
-// found entries that a sync message created (FlagSync). It reads no entries, only the
-// reference counts of a few hundred shared values at most.
+// CountOwned counts the connections whose newest record was made by node. It excludes
+// tombstones, and entries that a sync message created in that node's kernel (FlagSync). It is
+// cheap: it reads no entries, only the reference counts of a few hundred shared values at
+// most.
 func (t *Table) CountOwned(node NodeID) OwnedCounts {
 	var o OwnedCounts
 	for i := range t.shards {
@@ -542,13 +562,13 @@ func (s *shard) countOwned(node NodeID, o *OwnedCounts) {
 		h := &s.attrs.values[i]
 		m := &h.value
 		switch {
-		case h.refs == 0 || m.node != node || m.deleted || m.flags&FlagSync != 0:
+		case h.refCount == 0 || m.versionNode != node || m.deleted || m.flags&FlagSync != 0:
 		case m.flags&FlagTemplate != 0:
-			o.Templates += int(h.refs)
+			o.Templates += int(h.refCount)
 		case m.flags&FlagInactive != 0:
-			o.Inactive += int(h.refs)
+			o.Inactive += int(h.refCount)
 		default:
-			o.Active += int(h.refs)
+			o.Active += int(h.refCount)
 		}
 	}
 }

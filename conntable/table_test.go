@@ -108,7 +108,7 @@ func digests(t interface{ Fatal(...any) }, tab *Table, horizon uint64) (d Digest
 	return d
 }
 
-func TestOlderNeverOverwritesNewer(t *testing.T) {
+func TestOlderRecordNeverOverwritesNewer(t *testing.T) {
 	tab := New(10)
 	v := Version{LiveClock + 5, 2}
 	tab.Apply(newRecord(1, v, 1, time.Hour), 0)

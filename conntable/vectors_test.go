@@ -36,10 +36,10 @@ func TestDigestsMatchDocumentedVectors(t *testing.T) {
 		if got, want := SliceOf(&r.Key), v.Number(name+" slice"); got != int(want) {
 			t.Errorf("the slice of %s is %d, the document says %d", name, got, want)
 		}
-		tm := termOf(hash, r.Version, r.Timeout)
+		tm := digestTermOf(hash, r.Version, r.Timeout)
 		sum, enter, leave := v.Hex(name+" term"), v.Number(name+" enter"), v.Number(name+" leave")
-		if tm.sum != sum || tm.enter != int64(enter) || tm.leave != int64(leave) {
-			t.Errorf("the term of %s is %016x from %d to %d, the document says %016x from %d to %d", name, tm.sum, tm.enter, tm.leave, sum, enter, leave)
+		if tm.recordHash != sum || tm.enterTick != int64(enter) || tm.leaveTick != int64(leave) {
+			t.Errorf("the term of %s is %016x from %d to %d, the document says %016x from %d to %d", name, tm.recordHash, tm.enterTick, tm.leaveTick, sum, enter, leave)
 		}
 	}
 	for _, c := range []struct {
@@ -47,8 +47,8 @@ func TestDigestsMatchDocumentedVectors(t *testing.T) {
 		leave   int64
 	}{{"UDP without a term", 0}, {"UDP lasting", int64(v.Number("UDP lasting leave"))}, {"UDP without an end", neverTick}} {
 		r := recs["UDP"]
-		tm := termOf(keyHash(&r.Key), r.Version, time.Duration(v.Number(c.timeout))*time.Second)
-		if tm.leave != c.leave || (tm.sum == 0) != (c.leave == 0) {
+		tm := digestTermOf(keyHash(&r.Key), r.Version, time.Duration(v.Number(c.timeout))*time.Second)
+		if tm.leaveTick != c.leave || (tm.recordHash == 0) != (c.leave == 0) {
 			t.Errorf("%s: the term is %+v", c.timeout, tm)
 		}
 	}
@@ -58,8 +58,8 @@ func TestDigestsMatchDocumentedVectors(t *testing.T) {
 		t.Errorf("the legacy directors' node is %08x and %08x, the document says %08x", legacy, LegacyNode, want)
 	}
 	told := Version{recs["IPv4"].Version.Clock, legacy}
-	if tm := termOf(1, told, recs["IPv4"].Timeout); tm.enter != int64(v.Number("legacy enter")) {
-		t.Errorf("a legacy director's term begins at %d", tm.enter)
+	if tm := digestTermOf(1, told, recs["IPv4"].Timeout); tm.enterTick != int64(v.Number("legacy enter")) {
+		t.Errorf("a legacy director's term begins at %d", tm.enterTick)
 	}
 
 	tab := New(10)

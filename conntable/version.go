@@ -40,9 +40,9 @@ const (
 	// room to count on, whatever a peer sends.
 	MaxClock = 1 << 60
 
-	// LiveClock is a lower bound for all versions that a Clock makes. Versions below
-	// it mark found entries: a daemon read them from its kernel's table, and their
-	// history is unknown (see IdleVersion).
+	// LiveClock is a lower bound for all versions that a Clock makes. Lower versions are
+	// reserved for found entries: those that a daemon read from its kernel's table, without
+	// knowing when they last changed (see IdleVersion).
 	LiveClock = 1 << 42 // 1970-02-20
 )
 
@@ -71,18 +71,21 @@ func IdleVersion(node NodeID, idle time.Duration) Version {
 // measures seconds, as horizons require, when a director's wall clock is an hour
 // ahead or is set back.
 type Clock struct {
-	node  NodeID
-	start time.Time
-	// base is the highest reading so far, minus the time between start and that reading.
-	base atomic.Uint64
-	// last is the highest clock value that was issued or observed.
-	last atomic.Uint64
-	// shared is the clock value that Shared returns, or 0 after ResetShared.
-	shared atomic.Uint64
+	node      NodeID
+	createdAt time.Time
+	// readingAtStart is what the clock would have read at createdAt, counting back from its
+	// highest reading. Adding the monotonic time since then keeps the clock advancing in real
+	// time.
+	readingAtStart atomic.Uint64
+	// highestReading is the highest clock value that was issued or observed.
+	highestReading atomic.Uint64
+	// sharedReading is the clock value that all local updates get until the next announcement
+	// (see Shared). It is 0 if none has been chosen yet.
+	sharedReading atomic.Uint64
 }
 
 // NewClock returns the Clock of node.
-func NewClock(node NodeID) *Clock { return &Clock{node: node, start: time.Now()} }
+func NewClock(node NodeID) *Clock { return &Clock{node: node, createdAt: time.Now()} }
 
 // Node returns the clock's node.
 func (c *Clock) Node() NodeID { return c.node }
@@ -90,32 +93,33 @@ func (c *Clock) Node() NodeID { return c.node }
 // Next returns a version higher than all before.
 func (c *Clock) Next() Version {
 	for {
-		last := c.last.Load()
+		last := c.highestReading.Load()
 		t := max(c.physicalTime(time.Now()), last+1)
-		if c.last.CompareAndSwap(last, t) {
+		if c.highestReading.CompareAndSwap(last, t) {
 			return Version{t, c.node}
 		}
 	}
 }
 
-// Shared returns the same version until ResetShared is called. Updates that are announced
-// together then encode it only once. The caller must call ResetShared at every announcement,
-// and soon after the first update.
+// Shared returns one version for all local updates until ResetShared is called. A message that
+// announces them together then encodes the version only once. The caller must call ResetShared
+// at every announcement, and soon after the first update.
 //
 // Sharing is safe because versions only order the records of one connection. Use
 // Next for a connection that was already announced with the shared version or a
 // higher one.
 func (c *Clock) Shared() Version {
-	v := c.shared.Load()
+	v := c.sharedReading.Load()
 	if v == 0 {
 		v = c.Next().Clock
-		c.shared.Store(v)
+		c.sharedReading.Store(v)
 	}
 	return Version{v, c.node}
 }
 
-// ResetShared makes Shared return a new version.
-func (c *Clock) ResetShared() { c.shared.Store(0) }
+// ResetShared ends the use of the version that recent local updates have in common. The next
+// call of Shared makes a new one.
+func (c *Clock) ResetShared() { c.sharedReading.Store(0) }
 
 // Now returns the clock's reading without making a version.
 func (c *Clock) Now() uint64 { return c.readingAt(time.Now()) }
@@ -125,41 +129,43 @@ func (c *Clock) Now() uint64 { return c.readingAt(time.Now()) }
 func (c *Clock) At(then time.Time) uint64 {
 	now := time.Now()
 	// Both times are rounded from one origin, so that rounding never reverses two results.
-	age := now.Sub(c.start).Microseconds() - then.Sub(c.start).Microseconds()
+	age := now.Sub(c.createdAt).Microseconds() - then.Sub(c.createdAt).Microseconds()
 	reading := c.readingAt(now)
 	return reading - min(reading, uint64(max(0, age)))
 }
 
-func (c *Clock) readingAt(now time.Time) uint64 { return max(c.physicalTime(now), c.last.Load()) }
+func (c *Clock) readingAt(now time.Time) uint64 {
+	return max(c.physicalTime(now), c.highestReading.Load())
+}
 
 // Observe makes all future versions higher than clock. It ignores readings above
 // MaxClock.
 func (c *Clock) Observe(clock uint64) { c.observe(clock, time.Now()) }
 
 func (c *Clock) observe(clock uint64, now time.Time) {
-	if clock <= c.last.Load() || clock > MaxClock {
+	if clock <= c.highestReading.Load() || clock > MaxClock {
 		return
 	}
-	storeMax(&c.last, clock)
+	storeMax(&c.highestReading, clock)
 	if clock > wallMicros(now) {
-		storeMax(&c.base, clock-min(clock, c.microsSinceStart(now)))
+		storeMax(&c.readingAtStart, clock-min(clock, c.microsSinceStart(now)))
 	}
 }
 
 // physicalTime returns the physical part of the clock: the wall clock, or the highest
 // reading advanced to now, whichever is later.
 func (c *Clock) physicalTime(now time.Time) uint64 {
-	w, ahead := wallMicros(now), c.base.Load()
+	w, ahead := wallMicros(now), c.readingAtStart.Load()
 	if paced := ahead + c.microsSinceStart(now); w <= paced {
 		return paced
 	}
 	// Remember this reading, in case the wall clock is set back.
-	storeMax(&c.base, w-min(w, c.microsSinceStart(now)))
+	storeMax(&c.readingAtStart, w-min(w, c.microsSinceStart(now)))
 	return w
 }
 
 func (c *Clock) microsSinceStart(now time.Time) uint64 {
-	return uint64(max(0, now.Sub(c.start)) / time.Microsecond)
+	return uint64(max(0, now.Sub(c.createdAt)) / time.Microsecond)
 }
 
 // storeMax sets v to the maximum of v and to.

@@ -37,7 +37,7 @@ func TestClockIsMonotonicAndFollowsObservedReadings(t *testing.T) {
 	})
 }
 
-func TestUpdateInheritsUnannouncedVersion(t *testing.T) {
+func TestUpdateKeepsVersionOfUnannouncedEntry(t *testing.T) {
 	// The two clock values are in different ticks.
 	const first, second = 1<<50 - 10, 1<<50 + 10
 	for _, c := range []struct {
@@ -66,7 +66,7 @@ func TestUpdateInheritsUnannouncedVersion(t *testing.T) {
 
 // An update with the shared version replaces an unannounced state. It does not replace a state
 // that was taken from the queue, or read by a walk.
-func TestSharedVersionReplacesOnlyUnannouncedState(t *testing.T) {
+func TestUpdateWithSameVersionIsAcceptedOnlyUntilAnnounced(t *testing.T) {
 	clock := NewClock(1)
 	v := clock.Shared()
 	if w := clock.Shared(); w != v {

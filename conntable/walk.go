@@ -6,25 +6,28 @@ import (
 )
 
 const (
-	// walkStep bounds the slots that a walk visits under one lock.
-	walkStep = 256
+	// maxWalkSlotsPerLock bounds the entries, used or free, that Walk visits while it holds a
+	// shard's lock.
+	maxWalkSlotsPerLock = 256
 
-	eachChunk = 128
+	recordsPerEachBatch = 128
 )
 
-// A Cursor is the position of a walk. The zero Cursor starts an unordered walk.
+// A Cursor is the position of Table.Walk in the table. The zero Cursor starts at the
+// beginning, and lists the entries in no particular order.
 type Cursor struct {
 	shard int
-	// id is the last slot visited.
-	id uint32
+	// lastEntryID is the id of the last entry visited in the shard.
+	lastEntryID uint32
 
-	ranked bool
-	rank   uint8
+	isRanked bool
+	rank     uint8
 	// recentSince is the lowest Version.Clock that counts as recently announced.
 	recentSince uint64
 }
 
-// Ranks, in the order of a ranked walk.
+// A walk from RankedCursor makes one pass over the table for each of these ranks, most
+// important first.
 const (
 	// rankActive is for entries with a long timeout that were announced recently.
 	rankActive = iota
@@ -37,10 +40,11 @@ const (
 )
 
 const (
-	// maxActiveAge is the greatest age of a version in rankActive.
-	maxActiveAge = time.Minute
-	// minLongTimeout is the shortest timeout that counts as long.
-	minLongTimeout = time.Minute
+	// maxActiveRankAge is how recently a connection must have been announced to get
+	// rankActive.
+	maxActiveRankAge = time.Minute
+	// minLongLivedTimeout is the timeout below which an entry gets rankShortLived.
+	minLongLivedTimeout = time.Minute
 )
 
 // RankedCursor starts a walk that returns the most important entries first: recently
@@ -48,17 +52,18 @@ const (
 // It makes three passes over the table.
 func (t *Table) RankedCursor() Cursor {
 	now := t.clock.Now()
-	return Cursor{ranked: true, recentSince: now - min(now, uint64(maxActiveAge/time.Microsecond))}
+	return Cursor{isRanked: true, recentSince: now - min(now, uint64(maxActiveRankAge/time.Microsecond))}
 }
 
 // CursorSize is the size of a Cursor's binary form in bytes.
 const CursorSize = 14
 
-// AppendTo appends the binary form of a ranked walk's cursor: since (64), rank
-// (8), shard (8), id (32), big-endian.
+// AppendTo appends a cursor from RankedCursor in binary form, so that a walk can be resumed
+// later. The fields are big-endian: recentSince (64 bits), rank (8), shard (8) and lastEntryID
+// (32).
 func (c *Cursor) AppendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint64(b, c.recentSince)
-	return binary.BigEndian.AppendUint32(append(b, c.rank, uint8(c.shard)), c.id)
+	return binary.BigEndian.AppendUint32(append(b, c.rank, uint8(c.shard)), c.lastEntryID)
 }
 
 // ParseCursor reads the output of AppendTo, for the same table. It reports false
@@ -68,7 +73,7 @@ func ParseCursor(b []byte) (Cursor, bool) {
 		return Cursor{}, false
 	}
 	return Cursor{
-		ranked: true, recentSince: binary.BigEndian.Uint64(b), rank: b[8], shard: int(b[9]), id: binary.BigEndian.Uint32(b[10:]),
+		isRanked: true, recentSince: binary.BigEndian.Uint64(b), rank: b[8], shard: int(b[9]), lastEntryID: binary.BigEndian.Uint32(b[10:]),
 	}, true
 }
 
@@ -84,13 +89,13 @@ func (t *Table) Walk(c *Cursor, in *Slices, recs []Record) int {
 	n := 0
 	for n < len(recs) && !c.isDone() {
 		if in != nil && !shardHasAnySlice(in, c.shard) {
-			c.nextShard()
+			c.advanceToNextShard()
 			continue
 		}
 		var end bool
-		n, end = t.shards[c.shard].walk(c, in, recs, n, t.elapsed())
+		n, end = t.shards[c.shard].walkEntries(c, in, recs, n, t.age())
 		if end {
-			c.nextShard()
+			c.advanceToNextShard()
 		}
 	}
 	return n
@@ -98,52 +103,52 @@ func (t *Table) Walk(c *Cursor, in *Slices, recs []Record) int {
 
 func (c *Cursor) isDone() bool { return c.shard >= shardCount }
 
-func (c *Cursor) nextShard() {
-	c.shard, c.id = c.shard+1, 0
-	if c.shard == shardCount && c.ranked && c.rank < numRanks-1 {
+func (c *Cursor) advanceToNextShard() {
+	c.shard, c.lastEntryID = c.shard+1, 0
+	if c.shard == shardCount && c.isRanked && c.rank < numRanks-1 {
 		c.shard, c.rank = 0, c.rank+1
 	}
 }
 
-// isInCurrentPass reports whether e belongs to this pass of the walk. The rank depends only
-// on the record, so an unchanged entry is returned once.
+// isInCurrentPass reports whether e has the rank that the walk is listing now. The rank
+// depends only on the record, so an unchanged entry is returned once.
 func (c *Cursor) isInCurrentPass(s *shard, e *entry) bool {
-	if !c.ranked {
+	if !c.isRanked {
 		return true
 	}
 	rank := uint8(rankShortLived)
-	if !e.isDeleted() && s.attrs.at(e.attrs).timeout >= minLongTimeout {
+	if !e.isDeleted() && s.attrs.at(e.attrsID).timeout >= minLongLivedTimeout {
 		rank = rankIdle
-		if e.clock >= c.recentSince {
+		if e.versionClock >= c.recentSince {
 			rank = rankActive
 		}
 	}
 	return rank == c.rank
 }
 
-// walk visits up to walkStep slots, and stores their records in recs from index n on. It
-// returns the new n, and whether the shard has no more entries.
-func (s *shard) walk(c *Cursor, in *Slices, recs []Record, n int, now time.Duration) (int, bool) {
+// walkEntries visits up to maxWalkSlotsPerLock slots, and stores their records in recs from
+// index n on. It returns the new n, and whether the shard has no more entries.
+func (s *shard) walkEntries(c *Cursor, in *Slices, recs []Record, n int, now time.Duration) (int, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for range walkStep {
-		if c.id >= s.entries.used {
+	for range maxWalkSlotsPerLock {
+		if c.lastEntryID >= s.entries.highestID {
 			return n, true
 		}
 		if n == len(recs) {
 			break
 		}
-		c.id++
-		e := s.entries.at(c.id)
-		if e.bits&bitInUse == 0 || !c.isInCurrentPass(s, e) || !s.isInSlices(in, e) || !s.readRecord(c.id, &recs[n], now) {
+		c.lastEntryID++
+		e := s.entries.at(c.lastEntryID)
+		if e.flagBits&bitInUse == 0 || !c.isInCurrentPass(s, e) || !s.isInSlices(in, e) || !s.readRecord(c.lastEntryID, &recs[n], now) {
 			continue
 		}
 		if e.queues&ToPeers != 0 {
-			e.bits |= bitWalked
+			e.flagBits |= bitSeenByWalk
 		}
 		n++
 	}
-	return n, c.id >= s.entries.used
+	return n, c.lastEntryID >= s.entries.highestID
 }
 
 // isInSlices reports whether e is in one of the slices. A nil set stands for all.
@@ -168,7 +173,7 @@ func shardHasAnySlice(in *Slices, n int) bool {
 // Each calls yield for every entry that Walk returns, until yield returns false.
 // yield may use the table, but must not retain r.
 func (t *Table) Each(yield func(r *Record) bool) {
-	recs := make([]Record, eachChunk)
+	recs := make([]Record, recordsPerEachBatch)
 	var c Cursor
 	for {
 		n := t.Walk(&c, nil, recs)

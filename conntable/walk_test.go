@@ -10,9 +10,9 @@ import (
 // rankOf computes the rank that the comment of RankedCursor describes.
 func rankOf(r *Record, now uint64) int {
 	switch {
-	case r.Deleted || r.Timeout < minLongTimeout:
+	case r.Deleted || r.Timeout < minLongLivedTimeout:
 		return 2
-	case r.Version.Clock < now-uint64(maxActiveAge/time.Microsecond):
+	case r.Version.Clock < now-uint64(maxActiveRankAge/time.Microsecond):
 		return 1
 	}
 	return 0
