@@ -29,17 +29,21 @@ type Counts struct {
 	// These count the messages that were dropped, wholly or from some record on, by the error
 	// of the same name.
 	Short, Size, SyncID, Record, Version, Type, Option uint64
-	// The next six count single dropped records.
+	// UnknownOption counts the records dropped for a mandatory option of an unknown type. It
+	// and the next five count single records, whose message is read on.
 	UnknownOption uint64
-	// Protocol counts those of a protocol that IPVS does not balance.
+	// Protocol counts the records dropped because IPVS does not balance their protocol.
 	Protocol uint64
-	// State counts those in a state that their protocol does not have.
+	// State counts the records dropped for a state that their protocol does not have.
 	State uint64
-	// OnePacket counts those of one-packet scheduling, which is never mirrored.
+	// OnePacket counts the records dropped because they use one-packet scheduling, which is
+	// never mirrored.
 	OnePacket uint64
-	// Template counts templates with the flag for an unknown client port.
+	// Template counts the templates dropped because they have the flag for an unknown client
+	// port.
 	Template uint64
-	// PE counts those with persistence data but no engine's name.
+	// PE counts the records dropped because they have persistence data but no persistence
+	// engine's name.
 	PE uint64
 	// Miscounted counts the messages with a wrong count of records. They are accepted.
 	Miscounted uint64
@@ -103,12 +107,12 @@ func (d *Decoder) decodeVersion1(msg []byte, fn func(*conntable.Connection)) err
 		if len(rec) < RecordSize4 {
 			return ErrRecord
 		}
-		verLen := binary.BigEndian.Uint16(rec[offVerLen:])
-		length := int(verLen & lenMask)
+		verLen := binary.BigEndian.Uint16(rec[offsetVersionAndLength:])
+		length := int(verLen & recordLengthMask)
 		if length > len(rec) {
 			return ErrRecord
 		}
-		if verLen>>verShift != 0 {
+		if verLen>>recordVersionShift != 0 {
 			return ErrVersion
 		}
 		ok, err := d.decodeRecord(rec[:length])
@@ -119,7 +123,7 @@ func (d *Decoder) decodeVersion1(msg []byte, fn func(*conntable.Connection)) err
 			d.Counts.Records++
 			fn(&d.conn)
 		}
-		at += round4(length)
+		at += roundUpTo4(length)
 	}
 	if uint8(n) != msg[4] {
 		d.Counts.Miscounted++
@@ -135,9 +139,9 @@ func (d *Decoder) decodeRecord(rec []byte) (bool, error) {
 	}
 	size := RecordSize4
 	switch {
-	case rec[offType]&typeIPv6 != 0:
+	case rec[offsetType]&typeIPv6 != 0:
 		size = RecordSize6
-	case rec[offType] != 0:
+	case rec[offsetType] != 0:
 		return false, ErrType
 	}
 	if len(rec) < size {
@@ -145,16 +149,16 @@ func (d *Decoder) decodeRecord(rec []byte) (bool, error) {
 	}
 	c := &d.conn
 	*c = conntable.Connection{
-		State:   binary.BigEndian.Uint16(rec[offState:]),
-		Flags:   binary.BigEndian.Uint32(rec[offFlags:]),
-		FWMark:  binary.BigEndian.Uint32(rec[offFWMark:]),
-		Timeout: time.Duration(binary.BigEndian.Uint32(rec[offTimeout:])) * time.Second,
+		State:   binary.BigEndian.Uint16(rec[offsetState:]),
+		Flags:   binary.BigEndian.Uint32(rec[offsetFlags:]),
+		FWMark:  binary.BigEndian.Uint32(rec[offsetFWMark:]),
+		Timeout: time.Duration(binary.BigEndian.Uint32(rec[offsetTimeout:])) * time.Second,
 	}
-	c.Protocol = rec[offProto]
+	c.Protocol = rec[offsetProtocol]
 	c.Template = c.Flags&conntable.FlagTemplate != 0
-	c.Client = decodeAddrPort(rec, size, 0, offCPort)
-	c.Virtual = decodeAddrPort(rec, size, 1, offVPort)
-	c.Dest = decodeAddrPort(rec, size, 2, offDPort)
+	c.Client = decodeAddrPort(rec, size, 0, offsetClientPort)
+	c.Virtual = decodeAddrPort(rec, size, 1, offsetVirtualPort)
+	c.Dest = decodeAddrPort(rec, size, 2, offsetDestPort)
 	ok, err := d.decodeOptions(rec[size:])
 	if !ok || err != nil {
 		return false, err
@@ -165,9 +169,9 @@ func (d *Decoder) decodeRecord(rec []byte) (bool, error) {
 func decodeAddrPort(rec []byte, size, which, offPort int) netip.AddrPort {
 	port := binary.BigEndian.Uint16(rec[offPort:])
 	if size == RecordSize6 {
-		return netip.AddrPortFrom(netip.AddrFrom16([16]byte(rec[offAddrs+16*which:])), port)
+		return netip.AddrPortFrom(netip.AddrFrom16([16]byte(rec[offsetAddrs+16*which:])), port)
 	}
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(rec[offAddrs+4*which:])), port)
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(rec[offsetAddrs+4*which:])), port)
 }
 
 func (d *Decoder) decodeOptions(opts []byte) (bool, error) {
@@ -183,7 +187,7 @@ func (d *Decoder) decodeOptions(opts []byte) (bool, error) {
 		}
 		data := opts[2 : 2+n]
 		opts = opts[2+n:]
-		known := kind &^ optOptional
+		known := kind &^ optFlagSkippable
 		switch known {
 		case optSeqData, optPEData, optPEName:
 			if seen&(1<<known) != 0 {
@@ -205,7 +209,7 @@ func (d *Decoder) decodeOptions(opts []byte) (bool, error) {
 			}
 			d.conn.PEName = string(data)
 		default:
-			if kind&optOptional == 0 {
+			if kind&optFlagSkippable == 0 {
 				d.Counts.UnknownOption++
 				return false, nil
 			}

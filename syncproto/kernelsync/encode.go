@@ -25,7 +25,7 @@ func AppendMessage(dst []byte, syncID uint8, max int, conns []conntable.Connecti
 	for n < len(conns) && n < MaxRecords {
 		c := &conns[n]
 		length, err := recordLen(c)
-		at := start + round4(end-start)
+		at := start + roundUpTo4(end-start)
 		if err == nil && at+length-start > max {
 			err = fmt.Errorf("kernelsync: record of %d bytes does not fit a message of %d", length, max)
 		}

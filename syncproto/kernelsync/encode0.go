@@ -21,7 +21,7 @@ func AppendMessage0(dst []byte, syncID uint8, max int, conns []conntable.Connect
 	dst = append(dst, 0, syncID, 0, 0)
 	n := 0
 	for n < len(conns) && n < MaxRecords {
-		length, err := recordLen0(&conns[n])
+		length, err := recordLenV0(&conns[n])
 		if err == nil && len(dst)+length-start > max {
 			err = fmt.Errorf("kernelsync: record of %d bytes does not fit a message of %d", length, max)
 		}
@@ -31,7 +31,7 @@ func AppendMessage0(dst []byte, syncID uint8, max int, conns []conntable.Connect
 			}
 			break
 		}
-		dst = appendRecord0(dst, &conns[n])
+		dst = appendRecordV0(dst, &conns[n])
 		n++
 	}
 	dst[start] = uint8(n)
@@ -39,7 +39,7 @@ func AppendMessage0(dst []byte, syncID uint8, max int, conns []conntable.Connect
 	return dst, n, nil
 }
 
-func recordLen0(c *conntable.Connection) (int, error) {
+func recordLenV0(c *conntable.Connection) (int, error) {
 	client, virtual, dest := c.Client.Addr(), c.Virtual.Addr(), c.Dest.Addr()
 	switch {
 	case !client.Is4() || !virtual.Is4() || !dest.Is4():
@@ -52,7 +52,7 @@ func recordLen0(c *conntable.Connection) (int, error) {
 	return recordSizeV0, nil
 }
 
-func appendRecord0(dst []byte, c *conntable.Connection) []byte {
+func appendRecordV0(dst []byte, c *conntable.Connection) []byte {
 	flags := c.Flags
 	if c.Template {
 		flags |= conntable.FlagTemplate

@@ -19,22 +19,22 @@ const (
 
 // Offsets within a record; the client, virtual and real addresses follow.
 const (
-	offType    = 0
-	offProto   = 1
-	offVerLen  = 2
-	offFlags   = 4
-	offState   = 8
-	offCPort   = 10
-	offVPort   = 12
-	offDPort   = 14
-	offFWMark  = 16
-	offTimeout = 20
-	offAddrs   = 24
+	offsetType             = 0
+	offsetProtocol         = 1
+	offsetVersionAndLength = 2
+	offsetFlags            = 4
+	offsetState            = 8
+	offsetClientPort       = 10
+	offsetVirtualPort      = 12
+	offsetDestPort         = 14
+	offsetFWMark           = 16
+	offsetTimeout          = 20
+	offsetAddrs            = 24
 
-	typeIPv6 = 1 << 0
-	lenMask  = 1<<12 - 1
-	verShift = 12
-	version1 = 1
+	typeIPv6           = 1 << 0
+	recordLengthMask   = 1<<12 - 1
+	recordVersionShift = 12
+	version1           = 1
 )
 
 // Option types (ip_vs_sync.c, IPVS_OPT_*).
@@ -42,8 +42,8 @@ const (
 	optSeqData = 1
 	optPEData  = 2
 	optPEName  = 3
-	// optOptional lets a receiver that does not know the type skip the option.
-	optOptional = 0x40
+	// optFlagSkippable lets a receiver that does not know the type skip the option.
+	optFlagSkippable = 0x40
 
 	maxPEData = 255 // IP_VS_PEDATA_MAXLEN
 	maxPEName = 16  // IP_VS_PENAME_MAXLEN
@@ -77,5 +77,5 @@ func stateCount(proto uint8) uint16 {
 // (IP_VS_CTPL_S_LAST: NONE, ASSURED).
 const templateStateCount = 2
 
-// round4 rounds up to where the next record starts.
-func round4(n int) int { return (n + 3) &^ 3 }
+// roundUpTo4 rounds n up to a multiple of 4 bytes, the alignment of records in a message.
+func roundUpTo4(n int) int { return (n + 3) &^ 3 }

@@ -33,13 +33,15 @@ const (
 	// MaxRecordRate limits the records delivered in a second.
 	MaxRecordRate = 50_000
 
-	receiveBatch   = 16
-	sendBatch      = 16
-	maxMessageSize = 1<<16 - 1
+	receiveBatchSize = 16
+	sendBatchSize    = 16
+	maxMessageSize   = 1<<16 - 1
 
-	// These flags mark a syncd's records, in version 1 and in the 16 bits of version 0.
-	syncdMarkV1 uint32 = 1 << 31
-	syncdMarkV0 uint32 = 1 << 15
+	// syncd sets one of these connection flags in each record that it sends, so that other
+	// syncds can drop it. Version 0 of the protocol has only 16 bits of flags, and needs its
+	// own.
+	flagSentBySyncdV1 uint32 = 1 << 31
+	flagSentBySyncdV0 uint32 = 1 << 15
 )
 
 // Config configures a Link.
@@ -86,31 +88,31 @@ type Stats struct {
 	Down string
 }
 
-// A Link connects a syncd to legacy directors. It is a task. Send may be called from
-// any goroutine.
+// A Link exchanges connections with legacy directors, those that use the kernel's sync
+// protocol, over a multicast group. Send may be called from any goroutine.
 type Link struct {
-	cfg   Config
-	bound *netif.Binding[*sockets]
-	ready chan struct{}
+	cfg     Config
+	binding *netif.Binding[*sockets]
+	ready   chan struct{}
 
-	// The receiver's state, used for one datagram at a time.
+	// This group of fields is used only while a received datagram is handled, one at a time.
 	dec kernelsync.Decoder
-	// deliveredInSecond counts the records of currentSecond, for the rate limit.
-	currentSecond     int64
-	deliveredInSecond int
-	delivered         uint64
-	fromSyncd         uint64
-	rateLimited       uint64
-	statsMu           sync.Mutex
-	// stats is a copy of the receiver's counters, guarded by statsMu.
-	stats                      Stats
-	recordsSent, datagramsSent atomic.Uint64
-	unencodable, sendFailures  atomic.Uint64
+	// deliveredThisSecond counts the records of currentSecond, for the rate limit.
+	currentSecond       int64
+	deliveredThisSecond int
+	recordsDelivered    uint64
+	recordsFromSyncds   uint64
+	recordsRateLimited  uint64
+	statsMu             sync.Mutex
+	// receiveStats is a copy of the receiver's counters, guarded by statsMu.
+	receiveStats                     Stats
+	recordsSent, datagramsSent       atomic.Uint64
+	unencodableRecords, sendFailures atomic.Uint64
 
 	// mu guards the sender's state.
 	mu          sync.Mutex
 	conns       []conntable.Connection
-	msgs        []ipv4.Message
+	sendMsgs    []ipv4.Message
 	pendingMsgs int
 }
 
@@ -127,22 +129,22 @@ func Open(cfg Config) (*Link, error) {
 
 func newLink(cfg Config, bound *netif.Binding[*sockets]) *Link {
 	l := &Link{
-		cfg: cfg, ready: make(chan struct{}), bound: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
-		conns: make([]conntable.Connection, 0, kernelsync.MaxRecords), msgs: make([]ipv4.Message, sendBatch),
+		cfg: cfg, ready: make(chan struct{}), binding: bound, dec: kernelsync.Decoder{SyncID: cfg.SyncID},
+		conns: make([]conntable.Connection, 0, kernelsync.MaxRecords), sendMsgs: make([]ipv4.Message, sendBatchSize),
 	}
-	for i := range l.msgs {
-		l.msgs[i].Buffers = make([][]byte, 1)
+	for i := range l.sendMsgs {
+		l.sendMsgs[i].Buffers = make([][]byte, 1)
 	}
 	return l
 }
 
 // Close leaves the group. Run must have returned.
-func (l *Link) Close() error { return l.bound.Close() }
+func (l *Link) Close() error { return l.binding.Close() }
 
 // Run receives from the group until ctx ends, and joins it again after an outage.
 func (l *Link) Run(ctx context.Context) error {
 	close(l.ready)
-	return l.bound.Run(ctx, l.cfg.Log, func(ctx context.Context, s *sockets) error {
+	return l.binding.Run(ctx, l.cfg.Log, func(ctx context.Context, s *sockets) error {
 		defer context.AfterFunc(ctx, s.interrupt)()
 		return s.receive(func(msg []byte) { l.handleDatagram(msg, time.Now().Unix()) })
 	})
@@ -156,44 +158,44 @@ func (l *Link) String() string { return "legacy sync" }
 // handleDatagram decodes one datagram that arrived in the given second.
 func (l *Link) handleDatagram(msg []byte, second int64) {
 	if second != l.currentSecond {
-		l.currentSecond, l.deliveredInSecond = second, 0
+		l.currentSecond, l.deliveredThisSecond = second, 0
 	}
-	mark := syncdMarkV1
+	mark := flagSentBySyncdV1
 	if len(msg) > 0 && msg[0] != 0 {
-		mark = syncdMarkV0
+		mark = flagSentBySyncdV0
 	}
 	// The decoder counts malformed messages by reason.
 	_ = l.dec.Decode(msg, func(c *conntable.Connection) {
 		switch {
 		case c.Flags&mark != 0:
-			l.fromSyncd++
-		case l.deliveredInSecond >= MaxRecordRate:
-			l.rateLimited++
+			l.recordsFromSyncds++
+		case l.deliveredThisSecond >= MaxRecordRate:
+			l.recordsRateLimited++
 		default:
-			l.deliveredInSecond++
-			l.delivered++
+			l.deliveredThisSecond++
+			l.recordsDelivered++
 			l.cfg.Deliver(c)
 		}
 	})
 	l.statsMu.Lock()
-	l.stats = Stats{Decoded: l.dec.Counts, Heard: l.delivered, Syncd: l.fromSyncd, Flood: l.rateLimited}
+	l.receiveStats = Stats{Decoded: l.dec.Counts, Heard: l.recordsDelivered, Syncd: l.recordsFromSyncds, Flood: l.recordsRateLimited}
 	l.statsMu.Unlock()
 }
 
 // Stats returns the counters.
 func (l *Link) Stats() Stats {
 	l.statsMu.Lock()
-	st := l.stats
+	st := l.receiveStats
 	l.statsMu.Unlock()
-	st.Told, st.Sent, st.Untold, st.Failed = l.recordsSent.Load(), l.datagramsSent.Load(), l.unencodable.Load(), l.sendFailures.Load()
-	if l.bound != nil {
-		st.Down = l.bound.Problem()
+	st.Told, st.Sent, st.Untold, st.Failed = l.recordsSent.Load(), l.datagramsSent.Load(), l.unencodableRecords.Load(), l.sendFailures.Load()
+	if l.binding != nil {
+		st.Down = l.binding.Problem()
 	}
 	return st
 }
 
-// errDown is returned while the interface is missing or down.
-var errDown = errors.New("legacy: the interface is unavailable")
+// errInterfaceDown is returned while the interface is missing or down.
+var errInterfaceDown = errors.New("legacy: the interface is unavailable")
 
 // Send announces conns to the group, and returns how many were sent. Timeout is a
 // connection's remaining time, or a template's whole timeout. Connections that cannot
@@ -201,16 +203,16 @@ var errDown = errors.New("legacy: the interface is unavailable")
 func (l *Link) Send(conns []conntable.Connection) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s, ok := l.bound.Sockets()
+	s, ok := l.binding.Sockets()
 	if !ok {
-		return 0, errDown
+		return 0, errInterfaceDown
 	}
 	n := 0
 	for len(conns) > 0 {
 		consumed, encoded := l.encodeMessage(s, conns)
 		n += encoded
 		conns = conns[consumed:]
-		if l.pendingMsgs == len(l.msgs) || len(conns) == 0 {
+		if l.pendingMsgs == len(l.sendMsgs) || len(conns) == 0 {
 			if err := l.flush(s); err != nil {
 				return n, err
 			}
@@ -223,27 +225,27 @@ func (l *Link) Send(conns []conntable.Connection) (int, error) {
 // encodeMessage encodes one message from the front of conns. It returns how many connections
 // it consumed, and how many of them are in the message.
 func (l *Link) encodeMessage(s *sockets, conns []conntable.Connection) (consumed, encoded int) {
-	encode, mark := kernelsync.AppendMessage, syncdMarkV1
+	encode, mark := kernelsync.AppendMessage, flagSentBySyncdV1
 	if l.cfg.Version == 0 {
-		encode, mark = kernelsync.AppendMessage0, syncdMarkV0
+		encode, mark = kernelsync.AppendMessage0, flagSentBySyncdV0
 	}
 	few := conns[:min(len(conns), kernelsync.MaxRecords)]
 	for i := range few {
 		few[i].Flags |= mark
 	}
-	buf := &l.msgs[l.pendingMsgs].Buffers[0]
+	buf := &l.sendMsgs[l.pendingMsgs].Buffers[0]
 	var err error
 	if *buf, encoded, err = encode((*buf)[:0], l.cfg.SyncID, s.maxPayload, few); err != nil {
-		l.unencodable.Add(1)
+		l.unencodableRecords.Add(1)
 		return 1, 0
 	}
-	l.msgs[l.pendingMsgs].Addr = s.group
+	l.sendMsgs[l.pendingMsgs].Addr = s.group
 	l.pendingMsgs++
 	return encoded, encoded
 }
 
 func (l *Link) flush(s *sockets) error {
-	msgs := l.msgs[:l.pendingMsgs]
+	msgs := l.sendMsgs[:l.pendingMsgs]
 	l.pendingMsgs = 0
 	for len(msgs) > 0 {
 		n, err := s.batchWriter.WriteBatch(msgs, 0)

@@ -85,13 +85,13 @@ func TestRecordsOfOtherSyncdsAreDropped(t *testing.T) {
 	kernels, ours := testConn(1), testConn(2)
 	// A kernel sends no higher flags than these.
 	kernels.Flags |= conntable.FlagSync | 0x10000
-	ours.Flags |= syncdMarkV1
+	ours.Flags |= flagSentBySyncdV1
 	l.handleDatagram(message(t, kernels, ours), 1)
 	zero, _, err := kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{testConn(3)})
 	must(t, err)
 	l.handleDatagram(zero, 1)
 	marked := testConn(4)
-	marked.Flags |= syncdMarkV0
+	marked.Flags |= flagSentBySyncdV0
 	zero, _, err = kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{marked})
 	must(t, err)
 	l.handleDatagram(zero, 1)
@@ -123,7 +123,7 @@ func TestReceivedRecordsAreRateLimited(t *testing.T) {
 
 func FuzzHandleDatagram(f *testing.F) {
 	ours := testConn(2)
-	ours.Flags |= syncdMarkV1
+	ours.Flags |= flagSentBySyncdV1
 	f.Add(message(f, testConn(1), ours))
 	zero, _, _ := kernelsync.AppendMessage0(nil, 7, 1472, []conntable.Connection{testConn(1)})
 	f.Add(zero)
@@ -136,7 +136,7 @@ func FuzzHandleDatagram(f *testing.F) {
 			t.Fatalf("%d delivered; %+v", len(*got), st)
 		}
 		for _, c := range *got {
-			if len(msg) > 0 && msg[0] == 0 && c.Flags&syncdMarkV1 != 0 {
+			if len(msg) > 0 && msg[0] == 0 && c.Flags&flagSentBySyncdV1 != 0 {
 				t.Fatalf("a syncd's record was delivered: %+v", c)
 			}
 		}
@@ -343,7 +343,7 @@ func testRecovery(t *testing.T, group netip.AddrPort) {
 
 	w.unplug()
 	testnet.Await(t, "the loss is reported", func() bool { return l.Stats().Down != "" })
-	if _, err := l.Send([]conntable.Connection{testConn(1)}); !errors.Is(err, errDown) {
+	if _, err := l.Send([]conntable.Connection{testConn(1)}); !errors.Is(err, errInterfaceDown) {
 		t.Errorf("sending into nothing: %v", err)
 	}
 	must(t, w.peer.Close())

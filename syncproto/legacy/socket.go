@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// receiveBuffer is the size requested from the kernel, in bytes. The kernel doubles it.
-	receiveBuffer = 8 << 20
+	// receiveBufferSize is the size requested from the kernel, in bytes. The kernel doubles it.
+	receiveBufferSize = 8 << 20
 	// The size of the IP and UDP headers, in bytes.
-	ipUDPHeaders   = 20 + 8
-	ipv6UDPHeaders = 40 + 8
+	ipv4UDPHeaderSize = 20 + 8
+	ipv6UDPHeaderSize = 40 + 8
 )
 
-// sockets are a Link's sockets on the present instance of the interface.
+// sockets are a Link's UDP sockets. They are opened again whenever the interface is created
+// again.
 type sockets struct {
 	ifi *net.Interface
 	// receivers has one socket for each port.
@@ -41,9 +42,9 @@ type sockets struct {
 // openSockets listens on consecutive ports of the group, and sends to the first.
 func openSockets(ifi *net.Interface, group netip.AddrPort, ports int) (*sockets, error) {
 	// No zone is needed: the sockets are bound to the interface.
-	s := &sockets{ifi: ifi, group: net.UDPAddrFromAddrPort(group), maxPayload: max(576, ifi.MTU) - ipUDPHeaders}
+	s := &sockets{ifi: ifi, group: net.UDPAddrFromAddrPort(group), maxPayload: max(576, ifi.MTU) - ipv4UDPHeaderSize}
 	if group.Addr().Is6() {
-		s.maxPayload = max(1280, ifi.MTU) - ipv6UDPHeaders
+		s.maxPayload = max(1280, ifi.MTU) - ipv6UDPHeaderSize
 	}
 	if err := s.open(group, ports); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -78,7 +79,7 @@ func (s *sockets) open(group netip.AddrPort, ports int) (err error) {
 // listen binds to exactly at on the interface. The kernel's backup thread of
 // the tap may have the same address and port on another interface.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.ifi.Name, ReceiveBufferSize: receiveBuffer})
+	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.ifi.Name, ReceiveBufferSize: receiveBufferSize})
 	switch {
 	case errors.Is(err, unix.EADDRINUSE):
 		return nil, config.ListenErrorf(err, "legacy.group: UDP %v on %s: %w; stop the program that uses it ('ipvsadm --stop-daemon backup', or lvs_sync_daemon in keepalived.conf)", at, s.ifi.Name, err)
@@ -128,7 +129,7 @@ func (s *sockets) receive(deliver func([]byte)) error {
 
 func (s *sockets) receiveOn(c *net.UDPConn, deliver func([]ipv4.Message)) error {
 	in := sock.NewBatchConn(c, s.group.IP.To4() == nil)
-	ms := make([]ipv4.Message, max(1, receiveBatch/len(s.receivers)))
+	ms := make([]ipv4.Message, max(1, receiveBatchSize/len(s.receivers)))
 	for i := range ms {
 		ms[i].Buffers = [][]byte{make([]byte, maxMessageSize)}
 	}

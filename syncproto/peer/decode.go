@@ -15,26 +15,26 @@ type recordContext struct {
 	clock uint64
 	// sender is the node of each version, unless a record names another.
 	sender conntable.NodeID
-	// age is the time since the message was first sent.
-	age time.Duration
+	// messageAge is the time since the message was first sent.
+	messageAge time.Duration
 }
 
 // A decoder reads records. It reuses one Record, to avoid allocations.
-type decoder struct{ r conntable.Record }
+type decoder struct{ record conntable.Record }
 
 // decodeRecords calls deliver for each record in b. deliver may retain only the record's
 // Seq and PEData.
 func (d *decoder) decodeRecords(b []byte, m *recordContext, deliver func(*conntable.Record)) error {
 	c := newReader(b)
-	r := &d.r
+	r := &d.record
 	*r = conntable.Record{}
 	var layout uint8
 	for first := true; c.Len() > 0; first = false {
 		changes, count := c.Uint8(), 1
-		if changes&changeMany != 0 {
+		if changes&groupHasCount != 0 {
 			count = int(c.Uint8())
 		}
-		if count == 0 || first && changes&changeKind == 0 {
+		if count == 0 || first && changes&changedGroupAttrs == 0 {
 			return errBadGroup
 		}
 		decodeGroupHeader(c, changes, &layout, r)
@@ -44,8 +44,9 @@ func (d *decoder) decodeRecords(b []byte, m *recordContext, deliver func(*connta
 				return errBadGroup
 			}
 			deliver(r)
-			if layout&layoutExtras != 0 {
-				// The record's extras may have replaced the group's real server.
+			if layout&layoutHasExtras != 0 {
+				// A record's extras can name a real server of another address family. Restore
+				// the group's for the next record.
 				r.Dest = dest
 			}
 		}
@@ -56,25 +57,25 @@ func (d *decoder) decodeRecords(b []byte, m *recordContext, deliver func(*connta
 // decodeGroupHeader applies a group's header to r, which holds the previous group's
 // fields.
 func decodeGroupHeader(c *reader, changes uint8, layout *uint8, r *conntable.Record) {
-	if changes&changeKind != 0 {
+	if changes&changedGroupAttrs != 0 {
 		was := *layout
-		*layout = decodeKind(c, r)
+		*layout = decodeGroupAttrs(c, r)
 		if !r.Virtual.IsValid() || (was^*layout)&layoutIPv6 != 0 {
 			r.Virtual, r.Dest = unspecifiedAddr(*layout), unspecifiedAddr(*layout)
 		}
 	}
-	vaddr, vport := c.addrSuffix(r.Virtual.Addr(), changes&changeVirtual), r.Virtual.Port()
-	if changes&changeVirtualPort != 0 {
+	vaddr, vport := c.readAddrSuffix(r.Virtual.Addr(), changes&changedVirtualAddrMask), r.Virtual.Port()
+	if changes&changedVirtualPort != 0 {
 		vport = c.Uint16()
 	}
-	daddr, dport := c.addrSuffix(r.Dest.Addr(), changes&changeDest>>destShift), impliedDestPort(r.Virtual.Port(), r.Dest.Port(), vport)
-	if changes&changeDestPort != 0 {
+	daddr, dport := c.readAddrSuffix(r.Dest.Addr(), changes&changedDestAddrMask>>changedDestAddrShift), impliedDestPort(r.Virtual.Port(), r.Dest.Port(), vport)
+	if changes&changedDestPort != 0 {
 		dport = c.Uint16()
 	}
 	r.Virtual, r.Dest = netip.AddrPortFrom(vaddr, vport), netip.AddrPortFrom(daddr, dport)
 }
 
-func decodeKind(c *reader, r *conntable.Record) (layout uint8) {
+func decodeGroupAttrs(c *reader, r *conntable.Record) (layout uint8) {
 	layout = c.Uint8()
 	if layout&^layoutKnownBits != 0 {
 		c.Fail()
@@ -83,9 +84,9 @@ func decodeKind(c *reader, r *conntable.Record) (layout uint8) {
 	r.Protocol = c.Uint8()
 	r.State = uint16(c.Uint8())
 	setFlags(r, c.Uint16())
-	r.Timeout = time.Duration(c.Uvarint(maxTimeout)) * time.Second
+	r.Timeout = time.Duration(c.Uvarint(maxTimeoutSeconds)) * time.Second
 	r.FWMark = 0
-	if layout&layoutFWMark != 0 {
+	if layout&layoutHasFWMark != 0 {
 		r.FWMark = uint32(c.Uvarint(math.MaxUint32))
 	}
 	return layout
@@ -96,10 +97,11 @@ func setFlags(r *conntable.Record, flags uint16) {
 	r.Template = r.Flags&conntable.FlagTemplate != 0
 }
 
-// addrSuffix reads an address of which only a suffix is sent. shared, one of sharedAll to
-// sharedNone, is how much is taken from before.
-func (c *reader) addrSuffix(before netip.Addr, shared uint8) netip.Addr {
-	if shared == sharedAll {
+// readAddrSuffix reads an address of which only the last bytes are sent. The rest is taken
+// from before, the previous group's address. shared, from addrSame to addrDiffers, gives how
+// many bytes are sent.
+func (c *reader) readAddrSuffix(before netip.Addr, shared uint8) netip.Addr {
+	if shared == addrSame {
 		return before
 	}
 	if before.Is4() {
@@ -114,9 +116,9 @@ func (c *reader) addrSuffix(before netip.Addr, shared uint8) netip.Addr {
 
 func (c *reader) overwriteSuffix(a []byte, shared uint8) {
 	switch shared {
-	case sharedBut1:
+	case addrLastByteDiffers:
 		a = a[len(a)-1:]
-	case sharedBut2:
+	case addrLastTwoBytesDiffer:
 		a = a[len(a)-2:]
 	}
 	copy(a, c.Bytes(len(a)))
@@ -124,22 +126,22 @@ func (c *reader) overwriteSuffix(a []byte, shared uint8) {
 
 func (m *recordContext) decodeRecord(c *reader, layout uint8, r *conntable.Record) {
 	r.Seq, r.PEName, r.PEData = nil, "", nil
-	r.Remaining = max(0, r.Timeout-m.age)
-	a := c.addr(layout&layoutIPv6 != 0)
+	r.Remaining = max(0, r.Timeout-m.messageAge)
+	a := c.readAddr(layout&layoutIPv6 != 0)
 	r.Client = netip.AddrPortFrom(a, c.Uint16())
 	r.Version = conntable.Version{Clock: m.clock, Node: m.sender}
-	if layout&layoutClockOffset != 0 {
-		r.Version.Clock = c.clockOffset(m.clock)
+	if layout&layoutHasClockOffset != 0 {
+		r.Version.Clock = c.readClockOffset(m.clock)
 	}
-	if layout&layoutNode != 0 {
+	if layout&layoutHasNode != 0 {
 		r.Version.Node = conntable.NodeID(c.Uint32())
 	}
-	if layout&layoutRemaining != 0 {
+	if layout&layoutHasRemaining != 0 {
 		// The remaining time cannot exceed the timeout.
-		left := time.Duration(c.Uvarint(maxRemaining)) * time.Millisecond
-		r.Remaining = max(0, min(left, r.Timeout)-m.age)
+		left := time.Duration(c.Uvarint(maxRemainingMillis)) * time.Millisecond
+		r.Remaining = max(0, min(left, r.Timeout)-m.messageAge)
 	}
-	if layout&layoutExtras != 0 {
+	if layout&layoutHasExtras != 0 {
 		decodeExtras(c, r)
 	}
 }
@@ -150,13 +152,13 @@ func decodeExtras(c *reader, r *conntable.Record) {
 		c.Fail()
 		return
 	}
-	if which&extraSeq != 0 {
+	if which&extraSeqNumbers != 0 {
 		r.Seq = &conntable.SeqPair{
 			In:  conntable.Seq{Init: c.Uint32(), Delta: c.Uint32(), Prev: c.Uint32()},
 			Out: conntable.Seq{Init: c.Uint32(), Delta: c.Uint32(), Prev: c.Uint32()},
 		}
 	}
-	if which&extraPE != 0 {
+	if which&extraPersistence != 0 {
 		n := int(c.Uint8())
 		if n == 0 || n > maxPEName {
 			c.Fail()
@@ -165,8 +167,8 @@ func decodeExtras(c *reader, r *conntable.Record) {
 		r.PEName = string(c.Bytes(n))
 		r.PEData = slices.Clone(c.LengthPrefixedBytes())
 	}
-	if which&extraDest != 0 {
-		r.Dest = netip.AddrPortFrom(c.addr(r.Client.Addr().Is4()), r.Dest.Port())
+	if which&extraDestAddr != 0 {
+		r.Dest = netip.AddrPortFrom(c.readAddr(r.Client.Addr().Is4()), r.Dest.Port())
 	}
 }
 
@@ -175,9 +177,10 @@ type reader struct{ bytereader.Reader }
 
 func newReader(message []byte) *reader { return &reader{bytereader.New(message)} }
 
-// clockOffset reads the difference to clock, in the shortest form of a signed varint,
-// and returns the sum, at most conntable.MaxClock.
-func (c *reader) clockOffset(clock uint64) uint64 {
+// readClockOffset reads a record's version, which is sent as its difference to the message's
+// clock in the shortest form of a signed varint. It returns the version, and fails if that is
+// negative or above conntable.MaxClock.
+func (c *reader) readClockOffset(clock uint64) uint64 {
 	u := c.Uvarint(math.MaxUint64)
 	v := int64(clock) + (int64(u>>1) ^ -int64(u&1))
 	if v < 0 || v > conntable.MaxClock {
@@ -187,7 +190,7 @@ func (c *reader) clockOffset(clock uint64) uint64 {
 	return uint64(v)
 }
 
-func (c *reader) addr(v6 bool) netip.Addr {
+func (c *reader) readAddr(v6 bool) netip.Addr {
 	if v6 {
 		if p := c.Bytes(16); p != nil {
 			return netip.AddrFrom16([16]byte(p))

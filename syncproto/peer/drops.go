@@ -14,7 +14,7 @@ type Drop uint8
 const (
 	// DropShort is a datagram that is too short to be sealed.
 	DropShort Drop = iota
-	// DropSeal is a datagram with another version of the seal.
+	// DropSeal is a datagram whose encrypted envelope has an unknown format version.
 	DropSeal
 	// DropKey is a datagram sealed with a key that this node does not have.
 	DropKey
@@ -22,14 +22,16 @@ const (
 	DropForged
 	// DropReplay is a datagram that was opened before, or is older than the replay window.
 	DropReplay
-	// DropUnknown is a datagram beyond the rate limit for unknown senders.
+	// DropUnknown is a datagram from a sender not seen before, while too many new senders
+	// appear.
 	DropUnknown
 	// DropOwn is a datagram that this node sent itself.
 	DropOwn
 	// DropNameClash is a message from a node with our name, or whose name has the same ID as a
 	// peer's.
 	DropNameClash
-	// DropOldBoot is a message from or for an earlier run.
+	// DropOldBoot is a message from a peer's earlier run, or one that is addressed to an
+	// earlier run of this node.
 	DropOldBoot
 	// DropVersion is a message of another protocol version.
 	DropVersion
@@ -41,7 +43,8 @@ const (
 	DropBadRecords
 	// DropDuplicate is a datagram of records that was received before.
 	DropDuplicate
-	// DropLate is a record that arrives after its version plus its timeout.
+	// DropLate is a record that had expired before it arrived, going by its version and
+	// timeout.
 	DropLate
 	// DropTooManyPeers is a heartbeat of a new node while maxPeers are known.
 	DropTooManyPeers
@@ -55,17 +58,17 @@ const (
 	DropSend
 	// DropStream is a stream that was refused or that broke.
 	DropStream
-	dropCount
+	numDropReasons
 )
 
-var dropNames = [dropCount]string{
+var dropNames = [numDropReasons]string{
 	"short", "seal_version", "unknown_key", "forged", "replayed", "too_many_unknown", "own", "name_clash", "old_boot", "version", "type",
 	"malformed", "bad_records", "duplicate", "late", "too_many_peers", "no_longer_kept", "flood", "unsayable", "send", "stream",
 }
 
 func (d Drop) String() string { return dropNames[d] }
 
-type dropCounters [dropCount]atomic.Uint64
+type dropCounters [numDropReasons]atomic.Uint64
 
 func (d *dropCounters) count(why Drop) { d[why].Add(1) }
 

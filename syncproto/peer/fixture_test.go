@@ -62,7 +62,7 @@ var senderAddr = netip.MustParseAddrPort("10.0.0.9:8849")
 type discardTransport struct{ Transport }
 
 func (discardTransport) Group() bool                           { return true }
-func (discardTransport) Headers() int                          { return ipUDPHeaders }
+func (discardTransport) Headers() int                          { return ipv4UDPHeaderSize }
 func (discardTransport) Broadcast([][]byte) error              { return nil }
 func (discardTransport) SendTo([][]byte, netip.AddrPort) error { return nil }
 

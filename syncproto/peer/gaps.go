@@ -2,34 +2,34 @@ package peer
 
 import "slices"
 
-// maxSpans bounds the gaps remembered for one peer. With more, its table is pulled
-// instead.
-const maxSpans = 256
+// maxGapsPerPeer bounds the ranges of missing datagrams that are remembered for one peer. With
+// more, its whole table is pulled instead.
+const maxGapsPerPeer = 256
 
-// A span is the range of sequence numbers from..to, inclusive.
-type span struct{ from, to uint64 }
+// A seqRange is the range of sequence numbers from..to, inclusive.
+type seqRange struct{ from, to uint64 }
 
 // A gapSet tracks which datagrams of one sender are missing. The zero value expects sequence
 // number 0.
 type gapSet struct {
-	// next is one above the highest known sequence number.
-	next uint64
-	// spans holds the missing numbers below next. The spans ascend and do not overlap.
-	spans []span
+	// nextSeq is one above the highest known sequence number.
+	nextSeq uint64
+	// missing holds the missing numbers below next. The spans ascend and do not overlap.
+	missing []seqRange
 }
 
-// reset resets g, so that it expects upto+1 next.
-func (g *gapSet) reset(upto uint64) { *g = gapSet{next: upto + 1, spans: g.spans[:0]} }
+// reset forgets all missing datagrams, and expects the sequence number upto+1 next.
+func (g *gapSet) reset(upto uint64) { *g = gapSet{nextSeq: upto + 1, missing: g.missing[:0]} }
 
 // noteReceived records the arrival of seq. It reports whether seq is new, and how many
 // earlier datagrams it reveals as missing.
 func (g *gapSet) noteReceived(seq uint64) (wanted bool, lost uint64) {
-	if seq >= g.next {
+	if seq >= g.nextSeq {
 		lost = g.noteSentUpTo(seq - 1)
-		g.next = seq + 1
+		g.nextSeq = seq + 1
 		return true, lost
 	}
-	i, found := slices.BinarySearchFunc(g.spans, seq, func(s span, seq uint64) int {
+	i, found := slices.BinarySearchFunc(g.missing, seq, func(s seqRange, seq uint64) int {
 		switch {
 		case s.to < seq:
 			return -1
@@ -41,18 +41,18 @@ func (g *gapSet) noteReceived(seq uint64) (wanted bool, lost uint64) {
 	if !found {
 		return false, 0
 	}
-	s := &g.spans[i]
+	s := &g.missing[i]
 	switch {
 	case s.from == s.to:
-		g.spans = slices.Delete(g.spans, i, i+1)
+		g.missing = slices.Delete(g.missing, i, i+1)
 	case seq == s.from:
 		s.from++
 	case seq == s.to:
 		s.to--
 	default:
-		right := span{seq + 1, s.to}
+		right := seqRange{seq + 1, s.to}
 		s.to = seq - 1
-		g.spans = slices.Insert(g.spans, i+1, right)
+		g.missing = slices.Insert(g.missing, i+1, right)
 	}
 	return true, 0
 }
@@ -60,21 +60,21 @@ func (g *gapSet) noteReceived(seq uint64) (wanted bool, lost uint64) {
 // noteSentUpTo records that all datagrams up to highest were sent, and returns how many of
 // them are newly known to be missing.
 func (g *gapSet) noteSentUpTo(highest uint64) uint64 {
-	if highest < g.next {
+	if highest < g.nextSeq {
 		return 0
 	}
-	lost := highest - g.next + 1
-	g.spans = append(g.spans, span{g.next, highest})
-	g.next = highest + 1
+	lost := highest - g.nextSeq + 1
+	g.missing = append(g.missing, seqRange{g.nextSeq, highest})
+	g.nextSeq = highest + 1
 	return lost
 }
 
-// dropUpTo closes the gaps up to upto, which a pull covers. It returns how many
-// datagrams they held.
-func (g *gapSet) dropUpTo(upto uint64) uint64 {
+// forgetGapsUpTo stops waiting for the missing datagrams with sequence numbers up to upto,
+// because a pull of the whole table covers them. It returns how many those were.
+func (g *gapSet) forgetGapsUpTo(upto uint64) uint64 {
 	var n uint64
-	keep := g.spans[:0]
-	for _, s := range g.spans {
+	keep := g.missing[:0]
+	for _, s := range g.missing {
 		if cut := min(s.to, upto); cut >= s.from {
 			n += cut - s.from + 1
 			s.from = cut + 1
@@ -83,15 +83,15 @@ func (g *gapSet) dropUpTo(upto uint64) uint64 {
 			keep = append(keep, s)
 		}
 	}
-	g.spans = keep
-	g.next = max(g.next, upto+1)
+	g.missing = keep
+	g.nextSeq = max(g.nextSeq, upto+1)
 	return n
 }
 
 // hasAllUpTo reports whether all datagrams up to highest have arrived.
 func (g *gapSet) hasAllUpTo(highest uint64) bool {
-	return g.next > highest && (len(g.spans) == 0 || g.spans[0].from > highest)
+	return g.nextSeq > highest && (len(g.missing) == 0 || g.missing[0].from > highest)
 }
 
-// hasTooMany reports whether there are more gaps than are worth asking for.
-func (g *gapSet) hasTooMany() bool { return len(g.spans) > maxSpans }
+// hasTooManyGaps reports whether there are more gaps than are worth asking for.
+func (g *gapSet) hasTooManyGaps() bool { return len(g.missing) > maxGapsPerPeer }

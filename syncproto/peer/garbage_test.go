@@ -28,10 +28,10 @@ func garbageKinds(t testing.TB, receive func(d []byte, from netip.AddrPort)) []s
 		}
 		return b
 	}
-	sealer := seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
-	foreign := seal.NewSealer(parseKeys(t, keyB), purposeDatagram)
-	known := seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
-	hb := (&heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d2"}).append(nil, conntable.NodeIDOf("d2"))
+	sealer := seal.NewSealer(parseKeys(t, keyA), sealPurposeDatagram)
+	foreign := seal.NewSealer(parseKeys(t, keyB), sealPurposeDatagram)
+	known := seal.NewSealer(parseKeys(t, keyA), sealPurposeDatagram)
+	hb := (&heartbeat{incarnation: 9, lowestResendableSeq: 1, clock: 1, tcpPort: 8849, name: "d2"}).append(nil, conntable.NodeIDOf("d2"))
 	first, _ := known.Seal(nil, hb)
 	receive(first, senderAddr)
 	later, _ := sealer.Seal(nil, appendHeader(nil, 99, conntable.NodeIDOf("d4")))
@@ -108,18 +108,18 @@ func TestGarbageFloodIsCountedAndDelaysNoPeer(t *testing.T) {
 func TestNewSenderIsHeardDuringFloodFromOtherAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", mutedNode{peertest.New(1).Node(1)})
-		kinds := garbageKinds(t, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) })
-		hb := (&heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d3"}).append(nil, conntable.NodeIDOf("d3"))
+		kinds := garbageKinds(t, func(d []byte, from netip.AddrPort) { s.handleDatagram(d, from, true) })
+		hb := (&heartbeat{incarnation: 9, lowestResendableSeq: 1, clock: 1, tcpPort: 8849, name: "d3"}).append(nil, conntable.NodeIDOf("d3"))
 		flood := func() {
 			for range 1000 {
-				s.receive(kinds[3].make(), senderAddr, true)
+				s.handleDatagram(kinds[3].make(), senderAddr, true)
 			}
 		}
 		flood()
-		sealer := seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
+		sealer := seal.NewSealer(parseKeys(t, keyA), sealPurposeDatagram)
 		hear := func(from netip.AddrPort) int {
 			d, _ := sealer.Seal(nil, hb)
-			s.receive(d, from, true)
+			s.handleDatagram(d, from, true)
 			return len(s.peers)
 		}
 		if hear(senderAddr) != 1 {
@@ -136,8 +136,8 @@ func TestNewSenderIsHeardDuringFloodFromOtherAddress(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		sealer = seal.NewSealer(parseKeys(t, keyA), purposeDatagram)
-		hb = (&heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d4"}).append(nil, conntable.NodeIDOf("d4"))
+		sealer = seal.NewSealer(parseKeys(t, keyA), sealPurposeDatagram)
+		hb = (&heartbeat{incarnation: 9, lowestResendableSeq: 1, clock: 1, tcpPort: 8849, name: "d4"}).append(nil, conntable.NodeIDOf("d4"))
 		if hear(senderAddr) != 3 {
 			t.Error("not heard from the flood's address a second later")
 		}
@@ -146,10 +146,10 @@ func TestNewSenderIsHeardDuringFloodFromOtherAddress(t *testing.T) {
 
 // Invalid datagrams cause no allocation. The test's time stands still, so only the first 64
 // unknown boot IDs of an address are examined. Each of those allocates a key.
-func TestGarbageDoesNotAllocate(t *testing.T) {
+func TestReceivingGarbageDoesNotAllocate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", discardTransport{})
-		for _, kind := range garbageKinds(t, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) }) {
+		for _, kind := range garbageKinds(t, func(d []byte, from netip.AddrPort) { s.handleDatagram(d, from, true) }) {
 			const runs, size = 10, 100
 			// AllocsPerRun makes one run to warm up.
 			many := make([][]byte, (1+runs)*size)
@@ -158,7 +158,7 @@ func TestGarbageDoesNotAllocate(t *testing.T) {
 			}
 			n := testing.AllocsPerRun(runs, func() {
 				for _, d := range many[:size] {
-					s.receive(d, senderAddr, true)
+					s.handleDatagram(d, senderAddr, true)
 				}
 				many = many[size:]
 			})
@@ -171,7 +171,7 @@ func TestGarbageDoesNotAllocate(t *testing.T) {
 
 func BenchmarkGarbage(b *testing.B) {
 	s, _ := newTestSession(b, parseKeys(b, keyA), "d1", discardTransport{})
-	for _, kind := range garbageKinds(b, func(d []byte, from netip.AddrPort) { s.receive(d, from, true) }) {
+	for _, kind := range garbageKinds(b, func(d []byte, from netip.AddrPort) { s.handleDatagram(d, from, true) }) {
 		b.Run(kind.name, func(b *testing.B) {
 			many := make([][]byte, 4096)
 			for i := range many {
@@ -180,7 +180,7 @@ func BenchmarkGarbage(b *testing.B) {
 			b.ReportAllocs()
 			i := 0
 			for b.Loop() {
-				s.receive(many[i%len(many)], senderAddr, true)
+				s.handleDatagram(many[i%len(many)], senderAddr, true)
 				i++
 			}
 		})

@@ -9,11 +9,12 @@ import (
 	"saru/conntable"
 )
 
-// joinSourceDelay is how long a joiner listens before it chooses the peer to pull from. All
-// peers answer its first heartbeat at once.
+// joinSourceDelay is how long a starting node listens before it chooses the peer to pull the
+// table from. That is enough, because all peers answer its first heartbeat at once.
 const joinSourceDelay = 100 * time.Millisecond
 
-// hasJoined reports whether joined is closed.
+// hasJoined reports whether this node has finished fetching its peers' tables at start (see
+// Joined).
 func (s *Session) hasJoined() bool {
 	select {
 	case <-s.joined:
@@ -23,15 +24,15 @@ func (s *Session) hasJoined() bool {
 	}
 }
 
-// chooseJoinSourceLocked keeps or chooses the peer that a joiner pulls from: the least
-// loaded synced peer. If there is none, the joiner pulls from all peers.
+// chooseJoinSourceLocked keeps or chooses the peer from which a starting node pulls the table:
+// the least loaded synced peer. If there is none, the node pulls from all peers.
 func (s *Session) chooseJoinSourceLocked(now time.Time) {
-	if p := s.joinSource; p != nil && s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.failures < maxPullFailures && (p.pull.done || !p.pull.isIdle()) {
+	if p := s.joinSource; p != nil && s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures && (p.pull.done || !p.pull.isIdle()) {
 		return
 	}
 	s.joinSource = nil
 	for _, p := range s.peers {
-		if s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.failures < maxPullFailures && (s.joinSource == nil || p.compareAsSource(s.joinSource) < 0) {
+		if s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures && (s.joinSource == nil || p.compareAsPullSource(s.joinSource) < 0) {
 			s.joinSource = p
 		}
 	}
@@ -40,13 +41,14 @@ func (s *Session) chooseJoinSourceLocked(now time.Time) {
 	}
 }
 
-// compareAsSource orders peers by how good they are to pull from, best first: verified peers,
+// compareAsPullSource orders peers by how good they are to pull from, best first: verified peers,
 // then those that serve fewer streams, then those that announce fewer records.
-func (p *peerState) compareAsSource(q *peerState) int {
-	return cmp.Or(cmp.Compare(boolByte(q.verified), boolByte(p.verified)), cmp.Compare(p.streams, q.streams), cmp.Compare(p.rate, q.rate), cmp.Compare(p.name, q.name))
+func (p *peerState) compareAsPullSource(q *peerState) int {
+	return cmp.Or(cmp.Compare(boolByte(q.verified), boolByte(p.verified)), cmp.Compare(p.streamsServed, q.streamsServed), cmp.Compare(p.recordsPerSecond, q.recordsPerSecond), cmp.Compare(p.name, q.name))
 }
 
-// startPulls starts those pulls that are wanted and due.
+// startPulls begins to fetch the table of each live peer for which a pull is due, up to
+// maxConcurrentStreams. It returns when the next postponed pull may start.
 func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,26 +59,27 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 		}
 		s.chooseJoinSourceLocked(now)
 		if s.joinSource != nil && s.joinSource.pull.done {
-			// This covers peers that were first heard after that pull.
+			// Peers that were first heard after the pull from joinSource need no pull either.
 			s.cancelRedundantPullsLocked(s.joinSource)
 		}
 	}
 	for _, p := range s.peers {
-		if p.pull.state != pullDue || !p.isUp(now) || s.activePulls >= maxPulls {
+		if p.pull.state != pullDue || !p.isUp(now) || s.streamsBeingRead >= maxConcurrentStreams {
 			continue
 		}
 		if joining && s.joinSource != nil && p != s.joinSource && p.synced {
-			// The pull from joinSource covers this peer.
+			// Synced peers have the same table, so the pull from joinSource is enough.
 			continue
 		}
 		if p.pull.notBefore.After(now) {
 			next = earlier(next, p.pull.notBefore)
 			continue
 		}
-		p.pull.transition(startStream)
-		// A pull from the beginning covers all abandoned gaps.
-		p.pull.partial = p.pull.partial && p.pull.canResume()
-		s.activePulls++
+		p.pull.transition(eventStreamStarted)
+		// A pull from the beginning also fetches the records of datagrams that were given up
+		// as lost. A resumed pull may not.
+		p.pull.isPartial = p.pull.isPartial && p.pull.canResume()
+		s.streamsBeingRead++
 		t, st := p.pullTarget(), p.pull.progress
 		s.tasks.Go(func() error { s.runPull(ctx, t, st); return nil })
 	}
@@ -85,67 +88,69 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 
 // runPull runs or resumes one pull, and records the result.
 func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullProgress) {
-	if progress.mark != nil {
-		s.log.Info("resuming an interrupted pull", "peer", target.name, "records", progress.recordsAtMark)
+	if progress.resumeCursor != nil {
+		s.log.Info("resuming an interrupted pull", "peer", target.name, "records", progress.recordsAtCursor)
 	}
-	progress.records = progress.recordsAtMark
-	before := progress.records
-	err := s.pull(ctx, target, appendPull(nil, s.self, s.cfg.Node, progress.mark), &progress)
+	progress.receivedRecords = progress.recordsAtCursor
+	before := progress.receivedRecords
+	err := s.pull(ctx, target, appendPullRequest(nil, s.ownID, s.cfg.Node, progress.resumeCursor), &progress)
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
 	p := target.peer
-	s.activePulls--
+	s.streamsBeingRead--
 	obsolete := p.pull.isObsolete()
-	p.pull.transition(endStream)
-	p.pulled += progress.records - before
-	p.received += progress.records - before
+	p.pull.transition(eventStreamEnded)
+	p.recordsPulled += progress.receivedRecords - before
+	p.recordsReceived += progress.receivedRecords - before
 	s.signalPullEndedLocked()
-	if p.boot != target.boot {
-		// The peer has restarted, and beginRun has requested another pull.
+	if p.bootID != target.bootID {
+		// The peer has restarted, so this result is outdated. resetForNewRun has requested
+		// another pull.
 		return
 	}
-	p.pull.err = err
+	p.pull.lastErr = err
 	if err != nil {
 		if !obsolete {
 			p.pull.progress = progress
 		}
-		p.pull.failures++
-		if progress.recordsAtMark > before {
+		p.pull.consecutiveFailures++
+		if progress.recordsAtCursor > before {
 			// The pull made progress, so the backoff starts again.
-			p.pull.failures = 1
+			p.pull.consecutiveFailures = 1
 		}
-		p.pull.transition(wantPull)
-		p.pull.notBefore = now.Add(min(minPullRetry<<min(p.pull.failures-1, 8), maxPullRetry))
+		p.pull.transition(eventPullNeeded)
+		p.pull.notBefore = now.Add(min(minPullRetryDelay<<min(p.pull.consecutiveFailures-1, 8), maxPullRetryDelay))
 		if ctx.Err() == nil {
-			s.log.Warn("pull from a peer failed", "peer", target.name, "addr", target.addr, "failures", p.pull.failures, "err", err)
+			s.log.Warn("pull from a peer failed", "peer", target.name, "addr", target.addr, "failures", p.pull.consecutiveFailures, "err", err)
 		}
 		return
 	}
-	p.pull.failures, p.pull.progress = 0, pullProgress{}
+	p.pull.consecutiveFailures, p.pull.progress = 0, pullProgress{}
 	p.pull.backOff(now)
 	if obsolete {
-		// The next pull is already due.
+		// A restart or a resync came while this pull ran, so it does not count. The next one
+		// is already due.
 		return
 	}
-	if p.pull.partial {
-		p.pull.partial = false
-		p.pull.transition(wantPull)
+	if p.pull.isPartial {
+		p.pull.isPartial = false
+		p.pull.transition(eventPullNeeded)
 		if !s.hasJoined() && now.Sub(s.startedAt) < maxJoinWait {
 			return
 		}
 	}
 	p.pull.done = true
 	if p.synced {
-		p.table = tableCopied
+		p.tableCopy = peerTableCopied
 	}
-	p.gaps.dropUpTo(progress.highestSeq)
+	p.gaps.forgetGapsUpTo(progress.highestSeq)
 	p.clearGapTimersIfComplete()
 	s.cancelRedundantPullsLocked(p)
 	s.finishCatchUpsLocked(p)
 	s.releaseReceiptRequestLocked(p)
-	s.log.Info("pulled", "peer", target.name, "records", progress.records)
+	s.log.Info("pulled", "peer", target.name, "records", progress.receivedRecords)
 }
 
 // cancelRedundantPullsLocked cancels a joiner's pulls from the other synced peers, which
@@ -157,15 +162,15 @@ func (s *Session) cancelRedundantPullsLocked(source *peerState) {
 	for _, p := range s.peers {
 		if p != source && p.synced && !p.pull.done && !p.pull.isRunning() {
 			p.pull.done = true
-			p.pull.transition(cancelPull)
+			p.pull.transition(eventPullCancelled)
 			s.finishCatchUpsLocked(p)
 			s.releaseReceiptRequestLocked(p)
 		}
 	}
 }
 
-// finishJoin closes s.joined once the start period is over and no table is awaited. It reports
-// whether the node has joined.
+// finishJoin closes s.joined once the node has listened for Config.StartPeriod and waits for
+// no peer's table any more. It reports whether the node has joined.
 func (s *Session) finishJoin(now time.Time) bool {
 	if s.hasJoined() {
 		return true
@@ -177,7 +182,7 @@ func (s *Session) finishJoin(now time.Time) bool {
 	defer s.mu.Unlock()
 	var unverified []string
 	for _, p := range s.peers {
-		if (s.isTrusted(p, now) && p.isUp(now) && !p.pull.done || s.mustWaitFor(p, now)) && p.pull.failures < maxPullFailures {
+		if (s.isTrusted(p, now) && p.isUp(now) && !p.pull.done || s.mustWaitFor(p, now)) && p.pull.consecutiveFailures < maxPullFailures {
 			return false
 		}
 		if !s.isTrusted(p, now) && p.isUp(now) {
@@ -185,16 +190,17 @@ func (s *Session) finishJoin(now time.Time) bool {
 		}
 	}
 	if len(unverified) > 0 {
-		s.unverifiedPeers.Add(uint64(len(unverified)))
+		s.unverifiedPeersAtJoin.Add(uint64(len(unverified)))
 		s.log.Warn("joined without peers that do not answer: they do not hear this node, or their datagrams are replayed", "peers", unverified)
 	}
 	close(s.joined)
 	return true
 }
 
-// UnverifiedPeerCount returns how many peers this node joined without, because they answered
-// none of its questions.
-func (s *Session) UnverifiedPeerCount() uint64 { return s.unverifiedPeers.Load() }
+// UnverifiedPeerCount returns how many peers this node did not wait for when it joined,
+// because they never echoed its challenge. Such a peer does not hear this node, or its
+// datagrams are replays.
+func (s *Session) UnverifiedPeerCount() uint64 { return s.unverifiedPeersAtJoin.Load() }
 
 // DifferingPeers returns the names of synced peers that may have records that we lack.
 // Their newest digest differs from ours or is not compared yet, and no repair has
@@ -269,5 +275,5 @@ func (s *Session) IsAuthorStillUp(v conntable.Version) bool {
 func (s *Session) NextComparison() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.compared
+	return s.digestsCompared
 }

@@ -20,18 +20,19 @@ const (
 	typeNACK           = 3
 	typeReceiptRequest = 5
 	typeReceipt        = 6
-	typePull           = 16
-	typeBegin          = 17
-	typeBulk           = 18
-	typeEnd            = 19
-	typeRepair         = 20
-	typeMark           = 21
+	typePullRequest    = 16
+	typeBulkBegin      = 17
+	typeBulkRecords    = 18
+	typeStreamEnd      = 19
+	typeRepairRequest  = 20
+	typeResumeCursor   = 21
 
 	headerSize = 8
 
-	// A message of records has its age at ageOffset, in units of ageUnit.
-	ageOffset = 2
-	ageUnit   = 16 * time.Millisecond
+	// A message of records carries the time since it was first sent, so that a resent record
+	// does not live too long. The field is at ageFieldOffset, in units of messageAgeUnit.
+	ageFieldOffset = 2
+	messageAgeUnit = 16 * time.Millisecond
 
 	// MaxName is the longest name of a node, in bytes.
 	MaxName = 64
@@ -44,8 +45,9 @@ const (
 	flagSynced = 1 << iota
 	// flagWantsHeartbeat asks all peers to send a heartbeat soon.
 	flagWantsHeartbeat
-	// flagAnnouncesFound marks a sender that announces its found entries (Config.TellsFound).
-	flagAnnouncesFound
+	// flagAnnouncesKernelEntries marks a sender that will announce the entries that it found in its
+	// kernel at start, so that synced peers need not pull its table (Config.TellsFound).
+	flagAnnouncesKernelEntries
 )
 
 var (
@@ -57,16 +59,17 @@ var (
 type header struct {
 	version uint8
 	typ     uint8
-	// age is used only in messages of records.
+	// age is the time since the message was first sent, in units of messageAgeUnit. Only
+	// messages of records use it.
 	age  uint16
 	node conntable.NodeID
 }
 
-// layoutVersionOf returns the version in which a type of message got its present layout.
-// A message carries that version, the lowest that can read it.
+// layoutVersionOf returns the protocol version in which a type of message got its present
+// layout. A message carries that version, the lowest that can read it.
 func layoutVersionOf(typ uint8) uint8 {
 	switch typ {
-	case typeRecords, typePull, typeBulk, typeRepair:
+	case typeRecords, typePullRequest, typeBulkRecords, typeRepairRequest:
 		return 2
 	}
 	return 1
@@ -77,7 +80,7 @@ func appendHeader(b []byte, typ uint8, node conntable.NodeID) []byte {
 	return binary.BigEndian.AppendUint32(append(b, layoutVersionOf(typ), typ, 0, 0), uint32(node))
 }
 
-// parse reads a message's head, and returns a cursor behind it.
+// parse reads the header of the message b, and returns a reader for the rest.
 func (h *header) parse(b []byte) (c reader, err error) {
 	c.Reader = bytereader.New(b)
 	*h = header{c.Uint8(), c.Uint8(), c.Uint16(), conntable.NodeID(c.Uint32())}
@@ -102,88 +105,88 @@ func (h *recordsHeader) append(b []byte, node conntable.NodeID) []byte {
 	start := len(b)
 	b = binary.BigEndian.AppendUint64(appendHeader(b, typeRecords, node), h.clock)
 	b = binary.AppendUvarint(b, h.sequence)
-	setAge(b[start:], h.age)
+	setMessageAge(b[start:], h.age)
 	return b
 }
 
 func (h *recordsHeader) parse(m *header, c *reader) error {
-	h.clock, h.sequence, h.age = c.Uint64(), c.Uvarint(conntable.MaxClock), time.Duration(m.age)*ageUnit
+	h.clock, h.sequence, h.age = c.Uint64(), c.Uvarint(conntable.MaxClock), time.Duration(m.age)*messageAgeUnit
 	if c.Failed() || h.sequence == 0 || h.clock > conntable.MaxClock {
 		return errMalformed
 	}
 	return nil
 }
 
-// setAge writes the age, rounded up, into an encoded message of records. The field
+// setMessageAge writes the age, rounded up, into an encoded message of records. The field
 // saturates, but peers never request a message that old.
-func setAge(message []byte, age time.Duration) {
-	binary.BigEndian.PutUint16(message[ageOffset:], uint16(min((age+ageUnit-1)/ageUnit, math.MaxUint16)))
+func setMessageAge(message []byte, age time.Duration) {
+	binary.BigEndian.PutUint16(message[ageFieldOffset:], uint16(min((age+messageAgeUnit-1)/messageAgeUnit, math.MaxUint16)))
 }
 
 // A heartbeat states a node's sequence numbers, clock and digest (docs/formats.md, section 3).
 type heartbeat struct {
-	incarnation uint64
-	highestSeq  uint64
-	lowestSeq   uint64
-	clock       uint64
-	horizon     uint64
-	digest      uint64
-	connections uint32
-	flags       uint16
-	port        uint16
-	name        string
+	incarnation         uint64
+	highestSeq          uint64
+	lowestResendableSeq uint64
+	clock               uint64
+	digestHorizon       uint64
+	digest              uint64
+	connections         uint32
+	flags               uint16
+	tcpPort             uint16
+	name                string
 
 	// version is the highest protocol version that the sender understands.
 	version uint8
-	// streams is the number of streams that the sender is serving.
-	streams uint8
-	// rate is the number of records that the sender announced in the last second.
-	rate uint32
-	// question is the ID of a question to all peers, or 0. A peer echoes it once it has all
-	// datagrams up to highestSeq.
-	question uint64
-	answers  []answer
-	paths    []pathReport
+	// streamsServed is the number of streams that the sender is serving.
+	streamsServed uint8
+	// recordsPerSecond is the number of records that the sender announced in the last second.
+	recordsPerSecond uint32
+	// questionID is a number that the sender asks all peers to echo, or 0. A peer echoes it
+	// once it has all datagrams up to highestSeq.
+	questionID  uint64
+	answers     []questionAnswer
+	pathReports []pathReport
 }
 
 // A pathReport is a node's report on the datagrams that it receives from one peer.
 type pathReport struct {
 	node conntable.NodeID
-	// size is that of the largest datagram that arrived recently.
-	size uint16
+	// largestDatagram is that of the largest datagram that arrived recently.
+	largestDatagram uint16
 	// needsUnicast is set if the peer's multicast does not arrive.
 	needsUnicast bool
 }
 
 const pathFlagUnicast = 1 << 0
 
-// An answer echoes a node's question. It shows that the heartbeat was made after the node
-// asked.
-type answer struct {
-	node     conntable.NodeID
-	question uint64
+// A questionAnswer echoes the question ID from a node's heartbeat. It shows that node that the
+// answering heartbeat is fresh, and that its earlier records have arrived.
+type questionAnswer struct {
+	node       conntable.NodeID
+	questionID uint64
 }
 
-// maxAnswers bounds the answers in one heartbeat. The rest go into the next.
-const maxAnswers = 32
+// maxAnswersPerHeartbeat bounds the answers in one heartbeat. The rest go into the next.
+const maxAnswersPerHeartbeat = 32
 
 func (h *heartbeat) append(b []byte, node conntable.NodeID) []byte {
 	b = appendHeader(b, typeHeartbeat, node)
-	for _, v := range [...]uint64{h.incarnation, h.highestSeq, h.lowestSeq, h.clock, h.horizon, h.digest} {
+	for _, v := range [...]uint64{h.incarnation, h.highestSeq, h.lowestResendableSeq, h.clock, h.digestHorizon, h.digest} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	b = binary.BigEndian.AppendUint32(b, h.connections)
 	b = binary.BigEndian.AppendUint16(b, h.flags)
-	b = binary.BigEndian.AppendUint16(b, h.port)
+	b = binary.BigEndian.AppendUint16(b, h.tcpPort)
 	b = append(append(b, byte(len(h.name))), h.name...)
-	b = append(b, h.version, h.streams, byte(len(h.answers)), byte(len(h.paths)))
-	b = binary.BigEndian.AppendUint32(b, h.rate)
-	b = binary.BigEndian.AppendUint64(b, h.question)
+	b = append(b, h.version, h.streamsServed, byte(len(h.answers)), byte(len(h.pathReports)))
+	b = binary.BigEndian.AppendUint32(b, h.recordsPerSecond)
+	b = binary.BigEndian.AppendUint64(b, h.questionID)
 	for _, a := range h.answers {
-		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, uint32(a.node)), a.question)
+		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, uint32(a.node)), a.questionID)
 	}
-	for _, p := range h.paths {
-		b = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(b, uint32(p.node)), p.size)
+	for _, p := range h.pathReports {
+		b = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(b, uint32(p.node)), p.largestDatagram)
 		b = append(b, boolByte(p.needsUnicast)*pathFlagUnicast, 0)
 	}
 	return b
@@ -200,38 +203,38 @@ func boolByte(v bool) byte {
 // it to keep it.
 func (h *heartbeat) parse(c *reader) (name []byte, err error) {
 	*h = heartbeat{
-		answers: h.answers[:0], paths: h.paths[:0],
-		incarnation: c.Uint64(), highestSeq: c.Uint64(), lowestSeq: c.Uint64(), clock: c.Uint64(), horizon: c.Uint64(), digest: c.Uint64(),
-		connections: c.Uint32(), flags: c.Uint16(), port: c.Uint16(),
+		answers: h.answers[:0], pathReports: h.pathReports[:0],
+		incarnation: c.Uint64(), highestSeq: c.Uint64(), lowestResendableSeq: c.Uint64(), clock: c.Uint64(), digestHorizon: c.Uint64(), digest: c.Uint64(),
+		connections: c.Uint32(), flags: c.Uint16(), tcpPort: c.Uint16(),
 	}
 	name = parseName(c)
-	if c.Failed() || h.clock > conntable.MaxClock || h.incarnation > conntable.MaxClock || h.port == 0 ||
-		h.highestSeq > conntable.MaxClock || h.lowestSeq > h.highestSeq+1 {
+	if c.Failed() || h.clock > conntable.MaxClock || h.incarnation > conntable.MaxClock || h.tcpPort == 0 ||
+		h.highestSeq > conntable.MaxClock || h.lowestResendableSeq > h.highestSeq+1 {
 		return nil, errMalformed
 	}
-	if h.parseTail(c); c.Failed() {
+	if h.parseFieldsAfterName(c); c.Failed() {
 		return nil, errMalformed
 	}
 	return name, nil
 }
 
-// parseTail reads the fields after the name.
-func (h *heartbeat) parseTail(c *reader) {
-	h.version, h.streams = c.Uint8(), c.Uint8()
+// parseFieldsAfterName reads the fields after the name.
+func (h *heartbeat) parseFieldsAfterName(c *reader) {
+	h.version, h.streamsServed = c.Uint8(), c.Uint8()
 	answers, paths := int(c.Uint8()), int(c.Uint8())
-	h.rate, h.question = c.Uint32(), c.Uint64()
-	if answers > maxAnswers || paths > maxPeers {
+	h.recordsPerSecond, h.questionID = c.Uint32(), c.Uint64()
+	if answers > maxAnswersPerHeartbeat || paths > maxPeers {
 		c.Fail()
 	}
 	for range answers {
-		if a := (answer{conntable.NodeID(c.Uint32()), c.Uint64()}); !c.Failed() {
+		if a := (questionAnswer{conntable.NodeID(c.Uint32()), c.Uint64()}); !c.Failed() {
 			h.answers = append(h.answers, a)
 		}
 	}
 	for range paths {
-		p := pathReport{node: conntable.NodeID(c.Uint32()), size: c.Uint16(), needsUnicast: c.Uint8()&pathFlagUnicast != 0}
+		p := pathReport{node: conntable.NodeID(c.Uint32()), largestDatagram: c.Uint16(), needsUnicast: c.Uint8()&pathFlagUnicast != 0}
 		if c.Uint8(); !c.Failed() {
-			h.paths = append(h.paths, p)
+			h.pathReports = append(h.pathReports, p)
 		}
 	}
 }
@@ -247,14 +250,14 @@ func parseName(c *reader) []byte {
 	return name
 }
 
-// A nack requests ranges of datagrams again.
+// A nack asks a peer to resend the datagrams with some ranges of sequence numbers.
 type nack struct {
-	boot   [8]byte
-	ranges []span
+	bootID [8]byte
+	ranges []seqRange
 }
 
 func (m *nack) append(b []byte, node conntable.NodeID) []byte {
-	b = append(appendHeader(b, typeNACK, node), m.boot[:]...)
+	b = append(appendHeader(b, typeNACK, node), m.bootID[:]...)
 	n := min(len(m.ranges), maxNACKRanges)
 	b = append(b, 0, byte(n), 0, 0)
 	for _, r := range m.ranges[:n] {
@@ -264,9 +267,9 @@ func (m *nack) append(b []byte, node conntable.NodeID) []byte {
 	return b
 }
 
-// parse reads the message; ranges reuse m's.
+// parse reads the body of a NACK into m. It reuses the memory of m.ranges.
 func (m *nack) parse(c *reader) error {
-	copy(m.boot[:], c.Bytes(8))
+	copy(m.bootID[:], c.Bytes(8))
 	n := int(c.Uint16())
 	c.Uint16()
 	m.ranges = m.ranges[:0]
@@ -278,7 +281,7 @@ func (m *nack) parse(c *reader) error {
 		if c.Failed() || from == 0 || many == 0 || from > conntable.MaxClock {
 			return errMalformed
 		}
-		m.ranges = append(m.ranges, span{from, from + uint64(many) - 1})
+		m.ranges = append(m.ranges, seqRange{from, from + uint64(many) - 1})
 	}
 	return nil
 }

@@ -7,20 +7,22 @@ import (
 )
 
 const (
-	// conflictWarningPeriod is how long the status warns after two nodes used one name.
+	// conflictWarningPeriod is how long the status goes on warning after two nodes were seen
+	// with one name.
 	conflictWarningPeriod = time.Minute
-	// liveConflictTimeout is how long another node with our name counts as running after its
+	// nameConflictTimeout is how long another node with our name counts as running after its
 	// last heartbeat.
-	liveConflictTimeout = 2 * peerTimeout
+	nameConflictTimeout = 2 * peerTimeout
 )
 
-// onOwnName handles a message with this node's name from another sender. The sender is another
-// node with the same name, or the message is a replay of an earlier run of this node.
+// onMessageWithOwnName handles a message with this node's name from another sender. The sender
+// is another node with the same name, or the message is a replay of an earlier run of this
+// node.
 //
 // Only a heartbeat made after this run began proves a conflict, so a replay cannot take a
 // director out of service. Nodes with one name follow each other's clocks, as peers do, so
 // that each sees the other even if their wall clocks differ.
-func (s *Session) onOwnName(h *header, from netip.AddrPort, c *reader) {
+func (s *Session) onMessageWithOwnName(h *header, from netip.AddrPort, c *reader) {
 	s.drops.count(DropNameClash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -32,9 +34,9 @@ func (s *Session) onOwnName(h *header, from netip.AddrPort, c *reader) {
 	if h.typ != typeHeartbeat {
 		return
 	}
-	if _, err := s.heartbeat.parse(c); err == nil && s.heartbeat.clock > s.incarnation {
-		s.cfg.Clock.Observe(s.heartbeat.clock)
-		s.liveConflictAt = now
+	if _, err := s.receivedHeartbeat.parse(c); err == nil && s.receivedHeartbeat.clock > s.incarnation {
+		s.cfg.Clock.Observe(s.receivedHeartbeat.clock)
+		s.nameConflictProvenAt = now
 	}
 }
 
@@ -51,13 +53,13 @@ func (s *Session) HasSeenOwnName() bool {
 func (s *Session) NameConflict() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.liveConflictAt) >= liveConflictTimeout {
+	if time.Since(s.nameConflictProvenAt) >= nameConflictTimeout {
 		return ""
 	}
-	return s.conflictMessageLocked()
+	return s.nameConflictMessageLocked()
 }
 
-func (s *Session) conflictMessageLocked() string {
+func (s *Session) nameConflictMessageLocked() string {
 	return fmt.Sprintf("another node, at %v, has our name %q: neither hears the other; give each its own with sync.node", s.ownNameSeenFrom, s.cfg.Node)
 }
 

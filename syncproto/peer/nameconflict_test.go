@@ -13,14 +13,14 @@ import (
 
 // A replay of an earlier run is no name conflict. A running node with our name is one, until
 // it falls silent.
-func TestReplayOfOwnRunIsNoNameConflict(t *testing.T) {
+func TestReplayOfOwnMessagesIsNoNameConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kr := parseKeys(t, keyA)
 		s, _ := newTestSession(t, kr, "d1", mutedNode{peertest.New(1).Node(1)})
 		hear := func(clock uint64) {
-			hb := heartbeat{incarnation: 1, clock: clock, lowestSeq: 1, port: 1, name: "d1"}
-			d, _ := seal.NewSealer(kr, purposeDatagram).Seal(nil, hb.append(nil, s.self))
-			s.receive(d, senderAddr, true)
+			hb := heartbeat{incarnation: 1, clock: clock, lowestResendableSeq: 1, tcpPort: 1, name: "d1"}
+			d, _ := seal.NewSealer(kr, sealPurposeDatagram).Seal(nil, hb.append(nil, s.ownID))
+			s.handleDatagram(d, senderAddr, true)
 		}
 		if hear(s.incarnation - 1); s.NameConflict() != "" {
 			t.Error("a replay counts as a name conflict")
@@ -32,7 +32,7 @@ func TestReplayOfOwnRunIsNoNameConflict(t *testing.T) {
 		if s.cfg.Clock.Now() < ahead {
 			t.Error("a node with our name whose clock is ahead would take this node for a replay")
 		}
-		if time.Sleep(liveConflictTimeout); s.NameConflict() != "" {
+		if time.Sleep(nameConflictTimeout); s.NameConflict() != "" {
 			t.Error("a silent node with our name still counts")
 		}
 	})
@@ -72,8 +72,8 @@ func TestNameConflictWarningExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kr := parseKeys(t, keyA)
 		s, _ := newTestSession(t, kr, "d1", mutedNode{peertest.New(1).Node(1)})
-		d, _ := seal.NewSealer(kr, purposeDatagram).Seal(nil, (&heartbeat{incarnation: 1, lowestSeq: 1, port: 1, name: "d1"}).append(nil, s.self))
-		s.receive(d, senderAddr, true)
+		d, _ := seal.NewSealer(kr, sealPurposeDatagram).Seal(nil, (&heartbeat{incarnation: 1, lowestResendableSeq: 1, tcpPort: 1, name: "d1"}).append(nil, s.ownID))
+		s.handleDatagram(d, senderAddr, true)
 		if len(s.Warnings()) != 1 {
 			t.Errorf("warnings %v", s.Warnings())
 		}

@@ -23,16 +23,16 @@ const (
 	multicastTimeout = peerTimeout
 	// sizeProbeInterval is how often a heartbeat is padded to probe the path MTU.
 	sizeProbeInterval = time.Second
-	// sizeSettlePeriod is how long a new peer's size reports are ignored. All sizes have been
-	// probed by then.
+	// sizeSettlePeriod is how long a new peer's reports of the largest datagram that reaches
+	// it are ignored. By then padded heartbeats have tried all sizes.
 	sizeSettlePeriod = 6 * time.Second
-	// sizeWindow is how long a received datagram counts as proof that its size gets through.
-	// It may count for up to twice as long.
-	sizeWindow = 10 * time.Second
-	// refusedSizePeriod is how long records avoid a size that the system refused to send. By
-	// then the peers' reports are newer than the refusal. Probes of that size continue, and
-	// each refusal restarts the period.
-	refusedSizePeriod = 3 * sizeWindow
+	// receivedSizeWindow is how long a received datagram counts as proof that its size gets
+	// through. It may count for up to twice as long.
+	receivedSizeWindow = 10 * time.Second
+	// refusedSizePeriod is how long datagrams of records stay below a size that failed with
+	// EMSGSIZE. By then the peers' reports are newer than the failure. Padded heartbeats go on
+	// trying that size, and each failure restarts the period.
+	refusedSizePeriod = 3 * receivedSizeWindow
 
 	// MaxDatagram is the largest UDP payload that is read.
 	MaxDatagram = 9000
@@ -42,18 +42,21 @@ const (
 	minIPv6Datagram = 1280 - 48
 )
 
-// probeSizes returns the sizes to probe, besides the local link's maximum.
-func (s *Session) probeSizes() [3]int { return [...]int{MinDatagram, minIPv6Datagram, s.defaultSize} }
+// probeSizes returns the datagram sizes to which heartbeats are padded to find the path MTU.
+// The local link's maximum is tried too.
+func (s *Session) probeSizes() [3]int {
+	return [...]int{MinDatagram, minIPv6Datagram, s.defaultDatagramSize}
+}
 
-// peerPath holds our observations of the path from a peer, and its report on the
-// reverse path.
+// A peerPath describes the network path to and from one peer: whether multicast gets through,
+// and how large datagrams may be.
 type peerPath struct {
 	// lastMulticastAt is when the peer's last multicast arrived.
 	lastMulticastAt time.Time
-	// largestReceived has the size of the largest datagram since windowStart, and that of the
+	// largestReceived has the size of the largest datagram since sizeWindowStart, and that of the
 	// window before.
 	largestReceived [2]uint16
-	windowStart     time.Time
+	sizeWindowStart time.Time
 
 	// hasReport is set if the peer's last heartbeat had a report on the path from us.
 	hasReport bool
@@ -65,9 +68,9 @@ func (p *peerPath) noteArrival(size int, group bool, now time.Time) {
 	if group {
 		p.lastMulticastAt = now
 	}
-	if now.Sub(p.windowStart) > sizeWindow {
+	if now.Sub(p.sizeWindowStart) > receivedSizeWindow {
 		p.largestReceived[1], p.largestReceived[0] = p.largestReceived[0], 0
-		p.windowStart = now
+		p.sizeWindowStart = now
 	}
 	p.largestReceived[0] = max(p.largestReceived[0], uint16(min(size, MaxDatagram)))
 }
@@ -86,20 +89,22 @@ func (s *Session) noteArrival(node conntable.NodeID, size int, group bool, now t
 	}
 }
 
-// pathReportsLocked returns the path reports for our next heartbeat.
+// pathReportsLocked returns what our next heartbeat reports to each peer: the largest datagram
+// that came from it, and whether its multicast is missing.
 func (s *Session) pathReportsLocked(now time.Time) (out []pathReport) {
 	for _, p := range s.peers {
-		out = append(out, pathReport{node: p.node, size: max(p.path.largestReceived[0], p.path.largestReceived[1]), needsUnicast: s.isMulticastMissing(p, now)})
+		out = append(out, pathReport{node: p.node, largestDatagram: max(p.path.largestReceived[0], p.path.largestReceived[1]), needsUnicast: s.isMulticastMissing(p, now)})
 	}
 	return out
 }
 
-// notePathReportLocked stores p's report on the path from us.
+// notePathReportLocked stores what p's heartbeat reports about our datagrams: the largest that
+// arrived, and whether our multicast is missing. It then chooses the datagram size again.
 func (s *Session) notePathReportLocked(p *peerState, hb *heartbeat, now time.Time) {
 	was := p.path.needsUnicast && p.path.hasReport
 	p.path.hasReport = false
-	for _, w := range hb.paths {
-		if w.node == s.self {
+	for _, w := range hb.pathReports {
+		if w.node == s.ownID {
 			p.path.hasReport, p.path.pathReport = true, w
 		}
 	}
@@ -110,62 +115,62 @@ func (s *Session) notePathReportLocked(p *peerState, hb *heartbeat, now time.Tim
 			s.log.Info("multicast reaches a peer again", "peer", p.name)
 		}
 	}
-	s.chooseSizeLocked(now)
+	s.chooseDatagramSizeLocked(now)
 }
 
-// chooseSizeLocked selects the largest datagram size that reaches all live peers.
+// chooseDatagramSizeLocked selects the largest datagram size that reaches all live peers.
 // When the size shrinks, earlier datagrams cannot be retransmitted; a pull repairs
 // their loss.
-func (s *Session) chooseSizeLocked(now time.Time) {
+func (s *Session) chooseDatagramSizeLocked(now time.Time) {
 	size := s.cfg.Datagram
 	for _, p := range s.peers {
 		switch {
 		case !p.isUp(now):
-		case !p.path.hasReport || p.path.pathReport.size == 0 || now.Sub(p.firstHeardAt) < sizeSettlePeriod:
-			size = min(size, s.defaultSize)
+		case !p.path.hasReport || p.path.pathReport.largestDatagram == 0 || now.Sub(p.firstHeardAt) < sizeSettlePeriod:
+			size = min(size, s.defaultDatagramSize)
 		default:
-			size = min(size, s.largestSizeUpTo(int(p.path.pathReport.size)))
+			size = min(size, s.largestProbedSizeUpTo(int(p.path.pathReport.largestDatagram)))
 		}
 	}
 	if len(s.peers) == 0 {
-		size = s.defaultSize
+		size = s.defaultDatagramSize
 	}
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	if now.Sub(s.refusedAt) < refusedSizePeriod {
+	if now.Sub(s.sizeRefusedAt) < refusedSizePeriod {
 		size = min(size, s.refusedSizeLimit)
 	}
-	s.setSizeLocked(size)
+	s.setDatagramSizeLocked(size)
 }
 
-// setSizeLocked sets the size of datagrams of records. The caller holds ringMu.
-func (s *Session) setSizeLocked(size int) {
+// setDatagramSizeLocked sets the size of datagrams of records. The caller holds ringMu.
+func (s *Session) setDatagramSizeLocked(size int) {
 	was := int(s.datagramSize.Swap(int64(size)))
 	if size < was {
-		s.ring.discardAll()
+		s.resendRing.discardAll()
 	}
 	if size != was {
 		s.log.Info("size of datagrams", "bytes", size)
 	}
 }
 
-// noteRefusedSize lowers the datagram size below one that the system refused. The
+// noteDatagramTooLarge lowers the datagram size below one that the system refused. The
 // link's MTU has shrunk, or a router has reported a smaller path MTU.
-func (s *Session) noteRefusedSize(bytes int, now time.Time) {
+func (s *Session) noteDatagramTooLarge(bytes int, now time.Time) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	limit := s.largestSizeUpTo(bytes - 1)
-	if now.Sub(s.refusedAt) < refusedSizePeriod {
+	limit := s.largestProbedSizeUpTo(bytes - 1)
+	if now.Sub(s.sizeRefusedAt) < refusedSizePeriod {
 		limit = min(limit, s.refusedSizeLimit)
 	}
-	s.refusedSizeLimit, s.refusedAt = limit, now
+	s.refusedSizeLimit, s.sizeRefusedAt = limit, now
 	if int(s.datagramSize.Load()) > limit {
-		s.setSizeLocked(limit)
+		s.setDatagramSizeLocked(limit)
 	}
 }
 
-// largestSizeUpTo returns the largest probed size that is not above limit.
-func (s *Session) largestSizeUpTo(limit int) int {
+// largestProbedSizeUpTo returns the largest probed size that is not above limit.
+func (s *Session) largestProbedSizeUpTo(limit int) int {
 	own := s.cfg.Datagram
 	if limit >= own {
 		return own
@@ -186,9 +191,9 @@ func (s *Session) padForSizeProbe(message []byte, now time.Time) []byte {
 		return message
 	}
 	s.lastSizeProbeAt = now
-	s.sizeProbes++
+	s.sizeProbesSent++
 	size, sizes := s.cfg.Datagram, s.probeSizes()
-	if at := s.sizeProbes % (len(sizes) + 1); at < len(sizes) && int(s.datagramSize.Load()) < size {
+	if at := s.sizeProbesSent % (len(sizes) + 1); at < len(sizes) && int(s.datagramSize.Load()) < size {
 		size = min(size, sizes[at])
 	}
 	if n := size - seal.Overhead - len(message); n > 0 {
@@ -229,7 +234,7 @@ func (s *Session) handleSendError(datagrams [][]byte, err error) {
 		for _, d := range datagrams {
 			largest = max(largest, len(d))
 		}
-		s.noteRefusedSize(largest, time.Now())
+		s.noteDatagramTooLarge(largest, time.Now())
 	}
 }
 
@@ -238,7 +243,7 @@ func (s *Session) Trouble() string {
 	if way, ok := s.cfg.Transport.(interface{ Trouble() string }); ok {
 		return way.Trouble()
 	}
-	// A network in memory has no interface.
+	// The Transport of tests has no interface that could be down.
 	return ""
 }
 
@@ -251,11 +256,11 @@ func (s *Session) Warnings() (out []string) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	if now.Sub(s.ownNameSeenAt) < conflictWarningPeriod {
-		out = append(out, s.conflictMessageLocked())
+		out = append(out, s.nameConflictMessageLocked())
 	}
 	for _, p := range s.peers {
-		if now.Sub(p.conflictAt) < conflictWarningPeriod {
-			out = append(out, fmt.Sprintf("two nodes are called %q, at %v and %v: only one is heard; give each its own name with sync.node", p.name, p.addr, p.conflictAddr))
+		if now.Sub(p.nameConflictAt) < conflictWarningPeriod {
+			out = append(out, fmt.Sprintf("two nodes are called %q, at %v and %v: only one is heard; give each its own name with sync.node", p.name, p.addr, p.nameConflictAddr))
 		}
 		if p.isUp(now) && s.isMulticastMissing(p, now) {
 			out = append(out, fmt.Sprintf("multicast of %s does not come: it uses unicast; is there an IGMP or MLD querier on the LAN?", p.name))

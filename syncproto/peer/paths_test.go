@@ -71,7 +71,7 @@ func TestDatagramSizeFollowsPathMTU(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network, a, b, got := runPairWithSizes(t, c.own, c.theirs)
 				network.SetMTU(c.path)
-				time.Sleep(2*sizeWindow + time.Second)
+				time.Sleep(2*receivedSizeWindow + time.Second)
 				if got := int(a.datagramSize.Load()); got != c.want {
 					t.Fatalf("datagrams of %d bytes, want %d", got, c.want)
 				}
@@ -100,9 +100,9 @@ func TestDatagramSizeFollowsPathMTU(t *testing.T) {
 func TestRecordsSurviveShrinkingPathMTU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, a, b, got := runPairWithSizes(t, 8972, 8972)
-		time.Sleep(2 * sizeWindow)
+		time.Sleep(2 * receivedSizeWindow)
 		network.SetMTU(DefaultDatagram)
-		announceFor(a, 3*sizeWindow)
+		announceFor(a, 3*receivedSizeWindow)
 		if n := int(a.datagramSize.Load()); n != DefaultDatagram {
 			t.Errorf("datagrams of %d bytes, want %d", n, DefaultDatagram)
 		}
@@ -138,7 +138,7 @@ func TestDatagramsShrinkAfterEMSGSIZE(t *testing.T) {
 		t.Run(fmt.Sprintf("%d of %d", c.room, c.own), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network, a, b, got := runPairWithSizes(t, c.own, c.own)
-				time.Sleep(2 * sizeWindow)
+				time.Sleep(2 * receivedSizeWindow)
 				if n := int(a.datagramSize.Load()); n != c.own {
 					t.Fatalf("datagrams of %d bytes, want %d", n, c.own)
 				}
@@ -172,7 +172,7 @@ func TestDatagramsShrinkAfterEMSGSIZE(t *testing.T) {
 // overIPv6 is a Node with the header size of IPv6.
 type overIPv6 struct{ *peertest.Node }
 
-func (overIPv6) Headers() int { return ipv6UDPHeaders }
+func (overIPv6) Headers() int { return ipv6UDPHeaderSize }
 
 // With the default size, a link with an MTU of 1,500 refuses no datagram of either family.
 func TestDefaultDatagramSizeFitsMTU1500(t *testing.T) {
@@ -207,7 +207,7 @@ func TestDefaultDatagramSizeFitsMTU1500(t *testing.T) {
 func TestSendIsSafeWhileDatagramSizeChanges(t *testing.T) {
 	kr := parseKeys(t, keyA)
 	s, _ := newTestSessionWithSize(t, kr, "d1", discardTransport{}, 8972)
-	sealer := seal.NewSealer(kr, purposeDatagram)
+	sealer := seal.NewSealer(kr, sealPurposeDatagram)
 	recs := make([]conntable.Record, 4000)
 	for i := range recs {
 		recs[i] = freshRecord(s)
@@ -225,10 +225,10 @@ func TestSendIsSafeWhileDatagramSizeChanges(t *testing.T) {
 			return
 		default:
 		}
-		hb := heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion}
-		hb.paths = []pathReport{{node: s.self, size: uint16(1000 * (i % 9))}}
+		hb := heartbeat{incarnation: 9, lowestResendableSeq: 1, clock: 1, tcpPort: 8849, name: "d2", version: protocolVersion}
+		hb.pathReports = []pathReport{{node: s.ownID, largestDatagram: uint16(1000 * (i % 9))}}
 		d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeIDOf("d2")))
-		s.receive(d, senderAddr, true)
+		s.handleDatagram(d, senderAddr, true)
 		s.mu.Lock()
 		// The peer's size reports count at once.
 		s.peers[conntable.NodeIDOf("d2")].firstHeardAt = time.Time{}

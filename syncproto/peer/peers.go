@@ -15,41 +15,42 @@ import (
 type peerState struct {
 	node        conntable.NodeID
 	name        string
-	boot        seal.BootID
+	bootID      seal.BootID
 	incarnation uint64
 	// addr is the source of the peer's datagrams.
 	addr netip.AddrPort
-	// port is the peer's TCP port.
-	port        uint16
+	// tcpPort is the peer's TCP port.
+	tcpPort     uint16
 	lastHeardAt time.Time
 	// firstHeardAt is when this run of the peer was first heard.
 	firstHeardAt time.Time
 	path         peerPath
-	// conflictAt and conflictAddr record when and from where another node last used the peer's
-	// name.
-	conflictAt   time.Time
-	conflictAddr netip.AddrPort
-	synced       bool
-	connections  uint32
+	// nameConflictAt and nameConflictAddr record when and from where another node last used
+	// the peer's name.
+	nameConflictAt   time.Time
+	nameConflictAddr netip.AddrPort
+	synced           bool
+	connections      uint32
 	// version is the highest protocol version that the peer understands.
 	version uint8
-	// streams is the number of streams that the peer is serving.
-	streams uint8
-	// rate is the number of records that the peer announces in a second.
-	rate uint32
+	// streamsServed is the number of streams that the peer is serving.
+	streamsServed uint8
+	// recordsPerSecond is the number of records that the peer announces in a second.
+	recordsPerSecond uint32
 	// verified is set once this run of the peer has shown that it is no replay.
 	verified bool
-	// pendingQuestion is the ID of the peer's unanswered question, or 0.
-	pendingQuestion uint64
-	// questionSeq was the peer's highest sequence number when it asked. The question is
-	// answered once all datagrams up to that one are delivered.
-	questionSeq uint64
+	// pendingQuestionID is the number that the peer's heartbeats ask us to echo, or 0 once we
+	// have.
+	pendingQuestionID uint64
+	// seqAtQuestion was the peer's highest sequence number when it sent pendingQuestionID. We
+	// echo the ID once all datagrams up to that one are delivered.
+	seqAtQuestion uint64
 	// receiptRequest is the peer's unanswered request for a receipt.
 	receiptRequest ReceiptRequest
 
 	gaps gapSet
-	// lowestSeq is the lowest sequence number that the peer can resend.
-	lowestSeq uint64
+	// lowestResendableSeq is the lowest sequence number that the peer can resend.
+	lowestResendableSeq uint64
 	// gapSince is when the present gaps began. It is zero if there are none.
 	gapSince time.Time
 	// nextNACKAt is when the missing datagrams are next requested.
@@ -57,24 +58,25 @@ type peerState struct {
 	// nackInterval is the pause after the next NACK. It doubles with each one.
 	nackInterval time.Duration
 
-	pull  peerPull
-	table tableState
-	offer offerState
+	pull          peerPull
+	tableCopy     tableCopyState
+	announceOffer announceOffer
 
-	received, lost, repaired, restarts uint64
-	// pulled counts the records received by full pulls.
-	pulled uint64
+	recordsReceived, datagramsLost, datagramsRecovered, restarts uint64
+	// recordsPulled counts the records received by full pulls.
+	recordsPulled uint64
 
 	digests digestHistory
 	// digestsEqual is the result of the last comparison, at comparedHorizon. It is nil before
 	// the first one.
 	digestsEqual    *bool
 	comparedHorizon uint64
-	// mismatches counts the consecutive comparisons that found a difference.
-	mismatches int
-	// yieldedMismatches is how many of the mismatches do not count, because the peer was to
-	// repair its table first.
-	yieldedMismatches int
+	// digestMismatches counts the consecutive comparisons in which the peer's digest differed
+	// from ours.
+	digestMismatches int
+	// excusedMismatches is how many of digestMismatches do not count towards a repair by this
+	// node, because the peer was expected to fetch from us first.
+	excusedMismatches int
 
 	services peerServices
 
@@ -95,59 +97,62 @@ func (p *peerState) stateName(now time.Time) string {
 	return "up"
 }
 
-// beginRun resets p for a new run of the peer.
-func (p *peerState) beginRun(boot seal.BootID, hb *heartbeat, now time.Time) {
-	p.boot, p.incarnation = boot, hb.incarnation
-	p.firstHeardAt, p.path.lastMulticastAt, p.offer, p.verified = now, now, offerUnknown, false
+// resetForNewRun resets p for a new run of the peer.
+func (p *peerState) resetForNewRun(boot seal.BootID, hb *heartbeat, now time.Time) {
+	p.bootID, p.incarnation = boot, hb.incarnation
+	p.firstHeardAt, p.path.lastMulticastAt, p.announceOffer, p.verified = now, now, announceOfferUnknown, false
 	p.gaps.reset(hb.highestSeq)
 	p.gapSince = time.Time{}
 	p.pull.restart(now)
-	p.digests, p.digestsEqual, p.comparedHorizon, p.mismatches, p.yieldedMismatches = digestHistory{}, nil, 0, 0, 0
+	p.digests, p.digestsEqual, p.comparedHorizon, p.digestMismatches, p.excusedMismatches = digestHistory{}, nil, 0, 0, 0
 	p.repair.notBefore, p.repair.backoff, p.repair.done = time.Time{}, 0, false
-	p.services = peerServices{fetching: p.services.fetching, list: p.services.list}
+	p.services = peerServices{isFetching: p.services.isFetching, list: p.services.list}
 }
 
-// skipPullIfOfferedLocked skips the full pull from a peer that has just started. A synced node
-// already has the peer's earlier records, and the peer will announce its found
-// entries. Datagrams sent before we first heard it are requested by NACK.
+// skipPullIfOfferedLocked skips the full pull from a peer that has just started, if it offers
+// to announce the entries that it found in its kernel. A synced node already has the peer's
+// earlier records. Datagrams sent before we first heard the peer are requested by NACK.
 func (s *Session) skipPullIfOfferedLocked(p *peerState, hb *heartbeat) {
-	offers := hb.flags&flagAnnouncesFound != 0
+	offers := hb.flags&flagAnnouncesKernelEntries != 0
 	switch {
-	case p.offer == offerNone:
-	case p.offer == offerUnknown:
-		p.offer = offerNone
+	case p.announceOffer == announceOfferNone:
+	case p.announceOffer == announceOfferUnknown:
+		p.announceOffer = announceOfferNone
 		if offers && !p.synced && s.synced.Load() {
-			p.offer = offerPending
-			p.pull.transition(cancelPull)
+			p.announceOffer = announceOfferPending
+			p.pull.transition(eventPullCancelled)
 			p.gaps.reset(0)
 		}
-	// The peer has withdrawn its offer to announce them.
+	// The peer no longer offers to announce the entries from its kernel, so its table must be
+	// pulled after all.
 	case !offers:
-		p.offer = offerNone
-		p.pull.transition(wantPull)
-	// The peer has announced its found entries.
+		p.announceOffer = announceOfferNone
+		p.pull.transition(eventPullNeeded)
+	// The peer is synced, so it has announced the entries from its kernel.
 	case p.synced:
-		p.offer, p.pull.done = offerNone, true
+		p.announceOffer, p.pull.done = announceOfferNone, true
 	}
 }
 
-// isTrusted reports whether p counts as a real peer. A joiner has no replay windows yet, so it
-// challenges its peers. After trustUnverifiedFor it trusts only those that have answered a
-// question of this run, or have sent a stream frame.
+// isTrusted reports whether p counts as a real peer, and not as a possible replay. A starting
+// node cannot recognise replays yet, so it challenges its peers. After trustUnverifiedFor it
+// trusts only those that have echoed one of its question IDs, or have sent it a frame over
+// TCP.
 func (s *Session) isTrusted(p *peerState, now time.Time) bool {
 	return p.verified || now.Sub(s.startedAt) < trustUnverifiedFor
 }
 
-// needsTableOf reports whether a joiner needs the table that p claims to have.
+// needsTableOf reports whether this node, while it joins, needs p's table: p is trusted, up
+// and synced, or mustWaitFor holds.
 func (s *Session) needsTableOf(p *peerState, now time.Time) bool {
 	return s.isTrusted(p, now) && p.isUp(now) && p.synced || s.mustWaitFor(p, now)
 }
 
-// mustWaitFor reports whether a joiner must wait for p's table, even if p is silent, or
-// has restarted and is not synced yet. A silent peer that still serves our pull is
-// not dead.
+// mustWaitFor reports whether a joining node must wait for p's table, even if p is silent, or
+// has restarted and is not synced yet. A peer without heartbeats is not dead while it still
+// serves our pull.
 func (s *Session) mustWaitFor(p *peerState, now time.Time) bool {
-	if !s.isTrusted(p, now) || p.table != tableNeeded || p.pull.done && p.synced {
+	if !s.isTrusted(p, now) || p.tableCopy != peerTableNeeded || p.pull.done && p.synced {
 		return false
 	}
 	return p.pull.isRunning() || now.Sub(p.lastHeardAt) < silentPeerWait && (p.synced || now.Sub(s.startedAt) < maxJoinWait)
@@ -158,24 +163,25 @@ func (p *peerState) noteGap(lost uint64, now time.Time) {
 	if lost == 0 {
 		return
 	}
-	p.lost += lost
+	p.datagramsLost += lost
 	if p.gapSince.IsZero() {
 		p.gapSince = now
 	}
 	p.nackInterval = minNACKInterval
 	// Do not postpone a NACK that is already scheduled.
 	p.nextNACKAt = earlier(p.nextNACKAt, now.Add(firstNACKDelay))
-	if p.gaps.hasTooMany() {
-		p.gaps.dropUpTo(p.gaps.next - 1)
+	if p.gaps.hasTooManyGaps() {
+		p.gaps.forgetGapsUpTo(p.gaps.nextSeq - 1)
 		p.clearGapTimersIfComplete()
-		p.pull.transition(wantPull)
-		p.pull.partial = p.pull.isRunning() || p.pull.canResume()
+		p.pull.transition(eventPullNeeded)
+		p.pull.isPartial = p.pull.isRunning() || p.pull.canResume()
 	}
 }
 
-// clearGapTimersIfComplete stops the NACKs and the lag if no datagram is missing any more.
+// clearGapTimersIfComplete cancels the next NACK, and resets the lag that the status shows, if
+// no datagram is missing any more.
 func (p *peerState) clearGapTimersIfComplete() {
-	if len(p.gaps.spans) == 0 {
+	if len(p.gaps.missing) == 0 {
 		p.gapSince, p.nextNACKAt = time.Time{}, time.Time{}
 	}
 }
@@ -220,7 +226,7 @@ type PeerStatus struct {
 	Restarts uint64 `json:"restarts"`
 	// Repairs counts the times that slices were fetched because the digests differed.
 	Repairs uint64 `json:"repairs"`
-	// Mended counts the records that those repairs fetched.
+	// Mended counts the records that were fetched because the digests differed.
 	Mended uint64 `json:"mended"`
 	Error  string `json:"error,omitempty"`
 	// Drift describes how the peer's services differ from ours. It is empty unless the
@@ -231,12 +237,12 @@ type PeerStatus struct {
 func (p *peerState) status(now time.Time) PeerStatus {
 	st := PeerStatus{
 		Name: p.name, Addr: p.addr.String(), State: p.stateName(now),
-		Received: p.received, Lost: p.lost, Repaired: p.repaired,
-		HeardMS: milliseconds(now.Sub(p.lastHeardAt)), Synced: p.synced, Connections: p.connections, Version: p.version, Path: "group", Datagram: p.path.pathReport.size,
-		Pulled: p.pulled, PullDone: p.pull.records, PullTotal: p.pull.total, Restarts: p.restarts, DigestEqual: p.digestsEqual,
-		Repairs: p.repair.count, Mended: p.repair.records,
+		Received: p.recordsReceived, Lost: p.datagramsLost, Repaired: p.datagramsRecovered,
+		HeardMS: milliseconds(now.Sub(p.lastHeardAt)), Synced: p.synced, Connections: p.connections, Version: p.version, Path: "group", Datagram: p.path.pathReport.largestDatagram,
+		Pulled: p.recordsPulled, PullDone: p.pull.receivedRecords, PullTotal: p.pull.expectedRecords, Restarts: p.restarts, DigestEqual: p.digestsEqual,
+		Repairs: p.repair.attempts, Mended: p.repair.recordsFetched,
 	}
-	for _, g := range p.gaps.spans {
+	for _, g := range p.gaps.missing {
 		st.Missing += g.to - g.from + 1
 	}
 	if !p.gapSince.IsZero() {
@@ -245,9 +251,9 @@ func (p *peerState) status(now time.Time) PeerStatus {
 	if p.path.hasReport && p.path.needsUnicast {
 		st.Path = "alone"
 	}
-	st.Drift = p.services.drift
-	if p.pull.err != nil {
-		st.Error = p.pull.err.Error()
+	st.Drift = p.services.differences
+	if p.pull.lastErr != nil {
+		st.Error = p.pull.lastErr.Error()
 	}
 	return st
 }

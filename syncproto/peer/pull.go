@@ -15,42 +15,43 @@ import (
 	"saru/internal/seal"
 )
 
-// A pullTarget is a copy of what a stream needs to know of its peer, for use without the lock.
+// A pullTarget identifies the peer that a TCP stream fetches from. It is a copy of fields of
+// the peerState, so that the stream needs no lock.
 type pullTarget struct {
 	// peer may be dereferenced only under Session.mu.
-	peer *peerState
-	boot seal.BootID
-	name string
-	addr netip.AddrPort
-	port uint16
+	peer    *peerState
+	bootID  seal.BootID
+	name    string
+	addr    netip.AddrPort
+	tcpPort uint16
 }
 
 func (p *peerState) pullTarget() pullTarget {
-	return pullTarget{p, p.boot, p.name, p.addr, p.port}
+	return pullTarget{p, p.bootID, p.name, p.addr, p.tcpPort}
 }
 
 // bulkFrameSize is the size up to which a frame of records is filled, in bytes.
 const bulkFrameSize = 32 << 10
 
-var errEarlyEnd = errors.New("the peer ended the stream too early")
+var errStreamEndedEarly = errors.New("the peer ended the stream too early")
 
-// A timedConn buffers reads. It limits each read and write to frameTimeout.
-type timedConn struct {
+// A deadlineConn buffers reads. It limits each read and write to frameTimeout.
+type deadlineConn struct {
 	net.Conn
 	r *bufio.Reader
 	// finalDeadline, unless zero, limits all reads and writes together.
 	finalDeadline time.Time
 }
 
-func newTimedConn(c net.Conn) *timedConn {
-	return &timedConn{Conn: c, r: bufio.NewReaderSize(c, seal.MaxFrame)}
+func newDeadlineConn(c net.Conn) *deadlineConn {
+	return &deadlineConn{Conn: c, r: bufio.NewReaderSize(c, seal.MaxFrame)}
 }
 
-func (c *timedConn) deadline() time.Time {
+func (c *deadlineConn) deadline() time.Time {
 	return earlier(time.Now().Add(frameTimeout), c.finalDeadline)
 }
 
-func (c *timedConn) Read(p []byte) (int, error) {
+func (c *deadlineConn) Read(p []byte) (int, error) {
 	if c.r.Buffered() == 0 {
 		if err := c.SetReadDeadline(c.deadline()); err != nil {
 			return 0, err
@@ -59,26 +60,29 @@ func (c *timedConn) Read(p []byte) (int, error) {
 	return c.r.Read(p)
 }
 
-func (c *timedConn) Write(p []byte) (int, error) {
+func (c *deadlineConn) Write(p []byte) (int, error) {
 	if err := c.SetWriteDeadline(c.deadline()); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(p)
 }
 
-// A pullProgress is the progress of a full pull. A broken stream resumes at its last
-// mark, unless the peer has restarted.
+// A pullProgress records how far the transfer of a peer's table has come. The peer sends its
+// cursor from time to time. A broken transfer resumes at the last cursor, unless the peer has
+// restarted.
 type pullProgress struct {
-	// highestSeq is the sequence number up to which the pull covers the peer's datagrams.
+	// highestSeq is the peer's highest sequence number when the pull began. The pulled table
+	// makes up for all lost datagrams up to it.
 	highestSeq uint64
-	// total is the number of connections that the peer had at the beginning.
-	total uint32
-	// records counts the records received so far.
-	records uint64
-	// mark is the peer's cursor at which to resume. It is nil at the beginning.
-	mark []byte
-	// recordsAtMark counts the records received up to mark.
-	recordsAtMark uint64
+	// expectedRecords is the number of connections that the peer had at the beginning.
+	expectedRecords uint32
+	// receivedRecords counts the records received so far.
+	receivedRecords uint64
+	// resumeCursor is the last position in its table that the peer sent. It is nil at the
+	// beginning.
+	resumeCursor []byte
+	// recordsAtCursor counts the records received up to resumeCursor.
+	recordsAtCursor uint64
 }
 
 // pull sends request to the peer, delivers the records of the reply, and tracks its
@@ -102,13 +106,13 @@ func (s *Session) pull(ctx context.Context, t pullTarget, request []byte, st *pu
 func (s *Session) dial(ctx context.Context, t pullTarget) (net.Conn, *seal.Stream, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, frameTimeout)
 	defer cancel()
-	conn, err := s.cfg.Transport.Dial(dialCtx, netip.AddrPortFrom(t.addr.Addr(), t.port))
+	conn, err := s.cfg.Transport.Dial(dialCtx, netip.AddrPortFrom(t.addr.Addr(), t.tcpPort))
 	if err != nil {
 		return nil, nil, fmt.Errorf("connect: %w", err)
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	stream, err := seal.Client(newTimedConn(conn), s.keys.Load(), purposeBulk)
+	stream, err := seal.Client(newDeadlineConn(conn), s.streamKeys.Load(), sealPurposeStream)
 	if err != nil {
 		conn.Close()
 		return nil, nil, err
@@ -116,30 +120,31 @@ func (s *Session) dial(ctx context.Context, t pullTarget) (net.Conn, *seal.Strea
 	return conn, stream, nil
 }
 
-// appendPull appends a stream's first frame, which requests the whole table or the
+// appendPullRequest appends a stream's first frame, which requests the whole table or the
 // part after mark.
-func appendPull(b []byte, self conntable.NodeID, name string, mark []byte) []byte {
-	b = appendHeader(b, typePull, self)
+func appendPullRequest(b []byte, self conntable.NodeID, name string, mark []byte) []byte {
+	b = appendHeader(b, typePullRequest, self)
 	b = append(append(b, byte(len(name))), name...)
 	return append(b, mark...)
 }
 
-// A bulkReader reads the answer to one request.
+// A bulkReader reads the frames of records with which a peer answers a pull or a repair over
+// TCP.
 type bulkReader struct {
-	session  *Session
-	target   pullTarget
-	progress *pullProgress
-	begun    bool
-	received uint64
-	decoder  decoder
-	buffer   deliveryBuffer
+	session         *Session
+	target          pullTarget
+	progress        *pullProgress
+	sawBeginFrame   bool
+	recordsReceived uint64
+	decoder         decoder
+	buffer          deliveryBuffer
 }
 
 func (r *bulkReader) read(stream *seal.Stream) error {
 	for {
 		frame, err := stream.Read()
 		if errors.Is(err, io.EOF) {
-			err = errEarlyEnd
+			err = errStreamEndedEarly
 		}
 		if err != nil {
 			return err
@@ -149,9 +154,9 @@ func (r *bulkReader) read(stream *seal.Stream) error {
 		if err != nil {
 			return err
 		}
-		if h.typ == typeEnd && r.begun {
-			if sent := c.Uint64(); c.Failed() || sent != r.received {
-				return fmt.Errorf("the peer says it sent %d records, %d came", sent, r.received)
+		if h.typ == typeStreamEnd && r.sawBeginFrame {
+			if sent := c.Uint64(); c.Failed() || sent != r.recordsReceived {
+				return fmt.Errorf("the peer says it sent %d records, %d came", sent, r.recordsReceived)
 			}
 			return nil
 		}
@@ -163,16 +168,16 @@ func (r *bulkReader) read(stream *seal.Stream) error {
 
 func (r *bulkReader) readFrame(h *header, c *reader) error {
 	switch {
-	case h.typ == typeBegin && !r.begun:
-		r.begun = true
+	case h.typ == typeBulkBegin && !r.sawBeginFrame:
+		r.sawBeginFrame = true
 		r.readBegin(c)
-	case h.typ == typeBulk && r.begun:
+	case h.typ == typeBulkRecords && r.sawBeginFrame:
 		if err := r.readRecords(h, c); err != nil {
 			return err
 		}
-	case h.typ == typeMark && r.begun:
+	case h.typ == typeResumeCursor && r.sawBeginFrame:
 		if mark := c.Bytes(conntable.CursorSize); !c.Failed() {
-			r.progress.mark, r.progress.recordsAtMark = append(r.progress.mark[:0], mark...), r.progress.records
+			r.progress.resumeCursor, r.progress.recordsAtCursor = append(r.progress.resumeCursor[:0], mark...), r.progress.receivedRecords
 		}
 	default:
 		return errMalformed
@@ -189,8 +194,8 @@ func (r *bulkReader) readFrame(h *header, c *reader) error {
 func (r *bulkReader) readBegin(c *reader) {
 	highest, clock, total := c.Uint64(), c.Uint64(), c.Uint32()
 	r.session.cfg.Clock.Observe(clock)
-	if r.progress.mark == nil {
-		r.progress.highestSeq, r.progress.total = highest, total
+	if r.progress.resumeCursor == nil {
+		r.progress.highestSeq, r.progress.expectedRecords = highest, total
 	}
 }
 
@@ -203,19 +208,20 @@ func (r *bulkReader) readRecords(h *header, c *reader) error {
 	m := recordContext{clock: clock, sender: h.node}
 	defer r.buffer.flush()
 	return r.decoder.decodeRecords(c.Rest(), &m, func(rec *conntable.Record) {
-		r.received++
-		r.progress.records++
+		r.recordsReceived++
+		r.progress.receivedRecords++
 		r.buffer.add(rec)
 	})
 }
 
-// notePullProgress publishes a pull's progress, and marks the peer as verified.
+// notePullProgress copies a pull's progress to the peer's status. It also marks the peer as
+// verified, because a frame over TCP cannot be a replay.
 func (s *Session) notePullProgress(t pullTarget, st *pullProgress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := t.peer
-	p.verified = p.verified || p.boot == t.boot
-	p.pull.total, p.pull.records = st.total, st.records
+	p.verified = p.verified || p.bootID == t.bootID
+	p.pull.expectedRecords, p.pull.receivedRecords = st.expectedRecords, st.receivedRecords
 }
 
 // PullAll begins to pull everything again from all peers that are up.
@@ -231,18 +237,18 @@ func (s *Session) requestFullPulls() map[*peerState]seal.BootID {
 	asked := map[*peerState]seal.BootID{}
 	for _, p := range s.peers {
 		if p.isUp(now) {
-			asked[p] = p.boot
+			asked[p] = p.bootID
 			p.pull.restart(now)
-			if p.table == tableCopied {
-				p.table = tableNeeded
+			if p.tableCopy == peerTableCopied {
+				p.tableCopy = peerTableNeeded
 			}
 		}
 	}
 	return asked
 }
 
-// Resync pulls everything again from all peers that are up, and waits for the
-// end. It returns how many peers were asked.
+// Resync pulls the whole table again from all peers that are up, and waits until these pulls
+// have ended. It returns how many peers were asked.
 func (s *Session) Resync(ctx context.Context) (int, error) {
 	asked := s.requestFullPulls()
 	for {
@@ -250,9 +256,9 @@ func (s *Session) Resync(ctx context.Context) (int, error) {
 		changed, busy := s.pullEnded, false
 		var failed error
 		for p, boot := range asked {
-			if p.boot == boot && !p.pull.done && p.isUp(time.Now()) {
+			if p.bootID == boot && !p.pull.done && p.isUp(time.Now()) {
 				busy = true
-				failed = cmp.Or(failed, p.pull.err)
+				failed = cmp.Or(failed, p.pull.lastErr)
 			}
 		}
 		s.mu.Unlock()
@@ -263,7 +269,8 @@ func (s *Session) Resync(ctx context.Context) (int, error) {
 		case <-ctx.Done():
 			return len(asked), cmp.Or(failed, ctx.Err())
 		case <-changed:
-		// A peer may have fallen silent.
+		// Check again without a signal, because a peer that has fallen silent is no longer
+		// waited for.
 		case <-time.After(peerTimeout):
 		}
 	}

@@ -30,26 +30,26 @@ func TestNewGapsDoNotPostponeNACK(t *testing.T) {
 
 // A pull that runs or will be resumed when gaps are abandoned may already have passed their
 // records. A pull that begins later has not.
-func TestAbandonedGapsMakeRunningPullPartial(t *testing.T) {
+func TestDatagramsGivenUpDuringPullRequireAnotherPull(t *testing.T) {
 	for name, c := range map[string]struct {
 		p    peerState
 		want bool
 	}{
 		"no pull":                     {peerState{}, false},
 		"a pull under way":            {peerState{pull: peerPull{state: pullRunning}}, true},
-		"a pull that broke":           {peerState{pull: peerPull{progress: pullProgress{mark: []byte{1}}}}, true},
+		"a pull that broke":           {peerState{pull: peerPull{progress: pullProgress{resumeCursor: []byte{1}}}}, true},
 		"a pull that is to begin yet": {peerState{pull: peerPull{state: pullDue}}, false},
 	} {
 		p := c.p
-		for i := range uint64(maxSpans + 1) {
-			if p.pull.partial {
+		for i := range uint64(maxGapsPerPeer + 1) {
+			if p.pull.isPartial {
 				t.Fatalf("%s: lacks something after %d gaps", name, i)
 			}
 			p.gaps.noteReceived(2*i + 1)
 			p.noteGap(1, time.Now())
 		}
-		if !p.pull.isDue() || p.pull.partial != c.want || len(p.gaps.spans) != 0 {
-			t.Errorf("%s: pull wanted %v, lacking %v, %d gaps; want a pull, %v and none", name, p.pull.isDue(), p.pull.partial, len(p.gaps.spans), c.want)
+		if !p.pull.isDue() || p.pull.isPartial != c.want || len(p.gaps.missing) != 0 {
+			t.Errorf("%s: pull wanted %v, lacking %v, %d gaps; want a pull, %v and none", name, p.pull.isDue(), p.pull.isPartial, len(p.gaps.missing), c.want)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func TestPartialPullIsRepeated(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			if q := b.peers[a.self]; q != nil {
+			if q := b.peers[a.ownID]; q != nil {
 				p = *q
 			}
 			return p
@@ -76,7 +76,7 @@ func TestPartialPullIsRepeated(t *testing.T) {
 		for of().pull.state != pullRunning {
 		}
 		b.mu.Lock()
-		b.peers[a.self].pull.partial = true
+		b.peers[a.ownID].pull.isPartial = true
 		b.mu.Unlock()
 		for of().pull.lastSuccessAt.IsZero() {
 		}
@@ -96,14 +96,14 @@ func TestPartialPullIsRepeated(t *testing.T) {
 func TestEqualDigestsResetRepairBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
-		p := &peerState{repair: peerRepair{backoff: maxRepairInterval, notBefore: time.Now().Add(maxRepairInterval)}, mismatches: mismatchesBeforeRepair}
+		p := &peerState{repair: peerRepair{backoff: maxRepairInterval, notBefore: time.Now().Add(maxRepairInterval)}, digestMismatches: mismatchesBeforeRepair}
 		s.peers[conntable.NodeIDOf("d2")] = p
 		p.digests.set(1, 7)
 		s.mu.Lock()
-		s.digests.set(1, 7)
+		s.ownDigestSums.set(1, 7)
 		s.compareDigestsLocked(p)
 		s.mu.Unlock()
-		if p.digestsEqual == nil || !*p.digestsEqual || p.mismatches != 0 {
+		if p.digestsEqual == nil || !*p.digestsEqual || p.digestMismatches != 0 {
 			t.Fatalf("tables of one digest differ: %+v", p)
 		}
 		if wait := time.Until(p.repair.notBefore); wait > minRepairInterval || p.repair.backoff != 0 {
@@ -114,7 +114,7 @@ func TestEqualDigestsResetRepairBackoff(t *testing.T) {
 
 // A synced node does not pull from a restarted peer that offers to announce its found entries.
 // It pulls from a peer that makes no such offer.
-func TestPullIsSkippedIfPeerAnnouncesFoundEntries(t *testing.T) {
+func TestPullIsSkippedIfPeerAnnouncesItsKernelEntries(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		// synced is the state of the local node.
@@ -126,14 +126,14 @@ func TestPullIsSkippedIfPeerAnnouncesFoundEntries(t *testing.T) {
 		want    bool
 		missing uint64
 	}{
-		{"it offers", true, []uint16{flagAnnouncesFound}, 0, false, 0},
-		{"and keeps it", true, []uint16{flagAnnouncesFound, flagAnnouncesFound | flagSynced, flagSynced}, 0, false, 0},
-		{"and has sent some", true, []uint16{flagAnnouncesFound}, 3, false, 3},
-		{"it sent more than it can send again", true, []uint16{flagAnnouncesFound}, 9000, true, 9000},
-		{"it does not keep it", true, []uint16{flagAnnouncesFound, 0}, 0, true, 0},
+		{"it offers", true, []uint16{flagAnnouncesKernelEntries}, 0, false, 0},
+		{"and keeps it", true, []uint16{flagAnnouncesKernelEntries, flagAnnouncesKernelEntries | flagSynced, flagSynced}, 0, false, 0},
+		{"and has sent some", true, []uint16{flagAnnouncesKernelEntries}, 3, false, 3},
+		{"it sent more than it can send again", true, []uint16{flagAnnouncesKernelEntries}, 9000, true, 9000},
+		{"it does not keep it", true, []uint16{flagAnnouncesKernelEntries, 0}, 0, true, 0},
 		{"it makes no offer", true, []uint16{0}, 3, true, 0},
-		{"it was synced before it was heard", true, []uint16{flagAnnouncesFound | flagSynced}, 3, true, 0},
-		{"this node is not synced", false, []uint16{flagAnnouncesFound}, 3, true, 0},
+		{"it was synced before it was heard", true, []uint16{flagAnnouncesKernelEntries | flagSynced}, 3, true, 0},
+		{"this node is not synced", false, []uint16{flagAnnouncesKernelEntries}, 3, true, 0},
 	} {
 		s, _ := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
 		s.SetSynced(c.synced)
@@ -143,8 +143,8 @@ func TestPullIsSkippedIfPeerAnnouncesFoundEntries(t *testing.T) {
 			boot := seal.BootID{byte(life + 1)}
 			for _, flags := range c.flags {
 				hb := heartbeat{
-					incarnation: uint64(life + 1), highestSeq: c.highest, lowestSeq: max(c.highest, 4096) - 4095, clock: 1,
-					flags: flags, port: 8849, name: "d2", version: protocolVersion,
+					incarnation: uint64(life + 1), highestSeq: c.highest, lowestResendableSeq: max(c.highest, 4096) - 4095, clock: 1,
+					flags: flags, tcpPort: 8849, name: "d2", version: protocolVersion,
 				}
 				b := hb.append(nil, node)
 				s.onHeartbeat(node, boot, senderAddr, newReader(b[headerSize:]))

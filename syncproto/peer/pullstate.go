@@ -11,52 +11,56 @@ import "time"
 //	     │ ▲               ▲  │ ▲                  │ ▲
 //	want │ │ cancel  start │  │ │             want │ │ cancel
 //	     ▼ │  ┌────────────┘  ▼ │                  ▼ │
-//	     due ─┘◄── end ──── runningDue         obsoleteDue
+//	     due ─┘◄── end ──── runningThenDue     obsoleteThenDue
 //	      ▲                                         │
 //	      └───────────────── end ───────────────────┘
 //
-// A restart leads to due, or to obsoleteDue while a stream runs.
+// A restart leads to due, or to obsoleteThenDue while a stream runs.
 type pullState uint8
 
 const (
-	// In pullIdle datagrams keep the table up to date.
+	// In pullIdle no pull runs or is needed: the peer's datagrams keep the table up to date.
 	pullIdle pullState = iota
-	// In pullDue a pull waits for its time, or for a free slot.
+	// In pullDue a pull is needed. It waits for its backoff to end, or until fewer streams
+	// run.
 	pullDue
-	// In pullRunning a stream runs.
+	// In pullRunning a pull or a repair is reading from the peer.
 	pullRunning
-	// In pullRunningDue a stream runs, and a pull must follow it.
-	pullRunningDue
-	// In pullObsolete a stream runs that began before a restart, and will not count as a pull.
+	// In pullRunningThenDue a pull or a repair is reading from the peer, and another pull must
+	// follow it.
+	pullRunningThenDue
+	// In pullObsolete a stream still runs that began before the peer restarted or a resync was
+	// requested. It will not count as a pull.
 	pullObsolete
-	// In pullObsoleteDue an obsolete stream runs, and a pull must follow it.
-	pullObsoleteDue
+	// In pullObsoleteThenDue such an outdated stream still runs, and a new pull must follow
+	// it.
+	pullObsoleteThenDue
 )
 
 // A pullEvent changes a pullState.
 type pullEvent uint8
 
 const (
-	// wantPull happens when datagrams are lost for good, or a pull has failed.
-	wantPull pullEvent = iota
-	// cancelPull happens when the peer's table arrives in another way.
-	cancelPull
-	// restartPull happens when the peer has restarted, or a resync was requested.
-	restartPull
-	// startStream begins a pull in pullDue, and a repair in pullIdle.
-	startStream
-	endStream
+	// eventPullNeeded happens when datagrams are lost for good, or a pull has failed.
+	eventPullNeeded pullEvent = iota
+	// eventPullCancelled happens when the peer's table arrives in another way.
+	eventPullCancelled
+	// eventPullRestarted happens when the peer has restarted, or a resync was requested.
+	eventPullRestarted
+	// eventStreamStarted begins a pull in pullDue, and a repair in pullIdle.
+	eventStreamStarted
+	eventStreamEnded
 	numPullEvents
 )
 
 var pullTransitions = [...][numPullEvents]pullState{
 	// The columns are want, cancel, restart, start and end.
-	pullIdle:        {pullDue, pullIdle, pullDue, pullRunning, pullIdle},
-	pullDue:         {pullDue, pullIdle, pullDue, pullRunning, pullDue},
-	pullRunning:     {pullRunningDue, pullRunning, pullObsoleteDue, pullRunning, pullIdle},
-	pullRunningDue:  {pullRunningDue, pullRunning, pullObsoleteDue, pullRunningDue, pullDue},
-	pullObsolete:    {pullObsoleteDue, pullObsolete, pullObsoleteDue, pullObsolete, pullIdle},
-	pullObsoleteDue: {pullObsoleteDue, pullObsolete, pullObsoleteDue, pullObsoleteDue, pullDue},
+	pullIdle:            {pullDue, pullIdle, pullDue, pullRunning, pullIdle},
+	pullDue:             {pullDue, pullIdle, pullDue, pullRunning, pullDue},
+	pullRunning:         {pullRunningThenDue, pullRunning, pullObsoleteThenDue, pullRunning, pullIdle},
+	pullRunningThenDue:  {pullRunningThenDue, pullRunning, pullObsoleteThenDue, pullRunningThenDue, pullDue},
+	pullObsolete:        {pullObsoleteThenDue, pullObsolete, pullObsoleteThenDue, pullObsolete, pullIdle},
+	pullObsoleteThenDue: {pullObsoleteThenDue, pullObsolete, pullObsoleteThenDue, pullObsoleteThenDue, pullDue},
 }
 
 // A peerPull tracks the full pulls from one peer.
@@ -65,25 +69,25 @@ type peerPull struct {
 	state pullState
 	// progress is where a broken pull resumes.
 	progress pullProgress
-	// partial is set if gaps were abandoned since the pull began, so that another pull must
-	// follow.
-	partial bool
+	// isPartial is set if missing datagrams were given up as lost after the pull began. The
+	// pull may lack their records, so another must follow.
+	isPartial bool
 	// done is set once a pull from this run of the peer has completed, or was not needed.
 	done bool
 
 	notBefore time.Time
-	// failures counts the consecutive failed pulls.
-	failures int
-	err      error
+	// consecutiveFailures counts the consecutive failed pulls.
+	consecutiveFailures int
+	lastErr             error
 	// lastSuccessAt is when the last successful pull ended.
 	lastSuccessAt time.Time
-	// pause is the backoff after that pull.
-	pause time.Duration
+	// pauseAfterSuccess is the least time from lastSuccessAt to the next pull.
+	pauseAfterSuccess time.Duration
 
-	// total and records are for the status. They are the peer's connections when the last
-	// stream began, and the records that the stream has received.
-	total   uint32
-	records uint64
+	// expectedRecords and receivedRecords are for the status. They are the peer's connections
+	// when the last stream began, and the records that the stream has received.
+	expectedRecords uint32
+	receivedRecords uint64
 }
 
 // transition changes the state as pullTransitions prescribes.
@@ -94,53 +98,55 @@ func (p *peerPull) isRunning() bool  { return p.state >= pullRunning }
 func (p *peerPull) isObsolete() bool { return p.state >= pullObsolete }
 
 func (p *peerPull) isDue() bool {
-	return p.state == pullDue || p.state == pullRunningDue || p.state == pullObsoleteDue
+	return p.state == pullDue || p.state == pullRunningThenDue || p.state == pullObsoleteThenDue
 }
 
-// canResume reports whether a broken pull has left a mark to continue from.
-func (p *peerPull) canResume() bool { return p.progress.mark != nil }
+// canResume reports whether a broken pull has left a cursor to continue from.
+func (p *peerPull) canResume() bool { return p.progress.resumeCursor != nil }
 
 // restart requests a pull from the beginning, even if one is running.
 func (p *peerPull) restart(now time.Time) {
-	p.transition(restartPull)
-	p.progress, p.partial, p.done = pullProgress{}, false, false
-	p.notBefore, p.failures = now, 0
+	p.transition(eventPullRestarted)
+	p.progress, p.isPartial, p.done = pullProgress{}, false, false
+	p.notBefore, p.consecutiveFailures = now, 0
 }
 
-// backOff backs off between pulls. Otherwise a node that cannot keep up with a peer
-// would pull all the time.
+// backOff postpones the next pull after a successful one. The pause doubles while pulls follow
+// each other closely. Otherwise a node that cannot keep up with a peer would pull all the
+// time.
 func (p *peerPull) backOff(now time.Time) {
 	pause := time.Duration(0)
 	if now.Sub(p.lastSuccessAt) < pullPauseResetAfter {
-		pause = min(max(2*p.pause, minPullPause), maxPullPause)
+		pause = min(max(2*p.pauseAfterSuccess, minPauseBetweenPulls), maxPauseBetweenPulls)
 	}
-	p.lastSuccessAt, p.pause, p.notBefore = now, pause, now.Add(pause)
+	p.lastSuccessAt, p.pauseAfterSuccess, p.notBefore = now, pause, now.Add(pause)
 }
 
-// A tableState records whether a joiner still needs a peer's table. It outlasts the peer's
-// restarts, as the peer's kernel keeps the connections.
+// A tableCopyState records whether a joining node still needs a peer's table. It outlasts the
+// peer's restarts, as the peer's kernel keeps the connections.
 //
 //	unsynced ── peer is synced ──► needed ── pulled, or found equal ──► copied
 //	                                  ▲                                   │
 //	                                  └────────────── resync ─────────────┘
-type tableState uint8
+type tableCopyState uint8
 
 const (
-	tableUnsynced tableState = iota
-	tableNeeded
-	tableCopied
+	peerTableNotSynced tableCopyState = iota
+	peerTableNeeded
+	peerTableCopied
 )
 
-// An offerState follows a peer's offer to announce the entries that it found at its start
-// (Config.TellsFound). The offer saves a pull; see skipPullIfOfferedLocked.
+// An announceOffer is the state of a starting peer's offer to announce the entries that it
+// found in its kernel (Config.TellsFound). The offer saves a pull of its table; see
+// skipPullIfOfferedLocked.
 //
 //	unknown ── offered ───► pending ── kept or withdrawn ──► none
 //	   └───────── no offer, or of no use here ────────────────┘
-type offerState uint8
+type announceOffer uint8
 
 const (
-	offerNone offerState = iota
-	// offerUnknown lasts until the first heartbeat of a run is read.
-	offerUnknown
-	offerPending
+	announceOfferNone announceOffer = iota
+	// announceOfferUnknown lasts until the first heartbeat since the peer's start is read.
+	announceOfferUnknown
+	announceOfferPending
 )

@@ -20,8 +20,8 @@ import (
 
 // A ReceiptRequest is a peer's pending request for a receipt. SendReceipt answers it.
 type ReceiptRequest struct {
-	to       netip.AddrPort
-	boot     seal.BootID
+	replyTo  netip.AddrPort
+	bootID   seal.BootID
 	sequence uint64
 }
 
@@ -43,12 +43,12 @@ func parseReceipt(c *reader) (boot seal.BootID, sequence uint64, err error) {
 // sequence number to wait for, or 0 if nothing was sent yet.
 func (s *Session) RequestReceipts() uint64 {
 	s.ringMu.Lock()
-	highest := s.ring.highestSeq
+	highest := s.resendRing.highestSeq
 	s.ringMu.Unlock()
 	if highest == 0 {
 		return 0
 	}
-	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceiptRequest, s.self, s.sealer.BootID(), highest))
+	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceiptRequest, s.ownID, s.sealer.BootID(), highest))
 	s.broadcast([][]byte{d}, false)
 	return highest
 }
@@ -59,8 +59,8 @@ func (s *Session) ReceiptRequests() <-chan ReceiptRequest { return s.receiptRequ
 
 // SendReceipt answers a request for a receipt.
 func (s *Session) SendReceipt(r ReceiptRequest) {
-	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceipt, s.self, r.boot, r.sequence))
-	s.sendUnicast([][]byte{d}, r.to)
+	d, _ := s.sealer.Seal(nil, appendReceipt(nil, typeReceipt, s.ownID, r.bootID, r.sequence))
+	s.sendUnicast([][]byte{d}, r.replyTo)
 }
 
 func (s *Session) onReceiptRequest(node conntable.NodeID, from netip.AddrPort, c *reader) {
@@ -72,31 +72,32 @@ func (s *Session) onReceiptRequest(node conntable.NodeID, from netip.AddrPort, c
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[node]
-	if p == nil || p.boot != boot {
-		// No heartbeat of this run has come yet, so its gaps are unknown.
+	if p == nil || p.bootID != boot {
+		// No heartbeat has come since the peer's start, so it is unknown which of its
+		// datagrams are missing.
 		return
 	}
-	p.receiptRequest = ReceiptRequest{from, boot, max(sequence, p.receiptSequence())}
+	p.receiptRequest = ReceiptRequest{from, boot, max(sequence, p.requestedReceiptSeq())}
 	s.releaseReceiptRequestLocked(p)
 }
 
-func (p *peerState) receiptSequence() uint64 {
-	if p.receiptRequest.boot == p.boot {
+func (p *peerState) requestedReceiptSeq() uint64 {
+	if p.receiptRequest.bootID == p.bootID {
 		return p.receiptRequest.sequence
 	}
 	return 0
 }
 
-// releaseReceiptRequestLocked passes p's request to ReceiptRequests once its records are
-// delivered. It waits for a pending pull, because the gaps that a pull covers are no longer
-// tracked.
+// releaseReceiptRequestLocked passes p's request for a receipt to the channel ReceiptRequests,
+// once all records that it covers are delivered. It also waits while a pull is due or running,
+// because lost datagrams that a pull makes up for are no longer tracked.
 func (s *Session) releaseReceiptRequestLocked(p *peerState) {
-	if p.receiptRequest.sequence == 0 || p.receiptRequest.boot != p.boot || !p.pull.isIdle() || !p.gaps.hasAllUpTo(p.receiptRequest.sequence) {
+	if p.receiptRequest.sequence == 0 || p.receiptRequest.bootID != p.bootID || !p.pull.isIdle() || !p.gaps.hasAllUpTo(p.receiptRequest.sequence) {
 		return
 	}
 	select {
 	case s.receiptRequests <- p.receiptRequest:
-	// The asker will time out.
+	// The channel is full, so the request is dropped. The peer waits only for a bounded time.
 	default:
 	}
 	p.receiptRequest = ReceiptRequest{}

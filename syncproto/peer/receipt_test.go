@@ -61,12 +61,12 @@ func TestReceiptWaitsForRunningPull(t *testing.T) {
 }
 
 // A node sends no receipt for gaps that it has abandoned, until a pull has covered them.
-func TestReceiptWaitsForPullOfAbandonedGaps(t *testing.T) {
+func TestReceiptWaitsForPullThatReplacesLostDatagrams(t *testing.T) {
 	s := &Session{receiptRequests: make(chan ReceiptRequest, 1)}
 	boot := seal.BootID{1}
-	p := &peerState{boot: boot, receiptRequest: ReceiptRequest{boot: boot, sequence: 2*maxSpans + 2}}
+	p := &peerState{bootID: boot, receiptRequest: ReceiptRequest{bootID: boot, sequence: 2*maxGapsPerPeer + 2}}
 	p.gaps.reset(0)
-	for seq := uint64(2); seq <= 2*maxSpans+2; seq += 2 {
+	for seq := uint64(2); seq <= 2*maxGapsPerPeer+2; seq += 2 {
 		_, lost := p.gaps.noteReceived(seq)
 		p.noteGap(lost, time.Now())
 	}
@@ -77,7 +77,7 @@ func TestReceiptWaitsForPullOfAbandonedGaps(t *testing.T) {
 	if len(s.receiptRequests) > 0 {
 		t.Error("a receipt is given for datagrams that never came")
 	}
-	p.pull.transition(cancelPull)
+	p.pull.transition(eventPullCancelled)
 	s.releaseReceiptRequestLocked(p)
 	if len(s.receiptRequests) != 1 {
 		t.Error("and none when they were pulled")

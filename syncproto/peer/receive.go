@@ -8,12 +8,12 @@ import (
 	"saru/internal/seal"
 )
 
-// lateSlack is how far a record may be past its version plus timeout. It allows for
-// clock skew and transit time.
-const lateSlack = 10 * time.Second
+// lateRecordSlack is how long after its expiry (version plus timeout) a received record is
+// still accepted. It allows for clock skew and transit time.
+const lateRecordSlack = 10 * time.Second
 
-// receive handles one datagram from the network. Only one goroutine calls it.
-func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
+// handleDatagram handles one datagram from the network. Only one goroutine calls it.
+func (s *Session) handleDatagram(datagram []byte, from netip.AddrPort, group bool) {
 	plain, boot, _, err := s.opener.OpenFrom(s.plaintext[:0], datagram, from.Addr())
 	if err != nil {
 		s.drops.count(dropForSealError(err))
@@ -31,8 +31,8 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 		s.drops.count(DropVersion)
 	case err != nil:
 		s.drops.count(DropMalformed)
-	case h.node == s.self:
-		s.onOwnName(&h, from, &c)
+	case h.node == s.ownID:
+		s.onMessageWithOwnName(&h, from, &c)
 	case h.typ == typeRecords:
 		s.noteArrival(h.node, len(datagram), group, time.Now())
 		s.onRecords(&h, boot, &c)
@@ -41,7 +41,7 @@ func (s *Session) receive(datagram []byte, from netip.AddrPort, group bool) {
 		s.noteArrival(h.node, len(datagram), group, time.Now())
 	case h.typ == typeNACK:
 		s.onNACK(from, &c)
-	case h.typ == typeServices:
+	case h.typ == typeServicesDigest:
 		s.onServices(h.node, boot, &c)
 	case h.typ == typeReceiptRequest:
 		s.onReceiptRequest(h.node, from, &c)
@@ -64,25 +64,25 @@ func (s *Session) onRecords(h *header, boot seal.BootID, c *reader) {
 		return
 	}
 	s.cfg.Clock.Observe(head.clock)
-	s.arrivalClock = s.cfg.Clock.Now()
+	s.clockAtArrival = s.cfg.Clock.Now()
 	s.recordsAccepted = 0
-	m := recordContext{clock: head.clock, sender: h.node, age: head.age}
-	if err := s.decoder.decodeRecords(c.Rest(), &m, s.collectLive); err != nil {
+	m := recordContext{clock: head.clock, sender: h.node, messageAge: head.age}
+	if err := s.decoder.decodeRecords(c.Rest(), &m, s.bufferRecordFunc); err != nil {
 		s.drops.count(DropBadRecords)
 	}
-	s.liveRecords.flush()
-	s.countReceived(h.node, s.recordsAccepted)
+	s.datagramRecords.flush()
+	s.noteRecordsDelivered(h.node, s.recordsAccepted)
 }
 
-// collectLiveRecord collects one decoded record, unless it is late. s.collectLive holds it as
-// a method value, which is allocated once.
-func (s *Session) collectLiveRecord(r *conntable.Record) {
-	if r.Version.Clock >= conntable.LiveClock && s.arrivalClock > r.Version.Clock+uint64((r.Timeout+lateSlack)/time.Microsecond) {
+// bufferDatagramRecord adds one record of a received datagram to s.datagramRecords, unless it
+// has long expired. s.bufferRecordFunc holds this method as a value, which is allocated once.
+func (s *Session) bufferDatagramRecord(r *conntable.Record) {
+	if r.Version.Clock >= conntable.LiveClock && s.clockAtArrival > r.Version.Clock+uint64((r.Timeout+lateRecordSlack)/time.Microsecond) {
 		s.drops.count(DropLate)
 		return
 	}
 	s.recordsAccepted++
-	s.liveRecords.add(r)
+	s.datagramRecords.add(r)
 }
 
 // maxDeliveryBatch is the most records that one call of Config.Deliver gets.
@@ -117,18 +117,19 @@ func (s *Session) noteSequence(node conntable.NodeID, boot seal.BootID, head *re
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.peers[node]
-	if p == nil || p.boot != boot {
-		// The sender is unknown until its next heartbeat. Versions make a duplicate harmless.
+	if p == nil || p.bootID != boot {
+		// Sequence numbers are tracked only from the sender's first heartbeat on. Accept the
+		// datagram: if it is a duplicate, the records' versions make it harmless.
 		return true
 	}
 	now := time.Now()
-	before := p.gaps.next
+	before := p.gaps.nextSeq
 	wanted, lost := p.gaps.noteReceived(head.sequence)
 	if !wanted {
 		return false
 	}
 	if head.sequence < before {
-		p.repaired++
+		p.datagramsRecovered++
 		p.nackInterval = minNACKInterval
 		p.clearGapTimersIfComplete()
 	}
@@ -139,18 +140,18 @@ func (s *Session) noteSequence(node conntable.NodeID, boot seal.BootID, head *re
 	return true
 }
 
-func (s *Session) countReceived(node conntable.NodeID, n uint64) {
+func (s *Session) noteRecordsDelivered(node conntable.NodeID, n uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.peers[node]; p != nil {
-		p.received += n
+		p.recordsReceived += n
 		s.finishCatchUpsLocked(p)
 		s.releaseReceiptRequestLocked(p)
 	}
 }
 
 func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from netip.AddrPort, c *reader) {
-	hb := &s.heartbeat
+	hb := &s.receivedHeartbeat
 	name, err := hb.parse(c)
 	if err != nil {
 		s.drops.count(DropMalformed)
@@ -167,30 +168,30 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 	if !p.isUp(now) {
 		s.log.Info("peer heard", "peer", p.name, "addr", from)
 	}
-	p.addr, p.port, p.lastHeardAt = from, hb.port, now
-	p.synced, p.connections, p.lowestSeq = hb.flags&flagSynced != 0, hb.connections, hb.lowestSeq
-	if p.synced && p.table == tableUnsynced {
-		p.table = tableNeeded
+	p.addr, p.tcpPort, p.lastHeardAt = from, hb.tcpPort, now
+	p.synced, p.connections, p.lowestResendableSeq = hb.flags&flagSynced != 0, hb.connections, hb.lowestResendableSeq
+	if p.synced && p.tableCopy == peerTableNotSynced {
+		p.tableCopy = peerTableNeeded
 	}
-	p.version, p.streams, p.rate = hb.version, hb.streams, hb.rate
+	p.version, p.streamsServed, p.recordsPerSecond = hb.version, hb.streamsServed, hb.recordsPerSecond
 	s.skipPullIfOfferedLocked(p, hb)
 	s.notePathReportLocked(p, hb, now)
 	p.noteGap(p.gaps.noteSentUpTo(hb.highestSeq), now)
-	if len(p.gaps.spans) > 0 && p.gaps.spans[0].from < p.lowestSeq && !p.pull.isRunning() {
-		p.pull.transition(wantPull)
-		if p.pull.canResume() && p.gaps.spans[0].from > p.pull.progress.highestSeq {
-			p.pull.partial = true
+	if len(p.gaps.missing) > 0 && p.gaps.missing[0].from < p.lowestResendableSeq && !p.pull.isRunning() {
+		p.pull.transition(eventPullNeeded)
+		if p.pull.canResume() && p.gaps.missing[0].from > p.pull.progress.highestSeq {
+			p.pull.isPartial = true
 		}
 	}
 	s.noteAnswersLocked(p, hb)
-	if hb.horizon != 0 {
-		p.digests.set(hb.horizon, hb.digest)
+	if hb.digestHorizon != 0 {
+		p.digests.set(hb.digestHorizon, hb.digest)
 		s.compareDigestsLocked(p)
 	}
 	if hb.flags&flagWantsHeartbeat != 0 {
 		s.heartbeatRequested = true
-		if p.pendingQuestion != hb.question {
-			p.pendingQuestion, p.questionSeq = hb.question, hb.highestSeq
+		if p.pendingQuestionID != hb.questionID {
+			p.pendingQuestionID, p.seqAtQuestion = hb.questionID, hb.highestSeq
 		}
 	}
 	if s.heartbeatRequested || p.pull.isDue() || !p.nextNACKAt.IsZero() {
@@ -210,23 +211,24 @@ func (s *Session) findOrAddPeerLocked(node conntable.NodeID, boot seal.BootID, f
 		}
 		p = &peerState{node: node, name: string(name)}
 		s.peers[node] = p
-		p.beginRun(boot, hb, now)
+		p.resetForNewRun(boot, hb, now)
 	case p.name != string(name):
 		s.drops.count(DropNameClash)
 		return nil
-	case p.boot != boot:
+	case p.bootID != boot:
 		if hb.incarnation <= p.incarnation && now.Sub(p.lastHeardAt) < ignoreOldRunFor {
 			s.drops.count(DropOldBoot)
-			// The address differs, so this is not just a delayed datagram.
+			// The heartbeat comes from another address than the peer's. So it is no delayed
+			// datagram of an earlier run, but a second node with the same name.
 			if from != p.addr {
-				p.conflictAt, p.conflictAddr = now, from
+				p.nameConflictAt, p.nameConflictAddr = now, from
 			}
 			return nil
 		}
 		p.restarts++
 		s.failCatchUpsLocked(p)
 		s.log.Info("peer restarted", "peer", p.name)
-		p.beginRun(boot, hb, now)
+		p.resetForNewRun(boot, hb, now)
 	}
 	return p
 }

@@ -15,72 +15,76 @@ import (
 const (
 	// layoutIPv6 means that the addresses are IPv6.
 	layoutIPv6 = 1 << iota
-	// layoutFWMark means that the group has a fwmark.
-	layoutFWMark
+	// layoutHasFWMark means that the group has a fwmark.
+	layoutHasFWMark
 	// layoutDeleted means that the records are tombstones.
 	layoutDeleted
-	// layoutExtras means that each record has extras (extraSeq, extraPE, extraDest).
-	layoutExtras
-	// layoutNode means that each record names the node of its version.
-	layoutNode
-	// layoutRemaining means that each record has its remaining time.
-	layoutRemaining
-	// layoutClockOffset means that each record has its version as an offset from the message's
+	// layoutHasExtras means that each record has a byte of flags for rare fields, followed by
+	// those fields (extraSeqNumbers, extraPersistence, extraDestAddr).
+	layoutHasExtras
+	// layoutHasNode means that each record names the node of its version.
+	layoutHasNode
+	// layoutHasRemaining means that each record has its remaining time.
+	layoutHasRemaining
+	// layoutHasClockOffset means that each record has its version as an offset from the message's
 	// clock.
-	layoutClockOffset
+	layoutHasClockOffset
 	layoutKnownBits = 1<<iota - 1
 )
 
-// Flags for the fields that differ from the previous group.
+// The first byte of a group of records has these flags, for the fields that differ from the
+// previous group.
 const (
-	// changeVirtual and changeDest are two bits each, with a value from sharedAll to
-	// sharedNone. They give how much of the virtual and the real server's address follows.
-	changeVirtual     = 0x03
-	changeVirtualPort = 0x04
-	changeDest        = 0x18
-	changeDestPort    = 0x20
-	changeKind        = 0x40
-	// changeMany means that a count follows. Without it the group has one record.
-	changeMany = 0x80
-	destShift  = 3
+	// changedVirtualAddrMask and changedDestAddrMask select two bits each, with a value from
+	// addrSame to addrDiffers. They give how much of the virtual and the real server's address
+	// follows.
+	changedVirtualAddrMask = 0x03
+	changedVirtualPort     = 0x04
+	changedDestAddrMask    = 0x18
+	changedDestPort        = 0x20
+	changedGroupAttrs      = 0x40
+	// groupHasCount means that the group's number of records follows. Without it the group has
+	// one record.
+	groupHasCount        = 0x80
+	changedDestAddrShift = 3
 )
 
-// These codes give how much an address shares with that of the previous group.
+// These codes give how an address differs from that of the previous group, and so how many of
+// its bytes are sent.
 const (
-	sharedAll = iota
-	// sharedBut1 means that only the last byte differs.
-	sharedBut1
-	// sharedBut2 means that only the last two bytes differ.
-	sharedBut2
-	sharedNone
+	addrSame = iota
+	addrLastByteDiffers
+	addrLastTwoBytesDiffer
+	addrDiffers
 )
 
 const (
-	extraSeq = 1 << iota
-	extraPE
-	// extraDest is the address of a real server whose family is not the client's.
-	extraDest
+	extraSeqNumbers = 1 << iota
+	extraPersistence
+	// extraDestAddr is the address of a real server whose family is not the client's.
+	extraDestAddr
 	extraKnownBits = 1<<iota - 1
 )
 
 const (
-	maxGroupRecords = 255
-	maxTimeout      = math.MaxUint32 // seconds
-	maxRemaining    = uint64(math.MaxInt64 / time.Millisecond)
-	maxPEName       = 16
+	maxGroupRecords    = 255
+	maxTimeoutSeconds  = math.MaxUint32 // seconds
+	maxRemainingMillis = uint64(math.MaxInt64 / time.Millisecond)
+	maxPEName          = 16
 )
 
 var errBadGroup = errors.New("malformed group of records")
 
-// A group holds the fields that its records share.
-type group struct {
-	virtual, dest netip.AddrPort
-	timeout       uint32
-	fwmark        uint32
-	flags         uint16
-	protocol      uint8
-	state         uint8
-	layout        uint8
+// A recordGroup holds the fields that several records of a message have in common, and that
+// are encoded once for all of them.
+type recordGroup struct {
+	virtual, dest  netip.AddrPort
+	timeoutSeconds uint32
+	fwmark         uint32
+	flags          uint16
+	protocol       uint8
+	state          uint8
+	layoutFlags    uint8
 }
 
 // hasMixedFamilies reports whether r's real server and client have different address
@@ -90,41 +94,41 @@ func hasMixedFamilies(r *conntable.Record) bool { return r.Dest.Addr().Is4() != 
 // groupOf sets g to r's group, for a message from self with this clock. It reports
 // false if r cannot be encoded, for example with a state over 255, or with client
 // and virtual address of different families.
-func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *group) bool {
+func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *recordGroup) bool {
 	v6 := !r.Client.Addr().Is4()
-	*g = group{
+	*g = recordGroup{
 		virtual: r.Virtual, dest: r.Dest, protocol: r.Protocol, state: uint8(r.State), fwmark: r.FWMark,
-		timeout: uint32(min(r.Timeout/time.Second, maxTimeout)),
-		flags:   uint16(r.Flags & conntable.FlagBackupMask &^ conntable.FlagTemplate),
+		timeoutSeconds: uint32(min(r.Timeout/time.Second, maxTimeoutSeconds)),
+		flags:          uint16(r.Flags & conntable.FlagBackupMask &^ conntable.FlagTemplate),
 	}
 	if r.Template {
 		g.flags |= uint16(conntable.FlagTemplate)
 	}
 	if v6 {
-		g.layout |= layoutIPv6
+		g.layoutFlags |= layoutIPv6
 	}
 	if r.FWMark != 0 {
-		g.layout |= layoutFWMark
+		g.layoutFlags |= layoutHasFWMark
 	}
 	if r.Deleted {
-		g.layout |= layoutDeleted
+		g.layoutFlags |= layoutDeleted
 	}
 	if r.Seq != nil || r.PEName != "" {
-		g.layout |= layoutExtras
+		g.layoutFlags |= layoutHasExtras
 	}
 	if hasMixedFamilies(r) {
-		g.layout |= layoutExtras
-		g.dest = netip.AddrPortFrom(unspecifiedAddr(g.layout).Addr(), r.Dest.Port())
+		g.layoutFlags |= layoutHasExtras
+		g.dest = netip.AddrPortFrom(unspecifiedAddr(g.layoutFlags).Addr(), r.Dest.Port())
 	}
 	if r.Version.Node != self {
-		g.layout |= layoutNode
+		g.layoutFlags |= layoutHasNode
 	}
 	if r.Version.Clock != clock {
-		g.layout |= layoutClockOffset
+		g.layoutFlags |= layoutHasClockOffset
 	}
-	// A fresh update has its full timeout left, and omits the remaining time.
+	// A fresh update has almost its full timeout left, so its remaining time need not be sent.
 	if rest := r.Timeout - r.Remaining; rest < 0 || rest > 100*time.Millisecond {
-		g.layout |= layoutRemaining
+		g.layoutFlags |= layoutHasRemaining
 	}
 	return r.Client.IsValid() && r.Virtual.IsValid() && r.Dest.IsValid() &&
 		r.State <= math.MaxUint8 && r.Timeout >= 0 && r.Version.Clock <= conntable.MaxClock &&
@@ -133,43 +137,43 @@ func groupOf(r *conntable.Record, clock uint64, self conntable.NodeID, g *group)
 }
 
 // compare orders groups so that similar ones are adjacent.
-func (g *group) compare(h *group) int {
+func (g *recordGroup) compare(h *recordGroup) int {
 	return cmp.Or(
-		cmp.Compare(g.layout, h.layout), cmp.Compare(g.kind(), h.kind()),
-		cmp.Compare(g.timeout, h.timeout), cmp.Compare(g.fwmark, h.fwmark),
+		cmp.Compare(g.layoutFlags, h.layoutFlags), cmp.Compare(g.packProtocolStateFlags(), h.packProtocolStateFlags()),
+		cmp.Compare(g.timeoutSeconds, h.timeoutSeconds), cmp.Compare(g.fwmark, h.fwmark),
 		g.virtual.Compare(h.virtual), g.dest.Compare(h.dest),
 	)
 }
 
-func (g *group) kind() uint32 {
+func (g *recordGroup) packProtocolStateFlags() uint32 {
 	return uint32(g.protocol)<<24 | uint32(g.state)<<16 | uint32(g.flags)
 }
 
-// hasSameKind reports whether g and h differ in nothing but addresses and ports.
-func (g *group) hasSameKind(h *group) bool {
-	return g.layout == h.layout && g.kind() == h.kind() && g.timeout == h.timeout && g.fwmark == h.fwmark
+// differsOnlyInAddrs reports whether g and h differ in nothing but addresses and ports.
+func (g *recordGroup) differsOnlyInAddrs(h *recordGroup) bool {
+	return g.layoutFlags == h.layoutFlags && g.packProtocolStateFlags() == h.packProtocolStateFlags() && g.timeoutSeconds == h.timeoutSeconds && g.fwmark == h.fwmark
 }
 
 // An encoder puts records into the body of one message.
 type encoder struct {
 	buf []byte
-	// limit is the largest allowed len(buf).
-	limit int
-	clock uint64
-	self  conntable.NodeID
-	// previous is the last group that was encoded. A group's header has only what differs from
+	// maxLen is the largest allowed len(buf).
+	maxLen      int
+	headerClock uint64
+	ownID       conntable.NodeID
+	// previousGroup is the last group that was encoded. A group's header has only what differs from
 	// it.
-	previous group
+	previousGroup recordGroup
 }
 
-// reset starts a body behind b's present contents.
+// reset starts a new message body, which is appended to b.
 func (e *encoder) reset(b []byte, limit int, clock uint64, self conntable.NodeID) {
-	*e = encoder{buf: b, limit: limit, clock: clock, self: self}
+	*e = encoder{buf: b, maxLen: limit, headerClock: clock, ownID: self}
 }
 
-// appendGroups appends the records with the indices order, which all belong to g. It
-// returns how many fitted.
-func (e *encoder) appendGroups(recs []conntable.Record, order []int32, g *group) int {
+// appendGroups appends the records with the indices in order, which all belong to g. It
+// repeats the group's header after every maxGroupRecords, and returns how many records fitted.
+func (e *encoder) appendGroups(recs []conntable.Record, order []int32, g *recordGroup) int {
 	done := 0
 	for done < len(order) {
 		want := min(len(order)-done, maxGroupRecords)
@@ -184,19 +188,19 @@ func (e *encoder) appendGroups(recs []conntable.Record, order []int32, g *group)
 
 // appendGroup appends one group of up to maxGroupRecords records, and returns how many
 // fitted.
-func (e *encoder) appendGroup(recs []conntable.Record, order []int32, g *group) int {
+func (e *encoder) appendGroup(recs []conntable.Record, order []int32, g *recordGroup) int {
 	start := len(e.buf)
 	count := e.appendGroupHeader(g, len(order) > 1)
 	n := 0
 	for _, i := range order {
 		r, before := &recs[i], len(e.buf)
-		e.buf = appendAddr(e.buf, r.Client.Addr(), g.layout&layoutIPv6 != 0)
+		e.buf = appendAddr(e.buf, r.Client.Addr(), g.layoutFlags&layoutIPv6 != 0)
 		e.buf = binary.BigEndian.AppendUint16(e.buf, r.Client.Port())
-		if g.layout&layoutClockOffset != 0 {
-			e.buf = binary.AppendVarint(e.buf, int64(r.Version.Clock)-int64(e.clock))
+		if g.layoutFlags&layoutHasClockOffset != 0 {
+			e.buf = binary.AppendVarint(e.buf, int64(r.Version.Clock)-int64(e.headerClock))
 		}
-		e.appendOptionalFields(r, g.layout)
-		if len(e.buf) > e.limit {
+		e.appendOptionalFields(r, g.layoutFlags)
+		if len(e.buf) > e.maxLen {
 			e.buf = e.buf[:before]
 			break
 		}
@@ -209,43 +213,44 @@ func (e *encoder) appendGroup(recs []conntable.Record, order []int32, g *group) 
 	if count > 0 {
 		e.buf[count] = byte(n)
 	}
-	e.previous = *g
+	e.previousGroup = *g
 	return n
 }
 
 // appendGroupHeader appends a group's header: the fields that differ from the previous group. It
 // returns the offset of the count, or 0 for a single record.
-func (e *encoder) appendGroupHeader(g *group, many bool) (count int) {
+func (e *encoder) appendGroupHeader(g *recordGroup, many bool) (count int) {
 	at := len(e.buf)
 	e.buf = append(e.buf, 0)
-	was := &e.previous
+	was := &e.previousGroup
 	if many {
-		e.buf[at] |= changeMany
+		e.buf[at] |= groupHasCount
 		count = len(e.buf)
 		e.buf = append(e.buf, 0)
 	}
 	before := [2]netip.AddrPort{was.virtual, was.dest}
-	if !g.hasSameKind(was) || !was.virtual.IsValid() {
-		e.buf[at] |= changeKind
-		e.appendKind(g)
-		if (g.layout^was.layout)&layoutIPv6 != 0 || !was.virtual.IsValid() {
-			before = [2]netip.AddrPort{unspecifiedAddr(g.layout), unspecifiedAddr(g.layout)}
+	if !g.differsOnlyInAddrs(was) || !was.virtual.IsValid() {
+		e.buf[at] |= changedGroupAttrs
+		e.appendGroupAttrs(g)
+		if (g.layoutFlags^was.layoutFlags)&layoutIPv6 != 0 || !was.virtual.IsValid() {
+			before = [2]netip.AddrPort{unspecifiedAddr(g.layoutFlags), unspecifiedAddr(g.layoutFlags)}
 		}
 	}
 	e.buf[at] |= e.appendAddrDelta(before[0].Addr(), g.virtual.Addr())
 	if g.virtual.Port() != before[0].Port() {
-		e.buf[at] |= changeVirtualPort
+		e.buf[at] |= changedVirtualPort
 		e.buf = binary.BigEndian.AppendUint16(e.buf, g.virtual.Port())
 	}
-	e.buf[at] |= e.appendAddrDelta(before[1].Addr(), g.dest.Addr()) << destShift
+	e.buf[at] |= e.appendAddrDelta(before[1].Addr(), g.dest.Addr()) << changedDestAddrShift
 	if g.dest.Port() != impliedDestPort(before[0].Port(), before[1].Port(), g.virtual.Port()) {
-		e.buf[at] |= changeDestPort
+		e.buf[at] |= changedDestPort
 		e.buf = binary.BigEndian.AppendUint16(e.buf, g.dest.Port())
 	}
 	return count
 }
 
-// unspecifiedAddr returns the previous address to assume for a family's first group.
+// unspecifiedAddr returns 0.0.0.0:0 or [::]:0. The first group of an address family encodes
+// its addresses as differences to that.
 func unspecifiedAddr(layout uint8) netip.AddrPort {
 	if layout&layoutIPv6 != 0 {
 		return netip.AddrPortFrom(netip.IPv6Unspecified(), 0)
@@ -263,20 +268,20 @@ func impliedDestPort(virtualBefore, destBefore, virtual uint16) uint16 {
 	return destBefore
 }
 
-func (e *encoder) appendKind(g *group) {
-	e.buf = append(e.buf, g.layout, g.protocol, g.state)
+func (e *encoder) appendGroupAttrs(g *recordGroup) {
+	e.buf = append(e.buf, g.layoutFlags, g.protocol, g.state)
 	e.buf = binary.BigEndian.AppendUint16(e.buf, g.flags)
-	e.buf = binary.AppendUvarint(e.buf, uint64(g.timeout))
-	if g.layout&layoutFWMark != 0 {
+	e.buf = binary.AppendUvarint(e.buf, uint64(g.timeoutSeconds))
+	if g.layoutFlags&layoutHasFWMark != 0 {
 		e.buf = binary.AppendUvarint(e.buf, uint64(g.fwmark))
 	}
 }
 
 // appendAddrDelta appends the suffix in which a differs from before, and returns its code
-// (sharedAll to sharedNone).
+// (addrSame to addrDiffers).
 func (e *encoder) appendAddrDelta(before, a netip.Addr) byte {
 	if a == before {
-		return sharedAll
+		return addrSame
 	}
 	if a.Is4() {
 		x, y := before.As4(), a.As4()
@@ -291,24 +296,25 @@ func (e *encoder) appendSuffix(before, a []byte) byte {
 	switch {
 	case string(before[:n-1]) == string(a[:n-1]):
 		e.buf = append(e.buf, a[n-1])
-		return sharedBut1
+		return addrLastByteDiffers
 	case string(before[:n-2]) == string(a[:n-2]):
 		e.buf = append(e.buf, a[n-2], a[n-1])
-		return sharedBut2
+		return addrLastTwoBytesDiffer
 	}
 	e.buf = append(e.buf, a...)
-	return sharedNone
+	return addrDiffers
 }
 
-// appendOptionalFields appends the optional fields that follow the version's clock.
+// appendOptionalFields appends those of a record's node, remaining time and extras that layout
+// asks for.
 func (e *encoder) appendOptionalFields(r *conntable.Record, layout uint8) {
-	if layout&layoutNode != 0 {
+	if layout&layoutHasNode != 0 {
 		e.buf = binary.BigEndian.AppendUint32(e.buf, uint32(r.Version.Node))
 	}
-	if layout&layoutRemaining != 0 {
+	if layout&layoutHasRemaining != 0 {
 		e.buf = binary.AppendUvarint(e.buf, uint64(max(0, r.Remaining/time.Millisecond)))
 	}
-	if layout&layoutExtras != 0 {
+	if layout&layoutHasExtras != 0 {
 		e.buf = appendExtras(e.buf, r)
 	}
 }
@@ -316,13 +322,13 @@ func (e *encoder) appendOptionalFields(r *conntable.Record, layout uint8) {
 func appendExtras(b []byte, r *conntable.Record) []byte {
 	var which byte
 	if r.Seq != nil {
-		which |= extraSeq
+		which |= extraSeqNumbers
 	}
 	if r.PEName != "" {
-		which |= extraPE
+		which |= extraPersistence
 	}
 	if hasMixedFamilies(r) {
-		which |= extraDest
+		which |= extraDestAddr
 	}
 	b = append(b, which)
 	if r.Seq != nil {
@@ -336,7 +342,7 @@ func appendExtras(b []byte, r *conntable.Record) []byte {
 		b = append(append(b, byte(len(r.PEName))), r.PEName...)
 		b = append(append(b, byte(len(r.PEData))), r.PEData...)
 	}
-	if which&extraDest != 0 {
+	if which&extraDestAddr != 0 {
 		b = appendAddr(b, r.Dest.Addr(), r.Dest.Addr().Is6())
 	}
 	return b

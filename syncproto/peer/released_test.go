@@ -28,7 +28,7 @@ func releasedRecords() []conntable.Record {
 // The datagrams of each release are understood. A capture has all that a session d1 sent to d2
 // under keyA: d1 announced releasedRecords one by one, missed datagrams of d2, and waited
 // until both nodes had caught up.
-func TestReleasedDatagrams(t *testing.T) { released.ForEach(t, replayDatagrams) }
+func TestReleasedVersionsDatagramsAreUnderstood(t *testing.T) { released.ForEach(t, replayDatagrams) }
 
 func replayDatagrams(t *testing.T, release released.Release) {
 	synctest.Test(t, func(t *testing.T) {
@@ -36,7 +36,7 @@ func replayDatagrams(t *testing.T, release released.Release) {
 		// d1 waited as long before it sent the records.
 		time.Sleep(2 * DefaultStartPeriod)
 		for _, d := range released.Datagrams(t, release.Version+"/datagrams") {
-			s.receive(d, senderAddr, true)
+			s.handleDatagram(d, senderAddr, true)
 		}
 		for _, why := range []Drop{DropShort, DropSeal, DropKey, DropForged, DropVersion, DropType, DropMalformed, DropBadRecords} {
 			if n := s.drops[why].Load(); n > 0 {
@@ -69,9 +69,9 @@ func TestNewerPeerIsAcceptedButOtherRecordLayoutsAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kr, d2 := parseKeys(t, keyA), conntable.NodeIDOf("d2")
 		s, got := newTestSession(t, kr, "d1", mutedNode{peertest.New(1).Node(1)})
-		sealer := seal.NewSealer(kr, purposeDatagram)
-		hear := func(b []byte) { d, _ := sealer.Seal(nil, b); s.receive(d, senderAddr, true) }
-		hb := heartbeat{incarnation: 9, lowestSeq: 1, clock: 1, port: 8849, name: "d2", version: protocolVersion + 1}
+		sealer := seal.NewSealer(kr, sealPurposeDatagram)
+		hear := func(b []byte) { d, _ := sealer.Seal(nil, b); s.handleDatagram(d, senderAddr, true) }
+		hb := heartbeat{incarnation: 9, lowestResendableSeq: 1, clock: 1, tcpPort: 8849, name: "d2", version: protocolVersion + 1}
 		hear(append(hb.append(nil, d2), "something new"...))
 		if st := s.Peers(); len(st) != 1 || st[0].Version != hb.version {
 			t.Errorf("status %+v, want a peer of version %d", st, hb.version)
@@ -89,7 +89,7 @@ func TestNewerPeerIsAcceptedButOtherRecordLayoutsAreDropped(t *testing.T) {
 }
 
 // The first release sends these version bytes, and chooses a layout by them.
-func TestMessageTypesKeepReleasedVersionBytes(t *testing.T) {
+func TestMessageTypesKeepVersionBytesOfOlderReleases(t *testing.T) {
 	for want, types := range map[uint8][]uint8{1: {2, 3, 4, 5, 6, 17, 19, 21, 22, 23}, 2: {1, 16, 18, 20}} {
 		for _, typ := range types {
 			var h header

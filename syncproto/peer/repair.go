@@ -18,43 +18,46 @@ import (
 // peer. The others wait for that. They fetch from it only if the tables still
 // differ later.
 const (
-	// mismatchesBeforeRepair is the number of consecutive differences that start a repair.
+	// mismatchesBeforeRepair is the number of consecutive differing digests after which a node
+	// fetches the differing slices from the peer.
 	mismatchesBeforeRepair = 3
-	// From maxYieldedMismatches on, a node no longer lets the peer repair first.
-	maxYieldedMismatches = 12
+	// maxExcusedMismatches is the number of consecutive differing digests after which a node
+	// stops waiting for the peer to fetch first, and repairs its own table.
+	maxExcusedMismatches = 12
 	minRepairInterval    = 10 * time.Second
 	maxRepairInterval    = 5 * time.Minute
 )
 
-// A peerRepair tracks the repairs from one peer.
+// A peerRepair tracks the repairs from one peer: the transfers of those slices of its table
+// whose digests differ from ours.
 type peerRepair struct {
 	notBefore time.Time
 	backoff   time.Duration
 	// done is set once a repair from this run of the peer has completed.
-	done  bool
-	count uint64
-	// records counts the records that repairs have received.
-	records uint64
+	done     bool
+	attempts uint64
+	// recordsFetched counts the records that repairs have received.
+	recordsFetched uint64
 }
 
 // errUnknownHorizon refuses a repair whose horizon this node has no digests for.
 var errUnknownHorizon = errors.New("it has no digests of that horizon")
 
-// A sliceHistory holds the slice digests of the newest horizons.
-type sliceHistory [4]struct {
+// A sliceDigestHistory holds the slice digests of the newest horizons.
+type sliceDigestHistory [4]struct {
 	horizon uint64
 	digests conntable.Digests
 }
 
-func (s *sliceHistory) set(horizon uint64, d *conntable.Digests) {
+func (s *sliceDigestHistory) set(horizon uint64, d *conntable.Digests) {
 	if s[0].horizon != horizon {
 		copy(s[1:], s[:])
 	}
 	s[0].horizon, s[0].digests = horizon, *d
 }
 
-// at returns the digests of a horizon, nil if there are none any more.
-func (s *sliceHistory) at(horizon uint64) *conntable.Digests {
+// at returns a copy of the digests at horizon, or nil if they are no longer kept.
+func (s *sliceDigestHistory) at(horizon uint64) *conntable.Digests {
 	for i := range s {
 		if s[i].horizon == horizon && horizon != 0 {
 			d := s[i].digests
@@ -69,32 +72,32 @@ func (s *sliceHistory) at(horizon uint64) *conntable.Digests {
 func (s *Session) SetDigests(horizon uint64, d *conntable.Digests) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.digests.set(horizon, d.Sum())
-	s.ownSlices.set(horizon, d)
+	s.ownDigestSums.set(horizon, d.Sum())
+	s.ownSliceDigests.set(horizon, d)
 	for _, p := range s.peers {
 		s.compareDigestsLocked(p)
 	}
 }
 
-// signalComparedLocked wakes the goroutines that wait for a comparison.
-func (s *Session) signalComparedLocked() {
-	close(s.compared)
-	s.compared = make(chan struct{})
+// signalDigestsComparedLocked wakes the goroutines that wait for a comparison.
+func (s *Session) signalDigestsComparedLocked() {
+	close(s.digestsCompared)
+	s.digestsCompared = make(chan struct{})
 }
 
 func (s *Session) compareDigestsLocked(p *peerState) {
-	h, equal := s.digests.compare(&p.digests)
+	h, equal := s.ownDigestSums.compare(&p.digests)
 	if h == 0 || h < p.comparedHorizon || h == p.comparedHorizon && p.digestsEqual != nil && *p.digestsEqual == equal {
 		return
 	}
 	again := h == p.comparedHorizon
 	p.digestsEqual, p.comparedHorizon = &equal, h
-	s.signalComparedLocked()
+	s.signalDigestsComparedLocked()
 	if equal {
 		if p.pull.done && p.synced {
-			p.table = tableCopied
+			p.tableCopy = peerTableCopied
 		}
-		p.mismatches, p.yieldedMismatches, p.repair.backoff = 0, 0, 0
+		p.digestMismatches, p.excusedMismatches, p.repair.backoff = 0, 0, 0
 		if !p.repair.notBefore.IsZero() {
 			p.repair.notBefore = earlier(p.repair.notBefore, time.Now().Add(minRepairInterval))
 		}
@@ -103,46 +106,48 @@ func (s *Session) compareDigestsLocked(p *peerState) {
 	if again {
 		return
 	}
-	if p.mismatches++; p.mismatches >= mismatchesBeforeRepair && p.synced && s.hasJoined() {
+	if p.digestMismatches++; p.digestMismatches >= mismatchesBeforeRepair && p.synced && s.hasJoined() {
 		s.wake()
 	}
 }
 
-// resetMismatches restarts the count of differences with p, because a fetch from an equal
-// peer may resolve them.
-func (p *peerState) resetMismatches() { p.mismatches, p.yieldedMismatches = 0, 0 }
+// resetMismatches restarts the count of differing digests with p. It is called when this node
+// fetches from another peer with the same table as p, which may remove the difference.
+func (p *peerState) resetMismatches() { p.digestMismatches, p.excusedMismatches = 0, 0 }
 
-// startRepairs starts those repairs that are wanted and due.
+// startRepairs begins to fetch the differing slices from each peer whose digest has differed
+// from ours for long enough. It returns when the next postponed repair may start.
 func (s *Session) startRepairs(ctx context.Context, now time.Time) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
-		if p.mismatches < mismatchesBeforeRepair || !p.pull.isIdle() || !p.isUp(now) || !p.synced || !s.hasJoined() || s.activePulls >= maxPulls {
+		if p.digestMismatches < mismatchesBeforeRepair || !p.pull.isIdle() || !p.isUp(now) || !p.synced || !s.hasJoined() || s.streamsBeingRead >= maxConcurrentStreams {
 			continue
 		}
 		if s.isFetchingSameTableLocked(p) {
 			p.resetMismatches()
 			continue
 		}
-		if s.shouldYieldRepairLocked(p, now) {
-			p.yieldedMismatches = p.mismatches
+		if s.shouldPeerRepairFirstLocked(p, now) {
+			p.excusedMismatches = p.digestMismatches
 		}
-		if p.mismatches-p.yieldedMismatches < mismatchesBeforeRepair && p.mismatches < maxYieldedMismatches {
+		if p.digestMismatches-p.excusedMismatches < mismatchesBeforeRepair && p.digestMismatches < maxExcusedMismatches {
 			continue
 		}
 		if p.repair.notBefore.After(now) {
 			next = earlier(next, p.repair.notBefore)
 			continue
 		}
-		d := s.ownSlices.at(p.comparedHorizon)
+		d := s.ownSliceDigests.at(p.comparedHorizon)
 		if d == nil {
-			// The next comparison will have a newer horizon.
+			// Our digests at that horizon are no longer kept. Wait for the next comparison,
+			// which has a newer horizon.
 			continue
 		}
 		p.repair.backoff = min(max(2*p.repair.backoff, minRepairInterval), maxRepairInterval)
 		p.repair.notBefore = now.Add(p.repair.backoff)
-		p.pull.transition(startStream)
-		s.activePulls++
+		p.pull.transition(eventStreamStarted)
+		s.streamsBeingRead++
 		t, h := p.pullTarget(), p.comparedHorizon
 		s.tasks.Go(func() error { s.runRepair(ctx, t, h, d); return nil })
 	}
@@ -160,10 +165,10 @@ func (s *Session) isFetchingSameTableLocked(p *peerState) bool {
 	return false
 }
 
-// shouldYieldRepairLocked reports whether p should repair from us first. It should if more
-// nodes match our table than p's, or in a tie if ours is larger. A node that is not
-// synced never yields.
-func (s *Session) shouldYieldRepairLocked(p *peerState, now time.Time) bool {
+// shouldPeerRepairFirstLocked reports whether p should fetch the differences from us before we
+// fetch from p. It should if more nodes match our table than p's, or in a tie if ours is
+// larger. A node that is not synced never waits for p.
+func (s *Session) shouldPeerRepairFirstLocked(p *peerState, now time.Time) bool {
 	if !s.synced.Load() {
 		return false
 	}
@@ -171,32 +176,32 @@ func (s *Session) shouldYieldRepairLocked(p *peerState, now time.Time) bool {
 	for _, q := range s.peers {
 		switch {
 		case q == p || !q.isUp(now) || !q.synced:
-		case q.digests.matches(&s.digests):
+		case q.digests.matches(&s.ownDigestSums):
 			ours++
 		case q.digests.matches(&p.digests):
 			theirs++
 		}
 	}
-	return ours > theirs || ours == theirs && s.connections.Load() > p.connections
+	return ours > theirs || ours == theirs && s.announcedConnCount.Load() > p.connections
 }
 
 // runRepair runs one repair, and records the result.
 func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d *conntable.Digests) {
 	var st pullProgress
-	err := s.pull(ctx, t, appendRepair(nil, s.self, s.cfg.Node, horizon, d), &st)
+	err := s.pull(ctx, t, appendRepairRequest(nil, s.ownID, s.cfg.Node, horizon, d), &st)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
 	p := t.peer
-	s.activePulls--
-	p.pull.transition(endStream)
-	p.received += st.records
+	s.streamsBeingRead--
+	p.pull.transition(eventStreamEnded)
+	p.recordsReceived += st.receivedRecords
 	s.signalPullEndedLocked()
-	if p.boot != t.boot {
+	if p.bootID != t.bootID {
 		return
 	}
-	p.repair.count++
-	p.repair.records += st.records
+	p.repair.attempts++
+	p.repair.recordsFetched += st.receivedRecords
 	s.finishCatchUpsLocked(p)
 	s.releaseReceiptRequestLocked(p)
 	if err != nil && ctx.Err() == nil {
@@ -204,20 +209,21 @@ func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d
 		return
 	}
 	p.repair.done = true
-	s.signalComparedLocked()
+	s.signalDigestsComparedLocked()
 	for _, q := range s.peers {
 		if q != p && q.digests.matches(&p.digests) {
-			// The repair has covered this peer's table too.
+			// q has the same table as p, so the records from p should remove the difference to
+			// q too.
 			q.resetMismatches()
 		}
 	}
-	s.log.Info("tables differed, slices exchanged", "peer", t.name, "records", st.records)
+	s.log.Info("tables differed, slices exchanged", "peer", t.name, "records", st.receivedRecords)
 }
 
-// appendRepair makes the first frame of a stream that asks for the records of
+// appendRepairRequest makes the first frame of a stream that asks for the records of
 // the slices that differ from d.
-func appendRepair(b []byte, self conntable.NodeID, name string, horizon uint64, d *conntable.Digests) []byte {
-	b = appendHeader(b, typeRepair, self)
+func appendRepairRequest(b []byte, self conntable.NodeID, name string, horizon uint64, d *conntable.Digests) []byte {
+	b = appendHeader(b, typeRepairRequest, self)
 	b = append(append(b, byte(len(name))), name...)
 	b = binary.BigEndian.AppendUint64(b, horizon)
 	for _, v := range d {
@@ -226,9 +232,9 @@ func appendRepair(b []byte, self conntable.NodeID, name string, horizon uint64, 
 	return b
 }
 
-// parseRepair reads the rest of a repair request, and returns the slices in which
+// parseRepairRequest reads the rest of a repair request, and returns the slices in which
 // this node differs.
-func (s *Session) parseRepair(c *reader) (*conntable.Slices, error) {
+func (s *Session) parseRepairRequest(c *reader) (*conntable.Slices, error) {
 	horizon := c.Uint64()
 	var theirs conntable.Digests
 	for i := range theirs {
@@ -238,7 +244,7 @@ func (s *Session) parseRepair(c *reader) (*conntable.Slices, error) {
 		return nil, errMalformed
 	}
 	s.mu.Lock()
-	ours := s.ownSlices.at(horizon)
+	ours := s.ownSliceDigests.at(horizon)
 	s.mu.Unlock()
 	if ours == nil {
 		return nil, errUnknownHorizon

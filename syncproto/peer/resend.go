@@ -5,55 +5,55 @@ import (
 	"time"
 )
 
-// ringSize is the number of datagrams kept for retransmission, including the one
+// resendRingSize is the number of datagrams kept for retransmission, including the one
 // being built. It is a power of two. At 1,432 bytes each they take 5.9 MB. With 100
 // records each they cover more than a second at 300,000 records a second.
-const ringSize = 4096
+const resendRingSize = 4096
 
 // A resendRing keeps the plaintext of the most recent datagrams of records.
 type resendRing struct {
 	highestSeq uint64
-	// discardedUpTo is the sequence number up to which datagrams must not be resent.
-	discardedUpTo uint64
-	slots         [ringSize]sentDatagram
+	// discardedUpToSeq is the sequence number up to which datagrams must not be resent.
+	discardedUpToSeq uint64
+	slots            [resendRingSize]sentDatagram
 }
 
 type sentDatagram struct {
 	message []byte
 	sentAt  time.Time
-	// unicastAt is when the datagram was last resent to one peer.
-	unicastAt time.Time
-	// multicastAt is when the datagram was resent to all peers, which happens at most once.
-	multicastAt time.Time
+	// resentByUnicastAt is when the datagram was last resent to one peer.
+	resentByUnicastAt time.Time
+	// resentByMulticastAt is when the datagram was resent to all peers, which happens at most once.
+	resentByMulticastAt time.Time
 }
 
 // nextBuffer returns the buffer for the next sequence number's message. The caller passes the
 // filled buffer to store.
-func (r *resendRing) nextBuffer() []byte { return r.slots[(r.highestSeq+1)%ringSize].message[:0] }
+func (r *resendRing) nextBuffer() []byte { return r.slots[(r.highestSeq+1)%resendRingSize].message[:0] }
 
 func (r *resendRing) store(message []byte, now time.Time) {
 	r.highestSeq++
-	r.slots[r.highestSeq%ringSize] = sentDatagram{message: message, sentAt: now}
+	r.slots[r.highestSeq%resendRingSize] = sentDatagram{message: message, sentAt: now}
 }
 
-// lowestSeq returns the lowest sequence number still kept. One slot is reserved for
+// lowestResendableSeq returns the lowest sequence number still kept. One slot is reserved for
 // the message being built, even if that is never sent.
 func (r *resendRing) lowestSeq() uint64 {
-	const keeps = ringSize - 1
+	const keeps = resendRingSize - 1
 	if r.highestSeq < keeps {
-		return r.discardedUpTo + 1
+		return r.discardedUpToSeq + 1
 	}
-	return max(r.discardedUpTo, r.highestSeq-keeps) + 1
+	return max(r.discardedUpToSeq, r.highestSeq-keeps) + 1
 }
 
 // discardAll discards all kept datagrams.
-func (r *resendRing) discardAll() { r.discardedUpTo = r.highestSeq }
+func (r *resendRing) discardAll() { r.discardedUpToSeq = r.highestSeq }
 
 func (r *resendRing) get(seq uint64) (sentDatagram, bool) {
 	if seq < r.lowestSeq() || seq > r.highestSeq {
 		return sentDatagram{}, false
 	}
-	return r.slots[seq%ringSize], true
+	return r.slots[seq%resendRingSize], true
 }
 
 // A resendTarget names the recipients of a retransmission.
@@ -62,7 +62,7 @@ type resendTarget uint8
 const (
 	// resendToNobody is for a datagram that was just resent to all, or is no longer kept.
 	resendToNobody resendTarget = iota
-	resendToAsker
+	resendToRequester
 	resendToAll
 )
 
@@ -71,25 +71,25 @@ const (
 // second by multicast if there is a group. A peer that misses the multicast asks
 // again, and gets unicast.
 func (r *resendRing) chooseTarget(seq uint64, now time.Time, group bool) resendTarget {
-	k := &r.slots[seq%ringSize]
+	k := &r.slots[seq%resendRingSize]
 	switch {
-	case now.Sub(k.multicastAt) < sameLossWindow:
+	case now.Sub(k.resentByMulticastAt) < sameLossWindow:
 		return resendToNobody
-	case group && k.multicastAt.IsZero() && now.Sub(k.unicastAt) < sameLossWindow:
-		k.multicastAt = now
+	case group && k.resentByMulticastAt.IsZero() && now.Sub(k.resentByUnicastAt) < sameLossWindow:
+		k.resentByMulticastAt = now
 		return resendToAll
 	}
-	k.unicastAt = now
-	return resendToAsker
+	k.resentByUnicastAt = now
+	return resendToRequester
 }
 
 // onNACK retransmits the datagrams that a NACK requests.
 func (s *Session) onNACK(asker netip.AddrPort, c *reader) {
-	if err := s.nack.parse(c); err != nil {
+	if err := s.receivedNACK.parse(c); err != nil {
 		s.drops.count(DropMalformed)
 		return
 	}
-	if s.nack.boot != s.sealer.BootID() {
+	if s.receivedNACK.bootID != s.sealer.BootID() {
 		s.drops.count(DropOldBoot)
 		return
 	}
@@ -106,8 +106,8 @@ func (s *Session) onNACK(asker netip.AddrPort, c *reader) {
 		}
 	}
 	defer send(1)
-	for _, r := range s.nack.ranges {
-		from, to := s.retainedPart(r)
+	for _, r := range s.receivedNACK.ranges {
+		from, to := s.resendablePart(r)
 		if from > r.from || to < r.to {
 			s.drops.count(DropNotRetained)
 		}
@@ -122,20 +122,20 @@ func (s *Session) onNACK(asker netip.AddrPort, c *reader) {
 				continue
 			case resendToAll:
 				multicast = append(multicast, d)
-			case resendToAsker:
+			case resendToRequester:
 				unicast = append(unicast, d)
 			}
-			s.resent++
-			send(sendBatch)
+			s.resendsInWindow++
+			send(sendBatchSize)
 		}
 	}
 }
 
-// retainedPart returns the part of r that can be resent.
-func (s *Session) retainedPart(r span) (from, to uint64) {
+// resendablePart returns those sequence numbers of r whose datagrams are still kept.
+func (s *Session) resendablePart(r seqRange) (from, to uint64) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	return max(r.from, s.ring.lowestSeq()), min(r.to, s.ring.highestSeq)
+	return max(r.from, s.resendRing.lowestSeq()), min(r.to, s.resendRing.highestSeq)
 }
 
 func (s *Session) sendUnicast(out [][]byte, to netip.AddrPort) {
@@ -144,12 +144,12 @@ func (s *Session) sendUnicast(out [][]byte, to netip.AddrPort) {
 	}
 }
 
-// canResend rate-limits retransmissions.
+// canResend reports whether the rate limit allows resending another datagram now.
 func (s *Session) canResend(now time.Time) bool {
-	if now.Sub(s.resendTickAt) >= resendTick {
-		s.resendTickAt, s.resent = now, 0
+	if now.Sub(s.resendWindowStart) >= resendLimitWindow {
+		s.resendWindowStart, s.resendsInWindow = now, 0
 	}
-	return s.resent < resendsPerTick
+	return s.resendsInWindow < maxResendsPerWindow
 }
 
 // sealForResend seals a requested datagram, and returns its recipients. It returns
@@ -157,15 +157,15 @@ func (s *Session) canResend(now time.Time) bool {
 func (s *Session) sealForResend(seq uint64, now time.Time) ([]byte, resendTarget) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	k, ok := s.ring.get(seq)
+	k, ok := s.resendRing.get(seq)
 	if !ok {
 		return nil, resendToNobody
 	}
-	to := s.ring.chooseTarget(seq, now, s.cfg.Transport.Group())
+	to := s.resendRing.chooseTarget(seq, now, s.cfg.Transport.Group())
 	if to == resendToNobody {
 		return nil, resendToNobody
 	}
-	setAge(k.message, now.Sub(k.sentAt))
+	setMessageAge(k.message, now.Sub(k.sentAt))
 	d, _ := s.sealer.Seal(nil, k.message)
 	return d, to
 }

@@ -16,21 +16,22 @@ import (
 	"saru/internal/task"
 )
 
-// acceptPause is the pause after a failed accept.
-const acceptPause = 100 * time.Millisecond
+// acceptRetryPause is the pause after a failed accept.
+const acceptRetryPause = 100 * time.Millisecond
 
 // A connection is unauthenticated until it has proved that it has a key. Such connections are
 // limited in number and in time. One from a live peer's address counts only against that
 // address, so an attacker cannot lock peers out.
 const (
-	// maxUnauthenticated is the limit for all addresses that are no peer's.
-	maxUnauthenticated = 64
+	// maxUnauthenticatedConns is the limit for all addresses that are no peer's.
+	maxUnauthenticatedConns = 64
 	// maxUnauthenticatedPerAddr is the limit for each address.
 	maxUnauthenticatedPerAddr = 8
 	handshakeTimeout          = 5 * time.Second
 )
 
-// classifyConn returns a connection's remote address, and whether that is a live peer's.
+// classifyConn returns a TCP connection's remote address, and whether that is a live peer's.
+// The limits on unauthenticated connections depend on it.
 func (s *Session) classifyConn(conn net.Conn) limit.ConnOrigin {
 	at, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
 	c := limit.ConnOrigin{From: at.Addr().Unmap(), IsUnknownHost: true}
@@ -45,14 +46,15 @@ func (s *Session) classifyConn(conn net.Conn) limit.ConnOrigin {
 	return c
 }
 
-// serveStreams answers pulls.
+// serveStreams accepts the peers' TCP connections until ctx ends, and answers their requests
+// for the table, its differing slices or the list of services.
 func (s *Session) serveStreams(ctx context.Context) error {
 	ln := s.cfg.Transport.Listener()
 	stop := context.AfterFunc(ctx, func() { ln.Close() })
 	defer stop()
 	var streams sync.WaitGroup
 	defer streams.Wait()
-	srv := streamServer{session: s, unauthenticated: limit.ConnLimiter{MaxFromUnknownHosts: maxUnauthenticated, MaxPerAddr: maxUnauthenticatedPerAddr}, slots: make(chan struct{}, maxPulls)}
+	srv := streamServer{session: s, unauthenticatedLimiter: limit.ConnLimiter{MaxFromUnknownHosts: maxUnauthenticatedConns, MaxPerAddr: maxUnauthenticatedPerAddr}, streamSemaphore: make(chan struct{}, maxConcurrentStreams)}
 	for {
 		conn, err := ln.Accept()
 		if ctx.Err() != nil {
@@ -67,13 +69,13 @@ func (s *Session) serveStreams(ctx context.Context) error {
 		// The process is out of descriptors, or the peer gave up.
 		if err != nil {
 			s.drops.count(DropStream)
-			if !task.Pause(ctx, acceptPause) {
+			if !task.Pause(ctx, acceptRetryPause) {
 				return nil
 			}
 			continue
 		}
 		from := s.classifyConn(conn)
-		if !srv.unauthenticated.Acquire(from) {
+		if !srv.unauthenticatedLimiter.Acquire(from) {
 			s.drops.count(DropStream)
 			conn.Close()
 			continue
@@ -92,37 +94,37 @@ func (s *Session) serveStreams(ctx context.Context) error {
 
 // A streamServer serves the streams of one Session.
 type streamServer struct {
-	session         *Session
-	unauthenticated limit.ConnLimiter
-	// slots holds one element for each stream that is being served.
-	slots chan struct{}
+	session                *Session
+	unauthenticatedLimiter limit.ConnLimiter
+	// streamSemaphore holds one element for each stream that is being served.
+	streamSemaphore chan struct{}
 }
 
-var errBusy = errors.New("as many streams as there may be are served already")
+var errTooManyStreams = errors.New("as many streams as there may be are served already")
 
 // serve authenticates a connection, and serves it if a slot is free.
 func (v *streamServer) serve(conn net.Conn, from limit.ConnOrigin) error {
 	st, first, err := v.session.authenticate(conn)
-	v.unauthenticated.Release(from)
+	v.unauthenticatedLimiter.Release(from)
 	if err != nil {
 		return err
 	}
 	select {
-	case v.slots <- struct{}{}:
+	case v.streamSemaphore <- struct{}{}:
 	default:
-		// The puller will retry.
-		return errBusy
+		// Too many streams are being served. The peer will try again.
+		return errTooManyStreams
 	}
-	v.session.streams.Add(1)
-	defer func() { v.session.streams.Add(-1); <-v.slots }()
+	v.session.streamsServed.Add(1)
+	defer func() { v.session.streamsServed.Add(-1); <-v.streamSemaphore }()
 	return v.session.serveStream(st, first)
 }
 
 // authenticate opens a stream and reads its first frame, which only a peer can have sealed.
 func (s *Session) authenticate(conn net.Conn) (st *seal.Stream, first []byte, err error) {
-	timed := newTimedConn(conn)
+	timed := newDeadlineConn(conn)
 	timed.finalDeadline = time.Now().Add(handshakeTimeout)
-	if st, err = seal.Server(timed, s.keys.Load(), purposeBulk); err != nil {
+	if st, err = seal.Server(timed, s.streamKeys.Load(), sealPurposeStream); err != nil {
 		return nil, nil, err
 	}
 	first, err = st.Read()
@@ -134,12 +136,12 @@ func (s *Session) authenticate(conn net.Conn) (st *seal.Stream, first []byte, er
 // nil, it sends only those slices.
 func (s *Session) sendBulk(st *seal.Stream, from conntable.Cursor, in *conntable.Slices) error {
 	highest, _ := s.Sent()
-	b := appendBegin(nil, s.self, highest, s.cfg.Clock.Now(), uint32(s.cfg.Len()))
+	b := appendBulkBegin(nil, s.ownID, highest, s.cfg.Clock.Now(), uint32(s.cfg.Len()))
 	if err := st.Write(b); err != nil {
 		return err
 	}
 	w := bulkWriter{session: s, stream: st}
-	recs := make([]conntable.Record, recordsPerMark)
+	recs := make([]conntable.Record, recordsPerResumeCursor)
 	for {
 		n := s.cfg.Walk(&from, in, recs)
 		if n == 0 {
@@ -149,43 +151,43 @@ func (s *Session) sendBulk(st *seal.Stream, from conntable.Cursor, in *conntable
 			return err
 		}
 		if in == nil {
-			if err := st.Write(from.AppendTo(appendHeader(b[:0], typeMark, s.self))); err != nil {
+			if err := st.Write(from.AppendTo(appendHeader(b[:0], typeResumeCursor, s.ownID))); err != nil {
 				return err
 			}
 		}
 	}
-	return st.Write(appendEnd(b[:0], s.self, w.records))
+	return st.Write(appendStreamEnd(b[:0], s.ownID, w.recordsWritten))
 }
 
-func appendBegin(b []byte, self conntable.NodeID, highest, clock uint64, connections uint32) []byte {
-	b = binary.BigEndian.AppendUint64(appendHeader(b, typeBegin, self), highest)
+func appendBulkBegin(b []byte, self conntable.NodeID, highest, clock uint64, connections uint32) []byte {
+	b = binary.BigEndian.AppendUint64(appendHeader(b, typeBulkBegin, self), highest)
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, clock), connections)
 }
 
-func appendEnd(b []byte, self conntable.NodeID, records uint64) []byte {
-	return binary.BigEndian.AppendUint64(appendHeader(b, typeEnd, self), records)
+func appendStreamEnd(b []byte, self conntable.NodeID, records uint64) []byte {
+	return binary.BigEndian.AppendUint64(appendHeader(b, typeStreamEnd, self), records)
 }
 
 // A bulkWriter encodes records into the frames of a stream.
 type bulkWriter struct {
-	session *Session
-	stream  *seal.Stream
-	batch   batch
-	buf     []byte
-	records uint64
+	session        *Session
+	stream         *seal.Stream
+	batchEncoder   batchEncoder
+	buf            []byte
+	recordsWritten uint64
 }
 
 func (w *bulkWriter) write(recs []conntable.Record) error {
-	clock := w.batch.load(recs, w.session.self, &w.session.drops)
+	clock := w.batchEncoder.load(recs, w.session.ownID, &w.session.drops)
 	for {
-		b := appendHeader(w.buf[:0], typeBulk, w.session.self)
+		b := appendHeader(w.buf[:0], typeBulkRecords, w.session.ownID)
 		b = binary.BigEndian.AppendUint64(b, clock)
 		var n int
-		w.buf, n = w.batch.appendNextMessage(b, bulkFrameSize)
+		w.buf, n = w.batchEncoder.appendNextMessage(b, bulkFrameSize)
 		if n == 0 {
 			return nil
 		}
-		w.records += uint64(n)
+		w.recordsWritten += uint64(n)
 		if err := w.stream.Write(w.buf); err != nil {
 			return err
 		}
@@ -196,7 +198,7 @@ func (w *bulkWriter) write(recs []conntable.Record) error {
 func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 	var h header
 	c, err := h.parse(first)
-	if err != nil || h.typ != typePull && h.typ != typeRepair && h.typ != typeGetServices {
+	if err != nil || h.typ != typePullRequest && h.typ != typeRepairRequest && h.typ != typeGetServices {
 		return errors.Join(errMalformed, err)
 	}
 	name := parseName(&c)
@@ -206,7 +208,7 @@ func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 	if h.typ == typeGetServices {
 		return s.sendServices(st)
 	}
-	if h.typ == typePull {
+	if h.typ == typePullRequest {
 		at, ok := conntable.ParseCursor(c.Rest())
 		if !ok {
 			at = s.cfg.Ranked()
@@ -214,7 +216,7 @@ func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 		s.log.Debug("pulled from", "peer", string(name), "goes_on", ok)
 		return s.sendBulk(st, at, nil)
 	}
-	diff, err := s.parseRepair(&c)
+	diff, err := s.parseRepairRequest(&c)
 	if err != nil {
 		return fmt.Errorf("repair for %s: %w", name, err)
 	}
@@ -225,8 +227,9 @@ func (s *Session) serveStream(st *seal.Stream, first []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.peers[h.node]; p != nil {
-		// Only later comparisons show whether the peer has records that we lack.
-		p.yieldedMismatches = p.mismatches
+		// The peer has just fetched our records, which may remove the difference. Only later
+		// comparisons show whether it also has records that we lack.
+		p.excusedMismatches = p.digestMismatches
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func TestUnauthenticatedClientsDoNotBlockPeers(t *testing.T) {
 		var strangers sync.WaitGroup
 		defer strangers.Wait()
 		defer cancel()
-		const addresses = maxUnauthenticated/maxUnauthenticatedPerAddr + 2
+		const addresses = maxUnauthenticatedConns/maxUnauthenticatedPerAddr + 2
 		for i := range addresses * maxUnauthenticatedPerAddr {
 			node := network.Node(100 + i%addresses)
 			strangers.Go(func() { connectWithoutKey(ctx, node, i%2 == 0) })
@@ -37,7 +37,7 @@ func TestUnauthenticatedClientsDoNotBlockPeers(t *testing.T) {
 		if p := b.Peers(); len(p) != 1 || p[0].State == "pulling" || p[0].Error != "" {
 			t.Errorf("what b knows of its peers: %+v", p)
 		}
-		if n := a.streams.Load(); n != 0 {
+		if n := a.streamsServed.Load(); n != 0 {
 			t.Errorf("a says that it serves %d streams", n)
 		}
 	})

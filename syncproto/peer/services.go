@@ -23,14 +23,14 @@ import (
 // servers, and refuse each other's connections. So each node announces a digest of
 // its services, and fetches the list of any peer that differs.
 const (
-	// typeServices is a datagram with the digest.
-	typeServices = 4
-	// typeGetServices is the first frame of a stream that requests the list.
+	// typeServicesDigest is a datagram with the digest of the sender's services.
+	typeServicesDigest = 4
+	// typeGetServices is the first frame of a stream that requests a peer's list of services.
 	typeGetServices = 22
-	// typeServiceList is a frame with a part of the list.
+	// typeServiceList is a frame with a part of the list of services.
 	typeServiceList = 23
 
-	servicesInterval = 5 * time.Second
+	servicesAnnounceInterval = 5 * time.Second
 	// servicesGracePeriod is how long two digests may differ before the lists are
 	// compared. One node's health checks may be some seconds ahead of the other's.
 	servicesGracePeriod = 8 * time.Second
@@ -38,16 +38,16 @@ const (
 	servicesRetryInterval = 30 * time.Second
 
 	maxServiceItems = 16384
-	// maxServiceText is the longest name or value of an item, in bytes.
-	maxServiceText = 255
+	// maxServiceTextLen is the longest name or value of an item, in bytes.
+	maxServiceTextLen = 255
 	// serviceFrameSize is the size from which a frame of the list is sent, in bytes.
-	serviceFrameSize = 16384
-	maxDifferences   = 100
+	serviceFrameSize              = 16384
+	maxReportedServiceDifferences = 100
 )
 
-// A ServiceItem is a service, or one of its real servers, and how it is
-// configured. Both texts are for people; two nodes that are configured alike
-// have the same.
+// A ServiceItem describes a virtual service or one of its real servers. Name identifies it,
+// and Value gives its settings. Both texts are for people to read, and are equal on nodes that
+// are configured alike.
 type ServiceItem struct{ Name, Value string }
 
 // serviceList is a node's service configuration.
@@ -60,7 +60,7 @@ type serviceList struct {
 // the protocol carries, the first ones by name count. A repeated call with the same
 // items in the same order is cheap.
 func (s *Session) SetServices(items []ServiceItem) {
-	given := hashItems(items)
+	given := hashServiceItems(items)
 	s.mu.Lock()
 	same := given == s.servicesInputHash
 	s.mu.Unlock()
@@ -71,8 +71,8 @@ func (s *Session) SetServices(items []ServiceItem) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.servicesInputHash = given
-	if l.digest != s.services.digest {
-		s.services = l
+	if l.digest != s.ownServices.digest {
+		s.ownServices = l
 		// Announce the new digest at once.
 		s.servicesSentAt = time.Time{}
 		for _, p := range s.peers {
@@ -89,8 +89,8 @@ func (s *Session) PeerMayHaveService(name string) bool {
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
 		list := &p.services.list
-		if p.services.digest == s.services.digest {
-			list = &s.services
+		if p.services.digest == s.ownServices.digest {
+			list = &s.ownServices
 		}
 		_, has := list.items[cleanServiceText(name)]
 		if has || p.services.digest == 0 || list.digest != p.services.digest || len(list.items) == maxServiceItems {
@@ -100,12 +100,12 @@ func (s *Session) PeerMayHaveService(name string) bool {
 	return false
 }
 
-var itemsSeed = maphash.MakeSeed()
+var serviceItemsHashSeed = maphash.MakeSeed()
 
-// hashItems returns a hash of the items and their order. It is never 0.
-func hashItems(items []ServiceItem) uint64 {
+// hashServiceItems returns a hash of the items and their order. It is never 0.
+func hashServiceItems(items []ServiceItem) uint64 {
 	var h maphash.Hash
-	h.SetSeed(itemsSeed)
+	h.SetSeed(serviceItemsHashSeed)
 	for i := range items {
 		maphash.WriteComparable(&h, items[i])
 	}
@@ -130,7 +130,7 @@ func newServiceList(items []ServiceItem) serviceList {
 	h := sha256.New()
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(l.items)) {
-		b = appendItem(b[:0], name, l.items[name])
+		b = appendServiceItem(b[:0], name, l.items[name])
 		h.Write(b)
 	}
 	// 0 is reserved for "not announced".
@@ -138,19 +138,19 @@ func newServiceList(items []ServiceItem) serviceList {
 	return l
 }
 
-func appendItem(b []byte, name, value string) []byte {
+func appendServiceItem(b []byte, name, value string) []byte {
 	b = append(append(b, byte(len(name))), name...)
 	return append(append(b, byte(len(value))), value...)
 }
 
-// cleanServiceText makes s safe for a terminal, and cuts it to maxServiceText.
+// cleanServiceText makes s safe for a terminal, and cuts it to maxServiceTextLen.
 func cleanServiceText(s string) string {
-	return printable.ASCII(s[:min(len(s), maxServiceText)])
+	return printable.ASCII(s[:min(len(s), maxServiceTextLen)])
 }
 
 // A peerServices is our view of a peer's services. It is guarded by Session.mu.
 type peerServices struct {
-	// digest is 0 until the peer has announced one.
+	// digest is the hash of its services that the peer last announced, or 0 before the first.
 	digest uint64
 	list   serviceList
 	// differsSince is when the peer's digest began to differ from ours. It is zero while they
@@ -158,16 +158,18 @@ type peerServices struct {
 	differsSince time.Time
 	// nextFetchAt is the earliest time of the next fetch.
 	nextFetchAt time.Time
-	fetching    bool
-	drift       []string
-	// driftDigests has the digests of the two lists from which drift was computed, ours first.
-	driftDigests [2]uint64
+	isFetching  bool
+	differences []string
+	// comparedDigests has the digests of the two lists from which differences was computed,
+	// ours first.
+	comparedDigests [2]uint64
 }
 
-// announceServices sends the digest if it is due, and returns when it is next.
+// announceServices sends the digest of this node's services if that is due, and returns when
+// it is due again.
 func (s *Session) announceServices(now time.Time) time.Time {
 	s.mu.Lock()
-	due, digest := s.servicesSentAt.Add(servicesInterval), s.services.digest
+	due, digest := s.servicesSentAt.Add(servicesAnnounceInterval), s.ownServices.digest
 	if digest == 0 {
 		due = time.Time{}
 	}
@@ -177,13 +179,13 @@ func (s *Session) announceServices(now time.Time) time.Time {
 	}
 	s.servicesSentAt = now
 	s.mu.Unlock()
-	d, _ := s.sealer.Seal(nil, appendServices(nil, s.self, digest))
+	d, _ := s.sealer.Seal(nil, appendServicesDigest(nil, s.ownID, digest))
 	s.broadcast([][]byte{d}, true)
-	return now.Add(servicesInterval)
+	return now.Add(servicesAnnounceInterval)
 }
 
-func appendServices(b []byte, self conntable.NodeID, digest uint64) []byte {
-	return binary.BigEndian.AppendUint64(appendHeader(b, typeServices, self), digest)
+func appendServicesDigest(b []byte, self conntable.NodeID, digest uint64) []byte {
+	return binary.BigEndian.AppendUint64(appendHeader(b, typeServicesDigest, self), digest)
 }
 
 // onServices handles a peer's digest of its services.
@@ -195,7 +197,7 @@ func (s *Session) onServices(node conntable.NodeID, boot seal.BootID, c *reader)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.peers[node]; p != nil && p.boot == boot {
+	if p := s.peers[node]; p != nil && p.bootID == boot {
 		p.services.digest = digest
 		s.compareServicesLocked(p, time.Now())
 	}
@@ -205,14 +207,14 @@ func (s *Session) onServices(node conntable.NodeID, boot seal.BootID, c *reader)
 func (s *Session) compareServicesLocked(p *peerState, now time.Time) {
 	v := &p.services
 	switch {
-	case v.digest == 0 || s.services.digest == 0 || v.digest == s.services.digest:
-		v.differsSince, v.drift, v.driftDigests = time.Time{}, nil, [2]uint64{}
+	case v.digest == 0 || s.ownServices.digest == 0 || v.digest == s.ownServices.digest:
+		v.differsSince, v.differences, v.comparedDigests = time.Time{}, nil, [2]uint64{}
 		return
 	case v.differsSince.IsZero():
 		v.differsSince = now
 	case v.list.digest == v.digest:
-		if of := [2]uint64{s.services.digest, v.digest}; v.driftDigests != of {
-			v.drift, v.driftDigests = describeDifferences(s.services.items, v.list.items, p.name), of
+		if of := [2]uint64{s.ownServices.digest, v.digest}; v.comparedDigests != of {
+			v.differences, v.comparedDigests = describeDifferences(s.ownServices.items, v.list.items, p.name), of
 		}
 	}
 	s.wake()
@@ -246,7 +248,7 @@ func describeDifferences(ours, theirs map[string]string, peer string) (out []str
 		default:
 			line = fmt.Sprintf("%s: %s here, %s on %s", name, a, b, peer)
 		}
-		if len(out) == maxDifferences {
+		if len(out) == maxReportedServiceDifferences {
 			more++
 			continue
 		}
@@ -266,7 +268,7 @@ func (s *Session) startServicesFetches(ctx context.Context, now time.Time) (next
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
 		v := &p.services
-		if v.differsSince.IsZero() || v.list.digest == v.digest || v.fetching || !p.isUp(now) {
+		if v.differsSince.IsZero() || v.list.digest == v.digest || v.isFetching || !p.isUp(now) {
 			continue
 		}
 		if due := v.differsSince.Add(servicesGracePeriod); due.After(now) {
@@ -282,11 +284,11 @@ func (s *Session) startServicesFetches(ctx context.Context, now time.Time) (next
 			next = earlier(next, v.nextFetchAt)
 			continue
 		}
-		if coming || s.activePulls >= maxPulls {
+		if coming || s.streamsBeingRead >= maxConcurrentStreams {
 			continue
 		}
-		v.fetching, v.nextFetchAt = true, now.Add(servicesRetryInterval)
-		s.activePulls++
+		v.isFetching, v.nextFetchAt = true, now.Add(servicesRetryInterval)
+		s.streamsBeingRead++
 		t := p.pullTarget()
 		s.tasks.Go(func() error { s.runServicesFetch(ctx, t); return nil })
 	}
@@ -300,7 +302,7 @@ func (s *Session) findServiceListLocked(digest uint64) (list *serviceList, comin
 		if q.services.list.digest == digest {
 			return &q.services.list, false
 		}
-		coming = coming || q.services.fetching && q.services.digest == digest
+		coming = coming || q.services.isFetching && q.services.digest == digest
 	}
 	return nil, coming
 }
@@ -310,11 +312,11 @@ func (s *Session) runServicesFetch(ctx context.Context, t pullTarget) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
-	s.activePulls--
+	s.streamsBeingRead--
 	s.signalPullEndedLocked()
 	v := &t.peer.services
-	v.fetching = false
-	if t.peer.boot != t.boot {
+	v.isFetching = false
+	if t.peer.bootID != t.bootID {
 		return
 	}
 	if err != nil {
@@ -330,10 +332,10 @@ func (s *Session) runServicesFetch(ctx context.Context, t pullTarget) {
 func (s *Session) storeServiceListLocked(p *peerState, list serviceList) {
 	v := &p.services
 	v.list = list
-	before := len(v.drift)
+	before := len(v.differences)
 	s.compareServicesLocked(p, time.Now())
-	if len(v.drift) > 0 && before == 0 {
-		s.log.Warn("services differ", "peer", p.name, "differences", len(v.drift), "first", v.drift[0])
+	if len(v.differences) > 0 && before == 0 {
+		s.log.Warn("services differ", "peer", p.name, "differences", len(v.differences), "first", v.differences[0])
 	}
 }
 
@@ -346,7 +348,7 @@ func (s *Session) requestServiceList(ctx context.Context, t pullTarget) (service
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	b := appendHeader(nil, typeGetServices, s.self)
+	b := appendHeader(nil, typeGetServices, s.ownID)
 	if err := st.Write(append(append(b, byte(len(s.cfg.Node))), s.cfg.Node...)); err != nil {
 		return serviceList{}, err
 	}
@@ -354,7 +356,7 @@ func (s *Session) requestServiceList(ctx context.Context, t pullTarget) (service
 	for {
 		frame, err := st.Read()
 		if errors.Is(err, io.EOF) {
-			err = errEarlyEnd
+			err = errStreamEndedEarly
 		}
 		if err != nil {
 			return serviceList{}, err
@@ -364,19 +366,19 @@ func (s *Session) requestServiceList(ctx context.Context, t pullTarget) (service
 		switch {
 		case err != nil:
 			return serviceList{}, err
-		case h.typ == typeEnd:
+		case h.typ == typeStreamEnd:
 			return newServiceList(items), nil
 		case h.typ != typeServiceList:
 			return serviceList{}, errMalformed
 		}
-		if items, err = parseItems(&c, items); err != nil {
+		if items, err = parseServiceItems(&c, items); err != nil {
 			return serviceList{}, err
 		}
 	}
 }
 
-// parseItems reads a frame of the list, and appends to items.
-func parseItems(c *reader, items []ServiceItem) ([]ServiceItem, error) {
+// parseServiceItems reads a frame of the list, and appends to items.
+func parseServiceItems(c *reader, items []ServiceItem) ([]ServiceItem, error) {
 	for c.Len() > 0 {
 		name := c.LengthPrefixedBytes()
 		value := c.LengthPrefixedBytes()
@@ -388,24 +390,24 @@ func parseItems(c *reader, items []ServiceItem) ([]ServiceItem, error) {
 	return items, nil
 }
 
-// sendServices answers a request for the list.
+// sendServices sends this node's list of services to a peer that has asked for it.
 func (s *Session) sendServices(st *seal.Stream) error {
 	s.mu.Lock()
 	// The map is never modified, only replaced, so it can be read without the lock.
-	items := s.services.items
+	items := s.ownServices.items
 	s.mu.Unlock()
-	b := appendHeader(nil, typeServiceList, s.self)
+	b := appendHeader(nil, typeServiceList, s.ownID)
 	for name, value := range items {
-		if b = appendItem(b, name, value); len(b) < serviceFrameSize {
+		if b = appendServiceItem(b, name, value); len(b) < serviceFrameSize {
 			continue
 		}
 		if err := st.Write(b); err != nil {
 			return err
 		}
-		b = appendHeader(b[:0], typeServiceList, s.self)
+		b = appendHeader(b[:0], typeServiceList, s.ownID)
 	}
 	if err := st.Write(b); err != nil {
 		return err
 	}
-	return st.Write(appendHeader(nil, typeEnd, s.self))
+	return st.Write(appendHeader(nil, typeStreamEnd, s.ownID))
 }

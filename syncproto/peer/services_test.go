@@ -92,7 +92,7 @@ func TestServiceDifferencesAreBoundedAndPrintable(t *testing.T) {
 		runAll(t, b)
 		time.Sleep(30 * time.Second)
 		d := driftOf(t, a)
-		if len(d) != maxDifferences+1 || d[maxDifferences] != fmt.Sprintf("and %d more", maxServiceItems+1-maxDifferences) {
+		if len(d) != maxReportedServiceDifferences+1 || d[maxReportedServiceDifferences] != fmt.Sprintf("and %d more", maxServiceItems+1-maxReportedServiceDifferences) {
 			t.Fatalf("%d lines, the last %q", len(d), d[len(d)-1])
 		}
 		for _, line := range d {
@@ -141,16 +141,16 @@ func TestUnchangedServiceListsAreComparedOnce(t *testing.T) {
 		t.Helper()
 		// The first digest only notes when the difference began.
 		for range 2 {
-			c, err := new(header).parse(appendServices(nil, p.node, digest))
+			c, err := new(header).parse(appendServicesDigest(nil, p.node, digest))
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.onServices(p.node, p.boot, &c)
+			s.onServices(p.node, p.bootID, &c)
 		}
-		if len(p.services.drift) == 0 {
+		if len(p.services.differences) == 0 {
 			return nil
 		}
-		return &p.services.drift[0]
+		return &p.services.differences[0]
 	}
 	first := hear(theirs.digest)
 	if first == nil {
@@ -161,10 +161,10 @@ func TestUnchangedServiceListsAreComparedOnce(t *testing.T) {
 	}
 	s.SetServices([]ServiceItem{{"three", "rr"}})
 	if now := hear(theirs.digest); now == nil || now == first || *now != "three: only here" {
-		t.Errorf("after a change here: %q", p.services.drift)
+		t.Errorf("after a change here: %q", p.services.differences)
 	}
-	if hear(s.services.digest) != nil {
-		t.Errorf("equal lists differ: %q", p.services.drift)
+	if hear(s.ownServices.digest) != nil {
+		t.Errorf("equal lists differ: %q", p.services.differences)
 	}
 	if hear(theirs.digest) == nil {
 		t.Error("no difference is reported when there is one again")
@@ -261,14 +261,14 @@ func TestSettingUnchangedServicesDoesNotAllocate(t *testing.T) {
 	s, _ := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
 	items := manyItems(4096, 1)
 	s.SetServices(items)
-	digest := s.services.digest
+	digest := s.ownServices.digest
 	if n := testing.AllocsPerRun(5, func() { s.SetServices(items) }); n > 0 {
 		t.Errorf("the same %d items were given again, with %.0f allocations", len(items), n)
 	}
 	items[0].Value = "weight 7, gate"
 	slices.SortFunc(items, func(a, b ServiceItem) int { return strings.Compare(a.Name, b.Name) })
 	items[1].Value = "weight 7, gate"
-	if s.SetServices(items); s.services.digest == digest {
+	if s.SetServices(items); s.ownServices.digest == digest {
 		t.Error("a change was not taken")
 	}
 }
@@ -285,7 +285,7 @@ func BenchmarkDifferences(b *testing.B) {
 }
 
 func FuzzServices(f *testing.F) {
-	f.Add(appendItem(appendItem(nil, "10.9.0.100:80/tcp", "wlc"), "fwmark 5", ""), uint64(7))
+	f.Add(appendServiceItem(appendServiceItem(nil, "10.9.0.100:80/tcp", "wlc"), "fwmark 5", ""), uint64(7))
 	f.Add([]byte{3, 'a'}, uint64(0))
 	kr, err := seal.ParseKeyring([]byte(keyA))
 	if err != nil {
@@ -294,11 +294,11 @@ func FuzzServices(f *testing.F) {
 	// Creating a session is slow, so all inputs share one.
 	s, _ := newTestSession(f, kr, "d1", peertest.New(1).Node(1))
 	f.Fuzz(func(t *testing.T, list []byte, digest uint64) {
-		items, err := parseItems(newReader(list), nil)
+		items, err := parseServiceItems(newReader(list), nil)
 		if err == nil {
 			var again []byte
 			for _, it := range items {
-				again = appendItem(again, it.Name, it.Value)
+				again = appendServiceItem(again, it.Name, it.Value)
 			}
 			if string(again) != string(list) {
 				t.Fatalf("%x came back as %x", list, again)

@@ -20,11 +20,13 @@ import (
 // Times of the protocol.
 const (
 	heartbeatInterval = 250 * time.Millisecond
-	// earlyHeartbeatDelay is the time from the last records to a heartbeat, and the least
-	// time between heartbeats that were requested.
+	// earlyHeartbeatDelay is how soon a heartbeat follows the last datagram of records, so
+	// that peers notice if that was lost. It is also the least time between heartbeats that
+	// were requested.
 	earlyHeartbeatDelay = 20 * time.Millisecond
 
-	// firstNACKDelay allows for datagrams that overtake each other.
+	// firstNACKDelay is how long a datagram must be missing before it is requested again. It
+	// may only have been overtaken by a later one.
 	firstNACKDelay  = 3 * time.Millisecond
 	minNACKInterval = 40 * time.Millisecond
 	maxNACKInterval = time.Second
@@ -35,21 +37,23 @@ const (
 	// ignoreOldRunFor is how long a peer's older run is ignored after a newer one was heard.
 	ignoreOldRunFor = 3 * time.Second
 
-	// silentPeerWait is how long a joiner waits for a silent peer whose table it needs.
+	// silentPeerWait is how long a joining node waits for a silent peer whose table it needs.
 	silentPeerWait = 30 * time.Second
-	// maxJoinWait limits the total wait for such a peer if it has restarted.
+	// maxJoinWait is how long after its start a joining node may still wait for the table of a
+	// peer that has restarted.
 	maxJoinWait = 5 * time.Minute
-	// trustUnverifiedFor is how long after its start a joiner trusts unverified peers.
+	// trustUnverifiedFor is how long after its start a node trusts peers that have not yet
+	// shown that their messages are no replay.
 	trustUnverifiedFor = 30 * time.Second
 
-	// The pause after a failed pull doubles from minPullRetry to maxPullRetry.
-	minPullRetry = 200 * time.Millisecond
-	maxPullRetry = 5 * time.Second
-	// The pause between successful pulls doubles from minPullPause to maxPullPause. It
-	// starts again after pullPauseResetAfter without a pull.
-	minPullPause        = time.Second
-	maxPullPause        = 30 * time.Second
-	pullPauseResetAfter = 2 * time.Minute
+	// The pause after a failed pull doubles from minPullRetryDelay to maxPullRetryDelay.
+	minPullRetryDelay = 200 * time.Millisecond
+	maxPullRetryDelay = 5 * time.Second
+	// The pause between successful pulls doubles from minPauseBetweenPulls to
+	// maxPauseBetweenPulls. It starts again after pullPauseResetAfter without a pull.
+	minPauseBetweenPulls = time.Second
+	maxPauseBetweenPulls = 30 * time.Second
+	pullPauseResetAfter  = 2 * time.Minute
 
 	frameTimeout = 10 * time.Second
 )
@@ -57,32 +61,36 @@ const (
 // Limits of the implementation.
 const (
 	maxPeers = 64
-	// maxPulls limits the streams that a node reads at once, and also those that it serves.
-	maxPulls = 4
-	// maxPullFailures is the number of failures after which a joiner goes on without a peer.
+	// maxConcurrentStreams limits the streams that a node reads at once, and also those that
+	// it serves.
+	maxConcurrentStreams = 4
+	// maxPullFailures is the number of failed pulls after which a joining node goes on without
+	// that peer's table.
 	maxPullFailures = 5
-	// At most resendsPerTick datagrams are resent in each resendTick.
-	resendsPerTick = 1024
-	resendTick     = 50 * time.Millisecond
-	// sameLossWindow is the time within which several NACKs are taken for the same loss.
+	// At most maxResendsPerWindow datagrams are resent in each resendLimitWindow.
+	maxResendsPerWindow = 1024
+	resendLimitWindow   = 50 * time.Millisecond
+	// sameLossWindow is the time within which NACKs for one datagram count as reports of the
+	// same loss, which one multicast can answer.
 	sameLossWindow = minNACKInterval / 2
-	// sendBatch is the number of datagrams that are passed to the Transport at once.
-	sendBatch = 32
-	// recordsPerMark is the number of records between two resume marks of a stream.
-	recordsPerMark = 2048
+	// sendBatchSize is the number of datagrams that are passed to the Transport at once.
+	sendBatchSize = 32
+	// recordsPerResumeCursor is how many records a pull sends between two cursors, from which
+	// a broken pull can resume.
+	recordsPerResumeCursor = 2048
 
 	// defaultMTU is the assumed MTU until all peers confirm larger datagrams.
 	defaultMTU = 1500
 	// DefaultDatagram is the UDP payload that fits an MTU of 1,500 over IPv4, in
 	// bytes. Over IPv6 it is 20 less.
-	DefaultDatagram = defaultMTU - ipUDPHeaders
+	DefaultDatagram = defaultMTU - ipv4UDPHeaderSize
 
-	// announceFoundTimeout is how long after its start a node may keep peers waiting for its
-	// found entries.
-	announceFoundTimeout = time.Minute
+	// announceKernelEntriesTimeout is how long after its start a node may take to announce the
+	// entries that it found in its kernel. After that its peers pull its table instead.
+	announceKernelEntriesTimeout = time.Minute
 
-	purposeDatagram = "syncd datagram"
-	purposeBulk     = "syncd bulk"
+	sealPurposeDatagram = "syncd datagram"
+	sealPurposeStream   = "syncd bulk"
 )
 
 // DefaultStartPeriod is how long a node listens for peers before it assumes that it
@@ -144,29 +152,32 @@ type Config struct {
 	Len func() int
 }
 
-// A Session is one node's part in the protocol. It is a task.
+// A Session is one node's part in the protocol: it sends this node's records, receives the
+// peers', and recovers lost ones.
 type Session struct {
 	cfg         Config
 	log         *slog.Logger
-	self        conntable.NodeID
+	ownID       conntable.NodeID
 	incarnation uint64
 	sealer      *seal.Sealer
 	opener      *seal.Opener
-	// keys seals the streams. The sealer and the opener have their own copies.
-	keys           atomic.Pointer[seal.Keyring]
-	drops          dropCounters
-	synced         atomic.Bool
-	foundAnnounced atomic.Bool
-	// unverifiedPeers counts the peers that this node joined without.
-	unverifiedPeers atomic.Uint64
-	// connections is the table's size that our last heartbeat stated.
-	connections atomic.Uint32
-	// streams counts the streams that this node is serving.
-	streams atomic.Int32
+	// streamKeys are the keys for TCP streams. The sealer and the opener of datagrams have
+	// their own copies.
+	streamKeys                atomic.Pointer[seal.Keyring]
+	drops                     dropCounters
+	synced                    atomic.Bool
+	hasAnnouncedKernelEntries atomic.Bool
+	// unverifiedPeersAtJoin counts the peers that this node joined without.
+	unverifiedPeersAtJoin atomic.Uint64
+	// announcedConnCount is the table's size that our last heartbeat stated.
+	announcedConnCount atomic.Uint32
+	// streamsServed counts the streams that this node is serving.
+	streamsServed atomic.Int32
 	// datagramSize is the largest size of a datagram of records.
 	datagramSize atomic.Int64
-	// defaultSize is the datagramSize until the peers report what reaches them.
-	defaultSize int
+	// defaultDatagramSize is the datagramSize that is used until the peers report which sizes
+	// reach them.
+	defaultDatagramSize int
 
 	// wakeup makes runTimers check at once what is due.
 	wakeup          chan struct{}
@@ -176,19 +187,21 @@ type Session struct {
 	tasks           *errgroup.Group
 
 	// sendMu serialises Send, and guards this group of fields.
-	sendMu sync.Mutex
-	batch  batch
-	// outbox has outboxLen sealed datagrams that wait to be sent together.
+	sendMu       sync.Mutex
+	batchEncoder batchEncoder
+	// outbox holds sealed datagrams that wait to be sent in one batch. The first outboxLen are
+	// in use.
 	outbox    [][]byte
 	outboxLen int
 
 	// ringMu guards this group of fields. Where both are held, mu is locked first.
-	ringMu        sync.Mutex
-	ring          resendRing
-	lastRecordsAt time.Time
-	// refusedSizeLimit limits datagramSize after the system refused a datagram at refusedAt.
+	ringMu            sync.Mutex
+	resendRing        resendRing
+	lastRecordsSentAt time.Time
+	// refusedSizeLimit is an upper bound for datagramSize, set when a larger datagram failed
+	// with EMSGSIZE at sizeRefusedAt.
 	refusedSizeLimit int
-	refusedAt        time.Time
+	sizeRefusedAt    time.Time
 	recordsSent      uint64
 
 	// mu guards the fields from here to servicesInputHash, and each peerState.
@@ -199,58 +212,62 @@ type Session struct {
 	// wantPeerHeartbeats makes our next heartbeat ask the peers for an early one.
 	wantPeerHeartbeats bool
 	catchUps           map[*catchUp]struct{}
-	// This run's questions (see heartbeat.question) have the IDs above questionBase, up
-	// to lastQuestion.
-	lastQuestion    uint64
-	questionBase    uint64
+	// The question IDs of this run, which peers echo in their heartbeats, are those above
+	// questionIDBase and up to lastQuestionID.
+	lastQuestionID  uint64
+	questionIDBase  uint64
 	lastHeartbeatAt time.Time
 	startedAt       time.Time
-	// activePulls counts the streams being read: pulls, repairs and lists of services.
-	activePulls int
+	// streamsBeingRead counts the streams being read: pulls, repairs and lists of services.
+	streamsBeingRead int
 	// joinSource is the peer that this node pulls from while it joins.
 	joinSource *peerState
-	// compared is closed and replaced when digests are compared.
-	compared chan struct{}
+	// digestsCompared is closed and replaced when digests are compared.
+	digestsCompared chan struct{}
 	// pullEnded is closed and replaced when a pull ends.
 	pullEnded chan struct{}
-	// resent counts the datagrams resent since resendTickAt. Only receive uses the two.
-	resent       int
-	resendTickAt time.Time
-	// digests has the sums of this node's digests, and ownSlices those of each slice.
-	digests   digestHistory
-	ownSlices sliceHistory
+	// resendsInWindow counts the datagrams resent since resendWindowStart, for the rate limit.
+	// Only handleDatagram uses the two.
+	resendsInWindow   int
+	resendWindowStart time.Time
+	// ownDigestSums has one checksum of this node's whole table for each recent horizon.
+	// ownSliceDigests has the checksums of each slice.
+	ownDigestSums   digestHistory
+	ownSliceDigests sliceDigestHistory
 
 	// ownNameSeenAt and ownNameSeenFrom describe the last message with our name from
 	// another sender.
 	ownNameSeenAt   time.Time
 	ownNameSeenFrom netip.AddrPort
-	// liveConflictAt is the time of the last such message that was no replay.
-	liveConflictAt time.Time
+	// nameConflictProvenAt is when another running node last sent a heartbeat with our name.
+	// Replays do not count.
+	nameConflictProvenAt time.Time
 
-	// services is this node's own list. Its digest was last sent at servicesSentAt.
-	services       serviceList
+	// ownServices is this node's own list. Its digest was last sent at servicesSentAt.
+	ownServices    serviceList
 	servicesSentAt time.Time
-	// servicesInputHash is the hashItems of the last argument of SetServices.
+	// servicesInputHash is a hash of the last argument of SetServices, by which a repeated
+	// call returns early.
 	servicesInputHash uint64
 
 	// Only sendHeartbeatIfDue uses this group of fields.
-	rateSampledAt     time.Time
-	rateSampleRecords uint64
-	lastRate          uint32
-	lastSizeProbeAt   time.Time
-	sizeProbes        int
+	rateSampledAt           time.Time
+	recordsSentAtRateSample uint64
+	lastRecordsPerSecond    uint32
+	lastSizeProbeAt         time.Time
+	sizeProbesSent          int
 
 	// Only receive uses this group of fields. They are reused to avoid allocations.
-	plaintext   []byte
-	decoder     decoder
-	collectLive func(*conntable.Record)
-	liveRecords deliveryBuffer
-	// arrivalClock is the version clock's reading when the current datagram arrived.
-	arrivalClock uint64
+	plaintext        []byte
+	decoder          decoder
+	bufferRecordFunc func(*conntable.Record)
+	datagramRecords  deliveryBuffer
+	// clockAtArrival is the version clock's reading when the current datagram arrived.
+	clockAtArrival uint64
 	// recordsAccepted counts the current datagram's records that were not late.
-	recordsAccepted uint64
-	nack            nack
-	heartbeat       heartbeat
+	recordsAccepted   uint64
+	receivedNACK      nack
+	receivedHeartbeat heartbeat
 }
 
 // NewSession returns a Session for cfg.
@@ -263,21 +280,21 @@ func NewSession(cfg Config) *Session {
 		cfg.Datagram = defaultSize
 	}
 	s := &Session{
-		cfg: cfg, log: cfg.Log, self: cfg.Clock.Node(), incarnation: cfg.Clock.Now(),
-		sealer: seal.NewSealer(cfg.Keys, purposeDatagram), opener: seal.NewOpener(cfg.Keys, purposeDatagram),
+		cfg: cfg, log: cfg.Log, ownID: cfg.Clock.Node(), incarnation: cfg.Clock.Now(),
+		sealer: seal.NewSealer(cfg.Keys, sealPurposeDatagram), opener: seal.NewOpener(cfg.Keys, sealPurposeDatagram),
 		wakeup: make(chan struct{}, 1), receiptRequests: make(chan ReceiptRequest, maxPeers),
-		joined: make(chan struct{}), ready: make(chan struct{}), pullEnded: make(chan struct{}), compared: make(chan struct{}),
+		joined: make(chan struct{}), ready: make(chan struct{}), pullEnded: make(chan struct{}), digestsCompared: make(chan struct{}),
 		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plaintext: make([]byte, 0, 64<<10),
-		outbox: make([][]byte, sendBatch),
+		outbox: make([][]byte, sendBatchSize),
 	}
 	// The IDs begin at a random number, so that a replay cannot answer our questions.
-	s.questionBase = rand.Uint64() >> 1
-	s.lastQuestion = s.questionBase + 1
-	s.collectLive = s.collectLiveRecord
-	s.liveRecords.deliver = cfg.Deliver
-	s.keys.Store(cfg.Keys)
-	s.defaultSize = min(cfg.Datagram, defaultSize)
-	s.datagramSize.Store(int64(s.defaultSize))
+	s.questionIDBase = rand.Uint64() >> 1
+	s.lastQuestionID = s.questionIDBase + 1
+	s.bufferRecordFunc = s.bufferDatagramRecord
+	s.datagramRecords.deliver = cfg.Deliver
+	s.streamKeys.Store(cfg.Keys)
+	s.defaultDatagramSize = min(cfg.Datagram, defaultSize)
+	s.datagramSize.Store(int64(s.defaultDatagramSize))
 	for i := range s.outbox {
 		s.outbox[i] = make([]byte, 0, cfg.Datagram)
 	}
@@ -289,7 +306,7 @@ func (s *Session) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	s.tasks = g
 	s.startedAt = time.Now()
-	g.Go(func() error { return s.cfg.Transport.Receive(ctx, s.receive) })
+	g.Go(func() error { return s.cfg.Transport.Receive(ctx, s.handleDatagram) })
 	g.Go(func() error { return s.runTimers(ctx) })
 	g.Go(func() error { return s.serveStreams(ctx) })
 	close(s.ready)
@@ -308,20 +325,21 @@ func (s *Session) Joined() <-chan struct{} { return s.joined }
 // SetSynced sets whether heartbeats announce this node as synced.
 func (s *Session) SetSynced(v bool) { s.synced.Store(v); s.wake() }
 
-// NoteFoundAnnounced records that the found entries are announced or queued
-// (Config.TellsFound).
-func (s *Session) NoteFoundAnnounced() { s.foundAnnounced.Store(true) }
+// NoteFoundAnnounced records that the entries which this node found in its kernel at start are
+// announced, or queued for that (see Config.TellsFound).
+func (s *Session) NoteFoundAnnounced() { s.hasAnnouncedKernelEntries.Store(true) }
 
-// willAnnounceFound reports whether peers may rely on Config.TellsFound. If NoteFoundAnnounced
-// is not called in time, they pull instead.
-func (s *Session) willAnnounceFound(now time.Time) bool {
-	return s.cfg.TellsFound && (s.foundAnnounced.Load() || now.Sub(s.startedAt) < announceFoundTimeout)
+// willAnnounceKernelEntries reports whether our heartbeats still promise to announce the
+// entries found in the kernel at start (Config.TellsFound). If NoteFoundAnnounced is not
+// called in time, the promise ends and the peers pull our table instead.
+func (s *Session) willAnnounceKernelEntries(now time.Time) bool {
+	return s.cfg.TellsFound && (s.hasAnnouncedKernelEntries.Load() || now.Sub(s.startedAt) < announceKernelEntriesTimeout)
 }
 
 // SetKeys replaces the keys for sealing and opening. Peers that have the first of
 // the new keys are not disturbed.
 func (s *Session) SetKeys(kr *seal.Keyring) {
-	s.keys.Store(kr)
+	s.streamKeys.Store(kr)
 	s.opener.SetKeys(kr)
 	s.sealer.SetKeys(kr)
 }
@@ -338,7 +356,7 @@ func (s *Session) Drops(yield func(why string, n uint64)) {
 func (s *Session) Sent() (datagrams, records uint64) {
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	return s.ring.highestSeq, s.recordsSent
+	return s.resendRing.highestSeq, s.recordsSent
 }
 
 func (s *Session) wake() {
@@ -350,7 +368,7 @@ func (s *Session) wake() {
 func (s *Session) Send(recs []conntable.Record) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
-	clock := s.batch.load(recs, s.self, &s.drops)
+	clock := s.batchEncoder.load(recs, s.ownID, &s.drops)
 	for s.sealNextDatagram(clock) {
 	}
 	s.flushOutbox()
@@ -367,13 +385,13 @@ func (s *Session) sealNextDatagram(clock uint64) bool {
 	now := time.Now()
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
-	head := recordsHeader{sequence: s.ring.highestSeq + 1, clock: clock}
-	message, n := s.batch.appendNextMessage(head.append(s.ring.nextBuffer(), s.self), int(s.datagramSize.Load())-seal.Overhead)
+	head := recordsHeader{sequence: s.resendRing.highestSeq + 1, clock: clock}
+	message, n := s.batchEncoder.appendNextMessage(head.append(s.resendRing.nextBuffer(), s.ownID), int(s.datagramSize.Load())-seal.Overhead)
 	if n == 0 {
 		return false
 	}
-	s.ring.store(message, now)
-	s.lastRecordsAt = now
+	s.resendRing.store(message, now)
+	s.lastRecordsSentAt = now
 	s.recordsSent += uint64(n)
 	s.outbox[s.outboxLen], _ = s.sealer.Seal(s.outbox[s.outboxLen][:0], message)
 	s.outboxLen++

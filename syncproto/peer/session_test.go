@@ -19,10 +19,10 @@ func TestEachInvalidDatagramIsCountedByReason(t *testing.T) {
 		kr := parseKeys(t, keyA)
 		network := peertest.New(1)
 		s, got := newTestSession(t, kr, "d1", network.Node(1))
-		sealer := seal.NewSealer(kr, purposeDatagram)
+		sealer := seal.NewSealer(kr, sealPurposeDatagram)
 		sealed := func(plain []byte) []byte { d, _ := sealer.Seal(nil, plain); return d }
 		other := conntable.NodeIDOf("d2")
-		hb := heartbeat{incarnation: 9, highestSeq: 4, lowestSeq: 1, clock: 1, port: 8849, name: "d2"}
+		hb := heartbeat{incarnation: 9, highestSeq: 4, lowestResendableSeq: 1, clock: 1, tcpPort: 8849, name: "d2"}
 		clock := s.cfg.Clock.Now()
 		at := func(clock, seq uint64, b []byte) []byte {
 			return sealed(append((&recordsHeader{sequence: seq, clock: clock}).append(nil, other), b...))
@@ -37,15 +37,15 @@ func TestEachInvalidDatagramIsCountedByReason(t *testing.T) {
 		wrongVersion[0] = protocolVersion + 1
 		forged := sealed(hb.append(nil, other))
 		forged[len(forged)-1] ^= 1
-		foreign := seal.NewSealer(parseKeys(t, keyB), purposeDatagram)
+		foreign := seal.NewSealer(parseKeys(t, keyB), sealPurposeDatagram)
 		foreignD, _ := foreign.Seal(nil, hb.append(nil, other))
 		heartbeats := seal.NewSealer(kr, "saru heartbeat")
 		otherPurpose, _ := heartbeats.Seal(nil, hb.append(nil, other))
-		oldBoot := seal.NewSealer(kr, purposeDatagram)
+		oldBoot := seal.NewSealer(kr, sealPurposeDatagram)
 		earlier := hb
 		earlier.incarnation = 8
 		oldBootD, _ := oldBoot.Seal(nil, earlier.append(nil, other))
-		own, _ := s.sealer.Seal(nil, hb.append(nil, s.self))
+		own, _ := s.sealer.Seal(nil, hb.append(nil, s.ownID))
 		named := hb
 		named.name = "d3"
 
@@ -59,34 +59,34 @@ func TestEachInvalidDatagramIsCountedByReason(t *testing.T) {
 			{"another cluster's key", foreignD, DropKey},
 			{"a changed bit", forged, DropForged},
 			{"another purpose", otherPurpose, DropForged},
-			{"good", good, dropCount},
+			{"good", good, numDropReasons},
 			{"the same again", good, DropReplay},
 			{"our own", own, DropOwn},
-			{"our name", sealed(hb.append(nil, s.self)), DropNameClash},
+			{"our name", sealed(hb.append(nil, s.ownID)), DropNameClash},
 			{"two names for one node", sealed(named.append(nil, other)), DropNameClash},
 			{"an earlier life", oldBootD, DropOldBoot},
 			{"a later protocol", sealed(wrongVersion), DropVersion},
 			{"an unknown type", sealed(appendHeader(nil, 99, other)), DropType},
-			{"a bulk message", sealed(appendHeader(nil, typeBegin, other)), DropType},
+			{"a bulk message", sealed(appendHeader(nil, typeBulkBegin, other)), DropType},
 			{"half a heartbeat", sealed(hb.append(nil, other)[:40]), DropMalformed},
 			{"records without a sequence", body(0, nil), DropMalformed},
 			{"a sequence out of range", sealed((&recordsHeader{sequence: conntable.MaxClock + 1, clock: clock}).append(nil, other)), DropMalformed},
 			{"bad groups", body(5, []byte{1, 0x80}), DropBadRecords},
 			{"the same records again", body(5, nil), DropDuplicate},
 			{"a record of long ago", at(long, 6, ago), DropLate},
-			{"missing, of our earlier life", sealed((&nack{ranges: []span{{1, 1}}}).append(nil, other)), DropOldBoot},
-			{"missing, what never was", sealed((&nack{boot: s.sealer.BootID(), ranges: []span{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
-			{"missing, nothing", sealed((&nack{boot: s.sealer.BootID()}).append(nil, other)), DropMalformed},
+			{"missing, of our earlier life", sealed((&nack{ranges: []seqRange{{1, 1}}}).append(nil, other)), DropOldBoot},
+			{"missing, what never was", sealed((&nack{bootID: s.sealer.BootID(), ranges: []seqRange{{1, 1 << 31}}}).append(nil, other)), DropNotRetained},
+			{"missing, nothing", sealed((&nack{bootID: s.sealer.BootID()}).append(nil, other)), DropMalformed},
 			{"ask for nothing", sealed(appendReceipt(nil, typeReceiptRequest, other, seal.BootID{7}, 0)), DropMalformed},
 			{"half an ask", sealed(appendReceipt(nil, typeReceiptRequest, other, seal.BootID{7}, 1)[:20]), DropMalformed},
 			{"receipt of our earlier life", sealed(appendReceipt(nil, typeReceipt, other, seal.BootID{7}, 1)), DropOldBoot},
 			{"receipt for nothing", sealed(appendReceipt(nil, typeReceipt, other, s.sealer.BootID(), 0)), DropMalformed},
 		} {
-			var before [dropCount]uint64
+			var before [numDropReasons]uint64
 			for i := range s.drops {
 				before[i] = s.drops[i].Load()
 			}
-			s.receive(c.d, senderAddr, true)
+			s.handleDatagram(c.d, senderAddr, true)
 			for i := range s.drops {
 				want := before[i]
 				if Drop(i) == c.want {
@@ -108,10 +108,10 @@ func TestNumberOfPeersIsBounded(t *testing.T) {
 	kr := parseKeys(t, keyA)
 	s, _ := newTestSession(t, kr, "d1", peertest.New(1).Node(1))
 	for i := range 2 * maxPeers {
-		sealer := seal.NewSealer(kr, purposeDatagram)
-		hb := heartbeat{incarnation: 1, clock: 1, lowestSeq: 1, port: 1, name: "x" + string(rune('0'+i%10))}
+		sealer := seal.NewSealer(kr, sealPurposeDatagram)
+		hb := heartbeat{incarnation: 1, clock: 1, lowestResendableSeq: 1, tcpPort: 1, name: "x" + string(rune('0'+i%10))}
 		d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeID(i+1)))
-		s.receive(d, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 8849), true)
+		s.handleDatagram(d, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(i)}), 8849), true)
 	}
 	if len(s.peers) != maxPeers || s.drops[DropTooManyPeers].Load() != maxPeers {
 		t.Errorf("%d peers, %d dropped", len(s.peers), s.drops[DropTooManyPeers].Load())
@@ -125,15 +125,15 @@ func TestResendingIsRateLimited(t *testing.T) {
 		for range 3000 {
 			s.Send([]conntable.Record{freshRecord(s)})
 		}
-		sealer := seal.NewSealer(kr, purposeDatagram)
+		sealer := seal.NewSealer(kr, sealPurposeDatagram)
 		ask := func() {
-			d, _ := sealer.Seal(nil, (&nack{boot: s.sealer.BootID(), ranges: []span{{1, 3000}}}).append(nil, 77))
-			s.receive(d, senderAddr, true)
+			d, _ := sealer.Seal(nil, (&nack{bootID: s.sealer.BootID(), ranges: []seqRange{{1, 3000}}}).append(nil, 77))
+			s.handleDatagram(d, senderAddr, true)
 		}
 		ask()
 		ask()
-		if s.resent > resendsPerTick+2 || s.drops[DropFlood].Load() != 2 {
-			t.Errorf("resent %d, %d floods", s.resent, s.drops[DropFlood].Load())
+		if s.resendsInWindow > maxResendsPerWindow+2 || s.drops[DropFlood].Load() != 2 {
+			t.Errorf("resent %d, %d floods", s.resendsInWindow, s.drops[DropFlood].Load())
 		}
 		synctest.Wait()
 	})
@@ -146,25 +146,25 @@ func TestNACKIsAnsweredWithRetainedDatagrams(t *testing.T) {
 		kr := parseKeys(t, keyA)
 		s, _ := newTestSession(t, kr, "d1", peertest.New(1).Node(1))
 		clocks := []uint64{0}
-		for range ringSize + 10 {
+		for range resendRingSize + 10 {
 			time.Sleep(time.Millisecond)
 			r := freshRecord(s)
 			clocks = append(clocks, r.Version.Clock)
 			s.Send([]conntable.Record{r})
 		}
-		for seq := s.ring.lowestSeq(); seq <= s.ring.highestSeq; seq++ {
-			k, _ := s.ring.get(seq)
+		for seq := s.resendRing.lowestSeq(); seq <= s.resendRing.highestSeq; seq++ {
+			k, _ := s.resendRing.get(seq)
 			var h header
 			var rh recordsHeader
 			if c, err := h.parse(k.message); err != nil || rh.parse(&h, &c) != nil || rh.sequence != seq || rh.clock != clocks[seq] {
 				t.Errorf("datagram %d is kept as %+v, want clock %d", seq, rh, clocks[seq])
 			}
 		}
-		sealer := seal.NewSealer(kr, purposeDatagram)
-		d, _ := sealer.Seal(nil, (&nack{boot: s.sealer.BootID(), ranges: []span{{1, 20}, {ringSize + 9, ringSize + 100}}}).append(nil, 77))
-		s.receive(d, senderAddr, true)
-		if s.resent != 9+2 || s.drops[DropNotRetained].Load() != 2 {
-			t.Errorf("%d were sent again, want those from 12 to 20 and the last 2; %d ranges with some that are gone, want 2", s.resent, s.drops[DropNotRetained].Load())
+		sealer := seal.NewSealer(kr, sealPurposeDatagram)
+		d, _ := sealer.Seal(nil, (&nack{bootID: s.sealer.BootID(), ranges: []seqRange{{1, 20}, {resendRingSize + 9, resendRingSize + 100}}}).append(nil, 77))
+		s.handleDatagram(d, senderAddr, true)
+		if s.resendsInWindow != 9+2 || s.drops[DropNotRetained].Load() != 2 {
+			t.Errorf("%d were sent again, want those from 12 to 20 and the last 2; %d ranges with some that are gone, want 2", s.resendsInWindow, s.drops[DropNotRetained].Load())
 		}
 		synctest.Wait()
 	})
@@ -172,7 +172,7 @@ func TestNACKIsAnsweredWithRetainedDatagrams(t *testing.T) {
 
 // A node that is heard by datagrams but cannot be pulled from must not keep a
 // joiner out for ever.
-func TestJoinCompletesWithoutPeerThatRefusesStreams(t *testing.T) {
+func TestJoinCompletesAlthoughPeerRefusesTCP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(1)
 		kr := parseKeys(t, keyA)
@@ -182,10 +182,10 @@ func TestJoinCompletesWithoutPeerThatRefusesStreams(t *testing.T) {
 		go func() { done <- s.Run(ctx) }()
 		deaf := network.Node(2)
 		deaf.Close()
-		sealer := seal.NewSealer(kr, purposeDatagram)
+		sealer := seal.NewSealer(kr, sealPurposeDatagram)
 		go func() {
 			for ctx.Err() == nil {
-				hb := heartbeat{incarnation: 1, clock: 1, lowestSeq: 1, port: peertest.Port, name: "d2"}
+				hb := heartbeat{incarnation: 1, clock: 1, lowestResendableSeq: 1, tcpPort: peertest.Port, name: "d2"}
 				d, _ := sealer.Seal(nil, hb.append(nil, conntable.NodeIDOf("d2")))
 				deaf.Broadcast([][]byte{d})
 				time.Sleep(heartbeatInterval)
@@ -219,12 +219,12 @@ func BenchmarkSendReceive(b *testing.B) {
 	kr := parseKeys(b, keyA)
 	s, _ := newTestSession(b, kr, "d1", discardTransport{})
 	r, _ := newTestSession(b, kr, "d2", discardTransport{})
-	r.liveRecords.deliver = func([]conntable.Record) {}
+	r.datagramRecords.deliver = func([]conntable.Record) {}
 	recs := make([]conntable.Record, 100)
 	for i := range recs {
 		recs[i] = newRecord("10.1.0.1:40000", 1)
 		recs[i].Client = netip.AddrPortFrom(recs[i].Client.Addr(), uint16(i))
-		recs[i].Version.Node = s.self
+		recs[i].Version.Node = s.ownID
 	}
 	b.ReportAllocs()
 	for b.Loop() {
@@ -232,13 +232,13 @@ func BenchmarkSendReceive(b *testing.B) {
 			recs[i].Version = s.cfg.Clock.Next()
 		}
 		s.Send(recs)
-		r.receive(s.outbox[0], senderAddr, true)
+		r.handleDatagram(s.outbox[0], senderAddr, true)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(len(recs)), "ns/record")
 }
 
 // docs/reference.md must explain each Drop.
-func TestDropsAreDocumented(t *testing.T) {
+func TestEachDropReasonIsDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference.md")
 	if err != nil {
 		t.Fatal(err)

@@ -67,7 +67,7 @@ func (m *workload) mixed() conntable.Record {
 // bytesPerRecord encodes flushes of the given size for an MTU of 1,500, and returns the mean
 // size of a record.
 func bytesPerRecord(t testing.TB, flush int, next func() conntable.Record, resetShared func()) float64 {
-	var b batch
+	var b batchEncoder
 	var d dropCounters
 	bytes, records := 0, 0
 	for records < 20_000 {

@@ -18,10 +18,10 @@ import (
 	"saru/internal/sock"
 )
 
-// longAgo is a deadline that interrupts a blocked call.
-var longAgo = time.Unix(1, 0)
+// expiredDeadline is a deadline that interrupts a blocked call.
+var expiredDeadline = time.Unix(1, 0)
 
-// sockets are the sockets of a UDP on one interface and address.
+// sockets are the UDP and TCP sockets of the transport, on one interface and address.
 //
 // They are bound to the interface and their addresses have no zone. Package net caches
 // a zone's index, which is wrong after the interface was created again.
@@ -36,7 +36,7 @@ type sockets struct {
 	ln        *net.TCPListener
 }
 
-func (cfg *UDPConfig) open(at netif.Location) (*sockets, error) {
+func (cfg *UDPConfig) openSockets(at netif.Location) (*sockets, error) {
 	s := &sockets{Location: at}
 	if err := s.open(cfg); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -83,7 +83,7 @@ func (s *sockets) bindIfLinkLocal(other netip.Addr) func(_, _ string, c syscall.
 // listen opens a UDP socket on exactly the address at. The socket is bound to the interface,
 // since a datagram from another one is not from a peer. It never fragments a datagram.
 func (s *sockets) listen(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.Name, ReceiveBufferSize: receiveBuffer, DontFragment: true})
+	c, err := sock.ListenMulticast(at, sock.MulticastConfig{Device: s.Name, ReceiveBufferSize: receiveBufferSize, DontFragment: true})
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, explainListenError("UDP", at, err)
 	}
@@ -111,7 +111,7 @@ func (s *sockets) receive(ctx context.Context, deliver Deliverer) error {
 			continue
 		}
 		g.Go(func() error {
-			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(longAgo) })()
+			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(expiredDeadline) })()
 			return receiveLoop(c, sock.NewBatchConn(c, s.Addr.Is6()), &deliverMu, c == s.multicast, deliver)
 		})
 	}
@@ -130,35 +130,36 @@ func (s *sockets) Close() (err error) {
 	return err
 }
 
-// A listener accepts streams on whichever sockets a UDP has at the time.
-type listener struct {
-	bound *netif.Binding[*sockets]
-	// open is cancelled by Close.
-	open  context.Context
-	close context.CancelFunc
+// A streamListener accepts the peers' TCP connections. It stays valid when the transport opens
+// new sockets after a change of the interface.
+type streamListener struct {
+	binding *netif.Binding[*sockets]
+	// openCtx is cancelled by Close.
+	openCtx       context.Context
+	cancelOpenCtx context.CancelFunc
 }
 
-func newListener(bound *netif.Binding[*sockets]) *listener {
+func newListener(bound *netif.Binding[*sockets]) *streamListener {
 	open, cancel := context.WithCancel(context.Background())
-	return &listener{bound, open, cancel}
+	return &streamListener{bound, open, cancel}
 }
 
-func (l *listener) Accept() (c net.Conn, err error) {
-	err = l.bound.WithSockets(l.open, func(s *sockets) (err error) {
-		defer context.AfterFunc(l.open, func() { s.ln.SetDeadline(longAgo) })()
+func (l *streamListener) Accept() (c net.Conn, err error) {
+	err = l.binding.WithSockets(l.openCtx, func(s *sockets) (err error) {
+		defer context.AfterFunc(l.openCtx, func() { s.ln.SetDeadline(expiredDeadline) })()
 		c, err = s.ln.Accept()
 		return err
 	})
-	if err != nil && l.open.Err() != nil {
+	if err != nil && l.openCtx.Err() != nil {
 		return nil, net.ErrClosed
 	}
 	return c, err
 }
 
-func (l *listener) Close() error { l.close(); return nil }
+func (l *streamListener) Close() error { l.cancelOpenCtx(); return nil }
 
-func (l *listener) Addr() net.Addr {
+func (l *streamListener) Addr() net.Addr {
 	// Closed sockets still know their address.
-	s, _ := l.bound.Sockets()
+	s, _ := l.binding.Sockets()
 	return s.ln.Addr()
 }

@@ -22,7 +22,8 @@ func (s *Session) runTimers(ctx context.Context) error {
 	}
 }
 
-// runDueTasks does all that is due at now, and returns when something is due next.
+// runDueTasks sends the heartbeat and the NACKs that are due, and starts the pulls, repairs
+// and comparisons of services that are. It returns when something is due next.
 func (s *Session) runDueTasks(ctx context.Context, now time.Time) time.Time {
 	next := s.sendHeartbeatIfDue(now)
 	next = earlier(next, s.sendNACKs(now))
@@ -48,7 +49,7 @@ func earlier(a, b time.Time) time.Time {
 // sendHeartbeatIfDue sends a heartbeat if one is due, and returns when the next one is.
 func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 	s.ringMu.Lock()
-	recordsAt := s.lastRecordsAt
+	recordsAt := s.lastRecordsSentAt
 	s.ringMu.Unlock()
 
 	s.mu.Lock()
@@ -65,32 +66,32 @@ func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 	}
 	wantHeartbeats, question, answers, paths := s.wantPeerHeartbeats, s.nextQuestionLocked(now), s.takeAnswersLocked(), s.pathReportsLocked(now)
 	s.lastHeartbeatAt, s.heartbeatRequested, s.wantPeerHeartbeats = now, false, false
-	horizon, digest := s.digests[0].horizon, s.digests[0].sum
+	horizon, digest := s.ownDigestSums[0].horizon, s.ownDigestSums[0].sum
 	s.mu.Unlock()
 
 	// Read the highest sequence number after the question, so that it covers all records sent
 	// before the question was asked.
 	s.ringMu.Lock()
-	highest, lowest, sent := s.ring.highestSeq, s.ring.lowestSeq(), s.recordsSent
+	highest, lowest, sent := s.resendRing.highestSeq, s.resendRing.lowestSeq(), s.recordsSent
 	s.ringMu.Unlock()
 	hb := heartbeat{
-		incarnation: s.incarnation, highestSeq: highest, lowestSeq: lowest, clock: s.cfg.Clock.Now(),
-		horizon: horizon, digest: digest, connections: uint32(s.cfg.Len()),
-		port: s.cfg.Transport.Port(), name: s.cfg.Node,
-		version: protocolVersion, streams: uint8(s.streams.Load()), rate: s.measureSendRate(now, sent),
-		question: question, answers: answers, paths: paths,
+		incarnation: s.incarnation, highestSeq: highest, lowestResendableSeq: lowest, clock: s.cfg.Clock.Now(),
+		digestHorizon: horizon, digest: digest, connections: uint32(s.cfg.Len()),
+		tcpPort: s.cfg.Transport.Port(), name: s.cfg.Node,
+		version: protocolVersion, streamsServed: uint8(s.streamsServed.Load()), recordsPerSecond: s.measureSendRate(now, sent),
+		questionID: question, answers: answers, pathReports: paths,
 	}
-	s.connections.Store(hb.connections)
+	s.announcedConnCount.Store(hb.connections)
 	if s.synced.Load() && s.NameConflict() == "" {
 		hb.flags |= flagSynced
 	}
-	if s.willAnnounceFound(now) {
-		hb.flags |= flagAnnouncesFound
+	if s.willAnnounceKernelEntries(now) {
+		hb.flags |= flagAnnouncesKernelEntries
 	}
 	if wantHeartbeats || question != 0 || now.Sub(s.startedAt) < s.cfg.StartPeriod {
 		hb.flags |= flagWantsHeartbeat
 	}
-	d, _ := s.sealer.Seal(nil, s.padForSizeProbe(hb.append(nil, s.self), now))
+	d, _ := s.sealer.Seal(nil, s.padForSizeProbe(hb.append(nil, s.ownID), now))
 	s.broadcast([][]byte{d}, true)
 	return now.Add(heartbeatInterval)
 }
@@ -99,10 +100,10 @@ func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 // more. Only sendHeartbeatIfDue calls it.
 func (s *Session) measureSendRate(now time.Time, sent uint64) uint32 {
 	if d := now.Sub(s.rateSampledAt); d >= time.Second {
-		s.lastRate = uint32(min(uint64(float64(sent-s.rateSampleRecords)/d.Seconds()), math.MaxUint32))
-		s.rateSampledAt, s.rateSampleRecords = now, sent
+		s.lastRecordsPerSecond = uint32(min(uint64(float64(sent-s.recordsSentAtRateSample)/d.Seconds()), math.MaxUint32))
+		s.rateSampledAt, s.recordsSentAtRateSample = now, sent
 	}
-	return s.lastRate
+	return s.lastRecordsPerSecond
 }
 
 // sendNACKs sends the NACKs that are due.
@@ -110,7 +111,7 @@ func (s *Session) sendNACKs(now time.Time) (next time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
-		if len(p.gaps.spans) == 0 || !p.isUp(now) {
+		if len(p.gaps.missing) == 0 || !p.isUp(now) {
 			continue
 		}
 		if p.nextNACKAt.After(now) {
@@ -120,14 +121,14 @@ func (s *Session) sendNACKs(now time.Time) (next time.Time) {
 		p.nextNACKAt = now.Add(p.nackInterval)
 		p.nackInterval = min(2*p.nackInterval, maxNACKInterval)
 		next = earlier(next, p.nextNACKAt)
-		m := nack{boot: p.boot}
-		for _, g := range p.gaps.spans {
-			if g.from = max(g.from, p.lowestSeq); g.from <= g.to && len(m.ranges) < maxNACKRanges {
+		m := nack{bootID: p.bootID}
+		for _, g := range p.gaps.missing {
+			if g.from = max(g.from, p.lowestResendableSeq); g.from <= g.to && len(m.ranges) < maxNACKRanges {
 				m.ranges = append(m.ranges, g)
 			}
 		}
 		if len(m.ranges) > 0 {
-			d, _ := s.sealer.Seal(nil, m.append(nil, s.self))
+			d, _ := s.sealer.Seal(nil, m.append(nil, s.ownID))
 			s.handleSendError([][]byte{d}, s.cfg.Transport.SendTo([][]byte{d}, p.addr))
 		}
 	}
@@ -151,5 +152,5 @@ func (s *Session) forgetSilentPeers(now time.Time) {
 			delete(s.peers, node)
 		}
 	}
-	s.chooseSizeLocked(now)
+	s.chooseDatagramSizeLocked(now)
 }

@@ -24,11 +24,11 @@ var (
 )
 
 const (
-	// receiveBatch is the number of datagrams that one system call reads. At 130,000 a second,
+	// receiveBatchSize is the number of datagrams that one system call reads. At 130,000 a second,
 	// single reads lost 2.4 % and batches of 16 lost none.
-	receiveBatch = 32
-	// receiveBuffer is the size requested from the kernel, in bytes. The kernel doubles it.
-	receiveBuffer = 16 << 20
+	receiveBatchSize = 32
+	// receiveBufferSize is the size requested from the kernel, in bytes. The kernel doubles it.
+	receiveBufferSize = 16 << 20
 )
 
 // A UDP is the Transport of real networks. It uses IPv4 or IPv6 multicast on one
@@ -41,8 +41,8 @@ const (
 // While Receive runs, the sockets follow the interface and its address.
 type UDP struct {
 	cfg          UDPConfig
-	bound        *netif.Binding[*sockets]
-	ln           *listener
+	binding      *netif.Binding[*sockets]
+	ln           *streamListener
 	destinations []*net.UDPAddr
 
 	mu sync.Mutex
@@ -74,9 +74,9 @@ func (cfg *UDPConfig) IsIPv6() bool {
 
 // Locate returns the interface and source address that a UDP would use now. The error
 // describes what is missing.
-func (cfg *UDPConfig) Locate() (netif.Location, error) { return netif.Locate(cfg.want()) }
+func (cfg *UDPConfig) Locate() (netif.Location, error) { return netif.Locate(cfg.interfaceSpec()) }
 
-func (cfg *UDPConfig) want() netif.Spec {
+func (cfg *UDPConfig) interfaceSpec() netif.Spec {
 	to := cfg.destinations()[0].Addr()
 	if cfg.Interface != nil {
 		w := netif.Spec{SettingName: "sync.interface", InterfaceName: cfg.Interface.Name, Peer: to}
@@ -104,11 +104,11 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	bound, err := netif.Bind(cfg.want(), cfg.open)
+	bound, err := netif.Bind(cfg.interfaceSpec(), cfg.openSockets)
 	if err != nil {
 		return nil, err
 	}
-	u := &UDP{cfg: cfg, bound: bound, ln: newListener(bound), sendMsgs: make([]ipv4.Message, receiveBatch)}
+	u := &UDP{cfg: cfg, binding: bound, ln: newListener(bound), sendMsgs: make([]ipv4.Message, receiveBatchSize)}
 	for _, to := range cfg.destinations() {
 		u.destinations = append(u.destinations, net.UDPAddrFromAddrPort(withoutZone(to)))
 	}
@@ -117,33 +117,33 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 
 // Receive delivers datagrams, one at a time, until ctx ends.
 func (u *UDP) Receive(ctx context.Context, deliver Deliverer) error {
-	return u.bound.Run(ctx, u.cfg.Log, func(ctx context.Context, s *sockets) error { return s.receive(ctx, deliver) })
+	return u.binding.Run(ctx, u.cfg.Log, func(ctx context.Context, s *sockets) error { return s.receive(ctx, deliver) })
 }
 
 // Trouble describes why no peer can be reached from this machine, or is empty.
-func (u *UDP) Trouble() string { return u.bound.Problem() }
+func (u *UDP) Trouble() string { return u.binding.Problem() }
 
-// Group implements Transport.
+// Group reports whether Broadcast uses multicast, and not unicast to a list of peers.
 func (u *UDP) Group() bool { return len(u.cfg.Peers) == 0 }
 
 // Close closes the sockets. The Session closes the Listener when it ends.
-func (u *UDP) Close() error { return errors.Join(u.ln.Close(), u.bound.Close()) }
+func (u *UDP) Close() error { return errors.Join(u.ln.Close(), u.binding.Close()) }
 
 // Port returns the local UDP and TCP port.
 func (u *UDP) Port() uint16 { return u.cfg.Group.Port() }
 
 // Sizes of the IP and UDP headers, in bytes.
 const (
-	ipUDPHeaders   = 20 + 8
-	ipv6UDPHeaders = 40 + 8
+	ipv4UDPHeaderSize = 20 + 8
+	ipv6UDPHeaderSize = 40 + 8
 )
 
-// Headers implements Transport.
+// Headers returns the size of a datagram's IP and UDP headers, in bytes.
 func (u *UDP) Headers() int {
 	if u.cfg.IsIPv6() {
-		return ipv6UDPHeaders
+		return ipv6UDPHeaderSize
 	}
-	return ipUDPHeaders
+	return ipv4UDPHeaderSize
 }
 
 // Listener accepts peers' streams.
@@ -151,7 +151,7 @@ func (u *UDP) Listener() net.Listener { return u.ln }
 
 // Dial connects to a peer.
 func (u *UDP) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-	s, ok := u.bound.Sockets()
+	s, ok := u.binding.Sockets()
 	if !ok {
 		return nil, errNetworkDown
 	}
@@ -178,7 +178,7 @@ func (u *UDP) SendTo(datagrams [][]byte, to netip.AddrPort) error {
 }
 
 func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
-	s, ok := u.bound.Sockets()
+	s, ok := u.binding.Sockets()
 	if !ok {
 		return errNetworkDown
 	}
@@ -209,7 +209,7 @@ type Deliverer = func(datagram []byte, from netip.AddrPort, group bool)
 
 // receiveLoop delivers c's datagrams, one at a time, until a read fails.
 func receiveLoop(c *net.UDPConn, pc sock.BatchConn, deliverMu *sync.Mutex, group bool, deliver Deliverer) error {
-	ms := make([]ipv4.Message, receiveBatch)
+	ms := make([]ipv4.Message, receiveBatchSize)
 	for i := range ms {
 		ms[i].Buffers = [][]byte{make([]byte, MaxDatagram)}
 	}

@@ -13,7 +13,7 @@ import (
 // The encoded messages must equal those in docs/vectors.md.
 func TestMessagesMatchDocumentedVectors(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Messages)
-	if v.Text("datagram purpose") != purposeDatagram || v.Text("stream purpose") != purposeBulk {
+	if v.Text("datagram purpose") != sealPurposeDatagram || v.Text("stream purpose") != sealPurposeStream {
 		t.Error("the document has other purposes")
 	}
 	name := v.Text("name")
@@ -26,7 +26,7 @@ func TestMessagesMatchDocumentedVectors(t *testing.T) {
 	}
 
 	recs := []conntable.Record{vectorRecord(v, "IPv4", node), vectorRecord(v, "IPv6", node)}
-	var b batch
+	var b batchEncoder
 	var d dropCounters
 	clock := b.load(recs, node, &d)
 	message, n := b.appendNextMessage((&recordsHeader{sequence: 1, clock: clock}).append(nil, node), DefaultDatagram)
@@ -40,16 +40,16 @@ func TestMessagesMatchDocumentedVectors(t *testing.T) {
 
 	horizon := v.Number("both horizon")
 	is("heartbeat", (&heartbeat{
-		incarnation: clock - uint64(time.Minute/time.Microsecond), highestSeq: 1, lowestSeq: 1,
-		clock: horizon + uint64(2*time.Second/time.Microsecond), horizon: horizon, digest: v.Hex("both digest"),
-		connections: 2, flags: flagSynced, port: 8849, name: name, version: protocolVersion, rate: 2,
+		incarnation: clock - uint64(time.Minute/time.Microsecond), highestSeq: 1, lowestResendableSeq: 1,
+		clock: horizon + uint64(2*time.Second/time.Microsecond), digestHorizon: horizon, digest: v.Hex("both digest"),
+		connections: 2, flags: flagSynced, tcpPort: 8849, name: name, version: protocolVersion, recordsPerSecond: 2,
 	}).append(nil, node))
 	started := horizon + uint64(2*time.Second/time.Microsecond)
 	is("first heartbeat", (&heartbeat{
-		incarnation: started, lowestSeq: 1, clock: started,
-		connections: 2, flags: flagWantsHeartbeat | flagAnnouncesFound, port: 8849, name: name, version: protocolVersion,
+		incarnation: started, lowestResendableSeq: 1, clock: started,
+		connections: 2, flags: flagWantsHeartbeat | flagAnnouncesKernelEntries, tcpPort: 8849, name: name, version: protocolVersion,
 	}).append(nil, node))
-	is("pull", appendPull(nil, node, name, nil))
+	is("pull", appendPullRequest(nil, node, name, nil))
 }
 
 func vectorRecord(v *vectors.Vectors, name string, node conntable.NodeID) (r conntable.Record) {
@@ -73,7 +73,7 @@ func vectorDecode(t *testing.T, message []byte) (out []conntable.Record) {
 	if err := rh.parse(&h, &c); err != nil {
 		t.Fatal(err)
 	}
-	m := recordContext{clock: rh.clock, sender: h.node, age: rh.age}
+	m := recordContext{clock: rh.clock, sender: h.node, messageAge: rh.age}
 	if err := new(decoder).decodeRecords(c.Rest(), &m, func(r *conntable.Record) { out = append(out, *r) }); err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func newRecord(client string, state uint16) conntable.Record {
 // encode returns the body of a message of recs, and its clock.
 func encode(t testing.TB, recs ...conntable.Record) ([]byte, uint64) {
 	t.Helper()
-	var b batch
+	var b batchEncoder
 	var d dropCounters
 	clock := b.load(recs, testNode, &d)
 	out, n := b.appendNextMessage(nil, 1<<16)
@@ -110,14 +110,14 @@ func TestControlMessagesEncodeToGoldenBytes(t *testing.T) {
 	for name, got := range map[string][]byte{
 		"records head": (&recordsHeader{sequence: 300, clock: 1_000_100, age: 33 * time.Millisecond}).append(nil, testNode),
 		"answering heartbeat": (&heartbeat{
-			incarnation: 1, highestSeq: 9, lowestSeq: 2, clock: 3, horizon: 4, digest: 5,
-			connections: 6, flags: flagSynced, port: 8849, name: "d1", version: 2, streams: 3, rate: 100_000,
-			question: 7, answers: []answer{{9, 8}}, paths: []pathReport{{8, 1472, true}},
+			incarnation: 1, highestSeq: 9, lowestResendableSeq: 2, clock: 3, digestHorizon: 4, digest: 5,
+			connections: 6, flags: flagSynced, tcpPort: 8849, name: "d1", version: 2, streamsServed: 3, recordsPerSecond: 100_000,
+			questionID: 7, answers: []questionAnswer{{9, 8}}, pathReports: []pathReport{{8, 1472, true}},
 		}).append(nil, testNode),
-		"missing":  (&nack{boot: boot, ranges: []span{{3, 3}, {5, 9}}}).append(nil, testNode),
+		"missing":  (&nack{bootID: boot, ranges: []seqRange{{3, 3}, {5, 9}}}).append(nil, testNode),
 		"ask":      appendReceipt(nil, typeReceiptRequest, testNode, boot, 9),
 		"receipt":  appendReceipt(nil, typeReceipt, testNode, boot, 9),
-		"services": appendServices(nil, testNode, newServiceList(items).digest),
+		"services": appendServicesDigest(nil, testNode, newServiceList(items).digest),
 	} {
 		if want := v.Bytes(name); !bytes.Equal(got, want) {
 			t.Errorf("%s:\n got %x\nwant %x", name, got, want)
@@ -129,10 +129,10 @@ func TestControlMessagesEncodeToGoldenBytes(t *testing.T) {
 func TestGoldenPullStreamIsDecoded(t *testing.T) {
 	v := vectors.Load(t, "../../docs/vectors.md", vectors.Pull)
 	frames := [][]byte{v.Bytes("begin"), append(v.Bytes("bulk head"), v.Bytes("four records")...), v.Bytes("mark"), v.Bytes("end")}
-	if got := appendBegin(nil, testNode, 300, 1_000_000, 4); !bytes.Equal(got, frames[0]) {
+	if got := appendBulkBegin(nil, testNode, 300, 1_000_000, 4); !bytes.Equal(got, frames[0]) {
 		t.Errorf("begin is %x, the document says %x", got, frames[0])
 	}
-	if got := appendEnd(nil, testNode, 4); !bytes.Equal(got, frames[3]) {
+	if got := appendStreamEnd(nil, testNode, 4); !bytes.Equal(got, frames[3]) {
 		t.Errorf("end is %x, the document says %x", got, frames[3])
 	}
 	s, got := newTestSession(t, parseKeys(t, keyA), "d1", peertest.New(1).Node(1))
@@ -140,14 +140,14 @@ func TestGoldenPullStreamIsDecoded(t *testing.T) {
 	defer a.Close()
 	defer b.Close()
 	go func() {
-		st, err := seal.Server(b, s.keys.Load(), purposeBulk)
+		st, err := seal.Server(b, s.streamKeys.Load(), sealPurposeStream)
 		for _, frame := range frames {
 			if err == nil {
 				err = st.Write(frame)
 			}
 		}
 	}()
-	st, err := seal.Client(a, s.keys.Load(), purposeBulk)
+	st, err := seal.Client(a, s.streamKeys.Load(), sealPurposeStream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -157,7 +157,7 @@ func TestGoldenPullStreamIsDecoded(t *testing.T) {
 		t.Fatal(err)
 	}
 	mark := frames[2][8:]
-	if len(*got) != 4 || state.highestSeq != 300 || state.total != 4 || state.recordsAtMark != 4 || !bytes.Equal(state.mark, mark) {
+	if len(*got) != 4 || state.highestSeq != 300 || state.expectedRecords != 4 || state.recordsAtCursor != 4 || !bytes.Equal(state.resumeCursor, mark) {
 		t.Errorf("read %+v, %d records; want 4 and the mark %x", state, len(*got), mark)
 	}
 }
@@ -197,7 +197,7 @@ func TestRecordsRoundTripAtAnyMessageSize(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		recs := rapid.SliceOfN(rapid.Custom(drawRecord), 1, 40).Draw(t, "records")
 		limit := rapid.IntRange(500, 2000).Draw(t, "limit")
-		var b batch
+		var b batchEncoder
 		var d dropCounters
 		m := recordContext{sender: testNode, clock: b.load(recs, testNode, &d)}
 		want, got := map[int]bool{}, 0
@@ -234,7 +234,7 @@ func TestUnencodableRecordsAreCounted(t *testing.T) {
 	mixed.Dest = netip.MustParseAddrPort("[2001:db8::1]:80")
 	two.Virtual = netip.MustParseAddrPort("[2001:db8::1]:80")
 	recs := []conntable.Record{two, mixed, newRecord("10.1.0.1:40000", 256), {}, newRecord("10.1.0.1:1", 1)}
-	var b batch
+	var b batchEncoder
 	var d dropCounters
 	b.load(slices.Clone(recs), testNode, &d)
 	if _, n := b.appendNextMessage(nil, 1400); n != 2 || d[DropUnencodable].Load() != uint64(5-n) {
@@ -244,7 +244,7 @@ func TestUnencodableRecordsAreCounted(t *testing.T) {
 
 func TestMessageAgeShortensRemainingTime(t *testing.T) {
 	b, clock := encode(t, newRecord("10.1.0.1:40000", 1))
-	if got := decode(t, b, recordContext{clock: clock, age: 3 * time.Second})[0].Remaining; got != 897*time.Second {
+	if got := decode(t, b, recordContext{clock: clock, messageAge: 3 * time.Second})[0].Remaining; got != 897*time.Second {
 		t.Errorf("remaining %v, want 897 s", got)
 	}
 }
@@ -277,7 +277,7 @@ func TestGapSetMatchesMapModel(t *testing.T) {
 			},
 			"forget": func(t *rapid.T) {
 				seq := rapid.Uint64Range(begin, begin+60).Draw(t, "seq")
-				g.dropUpTo(seq)
+				g.forgetGapsUpTo(seq)
 				for s := begin + 1; s <= seq; s++ {
 					have[s] = true
 				}
@@ -286,9 +286,9 @@ func TestGapSetMatchesMapModel(t *testing.T) {
 			"": func(t *rapid.T) {
 				missing := map[uint64]bool{}
 				last := uint64(0)
-				for _, s := range g.spans {
-					if s.from > s.to || s.from <= last || s.to >= g.next {
-						t.Fatalf("spans %v below %d", g.spans, g.next)
+				for _, s := range g.missing {
+					if s.from > s.to || s.from <= last || s.to >= g.nextSeq {
+						t.Fatalf("spans %v below %d", g.missing, g.nextSeq)
 					}
 					last = s.to
 					for q := s.from; q <= s.to; q++ {
@@ -307,7 +307,7 @@ func TestGapSetMatchesMapModel(t *testing.T) {
 
 func TestResendRingKeepsNewestDatagrams(t *testing.T) {
 	var r resendRing
-	for i := range uint64(ringSize + 10) {
+	for i := range uint64(resendRingSize + 10) {
 		r.store(append(r.nextBuffer(), byte(i+1)), time.Time{})
 	}
 	// This message is begun, but never stored.
@@ -318,7 +318,7 @@ func TestResendRingKeepsNewestDatagrams(t *testing.T) {
 	if k, ok := r.get(12); !ok || k.message[0] != 12 {
 		t.Errorf("12: %v %v", k, ok)
 	}
-	if _, ok := r.get(ringSize + 11); ok {
+	if _, ok := r.get(resendRingSize + 11); ok {
 		t.Error("what was not sent is there")
 	}
 }
@@ -329,8 +329,8 @@ func FuzzRecords(f *testing.F) {
 		f.Add(b, clock)
 		f.Add(b[:len(b)-1], clock)
 	}
-	f.Add([]byte{changeKind, 0x80}, uint64(0))                         // an unknown bit
-	f.Add([]byte{changeKind, 0, 6, 1, 0, 3, 0x84, 0x80, 0}, uint64(0)) // a padded uvarint
+	f.Add([]byte{changedGroupAttrs, 0x80}, uint64(0))                         // an unknown bit
+	f.Add([]byte{changedGroupAttrs, 0, 6, 1, 0, 3, 0x84, 0x80, 0}, uint64(0)) // a padded uvarint
 	f.Add([]byte{0xff, 0xff, 0xff}, uint64(0))
 	f.Fuzz(func(t *testing.T, b []byte, clock uint64) {
 		m := recordContext{clock: clock % conntable.MaxClock, sender: testNode}
@@ -345,7 +345,7 @@ func FuzzRecords(f *testing.F) {
 		if len(recs) == 0 {
 			return
 		}
-		var enc batch
+		var enc batchEncoder
 		var d dropCounters
 		m = recordContext{clock: enc.load(recs, testNode, &d), sender: testNode}
 		body, n := enc.appendNextMessage(nil, 1<<24)
@@ -357,16 +357,16 @@ func FuzzRecords(f *testing.F) {
 }
 
 func FuzzMessages(f *testing.F) {
-	f.Add((&heartbeat{incarnation: 1, highestSeq: 9, lowestSeq: 2, clock: 3, port: 8849, name: "d1"}).append(nil, testNode))
+	f.Add((&heartbeat{incarnation: 1, highestSeq: 9, lowestResendableSeq: 2, clock: 3, tcpPort: 8849, name: "d1"}).append(nil, testNode))
 	f.Add((&heartbeat{
-		incarnation: 1, highestSeq: 9, lowestSeq: 2, clock: 3, port: 8849, name: "d1", version: protocolVersion, question: 4,
-		answers: []answer{{5, 6}}, paths: []pathReport{{node: 7, size: 1400}, {node: 8, needsUnicast: true}},
+		incarnation: 1, highestSeq: 9, lowestResendableSeq: 2, clock: 3, tcpPort: 8849, name: "d1", version: protocolVersion, questionID: 4,
+		answers: []questionAnswer{{5, 6}}, pathReports: []pathReport{{node: 7, largestDatagram: 1400}, {node: 8, needsUnicast: true}},
 	}).append(nil, testNode))
-	f.Add((&nack{ranges: []span{{1, 2}}}).append(nil, testNode))
+	f.Add((&nack{ranges: []seqRange{{1, 2}}}).append(nil, testNode))
 	f.Add(appendReceipt(nil, typeReceiptRequest, testNode, seal.BootID{1}, 7))
 	f.Add(appendReceipt(nil, typeReceipt, testNode, seal.BootID{1}, 7))
 	f.Add((&recordsHeader{sequence: 7}).append(nil, testNode))
-	f.Add(appendPull(nil, testNode, "d1", nil))
+	f.Add(appendPullRequest(nil, testNode, "d1", nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m header
 		rest, err := m.parse(b)
@@ -397,9 +397,9 @@ func FuzzMessages(f *testing.F) {
 			if boot, sequence, err := parseReceipt(&rest); err == nil {
 				again = appendReceipt(nil, m.typ, node, boot, sequence)
 			}
-		case typePull:
+		case typePullRequest:
 			if name := parseName(&rest); !rest.Failed() {
-				again = appendPull(nil, node, string(name), nil)
+				again = appendPullRequest(nil, node, string(name), nil)
 			}
 		}
 		if again != nil {
@@ -431,10 +431,10 @@ func checkHeartbeatRoundTrip(t *testing.T, h *heartbeat) {
 func FuzzBulk(f *testing.F) {
 	s, got := newTestSession(f, parseKeys(f, keyA), "d1", peertest.New(1).Node(1))
 	records, clock := encode(f, newRecord("10.1.0.1:40000", 1))
-	bulk := appendHeader(nil, typeBulk, testNode)
+	bulk := appendHeader(nil, typeBulkRecords, testNode)
 	f.Add(append(binary.BigEndian.AppendUint64(bulk, clock), records...), true)
-	f.Add(appendBegin(nil, testNode, 9, 1<<40, 3), false)
-	f.Add(new(conntable.Cursor).AppendTo(appendHeader(nil, typeMark, testNode)), true)
+	f.Add(appendBulkBegin(nil, testNode, 9, 1<<40, 3), false)
+	f.Add(new(conntable.Cursor).AppendTo(appendHeader(nil, typeResumeCursor, testNode)), true)
 	f.Fuzz(func(t *testing.T, b []byte, begun bool) {
 		var h header
 		c, err := h.parse(b)
@@ -442,15 +442,15 @@ func FuzzBulk(f *testing.F) {
 			return
 		}
 		*got = (*got)[:0]
-		r := bulkReader{session: s, target: pullTarget{peer: &peerState{}}, progress: &pullProgress{}, begun: begun, buffer: deliveryBuffer{deliver: s.cfg.Deliver}}
+		r := bulkReader{session: s, target: pullTarget{peer: &peerState{}}, progress: &pullProgress{}, sawBeginFrame: begun, buffer: deliveryBuffer{deliver: s.cfg.Deliver}}
 		err = r.readFrame(&h, &c)
 		switch {
-		case err == nil && begun == (h.typ == typeBegin):
+		case err == nil && begun == (h.typ == typeBulkBegin):
 			t.Errorf("a frame of type %d was taken, the stream had begun: %v", h.typ, begun)
-		case r.received != uint64(len(*got)) || r.received != r.progress.records:
-			t.Errorf("%d records counted, %d for the pull, %d delivered", r.received, r.progress.records, len(*got))
-		case r.progress.mark != nil && len(r.progress.mark) != conntable.CursorSize:
-			t.Errorf("a mark of %d bytes", len(r.progress.mark))
+		case r.recordsReceived != uint64(len(*got)) || r.recordsReceived != r.progress.receivedRecords:
+			t.Errorf("%d records counted, %d for the pull, %d delivered", r.recordsReceived, r.progress.receivedRecords, len(*got))
+		case r.progress.resumeCursor != nil && len(r.progress.resumeCursor) != conntable.CursorSize:
+			t.Errorf("a mark of %d bytes", len(r.progress.resumeCursor))
 		}
 	})
 }
@@ -462,7 +462,7 @@ func BenchmarkEncode(b *testing.B) {
 		recs[i].Client = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 40000)
 		recs[i].Dest = netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 6, byte(i % 10)}), 80)
 	}
-	var enc batch
+	var enc batchEncoder
 	var d dropCounters
 	buf := make([]byte, 0, 1500)
 	bytesOut := 0
@@ -506,9 +506,9 @@ func FuzzRepair(f *testing.F) {
 	s, _ := newTestSession(f, kr, "d1", peertest.New(1).Node(1))
 	var own conntable.Digests
 	own[7] = 1
-	s.ownSlices.set(1<<40, &own)
+	s.ownSliceDigests.set(1<<40, &own)
 	request := func(horizon uint64, d *conntable.Digests) []byte {
-		return appendRepair(nil, testNode, "d2", horizon, d)[headerSize+3:]
+		return appendRepairRequest(nil, testNode, "d2", horizon, d)[headerSize+3:]
 	}
 	f.Add(request(1<<40, &own))
 	f.Add(request(1<<40, &conntable.Digests{}))
@@ -516,7 +516,7 @@ func FuzzRepair(f *testing.F) {
 	f.Add(request(0, &own))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		diff, err := s.parseRepair(newReader(b))
+		diff, err := s.parseRepairRequest(newReader(b))
 		switch {
 		case err != nil && diff != nil:
 			t.Errorf("slices %v with error %v", diff, err)
