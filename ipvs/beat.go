@@ -16,87 +16,91 @@ import (
 )
 
 const (
-	// beatPort is the UDP port at both ends of every heartbeat entry.
+	// beatPort is the client's and the virtual UDP port of the dummy connections that make the
+	// tap beats.
 	beatPort = 8849
-	// beatTimeout is the injected timeout of an entry. A ping replaces it with the
-	// kernel's UDP timeout.
-	beatTimeout = 60 * time.Second
-	// maxBeats bounds the entries: one per address of 127.81.0.0/17.
-	maxBeats = 1 << 15
+	// beatEntryTimeout is the timeout with which a tap beat's dummy connection is injected.
+	// Its first packet replaces that with the kernel's UDP timeout.
+	beatEntryTimeout = 60 * time.Second
+	// maxBeatEntries bounds the dummy connections of the tap beats: one for each address of
+	// 127.81.0.0/17.
+	maxBeatEntries = 1 << 15
 )
 
 var (
-	// beatNet holds the clients of the heartbeat entries.
-	beatNet = netip.MustParsePrefix("127.81.0.0/17")
-	// beatAddr is the virtual address and the real server of all heartbeat entries.
-	beatAddr = netip.MustParseAddr("127.81.255.254")
+	// beatClientNet holds the client addresses of the tap beats' dummy connections.
+	beatClientNet = netip.MustParsePrefix("127.81.0.0/17")
+	// beatVirtualAddr is the virtual address and also the real server of those connections.
+	beatVirtualAddr = netip.MustParseAddr("127.81.255.254")
 
-	// beatNet6 and beatAddr6 are the equivalents for IPv6, which has only one loopback
-	// address. No interface has an address of beatNet6, and nothing is sent to it.
-	beatNet6  = netip.MustParsePrefix("fd73:796e:6364::/113")
-	beatAddr6 = netip.IPv6Loopback()
+	// beatClientNet6 and beatVirtualAddr6 are the equivalents for IPv6, which has only one loopback
+	// address. No interface has an address of beatClientNet6, and nothing is sent to it.
+	beatClientNet6   = netip.MustParsePrefix("fd73:796e:6364::/113")
+	beatVirtualAddr6 = netip.IPv6Loopback()
 )
 
-// IsBeat reports whether c is one of a Tap's heartbeat entries, which neither an audit nor a
-// peer should see.
+// IsBeat reports whether c is one of the dummy connections that a Tap creates to flush and
+// test the sync threads (tap beats). Neither an audit nor a peer should see them.
 func IsBeat(c *conntable.Connection) bool {
 	return c.Protocol == kernelsync.ProtoUDP && c.Virtual.Port() == beatPort &&
-		(c.Virtual.Addr() == beatAddr && beatNet.Contains(c.Client.Addr()) ||
-			c.Virtual.Addr() == beatAddr6 && beatNet6.Contains(c.Client.Addr()))
+		(c.Virtual.Addr() == beatVirtualAddr && beatClientNet.Contains(c.Client.Addr()) ||
+			c.Virtual.Addr() == beatVirtualAddr6 && beatClientNet6.Contains(c.Client.Addr()))
 }
 
-// beatEntry returns the heartbeat's entry number i.
+// beatEntry returns the dummy UDP connection for tap beat number i. It runs between loopback
+// addresses, and its client address encodes i.
 func beatEntry(i int) conntable.Connection {
-	base := beatNet.Addr().As4()
+	base := beatClientNet.Addr().As4()
 	client := netip.AddrFrom4([4]byte{base[0], base[1], byte(i >> 8), byte(i)})
 	c := conntable.Connection{
-		Dest:    netip.AddrPortFrom(beatAddr, beatPort),
+		Dest:    netip.AddrPortFrom(beatVirtualAddr, beatPort),
 		Flags:   conntable.FlagFwdLocal,
-		Timeout: beatTimeout,
+		Timeout: beatEntryTimeout,
 	}
 	c.Client = netip.AddrPortFrom(client, beatPort)
-	c.Virtual = netip.AddrPortFrom(beatAddr, beatPort)
+	c.Virtual = netip.AddrPortFrom(beatVirtualAddr, beatPort)
 	c.Protocol = kernelsync.ProtoUDP
 	return c
 }
 
 // beatEntry6 is beatEntry for IPv6.
 func beatEntry6(i int) conntable.Connection {
-	client := beatNet6.Addr().As16()
+	client := beatClientNet6.Addr().As16()
 	client[14], client[15] = byte(i>>8), byte(i)
 	c := beatEntry(i)
 	c.Client = netip.AddrPortFrom(netip.AddrFrom16(client), beatPort)
-	c.Virtual = netip.AddrPortFrom(beatAddr6, beatPort)
+	c.Virtual = netip.AddrPortFrom(beatVirtualAddr6, beatPort)
 	c.Dest = c.Virtual
 	return c
 }
 
-// beatIndex is the inverse of beatEntry. c must be a heartbeat entry.
+// beatIndex returns the number that is encoded in the client address of c, a tap beat's entry.
 func beatIndex(c *conntable.Connection) int {
 	a := c.Client.Addr().As16()
 	return int(a[14])<<8 | int(a[15])
 }
 
-// beatCount returns how many entries the heartbeat must cycle through. The kernel
-// reports an entry at a packet only if the last report is a refresh period old
-// (ip_vs_sync.c, ip_vs_sync_conn_needed). A quarter is added for early ticks.
-func beatCount(rate int, refresh time.Duration) int {
+// beatEntryCount returns how many dummy connections the tap must cycle through to get rate
+// beats a second. The kernel reports an entry at a packet only if the last report is a refresh
+// period old (ip_vs_sync.c, ip_vs_sync_conn_needed). A quarter is added for early ticks.
+func beatEntryCount(rate int, refresh time.Duration) int {
 	n := int(float64(rate)*refresh.Seconds()*1.25) + 1
-	return min(max(n, 2), maxBeats)
+	return min(max(n, 2), maxBeatEntries)
 }
 
-// A pinger sends the heartbeat's packets from an entry's client to its virtual
-// address. The entry forwards to this machine, so the same socket receives them.
-type pinger struct {
-	// sockets has one socket for each virtual address. It is opened at first use, because IPv6
+// A beatPinger sends the UDP packets (pings) that make the kernel report a tap beat's entry.
+// Each goes from the entry's client to its virtual address. The entry forwards to this
+// machine, so the same socket receives it.
+type beatPinger struct {
+	// socketByAddr has one socket for each virtual address. It is opened at first use, because IPv6
 	// may be off.
-	sockets map[netip.Addr]int
-	buf     [16]byte
+	socketByAddr map[netip.Addr]int
+	discardBuf   [16]byte
 }
 
-func newPinger() (*pinger, error) {
-	p := &pinger{sockets: map[netip.Addr]int{}}
-	_, err := p.socket(beatAddr)
+func newBeatPinger() (*beatPinger, error) {
+	p := &beatPinger{socketByAddr: map[netip.Addr]int{}}
+	_, err := p.socketFor(beatVirtualAddr)
 	return p, err
 }
 
@@ -107,8 +111,8 @@ func beatSockaddr(a netip.Addr) unix.Sockaddr {
 	return &unix.SockaddrInet6{Addr: a.As16(), Port: beatPort}
 }
 
-func (p *pinger) socket(at netip.Addr) (int, error) {
-	if fd, ok := p.sockets[at]; ok {
+func (p *beatPinger) socketFor(at netip.Addr) (int, error) {
+	if fd, ok := p.socketByAddr[at]; ok {
 		return fd, nil
 	}
 	family := unix.AF_INET6
@@ -120,26 +124,26 @@ func (p *pinger) socket(at netip.Addr) (int, error) {
 		return -1, fmt.Errorf("heartbeat socket: %w", err)
 	}
 	if err = unix.Bind(fd, beatSockaddr(at)); err == nil && at.Is6() {
-		// This option allows sending from beatNet6.
+		// This option allows sending from beatClientNet6.
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_FREEBIND, 1)
 	}
 	if err != nil {
 		unix.Close(fd)
 		return -1, fmt.Errorf("heartbeat socket on %v port %d: %w", at, beatPort, err)
 	}
-	p.sockets[at] = fd
+	p.socketByAddr[at] = fd
 	return fd, nil
 }
 
 // ping discards earlier pings from the socket, and sends one from entry's client.
-func (p *pinger) ping(entry *conntable.Connection) error {
+func (p *beatPinger) ping(entry *conntable.Connection) error {
 	from, to := entry.Client.Addr(), entry.Virtual.Addr()
-	fd, err := p.socket(to)
+	fd, err := p.socketFor(to)
 	if err != nil {
 		return err
 	}
 	for err == nil || errors.Is(err, unix.EINTR) {
-		_, _, err = unix.Recvfrom(fd, p.buf[:], unix.MSG_DONTWAIT)
+		_, _, err = unix.Recvfrom(fd, p.discardBuf[:], unix.MSG_DONTWAIT)
 	}
 	var source []byte
 	if from.Is4() {
@@ -153,42 +157,43 @@ func (p *pinger) ping(entry *conntable.Connection) error {
 	return nil
 }
 
-func (p *pinger) close() (err error) {
-	for _, fd := range p.sockets {
+func (p *beatPinger) close() (err error) {
+	for _, fd := range p.socketByAddr {
 		err = errors.Join(err, unix.Close(fd))
 	}
 	return err
 }
 
-// A beatState holds the heartbeat's entries, when each was pinged, and when the last record
-// came back.
+// A beatState tracks the tap beats: their dummy connections, when each got its packet, and
+// when the kernel last reported one.
 type beatState struct {
 	entries []conntable.Connection
-	// lead is the number of entries that are injected before their ping.
-	lead int
+	// entriesAhead is the number of entries that are already injected and still wait for their
+	// ping.
+	entriesAhead int
 	// useIPv6 selects the address family of new entries.
 	useIPv6 atomic.Bool
 
-	mu           sync.Mutex
-	pingedAt     []time.Time
-	lastReturnAt time.Time
-	delay        time.Duration
-	// err is the first error since the last call of takeError.
-	err error
+	mu              sync.Mutex
+	pingedAt        []time.Time
+	lastReportedAt  time.Time
+	lastReportDelay time.Duration
+	// firstErr is the first error since the last call of takeError.
+	firstErr error
 }
 
 func newBeatState(rate int, refresh time.Duration) *beatState {
-	n := beatCount(rate, refresh)
+	n := beatEntryCount(rate, refresh)
 	b := &beatState{entries: make([]conntable.Connection, n), pingedAt: make([]time.Time, n)}
 	for i := range b.entries {
 		b.entries[i] = beatEntry(i)
 	}
-	b.lead = min(max(1, int(float64(rate)*injectLead.Seconds())), n-1)
+	b.entriesAhead = min(max(1, int(float64(rate)*beatInjectLeadTime.Seconds())), n-1)
 	return b
 }
 
-// renewEntry rebuilds entry i in the present address family, and returns it. Only
-// Tap.runHeartbeat calls it.
+// renewEntry rebuilds the dummy connection i for IPv4 or IPv6, whichever is in use now, and
+// returns it. Only Tap.runBeats calls it.
 func (b *beatState) renewEntry(i int) conntable.Connection {
 	b.entries[i] = beatEntry(i)
 	if b.useIPv6.Load() {
@@ -197,18 +202,18 @@ func (b *beatState) renewEntry(i int) conntable.Connection {
 	return b.entries[i]
 }
 
-func (b *beatState) notePing(i int, now time.Time) {
+func (b *beatState) notePingSent(i int, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pingedAt[i] = now
 }
 
-func (b *beatState) noteReturn(i int, now time.Time) {
+func (b *beatState) noteBeatReported(i int, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.lastReturnAt = now
+	b.lastReportedAt = now
 	if i < len(b.pingedAt) && !b.pingedAt[i].IsZero() {
-		b.delay = now.Sub(b.pingedAt[i])
+		b.lastReportDelay = now.Sub(b.pingedAt[i])
 	}
 }
 
@@ -216,8 +221,8 @@ func (b *beatState) noteReturn(i int, now time.Time) {
 func (b *beatState) noteError(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.err == nil {
-		b.err = err
+	if b.firstErr == nil {
+		b.firstErr = err
 	}
 }
 
@@ -225,27 +230,28 @@ func (b *beatState) noteError(err error) {
 func (b *beatState) takeError() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	err := b.err
-	b.err = nil
+	err := b.firstErr
+	b.firstErr = nil
 	return err
 }
 
-func (b *beatState) lastReturn() (time.Time, time.Duration) {
+func (b *beatState) lastReport() (time.Time, time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.lastReturnAt, b.delay
+	return b.lastReportedAt, b.lastReportDelay
 }
 
-// runHeartbeat sends the heartbeat. At each tick it pings the entry injected a second ago,
-// deletes it, and injects another. The kernel makes the record while it sends the ping, so the
-// deletion cannot overtake it. Each beat thus proves an injection, and few entries exist at a
-// time. runHeartbeat must not block on anything else, because captured records wait for it.
-func (t *Tap) runHeartbeat(ctx context.Context) {
+// runBeats makes the tap beats until ctx ends. At each tick it sends a packet (a ping) on the
+// dummy connection injected a second ago, deletes that entry, and injects another. The kernel
+// makes its record while it sends the ping, so the deletion cannot overtake it. Each beat thus
+// proves that injection works, and few entries exist at a time. runBeats must not block on
+// anything else, because captured records stay in the kernel's buffer until the next beat.
+func (t *Tap) runBeats(ctx context.Context) {
 	b := t.beats
-	for i := range b.lead {
+	for i := range b.entriesAhead {
 		b.renewEntry(i)
 	}
-	_, _, err := t.injector.inject(b.entries[:b.lead])
+	_, _, err := t.injector.inject(b.entries[:b.entriesAhead])
 	b.noteError(err)
 	tick := time.NewTicker(time.Second / time.Duration(t.cfg.BeatRate))
 	defer tick.Stop()
@@ -256,16 +262,16 @@ func (t *Tap) runHeartbeat(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		b.notePing(i, time.Now())
-		err := t.pinger.ping(&b.entries[i])
+		b.notePingSent(i, time.Now())
+		err := t.beatPinger.ping(&b.entries[i])
 		turn[0] = deletionRecord(&b.entries[i])
-		turn[1] = b.renewEntry((i + b.lead) % len(b.entries))
+		turn[1] = b.renewEntry((i + b.entriesAhead) % len(b.entries))
 		_, _, ierr := t.injector.inject(turn)
 		b.noteError(errors.Join(err, ierr))
 	}
 }
 
-// deleteBeatEntries deletes the heartbeat's entries from the kernel's table.
+// deleteBeatEntries deletes the tap beats' dummy connections from the kernel's table.
 func (t *Tap) deleteBeatEntries() {
 	gone := make([]conntable.Connection, len(t.beats.entries))
 	for i := range gone {
@@ -273,7 +279,7 @@ func (t *Tap) deleteBeatEntries() {
 	}
 	_, _, err := t.injector.inject(gone)
 	if err == nil {
-		err = t.injector.settle(context.Background())
+		err = t.injector.waitUntilProcessed(context.Background())
 	}
 	if err != nil {
 		t.log.Debug("heartbeat entries are left to expire", "err", err)

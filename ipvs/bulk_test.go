@@ -35,7 +35,7 @@ const bulkVar = "IPVS_BULK"
 // Tens of thousands of entries are injected without loss, first as new entries and then as
 // known ones. On one processor (SARU_LAB_ACCEL=icount, --smp 1) the kernel leaves some
 // datagrams queued on lo for a while, and these must not count as delivered.
-func TestBulk(t *testing.T) {
+func TestBulkInjectionLosesNoEntry(t *testing.T) {
 	need.Long(t)
 	if !inNewNamespace(t) {
 		return

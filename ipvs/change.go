@@ -14,7 +14,7 @@ import (
 	"saru/internal/nl"
 )
 
-// An Op is a kind of Change.
+// An Op is what a Change does: it adds, sets or deletes a virtual service or a real server.
 type Op uint8
 
 // The kinds of changes (IPVS_CMD_*). SetService and SetDest replace all settings, and keep the
@@ -41,27 +41,27 @@ type Change struct {
 	Dest Dest
 }
 
-// ops has the name of each Op, and the meanings of its errors
+// opDescriptions has the name of each Op, and the meanings of its errors
 // (ip_vs_genl_set_cmd in net/netfilter/ipvs/ip_vs_ctl.c).
-var ops = map[Op]struct {
+var opDescriptions = map[Op]struct {
 	name  string
 	means map[unix.Errno]string
 }{
-	AddService:    {"add virtual service", serviceErrors},
-	SetService:    {"change virtual service", serviceErrors},
-	DeleteService: {"delete virtual service", serviceErrors},
-	AddDest:       {"add real server", destErrors},
-	SetDest:       {"change real server", destErrors},
-	DeleteDest:    {"delete real server", destErrors},
+	AddService:    {"add virtual service", serviceErrnoMeanings},
+	SetService:    {"change virtual service", serviceErrnoMeanings},
+	DeleteService: {"delete virtual service", serviceErrnoMeanings},
+	AddDest:       {"add real server", destErrnoMeanings},
+	SetDest:       {"change real server", destErrnoMeanings},
+	DeleteDest:    {"delete real server", destErrnoMeanings},
 }
 
 var (
-	serviceErrors = map[unix.Errno]string{
+	serviceErrnoMeanings = map[unix.Errno]string{
 		unix.EEXIST: "it exists already",
 		unix.ESRCH:  "no such service",
 		unix.ENOENT: "the kernel lacks the module of its scheduler or persistence engine",
 	}
-	destErrors = map[unix.Errno]string{
+	destErrnoMeanings = map[unix.Errno]string{
 		unix.EEXIST: "it exists already",
 		unix.ESRCH:  "no such service",
 		unix.ENOENT: "no such real server",
@@ -77,7 +77,7 @@ const maxChangesPerWrite = 64
 // kernel refuses does not stop the others. refused has such errors by the index of
 // their change. After err it is unknown which changes were made.
 func (c *Client) Apply(changes []Change) (refused map[int]error, err error) {
-	if i := slices.IndexFunc(changes, func(c Change) bool { return ops[c.Op].name == "" }); i >= 0 {
+	if i := slices.IndexFunc(changes, func(c Change) bool { return opDescriptions[c.Op].name == "" }); i >= 0 {
 		return nil, fmt.Errorf("change IPVS: unknown operation %d", changes[i].Op)
 	}
 	c.mu.Lock()
@@ -94,7 +94,7 @@ func (c *Client) Apply(changes []Change) (refused map[int]error, err error) {
 		for first := 0; first < len(changes) && err == nil; first += maxChangesPerWrite {
 			batch = batch[:0]
 			for i := first; i < min(first+maxChangesPerWrite, len(changes)); i++ {
-				batch = changes[i].append(batch, c.family, uint32(i))
+				batch = changes[i].append(batch, c.familyID, uint32(i))
 			}
 			if _, err = unix.Write(int(fd), batch); err == nil {
 				err = readRefusals(int(fd), changes, refused)
@@ -104,9 +104,10 @@ func (c *Client) Apply(changes []Change) (refused map[int]error, err error) {
 	return refused, explainError("change IPVS", errors.Join(controlErr, err), nil)
 }
 
-// readRefusals empties the socket. It never waits: the kernel handles requests inside
-// the system call that sends them, and without NLM_F_ACK it answers only errors
-// (netlink_rcv_skb in net/netlink/af_netlink.c).
+// readRefusals reads the kernel's error replies to changes, and stores them in refused by the
+// change's index. It never waits: the kernel handles requests inside the system call that
+// sends them, and without NLM_F_ACK it answers only errors (netlink_rcv_skb in
+// net/netlink/af_netlink.c).
 func readRefusals(fd int, changes []Change, refused map[int]error) error {
 	buf := make([]byte, 1024)
 	for {
@@ -124,18 +125,18 @@ func readRefusals(fd int, changes []Change, refused map[int]error) error {
 		for _, a := range answers {
 			if a.Header.Type == unix.NLMSG_ERROR && len(a.Data) >= 4 && a.Header.Seq < uint32(len(changes)) {
 				i := int(a.Header.Seq)
-				refused[i] = changes[i].explain(unix.Errno(-int32(binary.NativeEndian.Uint32(a.Data))))
+				refused[i] = changes[i].explainErrno(unix.Errno(-int32(binary.NativeEndian.Uint32(a.Data))))
 			}
 		}
 	}
 }
 
-func (c *Change) explain(errno unix.Errno) error {
-	what := ops[c.Op].name
+func (c *Change) explainErrno(errno unix.Errno) error {
+	what := opDescriptions[c.Op].name
 	if c.Op.OnDest() {
 		what += " " + c.Dest.Addr.String()
 	}
-	return explainError(what, errno, ops[c.Op].means)
+	return explainError(what, errno, opDescriptions[c.Op].means)
 }
 
 // append appends c as a message: struct nlmsghdr, struct genlmsghdr, attributes.
@@ -151,22 +152,23 @@ func (c *Change) append(b []byte, family uint16, seq uint32) []byte {
 
 func (s *Service) append(b []byte, withSettings bool) []byte {
 	b, start := nl.BeginNested(b, attrService)
-	b = nl.AppendUint16(b, svcAF, s.Family)
+	b = nl.AppendUint16(b, svcAttrFamily, s.Family)
 	if s.FWMark != 0 {
-		b = nl.AppendUint32(b, svcFWMark, s.FWMark)
+		b = nl.AppendUint32(b, svcAttrFWMark, s.FWMark)
 	} else {
-		b = nl.AppendUint16(b, svcProtocol, uint16(s.Protocol))
-		b = appendInetAddr(b, svcAddr, s.Addr.Addr())
-		b = nl.AppendPort(b, svcPort, s.Addr.Port())
+		b = nl.AppendUint16(b, svcAttrProtocol, uint16(s.Protocol))
+		b = appendInetAddr(b, svcAttrAddr, s.Addr.Addr())
+		b = nl.AppendPort(b, svcAttrPort, s.Addr.Port())
 	}
 	if withSettings {
-		b = nl.AppendString(b, svcScheduler, s.Scheduler)
-		// The kernel sets ServiceHashed itself. The second number is the mask.
-		b = nl.AppendUint32(b, svcFlags, s.Flags&^ServiceHashed, math.MaxUint32)
-		b = nl.AppendUint32(b, svcTimeout, s.Timeout)
-		b = nl.AppendUint32(b, svcNetmask, s.Netmask)
+		b = nl.AppendString(b, svcAttrScheduler, s.Scheduler)
+		// The kernel sets ServiceHashed itself. The second number is the mask of the flags to
+		// change (struct ip_vs_flags).
+		b = nl.AppendUint32(b, svcAttrFlags, s.Flags&^ServiceHashed, math.MaxUint32)
+		b = nl.AppendUint32(b, svcAttrTimeout, s.Timeout)
+		b = nl.AppendUint32(b, svcAttrNetmask, s.Netmask)
 		if s.PEName != "" {
-			b = nl.AppendString(b, svcPEName, s.PEName)
+			b = nl.AppendString(b, svcAttrPEName, s.PEName)
 		}
 	}
 	return nl.EndAttr(b, start)
@@ -178,17 +180,17 @@ func (d *Dest) append(b []byte) []byte {
 		family = unix.AF_INET6
 	}
 	b, start := nl.BeginNested(b, attrDest)
-	b = nl.AppendUint16(b, destAF, family)
-	b = appendInetAddr(b, destAddr, d.Addr.Addr())
-	b = nl.AppendPort(b, destPort, d.Addr.Port())
-	b = nl.AppendUint32(b, destFwd, d.Forward)
-	b = nl.AppendUint32(b, destWeight, d.Weight)
-	b = nl.AppendUint32(b, destUThresh, d.Upper)
-	b = nl.AppendUint32(b, destLThresh, d.Lower)
+	b = nl.AppendUint16(b, destAttrFamily, family)
+	b = appendInetAddr(b, destAttrAddr, d.Addr.Addr())
+	b = nl.AppendPort(b, destAttrPort, d.Addr.Port())
+	b = nl.AppendUint32(b, destAttrForwardMethod, d.Forward)
+	b = nl.AppendUint32(b, destAttrWeight, d.Weight)
+	b = nl.AppendUint32(b, destAttrUpperThreshold, d.Upper)
+	b = nl.AppendUint32(b, destAttrLowerThreshold, d.Lower)
 	if d.Tunnel != (Tunnel{}) {
-		b = nl.AppendAttr(b, destTunType, d.Tunnel.Type)
-		b = nl.AppendPort(b, destTunPort, d.Tunnel.Port)
-		b = nl.AppendUint16(b, destTunFlags, d.Tunnel.Flags)
+		b = nl.AppendAttr(b, destAttrTunnelType, d.Tunnel.Type)
+		b = nl.AppendPort(b, destAttrTunnelPort, d.Tunnel.Port)
+		b = nl.AppendUint16(b, destAttrTunnelFlags, d.Tunnel.Flags)
 	}
 	return nl.EndAttr(b, start)
 }

@@ -25,9 +25,9 @@ import (
 // namespace in which it was dialled. It is safe for concurrent use.
 type Client struct {
 	// mu is held from a request to its reply.
-	mu     sync.Mutex
-	conn   *genetlink.Conn
-	family uint16
+	mu       sync.Mutex
+	conn     *genetlink.Conn
+	familyID uint16
 }
 
 // Dial connects to the kernel. If the kernel has IPVS as a module, Dial loads it,
@@ -66,7 +66,7 @@ func NewClient(conn *genetlink.Conn) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("generic netlink family %q: %w", familyName, err)
 	}
-	return &Client{conn: conn, family: f.ID}, nil
+	return &Client{conn: conn, familyID: f.ID}, nil
 }
 
 // Close closes the connection.
@@ -95,10 +95,10 @@ func (c *Client) Info() (Info, error) {
 	}
 	for ad.Next() {
 		switch ad.Type() {
-		case infoVersion:
+		case infoAttrVersion:
 			v := ad.Uint32()
 			info.Major, info.Minor, info.Patch = uint8(v>>16), uint8(v>>8), uint8(v)
-		case infoTableSize:
+		case infoAttrTableSize:
 			info.TableSize = ad.Uint32()
 		}
 	}
@@ -148,27 +148,27 @@ func (c *Client) Services() ([]Service, error) {
 		var port uint16
 		for ad.Next() {
 			switch ad.Type() {
-			case svcAF:
+			case svcAttrFamily:
 				s.Family = ad.Uint16()
-			case svcProtocol:
+			case svcAttrProtocol:
 				s.Protocol = uint8(ad.Uint16())
-			case svcAddr:
+			case svcAttrAddr:
 				addr = ad.Bytes()
-			case svcPort:
+			case svcAttrPort:
 				port = nl.AttrValue(ad.Bytes()).Port()
-			case svcFWMark:
+			case svcAttrFWMark:
 				s.FWMark = ad.Uint32()
-			case svcScheduler:
+			case svcAttrScheduler:
 				s.Scheduler = ad.String()
-			case svcFlags:
+			case svcAttrFlags:
 				if b := ad.Bytes(); len(b) >= 4 {
 					s.Flags = binary.NativeEndian.Uint32(b)
 				}
-			case svcTimeout:
+			case svcAttrTimeout:
 				s.Timeout = ad.Uint32()
-			case svcNetmask:
+			case svcAttrNetmask:
 				s.Netmask = ad.Uint32()
-			case svcPEName:
+			case svcAttrPEName:
 				s.PEName = ad.String()
 			}
 		}
@@ -193,7 +193,8 @@ type Dest struct {
 	Weight  uint32
 	// Upper and Lower are the connection thresholds.
 	Upper, Lower uint32
-	// Active, Inactive and Persisted count the server's connections.
+	// Active and Inactive count the server's connections, and Persisted its persistence
+	// templates.
 	Active, Inactive, Persisted uint32
 	// Tunnel matters only if the forwarding method is tunnelling.
 	Tunnel Tunnel
@@ -241,24 +242,25 @@ func (c *Client) Dests(s Service) ([]Dest, error) {
 // all three daemons read the real servers again and again.
 func decodeDest(message []byte, family uint16) (Dest, error) {
 	var outer [attrDest + 1]nl.AttrValue
-	var a [destTunFlags + 1]nl.AttrValue
+	var a [destAttrTunnelFlags + 1]nl.AttrValue
 	if !nl.IndexAttrs(message, outer[:]) || !nl.IndexAttrs(outer[attrDest], a[:]) {
 		return Dest{}, errors.New("malformed attributes")
 	}
 	if outer[attrDest] == nil {
 		return Dest{}, nil
 	}
-	addr, err := decodeAddr(cmp.Or(a[destAF].Uint16(), family), a[destAddr])
+	addr, err := decodeAddr(cmp.Or(a[destAttrFamily].Uint16(), family), a[destAttrAddr])
 	return Dest{
-		Addr:    netip.AddrPortFrom(addr, a[destPort].Port()),
-		Forward: a[destFwd].Uint32(), Weight: a[destWeight].Uint32(),
-		Upper: a[destUThresh].Uint32(), Lower: a[destLThresh].Uint32(),
-		Active: a[destActive].Uint32(), Inactive: a[destInactive].Uint32(), Persisted: a[destPersist].Uint32(),
-		Tunnel: Tunnel{Type: a[destTunType].Uint8(), Port: a[destTunPort].Port(), Flags: a[destTunFlags].Uint16()},
+		Addr:    netip.AddrPortFrom(addr, a[destAttrPort].Port()),
+		Forward: a[destAttrForwardMethod].Uint32(), Weight: a[destAttrWeight].Uint32(),
+		Upper: a[destAttrUpperThreshold].Uint32(), Lower: a[destAttrLowerThreshold].Uint32(),
+		Active: a[destAttrActiveConns].Uint32(), Inactive: a[destAttrInactiveConns].Uint32(), Persisted: a[destAttrPersistentConns].Uint32(),
+		Tunnel: Tunnel{Type: a[destAttrTunnelType].Uint8(), Port: a[destAttrTunnelPort].Port(), Flags: a[destAttrTunnelFlags].Uint16()},
 	}, err
 }
 
-// A Role distinguishes the two sync threads.
+// A Role distinguishes the kernel's two sync threads: the master sends records, and the backup
+// receives them.
 type Role uint32
 
 // The sync threads (IP_VS_STATE_*).
@@ -306,19 +308,19 @@ func (c *Client) Daemons() ([]Daemon, error) {
 		var d Daemon
 		for ad.Next() {
 			switch ad.Type() {
-			case daemonState:
+			case daemonAttrState:
 				d.Role = Role(ad.Uint32())
-			case daemonIface:
+			case daemonAttrInterface:
 				d.Interface = ad.String()
-			case daemonSyncID:
+			case daemonAttrSyncID:
 				d.SyncID = uint8(ad.Uint32())
-			case daemonMaxLen:
+			case daemonAttrMaxLen:
 				d.MaxLen = ad.Uint16()
-			case daemonGroup, daemonGroup6:
+			case daemonAttrGroup, daemonAttrGroup6:
 				d.Group, _ = netip.AddrFromSlice(ad.Bytes())
-			case daemonPort:
+			case daemonAttrPort:
 				d.Port = ad.Uint16()
-			case daemonTTL:
+			case daemonAttrTTL:
 				d.TTL = ad.Uint8()
 			}
 		}
@@ -333,23 +335,23 @@ func (c *Client) Daemons() ([]Daemon, error) {
 func (c *Client) StartDaemon(d Daemon) error {
 	ae := netlink.NewAttributeEncoder()
 	ae.Nested(attrDaemon, func(ae *netlink.AttributeEncoder) error {
-		ae.Uint32(daemonState, uint32(d.Role))
-		ae.String(daemonIface, d.Interface)
-		ae.Uint32(daemonSyncID, uint32(d.SyncID))
+		ae.Uint32(daemonAttrState, uint32(d.Role))
+		ae.String(daemonAttrInterface, d.Interface)
+		ae.Uint32(daemonAttrSyncID, uint32(d.SyncID))
 		if d.MaxLen != 0 {
-			ae.Uint16(daemonMaxLen, d.MaxLen)
+			ae.Uint16(daemonAttrMaxLen, d.MaxLen)
 		}
 		switch {
 		case d.Group.Is4():
-			ae.Bytes(daemonGroup, d.Group.AsSlice())
+			ae.Bytes(daemonAttrGroup, d.Group.AsSlice())
 		case d.Group.Is6():
-			ae.Bytes(daemonGroup6, d.Group.AsSlice())
+			ae.Bytes(daemonAttrGroup6, d.Group.AsSlice())
 		}
 		if d.Port != 0 {
-			ae.Uint16(daemonPort, d.Port)
+			ae.Uint16(daemonAttrPort, d.Port)
 		}
 		if d.TTL != 0 {
-			ae.Uint8(daemonTTL, d.TTL)
+			ae.Uint8(daemonAttrTTL, d.TTL)
 		}
 		return nil
 	})
@@ -374,25 +376,26 @@ const stopReplyTimeout = 3 * time.Second
 func (c *Client) StopDaemon(r Role) error {
 	ae := netlink.NewAttributeEncoder()
 	ae.Nested(attrDaemon, func(ae *netlink.AttributeEncoder) error {
-		ae.Uint32(daemonState, uint32(r))
+		ae.Uint32(daemonAttrState, uint32(r))
 		return nil
 	})
 	data, err := ae.Encode()
 	if err != nil {
 		return err
 	}
-	err = c.requestStop(data)
+	err = c.requestStopDaemon(data)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return c.errorIfStillRunning(r, err)
 	}
 	return explainError(fmt.Sprintf("stop the %s sync thread", r), err, map[unix.Errno]string{unix.ESRCH: "none runs"})
 }
 
-// requestStop is execute for the one request that may get no answer.
-func (c *Client) requestStop(data []byte) error {
+// requestStopDaemon sends the request to stop a sync thread. Unlike execute it waits only for
+// stopReplyTimeout, because the kernel may never answer.
+func (c *Client) requestStopDaemon(data []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	request, err := c.conn.Send(newRequest(cmdDelDaemon, data), c.family, netlink.Request|netlink.Acknowledge)
+	request, err := c.conn.Send(newRequest(cmdDelDaemon, data), c.familyID, netlink.Request|netlink.Acknowledge)
 	if err != nil {
 		return err
 	}
@@ -434,7 +437,7 @@ func (c *Client) encodeAndExecute(cmd uint8, flags netlink.HeaderFlags, ae *netl
 func (c *Client) execute(cmd uint8, flags netlink.HeaderFlags, data []byte) ([]genetlink.Message, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.conn.Execute(newRequest(cmd, data), c.family, netlink.Request|flags)
+	return c.conn.Execute(newRequest(cmd, data), c.familyID, netlink.Request|flags)
 }
 
 func newRequest(cmd uint8, data []byte) genetlink.Message {

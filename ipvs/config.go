@@ -38,13 +38,15 @@ type Config struct {
 	// seconds, at most a minute. Default: a third of the smallest timeout in use,
 	// between 10 s and a minute.
 	RefreshPeriod time.Duration
-	// BeatRate is the number of heartbeats a second. The default is 50.
+	// BeatRate is the number of tap beats a second: the Tap's own test records, which flush
+	// the master thread's buffer. The default is 50.
 	BeatRate int
 	// Keep makes Close leave the kernel as the Tap set it up, for the next
 	// one to take over.
 	Keep bool
-	// InjectOnly leaves the master thread and the heartbeat out, for a caller
-	// that captures by other means. The interface remains as the tap's lock.
+	// InjectOnly makes the Tap run without the master thread and without tap beats, for a
+	// caller that captures by other means. The interface is still created, because owning it
+	// keeps a second Tap from starting.
 	InjectOnly bool
 }
 
@@ -74,37 +76,38 @@ func (c *Config) validate() error {
 		return config.Invalidf("tap ports %d and %d, sync IDs %d and %d: both pairs must differ", c.CapturePort, c.InjectPort, c.CaptureID, c.InjectID)
 	case c.MaxLen > maxLen:
 		return config.Invalidf("tap message size %d: the kernel miscounts records beyond %d bytes", c.MaxLen, maxLen)
-	case c.RefreshPeriod < 0 || c.RefreshPeriod > maxRefresh || c.RefreshPeriod%time.Second != 0:
-		return config.Invalidf("refresh period %v: use whole seconds, at most %v", c.RefreshPeriod, maxRefresh)
+	case c.RefreshPeriod < 0 || c.RefreshPeriod > maxRefreshPeriod || c.RefreshPeriod%time.Second != 0:
+		return config.Invalidf("refresh period %v: use whole seconds, at most %v", c.RefreshPeriod, maxRefreshPeriod)
 	case c.BeatRate < 1 || c.BeatRate > 1000:
 		return config.Invalidf("heartbeat rate %d a second: use 1 to 1000", c.BeatRate)
 	}
 	return nil
 }
 
-// sysctlQueue bounds the master thread's queue. Excess messages are dropped without
-// a counter (net/netfilter/ipvs/ip_vs_sync.c, sb_queue_tail). The kernel's default,
-// 8,192 per GiB of memory, assumes some forty records per message.
-const sysctlQueue = "sync_qlen_max"
+// sysctlSyncQueueLen bounds the master thread's queue. Excess messages are dropped without a
+// counter (net/netfilter/ipvs/ip_vs_sync.c, sb_queue_tail). The kernel's default, 8,192 per
+// GiB of memory, assumes some forty records per message.
+const sysctlSyncQueueLen = "sync_qlen_max"
 
-// minQueueLen is the least value of sysctlQueue. It covers more than a second at
+// minSyncQueueLen is the least value of sysctlSyncQueueLen. It covers more than a second at
 // 100,000 records a second. Only queued messages use memory: 128 bytes each for
 // IPv4 (struct ip_vs_sync_buff and 44 bytes, each rounded up by kmalloc), 160 for
 // IPv6, 576 with persistence data. A full queue takes 16, 20 or 72 MiB.
-const minQueueLen = 1 << 17
+const minSyncQueueLen = 1 << 17
 
-// sysctls returns the required IPVS settings, in the order to write them.
-func (c *Config) sysctls() []sysctlValue {
+// requiredSysctls returns the required IPVS settings, in the order to write them.
+func (c *Config) requiredSysctls() []sysctlValue {
 	return []sysctlValue{
 		{"sync_version", "1"},
-		// Each further thread would have its own buffer for records to wait in.
+		// One master thread is best: each further one would have its own buffer for records to
+		// wait in.
 		{"sync_ports", "1"},
 		{"sync_sock_size", strconv.Itoa(8 << 20)},
-		// A larger value is left alone.
-		{sysctlQueue, strconv.Itoa(minQueueLen)},
+		// This is a lower bound: if the operator has set a longer queue, it stays.
+		{sysctlSyncQueueLen, strconv.Itoa(minSyncQueueLen)},
 		// Without a retry, timeouts below the refresh period are never reported.
 		{"sync_retries", "1"},
-		{sysctlRefresh, formatSeconds(max(c.RefreshPeriod, minRefresh))},
+		{sysctlRefreshPeriod, formatSeconds(max(c.RefreshPeriod, minRefreshPeriod))},
 		// Connections are reported from their first established packet on.
 		{"sync_threshold", "0 0"},
 		{"sync_persist_mode", "0"},
@@ -113,16 +116,16 @@ func (c *Config) sysctls() []sysctlValue {
 	}
 }
 
-func (c *Config) daemons() [2]Daemon {
+func (c *Config) syncThreads() [2]Daemon {
 	return [2]Daemon{
-		{Role: Backup, Interface: "lo", SyncID: c.InjectID, Group: syncGroup, Port: c.InjectPort, TTL: 1},
-		{Role: Master, Interface: c.Interface, SyncID: c.CaptureID, MaxLen: c.MaxLen, Group: syncGroup, Port: c.CapturePort, TTL: 1},
+		{Role: Backup, Interface: "lo", SyncID: c.InjectID, Group: syncMulticastGroup, Port: c.InjectPort, TTL: 1},
+		{Role: Master, Interface: c.Interface, SyncID: c.CaptureID, MaxLen: c.MaxLen, Group: syncMulticastGroup, Port: c.CapturePort, TTL: 1},
 	}
 }
 
 // isOwnThread reports whether d is one of the sync threads of this Config.
 func (c *Config) isOwnThread(d Daemon) bool {
-	for _, own := range c.daemons() {
+	for _, own := range c.syncThreads() {
 		if d.Role == own.Role && d.Interface == own.Interface && d.SyncID == own.SyncID && d.Port == own.Port {
 			return true
 		}

@@ -17,8 +17,9 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// procConns lists the entries of the calling thread's network namespace, each with its origin.
-const procConns = "/proc/thread-self/net/ip_vs_conn_sync"
+// procConnTablePath lists the entries of the calling thread's network namespace, each with its
+// origin.
+const procConnTablePath = "/proc/thread-self/net/ip_vs_conn_sync"
 
 // An Entry is a line of the kernel's connection table. Its Connection has Key, Dest
 // and State. /proc does not show flags, fwmark, sequence data or the full timeout,
@@ -29,7 +30,8 @@ type Entry struct {
 	Expires time.Duration
 	// Synced is set if a sync message created the entry, and not a local packet.
 	Synced bool
-	// Torn is set if the line began in an earlier read, so that it may be outdated.
+	// Torn is set if the entry's line was split between two reads of the /proc file. The
+	// kernel wrote it before the pause between them, so it may be outdated.
 	Torn bool
 }
 
@@ -46,31 +48,31 @@ type Entry struct {
 // The error is ErrNotSupported if the kernel has no IPVS, and an *UnreadableError
 // if lines were skipped.
 func ReadConns(pace func() error, fn func(*Entry) error) error {
-	return repeatAfterResize(readTableShape, func() error { return readConnsOnce(pace, fn) })
+	return retryReadIfResized(readTableGeometry, func() error { return readConnsOnce(pace, fn) })
 }
 
 func readConnsOnce(pace func() error, fn func(*Entry) error) error {
-	f, err := os.Open(procConns)
+	f, err := os.Open(procConnTablePath)
 	if err != nil {
 		return explainError("read the connection table", err, nil)
 	}
 	defer f.Close()
 	if err := (&pacedReader{r: f, pace: pace}).parse(fn); err != nil {
-		return fmt.Errorf("%s: %w", procConns, err)
+		return fmt.Errorf("%s: %w", procConnTablePath, err)
 	}
 	return nil
 }
 
-// A pacedReader calls pace before each read. The kernel resumes by position, so it
-// skips one entry for each earlier entry that has vanished. Random read sizes make
-// it skip different entries each time.
+// A pacedReader reads the kernel's table from /proc, and calls pace before each read so that
+// the caller can slow it down. The kernel resumes by position, so it skips one entry for each
+// earlier entry that has vanished. Random read sizes make it skip different entries each time.
 type pacedReader struct {
 	r    io.Reader
 	pace func() error
-	// midLine is set if the last read ended within a line.
-	midLine bool
-	// torn is set if the next line began in an earlier read.
-	torn bool
+	// endedMidLine is set if the last read ended within a line.
+	endedMidLine bool
+	// nextLineIsSplit is set if the next line began in an earlier read.
+	nextLineIsSplit bool
 }
 
 func (p *pacedReader) Read(b []byte) (int, error) {
@@ -81,8 +83,8 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 	}
 	n, err := p.r.Read(b[:len(b)-rand.IntN(len(b)/2+1)])
 	if n > 0 {
-		p.torn = p.midLine
-		p.midLine = b[n-1] != '\n'
+		p.nextLineIsSplit = p.endedMidLine
+		p.endedMidLine = b[n-1] != '\n'
 	}
 	return n, err
 }
@@ -90,7 +92,7 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 // parse is like ParseConns, and also sets Entry.Torn.
 func (p *pacedReader) parse(fn func(*Entry) error) error {
 	return ParseConns(p, func(e *Entry) error {
-		e.Torn, p.torn = p.torn, false
+		e.Torn, p.nextLineIsSplit = p.nextLineIsSplit, false
 		return fn(e)
 	})
 }

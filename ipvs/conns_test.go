@@ -29,7 +29,7 @@ func (b *boundaryRecorder) Read(p []byte) (int, error) {
 }
 
 // An entry is marked as torn exactly if its line spans two reads.
-func TestLineAcrossTwoReadsIsMarkedTorn(t *testing.T) {
+func TestProcLineSplitAcrossReadsIsMarkedTorn(t *testing.T) {
 	const line = "UDP 0A610003 %04X 0A610164 0035 0A610004 0035 UDP             299\n"
 	const many = 1000
 	var text strings.Builder

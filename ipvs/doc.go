@@ -23,7 +23,7 @@
 //	  ^
 //	  +---entries---- backup thread <--UDP-- lo <--send-- Inject
 //	  ^                                             |
-//	  +--------- ping on loopback addresses <-- heartbeat
+//	  +--------- ping on loopback addresses <-- tap beats
 //
 // Each direction takes the path that other firewall rules disturb least.
 //
@@ -39,41 +39,39 @@
 //   - It is persistent. After a crash the master keeps sending into nothing;
 //     without the interface it would log an error for each record.
 //   - It costs less than sockets on lo or behind a veth pair, where the
-//     kernel also receives each datagram (TestMeasureWays; docs/performance.md).
+//     kernel also receives each datagram (TestMeasureCapturePaths; docs/performance.md).
 //
 // Injected records enter through lo, which firewalls accept. They are batched in
 // ordinary UDP datagrams, and the kernel's socket counts its drops.
 //
 // # How long a record waits
 //
-// The master keeps a partly filled buffer until the next record does not fit, or
-// until a flush up to 2.7 s later. Once a full buffer is queued, the thread sleeps
-// for up to 20 ms, or until eight are queued (ip_vs_sync.c, IPVS_SYNC_SEND_DELAY,
-// IPVS_SYNC_WAKEUP_RATE). So the tap sizes the buffers for one record
-// (Config.MaxLen). A heartbeat makes BeatRate records a second, and each pushes out
-// the record before it. On a quiet director a record then waits for at most
-// 1/BeatRate + 20 ms, which is 40 ms at the rate of 50. On a busy one, other
-// records push it out and wake the thread sooner.
+// The master keeps a partly filled buffer until the next record does not fit, or until a flush
+// up to 2.7 s later. Once a full buffer is queued, the thread sleeps for up to 20 ms, or until
+// eight are queued (ip_vs_sync.c, IPVS_SYNC_SEND_DELAY, IPVS_SYNC_WAKEUP_RATE). So the tap
+// sizes the buffers for one record (Config.MaxLen). It also makes BeatRate records of its own
+// a second, the tap beats, and each pushes out the record before it. On a quiet director a
+// record then waits for at most 1/BeatRate + 20 ms, which is 40 ms at the rate of 50. On a
+// busy one, other records push it out and wake the thread sooner.
 //
 // Large buffers would save datagrams, but each record would wait for a full buffer.
 // With 1,472 bytes, or 40 records, that takes 0.8 s at 50 records a second, and 20
 // ms only from 2,000 a second on. Beside the cost of creating a connection the
-// saving is too small to measure (TestMeasureWays). The size cannot follow the
+// saving is too small to measure (TestMeasureCapturePaths). The size cannot follow the
 // load either: a change stops the thread, which discards its queue just when that
 // is longest.
 //
-// # The heartbeat
+// # Tap beats
 //
-// The heartbeat has no virtual service. It injects UDP entries on loopback
-// addresses, forwarded to the machine itself, and sends a datagram on each in turn.
-// Each entry is injected a second before its turn and deleted after it, so the
-// heartbeat survives `ipvsadm -C` and changed timeouts. Each record that returns
-// proves the whole path: injection, table, report and capture. IsBeat recognises
-// these entries; OnRecord never gets them.
+// Tap beats have no virtual service. The tap injects dummy UDP entries on loopback addresses,
+// forwarded to the machine itself, and sends a datagram on each in turn. Each entry is
+// injected a second before its turn and deleted after it, so the beats survive `ipvsadm -C`
+// and changed timeouts. Each record that returns proves the whole path: injection, table,
+// report and capture. IsBeat recognises these entries; OnRecord never gets them.
 //
-// IPVS sees the packets of an address family only while it has a virtual service of
-// that family. So the heartbeat uses IPv6 where no IPv4 service exists. Without any
-// service there is nothing to capture and no heartbeat, which is not a fault.
+// IPVS sees the packets of an address family only while it has a virtual service of that
+// family. So the beats use IPv6 where no IPv4 service exists. Without any service there is
+// nothing to capture and no beat, which is not a fault.
 //
 // # Protection and limits
 //
@@ -98,7 +96,7 @@
 //	tap.go, config.go              opening, running and closing the Tap
 //	tun.go                         the interface through which it captures
 //	inject.go, udptable.go         injection, paced by the backup thread's queue
-//	beat.go, health.go             the heartbeat, and what Healthy concludes from it
+//	beat.go, health.go             the tap beats, and what Healthy concludes from them
 //	guard.go, resources.go         the nftables guard; repairs of the kernel's state
 //	state.go                       the original sysctls, saved for Close
 //	timeouts.go, reuse.go          the sysctls that change while the Tap runs

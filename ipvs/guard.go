@@ -16,7 +16,7 @@ import (
 	"saru/internal/nl"
 )
 
-// A guard is an nftables table that keeps other local processes from sending to the tap.
+// A tapGuard is an nftables table that keeps other local processes from sending to the tap.
 //
 //	table ip <interface> {
 //	  chain guard {
@@ -29,20 +29,20 @@ import (
 // The kernel's own sockets have no user: "meta skuid" then matches nothing,
 // so the master thread passes the first rule. Every packet that IPVS forwards comes
 // through this chain, so the costly comparison of names is never first.
-type guard struct {
-	iface     string
-	port      uint16
-	installed atomic.Pointer[nl.NftChain]
+type tapGuard struct {
+	iface          string
+	injectPort     uint16
+	installedChain atomic.Pointer[nl.NftChain]
 }
 
-const guardChain = "guard"
+const guardChainName = "guard"
 
-func (g *guard) table() *nftables.Table {
+func (g *tapGuard) table() *nftables.Table {
 	return &nftables.Table{Name: g.iface, Family: nftables.TableFamilyIPv4}
 }
 
 // install replaces the table, in one transaction.
-func (g *guard) install() error {
+func (g *tapGuard) install() error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("guard: %w", err)
@@ -52,7 +52,7 @@ func (g *guard) install() error {
 	t = c.AddTable(g.table())
 	priority := nftables.ChainPriority(-400)
 	chain := c.AddChain(&nftables.Chain{
-		Name: guardChain, Table: t, Type: nftables.ChainTypeFilter,
+		Name: guardChainName, Table: t, Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookOutput, Priority: &priority,
 	})
 	uid := binaryutil.NativeEndian.PutUint32(uint32(os.Geteuid()))
@@ -61,18 +61,18 @@ func (g *guard) install() error {
 		&expr.Meta{Key: expr.MetaKeySKUID, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: []byte{0, 0, 0, 0}},
 		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname(g.iface)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: paddedInterfaceName(g.iface)},
 		drop,
 	}})
 	c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: syncGroup.AsSlice()},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: syncMulticastGroup.AsSlice()},
 		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname("lo")},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: paddedInterfaceName("lo")},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_UDP}},
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, g.port)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binary.BigEndian.AppendUint16(nil, g.injectPort)},
 		&expr.Meta{Key: expr.MetaKeySKUID, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: uid},
 		drop,
@@ -80,20 +80,20 @@ func (g *guard) install() error {
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("guard: %w", err)
 	}
-	installed, err := nl.ReadNftChain(g.table(), guardChain)
-	g.installed.Store(&installed)
+	installed, err := nl.ReadNftChain(g.table(), guardChainName)
+	g.installedChain.Store(&installed)
 	return err
 }
 
 // isIntact reports whether the table is still as it was installed.
-func (g *guard) isIntact() (bool, error) {
-	now, err := nl.ReadNftChain(g.table(), guardChain)
-	installed := g.installed.Load()
+func (g *tapGuard) isIntact() (bool, error) {
+	now, err := nl.ReadNftChain(g.table(), guardChainName)
+	installed := g.installedChain.Load()
 	return installed != nil && now.IsUnchangedSince(*installed), err
 }
 
 // remove deletes the table if it is there.
-func (g *guard) remove() error {
+func (g *tapGuard) remove() error {
 	c, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("guard: %w", err)
@@ -105,7 +105,7 @@ func (g *guard) remove() error {
 	return nil
 }
 
-func ifname(name string) []byte {
+func paddedInterfaceName(name string) []byte {
 	b := make([]byte, unix.IFNAMSIZ)
 	copy(b, name)
 	return b

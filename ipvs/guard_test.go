@@ -79,7 +79,7 @@ func multicast(ifindex int, port uint16, b []byte) error {
 	if err := unix.SetsockoptIPMreqn(fd, unix.IPPROTO_IP, unix.IP_MULTICAST_IF, &unix.IPMreqn{Ifindex: int32(ifindex)}); err != nil {
 		return err
 	}
-	return unix.Sendto(fd, b, 0, &unix.SockaddrInet4{Port: int(port), Addr: syncGroup.As4()})
+	return unix.Sendto(fd, b, 0, &unix.SockaddrInet4{Port: int(port), Addr: syncMulticastGroup.As4()})
 }
 
 func TestGuardBlocksOtherUsersFromTap(t *testing.T) {

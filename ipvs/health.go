@@ -13,21 +13,22 @@ import (
 )
 
 const (
-	// beatSilenceLimit is how long no heartbeat may come back before the capture
-	// counts as degraded.
+	// beatSilenceLimit is how long the kernel may report no tap beat before capture counts as
+	// degraded.
 	beatSilenceLimit = 3 * time.Second
-	// injectLead is how long before its ping an entry is injected.
-	injectLead = time.Second
-	// healthInterval is how often the tap checks its health.
-	healthInterval = time.Second
+	// beatInjectLeadTime is how long a tap beat's entry is in the kernel before a packet is
+	// sent on it.
+	beatInjectLeadTime = time.Second
+	// healthCheckInterval is how often the tap checks its health.
+	healthCheckInterval = time.Second
 )
 
-// watchHealth checks the heartbeat and tunes the refresh period. Unlike runHeartbeat, it may
-// block on the kernel's locks.
+// watchHealth checks every second that tap beats come back, and keeps the kernel's refresh
+// period matched to its timeouts. Unlike runBeats, it may block on the kernel's locks.
 func (t *Tap) watchHealth(ctx context.Context) {
-	tick := time.NewTicker(healthInterval)
+	tick := time.NewTicker(healthCheckInterval)
 	defer tick.Stop()
-	t.beatsDueSince = time.Now()
+	t.beatsExpectedSince = time.Now()
 	tuned := time.Time{}
 	for {
 		var now time.Time
@@ -37,22 +38,22 @@ func (t *Tap) watchHealth(ctx context.Context) {
 		case now = <-tick.C:
 		}
 		t.updateHealth(t.beats.takeError())
-		if t.cfg.RefreshPeriod == 0 && now.Sub(tuned) >= tuneInterval {
+		if t.cfg.RefreshPeriod == 0 && now.Sub(tuned) >= refreshTuneInterval {
 			t.beats.noteError(t.tuneRefreshPeriod())
 			tuned = now
 		}
 	}
 }
 
-// updateHealth decides whether capture works. beatErr is the heartbeat's first error since the
-// last call.
+// updateHealth decides whether capture works, and so what Healthy returns. beatErr is the
+// first error in making tap beats since the last call.
 func (t *Tap) updateHealth(beatErr error) {
-	reason, last := t.unrestorable(), t.LastBeat()
-	if time.Since(last) >= healthInterval/2 && !t.chooseBeatFamily() {
-		t.beatsDueSince = time.Now()
+	reason, last := t.describeBrokenState(), t.LastBeat()
+	if time.Since(last) >= healthCheckInterval/2 && !t.chooseBeatFamily() {
+		t.beatsExpectedSince = time.Now()
 	}
-	if t.beatsDueSince.After(last) {
-		last = t.beatsDueSince
+	if t.beatsExpectedSince.After(last) {
+		last = t.beatsExpectedSince
 	}
 	silent, stuck := time.Since(last), t.injector.stuckReason.Load()
 	switch {
@@ -62,22 +63,23 @@ func (t *Tap) updateHealth(beatErr error) {
 	case stuck != nil:
 		reason = *stuck
 	case silent >= beatSilenceLimit:
-		from, to := beatNet, beatAddr
+		from, to := beatClientNet, beatVirtualAddr
 		if t.beats.useIPv6.Load() {
-			from, to = beatNet6, beatAddr6
+			from, to = beatClientNet6, beatVirtualAddr6
 		}
 		reason = fmt.Sprintf("for %d s no heartbeat from %v to %v came back; does a firewall drop them or the injected records on lo, or is %s down?",
 			int(silent.Seconds()), from, to, t.cfg.Interface)
 	}
-	t.setProblem(reason)
+	t.setDegradedReason(reason)
 	if reason != "" {
 		t.markReady()
 	}
 }
 
-// chooseBeatFamily moves the heartbeat to an address family that has a virtual service. IPVS
-// sees a family's packets only while it has one (ip_vs_ctl.c, ip_vs_add_service). It
-// reports whether heartbeats were due until now.
+// chooseBeatFamily moves the tap beats to an address family that has a virtual service. IPVS
+// sees a family's packets only while it has one (ip_vs_ctl.c, ip_vs_add_service). It reports
+// whether beats should have come back until now, which is not so without services or in the
+// wrong family.
 func (t *Tap) chooseBeatFamily() (due bool) {
 	services, err := t.client.Services()
 	if err != nil {
@@ -97,35 +99,36 @@ func firstLine(err error) string {
 	return line
 }
 
-// setProblem records why capture is degraded. An empty reason means that it works.
-func (t *Tap) setProblem(reason string) {
-	old := t.problem.Load()
+// setDegradedReason records why capture is degraded. An empty reason means that it works.
+func (t *Tap) setDegradedReason(reason string) {
+	old := t.degradedReason.Load()
 	switch {
 	case reason == "" && old != nil:
-		t.problem.Store(nil)
+		t.degradedReason.Store(nil)
 		t.log.Info("capture works again", "was", *old)
 	case reason != "":
-		t.problem.Store(&reason)
+		t.degradedReason.Store(&reason)
 		if old == nil {
 			t.log.Warn("capture degraded", "reason", reason)
 		}
 	}
 }
 
-// injectCheckInterval is how often a tap without a heartbeat checks that messages reach the
+// injectCheckInterval is how often a tap that only injects checks that its messages reach the
 // backup thread.
 const injectCheckInterval = 2 * time.Second
 
-// watchInjection keeps Healthy and Lost up to date until ctx ends, in place of the heartbeat.
+// watchInjection checks that messages reach the backup thread, and so keeps Healthy and Lost
+// up to date until ctx ends. It is for a Tap that only injects, and has no tap beats.
 func (t *Tap) watchInjection(ctx context.Context) {
 	t.markReady()
 	for {
-		err := t.injector.settle(ctx)
-		reason := t.unrestorable()
+		err := t.injector.waitUntilProcessed(ctx)
+		reason := t.describeBrokenState()
 		if reason == "" && err != nil && ctx.Err() == nil {
 			reason = firstLine(err)
 		}
-		t.setProblem(reason)
+		t.setDegradedReason(reason)
 		if !task.Pause(ctx, injectCheckInterval) {
 			return
 		}
@@ -134,7 +137,7 @@ func (t *Tap) watchInjection(ctx context.Context) {
 
 // finishInjection lets the backup thread read its queue before it is stopped.
 func (t *Tap) finishInjection() {
-	if err := t.injector.settle(context.Background()); err != nil {
+	if err := t.injector.waitUntilProcessed(context.Background()); err != nil {
 		t.log.Debug("the last injections may be lost", "err", err)
 	}
 }

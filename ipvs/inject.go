@@ -18,35 +18,35 @@ import (
 )
 
 const (
-	// maxInjectSize is the largest injected datagram, in bytes. It holds as many IPv4
+	// maxInjectDatagramSize is the largest injected datagram, in bytes. It holds as many IPv4
 	// records as fit into 8 KiB with the kernel's overhead. With one more the kernel
 	// would allocate 16 KiB.
-	maxInjectSize    = kernelsync.HeaderSize + maxInjectRecords*kernelsync.RecordSize4
-	maxInjectRecords = 216
-	// windowBytes bounds the kernel memory sent between two checks of the backup
-	// thread's queue. Even the default receive buffer (212,992 bytes) has room for
-	// it, for queueHighWater, and for the quarter that the kernel releases late
+	maxInjectDatagramSize = kernelsync.HeaderSize + maxRecordsPerDatagram*kernelsync.RecordSize4
+	maxRecordsPerDatagram = 216
+	// maxUncheckedBytes bounds the kernel memory sent between two checks of the backup
+	// thread's queue. Even the default receive buffer (212,992 bytes) has room for it, for
+	// backupQueueHighWater, and for the quarter that the kernel releases late
 	// (udp_rmem_release).
-	windowBytes = 64 << 10
-	// queueHighWater is the length of the backup thread's queue above which the injector
+	maxUncheckedBytes = 64 << 10
+	// backupQueueHighWater is the length of the backup thread's queue above which the injector
 	// waits, in bytes.
-	queueHighWater = 64 << 10
-	// MaxUnreadRecords bounds the records that the backup thread may not have read: those
-	// queued at the last check, and those sent since.
-	MaxUnreadRecords = ((windowBytes+queueHighWater)/(8192+256) + 1) * maxInjectRecords
-	// stuckTimeout is how long the queue may stay high before the backup
+	backupQueueHighWater = 64 << 10
+	// MaxUnreadRecords bounds the injected records that the backup thread may not have read
+	// yet: those in its socket at the last check, and those sent since.
+	MaxUnreadRecords = ((maxUncheckedBytes+backupQueueHighWater)/(8192+256) + 1) * maxRecordsPerDatagram
+	// backupStuckTimeout is how long the backup thread's queue may stay too long before the
 	// thread counts as stuck.
-	stuckTimeout = 5 * time.Second
-	// stuckRetryTimeout replaces stuckTimeout while the thread is stuck, so that its recovery
+	backupStuckTimeout = 5 * time.Second
+	// stuckRetryTimeout replaces backupStuckTimeout while the thread is stuck, so that its recovery
 	// is noticed soon.
 	stuckRetryTimeout = 200 * time.Millisecond
 	queuePollInterval = 2 * time.Millisecond
 )
 
-// truesize returns the receive buffer space that a datagram of n bytes uses
+// skbTruesize returns the receive buffer space that a datagram of n bytes uses
 // (net/core/skbuff.c). That is its payload, headers and struct skb_shared_info,
 // rounded up by kmalloc, plus its struct sk_buff.
-func truesize(n int) int {
+func skbTruesize(n int) int {
 	const overhead, skb = 384, 256
 	return 1<<bits.Len(uint(n+overhead-1)) + skb
 }
@@ -68,8 +68,9 @@ type injector struct {
 	buf []byte
 	// uncheckedBytes is the kernel memory that was sent since the queue was last checked.
 	uncheckedBytes int
-	// inFlight counts the datagrams that were sent, and have not reached the sockets.
-	inFlight int
+	// datagramsInFlight counts the datagrams that were sent, and have not reached the backup
+	// thread's socket yet.
+	datagramsInFlight int
 
 	arrivals        arrivalCounter
 	readSocketState func(netip.AddrPort) (udpSocket, error)
@@ -77,8 +78,8 @@ type injector struct {
 	socketInode uint64
 	// socketDrops is that socket's drop count at the last check.
 	socketDrops uint64
-	// lost counts the datagrams that the socket dropped, or that did not reach it.
-	lost atomic.Uint64
+	// lostDatagrams counts the datagrams that the socket dropped, or that did not reach it.
+	lostDatagrams atomic.Uint64
 	// stuckReason describes why injection is stuck. It is nil while injection works.
 	stuckReason atomic.Pointer[string]
 }
@@ -88,11 +89,11 @@ func newInjector(port uint16, syncID uint8) (*injector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("injection socket: %w", err)
 	}
-	in := &injector{backupAddr: netip.AddrPortFrom(syncGroup, port), syncID: syncID, fd: fd, readSocketState: findBackupSocket}
+	in := &injector{backupAddr: netip.AddrPortFrom(syncMulticastGroup, port), syncID: syncID, fd: fd, readSocketState: findBackupSocket}
 	err = errors.Join(
 		unix.BindToDevice(fd, "lo"),
 		unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}),
-		unix.Connect(fd, &unix.SockaddrInet4{Addr: syncGroup.As4(), Port: int(port)}),
+		unix.Connect(fd, &unix.SockaddrInet4{Addr: syncMulticastGroup.As4(), Port: int(port)}),
 	)
 	if err == nil {
 		in.arrivals, err = newArrivalSocket(in.backupAddr, fd)
@@ -125,9 +126,9 @@ func (in *injector) inject(conns []conntable.Connection) (sent, unencodable int,
 	return sent, unencodable, nil
 }
 
-// sendMessage sends one message from the front of conns, and returns its number of records.
-// It returns 0 if the first connection cannot be encoded. It locks for one message
-// only, so a heartbeat need not wait for a bulk transfer.
+// sendMessage sends one message from the front of conns, and returns its number of records. It
+// returns 0 if the first connection cannot be encoded. It locks for one message only, so a tap
+// beat need not wait for a bulk transfer.
 func (in *injector) sendMessage(conns []conntable.Connection) (int, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -136,19 +137,20 @@ func (in *injector) sendMessage(conns []conntable.Connection) (int, error) {
 	}
 	var n int
 	var err error
-	in.buf, n, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, maxInjectSize, conns)
+	in.buf, n, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, maxInjectDatagramSize, conns)
 	if err != nil {
 		return 0, nil
 	}
-	if err := in.waitForRoom(truesize(len(in.buf))); err != nil {
+	if err := in.waitForRoom(skbTruesize(len(in.buf))); err != nil {
 		return 0, err
 	}
-	if err := in.write(); err != nil {
+	if err := in.sendBuffer(); err != nil {
 		return 0, err
 	}
 	if in.stuckReason.Load() != nil {
-		// While stuck, report success only after the message has arrived.
-		if err := in.waitForQueue(context.Background(), queueHighWater); err != nil {
+		// After the backup thread was stuck, report success only once this message has reached
+		// its socket.
+		if err := in.waitUntilQueueAtMost(context.Background(), backupQueueHighWater); err != nil {
 			return 0, err
 		}
 	}
@@ -157,59 +159,59 @@ func (in *injector) sendMessage(conns []conntable.Connection) (int, error) {
 
 // waitForRoom waits until the backup thread has room for n more bytes.
 func (in *injector) waitForRoom(n int) error {
-	if in.uncheckedBytes += n; in.uncheckedBytes < windowBytes && in.stuckReason.Load() == nil {
+	if in.uncheckedBytes += n; in.uncheckedBytes < maxUncheckedBytes && in.stuckReason.Load() == nil {
 		return nil
 	}
-	if err := in.waitForQueue(context.Background(), queueHighWater); err != nil {
+	if err := in.waitUntilQueueAtMost(context.Background(), backupQueueHighWater); err != nil {
 		return err
 	}
 	in.uncheckedBytes = n
 	return nil
 }
 
-// settle waits until the backup thread has processed all messages. The thread works
-// in order, so settle sends an empty message and waits until that is read. It
-// blocks injection meanwhile, for at most stuckTimeout.
-func (in *injector) settle(ctx context.Context) error {
+// waitUntilProcessed waits until the backup thread has processed all messages. The thread
+// works in order, so it is enough to send an empty message and wait until that is read.
+// Injection is blocked meanwhile, for at most backupStuckTimeout.
+func (in *injector) waitUntilProcessed(ctx context.Context) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.fd < 0 {
 		return errClosed
 	}
 	var err error
-	if in.buf, _, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, maxInjectSize, nil); err != nil {
+	if in.buf, _, err = kernelsync.AppendMessage(in.buf[:0], in.syncID, maxInjectDatagramSize, nil); err != nil {
 		return fmt.Errorf("inject: %w", err)
 	}
-	if err := in.write(); err != nil {
+	if err := in.sendBuffer(); err != nil {
 		return err
 	}
-	return in.waitForQueue(ctx, 0)
+	return in.waitUntilQueueAtMost(ctx, 0)
 }
 
-// write sends buf.
-func (in *injector) write() error {
+// sendBuffer sends the encoded message in in.buf to the backup thread.
+func (in *injector) sendBuffer() error {
 	if _, err := unix.Write(in.fd, in.buf); err != nil {
 		return fmt.Errorf("inject: %w", err)
 	}
-	in.inFlight++
+	in.datagramsInFlight++
 	return nil
 }
 
-// waitForQueue waits until all sent datagrams are in the backup thread's socket, and at most
-// limit bytes wait there.
-func (in *injector) waitForQueue(ctx context.Context, limit int64) error {
-	sent, timeout := in.inFlight > 0, stuckTimeout
+// waitUntilQueueAtMost waits until all sent datagrams are in the backup thread's socket, and
+// at most limit bytes wait there.
+func (in *injector) waitUntilQueueAtMost(ctx context.Context, limit int64) error {
+	sent, timeout := in.datagramsInFlight > 0, backupStuckTimeout
 	if in.stuckReason.Load() != nil {
 		timeout = stuckRetryTimeout
 	}
 	for start := time.Now(); ; {
-		in.inFlight = max(0, in.inFlight-in.arrivals.takeCount())
+		in.datagramsInFlight = max(0, in.datagramsInFlight-in.arrivals.takeCount())
 		s, err := in.readSocketState(in.backupAddr)
 		if err != nil {
 			return fmt.Errorf("inject: %w", err)
 		}
 		in.countDrops(s)
-		if in.inFlight == 0 && s.queuedBytes <= limit {
+		if in.datagramsInFlight == 0 && s.queuedBytes <= limit {
 			if sent {
 				in.stuckReason.Store(nil)
 			}
@@ -217,8 +219,9 @@ func (in *injector) waitForQueue(ctx context.Context, limit int64) error {
 		}
 		if time.Since(start) > timeout {
 			if in.stuckReason.Load() == nil {
-				// The callers that sent these datagrams have already seen success.
-				in.lost.Add(uint64(in.inFlight))
+				// Inject has already reported success for these datagrams, so only this
+				// counter can show their loss.
+				in.lostDatagrams.Add(uint64(in.datagramsInFlight))
 			}
 			err := in.abandonInFlight(s.queuedBytes, timeout)
 			why := err.Error()
@@ -231,28 +234,29 @@ func (in *injector) waitForQueue(ctx context.Context, limit int64) error {
 	}
 }
 
-// countDrops adds the socket's new drops to lost. A different socket means that the thread was
-// restarted. The old socket's unread data is unknown, and counts as one datagram.
+// countDrops adds the new drops of the backup thread's socket to lostDatagrams. A different
+// socket means that the thread was restarted. The old socket's unread data is unknown, and
+// counts as one datagram.
 func (in *injector) countDrops(s udpSocket) {
 	if s.inode != in.socketInode {
 		if in.socketInode != 0 {
-			in.lost.Add(1)
+			in.lostDatagrams.Add(1)
 		}
 		in.socketInode, in.socketDrops = s.inode, 0
 	}
 	// The kernel's counter wraps at 32 bits.
-	in.lost.Add(uint64(uint32(s.drops - in.socketDrops)))
+	in.lostDatagrams.Add(uint64(uint32(s.drops - in.socketDrops)))
 	in.socketDrops = s.drops
 }
 
 // abandonInFlight stops waiting for the missing datagrams, and returns an error that describes
 // why injection is stuck.
 func (in *injector) abandonInFlight(queue int64, after time.Duration) error {
-	if in.inFlight == 0 {
+	if in.datagramsInFlight == 0 {
 		return fmt.Errorf("inject: the backup thread leaves %d bytes unread for %v", queue, after)
 	}
-	lost := in.inFlight
-	in.inFlight = 0
+	lost := in.datagramsInFlight
+	in.datagramsInFlight = 0
 	return fmt.Errorf("inject: %d datagrams to %v did not arrive over lo within %v; let no firewall drop them", lost, in.backupAddr, after)
 }
 
@@ -280,17 +284,18 @@ func deletionRecord(c *conntable.Connection) conntable.Connection {
 	return d
 }
 
-// An arrivalCounter counts the injected datagrams that have reached their group's sockets.
+// An arrivalCounter counts the injected datagrams that have passed through lo and reached the
+// backup thread's socket.
 type arrivalCounter interface {
 	// takeCount returns the number of arrivals since the last call. It does not wait.
 	takeCount() int
 	close() error
 }
 
-// An arrivalSocket is a second socket on the backup thread's group and port on lo, connected
-// to the injector. The kernel delivers each datagram to both sockets in one step
-// (net/ipv4/udp.c, __udp4_lib_mcast_deliver). Its buffer holds as much as may wait for the
-// backup thread.
+// An arrivalSocket counts arrivals by receiving a copy of each injected datagram. It is a
+// second socket on the backup thread's group and port on lo, connected to the injector. The
+// kernel delivers each datagram to both sockets in one step (net/ipv4/udp.c,
+// __udp4_lib_mcast_deliver). Its buffer holds as much as may wait for the backup thread.
 type arrivalSocket int
 
 func newArrivalSocket(local netip.AddrPort, injector int) (arrivalSocket, error) {
@@ -303,7 +308,8 @@ func newArrivalSocket(local netip.AddrPort, injector int) (arrivalSocket, error)
 		return -1, fmt.Errorf("witness: %w", err)
 	}
 	err = errors.Join(
-		// The backup thread's socket has this option too.
+		// The backup thread's socket has the same address and this option too, which lets both
+		// be bound.
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
 		unix.BindToDevice(fd, "lo"),
 		unix.Bind(fd, &unix.SockaddrInet4{Addr: local.Addr().As4(), Port: int(local.Port())}),
@@ -315,7 +321,7 @@ func newArrivalSocket(local netip.AddrPort, injector int) (arrivalSocket, error)
 	}
 	// An overflow here would count as a lost datagram. If the option is refused, the
 	// system's default is usually large enough.
-	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 2*windowBytes)
+	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 2*maxUncheckedBytes)
 	return arrivalSocket(fd), nil
 }
 

@@ -40,7 +40,7 @@ func (l *fakeLoopback) readSocketState(netip.AddrPort) (udpSocket, error) {
 		if err != nil {
 			break
 		}
-		l.backlog = append(l.backlog, int64(truesize(n)))
+		l.backlog = append(l.backlog, int64(skbTruesize(n)))
 		l.lastMessage = append(l.lastMessage[:0], buf[:n]...)
 	}
 	l.queue = max(l.queue-l.readPerCheck, 0)
@@ -99,12 +99,12 @@ func TestInjectorNeverOverflowsReceiveBuffer(t *testing.T) {
 					t.Fatalf("%d sent, %d bad, %v", sent, bad, err)
 				}
 				const rcvbuf = 212_992
-				if limit := int64(rcvbuf - rcvbuf/4); l.maxQueue > limit || l.maxQueue < windowBytes/2 {
+				if limit := int64(rcvbuf - rcvbuf/4); l.maxQueue > limit || l.maxQueue < maxUncheckedBytes/2 {
 					t.Errorf("up to %d bytes waited; at most %d should", l.maxQueue, limit)
 				}
 				l.delayChecks = 0
-				if err := in.settle(t.Context()); err != nil || l.queue != 0 || in.inFlight != 0 {
-					t.Errorf("%v; %d bytes and %d datagrams are left", err, l.queue, in.inFlight)
+				if err := in.waitUntilProcessed(t.Context()); err != nil || l.queue != 0 || in.datagramsInFlight != 0 {
+					t.Errorf("%v; %d bytes and %d datagrams are left", err, l.queue, in.datagramsInFlight)
 				}
 			})
 		})
@@ -140,7 +140,7 @@ func TestStuckInjectorFailsAndRecovers(t *testing.T) {
 
 // The reason for being stuck stays set for exactly as long as datagrams do not arrive,
 // although the queue looks empty.
-func TestStuckReasonLastsUntilDatagramsArrive(t *testing.T) {
+func TestInjectorStaysStuckUntilDatagramsArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &fakeLoopback{readPerCheck: 1 << 20, delayChecks: 1 << 30}
 		in := injectorTo(t, l)
@@ -173,16 +173,16 @@ func TestBlockedDatagramsAreCountedAsLost(t *testing.T) {
 		in := injectorTo(t, l)
 		sent := uint64(0)
 		for range 100 {
-			if n, _, err := in.inject(beatEntries(maxInjectRecords)); err == nil && n == maxInjectRecords {
+			if n, _, err := in.inject(beatEntries(maxRecordsPerDatagram)); err == nil && n == maxRecordsPerDatagram {
 				sent++
 			}
 		}
-		if lost := in.lost.Load(); sent == 0 || sent != lost {
+		if lost := in.lostDatagrams.Load(); sent == 0 || sent != lost {
 			t.Errorf("%d datagrams were sent, and %d count as lost", sent, lost)
 		}
 		l.delayChecks = 0
-		if n, _, err := in.inject(beatEntries(1)); err != nil || n != 1 || in.lost.Load() != sent || in.stuckReason.Load() != nil {
-			t.Errorf("afterwards %d sent, %v; %d lost, trouble %v", n, err, in.lost.Load(), in.stuckReason.Load())
+		if n, _, err := in.inject(beatEntries(1)); err != nil || n != 1 || in.lostDatagrams.Load() != sent || in.stuckReason.Load() != nil {
+			t.Errorf("afterwards %d sent, %v; %d lost, trouble %v", n, err, in.lostDatagrams.Load(), in.stuckReason.Load())
 		}
 	})
 }
@@ -194,22 +194,23 @@ func TestDropsAreCountedAcrossSocketRestarts(t *testing.T) {
 	for i, x := range []struct {
 		inode, drops, lost uint64
 	}{{7, 0, 0}, {7, 5, 5}, {7, 5, 5}, {9, 0, 6}, {9, 5, 11}, {11, 5, 17}, {11, 1<<32 - 1, 1<<32 + 11}, {11, 3, 1<<32 + 15}} {
-		if in.countDrops(udpSocket{inode: x.inode, drops: x.drops}); in.lost.Load() != x.lost {
-			t.Errorf("look %d: %d lost, want %d", i, in.lost.Load(), x.lost)
+		if in.countDrops(udpSocket{inode: x.inode, drops: x.drops}); in.lostDatagrams.Load() != x.lost {
+			t.Errorf("look %d: %d lost, want %d", i, in.lostDatagrams.Load(), x.lost)
 		}
 	}
 }
 
-// settle returns when the thread has read a final empty message, or when its context ends.
-func TestSettleWaitsUntilQueueIsRead(t *testing.T) {
+// waitUntilProcessed returns when the thread has read a final empty message, or when its
+// context ends.
+func TestSettleWaitsUntilBackupThreadHasReadAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &fakeLoopback{readPerCheck: 100}
 		in := injectorTo(t, l)
 		if _, _, err := in.inject(beatEntries(100)); err != nil {
 			t.Fatal(err)
 		}
-		if err := in.settle(t.Context()); err != nil || l.queue != 0 || in.inFlight != 0 {
-			t.Errorf("%v; %d bytes and %d datagrams are left", err, l.queue, in.inFlight)
+		if err := in.waitUntilProcessed(t.Context()); err != nil || l.queue != 0 || in.datagramsInFlight != 0 {
+			t.Errorf("%v; %d bytes and %d datagrams are left", err, l.queue, in.datagramsInFlight)
 		}
 		d := kernelsync.Decoder{SyncID: in.syncID}
 		if err := d.Decode(l.lastMessage, func(*conntable.Connection) { t.Error("the last message has a record") }); err != nil || len(l.lastMessage) != kernelsync.HeaderSize {
@@ -218,7 +219,7 @@ func TestSettleWaitsUntilQueueIsRead(t *testing.T) {
 		l.readPerCheck = 0
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if began, err := time.Now(), in.settle(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > time.Second+queuePollInterval {
+		if began, err := time.Now(), in.waitUntilProcessed(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > time.Second+queuePollInterval {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 	})
@@ -226,8 +227,8 @@ func TestSettleWaitsUntilQueueIsRead(t *testing.T) {
 
 func TestTruesizeMatchesKernelAccounting(t *testing.T) {
 	// As the queue of an empty socket shows them for one datagram, Linux 6.1.
-	for n, want := range map[int]int{44: 768, maxInjectSize: 8<<10 + 256, maxInjectSize + 36: 16<<10 + 256, 9188: 16<<10 + 256} {
-		if got := truesize(n); got != want {
+	for n, want := range map[int]int{44: 768, maxInjectDatagramSize: 8<<10 + 256, maxInjectDatagramSize + 36: 16<<10 + 256, 9188: 16<<10 + 256} {
+		if got := skbTruesize(n); got != want {
 			t.Errorf("%d bytes take %d, want %d", n, got, want)
 		}
 	}

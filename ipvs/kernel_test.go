@@ -14,8 +14,8 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// Without a virtual service there is nothing to capture, which is no fault. The heartbeat
-// starts with the first service.
+// Without a virtual service there is nothing to capture, which is no fault. The tap beats
+// start with the first service.
 func TestTapIsHealthyWithoutServices(t *testing.T) {
 	if !inNewNamespace(t) {
 		return
@@ -28,7 +28,7 @@ func TestTapIsHealthyWithoutServices(t *testing.T) {
 		t.Fatal(err)
 	}
 	runTap(t, tap)
-	time.Sleep(beatSilenceLimit + 2*healthInterval)
+	time.Sleep(beatSilenceLimit + 2*healthCheckInterval)
 	if ok, why := tap.Healthy(); !ok {
 		t.Error(why)
 	}

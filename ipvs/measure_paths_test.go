@@ -35,11 +35,11 @@ const (
 // otherVIP is the first address on lo.
 const otherVIP = "10.81.0.99/32"
 
-// TestMeasureWays compares three paths for the master thread's datagrams: a TUN interface as
-// the Tap uses, lo, and a veth pair into the reader's own namespace. It measures the cost of a
-// record, and what blocks each path. Run it in a guest whose clock counts instructions
-// (SARU_LAB_ACCEL=icount, one processor).
-func TestMeasureWays(t *testing.T) {
+// TestMeasureCapturePaths compares three paths for the master thread's datagrams: a TUN
+// interface as the Tap uses, lo, and a veth pair into the reader's own namespace. It measures
+// the cost of a record, and what blocks each path. Run it in a guest whose clock counts
+// instructions (SARU_LAB_ACCEL=icount, one processor).
+func TestMeasureCapturePaths(t *testing.T) {
 	skipUnlessMeasuring(t)
 	if !inNewNamespace(t) {
 		return
@@ -99,7 +99,7 @@ func newMeasuredDirector(t *testing.T) *measuredDirector {
 	must(t, ipvsadm("-A", "-u", vip+":53", "-s", "rr"))
 	must(t, ipvsadm("-a", "-u", vip+":53", "-r", "10.82.0.2:53", "-g"))
 	must(t, ipvsadm("--set", "0", "0", "3"))
-	for _, s := range (&Config{}).sysctls() {
+	for _, s := range (&Config{}).requiredSysctls() {
 		must(t, writeSysctl(s.Name, s.Value))
 	}
 	w.raw, err = unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
@@ -118,7 +118,7 @@ func (w *measuredDirector) start(t *testing.T, path capturePath) *pathReader {
 	r := path.open(t)
 	cfg := Config{Interface: path.iface, CapturePort: measurePort}
 	cfg.setDefaults()
-	must(t, w.client.StartDaemon(cfg.daemons()[1]))
+	must(t, w.client.StartDaemon(cfg.syncThreads()[1]))
 	t.Cleanup(func() { must(t, w.client.StopDaemon(Master)) })
 	testnet.Await(t, "a record", func() bool { w.connect(t, 1, 20*time.Millisecond); return r.received.Load() > 0 })
 	w.awaitEmptyTable(t)
@@ -253,7 +253,7 @@ func (w *measuredDirector) logObstacles(t *testing.T, path capturePath, r *pathR
 // datagrams reach the reader.
 func (w *measuredDirector) logExposure(t *testing.T, path capturePath, r *pathReader) {
 	socket := joinGroup(t, w.ns, path.iface)
-	must(t, w.client.StartDaemon(Daemon{Role: Backup, Interface: "lo", SyncID: 82, Group: syncGroup, Port: measurePort, TTL: 1}))
+	must(t, w.client.StartDaemon(Daemon{Role: Backup, Interface: "lo", SyncID: 82, Group: syncMulticastGroup, Port: measurePort, TTL: 1}))
 	_, before := kernelThreadStats(t, "ipvs-b:")
 	w.connect(t, sampleConns, 0)
 	w.awaitEmptyTable(t)
@@ -283,11 +283,11 @@ func countSendErrors(t *testing.T) int {
 	return strings.Count(string(out), "ip_vs_send_async error")
 }
 
-// measurePort is the master thread's port in TestMeasureWays. Each path can queue pathQueueLen
-// datagrams.
+// measurePort is the master thread's port in TestMeasureCapturePaths. Each path can queue
+// pathQueueLen datagrams.
 const (
 	measurePort  = 8847
-	pathQueueLen = tunQueue
+	pathQueueLen = tunQueueLen
 )
 
 // A capturePath carries what the master thread sends on an interface of the namespace own: a
@@ -359,7 +359,7 @@ func (w capturePath) readTUN(t *testing.T, h *netlink.Handle) *pathReader {
 	// The interface outlives its reader.
 	t.Cleanup(func() { must(t, h.LinkDel(link)) })
 	must(t, setupTUN(w.iface))
-	buf, to := make([]byte, tunMTU), netip.AddrPortFrom(syncGroup, measurePort)
+	buf, to := make([]byte, tunMTU), netip.AddrPortFrom(syncMulticastGroup, measurePort)
 	return &pathReader{
 		die: func() { f.Close() },
 		read: func() (int, netip.Addr, error) {
@@ -393,7 +393,7 @@ func joinGroup(t *testing.T, ns testnet.Namespace, iface string) (c *net.UDPConn
 	must(t, testnet.Within(ns, func() error {
 		ifi, err := net.InterfaceByName(iface)
 		if err == nil {
-			c, err = net.ListenMulticastUDP("udp4", ifi, net.UDPAddrFromAddrPort(netip.AddrPortFrom(syncGroup, measurePort)))
+			c, err = net.ListenMulticastUDP("udp4", ifi, net.UDPAddrFromAddrPort(netip.AddrPortFrom(syncMulticastGroup, measurePort)))
 		}
 		return err
 	}))
@@ -419,7 +419,7 @@ func (w capturePath) readUDP(t *testing.T, iface string) *pathReader {
 	must(t, err)
 	// The kernel doubles the size.
 	must(t, sys.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, pathQueueLen*truesize(44)/2)
+		err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, pathQueueLen*skbTruesize(44)/2)
 	}))
 	must(t, err)
 	ms := make([]ipv4.Message, w.batch)

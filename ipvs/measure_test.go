@@ -24,7 +24,7 @@ func skipUnlessMeasuring(t *testing.T) {
 }
 
 // TestMeasureCapture measures how long a new connection's record waits in the kernel, idle and
-// under load, and what a record costs. It varies the kernel's buffer size and the heartbeat's
+// under load, and what a record costs. It varies the kernel's buffer size and the tap beats'
 // rate.
 func TestMeasureCapture(t *testing.T) {
 	skipUnlessMeasuring(t)

@@ -172,7 +172,7 @@ func readSyncMessages(t *testing.T, tap *Tap) (conns []conntable.Connection) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		msg, ok := udpPayload(buf[:n], tunAddr, netip.AddrPortFrom(syncGroup, tap.cfg.CapturePort))
+		msg, ok := udpPayload(buf[:n], tunAddr, netip.AddrPortFrom(syncMulticastGroup, tap.cfg.CapturePort))
 		if !ok {
 			continue
 		}
@@ -249,7 +249,7 @@ func captureAllKinds(t *testing.T, version string, base int) {
 	}
 	cfg := testConfig(t)
 	cfg.MaxLen = 1472
-	// The low rate keeps most heartbeats out of the printed records.
+	// The low rate keeps most tap beats out of the printed records.
 	cfg.BeatRate = 1
 	tap := openTapWithVersion(t, cfg, version)
 	call := "INVITE sip:a@b SIP/2.0\r\nCall-ID: 123456789012@10.81.0.1\r\n\r\n"

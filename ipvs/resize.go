@@ -17,21 +17,23 @@ import (
 // misses entries, without an error (ip_vs_conn_array and conn_resize_work_handler in
 // net/netfilter/ipvs/ip_vs_conn.c).
 
-// procStatus describes the table of the calling thread's network namespace. Only kernels
+// procStatusPath describes the table of the calling thread's network namespace. Only kernels
 // that resize the table have this file.
-const procStatus = "/proc/thread-self/net/ip_vs_status"
+const procStatusPath = "/proc/thread-self/net/ip_vs_status"
 
 const (
-	// resizePause gives the kernel time to finish a resize.
-	resizePause = 100 * time.Millisecond
-	// maxReads is more than the 19 doublings from the smallest table to the largest.
-	maxReads = 50
+	// resizeRetryPause gives the kernel time to finish a resize.
+	resizeRetryPause = 100 * time.Millisecond
+	// maxTableReads is how often ReadConns starts again because of a resize. It exceeds the 19
+	// doublings from the smallest table to the largest.
+	maxTableReads = 50
 )
 
-var errAlwaysResizing = fmt.Errorf("the kernel resized its connection table during each of %d reads", maxReads)
+var errAlwaysResizing = fmt.Errorf("the kernel resized its connection table during each of %d reads", maxTableReads)
 
-// A tableShape distinguishes one connection table of the kernel from its successor.
-type tableShape struct {
+// A tableGeometry describes the kernel's connection hash table. If it differs before and after
+// a read, the table was resized meanwhile.
+type tableGeometry struct {
 	// buckets is 0 if there is no table yet, or if the kernel never resizes it.
 	buckets int
 	// loadFactor is the sysctl conn_lfactor. Changing it replaces the table, too.
@@ -40,9 +42,9 @@ type tableShape struct {
 	resizing bool
 }
 
-// repeatAfterResize calls read until a call has not overlapped a resize, or has failed.
-func repeatAfterResize(shape func() (tableShape, error), read func() error) error {
-	for range maxReads {
+// retryReadIfResized calls read until a call has not overlapped a resize, or has failed.
+func retryReadIfResized(shape func() (tableGeometry, error), read func() error) error {
+	for range maxTableReads {
 		before, err := shape()
 		if err != nil {
 			return err
@@ -58,26 +60,26 @@ func repeatAfterResize(shape func() (tableShape, error), read func() error) erro
 		if after == before && !after.resizing {
 			return readErr
 		}
-		time.Sleep(resizePause)
+		time.Sleep(resizeRetryPause)
 	}
 	return errAlwaysResizing
 }
 
-func readTableShape() (tableShape, error) {
-	text, err := os.ReadFile(procStatus)
+func readTableGeometry() (tableGeometry, error) {
+	text, err := os.ReadFile(procStatusPath)
 	if errors.Is(err, fs.ErrNotExist) {
-		return tableShape{}, nil
+		return tableGeometry{}, nil
 	}
 	if err != nil {
-		return tableShape{}, fmt.Errorf("read the size of the connection table: %w", err)
+		return tableGeometry{}, fmt.Errorf("read the size of the connection table: %w", err)
 	}
-	return parseTableShape(string(text)), nil
+	return parseTableGeometry(string(text)), nil
 }
 
-// parseTableShape reads the text of ip_vs_status_show (ip_vs_ctl.c). Its histogram of
+// parseTableGeometry reads the text of ip_vs_status_show (ip_vs_ctl.c). Its histogram of
 // chain lengths counts the buckets of both tables during a resize, and so exceeds the
 // installed table's size. Lines that are not understood are ignored.
-func parseTableShape(text string) (shape tableShape) {
+func parseTableGeometry(text string) (shape tableGeometry) {
 	counted := 0
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(line, ":\t")

@@ -23,7 +23,7 @@ func TestReadConnsMissesNothingWhileTheTableGrows(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := testConfig(t)
-	cfg.InjectOnly = true // The heartbeat's entries would come and go.
+	cfg.InjectOnly = true // The tap beats' entries would come and go.
 	tap, err := OpenTap(testLog(t), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -68,12 +68,12 @@ const (
 )
 
 func TestStatusShowsAResizeInProgress(t *testing.T) {
-	for text, want := range map[string]tableShape{
+	for text, want := range map[string]tableGeometry{
 		statusStable:   {256, -4, false},
 		statusResizing: {256, -4, true},
 		"Conns:\t0\nConn buckets:\t0 (0 bits, lfactor 0)\n": {},
 	} {
-		if got := parseTableShape(text); got != want {
+		if got := parseTableGeometry(text); got != want {
 			t.Errorf("got %+v, want %+v from\n%s", got, want, text)
 		}
 	}
@@ -82,32 +82,32 @@ func TestStatusShowsAResizeInProgress(t *testing.T) {
 func FuzzParseTableShape(f *testing.F) {
 	f.Add(statusStable)
 	f.Add(statusResizing)
-	f.Fuzz(func(_ *testing.T, text string) { parseTableShape(text) })
+	f.Fuzz(func(_ *testing.T, text string) { parseTableGeometry(text) })
 }
 
-func TestReadIsRepeatedAfterAResize(t *testing.T) {
-	small, moving, large := tableShape{256, -4, false}, tableShape{256, -4, true}, tableShape{512, -4, false}
+func TestConnTableIsReadAgainAfterResize(t *testing.T) {
+	small, moving, large := tableGeometry{256, -4, false}, tableGeometry{256, -4, true}, tableGeometry{512, -4, false}
 	stopped, skipped := errors.New("stopped"), &UnreadableError{Lines: 1}
 	for _, c := range []struct {
 		name    string
-		shapes  []tableShape // The last one stays.
+		shapes  []tableGeometry // The last one stays.
 		readErr error
 		reads   int
 		want    error
 	}{
-		{"no resize", []tableShape{small}, nil, 1, nil},
-		{"the first table was made", []tableShape{{}, small}, nil, 1, nil},
-		{"a finished resize", []tableShape{small, large}, nil, 2, nil},
-		{"a resize in progress at the end", []tableShape{small, moving, large}, nil, 2, nil},
-		{"another load factor", []tableShape{small, {256, 0, false}}, nil, 2, nil},
-		{"the caller stops", []tableShape{small, large}, stopped, 1, stopped},
-		{"unreadable lines", []tableShape{small, large}, skipped, 2, skipped},
-		{"a resize without end", []tableShape{moving}, nil, maxReads, errAlwaysResizing},
+		{"no resize", []tableGeometry{small}, nil, 1, nil},
+		{"the first table was made", []tableGeometry{{}, small}, nil, 1, nil},
+		{"a finished resize", []tableGeometry{small, large}, nil, 2, nil},
+		{"a resize in progress at the end", []tableGeometry{small, moving, large}, nil, 2, nil},
+		{"another load factor", []tableGeometry{small, {256, 0, false}}, nil, 2, nil},
+		{"the caller stops", []tableGeometry{small, large}, stopped, 1, stopped},
+		{"unreadable lines", []tableGeometry{small, large}, skipped, 2, skipped},
+		{"a resize without end", []tableGeometry{moving}, nil, maxTableReads, errAlwaysResizing},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			looks, reads := 0, 0
-			err := repeatAfterResize(
-				func() (tableShape, error) { looks++; return c.shapes[min(looks, len(c.shapes))-1], nil },
+			err := retryReadIfResized(
+				func() (tableGeometry, error) { looks++; return c.shapes[min(looks, len(c.shapes))-1], nil },
 				func() error { reads++; return c.readErr })
 			if !errors.Is(err, c.want) || reads != c.reads {
 				t.Errorf("%s: %d reads and %v, want %d and %v", c.name, reads, err, c.reads, c.want)

@@ -13,28 +13,30 @@ import (
 	"saru/internal/task"
 )
 
-// newKeeper returns the task that restores the tap's state after other programs change
-// it.
-func (t *Tap) newKeeper() *desired.Reconciler {
-	things := []desired.Object{sysctlResource{t}, threadsResource{t}, guardResource{t}}
+// newReconciler returns the task that restores the tap's sysctls, interface, sync threads and
+// nftables guard after other programs change them.
+func (t *Tap) newReconciler() *desired.Reconciler {
+	things := []desired.Object{sysctlResource{t}, syncThreadsResource{t}, guardResource{t}}
 	return desired.NewReconciler(func(thing desired.Object, f desired.Outcome) {
 		if len(f.RepairedDifferences) > 0 {
 			t.log.Warn("restored what another program changed", "what", thing.String(), "found", strings.Join(f.RepairedDifferences, "; "))
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		// The guard has no case, since the tap works without it. Stats reports it.
+		// A broken nftables guard does not make the tap unhealthy, since the tap works without
+		// it. Stats.Guarded reports it.
 		switch thing.(type) {
 		case sysctlResource:
 			t.brokenSysctls = f.RemainingDifferences
-		case threadsResource:
+		case syncThreadsResource:
 			t.brokenThreads = f.RemainingDifferences
 		}
 	}, things...)
 }
 
-// unrestorable describes the state that the keeper cannot restore, or returns "".
-func (t *Tap) unrestorable() string {
+// describeBrokenState lists the sync threads, interface settings and sysctls that another
+// program changed and that cannot be restored. It returns "" if there are none.
+func (t *Tap) describeBrokenState() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return strings.Join(slices.Concat(t.brokenThreads, t.brokenSysctls), "; ")
@@ -51,11 +53,12 @@ func (sysctlResource) String() string { return "sysctls" }
 
 func (k sysctlResource) Wanted() desired.State {
 	want := desired.State{}
-	for _, s := range k.cfg.sysctls() {
+	for _, s := range k.cfg.requiredSysctls() {
 		want[sysctlPrefix+s.Name] = s.Value
 	}
-	// tuneRefreshPeriod may change the value between Wanted and Found.
-	want[sysctlPrefix+sysctlRefresh] = "as syncd set it"
+	// The refresh period is compared with a fixed text and not a number, because
+	// tuneRefreshPeriod may change the number between Wanted and Found.
+	want[sysctlPrefix+sysctlRefreshPeriod] = "as syncd set it"
 	return want
 }
 
@@ -74,10 +77,10 @@ func (k sysctlResource) Restore() error { return k.forEachSetting(sysctlValue.ap
 
 // forEachSetting calls f with every wanted setting. A sysctl that the kernel lacks is no error.
 func (k sysctlResource) forEachSetting(f func(sysctlValue) error) (failed error) {
-	k.refreshMu.Lock()
-	defer k.refreshMu.Unlock()
-	for _, s := range k.cfg.sysctls() {
-		if r := k.refreshPeriod.Load(); s.Name == sysctlRefresh && r != 0 {
+	k.refreshPeriodMu.Lock()
+	defer k.refreshPeriodMu.Unlock()
+	for _, s := range k.cfg.requiredSysctls() {
+		if r := k.refreshPeriod.Load(); s.Name == sysctlRefreshPeriod && r != 0 {
 			s.Value = formatSeconds(time.Duration(r))
 		}
 		if err := f(s); failed == nil && !errors.Is(err, fs.ErrNotExist) {
@@ -87,65 +90,65 @@ func (k sysctlResource) forEachSetting(f func(sysctlValue) error) (failed error)
 	return failed
 }
 
-// threadsResource is the desired state of the TUN interface and the sync threads. They are one
+// syncThreadsResource is the desired state of the TUN interface and the sync threads. They are one
 // resource because the master thread keeps the interface and the address that it found at its
 // start.
-type threadsResource struct{ *Tap }
+type syncThreadsResource struct{ *Tap }
 
 const (
-	stateRunning = "running"
-	stateSet     = "set"
+	threadStateRunning = "running"
+	addrStateSet       = "set"
 )
 
-func (threadsResource) String() string { return "interface and sync threads" }
+func (syncThreadsResource) String() string { return "interface and sync threads" }
 
 func threadName(d Daemon) string { return d.Role.String() + " sync thread" }
 
-func (k threadsResource) addressName() string {
+func (k syncThreadsResource) tunAddrStateKey() string {
 	return fmt.Sprintf("%v on %s", tunAddr, k.cfg.Interface)
 }
 
-func linkState(up bool, mtu, queue int) string {
+func describeLinkState(up bool, mtu, queue int) string {
 	return fmt.Sprintf("%s with MTU %d and queue %d", map[bool]string{true: "up", false: "down"}[up], mtu, queue)
 }
 
-func (k threadsResource) Wanted() desired.State {
-	want := desired.State{k.cfg.Interface: linkState(true, tunMTU, tunQueue), k.addressName(): stateSet}
-	for _, d := range k.cfg.daemons() {
+func (k syncThreadsResource) Wanted() desired.State {
+	want := desired.State{k.cfg.Interface: describeLinkState(true, tunMTU, tunQueueLen), k.tunAddrStateKey(): addrStateSet}
+	for _, d := range k.cfg.syncThreads() {
 		if d.Role == Backup || !k.cfg.InjectOnly {
-			want[threadName(d)] = stateRunning
+			want[threadName(d)] = threadStateRunning
 		}
 	}
 	return want
 }
 
-func (k threadsResource) Found() (desired.State, error) {
+func (k syncThreadsResource) Found() (desired.State, error) {
 	found := desired.State{}
 	daemons, err := k.client.Daemons()
 	for _, d := range daemons {
 		if k.cfg.isOwnThread(d) {
-			found[threadName(d)] = stateRunning
+			found[threadName(d)] = threadStateRunning
 		}
 	}
 	if err != nil || nameOfTUN(k.tun.Load()) != k.cfg.Interface {
 		return found, err
 	}
-	link, err := k.links.Link(k.cfg.Interface)
+	link, err := k.linkConn.Link(k.cfg.Interface)
 	if err != nil {
 		return nil, err
 	}
-	found[k.cfg.Interface] = linkState(link.Up, link.MTU, link.TxQueueLen)
-	addrs, err := k.links.Addrs(link.Index)
+	found[k.cfg.Interface] = describeLinkState(link.Up, link.MTU, link.TxQueueLen)
+	addrs, err := k.linkConn.Addrs(link.Index)
 	for _, a := range addrs {
 		if a.Addr() == tunAddr {
-			found[k.addressName()] = stateSet
+			found[k.tunAddrStateKey()] = addrStateSet
 		}
 	}
 	return found, err
 }
 
-func (k threadsResource) Restore() error {
-	threads := k.cfg.daemons()
+func (k syncThreadsResource) Restore() error {
+	threads := k.cfg.syncThreads()
 	backup, master := threads[0], threads[1]
 	err := k.restoreTUN()
 	if err == nil && !k.cfg.InjectOnly {
@@ -155,7 +158,7 @@ func (k threadsResource) Restore() error {
 }
 
 // restoreTUN sets the interface up. It creates it again if it was deleted or renamed.
-func (k threadsResource) restoreTUN() error {
+func (k syncThreadsResource) restoreTUN() error {
 	if nameOfTUN(k.tun.Load()) != k.cfg.Interface {
 		if _, err := k.stopDaemons(Master); err != nil {
 			return err
@@ -174,7 +177,7 @@ func (k threadsResource) restoreTUN() error {
 }
 
 // restoreThread starts a sync thread unless it runs. It leaves a foreign one alone.
-func (k threadsResource) restoreThread(want Daemon) error {
+func (k syncThreadsResource) restoreThread(want Daemon) error {
 	daemons, err := k.client.Daemons()
 	switch i := slices.IndexFunc(daemons, func(d Daemon) bool { return d.Role == want.Role }); {
 	case err != nil:

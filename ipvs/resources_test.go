@@ -17,7 +17,7 @@ func sh(t *testing.T, script string) {
 	}
 }
 
-// awaitBeats waits until the tap is healthy and heartbeats that were sent after the call
+// awaitBeats waits until the tap is healthy and tap beats that were sent after the call
 // have come back.
 func awaitBeats(t *testing.T, tap *Tap, when string) {
 	t.Helper()
@@ -28,8 +28,8 @@ func awaitBeats(t *testing.T, tap *Tap, when string) {
 	})
 }
 
-// The heartbeat works with services of either address family alone.
-func TestHeartbeatUsesFamilyOfServices(t *testing.T) {
+// Tap beats work with services of either address family alone.
+func TestTapBeatsUseAddressFamilyOfServices(t *testing.T) {
 	if !inNewNamespace(t) {
 		return
 	}
@@ -69,9 +69,9 @@ func TestTapRecoversFromReplacedOrRenamedInterface(t *testing.T) {
 }
 
 // The guard is restored after any change, also one that leaves as many rules.
-func TestGuardIsRestored(t *testing.T) {
+func TestNftablesGuardIsRestored(t *testing.T) {
 	need.Kernel(t, need.Plain)
-	guard := guardResource{&Tap{log: testLog(t), guard: guard{iface: "syncd0", port: 8848}}}
+	guard := guardResource{&Tap{log: testLog(t), guard: tapGuard{iface: "syncd0", injectPort: 8848}}}
 	ns := testnet.NewNamespace(t)
 	if err := testnet.Within(ns, guard.Restore); err != nil {
 		t.Skip(err)

@@ -24,7 +24,7 @@ import (
 func kernelSnapshot(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
-	for _, s := range (&Config{}).sysctls() {
+	for _, s := range (&Config{}).requiredSysctls() {
 		v, err := readSysctl(s.Name)
 		fmt.Fprintln(&b, s.Name, v, err)
 	}
@@ -35,7 +35,7 @@ func kernelSnapshot(t *testing.T) string {
 	return b.String()
 }
 
-// After Close the kernel is as before, and the heartbeat's entries are gone. That also holds
+// After Close the kernel is as before, and the tap beats' entries are gone. That also holds
 // if an earlier Tap ended without Close.
 func TestCloseRestoresKernelState(t *testing.T) {
 	if !inNewNamespace(t) {
@@ -104,7 +104,7 @@ func TestSyncQueueLimitIsRaisedAndRestored(t *testing.T) {
 		upgrade   bool
 	}{{"100", "131072", false}, {"131072", "131072", false}, {"200000", "200000", false}, {"300", "131072", true}} {
 		cfg := testConfig(t)
-		if err := writeSysctl(sysctlQueue, tt.was); err != nil {
+		if err := writeSysctl(sysctlSyncQueueLen, tt.was); err != nil {
 			t.Fatal(err)
 		}
 		before := kernelSnapshot(t)
@@ -122,8 +122,8 @@ func TestSyncQueueLimitIsRaisedAndRestored(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if now, err := readSysctl(sysctlQueue); err != nil || now != tt.want {
-			t.Errorf("%s is %s, %v, after %s; want %s", sysctlQueue, now, err, tt.was, tt.want)
+		if now, err := readSysctl(sysctlSyncQueueLen); err != nil || now != tt.want {
+			t.Errorf("%s is %s, %v, after %s; want %s", sysctlSyncQueueLen, now, err, tt.was, tt.want)
 		}
 		if err := tap.Close(); err != nil {
 			t.Error(err)
@@ -259,8 +259,8 @@ func TestTapRepairsExternalChanges(t *testing.T) {
 	}
 	eventually(t, "guard put back", guarded)
 	eventually(t, "the stopped thread's losses counted", func() bool { return tap.Lost() > 0 })
-	for _, s := range tap.cfg.sysctls() {
-		if s.Name == sysctlRefresh {
+	for _, s := range tap.cfg.requiredSysctls() {
+		if s.Name == sysctlRefreshPeriod {
 			s.Value = formatSeconds(tap.Stats().Refresh)
 		}
 		eventually(t, s.Name+" put back", func() bool { now, err := readSysctl(s.Name); return err == nil && s.isSatisfiedBy(now) })
@@ -278,11 +278,12 @@ func TestOverflowOfBackupSocketIsCounted(t *testing.T) {
 	if n := tap.Lost(); n != 0 {
 		t.Fatalf("%d lost before anything was sent", n)
 	}
-	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, maxInjectSize, makeConns(maxInjectRecords))
+	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, maxInjectDatagramSize, makeConns(maxRecordsPerDatagram))
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The writer has real-time priority, because the backup thread of Linux 7 can keep up otherwise.
+	// The writer has real-time priority, because the backup thread of Linux 7 can keep up
+	// otherwise.
 	written := make(chan error)
 	go func() {
 		runtime.LockOSThread() // The thread ends with this goroutine.

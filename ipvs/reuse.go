@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// sysctlReuse decides what a SYN does to an entry in CLOSE or TIME_WAIT. With 0 it
+// sysctlConnReuseMode decides what a SYN does to an entry in CLOSE or TIME_WAIT. With 0 it
 // revives the entry. Otherwise IPVS chooses a real server again
 // (is_new_conn_expected in net/netfilter/ipvs/ip_vs_core.c).
-const sysctlReuse = "conn_reuse_mode"
+const sysctlConnReuseMode = "conn_reuse_mode"
 
-// pinDuration is how long the effect of PinServers lasts.
+// pinDuration is how long PinServers keeps conn_reuse_mode at 0, so that a reused client port
+// keeps its real server.
 const pinDuration = time.Second
 
 // PinServers makes a client that reuses a port keep the real server of the port's last
@@ -24,42 +25,46 @@ const pinDuration = time.Second
 func (t *Tap) PinServers(ctx context.Context) error {
 	done := make(chan error, 1)
 	select {
-	case t.pinRequests <- done:
+	case t.pinServersRequests <- done:
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// servePins serves PinServers until ctx ends. Meanwhile no other goroutine uses t.saved.
-func (t *Tap) servePins(ctx context.Context) {
-	// The timer fires at once, because an earlier Tap may have crashed during a pin.
+// servePinRequests sets conn_reuse_mode to 0 for each call of PinServers, and restores it
+// after pinDuration. It runs until ctx ends. Meanwhile no other goroutine uses
+// t.originalSettings.
+func (t *Tap) servePinRequests(ctx context.Context) {
+	// The timer fires at once, because an earlier Tap may have crashed while conn_reuse_mode
+	// was 0.
 	end := time.NewTimer(0)
 	defer end.Stop()
 	for stopped := false; !stopped; {
 		select {
-		case done := <-t.pinRequests:
-			done <- t.pin()
+		case done := <-t.pinServersRequests:
+			done <- t.disableConnReuseMode()
 			end.Reset(pinDuration)
 			continue
 		case <-end.C:
 		case <-ctx.Done():
 			stopped = true // Every way out of the loop restores the sysctl first.
 		}
-		if err := t.unpin(); err != nil {
-			t.log.Warn("cannot restore a sysctl", "name", sysctlPrefix+sysctlReuse, "err", err)
+		if err := t.restoreConnReuseMode(); err != nil {
+			t.log.Warn("cannot restore a sysctl", "name", sysctlPrefix+sysctlConnReuseMode, "err", err)
 			end.Reset(pinDuration)
 		}
 	}
 }
 
-// pin saves the operator's value before it writes 0.
-func (t *Tap) pin() error {
-	pinned := sysctlValue{sysctlReuse, "0"}
-	if err := t.saved.addCurrentValues([]sysctlValue{pinned}); err != nil {
+// disableConnReuseMode sets conn_reuse_mode to 0. It first saves the operator's value in the
+// state file.
+func (t *Tap) disableConnReuseMode() error {
+	pinned := sysctlValue{sysctlConnReuseMode, "0"}
+	if err := t.originalSettings.addCurrentValues([]sysctlValue{pinned}); err != nil {
 		return err
 	}
-	if err := t.saved.store(t.cfg.StateFile); err != nil {
+	if err := t.originalSettings.store(t.cfg.StateFile); err != nil {
 		return err
 	}
 	if err := pinned.apply(); err != nil {
@@ -68,15 +73,16 @@ func (t *Tap) pin() error {
 	return nil
 }
 
-// unpin restores the operator's value and forgets it: the operator may change it later.
-func (t *Tap) unpin() error {
-	i := slices.IndexFunc(t.saved.Sysctls, func(s sysctlValue) bool { return s.Name == sysctlReuse })
+// restoreConnReuseMode writes the operator's value of conn_reuse_mode back. It also removes
+// the value from the state file, because the operator may change it later.
+func (t *Tap) restoreConnReuseMode() error {
+	i := slices.IndexFunc(t.originalSettings.Sysctls, func(s sysctlValue) bool { return s.Name == sysctlConnReuseMode })
 	if i < 0 {
 		return nil
 	}
-	if err := t.saved.Sysctls[i].apply(); err != nil {
+	if err := t.originalSettings.Sysctls[i].apply(); err != nil {
 		return err
 	}
-	t.saved.Sysctls = slices.Delete(t.saved.Sysctls, i, i+1)
-	return t.saved.store(t.cfg.StateFile)
+	t.originalSettings.Sysctls = slices.Delete(t.originalSettings.Sysctls, i, i+1)
+	return t.originalSettings.store(t.cfg.StateFile)
 }

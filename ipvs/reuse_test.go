@@ -10,7 +10,7 @@ import (
 
 // The operator's conn_reuse_mode comes back however a pin ends, and a later change of it
 // is left alone.
-func TestPinRestoresConnReuseMode(t *testing.T) {
+func TestConnReuseModeIsRestoredAfterPinServers(t *testing.T) {
 	if !inNewNamespace(t) {
 		return
 	}
@@ -22,13 +22,13 @@ func TestPinRestoresConnReuseMode(t *testing.T) {
 	}
 	expect := func(when, want string) {
 		t.Helper()
-		eventually(t, sysctlReuse+" is "+want+" "+when, func() bool {
-			got, _ := readSysctl(sysctlReuse)
+		eventually(t, sysctlConnReuseMode+" is "+want+" "+when, func() bool {
+			got, _ := readSysctl(sysctlConnReuseMode)
 			return got == want
 		})
 	}
 	must(addLocalService())
-	must(writeSysctl(sysctlReuse, "2"))
+	must(writeSysctl(sysctlConnReuseMode, "2"))
 	cfg := testConfig(t)
 	open := func(keep bool) *Tap {
 		cfg.Keep = keep
@@ -38,8 +38,8 @@ func TestPinRestoresConnReuseMode(t *testing.T) {
 	}
 
 	crashed := open(true)
-	must(crashed.pin())
-	must(crashed.pin())
+	must(crashed.disableConnReuseMode())
+	must(crashed.disableConnReuseMode())
 	must(crashed.Close())
 	expect("after a crash", "0")
 
@@ -67,16 +67,16 @@ func TestPinRestoresConnReuseMode(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var serving sync.WaitGroup
-	serving.Go(func() { tap.servePins(ctx) })
+	serving.Go(func() { tap.servePinRequests(ctx) })
 	answer := make(chan error)
-	tap.pinRequests <- answer
+	tap.pinServersRequests <- answer
 	cancel()
 	must(<-answer)
 	serving.Wait()
 	expect("after a stop at the start of a pin", "2")
 	must(tap.Close())
 
-	must(writeSysctl(sysctlReuse, "1"))
+	must(writeSysctl(sysctlConnReuseMode, "1"))
 	must(open(false).Close())
 	expect("as the operator set it later", "1")
 }

@@ -21,7 +21,7 @@ const (
 )
 
 // A sysctlValue is the name of an IPVS sysctl and a value: the original one in a
-// savedSettings, the wanted one in Config.sysctls.
+// savedSettings, the wanted one in Config.requiredSysctls.
 type sysctlValue struct {
 	Name  string `json:"name"`
 	Value string `json:"was"`
@@ -30,9 +30,9 @@ type sysctlValue struct {
 // A savedSettings holds the settings that a Tap must restore. It is kept in a file, so that
 // the next Tap can restore them after a crash.
 type savedSettings struct {
-	// Boot and Netns identify the boot and the network namespace in which the settings are
+	// BootID and Netns identify the boot and the network namespace in which the settings are
 	// valid.
-	Boot    string `json:"boot"`
+	BootID  string `json:"boot"`
 	Netns   string `json:"netns"`
 	Sysctls []sysctlValue
 }
@@ -47,28 +47,29 @@ func newSavedSettings() (savedSettings, error) {
 	if err != nil {
 		return savedSettings{}, fmt.Errorf("network namespace: %w", err)
 	}
-	return savedSettings{Boot: boot, Netns: ns}, nil
+	return savedSettings{BootID: boot, Netns: ns}, nil
 }
 
-// loadSaved reads the file that an earlier Tap left. It returns now and false if there is no
-// file, or if the file is from another boot or network namespace.
-func loadSaved(path string, now savedSettings) (savedSettings, bool, error) {
-	s, found, err := sysctl.LoadUndoFile(sysctl.UndoFile(path), parseSaved)
+// loadSavedSettings reads the original sysctls from the file that an earlier Tap left. It
+// returns its argument now and false if there is no file, or if the file is from another boot
+// or network namespace.
+func loadSavedSettings(path string, now savedSettings) (savedSettings, bool, error) {
+	s, found, err := sysctl.LoadUndoFile(sysctl.UndoFile(path), parseSavedSettings)
 	var corrupt *sysctl.CorruptUndoFileError
 	switch {
 	case errors.As(err, &corrupt):
 		return now, false, fmt.Errorf("saved kernel settings %s: %w", path, err)
 	case err != nil:
 		return now, false, fmt.Errorf("saved kernel settings: %w", err)
-	case !found || s.Boot != now.Boot || s.Netns != now.Netns:
+	case !found || s.BootID != now.BootID || s.Netns != now.Netns:
 		return now, false, nil
 	}
 	return s, true, nil
 }
 
-// parseSaved decodes the file. It rejects names outside sysctlDir, because restore
+// parseSavedSettings decodes the file. It rejects names outside sysctlDir, because restore
 // writes to them.
-func parseSaved(b []byte) (s savedSettings, err error) {
+func parseSavedSettings(b []byte) (s savedSettings, err error) {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, err
 	}
@@ -106,10 +107,10 @@ func (s sysctlValue) apply() error {
 	return writeSysctl(s.Name, s.Value)
 }
 
-// isSatisfiedBy reports whether the value now satisfies s. For sysctlQueue, s is a lower
+// isSatisfiedBy reports whether the value now satisfies s. For sysctlSyncQueueLen, s is a lower
 // bound.
 func (s sysctlValue) isSatisfiedBy(now string) bool {
-	if s.Name == sysctlQueue {
+	if s.Name == sysctlSyncQueueLen {
 		return !isBelow(now, s.Value)
 	}
 	return slices.Equal(strings.Fields(now), strings.Fields(s.Value))
@@ -123,8 +124,8 @@ func isBelow(now, bound string) bool {
 }
 
 // addCurrentValues saves the current values of the sysctls in want, in order. It skips those
-// that the kernel lacks and those already saved. An older version's Tap saved
-// fewer, but did not change the others.
+// that the kernel lacks and those already saved. A file from an older release may lack some;
+// that release did not change them, so their current values are the original ones.
 func (s *savedSettings) addCurrentValues(want []sysctlValue) error {
 	for _, w := range want {
 		if slices.ContainsFunc(s.Sysctls, func(had sysctlValue) bool { return had.Name == w.Name }) {

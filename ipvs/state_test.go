@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-func TestSavedSettingsLoadOnlyIfValidHere(t *testing.T) {
+func TestSavedSysctlsLoadOnlyInSameBootAndNamespace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run", "tap.json")
 	now, err := newSavedSettings()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, found, err := loadSaved(path, now); found || err != nil {
+	if _, found, err := loadSavedSettings(path, now); found || err != nil {
 		t.Errorf("no file: %v, %v", found, err)
 	}
 	s := now
@@ -22,19 +22,19 @@ func TestSavedSettingsLoadOnlyIfValidHere(t *testing.T) {
 	if err := s.store(path); err != nil {
 		t.Fatal(err)
 	}
-	if got, found, err := loadSaved(path, now); !found || err != nil || !reflect.DeepEqual(got, s) {
+	if got, found, err := loadSavedSettings(path, now); !found || err != nil || !reflect.DeepEqual(got, s) {
 		t.Errorf("%+v, %v, %v", got, found, err)
 	}
 	elsewhere := now
 	elsewhere.Netns = "net:[1]"
-	if got, found, err := loadSaved(path, elsewhere); found || err != nil || !reflect.DeepEqual(got, elsewhere) {
+	if got, found, err := loadSavedSettings(path, elsewhere); found || err != nil || !reflect.DeepEqual(got, elsewhere) {
 		t.Errorf("of another namespace: %+v, %v, %v", got, found, err)
 	}
 	for _, broken := range []string{"{", `{"Sysctls":[{"name":""}]}`, `{"Sysctls":[{"name":"../route/flush","was":"1"}]}`} {
 		if err := os.WriteFile(path, []byte(broken), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, found, err := loadSaved(path, now); found || err == nil {
+		if _, found, err := loadSavedSettings(path, now); found || err == nil {
 			t.Errorf("broken file %s: %v, %v", broken, found, err)
 		}
 	}
@@ -45,7 +45,7 @@ func FuzzSaved(f *testing.F) {
 	f.Add([]byte(`{"boot":"b","netns":"net:[1]","Sysctls":[{"name":"sync_threshold","was":"3\t50"}]}`))
 	f.Add([]byte(`{"Sysctls":[{"name":"../../net/ipv4/ip_forward"},{"name":"a/b"},{"name":".."},{"name":"/"}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s, err := parseSaved(b)
+		s, err := parseSavedSettings(b)
 		if err != nil {
 			return
 		}
@@ -58,7 +58,7 @@ func FuzzSaved(f *testing.F) {
 }
 
 // A present value that is no number counts as too low, so that the bound is still written.
-func TestNonNumericSysctlCountsAsBelowBound(t *testing.T) {
+func TestNonNumericSysctlCountsAsBelowMinimum(t *testing.T) {
 	for _, tt := range []struct {
 		now  string
 		want bool
@@ -71,7 +71,7 @@ func TestNonNumericSysctlCountsAsBelowBound(t *testing.T) {
 
 // The state file of each release can be read. The files are as those releases wrote them,
 // except for placeholders for the boot ID and the namespace.
-func TestReleasedState(t *testing.T) {
+func TestReleasedStateFilesAreReadable(t *testing.T) {
 	now, err := newSavedSettings()
 	if err != nil {
 		t.Fatal(err)
@@ -82,10 +82,10 @@ func TestReleasedState(t *testing.T) {
 			t.Fatal(err)
 		}
 		path := filepath.Join(t.TempDir(), "tap.json")
-		if err := os.WriteFile(path, []byte(strings.NewReplacer("BOOT", now.Boot, "NETNS", now.Netns).Replace(string(text))), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte(strings.NewReplacer("BOOT", now.BootID, "NETNS", now.Netns).Replace(string(text))), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, found, err := loadSaved(path, now)
+		s, found, err := loadSavedSettings(path, now)
 		if err != nil || !found || len(s.Sysctls) != 9 || s.Sysctls[6] != (sysctlValue{"sync_threshold", threshold}) {
 			t.Errorf("%s: %+v, %v, %v", version, s, found, err)
 		}

@@ -26,62 +26,64 @@ import (
 	"saru/syncproto/kernelsync"
 )
 
-// syncGroup is the tap's multicast group, the kernel's default. It is in
+// syncMulticastGroup is the tap's multicast group, the kernel's default. It is in
 // 224.0.0.0/24, so routes do not affect it.
-var syncGroup = netip.AddrFrom4([4]byte{224, 0, 0, 81})
+var syncMulticastGroup = netip.AddrFrom4([4]byte{224, 0, 0, 81})
 
-// A Tap captures the kernel's reports of IPVS connections, and injects connections.
-// It is a task. Its methods are safe for concurrent use.
+// A Tap captures the kernel's reports of IPVS connections, and injects connections. It does
+// both by talking to the kernel's sync threads on private interfaces. Its methods are safe for
+// concurrent use.
 type Tap struct {
 	log    *slog.Logger
 	cfg    Config
 	client *Client
 	tun    atomic.Pointer[os.File]
 	// tunReplaced is signalled when tun has been replaced.
-	tunReplaced chan struct{}
-	links       *nl.Conn
-	guard       guard
-	injector    *injector
-	pinger      *pinger
-	saved       savedSettings
-	// pinRequests carries the calls of PinServers, each with a channel for its result.
-	pinRequests chan chan error
-	beats       *beatState
-	readyCh     chan struct{}
-	readyOnce   sync.Once
+	tunReplaced      chan struct{}
+	linkConn         *nl.Conn
+	guard            tapGuard
+	injector         *injector
+	beatPinger       *beatPinger
+	originalSettings savedSettings
+	// pinServersRequests carries the calls of PinServers, each with a channel for its result.
+	pinServersRequests chan chan error
+	beats              *beatState
+	readyCh            chan struct{}
+	readyOnce          sync.Once
 
 	// mu guards the next three fields.
-	mu       sync.Mutex
-	captured Captured
+	mu            sync.Mutex
+	captureCounts Captured
 	// brokenSysctls and brokenThreads describe the state that cannot be restored.
 	brokenSysctls, brokenThreads []string
 
-	injected, deleted, unencodable atomic.Uint64
+	injectedRecords, injectedDeletions, unencodableConns atomic.Uint64
 	// refreshPeriod is the kernel's refresh period, in nanoseconds.
-	refreshPeriod atomic.Int64
-	guarded       atomic.Bool
-	// guardTried is used only by the goroutine that installs the guard.
-	guardTried bool
-	// beatsDueSince is the last time at which no heartbeat could be expected. Only watchHealth
-	// uses it.
-	beatsDueSince time.Time
-	// refreshMu is held while refreshPeriod and its sysctl change.
-	refreshMu sync.Mutex
-	// problem is the reason why Healthy is false, or nil.
-	problem   atomic.Pointer[string]
-	closeOnce sync.Once
-	closeErr  error
+	refreshPeriod    atomic.Int64
+	isGuardInstalled atomic.Bool
+	// hasTriedGuard is set after the first attempt to install the nftables guard, so that a
+	// lasting failure is logged once. Only the goroutine that installs the guard uses it.
+	hasTriedGuard bool
+	// beatsExpectedSince is the last time at which no tap beat could come back, for lack of a
+	// virtual service. Silence counts from then on. Only watchHealth uses it.
+	beatsExpectedSince time.Time
+	// refreshPeriodMu is held while refreshPeriod and its sysctl change.
+	refreshPeriodMu sync.Mutex
+	// degradedReason is the reason why Healthy is false, or nil.
+	degradedReason atomic.Pointer[string]
+	closeOnce      sync.Once
+	closeErr       error
 }
 
-// Captured counts the tap's input.
+// Captured counts what the Tap has read from the kernel's master sync thread.
 type Captured struct {
 	// Records counts the records passed to OnRecord.
 	Records uint64
-	// Beats counts the heartbeats that came back.
+	// Beats counts the tap beats, the Tap's own test records, that the kernel reported back.
 	Beats uint64
 	// Other counts the packets on the interface that are no sync messages.
 	Other uint64
-	// Decoded has the decoder's counters, which include the heartbeats.
+	// Decoded has the decoder's counters, which include the tap beats.
 	Decoded kernelsync.Counts
 }
 
@@ -90,7 +92,7 @@ type Stats struct {
 	Captured
 	// CaptureDrops counts the datagrams that were dropped because the Tap read too slowly.
 	CaptureDrops uint64
-	// Injected counts the injected records, without heartbeats.
+	// Injected counts the injected records, without tap beats.
 	Injected uint64
 	// Deleted counts the injected records that were deletions.
 	Deleted uint64
@@ -98,7 +100,8 @@ type Stats struct {
 	Unencodable uint64
 	// InjectDrops counts the datagrams lost on the way to the backup thread.
 	InjectDrops uint64
-	// BeatDelay is the time from the last heartbeat's packet to its record.
+	// BeatDelay is how long the kernel took to report the last tap beat, from its packet to
+	// its record.
 	BeatDelay time.Duration
 	// Guarded reports whether nftables keeps other processes off the tap.
 	Guarded bool
@@ -106,10 +109,10 @@ type Stats struct {
 	Refresh time.Duration
 }
 
-// OpenTap prepares the kernel and starts its sync threads. It fails without IPVS, or beside
-// another Tap or another program's sync threads. The error then names the remedy, and the
-// kernel is left unchanged. Call Run to capture, and Close after Run has returned to restore
-// the kernel.
+// OpenTap prepares the kernel and starts its sync threads. It fails without IPVS, or if
+// another Tap or another program's sync threads are running. The error then names the remedy,
+// and the kernel is left unchanged. Call Run to capture, and Close after Run has returned to
+// restore the kernel.
 func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	cfg.setDefaults()
 	if err := cfg.validate(); err != nil {
@@ -121,11 +124,11 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	}
 	t := &Tap{
 		log: log, cfg: cfg, client: client,
-		guard:       guard{iface: cfg.Interface, port: cfg.InjectPort},
-		beats:       newBeatState(cfg.BeatRate, maxRefresh),
-		tunReplaced: make(chan struct{}, 1),
-		pinRequests: make(chan chan error),
-		readyCh:     make(chan struct{}),
+		guard:              tapGuard{iface: cfg.Interface, injectPort: cfg.InjectPort},
+		beats:              newBeatState(cfg.BeatRate, maxRefreshPeriod),
+		tunReplaced:        make(chan struct{}, 1),
+		pinServersRequests: make(chan chan error),
+		readyCh:            make(chan struct{}),
 	}
 	if err := t.open(); err != nil {
 		return nil, err
@@ -133,12 +136,14 @@ func OpenTap(log *slog.Logger, cfg Config) (*Tap, error) {
 	return t, nil
 }
 
-// open makes the changes to the kernel, and undoes them on failure.
+// open takes the TUN interface, sets the sysctls, installs the guard and starts the sync
+// threads. It undoes all that on failure.
 func (t *Tap) open() (err error) {
 	if err := t.checkNoForeignThreads(); err != nil {
 		return errors.Join(err, t.client.Close())
 	}
-	// Owning the interface makes this Tap the owner of an earlier Tap's leftovers.
+	// Only one process can attach to the interface. Once that succeeds no other Tap runs, so
+	// the sync threads and the state file of an earlier one may be taken over.
 	tun, err := openTUN(t.cfg.Interface)
 	if err != nil {
 		return errors.Join(err, t.client.Close())
@@ -166,13 +171,13 @@ func (t *Tap) checkNoForeignThreads() error {
 }
 
 func (t *Tap) start() (err error) {
-	if err := t.takeOverLeftovers(); err != nil {
+	if err := t.takeOverFromEarlierTap(); err != nil {
 		return err
 	}
 	if err := checkLoopbackUp(); err != nil {
 		return err
 	}
-	if t.links, err = nl.Dial(); err != nil {
+	if t.linkConn, err = nl.Dial(); err != nil {
 		return err
 	}
 	if err := (sysctlResource{t}).Restore(); err != nil {
@@ -180,25 +185,25 @@ func (t *Tap) start() (err error) {
 	}
 	// The tap also works without the guard.
 	_ = t.installGuard()
-	if err := (threadsResource{t}).Restore(); err != nil {
+	if err := (syncThreadsResource{t}).Restore(); err != nil {
 		return err
 	}
 	if t.injector, err = newInjector(t.cfg.InjectPort, t.cfg.InjectID); err != nil {
 		return err
 	}
-	t.pinger, err = newPinger()
+	t.beatPinger, err = newBeatPinger()
 	return err
 }
 
-// takeOverLeftovers takes over from an earlier Tap. It stops that Tap's threads, and keeps its
+// takeOverFromEarlierTap takes over from an earlier Tap. It stops that Tap's threads, and keeps its
 // record of the original settings. If there is no record, it saves the current
 // settings.
-func (t *Tap) takeOverLeftovers() error {
+func (t *Tap) takeOverFromEarlierTap() error {
 	now, err := newSavedSettings()
 	if err != nil {
 		return err
 	}
-	saved, found, err := loadSaved(t.cfg.StateFile, now)
+	saved, found, err := loadSavedSettings(t.cfg.StateFile, now)
 	if err != nil {
 		t.log.Warn("record of the original kernel settings lost; the present values will be restored at exit", "err", err)
 	}
@@ -213,7 +218,7 @@ func (t *Tap) takeOverLeftovers() error {
 		t.log.Warn("a syncd left its sync threads without a record of the original kernel settings; the present values will be restored at exit", "state", t.cfg.StateFile)
 	}
 	had := len(saved.Sysctls)
-	if err := saved.addCurrentValues(t.cfg.sysctls()); err != nil {
+	if err := saved.addCurrentValues(t.cfg.requiredSysctls()); err != nil {
 		return err
 	}
 	if !found || len(saved.Sysctls) > had {
@@ -221,7 +226,7 @@ func (t *Tap) takeOverLeftovers() error {
 			return fmt.Errorf("%w; make room, or name a writable place", err)
 		}
 	}
-	t.saved = saved
+	t.originalSettings = saved
 	return nil
 }
 
@@ -257,38 +262,39 @@ func checkLoopbackUp() error {
 
 func (t *Tap) installGuard() error {
 	err := t.guard.install()
-	if err != nil && (t.guarded.Load() || !t.guardTried) {
+	if err != nil && (t.isGuardInstalled.Load() || !t.hasTriedGuard) {
 		t.log.Warn("other local processes can reach the tap, nftables cannot guard it", "err", err)
 	}
-	t.guarded.Store(err == nil)
-	t.guardTried = true
+	t.isGuardInstalled.Store(err == nil)
+	t.hasTriedGuard = true
 	return err
 }
 
 // Run captures until ctx ends.
 func (t *Tap) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return t.newKeeper().Run(ctx) })
-	g.Go(func() error { t.servePins(ctx); return nil })
+	g.Go(func() error { return t.newReconciler().Run(ctx) })
+	g.Go(func() error { t.servePinRequests(ctx); return nil })
 	if t.cfg.InjectOnly {
 		t.watchInjection(ctx)
 		return g.Wait()
 	}
 	g.Go(func() error { return t.capture(ctx) })
-	g.Go(func() error { t.runHeartbeat(ctx); return nil })
+	g.Go(func() error { t.runBeats(ctx); return nil })
 	g.Go(func() error { t.watchHealth(ctx); return nil })
 	return g.Wait()
 }
 
-// Ready is closed when the first heartbeat has come back, or when it is clear that none will
-// for now. Healthy then gives the reason.
+// Ready is closed when the kernel has reported the first tap beat, or when it is clear that it
+// will report none for now. Healthy then gives the reason.
 func (t *Tap) Ready() <-chan struct{} { return t.readyCh }
 
 func (t *Tap) markReady() { t.readyOnce.Do(func() { close(t.readyCh) }) }
 
 func (t *Tap) String() string { return "kernel tap" }
 
-// capture reads the interface, and each successor of it, until ctx ends.
+// capture reads records from the TUN interface until ctx ends. If the interface is deleted,
+// capture waits until it has been created again, and goes on.
 func (t *Tap) capture(ctx context.Context) error {
 	for {
 		tun := t.tun.Load()
@@ -311,14 +317,14 @@ func (t *Tap) readRecords(ctx context.Context, tun *os.File) error {
 	}
 	defer context.AfterFunc(ctx, func() { tun.SetReadDeadline(time.Unix(1, 0)) })()
 	buf := make([]byte, tunMTU)
-	from := netip.AddrPortFrom(syncGroup, t.cfg.CapturePort)
-	// Only this goroutine writes t.captured, so it may read without the lock.
-	c := t.captured
+	from := netip.AddrPortFrom(syncMulticastGroup, t.cfg.CapturePort)
+	// Only this goroutine writes t.captureCounts, so it may read without the lock.
+	c := t.captureCounts
 	dec := kernelsync.Decoder{SyncID: t.cfg.CaptureID, Counts: c.Decoded}
 	onRecord := func(conn *conntable.Connection) {
 		if IsBeat(conn) {
 			c.Beats++
-			t.beats.noteReturn(beatIndex(conn), time.Now())
+			t.beats.noteBeatReported(beatIndex(conn), time.Now())
 			t.markReady()
 			return
 		}
@@ -340,7 +346,7 @@ func (t *Tap) readRecords(ctx context.Context, tun *os.File) error {
 		}
 		c.Decoded = dec.Counts
 		t.mu.Lock()
-		t.captured = c
+		t.captureCounts = c
 		t.mu.Unlock()
 		if ctx.Err() != nil {
 			return nil
@@ -351,7 +357,7 @@ func (t *Tap) readRecords(ctx context.Context, tun *os.File) error {
 // Settle waits until the kernel has processed all earlier calls of Inject and
 // Delete, or ctx ends. It fails after 5 s. It blocks injection, and reads the table
 // of all UDP sockets. So call it after a bulk transfer, not for each record.
-func (t *Tap) Settle(ctx context.Context) error { return t.injector.settle(ctx) }
+func (t *Tap) Settle(ctx context.Context) error { return t.injector.waitUntilProcessed(ctx) }
 
 // Inject creates or overwrites the kernel's entries for conns. The kernel checks
 // nothing, so the caller must never pass state that is older than the kernel's.
@@ -364,8 +370,8 @@ func (t *Tap) Settle(ctx context.Context) error { return t.injector.settle(ctx) 
 // injected again.
 func (t *Tap) Inject(conns []conntable.Connection) error {
 	sent, unencodable, err := t.injector.inject(conns)
-	t.injected.Add(uint64(sent))
-	t.unencodable.Add(uint64(unencodable))
+	t.injectedRecords.Add(uint64(sent))
+	t.unencodableConns.Add(uint64(unencodable))
 	return err
 }
 
@@ -374,20 +380,20 @@ func (t *Tap) Inject(conns []conntable.Connection) error {
 // caller must check that it is gone.
 func (t *Tap) Delete(c conntable.Connection) error {
 	sent, unencodable, err := t.injector.inject([]conntable.Connection{deletionRecord(&c)})
-	t.injected.Add(uint64(sent))
-	t.deleted.Add(uint64(sent))
-	t.unencodable.Add(uint64(unencodable))
+	t.injectedRecords.Add(uint64(sent))
+	t.injectedDeletions.Add(uint64(sent))
+	t.unencodableConns.Add(uint64(unencodable))
 	return err
 }
 
 // Stats returns the counters.
 func (t *Tap) Stats() Stats {
 	t.mu.Lock()
-	s := Stats{Captured: t.captured}
+	s := Stats{Captured: t.captureCounts}
 	t.mu.Unlock()
-	s.Injected, s.Deleted, s.Unencodable = t.injected.Load(), t.deleted.Load(), t.unencodable.Load()
-	s.Guarded, s.Refresh = t.guarded.Load(), time.Duration(t.refreshPeriod.Load())
-	_, s.BeatDelay = t.beats.lastReturn()
+	s.Injected, s.Deleted, s.Unencodable = t.injectedRecords.Load(), t.injectedDeletions.Load(), t.unencodableConns.Load()
+	s.Guarded, s.Refresh = t.isGuardInstalled.Load(), time.Duration(t.refreshPeriod.Load())
+	_, s.BeatDelay = t.beats.lastReport()
 	s.InjectDrops = t.Lost()
 	drops, err := os.ReadFile(filepath.Join("/sys/class/net", t.cfg.Interface, "statistics/tx_dropped"))
 	if err == nil {
@@ -400,18 +406,18 @@ func (t *Tap) Stats() Stats {
 // succeeded. They overflowed the backup thread's socket or never reached it, so the
 // kernel may lack their records. Each restart of the thread counts as one. A
 // healthy tap updates the count about every two seconds.
-func (t *Tap) Lost() uint64 { return t.injector.lost.Load() }
+func (t *Tap) Lost() uint64 { return t.injector.lostDatagrams.Load() }
 
-// LastBeat returns when the last heartbeat came back, or the zero time if none has.
+// LastBeat returns when the kernel last reported a tap beat, or the zero time if it never has.
 func (t *Tap) LastBeat() time.Time {
-	at, _ := t.beats.lastReturn()
+	at, _ := t.beats.lastReport()
 	return at
 }
 
 // Healthy reports whether captured records arrive without delay. If they do not, it also
 // returns the reason.
 func (t *Tap) Healthy() (bool, string) {
-	if p := t.problem.Load(); p != nil {
+	if p := t.degradedReason.Load(); p != nil {
 		return false, *p
 	}
 	return true, ""
@@ -437,11 +443,11 @@ func (t *Tap) close() error {
 		}
 		add(t.injector.close())
 	}
-	if t.links != nil {
-		add(t.links.Close())
+	if t.linkConn != nil {
+		add(t.linkConn.Close())
 	}
-	if t.pinger != nil {
-		add(t.pinger.close())
+	if t.beatPinger != nil {
+		add(t.beatPinger.close())
 	}
 	if t.cfg.Keep {
 		add(t.tun.Load().Close())
@@ -450,13 +456,13 @@ func (t *Tap) close() error {
 	}
 	_, err := t.stopDaemons(Master, Backup)
 	add(err)
-	if t.guarded.Load() {
+	if t.isGuardInstalled.Load() {
 		add(t.guard.remove())
 	}
 	add(removeTUN(t.tun.Load()))
-	err = t.saved.restore()
+	err = t.originalSettings.restore()
 	add(err)
-	if err == nil && t.saved.Boot != "" {
+	if err == nil && t.originalSettings.BootID != "" {
 		if err := os.Remove(t.cfg.StateFile); !errors.Is(err, fs.ErrNotExist) {
 			add(err)
 		}

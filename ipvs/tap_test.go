@@ -39,7 +39,7 @@ func FuzzFindUDP(f *testing.F) {
 const samplePacket = "4500001f 00004000 01110000 a9fe5130 e0000051 8000 228f 000b 0000 616263 ffff"
 
 func TestUDPPayloadAcceptsOnlySyncDatagrams(t *testing.T) {
-	to := netip.AddrPortFrom(syncGroup, 8847)
+	to := netip.AddrPortFrom(syncMulticastGroup, 8847)
 	good := unhex(t, samplePacket)
 	if got, ok := udpPayload(good, tunAddr, to); !ok || string(got) != "abc" {
 		t.Fatalf("%q, %v", got, ok)
@@ -63,7 +63,7 @@ func TestUDPPayloadAcceptsOnlySyncDatagrams(t *testing.T) {
 func FuzzPayload(f *testing.F) {
 	f.Add(unhex(f, samplePacket))
 	f.Fuzz(func(t *testing.T, p []byte) {
-		if got, ok := udpPayload(p, tunAddr, netip.AddrPortFrom(syncGroup, 8847)); ok && len(got) > len(p)-28 {
+		if got, ok := udpPayload(p, tunAddr, netip.AddrPortFrom(syncMulticastGroup, 8847)); ok && len(got) > len(p)-28 {
 			t.Errorf("%d bytes of payload in %d", len(got), len(p))
 		}
 	})
@@ -96,11 +96,11 @@ func TestBeatEntriesAreDistinctAndOutlastRefreshPeriod(t *testing.T) {
 			seen[c.Key] = true
 		}
 		round := time.Duration(len(b.entries)) * time.Second / time.Duration(tt.rate)
-		if round <= tt.refresh && len(b.entries) < maxBeats {
+		if round <= tt.refresh && len(b.entries) < maxBeatEntries {
 			t.Errorf("%d a second come round in %v, which the kernel skips within %v", tt.rate, round, tt.refresh)
 		}
-		if b.lead < 1 || b.lead >= len(b.entries) {
-			t.Errorf("injected %d ahead of %d", b.lead, len(b.entries))
+		if b.entriesAhead < 1 || b.entriesAhead >= len(b.entries) {
+			t.Errorf("injected %d ahead of %d", b.entriesAhead, len(b.entries))
 		}
 	}
 }

@@ -30,32 +30,32 @@ func (c *Client) Timeouts() (Timeouts, error) {
 	var t Timeouts
 	for ad.Next() {
 		switch ad.Type() {
-		case attrTCP:
+		case attrTimeoutTCP:
 			t.TCP = time.Duration(ad.Uint32()) * time.Second
-		case attrTCPFin:
+		case attrTimeoutTCPFin:
 			t.TCPFin = time.Duration(ad.Uint32()) * time.Second
-		case attrUDP:
+		case attrTimeoutUDP:
 			t.UDP = time.Duration(ad.Uint32()) * time.Second
 		}
 	}
 	return t, ad.Err()
 }
 
-// sysctlRefresh sets how often the kernel reports an active connection again, in
+// sysctlRefreshPeriod sets how often the kernel reports an active connection again, in
 // seconds.
-const sysctlRefresh = "sync_refresh_period"
+const sysctlRefreshPeriod = "sync_refresh_period"
 
 func formatSeconds(d time.Duration) string { return strconv.Itoa(int(d / time.Second)) }
 
 const (
-	minRefresh = 10 * time.Second
-	maxRefresh = 60 * time.Second
-	// tuneInterval is how often the refresh period is recomputed.
-	tuneInterval = 10 * time.Second
+	minRefreshPeriod = 10 * time.Second
+	maxRefreshPeriod = 60 * time.Second
+	// refreshTuneInterval is how often the refresh period is recomputed.
+	refreshTuneInterval = 10 * time.Second
 )
 
 // refreshPeriodFor returns a third of the smallest timeout that traffic restarts, clamped
-// to minRefresh and maxRefresh. So an active entry never nears its deadline on the
+// to minRefreshPeriod and maxRefreshPeriod. So an active entry never nears its deadline on the
 // peers, and with long timeouts costs one record a minute. The kernel also reports
 // an entry at half its timeout, if that is sooner and at least 10 s.
 func refreshPeriodFor(t Timeouts, services []Service) time.Duration {
@@ -68,7 +68,7 @@ func refreshPeriodFor(t Timeouts, services []Service) time.Duration {
 			least = min(least, time.Duration(services[i].Timeout)*time.Second)
 		}
 	}
-	return max(minRefresh, min(least/3, maxRefresh)).Truncate(time.Second)
+	return max(minRefreshPeriod, min(least/3, maxRefreshPeriod)).Truncate(time.Second)
 }
 
 // tuneRefreshPeriod sets the kernel's refresh period for the timeouts now in use.
@@ -85,9 +85,9 @@ func (t *Tap) tuneRefreshPeriod() error {
 	if want == time.Duration(t.refreshPeriod.Load()) {
 		return nil
 	}
-	t.refreshMu.Lock()
-	defer t.refreshMu.Unlock()
-	if err := writeSysctl(sysctlRefresh, formatSeconds(want)); err != nil {
+	t.refreshPeriodMu.Lock()
+	defer t.refreshPeriodMu.Unlock()
+	if err := writeSysctl(sysctlRefreshPeriod, formatSeconds(want)); err != nil {
 		return fmt.Errorf("set sysctl: %w", err)
 	}
 	t.refreshPeriod.Store(int64(want))

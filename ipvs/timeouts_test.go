@@ -46,7 +46,7 @@ func TestChangedTimeoutChangesRefreshPeriod(t *testing.T) {
 	if err := tap.tuneRefreshPeriod(); err != nil {
 		t.Fatal(err)
 	}
-	if now, err := readSysctl(sysctlRefresh); err != nil || now != "30" {
-		t.Errorf("%s is %s, %v; want 30", sysctlRefresh, now, err)
+	if now, err := readSysctl(sysctlRefreshPeriod); err != nil || now != "30" {
+		t.Errorf("%s is %s, %v; want 30", sysctlRefreshPeriod, now, err)
 	}
 }

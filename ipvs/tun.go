@@ -19,9 +19,9 @@ const (
 	// tunMTU fits a message of MaxRecords records, the most that the master counts
 	// correctly.
 	tunMTU = 9300
-	// tunQueue is the interface's queue length, in datagrams. Overflows are counted
+	// tunQueueLen is the interface's queue length, in datagrams. Overflows are counted
 	// as tx_dropped.
-	tunQueue = 10000
+	tunQueueLen = 10000
 )
 
 // tunAddr is the address that the master thread sends from. It is link-local,
@@ -110,8 +110,8 @@ func setupTUN(name string) error {
 	if err := netlink.LinkSetMTU(link, tunMTU); err != nil {
 		return fmt.Errorf("interface %q: set MTU %d: %w", name, tunMTU, err)
 	}
-	if err := netlink.LinkSetTxQLen(link, tunQueue); err != nil {
-		return fmt.Errorf("interface %q: set queue %d: %w", name, tunQueue, err)
+	if err := netlink.LinkSetTxQLen(link, tunQueueLen); err != nil {
+		return fmt.Errorf("interface %q: set queue %d: %w", name, tunQueueLen, err)
 	}
 	addr := &netlink.Addr{IPNet: &net.IPNet{IP: tunAddr.AsSlice(), Mask: net.CIDRMask(32, 32)}}
 	if err := netlink.AddrReplace(link, addr); err != nil {

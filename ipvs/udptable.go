@@ -12,11 +12,11 @@ import (
 	"strings"
 )
 
-// procUDP lists this network namespace's UDP sockets, the kernel's own too.
-const procUDP = "/proc/thread-self/net/udp"
+// procUDPSocketsPath lists this network namespace's UDP sockets, the kernel's own too.
+const procUDPSocketsPath = "/proc/thread-self/net/udp"
 
-// anyPeer is the remote address of a socket that is not connected.
-const anyPeer = "00000000:0000"
+// unconnectedRemoteAddr is the remote address of a socket that is not connected.
+const unconnectedRemoteAddr = "00000000:0000"
 
 // A udpSocket is a line of /proc/net/udp (net/ipv4/udp.c, udp4_format_sock).
 type udpSocket struct {
@@ -33,14 +33,14 @@ type udpSocket struct {
 // findBackupSocket finds the socket of the backup thread. Like our arrivalSocket it is bound
 // to the group and port, but it is not connected.
 func findBackupSocket(local netip.AddrPort) (udpSocket, error) {
-	f, err := os.Open(procUDP)
+	f, err := os.Open(procUDPSocketsPath)
 	if err != nil {
 		return udpSocket{}, fmt.Errorf("look at the backup thread's socket: %w", err)
 	}
 	defer f.Close()
 	s, err := findUnconnectedSocket(f, local)
 	if err != nil {
-		return udpSocket{}, fmt.Errorf("look at the backup thread's socket: %s: %w", procUDP, err)
+		return udpSocket{}, fmt.Errorf("look at the backup thread's socket: %s: %w", procUDPSocketsPath, err)
 	}
 	return s, nil
 }
@@ -89,5 +89,5 @@ func parseUDPLine(f []string) (udpSocket, error) {
 	if err != nil {
 		return udpSocket{}, fmt.Errorf("inode %q: %w", f[9], err)
 	}
-	return udpSocket{netip.AddrPortFrom(netip.AddrFrom4(a), uint16(p)), f[2] == anyPeer, queue, inode, drops}, nil
+	return udpSocket{netip.AddrPortFrom(netip.AddrFrom4(a), uint16(p)), f[2] == unconnectedRemoteAddr, queue, inode, drops}, nil
 }

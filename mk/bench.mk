@@ -50,8 +50,8 @@ bench-observer: deps build ## what syncd's BPF programs add to a packet, and the
 .PHONY: bench-bulk
 bench-bulk: deps build ## how fast a kernel takes BULK=300000 connections, its table of 2^12 and of 2^20 buckets, in guests (KERNEL=6.1|7)
 	bin/lab fetch --kernel $(KERNEL)
-	$(MEASURE) --append ip_vs.conn_tab_bits=12 --env IPVS_BULK=$(BULK) --' -run '^TestBulk$$' ./ipvs
-	$(MEASURE) --append ip_vs.conn_tab_bits=20 --env IPVS_BULK=$(BULK) --' -run '^TestBulk$$' ./ipvs
+	$(MEASURE) --append ip_vs.conn_tab_bits=12 --env IPVS_BULK=$(BULK) --' -run '^TestBulkInjectionLosesNoEntry$$' ./ipvs
+	$(MEASURE) --append ip_vs.conn_tab_bits=20 --env IPVS_BULK=$(BULK) --' -run '^TestBulkInjectionLosesNoEntry$$' ./ipvs
 
 .PHONY: bench-checkd
 bench-checkd: deps build fetch-$(KERNEL) ## 37,298 servers into IPVS, and a failure into three tables; beside keepalived and ldirectord

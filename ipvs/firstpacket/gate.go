@@ -14,14 +14,16 @@ import (
 )
 
 const (
-	// queueNumber is our nfnetlink_queue number. saru's are below 22272.
+	// queueNumber is the nfnetlink_queue in which the packets are held. It cannot collide with
+	// the queues of the daemon saru, which are below 22272.
 	queueNumber = 23081
 	// MaxHeld is how many packets may be held. Further packets pass.
 	MaxHeld = 4096
-	// copyLen is how many bytes of each packet are read, which is enough for the headers.
-	copyLen = 128
+	// copiedBytesPerPacket is how many bytes of each packet are read, which is enough for the
+	// headers.
+	copiedBytesPerPacket = 128
 
-	socketBuffer = 8 << 20
+	socketBufferSize = 8 << 20
 )
 
 // A Packet is a held packet.
@@ -33,35 +35,36 @@ type Packet struct {
 	Target netip.AddrPort
 }
 
-// A Gate holds packets. It is a task.
+// A Gate holds the first packet of each new TCP connection in a netfilter queue, until the
+// caller accepts it.
 type Gate struct {
 	onPacket func(Packet)
-	reader   *reader
+	reader   *queueReader
 
-	mu        sync.Mutex
-	installed nl.NftChain
-	targets   map[netip.AddrPort]struct{}
+	mu             sync.Mutex
+	installedChain nl.NftChain
+	targets        map[netip.AddrPort]struct{}
 }
 
 // Open creates the table and binds the queue. Run calls arrived with each packet, on
 // one goroutine. The caller must accept every packet in the end.
 func Open(arrived func(Packet)) (*Gate, error) {
 	g := &Gate{onPacket: arrived, targets: map[netip.AddrPort]struct{}{}}
-	// The table comes first, because one that a crash left still has its targets, and
-	// no packet may arrive while the queue is being bound.
-	err := g.install()
+	// Replace the nftables table first. One that a crash left would still queue packets, and
+	// none may arrive while the queue is being bound.
+	err := g.reinstallTable()
 	if err != nil {
 		return nil, err
 	}
-	if g.reader, err = openReader(); err != nil {
+	if g.reader, err = openQueueReader(); err != nil {
 		return nil, errors.Join(err, removeTable())
 	}
 	return g, nil
 }
 
-func (g *Gate) install() (err error) {
+func (g *Gate) reinstallTable() (err error) {
 	if err = installTable(queueNumber); err == nil {
-		g.installed, err = nl.ReadNftChain(table(), chainName)
+		g.installedChain, err = nl.ReadNftChain(nftTable(), chainName)
 	}
 	return err
 }
@@ -72,7 +75,7 @@ func (g *Gate) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case err := <-g.reader.failed:
+		case err := <-g.reader.readErrors:
 			return fmt.Errorf("defer: read the queue: %w", err)
 		case p := <-g.reader.packets:
 			g.onPacket(p)
@@ -86,7 +89,7 @@ func (g *Gate) Accept(id uint32) error { return g.reader.accept(id) }
 // Dropped counts packets that the kernel dropped while they were held. It empties all
 // queues of a network namespace when any netfilter hook is removed, as by a firewall's
 // reload (net/netfilter/nfnetlink_queue.c, nfqnl_nf_hook_drop).
-func (g *Gate) Dropped() uint64 { return g.reader.dropped.Load() }
+func (g *Gate) Dropped() uint64 { return g.reader.droppedPackets.Load() }
 
 // SetTargets sets the destinations whose packets are held.
 func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
@@ -118,11 +121,11 @@ func (g *Gate) SetTargets(targets map[netip.AddrPort]struct{}) error {
 func (g *Gate) Restore() (bool, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	n, err := countTargets(g.installed)
+	n, err := countTargets(g.installedChain)
 	if err != nil || n == len(g.targets) {
 		return false, err
 	}
-	if err := g.install(); err != nil {
+	if err := g.reinstallTable(); err != nil {
 		return false, err
 	}
 	return true, updateTargets(slices.Collect(maps.Keys(g.targets)), nil)
@@ -134,8 +137,9 @@ func Clean() error { return removeTable() }
 // Close removes the table and releases the queue. Run must have returned.
 func (g *Gate) Close() error { return errors.Join(removeTable(), g.reader.close()) }
 
-// Table returns the Gate's nftables table as desired state. The queue needs no keeper:
-// it belongs to the Gate's socket, and no other program can unbind it.
+// Table returns the Gate's nftables table as desired state, so that a reconciler can repair
+// it. The queue needs no repair: it belongs to the Gate's socket, and no other program can
+// unbind it.
 func (g *Gate) Table() desired.Object { return tableResource{g} }
 
 type tableResource struct{ gate *Gate }
@@ -147,7 +151,7 @@ func (k tableResource) Wanted() desired.State { return desired.State{k.String():
 func (k tableResource) Found() (desired.State, error) {
 	k.gate.mu.Lock()
 	defer k.gate.mu.Unlock()
-	switch n, err := countTargets(k.gate.installed); {
+	switch n, err := countTargets(k.gate.installedChain); {
 	case err != nil || n < 0:
 		return nil, err
 	case n != len(k.gate.targets):

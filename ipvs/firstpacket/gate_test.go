@@ -119,7 +119,7 @@ func TestHeldPacketsCanBeAcceptedAfterRun(t *testing.T) {
 	r.wantForwarded("after the verdicts", len(lengths))
 }
 
-func TestPacketsPassAFullQueue(t *testing.T) {
+func TestPacketsAreNotHeldWhenQueueIsFull(t *testing.T) {
 	r := newRouter(t)
 	g := r.open(func(Packet) {})
 	defer r.inNamespace(g.Close)

@@ -19,38 +19,38 @@ const (
 	stopReading = 1
 )
 
-// A reader receives the queue's packets through go-nfqueue.
+// A queueReader receives the queue's packets through go-nfqueue.
 //
 // The library unbinds the queue when its context ends, and the kernel then drops all
 // held packets. So that context lasts until close, and the caller can still accept its
 // packets after Gate.Run has returned.
-type reader struct {
+type queueReader struct {
 	conn    *nfqueue.Nfqueue
 	cancel  context.CancelFunc
 	closing <-chan struct{}
 
 	packets chan Packet
-	// failed receives the error that ended the reading.
-	failed chan error
-	// dropped counts the verdicts for packets that the kernel had already dropped.
-	dropped atomic.Uint64
+	// readErrors receives the error that ended the reading.
+	readErrors chan error
+	// droppedPackets counts the verdicts for packets that the kernel had already dropped.
+	droppedPackets atomic.Uint64
 }
 
-// openReader binds the queue in the calling thread's network namespace. No packet may
+// openQueueReader binds the queue in the calling thread's network namespace. No packet may
 // be queued meanwhile: the library configures the queue in several requests, and would
 // take a packet for the answer to one of them.
-func openReader() (*reader, error) {
+func openQueueReader() (*queueReader, error) {
 	conn, err := nfqueue.Open(&nfqueue.Config{
 		NfQueue: queueNumber, MaxQueueLen: MaxHeld, Flags: nfqueue.NfQaCfgFlagFailOpen,
-		Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copyLen,
+		Copymode: nfqueue.NfQnlCopyPacket, MaxPacketLen: copiedBytesPerPacket,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("defer: open a netlink socket: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &reader{conn: conn, cancel: cancel, closing: ctx.Done(), packets: make(chan Packet), failed: make(chan error, 1)}
+	r := &queueReader{conn: conn, cancel: cancel, closing: ctx.Done(), packets: make(chan Packet), readErrors: make(chan error, 1)}
 	// Packets that overflow the socket pass (fail-open), so ENOBUFS would report no loss.
-	if err := errors.Join(conn.Con.SetReadBuffer(socketBuffer), conn.SetOption(netlink.NoENOBUFS, true)); err != nil {
+	if err := errors.Join(conn.Con.SetReadBuffer(socketBufferSize), conn.SetOption(netlink.NoENOBUFS, true)); err != nil {
 		return nil, errors.Join(fmt.Errorf("defer: %w", err), r.close())
 	}
 	if err := conn.RegisterWithErrorFunc(ctx, r.handlePacket, r.handleError); err != nil {
@@ -60,8 +60,8 @@ func openReader() (*reader, error) {
 	return r, nil
 }
 
-// handlePacket passes a TCP segment on, and accepts any other packet at once.
-func (r *reader) handlePacket(a nfqueue.Attribute) int {
+// handlePacket sends a queued TCP segment to r.packets, and accepts any other packet at once.
+func (r *queueReader) handlePacket(a nfqueue.Attribute) int {
 	if a.PacketID == nil {
 		return keepReading
 	}
@@ -82,20 +82,20 @@ func (r *reader) handlePacket(a nfqueue.Attribute) int {
 
 // handleError gets both the socket's errors and the kernel's refusals of verdicts.
 // Package netlink reports only a refusal as a bare errno.
-func (r *reader) handleError(err error) int {
+func (r *queueReader) handleError(err error) int {
 	if op, ok := errors.AsType[*netlink.OpError](err); ok {
 		if errno, refused := op.Err.(unix.Errno); refused {
 			if errno == unix.ENOENT {
-				r.dropped.Add(1)
+				r.droppedPackets.Add(1)
 			}
 			return keepReading
 		}
 	}
-	r.failed <- err
+	r.readErrors <- err
 	return stopReading
 }
 
-func (r *reader) accept(id uint32) error {
+func (r *queueReader) accept(id uint32) error {
 	if err := r.conn.SetVerdict(id, nfqueue.NfAccept); err != nil {
 		return fmt.Errorf("defer: verdict: %w", err)
 	}
@@ -104,7 +104,7 @@ func (r *reader) accept(id uint32) error {
 
 // close releases the queue. The library's Close waits for a goroutine that ends only
 // with the context.
-func (r *reader) close() error {
+func (r *queueReader) close() error {
 	r.cancel()
 	return r.conn.Close()
 }

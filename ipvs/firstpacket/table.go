@@ -25,13 +25,14 @@ const chainPriority = 200
 
 // These are registers of nf_tables. Those below 8 have 16 bytes, the others 4.
 const (
-	regAddr = 1
-	// regPort4 and regPort6 directly follow an IPv4 or IPv6 address in regAddr.
-	regPort4 = 9
-	regPort6 = 12
+	addrRegister = 1
+	// portRegisterIPv4 and portRegisterIPv6 directly follow an IPv4 or IPv6 address in
+	// addrRegister.
+	portRegisterIPv4 = 9
+	portRegisterIPv6 = 12
 )
 
-func table() *nftables.Table {
+func nftTable() *nftables.Table {
 	return &nftables.Table{Name: tableName, Family: nftables.TableFamilyINet}
 }
 
@@ -52,9 +53,9 @@ func installTable(queue uint16) error {
 	if err != nil {
 		return fmt.Errorf("defer: %w", err)
 	}
-	t := c.AddTable(table())
+	t := c.AddTable(nftTable())
 	c.DelTable(t)
-	t = c.AddTable(table())
+	t = c.AddTable(nftTable())
 	prio := nftables.ChainPriority(chainPriority)
 	chain := c.AddChain(&nftables.Chain{
 		Name: chainName, Table: t, Type: nftables.ChainTypeFilter,
@@ -74,30 +75,30 @@ func installTable(queue uint16) error {
 }
 
 func queueRule(s *nftables.Set, ipv6 bool, queue uint16) []expr.Any {
-	family, offset, size, port := byte(unix.NFPROTO_IPV4), uint32(16), uint32(4), uint32(regPort4)
+	family, offset, size, port := byte(unix.NFPROTO_IPV4), uint32(16), uint32(4), uint32(portRegisterIPv4)
 	if ipv6 {
-		family, offset, size, port = unix.NFPROTO_IPV6, 24, 16, regPort6
+		family, offset, size, port = unix.NFPROTO_IPV6, 24, 16, portRegisterIPv6
 	}
 	const finSynRstAck, syn = 0x17, 0x02
 	return []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: regAddr},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regAddr, Data: []byte{family}},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regAddr},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regAddr, Data: []byte{unix.IPPROTO_TCP}},
-		&expr.Payload{DestRegister: regAddr, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1},
-		&expr.Bitwise{SourceRegister: regAddr, DestRegister: regAddr, Len: 1, Mask: []byte{finSynRstAck}, Xor: []byte{0}},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: regAddr, Data: []byte{syn}},
-		&expr.Fib{Register: regAddr, FlagSADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Op: expr.CmpOpNeq, Register: regAddr, Data: binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)},
-		&expr.Payload{DestRegister: regAddr, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
+		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: addrRegister},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: addrRegister, Data: []byte{family}},
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: addrRegister},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: addrRegister, Data: []byte{unix.IPPROTO_TCP}},
+		&expr.Payload{DestRegister: addrRegister, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1},
+		&expr.Bitwise{SourceRegister: addrRegister, DestRegister: addrRegister, Len: 1, Mask: []byte{finSynRstAck}, Xor: []byte{0}},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: addrRegister, Data: []byte{syn}},
+		&expr.Fib{Register: addrRegister, FlagSADDR: true, ResultADDRTYPE: true},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: addrRegister, Data: binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)},
+		&expr.Payload{DestRegister: addrRegister, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
 		&expr.Payload{DestRegister: port, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		&expr.Lookup{SourceRegister: regAddr, SetName: s.Name, SetID: s.ID},
+		&expr.Lookup{SourceRegister: addrRegister, SetName: s.Name, SetID: s.ID},
 		&expr.Queue{Num: queue, Total: 1, Flag: expr.QueueFlagBypass},
 	}
 }
 
-// setElement encodes a target as a set element.
-func setElement(target netip.AddrPort) nftables.SetElement {
+// targetSetElement encodes a target as a set element.
+func targetSetElement(target netip.AddrPort) nftables.SetElement {
 	key := target.Addr().AsSlice()
 	key = binary.BigEndian.AppendUint16(key, target.Port())
 	return nftables.SetElement{Key: append(key, 0, 0)}
@@ -110,11 +111,11 @@ func updateTargets(add, remove []netip.AddrPort) error {
 		return fmt.Errorf("defer: %w", err)
 	}
 	for _, ipv6 := range []bool{false, true} {
-		s := targetSet(table(), ipv6)
+		s := targetSet(nftTable(), ipv6)
 		elements := func(of []netip.AddrPort) (out []nftables.SetElement) {
 			for _, t := range of {
 				if t.Addr().Is6() == ipv6 {
-					out = append(out, setElement(t))
+					out = append(out, targetSetElement(t))
 				}
 			}
 			return out
@@ -142,14 +143,14 @@ func countTargets(installed nl.NftChain) (targets int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("defer: %w", err)
 	}
-	now, err := nl.ReadNftChain(table(), chainName)
+	now, err := nl.ReadNftChain(nftTable(), chainName)
 	if err == nil && !now.IsUnchangedSince(installed) {
 		return -1, nil
 	}
 	for _, ipv6 := range []bool{false, true} {
 		var e []nftables.SetElement
 		if err == nil {
-			e, err = c.GetSetElements(targetSet(table(), ipv6))
+			e, err = c.GetSetElements(targetSet(nftTable(), ipv6))
 		}
 		targets += len(e)
 	}
@@ -168,7 +169,7 @@ func removeTable() error {
 	if err != nil {
 		return fmt.Errorf("defer: %w", err)
 	}
-	c.DelTable(table())
+	c.DelTable(nftTable())
 	if err := c.Flush(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("defer: table %s: %w", tableName, err)
 	}

@@ -23,7 +23,7 @@ func unhex(t testing.TB, s string) []byte {
 }
 
 func TestTargetIsEncodedAsASetElement(t *testing.T) {
-	if k := setElement(netip.MustParseAddrPort("10.9.0.100:80")).Key; !bytes.Equal(k, unhex(t, "0a090064 0050 0000")) {
+	if k := targetSetElement(netip.MustParseAddrPort("10.9.0.100:80")).Key; !bytes.Equal(k, unhex(t, "0a090064 0050 0000")) {
 		t.Errorf("element %x", k)
 	}
 }
@@ -50,14 +50,14 @@ func TestTableIsInstalledRestoredAndRemoved(t *testing.T) {
 		}
 		for name, harm := range map[string]func(*nftables.Conn){
 			"the whole ruleset":    func(c *nftables.Conn) { c.FlushRuleset() },
-			"the rules":            func(c *nftables.Conn) { c.FlushTable(table()) },
-			"the targets of a set": func(c *nftables.Conn) { c.FlushSet(targetSet(table(), false)) },
+			"the rules":            func(c *nftables.Conn) { c.FlushTable(nftTable()) },
+			"the targets of a set": func(c *nftables.Conn) { c.FlushSet(targetSet(nftTable(), false)) },
 		} {
 			flush(t, harm)
 			if again, err := g.Restore(); !again || err != nil {
 				t.Errorf("%s flushed: made again %v, %v", name, again, err)
 			}
-			if n, err := countTargets(g.installed); n != 1 || err != nil {
+			if n, err := countTargets(g.installedChain); n != 1 || err != nil {
 				t.Errorf("%s flushed: %d targets, %v; want 1", name, n, err)
 			}
 		}

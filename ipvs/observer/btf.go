@@ -11,7 +11,8 @@ import (
 	"github.com/cilium/ebpf/btf"
 )
 
-// maxConnSize is MAX_CONN_SIZE of record.h.
+// maxConnSize is the largest struct ip_vs_conn that the BPF programs can copy, in bytes
+// (MAX_CONN_SIZE in record.h).
 const maxConnSize = 352
 
 // kernelTypes holds the BTF of the kernel and of ip_vs. They are the same if IPVS is built in.
@@ -47,7 +48,7 @@ func (k kernelTypes) checkHelpers(spec *ebpf.CollectionSpec) error {
 	for _, p := range spec.Programs {
 		for _, ins := range p.Instructions {
 			if ins.IsBuiltinCall() && !known[ins.Constant] {
-				return unavailable("the kernel is too old, and lacks BPF helpers that the programs call; use Linux 6.1 or newer")
+				return unavailableErrorf("the kernel is too old, and lacks BPF helpers that the programs call; use Linux 6.1 or newer")
 			}
 		}
 	}
@@ -62,7 +63,7 @@ func (k kernelTypes) checkFunctions(spec *ebpf.CollectionSpec) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(spec.Programs)) {
 		if p := spec.Programs[name]; p.Type == ebpf.Tracing && k.ipvs.TypeByName(p.AttachTo, &function) != nil {
-			return unavailable("ip_vs has no function %s; use a kernel whose IPVS has TCP, UDP, SCTP and AH or ESP, or %s",
+			return unavailableErrorf("ip_vs has no function %s; use a kernel whose IPVS has TCP, UDP, SCTP and AH or ESP, or %s",
 				p.AttachTo, upgradeRemedy)
 		}
 	}
@@ -70,11 +71,14 @@ func (k kernelTypes) checkFunctions(spec *ebpf.CollectionSpec) error {
 }
 
 var (
-	// ownTypes are the named structs of the programs that do not describe the kernel's.
-	ownTypes = []string{"record", "engine", "before", "walk"}
-	// copiedTypes are copied whole, so their layout must be the kernel's.
-	copiedTypes = []string{"nf_inet_addr", "ip_vs_seq"}
-	// lowByteFields are read as one byte. Their values fit, and the object is little-endian.
+	// nonKernelStructs are the BPF programs' own structs, which are not compared with the
+	// kernel's.
+	nonKernelStructs = []string{"record", "engine", "before", "walk"}
+	// structsCopiedWhole are kernel structs that the programs copy as a whole, so their layout
+	// must be the kernel's.
+	structsCopiedWhole = []string{"nf_inet_addr", "ip_vs_seq"}
+	// lowByteFields are kernel fields of two bytes of which the programs read only the first.
+	// That is enough: their values fit in a byte, and the programs are little-endian.
 	lowByteFields = []string{"ip_vs_conn.af", "ip_vs_conn.daf"}
 )
 
@@ -90,15 +94,15 @@ func (k kernelTypes) checkFields(programs *btf.Spec) error {
 			return err
 		}
 		name, variant, _ := strings.Cut(ours.TypeName(), "___")
-		if name == "" || membersOf(ours) == nil || slices.Contains(ownTypes, name) || variant != "" && variant != table {
+		if name == "" || membersOf(ours) == nil || slices.Contains(nonKernelStructs, name) || variant != "" && variant != table {
 			continue
 		}
 		if err := compareStructs(name, ours, k.findStruct(name)); err != nil {
-			return unavailable("%w; %s", err, upgradeRemedy)
+			return unavailableErrorf("%w; %s", err, upgradeRemedy)
 		}
 	}
 	if size := sizeOf(k.findStruct("ip_vs_conn")); size > maxConnSize {
-		return unavailable("struct ip_vs_conn has %d bytes, and only %d fit; %s", size, maxConnSize, upgradeRemedy)
+		return unavailableErrorf("struct ip_vs_conn has %d bytes, and only %d fit; %s", size, maxConnSize, upgradeRemedy)
 	}
 	return nil
 }
@@ -108,9 +112,9 @@ func compareStructs(path string, ours, theirs btf.Type) error {
 	if membersOf(theirs) == nil {
 		return fmt.Errorf("the kernel has no struct %s", path)
 	}
-	copied := slices.Contains(copiedTypes, ours.TypeName())
+	copied := slices.Contains(structsCopiedWhole, ours.TypeName())
 	if copied && sizeOf(ours) != sizeOf(theirs) {
-		return sizeError(path, ours, theirs)
+		return sizeMismatchError(path, ours, theirs)
 	}
 	for _, want := range membersOf(ours) {
 		field := path + "." + want.Name
@@ -137,10 +141,10 @@ func compareFields(path string, ours, theirs btf.Type) error {
 	case sizeOf(ours) == sizeOf(theirs), slices.Contains(lowByteFields, path) && sizeOf(theirs) == 2:
 		return nil
 	}
-	return sizeError(path, ours, theirs)
+	return sizeMismatchError(path, ours, theirs)
 }
 
-func sizeError(path string, ours, theirs btf.Type) error {
+func sizeMismatchError(path string, ours, theirs btf.Type) error {
 	return fmt.Errorf("%s has %d bytes instead of %d", path, sizeOf(theirs), sizeOf(ours))
 }
 

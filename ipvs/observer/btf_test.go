@@ -66,7 +66,7 @@ func kernelLike(t *testing.T, table string, alter func(structsByName)) kernelTyp
 	return kernelTypes{spec, spec}
 }
 
-func TestFieldsAreComparedWithTheKernel(t *testing.T) {
+func TestStructFieldsAreComparedWithKernelBTF(t *testing.T) {
 	resize := func(path string, size uint32) func(structsByName) {
 		return func(s structsByName) { s.member(path).Type = &btf.Int{Name: "other", Size: size} }
 	}
@@ -111,7 +111,7 @@ func TestFieldsAreComparedWithTheKernel(t *testing.T) {
 }
 
 // Linux 5.15 describes ip_vs in its BTF, but its last helper is bpf_task_pt_regs.
-func TestKernelWithoutAHelperIsTooOld(t *testing.T) {
+func TestKernelLackingBPFHelperIsReportedAsTooOld(t *testing.T) {
 	helpersUpTo := func(last asm.BuiltinFunc) kernelTypes {
 		ids := &btf.Enum{Name: "bpf_func_id", Size: 4}
 		for id := range uint64(last) + 1 {
@@ -132,7 +132,7 @@ func TestAttachErrorExplainsMissingTrampolines(t *testing.T) {
 }
 
 // Open works, or reports that the kernel is too old.
-func TestObserverOpensOrNamesTheRemedy(t *testing.T) {
+func TestOpenSucceedsOrErrorNamesTheRemedy(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
 	must(t, exec.Command("modprobe", "ip_vs").Run())

@@ -15,21 +15,21 @@ const (
 	// resizeTimeout is how long it waits for that.
 	resizePollInterval = 5 * time.Millisecond
 	resizeTimeout      = time.Minute
-	// maxRestarts is how many new tables one Dump accepts. A table that doubles from
-	// the smallest size to the largest makes 19.
-	maxRestarts = 32
+	// maxDumpRestarts is how often one Dump starts again because the kernel resized the table.
+	// Growth from the smallest size to the largest takes 19 doublings.
+	maxDumpRestarts = 32
 )
 
-// locateTable lets the programs find the kernel's table.
-func (o *Observer) locateTable() error {
+// locateConnTable lets the programs find the kernel's table.
+func (o *Observer) locateConnTable() error {
 	result, err := o.bpf.Programs["locate"].Run(&ebpf.RunOptions{})
 	switch errno := unix.Errno(result); {
 	case err != nil:
-		return unavailable("cannot find the connection table: %w; %s", err, upgradeRemedy)
+		return unavailableErrorf("cannot find the connection table: %w; %s", err, upgradeRemedy)
 	case errno == unix.EPERM:
-		return unavailable("finding the connection table needs CAP_SYSLOG: %w; grant it, and set kernel.kptr_restrict below 2", errno)
+		return unavailableErrorf("finding the connection table needs CAP_SYSLOG: %w; grant it, and set kernel.kptr_restrict below 2", errno)
 	case errno != 0:
-		return unavailable("the kernel has no symbol ip_vs_conn_tab; use a kernel built with CONFIG_KALLSYMS_ALL")
+		return unavailableErrorf("the kernel has no symbol ip_vs_conn_tab; use a kernel built with CONFIG_KALLSYMS_ALL")
 	}
 	return nil
 }
@@ -43,7 +43,7 @@ func (o *Observer) locateTable() error {
 // resizes the table, Dump waits for the new one and lists it from its start. That repeats
 // entries, and misses none.
 func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) error {
-	dec := decoder{hz: o.hz}
+	dec := decoder{kernelHZ: o.kernelHZ}
 	var s dumpChunk
 	for s.result != listDone {
 		if pace != nil {
@@ -54,7 +54,7 @@ func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) erro
 		if err := o.listNextChunk(&s); err != nil {
 			return fmt.Errorf("list IPVS connections: %w", err)
 		}
-		if s.result == listResizing {
+		if s.result == listTableResizing {
 			time.Sleep(resizePollInterval)
 		}
 		for rest := s.records; len(rest) > 0; {
@@ -75,26 +75,27 @@ func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) erro
 type listResult uint32
 
 const (
-	listMore listResult = iota
+	listHasMore listResult = iota
 	listDone
-	// listResizing means that nothing was listed, because entries are moving to a new table.
-	listResizing
+	// listTableResizing means that nothing was listed, because entries are moving to a new table.
+	listTableResizing
 )
 
-// A cursor is a place in one generation of the table: a bucket, and the nodes passed in
-// its chain.
-type cursor struct{ Generation, Bucket, Passed uint32 }
+// A tableCursor is the place in the kernel's table at which the BPF program "list" goes on. It
+// has the table's generation, which changes with a resize, a bucket, and the number of entries
+// already passed in that bucket's chain.
+type tableCursor struct{ Generation, Bucket, EntriesPassed uint32 }
 
 // A dumpChunk holds the records of some buckets, and the progress of its Dump.
 type dumpChunk struct {
-	records []byte
-	next    cursor
-	result  listResult
+	records    []byte
+	nextCursor tableCursor
+	result     listResult
 
-	// restarts counts the tables that were replaced while they were listed.
-	restarts int
-	// polls counts the latest results in a row that were listResizing.
-	polls int
+	// resizeRestarts counts the tables that were replaced while they were listed.
+	resizeRestarts int
+	// resizePolls counts the consecutive attempts that found the table being resized.
+	resizePolls int
 }
 
 // listNextChunk replaces s with the chunk that follows it.
@@ -102,7 +103,7 @@ func (o *Observer) listNextChunk(s *dumpChunk) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	shared := o.bpf.Variables["cursor"]
-	if err := shared.Set(s.next); err != nil {
+	if err := shared.Set(s.nextCursor); err != nil {
 		return err
 	}
 	result, err := o.bpf.Programs["list"].Run(&ebpf.RunOptions{})
@@ -111,8 +112,8 @@ func (o *Observer) listNextChunk(s *dumpChunk) error {
 	}
 	s.records = s.records[:0]
 	o.dumpRing.drain(func(record []byte) { s.records = append(s.records, record...) })
-	o.dumpRing.release()
-	var next cursor
+	o.dumpRing.commitReadPos()
+	var next tableCursor
 	if err := shared.Get(&next); err != nil {
 		return err
 	}
@@ -121,25 +122,25 @@ func (o *Observer) listNextChunk(s *dumpChunk) error {
 
 // advance records the outcome of one run of the BPF program "list". It returns an error if the
 // Dump would never end.
-func (s *dumpChunk) advance(result listResult, next cursor) error {
-	from := s.next
-	s.result, s.next = result, next
-	if result == listResizing {
-		if s.polls++; s.polls > int(resizeTimeout/resizePollInterval) {
+func (s *dumpChunk) advance(result listResult, next tableCursor) error {
+	from := s.nextCursor
+	s.result, s.nextCursor = result, next
+	if result == listTableResizing {
+		if s.resizePolls++; s.resizePolls > int(resizeTimeout/resizePollInterval) {
 			return fmt.Errorf("the kernel has been resizing the table for more than %v", resizeTimeout)
 		}
 		return nil
 	}
-	s.polls = 0
-	if next.Generation != from.Generation && from != (cursor{}) {
-		s.restarts++
+	s.resizePolls = 0
+	if next.Generation != from.Generation && from != (tableCursor{}) {
+		s.resizeRestarts++
 	}
 	switch {
 	case result == listDone:
-	case s.restarts > maxRestarts:
-		return fmt.Errorf("the kernel resized the table %d times meanwhile", s.restarts)
+	case s.resizeRestarts > maxDumpRestarts:
+		return fmt.Errorf("the kernel resized the table %d times meanwhile", s.resizeRestarts)
 	case next == from:
-		return fmt.Errorf("cannot read beyond entry %d of bucket %d", from.Passed, from.Bucket)
+		return fmt.Errorf("cannot read beyond entry %d of bucket %d", from.EntriesPassed, from.Bucket)
 	}
 	return nil
 }

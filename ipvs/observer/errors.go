@@ -14,16 +14,16 @@ import (
 // wraps it names the kernel, the cause and the remedy, in one line.
 var ErrUnavailable = errors.New("BPF cannot observe IPVS")
 
-// ErrStopped is returned while ftrace is switched off. It is the only ErrUnavailable that an
-// open Observer recovers from.
-var ErrStopped = unavailable("the sysctl kernel.ftrace_enabled is 0; set it to 1")
+// ErrStopped is returned while ftrace is switched off, which silences the BPF programs. It
+// wraps ErrUnavailable, and is the only such error that an open Observer recovers from.
+var ErrStopped = unavailableErrorf("the sysctl kernel.ftrace_enabled is 0; set it to 1")
 
-var errNoBTF = unavailable("/sys/kernel/btf does not describe ip_vs; use a kernel built with CONFIG_DEBUG_INFO_BTF_MODULES")
+var errNoBTF = unavailableErrorf("/sys/kernel/btf does not describe ip_vs; use a kernel built with CONFIG_DEBUG_INFO_BTF_MODULES")
 
 // upgradeRemedy is the remedy for a kernel that the programs were not written for.
 const upgradeRemedy = "use a release of syncd that supports this kernel"
 
-func unavailable(format string, args ...any) error {
+func unavailableErrorf(format string, args ...any) error {
 	return fmt.Errorf("%w on Linux %s: %w", ErrUnavailable, rawsys.KernelRelease(), fmt.Errorf(format, args...))
 }
 
@@ -47,14 +47,14 @@ func explainLoadError(err error) error {
 	default:
 		why = "the kernel does not accept the programs; " + upgradeRemedy
 	}
-	return loadError{unavailable("%s", why), err}
+	return loadError{unavailableErrorf("%s", why), err}
 }
 
 // explainAttachError describes why the kernel did not attach a loaded program.
 func explainAttachError(program string, err error) error {
 	if errors.Is(err, ebpf.ErrNotSupported) {
-		return loadError{unavailable("the kernel cannot attach programs to its functions; " +
+		return loadError{unavailableErrorf("the kernel cannot attach programs to its functions; " +
 			"use one built with CONFIG_DYNAMIC_FTRACE_WITH_DIRECT_CALLS, which arm64 has from Linux 6.4 on"), err}
 	}
-	return unavailable("cannot attach program %s: %w; stop other programs that trace or patch ip_vs", program, err)
+	return unavailableErrorf("cannot attach program %s: %w; stop other programs that trace or patch ip_vs", program, err)
 }

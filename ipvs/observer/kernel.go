@@ -15,10 +15,10 @@ import (
 // checkKernel returns the kernel's types, or names what the programs of spec lack here.
 func checkKernel(cache *btf.Cache, spec *ebpf.CollectionSpec) (types kernelTypes, err error) {
 	if _, err := os.Stat("/proc/net/ip_vs"); err != nil {
-		return types, unavailable("ip_vs is not loaded; \"modprobe ip_vs\" loads it")
+		return types, unavailableErrorf("ip_vs is not loaded; \"modprobe ip_vs\" loads it")
 	}
 	if !canOpenBTF() {
-		return types, unavailable("loading the programs needs CAP_SYS_ADMIN and the system call bpf: %w; grant both", unix.EPERM)
+		return types, unavailableErrorf("loading the programs needs CAP_SYS_ADMIN and the system call bpf: %w; grant both", unix.EPERM)
 	}
 	if types.vmlinux, err = cache.Kernel(); err != nil {
 		return types, errNoBTF
@@ -52,7 +52,8 @@ func canReadKernelMemory() bool {
 	return !errors.Is(err, unix.EINVAL)
 }
 
-// canOpenBTF reports whether this thread may open a module's BTF, to name a function in it.
+// canOpenBTF reports whether this thread may open a kernel module's BTF, which is needed to
+// attach a program to one of the module's functions.
 func canOpenBTF() bool {
 	var all btf.HandleIterator
 	all.Next()
@@ -69,8 +70,8 @@ func CheckFtrace() error {
 	return nil
 }
 
-// tickRate returns CONFIG_HZ. The coarse clock's resolution is one jiffy.
-func tickRate() (uint64, error) {
+// kernelHZ returns CONFIG_HZ. The coarse clock's resolution is one jiffy.
+func kernelHZ() (uint64, error) {
 	var tick unix.Timespec
 	if err := unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &tick); err != nil {
 		return 0, err

@@ -17,29 +17,29 @@ import (
 )
 
 const (
-	// batchPause is the reader's pause after it has emptied the ring. A wake-up costs more
+	// readBatchPause is the reader's pause after it has emptied the ring. A wake-up costs more
 	// than an event, so a busy ring is read in batches. A quiet one is read at once.
-	batchPause = time.Millisecond
+	readBatchPause = time.Millisecond
 	// lossCheckInterval is how often the Listener looks for losses.
 	lossCheckInterval = 250 * time.Millisecond
 )
 
 // A Listener receives an Observer's events. An Observer has at most one at a time.
 type Listener struct {
-	observer *Observer
-	ring     *ring
-	links    []link.Link
+	observer         *Observer
+	ring             *ring
+	attachedPrograms []link.Link
 	// reportedLosses is the number of lost events that Run has reported.
 	reportedLosses atomic.Uint64
 }
 
 // Listen attaches the programs. Events are queued for Run from then on.
 func (o *Observer) Listen() (_ *Listener, err error) {
-	if err := o.holdIPVS(); err != nil {
+	if err := o.keepIPVSLoaded(); err != nil {
 		return nil, err
 	}
 	l := &Listener{observer: o}
-	lost, err := o.countLost()
+	lost, err := o.countLostEvents()
 	if err != nil {
 		return nil, err
 	}
@@ -49,9 +49,9 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 	}
 	// Discard the stale events that the last Listener left.
 	l.ring.drain(func([]byte) {})
-	l.ring.release()
-	// The order of names attaches tcp_enter before tcp_leave. Alone, tcp_leave would report
-	// every packet.
+	l.ring.commitReadPos()
+	// In alphabetical order tcp_enter is attached before tcp_leave. That matters, because
+	// without tcp_enter, tcp_leave would report every packet.
 	for _, name := range slices.Sorted(maps.Keys(o.bpf.Programs)) {
 		if o.bpf.Programs[name].Type() != ebpf.Tracing || name == "anchor" {
 			continue
@@ -60,7 +60,7 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
-		l.links = append(l.links, attached)
+		l.attachedPrograms = append(l.attachedPrograms, attached)
 	}
 	return l, nil
 }
@@ -69,7 +69,7 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 // the kernel stops the programs, Run returns ErrStopped. It may be called again.
 func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 	defer context.AfterFunc(ctx, func() { l.ring.file.SetReadDeadline(time.Unix(1, 0)) })()
-	dec := decoder{hz: l.observer.hz}
+	dec := decoder{kernelHZ: l.observer.kernelHZ}
 	deliver := func(raw []byte) {
 		if r, _, err := dec.decode(raw); err != nil {
 			h.Lost(err)
@@ -81,7 +81,7 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 		if err := l.readFor(lossCheckInterval, deliver); err != nil {
 			return fmt.Errorf("read IPVS events: %w", err)
 		}
-		lost, err := l.observer.countLost()
+		lost, err := l.observer.countLostEvents()
 		if l.ring.drain(deliver) && lost > l.reportedLosses.Load() {
 			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.reportedLosses.Load()))
 			l.reportedLosses.Store(lost)
@@ -104,7 +104,7 @@ func (l *Listener) readFor(d time.Duration, deliver func([]byte)) error {
 			return err
 		}
 		l.ring.drain(deliver)
-		time.Sleep(batchPause)
+		time.Sleep(readBatchPause)
 	}
 }
 
@@ -115,14 +115,15 @@ func (l *Listener) Progress() (written, delivered uint64) { return l.ring.progre
 // HasUnreportedLoss reports whether events were lost that Run has not reported yet. Any
 // goroutine may call it.
 func (l *Listener) HasUnreportedLoss() bool {
-	lost, err := l.observer.countLost()
+	lost, err := l.observer.countLostEvents()
 	return err == nil && lost > l.reportedLosses.Load()
 }
 
-// countLost counts the events that found the ring full, and the runs that the kernel skipped. It
-// skips a program that would interrupt itself (kernel/bpf/trampoline.c), as a received
-// packet may do to a local client's.
-func (o *Observer) countLost() (n uint64, err error) {
+// countLostEvents counts the events that found the ring full, and the runs of programs that
+// the kernel skipped. The kernel skips a program that would interrupt itself
+// (kernel/bpf/trampoline.c), as when a packet is received while that of a local client is
+// being handled.
+func (o *Observer) countLostEvents() (n uint64, err error) {
 	if err := o.bpf.Variables["lost"].Get(&n); err != nil {
 		return 0, err
 	}
@@ -139,7 +140,7 @@ func (o *Observer) countLost() (n uint64, err error) {
 // Close detaches the programs. Run must have returned.
 func (l *Listener) Close() error {
 	err := l.ring.close()
-	for _, attached := range slices.Backward(l.links) {
+	for _, attached := range slices.Backward(l.attachedPrograms) {
 		err = errors.Join(err, attached.Close())
 	}
 	return err

@@ -17,21 +17,22 @@ import (
 )
 
 //go:embed observer.bpf.o
-var object []byte
+var bpfObjectFile []byte
 
-// An Observer holds the programs for one network namespace. They keep ip_vs loaded, and
-// cost packets nothing until Listen. Its methods are safe for concurrent use.
+// An Observer holds the BPF programs that watch the IPVS connections of one network namespace.
+// They keep ip_vs loaded, and cost packets nothing until Listen. Its methods are safe for
+// concurrent use.
 type Observer struct {
-	bpf *ebpf.Collection
-	hz  uint64
-	// namespace is a socket that keeps the network namespace alive, because the BPF program
+	bpf      *ebpf.Collection
+	kernelHZ uint64
+	// netnsSocket is a socket that keeps the network namespace alive, because the BPF program
 	// "list" has a pointer to it.
-	namespace *os.File
+	netnsSocket *os.File
 
 	// mu is held while a chunk of the table is listed.
-	mu       sync.Mutex
-	dumpRing *ring
-	anchor   link.Link
+	mu           sync.Mutex
+	dumpRing     *ring
+	moduleAnchor link.Link
 }
 
 // Open loads the programs for the caller's network namespace. It needs ip_vs loaded,
@@ -41,7 +42,7 @@ type Observer struct {
 // Open also works while ftrace is off. The caller must then keep ip_vs loaded until Listen
 // succeeds, as a sync thread does.
 func Open() (*Observer, error) {
-	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
+	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(bpfObjectFile))
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +59,7 @@ func open(spec *ebpf.CollectionSpec) (*Observer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a socket in the network namespace: %w", err)
 	}
-	o := &Observer{namespace: os.NewFile(uintptr(socket), "namespace")}
+	o := &Observer{netnsSocket: os.NewFile(uintptr(socket), "namespace")}
 	if err := o.load(spec, cache, types); err != nil {
 		return nil, errors.Join(err, o.unload())
 	}
@@ -67,7 +68,7 @@ func open(spec *ebpf.CollectionSpec) (*Observer, error) {
 
 // load loads the programs, and prepares Dump.
 func (o *Observer) load(spec *ebpf.CollectionSpec, cache *btf.Cache, types kernelTypes) (err error) {
-	if err := o.configure(spec, types.hasResizableTable()); err != nil {
+	if err := o.setConstants(spec, types.hasResizableTable()); err != nil {
 		return err
 	}
 	// By default the loader would read the types of every module.
@@ -77,8 +78,8 @@ func (o *Observer) load(spec *ebpf.CollectionSpec, cache *btf.Cache, types kerne
 	if o.bpf, err = ebpf.NewCollectionWithOptions(spec, options); err != nil {
 		return explainLoadError(err)
 	}
-	if err = o.holdIPVS(); err == nil || errors.Is(err, ErrStopped) {
-		err = o.locateTable()
+	if err = o.keepIPVSLoaded(); err == nil || errors.Is(err, ErrStopped) {
+		err = o.locateConnTable()
 	}
 	if err == nil {
 		o.dumpRing, err = openRing(o.bpf.Maps["listed"])
@@ -86,12 +87,13 @@ func (o *Observer) load(spec *ebpf.CollectionSpec, cache *btf.Cache, types kerne
 	return err
 }
 
-// holdIPVS keeps ip_vs loaded until Close.
-func (o *Observer) holdIPVS() (err error) {
+// keepIPVSLoaded attaches the BPF program "anchor" to a function of ip_vs, which keeps that
+// module from being unloaded until Close.
+func (o *Observer) keepIPVSLoaded() (err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.anchor == nil {
-		o.anchor, err = o.attach("anchor")
+	if o.moduleAnchor == nil {
+		o.moduleAnchor, err = o.attach("anchor")
 	}
 	return err
 }
@@ -107,14 +109,15 @@ func (o *Observer) attach(program string) (link.Link, error) {
 	return l, nil
 }
 
-// configure sets the constants of record.h.
-func (o *Observer) configure(spec *ebpf.CollectionSpec, resizable bool) error {
+// setConstants sets the constants that record.h declares for the BPF programs: the network
+// namespace, the kind of table, the tick rate and a random key for cookies.
+func (o *Observer) setConstants(spec *ebpf.CollectionSpec, resizable bool) error {
 	// A namespace's cookie is never reused.
-	netns, err := unix.GetsockoptUint64(int(o.namespace.Fd()), unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
+	netns, err := unix.GetsockoptUint64(int(o.netnsSocket.Fd()), unix.SOL_SOCKET, unix.SO_NETNS_COOKIE)
 	if err != nil {
-		return unavailable("cannot identify the network namespace: %w; use Linux 6.1 or newer", err)
+		return unavailableErrorf("cannot identify the network namespace: %w; use Linux 6.1 or newer", err)
 	}
-	if o.hz, err = tickRate(); err != nil {
+	if o.kernelHZ, err = kernelHZ(); err != nil {
 		return fmt.Errorf("the kernel's tick rate: %w", err)
 	}
 	var key [8]byte
@@ -122,7 +125,7 @@ func (o *Observer) configure(spec *ebpf.CollectionSpec, resizable bool) error {
 	return errors.Join(
 		spec.Variables["netns"].Set(netns),
 		spec.Variables["resizable"].Set(resizable),
-		spec.Variables["hz"].Set(o.hz),
+		spec.Variables["hz"].Set(o.kernelHZ),
 		spec.Variables["cookie_key"].Set(binary.NativeEndian.Uint64(key[:])|1),
 	)
 }
@@ -135,11 +138,11 @@ func (o *Observer) Close() error {
 }
 
 func (o *Observer) unload() (err error) {
-	if o.anchor != nil {
-		err = o.anchor.Close()
+	if o.moduleAnchor != nil {
+		err = o.moduleAnchor.Close()
 	}
 	if o.bpf != nil {
 		o.bpf.Close()
 	}
-	return errors.Join(err, o.namespace.Close())
+	return errors.Join(err, o.netnsSocket.Close())
 }

@@ -16,8 +16,10 @@ import (
 	"saru/ipvs/usersync"
 )
 
-// record is struct record of record.h.
-type record struct {
+// A bpfRecord is one connection as the BPF programs write it. Its layout and the names of its
+// fields are those of struct record in record.h. As in IPVS, the prefixes c, v and d stand for
+// the client, the virtual service and the real server (destination).
+type bpfRecord struct {
 	_                                     structs.HostLayout
 	stamp, timeout, remaining             uint64
 	caddr, vaddr, daddr                   [16]byte
@@ -29,40 +31,41 @@ type record struct {
 }
 
 const (
-	recordSize = int(unsafe.Sizeof(record{}))
+	recordSize = int(unsafe.Sizeof(bpfRecord{}))
 
-	// These are sizes of struct engine in record.h.
-	engineNameSize = 17
-	engineSize     = engineNameSize + math.MaxUint8
+	// These are the sizes of a persistence engine's name, and of the name with the engine's
+	// data (struct engine in record.h).
+	persistenceNameSize = 17
+	persistenceInfoSize = persistenceNameSize + math.MaxUint8
 )
 
 // A decoder decodes records without allocating.
 type decoder struct {
-	hz  uint64
-	out usersync.Record
-	seq conntable.SeqPair
-	// lastEngine is the name of the last persistence engine, kept to avoid an allocation.
-	lastEngine string
+	kernelHZ uint64
+	record   usersync.Record
+	seq      conntable.SeqPair
+	// lastPEName is the name of the last persistence engine, kept to avoid an allocation.
+	lastPEName string
 }
 
 // decode returns the first record of b, valid until the next call, and its size in b.
 func (d *decoder) decode(b []byte) (*usersync.Record, int, error) {
-	var in record
+	var in bpfRecord
 	copy((*[recordSize]byte)(unsafe.Pointer(&in))[:], b)
 	size := recordSize
 	if in.peLen > 0 {
-		size += engineSize
+		size += persistenceInfoSize
 	}
 	if len(b) < size {
 		return nil, 0, fmt.Errorf("BPF record of %d bytes, want %d: %w", len(b), size, usersync.ErrMalformed)
 	}
 
-	r := &d.out
+	r := &d.record
 	r.Kind, r.Stamp, r.Cookie = usersync.Kind(in.kind), in.stamp, uint64(in.cookie)
 	r.Protocol, r.Template = in.protocol, in.flags&conntable.FlagTemplate != 0
-	r.Client = endpoint(in.af, &in.caddr, in.cport)
-	r.Virtual = endpoint(in.af, &in.vaddr, in.vport)
-	r.Dest, r.Bound = endpoint(in.daf, &in.daddr, in.dport), in.bound != 0
+	r.Client = decodeAddrPort(in.af, &in.caddr, in.cport)
+	r.Virtual = decodeAddrPort(in.af, &in.vaddr, in.vport)
+	r.Dest, r.Bound = decodeAddrPort(in.daf, &in.daddr, in.dport), in.bound != 0
 	r.State, r.Flags, r.FWMark, r.Packets = in.state, in.flags, in.fwmark, in.packets
 	r.Timeout = max(time.Second, d.jiffiesToDuration(in.timeout).Truncate(time.Second))
 	r.Remaining = d.jiffiesToDuration(in.remaining)
@@ -73,20 +76,20 @@ func (d *decoder) decode(b []byte) (*usersync.Record, int, error) {
 		r.Seq = &d.seq
 	}
 	if engine := b[recordSize:]; in.peLen > 0 {
-		if name, _, _ := bytes.Cut(engine[:engineNameSize], []byte{0}); string(name) != d.lastEngine {
-			d.lastEngine = string(name)
+		if name, _, _ := bytes.Cut(engine[:persistenceNameSize], []byte{0}); string(name) != d.lastPEName {
+			d.lastPEName = string(name)
 		}
-		r.PEName, r.PEData = d.lastEngine, engine[engineNameSize:][:in.peLen]
+		r.PEName, r.PEData = d.lastPEName, engine[persistenceNameSize:][:in.peLen]
 	}
 	return r, size, nil
 }
 
 // jiffiesToDuration converts jiffies to whole milliseconds.
 func (d *decoder) jiffiesToDuration(jiffies uint64) time.Duration {
-	return time.Duration(min(jiffies, math.MaxUint32)*1000/d.hz) * time.Millisecond
+	return time.Duration(min(jiffies, math.MaxUint32)*1000/d.kernelHZ) * time.Millisecond
 }
 
-func endpoint(family uint8, addr *[16]byte, port [2]byte) netip.AddrPort {
+func decodeAddrPort(family uint8, addr *[16]byte, port [2]byte) netip.AddrPort {
 	a := netip.AddrFrom4([4]byte(addr[:]))
 	if family == unix.AF_INET6 {
 		a = netip.AddrFrom16(*addr)

@@ -19,7 +19,7 @@ func TestRecordLayoutMatchesC(t *testing.T) {
 		t.Errorf("a record has %d bytes in C and %d in Go", c.Size, recordSize)
 	}
 	for _, m := range c.Members {
-		f, ok := reflect.TypeFor[record]().FieldByNameFunc(func(name string) bool {
+		f, ok := reflect.TypeFor[bpfRecord]().FieldByNameFunc(func(name string) bool {
 			return strings.EqualFold(name, strings.ReplaceAll(m.Name, "_", ""))
 		})
 		if !ok || uint32(f.Offset) != m.Offset.Bytes() {
@@ -36,10 +36,10 @@ func TestRecordLayoutMatchesC(t *testing.T) {
 }
 
 // fullRecord is a record with every optional part.
-var fullRecord = bytes.Repeat([]byte{0xff}, recordSize+engineSize)
+var fullRecord = bytes.Repeat([]byte{0xff}, recordSize+persistenceInfoSize)
 
 func TestDecodingAllocatesNothing(t *testing.T) {
-	d := decoder{hz: 250}
+	d := decoder{kernelHZ: 250}
 	if n := testing.AllocsPerRun(10, func() { d.decode(fullRecord) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -50,7 +50,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add(fullRecord[:n:n])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, size, err := (&decoder{hz: 100}).decode(b)
+		r, size, err := (&decoder{kernelHZ: 100}).decode(b)
 		if err == nil && (size < recordSize || size > len(b) || r.Timeout <= 0 || r.Remaining < 0) {
 			t.Errorf("%d of %d bytes: %+v", size, len(b), r)
 		}

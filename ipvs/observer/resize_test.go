@@ -200,7 +200,7 @@ func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
 		_ = unix.Nanosleep(new(unix.NsecToTimespec(int64(round+1)*25_000)), nil) // A signal only shortens the pause.
 		var first dumpChunk
 		must(t, s.listNextChunk(&first))
-		if first.result == listResizing {
+		if first.result == listTableResizing {
 			interrupted++
 		}
 		if listed := s.countListings(t, nil); len(listed) != natConns {
@@ -215,12 +215,12 @@ func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
 
 func TestDumpFailsInsteadOfLoopingForever(t *testing.T) {
 	for name, c := range map[string]struct {
-		run  func(i uint32) (listResult, cursor)
+		run  func(i uint32) (listResult, tableCursor)
 		want string
 	}{
-		"an endless resize": {func(uint32) (listResult, cursor) { return listResizing, cursor{} }, "has been resizing"},
-		"endless resizes":   {func(i uint32) (listResult, cursor) { return listMore, cursor{Generation: i, Bucket: 1} }, "33 times"},
-		"no progress":       {func(uint32) (listResult, cursor) { return listMore, cursor{Bucket: 7} }, "of bucket 7"},
+		"an endless resize": {func(uint32) (listResult, tableCursor) { return listTableResizing, tableCursor{} }, "has been resizing"},
+		"endless resizes":   {func(i uint32) (listResult, tableCursor) { return listHasMore, tableCursor{Generation: i, Bucket: 1} }, "33 times"},
+		"no progress":       {func(uint32) (listResult, tableCursor) { return listHasMore, tableCursor{Bucket: 7} }, "of bucket 7"},
 	} {
 		var s dumpChunk
 		var err error

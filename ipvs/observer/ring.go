@@ -15,18 +15,21 @@ import (
 
 // A ring reads a BPF ring buffer in place (kernel/bpf/ringbuf.c), for one goroutine.
 //
-// Package ringbuf of cilium/ebpf waits in a system call. That keeps Go's processor from the
-// goroutines which an event has just woken. A ring waits in Go's network poller.
+// Package ringbuf of cilium/ebpf is not used, because it waits in a blocking system call. The
+// Go scheduler then leaves the goroutines that an event has just woken without a processor.
+// This type waits in Go's network poller.
 type ring struct {
 	file   *os.File
 	poller syscall.RawConn
-	// ready is the method value hasRecord, allocated once.
-	ready func(uintptr) bool
+	// hasRecordFunc is the method value r.hasRecord. It is stored so that waiting does not
+	// allocate.
+	hasRecordFunc func(uintptr) bool
 
 	// mu keeps close from unmapping the memory while progress reads it.
 	mu sync.Mutex
-	// consumer and producer are mappings that each start with a position, in bytes.
-	consumer, producer []byte
+	// consumerPage and producerPages are the ring's memory mappings. They begin with the read
+	// and the write position, in bytes.
+	consumerPage, producerPages []byte
 	// data is mapped twice in a row, so that no record wraps.
 	data    []byte
 	readPos atomic.Uint64
@@ -42,21 +45,22 @@ func openRing(m *ebpf.Map) (*ring, error) {
 	errs[0] = unix.SetNonblock(fd, true)
 	r.file = os.NewFile(uintptr(fd), m.String())
 	r.poller, errs[1] = r.file.SyscallConn()
-	r.consumer, errs[2] = unix.Mmap(fd, 0, page, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	r.producer, errs[3] = unix.Mmap(fd, int64(page), page+2*int(m.MaxEntries()), unix.PROT_READ, unix.MAP_SHARED)
+	r.consumerPage, errs[2] = unix.Mmap(fd, 0, page, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	r.producerPages, errs[3] = unix.Mmap(fd, int64(page), page+2*int(m.MaxEntries()), unix.PROT_READ, unix.MAP_SHARED)
 	if err := errors.Join(errs[:]...); err != nil {
 		// close fails for the parts that are not mapped.
 		_ = r.close()
 		return nil, fmt.Errorf("map ring %v: %w", m, err)
 	}
-	r.data, r.ready = r.producer[page:], r.hasRecord
-	r.readPos.Store(position(r.consumer).Load())
+	r.data, r.hasRecordFunc = r.producerPages[page:], r.hasRecord
+	r.readPos.Store(ringPositionIn(r.consumerPage).Load())
 	return r, nil
 }
 
-func position(page []byte) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&page[0])) }
+func ringPositionIn(page []byte) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&page[0])) }
 
-// recordAt returns a reserved record, or nil while a program writes it. The programs discard none.
+// recordAt returns the record at the position at, or nil while a BPF program is still writing
+// it. The programs never discard a record, so that flag needs no check.
 func (r *ring) recordAt(at uint64) []byte {
 	b := r.data[at&uint64(len(r.data)/2-1):]
 	size := (*atomic.Uint32)(unsafe.Pointer(&b[0])).Load()
@@ -69,16 +73,16 @@ func (r *ring) recordAt(at uint64) []byte {
 // drain passes the present records to fn, which must not keep or change them. It reports
 // false if it stopped at an unfinished one.
 //
-// The last record stays in the ring until release. The kernel signals only the first record
-// of an empty ring, so a busy ring costs no interrupts.
+// The last record counts as unread until commitReadPos. The kernel wakes the reader only for
+// the first record of an empty ring, so a busy ring costs no interrupts.
 func (r *ring) drain(fn func([]byte)) bool {
-	at, end := r.readPos.Load(), position(r.producer).Load()
+	at, end := r.readPos.Load(), ringPositionIn(r.producerPages).Load()
 	for at < end {
 		b := r.recordAt(at)
 		if b == nil {
 			break
 		}
-		position(r.consumer).Store(at)
+		ringPositionIn(r.consumerPage).Store(at)
 		fn(b)
 		at += uint64(unix.BPF_RINGBUF_HDR_SZ+len(b)+7) &^ 7
 	}
@@ -86,16 +90,17 @@ func (r *ring) drain(fn func([]byte)) bool {
 	return at == end
 }
 
-func (r *ring) release() { position(r.consumer).Store(r.readPos.Load()) }
+func (r *ring) commitReadPos() { ringPositionIn(r.consumerPage).Store(r.readPos.Load()) }
 
 // wait blocks until there is a record, or the deadline of r.file passes.
-func (r *ring) wait() error { return r.poller.Read(r.ready) }
+func (r *ring) wait() error { return r.poller.Read(r.hasRecordFunc) }
 
 func (r *ring) hasRecord(uintptr) bool {
-	// Release first, or the signal for the next record could be missed.
-	r.release()
+	// The kernel signals a new record only if the ring looks empty. So publish the read
+	// position first, or that signal could be missed.
+	r.commitReadPos()
 	at := r.readPos.Load()
-	return at < position(r.producer).Load() && r.recordAt(at) != nil
+	return at < ringPositionIn(r.producerPages).Load() && r.recordAt(at) != nil
 }
 
 // progress returns the bytes written and drained so far. Any goroutine may call it.
@@ -105,15 +110,15 @@ func (r *ring) progress() (written, read uint64) {
 	if read = r.readPos.Load(); r.data == nil {
 		return read, read
 	}
-	return position(r.producer).Load(), read
+	return ringPositionIn(r.producerPages).Load(), read
 }
 
 func (r *ring) close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.data != nil {
-		r.release()
+		r.commitReadPos()
 		r.data = nil
 	}
-	return errors.Join(unix.Munmap(r.producer), unix.Munmap(r.consumer), r.file.Close())
+	return errors.Join(unix.Munmap(r.producerPages), unix.Munmap(r.consumerPage), r.file.Close())
 }

@@ -65,7 +65,7 @@ func needGuest(t *testing.T) {
 
 func loadSpec(t testing.TB) *ebpf.CollectionSpec {
 	t.Helper()
-	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(object))
+	spec, err := ebpf.LoadCollectionSpecFromReader(bytes.NewReader(bpfObjectFile))
 	must(t, err)
 	return spec
 }

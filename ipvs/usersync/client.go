@@ -21,58 +21,59 @@ var ErrNotLoaded = errors.New("kernel module ip_vs_user_sync is not loaded")
 // ErrVersion is wrapped by the error for a module of another version.
 var ErrVersion = errors.New("kernel module ip_vs_user_sync has another version of its protocol")
 
-// family describes the module's generic netlink family.
-type family struct {
+// netlinkFamily describes the module's generic netlink family.
+type netlinkFamily struct {
 	id uint16
 	// eventsGroup is the family's multicast group for events.
 	eventsGroup uint32
-	// controllerGroup is the group in which the controller reports removed families.
+	// controllerGroup is the multicast group in which generic netlink's controller reports
+	// that a family, such as the module's, was removed.
 	controllerGroup uint32
 }
 
 // resolveFamily looks the family up by name, which makes the kernel load the module if it is
 // installed.
-func resolveFamily() (family, error) {
+func resolveFamily() (netlinkFamily, error) {
 	conn, err := genetlink.Dial(nil)
 	if err != nil {
-		return family{}, fmt.Errorf("open generic netlink: %w", err)
+		return netlinkFamily{}, fmt.Errorf("open generic netlink: %w", err)
 	}
 	defer conn.Close()
 	ours, err := conn.GetFamily(Family)
 	if errors.Is(err, fs.ErrNotExist) {
-		return family{}, fmt.Errorf("generic netlink family %s: %w; on Linux 6.1 to 6.12, load it with \"modprobe ip_vs_user_sync\"", Family, ErrNotLoaded)
+		return netlinkFamily{}, fmt.Errorf("generic netlink family %s: %w; on Linux 6.1 to 6.12, load it with \"modprobe ip_vs_user_sync\"", Family, ErrNotLoaded)
 	}
 	if err != nil {
-		return family{}, fmt.Errorf("generic netlink family %s: %w", Family, err)
+		return netlinkFamily{}, fmt.Errorf("generic netlink family %s: %w", Family, err)
 	}
 	if ours.Version != Version {
-		return family{}, fmt.Errorf("generic netlink family %s: %w: %d, this program speaks %d; install the module that belongs to this program",
+		return netlinkFamily{}, fmt.Errorf("generic netlink family %s: %w: %d, this program speaks %d; install the module that belongs to this program",
 			Family, ErrVersion, ours.Version, Version)
 	}
-	f := family{id: ours.ID}
+	f := netlinkFamily{id: ours.ID}
 	if f.controllerGroup, err = findControllerGroup(conn); err != nil {
-		return family{}, err
+		return netlinkFamily{}, err
 	}
 	for _, g := range ours.Groups {
-		if g.Name == groupEvents {
+		if g.Name == eventsGroupName {
 			f.eventsGroup = g.ID
 		}
 	}
 	if f.eventsGroup == 0 {
-		return family{}, fmt.Errorf("generic netlink family %s: no group %q: %w", Family, groupEvents, ErrVersion)
+		return netlinkFamily{}, fmt.Errorf("generic netlink family %s: no group %q: %w", Family, eventsGroupName, ErrVersion)
 	}
 	return f, nil
 }
 
 // checkLoaded returns ErrNotLoaded if the family has gone. It asks by the number, which does
 // not make the kernel load the module.
-func (f family) checkLoaded() error {
+func (f netlinkFamily) checkLoaded() error {
 	s, err := openSocket()
 	if err != nil {
 		return err
 	}
 	defer s.close()
-	err = s.send(ctrlID, unix.NLM_F_ACK, ctrlGetFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, f.id))
+	err = s.send(ctrlFamilyID, unix.NLM_F_ACK, ctrlGetFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, f.id))
 	if err == nil {
 		err = s.readReplies(func([]byte) error { return nil })
 	}
@@ -98,17 +99,17 @@ func findControllerGroup(conn *genetlink.Conn) (uint32, error) {
 // safe for concurrent use. Once the module is unloaded every call fails with
 // ErrNotLoaded; dial again after a reload.
 type Client struct {
-	family family
+	family netlinkFamily
 
 	mu sync.Mutex
 	// sock carries all commands but dumps. It is guarded by mu.
 	sock *socket
 
-	// A dump runs at its caller's pace, and may take minutes. It must block neither
-	// commands nor a second dump.
-	dumps [2]*socket
-	// idleDumps holds the sockets of dumps that are not in use.
-	idleDumps chan *socket
+	// dumpSockets are used only for dumps. A dump runs at its caller's pace, and may take
+	// minutes. It must block neither commands nor a second dump.
+	dumpSockets [2]*socket
+	// idleDumpSockets holds the sockets of dumps that are not in use.
+	idleDumpSockets chan *socket
 }
 
 // Dial connects to the module. It fails with ErrNotLoaded if there is none, and with
@@ -122,12 +123,12 @@ func Dial() (*Client, error) {
 	if c.sock, err = openSocket(); err != nil {
 		return nil, err
 	}
-	c.idleDumps = make(chan *socket, len(c.dumps))
-	for i := range c.dumps {
-		if c.dumps[i], err = openSocket(); err != nil {
+	c.idleDumpSockets = make(chan *socket, len(c.dumpSockets))
+	for i := range c.dumpSockets {
+		if c.dumpSockets[i], err = openSocket(); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
-		c.idleDumps <- c.dumps[i]
+		c.idleDumpSockets <- c.dumpSockets[i]
 	}
 	return c, nil
 }
@@ -135,7 +136,7 @@ func Dial() (*Client, error) {
 // Close closes the connection.
 func (c *Client) Close() error {
 	err := c.sock.close()
-	for _, s := range c.dumps {
+	for _, s := range c.dumpSockets {
 		if s != nil {
 			err = errors.Join(err, s.close())
 		}
@@ -189,7 +190,8 @@ func (c *Client) Find(conn *conntable.Connection) (Record, bool, error) {
 		d.rec.PEData = append([]byte(nil), d.rec.PEData...)
 		return err
 	})
-	// Without its persistence engine there is no such template either.
+	// ENOPROTOOPT means that the persistence engine is not loaded, so none of its templates
+	// can exist.
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOPROTOOPT) {
 		return Record{}, false, nil
 	}
@@ -210,19 +212,19 @@ func (f Filter) attrs() []byte {
 	}
 	return appendNested(nil, attrConn, func(b []byte) []byte {
 		if f.Protocol != 0 {
-			b = nl.AppendAttr(b, connProtocol, f.Protocol)
+			b = nl.AppendAttr(b, connAttrProtocol, f.Protocol)
 		}
 		if f.Virtual.Addr().IsValid() {
-			b = nl.AppendAttr(b, connVAddr, f.Virtual.Addr().AsSlice()...)
+			b = nl.AppendAttr(b, connAttrVirtualAddr, f.Virtual.Addr().AsSlice()...)
 		}
 		if f.Virtual.Port() != 0 {
-			b = nl.AppendPort(b, connVPort, f.Virtual.Port())
+			b = nl.AppendPort(b, connAttrVirtualPort, f.Virtual.Port())
 		}
 		if f.Dest.Addr().IsValid() {
-			b = nl.AppendAttr(b, connDAddr, f.Dest.Addr().AsSlice()...)
+			b = nl.AppendAttr(b, connAttrDestAddr, f.Dest.Addr().AsSlice()...)
 		}
 		if f.Dest.Port() != 0 {
-			b = nl.AppendPort(b, connDPort, f.Dest.Port())
+			b = nl.AppendPort(b, connAttrDestPort, f.Dest.Port())
 		}
 		return b
 	})
@@ -233,8 +235,8 @@ func (f Filter) attrs() []byte {
 // at least once. If fn fails, Dump discards the remaining entries and returns that
 // error. Two dumps run at a time; a third waits.
 func (c *Client) Dump(filter Filter, fn func(*Record) error) error {
-	s := <-c.idleDumps
-	defer func() { c.idleDumps <- s }()
+	s := <-c.idleDumpSockets
+	defer func() { c.idleDumpSockets <- s }()
 	if err := s.send(c.family.id, unix.NLM_F_DUMP, cmdGet, filter.attrs()); err != nil {
 		return explainError("dump", err)
 	}
@@ -258,8 +260,8 @@ type Change struct {
 	// Packets is the packet count to set. With nil a new entry gets 0, and an existing one
 	// keeps its count.
 	Packets *uint32
-	// Expect, unless nil, makes the change fail with EBUSY if the entry has another packet
-	// count.
+	// Expect is the packet count that the kernel's entry must have. With another count the
+	// change fails with EBUSY. nil turns the check off.
 	Expect *uint32
 }
 
@@ -290,7 +292,7 @@ func (r Result) Bound() bool { return r >= 0 && r&resultBound != 0 }
 func (c *Client) Create(dst []Result, changes []Change) ([]Result, error) {
 	return sendChanges(c, "create", cmdCreate, dst, changes, func(b []byte, ch *Change) []byte {
 		b = appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch)
-		return appendExpect(b, ch)
+		return appendExpectedPackets(b, ch)
 	})
 }
 
@@ -304,7 +306,7 @@ func (c *Client) Delete(dst []Result, changes []Change) ([]Result, error) {
 		if ch.Dest.IsValid() {
 			b = appendDest(b, ch.Dest)
 		}
-		return appendExpect(b, ch)
+		return appendExpectedPackets(b, ch)
 	})
 }
 
@@ -341,17 +343,17 @@ func appendResults(dst []Result, attrs []byte) ([]Result, int, error) {
 	for len(attrs) > 0 {
 		kind, v, rest, ok := nl.CutAttr(attrs)
 		if !ok {
-			return dst, n, malformed("attribute list", len(attrs))
+			return dst, n, malformedError("attribute list", len(attrs))
 		}
 		attrs = rest
 		if kind != attrResults {
 			continue
 		}
 		if len(v)%4 != 0 {
-			return dst, n, malformed("results", len(v))
+			return dst, n, malformedError("results", len(v))
 		}
 		for ; len(v) > 0; v = v[4:] {
-			dst = append(dst, Result(native.Uint32(v)))
+			dst = append(dst, Result(nativeEndian.Uint32(v)))
 			n++
 		}
 	}
@@ -399,7 +401,7 @@ func (s *Stats) decode(attrs []byte) error {
 	for len(attrs) > 0 {
 		kind, v, rest, ok := nl.CutAttr(attrs)
 		if !ok {
-			return malformed("attribute list", len(attrs))
+			return malformedError("attribute list", len(attrs))
 		}
 		attrs = rest
 		if kind != attrStats {
@@ -408,16 +410,16 @@ func (s *Stats) decode(attrs []byte) error {
 		for len(v) > 0 {
 			kind, value, more, ok := nl.CutAttr(v)
 			if !ok {
-				return malformed("attribute list", len(v))
+				return malformedError("attribute list", len(v))
 			}
 			v = more
 			if kind < 2 || int(kind) >= 2+len(fields) {
 				continue
 			}
 			if len(value) != 8 {
-				return malformed("counter", len(value))
+				return malformedError("counter", len(value))
 			}
-			*fields[kind-2] = native.Uint64(value)
+			*fields[kind-2] = nativeEndian.Uint64(value)
 		}
 	}
 	return nil

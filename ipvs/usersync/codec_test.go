@@ -21,10 +21,10 @@ import (
 func encodeConn(ch *Change, kind Kind, stamp, cookie uint64, flag ...uint16) []byte {
 	return appendNested(nil, attrConn, func(b []byte) []byte {
 		if kind != KindNone {
-			b = nl.AppendAttr(b, connKind, byte(kind))
+			b = nl.AppendAttr(b, connAttrEventKind, byte(kind))
 		}
-		b = nl.AppendAttr(b, connStamp, native.AppendUint64(nil, stamp)...)
-		b = nl.AppendAttr(b, connCookie, native.AppendUint64(nil, cookie)...)
+		b = nl.AppendAttr(b, connAttrTimestamp, nativeEndian.AppendUint64(nil, stamp)...)
+		b = nl.AppendAttr(b, connAttrCookie, nativeEndian.AppendUint64(nil, cookie)...)
 		b = appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch)
 		for _, f := range flag {
 			b = nl.AppendAttr(b, f)
@@ -35,8 +35,8 @@ func encodeConn(ch *Change, kind Kind, stamp, cookie uint64, flag ...uint16) []b
 
 func encodeBatchHeader(cpu uint32, seq, dropped uint64) []byte {
 	b := nl.AppendUint32(nil, attrCPU, cpu)
-	b = nl.AppendAttr(b, attrSeq, native.AppendUint64(nil, seq)...)
-	return nl.AppendAttr(b, attrDropped, native.AppendUint64(nil, dropped)...)
+	b = nl.AppendAttr(b, attrSeq, nativeEndian.AppendUint64(nil, seq)...)
+	return nl.AppendAttr(b, attrDropped, nativeEndian.AppendUint64(nil, dropped)...)
 }
 
 func sampleChange() *Change {
@@ -60,7 +60,7 @@ func sampleChange() *Change {
 }
 
 func TestEventMessageMatchesGoldenBytes(t *testing.T) {
-	if native.Uint16([]byte{1, 0}) != 1 {
+	if nativeEndian.Uint16([]byte{1, 0}) != 1 {
 		t.Skip("the golden bytes are little-endian")
 	}
 	const golden = "" +
@@ -70,7 +70,7 @@ func TestEventMessageMatchesGoldenBytes(t *testing.T) {
 		"0500020006000000" + "080003000a000001" + "060004009c400000" + "080005000a000064" + "0600060000500000" +
 		"0800070000000100" + "080008000a000102" + "060009001f900000" + "06000a0001000000" +
 		"08000c00a0bb0d00" + "08000b0003000000" + "08000d00b8b70d00" + "08000e0007000000" + "04001200"
-	got := append(encodeBatchHeader(1, 2, 0), encodeConn(sampleChange(), KindNew, 10, 11, connBound)...)
+	got := append(encodeBatchHeader(1, 2, 0), encodeConn(sampleChange(), KindNew, 10, 11, connAttrBound)...)
 	if hex.EncodeToString(got) != golden {
 		t.Errorf("encoded\n%x want\n%s", got, golden)
 	}
@@ -156,15 +156,15 @@ func TestMalformedEventsAreRejected(t *testing.T) {
 		"no head":                 {},
 		"cut":                     good()[:60],
 		"no kind":                 append(encodeBatchHeader(0, 1, 0), encodeConn(sampleChange(), KindNone, 1, 1)...),
-		"no stamp":                append(encodeBatchHeader(0, 1, 0), without(connStamp)...),
-		"no client":               append(encodeBatchHeader(0, 1, 0), without(connCAddr)...),
-		"no state":                append(encodeBatchHeader(0, 1, 0), without(connState)...),
-		"short port":              append(encodeBatchHeader(0, 1, 0), with(connCPort, 1)...),
-		"long address":            append(encodeBatchHeader(0, 1, 0), with(connDAddr, 1, 2, 3, 4, 5)...),
-		"families differ":         append(encodeBatchHeader(0, 1, 0), with(connCAddr, make([]byte, 16)...)...),
-		"name without end":        append(encodeBatchHeader(0, 1, 0), with(connPEName, 's', 'i')...),
-		"name without data":       append(encodeBatchHeader(0, 1, 0), with(connPEName, 's', 0)...),
-		"flag with data":          append(encodeBatchHeader(0, 1, 0), with(connBound, 1)...),
+		"no stamp":                append(encodeBatchHeader(0, 1, 0), without(connAttrTimestamp)...),
+		"no client":               append(encodeBatchHeader(0, 1, 0), without(connAttrClientAddr)...),
+		"no state":                append(encodeBatchHeader(0, 1, 0), without(connAttrState)...),
+		"short port":              append(encodeBatchHeader(0, 1, 0), with(connAttrClientPort, 1)...),
+		"long address":            append(encodeBatchHeader(0, 1, 0), with(connAttrDestAddr, 1, 2, 3, 4, 5)...),
+		"families differ":         append(encodeBatchHeader(0, 1, 0), with(connAttrClientAddr, make([]byte, 16)...)...),
+		"name without end":        append(encodeBatchHeader(0, 1, 0), with(connAttrPEName, 's', 'i')...),
+		"name without data":       append(encodeBatchHeader(0, 1, 0), with(connAttrPEName, 's', 0)...),
+		"flag with data":          append(encodeBatchHeader(0, 1, 0), with(connAttrBound, 1)...),
 		"attribute beyond":        append(encodeBatchHeader(0, 1, 0), 0xff, 0xff, 2, 0x80),
 		"attribute without space": append(encodeBatchHeader(0, 1, 0), 1, 0, 2, 0x80),
 	} {
@@ -183,8 +183,8 @@ func TestMalformedEventsAreRejected(t *testing.T) {
 
 // encodeMessage returns a generic netlink message.
 func encodeMessage(kind uint16, cmd uint8, attrs []byte) []byte {
-	b := native.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+genlHeaderLen+len(attrs)))
-	b = native.AppendUint16(b, kind)
+	b := nativeEndian.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+genlHeaderLen+len(attrs)))
+	b = nativeEndian.AppendUint16(b, kind)
 	b = append(b, make([]byte, 10)...)
 	b = append(b, cmd, Version, 0, 0)
 	return append(b, attrs...)
@@ -194,8 +194,8 @@ func encodeMessage(kind uint16, cmd uint8, attrs []byte) []byte {
 func TestListenerReportsEachKindOfLoss(t *testing.T) {
 	events, lost := 0, 0
 	l := &Listener{
-		family:  family{id: 40},
-		streams: map[uint32]cpuStream{},
+		family:      netlinkFamily{id: 40},
+		streamByCPU: map[uint32]cpuStream{},
 		handler: Handler{
 			Event: func(*Record) { events++ },
 			Lost:  func(err error) { t.Log(err); lost++ },
@@ -216,8 +216,8 @@ func TestListenerReportsEachKindOfLoss(t *testing.T) {
 		{encodeMessage(40, cmdEvents, append(encodeBatchHeader(2, 1, 9), one...)), 1, 1},                         // dropped, perhaps before us
 		{encodeMessage(40, cmdEvents, one), 1, 1},                                                                // no head
 		{append(encodeMessage(40, cmdEvents, encodeBatchHeader(0, 11, 3)), 1, 2, 3), 0, 1},                       // rubbish behind
-		{encodeMessage(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 41)), 0, 0},                 // another's end
-		{encodeMessage(ctrlID, 1 /* new */, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)), 0, 0},                   // not the end
+		{encodeMessage(ctrlFamilyID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 41)), 0, 0},           // another's end
+		{encodeMessage(ctrlFamilyID, 1 /* new */, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)), 0, 0},             // not the end
 		{encodeMessage(40, cmdEvents, append(append(encodeBatchHeader(0, 12, 3), one...), one...)), 2, 0},        // two at once
 		{append(encodeMessage(40, cmdEvents, encodeBatchHeader(0, 13, 3)), encodeMessage(40, 99, nil)...), 0, 0}, // unknown command
 	} {
@@ -229,7 +229,7 @@ func TestListenerReportsEachKindOfLoss(t *testing.T) {
 			t.Errorf("step %d: %d events, %d losses, want %d and %d", i, events, lost, step.events, step.lost)
 		}
 	}
-	err := l.handleMessages(encodeMessage(ctrlID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)))
+	err := l.handleMessages(encodeMessage(ctrlFamilyID, ctrlDelFamily, nl.AppendUint16(nil, ctrlAttrFamilyID, 40)))
 	if !errors.Is(err, ErrNotLoaded) {
 		t.Errorf("the family's end: %v", err)
 	}
@@ -239,7 +239,7 @@ func TestResultsDecodeToFlagsAndErrno(t *testing.T) {
 	busy := unix.EBUSY
 	var v []byte
 	for _, r := range []int32{3, 2, 0, -int32(busy)} {
-		v = native.AppendUint32(v, uint32(r))
+		v = nativeEndian.AppendUint32(v, uint32(r))
 	}
 	got, n, err := appendResults(nil, nl.AppendAttr(nil, attrResults, v...))
 	if err != nil || n != 4 {
@@ -258,16 +258,16 @@ func TestResultsDecodeToFlagsAndErrno(t *testing.T) {
 // FuzzNetlink feeds the decoders one read from a socket, which may hold several messages.
 func FuzzNetlink(f *testing.F) {
 	message := func(kind uint16, body ...byte) []byte {
-		b := native.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+len(body)))
-		b = native.AppendUint16(native.AppendUint16(b, kind), 0)
+		b := nativeEndian.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+len(body)))
+		b = nativeEndian.AppendUint16(nativeEndian.AppendUint16(b, kind), 0)
 		return append(append(b, make([]byte, 8)...), body...)
 	}
 	name := nl.AppendAttr([]byte{ctrlNewFamily, 1, 0, 0}, ctrlAttrFamilyName, append([]byte(Family), 0)...)
 	counters := appendNested([]byte{0, 0, 0, 0}, attrStats, func(b []byte) []byte { return nl.AppendAttr(b, 2, 1, 2, 3, 4, 5, 6, 7, 8) })
-	f.Add(append(message(ctrlID, name...), message(ctrlID, counters...)...))
-	f.Add(message(ctrlID, nl.AppendAttr([]byte{0, 0, 0, 0}, attrResults, 1, 0, 0, 0)...))
+	f.Add(append(message(ctrlFamilyID, name...), message(ctrlFamilyID, counters...)...))
+	f.Add(message(ctrlFamilyID, nl.AppendAttr([]byte{0, 0, 0, 0}, attrResults, 1, 0, 0, 0)...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		isLoadedAfter(b, false)
+		isModuleLoadedAfter(b, false)
 		for len(b) > 0 {
 			_, body, rest, ok := nl.CutMessage(b)
 			if !ok {
@@ -290,13 +290,13 @@ func FuzzNetlink(f *testing.F) {
 }
 
 func FuzzEvents(f *testing.F) {
-	f.Add(append(encodeBatchHeader(0, 1, 0), encodeConn(sampleChange(), KindNew, 10, 11, connBound)...))
+	f.Add(append(encodeBatchHeader(0, 1, 0), encodeConn(sampleChange(), KindNew, 10, 11, connAttrBound)...))
 	six := sampleChange()
 	six.Client = netip.MustParseAddrPort("[2001:db8::1]:1")
 	six.Virtual = netip.MustParseAddrPort("[2001:db8::2]:2")
 	six.Seq = &conntable.SeqPair{}
 	six.PEName, six.PEData = "sip", []byte("call")
-	f.Add(append(encodeBatchHeader(0, 1, 0), encodeConn(six, KindExpired, 10, 11, connCommanded)...))
+	f.Add(append(encodeBatchHeader(0, 1, 0), encodeConn(six, KindExpired, 10, 11, connAttrDeletedByCommand)...))
 	f.Add([]byte{4, 0, 2, 0x80})
 	f.Fuzz(func(t *testing.T, msg []byte) {
 		var d decoder
@@ -313,7 +313,7 @@ func FuzzEvents(f *testing.F) {
 		var st Stats
 		_ = st.decode(msg)
 		_, _, _ = appendResults(nil, msg)
-		l := Listener{streams: map[uint32]cpuStream{}, handler: Handler{Event: func(*Record) {}, Lost: func(error) {}}}
+		l := Listener{streamByCPU: map[uint32]cpuStream{}, handler: Handler{Event: func(*Record) {}, Lost: func(error) {}}}
 		_ = l.handleMessages(msg)
 		if h, body, _, ok := nl.CutMessage(msg); ok {
 			_ = ackError(h, body)
@@ -324,7 +324,7 @@ func FuzzEvents(f *testing.F) {
 // BenchmarkEvents decodes a full message of IPv4 events, which must not allocate.
 func BenchmarkEvents(b *testing.B) {
 	msg := encodeBatchHeader(0, 1, 0)
-	one := encodeConn(sampleChange(), KindState, 10, 11, connBound)
+	one := encodeConn(sampleChange(), KindState, 10, 11, connAttrBound)
 	n := 0
 	for ; len(msg)+len(one) < 7600; n++ {
 		msg = append(msg, one...)
@@ -359,7 +359,7 @@ func TestControllerMessagesTrackModulePresence(t *testing.T) {
 		{"cut", came[:len(came)-3], false, false},
 		{"nothing", nil, true, true},
 	} {
-		if got := isLoadedAfter(c.b, c.was); got != c.want {
+		if got := isModuleLoadedAfter(c.b, c.was); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -374,8 +374,8 @@ func controlMessage(came bool, name string) []byte {
 	attrs := nl.AppendUint16(nil, ctrlAttrFamilyID, 30)
 	attrs = nl.AppendAttr(attrs, ctrlAttrFamilyName, append([]byte(name), 0)...)
 	const head = 16
-	b := native.AppendUint32(nil, uint32(head+genlHeaderLen+len(attrs)))
-	b = native.AppendUint16(b, ctrlID)
+	b := nativeEndian.AppendUint32(nil, uint32(head+genlHeaderLen+len(attrs)))
+	b = nativeEndian.AppendUint16(b, ctrlFamilyID)
 	b = append(b, make([]byte, head-len(b))...)
 	return append(append(b, cmd, 2, 0, 0), attrs...)
 }

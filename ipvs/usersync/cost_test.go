@@ -17,18 +17,18 @@ import (
 	"saru/test/testnet"
 )
 
-// One block of TestMeasureCost sends costPackets, and there are costBlocks blocks of each
+// One block of TestMeasureCostPerPacket sends costPackets, and there are costBlocks blocks of each
 // kind. A block is over before its first entry expires.
 const (
 	costPackets = 3000
 	costBlocks  = 5
 )
 
-// TestMeasureCost measures what the module adds to a packet that changes nothing, and to one
-// that creates an entry. Run it in a guest whose clock counts instructions
+// TestMeasureCostPerPacket measures what the module adds to a packet that changes nothing, and
+// to one that creates an entry. Run it in a guest whose clock counts instructions
 // (SARU_LAB_ACCEL=icount, one processor). There the kinds of blocks differ in little but the
 // kernel's work.
-func TestMeasureCost(t *testing.T) {
+func TestMeasureCostPerPacket(t *testing.T) {
 	if os.Getenv("SARU_MEASURE") == "" {
 		t.Skip("a measurement; set SARU_MEASURE=1")
 	}

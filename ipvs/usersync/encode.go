@@ -17,43 +17,43 @@ func appendNested(b []byte, kind uint16, fn func([]byte) []byte) []byte {
 
 // appendKey appends the attributes that identify c.
 func appendKey(b []byte, c *conntable.Connection) []byte {
-	b = nl.AppendAttr(b, connProtocol, c.Protocol)
-	b = nl.AppendAttr(b, connCAddr, c.Client.Addr().AsSlice()...)
-	b = nl.AppendPort(b, connCPort, c.Client.Port())
-	b = nl.AppendAttr(b, connVAddr, c.Virtual.Addr().AsSlice()...)
-	b = nl.AppendPort(b, connVPort, c.Virtual.Port())
+	b = nl.AppendAttr(b, connAttrProtocol, c.Protocol)
+	b = nl.AppendAttr(b, connAttrClientAddr, c.Client.Addr().AsSlice()...)
+	b = nl.AppendPort(b, connAttrClientPort, c.Client.Port())
+	b = nl.AppendAttr(b, connAttrVirtualAddr, c.Virtual.Addr().AsSlice()...)
+	b = nl.AppendPort(b, connAttrVirtualPort, c.Virtual.Port())
 	flags := c.Flags &^ conntable.FlagTemplate
 	if c.Template {
 		flags |= conntable.FlagTemplate
 	}
-	b = nl.AppendUint32(b, connFlags, flags)
+	b = nl.AppendUint32(b, connAttrFlags, flags)
 	if len(c.PEData) > 0 {
-		b = nl.AppendString(b, connPEName, c.PEName)
-		b = nl.AppendAttr(b, connPEData, c.PEData...)
+		b = nl.AppendString(b, connAttrPEName, c.PEName)
+		b = nl.AppendAttr(b, connAttrPEData, c.PEData...)
 	}
 	return b
 }
 
 func appendDest(b []byte, dest netip.AddrPort) []byte {
-	b = nl.AppendAttr(b, connDAddr, dest.Addr().AsSlice()...)
-	return nl.AppendPort(b, connDPort, dest.Port())
+	b = nl.AppendAttr(b, connAttrDestAddr, dest.Addr().AsSlice()...)
+	return nl.AppendPort(b, connAttrDestPort, dest.Port())
 }
 
 // appendState appends the attributes of a Change other than its key, real server and Expect.
 func appendState(b []byte, ch *Change) []byte {
-	b = nl.AppendUint16(b, connState, ch.State)
-	b = nl.AppendUint32(b, connTimeout, inMilliseconds(ch.Timeout))
+	b = nl.AppendUint16(b, connAttrState, ch.State)
+	b = nl.AppendUint32(b, connAttrTimeout, inMilliseconds(ch.Timeout))
 	if ch.FWMark != 0 {
-		b = nl.AppendUint32(b, connFWMark, ch.FWMark)
+		b = nl.AppendUint32(b, connAttrFWMark, ch.FWMark)
 	}
 	if ch.Remaining > 0 {
-		b = nl.AppendUint32(b, connRemaining, inMilliseconds(ch.Remaining))
+		b = nl.AppendUint32(b, connAttrRemaining, inMilliseconds(ch.Remaining))
 	}
 	if ch.Packets != nil {
-		b = nl.AppendUint32(b, connPkts, *ch.Packets)
+		b = nl.AppendUint32(b, connAttrPackets, *ch.Packets)
 	}
 	if s := ch.Seq; s != nil {
-		b = nl.AppendUint32(b, connSeq, s.In.Init, s.In.Delta, s.In.Prev, s.Out.Init, s.Out.Delta, s.Out.Prev)
+		b = nl.AppendUint32(b, connAttrSeq, s.In.Init, s.In.Delta, s.In.Prev, s.Out.Init, s.Out.Delta, s.Out.Prev)
 	}
 	return b
 }
@@ -63,11 +63,11 @@ func inMilliseconds(d time.Duration) uint32 {
 	return uint32(min(max(d.Milliseconds(), 0), 1<<32-1))
 }
 
-func appendExpect(b []byte, ch *Change) []byte {
+func appendExpectedPackets(b []byte, ch *Change) []byte {
 	if ch.Expect == nil {
 		return b
 	}
-	return nl.AppendUint32(b, connExpectPkts, *ch.Expect)
+	return nl.AppendUint32(b, connAttrExpectedPackets, *ch.Expect)
 }
 
 // checkEncodable refuses changes that cannot be encoded.

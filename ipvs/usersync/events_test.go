@@ -211,7 +211,7 @@ func TestFirstPacketOfCreatedEntryIsReported(t *testing.T) {
 
 // In a one-packet service, the first datagram after a peer's update of the template shows that
 // the client's packets now come here.
-func TestCreatedTemplateIsAdopted(t *testing.T) {
+func TestFirstPacketOfCreatedTemplateIsReported(t *testing.T) {
 	if !inNewNamespace(t) {
 		return
 	}

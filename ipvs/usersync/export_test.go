@@ -20,7 +20,7 @@ func (c *Client) Send(flags uint16, cmd uint8, attrs []byte) error {
 // ChangeAttrs returns the attributes of a Create request for one change.
 func ChangeAttrs(ch *Change) []byte {
 	return appendNested(nil, attrConn, func(b []byte) []byte {
-		return appendExpect(appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch), ch)
+		return appendExpectedPackets(appendState(appendDest(appendKey(b, ch.Connection), ch.Dest), ch), ch)
 	})
 }
 
@@ -32,22 +32,22 @@ func AppendRaw(attrs []byte, kind int, value ...byte) []byte {
 // AppendNested appends more inside attrs, which must be a single nested attribute.
 func AppendNested(attrs, more []byte) []byte {
 	attrs = append(attrs, more...)
-	native.PutUint16(attrs, uint16(len(attrs)))
+	nativeEndian.PutUint16(attrs, uint16(len(attrs)))
 	return attrs
 }
 
 // BeginDump requests a dump, and reads only its first reply.
 func (c *Client) BeginDump(filter Filter) error {
-	if err := c.dumps[0].send(c.family.id, unix.NLM_F_DUMP, cmdGet, filter.attrs()); err != nil {
+	if err := c.dumpSockets[0].send(c.family.id, unix.NLM_F_DUMP, cmdGet, filter.attrs()); err != nil {
 		return err
 	}
-	_, err := c.dumps[0].receive()
+	_, err := c.dumpSockets[0].receive()
 	return err
 }
 
 // EndDump reads the rest of the dump that BeginDump began, and returns its number of entries.
 func (c *Client) EndDump() (n int, err error) {
-	err = c.dumps[0].readReplies(func([]byte) error { n++; return nil })
+	err = c.dumpSockets[0].readReplies(func([]byte) error { n++; return nil })
 	return n, err
 }
 

@@ -24,19 +24,20 @@ type Handler struct {
 // A Listener receives the events of the network namespace in which it was opened. It
 // is a task, and not safe for concurrent use. Call Close after Run has returned.
 type Listener struct {
-	family  family
+	family  netlinkFamily
 	sock    *socket
 	handler Handler
 	dec     decoder
-	// streams is indexed by CPU.
-	streams map[uint32]cpuStream
+	// streamByCPU is indexed by CPU.
+	streamByCPU map[uint32]cpuStream
 }
 
-// A cpuStream tracks one CPU's messages.
+// A cpuStream holds the counters of the last event message from one CPU. A jump in the next
+// message shows that events were lost.
 type cpuStream struct {
-	// seq is the number of the last message, or 0 if that is unknown.
-	seq     uint64
-	dropped uint64
+	// lastSeq is the number of the last message, or 0 if that is unknown.
+	lastSeq       uint64
+	droppedEvents uint64
 }
 
 // ReceiveBuffer is how much the kernel may queue for a Listener, in bytes:
@@ -57,7 +58,7 @@ func Listen(h Handler) (*Listener, error) {
 // ErrNotLoaded if that module was unloaded, even after a reload.
 func (c *Client) Listen(h Handler) (*Listener, error) { return listen(c.family, h) }
 
-func listen(f family, h Handler) (*Listener, error) {
+func listen(f netlinkFamily, h Handler) (*Listener, error) {
 	s, err := openSocket()
 	if err != nil {
 		return nil, err
@@ -83,7 +84,7 @@ func listen(f family, h Handler) (*Listener, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.close())
 	}
-	return &Listener{family: f, sock: s, handler: h, streams: map[uint32]cpuStream{}}, nil
+	return &Listener{family: f, sock: s, handler: h, streamByCPU: map[uint32]cpuStream{}}, nil
 }
 
 // Close ends the subscription.
@@ -92,7 +93,7 @@ func (l *Listener) Close() error { return l.sock.close() }
 // Run delivers events until ctx ends, and then returns nil. It returns ErrNotLoaded
 // when the module is unloaded.
 func (l *Listener) Run(ctx context.Context) error {
-	stop, err := l.sock.readUntil(ctx)
+	stop, err := l.sock.interruptReadsWhenDone(ctx)
 	if err != nil {
 		return err
 	}
@@ -101,10 +102,11 @@ func (l *Listener) Run(ctx context.Context) error {
 	for {
 		// After an overrun the kernel silently drops all messages until the queue is
 		// empty. Events are complete again only from then on.
-		b, more, err := l.sock.next(overrun == nil)
+		b, more, err := l.sock.nextMessages(overrun == nil)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
-			// The queue was emptied between the two overruns.
+			// The kernel reports a second overrun only after the queue was empty. So the first
+			// one is over, and can be reported now.
 			if overrun != nil {
 				l.reportOverrun(overrun)
 			}
@@ -114,7 +116,8 @@ func (l *Listener) Run(ctx context.Context) error {
 		case err != nil:
 			return fmt.Errorf("read events: %w", err)
 		case !more:
-			// The report of an unload may be among the lost messages.
+			// The message that the module was unloaded may be among the lost ones, so ask the
+			// kernel.
 			if err := l.family.checkLoaded(); errors.Is(err, ErrNotLoaded) {
 				return fmt.Errorf("listen for events: %w", err)
 			}
@@ -130,9 +133,10 @@ func (l *Listener) Run(ctx context.Context) error {
 
 // reportOverrun reports the loss of events to a full queue.
 func (l *Listener) reportOverrun(err error) {
-	// The gap in the sequence numbers needs no second report.
-	for cpu, last := range l.streams {
-		l.streams[cpu] = cpuStream{dropped: last.dropped}
+	// Forget the sequence numbers, so that the gap from this overrun is not reported a second
+	// time.
+	for cpu, last := range l.streamByCPU {
+		l.streamByCPU[cpu] = cpuStream{droppedEvents: last.droppedEvents}
 	}
 	l.handler.Lost(fmt.Errorf("the socket's queue was full: %w", err))
 }
@@ -141,7 +145,7 @@ func (l *Listener) handleMessages(b []byte) error {
 	for len(b) > 0 {
 		h, body, rest, ok := nl.CutMessage(b)
 		if !ok {
-			l.handler.Lost(malformed("netlink message list", len(b)))
+			l.handler.Lost(malformedError("netlink message list", len(b)))
 			return nil
 		}
 		b = rest
@@ -150,7 +154,7 @@ func (l *Listener) handleMessages(b []byte) error {
 		}
 		cmd, attrs := body[0], body[genlHeaderLen:]
 		switch {
-		case h.Type == ctrlID && cmd == ctrlDelFamily && l.isAboutOurFamily(attrs):
+		case h.Type == ctrlFamilyID && cmd == ctrlDelFamily && l.isAboutOurFamily(attrs):
 			return fmt.Errorf("listen for events: %w", ErrNotLoaded)
 		case h.Type == l.family.id && cmd == cmdEvents:
 			l.handleEvents(attrs)
@@ -162,7 +166,7 @@ func (l *Listener) handleMessages(b []byte) error {
 // isAboutOurFamily reports whether a message of the controller concerns the module's family.
 func (l *Listener) isAboutOurFamily(attrs []byte) bool {
 	id := nl.FindAttr(attrs, ctrlAttrFamilyID)
-	return len(id) == 2 && native.Uint16(id) == l.family.id
+	return len(id) == 2 && nativeEndian.Uint16(id) == l.family.id
 }
 
 func (l *Listener) handleEvents(attrs []byte) {
@@ -171,15 +175,15 @@ func (l *Listener) handleEvents(attrs []byte) {
 		l.handler.Lost(err)
 		return
 	}
-	last, known := l.streams[b.CPU]
+	last, known := l.streamByCPU[b.CPU]
 	switch {
 	case !known && b.Dropped != 0:
 		// The drops may predate this Listener, but an extra dump is harmless.
 		l.handler.Lost(fmt.Errorf("CPU %d: the module has dropped %d events", b.CPU, b.Dropped))
-	case last.seq != 0 && b.Seq != last.seq+1:
-		l.handler.Lost(fmt.Errorf("CPU %d: message %d came after %d", b.CPU, b.Seq, last.seq))
-	case known && b.Dropped != last.dropped:
-		l.handler.Lost(fmt.Errorf("CPU %d: the module dropped %d events", b.CPU, b.Dropped-last.dropped))
+	case last.lastSeq != 0 && b.Seq != last.lastSeq+1:
+		l.handler.Lost(fmt.Errorf("CPU %d: message %d came after %d", b.CPU, b.Seq, last.lastSeq))
+	case known && b.Dropped != last.droppedEvents:
+		l.handler.Lost(fmt.Errorf("CPU %d: the module dropped %d events", b.CPU, b.Dropped-last.droppedEvents))
 	}
-	l.streams[b.CPU] = cpuStream{b.Seq, b.Dropped}
+	l.streamByCPU[b.CPU] = cpuStream{b.Seq, b.Dropped}
 }

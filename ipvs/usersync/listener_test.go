@@ -51,7 +51,7 @@ func listenToInterfaces(t *testing.T, ns testnet.Namespace, lost func(error)) *L
 		if err != nil {
 			return err
 		}
-		l, err = listen(family{id: netdev.ID, eventsGroup: netdev.Groups[0].ID, controllerGroup: notifications}, Handler{Lost: lost})
+		l, err = listen(netlinkFamily{id: netdev.ID, eventsGroup: netdev.Groups[0].ID, controllerGroup: notifications}, Handler{Lost: lost})
 		return err
 	})
 	must(t, err)

@@ -57,11 +57,11 @@ func TestNumbersMatchModuleHeaderAndSpec(t *testing.T) {
 			"A_PAD": 1, "A_CONN": attrConn, "A_RESULTS": attrResults, "A_CPU": attrCPU, "A_SEQ": attrSeq, "A_DROPPED": attrDropped, "A_STATS": attrStats,
 		},
 		"ipvs_sync_conn_attr": {
-			"CONN_PAD": 1, "CONN_PROTOCOL": connProtocol, "CONN_CADDR": connCAddr, "CONN_CPORT": connCPort, "CONN_VADDR": connVAddr,
-			"CONN_VPORT": connVPort, "CONN_FLAGS": connFlags, "CONN_DADDR": connDAddr, "CONN_DPORT": connDPort, "CONN_STATE": connState,
-			"CONN_FWMARK": connFWMark, "CONN_TIMEOUT": connTimeout, "CONN_REMAINING": connRemaining, "CONN_PKTS": connPkts, "CONN_SEQ": connSeq,
-			"CONN_PE_NAME": connPEName, "CONN_PE_DATA": connPEData, "CONN_BOUND": connBound, "CONN_KIND": connKind, "CONN_STAMP": connStamp,
-			"CONN_COOKIE": connCookie, "CONN_COMMANDED": connCommanded, "CONN_EXPECT_PKTS": connExpectPkts,
+			"CONN_PAD": 1, "CONN_PROTOCOL": connAttrProtocol, "CONN_CADDR": connAttrClientAddr, "CONN_CPORT": connAttrClientPort, "CONN_VADDR": connAttrVirtualAddr,
+			"CONN_VPORT": connAttrVirtualPort, "CONN_FLAGS": connAttrFlags, "CONN_DADDR": connAttrDestAddr, "CONN_DPORT": connAttrDestPort, "CONN_STATE": connAttrState,
+			"CONN_FWMARK": connAttrFWMark, "CONN_TIMEOUT": connAttrTimeout, "CONN_REMAINING": connAttrRemaining, "CONN_PKTS": connAttrPackets, "CONN_SEQ": connAttrSeq,
+			"CONN_PE_NAME": connAttrPEName, "CONN_PE_DATA": connAttrPEData, "CONN_BOUND": connAttrBound, "CONN_KIND": connAttrEventKind, "CONN_STAMP": connAttrTimestamp,
+			"CONN_COOKIE": connAttrCookie, "CONN_COMMANDED": connAttrDeletedByCommand, "CONN_EXPECT_PKTS": connAttrExpectedPackets,
 		},
 		"ipvs_sync_kind": {
 			"KIND_NEW": int(KindNew), "KIND_STATE": int(KindState), "KIND_UPDATE": int(KindUpdate), "KIND_ADOPTED": int(KindAdopted), "KIND_EXPIRED": int(KindExpired),

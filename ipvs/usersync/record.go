@@ -23,7 +23,8 @@ const (
 	KindState
 	// KindUpdate reports that the entry was refreshed, or that its expiry was postponed.
 	KindUpdate
-	// KindAdopted reports the first packet of an entry that Create made or changed.
+	// KindAdopted reports the first packet on an entry that Client.Create made or changed:
+	// this director now carries a connection that it had only mirrored.
 	KindAdopted
 	// KindExpired reports that the entry is gone from the table.
 	KindExpired
@@ -52,7 +53,7 @@ type Record struct {
 	Remaining time.Duration
 	// Bound is set if the entry is bound to a configured real server.
 	Bound bool
-	// Commanded is set if Delete ended the entry.
+	// Commanded is set if the entry ended because of Client.Delete, and not by its timeout.
 	Commanded bool
 }
 
@@ -68,11 +69,11 @@ type Batch struct {
 // ErrMalformed is wrapped by the errors for invalid messages.
 var ErrMalformed = errors.New("malformed message")
 
-func malformed(what string, n int) error {
+func malformedError(what string, n int) error {
 	return fmt.Errorf("usersync: %s of %d bytes: %w", what, n, ErrMalformed)
 }
 
-var native = binary.NativeEndian
+var nativeEndian = binary.NativeEndian
 
 // genlHeaderLen is the size of struct genlmsghdr.
 const genlHeaderLen = 4
@@ -92,25 +93,25 @@ func (d *decoder) decodeEvents(b []byte, fn func(*Record)) (Batch, error) {
 	for len(b) > 0 {
 		kind, v, rest, ok := nl.CutAttr(b)
 		if !ok {
-			return batch, malformed("attribute list", len(b))
+			return batch, malformedError("attribute list", len(b))
 		}
 		b = rest
 		switch kind {
 		case attrCPU:
 			if len(v) != 4 {
-				return batch, malformed("CPU", len(v))
+				return batch, malformedError("CPU", len(v))
 			}
-			batch.CPU = native.Uint32(v)
+			batch.CPU = nativeEndian.Uint32(v)
 			seen |= 1
 		case attrSeq, attrDropped:
 			if len(v) != 8 {
-				return batch, malformed("counter", len(v))
+				return batch, malformedError("counter", len(v))
 			}
 			if kind == attrSeq {
-				batch.Seq = native.Uint64(v)
+				batch.Seq = nativeEndian.Uint64(v)
 				seen |= 2
 			} else {
-				batch.Dropped = native.Uint64(v)
+				batch.Dropped = nativeEndian.Uint64(v)
 				seen |= 4
 			}
 		case attrConn:
@@ -118,13 +119,13 @@ func (d *decoder) decodeEvents(b []byte, fn func(*Record)) (Batch, error) {
 				return batch, err
 			}
 			if d.rec.Kind == KindNone {
-				return batch, malformed("event without a kind", len(v))
+				return batch, malformedError("event without a kind", len(v))
 			}
 			fn(&d.rec)
 		}
 	}
 	if seen != 7 {
-		return batch, malformed("event message without its head", seen)
+		return batch, malformedError("event message without its head", seen)
 	}
 	return batch, nil
 }
@@ -134,7 +135,7 @@ func (d *decoder) decodeEntryMessage(b []byte) (*Record, error) {
 	for len(b) > 0 {
 		kind, v, rest, ok := nl.CutAttr(b)
 		if !ok {
-			return nil, malformed("attribute list", len(b))
+			return nil, malformedError("attribute list", len(b))
 		}
 		b = rest
 		if kind == attrConn {
@@ -144,7 +145,7 @@ func (d *decoder) decodeEntryMessage(b []byte) (*Record, error) {
 			return &d.rec, nil
 		}
 	}
-	return nil, malformed("message without an entry", 0)
+	return nil, malformedError("message without an entry", 0)
 }
 
 // A partialRecord collects the addresses and ports of a record until all its attributes are
@@ -152,12 +153,12 @@ func (d *decoder) decodeEntryMessage(b []byte) (*Record, error) {
 type partialRecord struct {
 	caddr, vaddr, daddr netip.Addr
 	cport, vport, dport uint16
-	seen                uint32
+	seenAttrs           uint32
 }
 
-const requiredAttrs = 1<<connProtocol | 1<<connCAddr | 1<<connCPort | 1<<connVAddr | 1<<connVPort |
-	1<<connFlags | 1<<connDAddr | 1<<connDPort | 1<<connState | 1<<connTimeout |
-	1<<connPkts | 1<<connStamp | 1<<connCookie
+const requiredAttrs = 1<<connAttrProtocol | 1<<connAttrClientAddr | 1<<connAttrClientPort | 1<<connAttrVirtualAddr | 1<<connAttrVirtualPort |
+	1<<connAttrFlags | 1<<connAttrDestAddr | 1<<connAttrDestPort | 1<<connAttrState | 1<<connAttrTimeout |
+	1<<connAttrPackets | 1<<connAttrTimestamp | 1<<connAttrCookie
 
 // decodeRecord decodes one CONN into d.rec.
 func (d *decoder) decodeRecord(b []byte) error {
@@ -166,14 +167,14 @@ func (d *decoder) decodeRecord(b []byte) error {
 	for len(b) > 0 {
 		kind, v, rest, ok := nl.CutAttr(b)
 		if !ok {
-			return malformed("attribute list", len(b))
+			return malformedError("attribute list", len(b))
 		}
 		b = rest
 		if want := fixedAttrSize(kind); want >= 0 && len(v) != want {
-			return malformed(fmt.Sprintf("attribute %d", kind), len(v))
+			return malformedError(fmt.Sprintf("attribute %d", kind), len(v))
 		}
-		if kind <= connExpectPkts {
-			p.seen |= 1 << kind
+		if kind <= connAttrExpectedPackets {
+			p.seenAttrs |= 1 << kind
 		}
 		if err := d.decodeAttr(&p, kind, v); err != nil {
 			return err
@@ -186,17 +187,17 @@ func (d *decoder) decodeRecord(b []byte) error {
 // varies.
 func fixedAttrSize(kind uint16) int {
 	switch kind {
-	case connProtocol, connKind:
+	case connAttrProtocol, connAttrEventKind:
 		return 1
-	case connCPort, connVPort, connDPort, connState:
+	case connAttrClientPort, connAttrVirtualPort, connAttrDestPort, connAttrState:
 		return 2
-	case connFlags, connFWMark, connTimeout, connRemaining, connPkts:
+	case connAttrFlags, connAttrFWMark, connAttrTimeout, connAttrRemaining, connAttrPackets:
 		return 4
-	case connStamp, connCookie:
+	case connAttrTimestamp, connAttrCookie:
 		return 8
-	case connSeq:
-		return seqSize
-	case connBound, connCommanded:
+	case connAttrSeq:
+		return seqPairSize
+	case connAttrBound, connAttrDeletedByCommand:
 		return 0
 	}
 	return -1
@@ -205,59 +206,59 @@ func fixedAttrSize(kind uint16) int {
 func (d *decoder) decodeAttr(p *partialRecord, kind uint16, v []byte) (err error) {
 	r := &d.rec
 	switch kind {
-	case connProtocol:
+	case connAttrProtocol:
 		r.Protocol = v[0]
-	case connCAddr:
+	case connAttrClientAddr:
 		p.caddr, err = decodeAddr(v)
-	case connVAddr:
+	case connAttrVirtualAddr:
 		p.vaddr, err = decodeAddr(v)
-	case connDAddr:
+	case connAttrDestAddr:
 		p.daddr, err = decodeAddr(v)
-	case connCPort:
+	case connAttrClientPort:
 		p.cport = binary.BigEndian.Uint16(v)
-	case connVPort:
+	case connAttrVirtualPort:
 		p.vport = binary.BigEndian.Uint16(v)
-	case connDPort:
+	case connAttrDestPort:
 		p.dport = binary.BigEndian.Uint16(v)
-	case connFlags:
-		r.Flags = native.Uint32(v)
-	case connState:
-		r.State = native.Uint16(v)
-	case connFWMark:
-		r.FWMark = native.Uint32(v)
-	case connTimeout:
+	case connAttrFlags:
+		r.Flags = nativeEndian.Uint32(v)
+	case connAttrState:
+		r.State = nativeEndian.Uint16(v)
+	case connAttrFWMark:
+		r.FWMark = nativeEndian.Uint32(v)
+	case connAttrTimeout:
 		r.Timeout = max(decodeMilliseconds(v).Truncate(time.Second), time.Second)
-	case connRemaining:
+	case connAttrRemaining:
 		r.Remaining = decodeMilliseconds(v)
-	case connPkts:
-		r.Packets = native.Uint32(v)
-	case connSeq:
-		word := func(i int) uint32 { return native.Uint32(v[4*i:]) }
+	case connAttrPackets:
+		r.Packets = nativeEndian.Uint32(v)
+	case connAttrSeq:
+		word := func(i int) uint32 { return nativeEndian.Uint32(v[4*i:]) }
 		d.seq = conntable.SeqPair{
 			In:  conntable.Seq{Init: word(0), Delta: word(1), Prev: word(2)},
 			Out: conntable.Seq{Init: word(3), Delta: word(4), Prev: word(5)},
 		}
 		r.Seq = &d.seq
-	case connPEName:
+	case connAttrPEName:
 		if n := len(v); n < 2 || n > maxPEName+1 || v[n-1] != 0 {
-			return malformed("engine's name", n)
+			return malformedError("engine's name", n)
 		}
 		r.PEName = string(v[:len(v)-1])
-	case connPEData:
+	case connAttrPEData:
 		if len(v) == 0 || len(v) > maxPEData {
-			return malformed("engine's data", len(v))
+			return malformedError("engine's data", len(v))
 		}
 		r.PEData = v
-	case connBound:
+	case connAttrBound:
 		r.Bound = true
-	case connCommanded:
+	case connAttrDeletedByCommand:
 		r.Commanded = true
-	case connKind:
+	case connAttrEventKind:
 		r.Kind = Kind(v[0])
-	case connStamp:
-		r.Stamp = native.Uint64(v)
-	case connCookie:
-		r.Cookie = native.Uint64(v)
+	case connAttrTimestamp:
+		r.Stamp = nativeEndian.Uint64(v)
+	case connAttrCookie:
+		r.Cookie = nativeEndian.Uint64(v)
 	}
 	return err
 }
@@ -265,25 +266,25 @@ func (d *decoder) decodeAttr(p *partialRecord, kind uint16, v []byte) (err error
 func decodeAddr(v []byte) (netip.Addr, error) {
 	a, ok := netip.AddrFromSlice(v)
 	if !ok {
-		return a, malformed("address", len(v))
+		return a, malformedError("address", len(v))
 	}
 	return a, nil
 }
 
 func decodeMilliseconds(v []byte) time.Duration {
-	return time.Duration(native.Uint32(v)) * time.Millisecond
+	return time.Duration(nativeEndian.Uint32(v)) * time.Millisecond
 }
 
 func (d *decoder) finishRecord(p *partialRecord) error {
-	if p.seen&requiredAttrs != requiredAttrs {
-		return fmt.Errorf("usersync: entry lacks attributes %#x: %w", requiredAttrs&^p.seen, ErrMalformed)
+	if p.seenAttrs&requiredAttrs != requiredAttrs {
+		return fmt.Errorf("usersync: entry lacks attributes %#x: %w", requiredAttrs&^p.seenAttrs, ErrMalformed)
 	}
 	if p.caddr.BitLen() != p.vaddr.BitLen() {
-		return malformed("client's address", p.caddr.BitLen()/8)
+		return malformedError("client's address", p.caddr.BitLen()/8)
 	}
 	r := &d.rec
 	if (r.PEData == nil) != (r.PEName == "") {
-		return malformed("engine's name without its data", len(r.PEName))
+		return malformedError("engine's name without its data", len(r.PEName))
 	}
 	r.Template = r.Flags&conntable.FlagTemplate != 0
 	r.Client = netip.AddrPortFrom(p.caddr, p.cport)

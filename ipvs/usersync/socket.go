@@ -12,9 +12,9 @@ import (
 	"saru/internal/nl"
 )
 
-// bufSize holds the largest message that the kernel sends at once: 32 KiB of
+// readBufferSize holds the largest message that the kernel sends at once: 32 KiB of
 // a dump (net/netlink/af_netlink.c, netlink_dump), 8 KiB of events.
-const bufSize = 64 << 10
+const readBufferSize = 64 << 10
 
 // A socket is a generic netlink socket with one buffer. Only the kernel and processes with
 // CAP_NET_ADMIN can send to it.
@@ -24,11 +24,11 @@ type socket struct {
 	buf  []byte
 	seq  uint32
 
-	// read is created once, so that receiving does not allocate. It stores its results in n
+	// readFunc is created once, so that receiving does not allocate. It stores its results in n
 	// and err.
-	read func(fd uintptr) bool
-	n    int
-	err  error
+	readFunc func(fd uintptr) bool
+	readLen  int
+	readErr  error
 }
 
 type rawConn interface {
@@ -50,14 +50,14 @@ func openSocket() (*socket, error) {
 		unix.Close(fd)
 		return nil, fmt.Errorf("set up generic netlink: %w", err)
 	}
-	s := &socket{file: os.NewFile(uintptr(fd), "netlink"), buf: make([]byte, bufSize)}
+	s := &socket{file: os.NewFile(uintptr(fd), "netlink"), buf: make([]byte, readBufferSize)}
 	if s.raw, err = s.file.SyscallConn(); err != nil {
 		s.file.Close()
 		return nil, err
 	}
-	s.read = func(fd uintptr) bool {
-		s.n, s.err = unix.Read(int(fd), s.buf)
-		return !errors.Is(s.err, unix.EAGAIN)
+	s.readFunc = func(fd uintptr) bool {
+		s.readLen, s.readErr = unix.Read(int(fd), s.buf)
+		return !errors.Is(s.readErr, unix.EAGAIN)
 	}
 	return s, nil
 }
@@ -73,18 +73,18 @@ func (s *socket) control(fn func(fd int) error) error {
 // receive waits for messages, which are valid until the next call. It returns
 // unix.ENOBUFS after an overrun, and os.ErrDeadlineExceeded at the deadline.
 func (s *socket) receive() ([]byte, error) {
-	if err := s.raw.Read(s.read); err != nil {
+	if err := s.raw.Read(s.readFunc); err != nil {
 		return nil, err
 	}
-	if s.err != nil {
-		return nil, s.err
+	if s.readErr != nil {
+		return nil, s.readErr
 	}
-	return s.buf[:s.n], nil
+	return s.buf[:s.readLen], nil
 }
 
-// readUntil makes reads fail with os.ErrDeadlineExceeded once ctx ends. Call stop
+// interruptReadsWhenDone makes reads fail with os.ErrDeadlineExceeded once ctx ends. Call stop
 // after the last read.
-func (s *socket) readUntil(ctx context.Context) (stop func() bool, err error) {
+func (s *socket) interruptReadsWhenDone(ctx context.Context) (stop func() bool, err error) {
 	if err := s.file.SetReadDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
@@ -94,15 +94,15 @@ func (s *socket) readUntil(ctx context.Context) (stop func() bool, err error) {
 	}), nil
 }
 
-// next is like receive, but blocks only if wait is set. more is false if no message
+// nextMessages is like receive, but blocks only if wait is set. more is false if no message
 // was queued.
-func (s *socket) next(wait bool) (b []byte, more bool, err error) {
+func (s *socket) nextMessages(wait bool) (b []byte, more bool, err error) {
 	if wait {
 		b, err = s.receive()
 		return b, true, err
 	}
 	err = s.control(func(fd int) (err error) {
-		s.n, err = unix.Read(fd, s.buf)
+		s.readLen, err = unix.Read(fd, s.buf)
 		return err
 	})
 	if errors.Is(err, unix.EAGAIN) {
@@ -111,7 +111,7 @@ func (s *socket) next(wait bool) (b []byte, more bool, err error) {
 	if err != nil {
 		return nil, true, err
 	}
-	return s.buf[:s.n], true, nil
+	return s.buf[:s.readLen], true, nil
 }
 
 // send sends one request.
@@ -145,7 +145,7 @@ func (s *socket) readReplies(fn func(attrs []byte) error) error {
 		for len(b) > 0 {
 			h, body, rest, ok := nl.CutMessage(b)
 			if !ok {
-				return malformed("netlink message list", len(b))
+				return malformedError("netlink message list", len(b))
 			}
 			b = rest
 			if h.Seq != s.seq {
@@ -160,7 +160,7 @@ func (s *socket) readReplies(fn func(attrs []byte) error) error {
 				return firstErr
 			}
 			if firstErr == nil && len(body) < genlHeaderLen {
-				firstErr = malformed("answer", len(body))
+				firstErr = malformedError("answer", len(body))
 			}
 			if firstErr == nil {
 				firstErr = fn(body[genlHeaderLen:])
@@ -192,14 +192,14 @@ func ackError(h nl.Header, body []byte) error {
 		if h.Type == unix.NLMSG_DONE {
 			return nil
 		}
-		return malformed("acknowledgement", len(body))
+		return malformedError("acknowledgement", len(body))
 	}
-	code := int32(native.Uint32(body))
+	code := int32(nativeEndian.Uint32(body))
 	if code == 0 {
 		return nil
 	}
 	if code > 0 {
-		return malformed("acknowledgement with a positive error", int(code))
+		return malformedError("acknowledgement with a positive error", int(code))
 	}
 	return &KernelError{unix.Errno(-code), ackText(h, body)}
 }

@@ -45,17 +45,18 @@ func OpenWatcher() (*Watcher, error) {
 // error. It only listens: a request would reload a module that the operator has just
 // unloaded.
 func (w *Watcher) Wait(ctx context.Context) error {
-	stop, err := w.sock.readUntil(ctx)
+	stop, err := w.sock.interruptReadsWhenDone(ctx)
 	if err != nil {
 		return err
 	}
 	defer stop()
 	loaded, overrun := false, false
 	for ctx.Err() == nil {
-		b, more, err := w.sock.next(!loaded && !overrun)
+		b, more, err := w.sock.nextMessages(!loaded && !overrun)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
-			// The lost messages are newer than the queued ones.
+			// Some of the controller's messages were lost. They are newer than the queued
+			// ones, so the module may have been loaded whatever those report.
 			overrun = true
 		case errors.Is(err, os.ErrDeadlineExceeded):
 			return ctx.Err()
@@ -64,7 +65,7 @@ func (w *Watcher) Wait(ctx context.Context) error {
 		case !more:
 			return nil
 		default:
-			loaded = isLoadedAfter(b, loaded)
+			loaded = isModuleLoadedAfter(b, loaded)
 		}
 	}
 	return ctx.Err()
@@ -73,25 +74,25 @@ func (w *Watcher) Wait(ctx context.Context) error {
 // Close ends the subscription. No Wait may be under way.
 func (w *Watcher) Close() error { return w.sock.close() }
 
-// isLoadedAfter reports whether our family exists after the controller's messages b, given
+// isModuleLoadedAfter reports whether our family exists after the controller's messages b, given
 // whether it existed before.
-func isLoadedAfter(b []byte, was bool) bool {
+func isModuleLoadedAfter(b []byte, was bool) bool {
 	for len(b) > 0 {
 		h, body, rest, ok := nl.CutMessage(b)
 		if !ok {
 			break
 		}
 		b = rest
-		if h.Type != ctrlID || len(body) < genlHeaderLen {
+		if h.Type != ctrlFamilyID || len(body) < genlHeaderLen {
 			continue
 		}
-		if cmd := body[0]; (cmd == ctrlNewFamily || cmd == ctrlDelFamily) && namesOurFamily(body[genlHeaderLen:]) {
+		if cmd := body[0]; (cmd == ctrlNewFamily || cmd == ctrlDelFamily) && hasOurFamilyName(body[genlHeaderLen:]) {
 			was = cmd == ctrlNewFamily
 		}
 	}
 	return was
 }
 
-func namesOurFamily(attrs []byte) bool {
+func hasOurFamilyName(attrs []byte) bool {
 	return string(nl.FindAttr(attrs, ctrlAttrFamilyName)) == Family+"\x00"
 }

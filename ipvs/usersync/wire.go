@@ -2,9 +2,9 @@ package usersync
 
 // Numbers of the generic netlink family (kmod/ip_vs_user_sync.h).
 const (
-	Family      = "IPVS_SYNC"
-	Version     = 1
-	groupEvents = "events"
+	Family          = "IPVS_SYNC"
+	Version         = 1
+	eventsGroupName = "events"
 
 	// MaxConns is the largest number of connections in one request.
 	MaxConns = 256
@@ -22,32 +22,32 @@ const (
 	attrDropped = 6
 	attrStats   = 7
 
-	connProtocol   = 2
-	connCAddr      = 3
-	connCPort      = 4
-	connVAddr      = 5
-	connVPort      = 6
-	connFlags      = 7
-	connDAddr      = 8
-	connDPort      = 9
-	connState      = 10
-	connFWMark     = 11
-	connTimeout    = 12
-	connRemaining  = 13
-	connPkts       = 14
-	connSeq        = 15
-	connPEName     = 16
-	connPEData     = 17
-	connBound      = 18
-	connKind       = 19
-	connStamp      = 20
-	connCookie     = 21
-	connCommanded  = 22
-	connExpectPkts = 23
+	connAttrProtocol         = 2
+	connAttrClientAddr       = 3
+	connAttrClientPort       = 4
+	connAttrVirtualAddr      = 5
+	connAttrVirtualPort      = 6
+	connAttrFlags            = 7
+	connAttrDestAddr         = 8
+	connAttrDestPort         = 9
+	connAttrState            = 10
+	connAttrFWMark           = 11
+	connAttrTimeout          = 12
+	connAttrRemaining        = 13
+	connAttrPackets          = 14
+	connAttrSeq              = 15
+	connAttrPEName           = 16
+	connAttrPEData           = 17
+	connAttrBound            = 18
+	connAttrEventKind        = 19
+	connAttrTimestamp        = 20
+	connAttrCookie           = 21
+	connAttrDeletedByCommand = 22
+	connAttrExpectedPackets  = 23
 
-	seqSize   = 24
-	maxPEName = 16
-	maxPEData = 255
+	seqPairSize = 24
+	maxPEName   = 16
+	maxPEData   = 255
 
 	resultCreated = 1
 	resultBound   = 2
@@ -55,7 +55,7 @@ const (
 
 // Numbers of generic netlink's controller (include/uapi/linux/genetlink.h).
 const (
-	ctrlID             = 0x10
+	ctrlFamilyID       = 0x10
 	ctrlNewFamily      = 1
 	ctrlDelFamily      = 2
 	ctrlGetFamily      = 3
