@@ -61,7 +61,9 @@ func replayDatagrams(t *testing.T, release released.Release) {
 }
 
 // Nodes of this version and of each release work as one cluster.
-func TestBesideTheReleasedVersion(t *testing.T) { released.RunMixedVersionTest(t, "released") }
+func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
+	released.RunMixedVersionTest(t, "released")
+}
 
 // A node of a later release is a peer like any other. Records in another layout than
 // ours are dropped and counted.
