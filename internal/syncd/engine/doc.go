@@ -37,7 +37,7 @@
 //	filter it, give it a version            out_capture.go           Captured, HandleCapturedBatch, mergeCaptured
 //	  │
 //	merge it         early refresh: stop    conntable/batch.go       ApplyAllLocal
-//	  │                                     conntable/table.go       apply
+//	  │                                     conntable/table.go       applyRecord
 //	queue it for the peers                  queue.go                 pushResults
 //	  │
 //	* take its newest state                 out_send.go              runSender, sendQueued, send
@@ -47,12 +47,12 @@
 //	  │                                     peer/udp.go              Broadcast
 //	══╪══ UDP, to every peer
 //	  │                                     peer/udp.go              receiveLoop
-//	open, note gaps      duplicate: stop    peer/receive.go          receive, onRecords
+//	open, note gaps      duplicate: stop    peer/receive.go          handleDatagram, onRecords
 //	  │                                     peer/decode.go           decodeRecords
 //	filter it                               in_merge.go              deliver, mergePeerBatch
 //	  │
 //	merge it             not newer: stop    conntable/batch.go       ApplyAll
-//	  │                                     conntable/table.go       apply
+//	  │                                     conntable/table.go       applyRecord
 //	queue it for the kernel                 queue.go                 pushResults
 //	  │
 //	* take its newest state                 in_inject.go             runInjector, injectRefs
