@@ -46,7 +46,7 @@ type Outcome struct {
 	// RemainingDifferences lists the differences that remain after Restore.
 	RemainingDifferences []string
 	// Err is the error of Restore if differences remain. Its text is also the last element of
-	// Broken.
+	// RemainingDifferences.
 	Err error
 }
 

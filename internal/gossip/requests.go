@@ -43,7 +43,7 @@ func (g *Node) Dial(ctx context.Context, name string) (net.Conn, error) {
 	return c, nil
 }
 
-// routeConn hands a connection to memberlist or to Requests, by its first byte.
+// routeConn hands a connection to memberlist or to RequestConns, by its first byte.
 func (n *limitedTransport) routeConn(c *limitedConn) {
 	ctx, cancel := context.WithTimeout(n.ctx, connectTimeout)
 	defer cancel()
