@@ -17,26 +17,30 @@ import (
 //	   └──────────────────────────┘
 //	     the quorum grants again
 //
-// This file chooses the length. adaptive_lan.go has the quorum for a short lease under lan.
+// This file chooses the length. adaptive_lan.go has the quorum for a short lease under quorum
+// lan.
 
-// Defaults for how long a delay rules out a short lease (B2).
+// Defaults for how long a delay rules out a short lease (rule B2).
 const (
-	// DefaultCalmAfter applies to a delay that paused the share at worst. The time doubles
-	// with each quick repeat.
+	// DefaultCalmAfter is for how long a short lease is not used after a small delay, which at
+	// worst interrupted the service briefly. The time doubles if such delays recur quickly.
 	DefaultCalmAfter = 5 * time.Second
-	// DefaultTrustAfter applies to a delay that was longer than the short lease.
+	// DefaultTrustAfter is for how long a short lease is not used after a delay that was
+	// longer than that lease.
 	DefaultTrustAfter = time.Hour
 )
 
-// ticksPerShortLease leaves room for one lost heartbeat: the kernel stops two thirds of a
-// lease after the last answer.
+// ticksPerShortLease is the number of heartbeats within one short lease. It leaves room for
+// one lost heartbeat: the kernel stops admitting packets two thirds of a lease after the last
+// answer.
 const ticksPerShortLease = 4
 
 // shortLeaseTenths are the short leases, in tenths of the long one. They are few, because
 // nftables needs rules for each.
 var shortLeaseTenths = [...]time.Duration{2, 3, 4, 6}
 
-// ShortLeases returns the lengths that an adaptive lease has besides long, ascending.
+// ShortLeases returns the shorter lengths that Config.Adaptive allows if the configured lease
+// is long, in ascending order.
 func ShortLeases(long time.Duration) []time.Duration {
 	all := make([]time.Duration, len(shortLeaseTenths))
 	for i := range all {
@@ -47,76 +51,79 @@ func ShortLeases(long time.Duration) []time.Duration {
 
 func shortLease(long time.Duration, i int) time.Duration { return long * shortLeaseTenths[i] / 10 }
 
-// adaptiveState holds the length of the lease in force, and the backoffs that decide it.
-type adaptiveState struct {
-	// lease is the length for the next heartbeat.
-	lease    time.Duration
-	backoffs [len(shortLeaseTenths)]leaseBackoff
+// adaptiveLeaseState holds the current length of the lease, and for each short lease until
+// when it must not be used.
+type adaptiveLeaseState struct {
+	// currentLease is the length for the next heartbeat.
+	currentLease       time.Duration
+	shortLeaseBackoffs [len(shortLeaseTenths)]leaseBackoff
 	// previousLease is a longer lease that the kernel may still have.
 	previousLease time.Duration
-	// previousEndsAt is when previousLease has surely ended.
-	previousEndsAt time.Duration
-	// lastShortAt is when the lease was last short.
-	lastShortAt time.Duration
-	link        linkEvidence
+	// previousLeaseEndsAt is when previousLease has surely ended.
+	previousLeaseEndsAt time.Duration
+	// lastShortLeaseAt is when the lease was last short.
+	lastShortLeaseAt time.Duration
+	linkEvidence     linkEvidence
 }
 
-// A leaseBackoff rules out one short lease for a time.
-type leaseBackoff struct{ until, length time.Duration }
+// A leaseBackoff keeps one short lease from being used for some time, after this node was too
+// late for it.
+type leaseBackoff struct{ suspendedUntil, duration time.Duration }
 
-func newAdaptiveState(cfg *Config, now time.Duration) adaptiveState {
-	s := adaptiveState{lease: cfg.Lease, lastShortAt: longAgo}
+func newAdaptiveLeaseState(cfg *Config, now time.Duration) adaptiveLeaseState {
+	s := adaptiveLeaseState{currentLease: cfg.Lease, lastShortLeaseAt: longAgo}
 	s.ruleOutShortLeases(now + cfg.CalmAfter)
 	return s
 }
 
-func (s *adaptiveState) ruleOutShortLeases(until time.Duration) {
-	for i := range s.backoffs {
-		s.backoffs[i].until = until
+func (s *adaptiveLeaseState) ruleOutShortLeases(until time.Duration) {
+	for i := range s.shortLeaseBackoffs {
+		s.shortLeaseBackoffs[i].suspendedUntil = until
 	}
 }
 
-// KeepLongLease rules the short leases out, also for a Successor. It is for a node that any
-// load could delay, however punctual it has been.
-func (c *Core) KeepLongLease() { c.adaptive.ruleOutShortLeases(never) }
+// KeepLongLease makes this Core and its Successor always use the full Config.Lease. It is for
+// a node that any load could delay, even if it has been on time so far.
+func (c *Core) KeepLongLease() { c.adaptiveLease.ruleOutShortLeases(never) }
 
 // Interval returns the time between ticks. With Config.Adaptive it may change at a Tick.
 func (c *Core) Interval() time.Duration {
-	if c.adaptive.lease == c.cfg.Lease {
+	if c.adaptiveLease.currentLease == c.cfg.Lease {
 		return c.cfg.Interval
 	}
-	return c.adaptive.lease / ticksPerShortLease
+	return c.adaptiveLease.currentLease / ticksPerShortLease
 }
 
-// armedFor returns for how long s can be confirmed.
-func (c *Core) armedFor(s *sentHeartbeat) time.Duration {
+// confirmWindow returns for how long after its sending the heartbeat s can still renew the
+// lease.
+func (c *Core) confirmWindow(s *sentHeartbeat) time.Duration {
 	if s.lease == c.cfg.Lease {
 		return c.cfg.Arm
 	}
 	return s.lease / 3
 }
 
-// recordDelay rules out the short leases for which a tick or a renewal was too late (B2).
-// Delays just after a start do not count against the machine, which is then building tables
-// and reading connections.
+// recordDelay records that a tick or an ack was late by the given time, and suspends the use of
+// each short lease for which that is too late (rule B2). Delays just after a start suspend them
+// only briefly, because the daemon is then building tables and reading connections.
 func (c *Core) recordDelay(by time.Duration) {
-	for i := range c.adaptive.backoffs {
-		b, lease := &c.adaptive.backoffs[i], shortLease(c.cfg.Lease, i)
+	for i := range c.adaptiveLease.shortLeaseBackoffs {
+		b, lease := &c.adaptiveLease.shortLeaseBackoffs[i], shortLease(c.cfg.Lease, i)
 		switch {
 		case by <= lease/3:
 			return
 		case c.now-c.startedAt <= c.cfg.CalmAfter:
-			b.until = max(b.until, c.now+c.cfg.CalmAfter)
+			b.suspendedUntil = max(b.suspendedUntil, c.now+c.cfg.CalmAfter)
 			continue
 		case by > lease:
-			b.until = max(b.until, c.now+c.cfg.TrustAfter)
-		case c.now-b.until > backoffResetFactor*b.length || b.length == 0:
-			b.length = c.cfg.CalmAfter
+			b.suspendedUntil = max(b.suspendedUntil, c.now+c.cfg.TrustAfter)
+		case c.now-b.suspendedUntil > backoffResetFactor*b.duration || b.duration == 0:
+			b.duration = c.cfg.CalmAfter
 		// The short lease came back too soon, so the backoff doubles.
-		case c.now > b.until:
-			b.length = min(2*b.length, c.cfg.TrustAfter)
+		case c.now > b.suspendedUntil:
+			b.duration = min(2*b.duration, c.cfg.TrustAfter)
 		}
-		b.until = max(b.until, c.now+b.length)
+		b.suspendedUntil = max(b.suspendedUntil, c.now+b.duration)
 	}
 }
 
@@ -128,89 +135,93 @@ func (c *Core) recordAckDelay(s *sentHeartbeat) {
 	}
 	c.recordDelay(c.now - s.sentAt)
 	// A pause means that earlier heartbeats were lost.
-	if c.isPaused() {
+	if c.hasShortLeaseExpired() {
 		c.recordDelay(c.now - c.lease.startedAt - c.lease.length/ticksPerShortLease)
 	}
-	if s.sentAt > c.adaptive.link.ackedSentAt {
-		c.adaptive.link = linkEvidence{ackedSentAt: s.sentAt, lease: s.lease, pingedUntil: s.sentAt}
+	if s.sentAt > c.adaptiveLease.linkEvidence.lastAckedHeartbeatSentAt {
+		c.adaptiveLease.linkEvidence = linkEvidence{lastAckedHeartbeatSentAt: s.sentAt, lastAckedLease: s.lease, pingsAnsweredUntil: s.sentAt}
 	}
 }
 
-// mayShortenLease reports whether the cluster is fit for a short lease. All its nodes must
-// follow rules B and hear each other, and a third party must be able to distinguish a death
-// from a split.
+// mayShortenLease reports whether the cluster can use a short lease. All its nodes must
+// support short leases and hear each other. There must also be a third node or a ping node, to
+// distinguish a peer's death from a network split.
 func (c *Core) mayShortenLease() bool {
 	unfit := func(p *peer) bool {
-		// A newcomer must hear the long lease first, so that it can pass it on (V3).
+		// A newcomer must hear the long lease first, so that it can pass it on (rule V3).
 		newcomer := c.now-p.heardSince < c.cfg.Lease
-		return p.heard && (newcomer || !p.hasFlag(FlagAdaptive) || p.hasFlag(FlagCut) || p.lastHeardAt-p.echoedSentAt > c.deafTimeout())
+		return p.isHeard && (newcomer || !p.hasFlag(FlagAdaptive) || p.hasFlag(FlagCut) || p.lastHeardAt-p.echoedHeartbeatSentAt > c.deafTimeout())
 	}
-	if !c.state.isActive() || c.health.cut.on || slices.ContainsFunc(c.peers, unfit) {
+	if !c.state.isActive() || c.health.missesSomeDirectors.isOn || slices.ContainsFunc(c.peers, unfit) {
 		return false
 	}
 	heard := c.countVerifiedPeers()
-	return heard > 1 || heard == 1 && c.cfg.TrustPing && c.health.pingReach > 0
+	return heard > 1 || heard == 1 && c.cfg.TrustPing && c.health.reachablePingNodes > 0
 }
 
-// chooseLeaseLength chooses the lease, at each tick (B2).
+// chooseLeaseLength chooses the lease, at each tick (rule B2).
 func (c *Core) chooseLeaseLength() {
 	if !c.cfg.Adaptive {
 		return
 	}
-	s, lease := &c.adaptive, c.cfg.Lease
-	if i := slices.IndexFunc(s.backoffs[:], func(b leaseBackoff) bool { return b.until <= c.now }); i >= 0 && c.mayShortenLease() {
+	s, lease := &c.adaptiveLease, c.cfg.Lease
+	if i := slices.IndexFunc(s.shortLeaseBackoffs[:], func(b leaseBackoff) bool { return b.suspendedUntil <= c.now }); i >= 0 && c.mayShortenLease() {
 		lease = shortLease(lease, i)
 	}
-	if min(lease, s.lease) < c.cfg.Lease {
-		s.lastShortAt = c.now
+	if min(lease, s.currentLease) < c.cfg.Lease {
+		s.lastShortLeaseAt = c.now
 	}
-	if lease < s.lease {
+	if lease < s.currentLease {
 		// Count from now and not from the last tick, because a stall may have delayed the
 		// arming.
-		s.previousLease, s.previousEndsAt = c.announcedLease(), max(s.previousEndsAt, c.now+LeaseWait(s.lease))
+		s.previousLease, s.previousLeaseEndsAt = c.announcedLease(), max(s.previousLeaseEndsAt, c.now+LeaseWait(s.currentLease))
 	}
-	if lease != s.lease {
-		c.addEvent(Event{Kind: LeaseChanged, Was: s.lease.String(), Is: lease.String()})
-		s.lease = lease
+	if lease != s.currentLease {
+		c.addEvent(Event{Kind: LeaseChanged, Was: s.currentLease.String(), Is: lease.String()})
+		s.currentLease = lease
 	}
 }
 
 // announcedLease returns the lease that a heartbeat announces now. It ends no earlier than any
-// lease under which the kernel may still admit packets (B1).
+// lease under which the kernel may still admit packets (rule B1).
 func (c *Core) announcedLease() time.Duration {
-	if c.now >= c.adaptive.previousEndsAt || c.hasBug(bugShortensAtOnce) {
-		return c.adaptive.lease
+	if c.now >= c.adaptiveLease.previousLeaseEndsAt || c.hasBug(bugAnnouncesShortLeaseTooEarly) {
+		return c.adaptiveLease.currentLease
 	}
-	return max(c.adaptive.lease, c.adaptive.previousLease)
+	return max(c.adaptiveLease.currentLease, c.adaptiveLease.previousLease)
 }
 
-// isPaused reports whether a short lease has run out, and the buckets are not closed yet.
-func (c *Core) isPaused() bool {
+// hasShortLeaseExpired reports whether this node is paused: its short lease has run out, so
+// that the kernel admits nothing, but it has not given up its buckets yet.
+func (c *Core) hasShortLeaseExpired() bool {
 	l := &c.lease
-	return c.holdsBuckets() && l.lastConfirmed != 0 && l.length < c.cfg.Lease && l.startedAt+l.length > l.heldSince && c.now > l.startedAt+l.length
+	return c.holdsBuckets() && l.lastConfirmedSeq != 0 && l.length < c.cfg.Lease && l.startedAt+l.length > l.holdsBucketsSince && c.now > l.startedAt+l.length
 }
 
-// wasReplacedInPause reports whether a peer has opened buckets of this node during a pause (B3).
-func (c *Core) wasReplacedInPause() bool {
-	return c.isPaused() && slices.ContainsFunc(c.peers, func(p *peer) bool {
-		both := c.kernel.open.Intersect(p.hb.Open)
-		return p.isHeardDirector() && p.lastHeardAt > c.lease.startedAt && c.isVerified(p) && !p.hasFlag(FlagPaused) && !both.Empty()
+// wasReplacedAfterShortLease reports whether this node's short lease has run out, and a peer
+// has since opened some of its buckets (rule B3).
+func (c *Core) wasReplacedAfterShortLease() bool {
+	return c.hasShortLeaseExpired() && slices.ContainsFunc(c.peers, func(p *peer) bool {
+		both := c.kernel.openBuckets.Intersect(p.heartbeat.Open)
+		return p.isHeardDirector() && p.lastHeardAt > c.lease.startedAt && c.isVerifiedAlive(p) && !p.hasFlag(FlagPaused) && !both.Empty()
 	})
 }
 
-// isReclaiming reports whether this node has no open bucket, and claims some. A long pause
-// ends in that state (H4).
-func (c *Core) isReclaiming() bool { return c.kernel.open.Empty() && !c.out.last.Want.Empty() }
+// isClaimingWithNothingOpen reports whether this node has no open bucket, and claims some. That
+// is its state after a short lease could not be renewed for a long time (rule H4).
+func (c *Core) isClaimingWithNothingOpen() bool {
+	return c.kernel.openBuckets.Empty() && !c.outbox.lastHeartbeat.Want.Empty()
+}
 
-// bucketsLostInPause returns the buckets that hb's sender took over during a pause, and that
-// this node has promised to itself since. This node has lost them, and a refusal would close
-// them at the sender too.
-func (c *Core) bucketsLostInPause(hb *Heartbeat) (s partition.Set) {
-	if !c.wasLeaseShort() || hb.Flags&FlagPaused != 0 || c.state.isActive() && !c.wasReplacedInPause() && !c.isReclaiming() {
+// bucketsLostAfterShortLease returns the buckets that hb's sender took over after this node's
+// short lease ran out, and that this node's own ledger still reserves for itself. This node
+// must not refuse them: it has lost them, and a refusal would close them at the sender too.
+func (c *Core) bucketsLostAfterShortLease(hb *Heartbeat) (s partition.Set) {
+	if !c.wasLeaseRecentlyShort() || hb.Flags&FlagPaused != 0 || c.state.isActive() && !c.wasReplacedAfterShortLease() && !c.isClaimingWithNothingOpen() {
 		return s
 	}
 	for b := range hb.Open.All() {
-		if c.voter.ledger[b].holder == c.id {
+		if c.voter.promiseByBucket[b].holder == c.id {
 			s.Add(b)
 		}
 	}

@@ -38,7 +38,7 @@ func (w *world) wantSharesKept(t *testing.T, when string, except *simNode) {
 	t.Helper()
 	for _, n := range w.nodes {
 		if s := n.core.stats; n != except && s.Fences+s.Mutes+s.LostGrants > 0 {
-			t.Fatalf("%s: %s has closed buckets: %s\n%s", when, n.name, n.core.report.closeReason, w.traceTail(20))
+			t.Fatalf("%s: %s has closed buckets: %s\n%s", when, n.name, n.core.reporting.closeReason, w.traceTail(20))
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestCommonOutageUnderShortLeaseClosesNothing(t *testing.T) {
 
 // A director may lengthen its lease with the grant of one voter. If that voter restarts, it
 // can learn only from the other nodes for how long it must not vote (V3).
-func TestRestartedVoterHearsOfTheLongLease(t *testing.T) {
+func TestRestartedVoterLearnsLongestLeaseFromPeers(t *testing.T) {
 	w := newWorld(7, 2, faults{adaptive: true, majority: true, witnesses: 1}, 0)
 	long, voter := w.nodes[0], w.nodes[2]
 	long.lease, long.interval, long.arm = 3*simLease/2, 3*simInterval/2, 3*simArm/2
@@ -121,7 +121,7 @@ func TestRestartedVoterHearsOfTheLongLease(t *testing.T) {
 }
 
 // Nodes that restart one after another must not forget the longest lease (V3).
-func TestNewcomerHearsTheLongLease(t *testing.T) {
+func TestLongestLeaseIsRememberedThroughRollingRestart(t *testing.T) {
 	w := newWorld(7, 4, faults{adaptive: true, majority: true}, 0)
 	long := w.nodes[0]
 	long.lease, long.interval, long.arm = 3*simLease/2, 3*simInterval/2, 3*simArm/2
@@ -131,7 +131,7 @@ func TestNewcomerHearsTheLongLease(t *testing.T) {
 		w.settle(t, time.Second)
 		n.start()
 		w.settle(t, 2*time.Second)
-		if got := n.core.peer(long.id()).verifiedLease; got != long.lease {
+		if got := n.core.peer(long.id()).longestVerifiedLease; got != long.lease {
 			t.Errorf("%s knows of a lease of %v, want %v", n.name, got, long.lease)
 		}
 	}
@@ -225,7 +225,7 @@ func TestReturnFromBriefOutageCostsOthersNoBucket(t *testing.T) {
 
 // The standbys have newer services than the owner, and switch as soon as it is cut off. Its
 // return with the old division must not fence the one that is still a standby.
-func TestReturnWithOldDivisionFencesNoStandby(t *testing.T) {
+func TestOwnerReturningWithOldServicesDoesNotFenceStandby(t *testing.T) {
 	for outage := simLease / 2; outage <= simLease*9/10; outage += simLease / 15 {
 		w := settledWorld(t, 3, faults{adaptive: true, changingServices: true, single: true})
 		away := w.largestHolder()

@@ -5,112 +5,120 @@ import (
 	"time"
 )
 
-// Under lan both sides of a split serve once they have waited for L_w. A short lease must
-// not shorten that wait, so it has quorums that intersect (B4):
+// Under quorum lan both sides of a split serve once they have waited out the lease wait. A
+// short lease must not shorten that wait, so it has quorums that intersect (rule B4):
 //
 //	to renew it      one other director
 //	to resume it     all other directors
 //	to take it over  all directors but its holder
 //
 // Two directors have no third, and keep the long lease. With Config.TrustPing they ask their
-// ping nodes instead (B5). Ping nodes promise nothing: if both directors reach one, but not
-// each other, both serve after the short lease.
+// ping nodes instead (rule B5). Ping nodes promise nothing: if both directors reach one, but
+// not each other, both serve after the short lease.
 
-// A linkEvidence records until when this node's own link is known to have worked.
+// A linkEvidence records until when this node's own network link is known to have worked, from
+// acks and from the replies of ping nodes.
 type linkEvidence struct {
-	// ackedSentAt is when this node sent the newest heartbeat that was acked.
-	ackedSentAt time.Duration
-	// lease is the lease of that heartbeat.
-	lease time.Duration
-	// pingedUntil is until when ping nodes have answered without a break since ackedSentAt.
-	pingedUntil time.Duration
+	// ackedHeartbeatSentAt is when this node sent the newest heartbeat that was acked.
+	lastAckedHeartbeatSentAt time.Duration
+	// lastAckedLease is the lease of that heartbeat.
+	lastAckedLease time.Duration
+	// pingsAnsweredUntil is until when ping nodes have answered without a break since
+	// ackedHeartbeatSentAt.
+	pingsAnsweredUntil time.Duration
 }
 
-// isUnbrokenAt reports whether the evidence has no gap up to the time at. The gap that it
-// tolerates is shorter than any outage that lets the peer take over.
-func (e linkEvidence) isUnbrokenAt(at time.Duration) bool {
-	return at-e.pingedUntil <= LeaseWait(e.lease)/2
+// hasNoGapUntil reports whether acks and ping replies show that the link has worked up to the
+// time at. The gap that it tolerates is shorter than any outage that would let the peer take
+// over.
+func (e linkEvidence) hasNoGapUntil(at time.Duration) bool {
+	return at-e.pingsAnsweredUntil <= LeaseWait(e.lastAckedLease)/2
 }
 
-// wasLeaseShort reports whether this node's lease was short so recently that a peer may still
-// rely on the short length.
-func (c *Core) wasLeaseShort() bool { return c.now-c.adaptive.lastShortAt <= c.maxLeaseWait }
+// wasLeaseRecentlyShort reports whether this node's lease was short so recently that a peer may
+// still rely on the short length.
+func (c *Core) wasLeaseRecentlyShort() bool {
+	return c.now-c.adaptiveLease.lastShortLeaseAt <= c.maxLeaseWait
+}
 
-// canRenewShortLease reports whether s has enough acks to renew a short lease (B4).
+// canRenewShortLease reports whether s has enough acks to renew a short lease (rule B4).
 func (c *Core) canRenewShortLease(s *sentHeartbeat) bool {
-	missing := slices.IndexFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && c.isVerified(p) && !s.isAckedBy(p.id) })
-	if missing < 0 || c.hasBug(bugRenewsShortAlone) {
+	missing := slices.IndexFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && c.isVerifiedAlive(p) && !s.isAckedBy(p.id) })
+	if missing < 0 || c.hasBug(bugRenewsShortLeaseWithoutAck) {
 		return true
 	}
-	if c.isPaused() && !c.hasBug(bugResumesWithOneAck) {
+	if c.hasShortLeaseExpired() && !c.hasBug(bugResumesWithOneAck) {
 		return false
 	}
 	for i := range s.acks {
-		if s.acks[i].granted.Contains(s.open) {
+		if s.acks[i].grantedBuckets.Contains(s.openBuckets) {
 			return true
 		}
 	}
-	return c.adaptive.link.pingedUntil >= s.sentAt && c.pingsShowDead(c.peers[missing])
+	return c.adaptiveLease.linkEvidence.pingsAnsweredUntil >= s.sentAt && c.pingsShowPeerDead(c.peers[missing])
 }
 
-// isShortTimeoutSafe reports whether p may count as dead as soon as its short lease has ended.
-func (c *Core) isShortTimeoutSafe(p *peer) bool {
+// mayTimeOutAfterShortLease reports whether p may count as dead as soon as its short lease has
+// ended.
+func (c *Core) mayTimeOutAfterShortLease(p *peer) bool {
 	// A node that started later may never have heard p's long lease.
-	short := p.hasFlag(FlagAdaptive) && p.hb.Lease < max(p.longestLease, c.cfg.Lease)
-	return c.cfg.Adaptive && short && (c.usesMajority() || c.isOnlySilentPeer(p) || c.pingsShowDead(p))
+	short := p.hasFlag(FlagAdaptive) && p.heartbeat.Lease < max(p.longestLease, c.cfg.Lease)
+	return c.cfg.Adaptive && short && (c.usesMajorityQuorum() || c.isOnlySilentPeer(p) || c.pingsShowPeerDead(p))
 }
 
-// mayRenewLeaseOf reports whether q may be renewing the short lease of p.
+// mayRenewLeaseOf reports whether the node q was alive so recently that its acks may still be
+// renewing the short lease of p.
 func (c *Core) mayRenewLeaseOf(q, p *peer) bool {
-	return q != p && (q.heard || q.hasHeartbeat && !q.left && c.silentFor(q) <= c.maxLeaseWait)
+	return q != p && (q.isHeard || q.hasHeartbeat && !q.hasLeft && c.silentFor(q) <= c.maxLeaseWait)
 }
 
 // isOnlySilentPeer reports whether there are peers besides p, and all of them have answered
-// this node since p fell silent. A peer that still hears p refuses p's buckets (B4).
+// this node since p fell silent. A peer that still hears p refuses p's buckets (rule B4).
 func (c *Core) isOnlySilentPeer(p *peer) bool {
 	alone := false
 	for _, q := range c.peers {
 		if !c.mayRenewLeaseOf(q, p) {
 			continue
 		}
-		if alone = q.heard && q.echoedSentAt > p.lastHeardAt+p.hb.Lease/2; !alone {
+		if alone = q.isHeard && q.echoedHeartbeatSentAt > p.lastHeardAt+p.heartbeat.Lease/2; !alone {
 			break
 		}
 	}
-	return alone && !c.listsUnheardNode(p) || c.hasBug(bugTrustsShortSilence)
+	return alone && !c.listsUnheardNode(p) || c.hasBug(bugReplacesSilentPeersTooSoon)
 }
 
 // listsUnheardNode reports whether p lists a node that this node does not hear.
 func (c *Core) listsUnheardNode(p *peer) bool {
-	return slices.ContainsFunc(p.hb.Heard, func(e Echo) bool {
+	return slices.ContainsFunc(p.heartbeat.Heard, func(e Echo) bool {
 		q := c.peer(e.Node)
-		return e.Node != c.id && (q == nil || !q.heard)
+		return e.Node != c.id && (q == nil || !q.isHeard)
 	})
 }
 
-// pingsShowDead reports whether p is the only peer, and ping nodes have answered without a
-// break since p stopped both answering and sending (B5).
-func (c *Core) pingsShowDead(p *peer) bool {
-	link := c.adaptive.link
-	return link.pingedUntil > link.ackedSentAt && link.isUnbrokenAt(c.now) && p.lastHeardAt < link.ackedSentAt+link.lease/3 &&
+// pingsShowPeerDead reports whether p is the only peer, and ping nodes have answered without a
+// break since p stopped both answering and sending (rule B5).
+func (c *Core) pingsShowPeerDead(p *peer) bool {
+	link := c.adaptiveLease.linkEvidence
+	return link.pingsAnsweredUntil > link.lastAckedHeartbeatSentAt && link.hasNoGapUntil(c.now) && p.lastHeardAt < link.lastAckedHeartbeatSentAt+link.lastAckedLease/3 &&
 		!c.listsUnheardNode(p) && !slices.ContainsFunc(c.peers, func(q *peer) bool { return c.mayRenewLeaseOf(q, p) })
 }
 
-// askPingNodes pings the ping nodes together with heartbeat n, if the only peer has left an
-// earlier heartbeat unanswered.
+// askPingNodes asks the caller to ping the ping nodes together with heartbeat n, if the only
+// peer has left an earlier heartbeat unanswered. A reply shows that this node's own link
+// works.
 func (c *Core) askPingNodes(n uint64) {
-	link := c.adaptive.link
-	if c.cfg.TrustPing && c.wasLeaseShort() && c.now-link.ackedSentAt > link.lease/3 && c.countVerifiedPeers() == 1 {
+	link := c.adaptiveLease.linkEvidence
+	if c.cfg.TrustPing && c.wasLeaseRecentlyShort() && c.now-link.lastAckedHeartbeatSentAt > link.lastAckedLease/3 && c.countVerifiedPeers() == 1 {
 		c.addAction(Action{Kind: Ping, N: n})
 	}
 }
 
-// Pinged answers the action Ping with that N.
+// Pinged records a ping node's reply to the action Ping. n is that action's N.
 func (c *Core) Pinged(now time.Duration, n uint64) {
 	c.beginInput(now)
-	link, s := &c.adaptive.link, &c.lease.sent[n%sentRingSize]
-	if s.n == n && (link.isUnbrokenAt(now) || c.hasBug(bugIgnoresPingGap)) {
-		link.pingedUntil = max(link.pingedUntil, s.sentAt)
+	link, s := &c.adaptiveLease.linkEvidence, &c.lease.sentHeartbeats[n%sentHeartbeatRingSize]
+	if s.seq == n && (link.hasNoGapUntil(now) || c.hasBug(bugIgnoresPingGap)) {
+		link.pingsAnsweredUntil = max(link.pingsAnsweredUntil, s.sentAt)
 	}
 	c.finishInput()
 }

@@ -30,8 +30,8 @@ func (n *simNode) performPing(run int, beat uint64) {
 func (w *world) wantLease(t *testing.T, when string, want time.Duration) {
 	t.Helper()
 	for _, n := range w.nodes {
-		if n.up && n.core.adaptive.lease != want {
-			t.Fatalf("%s: %s has a lease of %v, want %v\n%s", when, n.name, n.core.adaptive.lease, want, w.traceTail(20))
+		if n.up && n.core.adaptiveLease.currentLease != want {
+			t.Fatalf("%s: %s has a lease of %v, want %v\n%s", when, n.name, n.core.adaptiveLease.currentLease, want, w.traceTail(20))
 		}
 	}
 }
@@ -53,9 +53,9 @@ func TestLateTickLengthensAdaptiveLease(t *testing.T) {
 		w.run(n.nextTickAt - ms)
 		n.stalledUntil = n.nextTickAt + c.late
 		w.run(n.stalledUntil + ms)
-		atOnce := n.core.adaptive.lease
+		atOnce := n.core.adaptiveLease.currentLease
 		w.settle(t, 2*time.Second)
-		if later := n.core.adaptive.lease; atOnce != c.atOnce || later != c.later {
+		if later := n.core.adaptiveLease.currentLease; atOnce != c.atOnce || later != c.later {
 			t.Errorf("%v late: a lease of %v, later %v; want %v and %v", c.late, atOnce, later, c.atOnce, c.later)
 		}
 	}
@@ -69,7 +69,7 @@ func TestLeaseDoesNotFlap(t *testing.T) {
 	n.core.cfg.TrustAfter = time.Hour
 	for range 10 {
 		n.stalledUntil = n.nextTickAt + 25*time.Millisecond
-		if w.settle(t, 600*time.Millisecond); n.core.adaptive.lease == shortLease(simLease, 0) {
+		if w.settle(t, 600*time.Millisecond); n.core.adaptiveLease.currentLease == shortLease(simLease, 0) {
 			returns++
 		}
 	}
@@ -79,7 +79,7 @@ func TestLeaseDoesNotFlap(t *testing.T) {
 	}
 }
 
-func TestTwoDirectorsWithoutThirdKeepTheLongLease(t *testing.T) {
+func TestTwoDirectorsAloneNeverUseShortLease(t *testing.T) {
 	settledWorld(t, 2, faults{adaptive: true, pings: true}).wantLease(t, "without a third party", simLease)
 }
 
@@ -97,7 +97,7 @@ func TestPeerWithFixedLeaseKeepsAllLeasesLong(t *testing.T) {
 func deathWhileShortening(_ *testing.T, seed uint64, mut mutant) *world {
 	w := newWorld(seed, 3, faults{adaptive: true}, mut)
 	n := w.nodes[0]
-	for w.run(time.Second); n.core.adaptive.lease == simLease && len(w.failures) == 0; w.run(w.now + 20*time.Microsecond) {
+	for w.run(time.Second); n.core.adaptiveLease.currentLease == simLease && len(w.failures) == 0; w.run(w.now + 20*time.Microsecond) {
 		if w.now > 10*time.Second {
 			w.fail("the lease stays long")
 		}

@@ -5,63 +5,66 @@ import (
 	"slices"
 )
 
-// This file chooses the directors that get buckets (M4).
+// This file chooses the directors that get buckets (rule M4).
 
 // A candidate is a director that may get buckets.
 type candidate struct {
 	Seat
 	name string
-	rank rank
-	// hasOpen is set if the director has buckets open.
-	hasOpen bool
-	// isCut is set if the director does not hear all others.
-	isCut bool
-	// canGain is set if the director can gain a bucket that the master assigns to it (M5).
-	canGain bool
+	rank fitnessRank
+	// hasOpenBuckets is set if the director has buckets open.
+	hasOpenBuckets bool
+	// missesSomeDirectors is set if the director does not hear all others.
+	missesSomeDirectors bool
+	// canGainBuckets is set if the director could get the votes to open a further bucket. Under
+	// quorum lan a director that does not hear all others cannot (rule M5).
+	canGainBuckets bool
 
-	// isSpare is set if the director gets buckets only because no fitter director can gain
-	// any.
-	isSpare bool
+	// isFallback is set if the director gets buckets only because no fitter director can open
+	// further ones.
+	isFallback bool
 	// isUnreachable is set if this node and the director do not hear each other.
 	isUnreachable bool
 }
 
-// A rank is a director's fitness, and lower is better. The directors of the best rank get the
-// buckets, so the last director always serves.
-type rank uint8
+// A fitnessRank says how fit a director is to serve, and lower is better. The directors of the
+// best rank get the buckets, so the last remaining director serves even if it is in poor
+// health.
+type fitnessRank uint8
 
 const (
-	rankHealthy rank = iota
+	rankHealthy fitnessRank = iota
 	rankDegraded
-	rankImpaired
+	rankFewerPingNodes
 	rankDrained
-	// rankDrainedEmpty is for a drained director without buckets. An operator may be about to
-	// switch it off.
-	rankDrainedEmpty
+	// rankDrainedWithoutBuckets is for a drained director without buckets. An operator may be
+	// about to switch it off.
+	rankDrainedWithoutBuckets
 	// rankNoQuorum is for a director that lacks a majority, and so can open nothing.
 	rankNoQuorum
 	rankUnfit
 )
 
-func (c *Core) rankOf(s State, flags uint16) rank {
+func (c *Core) rankOf(s State, flags uint16) fitnessRank {
 	const noQuorum = FlagIneligible | FlagCut
 	switch {
 	case flags&(FlagWitness|FlagGoing|FlagLeave) != 0, !s.isActive():
 		return rankUnfit
-	case c.usesMajority() && flags&noQuorum == noQuorum && !c.hasBug(bugRanksWithoutQuorum):
+	case c.usesMajorityQuorum() && flags&noQuorum == noQuorum && !c.hasBug(bugGetsBucketsWithoutQuorum):
 		return rankNoQuorum
 	case s == Draining:
 		return rankDrained
 	case flags&FlagIneligible != 0:
-		return rankImpaired
+		return rankFewerPingNodes
 	case flags&FlagDegraded != 0:
 		return rankDegraded
 	}
 	return rankHealthy
 }
 
-// noSeat is the seniority of a director without a seat. It is junior to all others.
-var noSeat = Epoch{Term: 1<<32 - 1, Counter: 1<<32 - 1}
+// noSeniority is the seniority of a director that is not in the current assignment. It is
+// junior to all others.
+var noSeniority = Epoch{Term: 1<<32 - 1, Counter: 1<<32 - 1}
 
 // rankDirectors returns all directors that could have buckets, with their ranks, most senior
 // first. The slice is valid until the next call.
@@ -70,44 +73,45 @@ func (c *Core) rankDirectors() []candidate {
 	if r := c.rankOf(c.state, c.heartbeatFlags()); r != rankUnfit {
 		cs = append(cs, candidate{
 			Seat: c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
-			hasOpen: !c.kernel.open.Empty(), isCut: c.health.cut.on || c.health.noQuorum.on, canGain: c.usesMajority() || !c.health.cut.on,
+			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn,
 		})
 	}
 	for _, p := range c.peers {
 		if !c.isInContact(p) {
 			continue
 		}
-		if r := c.rankOf(p.hb.State, p.hb.Flags); r != rankUnfit {
+		if r := c.rankOf(p.heartbeat.State, p.heartbeat.Flags); r != rankUnfit {
 			cs = append(cs, candidate{
-				Seat: c.seatFor(p.id, p.inc, p.hb.Weight), name: p.hb.Name, rank: r,
-				hasOpen: !p.hb.Open.Empty(), isCut: p.hasFlag(FlagCut), canGain: c.usesMajority() || !p.hasFlag(FlagCut),
+				Seat: c.seatFor(p.id, p.incarnation, p.heartbeat.Weight), name: p.heartbeat.Name, rank: r,
+				hasOpenBuckets: !p.heartbeat.Open.Empty(), missesSomeDirectors: p.hasFlag(FlagCut), canGainBuckets: c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
 			})
 		}
 	}
 	for i := range cs {
-		if cs[i].rank == rankDrained && !c.ownsAnyBucket(&cs[i].Seat) && !c.hasBug(bugRefillsDrained) {
-			cs[i].rank = rankDrainedEmpty
+		if cs[i].rank == rankDrained && !c.ownsAnyBucket(&cs[i].Seat) && !c.hasBug(bugRefillsDrainedDirector) {
+			cs[i].rank = rankDrainedWithoutBuckets
 		}
 	}
-	cs = c.addUnreachable(cs)
+	cs = c.appendUnreachableDirectors(cs)
 	slices.SortFunc(cs, func(a, b candidate) int {
 		if a.Since != b.Since {
 			return a.Since.Compare(b.Since)
 		}
 		return cmp.Compare(a.name, b.name)
 	})
-	c.master.candidateBuf, c.master.seniorUncut = cs[:0], candidate{}
-	if i := slices.IndexFunc(cs, func(s candidate) bool { return !s.isCut }); i >= 0 {
-		c.master.seniorUncut = cs[i]
+	c.master.candidateBuf, c.master.seniorFullyConnected = cs[:0], candidate{}
+	if i := slices.IndexFunc(cs, func(s candidate) bool { return !s.missesSomeDirectors }); i >= 0 {
+		c.master.seniorFullyConnected = cs[i]
 	}
 	return cs
 }
 
-// candidates returns the directors that get seats, most senior first (M1). These are the
-// fittest directors, and the degraded ones that still wait for their turn to hand over (M4).
-// If none of the fittest can gain buckets, directors that can are added as spares. A spare
-// serves stranded buckets until a fitter director can take them.
-func (c *Core) candidates() []candidate {
+// chooseCandidates returns the directors that the next assignment includes, most senior first
+// (rule M1). These are the fittest directors, and the degraded ones that still wait for their
+// turn to hand over (rule M4). If none of the fittest can open further buckets, directors that
+// can are added as fallbacks. A fallback serves the unserved buckets until a fitter director
+// can take them.
+func (c *Core) chooseCandidates() []candidate {
 	cs := c.rankDirectors()
 	// best is the best rank among the directors that can gain buckets, or among all if none
 	// can.
@@ -118,17 +122,17 @@ func (c *Core) candidates() []candidate {
 	for i := range cs {
 		fittest = min(fittest, cs[i].rank)
 		switch {
-		case cs[i].canGain == anyCanGain:
+		case cs[i].canGainBuckets == anyCanGain:
 			best = min(best, cs[i].rank)
 		case !anyCanGain:
 			best, anyCanGain = cs[i].rank, true
 		}
-		degradedIsHandingOver = degradedIsHandingOver || cs[i].rank == rankDegraded && cs[i].Since == noSeat && cs[i].hasOpen
+		degradedIsHandingOver = degradedIsHandingOver || cs[i].rank == rankDegraded && cs[i].Since == noSeniority && cs[i].hasOpenBuckets
 	}
-	needsSpares := c.usesMajority() || best > fittest && c.hasStrandedBuckets(cs)
+	needsSpares := c.usesMajorityQuorum() || best > fittest && c.hasStrandedBuckets(cs)
 	out := cs[:0]
 	for _, s := range cs {
-		if best == rankHealthy && s.rank == rankDegraded && s.Since != noSeat {
+		if best == rankHealthy && s.rank == rankDegraded && s.Since != noSeniority {
 			if degradedIsHandingOver {
 				out = append(out, s)
 			}
@@ -136,31 +140,32 @@ func (c *Core) candidates() []candidate {
 			degradedIsHandingOver = true
 			continue
 		}
-		if s.isSpare = s.rank > fittest; s.rank <= best && (!s.isSpare || needsSpares || s.Since != noSeat) {
+		if s.isFallback = s.rank > fittest; s.rank <= best && (!s.isFallback || needsSpares || s.Since != noSeniority) {
 			out = append(out, s)
 		}
 	}
 	return out
 }
 
-// frozenCandidates returns the candidates under a freeze: the surviving members of the
-// assignment, with their old weights. If buckets are stranded, it adds the fittest directors
-// that can gain them, as spares.
-func (c *Core) frozenCandidates() []candidate {
+// candidatesUnderFreeze returns the directors that the next assignment includes while the
+// operator has stopped planned moves. These are the surviving members of the current
+// assignment, with their old weights. If they cannot open some unserved buckets, the fittest
+// directors that can are added as fallbacks.
+func (c *Core) candidatesUnderFreeze() []candidate {
 	cs := c.rankDirectors()
 	best, anySeated, seatedCanGain := rankUnfit, false, false
 	for i := range cs {
-		member := cs[i].Since != noSeat
+		member := cs[i].Since != noSeniority
 		anySeated = anySeated || member
-		if cs[i].canGain {
+		if cs[i].canGainBuckets {
 			best, seatedCanGain = min(best, cs[i].rank), seatedCanGain || member
 		}
 	}
 	needsSpares := anySeated && !seatedCanGain && c.hasStrandedBuckets(cs)
 	out := cs[:0]
 	for _, s := range cs {
-		s.isSpare = s.Since == noSeat && needsSpares && s.canGain && s.rank == best
-		if s.Since == noSeat && !s.isSpare || s.rank == rankNoQuorum && !s.hasOpen {
+		s.isFallback = s.Since == noSeniority && needsSpares && s.canGainBuckets && s.rank == best
+		if s.Since == noSeniority && !s.isFallback || s.rank == rankNoQuorum && !s.hasOpenBuckets {
 			continue
 		}
 		for i := range c.assignment.current.Seats {
@@ -173,14 +178,14 @@ func (c *Core) frozenCandidates() []candidate {
 	return out
 }
 
-// canEndLastResort reports whether a drained director has taken buckets as the last resort,
-// and the candidates cs can now do without it. Emptying that director again ends a failure, so
-// a freeze does not prevent it.
-func (c *Core) canEndLastResort(cs []candidate) bool {
+// canEmptyDrainedDirector reports whether a drained director has taken buckets because no
+// other could, and the candidates cs can now do without it. Moving those buckets is a recovery
+// and no planned move, so a freeze does not prevent it.
+func (c *Core) canEmptyDrainedDirector(cs []candidate) bool {
 	for _, p := range c.peers {
-		if p.drainedEmpty && c.isInContact(p) && c.assignment.current.findSeat(p.id, p.inc) != nil && !p.hb.Open.Empty() &&
+		if p.wasDrainedEmpty && c.isInContact(p) && c.assignment.current.findSeat(p.id, p.incarnation) != nil && !p.heartbeat.Open.Empty() &&
 			!slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == p.id }) {
-			return !c.hasBug(bugFreezesLastResort)
+			return !c.hasBug(bugFreezeKeepsBucketsOnDrained)
 		}
 	}
 	return false
@@ -189,7 +194,7 @@ func (c *Core) canEndLastResort(cs []candidate) bool {
 // seatFor returns a director's seat with the given weight. The seniority comes from the
 // current assignment.
 func (c *Core) seatFor(id NodeID, inc uint64, weight uint16) Seat {
-	s := Seat{id, inc, noSeat, weight}
+	s := Seat{id, inc, noSeniority, weight}
 	if c.assignment.current != nil {
 		for i := range c.assignment.current.Seats {
 			if q := &c.assignment.current.Seats[i]; q.Node == id && q.Inc == inc {
@@ -202,7 +207,7 @@ func (c *Core) seatFor(id NodeID, inc uint64, weight uint16) Seat {
 
 // ownsAnyBucket reports whether the assignment gives s a bucket.
 func (c *Core) ownsAnyBucket(s *Seat) bool {
-	if s.Since == noSeat {
+	if s.Since == noSeniority {
 		return false
 	}
 	owned := c.assignment.current.Owned(s.Node, s.Inc)

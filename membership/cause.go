@@ -1,9 +1,9 @@
 package membership
 
-// A Cause is the reason why a director has lost its seat.
+// A Cause is the reason why the master has left a director out of a new assignment.
 type Cause uint8
 
-// The numCauses, as they go over the wire.
+// The causes, numbered as on the wire. String describes each.
 const (
 	Unknown Cause = iota
 	HasLeft
@@ -26,7 +26,8 @@ var causeText = [numCauses]string{
 
 func (w Cause) String() string { return causeText[min(w, numCauses)%numCauses] }
 
-// causeOfLostSeat returns why the director s has lost its seat, as this node sees it.
+// causeOfLostSeat returns why the director s is no longer in the assignment, as this node sees
+// it.
 func (c *Core) causeOfLostSeat(s *Seat) Cause {
 	state, flags, inc := c.state, c.heartbeatFlags(), c.cfg.Incarnation
 	if s.Node != c.id {
@@ -34,18 +35,18 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 		switch {
 		case p == nil || !p.hasHeartbeat:
 			return Unknown
-		case p.inc != s.Inc:
+		case p.incarnation != s.Inc:
 			return WasRestarted
-		case p.left && p.hasFlag(FlagAside):
+		case p.hasLeft && p.hasFlag(FlagAside):
 			return WasSlow
-		case p.left:
+		case p.hasLeft:
 			return HasLeft
-		case !p.heard || p.missedTicks >= suspectAfterTicks:
+		case !p.isHeard || p.missedTicks >= suspectAfterMissedTicks:
 			return IsUnreachable
-		case c.isLongDeaf(p):
+		case c.isDeafForWholeLease(p):
 			return IsDeaf
 		}
-		state, flags, inc = p.hb.State, p.hb.Flags, p.inc
+		state, flags, inc = p.heartbeat.State, p.heartbeat.Flags, p.incarnation
 	}
 	switch {
 	case inc != s.Inc:
@@ -64,8 +65,8 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 	return Unknown
 }
 
-// lostSeats returns the directors of the assignment before that are missing from seats, with
-// the causes.
+// lostSeats returns the directors that are in the assignment before but not in seats, each
+// with the cause.
 func (c *Core) lostSeats(before *Assignment, seats []Seat) (gone []LostSeat) {
 	if before == nil {
 		return nil
@@ -79,7 +80,7 @@ func (c *Core) lostSeats(before *Assignment, seats []Seat) (gone []LostSeat) {
 	return gone
 }
 
-// causeFor returns the cause that the assignment gives for a node's lost seat.
+// causeFor returns the cause that the assignment records for leaving the node id out.
 func (a *Assignment) causeFor(id NodeID) Cause {
 	for _, g := range a.Gone {
 		if g.Node == id {

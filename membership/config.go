@@ -11,42 +11,50 @@ import (
 const (
 	DefaultLinger    = 3 * time.Second
 	DefaultLingerMax = 60 * time.Second
-	// DefaultBarrierWait is long: a planned move is not urgent, and a timeout may lose
-	// connections.
+	// DefaultBarrierWait is how long a director waits for a peer's connections to be
+	// synchronised before it takes over buckets. It is long: a planned move is not urgent, and
+	// a timeout may lose connections.
 	DefaultBarrierWait = 8 * time.Second
-	// DefaultLeaveWithin has room for a barrier, lingering and a barrier back.
+	// DefaultLeaveWithin is long enough for a whole hand-over. The taker synchronises the
+	// connections, the giver goes on serving established flows for Linger, and the connections
+	// are synchronised once more.
 	DefaultLeaveWithin = 20 * time.Second
 	DefaultHysteresis  = 10 * time.Second
 )
 
-// LeaseWait returns L_w: how long others must wait until a claimed lease has surely ended.
-// Each clock may be off by 1 %.
+// LeaseWait returns the lease wait, L_w in docs/protocol.md: how long other nodes must wait
+// until a lease of this length has surely ended. It allows for a late kernel timer, and for
+// each clock to be off by 1 %.
 func LeaseWait(lease time.Duration) time.Duration { return (lease + maxTimerLateness) * 103 / 100 }
 
 // A Config describes a Core's node and share.
 type Config struct {
 	// Node is this node's name, of at most MaxName bytes.
 	Node string
-	// Incarnation identifies this run. It is random, and new at every start.
+	// Incarnation identifies this run of the daemon. It is random, and new at every start.
 	Incarnation uint64
-	// Host identifies the kernel table that a start closes, by the machine's boot and the
-	// network namespace.
+	// Host identifies the machine's boot and the network namespace. Runs with the same Host
+	// share one packet filter in the kernel, so a new run has closed the buckets of the
+	// previous one.
 	Host    uint64
 	Cluster string
 	Share   uint16
-	// Shape is the hash of the settings that decide a packet's bucket, without the voters. It
-	// may be 0 for a witness.
+	// Shape is a hash of the settings that decide which bucket a packet belongs to. Directors
+	// must agree on it. It does not cover the voters, and may be 0 for a witness.
 	Shape uint64
 	// Buckets is the number of buckets, a power of two from 2 to MaxBuckets.
 	Buckets int
-	// Lease is L: for how long this node may admit packets after it sent a heartbeat that was
+	// Lease is for how long this node may admit packets after it sent a heartbeat that was
 	// granted.
 	Lease time.Duration
-	// Interval is the time between two ticks.
+	// Interval is the time between two calls of Tick, each of which sends a heartbeat.
 	Interval time.Duration
-	// Arm is for how long a heartbeat can be confirmed after it was armed.
+	// Arm is for how long after its sending a heartbeat can still renew the lease. Grants that
+	// arrive later do not count.
 	Arm time.Duration
-	// Settle is the time between another director's release of a bucket and its opening here.
+	// Settle is how long this node waits before it opens a bucket that another director has
+	// released. Copies of a packet that the other director admitted may be under way for that
+	// long.
 	Settle time.Duration
 	Weight uint16
 	// Witness is set for a node that votes and never gets buckets.
@@ -54,23 +62,28 @@ type Config struct {
 	// Voters lists at most MaxNodes nodes, of which a majority must grant. An empty list
 	// selects quorum lan.
 	Voters []NodeID
-	// Frames is set if heartbeats also arrive as frames to the shared MAC.
+	// Frames is set if heartbeats are also sent as Ethernet frames to the shared MAC address.
+	// They then test the path by which the clients' packets arrive.
 	Frames bool
 
-	// Base is Shape without the part that follows from the services. Directors with the same
+	// Base is like Shape, but does not cover the virtual services. Directors with the same
 	// Base can change their Shape while they serve. If Base is 0, this director cannot.
 	Base uint64
 
-	// Single gives all buckets to one director. Shape must depend on this setting.
+	// Single gives all buckets to one director, while the others stand by. The caller must
+	// include this setting in the hash Shape.
 	Single bool
 	// Preference chooses the owner if Single is set.
 	Preference Preference
 
-	// Linger is the shortest time that a released bucket stays in the established set.
+	// Linger is the shortest time for which this node goes on admitting the established flows
+	// of a bucket that it has handed over.
 	Linger time.Duration
-	// LingerMax is the longest time that a released bucket stays in the established set.
+	// LingerMax is the longest time for which this node goes on admitting the established
+	// flows of a bucket that it has handed over.
 	LingerMax time.Duration
-	// BarrierWait is the timeout of a Barrier.
+	// BarrierWait is how long this node waits for the answer to the action Barrier, which
+	// synchronises connections with a peer.
 	BarrierWait time.Duration
 	// Hysteresis is how long a degradation must have lasted, or been over, before it is
 	// announced.
@@ -78,13 +91,18 @@ type Config struct {
 	// LeaveWithin is the timeout for the hand-over of all buckets after Leave.
 	LeaveWithin time.Duration
 
-	// Adaptive allows the ShortLeases of Lease while this node is punctual.
+	// Adaptive lets this node use one of the ShortLeases instead of Lease while its ticks and
+	// acks are on time. A shorter lease makes a failover faster.
 	Adaptive bool
-	// TrustPing lets ping nodes stand in for a third director under quorum lan (B5).
+	// TrustPing lets a cluster of two directors use short leases under quorum lan. Replies from
+	// ping nodes then show that the silent peer is dead, which otherwise takes a third director
+	// (rule B5).
 	TrustPing bool
-	// CalmAfter is for how long a small delay rules out a short lease: see DefaultCalmAfter.
+	// CalmAfter is for how long a short lease is not used after a tick or an ack was slightly
+	// late for it; see DefaultCalmAfter.
 	CalmAfter time.Duration
-	// TrustAfter is for how long a delay longer than a short lease rules that lease out.
+	// TrustAfter is for how long a short lease is not used after a tick or an ack was late by
+	// more than that lease's whole length.
 	TrustAfter time.Duration
 
 	// bugs are the mutants that a test has switched on. There are none without the build tag
@@ -118,23 +136,27 @@ type Kind uint8
 
 // The actions.
 const (
-	// Arm asks the caller to arm the lease for heartbeat N, before that heartbeat is sent.
+	// Arm asks the caller to prepare the kernel's lease for a renewal by heartbeat N, before
+	// that heartbeat is sent. Confirm completes the renewal once the heartbeat is granted.
 	Arm Kind = iota
 	// Send asks the caller to send Message to the node To, or to all nodes if To is 0.
 	Send
-	// Confirm asks the caller to renew the lease if heartbeat N is still armed.
+	// Confirm asks the caller to renew the kernel's lease, unless too much time has passed
+	// since the Arm for heartbeat N.
 	Confirm
-	// Apply asks the caller to make Open and Rest the kernel's sets, and to answer with
-	// Applied.
+	// Apply asks the caller to set the kernel's filter: it shall admit new flows in the
+	// buckets Open, and established flows in the buckets Rest. The caller answers with
+	// Core.Applied.
 	Apply
-	// Barrier asks the caller to wait until connections are mirrored, and to answer with
-	// BarrierDone(N).
+	// Barrier asks the caller to wait until syncd has synchronised the connections with the
+	// node To, and then to call Core.BarrierDone with N.
 	Barrier
 	// AnnounceHalfOpen asks the caller to announce the half-open connections, because buckets
 	// are about to move or have just moved.
 	AnnounceHalfOpen
-	// Enter asks the caller to make Stage the kernel's stage, and to answer with Entered(N) if
-	// that succeeds.
+	// Enter asks the caller to move the kernel's filter to Stage, one of the stages of a
+	// change from one division of packets into buckets to another. If that succeeds, the
+	// caller calls Core.Entered with N.
 	Enter
 	// Ping asks the caller to ping the ping nodes now, and to report each reply with
 	// Pinged(N).
@@ -149,16 +171,19 @@ type Action struct {
 	To      NodeID
 	Message Message
 	Open    partition.Set
-	// Rest is the established set of an Apply. It includes Open.
+	// Rest is for an Apply: the buckets whose established flows the filter shall admit. It
+	// includes Open.
 	Rest partition.Set
 	// Gained are the buckets of Open that were not open before.
 	Gained partition.Set
-	// Back reverses a Barrier: it waits until To has this node's connections. Otherwise it
-	// waits until this node has those of To.
+	// Back sets the direction of a Barrier. If it is set, the caller waits until the node To
+	// has this node's connections. Otherwise it waits until this node has those of To.
 	Back bool
-	// Lease is the length for an Arm or a Confirm: Config.Lease, or one of its ShortLeases.
+	// Lease is the length of the lease that an Arm or a Confirm is for: Config.Lease, or one
+	// of its ShortLeases.
 	Lease time.Duration
-	// Stage is the stage for an Enter.
+	// Stage is the stage of a change of division to which the action Enter moves the kernel's
+	// filter.
 	Stage partition.Stage
 }
 
@@ -168,10 +193,10 @@ type Stats struct {
 	// Heartbeats counts the peers' heartbeats that were acted on.
 	Heartbeats uint64
 	Acks       uint64
-	// OldHeartbeats counts heartbeats that were no newer than one already seen (V2).
+	// OldHeartbeats counts heartbeats that were no newer than one already seen (rule V2).
 	OldHeartbeats uint64
-	// UnknownInc counts heartbeats of a peer's other incarnation that lacked a fresh echo of
-	// this node.
+	// UnknownInc counts heartbeats that were ignored because they came from another run of a
+	// known peer, and might be replays: they named no recent heartbeat of this node.
 	UnknownInc     uint64
 	ForeignCluster uint64
 	// ForeignShape counts heartbeats with another share configuration, or with voters that
@@ -187,7 +212,8 @@ type Stats struct {
 	BadAssignments uint64
 	// EpochConflicts counts assignments that had the current epoch but another content.
 	EpochConflicts uint64
-	// Refused counts the buckets that this node refused to others.
+	// Refused counts the buckets that other directors claimed, and that this node refused as a
+	// voter.
 	Refused uint64
 	// LostGrants counts the buckets that were open here when a voter refused them.
 	LostGrants uint64
@@ -195,9 +221,10 @@ type Stats struct {
 	Conflicts uint64
 	// ConflictMicros is the total duration of the conflicts, in microseconds.
 	ConflictMicros uint64
-	// Fences counts how often this node closed everything and joined again (H7).
+	// Fences counts how often this node closed everything and joined again (rule H7).
 	Fences uint64
-	// Mutes counts how often this node closed its buckets because a peer did not hear it (H6).
+	// Mutes counts how often this node closed its buckets because a peer did not hear it (rule
+	// H6).
 	Mutes uint64
 	// FramesLost counts how often this node closed its buckets because only other directors
 	// received frames.

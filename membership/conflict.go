@@ -8,21 +8,22 @@ import (
 
 // conflictState tracks the buckets that two directors have open after a split.
 type conflictState struct {
-	// since is when the conflict began, or 0 if there is none.
-	since time.Duration
-	// won are the buckets that this node keeps. Refusals of them are ignored until wonUntil.
-	won      partition.Set
-	wonUntil time.Duration
+	// startedAt is when the conflict began, or 0 if there is none.
+	startedAt time.Duration
+	// wonBuckets are the contested buckets that this node keeps. Voters' refusals of them are
+	// ignored until ignoreRefusalsUntil.
+	wonBuckets          partition.Set
+	ignoreRefusalsUntil time.Duration
 }
 
 // resolveConflicts decides who keeps the buckets that both this node and a peer have open, as
 // after a healed split. The loser closes them. Voters that promised them to the loser go on
 // refusing them for a while, and the winner ignores these refusals.
 func (c *Core) resolveConflicts() {
-	if c.now > c.conflict.wonUntil {
-		c.conflict.won = partition.Set{}
+	if c.now > c.conflict.ignoreRefusalsUntil {
+		c.conflict.wonBuckets = partition.Set{}
 	}
-	if c.usesMajority() || c.kernel.open.Empty() || c.kernel.closeAll || c.isPaused() {
+	if c.usesMajorityQuorum() || c.kernel.openBuckets.Empty() || c.kernel.mustCloseAll || c.hasShortLeaseExpired() {
 		return
 	}
 	var won, lost partition.Set
@@ -30,51 +31,52 @@ func (c *Core) resolveConflicts() {
 		if !p.isHeardDirector() || !c.hasFreshEcho(p) || p.hasFlag(FlagPaused) {
 			continue
 		}
-		both := c.kernel.open.Intersect(p.hb.Open)
-		if c.hasOtherDivision(p) && !p.hb.Open.Empty() {
-			// Under different divisions any open bucket may share flows with p's buckets (R9).
-			both = c.kernel.open
+		both := c.kernel.openBuckets.Intersect(p.heartbeat.Open)
+		if c.hasOtherDivision(p) && !p.heartbeat.Open.Empty() {
+			// Under different divisions any open bucket may share flows with p's buckets (rule
+			// R9).
+			both = c.kernel.openBuckets
 		}
 		if both.Empty() {
 			continue
 		}
 		w := c.bucketsWonAgainst(p, both)
 		won, lost = won.Union(w), lost.Union(both.Minus(w))
-		if c.conflict.since == 0 {
-			c.addEvent(Event{Kind: Conflicted, Node: p.hb.Name, Buckets: both})
+		if c.conflict.startedAt == 0 {
+			c.addEvent(Event{Kind: Conflicted, Node: p.heartbeat.Name, Buckets: both})
 		}
 	}
 	c.recordConflict(won.Union(lost))
 	won = won.Minus(lost)
 	if !won.Empty() && c.now-c.lease.startedAt <= c.cfg.Lease/2 {
-		c.conflict.won = c.conflict.won.Union(won)
-		c.conflict.wonUntil = c.now + 2*c.cfg.Interval
+		c.conflict.wonBuckets = c.conflict.wonBuckets.Union(won)
+		c.conflict.ignoreRefusalsUntil = c.now + 2*c.cfg.Interval
 	}
-	c.conflict.won = c.conflict.won.Minus(lost)
+	c.conflict.wonBuckets = c.conflict.wonBuckets.Minus(lost)
 	c.requestClose(lost, reasonLostConflict)
 }
 
 // recordConflict updates the counters of conflicts. both are the buckets in conflict now.
 func (c *Core) recordConflict(both partition.Set) {
 	switch {
-	case both.Empty() && c.conflict.since != 0:
-		c.stats.ConflictMicros += uint64((c.now - c.conflict.since).Microseconds())
-		c.conflict.since = 0
-	case !both.Empty() && c.conflict.since == 0:
+	case both.Empty() && c.conflict.startedAt != 0:
+		c.stats.ConflictMicros += uint64((c.now - c.conflict.startedAt).Microseconds())
+		c.conflict.startedAt = 0
+	case !both.Empty() && c.conflict.startedAt == 0:
 		c.stats.Conflicts += uint64(both.Len())
-		c.conflict.since = c.now
+		c.conflict.startedAt = c.now
 	}
 }
 
 // bucketsWonAgainst returns those buckets of both that this node keeps in a conflict with p.
 // The two sides decide by the same facts: their newest heartbeats.
 func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
-	if p.hb.State == Fenced || c.hasBug(bugBothWinConflict) {
+	if p.heartbeat.State == Fenced || c.hasBug(bugBothWinConflict) {
 		return both
 	}
 	var win, lose partition.Set
-	if own, hash := c.currentEpoch(); own == p.hb.Epoch && hash == p.hb.Hash && c.assignment.current != nil && !c.hasOtherDivision(p) {
-		win, lose = both.Intersect(c.assignment.owned), both.Intersect(c.assignment.current.Owned(p.id, p.inc))
+	if own, hash := c.currentEpoch(); own == p.heartbeat.Epoch && hash == p.heartbeat.Hash && c.assignment.current != nil && !c.hasOtherDivision(p) {
+		win, lose = both.Intersect(c.assignment.ownedBuckets), both.Intersect(c.assignment.current.Owned(p.id, p.incarnation))
 	}
 	if c.outranks(p) {
 		return both.Minus(lose)
@@ -82,18 +84,19 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 	return win
 }
 
-// outranks reports whether this node prevails over p where no common assignment decides. The
-// assignment with more seats wins, then seniority, then the lower name.
+// outranks reports whether this node wins a conflict with p that no common assignment decides.
+// The node whose assignment has more directors wins, then the more senior one, then the one
+// with the lower name.
 func (c *Core) outranks(p *peer) bool {
 	seats := 0
 	if c.assignment.current != nil {
 		seats = len(c.assignment.current.Seats)
 	}
-	if s := int(p.hb.Seats); seats != s {
+	if s := int(p.heartbeat.Seats); seats != s {
 		return seats > s
 	}
-	if d := c.assignment.seniority.Compare(p.hb.Since); d != 0 {
+	if d := c.assignment.seniority.Compare(p.heartbeat.Since); d != 0 {
 		return d < 0
 	}
-	return c.cfg.Node < p.hb.Name
+	return c.cfg.Node < p.heartbeat.Name
 }

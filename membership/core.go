@@ -3,36 +3,37 @@ package membership
 import "time"
 
 const (
-	// maxTimerLateness is how late a kernel timer may expire: 6 jiffies at HZ=250. It is part
-	// of L_w.
+	// maxTimerLateness is how late a kernel timer may expire: 6 jiffies at HZ=250. LeaseWait
+	// allows for it.
 	maxTimerLateness = 24 * time.Millisecond
-	// sentRingSize is how many sent heartbeats are remembered.
-	sentRingSize = 64
+	// sentHeartbeatRingSize is how many sent heartbeats are remembered.
+	sentHeartbeatRingSize = 64
 	// maxPeers bounds the table of nodes ever heard.
 	maxPeers = 64
-	// maxExtraHeartbeats bounds the heartbeats that are sent between two ticks.
-	maxExtraHeartbeats = 8
-	// messageBuffers is how many messages of one type a single input may ask to send.
-	messageBuffers = 16
+	// maxHeartbeatsBetweenTicks bounds the heartbeats that are sent between two ticks.
+	maxHeartbeatsBetweenTicks = 8
+	// messageBuffersPerType is the number of reusable buffers for outgoing heartbeats, and for
+	// acks. It bounds how many of each a single input may ask the caller to send.
+	messageBuffersPerType = 16
 )
 
 // A Core is one node's side of the protocol. It does no I/O and is not safe for concurrent
 // use. All times are readings of one monotonic clock, whose origin does not matter. state.go
 // has a diagram of the node's states.
 type Core struct {
-	cfg     Config
-	id      NodeID
-	cluster uint32
-	// setWords is the size of a set of buckets on the wire, in 8-byte words.
-	setWords int
+	cfg       Config
+	id        NodeID
+	clusterID uint32
+	// bucketSetWords is the size of a set of buckets on the wire, in 8-byte words.
+	bucketSetWords int
 
 	// now is the time of the input that is being handled.
 	now       time.Duration
 	startedAt time.Duration
-	// nextWake is when Wake is due.
-	nextWake time.Duration
-	clock    clockState
-	adaptive adaptiveState
+	// nextWakeAt is when the caller must next call Wake.
+	nextWakeAt    time.Duration
+	clock         clockState
+	adaptiveLease adaptiveLeaseState
 
 	// state is set only by changeState.
 	state     State
@@ -44,10 +45,12 @@ type Core struct {
 	// peers are the other nodes, sorted by id.
 	peers []*peer
 	clone cloneState
-	// maxLeaseWait is the longest L_w that this node has heard of.
+	// maxLeaseWait is LeaseWait of the longest lease that this node has heard of. Any node's
+	// lease has ended after that time.
 	maxLeaseWait time.Duration
 
-	// These fields are this node's state as a holder of buckets (rules H, S and R).
+	// These fields track the buckets that this node claims, opens and hands over (rules H, S
+	// and R in docs/protocol.md).
 	kernel   kernelState
 	lease    leaseState
 	claims   claimState
@@ -55,72 +58,76 @@ type Core struct {
 	handover handoverState
 	division divisionState
 
-	// These fields are its state as a voter (V), and its view of the assignment and the master (M).
+	// These fields hold this node's promises as a voter (rules V), and its view of the
+	// assignment and the master (rules M).
 	voter      voterState
 	assignment assignmentState
 	master     masterState
 
 	// These fields hold the output that waits for the caller.
-	out    outbox
-	report reportState
-	stats  Stats
+	outbox    outbox
+	reporting reportState
+	stats     Stats
 }
 
 // An outbox holds the pending actions. Its buffers are reused, to avoid allocations.
 type outbox struct {
 	actions []Action
-	// spare is the buffer that Actions returned last. The two buffers take turns.
-	spare []Action
-	// draft is the next heartbeat. It is composed only for a comparison with last.
-	draft Heartbeat
-	// last is the newest heartbeat that was sent.
-	last       Heartbeat
-	heartbeats [messageBuffers]Heartbeat
-	acks       [messageBuffers]Ack
-	acksSent   int
-	// extraHeartbeats counts the heartbeats that were sent since the last tick.
-	extraHeartbeats int
-	// proofsSent counts the proofs that were sent since the last tick.
-	proofsSent int
+	// spareActions is the buffer that Actions returned last. The two buffers take turns.
+	spareActions []Action
+	// draftHeartbeat is what the next heartbeat would contain. It is only compared with
+	// lastHeartbeat, to see whether a change must be announced before the next tick.
+	draftHeartbeat Heartbeat
+	// lastHeartbeat is the newest heartbeat that was sent.
+	lastHeartbeat    Heartbeat
+	heartbeatBuffers [messageBuffersPerType]Heartbeat
+	ackBuffers       [messageBuffersPerType]Ack
+	acksSent         int
+	// heartbeatsSinceTick counts the heartbeats that were sent since the last tick.
+	heartbeatsSinceTick int
+	// proofsSinceTick counts the proofs that were sent since the last tick.
+	proofsSinceTick int
 }
 
-// New returns a Core whose kernel table is closed (H1), at time now.
+// New returns a Core that starts at time now. The caller must have closed all buckets in the
+// kernel's filter (rule H1).
 func New(cfg Config, now time.Duration) *Core {
 	cfg.applyDefaults()
 	c := &Core{
-		cfg: cfg, id: ID(cfg.Node), cluster: ClusterID(cfg.Cluster), setWords: max(1, cfg.Buckets/64),
-		now: now, startedAt: now, nextWake: never, maxLeaseWait: LeaseWait(cfg.Lease),
-		clock:      clockState{lastTick: now, onTimeSince: now},
-		adaptive:   newAdaptiveState(&cfg, now),
-		join:       joinState{beganAt: now, cloneHeardAt: longAgo, addressConflictAt: longAgo},
-		health:     healthState{lastFrameAt: now},
-		lease:      leaseState{heldSince: now},
-		assignment: assignmentState{seniority: noSeat},
-		// Tokens begin at a random value, so that a late BarrierDone of an earlier run matches none.
-		handover: handoverState{lastToken: cfg.Incarnation},
+		cfg: cfg, id: ID(cfg.Node), clusterID: ClusterID(cfg.Cluster), bucketSetWords: max(1, cfg.Buckets/64),
+		now: now, startedAt: now, nextWakeAt: never, maxLeaseWait: LeaseWait(cfg.Lease),
+		clock:         clockState{lastTickAt: now, ticksOnTimeSince: now},
+		adaptiveLease: newAdaptiveLeaseState(&cfg, now),
+		join:          joinState{listeningBeganAt: now, cloneHeardAt: longAgo, addressConflictAt: longAgo},
+		health:        healthState{lastSharedMACFrameAt: now},
+		lease:         leaseState{holdsBucketsSince: now},
+		assignment:    assignmentState{seniority: noSeniority},
+		// Tokens begin at a random value, so that a late BarrierDone of an earlier run matches
+		// none.
+		handover: handoverState{lastActionToken: cfg.Incarnation},
 	}
-	for b := range c.claims.releasedAt {
-		c.claims.releasedAt[b] = longAgo
+	for b := range c.claims.peerReleasedAtByBucket {
+		c.claims.peerReleasedAtByBucket[b] = longAgo
 	}
 	return c
 }
 
-// Successor returns a Core for the next run of the same node, with a new incarnation.
-// Like a new Core it knows no peers and holds nothing. It inherits the gate, the
+// Successor returns a Core for the next run of the same node, with a new incarnation. Like a
+// new Core it knows no peers and holds nothing. It inherits the values of SetGate, the
 // machine's health, and the operator's drain, freeze and pin.
 func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	next := New(cfg, now)
-	next.join.hasConnections, next.join.mayStartCold = c.join.hasConnections, c.join.mayStartCold
+	next.join.hasSyncedConnections, next.join.mayStartWithoutConnections = c.join.hasSyncedConnections, c.join.mayStartWithoutConnections
 	h, was := &next.health, &c.health
-	h.pingReach, h.lastPingAt, h.impaired = was.pingReach, was.lastPingAt, was.impaired
+	h.reachablePingNodes, h.lastPingReplyAt, h.fewerPingNodes = was.reachablePingNodes, was.lastPingReplyAt, was.fewerPingNodes
 	h.degradeRequested, h.degraded = was.degradeRequested, was.degraded
-	next.operator = operatorState{drain: c.operator.drain, freezeCount: c.operator.freezeCount, pin: c.operator.pin}
-	next.report.reported.freezeCount = c.report.reported.freezeCount
-	next.adaptive.backoffs = c.adaptive.backoffs
+	next.operator = operatorState{drainRequested: c.operator.drainRequested, freezeToggleCount: c.operator.freezeToggleCount, pin: c.operator.pin}
+	next.reporting.lastReported.freezeToggleCount = c.reporting.lastReported.freezeToggleCount
+	next.adaptiveLease.shortLeaseBackoffs = c.adaptiveLease.shortLeaseBackoffs
 	return next
 }
 
-// never is later than every input, and longAgo is earlier.
+// never and longAgo are sentinel times: later and earlier than the time of any input.
 const (
 	never   = time.Duration(1<<63 - 1)
 	longAgo = -time.Hour
@@ -129,50 +136,53 @@ const (
 // Actions returns the actions since the last call, in order. Call it after every input. The
 // slice is valid until the next input.
 func (c *Core) Actions() []Action {
-	out := c.out.actions
-	c.out.actions, c.out.spare = c.out.spare[:0], out
+	out := c.outbox.actions
+	c.outbox.actions, c.outbox.spareActions = c.outbox.spareActions[:0], out
 	return out
 }
 
-// NextWake returns when Wake is due. Ticks are due independently.
-func (c *Core) NextWake() time.Duration { return c.nextWake }
+// NextWake returns the time at which the caller must call Wake. The calls of Tick are due in
+// addition.
+func (c *Core) NextWake() time.Duration { return c.nextWakeAt }
 
-// usesMajority reports whether the quorum is majority, and not lan.
-func (c *Core) usesMajority() bool { return len(c.cfg.Voters) > 0 }
+// usesMajorityQuorum reports whether the quorum is majority, and not lan.
+func (c *Core) usesMajorityQuorum() bool { return len(c.cfg.Voters) > 0 }
 
-// maxUnrenewedHold returns how long buckets stay open after the last granted heartbeat was
-// sent (H4). The kernel closes them after L in any case. Under majority half the lease is left
-// to announce the release. Under lan an early release would only turn a short stall into a
-// loss of the share.
-func (c *Core) maxUnrenewedHold() time.Duration {
-	if c.usesMajority() || c.hasBug(bugClosesEarly) {
+// maxHoldWithoutRenewal returns how long buckets stay open after the last granted heartbeat was
+// sent (rule H4). The kernel closes them after a whole lease in any case. Under quorum majority
+// this node closes them after half, which leaves time to announce the release. Under quorum lan
+// it waits longer, because an early release would only turn a short stall into a loss of its
+// buckets.
+func (c *Core) maxHoldWithoutRenewal() time.Duration {
+	if c.usesMajorityQuorum() || c.hasBug(bugClosesAfterShortStall) {
 		return c.cfg.Lease / 2
 	}
 	return c.cfg.Lease - c.cfg.Interval
 }
 
-// deafTimeout returns how old a peer's newest echo may be before the peer counts as deaf. The
-// timeout is shorter than the kernel's lease, so that a deaf peer's missing acks do not end
-// the lease.
+// deafTimeout returns for how long a peer may fail to confirm this node's heartbeats before it
+// counts as deaf, which means unable to hear this node. The timeout is shorter than the
+// kernel's lease, so that a deaf peer's missing acks do not end the lease.
 func (c *Core) deafTimeout() time.Duration { return c.cfg.Lease * 5 / 12 }
 
-// beginInput starts the handling of an input. It detects a stall before the Core acts on
-// messages that were queued during the stall (H7).
+// beginInput is called first by the methods that pass an input to the Core. It sets the current
+// time, and closes all buckets if the daemon was stalled for longer than a lease. That must
+// happen before the Core acts on messages that were queued during the stall (rule H7).
 func (c *Core) beginInput(now time.Duration) {
 	c.now, c.clock.socketsDrained = now, false
-	c.recordDelay(now - c.clock.lastTick - c.Interval())
-	if now-max(c.clock.lastTick, c.clock.onTimeSince) > c.cfg.Lease && !c.hasBug(bugCountsOwnStall) {
-		c.resetSilence()
+	c.recordDelay(now - c.clock.lastTickAt - c.Interval())
+	if now-max(c.clock.lastTickAt, c.clock.ticksOnTimeSince) > c.cfg.Lease && !c.hasBug(bugCountsOwnStallAsPeerSilence) {
+		c.restartSilenceTimers()
 		c.fence(reasonStalled)
 	}
 }
 
-// Tick does the regular work, and sends a heartbeat (H2). It is due every Interval. Call it
-// after all sockets were drained.
+// Tick does the regular work, and sends a heartbeat (rule H2). It is due every Interval. Call
+// it after all sockets were drained.
 func (c *Core) Tick(now time.Duration) {
 	c.beginInput(now)
 	c.clock.socketsDrained = true
-	c.out.extraHeartbeats, c.out.proofsSent = 0, 0
+	c.outbox.heartbeatsSinceTick, c.outbox.proofsSinceTick = 0, 0
 	late := c.recordTick()
 
 	// Find out which peers are alive, and how fit this node is.
@@ -181,18 +191,18 @@ func (c *Core) Tick(now time.Duration) {
 	c.chooseLeaseLength()
 	c.challengePeers()
 	c.updateFitness()
-	c.stepAsideIfIsolated()
+	c.announceAbsenceIfIsolated()
 
 	// Do the work that only a tick does.
 	c.announceHalfOpenConns()
-	c.withdrawSplitClaims()
-	c.chooseTestClaims()
+	c.withdrawClaimsWithSplitVotes()
+	c.chooseVacancyProbes()
 	c.endLingering()
-	c.sendPendingEnter()
+	c.sendPendingStageRequest()
 
 	// Act on the changes, as after any input, and announce the result.
 	c.finishJoining()
-	c.advance()
+	c.takeDueSteps()
 	c.sendHeartbeat()
 
 	c.reportStateChanges()
@@ -205,13 +215,13 @@ func (c *Core) Tick(now time.Duration) {
 func (c *Core) Wake(now time.Duration) {
 	c.beginInput(now)
 	c.clock.socketsDrained = true
-	if now-c.clock.lastTick < 2*c.Interval() {
+	if now-c.clock.lastTickAt < 2*c.Interval() {
 		c.expireSilentPeers()
 	}
 	c.finishInput()
 }
 
-func (c *Core) addAction(a Action) { c.out.actions = append(c.out.actions, a) }
+func (c *Core) addAction(a Action) { c.outbox.actions = append(c.outbox.actions, a) }
 
 // send queues m for the node to, or for all nodes if to is 0.
 func (c *Core) send(to NodeID, m Message) {
@@ -219,40 +229,42 @@ func (c *Core) send(to NodeID, m Message) {
 }
 
 func (c *Core) newHeader() Header {
-	return Header{c.cfg.Share, c.cluster, c.id, c.cfg.Incarnation}
+	return Header{c.cfg.Share, c.clusterID, c.id, c.cfg.Incarnation}
 }
 
-// finishInput ends the handling of an input. It acts on the changes, and announces them at
-// once.
+// finishInput is called last by the methods that pass an input to the Core. It takes the steps
+// that the input has made possible, and sends a heartbeat at once if peers must learn of a
+// change.
 func (c *Core) finishInput() {
 	c.finishJoining()
-	c.advance()
-	if (c.hasNews() || c.isRetryDue()) && c.out.extraHeartbeats < c.extraHeartbeatLimit() {
-		c.out.extraHeartbeats++
+	c.takeDueSteps()
+	if (c.needsImmediateHeartbeat() || c.isClaimRetryDue()) && c.outbox.heartbeatsSinceTick < c.extraHeartbeatLimit() {
+		c.outbox.heartbeatsSinceTick++
 		c.sendHeartbeat()
 	}
 	c.reportStateChanges()
 }
 
 // extraHeartbeatLimit returns how many heartbeats may be sent between two ticks. Each makes
-// work for all nodes, so a node that was late sends few. A node that wants buckets sends more,
-// because free buckets are unserved until its claims arrive. A node with two divisions sends
-// more too.
+// work for all nodes, so a node whose ticks were recently late sends few. A node that wants
+// buckets sends more, because free buckets are unserved until its claims arrive. So does a
+// node in the middle of a change of division.
 func (c *Core) extraHeartbeatLimit() int {
 	switch {
 	case c.division.step >= StepBoth:
-		return maxExtraHeartbeats * 3 / 2
-	case c.now-c.clock.onTimeSince < c.cfg.Lease:
+		return maxHeartbeatsBetweenTicks * 3 / 2
+	case c.now-c.clock.ticksOnTimeSince < c.cfg.Lease:
 		return 2
-	case !c.out.draft.Want.Empty():
-		return maxExtraHeartbeats * 3 / 2
+	case !c.outbox.draftHeartbeat.Want.Empty():
+		return maxHeartbeatsBetweenTicks * 3 / 2
 	}
-	return maxExtraHeartbeats
+	return maxHeartbeatsBetweenTicks
 }
 
-// advance takes all steps that the current state allows, and decides when Wake is due next.
-func (c *Core) advance() {
-	c.nextWake = never
+// takeDueSteps assigns, opens and closes buckets and renews the lease, as far as the current
+// state allows. It also decides when Wake is due next.
+func (c *Core) takeDueSteps() {
+	c.nextWakeAt = never
 	if c.cfg.Witness {
 		c.finishLeaving()
 		return
@@ -262,7 +274,7 @@ func (c *Core) advance() {
 	c.closeOnLeaseExpiry()
 	c.closeRefusedBuckets()
 	c.finishLeaving()
-	c.advanceDivision()
+	c.advanceDivisionChange()
 	c.prepareTakeovers()
 	c.reconcileFilter()
 	c.renewLease()
@@ -274,4 +286,4 @@ func (c *Core) advance() {
 }
 
 // requestWake asks for a Wake no later than at.
-func (c *Core) requestWake(at time.Duration) { c.nextWake = min(c.nextWake, at) }
+func (c *Core) requestWake(at time.Duration) { c.nextWakeAt = min(c.nextWakeAt, at) }

@@ -87,7 +87,7 @@ func TestFailoverEndsWithinLeaseWait(t *testing.T) {
 
 // A director that gets no frames to the shared MAC closes at once: it gets no clients'
 // packets either.
-func TestDirectorWithoutFramesCloses(t *testing.T) {
+func TestDirectorMissingSharedMACFramesClosesItsBuckets(t *testing.T) {
 	w := settledWorld(t, 2, faults{})
 	for a := range w.nodes {
 		w.cut[1][a][0] = true
@@ -131,7 +131,7 @@ func TestLeaseWaitOutlastsTheLease(t *testing.T) {
 }
 
 // A successor inherits the gate, the machine's health, and the operator's requests.
-func TestSuccessorInheritsHealthAndRequests(t *testing.T) {
+func TestSuccessorCoreInheritsHealthAndOperatorRequests(t *testing.T) {
 	cfg := Config{Node: "a", Incarnation: 1, Cluster: "test", Buckets: 256, Lease: time.Second, Interval: 100 * time.Millisecond, Weight: 100}
 	c, now := New(cfg, 0), time.Duration(0)
 	tick := func() {
@@ -156,24 +156,24 @@ func TestSuccessorInheritsHealthAndRequests(t *testing.T) {
 	for end := now + LeaseWait(cfg.Lease) + 2*cfg.Interval; now < end; {
 		tick()
 	}
-	if s := c.Snapshot(now); s.State != Draining || s.State != was.State || !s.Frozen || !c.health.degraded.on || c.out.last.Reach != 3 {
-		t.Errorf("%+v, degraded %v, reaches %d; before it was %+v", s, c.health.degraded.on, c.out.last.Reach, was)
+	if s := c.Snapshot(now); s.State != Draining || s.State != was.State || !s.Frozen || !c.health.degraded.isOn || c.outbox.lastHeartbeat.Reach != 3 {
+		t.Errorf("%+v, degraded %v, reaches %d; before it was %+v", s, c.health.degraded.isOn, c.outbox.lastHeartbeat.Reach, was)
 	}
 }
 
 // A drained director lingers on its established flows. The lingering may end while its kernel
 // is busy with another change. The director must not then announce that it is ready for those
 // buckets. Their holder would hand them over, although their connections are missing here.
-func TestLingeringBucketsAreNotAnnouncedAsReady(t *testing.T) {
+func TestHandedOverBucketsAreNotAnnouncedAsSynced(t *testing.T) {
 	w := settledWorld(t, 2, faults{plannedOnly: true})
 	n := w.nodes[1]
 	n.call(func(c *Core, now time.Duration) { c.Drain(now, true) })
 	w.settle(t, DefaultLinger/2)
 	c := n.core
-	if !c.kernel.open.Empty() || c.kernel.established.Empty() {
-		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.kernel.open, c.kernel.established)
+	if !c.kernel.openBuckets.Empty() || c.kernel.establishedBuckets.Empty() {
+		t.Fatalf("%s has %s open and serves the flows of %s", n.name, c.kernel.openBuckets, c.kernel.establishedBuckets)
 	}
-	c.kernel.applyPending, c.kernel.pendingEstablished, c.handover.lingering = true, c.kernel.established, partition.Set{}
+	c.kernel.applyPending, c.kernel.pendingEstablished, c.handover.lingeringBuckets = true, c.kernel.establishedBuckets, partition.Set{}
 	var hb Heartbeat
 	if c.composeHeartbeat(&hb); !hb.Rest.Empty() {
 		t.Errorf("%s says that it is ready for %s", n.name, hb.Rest)

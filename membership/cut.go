@@ -7,26 +7,27 @@ import (
 )
 
 // In a cut two directors do not hear each other. Both announce that (FlagCut), and keep their
-// buckets. A director that hears all others is the master, if there is one (M1). The master
-// assigns more buckets only to directors that can gain them (M5). Under lan such a director
-// needs the grants of all listed nodes (H6). Under majority it must hear the master.
+// buckets. A director that hears all others is the master, if there is one (rule M1). The
+// master assigns more buckets only to directors that can gain them (rule M5). Under quorum lan
+// such a director needs the grants of all listed nodes (rule H6). Under quorum majority it must
+// hear the master.
 
-// hearsAll reports whether this node has two-way contact with every director that it
+// hearsAllDirectors reports whether this node has two-way contact with every director that it
 // or a peer hears.
-func (c *Core) hearsAll() bool {
+func (c *Core) hearsAllDirectors() bool {
 	for _, p := range c.peers {
 		if !c.isLiveDirector(p) {
 			continue
 		}
-		if c.isLongDeaf(p) {
+		if c.isDeafForWholeLease(p) {
 			return false
 		}
-		for _, e := range p.hb.Heard {
+		for _, e := range p.heartbeat.Heard {
 			q := c.peer(e.Node)
 			if e.Node == c.id || c.isVoteUnneeded(e) {
 				continue
 			}
-			if q == nil || !q.heard || c.isLongDeaf(q) {
+			if q == nil || !q.isHeard || c.isDeafForWholeLease(q) {
 				return false
 			}
 		}
@@ -35,64 +36,66 @@ func (c *Core) hearsAll() bool {
 }
 
 // chooseMaster returns the most senior director that hears all others, and prefers one of the
-// candidates cs. If no director hears all, there is no master under lan, where nothing could
-// be gained. Under majority the most senior candidate is the master then.
+// candidates cs. If no director hears all, there is no master under quorum lan, where nothing
+// could be gained. Under quorum majority the most senior candidate is the master then.
 func (c *Core) chooseMaster(cs []candidate) *candidate {
 	for i := range cs {
-		if !cs[i].isCut {
+		if !cs[i].missesSomeDirectors {
 			return &cs[i]
 		}
 	}
-	if c.master.seniorUncut.Node != 0 {
-		return &c.master.seniorUncut
+	if c.master.seniorFullyConnected.Node != 0 {
+		return &c.master.seniorFullyConnected
 	}
-	if c.usesMajority() && len(cs) > 0 {
+	if c.usesMajorityQuorum() && len(cs) > 0 {
 		return &cs[0]
 	}
 	return nil
 }
 
 // isInContact reports whether p is verified, and p and this node hear each other.
-func (c *Core) isInContact(p *peer) bool { return p.heard && c.isVerified(p) && !c.isLongDeaf(p) }
+func (c *Core) isInContact(p *peer) bool {
+	return p.isHeard && c.isVerifiedAlive(p) && !c.isDeafForWholeLease(p)
+}
 
-// hasStrandedBuckets reports whether an unserved bucket is assigned to a director that cannot gain
-// it.
+// hasStrandedBuckets reports whether some bucket is unserved because its assigned director
+// does not hear all others, and so cannot get the votes to open it.
 func (c *Core) hasStrandedBuckets(cs []candidate) bool {
 	s := c.strandedBuckets(cs)
 	return !s.Empty()
 }
 
-// strandedBuckets returns the unserved buckets whose owner cannot gain them. It returns none
-// if all of cs can gain buckets.
+// strandedBuckets returns the unserved buckets whose assigned director cannot get the votes to
+// open them. It returns none if all of cs can open further buckets.
 func (c *Core) strandedBuckets(cs []candidate) partition.Set {
-	if c.usesMajority() || c.assignment.current == nil || !slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGain }) {
+	if c.usesMajorityQuorum() || c.assignment.current == nil || !slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGainBuckets }) {
 		return partition.Set{}
 	}
-	idle := partition.FullSet(c.cfg.Buckets).Minus(c.kernel.open)
+	idle := partition.FullSet(c.cfg.Buckets).Minus(c.kernel.openBuckets)
 	for _, p := range c.peers {
 		if c.isLiveDirector(p) {
-			idle = idle.Minus(p.hb.Open)
+			idle = idle.Minus(p.heartbeat.Open)
 		}
 	}
 	for i := range cs {
-		if cs[i].canGain {
+		if cs[i].canGainBuckets {
 			idle = idle.Minus(c.assignment.current.Owned(cs[i].Node, cs[i].Inc))
 		}
 	}
 	return idle
 }
 
-// reassignToGainers corrects the new owners, so that buckets move only to directors that can
-// gain them, in equal parts. prev has the previous owners.
-func (c *Core) reassignToGainers(owners, prev []string, cs []candidate) []string {
+// redirectToDirectorsThatCanGain corrects the proposed owners, so that buckets move only to
+// directors that can get the votes to open them, in equal parts. prev has the previous owners.
+func (c *Core) redirectToDirectorsThatCanGain(owners, prev []string, cs []candidate) []string {
 	// load counts the buckets of each director that can gain.
 	load := map[string]int{}
 	for i := range cs {
-		if cs[i].canGain {
+		if cs[i].canGainBuckets {
 			load[cs[i].Node.String()] = 0
 		}
 	}
-	if c.master.skewed = false; len(load) == len(cs) || len(load) == 0 {
+	if c.master.isUnevenAfterCut = false; len(load) == len(cs) || len(load) == 0 {
 		return owners
 	}
 	for _, o := range owners {
@@ -113,17 +116,17 @@ func (c *Core) reassignToGainers(owners, prev []string, cs []candidate) []string
 		case !stranded.Has(b) && slices.ContainsFunc(cs, func(s candidate) bool { return s.Node.String() == prevOwner }):
 			owners[b] = prevOwner
 		default:
-			owners[b] = leastLoaded(load, cs)
+			owners[b] = leastLoadedDirector(load, cs)
 			load[owners[b]]++
 		}
-		c.master.skewed = true
+		c.master.isUnevenAfterCut = true
 	}
 	return owners
 }
 
-// leastLoaded returns the director in load with the fewest buckets. Seniority breaks a
+// leastLoadedDirector returns the director in load with the fewest buckets. Seniority breaks a
 // tie.
-func leastLoaded(load map[string]int, cs []candidate) (to string) {
+func leastLoadedDirector(load map[string]int, cs []candidate) (to string) {
 	for i := range cs {
 		name := cs[i].Node.String()
 		if n, able := load[name]; able && (to == "" || n < load[to]) {
@@ -133,11 +136,12 @@ func leastLoaded(load map[string]int, cs []candidate) (to string) {
 	return to
 }
 
-// isRebalanceDue reports whether it is time to undo the corrections of reassignToGainers. That
-// is so once all directors have been able to gain buckets for a while.
+// isRebalanceDue reports whether an assignment that a network cut made uneven should be evened
+// out again. That is so once all directors have been able to open further buckets for
+// Config.Hysteresis.
 func (c *Core) isRebalanceDue(cs []candidate) bool {
-	if !c.master.skewed || slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGain }) {
-		c.master.skewNeededAt = c.now
+	if !c.master.isUnevenAfterCut || slices.ContainsFunc(cs, func(s candidate) bool { return !s.canGainBuckets }) {
+		c.master.unevenLastNeededAt = c.now
 	}
-	return c.master.skewed && c.now-c.master.skewNeededAt > c.cfg.Hysteresis
+	return c.master.isUnevenAfterCut && c.now-c.master.unevenLastNeededAt > c.cfg.Hysteresis
 }

@@ -6,27 +6,28 @@ import (
 	"saru/partition"
 )
 
-// Under majority a director keeps its seat while a majority of the voters hears it, also
-// where the master does not (M6).
+// Under quorum majority a director keeps its seat while a majority of the voters hears it, also
+// where the master does not (rule M6).
 
-// addUnreachable adds the directors that have a seat and a quorum, but no contact with this
-// node. Otherwise each of the two would in turn divide the share without the other.
-func (c *Core) addUnreachable(cs []candidate) []candidate {
-	if !c.usesMajority() || c.assignment.current == nil {
+// appendUnreachableDirectors appends to cs the directors of the current assignment that have a
+// quorum, but no contact with this node. Otherwise this node and such a director would take
+// turns at issuing assignments without the other.
+func (c *Core) appendUnreachableDirectors(cs []candidate) []candidate {
+	if !c.usesMajorityQuorum() || c.assignment.current == nil {
 		return cs
 	}
 	for _, s := range c.assignment.current.Seats {
 		p := c.peer(s.Node)
-		if s.Node == c.id || p != nil && (c.isInContact(p) || p.left && p.inc == s.Inc) {
+		if s.Node == c.id || p != nil && (c.isInContact(p) || p.hasLeft && p.incarnation == s.Inc) {
 			continue
 		}
 		// Assume the best of a director that is not heard.
 		r, open := rankHealthy, true
-		if p != nil && p.heard {
-			r, open = c.rankOf(p.hb.State, p.hb.Flags), !p.hb.Open.Empty()
+		if p != nil && p.isHeard {
+			r, open = c.rankOf(p.heartbeat.State, p.heartbeat.Flags), !p.heartbeat.Open.Empty()
 		}
 		if r != rankUnfit && c.isHeardByMajority(&s) && !c.isSeatVacant(&s) {
-			cs = append(cs, candidate{Seat: s, name: c.nameOf(s.Node), rank: r, hasOpen: open, isCut: true, isUnreachable: true})
+			cs = append(cs, candidate{Seat: s, name: c.nameOf(s.Node), rank: r, hasOpenBuckets: open, missesSomeDirectors: true, isUnreachable: true})
 		}
 	}
 	return cs
@@ -40,10 +41,10 @@ func (c *Core) isHeardByMajority(s *Seat) bool {
 		n++
 	}
 	p := c.peer(s.Node)
-	silent := p != nil && !p.heard
+	silent := p != nil && !p.isHeard
 	for _, q := range c.peers {
-		if q.heard && c.isVoter(q.id) && slices.ContainsFunc(q.hb.Heard, func(e Echo) bool {
-			return e.Node == s.Node && e.Inc == s.Inc && !(silent && c.hasHeard(e))
+		if q.isHeard && c.isVoter(q.id) && slices.ContainsFunc(q.heartbeat.Heard, func(e Echo) bool {
+			return e.Node == s.Node && e.Inc == s.Inc && !(silent && c.hasHeardEchoedHeartbeat(e))
 		}) {
 			n++
 		}
@@ -51,40 +52,40 @@ func (c *Core) isHeardByMajority(s *Seat) bool {
 	return n >= c.majoritySize()
 }
 
-// chooseTestClaims chooses buckets to claim as a test. They belong to directors that have no
-// contact with this node, and only the voters know whether they are served. The node that
-// would be the master without these directors claims the buckets, once their owners have had
-// time to open them.
-func (c *Core) chooseTestClaims() {
-	c.master.testClaims = partition.Set{}
-	if !c.usesMajority() || c.assignment.current == nil || c.now-c.assignment.adoptedAt <= c.maxLeaseWait || c.hasBug(bugSkipsTestClaims) {
+// chooseVacancyProbes chooses buckets to claim only to find out whether anybody serves them.
+// They belong to directors that have no contact with this node, so only the voters know: a
+// grant shows that the bucket is vacant. The node that would be the master without these
+// directors makes the claims, once the owners have had time to open the buckets.
+func (c *Core) chooseVacancyProbes() {
+	c.master.vacancyProbeBuckets = partition.Set{}
+	if !c.usesMajorityQuorum() || c.assignment.current == nil || c.now-c.assignment.adoptedAt <= c.maxLeaseWait || c.hasBug(bugSkipsVacancyProbes) {
 		return
 	}
 	var owned partition.Set
-	cs := slices.DeleteFunc(c.candidates(), func(s candidate) bool {
-		if p := c.peer(s.Node); s.isUnreachable && (p == nil || c.now-p.echoedSentAt > c.maxLeaseWait) {
+	cs := slices.DeleteFunc(c.chooseCandidates(), func(s candidate) bool {
+		if p := c.peer(s.Node); s.isUnreachable && (p == nil || c.now-p.echoedHeartbeatSentAt > c.maxLeaseWait) {
 			owned = owned.Union(c.assignment.current.Owned(s.Node, s.Inc))
 		}
 		return s.isUnreachable
 	})
 	if m := c.chooseMaster(cs); m != nil && m.Node == c.id {
-		c.master.testClaims = owned
+		c.master.vacancyProbeBuckets = owned
 	}
 }
 
 // isSeatVacant reports whether a majority has granted this node some bucket that is assigned
 // to s. Such a grant shows that s does not serve.
 func (c *Core) isSeatVacant(s *Seat) bool {
-	if c.master.testClaims.Empty() {
+	if c.master.vacancyProbeBuckets.Empty() {
 		return false
 	}
-	owned := c.assignment.current.Owned(s.Node, s.Inc).Intersect(c.master.testClaims)
+	owned := c.assignment.current.Owned(s.Node, s.Inc).Intersect(c.master.vacancyProbeBuckets)
 	for h := range c.confirmableHeartbeats {
-		if h.want.Minus(owned) == h.want {
+		if h.wantedBuckets.Minus(owned) == h.wantedBuckets {
 			// This heartbeat claimed none of the seat's buckets.
 			continue
 		}
-		if got := c.countVotes(h).gain; got.Minus(owned) != got {
+		if got := c.countVotes(h).bucketsToGain; got.Minus(owned) != got {
 			return true
 		}
 	}

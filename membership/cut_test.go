@@ -72,7 +72,7 @@ func TestSplitVotesAreResolved(t *testing.T) {
 
 // Under lan d0 and d1, which do not hear each other, can gain nothing. d3's buckets go
 // to d2, which hears both.
-func TestDeadDirectorIsReplacedDuringACut(t *testing.T) {
+func TestDeadDirectorIsReplacedDuringNetworkCut(t *testing.T) {
 	for _, nodes := range []int{4, 5, 8} {
 		w := settledWorld(t, nodes, faults{cuts: true})
 		w.cutOff(0, 1)
@@ -93,9 +93,9 @@ func TestRefusedClaimsAreRepeatedOnlyAtTicks(t *testing.T) {
 			w := settledWorld(t, 3-f.witnesses, f)
 			w.cutOff(0, 1)
 			w.settle(t, time.Second)
-			before := w.nodes[0].core.lease.lastSent
+			before := w.nodes[0].core.lease.lastSentSeq
 			w.settle(t, 10*time.Second)
-			if perSecond := (w.nodes[0].core.lease.lastSent - before) / 10; perSecond > 25 {
+			if perSecond := (w.nodes[0].core.lease.lastSentSeq - before) / 10; perSecond > 25 {
 				t.Errorf("%d heartbeats a second, with 20 ticks", perSecond)
 			}
 		})
@@ -104,7 +104,7 @@ func TestRefusedClaimsAreRepeatedOnlyAtTicks(t *testing.T) {
 
 // All messages from d0 to d1 are lost, and d2, which hears both, leaves. d1 waits
 // until d0's lease has ended. d0 does not renew on d2's earlier answers.
-func TestNoOverlapWhenThirdDirectorGoesDuringOneWayCut(t *testing.T) {
+func TestNoBucketOpensTwiceWhenThirdDirectorLeavesDuringOneWayCut(t *testing.T) {
 	for how, goes := range map[string]func(*simNode){
 		"leaves":      func(n *simNode) { n.call(func(c *Core, now time.Duration) { c.Leave(now) }) },
 		"steps aside": func(n *simNode) { n.stalledUntil = n.w.now + 2*simLease },
@@ -129,7 +129,7 @@ func TestNoOverlapWhenThirdDirectorGoesDuringOneWayCut(t *testing.T) {
 // Some directors do not hear each other, and one dies. Its buckets soon have an owner
 // if some director hears all survivors. The shares are even again once the network
 // heals.
-func TestDirectorThatHearsAllTakesOver(t *testing.T) {
+func TestFullyConnectedDirectorTakesOverDeadDirectorsBuckets(t *testing.T) {
 	for seed := range uint64(12) {
 		w := newWorld(seed, 4+int(seed%4), faults{cuts: true}, 0)
 		w.after(0, w.monitor)
@@ -163,7 +163,7 @@ func TestDirectorThatHearsAllTakesOver(t *testing.T) {
 
 // d0 and d2 do not hear d1. d2 does not hear d3 either, the only node that lists d1 as heard.
 // d3 leaves. d2 cannot know that, and must wait until d1's lease has ended.
-func TestNoOverlapWhenLeaveIsNotHeardByAll(t *testing.T) {
+func TestNoBucketOpensTwiceWhenLeaveIsNotHeardByAll(t *testing.T) {
 	for seed := range uint64(4) {
 		for wait := LeaseWait(simLease) / 2; wait < 2*LeaseWait(simLease); wait += LeaseWait(simLease) / 2 {
 			w := newWorld(seed, 4, faults{cuts: true}, 0)
@@ -185,7 +185,7 @@ func TestNoOverlapWhenLeaveIsNotHeardByAll(t *testing.T) {
 
 // Two directors do not hear each other, and the voters hear both. They agree on the
 // master at once.
-func TestMastersDoNotAlternate(t *testing.T) {
+func TestDirectorsCutOffFromEachOtherAgreeOnMaster(t *testing.T) {
 	for _, witnesses := range []int{1, 2} {
 		w := settledWorld(t, 3, faults{majority: true, witnesses: witnesses})
 		made := func() (n uint64) {
@@ -261,7 +261,7 @@ func TestDeafDirectorIsReplaced(t *testing.T) {
 }
 
 // d0 drained before d1, and stays empty through a cut in which d1 keeps its quorum.
-func TestDrainedDirectorStaysEmptyThroughACut(t *testing.T) {
+func TestDrainedDirectorGetsNoBucketsDuringNetworkCut(t *testing.T) {
 	for seed := range uint64(4) {
 		w := newWorld(seed+5, 2, faults{majority: true, witnesses: 1}, 0)
 		w.after(0, w.monitor)
@@ -330,7 +330,7 @@ func leasesAreShortened(t *testing.T, seed uint64, mut mutant) *world {
 
 // d0 and d1 do not hear each other, and keep their buckets. d2, which hears both, gets
 // none back.
-func TestCutMovesNothingToUnfitDirector(t *testing.T) {
+func TestNetworkCutMovesNoBucketsToUnfitDirector(t *testing.T) {
 	for what, do := range map[string]func(c *Core, now time.Duration){
 		"drains":      func(c *Core, now time.Duration) { c.Drain(now, true) },
 		"is degraded": func(c *Core, now time.Duration) { c.SetDegraded(now, true) },
@@ -347,7 +347,7 @@ func TestCutMovesNothingToUnfitDirector(t *testing.T) {
 
 // d3 dies, and d0 and d1 can gain nothing. d2 takes exactly d3's buckets, even if it
 // drains, or has no seat under a freeze.
-func TestUnfitDirectorTakesOnlyStrandedBuckets(t *testing.T) {
+func TestUnfitDirectorTakesOnlyBucketsNoOtherCanOpen(t *testing.T) {
 	for _, frozen := range []bool{false, true} {
 		w := settledWorld(t, 4, faults{cuts: true})
 		w.nodes[2].call(func(c *Core, now time.Duration) { c.Drain(now, true) })

@@ -7,18 +7,19 @@ import (
 	"saru/partition"
 )
 
-// A reader adds the field types of this protocol to a bytereader.Reader, which fails
+// A messageReader adds the field types of this protocol to a bytereader.Reader, which fails
 // only if the message is truncated.
-type reader struct {
+type messageReader struct {
 	bytereader.Reader
 	// malformed is set if a field has an invalid value.
 	malformed bool
 }
 
-func (r *reader) epoch() Epoch { return Epoch{r.Uint32(), r.Uint32(), r.Uint64()} }
+func (r *messageReader) readEpoch() Epoch { return Epoch{r.Uint32(), r.Uint32(), r.Uint64()} }
 
-// words reads the size of the sets that follow, and reports whether it is in range.
-func (r *reader) words() (int, bool) {
+// readSetWords reads the size of the bucket sets that follow, in 8-byte words, and reports
+// whether it is in range.
+func (r *messageReader) readSetWords() (int, bool) {
 	w := int(r.Uint8())
 	return w, r.Failed() || w >= 1 && w <= MaxBuckets/64
 }
@@ -26,14 +27,14 @@ func (r *reader) words() (int, bool) {
 // A Decoder parses messages. A message is valid until the next call, except for an
 // assignment, which stays valid. The zero value is ready.
 type Decoder struct {
-	hb        Heartbeat
+	heartbeat Heartbeat
 	ack       Ack
 	fetch     Fetch
 	challenge Challenge
 	proof     Proof
-	heard     [MaxNodes]Echo
-	voters    [MaxNodes]NodeID
-	names     map[NodeID]string
+	echoBuf   [MaxNodes]Echo
+	voterBuf  [MaxNodes]NodeID
+	namesByID map[NodeID]string
 }
 
 // Decode parses one message into new memory.
@@ -45,7 +46,7 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	if len(b) < headerSize {
 		return nil, ErrTruncated
 	}
-	r := reader{Reader: bytereader.New(b[2:])}
+	r := messageReader{Reader: bytereader.New(b[2:])}
 	h := Header{Share: r.Uint16(), Cluster: r.Uint32(), From: NodeID(r.Uint64()), Inc: r.Uint64()}
 	switch Type(b[0]) {
 	case TypeChallenge:
@@ -59,7 +60,7 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 		}
 		return &d.proof, nil
 	}
-	if b[1] < wireVersion || b[1] > newestVersion {
+	if b[1] < wireVersion || b[1] > newestReadableVersion {
 		d.fetch = Fetch{Header: h}
 		return &d.fetch, ErrVersion
 	}
@@ -67,13 +68,13 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	ok := false
 	switch Type(b[0]) {
 	case TypeHeartbeat:
-		m, ok = &d.hb, d.decodeHeartbeat(h, &r)
+		m, ok = &d.heartbeat, d.decodeHeartbeat(h, &r)
 	case TypeAck:
 		m, ok = &d.ack, d.decodeAck(h, &r)
 	case TypeAssign:
 		m, ok = decodeAssignment(h, &r)
 	case TypeFetch:
-		d.fetch = Fetch{h, r.epoch()}
+		d.fetch = Fetch{h, r.readEpoch()}
 		m, ok = &d.fetch, true
 	}
 	switch {
@@ -85,20 +86,20 @@ func (d *Decoder) Decode(b []byte) (Message, error) {
 	return m, nil
 }
 
-func (d *Decoder) decodeHeartbeat(h Header, r *reader) (ok bool) {
-	d.hb = Heartbeat{
+func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
+	d.heartbeat = Heartbeat{
 		Header: h, N: r.Uint64(), Lease: time.Duration(r.Uint32()) * time.Microsecond, Shape: r.Uint64(), Host: r.Uint64(),
-		Epoch: r.epoch(), Hash: r.Uint64(), Since: Epoch{Term: r.Uint32(), Counter: r.Uint32()},
+		Epoch: r.readEpoch(), Hash: r.Uint64(), Since: Epoch{Term: r.Uint32(), Counter: r.Uint32()},
 		State: State(r.Uint8()), Seats: r.Uint8(), Flags: r.Uint16(), Weight: r.Uint16(), Reach: r.Uint8(),
 	}
-	hb := &d.hb
+	hb := &d.heartbeat
 	hb.Longer = r.Uint8()
 	hb.Freeze = r.Uint32()
-	if hb.Words, ok = r.words(); !ok || hb.State > Left || hb.Lease > MaxLease {
+	if hb.Words, ok = r.readSetWords(); !ok || hb.State > Left || hb.Lease > MaxLease {
 		return false
 	}
-	hb.Open = r.set(hb.Words, &partition.Set{})
-	hb.Want, hb.Rest = r.set(hb.Words, &hb.Open), r.set(hb.Words, &hb.Open)
+	hb.Open = r.readBucketSet(hb.Words, &partition.Set{})
+	hb.Want, hb.Rest = r.readBucketSet(hb.Words, &hb.Open), r.readBucketSet(hb.Words, &hb.Open)
 	n := int(r.Uint8())
 	if !r.Failed() && (n < 1 || n > MaxName) {
 		return false
@@ -114,16 +115,16 @@ func (d *Decoder) decodeHeartbeat(h Header, r *reader) (ok bool) {
 		return false
 	}
 	for i := range n {
-		d.voters[i] = NodeID(r.Uint64())
+		d.voterBuf[i] = NodeID(r.Uint64())
 	}
-	hb.Voters = d.voters[:n]
+	hb.Voters = d.voterBuf[:n]
 	if n = int(r.Uint8()); n > MaxNodes {
 		return false
 	}
 	for i := range n {
-		d.heard[i] = Echo{NodeID(r.Uint64()), r.Uint64(), r.Uint64()}
+		d.echoBuf[i] = Echo{NodeID(r.Uint64()), r.Uint64(), r.Uint64()}
 	}
-	hb.Heard = d.heard[:n]
+	hb.Heard = d.echoBuf[:n]
 	if hb.Flags&FlagPin != 0 {
 		hb.Pin = Pin{r.Uint32(), NodeID(r.Uint64())}
 	}
@@ -136,25 +137,25 @@ func (d *Decoder) decodeHeartbeat(h Header, r *reader) (ok bool) {
 // internName returns name as a string, and reports whether it hashes to id. It allocates only
 // for a new name.
 func (d *Decoder) internName(id NodeID, name []byte) (string, bool) {
-	if s, ok := d.names[id]; ok {
+	if s, ok := d.namesByID[id]; ok {
 		return s, s == string(name)
 	}
 	s := string(name)
 	if ID(s) != id {
 		return "", false
 	}
-	if d.names == nil || len(d.names) >= maxPeers {
-		d.names = map[NodeID]string{}
+	if d.namesByID == nil || len(d.namesByID) >= maxPeers {
+		d.namesByID = map[NodeID]string{}
 	}
-	d.names[id] = s
+	d.namesByID[id] = s
 	return s, true
 }
 
-func (d *Decoder) decodeAck(h Header, r *reader) (ok bool) {
-	d.ack = Ack{Header: h, To: NodeID(r.Uint64()), ToInc: r.Uint64(), N: r.Uint64(), Epoch: r.epoch(), Hash: r.Uint64()}
-	if d.ack.Words, ok = r.words(); ok {
-		d.ack.Granted = r.set(d.ack.Words, &partition.Set{})
-		d.ack.Refused = r.set(d.ack.Words, &d.ack.Granted)
+func (d *Decoder) decodeAck(h Header, r *messageReader) (ok bool) {
+	d.ack = Ack{Header: h, To: NodeID(r.Uint64()), ToInc: r.Uint64(), N: r.Uint64(), Epoch: r.readEpoch(), Hash: r.Uint64()}
+	if d.ack.Words, ok = r.readSetWords(); ok {
+		d.ack.Granted = r.readBucketSet(d.ack.Words, &partition.Set{})
+		d.ack.Refused = r.readBucketSet(d.ack.Words, &d.ack.Granted)
 	}
 	if r.Len() > 0 && Consent(r.Rest()[0]) <= Objects {
 		d.ack.Consent = Consent(r.Uint8())
@@ -162,8 +163,8 @@ func (d *Decoder) decodeAck(h Header, r *reader) (ok bool) {
 	return ok
 }
 
-func decodeAssignment(h Header, r *reader) (*Assignment, bool) {
-	a := &Assignment{Header: h, Epoch: r.epoch(), Hash: r.Uint64(), Shape: r.Uint64()}
+func decodeAssignment(h Header, r *messageReader) (*Assignment, bool) {
+	a := &Assignment{Header: h, Epoch: r.readEpoch(), Hash: r.Uint64(), Shape: r.Uint64()}
 	var seats int
 	a.Buckets, seats = int(r.Uint16()), int(r.Uint8())
 	if a.Buckets < 2 || a.Buckets > MaxBuckets || seats < 1 || seats > MaxNodes {
@@ -181,7 +182,7 @@ func decodeAssignment(h Header, r *reader) (*Assignment, bool) {
 	}
 	a.First = int(r.Uint16())
 	owners := int(r.Uint16())
-	if owners < 2 || owners%2 != 0 || owners > bucketsPerPart || a.First+owners > a.Buckets {
+	if owners < 2 || owners%2 != 0 || owners > bucketsPerAssignmentPart || a.First+owners > a.Buckets {
 		return nil, false
 	}
 	a.Owner = make([]uint8, owners)
@@ -191,5 +192,5 @@ func decodeAssignment(h Header, r *reader) (*Assignment, bool) {
 			return nil, false
 		}
 	}
-	return a, r.Failed() || !a.isWhole() || a.Hash == a.contentHash()
+	return a, r.Failed() || !a.hasAllOwners() || a.Hash == a.contentHash()
 }

@@ -31,7 +31,8 @@ const (
 	StepSettled Step = iota
 	// StepPrepared means that the kernel has loaded the next division, but does not use it.
 	StepPrepared
-	// StepAble means that the director also has the other directors' connections.
+	// StepAble means that the director has loaded the next division and has received the other
+	// directors' connections, so it is able to use that division.
 	StepAble
 	// StepBoth means that the kernel uses both divisions.
 	StepBoth
@@ -41,8 +42,8 @@ const (
 	StepAsksBack
 )
 
-// A Change is the part of a heartbeat that describes a change of division. Heartbeat.Shape is
-// the current division.
+// A Change is the part of a heartbeat that describes the sender's progress towards a new
+// division of packets into buckets. Heartbeat.Shape identifies the current division.
 type Change struct {
 	// Base is the sender's Config.Base.
 	Base uint64
@@ -54,34 +55,36 @@ type Change struct {
 // divisionState is this node's progress in a change of division. The current shape is
 // Core.cfg.Shape.
 type divisionState struct {
-	next uint64
-	step Step
-	// stage is the stage that was last requested from the kernel.
-	stage partition.Stage
+	nextShape uint64
+	step      Step
+	// requestedStage is the stage that was last requested from the kernel.
+	requestedStage partition.Stage
 	// stageRequestedAt is when stage was first requested.
 	stageRequestedAt time.Duration
-	// enterToken is the token of an unanswered Enter, or 0.
-	enterToken uint64
+	// pendingStageToken is the token of the action Enter that the caller has not answered yet,
+	// or 0.
+	pendingStageToken uint64
 	// barriersStarted is set once the barriers of this step were requested.
 	barriersStarted bool
-	// firstHeartbeat is the number of the first heartbeat of this step (R6).
-	firstHeartbeat uint64
-	// switchAt is when Config.Settle will have passed since the grant, or 0.
-	switchAt time.Duration
-	// repeatRequest is set if a refused request must be repeated at once.
-	repeatRequest bool
+	// firstHeartbeatOfStep is the number of the first heartbeat of this step (rule R6).
+	firstHeartbeatOfStep uint64
+	// maySwitchAt is when the kernel may drop one of its two divisions: Config.Settle after
+	// the voters granted that. It is 0 without a grant.
+	maySwitchAt time.Duration
+	// mustRepeatSwitchRequest is set if a refused request must be repeated at once.
+	mustRepeatSwitchRequest bool
 }
 
-// isUnderWay reports whether the kernel uses two divisions, if only for established flows.
-func (d *divisionState) isUnderWay() bool { return d.stage != partition.Prepared }
+// isChangeUnderWay reports whether the kernel uses two divisions, if only for established flows.
+func (d *divisionState) isChangeUnderWay() bool { return d.requestedStage != partition.Prepared }
 
-// Prepared records that the kernel has loaded the division that this node's services require,
-// besides the current one. The change begins once all directors have prepared the same
-// division.
+// Prepared records that the kernel has loaded a second division of packets into buckets, which
+// this node's new services require. shape is its hash. The change to it begins once all
+// directors have prepared the same division.
 func (c *Core) Prepared(now time.Duration, shape uint64) {
 	c.beginInput(now)
-	if !c.division.isUnderWay() && shape != c.cfg.Shape {
-		c.division = divisionState{next: shape, step: StepPrepared}
+	if !c.division.isChangeUnderWay() && shape != c.cfg.Shape {
+		c.division = divisionState{nextShape: shape, step: StepPrepared}
 	}
 	c.finishInput()
 }
@@ -90,7 +93,7 @@ func (c *Core) Prepared(now time.Duration, shape uint64) {
 // false while a change is under way. Read Division afterwards: a change may just have ended.
 func (c *Core) Withdraw(now time.Duration) bool {
 	c.beginInput(now)
-	idle := !c.division.isUnderWay()
+	idle := !c.division.isChangeUnderWay()
 	if idle {
 		c.division = divisionState{}
 	}
@@ -98,23 +101,24 @@ func (c *Core) Withdraw(now time.Duration) bool {
 	return idle
 }
 
-// Entered answers the Enter with that token, if it succeeded. An unanswered Enter is
-// repeated at each tick.
+// Entered records that the kernel's filter has moved to the stage that an action Enter asked
+// for. token is that action's N. An unanswered Enter is repeated at each tick.
 func (c *Core) Entered(now time.Duration, token uint64) {
 	c.beginInput(now)
-	if d := &c.division; token != 0 && token == d.enterToken {
-		if d.enterToken = 0; d.step == StepAble {
-			c.takeStep(StepBoth)
+	if d := &c.division; token != 0 && token == d.pendingStageToken {
+		if d.pendingStageToken = 0; d.step == StepAble {
+			c.setDivisionStep(StepBoth)
 		}
 	}
 	c.finishInput()
 }
 
-// A Division is the state of a Core's division.
+// A Division describes how a Core divides packets into buckets now, and any pending change of
+// that.
 type Division struct {
-	// Shape is the current division.
+	// Shape is the hash of the current division.
 	Shape uint64
-	// Next is the prepared division, or 0.
+	// Next is the hash of the division that was passed to Prepared, or 0.
 	Next uint64
 	// UnderWay is set while the kernel uses two divisions.
 	UnderWay bool
@@ -127,143 +131,149 @@ type Division struct {
 
 // Division returns the state of this node's division.
 func (c *Core) Division() Division {
-	d := Division{Shape: c.cfg.Shape, Next: c.division.next, UnderWay: c.division.isUnderWay(), Cut: !c.canCompleteChange()}
-	if p := c.firstReleasePeer(); p != nil {
+	d := Division{Shape: c.cfg.Shape, Next: c.division.nextShape, UnderWay: c.division.isChangeUnderWay(), Cut: !c.canCompleteDivisionChange()}
+	if p := c.findPeerWithoutDivisionChange(); p != nil {
 		d.Rigid = c.nameOf(p.id)
 	}
 	return d
 }
 
-// advanceDivision takes the steps of a change of division that are due.
-func (c *Core) advanceDivision() {
+// advanceDivisionChange takes the steps of a change of division that are due.
+func (c *Core) advanceDivisionChange() {
 	if c.cfg.Base == 0 {
 		return
 	}
-	c.stayOutIfOtherDivision()
+	c.keepJoiningIfDivisionDiffers()
 	d := &c.division
 	switch {
 	case d.step == StepSettled:
-		c.finishChange()
-	case c.state == Joining && c.isKnownClosed():
-		c.changeWhileClosed()
-	case d.isUnderWay():
+		c.finishDivisionChange()
+	case c.state == Joining && c.isFilterKnownClosed():
+		c.changeDivisionWhileClosed()
+	case d.isChangeUnderWay():
 		c.keepOneDivision()
 	default:
-		c.addNextDivision()
+		c.activateNextDivision()
 	}
 }
 
-func (c *Core) takeStep(to Step) {
+func (c *Core) setDivisionStep(to Step) {
 	if d := &c.division; d.step != to {
-		d.step, d.firstHeartbeat, d.switchAt, d.barriersStarted = to, c.lease.lastSent+1, 0, false
+		d.step, d.firstHeartbeatOfStep, d.maySwitchAt, d.barriersStarted = to, c.lease.lastSentSeq+1, 0, false
 	}
 }
 
-// requestStage requests a stage from the kernel.
-func (c *Core) requestStage(stage partition.Stage, why string) {
+// requestDivisionStage asks the caller to move the kernel's filter to the next stage of a change of
+// division. why is the reason if the change is being given up.
+func (c *Core) requestDivisionStage(stage partition.Stage, why string) {
 	d := &c.division
-	c.handover.lastToken++
-	d.stage, d.stageRequestedAt, d.enterToken = stage, c.now, c.handover.lastToken
-	c.sendPendingEnter()
+	c.handover.lastActionToken++
+	d.requestedStage, d.stageRequestedAt, d.pendingStageToken = stage, c.now, c.handover.lastActionToken
+	c.sendPendingStageRequest()
 	c.addAction(Action{Kind: AnnounceHalfOpen})
 	c.addEvent(Event{Kind: Divided, Is: stage.String(), Why: why})
 }
 
-func (c *Core) sendPendingEnter() {
-	if d := &c.division; d.enterToken != 0 {
-		c.addAction(Action{Kind: Enter, N: d.enterToken, Stage: d.stage})
+func (c *Core) sendPendingStageRequest() {
+	if d := &c.division; d.pendingStageToken != 0 {
+		c.addAction(Action{Kind: Enter, N: d.pendingStageToken, Stage: d.requestedStage})
 	}
 }
 
-// addNextDivision adds the next division to the kernel once all directors are able (R1, R2).
-func (c *Core) addNextDivision() {
+// activateNextDivision makes the kernel use the next division besides the current one, once all
+// directors have loaded it and have each other's connections (rules R1, R2).
+func (c *Core) activateNextDivision() {
 	d := &c.division
 	least, most, punctual := StepAble, StepSettled, true
 	for _, p := range c.peers {
-		if c.takesPartInChange(p) {
-			step := c.stepOf(p)
-			least, most, punctual = min(least, step), max(most, step), punctual && p.missedTicks < suspectAfterTicks
+		if c.takesPartInDivisionChange(p) {
+			step := c.divisionStepOf(p)
+			least, most, punctual = min(least, step), max(most, step), punctual && p.missedTicks < suspectAfterMissedTicks
 		}
 	}
 	// Once others use both divisions, they refuse some flows until this node follows.
 	begun := d.step == StepAble && most >= StepBoth
-	if least == StepSettled || c.firstReleasePeer() != nil || !begun && (c.Frozen() || !c.canCompleteChange()) {
+	if least == StepSettled || c.findPeerWithoutDivisionChange() != nil || !begun && (c.Frozen() || !c.canCompleteDivisionChange()) {
 		d.step, d.barriersStarted = StepPrepared, false
 		return
 	}
-	if d.step == StepPrepared && c.awaitDivisionBarriers(false) {
-		c.takeStep(StepAble)
+	if d.step == StepPrepared && c.advanceDivisionBarriers(false) {
+		c.setDivisionStep(StepAble)
 	}
 	if d.step == StepAble && least == StepAble && (punctual || begun) {
-		c.requestStage(partition.Both, "")
-		if c.hasBug(bugAnnouncesBothEarly) {
-			c.takeStep(StepBoth)
+		c.requestDivisionStage(partition.Both, "")
+		if c.hasBug(bugAnnouncesBothDivisionsEarly) {
+			c.setDivisionStep(StepBoth)
 		}
 	}
 }
 
-// takesPartInChange reports whether p is a director that has one of this node's divisions, and
-// so takes part in the change. A newcomer that has only the next division just waits.
-func (c *Core) takesPartInChange(p *peer) bool {
-	has := p.hb.shapes()
-	return c.isLiveDirector(p) && (has.has(c.cfg.Shape) || p.mayAdmit() && has.intersects(c.shapes()))
+// takesPartInDivisionChange reports whether p is a director that has one of this node's
+// divisions, and so takes part in the change. A newcomer that has only the next division just
+// waits.
+func (c *Core) takesPartInDivisionChange(p *peer) bool {
+	has := p.heartbeat.activeShapes()
+	return c.isLiveDirector(p) && (has.has(c.cfg.Shape) || p.mayAdmitPackets() && has.intersects(c.activeShapes()))
 }
 
-// mayAdmit reports whether p has open buckets, or may claim some.
-func (p *peer) mayAdmit() bool { return p.hb.State.isActive() || !p.hb.Open.Empty() }
+// mayAdmitPackets reports whether p has open buckets, or may claim some.
+func (p *peer) mayAdmitPackets() bool {
+	return p.heartbeat.State.isActive() || !p.heartbeat.Open.Empty()
+}
 
-// stepOf returns p's step towards this node's next division, and StepSettled if p is not
+// divisionStepOf returns p's step towards this node's next division, and StepSettled if p is not
 // on the way there.
-func (c *Core) stepOf(p *peer) Step {
-	if p.hb.Shape != c.cfg.Shape || p.hb.Change.Next != c.division.next || p.hb.Change.Step == StepAsksBack {
+func (c *Core) divisionStepOf(p *peer) Step {
+	if p.heartbeat.Shape != c.cfg.Shape || p.heartbeat.Change.Next != c.division.nextShape || p.heartbeat.Change.Step == StepAsksBack {
 		return StepSettled
 	}
-	return p.hb.Change.Step
+	return p.heartbeat.Change.Step
 }
 
-// firstReleasePeer returns a peer that knows only one division at a time, as the first release
-// does, or nil (R8).
-func (c *Core) firstReleasePeer() *peer {
+// findPeerWithoutDivisionChange returns a peer that cannot use two divisions at once, because
+// it runs release 0.1.0 or has no Config.Base. It returns nil if there is none (rule R8).
+func (c *Core) findPeerWithoutDivisionChange() *peer {
 	for _, p := range c.peers {
-		if (p.heard || p.isForeign() && c.now-p.lastHeardAt < foreignTimeout) && !p.hasFlag(FlagChange) && !c.isReplay(p) {
+		if (p.isHeard || p.isForeign() && c.now-p.lastHeardAt < conflictingNodeTimeout) && !p.hasFlag(FlagChange) && !c.isReplay(p) {
 			return p
 		}
 	}
 	return nil
 }
 
-// canCompleteChange reports whether this node has a quorum, and is in contact with all
+// canCompleteDivisionChange reports whether this node has a quorum, and is in contact with all
 // directors that any peer lists. Otherwise a change could begin, but not end.
-func (c *Core) canCompleteChange() bool {
+func (c *Core) canCompleteDivisionChange() bool {
 	for _, p := range c.peers {
-		if !p.heard || !p.hasFlag(FlagWitness) || c.isReplay(p) {
+		if !p.isHeard || !p.hasFlag(FlagWitness) || c.isReplay(p) {
 			continue
 		}
-		for _, e := range p.hb.Heard {
-			if q := c.peer(e.Node); e.Node != c.id && !c.isVoteUnneeded(e) && (q == nil || !q.heard && !q.isForeign()) {
+		for _, e := range p.heartbeat.Heard {
+			if q := c.peer(e.Node); e.Node != c.id && !c.isVoteUnneeded(e) && (q == nil || !q.isHeard && !q.isForeign()) {
 				return false
 			}
 		}
 	}
-	return c.hearsAll() && c.hasQuorum()
+	return c.hearsAllDirectors() && c.hasQuorum()
 }
 
-// awaitDivisionBarriers requests a barrier with each serving director, once in each step, and
-// reports whether all barriers have ended (R7). back is as in Action.
-func (c *Core) awaitDivisionBarriers(back bool) bool {
+// advanceDivisionBarriers has the connections synchronised with each serving director, once in
+// each step of a change. It reports whether all these barriers have ended (rule R7). back gives
+// the direction, like Action.Back.
+func (c *Core) advanceDivisionBarriers(back bool) bool {
 	d, all := &c.division, true
 	if !d.barriersStarted {
 		c.addAction(Action{Kind: AnnounceHalfOpen})
 	}
 	for _, p := range c.peers {
 		switch {
-		case !c.isLiveDirector(p) || p.hb.Open.Empty() || c.hasBug(bugDividesUnsynced):
-			p.divisionBarrier = barrier{}
+		case !c.isLiveDirector(p) || p.heartbeat.Open.Empty() || c.hasBug(bugChangesDivisionWithoutSync):
+			p.divisionBarrier = syncBarrier{}
 		case !d.barriersStarted:
 			c.startBarrier(p, &p.divisionBarrier, partition.Set{}, back)
 		case p.divisionBarrier.token != 0 && c.now-p.divisionBarrier.startedAt >= c.cfg.BarrierWait:
 			c.reportBarrierTimeout(p)
-			p.divisionBarrier = barrier{}
+			p.divisionBarrier = syncBarrier{}
 		}
 		all = all && p.divisionBarrier.token == 0
 	}
@@ -273,55 +283,56 @@ func (c *Core) awaitDivisionBarriers(back bool) bool {
 
 // The reasons for giving a change up.
 const (
-	reasonNotFollowed     = "another director did not follow"
-	reasonStageNotEntered = "the kernel did not take the new division"
+	reasonPeerKeptOldDivision   = "another director did not follow"
+	reasonKernelKeptOldDivision = "the kernel did not take the new division"
 )
 
-// keepOneDivision asks to keep one of the kernel's two divisions, and does so once that is granted
-// (R4, R6).
+// keepOneDivision runs while the kernel uses two divisions. It asks the voters' consent to keep
+// only one of them, and drops the other once they have consented (rules R4, R6).
 func (c *Core) keepOneDivision() {
 	d := &c.division
 	// No heartbeat has announced both divisions yet, so going back needs no grant.
 	if d.step == StepAble {
-		if c.overduePeriods() > 0 {
-			c.revertDivision(reasonStageNotEntered)
+		if c.countDivisionTimeouts() > 0 {
+			c.revertDivision(reasonKernelKeptOldDivision)
 		}
 		return
 	}
-	c.takeStep(c.chooseDivisionToKeep())
+	c.setDivisionStep(c.chooseDivisionToKeep())
 	switch {
-	case c.hasBug(bugSwitchesWithoutGrant):
+	case c.hasBug(bugSwitchesDivisionWithoutGrant):
 		c.switchDivision()
-	case !c.maySwitch():
+	case !c.maySwitchDivision():
 	case d.step == StepAsksNext:
 		c.switchDivision()
 	default:
-		c.revertDivision(reasonNotFollowed)
+		c.revertDivision(reasonPeerKeptOldDivision)
 	}
 }
 
-// overduePeriods counts the periods of 2 L_w for which the kernel has had both divisions. One
-// period outlasts the promises to a director that died meanwhile.
-func (c *Core) overduePeriods() int {
+// countDivisionTimeouts returns how many timeouts of two lease waits have passed since the
+// kernel was asked to use both divisions. One such timeout outlasts the promises to a director
+// that died meanwhile.
+func (c *Core) countDivisionTimeouts() int {
 	return int((c.now - c.division.stageRequestedAt) / (2 * c.maxLeaseWait))
 }
 
-// chooseDivisionToKeep returns which division to ask for, or StepBoth to wait (R4).
+// chooseDivisionToKeep returns which division to ask for, or StepBoth to wait (rule R4).
 func (c *Core) chooseDivisionToKeep() Step {
 	peerLacksNext, goBack := false, false
 	for _, p := range c.peers {
-		if !c.takesPartInChange(p) || !p.mayAdmit() {
+		if !c.takesPartInDivisionChange(p) || !p.mayAdmitPackets() {
 			continue
 		}
-		has := p.hb.shapes()
+		has := p.heartbeat.activeShapes()
 		if !has.has(c.cfg.Shape) {
 			// p has switched already.
 			return StepAsksNext
 		}
-		peerLacksNext = peerLacksNext || !has.has(c.division.next)
-		goBack = goBack || c.stepOf(p) < StepAble
+		peerLacksNext = peerLacksNext || !has.has(c.division.nextShape)
+		goBack = goBack || c.divisionStepOf(p) < StepAble
 	}
-	if late := c.overduePeriods(); late > 0 {
+	if late := c.countDivisionTimeouts(); late > 0 {
 		// The voters know of a director that this node does not hear, or their votes are
 		// split. Try both directions, at random.
 		goBack = peerLacksNext || c.cfg.Incarnation>>(late%64)&1 == 0
@@ -338,83 +349,86 @@ func (c *Core) chooseDivisionToKeep() Step {
 // switchDivision keeps only the next division. Heartbeats announce that at once, because the
 // kernel has the next division whether or not the Enter succeeds.
 func (c *Core) switchDivision() {
-	c.cfg.Shape, c.division = c.division.next, divisionState{}
-	c.requestStage(partition.Switched, "")
+	c.cfg.Shape, c.division = c.division.nextShape, divisionState{}
+	c.requestDivisionStage(partition.Switched, "")
 }
 
 // revertDivision keeps only the current division.
 func (c *Core) revertDivision(why string) {
 	c.division = divisionState{}
-	c.requestStage(partition.Reverted, why)
+	c.requestDivisionStage(partition.Reverted, why)
 }
 
-// finishChange ends the period in which established flows are also served by the division that
-// was given up (R7).
-func (c *Core) finishChange() {
+// finishDivisionChange ends a change of division. Until then the division that was dropped
+// still admits established flows: for Config.Linger, and until the peers have this node's
+// connections (rule R7).
+func (c *Core) finishDivisionChange() {
 	d := &c.division
-	if !d.isUnderWay() || d.enterToken != 0 {
+	if !d.isChangeUnderWay() || d.pendingStageToken != 0 {
 		return
 	}
-	if c.state == Joining || c.now-d.stageRequestedAt >= c.cfg.Linger && c.awaitDivisionBarriers(true) {
+	if c.state == Joining || c.now-d.stageRequestedAt >= c.cfg.Linger && c.advanceDivisionBarriers(true) {
 		*d = divisionState{}
 	}
 }
 
-// changeWhileClosed changes the division of a director that admits nothing, and so needs no
-// grant (R3). The director follows the directors that serve. If none serves, all must want the
-// same division.
-func (c *Core) changeWhileClosed() {
+// changeDivisionWhileClosed changes the division of a director that admits nothing, and so
+// needs no grant (rule R3). The director follows the directors that serve. If none serves, all
+// must want the same division.
+func (c *Core) changeDivisionWhileClosed() {
 	d := &c.division
 	anyServes, serversHaveNext, allWantNext := false, true, c.hasQuorum()
 	for _, p := range c.peers {
 		if !c.isLiveDirector(p) {
 			continue
 		}
-		has := p.hb.shapes().has(d.next)
-		if allWantNext = allWantNext && (has || p.hb.Change.Next == d.next); p.mayAdmit() {
+		has := p.heartbeat.activeShapes().has(d.nextShape)
+		if allWantNext = allWantNext && (has || p.heartbeat.Change.Next == d.nextShape); p.mayAdmitPackets() {
 			anyServes, serversHaveNext = true, serversHaveNext && has
 		}
 	}
 	switch {
-	case (anyServes && serversHaveNext || !anyServes && allWantNext) && c.firstReleasePeer() == nil:
+	case (anyServes && serversHaveNext || !anyServes && allWantNext) && c.findPeerWithoutDivisionChange() == nil:
 		c.switchDivision()
-	case d.isUnderWay():
-		c.revertDivision(reasonNotFollowed)
+	case d.isChangeUnderWay():
+		c.revertDivision(reasonPeerKeptOldDivision)
 	default:
-		// No barriers are needed, because SetGate makes a joining node wait for the
-		// connections.
-		c.takeStep(StepAble)
+		// No connections need to be synchronised here, because a joining node waits for them
+		// anyway (SetGate).
+		c.setDivisionStep(StepAble)
 		return
 	}
-	c.join.beganAt = c.listeningTime()
+	c.join.listeningBeganAt = c.listeningTime()
 }
 
 // hasOtherDivision reports whether p may admit packets, and has no division in common with
 // this node.
 func (c *Core) hasOtherDivision(p *peer) bool {
-	return !p.hb.shapes().intersects(c.shapes()) && c.isLiveDirector(p) && p.mayAdmit()
+	return !p.heartbeat.activeShapes().intersects(c.activeShapes()) && c.isLiveDirector(p) && p.mayAdmitPackets()
 }
 
-// stayOutIfOtherDivision keeps a director without buckets in the state Joining while others
-// serve by another division (R3). The voters would refuse the buckets that it was assigned.
-func (c *Core) stayOutIfOtherDivision() {
+// keepJoiningIfDivisionDiffers keeps a director without buckets in the state Joining while
+// others serve by another division (rule R3). The voters would refuse the buckets that it was
+// assigned.
+func (c *Core) keepJoiningIfDivisionDiffers() {
 	for _, p := range c.peers {
 		switch {
 		case !c.hasOtherDivision(p):
 		case c.state == Joining:
-			c.join.beganAt = c.listeningTime()
-		case c.state.isActive() && c.mustYieldTo(p):
+			c.join.listeningBeganAt = c.listeningTime()
+		case c.state.isActive() && c.mustYieldToDivisionOf(p):
 			c.fence(reasonOtherDivision)
 		}
 	}
 }
 
-// mustYieldTo reports whether p's other division prevails over this node's. It does not while
-// any director still serves by this node's division: the holders resolve that conflict (R9).
-func (c *Core) mustYieldTo(p *peer) bool {
-	ally := func(q *peer) bool { return c.isLiveDirector(q) && !c.hasOtherDivision(q) && !q.hb.Open.Empty() }
-	if !c.kernel.open.Empty() || slices.ContainsFunc(c.peers, ally) {
+// mustYieldToDivisionOf reports whether p's other division prevails over this node's. It does
+// not while any director still serves by this node's division: the holders resolve that
+// conflict (rule R9).
+func (c *Core) mustYieldToDivisionOf(p *peer) bool {
+	ally := func(q *peer) bool { return c.isLiveDirector(q) && !c.hasOtherDivision(q) && !q.heartbeat.Open.Empty() }
+	if !c.kernel.openBuckets.Empty() || slices.ContainsFunc(c.peers, ally) {
 		return false
 	}
-	return p.hb.State.isActive() && !p.hasFlag(FlagPaused) && c.hasFreshEcho(p) && (!p.hb.Open.Empty() || !c.outranks(p))
+	return p.heartbeat.State.isActive() && !p.hasFlag(FlagPaused) && c.hasFreshEcho(p) && (!p.heartbeat.Open.Empty() || !c.outranks(p))
 }

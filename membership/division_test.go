@@ -98,7 +98,7 @@ func TestStallDuringDivisionChangeCostsOthersNoBucket(t *testing.T) {
 }
 
 // A director restarts with other services. It stays out until either side's services change.
-func TestNewcomerWithOtherServicesStaysOut(t *testing.T) {
+func TestNewcomerWithOtherServicesDoesNotJoin(t *testing.T) {
 	for name, f := range quorums {
 		for wish := range uint64(3) {
 			w := settledWorld(t, 3, f)
@@ -119,7 +119,7 @@ func TestNewcomerWithOtherServicesStaysOut(t *testing.T) {
 }
 
 // Directors that only a witness connects could not end a change, so they do not begin one.
-func TestDivisionChangeWaitsForACutToHeal(t *testing.T) {
+func TestDivisionChangeWaitsForNetworkCutToHeal(t *testing.T) {
 	w := settledWorld(t, 2, faults{changingServices: true, majority: true, witnesses: 1})
 	w.setCut(w.nodes[0], w.nodes[1], true)
 	w.settle(t, 3*time.Second)
@@ -182,7 +182,7 @@ func requestsAlternate(_ *testing.T, seed uint64, mut mutant) *world {
 	w.faults.delay = 0.3
 	for range 40 {
 		w.nodes[w.IntN(2)].call(func(c *Core, now time.Duration) {
-			if c.division.stage == partition.Both {
+			if c.division.requestedStage == partition.Both {
 				c.division.stageRequestedAt -= 2 * c.maxLeaseWait
 				c.Wake(now)
 			}
@@ -198,7 +198,7 @@ func requestsAlternate(_ *testing.T, seed uint64, mut mutant) *world {
 }
 
 // A voter refuses what would leave two directors without a common division (R5).
-func TestVoterKeepsADivisionInCommon(t *testing.T) {
+func TestVoterEnsuresDirectorsHaveCommonDivision(t *testing.T) {
 	const old, next = 1, 2
 	voter := settledWorld(t, 2, faults{}).nodes[0].core
 	voter.voter.divisionPromises = nil

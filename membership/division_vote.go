@@ -6,15 +6,15 @@ import (
 )
 
 // The voters ensure that any two directors that may admit packets have a division in common
-// (R5, R6). Adding a division only refuses more packets, like the release of a bucket, and
-// needs no vote. Giving a division up admits more packets, like the gain of a bucket, and
+// (rules R5, R6). Adding a division only refuses more packets, like the release of a bucket,
+// and needs no vote. Giving a division up admits more packets, like the gain of a bucket, and
 // needs the same quorum.
 
-// A shapeSet holds the one or two divisions that a kernel surely uses. A single division is
-// listed twice.
+// A shapeSet holds the hashes (shapes) of the one or two divisions of packets into buckets
+// that a director's kernel surely uses. A single division is listed twice.
 type shapeSet [2]uint64
 
-func onlyShape(shape uint64) shapeSet { return shapeSet{shape, shape} }
+func singleShapeSet(shape uint64) shapeSet { return shapeSet{shape, shape} }
 
 func (s shapeSet) has(shape uint64) bool { return s[0] == shape || s[1] == shape }
 
@@ -22,20 +22,23 @@ func (s shapeSet) intersects(o shapeSet) bool { return s.has(o[0]) || s.has(o[1]
 
 func (s shapeSet) contains(o shapeSet) bool { return s.has(o[0]) && s.has(o[1]) }
 
-func (ch Change) shapes(current uint64) shapeSet {
+func (ch Change) activeShapes(current uint64) shapeSet {
 	if ch.Step >= StepBoth {
 		return shapeSet{current, ch.Next}
 	}
-	return onlyShape(current)
+	return singleShapeSet(current)
 }
 
-func (h *Heartbeat) shapes() shapeSet { return h.Change.shapes(h.Shape) }
+func (h *Heartbeat) activeShapes() shapeSet { return h.Change.activeShapes(h.Shape) }
 
-func (c *Core) shapes() shapeSet { return c.currentChange().shapes(c.cfg.Shape) }
+func (c *Core) activeShapes() shapeSet { return c.currentDivisionChange().activeShapes(c.cfg.Shape) }
 
-func (c *Core) currentChange() Change { return Change{c.cfg.Base, c.division.next, c.division.step} }
+func (c *Core) currentDivisionChange() Change {
+	return Change{c.cfg.Base, c.division.nextShape, c.division.step}
+}
 
-// requestedShape returns the division that h's sender asks to keep alone, or 0.
+// requestedShape returns the hash of the division that h's sender asks to keep when it drops
+// its other one, or 0 if it asks nothing.
 func (h *Heartbeat) requestedShape() uint64 {
 	switch h.Change.Step {
 	case StepAsksNext:
@@ -46,7 +49,8 @@ func (h *Heartbeat) requestedShape() uint64 {
 	return 0
 }
 
-// A Consent is a voter's answer to the request to keep one division.
+// A Consent is a voter's answer when a director that uses two divisions asks to drop one of
+// them.
 type Consent uint8
 
 // The answers.
@@ -65,46 +69,46 @@ type divisionPromise struct {
 	shapes shapeSet
 }
 
-// isBinding reports whether the promise p is still in force, and was made to another director
-// than hb's sender. As in freeUnclaimed, a new run on the same host has closed the table of
-// the old run.
-func (c *Core) isBinding(p *divisionPromise, hb *Heartbeat) bool {
-	return c.now <= p.until && (p.holder != hb.From || p.inc != hb.Inc && p.host != hb.Host)
+// isDivisionPromiseBinding reports whether the promise p is still in force, and was made to
+// another director than hb's sender. A promise to an earlier run of the sender on the same
+// host does not bind, because the new run has closed that run's buckets.
+func (c *Core) isDivisionPromiseBinding(p *divisionPromise, hb *Heartbeat) bool {
+	return c.now <= p.expiresAt && (p.holder != hb.From || p.holderIncarnation != hb.Inc && p.holderHost != hb.Host)
 }
 
 // allowsDivisions reports whether this voter's promises allow hb's sender to use the divisions
 // s.
 func (c *Core) allowsDivisions(hb *Heartbeat, s shapeSet) bool {
-	return !slices.ContainsFunc(c.voter.divisionPromises, func(p divisionPromise) bool { return c.isBinding(&p, hb) && !p.shapes.intersects(s) })
+	return !slices.ContainsFunc(c.voter.divisionPromises, func(p divisionPromise) bool { return c.isDivisionPromiseBinding(&p, hb) && !p.shapes.intersects(s) })
 }
 
-// mayHaveMissedSwitch reports whether hb's sender may have switched its division while this
-// node's short lease had run out (B3). This node's promises about divisions are outdated then,
-// so it abstains. A refusal would close the sender's share.
-func (c *Core) mayHaveMissedSwitch(hb *Heartbeat) bool {
-	away := c.wasLeaseShort() && (c.isPaused() || c.isReclaiming() || !c.state.isActive())
-	return away && hb.Flags&FlagPaused == 0 && !c.allowsDivisions(hb, hb.shapes())
+// mayHaveMissedDivisionSwitch reports whether hb's sender may have switched its division while
+// this node's short lease had run out (rule B3). This node's promises about divisions are
+// outdated then, so it abstains. A refusal would close the sender's buckets.
+func (c *Core) mayHaveMissedDivisionSwitch(hb *Heartbeat) bool {
+	away := c.wasLeaseRecentlyShort() && (c.hasShortLeaseExpired() || c.isClaimingWithNothingOpen() || !c.state.isActive())
+	return away && hb.Flags&FlagPaused == 0 && !c.allowsDivisions(hb, hb.activeShapes())
 }
 
-// promiseDivisions records the divisions of one incarnation's newest heartbeat (R5). It
-// reports whether all promises to other directors allow them, and answers the heartbeat's
-// request.
+// promiseDivisions records, as a voter, which divisions hb's sender uses (rule R5). fits
+// reports whether every other holder has a division in common with the sender. answer is the
+// reply if the sender asks to drop one of its divisions.
 func (c *Core) promiseDivisions(hb *Heartbeat, hasClaims bool) (fits bool, answer Consent) {
-	has, requested := hb.shapes(), hb.requestedShape()
+	has, requested := hb.activeShapes(), hb.requestedShape()
 	switch {
 	case requested == 0:
-	case c.mayOwePromises() || !c.allowsDivisions(hb, onlyShape(requested)):
+	case c.mayHavePreRestartPromises() || !c.allowsDivisions(hb, singleShapeSet(requested)):
 		answer = Objects
-	case c.hasBug(bugForgetsConsent):
+	case c.hasBug(bugForgetsDivisionConsent):
 		answer = Consents
 	default:
-		answer, has = Consents, onlyShape(requested)
+		answer, has = Consents, singleShapeSet(requested)
 	}
 	if hasClaims && !c.allowsDivisions(hb, has) && !c.hasBug(bugIgnoresDivisions) {
 		// The last promise to the sender stands, as the sender's lease may still be running.
 		return false, answer
 	}
-	c.voter.divisionPromises = slices.DeleteFunc(c.voter.divisionPromises, func(p divisionPromise) bool { return !c.isBinding(&p, hb) })
+	c.voter.divisionPromises = slices.DeleteFunc(c.voter.divisionPromises, func(p divisionPromise) bool { return !c.isDivisionPromiseBinding(&p, hb) })
 	if len(c.voter.divisionPromises) >= maxPeers {
 		c.stats.TooManyNodes++
 		return false, Objects
@@ -116,18 +120,19 @@ func (c *Core) promiseDivisions(hb *Heartbeat, hasClaims bool) (fits bool, answe
 	return true, answer
 }
 
-// hasConsent reports whether the voters that answered s allow the division that s requested.
-// Under lan the caller checks that all voters have answered.
+// hasDivisionSwitchConsent reports whether the voters that answered s allow the division that s
+// requested. Under quorum lan the caller checks that all voters have answered.
 //
-// A voter that does not know such requests grants buckets for one Heartbeat.Shape at a time,
-// so its grant allows the way back. Under lan it need not consent at all: this node's own
-// ledger refuses that voter's claims (R8).
-func (c *Core) hasConsent(s *sentHeartbeat) bool {
-	if s.ownConsent != Consents {
+// A voter of release 0.1.0 does not know such requests. It grants buckets for one
+// Heartbeat.Shape at a time, so its grant counts as consent to a return to the current
+// division. Under quorum lan it need not consent at all: this node's own ledger refuses that
+// voter's claims (rule R8).
+func (c *Core) hasDivisionSwitchConsent(s *sentHeartbeat) bool {
+	if s.ownDivisionConsent != Consents {
 		return false
 	}
-	if !c.usesMajority() {
-		return !slices.ContainsFunc(s.acks, func(a vote) bool { return a.consent == Objects })
+	if !c.usesMajorityQuorum() {
+		return !slices.ContainsFunc(s.acks, func(a vote) bool { return a.divisionConsent == Objects })
 	}
 	count := 0
 	if c.isVoter(c.id) {
@@ -135,48 +140,48 @@ func (c *Core) hasConsent(s *sentHeartbeat) bool {
 	}
 	for i := range s.acks {
 		a := &s.acks[i]
-		back := a.consent == NoAnswer && s.requestedShape == s.shapes[0] && a.granted == s.open.Union(s.want)
-		if c.isVoter(a.from) && (a.consent == Consents || back) {
+		back := a.divisionConsent == NoAnswer && s.requestedShape == s.activeShapes[0] && a.grantedBuckets == s.openBuckets.Union(s.wantedBuckets)
+		if c.isVoter(a.from) && (a.divisionConsent == Consents || back) {
 			count++
 		}
 	}
 	return count >= c.majoritySize()
 }
 
-// isGrantCurrent reports whether the kernel still has the divisions for which s was granted.
-// Only then may s open buckets or renew the lease (R6).
-func (c *Core) isGrantCurrent(s *sentHeartbeat, v *voteResult) bool {
-	has := c.shapes()
-	return has.contains(s.shapes) || v.switchGranted && has.has(s.requestedShape)
+// grantMatchesActiveDivisions reports whether the kernel still has the divisions for which s
+// was granted. Only then may s open buckets or renew the lease (rule R6).
+func (c *Core) grantMatchesActiveDivisions(s *sentHeartbeat, v *voteResult) bool {
+	has := c.activeShapes()
+	return has.contains(s.activeShapes) || v.divisionSwitchGranted && has.has(s.requestedShape)
 }
 
-// maySwitch reports whether the current request has been granted for Config.Settle (R6).
-// Copies of a packet that another director admitted may be under way for that long.
-func (c *Core) maySwitch() bool {
+// maySwitchDivision reports whether the current request has been granted for Config.Settle
+// (rule R6). Copies of a packet that another director admitted may be under way for that long.
+func (c *Core) maySwitchDivision() bool {
 	d := &c.division
-	if !c.isSwitchGranted() {
-		d.switchAt = 0
+	if !c.isDivisionSwitchGranted() {
+		d.maySwitchAt = 0
 		return false
 	}
-	if d.switchAt == 0 {
-		d.switchAt = c.now + c.cfg.Settle
+	if d.maySwitchAt == 0 {
+		d.maySwitchAt = c.now + c.cfg.Settle
 	}
-	if c.now < d.switchAt && !c.hasBug(bugSwitchesUnsettled) {
-		c.requestWake(d.switchAt + time.Microsecond)
+	if c.now < d.maySwitchAt && !c.hasBug(bugSwitchesDivisionWithoutDelay) {
+		c.requestWake(d.maySwitchAt + time.Microsecond)
 		return false
 	}
 	return true
 }
 
-// isSwitchGranted reports whether the quorum has granted the current request, for the
+// isDivisionSwitchGranted reports whether the quorum has granted the current request, for the
 // heartbeat that last renewed the lease or for a newer one. A grant is void once a later
 // heartbeat has requested anything else.
-func (c *Core) isSwitchGranted() bool {
+func (c *Core) isDivisionSwitchGranted() bool {
 	for s := range c.confirmableHeartbeats {
-		if s.n < c.lease.lastConfirmed || s.n < c.division.firstHeartbeat && !c.hasBug(bugKeepsOldConsent) {
+		if s.seq < c.lease.lastConfirmedSeq || s.seq < c.division.firstHeartbeatOfStep && !c.hasBug(bugUsesStaleDivisionConsent) {
 			break
 		}
-		if s.requestedShape != 0 && c.canCountVotes(s) && c.countVotes(s).switchGranted {
+		if s.requestedShape != 0 && c.canCountVotes(s) && c.countVotes(s).divisionSwitchGranted {
 			return true
 		}
 	}

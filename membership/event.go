@@ -7,8 +7,8 @@ import (
 	"saru/partition"
 )
 
-// maxEvents bounds the events that wait for the caller.
-const maxEvents = 256
+// maxQueuedEvents bounds the events that wait for the caller.
+const maxQueuedEvents = 256
 
 // An EventKind classifies an Event.
 type EventKind uint8
@@ -35,16 +35,16 @@ const (
 	Frozen
 	// Thawed reports that planned moves resume.
 	Thawed
-	// BarrierLate reports that connections did not come from Node, or did not reach it, in
-	// time.
+	// BarrierLate reports that the synchronisation of connections with Node, in either
+	// direction, has timed out.
 	BarrierLate
 	// Overlapped reports that several directors have had Buckets open for longer than two
 	// leases. Why names the directors.
 	Overlapped
 	// LeaseChanged reports that this node's lease went from the length Was to the length Is.
 	LeaseChanged
-	// Divided reports that this node enters the partition.Stage Is of a change of division.
-	// Why is set if the node gives the change up.
+	// Divided reports a step in a change of how packets are divided into buckets. The field Is
+	// names the new partition.Stage. Why is set if this node gives the change up.
 	Divided
 )
 
@@ -89,8 +89,8 @@ type Event struct {
 	Node  string
 	From  string
 	To    string
-	// Was and Is are the old and the new value, such as states with the names that Snapshot
-	// uses.
+	// Was and Is are the old and the new value of what changed. States have the same names as
+	// in a Snapshot.
 	Was, Is string
 	Why     string
 	Buckets partition.Set
@@ -141,12 +141,12 @@ func (e Event) String() string {
 	case LeaseChanged:
 		return "the lease is " + e.Is + ", was " + e.Was
 	case Divided:
-		return stageTexts[e.Is] + why
+		return textByDivisionStage[e.Is] + why
 	}
 	return e.Kind.String()
 }
 
-var stageTexts = map[string]string{
+var textByDivisionStage = map[string]string{
 	partition.Both.String():     "dividing by the old and the new virtual services",
 	partition.Switched.String(): "dividing by the new virtual services",
 	partition.Reverted.String(): "dividing by the old virtual services again",
@@ -160,7 +160,7 @@ func (e Event) Trouble() bool {
 	case StateChanged:
 		return slices.Contains([]string{"unreachable", "foreign", Fenced.String(), Degraded.String()}, e.Is)
 	case Closed:
-		return !slices.Contains([]string{reasonHandedOver, reasonLeaving, reasonRequested}, e.Why)
+		return !slices.Contains([]string{reasonHandedOver, reasonLeaving, reasonFenceRequested}, e.Why)
 	case Divided:
 		return e.Why != ""
 	case Conflicted, BarrierLate, Overlapped:
@@ -172,50 +172,51 @@ func (e Event) Trouble() bool {
 // reportState holds what only events and the status need. The protocol does not depend on it.
 type reportState struct {
 	events []Event
-	// spare is the buffer that Events returned last. The two buffers take turns, to avoid
+	// spareEvents is the buffer that Events returned last. The two buffers take turns, to avoid
 	// allocations.
-	spare    []Event
-	reported reportedState
-	overlap  overlapTracker
+	spareEvents  []Event
+	lastReported lastReportedState
+	overlap      overlapTracker
 	// closeReason is why buckets are being closed.
 	closeReason string
 	// fenceReason is why this node was last fenced.
 	fenceReason string
 }
 
-// reportedState is this node's state as of the last events. Only a change makes a new event.
-type reportedState struct {
-	state       State
-	hasState    bool
-	master      string
-	freezeCount uint32
+// lastReportedState is this node's state as the latest events described it. A new event is
+// made only when the state differs from it.
+type lastReportedState struct {
+	state             State
+	hasState          bool
+	masterName        string
+	freezeToggleCount uint32
 }
 
 // Events returns the events since the last call, oldest first. The queue holds 256;
 // further events are dropped and counted. The slice is valid until the next input.
 func (c *Core) Events() []Event {
-	out := c.report.events
-	c.report.events, c.report.spare = c.report.spare[:0], out
+	out := c.reporting.events
+	c.reporting.events, c.reporting.spareEvents = c.reporting.spareEvents[:0], out
 	return out
 }
 
 func (c *Core) addEvent(e Event) {
-	if len(c.report.events) >= maxEvents {
+	if len(c.reporting.events) >= maxQueuedEvents {
 		c.stats.EventsLost++
 		return
 	}
 	e.Epoch, _ = c.currentEpoch()
-	c.report.events = append(c.report.events, e)
+	c.reporting.events = append(c.reporting.events, e)
 }
 
 // reportStateChanges makes events for the changed states of this node and its peers.
 func (c *Core) reportStateChanges() {
-	if s := c.State(); s != c.report.reported.state || !c.report.reported.hasState {
+	if s := c.State(); s != c.reporting.lastReported.state || !c.reporting.lastReported.hasState {
 		was := ""
-		if c.report.reported.hasState {
-			was = c.report.reported.state.String()
+		if c.reporting.lastReported.hasState {
+			was = c.reporting.lastReported.state.String()
 		}
-		c.report.reported.state, c.report.reported.hasState = s, true
+		c.reporting.lastReported.state, c.reporting.lastReported.hasState = s, true
 		c.addEvent(Event{Kind: StateChanged, Node: c.cfg.Node, Was: was, Is: s.String(), Why: c.stateReason()})
 	}
 	for _, p := range c.peers {
@@ -223,15 +224,15 @@ func (c *Core) reportStateChanges() {
 		if is == p.reportedState {
 			continue
 		}
-		if p.inc != p.reportedInc && p.reportedInc != 0 {
+		if p.incarnation != p.reportedIncarnation && p.reportedIncarnation != 0 {
 			why = "restarted"
 		}
 		c.addEvent(Event{Kind: StateChanged, Node: c.nameOf(p.id), Was: p.reportedState, Is: is, Why: why})
-		p.reportedState, p.reportedInc = is, p.inc
+		p.reportedState, p.reportedIncarnation = is, p.incarnation
 	}
-	if c.operator.freezeCount != c.report.reported.freezeCount {
-		was := c.report.reported.freezeCount%2 == 1
-		c.report.reported.freezeCount = c.operator.freezeCount
+	if c.operator.freezeToggleCount != c.reporting.lastReported.freezeToggleCount {
+		was := c.reporting.lastReported.freezeToggleCount%2 == 1
+		c.reporting.lastReported.freezeToggleCount = c.operator.freezeToggleCount
 		switch {
 		case c.Frozen() && !was:
 			c.addEvent(Event{Kind: Frozen})
@@ -243,21 +244,21 @@ func (c *Core) reportStateChanges() {
 
 // reportMasterChange notes a change of the master.
 func (c *Core) reportMasterChange() {
-	if m := c.Master(); m != c.report.reported.master {
-		c.addEvent(Event{Kind: MasterChanged, Node: m, From: c.report.reported.master})
-		c.report.reported.master = m
+	if m := c.Master(); m != c.reporting.lastReported.masterName {
+		c.addEvent(Event{Kind: MasterChanged, Node: m, From: c.reporting.lastReported.masterName})
+		c.reporting.lastReported.masterName = m
 	}
 }
 
 // reportOpenedAndClosed makes events for the buckets that the kernel has opened or closed.
 func (c *Core) reportOpenedAndClosed(was, is partition.Set) {
 	if gone := was.Minus(is); !gone.Empty() {
-		c.addEvent(Event{Kind: Closed, Buckets: gone, Why: c.report.closeReason})
+		c.addEvent(Event{Kind: Closed, Buckets: gone, Why: c.reporting.closeReason})
 	}
 	if taken := is.Minus(was); !taken.Empty() {
 		c.addEvent(Event{Kind: Opened, Buckets: taken})
 	}
-	c.report.closeReason = ""
+	c.reporting.closeReason = ""
 }
 
 // reportMoves makes events for the buckets that have another owner than in before.
@@ -302,8 +303,8 @@ func (c *Core) issuerName(a *Assignment) string {
 		}
 	}
 	for _, p := range c.peers {
-		if p.hasHeartbeat && p.inc == a.Epoch.Issuer {
-			return p.hb.Name
+		if p.hasHeartbeat && p.incarnation == a.Epoch.Issuer {
+			return p.heartbeat.Name
 		}
 	}
 	return "an earlier master"
@@ -330,9 +331,9 @@ func (c *Core) moveReason(before *Assignment, from, to *Seat, moved partition.Se
 	if had := before.findSeat(to.Node, to.Inc); had.Weight != to.Weight {
 		return fmt.Sprintf("the weight of %s is %d, was %d", c.nameOf(to.Node), to.Weight, had.Weight)
 	}
-	open := c.kernel.open
+	open := c.kernel.openBuckets
 	if p := c.peer(from.Node); p != nil {
-		open = p.hb.Open
+		open = p.heartbeat.Open
 	}
 	if moved.Minus(open) == moved {
 		return c.nameOf(from.Node) + " had not opened it"

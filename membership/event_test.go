@@ -94,13 +94,13 @@ func TestEventQueueIsBounded(t *testing.T) {
 		p.runInterval()
 	}
 	c := p.cores[0]
-	if n := len(c.report.events); n > maxEvents || c.stats.EventsLost == 0 {
+	if n := len(c.reporting.events); n > maxQueuedEvents || c.stats.EventsLost == 0 {
 		t.Errorf("%d events wait, %d lost", n, c.stats.EventsLost)
 	}
 }
 
 // Failures count as trouble, and planned changes do not.
-func TestOnlyFailuresCountAsTrouble(t *testing.T) {
+func TestOnlyFailureEventsAreMarkedAsTrouble(t *testing.T) {
 	for _, c := range []struct {
 		e    Event
 		want bool

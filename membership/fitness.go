@@ -2,42 +2,43 @@ package membership
 
 import "time"
 
-// These delays are how long a node must be impaired, or sound again, before it announces the
-// change.
+// These delays are how long a node must reach fewer ping nodes than others (be impaired), or
+// as many again, before it announces the change.
 const (
-	minImpairedDelay = time.Second
-	recoveryDelay    = 10 * time.Second
+	minImpairedDelay      = time.Second
+	impairedRecoveryDelay = 10 * time.Second
 )
 
 // healthState holds what decides this node's fitness.
 type healthState struct {
 	linkDown bool
-	// lastPingAt is when a ping node last answered.
-	lastPingAt time.Duration
-	// pingReach is the number of ping nodes that answer.
-	pingReach uint8
-	// lastFrameAt is when a frame to the shared MAC last arrived.
-	lastFrameAt time.Duration
-	// missesFrames is set if other directors receive frames to the shared MAC, and this node
-	// does not.
-	missesFrames bool
-	// degradeRequested is the argument of the last SetDegraded.
+	// lastPingReplyAt is when a ping node last answered.
+	lastPingReplyAt time.Duration
+	// reachablePingNodes is the number of ping nodes that answer.
+	reachablePingNodes uint8
+	// lastSharedMACFrameAt is when a frame to the shared MAC last arrived.
+	lastSharedMACFrameAt time.Duration
+	// missesSharedMACFrames is set if other directors receive frames to the shared MAC, and
+	// this node does not.
+	missesSharedMACFrames bool
+	// degradeRequested is set while the caller reports, with SetDegraded, that this node
+	// serves worse than a healthy one.
 	degradeRequested bool
 	// degraded follows degradeRequested, with Config.Hysteresis.
 	degraded debouncer
-	// impaired is on while this node reaches fewer ping nodes than another director.
-	impaired debouncer
+	// fewerPingNodes is on while this node reaches fewer ping nodes than another director.
+	fewerPingNodes debouncer
 	// noQuorum is on while this node has no quorum.
 	noQuorum debouncer
-	// cut is on while this node lacks two-way contact with some director.
-	cut debouncer
+	// missesSomeDirectors is on while this node lacks two-way contact with some director.
+	missesSomeDirectors debouncer
 }
 
 // A debouncer follows a condition, but only after each change has lasted for some time.
 type debouncer struct {
-	on bool
-	// differsSince is since when the condition has differed from on.
-	differsSince time.Duration
+	isOn bool
+	// conditionChangedAt is since when the condition has differed from isOn.
+	conditionChangedAt time.Duration
 }
 
 func (l *debouncer) update(now time.Duration, condition bool, onDelay, offDelay time.Duration) {
@@ -46,10 +47,10 @@ func (l *debouncer) update(now time.Duration, condition bool, onDelay, offDelay 
 		delay = onDelay
 	}
 	switch {
-	case condition == l.on:
-		l.differsSince = now
-	case now-l.differsSince >= delay:
-		l.on, l.differsSince = condition, now
+	case condition == l.isOn:
+		l.conditionChangedAt = now
+	case now-l.conditionChangedAt >= delay:
+		l.isOn, l.conditionChangedAt = condition, now
 	}
 }
 
@@ -59,15 +60,15 @@ func (c *Core) updateFitness() {
 		return
 	}
 	c.health.degraded.update(c.now, c.health.degradeRequested, c.cfg.Hysteresis, c.cfg.Hysteresis)
-	c.health.impaired.update(c.now, c.reachesFewerPingNodes(), c.impairedDelay(), recoveryDelay)
+	c.health.fewerPingNodes.update(c.now, c.reachesFewerPingNodes(), c.impairedDelay(), impairedRecoveryDelay)
 	// A director without a quorum can open nothing, and must not block others.
-	c.health.noQuorum.update(c.now, c.state != Joining && !c.hasQuorum() && !c.hasBug(bugSeatWithoutQuorum), c.cfg.Lease/2, c.maxLeaseWait)
+	c.health.noQuorum.update(c.now, c.state != Joining && !c.hasQuorum() && !c.hasBug(bugStaysAssignedWithoutQuorum), c.cfg.Lease/2, c.maxLeaseWait)
 	// A death looks like a cut until all nodes have noticed it, so a cut is announced only
 	// after that time. A lone director ends the announcement at once, as it need not wait for
 	// anybody.
 	cutDelay := LeaseWait(c.cfg.Lease)
 	for _, p := range c.peers {
-		cutDelay = max(cutDelay, LeaseWait(p.verifiedLease))
+		cutDelay = max(cutDelay, LeaseWait(p.longestVerifiedLease))
 	}
 	if c.hasBug(bugUsesOldLongLease) {
 		cutDelay = c.maxLeaseWait
@@ -76,13 +77,13 @@ func (c *Core) updateFitness() {
 	if c.countVerifiedPeers() == 0 {
 		healDelay = 0
 	}
-	c.health.cut.update(c.now, c.join.firstSentAt != 0 && !c.hearsAll() && !c.hasBug(bugIgnoresCuts), cutDelay, healDelay)
-	if c.health.missesFrames = c.areFramesLost(); c.health.missesFrames {
+	c.health.missesSomeDirectors.update(c.now, c.join.firstHeartbeatSentAt != 0 && !c.hearsAllDirectors() && !c.hasBug(bugIgnoresNetworkCuts), cutDelay, healDelay)
+	if c.health.missesSharedMACFrames = c.areSharedMACFramesLost(); c.health.missesSharedMACFrames {
 		if c.state.isActive() {
 			c.stats.FramesLost++
-			c.fence(reasonFramesLost)
+			c.fence(reasonSharedMACFramesLost)
 		}
-		c.join.beganAt = c.listeningTime()
+		c.join.listeningBeganAt = c.listeningTime()
 	}
 }
 
@@ -99,17 +100,17 @@ func (c *Core) impairedDelay() time.Duration {
 // reachesFewerPingNodes reports whether another director reaches more ping nodes.
 func (c *Core) reachesFewerPingNodes() bool {
 	for _, p := range c.peers {
-		if p.isHeardDirector() && p.hb.State == Ready && c.hasFreshEcho(p) && p.hb.Reach > c.health.pingReach {
+		if p.isHeardDirector() && p.heartbeat.State == Ready && c.hasFreshEcho(p) && p.heartbeat.Reach > c.health.reachablePingNodes {
 			return true
 		}
 	}
 	return false
 }
 
-// areFramesLost reports whether this node receives no frames to the shared MAC while another
-// director does. The clients' packets do not arrive here either then.
-func (c *Core) areFramesLost() bool {
-	if !c.cfg.Frames || c.now-max(c.health.lastFrameAt, c.clock.onTimeSince) <= c.maxLeaseWait {
+// areSharedMACFramesLost reports whether this node receives no frames to the shared MAC while
+// another director does. The clients' packets do not arrive here either then.
+func (c *Core) areSharedMACFramesLost() bool {
+	if !c.cfg.Frames || c.now-max(c.health.lastSharedMACFrameAt, c.clock.ticksOnTimeSince) <= c.maxLeaseWait {
 		return false
 	}
 	for _, p := range c.peers {

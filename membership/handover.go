@@ -12,7 +12,7 @@ import (
 //	taker                                      giver
 //	prepareTakeovers: b is assigned here       announceHalfOpenConns, repeatedly,
 //	  and open at the giver, so Barrier          until the taker is ready
-//	endTakeBarrier: b joins the
+//	endTakeoverBarrier: b joins the
 //	  established set, which is read back
 //	heartbeat with b in Rest         ──────►   bucketsToRelease: close b and read back;
 //	                                             b stays in the established set
@@ -23,191 +23,199 @@ import (
 
 // handoverState tracks this node's planned moves.
 type handoverState struct {
-	// taking are the buckets in the established set that their giver has not released yet.
-	taking partition.Set
-	// lingering are the buckets that stay in the established set after this node released
-	// them.
-	lingering partition.Set
-	// releasedAt is when this node released each lingering bucket.
-	releasedAt [MaxBuckets]time.Duration
+	// incomingBuckets are the buckets that this node is taking over. It already admits their
+	// established flows, but their giver has not released them yet.
+	incomingBuckets partition.Set
+	// lingeringBuckets are the buckets that this node has handed over, but whose established
+	// flows it still admits.
+	lingeringBuckets partition.Set
+	// peerReleasedAtByBucket is when this node released each lingering bucket.
+	releasedAtByBucket [MaxBuckets]time.Duration
 	// halfOpenAnnouncedAt is the time of the last AnnounceHalfOpen before a release.
 	halfOpenAnnouncedAt time.Duration
-	// lastToken is the token of the newest Barrier or Enter.
-	lastToken uint64
+	// lastActionToken is the token of the newest action Barrier or Enter. The caller's answer
+	// repeats the token.
+	lastActionToken uint64
 }
 
-// prepareTakeovers requests the connections of buckets that are assigned to this node and
-// still open at a peer (S1).
+// prepareTakeovers requests the connections of buckets that are assigned to this node and still
+// open at a peer (rule S1).
 func (c *Core) prepareTakeovers() {
-	c.handover.taking = c.handover.taking.Minus(c.kernel.open)
+	c.handover.incomingBuckets = c.handover.incomingBuckets.Minus(c.kernel.openBuckets)
 	if c.now-c.assignment.adoptedAt > c.cfg.Lease {
-		// A move continues despite a newer assignment, but only for one lease (S3). The giver
-		// may have released the bucket, and no other node is ready for it.
-		c.handover.taking = c.handover.taking.Intersect(c.assignment.owned)
-	} else if old := c.handover.taking.Minus(c.assignment.owned); !old.Empty() {
+		// If a newer assignment gives an incoming bucket to another director, this node goes on
+		// taking it, but only for one lease (rule S3). The giver may have released the bucket,
+		// and no other node is ready for it.
+		c.handover.incomingBuckets = c.handover.incomingBuckets.Intersect(c.assignment.ownedBuckets)
+	} else if old := c.handover.incomingBuckets.Minus(c.assignment.ownedBuckets); !old.Empty() {
 		// The move ends at once if the bucket's next owner is ready.
 		for _, p := range c.peers {
-			if p.isHeardDirector() && !c.isLongDeaf(p) {
-				c.handover.taking = c.handover.taking.Minus(old.Intersect(p.hb.Rest).Intersect(c.assignment.current.Owned(p.id, p.inc)))
+			if p.isHeardDirector() && !c.isDeafForWholeLease(p) {
+				c.handover.incomingBuckets = c.handover.incomingBuckets.Minus(old.Intersect(p.heartbeat.Rest).Intersect(c.assignment.current.Owned(p.id, p.incarnation)))
 			}
 		}
 	}
-	stops := !c.state.isActive() || c.kernel.closeAll || c.kernel.readBackFailed
+	stops := !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed
 	if stops {
-		c.handover.taking = partition.Set{}
+		c.handover.incomingBuckets = partition.Set{}
 	}
 	// A node that is leaving begins no move.
-	if stops || c.operator.leaving {
+	if stops || c.operator.leaveRequested {
 		for _, p := range c.peers {
-			p.takeBarrier = barrier{}
+			p.takeoverBarrier = syncBarrier{}
 		}
 		return
 	}
 	// A bucket may have a new holder by now, whose connections this node lacks.
 	for _, p := range c.peers {
-		if !c.handover.taking.Empty() && c.isLiveDirector(p) {
-			c.handover.taking = c.handover.taking.Minus(p.hb.Open.Minus(p.syncedBuckets))
+		if !c.handover.incomingBuckets.Empty() && c.isLiveDirector(p) {
+			c.handover.incomingBuckets = c.handover.incomingBuckets.Minus(p.heartbeat.Open.Minus(p.syncedBuckets))
 		}
 	}
-	c.advanceTakeBarriers()
+	c.advanceTakeoverBarriers()
 }
 
-// advanceTakeBarriers starts a barrier with each peer that has buckets open which are assigned
-// to this node. It ends the barriers that have timed out, or whose peer is no longer heard.
-func (c *Core) advanceTakeBarriers() {
-	missing := c.assignment.owned.Minus(c.kernel.open).Minus(c.handover.taking)
+// advanceTakeoverBarriers starts to fetch the connections of each peer that has buckets open
+// which are assigned to this node. It stops waiting for a peer after Config.BarrierWait, or
+// when the peer is no longer heard.
+func (c *Core) advanceTakeoverBarriers() {
+	missing := c.assignment.ownedBuckets.Minus(c.kernel.openBuckets).Minus(c.handover.incomingBuckets)
 	for _, p := range c.peers {
-		if p.takeBarrier.token != 0 && (!p.heard || c.now-p.takeBarrier.startedAt >= c.cfg.BarrierWait) {
-			if p.heard {
+		if p.takeoverBarrier.token != 0 && (!p.isHeard || c.now-p.takeoverBarrier.startedAt >= c.cfg.BarrierWait) {
+			if p.isHeard {
 				c.reportBarrierTimeout(p)
 			}
-			c.endTakeBarrier(p)
-			missing = c.assignment.owned.Minus(c.kernel.open).Minus(c.handover.taking)
+			c.endTakeoverBarrier(p)
+			missing = c.assignment.ownedBuckets.Minus(c.kernel.openBuckets).Minus(c.handover.incomingBuckets)
 		}
-		if !p.heard {
+		if !p.isHeard {
 			continue
 		}
-		if p.takeBarrier.token == 0 && !missing.Empty() {
-			need := missing.Intersect(p.hb.Open)
-			if need.Empty() || !c.isLiveDirector(p) || !c.hasQuorum() || !c.usesMajority() && !c.hearsAll() {
+		if p.takeoverBarrier.token == 0 && !missing.Empty() {
+			need := missing.Intersect(p.heartbeat.Open)
+			if need.Empty() || !c.isLiveDirector(p) || !c.hasQuorum() || !c.usesMajorityQuorum() && !c.hearsAllDirectors() {
 				continue
 			}
 			if c.hasBug(bugSkipsBarrier) {
-				c.handover.taking, missing = c.handover.taking.Union(need), missing.Minus(need)
+				c.handover.incomingBuckets, missing = c.handover.incomingBuckets.Union(need), missing.Minus(need)
 				continue
 			}
-			c.startBarrier(p, &p.takeBarrier, need, false)
+			c.startBarrier(p, &p.takeoverBarrier, need, false)
 		}
-		if p.takeBarrier.token != 0 {
-			c.requestWake(p.takeBarrier.startedAt + c.cfg.BarrierWait)
+		if p.takeoverBarrier.token != 0 {
+			c.requestWake(p.takeoverBarrier.startedAt + c.cfg.BarrierWait)
 		}
 	}
 }
 
-// halfOpenInterval is shorter than the second after which a client repeats a SYN.
-const halfOpenInterval = 500 * time.Millisecond
+// halfOpenAnnounceInterval is how often a giver announces its half-open connections during a
+// move. It is shorter than the second after which a client repeats a SYN.
+const halfOpenAnnounceInterval = 500 * time.Millisecond
 
-// announceHalfOpenConns has the half-open connections announced for as long as the taker of a
-// bucket may be waiting for them.
+// announceHalfOpenConns asks the caller to send this node's half-open connections to the
+// peers, again and again while the taker of a bucket may be waiting for them.
 func (c *Core) announceHalfOpenConns() {
-	if c.kernel.open.Empty() || c.assignment.owned.Contains(c.kernel.open) || c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait {
+	if c.kernel.openBuckets.Empty() || c.assignment.ownedBuckets.Contains(c.kernel.openBuckets) || c.now-c.assignment.adoptedAt >= c.cfg.BarrierWait {
 		return
 	}
-	if c.handover.halfOpenAnnouncedAt < c.assignment.adoptedAt || c.now-c.handover.halfOpenAnnouncedAt >= halfOpenInterval {
+	if c.handover.halfOpenAnnouncedAt < c.assignment.adoptedAt || c.now-c.handover.halfOpenAnnouncedAt >= halfOpenAnnounceInterval {
 		c.handover.halfOpenAnnouncedAt = c.now
 		c.addAction(Action{Kind: AnnounceHalfOpen})
 	}
 }
 
-// startBarrier requests a Barrier with p for the buckets in set, and records it in b. back is
-// as in Action.
-func (c *Core) startBarrier(p *peer, b *barrier, set partition.Set, back bool) {
-	c.handover.lastToken++
-	*b = barrier{c.handover.lastToken, c.now, set}
-	c.addAction(Action{Kind: Barrier, N: c.handover.lastToken, To: p.id, Back: back})
+// startBarrier asks the caller to synchronise connections with p, for the buckets in set, and
+// records the wait in b. back gives the direction, like Action.Back.
+func (c *Core) startBarrier(p *peer, b *syncBarrier, set partition.Set, back bool) {
+	c.handover.lastActionToken++
+	*b = syncBarrier{c.handover.lastActionToken, c.now, set}
+	c.addAction(Action{Kind: Barrier, N: c.handover.lastActionToken, To: p.id, Back: back})
 }
 
 func (c *Core) reportBarrierTimeout(p *peer) {
 	c.stats.BarrierTimeouts++
-	c.addEvent(Event{Kind: BarrierLate, Node: p.hb.Name})
+	c.addEvent(Event{Kind: BarrierLate, Node: p.heartbeat.Name})
 }
 
-// endTakeBarrier ends the wait for p's connections, and adds the buckets to the established
+// endTakeoverBarrier ends the wait for p's connections, and adds the buckets to the established
 // set. After a timeout some connections are still missing. The filter then drops their packets
 // without a reset.
-func (c *Core) endTakeBarrier(p *peer) {
-	c.handover.taking = c.handover.taking.Union(p.takeBarrier.buckets.Intersect(c.assignment.owned).Minus(c.kernel.open))
-	p.syncedBuckets = p.syncedBuckets.Union(p.takeBarrier.buckets.Intersect(p.hb.Open))
-	p.takeBarrier = barrier{}
+func (c *Core) endTakeoverBarrier(p *peer) {
+	c.handover.incomingBuckets = c.handover.incomingBuckets.Union(p.takeoverBarrier.buckets.Intersect(c.assignment.ownedBuckets).Minus(c.kernel.openBuckets))
+	p.syncedBuckets = p.syncedBuckets.Union(p.takeoverBarrier.buckets.Intersect(p.heartbeat.Open))
+	p.takeoverBarrier = syncBarrier{}
 }
 
-// endLingerBarrier ends the lingering on the buckets that p has taken over.
+// endLingerBarrier ends the wait until p has this node's connections. This node then stops
+// admitting the established flows of the buckets that p has taken over.
 func (c *Core) endLingerBarrier(p *peer) {
-	if p.heard {
-		c.handover.lingering = c.handover.lingering.Minus(p.lingerBarrier.buckets.Intersect(p.hb.Open))
+	if p.isHeard {
+		c.handover.lingeringBuckets = c.handover.lingeringBuckets.Minus(p.lingerBarrier.buckets.Intersect(p.heartbeat.Open))
 	}
-	p.lingerBarrier = barrier{}
+	p.lingerBarrier = syncBarrier{}
 }
 
-// readyBuckets returns the buckets in the established set for which this node has all
-// connections. It omits lingering buckets, whose newer connections are unknown here (S2).
-func (c *Core) readyBuckets() partition.Set {
+// fullySyncedBuckets returns the buckets whose established flows this node admits, and for
+// which it has all connections. It omits buckets that it has handed over, whose newer
+// connections are unknown here (rule S2).
+func (c *Core) fullySyncedBuckets() partition.Set {
 	if c.hasBug(bugLingeringIsReady) {
-		return c.kernel.established
+		return c.kernel.establishedBuckets
 	}
-	return c.kernel.established.Intersect(c.kernel.open.Union(c.handover.taking))
+	return c.kernel.establishedBuckets.Intersect(c.kernel.openBuckets.Union(c.handover.incomingBuckets))
 }
 
-// bucketsToRelease returns the open buckets that their next owner is ready for (S2). A bucket
-// without a taker stays open.
+// bucketsToRelease returns the open buckets that their next owner is ready for (rule S2). A
+// bucket without a taker stays open.
 func (c *Core) bucketsToRelease() (s partition.Set) {
-	if c.assignment.current == nil || c.assignment.owned.Contains(c.kernel.open) {
+	if c.assignment.current == nil || c.assignment.ownedBuckets.Contains(c.kernel.openBuckets) {
 		return s
 	}
-	surplus := c.kernel.open.Minus(c.assignment.owned)
+	surplus := c.kernel.openBuckets.Minus(c.assignment.ownedBuckets)
 	if c.hasBug(bugReleaseWithoutTaker) {
 		return surplus
 	}
 	for _, p := range c.peers {
-		if !p.isHeardDirector() || c.isDeaf(p) || !p.hb.State.isActive() {
+		if !p.isHeardDirector() || c.isDeaf(p) || !p.heartbeat.State.isActive() {
 			continue
 		}
-		ready := surplus.Intersect(p.hb.Rest)
+		ready := surplus.Intersect(p.heartbeat.Rest)
 		if ready.Empty() {
 			continue
 		}
 		// A bucket opened after p became ready has connections that p lacks.
-		if heard := c.echoedHeartbeat(&p.hb); heard != nil {
-			s = s.Union(ready.Intersect(heard.open).Intersect(c.assignment.current.Owned(p.id, p.inc)))
+		if heard := c.echoedHeartbeat(&p.heartbeat); heard != nil {
+			s = s.Union(ready.Intersect(heard.openBuckets).Intersect(c.assignment.current.Owned(p.id, p.incarnation)))
 		}
 	}
 	return s
 }
 
-// endLingering removes released buckets from the established set (S5). That happens after
-// Config.Linger if the taker serves and has caught up, and after Config.LingerMax in any case.
+// endLingering stops admitting the established flows of buckets that were handed over (rule
+// S5). That happens after Config.Linger if the taker serves and has this node's connections,
+// and after Config.LingerMax in any case.
 func (c *Core) endLingering() {
-	open := c.kernel.open
+	open := c.kernel.openBuckets
 	if c.kernel.applyPending {
-		// kernel.open still has a released bucket until the read-back.
+		// kernel.openBuckets still has a released bucket until the read-back.
 		open = c.kernel.pendingOpen
 	}
-	c.handover.lingering = c.handover.lingering.Minus(open)
-	if c.handover.lingering.Empty() {
+	c.handover.lingeringBuckets = c.handover.lingeringBuckets.Minus(open)
+	if c.handover.lingeringBuckets.Empty() {
 		return
 	}
 	var due partition.Set
-	for b := range c.handover.lingering.All() {
-		switch age := c.now - c.handover.releasedAt[b]; {
+	for b := range c.handover.lingeringBuckets.All() {
+		switch age := c.now - c.handover.releasedAtByBucket[b]; {
 		case age >= c.cfg.LingerMax:
-			c.handover.lingering.Remove(b)
+			c.handover.lingeringBuckets.Remove(b)
 		case age >= c.cfg.Linger:
 			due.Add(b)
 		}
 	}
 	for _, p := range c.peers {
-		if p.lingerBarrier.token != 0 && (!p.heard || c.now-p.lingerBarrier.startedAt >= c.cfg.BarrierWait) {
-			if p.heard {
+		if p.lingerBarrier.token != 0 && (!p.isHeard || c.now-p.lingerBarrier.startedAt >= c.cfg.BarrierWait) {
+			if p.isHeard {
 				c.reportBarrierTimeout(p)
 			}
 			c.endLingerBarrier(p)
@@ -215,7 +223,7 @@ func (c *Core) endLingering() {
 		if !p.isHeardDirector() || p.lingerBarrier.token != 0 {
 			continue
 		}
-		if served := due.Intersect(p.hb.Open).Intersect(c.handover.lingering); !served.Empty() {
+		if served := due.Intersect(p.heartbeat.Open).Intersect(c.handover.lingeringBuckets); !served.Empty() {
 			c.startBarrier(p, &p.lingerBarrier, served, true)
 		}
 	}
@@ -224,20 +232,20 @@ func (c *Core) endLingering() {
 // finishLeaving ends a leave by closing everything. It does so once all buckets are handed
 // over, or if no taker exists, or when Config.LeaveWithin has passed.
 func (c *Core) finishLeaving() {
-	if !c.operator.leaving || c.kernel.closeAll {
+	if !c.operator.leaveRequested || c.kernel.mustCloseAll {
 		return
 	}
-	idle := c.kernel.open.Empty() && c.handover.lingering.Empty() && c.handover.taking.Empty() && !c.kernel.applyPending
-	if idle || !c.hasTaker() || c.now-c.operator.leaveRequestedAt > c.cfg.LeaveWithin {
-		c.handover.taking, c.handover.lingering = partition.Set{}, partition.Set{}
-		c.kernel.closeAll, c.report.closeReason = true, reasonLeaving
+	idle := c.kernel.openBuckets.Empty() && c.handover.lingeringBuckets.Empty() && c.handover.incomingBuckets.Empty() && !c.kernel.applyPending
+	if idle || !c.canAnyPeerTakeOver() || c.now-c.operator.leaveRequestedAt > c.cfg.LeaveWithin {
+		c.handover.incomingBuckets, c.handover.lingeringBuckets = partition.Set{}, partition.Set{}
+		c.kernel.mustCloseAll, c.reporting.closeReason = true, reasonLeaving
 	}
 }
 
-// hasTaker reports whether some director could take the share.
-func (c *Core) hasTaker() bool {
+// canAnyPeerTakeOver reports whether some director could take the share.
+func (c *Core) canAnyPeerTakeOver() bool {
 	for _, p := range c.peers {
-		if p.isHeardDirector() && !c.isLongDeaf(p) && !p.hasFlag(FlagGoing) && p.hb.State.isActive() {
+		if p.isHeardDirector() && !c.isDeafForWholeLease(p) && !p.hasFlag(FlagGoing) && p.heartbeat.State.isActive() {
 			return true
 		}
 	}

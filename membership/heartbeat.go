@@ -10,23 +10,25 @@ import (
 
 // A sentHeartbeat is a heartbeat that this node has sent, with the acks so far.
 type sentHeartbeat struct {
-	n      uint64
+	seq    uint64
 	sentAt time.Duration
-	// sentAtListening is sentAt by the listening clock.
-	sentAtListening time.Duration
+	// sentAtListeningTime is the time of sending by the listening clock, which leaves out this
+	// node's stalls.
+	sentAtListeningTime time.Duration
 	// lease is the length of the kernel's lease if the heartbeat is confirmed.
 	lease time.Duration
-	// selfVoted is set if this node's own ledger voted for the heartbeat.
-	selfVoted bool
-	open      partition.Set
-	want      partition.Set
-	acks      []vote
+	// selfVoted is set if this node's own vote counts for the heartbeat's claims.
+	selfVoted     bool
+	openBuckets   partition.Set
+	wantedBuckets partition.Set
+	acks          []vote
 
-	shapes shapeSet
-	// requestedShape is the division that the heartbeat asked to keep alone, or 0.
+	activeShapes shapeSet
+	// requestedShape is the hash of the division that the heartbeat asked to keep when
+	// dropping the other one, or 0.
 	requestedShape uint64
-	// ownConsent is the answer of this node's own ledger to that request.
-	ownConsent Consent
+	// ownDivisionConsent is this node's own answer, as a voter, to the request for requestedShape.
+	ownDivisionConsent Consent
 
 	// hasRefusal is set once an ack has refused some bucket.
 	hasRefusal bool
@@ -34,10 +36,10 @@ type sentHeartbeat struct {
 
 // A vote is the content of one ack.
 type vote struct {
-	from    NodeID
-	granted partition.Set
-	refused partition.Set
-	consent Consent
+	from            NodeID
+	grantedBuckets  partition.Set
+	refusedBuckets  partition.Set
+	divisionConsent Consent
 }
 
 func (s *sentHeartbeat) isAckedBy(id NodeID) bool {
@@ -52,70 +54,71 @@ func (s *sentHeartbeat) isAckedBy(id NodeID) bool {
 // wantedBuckets returns the buckets to claim besides the open ones. It omits buckets that a
 // peer has open or was promised: an early claim could take them from their holder.
 func (c *Core) wantedBuckets() partition.Set {
-	if !c.state.isActive() || c.kernel.closeAll || c.kernel.readBackFailed {
+	if !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed {
 		return partition.Set{}
 	}
-	want := c.assignment.owned.Union(c.handover.taking).Union(c.master.testClaims)
-	want = want.Minus(c.kernel.open).Minus(c.kernel.toClose).Minus(c.claims.withdrawn)
-	if want.Empty() || !c.hasQuorum() || c.health.cut.on && !c.usesMajority() {
+	want := c.assignment.ownedBuckets.Union(c.handover.incomingBuckets).Union(c.master.vacancyProbeBuckets)
+	want = want.Minus(c.kernel.openBuckets).Minus(c.kernel.bucketsToClose).Minus(c.claims.withdrawnBuckets)
+	if want.Empty() || !c.hasQuorum() || c.health.missesSomeDirectors.isOn && !c.usesMajorityQuorum() {
 		// A claim that cannot be granted would only block other directors.
 		return partition.Set{}
 	}
 	for _, p := range c.peers {
-		if c.isLiveDirector(p) && (p.hb.State == Ready || !c.hasBug(bugIgnoresUnreadyClaims)) {
-			want = want.Minus(p.hb.Open)
+		if c.isLiveDirector(p) && (p.heartbeat.State == Ready || !c.hasBug(bugIgnoresUnreadyClaims)) {
+			want = want.Minus(p.heartbeat.Open)
 			// Do not claim buckets whose connections the peer has already fetched. If both
 			// have them, the lower id wins.
-			if peerIsTaking := p.hb.Want.Intersect(p.hb.Rest); !peerIsTaking.Empty() {
+			if peerIsTaking := p.heartbeat.Want.Intersect(p.heartbeat.Rest); !peerIsTaking.Empty() {
 				if p.id > c.id {
-					peerIsTaking = peerIsTaking.Minus(c.readyBuckets())
+					peerIsTaking = peerIsTaking.Minus(c.fullySyncedBuckets())
 				}
 				want = want.Minus(peerIsTaking)
 			}
 		}
 	}
 	for b := range want.All() {
-		if !c.isFreeFor(b, c.id, c.cfg.Incarnation) {
+		if !c.mayPromiseBucketTo(b, c.id, c.cfg.Incarnation) {
 			want.Remove(b)
 		}
 	}
 	return want
 }
 
-// withdrawSplitClaims withdraws claims with split votes until the next tick, at random (H5).
-// Otherwise two directors with some votes each would block each other for ever.
-func (c *Core) withdrawSplitClaims() {
-	c.claims.withdrawn = partition.Set{}
-	s := &c.lease.sent[c.lease.lastSent%sentRingSize]
-	if !c.usesMajority() || !s.hasRefusal || c.hasBug(bugKeepsSplitClaims) || c.cfg.Incarnation>>(c.lease.lastSent%64)&1 == 0 {
+// withdrawClaimsWithSplitVotes withdraws the claims that some voters granted and others
+// refused. It does so at random, and only until the next tick (rule H5). Otherwise two
+// directors with some votes each would block each other for ever.
+func (c *Core) withdrawClaimsWithSplitVotes() {
+	c.claims.withdrawnBuckets = partition.Set{}
+	s := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]
+	if !c.usesMajorityQuorum() || !s.hasRefusal || c.hasBug(bugKeepsClaimsWithSplitVotes) || c.cfg.Incarnation>>(c.lease.lastSentSeq%64)&1 == 0 {
 		return
 	}
 	var granted, refused partition.Set
 	for i := range s.acks {
-		granted, refused = granted.Union(s.acks[i].granted), refused.Union(s.acks[i].refused)
+		granted, refused = granted.Union(s.acks[i].grantedBuckets), refused.Union(s.acks[i].refusedBuckets)
 	}
-	for b := range s.want.Intersect(granted).Intersect(refused).All() {
-		if s.n-c.claims.lastOmittedIn[b] > maxExtraHeartbeats {
-			c.claims.withdrawn.Add(b)
+	for b := range s.wantedBuckets.Intersect(granted).Intersect(refused).All() {
+		if s.seq-c.claims.lastUnclaimedInHeartbeat[b] > maxHeartbeatsBetweenTicks {
+			c.claims.withdrawnBuckets.Add(b)
 		}
 	}
-	c.claims.everWithdrawn = c.claims.everWithdrawn.Union(c.claims.withdrawn)
+	c.claims.everWithdrawnBuckets = c.claims.everWithdrawnBuckets.Union(c.claims.withdrawnBuckets)
 }
 
 // composeHeartbeat fills hb with the next heartbeat.
 func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
-		Header: c.newHeader(), N: c.lease.lastSent + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
+		Header: c.newHeader(), N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
 		State: c.state, Flags: c.heartbeatFlags(),
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
-		Weight: c.cfg.Weight, Reach: c.health.pingReach, Freeze: c.operator.freezeCount, Pin: c.operator.pin, Change: c.currentChange(),
-		Words: c.setWords, Open: c.kernel.open, Want: c.wantedBuckets(), Rest: c.readyBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
+		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin, Change: c.currentDivisionChange(),
+		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
 	}
 	hb.Epoch, hb.Hash = c.currentEpoch()
 	for _, p := range c.peers {
-		if p.verifiedLease > c.cfg.Lease && !c.hasBug(bugForgetsLongLeases) {
-			hb.Longer = max(hb.Longer, uint8(min(255, (p.verifiedLease+leaseUnit-1)/leaseUnit)))
+		if p.longestVerifiedLease > c.cfg.Lease && !c.hasBug(bugForgetsLongLeases) {
+			hb.Longer = max(hb.Longer, uint8(min(255, (p.longestVerifiedLease+longerLeaseUnit-1)/longerLeaseUnit)))
 		}
 	}
 	if c.assignment.current != nil {
@@ -126,7 +129,8 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	}
 	switch {
 	case c.kernel.readBackFailed:
-		// Announcing an established set is a promise to serve, which needs a read-back.
+		// Announcing buckets in Rest promises that their established flows are served. That is
+		// not known until the kernel's filter has been read back.
 		hb.Rest = partition.Set{}
 	case c.kernel.applyPending:
 		hb.Rest = hb.Rest.Intersect(c.kernel.pendingEstablished)
@@ -135,10 +139,10 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 		hb.State = Left
 	}
 	for _, p := range c.peers {
-		// A peer that left stays listed for as long as other nodes must wait for the nodes
-		// that it listed (H6).
-		if (p.heard || !c.usesMajority() && c.hasJustLeft(p)) && c.isVerified(p) && len(heard) < MaxNodes-1 {
-			heard = append(heard, Echo{p.id, p.inc, p.hb.N})
+		// A peer that left stays listed for as long as other nodes must wait for the nodes that
+		// it listed (rule H6).
+		if (p.isHeard || !c.usesMajorityQuorum() && c.hasJustLeft(p)) && c.isVerifiedAlive(p) && len(heard) < MaxNodes-1 {
+			heard = append(heard, Echo{p.id, p.incarnation, p.heartbeat.N})
 		}
 	}
 	hb.Heard = heard
@@ -152,26 +156,26 @@ func (c *Core) heartbeatFlags() uint16 {
 			f |= flag
 		}
 	}
-	set(c.operator.leaving, FlagGoing)
-	set(c.operator.leaving && c.kernel.closeAll && c.isKnownClosed(), FlagLeave)
+	set(c.operator.leaveRequested, FlagGoing)
+	set(c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed(), FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
 	set(c.cfg.Witness || c.cfg.Base != 0, FlagChange)
 	set(c.cfg.Adaptive, FlagAdaptive)
-	set(c.isPaused(), FlagPaused)
+	set(c.hasShortLeaseExpired(), FlagPaused)
 	set(c.operator.pin.Serial != 0, FlagPin)
-	set(c.probation.asideRemaining > 0, FlagAside)
-	set(c.health.degraded.on, FlagDegraded)
-	set(c.health.impaired.on || c.health.noQuorum.on, FlagIneligible)
-	set(c.health.cut.on || c.health.noQuorum.on, FlagCut)
-	set(c.cfg.Frames && c.now-c.health.lastFrameAt <= 3*c.cfg.Interval && c.health.lastFrameAt > c.startedAt, FlagFrames)
+	set(c.probation.absenceHeartbeatsLeft > 0, FlagAside)
+	set(c.health.degraded.isOn, FlagDegraded)
+	set(c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn, FlagIneligible)
+	set(c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, FlagCut)
+	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.cfg.Interval && c.health.lastSharedMACFrameAt > c.startedAt, FlagFrames)
 	return f
 }
 
-// hasNews reports whether the next heartbeat would differ from the last in a way that must not
-// wait for a tick.
-func (c *Core) hasNews() bool {
-	next, last := &c.out.draft, &c.out.last
-	if last.N == 0 || c.division.repeatRequest {
+// needsImmediateHeartbeat reports whether the next heartbeat would differ from the last in a
+// way that must not wait for a tick.
+func (c *Core) needsImmediateHeartbeat() bool {
+	next, last := &c.outbox.draftHeartbeat, &c.outbox.lastHeartbeat
+	if last.N == 0 || c.division.mustRepeatSwitchRequest {
 		return true
 	}
 	c.composeHeartbeat(next)
@@ -188,21 +192,21 @@ func (c *Core) hasNews() bool {
 	return false
 }
 
-// sendHeartbeat arms and sends the next heartbeat (H2), and votes for its claims.
+// sendHeartbeat arms and sends the next heartbeat (rule H2), and votes for its claims.
 func (c *Core) sendHeartbeat() {
-	hb := &c.out.heartbeats[(c.lease.lastSent+1)%messageBuffers]
+	hb := &c.outbox.heartbeatBuffers[(c.lease.lastSentSeq+1)%messageBuffersPerType]
 	c.composeHeartbeat(hb)
-	c.lease.lastSent, c.claims.retryAt, c.division.repeatRequest = hb.N, 0, false
+	c.lease.lastSentSeq, c.claims.retryAt, c.division.mustRepeatSwitchRequest = hb.N, 0, false
 	consent := c.voteOnOwnClaims(hb)
-	s := c.recordSent(hb, consent)
-	if !c.startSending() {
+	s := c.recordSentHeartbeat(hb, consent)
+	if !c.tryStartHeartbeats() {
 		return
 	}
-	c.countAsideHeartbeat()
+	c.countAbsenceHeartbeat()
 	c.addAction(Action{Kind: Arm, N: hb.N, Lease: s.lease})
 	c.send(0, hb)
 	c.askPingNodes(hb.N)
-	if v := c.countVotes(s); v.quorumAnswered && (c.holdsBuckets() || !s.want.Empty() || s.requestedShape != 0) {
+	if v := c.countVotes(s); v.quorumAnswered && (c.holdsBuckets() || !s.wantedBuckets.Empty() || s.requestedShape != 0) {
 		// The heartbeat needs no ack, so it can be confirmed at once.
 		c.requestWake(c.now)
 	}
@@ -213,113 +217,114 @@ func (c *Core) sendHeartbeat() {
 // for a division.
 func (c *Core) voteOnOwnClaims(hb *Heartbeat) Consent {
 	selfGranted, consent := hb.Open, NoAnswer
-	if c.kernel.closeAll {
+	if c.kernel.mustCloseAll {
 		// Others may own the closing buckets by now. A new promise to this node would
 		// block their claims.
-		c.freeUnclaimed(c.id, c.cfg.Incarnation, c.cfg.Host, hb.Claims())
+		c.freeUnclaimedBuckets(c.id, c.cfg.Incarnation, c.cfg.Host, hb.Claims())
 	} else if !c.cfg.Witness {
 		selfGranted, consent = c.grantClaims(hb, hb.Claims())
 	}
-	if lost := hb.Open.Minus(selfGranted); !lost.Empty() && !c.mayOwePromises() {
+	if lost := hb.Open.Minus(selfGranted); !lost.Empty() && !c.mayHavePreRestartPromises() {
 		c.stats.LostGrants += uint64(lost.Len())
 		c.requestClose(lost, reasonPromisedElsewhere)
 	}
 	hb.Want = hb.Want.Intersect(selfGranted)
-	c.claims.everWithdrawn = c.claims.everWithdrawn.Intersect(hb.Want.Union(c.claims.withdrawn))
-	if c.mayOwePromises() && !c.usesMajority() {
+	c.claims.everWithdrawnBuckets = c.claims.everWithdrawnBuckets.Intersect(hb.Want.Union(c.claims.withdrawnBuckets))
+	if c.mayHavePreRestartPromises() && !c.usesMajorityQuorum() {
 		hb.Want = partition.Set{}
 	}
 	return consent
 }
 
-// recordSent remembers hb as the newest heartbeat of this node, and returns the record that
-// collects its acks.
-func (c *Core) recordSent(hb *Heartbeat, consent Consent) *sentHeartbeat {
+// recordSentHeartbeat remembers hb as the newest heartbeat of this node, and returns the record
+// that collects its acks.
+func (c *Core) recordSentHeartbeat(hb *Heartbeat, consent Consent) *sentHeartbeat {
 	for b := range c.cfg.Buckets {
 		if !hb.Open.Has(b) && !hb.Want.Has(b) {
-			c.claims.lastOmittedIn[b] = hb.N
+			c.claims.lastUnclaimedInHeartbeat[b] = hb.N
 		}
 	}
-	s := &c.lease.sent[hb.N%sentRingSize]
+	s := &c.lease.sentHeartbeats[hb.N%sentHeartbeatRingSize]
 	*s = sentHeartbeat{
-		n: hb.N, sentAt: c.now, sentAtListening: c.listeningTime(), selfVoted: !c.mayOwePromises() && !c.kernel.closeAll,
-		lease: c.adaptive.lease, open: hb.Open, want: hb.Want, acks: s.acks[:0],
-		shapes: hb.shapes(), requestedShape: hb.requestedShape(), ownConsent: consent,
+		seq: hb.N, sentAt: c.now, sentAtListeningTime: c.listeningTime(), selfVoted: !c.mayHavePreRestartPromises() && !c.kernel.mustCloseAll,
+		lease: c.adaptiveLease.currentLease, openBuckets: hb.Open, wantedBuckets: hb.Want, acks: s.acks[:0],
+		activeShapes: hb.activeShapes(), requestedShape: hb.requestedShape(), ownDivisionConsent: consent,
 	}
-	heard := append(c.out.last.Heard[:0], hb.Heard...)
-	c.out.last = *hb
-	c.out.last.Heard = heard
+	heard := append(c.outbox.lastHeartbeat.Heard[:0], hb.Heard...)
+	c.outbox.lastHeartbeat = *hb
+	c.outbox.lastHeartbeat.Heard = heard
 	if hb.Flags&FlagLeave != 0 {
-		c.operator.farewellsSent++
+		c.operator.leaveHeartbeatsSent++
 	}
 	return s
 }
 
-// startSending reports whether this node may send heartbeats, and records when it first may.
-// While others serve, a newcomer sends none until it may vote (V3) and has passed probation
-// (H7). Peers would otherwise wait for its vote, and a move would leave a gap. A node also
-// sends none while a clone serves under its name.
-func (c *Core) startSending() bool {
+// tryStartHeartbeats reports whether this node may send heartbeats, and records when it first
+// may. While others serve, a newcomer sends none until it may vote (rule V3) and has passed
+// probation (rule H7). Peers would otherwise wait for its vote, and a move would leave a gap. A
+// node also sends none while a clone serves under its name.
+func (c *Core) tryStartHeartbeats() bool {
 	if c.isDisplacedByClone() {
 		return false
 	}
-	if c.join.firstSentAt == 0 {
-		if c.now-c.startedAt <= 2*c.cfg.Interval || c.mayOwePromises() && (c.anyPeerServes() || c.isFirstOwnerClaiming()) || c.wouldDelayPeers() {
+	if c.join.firstHeartbeatSentAt == 0 {
+		if c.now-c.startedAt <= 2*c.cfg.Interval || c.mayHavePreRestartPromises() && (c.anyPeerServes() || c.isFirstOwnerClaiming()) || c.wouldDelayPeers() {
 			return false
 		}
-		c.join.firstSentAt = c.now
+		c.join.firstHeartbeatSentAt = c.now
 	}
 	return true
 }
 
-// isRetryDue reports whether refused claims must be repeated now. It cancels the retry if a
+// isClaimRetryDue reports whether refused claims must be repeated now. It cancels the retry if a
 // majority has granted them meanwhile.
-func (c *Core) isRetryDue() bool {
+func (c *Core) isClaimRetryDue() bool {
 	if c.claims.retryAt == 0 || c.now < c.claims.retryAt {
 		return false
 	}
-	if s := &c.lease.sent[c.lease.lastSent%sentRingSize]; c.usesMajority() && c.countVotes(s).gain == s.want {
+	if s := &c.lease.sentHeartbeats[c.lease.lastSentSeq%sentHeartbeatRingSize]; c.usesMajorityQuorum() && c.countVotes(s).bucketsToGain == s.wantedBuckets {
 		c.claims.retryAt = 0
 	}
 	return c.claims.retryAt != 0
 }
 
-// handleAck acts on a voter's answer (H3), and reports whether it was new.
+// handleAck acts on a voter's answer (rule H3), and reports whether it was new.
 func (c *Core) handleAck(a *Ack) bool {
 	if a.To != c.id || a.ToInc != c.cfg.Incarnation {
 		return false
 	}
-	s := &c.lease.sent[a.N%sentRingSize]
-	if s.n != a.N || a.N == 0 || s.isAckedBy(a.From) || len(s.acks) >= maxPeers {
+	s := &c.lease.sentHeartbeats[a.N%sentHeartbeatRingSize]
+	if s.seq != a.N || a.N == 0 || s.isAckedBy(a.From) || len(s.acks) >= maxPeers {
 		c.stats.StaleAcks++
 		return false
 	}
 	c.stats.Acks++
 	if p := c.peer(a.From); p != nil {
-		c.recordProof(p, a.Inc)
-		if p.verifiedLease > c.cfg.Lease {
-			p.listening.ackedSentAt = max(p.listening.ackedSentAt, s.sentAtListening)
+		c.recordLivenessProof(p, a.Inc)
+		if p.longestVerifiedLease > c.cfg.Lease {
+			p.listeningTimes.ackedHeartbeatSentAt = max(p.listeningTimes.ackedHeartbeatSentAt, s.sentAtListeningTime)
 		}
 	}
 	s.acks = append(s.acks, vote{a.From, a.Granted, a.Refused, a.Consent})
 	c.recordAckDelay(s)
-	if a.Consent == Objects && a.N == c.lease.lastSent && a.N <= c.division.firstHeartbeat+1 {
-		// The request may have overtaken a third director's heartbeat.
-		c.division.repeatRequest = true
+	if a.Consent == Objects && a.N == c.lease.lastSentSeq && a.N <= c.division.firstHeartbeatOfStep+1 {
+		// The request may have reached the voter before a third director's heartbeat that
+		// allows it, so repeat it at once.
+		c.division.mustRepeatSwitchRequest = true
 	}
 	s.hasRefusal = s.hasRefusal || !a.Refused.Empty()
 	if c.claims.retryAt == 0 {
-		for b := range a.Refused.Intersect(c.out.last.Want).Minus(c.claims.everWithdrawn).All() {
-			// The claim may have overtaken the release on the way to this voter (S3).
-			// That does not explain repeated refusals.
-			if a.N-c.claims.lastOmittedIn[b] <= maxExtraHeartbeats || c.hasBug(bugRetriesForever) {
+		for b := range a.Refused.Intersect(c.outbox.lastHeartbeat.Want).Minus(c.claims.everWithdrawnBuckets).All() {
+			// The claim may have reached this voter before the previous holder's release did
+			// (rule S3), so retry soon. That does not explain repeated refusals.
+			if a.N-c.claims.lastUnclaimedInHeartbeat[b] <= maxHeartbeatsBetweenTicks || c.hasBug(bugRetriesForever) {
 				c.claims.retryAt = c.now + c.cfg.Settle/2
 				break
 			}
 		}
 	}
 	if p := c.peer(a.From); p != nil {
-		c.fetchIfNewer(p, a.Epoch)
+		c.fetchAssignmentIfNewer(p, a.Epoch)
 	}
 	return true
 }

@@ -11,19 +11,19 @@ import (
 
 // operatorState holds the operator's requests.
 type operatorState struct {
-	drain bool
-	// freezeCount counts the cluster's freezes and thaws. Planned moves are frozen while it is
-	// odd.
-	freezeCount      uint32
-	pin              Pin
-	leaving          bool
-	leaveRequestedAt time.Duration
-	// farewellsSent counts the heartbeats that have announced the leave.
-	farewellsSent int
+	drainRequested bool
+	// freezeToggleCount counts the cluster's freezes and thaws. Planned moves are frozen while
+	// it is odd.
+	freezeToggleCount uint32
+	pin               Pin
+	leaveRequested    bool
+	leaveRequestedAt  time.Duration
+	// leaveHeartbeatsSent counts the heartbeats that have announced the leave.
+	leaveHeartbeatsSent int
 }
 
-// Applied answers an Apply with the sets that were read back. known is false if the
-// read-back failed.
+// Applied answers the action Apply. open and established are the buckets that the caller then
+// read back from the kernel's filter. known is false if that reading failed.
 func (c *Core) Applied(now time.Duration, open, established partition.Set, known bool) {
 	c.beginInput(now)
 	if !c.kernel.applyPending {
@@ -37,14 +37,14 @@ func (c *Core) Applied(now time.Duration, open, established partition.Set, known
 		}
 		c.reportOpenedAndClosed(c.kernel.readBackOpen, open)
 		c.kernel.readBackOpen = open
-		if released := c.kernel.open.Minus(open).Intersect(established); !released.Empty() {
+		if released := c.kernel.openBuckets.Minus(open).Intersect(established); !released.Empty() {
 			c.addAction(Action{Kind: AnnounceHalfOpen})
 		}
-		c.setHeld(open, established)
-		if c.kernel.toClose.Intersect(open) != c.kernel.toClose {
-			c.lease.minConfirmable = c.lease.lastSent + 1
+		c.setHeldBuckets(open, established)
+		if c.kernel.bucketsToClose.Intersect(open) != c.kernel.bucketsToClose {
+			c.lease.minConfirmableSeq = c.lease.lastSentSeq + 1
 		}
-		c.kernel.toClose = c.kernel.toClose.Intersect(open)
+		c.kernel.bucketsToClose = c.kernel.bucketsToClose.Intersect(open)
 	} else {
 		c.stats.ApplyFailures++
 	}
@@ -57,45 +57,46 @@ func (c *Core) Applied(now time.Duration, open, established partition.Set, known
 func (c *Core) NoteTableReplaced(now time.Duration) {
 	c.beginInput(now)
 	if !c.kernel.applyPending {
-		c.report.closeReason = reasonTableReplaced
+		c.reporting.closeReason = reasonTableReplaced
 		c.reportOpenedAndClosed(c.kernel.readBackOpen, partition.Set{})
 		c.kernel.readBackOpen = partition.Set{}
-		c.setHeld(partition.Set{}, partition.Set{})
+		c.setHeldBuckets(partition.Set{}, partition.Set{})
 	}
 	c.finishInput()
 }
 
-// BarrierDone answers the Barrier with that token.
+// BarrierDone records that connections are synchronised, as an action Barrier asked. token is
+// that action's N.
 func (c *Core) BarrierDone(now time.Duration, token uint64) {
 	c.beginInput(now)
 	for _, p := range c.peers {
-		if token != 0 && p.takeBarrier.token == token {
-			c.endTakeBarrier(p)
+		if token != 0 && p.takeoverBarrier.token == token {
+			c.endTakeoverBarrier(p)
 		}
 		if token != 0 && p.lingerBarrier.token == token {
 			c.endLingerBarrier(p)
 		}
 		if p.divisionBarrier.token == token {
-			p.divisionBarrier = barrier{}
+			p.divisionBarrier = syncBarrier{}
 		}
 	}
 	c.finishInput()
 }
 
-// SetGate sets whether this node has the state that it needs to finish joining. full means
-// that this node has the cluster's connections. cold means that it may serve without them if
-// no other node serves.
+// SetGate tells a joining node whether it has the connections that it needs to serve. full
+// means that it has all the cluster's connections. cold means that it may start without them
+// if no other node serves.
 func (c *Core) SetGate(now time.Duration, full, cold bool) {
-	c.now, c.join.hasConnections, c.join.mayStartCold = now, full, cold
+	c.now, c.join.hasSyncedConnections, c.join.mayStartWithoutConnections = now, full, cold
 }
 
 // PingOK records that a ping node answered, which shows that this node can send.
-func (c *Core) PingOK(now time.Duration) { c.now, c.health.lastPingAt = now, now }
+func (c *Core) PingOK(now time.Duration) { c.now, c.health.lastPingReplyAt = now, now }
 
 // SetReach sets how many ping nodes answer. A director that reaches fewer than another
 // is not eligible, as with Linux-HA's ipfail.
 func (c *Core) SetReach(now time.Duration, nodes int) {
-	c.now, c.health.pingReach = now, uint8(min(nodes, 255))
+	c.now, c.health.reachablePingNodes = now, uint8(min(nodes, 255))
 }
 
 // SetDegraded sets whether this node would serve worse than a healthy one.
@@ -108,39 +109,39 @@ func (c *Core) SetWeight(now time.Duration, w uint16) { c.now, c.cfg.Weight = no
 func (c *Core) Freeze(now time.Duration, on bool) {
 	c.beginInput(now)
 	if c.Frozen() != on {
-		c.operator.freezeCount++
+		c.operator.freezeToggleCount++
 	}
 	c.finishInput()
 }
 
 // Frozen reports whether planned moves are stopped.
-func (c *Core) Frozen() bool { return c.operator.freezeCount%2 == 1 }
+func (c *Core) Frozen() bool { return c.operator.freezeToggleCount%2 == 1 }
 
 // Drain gives the share away if on is set. Otherwise this node asks for buckets again.
 func (c *Core) Drain(now time.Duration, on bool) {
 	c.beginInput(now)
-	c.operator.drain = on
+	c.operator.drainRequested = on
 	switch {
 	case on && c.state == Ready:
 		c.changeState(Draining)
-	case !on && c.state == Draining && !c.operator.leaving:
+	case !on && c.state == Draining && !c.operator.leaveRequested:
 		c.changeState(Ready)
 	}
 	c.finishInput()
 }
 
-// Fence closes everything and joins again, as after a lost carrier (H7).
+// Fence closes everything and joins again, as after a lost carrier (rule H7).
 func (c *Core) Fence(now time.Duration) {
 	c.beginInput(now)
-	c.fence(reasonRequested)
+	c.fence(reasonFenceRequested)
 	c.finishInput()
 }
 
-// Suspended notes that this machine was suspended. Others may own its buckets by now,
-// although the lease is still valid by the kernel's clock (H7).
+// Suspended notes that this machine was suspended. Others may own its buckets by now, although
+// the lease is still valid by the kernel's clock (rule H7).
 func (c *Core) Suspended(now time.Duration) {
 	c.beginInput(now)
-	c.resetSilence()
+	c.restartSilenceTimers()
 	c.fence(reasonSuspended)
 	c.finishInput()
 }
@@ -148,8 +149,8 @@ func (c *Core) Suspended(now time.Duration) {
 // Leave gives the share away, closes everything, and then announces the leave.
 func (c *Core) Leave(now time.Duration) {
 	c.beginInput(now)
-	if !c.operator.leaving {
-		c.operator.leaving, c.operator.leaveRequestedAt = true, now
+	if !c.operator.leaveRequested {
+		c.operator.leaveRequested, c.operator.leaveRequestedAt = true, now
 	}
 	if c.state == Ready {
 		c.changeState(Draining)
@@ -159,10 +160,10 @@ func (c *Core) Leave(now time.Duration) {
 
 // HasLeft reports whether a Leave is complete: everything is closed, and a few heartbeats have
 // announced the leave.
-func (c *Core) HasLeft() bool { return c.operator.farewellsSent >= farewellHeartbeats }
+func (c *Core) HasLeft() bool { return c.operator.leaveHeartbeatsSent >= leaveHeartbeatCount }
 
-// SetLink sets whether the LAN has a carrier. Without one everything is closed until
-// it returns (H7).
+// SetLink sets whether the LAN has a carrier. Without one everything is closed until it returns
+// (rule H7).
 func (c *Core) SetLink(now time.Duration, up bool) {
 	c.beginInput(now)
 	if c.health.linkDown == !up {
@@ -172,6 +173,6 @@ func (c *Core) SetLink(now time.Duration, up bool) {
 	if c.health.linkDown {
 		c.fence(reasonLinkDown)
 	}
-	c.join.beganAt = c.listeningTime()
+	c.join.listeningBeganAt = c.listeningTime()
 	c.finishInput()
 }

@@ -14,29 +14,33 @@ type assignmentState struct {
 	current *Assignment
 	// adoptedAt is when this node adopted current.
 	adoptedAt time.Duration
-	// owned are the buckets that current gives to this node.
-	owned partition.Set
-	// seniority is the epoch in which this node got its seat, or noSeat.
+	// ownedBuckets are the buckets that current gives to this node.
+	ownedBuckets partition.Set
+	// seniority is the epoch of the assignment that first included this run of the node, or
+	// noSeniority. The most senior fit director is the master.
 	seniority Epoch
-	// partial is a higher assignment of which some parts are still missing.
-	partial *Assignment
-	// partialBuckets are the buckets whose owners partial has so far.
-	partialBuckets partition.Set
+	// partlyReceived is a newer assignment that is arriving in several messages, of which some are
+	// still missing.
+	partlyReceived *Assignment
+	// partlyReceivedBuckets are the buckets whose owners partial has so far.
+	partlyReceivedBuckets partition.Set
 }
 
-// masterState holds what the choice of the master and the master's work need.
+// masterState holds what this node needs to find out which director is the master, and to
+// issue assignments if it is the master itself.
 type masterState struct {
 	// candidateBuf is the buffer that rankDirectors reuses.
 	candidateBuf []candidate
-	// seniorUncut is the most senior director that hears all others, if there is one.
-	seniorUncut candidate
-	// testClaims are the buckets that this node claims only to learn whether their owners
-	// serve them (M6).
-	testClaims partition.Set
-	// skewed is set if this node's last assignment is uneven because of a cut (M5).
-	skewed bool
-	// skewNeededAt is when the uneven assignment was last necessary.
-	skewNeededAt time.Duration
+	// seniorFullyConnected is the most senior director that hears all others, if there is one.
+	seniorFullyConnected candidate
+	// vacancyProbeBuckets are the buckets that this node claims only to learn whether their
+	// owners serve them (rule M6).
+	vacancyProbeBuckets partition.Set
+	// isUnevenAfterCut is set if this node's last assignment is uneven, because some directors
+	// did not hear each other and so could not open further buckets (rule M5).
+	isUnevenAfterCut bool
+	// unevenLastNeededAt is when the uneven assignment was last necessary.
+	unevenLastNeededAt time.Duration
 }
 
 // currentEpoch returns the epoch and the hash of the current assignment, or zeros.
@@ -47,8 +51,9 @@ func (c *Core) currentEpoch() (Epoch, uint64) {
 	return c.assignment.current.Epoch, c.assignment.current.Hash
 }
 
-// fetchIfNewer asks p for its assignment if the epoch e is above this node's (M3).
-func (c *Core) fetchIfNewer(p *peer, e Epoch) {
+// fetchAssignmentIfNewer asks p for its assignment if the epoch e is above this node's (rule
+// M3).
+func (c *Core) fetchAssignmentIfNewer(p *peer, e Epoch) {
 	own, _ := c.currentEpoch()
 	if e.Compare(own) <= 0 || c.now-p.fetchSentAt < c.cfg.Interval/2 {
 		return
@@ -69,10 +74,10 @@ func (c *Core) handleFetch(f *Fetch) {
 
 // sendAssignment sends the current assignment, in as many parts as it needs.
 func (c *Core) sendAssignment(to NodeID) {
-	for first := 0; first < c.assignment.current.Buckets; first += bucketsPerPart {
+	for first := 0; first < c.assignment.current.Buckets; first += bucketsPerAssignmentPart {
 		part := *c.assignment.current
 		part.Header, part.First = c.newHeader(), first
-		part.Owner = c.assignment.current.Owner[first:min(first+bucketsPerPart, part.Buckets)]
+		part.Owner = c.assignment.current.Owner[first:min(first+bucketsPerAssignmentPart, part.Buckets)]
 		c.send(to, &part)
 	}
 }
@@ -81,39 +86,39 @@ func (c *Core) sendAssignment(to NodeID) {
 // when the division changes.
 func (c *Core) isForThisShare(a *Assignment) bool {
 	p := c.peer(a.From)
-	return a.Shape == c.cfg.Shape || p != nil && p.inc == a.Inc && !p.isForeign() && c.hasSameBase(&p.hb)
+	return a.Shape == c.cfg.Shape || p != nil && p.incarnation == a.Inc && !p.isForeign() && c.differsOnlyInServices(&p.heartbeat)
 }
 
-// collectParts collects the parts of the highest assignment. It returns the whole assignment
-// once the part a completes it, and nil before.
-func (c *Core) collectParts(a *Assignment) *Assignment {
-	if a.isWhole() || !c.isForThisShare(a) || a.Buckets != c.cfg.Buckets {
+// collectAssignmentParts reassembles the newest assignment from the messages that carry it. It
+// returns the whole assignment once the part a completes it, and nil before.
+func (c *Core) collectAssignmentParts(a *Assignment) *Assignment {
+	if a.hasAllOwners() || !c.isForThisShare(a) || a.Buckets != c.cfg.Buckets {
 		return a
 	}
 	own, _ := c.currentEpoch()
-	partial := c.assignment.partial
+	partial := c.assignment.partlyReceived
 	switch {
 	case a.Epoch.Compare(own) <= 0, partial != nil && a.Epoch.Compare(partial.Epoch) < 0:
 		return nil
 	case partial == nil || partial.Epoch != a.Epoch || partial.Hash != a.Hash:
 		whole := *a
 		whole.First, whole.Owner = 0, make([]uint8, a.Buckets)
-		partial, c.assignment.partial, c.assignment.partialBuckets = &whole, &whole, partition.Set{}
+		partial, c.assignment.partlyReceived, c.assignment.partlyReceivedBuckets = &whole, &whole, partition.Set{}
 	}
 	copy(partial.Owner[a.First:], a.Owner)
 	for i := range a.Owner {
-		c.assignment.partialBuckets.Add(a.First + i)
+		c.assignment.partlyReceivedBuckets.Add(a.First + i)
 	}
-	if c.assignment.partialBuckets.Len() < partial.Buckets {
+	if c.assignment.partlyReceivedBuckets.Len() < partial.Buckets {
 		return nil
 	}
-	c.assignment.partial = nil
+	c.assignment.partlyReceived = nil
 	return partial
 }
 
-// adoptAssignment makes a the current assignment if its epoch is higher (M3).
+// adoptAssignment makes a the current assignment if its epoch is higher (rule M3).
 func (c *Core) adoptAssignment(a *Assignment) {
-	if a = c.collectParts(a); a == nil {
+	if a = c.collectAssignmentParts(a); a == nil {
 		return
 	}
 	own, hash := c.currentEpoch()
@@ -128,8 +133,8 @@ func (c *Core) adoptAssignment(a *Assignment) {
 		return
 	}
 	before := c.assignment.current
-	c.assignment.current, c.assignment.adoptedAt, c.master.testClaims = a, c.now, partition.Set{}
-	c.assignment.owned = a.Owned(c.id, c.cfg.Incarnation)
+	c.assignment.current, c.assignment.adoptedAt, c.master.vacancyProbeBuckets = a, c.now, partition.Set{}
+	c.assignment.ownedBuckets = a.Owned(c.id, c.cfg.Incarnation)
 	c.assignment.seniority = c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight).Since
 	c.reportMoves(before)
 	c.announceHalfOpenConns()
@@ -158,7 +163,7 @@ func (a *Assignment) findSeat(id NodeID, inc uint64) *Seat {
 
 // Master returns the name of the master as this node sees it, or "".
 func (c *Core) Master() string {
-	if m := c.chooseMaster(c.candidates()); m != nil {
+	if m := c.chooseMaster(c.chooseCandidates()); m != nil {
 		return m.name
 	}
 	return ""
@@ -166,22 +171,22 @@ func (c *Core) Master() string {
 
 // assignIfMaster does the master's work, if this node is the master. It issues an assignment
 // when the candidates or their weights have changed. It first waits for its peers' highest
-// assignment (M2).
+// assignment (rule M2).
 func (c *Core) assignIfMaster() {
-	if !c.state.isActive() || c.operator.leaving {
+	if !c.state.isActive() || c.operator.leaveRequested {
 		return
 	}
-	highest, ok := c.epochToExceed()
+	highest, ok := c.highestKnownEpoch()
 	// Without a quorum this node could not have any bucket opened.
-	if !ok || c.followsSeniorDirector() || !c.hasQuorum() {
+	if !ok || c.isSeniorPeerMaster() || !c.hasQuorum() {
 		return
 	}
-	cs := c.candidates()
+	cs := c.chooseCandidates()
 	current := c.assignment.current
 	issuedHere := current != nil && current.Epoch.Issuer == c.cfg.Incarnation && current.Epoch == highest
-	// A master beside a cut stays the master until another director has made an assignment.
-	// A director of a version without FlagCut would never take over.
-	staysMaster := issuedHere && c.usesMajority() && len(cs) > 0 && cs[0].Node == c.id
+	// A master that does not hear all directors stays the master until another director has
+	// made an assignment. A director of a release without FlagCut would never take over.
+	staysMaster := issuedHere && c.usesMajorityQuorum() && len(cs) > 0 && cs[0].Node == c.id
 	if m := c.chooseMaster(cs); !staysMaster && (m == nil || m.Node != c.id) {
 		return
 	}
@@ -190,23 +195,23 @@ func (c *Core) assignIfMaster() {
 		c.requestWake(next)
 		return
 	}
-	if c.Frozen() && current != nil && !c.canEndLastResort(cs) {
-		if survivors := c.frozenCandidates(); len(survivors) > 0 {
+	if c.Frozen() && current != nil && !c.canEmptyDrainedDirector(cs) {
+		if survivors := c.candidatesUnderFreeze(); len(survivors) > 0 {
 			if len(survivors) == len(current.Seats) && !c.hasStrandedBuckets(survivors) {
 				return
 			}
 			cs = survivors
 		} else {
-			cs = c.candidates()
+			cs = c.chooseCandidates()
 		}
 	}
 	c.expirePin(cs)
-	// A director without FlagChange adopts only assignments of its own shape (R8).
-	unchanged := issuedHere && current.Shape == c.cfg.Shape && c.hasSameSeats(cs) && !c.hasWrongOwner(cs)
+	// A director without FlagChange adopts only assignments of its own shape (rule R8).
+	unchanged := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs) && !c.shouldChangeOwner(cs)
 	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) {
 		return
 	}
-	if !c.hearsAll() && (!c.usesMajority() || !c.health.cut.on) {
+	if !c.hearsAllDirectors() && (!c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn) {
 		// This node does not know which buckets the others hold, or they do not know the
 		// master yet.
 		return
@@ -222,40 +227,41 @@ func (c *Core) assignIfMaster() {
 	c.issueAssignment(next, cs, owners)
 }
 
-// epochToExceed returns the highest epoch that this node has heard of. ok is false if this node
-// must first fetch that assignment from a peer (M2).
-func (c *Core) epochToExceed() (highest Epoch, ok bool) {
+// highestKnownEpoch returns the highest epoch that this node has heard of. ok is false if this
+// node must first fetch that assignment from a peer (rule M2).
+func (c *Core) highestKnownEpoch() (highest Epoch, ok bool) {
 	highest, _ = c.currentEpoch()
 	for _, p := range c.peers {
-		if !p.isHeardDirector() || p.hb.Epoch.Compare(highest) <= 0 {
+		if !p.isHeardDirector() || p.heartbeat.Epoch.Compare(highest) <= 0 {
 			continue
 		}
-		if !c.isLongDeaf(p) && !c.isReplay(p) {
+		if !c.isDeafForWholeLease(p) && !c.isReplay(p) {
 			return highest, false
 		}
 		// p cannot be asked for its assignment, so the next epoch just goes above it.
-		highest = p.hb.Epoch
+		highest = p.heartbeat.Epoch
 	}
 	return highest, true
 }
 
-// followsSeniorDirector reports whether a healthy, more senior director hears all others, so
-// that this node is not the master (M1). That is the usual case, and this shortcut saves
+// isSeniorPeerMaster reports whether a healthy, more senior director hears all others, so that
+// this node is not the master (rule M1). That is the usual case, and this shortcut saves
 // ranking all directors at every message. If it returns false, the ranking decides.
-func (c *Core) followsSeniorDirector() bool {
+func (c *Core) isSeniorPeerMaster() bool {
 	if c.assignment.current == nil || len(c.assignment.current.Seats) == 0 {
 		return false
 	}
 	first := &c.assignment.current.Seats[0]
 	p := c.peer(first.Node)
-	if p == nil || p.inc != first.Inc || !c.isInContact(p) || p.hasFlag(FlagCut) || c.rankOf(p.hb.State, p.hb.Flags) != rankHealthy {
+	if p == nil || p.incarnation != first.Inc || !c.isInContact(p) || p.hasFlag(FlagCut) || c.rankOf(p.heartbeat.State, p.heartbeat.Flags) != rankHealthy {
 		return false
 	}
-	return cmp.Or(first.Since.Compare(c.assignment.seniority), cmp.Compare(p.hb.Name, c.cfg.Node)) < 0
+	return cmp.Or(first.Since.Compare(c.assignment.seniority), cmp.Compare(p.heartbeat.Name, c.cfg.Node)) < 0
 }
 
-// hasSameSeats reports whether the candidates are exactly the seats of the current assignment.
-func (c *Core) hasSameSeats(cs []candidate) bool {
+// matchesCurrentAssignment reports whether the candidates are exactly the seats of the current
+// assignment.
+func (c *Core) matchesCurrentAssignment(cs []candidate) bool {
 	if len(cs) != len(c.assignment.current.Seats) {
 		return false
 	}
@@ -287,13 +293,13 @@ func (c *Core) currentOwners(issuedHere bool) []string {
 	for _, p := range c.peers {
 		if c.isLiveDirector(p) {
 			name := p.id.String()
-			for b := range p.hb.Open.All() {
+			for b := range p.heartbeat.Open.All() {
 				prev[min(b, len(prev)-1)] = name
 			}
 		}
 	}
 	name := c.id.String()
-	for b := range c.kernel.open.All() {
+	for b := range c.kernel.openBuckets.All() {
 		prev[b] = name
 	}
 	return prev
@@ -306,12 +312,12 @@ func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 	}
 	var members []partition.Member
 	for _, s := range cs {
-		if !s.isSpare {
+		if !s.isFallback {
 			members = append(members, partition.Member{Name: s.Node.String(), Weight: int(s.Weight)})
 		}
 	}
 	prev := c.currentOwners(issuedHere)
-	return c.reassignToGainers(partition.Assign(prev, members, c.cfg.Buckets), prev, cs)
+	return c.redirectToDirectorsThatCanGain(partition.Assign(prev, members, c.cfg.Buckets), prev, cs)
 }
 
 // issueAssignment builds the assignment of epoch e, adopts it, and sends it to all nodes.
@@ -319,7 +325,7 @@ func (c *Core) issueAssignment(e Epoch, cs []candidate, owners []string) {
 	a := &Assignment{Header: c.newHeader(), Epoch: e, Shape: c.cfg.Shape, Buckets: c.cfg.Buckets, Owner: make([]uint8, c.cfg.Buckets)}
 	index := map[string]uint8{}
 	for i, s := range cs {
-		if s.Since == noSeat {
+		if s.Since == noSeniority {
 			s.Since = Epoch{Term: e.Term, Counter: e.Counter}
 		}
 		a.Seats = append(a.Seats, s.Seat)

@@ -32,7 +32,7 @@ func findFailure(t *testing.T, name string, seed uint64, mut mutant) string {
 }
 
 func TestMutantsAreCaught(t *testing.T) {
-	if d := measurePromise(bugPromiseFromEcho); d >= LeaseWait(simLease) {
+	if d := measurePromise(bugPromiseCountsFromEcho); d >= LeaseWait(simLease) {
 		t.Errorf("a voter that counts from the sending refuses for %v", d)
 	}
 	for _, m := range mutantCases {

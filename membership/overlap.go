@@ -22,44 +22,45 @@ func (o Overlap) String() string {
 	return fmt.Sprintf("%d buckets are open on more than one of %s", o.Buckets.Len(), strings.Join(o.Directors, ", "))
 }
 
-// holderHeartbeats yields the newest heartbeat of this node and of each director that it still
-// hears. A possible replay counts too: mistaking a director for a replay is one cause
+// latestDirectorHeartbeats yields the newest heartbeat of this node and of each director that
+// it still hears. A possible replay counts too: mistaking a director for a replay is one cause
 // of overlaps.
-func (c *Core) holderHeartbeats(yield func(*Heartbeat) bool) {
+func (c *Core) latestDirectorHeartbeats(yield func(*Heartbeat) bool) {
 	for _, p := range c.peers {
-		if p.isHeardDirector() && c.now-p.lastHeardAt <= p.hb.Lease/2 && !yield(&p.hb) {
+		if p.isHeardDirector() && c.now-p.lastHeardAt <= p.heartbeat.Lease/2 && !yield(&p.heartbeat) {
 			return
 		}
 	}
-	yield(&c.out.last)
+	yield(&c.outbox.lastHeartbeat)
 }
 
-// bucketsOpenTwice returns the buckets that more than one director has open.
-func (c *Core) bucketsOpenTwice() (twice partition.Set) {
+// bucketsOpenOnSeveralDirectors returns the buckets that more than one director has open.
+func (c *Core) bucketsOpenOnSeveralDirectors() (twice partition.Set) {
 	var once partition.Set
-	for hb := range c.holderHeartbeats {
+	for hb := range c.latestDirectorHeartbeats {
 		twice = twice.Union(once.Intersect(hb.Open))
 		once = once.Union(hb.Open)
 	}
 	return twice
 }
 
-// An overlapTracker follows the buckets that are open twice, from tick to tick.
+// An overlapTracker measures for how long the same buckets have been open on more than one
+// director.
 type overlapTracker struct {
 	// buckets have been open twice at every tick since the count began.
 	buckets partition.Set
 	// duration grows by an interval at each tick, so that a stall of this node does not count
-	// (H8).
-	duration time.Duration
-	reported bool
+	// (rule H8).
+	duration    time.Duration
+	wasReported bool
 }
 
-// reportOverlap reports an overlap once it has lasted for longer than 2 L_w. A shorter overlap
-// may come only from an old heartbeat, such as that of a dead director, or of a giver whose
-// next heartbeat was lost.
+// reportOverlap makes an event once buckets have been open on several directors for longer
+// than two lease waits. A shorter overlap may come only from an old heartbeat, such as that of
+// a dead director, or of a giver whose next heartbeat was lost.
 func (c *Core) reportOverlap() {
-	w, twice := &c.report.overlap, c.bucketsOpenTwice()
-	if w.reported && !twice.Empty() {
+	w, twice := &c.reporting.overlap, c.bucketsOpenOnSeveralDirectors()
+	if w.wasReported && !twice.Empty() {
 		return
 	}
 	if w.buckets = w.buckets.Intersect(twice); w.buckets.Empty() {
@@ -67,22 +68,22 @@ func (c *Core) reportOverlap() {
 		return
 	}
 	var lease time.Duration
-	for hb := range c.holderHeartbeats {
+	for hb := range c.latestDirectorHeartbeats {
 		lease = max(lease, hb.Lease)
 	}
 	if w.duration += c.Interval(); w.duration > 2*LeaseWait(lease) {
-		w.reported = true
+		w.wasReported = true
 		c.addEvent(Event{Kind: Overlapped, Buckets: twice, Why: c.reportedOverlap().String()})
 	}
 }
 
 // reportedOverlap returns the overlap that reportOverlap has reported, if it still lasts.
 func (c *Core) reportedOverlap() Overlap {
-	if !c.report.overlap.reported {
+	if !c.reporting.overlap.wasReported {
 		return Overlap{}
 	}
-	o := Overlap{Buckets: c.bucketsOpenTwice()}
-	for hb := range c.holderHeartbeats {
+	o := Overlap{Buckets: c.bucketsOpenOnSeveralDirectors()}
+	for hb := range c.latestDirectorHeartbeats {
 		if part := hb.Open.Intersect(o.Buckets); !part.Empty() {
 			o.Directors = append(o.Directors, hb.Name)
 		}

@@ -19,7 +19,7 @@ func (w *world) checkOverlapReported(a, b *simNode, both bool) {
 	}
 	for _, n := range w.nodes {
 		sees := func(o *simNode) bool { return o == n || o.reaches(n) }
-		if sees(a) && sees(b) && n.releasedCore == nil && w.now-n.startedAt > 5*w.maxOutage()/2 && !n.core.report.overlap.reported {
+		if sees(a) && sees(b) && n.releasedCore == nil && w.now-n.startedAt > 5*w.maxOutage()/2 && !n.core.reporting.overlap.wasReported {
 			w.fail("%s does not report that %s and %s accept the same buckets", n.name, a.name, b.name)
 		}
 	}
@@ -27,7 +27,7 @@ func (w *world) checkOverlapReported(a, b *simNode, both bool) {
 
 // d1 restarts while nothing from d0 reaches it, and takes everything. d0 reaches a
 // ping node, and takes d1 for a replay. It reports the overlap until the cut heals.
-func TestLastingOverlapIsReported(t *testing.T) {
+func TestBucketsLongOpenOnTwoDirectorsAreReported(t *testing.T) {
 	w := settledWorld(t, 2, faults{cuts: true, pings: true})
 	holder, newcomer := w.nodes[0], w.nodes[1]
 	var events []Event

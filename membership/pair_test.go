@@ -87,7 +87,7 @@ func heartbeatsDoNotAllocate(t *testing.T, buckets int) {
 		p.runInterval()
 	}
 	for _, c := range p.cores {
-		if c.kernel.open.Len() != buckets/2 || c.lease.lastConfirmed+1 < c.lease.lastSent {
+		if c.kernel.openBuckets.Len() != buckets/2 || c.lease.lastConfirmedSeq+1 < c.lease.lastSentSeq {
 			t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 		}
 	}
@@ -114,14 +114,14 @@ func benchmarkInterval(b *testing.B, buckets int) {
 }
 
 // The established set always includes the open buckets, and a fence closes both.
-func TestEstablishedSetOpensAndClosesWithBuckets(t *testing.T) {
+func TestEstablishedSetIncludesOpenBucketsAndFenceClosesBoth(t *testing.T) {
 	p := newCorePair(256)
 	for range 40 {
 		p.runInterval()
 	}
 	for _, c := range p.cores {
-		if c.handover.lingering.Empty() && c.kernel.open != c.kernel.established {
-			t.Errorf("open %v, rest %v", c.kernel.open, c.kernel.established)
+		if c.handover.lingeringBuckets.Empty() && c.kernel.openBuckets != c.kernel.establishedBuckets {
+			t.Errorf("open %v, rest %v", c.kernel.openBuckets, c.kernel.establishedBuckets)
 		}
 	}
 	var none partition.Set
@@ -136,7 +136,7 @@ func TestEstablishedSetOpensAndClosesWithBuckets(t *testing.T) {
 
 // Only a giver announces half-open connections. It does so at the assignment, and
 // again after the release.
-func TestOnlyGiverAnnouncesHalfOpenConns(t *testing.T) {
+func TestOnlyDirectorHandingOverAnnouncesHalfOpenConns(t *testing.T) {
 	p := newCorePair(256)
 	// gives lists each Core's number of open buckets at each AnnounceHalfOpen.
 	var gives [2][]int
@@ -151,15 +151,15 @@ func TestOnlyGiverAnnouncesHalfOpenConns(t *testing.T) {
 	}
 	run(400)
 	giver, taker := 0, 1
-	if p.cores[0].kernel.open.Len() != 128 || p.cores[1].kernel.open.Len() != 128 {
-		t.Fatalf("%d and %d of 256 buckets are open after the start", p.cores[0].kernel.open.Len(), p.cores[1].kernel.open.Len())
+	if p.cores[0].kernel.openBuckets.Len() != 128 || p.cores[1].kernel.openBuckets.Len() != 128 {
+		t.Fatalf("%d and %d of 256 buckets are open after the start", p.cores[0].kernel.openBuckets.Len(), p.cores[1].kernel.openBuckets.Len())
 	}
 	gives = [2][]int{}
 	p.cores[giver].Drain(p.now, true)
 	p.performActions(giver)
 	run(400)
-	if p.cores[taker].kernel.open.Len() != 256 {
-		t.Fatalf("the taker has %d of 256 buckets", p.cores[taker].kernel.open.Len())
+	if p.cores[taker].kernel.openBuckets.Len() != 256 {
+		t.Fatalf("the taker has %d of 256 buckets", p.cores[taker].kernel.openBuckets.Len())
 	}
 	if g := gives[giver]; len(g) < 2 || g[0] != 128 || g[len(g)-1] != 0 {
 		t.Errorf("the giver had %v buckets open when it announced half-open connections; want 128 first and 0 at last", g)

@@ -7,7 +7,7 @@ import (
 
 // A newcomer with another share configuration stays out, and does not block a
 // takeover.
-func TestNewcomerWithOtherShapeStaysOut(t *testing.T) {
+func TestNewcomerWithOtherShareConfigDoesNotJoin(t *testing.T) {
 	w := settledWorld(t, 3, faults{})
 	w.nodes[0].kill()
 	w.settle(t, 2*time.Second)
@@ -38,7 +38,7 @@ func TestAdjacentWireVersionsWorkTogether(t *testing.T) {
 
 // A machine that takes a dead director's name serves once the promises to the dead one have
 // lapsed. A machine that takes a living director's name never serves.
-func TestCloneServesOnlyAfterOriginalDies(t *testing.T) {
+func TestMachineWithDuplicateNameServesOnlyAfterOriginalDies(t *testing.T) {
 	w := settledWorld(t, 3, faults{clone: true}) // d2 is called d0
 	if shares := w.bucketCounts(); shares[0]+shares[2] != 8 || shares[1] != 8 || shares[0] != 0 && shares[2] != 0 {
 		t.Fatalf("two machines of one name accept %v", shares)

@@ -123,11 +123,11 @@ func TestLoneNewcomerNeedsPingNodeToIgnoreReplays(t *testing.T) {
 
 // A director of an unknown version may serve, and cannot prove itself. Replays of its
 // readable heartbeats must not let a newcomer in beside it, nor keep one out after it.
-func TestReplaysDoNotHideAnUnknownVersion(t *testing.T) {
+func TestReplaysDoNotHidePeerWithUnknownWireVersion(t *testing.T) {
 	w := settledWorld(t, 2, faults{replays: true})
 	upgraded, n := w.nodes[0], w.nodes[1]
 	// The capture must last through both phases.
-	w.run(w.now + 5*foreignTimeout)
+	w.run(w.now + 5*conflictingNodeTimeout)
 	r := w.captureOf(upgraded)
 	unreadable := &Fetch{Header: upgraded.core.newHeader()}
 	unreadable.Inc++
@@ -148,15 +148,15 @@ func TestReplaysDoNotHideAnUnknownVersion(t *testing.T) {
 		w.after(w.interval, beat)
 	}
 	w.after(w.interval/2, beat)
-	w.run(w.now + foreignTimeout + 2*time.Second)
+	w.run(w.now + conflictingNodeTimeout + 2*time.Second)
 	w.wantBucketCounts(t, "the other version serves", 0, 0)
 	serves = false
-	w.run(w.now + foreignTimeout + 2*time.Second)
+	w.run(w.now + conflictingNodeTimeout + 2*time.Second)
 	w.wantBucketCounts(t, "only replays are left", 0, 16)
 }
 
 // Replays of another machine with a node's name fence nobody, and keep nobody from joining.
-func TestReplayedCloneFencesNobody(t *testing.T) {
+func TestReplayedHeartbeatWithDuplicateNameFencesNobody(t *testing.T) {
 	w := settledWorld(t, 3, faults{replays: true})
 	old, other, now := w.nodes[0], w.nodes[1], w.nodes[2]
 	r := w.captureOf(old)
@@ -193,18 +193,18 @@ func (w *world) replayAll(until time.Duration) {
 // Replays of an earlier run with another share configuration do not make a director
 // foreign. Otherwise no node would wait for it, and a replay of its leave would free
 // its buckets.
-func TestReplaysMakeNobodyForeign(t *testing.T) {
+func TestReplayedOldConfigDoesNotMarkPeerIncompatible(t *testing.T) {
 	p := newCorePair(16)
 	for range 40 {
 		p.runInterval()
 	}
 	c, other := p.cores[0], p.cores[1]
 	b := c.peer(other.id)
-	if !b.heard || !c.isVerified(b) || other.kernel.open.Len() != 8 {
+	if !b.isHeard || !c.isVerifiedAlive(b) || other.kernel.openBuckets.Len() != 8 {
 		t.Fatalf("not in steady state: %+v", c.Snapshot(p.now))
 	}
 	old := Heartbeat{
-		Header: Header{Share: 1, Cluster: c.cluster, From: other.id, Inc: 77}, N: 5, Lease: simLease, Host: other.cfg.Host, Words: 1, Name: "b",
+		Header: Header{Share: 1, Cluster: c.clusterID, From: other.id, Inc: 77}, N: 5, Lease: simLease, Host: other.cfg.Host, Words: 1, Name: "b",
 	}
 	shape := old
 	shape.Shape = 6
@@ -213,17 +213,17 @@ func TestReplaysMakeNobodyForeign(t *testing.T) {
 		"of another version":             func() { c.NoteUnknownVersion(p.now, &Fetch{Header: old.Header}) },
 	} {
 		recorded()
-		if !b.heard || b.isForeign() {
+		if !b.isHeard || b.isForeign() {
 			t.Errorf("a replay %s makes a living director a foreigner", what)
 		}
 		farewell := old
 		farewell.Shape, farewell.N, farewell.State, farewell.Flags = c.cfg.Shape, 6, Left, FlagLeave
 		c.Receive(p.now, &farewell)
-		if !b.heard || b.inc != other.cfg.Incarnation {
+		if !b.isHeard || b.incarnation != other.cfg.Incarnation {
 			t.Errorf("a replay of its farewell, after one %s, is believed", what)
 		}
-		for bucket := range other.kernel.open.All() {
-			if c.isFreeFor(bucket, c.id, c.cfg.Incarnation) {
+		for bucket := range other.kernel.openBuckets.All() {
+			if c.mayPromiseBucketTo(bucket, c.id, c.cfg.Incarnation) {
 				t.Fatalf("and sets its bucket %d free", bucket)
 			}
 		}
@@ -231,7 +231,7 @@ func TestReplaysMakeNobodyForeign(t *testing.T) {
 	// A run that proves itself counts.
 	c.Receive(p.now, &Proof{Header: old.Header, To: c.id, ToInc: c.cfg.Incarnation})
 	c.Receive(p.now, &shape)
-	if !b.isForeign() || b.heard {
+	if !b.isForeign() || b.isHeard {
 		t.Error("a director that was started again with another share configuration is not taken for a foreigner")
 	}
 }
@@ -241,8 +241,8 @@ func TestBarrierTokensDifferBetweenRuns(t *testing.T) {
 	first := func(inc uint64) uint64 {
 		c := New(Config{Node: "a", Incarnation: inc, Host: 1, Cluster: "c", Share: 1, Buckets: 16, Lease: simLease, Interval: simInterval, Arm: simArm}, 0)
 		p := c.addPeer(ID("b"))
-		c.startBarrier(p, &p.takeBarrier, partition.FullSet(16), false)
-		return p.takeBarrier.token
+		c.startBarrier(p, &p.takeoverBarrier, partition.FullSet(16), false)
+		return p.takeoverBarrier.token
 	}
 	if one, two := first(rand.Uint64()|1), first(rand.Uint64()|1); one == two || one == 0 || two == 0 {
 		t.Errorf("two runs call their first Barrier %d and %d", one, two)
@@ -253,7 +253,7 @@ func TestBarrierTokensDifferBetweenRuns(t *testing.T) {
 // Voters that started recently would stop voting again, and nobody could serve.
 func TestReplayedLongLeaseIsIgnored(t *testing.T) {
 	w := settledWorld(t, 3, faults{majority: true})
-	long := w.nodes[2].core.out.last
+	long := w.nodes[2].core.outbox.lastHeartbeat
 	long.Header.From, long.Header.Inc, long.Name = ID("gone"), 5, "gone"
 	long.Lease, long.Heard = MaxLease, nil
 	w.nodes[0].call(func(c *Core, now time.Duration) { c.Receive(now, &long) })

@@ -76,7 +76,7 @@ func votesSplit(t *testing.T, seed uint64, mut mutant) *world {
 	w.settle(t, 3*time.Second)
 	var first time.Duration
 	w.lose = func(from, to *simNode, b []byte) bool {
-		if Type(b[0]) != TypeHeartbeat || from.core.out.last.Want.Empty() {
+		if Type(b[0]) != TypeHeartbeat || from.core.outbox.lastHeartbeat.Want.Empty() {
 			return false
 		}
 		first = cmp.Or(first, w.now)

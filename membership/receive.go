@@ -7,26 +7,27 @@ import (
 	"saru/partition"
 )
 
-// checkShare reports whether a message is for this node's cluster and share. It counts a
+// checkClusterAndShare reports whether a message is for this node's cluster and share. It counts a
 // message that is not.
-func (c *Core) checkShare(h *Header) bool {
-	if h.Cluster != c.cluster || h.Share != c.cfg.Share {
+func (c *Core) checkClusterAndShare(h *Header) bool {
+	if h.Cluster != c.clusterID || h.Share != c.cfg.Share {
 		c.stats.ForeignCluster++
 		return false
 	}
 	return true
 }
 
-// Receive acts on one authenticated message. The caller takes now after reading it
-// (V2). The Core retains an assignment; the caller may reuse any other message.
+// Receive acts on one authenticated message. The caller must read the clock for now after it
+// has read the message, because a voter's promise counts from then (rule V2). The Core keeps an
+// *Assignment; the caller may reuse the memory of any other message.
 func (c *Core) Receive(now time.Duration, m Message) {
 	c.beginInput(now)
 	h := m.header()
-	if !c.checkShare(h) {
+	if !c.checkClusterAndShare(h) {
 		return
 	}
 	if h.From == c.id {
-		c.handleOwnName(m)
+		c.handleMessageWithOwnName(m)
 		return
 	}
 	fences, isNew := c.stats.Fences, true
@@ -54,8 +55,8 @@ func (c *Core) Receive(now time.Duration, m Message) {
 // NoteFrame records that an authentic message arrived as a frame to the shared MAC. That shows
 // that the clients' packets arrive too, as they take the same path.
 func (c *Core) NoteFrame(now time.Duration, m Message) {
-	if h := m.header(); h.Cluster == c.cluster && h.Share == c.cfg.Share && h.From != c.id {
-		c.now, c.health.lastFrameAt = now, now
+	if h := m.header(); h.Cluster == c.clusterID && h.Share == c.cfg.Share && h.From != c.id {
+		c.now, c.health.lastSharedMACFrameAt = now, now
 	}
 }
 
@@ -64,13 +65,13 @@ func (c *Core) NoteFrame(now time.Duration, m Message) {
 func (c *Core) NoteUnknownVersion(now time.Duration, m Message) {
 	c.beginInput(now)
 	h := m.header()
-	if !c.checkShare(h) || h.From == c.id {
+	if !c.checkClusterAndShare(h) || h.From == c.id {
 		return
 	}
 	c.stats.ForeignVersion++
-	if p := c.addPeer(h.From); p != nil && !c.challengeIfOtherRun(p, h.Inc) {
-		p.mismatch, p.foreignMayHold, p.lastHeardAt, p.heard = versionMismatch, true, now, false
-		p.proof.unknownVersionAt = now
+	if p := c.addPeer(h.From); p != nil && !c.challengeIfOtherIncarnation(p, h.Inc) {
+		p.incompatibility, p.foreignMayHoldBuckets, p.lastHeardAt, p.isHeard = versionMismatch, true, now, false
+		p.liveness.unknownVersionHeardAt = now
 	}
 }
 
@@ -94,39 +95,39 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 	echoed := c.echoedHeartbeat(hb)
 	fresh := echoed != nil && c.now-echoed.sentAt <= c.maxLeaseWait
 	if fresh {
-		c.recordProof(p, hb.Inc)
+		c.recordLivenessProof(p, hb.Inc)
 	}
 	if p.hasHeartbeat && !p.isForeign() {
-		if p.inc == hb.Inc && hb.N <= p.hb.N {
+		if p.incarnation == hb.Inc && hb.N <= p.heartbeat.N {
 			c.stats.OldHeartbeats++
 			return false
 		}
-		if p.inc != hb.Inc && p.heard && !c.acceptOtherRun(p, hb, fresh) {
+		if p.incarnation != hb.Inc && p.isHeard && !c.acceptOtherIncarnation(p, hb, fresh) {
 			return true
 		}
 	}
-	if !p.heard && c.countVerifiedPeers() >= MaxNodes-1 {
+	if !p.isHeard && c.countVerifiedPeers() >= MaxNodes-1 {
 		c.stats.TooManyNodes++
 		return true
 	}
 	c.stats.Heartbeats++
-	c.recordReleases(p, hb)
+	c.recordReleasedBuckets(p, hb)
 	c.updatePeer(p, hb, echoed)
 	c.verifyPeer(p, hb, fresh)
 	// A replay must neither freeze moves nor verify other peers.
 	if fresh {
-		c.operator.freezeCount = max(c.operator.freezeCount, hb.Freeze)
+		c.operator.freezeToggleCount = max(c.operator.freezeToggleCount, hb.Freeze)
 		c.adoptPin(hb.Pin)
 		c.verifyListedPeers(hb)
 	}
-	if p.left {
+	if p.hasLeft {
 		c.grantClaims(hb, partition.Set{})
 	} else if echoed != nil && c.now-echoed.sentAt <= c.cfg.Lease/2 {
 		// A peer that does not hear this node gets no promise. It would not learn of the
 		// promise, and a deaf node's claims must not keep a bucket from the others.
 		c.answerHeartbeat(hb)
 	}
-	c.fetchIfNewer(p, hb.Epoch)
+	c.fetchAssignmentIfNewer(p, hb.Epoch)
 	return true
 }
 
@@ -134,31 +135,33 @@ func (c *Core) handleHeartbeat(hb *Heartbeat) bool {
 // not if hb may be a replay of an earlier run.
 func (c *Core) handleForeignHeartbeat(p *peer, hb *Heartbeat) {
 	c.stats.ForeignShape++
-	if c.challengeIfOtherRun(p, hb.Inc) {
+	if c.challengeIfOtherIncarnation(p, hb.Inc) {
 		return
 	}
 	p.storeHeartbeat(hb)
-	p.mismatch, p.lastHeardAt, p.heard = shapeMismatch, c.now, false
-	p.foreignMayHold = hb.State != Joining || !hb.Open.Empty()
+	p.incompatibility, p.lastHeardAt, p.isHeard = shapeMismatch, c.now, false
+	p.foreignMayHoldBuckets = hb.State != Joining || !hb.Open.Empty()
 	c.challengeIfUnverified(p)
 }
 
-// acceptOtherRun reports whether the run that sent hb replaces the run of p that is still
-// heard. fresh is set if hb echoes a recent heartbeat of this node.
-func (c *Core) acceptOtherRun(p *peer, hb *Heartbeat, fresh bool) bool {
+// acceptOtherIncarnation handles a heartbeat hb whose incarnation differs from the one of p
+// that is still heard. It reports whether hb's incarnation replaces that one, as after a
+// restart. fresh is set if hb lists a recent heartbeat of this node.
+func (c *Core) acceptOtherIncarnation(p *peer, hb *Heartbeat, fresh bool) bool {
 	switch {
-	case !c.isVerified(p):
+	case !c.isVerifiedAlive(p):
 		// Of two runs of one node, the one that answers is no replay.
-		if hb.Inc != p.proof.verifiedInc {
+		if hb.Inc != p.liveness.verifiedIncarnation {
 			c.stats.UnknownInc++
 			c.challengeIfUnverified(p)
 			return false
 		}
-		if p.hb.Host != hb.Host {
+		if p.heartbeat.Host != hb.Host {
 			p.cloneHeardAt = c.now
 		}
-	case p.hb.Host != hb.Host:
-		// A restart closes the old run's table (H1), but a start on another machine does not.
+	case p.heartbeat.Host != hb.Host:
+		// A restart closes the old run's table (rule H1), but a start on another machine does
+		// not.
 		c.stats.Clones++
 		p.cloneHeardAt = c.now
 		return false
@@ -174,23 +177,23 @@ func (c *Core) acceptOtherRun(p *peer, hb *Heartbeat, fresh bool) bool {
 // updatePeer makes hb the newest heartbeat of p, and updates p's times. echoed is the
 // heartbeat of this node that hb lists, or nil.
 func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
-	firstHeard := !p.heard || p.inc != hb.Inc
+	firstHeard := !p.isHeard || p.incarnation != hb.Inc
 	if firstHeard || len(hb.Heard) > 0 {
-		p.listening.listedAnyAt = c.listeningTime()
+		p.listeningTimes.lastListedAnyNodeAt = c.listeningTime()
 	}
 	if firstHeard {
-		p.heardSince, p.echoedSentAt, p.listening.echoedSentAt = c.now, longAgo, c.listeningTime()
-		p.takeBarrier, p.lingerBarrier = barrier{}, barrier{}
+		p.heardSince, p.echoedHeartbeatSentAt, p.listeningTimes.echoedHeartbeatSentAt = c.now, longAgo, c.listeningTime()
+		p.takeoverBarrier, p.lingerBarrier = syncBarrier{}, syncBarrier{}
 	}
 	if echoed != nil {
-		p.echoedSentAt = max(p.echoedSentAt, echoed.sentAt)
-		p.listening.echoedSentAt = max(p.listening.echoedSentAt, echoed.sentAtListening)
+		p.echoedHeartbeatSentAt = max(p.echoedHeartbeatSentAt, echoed.sentAt)
+		p.listeningTimes.echoedHeartbeatSentAt = max(p.listeningTimes.echoedHeartbeatSentAt, echoed.sentAtListeningTime)
 	}
 	p.storeHeartbeat(hb)
-	p.inc, p.mismatch = hb.Inc, noMismatch
-	p.lastHeardAt, p.listening.heardAt, p.missedTicks = c.now, c.listeningTime(), 0
-	p.left = p.hasFlag(FlagLeave) || p.hasFlag(FlagAside)
-	p.heard = !p.left
+	p.incarnation, p.incompatibility = hb.Inc, noMismatch
+	p.lastHeardAt, p.listeningTimes.lastHeardAt, p.missedTicks = c.now, c.listeningTime(), 0
+	p.hasLeft = p.hasFlag(FlagLeave) || p.hasFlag(FlagAside)
+	p.isHeard = !p.hasLeft
 	p.syncedBuckets = p.syncedBuckets.Intersect(hb.Open)
 }
 
@@ -198,19 +201,20 @@ func (c *Core) updatePeer(p *peer, hb *Heartbeat, echoed *sentHeartbeat) {
 // challenges it otherwise. Only the leases of a verified peer lengthen this node's waits.
 func (c *Core) verifyPeer(p *peer, hb *Heartbeat, fresh bool) {
 	if fresh {
-		// handleHeartbeat has recorded this proof once, but p.hb is of this run only now.
-		c.recordProof(p, hb.Inc)
+		// handleHeartbeat has recorded this proof already. It is recorded again because
+		// p.heartbeat only now has the incarnation that the proof is for.
+		c.recordLivenessProof(p, hb.Inc)
 	}
-	if !c.isVerified(p) && c.isFreshByThirdNode(hb) {
-		p.proof.verifiedInc = hb.Inc
+	if !c.isVerifiedAlive(p) && c.echoesRecentThirdNodeHeartbeat(hb) {
+		p.liveness.verifiedIncarnation = hb.Inc
 	}
-	if !c.isHeardByOthers(p) {
-		p.listening.sendingUnprovenAt = c.listeningTime()
+	if !c.isHeardByNodeOtherThan(p) {
+		p.listeningTimes.ownSendingUnprovenAt = c.listeningTime()
 	}
 	c.challengeIfUnverified(p)
-	if c.isVerified(p) {
-		p.verifiedLease = p.longestLease
-		c.maxLeaseWait = max(c.maxLeaseWait, LeaseWait(hb.Lease), LeaseWait(time.Duration(hb.Longer)*leaseUnit))
+	if c.isVerifiedAlive(p) {
+		p.longestVerifiedLease = p.longestLease
+		c.maxLeaseWait = max(c.maxLeaseWait, LeaseWait(hb.Lease), LeaseWait(time.Duration(hb.Longer)*longerLeaseUnit))
 	}
 }
 
@@ -220,7 +224,7 @@ func (c *Core) isCompatible(hb *Heartbeat) bool {
 	if c.cfg.Witness || hb.Flags&FlagWitness != 0 {
 		return true
 	}
-	if hb.Shape != c.cfg.Shape && !c.hasSameBase(hb) || hb.Words != c.setWords || (len(hb.Voters) > 0) != c.usesMajority() {
+	if hb.Shape != c.cfg.Shape && !c.differsOnlyInServices(hb) || hb.Words != c.bucketSetWords || (len(hb.Voters) > 0) != c.usesMajorityQuorum() {
 		return false
 	}
 	// Any majorities of two lists that differ in one voter share a voter.
@@ -238,8 +242,8 @@ func (c *Core) isCompatible(hb *Heartbeat) bool {
 	return missing+extra <= 1
 }
 
-// hasSameBase reports whether hb's sender differs from this node at most in its services.
-func (c *Core) hasSameBase(hb *Heartbeat) bool {
+// differsOnlyInServices reports whether hb's sender differs from this node at most in its services.
+func (c *Core) differsOnlyInServices(hb *Heartbeat) bool {
 	return c.cfg.Base != 0 && hb.Change.Base == c.cfg.Base
 }
 
@@ -247,7 +251,7 @@ func (c *Core) hasSameBase(hb *Heartbeat) bool {
 func (c *Core) echoedHeartbeat(hb *Heartbeat) *sentHeartbeat {
 	for _, e := range hb.Heard {
 		if e.Node == c.id && e.Inc == c.cfg.Incarnation {
-			if s := &c.lease.sent[e.N%sentRingSize]; s.n == e.N && e.N != 0 {
+			if s := &c.lease.sentHeartbeats[e.N%sentHeartbeatRingSize]; s.seq == e.N && e.N != 0 {
 				return s
 			}
 			return nil
@@ -256,22 +260,23 @@ func (c *Core) echoedHeartbeat(hb *Heartbeat) *sentHeartbeat {
 	return nil
 }
 
-// recordReleases notes when a peer released buckets, for Config.Settle (S4).
-func (c *Core) recordReleases(p *peer, hb *Heartbeat) {
+// recordReleasedBuckets notes the time for each bucket that p had open before hb, and has no
+// longer. This node waits for Config.Settle before it opens such a bucket (rule S4).
+func (c *Core) recordReleasedBuckets(p *peer, hb *Heartbeat) {
 	if !p.hasHeartbeat {
 		return
 	}
-	released := p.hb.Open
+	released := p.heartbeat.Open
 	// A peer that was not heard may have had any bucket meanwhile.
-	if !p.heard && !c.hasBug(bugSettlesOnlyHeard) {
+	if !p.isHeard && !c.hasBug(bugSettlesOnlyAfterHeardRelease) {
 		released = partition.FullSet(c.cfg.Buckets).Minus(hb.Open)
 	}
-	if p.inc == hb.Inc {
+	if p.incarnation == hb.Inc {
 		released = released.Minus(hb.Open)
 	}
 	for b := range released.All() {
 		if b < MaxBuckets {
-			c.claims.releasedAt[b] = c.now
+			c.claims.peerReleasedAtByBucket[b] = c.now
 		}
 	}
 }

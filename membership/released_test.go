@@ -7,4 +7,6 @@ import (
 )
 
 // Directors of this version and of each release are one cluster.
-func TestBesideTheReleasedVersion(t *testing.T) { released.RunMixedVersionTest(t, "sim,released") }
+func TestInteroperatesWithOlderReleases(t *testing.T) {
+	released.RunMixedVersionTest(t, "sim,released")
+}

@@ -21,9 +21,9 @@ const (
 	encodingRelative = 0x80
 )
 
-// chooseRice returns a good Rice parameter k for the gaps between the buckets of s. It also
+// chooseRiceParam returns a good Rice parameter k for the gaps between the buckets of s. It also
 // returns the number of gaps, and their encoded size in bits.
-func chooseRice(s *partition.Set) (k, count, size int) {
+func chooseRiceParam(s *partition.Set) (k, count, size int) {
 	last := -1
 	for b := range s.All() {
 		last = b
@@ -41,15 +41,15 @@ func chooseRice(s *partition.Set) (k, count, size int) {
 	return k, count, size
 }
 
-// setSize returns how many bytes appendSet appends.
-func setSize(s *partition.Set, words int) int {
-	_, _, size := chooseRice(s)
+// encodedSetSize returns how many bytes appendBucketSet appends.
+func encodedSetSize(s *partition.Set, words int) int {
+	_, _, size := chooseRiceParam(s)
 	return 1 + min(2+(size+7)/8, words*8)
 }
 
-// appendSet appends s in the shorter of the two encodings.
-func appendSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
-	k, count, size := chooseRice(s)
+// appendBucketSet appends s in the shorter of the two encodings.
+func appendBucketSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
+	k, count, size := chooseRiceParam(s)
 	if 2+(size+7)/8 >= words*8 {
 		return s.AppendBits(append(dst, encodingBitmap|flag), words*64)
 	}
@@ -78,9 +78,9 @@ func appendSet(dst []byte, s *partition.Set, words int, flag byte) []byte {
 	return dst
 }
 
-// set reads a set of buckets. first is the message's first set, to which this one may be
+// readBucketSet reads a set of buckets. first is the message's first set, to which this one may be
 // relative.
-func (r *reader) set(words int, first *partition.Set) (s partition.Set) {
+func (r *messageReader) readBucketSet(words int, first *partition.Set) (s partition.Set) {
 	encoding := r.Uint8()
 	switch k := encoding &^ encodingRelative; {
 	case r.Failed():
@@ -89,7 +89,7 @@ func (r *reader) set(words int, first *partition.Set) (s partition.Set) {
 		// ParseBits cannot fail, as every bit is a bucket.
 		s, _ = partition.ParseBits(r.Bytes(words*8), words*64)
 	case k <= maxRiceParam:
-		s = r.riceSet(words, int(k))
+		s = r.readRiceCodedSet(words, int(k))
 	default:
 		r.malformed = true
 	}
@@ -99,7 +99,7 @@ func (r *reader) set(words int, first *partition.Set) (s partition.Set) {
 	return s
 }
 
-func (r *reader) riceSet(words, k int) (s partition.Set) {
+func (r *messageReader) readRiceCodedSet(words, k int) (s partition.Set) {
 	count := int(r.Uint16())
 	b, at := -1, 0
 	bit := func() int {

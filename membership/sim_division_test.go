@@ -144,8 +144,8 @@ func (w *world) checkDivisions() {
 		if n.up && !n.witness && n.kernel.admittedFlows(n.kernel.open) != flowsIn(want, n.kernel.open) {
 			w.fail("%s does not divide by shape %d", n.name, want)
 		}
-		if n.up && !n.witness && n.core.shapes() != onlyShape(want) {
-			w.fail("%s has the shapes %v, want %d", n.name, n.core.shapes(), want)
+		if n.up && !n.witness && n.core.activeShapes() != singleShapeSet(want) {
+			w.fail("%s has the shapes %v, want %d", n.name, n.core.activeShapes(), want)
 		}
 	}
 }

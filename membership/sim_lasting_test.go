@@ -93,8 +93,8 @@ func (w *world) injectLastingFaults(end time.Duration) {
 		}
 	case 15:
 		if n.up {
-			w.logf(n, "drain %v", !n.core.operator.drain)
-			n.call(func(c *Core, now time.Duration) { c.Drain(now, !c.operator.drain) })
+			w.logf(n, "drain %v", !n.core.operator.drainRequested)
+			n.call(func(c *Core, now time.Duration) { c.Drain(now, !c.operator.drainRequested) })
 		}
 	case 14:
 		w.injectAddressConflict()
@@ -110,7 +110,7 @@ func (w *world) injectAddressConflict() {
 	w.logf(w.nodes[0], "and all others see an address conflict")
 	for _, n := range w.nodes {
 		if n.up && !n.witness && !n.noCarrier && w.now-n.startedAt < conflictWindow {
-			n.conflictUntil = w.now + foreignTimeout*102/100
+			n.conflictUntil = w.now + conflictingNodeTimeout*102/100
 			n.call(func(c *Core, now time.Duration) { c.NoteAddressConflict(now) })
 		}
 	}

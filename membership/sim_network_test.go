@@ -74,7 +74,7 @@ func (w *world) hears(a, b int, minDuration time.Duration) bool {
 	return e.last > w.nodes[b].startedAt && w.now-e.last < w.nodes[a].minSilenceTimeout(w.nodes[b]) && w.now-e.since > minDuration
 }
 
-// isCut reports whether all paths from a to b are cut now, or all paths from b to a.
+// missesSomeDirectors reports whether all paths from a to b are cut now, or all paths from b to a.
 func (w *world) isCut(a, b int) bool {
 	return w.cut[0][a][b] && w.cut[1][a][b] || w.cut[0][b][a] && w.cut[1][b][a]
 }
@@ -88,7 +88,7 @@ func (w *world) isConnected(a, b int, minDuration time.Duration) bool {
 		u := todo[0]
 		for v := range w.nodes {
 			p := w.nodes[v].core.peer(w.nodes[u].id())
-			if seen>>v&1 == 0 && w.hears(v, u, minDuration) && (p == nil || w.nodes[v].core.isVerified(p)) {
+			if seen>>v&1 == 0 && w.hears(v, u, minDuration) && (p == nil || w.nodes[v].core.isVerifiedAlive(p)) {
 				seen |= 1 << v
 				todo = append(todo, v)
 			}

@@ -199,7 +199,7 @@ func (n *simNode) tick(run int) {
 		n.w.at(max(n.stalledUntil, n.w.now+100*time.Microsecond), func() { n.tick(run) })
 		return
 	}
-	if n.w.mutant&bugCountsOwnStall == 0 {
+	if n.w.mutant&bugCountsOwnStallAsPeerSilence == 0 {
 		n.drainInbox()
 	}
 	if n.isBusy() {
@@ -364,7 +364,7 @@ func (n *simNode) performPending(run int) {
 		n.perform(run, a)
 	}
 	n.pending = nil
-	if n.w.mutant&bugCountsOwnStall != 0 && n.activeCore().NextWake() <= n.localTime() {
+	if n.w.mutant&bugCountsOwnStallAsPeerSilence != 0 && n.activeCore().NextWake() <= n.localTime() {
 		// The bug is that the timer is served before the socket.
 		n.activeCore().Wake(n.localTime())
 		n.takeActions()

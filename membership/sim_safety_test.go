@@ -81,10 +81,10 @@ func (w *world) isOneWayOverlapExcused(a, b *simNode) bool {
 	for _, o := range w.nodes {
 		deaf = deaf && (o == a || w.cut[0][o.index][a.index] && w.cut[1][o.index][a.index])
 	}
-	if p := b.core.peer(a.id()); a.deaf || deaf || p == nil || !b.core.isVerified(p) {
+	if p := b.core.peer(a.id()); a.deaf || deaf || p == nil || !b.core.isVerifiedAlive(p) {
 		return true
 	}
-	if e := w.arrived[a.index][b.index]; w.now-e.last > w.interval*5/4 || e.missed > w.arrived[b.index][a.index].last || w.now-w.arrived[b.index][a.index].last > a.localTime()-a.core.probation.readyAt {
+	if e := w.arrived[a.index][b.index]; w.now-e.last > w.interval*5/4 || e.missed > w.arrived[b.index][a.index].last || w.now-w.arrived[b.index][a.index].last > a.localTime()-a.core.probation.becameReadyAt {
 		return true
 	}
 	for _, o := range w.nodes {
@@ -238,11 +238,11 @@ func (w *world) dump() string {
 		e, _ := c.currentEpoch()
 		fmt.Fprintf(&b, "%s up %v %v (%s) master %s epoch %v kernel open %s rest %s lease %v; core open %s read back %s established %s owned %s want %s taking %s lingering %s toClose %s closeAll %v read-back failed %v applying %v confirmed %d of %d frozen %v\n",
 			n.name, n.up, c.state, c.stateReason(), c.Master(), e, n.kernel.open, n.kernel.established, n.kernel.leaseEndsAt > w.now,
-			c.kernel.open, c.kernel.readBackOpen, c.kernel.established, c.assignment.owned, c.wantedBuckets(), c.handover.taking, c.handover.lingering, c.kernel.toClose, c.kernel.closeAll, c.kernel.readBackFailed, c.kernel.applyPending, c.lease.lastConfirmed, c.lease.lastSent, c.Frozen())
+			c.kernel.openBuckets, c.kernel.readBackOpen, c.kernel.establishedBuckets, c.assignment.ownedBuckets, c.wantedBuckets(), c.handover.incomingBuckets, c.handover.lingeringBuckets, c.kernel.bucketsToClose, c.kernel.mustCloseAll, c.kernel.readBackFailed, c.kernel.applyPending, c.lease.lastConfirmedSeq, c.lease.lastSentSeq, c.Frozen())
 		fmt.Fprintf(&b, "   shape %d %+v\n", c.cfg.Shape, c.division)
 		fmt.Fprintf(&b, "   able %v deaf %v cut to %v pings %d\n", n.canServe(), n.deaf, w.cut[0][n.index][:len(w.nodes)], n.pingReplies())
 		for _, p := range c.peers {
-			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d verified %v replay %v\n", p.hb.Name, p.inc, p.heard, p.missedTicks, c.isDeaf(p), p.hb.Epoch, p.hb.State, p.hb.Open, p.hb.Rest, len(p.hb.Heard), c.isVerified(p), p.proof.onlyReplays)
+			fmt.Fprintf(&b, "   %s inc %x heard %v missed %d deaf %v epoch %v state %v open %s rest %s lists %d verified %v replay %v\n", p.heartbeat.Name, p.incarnation, p.isHeard, p.missedTicks, c.isDeaf(p), p.heartbeat.Epoch, p.heartbeat.State, p.heartbeat.Open, p.heartbeat.Rest, len(p.heartbeat.Heard), c.isVerifiedAlive(p), p.liveness.onlyReplaysHeard)
 		}
 		fmt.Fprintf(&b, "   %+v\n", c.stats)
 	}

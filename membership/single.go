@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// With Config.Single the master assigns all buckets to one director, the owner (M7).
-// The other candidates keep their seats, as standbys. Claims, grants and the hand-over
-// are unchanged, so no choice made here can open a bucket twice.
+// With Config.Single the master assigns all buckets to one director, the owner (rule M7). The
+// other candidates keep their seats, as standbys. Claims, grants and the hand-over are
+// unchanged, so no choice made here can open a bucket twice.
 
 // A Preference defines which director should own the share. Only the master's Preference
 // counts.
@@ -30,9 +30,9 @@ func MatchesName(name, node string) bool {
 	return strings.EqualFold(name, node) || strings.EqualFold(name, host) || strings.EqualFold(name, short)
 }
 
-// position returns a node's index in Order, or len(Order). A match of the full name takes
+// positionOf returns a node's index in Order, or len(Order). A match of the full name takes
 // precedence over a match of a short one.
-func (p *Preference) position(node string) int {
+func (p *Preference) positionOf(node string) int {
 	if i := slices.Index(p.Order, node); i >= 0 {
 		return i
 	}
@@ -42,8 +42,9 @@ func (p *Preference) position(node string) int {
 	return len(p.Order)
 }
 
-// A Pin overrides the Preference. Every director repeats the highest one that it has
-// heard, so a pin outlives the master.
+// A Pin is the operator's choice of the director that owns the share in mode single. It
+// overrides the Preference. Every director repeats the newest Pin that it has heard, so a pin
+// outlives the master.
 type Pin struct {
 	// Serial counts the changes of the cluster's pin. It is 0 if there never was a pin.
 	Serial uint32
@@ -107,38 +108,38 @@ func (c *Core) assignedOwner() NodeID {
 	return a.Seats[a.Owner[0]].Node
 }
 
-// incumbent returns the director that has the share or is about to get it. A new master
+// incumbentOwner returns the director that has the share or is about to get it. A new master
 // prefers the director that actually serves, because the assignment may come from the other
-// side of a split (M2).
-func (c *Core) incumbent(cs []candidate, issuedHere bool) NodeID {
+// side of a split (rule M2).
+func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 	assignee := c.assignedOwner()
 	incumbent := assignee
 	for i := range cs {
 		switch s := &cs[i]; {
-		case s.Node == assignee && (issuedHere || s.hasOpen):
+		case s.Node == assignee && (issuedHere || s.hasOpenBuckets):
 			return assignee
-		case s.hasOpen && !s.isUnreachable:
+		case s.hasOpenBuckets && !s.isUnreachable:
 			incumbent = s.Node
 		}
 	}
 	return incumbent
 }
 
-// electOwner returns the candidate that shall own the share (M7). It compares lists of
+// electOwner returns the candidate that shall own the share (rule M7). It compares lists of
 // penalties, the most important first. Seniority breaks a tie.
 func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
-	incumbent, stuck := c.incumbent(cs, issuedHere), c.hasStrandedBuckets(cs)
+	incumbent, stuck := c.incumbentOwner(cs, issuedHere), c.hasStrandedBuckets(cs)
 	penalties := func(s *candidate) [8]int {
 		stays := s.Node == incumbent
 		return [...]int{
-			penaltyUnless(s.canGain || stays && !stuck),
+			penaltyUnless(s.canGainBuckets || stays && !stuck),
 			penaltyUnless(stays && c.Frozen()),
 			int(s.rank),
 			// A director that serves no client announces the least weight.
 			penaltyUnless(s.rank == rankHealthy || s.Weight > 1),
 			penaltyUnless(s.Node == c.operator.pin.Node),
 			penaltyUnless(stays && !c.cfg.Preference.Failback),
-			c.cfg.Preference.position(s.name),
+			c.cfg.Preference.positionOf(s.name),
 			penaltyUnless(stays),
 		}
 	}
@@ -156,10 +157,11 @@ func penaltyUnless(good bool) int {
 	return 1
 }
 
-// hasWrongOwner reports whether this master's own assignment names the wrong owner. A new pin
-// goes out in a heartbeat first, so that all directors know the reason for the move.
-func (c *Core) hasWrongOwner(cs []candidate) bool {
-	return c.cfg.Single && c.out.last.Pin == c.operator.pin && c.electOwner(cs, true) != c.assignedOwner()
+// shouldChangeOwner reports whether, in mode single, the election now prefers another director
+// than the owner in this master's assignment. After a new pin it waits until a heartbeat has
+// announced the pin, so that all directors know the reason for the move.
+func (c *Core) shouldChangeOwner(cs []candidate) bool {
+	return c.cfg.Single && c.outbox.lastHeartbeat.Pin == c.operator.pin && c.electOwner(cs, true) != c.assignedOwner()
 }
 
 // electionReason returns why the share moves to a director from one that keeps its seat.
@@ -167,7 +169,7 @@ func (c *Core) electionReason(from, to NodeID) string {
 	switch name := c.nameOf(to); {
 	case to == c.operator.pin.Node:
 		return "on request"
-	case c.cfg.Preference.position(name) < c.cfg.Preference.position(c.nameOf(from)):
+	case c.cfg.Preference.positionOf(name) < c.cfg.Preference.positionOf(c.nameOf(from)):
 		return name + " is preferred"
 	default:
 		return name + " is fitter"
@@ -178,7 +180,7 @@ func (c *Core) electionReason(from, to NodeID) string {
 // cold start a preferred director then takes the share over at once, and must not have to wait
 // for a newcomer's vote.
 func (c *Core) isFirstOwnerClaiming() bool {
-	return c.cfg.Single && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.heard && !p.hb.Want.Empty() })
+	return c.cfg.Single && slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeard && !p.heartbeat.Want.Empty() })
 }
 
 // OwnsUntil returns the time until which this node may announce the virtual addresses on the
@@ -188,8 +190,8 @@ func (c *Core) isFirstOwnerClaiming() bool {
 // Bucket 0 stands for the share, so there is one owner even while buckets move in parts.
 func (c *Core) OwnsUntil() time.Duration {
 	k := &c.kernel
-	closing := k.closeAll || k.readBackFailed || k.toClose.Has(0) || k.applyPending && !k.pendingOpen.Has(0)
-	if !c.cfg.Single || !k.readBackOpen.Has(0) || closing || c.lease.lastConfirmed == 0 {
+	closing := k.mustCloseAll || k.readBackFailed || k.bucketsToClose.Has(0) || k.applyPending && !k.pendingOpen.Has(0)
+	if !c.cfg.Single || !k.readBackOpen.Has(0) || closing || c.lease.lastConfirmedSeq == 0 {
 		return 0
 	}
 	if c.hasBug(bugOwnsWithoutLease) {

@@ -39,7 +39,7 @@ func (w *world) checkOwner() {
 }
 
 // The steps of each scenario name an action, its director, and the owner afterwards.
-func TestOwnerFollowsPreferencePinAndFitness(t *testing.T) {
+func TestSingleModeOwnerFollowsPreferencePinAndFitness(t *testing.T) {
 	core := func(f func(c *Core, now time.Duration)) func(*simNode) { return func(n *simNode) { n.call(f) } }
 	actions := map[string]func(*simNode){
 		"kill":    (*simNode).kill,
@@ -101,7 +101,7 @@ func TestMatchesNameAcceptsShortForms(t *testing.T) {
 			t.Errorf("Names(%q) = %v", name, got)
 		}
 	}
-	if p := (Preference{Order: []string{"d1", "d1.old"}}); p.position("d1.old") != 1 {
+	if p := (Preference{Order: []string{"d1", "d1.old"}}); p.positionOf("d1.old") != 1 {
 		t.Error("a short name hides the full one")
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 // A Snapshot is a Core's state, for status output.
 type Snapshot struct {
-	// State is what Core.State returns.
+	// State is this node's state, such as Ready, Draining or Degraded.
 	State State
 	// Why is the reason why this node is not ready, or is empty.
 	Why    string
@@ -68,26 +68,26 @@ type MemberInfo struct {
 func (c *Core) Snapshot(now time.Duration) Snapshot {
 	c.now = now
 	s := Snapshot{
-		State: c.State(), Why: c.stateReason(), Master: c.Master(), Open: c.kernel.open, Rest: c.kernel.established, Assigned: c.assignment.owned,
-		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.lastSent, Stats: c.stats, Overlap: c.reportedOverlap(),
+		State: c.State(), Why: c.stateReason(), Master: c.Master(), Open: c.kernel.openBuckets, Rest: c.kernel.establishedBuckets, Assigned: c.assignment.ownedBuckets,
+		Policy: "lan", Have: 1, Need: 1, Frozen: c.Frozen(), N: c.lease.lastSentSeq, Stats: c.stats, Overlap: c.reportedOverlap(),
 	}
 	s.Epoch, _ = c.currentEpoch()
-	s.Lease = c.adaptive.lease
+	s.Lease = c.adaptiveLease.currentLease
 	s.Pinned, s.Preference = c.pinnedName(), c.cfg.Preference
-	if c.lease.lastConfirmed > 0 && c.holdsBuckets() {
+	if c.lease.lastConfirmedSeq > 0 && c.holdsBuckets() {
 		s.LeaseLeft = max(0, c.lease.startedAt+c.lease.length-now)
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.kernel.open.Len(), Rest: c.kernel.established.Len(), Heard: true, Voter: c.isVoter(c.id),
+		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id),
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
-		if p.isHeardDirector() && c.isVerified(p) {
+		if p.isHeardDirector() && c.isVerifiedAlive(p) {
 			s.Have++
 		}
 	}
-	if c.usesMajority() {
+	if c.usesMajorityQuorum() {
 		s.Policy, s.Have, s.Need = "majority", c.countVotersInContact(), c.majoritySize()
 	}
 	return s
@@ -101,13 +101,13 @@ func roleName(witness bool) string {
 }
 
 func (c *Core) memberInfo(p *peer) MemberInfo {
-	m := MemberInfo{Node: p.id, Heard: p.heard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt}
+	m := MemberInfo{Node: p.id, Heard: p.isHeard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt}
 	if p.hasHeartbeat {
-		m.Name, m.Role, m.Weight = p.hb.Name, roleName(p.hasFlag(FlagWitness)), int(p.hb.Weight)
-		m.Open, m.Rest = p.hb.Open.Len(), p.hb.Rest.Len()
+		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
+		m.Open, m.Rest = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len()
 	}
 	m.State, m.Why = c.describePeer(p)
-	if !p.heard && !p.isForeign() {
+	if !p.isHeard && !p.isForeign() {
 		m.Open, m.Rest = 0, 0
 	}
 	return m
@@ -117,31 +117,31 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 // is one.
 func (c *Core) describePeer(p *peer) (state, why string) {
 	switch {
-	case p.mismatch == versionMismatch:
+	case p.incompatibility == versionMismatch:
 		return "foreign", "speaks another version of the protocol; one of the two must be upgraded"
 	case p.isForeign():
 		return "foreign", "has another share configuration, or other voters; compare [share], quorum and voters"
-	case p.left && p.hasFlag(FlagAside):
-		return p.hb.State.String(), "was too slow and is on probation, or its interface is unusable"
-	case p.left:
+	case p.hasLeft && p.hasFlag(FlagAside):
+		return p.heartbeat.State.String(), "was too slow and is on probation, or its interface is unusable"
+	case p.hasLeft:
 		return Left.String(), ""
-	case !p.heard:
+	case !p.isHeard:
 		return "unreachable", "no heartbeat for longer than its lease"
 	case c.isReplay(p):
 		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"
-	case p.hb.State == Ready && p.hasFlag(FlagIneligible):
+	case p.heartbeat.State == Ready && p.hasFlag(FlagIneligible):
 		state, why = Degraded.String(), ReachesLess.String()
-	case p.hb.State == Ready && p.hasFlag(FlagDegraded):
+	case p.heartbeat.State == Ready && p.hasFlag(FlagDegraded):
 		state, why = Degraded.String(), "says that it is degraded"
 	default:
-		state = p.hb.State.String()
+		state = p.heartbeat.State.String()
 	}
 	switch {
 	case c.isDeaf(p):
 		why = "does not hear this node"
 	case p.hasFlag(FlagCut) && why == "":
 		why = "does not hear all directors, or is not heard by all"
-	case c.now-p.cloneHeardAt < foreignTimeout:
+	case c.now-p.cloneHeardAt < conflictingNodeTimeout:
 		why = "another machine uses its name too"
 	}
 	return state, why
@@ -151,41 +151,41 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 // buckets, or "".
 func (c *Core) stateReason() string {
 	switch {
-	case c.operator.leaving:
+	case c.operator.leaveRequested:
 		return "leaving"
 	case c.health.linkDown:
 		return reasonLinkDown
-	case c.health.missesFrames:
+	case c.health.missesSharedMACFrames:
 		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
-		return "closing its buckets: " + c.report.fenceReason
-	case c.state == Ready && c.health.noQuorum.on:
+		return "closing its buckets: " + c.reporting.fenceReason
+	case c.state == Ready && c.health.noQuorum.isOn:
 		return "hears no majority of the voters, or is not heard by one"
-	case c.state == Ready && c.health.cut.on && !c.usesMajority():
+	case c.state == Ready && c.health.missesSomeDirectors.isOn && !c.usesMajorityQuorum():
 		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
-	case c.state == Ready && c.health.impaired.on:
+	case c.state == Ready && c.health.fewerPingNodes.isOn:
 		return "reaches fewer ping nodes than others"
-	case c.state == Ready && c.health.degraded.on:
+	case c.state == Ready && c.health.degraded.isOn:
 		return "degraded"
-	case !c.cfg.Witness && c.kernel.open.Empty() && c.hasPossibleReplay():
+	case !c.cfg.Witness && c.kernel.openBuckets.Empty() && c.hasPossibleReplay():
 		return "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
 	case c.state != Joining || c.cfg.Witness:
 		return ""
-	case c.hasClone():
+	case c.isOwnNameUsedElsewhere():
 		return "another machine uses this node's name; change cluster.node on one of them"
-	case c.now-c.join.addressConflictAt < foreignTimeout:
+	case c.now-c.join.addressConflictAt < conflictingNodeTimeout:
 		return "a host that sends no heartbeats serves the share's addresses"
 	case c.hasConflictingNode():
 		return "a node with another version or share configuration is heard; make the configurations equal"
 	case slices.ContainsFunc(c.peers, c.hasOtherDivision):
 		return reasonOtherDivision
-	case c.kernel.readBackFailed || c.kernel.closeAll || c.holdsBuckets():
+	case c.kernel.readBackFailed || c.kernel.mustCloseAll || c.holdsBuckets():
 		return "the kernel's table is not known to be closed"
-	case c.listeningTime()-c.join.beganAt <= c.maxLeaseWait:
+	case c.listeningTime()-c.join.listeningBeganAt <= c.maxLeaseWait:
 		return "listening for others"
 	case c.isOnProbation():
 		return "was too slow, and is on probation while others serve"
-	case !c.join.hasConnections:
+	case !c.join.hasSyncedConnections:
 		return "waiting for the cluster's connections (syncd, or timing.delay without one)"
 	}
 	return ""
@@ -193,7 +193,7 @@ func (c *Core) stateReason() string {
 
 // State returns this node's state.
 func (c *Core) State() State {
-	if c.state == Ready && (c.health.degraded.on || c.health.impaired.on || c.health.noQuorum.on) {
+	if c.state == Ready && (c.health.degraded.isOn || c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn) {
 		return Degraded
 	}
 	return c.state
@@ -204,14 +204,14 @@ func (c *Core) Why() string { return c.stateReason() }
 
 // IsMaster reports whether this node is the master.
 func (c *Core) IsMaster() bool {
-	m := c.chooseMaster(c.candidates())
+	m := c.chooseMaster(c.chooseCandidates())
 	return m != nil && m.Node == c.id
 }
 
 // Name returns the name of a node that was heard, or "".
 func (c *Core) Name(id NodeID) string {
 	if p := c.peer(id); p != nil && p.hasHeartbeat {
-		return p.hb.Name
+		return p.heartbeat.Name
 	}
 	return ""
 }
@@ -219,11 +219,12 @@ func (c *Core) Name(id NodeID) string {
 // Closed reports whether the kernel's table was read back as closed, and no change is
 // under way.
 func (c *Core) Closed() bool {
-	return c.isKnownClosed() && !c.kernel.closeAll
+	return c.isFilterKnownClosed() && !c.kernel.mustCloseAll
 }
 
-// Draining reports whether this node gives its share away, as Drain asked.
-func (c *Core) Draining() bool { return c.operator.drain }
+// Draining reports whether the operator has asked this node, with Drain, to hand all its
+// buckets to other directors.
+func (c *Core) Draining() bool { return c.operator.drainRequested }
 
 // A BucketInfo is a Core's view of one bucket.
 type BucketInfo struct {
@@ -247,20 +248,20 @@ func (c *Core) Bucket(now time.Duration, b int) BucketInfo {
 			info.Owner = c.nameOf(c.assignment.current.Seats[i].Node)
 		}
 	}
-	if c.kernel.open.Has(b) {
+	if c.kernel.openBuckets.Has(b) {
 		info.Open = append(info.Open, c.cfg.Node)
 	}
-	if c.kernel.established.Has(b) {
+	if c.kernel.establishedBuckets.Has(b) {
 		info.Rest = append(info.Rest, c.cfg.Node)
 	}
 	for _, p := range c.peers {
-		if !p.heard || !p.hasHeartbeat {
+		if !p.isHeard || !p.hasHeartbeat {
 			continue
 		}
-		if p.hb.Open.Has(b) {
+		if p.heartbeat.Open.Has(b) {
 			info.Open = append(info.Open, c.nameOf(p.id))
 		}
-		if p.hb.Rest.Has(b) {
+		if p.heartbeat.Rest.Has(b) {
 			info.Rest = append(info.Rest, c.nameOf(p.id))
 		}
 	}
@@ -278,10 +279,10 @@ type Holding struct {
 
 // AppendHoldings appends this node's Holding, and then that of each heard director.
 func (c *Core) AppendHoldings(all []Holding) []Holding {
-	all = append(all, Holding{c.cfg.Node, c.kernel.open, c.kernel.established})
+	all = append(all, Holding{c.cfg.Node, c.kernel.openBuckets, c.kernel.establishedBuckets})
 	for _, p := range c.peers {
 		if p.isHeardDirector() && p.hasHeartbeat {
-			all = append(all, Holding{p.hb.Name, p.hb.Open, p.hb.Rest})
+			all = append(all, Holding{p.heartbeat.Name, p.heartbeat.Open, p.heartbeat.Rest})
 		}
 	}
 	return all

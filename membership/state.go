@@ -8,17 +8,20 @@ import (
 
 // joinState holds the conditions for leaving the state Joining.
 type joinState struct {
-	// beganAt is when the wait for other nodes began, by the listening clock.
-	beganAt time.Duration
-	// firstSentAt is when this node began to send heartbeats. It is 0 while the node sends
+	// listeningBeganAt is when the wait for other nodes began, by the listening clock.
+	listeningBeganAt time.Duration
+	// firstHeartbeatSentAt is when this node began to send heartbeats. It is 0 while the node sends
 	// none.
-	firstSentAt time.Duration
-	// hasConnections and mayStartCold are the arguments of the last SetGate.
-	hasConnections bool
-	mayStartCold   bool
+	firstHeartbeatSentAt time.Duration
+	// hasSyncedConnections is set if this node has the cluster's connections.
+	// mayStartWithoutConnections is set if it may start without them while no other node
+	// serves.
+	hasSyncedConnections       bool
+	mayStartWithoutConnections bool
 	// cloneHeardAt is when another machine was last heard under this node's name.
 	cloneHeardAt time.Duration
-	// addressConflictAt is the time of the last NoteAddressConflict.
+	// addressConflictAt is when a host that sends no heartbeats was last seen to serve a
+	// virtual address.
 	addressConflictAt time.Duration
 }
 
@@ -40,10 +43,10 @@ func (c *Core) changeState(to State) {
 	c.state = to
 	switch {
 	case to == Joining:
-		c.join.beganAt = c.listeningTime()
-		c.stepAside()
+		c.join.listeningBeganAt = c.listeningTime()
+		c.announceTemporaryAbsence()
 	case to == Ready && from == Joining:
-		c.probation.readyAt = c.now
+		c.probation.becameReadyAt = c.now
 	}
 }
 
@@ -52,58 +55,58 @@ func (s State) isActive() bool { return s == Ready || s == Draining }
 
 // finishJoining ends the state Joining once all conditions are met (H7, SetGate).
 func (c *Core) finishJoining() {
-	if c.state != Joining || c.operator.leaving || c.health.linkDown || c.kernel.closeAll || !c.isKnownClosed() {
+	if c.state != Joining || c.operator.leaveRequested || c.health.linkDown || c.kernel.mustCloseAll || !c.isFilterKnownClosed() {
 		return
 	}
-	hasListened := c.listeningTime()-c.join.beganAt > c.maxLeaseWait
-	hasAnnounced := c.join.firstSentAt != 0 && c.now-c.join.firstSentAt > 3*c.cfg.Interval
-	if !hasListened || !hasAnnounced || c.areFramesLost() {
+	hasListened := c.listeningTime()-c.join.listeningBeganAt > c.maxLeaseWait
+	hasAnnounced := c.join.firstHeartbeatSentAt != 0 && c.now-c.join.firstHeartbeatSentAt > 3*c.cfg.Interval
+	if !hasListened || !hasAnnounced || c.areSharedMACFramesLost() {
 		return
 	}
-	if !c.cfg.Witness && (c.hasConflictingNode() || c.mustWaitForConnections()) {
+	if !c.cfg.Witness && (c.hasConflictingNode() || c.mustWaitForConnectionSync()) {
 		return
 	}
 	if c.isOnProbation() || !c.cfg.Witness && !c.hasQuorum() {
 		return
 	}
 	c.changeState(Ready)
-	if c.operator.drain {
+	if c.operator.drainRequested {
 		c.changeState(Draining)
 	}
 }
 
-// mustWaitForConnections reports whether this node lacks the cluster's connections, and may
+// mustWaitForConnectionSync reports whether this node lacks the cluster's connections, and may
 // not serve without them.
-func (c *Core) mustWaitForConnections() bool {
-	return !c.join.hasConnections && (!c.join.mayStartCold || c.anyPeerServes())
+func (c *Core) mustWaitForConnectionSync() bool {
+	return !c.join.hasSyncedConnections && (!c.join.mayStartWithoutConnections || c.anyPeerServes())
 }
 
-// fence closes everything and joins again (H7).
+// fence closes all of this node's buckets, and makes it join the cluster again (rule H7).
 func (c *Core) fence(reason string) {
 	c.stats.Fences++
-	if reason == reasonLeaseLapsed && c.isPaused() {
+	if reason == reasonLeaseLapsed && c.hasShortLeaseExpired() {
 		// The answers that never came count as a delay.
 		c.recordDelay(c.now - c.lease.startedAt)
 	}
 	c.extendProbation()
-	c.report.fenceReason, c.report.closeReason = reason, reason
-	c.join.beganAt = c.listeningTime()
-	c.lease.minConfirmable = c.lease.lastSent + 1
-	c.handover.taking, c.handover.lingering = partition.Set{}, partition.Set{}
-	if c.isKnownClosed() {
+	c.reporting.fenceReason, c.reporting.closeReason = reason, reason
+	c.join.listeningBeganAt = c.listeningTime()
+	c.lease.minConfirmableSeq = c.lease.lastSentSeq + 1
+	c.handover.incomingBuckets, c.handover.lingeringBuckets = partition.Set{}, partition.Set{}
+	if c.isFilterKnownClosed() {
 		c.changeState(Joining)
 		return
 	}
 	c.changeState(Fenced)
-	c.kernel.closeAll = true
+	c.kernel.mustCloseAll = true
 }
 
-// finishCloseAll clears closeAll once the kernel's table is known to be closed.
+// finishCloseAll clears mustCloseAll once the kernel's table is known to be closed.
 func (c *Core) finishCloseAll() {
-	if !c.kernel.closeAll || !c.isKnownClosed() || c.operator.leaving {
+	if !c.kernel.mustCloseAll || !c.isFilterKnownClosed() || c.operator.leaveRequested {
 		return
 	}
-	c.kernel.closeAll = false
+	c.kernel.mustCloseAll = false
 	if c.state == Fenced {
 		c.changeState(Joining)
 	}

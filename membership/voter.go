@@ -8,17 +8,18 @@ import (
 
 // A promise reserves a bucket for one holder, until a deadline.
 type promise struct {
-	holder NodeID
-	inc    uint64
-	host   uint64
-	until  time.Duration
+	holder            NodeID
+	holderIncarnation uint64
+	holderHost        uint64
+	expiresAt         time.Duration
 }
 
 // voterState holds this node's promises.
 type voterState struct {
-	// ledger has the promise for each bucket.
-	ledger [MaxBuckets]promise
-	// divisionPromises has at most maxPeers elements.
+	// promiseByBucket has the promise for each bucket.
+	promiseByBucket [MaxBuckets]promise
+	// divisionPromises records which divisions each holder of buckets uses. It has at most
+	// maxPeers elements.
 	divisionPromises []divisionPromise
 }
 
@@ -30,58 +31,58 @@ func (c *Core) promiseLength(lease time.Duration) time.Duration {
 	return LeaseWait(lease)
 }
 
-// ledgerSize is how many buckets may be promised. A witness does not know the share's
+// promisableBucketCount is how many buckets may be promised. A witness does not know the share's
 // number of buckets.
-func (c *Core) ledgerSize() int {
+func (c *Core) promisableBucketCount() int {
 	if c.cfg.Witness {
 		return MaxBuckets
 	}
 	return c.cfg.Buckets
 }
 
-// isFreeFor reports whether b may be promised to the incarnation inc of id.
-func (c *Core) isFreeFor(b int, id NodeID, inc uint64) bool {
-	p := &c.voter.ledger[b]
-	return p.holder == 0 || c.now > p.until || p.holder == id && p.inc == inc
+// mayPromiseBucketTo reports whether b may be promised to the incarnation inc of id.
+func (c *Core) mayPromiseBucketTo(b int, id NodeID, inc uint64) bool {
+	p := &c.voter.promiseByBucket[b]
+	return p.holder == 0 || c.now > p.expiresAt || p.holder == id && p.holderIncarnation == inc
 }
 
-// grantClaims records the claims of one incarnation's newest heartbeat (V1). It frees the
-// buckets that are no longer claimed, and grants the claimed ones that are free. It grants
-// none if the sender has no division in common with some other holder (R5).
+// grantClaims records the claims of one incarnation's newest heartbeat (rule V1). It frees the
+// buckets that are no longer claimed, and grants the claimed ones that are free. It grants none
+// if the sender has no division in common with some other holder (rule R5).
 func (c *Core) grantClaims(hb *Heartbeat, claims partition.Set) (granted partition.Set, answer Consent) {
-	c.freeUnclaimed(hb.From, hb.Inc, hb.Host, claims)
+	c.freeUnclaimedBuckets(hb.From, hb.Inc, hb.Host, claims)
 	fits, answer := c.promiseDivisions(hb, !claims.Empty())
 	if !fits {
 		return granted, answer
 	}
 	until := c.now + c.promiseLength(hb.Lease)
-	if s := c.echoedHeartbeat(hb); s != nil && c.hasBug(bugPromiseFromEcho) {
+	if s := c.echoedHeartbeat(hb); s != nil && c.hasBug(bugPromiseCountsFromEcho) {
 		until = s.sentAt + hb.Lease
 	}
 	for b := range claims.All() {
-		if b < c.ledgerSize() && c.isFreeFor(b, hb.From, hb.Inc) {
-			c.voter.ledger[b] = promise{hb.From, hb.Inc, hb.Host, until}
+		if b < c.promisableBucketCount() && c.mayPromiseBucketTo(b, hb.From, hb.Inc) {
+			c.voter.promiseByBucket[b] = promise{hb.From, hb.Inc, hb.Host, until}
 			granted.Add(b)
 		}
 	}
 	return granted, answer
 }
 
-// freeUnclaimed ends the promises to id that its incarnation inc does not claim. Promises to
-// another run end only if that run had the same host, because the new run has then closed its
-// table.
-func (c *Core) freeUnclaimed(id NodeID, inc, host uint64, claims partition.Set) {
-	for b := range c.ledgerSize() {
-		p := &c.voter.ledger[b]
-		if p.holder == id && (p.inc == inc && !claims.Has(b) || p.inc != inc && p.host == host) {
+// freeUnclaimedBuckets ends the promises to the node id for the buckets that its incarnation
+// inc no longer claims. Promises to another incarnation end only if that one ran on the same
+// host, because the new one has then closed its buckets.
+func (c *Core) freeUnclaimedBuckets(id NodeID, inc, host uint64, claims partition.Set) {
+	for b := range c.promisableBucketCount() {
+		p := &c.voter.promiseByBucket[b]
+		if p.holder == id && (p.holderIncarnation == inc && !claims.Has(b) || p.holderIncarnation != inc && p.holderHost == host) {
 			*p = promise{}
 		}
 	}
 }
 
-// mayOwePromises reports whether this voter may still be bound by promises that it made before
-// its restart. It grants nothing meanwhile (V3).
-func (c *Core) mayOwePromises() bool {
+// mayHavePreRestartPromises reports whether this voter may still be bound by promises that it
+// made before its restart. It grants nothing meanwhile (rule V3).
+func (c *Core) mayHavePreRestartPromises() bool {
 	return c.now-c.startedAt <= c.maxLeaseWait && !c.hasBug(bugVotesAfterRestart)
 }
 
@@ -90,11 +91,11 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 	if c.isDisplacedByClone() {
 		return
 	}
-	c.out.acksSent++
-	ack := &c.out.acks[c.out.acksSent%messageBuffers]
+	c.outbox.acksSent++
+	ack := &c.outbox.ackBuffers[c.outbox.acksSent%messageBuffersPerType]
 	*ack = Ack{Header: c.newHeader(), To: hb.From, ToInc: hb.Inc, N: hb.N, Words: hb.Words}
 	ack.Epoch, ack.Hash = c.currentEpoch()
-	if c.mayOwePromises() {
+	if c.mayHavePreRestartPromises() {
 		_, ack.Consent = c.grantClaims(hb, hb.Open)
 	} else {
 		claims := hb.Claims()
@@ -102,8 +103,8 @@ func (c *Core) answerHeartbeat(hb *Heartbeat) {
 			claims = partition.Set{}
 		}
 		ack.Granted, ack.Consent = c.grantClaims(hb, claims)
-		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostInPause(hb))
-		if c.mayHaveMissedSwitch(hb) {
+		ack.Refused = claims.Minus(ack.Granted).Minus(c.bucketsLostAfterShortLease(hb))
+		if c.mayHaveMissedDivisionSwitch(hb) {
 			ack.Refused = ack.Refused.Minus(hb.Open)
 		}
 		c.stats.Refused += uint64(ack.Refused.Len())
@@ -130,7 +131,7 @@ func (c *Core) countVotersInContact() int {
 	n := 0
 	for _, v := range c.cfg.Voters {
 		p := c.peer(v)
-		if v == c.id || p != nil && p.heard && c.now-p.echoedSentAt <= max(c.cfg.Lease, p.hb.Lease)*5/12 {
+		if v == c.id || p != nil && p.isHeard && c.now-p.echoedHeartbeatSentAt <= max(c.cfg.Lease, p.heartbeat.Lease)*5/12 {
 			n++
 		}
 	}
@@ -140,5 +141,5 @@ func (c *Core) countVotersInContact() int {
 // hasQuorum reports whether this node and a majority of the voters hear each other. It is
 // always true under quorum lan.
 func (c *Core) hasQuorum() bool {
-	return !c.usesMajority() || c.countVotersInContact() >= c.majoritySize()
+	return !c.usesMajorityQuorum() || c.countVotersInContact() >= c.majoritySize()
 }

@@ -59,7 +59,7 @@ func measurePromise(mut mutant) time.Duration {
 
 // A promise outlasts the lease of a holder whose heartbeat was read late: it
 // counts from the reading (V2).
-func TestPromisesCountFromReading(t *testing.T) {
+func TestPromiseRunsFromWhenVoterReadsHeartbeat(t *testing.T) {
 	if d := measurePromise(0); d < LeaseWait(simLease) || d > LeaseWait(simLease)+2*simInterval {
 		t.Errorf("a voter refuses for %v, want %v", d, LeaseWait(simLease))
 	}
@@ -101,8 +101,8 @@ func grantIsConfirmedLate(t *testing.T, seed uint64, mut mutant) *world {
 	w.settle(t, time.Second)
 	taker.assignAllToSelf()
 	sends := func(n *simNode) func() bool {
-		last := n.core.lease.lastSent
-		return func() bool { return n.core.lease.lastSent > last }
+		last := n.core.lease.lastSentSeq
+		return func() bool { return n.core.lease.lastSentSeq > last }
 	}
 	w.runUntil(t, "heard by the holder", sends(voter))
 	w.run(w.now + time.Millisecond)
@@ -115,9 +115,9 @@ func grantIsConfirmedLate(t *testing.T, seed uint64, mut mutant) *world {
 	// The ack arrives, and waits in the holder's socket.
 	w.run(w.now + 3*time.Millisecond)
 	w.setCut(holder, voter, true)
-	confirmed := holder.core.lease.lastConfirmed
+	confirmed := holder.core.lease.lastConfirmedSeq
 	// With some clock rates the heartbeat is never confirmed.
-	for end := w.now + simArm; holder.core.lease.lastConfirmed == confirmed && w.now < end; {
+	for end := w.now + simArm; holder.core.lease.lastConfirmedSeq == confirmed && w.now < end; {
 		w.run(w.now + time.Millisecond)
 	}
 	// The stall keeps the holder from closing its buckets itself.

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	// wireVersion is the version that this node sends, and the first released one. Layouts
-	// only grow at their end, so the next version is understood too. Any other change of a
-	// layout needs a new version, and version 3 must stay readable.
-	wireVersion   = 3
-	newestVersion = wireVersion + 1
-	headerSize    = 24
+	// wireVersion is the protocol version that this node sends. It is also the oldest that was
+	// released. Layouts only grow at their end, so the next version is understood too. Any
+	// other change of a layout needs a new version, and version 3 must stay readable.
+	wireVersion           = 3
+	newestReadableVersion = wireVersion + 1
+	headerSize            = 24
 	// heartbeatFixedSize is the size of a heartbeat's fields between header and sets.
 	heartbeatFixedSize = 73
 	pinSize            = 12
-	changeSize         = 17
+	divisionChangeSize = 17
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
-	// bucketsPerPart is how many buckets one part of an assignment has.
-	bucketsPerPart = 1024
+	// bucketsPerAssignmentPart is how many buckets one part of an assignment has.
+	bucketsPerAssignmentPart = 1024
 
 	// MaxMessage bounds an encoded message, in bytes. A sealed message then fits into one
 	// frame on any Ethernet.
@@ -183,7 +183,8 @@ const (
 	FlagChange
 )
 
-// An Echo names the newest heartbeat heard from a peer.
+// An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has
+// received from one peer, which shows that peer that it is heard.
 type Echo struct {
 	Node NodeID
 	Inc  uint64
@@ -199,7 +200,8 @@ type Heartbeat struct {
 	Lease time.Duration
 	// Shape is the sender's Config.Shape. It is 0 for a witness, which knows none.
 	Shape uint64
-	// Host distinguishes two machines with one name.
+	// Host is the sender's Config.Host. It distinguishes a restart from a second machine with
+	// the same name.
 	Host uint64
 	// Epoch and Hash identify the assignment that the sender follows.
 	Epoch Epoch
@@ -224,7 +226,8 @@ type Heartbeat struct {
 	Words int
 	Open  partition.Set
 	Want  partition.Set
-	// Rest are the buckets of the established set for which the sender has all connections.
+	// Rest are the buckets whose established flows the sender admits, and for which it has all
+	// connections.
 	Rest partition.Set
 	Name string
 	// Voters is in ascending order. It is empty under quorum lan.
@@ -261,7 +264,7 @@ type Fetch struct {
 	Epoch Epoch
 }
 
-// A Seat is one member of an assignment.
+// A Seat is one director's entry in an assignment: its identity, seniority and weight.
 type Seat struct {
 	Node NodeID
 	Inc  uint64
@@ -271,7 +274,8 @@ type Seat struct {
 	Weight uint16
 }
 
-// A LostSeat names a director that has lost its seat, and the cause.
+// A LostSeat names a director that was in the previous assignment but is not in this one, and
+// the cause.
 type LostSeat struct {
 	Node NodeID
 	Why  Cause
@@ -296,8 +300,8 @@ type Assignment struct {
 	Owner []uint8
 }
 
-// isWhole reports whether a has the owners of all buckets.
-func (a *Assignment) isWhole() bool { return len(a.Owner) == a.Buckets }
+// hasAllOwners reports whether a has the owners of all buckets.
+func (a *Assignment) hasAllOwners() bool { return len(a.Owner) == a.Buckets }
 
 // A Challenge asks the node To for a Proof. The layouts of both are the same in all versions.
 type Challenge struct {
@@ -346,9 +350,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 	b = append(b, h.Reach, h.Longer)
 	b = binary.BigEndian.AppendUint32(b, h.Freeze)
 	b = append(b, byte(h.Words))
-	b = appendSet(b, &h.Open, h.Words, 0)
-	b = appendSet(b, &h.Want, h.Words, 0)
-	b = h.appendRest(b)
+	b = appendBucketSet(b, &h.Open, h.Words, 0)
+	b = appendBucketSet(b, &h.Want, h.Words, 0)
+	b = h.appendEstablishedSet(b)
 	b = append(b, byte(len(h.Name)))
 	b = append(b, h.Name...)
 	b = append(b, byte(len(h.Voters)))
@@ -373,20 +377,20 @@ func (h *Heartbeat) Append(b []byte) []byte {
 	return b
 }
 
-// appendRest appends the established set. It usually differs little from the open set, so the
+// appendEstablishedSet appends h.Rest. That set usually differs little from h.Open, so the
 // difference is sent if that is shorter.
-func (h *Heartbeat) appendRest(b []byte) []byte {
+func (h *Heartbeat) appendEstablishedSet(b []byte) []byte {
 	diff := h.Rest.Minus(h.Open).Union(h.Open.Minus(h.Rest))
-	if setSize(&diff, h.Words) < setSize(&h.Rest, h.Words) {
-		return appendSet(b, &diff, h.Words, encodingRelative)
+	if encodedSetSize(&diff, h.Words) < encodedSetSize(&h.Rest, h.Words) {
+		return appendBucketSet(b, &diff, h.Words, encodingRelative)
 	}
-	return appendSet(b, &h.Rest, h.Words, 0)
+	return appendBucketSet(b, &h.Rest, h.Words, 0)
 }
 
 // size returns how many bytes Append appends.
 func (h *Heartbeat) size() int {
 	diff := h.Rest.Minus(h.Open).Union(h.Open.Minus(h.Rest))
-	return h.sizeWithoutSets() + setSize(&h.Open, h.Words) + setSize(&h.Want, h.Words) + min(setSize(&diff, h.Words), setSize(&h.Rest, h.Words))
+	return h.sizeWithoutSets() + encodedSetSize(&h.Open, h.Words) + encodedSetSize(&h.Want, h.Words) + min(encodedSetSize(&diff, h.Words), encodedSetSize(&h.Rest, h.Words))
 }
 
 // sizeWithoutSets returns the heartbeat's size without the sets.
@@ -396,7 +400,7 @@ func (h *Heartbeat) sizeWithoutSets() int {
 		size += pinSize
 	}
 	if h.Flags&FlagChange != 0 {
-		size += changeSize
+		size += divisionChangeSize
 	}
 	return size
 }
@@ -429,8 +433,8 @@ func (a *Ack) Append(b []byte) []byte {
 	b = appendEpoch(b, a.Epoch)
 	b = binary.BigEndian.AppendUint64(b, a.Hash)
 	b = append(b, byte(a.Words))
-	b = appendSet(b, &a.Granted, a.Words, 0)
-	b = appendSet(b, &a.Refused, a.Words, 0)
+	b = appendBucketSet(b, &a.Granted, a.Words, 0)
+	b = appendBucketSet(b, &a.Refused, a.Words, 0)
 	if a.Consent != NoAnswer {
 		b = append(b, byte(a.Consent))
 	}

@@ -98,13 +98,13 @@ func TestOnlyOwnAndNextVersionDecode(t *testing.T) {
 }
 
 // A message of an unknown version shows only that its sender exists, and may serve.
-func TestUnknownVersionIsForeign(t *testing.T) {
+func TestPeerWithUnknownWireVersionIsMarkedForeign(t *testing.T) {
 	c := New(Config{Node: "d2", Incarnation: 6, Cluster: "web", Share: 1, Shape: 7, Buckets: 64, Lease: simLease, Interval: simInterval, Arm: simArm}, 0)
 	c.SetGate(0, true, true)
 	var now time.Duration
 	for range 100 {
 		now += simInterval
-		for _, version := range []byte{wireVersion - 1, newestVersion + 1} {
+		for _, version := range []byte{wireVersion - 1, newestReadableVersion + 1} {
 			h := Header{Share: 1, Cluster: ClusterID("web"), From: ID("d1"), Inc: 0x1122334455667788}
 			b := append(h.append(nil, TypeHeartbeat), "another layout"...)
 			b[1] = version
@@ -133,7 +133,7 @@ func randomBuckets(r *rand.Rand, n, buckets int) (s partition.Set) {
 
 // A Core's largest messages must fit one frame, with any sets. Open is always
 // complete. The other sets are cut only in the worst cases.
-func TestLargestMessagesFit(t *testing.T) {
+func TestLargestMessagesFitOneFrame(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	heartbeat := func(nodes int, open, want, rest partition.Set) *Heartbeat {
 		return &Heartbeat{
@@ -175,7 +175,7 @@ func TestLargestMessagesFit(t *testing.T) {
 	}
 	ack := &Ack{Words: MaxBuckets / 64, Granted: randomBuckets(r, 2048, MaxBuckets)}
 	ack.Refused = partition.FullSet(MaxBuckets).Minus(ack.Granted)
-	as := &Assignment{Buckets: MaxBuckets, Seats: make([]Seat, MaxNodes), Gone: make([]LostSeat, MaxNodes), Owner: make([]uint8, bucketsPerPart)}
+	as := &Assignment{Buckets: MaxBuckets, Seats: make([]Seat, MaxNodes), Gone: make([]LostSeat, MaxNodes), Owner: make([]uint8, bucketsPerAssignmentPart)}
 	for _, m := range []Message{ack, as} {
 		if n := len(m.Append(nil)); n > MaxMessage {
 			t.Errorf("%T is %d bytes, more than %d", m, n, MaxMessage)
@@ -191,23 +191,23 @@ func TestBucketSetsSurviveEncoding(t *testing.T) {
 			return randomBuckets(r, rapid.IntRange(0, words*64).Draw(t, what), words*64)
 		}
 		first, s := draw("first"), draw("set")
-		b := appendSet(nil, &s, words, 0)
-		if len(b) != setSize(&s, words) || len(b) > 1+words*8 {
-			t.Fatalf("%d buckets take %d bytes, of %d at most, and setSize says %d", s.Len(), len(b), 1+words*8, setSize(&s, words))
+		b := appendBucketSet(nil, &s, words, 0)
+		if len(b) != encodedSetSize(&s, words) || len(b) > 1+words*8 {
+			t.Fatalf("%d buckets take %d bytes, of %d at most, and setSize says %d", s.Len(), len(b), 1+words*8, encodedSetSize(&s, words))
 		}
-		rd := reader{Reader: bytereader.New(append(b, "more"...))}
-		if back := rd.set(words, &first); back != s || rd.Failed() || rd.malformed || string(rd.Rest()) != "more" {
+		rd := messageReader{Reader: bytereader.New(append(b, "more"...))}
+		if back := rd.readBucketSet(words, &first); back != s || rd.Failed() || rd.malformed || string(rd.Rest()) != "more" {
 			t.Fatalf("%v came back as %v (%v %v), leaving %q", s, back, rd.Failed(), rd.malformed, rd.Rest())
 		}
-		rd = reader{Reader: bytereader.New(appendSet(nil, &s, words, encodingRelative))}
-		if back := rd.set(words, &first); back != s.Minus(first).Union(first.Minus(s)) {
+		rd = messageReader{Reader: bytereader.New(appendBucketSet(nil, &s, words, encodingRelative))}
+		if back := rd.readBucketSet(words, &first); back != s.Minus(first).Union(first.Minus(s)) {
 			t.Fatalf("relative to %v, %v came back as %v", first, s, back)
 		}
 	})
 }
 
 // A share scattered over many buckets takes little more than its entropy.
-func TestScatteredSetsAreShort(t *testing.T) {
+func TestScatteredBucketSetsEncodeCompactly(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{1, 16, 64, 256, 512, 1024, 2048, 4096} {
 		s := randomBuckets(r, n, MaxBuckets)
@@ -216,7 +216,7 @@ func TestScatteredSetsAreShort(t *testing.T) {
 		if p < 1 {
 			entropy = -MaxBuckets * (p*math.Log2(p) + (1-p)*math.Log2(1-p)) / 8
 		}
-		if got := setSize(&s, MaxBuckets/64); float64(got) > entropy*1.1+8 && got > 1+MaxBuckets/8 {
+		if got := encodedSetSize(&s, MaxBuckets/64); float64(got) > entropy*1.1+8 && got > 1+MaxBuckets/8 {
 			t.Errorf("%d of %d buckets take %d bytes, their entropy is %.0f", n, MaxBuckets, got, entropy)
 		}
 	}
