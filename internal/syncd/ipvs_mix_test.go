@@ -379,7 +379,8 @@ func (l *mixLAN) procRows(i int) (map[string]tableRow, time.Time) {
 func (l *mixLAN) ipvsadmRows(i int) map[string]tableRow {
 	l.t.Helper()
 	out := map[string]tableRow{}
-	for line := range strings.Lines(l.run(i, "ipvsadm", "-Lnc")) {
+	// Only --persistent-conn shows the call ids, in which a client's SIP templates differ.
+	for line := range strings.Lines(l.run(i, "ipvsadm", "-Lnc", "--persistent-conn")) {
 		f := strings.Fields(line)
 		if len(f) < 6 || f[0] == "pro" || strings.HasPrefix(f[3], "127.81.") {
 			// Skip the header and the tap's heartbeat.

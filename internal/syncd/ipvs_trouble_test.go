@@ -54,6 +54,8 @@ func TestMirroringSurvivesWallClockJumps(t *testing.T) {
 	known("before", many)
 	for i, d := range []time.Duration{time.Hour, -3 * time.Hour, 2 * time.Hour} {
 		shiftWallClock(t, d)
+		// The rest takes milliseconds. Heartbeats and timers must meet the new time too.
+		time.Sleep(2 * time.Second)
 		left := many - 1 - i
 		conns := l.dialMany(many, "after a jump")
 		old[i].Close()
