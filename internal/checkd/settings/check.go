@@ -29,16 +29,6 @@ var standardPortByCheckKind = map[string]uint16{
 // StandardPort returns the usual port of a kind of check, or 0.
 func StandardPort(kind string) uint16 { return standardPortByCheckKind[kind] }
 
-// CheckKindForPort returns the usual kind of check for a port, or "".
-func CheckKindForPort(port uint16) string {
-	for kind, p := range standardPortByCheckKind {
-		if p == port {
-			return kind
-		}
-	}
-	return ""
-}
-
 // protocols returns the keys of the protocols that are set, and the last one's value.
 func (c *Check) protocols() (kinds []string, last health.Protocol) {
 	for field, value := range reflect.ValueOf(c).Elem().Fields() {

@@ -15,6 +15,17 @@ import (
 var serviceNames = strings.Fields(`dns ftp http https http_proxy imap imaps ldap ldaps mysql nntp none oracle
 	pgsql pop pops radius simpletcp sip smtp submission`)
 
+// defaultService returns the service that ldirectord assumes for a port. Kinds of checks that
+// only checkd has do not count: with them an old file would change its meaning.
+func defaultService(port uint16) string {
+	for _, name := range serviceNames {
+		if port != 0 && settings.StandardPort(name) == port {
+			return name
+		}
+	}
+	return "none"
+}
+
 // A requestReceive holds the directives request and receive, of a virtual service or of one
 // real server: what a check sends, and what it expects.
 type requestReceive struct{ request, receive string }
@@ -39,7 +50,7 @@ type checkBuilder struct {
 func (r *reader) newCheckBuilder(v *virtualSection, port uint16, transport string) *checkBuilder {
 	c := &checkBuilder{
 		reader: r, virtualSection: v, transport: transport, checkNamesByVariant: map[checkVariant][]string{},
-		service: cmp.Or(r.readChoice(v.directives["service"], serviceNames...), settings.CheckKindForPort(port), "none"),
+		service: cmp.Or(r.readChoice(v.directives["service"], serviceNames...), defaultService(port)),
 		port:    uint16(r.readNumber(v.directives["checkport"], 1, math.MaxUint16)),
 	}
 	d := v.directives["checktype"]
