@@ -58,10 +58,11 @@
 //
 // A check type needs three places:
 //
-//	its parameters and Validate  a struct in health/protocols.go
+//	its parameters and Validate  a struct in health/protocols.go, or health.Plain for none
 //	its key in [check.NAME]      a field of Check in settings/file.go
 //	its dialogue                 a method of session in a file of health/checker, and a
-//	                             case in compiledCheck.prepare there
+//	                             case in compiledCheck.prepare there; stream.go has the
+//	                             helpers for protocols of text lines
 //
 // Four more places switch on the type. Their defaults suit a dialogue over TCP without
 // secret files:
@@ -73,7 +74,7 @@
 //
 // If the client sends first, a case in clientSpeaksFirst in health/checker/compile.go saves a
 // packet. Describe keys in docs/checks.md, and check types in docs/checks-protocols.md.
-// A test requires each key of a check type there and in packaging/checkd.toml.
+// A test requires each check type there, and each of its keys also in packaging/checkd.toml.
 //
 // # What must hold
 //

@@ -1,6 +1,7 @@
 package loader
 
 import (
+	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -127,6 +128,12 @@ func TestEveryKeyOfAProtocolIsDocumented(t *testing.T) {
 			if !strings.Contains(page, "`"+name+"`") || !regexp.MustCompile(`\b`+name+`\b`).MatchString(example) {
 				t.Errorf("docs/checks-protocols.md or packaging/checkd.toml lacks %s", key)
 			}
+		}
+	}
+	for field := range reflect.TypeFor[settings.Check]().Fields() {
+		kind, _, _ := strings.Cut(field.Tag.Get("toml"), ",")
+		if field.Type.Implements(reflect.TypeFor[health.Protocol]()) && !strings.Contains(page, "`"+kind+"`") {
+			t.Errorf("docs/checks-protocols.md lacks the check type %s", kind)
 		}
 	}
 }
