@@ -61,7 +61,7 @@ type grayNode struct {
 	fault grayFault
 	// faultyAt is when the director last had a fault.
 	faultyAt time.Duration
-	watcher  *probe.Watcher
+	watcher  *probe.Scheduler
 	standing probe.CircuitBreaker
 	// openBuckets is the number of buckets that the director's kernel admits.
 	openBuckets int
@@ -77,7 +77,7 @@ type grayNode struct {
 func (w *world) startGrayFailures() {
 	g := &grayWorld{world: w, reports: map[string]probe.Report{}}
 	for _, n := range w.nodes {
-		g.directors = append(g.directors, &grayNode{simNode: n, watcher: probe.NewWatcher(n.name, 1)})
+		g.directors = append(g.directors, &grayNode{simNode: n, watcher: probe.NewScheduler(n.name, 1)})
 	}
 	w.after(4*time.Second, g.probeRound)
 	w.after(graySettleTime+5*time.Second, func() {
@@ -115,11 +115,11 @@ func (g *grayWorld) failSome() {
 }
 
 func (g *grayWorld) probeRound() {
-	field := probe.Cluster{Services: 2, ExpectsAccept: true}
+	field := probe.Cluster{ServiceCount: 2, ExpectsSYNACK: true}
 	for _, n := range g.directors {
 		g.checkShare(n)
 		held := g.now - n.emptyAt
-		field.Directors = append(field.Directors, probe.Director{Name: n.name, SendsReports: true, HasBuckets: held > time.Second, ResetsUnknown: held > graySettleTime})
+		field.Directors = append(field.Directors, probe.Director{Name: n.name, SendsReports: true, HasBuckets: held > time.Second, ResetsUnknownConns: held > graySettleTime})
 	}
 	for _, n := range g.directors {
 		for _, a := range n.watcher.DueProbes(g.now, field) {
@@ -132,20 +132,20 @@ func (g *grayWorld) probeRound() {
 
 // sendProbe takes a probe through another director.
 func (g *grayWorld) sendProbe(from *grayNode, a probe.Attempt) {
-	to := g.directors[slices.IndexFunc(g.directors, func(n *grayNode) bool { return n.name == a.To })]
-	outcome, takes := probe.Accepted, time.Millisecond
+	to := g.directors[slices.IndexFunc(g.directors, func(n *grayNode) bool { return n.name == a.ToDirector })]
+	outcome, takes := probe.OutcomeAccepted, time.Millisecond
 	switch {
 	case g.probesLost[from.index][to.index], from.fault == offClientLAN, to.fault == offClientLAN, to.fault == dropsClients,
-		to.fault == noRealServers && a.Kind == probe.SYN:
-		outcome, takes = probe.NoReply, probe.MinReplyTimeout
-	case to.fault == noServices, a.Kind == probe.ACK:
+		to.fault == noRealServers && a.Kind == probe.SYNProbe:
+		outcome, takes = probe.OutcomeNoReply, probe.MinReplyTimeout
+	case to.fault == noServices, a.Kind == probe.ACKProbe:
 		outcome = probe.ResetByDirector
 	}
 	g.after(takes, func() {
 		if to.openBuckets == 0 {
-			outcome = probe.Inconclusive
+			outcome = probe.OutcomeInconclusive
 		}
-		from.watcher.Record(g.now, a, outcome)
+		from.watcher.RecordOutcome(g.now, a, outcome)
 	})
 }
 
@@ -154,8 +154,8 @@ func (g *grayWorld) actOnReports(n *grayNode) {
 	was := n.standing.Allowance()
 	part := n.standing.Update(g.now, probe.Assess(n.name, g.reports))
 	r := n.watcher.Report(g.now)
-	if r.Reach, r.ShareReduced = probe.HearsOthers, part != probe.FullShare; n.fault == offClientLAN {
-		r.Reach = probe.HearsNobody
+	if r.LANReach, r.HasReducedShare = probe.HearsLANHosts, part != probe.FullShare; n.fault == offClientLAN {
+		r.LANReach = probe.HearsNoLANHost
 	}
 	g.after(g.randomDuration(2*grayInterval, 3*grayInterval), func() { g.reports[n.name] = r })
 	if part == was {

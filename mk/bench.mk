@@ -76,9 +76,9 @@ bench-idle: deps build ## processor time of an idle director of three, with a fi
 
 .PHONY: bench-gray
 bench-gray: deps build ## seconds until a director at fault has no share, and until it is back; with IPVS in a guest (KERNEL=6.1|7)
-	$(GO) test -count=1 -v -run '^TestGrayFailures$$' ./cmd/saru
+	$(GO) test -count=1 -v -run '^TestProbesDetectGrayFailures$$' ./cmd/saru
 	bin/lab fetch --kernel $(KERNEL)
-	$(MEASURE) --env SARU_MEASURE=1 --' -run '^TestGrayFailuresOfIPVS$$' ./cmd/saru
+	$(MEASURE) --env SARU_MEASURE=1 --' -run '^TestProbesDetectGrayFailuresOfIPVS$$' ./cmd/saru
 
 .PHONY: bench-peers
 bench-peers: deps ## syncd beside conntrackd, 20,000 flows a second and as many as there can be, as root

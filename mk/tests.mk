@@ -71,7 +71,7 @@ test-console: deps build fetch-$(KERNEL) ## 'saru web' in Chromium, alert rules 
 	SARU_LAB_ACCEL=icount $(GO) test -count=1 -run '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console \
 		-exec '$(CURDIR)/bin/lab run --smp 1 --kernel $(KERNEL) --out $(abspath $(OUT))/console --env SARU_CONSOLE_OUT=/lab/out --'
 	SARU_CONSOLE_OUT=$(abspath $(OUT))/console $(GO) test -count=1 -skip '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console
-	$(GO) test -count=1 -run '^TestRequestsBesideAReleasedDirector$$' ./cmd/saru
+	$(GO) test -count=1 -run '^TestRemoteRequestsInClusterWithOlderRelease$$' ./cmd/saru
 
 .PHONY: test-without-btf
 test-without-btf: deps ## what saru and syncd say of BPF on a kernel without BTF, in User-Mode Linux

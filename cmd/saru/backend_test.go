@@ -79,7 +79,7 @@ func TestBPFAndNftablesDirectorsServeTogether(t *testing.T) {
 	serves := func(n *node, backend string) {
 		l.eventually(n.name+" serves by "+backend, func() string {
 			st, err := n.status()
-			if f := st.Filter; err != nil || f.Backend != backend || f.XDP != (n == xdp) || f.Accepted == 0 || f.Dropped == 0 || !f.Intact {
+			if f := st.Filter; err != nil || f.Backend != backend || f.XDP != (n == xdp) || f.AcceptedPackets == 0 || f.DroppedPackets == 0 || !f.IsIntact {
 				return fmt.Sprintf("%+v, %v", f, err)
 			}
 			return ""
@@ -145,7 +145,7 @@ func TestRemovedBPFProgramIsRestored(t *testing.T) {
 
 // Another tool's program takes the first place, and its verdict skips saru's. The other
 // director serves all clients meanwhile, and status names the cause.
-func TestPreemptedBPFProgramMovesShare(t *testing.T) {
+func TestShareMovesWhenForeignTCProgramBypassesFilter(t *testing.T) {
 	need.BPF(t)
 	if testing.Short() {
 		t.Skip("not in short runs")
@@ -197,7 +197,7 @@ func detachProgram() error {
 
 // Directors with backend nfqueue share like any others. No datagram is accepted twice, a
 // stopped director accepts none, and a killed director's share is taken over.
-func TestNfqueueBackendServesThroughFailures(t *testing.T) {
+func TestNfqueueBackendKeepsServingDuringFailures(t *testing.T) {
 	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
 		t.Skip(err)
 	}
@@ -217,7 +217,7 @@ func TestNfqueueBackendServesThroughFailures(t *testing.T) {
 	l.checkFailover("SIGSTOP", func() { d3.signal(syscall.SIGSTOP) }, "SIGCONT", func() { d3.signal(syscall.SIGCONT) })
 	l.checkFailover("SIGKILL", d2.kill, "restart", d2.start)
 	st, err := d1.status()
-	if f := st.Filter; err != nil || f.Backend != "nfqueue" || f.Accepted == 0 || f.Dropped == 0 || !f.Intact {
+	if f := st.Filter; err != nil || f.Backend != "nfqueue" || f.AcceptedPackets == 0 || f.DroppedPackets == 0 || !f.IsIntact {
 		t.Errorf("status: %+v, %v", f, err)
 	}
 	l.checkPlannedMove("SIGTERM of the master", func() { l.stopCleanly(d1) }, "start", d1.start)

@@ -17,16 +17,16 @@ import (
 
 func drainCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain [DIRECTOR]", Short: "Move a director's share to the others, and wait until it has moved", Args: atMostOneDirector,
+		Use: "drain [DIRECTOR]", Short: "Move a director's share to the others, and wait until it has moved", Args: acceptAtMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t, err := resolveTarget(cmd.Context(), f, args)
+			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), engine.DrainTimeout+cli.RequestTimeout)
 			defer cancel()
-			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), t.drainProgress)
-			err = t.Command(ctx, t.name, "drain", struct{}{})
+			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), t.describeDrainProgress)
+			err = t.SendCommand(ctx, t.name, "drain", struct{}{})
 			done()
 			undo := "saru undrain"
 			if t.name != "" {
@@ -42,7 +42,7 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 	}
 }
 
-func (t target) drainProgress(ctx context.Context) string {
+func (t targetDirector) describeDrainProgress(ctx context.Context) string {
 	st, err := t.Status(ctx, t.name)
 	if err != nil {
 		return "waiting for an answer"
@@ -52,13 +52,13 @@ func (t target) drainProgress(ctx context.Context) string {
 
 func undrainCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "undrain [DIRECTOR]", Short: "End a drain and take a share again", Args: atMostOneDirector,
+		Use: "undrain [DIRECTOR]", Short: "End a drain and take a share again", Args: acceptAtMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t, err := postCommand(cmd, f, args, struct{}{})
+			t, err := sendCommandToDirector(cmd, f, args, struct{}{})
 			if err != nil {
 				return err
 			}
-			return printResult(cmd, fmt.Sprintf("%v may take a share again%s", t, t.freezeRemark(cmd.Context())))
+			return printResult(cmd, fmt.Sprintf("%v may take a share again%s", t, t.remarkIfFrozen(cmd.Context())))
 		},
 	}
 }
@@ -68,7 +68,7 @@ func freezeCommand(f *cli.Flags, use, short, result string) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := postCommand(cmd, f, nil, struct{}{}); err != nil {
+			if _, err := sendCommandToDirector(cmd, f, nil, struct{}{}); err != nil {
 				return err
 			}
 			return printResult(cmd, result)
@@ -91,29 +91,29 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 			if err != nil || n < 1 || n > partition.MaxWeight {
 				return config.Invalidf("weight %q: use 1 to %d as the last argument; 'saru drain' gives the share away", args[last], partition.MaxWeight)
 			}
-			t, err := postCommand(cmd, f, args[:last], api.Weight{Weight: n})
+			t, err := sendCommandToDirector(cmd, f, args[:last], api.SetWeightRequest{Weight: n})
 			if err != nil {
 				return err
 			}
-			return printResult(cmd, fmt.Sprintf("%v has weight %d%s", t, n, t.freezeRemark(cmd.Context())))
+			return printResult(cmd, fmt.Sprintf("%v has weight %d%s", t, n, t.remarkIfFrozen(cmd.Context())))
 		},
 	}
 }
 
-// postCommand sends the command with cmd's name to the director that args name, or to the local one.
-func postCommand(cmd *cobra.Command, f *cli.Flags, args []string, body any) (target, error) {
+// sendCommandToDirector sends the command with cmd's name to the director that args name, or to the local one.
+func sendCommandToDirector(cmd *cobra.Command, f *cli.Flags, args []string, body any) (targetDirector, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 	defer cancel()
-	t, err := resolveTarget(ctx, f, args)
+	t, err := resolveTargetDirector(ctx, f, args)
 	if err != nil {
 		return t, err
 	}
-	return t, t.Command(ctx, t.name, cmd.Name(), body)
+	return t, t.SendCommand(ctx, t.name, cmd.Name(), body)
 }
 
-// freezeRemark returns a remark for a change that a freeze delays, or "".
-func (t target) freezeRemark(ctx context.Context) string {
-	if st, err := t.Status(ctx, ""); err == nil && st.Frozen {
+// remarkIfFrozen returns a remark for a change that a freeze delays, or "".
+func (t targetDirector) remarkIfFrozen(ctx context.Context) string {
+	if st, err := t.Status(ctx, ""); err == nil && st.PlannedMovesFrozen {
 		return "; no bucket moves until 'saru unfreeze'"
 	}
 	return ""

@@ -11,7 +11,7 @@ import (
 )
 
 // clientsOf returns n's view of whether clients are answered through the named director.
-func (n *node) clientsOf(name string) (c api.ClientsStatus) {
+func (n *node) clientsOf(name string) (c api.ProbeStatus) {
 	st, err := n.status()
 	if err != nil {
 		return c
@@ -20,22 +20,22 @@ func (n *node) clientsOf(name string) (c api.ClientsStatus) {
 	if i < 0 {
 		return c
 	}
-	return st.Members[i].Clients
+	return st.Members[i].ProbeStatus
 }
 
 // awaitClientsStatus waits until every director's view of the named director satisfies a
 // condition.
-func (l *lab) awaitClientsStatus(what, name string, is func(c api.ClientsStatus) bool) {
+func (l *lab) awaitClientsStatus(what, name string, is func(c api.ProbeStatus) bool) {
 	l.Helper()
 	l.awaitBuckets(what, func(map[string]int) bool {
 		return !slices.ContainsFunc(l.nodes, func(n *node) bool { return !is(n.clientsOf(name)) })
 	})
 }
 
-func isAnswered(c api.ClientsStatus) bool {
-	return (c.View == "answered" || c.View == "reached") && !c.Fails
+func isAnswered(c api.ProbeStatus) bool {
+	return (c.Result == "answered" || c.Result == "reached") && !c.IsAtFault
 }
-func isFailing(c api.ClientsStatus) bool { return c.View == "not answered" && c.Fails }
+func isFailing(c api.ProbeStatus) bool { return c.Result == "not answered" && c.IsAtFault }
 
 // awaitProbing waits until all directors probe each other, with every kind of probe.
 func (l *lab) awaitProbing() {
@@ -44,7 +44,7 @@ func (l *lab) awaitProbing() {
 		l.awaitClientsStatus("clients are answered through "+n.name, n.name, isAnswered)
 	}
 	l.awaitBuckets("directors reset what belongs to no connection", func(map[string]int) bool {
-		return !slices.ContainsFunc(l.nodes, func(n *node) bool { st, err := n.status(); return err != nil || st.Probes["reset"] == 0 })
+		return !slices.ContainsFunc(l.nodes, func(n *node) bool { st, err := n.status(); return err != nil || st.ProbeCountByOutcome["reset"] == 0 })
 	})
 }
 
@@ -67,7 +67,7 @@ func (n *node) unblockVIP() {
 
 // A director keeps its share while its clients get no answer. All directors report that fault,
 // and later its end. Clients are answered through the others all the time.
-func TestDirectorThatFailsClientsIsReported(t *testing.T) {
+func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 	for _, mode := range []string{"flood", "forward"} {
 		t.Run(mode, func(t *testing.T) {
 			if testing.Short() && mode == "forward" {
@@ -104,7 +104,7 @@ func TestDirectorThatFailsClientsIsReported(t *testing.T) {
 			}
 			for _, n := range l.nodes {
 				if st, err := n.status(); err == nil {
-					t.Logf("%s: probes %v", n.name, st.Probes)
+					t.Logf("%s: probes %v", n.name, st.ProbeCountByOutcome)
 				}
 			}
 		})

@@ -131,7 +131,7 @@ func longestStallAt(all []stall, t time.Time) (d time.Duration) {
 
 // A stall is added to the bound only for packets that come during it. A stall of processors
 // counts only if all of them stalled.
-func TestClockStallCountsOnlyWhileItLasts(t *testing.T) {
+func TestCPUStallExtendsTimeBoundOnlyForPacketsDuringIt(t *testing.T) {
 	need.Target(t, "bound", need.Plain)
 	at := func(ms int) time.Time { return time.Unix(1000, int64(ms)*1e6) }
 	s := &clockStalls{byCPU: make([][]stall, 2)}

@@ -15,12 +15,12 @@ import (
 )
 
 func TestManualPageMatchesCommands(t *testing.T) {
-	clitest.CheckManual(t, "../../packaging/man/saru.8", command())
+	clitest.CheckManual(t, "../../packaging/man/saru.8", rootCommand())
 }
 
 // An operator who has just broken the configuration can still inspect the cluster and drain.
 func TestCommandsFindSocketInBrokenConfiguration(t *testing.T) {
-	clitest.CheckBrokenConfig(t, command,
+	clitest.CheckBrokenConfig(t, rootCommand,
 		[]string{"status"}, []string{"events"}, []string{"buckets"}, []string{"explain", "icmp", "198.51.100.7", "10.9.0.100"},
 		[]string{"weight", "50"}, []string{"drain"}, []string{"undrain"}, []string{"freeze"}, []string{"unfreeze"})
 }
@@ -86,7 +86,7 @@ func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 	status = 1
 	refused("a second saru with another socket", "free it or choose another port")
 	write("", "")
-	if st, err := d.status(); err != nil || st.Share.Buckets != 256 {
+	if st, err := d.status(); err != nil || st.Share.OpenBuckets != 256 {
 		t.Errorf("the first saru after a second was refused: %+v, %v", st, err)
 	}
 	if out, err := d.saru("check"); err != nil || !strings.Contains(out, "nftables       yes") {

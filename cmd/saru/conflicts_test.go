@@ -54,8 +54,8 @@ func testAddressConflict(t *testing.T, mode string) {
 	l.awaitBuckets("it is named", func(open map[string]int) bool {
 		annoy()
 		st, err := d1.status()
-		return err == nil && len(st.Strangers) == 1 && st.Strangers[0].MAC == mac.String() && st.Strangers[0].Addr == "10.9.0.100" &&
-			st.StrangerClaims >= 5 && open["d1"] == 256
+		return err == nil && len(st.AddressConflicts) == 1 && st.AddressConflicts[0].MAC == mac.String() && st.AddressConflicts[0].Addr == "10.9.0.100" &&
+			st.AddressConflictCount >= 5 && open["d1"] == 256
 	})
 	out, err := d1.saru("events")
 	l.must(err)
@@ -65,7 +65,7 @@ func testAddressConflict(t *testing.T, mode string) {
 	l.awaitBuckets("the newcomer stays out", func(open map[string]int) bool {
 		annoy()
 		st, err := d2.status()
-		return err == nil && st.State == "joining" && strings.Contains(st.Why, "sends no heartbeats")
+		return err == nil && st.State == "joining" && strings.Contains(st.StateReason, "sends no heartbeats")
 	})
 	l.awaitBuckets("two share when it has stopped", l.sharedBy(2))
 	// Directors are not reported as conflicts, although in mode forward each has its own MAC.
@@ -73,11 +73,11 @@ func testAddressConflict(t *testing.T, mode string) {
 	l.awaitBuckets("the other is the master", l.sharedBy(1))
 	d1.start()
 	l.awaitBuckets("two share again", l.sharedBy(2))
-	if st, err := d1.status(); err != nil || len(st.Strangers) > 0 {
-		t.Errorf("after a new start: conflicts %v, %v", st.Strangers, err)
+	if st, err := d1.status(); err != nil || len(st.AddressConflicts) > 0 {
+		t.Errorf("after a new start: conflicts %v, %v", st.AddressConflicts, err)
 	}
-	if st, err := d2.status(); err != nil || len(st.Strangers) != 1 {
-		t.Errorf("on the master: conflicts %v, %v", st.Strangers, err)
+	if st, err := d2.status(); err != nil || len(st.AddressConflicts) != 1 {
+		t.Errorf("on the master: conflicts %v, %v", st.AddressConflicts, err)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestIncompatiblePeerIsReported(t *testing.T) {
 }
 
 // A VRRP router on the LAN may use the same MAC.
-func TestVRRPMACDrawsWarning(t *testing.T) {
+func TestSharedMACInVRRPRangeCausesWarning(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	l.editConfig("[share]", "[share]\nmac = '00:00:5e:00:01:c9'")

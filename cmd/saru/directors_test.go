@@ -24,7 +24,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	l.editConfig(pace.lease.String(), (3 * pace.lease).String())
 	l.start()
 	d1, d3 := l.nodes[0], l.nodes[2]
-	feed := api.Feed{Client: d1.awaitGossip("d2", "d3")}
+	feed := api.EventFeed{Client: d1.awaitGossip("d2", "d3")}
 	d1.checkOutput("status 10.9.0.4", 0, "seen by d3")
 	d1.checkOutput("drain d4", 2, "use one of d1, d2, d3")
 	d1.checkOutput("weight D3 50", 0, "^d3 has weight 50\n$")
@@ -44,7 +44,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 		events, _, err := feed.Next(t.Context())
 		l.must(err)
 		for _, e := range events {
-			if e.Seq == 1 && e.Share == 0 {
+			if e.Seq == 1 && e.ShareID == 0 {
 				names = append(names, e.Director)
 			}
 		}
@@ -65,7 +65,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	})
 }
 
-func TestRequestsBesideAReleasedDirector(t *testing.T) {
+func TestRemoteRequestsInClusterWithOlderRelease(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds the releases: make test-console")
 	}
@@ -125,7 +125,7 @@ func TestEventFeedSurvivesLocalRestart(t *testing.T) {
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d2.editOwnConfig("[share]", "[[share]]\nid = 2\naddresses = ['10.9.0.101']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]")
 	l.start()
-	feed := &api.Feed{Client: d1.awaitGossip("d2")}
+	feed := &api.EventFeed{Client: d1.awaitGossip("d2")}
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -135,7 +135,7 @@ func TestEventFeedSurvivesLocalRestart(t *testing.T) {
 	cmd.SetContext(ctx)
 	cmd.SetOut(w)
 	cmd.SetErr(w)
-	go func() { w.CloseWithError(printFeed(&cmd, feed, true, false)) }()
+	go func() { w.CloseWithError(printEventFeed(&cmd, feed, true, false)) }()
 	lines := bufio.NewScanner(r)
 	prints := func(text string) {
 		t.Helper()

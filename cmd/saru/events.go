@@ -20,16 +20,16 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON, follow, all bool
 	cmd := &cobra.Command{
 		Use: "events [DIRECTOR]", Short: "List the last 1,000 changes of states, masters and shares, with their causes",
-		Args: atMostOneDirector,
+		Args: acceptAtMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			t, err := resolveTarget(cmd.Context(), f, args)
+			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
 				return err
 			}
 			if all || t.name != "" {
-				return printFeed(cmd, &api.Feed{Client: t.Client, Only: t.name}, follow, asJSON)
+				return printEventFeed(cmd, &api.EventFeed{Client: t.Client, OnlyDirector: t.name}, follow, asJSON)
 			}
-			return cli.PrintEvents(cmd, t.Local, follow, asJSON, func() cli.Response { return new(eventlog.Event) })
+			return cli.PrintEvents(cmd, t.LocalDaemon, follow, asJSON, func() cli.Response { return new(eventlog.Event) })
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object a line")
@@ -38,9 +38,9 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 	return cmd
 }
 
-// printFeed prints the events of a feed. Without follow, a director that does not answer is an
+// printEventFeed prints the events of a feed. Without follow, a director that does not answer is an
 // error. With follow even the local director may restart, once it has answered.
-func printFeed(cmd *cobra.Command, feed *api.Feed, follow, asJSON bool) error {
+func printEventFeed(cmd *cobra.Command, feed *api.EventFeed, follow, asJSON bool) error {
 	ctx := cmd.Context()
 	down := false
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = time.Second {
@@ -72,8 +72,8 @@ func printDirectorEvent(w io.Writer, e api.Event, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(w).Encode(e)
 	}
-	if e.Share != 0 {
-		e.Text = fmt.Sprintf("share %d: %s", e.Share, e.Text)
+	if e.ShareID != 0 {
+		e.Text = fmt.Sprintf("share %d: %s", e.ShareID, e.Text)
 	}
 	e.Text = "[" + e.Director + "] " + e.Text
 	return cli.PrintResponse(w, &e, false)

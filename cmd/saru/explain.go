@@ -34,14 +34,14 @@ the protocol has ports, and none where it has not.`,
 			if _, err := partition.ParseFlow(args[0], args[1], args[2]); err != nil {
 				return config.Invalidf("%v", err)
 			}
-			c, err := controlClient(f)
+			c, err := newControlClient(f)
 			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 			defer cancel()
-			var e api.Explanation
-			if err := c.Get(ctx, api.ExplainQuery(args[0], args[1], args[2]), &e); err != nil {
+			var e api.FlowExplanation
+			if err := c.Get(ctx, api.ExplainRequestPath(args[0], args[1], args[2]), &e); err != nil {
 				return err
 			}
 			return cli.PrintResponse(cmd.OutOrStdout(), &e, asJSON)
@@ -57,13 +57,13 @@ func bucketsCommand(f *cli.Flags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "buckets", Short: "List each bucket's owner, and its packets accepted and dropped here", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := controlClient(f)
+			c, err := newControlClient(f)
 			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 			defer cancel()
-			var b api.Buckets
+			var b api.BucketTable
 			if err := c.Get(ctx, "/buckets", &b); err != nil {
 				return err
 			}

@@ -10,12 +10,12 @@ import (
 	"saru/internal/saru/api"
 )
 
-func (n *node) explain(args ...string) (*api.Explanation, error) {
+func (n *node) explain(args ...string) (*api.FlowExplanation, error) {
 	out, err := n.saru(append([]string{"explain", "--json"}, args...)...)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s", err, out)
 	}
-	var e api.Explanation
+	var e api.FlowExplanation
 	return &e, json.Unmarshal([]byte(out), &e)
 }
 
@@ -32,15 +32,15 @@ func TestExplainNamesDirectorThatAnswers(t *testing.T) {
 	l.plug(client, "br0", "client", "10.9.0.1")
 	for port := 30000; port < 30012; port++ {
 		from := fmt.Sprintf("10.9.0.1:%d", port)
-		var explanations []*api.Explanation
+		var explanations []*api.FlowExplanation
 		for _, n := range l.nodes {
 			e, err := n.explain("tcp", from, "10.9.0.100:80")
 			l.must(err)
-			if e.Here.Node != n.name || !e.Here.Lease || e.Here.Open != (e.Owner == n.name) {
-				t.Errorf("%s says of itself %+v, owner %s", n.name, e.Here, e.Owner)
+			if e.LocalDirector.Node != n.name || !e.LocalDirector.HasValidLease || e.LocalDirector.AdmitsNewFlows != (e.Owner == n.name) {
+				t.Errorf("%s says of itself %+v, owner %s", n.name, e.LocalDirector, e.Owner)
 			}
 			// The giver of the bucket may still linger.
-			e.Here, e.Rest = api.LocalExplanation{}, nil
+			e.LocalDirector, e.EstablishedFlowAcceptors = api.LocalFlowExplanation{}, nil
 			explanations = append(explanations, e)
 		}
 		if !reflect.DeepEqual(explanations[0], explanations[1]) {
@@ -51,7 +51,7 @@ func TestExplainNamesDirectorThatAnswers(t *testing.T) {
 			by, err = fetchName("tcp4", from, "10.9.0.100:80")
 			return err
 		}))
-		if e := explanations[0]; by != e.Owner || len(e.Open) != 1 || e.Open[0] != by {
+		if e := explanations[0]; by != e.Owner || len(e.NewFlowAcceptors) != 1 || e.NewFlowAcceptors[0] != by {
 			t.Errorf("%s took %s, explained as %+v", by, from, e)
 		}
 	}
@@ -65,14 +65,14 @@ func TestExplainNamesDirectorThatAnswers(t *testing.T) {
 	for _, n := range l.nodes {
 		out, err := n.saru("buckets", "--json")
 		l.must(err)
-		var b api.Buckets
+		var b api.BucketTable
 		l.must(json.Unmarshal([]byte(out), &b))
 		for _, s := range b.Buckets {
-			if s.Count.OpenAdmitted > 0 && !s.Open || s.Open != (s.Owner == n.name) {
+			if s.Packets.NewFlowAdmitted > 0 && !s.AdmitsNewFlows || s.AdmitsNewFlows != (s.Owner == n.name) {
 				t.Errorf("%s: %+v", n.name, s)
 			}
-			sums["admitted"] += s.Count.OpenAdmitted
-			sums["refused"] += s.Count.OpenRefused
+			sums["admitted"] += s.Packets.NewFlowAdmitted
+			sums["refused"] += s.Packets.NewFlowRefused
 		}
 	}
 	if sums["admitted"] != 12 || sums["refused"] != 12 {

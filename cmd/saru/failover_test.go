@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 
 // mainWithoutLeaks is like main, but fails if a goroutine is left at the end.
 func mainWithoutLeaks() int {
-	status := cli.Main(command())
+	status := cli.Main(rootCommand())
 	// signal.Notify's goroutine lives as long as the process. memberlist's probe of a member
 	// lives until its timeout.
 	if err := goleak.Find(goleak.IgnoreAnyFunction("os/signal.loop"),
@@ -42,7 +42,7 @@ func mainWithoutLeaks() int {
 // Hundreds of flows send all the time, while directors join, stop, drain and fail one after
 // another. No datagram is ever accepted twice, and no flow waits for longer than the protocol
 // allows. TestSplitLANServesBothHalvesAndHeals covers a split.
-func TestThreeDirectorsServeThroughMovesAndFailures(t *testing.T) {
+func TestThreeDirectorsKeepServingDuringMovesAndFailures(t *testing.T) {
 	l := newLab(t, 3, "")
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	d1.start()

@@ -93,7 +93,7 @@ func TestFirewalldDoesNotDisturbShare(t *testing.T) {
 	if refused := sent - int(l.admittedPackets()-before); refused > sent/200 {
 		t.Errorf("%d of %d datagrams were not admitted", refused, sent)
 	}
-	if st, err := d1.status(); err != nil || st.Filter.Resets > 0 || !st.Filter.Intact {
+	if st, err := d1.status(); err != nil || st.Filter.TimesReplaced > 0 || !st.Filter.IsIntact {
 		t.Errorf("firewalld touched the table: %+v, %v", st.Filter, err)
 	}
 	l.checkNoDuplicates()
@@ -105,7 +105,7 @@ func (l *lab) admittedPackets() (n uint64) {
 	for _, d := range l.nodes {
 		st, err := d.status()
 		l.must(err)
-		n += st.Filter.Accepted
+		n += st.Filter.AcceptedPackets
 	}
 	return n
 }

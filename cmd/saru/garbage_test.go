@@ -33,8 +33,8 @@ func TestInvalidHeartbeatsAreCountedAndIgnored(t *testing.T) {
 	look := func(n *node) (facts, map[string]uint64) {
 		st, err := n.status()
 		l.must(err)
-		p := &st.Protocol
-		return facts{st.Epoch, st.Share.Buckets, p.Fences, p.Mutes, p.LostGrants}, st.Engine.Drops
+		p := &st.ProtocolStats
+		return facts{st.Epoch, st.Share.OpenBuckets, p.Fences, p.Mutes, p.LostGrants}, st.Engine.DroppedMessagesByReason
 	}
 	var before []facts
 	var counted []map[string]uint64

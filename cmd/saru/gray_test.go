@@ -100,7 +100,7 @@ func (s *graySite) checkRecovery(f grayFault, bad *node) {
 	s.Logf("%s: no share after %.1f s, back %.1f s after the repair", s.Name(), out.Seconds(), time.Since(mark).Seconds())
 	s.awaitAllClientsServed()
 	for _, n := range s.nodes {
-		if c := n.clientsOf(n.name); n != bad && c.Faults > 0 {
+		if c := n.clientsOf(n.name); n != bad && c.FailureCount > 0 {
 			s.Errorf("%s was blamed, too: %+v", n.name, c)
 		}
 	}
@@ -111,7 +111,7 @@ const (
 	nfqueueKey     = `backend = "nfqueue"`
 )
 
-func TestGrayFailures(t *testing.T) {
+func TestProbesDetectGrayFailures(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		fault grayFault
@@ -158,7 +158,7 @@ func TestGrayFailures(t *testing.T) {
 }
 
 // With each forwarding method a director gets a firewall, and later loses its services.
-func TestGrayFailuresOfIPVS(t *testing.T) {
+func TestProbesDetectGrayFailuresOfIPVS(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	for _, c := range []struct {
@@ -194,8 +194,8 @@ func TestDirectorWithEmptyIPVSTakesNoShare(t *testing.T) {
 	s.run(late.ns, "ipvsadm -A -s rr -t 10.9.0.100:80")
 	late.awaitStatusText("this node is joining: waiting for a real server in IPVS")
 	s.awaitAllClientsServed()
-	if st, err := late.status(); err != nil || st.Filter.Accepted > 0 {
-		t.Errorf("it accepted %d packets (%v)", st.Filter.Accepted, err)
+	if st, err := late.status(); err != nil || st.Filter.AcceptedPackets > 0 {
+		t.Errorf("it accepted %d packets (%v)", st.Filter.AcceptedPackets, err)
 	}
 	s.run(late.ns, "ipvsadm -a -t 10.9.0.100:80 -r 10.9.0.21 -g")
 	s.awaitBuckets("both serve", s.isEvenlyShared)
@@ -204,7 +204,7 @@ func TestDirectorWithEmptyIPVSTakesNoShare(t *testing.T) {
 
 // A fault of the switch that hits all directors is named with its cause. No director would
 // serve better, so no share moves, neither at the fault nor at the repair.
-func TestSwitchFaultOfAllDirectorsMovesNoShare(t *testing.T) {
+func TestSwitchFaultAffectingAllDirectorsMovesNoShare(t *testing.T) {
 	for _, c := range []struct{ name, hook, match, wantText string }{
 		{"no flooding", "egress", "ether daddr 02:00:5e:00:01:01", "possible cause: the switch does not flood"},
 		{"routed to none", "egress", "ether daddr 02:00:5e:00:01:01 ip ttl 63", "are not answered there (IPv4 through the router)"},
@@ -218,7 +218,7 @@ func TestSwitchFaultOfAllDirectorsMovesNoShare(t *testing.T) {
 			s.run(s.neighbourNS, "ip neigh flush to 10.9.0.100")
 			s.awaitBuckets("health is critical", func(map[string]int) bool {
 				st, err := s.nodes[0].status()
-				return err == nil && st.Health().Level == api.Unserved
+				return err == nil && st.Health().Level == api.ClientsUnserved
 			})
 			for _, n := range s.nodes {
 				n.awaitStatusText(c.wantText)
@@ -228,7 +228,7 @@ func TestSwitchFaultOfAllDirectorsMovesNoShare(t *testing.T) {
 			s.awaitAllClientsServed()
 			for _, n := range s.nodes {
 				n.awaitStatusText("clients are answered through each")
-				if c := n.clientsOf(n.name); c.Faults > 0 {
+				if c := n.clientsOf(n.name); c.FailureCount > 0 {
 					t.Errorf("%s was blamed: %+v", n.name, c)
 				}
 			}
@@ -253,9 +253,9 @@ func TestStaleVIPIsReportedWithoutBlamingMaster(t *testing.T) {
 	master.awaitStatusText(stale.name + " answers for 10.9.0.100 with its own MAC")
 	s.awaitBuckets("the router has handed ten probes back", func(map[string]int) bool {
 		st, err := stale.status()
-		return err == nil && st.Probes["void"] >= 10
+		return err == nil && st.ProbeCountByOutcome["void"] >= 10
 	})
-	if c := master.clientsOf(master.name); c.Faults > 0 {
+	if c := master.clientsOf(master.name); c.FailureCount > 0 {
 		t.Errorf("the healthy director was blamed: %+v", c)
 	}
 	s.awaitAllClientsServed()
@@ -275,7 +275,7 @@ func TestGrayFailureMovesOnlyAffectedShare(t *testing.T) {
 	has := func(buckets int) func(map[string]int) bool {
 		return func(first map[string]int) bool {
 			st, err := bad.status()
-			return err == nil && s.isEvenlyShared(first) && st.Shares[1].Share.Buckets == buckets
+			return err == nil && s.isEvenlyShared(first) && st.Shares[1].Share.OpenBuckets == buckets
 		}
 	}
 	other.awaitStatusText("clients are answered through each")
@@ -289,7 +289,7 @@ func TestGrayFailureMovesOnlyAffectedShare(t *testing.T) {
 
 // A released director is probed, and as the master it moves the share of a newer director at
 // fault. One of 0.1.0 reports nothing, and its silence counts against nobody.
-func TestGrayFailureMovesShareBesideReleasedMaster(t *testing.T) {
+func TestGrayFailureMovesShareWhenMasterRunsOlderRelease(t *testing.T) {
 	t.Parallel()
 	released.ForEach(t, testGrayFailureBesideReleased)
 }
@@ -306,9 +306,9 @@ func testGrayFailureBesideReleased(t *testing.T, r released.Release) {
 	bad.start()
 	s.awaitBuckets("it was probed for some seconds", func(map[string]int) bool {
 		st, err := bad.status()
-		return err == nil && st.Probes["accepted"] >= 4
+		return err == nil && st.ProbeCountByOutcome["accepted"] >= 4
 	})
-	if c := bad.clientsOf(bad.name); c.Faults > 0 {
+	if c := bad.clientsOf(bad.name); c.FailureCount > 0 {
 		t.Errorf("the new one was blamed: %+v", c)
 	}
 	third.start()
@@ -323,13 +323,13 @@ func testGrayFailureBesideReleased(t *testing.T, r released.Release) {
 	}
 	s.awaitBuckets("every reporting director has had an answer", func(map[string]int) bool {
 		c := bad.clientsOf(bad.name)
-		return isAnswered(c) && slices.Equal(c.By, witnesses)
+		return isAnswered(c) && slices.Equal(c.ProbingDirectors, witnesses)
 	})
 	s.checkRecovery(statefulFirewall, bad)
 }
 
 // The last director that serves clients does not hand them to one that is known to fail.
-func TestNoDrainToAFailingDirector(t *testing.T) {
+func TestDrainIsRefusedIfOtherDirectorFailsProbes(t *testing.T) {
 	t.Parallel()
 	s := newGraySite(t, graySiteOptions{})
 	bad, good := s.startAndAwaitProbes()
@@ -342,7 +342,7 @@ func TestNoDrainToAFailingDirector(t *testing.T) {
 	st, err := good.status()
 	s.must(err)
 	if st.State == "draining" {
-		t.Errorf("%s drains, and has %d buckets", good.name, st.Share.Buckets)
+		t.Errorf("%s drains, and has %d buckets", good.name, st.Share.OpenBuckets)
 	}
 }
 

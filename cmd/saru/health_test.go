@@ -19,9 +19,9 @@ import (
 // Monitoring relies on the exit status, and on exactly one line on standard output.
 func TestHealthExitStatusMatchesLevel(t *testing.T) {
 	st := api.Status{
-		Cluster: "web", Node: "d1", Role: "director", State: "ready", Engine: api.EngineStatus{Realtime: true}, Filter: api.FilterStatus{Intact: true},
-		Share:   api.ShareStatus{Addresses: []string{"10.9.0.100"}, Total: 256, Buckets: 256, LeaseLeftMS: 200},
-		Members: []api.MemberStatus{{Name: "d1", Role: "director", State: "ready", Buckets: 256}},
+		Cluster: "web", Node: "d1", Role: "director", State: "ready", Engine: api.EngineStatus{HasRealtimePriority: true}, Filter: api.FilterStatus{IsIntact: true},
+		Share:   api.ShareStatus{VIPs: []string{"10.9.0.100"}, TotalBuckets: 256, OpenBuckets: 256, LeaseLeftMS: 200},
+		Members: []api.MemberStatus{{Name: "d1", Role: "director", State: "ready", OpenBuckets: 256}},
 	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "saru.toml")
@@ -31,7 +31,7 @@ func TestHealthExitStatusMatchesLevel(t *testing.T) {
 	expect := func(status int, line string, args ...string) {
 		t.Helper()
 		var out strings.Builder
-		c := command()
+		c := rootCommand()
 		c.SetOut(&out)
 		c.SetArgs(append([]string{"health", "--config", file}, args...))
 		if got := cli.Main(c); got != status || !strings.HasPrefix(out.String(), line) || strings.Count(out.String(), "\n") != 1 {
@@ -49,10 +49,10 @@ func TestHealthExitStatusMatchesLevel(t *testing.T) {
 	go func() { ended <- s.Run(ctx) }()
 	expect(0, "healthy: all 256 buckets")
 	expect(0, "SARU OK - all 256 buckets", "--icinga")
-	st.Frozen = true
+	st.PlannedMovesFrozen = true
 	expect(1, "degraded: planned moves are stopped")
 	expect(1, "SARU WARNING - planned moves are stopped", "--icinga")
-	st.Members[0].Buckets = 0
+	st.Members[0].OpenBuckets = 0
 	expect(2, "not served: NOBODY serves")
 	stop()
 	if err := <-ended; err != nil {

@@ -35,7 +35,7 @@ func (l *lab) awaitSettled() {
 	l.Helper()
 	l.eventually("settled", func() string {
 		for _, n := range l.nodes {
-			if st, err := n.status(); err != nil || st.Filter.Settling > 0 || st.Share.Changing {
+			if st, err := n.status(); err != nil || st.Filter.BucketsSuppressingResets > 0 || st.Share.IsDivisionChanging {
 				return fmt.Sprintf("%s: %+v, %v", n.name, st, err)
 			}
 		}
@@ -56,8 +56,8 @@ func (l *lab) awaitBuckets(what string, f func(open map[string]int) bool) {
 				continue
 			}
 			if st, err := n.status(); err == nil && (st.State == "ready" || st.State == "degraded") {
-				open[n.name] = st.Share.Buckets
-				if n.backend != "" && st.Share.Buckets > 0 {
+				open[n.name] = st.Share.OpenBuckets
+				if n.backend != "" && st.Share.OpenBuckets > 0 {
 					l.must(n.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP))
 				}
 			}
@@ -112,7 +112,7 @@ func (n *node) awaitStatusText(text string) {
 		if err != nil {
 			return err.Error()
 		}
-		st.Changes = nil
+		st.RecentEvents = nil
 		var out strings.Builder
 		if n.must(st.Print(&out)); strings.Contains(out.String(), text) {
 			return ""
@@ -186,7 +186,7 @@ func (n *node) checkOutput(command string, status int, pattern string) {
 // their heartbeats. It returns a client of n's control socket.
 func (n *node) awaitGossip(others ...string) api.Client {
 	n.Helper()
-	c := api.Client{Local: control.NewClient(n.dir + "/" + n.name + ".sock")}
+	c := api.Client{LocalDaemon: control.NewClient(n.dir + "/" + n.name + ".sock")}
 	n.eventually("gossip has the others", func() string {
 		for _, name := range others {
 			if _, err := c.Status(n.Context(), name); err != nil && strings.Contains(err.Error(), "unreachable") {

@@ -431,8 +431,8 @@ func (l *lab) drain(n *node) {
 	if err := n.command("drain"); err != nil {
 		l.Error(err)
 	}
-	if st, err := n.status(); err != nil || st.Share.Buckets != 0 {
-		l.Errorf("drain returned while %d buckets were open here (%v)", st.Share.Buckets, err)
+	if st, err := n.status(); err != nil || st.Share.OpenBuckets != 0 {
+		l.Errorf("drain returned while %d buckets were open here (%v)", st.Share.OpenBuckets, err)
 	}
 }
 

@@ -254,7 +254,7 @@ func TestNftablesReloadsDoNotExtendLease(t *testing.T) {
 	after, err := v.status()
 	l.must(err)
 	t.Logf("beside reloads: %d fences, a gap of %v, the worst tick %g ms late, %d turns by stand-ins",
-		after.Protocol.Fences-before.Protocol.Fences, gap.Round(time.Millisecond), after.Engine.WorstTickMS, after.Engine.StandInTurns)
+		after.ProtocolStats.Fences-before.ProtocolStats.Fences, gap.Round(time.Millisecond), after.Engine.MaxTickDelayMS, after.Engine.BackupThreadTurns)
 	// A director that is stopped during the reloads still stops accepting in time.
 	for i, n := 0, repetitions(2, 10); i < n; i++ {
 		v.checkFailure("SIGSTOP among reloads", func() {
@@ -317,7 +317,7 @@ func TestShareMovesWhenSwitchLearnsSharedMAC(t *testing.T) {
 	v.checkLeaseBound("a poisoned switch")
 	l.awaitBuckets("the status says why", func(map[string]int) bool {
 		st, err := v.status()
-		return err == nil && strings.Contains(st.Why, "hears no frames to the shared MAC")
+		return err == nil && strings.Contains(st.StateReason, "hears no frames to the shared MAC")
 	})
 	v.beginFailure()
 	l.must(inNamespace(l.switchNS, func() error {

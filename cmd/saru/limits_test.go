@@ -32,7 +32,7 @@ var limits = []struct {
 // A host without the key puts ten times each limit on d1. It hits every limit, and is counted.
 // Clients lose nothing, a new director takes its share, and the directors still notice a dead
 // one although they have few file descriptors.
-func TestUnauthenticatedLoadHitsLimitsHarmlessly(t *testing.T) {
+func TestUnauthenticatedFloodIsLimitedWithoutHarmingClients(t *testing.T) {
 	l := newLab(t, 3, "")
 	start := func(n *node) { n.startWith(nil, "prlimit", "--nofile=256:256") }
 	start(l.nodes[0])
@@ -54,7 +54,7 @@ func TestUnauthenticatedLoadHitsLimitsHarmlessly(t *testing.T) {
 	defer func() { t.Log(met) }()
 	l.awaitBuckets("all limits were met", func(map[string]int) bool {
 		st, err := l.nodes[0].status()
-		met = st.Limited
+		met = st.HitCountByLimit
 		for _, limit := range limits {
 			if err != nil || met[limit.name] == 0 {
 				return false
@@ -72,7 +72,7 @@ func TestUnauthenticatedLoadHitsLimitsHarmlessly(t *testing.T) {
 }
 
 // The limits that are tested, counted and documented are the same.
-func TestSameLimitsAreTestedCountedAndDocumented(t *testing.T) {
+func TestEveryTrafficLimitIsTestedCountedAndDocumented(t *testing.T) {
 	var tested []string
 	for _, limit := range limits {
 		tested = append(tested, limit.name)

@@ -138,8 +138,8 @@ func TestSplitLANServesBothHalvesAndHeals(t *testing.T) {
 	for _, d := range l.nodes {
 		st, err := d.status()
 		l.must(err)
-		may += time.Duration(st.Engine.WorstTickMS * float64(time.Millisecond))
-		conflicts += st.Protocol.Conflicts
+		may += time.Duration(st.Engine.MaxTickDelayMS * float64(time.Millisecond))
+		conflicts += st.ProtocolStats.Conflicts
 	}
 	t.Logf("%d datagrams were accepted twice at the healing, within %v; the bound is %v, and %d conflicts were counted", n, both, may, conflicts)
 	if n > 0 && both > may {

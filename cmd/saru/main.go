@@ -17,15 +17,15 @@ import (
 // version is set by the linker.
 var version = "devel"
 
-func main() { os.Exit(cli.Main(command())) }
+func main() { os.Exit(cli.Main(rootCommand())) }
 
-func command() *cobra.Command {
+func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
 		Name: "saru", Short: "Divide the clients of a virtual address between all directors of a cluster",
 		Version: version, ConfigPath: settings.DefaultPath,
 		KeepHelp: "leave the closed tables, addresses and settings in the kernel on exit",
-		Run:      run,
+		Run:      runDaemon,
 	}
 	root := p.Command(&f)
 	root.AddCommand(initCommand(&f), keygenCommand(), checkCommand(&f))
@@ -41,12 +41,12 @@ func command() *cobra.Command {
 	return root
 }
 
-func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
+func runDaemon(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
 	cfg, err := settings.Read(f.Config)
 	if err != nil {
 		return err
 	}
 	return saru.Run(ctx, cfg, saru.Options{
-		Log: log, Level: &f.Level, Debug: f.Debug, Path: f.Config, Version: version, Keep: f.Keep, Ready: ready,
+		Log: log, LogLevel: &f.Level, Debug: f.Debug, ConfigPath: f.Config, Version: version, KeepKernelState: f.Keep, OnReady: ready,
 	})
 }

@@ -30,7 +30,7 @@ func TestOnlyDirectorWithMajorityServes(t *testing.T) {
 	}
 	d1.start()
 	time.Sleep(2 * time.Second)
-	if st, err := d1.status(); err != nil || st.Share.Buckets != 0 || st.Quorum.Need != 2 || st.Quorum.Have != 1 {
+	if st, err := d1.status(); err != nil || st.Share.OpenBuckets != 0 || st.Quorum.VotersNeeded != 2 || st.Quorum.VotersHeard != 1 {
 		t.Errorf("one voter of three: %+v, %v; want no bucket", st, err)
 	}
 	w.start()
@@ -55,7 +55,7 @@ func TestOnlyDirectorWithMajorityServes(t *testing.T) {
 	w.signal(syscall.SIGKILL)
 	w.wait()
 	time.Sleep(time.Second)
-	if st, err := d1.status(); err != nil || st.Share.Buckets != 128 {
+	if st, err := d1.status(); err != nil || st.Share.OpenBuckets != 128 {
 		t.Errorf("two of three voters left: %+v, %v; want the share as it was", st, err)
 	}
 	d2.signal(syscall.SIGKILL)

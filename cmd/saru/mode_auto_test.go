@@ -28,7 +28,7 @@ func (l *modeLab) checkServedByAll(mac string) {
 }
 
 // The directors use flooding only while it reaches all of them, and all are in mode auto.
-func TestModeAutoFloodsOnlyWhileAllAreReached(t *testing.T) {
+func TestAutoModeFloodsOnlyWhileFloodingReachesAllDirectors(t *testing.T) {
 	need.Target(t, "test-modes", need.CountedClock)
 	skipShort(t)
 	l := newModeLab(t, 3, "mode = 'auto'")

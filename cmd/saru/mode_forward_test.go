@@ -42,7 +42,7 @@ func TestFramesToKilledDirectorAreStillForwarded(t *testing.T) {
 // The switch does not flood. The master answers ARP with its own MAC, and forwards the other
 // directors' packets to them. If any director dies, hangs or leaves, the others go on, and no
 // datagram is accepted twice.
-func TestModeForwardServesThroughFailures(t *testing.T) {
+func TestForwardModeKeepsServingDuringFailures(t *testing.T) {
 	l := newLab(t, 3, "")
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	for _, n := range l.nodes {
@@ -72,7 +72,7 @@ func TestModeForwardServesThroughFailures(t *testing.T) {
 	time.Sleep(500 * time.Millisecond)
 	steady("steady", time.Now(), "d1", "d2", "d3")
 	st, err := d1.status()
-	if f := st.Filter; err != nil || st.Share.Mode != "forward" || st.Master != "d1" || f.Forwarded == 0 || !f.Intact {
+	if f := st.Filter; err != nil || st.Share.Mode != "forward" || st.Master != "d1" || f.ForwardedPackets == 0 || !f.IsIntact {
 		t.Errorf("the master's status: %+v, %v", st, err)
 	}
 
@@ -140,8 +140,8 @@ func TestModeForwardServesThroughFailures(t *testing.T) {
 	stopped.signal(syscall.SIGCONT)
 	l.awaitBuckets("back after SIGCONT", l.sharedBy(3))
 	for _, n := range l.nodes {
-		if st, err := n.status(); err != nil || len(st.Strangers) > 0 {
-			t.Errorf("%s takes directors for address conflicts: %v, %v", n.name, st.Strangers, err)
+		if st, err := n.status(); err != nil || len(st.AddressConflicts) > 0 {
+			t.Errorf("%s takes directors for address conflicts: %v, %v", n.name, st.AddressConflicts, err)
 		}
 	}
 

@@ -92,14 +92,14 @@ func (l *modeLab) awaitFenced(n *node) {
 func (l *lab) checkNoLANFaults() {
 	l.Helper()
 	for _, n := range l.nodes {
-		if st, err := n.status(); err != nil || len(st.Strangers)+len(st.LAN) > 0 || st.Filter.Own > 0 {
-			l.Errorf("%s reports %v, %v and %d misdirected packets: %v", n.name, st.Strangers, st.LAN, st.Filter.Own, err)
+		if st, err := n.status(); err != nil || len(st.AddressConflicts)+len(st.LANFaults) > 0 || st.Filter.PacketsToOwnMAC > 0 {
+			l.Errorf("%s reports %v, %v and %d misdirected packets: %v", n.name, st.AddressConflicts, st.LANFaults, st.Filter.PacketsToOwnMAC, err)
 		}
 	}
 }
 
 // The share follows the preference through a hang, a crash, a move and a stop.
-func TestSingleOwnerFollowsPreference(t *testing.T) {
+func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 	need.Target(t, "test-modes")
 	for _, backend := range []string{"nftables", "bpf", "nfqueue"} {
 		t.Run(backend, func(t *testing.T) {
@@ -149,7 +149,7 @@ func TestSingleOwnerFollowsPreference(t *testing.T) {
 
 // An owner that wakes up without its lease finds requests in its sockets. Nobody has taken
 // over, since no majority is left, so any answer is wrong.
-func TestSingleOwnerAnswersNoARPWithoutLease(t *testing.T) {
+func TestSingleModeOwnerAnswersNoARPWithoutLease(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
 	l.editConfig("[cluster]", "[cluster]\nquorum = 'majority'\nvoters = ['d1', 'd2']")
@@ -181,7 +181,7 @@ func TestSingleOwnerAnswersNoARPWithoutLease(t *testing.T) {
 }
 
 // Every director names the request as the reason for a move, whichever of them got it.
-func TestSingleMoveIsLoggedAsRequested(t *testing.T) {
+func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
@@ -201,7 +201,7 @@ func TestSingleMoveIsLoggedAsRequested(t *testing.T) {
 
 // An owner that is stopped between its lease check and its write sends that frame when it
 // wakes up. The next owner corrects it, though its own announcements have long thinned out.
-func TestSingleOwnerCorrectsStaleAnnouncement(t *testing.T) {
+func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'single'\nfailback = false")
@@ -231,7 +231,7 @@ func TestSingleOwnerCorrectsStaleAnnouncement(t *testing.T) {
 }
 
 // A released witness votes, even one of 0.1.0, which knows neither mode single nor pins.
-func TestSingleFailsOverWithReleasedWitness(t *testing.T) {
+func TestSingleModeFailsOverWithWitnessOfOlderRelease(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	released.ForEach(t, testSingleBesideReleasedWitness)
@@ -256,7 +256,7 @@ func testSingleBesideReleasedWitness(t *testing.T, r released.Release) {
 }
 
 // Two shares prefer different directors, and only one fails back.
-func TestSingleSharesHaveIndependentOwners(t *testing.T) {
+func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 	need.Target(t, "test-modes")
 	const second = "10.9.0.101"
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']")
@@ -296,7 +296,7 @@ func TestSingleSharesHaveIndependentOwners(t *testing.T) {
 }
 
 // A firewall keeps clients from the owner. It gives the share up, and does not take it back.
-func TestSingleOwnerThatFailsClientsGivesShareAway(t *testing.T) {
+func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 	need.Target(t, "test-modes")
 	skipShort(t)
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
@@ -354,7 +354,7 @@ func TestModeChangesByDocumentedProcedure(t *testing.T) {
 }
 
 // The real servers' gateway moves with the share, on a LAN of its own.
-func TestSingleNATGatewayMovesWithShare(t *testing.T) {
+func TestNATGatewayMovesWithShareInSingleMode(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	s := natSites["IPv6"]

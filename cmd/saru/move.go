@@ -36,29 +36,29 @@ next move. Run it on any director.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := controlClient(f)
+			c, err := newControlClient(f)
 			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), engine.MoveTimeout+cli.RequestTimeout)
 			defer cancel()
-			m, err := resolveMove(ctx, c, args[0], args[1])
+			m, err := resolveMoveArgs(ctx, c, args[0], args[1])
 			if err != nil {
 				return err
 			}
-			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), func(context.Context) string { return "waiting for " + m.Director + " to take the share" })
+			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), func(context.Context) string { return "waiting for " + m.ToDirector + " to take the share" })
 			err = c.Post(ctx, "/move", m, nil)
 			done()
 			if err != nil {
 				return control.AsInvalid(err)
 			}
-			return printResult(cmd, fmt.Sprintf("%s has share %d", m.Director, m.Share))
+			return printResult(cmd, fmt.Sprintf("%s has share %d", m.ToDirector, m.ShareID))
 		},
 	}
 }
 
-// resolveMove resolves a share's id or address, and a director as 'saru drain' does.
-func resolveMove(ctx context.Context, c *control.Client, share, director string) (m api.Move, err error) {
+// resolveMoveArgs resolves a share's id or address, and a director as 'saru drain' does.
+func resolveMoveArgs(ctx context.Context, c *control.Client, share, director string) (m api.MoveRequest, err error) {
 	share = strings.TrimSpace(share)
 	if a, err := netip.ParseAddr(share); err == nil {
 		share = a.String() // An IPv6 address has many spellings.
@@ -68,13 +68,13 @@ func resolveMove(ctx context.Context, c *control.Client, share, director string)
 		return m, err
 	}
 	for _, s := range st.Shares {
-		if id, _ := strconv.Atoi(share); id != s.Share.ID && !slices.Contains(s.Share.Addresses, share) {
+		if id, _ := strconv.Atoi(share); id != s.Share.ID && !slices.Contains(s.Share.VIPs, share) {
 			continue
 		}
-		m = api.Move{Share: s.Share.ID, Director: director}
+		m = api.MoveRequest{ShareID: s.Share.ID, ToDirector: director}
 		// A share without peers may be waiting. The daemon then has the better error.
 		if len(s.Members) > 1 {
-			m.Director, err = api.ResolveMember(s.Members, director)
+			m.ToDirector, err = api.ResolveMember(s.Members, director)
 		}
 		return m, err
 	}

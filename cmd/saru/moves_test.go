@@ -20,7 +20,7 @@ func TestFreezeStopsOnlyPlannedMoves(t *testing.T) {
 	if out, err := d1.saru("drain"); err == nil || !strings.Contains(out, "no other director is ready") {
 		t.Errorf("drain without a taker: %v, %q", err, out)
 	}
-	if st, err := d1.status(); err != nil || st.Share.Buckets != 256 {
+	if st, err := d1.status(); err != nil || st.Share.OpenBuckets != 256 {
 		t.Errorf("after a drain without a taker: %+v, %v; want all buckets here", st, err)
 	}
 	if out, err := d1.saru("undrain"); err != nil {
@@ -32,10 +32,10 @@ func TestFreezeStopsOnlyPlannedMoves(t *testing.T) {
 	d2.start()
 	l.awaitBuckets("the newcomer is ready and knows", func(map[string]int) bool {
 		st, err := d2.status()
-		return err == nil && st.State == "ready" && st.Frozen
+		return err == nil && st.State == "ready" && st.PlannedMovesFrozen
 	})
 	time.Sleep(time.Second)
-	if st, err := d2.status(); err != nil || st.Share.Buckets != 0 {
+	if st, err := d2.status(); err != nil || st.Share.OpenBuckets != 0 {
 		t.Errorf("frozen: the newcomer has %+v, %v; want nothing", st, err)
 	}
 	if out, err := d2.saru("unfreeze"); err != nil {
@@ -102,7 +102,7 @@ func TestWeightChangesByCommandAndReload(t *testing.T) {
 	d2.signal(syscall.SIGHUP)
 	l.awaitBuckets("status is content again", func(map[string]int) bool {
 		st, err := d2.status()
-		return err == nil && st.ReloadRefused == ""
+		return err == nil && st.ReloadError == ""
 	})
 }
 
@@ -120,7 +120,7 @@ func TestLastDirectorKeepsShareWhenDrained(t *testing.T) {
 		t.Errorf("drain of the last director: %v, %q", err, out)
 	}
 	for i, want := range []int{256, 0, 0} {
-		if st, err := l.nodes[i].status(); err != nil || st.Share.Assigned != want || st.Share.Buckets != want {
+		if st, err := l.nodes[i].status(); err != nil || st.Share.AssignedBuckets != want || st.Share.OpenBuckets != want {
 			t.Errorf("%s: %+v, %v; want %d buckets", l.nodes[i].name, st.Share, err, want)
 		}
 	}

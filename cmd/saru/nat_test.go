@@ -58,7 +58,7 @@ func (s *natSite) addAddressCommand(addr, device string) string {
 // bucket and whichever dies. Real servers can open connections to the outside, and no packet
 // leaves with a real server's address. A director that loses the inside LAN gives its share
 // away.
-func TestNATServesThroughFailuresWithoutLeaks(t *testing.T) {
+func TestNATSurvivesFailuresWithoutLeakingUntranslatedReplies(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	for name, site := range natSites {
@@ -141,7 +141,7 @@ func testNAT(t *testing.T, s *natSite) {
 		t.Errorf("the gateway does not say that it is a router: %s", out)
 	}
 	for _, n := range l.nodes {
-		if st, err := n.status(); err != nil || st.Filter.Accepted == 0 {
+		if st, err := n.status(); err != nil || st.Filter.AcceptedPackets == 0 {
 			t.Errorf("%s took no part: %v", n.name, err)
 		}
 	}
@@ -185,7 +185,7 @@ func TestLosingLastRealServerKeepsDivision(t *testing.T) {
 	for _, n := range s.nodes {
 		s.run(n.ns, "ipvsadm -d -t 10.9.0.100:80 -r 192.168.6.21:8080")
 	}
-	s.awaitClientsStatus("the outage is seen", "d1", func(c api.ClientsStatus) bool { return !isAnswered(c) })
+	s.awaitClientsStatus("the outage is seen", "d1", func(c api.ProbeStatus) bool { return !isAnswered(c) })
 	for _, n := range s.nodes {
 		s.run(n.ns, "ipvsadm -a -t 10.9.0.100:80 -r 192.168.6.21:8080 -m")
 	}

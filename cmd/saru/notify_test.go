@@ -75,7 +75,7 @@ master = "sh -c 'echo no mail server; exit 3'"
 timeout = "10m"`)
 	l.start()
 	l.nodes[0].awaitExit("health", 1, "notify.master: sh: exit status 3: no mail server")
-	if st, err := l.nodes[0].status(); err != nil || st.Notify.Outcomes["succeeded"] != 0 {
+	if st, err := l.nodes[0].status(); err != nil || st.Notify.RunCountByOutcome["succeeded"] != 0 {
 		t.Errorf("%+v, %v; want notify.run to hang", st.Notify, err)
 	}
 }

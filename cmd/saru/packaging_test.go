@@ -56,7 +56,7 @@ func unitMountWrapper(t *testing.T) []string {
 // saru runs with only the unit's capabilities, without new privileges, and with the unit's
 // view of /proc/sys. It serves, reports readiness to systemd and feeds the watchdog. It cannot
 // write sysctls outside the network's.
-func TestDaemonServesUnderUnitRestrictions(t *testing.T) {
+func TestDaemonServesInSystemdUnitSandbox(t *testing.T) {
 	const key = "CapabilityBoundingSet"
 	unit, dropIn := unitValue(t, key), systemdValue(t, "saru-bpf.conf", key)
 	t.Run("nftables", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'nftables'", unit) })
@@ -79,7 +79,7 @@ func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {
 	l.awaitBuckets("serves", l.sharedBy(1))
 	expect(strings.Repeat("WATCHDOG=1\n", 3))
 	expect("STATUS=healthy")
-	if st, err := d.status(); err != nil || !st.Engine.Realtime {
+	if st, err := d.status(); err != nil || !st.Engine.HasRealtimePriority {
 		t.Errorf("no real-time class under the unit's rules: %+v, %v", st, err)
 	}
 	pattern, err := os.OpenFile(fmt.Sprintf("/proc/%d/root/proc/sys/kernel/core_pattern", d.cmd.Process.Pid), os.O_WRONLY|os.O_APPEND, 0)
@@ -174,7 +174,7 @@ func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 	l.run(d.ns, "ip addr add 10.9.0.2/24 dev eth0")
 	l.awaitBuckets("serves", func(map[string]int) bool {
 		st, err := d.status()
-		return err == nil && st.Share.Buckets == 256
+		return err == nil && st.Share.OpenBuckets == 256
 	})
 	for _, args := range []string{"status", "start", "reload"} {
 		if out, code := script(args); code != 0 {
@@ -216,7 +216,7 @@ func packagedWords(t *testing.T, file, key string) (words []string) {
 
 // Programs that fill IPVS or flush the firewall start before both daemons and stop after them.
 // systemd stops units in reverse order by itself; an LSB header has to say both.
-func TestUnitsStartAfterIPVSAndFirewallTools(t *testing.T) {
+func TestSystemdUnitsStartAfterIPVSAndFirewallTools(t *testing.T) {
 	others := []string{"keepalived", "ldirectord", "ipvsadm", "nftables", "firewalld"}
 	for daemon, earlier := range map[string][]string{"syncd": others, "saru": append([]string{"syncd"}, others...)} {
 		for _, name := range earlier {

@@ -60,7 +60,7 @@ func (n *node) padCable() *atomic.Int64 {
 
 // Every kind of frame that saru sends or reads is understood with Ethernet's padding:
 // those of 'saru check', heartbeats and their answers, ARP, probes, and clients' packets.
-func TestPaddedFramesAreUnderstood(t *testing.T) {
+func TestFramesWithEthernetPaddingAreParsed(t *testing.T) {
 	for _, setup := range []string{setupFlood, setupForward, setupNfqueue} {
 		t.Run(setup, func(t *testing.T) {
 			s := newSite(t, setup)
@@ -82,8 +82,8 @@ func TestPaddedFramesAreUnderstood(t *testing.T) {
 				s.awaitClientsStatus("probes are answered through "+n.name, n.name, isAnswered)
 				st, err := n.status()
 				s.must(err)
-				for _, p := range st.Paths {
-					if p.Name == "frame" && (p.Received == 0 || p.Refused > 0) {
+				for _, p := range st.HeartbeatPaths {
+					if p.Name == "frame" && (p.MessagesReceived == 0 || p.MessagesRefused > 0) {
 						t.Errorf("%s: %+v", n.name, p)
 					}
 				}

@@ -8,7 +8,7 @@ import (
 )
 
 func TestReleasedCommands(t *testing.T) {
-	released.CheckOffered(t, "commands", clitest.ListCommands(command()))
+	released.CheckOffered(t, "commands", clitest.ListCommands(rootCommand()))
 }
 
-func TestReleasedExitStatuses(t *testing.T) { clitest.CheckReleasedExitStatuses(t, command) }
+func TestReleasedExitStatuses(t *testing.T) { clitest.CheckReleasedExitStatuses(t, rootCommand) }

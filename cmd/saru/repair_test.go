@@ -330,7 +330,7 @@ func TestRemovedVIPIsRestoredOrMovesShare(t *testing.T) {
 	off, on := "sysctl -qw net.ipv6.conf.lo.disable_ipv6=1", "sysctl -qw net.ipv6.conf.lo.disable_ipv6=0"
 	l.run(d1.ns, off)
 	l.awaitBuckets("the other has all", func(open map[string]int) bool { return open["d2"] == 256 })
-	if st, err := d1.status(); err != nil || st.State != "degraded" || !strings.Contains(st.Why, "2001:db8:9::100 is not there") {
+	if st, err := d1.status(); err != nil || st.State != "degraded" || !strings.Contains(st.StateReason, "2001:db8:9::100 is not there") {
 		t.Errorf("%+v, %v", st, err)
 	}
 	l.run(d2.ns, off)
@@ -351,8 +351,8 @@ func TestVIPAddedToInterfaceIsReported(t *testing.T) {
 	named := func(want bool) func() string {
 		return func() string {
 			st, err := d.status()
-			if err != nil || strings.Contains(strings.Join(st.LAN, "\n"), wantText) != want {
-				return fmt.Sprintf("%v, %v; named: want %v", st.LAN, err, want)
+			if err != nil || strings.Contains(strings.Join(st.LANFaults, "\n"), wantText) != want {
+				return fmt.Sprintf("%v, %v; named: want %v", st.LANFaults, err, want)
 			}
 			return ""
 		}
@@ -375,7 +375,7 @@ func TestShareClosesWhileInterfaceIsBridgePort(t *testing.T) {
 	l.run(d1.ns, "ip link add br0 type bridge")
 	l.run(d1.ns, "ip link set eth0 master br0")
 	l.awaitBuckets("the other has all", func(open map[string]int) bool { return open["d2"] == 256 })
-	if st, err := d1.status(); err != nil || !strings.Contains(strings.Join(st.LAN, "\n"), "interface eth0 is a port of the bridge br0") {
+	if st, err := d1.status(); err != nil || !strings.Contains(strings.Join(st.LANFaults, "\n"), "interface eth0 is a port of the bridge br0") {
 		t.Errorf("%+v, %v", st, err)
 	}
 	if out, err := d1.saru("check"); err == nil || !strings.Contains(out, "name br0") {

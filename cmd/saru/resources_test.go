@@ -76,7 +76,7 @@ func TestResourcesDoNotOverlapWhenGossipIsLate(t *testing.T) {
 }
 
 // A director that cannot start a resource serves only until another can.
-func TestFailedResourceMovesTheShare(t *testing.T) {
+func TestFailedResourceScriptMovesTheShare(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
@@ -92,7 +92,7 @@ func TestFailedResourceMovesTheShare(t *testing.T) {
 	l.awaitCalls("d2 db stop", "d2 disk stop", "d1 disk start", "d1 db start")
 }
 
-func TestResourcesAreReloaded(t *testing.T) {
+func TestReloadAppliesChangedResourceScripts(t *testing.T) {
 	need.Target(t, "test-modes")
 	l := newResourceLab(t)
 	d1 := l.nodes[0]

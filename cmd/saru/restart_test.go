@@ -14,7 +14,7 @@ import (
 
 // A share restarts on a changed interface with the configuration that is in force. A
 // mistake in the file must not keep it closed.
-func TestShareRestartsDespiteBrokenFile(t *testing.T) {
+func TestShareRestartsDespiteBrokenConfigFile(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	d.start()
@@ -102,7 +102,7 @@ func TestAddedShareIsNotListedAfterShareRestart(t *testing.T) {
 // A share's ports, control socket and table follow from its position among the shares. A
 // reload that adds or removes a share with a lower id must not move them when the share
 // restarts. The share would lose its peers, or wait for ever for the socket of another share.
-func TestRestartedShareKeepsItsPosition(t *testing.T) {
+func TestRestartedShareKeepsItsPortsSocketAndTable(t *testing.T) {
 	const lower = "[[share]]\nid = 1\naddresses = ['10.10.0.101']\ninterface = 'eth1'\ntarget = 'local'\n"
 	const restarting = "[[share]]\nid = 7"
 	for _, c := range []struct {
@@ -157,8 +157,8 @@ func (n *node) awaitServedShares(ids ...int) {
 		}
 		var listed []int
 		for _, s := range st.Shares {
-			if s.Share.Buckets != 256 {
-				return fmt.Sprintf("share %d is %s: %s", s.Share.ID, s.State, s.Why)
+			if s.Share.OpenBuckets != 256 {
+				return fmt.Sprintf("share %d is %s: %s", s.Share.ID, s.State, s.StateReason)
 			}
 			listed = append(listed, s.Share.ID)
 		}

@@ -38,7 +38,7 @@ func TestPersistentServiceIsDividedByClientAddress(t *testing.T) {
 	l.eventually("the difference is named", func() string {
 		st, err := d1.status()
 		l.must(err)
-		if !strings.Contains(st.Share.ServicesWhy, "d2, d3") || len(st.Share.Services) > 0 || st.State != "ready" {
+		if !strings.Contains(st.Share.DivisionBlockedReason, "d2, d3") || len(st.Share.Services) > 0 || st.State != "ready" {
 			return fmt.Sprintf("%s, %+v", st.State, st.Share)
 		}
 		return ""
@@ -48,7 +48,7 @@ func TestPersistentServiceIsDividedByClientAddress(t *testing.T) {
 	persist(l.nodes[2])
 	l.eventually("all divide anew", func() string {
 		for _, n := range l.nodes {
-			if st, err := n.status(); err != nil || len(st.Share.Services) != 1 || st.Share.ServicesWhy != "" {
+			if st, err := n.status(); err != nil || len(st.Share.Services) != 1 || st.Share.DivisionBlockedReason != "" {
 				return fmt.Sprintf("%s: %+v, %v", n.name, st, err)
 			}
 		}

@@ -59,7 +59,7 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "check", Short: "Check the configuration, the kernel and the LAN", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := settings.Load(f.Config)
+			cfg, err := settings.ReadAndRequirePrerequisites(f.Config)
 			if err != nil {
 				return err
 			}

@@ -40,10 +40,10 @@ func testTwoShares(t *testing.T, mode string) {
 					return err.Error()
 				}
 				for _, s := range st.Shares {
-					if s.State != "ready" || s.Share.Buckets == 0 {
+					if s.State != "ready" || s.Share.OpenBuckets == 0 {
 						return n.name + " is " + s.State
 					}
-					sum[s.Share.ID] += s.Share.Buckets
+					sum[s.Share.ID] += s.Share.OpenBuckets
 				}
 			}
 			if len(sum) != 2 || sum[1] != want || sum[7] != want {
@@ -77,14 +77,14 @@ func testTwoShares(t *testing.T, mode string) {
 	st, err := d1.status()
 	l.must(err)
 	for _, s := range st.Shares {
-		if s.Share.Buckets != 0 {
-			t.Errorf("%d buckets of share %d are left after a drain", s.Share.Buckets, s.Share.ID)
+		if s.Share.OpenBuckets != 0 {
+			t.Errorf("%d buckets of share %d are left after a drain", s.Share.OpenBuckets, s.Share.ID)
 		}
 	}
 	out, err := d2.saru("status")
 	l.must(err)
 	t.Log("\n" + out)
-	if st, err := d2.status(); err != nil || len(st.Foreigners) > 0 {
+	if st, err := d2.status(); err != nil || len(st.RejectedPeers) > 0 {
 		t.Errorf("the shares take each other for foreigners: %+v, %v", st, err)
 	}
 	for _, n := range l.nodes {
@@ -112,27 +112,27 @@ func TestShareRestartLeavesOtherSharesRunning(t *testing.T) {
 		t.Helper()
 		l.eventually(socket+" serves", func() string {
 			st = api.Status{}
-			if err := control.NewClient(l.dir+"/"+socket).Get(t.Context(), "/status", &st); err != nil || st.Share.Buckets != 256 {
-				return fmt.Sprintf("%d buckets, %v", st.Share.Buckets, err)
+			if err := control.NewClient(l.dir+"/"+socket).Get(t.Context(), "/status", &st); err != nil || st.Share.OpenBuckets != 256 {
+				return fmt.Sprintf("%d buckets, %v", st.Share.OpenBuckets, err)
 			}
 			return ""
 		})
 		return st
 	}
 	first, other := share("d1.sock"), share("d1.sock.7")
-	for deadline := time.Now().Add(pace.timeout); other.Engine.Heartbeat <= 2*first.Engine.Heartbeat && time.Now().Before(deadline); other = share("d1.sock.7") {
+	for deadline := time.Now().Add(pace.timeout); other.Engine.LastHeartbeatNumber <= 2*first.Engine.LastHeartbeatNumber && time.Now().Before(deadline); other = share("d1.sock.7") {
 		// A high heartbeat number makes a restart of the other share visible.
 		time.Sleep(pace.pollInterval)
 	}
 	l.run(d.ns, "ip link del eth0")
 	l.plug(d.ns, "br0", d.name, d.addr)
 	l.eventually("the first share started again", func() string {
-		if now := share("d1.sock"); now.Engine.Heartbeat >= other.Engine.Heartbeat {
+		if now := share("d1.sock"); now.Engine.LastHeartbeatNumber >= other.Engine.LastHeartbeatNumber {
 			return "it goes on"
 		}
 		return ""
 	})
-	if now := share("d1.sock.7"); now.Engine.Heartbeat < other.Engine.Heartbeat {
-		t.Errorf("the other share started again, too: heartbeat %d, was %d", now.Engine.Heartbeat, other.Engine.Heartbeat)
+	if now := share("d1.sock.7"); now.Engine.LastHeartbeatNumber < other.Engine.LastHeartbeatNumber {
+		t.Errorf("the other share started again, too: heartbeat %d, was %d", now.Engine.LastHeartbeatNumber, other.Engine.LastHeartbeatNumber)
 	}
 }

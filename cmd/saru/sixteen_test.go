@@ -51,8 +51,8 @@ func TestSixteenDirectorsShareEvenly(t *testing.T) {
 	sentCounts := func() (group, beats uint64) {
 		st, err := l.nodes[7].status()
 		l.must(err)
-		at := slices.IndexFunc(st.Paths, func(p api.PathStatus) bool { return p.Name == "group" })
-		return st.Paths[at].Sent, st.Engine.Heartbeat
+		at := slices.IndexFunc(st.HeartbeatPaths, func(p api.HeartbeatPathStatus) bool { return p.Name == "group" })
+		return st.HeartbeatPaths[at].MessagesSent, st.Engine.LastHeartbeatNumber
 	}
 	group, beats := sentCounts()
 	mark := time.Now()

@@ -19,13 +19,13 @@ import (
 
 func statusCommand(f *cli.Flags) *cobra.Command {
 	var all bool
-	cmd := &cobra.Command{Use: "status [DIRECTOR]", Short: "Show the cluster's members, their states and shares, and any faults", Args: atMostOneDirector}
+	cmd := &cobra.Command{Use: "status [DIRECTOR]", Short: "Show the cluster's members, their states and shares, and any faults", Args: acceptAtMostOneDirector}
 	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own state and faults")
 	return cli.MakeWatchable(cmd, func(args []string) (cli.Query, error) {
-		t, err := resolveTarget(cmd.Context(), f, args)
+		t, err := resolveTargetDirector(cmd.Context(), f, args)
 		return func(ctx context.Context) (cli.Response, error) {
 			if all {
-				return t.Cluster(ctx)
+				return t.ClusterStatus(ctx)
 			}
 			return t.Status(ctx, t.name)
 		}, err
@@ -47,9 +47,9 @@ needs attention, and 2 if clients are not served or the daemon does not answer.`
 			h := queryHealth(cmd.Context(), f)
 			line := h.Line()
 			if icinga {
-				line = h.PluginLine()
-			} else if h.Level == api.Unknown {
-				h.Level = api.Unserved
+				line = h.NagiosPluginLine()
+			} else if h.Level == api.HealthUnknown {
+				h.Level = api.ClientsUnserved
 			}
 			if _, err := fmt.Fprintln(cmd.OutOrStdout(), strings.ReplaceAll(line, "\n", "; ")); err != nil {
 				return err
@@ -68,15 +68,15 @@ func queryHealth(ctx context.Context, f *cli.Flags) api.Health {
 	ctx, cancel := context.WithTimeout(ctx, cli.RequestTimeout)
 	defer cancel()
 	var st api.Status
-	c, err := controlClient(f)
+	c, err := newControlClient(f)
 	if err == nil {
 		err = c.Get(ctx, "/status", &st)
 	}
 	switch {
 	case errors.Is(err, os.ErrPermission):
-		return api.Health{Level: api.Unknown, Why: err.Error()}
+		return api.Health{Level: api.HealthUnknown, Reason: err.Error()}
 	case err != nil:
-		return api.Health{Level: api.Unserved, Why: "no answer: " + err.Error()}
+		return api.Health{Level: api.ClientsUnserved, Reason: "no answer: " + err.Error()}
 	}
 	return st.Health()
 }
@@ -86,7 +86,7 @@ func webCommand(f *cli.Flags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "web", Short: "Serve a console for a browser on loopback, until Ctrl-C", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			local, err := resolveTarget(cmd.Context(), f, nil)
+			local, err := resolveTargetDirector(cmd.Context(), f, nil)
 			if err != nil {
 				return err
 			}
@@ -97,8 +97,8 @@ func webCommand(f *cli.Flags) *cobra.Command {
 			}
 			c := console.Console{
 				Saru:   local.Client,
-				Syncd:  control.NewClient(cmp.Or(syncdSocket, sockets.Syncd)),
-				Checkd: control.NewClient(cmp.Or(checkdSocket, sockets.Checkd)),
+				Syncd:  control.NewClient(cmp.Or(syncdSocket, sockets.SyncdSocket)),
+				Checkd: control.NewClient(cmp.Or(checkdSocket, sockets.CheckdSocket)),
 			}
 			return c.Run(cmd.Context(), listen, cmd.OutOrStdout())
 		},

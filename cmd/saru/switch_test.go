@@ -40,7 +40,7 @@ func TestCheckReportsWhetherSwitchFloods(t *testing.T) {
 	checkPrints(d2, "flooding       yes: frames to 02:00:5e:00:01:01, an unknown unicast address, arrive on eth0, from d1")
 	l.must(inNamespace(d1.ns, func() error { return sendFrameFrom(sharedMAC) }))
 	checkPrints(d2, "flooding       NO: a director serves with the shared MAC")
-	if st, err := d1.status(); err != nil || len(st.Foreigners) > 0 || len(st.Strangers) > 0 {
+	if st, err := d1.status(); err != nil || len(st.RejectedPeers) > 0 || len(st.AddressConflicts) > 0 {
 		t.Errorf("a check looks like a conflict or a rejected peer: %+v, %v", st, err)
 	}
 }
@@ -63,7 +63,7 @@ func TestPrunedMulticastGroupIsReported(t *testing.T) {
 	lanFaults := func() string {
 		st, err := other.status()
 		l.must(err)
-		return strings.Join(st.LAN, "; ")
+		return strings.Join(st.LANFaults, "; ")
 	}
 	// This is long enough for at least one solicitation.
 	time.Sleep(6 * time.Second)
@@ -99,14 +99,14 @@ func TestStormControlIsReported(t *testing.T) {
 	l.eventually("the policed port is named", func() string {
 		st, err := l.nodes[1].status()
 		l.must(err)
-		if got := strings.Join(st.LAN, "; "); !strings.Contains(got, "of the flooded traffic that d1 receives") {
+		if got := strings.Join(st.LANFaults, "; "); !strings.Contains(got, "of the flooded traffic that d1 receives") {
 			return "status says " + got
 		}
 		return ""
 	})
 	st, err := l.nodes[0].status()
-	if err != nil || len(st.LAN) > 0 {
-		t.Errorf("d1, which gets all, says %v (%v)", st.LAN, err)
+	if err != nil || len(st.LANFaults) > 0 {
+		t.Errorf("d1, which gets all, says %v (%v)", st.LANFaults, err)
 	}
 }
 
@@ -120,7 +120,7 @@ func TestMissingFloodingIsReported(t *testing.T) {
 	for _, n := range l.nodes {
 		l.eventually(n.name+" says so", func() string {
 			st, err := n.status()
-			if err == nil && strings.Contains(strings.Join(st.LAN, "\n"), "does not flood") {
+			if err == nil && strings.Contains(strings.Join(st.LANFaults, "\n"), "does not flood") {
 				return ""
 			}
 			return fmt.Sprintf("%+v, %v", st, err)
@@ -134,6 +134,6 @@ func TestMissingFloodingIsReported(t *testing.T) {
 		if err != nil {
 			return err.Error()
 		}
-		return strings.Join(st.LAN, "\n")
+		return strings.Join(st.LANFaults, "\n")
 	})
 }

@@ -117,7 +117,7 @@ func (l *lab) checkGap(what string, since time.Time, limit time.Duration) {
 			continue
 		}
 		if st, err := n.status(); err == nil {
-			late = max(late, time.Duration(st.Engine.WorstTickMS*float64(time.Millisecond)))
+			late = max(late, time.Duration(st.Engine.MaxTickDelayMS*float64(time.Millisecond)))
 		}
 	}
 	s := l.logTraffic(what, since)

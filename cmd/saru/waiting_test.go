@@ -81,7 +81,7 @@ func (c lateResource) testWaitAndStart(t *testing.T) {
 		if err != nil {
 			return err.Error()
 		}
-		if why := st.Health().Why; strings.Contains(why, c.wantText) || st.State == "waiting" || st.Share.Target == "local" && st.Share.Buckets != 256 {
+		if why := st.Health().Reason; strings.Contains(why, c.wantText) || st.State == "waiting" || st.Share.TrafficTarget == "local" && st.Share.OpenBuckets != 256 {
 			return why
 		}
 		return ""
@@ -139,7 +139,7 @@ func TestShareWaitsForIPVSPrerequisites(t *testing.T) {
 }
 
 // A missing interface holds up its own share only, be it the first or another.
-func TestWaitingShareDoesNotHoldUpOthers(t *testing.T) {
+func TestShareWaitingToStartDoesNotDelayOtherShares(t *testing.T) {
 	for serving, ids := range [][2]int{{1, 2}, {2, 1}} {
 		t.Run(fmt.Sprint("share ", ids[1]), func(t *testing.T) {
 			l := newLab(t, 1, "")
@@ -147,7 +147,7 @@ func TestWaitingShareDoesNotHoldUpOthers(t *testing.T) {
 			l.editConfig("[share]", fmt.Sprintf("[[share]]\nid = %d\naddresses = ['10.8.0.100']\ninterface = 'eth1'\ntarget = 'local'\n[[share]]\nid = %d", ids[1], ids[0]))
 			serves := func(share int) {
 				l.eventually("a share is served", func() string {
-					if st, err := d.status(); err != nil || st.Shares[share].Share.Buckets != 256 {
+					if st, err := d.status(); err != nil || st.Shares[share].Share.OpenBuckets != 256 {
 						return fmt.Sprint(st, err)
 					}
 					return ""
@@ -164,7 +164,7 @@ func TestWaitingShareDoesNotHoldUpOthers(t *testing.T) {
 }
 
 // A waiting saru can be stopped, drained and reloaded.
-func TestWaitingShareAcceptsCommands(t *testing.T) {
+func TestShareWaitingToStartAcceptsCommands(t *testing.T) {
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	l.editConfig(`"eth0"`, `"eht0"`)

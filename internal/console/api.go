@@ -16,7 +16,7 @@ import (
 // These bound the rows that the page gets.
 const maxEvents, maxConnections, maxServers = 200, 50, 200
 
-func (c *Console) getCluster(r *http.Request) (any, error) { return c.Saru.Cluster(r.Context()) }
+func (c *Console) getCluster(r *http.Request) (any, error) { return c.Saru.ClusterStatus(r.Context()) }
 
 // getEvents returns the latest events of all directors. The events of a dead director are
 // kept.
@@ -140,15 +140,15 @@ func (c *Console) postCommand(r *http.Request) (any, error) {
 	ctx := r.Context()
 	switch body.Command {
 	case "drain", "undrain":
-		director, err := c.Saru.Resolve(ctx, body.Director)
+		director, err := c.Saru.ResolveDirectorName(ctx, body.Director)
 		if err != nil {
 			return nil, err
 		}
-		return nil, c.Saru.Command(ctx, director, body.Command, struct{}{})
+		return nil, c.Saru.SendCommand(ctx, director, body.Command, struct{}{})
 	case "freeze", "unfreeze":
-		return nil, c.Saru.Command(ctx, "", body.Command, struct{}{})
+		return nil, c.Saru.SendCommand(ctx, "", body.Command, struct{}{})
 	case "move":
-		return nil, c.Saru.Command(ctx, "", body.Command, api.Move{Share: body.Share, Director: body.Director})
+		return nil, c.Saru.SendCommand(ctx, "", body.Command, api.MoveRequest{ShareID: body.Share, ToDirector: body.Director})
 	}
 	return nil, config.Invalidf("%q is not a command of the console", body.Command)
 }

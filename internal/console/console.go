@@ -38,7 +38,7 @@ type Console struct {
 	Syncd, Checkd *control.Client
 
 	mu   sync.Mutex
-	feed api.Feed
+	feed api.EventFeed
 	// recentEvents is sorted with the oldest first.
 	recentEvents []api.Event
 }

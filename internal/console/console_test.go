@@ -15,7 +15,7 @@ import (
 // No daemon runs, so a request that passes the guards gets 502.
 func TestForeignHostOriginOrTokenIsRefused(t *testing.T) {
 	none := control.NewClient(t.TempDir() + "/none")
-	h := (&Console{Saru: api.Client{Local: none}, Syncd: none, Checkd: none}).handler("secret")
+	h := (&Console{Saru: api.Client{LocalDaemon: none}, Syncd: none, Checkd: none}).handler("secret")
 	for _, c := range []struct {
 		host, origin, token string
 		page, get, post     int

@@ -55,7 +55,7 @@ func TestReleasedCommands(t *testing.T) {
 	t.Cleanup(func() { <-ended })
 
 	var all []string
-	h := authorizedHandler(&Console{Saru: api.Client{Local: control.NewClient(socket)}})
+	h := authorizedHandler(&Console{Saru: api.Client{LocalDaemon: control.NewClient(socket)}})
 	for _, body := range []string{
 		`{"command":"drain","director":"d2"}`, `{"command":"undrain","director":"d1"}`,
 		`{"command":"freeze"}`, `{"command":"unfreeze"}`, `{"command":"move","share":2,"director":"d2"}`,

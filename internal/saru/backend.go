@@ -12,8 +12,8 @@ import (
 	"saru/partition/queue"
 )
 
-// A backend is an open filter of package nft, bpf or queue.
-type backend interface {
+// A filterBackend is an open filter of package nft, bpf or queue.
+type filterBackend interface {
 	Arm(n uint64) error
 	Confirm(n uint64) error
 	Apply(d nft.Desired) error
@@ -29,15 +29,15 @@ type backend interface {
 }
 
 // openFilter installs a closed filter of the backend that s names.
-func openFilter(s *settings.Share) (backend, error) {
+func openFilter(s *settings.Share) (filterBackend, error) {
 	cfg := s.FilterConfig()
-	var f backend
+	var f filterBackend
 	var err error
 	switch s.Backend {
 	case settings.BackendNfqueue:
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
-		f, err = bpf.Open(cfg, bpf.Options{XDP: s.XDP, Late: s.Mode.Relabels()})
+		f, err = bpf.Open(cfg, bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()})
 	default:
 		f, err = nft.Open(cfg)
 	}
@@ -50,7 +50,7 @@ func openFilter(s *settings.Share) (backend, error) {
 
 // adaptBackend returns b as the engine needs it, or nil if b is nil. name is the value of
 // share.backend.
-func adaptBackend(b backend, name string) engine.Filter {
+func adaptBackend(b filterBackend, name string) engine.Filter {
 	if b == nil {
 		return nil
 	}
@@ -63,14 +63,14 @@ func adaptBackend(b backend, name string) engine.Filter {
 
 // A backendAdapter implements engine.Filter.
 type backendAdapter struct {
-	backend
-	name string
+	filterBackend
+	backendName string
 }
 
-func (a backendAdapter) Arm(n uint64) error { return toEngineError(a.backend.Arm(n)) }
+func (a backendAdapter) Arm(n uint64) error { return toEngineError(a.filterBackend.Arm(n)) }
 
 func (a backendAdapter) Apply(open, established partition.Set) error {
-	return toEngineError(a.backend.Apply(nft.Desired{Open: open, Rest: established}))
+	return toEngineError(a.filterBackend.Apply(nft.Desired{Open: open, Rest: established}))
 }
 
 func (a backendAdapter) SuppressResets(buckets *partition.Set, d time.Duration) error {
@@ -78,7 +78,7 @@ func (a backendAdapter) SuppressResets(buckets *partition.Set, d time.Duration) 
 }
 
 func (a backendAdapter) Overruns() uint64 {
-	if a.name != settings.BackendNfqueue {
+	if a.backendName != settings.BackendNfqueue {
 		return 0 // Filters in the kernel have none, and reading their counters costs time.
 	}
 	stats, err := a.Stats()
@@ -89,7 +89,7 @@ func (a backendAdapter) Overruns() uint64 {
 }
 
 func (a backendAdapter) Description() string {
-	if a.name == settings.BackendBPF {
+	if a.backendName == settings.BackendBPF {
 		return "the BPF program or the nftables table"
 	}
 	return "the nftables table"
@@ -120,5 +120,5 @@ func (e backendError) Unwrap() error { return e.error }
 
 func (e backendError) Is(target error) bool {
 	return target == engine.ErrFilterGone && errors.Is(e.error, nft.ErrGone) ||
-		target == engine.ErrFilterUnknown && errors.Is(e.error, nft.ErrUnknown)
+		target == engine.ErrFilterStateUnknown && errors.Is(e.error, nft.ErrUnknown)
 }

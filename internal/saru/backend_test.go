@@ -13,7 +13,7 @@ import (
 
 // A stubBackend returns err from the calls of a heartbeat and from Apply.
 type stubBackend struct {
-	backend
+	filterBackend
 	err     error
 	applied nft.Desired
 }
@@ -34,14 +34,14 @@ func TestAdapterTranslatesBackendErrors(t *testing.T) {
 		for _, err := range []error{f.Arm(1), f.Apply(partition.Set{}, partition.Set{}), f.(engine.ShortLeaseFilter).ArmShort(1, time.Second)} {
 			if !errors.Is(err, cause) || err.Error() != stub.err.Error() ||
 				errors.Is(err, engine.ErrFilterGone) != (cause == nft.ErrGone) ||
-				errors.Is(err, engine.ErrFilterUnknown) != (cause == nft.ErrUnknown) {
+				errors.Is(err, engine.ErrFilterStateUnknown) != (cause == nft.ErrUnknown) {
 				t.Errorf("%v became %#v", cause, err)
 			}
 		}
 	}
 }
 
-func TestAdapterOffersOnlyWhatTheBackendHas(t *testing.T) {
+func TestAdapterOffersOnlyFeaturesOfItsBackend(t *testing.T) {
 	if f := adaptBackend(nil, ""); f != nil {
 		t.Errorf("without a backend: %#v", f)
 	}
@@ -50,7 +50,7 @@ func TestAdapterOffersOnlyWhatTheBackendHas(t *testing.T) {
 	}
 }
 
-func TestAdapterPassesBothBucketSets(t *testing.T) {
+func TestAdapterPassesNewAndEstablishedFlowBuckets(t *testing.T) {
 	stub, want := &stubBackend{}, nft.Desired{Open: partition.FullSet(2), Rest: partition.FullSet(4)}
 	if err := adaptBackend(stub, "").Apply(want.Open, want.Rest); err != nil || stub.applied != want {
 		t.Errorf("applied %+v: %v", stub.applied, err)

@@ -23,13 +23,13 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 			return rs.engine.Drain(ctx, probed)
 		},
 		"/undrain": func(ctx context.Context) error {
-			return rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) { c.Drain(now, false) })
+			return rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.Drain(now, false) })
 		},
 		"/freeze": func(ctx context.Context) error {
-			return rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) { c.Freeze(now, true) })
+			return rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.Freeze(now, true) })
 		},
 		"/unfreeze": func(ctx context.Context) error {
-			return rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) { c.Freeze(now, false) })
+			return rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.Freeze(now, false) })
 		},
 	} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
@@ -39,7 +39,7 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 }
 
 func (rs *runningShare) serveWeight(w http.ResponseWriter, r *http.Request) {
-	var body api.Weight
+	var body api.SetWeightRequest
 	if decodeBody(w, r, &body) {
 		writeResult(w, struct{}{}, rs.setWeight(r.Context(), body.Weight))
 	}
@@ -55,10 +55,10 @@ func (rs *runningShare) setWeight(ctx context.Context, weight int) error {
 		return err
 	}
 	rs.gossip.SetWeight(weight)
-	rs.logSetting("the weight of this node is %d", weight)
+	rs.logSettingChange("the weight of this node is %d", weight)
 	return nil
 }
 
-func (rs *runningShare) moveTo(ctx context.Context, director string) error {
-	return rs.engine.Move(ctx, director)
+func (rs *runningShare) moveToDirector(ctx context.Context, director string) error {
+	return rs.engine.MoveToDirector(ctx, director)
 }

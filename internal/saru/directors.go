@@ -14,12 +14,12 @@ import (
 
 // proxyToDirector passes a request for /directors/{name}/... on to that director.
 func (rs *runningShare) proxyToDirector(w http.ResponseWriter, r *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, remote.MaxBody))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, remote.MaxBodyBytes))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	req := &remote.Request{From: rs.settings.Node, To: r.PathValue("name"), Method: r.Method, Resource: "/" + r.PathValue("route"), Body: string(body)}
+	req := &remote.Request{From: rs.startSettings.NodeName, To: r.PathValue("name"), Method: r.Method, Resource: "/" + r.PathValue("route"), Body: string(body)}
 	if r.URL.RawQuery != "" {
 		req.Resource += "?" + r.URL.RawQuery
 	}
@@ -33,7 +33,7 @@ func (rs *runningShare) proxyToDirector(w http.ResponseWriter, r *http.Request) 
 
 // askDirector sends a request to the director r.To, which may be this one, and returns the answer.
 func (rs *runningShare) askDirector(ctx context.Context, r *remote.Request) ([]byte, error) {
-	if r.To == rs.settings.Node {
+	if r.To == rs.startSettings.NodeName {
 		return rs.handleRemoteRequest(ctx, r)
 	}
 	return rs.queryLimiter.Do(ctx, r, func() ([]byte, error) {
@@ -41,7 +41,7 @@ func (rs *runningShare) askDirector(ctx context.Context, r *remote.Request) ([]b
 		if err != nil {
 			return nil, err
 		}
-		return remote.Ask(ctx, c, rs.settings, r)
+		return remote.SendRequest(ctx, c, rs.startSettings, r)
 	})
 }
 
@@ -63,17 +63,17 @@ func (rs *runningShare) serveRemoteRequests(ctx context.Context) error {
 // directors ask for /resources.
 func (rs *runningShare) handleRemoteRequest(ctx context.Context, r *remote.Request) ([]byte, error) {
 	if r.Resource == "/resources" {
-		return strconv.AppendBool(nil, rs.notifier.Claims()), nil
+		return strconv.AppendBool(nil, rs.notifier.ClaimsResources()), nil
 	}
 	if r.IsCommand() {
 		command, _, _ := strings.Cut(r.Resource[1:], "?")
 		rs.log.Info("command from another director", "command", command, "from", r.From)
 		rs.events.Note(eventlog.KindOperatorCommand, "%s was requested from %.64q", command, r.From)
 	}
-	answer, err := rs.share.client().Do(ctx, r.Method, r.Resource, strings.NewReader(r.Body))
+	answer, err := rs.share.controlClient().Do(ctx, r.Method, r.Resource, strings.NewReader(r.Body))
 	if err != nil {
 		return nil, err
 	}
 	defer answer.Close()
-	return io.ReadAll(io.LimitReader(answer, remote.MaxAnswer+1))
+	return io.ReadAll(io.LimitReader(answer, remote.MaxAnswerBytes+1))
 }

@@ -4,7 +4,7 @@
 // What must hold:
 //
 //   - Bad input is refused before the kernel is touched.
-//   - A clean stop leaves nothing in the kernel, unless Options.Keep is set.
+//   - A clean stop leaves nothing in the kernel, unless Options.KeepKernelState is set.
 //   - A part imports only parts from lower layers. Only this package imports the
 //     engine: other parts name the few methods that they need in an interface.
 //
@@ -47,8 +47,8 @@
 //
 //	check the machine, take the control sockets   process.go    Run, openShares
 //	open the sockets, a closed filter, the VIPs   running.go    open
-//	remove the leftovers of a crashed run         leftovers.go  removeLeftovers
-//	or wait for an interface, an address, IPVS    waiting.go    waitAndOpen
+//	remove the leftovers of a crashed run         leftovers.go  removeLeftoverKernelState
+//	or wait for an interface, an address, IPVS    waiting.go    waitForPrerequisitesAndOpen
 //	run the parts until the share is given away   tasks.go      run
 //	close everything                              running.go    close
 //	start again if an interface was recreated     share.go      restart
@@ -71,11 +71,11 @@
 //	a mode                       a constant and its properties in settings/mode.go;
 //	                             mode_NAME.go, which newMode in mode.go selects
 //	a fault                      see package fault; start its detector in tasks.go
-//	kernel state to repair       requiredObjects in repair.go
+//	kernel state to repair       requiredKernelObjects in repair.go
 //	a process-wide status field  api/status.go; fill it in process.addStatus
 //	a share's status field       api/status.go; fill it in status.go
 //	a metric                     api/metrics.go, from a field of the status
 //	a route                      addRoutes in control.go; router.go if a waiting share has it too
 //	a configuration key          see package settings; use it in running.go, and in
-//	                             applyChange in reload.go if a reload can change it
+//	                             applySettingChange in reload.go if a reload can change it
 package saru

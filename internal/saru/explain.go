@@ -14,11 +14,11 @@ import (
 	"saru/partition/nft"
 )
 
-// explain returns which director accepts a flow, and why.
-func (rs *runningShare) explain(ctx context.Context, f partition.Flow) (*api.Explanation, error) {
-	s := rs.current()
+// explainFlow returns which director accepts a flow, and why.
+func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
+	s := rs.loadCurrentSettings()
 	if len(s.VIPs) == 0 {
-		return nil, errNoShare
+		return nil, errNoShareConfigured
 	}
 	divider, err := partition.NewDivider(s.Plan())
 	if err != nil {
@@ -28,24 +28,24 @@ func (rs *runningShare) explain(ctx context.Context, f partition.Flow) (*api.Exp
 	if err != nil {
 		return nil, err
 	}
-	e := &api.Explanation{Explanation: division, Tcpdump: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, division.Capture)}
-	e.Here.Node = s.Node
+	e := &api.FlowExplanation{Explanation: division, TcpdumpCommand: fmt.Sprintf("tcpdump -eni %s '%s'", s.Interface, division.Capture)}
+	e.LocalDirector.Node = s.NodeName
 	var bucket membership.BucketInfo
-	err = rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+	err = rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		bucket = c.Bucket(now, e.Bucket)
-		e.Here.Lease = c.Snapshot(now).LeaseLeft > 0
+		e.LocalDirector.HasValidLease = c.Snapshot(now).LeaseLeft > 0
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	if counts, err := rs.filter.Buckets(); err == nil && e.Bucket < len(counts) {
-		e.Here.Packets = bucketPackets(counts[e.Bucket])
+		e.LocalDirector.BucketPackets = toBucketPackets(counts[e.Bucket])
 	}
 	slices.Sort(bucket.Open)
 	slices.Sort(bucket.Rest)
 	e.Owner, e.Epoch = bucket.Owner, uint64(bucket.Epoch.Term)<<32|uint64(bucket.Epoch.Counter)
-	e.Open, e.Rest = append([]string{}, bucket.Open...), append([]string{}, bucket.Rest...)
-	e.Here.Open, e.Here.Rest = slices.Contains(e.Open, s.Node), slices.Contains(e.Rest, s.Node)
+	e.NewFlowAcceptors, e.EstablishedFlowAcceptors = append([]string{}, bucket.Open...), append([]string{}, bucket.Rest...)
+	e.LocalDirector.AdmitsNewFlows, e.LocalDirector.AdmitsEstablishedFlows = slices.Contains(e.NewFlowAcceptors, s.NodeName), slices.Contains(e.EstablishedFlowAcceptors, s.NodeName)
 	return e, nil
 }
 
@@ -59,7 +59,7 @@ func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
-	e, err := rs.explain(ctx, f)
+	e, err := rs.explainFlow(ctx, f)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -68,19 +68,19 @@ func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 }
 
 // bucketStatus returns each bucket's owner and packet counts.
-func (rs *runningShare) bucketStatus(ctx context.Context) (*api.Buckets, error) {
+func (rs *runningShare) bucketStatus(ctx context.Context) (*api.BucketTable, error) {
 	if rs.filter == nil {
-		return nil, errNoShare
+		return nil, errNoShareConfigured
 	}
 	counts, err := rs.filter.Buckets()
 	if err != nil {
 		return nil, err
 	}
-	b := &api.Buckets{Node: rs.settings.Node, Buckets: make([]api.BucketStatus, len(counts))}
-	err = rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+	b := &api.BucketTable{Node: rs.startSettings.NodeName, Buckets: make([]api.BucketStatus, len(counts))}
+	err = rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		s := c.Snapshot(now)
 		for i := range b.Buckets {
-			b.Buckets[i] = api.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, Open: s.Open.Has(i), Rest: s.Rest.Has(i), Count: bucketPackets(counts[i])}
+			b.Buckets[i] = api.BucketStatus{Bucket: i, Owner: c.Bucket(now, i).Owner, AdmitsNewFlows: s.Open.Has(i), AdmitsEstablishedFlows: s.Rest.Has(i), Packets: toBucketPackets(counts[i])}
 		}
 	})
 	return b, err
@@ -94,6 +94,6 @@ func (rs *runningShare) serveBuckets(w http.ResponseWriter, r *http.Request) {
 	writeResult(w, b, err)
 }
 
-func bucketPackets(s nft.BucketStats) api.BucketPackets {
-	return api.BucketPackets{OpenAdmitted: s.OpenOurs, OpenRefused: s.OpenForeign, RestAdmitted: s.RestOurs, RestRefused: s.RestForeign}
+func toBucketPackets(s nft.BucketStats) api.BucketPackets {
+	return api.BucketPackets{NewFlowAdmitted: s.OpenOurs, NewFlowRefused: s.OpenForeign, EstablishedFlowAdmitted: s.RestOurs, EstablishedFlowRefused: s.RestForeign}
 }

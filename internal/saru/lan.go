@@ -14,19 +14,19 @@ import (
 	"saru/partition/nft"
 )
 
-// announceInterval is how often the master announces the shared MAC. Stale ARP entries
+// vipAnnounceInterval is how often the master announces the shared MAC. Stale ARP entries
 // could otherwise live for hours.
-const announceInterval = 30 * time.Second
+const vipAnnounceInterval = 30 * time.Second
 
-// A new master repeats its announcement announceRepeats times, announceRepeatInterval apart.
+// A new master repeats its announcement vipAnnounceRepeats times, vipAnnounceRepeatInterval apart.
 const (
-	announceRepeats        = 3
-	announceRepeatInterval = 100 * time.Millisecond
+	vipAnnounceRepeats        = 3
+	vipAnnounceRepeatInterval = 100 * time.Millisecond
 )
 
-// lans returns the open LANs of the share: the real servers' side, if any, and the clients'.
-func (rs *runningShare) lans() (all []*lan.LAN) {
-	for _, l := range []*lan.LAN{rs.insideLAN, rs.lan} {
+// openedLANs returns the open LANs of the share: the real servers' side, if any, and the clients'.
+func (rs *runningShare) openedLANs() (all []*lan.LAN) {
+	for _, l := range []*lan.LAN{rs.realServerLAN, rs.clientLAN} {
 		if l != nil {
 			all = append(all, l)
 		}
@@ -37,12 +37,12 @@ func (rs *runningShare) lans() (all []*lan.LAN) {
 // openLAN adds addresses to this machine, and prepares to answer ARP and NDP for them on device.
 func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net.HardwareAddr) (*lan.LAN, error) {
 	c := lan.Config{
-		Interface: device, VIPs: addresses, MAC: mac, Own: rs.settings.Mode.UsesOwnMAC(),
-		Router:      rs.settings.Inside != nil && addresses[0].Contains(rs.settings.Inside.Address),
-		NoRedirects: rs.settings.Inside != nil && rs.settings.Inside.Interface == rs.settings.Interface,
+		Interface: device, VIPs: addresses, MAC: mac, Own: rs.startSettings.Mode.UsesOwnMAC(),
+		Router:      rs.startSettings.RealServerSide != nil && addresses[0].Contains(rs.startSettings.RealServerSide.GatewayAddr),
+		NoRedirects: rs.startSettings.RealServerSide != nil && rs.startSettings.RealServerSide.Interface == rs.startSettings.Interface,
 		Changes:     rs.process.lanChanges,
 		Answer:      func(netip.Addr) bool { return rs.engine.AnswersForVIPs() },
-		Claimed:     rs.handleAddressClaim,
+		Claimed:     rs.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
 	if configure := rs.modeHooks.configureLAN; configure != nil {
@@ -51,37 +51,37 @@ func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net
 	return lan.Open(c)
 }
 
-// handleAddressClaim handles another host's claim that a virtual address is at mac.
-func (rs *runningShare) handleAddressClaim(addr netip.Addr, mac net.HardwareAddr) {
+// handleForeignVIPClaim handles another host's claim that a virtual address is at mac.
+func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	switch {
-	case !rs.settings.Mode.UsesOwnMAC():
-		rs.lanWatcher.HandleClaim(addr, mac)
-	case time.Since(rs.startedAt) >= rs.settings.Lease: // The directors' MACs are unknown during the first lease.
-		rs.lanWatcher.HandleClaimUnlessDirector(addr, mac)
+	case !rs.startSettings.Mode.UsesOwnMAC():
+		rs.lanWatcher.HandleVIPClaim(addr, mac)
+	case time.Since(rs.startedAt) >= rs.startSettings.Lease: // The directors' MACs are unknown during the first lease.
+		rs.lanWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
 	}
 }
 
-// announceSoon starts a series of announcements. It never blocks.
-func (rs *runningShare) announceSoon() {
-	task.Wake(rs.announceWake)
+// requestVIPAnnouncement starts a series of announcements. It never blocks.
+func (rs *runningShare) requestVIPAnnouncement() {
+	task.Wake(rs.announceRequests)
 }
 
 // announceVIPs announces the virtual addresses on the LAN while this node answers for them. It
 // repeats a change, because a host that misses the frame keeps sending to the old MAC.
 func (rs *runningShare) announceVIPs(ctx context.Context) error {
-	next := time.NewTimer(announceInterval)
+	next := time.NewTimer(vipAnnounceInterval)
 	defer next.Stop()
-	repeatsLeft, pause := 0, announceInterval
+	repeatsLeft, pause := 0, vipAnnounceInterval
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-rs.announceWake:
-			repeatsLeft = announceRepeats
+		case <-rs.announceRequests:
+			repeatsLeft = vipAnnounceRepeats
 		case <-next.C:
 		}
 		if rs.engine.AnswersForVIPs() {
-			for _, l := range rs.lans() {
+			for _, l := range rs.openedLANs() {
 				if err := l.Announce(); err != nil {
 					rs.log.Warn("cannot announce the virtual addresses", "on", l.String(), "err", err)
 				}
@@ -89,30 +89,30 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 		}
 		switch repeatsLeft--; {
 		case repeatsLeft >= 0:
-			pause = announceRepeatInterval
-		case rs.modeHooks.announceWithBackoff:
-			pause = min(2*pause, announceInterval)
+			pause = vipAnnounceRepeatInterval
+		case rs.modeHooks.announcesVIPsWithBackoff:
+			pause = min(2*pause, vipAnnounceInterval)
 		default:
-			pause = announceInterval
+			pause = vipAnnounceInterval
 		}
 		next.Reset(pause)
 	}
 }
 
-// warnOfObstacles logs firewall rules that drop the share's packets, and networks too
+// warnOfFirewallAndLargeNetworks logs firewall rules that drop the share's packets, and networks too
 // large to announce.
-func (rs *runningShare) warnOfObstacles() {
+func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
 	if rs.filter == nil {
 		return
 	}
-	all, err := nft.Obstacles(settings.TablePrefix, rs.settings.Inside != nil)
+	all, err := nft.Obstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
 	if err != nil {
 		rs.log.Warn("cannot read the firewall rules", "err", err)
 	}
 	for _, o := range all {
 		rs.log.Warn("a firewall rule may drop the share's packets", "where", o.Where, "effect", o.What)
 	}
-	tooLarge, err := rs.lan.UnannouncedNetworks()
+	tooLarge, err := rs.clientLAN.UnannouncedNetworks()
 	if err != nil {
 		rs.log.Warn("cannot read the LAN's subnets", "err", err)
 	}
@@ -124,15 +124,15 @@ func (rs *runningShare) warnOfObstacles() {
 
 // diagnoseProbeFailure looks for known causes of failed probes.
 func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
-	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.settings.Inside != nil)
-	claims, _ := rs.lanWatcher.Conflicts.Recent(time.Now())
-	own, _ := rs.lan.VIPsOnInterface() // The reconciler reports the error.
+	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
+	claims, _ := rs.lanWatcher.AddressConflicts.Recent(time.Now())
+	own, _ := rs.clientLAN.VIPsOnInterface() // The reconciler reports the error.
 	bpfFilter, isBPF := rs.filter.(*bpf.Filter)
 	faults, _ := rs.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{
-		Firewall:       err == nil && len(drops) > 0,
-		Faults:         faults,
-		StaleVIP:       len(claims)+len(own) > 0,
-		OtherTCProgram: isBPF && bpfFilter.Preceded(len(rs.settings.ShareIDs)),
+		FirewallDropsByDefault:  err == nil && len(drops) > 0,
+		Faults:                  faults,
+		HasStaleVIP:             len(claims)+len(own) > 0,
+		OtherTCProgramRunsFirst: isBPF && bpfFilter.Preceded(len(rs.startSettings.AllShareIDs)),
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // The picture in doc.go is true: it has every part, and imports point down.
-func TestPartsImportOnlyLowerLayers(t *testing.T) {
+func TestSubpackagesImportOnlyLowerLayers(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)

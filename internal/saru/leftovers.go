@@ -20,12 +20,12 @@ import (
 // A saru that is killed leaves everything in the kernel: tables, fences, and
 // addresses and sysctls for its LANs. The next run may have other shares,
 // addresses or interfaces, or another mode. It replaces what it needs itself, and
-// removeLeftovers removes the rest.
+// removeLeftoverKernelState removes the rest.
 
-// removeLeftovers removes an earlier run's kernel state that no share needs. Call it
+// removeLeftoverKernelState removes an earlier run's kernel state that no share needs. Call it
 // after all shares have their closed tables. Then removing an old table admits no
 // packet.
-func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
+func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
 	var filters, forwarders []string
 	fences, programs, latePrograms := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
@@ -37,16 +37,16 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 		serves = true
 		filters = append(filters, s.TableName())
 		places := []string{place(s.Interface, s.ID)}
-		if s.Inside != nil {
-			places = append(places, place(s.Inside.Interface, s.ID))
+		if s.RealServerSide != nil {
+			places = append(places, place(s.RealServerSide.Interface, s.ID))
 		}
 		for _, at := range places {
 			fences[at] = s.Mode.UsesOwnMAC()
 			if s.Backend == settings.BackendBPF {
-				programs[at], latePrograms[at] = !s.Mode.Relabels(), s.Mode.Relabels()
+				programs[at], latePrograms[at] = !s.Mode.RewritesDestinationMAC(), s.Mode.RewritesDestinationMAC()
 			}
 		}
-		if s.Mode.Forwards() {
+		if s.Mode.ForwardsFrames() {
 			forwarders = append(forwarders, s.TableName())
 		}
 	}
@@ -67,24 +67,24 @@ func removeLeftovers(log *slog.Logger, changes *lan.Changes, all []*settings.Sha
 // These suffixes mark the state files, which record saru's changes to the machine. An older
 // release wrote one file for each LAN of each share.
 const (
-	stateSuffix       = ".lan.json"
-	insideStateSuffix = ".inside.json"
+	stateFileSuffix          = ".lan.json"
+	insideLANStateFileSuffix = ".inside.json"
 )
 
 // openStateFiles reads the record of an earlier run's changes to this machine. The files
 // are beside the control socket, and named after it.
 func openStateFiles(socket string) (*lan.Changes, error) {
 	name := strings.TrimSuffix(socket, ".sock")
-	others := []string{filepath.Clean(name + insideStateSuffix)}
+	others := []string{filepath.Clean(name + insideLANStateFileSuffix)}
 	entries, err := os.ReadDir(filepath.Dir(socket))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("look for state files: %w", err)
 	}
 	for _, e := range entries {
 		suffix, ok := strings.CutPrefix(e.Name(), filepath.Base(socket)+".")
-		if ok && (strings.HasSuffix(suffix, stateSuffix) || strings.HasSuffix(suffix, insideStateSuffix)) {
+		if ok && (strings.HasSuffix(suffix, stateFileSuffix) || strings.HasSuffix(suffix, insideLANStateFileSuffix)) {
 			others = append(others, filepath.Join(filepath.Dir(socket), e.Name()))
 		}
 	}
-	return lan.OpenChanges(filepath.Clean(name+stateSuffix), others...)
+	return lan.OpenChanges(filepath.Clean(name+stateFileSuffix), others...)
 }

@@ -17,5 +17,5 @@ func newTestProcess(shares ...*settings.Share) *process {
 }
 
 func testOptions() Options {
-	return Options{Log: slog.New(slog.DiscardHandler), Level: new(slog.LevelVar)}
+	return Options{Log: slog.New(slog.DiscardHandler), LogLevel: new(slog.LevelVar)}
 }

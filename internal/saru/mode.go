@@ -27,23 +27,23 @@ type mode interface {
 
 // modeHooks connects a mode to the other parts of its share. Every field is optional.
 type modeHooks struct {
-	// rules lists the mode's kernel state. saru repairs it, and closes the share if the kernel
+	// kernelRules lists the mode's kernel state. saru repairs it, and closes the share if the kernel
 	// refuses the repair.
-	rules []desired.Object
+	kernelRules []desired.Object
 	// configureLAN adjusts the configuration of each LAN before it is opened.
 	configureLAN func(*lan.Config)
-	// onHoldings is called by the engine when a director's buckets change. It must not block.
-	onHoldings func([]membership.Holding)
-	// wrapReplan extends a change of the plan from the filter to the mode's rules.
-	wrapReplan func(services.Kernel) services.Kernel
-	// announceWithBackoff makes repeated announcements of the virtual addresses thin out
-	// gradually, instead of ending after announceRepeats.
-	announceWithBackoff bool
+	// onOpenBucketsChanged is called by the engine when a director's buckets change. It must not block.
+	onOpenBucketsChanged func([]membership.Holding)
+	// wrapPlanLoader extends a change of the plan from the filter to the mode's rules.
+	wrapPlanLoader func(services.PlanLoader) services.PlanLoader
+	// announcesVIPsWithBackoff makes repeated announcements of the virtual addresses thin out
+	// gradually, instead of ending after vipAnnounceRepeats.
+	announcesVIPsWithBackoff bool
 }
 
 // newMode returns the implementation of rs's mode, with nothing open.
 func newMode(rs *runningShare) mode {
-	switch m := rs.settings.Mode; m {
+	switch m := rs.startSettings.Mode; m {
 	case settings.ModeFlood:
 		return &floodMode{share: rs}
 	case settings.ModeForward:

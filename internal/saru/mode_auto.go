@@ -11,13 +11,13 @@ import (
 // long as a trial shows that the LAN floods.
 type autoMode struct {
 	*forwardMode
-	trial *lanwatch.FloodTrial
+	floodDetector *lanwatch.FloodDetector
 }
 
 func (m *autoMode) open() (modeHooks, error) {
 	hooks, err := m.forwardMode.open()
 	hooks.configureLAN = func(c *lan.Config) {
-		c.Flooded, c.Floods = m.share.settings.SharedMAC, func() bool { return m.trial.Floods() }
+		c.Flooded, c.Floods = m.share.startSettings.SharedMAC, func() bool { return m.floodDetector.IsLANFlooding() }
 	}
 	return hooks, err
 }
@@ -25,13 +25,13 @@ func (m *autoMode) open() (modeHooks, error) {
 // tasks also creates the trial, which needs the engine and the prober.
 func (m *autoMode) tasks() []task.Task {
 	rs := m.share
-	m.trial = &lanwatch.FloodTrial{
-		Log: rs.log, Events: &rs.events, Settings: rs.settings, Engine: rs.engine, ClientsFail: rs.prober.HasFailingDirector, Changed: rs.announceSoon,
+	m.floodDetector = &lanwatch.FloodDetector{
+		Log: rs.log, Events: &rs.events, Settings: rs.startSettings, Engine: rs.engine, AreProbesFailing: rs.prober.HasFailingDirector, OnResultChanged: rs.requestVIPAnnouncement,
 	}
-	return append(m.forwardMode.tasks(), task.Func{Name: "flooding trial", Do: m.trial.Run})
+	return append(m.forwardMode.tasks(), task.Func{Name: "flooding trial", Do: m.floodDetector.Run})
 }
 
 func (m *autoMode) addStatus(st *api.Status) {
 	m.forwardMode.addStatus(st)
-	st.Share.Using, st.Share.UsingWhy = m.trial.Result()
+	st.Share.ModeInUse, st.Share.NoFloodingReason = m.floodDetector.ModeInUse()
 }

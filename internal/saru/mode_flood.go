@@ -17,7 +17,7 @@ func (*floodMode) open() (modeHooks, error) { return modeHooks{}, nil }
 func (m *floodMode) tasks() []task.Task {
 	rs := m.share
 	tasks := []task.Task{task.Func{Name: "flooding check", Do: rs.lanWatcher.WatchFlooding}}
-	if rs.settings.Backend != settings.BackendNfqueue {
+	if rs.startSettings.Backend != settings.BackendNfqueue {
 		tasks = append(tasks, task.Func{Name: "storm control check", Do: func(ctx context.Context) error {
 			return rs.lanWatcher.WatchStormControl(ctx, rs.filter.Stats)
 		}})

@@ -22,19 +22,19 @@ import (
 	"saru/partition/nft"
 )
 
-// macRefreshInterval is how often the other directors' MACs are read from gossip.
-const macRefreshInterval = time.Second
+// peerMACRefreshInterval is how often the other directors' MACs are read from gossip.
+const peerMACRefreshInterval = time.Second
 
 // forwardMode implements mode forward. Its rules pass each frame on to the director that
 // serves the frame's bucket.
 type forwardMode struct {
-	share *runningShare
-	rules *forward.Forwarder
+	share     *runningShare
+	forwarder *forward.Forwarder
 	// holdingsChanged wakes updateRoutes.
 	holdingsChanged chan struct{}
-	// macs holds each director's last known MAC. Gossip may lose a member that still sends
+	// macByDirector holds each director's last known MAC. Gossip may lose a member that still sends
 	// heartbeats.
-	macs map[string]nft.MAC
+	macByDirector map[string]nft.MAC
 
 	mu sync.Mutex
 	// holdings lists each director's buckets, beginning with this director's.
@@ -42,16 +42,16 @@ type forwardMode struct {
 }
 
 func newForwardMode(rs *runningShare) *forwardMode {
-	return &forwardMode{share: rs, holdingsChanged: make(chan struct{}, 1), macs: map[string]nft.MAC{}}
+	return &forwardMode{share: rs, holdingsChanged: make(chan struct{}, 1), macByDirector: map[string]nft.MAC{}}
 }
 
 func (m *forwardMode) open() (modeHooks, error) {
-	rules, err := forward.Open(m.share.current().FilterConfig())
+	rules, err := forward.Open(m.share.loadCurrentSettings().FilterConfig())
 	if err != nil {
 		return modeHooks{}, config.ListenErrorf(err, "share.mode = %q: %w", settings.ModeForward, err)
 	}
-	m.rules = rules
-	return modeHooks{rules: []desired.Object{rules}, onHoldings: m.setHoldings, wrapReplan: m.wrapReplan}, nil
+	m.forwarder = rules
+	return modeHooks{kernelRules: []desired.Object{rules}, onOpenBucketsChanged: m.setHoldings, wrapPlanLoader: m.wrapPlanLoader}, nil
 }
 
 func (m *forwardMode) tasks() []task.Task {
@@ -59,28 +59,28 @@ func (m *forwardMode) tasks() []task.Task {
 }
 
 func (m *forwardMode) addStatus(st *api.Status) {
-	if st.Filter.Why != "" {
+	if st.Filter.ReadError != "" {
 		return // The filter's own error is the one to show.
 	}
-	if stats, err := m.rules.Stats(); err != nil {
-		st.Filter.Why = err.Error()
+	if stats, err := m.forwarder.Stats(); err != nil {
+		st.Filter.ReadError = err.Error()
 	} else {
-		st.Filter.Forwarded, st.Filter.Copied = stats.Forwarded, stats.Copied
+		st.Filter.ForwardedPackets, st.Filter.ForwardedFragments = stats.Forwarded, stats.Copied
 	}
 }
 
 // close forwards all frames to the other directors for one more lease, and then removes the
 // rules. Hosts on the LAN send to this director until they have heard of the next master.
 func (m *forwardMode) close() error {
-	if m.rules == nil {
+	if m.forwarder == nil {
 		return nil
 	}
 	var err error
 	if all := m.copyHoldings(); len(all) > 1 {
-		err = m.rules.Set(m.routesFor(membership.Holding{}, all[1:]))
-		time.Sleep(m.share.settings.Lease)
+		err = m.forwarder.Set(m.routesFor(membership.Holding{}, all[1:]))
+		time.Sleep(m.share.startSettings.Lease)
 	}
-	return errors.Join(err, m.rules.Close())
+	return errors.Join(err, m.forwarder.Close())
 }
 
 // setHoldings records each director's buckets. It never blocks.
@@ -100,7 +100,7 @@ func (m *forwardMode) copyHoldings() []membership.Holding {
 // updateRoutes keeps the rules' routes current, and renews them before they expire, until
 // ctx ends. It logs an error once, not at each retry.
 func (m *forwardMode) updateRoutes(ctx context.Context) error {
-	refresh, renew := time.NewTicker(macRefreshInterval), time.NewTicker(nft.RoutesTTL/3)
+	refresh, renew := time.NewTicker(peerMACRefreshInterval), time.NewTicker(nft.RoutesTTL/3)
 	defer refresh.Stop()
 	defer renew.Stop()
 	lastError := ""
@@ -112,7 +112,7 @@ func (m *forwardMode) updateRoutes(ctx context.Context) error {
 		case <-renew.C:
 		case <-refresh.C:
 		}
-		switch err := m.rules.Set(m.currentRoutes()); {
+		switch err := m.forwarder.Set(m.currentRoutes()); {
 		case err == nil:
 			lastError = ""
 		case err.Error() != lastError:
@@ -127,11 +127,11 @@ func (m *forwardMode) currentRoutes() nft.Routes {
 	members := m.share.gossip.Members()
 	for name, p := range members {
 		if mac, err := net.ParseMAC(p.MAC); err == nil && len(mac) == 6 {
-			m.macs[name] = nft.MAC(mac)
+			m.macByDirector[name] = nft.MAC(mac)
 		}
 	}
 	all := m.copyHoldings()
-	maps.DeleteFunc(m.macs, func(name string, _ nft.MAC) bool {
+	maps.DeleteFunc(m.macByDirector, func(name string, _ nft.MAC) bool {
 		_, inGossip := members[name]
 		return !inGossip && !slices.ContainsFunc(all, func(h membership.Holding) bool { return h.Name == name })
 	})
@@ -146,27 +146,27 @@ func (m *forwardMode) currentRoutes() nft.Routes {
 func (m *forwardMode) routesFor(own membership.Holding, others []membership.Holding) nft.Routes {
 	var directors []forward.Director
 	for _, h := range others {
-		if mac, known := m.macs[h.Name]; known {
+		if mac, known := m.macByDirector[h.Name]; known {
 			directors = append(directors, forward.Director{MAC: mac, Open: h.Open, Rest: h.Rest})
 		}
 	}
 	return forward.RoutesOf(own.Open, own.Rest, directors)
 }
 
-// wrapReplan makes each step of a change of the plan reach the forwarding rules, too.
-func (m *forwardMode) wrapReplan(filter services.Kernel) services.Kernel {
-	return services.Kernel{
-		Prepare: func(ctx context.Context, from, to partition.Plan) error {
-			return errors.Join(filter.Prepare(ctx, from, to), m.rules.Prepare(from, to))
+// wrapPlanLoader makes each step of a change of the plan reach the forwarding rules, too.
+func (m *forwardMode) wrapPlanLoader(filter services.PlanLoader) services.PlanLoader {
+	return services.PlanLoader{
+		PreparePlan: func(ctx context.Context, from, to partition.Plan) error {
+			return errors.Join(filter.PreparePlan(ctx, from, to), m.forwarder.Prepare(from, to))
 		},
-		Replan: replanBoth(filter.Replan, m.rules.Replan),
+		ReplacePlan: replanFilterAndForwarder(filter.ReplacePlan, m.forwarder.Replan),
 	}
 }
 
-// replanBoth applies a plan to the filter, then to the forwarding rules. If only the
+// replanFilterAndForwarder applies a plan to the filter, then to the forwarding rules. If only the
 // filter changes, it returns nft.ErrUnknown so that the share stays closed. The other
 // directors still assume the old division.
-func replanBoth(filter, forward func(partition.Plan) error) func(partition.Plan) error {
+func replanFilterAndForwarder(filter, forward func(partition.Plan) error) func(partition.Plan) error {
 	return func(p partition.Plan) error {
 		if err := filter(p); err != nil {
 			return err

@@ -24,24 +24,24 @@ type singleMode struct {
 }
 
 func (m *singleMode) open() (modeHooks, error) {
-	rs, s := m.share, m.share.settings
+	rs, s := m.share, m.share.startSettings
 	hooks := modeHooks{
 		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return rs.engine.AnswersForVIPs() } },
 		// A director that returns from a split or a stall may have drawn hosts to itself.
-		onHoldings: func([]membership.Holding) { rs.announceSoon() },
+		onOpenBucketsChanged: func([]membership.Holding) { rs.requestVIPAnnouncement() },
 		// Nobody forwards the packets of a host that has missed an announcement.
-		announceWithBackoff: true,
+		announcesVIPsWithBackoff: true,
 	}
 	sharedMACs := map[string]net.HardwareAddr{s.Interface: s.SharedMAC}
-	if in := s.Inside; in != nil && in.Interface != s.Interface {
-		sharedMACs[in.Interface] = in.MAC
+	if in := s.RealServerSide; in != nil && in.Interface != s.Interface {
+		sharedMACs[in.Interface] = in.SharedMAC
 	}
 	for device, mac := range sharedMACs {
 		r, err := forward.OpenRelabeler(device, s.ID, s.Plan().VIPs, mac)
 		if err != nil {
 			return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 		}
-		m.relabelers, hooks.rules = append(m.relabelers, r), append(hooks.rules, r)
+		m.relabelers, hooks.kernelRules = append(m.relabelers, r), append(hooks.kernelRules, r)
 	}
 	return hooks, nil
 }

@@ -33,31 +33,31 @@ func (rs *runningShare) runNotifyPrograms(ctx context.Context) error {
 	return g.Wait()
 }
 
-// claimantsTimeout bounds one round of queries. The engine may have ended meanwhile.
-const claimantsTimeout = 3 * time.Second
+// resourceQueryTimeout bounds one round of queries. The engine may have ended meanwhile.
+const resourceQueryTimeout = 3 * time.Second
 
-// A resourceCluster implements notify.Cluster.
-type resourceCluster struct {
+// A notifyClusterAdapter implements notify.Cluster.
+type notifyClusterAdapter struct {
 	*runningShare
-	// leaveCtx ends when the share is to be given away, before the engine ends.
-	leaveCtx context.Context
+	// shutdownCtx ends when the share is to be given away, before the engine ends.
+	shutdownCtx context.Context
 }
 
-func (c resourceCluster) SetResources(running bool) { c.gossip.SetRunsResources(running) }
+func (c notifyClusterAdapter) SetResourcesRunning(running bool) { c.gossip.SetRunsResources(running) }
 
-func (c resourceCluster) SetBroken(why string) {
-	c.engine.SetFault(c.leaveCtx, fault.Fault{Source: fault.Resources, Effect: fault.Degrade, Message: why})
+func (c notifyClusterAdapter) SetDegradedReason(why string) {
+	c.engine.SetFault(c.shutdownCtx, fault.Fault{Source: fault.SourceResourceScripts, Effect: fault.EffectDegrade, Message: why})
 }
 
-// Claimants asks the directors that send heartbeats, because gossip may be late. For a
+// FindResourceClaimants asks the directors that send heartbeats, because gossip may be late. For a
 // director that does not answer, such as one that is stopping, gossip decides.
-func (c resourceCluster) Claimants(ctx context.Context) (claimants, silent []string) {
-	ctx, cancel := context.WithTimeout(ctx, claimantsTimeout)
+func (c notifyClusterAdapter) FindResourceClaimants(ctx context.Context) (claimants, silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, resourceQueryTimeout)
 	defer cancel()
 	claimants = c.gossip.MembersRunningResources()
 	snap, err := c.engine.Snapshot(ctx)
 	if err != nil {
-		return claimants, []string{c.settings.Node}
+		return claimants, []string{c.startSettings.NodeName}
 	}
 	peers := c.gossip.Members()
 	for _, m := range snap.Members[1:] {
@@ -65,7 +65,7 @@ func (c resourceCluster) Claimants(ctx context.Context) (claimants, silent []str
 		if !m.Heard || m.Role != "director" || m.State == membership.Left.String() || inGossip && !p.AcceptsRequests { // A release without requests has no [notify] either.
 			continue
 		}
-		answer, err := c.askDirector(ctx, &remote.Request{From: c.settings.Node, To: m.Name, Method: http.MethodGet, Resource: "/resources"})
+		answer, err := c.askDirector(ctx, &remote.Request{From: c.startSettings.NodeName, To: m.Name, Method: http.MethodGet, Resource: "/resources"})
 		if err != nil {
 			silent = append(silent, m.Name)
 			continue

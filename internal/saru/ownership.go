@@ -13,12 +13,12 @@ import (
 	"saru/partition"
 )
 
-// otherOwnershipTimeout bounds the wait for another share's report. syncd ignores a stale
+// otherShareOwnershipTimeout bounds the wait for another share's report. syncd ignores a stale
 // answer, so one share must not delay the others.
-const otherOwnershipTimeout = ownership.MaxReportAge / 8
+const otherShareOwnershipTimeout = ownership.MaxReportAge / 8
 
 // serveOwnership answers GET /ownership, which the local syncd requests four times a second.
-func (rt *router) serveOwnership(w http.ResponseWriter, r *http.Request) {
+func (rt *requestRouter) serveOwnership(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), queryTimeout)
 	defer cancel()
 	report, err := rt.ownershipReport(ctx, r.URL.Query().Get("known"))
@@ -27,18 +27,18 @@ func (rt *router) serveOwnership(w http.ResponseWriter, r *http.Request) {
 
 // ownershipReport returns the report of the router's own share, with those of the other
 // shares that answer in time. It leaves out the plans whose ids are in knownPlans.
-func (rt *router) ownershipReport(ctx context.Context, knownPlans string) (*ownership.Report, error) {
-	report, err := rt.state.ownershipReport(ctx)
+func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string) (*ownership.Report, error) {
+	report, err := rt.ownShareState.ownershipReport(ctx)
 	if err != nil {
 		return nil, err
 	}
 	report.OmitKnownPlan(knownPlans)
-	ctx, cancel := context.WithTimeout(ctx, otherOwnershipTimeout)
+	ctx, cancel := context.WithTimeout(ctx, otherShareOwnershipTimeout)
 	defer cancel()
-	others := make([]*ownership.Report, len(rt.others))
+	others := make([]*ownership.Report, len(rt.otherShares))
 	var wg sync.WaitGroup
-	for i, sh := range rt.others {
-		wg.Go(func() { others[i] = sh.ownershipIfRunning(ctx) })
+	for i, sh := range rt.otherShares {
+		wg.Go(func() { others[i] = sh.ownershipReportIfRunning(ctx) })
 	}
 	wg.Wait()
 	for _, other := range others {
@@ -50,9 +50,9 @@ func (rt *router) ownershipReport(ctx context.Context, knownPlans string) (*owne
 	return report, nil
 }
 
-// ownershipIfRunning returns the share's report, or nil if the share does not run or does not
+// ownershipReportIfRunning returns the share's report, or nil if the share does not run or does not
 // answer. It bypasses the control socket, which would cost too much at syncd's rate.
-func (sh *share) ownershipIfRunning(ctx context.Context) *ownership.Report {
+func (sh *share) ownershipReportIfRunning(ctx context.Context) *ownership.Report {
 	sh.runningMu.RLock()
 	defer sh.runningMu.RUnlock()
 	if sh.running == nil || sh.runningCtx.Err() != nil {
@@ -71,12 +71,12 @@ func (sh *share) ownershipIfRunning(ctx context.Context) *ownership.Report {
 // ownershipReport lists the buckets whose established flows this director serves now. It
 // lists none if the lease has expired.
 func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report, error) {
-	s := rs.current()
+	s := rs.loadCurrentSettings()
 	if len(s.VIPs) == 0 {
-		return nil, errNoShare
+		return nil, errNoShareConfigured
 	}
 	var served partition.Set
-	err := rs.engine.Do(ctx, func(c *membership.Core, now time.Duration) {
+	err := rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		if snap := c.Snapshot(now); snap.LeaseLeft > 0 {
 			served = snap.Rest
 		}
@@ -85,7 +85,7 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	report := ownership.NewReport(s.Plan(), served)
-	report.ID, report.Probers = rs.share.planID(s), rs.prober.SourceAddrs()
+	report.ID, report.Probers = rs.share.planID(s), rs.prober.ProbeSourceAddrs()
 	return report, nil
 }
 

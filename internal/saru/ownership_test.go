@@ -14,12 +14,12 @@ import (
 // syncd asks for the ownership of all shares four times a second. Asking the later shares
 // through their sockets would take about 2 % of a processor with 16 shares. Only shares that
 // run are in the report.
-func TestOwnershipOfRunningSharesNeedsNoSockets(t *testing.T) {
+func TestOwnershipReportBypassesOtherSharesControlSockets(t *testing.T) {
 	need.RealTime(t, "a running engine's timers")
 	var shares []*settings.Share
 	for i := range 2 {
 		shares = append(shares, &settings.Share{
-			ID: i + 1, VIPs: partition.Hosts(netip.AddrFrom4([4]byte{10, 9, 0, byte(i)})), Buckets: 256, Sense: partition.SrcPort,
+			ID: i + 1, VIPs: partition.Hosts(netip.AddrFrom4([4]byte{10, 9, 0, byte(i)})), BucketCount: 256, HashedField: partition.SrcPort,
 		})
 	}
 	p := newTestProcess(shares...)
@@ -43,8 +43,8 @@ func TestOwnershipOfRunningSharesNeedsNoSockets(t *testing.T) {
 		t.Errorf("%d shares report although they do not run", n)
 	}
 	inner, stop := context.WithCancel(t.Context())
-	second.share.setRunning(inner, second)
-	for _, known := range []string{"", second.share.planID(second.settings)} {
+	second.share.setRunningShare(inner, second)
+	for _, known := range []string{"", second.share.planID(second.startSettings)} {
 		if n := others(known); n != 1 {
 			t.Errorf("%d other shares report, want 1", n)
 		}
@@ -53,5 +53,5 @@ func TestOwnershipOfRunningSharesNeedsNoSockets(t *testing.T) {
 	if n := others(""); n != 0 {
 		t.Errorf("%d shares report although they have ended", n)
 	}
-	second.share.clearRunning()
+	second.share.clearRunningShare()
 }

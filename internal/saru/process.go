@@ -23,17 +23,17 @@ import (
 // Options holds Run's parameters besides the configuration.
 type Options struct {
 	Log *slog.Logger
-	// Level is the level of Log. Run sets it from Debug and control.debug.
-	Level *slog.LevelVar
+	// LogLevel is the level of Log. Run sets it from Debug and control.debug.
+	LogLevel *slog.LevelVar
 	// Debug makes saru log more, whatever control.debug is.
 	Debug bool
-	// Path is the configuration file that a reload reads.
-	Path    string
-	Version string
-	// Keep leaves saru's tables, addresses and sysctls in the kernel at the end.
-	Keep bool
-	// Ready, unless nil, is called once when every share runs or waits.
-	Ready func()
+	// ConfigPath is the configuration file that a reload reads.
+	ConfigPath string
+	Version    string
+	// KeepKernelState leaves saru's tables, addresses and sysctls in the kernel at the end.
+	KeepKernelState bool
+	// OnReady, unless nil, is called once when every share runs or waits.
+	OnReady func()
 }
 
 // A process owns the shares, and everything that exists once for all of them.
@@ -41,8 +41,8 @@ type process struct {
 	Options
 	// shares is ordered by id. The list is fixed: adding a share takes a restart of saru.
 	shares []*share
-	// ipvs reads the virtual services once for all shares.
-	ipvs *services.Reader
+	// serviceReader reads the virtual services once for all shares.
+	serviceReader *services.Reader
 	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
 	lanChanges *lan.Changes
 }
@@ -59,13 +59,13 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 	if cfg.File.IsBlank() {
-		return config.Invalidf("%s: %s", o.Path, settings.SetupAdvice)
+		return config.Invalidf("%s: %s", o.ConfigPath, settings.SetupAdvice)
 	}
 	for _, s := range cfg.Shares {
 		if err := preflight.CheckKernel(s); err != nil {
 			return err
 		}
-		if err := preflight.RecordMissing(s); err != nil {
+		if err := preflight.RecordMissingPrerequisites(s); err != nil {
 			return err
 		}
 	}
@@ -74,7 +74,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, ipvs: services.NewReader()}
+	p := &process{Options: o, serviceReader: services.NewReader()}
 	for _, s := range cfg.Shares {
 		p.shares = append(p.shares, newShare(p, cfg, s))
 	}
@@ -105,14 +105,14 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 			return sh.run(ctx, opened[sh], ready)
 		})
 	}
-	g.Go(func() error { return p.ipvs.Watch(ctx) })
-	g.Go(func() error { return p.reloadOnHangup(ctx, hangups) })
+	g.Go(func() error { return p.serviceReader.Watch(ctx) })
+	g.Go(func() error { return p.reloadOnSIGHUP(ctx, hangups) })
 	g.Go(func() error {
 		starting.Wait()
-		if ctx.Err() == nil && p.Ready != nil {
-			p.Ready()
+		if ctx.Err() == nil && p.OnReady != nil {
+			p.OnReady()
 		}
-		reportHealthToSystemd(ctx, p.Log, cfg.Socket)
+		reportHealthToSystemd(ctx, p.Log, cfg.ControlSocket)
 		return nil
 	})
 	return g.Wait()
@@ -127,7 +127,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 			return nil, err
 		}
 	}
-	if p.lanChanges, err = openStateFiles(cfg.Socket); err != nil {
+	if p.lanChanges, err = openStateFiles(cfg.ControlSocket); err != nil {
 		return nil, err
 	}
 	for _, err := range p.lanChanges.Damaged {
@@ -135,14 +135,14 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 	}
 	opened = map[*share]*runningShare{}
 	for _, sh := range p.shares {
-		if len(sh.settings().Missing) > 0 {
+		if len(sh.settings().MissingPrerequisites) > 0 {
 			continue
 		}
 		if opened[sh], err = sh.open(ctx); err != nil {
 			return opened, err
 		}
 	}
-	removeLeftovers(p.Log, p.lanChanges, cfg.Shares)
+	removeLeftoverKernelState(p.Log, p.lanChanges, cfg.Shares)
 	if err := p.lanChanges.SaveError(); err != nil {
 		p.Log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
 	}
@@ -158,8 +158,8 @@ func (p *process) addStatus(st *api.Status) {
 // setLogLevel applies the value of control.debug.
 func (p *process) setLogLevel(debug bool) {
 	if debug || p.Debug {
-		p.Level.Set(slog.LevelDebug)
+		p.LogLevel.Set(slog.LevelDebug)
 	} else {
-		p.Level.Set(slog.LevelInfo)
+		p.LogLevel.Set(slog.LevelInfo)
 	}
 }

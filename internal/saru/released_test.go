@@ -30,8 +30,8 @@ import (
 func TestReleasedFields(t *testing.T) {
 	var all []string
 	for name, v := range map[string]any{
-		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.Explanation{}, "buckets": api.Buckets{}, "weight": api.Weight{}, "ownership": ownership.Report{},
-		"cluster": api.Cluster{}, "move": api.Move{}, "director's event": api.Event{},
+		"status": api.Status{}, "event": eventlog.Event{}, "explain": api.FlowExplanation{}, "buckets": api.BucketTable{}, "weight": api.SetWeightRequest{}, "ownership": ownership.Report{},
+		"cluster": api.ClusterStatus{}, "move": api.MoveRequest{}, "director's event": api.Event{},
 	} {
 		all = append(all, released.JSONFields(t, name, v)...)
 	}
@@ -71,7 +71,7 @@ func TestReleasedRoutes(t *testing.T) {
 // metric saru_health. Their names are values in the JSON of "saru status --all".
 func TestReleasedHealthLevels(t *testing.T) {
 	var all []string
-	for _, l := range []api.Level{api.Healthy, api.Degraded, api.Unserved, api.Unknown} {
+	for _, l := range []api.HealthLevel{api.Healthy, api.Degraded, api.ClientsUnserved, api.HealthUnknown} {
 		all = append(all, fmt.Sprintf("%d %s", l, l))
 	}
 	released.CheckOffered(t, "levels", all)
@@ -122,7 +122,7 @@ func recordedChanges(t *testing.T, dir string) (all []string, files int) {
 
 // A sealed heartbeat of 0.1.0 can still be opened and decoded.
 func TestReleasedHeartbeat(t *testing.T) {
-	for _, plain := range released.OpenDatagrams(t, "0.1.0/heartbeats", transport.Purpose) {
+	for _, plain := range released.OpenDatagrams(t, "0.1.0/heartbeats", transport.HeartbeatKeyPurpose) {
 		m, err := membership.Decode(plain)
 		if h, is := m.(*membership.Heartbeat); err != nil || !is || h.Name != "d1" || h.State != membership.Ready || !h.Open.Has(7) {
 			t.Errorf("%x is taken for %+v, %v", plain, m, err)
@@ -134,7 +134,7 @@ func TestReleasedHeartbeat(t *testing.T) {
 // mode auto with an automatic lease and a drain, and then in mode single with a move.
 func TestReleasedMessages(t *testing.T) {
 	var all []string
-	for i, plain := range released.OpenDatagrams(t, "0.2.0/messages", transport.Purpose) {
+	for i, plain := range released.OpenDatagrams(t, "0.2.0/messages", transport.HeartbeatKeyPurpose) {
 		m, err := membership.Decode(plain)
 		if err != nil {
 			t.Fatalf("datagram %d: %v", i+1, err)
@@ -148,7 +148,7 @@ func TestReleasedMessages(t *testing.T) {
 
 func TestReleasedGossip(t *testing.T) {
 	from, to := netip.MustParseAddrPort("10.9.0.2:7946"), netip.MustParseAddrPort("10.9.0.3:7946")
-	rs := newRunningShare(newTestProcess(&settings.Share{Cluster: "web", Node: "d2", Bind: to, Keys: released.Keyring(t), Lease: time.Second}).shares[0])
+	rs := newRunningShare(newTestProcess(&settings.Share{ClusterName: "web", NodeName: "d2", BindAddr: to, Keys: released.Keyring(t), Lease: time.Second}).shares[0])
 	released.CheckAnswersPing(t, "0.2.0/ping", from, to, func() (io.Closer, error) {
 		return gossip.Open(slog.New(slog.DiscardHandler), rs.gossipConfig(), nil)
 	})

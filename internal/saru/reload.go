@@ -19,16 +19,16 @@ type reloadRequest struct {
 	err    error
 }
 
-// reloadOnHangup reads the configuration at each SIGHUP and passes it to all shares, until
+// reloadOnSIGHUP reads the configuration at each SIGHUP and passes it to all shares, until
 // ctx ends.
-func (p *process) reloadOnHangup(ctx context.Context, hangups <-chan os.Signal) error {
+func (p *process) reloadOnSIGHUP(ctx context.Context, hangups <-chan os.Signal) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-hangups:
 		}
-		cfg, err := settings.Read(p.Path)
+		cfg, err := settings.Read(p.ConfigPath)
 		for _, sh := range p.shares {
 			sh.requestReload(reloadRequest{cfg, err})
 		}
@@ -39,14 +39,14 @@ func (p *process) reloadOnHangup(ctx context.Context, hangups <-chan os.Signal) 
 // never blocks, since only one goroutine calls it.
 func (sh *share) requestReload(req reloadRequest) {
 	select {
-	case <-sh.reloads:
+	case <-sh.reloadRequests:
 	default:
 	}
-	sh.reloads <- req
+	sh.reloadRequests <- req
 }
 
-// recordReload logs a refused reload. The status shows the error until a reload succeeds.
-func (sh *share) recordReload(err error) {
+// recordReloadResult logs a refused reload. The status shows the error until a reload succeeds.
+func (sh *share) recordReloadResult(err error) {
 	if err == nil {
 		sh.reloadError.Store(nil)
 		return
@@ -55,8 +55,8 @@ func (sh *share) recordReload(err error) {
 	sh.log.Error("the configuration was not reloaded; the old one stays in force", "err", err)
 }
 
-// addedShares returns the ids of the shares in cfg that the process does not have.
-func (p *process) addedShares(cfg *settings.Config) (ids []int) {
+// addedShareIDs returns the ids of the shares in cfg that the process does not have.
+func (p *process) addedShareIDs(cfg *settings.Config) (ids []int) {
 	for _, s := range cfg.Shares {
 		if !slices.ContainsFunc(p.shares, func(sh *share) bool { return sh.id == s.ID }) {
 			ids = append(ids, s.ID)
@@ -71,9 +71,9 @@ func (rs *runningShare) handleReloads(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case req := <-rs.share.reloads:
+		case req := <-rs.share.reloadRequests:
 			err := rs.reload(ctx, req)
-			rs.share.recordReload(err)
+			rs.share.recordReloadResult(err)
 			if err != nil {
 				rs.events.Note(eventlog.KindSettings, "the configuration was not reloaded: %v", err)
 			}
@@ -91,68 +91,68 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 	if next == nil {
 		return config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", sh.id)
 	}
-	previous := sh.accepted.Swap(req.config).Share(sh.id)
-	changes := settings.Changes(&previous.File, &next.File)
+	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
+	changes := settings.ChangedKeys(&previous.File, &next.File)
 	rs.notifier.Reload(next)
 	for _, c := range changes {
-		if err := rs.applyChange(ctx, c, req.config); err != nil {
+		if err := rs.applySettingChange(ctx, c, req.config); err != nil {
 			return err
 		}
 	}
 	// Only the first share reports new shares, so that each is logged once.
 	var added []int
 	if sh == rs.process.shares[0] {
-		added = rs.process.addedShares(req.config)
+		added = rs.process.addedShareIDs(req.config)
 	}
 	for _, id := range added {
-		rs.logSetting("share %d is new; restart saru to apply the change", id)
+		rs.logSettingChange("share %d is new; restart saru to apply the change", id)
 	}
 	if len(changes)+len(added) == 0 {
-		rs.logSetting("the configuration was reloaded; nothing has changed")
+		rs.logSettingChange("the configuration was reloaded; nothing has changed")
 	}
 	return nil
 }
 
-// applyChange applies and logs one changed key of cfg. A key that can change at run time needs
+// applySettingChange applies and logs one changed key of cfg. A key that can change at run time needs
 // a case here.
-func (rs *runningShare) applyChange(ctx context.Context, c settings.Change, cfg *settings.Config) error {
+func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyChange, cfg *settings.Config) error {
 	if strings.Contains(c.Key, "notify") {
 		// The notifier has the new values already. They may hold secrets, and are not logged.
-		rs.logSetting("%s has changed", c.Key)
+		rs.logSettingChange("%s has changed", c.Key)
 		return nil
 	}
 	switch next := cfg.Share(rs.share.id); c.Key {
 	case "cluster.weight":
 		return rs.setWeight(ctx, next.Weight)
 	case "cluster.ping":
-		rs.pinger.SetNodes(next.Ping)
+		rs.pinger.SetNodes(next.PingNodes)
 	case "share.probe":
 		if rs.prober != nil {
-			rs.prober.SetMode(next.Probe)
+			rs.prober.SetMode(next.ProbeMode)
 		}
 	case "share.gather":
-		if rs.planFollower != nil {
-			rs.planFollower.SetGather(next.Gather)
+		if rs.divisionUpdater != nil {
+			rs.divisionUpdater.SetGather(next.Gather)
 		}
 	case "share.prefer", "share.failback":
 		// In any other mode these keys can only change along with the mode, which takes a restart.
 		if next.Mode.HasSingleOwner() {
-			if err := rs.engine.SetPreference(ctx, next.Preference); err != nil {
+			if err := rs.engine.SetOwnerPreference(ctx, next.OwnerPreference); err != nil {
 				return err
 			}
 		}
 	case "control.debug":
 		rs.process.setLogLevel(cfg.Debug)
 	default:
-		rs.logSetting("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
+		rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
 		return nil
 	}
-	rs.logSetting("%s is %v, was %v", c.Key, c.New, c.Old)
+	rs.logSettingChange("%s is %v, was %v", c.Key, c.New, c.Old)
 	return nil
 }
 
-// logSetting logs a change of settings, and keeps it as an event.
-func (rs *runningShare) logSetting(format string, args ...any) {
+// logSettingChange logs a change of settings, and keeps it as an event.
+func (rs *runningShare) logSettingChange(format string, args ...any) {
 	rs.log.Info(fmt.Sprintf(format, args...))
 	rs.events.Note(eventlog.KindSettings, format, args...)
 }

@@ -22,13 +22,13 @@ func TestReloadReportsChangesAndNewShares(t *testing.T) {
 		}
 	}
 	write("[share]\nid = 1\n")
-	cfg, err := settings.Load(path)
+	cfg, err := settings.ReadAndRequirePrerequisites(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	rs := newRunningShare(newProcess(cfg, testOptions()).shares[0])
 	rs.prober = &prober.Monitor{}
-	rs.prober.SetMode(settings.ProbeAct)
+	rs.prober.SetMode(settings.ProbeAndGiveShareAway)
 	for _, step := range []struct{ text, wantEvent string }{
 		{"[share]\nid = 1\n", "the configuration was reloaded; nothing has changed"},
 		{"[[share]]\nid = 1\n[[share]]\nid = 2\n", "share 2 is new; restart saru to apply the change"},
@@ -56,24 +56,24 @@ func TestBusyShareKeepsOnlyLatestReload(t *testing.T) {
 	latest := &settings.Config{}
 	sh.requestReload(reloadRequest{err: os.ErrNotExist})
 	sh.requestReload(reloadRequest{config: latest})
-	if req := <-sh.reloads; req.config != latest || len(sh.reloads) > 0 {
-		t.Errorf("got %+v, and %d more requests", req, len(sh.reloads))
+	if req := <-sh.reloadRequests; req.config != latest || len(sh.reloadRequests) > 0 {
+		t.Errorf("got %+v, and %d more requests", req, len(sh.reloadRequests))
 	}
 }
 
 // If each share read the file for itself, an edit between two reads would give the shares
 // different configurations.
-func TestAllSharesGetOneReadingOfTheFile(t *testing.T) {
+func TestReloadReadsConfigFileOnceForAllShares(t *testing.T) {
 	p := newTestProcess(&settings.Share{ID: 1}, &settings.Share{ID: 2})
-	p.Path = sarutest.ConfigFile(t, "[[share]]\nid = 1\n[[share]]\nid = 2\n")
+	p.ConfigPath = sarutest.ConfigFile(t, "[[share]]\nid = 1\n[[share]]\nid = 2\n")
 	hangups := make(chan os.Signal)
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
-	wg.Go(func() { _ = p.reloadOnHangup(t.Context(), hangups) })
+	wg.Go(func() { _ = p.reloadOnSIGHUP(t.Context(), hangups) })
 	reload := func() reloadRequest {
 		t.Helper()
 		hangups <- syscall.SIGHUP
-		first, second := <-p.shares[0].reloads, <-p.shares[1].reloads
+		first, second := <-p.shares[0].reloadRequests, <-p.shares[1].reloadRequests
 		if first != second {
 			t.Errorf("the shares got %+v and %+v", first, second)
 		}
@@ -82,7 +82,7 @@ func TestAllSharesGetOneReadingOfTheFile(t *testing.T) {
 	if req := reload(); req.err != nil || len(req.config.Shares) != 2 {
 		t.Errorf("a valid file gives %+v", req)
 	}
-	if err := os.WriteFile(p.Path, []byte("[[share"), 0o600); err != nil {
+	if err := os.WriteFile(p.ConfigPath, []byte("[[share"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if req := reload(); req.err == nil {

@@ -17,37 +17,37 @@ import (
 	"saru/partition/lan"
 )
 
-// An interfaceLink is an interface of the share, as a desired.Object. saru cannot repair a
+// An watchedInterface is an interface of the share, as a desired.Object. saru cannot repair a
 // cable. But it can follow an interface that was recreated, by a restart of the network or a
 // driver's reload. Sockets, memberships and hooks are lost then, so the share restarts
 // as soon as the addresses are back. It also restarts when the MAC changes, since
 // frames and rules contain it.
-type interfaceLink struct {
-	device     string
-	lan        *lan.LAN
-	revalidate func() (*settings.Share, error)
-	// restart is buffered. An error that is sent to it makes the share restart.
-	restart chan<- error
+type watchedInterface struct {
+	device             string
+	lan                *lan.LAN
+	revalidateSettings func() (*settings.Share, error)
+	// restartRequests is buffered. An error that is sent to it makes the share restart.
+	restartRequests chan<- error
 }
 
-func (l *interfaceLink) String() string { return "interface " + l.device }
+func (l *watchedInterface) String() string { return "interface " + l.device }
 
-func (l *interfaceLink) Wanted() desired.State { return desired.State{l.String(): lan.LinkUp} }
+func (l *watchedInterface) Wanted() desired.State { return desired.State{l.String(): lan.LinkUp} }
 
-func (l *interfaceLink) Found() (desired.State, error) {
+func (l *watchedInterface) Found() (desired.State, error) {
 	state, err := l.lan.Link()
 	return desired.State{l.String(): state}, err
 }
 
-func (l *interfaceLink) Restore() error {
+func (l *watchedInterface) Restore() error {
 	if state, err := l.lan.Link(); err != nil || state != lan.LinkReplaced && state != lan.LinkNewMAC {
 		return err
 	}
-	if _, err := l.revalidate(); err != nil {
+	if _, err := l.revalidateSettings(); err != nil {
 		return fmt.Errorf("cannot restart the share on it yet: %w", err)
 	}
 	select {
-	case l.restart <- transport.ErrRecreated:
+	case l.restartRequests <- transport.ErrInterfaceRecreated:
 	default: // A restart is pending already.
 	}
 	return nil
@@ -56,15 +56,15 @@ func (l *interfaceLink) Restore() error {
 // A leaseRenewer is a Filter that renews its lease by datagrams over lo.
 type leaseRenewer interface{ Renewable() error }
 
-// A leaseRoute is the route of the datagrams that renew the lease, as a desired.Object. "ip addr flush dev lo"
+// A leaseRenewalRoute is the route of the datagrams that renew the lease, as a desired.Object. "ip addr flush dev lo"
 // removes it. The kernel's lease then ends while the heartbeats go on.
-type leaseRoute struct{ leaseRenewer }
+type leaseRenewalRoute struct{ leaseRenewer }
 
-func (l leaseRoute) String() string { return "the route that renews the lease" }
+func (l leaseRenewalRoute) String() string { return "the route that renews the lease" }
 
-func (l leaseRoute) Wanted() desired.State { return desired.State{l.String(): "intact"} }
+func (l leaseRenewalRoute) Wanted() desired.State { return desired.State{l.String(): "intact"} }
 
-func (l leaseRoute) Found() (desired.State, error) {
+func (l leaseRenewalRoute) Found() (desired.State, error) {
 	switch err := l.Renewable(); {
 	case limit.IsResourceExhausted(err):
 		return nil, err
@@ -75,22 +75,22 @@ func (l leaseRoute) Found() (desired.State, error) {
 }
 
 // Restore implements desired.Object. The error names the remedy.
-func (l leaseRoute) Restore() error { return l.Renewable() }
+func (l leaseRenewalRoute) Restore() error { return l.Renewable() }
 
 // requiredSysctls holds the sysctls that saru needs but leaves to the operator, as a
-// desired.Object. saru does not start without them (preflight.RecordMissing), but another program
+// desired.Object. saru does not start without them (preflight.RecordMissingPrerequisites), but another program
 // may change them later.
 type requiredSysctls struct{ desired.State }
 
 // sysctlsRequiredBy returns the values that the settings need.
 func sysctlsRequiredBy(s *settings.Share) requiredSysctls {
 	want := desired.State{}
-	if s.IPVS && len(s.VIPs) > 0 {
+	if s.UsesIPVS && len(s.VIPs) > 0 {
 		want["net.ipv4.vs.sloppy_tcp"], want["net.ipv4.vs.sloppy_sctp"] = "0", "0"
 	}
 	switch {
-	case s.Inside == nil:
-	case s.Inside.Address.Is4():
+	case s.RealServerSide == nil:
+	case s.RealServerSide.GatewayAddr.Is4():
 		want["net.ipv4.ip_forward"] = "1"
 	default:
 		want["net.ipv6.conf.all.forwarding"] = "1"
@@ -123,17 +123,17 @@ func (r requiredSysctls) Restore() error {
 	return errors.New("saru does not change it; set it with sysctl(8)")
 }
 
-// A vipPlacement checks that no virtual address is on the LAN interface. It is a
+// A strayVIPCheck checks that no virtual address is on the LAN interface. It is a
 // desired.Object. A killed keepalived or an old network configuration leaves them there.
 // saru did not add them, so it does not remove them.
-type vipPlacement struct {
+type strayVIPCheck struct {
 	lan  *lan.LAN
 	vips []netip.Prefix
 }
 
-func (m *vipPlacement) String() string { return "virtual addresses of " + m.lan.String() }
+func (m *strayVIPCheck) String() string { return "virtual addresses of " + m.lan.String() }
 
-func (m *vipPlacement) Wanted() desired.State {
+func (m *strayVIPCheck) Wanted() desired.State {
 	want := desired.State{}
 	for _, v := range m.vips {
 		want[settings.VIPText(v)] = "on lo only"
@@ -141,7 +141,7 @@ func (m *vipPlacement) Wanted() desired.State {
 	return want
 }
 
-func (m *vipPlacement) Found() (desired.State, error) {
+func (m *strayVIPCheck) Found() (desired.State, error) {
 	found := m.Wanted()
 	all, err := m.lan.VIPsOnInterface()
 	for _, a := range all {
@@ -150,12 +150,12 @@ func (m *vipPlacement) Found() (desired.State, error) {
 	return found, err
 }
 
-func (m *vipPlacement) Restore() error {
+func (m *strayVIPCheck) Restore() error {
 	addrs, err := m.lan.Addrs()
-	advice := preflight.StrayEffect
+	advice := preflight.StrayVIPWarning
 	for _, a := range addrs {
 		if slices.Contains(m.vips, netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
-			advice += "; " + preflight.RemoveAdvice(a, m.lan.Device())
+			advice += "; " + preflight.AdviceToRemoveAddress(a, m.lan.Device())
 		}
 	}
 	return errors.Join(errors.New(advice), err)

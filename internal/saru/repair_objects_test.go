@@ -16,7 +16,7 @@ import (
 // leaves the sysctl alone.
 func TestDisabledIPForwardingIsReported(t *testing.T) {
 	for gateway, key := range map[string]string{"192.168.6.1": "net/ipv4/ip_forward", "fd00::1": "net/ipv6/conf/all/forwarding"} {
-		s := &settings.Share{Inside: &settings.Inside{Address: netip.MustParseAddr(gateway)}}
+		s := &settings.Share{RealServerSide: &settings.RealServerSide{GatewayAddr: netip.MustParseAddr(gateway)}}
 		if err := testnet.Within(testnet.NewNamespace(t), func() error {
 			for _, value := range []string{"1", "0"} {
 				if err := os.WriteFile("/proc/sys/"+key, []byte(value), 0); err != nil {

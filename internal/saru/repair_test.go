@@ -38,7 +38,7 @@ func countAllocations(t *testing.T, f func() error) uint64 {
 
 // A running share's regular queries to the kernel cost the same beside 200 other interfaces
 // with their addresses.
-func TestCostIgnoresOtherInterfaces(t *testing.T) {
+func TestKernelQueryCostIsIndependentOfOtherInterfaces(t *testing.T) {
 	const others = 200
 	ip := func(commands string) error {
 		cmd := exec.Command("ip", "-batch", "-")
@@ -61,14 +61,14 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 				return err
 			}
 			jobs := map[string]func() error{
-				"announcement": rs.lan.Announce,
-				"repair":       rs.lan.Restore,
+				"announcement": rs.clientLAN.Announce,
+				"repair":       rs.clientLAN.Restore,
 				"ARP probe":    func() error { _, err := lan.Probe(t.Context(), "eth0", nil, 0); return err },
 			}
-			for _, k := range rs.requiredObjects(t.Context()) {
+			for _, k := range rs.requiredKernelObjects(t.Context()) {
 				jobs[k.String()] = func() error { _, err := desired.Reconcile(k); return err }
 			}
-			testnet.Await(t, "a carrier", func() bool { is, _ := rs.lan.Link(); return is == lan.LinkUp })
+			testnet.Await(t, "a carrier", func() bool { is, _ := rs.clientLAN.Link(); return is == lan.LinkUp })
 			alone := map[string]uint64{}
 			for name, job := range jobs {
 				alone[name] = countAllocations(t, job)
@@ -93,23 +93,23 @@ func TestCostIgnoresOtherInterfaces(t *testing.T) {
 func openKernelState(t *testing.T, mode settings.Mode) (*runningShare, error) {
 	keys := sarutest.Keys(t)
 	s := &settings.Share{
-		Cluster: "test", Node: "a", Weight: 100,
+		ClusterName: "test", NodeName: "a", Weight: 100,
 		ID: 1, Interface: "eth0", MAC: net.HardwareAddr{2, 0, 0x5e, 0, 1, 1}, Mode: mode, Keys: keys,
-		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")),
-		Bind: netip.MustParseAddrPort("10.9.0.2:7946"), Buckets: 256, Sense: partition.SrcPort,
+		VIPs:     partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")),
+		BindAddr: netip.MustParseAddrPort("10.9.0.2:7946"), BucketCount: 256, HashedField: partition.SrcPort,
 	}
 	s.Lease = time.Second
-	if s.Mode.Forwards() {
+	if s.Mode.ForwardsFrames() {
 		s.MAC = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 	}
 	rs := newRunningShare(newTestProcess(s).shares[0])
-	group, err := transport.OpenGroup(s.Bind, transport.GroupOf(1), keys)
-	rs.paths = append(rs.paths, group)
+	group, err := transport.OpenMulticast(s.BindAddr, transport.MulticastGroupOf(1), keys)
+	rs.heartbeatPaths = append(rs.heartbeatPaths, group)
 	err = errors.Join(err, rs.openFilterAndLANs())
 	if err = errors.Join(err, rs.openEngine(t.Context())); err != nil {
 		return rs, err
 	}
-	for _, h := range rs.engine.Helpers() {
+	for _, h := range rs.engine.HelperTasks() {
 		if h.String() == "filter" {
 			go h.Run(t.Context())
 		}

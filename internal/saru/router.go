@@ -25,65 +25,65 @@ import (
 const (
 	// queryTimeout bounds how long a query or a scrape waits for the engine.
 	queryTimeout = 3 * time.Second
-	// otherShareTimeout bounds the wait for another share's answer.
-	otherShareTimeout = 2 * time.Second
+	// otherShareQueryTimeout bounds the wait for another share's answer.
+	otherShareQueryTimeout = 2 * time.Second
 	// maxRequestBody bounds the body of a command, in bytes.
 	maxRequestBody = 4 << 10
 )
 
-// A shareState answers requests for one share: it is a waitingShare or a runningShare.
-type shareState interface {
+// A waitingOrRunningShare answers requests for one share: it is a waitingShare or a runningShare.
+type waitingOrRunningShare interface {
 	// status returns the share's own status, without the process's fields and the other shares.
 	status(ctx context.Context) (*api.Status, error)
 	// ownershipReport lists, for syncd, the share's buckets that this director serves.
 	ownershipReport(ctx context.Context) (*ownership.Report, error)
-	// moveTo moves a share that has a single owner to another director.
-	moveTo(ctx context.Context, director string) error
+	// moveToDirector moves a share that has a single owner to another director.
+	moveToDirector(ctx context.Context, director string) error
 	// addRoutes registers the routes that the router itself does not serve.
 	addRoutes(mux *http.ServeMux)
 }
 
-// A router serves one share's control socket and metrics. The first share has the configured
+// A requestRouter serves one share's control socket and metrics. The first share has the configured
 // socket and port, so its router answers for the whole process. The router of any later share
 // answers for that share alone.
-type router struct {
-	process *process
-	own     *share
-	state   shareState
-	// others lists the other shares that this router answers for.
-	others []*share
+type requestRouter struct {
+	process       *process
+	ownShare      *share
+	ownShareState waitingOrRunningShare
+	// otherShares lists the other shares that this router answers for.
+	otherShares []*share
 }
 
 // newRouter returns the router for sh's control socket, while sh is in the given state.
-func (p *process) newRouter(sh *share, state shareState) *router {
-	rt := &router{process: p, own: sh, state: state}
+func (p *process) newRouter(sh *share, state waitingOrRunningShare) *requestRouter {
+	rt := &requestRouter{process: p, ownShare: sh, ownShareState: state}
 	if sh == p.shares[0] {
-		rt.others = p.shares[1:]
+		rt.otherShares = p.shares[1:]
 	}
 	return rt
 }
 
 // handler returns the handler of the control socket.
-func (rt *router) handler() http.Handler {
+func (rt *requestRouter) handler() http.Handler {
 	own := http.NewServeMux()
 	own.HandleFunc("GET /status", rt.serveStatus)
 	own.HandleFunc("GET /ownership", rt.serveOwnership)
-	rt.state.addRoutes(own)
+	rt.ownShareState.addRoutes(own)
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /move", rt.serveMove)
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { rt.dispatch(own, w, r) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { rt.dispatchToShares(own, w, r) })
 	return mux
 }
 
-// dispatch picks the shares that a request is for. A command goes to all. A query for events
+// dispatchToShares picks the shares that a request is for. A command goes to all. A query for events
 // or about a flow goes to the share that it names. own gets everything else.
-func (rt *router) dispatch(own http.Handler, w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodPost && len(rt.others) > 0 && !strings.HasPrefix(r.URL.Path, "/directors/") {
-		rt.postToAll(own, w, r)
+func (rt *requestRouter) dispatchToShares(own http.Handler, w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodPost && len(rt.otherShares) > 0 && !strings.HasPrefix(r.URL.Path, "/directors/") {
+		rt.postToAllShares(own, w, r)
 		return
 	}
-	if id, err := strconv.Atoi(r.URL.Query().Get("share")); err == nil && r.URL.Path == "/events" && id != rt.own.id {
+	if id, err := strconv.Atoi(r.URL.Query().Get("share")); err == nil && r.URL.Path == "/events" && id != rt.ownShare.id {
 		// A share that this node lacks has no events.
 		if sh := rt.shareByID(id); sh != nil {
 			proxyToShare(w, r, sh)
@@ -100,11 +100,11 @@ func (rt *router) dispatch(own http.Handler, w http.ResponseWriter, r *http.Requ
 }
 
 // shareByID returns the share with that id if this router answers for it, or nil.
-func (rt *router) shareByID(id int) *share {
-	if id == rt.own.id {
-		return rt.own
+func (rt *requestRouter) shareByID(id int) *share {
+	if id == rt.ownShare.id {
+		return rt.ownShare
 	}
-	for _, sh := range rt.others {
+	for _, sh := range rt.otherShares {
 		if sh.id == id {
 			return sh
 		}
@@ -114,7 +114,7 @@ func (rt *router) shareByID(id int) *share {
 
 // otherShareWithVIP returns the one of rt.others that has a virtual address, or nil. The
 // address may include a port.
-func (rt *router) otherShareWithVIP(text string) *share {
+func (rt *requestRouter) otherShareWithVIP(text string) *share {
 	vip, err := netip.ParseAddr(text)
 	if withPort, perr := netip.ParseAddrPort(text); perr == nil {
 		vip, err = withPort.Addr(), nil
@@ -122,7 +122,7 @@ func (rt *router) otherShareWithVIP(text string) *share {
 	if err != nil {
 		return nil
 	}
-	for _, sh := range rt.others {
+	for _, sh := range rt.otherShares {
 		if sh.settings().IsVIP(vip) {
 			return sh
 		}
@@ -131,10 +131,10 @@ func (rt *router) otherShareWithVIP(text string) *share {
 }
 
 // status returns the status of the process and of all shares that this router answers for.
-func (rt *router) status(ctx context.Context) (*api.Status, error) {
+func (rt *requestRouter) status(ctx context.Context) (*api.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	st, err := rt.state.status(ctx)
+	st, err := rt.ownShareState.status(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -144,28 +144,28 @@ func (rt *router) status(ctx context.Context) (*api.Status, error) {
 }
 
 // addShareSummaries fills in st.Shares. A share that does not answer has the state "unknown".
-func (rt *router) addShareSummaries(ctx context.Context, st *api.Status) {
+func (rt *requestRouter) addShareSummaries(ctx context.Context, st *api.Status) {
 	st.Shares = []api.ShareSummary{st.ShareSummary()}
-	ctx, cancel := context.WithTimeout(ctx, otherShareTimeout)
+	ctx, cancel := context.WithTimeout(ctx, otherShareQueryTimeout)
 	defer cancel()
-	for _, sh := range rt.others {
+	for _, sh := range rt.otherShares {
 		var other api.Status
-		if err := sh.client().Get(ctx, "/status", &other); err != nil {
+		if err := sh.controlClient().Get(ctx, "/status", &other); err != nil {
 			addresses := settings.VIPTexts(sh.settings().VIPs)
-			other = api.Status{State: "unknown", Why: err.Error(), Share: api.ShareStatus{ID: sh.id, Addresses: addresses}}
+			other = api.Status{State: "unknown", StateReason: err.Error(), Share: api.ShareStatus{ID: sh.id, VIPs: addresses}}
 		}
 		st.Shares = append(st.Shares, other.ShareSummary())
 		st.Notify.AddFaults(sh.id, other.Notify)
 	}
 }
 
-func (rt *router) serveStatus(w http.ResponseWriter, r *http.Request) {
+func (rt *requestRouter) serveStatus(w http.ResponseWriter, r *http.Request) {
 	st, err := rt.status(r.Context())
 	writeResult(w, st, err)
 }
 
-// scrape writes the status as metrics.
-func (rt *router) scrape(sink *metrics.Sink) error {
+// writeMetrics writes the status as metrics.
+func (rt *requestRouter) writeMetrics(sink *metrics.Sink) error {
 	st, err := rt.status(sink.Context())
 	if err != nil {
 		return err
@@ -175,12 +175,12 @@ func (rt *router) scrape(sink *metrics.Sink) error {
 }
 
 // serveMove answers POST /move, which names its share in the body.
-func (rt *router) serveMove(w http.ResponseWriter, r *http.Request) {
-	var m api.Move
+func (rt *requestRouter) serveMove(w http.ResponseWriter, r *http.Request) {
+	var m api.MoveRequest
 	if !decodeBody(w, r, &m) {
 		return
 	}
-	err := rt.move(r.Context(), m)
+	err := rt.moveShare(r.Context(), m)
 	if config.ExitStatus(err) == config.BadInputStatus {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -188,34 +188,34 @@ func (rt *router) serveMove(w http.ResponseWriter, r *http.Request) {
 	writeResult(w, struct{}{}, err)
 }
 
-func (rt *router) move(ctx context.Context, m api.Move) error {
-	sh := rt.shareByID(m.Share)
+func (rt *requestRouter) moveShare(ctx context.Context, m api.MoveRequest) error {
+	sh := rt.shareByID(m.ShareID)
 	if sh == nil {
-		return config.Invalidf("share %d: no such share; 'saru status' lists the shares", m.Share)
+		return config.Invalidf("share %d: no such share; 'saru status' lists the shares", m.ShareID)
 	}
 	switch s := sh.settings(); {
 	case len(s.VIPs) == 0:
-		return config.Invalidf("%v; run 'saru move' on a director", errNoShare)
+		return config.Invalidf("%v; run 'saru move' on a director", errNoShareConfigured)
 	case !s.Mode.HasSingleOwner():
 		return config.Invalidf("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
-	case sh != rt.own:
-		return control.AsInvalid(sh.client().Post(ctx, "/move", m, nil))
+	case sh != rt.ownShare:
+		return control.AsInvalid(sh.controlClient().Post(ctx, "/move", m, nil))
 	}
-	return rt.state.moveTo(ctx, m.Director)
+	return rt.ownShareState.moveToDirector(ctx, m.ToDirector)
 }
 
-// postToAll sends a command to all shares at once. An error of the router's own share takes
+// postToAllShares sends a command to all shares at once. An error of the router's own share takes
 // precedence over the errors of the others.
-func (rt *router) postToAll(own http.Handler, w http.ResponseWriter, r *http.Request) {
+func (rt *requestRouter) postToAllShares(own http.Handler, w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBody))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	var g errgroup.Group
-	for _, sh := range rt.others {
+	for _, sh := range rt.otherShares {
 		g.Go(func() error {
-			answer, err := sh.client().Do(r.Context(), r.Method, r.URL.Path, bytes.NewReader(body))
+			answer, err := sh.controlClient().Do(r.Context(), r.Method, r.URL.Path, bytes.NewReader(body))
 			if err != nil {
 				return fmt.Errorf("share %d: %w", sh.id, err)
 			}
@@ -246,9 +246,9 @@ func (b *bufferedResponse) Write(p []byte) (int, error) { return b.body.Write(p)
 
 // proxyToShare passes a query on to another share's control socket, and copies the answer.
 func proxyToShare(w http.ResponseWriter, r *http.Request, sh *share) {
-	ctx, cancel := context.WithTimeout(r.Context(), otherShareTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), otherShareQueryTimeout)
 	defer cancel()
-	answer, err := sh.client().Do(ctx, r.Method, r.URL.RequestURI(), nil)
+	answer, err := sh.controlClient().Do(ctx, r.Method, r.URL.RequestURI(), nil)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -258,8 +258,10 @@ func proxyToShare(w http.ResponseWriter, r *http.Request, sh *share) {
 	_, _ = io.Copy(w, answer)
 }
 
-// client returns a client of the share's control socket.
-func (sh *share) client() *control.Client { return control.NewClient(sh.settings().Socket) }
+// controlClient returns a client of the share's control socket.
+func (sh *share) controlClient() *control.Client {
+	return control.NewClient(sh.settings().ControlSocket)
+}
 
 // decodeBody decodes a command's JSON body into v. If that fails, it answers with status 400
 // and returns false.

@@ -14,7 +14,7 @@ import (
 )
 
 // 'saru events --all' asks each member for all shares of the asking node. A witness has fewer.
-func TestAbsentShareHasNoEvents(t *testing.T) {
+func TestEventQueryForUnknownShareReturnsNoEvents(t *testing.T) {
 	for _, others := range [][]*settings.Share{nil, {{ID: 2}}} {
 		p := newTestProcess(append([]*settings.Share{{ID: 1}}, others...)...)
 		rs := newRunningShare(p.shares[0])
@@ -31,13 +31,13 @@ func TestAbsentShareHasNoEvents(t *testing.T) {
 
 // The first share's socket answers for the process, even while that share waits. A later
 // share's socket answers for that share alone.
-func TestStatusHasProcessFieldsAndTheSocketsShares(t *testing.T) {
+func TestFirstSocketReportsAllSharesAndOthersOnlyTheirOwn(t *testing.T) {
 	absent := filepath.Join(t.TempDir(), "absent.sock")
-	p := newTestProcess(&settings.Share{ID: 1}, &settings.Share{ID: 2, Socket: absent})
+	p := newTestProcess(&settings.Share{ID: 1}, &settings.Share{ID: 2, ControlSocket: absent})
 	p.Version = "1.2.3"
 	for i, want := range []string{"1 waiting, 2 unknown", "2 waiting"} {
 		ws := &waitingShare{share: p.shares[i]}
-		ws.setReason(errors.New("no interface"))
+		ws.setWaitReason(errors.New("no interface"))
 		st, err := p.newRouter(ws.share, ws).status(t.Context())
 		if err != nil {
 			t.Fatal(err)

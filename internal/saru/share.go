@@ -31,12 +31,12 @@ type share struct {
 	id      int
 	log     *slog.Logger
 
-	// accepted is the configuration of the start, or of the last reload that this share accepted.
-	accepted atomic.Pointer[settings.Config]
+	// acceptedConfig is the configuration of the start, or of the last reload that this share accepted.
+	acceptedConfig atomic.Pointer[settings.Config]
 	// startSettings holds the settings with which the share last began to wait or to run.
 	startSettings atomic.Pointer[settings.Share]
-	// reloads holds the latest reload that the share has not handled yet.
-	reloads chan reloadRequest
+	// reloadRequests holds the latest reload that the share has not handled yet.
+	reloadRequests chan reloadRequest
 	// reloadError is the reason why the last reload was refused, or nil.
 	reloadError atomic.Pointer[string]
 	lastPlanID  atomic.Pointer[cachedPlanID]
@@ -57,11 +57,11 @@ type share struct {
 
 // newShare returns the share for s, which is one of cfg.Shares. It opens nothing.
 func newShare(p *process, cfg *settings.Config, s *settings.Share) *share {
-	sh := &share{process: p, id: s.ID, log: p.Log, reloads: make(chan reloadRequest, 1)}
+	sh := &share{process: p, id: s.ID, log: p.Log, reloadRequests: make(chan reloadRequest, 1)}
 	if len(cfg.Shares) > 1 {
 		sh.log = p.Log.With("share", s.ID)
 	}
-	sh.accepted.Store(cfg)
+	sh.acceptedConfig.Store(cfg)
 	sh.startSettings.Store(s)
 	return sh
 }
@@ -74,13 +74,13 @@ func (sh *share) settings() *settings.Share { return sh.startSettings.Load() }
 // begun to wait or to run.
 func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err error) {
 	if rs == nil {
-		if rs, err = sh.waitAndOpen(ctx, ready); err != nil {
+		if rs, err = sh.waitForPrerequisitesAndOpen(ctx, ready); err != nil {
 			return err
 		}
 	}
 	for rs != nil {
 		err := rs.run(ctx, ready)
-		if !errors.Is(err, transport.ErrRecreated) {
+		if !errors.Is(err, transport.ErrInterfaceRecreated) {
 			return err
 		}
 		sh.log.Warn("restarting the share", "why", err)
@@ -93,50 +93,50 @@ func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err e
 // have to retry, since the new interface can be gone again. It returns nil when ctx ends.
 func (sh *share) restart(ctx context.Context, ended *runningShare) *runningShare {
 	for logged := false; ctx.Err() == nil; logged = true {
-		next, err := sh.openSuccessor(ctx, ended)
+		next, err := sh.tryRestart(ctx, ended)
 		if err == nil {
 			return next
 		}
 		if !logged {
 			sh.log.Warn("cannot restart the share yet", "why", err)
 		}
-		pauseFeedingWatchdog(ctx, sh.log, restartRetryInterval)
+		sleepAndFeedWatchdog(ctx, sh.log, restartRetryInterval)
 	}
 	return nil
 }
 
-// openSuccessor makes one attempt to restart the share. The effects of 'saru weight' and
+// tryRestart makes one attempt to restart the share. The effects of 'saru weight' and
 // 'saru drain' are carried over from ended.
-func (sh *share) openSuccessor(ctx context.Context, ended *runningShare) (*runningShare, error) {
-	s, err := sh.revalidate()
+func (sh *share) tryRestart(ctx context.Context, ended *runningShare) (*runningShare, error) {
+	s, err := sh.revalidateSettings()
 	if err != nil {
 		return nil, err
 	}
-	weight, drained := ended.engine.Overrides()
+	weight, drained := ended.engine.OperatorOverrides()
 	s.Weight = weight
 	return sh.reopen(ctx, s, drained)
 }
 
-// revalidate returns the share's settings for the machine as it is now, or the reason why
+// revalidateSettings returns the share's settings for the machine as it is now, or the reason why
 // the share cannot start. Other shares may still lack their interfaces. It validates the
 // accepted configuration, since the file on disk may be broken or half edited.
-func (sh *share) revalidate() (*settings.Share, error) {
-	cfg, err := sh.accepted.Load().File.Validate()
+func (sh *share) revalidateSettings() (*settings.Share, error) {
+	cfg, err := sh.acceptedConfig.Load().File.Validate()
 	if err != nil {
 		return nil, err
 	}
-	s, err := cfg.ShareInPlaceOf(sh.settings())
+	s, err := cfg.ShareAtSamePosition(sh.settings())
 	if err != nil {
 		return nil, err
 	}
-	return s, errors.Join(s.Missing...)
+	return s, errors.Join(s.MissingPrerequisites...)
 }
 
 // reopen opens the control socket and the share with new settings, after a wait or for a
 // restart.
 func (sh *share) reopen(ctx context.Context, s *settings.Share, drained bool) (*runningShare, error) {
 	sh.startSettings.Store(s)
-	sh.process.setLogLevel(sh.accepted.Load().Debug)
+	sh.process.setLogLevel(sh.acceptedConfig.Load().Debug)
 	if err := sh.openControlSocket(); err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (sh *share) open(ctx context.Context) (*runningShare, error) {
 
 func (sh *share) openControlSocket() (err error) {
 	sh.controlHandler = &web.DeferredHandler{}
-	sh.controlServer, err = control.Listen("saru", sh.settings().Socket, sh.controlHandler)
+	sh.controlServer, err = control.Listen("saru", sh.settings().ControlSocket, sh.controlHandler)
 	return err
 }
 
@@ -173,15 +173,15 @@ func (sh *share) closeControlSocket() error {
 	return server.Close()
 }
 
-// setRunning lets other shares call rs until ctx ends.
-func (sh *share) setRunning(ctx context.Context, rs *runningShare) {
+// setRunningShare lets other shares call rs until ctx ends.
+func (sh *share) setRunningShare(ctx context.Context, rs *runningShare) {
 	sh.runningMu.Lock()
 	defer sh.runningMu.Unlock()
 	sh.running, sh.runningCtx = rs, ctx
 }
 
-// clearRunning waits until the calls from other shares have returned, and refuses new ones.
-func (sh *share) clearRunning() {
+// clearRunningShare waits until the calls from other shares have returned, and refuses new ones.
+func (sh *share) clearRunningShare() {
 	sh.runningMu.Lock()
 	defer sh.runningMu.Unlock()
 	sh.running, sh.runningCtx = nil, nil

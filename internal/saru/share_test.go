@@ -13,7 +13,7 @@ import (
 
 // A share may wait long for its recreated interface. systemd must not kill the process
 // meanwhile: a drain and a weight would be lost.
-func TestWatchdogIsFedBetweenTwoStarts(t *testing.T) {
+func TestSystemdWatchdogIsFedWhileShareWaitsToRestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
 	socket, err := net.ListenPacket("unixgram", path)
 	if err != nil {

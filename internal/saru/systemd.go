@@ -14,13 +14,13 @@ import (
 	"saru/membership"
 )
 
-// healthLineInterval is how often the line in 'systemctl status' is brought up to date.
-const healthLineInterval = 3 * time.Second
+// systemdStatusInterval is how often the line in 'systemctl status' is brought up to date.
+const systemdStatusInterval = 3 * time.Second
 
 // feedWatchdog feeds systemd's watchdog for as long as the engine answers. A daemon that hangs holds
 // no lease, and is better restarted.
 func (rs *runningShare) feedWatchdog(ctx context.Context) error {
-	return feedWatchdog(ctx, rs.log, func() error { return rs.engine.Do(ctx, func(*membership.Core, time.Duration) {}) })
+	return feedWatchdog(ctx, rs.log, func() error { return rs.engine.WithCore(ctx, func(*membership.Core, time.Duration) {}) })
 }
 
 // feedWatchdog notifies systemd's watchdog, if there is one, three times in each of its
@@ -32,9 +32,9 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) err
 	return err
 }
 
-// pauseFeedingWatchdog waits for d, and feeds the watchdog meanwhile. It is for the time between two
+// sleepAndFeedWatchdog waits for d, and feeds the watchdog meanwhile. It is for the time between two
 // engines. Work between two pauses feeds nothing, so systemd still notices if that hangs.
-func pauseFeedingWatchdog(ctx context.Context, log *slog.Logger, d time.Duration) {
+func sleepAndFeedWatchdog(ctx context.Context, log *slog.Logger, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	_ = feedWatchdog(ctx, log, ctx.Err) // A malformed WATCHDOG_USEC has already failed the first start.
@@ -50,7 +50,7 @@ func reportHealthToSystemd(ctx context.Context, log *slog.Logger, socket string)
 	// systemd drops a notification of more than PIPE_BUF bytes.
 	const maxChars = 1000
 	client := control.NewClient(socket)
-	for pause := time.Duration(0); task.Pause(ctx, pause); pause = healthLineInterval {
+	for pause := time.Duration(0); task.Pause(ctx, pause); pause = systemdStatusInterval {
 		var st api.Status
 		if client.Get(ctx, "/status", &st) == nil {
 			h := st.Health()

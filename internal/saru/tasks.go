@@ -16,64 +16,64 @@ import (
 // run runs the share's tasks until ctx ends or one fails, and then closes the share. ready is
 // called when all tasks work.
 func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
-	s, log := rs.settings, rs.log
+	s, log := rs.startSettings, rs.log
 	defer func() {
-		rs.share.clearRunning()
+		rs.share.clearRunningShare()
 		err = errors.Join(err, rs.close())
 	}()
 	rs.startedAt = time.Now()
-	log.Info("start", "node", s.Node, "cluster", s.Cluster, "version", rs.process.Version, "share", settings.VIPList(s.VIPs), "lease", s.Lease)
-	rs.warnOfObstacles()
+	log.Info("start", "node", s.NodeName, "cluster", s.ClusterName, "version", rs.process.Version, "share", settings.JoinVIPs(s.VIPs), "lease", s.Lease)
+	rs.warnOfFirewallAndLargeNetworks()
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)
 	}
 	rs.events.Note(eventlog.KindStart, "saru %s starts", rs.process.Version)
-	if len(s.VIPs) == 0 && !s.Witness {
+	if len(s.VIPs) == 0 && !s.IsWitness {
 		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}
 	// The other tasks live on until the engine has given the share away.
 	tasksCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	rs.share.setRunning(tasksCtx, rs)
-	err = task.Run(tasksCtx, ready, append(rs.memberTasks(tasksCtx, stop), rs.servingTasks()...)...)
+	rs.share.setRunningShare(tasksCtx, rs)
+	err = task.Run(tasksCtx, ready, append(rs.tasksOfEveryNode(tasksCtx, stop), rs.tasksForServingClients()...)...)
 	log.Info("stop", "err", err)
 	return err
 }
 
-// memberTasks returns the tasks that every node runs. stop is called when the engine has ended.
-func (rs *runningShare) memberTasks(ctx context.Context, stop context.CancelFunc) []task.Task {
+// tasksOfEveryNode returns the tasks that every node runs. stop is called when the engine has ended.
+func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.CancelFunc) []task.Task {
 	all := []task.Task{
-		stopOnExit{rs.engine, stop},
-		rs.gossip, rs.syncdGate, rs.pinger, rs.share.controlServer, rs.newReconciler(ctx),
-		task.Func{Name: "state to gossip", Do: rs.gossipState},
+		cancelOnExitTask{rs.engine, stop},
+		rs.gossip, rs.syncdMonitor, rs.pinger, rs.share.controlServer, rs.newReconciler(ctx),
+		task.Func{Name: "state to gossip", Do: rs.publishStateByGossip},
 		task.Func{Name: "other directors' requests", Do: rs.serveRemoteRequests},
 		task.Func{Name: "reload", Do: rs.handleReloads},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
-	if rs.metrics != nil {
-		all = append(all, rs.metrics)
+	if rs.metricsServer != nil {
+		all = append(all, rs.metricsServer)
 	}
-	return append(all, rs.engine.Helpers()...)
+	return append(all, rs.engine.HelperTasks()...)
 }
 
-// servingTasks returns the additional tasks of a node that has virtual addresses.
-func (rs *runningShare) servingTasks() []task.Task {
+// tasksForServingClients returns the additional tasks of a node that has virtual addresses.
+func (rs *runningShare) tasksForServingClients() []task.Task {
 	if rs.filter == nil {
 		return nil
 	}
-	s, all := rs.settings, []task.Task{rs.prober}
+	s, all := rs.startSettings, []task.Task{rs.prober}
 	add := func(name string, do func(context.Context) error) { all = append(all, task.Func{Name: name, Do: do}) }
 	if queues, is := rs.filter.(task.Task); is {
 		all = append(all, queues)
 	}
-	for _, l := range rs.lans() {
+	for _, l := range rs.openedLANs() {
 		all = append(all, l)
 	}
-	if rs.planFollower != nil {
-		add("services", rs.followServices)
+	if rs.divisionUpdater != nil {
+		add("services", rs.adaptDivisionToIPVS)
 	}
-	if s.IPVS {
+	if s.UsesIPVS {
 		add("IPVS readiness", func(ctx context.Context) error {
 			return services.WatchReadiness(ctx, rs.log, s.VIPs, rs.engine.SetFault)
 		})
@@ -85,36 +85,36 @@ func (rs *runningShare) servingTasks() []task.Task {
 	return append(all, rs.mode.tasks()...)
 }
 
-// followServices keeps the filter and the mode's rules divided as IPVS requires.
-func (rs *runningShare) followServices(ctx context.Context) error {
-	k := services.Kernel{Prepare: rs.engine.Prepare, Replan: rs.filter.Replan}
-	if wrap := rs.modeHooks.wrapReplan; wrap != nil {
+// adaptDivisionToIPVS keeps the filter and the mode's rules divided as IPVS requires.
+func (rs *runningShare) adaptDivisionToIPVS(ctx context.Context) error {
+	k := services.PlanLoader{PreparePlan: rs.engine.PreparePlan, ReplacePlan: rs.filter.Replan}
+	if wrap := rs.modeHooks.wrapPlanLoader; wrap != nil {
 		k = wrap(k)
 	}
-	return rs.planFollower.Run(ctx, rs.engine, rs.gossip, k, rs.process.ipvs.Changed)
+	return rs.divisionUpdater.Run(ctx, rs.engine, rs.gossip, k, rs.process.serviceReader.Changed)
 }
 
 // watchCheckd degrades this director while it alone cannot reach the real servers.
 func (rs *runningShare) watchCheckd(ctx context.Context) error {
-	return local.WatchCheckd(ctx, rs.settings.File.Control.Checkd, rs.engine.SetFault)
+	return local.WatchCheckd(ctx, rs.startSettings.File.Control.CheckdSocket, rs.engine.SetFault)
 }
 
-// stopOnExit wraps a task, and stops all other tasks when it returns.
-type stopOnExit struct {
+// cancelOnExitTask wraps a task, and stops all other tasks when it returns.
+type cancelOnExitTask struct {
 	task.Task
-	stop context.CancelFunc
+	cancelOtherTasks context.CancelFunc
 }
 
-func (s stopOnExit) Run(ctx context.Context) error {
-	defer s.stop()
+func (s cancelOnExitTask) Run(ctx context.Context) error {
+	defer s.cancelOtherTasks()
 	return s.Task.Run(ctx)
 }
 
-// gossipState gossips this node's state, for the other members' status.
-func (rs *runningShare) gossipState(ctx context.Context) error {
+// publishStateByGossip gossips this node's state, for the other members' status.
+func (rs *runningShare) publishStateByGossip(ctx context.Context) error {
 	for {
 		state := ""
-		if err := rs.engine.Do(ctx, func(c *membership.Core, _ time.Duration) { state = c.State().String() }); err != nil {
+		if err := rs.engine.WithCore(ctx, func(c *membership.Core, _ time.Duration) { state = c.State().String() }); err != nil {
 			return nil // Do fails only when ctx has ended.
 		}
 		rs.gossip.SetState(state)

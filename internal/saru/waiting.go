@@ -21,29 +21,29 @@ import (
 	"saru/partition"
 )
 
-// inspectInterval is how often a waiting share inspects the machine.
-const inspectInterval = time.Second
+// prerequisiteCheckInterval is how often a waiting share inspects the machine.
+const prerequisiteCheckInterval = time.Second
 
 // A waitingShare stands in for a share until the machine has all that it needs. After a
 // power cut that can take minutes. It touches nothing in the kernel, answers on the control
 // socket, and counts as started for systemd, so the boot and the other shares go on.
 type waitingShare struct {
 	share *share
-	// reason describes what the machine lacks.
-	reason atomic.Pointer[string]
-	// drained makes the share start drained.
-	drained atomic.Bool
-	events  eventlog.Log
+	// waitReason describes what the machine lacks.
+	waitReason atomic.Pointer[string]
+	// startsDrained makes the share start drained.
+	startsDrained atomic.Bool
+	events        eventlog.Log
 }
 
-// waitAndOpen waits until the share can start, and opens it. It returns nil if ctx ends first.
-func (sh *share) waitAndOpen(ctx context.Context, ready func()) (*runningShare, error) {
+// waitForPrerequisitesAndOpen waits until the share can start, and opens it. It returns nil if ctx ends first.
+func (sh *share) waitForPrerequisitesAndOpen(ctx context.Context, ready func()) (*runningShare, error) {
 	ws := &waitingShare{share: sh}
 	s, err := ws.run(ctx, ready)
 	if err = errors.Join(err, sh.closeControlSocket()); err != nil || s == nil {
 		return nil, err
 	}
-	return sh.reopen(ctx, s, ws.drained.Load())
+	return sh.reopen(ctx, s, ws.startsDrained.Load())
 }
 
 // run returns the share's settings as soon as nothing is missing, or nil when ctx ends.
@@ -51,7 +51,7 @@ func (ws *waitingShare) run(ctx context.Context, ready func()) (s *settings.Shar
 	sh := ws.share
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	ws.setReason(errors.Join(sh.settings().Missing...))
+	ws.setWaitReason(errors.Join(sh.settings().MissingPrerequisites...))
 	sh.controlHandler.Handler = sh.process.newRouter(sh, ws).handler()
 	err = task.Run(ctx, ready, sh.controlServer,
 		task.Func{Name: "watchdog", Do: func(ctx context.Context) error {
@@ -59,43 +59,43 @@ func (ws *waitingShare) run(ctx context.Context, ready func()) (s *settings.Shar
 		}},
 		task.Func{Name: "waiting", Do: func(ctx context.Context) error {
 			defer stop()
-			s = ws.pollMachine(ctx)
+			s = ws.waitForMissingPrerequisites(ctx)
 			return nil
 		}})
 	return s, err
 }
 
-// pollMachine inspects the machine regularly, and after each reload, until the share can
+// waitForMissingPrerequisites inspects the machine regularly, and after each reload, until the share can
 // start. It returns nil when ctx ends.
-func (ws *waitingShare) pollMachine(ctx context.Context) *settings.Share {
-	tick := time.NewTicker(inspectInterval)
+func (ws *waitingShare) waitForMissingPrerequisites(ctx context.Context) *settings.Share {
+	tick := time.NewTicker(prerequisiteCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case req := <-ws.share.reloads:
-			ws.share.recordReload(ws.reload(req))
+		case req := <-ws.share.reloadRequests:
+			ws.share.recordReloadResult(ws.reload(req))
 		case <-tick.C:
 		}
-		s, err := ws.inspectMachine()
+		s, err := ws.checkPrerequisites()
 		if err == nil {
 			return s
 		}
-		ws.setReason(err)
+		ws.setWaitReason(err)
 	}
 }
 
-// inspectMachine returns the share's settings, or the reasons why it cannot start.
-func (ws *waitingShare) inspectMachine() (*settings.Share, error) {
-	s, err := ws.share.revalidate()
+// checkPrerequisites returns the share's settings, or the reasons why it cannot start.
+func (ws *waitingShare) checkPrerequisites() (*settings.Share, error) {
+	s, err := ws.share.revalidateSettings()
 	if s == nil {
 		return nil, err
 	}
-	if err := preflight.RecordMissing(s); err != nil {
+	if err := preflight.RecordMissingPrerequisites(s); err != nil {
 		return nil, err
 	}
-	return s, errors.Join(s.Missing...)
+	return s, errors.Join(s.MissingPrerequisites...)
 }
 
 // reload accepts the whole file, so a mistyped interface or address needs no restart. It
@@ -105,17 +105,17 @@ func (ws *waitingShare) reload(req reloadRequest) error {
 		return req.err
 	}
 	old, s := ws.share.settings(), req.config.Share(ws.share.id)
-	if s == nil || !slices.Equal(s.ShareIDs, old.ShareIDs) || s.Socket != old.Socket || (s.Inside == nil) != (old.Inside == nil) {
+	if s == nil || !slices.Equal(s.AllShareIDs, old.AllShareIDs) || s.ControlSocket != old.ControlSocket || (s.RealServerSide == nil) != (old.RealServerSide == nil) {
 		return config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
-	ws.share.accepted.Store(req.config)
+	ws.share.acceptedConfig.Store(req.config)
 	return nil
 }
 
-// setReason records why the share waits, and logs the reason if it has changed.
-func (ws *waitingShare) setReason(missing error) {
+// setWaitReason records why the share waits, and logs the reason if it has changed.
+func (ws *waitingShare) setWaitReason(missing error) {
 	reason := strings.ReplaceAll(missing.Error(), "\n", "; ")
-	if old := ws.reason.Swap(&reason); old == nil || *old != reason {
+	if old := ws.waitReason.Swap(&reason); old == nil || *old != reason {
 		ws.share.log.Warn("waiting to start", "why", reason)
 		ws.events.Note(eventlog.KindStart, "waiting to start: %s", reason)
 	}
@@ -123,14 +123,14 @@ func (ws *waitingShare) setReason(missing error) {
 
 // waitingError is the answer to a request that only a running share can serve.
 func (ws *waitingShare) waitingError() error {
-	return errors.New("waiting to start: " + *ws.reason.Load())
+	return errors.New("waiting to start: " + *ws.waitReason.Load())
 }
 
 func (ws *waitingShare) addRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /events", ws.events.Serve)
 	for path, drained := range map[string]bool{"/drain": true, "/undrain": false} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, _ *http.Request) {
-			ws.drained.Store(drained)
+			ws.startsDrained.Store(drained)
 			control.WriteJSON(w, struct{}{})
 		})
 	}
@@ -141,15 +141,15 @@ func (ws *waitingShare) addRoutes(mux *http.ServeMux) {
 
 func (ws *waitingShare) status(context.Context) (*api.Status, error) {
 	s, st := ws.share.settings(), ws.share.configuredStatus()
-	st.State, st.Why = api.StateWaiting, *ws.reason.Load()
+	st.State, st.StateReason = api.StateWaiting, *ws.waitReason.Load()
 	st.Members = []api.MemberStatus{{
-		Name: s.Node, Addr: s.Bind.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: ws.share.process.Version,
+		Name: s.NodeName, Addr: s.BindAddr.Addr().String(), Role: st.Role, State: st.State, Weight: s.Weight, Version: ws.share.process.Version,
 	}}
 	// Programs that read the JSON expect lists and objects here, not null.
-	st.Strangers, st.Foreigners, st.LAN, st.Share.Services = []api.AddressConflict{}, []api.RejectedPeer{}, []string{}, []api.ServiceStatus{}
-	st.Limited, st.Probes, st.Engine.Drops = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
-	st.Members[0].Clients.By = []string{}
-	st.Changes, _ = ws.events.EventsAfter(0, eventsInStatus)
+	st.AddressConflicts, st.RejectedPeers, st.LANFaults, st.Share.Services = []api.AddressConflict{}, []api.RejectedPeer{}, []string{}, []api.ServiceStatus{}
+	st.HitCountByLimit, st.ProbeCountByOutcome, st.Engine.DroppedMessagesByReason = map[string]uint64{}, map[string]uint64{}, map[string]uint64{}
+	st.Members[0].ProbeStatus.ProbingDirectors = []string{}
+	st.RecentEvents, _ = ws.events.EventsAfter(0, maxEventsInStatus)
 	return st, nil
 }
 
@@ -164,6 +164,6 @@ func (ws *waitingShare) ownershipReport(context.Context) (*ownership.Report, err
 	return report, nil
 }
 
-func (ws *waitingShare) moveTo(context.Context, string) error {
+func (ws *waitingShare) moveToDirector(context.Context, string) error {
 	return fmt.Errorf("share %d is waiting to start here; run 'saru move' on another director", ws.share.id)
 }

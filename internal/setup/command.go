@@ -124,7 +124,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 // checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
 // Without --start a failed check is no error: the old software may still have the address.
 func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
-	cfg, err := settings.Load(c.Config)
+	cfg, err := settings.ReadAndRequirePrerequisites(c.Config)
 	if err != nil {
 		return err
 	}
@@ -157,10 +157,10 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	} else {
 		fmt.Fprintf(c.Out, "\nTo start a director, run there:\n\n  %s\n", line)
 	}
-	if first := cfg.Shares[0]; !c.Import && len(first.Join) > 1 {
+	if first := cfg.Shares[0]; !c.Import && len(first.JoinAddrs) > 1 {
 		fmt.Fprint(c.Out, "\nTo set up the other directors, run here:\n\n")
-		for _, peer := range first.Join {
-			if peer != first.Bind {
+		for _, peer := range first.JoinAddrs {
+			if peer != first.BindAddr {
 				fmt.Fprintf(c.Out, "  saru init --export | ssh %v saru init %s\n", peer.Addr(), flags)
 			}
 		}

@@ -80,8 +80,8 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	}
 	must(t, testnet.Within(s.lan.Nodes[2], func() error {
 		cfg, err := settings.Read(filepath.Join(s.dir, saruFile))
-		if err == nil && len(cfg.Shares[0].Missing) != 1 {
-			t.Errorf("a director without its address waits for %v", cfg.Shares[0].Missing)
+		if err == nil && len(cfg.Shares[0].MissingPrerequisites) != 1 {
+			t.Errorf("a director without its address waits for %v", cfg.Shares[0].MissingPrerequisites)
 		}
 		return err
 	}))

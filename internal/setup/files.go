@@ -137,7 +137,7 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) erro
 				_, err = mirror.Load(path)
 			}
 		case saruFile:
-			_, err = settings.Load(path)
+			_, err = settings.ReadAndRequirePrerequisites(path)
 		}
 		if err != nil {
 			return config.Invalidf("nothing was written: %s", strings.ReplaceAll(err.Error(), stage, dir))

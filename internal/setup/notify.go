@@ -62,7 +62,7 @@ func (p *clusterSpec) mergeScripts(to *keepalived.NotifyScripts, from keepalived
 			// root is saru's own user, which needs no systemd drop-in.
 			c.User = ""
 		}
-		switch _, err := settings.CommandLine(c.Command); {
+		switch _, err := settings.SplitCommandLine(c.Command); {
 		case err != nil:
 			p.Remarkf(c.At, "%s is not taken: %v", c.Keyword, err)
 		case slices.ContainsFunc(to.Calls, func(had keepalived.NotifyCall) bool { return had.Keyword == c.Keyword }):

@@ -45,13 +45,13 @@ func TestReleasedConfigurations(t *testing.T) {
 		}
 		note := func(what string, v any) { all = append(all, released.FieldValues(name+": "+what, v)...) }
 		must(t, testnet.Within(ns, func() error {
-			cfg, err := settings.Load(filepath.Join(dir, saruFile))
+			cfg, err := settings.ReadAndRequirePrerequisites(filepath.Join(dir, saruFile))
 			if err != nil {
 				return err
 			}
 			s := cfg.Shares[0]
 			note("saru", struct{ Shape, Cluster, Bind, Join, MAC, Lease, Delay, Ports, Preference, Instance any }{
-				settings.ShapeText(s.Shape()), s.Cluster, s.Bind, s.Join, s.SharedMAC.String(), s.Lease.String(), s.Delay.String(), s.ProbePorts, s.Preference, s.Notify.Instance,
+				settings.ShapeText(s.Shape()), s.ClusterName, s.BindAddr, s.JoinAddrs, s.SharedMAC.String(), s.Lease.String(), s.MaxWaitForSyncd.String(), s.ProbePorts, s.OwnerPreference, s.Notify.VRRPInstanceName,
 			})
 			if files[syncdFile] == nil {
 				return nil

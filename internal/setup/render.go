@@ -51,7 +51,7 @@ func (p *clusterSpec) renderSaru(key string) []byte {
 		// Without IPVS there are no connections to wait for.
 		t.set("delay", "0s")
 	} else {
-		t.set("reset_delay", settings.AdvisedResetDelay.String())
+		t.set("reset_delay", settings.AdvisedTCPResetDelay.String())
 	}
 	return t.Bytes()
 }

@@ -114,14 +114,14 @@ func TestResetsForClosedPortsAndProbesAreNotDelayed(t *testing.T) {
 	for i, from := range []string{"10.9.0.1", "fd00:9::1"} {
 		for port, handshake := range map[uint16]bool{30000: false, 30001: true} {
 			questions = append(questions, prober.Request{
-				MAC: [6]byte(sharedMAC), From: netip.AddrPortFrom(netip.MustParseAddr(from), port), To: s.services[i], SYN: handshake,
+				DestinationMAC: [6]byte(sharedMAC), From: netip.AddrPortFrom(netip.MustParseAddr(from), port), To: s.services[i], IsSYN: handshake,
 			})
 		}
 	}
 	var answers []prober.Reply
 	s.client.do(func() (err error) { answers, err = prober.Send("eth0", questions, 5*time.Second); return err })
 	for i, a := range answers {
-		if !a.Received || a.Accepted {
+		if !a.WasReceived || a.IsSYNACK {
 			t.Errorf("%+v got %+v; want a reset", questions[i], a)
 		}
 	}

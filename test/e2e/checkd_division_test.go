@@ -20,8 +20,8 @@ import (
 func TestDivisionStaysWhileNATServersFailAndReturn(t *testing.T) {
 	need.Long(t)
 	agrees := func(st api.Status) error {
-		if st.Share.ServicesWhy != "" {
-			return errors.New(st.Share.ServicesWhy)
+		if st.Share.DivisionBlockedReason != "" {
+			return errors.New(st.Share.DivisionBlockedReason)
 		}
 		return nil
 	}

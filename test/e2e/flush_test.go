@@ -13,13 +13,13 @@ import (
 // newFlushSite starts two directors with saru and syncd, and opens idle connections through
 // both.
 func newFlushSite(t *testing.T, sysctls map[string]string) (*checkedSite, *flowSet) {
-	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, siteOptions{sysctls: sysctls, resetDelay: settings.AdvisedResetDelay})
+	s := newSite(t, lab.Topology{Name: "flush", Directors: 2, RealServers: 2, Clients: 1, Services: nameServices[:1]}, siteOptions{sysctls: sysctls, resetDelay: settings.AdvisedTCPResetDelay})
 	s.awaitAllBucketsServed()
 	fs := s.newFlowSet()
 	fs.open(idleTCP, s.lab.Clients[0], 20) // One director gets none in 1 run of a million.
 	fs.awaitAnswers(true)
 	fs.awaitMirrored()
-	time.Sleep(settings.ResetDelayAfterMove) // Until then new buckets get no resets anyway.
+	time.Sleep(settings.TCPResetDelayAfterMove) // Until then new buckets get no resets anyway.
 	return &checkedSite{site: s}, fs
 }
 
@@ -36,8 +36,8 @@ func TestFlushedOwnerResetsNoConnection(t *testing.T) {
 	f.must(syncd.Suspend())
 	f.runOn(d1.Node, "ipvsadm", "-C")
 	fs.forEach((*flow).wake)
-	time.Sleep(settings.AdvisedResetDelay + 2*time.Second)
-	if f.saruStatus(d1).Share.Buckets == 0 {
+	time.Sleep(settings.AdvisedTCPResetDelay + 2*time.Second)
+	if f.saruStatus(d1).Share.OpenBuckets == 0 {
 		t.Error("the buckets have moved within the delay of resets")
 	}
 	f.must(syncd.Resume())

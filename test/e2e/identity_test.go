@@ -70,8 +70,8 @@ func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 		}
 		return nil
 	})
-	if st := s.saruStatus(d1); st.Share.Buckets != 0 || s.syncdStatus(d2).Synced {
-		t.Errorf("d1 has %d buckets, and d2's syncd says %+v", st.Share.Buckets, s.syncdStatus(d2))
+	if st := s.saruStatus(d1); st.Share.OpenBuckets != 0 || s.syncdStatus(d2).Synced {
+		t.Errorf("d1 has %d buckets, and d2's syncd says %+v", st.Share.OpenBuckets, s.syncdStatus(d2))
 	}
 	flows.awaitAllAnswered("two syncds have one name")
 }

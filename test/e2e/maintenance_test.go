@@ -41,8 +41,8 @@ func TestRebootRefusesNoConnection(t *testing.T) {
 	for range 2 {
 		load.short.awaitProgress("d1 has no services")
 	}
-	if st := s.saruStatus(d); st.Share.Buckets != 0 {
-		t.Errorf("d1 has no services, and takes %d buckets", st.Share.Buckets)
+	if st := s.saruStatus(d); st.Share.OpenBuckets != 0 {
+		t.Errorf("d1 has no services, and takes %d buckets", st.Share.OpenBuckets)
 	}
 	load.assertFlowsAlive("d1 has no services")
 

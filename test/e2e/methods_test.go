@@ -100,5 +100,5 @@ func TestDownloadsSurvivePowerCutsWithEachForwardingMethod(t *testing.T) {
 	sendLargeRequests("one director")
 	s.awaitDownloads(all, content)
 	st := s.saruStatus(s.lab.Directors[2])
-	t.Logf("%d packets without their state were dropped on their way out", st.Filter.Leaks)
+	t.Logf("%d packets without their state were dropped on their way out", st.Filter.UnmatchedNATRepliesDropped)
 }

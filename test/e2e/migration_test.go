@@ -79,8 +79,8 @@ func TestMigrationFromKeepalivedAndBackLosesNoFlow(t *testing.T) {
 	m.configureKeepalived(d2, noVRRP, false)
 	s.awaitAllBucketsServed()
 	step("saru on both")
-	if st := s.saruStatus(d1); st.Filter.Own == 0 || st.Filter.OwnSender != router.MAC.String() {
-		t.Errorf("the router's old entry is not named: %d packets, of %s", st.Filter.Own, st.Filter.OwnSender)
+	if st := s.saruStatus(d1); st.Filter.PacketsToOwnMAC == 0 || st.Filter.LastSenderToOwnMAC != router.MAC.String() {
+		t.Errorf("the router's old entry is not named: %d packets, of %s", st.Filter.PacketsToOwnMAC, st.Filter.LastSenderToOwnMAC)
 	}
 	run(router, "ip", "neigh", "del", vip, "dev", lab.Interface)
 	step("the router has asked again")

@@ -134,7 +134,7 @@ func (s *site) awaitOwner(owner *lab.Director) {
 			var st api.Status
 			err := control.NewClient(s.socketPath(d, "saru")).Get(s.t.Context(), "/status", &st)
 			if err != nil || st.State != "ready" || st.Share.Owner != owner.Name {
-				return fmt.Errorf("%s is %s %s, and names the owner %q: %v", d.Name, st.State, st.Why, st.Share.Owner, err)
+				return fmt.Errorf("%s is %s %s, and names the owner %q: %v", d.Name, st.State, st.StateReason, st.Share.Owner, err)
 			}
 		}
 		return nil
@@ -163,8 +163,8 @@ func TestModeForwardLosesNoFlowAtPowerCuts(t *testing.T) {
 			t.Fatalf("mode %q, master %q", st.Share.Mode, st.Master)
 		}
 		d := s.lab.Directors[at]
-		if st := s.saruStatus(d); i == 0 && (st.Filter.Forwarded == 0 || st.Filter.Accepted == 0) {
-			t.Errorf("the master handed on %d packets, and took %d", st.Filter.Forwarded, st.Filter.Accepted)
+		if st := s.saruStatus(d); i == 0 && (st.Filter.ForwardedPackets == 0 || st.Filter.AcceptedPackets == 0) {
+			t.Errorf("the master handed on %d packets, and took %d", st.Filter.ForwardedPackets, st.Filter.AcceptedPackets)
 		}
 		s.awaitConnCount("all flows", 24*(i+1), func(c lab.Conn) bool { return c.State == "ESTABLISHED" })
 		s.powerCut(d)

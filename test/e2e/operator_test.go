@@ -79,7 +79,7 @@ func newOperator(t *testing.T, seed uint64) *operator {
 	}
 	s := newSite(t, lab.Topology{
 		Name: "operator", Directors: directors, RealServers: 3, Clients: 2, Services: nameServices, VIPOnDirectors: !o.withSaru,
-	}, siteOptions{manualStart: true, resetDelay: settings.AdvisedResetDelay})
+	}, siteOptions{manualStart: true, resetDelay: settings.AdvisedTCPResetDelay})
 	o.checkedSite, o.flows = &checkedSite{s, filepath.Join(filepath.Dir(s.bin.Saru), "checkd")}, s.newFlowSet()
 	var config strings.Builder
 	for _, v := range nameServices {

@@ -52,7 +52,7 @@ func TestDirectorsProbeEachOtherThroughIPVS(t *testing.T) {
 func (s *site) probesSucceed(handshakes uint64) func() error {
 	var since map[string]uint64
 	return func() error {
-		now := s.saruStatus(s.lab.Directors[0]).Probes
+		now := s.saruStatus(s.lab.Directors[0]).ProbeCountByOutcome
 		if now["silence"]+now["declined"] != since["silence"]+since["declined"] {
 			since = now
 		}
@@ -101,8 +101,8 @@ func (s *site) awaitProbeView(view string, probed ...*lab.Director) {
 			}
 			for _, m := range st.Members {
 				asked := slices.ContainsFunc(probed, func(o *lab.Director) bool { return o.Name == m.Name })
-				if asked && (m.Clients.View != view || m.Clients.Fails != (view != "answered")) {
-					return fmt.Errorf("%s says of %s: %+v", d.Name, m.Name, m.Clients)
+				if asked && (m.ProbeStatus.Result != view || m.ProbeStatus.IsAtFault != (view != "answered")) {
+					return fmt.Errorf("%s says of %s: %+v", d.Name, m.Name, m.ProbeStatus)
 				}
 			}
 		}
@@ -135,5 +135,5 @@ func (s *site) assertProbesLeaveNoConns(accepted *atomic.Int64) {
 			}
 		}
 	}
-	s.t.Logf("%d half-open entries; %v", entries, s.saruStatus(s.lab.Directors[0]).Probes)
+	s.t.Logf("%d half-open entries; %v", entries, s.saruStatus(s.lab.Directors[0]).ProbeCountByOutcome)
 }

@@ -109,7 +109,7 @@ func TestNewNATServiceChangesDivisionQuickly(t *testing.T) {
 // take as long as gap.
 func (s *editedSite) applyUnderLoad(edits []serviceEdit, gap time.Duration) {
 	// A standby may switch without the stage "both".
-	holders := slices.DeleteFunc(s.servingDirectors(), func(d *lab.Director) bool { return s.saruStatus(d).Share.Buckets == 0 })
+	holders := slices.DeleteFunc(s.servingDirectors(), func(d *lab.Director) bool { return s.saruStatus(d).Share.OpenBuckets == 0 })
 	o := s.startDialer(s.lab.Clients[0], newConnRate/10)
 	for _, e := range edits {
 		s.apply(e)
@@ -180,7 +180,7 @@ func (s *site) moveClientsToOneDirector(protocol string, port int) {
 func (s *site) awaitChangeEnd() {
 	s.t.Helper()
 	s.eventually("the change ends", func() error {
-		if slices.ContainsFunc(s.lab.Directors, func(d *lab.Director) bool { return s.saruStatus(d).Share.Changing }) {
+		if slices.ContainsFunc(s.lab.Directors, func(d *lab.Director) bool { return s.saruStatus(d).Share.IsDivisionChanging }) {
 			return errors.New("a division lingers")
 		}
 		return nil

@@ -266,10 +266,10 @@ func (s *site) checkAllBucketsServed() error {
 		if err == nil && s.checkReady != nil {
 			err = s.checkReady(st)
 		}
-		if err != nil || st.State != "ready" || st.Share.Buckets == 0 {
-			return fmt.Errorf("%s: %s %s, %d buckets: %v", d.Name, st.State, st.Why, st.Share.Buckets, err)
+		if err != nil || st.State != "ready" || st.Share.OpenBuckets == 0 {
+			return fmt.Errorf("%s: %s %s, %d buckets: %v", d.Name, st.State, st.StateReason, st.Share.OpenBuckets, err)
 		}
-		sum += st.Share.Buckets
+		sum += st.Share.OpenBuckets
 	}
 	if sum != 256 {
 		return fmt.Errorf("%d buckets in all", sum)
@@ -279,11 +279,11 @@ func (s *site) checkAllBucketsServed() error {
 
 // ownerOf asks saru which director owns a flow such as "tcp 10.9.0.11:40000 10.9.0.100:80". It
 // also returns saru's explanation.
-func (s *site) ownerOf(flow string) (*lab.Director, api.Explanation) {
+func (s *site) ownerOf(flow string) (*lab.Director, api.FlowExplanation) {
 	s.t.Helper()
-	var e api.Explanation
+	var e api.FlowExplanation
 	f := strings.Fields(flow)
-	if err := control.NewClient(s.socketPath(s.servingDirectors()[0], "saru")).Get(s.t.Context(), api.ExplainQuery(f[0], f[1], f[2]), &e); err != nil {
+	if err := control.NewClient(s.socketPath(s.servingDirectors()[0], "saru")).Get(s.t.Context(), api.ExplainRequestPath(f[0], f[1], f[2]), &e); err != nil {
 		s.t.Fatalf("explain %s: %v", flow, err)
 	}
 	i := slices.IndexFunc(s.lab.Directors, func(d *lab.Director) bool { return d.Name == e.Owner })

@@ -8,9 +8,9 @@ import (
 	"saru/partition"
 )
 
-// Buckets is the output of 'saru buckets': each bucket's owner, and its packets here
+// BucketTable is the output of 'saru buckets': each bucket's owner, and its packets here
 // since the start.
-type Buckets struct {
+type BucketTable struct {
 	Node    string         `json:"node"`
 	Buckets []BucketStatus `json:"buckets"`
 }
@@ -21,40 +21,40 @@ type BucketStatus struct {
 	Bucket int `json:"bucket"`
 	// Owner is the director that the assignment names, or "".
 	Owner string `json:"owner"`
-	// Open is true if this director admits the bucket's new flows.
-	Open bool `json:"open"`
-	// Rest is true if this director admits the bucket's established TCP and SCTP flows.
-	Rest  bool          `json:"rest"`
-	Count BucketPackets `json:"packets"`
+	// AdmitsNewFlows is true if this director admits the bucket's new flows.
+	AdmitsNewFlows bool `json:"open"`
+	// AdmitsEstablishedFlows is true if this director admits the bucket's established TCP and SCTP flows.
+	AdmitsEstablishedFlows bool          `json:"rest"`
+	Packets                BucketPackets `json:"packets"`
 }
 
 // BucketPackets counts a bucket's packets.
 type BucketPackets struct {
-	OpenAdmitted uint64 `json:"open_admitted"`
-	OpenRefused  uint64 `json:"open_refused"`
-	RestAdmitted uint64 `json:"rest_admitted"`
-	RestRefused  uint64 `json:"rest_refused"`
+	NewFlowAdmitted         uint64 `json:"open_admitted"`
+	NewFlowRefused          uint64 `json:"open_refused"`
+	EstablishedFlowAdmitted uint64 `json:"rest_admitted"`
+	EstablishedFlowRefused  uint64 `json:"rest_refused"`
 }
 
 // Print writes a table of the buckets that have received packets.
-func (b *Buckets) Print(w io.Writer) error {
+func (b *BucketTable) Print(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "BUCKET\tOWNER\tHERE\tNEW ADMITTED\tNEW REFUSED\tOTHER ADMITTED\tOTHER REFUSED")
 	var quiet partition.Set
 	for _, s := range b.Buckets {
-		if s.Count == (BucketPackets{}) {
+		if s.Packets == (BucketPackets{}) {
 			quiet.Add(s.Bucket)
 			continue
 		}
 		here := "-"
 		switch {
-		case s.Open:
+		case s.AdmitsNewFlows:
 			here = "open"
-		case s.Rest:
+		case s.AdmitsEstablishedFlows:
 			here = "rest"
 		}
 		fmt.Fprintf(tw, "%d\t%s\t%s\t%d\t%d\t%d\t%d\n", s.Bucket, orDash(s.Owner), here,
-			s.Count.OpenAdmitted, s.Count.OpenRefused, s.Count.RestAdmitted, s.Count.RestRefused)
+			s.Packets.NewFlowAdmitted, s.Packets.NewFlowRefused, s.Packets.EstablishedFlowAdmitted, s.Packets.EstablishedFlowRefused)
 	}
 	if err := tw.Flush(); err != nil {
 		return err

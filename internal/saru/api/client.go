@@ -18,9 +18,9 @@ import (
 const queryTimeout = 5 * time.Second
 
 // A Client asks directors by name. The name "" is the local director.
-type Client struct{ Local *control.Client }
+type Client struct{ LocalDaemon *control.Client }
 
-func directorRoute(director, resource string) string {
+func routeToDirector(director, resource string) string {
 	if director == "" {
 		return resource
 	}
@@ -40,20 +40,20 @@ func (c Client) Status(ctx context.Context, director string) (*Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	var st Status
-	if err := c.Local.Get(ctx, directorRoute(director, "/status"), &st); err != nil {
+	if err := c.LocalDaemon.Get(ctx, routeToDirector(director, "/status"), &st); err != nil {
 		return nil, explainMissingRoute(err)
 	}
 	return &st, nil
 }
 
-// Command posts a command such as "drain" to a director, and waits until it is done.
-func (c Client) Command(ctx context.Context, director, command string, body any) error {
-	return explainMissingRoute(c.Local.Post(ctx, directorRoute(director, "/"+command), body, nil))
+// SendCommand posts a command such as "drain" to a director, and waits until it is done.
+func (c Client) SendCommand(ctx context.Context, director, command string, body any) error {
+	return explainMissingRoute(c.LocalDaemon.Post(ctx, routeToDirector(director, "/"+command), body, nil))
 }
 
-// Resolve returns the director that an operator means: by its name in any case, its host
+// ResolveDirectorName returns the director that an operator means: by its name in any case, its host
 // name without the domain, or its address.
-func (c Client) Resolve(ctx context.Context, typed string) (string, error) {
+func (c Client) ResolveDirectorName(ctx context.Context, typed string) (string, error) {
 	st, err := c.Status(ctx, "")
 	if err != nil {
 		return "", err
@@ -65,7 +65,7 @@ func (c Client) Resolve(ctx context.Context, typed string) (string, error) {
 	return name, err
 }
 
-// ResolveMember is like Client.Resolve among the given members, but returns the local
+// ResolveMember is like Client.ResolveDirectorName among the given members, but returns the local
 // director's name instead of "".
 func ResolveMember(members []MemberStatus, typed string) (string, error) {
 	typed = strings.TrimSpace(typed)
@@ -88,25 +88,25 @@ func ResolveMember(members []MemberStatus, typed string) (string, error) {
 	return "", config.Invalidf("%q is not a member of this cluster; use one of %s", typed, strings.Join(all, ", "))
 }
 
-// Cluster returns every member's own status. It fails only if the local director does not
+// ClusterStatus returns every member's own status. It fails only if the local director does not
 // answer.
-func (c Client) Cluster(ctx context.Context) (*Cluster, error) {
+func (c Client) ClusterStatus(ctx context.Context) (*ClusterStatus, error) {
 	local, err := c.Status(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	names := peerNames(local)
-	all := make([]Director, 1+len(names))
-	all[0] = NewDirector(local.Node, local, nil)
+	all := make([]DirectorReport, 1+len(names))
+	all[0] = NewDirectorReport(local.Node, local, nil)
 	var asking sync.WaitGroup
 	for i, name := range names {
 		asking.Go(func() {
 			st, err := c.Status(ctx, name)
-			all[1+i] = NewDirector(name, st, err)
+			all[1+i] = NewDirectorReport(name, st, err)
 		})
 	}
 	asking.Wait()
-	return &Cluster{Name: local.Cluster, Directors: all}, nil
+	return &ClusterStatus{Name: local.Cluster, Directors: all}, nil
 }
 
 // peerNames returns the names of the other members, except those that have left.

@@ -23,7 +23,7 @@ func TestResolveMemberByNameOrAddress(t *testing.T) {
 	}
 }
 
-func TestFeedContinuesAfterFailedShare(t *testing.T) {
+func TestEventFeedContinuesWhenOneShareFails(t *testing.T) {
 	st := Status{Node: "d1"}
 	for id := 1; id <= 3; id++ {
 		st.Shares = append(st.Shares, ShareSummary{Share: ShareStatus{ID: id}})
@@ -45,8 +45,8 @@ func TestFeedContinuesAfterFailedShare(t *testing.T) {
 			log.Serve(w, r)
 		}
 	}))
-	feed := Feed{Client: Client{control.NewClient(ln.Addr().String())}}
-	if events, missing, err := feed.Next(t.Context()); err != nil || len(missing) != 1 || len(events) != 2 || events[1].Share != 3 {
+	feed := EventFeed{Client: Client{control.NewClient(ln.Addr().String())}}
+	if events, missing, err := feed.Next(t.Context()); err != nil || len(missing) != 1 || len(events) != 2 || events[1].ShareID != 3 {
 		t.Errorf("events %v, missing %v, %v", events, missing, err)
 	}
 }

@@ -9,25 +9,25 @@ import (
 	"saru/internal/saru/probe"
 )
 
-// Reached is the best ClientsStatus.View that is possible if only a closed port can be probed.
-const Reached = "reached"
+// ProbeResultReached is the best ClientsStatus.Result that is possible if only a closed port can be probed.
+const ProbeResultReached = "reached"
 
 // IsUnanswered reports whether clients get no answer through the director, whatever the cause.
-func (s *ClientsStatus) IsUnanswered() bool {
-	return slices.Contains([]string{probe.NoRealServer.String(), probe.Refusing.String(), probe.Silent.String()}, s.View)
+func (s *ProbeStatus) IsUnanswered() bool {
+	return slices.Contains([]string{probe.ViewNoRealServer.String(), probe.ViewRefusing.String(), probe.ViewSilent.String()}, s.Result)
 }
 
 // FailureText describes which probes fail, which directors sent them, and the possible causes.
-func (s *ClientsStatus) FailureText() string {
-	text := fmt.Sprintf("connections from %s are %s there", strings.Join(s.By, " and "), s.View)
-	if s.Way != "" {
-		text += " (" + s.Way + ")"
+func (s *ProbeStatus) FailureText() string {
+	text := fmt.Sprintf("connections from %s are %s there", strings.Join(s.ProbingDirectors, " and "), s.Result)
+	if s.FailingRoute != "" {
+		text += " (" + s.FailingRoute + ")"
 	}
-	if s.Fails {
+	if s.IsAtFault {
 		text += ", and answered through others"
 	}
-	if len(s.Causes) > 0 {
-		text += "; possible cause: " + strings.Join(s.Causes, "; or ")
+	if len(s.PossibleCauses) > 0 {
+		text += "; possible cause: " + strings.Join(s.PossibleCauses, "; or ")
 	}
 	return text
 }
@@ -39,13 +39,13 @@ func (st *Status) failedProbeLines() (lines []string) {
 		if i > 0 {
 			which = fmt.Sprintf("share %d: ", share.Share.ID)
 		}
-		reached := slices.ContainsFunc(share.Members, func(m MemberStatus) bool { return m.Clients.View == Reached })
+		reached := slices.ContainsFunc(share.Members, func(m MemberStatus) bool { return m.ProbeStatus.Result == ProbeResultReached })
 		for _, m := range share.Members {
-			switch c := &m.Clients; {
-			case c.Fails || c.IsUnanswered():
-				lines = append(lines, fmt.Sprintf("%sclients get nothing through %s for %s: %s", which, m.Name, c.viewAge(), c.FailureText()))
-			case reached && c.View == probe.Unclear.String():
-				lines = append(lines, fmt.Sprintf("%s%s has answered nothing for %s, not even at a closed port, and others do: does a firewall there keep clients out?", which, m.Name, c.viewAge()))
+			switch c := &m.ProbeStatus; {
+			case c.IsAtFault || c.IsUnanswered():
+				lines = append(lines, fmt.Sprintf("%sclients get nothing through %s for %s: %s", which, m.Name, c.formatResultAge(), c.FailureText()))
+			case reached && c.Result == probe.ViewUnclear.String():
+				lines = append(lines, fmt.Sprintf("%s%s has answered nothing for %s, not even at a closed port, and others do: does a firewall there keep clients out?", which, m.Name, c.formatResultAge()))
 			}
 		}
 	}
@@ -55,13 +55,13 @@ func (st *Status) failedProbeLines() (lines []string) {
 // probeSummary summarizes the probes' results for the first line of the status.
 func (st *Status) probeSummary() string {
 	var fail []string
-	each := st.openBuckets() > 0
+	each := st.countOpenBuckets() > 0
 	for _, share := range st.allShares() {
 		for _, m := range share.Members {
-			if (m.Clients.Fails || m.Clients.IsUnanswered()) && !slices.Contains(fail, m.Name) {
+			if (m.ProbeStatus.IsAtFault || m.ProbeStatus.IsUnanswered()) && !slices.Contains(fail, m.Name) {
 				fail = append(fail, m.Name)
 			}
-			each = each && (m.Buckets == 0 || m.Clients.View == probe.Serving.String())
+			each = each && (m.OpenBuckets == 0 || m.ProbeStatus.Result == probe.ViewServing.String())
 		}
 	}
 	switch {
@@ -75,14 +75,14 @@ func (st *Status) probeSummary() string {
 	return ""
 }
 
-// viewAge formats the time since View last changed.
-func (s *ClientsStatus) viewAge() string {
-	return strings.TrimSuffix(formatAge(max(0, time.Since(s.Since))), " ago")
+// formatResultAge formats the time since View last changed.
+func (s *ProbeStatus) formatResultAge() string {
+	return strings.TrimSuffix(formatAge(max(0, time.Since(s.ResultChangedAt))), " ago")
 }
 
-func (s *ClientsStatus) text() string {
-	if len(s.By) == 0 {
+func (s *ProbeStatus) text() string {
+	if len(s.ProbingDirectors) == 0 {
 		return "-" // Nobody probes this director.
 	}
-	return s.View + " for " + s.viewAge()
+	return s.Result + " for " + s.formatResultAge()
 }

@@ -6,39 +6,39 @@ import (
 	"text/tabwriter"
 )
 
-// A Cluster is the output of 'saru status --all --json'.
-type Cluster struct {
+// A ClusterStatus is the output of 'saru status --all --json'.
+type ClusterStatus struct {
 	Name string `json:"cluster"`
 	// Directors begins with the local director.
-	Directors []Director `json:"directors"`
+	Directors []DirectorReport `json:"directors"`
 }
 
-// A Director is one member's report about itself.
-type Director struct {
+// A DirectorReport is one member's report about itself.
+type DirectorReport struct {
 	Name string `json:"name"`
 	// Health is the name of a Level. It is "unknown" if the member does not answer.
 	Health  string `json:"health"`
 	Summary string `json:"summary,omitempty"`
-	// Troubles lists the member's faults, or the reason why it does not answer.
-	Troubles []string `json:"troubles"`
+	// Faults lists the member's faults, or the reason why it does not answer.
+	Faults []string `json:"troubles"`
 	// Status is nil if the member does not answer.
 	Status *Status `json:"status,omitempty"`
 }
 
-// NewDirector summarizes a member's status, or the failure to get it.
-func NewDirector(name string, st *Status, err error) Director {
+// NewDirectorReport summarizes a member's status, or the failure to get it.
+func NewDirectorReport(name string, st *Status, err error) DirectorReport {
 	if err != nil {
-		return Director{Name: name, Health: Unknown.String(), Troubles: []string{err.Error()}}
+		return DirectorReport{Name: name, Health: HealthUnknown.String(), Faults: []string{err.Error()}}
 	}
-	return Director{name, st.Health().Level.String(), st.summary() + st.probeSummary(), append([]string{}, st.faultLines()...), st}
+	return DirectorReport{name, st.Health().Level.String(), st.summary() + st.probeSummary(), append([]string{}, st.faultLines()...), st}
 }
 
 // Print writes every director's faults, then a row for each director and share. Rows that
 // name different masters show a split.
-func (c *Cluster) Print(w io.Writer) error {
+func (c *ClusterStatus) Print(w io.Writer) error {
 	fmt.Fprintf(w, "cluster %s: %s\n", c.Name, c.Directors[0].Summary)
 	for _, d := range c.Directors {
-		for _, t := range d.Troubles {
+		for _, t := range d.Faults {
 			if d.Status != nil {
 				t = d.Name + ": " + t
 			}
@@ -54,7 +54,7 @@ func (c *Cluster) Print(w io.Writer) error {
 		}
 		for _, s := range d.Status.allShares() {
 			fmt.Fprintf(tw, "%s\t%d\t%s\t%d\t%s\t%d\t%s\t%s\n",
-				d.Name, s.Share.ID, s.State, s.Share.Buckets, orDash(s.Master), s.Filter.Accepted, d.Status.Version, orDash(d.Status.Syncd))
+				d.Name, s.Share.ID, s.State, s.Share.OpenBuckets, orDash(s.Master), s.Filter.AcceptedPackets, d.Status.Version, orDash(d.Status.SyncdStatus))
 		}
 	}
 	return tw.Flush()
@@ -64,12 +64,12 @@ func (c *Cluster) Print(w io.Writer) error {
 func (st *Status) DrainProgress() string {
 	open := 0
 	for _, s := range st.allShares() {
-		open += s.Share.Buckets
+		open += s.Share.OpenBuckets
 	}
 	switch {
 	case open == 0:
 		return "serving old connections until the others have them"
-	case st.Frozen:
+	case st.PlannedMovesFrozen:
 		return fmt.Sprintf("%d buckets wait for 'saru unfreeze'", open)
 	}
 	return fmt.Sprintf("%d buckets are left", open)

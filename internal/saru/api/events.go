@@ -16,71 +16,71 @@ import (
 // An Event is an event with the director that recorded it.
 type Event struct {
 	Director string `json:"director"`
-	// Share is the share's id, or 0 for the director's first share.
-	Share int `json:"share,omitempty"`
+	// ShareID is the share's id, or 0 for the director's first share.
+	ShareID int `json:"share,omitempty"`
 	eventlog.Event
 }
 
-// A Feed reads the events of several directors, each event once. It is not safe for
+// A EventFeed reads the events of several directors, each event once. It is not safe for
 // concurrent use.
-type Feed struct {
+type EventFeed struct {
 	Client Client
-	// Only selects one other director by name. If it is empty, all directors are read.
-	Only string
+	// OnlyDirector selects one other director by name. If it is empty, all directors are read.
+	OnlyDirector string
 
-	// cursors holds a cursor for each director. It is nil until the local director has
+	// cursorByDirector holds a cursor for each director. It is nil until the local director has
 	// answered.
-	cursors map[string]*cursor
+	cursorByDirector map[string]*eventCursor
 }
 
-// A cursor is a position in the event logs of one director. Each share has its own log.
-type cursor struct {
-	// last holds the latest event that was read, by Event.Share.
-	last map[int]eventlog.Event
+// A eventCursor is a position in the event logs of one director. Each share has its own log.
+type eventCursor struct {
+	// lastEventByShare holds the latest event that was read, by Event.ShareID.
+	lastEventByShare map[int]eventlog.Event
 	// shareIDs lists the director's shares. If it is nil, advance asks for them.
-	shareIDs []int
-	failing  bool
+	shareIDs       []int
+	lastReadFailed bool
 }
 
 // Next returns the new events, ordered by their directors' clocks. missing has an error
 // for each director that has stopped answering since the last call.
-func (f *Feed) Next(ctx context.Context) (events []Event, missing []error, err error) {
+func (f *EventFeed) Next(ctx context.Context) (events []Event, missing []error, err error) {
 	local, err := f.Client.Status(ctx, "")
 	if err != nil {
 		return nil, nil, err
 	}
 	names := append(peerNames(local), local.Node)
-	if f.Only != "" {
-		names = []string{f.Only}
+	if f.OnlyDirector != "" {
+		names = []string{f.OnlyDirector}
 	}
-	if f.cursors == nil {
-		f.cursors = map[string]*cursor{}
+	if f.cursorByDirector == nil {
+		f.cursorByDirector = map[string]*eventCursor{}
 	}
 	news, errs := make([][]Event, len(names)), make([]error, len(names))
 	var asking sync.WaitGroup
 	for i, name := range names {
-		if f.cursors[name] == nil {
-			f.cursors[name] = &cursor{last: map[int]eventlog.Event{}}
+		if f.cursorByDirector[name] == nil {
+			f.cursorByDirector[name] = &eventCursor{lastEventByShare: map[int]eventlog.Event{}}
 		}
-		c := f.cursors[name]
-		asking.Go(func() { news[i], errs[i] = c.advance(ctx, f.Client, local.Node, name) })
+		c := f.cursorByDirector[name]
+		asking.Go(func() { news[i], errs[i] = c.readNewEvents(ctx, f.Client, local.Node, name) })
 	}
 	asking.Wait()
 	for i, name := range names {
-		c := f.cursors[name]
-		if errs[i] != nil && !c.failing {
+		c := f.cursorByDirector[name]
+		if errs[i] != nil && !c.lastReadFailed {
 			missing = append(missing, errs[i])
 		}
-		c.failing = errs[i] != nil
+		c.lastReadFailed = errs[i] != nil
 		events = append(events, news[i]...)
 	}
 	slices.SortStableFunc(events, func(a, b Event) int { return a.Time.Compare(b.Time) })
 	return events, missing, nil
 }
 
-// advance returns the new events of all shares of one director. It asks that director for its
+// readNewEvents returns the new events of all shares of one director. It asks that director for its
 // shares, since the local member may have fewer, as a witness does.
-func (c *cursor) advance(ctx context.Context, client Client, local, director string) (all []Event, failed error) {
+func (c *eventCursor) readNewEvents(ctx context.Context, client Client, local, director string) (all []Event, failed error) {
 	via := director
 	if director == local {
 		via = ""
@@ -99,7 +99,7 @@ func (c *cursor) advance(ctx context.Context, client Client, local, director str
 		if i == 0 {
 			share = 0
 		}
-		news, err := client.eventsSince(ctx, directorRoute(via, fmt.Sprint("/events?share=", id)), c.last[share])
+		news, err := client.eventsSince(ctx, routeToDirector(via, fmt.Sprint("/events?share=", id)), c.lastEventByShare[share])
 		if err != nil || len(news) > 0 && news[0].Seq == 1 {
 			// The director may have restarted with other shares.
 			c.shareIDs = nil
@@ -110,7 +110,7 @@ func (c *cursor) advance(ctx context.Context, client Client, local, director str
 		}
 		failed = errors.Join(failed, err)
 		for _, e := range news {
-			all, c.last[share] = append(all, Event{director, share, e}), e
+			all, c.lastEventByShare[share] = append(all, Event{director, share, e}), e
 		}
 	}
 	return all, failed
@@ -134,7 +134,7 @@ func (c Client) eventsSince(ctx context.Context, resource string, last eventlog.
 func (c Client) fetchEvents(ctx context.Context, resource string, after uint64) (all []eventlog.Event, err error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	body, err := c.Local.Do(ctx, http.MethodGet, fmt.Sprint(resource, "&after=", after), nil)
+	body, err := c.LocalDaemon.Do(ctx, http.MethodGet, fmt.Sprint(resource, "&after=", after), nil)
 	if err != nil {
 		return nil, explainMissingRoute(err)
 	}

@@ -8,51 +8,51 @@ import (
 	"saru/partition"
 )
 
-// An Explanation is the output of 'saru explain': which director accepts a flow, and
+// An FlowExplanation is the output of 'saru explain': which director accepts a flow, and
 // why. Only Here differs between directors with the same assignment.
-type Explanation struct {
+type FlowExplanation struct {
 	partition.Explanation
 	// Owner is the director that the assignment names for the flow's bucket, or "".
 	Owner string `json:"owner"`
 	// Epoch is the assignment's epoch, encoded as in Status.
 	Epoch uint64 `json:"epoch"`
-	// Open names the directors that admit the bucket's new flows.
-	Open []string `json:"open_by"`
-	// Rest names the directors that admit the bucket's established flows.
-	Rest []string `json:"rest_by"`
-	// Tcpdump is a command that shows the flow on a director.
-	Tcpdump string           `json:"tcpdump"`
-	Here    LocalExplanation `json:"here"`
+	// NewFlowAcceptors names the directors that admit the bucket's new flows.
+	NewFlowAcceptors []string `json:"open_by"`
+	// EstablishedFlowAcceptors names the directors that admit the bucket's established flows.
+	EstablishedFlowAcceptors []string `json:"rest_by"`
+	// TcpdumpCommand is a command that shows the flow on a director.
+	TcpdumpCommand string               `json:"tcpdump"`
+	LocalDirector  LocalFlowExplanation `json:"here"`
 }
 
-// A LocalExplanation describes how the local director treats the flow.
-type LocalExplanation struct {
+// A LocalFlowExplanation describes how the local director treats the flow.
+type LocalFlowExplanation struct {
 	Node string `json:"node"`
-	// Open is true if the director admits the packets that begin the flow.
-	Open bool `json:"open"`
-	// Rest is true if the director admits the later packets of a TCP or SCTP flow.
-	Rest bool `json:"rest"`
-	// Lease is true while the director's lease is valid. Without a lease it admits nothing.
-	Lease bool `json:"lease"`
+	// AdmitsNewFlows is true if the director admits the packets that begin the flow.
+	AdmitsNewFlows bool `json:"open"`
+	// AdmitsEstablishedFlows is true if the director admits the later packets of a TCP or SCTP flow.
+	AdmitsEstablishedFlows bool `json:"rest"`
+	// HasValidLease is true while the director's lease is valid. Without a lease it admits nothing.
+	HasValidLease bool `json:"lease"`
 
-	// Packets counts the packets of all flows of the bucket on this director.
-	Packets BucketPackets `json:"bucket_packets"`
+	// BucketPackets counts the packets of all flows of the bucket on this director.
+	BucketPackets BucketPackets `json:"bucket_packets"`
 }
 
-// ExplainQuery returns the path and query with which the control socket explains a flow.
-func ExplainQuery(proto, client, vip string) string {
+// ExplainRequestPath returns the path and query with which the control socket explains a flow.
+func ExplainRequestPath(proto, client, vip string) string {
 	return "/explain?" + url.Values{"proto": {proto}, "client": {client}, "vip": {vip}}.Encode()
 }
 
 // Print writes the explanation as text.
-func (e *Explanation) Print(w io.Writer) error {
+func (e *FlowExplanation) Print(w io.Writer) error {
 	here := "drops it"
 	switch {
-	case !e.Here.Lease:
+	case !e.LocalDirector.HasValidLease:
 		here = "drops it: the lease has expired"
-	case e.Here.Open:
+	case e.LocalDirector.AdmitsNewFlows:
 		here = "accepts it"
-	case e.Here.Rest:
+	case e.LocalDirector.AdmitsEstablishedFlows:
 		here = "accepts it only if it is established"
 	}
 	_, err := fmt.Fprintf(w, `flow      %s
@@ -67,7 +67,7 @@ why       %s
 here      %s %s; of the bucket it has admitted %d new and %d other packets, and refused %d and %d
 show      %s
 `, e.Flow, e.Service, e.Sense, e.Method, e.Bucket, orDash(e.Owner), e.Epoch>>32, e.Epoch&0xffffffff,
-		joinDirectors(e.Open), joinDirectors(e.Rest), e.Rule, e.Why, e.Here.Node, here,
-		e.Here.Packets.OpenAdmitted, e.Here.Packets.RestAdmitted, e.Here.Packets.OpenRefused, e.Here.Packets.RestRefused, e.Tcpdump)
+		joinDirectors(e.NewFlowAcceptors), joinDirectors(e.EstablishedFlowAcceptors), e.Rule, e.Why, e.LocalDirector.Node, here,
+		e.LocalDirector.BucketPackets.NewFlowAdmitted, e.LocalDirector.BucketPackets.EstablishedFlowAdmitted, e.LocalDirector.BucketPackets.NewFlowRefused, e.LocalDirector.BucketPackets.EstablishedFlowRefused, e.TcpdumpCommand)
 	return err
 }

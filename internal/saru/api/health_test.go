@@ -12,52 +12,56 @@ import (
 // some clients are not served. The line gives the reason.
 func TestHealthLevelAndReason(t *testing.T) {
 	gone := func(st *Status) {
-		st.Members[1].State, st.Members[1].Buckets, st.Members[1].Why = "unreachable", 0, "no heartbeat for longer than its lease"
+		st.Members[1].State, st.Members[1].OpenBuckets, st.Members[1].StateReason = "unreachable", 0, "no heartbeat for longer than its lease"
 	}
 	for name, c := range map[string]struct {
 		change   func(*Status)
-		want     Level
+		want     HealthLevel
 		wantText string
 	}{
-		"all is well":            {func(*Status) {}, Healthy, "all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each"},
-		"a director has left":    {func(st *Status) { st.Members[0].Buckets, st.Members[1].Buckets, st.Members[1].State = 256, 0, "left" }, Healthy, "1 of 1 directors serve"},
-		"packets lost long ago":  {func(st *Status) { st.Filter.Own, st.Filter.Excess, st.Filter.Overruns = 3, 4, 5 }, Healthy, "all 256"},
-		"a dead director":        {func(st *Status) { gone(st); st.Members[0].Buckets = 256 }, Degraded, "d2 is unreachable: no heartbeat"},
-		"its share is not taken": {gone, Unserved, "128 of 256 buckets have NO ACCEPTOR"},
-		"this node is degraded":  {func(st *Status) { st.State, st.Why = "degraded", "syncd is late" }, Degraded, "this node is degraded: syncd is late"},
+		"all is well": {func(*Status) {}, Healthy, "all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each"},
+		"a director has left": {func(st *Status) {
+			st.Members[0].OpenBuckets, st.Members[1].OpenBuckets, st.Members[1].State = 256, 0, "left"
+		}, Healthy, "1 of 1 directors serve"},
+		"packets lost long ago": {func(st *Status) {
+			st.Filter.PacketsToOwnMAC, st.Filter.RateLimitedFragments, st.Filter.QueueOverrunPackets = 3, 4, 5
+		}, Healthy, "all 256"},
+		"a dead director":        {func(st *Status) { gone(st); st.Members[0].OpenBuckets = 256 }, Degraded, "d2 is unreachable: no heartbeat"},
+		"its share is not taken": {gone, ClientsUnserved, "128 of 256 buckets have NO ACCEPTOR"},
+		"this node is degraded":  {func(st *Status) { st.State, st.StateReason = "degraded", "syncd is late" }, Degraded, "this node is degraded: syncd is late"},
 		"nobody serves": {func(st *Status) {
 			gone(st)
-			st.State, st.Why, st.Members[0].Buckets = "fenced", "no carrier", 0
-		}, Unserved, "NOBODY serves any of the 256 buckets; this node is fenced: no carrier; d2 is unreachable"},
+			st.State, st.StateReason, st.Members[0].OpenBuckets = "fenced", "no carrier", 0
+		}, ClientsUnserved, "NOBODY serves any of the 256 buckets; this node is fenced: no carrier; d2 is unreachable"},
 		"a director fails clients": {func(st *Status) {
-			st.Members[1].Clients.View, st.Members[1].Clients.Fails = "not answered", true
-		}, Unserved, "clients get nothing through d2"},
+			st.Members[1].ProbeStatus.Result, st.Members[1].ProbeStatus.IsAtFault = "not answered", true
+		}, ClientsUnserved, "clients get nothing through d2"},
 		"it gave its share away": {func(st *Status) {
-			st.Members[0].Buckets, st.Members[1].Buckets = 256, 0
-			st.Members[1].Clients.View, st.Members[1].Clients.Fails = "not answered", true
+			st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = 256, 0
+			st.Members[1].ProbeStatus.Result, st.Members[1].ProbeStatus.IsAtFault = "not answered", true
 		}, Degraded, "clients get nothing through d2"},
 		"real servers are dead": {func(st *Status) {
-			st.Members[0].Clients.View, st.Members[1].Clients.View = "answered by no real server", "answered by no real server"
-		}, Unserved, "look at the real servers"},
-		"no addresses":     {func(st *Status) { st.Share.Addresses = nil }, Unserved, "no addresses are configured"},
-		"syncd has died":   {func(st *Status) { st.Syncd = SyncdGone }, Degraded, "no syncd answers any more"},
-		"no syncd":         {func(st *Status) { st.Syncd = "no syncd answers" }, Healthy, "all 256"},
-		"a refused reload": {func(st *Status) { st.ReloadRefused = "saru.toml:7: unknown key" }, Degraded, "saru.toml:7"},
+			st.Members[0].ProbeStatus.Result, st.Members[1].ProbeStatus.Result = "answered by no real server", "answered by no real server"
+		}, ClientsUnserved, "look at the real servers"},
+		"no addresses":     {func(st *Status) { st.Share.VIPs = nil }, ClientsUnserved, "no addresses are configured"},
+		"syncd has died":   {func(st *Status) { st.SyncdStatus = SyncdGoneMessage }, Degraded, "no syncd answers any more"},
+		"no syncd":         {func(st *Status) { st.SyncdStatus = "no syncd answers" }, Healthy, "all 256"},
+		"a refused reload": {func(st *Status) { st.ReloadError = "saru.toml:7: unknown key" }, Degraded, "saru.toml:7"},
 		"another share": {func(st *Status) {
-			st.Shares = []ShareSummary{st.ShareSummary(), {State: "ready", Share: ShareStatus{ID: 2, Addresses: []string{"10.9.0.101"}, Total: 256}}}
-		}, Unserved, "share 2: NOBODY serves"},
+			st.Shares = []ShareSummary{st.ShareSummary(), {State: "ready", Share: ShareStatus{ID: 2, VIPs: []string{"10.9.0.101"}, TotalBuckets: 256}}}
+		}, ClientsUnserved, "share 2: NOBODY serves"},
 		"a director fails another share's clients": {func(st *Status) {
 			other := healthyStatus()
-			other.Share.ID, other.Members[1].Clients.View, other.Members[1].Clients.Fails = 2, "not answered", true
+			other.Share.ID, other.Members[1].ProbeStatus.Result, other.Members[1].ProbeStatus.IsAtFault = 2, "not answered", true
 			st.Shares = []ShareSummary{st.ShareSummary(), other.ShareSummary()}
-		}, Unserved, "share 2: clients get nothing through d2"},
+		}, ClientsUnserved, "share 2: clients get nothing through d2"},
 		"another share does not answer": {func(st *Status) {
-			st.Shares = []ShareSummary{st.ShareSummary(), {State: "unknown", Why: "timeout", Share: ShareStatus{ID: 2}}}
-		}, Unserved, "share 2: no answer: timeout"},
-		"a witness of all": {func(st *Status) { st.Role, st.Share = "witness", ShareStatus{Total: 512} }, Healthy, "2 of 2 directors serve 256 buckets"},
+			st.Shares = []ShareSummary{st.ShareSummary(), {State: "unknown", StateReason: "timeout", Share: ShareStatus{ID: 2}}}
+		}, ClientsUnserved, "share 2: no answer: timeout"},
+		"a witness of all": {func(st *Status) { st.Role, st.Share = "witness", ShareStatus{TotalBuckets: 512} }, Healthy, "2 of 2 directors serve 256 buckets"},
 		"a witness of nothing": {func(st *Status) {
-			st.Role, st.Share, st.Members[0].Buckets, st.Members[1].Buckets = "witness", ShareStatus{Total: 512}, 0, 0
-		}, Unserved, "0 of 2 directors serve"},
+			st.Role, st.Share, st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = "witness", ShareStatus{TotalBuckets: 512}, 0, 0
+		}, ClientsUnserved, "0 of 2 directors serve"},
 	} {
 		st := healthyStatus()
 		c.change(st)
@@ -68,32 +72,32 @@ func TestHealthLevelAndReason(t *testing.T) {
 	}
 }
 
-func TestHealthAsMonitoringPlugin(t *testing.T) {
+func TestHealthIsFormattedAsNagiosPluginOutput(t *testing.T) {
 	st := healthyStatus()
 	h := st.Health()
 	const want = "SARU OK - all 256 buckets have an acceptor; 2 of 2 directors serve; clients are answered through each | buckets=256;;256:;0;256 directors=2;;;0;2"
-	if got := h.PluginLine(); got != want {
+	if got := h.NagiosPluginLine(); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	h = Health{Level: Unserved, Why: "a|b"}
-	if got := h.PluginLine(); got != "SARU CRITICAL - a/b" {
+	h = Health{Level: ClientsUnserved, Reason: "a|b"}
+	if got := h.NagiosPluginLine(); got != "SARU CRITICAL - a/b" {
 		t.Errorf("got %q", got)
 	}
 }
 
 // Buckets that are open on two directors are not reported as a moving share, nor as healthy.
-func TestOverlapInStatusAndHealth(t *testing.T) {
-	if o := OverlapOf(membership.Overlap{}); o != nil {
+func TestBucketsOpenOnTwoDirectorsShowInStatusAndHealth(t *testing.T) {
+	if o := NewBucketOverlapStatus(membership.Overlap{}); o != nil {
 		t.Errorf("no overlap is shown as %+v", o)
 	}
 	st := healthyStatus()
-	st.Members[1].Buckets = 256
-	st.Overlap = OverlapOf(membership.Overlap{Buckets: partition.FullSet(128), Directors: []string{"d1", "d2"}})
+	st.Members[1].OpenBuckets = 256
+	st.BucketOverlap = NewBucketOverlapStatus(membership.Overlap{Buckets: partition.FullSet(128), Directors: []string{"d1", "d2"}})
 	st.Shares = []ShareSummary{st.ShareSummary()}
 	if got, want := st.summary(), "128 of 256 buckets have MORE THAN ONE ACCEPTOR"; !strings.HasPrefix(got, want) {
 		t.Errorf("status begins with %q, want %q", got, want)
 	}
-	if h := st.Health(); h.Level != Degraded || !strings.Contains(h.Why, "open on more than one of d1, d2") {
+	if h := st.Health(); h.Level != Degraded || !strings.Contains(h.Reason, "open on more than one of d1, d2") {
 		t.Errorf("health is %q", h.Line())
 	}
 }

@@ -15,11 +15,11 @@ import (
 // events.
 func (st *Status) Print(w io.Writer) error {
 	fmt.Fprintf(w, "cluster %s, seen by %s: %s%s\n", st.Cluster, st.Node, st.summary(), st.probeSummary())
-	for _, t := range append(st.faultLines(), st.lossLines()...) {
+	for _, t := range append(st.faultLines(), st.packetLossLines()...) {
 		fmt.Fprintf(w, "  ! %s\n", t)
 	}
 	if st.State == StateWaiting {
-		st.printLaterShares(w)
+		st.printAdditionalShares(w)
 		return nil
 	}
 	fmt.Fprintln(w)
@@ -28,30 +28,30 @@ func (st *Status) Print(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "\nmaster  %s, epoch %d.%d; quorum %s\n", orDash(st.Master), st.Epoch>>32, st.Epoch&0xffffffff, st.Quorum.text())
 	st.printShare(w)
-	st.printLaterShares(w)
-	fmt.Fprintf(w, "syncd   %s\n", orDash(st.Syncd))
-	for _, p := range st.Paths {
-		fmt.Fprintf(w, "path    %-6s sent %d, received %d, refused %d, unsent %d\n", p.Name, p.Sent, p.Received, p.Refused, p.Unsent)
+	st.printAdditionalShares(w)
+	fmt.Fprintf(w, "syncd   %s\n", orDash(st.SyncdStatus))
+	for _, p := range st.HeartbeatPaths {
+		fmt.Fprintf(w, "path    %-6s sent %d, received %d, refused %d, unsent %d\n", p.Name, p.MessagesSent, p.MessagesReceived, p.MessagesRefused, p.SendFailures)
 	}
-	return st.printChanges(w, time.Now())
+	return st.printRecentEvents(w, time.Now())
 }
 
 // summary describes in one line how the share is served.
 func (st *Status) summary() string {
 	if st.State == StateWaiting {
-		return "waiting to start" + Because(st.Why)
+		return "waiting to start" + ReasonSuffix(st.StateReason)
 	}
-	if len(st.Share.Addresses) == 0 && st.Role != "witness" {
+	if len(st.Share.VIPs) == 0 && st.Role != "witness" {
 		return "no addresses are configured in [share], membership only"
 	}
 	serving, directors := st.countDirectors()
-	open, total := st.openBuckets(), st.Share.Total
+	open, total := st.countOpenBuckets(), st.Share.TotalBuckets
 	if st.Role == "witness" {
 		return fmt.Sprintf("%d of %d directors serve %d buckets", serving, directors, open)
 	}
 	switch {
-	case st.Overlap != nil:
-		return fmt.Sprintf("%d of %d buckets have MORE THAN ONE ACCEPTOR; %d of %d directors serve", st.Overlap.Buckets, total, serving, directors)
+	case st.BucketOverlap != nil:
+		return fmt.Sprintf("%d of %d buckets have MORE THAN ONE ACCEPTOR; %d of %d directors serve", st.BucketOverlap.OverlappingBuckets, total, serving, directors)
 	case open == total && st.Share.Owner != "":
 		return st.ownerSummary()
 	case open == total:
@@ -72,40 +72,40 @@ func (st *Status) faultLines() (all []string) {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
-	add(st.ReloadRefused != "", "the last reload was refused, and the old configuration stays in force: %s", st.ReloadRefused)
+	add(st.ReloadError != "", "the last reload was refused, and the old configuration stays in force: %s", st.ReloadError)
 	if st.State == StateWaiting {
 		return all
 	}
-	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, Because(st.Why))
+	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, ReasonSuffix(st.StateReason))
 	all = append(all, st.failedProbeLines()...)
 	all = append(all, st.overlapLines()...)
-	for _, s := range st.Strangers {
-		add(true, "%s (last seen %s)", s.Text(), formatAge(max(0, time.Since(s.Last))))
+	for _, s := range st.AddressConflicts {
+		add(true, "%s (last seen %s)", s.Text(), formatAge(max(0, time.Since(s.LastSeenAt))))
 	}
-	for i := range st.Foreigners {
-		add(true, "%s", st.Foreigners[i].Text())
+	for i := range st.RejectedPeers {
+		add(true, "%s", st.RejectedPeers[i].Text())
 	}
-	for _, fault := range st.LAN {
+	for _, fault := range st.LANFaults {
 		add(true, "%s", fault)
 	}
 	all = append(all, st.Notify.Faults...)
-	add(st.Syncd == SyncdGone, "%s", SyncdGone)
-	add(st.MetricsWhy != "", "metrics are not served yet: %s", st.MetricsWhy)
-	add(st.Frozen, "planned moves are stopped until 'saru unfreeze'; failures still move shares")
-	if len(st.Share.Addresses) > 0 {
-		add(st.Filter.Why != "", "cannot read the kernel's filter: %s", st.Filter.Why)
-		add(st.Filter.Why == "" && !st.Filter.Intact, "another program changed the packet filter; the share is closed until the next lease")
-		add(st.Share.ServicesWhy != "", "the share keeps its old division: %s", st.Share.ServicesWhy)
-		add(st.Share.Buckets > 0 && st.Share.LeaseLeftMS == 0, "%d buckets are open here without a lease, so nothing is accepted", st.Share.Buckets)
+	add(st.SyncdStatus == SyncdGoneMessage, "%s", SyncdGoneMessage)
+	add(st.MetricsListenError != "", "metrics are not served yet: %s", st.MetricsListenError)
+	add(st.PlannedMovesFrozen, "planned moves are stopped until 'saru unfreeze'; failures still move shares")
+	if len(st.Share.VIPs) > 0 {
+		add(st.Filter.ReadError != "", "cannot read the kernel's filter: %s", st.Filter.ReadError)
+		add(st.Filter.ReadError == "" && !st.Filter.IsIntact, "another program changed the packet filter; the share is closed until the next lease")
+		add(st.Share.DivisionBlockedReason != "", "the share keeps its old division: %s", st.Share.DivisionBlockedReason)
+		add(st.Share.OpenBuckets > 0 && st.Share.LeaseLeftMS == 0, "%d buckets are open here without a lease, so nothing is accepted", st.Share.OpenBuckets)
 	}
-	add(!st.Engine.Realtime, "the engine has no real-time priority, so high load can cause a false failover; the log says why")
+	add(!st.Engine.HasRealtimePriority, "the engine has no real-time priority, so high load can cause a false failover; the log says why")
 	return all
 }
 
-// lossLines describes the packets that were dropped or misdirected since the start. They do
+// packetLossLines describes the packets that were dropped or misdirected since the start. They do
 // not affect the health, because the counts never fall.
-func (st *Status) lossLines() (all []string) {
-	if len(st.Share.Addresses) == 0 {
+func (st *Status) packetLossLines() (all []string) {
+	if len(st.Share.VIPs) == 0 {
 		return nil
 	}
 	add := func(when bool, format string, args ...any) {
@@ -113,9 +113,9 @@ func (st *Status) lossLines() (all []string) {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
-	add(st.Filter.Own > 0, "%d packets came to this node's own MAC, last from %s: that host has a stale ARP entry", st.Filter.Own, st.Filter.OwnSender)
-	add(st.Filter.Overruns > 0, "%d packets were dropped because the queues were full", st.Filter.Overruns)
-	add(st.Filter.Excess > 0, "%d fragments were dropped by the rate limit share.fragments; raise it if they come from clients", st.Filter.Excess)
+	add(st.Filter.PacketsToOwnMAC > 0, "%d packets came to this node's own MAC, last from %s: that host has a stale ARP entry", st.Filter.PacketsToOwnMAC, st.Filter.LastSenderToOwnMAC)
+	add(st.Filter.QueueOverrunPackets > 0, "%d packets were dropped because the queues were full", st.Filter.QueueOverrunPackets)
+	add(st.Filter.RateLimitedFragments > 0, "%d fragments were dropped by the rate limit share.fragments; raise it if they come from clients", st.Filter.RateLimitedFragments)
 	return all
 }
 
@@ -129,16 +129,16 @@ func (st *Status) printMembers(w io.Writer) error {
 			name += " *"
 		}
 		if i > 0 {
-			heard = formatAge(time.Duration(m.SilentMS * float64(time.Millisecond)))
+			heard = formatAge(time.Duration(m.SinceLastHeardMS * float64(time.Millisecond)))
 		}
 		if m.State == "unheard" {
 			heard = "never"
 		}
-		bar := strings.Repeat(" ", barWidth)
+		bar := strings.Repeat(" ", shareBarWidth)
 		if m.Role != "witness" {
-			bar = drawBar(m.Buckets, st.Share.Total)
+			bar = drawShareBar(m.OpenBuckets, st.Share.TotalBuckets)
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", name, m.Addr, m.State, m.Weight, m.Buckets, bar, heard, m.Clients.text(), m.Why)
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\n", name, m.Addr, m.State, m.Weight, m.OpenBuckets, bar, heard, m.ProbeStatus.text(), m.StateReason)
 	}
 	return tw.Flush()
 }
@@ -147,49 +147,49 @@ func (st *Status) printShare(w io.Writer) {
 	switch {
 	case st.Role == "witness":
 		fmt.Fprintf(w, "share   none: a witness only votes\n")
-	case len(st.Share.Addresses) > 0:
+	case len(st.Share.VIPs) > 0:
 		s, f := &st.Share, &st.Filter
-		fmt.Fprintf(w, "share   %s on %s, target %s; %d of %d buckets here, by %s\n", strings.Join(s.Addresses, ", "), s.Interface, s.Target, s.Buckets, s.Total, s.Sense)
+		fmt.Fprintf(w, "share   %s on %s, target %s; %d of %d buckets here, by %s\n", strings.Join(s.VIPs, ", "), s.Interface, s.TrafficTarget, s.OpenBuckets, s.TotalBuckets, s.HashedField)
 		if text := s.modeText(st.Members); text != "" {
 			fmt.Fprintf(w, "mode    %s\n", text)
 		}
 		for _, v := range s.Services {
-			fmt.Fprintf(w, "divided %s by %s: %s\n", v.Service, v.Sense, v.Why)
+			fmt.Fprintf(w, "divided %s by %s: %s\n", v.Service, v.HashedField, v.DivisionReason)
 		}
 		fmt.Fprintf(w, "lease   %g ms, %g ms left\n", s.LeaseMS, s.LeaseLeftMS)
-		fmt.Fprintf(w, "filter  accepted %d, dropped %d, silenced %d packets; replaced %d times\n", f.Accepted, f.Dropped, f.Silenced, f.Resets)
+		fmt.Fprintf(w, "filter  accepted %d, dropped %d, silenced %d packets; replaced %d times\n", f.AcceptedPackets, f.DroppedPackets, f.PacketsDroppedWithoutReset, f.TimesReplaced)
 	}
 }
 
-func (st *Status) printChanges(w io.Writer, now time.Time) error {
-	if len(st.Changes) == 0 {
+func (st *Status) printRecentEvents(w io.Writer, now time.Time) error {
+	if len(st.RecentEvents) == 0 {
 		return nil
 	}
 	fmt.Fprintln(w, "\nLAST CHANGES ('saru events' has more)")
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for i := range st.Changes {
-		c := &st.Changes[i]
+	for i := range st.RecentEvents {
+		c := &st.RecentEvents[i]
 		fmt.Fprintf(tw, "%s\t%s\t%s\n", c.Time.Local().Format("15:04:05.000"), formatAge(max(0, now.Sub(c.Time))), c.Text)
 	}
 	return tw.Flush()
 }
 
 func (q *QuorumStatus) text() string {
-	if q.Need > 1 {
-		return fmt.Sprintf("%s, %d voters heard, %d needed", q.Policy, q.Have, q.Need)
+	if q.VotersNeeded > 1 {
+		return fmt.Sprintf("%s, %d voters heard, %d needed", q.Policy, q.VotersHeard, q.VotersNeeded)
 	}
-	return fmt.Sprintf("%s, %d heard", q.Policy, q.Have)
+	return fmt.Sprintf("%s, %d heard", q.Policy, q.VotersHeard)
 }
 
-// printLaterShares prints the shares after the first.
-func (st *Status) printLaterShares(w io.Writer) {
+// printAdditionalShares prints the shares after the first.
+func (st *Status) printAdditionalShares(w io.Writer) {
 	for _, o := range st.Shares[min(1, len(st.Shares)):] {
 		open := 0
 		for _, m := range o.Members {
-			open += m.Buckets
+			open += m.OpenBuckets
 		}
 		fmt.Fprintf(w, "share %d %s: %s, %d of %d buckets here, %d in all; master %s\n",
-			o.Share.ID, strings.Join(o.Share.Addresses, ", "), o.State+Because(o.Why), o.Share.Buckets, o.Share.Total, open, orDash(o.Master))
+			o.Share.ID, strings.Join(o.Share.VIPs, ", "), o.State+ReasonSuffix(o.StateReason), o.Share.OpenBuckets, o.Share.TotalBuckets, open, orDash(o.Master))
 		if text := o.Share.modeText(o.Members); text != "" {
 			fmt.Fprintf(w, "        mode %s\n", text)
 		}
@@ -199,9 +199,9 @@ func (st *Status) printLaterShares(w io.Writer) {
 // overlapLines returns a line for each share that has an overlap.
 func (st *Status) overlapLines() (lines []string) {
 	for _, s := range st.Shares {
-		if o := s.Overlap; o != nil {
+		if o := s.BucketOverlap; o != nil {
 			lines = append(lines, fmt.Sprintf("%d buckets of share %d are open on more than one of %s: these directors do not all hear each other; repair the network between them, or stop saru on one side",
-				o.Buckets, s.Share.ID, strings.Join(o.Directors, ", ")))
+				o.OverlappingBuckets, s.Share.ID, strings.Join(o.Directors, ", ")))
 		}
 	}
 	return lines
@@ -221,20 +221,20 @@ func (st *Status) ownerSummary() string {
 
 // modeText describes the choices of mode single or auto. It is "" in other modes.
 func (s *ShareStatus) modeText(members []MemberStatus) string {
-	if s.Using != "" {
-		return s.Mode + ", using " + s.Using + Because(s.UsingWhy)
+	if s.ModeInUse != "" {
+		return s.Mode + ", using " + s.ModeInUse + ReasonSuffix(s.NoFloodingReason)
 	}
 	if s.Failback == nil {
 		return ""
 	}
 	text := s.Mode + ", owner " + orDash(s.Owner)
-	if s.Pinned != "" {
-		text += "; pinned to " + s.Pinned
+	if s.PinnedOwner != "" {
+		text += "; pinned to " + s.PinnedOwner
 	}
-	if len(s.Prefer) == 0 {
+	if len(s.PreferredOwners) == 0 {
 		return text
 	}
-	names := slices.Clone(s.Prefer)
+	names := slices.Clone(s.PreferredOwners)
 	for i, name := range names {
 		if !slices.ContainsFunc(members, func(m MemberStatus) bool { return membership.MatchesName(name, m.Name) }) {
 			names[i] += " (no such member)"
@@ -243,25 +243,25 @@ func (s *ShareStatus) modeText(members []MemberStatus) string {
 	return fmt.Sprintf("%s; prefer %s; failback %v", text, strings.Join(names, ", "), *s.Failback)
 }
 
-// Because returns a reason to append to a sentence, or "" if there is none.
-func Because(why string) string {
+// ReasonSuffix returns a reason to append to a sentence, or "" if there is none.
+func ReasonSuffix(why string) string {
 	if why == "" {
 		return ""
 	}
 	return ": " + why
 }
 
-// drawBar draws the ratio of part to whole. A part above zero fills at least one cell.
-func drawBar(part, whole int) string {
+// drawShareBar draws the ratio of part to whole. A part above zero fills at least one cell.
+func drawShareBar(part, whole int) string {
 	full := 0
 	if whole > 0 {
-		full = (part*barWidth + whole/2) / whole
+		full = (part*shareBarWidth + whole/2) / whole
 	}
 	if part > 0 {
 		full = max(full, 1)
 	}
-	full = min(full, barWidth)
-	return strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
+	full = min(full, shareBarWidth)
+	return strings.Repeat("#", full) + strings.Repeat(".", shareBarWidth-full)
 }
 
 // formatAge formats an age in one unit.
@@ -291,4 +291,4 @@ func joinDirectors(names []string) string {
 	return strings.Join(names, " and ")
 }
 
-const barWidth = 24
+const shareBarWidth = 24

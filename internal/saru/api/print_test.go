@@ -13,19 +13,19 @@ import (
 // healthyStatus returns the status of a director in a healthy cluster of two.
 func healthyStatus() *Status {
 	return &Status{
-		Cluster: "web", Node: "d1", Role: "director", State: "ready", Master: "d2", Epoch: 3<<32 | 7, Quorum: QuorumStatus{"lan", 2, 1}, Syncd: "synced",
-		Share:  ShareStatus{Addresses: []string{"10.9.0.100"}, Interface: "eth0", Target: "ipvs", Sense: "src-port", Total: 256, Buckets: 128, LeaseMS: 300, LeaseLeftMS: 211.4},
-		Filter: FilterStatus{Intact: true, Accepted: 5, Dropped: 4}, Engine: EngineStatus{Realtime: true},
+		Cluster: "web", Node: "d1", Role: "director", State: "ready", Master: "d2", Epoch: 3<<32 | 7, Quorum: QuorumStatus{"lan", 2, 1}, SyncdStatus: "synced",
+		Share:  ShareStatus{VIPs: []string{"10.9.0.100"}, Interface: "eth0", TrafficTarget: "ipvs", HashedField: "src-port", TotalBuckets: 256, OpenBuckets: 128, LeaseMS: 300, LeaseLeftMS: 211.4},
+		Filter: FilterStatus{IsIntact: true, AcceptedPackets: 5, DroppedPackets: 4}, Engine: EngineStatus{HasRealtimePriority: true},
 		Members: []MemberStatus{
-			{Name: "d1", Addr: "10.9.0.2", Role: "director", State: "ready", Weight: 100, Buckets: 128, Clients: answeredBy("d2")},
-			{Name: "d2", Addr: "10.9.0.3", Role: "director", State: "ready", Weight: 100, Buckets: 128, SilentMS: 12.3, Clients: answeredBy("d1")},
+			{Name: "d1", Addr: "10.9.0.2", Role: "director", State: "ready", Weight: 100, OpenBuckets: 128, ProbeStatus: answeredBy("d2")},
+			{Name: "d2", Addr: "10.9.0.3", Role: "director", State: "ready", Weight: 100, OpenBuckets: 128, SinceLastHeardMS: 12.3, ProbeStatus: answeredBy("d1")},
 		},
-		Paths: []PathStatus{{Name: "udp", Sent: 9, Received: 8}},
+		HeartbeatPaths: []HeartbeatPathStatus{{Name: "udp", MessagesSent: 9, MessagesReceived: 8}},
 	}
 }
 
-func answeredBy(name string) ClientsStatus {
-	return ClientsStatus{View: "answered", Since: time.Now().Add(-5 * time.Minute), By: []string{name}}
+func answeredBy(name string) ProbeStatus {
+	return ProbeStatus{Result: "answered", ResultChangedAt: time.Now().Add(-5 * time.Minute), ProbingDirectors: []string{name}}
 }
 
 func printStatus(t *testing.T, st *Status) string {
@@ -63,37 +63,37 @@ func TestStatusTextListsFaults(t *testing.T) {
 		wantText []string
 	}{
 		"a member is gone": {func(st *Status) {
-			st.Members[1].State, st.Members[1].Buckets, st.Members[1].Why = "unreachable", 0, "no heartbeat for longer than its lease"
+			st.Members[1].State, st.Members[1].OpenBuckets, st.Members[1].StateReason = "unreachable", 0, "no heartbeat for longer than its lease"
 		}, []string{"128 of 256 buckets have NO ACCEPTOR; 1 of 2 directors serve", "d2 *    10.9.0.3  unreachable", "no heartbeat for longer"}},
 		"nobody serves": {func(st *Status) {
-			st.State, st.Why, st.Members[0].Buckets, st.Members[1].Buckets = "fenced", "no carrier on the share's interface", 0, 0
+			st.State, st.StateReason, st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = "fenced", "no carrier on the share's interface", 0, 0
 		}, []string{"NOBODY serves any of the 256 buckets", "! this node is fenced: no carrier"}},
 		"clients get nothing": {func(st *Status) {
-			st.Members[1].Clients = ClientsStatus{View: "not answered", Since: time.Now().Add(-7 * time.Second), By: []string{"d1", "d3"}, Fails: true}
+			st.Members[1].ProbeStatus = ProbeStatus{Result: "not answered", ResultChangedAt: time.Now().Add(-7 * time.Second), ProbingDirectors: []string{"d1", "d3"}, IsAtFault: true}
 		}, []string{"2 of 2 directors serve; clients get NOTHING through d2\n", "! clients get nothing through d2 for 7 s: connections from d1 and d3 are not answered there"}},
 		"a firewall on one": {func(st *Status) {
-			st.Members[0].Clients.View, st.Members[1].Clients = "reached", ClientsStatus{View: "unclear", Since: time.Now().Add(-7 * time.Second), By: []string{"d1"}}
+			st.Members[0].ProbeStatus.Result, st.Members[1].ProbeStatus = "reached", ProbeStatus{Result: "unclear", ResultChangedAt: time.Now().Add(-7 * time.Second), ProbingDirectors: []string{"d1"}}
 		}, []string{"! d2 has answered nothing for 7 s, not even at a closed port, and others do"}},
 		"a broken configuration": {
-			func(st *Status) { st.ReloadRefused = "saru.toml:7: unknown key" },
+			func(st *Status) { st.ReloadError = "saru.toml:7: unknown key" },
 			[]string{"! the last reload was refused, and the old configuration stays in force: saru.toml:7: unknown key"},
 		},
-		"frozen":      {func(st *Status) { st.Frozen = true }, []string{"! planned moves are stopped until 'saru unfreeze'"}},
-		"a flush":     {func(st *Status) { st.Filter.Intact = false }, []string{"! another program changed the packet filter"}},
+		"frozen":      {func(st *Status) { st.PlannedMovesFrozen = true }, []string{"! planned moves are stopped until 'saru unfreeze'"}},
+		"a flush":     {func(st *Status) { st.Filter.IsIntact = false }, []string{"! another program changed the packet filter"}},
 		"no lease":    {func(st *Status) { st.Share.LeaseLeftMS = 0 }, []string{"! 128 buckets are open here without a lease"}},
-		"no priority": {func(st *Status) { st.Engine.Realtime = false }, []string{"! the engine has no real-time priority"}},
+		"no priority": {func(st *Status) { st.Engine.HasRealtimePriority = false }, []string{"! the engine has no real-time priority"}},
 		"old ARP": {
-			func(st *Status) { st.Filter.Own, st.Filter.OwnSender = 3, "02:00:00:00:00:07" },
+			func(st *Status) { st.Filter.PacketsToOwnMAC, st.Filter.LastSenderToOwnMAC = 3, "02:00:00:00:00:07" },
 			[]string{"! 3 packets came to this node's own MAC, last from 02:00:00:00:00:07"},
 		},
-		"fragments": {func(st *Status) { st.Filter.Excess = 392 }, []string{"! 392 fragments were dropped by the rate limit share.fragments"}},
+		"fragments": {func(st *Status) { st.Filter.RateLimitedFragments = 392 }, []string{"! 392 fragments were dropped by the rate limit share.fragments"}},
 		"storm control": {
-			func(st *Status) { st.LAN = []string{"only 70 % of the bytes come here"} },
+			func(st *Status) { st.LANFaults = []string{"only 70 % of the bytes come here"} },
 			[]string{"! only 70 % of the bytes come here"},
 		},
-		"a small share": {func(st *Status) { st.Members[0].Buckets, st.Members[1].Buckets = 1, 255 }, []string{"1        #......................."}},
+		"a small share": {func(st *Status) { st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = 1, 255 }, []string{"1        #......................."}},
 		"changes": {func(st *Status) {
-			st.Changes = []eventlog.Event{{Time: time.Now().Add(-90 * time.Second), Kind: "moved", Text: "epoch 3.7: 0-127 from d3 to d2: d3 drains"}}
+			st.RecentEvents = []eventlog.Event{{Time: time.Now().Add(-90 * time.Second), Kind: "moved", Text: "epoch 3.7: 0-127 from d3 to d2: d3 drains"}}
 		}, []string{"LAST CHANGES", "90 s ago", "from d3 to d2: d3 drains"}},
 	} {
 		st := healthyStatus()

@@ -78,10 +78,10 @@ func (b *backupThread) Run(ctx context.Context) error {
 	close(b.ready)
 	e := b.engine
 	// Wait for the engine's first turn.
-	for e.turnCount.Load() == 0 && task.Pause(ctx, e.interval) {
+	for e.turnCount.Load() == 0 && task.Pause(ctx, e.tickInterval) {
 	}
 	for ctx.Err() == nil {
-		e.backupDeadline.Wait()
+		e.backupTakeoverDeadline.Wait()
 		b.takeTurns(ctx)
 	}
 	return nil
@@ -94,12 +94,12 @@ func (b *backupThread) takeTurns(ctx context.Context) {
 		// If another thread has the lock, it is taking the turn.
 		if e.turnMu.TryLock() {
 			e.takeTurn()
-			e.backupTurns++
+			e.backupThreadTurns++
 			e.turnMu.Unlock()
 		}
 		// Do not wait on the engine's poller. It stays readable while the engine is blocked,
 		// and a real-time thread that spins would keep the lock's holder from its processor.
-		sleepOnThread(e.interval / backupTurnsPerTick)
+		sleepOnThread(e.tickInterval / backupTurnsPerTick)
 	}
 }
 

@@ -11,19 +11,19 @@ import (
 	"saru/membership"
 )
 
-// post queues f for the engine's next turn. It blocks while the queue is full.
-func (e *Engine) post(ctx context.Context, f func(now time.Duration)) {
+// queueCall queues f for the engine's next turn. It blocks while the queue is full.
+func (e *Engine) queueCall(ctx context.Context, f func(now time.Duration)) {
 	select {
-	case e.calls <- f:
+	case e.queuedCalls <- f:
 		e.wake()
 	case <-ctx.Done():
 	}
 }
 
-// tryPost is like post, but drops f if the queue is full.
-func (e *Engine) tryPost(f func(now time.Duration)) {
+// tryQueueCall is like post, but drops f if the queue is full.
+func (e *Engine) tryQueueCall(f func(now time.Duration)) {
 	select {
-	case e.calls <- f:
+	case e.queuedCalls <- f:
 		e.wake()
 	default:
 	}
@@ -36,10 +36,10 @@ func (e *Engine) wake() {
 	_, _ = unix.Write(e.wakeFD, one[:])
 }
 
-// postAndWait posts f, and waits until the engine has called it.
-func (e *Engine) postAndWait(ctx context.Context, f func(now time.Duration)) error {
+// queueCallAndWait posts f, and waits until the engine has called it.
+func (e *Engine) queueCallAndWait(ctx context.Context, f func(now time.Duration)) error {
 	done := make(chan struct{})
-	e.post(ctx, func(now time.Duration) { f(now); close(done) })
+	e.queueCall(ctx, func(now time.Duration) { f(now); close(done) })
 	select {
 	case <-done:
 		return nil
@@ -48,15 +48,15 @@ func (e *Engine) postAndWait(ctx context.Context, f func(now time.Duration)) err
 	}
 }
 
-// Do calls f in the engine's turn, and waits for it. f must not block or keep the core.
-func (e *Engine) Do(ctx context.Context, f func(c *membership.Core, now time.Duration)) error {
-	return e.postAndWait(ctx, func(now time.Duration) { f(e.core, now) })
+// WithCore calls f in the engine's turn, and waits for it. f must not block or keep the core.
+func (e *Engine) WithCore(ctx context.Context, f func(c *membership.Core, now time.Duration)) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) { f(e.core, now) })
 }
 
-// query returns the result of f, which runs in the engine's turn.
-func query[T any](ctx context.Context, e *Engine, f func(now time.Duration) T) (zero T, err error) {
+// queryEngine returns the result of f, which runs in the engine's turn.
+func queryEngine[T any](ctx context.Context, e *Engine, f func(now time.Duration) T) (zero T, err error) {
 	var result T
-	if err := e.postAndWait(ctx, func(now time.Duration) { result = f(now) }); err != nil {
+	if err := e.queueCallAndWait(ctx, func(now time.Duration) { result = f(now) }); err != nil {
 		// f may still run, so result must not be read.
 		return zero, err
 	}
@@ -65,35 +65,35 @@ func query[T any](ctx context.Context, e *Engine, f func(now time.Duration) T) (
 
 // Discovered records the address of a member's heartbeat socket.
 func (e *Engine) Discovered(ctx context.Context, name string, at netip.AddrPort) {
-	e.post(ctx, func(time.Duration) { e.recordPeerAddr(membership.ID(name), at) })
+	e.queueCall(ctx, func(time.Duration) { e.recordPeerAddr(membership.ID(name), at) })
 }
 
 // NameConflict records another machine with this node's name. It never blocks.
 func (e *Engine) NameConflict(at netip.AddrPort) {
-	e.tryPost(func(time.Duration) { e.rejectSender(nil, at, "", reasonDuplicateName) })
+	e.tryQueueCall(func(time.Duration) { e.rejectSender(nil, at, "", reasonDuplicateName) })
 }
 
 // ReportAddressConflict records that another host claims a virtual address. It never blocks.
 func (e *Engine) ReportAddressConflict() {
-	e.tryPost(e.noteAddressConflict)
+	e.tryQueueCall(e.noteAddressConflict)
 }
 
 // NotePingReply records that a ping node has answered.
 func (e *Engine) NotePingReply(ctx context.Context) {
-	e.post(ctx, func(now time.Duration) { e.core.PingOK(now) })
+	e.queueCall(ctx, func(now time.Duration) { e.core.PingOK(now) })
 }
 
-// NoteUrgentPingReply records a reply to the ping that Config.OnPing asked for.
+// NoteUrgentPingReply records a reply to the ping that Config.OnPingNeeded asked for.
 func (e *Engine) NoteUrgentPingReply(ctx context.Context, n uint64) {
-	e.post(ctx, func(now time.Duration) { e.core.Pinged(now, n) })
+	e.queueCall(ctx, func(now time.Duration) { e.core.Pinged(now, n) })
 }
 
-// SetReach records how many ping nodes answer.
-func (e *Engine) SetReach(ctx context.Context, nodes int) {
-	e.post(ctx, func(now time.Duration) { e.core.SetReach(now, nodes) })
+// SetReachablePingNodes records how many ping nodes answer.
+func (e *Engine) SetReachablePingNodes(ctx context.Context, nodes int) {
+	e.queueCall(ctx, func(now time.Duration) { e.core.SetReach(now, nodes) })
 }
 
-// CountDrops counts n messages that another socket dropped, for the status.
-func (e *Engine) CountDrops(ctx context.Context, why error, n uint64) {
-	e.post(ctx, func(time.Duration) { e.drops[why] += n })
+// CountDroppedMessages counts n messages that another socket dropped, for the status.
+func (e *Engine) CountDroppedMessages(ctx context.Context, why error, n uint64) {
+	e.queueCall(ctx, func(time.Duration) { e.dropCountByError[why] += n })
 }

@@ -35,7 +35,7 @@
 //	grant or refuse each claim (V1)         membership/voter.go      answerHeartbeat, grantClaims
 //	  │
 //	send the ack                            turn.go                  performActions
-//	  │                                     send.go                  send, sendOne
+//	  │                                     send.go                  send, sendToNode
 //	══╪══ back to the sender
 //	  │                                     receive.go               receive
 //	  │                                     membership/receive.go    Receive
@@ -49,7 +49,7 @@
 //
 // Without a renewal the lease expires in the kernel, even if the daemon hangs or
 // is dead. Opening or closing a bucket needs an nftables transaction, which may
-// block. So it runs on another goroutine: Engine.requestApply, applier.applyChange,
+// block. So it runs on another goroutine: Engine.requestBucketChange, applier.applyChange,
 // Filter.Apply, and back to membership.Core.Applied. filter.go defines what the engine
 // needs of a backend, and the picture shows the default backend.
 //

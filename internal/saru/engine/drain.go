@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// progressPollInterval is how often a drain or a move checks whether it has finished.
-	progressPollInterval = 50 * time.Millisecond
+	// moveProgressPollInterval is how often a drain or a move checks whether it has finished.
+	moveProgressPollInterval = 50 * time.Millisecond
 	// DrainTimeout bounds the wait for a drain. It is the longest time that a bucket lingers,
 	// plus some time to give the bucket away.
 	DrainTimeout = membership.DefaultLingerMax + 10*time.Second
@@ -24,33 +24,33 @@ const (
 
 // These errors explain why a drain cannot go on. The director stays draining.
 var (
-	errNoTaker = errors.New("no other director is ready to take the share; it stays here until one is, or run 'saru undrain' to cancel the drain")
-	errFrozen  = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
+	errNoDirectorToTakeOver = errors.New("no other director is ready to take the share; it stays here until one is, or run 'saru undrain' to cancel the drain")
+	errPlannedMovesFrozen   = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
 )
 
-// errTakersFail refuses a drain before it begins. The protocol ranks a degraded director above
+// errNoOtherDirectorServes refuses a drain before it begins. The protocol ranks a degraded director above
 // a drained one, and would hand it all clients.
-var errTakersFail = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
+var errNoOtherDirectorServes = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
 
 // Drain gives the share away, and returns when no packet is admitted here, not even of
 // established flows. probed has the probes' results by director: Drain refuses if all
 // takers fail.
-func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus) error {
+func (e *Engine) Drain(ctx context.Context, probed map[string]api.ProbeStatus) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, DrainTimeout, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainTimeout))
 	defer cancel()
 	if err := e.beginDrain(ctx, probed); err != nil {
 		return err
 	}
 	unblocked := time.Now()
-	tick := time.NewTicker(progressPollInterval)
+	tick := time.NewTicker(moveProgressPollInterval)
 	defer tick.Stop()
 	for {
 		var snap membership.Snapshot
 		draining := false
-		if err := e.Do(ctx, func(c *membership.Core, now time.Duration) { snap, draining = c.Snapshot(now), c.Draining() }); err != nil {
+		if err := e.WithCore(ctx, func(c *membership.Core, now time.Duration) { snap, draining = c.Snapshot(now), c.Draining() }); err != nil {
 			return context.Cause(ctx)
 		}
-		blocked := drainObstacle(&snap)
+		blocked := whyDrainIsBlocked(&snap)
 		if blocked == nil {
 			unblocked = time.Now()
 		}
@@ -71,23 +71,23 @@ func (e *Engine) Drain(ctx context.Context, probed map[string]api.ClientsStatus)
 	}
 }
 
-// drainObstacle returns why the share cannot move now, or nil. A freeze does not stop a move
+// whyDrainIsBlocked returns why the share cannot move now, or nil. A freeze does not stop a move
 // that has begun.
-func drainObstacle(s *membership.Snapshot) error {
+func whyDrainIsBlocked(s *membership.Snapshot) error {
 	switch {
 	case s.Frozen && !s.Assigned.Empty():
-		return errFrozen
-	case !slices.ContainsFunc(s.Members[1:], isTaker):
-		return errNoTaker
+		return errPlannedMovesFrozen
+	case !slices.ContainsFunc(s.Members[1:], canTakeShare):
+		return errNoDirectorToTakeOver
 	}
 	return nil
 }
 
-func (e *Engine) beginDrain(ctx context.Context, probed map[string]api.ClientsStatus) error {
+func (e *Engine) beginDrain(ctx context.Context, probed map[string]api.ProbeStatus) error {
 	var refused error
-	err := e.Do(ctx, func(c *membership.Core, now time.Duration) {
+	err := e.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		if snap := c.Snapshot(now); !c.Draining() && isLastToServe(snap.Members, probed) {
-			refused = errTakersFail
+			refused = errNoOtherDirectorServes
 			return
 		}
 		c.Drain(now, true)
@@ -100,29 +100,29 @@ func (e *Engine) beginDrain(ctx context.Context, probed map[string]api.ClientsSt
 
 // isLastToServe reports whether this director, the first of members, serves clients, and its
 // share would go to directors that do not.
-func isLastToServe(members []membership.MemberInfo, probed map[string]api.ClientsStatus) bool {
+func isLastToServe(members []membership.MemberInfo, probed map[string]api.ProbeStatus) bool {
 	self, takers := members[0], 0
 	for _, m := range members[1:] {
-		if !isTaker(m) {
+		if !canTakeShare(m) {
 			continue
 		}
 		// A director without services is not probed, but it advertises the least weight: see
 		// fault.Fitness.Advertise.
 		hasOutage := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
-		if !hasOutage && !probed[m.Name].Fails {
+		if !hasOutage && !probed[m.Name].IsAtFault {
 			return false
 		}
 		takers++
 	}
-	return takers > 0 && self.Open > 0 && !probed[self.Name].Fails
+	return takers > 0 && self.Open > 0 && !probed[self.Name].IsAtFault
 }
 
-// isTaker reports whether m may take this node's share.
-func isTaker(m membership.MemberInfo) bool {
+// canTakeShare reports whether m may take this node's share.
+func canTakeShare(m membership.MemberInfo) bool {
 	return m.Heard && m.Role == "director" && (m.State == membership.Ready.String() || m.State == membership.Degraded.String())
 }
 
 // StartDrained makes an engine that does not run yet start without taking a share.
 func (e *Engine) StartDrained() {
-	e.tryPost(func(now time.Duration) { e.core.Drain(now, true) })
+	e.tryQueueCall(func(now time.Duration) { e.core.Drain(now, true) })
 }

@@ -25,7 +25,7 @@ func (s *slowFilter) Apply(_, _ partition.Set) error {
 }
 
 // A drain goes on if the draining director has to close meanwhile, or if the taker has to.
-func TestDrainContinuesWhenADirectorCloses(t *testing.T) {
+func TestDrainContinuesWhenEitherDirectorClosesItsShare(t *testing.T) {
 	for _, closes := range []string{"a", "b"} {
 		t.Run(closes, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testCloseDuringDrain(t, closes) })
@@ -36,13 +36,13 @@ func TestDrainContinuesWhenADirectorCloses(t *testing.T) {
 func testCloseDuringDrain(t *testing.T, closes string) {
 	p := newEnginePair(t)
 	e, k := p.engines[0], &slowFilter{duringApply: func() {}}
-	e.filter, e.applier = k, newApplier(slog.New(slog.DiscardHandler), k, false, e.linkForApplier())
+	e.filter, e.applier = k, newApplier(slog.New(slog.DiscardHandler), k, false, e.newApplierAccess())
 	go e.applier.Run(t.Context())
 	for _, e := range p.engines {
 		runTurns(t, e)
 	}
 	share := func() (n int) {
-		if err := e.postAndWait(t.Context(), func(now time.Duration) { s := e.core.Snapshot(now); n = s.Open.Len() }); err != nil {
+		if err := e.queueCallAndWait(t.Context(), func(now time.Duration) { s := e.core.Snapshot(now); n = s.Open.Len() }); err != nil {
 			t.Fatal(err)
 		}
 		return n
@@ -54,15 +54,15 @@ func testCloseDuringDrain(t *testing.T, closes string) {
 	}
 	k.duringApply = sync.OnceFunc(func() {
 		for _, e := range p.engines {
-			if e.config.Node == closes {
-				e.tryPost(func(now time.Duration) { e.core.Fence(now) })
+			if e.coreConfig.Node == closes {
+				e.tryQueueCall(func(now time.Duration) { e.core.Fence(now) })
 			}
 		}
 	})
 	if err := e.Drain(t.Context(), nil); err != nil {
 		t.Error(err)
 	}
-	if err := e.postAndWait(t.Context(), func(now time.Duration) {
+	if err := e.queueCallAndWait(t.Context(), func(now time.Duration) {
 		if s := e.core.Snapshot(now); !e.core.Draining() || !s.Open.Empty() || s.State == membership.Ready {
 			t.Errorf("after the drain: %+v", s)
 		}

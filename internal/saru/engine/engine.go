@@ -33,35 +33,35 @@ type Engine struct {
 	shareID   uint16
 	// allShareIDs lists the shares of this process, including this one.
 	allShareIDs []uint16
-	seeds       []netip.AddrPort
-	// interval is the configured time between two ticks. Core.Interval may be shorter.
-	interval time.Duration
-	start    time.Time
-	// leaveCtx ends when the engine must give the share away and stop.
-	leaveCtx      context.Context
+	seedAddrs   []netip.AddrPort
+	// tickInterval is the configured time between two ticks. Core.Interval may be shorter.
+	tickInterval time.Duration
+	startedAt    time.Time
+	// shutdownCtx ends when the engine must give the share away and stop.
+	shutdownCtx   context.Context
 	wantsRealtime bool
 	isSingleMode  bool
 
 	// These are the callbacks of Config. Each may be nil.
 
-	onVIPsTaken func()
-	onPing      func(n uint64)
-	onHoldings  func(all []membership.Holding)
-	onPunctual  func(peers int)
+	onVIPsTaken            func()
+	onPingNeeded           func(n uint64)
+	onOpenBucketsChanged   func(all []membership.Holding)
+	onPunctualPeersChanged func(peers int)
 
 	// These fields reach the kernel and syncd. They never change either.
 
 	// filter is nil on a node without a share.
 	filter Filter
-	// shortLeases is the same filter if that supports short leases, and otherwise nil.
-	shortLeases ShortLeaseFilter
-	applier     *applier
-	// barriers is nil if there are no connections to wait for.
-	barriers *local.Barriers
+	// shortLeaseFilter is the same filter if that supports short leases, and otherwise nil.
+	shortLeaseFilter ShortLeaseFilter
+	applier          *bucketApplier
+	// syncdBarriers is nil if there are no connections to wait for.
+	syncdBarriers *local.BarrierClient
 
 	// Goroutines share these fields without a lock.
 
-	calls        chan func(now time.Duration)
+	queuedCalls  chan func(now time.Duration)
 	wakeFD       int
 	poller       *poller
 	ready        chan struct{}
@@ -69,10 +69,10 @@ type Engine struct {
 	isMaster     atomic.Bool
 	// turnCount counts the turns of the engine's own goroutine.
 	turnCount atomic.Uint64
-	// backupDeadline is when the backup threads step in for the next tick.
-	backupDeadline rawsys.Deadline
-	// ownsUntil is a copy of Core.OwnsUntil.
-	ownsUntil atomic.Int64
+	// backupTakeoverDeadline is when the backup threads step in for the next tick.
+	backupTakeoverDeadline rawsys.Deadline
+	// ownerLeaseEnd is a copy of Core.OwnsUntil.
+	ownerLeaseEnd atomic.Int64
 
 	// turnMu is held for each turn. It guards the fields below.
 	turnMu sync.Mutex
@@ -80,54 +80,54 @@ type Engine struct {
 	// These fields belong to the protocol.
 
 	core *membership.Core
-	// config is the configuration of core.
-	config membership.Config
-	// heartbeatOffset counts the heartbeats of earlier cores. It is added to the numbers that
+	// coreConfig is the configuration of core.
+	coreConfig membership.Config
+	// heartbeatNumberOffset counts the heartbeats of earlier cores. It is added to the numbers that
 	// the filter gets, because those must only grow.
-	heartbeatOffset uint64
-	// pendingReplies are calls into the core that run after its current actions.
-	pendingReplies []func(now time.Duration)
-	// failedEnterToken identifies the last Enter whose failure was logged.
-	failedEnterToken uint64
-	nextTickAt       time.Duration
-	// leaveDeadline is when the engine stops even if it still has buckets. It is 0 until the
+	heartbeatNumberOffset uint64
+	// pendingCoreCalls are calls into the core that run after its current actions.
+	pendingCoreCalls []func(now time.Duration)
+	// lastFailedStageToken identifies the last Enter whose failure was logged.
+	lastFailedStageToken uint64
+	nextTickAt           time.Duration
+	// shutdownDeadline is when the engine stops even if it still has buckets. It is 0 until the
 	// engine begins to leave.
-	leaveDeadline          time.Duration
+	shutdownDeadline       time.Duration
 	suspendClock           rawsys.SuspendClock
 	holdings, lastHoldings []membership.Holding
-	// punctualPeers is the last argument of onPunctual.
-	punctualPeers int
+	// punctualPeerCount is the last argument of onPunctualPeersChanged.
+	punctualPeerCount int
 
 	// These fields determine whether, and with which weight, this director serves.
 
 	faults fault.Table
 	// weight is the operator's choice. trialWeight replaces it while the director is on trial.
 	weight, trialWeight uint16
-	// isHeld means that Hold keeps the share closed while its plan changes.
-	isHeld bool
+	// isClosedForPlanChange means that Hold keeps the share closed while its plan changes.
+	isClosedForPlanChange bool
 
 	// These fields serve to send and receive.
 
-	paths  []*transport.Path
-	opener *seal.Opener
-	peers  map[membership.NodeID]peerAddr
+	heartbeatPaths []*transport.Path
+	opener         *seal.Opener
+	addrsByPeer    map[membership.NodeID]peerAddresses
 	// lastFloodedFrameAt is when the last frame for all directors arrived.
-	lastFloodedFrameAt         time.Duration
-	rejectedPeers              rejectionList
-	decoder                    membership.Decoder
-	plainBuf, sendBuf, recvBuf []byte
-	destinations               []netip.AddrPort
+	lastFloodedFrameAt             time.Duration
+	rejectedPeers                  rejectedSenderList
+	decoder                        membership.Decoder
+	plaintextBuf, sendBuf, recvBuf []byte
+	destinationBuf                 []netip.AddrPort
 
 	// These fields are only for the status.
 
-	openedMessages, armErrors, confirmErrors uint64
-	drops                                    map[error]uint64
-	// lateConflicts counts the address conflicts that came too late to delay the start.
-	lateConflicts  uint64
-	backupTurns    uint64
-	worstTickDelay time.Duration
-	// realtimeFailure is why real-time priority was refused, or "".
-	realtimeFailure string
+	decryptedMessageCount, leaseArmErrors, leaseConfirmErrors uint64
+	dropCountByError                                          map[error]uint64
+	// lateAddressConflicts counts the address conflicts that came too late to delay the start.
+	lateAddressConflicts uint64
+	backupThreadTurns    uint64
+	maxTickDelay         time.Duration
+	// realtimeRefusalReason is why real-time priority was refused, or "".
+	realtimeRefusalReason string
 }
 
 // newIncarnation returns a random, non-zero number that identifies one run of a
@@ -138,12 +138,12 @@ func newIncarnation() uint64 {
 	return binary.BigEndian.Uint64(inc[:]) | 1
 }
 
-func (e *Engine) now() time.Duration { return time.Since(e.start) }
+func (e *Engine) now() time.Duration { return time.Since(e.startedAt) }
 
-// A peerAddr holds a node's addresses, learnt from its authenticated messages.
-type peerAddr struct {
-	// addr is the source of the node's UDP datagrams.
-	addr netip.AddrPort
+// A peerAddresses holds a node's addresses, learnt from its authenticated messages.
+type peerAddresses struct {
+	// udpAddr is the source of the node's UDP datagrams.
+	udpAddr netip.AddrPort
 	// mac is the source of the node's frames.
 	mac [6]byte
 	// lastFrameAt is when the node's last frame arrived, or 0 if none has.

@@ -32,25 +32,25 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 	return out
 }
 
-// publishChanges logs the core's events, and passes changes of master, holdings and peers to the
+// publishCoreChanges logs the core's events, and passes changes of master, holdings and peers to the
 // rest of the daemon.
-func (e *Engine) publishChanges() {
-	if e.updateVIPRole() && e.onVIPsTaken != nil {
+func (e *Engine) publishCoreChanges() {
+	if e.updateAnswersForVIPs() && e.onVIPsTaken != nil {
 		e.onVIPsTaken()
 	}
-	if e.onHoldings != nil {
+	if e.onOpenBucketsChanged != nil {
 		e.holdings, e.lastHoldings = e.core.AppendHoldings(e.lastHoldings[:0]), e.holdings
 		if !slices.Equal(e.holdings, e.lastHoldings) {
-			e.onHoldings(e.holdings)
+			e.onOpenBucketsChanged(e.holdings)
 		}
 	}
-	if n := e.core.PunctualPeers(); n != e.punctualPeers && e.onPunctual != nil {
-		e.punctualPeers = n
-		e.onPunctual(n)
+	if n := e.core.PunctualPeers(); n != e.punctualPeerCount && e.onPunctualPeersChanged != nil {
+		e.punctualPeerCount = n
+		e.onPunctualPeersChanged(n)
 	}
 	events := e.core.Events()
 	for i := range events {
-		event := toLogEvent(&events[i], e.faults.Fitness().Reason)
+		event := toLogEvent(&events[i], e.faults.Fitness().DegradedReason)
 		level := slog.LevelInfo
 		if events[i].Trouble() {
 			level = slog.LevelWarn

@@ -10,32 +10,32 @@ import (
 	"saru/membership"
 )
 
-// trialBuckets is about how many buckets a director has on trial. Clients' connections in
+// bucketsDuringTrial is about how many buckets a director has on trial. Clients' connections in
 // these buckets may fail.
-const trialBuckets = 2
+const bucketsDuringTrial = 2
 
 // SetFault records a fault of this director, or clears it if f has no message. The effect
 // on the share, the status and the events follow from f: see package fault.
 func (e *Engine) SetFault(ctx context.Context, f fault.Fault) {
-	e.post(ctx, func(now time.Duration) { e.setFault(now, f) })
+	e.queueCall(ctx, func(now time.Duration) { e.setFault(now, f) })
 }
 
 func (e *Engine) setFault(now time.Duration, f fault.Fault) {
-	previous := e.faults.Set(e.start.Add(now), f)
+	previous := e.faults.Set(e.startedAt.Add(now), f)
 	e.logFault(previous, f)
-	if f.Kind == fault.OnTrial {
+	if f.DegradeKind == fault.DegradeForTrial {
 		e.trialWeight = e.weightForTrial(now)
 	}
-	if f.Effect == fault.Close || previous.Effect == fault.Close {
-		e.updateClosed(now)
+	if f.Effect == fault.EffectCloseShare || previous.Effect == fault.EffectCloseShare {
+		e.updateShareClosure(now)
 	}
-	if f.Effect == fault.Degrade || previous.Effect == fault.Degrade {
+	if f.Effect == fault.EffectDegrade || previous.Effect == fault.EffectDegrade {
 		e.advertiseFitness(now)
 	}
 	// The core does not join before syncd was first polled. Each poll ends in a report, so
 	// the join rules of other sources take effect within a second.
-	if f.Source == fault.SyncdState {
-		rule := e.faults.Fitness().Join
+	if f.Source == fault.SourceSyncdState {
+		rule := e.faults.Fitness().JoinRule
 		e.core.SetGate(now, rule == fault.JoinAlways, rule != fault.JoinNever)
 	}
 }
@@ -44,7 +44,7 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 // warnings and those of the kernel are named in the event of the director's change of state.
 func (e *Engine) logFault(previous, f fault.Fault) {
 	switch text := f.Text(); {
-	case f.Source == fault.Kernel:
+	case f.Source == fault.SourceKernelState:
 		if f.IsActive() && text != previous.Text() {
 			e.log.Warn("cannot restore kernel state", "fault", text)
 			e.events.Note(eventlog.KindKernelState, "cannot restore kernel state: %s", text)
@@ -57,28 +57,28 @@ func (e *Engine) logFault(previous, f fault.Fault) {
 
 // Faults returns this director's active faults.
 func (e *Engine) Faults(ctx context.Context) ([]fault.Fault, error) {
-	return query(ctx, e, func(time.Duration) []fault.Fault { return e.faults.All() })
+	return queryEngine(ctx, e, func(time.Duration) []fault.Fault { return e.faults.All() })
 }
 
 // SetWeight sets the weight that the operator asks for.
 func (e *Engine) SetWeight(ctx context.Context, weight int) error {
-	return e.postAndWait(ctx, func(now time.Duration) {
+	return e.queueCallAndWait(ctx, func(now time.Duration) {
 		e.weight = uint16(weight)
 		e.advertiseFitness(now)
 	})
 }
 
-// updateClosed keeps the share closed while a fault closes it, or while Hold is in force.
-func (e *Engine) updateClosed(now time.Duration) {
-	if !e.isHeld {
-		e.core.SetLink(now, !e.faults.Fitness().Closed)
+// updateShareClosure keeps the share closed while a fault closes it, or while Hold is in force.
+func (e *Engine) updateShareClosure(now time.Duration) {
+	if !e.isClosedForPlanChange {
+		e.core.SetLink(now, !e.faults.Fitness().MustCloseShare)
 	}
 }
 
 // advertiseFitness sets the weight and the degraded flag of this director's heartbeats.
 func (e *Engine) advertiseFitness(now time.Duration) {
 	fit := e.faults.Fitness()
-	weight, degraded := fit.Advertise(e.weight, e.trialWeight, fit.OnTrial && e.hasHealthyPeer(now))
+	weight, degraded := fit.AdvertisedWeight(e.weight, e.trialWeight, fit.IsOnTrial && e.hasHealthyPeer(now))
 	e.core.SetWeight(now, weight)
 	e.core.SetDegraded(now, degraded)
 }
@@ -89,7 +89,7 @@ func (e *Engine) hasHealthyPeer(now time.Duration) bool {
 	})
 }
 
-// weightForTrial returns the weight that gives this director about trialBuckets buckets.
+// weightForTrial returns the weight that gives this director about bucketsDuringTrial buckets.
 func (e *Engine) weightForTrial(now time.Duration) uint16 {
 	peersWeight := 0
 	for _, m := range e.core.Snapshot(now).Members[1:] {
@@ -97,13 +97,13 @@ func (e *Engine) weightForTrial(now time.Duration) uint16 {
 			peersWeight += m.Weight
 		}
 	}
-	return uint16(min(int(e.weight), (trialBuckets*peersWeight+e.config.Buckets-1)/e.config.Buckets))
+	return uint16(min(int(e.weight), (bucketsDuringTrial*peersWeight+e.coreConfig.Buckets-1)/e.coreConfig.Buckets))
 }
 
 // IsTrialCostly reports whether the last trial took more than a quarter of this director's
 // weight. That happens with small weights, which cannot be divided any further.
 func (e *Engine) IsTrialCostly(ctx context.Context) (bool, error) {
-	return query(ctx, e, func(time.Duration) bool { return e.isTrialCostly() })
+	return queryEngine(ctx, e, func(time.Duration) bool { return e.isTrialCostly() })
 }
 
 func (e *Engine) isTrialCostly() bool { return 4*e.trialWeight > e.weight }

@@ -20,11 +20,11 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 	var table fault.Table
 	expect := func(second int, c selfCheckCounters, want string) {
 		t.Helper()
-		for _, f := range self.check(time.Duration(second)*time.Second, c) {
+		for _, f := range self.detectFaults(time.Duration(second)*time.Second, c) {
 			table.Set(time.Time{}, f)
 		}
 		table.Tick(time.Time{})
-		if got := table.Fitness().Reason; !strings.HasPrefix(got, want) || want == "" && got != "" {
+		if got := table.Fitness().DegradedReason; !strings.HasPrefix(got, want) || want == "" && got != "" {
 			t.Errorf("at %d s %+v: %q, want %q", second, c, got, want)
 		}
 	}
@@ -35,26 +35,26 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 	expect(5, selfCheckCounters{lateTicks: 25}, "too little processor time")
 	expect(6, selfCheckCounters{lateTicks: 25}, "too little processor time")
 	expect(7, selfCheckCounters{lateTicks: 25}, "") // The late ticks have left the window.
-	expect(8, selfCheckCounters{lateTicks: 25, resets: 1}, "another program keeps changing")
-	table.Set(time.Time{}, fault.Fault{Source: fault.SyncdHealth, Effect: fault.Degrade, Kind: fault.Transient, Message: "syncd: capture"})
-	expect(9, selfCheckCounters{lateTicks: 25, resets: 1}, "syncd: capture")
-	table.Set(time.Time{}, fault.Fault{Source: fault.SyncdHealth})
-	expect(12, selfCheckCounters{lateTicks: 25, resets: 1}, "another program keeps changing")
-	expect(13, selfCheckCounters{lateTicks: 25, resets: 1}, "")
-	expect(20, selfCheckCounters{lateTicks: 25, resets: 1, overruns: 9}, "packets arrive faster")
-	expect(25, selfCheckCounters{lateTicks: 25, resets: 1, overruns: 9}, "")
-	expect(26, selfCheckCounters{lateTicks: 2, resets: 1, overruns: 9}, "") // A new core counts from 0.
-	expect(27, selfCheckCounters{lateTicks: 24, resets: 1, overruns: 9}, "")
-	expect(28, selfCheckCounters{lateTicks: 25, resets: 1, overruns: 9}, "too little processor time: 25 of 100 ticks")
+	expect(8, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program keeps changing")
+	table.Set(time.Time{}, fault.Fault{Source: fault.SourceSyncdHealth, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent, Message: "syncd: capture"})
+	expect(9, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "syncd: capture")
+	table.Set(time.Time{}, fault.Fault{Source: fault.SourceSyncdHealth})
+	expect(12, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program keeps changing")
+	expect(13, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "")
+	expect(20, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "packets arrive faster")
+	expect(25, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "")
+	expect(26, selfCheckCounters{lateTicks: 2, filterReplacements: 1, queueOverruns: 9}, "") // A new core counts from 0.
+	expect(27, selfCheckCounters{lateTicks: 24, filterReplacements: 1, queueOverruns: 9}, "")
+	expect(28, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "too little processor time: 25 of 100 ticks")
 }
 
 // With a weight of 1 a trial is the whole share. A dead director gets that once a minute.
-func TestCostlyTrialsAreRare(t *testing.T) {
+func TestLowWeightDirectorGetsOneTrialPerMinute(t *testing.T) {
 	for weight, want := range map[uint16]int{1: 1, 3: 1, 100: 8} {
 		e, trials := &Engine{weight: weight, trialWeight: 1}, 0
 		s := probe.CircuitBreaker{IsTrialCostly: e.isTrialCostly()}
 		for now := time.Second; now <= time.Minute; now += time.Second {
-			if s.Update(now, probe.Assessment{AtFault: true, View: probe.Silent}) == probe.TrialShare {
+			if s.Update(now, probe.Assessment{IsAtFault: true, View: probe.ViewSilent}) == probe.TrialShare {
 				trials++
 			}
 		}
@@ -66,19 +66,19 @@ func TestCostlyTrialsAreRare(t *testing.T) {
 
 // A source that the engine knows nothing about has its effect, and shows in the status and in
 // one event.
-func TestNewFaultSourceNeedsOnlyOneCall(t *testing.T) {
+func TestSetFaultWorksForSourceUnknownToEngine(t *testing.T) {
 	const text = "the disk is full; delete files"
 	for name, c := range map[string]struct {
 		effect     fault.Effect
 		keepsShare bool
-	}{"warn": {fault.Warn, true}, "degrade": {fault.Degrade, false}, "close": {fault.Close, false}} {
+	}{"warn": {fault.EffectWarn, true}, "degrade": {fault.EffectDegrade, false}, "close": {fault.EffectCloseShare, false}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := newEnginePair(t)
 				e := p.engines[0]
 				runTurns(t, e)
 				runTurns(t, p.engines[1])
-				statusLater := func() (st api.Status, r *Report) {
+				statusLater := func() (st api.Status, r *StateReport) {
 					time.Sleep(10 * time.Second)
 					r, err := e.Status(t.Context(), &st)
 					if err != nil {
@@ -93,8 +93,8 @@ func TestNewFaultSourceNeedsOnlyOneCall(t *testing.T) {
 					e.SetFault(t.Context(), fault.Fault{Source: 200, Effect: c.effect, Message: "the disk is full", Remedy: "delete files"})
 				}
 				st, r := statusLater()
-				if r.Open.Empty() == c.keepsShare || (r.Why == text) == slices.Contains(st.LAN, text) {
-					t.Errorf("%d buckets, reason %q, warnings %q", r.Open.Len(), r.Why, st.LAN)
+				if r.Open.Empty() == c.keepsShare || (r.Why == text) == slices.Contains(st.LANFaults, text) {
+					t.Errorf("%d buckets, reason %q, warnings %q", r.Open.Len(), r.Why, st.LANFaults)
 				}
 				events, _ := e.events.EventsAfter(0, 100)
 				if events = slices.DeleteFunc(events, func(e eventlog.Event) bool { return !strings.Contains(e.Text, text) }); len(events) != 1 {
@@ -117,17 +117,17 @@ func TestJoinWaitsForIPVS(t *testing.T) {
 			why   string
 		}{
 			{services.NoServices.Fault(), membership.Joining, "waiting for virtual services in IPVS"},
-			{services.NoServers.Fault(), membership.Ready, ""},
+			{services.NoRealServers.Fault(), membership.Ready, ""},
 			{services.NoServices.Fault(), membership.Degraded, "waiting for virtual services in IPVS"},
-			{fault.Fault{Source: fault.IPVS}, membership.Ready, ""},
+			{fault.Fault{Source: fault.SourceIPVS}, membership.Ready, ""},
 		} {
 			e.SetFault(t.Context(), step.ipvs)
-			e.SetFault(t.Context(), fault.Fault{Source: fault.SyncdState})
+			e.SetFault(t.Context(), fault.Fault{Source: fault.SourceSyncdState})
 			time.Sleep(10 * time.Second)
 			var st api.Status
 			r, err := e.Status(t.Context(), &st)
-			if err != nil || r.State != step.state || !strings.HasPrefix(r.Why, step.why) || len(st.LAN) > 0 {
-				t.Errorf("with %q: %+v, warnings %q, %v", step.ipvs.Message, r, st.LAN, err)
+			if err != nil || r.State != step.state || !strings.HasPrefix(r.Why, step.why) || len(st.LANFaults) > 0 {
+				t.Errorf("with %q: %+v, warnings %q, %v", step.ipvs.Message, r, st.LANFaults, err)
 			}
 		}
 	})

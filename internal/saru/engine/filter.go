@@ -19,7 +19,7 @@ type Filter interface {
 
 	// Apply admits new flows in the buckets of open, and other packets in those of
 	// established, which includes open. After an error that is neither ErrFilterGone nor
-	// ErrFilterUnknown, nothing has changed.
+	// ErrFilterStateUnknown, nothing has changed.
 	Apply(open, established partition.Set) error
 	// SuppressResets drops this host's resets of unknown connections in some buckets for d.
 	// A d of 0 ends that.
@@ -53,24 +53,24 @@ type ShortLeaseFilter interface {
 var (
 	// ErrFilterGone means that another program removed the filter, so nothing is admitted.
 	ErrFilterGone = errors.New("the filter's table is gone")
-	// ErrFilterUnknown means that the result of a change could not be read back. The kernel
+	// ErrFilterStateUnknown means that the result of a change could not be read back. The kernel
 	// may admit the old buckets, the new ones, or none.
-	ErrFilterUnknown = errors.New("the state of the filter is unknown")
+	ErrFilterStateUnknown = errors.New("the state of the filter is unknown")
 )
 
 // admittedBuckets holds the two sets of Filter.Apply.
-type admittedBuckets struct{ open, established partition.Set }
+type admittedBuckets struct{ forNewFlows, forEstablishedFlows partition.Set }
 
 func (e *Engine) armLease(a *membership.Action) error {
-	if a.Lease < e.config.Lease {
-		return e.shortLeases.ArmShort(e.heartbeatOffset+a.N, a.Lease)
+	if a.Lease < e.coreConfig.Lease {
+		return e.shortLeaseFilter.ArmShort(e.heartbeatNumberOffset+a.N, a.Lease)
 	}
-	return e.filter.Arm(e.heartbeatOffset + a.N)
+	return e.filter.Arm(e.heartbeatNumberOffset + a.N)
 }
 
 func (e *Engine) confirmLease(a *membership.Action) error {
-	if a.Lease < e.config.Lease {
-		return e.shortLeases.ConfirmShort(e.heartbeatOffset+a.N, a.Lease)
+	if a.Lease < e.coreConfig.Lease {
+		return e.shortLeaseFilter.ConfirmShort(e.heartbeatNumberOffset+a.N, a.Lease)
 	}
-	return e.filter.Confirm(e.heartbeatOffset + a.N)
+	return e.filter.Confirm(e.heartbeatNumberOffset + a.N)
 }

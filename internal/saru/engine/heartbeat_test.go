@@ -27,11 +27,11 @@ func newEnginePair(t testing.TB) *enginePair {
 	p := &enginePair{}
 	for i := range p.engines {
 		s := &settings.Share{
-			Cluster: "test", Node: string(rune('a' + i)), Keys: keys, Weight: 100, ID: 1, Buckets: 256, Lease: time.Second,
-			Bind: netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 83, byte(1 + i)}), 17946),
-			Join: []netip.AddrPort{netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 83, byte(2 - i)}), 17946)},
+			ClusterName: "test", NodeName: string(rune('a' + i)), Keys: keys, Weight: 100, ID: 1, BucketCount: 256, Lease: time.Second,
+			BindAddr:  netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 83, byte(1 + i)}), 17946),
+			JoinAddrs: []netip.AddrPort{netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 83, byte(2 - i)}), 17946)},
 		}
-		udp, err := transport.OpenUDP(s.Bind, keys)
+		udp, err := transport.OpenUDP(s.BindAddr, keys)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +120,7 @@ func runTurns(t *testing.T, e *Engine) {
 	t.Cleanup(func() { close(stop); <-done })
 }
 
-func TestBarriersNameTheRemainingDirectors(t *testing.T) {
+func TestBarrierRequestListsAllOtherDirectors(t *testing.T) {
 	p := newEnginePair(t)
 	p.awaitServing(t)
 	for peer, want := range map[string][]string{"b": nil, "c": {"b"}} {
@@ -134,13 +134,13 @@ func TestBarriersNameTheRemainingDirectors(t *testing.T) {
 func TestSilentPeerIsNotPunctual(t *testing.T) {
 	p := newEnginePair(t)
 	e, punctual := p.engines[0], 0
-	e.onPunctual = func(peers int) { punctual = peers }
+	e.onPunctualPeersChanged = func(peers int) { punctual = peers }
 	p.awaitServing(t)
 	if punctual != 1 {
 		t.Fatalf("%d punctual peers, want 1", punctual)
 	}
 	for range 3 {
-		e.start, e.nextTickAt = e.start.Add(-e.interval/2), 0
+		e.startedAt, e.nextTickAt = e.startedAt.Add(-e.tickInterval/2), 0
 		e.takeTurn()
 	}
 	if peer := e.core.Snapshot(e.now()).Members[1]; punctual != 0 || !peer.Heard {

@@ -29,66 +29,66 @@ type Config struct {
 	Events   *eventlog.Log
 	Settings *settings.Share
 	// Filter is nil on a node without a share.
-	Filter Filter
-	Paths  []*transport.Path
-	// Realtime makes Run give the whole process real-time priority.
-	Realtime bool
+	Filter         Filter
+	HeartbeatPaths []*transport.Path
+	// UseRealtimePriority makes Run give the whole process real-time priority.
+	UseRealtimePriority bool
 
 	// The callbacks are optional. They run in the engine's turn, and must not block.
 	//
 	// OnVIPsTaken is called when AnswersForVIPs becomes true.
 	OnVIPsTaken func()
-	// OnPing asks for a ping of the ping nodes now. NoteUrgentPingReply takes the replies.
-	OnPing func(n uint64)
-	// OnHoldings is called when a director has opened or closed buckets.
-	OnHoldings func(all []membership.Holding)
-	// OnPunctual is called when the number of peers whose heartbeats are on time changes.
-	OnPunctual func(peers int)
+	// OnPingNeeded asks for a ping of the ping nodes now. NoteUrgentPingReply takes the replies.
+	OnPingNeeded func(n uint64)
+	// OnOpenBucketsChanged is called when a director has opened or closed buckets.
+	OnOpenBucketsChanged func(all []membership.Holding)
+	// OnPunctualPeersChanged is called when the number of peers whose heartbeats are on time changes.
+	OnPunctualPeersChanged func(peers int)
 }
 
 // New returns an Engine. When leave ends, the engine gives the share away and stops.
 func New(leave context.Context, c Config) (*Engine, error) {
 	s := c.Settings
-	e, err := newEngine(c.Log, s, leave, c.Filter, c.Paths)
+	e, err := newEngine(c.Log, s, leave, c.Filter, c.HeartbeatPaths)
 	if err != nil {
 		return nil, err
 	}
-	e.events, e.onVIPsTaken, e.onHoldings = c.Events, c.OnVIPsTaken, c.OnHoldings
-	e.onPing, e.onPunctual = c.OnPing, c.OnPunctual
-	e.wantsRealtime = c.Realtime
+	e.events, e.onVIPsTaken, e.onOpenBucketsChanged = c.Events, c.OnVIPsTaken, c.OnOpenBucketsChanged
+	e.onPingNeeded, e.onPunctualPeersChanged = c.OnPingNeeded, c.OnPunctualPeersChanged
+	e.wantsRealtime = c.UseRealtimePriority
 	if c.Filter != nil {
-		e.applier = newApplier(c.Log, c.Filter, s.IPVS, e.linkForApplier())
+		e.applier = newApplier(c.Log, c.Filter, s.UsesIPVS, e.newApplierAccess())
 	}
-	if s.IPVS && len(s.VIPs) > 0 {
-		e.barriers = local.NewBarriers(c.Log, s.Syncd, func(ctx context.Context, token uint64) {
-			e.post(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
+	if s.UsesIPVS && len(s.VIPs) > 0 {
+		e.syncdBarriers = local.NewBarrierClient(c.Log, s.SyncdSocket, func(ctx context.Context, token uint64) {
+			e.queueCall(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
-		e.faults.Set(e.start, services.NoServices.Fault()) // This holds until IPVS was read.
+		e.faults.Set(e.startedAt, services.NoServices.Fault()) // This holds until IPVS was read.
 	}
 	return e, nil
 }
 
-// Helpers returns the tasks that must run beside the engine.
-func (e *Engine) Helpers() []task.Task {
+// HelperTasks returns the tasks that must run beside the engine.
+func (e *Engine) HelperTasks() []task.Task {
 	all := []task.Task{task.Func{Name: "fitness", Do: e.watchFitness}}
 	for _, s := range newBackupThreads(e) {
 		all = append(all, s)
 	}
-	if e.barriers != nil {
-		all = append(all, e.barriers)
+	if e.syncdBarriers != nil {
+		all = append(all, e.syncdBarriers)
 	}
 	if e.applier != nil {
 		all = append(all, e.applier)
 	}
-	if e.applier != nil && e.applier.suppressesResets {
+	if e.applier != nil && e.applier.suppressesTCPResets {
 		all = append(all, task.Func{Name: "resets without services", Do: e.suppressResetsWithoutServices})
 	}
 	return all
 }
 
-func (e *Engine) linkForApplier() engineLink {
-	return engineLink{e.events, e.interval, func(ctx context.Context, f func(*membership.Core, time.Duration)) {
-		e.post(ctx, func(now time.Duration) { f(e.core, now) })
+func (e *Engine) newApplierAccess() applierEngineAccess {
+	return applierEngineAccess{e.events, e.tickInterval, func(ctx context.Context, f func(*membership.Core, time.Duration)) {
+		e.queueCall(ctx, func(now time.Duration) { f(e.core, now) })
 	}}
 }
 
@@ -107,43 +107,43 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		return nil, errors.Join(err, unix.Close(fd))
 	}
 	e := &Engine{
-		clusterID: membership.ClusterID(s.Cluster), shareID: uint16(s.ID), nodeID: membership.ID(s.Node), hostID: hostID(),
-		log: log, filter: filter, paths: paths, opener: seal.NewOpener(s.Keys, transport.Purpose),
-		interval: s.Interval(), start: time.Now(), calls: make(chan func(time.Duration), 64), wakeFD: fd, poller: w,
-		ready: make(chan struct{}), leaveCtx: leave, peers: map[membership.NodeID]peerAddr{},
-		events: &eventlog.Log{}, recvBuf: make([]byte, transport.MaxDatagram), drops: map[error]uint64{},
-		rejectedPeers: newRejectionList(), planSwitched: make(chan struct{}, 1),
+		clusterID: membership.ClusterID(s.ClusterName), shareID: uint16(s.ID), nodeID: membership.ID(s.NodeName), hostID: hostID(),
+		log: log, filter: filter, heartbeatPaths: paths, opener: seal.NewOpener(s.Keys, transport.HeartbeatKeyPurpose),
+		tickInterval: s.TickInterval(), startedAt: time.Now(), queuedCalls: make(chan func(time.Duration), 64), wakeFD: fd, poller: w,
+		ready: make(chan struct{}), shutdownCtx: leave, addrsByPeer: map[membership.NodeID]peerAddresses{},
+		events: &eventlog.Log{}, recvBuf: make([]byte, transport.MaxDatagramSize), dropCountByError: map[error]uint64{},
+		rejectedPeers: newRejectedSenderList(), planSwitched: make(chan struct{}, 1),
 	}
-	for _, id := range s.ShareIDs {
+	for _, id := range s.AllShareIDs {
 		e.allShareIDs = append(e.allShareIDs, uint16(id))
 	}
-	for _, j := range s.Join {
+	for _, j := range s.JoinAddrs {
 		// All nodes may use the same list, so it may name this one.
-		if j != s.Bind {
-			e.seeds = append(e.seeds, netip.AddrPortFrom(j.Addr(), j.Port()+1))
+		if j != s.BindAddr {
+			e.seedAddrs = append(e.seedAddrs, netip.AddrPortFrom(j.Addr(), j.Port()+1))
 		}
 	}
 	shape := s.Shape()
-	if s.Witness {
+	if s.IsWitness {
 		// A witness has no share, and votes for any shape.
 		shape = 0
 	}
-	e.config = membership.Config{
-		Node: s.Node, Incarnation: newIncarnation(), Cluster: s.Cluster, Share: uint16(s.ID),
-		Shape: shape, Buckets: s.Buckets, Lease: s.Lease, Interval: s.Interval(), Arm: s.KernelLease() / 3,
-		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.Witness, Voters: s.Voters, Host: hostID(), Frames: len(s.VIPs) > 0,
-		Hysteresis: s.Interval(), // It is minimal, because package fault has the real hysteresis.
+	e.coreConfig = membership.Config{
+		Node: s.NodeName, Incarnation: newIncarnation(), Cluster: s.ClusterName, Share: uint16(s.ID),
+		Shape: shape, Buckets: s.BucketCount, Lease: s.Lease, Interval: s.TickInterval(), Arm: s.KernelLease() / 3,
+		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.IsWitness, Voters: s.Voters, Host: hostID(), Frames: len(s.VIPs) > 0,
+		Hysteresis: s.TickInterval(), // It is minimal, because package fault has the real hysteresis.
 	}
-	if s.FollowsServices() && !s.Witness {
-		e.config.Base = s.BaseShape()
+	if s.DependsOnIPVSServices() && !s.IsWitness {
+		e.coreConfig.Base = s.ShapeWithoutServices()
 	}
-	e.isSingleMode = s.Mode.HasSingleOwner() && !s.Witness
-	e.config.Single, e.config.Preference = e.isSingleMode, s.Preference
-	e.shortLeases, _ = filter.(ShortLeaseFilter)
-	e.config.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeases != nil)
-	e.config.TrustPing = s.TrustPing
-	e.weight = e.config.Weight
-	e.core = membership.New(e.config, e.now())
+	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness
+	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
+	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)
+	e.coreConfig.Adaptive = len(s.ShortLeases) > 0 && (filter == nil || e.shortLeaseFilter != nil)
+	e.coreConfig.TrustPing = s.TrustPing
+	e.weight = e.coreConfig.Weight
+	e.core = membership.New(e.coreConfig, e.now())
 	return e, nil
 }
 

@@ -15,50 +15,50 @@ func (e *Engine) IsMaster() bool {
 	return e.isMaster.Load()
 }
 
-// Leaving reports whether the engine was asked to stop. It never blocks.
-func (e *Engine) Leaving() bool {
-	return e.leaveCtx.Err() != nil
+// IsShuttingDown reports whether the engine was asked to stop. It never blocks.
+func (e *Engine) IsShuttingDown() bool {
+	return e.shutdownCtx.Err() != nil
 }
 
-// Overrides returns the results of 'saru weight' and 'saru drain'. The engine must have stopped.
-func (e *Engine) Overrides() (weight int, drained bool) {
+// OperatorOverrides returns the results of 'saru weight' and 'saru drain'. The engine must have stopped.
+func (e *Engine) OperatorOverrides() (weight int, drained bool) {
 	return int(e.weight), e.core.Draining()
 }
 
 // Snapshot returns the protocol's state.
 func (e *Engine) Snapshot(ctx context.Context) (membership.Snapshot, error) {
-	return query(ctx, e, func(now time.Duration) membership.Snapshot { return e.core.Snapshot(now) })
+	return queryEngine(ctx, e, func(now time.Duration) membership.Snapshot { return e.core.Snapshot(now) })
 }
 
-// Frozen reports whether planned moves are stopped.
-func (e *Engine) Frozen(ctx context.Context) (bool, error) {
-	return query(ctx, e, func(time.Duration) bool { return e.core.Frozen() })
+// ArePlannedMovesFrozen reports whether planned moves are stopped.
+func (e *Engine) ArePlannedMovesFrozen(ctx context.Context) (bool, error) {
+	return queryEngine(ctx, e, func(time.Duration) bool { return e.core.Frozen() })
 }
 
 // MissesFloodedFrames reports whether other directors are heard, but none of their flooded
 // frames arrive.
 func (e *Engine) MissesFloodedFrames(ctx context.Context) (bool, error) {
-	return query(ctx, e, e.missesFloodedFrames)
+	return queryEngine(ctx, e, e.missesFloodedFrames)
 }
 
 // missesFloodedFrames reports whether there are other directors, and no flooded frame came
 // within a lease. Frames to this director's own MAC do not count: they need no flooding.
 func (e *Engine) missesFloodedFrames(now time.Duration) bool {
-	return now-e.lastFloodedFrameAt >= e.config.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
+	return now-e.lastFloodedFrameAt >= e.coreConfig.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
 		return m.Heard && m.Role != "witness"
 	})
 }
 
-// Holdings returns each director's open buckets, the MACs of the nodes that are heard, and the
+// OpenBucketsByDirector returns each director's open buckets, the MACs of the nodes that are heard, and the
 // result of MissesFloodedFrames, all from one turn. This node's own MAC is zero.
-func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
+func (e *Engine) OpenBucketsByDirector(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
 	var all []membership.Holding
 	macs := map[string][6]byte{}
-	unflooded, err := query(ctx, e, func(now time.Duration) bool {
-		all, macs[e.config.Node] = e.core.AppendHoldings(nil), [6]byte{}
+	unflooded, err := queryEngine(ctx, e, func(now time.Duration) bool {
+		all, macs[e.coreConfig.Node] = e.core.AppendHoldings(nil), [6]byte{}
 		for _, m := range e.core.Snapshot(now).Members {
 			if m.Heard {
-				macs[m.Name] = e.peers[m.Node].mac
+				macs[m.Name] = e.addrsByPeer[m.Node].mac
 			}
 		}
 		return e.missesFloodedFrames(now)
@@ -72,8 +72,8 @@ func (e *Engine) Holdings(ctx context.Context) ([]membership.Holding, map[string
 // LookUpDirector looks up the director whose frames come from mac, and calls f in the engine's
 // turn. It never blocks: if the engine's queue is full, f is not called.
 func (e *Engine) LookUpDirector(mac net.HardwareAddr, f func(name string, found bool)) {
-	e.tryPost(func(time.Duration) {
-		for id, peer := range e.peers {
+	e.tryQueueCall(func(time.Duration) {
+		for id, peer := range e.addrsByPeer {
 			if e.hasRecentFrame(peer) && bytes.Equal(peer.mac[:], mac) {
 				f(e.core.Name(id), true)
 				return

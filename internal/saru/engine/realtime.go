@@ -20,10 +20,10 @@ const realtimePriority = 1
 // at the same moments.
 var gcBallast = sync.OnceValue(func() []byte { return make([]byte, 8<<20+rand.N(8<<20)) })
 
-// raisePriority locks the process's memory and puts its threads into SCHED_RR, so that
+// enableRealtimePriority locks the process's memory and puts its threads into SCHED_RR, so that
 // high load causes no failover (sched(7), mlockall(2)). Any thread may send a heartbeat,
 // and later threads inherit the class. It returns the reason for a failure, or "".
-func raisePriority() string {
+func enableRealtimePriority() string {
 	gcBallast()
 	var refused string
 	// Lock pages only when they are first used: Go reserves far more address space than it

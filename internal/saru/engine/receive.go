@@ -16,29 +16,29 @@ import (
 
 // receive opens one datagram, and gives it to the core.
 func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
-	plain, boot, _, err := e.opener.OpenFrom(e.plainBuf[:0], b, e.rateLimitKey(p, from))
+	plain, boot, _, err := e.opener.OpenFrom(e.plaintextBuf[:0], b, e.rateLimitKey(p, from))
 	if err != nil {
-		p.Refused++
-		e.drops[err]++
+		p.MessagesRefused++
+		e.dropCountByError[err]++
 		if isUnknownKey(err) {
 			e.rejectSender(p, from, "", reasonOtherKey)
 		}
 		return
 	}
-	e.plainBuf = plain
-	e.openedMessages++
+	e.plaintextBuf = plain
+	e.decryptedMessageCount++
 	m, err := e.decoder.Decode(plain)
 	switch {
 	case errors.Is(err, membership.ErrVersion):
-		e.drops[err]++
+		e.dropCountByError[err]++
 		e.core.NoteUnknownVersion(e.now(), m)
 		return
 	case err != nil:
-		e.drops[err]++
+		e.dropCountByError[err]++
 		return
 	}
-	if p.Header != nil && e.isForSiblingShare(m) {
-		p.Ignore(boot)
+	if p.EthernetHeader != nil && e.isForOtherShareOfProcess(m) {
+		p.IgnoreSender(boot)
 		return
 	}
 	if ours, name := e.isForThisShare(m); !ours {
@@ -47,10 +47,10 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 		e.rejectSender(p, from, "", reasonDuplicateName)
 	} else if from.IsValid() {
 		e.recordPeerAddr(membership.SenderOf(m), from)
-	} else if p.Header != nil {
+	} else if p.EthernetHeader != nil {
 		e.recordPeerMAC(membership.SenderOf(m), e.recvBuf[6:12])
 	}
-	if p.Header != nil && bytes.Equal(e.recvBuf[:6], p.Header[:6]) {
+	if p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6]) {
 		e.lastFloodedFrameAt = e.now()
 		e.core.NoteFrame(e.now(), m)
 	}
@@ -60,7 +60,7 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 // rateLimitKey returns the address by which unknown senders are rate-limited. For a frame
 // it is the source MAC, padded to an IPv6 address that no host has.
 func (e *Engine) rateLimitKey(p *transport.Path, from netip.AddrPort) netip.Addr {
-	if p.Header == nil {
+	if p.EthernetHeader == nil {
 		return from.Addr()
 	}
 	var a [16]byte
@@ -78,8 +78,8 @@ func (e *Engine) isForThisShare(m membership.Message) (ours bool, name string) {
 	return false, hb.Name
 }
 
-// isForSiblingShare reports whether m belongs to another share of this process.
-func (e *Engine) isForSiblingShare(m membership.Message) bool {
+// isForOtherShareOfProcess reports whether m belongs to another share of this process.
+func (e *Engine) isForOtherShareOfProcess(m membership.Message) bool {
 	cluster, share := membership.ShareOf(m)
 	return cluster == e.clusterID && share != e.shareID && slices.Contains(e.allShareIDs, share)
 }
@@ -98,9 +98,9 @@ func isUnknownKey(err error) bool { return err == seal.ErrUnknownKey }
 func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why string) {
 	now := e.now()
 	source := from.Addr().String()
-	frame := p != nil && p.Header != nil
+	frame := p != nil && p.EthernetHeader != nil
 	if frame {
-		if !bytes.Equal(e.recvBuf[:6], p.Header[:6]) {
+		if !bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6]) {
 			// The frame went to the MAC of another share on this LAN.
 			return
 		}
@@ -114,7 +114,7 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 		return
 	}
 	if !e.rejectedPeers.logLimiter.Allow() {
-		e.rejectedPeers.unreported++
+		e.rejectedPeers.unreportedMessages++
 		return
 	}
 	e.log.Warn("rejecting heartbeats", "from", source, "name", name, "why", why)
@@ -125,12 +125,12 @@ func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why 
 // share. A joining director then waits. Any host on the LAN can fake a conflict, so a conflict
 // only delays a start.
 func (e *Engine) noteAddressConflict(now time.Duration) {
-	if now < conflictWindow {
+	if now < startupConflictWindow {
 		e.core.NoteAddressConflict(now)
 		return
 	}
-	e.lateConflicts++
-	if e.lateConflicts == 1 && e.core.State() == membership.Joining {
-		e.log.Warn("a host without the cluster key seems to serve the share; joining anyway", "waited", conflictWindow)
+	e.lateAddressConflicts++
+	if e.lateAddressConflicts == 1 && e.core.State() == membership.Joining {
+		e.log.Warn("a host without the cluster key seems to serve the share; joining anyway", "waited", startupConflictWindow)
 	}
 }

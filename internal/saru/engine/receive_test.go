@@ -38,7 +38,7 @@ func FuzzReceive(f *testing.F) {
 		f.Add(m.Append(nil), false)
 	}
 	keys := sarutest.Keys(f)
-	sealer := seal.NewSealer(keys, transport.Purpose)
+	sealer := seal.NewSealer(keys, transport.HeartbeatKeyPurpose)
 	// A Unix socket cannot send to a network address, whatever the input names.
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -46,8 +46,8 @@ func FuzzReceive(f *testing.F) {
 	}
 	f.Cleanup(func() { unix.Close(pair[0]); unix.Close(pair[1]) })
 	s := &settings.Share{
-		Cluster: "test", Node: "a", Keys: keys, Weight: 100, ID: 1, ShareIDs: []int{1, 2}, Buckets: 256, Lease: time.Second,
-		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Sense: partition.SrcPort,
+		ClusterName: "test", NodeName: "a", Keys: keys, Weight: 100, ID: 1, AllShareIDs: []int{1, 2}, BucketCount: 256, Lease: time.Second,
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), HashedField: partition.SrcPort,
 	}
 	p := &transport.Path{FD: pair[0], Sealer: sealer}
 	// All inputs share one engine, because creating one takes long.
@@ -60,14 +60,14 @@ func FuzzReceive(f *testing.F) {
 		if len(b) > membership.MaxMessage {
 			return
 		}
-		e.core, e.rejectedPeers, *e.events = membership.New(e.config, e.now()), rejectionList{}, eventlog.Log{}
-		clear(e.peers)
+		e.core, e.rejectedPeers, *e.events = membership.New(e.coreConfig, e.now()), rejectedSenderList{}, eventlog.Log{}
+		clear(e.addrsByPeer)
 		e.core.SetGate(e.now(), true, true)
 		at := netip.MustParseAddrPort("10.9.0.2:7947")
-		if p.Header = nil; framed {
-			p.Header, at = make([]byte, transport.HeaderSize), netip.AddrPort{}
-			copy(p.Header, []byte{2, 0, 0x5e, 0, 1, 1})
-			copy(e.recvBuf, append(p.Header[:6:6], 2, 0, 0, 0, 0, 2))
+		if p.EthernetHeader = nil; framed {
+			p.EthernetHeader, at = make([]byte, transport.EthernetHeaderSize), netip.AddrPort{}
+			copy(p.EthernetHeader, []byte{2, 0, 0x5e, 0, 1, 1})
+			copy(e.recvBuf, append(p.EthernetHeader[:6:6], 2, 0, 0, 0, 0, 2))
 		}
 		for range 3 {
 			d, _ := sealer.Seal(nil, b)
@@ -75,10 +75,10 @@ func FuzzReceive(f *testing.F) {
 			e.performActions()
 			e.core.Tick(e.now() + s.Lease)
 			e.performActions()
-			e.publishChanges()
+			e.publishCoreChanges()
 		}
-		if len(e.peers) > 1 {
-			t.Errorf("%x: %d ways to one sender", b, len(e.peers))
+		if len(e.addrsByPeer) > 1 {
+			t.Errorf("%x: %d ways to one sender", b, len(e.addrsByPeer))
 		}
 		told, _ := e.events.EventsAfter(0, eventlog.MaxEvents)
 		for _, ev := range told {

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// maxRejections bounds the list of rejected senders.
-	maxRejections = 16
-	// rejectionLifetime is how long a sender stays listed after its last message.
-	rejectionLifetime = 10 * time.Second
+	// maxRejectedSenders bounds the list of rejected senders.
+	maxRejectedSenders = 16
+	// rejectedSenderLifetime is how long a sender stays listed after its last message.
+	rejectedSenderLifetime = 10 * time.Second
 	// rejectionLogBurst is how many log lines and events may come at once. One more is allowed
 	// after each rejectionLogInterval. Noise on the LAN must not displace other events.
-	rejectionLogBurst    = maxRejections
+	rejectionLogBurst    = maxRejectedSenders
 	rejectionLogInterval = time.Minute
-	// conflictWindow is how long after its start a director heeds address conflicts. The
+	// startupConflictWindow is how long after its start a director heeds address conflicts. The
 	// protocol then waits some seconds more.
-	conflictWindow = 10 * time.Second
+	startupConflictWindow = 10 * time.Second
 )
 
 const (
@@ -29,35 +29,35 @@ const (
 	reasonOtherCluster  = "belongs to another cluster, or another share of it; compare cluster.name and share.id, and give each share its own MAC"
 )
 
-type rejection struct {
+type rejectedSender struct {
 	api.RejectedPeer
-	byFrame    bool
-	lastSeenAt time.Duration
+	cameInEthernetFrame bool
+	lastSeenAt          time.Duration
 }
 
-// rejectionList lists the senders of recently rejected heartbeats. The engine owns it.
-type rejectionList struct {
-	entries []rejection
-	// unreported counts the messages whose sender was not listed or logged.
-	unreported uint64
-	logLimiter limit.RateLimiter
+// rejectedSenderList lists the senders of recently rejected heartbeats. The engine owns it.
+type rejectedSenderList struct {
+	entries []rejectedSender
+	// unreportedMessages counts the messages whose sender was not listed or logged.
+	unreportedMessages uint64
+	logLimiter         limit.RateLimiter
 }
 
-func newRejectionList() rejectionList {
-	return rejectionList{logLimiter: limit.RateLimiter{Interval: rejectionLogInterval, Burst: rejectionLogBurst}}
+func newRejectedSenderList() rejectedSenderList {
+	return rejectedSenderList{logLimiter: limit.RateLimiter{Interval: rejectionLogInterval, Burst: rejectionLogBurst}}
 }
 
 // add records a sender, and returns it if it is new.
-func (l *rejectionList) add(now time.Duration, frame bool, from, name, why string) *api.RejectedPeer {
-	l.entries = slices.DeleteFunc(l.entries, func(o rejection) bool { return now-o.lastSeenAt > rejectionLifetime })
+func (l *rejectedSenderList) add(now time.Duration, frame bool, from, name, why string) *api.RejectedPeer {
+	l.entries = slices.DeleteFunc(l.entries, func(o rejectedSender) bool { return now-o.lastSeenAt > rejectedSenderLifetime })
 	for i := range l.entries {
-		if o := &l.entries[i]; o.From == from && o.Why == why {
+		if o := &l.entries[i]; o.SourceAddr == from && o.RejectionReason == why {
 			o.lastSeenAt, o.Name = now, cmp.Or(name, o.Name)
 			return nil
 		}
 	}
-	if len(l.entries) == maxRejections {
-		l.unreported++
+	if len(l.entries) == maxRejectedSenders {
+		l.unreportedMessages++
 		return nil
 	}
 	if frame && len(l.entries) > 0 {
@@ -65,17 +65,17 @@ func (l *rejectionList) add(now time.Duration, frame bool, from, name, why strin
 		return nil
 	}
 	if !frame {
-		l.entries = slices.DeleteFunc(l.entries, func(o rejection) bool { return o.byFrame && o.Why == why })
+		l.entries = slices.DeleteFunc(l.entries, func(o rejectedSender) bool { return o.cameInEthernetFrame && o.RejectionReason == why })
 	}
-	l.entries = append(l.entries, rejection{RejectedPeer: api.RejectedPeer{From: from, Name: name, Why: why}, byFrame: frame, lastSeenAt: now})
+	l.entries = append(l.entries, rejectedSender{RejectedPeer: api.RejectedPeer{SourceAddr: from, Name: name, RejectionReason: why}, cameInEthernetFrame: frame, lastSeenAt: now})
 	return &l.entries[len(l.entries)-1].RejectedPeer
 }
 
-// recent returns the senders of the last rejectionLifetime.
-func (l *rejectionList) recent(now time.Duration) []api.RejectedPeer {
+// recent returns the senders of the last rejectedSenderLifetime.
+func (l *rejectedSenderList) recent(now time.Duration) []api.RejectedPeer {
 	out := []api.RejectedPeer{}
 	for _, o := range l.entries {
-		if o.AgoS = (now - o.lastSeenAt).Seconds(); now-o.lastSeenAt <= rejectionLifetime {
+		if o.SecondsSinceLastSeen = (now - o.lastSeenAt).Seconds(); now-o.lastSeenAt <= rejectedSenderLifetime {
 			out = append(out, o.RejectedPeer)
 		}
 	}

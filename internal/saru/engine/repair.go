@@ -9,35 +9,35 @@ import (
 	"saru/membership"
 )
 
-// A KernelFilter presents the share's filter as a desired.Object. Only the applier replaces
+// A RepairableFilter presents the share's filter as a desired.Object. Only the applier replaces
 // the filter, so that the core learns of changes and losses in the kernel's order.
-type KernelFilter struct {
+type RepairableFilter struct {
 	// ctx ends when the applier does.
-	ctx     context.Context
-	applier *applier
-	name    string
+	ctx       context.Context
+	applier   *bucketApplier
+	tableName string
 }
 
-// KernelFilter returns the share's filter for a desired.Reconciler. name is that of its
+// RepairableFilter returns the share's filter for a desired.Reconciler. name is that of its
 // nftables table. ctx must end when the engine's helpers do.
-func (e *Engine) KernelFilter(ctx context.Context, name string) *KernelFilter {
-	return &KernelFilter{ctx, e.applier, name}
+func (e *Engine) RepairableFilter(ctx context.Context, name string) *RepairableFilter {
+	return &RepairableFilter{ctx, e.applier, name}
 }
 
 const intactState = "intact"
 
-var errForeignChange = errors.New("it differs from the table that saru wrote")
+var errChangedByOtherProgram = errors.New("it differs from the table that saru wrote")
 
-func (t *KernelFilter) String() string { return "the table " + t.name }
+func (t *RepairableFilter) String() string { return "the table " + t.tableName }
 
 // Alarm implements desired.SelfWatchingObject. It fires when a heartbeat finds the filter gone.
-func (t *KernelFilter) Alarm() <-chan struct{} { return t.applier.verifyNow }
+func (t *RepairableFilter) Alarm() <-chan struct{} { return t.applier.verifyRequests }
 
 // Wanted implements desired.Object.
-func (t *KernelFilter) Wanted() desired.State { return desired.State{t.String(): intactState} }
+func (t *RepairableFilter) Wanted() desired.State { return desired.State{t.String(): intactState} }
 
 // Found implements desired.Object.
-func (t *KernelFilter) Found() (desired.State, error) {
+func (t *RepairableFilter) Found() (desired.State, error) {
 	const unread = "cannot read the nftables table; trying again each second"
 	found := t.Wanted()
 	// This reads all rules, so it runs beside the applier: a takeover must not wait for it.
@@ -60,13 +60,13 @@ func (t *KernelFilter) Found() (desired.State, error) {
 }
 
 // Restore implements desired.Object. The new filter is closed until the core opens it.
-func (t *KernelFilter) Restore() error {
+func (t *RepairableFilter) Restore() error {
 	return t.applier.runBetweenChanges(t.ctx, func() error {
-		if _, err := t.applier.resetFilter(errForeignChange); err != nil {
+		if _, err := t.applier.replaceFilter(errChangedByOtherProgram); err != nil {
 			return err
 		}
-		t.applier.post(t.ctx, func(c *membership.Core, now time.Duration) {
-			t.applier.filterResets++
+		t.applier.queueCall(t.ctx, func(c *membership.Core, now time.Duration) {
+			t.applier.filterReplacements++
 			c.NoteTableReplaced(now)
 		})
 		return nil

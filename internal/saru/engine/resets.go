@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// takeoverSuppression is how long resets of unknown connections are suppressed in a bucket
+	// resetSuppressionAfterTakeover is how long resets of unknown connections are suppressed in a bucket
 	// that was taken from a dead director. Their entries may still arrive from syncd.
-	takeoverSuppression = 5 * time.Second
-	// lingerSuppression is how long resets are suppressed in a bucket that was given away. It
+	resetSuppressionAfterTakeover = 5 * time.Second
+	// resetSuppressionAfterGiveAway is how long resets are suppressed in a bucket that was given away. It
 	// is longer than such a bucket lingers here.
-	lingerSuppression = membership.DefaultLingerMax + 5*time.Second
-	// suppressionInterval is well below timing.reset_delay, within which the suppression must
+	resetSuppressionAfterGiveAway = membership.DefaultLingerMax + 5*time.Second
+	// resetSuppressionCheckInterval is well below timing.reset_delay, within which the suppression must
 	// begin.
-	suppressionInterval = time.Second
+	resetSuppressionCheckInterval = time.Second
 )
 
 // suppressResetsWithoutServices suppresses the host's resets while IPVS has no services and a
@@ -28,9 +28,9 @@ const (
 // filter delays resets by itself. Without such a director the clients are better off with a
 // reset.
 func (e *Engine) suppressResetsWithoutServices(ctx context.Context) error {
-	for task.AwaitNextPeriod(ctx, suppressionInterval) {
-		mute, err := query(ctx, e, func(now time.Duration) bool {
-			return e.faults.Get(fault.IPVS, "").Kind == fault.Outage && e.hasHealthyPeer(now)
+	for task.AwaitNextPeriod(ctx, resetSuppressionCheckInterval) {
+		mute, err := queryEngine(ctx, e, func(now time.Duration) bool {
+			return e.faults.Get(fault.SourceIPVS, "").DegradeKind == fault.DegradeAsOutage && e.hasHealthyPeer(now)
 		})
 		if err == nil && mute {
 			_ = e.applier.runBetweenChanges(ctx, e.applier.suppressResetsInOpenBuckets) // It fails only when ctx has ended.
@@ -40,12 +40,12 @@ func (e *Engine) suppressResetsWithoutServices(ctx context.Context) error {
 }
 
 // suppressResetsInOpenBuckets never shortens a suppression, because no open bucket has a
-// longer one than settings.ResetDelayAfterMove.
-func (a *applier) suppressResetsInOpenBuckets() error {
-	if a.applied.open.Empty() {
+// longer one than settings.TCPResetDelayAfterMove.
+func (a *bucketApplier) suppressResetsInOpenBuckets() error {
+	if a.admitted.forNewFlows.Empty() {
 		return nil
 	}
-	if err := a.filter.SuppressResets(&a.applied.open, settings.ResetDelayAfterMove); err != nil {
+	if err := a.filter.SuppressResets(&a.admitted.forNewFlows, settings.TCPResetDelayAfterMove); err != nil {
 		a.logOnce(a.log.Warn, "cannot suppress resets while IPVS has no services", err)
 	}
 	return nil
@@ -58,18 +58,18 @@ func (a *applier) suppressResetsInOpenBuckets() error {
 //
 // In buckets given away, new connections belong to the taker. The kernel remembers a
 // limited number of them, and misses those whose first packet did not arrive here.
-func (a *applier) suppressResets(r applyRequest) {
+func (a *bucketApplier) suppressResets(r bucketChange) {
 	var moved, takenOver partition.Set
-	if a.suppressesResets {
-		moved = r.established.Minus(a.applied.established).Minus(r.gained).Union(r.gained.Intersect(a.applied.established))
-		takenOver = r.gained.Minus(a.applied.established)
+	if a.suppressesTCPResets {
+		moved = r.establishedFlowBuckets.Minus(a.admitted.forEstablishedFlows).Minus(r.gainedBuckets).Union(r.gainedBuckets.Intersect(a.admitted.forEstablishedFlows))
+		takenOver = r.gainedBuckets.Minus(a.admitted.forEstablishedFlows)
 	}
-	given := a.applied.open.Minus(r.open).Intersect(r.established)
-	a.givenAway = a.givenAway.Minus(r.open).Union(given)
+	given := a.admitted.forNewFlows.Minus(r.newFlowBuckets).Intersect(r.establishedFlowBuckets)
+	a.givenAwayBuckets = a.givenAwayBuckets.Minus(r.newFlowBuckets).Union(given)
 	for _, f := range []struct {
 		buckets partition.Set
 		d       time.Duration
-	}{{moved, settings.ResetDelayAfterMove}, {takenOver, takeoverSuppression}, {given, lingerSuppression}} {
+	}{{moved, settings.TCPResetDelayAfterMove}, {takenOver, resetSuppressionAfterTakeover}, {given, resetSuppressionAfterGiveAway}} {
 		if f.buckets.Empty() {
 			continue
 		}
@@ -79,14 +79,14 @@ func (a *applier) suppressResets(r applyRequest) {
 	}
 }
 
-// allowResets ends the suppression in buckets that have left completely. Packets that still
+// endResetSuppression ends the suppression in buckets that have left completely. Packets that still
 // arrive for them are for this host itself, which may be a real server.
-func (a *applier) allowResets() {
-	gone := a.givenAway.Minus(a.applied.established)
+func (a *bucketApplier) endResetSuppression() {
+	gone := a.givenAwayBuckets.Minus(a.admitted.forEstablishedFlows)
 	if gone.Empty() {
 		return
 	}
-	a.givenAway = a.givenAway.Minus(gone)
+	a.givenAwayBuckets = a.givenAwayBuckets.Minus(gone)
 	if err := a.filter.SuppressResets(&gone, 0); err != nil {
 		a.log.Warn("cannot allow resets again after a move; the suppression will expire", "err", err)
 	}

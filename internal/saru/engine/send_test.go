@@ -29,18 +29,18 @@ func TestMessageForOneNodeIsUnicastWhileItsFramesArrive(t *testing.T) {
 				return nil, err
 			}
 			macs = append(macs, ifi.HardwareAddr)
-			return transport.OpenFrames(ifi, shared, keys)
+			return transport.OpenHeartbeatFramePath(ifi, shared, keys)
 		}))
 		groups = append(groups, sarutest.OpenIn(t, ns, func() (*transport.Path, error) {
-			return transport.OpenGroup(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), transport.GroupOf(1), keys)
+			return transport.OpenMulticast(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), transport.MulticastGroupOf(1), keys)
 		}))
 	}
 	const peer = membership.NodeID(7)
-	e := &Engine{start: time.Now(), peers: map[membership.NodeID]peerAddr{}, paths: []*transport.Path{groups[0], frames[0]}}
-	e.config.Lease = time.Hour
+	e := &Engine{startedAt: time.Now(), addrsByPeer: map[membership.NodeID]peerAddresses{}, heartbeatPaths: []*transport.Path{groups[0], frames[0]}}
+	e.coreConfig.Lease = time.Hour
 	e.recordPeerMAC(peer, macs[1])
 
-	buf := make([]byte, transport.MaxDatagram)
+	buf := make([]byte, transport.MaxDatagramSize)
 	came := func(p *transport.Path) bool { b, _ := p.Receive(buf); return b != nil }
 	until := func(p *transport.Path) {
 		t.Helper()
@@ -48,7 +48,7 @@ func TestMessageForOneNodeIsUnicastWhileItsFramesArrive(t *testing.T) {
 			if time.Now().After(deadline) {
 				t.Fatalf("nothing came by %s", p.Name)
 			}
-			e.sendOne(peer, []byte("for one"))
+			e.sendToNode(peer, []byte("for one"))
 			// Wait for a frame that is in flight.
 			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(p.FD), Events: unix.POLLIN}}, 100)
 		}
@@ -62,7 +62,7 @@ func TestMessageForOneNodeIsUnicastWhileItsFramesArrive(t *testing.T) {
 		}
 	}
 	// Now the peer's last frame is too old.
-	e.config.Lease = 0
+	e.coreConfig.Lease = 0
 	until(frames[2])
 	until(groups[2])
 	until(frames[1])
@@ -76,7 +76,7 @@ func TestFullPeerTableEvictsSilentPeers(t *testing.T) {
 	}
 	at := netip.MustParseAddrPort("10.9.9.2:7947")
 	e.recordPeerAddr(membership.ID("d2"), at)
-	if e.peers[membership.ID("d2")].addr != at || len(e.peers) > maxPeers {
-		t.Errorf("d2 is at %v, of %d", e.peers[membership.ID("d2")].addr, len(e.peers))
+	if e.addrsByPeer[membership.ID("d2")].udpAddr != at || len(e.addrsByPeer) > maxPeers {
+		t.Errorf("d2 is at %v, of %d", e.addrsByPeer[membership.ID("d2")].udpAddr, len(e.addrsByPeer))
 	}
 }

@@ -40,9 +40,9 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 					}
 					own = ifi.HardwareAddr
 					if c.forward {
-						return transport.OpenFrames(ifi, transport.Broadcast, keys)
+						return transport.OpenHeartbeatFramePath(ifi, transport.BroadcastMAC, keys)
 					}
-					return transport.OpenFrames(ifi, net.HardwareAddr{2, 0, 0x5e, 0, 1, byte(id)}, keys)
+					return transport.OpenHeartbeatFramePath(ifi, net.HardwareAddr{2, 0, 0x5e, 0, 1, byte(id)}, keys)
 				}), own
 			}
 			var peers []*transport.Path
@@ -54,7 +54,7 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 				p, own := open(1, id)
 				copy(to[:], own)
 				e, err := newEngine(slog.New(slog.DiscardHandler), &settings.Share{
-					Cluster: "test", Node: "a", Keys: keys, ID: id, ShareIDs: ids, Buckets: 256, Lease: time.Second,
+					ClusterName: "test", NodeName: "a", Keys: keys, ID: id, AllShareIDs: ids, BucketCount: 256, Lease: time.Second,
 				}, context.Background(), &sarutest.StubFilter{}, []*transport.Path{p})
 				if err != nil {
 					t.Fatal(err)
@@ -77,12 +77,12 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 					peers[i].Send(m.Append(nil), nil)
 				}
 				for _, e := range engines {
-					was := e.paths[0].Received
+					was := e.heartbeatPaths[0].MessagesReceived
 					// The frames are there when the sender's calls have returned, or soon
 					// after.
-					_, _ = unix.Poll([]unix.PollFd{{Fd: int32(e.paths[0].FD), Events: unix.POLLIN}}, 1000)
+					_, _ = unix.Poll([]unix.PollFd{{Fd: int32(e.heartbeatPaths[0].FD), Events: unix.POLLIN}}, 1000)
 					e.takeTurn()
-					came += e.paths[0].Received - was
+					came += e.heartbeatPaths[0].MessagesReceived - was
 				}
 				return came
 			}
@@ -99,8 +99,8 @@ func TestFramesReachOnlyTheirOwnShare(t *testing.T) {
 				t.Errorf("%d frames for %d shares came to them %d times; at first %d", c.shares, c.shares, came, first)
 			}
 			for i, e := range engines {
-				if e.openedMessages == 0 || len(e.drops) > 0 {
-					t.Errorf("share %d: %d frames opened, dropped %v", ids[i], e.openedMessages, e.drops)
+				if e.decryptedMessageCount == 0 || len(e.dropCountByError) > 0 {
+					t.Errorf("share %d: %d frames opened, dropped %v", ids[i], e.decryptedMessageCount, e.dropCountByError)
 				}
 			}
 		})

@@ -22,41 +22,41 @@ const MoveTimeout = 2*membership.DefaultBarrierWait + 4*time.Second
 // silent with its lease even if the engine hangs.
 func (e *Engine) AnswersForVIPs() bool {
 	if e.isSingleMode {
-		return e.now() < time.Duration(e.ownsUntil.Load())
+		return e.now() < time.Duration(e.ownerLeaseEnd.Load())
 	}
 	return e.IsMaster()
 }
 
-// updateVIPRole updates IsMaster and AnswersForVIPs, and reports whether the latter has
+// updateAnswersForVIPs updates IsMaster and AnswersForVIPs, and reports whether the latter has
 // become true.
-func (e *Engine) updateVIPRole() bool {
+func (e *Engine) updateAnswersForVIPs() bool {
 	answeredBefore := e.AnswersForVIPs()
 	e.isMaster.Store(e.core.IsMaster())
-	e.ownsUntil.Store(int64(e.core.OwnsUntil()))
+	e.ownerLeaseEnd.Store(int64(e.core.OwnsUntil()))
 	return !answeredBefore && e.AnswersForVIPs()
 }
 
-// SetPreference applies share.prefer and share.failback.
-func (e *Engine) SetPreference(ctx context.Context, p membership.Preference) error {
-	return e.postAndWait(ctx, func(now time.Duration) {
-		e.config.Preference = p
+// SetOwnerPreference applies share.prefer and share.failback.
+func (e *Engine) SetOwnerPreference(ctx context.Context, p membership.Preference) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) {
+		e.coreConfig.Preference = p
 		e.core.SetPreference(now, p)
 	})
 }
 
-// PinOwner keeps the share with its present owner, if that is another director and no pin
+// PinShareToCurrentOwner keeps the share with its present owner, if that is another director and no pin
 // is in force.
-func (e *Engine) PinOwner(ctx context.Context) error {
-	return e.postAndWait(ctx, func(now time.Duration) {
-		if owner := e.core.Bucket(now, 0).Owner; owner != "" && owner != e.config.Node && e.core.Snapshot(now).Pinned == "" {
+func (e *Engine) PinShareToCurrentOwner(ctx context.Context) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) {
+		if owner := e.core.Bucket(now, 0).Owner; owner != "" && owner != e.coreConfig.Node && e.core.Snapshot(now).Pinned == "" {
 			e.core.Pin(now, membership.ID(owner))
 		}
 	})
 }
 
-// Move pins the share to the named director, and returns when that one serves. A wrong
+// MoveToDirector pins the share to the named director, and returns when that one serves. A wrong
 // name is a config.Invalidf.
-func (e *Engine) Move(ctx context.Context, name string) error {
+func (e *Engine) MoveToDirector(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, MoveTimeout, fmt.Errorf("the share has not reached %s after %v; the request stays in force, and 'saru status' shows the owner", name, MoveTimeout))
 	defer cancel()
 	snap, err := e.Snapshot(ctx)
@@ -67,10 +67,10 @@ func (e *Engine) Move(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := e.postAndWait(ctx, func(now time.Duration) { e.core.Pin(now, to.Node) }); err != nil {
+	if err := e.queueCallAndWait(ctx, func(now time.Duration) { e.core.Pin(now, to.Node) }); err != nil {
 		return err
 	}
-	for task.Pause(ctx, progressPollInterval) {
+	for task.Pause(ctx, moveProgressPollInterval) {
 		if snap, err = e.Snapshot(ctx); err != nil {
 			break
 		}
@@ -109,7 +109,7 @@ func findMoveTarget(s *membership.Snapshot, name string) (to membership.MemberIn
 		return to, config.Invalidf("director %q: several have this host name; use one of %s", name, strings.Join(named, ", "))
 	case s.Frozen:
 		return to, errors.New("not moved: planned moves are stopped; run 'saru unfreeze' first")
-	case !isTaker(to):
+	case !canTakeShare(to):
 		return to, fmt.Errorf("not moved: %s is %s; it must be ready", to.Name, to.State)
 	}
 	return to, nil

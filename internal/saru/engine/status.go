@@ -10,54 +10,54 @@ import (
 	"saru/membership"
 )
 
-// A Report is the engine's state, taken in one turn.
-type Report struct {
+// A StateReport is the engine's state, taken in one turn.
+type StateReport struct {
 	membership.Snapshot
-	// Addrs has the IP address of each member.
-	Addrs   map[membership.NodeID]string
-	Limited LimitCounts
+	// AddrByNode has the IP address of each member.
+	AddrByNode map[membership.NodeID]string
+	LimitHits  LimitHitCounts
 }
 
 // Status fills in the engine's counters and warnings in st, and returns its state. After an
 // error st must not be used.
-func (e *Engine) Status(ctx context.Context, st *api.Status) (*Report, error) {
-	return query(ctx, e, func(now time.Duration) *Report {
+func (e *Engine) Status(ctx context.Context, st *api.Status) (*StateReport, error) {
+	return queryEngine(ctx, e, func(now time.Duration) *StateReport {
 		snap, addrs := e.core.Snapshot(now), map[membership.NodeID]string{}
-		for id, peer := range e.peers {
-			if peer.addr.IsValid() {
-				addrs[id] = peer.addr.Addr().String()
+		for id, peer := range e.addrsByPeer {
+			if peer.udpAddr.IsValid() {
+				addrs[id] = peer.udpAddr.Addr().String()
 			}
 		}
 		e.fillCounters(st, &snap)
 		fit := e.faults.Fitness()
 		if snap.State == membership.Joining {
-			snap.Why = cmp.Or(fit.JoinReason, snap.Why)
+			snap.Why = cmp.Or(fit.JoinDelayReason, snap.Why)
 			snap.Members[0].Why = snap.Why
 		}
 		if snap.Why == selfDegradedReason {
-			snap.Why = cmp.Or(fit.Reason, snap.Why)
+			snap.Why = cmp.Or(fit.DegradedReason, snap.Why)
 		}
-		st.Foreigners = e.rejectedPeers.recent(now)
-		return &Report{snap, addrs, LimitCounts{e.lateConflicts, e.drops[seal.ErrTooManySenders], e.rejectedPeers.unreported}}
+		st.RejectedPeers = e.rejectedPeers.recent(now)
+		return &StateReport{snap, addrs, LimitHitCounts{e.lateAddressConflicts, e.dropCountByError[seal.ErrTooManySenders], e.rejectedPeers.unreportedMessages}}
 	})
 }
 
 func (e *Engine) fillCounters(st *api.Status, snap *membership.Snapshot) {
 	st.Engine = api.EngineStatus{
-		Heartbeat: snap.N, WorstTickMS: api.Milliseconds(e.worstTickDelay), StandInTurns: e.backupTurns, Realtime: e.realtimeFailure == "",
-		ArmErrors: e.armErrors, ConfirmErrors: e.confirmErrors, Drops: map[string]uint64{},
+		LastHeartbeatNumber: snap.N, MaxTickDelayMS: api.Milliseconds(e.maxTickDelay), BackupThreadTurns: e.backupThreadTurns, HasRealtimePriority: e.realtimeRefusalReason == "",
+		LeaseArmErrors: e.leaseArmErrors, LeaseConfirmErrors: e.leaseConfirmErrors, DroppedMessagesByReason: map[string]uint64{},
 	}
-	for err, n := range e.drops {
-		st.Engine.Drops[err.Error()] = n
+	for err, n := range e.dropCountByError {
+		st.Engine.DroppedMessagesByReason[err.Error()] = n
 	}
-	for _, p := range e.paths {
-		st.Paths = append(st.Paths, api.PathStatus{Name: p.Name, Sent: p.Sent, Unsent: p.Unsent, Received: p.Received, Refused: p.Refused})
+	for _, p := range e.heartbeatPaths {
+		st.HeartbeatPaths = append(st.HeartbeatPaths, api.HeartbeatPathStatus{Name: p.Name, MessagesSent: p.MessagesSent, SendFailures: p.SendFailures, MessagesReceived: p.MessagesReceived, MessagesRefused: p.MessagesRefused})
 	}
-	st.Protocol, st.LAN = snap.Stats, e.faults.Warnings()
+	st.ProtocolStats, st.LANFaults = snap.Stats, e.faults.Warnings()
 	if e.applier != nil {
-		st.Filter.Resets = e.applier.filterResets
+		st.Filter.TimesReplaced = e.applier.filterReplacements
 	}
 }
 
-// LimitCounts counts how often other hosts have hit each of the engine's limits.
-type LimitCounts struct{ StartDelay, UnknownSenders, Rejections uint64 }
+// LimitHitCounts counts how often other hosts have hit each of the engine's limits.
+type LimitHitCounts struct{ LateAddressConflicts, UnknownSenderDrops, UnreportedRejections uint64 }

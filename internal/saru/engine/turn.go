@@ -11,9 +11,9 @@ import (
 	"saru/membership"
 )
 
-// leaveTimeout bounds how long a stop may take to give the share away. It is the core's own
+// shutdownTimeout bounds how long a stop may take to give the share away. It is the core's own
 // limit, plus time to close.
-const leaveTimeout = membership.DefaultLeaveWithin + 2*time.Second
+const shutdownTimeout = membership.DefaultLeaveWithin + 2*time.Second
 
 // Ready is closed when the engine starts to take turns.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
@@ -24,18 +24,18 @@ func (e *Engine) String() string { return "engine" }
 // of New has ended.
 func (e *Engine) Run(ctx context.Context) error {
 	if e.wantsRealtime {
-		e.realtimeFailure = raisePriority()
+		e.realtimeRefusalReason = enableRealtimePriority()
 	}
-	if e.realtimeFailure != "" {
-		e.log.Warn("the engine has no real-time priority, so high load can cause a false failover", "why", e.realtimeFailure)
+	if e.realtimeRefusalReason != "" {
+		e.log.Warn("the engine has no real-time priority, so high load can cause a false failover", "why", e.realtimeRefusalReason)
 	}
 	stop := context.AfterFunc(ctx, e.wake)
 	defer stop()
-	stopLeave := context.AfterFunc(e.leaveCtx, e.wake)
+	stopLeave := context.AfterFunc(e.shutdownCtx, e.wake)
 	defer stopLeave()
 	close(e.ready)
 	e.withTurnLock(func() {
-		if e.nextTickAt = e.now(); e.realtimeFailure != "" {
+		if e.nextTickAt = e.now(); e.realtimeRefusalReason != "" {
 			e.core.KeepLongLease()
 		}
 	})
@@ -43,7 +43,7 @@ func (e *Engine) Run(ctx context.Context) error {
 		var gone bool
 		var until time.Duration
 		e.withTurnLock(func() {
-			gone = e.advanceLeave()
+			gone = e.advanceShutdown()
 			until = min(e.nextTickAt, e.core.NextWake())
 		})
 		if gone {
@@ -64,21 +64,21 @@ func (e *Engine) withTurnLock(f func()) {
 	f()
 }
 
-// advanceLeave starts to give the share away once leaveCtx has ended. It reports whether the
+// advanceShutdown starts to give the share away once shutdownCtx has ended. It reports whether the
 // share is gone or the time for leaving is up.
-func (e *Engine) advanceLeave() (gone bool) {
-	if e.leaveCtx.Err() != nil && e.leaveDeadline == 0 {
-		e.leaveDeadline = e.now() + leaveTimeout
+func (e *Engine) advanceShutdown() (gone bool) {
+	if e.shutdownCtx.Err() != nil && e.shutdownDeadline == 0 {
+		e.shutdownDeadline = e.now() + shutdownTimeout
 		e.core.Leave(e.now())
 		e.performActions()
 	}
-	if e.leaveDeadline == 0 || e.core.HasLeft() {
-		return e.leaveDeadline != 0
+	if e.shutdownDeadline == 0 || e.core.HasLeft() {
+		return e.shutdownDeadline != 0
 	}
-	if e.now() <= e.leaveDeadline {
+	if e.now() <= e.shutdownDeadline {
 		return false
 	}
-	e.log.Warn("stopping before the share was confirmed closed", "waited", leaveTimeout)
+	e.log.Warn("stopping before the share was confirmed closed", "waited", shutdownTimeout)
 	return true
 }
 
@@ -88,7 +88,7 @@ func (e *Engine) takeTurn() {
 	e.runQueuedCalls()
 	e.drainSockets()
 	e.runTimers()
-	e.publishChanges()
+	e.publishCoreChanges()
 }
 
 // runQueuedCalls runs at most one queueful of calls, so that callers cannot delay a tick.
@@ -96,9 +96,9 @@ func (e *Engine) runQueuedCalls() {
 	var count [8]byte
 	// The read fails with EAGAIN if nobody called wake.
 	_, _ = rawsys.Read(e.wakeFD, count[:])
-	for range cap(e.calls) {
+	for range cap(e.queuedCalls) {
 		select {
-		case f := <-e.calls:
+		case f := <-e.queuedCalls:
 			f(e.now())
 			e.performActions()
 		default:
@@ -108,13 +108,13 @@ func (e *Engine) runQueuedCalls() {
 }
 
 func (e *Engine) drainSockets() {
-	for _, p := range e.paths {
-		for range transport.DrainLimit {
+	for _, p := range e.heartbeatPaths {
+		for range transport.MaxReadsPerBatch {
 			b, from := p.Receive(e.recvBuf)
 			if b == nil {
 				break
 			}
-			p.Received++
+			p.MessagesReceived++
 			e.receive(p, b, from)
 			e.performActions()
 		}
@@ -123,16 +123,16 @@ func (e *Engine) drainSockets() {
 
 func (e *Engine) runTimers() {
 	clock := time.Now()
-	switch now := clock.Sub(e.start); {
+	switch now := clock.Sub(e.startedAt); {
 	case now >= e.nextTickAt:
-		e.worstTickDelay = max(e.worstTickDelay, now-e.nextTickAt)
+		e.maxTickDelay = max(e.maxTickDelay, now-e.nextTickAt)
 		if e.suspendClock.SuspendedSinceLastCall() > 0 {
 			e.core.Suspended(now)
 			e.performActions()
 		}
 		e.core.Tick(now)
 		e.nextTickAt = now + timeUntilNextTick(clock, e.core.Interval())
-		e.backupDeadline.Set(e.nextTickAt - now + e.core.Interval()/4)
+		e.backupTakeoverDeadline.Set(e.nextTickAt - now + e.core.Interval()/4)
 	case now >= e.core.NextWake():
 		e.core.Wake(now)
 	}
@@ -148,9 +148,9 @@ func (e *Engine) performActions() {
 				continue
 			}
 			if err := e.armLease(&a); err != nil {
-				e.armErrors++
+				e.leaseArmErrors++
 				if errors.Is(err, ErrFilterGone) {
-					e.applier.verifySoon()
+					e.applier.requestFilterCheck()
 				}
 			}
 		case membership.Confirm:
@@ -158,29 +158,29 @@ func (e *Engine) performActions() {
 				continue
 			}
 			if err := e.confirmLease(&a); err != nil {
-				e.confirmErrors++
+				e.leaseConfirmErrors++
 			}
 		case membership.Send:
 			e.send(a.To, a.Message)
 		case membership.Apply:
-			e.requestApply(a)
+			e.requestBucketChange(a)
 		case membership.Enter:
-			e.enterStage(a.Stage, a.N)
+			e.enterPlanChangeStage(a.Stage, a.N)
 		case membership.Barrier:
 			e.requestBarrier(a)
 		case membership.Ping:
-			if e.onPing != nil {
-				e.onPing(a.N)
+			if e.onPingNeeded != nil {
+				e.onPingNeeded(a.N)
 			}
 		case membership.AnnounceHalfOpen:
-			if e.barriers != nil {
-				e.barriers.AnnounceHalfOpenConns()
+			if e.syncdBarriers != nil {
+				e.syncdBarriers.AnnounceHalfOpenConns()
 			}
 		}
 	}
-	for len(e.pendingReplies) > 0 {
-		f := e.pendingReplies[0]
-		e.pendingReplies = e.pendingReplies[1:]
+	for len(e.pendingCoreCalls) > 0 {
+		f := e.pendingCoreCalls[0]
+		e.pendingCoreCalls = e.pendingCoreCalls[1:]
 		f(e.now())
 		e.performActions()
 	}
@@ -189,11 +189,11 @@ func (e *Engine) performActions() {
 // requestBarrier asks syncd to catch up with a peer before a bucket moves. The core gets the
 // answer later, through BarrierDone.
 func (e *Engine) requestBarrier(a membership.Action) {
-	if e.barriers == nil {
-		e.pendingReplies = append(e.pendingReplies, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
+	if e.syncdBarriers == nil {
+		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.BarrierDone(now, a.N) })
 		return
 	}
-	e.barriers.Request(local.Barrier{Token: a.N, Peer: e.core.Name(a.To), Back: a.Back, Others: e.directorsExcept(a.To)})
+	e.syncdBarriers.Request(local.SyncBarrier{Token: a.N, Peer: e.core.Name(a.To), WaitsForPeerToCatchUp: a.Back, OtherDirectors: e.directorsExcept(a.To)})
 }
 
 // directorsExcept names the other running directors, except one. It omits former members,
@@ -207,12 +207,12 @@ func (e *Engine) directorsExcept(id membership.NodeID) (names []string) {
 	return names
 }
 
-func (e *Engine) requestApply(a membership.Action) {
+func (e *Engine) requestBucketChange(a membership.Action) {
 	if e.applier == nil {
-		e.pendingReplies = append(e.pendingReplies, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
+		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.Applied(now, a.Open, a.Rest, true) })
 		return
 	}
-	e.applier.requestChange(applyRequest{a.Open, a.Rest, a.Gained})
+	e.applier.requestChange(bucketChange{a.Open, a.Rest, a.Gained})
 }
 
 // timeUntilNextTick returns the time from one tick to the next. Ticks fall on multiples of the

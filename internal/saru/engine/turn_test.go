@@ -56,17 +56,17 @@ func TestDirectorClosesShareAfterSuspend(t *testing.T) {
 	}
 }
 
-func TestRestartTakesTheShapeAndKeepsTheWeight(t *testing.T) {
+func TestRejoinAdoptsNewPlanHashAndKeepsWeight(t *testing.T) {
 	e := newEnginePair(t).engines[0]
-	was := e.config
+	was := e.coreConfig
 	e.core.SetWeight(e.now(), 70)
-	e.restart(e.now(), was.Shape+1)
-	if is := e.config; is.Shape != was.Shape+1 || is.Incarnation == was.Incarnation || is.Weight != 70 {
+	e.replaceCore(e.now(), was.Shape+1)
+	if is := e.coreConfig; is.Shape != was.Shape+1 || is.Incarnation == was.Incarnation || is.Weight != 70 {
 		t.Errorf("after the restart: %+v; before: %+v", is, was)
 	}
 }
 
-func TestLogEventHasTheProtocolEventsFields(t *testing.T) {
+func TestLogEventCopiesFieldsOfProtocolEvent(t *testing.T) {
 	var moved partition.Set
 	moved.Add(3)
 	got := toLogEvent(&membership.Event{

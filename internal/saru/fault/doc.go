@@ -15,7 +15,7 @@
 //
 // Add a [Source], and report the fault from the code that detects it:
 //
-//	engine.SetFault(ctx, fault.Fault{Source: fault.Disk, Effect: fault.Degrade, Message: message})
+//	engine.SetFault(ctx, fault.Fault{Source: fault.Disk, Effect: fault.EffectDegrade, Message: message})
 //
 // The same call with an empty message clears the fault. A fault that degrades the director
 // is given as the reason in the status and in the event of the change of state. A fault that

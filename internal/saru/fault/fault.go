@@ -15,22 +15,22 @@ type Fault struct {
 
 	// Effect is what the fault does to the director's share.
 	Effect Effect
-	// Kind refines the effect Degrade. It means nothing with another effect.
-	Kind Kind
-	// Join restricts a director that has not joined the cluster yet.
-	Join JoinRule
+	// DegradeKind refines the effect Degrade. It means nothing with another effect.
+	DegradeKind DegradeKind
+	// JoinRule restricts a director that has not joined the cluster yet.
+	JoinRule JoinRule
 
 	// Message explains the fault to the operator. A Fault without a message means that
 	// the fault of that source and subject is over.
 	Message string
 	// Remedy is what the operator can do about the fault. It may be empty.
 	Remedy string
-	// Unlisted keeps the fault out of Table.Warnings and Fitness.JoinReason. It is for
+	// IsHiddenFromStatus keeps the fault out of Table.Warnings and Fitness.JoinDelayReason. It is for
 	// faults that the status shows in another field, or that cost the clients nothing.
-	Unlisted bool
+	IsHiddenFromStatus bool
 
-	// Since is when the fault began. Table.Set fills it in.
-	Since time.Time
+	// BeganAt is when the fault began. Table.Set fills it in.
+	BeganAt time.Time
 }
 
 // IsActive reports whether f is a fault, rather than the end of one.
@@ -39,7 +39,7 @@ func (f Fault) IsActive() bool { return f.Message != "" }
 // IsWarning reports whether the status lists f among its warnings. A fault that degrades the
 // director or keeps it from joining is shown as the reason for the director's state instead.
 func (f Fault) IsWarning() bool {
-	return f.IsActive() && !f.Unlisted && (f.Effect == Close || f.Effect == Warn && f.Join == JoinAlways)
+	return f.IsActive() && !f.IsHiddenFromStatus && (f.Effect == EffectCloseShare || f.Effect == EffectWarn && f.JoinRule == JoinAlways)
 }
 
 // Text returns the message, followed by the remedy.
@@ -59,20 +59,20 @@ type Source uint8
 // The sources. Their order is that of the status's warnings. Among faults of one Kind, an
 // earlier source also counts as the more important. The numbers are not stored or sent.
 const (
-	ARP          Source = iota + 1 // Requests for a virtual address get no reply.
-	StormControl                   // The switch limits flooded traffic.
-	Flooding                       // The switch does not flood frames for the shared MAC.
-	Ping                           // A ping node does not reply.
-	Kernel                         // Kernel state that the share needs cannot be restored.
-	IPVS                           // IPVS has no service or no real server for the share.
-	Probes                         // The other directors' probes fail through this director.
-	Checkd                         // Only this director's checkd cannot reach the real servers.
-	Resources                      // A resource did not start, in mode single.
-	SyncdState                     // syncd is not synced, or has stopped answering.
-	SyncdHealth                    // syncd reports that it is degraded.
-	FilterResets                   // Another program keeps changing the filter.
-	Overruns                       // The nfqueue backend cannot keep up with the packets.
-	LateTicks                      // The daemon gets too little processor time.
+	SourceARP                Source = iota + 1 // Requests for a virtual address get no reply.
+	SourceStormControl                         // The switch limits flooded traffic.
+	SourceFlooding                             // The switch does not flood frames for the shared MAC.
+	SourcePing                                 // A ping node does not reply.
+	SourceKernelState                          // Kernel state that the share needs cannot be restored.
+	SourceIPVS                                 // IPVS has no service or no real server for the share.
+	SourceProbes                               // The other directors' probes fail through this director.
+	SourceCheckd                               // Only this director's checkd cannot reach the real servers.
+	SourceResourceScripts                      // A resource did not start, in mode single.
+	SourceSyncdState                           // syncd is not synced, or has stopped answering.
+	SourceSyncdHealth                          // syncd reports that it is degraded.
+	SourceFilterReplacements                   // Another program keeps changing the filter.
+	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.
+	SourceLateTicks                            // The daemon gets too little processor time.
 )
 
 // An Effect is what a fault does to a director's share.
@@ -80,31 +80,31 @@ type Effect uint8
 
 // The effects, from the mildest to the worst.
 const (
-	// Warn leaves the share where it is.
-	Warn Effect = iota
-	// Degrade gives the share to a healthy director, if there is one.
-	Degrade
-	// Close closes the share at once, even if no other director can take it.
-	Close
+	// EffectWarn leaves the share where it is.
+	EffectWarn Effect = iota
+	// EffectDegrade gives the share to a healthy director, if there is one.
+	EffectDegrade
+	// EffectCloseShare closes the share at once, even if no other director can take it.
+	EffectCloseShare
 )
 
-// A Kind determines when a fault with the effect Degrade counts, and which weight the
+// A DegradeKind determines when a fault with the effect Degrade counts, and which weight the
 // director keeps meanwhile.
-type Kind uint8
+type DegradeKind uint8
 
 // The kinds of faults that degrade a director.
 const (
-	// Definite faults count at once. The director recovers when it has had no Definite or
+	// DegradeImmediately faults count at once. The director recovers when it has had no Definite or
 	// Transient fault for Hysteresis.
-	Definite Kind = iota
-	// Transient faults may pass by themselves. They count when the director has had one or
+	DegradeImmediately DegradeKind = iota
+	// DegradeIfPersistent faults may pass by themselves. They count when the director has had one or
 	// another of them for Hysteresis. It recovers as from a Definite fault.
-	Transient
-	// Outage means that the director serves no client. The fault counts from the moment
+	DegradeIfPersistent
+	// DegradeAsOutage means that the director serves no client. The fault counts from the moment
 	// when it is set until it is cleared, and the director has the least weight.
-	Outage
-	// OnTrial means that the director gets a few buckets, to see whether an Outage is over.
-	OnTrial
+	DegradeAsOutage
+	// IsOnTrial means that the director gets a few buckets, to see whether an Outage is over.
+	DegradeForTrial
 )
 
 // A JoinRule determines whether a director that is starting may take buckets.

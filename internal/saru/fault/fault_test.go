@@ -20,17 +20,17 @@ func tableOf(faults ...Fault) *Table {
 }
 
 var (
-	noCarrier  = Fault{Source: Kernel, Subject: "interface eth0", Effect: Close, Message: "no carrier"}
-	badSysctl  = Fault{Source: Kernel, Subject: "sysctls", Effect: Degrade, Message: "sloppy_tcp is 1"}
-	noResource = Fault{Source: Resources, Effect: Degrade, Message: "resource did not start"}
-	lateTicks  = Fault{Source: LateTicks, Effect: Degrade, Kind: Transient, Message: "late ticks"}
-	badSyncd   = Fault{Source: SyncdHealth, Effect: Degrade, Kind: Transient, Message: "syncd: capture"}
-	notSynced  = Fault{Source: SyncdState, Join: JoinNever, Unlisted: true, Message: "not synced"}
-	noServers  = Fault{Source: IPVS, Join: JoinIfAlone, Message: "no servers"}
-	noServices = Fault{Source: IPVS, Effect: Degrade, Kind: Outage, Join: JoinNever, Message: "no services"}
-	noAnswers  = Fault{Source: Probes, Effect: Degrade, Kind: Outage, Message: "probes fail"}
-	onTrial    = Fault{Source: Probes, Effect: Degrade, Kind: OnTrial, Message: "on trial"}
-	noFlooding = Fault{Source: Flooding, Message: "no flooding"}
+	noCarrier  = Fault{Source: SourceKernelState, Subject: "interface eth0", Effect: EffectCloseShare, Message: "no carrier"}
+	badSysctl  = Fault{Source: SourceKernelState, Subject: "sysctls", Effect: EffectDegrade, Message: "sloppy_tcp is 1"}
+	noResource = Fault{Source: SourceResourceScripts, Effect: EffectDegrade, Message: "resource did not start"}
+	lateTicks  = Fault{Source: SourceLateTicks, Effect: EffectDegrade, DegradeKind: DegradeIfPersistent, Message: "late ticks"}
+	badSyncd   = Fault{Source: SourceSyncdHealth, Effect: EffectDegrade, DegradeKind: DegradeIfPersistent, Message: "syncd: capture"}
+	notSynced  = Fault{Source: SourceSyncdState, JoinRule: JoinNever, IsHiddenFromStatus: true, Message: "not synced"}
+	noServers  = Fault{Source: SourceIPVS, JoinRule: JoinIfAlone, Message: "no servers"}
+	noServices = Fault{Source: SourceIPVS, Effect: EffectDegrade, DegradeKind: DegradeAsOutage, JoinRule: JoinNever, Message: "no services"}
+	noAnswers  = Fault{Source: SourceProbes, Effect: EffectDegrade, DegradeKind: DegradeAsOutage, Message: "probes fail"}
+	onTrial    = Fault{Source: SourceProbes, Effect: EffectDegrade, DegradeKind: DegradeForTrial, Message: "on trial"}
+	noFlooding = Fault{Source: SourceFlooding, Message: "no flooding"}
 )
 
 // cleared returns the report that f is over.
@@ -46,15 +46,15 @@ func TestTableKeepsOneFaultPerSourceAndSubject(t *testing.T) {
 	if previous := table.Set(second(5), changed); previous.Message != noCarrier.Message {
 		t.Errorf("previous fault: %+v", previous)
 	}
-	if all := table.All(); len(all) != 2 || all[0].Message != "down" || !all[0].Since.Equal(second(0)) {
+	if all := table.All(); len(all) != 2 || all[0].Message != "down" || !all[0].BeganAt.Equal(second(0)) {
 		t.Errorf("after a change of the message: %+v", all)
 	}
 	table.Set(second(6), cleared(noCarrier))
-	if table.Get(Kernel, noCarrier.Subject).IsActive() || !table.Get(Kernel, badSysctl.Subject).IsActive() {
+	if table.Get(SourceKernelState, noCarrier.Subject).IsActive() || !table.Get(SourceKernelState, badSysctl.Subject).IsActive() {
 		t.Errorf("after one fault was cleared: %+v", table.All())
 	}
 	previous := table.Set(second(7), noCarrier)
-	if f := table.Get(Kernel, noCarrier.Subject); previous.IsActive() || !f.Since.Equal(second(7)) {
+	if f := table.Get(SourceKernelState, noCarrier.Subject); previous.IsActive() || !f.BeganAt.Equal(second(7)) {
 		t.Errorf("after the fault came back: %+v, previous %+v", f, previous)
 	}
 }
@@ -67,18 +67,18 @@ func TestFitnessFollowsFromFaults(t *testing.T) {
 		"no fault":      {nil, Fitness{}},
 		"cleared fault": {[]Fault{noCarrier, cleared(noCarrier), cleared(badSysctl)}, Fitness{}},
 		"warning":       {[]Fault{noFlooding}, Fitness{}},
-		"closed":        {[]Fault{noCarrier, noFlooding}, Fitness{Closed: true}},
+		"closed":        {[]Fault{noCarrier, noFlooding}, Fitness{MustCloseShare: true}},
 		"all definite faults are named": {
-			[]Fault{lateTicks, badSysctl, noResource}, Fitness{Degraded: true, Reason: "resource did not start; sloppy_tcp is 1"},
+			[]Fault{lateTicks, badSysctl, noResource}, Fitness{IsDegraded: true, DegradedReason: "resource did not start; sloppy_tcp is 1"},
 		},
-		"the first transient fault is named": {[]Fault{lateTicks, badSyncd}, Fitness{Reason: "syncd: capture"}},
-		"an outage is named first":           {[]Fault{badSysctl, noAnswers}, Fitness{Degraded: true, Outage: true, Reason: "probes fail"}},
+		"the first transient fault is named": {[]Fault{lateTicks, badSyncd}, Fitness{DegradedReason: "syncd: capture"}},
+		"an outage is named first":           {[]Fault{badSysctl, noAnswers}, Fitness{IsDegraded: true, HasOutage: true, DegradedReason: "probes fail"}},
 		"empty IPVS explains failed probes": {
-			[]Fault{noAnswers, noServices}, Fitness{Outage: true, Reason: "no services", Join: JoinNever, JoinReason: "no services"},
+			[]Fault{noAnswers, noServices}, Fitness{HasOutage: true, DegradedReason: "no services", JoinRule: JoinNever, JoinDelayReason: "no services"},
 		},
-		"trial":                        {[]Fault{onTrial}, Fitness{OnTrial: true}},
-		"unlisted join rule":           {[]Fault{notSynced}, Fitness{Join: JoinNever}},
-		"the strictest join rule wins": {[]Fault{noServers, notSynced}, Fitness{Join: JoinNever, JoinReason: "no servers"}},
+		"trial":                        {[]Fault{onTrial}, Fitness{IsOnTrial: true}},
+		"unlisted join rule":           {[]Fault{notSynced}, Fitness{JoinRule: JoinNever}},
+		"the strictest join rule wins": {[]Fault{noServers, notSynced}, Fitness{JoinRule: JoinNever, JoinDelayReason: "no servers"}},
 	} {
 		if got := tableOf(c.faults...).Fitness(); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
@@ -104,7 +104,7 @@ func TestAdvertisedWeight(t *testing.T) {
 		{[]Fault{onTrial, badSysctl}, true, 2, true},
 		{[]Fault{onTrial, noServices}, true, 1, true},
 	} {
-		if weight, degraded := tableOf(c.faults...).Fitness().Advertise(100, 2, c.hasHealthyPeer); weight != c.weight || degraded != c.degraded {
+		if weight, degraded := tableOf(c.faults...).Fitness().AdvertisedWeight(100, 2, c.hasHealthyPeer); weight != c.weight || degraded != c.degraded {
 			t.Errorf("%+v: weight %d, degraded %v", c, weight, degraded)
 		}
 	}
@@ -124,47 +124,47 @@ func TestTransientFaultCountsAfterHysteresis(t *testing.T) {
 		if s == 20 || s == 50 {
 			want = !want
 		}
-		if got := table.Fitness().Degraded; got != want {
+		if got := table.Fitness().IsDegraded; got != want {
 			t.Errorf("after %d s: degraded %v, want %v", s, got, want)
 		}
 	}
 	table.Set(second(200), lateTicks)
-	if table.Tick(second(200)); table.Fitness().Degraded {
+	if table.Tick(second(200)); table.Fitness().IsDegraded {
 		t.Error("a fault that is seen once after a stall degrades the director")
 	}
 }
 
-func TestTransientFaultsShareOneHysteresis(t *testing.T) {
+func TestAlternatingTransientFaultsUseOneHysteresisTimer(t *testing.T) {
 	table := tableOf(lateTicks)
 	table.Set(second(5), cleared(lateTicks))
 	table.Set(second(5), badSyncd)
-	if table.Tick(second(10)); !table.Fitness().Degraded {
+	if table.Tick(second(10)); !table.Fitness().IsDegraded {
 		t.Error("two faults that last 10 s together do not degrade the director")
 	}
 }
 
-func TestDefiniteFaultCountsAtOnceAndEndsAfterHysteresis(t *testing.T) {
+func TestImmediateFaultDegradesAtOnceAndEndsAfterHysteresis(t *testing.T) {
 	var table Table
 	table.Set(second(0), badSysctl)
-	if fit := table.Fitness(); !fit.Degraded || fit.Reason != badSysctl.Message {
+	if fit := table.Fitness(); !fit.IsDegraded || fit.DegradedReason != badSysctl.Message {
 		t.Errorf("before the first tick: %+v", fit)
 	}
 	table.Tick(second(0))
 	table.Set(second(1), cleared(badSysctl))
 	for _, s := range []int{5, 14, 15} {
-		if table.Tick(second(s)); table.Fitness().Degraded != (s < 15) {
+		if table.Tick(second(s)); table.Fitness().IsDegraded != (s < 15) {
 			t.Errorf("after %d s: %+v", s, table.Fitness())
 		}
 	}
 }
 
-func TestDefiniteFaultBetweenTwoTicksEndsAtNextTick(t *testing.T) {
+func TestImmediateFaultClearedBetweenTicksEndsAtNextTick(t *testing.T) {
 	var table Table
 	table.Set(second(0), badSysctl)
 	table.Set(second(0), cleared(badSysctl))
 	before := table.Fitness()
 	table.Tick(second(1))
-	if after := table.Fitness(); !before.Degraded || after != (Fitness{}) {
+	if after := table.Fitness(); !before.IsDegraded || after != (Fitness{}) {
 		t.Errorf("before the tick: %+v; after it: %+v", before, after)
 	}
 }
@@ -179,7 +179,7 @@ func TestOutageEndsWithoutHysteresis(t *testing.T) {
 }
 
 func TestWarningsOmitFaultsThatAreShownElsewhere(t *testing.T) {
-	unlisted := Fault{Source: Ping, Unlisted: true, Message: "no reply"}
+	unlisted := Fault{Source: SourcePing, IsHiddenFromStatus: true, Message: "no reply"}
 	got := tableOf(noCarrier, badSysctl, noServers, unlisted, noFlooding).Warnings()
 	if want := []string{"no flooding", "no carrier"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

@@ -5,41 +5,41 @@ import "cmp"
 // Fitness is how able a director is to serve. The zero Fitness is that of a director
 // without faults.
 type Fitness struct {
-	// Closed means that the director must admit no packet.
-	Closed bool
-	// Degraded means that Definite or Transient faults count, after the hysteresis.
-	Degraded bool
-	// Outage and OnTrial mean that the director has a fault of that Kind.
-	Outage, OnTrial bool
-	// Reason explains why the director is degraded. It may be empty while the director
+	// MustCloseShare means that the director must admit no packet.
+	MustCloseShare bool
+	// IsDegraded means that Definite or Transient faults count, after the hysteresis.
+	IsDegraded bool
+	// HasOutage and IsOnTrial mean that the director has a fault of that Kind.
+	HasOutage, IsOnTrial bool
+	// DegradedReason explains why the director is degraded. It may be empty while the director
 	// recovers or is on trial.
-	Reason string
+	DegradedReason string
 
-	// Join is the strictest rule of all faults.
-	Join JoinRule
-	// JoinReason explains the first fault that restricts joining and is not Unlisted.
-	JoinReason string
+	// JoinRule is the strictest rule of all faults.
+	JoinRule JoinRule
+	// JoinDelayReason explains the first fault that restricts joining and is not Unlisted.
+	JoinDelayReason string
 }
 
 // Fitness derives the director's fitness from the table.
 func (t *Table) Fitness() Fitness {
-	fit := Fitness{Degraded: t.degraded.value || t.hasNewDefinite}
+	fit := Fitness{IsDegraded: t.degradedDebouncer.stableValue || t.hasNewImmediateFault}
 	for _, f := range t.faults {
-		fit.Closed = fit.Closed || f.Effect == Close
-		fit.OnTrial = fit.OnTrial || f.degradesAs(OnTrial)
-		if f.degradesAs(Outage) && !fit.Outage {
-			fit.Outage, fit.Reason = true, f.Text()
+		fit.MustCloseShare = fit.MustCloseShare || f.Effect == EffectCloseShare
+		fit.IsOnTrial = fit.IsOnTrial || f.degradesAs(DegradeForTrial)
+		if f.degradesAs(DegradeAsOutage) && !fit.HasOutage {
+			fit.HasOutage, fit.DegradedReason = true, f.Text()
 		}
-		fit.Join = max(fit.Join, f.Join)
-		if f.Join != JoinAlways && !f.Unlisted && fit.JoinReason == "" {
-			fit.JoinReason = f.Text()
+		fit.JoinRule = max(fit.JoinRule, f.JoinRule)
+		if f.JoinRule != JoinAlways && !f.IsHiddenFromStatus && fit.JoinDelayReason == "" {
+			fit.JoinDelayReason = f.Text()
 		}
 	}
-	fit.Reason = cmp.Or(fit.Reason, t.reason)
+	fit.DegradedReason = cmp.Or(fit.DegradedReason, t.degradedReason)
 	return fit
 }
 
-// Advertise returns the weight and the degraded flag for the director's heartbeats. weight
+// AdvertisedWeight returns the weight and the degraded flag for the director's heartbeats. weight
 // is the operator's choice, and trialWeight is the weight that yields a few buckets.
 //
 // A director with an outage advertises the least weight, besides being degraded. Degraded
@@ -47,12 +47,12 @@ func (t *Table) Fitness() Fitness {
 //
 // A director on trial counts as healthy only if it has a healthy peer. As the only healthy
 // director it would get all buckets, whatever its weight.
-func (f Fitness) Advertise(weight, trialWeight uint16, hasHealthyPeer bool) (advertised uint16, degraded bool) {
+func (f Fitness) AdvertisedWeight(weight, trialWeight uint16, hasHealthyPeer bool) (advertised uint16, degraded bool) {
 	switch {
-	case f.Outage, f.OnTrial && !hasHealthyPeer:
+	case f.HasOutage, f.IsOnTrial && !hasHealthyPeer:
 		return 1, true
-	case f.OnTrial:
-		return max(1, trialWeight), f.Degraded
+	case f.IsOnTrial:
+		return max(1, trialWeight), f.IsDegraded
 	}
-	return weight, f.Degraded
+	return weight, f.IsDegraded
 }

@@ -20,31 +20,31 @@ const (
 type Table struct {
 	// faults is sorted by source, then by subject.
 	faults []Fault
-	// degraded applies the hysteresis to the Definite and Transient faults.
-	degraded debouncer
-	// hasNewDefinite reports that a Definite fault was set since the last Tick. Such a fault
+	// degradedDebouncer applies the hysteresis to the Definite and Transient faults.
+	degradedDebouncer debouncer
+	// hasNewImmediateFault reports that a Definite fault was set since the last Tick. Such a fault
 	// counts until the next Tick, even if it is cleared sooner.
-	hasNewDefinite bool
-	// reason explains the Definite and Transient faults as of the last Tick, unless a
+	hasNewImmediateFault bool
+	// degradedReason explains the Definite and Transient faults as of the last Tick, unless a
 	// Definite fault was set since. Then it is the text of that fault.
-	reason string
+	degradedReason string
 }
 
 // Set records f, or clears the fault of f's source and subject if f has no message. It
 // returns the previous fault, or the zero Fault. A fault that only changes keeps its Since.
 func (t *Table) Set(now time.Time, f Fault) (previous Fault) {
 	i, found := t.search(f.Source, f.Subject)
-	f.Since = now
+	f.BeganAt = now
 	if found {
 		previous = t.faults[i]
-		f.Since = previous.Since
+		f.BeganAt = previous.BeganAt
 		t.faults = slices.Delete(t.faults, i, i+1)
 	}
 	if f.IsActive() {
 		t.faults = slices.Insert(t.faults, i, f)
 	}
-	if f.degradesAs(Definite) {
-		t.hasNewDefinite, t.reason = true, f.Text()
+	if f.degradesAs(DegradeImmediately) {
+		t.hasNewImmediateFault, t.degradedReason = true, f.Text()
 	}
 	return previous
 }
@@ -77,16 +77,16 @@ func (t *Table) Tick(now time.Time) {
 	transient := ""
 	for _, f := range t.faults {
 		switch {
-		case f.degradesAs(Definite):
+		case f.degradesAs(DegradeImmediately):
 			definite = append(definite, f.Text())
-		case f.degradesAs(Transient) && transient == "":
+		case f.degradesAs(DegradeIfPersistent) && transient == "":
 			transient = f.Text()
 		}
 	}
 	slices.Sort(definite)
-	t.hasNewDefinite, t.reason = false, cmp.Or(strings.Join(definite, "; "), transient)
-	t.degraded.value = t.degraded.value || len(definite) > 0
-	t.degraded.sample(now, t.reason != "")
+	t.hasNewImmediateFault, t.degradedReason = false, cmp.Or(strings.Join(definite, "; "), transient)
+	t.degradedDebouncer.stableValue = t.degradedDebouncer.stableValue || len(definite) > 0
+	t.degradedDebouncer.addSample(now, t.degradedReason != "")
 }
 
 func (t *Table) search(source Source, subject string) (index int, found bool) {
@@ -95,25 +95,27 @@ func (t *Table) search(source Source, subject string) (index int, found bool) {
 	})
 }
 
-func (f Fault) degradesAs(k Kind) bool { return f.IsActive() && f.Effect == Degrade && f.Kind == k }
+func (f Fault) degradesAs(k DegradeKind) bool {
+	return f.IsActive() && f.Effect == EffectDegrade && f.DegradeKind == k
+}
 
 // A debouncer is a boolean that follows its samples once they have differed from it for
 // Hysteresis.
 type debouncer struct {
-	value bool
+	stableValue bool
 	// isChanging reports that all samples since changingSince have differed from value.
 	isChanging    bool
 	changingSince time.Time
 }
 
-func (d *debouncer) sample(now time.Time, input bool) {
+func (d *debouncer) addSample(now time.Time, input bool) {
 	switch {
-	case input == d.value:
+	case input == d.stableValue:
 		d.isChanging = false
 	case !d.isChanging:
 		// Count from this sample, not from the previous one: the machine may have stalled.
 		d.isChanging, d.changingSince = true, now
 	case now.Sub(d.changingSince) >= Hysteresis:
-		d.value, d.isChanging = input, false
+		d.stableValue, d.isChanging = input, false
 	}
 }

@@ -19,22 +19,22 @@ import (
 const (
 	arpCheckInterval = 5 * time.Second
 	arpReplyTimeout  = 600 * time.Millisecond
-	// missesForFault is how many requests in a row must go unanswered.
-	missesForFault = 2
+	// missedARPRepliesForFault is how many requests in a row must go unanswered.
+	missedARPRepliesForFault = 2
 )
 
 // An arpCheck counts the missing replies for each virtual address.
 type arpCheck struct {
-	addrs  []netip.Addr
-	next   int
-	missed map[netip.Addr]int
+	vips                []netip.Addr
+	nextAddrIndex       int
+	missedRepliesByAddr map[netip.Addr]int
 }
 
 func newARPCheck(vips []netip.Prefix) *arpCheck {
-	c := &arpCheck{missed: map[netip.Addr]int{}}
+	c := &arpCheck{missedRepliesByAddr: map[netip.Addr]int{}}
 	for _, v := range vips {
 		if v.IsSingleIP() {
-			c.addrs = append(c.addrs, v.Addr())
+			c.vips = append(c.vips, v.Addr())
 		}
 	}
 	return c
@@ -42,47 +42,47 @@ func newARPCheck(vips []netip.Prefix) *arpCheck {
 
 // nextAddrs returns the next address of each family, round robin.
 func (c *arpCheck) nextAddrs() (addrs []netip.Addr) {
-	for i := range c.addrs {
-		a := c.addrs[(c.next+i)%len(c.addrs)]
+	for i := range c.vips {
+		a := c.vips[(c.nextAddrIndex+i)%len(c.vips)]
 		if !slices.ContainsFunc(addrs, func(b netip.Addr) bool { return a.Is4() == b.Is4() }) {
 			addrs = append(addrs, a)
 		}
 	}
-	c.next++
+	c.nextAddrIndex++
 	return addrs
 }
 
 // recordResult records the result of one request.
 func (c *arpCheck) recordResult(a netip.Addr, answered bool) {
 	if answered {
-		delete(c.missed, a)
+		delete(c.missedRepliesByAddr, a)
 	} else {
-		c.missed[a]++
+		c.missedRepliesByAddr[a]++
 	}
 }
 
 // findFault describes the first unanswered address. The fault has no message if there is none.
 func (c *arpCheck) findFault(responder string) fault.Fault {
-	f := fault.Fault{Source: fault.ARP, Effect: fault.Warn}
-	i := slices.IndexFunc(c.addrs, func(a netip.Addr) bool { return c.missed[a] >= missesForFault })
+	f := fault.Fault{Source: fault.SourceARP, Effect: fault.EffectWarn}
+	i := slices.IndexFunc(c.vips, func(a netip.Addr) bool { return c.missedRepliesByAddr[a] >= missedARPRepliesForFault })
 	switch {
 	case i < 0:
-	case c.addrs[i].Is6():
+	case c.vips[i].Is6():
 		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s: "+
-			"does a switch snoop MLD, with no querier on the LAN?", c.addrs[i], responder)
+			"does a switch snoop MLD, with no querier on the LAN?", c.vips[i], responder)
 	default:
-		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s: does a switch drop them (ARP inspection)?", c.addrs[i], responder)
+		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s: does a switch drop them (ARP inspection)?", c.vips[i], responder)
 		f.Remedy = "Let it trust the directors' ports"
 	}
 	return f
 }
 
-// describeResponder describes the other director that should answer, or returns "".
-func (w *Watcher) describeResponder(s *membership.Snapshot) string {
+// describeARPResponder describes the other director that should answer, or returns "".
+func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {
 		case m.Open == 0 || !m.Heard:
-		case w.Single:
+		case w.IsSingleMode:
 			return "the owner " + m.Name
 		case m.Name == s.Master:
 			return "the master " + m.Name
@@ -94,7 +94,7 @@ func (w *Watcher) describeResponder(s *membership.Snapshot) string {
 // WatchARP resolves the virtual addresses on device until ctx ends.
 func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Prefix) error {
 	check := newARPCheck(vips)
-	if len(check.addrs) == 0 {
+	if len(check.vips) == 0 {
 		return nil
 	}
 	for task.Pause(ctx, arpCheckInterval) {
@@ -102,10 +102,10 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Pref
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
-		responder := w.describeResponder(&snap)
+		responder := w.describeARPResponder(&snap)
 		if responder == "" {
-			clear(check.missed)
-			w.Engine.SetFault(ctx, fault.Fault{Source: fault.ARP})
+			clear(check.missedRepliesByAddr)
+			w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceARP})
 			continue
 		}
 		addrs := check.nextAddrs()

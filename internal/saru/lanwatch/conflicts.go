@@ -18,51 +18,51 @@ const (
 	conflictLifetime = 10 * time.Minute
 )
 
-// A ConflictList lists the other hosts that claim a virtual address. It is safe for concurrent
+// A AddressConflictList lists the other hosts that claim a virtual address. It is safe for concurrent
 // use.
-type ConflictList struct {
-	mu        sync.Mutex
-	conflicts []api.AddressConflict
-	claims    uint64
-	// overflows counts the claims that found the list full.
-	overflows uint64
+type AddressConflictList struct {
+	mu         sync.Mutex
+	conflicts  []api.AddressConflict
+	claimCount uint64
+	// unlistedClaimCount counts the claims that found the list full.
+	unlistedClaimCount uint64
 }
 
 // add records a claim, and reports whether it added a host to the list.
-func (l *ConflictList) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool {
+func (l *AddressConflictList) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.claims++
-	l.conflicts = slices.DeleteFunc(l.conflicts, func(o api.AddressConflict) bool { return now.Sub(o.Last) > conflictLifetime })
+	l.claimCount++
+	l.conflicts = slices.DeleteFunc(l.conflicts, func(o api.AddressConflict) bool { return now.Sub(o.LastSeenAt) > conflictLifetime })
 	for i := range l.conflicts {
 		if o := &l.conflicts[i]; o.Addr == addr.String() && o.MAC == mac.String() {
-			o.Last = now
+			o.LastSeenAt = now
 			return false
 		}
 	}
 	if len(l.conflicts) == maxConflicts {
-		l.overflows++
+		l.unlistedClaimCount++
 		return false
 	}
-	l.conflicts = append(l.conflicts, api.AddressConflict{Addr: addr.String(), MAC: mac.String(), Last: now})
+	l.conflicts = append(l.conflicts, api.AddressConflict{Addr: addr.String(), MAC: mac.String(), LastSeenAt: now})
 	return true
 }
 
 // Recent returns the recent conflicts, and the number of claims since the start.
-func (l *ConflictList) Recent(now time.Time) ([]api.AddressConflict, uint64) {
+func (l *AddressConflictList) Recent(now time.Time) ([]api.AddressConflict, uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := []api.AddressConflict{}
 	for _, o := range l.conflicts {
-		if now.Sub(o.Last) <= conflictLifetime {
+		if now.Sub(o.LastSeenAt) <= conflictLifetime {
 			out = append(out, o)
 		}
 	}
-	return out, l.claims
+	return out, l.claimCount
 }
 
 // setDirector records that a MAC belongs to a director.
-func (l *ConflictList) setDirector(mac, director string) {
+func (l *AddressConflictList) setDirector(mac, director string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.conflicts {
@@ -72,38 +72,38 @@ func (l *ConflictList) setDirector(mac, director string) {
 	}
 }
 
-// Overflows returns how many claims were not listed, because the list was full.
-func (l *ConflictList) Overflows() uint64 {
+// UnlistedClaimCount returns how many claims were not listed, because the list was full.
+func (l *AddressConflictList) UnlistedClaimCount() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.overflows
+	return l.unlistedClaimCount
 }
 
-// HandleClaim reports to the protocol that another host claims a virtual address, and logs
+// HandleVIPClaim reports to the protocol that another host claims a virtual address, and logs
 // that once.
-func (w *Watcher) HandleClaim(addr netip.Addr, mac net.HardwareAddr) {
+func (w *Watcher) HandleVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	w.Engine.ReportAddressConflict()
-	if !w.Conflicts.add(addr, mac, time.Now()) {
+	if !w.AddressConflicts.add(addr, mac, time.Now()) {
 		return
 	}
 	w.Log.Warn("somebody else answers for a virtual address", "address", addr, "mac", mac)
 	s := api.AddressConflict{Addr: addr.String(), MAC: mac.String()}
 	w.Engine.LookUpDirector(mac, func(name string, _ bool) {
 		s.Director = name
-		w.Conflicts.setDirector(s.MAC, s.Director)
+		w.AddressConflicts.setDirector(s.MAC, s.Director)
 		w.Events.Note(eventlog.KindForeignHost, "%s", s.Text())
 	})
 }
 
-// HandleClaimUnlessDirector is HandleClaim for the modes in which a director rightly answers
+// HandleVIPClaimUnlessFromDirector is HandleVIPClaim for the modes in which a director rightly answers
 // with its own MAC.
-func (w *Watcher) HandleClaimUnlessDirector(addr netip.Addr, mac net.HardwareAddr) {
+func (w *Watcher) HandleVIPClaimUnlessFromDirector(addr netip.Addr, mac net.HardwareAddr) {
 	w.Engine.LookUpDirector(mac, func(_ string, found bool) {
 		for _, p := range w.Gossip.Members() {
 			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
 		}
 		if !found {
-			w.HandleClaim(addr, mac)
+			w.HandleVIPClaim(addr, mac)
 		}
 	})
 }

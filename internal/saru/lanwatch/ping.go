@@ -30,8 +30,8 @@ type PingListener interface {
 	NotePingReply(ctx context.Context)
 	// NoteUrgentPingReply is called for each reply to PingNow(n).
 	NoteUrgentPingReply(ctx context.Context, n uint64)
-	// SetReach is called after each round with the number of nodes that reply.
-	SetReach(ctx context.Context, nodes int)
+	// SetReachablePingNodes is called after each round with the number of nodes that reply.
+	SetReachablePingNodes(ctx context.Context, nodes int)
 	SetFault(ctx context.Context, f fault.Fault)
 }
 
@@ -44,18 +44,18 @@ type PingListener interface {
 //   - Only a reply with the random token of one of the last two requests counts.
 //   - A newly configured node counts as reached at first, so a reload moves no share.
 type Pinger struct {
-	log   *slog.Logger
-	nodes []netip.Addr
-	// missedRounds has, for each node, the number of rounds since it last replied.
-	missedRounds []int
-	// unreached is the number of silent nodes in the last report of a fault.
-	unreached     int
-	roundInterval time.Duration
-	listener      PingListener
+	log       *slog.Logger
+	pingNodes []netip.Addr
+	// missedRoundsByNode has, for each node, the number of rounds since it last replied.
+	missedRoundsByNode []int
+	// unreachableCount is the number of silent nodes in the last report of a fault.
+	unreachableCount int
+	roundInterval    time.Duration
+	listener         PingListener
 	// conn is nil until a node is configured.
-	conn      *icmp.PacketConn
-	nextNodes chan []netip.Addr
-	ready     chan struct{}
+	conn            *icmp.PacketConn
+	nodeListUpdates chan []netip.Addr
+	ready           chan struct{}
 	// recentRounds has the last two rounds, newest first.
 	recentRounds   [2]echoRound
 	urgentRequests chan uint64
@@ -82,8 +82,8 @@ func (p *Pinger) startRound(seq uint16) []byte {
 	return p.recentRounds[0].token[:]
 }
 
-// isReply reports whether an ICMP message replies to one of the last two rounds.
-func (p *Pinger) isReply(m []byte, id int) bool {
+// isReplyToRecentRound reports whether an ICMP message replies to one of the last two rounds.
+func (p *Pinger) isReplyToRecentRound(m []byte, id int) bool {
 	if len(m) < icmpHeaderSize || m[0] != byte(ipv4.ICMPTypeEchoReply) || int(binary.BigEndian.Uint16(m[4:])) != id {
 		return false
 	}
@@ -95,12 +95,12 @@ func (p *Pinger) isReply(m []byte, id int) bool {
 
 // OpenPinger returns a Pinger for the nodes of s, which may be none.
 func OpenPinger(log *slog.Logger, s *settings.Share, l PingListener) (*Pinger, error) {
-	p := &Pinger{log: log, roundInterval: s.Lease / 3, listener: l, nextNodes: make(chan []netip.Addr, 1), urgentRequests: make(chan uint64, 1), ready: make(chan struct{})}
-	return p, p.applyNodes(s.Ping)
+	p := &Pinger{log: log, roundInterval: s.Lease / 3, listener: l, nodeListUpdates: make(chan []netip.Addr, 1), urgentRequests: make(chan uint64, 1), ready: make(chan struct{})}
+	return p, p.applyNodes(s.PingNodes)
 }
 
-// pingID distinguishes our requests from other programs'.
-func pingID() int { return os.Getpid() & 0xffff }
+// icmpEchoID distinguishes our requests from other programs'.
+func icmpEchoID() int { return os.Getpid() & 0xffff }
 
 // attachReplyFilter makes a socket receive only echo replies with that id. The filter's input
 // begins with the IPv4 header.
@@ -129,21 +129,21 @@ func (p *Pinger) applyNodes(nodes []netip.Addr) (err error) {
 			return fmt.Errorf("cluster.ping: open an ICMP socket: %w", err)
 		}
 		// A raw socket gets a copy of every ICMP message to this host.
-		if err := attachReplyFilter(p.conn, pingID()); err != nil {
+		if err := attachReplyFilter(p.conn, icmpEchoID()); err != nil {
 			return fmt.Errorf("cluster.ping: %w", err)
 		}
 	}
-	p.nodes, p.missedRounds = nodes, make([]int, len(nodes))
+	p.pingNodes, p.missedRoundsByNode = nodes, make([]int, len(nodes))
 	return nil
 }
 
 // SetNodes replaces the nodes at the next round. The last call wins.
 func (p *Pinger) SetNodes(nodes []netip.Addr) {
 	select {
-	case <-p.nextNodes:
+	case <-p.nodeListUpdates:
 	default:
 	}
-	p.nextNodes <- nodes
+	p.nodeListUpdates <- nodes
 }
 
 // Ready is closed when pinging starts.
@@ -156,26 +156,26 @@ func (p *Pinger) Run(ctx context.Context) error {
 	close(p.ready)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return p.runRounds(ctx) })
-	g.Go(func() error { return p.sendUrgent(ctx) })
+	g.Go(func() error { return p.sendUrgentPings(ctx) })
 	return g.Wait()
 }
 
 // runRounds pings all nodes every third of a lease.
 func (p *Pinger) runRounds(ctx context.Context) error {
-	for i := range p.missedRounds {
-		p.missedRounds[i] = maxMissedRounds
+	for i := range p.missedRoundsByNode {
+		p.missedRoundsByNode[i] = maxMissedRounds
 	}
-	id := pingID()
+	id := icmpEchoID()
 	buf := make([]byte, 256)
 	for seq := uint16(1); ctx.Err() == nil; seq = max(1, seq+1) {
 		select {
-		case nodes := <-p.nextNodes:
+		case nodes := <-p.nodeListUpdates:
 			p.replaceNodes(ctx, nodes)
 		default:
 		}
-		if len(p.nodes) == 0 {
+		if len(p.pingNodes) == 0 {
 			select {
-			case nodes := <-p.nextNodes:
+			case nodes := <-p.nodeListUpdates:
 				p.replaceNodes(ctx, nodes)
 			case <-ctx.Done():
 			}
@@ -188,7 +188,7 @@ func (p *Pinger) runRounds(ctx context.Context) error {
 		if err := p.readReplies(ctx, buf, id); err != nil {
 			return err
 		}
-		p.reportReach(ctx)
+		p.reportReachableNodes(ctx)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func (p *Pinger) replaceNodes(ctx context.Context, nodes []netip.Addr) {
 		return
 	}
 	if len(nodes) == 0 {
-		p.reportReach(ctx)
+		p.reportReachableNodes(ctx)
 	}
 }
 
@@ -209,22 +209,22 @@ func (p *Pinger) replaceNodes(ctx context.Context, nodes []netip.Addr) {
 // unreached.
 const maxMissedRounds = 3
 
-// reportReach ends a round, and reports how many nodes are reached.
-func (p *Pinger) reportReach(ctx context.Context) {
+// reportReachableNodes ends a round, and reports how many nodes are reached.
+func (p *Pinger) reportReachableNodes(ctx context.Context) {
 	reached := 0
-	for i := range p.missedRounds {
-		if p.missedRounds[i] < maxMissedRounds {
+	for i := range p.missedRoundsByNode {
+		if p.missedRoundsByNode[i] < maxMissedRounds {
 			reached++
-			p.missedRounds[i]++
+			p.missedRoundsByNode[i]++
 		}
 	}
-	p.listener.SetReach(ctx, reached)
+	p.listener.SetReachablePingNodes(ctx, reached)
 	// The fault itself moves no share. The protocol compares the directors' counts.
-	if unreached := len(p.nodes) - reached; unreached != p.unreached {
-		p.unreached = unreached
-		f := fault.Fault{Source: fault.Ping, Effect: fault.Warn, Unlisted: true}
+	if unreached := len(p.pingNodes) - reached; unreached != p.unreachableCount {
+		p.unreachableCount = unreached
+		f := fault.Fault{Source: fault.SourcePing, Effect: fault.EffectWarn, IsHiddenFromStatus: true}
 		if unreached > 0 {
-			f.Message = fmt.Sprintf("%d of %d ping nodes do not reply", unreached, len(p.nodes))
+			f.Message = fmt.Sprintf("%d of %d ping nodes do not reply", unreached, len(p.pingNodes))
 		}
 		p.listener.SetFault(ctx, f)
 	}
@@ -244,16 +244,16 @@ func (p *Pinger) readReplies(ctx context.Context, buf []byte, id int) error {
 			return fmt.Errorf("ping: %w", err)
 		}
 		a, ok := from.(*net.IPAddr)
-		reply, number := cutUrgentNumber(buf[:n])
-		if !ok || !p.isReply(reply, id) {
+		reply, number := cutHeartbeatNumber(buf[:n])
+		if !ok || !p.isReplyToRecentRound(reply, id) {
 			continue
 		}
 		node, _ := netip.AddrFromSlice(a.IP)
-		i := slices.Index(p.nodes, node.Unmap())
+		i := slices.Index(p.pingNodes, node.Unmap())
 		if i < 0 {
 			continue
 		}
-		p.missedRounds[i] = 0
+		p.missedRoundsByNode[i] = 0
 		p.listener.NotePingReply(ctx)
 		if number != 0 {
 			p.listener.NoteUrgentPingReply(ctx, number)
@@ -284,8 +284,8 @@ func (p *Pinger) PingNow(n uint64) {
 	}
 }
 
-// sendUrgent serves PingNow until ctx ends.
-func (p *Pinger) sendUrgent(ctx context.Context) error {
+// sendUrgentPings serves PingNow until ctx ends.
+func (p *Pinger) sendUrgentPings(ctx context.Context) error {
 	for {
 		select {
 		case n := <-p.urgentRequests:
@@ -301,9 +301,9 @@ func (p *Pinger) sendUrgent(ctx context.Context) error {
 // send sends the newest round's token and a suffix to all nodes.
 func (p *Pinger) send(suffix []byte) error {
 	p.mu.Lock()
-	q, conn, nodes := p.recentRounds[0], p.conn, p.nodes
+	q, conn, nodes := p.recentRounds[0], p.conn, p.pingNodes
 	p.mu.Unlock()
-	m := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: pingID(), Seq: int(q.seq), Data: append(q.token[:], suffix...)}}
+	m := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: icmpEchoID(), Seq: int(q.seq), Data: append(q.token[:], suffix...)}}
 	b, err := m.Marshal(nil)
 	if err != nil {
 		return fmt.Errorf("ping: %w", err)
@@ -315,9 +315,9 @@ func (p *Pinger) send(suffix []byte) error {
 	return nil
 }
 
-// cutUrgentNumber splits the reply to an urgent request into a round's reply and the number. It
+// cutHeartbeatNumber splits the reply to an urgent request into a round's reply and the number. It
 // returns any other message whole, and 0.
-func cutUrgentNumber(m []byte) ([]byte, uint64) {
+func cutHeartbeatNumber(m []byte) ([]byte, uint64) {
 	const round = icmpHeaderSize + len(echoRound{}.token)
 	if len(m) != round+8 {
 		return m, 0

@@ -24,7 +24,7 @@ func TestOnlyRepliesToRecentPingsCount(t *testing.T) {
 		}
 		return b
 	}
-	if p.isReply(reply(ipv4.ICMPTypeEchoReply, id, 0, make([]byte, 8)), id) {
+	if p.isReplyToRecentRound(reply(ipv4.ICMPTypeEchoReply, id, 0, make([]byte, 8)), id) {
 		t.Error("an answer counts before anything was asked")
 	}
 	var asked [4][]byte
@@ -46,7 +46,7 @@ func TestOnlyRepliesToRecentPingsCount(t *testing.T) {
 		{"the question itself", reply(ipv4.ICMPTypeEcho, id, 3, asked[3]), false},
 		{"cut short", reply(ipv4.ICMPTypeEchoReply, id, 3, asked[3])[:7], false},
 	} {
-		if got := p.isReply(c.m, id); got != c.want {
+		if got := p.isReplyToRecentRound(c.m, id); got != c.want {
 			t.Errorf("%s: counts: %v", c.what, got)
 		}
 	}
@@ -89,7 +89,7 @@ func FuzzIsReply(f *testing.F) {
 	f.Fuzz(func(t *testing.T, m []byte) {
 		p := &Pinger{}
 		p.startRound(1)
-		if p.isReply(m, 0x5a5a) {
+		if p.isReplyToRecentRound(m, 0x5a5a) {
 			t.Errorf("%x answers a question that it cannot know", m)
 		}
 	})
@@ -100,7 +100,7 @@ func FuzzCutUrgentNumber(f *testing.F) {
 		f.Add(bytes.Repeat([]byte{1}, size))
 	}
 	f.Fuzz(func(t *testing.T, m []byte) {
-		reply, n := cutUrgentNumber(bytes.Clone(m))
+		reply, n := cutHeartbeatNumber(bytes.Clone(m))
 		if len(m) == 24 {
 			reply = binary.BigEndian.AppendUint64(reply, n)
 		} else if n != 0 {

@@ -35,10 +35,10 @@ func TestStormControlIsDetectedFromByteCounts(t *testing.T) {
 		"this one gets more":   {[]seen{{much, gossip.FloodedTraffic{WindowNumber: 1, Bytes: 9}}, {much, gossip.FloodedTraffic{WindowNumber: 2, Bytes: 9}}, {much, gossip.FloodedTraffic{WindowNumber: 3, Bytes: 9}}}, ""},
 		"nothing comes at all": {[]seen{{0, gossip.FloodedTraffic{WindowNumber: 1, Bytes: much}}, {0, gossip.FloodedTraffic{WindowNumber: 2, Bytes: much}}, {0, gossip.FloodedTraffic{WindowNumber: 3, Bytes: much}}}, "only 0 %"},
 	} {
-		var j stormCheck
+		var j stormControlCheck
 		says := ""
 		for i, w := range c.windows {
-			says = j.compare(gossip.FloodedTraffic{WindowNumber: int64(i + 1), Bytes: w.own}, map[string]gossip.Peer{"d2": {Name: "d2", FloodedTraffic: w.other}, "d3": {Name: "d3"}})
+			says = j.compareByteCounts(gossip.FloodedTraffic{WindowNumber: int64(i + 1), Bytes: w.own}, map[string]gossip.Peer{"d2": {Name: "d2", FloodedTraffic: w.other}, "d3": {Name: "d3"}})
 		}
 		if c.says == "" && says != "" || !strings.Contains(says, c.says) {
 			t.Errorf("%s: %q, want %q", name, says, c.says)

@@ -17,18 +17,18 @@ import (
 	"saru/membership"
 )
 
-// ballotPurpose selects the key of ballots: see package seal.
-const ballotPurpose = "flooding"
+// floodVoteKeyPurpose selects the key of ballots: see package seal.
+const floodVoteKeyPurpose = "flooding"
 
-var errBadBallot = errors.New("frame is no ballot on flooding")
+var errBadFloodVote = errors.New("frame is no ballot on flooding")
 
-// A TrialEngine is what a FloodTrial needs of the engine. *engine.Engine is one.
-type TrialEngine interface {
+// A FloodDetectorEngine is what a FloodDetector needs of the engine. *engine.Engine is one.
+type FloodDetectorEngine interface {
 	Snapshot(ctx context.Context) (membership.Snapshot, error)
-	CountDrops(ctx context.Context, why error, n uint64)
+	CountDroppedMessages(ctx context.Context, why error, n uint64)
 }
 
-// A FloodTrial keeps trying whether one share's LAN floods, for mode auto.
+// A FloodDetector keeps trying whether one share's LAN floods, for mode auto.
 //
 // In that mode every director filters frames to its own MAC and to the shared MAC by the
 // same buckets and lease. The trial only decides which of the two MACs the master announces.
@@ -43,32 +43,32 @@ type TrialEngine interface {
 //   - In doubt the result is forward, which needs no flooding.
 //   - A director that sends no ballots, as in mode forward, keeps all at forward.
 //   - Failing probes overrule the ballots: a router may not flood what a switch does.
-type FloodTrial struct {
+type FloodDetector struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
 	Settings *settings.Share
-	Engine   TrialEngine
-	// ClientsFail reports whether probes through some director fail.
-	ClientsFail func() bool
-	// Changed is called when the result of Floods has changed.
-	Changed func()
+	Engine   FloodDetectorEngine
+	// AreProbesFailing reports whether probes through some director fail.
+	AreProbesFailing func() bool
+	// OnResultChanged is called when the result of Floods has changed.
+	OnResultChanged func()
 
-	// forwardReason is why the LAN does not count as flooding, or "" if it does. It is nil
+	// noFloodingReason is why the LAN does not count as flooding, or "" if it does. It is nil
 	// before the first tally.
-	forwardReason atomic.Pointer[string]
+	noFloodingReason atomic.Pointer[string]
 }
 
-// Floods reports whether clients should send to the shared MAC. It never blocks.
-func (t *FloodTrial) Floods() bool {
-	mode, _ := t.Result()
+// IsLANFlooding reports whether clients should send to the shared MAC. It never blocks.
+func (t *FloodDetector) IsLANFlooding() bool {
+	mode, _ := t.ModeInUse()
 	return mode == settings.ModeFlood.String()
 }
 
-// Result returns the mode in use, and the reason if it is forward.
-func (t *FloodTrial) Result() (mode, why string) {
-	switch why := t.forwardReason.Load(); {
+// ModeInUse returns the mode in use, and the reason if it is forward.
+func (t *FloodDetector) ModeInUse() (mode, why string) {
+	switch why := t.noFloodingReason.Load(); {
 	case why == nil:
-		return settings.ModeForward.String(), reasonOnTrial
+		return settings.ModeForward.String(), reasonFloodingUnconfirmed
 	case *why != "":
 		return settings.ModeForward.String(), *why
 	}
@@ -77,42 +77,42 @@ func (t *FloodTrial) Result() (mode, why string) {
 
 // Run sends and counts ballots until ctx ends. Its socket also makes the interface
 // receive the clients' frames to the shared MAC.
-func (t *FloodTrial) Run(ctx context.Context) (err error) {
+func (t *FloodDetector) Run(ctx context.Context) (err error) {
 	s := t.Settings
-	conn, err := openBallotConn(s)
+	conn, err := openFloodVoteConn(s)
 	// The interface existed a moment ago, so an error means that it is being recreated.
 	if err != nil {
-		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
+		return fmt.Errorf("%w: %w", transport.ErrInterfaceRecreated, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	conn.FloodedOnly = true // A frame to the own MAC proves no flooding.
-	counter := ballotCounter{ballotLifetime: 3*ballotInterval + s.Lease, ballots: map[string]ballot{}}
+	conn.SkipsFramesToOwnMAC = true // A frame to the own MAC proves no flooding.
+	counter := floodVoteCounter{voteLifetime: 3*floodVoteInterval + s.Lease, voteByDirector: map[string]floodVote{}}
 	for start := time.Now(); ; {
 		snap, err := t.Engine.Snapshot(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
 		now := time.Since(start)
-		if n := receiveBallots(conn, s.ID, now, &counter); n > 0 {
-			t.Engine.CountDrops(ctx, errBadBallot, n)
+		if n := receiveFloodVotes(conn, s.ID, now, &counter); n > 0 {
+			t.Engine.CountDroppedMessages(ctx, errBadFloodVote, n)
 		}
-		yes, whyNot := counter.tally(now, otherDirectors(&snap), t.ClientsFail())
+		yes, whyNot := counter.tally(now, otherDirectors(&snap), t.AreProbesFailing())
 		// A ballot always marshals.
-		plain, _ := json.Marshal(ballot{Share: s.ID, From: s.Node, Yes: yes})
+		plain, _ := json.Marshal(floodVote{ShareID: s.ID, From: s.NodeName, ReceivesAllVotes: yes})
 		conn.Send(plain, nil)
-		t.publish(whyNot)
-		if !task.Pause(ctx, ballotInterval) {
+		t.publishResult(whyNot)
+		if !task.Pause(ctx, floodVoteInterval) {
 			return nil
 		}
 	}
 }
 
-func openBallotConn(s *settings.Share) (*transport.FrameConn, error) {
+func openFloodVoteConn(s *settings.Share) (*transport.FrameConn, error) {
 	ifi, err := nl.InterfaceByName(s.Interface)
 	if err != nil {
 		return nil, err
 	}
-	return transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, ballotPurpose)
+	return transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, floodVoteKeyPurpose)
 }
 
 // otherDirectors names the other directors that are heard.
@@ -125,13 +125,13 @@ func otherDirectors(s *membership.Snapshot) (names []string) {
 	return names
 }
 
-func (t *FloodTrial) publish(whyNot string) {
-	flooded := t.Floods()
-	t.forwardReason.Store(&whyNot)
-	if t.Floods() == flooded {
+func (t *FloodDetector) publishResult(whyNot string) {
+	flooded := t.IsLANFlooding()
+	t.noFloodingReason.Store(&whyNot)
+	if t.IsLANFlooding() == flooded {
 		return
 	}
-	t.Changed()
+	t.OnResultChanged()
 	text := "using mode flood: flooded frames reach all directors"
 	if flooded {
 		text = "using mode forward: " + whyNot
@@ -140,15 +140,15 @@ func (t *FloodTrial) publish(whyNot string) {
 	t.Events.Note(eventlog.KindLAN, "%s", text)
 }
 
-// receiveBallots adds the waiting ballots of a share to p. It returns how many frames were no
+// receiveFloodVotes adds the waiting ballots of a share to p. It returns how many frames were no
 // ballots.
-func receiveBallots(conn *transport.FrameConn, share int, now time.Duration, counter *ballotCounter) (refused uint64) {
+func receiveFloodVotes(conn *transport.FrameConn, share int, now time.Duration, counter *floodVoteCounter) (refused uint64) {
 	var malformed uint64
-	refused = conn.Drain(func(plain []byte) {
-		var b ballot
+	refused = conn.ReadWaitingFrames(func(plain []byte) {
+		var b floodVote
 		if json.Unmarshal(plain, &b) != nil {
 			malformed++
-		} else if b.Share == share {
+		} else if b.ShareID == share {
 			counter.add(now, b)
 		}
 	})

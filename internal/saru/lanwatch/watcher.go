@@ -28,14 +28,14 @@ type Watcher struct {
 	Events *eventlog.Log
 	Engine Engine
 	Gossip *gossip.Node
-	// Single means that the owner answers for the virtual addresses, not the master.
-	Single bool
+	// IsSingleMode means that the owner answers for the virtual addresses, not the master.
+	IsSingleMode bool
 
-	Conflicts ConflictList
+	AddressConflicts AddressConflictList
 }
 
-// noFloodingDelay is how long flooded frames may be missing before that counts as a fault.
-const noFloodingDelay = 5 * time.Second
+// noFloodingFaultDelay is how long flooded frames may be missing before that counts as a fault.
+const noFloodingFaultDelay = 5 * time.Second
 
 const (
 	noFloodingMessage = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
@@ -52,11 +52,11 @@ func (w *Watcher) WatchFlooding(ctx context.Context) error {
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
-		f := fault.Fault{Source: fault.Flooding, Effect: fault.Warn}
+		f := fault.Fault{Source: fault.SourceFlooding, Effect: fault.EffectWarn}
 		switch {
 		case !missing:
 			since = time.Now()
-		case time.Since(since) >= noFloodingDelay:
+		case time.Since(since) >= noFloodingFaultDelay:
 			f.Message, f.Remedy = noFloodingMessage, noFloodingRemedy
 		}
 		w.Engine.SetFault(ctx, f)

@@ -25,47 +25,47 @@ const (
 	barrierRetryInterval = 200 * time.Millisecond
 )
 
-// A Barrier is a request to wait until the taker of a bucket has the giver's
+// A SyncBarrier is a request to wait until the taker of a bucket has the giver's
 // connections.
-type Barrier struct {
+type SyncBarrier struct {
 	Token uint64
 	// Peer is the name of the other director.
 	Peer string
-	// Back reverses the barrier, so that it waits until Peer has this director's connections.
-	Back bool
+	// WaitsForPeerToCatchUp reverses the barrier, so that it waits until Peer has this director's connections.
+	WaitsForPeerToCatchUp bool
 
-	// Others names the remaining directors, so that syncd does not mistake one for Peer.
-	Others []string
+	// OtherDirectors names the remaining directors, so that syncd does not mistake one for Peer.
+	OtherDirectors []string
 }
 
-// Barriers passes barriers to the local syncd, and reports when they are reached.
+// BarrierClient passes barriers to the local syncd, and reports when they are reached.
 // Without a syncd they are reached at once. It is a task.
-type Barriers struct {
-	log       *slog.Logger
-	onReached func(ctx context.Context, token uint64)
-	client    *control.Client
-	requests  chan Barrier
-	// halfOpenPending has a value while a call of AnnounceHalfOpenConns waits to be served.
-	halfOpenPending chan struct{}
-	ready           chan struct{}
+type BarrierClient struct {
+	log             *slog.Logger
+	onBarrierPassed func(ctx context.Context, token uint64)
+	client          *control.Client
+	requests        chan SyncBarrier
+	// halfOpenAnnounceRequests has a value while a call of AnnounceHalfOpenConns waits to be served.
+	halfOpenAnnounceRequests chan struct{}
+	ready                    chan struct{}
 }
 
-// NewBarriers returns Barriers for syncd's control socket. It calls reached with the
+// NewBarrierClient returns Barriers for syncd's control socket. It calls reached with the
 // token of each barrier that has passed.
-func NewBarriers(log *slog.Logger, socket string, reached func(ctx context.Context, token uint64)) *Barriers {
-	return &Barriers{
-		log: log, onReached: reached, client: control.NewClient(socket), requests: make(chan Barrier, maxQueuedBarriers),
-		halfOpenPending: make(chan struct{}, 1), ready: make(chan struct{}),
+func NewBarrierClient(log *slog.Logger, socket string, reached func(ctx context.Context, token uint64)) *BarrierClient {
+	return &BarrierClient{
+		log: log, onBarrierPassed: reached, client: control.NewClient(socket), requests: make(chan SyncBarrier, maxQueuedBarriers),
+		halfOpenAnnounceRequests: make(chan struct{}, 1), ready: make(chan struct{}),
 	}
 }
 
 // Ready is closed when requests are served.
-func (b *Barriers) Ready() <-chan struct{} { return b.ready }
+func (b *BarrierClient) Ready() <-chan struct{} { return b.ready }
 
-func (b *Barriers) String() string { return "barriers" }
+func (b *BarrierClient) String() string { return "barriers" }
 
 // Request queues a barrier. It never blocks.
-func (b *Barriers) Request(r Barrier) {
+func (b *BarrierClient) Request(r SyncBarrier) {
 	select {
 	case b.requests <- r:
 	default:
@@ -74,19 +74,19 @@ func (b *Barriers) Request(r Barrier) {
 
 // AnnounceHalfOpenConns asks syncd to announce half-open connections, because buckets are
 // about to move. It never blocks.
-func (b *Barriers) AnnounceHalfOpenConns() {
+func (b *BarrierClient) AnnounceHalfOpenConns() {
 	// A request that is already pending covers these connections too.
-	task.Wake(b.halfOpenPending)
+	task.Wake(b.halfOpenAnnounceRequests)
 }
 
 // sendHalfOpenRequests sends the requests of AnnounceHalfOpenConns, one at a time.
-func (b *Barriers) sendHalfOpenRequests(ctx context.Context) {
+func (b *BarrierClient) sendHalfOpenRequests(ctx context.Context) {
 	lastLoggedError := ""
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-b.halfOpenPending:
+		case <-b.halfOpenAnnounceRequests:
 		}
 		limited, cancel := context.WithTimeout(ctx, membership.DefaultBarrierWait)
 		var answer struct{ Told int }
@@ -107,7 +107,7 @@ func (b *Barriers) sendHalfOpenRequests(ctx context.Context) {
 }
 
 // Run serves until ctx ends.
-func (b *Barriers) Run(ctx context.Context) error {
+func (b *BarrierClient) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxConcurrentBarriers + 1)
 	g.Go(func() error { b.sendHalfOpenRequests(ctx); return nil })
@@ -122,25 +122,25 @@ func (b *Barriers) Run(ctx context.Context) error {
 	}
 }
 
-func (b *Barriers) awaitBarrier(ctx context.Context, r Barrier) {
+func (b *BarrierClient) awaitBarrier(ctx context.Context, r SyncBarrier) {
 	limited, cancel := context.WithTimeout(ctx, membership.DefaultBarrierWait)
 	defer cancel()
 	start := time.Now()
 	for {
-		err := b.client.Post(limited, "/barrier", map[string]any{"peer": r.Peer, "back": r.Back, "others": r.Others}, nil)
+		err := b.client.Post(limited, "/barrier", map[string]any{"peer": r.Peer, "back": r.WaitsForPeerToCatchUp, "others": r.OtherDirectors}, nil)
 		switch {
 		case limited.Err() != nil:
 			// The protocol has stopped waiting by itself, and counts that.
 			return
 		case err == nil:
-			b.log.Debug("barrier", "peer", r.Peer, "back", r.Back, "took", time.Since(start))
+			b.log.Debug("barrier", "peer", r.Peer, "back", r.WaitsForPeerToCatchUp, "took", time.Since(start))
 		case !errors.Is(err, control.ErrNotRunning) && time.Since(start) < barrierRetryWindow:
 			task.Pause(limited, barrierRetryInterval)
 			continue
 		default:
-			b.log.Info("moving buckets without syncd's barrier; connections may arrive late", "peer", r.Peer, "back", r.Back, "err", err)
+			b.log.Info("moving buckets without syncd's barrier; connections may arrive late", "peer", r.Peer, "back", r.WaitsForPeerToCatchUp, "err", err)
 		}
-		b.onReached(ctx, r.Token)
+		b.onBarrierPassed(ctx, r.Token)
 		return
 	}
 }

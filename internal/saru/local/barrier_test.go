@@ -30,7 +30,7 @@ func TestHalfOpenRequestsAreCoalesced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := NewBarriers(slog.New(slog.DiscardHandler), socket, nil)
+	b := NewBarrierClient(slog.New(slog.DiscardHandler), socket, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return server.Run(ctx) })
@@ -59,10 +59,10 @@ func TestHalfOpenRequestsAreCoalesced(t *testing.T) {
 // it. Without a syncd it is reached at once.
 func TestBarrierIsRetriedUntilSyncdConfirms(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "syncd.sock")
-	asked := make(chan Barrier, 10)
+	asked := make(chan SyncBarrier, 10)
 	reached := make(chan uint64, 10)
 	answers := []int{http.StatusNotFound, http.StatusServiceUnavailable, http.StatusOK}
-	b := NewBarriers(slog.New(slog.DiscardHandler), socket, func(_ context.Context, token uint64) { reached <- token })
+	b := NewBarrierClient(slog.New(slog.DiscardHandler), socket, func(_ context.Context, token uint64) { reached <- token })
 	ctx, cancel := context.WithCancel(t.Context())
 	g, ctx := errgroup.WithContext(ctx)
 	defer func() {
@@ -73,7 +73,7 @@ func TestBarrierIsRetriedUntilSyncdConfirms(t *testing.T) {
 	}()
 	g.Go(func() error { return b.Run(ctx) })
 
-	b.Request(Barrier{Token: 1, Peer: "d2"})
+	b.Request(SyncBarrier{Token: 1, Peer: "d2"})
 	if got := <-reached; got != 1 {
 		t.Errorf("barrier %d is reached without a syncd", got)
 	}
@@ -88,7 +88,7 @@ func TestBarrierIsRetriedUntilSyncdConfirms(t *testing.T) {
 		if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
 			t.Error(err)
 		}
-		asked <- Barrier{Peer: q.Peer, Back: q.Back, Others: q.Others}
+		asked <- SyncBarrier{Peer: q.Peer, WaitsForPeerToCatchUp: q.Back, OtherDirectors: q.Others}
 		w.WriteHeader(answers[min(len(asked), len(answers))-1])
 	})
 	server, err := control.Listen("syncd", socket, mux)
@@ -98,7 +98,7 @@ func TestBarrierIsRetriedUntilSyncdConfirms(t *testing.T) {
 	g.Go(func() error { return server.Run(ctx) })
 	<-server.Ready()
 	start := time.Now()
-	b.Request(Barrier{Token: 2, Peer: "d3", Back: true, Others: []string{"d2"}})
+	b.Request(SyncBarrier{Token: 2, Peer: "d3", WaitsForPeerToCatchUp: true, OtherDirectors: []string{"d2"}})
 	if got := <-reached; got != 2 {
 		t.Errorf("barrier %d is reached", got)
 	}
@@ -106,7 +106,7 @@ func TestBarrierIsRetriedUntilSyncdConfirms(t *testing.T) {
 		t.Errorf("asked %d times in %v, want three", len(asked), time.Since(start))
 	}
 	for range len(asked) {
-		if q := <-asked; !reflect.DeepEqual(q, Barrier{Peer: "d3", Back: true, Others: []string{"d2"}}) {
+		if q := <-asked; !reflect.DeepEqual(q, SyncBarrier{Peer: "d3", WaitsForPeerToCatchUp: true, OtherDirectors: []string{"d2"}}) {
 			t.Errorf("asked for %+v", q)
 		}
 	}

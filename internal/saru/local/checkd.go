@@ -18,7 +18,7 @@ func WatchCheckd(ctx context.Context, socket string, setFault func(context.Conte
 	for task.AwaitNextPeriod(ctx, checkdPollInterval) {
 		if message := fetchCheckdFault(ctx, client); message != last {
 			last = message
-			setFault(ctx, fault.Fault{Source: fault.Checkd, Effect: fault.Degrade, Message: message})
+			setFault(ctx, fault.Fault{Source: fault.SourceCheckd, Effect: fault.EffectDegrade, Message: message})
 		}
 	}
 	return nil

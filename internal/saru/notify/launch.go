@@ -22,33 +22,33 @@ const (
 	outcomeDropped   = "dropped"
 )
 
-// runConfigured runs the program that a key of [notify] names, if there is one.
-func (n *Notifier) runConfigured(ctx context.Context, key string, c change, more ...string) {
-	if args := n.config().Programs[key]; args != nil {
-		n.setFault(key, n.runChecked(ctx, c, args, more...))
+// runConfiguredProgram runs the program that a key of [notify] names, if there is one.
+func (n *Notifier) runConfiguredProgram(ctx context.Context, key string, c statusChange, more ...string) {
+	if args := n.config().ProgramByKey[key]; args != nil {
+		n.setFault(key, n.runAndRecordOutcome(ctx, c, args, more...))
 	}
 }
 
-// runChecked runs a program, counts the outcome, and returns an error unless the program
+// runAndRecordOutcome runs a program, counts the outcome, and returns an error unless the program
 // succeeds. The log omits the configured arguments, which may be secret.
-func (n *Notifier) runChecked(ctx context.Context, c change, args []string, more ...string) error {
+func (n *Notifier) runAndRecordOutcome(ctx context.Context, c statusChange, args []string, more ...string) error {
 	name := strings.Join(slices.Concat(args[:1], more), " ")
 	r, err := n.runProgram(ctx, c, args, more...)
 	if r.Status == 0 {
 		n.countOutcome(outcomeSucceeded)
-		n.log.Info("notify: program succeeded", "program", name, "event", c.event)
+		n.log.Info("notify: program succeeded", "program", name, "event", c.eventName)
 		return nil
 	}
 	if err == nil {
 		err = fmt.Errorf("exit status %d", r.Status)
 	}
 	n.countOutcome(outcomeFailed)
-	text := err.Error() + api.Because(r.FirstLine())
-	return fmt.Errorf("%s: %s%s", name, text, sandboxHint(text))
+	text := err.Error() + api.ReasonSuffix(r.FirstLine())
+	return fmt.Errorf("%s: %s%s", name, text, systemdSandboxHint(text))
 }
 
-// sandboxHint returns the remedy for an error that the unit's sandbox may have caused.
-func sandboxHint(text string) string {
+// systemdSandboxHint returns the remedy for an error that the unit's sandbox may have caused.
+func systemdSandboxHint(text string) string {
 	text = strings.ToLower(text)
 	for _, sign := range []string{"read-only file system", "operation not permitted", "permission denied"} {
 		if strings.Contains(text, sign) && os.Getenv("INVOCATION_ID") != "" {
@@ -59,16 +59,16 @@ func sandboxHint(text string) string {
 }
 
 // runProgram runs a program with the environment that describes the change c.
-func (n *Notifier) runProgram(ctx context.Context, c change, args []string, more ...string) (program.Result, error) {
-	s, config := n.share, n.config()
-	return n.execute(program.Command{
+func (n *Notifier) runProgram(ctx context.Context, c statusChange, args []string, more ...string) (program.Result, error) {
+	s, config := n.startSettings, n.config()
+	return n.runCommand(program.Command{
 		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
 		// Starting a program from a slow disk must not hold up the engine.
 		ThroughShell: true,
 		Env: []string{
-			"SARU_EVENT=" + c.event, "SARU_REASON=" + c.reason, "SARU_MEMBER=" + c.member,
-			"SARU_STATE=" + c.state, "SARU_ROLE=" + string(c.role()), "SARU_MASTER=" + c.master, "SARU_BUCKETS=" + strconv.Itoa(c.buckets),
-			"SARU_CLUSTER=" + s.Cluster, "SARU_NODE=" + s.Node, "SARU_SHARE=" + strconv.Itoa(s.ID),
+			"SARU_EVENT=" + c.eventName, "SARU_REASON=" + c.reason, "SARU_MEMBER=" + c.affectedMember,
+			"SARU_STATE=" + c.state, "SARU_ROLE=" + string(c.role()), "SARU_MASTER=" + c.master, "SARU_BUCKETS=" + strconv.Itoa(c.openBuckets),
+			"SARU_CLUSTER=" + s.ClusterName, "SARU_NODE=" + s.NodeName, "SARU_SHARE=" + strconv.Itoa(s.ID),
 			"SARU_INTERFACE=" + s.Interface, "SARU_ADDRESSES=" + strings.Join(settings.VIPTexts(s.VIPs), " "),
 		},
 	}, ctx)
@@ -77,7 +77,7 @@ func (n *Notifier) runProgram(ctx context.Context, c change, args []string, more
 func (n *Notifier) countOutcome(outcome string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.outcomes[outcome]++
+	n.runCountByOutcome[outcome]++
 }
 
 // setFault records the last outcome for a key of [notify]. A new fault is logged.
@@ -85,9 +85,9 @@ func (n *Notifier) setFault(key string, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err == nil {
-		delete(n.faults, key)
-	} else if text := fmt.Sprintf("notify.%s: %v", key, err); text != n.faults[key] {
-		n.faults[key] = text
+		delete(n.errorByConfigKey, key)
+	} else if text := fmt.Sprintf("notify.%s: %v", key, err); text != n.errorByConfigKey[key] {
+		n.errorByConfigKey[key] = text
 		n.log.Warn(text)
 		n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Text: text, IsTrouble: true})
 	}
@@ -100,8 +100,8 @@ func (n *Notifier) Status() api.NotifyStatus {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if c := n.config(); len(c.Programs)+len(c.Resources)+len(n.faults) == 0 {
+	if c := n.config(); len(c.ProgramByKey)+len(c.ResourceScripts)+len(n.errorByConfigKey) == 0 {
 		return api.NotifyStatus{}
 	}
-	return api.NotifyStatus{Outcomes: maps.Clone(n.outcomes), Faults: slices.Sorted(maps.Values(n.faults))}
+	return api.NotifyStatus{RunCountByOutcome: maps.Clone(n.runCountByOutcome), Faults: slices.Sorted(maps.Values(n.errorByConfigKey))}
 }

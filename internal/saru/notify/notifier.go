@@ -21,56 +21,56 @@ const (
 	// maxQueuedChanges bounds the changes that wait for notify.run. The oldest are dropped.
 	maxQueuedChanges = 64
 
-	// redivideGrace is how long the role stays unchanged while the share is closed to change
+	// divisionChangeGracePeriod is how long the role stays unchanged while the share is closed to change
 	// its division, as beside a node of the first release. Such a change should not restart
 	// the resources.
-	redivideGrace = 5 * time.Second
+	divisionChangeGracePeriod = 5 * time.Second
 )
 
 // A Cluster is a Notifier's view of the directors.
 type Cluster interface {
-	// SetResources gossips whether this director runs the resources.
-	SetResources(running bool)
-	// Claimants asks the other directors for Notifier.Claims. The silent directors are alive,
+	// SetResourcesRunning gossips whether this director runs the resources.
+	SetResourcesRunning(running bool)
+	// FindResourceClaimants asks the other directors for Notifier.ClaimsResources. The silent directors are alive,
 	// but did not answer.
-	Claimants(ctx context.Context) (claimants, silent []string)
-	// SetBroken degrades this director. An empty reason ends that.
-	SetBroken(why string)
+	FindResourceClaimants(ctx context.Context) (claimants, silent []string)
+	// SetDegradedReason degrades this director. An empty reason ends that.
+	SetDegradedReason(why string)
 }
 
 // A Notifier runs the programs of one share.
 type Notifier struct {
 	log    *slog.Logger
 	events *eventlog.Log
-	// share has the settings as they were at the start.
-	share   *settings.Share
-	cluster Cluster
-	execute func(program.Command, context.Context) (program.Result, error)
+	// startSettings has the settings as they were at the start.
+	startSettings *settings.Share
+	cluster       Cluster
+	runCommand    func(program.Command, context.Context) (program.Result, error)
 
-	// changes, roles and resources are the queues of the three workers.
-	changes, roles, resources chan change
-	reloads                   chan struct{}
+	// changeProgramQueue, roles and resources are the queues of the three workers.
+	changeProgramQueue, roleScriptQueue, resourceQueue chan statusChange
+	reloadSignal                                       chan struct{}
 
-	// reloaded has the settings of the last reload.
-	reloaded atomic.Pointer[settings.Share]
-	claims   atomic.Bool
+	// latestSettings has the settings of the last reload.
+	latestSettings  atomic.Pointer[settings.Share]
+	claimsResources atomic.Bool
 
-	mu       sync.Mutex
-	outcomes map[string]uint64
-	// faults has the last error for each key of [notify] whose program failed.
-	faults map[string]string
+	mu                sync.Mutex
+	runCountByOutcome map[string]uint64
+	// errorByConfigKey has the last error for each key of [notify] whose program failed.
+	errorByConfigKey map[string]string
 }
 
 // New returns a Notifier. It is idle while the share has no programs.
 func New(log *slog.Logger, events *eventlog.Log, s *settings.Share, c Cluster) *Notifier {
 	n := &Notifier{
-		log: log, events: events, share: s, cluster: c, execute: program.Command.Run,
-		changes: make(chan change, maxQueuedChanges), roles: make(chan change, 1), resources: make(chan change, 1), reloads: make(chan struct{}, 1),
-		outcomes: map[string]uint64{outcomeSucceeded: 0, outcomeFailed: 0, outcomeDropped: 0}, faults: map[string]string{},
+		log: log, events: events, startSettings: s, cluster: c, runCommand: program.Command.Run,
+		changeProgramQueue: make(chan statusChange, maxQueuedChanges), roleScriptQueue: make(chan statusChange, 1), resourceQueue: make(chan statusChange, 1), reloadSignal: make(chan struct{}, 1),
+		runCountByOutcome: map[string]uint64{outcomeSucceeded: 0, outcomeFailed: 0, outcomeDropped: 0}, errorByConfigKey: map[string]string{},
 	}
-	n.reloaded.Store(s)
+	n.latestSettings.Store(s)
 	// The resources count as claimed until their status is known.
-	n.claims.Store(len(s.Notify.Resources) > 0)
+	n.claimsResources.Store(len(s.Notify.ResourceScripts) > 0)
 	return n
 }
 
@@ -81,15 +81,15 @@ func (n *Notifier) Reload(s *settings.Share) {
 	if n == nil {
 		return
 	}
-	for key, args := range n.reloaded.Swap(s).Notify.Programs {
-		if !slices.Equal(args, s.Notify.Programs[key]) {
+	for key, args := range n.latestSettings.Swap(s).Notify.ProgramByKey {
+		if !slices.Equal(args, s.Notify.ProgramByKey[key]) {
 			n.setFault(key, nil)
 		}
 	}
-	task.Wake(n.reloads)
+	task.Wake(n.reloadSignal)
 }
 
-func (n *Notifier) config() *settings.Notify { return &n.reloaded.Load().Notify }
+func (n *Notifier) config() *settings.Notify { return &n.latestSettings.Load().Notify }
 
 // Run follows the event log until ctx ends. Then it stops the resources and runs the last
 // scripts. Changes that still wait for notify.run share one timeout.
@@ -98,13 +98,13 @@ func (n *Notifier) Run(ctx context.Context) {
 	backlog, abandon := context.WithCancel(uncanceled)
 	defer abandon()
 	var workers sync.WaitGroup
-	workers.Go(func() { n.reportChanges(backlog) })
-	workers.Go(func() { n.reportRoles(uncanceled) })
+	workers.Go(func() { n.runChangeProgram(backlog) })
+	workers.Go(func() { n.runRoleScripts(uncanceled) })
 	workers.Go(func() { n.manageResources(uncanceled) })
 	n.followEvents(ctx)
-	close(n.changes)
-	close(n.roles)
-	close(n.resources)
+	close(n.changeProgramQueue)
+	close(n.roleScriptQueue)
+	close(n.resourceQueue)
 	defer time.AfterFunc(n.config().Timeout, abandon).Stop()
 	workers.Wait()
 }
@@ -112,10 +112,10 @@ func (n *Notifier) Run(ctx context.Context) {
 // followEvents turns the share's events into work for the workers, until ctx ends.
 func (n *Notifier) followEvents(ctx context.Context) {
 	var (
-		t = tracker{nodeStatus: nodeStatus{node: n.share.Node, state: membership.Joining.String()}}
+		t = statusTracker{nodeStatus: nodeStatus{node: n.startSettings.NodeName, state: membership.Joining.String()}}
 		// latest is the last change that altered the role.
-		latest = change{nodeStatus: t.nodeStatus, member: t.node, reason: "saru starts"}
-		sent   role
+		latest = statusChange{nodeStatus: t.nodeStatus, affectedMember: t.node, reason: "saru starts"}
+		sent   vrrpRole
 		hold   <-chan time.Time
 		seq    uint64
 	)
@@ -123,20 +123,20 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		ended = ctx.Err() != nil
 		events, more := n.events.EventsAfter(seq, eventlog.MaxEvents)
 		for _, e := range events {
-			c := t.apply(&e)
-			n.sendChange(c)
+			c := t.applyEvent(&e)
+			n.queueStatusChange(c)
 			if seq = e.Seq; c.role() != latest.role() {
 				latest = c
 			}
 			if e.Kind == eventlog.KindDivisionChange && hold == nil {
-				hold = time.After(redivideGrace)
+				hold = time.After(divisionChangeGracePeriod)
 			} else if e.Kind == membership.Opened.String() {
 				hold = nil
 			}
 		}
 		if hold == nil && latest.role() != sent {
 			sent = latest.role()
-			n.sendRole(latest)
+			n.queueRoleChange(latest)
 		}
 		select {
 		case <-more:
@@ -145,25 +145,25 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-	n.sendChange(t.finalChange())
-	n.sendRole(t.finalChange())
+	n.queueStatusChange(t.changeAtExit())
+	n.queueRoleChange(t.changeAtExit())
 }
 
-func (n *Notifier) sendChange(c change) {
-	if c.event != "" && n.config().Programs["run"] != nil && pushOrDropOldest(n.changes, c) {
+func (n *Notifier) queueStatusChange(c statusChange) {
+	if c.eventName != "" && n.config().ProgramByKey["run"] != nil && pushOrDropOldest(n.changeProgramQueue, c) {
 		n.countOutcome(outcomeDropped)
 	}
 }
 
-func (n *Notifier) sendRole(c change) {
-	c.event = "role"
-	pushOrDropOldest(n.roles, c)
-	pushOrDropOldest(n.resources, c)
+func (n *Notifier) queueRoleChange(c statusChange) {
+	c.eventName = "role"
+	pushOrDropOldest(n.roleScriptQueue, c)
+	pushOrDropOldest(n.resourceQueue, c)
 }
 
 // pushOrDropOldest appends c to a queue that has only one sender. A full queue loses its
 // oldest change.
-func pushOrDropOldest(queue chan change, c change) (lost bool) {
+func pushOrDropOldest(queue chan statusChange, c statusChange) (lost bool) {
 	if len(queue) == cap(queue) {
 		select {
 		case _, lost = <-queue:
@@ -174,38 +174,38 @@ func pushOrDropOldest(queue chan change, c change) (lost bool) {
 	return lost
 }
 
-// reportChanges calls notify.run for each change. Once ctx has ended it only counts them as
+// runChangeProgram calls notify.run for each change. Once ctx has ended it only counts them as
 // dropped.
-func (n *Notifier) reportChanges(ctx context.Context) {
-	for c := range n.changes {
+func (n *Notifier) runChangeProgram(ctx context.Context) {
+	for c := range n.changeProgramQueue {
 		if ctx.Err() != nil {
 			n.countOutcome(outcomeDropped)
 			continue
 		}
-		n.runConfigured(ctx, "run", c)
+		n.runConfiguredProgram(ctx, "run", c)
 	}
 }
 
-// reportRoles calls the script of each new role, then the general one. Its arguments are
+// runRoleScripts calls the script of each new role, then the general one. Its arguments are
 // those of notify_script_exec in keepalived's vrrp_notify.c.
-func (n *Notifier) reportRoles(ctx context.Context) {
-	var reported role
-	for c := range n.roles {
+func (n *Notifier) runRoleScripts(ctx context.Context) {
+	var reported vrrpRole
+	for c := range n.roleScriptQueue {
 		if c.role() == reported {
 			continue
 		}
 		// The old role is over, so the fault of its script no longer matters.
-		n.setFault(reported.key(), nil)
+		n.setFault(reported.configKey(), nil)
 		reported = c.role()
-		n.runConfigured(ctx, reported.key(), c)
-		s := n.reloaded.Load()
+		n.runConfiguredProgram(ctx, reported.configKey(), c)
+		s := n.latestSettings.Load()
 		kind, priority := "INSTANCE", s.Weight
-		if s.Notify.Group {
+		if s.Notify.IsVRRPSyncGroup {
 			kind, priority = "GROUP", 0
 		}
-		n.runConfigured(ctx, "keepalived", c, kind, s.Notify.Instance, string(reported), strconv.Itoa(priority))
+		n.runConfiguredProgram(ctx, "keepalived", c, kind, s.Notify.VRRPInstanceName, string(reported), strconv.Itoa(priority))
 	}
 }
 
-// key returns the key of [notify] that names the role's script.
-func (r role) key() string { return strings.ToLower(string(r)) }
+// configKey returns the key of [notify] that names the role's script.
+func (r vrrpRole) configKey() string { return strings.ToLower(string(r)) }

@@ -26,12 +26,12 @@ func state(node, was, is string) eventlog.Event {
 	return eventlog.Event{Kind: "state", Node: node, OldValue: was, NewValue: is}
 }
 
-func TestEventsBecomeChangesAndRoles(t *testing.T) {
-	tr := tracker{nodeStatus: nodeStatus{node: "d1"}}
+func TestLogEventsMapToNotifyEventsAndVRRPRoles(t *testing.T) {
+	tr := statusTracker{nodeStatus: nodeStatus{node: "d1"}}
 	for i, step := range []struct {
 		eventlog.Event
 		event, reason string
-		role          role
+		role          vrrpRole
 	}{
 		{eventlog.Event{Kind: "master", Node: "d1"}, "master", "", roleBackup},
 		{eventlog.Event{Kind: "master"}, "", "", roleBackup},
@@ -52,11 +52,11 @@ func TestEventsBecomeChangesAndRoles(t *testing.T) {
 		{taken, "taken", "", roleMaster},
 		{eventlog.Event{Kind: "closed", Buckets: "0", BucketCount: 1}, "", "", roleBackup},
 	} {
-		if c := tr.apply(&step.Event); c.event != step.event || c.reason != step.reason || c.role() != step.role {
+		if c := tr.applyEvent(&step.Event); c.eventName != step.event || c.reason != step.reason || c.role() != step.role {
 			t.Errorf("step %d: %+v as %s, want %q because %q as %s", i, c, c.role(), step.event, step.reason, step.role)
 		}
 	}
-	if c := tr.finalChange(); c.event != "lost" || c.role() != roleStop {
+	if c := tr.changeAtExit(); c.eventName != "lost" || c.role() != roleStop {
 		t.Errorf("an end with open buckets: %+v", c)
 	}
 }
@@ -85,17 +85,17 @@ func (m *fakeHost) locked(f func()) {
 	f()
 }
 
-func (m *fakeHost) SetResources(running bool) { m.locked(func() { m.announced = running }) }
+func (m *fakeHost) SetResourcesRunning(running bool) { m.locked(func() { m.announced = running }) }
 
-func (m *fakeHost) Claimants(context.Context) (others, silent []string) {
-	if !m.Claims() {
+func (m *fakeHost) FindResourceClaimants(context.Context) (others, silent []string) {
+	if !m.ClaimsResources() {
 		m.Error("it asks before it claims, so two directors could miss each other")
 	}
 	m.locked(func() { others, silent = m.others, m.silent })
 	return others, silent
 }
 
-func (m *fakeHost) SetBroken(why string) { m.locked(func() { m.broken = why }) }
+func (m *fakeHost) SetDegradedReason(why string) { m.locked(func() { m.broken = why }) }
 
 func (m *fakeHost) reload(n settings.Notify) {
 	n.Timeout = 2 * time.Second
@@ -151,8 +151,8 @@ func simulate(t *testing.T, n settings.Notify, test func(m *fakeHost)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &fakeHost{T: t, running: map[string]bool{"leftover": true}}
 		n.Timeout = time.Second
-		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, &settings.Share{Node: "d1", Weight: 90, Notify: n}, m)
-		m.execute = m.runFakeProgram
+		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, &settings.Share{NodeName: "d1", Weight: 90, Notify: n}, m)
+		m.runCommand = m.runFakeProgram
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() { m.Notifier.Run(ctx) })
@@ -163,9 +163,9 @@ func simulate(t *testing.T, n settings.Notify, test func(m *fakeHost)) {
 	})
 }
 
-var diskAndServer = settings.Notify{Resources: [][]string{{"disk", "/mnt"}, {"server"}}}
+var diskAndServer = settings.Notify{ResourceScripts: [][]string{{"disk", "/mnt"}, {"server"}}}
 
-func TestResourcesWaitForTheOldDirector(t *testing.T) {
+func TestResourcesStartOnlyAfterPreviousOwnerStopsThem(t *testing.T) {
 	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.locked(func() { m.others = []string{"d2"} })
 		m.expect("", taken)
@@ -198,7 +198,7 @@ func TestFailedResourcesAreRetried(t *testing.T) {
 	})
 }
 
-func TestSilentDirectorGetsOneTimeout(t *testing.T) {
+func TestResourcesWaitOneTimeoutForUnresponsiveDirector(t *testing.T) {
 	simulate(t, settings.Notify{}, func(m *fakeHost) {
 		m.locked(func() { m.silent = []string{"d2"} })
 		m.reload(diskAndServer)
@@ -212,7 +212,7 @@ func TestSilentDirectorGetsOneTimeout(t *testing.T) {
 func TestLeftoverResourceDoesNotAllowStartingOthers(t *testing.T) {
 	simulate(t, settings.Notify{}, func(m *fakeHost) {
 		m.locked(func() { m.fails, m.others = "leftover stop", []string{"d2"} })
-		m.reload(settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}})
+		m.reload(settings.Notify{ResourceScripts: [][]string{{"leftover"}, {"server"}}})
 		m.expect("leftover stop, leftover stop")
 		m.expect("", taken)
 		m.locked(func() { m.others = nil })
@@ -220,11 +220,11 @@ func TestLeftoverResourceDoesNotAllowStartingOthers(t *testing.T) {
 	})
 }
 
-func TestFailedStartDegradesOnlyAnOwner(t *testing.T) {
+func TestFailedResourceStartDegradesOnlyInSingleMode(t *testing.T) {
 	for _, mode := range []settings.Mode{settings.ModeSingle, settings.ModeFlood} {
 		single := mode == settings.ModeSingle
 		simulate(t, diskAndServer, func(m *fakeHost) {
-			m.locked(func() { m.share.Mode, m.fails = mode, "disk /mnt start" })
+			m.locked(func() { m.startSettings.Mode, m.fails = mode, "disk /mnt start" })
 			m.expect("disk /mnt start, disk /mnt start", taken)
 			if m.expect("disk /mnt stop", released); (m.broken != "") != single {
 				m.Errorf("single %v: broken %q", single, m.broken)
@@ -237,11 +237,11 @@ func TestFailedStartDegradesOnlyAnOwner(t *testing.T) {
 	}
 }
 
-func TestReloadWaitsForAFailedStop(t *testing.T) {
+func TestReloadStartsNewResourcesOnlyAfterOldOnesStop(t *testing.T) {
 	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.expect("disk /mnt start, server start", taken)
 		m.locked(func() { m.fails = "server stop" })
-		m.reload(settings.Notify{Resources: [][]string{{"disk", "/srv"}}})
+		m.reload(settings.Notify{ResourceScripts: [][]string{{"disk", "/srv"}}})
 		m.expect("server stop, server stop")
 		m.locked(func() { m.fails = "" })
 		m.expect("server stop, disk /mnt stop, disk /srv start")
@@ -249,54 +249,54 @@ func TestReloadWaitsForAFailedStop(t *testing.T) {
 }
 
 func TestReloadReplacesScripts(t *testing.T) {
-	simulate(t, settings.Notify{Programs: map[string][]string{"master": {"m"}}}, func(m *fakeHost) {
+	simulate(t, settings.Notify{ProgramByKey: map[string][]string{"master": {"m"}}}, func(m *fakeHost) {
 		m.locked(func() { m.fails = "m" })
 		m.expect("m", taken)
-		m.reload(settings.Notify{Programs: map[string][]string{"keepalived": {"k"}}, Instance: "web"})
+		m.reload(settings.Notify{ProgramByKey: map[string][]string{"keepalived": {"k"}}, VRRPInstanceName: "web"})
 		m.expectFaults()
 		m.expect("k INSTANCE web BACKUP 80", released)
 	})
 }
 
 func TestResourcesOfACrashedRunAreStopped(t *testing.T) {
-	simulate(t, settings.Notify{Resources: [][]string{{"leftover"}, {"server"}}}, func(m *fakeHost) { m.expect("leftover stop") })
+	simulate(t, settings.Notify{ResourceScripts: [][]string{{"leftover"}, {"server"}}}, func(m *fakeHost) { m.expect("leftover stop") })
 }
 
-func TestRedivisionKeepsResources(t *testing.T) {
+func TestResourcesKeepRunningDuringDivisionChange(t *testing.T) {
 	simulate(t, diskAndServer, func(m *fakeHost) {
 		m.expect("disk /mnt start, server start", taken)
 		m.expect("", redivide, lost)
 		m.expect("", taken)
 		m.expect("", redivide, lost)
-		time.Sleep(redivideGrace)
+		time.Sleep(divisionChangeGracePeriod)
 		m.expect("server stop, disk /mnt stop")
 	})
 }
 
 func TestKeepalivedScriptsAreCalledForEachRole(t *testing.T) {
 	programs := map[string][]string{"keepalived": {"k", "-v"}, "master": {"m"}, "backup": {"b"}, "fault": {"f"}, "stop": {"s"}}
-	simulate(t, settings.Notify{Programs: programs, Instance: "web"}, func(m *fakeHost) {
+	simulate(t, settings.Notify{ProgramByKey: programs, VRRPInstanceName: "web"}, func(m *fakeHost) {
 		m.expect("b, k -v INSTANCE web BACKUP 90")
 		m.expect("m, k -v INSTANCE web MASTER 90", taken)
 		m.expect("f, k -v INSTANCE web FAULT 90", state("d1", "ready", "fenced"), lost)
 		m.stop()
 		m.expect("s, k -v INSTANCE web STOP 90")
 	})
-	simulate(t, settings.Notify{Programs: programs, Instance: "all", Group: true}, func(m *fakeHost) { m.expect("b, k -v GROUP all BACKUP 0") })
+	simulate(t, settings.Notify{ProgramByKey: programs, VRRPInstanceName: "all", IsVRRPSyncGroup: true}, func(m *fakeHost) { m.expect("b, k -v GROUP all BACKUP 0") })
 }
 
-func TestProgramsThatHangAreBounded(t *testing.T) {
-	simulate(t, settings.Notify{Programs: map[string][]string{"run": {"hang"}, "keepalived": {"hang"}}}, func(m *fakeHost) {
+func TestHangingProgramsCannotPileUpOrDelayExit(t *testing.T) {
+	simulate(t, settings.Notify{ProgramByKey: map[string][]string{"run": {"hang"}, "keepalived": {"hang"}}}, func(m *fakeHost) {
 		start := time.Now()
 		for range 500 {
 			m.events.Add(taken)
 			m.events.Add(lost)
 			synctest.Wait()
 		}
-		if got := m.Status().Outcomes[outcomeDropped]; got != 1000-1-maxQueuedChanges {
+		if got := m.Status().RunCountByOutcome[outcomeDropped]; got != 1000-1-maxQueuedChanges {
 			m.Errorf("%d changes were dropped", got)
 		}
-		if m.stop(); time.Since(start) > 2*m.share.Notify.Timeout {
+		if m.stop(); time.Since(start) > 2*m.startSettings.Notify.Timeout {
 			m.Errorf("the stop took %v", time.Since(start))
 		}
 	})

@@ -22,17 +22,17 @@ import (
 func TestReleasedArgumentsAndEnvironmentReachPrograms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		share := &settings.Share{
-			Cluster: "web", Node: "d1", ID: 7, Weight: 90, Interface: "eth0",
+			ClusterName: "web", NodeName: "d1", ID: 7, Weight: 90, Interface: "eth0",
 			VIPs:   []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32"), netip.MustParsePrefix("10.9.7.0/24")},
-			Notify: settings.Notify{Programs: map[string][]string{}, Resources: [][]string{{"resource", "own"}}, Instance: "VI_7", Timeout: time.Second},
+			Notify: settings.Notify{ProgramByKey: map[string][]string{}, ResourceScripts: [][]string{{"resource", "own"}}, VRRPInstanceName: "VI_7", Timeout: time.Second},
 		}
 		for _, key := range []string{"run", "keepalived", "master", "backup", "fault", "stop"} {
-			share.Notify.Programs[key] = []string{key, "own"}
+			share.Notify.ProgramByKey[key] = []string{key, "own"}
 		}
 		var calls []string
 		step, m := "start", &fakeHost{T: t, running: map[string]bool{}}
 		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, share, m)
-		m.execute = func(c program.Command, ctx context.Context) (program.Result, error) {
+		m.runCommand = func(c program.Command, ctx context.Context) (program.Result, error) {
 			m.locked(func() {
 				args := c.Args
 				calls = append(calls, fmt.Sprintf("%s: %s", step, strings.Join(args, " ")))

@@ -23,7 +23,7 @@ import (
 // a virtual address.
 func Check(w io.Writer, cfg *settings.Config) error {
 	s := cfg.Shares[0]
-	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.Node, s.Cluster, s.Bind, s.Bind.Port()+1)
+	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.NodeName, s.ClusterName, s.BindAddr, s.BindAddr.Port()+1)
 	if cfg.File.IsBlank() {
 		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.SetupAdvice)
 	}
@@ -35,22 +35,22 @@ func Check(w io.Writer, cfg *settings.Config) error {
 	if len(s.VIPs) == 0 {
 		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")
 	} else {
-		fmt.Fprintf(w, "share          %s on %s, MAC %v, %d buckets by %v, lease %v\n", settings.VIPList(s.VIPs), s.Interface, s.MAC, s.Buckets, s.Sense, s.Lease)
+		fmt.Fprintf(w, "share          %s on %s, MAC %v, %d buckets by %v, lease %v\n", settings.JoinVIPs(s.VIPs), s.Interface, s.MAC, s.BucketCount, s.HashedField, s.Lease)
 	}
-	if in := s.Inside; in != nil {
-		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.Address, in.Interface, in.MAC, settings.VIPList(in.Networks))
+	if in := s.RealServerSide; in != nil {
+		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.GatewayAddr, in.Interface, in.SharedMAC, settings.JoinVIPs(in.Networks))
 	}
 	printKeyLifetime(w, cfg)
 	fmt.Fprintf(w, "nftables       %s\n", yesOrNo("yes", nft.Probe()))
 	fmt.Fprintf(w, "nfqueue        %s\n", yesOrNo("yes", nft.ProbeQueues()))
-	printBPF(w, cfg)
+	printBPFSupport(w, cfg)
 	fmt.Fprintf(w, "IPVS           %s\n", yesOrNo(probeIPVS()))
 	if len(s.VIPs) > 0 {
-		printObstacles(w, s)
-		printFlooding(w, s, printAddressOwners(w, s))
+		printDroppingFirewallRules(w, s)
+		printFloodTestResult(w, s, printAddressOwners(w, s))
 	}
 	for _, o := range cfg.Shares[1:] {
-		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, settings.VIPList(o.VIPs), o.Interface, o.MAC, o.Buckets, o.Sense)
+		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, settings.JoinVIPs(o.VIPs), o.Interface, o.MAC, o.BucketCount, o.HashedField)
 	}
 	for _, share := range cfg.Shares {
 		if err := checkMachine(share); err != nil {
@@ -60,15 +60,15 @@ func Check(w io.Writer, cfg *settings.Config) error {
 	return nil
 }
 
-// printBPF prints whether backend bpf works here.
-func printBPF(w io.Writer, cfg *settings.Config) {
+// printBPFSupport prints whether backend bpf works here.
+func printBPFSupport(w io.Writer, cfg *settings.Config) {
 	err := bpf.Probe(bpf.Options{})
 	if errors.Is(err, nft.ErrNotSupported) {
 		err = fmt.Errorf("%w; it needs %s", err, bpfRequirements)
 	}
 	fmt.Fprintf(w, "bpf            %s\n", yesOrNo("yes", err))
 	for _, share := range cfg.Shares {
-		if share.XDP {
+		if share.UsesXDP {
 			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
 		}
 	}
@@ -79,16 +79,16 @@ func checkMachine(s *settings.Share) error {
 	if err := CheckKernel(s); err != nil {
 		return err
 	}
-	if err := RecordMissing(s); err != nil {
+	if err := RecordMissingPrerequisites(s); err != nil {
 		return err
 	}
-	errs := slices.Clone(s.Missing)
+	errs := slices.Clone(s.MissingPrerequisites)
 	for _, p := range addressesByLAN(s) {
-		all, err := findStrayAddresses(p.vips)
+		all, err := findStrayVIPs(p.vips)
 		errs = append(errs, err)
 		for _, a := range all {
-			if !a.noOwnAddress && a.device == p.device {
-				errs = append(errs, fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device)))
+			if !a.interfaceHasOnlyVIPs && a.device == p.device {
+				errs = append(errs, fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", a.prefix.Addr(), a.device, AdviceToRemoveAddress(a.prefix, a.device)))
 			}
 		}
 	}
@@ -99,12 +99,12 @@ func checkMachine(s *settings.Share) error {
 // configuration names.
 func printKeyLifetime(w io.Writer, cfg *settings.Config) {
 	s := cfg.Shares[0]
-	nodes := len(s.Join)
-	if !slices.Contains(s.Join, s.Bind) {
+	nodes := len(s.JoinAddrs)
+	if !slices.Contains(s.JoinAddrs, s.BindAddr) {
 		nodes++
 	}
 	if nodes = max(nodes, len(s.Voters)); nodes > 1 {
-		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", cfg.GossipKeyDays(nodes), nodes)
+		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", cfg.GossipKeyLifetimeDays(nodes), nodes)
 	}
 }
 
@@ -126,7 +126,7 @@ func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
 		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
 	}
 	for _, a := range own {
-		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, StrayEffect)
+		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, StrayVIPWarning)
 	}
 	found, err := lan.Probe(context.Background(), s.Interface, ask, addressProbeTimeout)
 	if err != nil {
@@ -142,7 +142,7 @@ func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
 			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)
 		case s.Mode.HasSingleOwner():
 			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the owner?\n", a, mac)
-		case s.Mode.Forwards():
+		case s.Mode.ForwardsFrames():
 			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the master?\n", a, mac)
 		default:
 			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the address from that machine, or it keeps getting the clients\n", a, mac)
@@ -151,9 +151,9 @@ func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
 	return served
 }
 
-// printObstacles lists firewall rules that drop the share's packets.
-func printObstacles(w io.Writer, s *settings.Share) {
-	all, err := nft.Obstacles(settings.TablePrefix, s.Inside != nil)
+// printDroppingFirewallRules lists firewall rules that drop the share's packets.
+func printDroppingFirewallRules(w io.Writer, s *settings.Share) {
+	all, err := nft.Obstacles(settings.TablePrefix, s.RealServerSide != nil)
 	switch {
 	case err != nil:
 		fmt.Fprintf(w, "other rules    not read: %v\n", err)

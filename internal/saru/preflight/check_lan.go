@@ -23,18 +23,18 @@ import (
 // send such frames with each heartbeat. Another 'saru check' sends them too.
 
 const (
-	checkPurpose  = "check"
-	checkDuration = 1500 * time.Millisecond
-	checkInterval = 100 * time.Millisecond
+	floodTestKeyPurpose = "check"
+	floodTestDuration   = 1500 * time.Millisecond
+	floodTestInterval   = 100 * time.Millisecond
 
 	// minFrameSize is ETH_ZLEN of include/uapi/linux/if_ether.h. Ethernet pads shorter frames,
 	// which then cannot be opened.
 	minFrameSize = 60
 )
 
-// checkPayload returns the payload of a check's frame: the node's name, padded with spaces.
-func checkPayload(node string) []byte {
-	return fmt.Appendf(nil, "%-*s", minFrameSize-transport.HeaderSize-seal.Overhead, node)
+// floodTestPayload returns the payload of a check's frame: the node's name, padded with spaces.
+func floodTestPayload(node string) []byte {
+	return fmt.Appendf(nil, "%-*s", minFrameSize-transport.EthernetHeaderSize-seal.Overhead, node)
 }
 
 // senderOfPayload returns the name in a greeting, quoted.
@@ -42,59 +42,59 @@ func senderOfPayload(payload []byte) string {
 	return fmt.Sprintf("%.*q", membership.MaxName, bytes.TrimRight(payload, " "))
 }
 
-// frameSenders lists the senders of the frames that a check has received.
-type frameSenders struct {
-	// directors has the names of the directors whose heartbeats arrived.
-	directors map[string]bool
-	// checks has the names of the nodes on which another 'saru check' runs.
-	checks map[string]bool
-	// unopened counts the frames that were sealed with another key, or not at all.
-	unopened int
+// floodTestResult lists the senders of the frames that a check has received.
+type floodTestResult struct {
+	// directorsHeard has the names of the directors whose heartbeats arrived.
+	directorsHeard map[string]bool
+	// nodesRunningCheck has the names of the nodes on which another 'saru check' runs.
+	nodesRunningCheck map[string]bool
+	// undecryptableFrames counts the frames that were sealed with another key, or not at all.
+	undecryptableFrames int
 }
 
-// exchangeFrames sends this check's frames, and collects those of others, for checkDuration.
-func exchangeFrames(s *settings.Share) (h frameSenders, err error) {
-	h = frameSenders{directors: map[string]bool{}, checks: map[string]bool{}}
+// exchangeFloodTestFrames sends this check's frames, and collects those of others, for floodTestDuration.
+func exchangeFloodTestFrames(s *settings.Share) (h floodTestResult, err error) {
+	h = floodTestResult{directorsHeard: map[string]bool{}, nodesRunningCheck: map[string]bool{}}
 	ifi, err := net.InterfaceByName(s.Interface)
 	if err != nil {
 		return h, err
 	}
 	to := s.MAC
 	if s.Mode.UsesOwnMAC() {
-		to = transport.Broadcast
+		to = transport.BroadcastMAC
 	}
-	beats, err := transport.OpenFrameConn(ifi, to, s.Keys, transport.Purpose)
+	beats, err := transport.OpenFrameConn(ifi, to, s.Keys, transport.HeartbeatKeyPurpose)
 	if err != nil {
 		return h, err
 	}
 	defer func() { err = errors.Join(err, beats.Close()) }()
-	checks, err := transport.OpenFrameConn(ifi, to, s.Keys, checkPurpose)
+	checks, err := transport.OpenFrameConn(ifi, to, s.Keys, floodTestKeyPurpose)
 	if err != nil {
 		return h, err
 	}
 	defer func() { err = errors.Join(err, checks.Close()) }()
 	var decoder membership.Decoder
-	for end := time.Now().Add(checkDuration); time.Now().Before(end); {
-		checks.Send(checkPayload(s.Node), nil)
+	for end := time.Now().Add(floodTestDuration); time.Now().Before(end); {
+		checks.Send(floodTestPayload(s.NodeName), nil)
 		fds := []unix.PollFd{{Fd: int32(beats.FD), Events: unix.POLLIN}, {Fd: int32(checks.FD), Events: unix.POLLIN}}
-		if _, err := unix.Poll(fds, int(checkInterval.Milliseconds())); err != nil && !errors.Is(err, unix.EINTR) {
+		if _, err := unix.Poll(fds, int(floodTestInterval.Milliseconds())); err != nil && !errors.Is(err, unix.EINTR) {
 			return h, err
 		}
-		h.unopened += int(checks.Drain(func(plain []byte) { h.checks[senderOfPayload(plain)] = true }))
-		h.unopened += int(beats.Drain(func(plain []byte) {
+		h.undecryptableFrames += int(checks.ReadWaitingFrames(func(plain []byte) { h.nodesRunningCheck[senderOfPayload(plain)] = true }))
+		h.undecryptableFrames += int(beats.ReadWaitingFrames(func(plain []byte) {
 			m, err := decoder.Decode(plain)
-			if hb, is := m.(*membership.Heartbeat); err == nil && is && hb.Name != s.Node {
-				h.directors[hb.Name] = true
+			if hb, is := m.(*membership.Heartbeat); err == nil && is && hb.Name != s.NodeName {
+				h.directorsHeard[hb.Name] = true
 			}
 		}))
 	}
 	return h, nil
 }
 
-// printFlooding prints whether frames to the shared MAC arrive. served is the result of
+// printFloodTestResult prints whether frames to the shared MAC arrive. served is the result of
 // printAddressOwners.
-func printFlooding(w io.Writer, s *settings.Share, served bool) {
-	h, err := exchangeFrames(s)
+func printFloodTestResult(w io.Writer, s *settings.Share, served bool) {
+	h, err := exchangeFloodTestFrames(s)
 	if err != nil {
 		fmt.Fprintf(w, "flooding       not checked: %v\n", err)
 		return
@@ -102,19 +102,19 @@ func printFlooding(w io.Writer, s *settings.Share, served bool) {
 	fmt.Fprintf(w, "flooding       %s\n", h.describe(s, served))
 }
 
-func (h *frameSenders) describe(s *settings.Share, served bool) string {
+func (h *floodTestResult) describe(s *settings.Share, served bool) string {
 	what := fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC)
 	if s.Mode.UsesOwnMAC() {
 		what = "broadcast frames"
 	}
-	names := slices.Sorted(maps.Keys(h.directors))
-	for _, n := range slices.Sorted(maps.Keys(h.checks)) {
+	names := slices.Sorted(maps.Keys(h.directorsHeard))
+	for _, n := range slices.Sorted(maps.Keys(h.nodesRunningCheck)) {
 		names = append(names, "a check on "+n)
 	}
 	switch {
 	case len(names) > 0:
 		return fmt.Sprintf("yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
-	case h.unopened > 0:
+	case h.undecryptableFrames > 0:
 		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare cluster.key_file", what, s.Interface)
 	case served && !s.Mode.UsesOwnMAC():
 		return fmt.Sprintf("NO: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)

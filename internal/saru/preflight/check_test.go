@@ -19,7 +19,7 @@ import (
 // sysctl. A kernel without IPVS, or with both sysctls off, is accepted.
 func TestSloppySchedulingIsRefused(t *testing.T) {
 	dir := t.TempDir()
-	if err := requireNotSloppy(dir); err != nil {
+	if err := requireSloppyModeOff(dir); err != nil {
 		t.Errorf("without IPVS: %v", err)
 	}
 	set := func(name, value string) {
@@ -30,11 +30,11 @@ func TestSloppySchedulingIsRefused(t *testing.T) {
 	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
 		set("sloppy_tcp", "0")
 		set("sloppy_sctp", "0")
-		if err := requireNotSloppy(dir); err != nil {
+		if err := requireSloppyModeOff(dir); err != nil {
 			t.Errorf("both 0: %v", err)
 		}
 		set(name, "1")
-		err := requireNotSloppy(dir)
+		err := requireSloppyModeOff(dir)
 		if !config.IsNotReady(err) || !strings.Contains(err.Error(), "net.ipv4.vs."+name+" = 1") {
 			t.Errorf("%s = 1: %v", name, err)
 		}
@@ -44,7 +44,7 @@ func TestSloppySchedulingIsRefused(t *testing.T) {
 // Two voters are worse than one director alone, because the death of either stops everything.
 func TestCheckWarnsOfFewerThanThreeVoters(t *testing.T) {
 	for voters, warns := range map[string]bool{`"d1"`: true, `"d1", "d2"`: true, `"d1", "d2", "w1"`: false} {
-		s, err := settings.Load(sarutest.ConfigFile(t, "cluster = {node = 'd1', quorum = 'majority', voters = ["+voters+"]}"))
+		s, err := settings.ReadAndRequirePrerequisites(sarutest.ConfigFile(t, "cluster = {node = 'd1', quorum = 'majority', voters = ["+voters+"]}"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,8 +59,8 @@ func TestCheckWarnsOfFewerThanThreeVoters(t *testing.T) {
 // key.
 func TestCheckFramesNeedNoEthernetPadding(t *testing.T) {
 	for _, name := range []string{"a", "d1", "director-1.example.org"} {
-		g := checkPayload(name)
-		if n := transport.HeaderSize + seal.Overhead + len(g); n < 60 || senderOfPayload(g) != `"`+name+`"` {
+		g := floodTestPayload(name)
+		if n := transport.EthernetHeaderSize + seal.Overhead + len(g); n < 60 || senderOfPayload(g) != `"`+name+`"` {
 			t.Errorf("%s: a frame of %d bytes, from %s", name, n, senderOfPayload(g))
 		}
 	}
@@ -69,12 +69,12 @@ func TestCheckFramesNeedNoEthernetPadding(t *testing.T) {
 // Sixteen nodes use up the gossip's key in five months, or in one with the profile "fast".
 func TestCheckPrintsWhenToChangeTheKey(t *testing.T) {
 	for lease, want := range map[string]string{"300ms": "155 days", "60ms": "31 days"} {
-		s, err := settings.Load(sarutest.ConfigFile(t, fmt.Sprintf("timing.lease = %q", lease)))
+		s, err := settings.ReadAndRequirePrerequisites(sarutest.ConfigFile(t, fmt.Sprintf("timing.lease = %q", lease)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range byte(16) {
-			s.Shares[0].Join = append(s.Shares[0].Join, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), settings.DefaultPort))
+			s.Shares[0].JoinAddrs = append(s.Shares[0].JoinAddrs, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), settings.DefaultPort))
 		}
 		var out strings.Builder
 		if err := Check(&out, s); err != nil || !strings.Contains(out.String(), want) {

@@ -22,7 +22,7 @@ func CheckKernel(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
 		return nil
 	}
-	if err := probeFilter(s.Backend); err != nil {
+	if err := probeFilterSupport(s.Backend); err != nil {
 		return err
 	}
 	if s.Backend == settings.BackendBPF {
@@ -35,7 +35,7 @@ func CheckKernel(s *settings.Share) error {
 			return config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 		}
 	}
-	if s.Inside != nil {
+	if s.RealServerSide != nil {
 		if err := nft.ProbeInside(); err != nil {
 			return config.Invalidf("share.inside: %v", err)
 		}
@@ -43,9 +43,9 @@ func CheckKernel(s *settings.Share) error {
 	return nil
 }
 
-// probeFilter returns an error of invalid configuration if the kernel or the process's
+// probeFilterSupport returns an error of invalid configuration if the kernel or the process's
 // privileges cannot support a backend. Any other error means that the answer is unknown.
-func probeFilter(backend string) error {
+func probeFilterSupport(backend string) error {
 	probe, needs := nft.Probe, "CONFIG_NF_TABLES, its inet and netdev families and CONFIG_NFT_HASH, or share.backend = \"nfqueue\""
 	if backend == settings.BackendNfqueue {
 		probe, needs = nft.ProbeQueues, "CONFIG_NF_TABLES, its inet and netdev families and CONFIG_NETFILTER_NETLINK_QUEUE"
@@ -65,9 +65,9 @@ func probeFilter(backend string) error {
 // bpfRequirements is what backend bpf needs of the kernel.
 const bpfRequirements = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
 
-// probeBPF is probeFilter for what backend bpf needs besides nftables.
+// probeBPF is probeFilterSupport for what backend bpf needs besides nftables.
 func probeBPF(s *settings.Share) error {
-	err := bpf.Probe(bpf.Options{XDP: s.XDP})
+	err := bpf.Probe(bpf.Options{XDP: s.UsesXDP})
 	switch {
 	case errors.Is(err, nft.ErrNotSupported):
 		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfRequirements, settings.BackendNftables)
@@ -80,13 +80,13 @@ func probeBPF(s *settings.Share) error {
 // requireIPVS returns an error if the share needs IPVS, and the kernel lacks it or has the
 // wrong sysctls.
 func requireIPVS(s *settings.Share) error {
-	if !s.IPVS {
+	if !s.UsesIPVS {
 		return nil
 	}
-	if err := requireNotSloppy(ipvsSysctls); err != nil {
+	if err := requireSloppyModeOff(ipvsSysctlDir); err != nil {
 		return err
 	}
-	if err := requireForwarding(s); err != nil {
+	if err := requireIPForwarding(s); err != nil {
 		return err
 	}
 	c, err := ipvs.Dial()
@@ -99,13 +99,13 @@ func requireIPVS(s *settings.Share) error {
 	return c.Close()
 }
 
-// ipvsSysctls is the folder with the sysctls of IPVS in this network namespace.
-const ipvsSysctls = "/proc/sys/net/ipv4/vs"
+// ipvsSysctlDir is the folder with the sysctls of IPVS in this network namespace.
+const ipvsSysctlDir = "/proc/sys/net/ipv4/vs"
 
-// requireNotSloppy refuses a kernel that schedules packets from the middle of a connection. A
+// requireSloppyModeOff refuses a kernel that schedules packets from the middle of a connection. A
 // director that does not know the connection yet would give it to another real server, whose
 // reset would end it.
-func requireNotSloppy(sysctls string) error {
+func requireSloppyModeOff(sysctls string) error {
 	for _, name := range []string{"sloppy_tcp", "sloppy_sctp"} {
 		// If IPVS is not loaded yet, the file is missing, and the sysctl will start as 0.
 		b, err := os.ReadFile(filepath.Join(sysctls, name))
@@ -116,13 +116,13 @@ func requireNotSloppy(sysctls string) error {
 	return nil
 }
 
-// requireForwarding returns an error if the share uses LVS-NAT and IP forwarding is off.
-func requireForwarding(s *settings.Share) error {
-	if s.Inside == nil {
+// requireIPForwarding returns an error if the share uses LVS-NAT and IP forwarding is off.
+func requireIPForwarding(s *settings.Share) error {
+	if s.RealServerSide == nil {
 		return nil
 	}
 	key := "net/ipv4/ip_forward"
-	if s.Inside.Address.Is6() {
+	if s.RealServerSide.GatewayAddr.Is6() {
 		key = "net/ipv6/conf/all/forwarding"
 	}
 	b, err := os.ReadFile("/proc/sys/" + key)

@@ -13,11 +13,11 @@ import (
 
 // A momentary lack of descriptors shows nothing about the kernel's features. saru must exit
 // with a status after which it is restarted.
-func TestLackOfDescriptorsIsNotBlamedOnKernel(t *testing.T) {
+func TestFileDescriptorShortageIsNotBlamedOnKernel(t *testing.T) {
 	need.Root(t)
 	sarutest.WithoutDescriptors(t, func() {
 		for _, backend := range []string{settings.BackendNftables, settings.BackendNfqueue} {
-			if err := probeFilter(backend); !limit.IsResourceExhausted(err) || config.ExitStatus(err) != 1 {
+			if err := probeFilterSupport(backend); !limit.IsResourceExhausted(err) || config.ExitStatus(err) != 1 {
 				t.Errorf("%s: %v, exit status %d, want 1", backend, err, config.ExitStatus(err))
 			}
 		}

@@ -20,43 +20,43 @@ import (
 
 // A lanAddresses holds the addresses that the directors share on one LAN.
 type lanAddresses struct {
-	// key is the key of the addresses in the configuration file.
-	key    string
-	device string
-	vips   []netip.Prefix
+	// configKey is the key of the addresses in the configuration file.
+	configKey string
+	device    string
+	vips      []netip.Prefix
 }
 
 func addressesByLAN(s *settings.Share) (all []lanAddresses) {
 	if len(s.VIPs) > 0 {
 		all = append(all, lanAddresses{"share.addresses", s.Interface, s.VIPs})
 	}
-	if in := s.Inside; in != nil {
-		all = append(all, lanAddresses{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.Address, in.Address.BitLen())}})
+	if in := s.RealServerSide; in != nil {
+		all = append(all, lanAddresses{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.GatewayAddr, in.GatewayAddr.BitLen())}})
 	}
 	return all
 }
 
-// RecordMissing adds to s.Missing everything else that keeps the share from starting now. It
+// RecordMissingPrerequisites adds to s.Missing everything else that keeps the share from starting now. It
 // returns an error only if waiting cannot help. It changes nothing in the kernel.
-func RecordMissing(s *settings.Share) error {
+func RecordMissingPrerequisites(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
 		return nil
 	}
-	found := []error{requireIPVS(s), requireUp("lo")}
+	found := []error{requireIPVS(s), requireInterfaceUp("lo")}
 	for _, p := range addressesByLAN(s) {
-		found = append(found, requireUp(p.device), p.requireIPv6(), p.requireNotOwn())
+		found = append(found, requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress())
 	}
 	for _, err := range found {
-		if err := s.RecordIfMissing(err); err != nil {
+		if err := s.RecordIfMissingPrerequisite(err); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// requireUp returns an error if an interface exists and is down. A carrier is not required:
+// requireInterfaceUp returns an error if an interface exists and is down. A carrier is not required:
 // without one the share runs closed, and the node still votes over the cluster's network.
-func requireUp(device string) error {
+func requireInterfaceUp(device string) error {
 	if ifi, err := net.InterfaceByName(device); err == nil && ifi.Flags&net.FlagUp == 0 {
 		return config.NotReadyf("interface %s is down; run 'ip link set %[1]s up'", device)
 	}
@@ -71,48 +71,48 @@ func (p *lanAddresses) requireIPv6() error {
 		return nil
 	}
 	if _, err := os.Stat(sysctls); errors.Is(err, fs.ErrNotExist) {
-		return config.NotReadyf("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", p.key, settings.VIPText(p.vips[i]))
+		return config.NotReadyf("%s has %s, but the kernel has no IPv6; load its module, or boot without ipv6.disable=1", p.configKey, settings.VIPText(p.vips[i]))
 	}
 	for _, device := range []string{"lo", p.device} {
 		if b, err := os.ReadFile(sysctls + device + "/disable_ipv6"); err == nil && strings.TrimSpace(string(b)) != "0" {
-			return config.NotReadyf("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", p.key, settings.VIPText(p.vips[i]), device)
+			return config.NotReadyf("%s has %s, but IPv6 is switched off on %s; run 'sysctl net/ipv6/conf/%[3]s/disable_ipv6=0'", p.configKey, settings.VIPText(p.vips[i]), device)
 		}
 	}
 	return nil
 }
 
-// requireNotOwn returns an error if a shared address is the machine's own. saru would announce
+// requireNotMachinesOwnAddress returns an error if a shared address is the machine's own. saru would announce
 // that address at the shared MAC, and the neighbours could no longer reach the machine.
-func (p *lanAddresses) requireNotOwn() error {
-	all, err := findStrayAddresses(p.vips)
+func (p *lanAddresses) requireNotMachinesOwnAddress() error {
+	all, err := findStrayVIPs(p.vips)
 	for _, a := range all {
-		if a.noOwnAddress {
+		if a.interfaceHasOnlyVIPs {
 			return config.NotReadyf("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
-				p.key, a.prefix.Addr(), a.device, RemoveAdvice(a.prefix, a.device))
+				p.configKey, a.prefix.Addr(), a.device, AdviceToRemoveAddress(a.prefix, a.device))
 		}
 	}
 	return err
 }
 
-// A strayAddress is a shared address that is configured on an interface, as a killed
+// A strayVIP is a shared address that is configured on an interface, as a killed
 // keepalived leaves it.
-type strayAddress struct {
+type strayVIP struct {
 	prefix netip.Prefix
 	device string
-	// noOwnAddress is set if the interface has only shared addresses, apart from link-local
+	// interfaceHasOnlyVIPs is set if the interface has only shared addresses, apart from link-local
 	// ones.
-	noOwnAddress bool
+	interfaceHasOnlyVIPs bool
 }
 
-// RemoveAdvice returns the advice to run the command that removes an address from an
+// AdviceToRemoveAddress returns the advice to run the command that removes an address from an
 // interface.
-func RemoveAdvice(p netip.Prefix, device string) string {
+func AdviceToRemoveAddress(p netip.Prefix, device string) string {
 	return fmt.Sprintf("run 'ip addr del %v dev %s'", p, device)
 }
 
-// findStrayAddresses returns the addresses of vips that are on an interface with neighbours.
+// findStrayVIPs returns the addresses of vips that are on an interface with neighbours.
 // lo, dummy interfaces and tunnels have no neighbours.
-func findStrayAddresses(vips []netip.Prefix) (all []strayAddress, err error) {
+func findStrayVIPs(vips []netip.Prefix) (all []strayVIP, err error) {
 	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
@@ -133,13 +133,13 @@ func findStrayAddresses(vips []netip.Prefix) (all []strayAddress, err error) {
 		for _, index := range indexes {
 			// An interface that is gone by now has no addresses.
 			if l, err := netlink.LinkByIndex(index); err == nil && l.Attrs().RawFlags&(unix.IFF_LOOPBACK|unix.IFF_NOARP) == 0 {
-				all = append(all, strayAddress{p, l.Attrs().Name, !hasOwn[index]})
+				all = append(all, strayVIP{p, l.Attrs().Name, !hasOwn[index]})
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b strayAddress) int { return a.prefix.Compare(b.prefix) })
+	slices.SortStableFunc(all, func(a, b strayVIP) int { return a.prefix.Compare(b.prefix) })
 	return all, nil
 }
 
-// StrayEffect describes the harm of a virtual address on the LAN interface.
-const StrayEffect = "this director answers for it with its own MAC, and gets all clients"
+// StrayVIPWarning describes the harm of a virtual address on the LAN interface.
+const StrayVIPWarning = "this director answers for it with its own MAC, and gets all clients"

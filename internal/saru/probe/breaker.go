@@ -2,36 +2,36 @@ package probe
 
 import "time"
 
-// An Allowance is how much of its share a director may have.
-type Allowance uint8
+// An ShareAllowance is how much of its share a director may have.
+type ShareAllowance uint8
 
 // The allowances.
 const (
 	// FullShare is the share that follows from the director's weight.
-	FullShare Allowance = iota
+	FullShare ShareAllowance = iota
 	// TrialShare is a few buckets, so that the director can be probed.
 	TrialShare
 	NoShare
 )
 
 const (
-	// trialDelay is the time from the fault, or from a failed trial, to the next trial.
-	trialDelay = 6 * time.Second
-	// slowTrialDelay replaces trialDelay when the fault has lasted for slowTrialsAfter. Each
+	// delayBeforeTrial is the time from the fault, or from a failed trial, to the next trial.
+	delayBeforeTrial = 6 * time.Second
+	// longDelayBeforeTrial replaces delayBeforeTrial when the fault has lasted for faultAgeForLongDelay. Each
 	// trial moves buckets, and costs their clients some seconds.
-	slowTrialDelay  = time.Minute
-	slowTrialsAfter = 5 * time.Minute
-	// faultDelay is how long a fault must last before it counts. It lets all reports arrive,
+	longDelayBeforeTrial = time.Minute
+	faultAgeForLongDelay = 5 * time.Minute
+	// minFaultDuration is how long a fault must last before it counts. It lets all reports arrive,
 	// since the other directors may be failing too.
-	faultDelay = 500 * time.Millisecond
-	// A trial succeeds when its probes have been answered for trialSuccessAfter.
-	trialSuccessAfter = 2 * time.Second
-	// A trial fails when its probes have failed for trialFailureAfter.
-	trialFailureAfter = 5 * time.Second
+	minFaultDuration = 500 * time.Millisecond
+	// A trial succeeds when its probes have been answered for answeredTimeToPassTrial.
+	answeredTimeToPassTrial = 2 * time.Second
+	// A trial fails when its probes have failed for failingTimeToFailTrial.
+	failingTimeToFailTrial = 5 * time.Second
 	// trialTimeout ends a trial as a success if nobody probes, or if all directors fail alike.
 	trialTimeout = 20 * time.Second
-	// minReturnInterval is the least time between two returns to the full share.
-	minReturnInterval = time.Minute
+	// minFullShareReturnInterval is the least time between two returns to the full share.
+	minFullShareReturnInterval = time.Minute
 )
 
 // A CircuitBreaker turns the assessments of one director into its allowance:
@@ -46,9 +46,9 @@ type CircuitBreaker struct {
 	// then repeated only after a minute.
 	IsTrialCostly bool
 
-	allowance Allowance
-	// enteredAt is when the allowance last changed.
-	enteredAt time.Duration
+	allowance ShareAllowance
+	// allowanceChangedAt is when the allowance last changed.
+	allowanceChangedAt time.Duration
 	// trippedAt is when the director last lost its full share.
 	trippedAt time.Duration
 	// lastHealthyAt is when the director was last not at fault.
@@ -57,52 +57,54 @@ type CircuitBreaker struct {
 	answeredSince time.Duration
 	// failingSince is when the unbroken run of failed probes began, in this trial.
 	failingSince time.Duration
-	// hasReturned means that the director has regained its full share, last at returnedAt.
-	hasReturned bool
-	returnedAt  time.Duration
+	// hasRegainedFullShare means that the director has regained its full share, last at fullShareRegainedAt.
+	hasRegainedFullShare bool
+	fullShareRegainedAt  time.Duration
 }
 
 // Allowance returns the result of the last Update.
-func (b *CircuitBreaker) Allowance() Allowance { return b.allowance }
+func (b *CircuitBreaker) Allowance() ShareAllowance { return b.allowance }
 
 // Update takes the director's latest assessment, and returns its allowance. Call it once a
 // second or more often.
-func (b *CircuitBreaker) Update(now time.Duration, a Assessment) Allowance {
-	if !a.AtFault {
+func (b *CircuitBreaker) Update(now time.Duration, a Assessment) ShareAllowance {
+	if !a.IsAtFault {
 		b.lastHealthyAt = now
 	}
-	fault := now-b.lastHealthyAt >= faultDelay
+	fault := now-b.lastHealthyAt >= minFaultDuration
 	switch b.allowance {
 	case FullShare:
 		if fault {
 			b.trippedAt = now
-			b.enter(now, NoShare)
+			b.setAllowance(now, NoShare)
 		}
 	case NoShare:
-		delay := trialDelay
-		if now-b.trippedAt > slowTrialsAfter || b.IsTrialCostly && b.enteredAt > b.trippedAt {
-			delay = slowTrialDelay
+		delay := delayBeforeTrial
+		if now-b.trippedAt > faultAgeForLongDelay || b.IsTrialCostly && b.allowanceChangedAt > b.trippedAt {
+			delay = longDelayBeforeTrial
 		}
-		if now-b.enteredAt >= delay {
+		if now-b.allowanceChangedAt >= delay {
 			b.answeredSince, b.failingSince = now, now
-			b.enter(now, TrialShare)
+			b.setAllowance(now, TrialShare)
 		}
 	case TrialShare:
-		if a.View != Serving {
+		if a.View != ViewServing {
 			b.answeredSince = now
 		}
-		if !a.View.Fails() || a.AllFail {
+		if !a.View.IsFailing() || a.AllDirectorsFail {
 			b.failingSince = now
 		}
-		switch succeeded := now-b.answeredSince >= trialSuccessAfter || now-b.enteredAt >= trialTimeout; {
-		case fault || now-b.failingSince >= trialFailureAfter:
-			b.enter(now, NoShare)
-		case succeeded && (!b.hasReturned || now-b.returnedAt >= minReturnInterval):
-			b.hasReturned, b.returnedAt = true, now
-			b.enter(now, FullShare)
+		switch succeeded := now-b.answeredSince >= answeredTimeToPassTrial || now-b.allowanceChangedAt >= trialTimeout; {
+		case fault || now-b.failingSince >= failingTimeToFailTrial:
+			b.setAllowance(now, NoShare)
+		case succeeded && (!b.hasRegainedFullShare || now-b.fullShareRegainedAt >= minFullShareReturnInterval):
+			b.hasRegainedFullShare, b.fullShareRegainedAt = true, now
+			b.setAllowance(now, FullShare)
 		}
 	}
 	return b.allowance
 }
 
-func (b *CircuitBreaker) enter(now time.Duration, a Allowance) { b.allowance, b.enteredAt = a, now }
+func (b *CircuitBreaker) setAllowance(now time.Duration, a ShareAllowance) {
+	b.allowance, b.allowanceChangedAt = a, now
+}

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// standbyDelay is how long a director that gave the share up waits until it stands by again.
-const standbyDelay = time.Minute
+// delayBeforeStandingByAgain is how long a director that gave the share up waits until it stands by again.
+const delayBeforeStandingByAgain = time.Minute
 
 // A SingleModeBreaker replaces Assess and CircuitBreaker where one director has the whole
 // share. A standby accepts no probes, so the owner can be compared only with its successor:
@@ -20,7 +20,7 @@ const standbyDelay = time.Minute
 //
 // The zero value allows the full share.
 type SingleModeBreaker struct {
-	allowance Allowance
+	allowance ShareAllowance
 	// trippedAt is when the director last gave the share up.
 	trippedAt time.Duration
 	// lastHealthyAt is when the director was last not at fault.
@@ -32,47 +32,47 @@ type SingleModeBreaker struct {
 // Update returns the allowance of the director called name. paths has all reports for each
 // path. suspect is set when the director returns to FullShare without evidence that it works.
 // It may then stand by, but must not take the share from a working owner.
-func (b *SingleModeBreaker) Update(now time.Duration, name string, paths []map[string]Report) (allowance Allowance, suspect bool) {
+func (b *SingleModeBreaker) Update(now time.Duration, name string, paths []map[string]Report) (allowance ShareAllowance, suspect bool) {
 	if b.answeredPaths == nil {
 		b.answeredPaths = map[int]bool{}
 	}
 	fault, cleared := false, false
 	for path, reports := range paths {
 		for other := range reports {
-			b.answeredPaths[path] = b.answeredPaths[path] || weighViews(other, reports).View == Serving
+			b.answeredPaths[path] = b.answeredPaths[path] || combineViews(other, reports).View == ViewServing
 		}
-		fault = fault || b.answeredPaths[path] && isReplaceable(name, reports)
-		cleared = cleared || lastPeerFails(name, reports)
+		fault = fault || b.answeredPaths[path] && failsAndHasStandby(name, reports)
+		cleared = cleared || lastStandbyFailsToo(name, reports)
 	}
 	if !fault || b.allowance == NoShare {
 		b.lastHealthyAt = now
 	}
 	switch {
-	case now-b.lastHealthyAt >= faultDelay:
+	case now-b.lastHealthyAt >= minFaultDuration:
 		b.allowance, b.trippedAt, b.answeredPaths = NoShare, now, nil
-	case b.allowance == NoShare && (cleared || now-b.trippedAt >= standbyDelay):
+	case b.allowance == NoShare && (cleared || now-b.trippedAt >= delayBeforeStandingByAgain):
 		b.allowance, suspect = FullShare, !cleared
 	}
 	return b.allowance, suspect
 }
 
-// isReplaceable reports whether all probes of a director fail, and one of their senders
+// failsAndHasStandby reports whether all probes of a director fail, and one of their senders
 // could take over. A sender that hears nobody on the LAN is at fault itself.
-func isReplaceable(name string, reports map[string]Report) bool {
-	a := weighViews(name, reports)
-	return a.View >= NoRealServer && slices.ContainsFunc(a.Reporters, func(by string) bool {
-		return !reports[by].ShareReduced && reports[by].Reach != HearsNobody
+func failsAndHasStandby(name string, reports map[string]Report) bool {
+	a := combineViews(name, reports)
+	return a.View >= ViewNoRealServer && slices.ContainsFunc(a.Reporters, func(by string) bool {
+		return !reports[by].HasReducedShare && reports[by].LANReach != HearsNoLANHost
 	})
 }
 
-// lastPeerFails reports whether the share has reached the last director besides name, and
+// lastStandbyFailsToo reports whether the share has reached the last director besides name, and
 // fails there too.
-func lastPeerFails(name string, reports map[string]Report) (fails bool) {
+func lastStandbyFailsToo(name string, reports map[string]Report) (fails bool) {
 	for other, r := range reports {
-		if other == name || r.ShareReduced {
+		if other == name || r.HasReducedShare {
 			continue
 		}
-		if weighViews(other, reports).View < NoRealServer {
+		if combineViews(other, reports).View < ViewNoRealServer {
 			return false
 		}
 		fails = true

@@ -25,11 +25,11 @@
 //   - Silence at a closed port counts only if that port has replied before.
 //   - A director that sends no reports counts neither for nor against any other.
 //   - A director takes its whole share back at most once a minute.
-//   - A director sends at most MaxRate probes a second, however many peers it has.
+//   - A director sends at most MaxProbesPerSecond probes a second, however many peers it has.
 //
 // # From replies to a smaller share
 //
-//	replies ──Watcher.Record──► View of each peer ──Report──► Assess ──► CircuitBreaker
+//	replies ──Watcher.RecordOutcome──► View of each peer ──Report──► Assess ──► CircuitBreaker
 //	         on the probing director                          on the probed director
 //
 // Each director is watched by up to three others. A [Watcher] schedules the probes,
@@ -39,5 +39,5 @@
 //
 // If two directors get no reply through each other, one of them may have lost the
 // clients' LAN. That director hears no other host there either, while its peer does
-// (Report.Reach). If their reach is unknown, neither is at fault.
+// (Report.LANReach). If their reach is unknown, neither is at fault.
 package probe

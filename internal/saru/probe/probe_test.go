@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-var seeds = flag.Int("seeds", 30, "random courses of events that TestRandomFailuresNeverTakeAllShares tries")
+var seeds = flag.Int("seeds", 30, "random courses of events that TestRandomFailuresAlwaysLeaveOneDirectorServing tries")
 
 // A failing director loses its share within 5 s. That takes 7 s if it lacks services, and 25 s
 // if it reaches no real server. After the repair it regains its full share. The others keep
@@ -55,7 +55,7 @@ func othersHaveFullShare(w *world, but *simNode) bool {
 // Random directors and paths fail and recover. Some director always keeps a share, no director
 // loses its share while a watcher is answered through it, and none returns more than once a
 // minute.
-func TestRandomFailuresNeverTakeAllShares(t *testing.T) {
+func TestRandomFailuresAlwaysLeaveOneDirectorServing(t *testing.T) {
 	for seed := range uint64(*seeds) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		w := newWorld(seed, 2+r.IntN(5))
@@ -104,7 +104,7 @@ func (w *world) randomizeFailures(r *rand.Rand) {
 func (w *world) isAnsweredThrough(to int) bool {
 	for i, n := range w.nodes {
 		if i != to && w.sendsReports(i) && n.failure != isolated && !w.cut[[2]int{i, to}] && w.nodes[to].failure == healthy &&
-			slices.Contains(WatchedBy(n.name, w.cluster().Directors), w.nodes[to].name) {
+			slices.Contains(DirectorsProbedBy(n.name, w.cluster().Directors), w.nodes[to].name) {
 			return true
 		}
 	}
@@ -151,8 +151,8 @@ func TestDeadServerUnderSourceHashingMovesNoShare(t *testing.T) {
 		w := newWorld(1, n)
 		w.nodes[0].hashedToDeadServer, w.nodes[1].hashedToDeadServer = true, true
 		w.run(2*time.Minute, func() { check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, n))) })
-		if w.nodes[0].published.Views["d3"] != NoRealServer {
-			t.Errorf("the one with a dead real server finds %v", w.nodes[0].published.Views)
+		if w.nodes[0].published.ViewByDirector["d3"] != ViewNoRealServer {
+			t.Errorf("the one with a dead real server finds %v", w.nodes[0].published.ViewByDirector)
 		}
 	}
 }
@@ -176,12 +176,12 @@ func TestRecoveryOfAllDirectorsMovesNoShare(t *testing.T) {
 
 // Without a TCP service, a director whose closed port falls silent loses its share. When all
 // directors have the same firewall, it is no worse than the others, and gets its share back.
-func TestShareReturnsWhenAllDirectorsHaveTheFirewall(t *testing.T) {
+func TestDirectorRegainsShareWhenFirewallBlocksProbesEverywhere(t *testing.T) {
 	w := newWorld(1, 3)
 	w.services = 0
 	w.afterWarmUp(func() { w.nodes[0].failure = mute })
 	w.run(5*time.Second, func() {})
-	check(t, w, "on the first", slices.Equal(w.allowances(), []Allowance{NoShare, FullShare, FullShare}))
+	check(t, w, "on the first", slices.Equal(w.allowances(), []ShareAllowance{NoShare, FullShare, FullShare}))
 	forEachNode(w, func(n *simNode) { n.failure = mute })
 	w.run(time.Minute, func() {})
 	check(t, w, "on all", slices.Equal(w.allowances(), repeated(FullShare, 3)))
@@ -201,7 +201,7 @@ func (w *world) afterWarmUp(f func()) {
 	f()
 }
 
-// No director sends more than MaxRate probes a second, whatever the cluster's size and
+// No director sends more than MaxProbesPerSecond probes a second, whatever the cluster's size and
 // failures, and every director is probed.
 func TestProbeRateIsBounded(t *testing.T) {
 	for _, c := range []struct{ n, old int }{{2, 0}, {3, 0}, {16, 0}, {16, 15}, {16, 12}} {
@@ -210,29 +210,29 @@ func TestProbeRateIsBounded(t *testing.T) {
 		most := 0
 		count := func() {
 			for _, n := range w.nodes {
-				most = max(most, len(n.watcher.recentSends))
+				most = max(most, len(n.watcher.recentSendTimes))
 			}
 		}
 		w.run(10*time.Second, count)
-		if quiet := most; quiet > MaxRate || c.old == 0 && quiet > watchersPerDirector+1 {
+		if quiet := most; quiet > MaxProbesPerSecond || c.old == 0 && quiet > probersPerDirector+1 {
 			t.Errorf("%d directors, %d old: %d probes a second while all is well", c.n, c.old, quiet)
 		}
 		views := 0
 		for _, n := range w.nodes {
-			views += len(n.published.Views)
+			views += len(n.published.ViewByDirector)
 		}
-		if want := c.n * min(watchersPerDirector, c.n-1); c.old == 0 && views != want || c.old > 0 && views < c.n-1 {
+		if want := c.n * min(probersPerDirector, c.n-1); c.old == 0 && views != want || c.old > 0 && views < c.n-1 {
 			t.Errorf("%d directors, %d old: %d views", c.n, c.old, views)
 		}
 		forEachNode(w, func(n *simNode) { n.failure = mute })
 		w.run(20*time.Second, count)
-		if most > MaxRate {
+		if most > MaxProbesPerSecond {
 			t.Errorf("%d directors, %d old: %d probes a second", c.n, c.old, most)
 		}
 	}
 }
 
-func TestEachDirectorWatchesItsSuccessorsInTheRing(t *testing.T) {
+func TestEachDirectorProbesItsSuccessorsInTheRing(t *testing.T) {
 	ring := func(reports string) (all []Director) {
 		for i, c := range reports {
 			all = append(all, Director{Name: fmt.Sprintf("d%d", i), SendsReports: c == 'r'})
@@ -250,7 +250,7 @@ func TestEachDirectorWatchesItsSuccessorsInTheRing(t *testing.T) {
 		{"d0", "r----r", []string{"d1", "d2", "d3", "d4", "d5"}},
 		{"d0", "rr-r-rr", []string{"d1", "d2", "d3", "d4", "d5"}},
 	} {
-		if got := WatchedBy(c.self, ring(c.reports)); !slices.Equal(got, c.want) {
+		if got := DirectorsProbedBy(c.self, ring(c.reports)); !slices.Equal(got, c.want) {
 			t.Errorf("%s of %s watches %v, want %v", c.self, c.reports, got, c.want)
 		}
 	}
@@ -258,7 +258,7 @@ func TestEachDirectorWatchesItsSuccessorsInTheRing(t *testing.T) {
 
 // Peers without buckets cannot be probed, so their watcher need not wake up.
 func TestNoProbeIsDueForPeerWithoutBuckets(t *testing.T) {
-	w, f := NewWatcher("d1", 1), Cluster{Services: 1, ExpectsAccept: true, Directors: []Director{{Name: "d1"}, {Name: "d2"}}}
+	w, f := NewScheduler("d1", 1), Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{{Name: "d1"}, {Name: "d2"}}}
 	if due := w.DueProbes(time.Second, f); len(due) > 0 || w.NextDueAt() < time.Hour {
 		t.Errorf("without buckets %v are due, and the next at %v", due, w.NextDueAt())
 	}
@@ -271,16 +271,16 @@ func TestNoProbeIsDueForPeerWithoutBuckets(t *testing.T) {
 // Many shares together send few more probes than one share.
 func TestSharesDivideTheProbeRate(t *testing.T) {
 	for shares, most := range map[int]int{1: 3, 3: 9, 16: 16} {
-		f := Cluster{Services: 1, ExpectsAccept: true}
+		f := Cluster{ServiceCount: 1, ExpectsSYNACK: true}
 		for i := range 4 {
-			f.Directors = append(f.Directors, Director{Name: fmt.Sprint("d", i), SendsReports: true, HasBuckets: true, ResetsUnknown: true})
+			f.Directors = append(f.Directors, Director{Name: fmt.Sprint("d", i), SendsReports: true, HasBuckets: true, ResetsUnknownConns: true})
 		}
-		w, sent := NewWatcher("d0", shares), 0
+		w, sent := NewScheduler("d0", shares), 0
 		const seconds = 60
 		for now := time.Duration(0); now < seconds*time.Second; now += step {
 			for _, a := range w.DueProbes(now, f) {
 				sent++
-				w.Record(now, a, Accepted)
+				w.RecordOutcome(now, a, OutcomeAccepted)
 			}
 		}
 		if sent*shares > most*seconds || sent == 0 {
@@ -297,7 +297,7 @@ func withShares(t *testing.T, f func(t *testing.T, w *world)) {
 			for seed := range uint64(12) {
 				w := newWorld(seed, 2+int(seed%3))
 				forEachNode(w, func(n *simNode) {
-					n.watcher = NewWatcher(n.name, shares)
+					n.watcher = NewScheduler(n.name, shares)
 					w.run(time.Duration(w.rand.IntN(60))*step, func() {})
 				})
 				w.run(30*time.Second, func() {})
@@ -308,7 +308,7 @@ func withShares(t *testing.T, f func(t *testing.T, w *world)) {
 }
 
 // A view from before the repair does not end a trial.
-func TestRepairedDirectorReturnsWithManyShares(t *testing.T) {
+func TestRepairedDirectorRegainsBucketsWithManyShares(t *testing.T) {
 	withShares(t, func(t *testing.T, w *world) {
 		bad := w.nodes[0]
 		bad.failure = mute
@@ -325,7 +325,7 @@ func TestRepairedDirectorReturnsWithManyShares(t *testing.T) {
 
 // A view from before a failure of all directors is no evidence against the one that is probed
 // first.
-func TestFailureOfAllMovesNothingWithManyShares(t *testing.T) {
+func TestFailureOfAllDirectorsMovesNoneOfManyShares(t *testing.T) {
 	withShares(t, func(t *testing.T, w *world) {
 		forEachNode(w, func(n *simNode) { n.failure = mute })
 		w.run(20*time.Second, func() {
@@ -336,8 +336,8 @@ func TestFailureOfAllMovesNothingWithManyShares(t *testing.T) {
 
 // A longer timeout must not let a view go stale before it becomes Silent.
 func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
-	field := Cluster{Services: 1, ExpectsAccept: true, Directors: []Director{
-		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknown: true},
+	field := Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{
+		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknownConns: true},
 	}}
 	for lease, want := range map[time.Duration]time.Duration{
 		300 * time.Millisecond: MinReplyTimeout, 2 * time.Second: time.Second, 10 * time.Second: 2 * time.Second,
@@ -345,14 +345,14 @@ func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
 		if got := ReplyTimeout(lease); got != want {
 			t.Errorf("lease %v: patience %v, want %v", lease, got, want)
 		}
-		w := NewWatcher("d1", 1)
-		for now := step; w.Report(now).Views["d2"] != Silent; now += step {
+		w := NewScheduler("d1", 1)
+		for now := step; w.Report(now).ViewByDirector["d2"] != ViewSilent; now += step {
 			if now > trialTimeout {
 				t.Fatalf("lease %v: no verdict within a trial", lease)
 			}
 			for _, a := range w.DueProbes(now, field) {
 				now += ReplyTimeout(lease)
-				w.Record(now, a, NoReply)
+				w.RecordOutcome(now, a, OutcomeNoReply)
 			}
 		}
 	}

@@ -7,10 +7,10 @@ type Kind uint8
 
 // The kinds of probes.
 const (
-	// ACK belongs to no connection, so the probed director resets it.
-	ACK Kind = iota
-	// SYN opens a connection to a virtual service.
-	SYN
+	// ACKProbe belongs to no connection, so the probed director resets it.
+	ACKProbe Kind = iota
+	// SYNProbe opens a connection to a virtual service.
+	SYNProbe
 )
 
 // An Outcome is the result of a probe.
@@ -18,16 +18,16 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	// Inconclusive means that the bucket moved, or that the probe was not sent.
-	Inconclusive Outcome = iota
-	// NoReply means that nothing came within ReplyTimeout.
-	NoReply
+	// OutcomeInconclusive means that the bucket moved, or that the probe was not sent.
+	OutcomeInconclusive Outcome = iota
+	// OutcomeNoReply means that nothing came within ReplyTimeout.
+	OutcomeNoReply
 	// ResetByDirector means that the probed director itself sent a reset.
 	ResetByDirector
 	// ResetByServer means that a real server or an unknown sender sent a reset.
 	ResetByServer
-	// Accepted means a SYN-ACK, or any reply from a port that is not known to be open.
-	Accepted
+	// OutcomeAccepted means a SYN-ACK, or any reply from a port that is not known to be open.
+	OutcomeAccepted
 )
 
 func (o Outcome) String() string {
@@ -39,69 +39,69 @@ type View uint8
 
 // The views.
 const (
-	// Unknown means that the director was not probed recently.
-	Unknown View = iota
-	// Serving means that connections are accepted.
-	Serving
-	// Doubtful means that some of the last probes failed, and some did not.
-	Doubtful
-	// Unclear means that the last connections were not accepted, which need not be the
+	// ViewUnknown means that the director was not probed recently.
+	ViewUnknown View = iota
+	// ViewServing means that connections are accepted.
+	ViewServing
+	// ViewDoubtful means that some of the last probes failed, and some did not.
+	ViewDoubtful
+	// ViewUnclear means that the last connections were not accepted, which need not be the
 	// director's fault.
-	Unclear
-	// NoRealServer means that none of many connections was accepted, so the director reaches
+	ViewUnclear
+	// ViewNoRealServer means that none of many connections was accepted, so the director reaches
 	// no real server.
-	NoRealServer
-	// Refusing means that the director has none of the services.
-	Refusing
-	// Silent means that nothing comes back.
-	Silent
+	ViewNoRealServer
+	// ViewRefusing means that the director has none of the services.
+	ViewRefusing
+	// ViewSilent means that nothing comes back.
+	ViewSilent
 )
 
 func (v View) String() string {
 	switch v {
-	case Serving:
+	case ViewServing:
 		return "answered"
-	case Doubtful:
+	case ViewDoubtful:
 		return "sometimes answered"
-	case Unclear:
+	case ViewUnclear:
 		return "unclear"
-	case NoRealServer:
+	case ViewNoRealServer:
 		return "answered by no real server"
-	case Refusing:
+	case ViewRefusing:
 		return "refused"
-	case Silent:
+	case ViewSilent:
 		return "not answered"
 	}
 	return "not tried"
 }
 
-// Fails reports whether the last connections were not accepted, whatever the cause.
-func (v View) Fails() bool { return v >= Unclear }
+// IsFailing reports whether the last connections were not accepted, whatever the cause.
+func (v View) IsFailing() bool { return v >= ViewUnclear }
 
 // When something that all directors need comes back, the views of them recover one after
 // another. So for some rounds of probes, a view that has just recovered is no evidence against
 // the other directors.
 const (
-	recoveryRounds = 3
-	// After NoRealServer the wait is longer, because one of ten real servers may come back
+	doubtfulRoundsAfterRecovery = 3
+	// After ViewNoRealServer the wait is longer, because one of ten real servers may come back
 	// long before the others.
-	serverRecoveryRounds = 15
+	doubtfulRoundsAfterServerRecovery = 15
 )
 
 // These thresholds lead to a worse view.
 const (
-	// After failuresForDoubt failed probes in a row the director may still serve, but it is no
+	// After failuresForDoubtfulView failed probes in a row the director may still serve, but it is no
 	// evidence that clients are served.
-	failuresForDoubt = 2
-	// timeoutsForSilent is the number of probes in a row without a reply.
-	timeoutsForSilent = 5
-	// resetsForRefusing is the least number of SYNs in a row that the director must reset. It
-	// must also reset one for each service, up to maxServicesToRefuse.
-	resetsForRefusing   = 3
-	maxServicesToRefuse = 8
-	// failuresForNoRealServer is the number of failed SYNs in a row. It is high, because nine
+	failuresForDoubtfulView = 2
+	// timeoutsForSilentView is the number of probes in a row without a reply.
+	timeoutsForSilentView = 5
+	// resetsForRefusingView is the least number of SYNs in a row that the director must reset. It
+	// must also reset one for each service, up to maxResetsForRefusingView.
+	resetsForRefusingView    = 3
+	maxResetsForRefusingView = 8
+	// failuresForNoRealServerView is the number of failed SYNs in a row. It is high, because nine
 	// of ten real servers may be dead.
-	failuresForNoRealServer = 30
+	failuresForNoRealServerView = 30
 	// minFailureDuration is how long ago the first probe of such a run must have been sent.
 	minFailureDuration = 2 * time.Second
 )
@@ -109,151 +109,151 @@ const (
 // A peerRecord is a Watcher's state for one director.
 type peerRecord struct {
 	view View
-	// trustedFrom is the time before which the view Serving is reported as Doubtful.
-	trustedFrom time.Duration
+	// reportDoubtfulUntil is the time before which the view Serving is reported as Doubtful.
+	reportDoubtfulUntil time.Duration
 
 	// hasBuckets means that the director has buckets to send probes into.
 	hasBuckets bool
-	// dueAt is when the next probe is due.
-	dueAt       time.Duration
+	// nextProbeAt is when the next probe is due.
+	nextProbeAt time.Duration
 	awaitsReply bool
-	// sentCount counts the probes, to alternate between their kinds.
-	sentCount int
-	// nextService is the service for the next SYN.
-	nextService int
-	// answeredService is the service that replied last. ACK probes go there.
-	answeredService int
+	// probesSent counts the probes, to alternate between their kinds.
+	probesSent int
+	// nextServiceIndex is the service for the next SYN.
+	nextServiceIndex int
+	// lastAnsweredService is the service that replied last. ACK probes go there.
+	lastAnsweredService int
 	// lastOutcomeAt is when a probe last had an outcome.
 	lastOutcomeAt time.Duration
 
-	// timeouts counts the probes in a row without a reply.
-	timeouts int
-	// timeoutsSince is when the first of those probes was sent.
-	timeoutsSince time.Duration
+	// consecutiveTimeouts counts the probes in a row without a reply.
+	consecutiveTimeouts int
+	// firstTimeoutSentAt is when the first of those probes was sent.
+	firstTimeoutSentAt time.Duration
 	// synTimeouts counts the SYNs among those probes.
 	synTimeouts int
 
-	// expectsAccept means that real servers should accept the SYNs.
-	expectsAccept bool
-	// failedSYNs counts the SYNs in a row that no real server accepted.
-	failedSYNs int
-	// resetSYNs counts the latest of the failed SYNs, as far as the director itself reset
+	// expectsSYNACK means that real servers should accept the SYNs.
+	expectsSYNACK bool
+	// consecutiveFailedSYNs counts the SYNs in a row that no real server accepted.
+	consecutiveFailedSYNs int
+	// synsResetByDirector counts the latest of the failed SYNs, as far as the director itself reset
 	// them.
-	resetSYNs int
-	// resetsSince is when the first of the reset SYNs was sent.
-	resetsSince time.Duration
+	synsResetByDirector int
+	// firstResetSYNSentAt is when the first of the reset SYNs was sent.
+	firstResetSYNSentAt time.Duration
 
-	// closedPortReplied means that a closed port once replied, so no firewall hid it then.
-	closedPortReplied bool
+	// hasClosedPortReplied means that a closed port once replied, so no firewall hid it then.
+	hasClosedPortReplied bool
 
 	// ackAnsweredAt is when an ACK probe was last answered, or 0.
 	ackAnsweredAt time.Duration
 	// ackTimeouts counts the ACK probes in a row without a reply.
 	ackTimeouts int
-	// dropsACKs means that the director serves, but a firewall drops the ACK probes.
-	dropsACKs bool
+	// firewallDropsACKProbes means that the director serves, but a firewall drops the ACK probes.
+	firewallDropsACKProbes bool
 }
 
 // addOutcome notes the outcome of a probe.
 func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
-	if o == Inconclusive {
+	if o == OutcomeInconclusive {
 		return
 	}
-	r.lastOutcomeAt, r.expectsAccept = now, a.expectsAccept
-	if r.view == NoRealServer {
-		r.trustedFrom = now + serverRecoveryRounds*a.roundInterval
-	} else if r.view.Fails() {
-		r.trustedFrom = max(r.trustedFrom, now+recoveryRounds*a.roundInterval)
+	r.lastOutcomeAt, r.expectsSYNACK = now, a.expectsSYNACK
+	if r.view == ViewNoRealServer {
+		r.reportDoubtfulUntil = now + doubtfulRoundsAfterServerRecovery*a.roundInterval
+	} else if r.view.IsFailing() {
+		r.reportDoubtfulUntil = max(r.reportDoubtfulUntil, now+doubtfulRoundsAfterRecovery*a.roundInterval)
 	}
-	if o == NoReply {
+	if o == OutcomeNoReply {
 		r.addTimeout(now, a)
 		return
 	}
-	r.timeouts, r.synTimeouts, r.answeredService = 0, 0, a.Service
-	if a.Kind == ACK {
-		r.ackTimeouts, r.dropsACKs, r.ackAnsweredAt = 0, false, now
+	r.consecutiveTimeouts, r.synTimeouts, r.lastAnsweredService = 0, 0, a.ServiceIndex
+	if a.Kind == ACKProbe {
+		r.ackTimeouts, r.firewallDropsACKProbes, r.ackAnsweredAt = 0, false, now
 		// The director is back, but whether it serves is not known yet.
-		if r.view == Silent {
-			r.view = Unknown
+		if r.view == ViewSilent {
+			r.view = ViewUnknown
 		}
 		return
 	}
-	if o == Accepted {
-		r.dropsACKs = r.dropsACKs || r.ackTimeouts >= 2
-		r.failedSYNs, r.resetSYNs, r.closedPortReplied = 0, 0, !a.expectsAccept
-		r.view = Serving
+	if o == OutcomeAccepted {
+		r.firewallDropsACKProbes = r.firewallDropsACKProbes || r.ackTimeouts >= 2
+		r.consecutiveFailedSYNs, r.synsResetByDirector, r.hasClosedPortReplied = 0, 0, !a.expectsSYNACK
+		r.view = ViewServing
 		return
 	}
-	r.failedSYNs++
+	r.consecutiveFailedSYNs++
 	if o != ResetByDirector {
-		r.resetSYNs = 0
-	} else if r.resetSYNs++; r.resetSYNs == 1 {
-		r.resetsSince = a.sentAt
+		r.synsResetByDirector = 0
+	} else if r.synsResetByDirector++; r.synsResetByDirector == 1 {
+		r.firstResetSYNSentAt = a.sentAt
 	}
 	switch {
-	case r.resetSYNs >= max(resetsForRefusing, min(a.serviceCount, maxServicesToRefuse)) && now-r.resetsSince >= minFailureDuration:
-		r.view = Refusing
-	case r.resetSYNs == 0 && r.failedSYNs >= resetsForRefusing:
+	case r.synsResetByDirector >= max(resetsForRefusingView, min(a.serviceCount, maxResetsForRefusingView)) && now-r.firstResetSYNSentAt >= minFailureDuration:
+		r.view = ViewRefusing
+	case r.synsResetByDirector == 0 && r.consecutiveFailedSYNs >= resetsForRefusingView:
 		r.view = r.viewAfterFailedSYNs()
 	}
 }
 
 // viewAfterFailedSYNs returns the view after several SYNs that no real server accepted.
 func (r *peerRecord) viewAfterFailedSYNs() View {
-	if r.expectsAccept && r.failedSYNs >= failuresForNoRealServer {
-		return NoRealServer
+	if r.expectsSYNACK && r.consecutiveFailedSYNs >= failuresForNoRealServerView {
+		return ViewNoRealServer
 	}
-	return Unclear
+	return ViewUnclear
 }
 
 // addTimeout notes that a probe got no reply. The cause may be a real server. Only a director
 // that resets no ACK probe is silent itself.
 func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
-	if r.timeouts++; r.timeouts == 1 {
-		r.timeoutsSince = a.sentAt
+	if r.consecutiveTimeouts++; r.consecutiveTimeouts == 1 {
+		r.firstTimeoutSentAt = a.sentAt
 	}
-	if a.Kind == ACK {
+	if a.Kind == ACKProbe {
 		r.ackTimeouts++
 	} else {
 		r.synTimeouts++
-		r.failedSYNs++
+		r.consecutiveFailedSYNs++
 		// One timeout may be a lost packet, so it does not end the run of resets. A silent
 		// real server causes timeouts again and again.
-		r.resetSYNs = max(0, r.resetSYNs-1)
+		r.synsResetByDirector = max(0, r.synsResetByDirector-1)
 	}
-	expectsReply := a.expectsAccept || r.closedPortReplied
+	expectsReply := a.expectsSYNACK || r.hasClosedPortReplied
 	switch {
-	case r.timeouts >= timeoutsForSilent && r.ackTimeouts >= 2 && r.synTimeouts >= 2 && now-r.timeoutsSince >= minFailureDuration && !r.dropsACKs && expectsReply:
-		r.view = Silent
-	case r.failedSYNs >= resetsForRefusing && r.resetSYNs == 0 && (r.dropsACKs || r.ackTimeouts == 0 || !expectsReply):
+	case r.consecutiveTimeouts >= timeoutsForSilentView && r.ackTimeouts >= 2 && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration && !r.firewallDropsACKProbes && expectsReply:
+		r.view = ViewSilent
+	case r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0 && (r.firewallDropsACKProbes || r.ackTimeouts == 0 || !expectsReply):
 		r.view = r.viewAfterFailedSYNs()
 	}
 }
 
 // reportedView returns the view to report.
 func (r *peerRecord) reportedView(now time.Duration) View {
-	if r.view == Serving && (r.timeouts >= failuresForDoubt || r.failedSYNs >= failuresForDoubt || now < r.trustedFrom) {
-		return Doubtful
+	if r.view == ViewServing && (r.consecutiveTimeouts >= failuresForDoubtfulView || r.consecutiveFailedSYNs >= failuresForDoubtfulView || now < r.reportDoubtfulUntil) {
+		return ViewDoubtful
 	}
 	return r.view
 }
 
-// nextKind returns the kind of the next probe.
-func (r *peerRecord) nextKind(resetsUnknown bool) Kind {
-	if r.resetSYNs > 0 || !resetsUnknown || r.sentCount%2 == 1 || r.failedSYNs >= resetsForRefusing && r.ackTimeouts == 0 && r.sentCount%4 != 0 {
-		return SYN
+// nextProbeKind returns the kind of the next probe.
+func (r *peerRecord) nextProbeKind(resetsUnknown bool) Kind {
+	if r.synsResetByDirector > 0 || !resetsUnknown || r.probesSent%2 == 1 || r.consecutiveFailedSYNs >= resetsForRefusingView && r.ackTimeouts == 0 && r.probesSent%4 != 0 {
+		return SYNProbe
 	}
-	return ACK
+	return ACKProbe
 }
 
 // needsQuickRetry reports whether the last probes failed, and the view does not explain that
 // yet.
 func (r *peerRecord) needsQuickRetry() bool {
 	switch r.view {
-	case Silent, Refusing, NoRealServer:
+	case ViewSilent, ViewRefusing, ViewNoRealServer:
 		return false
-	case Unclear:
-		return r.expectsAccept && r.failedSYNs > 0
+	case ViewUnclear:
+		return r.expectsSYNACK && r.consecutiveFailedSYNs > 0
 	}
-	return r.timeouts > 0 || r.resetSYNs > 0 || r.view == Serving && r.failedSYNs == 1
+	return r.consecutiveTimeouts > 0 || r.synsResetByDirector > 0 || r.view == ViewServing && r.consecutiveFailedSYNs == 1
 }

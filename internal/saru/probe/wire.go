@@ -19,31 +19,31 @@ import (
 //
 // Further characters, and unknown letters, are reserved for later versions.
 const (
-	headSize = 3
-	idSize   = 6
-	viewSize = idSize + 1
+	reportHeaderSize = 3
+	directorIDSize   = 6
+	encodedViewSize  = directorIDSize + 1
 )
 
-// viewLetters has the encoding of each view.
-var viewLetters = map[View]byte{Serving: 's', Doubtful: 'd', Unclear: 'u', NoRealServer: 'n', Refusing: 'r', Silent: 'x'}
+// letterByView has the encoding of each view.
+var letterByView = map[View]byte{ViewServing: 's', ViewDoubtful: 'd', ViewUnclear: 'u', ViewNoRealServer: 'n', ViewRefusing: 'r', ViewSilent: 'x'}
 
-func shortID(name string) string {
+func shortDirectorID(name string) string {
 	sum := sha256.Sum256([]byte(name))
-	return hex.EncodeToString(sum[:idSize/2])
+	return hex.EncodeToString(sum[:directorIDSize/2])
 }
 
 // Text encodes the report.
 func (r Report) Text() string {
-	b := []byte{'0' + byte(r.Reach), '-', 'w'}
-	if r.ACKAnswered {
+	b := []byte{'0' + byte(r.LANReach), '-', 'w'}
+	if r.WasACKProbeAnswered {
 		b[1] = 't'
 	}
-	if r.ShareReduced {
+	if r.HasReducedShare {
 		b[2] = 'o'
 	}
-	for _, name := range slices.Sorted(maps.Keys(r.Views)) {
-		if l, known := viewLetters[r.Views[name]]; known {
-			b = append(append(b, shortID(name)...), l)
+	for _, name := range slices.Sorted(maps.Keys(r.ViewByDirector)) {
+		if l, known := letterByView[r.ViewByDirector[name]]; known {
+			b = append(append(b, shortDirectorID(name)...), l)
 		}
 	}
 	return string(b)
@@ -52,21 +52,21 @@ func (r Report) Text() string {
 // ParseReport decodes the result of Text. It skips directors that are not in names. ok
 // is false for malformed text.
 func ParseReport(text string, names []string) (r Report, ok bool) {
-	if len(text) < headSize {
+	if len(text) < reportHeaderSize {
 		return r, false
 	}
-	r = Report{Views: map[string]View{}, ACKAnswered: text[1] == 't', ShareReduced: text[2] == 'o'}
-	if reach := Reach(text[0] - '0'); reach <= HearsOthers {
-		r.Reach = reach
+	r = Report{ViewByDirector: map[string]View{}, WasACKProbeAnswered: text[1] == 't', HasReducedShare: text[2] == 'o'}
+	if reach := LANReach(text[0] - '0'); reach <= HearsLANHosts {
+		r.LANReach = reach
 	}
-	for text = text[headSize:]; len(text) >= viewSize; text = text[viewSize:] {
-		i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(text, shortID(name)) })
+	for text = text[reportHeaderSize:]; len(text) >= encodedViewSize; text = text[encodedViewSize:] {
+		i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(text, shortDirectorID(name)) })
 		if i < 0 {
 			continue
 		}
-		for v, l := range viewLetters {
-			if l == text[idSize] {
-				r.Views[names[i]] = v
+		for v, l := range letterByView {
+			if l == text[directorIDSize] {
+				r.ViewByDirector[names[i]] = v
 			}
 		}
 	}

@@ -8,12 +8,12 @@ import (
 func TestReportSurvivesEncoding(t *testing.T) {
 	names := []string{"d1", "d2", "d3", "d4", "d5", "d6"}
 	all := Report{
-		Views:       map[string]View{"d1": Serving, "d2": Silent, "d3": Refusing, "d4": Unclear, "d5": Doubtful, "d6": NoRealServer},
-		ACKAnswered: true, Reach: HearsNobody, ShareReduced: true,
+		ViewByDirector:      map[string]View{"d1": ViewServing, "d2": ViewSilent, "d3": ViewRefusing, "d4": ViewUnclear, "d5": ViewDoubtful, "d6": ViewNoRealServer},
+		WasACKProbeAnswered: true, LANReach: HearsNoLANHost, HasReducedShare: true,
 	}
 	for want, r := range map[string]Report{
-		"0-w": {Views: map[string]View{}},
-		"1to" + shortID("d1") + "s" + shortID("d2") + "x" + shortID("d3") + "r" + shortID("d4") + "u" + shortID("d5") + "d" + shortID("d6") + "n": all,
+		"0-w": {ViewByDirector: map[string]View{}},
+		"1to" + shortDirectorID("d1") + "s" + shortDirectorID("d2") + "x" + shortDirectorID("d3") + "r" + shortDirectorID("d4") + "u" + shortDirectorID("d5") + "d" + shortDirectorID("d6") + "n": all,
 	} {
 		if got := r.Text(); got != want {
 			t.Errorf("%+v is %q, want %q", r, got, want)
@@ -29,10 +29,10 @@ func TestReportSurvivesEncoding(t *testing.T) {
 func TestParseReportSkipsUnknownParts(t *testing.T) {
 	names := []string{"d1", "d2"}
 	for text, want := range map[string]Report{
-		"9??":                                {Views: map[string]View{}},
-		"2tw000000s" + shortID("d1") + "x":   {Views: map[string]View{"d1": Silent}, ACKAnswered: true, Reach: HearsOthers},
-		"0tw" + shortID("d2") + "z":          {Views: map[string]View{}, ACKAnswered: true},
-		"0tw" + shortID("d2") + "s" + "more": {Views: map[string]View{"d2": Serving}, ACKAnswered: true},
+		"9??": {ViewByDirector: map[string]View{}},
+		"2tw000000s" + shortDirectorID("d1") + "x":   {ViewByDirector: map[string]View{"d1": ViewSilent}, WasACKProbeAnswered: true, LANReach: HearsLANHosts},
+		"0tw" + shortDirectorID("d2") + "z":          {ViewByDirector: map[string]View{}, WasACKProbeAnswered: true},
+		"0tw" + shortDirectorID("d2") + "s" + "more": {ViewByDirector: map[string]View{"d2": ViewServing}, WasACKProbeAnswered: true},
 	} {
 		if got, ok := ParseReport(text, names); !ok || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q is %+v, %v; want %+v", text, got, ok, want)
@@ -46,7 +46,7 @@ func TestParseReportSkipsUnknownParts(t *testing.T) {
 }
 
 func FuzzParseReport(f *testing.F) {
-	f.Add("1tw" + shortID("d1") + "s")
+	f.Add("1tw" + shortDirectorID("d1") + "s")
 	f.Fuzz(func(t *testing.T, text string) {
 		r, ok := ParseReport(text, []string{"d1"})
 		if again, _ := ParseReport(r.Text(), []string{"d1"}); ok && !reflect.DeepEqual(again, r) {

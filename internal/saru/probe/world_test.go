@@ -49,20 +49,20 @@ type world struct {
 type simNode struct {
 	name    string
 	failure failure
-	watcher *Watcher
+	watcher *Scheduler
 	breaker CircuitBreaker
 	// openSince is when the director got buckets, or -1 if it has none.
 	openSince time.Duration
 	// published is the director's report as the others have it.
 	published      Report
 	delayedReports []delayedReport
-	// enteredAt is when the director last entered each allowance.
+	// allowanceChangedAt is when the director last entered each allowance.
 	enteredAt [4]time.Duration
 	returns   []time.Duration
 	// hashedToDeadServer means that source hashing sends all this director's probes to a dead
 	// real server.
 	hashedToDeadServer bool
-	// dropsACKs means that the director's firewall drops packets of unknown connections.
+	// firewallDropsACKProbes means that the director's firewall drops packets of unknown connections.
 	dropsACKs bool
 }
 
@@ -82,7 +82,7 @@ func newWorld(seed uint64, n int) *world {
 	w := &world{rand: rand.New(rand.NewPCG(seed, 1)), services: 2, cut: map[[2]int]bool{}, maxReportDelay: 300 * time.Millisecond}
 	for i := range n {
 		name := fmt.Sprintf("d%d", i+1)
-		w.nodes = append(w.nodes, &simNode{name: name, watcher: NewWatcher(name, 1)})
+		w.nodes = append(w.nodes, &simNode{name: name, watcher: NewScheduler(name, 1)})
 	}
 	return w
 }
@@ -90,9 +90,9 @@ func newWorld(seed uint64, n int) *world {
 func (w *world) sendsReports(i int) bool { return i < len(w.nodes)-w.oldDirectors }
 
 func (w *world) cluster() (f Cluster) {
-	f.Services, f.ExpectsAccept = w.services, w.services > 0
+	f.ServiceCount, f.ExpectsSYNACK = w.services, w.services > 0
 	for i, n := range w.nodes {
-		f.Directors = append(f.Directors, Director{Name: n.name, SendsReports: w.sendsReports(i), HasBuckets: n.openSince >= 0 && w.now-n.openSince > time.Second, ResetsUnknown: n.openSince >= 0 && w.now-n.openSince > resetSuppression})
+		f.Directors = append(f.Directors, Director{Name: n.name, SendsReports: w.sendsReports(i), HasBuckets: n.openSince >= 0 && w.now-n.openSince > time.Second, ResetsUnknownConns: n.openSince >= 0 && w.now-n.openSince > resetSuppression})
 	}
 	return f
 }
@@ -102,21 +102,21 @@ func (w *world) outcome(from, to int, a Attempt) (Outcome, time.Duration) {
 	n := w.nodes[to]
 	lost := w.nodes[from].failure == isolated || n.failure == isolated || n.failure == mute || w.cut[[2]int{from, to}] || w.rand.Float64() < w.lossRate
 	switch {
-	case lost, a.Kind == ACK && (n.dropsACKs || w.now-n.openSince < resetSuppression):
-		return NoReply, MinReplyTimeout
-	case a.Kind == ACK:
+	case lost, a.Kind == ACKProbe && (n.dropsACKs || w.now-n.openSince < resetSuppression):
+		return OutcomeNoReply, MinReplyTimeout
+	case a.Kind == ACKProbe:
 		return ResetByDirector, 0
 	case w.services == 0:
-		return Accepted, 0
+		return OutcomeAccepted, 0
 	case n.failure == withoutServices:
 		return ResetByDirector, 0
 	case n.failure == withoutServers || w.nodes[from].hashedToDeadServer || w.rand.Float64() < w.deadServerRate:
 		if w.rand.IntN(2) == 0 {
 			return ResetByServer, 0
 		}
-		return NoReply, MinReplyTimeout
+		return OutcomeNoReply, MinReplyTimeout
 	}
-	return Accepted, 0
+	return OutcomeAccepted, 0
 }
 
 // run lets time pass, and calls check after each step.
@@ -127,7 +127,7 @@ func (w *world) run(d time.Duration, check func()) {
 			if s.at > w.now {
 				return false
 			}
-			w.nodes[s.sender].watcher.Record(w.now, s.attempt, s.outcome)
+			w.nodes[s.sender].watcher.RecordOutcome(w.now, s.attempt, s.outcome)
 			return true
 		})
 		f := w.cluster()
@@ -136,14 +136,14 @@ func (w *world) run(d time.Duration, check func()) {
 				continue
 			}
 			for _, a := range n.watcher.DueProbes(w.now, f) {
-				to := slices.IndexFunc(w.nodes, func(o *simNode) bool { return o.name == a.To })
+				to := slices.IndexFunc(w.nodes, func(o *simNode) bool { return o.name == a.ToDirector })
 				what, after := w.outcome(i, to, a)
 				w.inFlight = append(w.inFlight, pendingOutcome{w.now + after, i, a, what})
 			}
 			r := n.watcher.Report(w.now)
-			r.Reach, r.ShareReduced = HearsOthers, n.breaker.Allowance() != FullShare
+			r.LANReach, r.HasReducedShare = HearsLANHosts, n.breaker.Allowance() != FullShare
 			if n.failure == isolated {
-				r.Reach = HearsNobody
+				r.LANReach = HearsNoLANHost
 			}
 			n.delayedReports = append(n.delayedReports, delayedReport{w.now + time.Duration(w.rand.Int64N(int64(w.maxReportDelay))), r})
 			n.delayedReports = slices.DeleteFunc(n.delayedReports, func(t delayedReport) bool {
@@ -175,7 +175,7 @@ func (w *world) updateBreakers() {
 		if !w.sendsReports(i) {
 			continue
 		}
-		n.watcher.ExpediteOnDoubt(all)
+		n.watcher.ProbeSoonerIfAnyDoubtful(all)
 		was := n.breaker.Allowance()
 		if is := n.breaker.Update(w.now, Assess(n.name, all)); is != was {
 			n.enteredAt[is] = w.now
@@ -200,7 +200,7 @@ func (w *world) assignBuckets() {
 }
 
 // allowances returns each director's allowance.
-func (w *world) allowances() (all []Allowance) {
+func (w *world) allowances() (all []ShareAllowance) {
 	for _, n := range w.nodes {
 		all = append(all, n.breaker.Allowance())
 	}
@@ -210,12 +210,14 @@ func (w *world) allowances() (all []Allowance) {
 func (w *world) String() string {
 	s := fmt.Sprintf("at %v, lost ways %v", w.now, w.cut)
 	for _, n := range w.nodes {
-		s += fmt.Sprintf("; %s ill %d part %d told %v", n.name, n.failure, n.breaker.Allowance(), n.published.Views)
+		s += fmt.Sprintf("; %s ill %d part %d told %v", n.name, n.failure, n.breaker.Allowance(), n.published.ViewByDirector)
 	}
 	return s
 }
 
-func repeated(part Allowance, n int) []Allowance { return slices.Repeat([]Allowance{part}, n) }
+func repeated(part ShareAllowance, n int) []ShareAllowance {
+	return slices.Repeat([]ShareAllowance{part}, n)
+}
 
 func check(t *testing.T, w *world, what string, ok bool) {
 	t.Helper()

@@ -21,7 +21,7 @@
 //	                                     send.go      Send
 //	exchange results by gossip           reports.go   exchangeReports
 //	or in frames, where gossip fails     frames.go    exchange
-//	assess every director                monitor.go   assessAll
+//	assess every director                monitor.go   assessAllDirectors
 //	show the result, with known causes   status.go    updateStatuses
 //	report this director's fault         monitor.go   setAllowance
 package prober

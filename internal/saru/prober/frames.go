@@ -15,22 +15,22 @@ import (
 )
 
 const (
-	framePurpose = "probes"
-	// frameLifetime is how long a received request or reportSet counts. The probes' timeout is
+	reportFrameKeyPurpose = "probes"
+	// reportFrameLifetime is how long a received request or reportSet counts. The probes' timeout is
 	// added to it, because the sender may be waiting for a probe's reply.
-	frameLifetime = 3 * evaluateInterval
+	reportFrameLifetime = 3 * assessInterval
 )
 
-var errBadFrame = errors.New("frame is no report on probes")
+var errBadReportFrame = errors.New("frame is no report on probes")
 
-// A frameTransport carries reportSets in Ethernet frames between directors that hear each
+// A reportFrameTransport carries reportSets in Ethernet frames between directors that hear each
 // other's heartbeats, but no gossip. A firewall that keeps clients out may keep gossip out as
 // well, and the director behind it must still learn of its fault. While gossip works, a
-// frameTransport sends nothing.
-type frameTransport struct {
+// reportFrameTransport sends nothing.
+type reportFrameTransport struct {
 	conn         *transport.FrameConn
 	replyTimeout time.Duration
-	frameExchange
+	reportExchange
 }
 
 // A reportFrame is the content of one frame.
@@ -48,35 +48,35 @@ type reportFrame struct {
 	receivedAt time.Duration
 }
 
-// A frameExchange is the part of a frameTransport that needs no socket. It keeps the last
+// A reportExchange is the part of a reportFrameTransport that needs no socket. It keeps the last
 // frame of each director.
-type frameExchange struct {
-	share           int
-	self, challenge string
-	lastFrames      map[string]reportFrame
+type reportExchange struct {
+	shareID             int
+	ownName, challenge  string
+	lastFrameByDirector map[string]reportFrame
 }
 
 // receive keeps a frame if it is from a director of this share.
-func (x *frameExchange) receive(now time.Duration, plain []byte, heard map[string]*bucketHistory) {
+func (x *reportExchange) receive(now time.Duration, plain []byte, heard map[string]*bucketHistory) {
 	frame := reportFrame{receivedAt: now}
-	if json.Unmarshal(plain, &frame) == nil && frame.Share == x.share && heard[frame.From] != nil {
-		x.lastFrames[frame.From] = frame
+	if json.Unmarshal(plain, &frame) == nil && frame.Share == x.shareID && heard[frame.From] != nil {
+		x.lastFrameByDirector[frame.From] = frame
 	}
 }
 
 // reportsFrom returns the text of the reportSet that a director has sent on request.
-func (x *frameExchange) reportsFrom(from string) (text string, ok bool) {
-	frame := x.lastFrames[from]
+func (x *reportExchange) reportsFrom(from string) (text string, ok bool) {
+	frame := x.lastFrameByDirector[from]
 	return frame.Bulletin, frame.Answers == x.challenge
 }
 
 // frameFor returns the frame that is due to a director, or nil.
-func (x *frameExchange) frameFor(to string, gossips bool, own string) []byte {
-	frame := reportFrame{Share: x.share, From: x.self, Answers: x.lastFrames[to].Asks, Bulletin: own}
+func (x *reportExchange) frameFor(to string, gossips bool, own string) []byte {
+	frame := reportFrame{Share: x.shareID, From: x.ownName, Answers: x.lastFrameByDirector[to].Asks, Bulletin: own}
 	if !gossips {
 		frame.Asks = x.challenge
 	}
-	if to == x.self || frame.Asks == "" && frame.Answers == "" {
+	if to == x.ownName || frame.Asks == "" && frame.Answers == "" {
 		return nil
 	}
 	// Strings and a number always marshal.
@@ -84,28 +84,28 @@ func (x *frameExchange) frameFor(to string, gossips bool, own string) []byte {
 	return b
 }
 
-func openFrameTransport(s *settings.Share) (*frameTransport, error) {
+func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) {
 	ifi, err := nl.InterfaceByName(s.Interface)
 	if err != nil {
 		return nil, err
 	}
-	conn, err := transport.OpenFrameConn(ifi, transport.Broadcast, s.Keys, framePurpose)
+	conn, err := transport.OpenFrameConn(ifi, transport.BroadcastMAC, s.Keys, reportFrameKeyPurpose)
 	if err != nil {
 		return nil, err
 	}
-	exchange := frameExchange{s.ID, s.Node, rand.Text(), map[string]reportFrame{}}
-	return &frameTransport{conn, probe.ReplyTimeout(s.Lease), exchange}, nil
+	exchange := reportExchange{s.ID, s.NodeName, rand.Text(), map[string]reportFrame{}}
+	return &reportFrameTransport{conn, probe.ReplyTimeout(s.Lease), exchange}, nil
 }
 
 // exchange reads the frames that have arrived, and sends those that are due. It returns how
 // many frames did not open.
-func (t *frameTransport) exchange(now time.Duration, heard map[string]*bucketHistory, peers map[string]gossip.Peer, own string) (refused uint64) {
-	maps.DeleteFunc(t.lastFrames, func(_ string, l reportFrame) bool { return now-l.receivedAt > frameLifetime+t.replyTimeout })
-	refused = t.conn.Drain(func(plain []byte) { t.receive(now, plain, heard) })
+func (t *reportFrameTransport) exchange(now time.Duration, heard map[string]*bucketHistory, peers map[string]gossip.Peer, own string) (refused uint64) {
+	maps.DeleteFunc(t.lastFrameByDirector, func(_ string, l reportFrame) bool { return now-l.receivedAt > reportFrameLifetime+t.replyTimeout })
+	refused = t.conn.ReadWaitingFrames(func(plain []byte) { t.receive(now, plain, heard) })
 	for name, h := range heard {
 		_, gossips := peers[name]
-		if b := t.frameFor(name, gossips, own); b != nil && h.mac != [6]byte{} {
-			t.conn.SendFrame(b, h.mac)
+		if b := t.frameFor(name, gossips, own); b != nil && h.directorMAC != [6]byte{} {
+			t.conn.SendFrame(b, h.directorMAC)
 		}
 	}
 	return refused

@@ -7,10 +7,10 @@ import (
 	"saru/test/released"
 )
 
-func TestReportFrameIsAcceptedOnlyByTheRunThatAsked(t *testing.T) {
+func TestReportFrameMustEchoCurrentChallenge(t *testing.T) {
 	heard := map[string]*bucketHistory{"d1": {}, "d2": {}}
-	box := func(share int, self, token string) *frameExchange {
-		return &frameExchange{share, self, token, map[string]reportFrame{}}
+	box := func(share int, self, token string) *reportExchange {
+		return &reportExchange{share, self, token, map[string]reportFrame{}}
 	}
 	d1, d2 := box(1, "d1", "a"), box(1, "d2", "b")
 	if b := d1.frameFor("d2", true, "news"); b != nil {
@@ -18,7 +18,7 @@ func TestReportFrameIsAcceptedOnlyByTheRunThatAsked(t *testing.T) {
 	}
 	d1.receive(0, d2.frameFor("d1", false, ""), heard)
 	answer := d1.frameFor("d2", true, "news")
-	for name, m := range map[string]*frameExchange{"the asker": d2, "its next run": box(1, "d2", "c"), "another share": box(2, "d2", "b")} {
+	for name, m := range map[string]*reportExchange{"the asker": d2, "its next run": box(1, "d2", "c"), "another share": box(2, "d2", "b")} {
 		m.receive(0, answer, heard)
 		if text, ok := m.reportsFrom("d1"); ok != (m == d2) || ok && text != "news" {
 			t.Errorf("%s has %q, %v", name, text, ok)
@@ -29,10 +29,10 @@ func TestReportFrameIsAcceptedOnlyByTheRunThatAsked(t *testing.T) {
 // A director of 0.2.0 sent these frames while a firewall blocked its peer's gossip.
 func TestReleasedReportFramesAreRead(t *testing.T) {
 	var all []string
-	for i, plain := range released.OpenDatagrams(t, "0.2.0/letters", framePurpose) {
-		box := frameExchange{share: 1, self: "d2", lastFrames: map[string]reportFrame{}}
+	for i, plain := range released.OpenDatagrams(t, "0.2.0/letters", reportFrameKeyPurpose) {
+		box := reportExchange{shareID: 1, ownName: "d2", lastFrameByDirector: map[string]reportFrame{}}
 		box.receive(0, plain, map[string]*bucketHistory{"d1": {}})
-		all = append(all, released.FieldValues(fmt.Sprint(i+1), box.lastFrames["d1"])...)
+		all = append(all, released.FieldValues(fmt.Sprint(i+1), box.lastFrameByDirector["d1"])...)
 	}
 	released.CheckOffered(t, "0.2.0/contents", all)
 }

@@ -27,10 +27,10 @@ import (
 
 // An Engine is what a Monitor needs of the engine. *engine.Engine is one.
 type Engine interface {
-	Holdings(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, unflooded bool, err error)
+	OpenBucketsByDirector(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, unflooded bool, err error)
 	SetFault(ctx context.Context, f fault.Fault)
 	IsTrialCostly(ctx context.Context) (bool, error)
-	CountDrops(ctx context.Context, why error, n uint64)
+	CountDroppedMessages(ctx context.Context, why error, n uint64)
 }
 
 // A Config connects a Monitor to the rest of the director.
@@ -42,81 +42,81 @@ type Config struct {
 	// Settings returns the settings with the share's current plan.
 	Settings func() *settings.Share
 	// Services lists the services in IPVS.
-	Services func() ([]services.Virtual, error)
-	// Stats reads the counters of the share's filter.
-	Stats func() (nft.Stats, error)
+	Services func() ([]services.VirtualService, error)
+	// FilterStats reads the counters of the share's filter.
+	FilterStats func() (nft.Stats, error)
 	// Diagnose is called only while probes fail.
 	Diagnose func(context.Context) Diagnosis
-	// PinOwner prevents a failback to this director, in mode single.
-	PinOwner func(context.Context) error
+	// PinShareToCurrentOwner prevents a failback to this director, in mode single.
+	PinShareToCurrentOwner func(context.Context) error
 }
 
 const (
-	// evaluateInterval is how often the cluster's state is read and the reports are assessed.
-	evaluateInterval = 500 * time.Millisecond
-	// urgentEvaluateInterval replaces evaluateInterval while this director may be about to
+	// assessInterval is how often the cluster's state is read and the reports are assessed.
+	assessInterval = 500 * time.Millisecond
+	// urgentAssessInterval replaces assessInterval while this director may be about to
 	// lose its share.
-	urgentEvaluateInterval = 100 * time.Millisecond
-	// evaluateJitter is by how much two evaluations may be closer than their interval.
-	evaluateJitter = 10 * time.Millisecond
+	urgentAssessInterval = 100 * time.Millisecond
+	// assessJitter is by how much two evaluations may be closer than their interval.
+	assessJitter = 10 * time.Millisecond
 	// diagnoseInterval is how often known causes are searched for while probes fail.
 	diagnoseInterval = 2 * time.Second
 	// maxSourceAddrs bounds the list of the addresses that directors probe from.
 	maxSourceAddrs = 64
-	// minOpenSeconds is how long a director must have had a bucket before probes are sent into
+	// minBucketOpenSeconds is how long a director must have had a bucket before probes are sent into
 	// it.
-	minOpenSeconds = 2
-	// settledSeconds is how long a director must have had a bucket before ACK probes are sent
-	// into it. Until then it may suppress its resets: see settings.ResetDelayAfterMove.
-	settledSeconds = int(settings.ResetDelayAfterMove/time.Second) + 1
+	minBucketOpenSeconds = 2
+	// minBucketOpenSecondsForACK is how long a director must have had a bucket before ACK probes are sent
+	// into it. Until then it may suppress its resets: see settings.TCPResetDelayAfterMove.
+	minBucketOpenSecondsForACK = int(settings.TCPResetDelayAfterMove/time.Second) + 1
 )
 
 // A Monitor probes the other directors, and assesses whether clients are answered through
 // each. It is a task.
 type Monitor struct {
-	log       *slog.Logger
-	cfg       Config
-	node      string
-	paths     []*probePath
-	histories map[string]*bucketHistory
+	log                     *slog.Logger
+	cfg                     Config
+	ownName                 string
+	paths                   []*probePath
+	bucketHistoryByDirector map[string]*bucketHistory
 	// settings has the plan that the buckets in histories belong to.
-	settings *settings.Share
-	start    time.Time
-	// sampledAt is when histories last got a sample.
-	sampledAt  time.Duration
-	neighbours neighbourMonitor
-	frames     *frameTransport
-	// ownMACPackets is the filter's counter of packets to the own MAC, as last read.
-	ownMACPackets uint64
+	settings  *settings.Share
+	startedAt time.Time
+	// bucketsSampledAt is when histories last got a sample.
+	bucketsSampledAt time.Duration
+	neighbours       neighbourMonitor
+	reportTransport  *reportFrameTransport
+	// packetsToOwnMAC is the filter's counter of packets to the own MAC, as last read.
+	packetsToOwnMAC uint64
 	// breaker decides this director's allowance.
 	breaker probe.CircuitBreaker
-	// singleBreaker replaces breaker in mode single.
-	singleBreaker probe.SingleModeBreaker
-	// faultyPath is the index of the path on which this director was last at fault.
-	faultyPath int
-	// causes has the letters of the known causes that this director finds while any probes
+	// singleModeBreaker replaces breaker in mode single.
+	singleModeBreaker probe.SingleModeBreaker
+	// faultyPathIndex is the index of the path on which this director was last at fault.
+	faultyPathIndex int
+	// causeLetters has the letters of the known causes that this director finds while any probes
 	// fail.
-	causes string
+	causeLetters string
 	// diagnosedAt is when causes was last updated.
 	diagnosedAt time.Duration
-	// toGossip holds the text of the latest reportSet until it is gossiped.
-	toGossip chan string
-	ready    chan struct{}
+	// gossipQueue holds the text of the latest reportSet until it is gossiped.
+	gossipQueue chan string
+	ready       chan struct{}
 	// sendsProbes is false if this director only shows the results of the others.
 	sendsProbes atomic.Bool
 	// mayGiveShareAway lets failing probes reduce this director's share.
 	mayGiveShareAway atomic.Bool
 	// allowance is how much of its share this director may have now.
-	allowance probe.Allowance
+	allowance probe.ShareAllowance
 
 	mu sync.Mutex
-	// sourceAddrs has the source addresses of all directors' probes, each with the time when
+	// lastSeenBySourceAddr has the source addresses of all directors' probes, each with the time when
 	// it was last reported.
-	sourceAddrs map[netip.Addr]time.Duration
-	// statuses has the result for each director.
-	statuses map[string]api.ClientsStatus
-	// loggedFailures has the directors whose present failure was logged.
-	loggedFailures map[string]bool
+	lastSeenBySourceAddr map[netip.Addr]time.Duration
+	// statusByDirector has the result for each director.
+	statusByDirector map[string]api.ProbeStatus
+	// failureLoggedByDirector has the directors whose present failure was logged.
+	failureLoggedByDirector map[string]bool
 	// outcomeCounts counts the probes by outcome.
 	outcomeCounts map[string]uint64
 }
@@ -125,16 +125,16 @@ type Monitor struct {
 func NewMonitor(cfg Config) *Monitor {
 	s := cfg.Settings()
 	m := &Monitor{
-		log: cfg.Log, cfg: cfg, node: s.Node, histories: map[string]*bucketHistory{}, start: time.Now(), ready: make(chan struct{}),
-		neighbours: neighbourMonitor{device: s.Interface, pingNodes: s.Ping}, toGossip: make(chan string, 1),
-		sourceAddrs: map[netip.Addr]time.Duration{},
-		statuses:    map[string]api.ClientsStatus{}, loggedFailures: map[string]bool{}, outcomeCounts: map[string]uint64{},
+		log: cfg.Log, cfg: cfg, ownName: s.NodeName, bucketHistoryByDirector: map[string]*bucketHistory{}, startedAt: time.Now(), ready: make(chan struct{}),
+		neighbours: neighbourMonitor{device: s.Interface, pingNodes: s.PingNodes}, gossipQueue: make(chan string, 1),
+		lastSeenBySourceAddr: map[netip.Addr]time.Duration{},
+		statusByDirector:     map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
 	}
-	m.SetMode(s.Probe)
+	m.SetMode(s.ProbeMode)
 	for _, is4 := range []bool{true, false} {
 		if slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
 			for _, routed := range []bool{false, true} {
-				m.paths = append(m.paths, newProbePath(s.Node, len(s.ShareIDs), is4, routed))
+				m.paths = append(m.paths, newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed))
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func NewMonitor(cfg Config) *Monitor {
 // SetMode applies share.probe.
 func (m *Monitor) SetMode(mode string) {
 	m.sendsProbes.Store(mode != settings.ProbeOff)
-	m.mayGiveShareAway.Store(mode == settings.ProbeAct)
+	m.mayGiveShareAway.Store(mode == settings.ProbeAndGiveShareAway)
 }
 
 // IsProbing reports whether this director sends probes.
@@ -155,15 +155,15 @@ func (m *Monitor) Ready() <-chan struct{} { return m.ready }
 
 func (m *Monitor) String() string { return "probes" }
 
-func (m *Monitor) now() time.Duration { return time.Since(m.start) }
+func (m *Monitor) now() time.Duration { return time.Since(m.startedAt) }
 
 // Run probes until ctx ends.
 func (m *Monitor) Run(ctx context.Context) (err error) {
 	// The interface existed a moment ago, so an error means that it is being recreated.
-	if m.frames, err = openFrameTransport(m.cfg.Settings()); err != nil {
-		return fmt.Errorf("%w: %w", transport.ErrRecreated, err)
+	if m.reportTransport, err = openReportFrameTransport(m.cfg.Settings()); err != nil {
+		return fmt.Errorf("%w: %w", transport.ErrInterfaceRecreated, err)
 	}
-	defer func() { err = errors.Join(err, m.frames.conn.Close()) }()
+	defer func() { err = errors.Join(err, m.reportTransport.conn.Close()) }()
 	var background sync.WaitGroup
 	defer background.Wait()
 	background.Go(func() { m.neighbours.run(ctx) })
@@ -171,7 +171,7 @@ func (m *Monitor) Run(ctx context.Context) (err error) {
 	close(m.ready)
 	for next := time.Duration(0); ctx.Err() == nil; {
 		if failed := m.sendDueProbes(ctx); failed || m.now() >= next {
-			interval, err := m.evaluate(ctx)
+			interval, err := m.assessAndUpdateAllowance(ctx)
 			if err != nil {
 				return nil // The call fails only when ctx has ended.
 			}
@@ -180,59 +180,59 @@ func (m *Monitor) Run(ctx context.Context) (err error) {
 		}
 		due := next
 		for _, p := range m.paths {
-			due = min(due, p.watcher.NextDueAt())
+			due = min(due, p.scheduler.NextDueAt())
 		}
 		task.Pause(ctx, max(due-m.now(), 10*time.Millisecond))
 	}
 	return nil
 }
 
-// evaluate assesses all directors by all reports, and acts on this director's own assessment.
+// assessAndUpdateAllowance assesses all directors by all reports, and acts on this director's own assessment.
 // It returns the time until the next evaluation.
-func (m *Monitor) evaluate(ctx context.Context) (interval time.Duration, err error) {
+func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.Duration, err error) {
 	if err := m.sampleBuckets(ctx); err != nil {
 		return 0, err
 	}
 	reportSets := m.exchangeReports(ctx)
 	m.recordSourceAddrs(reportSets)
-	assessments, own := m.assessAll(reportSets)
+	assessments, own := m.assessAllDirectors(reportSets)
 	switch failing := m.updateStatuses(assessments, reportSets); {
 	case !failing:
-		m.causes = ""
+		m.causeLetters = ""
 	case m.now()-m.diagnosedAt >= diagnoseInterval:
-		m.causes, m.diagnosedAt = m.cfg.Diagnose(ctx).letters(), m.now()
+		m.causeLetters, m.diagnosedAt = m.cfg.Diagnose(ctx).causeLetters(), m.now()
 	}
 	if m.settings.Mode.HasSingleOwner() {
-		return evaluateInterval, m.applySingleMode(ctx)
+		return assessInterval, m.updateSingleModeAllowance(ctx)
 	}
 	// A trial has to succeed on the path that failed.
-	if i := slices.IndexFunc(own, func(f probe.Assessment) bool { return f.AtFault }); i >= 0 {
-		m.faultyPath = i
+	if i := slices.IndexFunc(own, func(f probe.Assessment) bool { return f.IsAtFault }); i >= 0 {
+		m.faultyPathIndex = i
 	}
 	if !m.mayGiveShareAway.Load() {
-		m.breaker, own[m.faultyPath] = probe.CircuitBreaker{}, probe.Assessment{}
+		m.breaker, own[m.faultyPathIndex] = probe.CircuitBreaker{}, probe.Assessment{}
 	}
-	interval = evaluateInterval
-	if v := assessments[m.settings.Node]; m.mayGiveShareAway.Load() && (v.AtFault || v.View == probe.Doubtful) {
-		interval = urgentEvaluateInterval
+	interval = assessInterval
+	if v := assessments[m.settings.NodeName]; m.mayGiveShareAway.Load() && (v.IsAtFault || v.View == probe.ViewDoubtful) {
+		interval = urgentAssessInterval
 	}
-	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), own[m.faultyPath]))
+	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), own[m.faultyPathIndex]))
 }
 
-// assessAll returns the worst assessment of each director, and this director's own on each
+// assessAllDirectors returns the worst assessment of each director, and this director's own on each
 // path.
-func (m *Monitor) assessAll(reportSets map[string]reportSet) (assessments map[string]pathAssessment, own []probe.Assessment) {
+func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessments map[string]pathAssessment, own []probe.Assessment) {
 	names, reduced := slices.Sorted(maps.Keys(reportSets)), map[string]bool{}
 	assessments, own = map[string]pathAssessment{}, make([]probe.Assessment, len(m.paths))
 	for i, p := range m.paths {
 		reports := map[string]probe.Report{}
 		for name, set := range reportSets {
-			if r, ok := probe.ParseReport(set.reportOn(i), names); ok {
-				reports[name], reduced[name] = r, r.ShareReduced
+			if r, ok := probe.ParseReport(set.reportForPath(i), names); ok {
+				reports[name], reduced[name] = r, r.HasReducedShare
 			}
 		}
 		wasUsable := p.isUsable
-		if p.updateCluster(m.now(), m.histories, reports); !p.isUsable {
+		if p.updateCluster(m.now(), m.bucketHistoryByDirector, reports); !p.isUsable {
 			continue
 		}
 		if !wasUsable {
@@ -241,9 +241,9 @@ func (m *Monitor) assessAll(reportSets map[string]reportSet) (assessments map[st
 		for _, name := range names {
 			assessment := probe.Assess(name, reports)
 			worst := worseOf(assessments[name], pathAssessment{Assessment: assessment, path: p})
-			worst.shareReduced = reduced[name]
+			worst.hasReducedShare = reduced[name]
 			assessments[name] = worst
-			if name == m.settings.Node {
+			if name == m.settings.NodeName {
 				own[i] = assessment
 			}
 		}
@@ -252,12 +252,12 @@ func (m *Monitor) assessAll(reportSets map[string]reportSet) (assessments map[st
 }
 
 // setAllowance changes how much of its share this director may have.
-func (m *Monitor) setAllowance(ctx context.Context, allowance probe.Allowance) error {
+func (m *Monitor) setAllowance(ctx context.Context, allowance probe.ShareAllowance) error {
 	if allowance == m.allowance {
 		return nil
 	}
 	m.allowance = allowance
-	text := map[probe.Allowance]string{
+	text := map[probe.ShareAllowance]string{
 		probe.NoShare:    "gives its share to other directors, since clients get nothing through it",
 		probe.TrialShare: "takes a few buckets, to see whether clients are answered again",
 		probe.FullShare:  "takes its whole share again",
@@ -270,8 +270,8 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance probe.Allowance) e
 		level = slog.LevelWarn
 	}
 	m.log.Log(ctx, level, "this director "+text)
-	m.cfg.Events.Note(eventlog.KindClientService, "%s %s", m.node, text)
-	m.cfg.Engine.SetFault(ctx, faultFor(allowance))
+	m.cfg.Events.Note(eventlog.KindClientService, "%s %s", m.ownName, text)
+	m.cfg.Engine.SetFault(ctx, faultForAllowance(allowance))
 	costly, err := m.cfg.Engine.IsTrialCostly(ctx)
 	if err == nil {
 		m.breaker.IsTrialCostly = costly
@@ -279,31 +279,31 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance probe.Allowance) e
 	return err
 }
 
-// faultFor returns the fault that limits this director to an allowance.
-func faultFor(allowance probe.Allowance) fault.Fault {
-	f := fault.Fault{Source: fault.Probes, Effect: fault.Degrade}
+// faultForAllowance returns the fault that limits this director to an allowance.
+func faultForAllowance(allowance probe.ShareAllowance) fault.Fault {
+	f := fault.Fault{Source: fault.SourceProbes, Effect: fault.EffectDegrade}
 	switch allowance {
 	case probe.NoShare:
-		f.Kind, f.Message = fault.Outage, "clients get nothing through it"
+		f.DegradeKind, f.Message = fault.DegradeAsOutage, "clients get nothing through it"
 	case probe.TrialShare:
-		f.Kind, f.Message = fault.OnTrial, "clients got nothing through it, and it is on trial"
+		f.DegradeKind, f.Message = fault.DegradeForTrial, "clients got nothing through it, and it is on trial"
 	}
 	return f
 }
 
-// applySingleMode sets this director's allowance in mode single: see probe.SingleModeBreaker.
-func (m *Monitor) applySingleMode(ctx context.Context) error {
+// updateSingleModeAllowance sets this director's allowance in mode single: see probe.SingleModeBreaker.
+func (m *Monitor) updateSingleModeAllowance(ctx context.Context) error {
 	if !m.mayGiveShareAway.Load() {
-		m.singleBreaker = probe.SingleModeBreaker{}
+		m.singleModeBreaker = probe.SingleModeBreaker{}
 		return m.setAllowance(ctx, probe.FullShare)
 	}
 	var paths []map[string]probe.Report
 	for _, p := range m.paths {
-		paths = append(paths, p.reports)
+		paths = append(paths, p.reportByDirector)
 	}
-	allowance, suspect := m.singleBreaker.Update(m.now(), m.node, paths)
+	allowance, suspect := m.singleModeBreaker.Update(m.now(), m.ownName, paths)
 	if suspect {
-		if err := m.cfg.PinOwner(ctx); err != nil {
+		if err := m.cfg.PinShareToCurrentOwner(ctx); err != nil {
 			return err
 		}
 	}

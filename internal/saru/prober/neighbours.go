@@ -39,28 +39,28 @@ type neighbourMonitor struct {
 	missesPeerFrames atomic.Bool
 
 	mu sync.Mutex
-	// routers has the MAC of the IPv4 router under true, and that of the IPv6 router under
+	// routerMACByIs4 has the MAC of the IPv4 router under true, and that of the IPv6 router under
 	// false.
-	routers map[bool][6]byte
-	reach   probe.Reach
+	routerMACByIs4 map[bool][6]byte
+	lanReach       probe.LANReach
 }
 
 // routerMAC returns the MAC of the default router, or zero if it is not on this LAN.
 func (n *neighbourMonitor) routerMAC(is4 bool) [6]byte {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.routers[is4]
+	return n.routerMACByIs4[is4]
 }
 
-// currentReach reports whether any neighbour answers. If two directors miss each other's
+// currentLANReach reports whether any neighbour answers. If two directors miss each other's
 // frames, the one that no neighbour answers has lost the LAN.
-func (n *neighbourMonitor) currentReach() probe.Reach {
+func (n *neighbourMonitor) currentLANReach() probe.LANReach {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !n.missesPeerFrames.Load() {
-		n.reach = probe.ReachUnknown
+		n.lanReach = probe.ReachUnknown
 	}
-	return n.reach
+	return n.lanReach
 }
 
 // run queries the neighbours until ctx ends.
@@ -79,7 +79,7 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 			continue
 		}
 		index := link.Attrs().Index
-		router4, router6 := gateway(index, remoteClient4), gateway(index, remoteClient6)
+		router4, router6 := findNextHop(index, exampleClientIPv4), findNextHop(index, exampleClientIPv6)
 		hosts := slices.DeleteFunc([]netip.Addr{router4, router6}, func(a netip.Addr) bool { return !a.IsValid() })
 		if alone {
 			// Keep the old list otherwise, because the kernel forgets hosts that do not
@@ -91,13 +91,13 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 		}
 		macs, answered := confirmNeighbours(ctx, index, hosts)
 		n.mu.Lock()
-		n.routers = map[bool][6]byte{true: macs[router4], false: macs[router6]}
+		n.routerMACByIs4 = map[bool][6]byte{true: macs[router4], false: macs[router6]}
 		switch {
 		case !alone:
 		case answered:
-			n.reach = probe.HearsOthers
+			n.lanReach = probe.HearsLANHosts
 		default:
-			n.reach = probe.HearsNobody
+			n.lanReach = probe.HearsNoLANHost
 		}
 		n.mu.Unlock()
 	}
@@ -105,10 +105,10 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 
 // Addresses for documentation (RFC 5737, RFC 3849) stand for clients when the default route
 // is looked up. Nothing is sent to them.
-var remoteClient4, remoteClient6 = net.ParseIP("203.0.113.255"), net.ParseIP("2001:db8:ffff:ffff::")
+var exampleClientIPv4, exampleClientIPv6 = net.ParseIP("203.0.113.255"), net.ParseIP("2001:db8:ffff:ffff::")
 
-// gateway returns the next hop to an address, if it is on the interface with that index.
-func gateway(index int, to net.IP) netip.Addr {
+// findNextHop returns the next hop to an address, if it is on the interface with that index.
+func findNextHop(index int, to net.IP) netip.Addr {
 	routes, err := netlink.RouteGet(to)
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != index {
 		return netip.Addr{}
@@ -138,14 +138,14 @@ func neighbourTable(index int) (entries []netlink.Neigh) {
 	return entries
 }
 
-// isStatic reports whether an operator or a routing daemon made an entry. saru leaves it alone.
-func isStatic(e netlink.Neigh) bool {
+// isStaticNeighbour reports whether an operator or a routing daemon made an entry. saru leaves it alone.
+func isStaticNeighbour(e netlink.Neigh) bool {
 	return e.State&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) != 0 || e.Flags&netlink.NTF_EXT_LEARNED != 0 || e.FlagsExt != 0
 }
 
 // recentNeighbours returns the neighbours that answered most recently.
 func recentNeighbours(index int) (addrs []netip.Addr) {
-	all := slices.DeleteFunc(neighbourTable(index), isStatic)
+	all := slices.DeleteFunc(neighbourTable(index), isStaticNeighbour)
 	slices.SortFunc(all, func(a, b netlink.Neigh) int { return cmp.Compare(a.Confirmed, b.Confirmed) })
 	for _, e := range all[:min(len(all), maxLearntNeighbours)] {
 		addrs = append(addrs, addrOfIP(e.IP))
@@ -164,7 +164,7 @@ func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs
 	for _, a := range hosts {
 		e := netlink.Neigh{LinkIndex: index, IP: a.AsSlice(), Flags: netlink.NTF_USE}
 		if i := slices.IndexFunc(table, func(e netlink.Neigh) bool { return addrOfIP(e.IP) == a }); i >= 0 {
-			if isStatic(table[i]) {
+			if isStaticNeighbour(table[i]) {
 				continue
 			}
 			// The request names no MAC, because the kernel may have learnt a newer one
@@ -177,8 +177,8 @@ func confirmNeighbours(ctx context.Context, index int, hosts []netip.Addr) (macs
 	task.Pause(ctx, neighbourTimeout)
 	macs = map[netip.Addr][6]byte{}
 	for _, e := range neighbourTable(index) {
-		if a := addrOfIP(e.IP); slices.Contains(hosts, a) && (isStatic(e) || e.State == netlink.NUD_REACHABLE) {
-			macs[a], answered = [6]byte(e.HardwareAddr), answered || !isStatic(e)
+		if a := addrOfIP(e.IP); slices.Contains(hosts, a) && (isStaticNeighbour(e) || e.State == netlink.NUD_REACHABLE) {
+			macs[a], answered = [6]byte(e.HardwareAddr), answered || !isStaticNeighbour(e)
 		}
 	}
 	return macs, answered

@@ -24,22 +24,22 @@ const (
 	targetRefreshInterval = 2 * time.Second
 	// maxTargets limits probing to the first services.
 	maxTargets = 64
-	// A router that has passed no probe on gets testProbes probes, and then none for
-	// testProbePause, because it may log them.
-	testProbes, testProbePause = 12, 5 * time.Minute
+	// A router that has passed no probe on gets routerTestProbeCount probes, and then none for
+	// routerTestPause, because it may log them.
+	routerTestProbeCount, routerTestPause = 12, 5 * time.Minute
 
-	// Probes come from the portCount ports that begin at firstPort.
-	firstPort, portCount = 1024, 65536 - 1024
+	// Probes come from the sourcePortCount ports that begin at firstSourcePort.
+	firstSourcePort, sourcePortCount = 1024, 65536 - 1024
 	// discardPort is the port of RFC 863, which is practically always closed.
 	discardPort = 9
 )
 
-// A target is a destination of probes.
-type target struct {
+// A probeTarget is a destination of probes.
+type probeTarget struct {
 	addr netip.AddrPort
-	// expectsAccept means that a real server accepts connections there. Otherwise any reply
+	// expectsSYNACK means that a real server accepts connections there. Otherwise any reply
 	// counts as a success.
-	expectsAccept bool
+	expectsSYNACK bool
 }
 
 // A probePath is one path by which clients arrive: by IPv4 or IPv6, from the LAN or through
@@ -49,37 +49,37 @@ type target struct {
 // So probes are also handed to the router. Not every router sends a packet back to the LAN
 // that it came from, so that path counts only once a probe was answered on it.
 type probePath struct {
-	is4    bool
-	routed bool
+	is4         bool
+	isViaRouter bool
 	// routerMAC is zero if the LAN has no default router.
 	routerMAC [6]byte
 	// isUsable means that the results of this path count.
 	isUsable bool
 	// testProbesSent counts the probes that were sent while the path was not usable.
 	testProbesSent int
-	// pausedUntil is when the next test probes may be sent.
-	pausedUntil time.Duration
+	// testProbesPausedUntil is when the next test probes may be sent.
+	testProbesPausedUntil time.Duration
 
-	watcher *probe.Watcher
-	cluster probe.Cluster
-	// reports has each director's latest report.
-	reports map[string]probe.Report
+	scheduler *probe.Scheduler
+	cluster   probe.Cluster
+	// reportByDirector has each director's latest report.
+	reportByDirector map[string]probe.Report
 	// sourceAddr is the source of the probes. It is invalid if none are sent.
 	sourceAddr netip.Addr
 	// disabledReason explains why no probes are sent, or is "".
 	disabledReason string
-	targets        []target
-	// refreshedAt is when sourceAddr and targets were read, or 0.
-	refreshedAt time.Duration
-	// resetTTLs has the TTL with which each director's own resets arrive.
-	resetTTLs map[string]uint8
-	divider   *partition.Divider
+	targets        []probeTarget
+	// targetsRefreshedAt is when sourceAddr and targets were read, or 0.
+	targetsRefreshedAt time.Duration
+	// resetTTLByDirector has the TTL with which each director's own resets arrive.
+	resetTTLByDirector map[string]uint8
+	divider            *partition.Divider
 	// settings is what divider was built from.
 	settings *settings.Share
 }
 
 func newProbePath(node string, shares int, is4, routed bool) *probePath {
-	return &probePath{is4: is4, routed: routed, isUsable: !routed, watcher: probe.NewWatcher(node, max(1, shares)), resetTTLs: map[string]uint8{}}
+	return &probePath{is4: is4, isViaRouter: routed, isUsable: !routed, scheduler: probe.NewScheduler(node, max(1, shares)), resetTTLByDirector: map[string]uint8{}}
 }
 
 func (p *probePath) String() string {
@@ -87,7 +87,7 @@ func (p *probePath) String() string {
 	if p.is4 {
 		name = "IPv4"
 	}
-	if p.routed {
+	if p.isViaRouter {
 		name += " through the router"
 	}
 	return name
@@ -95,7 +95,7 @@ func (p *probePath) String() string {
 
 // describe describes the path's probes to an operator.
 func (p *probePath) describe() string {
-	if len(p.targets) > 0 && !p.cluster.ExpectsAccept {
+	if len(p.targets) > 0 && !p.cluster.ExpectsSYNACK {
 		return fmt.Sprintf("%v, to the closed TCP port %d", p, discardPort)
 	}
 	return p.String()
@@ -103,47 +103,47 @@ func (p *probePath) describe() string {
 
 // canProbe reports whether this director can send probes on the path.
 func (p *probePath) canProbe() bool {
-	return p.sourceAddr.IsValid() && p.divider != nil && len(p.targets) > 0 && (!p.routed || p.routerMAC != [6]byte{})
+	return p.sourceAddr.IsValid() && p.divider != nil && len(p.targets) > 0 && (!p.isViaRouter || p.routerMAC != [6]byte{})
 }
 
 // recordOutcome records the outcome of a probe.
 func (p *probePath) recordOutcome(now time.Duration, a probe.Attempt, o probe.Outcome) {
-	p.watcher.Record(now, a, o)
+	p.scheduler.RecordOutcome(now, a, o)
 	if p.isUsable {
 		return
 	}
-	if p.testProbesSent++; p.testProbesSent%testProbes == 0 {
-		p.pausedUntil = now + testProbePause
+	if p.testProbesSent++; p.testProbesSent%routerTestProbeCount == 0 {
+		p.testProbesPausedUntil = now + routerTestPause
 	}
 }
 
-// bucketsForACK returns the buckets in which a director resets an ACK probe.
-func (p *probePath) bucketsForACK(h *bucketHistory) partition.Set {
-	if p.isLocal() {
-		return h.openFor(minOpenSeconds)
+// bucketsForACKProbes returns the buckets in which a director resets an ACK probe.
+func (p *probePath) bucketsForACKProbes(h *bucketHistory) partition.Set {
+	if p.directorsAreServers() {
+		return h.bucketsOpenForAtLeast(minBucketOpenSeconds)
 	}
-	return h.openFor(settledSeconds)
+	return h.bucketsOpenForAtLeast(minBucketOpenSecondsForACK)
 }
 
-// isLocal reports whether the directors answer clients themselves.
-func (p *probePath) isLocal() bool { return p.settings != nil && !p.settings.IPVS }
+// directorsAreServers reports whether the directors answer clients themselves.
+func (p *probePath) directorsAreServers() bool { return p.settings != nil && !p.settings.UsesIPVS }
 
-// refresh updates the divider. If probing is set, it also reads the source address and the
+// refreshTargets updates the divider. If probing is set, it also reads the source address and the
 // targets.
-func (p *probePath) refresh(s *settings.Share, readServices func() ([]services.Virtual, error), now time.Duration, probing bool) {
+func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]services.VirtualService, error), now time.Duration, probing bool) {
 	if p.settings != s {
 		p.settings = s
 		// The plan was validated when the share adopted it.
 		p.divider, _ = partition.NewDivider(s.Plan())
 	}
 	if !probing {
-		p.sourceAddr, p.disabledReason, p.refreshedAt = netip.Addr{}, "share.probe = \"off\"", 0
+		p.sourceAddr, p.disabledReason, p.targetsRefreshedAt = netip.Addr{}, "share.probe = \"off\"", 0
 		return
 	}
-	if p.refreshedAt != 0 && now-p.refreshedAt < targetRefreshInterval {
+	if p.targetsRefreshedAt != 0 && now-p.targetsRefreshedAt < targetRefreshInterval {
 		return
 	}
-	p.refreshedAt = now
+	p.targetsRefreshedAt = now
 	if p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""; !p.sourceAddr.IsValid() {
 		p.disabledReason = "no address of its own on " + s.Interface
 	}
@@ -151,7 +151,7 @@ func (p *probePath) refresh(s *settings.Share, readServices func() ([]services.V
 		p.sourceAddr, p.disabledReason = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
 	}
 	var all []ipvs.Service
-	if s.IPVS {
+	if s.UsesIPVS {
 		offered, err := readServices()
 		if err != nil {
 			// Keep the previous targets.
@@ -162,7 +162,7 @@ func (p *probePath) refresh(s *settings.Share, readServices func() ([]services.V
 		}
 		// Without services, this director's probes would go to a closed port. Their success
 		// would overrule the directors that probe the services.
-		if !slices.ContainsFunc(all, func(v ipvs.Service) bool { return services.IsServiceOf(s.VIPs, v) }) {
+		if !slices.ContainsFunc(all, func(v ipvs.Service) bool { return services.IsServiceOfVIPs(s.VIPs, v) }) {
 			p.targets, p.disabledReason = nil, "its IPVS has no virtual service for the share"
 			return
 		}
@@ -201,37 +201,37 @@ func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
 // service would keep a template. Without such services it returns a closed port, which
 // the director resets unless a firewall hides it. ports are served by the directors
 // themselves.
-func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []target) {
+func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []probeTarget) {
 	ours := func(a netip.Addr) bool {
 		return a.Is4() == p.is4 && slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(a) })
 	}
 	for _, s := range all {
 		if s.Protocol == partition.TCP && s.FWMark == 0 && s.Flags&ipvs.ServicePersistent == 0 && s.PEName == "" && !services.IsFTP(s) &&
 			s.Addr.Port() != 0 && ours(s.Addr.Addr()) {
-			targets = append(targets, target{s.Addr, true})
+			targets = append(targets, probeTarget{s.Addr, true})
 		}
 	}
 	for _, v := range vips {
 		for _, port := range ports {
 			if v.Addr().Is4() == p.is4 {
-				targets = append(targets, target{netip.AddrPortFrom(v.Addr(), port), true})
+				targets = append(targets, probeTarget{netip.AddrPortFrom(v.Addr(), port), true})
 			}
 		}
 	}
-	slices.SortFunc(targets, func(a, b target) int { return a.addr.Compare(b.addr) })
+	slices.SortFunc(targets, func(a, b probeTarget) int { return a.addr.Compare(b.addr) })
 	if len(targets) > 0 {
 		return targets[:min(len(targets), maxTargets)]
 	}
 	for _, v := range vips {
-		if v.Addr().Is4() == p.is4 && !slices.ContainsFunc(all, func(s ipvs.Service) bool { return persistsAnyPort(s, v.Addr()) }) {
-			targets = append(targets, target{addr: netip.AddrPortFrom(v.Addr(), discardPort)})
+		if v.Addr().Is4() == p.is4 && !slices.ContainsFunc(all, func(s ipvs.Service) bool { return isPersistentOnAllPorts(s, v.Addr()) }) {
+			targets = append(targets, probeTarget{addr: netip.AddrPortFrom(v.Addr(), discardPort)})
 		}
 	}
 	return targets
 }
 
-// persistsAnyPort reports whether a service may make a template for any port of an address.
-func persistsAnyPort(s ipvs.Service, a netip.Addr) bool {
+// isPersistentOnAllPorts reports whether a service may make a template for any port of an address.
+func isPersistentOnAllPorts(s ipvs.Service, a netip.Addr) bool {
 	return s.Flags&ipvs.ServicePersistent != 0 &&
 		(s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0))
 }
@@ -240,18 +240,18 @@ func persistsAnyPort(s ipvs.Service, a netip.Addr) bool {
 // probed.
 func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHistory, reports map[string]probe.Report) {
 	for _, r := range reports {
-		for _, v := range r.Views {
-			p.isUsable = p.isUsable || v == probe.Serving
+		for _, v := range r.ViewByDirector {
+			p.isUsable = p.isUsable || v == probe.ViewServing
 		}
 	}
-	p.reports = reports
-	p.watcher.ExpediteOnDoubt(reports)
-	sends := p.canProbe() && (p.isUsable || now >= p.pausedUntil)
-	p.cluster = probe.Cluster{Services: len(p.targets), ExpectsAccept: len(p.targets) > 0 && p.targets[0].expectsAccept, Local: p.isLocal()}
+	p.reportByDirector = reports
+	p.scheduler.ProbeSoonerIfAnyDoubtful(reports)
+	sends := p.canProbe() && (p.isUsable || now >= p.testProbesPausedUntil)
+	p.cluster = probe.Cluster{ServiceCount: len(p.targets), ExpectsSYNACK: len(p.targets) > 0 && p.targets[0].expectsSYNACK, DirectorsAreServers: p.directorsAreServers()}
 	for name, h := range all {
-		open, settled := h.openFor(minOpenSeconds), p.bucketsForACK(h)
+		open, settled := h.bucketsOpenForAtLeast(minBucketOpenSeconds), p.bucketsForACKProbes(h)
 		_, sendsReports := reports[name]
-		p.cluster.Directors = append(p.cluster.Directors, probe.Director{Name: name, SendsReports: sendsReports, HasBuckets: sends && !open.Empty(), ResetsUnknown: !settled.Empty()})
+		p.cluster.Directors = append(p.cluster.Directors, probe.Director{Name: name, SendsReports: sendsReports, HasBuckets: sends && !open.Empty(), ResetsUnknownConns: !settled.Empty()})
 	}
 	slices.SortFunc(p.cluster.Directors, func(a, b probe.Director) int { return cmp.Compare(a.Name, b.Name) })
 }
@@ -262,31 +262,31 @@ func (p *probePath) requestFor(a probe.Attempt, h *bucketHistory) (q Request, bu
 	if h == nil || !p.canProbe() {
 		return q, 0, false
 	}
-	within := h.openFor(minOpenSeconds)
-	if a.Kind == probe.ACK {
-		within = p.bucketsForACK(h)
+	within := h.bucketsOpenForAtLeast(minBucketOpenSeconds)
+	if a.Kind == probe.ACKProbe {
+		within = p.bucketsForACKProbes(h)
 	}
-	at := p.targets[a.Service%len(p.targets)].addr
+	at := p.targets[a.ServiceIndex%len(p.targets)].addr
 	port, bucket, ok := p.pickSourcePort(at, within, a.Kind)
-	q = Request{MAC: h.mac, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, SYN: a.Kind == probe.SYN}
-	if p.routed {
-		q.MAC = p.routerMAC
+	q = Request{DestinationMAC: h.directorMAC, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, IsSYN: a.Kind == probe.SYNProbe}
+	if p.isViaRouter {
+		q.DestinationMAC = p.routerMAC
 	} else if !p.settings.Mode.UsesOwnMAC() {
-		q.MAC = [6]byte(p.settings.MAC)
+		q.DestinationMAC = [6]byte(p.settings.MAC)
 	}
-	return q, bucket, ok && q.MAC != [6]byte{}
+	return q, bucket, ok && q.DestinationMAC != [6]byte{}
 }
 
 // pickSourcePort returns a source port by which a flow to a service falls into one of some
 // buckets. ACK probes have even ports and SYNs odd ones. An ACK from the port of an earlier
 // SYN would turn its half-open entry in IPVS into an established connection.
 func (p *probePath) pickSourcePort(to netip.AddrPort, within partition.Set, kind probe.Kind) (port uint16, bucket int, ok bool) {
-	start, tries := rand.IntN(portCount), portCount
+	start, tries := rand.IntN(sourcePortCount), sourcePortCount
 	if p.divider.DivisionOf(partition.TCP, to).Sense&partition.SrcPort == 0 {
 		tries = 1
 	}
 	for i := range tries {
-		port = uint16(firstPort+(start+i*portStride)%portCount)&^1 | uint16(kind)
+		port = uint16(firstSourcePort+(start+i*sourcePortStride)%sourcePortCount)&^1 | uint16(kind)
 		packet := partition.Packet{Src: p.sourceAddr, Dst: to.Addr(), Proto: partition.TCP, SrcPort: port, DstPort: to.Port(), Opens: true}
 		if d := p.divider.Decide(&packet); d.Class == partition.Open && within.Has(d.Bucket) {
 			return port, d.Bucket, true
@@ -295,23 +295,23 @@ func (p *probePath) pickSourcePort(to netip.AddrPort, within partition.Set, kind
 	return 0, 0, false
 }
 
-// portStride is coprime with portCount, so the search visits every port. It is large, so the
+// sourcePortStride is coprime with sourcePortCount, so the search visits every port. It is large, so the
 // search soon visits each block of ports.
-const portStride = 10007
+const sourcePortStride = 10007
 
 // classifyReply returns the outcome of a probe.
 func (p *probePath) classifyReply(a probe.Attempt, r Reply, h *bucketHistory) probe.Outcome {
 	switch {
-	case !r.Sent:
-		return probe.Inconclusive
-	case !r.Received:
-		return probe.NoReply
-	case a.Kind == probe.ACK:
-		p.resetTTLs[a.To] = r.TTL
+	case !r.WasProbeSent:
+		return probe.OutcomeInconclusive
+	case !r.WasReceived:
+		return probe.OutcomeNoReply
+	case a.Kind == probe.ACKProbe:
+		p.resetTTLByDirector[a.ToDirector] = r.TTL
 		return probe.ResetByDirector
-	case r.Accepted || !p.targets[a.Service%len(p.targets)].expectsAccept:
-		return probe.Accepted
-	case p.isLocal() || r.MAC == h.mac && r.TTL == p.resetTTLs[a.To]:
+	case r.IsSYNACK || !p.targets[a.ServiceIndex%len(p.targets)].expectsSYNACK:
+		return probe.OutcomeAccepted
+	case p.directorsAreServers() || r.SourceMAC == h.directorMAC && r.TTL == p.resetTTLByDirector[a.ToDirector]:
 		// A real server's reset would have another MAC or TTL.
 		return probe.ResetByDirector
 	}

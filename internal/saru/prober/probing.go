@@ -21,11 +21,11 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	var attempts []sentProbe
 	var requests []Request
 	for _, p := range m.paths {
-		for _, a := range p.watcher.DueProbes(m.now(), p.cluster) {
-			if q, bucket, ok := p.requestFor(a, m.histories[a.To]); ok {
+		for _, a := range p.scheduler.DueProbes(m.now(), p.cluster) {
+			if q, bucket, ok := p.requestFor(a, m.bucketHistoryByDirector[a.ToDirector]); ok {
 				attempts, requests = append(attempts, sentProbe{a, p, bucket}), append(requests, q)
 			} else {
-				p.watcher.Record(m.now(), a, probe.Inconclusive)
+				p.scheduler.RecordOutcome(m.now(), a, probe.OutcomeInconclusive)
 			}
 		}
 	}
@@ -42,10 +42,10 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	for i := range replies {
 		a := &replies[i]
 		// A probe that the router handed back to this director counts as not sent.
-		if attempts[i].path.routed && !a.Received && cameBack() {
-			a.Sent = false
+		if attempts[i].path.isViaRouter && !a.WasReceived && cameBack() {
+			a.WasProbeSent = false
 		}
-		failed = failed || a.Sent && (!a.Received || requests[i].SYN && !a.Accepted && attempts[i].path.cluster.ExpectsAccept)
+		failed = failed || a.WasProbeSent && (!a.WasReceived || requests[i].IsSYN && !a.IsSYNACK && attempts[i].path.cluster.ExpectsSYNACK)
 	}
 	if failed && m.readOpenBuckets(ctx) != nil {
 		return false // The call fails only when ctx has ended.
@@ -53,9 +53,9 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i, a := range attempts {
-		o := probe.Inconclusive
+		o := probe.OutcomeInconclusive
 		// A probe counts only if its bucket did not move meanwhile.
-		if h := m.histories[a.To]; h != nil && h.current.Has(a.bucket) {
+		if h := m.bucketHistoryByDirector[a.ToDirector]; h != nil && h.openNow.Has(a.bucket) {
 			o = a.path.classifyReply(a.Attempt, replies[i], h)
 		}
 		if a.path.isUsable {
@@ -70,13 +70,13 @@ func (m *Monitor) sendDueProbes(ctx context.Context) (failed bool) {
 // MAC since the last call. A router with such an ARP entry hands probes back to their sender,
 // so their failure shows nothing about the probed director.
 func (m *Monitor) sawPacketsToOwnMAC() bool {
-	if m.settings.Mode.Forwards() {
+	if m.settings.Mode.ForwardsFrames() {
 		// In mode forward all packets come to an own MAC, and are handed on.
 		return false
 	}
-	st, err := m.cfg.Stats()
-	was := m.ownMACPackets
-	m.ownMACPackets = st.Own
+	st, err := m.cfg.FilterStats()
+	was := m.packetsToOwnMAC
+	m.packetsToOwnMAC = st.Own
 	return err == nil && st.Own > was
 }
 
@@ -85,25 +85,25 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 	if s := m.cfg.Settings(); s != m.settings {
 		// Under a new plan the buckets hold other flows, so their history is void.
 		m.settings = s
-		clear(m.histories)
+		clear(m.bucketHistoryByDirector)
 	}
 	if err := m.readOpenBuckets(ctx); err != nil {
 		return err
 	}
-	if now := m.now(); now-m.sampledAt >= time.Second-evaluateJitter {
-		m.sampledAt = now
-		for _, h := range m.histories {
-			h.samples = append(h.samples, h.current)
-			h.samples = h.samples[max(0, len(h.samples)-settledSeconds):]
+	if now := m.now(); now-m.bucketsSampledAt >= time.Second-assessJitter {
+		m.bucketsSampledAt = now
+		for _, h := range m.bucketHistoryByDirector {
+			h.openPerSecond = append(h.openPerSecond, h.openNow)
+			h.openPerSecond = h.openPerSecond[max(0, len(h.openPerSecond)-minBucketOpenSecondsForACK):]
 		}
 	}
 	for _, p := range m.paths {
-		if p.routerMAC = m.neighbours.routerMAC(p.is4); p.routed && p.routerMAC == [6]byte{} {
+		if p.routerMAC = m.neighbours.routerMAC(p.is4); p.isViaRouter && p.routerMAC == [6]byte{} {
 			continue
 		}
 		was := p.disabledReason
-		p.refresh(m.settings, m.cfg.Services, m.now(), m.sendsProbes.Load())
-		if p.disabledReason != was && p.disabledReason != "" && !p.routed {
+		p.refreshTargets(m.settings, m.cfg.Services, m.now(), m.sendsProbes.Load())
+		if p.disabledReason != was && p.disabledReason != "" && !p.isViaRouter {
 			m.log.Info("this director sends no probes", "family", p, "why", p.disabledReason)
 		}
 	}
@@ -112,7 +112,7 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 
 // readOpenBuckets records the open buckets of each director that is heard.
 func (m *Monitor) readOpenBuckets(ctx context.Context) error {
-	all, macs, unflooded, err := m.cfg.Engine.Holdings(ctx)
+	all, macs, unflooded, err := m.cfg.Engine.OpenBucketsByDirector(ctx)
 	if err != nil {
 		return err
 	}
@@ -124,32 +124,32 @@ func (m *Monitor) readOpenBuckets(ctx context.Context) error {
 			continue
 		}
 		present[a.Name] = true
-		if m.histories[a.Name] == nil {
-			m.histories[a.Name] = &bucketHistory{}
+		if m.bucketHistoryByDirector[a.Name] == nil {
+			m.bucketHistoryByDirector[a.Name] = &bucketHistory{}
 		}
-		m.histories[a.Name].current, m.histories[a.Name].mac = a.Open, mac
+		m.bucketHistoryByDirector[a.Name].openNow, m.bucketHistoryByDirector[a.Name].directorMAC = a.Open, mac
 	}
-	maps.DeleteFunc(m.histories, func(name string, _ *bucketHistory) bool { return !present[name] })
+	maps.DeleteFunc(m.bucketHistoryByDirector, func(name string, _ *bucketHistory) bool { return !present[name] })
 	return nil
 }
 
 // A bucketHistory records a director's open buckets over the last seconds.
 type bucketHistory struct {
-	current partition.Set
-	// samples has one set for each second, the latest last, and at most settledSeconds of
+	openNow partition.Set
+	// openPerSecond has one set for each second, the latest last, and at most minBucketOpenSecondsForACK of
 	// them.
-	samples []partition.Set
-	// mac is the source of the director's frames.
-	mac [6]byte
+	openPerSecond []partition.Set
+	// directorMAC is the source of the director's frames.
+	directorMAC [6]byte
 }
 
-// openFor returns the buckets that have been open for at least that many seconds.
-func (h *bucketHistory) openFor(seconds int) (s partition.Set) {
-	if len(h.samples) < seconds {
+// bucketsOpenForAtLeast returns the buckets that have been open for at least that many seconds.
+func (h *bucketHistory) bucketsOpenForAtLeast(seconds int) (s partition.Set) {
+	if len(h.openPerSecond) < seconds {
 		return s
 	}
-	s = h.current
-	for _, b := range h.samples[len(h.samples)-seconds:] {
+	s = h.openNow
+	for _, b := range h.openPerSecond[len(h.openPerSecond)-seconds:] {
 		s = s.Intersect(b)
 	}
 	return s

@@ -15,12 +15,12 @@ import (
 // A reportSet is all that one director publishes about its probes. It is encoded as three
 // fields separated by spaces, as in "0tw3fa9c1s/ f 10.9.0.2". Further fields are ignored.
 type reportSet struct {
-	// reports has a probe.Report.Text for each probePath, or "" where the director does not
+	// reportByPath has a probe.Report.Text for each probePath, or "" where the director does not
 	// probe.
-	reports []string
-	// causes has the letter of each known cause that the director has found.
-	causes string
-	// sourceAddrs has the source address of the director's probes, one for each family.
+	reportByPath []string
+	// causeLetters has the letter of each known cause that the director has found.
+	causeLetters string
+	// lastSeenBySourceAddr has the source address of the director's probes, one for each family.
 	sourceAddrs []netip.Addr
 }
 
@@ -29,13 +29,13 @@ func (s reportSet) text() string {
 	for _, a := range s.sourceAddrs {
 		from = append(from, a.String())
 	}
-	return strings.Join(s.reports, "/") + " " + s.causes + " " + strings.Join(from, ",")
+	return strings.Join(s.reportByPath, "/") + " " + s.causeLetters + " " + strings.Join(from, ",")
 }
 
 // parseReportSet decodes the result of reportSet.text. It skips malformed parts.
 func parseReportSet(text string) reportSet {
 	fields := append(strings.Split(text, " "), "", "")
-	s := reportSet{reports: strings.Split(fields[0], "/"), causes: fields[1]}
+	s := reportSet{reportByPath: strings.Split(fields[0], "/"), causeLetters: fields[1]}
 	for t := range strings.SplitSeq(fields[2], ",") {
 		if a, err := netip.ParseAddr(t); err == nil && len(s.sourceAddrs) < 2 {
 			s.sourceAddrs = append(s.sourceAddrs, a)
@@ -44,34 +44,34 @@ func parseReportSet(text string) reportSet {
 	return s
 }
 
-// reportOn returns the report for the path with that index, or "".
-func (s reportSet) reportOn(path int) string {
-	if path >= len(s.reports) {
+// reportForPath returns the report for the path with that index, or "".
+func (s reportSet) reportForPath(path int) string {
+	if path >= len(s.reportByPath) {
 		return ""
 	}
-	return s.reports[path]
+	return s.reportByPath[path]
 }
 
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
-	set := reportSet{reports: make([]string, len(m.paths)), causes: m.causes}
+	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters}
 	for i, p := range m.paths {
 		if !p.canProbe() {
 			continue
 		}
-		r := p.watcher.Report(m.now())
-		r.ShareReduced = m.allowance != probe.FullShare
-		if !p.routed {
-			r.Reach, set.sourceAddrs = m.neighbours.currentReach(), append(set.sourceAddrs, p.sourceAddr)
+		r := p.scheduler.Report(m.now())
+		r.HasReducedShare = m.allowance != probe.FullShare
+		if !p.isViaRouter {
+			r.LANReach, set.sourceAddrs = m.neighbours.currentLANReach(), append(set.sourceAddrs, p.sourceAddr)
 		}
-		set.reports[i] = r.Text()
+		set.reportByPath[i] = r.Text()
 	}
 	// Drop the previous reportSet if it is still queued.
 	select {
-	case <-m.toGossip:
+	case <-m.gossipQueue:
 	default:
 	}
-	m.toGossip <- set.text()
+	m.gossipQueue <- set.text()
 	return set
 }
 
@@ -84,7 +84,7 @@ func (m *Monitor) gossipReports(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case text := <-m.toGossip:
+		case text := <-m.gossipQueue:
 			if text != last {
 				last, n = text, 0
 			}
@@ -97,18 +97,18 @@ func (m *Monitor) gossipReports(ctx context.Context) {
 // exchangeReports publishes this director's reportSet, and returns those of all directors.
 func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
 	own, peers := m.publishReports(), m.cfg.Gossip.Members()
-	if n := m.frames.exchange(m.now(), m.histories, peers, own.text()); n > 0 {
-		m.cfg.Engine.CountDrops(ctx, errBadFrame, n)
+	if n := m.reportTransport.exchange(m.now(), m.bucketHistoryByDirector, peers, own.text()); n > 0 {
+		m.cfg.Engine.CountDroppedMessages(ctx, errBadReportFrame, n)
 	}
 	all := map[string]reportSet{}
-	for name := range m.histories {
-		text, ok := m.frames.reportsFrom(name)
+	for name := range m.bucketHistoryByDirector {
+		text, ok := m.reportTransport.reportsFrom(name)
 		if !ok {
 			text = peers[name].ProbeResults
 		}
 		all[name] = parseReportSet(text)
 	}
-	all[m.settings.Node] = own
+	all[m.settings.NodeName] = own
 	return all
 }
 
@@ -119,20 +119,20 @@ func (m *Monitor) recordSourceAddrs(reportSets map[string]reportSet) {
 	defer m.mu.Unlock()
 	for _, set := range reportSets {
 		for _, a := range set.sourceAddrs {
-			if _, known := m.sourceAddrs[a]; known || len(m.sourceAddrs) < maxSourceAddrs {
-				m.sourceAddrs[a] = m.now()
+			if _, known := m.lastSeenBySourceAddr[a]; known || len(m.lastSeenBySourceAddr) < maxSourceAddrs {
+				m.lastSeenBySourceAddr[a] = m.now()
 			}
 		}
 	}
-	maps.DeleteFunc(m.sourceAddrs, func(_ netip.Addr, at time.Duration) bool { return m.now()-at > 2*time.Minute })
+	maps.DeleteFunc(m.lastSeenBySourceAddr, func(_ netip.Addr, at time.Duration) bool { return m.now()-at > 2*time.Minute })
 }
 
-// SourceAddrs returns the addresses that directors probe from. It may be called on nil.
-func (m *Monitor) SourceAddrs() []netip.Addr {
+// ProbeSourceAddrs returns the addresses that directors probe from. It may be called on nil.
+func (m *Monitor) ProbeSourceAddrs() []netip.Addr {
 	if m == nil {
 		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.SortedFunc(maps.Keys(m.sourceAddrs), netip.Addr.Compare)
+	return slices.SortedFunc(maps.Keys(m.lastSeenBySourceAddr), netip.Addr.Compare)
 }

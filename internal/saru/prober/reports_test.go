@@ -10,10 +10,10 @@ import (
 
 // Storm control explains the failure of the director that found it. A stale VIP explains that
 // of any director.
-func TestKnownCausesExplainTheRightDirectors(t *testing.T) {
-	all := map[string]reportSet{"d1": {causes: "sv"}, "d2": {causes: "?"}}
+func TestFailureCausesAreAttributedToAffectedDirectors(t *testing.T) {
+	all := map[string]reportSet{"d1": {causeLetters: "sv"}, "d2": {causeLetters: "?"}}
 	for name, storm := range map[string]bool{"d1": true, "d2": false} {
-		s := api.ClientsStatus{Causes: causesOf(name, all)}
+		s := api.ProbeStatus{PossibleCauses: possibleFailureCauses(name, all)}
 		if got := s.FailureText(); strings.Contains(got, "storm control") != storm || !strings.Contains(got, "stale VIP") {
 			t.Errorf("%s: %s", name, got)
 		}

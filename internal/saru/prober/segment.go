@@ -10,13 +10,13 @@ import (
 // These sizes and types describe an Ethernet frame with a TCP segment (RFC 791, 8200 and
 // 9293).
 const (
-	etherSize = 14
-	ip4Size   = 20
-	ip6Size   = 40
-	tcpSize   = 20
+	ethernetHeaderSize = 14
+	ipv4HeaderSize     = 20
+	ipv6HeaderSize     = 40
+	tcpHeaderSize      = 20
 
-	etherIP4 = 0x0800
-	etherIP6 = 0x86dd
+	etherTypeIPv4 = 0x0800
+	etherTypeIPv6 = 0x86dd
 
 	// probeTTL is the TTL or hop limit of probes.
 	probeTTL = 64
@@ -44,14 +44,14 @@ func (s *segment) appendFrame(b []byte) []byte {
 	b = append(append(b, s.dstMAC[:]...), s.srcMAC[:]...)
 	src, dst := s.src.Addr().AsSlice(), s.dst.Addr().AsSlice()
 	if s.src.Addr().Is4() {
-		b = binary.BigEndian.AppendUint16(b, etherIP4)
+		b = binary.BigEndian.AppendUint16(b, etherTypeIPv4)
 		ip := len(b)
-		b = append(b, 0x45, 0, 0, ip4Size+tcpSize, 0, 0, 0x40, 0, probeTTL, partition.TCP, 0, 0)
+		b = append(b, 0x45, 0, 0, ipv4HeaderSize+tcpHeaderSize, 0, 0, 0x40, 0, probeTTL, partition.TCP, 0, 0)
 		b = append(append(b, src...), dst...)
 		binary.BigEndian.PutUint16(b[ip+10:], checksum(0, b[ip:]))
 	} else {
-		b = binary.BigEndian.AppendUint16(b, etherIP6)
-		b = append(b, 0x60, 0, 0, 0, 0, tcpSize, partition.TCP, probeTTL)
+		b = binary.BigEndian.AppendUint16(b, etherTypeIPv6)
+		b = append(b, 0x60, 0, 0, 0, 0, tcpHeaderSize, partition.TCP, probeTTL)
 		b = append(append(b, src...), dst...)
 	}
 	tcp := len(b)
@@ -59,8 +59,8 @@ func (s *segment) appendFrame(b []byte) []byte {
 	b = binary.BigEndian.AppendUint16(b, s.dst.Port())
 	b = binary.BigEndian.AppendUint32(b, s.seq)
 	b = binary.BigEndian.AppendUint32(b, s.ack)
-	b = append(b, tcpSize/4<<4, s.flags, 0xfa, 0xf0, 0, 0, 0, 0)
-	pseudo := partition.TCP + tcpSize + sumWords(src) + sumWords(dst)
+	b = append(b, tcpHeaderSize/4<<4, s.flags, 0xfa, 0xf0, 0, 0, 0, 0)
+	pseudo := partition.TCP + tcpHeaderSize + sumWords(src) + sumWords(dst)
 	binary.BigEndian.PutUint16(b[tcp+16:], checksum(pseudo, b[tcp:]))
 	return b
 }
@@ -84,29 +84,29 @@ func checksum(start uint32, b []byte) uint16 {
 // parseFrame parses a frame with a TCP segment. ok is false for any other frame. It does not
 // skip IPv6 extension headers, because replies have none.
 func parseFrame(b []byte) (s segment, ok bool) {
-	if len(b) < etherSize+ip4Size {
+	if len(b) < ethernetHeaderSize+ipv4HeaderSize {
 		return s, false
 	}
 	s.dstMAC, s.srcMAC = [6]byte(b[:6]), [6]byte(b[6:])
-	ip := b[etherSize:]
+	ip := b[ethernetHeaderSize:]
 	var src, dst netip.Addr
 	size := 0
 	switch binary.BigEndian.Uint16(b[12:]) {
-	case etherIP4:
+	case etherTypeIPv4:
 		size = int(ip[0]&0x0f) * 4
-		if size < ip4Size || ip[9] != partition.TCP || binary.BigEndian.Uint16(ip[6:])&0x3fff != 0 {
+		if size < ipv4HeaderSize || ip[9] != partition.TCP || binary.BigEndian.Uint16(ip[6:])&0x3fff != 0 {
 			return s, false
 		}
 		s.ttl, src, dst = ip[8], netip.AddrFrom4([4]byte(ip[12:])), netip.AddrFrom4([4]byte(ip[16:]))
-	case etherIP6:
-		if size = ip6Size; len(ip) < size || ip[6] != partition.TCP {
+	case etherTypeIPv6:
+		if size = ipv6HeaderSize; len(ip) < size || ip[6] != partition.TCP {
 			return s, false
 		}
 		s.ttl, src, dst = ip[7], netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
 	default:
 		return s, false
 	}
-	if len(ip) < size+tcpSize {
+	if len(ip) < size+tcpHeaderSize {
 		return s, false
 	}
 	tcp := ip[size:]

@@ -16,26 +16,26 @@ import (
 
 // A Request is one probe.
 type Request struct {
-	// MAC is the frame's destination.
-	MAC [6]byte
+	// DestinationMAC is the frame's destination.
+	DestinationMAC [6]byte
 	// From is an address of this host on the interface, with any port.
 	From netip.AddrPort
 	// To is the virtual service.
 	To netip.AddrPort
-	// SYN selects the kind of probe. If it is false, the probe is an ACK of no connection.
-	SYN bool
+	// IsSYN selects the kind of probe. If it is false, the probe is an ACK of no connection.
+	IsSYN bool
 }
 
 // A Reply is the result of a Request.
 type Reply struct {
-	// Sent means that the probe was sent.
-	Sent bool
-	// Received means that a reply arrived in time.
-	Received bool
-	// Accepted means that the reply was a SYN-ACK rather than a reset.
-	Accepted bool
-	// MAC is the reply's source.
-	MAC [6]byte
+	// WasProbeSent means that the probe was sent.
+	WasProbeSent bool
+	// WasReceived means that a reply arrived in time.
+	WasReceived bool
+	// IsSYNACK means that the reply was a SYN-ACK rather than a reset.
+	IsSYNACK bool
+	// SourceMAC is the reply's source.
+	SourceMAC [6]byte
 	// TTL is the reply's TTL or hop limit, which is lower if a director forwarded the reply.
 	TTL uint8
 }
@@ -47,17 +47,17 @@ type Reply struct {
 // The replies come to this director's own address from a virtual address, which is also its
 // own. The IP layer drops such packets, so Send reads them from a packet socket.
 func Send(device string, requests []Request, timeout time.Duration) (replies []Reply, err error) {
-	b := probeBatch{requests: requests, replies: make([]Reply, len(requests)), sent: make([]segment, len(requests))}
+	b := probeBatch{requests: requests, replies: make([]Reply, len(requests)), sentSegments: make([]segment, len(requests))}
 	defer func() { err = errors.Join(err, b.close()) }()
 	if err := b.open(device); err != nil {
 		return nil, fmt.Errorf("send probes on %s: %w", device, err)
 	}
 	for i := range requests {
-		b.send(i)
+		b.sendProbe(i)
 	}
 	err = b.awaitReplies(time.Now().Add(timeout))
 	for i := range requests {
-		if requests[i].SYN && b.replies[i].Sent {
+		if requests[i].IsSYN && b.replies[i].WasProbeSent {
 			b.sendReset(i)
 		}
 	}
@@ -66,18 +66,18 @@ func Send(device string, requests []Request, timeout time.Duration) (replies []R
 
 // A probeBatch is the state of one call of Send.
 type probeBatch struct {
-	requests []Request
-	replies  []Reply
-	sent     []segment
+	requests     []Request
+	replies      []Reply
+	sentSegments []segment
 	// fds has a socket for each address family in use.
-	fds    []unix.PollFd
-	ownMAC [6]byte
-	link   unix.SockaddrLinklayer
-	buf    [snapSize]byte
+	fds      []unix.PollFd
+	ownMAC   [6]byte
+	linkAddr unix.SockaddrLinklayer
+	buf      [replyCaptureSize]byte
 }
 
-// snapSize covers the headers of a reply.
-const snapSize = 160
+// replyCaptureSize covers the headers of a reply.
+const replyCaptureSize = 160
 
 func (a *probeBatch) open(device string) error {
 	for _, is4 := range []bool{true, false} {
@@ -108,15 +108,15 @@ func (a *probeBatch) listen(device string, to netip.Addr) error {
 	if err := unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, ifr); err != nil {
 		return err
 	}
-	a.link = unix.SockaddrLinklayer{Ifindex: int(ifr.Uint32()), Halen: 6}
-	proto := uint16(etherIP6)
+	a.linkAddr = unix.SockaddrLinklayer{Ifindex: int(ifr.Uint32()), Halen: 6}
+	proto := uint16(etherTypeIPv6)
 	if to.Is4() {
-		proto = etherIP4
+		proto = etherTypeIPv4
 	}
 	err = errors.Join(
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.link.Ifindex), tcpFilterFor(to)...)...),
+		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.linkAddr.Ifindex), tcpFilterFor(to)...)...),
 		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
-		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: a.link.Ifindex}))
+		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: a.linkAddr.Ifindex}))
 	if err != nil {
 		return err
 	}
@@ -132,9 +132,9 @@ var errNotEthernet = errors.New("not an Ethernet interface")
 
 // tcpFilterFor returns a socket filter that accepts TCP segments to one address.
 func tcpFilterFor(to netip.Addr) []bpf.Instruction {
-	proto, end := uint32(etherSize+9), uint32(etherSize+ip4Size)
+	proto, end := uint32(ethernetHeaderSize+9), uint32(ethernetHeaderSize+ipv4HeaderSize)
 	if to.Is6() {
-		proto, end = etherSize+6, etherSize+ip6Size
+		proto, end = ethernetHeaderSize+6, ethernetHeaderSize+ipv6HeaderSize
 	}
 	b := to.AsSlice()
 	return []bpf.Instruction{
@@ -142,43 +142,43 @@ func tcpFilterFor(to netip.Addr) []bpf.Instruction {
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_TCP, SkipTrue: 3},
 		bpf.LoadAbsolute{Off: end - 4, Size: 4}, // This loads the last word of the destination.
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(b[len(b)-4:]), SkipTrue: 1},
-		bpf.RetConstant{Val: snapSize},
+		bpf.RetConstant{Val: replyCaptureSize},
 		bpf.RetConstant{Val: 0},
 	}
 }
 
-func (a *probeBatch) send(i int) {
+func (a *probeBatch) sendProbe(i int) {
 	var numbers [8]byte
 	rand.Read(numbers[:])
 	q := &a.requests[i]
-	s := segment{srcMAC: a.ownMAC, dstMAC: q.MAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
-	if !q.SYN {
+	s := segment{srcMAC: a.ownMAC, dstMAC: q.DestinationMAC, src: q.From, dst: q.To, seq: binary.BigEndian.Uint32(numbers[:]), flags: flagSYN}
+	if !q.IsSYN {
 		s.flags, s.ack = flagACK, binary.BigEndian.Uint32(numbers[4:])
 	}
-	a.sent[i] = s
-	a.replies[i].Sent = a.write(&s) == nil
+	a.sentSegments[i] = s
+	a.replies[i].WasProbeSent = a.writeSegment(&s) == nil
 }
 
-func (a *probeBatch) write(s *segment) error {
-	copy(a.link.Addr[:], s.dstMAC[:])
-	frame := s.appendFrame(make([]byte, 0, etherSize+ip6Size+tcpSize))
-	return unix.Sendto(int(a.fds[0].Fd), frame, 0, &a.link)
+func (a *probeBatch) writeSegment(s *segment) error {
+	copy(a.linkAddr.Addr[:], s.dstMAC[:])
+	frame := s.appendFrame(make([]byte, 0, ethernetHeaderSize+ipv6HeaderSize+tcpHeaderSize))
+	return unix.Sendto(int(a.fds[0].Fd), frame, 0, &a.linkAddr)
 }
 
 // sendReset aborts the connection that a SYN opened. Even without a reply it may be half-open
 // at the real server.
 func (a *probeBatch) sendReset(i int) {
-	s := a.sent[i]
+	s := a.sentSegments[i]
 	s.flags, s.seq = flagRST, s.seq+1
 	// If this fails, the real server forgets the connection after a minute.
-	_ = a.write(&s)
+	_ = a.writeSegment(&s)
 }
 
 // awaitReplies reads replies until all have arrived or the time is up. Replies that are queued
 // in the sockets still count, however late this process is.
 func (a *probeBatch) awaitReplies(until time.Time) error {
 	for {
-		a.drain()
+		a.readQueuedReplies()
 		left := time.Until(until)
 		if left <= 0 || a.hasAllReplies() {
 			return nil
@@ -189,7 +189,7 @@ func (a *probeBatch) awaitReplies(until time.Time) error {
 	}
 }
 
-func (a *probeBatch) drain() {
+func (a *probeBatch) readQueuedReplies() {
 	for _, fd := range a.fds {
 		// The limit keeps a flood from holding up the caller.
 		for range 1024 {
@@ -212,15 +212,15 @@ func (a *probeBatch) drain() {
 // does not know. The source may differ: under LVS-NAT a real server on the same LAN
 // answers from its own address and port.
 func (a *probeBatch) matchReply(s *segment) {
-	for i := range a.sent {
-		q := &a.sent[i]
-		if s.dst != q.src || a.replies[i].Received {
+	for i := range a.sentSegments {
+		q := &a.sentSegments[i]
+		if s.dst != q.src || a.replies[i].WasReceived {
 			continue
 		}
 		accepts := q.flags == flagSYN && s.flags&(flagSYN|flagACK) == flagSYN|flagACK && s.ack == q.seq+1
 		resets := s.flags&flagRST != 0 && (q.flags == flagSYN && s.ack == q.seq+1 || q.flags == flagACK && s.seq == q.ack)
 		if accepts || resets {
-			a.replies[i] = Reply{Sent: true, Received: true, Accepted: accepts, MAC: s.srcMAC, TTL: s.ttl}
+			a.replies[i] = Reply{WasProbeSent: true, WasReceived: true, IsSYNACK: accepts, SourceMAC: s.srcMAC, TTL: s.ttl}
 			return
 		}
 	}
@@ -228,7 +228,7 @@ func (a *probeBatch) matchReply(s *segment) {
 
 func (a *probeBatch) hasAllReplies() bool {
 	for i := range a.replies {
-		if a.replies[i].Sent && !a.replies[i].Received {
+		if a.replies[i].WasProbeSent && !a.replies[i].WasReceived {
 			return false
 		}
 	}

@@ -61,7 +61,7 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	}
 	accepted, reset := Reply{true, true, true, macs[1], 64}, Reply{true, true, false, macs[1], 64}
 	// IPv6 solicits neighbours only after duplicate address detection has ended.
-	testnet.Await(t, "neighbours", func() bool { return !slices.ContainsFunc(ask(), func(a Reply) bool { return !a.Received }) })
+	testnet.Await(t, "neighbours", func() bool { return !slices.ContainsFunc(ask(), func(a Reply) bool { return !a.WasReceived }) })
 	start := time.Now()
 	if got, want := ask(), []Reply{accepted, reset, reset, accepted, reset, reset}; !reflect.DeepEqual(got, want) {
 		t.Errorf("answers %+v, want %+v", got, want)
@@ -88,7 +88,7 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	}
 	testnet.Within(l.Nodes[0], func() error {
 		got, err := Send("eth0", all, 300*time.Millisecond)
-		if want := (Reply{Sent: true}); err != nil || got[0] != want || got[1] != want || got[2] != want {
+		if want := (Reply{WasProbeSent: true}); err != nil || got[0] != want || got[1] != want || got[2] != want {
 			t.Errorf("without the address: %+v, %v", got, err)
 		}
 		if _, err := Send("eth9", all, time.Second); err == nil {
@@ -111,9 +111,9 @@ func TestReplyIsMatchedBySequenceNumber(t *testing.T) {
 		{segment{src: vip, dst: server, flags: flagSYN | flagACK, ack: 8}, false},
 		{segment{src: vip, dst: own, flags: flagACK, ack: 8}, false},
 	} {
-		a := probeBatch{sent: []segment{{src: own, dst: vip, flags: flagSYN, seq: 7}}, replies: make([]Reply, 1)}
+		a := probeBatch{sentSegments: []segment{{src: own, dst: vip, flags: flagSYN, seq: 7}}, replies: make([]Reply, 1)}
 		a.matchReply(&c.answer)
-		if got := a.replies[0]; got.Received != c.came || got.Accepted != c.came {
+		if got := a.replies[0]; got.WasReceived != c.came || got.IsSYNACK != c.came {
 			t.Errorf("%+v: %+v", c.answer, got)
 		}
 	}

@@ -13,14 +13,14 @@ import (
 
 // A fault is counted once. It stays in the status and the metrics while the director has no
 // buckets to be probed in.
-func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
-	way := &probePath{is4: true, cluster: probe.Cluster{ExpectsAccept: true}}
-	fault := probe.Assessment{AtFault: true, View: probe.Silent, Reporters: []string{"d1", "d3"}}
-	var c api.ClientsStatus
+func TestProbeFaultStaysInStatusUntilDirectorRegainsShare(t *testing.T) {
+	way := &probePath{is4: true, cluster: probe.Cluster{ExpectsSYNACK: true}}
+	fault := probe.Assessment{IsAtFault: true, View: probe.ViewSilent, Reporters: []string{"d1", "d3"}}
+	var c api.ProbeStatus
 	for i, r := range []pathAssessment{{fault, way, false}, {probe.Assessment{}, way, true}, {fault, way, true}, {probe.Assessment{}, way, true}} {
 		c = nextStatus(c, r, time.Unix(int64(100+i), 0))
 	}
-	st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", Clients: c}}}}}
+	st := api.Status{Shares: []api.ShareSummary{{}, {Share: api.ShareStatus{ID: 7}, Members: []api.MemberStatus{{Name: "d2", ProbeStatus: c}}}}}
 	got := httptest.NewRecorder()
 	metrics.Handler("saru", func(s *metrics.Sink) error { st.Scrape(s); return nil }).ServeHTTP(got, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{
@@ -31,7 +31,7 @@ func TestFaultIsShownUntilTheShareIsBack(t *testing.T) {
 			t.Errorf("%s is not in\n%s", want, got.Body)
 		}
 	}
-	if c = nextStatus(c, pathAssessment{probe.Assessment{View: probe.Serving}, way, false}, time.Unix(200, 0)); c.Fails || c.View != "answered" || c.Since.Unix() != 200 {
+	if c = nextStatus(c, pathAssessment{probe.Assessment{View: probe.ViewServing}, way, false}, time.Unix(200, 0)); c.IsAtFault || c.Result != "answered" || c.ResultChangedAt.Unix() != 200 {
 		t.Errorf("after its return: %+v", c)
 	}
 }

@@ -8,7 +8,7 @@
 //
 //   - Only a holder of the cluster's key is answered.
 //   - A recorded request cannot be replayed: the stream's keys depend on the receiver's
-//     random salt. It cannot be held back for longer than arrivalTimeout.
+//     random salt. It cannot be held back for longer than requestArrivalTimeout.
 //   - A request that is diverted to another director, share or cluster is refused.
 //   - Only the listed routes are served, so a request is never passed on.
 //   - Time, size and the number of running commands are bounded. Package gossip bounds

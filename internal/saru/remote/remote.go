@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	// MaxBody and MaxAnswer bound a request's body and its answer, in bytes.
-	MaxBody, MaxAnswer = 4 << 10, 4 << 20
+	// MaxBodyBytes and MaxAnswerBytes bound a request's body and its answer, in bytes.
+	MaxBodyBytes, MaxAnswerBytes = 4 << 10, 4 << 20
 
-	arrivalTimeout = 2 * time.Second
-	queryTimeout   = 5 * time.Second
+	requestArrivalTimeout = 2 * time.Second
+	queryTimeout          = 5 * time.Second
 	// commandTimeout is longer than any drain.
 	commandTimeout = 2 * time.Minute
 
-	// maxCommands leaves half of a member's connections to gossip and to queries.
-	maxCommands = 4
+	// maxConcurrentCommands leaves half of a member's connections to gossip and to queries.
+	maxConcurrentCommands = 4
 )
 
 // allowedRoutes are the requests that other directors may make.
@@ -59,19 +59,21 @@ type answerHeader struct {
 	Size  int    `json:"size"`
 }
 
-func sealPurpose(s *settings.Share) string { return fmt.Sprintf("saru request %d %s", s.ID, s.Cluster) }
+func encryptionKeyPurpose(s *settings.Share) string {
+	return fmt.Sprintf("saru request %d %s", s.ID, s.ClusterName)
+}
 
-// Ask sends r over c, returns the answer and closes c.
-func Ask(ctx context.Context, c net.Conn, s *settings.Share, r *Request) ([]byte, error) {
+// SendRequest sends r over c, returns the answer and closes c.
+func SendRequest(ctx context.Context, c net.Conn, s *settings.Share, r *Request) ([]byte, error) {
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	setTimeout(c, arrivalTimeout)
-	stream, err := seal.Client(c, s.Keys, sealPurpose(s))
+	setTimeout(c, requestArrivalTimeout)
+	stream, err := seal.Client(c, s.Keys, encryptionKeyPurpose(s))
 	if err != nil {
 		return nil, fmt.Errorf("%s does not accept the request: %w", r.To, err)
 	}
 	setTimeout(c, r.timeout())
-	h, answer, err := exchange(stream, r)
+	h, answer, err := sendRequestAndReadAnswer(stream, r)
 	switch {
 	case err != nil && r.IsCommand():
 		return nil, fmt.Errorf("%s did not answer, but may have acted; see 'saru status': %w", r.To, err)
@@ -83,12 +85,12 @@ func Ask(ctx context.Context, c net.Conn, s *settings.Share, r *Request) ([]byte
 	return answer, nil
 }
 
-func exchange(stream *seal.Stream, r *Request) (h answerHeader, answer []byte, err error) {
+func sendRequestAndReadAnswer(stream *seal.Stream, r *Request) (h answerHeader, answer []byte, err error) {
 	if err = sendJSON(stream, r); err == nil {
 		err = receiveJSON(stream, &h)
 	}
-	if h.Size > MaxAnswer {
-		return h, nil, fmt.Errorf("the answer has more than %d bytes", MaxAnswer)
+	if h.Size > MaxAnswerBytes {
+		return h, nil, fmt.Errorf("the answer has more than %d bytes", MaxAnswerBytes)
 	}
 	for err == nil && len(answer) < h.Size {
 		var frame []byte
@@ -104,11 +106,11 @@ type Server struct {
 	Handle func(context.Context, *Request) ([]byte, error)
 
 	runningCommands atomic.Int32
-	refused         atomic.Uint64
+	refusedRequests atomic.Uint64
 }
 
-// Refused returns the number of requests that were not handled.
-func (s *Server) Refused() uint64 { return s.refused.Load() }
+// RefusedRequests returns the number of requests that were not handled.
+func (s *Server) RefusedRequests() uint64 { return s.refusedRequests.Load() }
 
 // Serve answers the request on c, and closes c.
 func (s *Server) Serve(ctx context.Context, c net.Conn) {
@@ -116,11 +118,11 @@ func (s *Server) Serve(ctx context.Context, c net.Conn) {
 	defer reader.Wait()
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	setTimeout(c, arrivalTimeout)
+	setTimeout(c, requestArrivalTimeout)
 	var r Request
-	stream, err := seal.Server(c, s.Share.Keys, sealPurpose(s.Share))
+	stream, err := seal.Server(c, s.Share.Keys, encryptionKeyPurpose(s.Share))
 	if err != nil || receiveJSON(stream, &r) != nil {
-		s.refused.Add(1)
+		s.refusedRequests.Add(1)
 		return
 	}
 	setTimeout(c, r.timeout())
@@ -151,16 +153,16 @@ func (s *Server) handle(ctx context.Context, r *Request) (_ []byte, err error) {
 		defer s.runningCommands.Add(-1)
 	}
 	switch path, _, _ := strings.Cut(r.Resource, "?"); {
-	case r.To != s.Share.Node:
-		err = fmt.Errorf("the request reached %s instead", s.Share.Node)
-	case !slices.Contains(allowedRoutes, r.Method+" "+path) || len(r.Body) > MaxBody:
+	case r.To != s.Share.NodeName:
+		err = fmt.Errorf("the request reached %s instead", s.Share.NodeName)
+	case !slices.Contains(allowedRoutes, r.Method+" "+path) || len(r.Body) > MaxBodyBytes:
 		err = errors.New("other directors cannot ask for this; run the command there")
-	case running > maxCommands:
-		err = fmt.Errorf("%d commands of other directors are running; try again when one has ended", maxCommands)
+	case running > maxConcurrentCommands:
+		err = fmt.Errorf("%d commands of other directors are running; try again when one has ended", maxConcurrentCommands)
 	default:
 		return s.Handle(ctx, r)
 	}
-	s.refused.Add(1)
+	s.refusedRequests.Add(1)
 	return nil, err
 }
 

@@ -32,7 +32,7 @@ func newTestDirector(t testing.TB, answer []byte) *testDirector {
 		t.Fatal(err)
 	}
 	d := &testDirector{}
-	d.Share = &settings.Share{Cluster: "web", Node: "d2", ID: 1, Keys: keys}
+	d.Share = &settings.Share{ClusterName: "web", NodeName: "d2", ID: 1, Keys: keys}
 	d.Handle = func(context.Context, *Request) ([]byte, error) {
 		d.handled.Add(1)
 		return answer, nil
@@ -48,10 +48,10 @@ func (d *testDirector) dial() net.Conn {
 
 func TestAnswerArrivesUpToMaxSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, size := range []int{0, 1, seal.MaxFrame + 1, MaxAnswer, MaxAnswer + 1} {
+		for _, size := range []int{0, 1, seal.MaxFrame + 1, MaxAnswerBytes, MaxAnswerBytes + 1} {
 			want := bytes.Repeat([]byte("x"), size)
 			d := newTestDirector(t, want)
-			if got, err := Ask(t.Context(), d.dial(), d.Share, &drainRequest); (err == nil && bytes.Equal(got, want)) != (size <= MaxAnswer) {
+			if got, err := SendRequest(t.Context(), d.dial(), d.Share, &drainRequest); (err == nil && bytes.Equal(got, want)) != (size <= MaxAnswerBytes) {
 				t.Errorf("%d bytes: got %d, %v", size, len(got), err)
 			}
 		}
@@ -62,18 +62,18 @@ func TestForeignOrForbiddenRequestIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for name, change := range map[string]func(*settings.Share, *Request){
 			"another key":      func(s *settings.Share, _ *Request) { s.Keys = newTestDirector(t, nil).Share.Keys },
-			"another cluster":  func(s *settings.Share, _ *Request) { s.Cluster = "mail" },
+			"another cluster":  func(s *settings.Share, _ *Request) { s.ClusterName = "mail" },
 			"another share":    func(s *settings.Share, _ *Request) { s.ID = 2 },
 			"another director": func(_ *settings.Share, r *Request) { r.To = "d3" },
 			"a second hop":     func(_ *settings.Share, r *Request) { r.Resource = "/directors/d3/drain" },
-			"a large body":     func(_ *settings.Share, r *Request) { r.Body = strings.Repeat("x", MaxBody+1) },
+			"a large body":     func(_ *settings.Share, r *Request) { r.Body = strings.Repeat("x", MaxBodyBytes+1) },
 		} {
 			d := newTestDirector(t, nil)
 			s, r := *d.Share, drainRequest
 			change(&s, &r)
-			_, err := Ask(t.Context(), d.dial(), &s, &r)
-			if d.serving.Wait(); err == nil || d.handled.Load() != 0 || d.Refused() != 1 {
-				t.Errorf("%s: %v; %d handled, %d refused", name, err, d.handled.Load(), d.Refused())
+			_, err := SendRequest(t.Context(), d.dial(), &s, &r)
+			if d.serving.Wait(); err == nil || d.handled.Load() != 0 || d.RefusedRequests() != 1 {
+				t.Errorf("%s: %v; %d handled, %d refused", name, err, d.handled.Load(), d.RefusedRequests())
 			}
 		}
 	})
@@ -93,26 +93,26 @@ func TestReplayedOrLateRequestIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newTestDirector(t, nil)
 		first := &capturingConn{Conn: d.dial()}
-		if _, err := Ask(t.Context(), first, d.Share, &drainRequest); err != nil || bytes.Contains(first.sent, []byte("drain")) {
+		if _, err := SendRequest(t.Context(), first, d.Share, &drainRequest); err != nil || bytes.Contains(first.sent, []byte("drain")) {
 			t.Fatalf("sent %q, %v", first.sent, err)
 		}
 		again := d.dial()
 		go again.Write(first.sent)
 		_, _ = io.Copy(io.Discard, again)
 
-		late, err := seal.Client(d.dial(), d.Share.Keys, sealPurpose(d.Share))
+		late, err := seal.Client(d.dial(), d.Share.Keys, encryptionKeyPurpose(d.Share))
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * arrivalTimeout)
+		time.Sleep(2 * requestArrivalTimeout)
 		_ = sendJSON(late, drainRequest)
-		if d.serving.Wait(); d.handled.Load() != 1 || d.Refused() != 2 {
-			t.Errorf("%d handled, %d refused", d.handled.Load(), d.Refused())
+		if d.serving.Wait(); d.handled.Load() != 1 || d.RefusedRequests() != 2 {
+			t.Errorf("%d handled, %d refused", d.handled.Load(), d.RefusedRequests())
 		}
 	})
 }
 
-func TestCommandsAreBoundedAndEndWithTheirSender(t *testing.T) {
+func TestConcurrentCommandsAreLimitedAndCancelledOnDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d, start := newTestDirector(t, nil), time.Now()
 		d.Handle = func(ctx context.Context, r *Request) ([]byte, error) {
@@ -122,14 +122,14 @@ func TestCommandsAreBoundedAndEndWithTheirSender(t *testing.T) {
 			return nil, nil
 		}
 		ctx, giveUp := context.WithCancel(t.Context())
-		for range maxCommands + 3 {
-			go Ask(ctx, d.dial(), d.Share, &drainRequest)
+		for range maxConcurrentCommands + 3 {
+			go SendRequest(ctx, d.dial(), d.Share, &drainRequest)
 		}
 		synctest.Wait()
-		_, err := Ask(ctx, d.dial(), d.Share, &Request{To: "d2", Method: "GET", Resource: "/status"})
+		_, err := SendRequest(ctx, d.dial(), d.Share, &Request{To: "d2", Method: "GET", Resource: "/status"})
 		giveUp()
-		if d.serving.Wait(); err != nil || d.Refused() != 3 || time.Since(start) > 0 {
-			t.Errorf("a question: %v; %d refused; ended after %v", err, d.Refused(), time.Since(start))
+		if d.serving.Wait(); err != nil || d.RefusedRequests() != 3 || time.Since(start) > 0 {
+			t.Errorf("a question: %v; %d refused; ended after %v", err, d.RefusedRequests(), time.Since(start))
 		}
 	})
 }
@@ -147,7 +147,7 @@ func FuzzRequest(f *testing.F) {
 			return nil, nil
 		}
 		c := d.dial()
-		if stream, err := seal.Client(c, d.Share.Keys, sealPurpose(d.Share)); err == nil {
+		if stream, err := seal.Client(c, d.Share.Keys, encryptionKeyPurpose(d.Share)); err == nil {
 			_ = stream.Write(frame)
 		}
 		c.Close()

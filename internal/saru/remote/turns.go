@@ -6,15 +6,15 @@ import (
 	"sync"
 )
 
-// maxQueries and maxCommands together leave two of a member's eight connections to gossip.
-const maxQueries = 2
+// maxConcurrentQueries and maxConcurrentCommands together leave two of a member's eight connections to gossip.
+const maxConcurrentQueries = 2
 
 // A QueryLimiter queues the queries to each director, so that a burst is not refused and
 // leaves connections for gossip. The zero value is ready.
 type QueryLimiter struct {
 	mu sync.Mutex
-	// queues has an entry for each director with a query in progress.
-	queues map[string]*queryQueue
+	// queueByDirector has an entry for each director with a query in progress.
+	queueByDirector map[string]*queryQueue
 }
 
 type queryQueue struct {
@@ -30,8 +30,8 @@ func (t *QueryLimiter) Do(ctx context.Context, r *Request, ask func() ([]byte, e
 	if r.IsCommand() {
 		return ask()
 	}
-	q := t.resizeQueue(r.To, 1)
-	defer t.resizeQueue(r.To, -1)
+	q := t.adjustQueueLength(r.To, 1)
+	defer t.adjustQueueLength(r.To, -1)
 	select {
 	case q.slots <- struct{}{}:
 		defer func() { <-q.slots }()
@@ -41,21 +41,21 @@ func (t *QueryLimiter) Do(ctx context.Context, r *Request, ask func() ([]byte, e
 	}
 }
 
-// resizeQueue adds by to the length of a director's queue, and returns the queue. An empty
+// adjustQueueLength adds by to the length of a director's queue, and returns the queue. An empty
 // queue is deleted.
-func (t *QueryLimiter) resizeQueue(director string, by int) *queryQueue {
+func (t *QueryLimiter) adjustQueueLength(director string, by int) *queryQueue {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.queues == nil {
-		t.queues = map[string]*queryQueue{}
+	if t.queueByDirector == nil {
+		t.queueByDirector = map[string]*queryQueue{}
 	}
-	q := t.queues[director]
+	q := t.queueByDirector[director]
 	if q == nil {
-		q = &queryQueue{slots: make(chan struct{}, maxQueries)}
-		t.queues[director] = q
+		q = &queryQueue{slots: make(chan struct{}, maxConcurrentQueries)}
+		t.queueByDirector[director] = q
 	}
 	if q.length += by; q.length == 0 {
-		delete(t.queues, director)
+		delete(t.queueByDirector, director)
 	}
 	return q
 }

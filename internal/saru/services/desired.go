@@ -7,42 +7,44 @@ import (
 	"saru/ipvs"
 )
 
-// A derivation is a list of services, with the settings and the shape that Divide derives from it.
-type derivation struct {
-	services []Virtual
+// A derivedDivision is a list of services, with the settings and the shape that Divide derives from it.
+type derivedDivision struct {
+	services []VirtualService
 	settings *settings.Share
 	shape    uint64
 }
 
 // SetGather applies a new share.gather, as if the services had changed.
-func (r *Follower) SetGather(g settings.Gather) { r.gather.Store(&g) }
+func (r *DivisionUpdater) SetGather(g settings.Gather) { r.reloadedGather.Store(&g) }
 
-// updateDesired derives the division from the services. It skips unchanged services: there may
+// updateDesiredDivision derives the division from the services. It skips unchanged services: there may
 // be thousands, and they are read each second.
 //
 // A table without the share's services requires nothing. It is usually about to be filled
 // again, and a change for it would delay the change back by seconds.
-func (r *Follower) updateDesired(all []Virtual) {
-	share := new(*r.active.settings)
-	if g := r.gather.Load(); g != nil {
+func (r *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
+	share := new(*r.activeDivision.settings)
+	if g := r.reloadedGather.Load(); g != nil {
 		share.Gather = *g
 	}
-	if !slices.ContainsFunc(all, func(v Virtual) bool { return IsServiceOf(share.VIPs, v.Service) }) {
-		all = r.active.services
+	if !slices.ContainsFunc(all, func(v VirtualService) bool { return IsServiceOfVIPs(share.VIPs, v.Service) }) {
+		all = r.activeDivision.services
 	}
-	same := func(a, b Virtual) bool { return a.Service == b.Service && slices.Equal(a.Ports, b.Ports) }
-	if last := r.desired.settings; last != nil && last.Gather == share.Gather && slices.EqualFunc(all, r.desired.services, same) {
+	same := func(a, b VirtualService) bool {
+		return a.Service == b.Service && slices.Equal(a.RealServerPorts, b.RealServerPorts)
+	}
+	if last := r.desiredDivision.settings; last != nil && last.Gather == share.Gather && slices.EqualFunc(all, r.desiredDivision.services, same) {
 		return
 	}
-	next := Divide(share, all)
-	r.desired = derivation{all, next, next.Shape()}
-	if r.desired.shape == r.active.shape {
-		r.active.services, r.activeCoversDesired = all, true
+	next := DeriveSettings(share, all)
+	r.desiredDivision = derivedDivision{all, next, next.Shape()}
+	if r.desiredDivision.shape == r.activeDivision.shape {
+		r.activeDivision.services, r.activeCoversDesired = all, true
 		return
 	}
-	all = withPortsOf(all, r.active.services)
-	if r.activeCoversDesired = share.Inside != nil && Divide(share, all).Shape() == r.active.shape; r.activeCoversDesired {
-		r.active.services = all
+	all = withEarlierRealServerPorts(all, r.activeDivision.services)
+	if r.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).Shape() == r.activeDivision.shape; r.activeCoversDesired {
+		r.activeDivision.services = all
 	}
 }
 
@@ -53,34 +55,34 @@ func (r *Follower) updateDesired(all []Virtual) {
 // only ports have gone. A director that starts meanwhile knows these ports only if checkd is
 // its health checker. Otherwise it asks for the shape without them. Then all directors give the
 // ports up, as the newcomer could not join otherwise.
-func (r *Follower) wantedShape() uint64 {
-	if !r.activeCoversDesired || r.desired.shape == r.active.shape {
-		return r.desired.shape
+func (r *DivisionUpdater) wantedShape() uint64 {
+	if !r.activeCoversDesired || r.desiredDivision.shape == r.activeDivision.shape {
+		return r.desiredDivision.shape
 	}
-	notAsked := r.directorsNotWanting(settings.ShapeText(r.desired.shape))
-	for _, name := range r.directorsNotWanting(settings.ShapeText(r.active.shape)) {
+	notAsked := r.directorsNotWantingShape(settings.ShapeText(r.desiredDivision.shape))
+	for _, name := range r.directorsNotWantingShape(settings.ShapeText(r.activeDivision.shape)) {
 		if !slices.Contains(notAsked, name) {
-			return r.desired.shape
+			return r.desiredDivision.shape
 		}
 	}
-	return r.active.shape
+	return r.activeDivision.shape
 }
 
-// withPortsOf returns a copy of all in which each service also has the real servers' ports that
+// withEarlierRealServerPorts returns a copy of all in which each service also has the real servers' ports that
 // it has in earlier.
-func withPortsOf(all, earlier []Virtual) []Virtual {
-	key := func(v Virtual) ipvs.Service {
+func withEarlierRealServerPorts(all, earlier []VirtualService) []VirtualService {
+	key := func(v VirtualService) ipvs.Service {
 		return ipvs.Service{Family: v.Family, Protocol: v.Protocol, Addr: v.Addr, FWMark: v.FWMark}
 	}
 	had := map[ipvs.Service][]uint16{}
 	for _, v := range earlier {
-		had[key(v)] = v.Ports
+		had[key(v)] = v.RealServerPorts
 	}
 	all = slices.Clone(all)
 	for i, v := range all {
-		ports := slices.Concat(v.Ports, had[key(v)])
+		ports := slices.Concat(v.RealServerPorts, had[key(v)])
 		slices.Sort(ports)
-		all[i].Ports = slices.Compact(ports)
+		all[i].RealServerPorts = slices.Compact(ports)
 	}
 	return all
 }

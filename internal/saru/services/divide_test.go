@@ -16,7 +16,7 @@ import (
 
 // Each case lists services in IPVS, and how a flow is then divided in a share whose own sense
 // is the source port.
-func TestSpecialServicesAreDividedByClientAddress(t *testing.T) {
+func TestPersistentFTPAndSIPServicesAreDividedByClientAddress(t *testing.T) {
 	// The netmasks are as IPVS gives them on a little-endian host.
 	const keep, mask24, mask32 = ipvs.ServicePersistent, 0x00ffffff, 0xffffffff
 	mark := ipvs.Service{Family: unix.AF_INET, FWMark: 5, Flags: keep, Netmask: mask24}
@@ -44,8 +44,8 @@ func TestSpecialServicesAreDividedByClientAddress(t *testing.T) {
 		"mark, IPv6":         {[]ipvs.Service{mark}, "tcp [2001:db8::7]:4000 [2001:db8::100]:80", "src-port", "no service"},
 		"finer under a mark": {[]ipvs.Service{mark, sarutest.Service(6, "10.9.0.100:80", keep, mask32)}, "tcp 192.0.2.7:4000 10.9.0.100:80", "src-addr/24", "persistent"},
 	} {
-		s := &settings.Share{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8::100")), Buckets: 256, Sense: partition.SrcPort}
-		s.Services = deriveDivisions(s, c.services)
+		s := &settings.Share{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8::100")), BucketCount: 256, HashedField: partition.SrcPort}
+		s.ServiceDivisions = deriveDivisions(s, c.services)
 		d, err := partition.NewDivider(s.Plan())
 		if err != nil {
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func TestSpecialServicesAreDividedByClientAddress(t *testing.T) {
 		}
 		shape := s.Shape()
 		slices.Reverse(c.services)
-		s.Services = deriveDivisions(s, c.services)
+		s.ServiceDivisions = deriveDivisions(s, c.services)
 		if s.Shape() != shape {
 			t.Errorf("%s: the order of the services changes the shape", what)
 		}
@@ -68,22 +68,22 @@ func TestSpecialServicesAreDividedByClientAddress(t *testing.T) {
 }
 
 // Ordinary services do not change the shape, so adding one interrupts no client.
-func TestPlainServicesKeepTheShape(t *testing.T) {
-	s := &settings.Share{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Buckets: 256, Sense: partition.SrcAddr}
+func TestAddingOrdinaryServicesKeepsPlanHash(t *testing.T) {
+	s := &settings.Share{VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), BucketCount: 256, HashedField: partition.SrcAddr}
 	before := s.Shape()
-	s.Services = deriveDivisions(s, []ipvs.Service{
+	s.ServiceDivisions = deriveDivisions(s, []ipvs.Service{
 		sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), sarutest.Service(6, "10.9.0.100:443", ipvs.ServicePersistent, 0xffffffff), sarutest.Service(6, "10.9.0.100:21", 0, 0),
 	})
 	if s.Shape() != before {
-		t.Errorf("%v", s.Services)
+		t.Errorf("%v", s.ServiceDivisions)
 	}
 }
 
 // The division is derived again whenever a service changes, and there may be thousands. The
 // work for one service must not grow with their number.
-func TestDivideScalesToThousandsOfServices(t *testing.T) {
+func TestDeriveSettingsScalesToThousandsOfServices(t *testing.T) {
 	const n = 100
-	s := &settings.Share{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}, Buckets: 256, Sense: partition.SrcPort}
+	s := &settings.Share{VIPs: []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}, BucketCount: 256, HashedField: partition.SrcPort}
 	all := []ipvs.Service{sarutest.Service(partition.TCP, "10.9.0.0:21", 0, 0)}
 	for i := range n {
 		at := netip.AddrPortFrom(netip.MustParseAddr("10.9.0.0"), uint16(1000+i))
@@ -93,20 +93,20 @@ func TestDivideScalesToThousandsOfServices(t *testing.T) {
 	if got := deriveDivisions(s, all); len(got) != n+2 {
 		t.Fatalf("%d services are divided in a way of their own, want %d", len(got), n+2)
 	}
-	d := newDeriver(s)
+	d := newDivisionBuilder(s)
 	for range 2 {
 		for _, v := range all {
-			d.add(v)
+			d.addService(v)
 		}
 		// A linear search would find none now.
-		for i := range d.out {
-			d.out[i].VIP, d.out[i].Port = netip.Prefix{}, 0
+		for i := range d.divisions {
+			d.divisions[i].VIP, d.divisions[i].Port = netip.Prefix{}, 0
 		}
 	}
-	if len(d.out) != n/2+2 {
-		t.Errorf("%d places were found for %d services", len(d.out), n/2+2)
+	if len(d.divisions) != n/2+2 {
+		t.Errorf("%d places were found for %d services", len(d.divisions), n/2+2)
 	}
-	if d.addExemptions(all); len(d.out) != n+2 {
-		t.Errorf("%d places were found for all services, want %d", len(d.out), n+2)
+	if d.exemptOrdinaryServices(all); len(d.divisions) != n+2 {
+		t.Errorf("%d places were found for all services, want %d", len(d.divisions), n+2)
 	}
 }

@@ -13,16 +13,16 @@ import (
 // imports it.
 
 // NewTestFollower returns a Follower whose gossip is the function wantOther.
-func NewTestFollower(current *atomic.Pointer[settings.Share], p Protocol, read func() ([]Virtual, error), wantOther func(shape string) []string, k Kernel) *Follower {
+func NewTestFollower(current *atomic.Pointer[settings.Share], p PlanChangeProtocol, read func() ([]VirtualService, error), wantOther func(shape string) []string, k PlanLoader) *DivisionUpdater {
 	s := current.Load()
-	return &Follower{
-		current: current, active: derivation{nil, s, s.Shape()}, protocol: p, kernel: k, log: slog.New(slog.DiscardHandler),
-		read: read, announceShape: func(string) {}, directorsNotWanting: wantOther,
+	return &DivisionUpdater{
+		currentSettings: current, activeDivision: derivedDivision{nil, s, s.Shape()}, protocol: p, planLoader: k, log: slog.New(slog.DiscardHandler),
+		readServices: read, announceWantedShape: func(string) {}, directorsNotWantingShape: wantOther,
 	}
 }
 
-func (r *Follower) Reconcile(ctx context.Context) error { return r.reconcile(ctx) }
+func (r *DivisionUpdater) Reconcile(ctx context.Context) error { return r.reconcile(ctx) }
 
-func (r *Follower) DesiredSettings() *settings.Share { return r.desired.settings }
+func (r *DivisionUpdater) DesiredSettings() *settings.Share { return r.desiredDivision.settings }
 
-func (r *Follower) RetryNow() { r.changeFailure.retryAt = time.Now() }
+func (r *DivisionUpdater) RetryNow() { r.changeFailure.retryAt = time.Now() }

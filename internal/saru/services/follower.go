@@ -26,106 +26,106 @@ const (
 	maxRetryDelay = 5 * time.Minute
 )
 
-var errReverted = errors.New("not all directors completed the change")
+var errChangeReverted = errors.New("not all directors completed the change")
 
-// A Protocol agrees on the division with the other directors. *engine.Engine is one.
-type Protocol interface {
-	Leaving() bool
-	Frozen(ctx context.Context) (bool, error)
+// A PlanChangeProtocol agrees on the division with the other directors. *engine.Engine is one.
+type PlanChangeProtocol interface {
+	IsShuttingDown() bool
+	ArePlannedMovesFrozen(ctx context.Context) (bool, error)
 
-	Division(ctx context.Context) (membership.Division, error)
-	Withdraw(ctx context.Context, shape uint64) (bool, error)
-	Prepared(ctx context.Context, shape uint64) error
-	Switched() <-chan struct{}
+	PlanChangeState(ctx context.Context) (membership.Division, error)
+	WithdrawPreparedPlan(ctx context.Context, shape uint64) (bool, error)
+	OfferPreparedPlan(ctx context.Context, shape uint64) error
+	PlanSwitched() <-chan struct{}
 
-	Hold(ctx context.Context) error
-	Release(ctx context.Context) error
-	Restart(ctx context.Context, shape uint64) error
+	CloseForPlanChange(ctx context.Context) error
+	ReopenWithOldPlan(ctx context.Context) error
+	RejoinWithNewPlan(ctx context.Context, shape uint64) error
 }
 
-// A Kernel holds the two ways to give a share's filter another division.
-type Kernel struct {
-	// Prepare loads the division of the plan to beside that of the plan from.
-	Prepare func(ctx context.Context, from, to partition.Plan) error
-	// Replan replaces the current division. The share must be closed.
-	Replan func(partition.Plan) error
+// A PlanLoader holds the two ways to give a share's filter another division.
+type PlanLoader struct {
+	// PreparePlan loads the division of the plan to beside that of the plan from.
+	PreparePlan func(ctx context.Context, from, to partition.Plan) error
+	// ReplacePlan replaces the current division. The share must be closed.
+	ReplacePlan func(partition.Plan) error
 }
 
-// A Follower changes the share's division when the services in IPVS require it.
-type Follower struct {
-	current  *atomic.Pointer[settings.Share]
-	protocol Protocol
-	kernel   Kernel
-	log      *slog.Logger
-	read     func() ([]Virtual, error)
-	// announceShape gossips the shape that this director wants.
-	announceShape func(shape string)
-	// directorsNotWanting returns the directors that have not announced a shape.
-	directorsNotWanting func(shape string) []string
+// A DivisionUpdater changes the share's division when the services in IPVS require it.
+type DivisionUpdater struct {
+	currentSettings *atomic.Pointer[settings.Share]
+	protocol        PlanChangeProtocol
+	planLoader      PlanLoader
+	log             *slog.Logger
+	readServices    func() ([]VirtualService, error)
+	// announceWantedShape gossips the shape that this director wants.
+	announceWantedShape func(shape string)
+	// directorsNotWantingShape returns the directors that have not announced a shape.
+	directorsNotWantingShape func(shape string) []string
 
-	// desired is what the services required when they were last read.
-	desired derivation
-	// active is the current division. Its services have all real servers' ports that the
+	// desiredDivision is what the services required when they were last read.
+	desiredDivision derivedDivision
+	// activeDivision is the current division. Its services have all real servers' ports that the
 	// division covers.
-	active derivation
+	activeDivision derivedDivision
 	// activeCoversDesired is set if the active division also fits the desired services.
 	activeCoversDesired bool
-	// prepared is the division that was last prepared. It is nil once the kernel has only one
+	// preparedDivision is the division that was last prepared. It is nil once the kernel has only one
 	// division.
-	prepared *derivation
-	// offered is set if the protocol had prepared as its next division when it was last asked.
-	offered bool
-	// unconfirmed is a change that closed the share, and whose result could not be read back.
+	preparedDivision *derivedDivision
+	// isPreparedOffered is set if the protocol had prepared as its next division when it was last asked.
+	isPreparedOffered bool
+	// unconfirmedDivision is a change that closed the share, and whose result could not be read back.
 	// It is repeated before anything else.
-	unconfirmed *derivation
+	unconfirmedDivision *derivedDivision
 	// changeFailure is the last failure to change to another division.
-	changeFailure failure
+	changeFailure failedChange
 	// cleanupFailure is the last failure to load the active division alone, which ends a
 	// change.
-	cleanupFailure failure
+	cleanupFailure failedChange
 
-	// gather is the share.gather of the last reload, or nil.
-	gather atomic.Pointer[settings.Gather]
-	// lastObstacle is what Obstacle returns.
-	lastObstacle atomic.Pointer[string]
-	changing     atomic.Bool
+	// reloadedGather is the share.gather of the last reload, or nil.
+	reloadedGather atomic.Pointer[settings.Gather]
+	// blockedReason is what Obstacle returns.
+	blockedReason atomic.Pointer[string]
+	isChanging    atomic.Bool
 }
 
-// A failure records a failed change of the division, and when to retry it.
-type failure struct {
-	shape   uint64
-	retryAt time.Time
-	delay   time.Duration
-	err     error
+// A failedChange records a failed change of the division, and when to retry it.
+type failedChange struct {
+	shape      uint64
+	retryAt    time.Time
+	retryDelay time.Duration
+	err        error
 }
 
-// errorFor returns the error if the failure is for that shape, and no retry is due yet.
-func (f *failure) errorFor(shape uint64) error {
+// errorUntilRetry returns the error if the failure is for that shape, and no retry is due yet.
+func (f *failedChange) errorUntilRetry(shape uint64) error {
 	if f.shape == shape && time.Now().Before(f.retryAt) {
 		return f.err
 	}
 	return nil
 }
 
-// NewFollower reads the services once, and stores the settings that they require in
+// NewDivisionUpdater reads the services once, and stores the settings that they require in
 // current. Run keeps current up to date.
-func NewFollower(log *slog.Logger, current *atomic.Pointer[settings.Share], read func() ([]Virtual, error)) *Follower {
-	r := &Follower{current: current, log: log, read: read}
+func NewDivisionUpdater(log *slog.Logger, current *atomic.Pointer[settings.Share], read func() ([]VirtualService, error)) *DivisionUpdater {
+	r := &DivisionUpdater{currentSettings: current, log: log, readServices: read}
 	all, err := read()
 	if err != nil {
-		r.active = derivation{nil, current.Load(), current.Load().Shape()}
-		r.setObstacle(readErrorText(err))
+		r.activeDivision = derivedDivision{nil, current.Load(), current.Load().Shape()}
+		r.setBlockedReason(readErrorText(err))
 		return r
 	}
-	s := Divide(current.Load(), all)
+	s := DeriveSettings(current.Load(), all)
 	current.Store(s)
-	r.active = derivation{all, s, s.Shape()}
-	r.logServices(s.Services)
+	r.activeDivision = derivedDivision{all, s, s.Shape()}
+	r.logServices(s.ServiceDivisions)
 	return r
 }
 
 // logServices logs how services are divided, or only the first ones if there are many.
-func (r *Follower) logServices(services []partition.Service) {
+func (r *DivisionUpdater) logServices(services []partition.Service) {
 	for i, s := range services {
 		if i == maxServicesLogged {
 			r.log.Info("more services have their own division; 'saru status' lists them", "services", len(services)-i)
@@ -136,8 +136,8 @@ func (r *Follower) logServices(services []partition.Service) {
 }
 
 // Run follows the services until ctx ends. changed is Reader.Changed.
-func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Kernel, changed func() <-chan struct{}) error {
-	r.protocol, r.announceShape, r.directorsNotWanting, r.kernel = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
+func (r *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *gossip.Node, k PlanLoader, changed func() <-chan struct{}) error {
+	r.protocol, r.announceWantedShape, r.directorsNotWantingShape, r.planLoader = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
 	tick := time.NewTicker(ReadInterval)
 	defer tick.Stop()
 	for {
@@ -150,155 +150,155 @@ func (r *Follower) Run(ctx context.Context, p Protocol, peers *gossip.Node, k Ke
 			return nil
 		case <-tick.C:
 		case <-edited:
-		case <-p.Switched():
+		case <-p.PlanSwitched():
 		}
 	}
 }
 
 // reconcile adopts a change that the protocol has completed, reads the services, and takes the
 // next step towards the division that they require.
-func (r *Follower) reconcile(ctx context.Context) error {
-	state, err := r.protocol.Division(ctx)
+func (r *DivisionUpdater) reconcile(ctx context.Context) error {
+	state, err := r.protocol.PlanChangeState(ctx)
 	if err != nil {
 		return err
 	}
 	if state.UnderWay {
-		r.changing.Store(true)
+		r.isChanging.Store(true)
 	}
-	if state.Shape != r.active.shape && r.prepared != nil {
-		r.adoptDivision(*r.prepared)
-	} else if r.offered && state.Next == 0 {
+	if state.Shape != r.activeDivision.shape && r.preparedDivision != nil {
+		r.adoptDivision(*r.preparedDivision)
+	} else if r.isPreparedOffered && state.Next == 0 {
 		// The change was reverted. Back off, because each try refuses some flows.
-		r.recordFailure(r.prepared.shape, errReverted)
+		r.recordFailure(r.preparedDivision.shape, errChangeReverted)
 	}
-	r.offered = state.Next != 0
-	if r.protocol.Leaving() {
+	r.isPreparedOffered = state.Next != 0
+	if r.protocol.IsShuttingDown() {
 		// The share is being given away, so its division no longer matters.
 		return nil
 	}
-	if r.unconfirmed != nil {
-		return r.changeWhileClosed(ctx, *r.unconfirmed)
+	if r.unconfirmedDivision != nil {
+		return r.closeShareAndChangeDivision(ctx, *r.unconfirmedDivision)
 	}
-	all, err := r.read()
+	all, err := r.readServices()
 	if err != nil {
-		r.setObstacle(readErrorText(err))
+		r.setBlockedReason(readErrorText(err))
 		// The division stays until the services can be read.
-		return r.prepareDivision(ctx, state, r.active)
+		return r.prepareDivision(ctx, state, r.activeDivision)
 	}
-	r.updateDesired(all)
+	r.updateDesiredDivision(all)
 	wanted := r.wantedShape()
-	r.announceShape(settings.ShapeText(wanted))
-	frozen, err := r.protocol.Frozen(ctx)
+	r.announceWantedShape(settings.ShapeText(wanted))
+	frozen, err := r.protocol.ArePlannedMovesFrozen(ctx)
 	if err != nil {
 		return err
 	}
-	why := r.findObstacle(wanted, frozen, state.Cut && state.Rigid == "")
-	r.setObstacle(why)
+	why := r.findBlockedReason(wanted, frozen, state.Cut && state.Rigid == "")
+	r.setBlockedReason(why)
 	switch {
-	case wanted != r.active.shape && state.Rigid == "" && r.recentFailure(wanted) == nil:
+	case wanted != r.activeDivision.shape && state.Rigid == "" && r.recentFailure(wanted) == nil:
 		// The protocol itself waits for the other directors.
-		return r.prepareDivision(ctx, state, r.desired)
-	case wanted == r.active.shape || why != "" || r.prepared != nil:
-		return r.prepareDivision(ctx, state, r.active)
+		return r.prepareDivision(ctx, state, r.desiredDivision)
+	case wanted == r.activeDivision.shape || why != "" || r.preparedDivision != nil:
+		return r.prepareDivision(ctx, state, r.activeDivision)
 	}
 	r.log.Warn("closing the share to change its division; upgrade the older node to avoid that", "node", state.Rigid)
-	return r.changeWhileClosed(ctx, r.desired)
+	return r.closeShareAndChangeDivision(ctx, r.desiredDivision)
 }
 
 // prepareDivision makes next the division that the kernel has beside the current one, and offers it
 // to the protocol. If next is the current one, the kernel forgets any other.
-func (r *Follower) prepareDivision(ctx context.Context, state membership.Division, next derivation) error {
-	stays := next.shape == r.active.shape
-	if stays && r.prepared == nil || state.Next == next.shape {
+func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.Division, next derivedDivision) error {
+	stays := next.shape == r.activeDivision.shape
+	if stays && r.preparedDivision == nil || state.Next == next.shape {
 		return nil
 	}
-	if free, err := r.protocol.Withdraw(ctx, r.active.shape); !free {
+	if free, err := r.protocol.WithdrawPreparedPlan(ctx, r.activeDivision.shape); !free {
 		return err
 	}
-	if r.offered = false; r.recentFailure(next.shape) != nil {
+	if r.isPreparedOffered = false; r.recentFailure(next.shape) != nil {
 		return nil
 	}
-	r.prepared = &next
-	if err := r.kernel.Prepare(ctx, r.active.settings.Plan(), next.settings.Plan()); err != nil {
+	r.preparedDivision = &next
+	if err := r.planLoader.PreparePlan(ctx, r.activeDivision.settings.Plan(), next.settings.Plan()); err != nil {
 		if ctx.Err() == nil {
 			r.recordFailure(next.shape, err)
 		}
 		return nil
 	}
-	r.changing.Store(false)
+	r.isChanging.Store(false)
 	if stays {
-		r.prepared, r.cleanupFailure = nil, failure{}
+		r.preparedDivision, r.cleanupFailure = nil, failedChange{}
 		return nil
 	}
-	r.offered = true
-	return r.protocol.Prepared(ctx, next.shape)
+	r.isPreparedOffered = true
+	return r.protocol.OfferPreparedPlan(ctx, next.shape)
 }
 
-// changeWhileClosed closes the share, replaces the table and rejoins. A node of the first release
+// closeShareAndChangeDivision closes the share, replaces the table and rejoins. A node of the first release
 // knows no other way, so all nodes do this while one is in the cluster (rule R8).
-func (r *Follower) changeWhileClosed(ctx context.Context, next derivation) error {
-	if err := r.protocol.Hold(ctx); err != nil {
+func (r *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next derivedDivision) error {
+	if err := r.protocol.CloseForPlanChange(ctx); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
 		r.recordFailure(next.shape, fmt.Errorf("the share did not close: %w", err))
-		return r.protocol.Release(ctx)
+		return r.protocol.ReopenWithOldPlan(ctx)
 	}
-	firstTry := r.unconfirmed == nil
-	r.unconfirmed = nil
-	switch err := r.kernel.Replan(next.settings.Plan()); {
+	firstTry := r.unconfirmedDivision == nil
+	r.unconfirmedDivision = nil
+	switch err := r.planLoader.ReplacePlan(next.settings.Plan()); {
 	case errors.Is(err, nft.ErrUnknown):
 		// Whichever division the kernel has, the share stays closed until it is known.
-		if r.unconfirmed = &next; firstTry {
+		if r.unconfirmedDivision = &next; firstTry {
 			r.log.Error("cannot read the new division back from the kernel; the share stays closed meanwhile", "err", err)
 		}
 		return nil
 	case err != nil:
 		r.recordFailure(next.shape, err)
-		return r.protocol.Release(ctx)
+		return r.protocol.ReopenWithOldPlan(ctx)
 	}
 	r.adoptDivision(next)
-	return r.protocol.Restart(ctx, next.shape)
+	return r.protocol.RejoinWithNewPlan(ctx, next.shape)
 }
 
 // adoptDivision publishes the division that the kernel has changed to.
-func (r *Follower) adoptDivision(next derivation) {
-	r.active, r.desired, r.activeCoversDesired, r.changeFailure = next, next, true, failure{}
-	r.current.Store(next.settings)
-	r.logServices(next.settings.Services)
-	r.log.Info("changed the share's division to fit the virtual services", "services", len(next.settings.Services))
+func (r *DivisionUpdater) adoptDivision(next derivedDivision) {
+	r.activeDivision, r.desiredDivision, r.activeCoversDesired, r.changeFailure = next, next, true, failedChange{}
+	r.currentSettings.Store(next.settings)
+	r.logServices(next.settings.ServiceDivisions)
+	r.log.Info("changed the share's division to fit the virtual services", "services", len(next.settings.ServiceDivisions))
 }
 
 // recordFailure records that a change failed, and when to try again.
-func (r *Follower) recordFailure(shape uint64, err error) {
+func (r *DivisionUpdater) recordFailure(shape uint64, err error) {
 	last, wait := &r.changeFailure, minRetryDelay
-	if shape == r.active.shape {
+	if shape == r.activeDivision.shape {
 		last = &r.cleanupFailure
 	}
 	if last.shape == shape {
-		wait = min(2*last.delay, maxRetryDelay)
+		wait = min(2*last.retryDelay, maxRetryDelay)
 	}
 	err = fmt.Errorf("cannot apply the division that the virtual services require: %w; retrying in %v", err, wait)
-	*last = failure{shape, time.Now().Add(wait), wait, err}
-	r.setObstacle(err.Error())
+	*last = failedChange{shape, time.Now().Add(wait), wait, err}
+	r.setBlockedReason(err.Error())
 }
 
 // recentFailure returns the kernel's last error for a shape, until a retry is due.
-func (r *Follower) recentFailure(shape uint64) error {
-	return cmp.Or(r.changeFailure.errorFor(shape), r.cleanupFailure.errorFor(shape))
+func (r *DivisionUpdater) recentFailure(shape uint64) error {
+	return cmp.Or(r.changeFailure.errorUntilRetry(shape), r.cleanupFailure.errorUntilRetry(shape))
 }
 
 func readErrorText(err error) string { return "cannot read the virtual services: " + err.Error() }
 
-// findObstacle returns what keeps the directors from dividing by the wanted shape, or "".
-func (r *Follower) findObstacle(wanted uint64, frozen, cut bool) string {
+// findBlockedReason returns what keeps the directors from dividing by the wanted shape, or "".
+func (r *DivisionUpdater) findBlockedReason(wanted uint64, frozen, cut bool) string {
 	if err := r.recentFailure(wanted); err != nil {
 		return err.Error()
 	}
-	switch differs := r.directorsNotWanting(settings.ShapeText(wanted)); {
+	switch differs := r.directorsNotWantingShape(settings.ShapeText(wanted)); {
 	case len(differs) > 0:
 		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services and share.gather on all directors"
-	case wanted == r.active.shape:
+	case wanted == r.activeDivision.shape:
 	case frozen:
 		return "the virtual services require another division, but planned moves are stopped; run 'saru unfreeze'"
 	case cut:
@@ -307,22 +307,22 @@ func (r *Follower) findObstacle(wanted uint64, frozen, cut bool) string {
 	return ""
 }
 
-// setObstacle records the obstacle to a new division, and logs a new one.
-func (r *Follower) setObstacle(why string) {
-	if why != "" && why != r.Obstacle() {
+// setBlockedReason records the obstacle to a new division, and logs a new one.
+func (r *DivisionUpdater) setBlockedReason(why string) {
+	if why != "" && why != r.BlockedReason() {
 		r.log.Warn("keeping the share's division", "why", why)
 	}
-	r.lastObstacle.Store(&why)
+	r.blockedReason.Store(&why)
 }
 
 // IsChanging reports whether the kernel still serves established flows by two divisions. It may
 // be called on nil.
-func (r *Follower) IsChanging() bool { return r != nil && r.changing.Load() }
+func (r *DivisionUpdater) IsChanging() bool { return r != nil && r.isChanging.Load() }
 
-// Obstacle returns the obstacle to a new division, or "". It may be called on nil.
-func (r *Follower) Obstacle() string {
-	if r == nil || r.lastObstacle.Load() == nil {
+// BlockedReason returns the obstacle to a new division, or "". It may be called on nil.
+func (r *DivisionUpdater) BlockedReason() string {
+	if r == nil || r.blockedReason.Load() == nil {
 		return ""
 	}
-	return *r.lastObstacle.Load()
+	return *r.blockedReason.Load()
 }

@@ -26,11 +26,11 @@ import (
 // Beside a node of the first release, a share closes while its table is replaced, and rejoins
 // with the new shape. It keeps its division while other directors want another. If the
 // kernel's answer is lost, it stays closed and tries again.
-func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
+func TestShareClosesToChangeDivisionIfPeerRunsFirstRelease(t *testing.T) {
 	need.RealTime(t, "a running engine's timers")
 	e := &restartRecorder{Engine: enginetest.Start(t)}
 	snapshot := func() (s membership.Snapshot) {
-		if err := e.Do(t.Context(), func(c *membership.Core, now time.Duration) { s = c.Snapshot(now) }); err != nil {
+		if err := e.WithCore(t.Context(), func(c *membership.Core, now time.Duration) { s = c.Snapshot(now) }); err != nil {
 			t.Fatal(err)
 		}
 		return s
@@ -50,16 +50,16 @@ func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 	serving()
 
 	var current atomic.Pointer[settings.Share]
-	first := &settings.Share{ID: 1, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), Buckets: 256, Sense: partition.SrcPort, IPVS: true}
+	first := &settings.Share{ID: 1, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100")), BucketCount: 256, HashedField: partition.SrcPort, UsesIPVS: true}
 	current.Store(first)
-	var listed []services.Virtual
+	var listed []services.VirtualService
 	var others []string
 	var answers []error
 	replans := 0
 	r := services.NewTestFollower(&current, e,
-		func() ([]services.Virtual, error) { return listed, nil },
+		func() ([]services.VirtualService, error) { return listed, nil },
 		func(string) []string { return others },
-		services.Kernel{Replan: func(p partition.Plan) error {
+		services.PlanLoader{ReplacePlan: func(p partition.Plan) error {
 			if s := snapshot(); !s.Open.Empty() || !s.Rest.Empty() {
 				t.Errorf("replaced the table with %v open", s.Open)
 			}
@@ -83,10 +83,10 @@ func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 		}
 	}
 	look("nothing changed", 0, false)
-	listed = []services.Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", ipvs.ServicePersistent, 0xffffffff)}}
+	listed = []services.VirtualService{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", ipvs.ServicePersistent, 0xffffffff)}}
 	others = []string{"b"}
 	look("the others differ", 0, false)
-	if r.Obstacle() == "" {
+	if r.BlockedReason() == "" {
 		t.Error("no warning says that the others differ")
 	}
 	asked := r.DesiredSettings()
@@ -99,14 +99,14 @@ func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 	others = nil
 	freeze := func(on bool) {
 		t.Helper()
-		if err := e.Do(t.Context(), func(c *membership.Core, now time.Duration) { c.Freeze(now, on) }); err != nil {
+		if err := e.WithCore(t.Context(), func(c *membership.Core, now time.Duration) { c.Freeze(now, on) }); err != nil {
 			t.Fatal(err)
 		}
 	}
 	freeze(true)
 	look("planned moves are stopped", 0, false)
-	if !strings.Contains(r.Obstacle(), "unfreeze") {
-		t.Errorf("%q does not say what keeps the share divided as it is", r.Obstacle())
+	if !strings.Contains(r.BlockedReason(), "unfreeze") {
+		t.Errorf("%q does not say what keeps the share divided as it is", r.BlockedReason())
 	}
 	serving()
 	freeze(false)
@@ -117,8 +117,8 @@ func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 	answers = []error{errors.New("refused"), fmt.Errorf("lost: %w", nft.ErrUnknown), nil}
 	look("refused", 1, false)
 	look("refused a moment ago", 1, false)
-	if !strings.Contains(r.Obstacle(), "refused") {
-		t.Errorf("%q does not say what keeps the share divided as it is", r.Obstacle())
+	if !strings.Contains(r.BlockedReason(), "refused") {
+		t.Errorf("%q does not say what keeps the share divided as it is", r.BlockedReason())
 	}
 	serving()
 	r.RetryNow()
@@ -131,8 +131,8 @@ func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 	}
 	others = nil
 	look("all is as asked", 3, false)
-	if r.Obstacle() != "" {
-		t.Error(r.Obstacle())
+	if r.BlockedReason() != "" {
+		t.Error(r.BlockedReason())
 	}
 	// The restarted protocol serves although nobody has reported syncd's state to it again.
 	serving()
@@ -140,8 +140,8 @@ func TestShareClosesToChangeDivisionBesideFirstRelease(t *testing.T) {
 		t.Errorf("the weight that was set at run time is %d in the new life", weight)
 	}
 	var st api.Status
-	if _, err := e.Status(t.Context(), &st); err != nil || st.Engine.ArmErrors > 0 {
-		t.Errorf("the filter refused %d heartbeats: %v", st.Engine.ArmErrors, err)
+	if _, err := e.Status(t.Context(), &st); err != nil || st.Engine.LeaseArmErrors > 0 {
+		t.Errorf("the filter refused %d heartbeats: %v", st.Engine.LeaseArmErrors, err)
 	}
 }
 
@@ -151,11 +151,11 @@ type restartRecorder struct {
 	shape uint64
 }
 
-func (r *restartRecorder) Division(context.Context) (membership.Division, error) {
+func (r *restartRecorder) PlanChangeState(context.Context) (membership.Division, error) {
 	return membership.Division{Rigid: "b"}, nil
 }
 
-func (r *restartRecorder) Restart(ctx context.Context, shape uint64) error {
+func (r *restartRecorder) RejoinWithNewPlan(ctx context.Context, shape uint64) error {
 	r.shape = shape
-	return r.Engine.Restart(ctx, shape)
+	return r.Engine.RejoinWithNewPlan(ctx, shape)
 }

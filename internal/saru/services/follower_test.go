@@ -21,78 +21,80 @@ import (
 
 // A fakeProtocol is a Protocol whose changes the test makes by hand. Closing the share panics.
 type fakeProtocol struct {
-	Protocol
+	PlanChangeProtocol
 	division membership.Division
 }
 
-func (p *fakeProtocol) Leaving() bool                                         { return false }
-func (p *fakeProtocol) Frozen(context.Context) (bool, error)                  { return false, nil }
-func (p *fakeProtocol) Division(context.Context) (membership.Division, error) { return p.division, nil }
+func (p *fakeProtocol) IsShuttingDown() bool                                { return false }
+func (p *fakeProtocol) ArePlannedMovesFrozen(context.Context) (bool, error) { return false, nil }
+func (p *fakeProtocol) PlanChangeState(context.Context) (membership.Division, error) {
+	return p.division, nil
+}
 
-func (p *fakeProtocol) Withdraw(context.Context, uint64) (bool, error) {
+func (p *fakeProtocol) WithdrawPreparedPlan(context.Context, uint64) (bool, error) {
 	if !p.division.UnderWay {
 		p.division.Next = 0
 	}
 	return !p.division.UnderWay, nil
 }
 
-func (p *fakeProtocol) Prepared(_ context.Context, shape uint64) error {
+func (p *fakeProtocol) OfferPreparedPlan(_ context.Context, shape uint64) error {
 	p.division.Next = shape
 	return nil
 }
 
 // A reload of share.gather changes the division, although the services stay as they are.
-func TestReloadOfGatherChangesTheDivision(t *testing.T) {
+func TestReloadedGatherSettingChangesTheDivision(t *testing.T) {
 	sip := sarutest.Service(partition.UDP, "10.9.0.100:5060", ipvs.ServicePersistent, 0xffffffff)
 	sip.PEName = "sip"
-	listed := []Virtual{{Service: sip}, {Service: sarutest.Service(partition.UDP, "10.9.0.100:53", 0, 0)}}
+	listed := []VirtualService{{Service: sip}, {Service: sarutest.Service(partition.UDP, "10.9.0.100:53", 0, 0)}}
 	var current atomic.Pointer[settings.Share]
 	current.Store(natShare())
-	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
-	r.directorsNotWanting = func(string) []string { return nil }
-	r.updateDesired(listed)
+	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return listed, nil })
+	r.directorsNotWantingShape = func(string) []string { return nil }
+	r.updateDesiredDivision(listed)
 	first := r.wantedShape()
 	r.SetGather(settings.GatherMarks)
-	if r.updateDesired(listed); r.wantedShape() == first {
+	if r.updateDesiredDivision(listed); r.wantedShape() == first {
 		t.Error("SIP still gathers the other service")
 	}
-	r.adoptDivision(r.desired)
+	r.adoptDivision(r.desiredDivision)
 	r.SetGather(settings.GatherAll)
-	if r.updateDesired(listed); r.wantedShape() != first {
+	if r.updateDesiredDivision(listed); r.wantedShape() != first {
 		t.Error("the first division does not return")
 	}
 }
 
 // "ipvsadm -C" and "ipvsadm -R" change no division, on however many directors they run.
-func TestEmptyTableKeepsTheDivision(t *testing.T) {
-	web := []Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", 0, 0), Ports: []uint16{8080}}}
-	foreign := []Virtual{{Service: sarutest.Service(partition.TCP, "10.9.0.99:80", 0, 0)}}
+func TestEmptyIPVSTableKeepsTheDivision(t *testing.T) {
+	web := []VirtualService{{Service: sarutest.Service(partition.TCP, "10.9.0.100:80", 0, 0), RealServerPorts: []uint16{8080}}}
+	foreign := []VirtualService{{Service: sarutest.Service(partition.TCP, "10.9.0.99:80", 0, 0)}}
 	var current atomic.Pointer[settings.Share]
 	current.Store(natShare())
-	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return web, nil })
-	r.directorsNotWanting = func(string) []string { return nil }
-	for _, all := range [][]Virtual{nil, foreign, web, nil} {
-		if r.updateDesired(all); r.wantedShape() != current.Load().Shape() {
+	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return web, nil })
+	r.directorsNotWantingShape = func(string) []string { return nil }
+	for _, all := range [][]VirtualService{nil, foreign, web, nil} {
+		if r.updateDesiredDivision(all); r.wantedShape() != current.Load().Shape() {
 			t.Errorf("%v requires another division", all)
 		}
 	}
 }
 
 // Divisions are named by their number of persistent services.
-func TestKernelFollowsServicesAndProtocol(t *testing.T) {
+func TestKernelDivisionTracksIPVSServicesAndClusterAgreement(t *testing.T) {
 	var (
 		current atomic.Pointer[settings.Share]
-		listed  []Virtual
+		listed  []VirtualService
 		loaded  string
 		refusal error
 	)
 	share := natShare()
-	share.Inside = nil
+	share.RealServerSide = nil
 	current.Store(share)
-	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
+	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return listed, nil })
 	p := &fakeProtocol{division: membership.Division{Shape: share.Shape()}}
-	r.protocol, r.announceShape, r.directorsNotWanting = p, func(string) {}, func(string) []string { return nil }
-	r.kernel.Prepare = func(_ context.Context, from, to partition.Plan) error {
+	r.protocol, r.announceWantedShape, r.directorsNotWantingShape = p, func(string) {}, func(string) []string { return nil }
+	r.planLoader.PreparePlan = func(_ context.Context, from, to partition.Plan) error {
 		if p.division.Next != 0 || p.division.UnderWay {
 			t.Errorf("the kernel's divisions are replaced during %+v", p.division)
 		}
@@ -130,7 +132,7 @@ func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 		listed, loaded = nil, ""
 		for i := range step.services {
 			at := fmt.Sprint("10.9.0.100:", 80+i)
-			listed = append(listed, Virtual{Service: sarutest.Service(partition.TCP, at, ipvs.ServicePersistent, 0xffffffff)})
+			listed = append(listed, VirtualService{Service: sarutest.Service(partition.TCP, at, ipvs.ServicePersistent, 0xffffffff)})
 		}
 		if step.do != nil {
 			step.do()
@@ -138,13 +140,13 @@ func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 		if err := r.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if divided := len(current.Load().Services); loaded != step.loads || (p.division.Next != 0) != step.offers || divided != step.divided {
+		if divided := len(current.Load().ServiceDivisions); loaded != step.loads || (p.division.Next != 0) != step.offers || divided != step.divided {
 			t.Fatalf("loaded %q, offers %x, divided by %d; want %+v", loaded, p.division.Next, divided, step)
 		}
 		if r.IsChanging() != p.division.UnderWay {
 			t.Errorf("%s: Changing is %v", step.what, r.IsChanging())
 		}
-		if why := r.Obstacle(); !strings.Contains(why, step.why) || step.why == "" && why != "" {
+		if why := r.BlockedReason(); !strings.Contains(why, step.why) || step.why == "" && why != "" {
 			t.Errorf("%s: the obstacle is %q, want %q", step.what, why, step.why)
 		}
 	}
@@ -153,7 +155,7 @@ func TestKernelFollowsServicesAndProtocol(t *testing.T) {
 // Until the next Prepare succeeds, two directors serve the flows that a change has moved. That
 // must end even if the kernel refuses the following division, and for a while refuses every
 // division.
-func TestPreviousChangeEndsThoughNextIsRefused(t *testing.T) {
+func TestDivisionChangeCompletesEvenIfKernelRefusesNextOne(t *testing.T) {
 	for _, switched := range []bool{true, false} {
 		for _, refusesAll := range []time.Duration{0, 30 * time.Second} {
 			t.Run(fmt.Sprint(switched, "/", refusesAll), func(t *testing.T) {
@@ -166,18 +168,18 @@ func TestPreviousChangeEndsThoughNextIsRefused(t *testing.T) {
 func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 	var (
 		current atomic.Pointer[settings.Share]
-		listed  []Virtual
+		listed  []VirtualService
 		healed  time.Time
 		lingers bool
 		tries   int
 	)
 	share := natShare()
-	share.Inside = nil
+	share.RealServerSide = nil
 	current.Store(share)
-	r := NewFollower(slog.New(slog.DiscardHandler), &current, func() ([]Virtual, error) { return listed, nil })
+	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return listed, nil })
 	p := &fakeProtocol{division: membership.Division{Shape: share.Shape()}}
-	r.protocol, r.announceShape, r.directorsNotWanting = p, func(string) {}, func(string) []string { return nil }
-	r.kernel.Prepare = func(_ context.Context, _, to partition.Plan) error {
+	r.protocol, r.announceWantedShape, r.directorsNotWantingShape = p, func(string) {}, func(string) []string { return nil }
+	r.planLoader.PreparePlan = func(_ context.Context, _, to partition.Plan) error {
 		if tries++; len(to.Services) > 1 || time.Now().Before(healed) {
 			return errors.New("no memory")
 		}
@@ -185,7 +187,7 @@ func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 		return nil
 	}
 	add := func(service string, looks int) {
-		listed = append(listed, Virtual{Service: sarutest.Service(partition.TCP, service, ipvs.ServicePersistent, 0xffffffff)})
+		listed = append(listed, VirtualService{Service: sarutest.Service(partition.TCP, service, ipvs.ServicePersistent, 0xffffffff)})
 		for range looks {
 			if err := r.reconcile(t.Context()); err != nil {
 				t.Fatal(err)
@@ -200,28 +202,28 @@ func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 	}
 	p.division.Next, lingers, healed = 0, true, time.Now().Add(refusesAll)
 	add("10.9.0.100:81", 100)
-	if lingers || tries > 15 || !strings.Contains(r.Obstacle(), "no memory") {
-		t.Errorf("the last change lingers: %v; %d tries; the obstacle is %q", lingers, tries, r.Obstacle())
+	if lingers || tries > 15 || !strings.Contains(r.BlockedReason(), "no memory") {
+		t.Errorf("the last change lingers: %v; %d tries; the obstacle is %q", lingers, tries, r.BlockedReason())
 	}
 }
 
 // Real servers with other ports than their service's fail and return. The division changes
 // only for a new port, or for a restarted director that cannot know the old ports.
 func TestFailedRealServersCloseNoShare(t *testing.T) {
-	web := func(ports ...uint16) []Virtual {
-		return []Virtual{{Service: sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), Ports: ports}}
+	web := func(ports ...uint16) []VirtualService {
+		return []VirtualService{{Service: sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), RealServerPorts: ports}}
 	}
-	mark := func(ports ...uint16) []Virtual {
-		return []Virtual{{Service: ipvs.Service{Family: 2, FWMark: 3}, Ports: ports}}
+	mark := func(ports ...uint16) []VirtualService {
+		return []VirtualService{{Service: ipvs.Service{Family: 2, FWMark: 3}, RealServerPorts: ports}}
 	}
-	chained := func(ports ...uint16) []Virtual {
-		return append(web(8080), Virtual{Service: sarutest.Service(6, "10.9.0.101:81", ipvs.ServicePersistent, 0xffffffff), Ports: ports})
+	chained := func(ports ...uint16) []VirtualService {
+		return append(web(8080), VirtualService{Service: sarutest.Service(6, "10.9.0.101:81", ipvs.ServicePersistent, 0xffffffff), RealServerPorts: ports})
 	}
-	for name, with := range map[string]func(...uint16) []Virtual{"service": web, "firewall mark": mark, "shared with a persistent service": chained} {
+	for name, with := range map[string]func(...uint16) []VirtualService{"service": web, "firewall mark": mark, "shared with a persistent service": chained} {
 		var current atomic.Pointer[settings.Share]
-		current.Store(Divide(natShare(), nil))
+		current.Store(DeriveSettings(natShare(), nil))
 		var peer uint64 // the shape that the other director asks for
-		r := &Follower{current: &current, log: slog.New(slog.DiscardHandler), active: derivation{nil, current.Load(), current.Load().Shape()}, directorsNotWanting: func(shape string) []string {
+		r := &DivisionUpdater{currentSettings: &current, log: slog.New(slog.DiscardHandler), activeDivision: derivedDivision{nil, current.Load(), current.Load().Shape()}, directorsNotWantingShape: func(shape string) []string {
 			if shape == settings.ShapeText(peer) {
 				return nil
 			}
@@ -229,7 +231,7 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 		}}
 		for _, step := range []struct {
 			what             string
-			services         []Virtual
+			services         []VirtualService
 			restart, changes bool
 		}{
 			{"IPVS is filled", with(8080, 8081), false, true},
@@ -241,7 +243,7 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 			{"all fail again", with(), false, false},
 			{"the peer restarts", with(), true, true},
 		} {
-			fresh := Divide(natShare(), step.services).Shape()
+			fresh := DeriveSettings(natShare(), step.services).Shape()
 			want := current.Load().Shape()
 			if peer = want; step.restart {
 				peer = fresh
@@ -249,11 +251,11 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 			if step.changes {
 				want = fresh
 			}
-			if r.updateDesired(step.services); r.wantedShape() != want {
+			if r.updateDesiredDivision(step.services); r.wantedShape() != want {
 				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
 			}
 			if step.changes {
-				r.adoptDivision(r.desired)
+				r.adoptDivision(r.desiredDivision)
 			}
 		}
 	}
@@ -261,7 +263,7 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 
 func natShare() *settings.Share {
 	return &settings.Share{
-		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), Buckets: 256, Sense: partition.SrcPort, IPVS: true,
-		Inside: &settings.Inside{Address: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), BucketCount: 256, HashedField: partition.SrcPort, UsesIPVS: true,
+		RealServerSide: &settings.RealServerSide{GatewayAddr: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
 	}
 }

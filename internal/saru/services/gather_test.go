@@ -15,7 +15,7 @@ import (
 )
 
 // randomTable returns some services of every kind, on an address and in a network.
-func randomTable(r *rand.Rand) (all []Virtual) {
+func randomTable(r *rand.Rand) (all []VirtualService) {
 	add := func(s ipvs.Service) {
 		if r.IntN(4) > 0 {
 			return
@@ -27,7 +27,7 @@ func randomTable(r *rand.Rand) (all []Virtual) {
 		if s.Addr.Port() == 5060 {
 			s.PEName, s.Flags = "sip", ipvs.ServicePersistent
 		}
-		all = append(all, Virtual{Service: s})
+		all = append(all, VirtualService{Service: s})
 	}
 	add(ipvs.Service{Family: unix.AF_INET, FWMark: 7})
 	for _, vip := range []string{"10.9.0.100", "10.9.7.1"} {
@@ -39,10 +39,10 @@ func randomTable(r *rand.Rand) (all []Virtual) {
 	return all
 }
 
-func dividerOf(t *testing.T, gather settings.Gather, all []Virtual) *partition.Divider {
+func dividerOf(t *testing.T, gather settings.Gather, all []VirtualService) *partition.Divider {
 	t.Helper()
 	vips := []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32"), netip.MustParsePrefix("10.9.7.0/24")}
-	d, err := partition.NewDivider(Divide(&settings.Share{VIPs: vips, Buckets: 256, Sense: partition.SrcPort, Gather: gather}, all).Plan())
+	d, err := partition.NewDivider(DeriveSettings(&settings.Share{VIPs: vips, BucketCount: 256, HashedField: partition.SrcPort, Gather: gather}, all).Plan())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +54,7 @@ func TestServiceIsDividedRegardlessOfOtherServices(t *testing.T) {
 	for seed := range uint64(300) {
 		all := randomTable(rand.New(rand.NewPCG(seed, 0)))
 		for _, gather := range []settings.Gather{settings.GatherMarks, settings.GatherNone} {
-			if gather == settings.GatherMarks && slices.ContainsFunc(all, func(v Virtual) bool { return isPersistentMark(v.Service) }) {
+			if gather == settings.GatherMarks && slices.ContainsFunc(all, func(v VirtualService) bool { return isPersistentFirewallMark(v.Service) }) {
 				continue
 			}
 			d := dividerOf(t, gather, all)
@@ -62,7 +62,7 @@ func TestServiceIsDividedRegardlessOfOtherServices(t *testing.T) {
 				if v.FWMark != 0 || v.Addr.Port() == 0 || IsFTP(v.Service) || isSIP(v.Service) {
 					continue
 				}
-				alone := dividerOf(t, gather, []Virtual{v}).DivisionOf(v.Protocol, v.Addr)
+				alone := dividerOf(t, gather, []VirtualService{v}).DivisionOf(v.Protocol, v.Addr)
 				if got := d.DivisionOf(v.Protocol, v.Addr); got != alone {
 					t.Fatalf("seed %d, gather %v: %s is divided by %v, alone by %v", seed, gather, serviceName(v.Service), got, alone)
 				}
@@ -72,22 +72,22 @@ func TestServiceIsDividedRegardlessOfOtherServices(t *testing.T) {
 }
 
 // Whatever share.gather is, the clients that IPVS keeps together meet one director.
-func TestGatherKeepsPersistence(t *testing.T) {
+func TestPersistentClientsStayOnOneDirectorForEveryGatherSetting(t *testing.T) {
 	unnamed := netip.MustParseAddrPort("10.9.7.1:4000")
 	for seed := range uint64(300) {
 		all := randomTable(rand.New(rand.NewPCG(seed, 0)))
 		for gather := range settings.GatherNone + 1 {
 			d := dividerOf(t, gather, all)
-			covers := func(v Virtual, proto uint8, at netip.AddrPort) {
+			covers := func(v VirtualService, proto uint8, at netip.AddrPort) {
 				var need partition.Division
-				need.Bits4, _ = prefixBits(v.Service)
-				if got := d.DivisionOf(proto, at); got.Sense != partition.SrcAddr || isCoarser(need, got) {
+				need.Bits4, _ = persistenceNetmaskBits(v.Service)
+				if got := d.DivisionOf(proto, at); got.Sense != partition.SrcAddr || groupsMoreClients(need, got) {
 					t.Fatalf("seed %d, gather %v: %+v gets flows to %v that are divided by %v", seed, gather, v, at, got)
 				}
 			}
 			for _, v := range all {
 				switch {
-				case isPersistentMark(v.Service):
+				case isPersistentFirewallMark(v.Service):
 					covers(v, partition.TCP, unnamed)
 					covers(v, partition.UDP, unnamed)
 					for _, o := range all {

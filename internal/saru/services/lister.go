@@ -17,8 +17,8 @@ type ipvsClient interface {
 
 func dialIPVS() (ipvsClient, error) { return ipvs.Dial() }
 
-// A lister lists services over a connection to IPVS that it keeps open.
-type lister struct {
+// A serviceLister lists services over a connection to IPVS that it keeps open.
+type serviceLister struct {
 	dial func() (ipvsClient, error)
 	// ipvs is nil while the lister is not connected.
 	ipvs ipvsClient
@@ -27,7 +27,7 @@ type lister struct {
 // withConn connects if necessary, and calls f. After an error the next call connects again,
 // because a reloaded ip_vs has a new netlink family (genl_register_family in
 // net/netlink/genetlink.c).
-func (l *lister) withConn(f func() error) error {
+func (l *serviceLister) withConn(f func() error) error {
 	if l.ipvs == nil {
 		c, err := l.dial()
 		if err != nil {
@@ -41,22 +41,22 @@ func (l *lister) withConn(f func() error) error {
 	return nil
 }
 
-func (l *lister) close() (err error) {
+func (l *serviceLister) close() (err error) {
 	if l.ipvs != nil {
 		err, l.ipvs = l.ipvs.Close(), nil
 	}
 	return err
 }
 
-// listVirtuals lists the services. If withPorts is set, it also lists their real servers'
+// listServices lists the services. If withPorts is set, it also lists their real servers'
 // ports.
-func (l *lister) listVirtuals(withPorts bool) (all []Virtual, err error) {
+func (l *serviceLister) listServices(withPorts bool) (all []VirtualService, err error) {
 	err = l.withConn(func() error {
 		services, err := l.ipvs.Services()
-		all = make([]Virtual, len(services))
+		all = make([]VirtualService, len(services))
 		for i := 0; i < len(all) && err == nil; i++ {
 			if all[i].Service = services[i]; withPorts {
-				all[i].Ports, err = l.natPorts(services[i])
+				all[i].RealServerPorts, err = l.natRealServerPorts(services[i])
 			}
 		}
 		return err
@@ -67,8 +67,8 @@ func (l *lister) listVirtuals(withPorts bool) (all []Virtual, err error) {
 	return all, nil
 }
 
-// natPorts returns the ports of a service's real servers under LVS-NAT, sorted.
-func (l *lister) natPorts(s ipvs.Service) (ports []uint16, err error) {
+// natRealServerPorts returns the ports of a service's real servers under LVS-NAT, sorted.
+func (l *serviceLister) natRealServerPorts(s ipvs.Service) (ports []uint16, err error) {
 	dests, err := l.ipvs.Dests(s)
 	for _, d := range dests {
 		if d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq {

@@ -10,26 +10,26 @@ import (
 	"saru/partition"
 )
 
-// Divide returns a copy of the settings s with the divisions that the services require.
-func Divide(s *settings.Share, all []Virtual) *settings.Share {
+// DeriveSettings returns a copy of the settings s with the divisions that the services require.
+func DeriveSettings(s *settings.Share, all []VirtualService) *settings.Share {
 	next := *s
 	services := make([]ipvs.Service, len(all))
 	for i, v := range all {
 		services[i] = v.Service
 	}
-	next.Services, next.Replies = deriveDivisions(s, services), nil
-	if s.Inside != nil {
-		alignNAT(&next, all)
+	next.ServiceDivisions, next.NATReplyPorts = deriveDivisions(s, services), nil
+	if s.RealServerSide != nil {
+		alignNATReplyDivisions(&next, all)
 	}
 	return &next
 }
 
-// alignNAT makes both directions of a flow under LVS-NAT fall into one bucket. A reply shows
+// alignNATReplyDivisions makes both directions of a flow under LVS-NAT fall into one bucket. A reply shows
 // its source port, but not its service. So services that translate to the same port get the
 // same division. A service's own port counts too, so that losing the last real server keeps
 // the shape. Other traffic to the address that real servers' outgoing connections use is
 // divided by the remote address.
-func alignNAT(s *settings.Share, all []Virtual) {
+func alignNATReplyDivisions(s *settings.Share, all []VirtualService) {
 	base, err := partition.NewDivider(s.Plan())
 	if err != nil {
 		// The shape stays as it is. The plan will be refused again when it is used.
@@ -40,7 +40,7 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	users := map[partition.ReplyPort][]int{}
 	// worklist has the services whose division may differ from that of one of their ports.
 	var worklist []int
-	marked := divisionForMarks(all)
+	marked := divisionForFirewallMarks(all)
 	for i, v := range all {
 		byService[i] = marked
 		if v.FWMark == 0 {
@@ -69,16 +69,16 @@ func alignNAT(s *settings.Share, all []Virtual) {
 			}
 		}
 	}
-	s.Services = slices.DeleteFunc(slices.Clone(s.Services), func(o partition.Service) bool { return o.Port != 0 })
+	s.ServiceDivisions = slices.DeleteFunc(slices.Clone(s.ServiceDivisions), func(o partition.Service) bool { return o.Port != 0 })
 	for i, v := range all {
 		if v.FWMark == 0 && v.Addr.Port() != 0 && slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
-			s.Services = append(s.Services, partition.Service{
+			s.ServiceDivisions = append(s.ServiceDivisions, partition.Service{
 				Proto: v.Protocol, VIP: hostPrefix(v.Service), Port: v.Addr.Port(), Division: byService[i], Why: base.ReasonForDivision(v.Protocol, v.Addr, byService[i]),
 			})
 		}
 	}
 	outboundAddrs := []netip.Addr{s.OutboundVIP()}
-	if slices.ContainsFunc(all, func(v Virtual) bool { return v.FWMark != 0 && len(v.Ports) > 0 }) {
+	if slices.ContainsFunc(all, func(v VirtualService) bool { return v.FWMark != 0 && len(v.RealServerPorts) > 0 }) {
 		outboundAddrs = outboundAddrs[:0]
 		for _, v := range s.VIPs {
 			if v.IsSingleIP() {
@@ -88,25 +88,25 @@ func alignNAT(s *settings.Share, all []Virtual) {
 	}
 	for _, a := range outboundAddrs {
 		at := partition.Service{VIP: partition.Hosts(a)[0], Division: partition.OutboundDivision, Why: "real servers' outgoing connections use this address"}
-		if !slices.ContainsFunc(s.Services, func(o partition.Service) bool { return o.Proto == 0 && o.Port == 0 && o.VIP == at.VIP }) {
-			s.Services = append(s.Services, at)
+		if !slices.ContainsFunc(s.ServiceDivisions, func(o partition.Service) bool { return o.Proto == 0 && o.Port == 0 && o.VIP == at.VIP }) {
+			s.ServiceDivisions = append(s.ServiceDivisions, at)
 		}
 	}
 	for p, d := range ports {
-		s.Replies = append(s.Replies, partition.Reply{Proto: p.Proto, Port: p.Port, Division: d})
+		s.NATReplyPorts = append(s.NATReplyPorts, partition.Reply{Proto: p.Proto, Port: p.Port, Division: d})
 	}
-	slices.SortFunc(s.Replies, func(a, b partition.Reply) int {
+	slices.SortFunc(s.NATReplyPorts, func(a, b partition.Reply) int {
 		return cmp.Or(cmp.Compare(a.Proto, b.Proto), cmp.Compare(a.Port, b.Port))
 	})
 }
 
-// divisionForMarks returns the division of the packets that may get a firewall mark. It goes
+// divisionForFirewallMarks returns the division of the packets that may get a firewall mark. It goes
 // by the client's address, under the shortest netmask of the persistent marks.
-func divisionForMarks(all []Virtual) partition.Division {
+func divisionForFirewallMarks(all []VirtualService) partition.Division {
 	d := partition.OutboundDivision
 	for _, v := range all {
-		if isPersistentMark(v.Service) {
-			bits4, bits6 := prefixBits(v.Service)
+		if isPersistentFirewallMark(v.Service) {
+			bits4, bits6 := persistenceNetmaskBits(v.Service)
 			d.Bits4, d.Bits6 = shorterPrefix(d.Bits4, bits4), shorterPrefix(d.Bits6, bits6)
 		}
 	}
@@ -137,11 +137,11 @@ func shorterPrefix(a, b int) int {
 }
 
 // replyPorts returns the source ports of the service's replies.
-func (v *Virtual) replyPorts(s *settings.Share) (ports []partition.ReplyPort) {
+func (v *VirtualService) replyPorts(s *settings.Share) (ports []partition.ReplyPort) {
 	if v.FWMark == 0 && !slices.ContainsFunc(s.VIPs, func(n netip.Prefix) bool { return n.Contains(v.Addr.Addr()) }) {
 		return nil
 	}
-	all := slices.Clone(v.Ports)
+	all := slices.Clone(v.RealServerPorts)
 	if v.FWMark == 0 {
 		all = append(all, v.Addr.Port())
 	}

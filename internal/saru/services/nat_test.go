@@ -16,8 +16,8 @@ import (
 
 func natSettings() *settings.Share {
 	return &settings.Share{
-		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), Buckets: 256, Sense: partition.SrcPort, IPVS: true,
-		Inside: &settings.Inside{Address: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
+		VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("10.9.0.101")), BucketCount: 256, HashedField: partition.SrcPort, UsesIPVS: true,
+		RealServerSide: &settings.RealServerSide{GatewayAddr: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
 	}
 }
 
@@ -26,7 +26,7 @@ func natSettings() *settings.Share {
 func TestBothDirectionsOfNATFlowShareABucket(t *testing.T) {
 	const keep, mask24, all = ipvs.ServicePersistent, 0x00ffffff, 0xffffffff
 	client := netip.MustParseAddr("198.51.100.7")
-	for what, services := range map[string][]Virtual{
+	for what, services := range map[string][]VirtualService{
 		"none":             nil,
 		"one":              {{sarutest.Service(6, "10.9.0.100:80", 0, all), []uint16{8080}}},
 		"without servers":  {{sarutest.Service(6, "10.9.0.100:80", 0, all), nil}},
@@ -36,7 +36,7 @@ func TestBothDirectionsOfNATFlowShareABucket(t *testing.T) {
 		"FTP":              {{sarutest.Service(6, "10.9.0.100:21", 0, all), []uint16{21}}, {sarutest.Service(6, "10.9.0.100:80", 0, all), []uint16{80}}},
 		"mark":             {{ipvs.Service{Family: 2, FWMark: 3}, []uint16{8080}}},
 	} {
-		s := Divide(natSettings(), services)
+		s := DeriveSettings(natSettings(), services)
 		d, err := partition.NewDivider(s.Plan())
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
@@ -53,7 +53,7 @@ func TestBothDirectionsOfNATFlowShareABucket(t *testing.T) {
 			if v.FWMark != 0 {
 				vip = netip.MustParseAddrPort("10.9.0.101:443")
 			}
-			for _, port := range v.Ports {
+			for _, port := range v.RealServerPorts {
 				same(v.Addr.String(),
 					partition.Packet{Src: client, Dst: vip.Addr(), Proto: partition.TCP, SrcPort: 40001, DstPort: vip.Port()},
 					partition.Packet{Src: server, Dst: client, Proto: partition.TCP, SrcPort: port, DstPort: 40001})
@@ -64,7 +64,7 @@ func TestBothDirectionsOfNATFlowShareABucket(t *testing.T) {
 			partition.Packet{Src: client, Dst: s.OutboundVIP(), Proto: partition.UDP, SrcPort: 123, DstPort: 50001})
 		shape := s.Shape()
 		slices.Reverse(services)
-		if Divide(natSettings(), services).Shape() != shape {
+		if DeriveSettings(natSettings(), services).Shape() != shape {
 			t.Errorf("%s: the order of the services changes the shape", what)
 		}
 	}
@@ -74,12 +74,12 @@ func TestBothDirectionsOfNATFlowShareABucket(t *testing.T) {
 // translates to the same port follows it.
 func TestPersistentServiceUnderNATIsDividedByHash(t *testing.T) {
 	s := natSettings()
-	s.Sense, s.Method = partition.SrcAddr, partition.ByBlock
-	all := []Virtual{
+	s.HashedField, s.BucketMethod = partition.SrcAddr, partition.ByBlock
+	all := []VirtualService{
 		{sarutest.Service(partition.TCP, "10.9.0.100:80", ipvs.ServicePersistent, 0xffffffff), []uint16{80}},
 		{sarutest.Service(partition.TCP, "10.9.0.101:80", 0, 0xffffffff), []uint16{80}},
 	}
-	d, err := partition.NewDivider(Divide(s, all).Plan())
+	d, err := partition.NewDivider(DeriveSettings(s, all).Plan())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,9 +91,9 @@ func TestPersistentServiceUnderNATIsDividedByHash(t *testing.T) {
 }
 
 // Real servers that come and go do not change the shape.
-func TestRealServersKeepTheShape(t *testing.T) {
-	with := Divide(natSettings(), []Virtual{{sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), []uint16{80}}})
-	without := Divide(natSettings(), []Virtual{{sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), nil}})
+func TestAddingOrRemovingRealServersKeepsPlanHash(t *testing.T) {
+	with := DeriveSettings(natSettings(), []VirtualService{{sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), []uint16{80}}})
+	without := DeriveSettings(natSettings(), []VirtualService{{sarutest.Service(6, "10.9.0.100:80", 0, 0xffffffff), nil}})
 	if with.Shape() != without.Shape() {
 		t.Error("the last real server's leaving changes the shape")
 	}
@@ -101,18 +101,18 @@ func TestRealServersKeepTheShape(t *testing.T) {
 
 // Each service shares a real server's port with the next one, and the last is persistent. So
 // all get the division of the last. The time for that must grow only with their number.
-func TestDivideScalesToChainedNATServices(t *testing.T) {
+func TestDeriveSettingsScalesToChainedNATServices(t *testing.T) {
 	need.RealTime(t, "it compares running times")
 	divide := func(n int) func() {
-		all := make([]Virtual, n)
+		all := make([]VirtualService, n)
 		for i := range all {
-			all[i] = Virtual{sarutest.Service(partition.TCP, fmt.Sprintf("10.9.0.100:%d", 1000+i), 0, 0xffffffff), []uint16{uint16(20000 + i), uint16(20001 + i)}}
+			all[i] = VirtualService{sarutest.Service(partition.TCP, fmt.Sprintf("10.9.0.100:%d", 1000+i), 0, 0xffffffff), []uint16{uint16(20000 + i), uint16(20001 + i)}}
 		}
 		all[n-1].Flags = ipvs.ServicePersistent
 		return func() {
-			s := Divide(natSettings(), all)
-			if i := slices.IndexFunc(s.Services, func(v partition.Service) bool { return v.Division.Sense != partition.SrcAddr }); i >= 0 {
-				t.Fatalf("%+v is not divided as the service that it shares real servers' ports with", s.Services[i])
+			s := DeriveSettings(natSettings(), all)
+			if i := slices.IndexFunc(s.ServiceDivisions, func(v partition.Service) bool { return v.Division.Sense != partition.SrcAddr }); i >= 0 {
+				t.Fatalf("%+v is not divided as the service that it shares real servers' ports with", s.ServiceDivisions[i])
 			}
 		}
 	}
@@ -124,18 +124,18 @@ func TestDivideScalesToChainedNATServices(t *testing.T) {
 // A persistent mark's netmask divides all packets to the addresses, those of other marks too.
 // The replies follow.
 func TestNetmaskOfPersistentMarkAppliesToNATReplies(t *testing.T) {
-	all := []Virtual{
+	all := []VirtualService{
 		{ipvs.Service{Family: 2, FWMark: 3, Flags: ipvs.ServicePersistent, Netmask: 0x00ffffff}, []uint16{8080}},
 		{ipvs.Service{Family: 2, FWMark: 4}, []uint16{8081}},
 	}
-	d, err := partition.NewDivider(Divide(natSettings(), all).Plan())
+	d, err := partition.NewDivider(DeriveSettings(natSettings(), all).Plan())
 	if err != nil {
 		t.Fatal(err)
 	}
 	client, vip, server := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("10.9.0.101"), netip.MustParseAddr("192.168.6.21")
 	there := d.Decide(&partition.Packet{Src: client, Dst: vip, Proto: partition.TCP, SrcPort: 40001, DstPort: 443})
 	for _, v := range all {
-		back := d.Decide(&partition.Packet{Src: server, Dst: client, Proto: partition.TCP, SrcPort: v.Ports[0], DstPort: 40001})
+		back := d.Decide(&partition.Packet{Src: server, Dst: client, Proto: partition.TCP, SrcPort: v.RealServerPorts[0], DstPort: 40001})
 		if back.Bucket != there.Bucket {
 			t.Errorf("mark %d: %+v there, %+v back", v.FWMark, there, back)
 		}

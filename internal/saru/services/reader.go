@@ -20,26 +20,26 @@ const ReadInterval = time.Second
 // A Reader reads the services in IPVS for all shares of this process. Each
 // share asks for them every second, and there may be thousands.
 type Reader struct {
-	read func() ([]Virtual, error)
-	// natAdded is closed once some share has LVS-NAT.
-	natAdded chan struct{}
+	readServices func() ([]VirtualService, error)
+	// natShareAdded is closed once some share has LVS-NAT.
+	natShareAdded chan struct{}
 
 	mu sync.Mutex
 	// readAt is when all and err were read. The zero time forces a new reading.
-	readAt time.Time
-	all    []Virtual
-	err    error
+	readAt         time.Time
+	cachedServices []VirtualService
+	cachedErr      error
 	// changed is closed at the next change. It is nil while nobody waits.
 	changed chan struct{}
 }
 
 // NewReader returns a Reader. Call Add for each share.
 func NewReader() *Reader {
-	r := &Reader{natAdded: make(chan struct{})}
-	r.read = func() ([]Virtual, error) {
-		l := lister{dial: dialIPVS}
-		all, err := l.listVirtuals(r.hasNAT())
-		if r.hasNAT() {
+	r := &Reader{natShareAdded: make(chan struct{})}
+	r.readServices = func() ([]VirtualService, error) {
+		l := serviceLister{dial: dialIPVS}
+		all, err := l.listServices(r.hasNATShare())
+		if r.hasNATShare() {
 			addConfiguredPorts(all, natports.Read(natports.Dir))
 		}
 		return all, errors.Join(err, l.close())
@@ -49,30 +49,30 @@ func NewReader() *Reader {
 
 // addConfiguredPorts adds the ports of real servers that checkd has configured, but which IPVS
 // may lack at the moment. The division then does not depend on which servers are up.
-func addConfiguredPorts(all []Virtual, configured natports.Ports) {
+func addConfiguredPorts(all []VirtualService, configured natports.Ports) {
 	for i, v := range all {
-		for _, port := range v.Ports {
+		for _, port := range v.RealServerPorts {
 			configured.Add(v.Service, port)
 		}
-		all[i].Ports = configured.Of(v.Service)
+		all[i].RealServerPorts = configured.Of(v.Service)
 	}
 }
 
-// Add makes r read everything that the share s needs. Call it whenever the share starts,
+// AddShare makes r read everything that the share s needs. Call it whenever the share starts,
 // because its configuration may have gained LVS-NAT since the process started.
-func (r *Reader) Add(s *settings.Share) {
+func (r *Reader) AddShare(s *settings.Share) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.Inside != nil && !r.hasNAT() {
-		close(r.natAdded)
+	if s.RealServerSide != nil && !r.hasNATShare() {
+		close(r.natShareAdded)
 		// The last reading has no ports.
 		r.readAt = time.Time{}
 	}
 }
 
-func (r *Reader) hasNAT() bool {
+func (r *Reader) hasNATShare() bool {
 	select {
-	case <-r.natAdded:
+	case <-r.natShareAdded:
 		return true
 	default:
 		return false
@@ -81,26 +81,26 @@ func (r *Reader) hasNAT() bool {
 
 // Services returns the services, as read at most half a ReadInterval ago. The caller must not
 // change the result.
-func (r *Reader) Services() ([]Virtual, error) {
+func (r *Reader) Services() ([]VirtualService, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.readAt.IsZero() || time.Since(r.readAt) >= ReadInterval/2 {
-		r.all, r.err = r.read()
+		r.cachedServices, r.cachedErr = r.readServices()
 		r.readAt = time.Now()
 	}
-	return r.all, r.err
+	return r.cachedServices, r.cachedErr
 }
 
-// A Virtual is a virtual service in IPVS. Under LVS-NAT it includes its real servers'
+// A VirtualService is a virtual service in IPVS. Under LVS-NAT it includes its real servers'
 // ports.
-type Virtual struct {
+type VirtualService struct {
 	ipvs.Service
-	Ports []uint16
+	RealServerPorts []uint16
 }
 
-// IsServiceOf reports whether the service s belongs to a share with the addresses vips. A
+// IsServiceOfVIPs reports whether the service s belongs to a share with the addresses vips. A
 // firewall mark may stand for any address of its family.
-func IsServiceOf(vips []netip.Prefix, s ipvs.Service) bool {
+func IsServiceOfVIPs(vips []netip.Prefix, s ipvs.Service) bool {
 	return slices.ContainsFunc(vips, func(v netip.Prefix) bool {
 		return v.Contains(s.Addr.Addr()) || s.FWMark != 0 && v.Addr().Is4() == (s.Family == unix.AF_INET)
 	})

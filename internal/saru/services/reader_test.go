@@ -11,13 +11,13 @@ import (
 
 // Many shares cause no more readings of IPVS than one share does, and no share gets outdated
 // services.
-func TestSharesReadServicesTogether(t *testing.T) {
+func TestAllSharesUseOneReadOfIPVSServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const seconds = 20
 		var reads []time.Time
-		r := &Reader{read: func() ([]Virtual, error) {
+		r := &Reader{readServices: func() ([]VirtualService, error) {
 			reads = append(reads, time.Now())
-			return make([]Virtual, len(reads)), nil
+			return make([]VirtualService, len(reads)), nil
 		}}
 		for range settings.MaxShares {
 			go func() {
@@ -41,10 +41,10 @@ func TestSharesReadServicesTogether(t *testing.T) {
 // A share that waited, or restarts, may come with LVS-NAT that it did not have at first.
 func TestShareThatGainsNATGetsRealServerPorts(t *testing.T) {
 	r, e := NewReader(), &editedIPVS{port: 8080}
-	r.read = func() ([]Virtual, error) { return (&lister{ipvs: e}).listVirtuals(r.hasNAT()) }
-	for _, inside := range []*settings.Inside{nil, {}, {}} {
-		r.Add(&settings.Share{Inside: inside})
-		if all, err := r.Services(); err != nil || (len(all[0].Ports) == 1) != (inside != nil) {
+	r.readServices = func() ([]VirtualService, error) { return (&serviceLister{ipvs: e}).listServices(r.hasNATShare()) }
+	for _, inside := range []*settings.RealServerSide{nil, {}, {}} {
+		r.AddShare(&settings.Share{RealServerSide: inside})
+		if all, err := r.Services(); err != nil || (len(all[0].RealServerPorts) == 1) != (inside != nil) {
 			t.Errorf("inside %v: %+v, %v", inside, all, err)
 		}
 	}

@@ -19,12 +19,12 @@ type Readiness uint8
 
 // The values of Readiness, from best to worst.
 const (
-	// Ready means that some service of the share has a real server with a weight above 0, or
+	// IPVSReady means that some service of the share has a real server with a weight above 0, or
 	// that the share needs no IPVS.
-	Ready Readiness = iota
-	// NoServers means that no service has such a real server. The director joins only if no
+	IPVSReady Readiness = iota
+	// NoRealServers means that no service has such a real server. The director joins only if no
 	// other director serves.
-	NoServers
+	NoRealServers
 	// NoServices means that IPVS has no service of the share. The director does not join, and
 	// gives its buckets away.
 	NoServices
@@ -34,28 +34,28 @@ const (
 // IPVS is ready.
 func (f Readiness) Fault() fault.Fault {
 	switch f {
-	case NoServers:
+	case NoRealServers:
 		return fault.Fault{
-			Source: fault.IPVS, Effect: fault.Warn, Join: fault.JoinIfAlone,
+			Source: fault.SourceIPVS, Effect: fault.EffectWarn, JoinRule: fault.JoinIfAlone,
 			Message: "waiting for a real server in IPVS: no virtual service of the share has one with a weight above 0",
 		}
 	case NoServices:
 		return fault.Fault{
-			Source: fault.IPVS, Effect: fault.Degrade, Kind: fault.Outage, Join: fault.JoinNever,
+			Source: fault.SourceIPVS, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage, JoinRule: fault.JoinNever,
 			Message: "waiting for virtual services in IPVS: it has none for share.addresses",
 			Remedy:  `start keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`,
 		}
 	}
-	return fault.Fault{Source: fault.IPVS}
+	return fault.Fault{Source: fault.SourceIPVS}
 }
 
-// readinessInterval is how often IPVS is polled. IPVS does not report changes by itself.
-const readinessInterval = 200 * time.Millisecond
+// readinessPollInterval is how often IPVS is polled. IPVS does not report changes by itself.
+const readinessPollInterval = 200 * time.Millisecond
 
 // A readinessReader reads a share's Readiness. While IPVS is ready it queries only one
 // service, as there may be thousands.
 type readinessReader struct {
-	lister
+	serviceLister
 	vips []netip.Prefix
 
 	readiness Readiness
@@ -69,8 +69,8 @@ type readinessReader struct {
 func (r *readinessReader) read() error { return r.withConn(r.update) }
 
 func (r *readinessReader) update() error {
-	if r.readiness == Ready {
-		if ok, err := r.hasServer(r.readyService); ok || err != nil {
+	if r.readiness == IPVSReady {
+		if ok, err := r.hasUsableRealServer(r.readyService); ok || err != nil {
 			return err
 		}
 	}
@@ -78,7 +78,7 @@ func (r *readinessReader) update() error {
 	if err != nil {
 		return err
 	}
-	all = slices.DeleteFunc(all, func(s ipvs.Service) bool { return !IsServiceOf(r.vips, s) })
+	all = slices.DeleteFunc(all, func(s ipvs.Service) bool { return !IsServiceOfVIPs(r.vips, s) })
 	grows := len(all) > r.serviceCount
 	r.serviceCount = len(all)
 	// While the number of services still grows, the table is probably being loaded.
@@ -87,27 +87,27 @@ func (r *readinessReader) update() error {
 		return nil
 	}
 	for _, s := range all {
-		ok, err := r.hasServer(s)
+		ok, err := r.hasUsableRealServer(s)
 		if err != nil {
 			return err
 		}
 		if ok {
-			r.readiness, r.readyService = Ready, s
+			r.readiness, r.readyService = IPVSReady, s
 			return nil
 		}
 	}
-	r.readiness = NoServers
+	r.readiness = NoRealServers
 	return nil
 }
 
-func (r *readinessReader) hasServer(s ipvs.Service) (bool, error) {
+func (r *readinessReader) hasUsableRealServer(s ipvs.Service) (bool, error) {
 	all, err := r.ipvs.Dests(s)
 	return slices.ContainsFunc(all, func(d ipvs.Dest) bool { return d.Weight > 0 }), err
 }
 
 // WatchReadiness reports the fault of a share's IPVS at each change, until ctx ends.
 func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, fault.Fault)) (err error) {
-	r := readinessReader{vips: vips, lister: lister{dial: dialIPVS}, readiness: NoServices}
+	r := readinessReader{vips: vips, serviceLister: serviceLister{dial: dialIPVS}, readiness: NoServices}
 	defer func() { err = errors.Join(err, r.close()) }()
 	for first := true; ; first = false {
 		was := r.readiness
@@ -116,13 +116,13 @@ func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, 
 			log.Debug("cannot read IPVS", "err", err)
 		}
 		if is := r.readiness; is != was || first && r.serviceCount == 0 {
-			if is != Ready {
+			if is != IPVSReady {
 				log.Warn(is.Fault().Text())
 			}
 			report(ctx, is.Fault())
 		}
-		wait := readinessInterval
-		if r.readiness != Ready {
+		wait := readinessPollInterval
+		if r.readiness != IPVSReady {
 			wait = ReadInterval / 2
 		}
 		if !task.Pause(ctx, wait) {

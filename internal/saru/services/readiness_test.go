@@ -44,7 +44,7 @@ func TestReadinessRecoversAfterModuleReload(t *testing.T) {
 	for range 3 {
 		err = r.read()
 	}
-	if err != nil || r.readiness != Ready {
+	if err != nil || r.readiness != IPVSReady {
 		t.Errorf("%s: %v", r.readiness.Fault().Text(), err)
 	}
 }
@@ -63,10 +63,10 @@ func TestReadinessFollowsServicesAndRealServers(t *testing.T) {
 		{"empty", nil, 1, NoServices},
 		{"the first service comes", []ipvs.Service{web}, 1, NoServices},
 		{"another comes", []ipvs.Service{web, mail}, 1, NoServices},
-		{"no more come, the real servers are quiesced", []ipvs.Service{web, mail}, 0, NoServers},
-		{"they are up", []ipvs.Service{web, mail}, 1, Ready},
-		{"one service goes", []ipvs.Service{mail}, 1, Ready},
-		{"a mark takes its place", []ipvs.Service{mark4}, 1, Ready},
+		{"no more come, the real servers are quiesced", []ipvs.Service{web, mail}, 0, NoRealServers},
+		{"they are up", []ipvs.Service{web, mail}, 1, IPVSReady},
+		{"one service goes", []ipvs.Service{mail}, 1, IPVSReady},
+		{"a mark takes its place", []ipvs.Service{mark4}, 1, IPVSReady},
 		{"other shares' services remain", []ipvs.Service{foreign, mark6}, 1, NoServices},
 	} {
 		r.ipvs = &listedIPVS{services: step.services, weight: step.weight}

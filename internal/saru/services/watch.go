@@ -14,11 +14,11 @@ import (
 const (
 	// minWatchInterval is the shortest time between two polls of Watch.
 	minWatchInterval = 50 * time.Millisecond
-	// watchIdleFactor is how many times longer than a poll takes Watch waits for the next.
-	watchIdleFactor = 200
-	// editSettleTime is how long a program may take to add a service and its real servers. A
+	// watchSleepToPollRatio is how many times longer than a poll takes Watch waits for the next.
+	watchSleepToPollRatio = 200
+	// serviceEditSettleTime is how long a program may take to add a service and its real servers. A
 	// division for half of such an edit would delay the right one by seconds.
-	editSettleTime = 10 * time.Millisecond
+	serviceEditSettleTime = 10 * time.Millisecond
 )
 
 // Watch polls for changes of the services until ctx ends, because IPVS reports none. It begins
@@ -28,8 +28,8 @@ func (r *Reader) Watch(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-r.natAdded:
-		r.watch(ctx, (&procTable{path: "/proc/net/ip_vs"}).digest)
+	case <-r.natShareAdded:
+		r.watch(ctx, (&procIPVSFile{path: "/proc/net/ip_vs"}).digest)
 		return nil
 	}
 }
@@ -47,30 +47,30 @@ func (r *Reader) watch(ctx context.Context, readDigest func() (uint32, error)) {
 		}
 		took = time.Since(start)
 		// One slow poll may only have been interrupted, so the faster of the last two counts.
-		every = minWatchInterval + (watchIdleFactor * min(took, before)).Truncate(minWatchInterval)
-		if digest != last && task.Pause(ctx, editSettleTime) {
+		every = minWatchInterval + (watchSleepToPollRatio * min(took, before)).Truncate(minWatchInterval)
+		if digest != last && task.Pause(ctx, serviceEditSettleTime) {
 			last = digest
 			r.signalChange()
 		}
 	}
 }
 
-// A procTable is the file that lists all services and real servers (ip_vs_info_seq_show in
+// A procIPVSFile is the file that lists all services and real servers (ip_vs_info_seq_show in
 // net/netfilter/ipvs/ip_vs_ctl.c). Netlink would take a request for each service.
-type procTable struct {
+type procIPVSFile struct {
 	path string
-	text bytes.Buffer
+	buf  bytes.Buffer
 }
 
 // digest returns a checksum of the table, without weights and counts of connections.
-func (t *procTable) digest() (sum uint32, err error) {
+func (t *procIPVSFile) digest() (sum uint32, err error) {
 	f, err := os.Open(t.path)
 	if err != nil {
 		return 0, err
 	}
-	t.text.Reset()
-	_, err = t.text.ReadFrom(f)
-	for line := range bytes.Lines(t.text.Bytes()) {
+	t.buf.Reset()
+	_, err = t.buf.ReadFrom(f)
+	for line := range bytes.Lines(t.buf.Bytes()) {
 		// A real server's line looks like "  -> 0A090015:1F54  Masq  1  20  3".
 		if bytes.HasPrefix(line, []byte("  ->")) {
 			line = bytes.TrimRight(line, "0123456789 \n")

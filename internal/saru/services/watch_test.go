@@ -56,7 +56,7 @@ func (e *editedIPVS) Close() error { return nil }
 
 // startWatching returns a reader that has watched e for a while.
 func startWatching(t *testing.T, e *editedIPVS) *Reader {
-	r := &Reader{read: func() ([]Virtual, error) { return (&lister{ipvs: e}).listVirtuals(true) }}
+	r := &Reader{readServices: func() ([]VirtualService, error) { return (&serviceLister{ipvs: e}).listServices(true) }}
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { r.watch(ctx, e.digest) })
@@ -66,7 +66,7 @@ func startWatching(t *testing.T, e *editedIPVS) *Reader {
 }
 
 // A new port is reported soon, and Services has it although it was read a moment ago.
-func TestWatchFindsANewPort(t *testing.T) {
+func TestWatchDetectsNewRealServerPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &editedIPVS{port: 80}
 		r := startWatching(t, e)
@@ -93,10 +93,10 @@ func TestWatchFindsANewPort(t *testing.T) {
 			e.edit(func() { e.port++ })
 			select {
 			case <-changed:
-			case <-time.After(minWatchInterval + editSettleTime):
+			case <-time.After(minWatchInterval + serviceEditSettleTime):
 				t.Fatalf("%s: the change was not reported", c.what)
 			}
-			if all, err := r.Services(); err != nil || !slices.Equal(all[0].Ports, []uint16{old[0].Ports[0] + 1}) {
+			if all, err := r.Services(); err != nil || !slices.Equal(all[0].RealServerPorts, []uint16{old[0].RealServerPorts[0] + 1}) {
 				t.Errorf("%s: %+v, %v", c.what, all, err)
 			}
 		}
@@ -130,7 +130,7 @@ TCP  0A090064:0050 rr  persistent 15000 FFFFFF00
   -> 0A090015:8080      Masq    1      20         3
 FWM  00000007 rr
 `
-	p := &procTable{path: filepath.Join(t.TempDir(), "ip_vs")}
+	p := &procIPVSFile{path: filepath.Join(t.TempDir(), "ip_vs")}
 	digest := func(text string) uint32 {
 		written := os.WriteFile(p.path, []byte(text), 0o600)
 		sum, err := p.digest()

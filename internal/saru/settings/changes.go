@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// A Change is a key of the configuration whose value has changed.
-type Change struct {
+// A KeyChange is a key of the configuration whose value has changed.
+type KeyChange struct {
 	Key      string
 	Old, New any
 }
 
-// Changes returns the keys in which two configurations differ, in their order
+// ChangedKeys returns the keys in which two configurations differ, in their order
 // in the file.
-func Changes(before, after *File) (all []Change) {
+func ChangedKeys(before, after *File) (all []KeyChange) {
 	var walk func(prefix string, a, b reflect.Value)
 	walk = func(prefix string, a, b reflect.Value) {
 		for i := range a.NumField() {
@@ -29,9 +29,9 @@ func Changes(before, after *File) (all []Change) {
 			case reflect.DeepEqual(x.Interface(), y.Interface()):
 			// The values are hidden, because a command line may hold a secret.
 			case strings.Contains(prefix+key, "notify"):
-				all = append(all, Change{prefix + key, "one value", "another"})
+				all = append(all, KeyChange{prefix + key, "one value", "another"})
 			default:
-				all = append(all, Change{prefix + key, formatValue(x), formatValue(y)})
+				all = append(all, KeyChange{prefix + key, formatValue(x), formatValue(y)})
 			}
 		}
 	}
@@ -57,5 +57,5 @@ const SetupAdvice = "nothing is configured; run 'saru init'; or make a key with 
 // IsBlank reports whether every key has its default.
 func (f *File) IsBlank() bool {
 	defaults := DefaultFile()
-	return len(f.laterShares) == 0 && len(Changes(&defaults, f)) == 0
+	return len(f.additionalShares) == 0 && len(ChangedKeys(&defaults, f)) == 0
 }

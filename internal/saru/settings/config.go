@@ -26,23 +26,23 @@ const (
 type Config struct {
 	// File is the whole configuration as it was read.
 	File File
-	// Socket is control.socket. It belongs to the first share, and answers for all.
-	Socket string
+	// ControlSocket is control.socket. It belongs to the first share, and answers for all.
+	ControlSocket string
 	// Debug is control.debug, which makes the process log more.
 	Debug bool
 	// Shares has at least one entry, and is ordered by id.
 	Shares []*Share
 }
 
-// Load is Read, but also fails if an interface or address of any share is missing.
-func Load(path string) (*Config, error) {
+// ReadAndRequirePrerequisites is Read, but also fails if an interface or address of any share is missing.
+func ReadAndRequirePrerequisites(path string) (*Config, error) {
 	c, err := Read(path)
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range c.Shares {
-		if len(s.Missing) > 0 {
-			return nil, errors.Join(s.Missing...)
+		if len(s.MissingPrerequisites) > 0 {
+			return nil, errors.Join(s.MissingPrerequisites...)
 		}
 	}
 	return c, nil
@@ -65,11 +65,11 @@ func (f *File) Validate() (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Config{File: *f, Socket: first.Socket, Debug: f.Control.Debug, Shares: []*Share{first}}
-	if len(f.laterShares) >= MaxShares {
-		return nil, config.Invalidf("%d shares: use at most %d", len(f.laterShares)+1, MaxShares)
+	c := &Config{File: *f, ControlSocket: first.ControlSocket, Debug: f.Control.Debug, Shares: []*Share{first}}
+	if len(f.additionalShares) >= MaxShares {
+		return nil, config.Invalidf("%d shares: use at most %d", len(f.additionalShares)+1, MaxShares)
 	}
-	for _, section := range f.laterShares {
+	for _, section := range f.additionalShares {
 		if err := c.addShare(section); err != nil {
 			return nil, err
 		}
@@ -77,7 +77,7 @@ func (f *File) Validate() (*Config, error) {
 	if len(c.Shares) > 1 {
 		for _, s := range c.Shares {
 			for _, other := range c.Shares {
-				s.ShareIDs = append(s.ShareIDs, other.ID)
+				s.AllShareIDs = append(s.AllShareIDs, other.ID)
 			}
 		}
 	}
@@ -87,17 +87,17 @@ func (f *File) Validate() (*Config, error) {
 // addShare validates a share after the first, and refuses a conflict with the earlier ones.
 func (c *Config) addShare(section ShareSection) error {
 	f := c.File
-	f.Share, f.laterShares = section, nil
+	f.Share, f.additionalShares = section, nil
 	s, err := f.validateOneShare()
 	if err != nil {
 		return fmt.Errorf("share %d: %w", section.ID, err)
 	}
-	s.index, s.Keys, s.Seed = len(c.Shares), c.Shares[0].Keys, c.Shares[0].Seed
-	if err := s.assignOwnEndpoints(); err != nil {
+	s.indexInConfig, s.Keys, s.HashSeed = len(c.Shares), c.Shares[0].Keys, c.Shares[0].HashSeed
+	if err := s.assignOwnPortsAndSocket(); err != nil {
 		return err
 	}
 	for _, earlier := range c.Shares {
-		if err := checkNoConflict(earlier, s); err != nil {
+		if err := checkNoShareConflict(earlier, s); err != nil {
 			return err
 		}
 	}
@@ -115,41 +115,41 @@ func (c *Config) Share(id int) *Share {
 	return nil
 }
 
-// ShareInPlaceOf returns the share of c that has old's id, at old's position among the shares
+// ShareAtSamePosition returns the share of c that has old's id, at old's position among the shares
 // of the process. c must have such a share.
 //
 // The position determines a share's ports, control socket and table. It differs in c if a
 // reload has added or removed shares, which only a restart of saru can apply.
-func (c *Config) ShareInPlaceOf(old *Share) (*Share, error) {
+func (c *Config) ShareAtSamePosition(old *Share) (*Share, error) {
 	s := c.Share(old.ID)
-	if slices.Equal(s.ShareIDs, old.ShareIDs) {
+	if slices.Equal(s.AllShareIDs, old.AllShareIDs) {
 		return s, nil
 	}
 	s, err := s.File.validateOneShare()
 	if err != nil {
 		return nil, err
 	}
-	s.index, s.ShareIDs = old.index, old.ShareIDs
-	if s.index > 0 {
-		if err := s.assignOwnEndpoints(); err != nil {
+	s.indexInConfig, s.AllShareIDs = old.indexInConfig, old.AllShareIDs
+	if s.indexInConfig > 0 {
+		if err := s.assignOwnPortsAndSocket(); err != nil {
 			return nil, err
 		}
 	}
 	return s, nil
 }
 
-// GossipKeyDays estimates after how many days a cluster of that size has used up its key.
+// GossipKeyLifetimeDays estimates after how many days a cluster of that size has used up its key.
 // memberlist seals the gossip of all nodes and shares with one AES-GCM key and random nonces,
 // which is safe for 2^32 messages (crypto/cipher, NewGCMWithRandomNonce).
-func (c *Config) GossipKeyDays(nodes int) int {
+func (c *Config) GossipKeyLifetimeDays(nodes int) int {
 	const pingAndAck = 2
 	perDay := float64(pingAndAck*nodes*len(c.Shares)) * 24 / c.Shares[0].GossipInterval().Hours()
 	return int((1 << 32) / perDay)
 }
 
-// assignOwnEndpoints gives a share after the first its own ports and control socket.
-func (s *Share) assignOwnEndpoints() error {
-	by := s.index * portsPerShare
+// assignOwnPortsAndSocket gives a share after the first its own ports and control socket.
+func (s *Share) assignOwnPortsAndSocket() error {
+	by := s.indexInConfig * portsPerShare
 	move := func(key string, at netip.AddrPort) (netip.AddrPort, error) {
 		if int(at.Port())+by > 65534 {
 			return at, config.Invalidf("%s = %q: share %d takes the ports from %d on; use a lower one", key, at, s.ID, int(at.Port())+by)
@@ -157,26 +157,26 @@ func (s *Share) assignOwnEndpoints() error {
 		return netip.AddrPortFrom(at.Addr(), at.Port()+uint16(by)), nil
 	}
 	var err error
-	if s.Bind, err = move("cluster.bind", s.Bind); err != nil {
+	if s.BindAddr, err = move("cluster.bind", s.BindAddr); err != nil {
 		return err
 	}
-	for i := range s.Join {
-		if s.Join[i], err = move("cluster.join", s.Join[i]); err != nil {
+	for i := range s.JoinAddrs {
+		if s.JoinAddrs[i], err = move("cluster.join", s.JoinAddrs[i]); err != nil {
 			return err
 		}
 	}
-	if at, perr := netip.ParseAddrPort(s.Metrics); perr == nil {
+	if at, perr := netip.ParseAddrPort(s.MetricsAddr); perr == nil {
 		if at, err = move("control.metrics", at); err != nil {
 			return err
 		}
-		s.Metrics = at.String()
+		s.MetricsAddr = at.String()
 	}
-	s.Socket = fmt.Sprintf("%s.%d", s.Socket, s.ID)
+	s.ControlSocket = fmt.Sprintf("%s.%d", s.ControlSocket, s.ID)
 	return nil
 }
 
-// checkNoConflict refuses two shares with the same id or MAC, or with overlapping addresses.
-func checkNoConflict(a, b *Share) error {
+// checkNoShareConflict refuses two shares with the same id or MAC, or with overlapping addresses.
+func checkNoShareConflict(a, b *Share) error {
 	if a.ID == b.ID {
 		return config.Invalidf("share.id = %d names two shares; give each its own", a.ID)
 	}
@@ -191,19 +191,19 @@ func checkNoConflict(a, b *Share) error {
 	if len(a.MAC) > 0 && !(a.Mode.UsesOwnMAC() && b.Mode.UsesOwnMAC()) && bytes.Equal(a.MAC, b.MAC) {
 		return config.Invalidf("share.mac = %q is used by shares %d and %d; give each its own", a.MAC, a.ID, b.ID)
 	}
-	return checkNoInsideConflict(a, b)
+	return checkNoRealServerSideConflict(a, b)
 }
 
-// checkNoInsideConflict refuses overlapping insides. A reply's source and gateway must
+// checkNoRealServerSideConflict refuses overlapping insides. A reply's source and gateway must
 // identify its share.
-func checkNoInsideConflict(a, b *Share) error {
+func checkNoRealServerSideConflict(a, b *Share) error {
 	for _, pair := range [][2]*Share{{a, b}, {b, a}} {
-		in, other := pair[0].Inside, pair[1]
+		in, other := pair[0].RealServerSide, pair[1]
 		if in == nil {
 			continue
 		}
-		if bytes.Equal(in.MAC, other.MAC) {
-			return config.Invalidf("share.inside.mac = %q of share %d is share.mac of share %d; give each its own", in.MAC, pair[0].ID, other.ID)
+		if bytes.Equal(in.SharedMAC, other.MAC) {
+			return config.Invalidf("share.inside.mac = %q of share %d is share.mac of share %d; give each its own", in.SharedMAC, pair[0].ID, other.ID)
 		}
 		for _, n := range in.Networks {
 			for _, v := range other.VIPs {
@@ -213,15 +213,15 @@ func checkNoInsideConflict(a, b *Share) error {
 			}
 		}
 	}
-	if a.Inside == nil || b.Inside == nil {
+	if a.RealServerSide == nil || b.RealServerSide == nil {
 		return nil
 	}
-	if a.Inside.Address == b.Inside.Address || bytes.Equal(a.Inside.MAC, b.Inside.MAC) {
+	if a.RealServerSide.GatewayAddr == b.RealServerSide.GatewayAddr || bytes.Equal(a.RealServerSide.SharedMAC, b.RealServerSide.SharedMAC) {
 		return config.Invalidf("share.inside: shares %d and %d have one gateway, %v at %v and %v at %v; give each its own address and MAC",
-			a.ID, b.ID, a.Inside.Address, a.Inside.MAC, b.Inside.Address, b.Inside.MAC)
+			a.ID, b.ID, a.RealServerSide.GatewayAddr, a.RealServerSide.SharedMAC, b.RealServerSide.GatewayAddr, b.RealServerSide.SharedMAC)
 	}
-	for _, n := range a.Inside.Networks {
-		for _, m := range b.Inside.Networks {
+	for _, n := range a.RealServerSide.Networks {
+		for _, m := range b.RealServerSide.Networks {
 			if n.Overlaps(m) {
 				return config.Invalidf("share.inside.networks: %v of share %d and %v of share %d overlap; a real server's network belongs to one share", n, a.ID, m, b.ID)
 			}

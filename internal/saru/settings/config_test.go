@@ -26,23 +26,23 @@ sense = "src-addr"
 id = 4
 `
 
-func TestLaterShareGetsOwnPortsSocketAndTable(t *testing.T) {
-	cfg, err := Load(sarutest.ConfigFile(t, twoShares))
+func TestAdditionalShareGetsOwnPortsSocketAndTable(t *testing.T) {
+	cfg, err := ReadAndRequirePrerequisites(sarutest.ConfigFile(t, twoShares))
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := cfg.Shares[0]
-	if s.ID != 4 || s.Sense.String() != "src-port" || s.Bind.String() != "127.0.0.2:7946" || s.TableName() != "saru" || len(cfg.Shares) != 2 {
+	if s.ID != 4 || s.HashedField.String() != "src-port" || s.BindAddr.String() != "127.0.0.2:7946" || s.TableName() != "saru" || len(cfg.Shares) != 2 {
 		t.Fatalf("the first is %+v", s)
 	}
 	o := cfg.Shares[1]
-	if o.ID != 9 || o.Sense.String() != "src-addr" || o.Buckets != 256 || o.TableName() != "saru-9" {
+	if o.ID != 9 || o.HashedField.String() != "src-addr" || o.BucketCount != 256 || o.TableName() != "saru-9" {
 		t.Errorf("the second is %+v", o)
 	}
-	if o.Bind.String() != "127.0.0.2:7948" || o.Join[0].String() != "127.0.0.3:7948" || o.Metrics != "127.0.0.1:9648" || o.Socket != s.Socket+".9" {
-		t.Errorf("it is at %v, %v, %s, %s", o.Bind, o.Join, o.Metrics, o.Socket)
+	if o.BindAddr.String() != "127.0.0.2:7948" || o.JoinAddrs[0].String() != "127.0.0.3:7948" || o.MetricsAddr != "127.0.0.1:9648" || o.ControlSocket != s.ControlSocket+".9" {
+		t.Errorf("it is at %v, %v, %s, %s", o.BindAddr, o.JoinAddrs, o.MetricsAddr, o.ControlSocket)
 	}
-	if o.Seed != s.Seed || o.Shape() == s.Shape() {
+	if o.HashSeed != s.HashSeed || o.Shape() == s.Shape() {
 		t.Error("the seeds differ, or the shapes do not")
 	}
 	if cfg.Share(9) != o || cfg.Share(4) != s || cfg.Share(1) != nil {
@@ -53,14 +53,14 @@ func TestLaterShareGetsOwnPortsSocketAndTable(t *testing.T) {
 func TestShareKeepsItsPositionWhenOthersAreAddedOrRemoved(t *testing.T) {
 	load := func(text string) *Config {
 		t.Helper()
-		cfg, err := Load(sarutest.ConfigFile(t, text))
+		cfg, err := ReadAndRequirePrerequisites(sarutest.ConfigFile(t, text))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return cfg
 	}
 	describe := func(s *Share) string {
-		return fmt.Sprint(s.ID, s.Sense, s.Bind, s.Join, s.Metrics, s.Socket, s.TableName(), s.ShareIDs)
+		return fmt.Sprint(s.ID, s.HashedField, s.BindAddr, s.JoinAddrs, s.MetricsAddr, s.ControlSocket, s.TableName(), s.AllShareIDs)
 	}
 	started := load(twoShares)
 	for name, text := range map[string]string{
@@ -75,7 +75,7 @@ func TestShareKeepsItsPositionWhenOthersAreAddedOrRemoved(t *testing.T) {
 			if cfg.Share(old.ID) == nil {
 				continue
 			}
-			if s, err := cfg.ShareInPlaceOf(old); err != nil {
+			if s, err := cfg.ShareAtSamePosition(old); err != nil {
 				t.Errorf("%s: %v", name, err)
 			} else if got, want := describe(s), describe(old); got != want {
 				t.Errorf("%s: got %s, want %s", name, got, want)
@@ -91,13 +91,13 @@ func TestEmptyShareListIsRefused(t *testing.T) {
 }
 
 // A real server's reply must identify its share.
-func TestConflictingInsidesAreRefused(t *testing.T) {
+func TestConflictingRealServerSidesAreRefused(t *testing.T) {
 	share := func(id int, vip, gateway string, last byte, networks ...string) *Share {
 		s := &Share{ID: id, VIPs: partition.Hosts(netip.MustParseAddr(vip)), MAC: net.HardwareAddr{2, 0, 0, 0, 1, byte(id)}}
 		if gateway != "" {
-			s.Inside = &Inside{Interface: "eth1", Address: netip.MustParseAddr(gateway), MAC: net.HardwareAddr{2, 0, 0, 0, 2, last}}
+			s.RealServerSide = &RealServerSide{Interface: "eth1", GatewayAddr: netip.MustParseAddr(gateway), SharedMAC: net.HardwareAddr{2, 0, 0, 0, 2, last}}
 			for _, n := range networks {
-				s.Inside.Networks = append(s.Inside.Networks, netip.MustParsePrefix(n))
+				s.RealServerSide.Networks = append(s.RealServerSide.Networks, netip.MustParsePrefix(n))
 			}
 		}
 		return s
@@ -113,9 +113,9 @@ func TestConflictingInsidesAreRefused(t *testing.T) {
 		"one gateway":        {share(2, "10.9.0.101", "192.168.6.1", 2, "192.168.7.0/24"), "one gateway"},
 		"one MAC":            {share(2, "10.9.0.101", "192.168.7.1", 1, "192.168.7.0/24"), "one gateway"},
 		"a farm of VIPs":     {share(2, "192.168.6.9", "", 0), "192.168.6.9"},
-		"outside and inside": {func() *Share { s := share(2, "10.9.0.101", "", 0); s.MAC = first.Inside.MAC; return s }(), "share.mac"},
+		"outside and inside": {func() *Share { s := share(2, "10.9.0.101", "", 0); s.MAC = first.RealServerSide.SharedMAC; return s }(), "share.mac"},
 	} {
-		err := checkNoConflict(first, c.other)
+		err := checkNoShareConflict(first, c.other)
 		if (c.wantText == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), c.wantText) {
 			t.Errorf("%s: %v, want %q", name, err, c.wantText)
 		}
@@ -143,8 +143,8 @@ func TestInvalidShareListIsRefused(t *testing.T) {
 }
 
 // Several shares are found in a file of any encoding.
-func TestSharesAfterAByteOrderMark(t *testing.T) {
-	cfg, err := Load(sarutest.ConfigFile(t, "\ufeff"+twoShares))
+func TestSharesAreParsedAfterByteOrderMark(t *testing.T) {
+	cfg, err := ReadAndRequirePrerequisites(sarutest.ConfigFile(t, "\ufeff"+twoShares))
 	if err != nil || len(cfg.Shares) != 2 {
 		t.Errorf("%+v, %v", cfg, err)
 	}

@@ -5,7 +5,7 @@
 //
 //   - Validation reads the key file and the interfaces, and changes nothing.
 //   - An error names the key, the value and the remedy.
-//   - An interface or address that may still appear is no error: see Share.Missing.
+//   - An interface or address that may still appear is no error: see Share.MissingPrerequisites.
 //   - Share.Shape covers everything that decides who accepts a packet. Directors
 //     of different releases must compute the same shape.
 //

@@ -35,45 +35,45 @@ type File struct {
 	Control ControlSection `toml:"control"`
 	Notify  NotifySection  `toml:"notify"`
 
-	// laterShares holds the sections after Share, which has the lowest id. They are ordered by
+	// additionalShares holds the sections after Share, which has the lowest id. They are ordered by
 	// id.
-	laterShares []ShareSection
+	additionalShares []ShareSection
 }
 
 // A ClusterSection is [cluster].
 type ClusterSection struct {
-	Name    string   `toml:"name"`
-	Node    string   `toml:"node"`
-	Bind    string   `toml:"bind"`
-	Join    []string `toml:"join"`
-	KeyFile string   `toml:"key_file"`
-	Role    string   `toml:"role"`
-	Quorum  string   `toml:"quorum"`
-	Voters  []string `toml:"voters"`
-	Weight  int      `toml:"weight"`
-	Ping    []string `toml:"ping"`
+	Name      string   `toml:"name"`
+	NodeName  string   `toml:"node"`
+	BindAddr  string   `toml:"bind"`
+	JoinAddrs []string `toml:"join"`
+	KeyFile   string   `toml:"key_file"`
+	Role      string   `toml:"role"`
+	Quorum    string   `toml:"quorum"`
+	Voters    []string `toml:"voters"`
+	Weight    int      `toml:"weight"`
+	PingNodes []string `toml:"ping"`
 }
 
 // A ShareSection is [share], or one of several [[share]].
 type ShareSection struct {
-	ID         int      `toml:"id"`
-	Addresses  []string `toml:"addresses"`
-	Interface  string   `toml:"interface"`
-	Sense      string   `toml:"sense"`
-	Method     string   `toml:"method"`
-	Gather     string   `toml:"gather"`
-	Buckets    int      `toml:"buckets"`
-	MAC        string   `toml:"mac"`
-	Mode       string   `toml:"mode"`
-	Prefer     []string `toml:"prefer"`
-	Failback   *bool    `toml:"failback"`
-	Backend    string   `toml:"backend"`
-	XDP        bool     `toml:"xdp"`
-	Target     string   `toml:"target"`
-	Fragments  int      `toml:"fragments"`
-	Probe      string   `toml:"probe"`
-	ProbePorts []int    `toml:"probe_ports"`
-	Inside     *struct {
+	ID                    int      `toml:"id"`
+	Addresses             []string `toml:"addresses"`
+	Interface             string   `toml:"interface"`
+	HashedField           string   `toml:"sense"`
+	BucketMethod          string   `toml:"method"`
+	Gather                string   `toml:"gather"`
+	BucketCount           int      `toml:"buckets"`
+	MAC                   string   `toml:"mac"`
+	Mode                  string   `toml:"mode"`
+	PreferredOwners       []string `toml:"prefer"`
+	Failback              *bool    `toml:"failback"`
+	Backend               string   `toml:"backend"`
+	XDP                   bool     `toml:"xdp"`
+	TrafficTarget         string   `toml:"target"`
+	MaxFragmentsPerSecond int      `toml:"fragments"`
+	ProbeMode             string   `toml:"probe"`
+	ProbePorts            []int    `toml:"probe_ports"`
+	Inside                *struct {
 		Interface string   `toml:"interface"`
 		Address   string   `toml:"address"`
 		MAC       string   `toml:"mac"`
@@ -84,21 +84,21 @@ type ShareSection struct {
 
 // A TimingSection is [timing].
 type TimingSection struct {
-	Profile    string          `toml:"profile"`
-	Lease      LeaseDuration   `toml:"lease"`
-	MaxLease   config.Duration `toml:"max_lease"`
-	TrustPing  bool            `toml:"trust_ping"`
-	Delay      config.Duration `toml:"delay"`
-	ResetDelay config.Duration `toml:"reset_delay"`
+	Profile         string          `toml:"profile"`
+	Lease           LeaseDuration   `toml:"lease"`
+	MaxLease        config.Duration `toml:"max_lease"`
+	TrustPing       bool            `toml:"trust_ping"`
+	MaxWaitForSyncd config.Duration `toml:"delay"`
+	TCPResetDelay   config.Duration `toml:"reset_delay"`
 }
 
 // A ControlSection is [control].
 type ControlSection struct {
-	Socket  string `toml:"socket"`
-	Metrics string `toml:"metrics"`
-	Syncd   string `toml:"syncd"`
-	Checkd  string `toml:"checkd"`
-	Debug   bool   `toml:"debug"`
+	Socket       string `toml:"socket"`
+	MetricsAddr  string `toml:"metrics"`
+	SyncdSocket  string `toml:"syncd"`
+	CheckdSocket string `toml:"checkd"`
+	Debug        bool   `toml:"debug"`
 }
 
 // The values of share.backend, which selects the packet filter.
@@ -110,11 +110,11 @@ const (
 
 // The values of share.probe.
 const (
-	// ProbeAct probes the other directors, and gives the share away if clients get no answer
+	// ProbeAndGiveShareAway probes the other directors, and gives the share away if clients get no answer
 	// through this one.
-	ProbeAct = "act"
-	// ProbeShow probes, but only reports the results.
-	ProbeShow = "show"
+	ProbeAndGiveShareAway = "act"
+	// ProbeAndReportOnly probes, but only reports the results.
+	ProbeAndReportOnly = "show"
 	// ProbeOff sends no probes, and reports the other directors' results.
 	ProbeOff = "off"
 )
@@ -124,13 +124,13 @@ func DefaultFile() File {
 	var f File
 	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
 	f.Share = ShareSection{
-		ID: 1, Sense: "src-port", Method: "hash", Buckets: 256, Mode: ModeFlood.String(), Backend: BackendNftables, Target: "ipvs",
-		Fragments: nft.DefaultFragments, Probe: ProbeAct, Failback: new(true), Gather: GatherAll.String(),
+		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, TrafficTarget: "ipvs",
+		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(),
 	}
-	f.Timing.Profile, f.Timing.Lease, f.Timing.Delay = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
+	f.Timing.Profile, f.Timing.Lease, f.Timing.MaxWaitForSyncd = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
 	f.Timing.MaxLease = config.Duration(defaultLease)
-	f.Control.Socket, f.Control.Metrics, f.Control.Syncd = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
-	f.Control.Checkd = "/run/saru/checkd.sock"
+	f.Control.Socket, f.Control.MetricsAddr, f.Control.SyncdSocket = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
+	f.Control.CheckdSocket = "/run/saru/checkd.sock"
 	f.Notify.Timeout = config.Duration(defaultNotifyTimeout)
 	return f
 }
@@ -171,20 +171,20 @@ func readFile(path string) (File, error) {
 		m.Share[i].fillDefaults(&f.Share)
 	}
 	slices.SortStableFunc(m.Share, func(a, b ShareSection) int { return cmp.Compare(a.ID, b.ID) })
-	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, Notify: m.Notify, laterShares: m.Share[1:]}, nil
+	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, Notify: m.Notify, additionalShares: m.Share[1:]}, nil
 }
 
 // fillDefaults sets unset keys to their defaults.
 func (s *ShareSection) fillDefaults(d *ShareSection) {
-	s.ID, s.Buckets, s.Fragments = cmp.Or(s.ID, d.ID), cmp.Or(s.Buckets, d.Buckets), cmp.Or(s.Fragments, d.Fragments)
-	s.Sense, s.Method, s.Mode = cmp.Or(s.Sense, d.Sense), cmp.Or(s.Method, d.Method), cmp.Or(s.Mode, d.Mode)
-	s.Backend, s.Target, s.Probe = cmp.Or(s.Backend, d.Backend), cmp.Or(s.Target, d.Target), cmp.Or(s.Probe, d.Probe)
+	s.ID, s.BucketCount, s.MaxFragmentsPerSecond = cmp.Or(s.ID, d.ID), cmp.Or(s.BucketCount, d.BucketCount), cmp.Or(s.MaxFragmentsPerSecond, d.MaxFragmentsPerSecond)
+	s.HashedField, s.BucketMethod, s.Mode = cmp.Or(s.HashedField, d.HashedField), cmp.Or(s.BucketMethod, d.BucketMethod), cmp.Or(s.Mode, d.Mode)
+	s.Backend, s.TrafficTarget, s.ProbeMode = cmp.Or(s.Backend, d.Backend), cmp.Or(s.TrafficTarget, d.TrafficTarget), cmp.Or(s.ProbeMode, d.ProbeMode)
 	s.Failback, s.Gather = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather)
 }
 
-// Socket returns the control socket that the configuration at path names, even if other keys
+// ReadControlSocketPath returns the control socket that the configuration at path names, even if other keys
 // are invalid.
-func Socket(path string) (string, error) {
+func ReadControlSocketPath(path string) (string, error) {
 	socket := DefaultFile().Control.Socket
 	if path == DefaultPath && !fileExists(path) {
 		return socket, nil

@@ -15,16 +15,16 @@ import (
 )
 
 // A correct configuration can name things that the machine does not have yet. Validation
-// collects them in Share.Missing and goes on, so that a mistake further down in the file
+// collects them in Share.MissingPrerequisites and goes on, so that a mistake further down in the file
 // is still reported at once.
 
-// RecordIfMissing adds err to s.Missing if it was made by config.NotReadyf. It returns any
+// RecordIfMissingPrerequisite adds err to s.Missing if it was made by config.NotReadyf. It returns any
 // other error.
-func (s *Share) RecordIfMissing(err error) error {
+func (s *Share) RecordIfMissingPrerequisite(err error) error {
 	if !config.IsNotReady(err) {
 		return err
 	}
-	s.Missing = append(s.Missing, err)
+	s.MissingPrerequisites = append(s.MissingPrerequisites, err)
 	return nil
 }
 
@@ -64,7 +64,7 @@ func (s *Share) validateInterface(key, name string) (*net.Interface, error) {
 	}
 	ifi, err := lookUpInterface(key, name)
 	if err != nil {
-		return &net.Interface{Name: name}, s.RecordIfMissing(err)
+		return &net.Interface{Name: name}, s.RecordIfMissingPrerequisite(err)
 	}
 	if len(ifi.HardwareAddr) != 6 {
 		return nil, config.Invalidf("%s = %q: not an Ethernet interface; name the interface of that LAN", key, name)
@@ -78,11 +78,11 @@ func lookUpInterface(key, name string) (*net.Interface, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ifi, checkUsable(key, ifi, false)
+	return ifi, checkInterfaceUsable(key, ifi, false)
 }
 
-// checkUsable refuses an interface that would not receive the share's frames.
-func checkUsable(key string, ifi *net.Interface, sharedMAC bool) error {
+// checkInterfaceUsable refuses an interface that would not receive the share's frames.
+func checkInterfaceUsable(key string, ifi *net.Interface, sharedMAC bool) error {
 	if ifi.Index == 0 {
 		// The interface does not exist yet.
 		return nil

@@ -28,8 +28,8 @@ const (
 	ModeSingle
 )
 
-// modes holds the name and the properties of each Mode. The methods of Mode explain them.
-var modes = [...]struct {
+// modeProperties holds the name and the properties of each Mode. The methods of Mode explain them.
+var modeProperties = [...]struct {
 	name                                               string
 	ownMAC, sharedMAC, forwards, relabels, singleOwner bool
 }{
@@ -39,29 +39,29 @@ var modes = [...]struct {
 	ModeSingle:  {name: "single", ownMAC: true, relabels: true, singleOwner: true},
 }
 
-func (m Mode) String() string { return modes[m].name }
+func (m Mode) String() string { return modeProperties[m].name }
 
 // UsesOwnMAC reports whether clients' frames may be addressed to an interface's own MAC.
 // Share.MAC then differs between directors.
-func (m Mode) UsesOwnMAC() bool { return modes[m].ownMAC }
+func (m Mode) UsesOwnMAC() bool { return modeProperties[m].ownMAC }
 
 // UsesSharedMAC reports whether clients' frames may be addressed to the shared MAC, which
 // the switches flood.
-func (m Mode) UsesSharedMAC() bool { return modes[m].sharedMAC }
+func (m Mode) UsesSharedMAC() bool { return modeProperties[m].sharedMAC }
 
-// Forwards reports whether a director passes frames on to the director that serves them.
-func (m Mode) Forwards() bool { return modes[m].forwards }
+// ForwardsFrames reports whether a director passes frames on to the director that serves them.
+func (m Mode) ForwardsFrames() bool { return modeProperties[m].forwards }
 
-// Relabels reports whether frames for an interface's own MAC get the shared MAC before the
+// RewritesDestinationMAC reports whether frames for an interface's own MAC get the shared MAC before the
 // filter sees them.
-func (m Mode) Relabels() bool { return modes[m].relabels }
+func (m Mode) RewritesDestinationMAC() bool { return modeProperties[m].relabels }
 
 // HasSingleOwner reports whether one director owns all buckets.
-func (m Mode) HasSingleOwner() bool { return modes[m].singleOwner }
+func (m Mode) HasSingleOwner() bool { return modeProperties[m].singleOwner }
 
 func parseMode(text string) (Mode, error) {
 	var names []string
-	for m, row := range modes {
+	for m, row := range modeProperties {
 		if row.name == text {
 			return Mode(m), nil
 		}
@@ -76,7 +76,7 @@ func (f *File) validateBackend(s *Share) error {
 	if s.Backend = f.Share.Backend; s.Backend != BackendNftables && s.Backend != BackendNfqueue && s.Backend != BackendBPF {
 		return config.Invalidf("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendNftables, BackendBPF, BackendNfqueue)
 	}
-	if s.XDP = f.Share.XDP; s.XDP && s.Backend != BackendBPF {
+	if s.UsesXDP = f.Share.XDP; s.UsesXDP && s.Backend != BackendBPF {
 		return config.Invalidf("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
 	}
 	return nil
@@ -93,8 +93,8 @@ func (f *File) validateMode(s *Share) (err error) {
 		if err := f.validateSingleOwner(s); err != nil {
 			return err
 		}
-	case len(c.Prefer) > 0:
-		return config.Invalidf("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.Prefer, s.Mode, ModeSingle)
+	case len(c.PreferredOwners) > 0:
+		return config.Invalidf("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.PreferredOwners, s.Mode, ModeSingle)
 	case !c.failsBack():
 		return config.Invalidf("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
 	}
@@ -103,9 +103,9 @@ func (f *File) validateMode(s *Share) (err error) {
 		return config.Invalidf("share.backend = %q: mode %q needs backend %q or %q; use one, or choose a mode", s.Backend, s.Mode, BackendNftables, BackendBPF)
 	case !s.Mode.UsesSharedMAC() && c.MAC != "":
 		return config.Invalidf("share.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.MAC, s.Mode)
-	case s.Mode.Forwards() && s.XDP:
+	case s.Mode.ForwardsFrames() && s.UsesXDP:
 		return config.Invalidf("share.xdp = true: mode %q forwards other directors' packets, which XDP would drop; remove the key", s.Mode)
-	case c.Inside != nil && (s.Mode.Forwards() || s.Backend == BackendNfqueue):
+	case c.Inside != nil && (s.Mode.ForwardsFrames() || s.Backend == BackendNfqueue):
 		return config.Invalidf("share.inside: only with mode %q or %q, and backend %q or %q", ModeFlood, ModeSingle, BackendNftables, BackendBPF)
 	}
 	return nil
@@ -121,25 +121,25 @@ func (f *File) validateSingleOwner(s *Share) error {
 		return config.Invalidf("share.inside.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.Inside.MAC, s.Mode)
 	case c.XDP:
 		return config.Invalidf("share.xdp = true: in mode %q no other director's packets arrive; remove the key", s.Mode)
-	case len(c.Prefer) > membership.MaxNodes:
-		return config.Invalidf("share.prefer names %d directors; a cluster has at most %d", len(c.Prefer), membership.MaxNodes)
+	case len(c.PreferredOwners) > membership.MaxNodes:
+		return config.Invalidf("share.prefer names %d directors; a cluster has at most %d", len(c.PreferredOwners), membership.MaxNodes)
 	}
-	for i, name := range c.Prefer {
+	for i, name := range c.PreferredOwners {
 		if err := config.CheckName("share.prefer", name, membership.MaxName); err != nil {
 			return err
 		}
-		if slices.Contains(c.Prefer[:i], name) {
+		if slices.Contains(c.PreferredOwners[:i], name) {
 			return config.Invalidf("share.prefer names %q twice; remove one", name)
 		}
 	}
-	s.Preference = membership.Preference{Order: c.Prefer, Failback: c.failsBack()}
+	s.OwnerPreference = membership.Preference{Order: c.PreferredOwners, Failback: c.failsBack()}
 	return nil
 }
 
 // validateMACs sets the MACs that the share's mode needs. ifi is the share's interface.
 func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
-	if s.Mode.UsesSharedMAC() || s.Mode.Relabels() {
-		if err := checkUsable("share.interface", ifi, !s.Mode.UsesOwnMAC()); err != nil {
+	if s.Mode.UsesSharedMAC() || s.Mode.RewritesDestinationMAC() {
+		if err := checkInterfaceUsable("share.interface", ifi, !s.Mode.UsesOwnMAC()); err != nil {
 			return err
 		}
 		text := f.Share.MAC
@@ -154,8 +154,8 @@ func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 	return err
 }
 
-// FollowsServices reports whether the filter depends on the services in IPVS. A single
+// DependsOnIPVSServices reports whether the filter depends on the services in IPVS. A single
 // owner divides nothing, and needs only the real servers' ports under LVS-NAT.
-func (s *Share) FollowsServices() bool {
-	return s.IPVS && len(s.VIPs) > 0 && (!s.Mode.HasSingleOwner() || s.Inside != nil)
+func (s *Share) DependsOnIPVSServices() bool {
+	return s.UsesIPVS && len(s.VIPs) > 0 && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
 }

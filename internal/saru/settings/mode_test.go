@@ -34,7 +34,7 @@ func TestKeyThatDoesNotFitModeIsRefused(t *testing.T) {
 }
 
 // Directors work together exactly if their modes allow it, whatever their own MACs.
-func TestOnlyCompatibleModesHaveSameShape(t *testing.T) {
+func TestOnlyCompatibleModesHaveSamePlanHash(t *testing.T) {
 	shape := func(s Share) uint64 { return s.Shape() }
 	single, forward := shape(Share{Mode: ModeSingle}), shape(Share{Mode: ModeForward})
 	if single == forward || single == shape(Share{}) {

@@ -22,29 +22,29 @@ const defaultNotifyTimeout = 30 * time.Second
 
 // A NotifySection is [notify], or a share's own [share.notify].
 type NotifySection struct {
-	Run        string          `toml:"run"`
-	Resources  []string        `toml:"resources"`
-	Keepalived string          `toml:"keepalived"`
-	Instance   string          `toml:"instance"`
-	Group      bool            `toml:"group"`
-	Master     string          `toml:"master"`
-	Backup     string          `toml:"backup"`
-	Fault      string          `toml:"fault"`
-	Stop       string          `toml:"stop"`
-	User       string          `toml:"user"`
-	Timeout    config.Duration `toml:"timeout"`
+	RunCommand        string          `toml:"run"`
+	Resources         []string        `toml:"resources"`
+	KeepalivedCommand string          `toml:"keepalived"`
+	VRRPInstanceName  string          `toml:"instance"`
+	IsVRRPSyncGroup   bool            `toml:"group"`
+	MasterCommand     string          `toml:"master"`
+	BackupCommand     string          `toml:"backup"`
+	FaultCommand      string          `toml:"fault"`
+	StopCommand       string          `toml:"stop"`
+	User              string          `toml:"user"`
+	Timeout           config.Duration `toml:"timeout"`
 }
 
 // Notify is a validated NotifySection.
 type Notify struct {
-	// Programs holds the command lines by key, such as "run", "keepalived" or "master".
-	Programs map[string][]string
-	// Resources holds a script and its arguments for each resource.
-	Resources [][]string
-	Instance  string
-	Group     bool
-	User      string
-	Timeout   time.Duration
+	// ProgramByKey holds the command lines by key, such as "run", "keepalived" or "master".
+	ProgramByKey map[string][]string
+	// ResourceScripts holds a script and its arguments for each resource.
+	ResourceScripts  [][]string
+	VRRPInstanceName string
+	IsVRRPSyncGroup  bool
+	User             string
+	Timeout          time.Duration
 }
 
 func (f *File) validateNotify(s *Share) (err error) {
@@ -52,7 +52,7 @@ func (f *File) validateNotify(s *Share) (err error) {
 	if f.Share.Notify != nil {
 		n, section = f.Share.Notify, "share.notify"
 	}
-	if len(f.Notify.Resources) > 0 && (len(f.laterShares) > 0 || f.Share.Notify != nil) {
+	if len(f.Notify.Resources) > 0 && (len(f.additionalShares) > 0 || f.Share.Notify != nil) {
 		return config.Invalidf("notify.resources: resources follow one share; move the key to that share's [share.notify]")
 	}
 	if s.Notify, err = n.validate(s.ID); err != nil {
@@ -65,7 +65,7 @@ func (f *File) validateNotify(s *Share) (err error) {
 // key.
 func (n *NotifySection) validate(share int) (v Notify, err error) {
 	v = Notify{
-		Programs: map[string][]string{}, Instance: cmp.Or(n.Instance, fmt.Sprint("VI_", share)), Group: n.Group,
+		ProgramByKey: map[string][]string{}, VRRPInstanceName: cmp.Or(n.VRRPInstanceName, fmt.Sprint("VI_", share)), IsVRRPSyncGroup: n.IsVRRPSyncGroup,
 		User: n.User, Timeout: cmp.Or(n.Timeout.Std(), defaultNotifyTimeout),
 	}
 	if v.Timeout < 100*time.Millisecond || v.Timeout > 10*time.Minute {
@@ -75,12 +75,12 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 		return v, fmt.Errorf("user: %w; add it, or name another", err)
 	}
 	for _, p := range []struct{ key, line string }{
-		{"run", n.Run}, {"keepalived", n.Keepalived}, {"master", n.Master}, {"backup", n.Backup}, {"fault", n.Fault}, {"stop", n.Stop},
+		{"run", n.RunCommand}, {"keepalived", n.KeepalivedCommand}, {"master", n.MasterCommand}, {"backup", n.BackupCommand}, {"fault", n.FaultCommand}, {"stop", n.StopCommand},
 	} {
 		if strings.TrimSpace(p.line) == "" {
 			continue
 		}
-		if v.Programs[p.key], err = CommandLine(p.line); err != nil {
+		if v.ProgramByKey[p.key], err = SplitCommandLine(p.line); err != nil {
 			return v, fmt.Errorf("%s = %q: %w", p.key, p.line, err)
 		}
 	}
@@ -89,13 +89,13 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 		if err != nil {
 			return v, fmt.Errorf("resources: %q: %w", word, err)
 		}
-		v.Resources = append(v.Resources, args)
+		v.ResourceScripts = append(v.ResourceScripts, args)
 	}
 	return v, nil
 }
 
-// CommandLine splits the value of a key such as notify.run into words.
-func CommandLine(line string) ([]string, error) {
+// SplitCommandLine splits the value of a key such as notify.run into words.
+func SplitCommandLine(line string) ([]string, error) {
 	args, err := health.SplitCommand(line)
 	for _, operator := range []string{"|", "||", "&&", ";", ">", ">>", "2>&1"} {
 		if slices.Contains(args, operator) {
@@ -126,7 +126,7 @@ func parseResource(word string) ([]string, error) {
 
 // warnings names programs that are missing or unsafe. Neither keeps a director from serving.
 func (n *Notify) warnings() (all []string) {
-	for _, args := range slices.AppendSeq(slices.Clone(n.Resources), maps.Values(n.Programs)) {
+	for _, args := range slices.AppendSeq(slices.Clone(n.ResourceScripts), maps.Values(n.ProgramByKey)) {
 		path, _ := exec.LookPath(args[0])
 		if file, err := os.Stat(path); err != nil {
 			all = append(all, fmt.Sprintf("notify: %q is missing or not executable; install it, or run 'chmod +x'", args[0]))

@@ -35,7 +35,7 @@ func TestNotifySectionIsValidated(t *testing.T) {
 		got := fmt.Sprintf("status %d: %v", config.ExitStatus(err), err)
 		if err == nil {
 			n := cfg.Shares[len(cfg.Shares)-1].Notify
-			got = fmt.Sprintf("%q %q %s %v %s", n.Programs, n.Resources, n.Instance, n.Timeout, n.warnings())
+			got = fmt.Sprintf("%q %q %s %v %s", n.ProgramByKey, n.ResourceScripts, n.VRRPInstanceName, n.Timeout, n.warnings())
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("%s:\n got %s\nwant %s", text, got, want)
@@ -45,8 +45,8 @@ func TestNotifySectionIsValidated(t *testing.T) {
 
 func TestReloadLogsNoCommandLine(t *testing.T) {
 	was, is := DefaultFile(), DefaultFile()
-	is.Notify.Run, is.Share.Notify = "curl -u secret", &NotifySection{Run: "curl -u secret"}
-	if all := Changes(&was, &is); len(all) != 2 || strings.Contains(fmt.Sprint(all), "secret") {
+	is.Notify.RunCommand, is.Share.Notify = "curl -u secret", &NotifySection{RunCommand: "curl -u secret"}
+	if all := ChangedKeys(&was, &is); len(all) != 2 || strings.Contains(fmt.Sprint(all), "secret") {
 		t.Errorf("changes: %v", all)
 	}
 }

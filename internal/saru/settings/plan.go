@@ -16,28 +16,28 @@ import (
 // Plan returns the share's virtual addresses and services, each with its division.
 func (s *Share) Plan() partition.Plan {
 	p := partition.Plan{
-		VIPs: s.VIPs, Buckets: s.Buckets, Seed: s.Seed,
-		Default: partition.Division{Sense: s.Sense, Method: s.Method}, Services: s.Services,
+		VIPs: s.VIPs, Buckets: s.BucketCount, Seed: s.HashSeed,
+		Default: partition.Division{Sense: s.HashedField, Method: s.BucketMethod}, Services: s.ServiceDivisions,
 	}
-	s.addInside(&p)
+	s.addRealServerSide(&p)
 	return p
 }
 
-// addInside adds the real servers' side to a plan. The gateway counts as a virtual address,
+// addRealServerSide adds the real servers' side to a plan. The gateway counts as a virtual address,
 // since exactly one director must answer each packet for it.
-func (s *Share) addInside(p *partition.Plan) {
-	if s.Inside == nil {
+func (s *Share) addRealServerSide(p *partition.Plan) {
+	if s.RealServerSide == nil {
 		return
 	}
-	p.VIPs = append(slices.Clone(p.VIPs), partition.Hosts(s.Inside.Address)...)
-	p.Inside = &partition.Inside{Networks: s.Inside.Networks, Replies: s.Replies}
+	p.VIPs = append(slices.Clone(p.VIPs), partition.Hosts(s.RealServerSide.GatewayAddr)...)
+	p.Inside = &partition.Inside{Networks: s.RealServerSide.Networks, Replies: s.NATReplyPorts}
 }
 
 // OutboundVIP returns the virtual address that is the source of the flows that real servers
 // begin.
 func (s *Share) OutboundVIP() netip.Addr {
 	for _, v := range s.VIPs {
-		if v.IsSingleIP() && v.Addr().Is4() == s.Inside.Address.Is4() {
+		if v.IsSingleIP() && v.Addr().Is4() == s.RealServerSide.GatewayAddr.Is4() {
 			return v.Addr()
 		}
 	}
@@ -60,23 +60,23 @@ func (s *Share) Shape() uint64 {
 	}
 	h := sha256.New()
 	mac := s.MAC.String()
-	if s.Mode.Forwards() {
+	if s.Mode.ForwardsFrames() {
 		// Each director has its own MAC, and mode auto works beside mode forward.
 		mac = "forward"
 	} else if s.Mode.UsesOwnMAC() {
 		mac = s.Mode.String()
 	}
 	fmt.Fprintf(h, "saru shape 2 %d %s %s; %s", s.ID, mac, quorum, plan)
-	if s.Inside != nil {
-		fmt.Fprintf(h, "; %v %v", s.Inside.Address, s.Inside.MAC)
+	if s.RealServerSide != nil {
+		fmt.Fprintf(h, "; %v %v", s.RealServerSide.GatewayAddr, s.RealServerSide.SharedMAC)
 	}
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// BaseShape is Shape without the part that follows from the services in IPVS.
-func (s *Share) BaseShape() uint64 {
+// ShapeWithoutServices is Shape without the part that follows from the services in IPVS.
+func (s *Share) ShapeWithoutServices() uint64 {
 	base := *s
-	base.Services, base.Replies = nil, nil
+	base.ServiceDivisions, base.NATReplyPorts = nil, nil
 	return base.Shape()
 }
 
@@ -88,7 +88,7 @@ const TablePrefix = "saru"
 
 // TableName returns the name of the share's table in nftables.
 func (s *Share) TableName() string {
-	if s.index == 0 {
+	if s.indexInConfig == 0 {
 		return TablePrefix
 	}
 	return fmt.Sprintf("%s-%d", TablePrefix, s.ID)
@@ -97,13 +97,13 @@ func (s *Share) TableName() string {
 // FilterConfig returns the configuration of the share's filter.
 func (s *Share) FilterConfig() nft.Config {
 	c := nft.Config{
-		Name: s.TableName(), Interface: s.Interface, MAC: s.MAC, Lease: s.KernelLease(), ShareID: s.ID, Backstop: s.IPVS,
-		Plan: s.Plan(), Fragments: s.Fragments, ShortLeases: s.ShortLeases, Inside: s.filterInside(), Own: s.Mode.Forwards(),
+		Name: s.TableName(), Interface: s.Interface, MAC: s.MAC, Lease: s.KernelLease(), ShareID: s.ID, Backstop: s.UsesIPVS,
+		Plan: s.Plan(), Fragments: s.MaxFragmentsPerSecond, ShortLeases: s.ShortLeases, Inside: s.filterRealServerSide(), Own: s.Mode.ForwardsFrames(),
 	}
-	if s.IPVS {
-		c.ResetDelay = s.ResetDelay
+	if s.UsesIPVS {
+		c.ResetDelay = s.TCPResetDelay
 	}
-	if s.Mode.Relabels() {
+	if s.Mode.RewritesDestinationMAC() {
 		c.MAC, c.Relabeled = s.SharedMAC, true
 	} else if s.Mode.UsesOwnMAC() && s.Mode.UsesSharedMAC() {
 		c.Flooded = s.SharedMAC
@@ -111,12 +111,12 @@ func (s *Share) FilterConfig() nft.Config {
 	return c
 }
 
-// filterInside returns the inside of the filter's configuration.
-func (s *Share) filterInside() *nft.Inside {
-	if s.Inside == nil {
+// filterRealServerSide returns the inside of the filter's configuration.
+func (s *Share) filterRealServerSide() *nft.Inside {
+	if s.RealServerSide == nil {
 		return nil
 	}
-	return &nft.Inside{Interface: s.Inside.Interface, MAC: s.Inside.MAC, From: s.OutboundVIP()}
+	return &nft.Inside{Interface: s.RealServerSide.Interface, MAC: s.RealServerSide.SharedMAC, From: s.OutboundVIP()}
 }
 
 // A Gather is the value of share.gather. Some virtual services must be divided by the client's

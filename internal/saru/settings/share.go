@@ -19,84 +19,84 @@ type Share struct {
 	// File is the configuration as it was read, with this share's section as File.Share.
 	File File
 
-	Cluster string
-	Node    string
-	Bind    netip.AddrPort
-	Join    []netip.AddrPort
-	Keys    *seal.Keyring
-	Weight  int
-	Ping    []netip.Addr
-	// Witness is true for a node that votes and serves no clients.
-	Witness bool
+	ClusterName string
+	NodeName    string
+	BindAddr    netip.AddrPort
+	JoinAddrs   []netip.AddrPort
+	Keys        *seal.Keyring
+	Weight      int
+	PingNodes   []netip.Addr
+	// IsWitness is true for a node that votes and serves no clients.
+	IsWitness bool
 	// Voters is empty under quorum lan.
 	Voters []membership.NodeID
 
 	ID int
 	// VIPs is empty for a node that is only a member of the cluster.
-	VIPs      []netip.Prefix
-	Interface string
-	Sense     partition.Sense
-	Method    partition.Method
-	Gather    Gather
-	Buckets   int
-	Mode      Mode
+	VIPs         []netip.Prefix
+	Interface    string
+	HashedField  partition.Sense
+	BucketMethod partition.Method
+	Gather       Gather
+	BucketCount  int
+	Mode         Mode
 	// MAC is the interface's own MAC if Mode.UsesOwnMAC, and SharedMAC otherwise.
 	MAC net.HardwareAddr
 	// SharedMAC is nil in mode forward. In mode single only the filter sees it.
 	SharedMAC net.HardwareAddr
-	// IPVS is true if IPVS gets the clients' packets, and false if local sockets do.
-	IPVS    bool
-	Backend string
-	// XDP makes backend bpf drop other directors' packets in the driver, too.
-	XDP bool
-	// Fragments is the most fragments that the filter admits in a second.
-	Fragments int
-	// Probe is ProbeAct, ProbeShow or ProbeOff.
-	Probe string
+	// UsesIPVS is true if IPVS gets the clients' packets, and false if local sockets do.
+	UsesIPVS bool
+	Backend  string
+	// UsesXDP makes backend bpf drop other directors' packets in the driver, too.
+	UsesXDP bool
+	// MaxFragmentsPerSecond is the most fragments that the filter admits in a second.
+	MaxFragmentsPerSecond int
+	// ProbeMode is ProbeAndGiveShareAway, ProbeAndReportOnly or ProbeOff.
+	ProbeMode string
 	// ProbePorts lists the TCP ports to probe if the directors answer clients themselves.
 	ProbePorts []uint16
-	// Inside is nil except under LVS-NAT.
-	Inside *Inside
-	// Seed is the secret seed of the hash that picks a flow's bucket.
-	Seed uint32
-	// Preference orders the candidates for the owner in mode single.
-	Preference membership.Preference
+	// RealServerSide is nil except under LVS-NAT.
+	RealServerSide *RealServerSide
+	// HashSeed is the secret seed of the hash that picks a flow's bucket.
+	HashSeed uint32
+	// OwnerPreference orders the candidates for the owner in mode single.
+	OwnerPreference membership.Preference
 
-	// Services lists the services that need a division of their own. It is derived from IPVS
+	// ServiceDivisions lists the services that need a division of their own. It is derived from IPVS
 	// at run time, not from the file.
-	Services []partition.Service
-	// Replies lists the source ports of real servers' replies under LVS-NAT. It is derived from
+	ServiceDivisions []partition.Service
+	// NATReplyPorts lists the source ports of real servers' replies under LVS-NAT. It is derived from
 	// IPVS, too.
-	Replies []partition.Reply
+	NATReplyPorts []partition.Reply
 
 	Lease time.Duration
 	// ShortLeases lists the leases that this node may use while it is punctual. It is empty
 	// unless timing.lease is "auto".
-	ShortLeases []time.Duration
-	TrustPing   bool
-	Delay       time.Duration
-	ResetDelay  time.Duration
-	Socket      string
-	Metrics     string
-	Syncd       string
-	Notify      Notify
+	ShortLeases     []time.Duration
+	TrustPing       bool
+	MaxWaitForSyncd time.Duration
+	TCPResetDelay   time.Duration
+	ControlSocket   string
+	MetricsAddr     string
+	SyncdSocket     string
+	Notify          Notify
 
-	// Missing lists the reasons why the share must wait. config.IsNotReady is true of each.
-	Missing []error
+	// MissingPrerequisites lists the reasons why the share must wait. config.IsNotReady is true of each.
+	MissingPrerequisites []error
 
-	// ShareIDs lists the ids of all shares of the process, this one included. It is nil if there
+	// AllShareIDs lists the ids of all shares of the process, this one included. It is nil if there
 	// is only one share.
-	ShareIDs []int
-	// index is the share's position in Config.Shares.
-	index int
+	AllShareIDs []int
+	// indexInConfig is the share's position in Config.Shares.
+	indexInConfig int
 }
 
-// An Inside is the real servers' side of a share, under LVS-NAT.
-type Inside struct {
+// An RealServerSide is the real servers' side of a share, under LVS-NAT.
+type RealServerSide struct {
 	Interface string
-	// Address is the real servers' gateway. All directors have it.
-	Address netip.Addr
-	MAC     net.HardwareAddr
+	// GatewayAddr is the real servers' gateway. All directors have it.
+	GatewayAddr netip.Addr
+	SharedMAC   net.HardwareAddr
 	// OwnMAC is the interface's own MAC. It is nil unless Mode.UsesOwnMAC.
 	OwnMAC   net.HardwareAddr
 	Networks []netip.Prefix
@@ -107,7 +107,7 @@ func (s *Share) IsVIP(a netip.Addr) bool { return (&partition.Plan{VIPs: s.VIPs}
 
 // Role returns "director" or "witness".
 func (s *Share) Role() string {
-	if s.Witness {
+	if s.IsWitness {
 		return "witness"
 	}
 	return "director"
@@ -115,7 +115,7 @@ func (s *Share) Role() string {
 
 // Warnings describes settings that are valid but risky.
 func (s *Share) Warnings() (all []string) {
-	if warning := s.quorumWarning(); warning != "" && s.index == 0 {
+	if warning := s.quorumWarning(); warning != "" && s.indexInConfig == 0 {
 		all = append(all, warning)
 	}
 	warnIfVRRP := func(key string, mac net.HardwareAddr) {
@@ -127,8 +127,8 @@ func (s *Share) Warnings() (all []string) {
 	if s.Mode.UsesSharedMAC() {
 		warnIfVRRP("share.mac", s.SharedMAC)
 	}
-	if s.Inside != nil {
-		warnIfVRRP("share.inside.mac", s.Inside.MAC)
+	if s.RealServerSide != nil {
+		warnIfVRRP("share.inside.mac", s.RealServerSide.SharedMAC)
 	}
 	return append(all, s.Notify.warnings()...)
 }

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	fastLease = 60 * time.Millisecond
-	minLease  = fastLease
-	maxLease  = 10 * time.Second
+	fastProfileLease = 60 * time.Millisecond
+	minLease         = fastProfileLease
+	maxLease         = 10 * time.Second
 
-	// lateJiffies is by how many jiffies a kernel's timer may be late. Nodes that wait for a
+	// maxTimerDelayJiffies is by how many jiffies a kernel's timer may be late. Nodes that wait for a
 	// lease to end allow for that delay, and assume that every kernel has at least assumedHZ.
-	lateJiffies = 6
-	assumedHZ   = 250
+	maxTimerDelayJiffies = 6
+	assumedHZ            = 250
 )
 
 // validateTiming validates the profile, the range of the lease, and the delays. The profile
@@ -28,10 +28,10 @@ func (f *File) validateTiming(s *Share) error {
 	switch f.Timing.Profile {
 	case "default":
 	case "fast":
-		if s.Lease != defaultLease && s.Lease != fastLease {
-			return config.Invalidf("timing.lease = %q: the profile \"fast\" has a lease of %v; remove one of the two keys", s.Lease, fastLease)
+		if s.Lease != defaultLease && s.Lease != fastProfileLease {
+			return config.Invalidf("timing.lease = %q: the profile \"fast\" has a lease of %v; remove one of the two keys", s.Lease, fastProfileLease)
 		}
-		s.Lease = fastLease
+		s.Lease = fastProfileLease
 		if hz := kernelHZ(); hz < assumedHZ {
 			return config.Invalidf("timing.profile = \"fast\": this kernel's timers have %d Hz, %d are needed; use \"default\"", hz, assumedHZ)
 		}
@@ -44,24 +44,24 @@ func (f *File) validateTiming(s *Share) error {
 	if s.kernelLease(kernelHZ()) < minLease/2 {
 		return config.Invalidf("timing.lease = %q: this kernel's timers, of %d Hz, are too coarse for it; use a longer one", s.Lease, kernelHZ())
 	}
-	if s.Delay != 0 && s.Delay < time.Millisecond || s.Delay > time.Hour {
-		return config.Invalidf("timing.delay = %q: use \"0s\", or \"1ms\" to \"1h\"", s.Delay)
+	if s.MaxWaitForSyncd != 0 && s.MaxWaitForSyncd < time.Millisecond || s.MaxWaitForSyncd > time.Hour {
+		return config.Invalidf("timing.delay = %q: use \"0s\", or \"1ms\" to \"1h\"", s.MaxWaitForSyncd)
 	}
-	if s.ResetDelay != 0 && s.ResetDelay < minResetDelay || s.ResetDelay > time.Minute {
-		return config.Invalidf("timing.reset_delay = %q: use \"0s\", or %q to \"1m\"", s.ResetDelay, minResetDelay)
+	if s.TCPResetDelay != 0 && s.TCPResetDelay < minTCPResetDelay || s.TCPResetDelay > time.Minute {
+		return config.Invalidf("timing.reset_delay = %q: use \"0s\", or %q to \"1m\"", s.TCPResetDelay, minTCPResetDelay)
 	}
 	return nil
 }
 
-// Interval is the time between two ticks: six in a lease.
-func (s *Share) Interval() time.Duration { return s.Lease / 6 }
+// TickInterval is the time between two ticks: six in a lease.
+func (s *Share) TickInterval() time.Duration { return s.Lease / 6 }
 
 // KernelLease is the lease that this kernel enforces. It is shorter than Lease if the
 // kernel's timers are coarser than the peers assume.
 func (s *Share) KernelLease() time.Duration { return s.kernelLease(kernelHZ()) }
 
 func (s *Share) kernelLease(hz int) time.Duration {
-	late, allowed := lateJiffies*time.Second/time.Duration(hz), lateJiffies*time.Second/assumedHZ
+	late, allowed := maxTimerDelayJiffies*time.Second/time.Duration(hz), maxTimerDelayJiffies*time.Second/assumedHZ
 	return s.Lease - max(0, late-allowed)
 }
 
@@ -79,18 +79,18 @@ func kernelHZ() int {
 // GossipInterval is how often a node pings one other member.
 func (s *Share) GossipInterval() time.Duration { return s.Lease / 3 }
 
-// ResetDelayAfterMove is how long unknown connections get no reset in a bucket that came from
+// TCPResetDelayAfterMove is how long unknown connections get no reset in a bucket that came from
 // a running director. It covers the giver's lingering and the delivery of its last updates.
-const ResetDelayAfterMove = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
+const TCPResetDelayAfterMove = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
 
-// AdvisedResetDelay is how long a connection that IPVS does not know gets no reset. In this time
+// AdvisedTCPResetDelay is how long a connection that IPVS does not know gets no reset. In this time
 // saru notices that the services are gone, or syncd restores the entries of a reloaded table.
 // "saru init" writes it. The default is no delay, because it also slows the resets that clients need.
-const AdvisedResetDelay = 5 * time.Second
+const AdvisedTCPResetDelay = 5 * time.Second
 
-// minResetDelay gives saru enough time to notice that the services are gone, and to mute the
+// minTCPResetDelay gives saru enough time to notice that the services are gone, and to mute the
 // resets.
-const minResetDelay = 3 * time.Second
+const minTCPResetDelay = 3 * time.Second
 
 // A LeaseDuration is the value of timing.lease: a duration, or "auto".
 type LeaseDuration config.Duration
@@ -122,7 +122,7 @@ func (l LeaseDuration) String() string {
 // validateLease validates timing.lease, and the keys that go with "auto".
 func (f *File) validateLease(s *Share) error {
 	t := &f.Timing
-	if s.TrustPing = t.TrustPing; t.TrustPing && (t.Lease != autoLease || len(f.Cluster.Ping) == 0 || len(s.Voters) > 0) {
+	if s.TrustPing = t.TrustPing; t.TrustPing && (t.Lease != autoLease || len(f.Cluster.PingNodes) == 0 || len(s.Voters) > 0) {
 		return config.Invalidf("timing.trust_ping = true: it needs timing.lease = \"auto\", cluster.ping and quorum \"lan\"; set these, or remove the key")
 	}
 	if t.Lease != autoLease {

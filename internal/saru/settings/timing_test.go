@@ -38,8 +38,8 @@ func TestProfileAndLeaseAreValidated(t *testing.T) {
 		if kernelHZ() < assumedHZ {
 			continue
 		}
-		if err != nil || s.Lease != c.is || s.Interval() != c.is/6 {
-			t.Errorf("%s: lease %v, interval %v, %v", name, s.Lease, s.Interval(), err)
+		if err != nil || s.Lease != c.is || s.TickInterval() != c.is/6 {
+			t.Errorf("%s: lease %v, interval %v, %v", name, s.Lease, s.TickInterval(), err)
 		}
 	}
 }

@@ -17,14 +17,14 @@ import (
 // validateOneShare validates f.Share and the common sections. It ignores f.laterShares.
 func (f *File) validateOneShare() (*Share, error) {
 	s := &Share{
-		File:    *f,
-		Cluster: f.Cluster.Name, Weight: f.Cluster.Weight, ID: f.Share.ID, Buckets: f.Share.Buckets,
-		Delay: f.Timing.Delay.Std(), ResetDelay: f.Timing.ResetDelay.Std(),
-		Socket: f.Control.Socket, Metrics: f.Control.Metrics, Syncd: f.Control.Syncd,
+		File:        *f,
+		ClusterName: f.Cluster.Name, Weight: f.Cluster.Weight, ID: f.Share.ID, BucketCount: f.Share.BucketCount,
+		MaxWaitForSyncd: f.Timing.MaxWaitForSyncd.Std(), TCPResetDelay: f.Timing.TCPResetDelay.Std(),
+		ControlSocket: f.Control.Socket, MetricsAddr: f.Control.MetricsAddr, SyncdSocket: f.Control.SyncdSocket,
 	}
 	for _, check := range []func(*Share) error{
 		f.validateBackend, f.validateMode, f.validateCluster, f.validateQuorum, f.validateShare,
-		f.validateInside, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys,
+		f.validateRealServerSide, f.validateLease, f.validateTiming, f.validateControl, f.validateNotify, f.loadKeys,
 	} {
 		if err := check(s); err != nil {
 			return nil, err
@@ -34,58 +34,58 @@ func (f *File) validateOneShare() (*Share, error) {
 }
 
 func (f *File) validateCluster(s *Share) (err error) {
-	if err = config.CheckName("cluster.name", s.Cluster, membership.MaxName); err != nil {
+	if err = config.CheckName("cluster.name", s.ClusterName, membership.MaxName); err != nil {
 		return err
 	}
-	if s.Node = f.Cluster.Node; s.Node == "" {
-		if s.Node, err = os.Hostname(); err != nil {
+	if s.NodeName = f.Cluster.NodeName; s.NodeName == "" {
+		if s.NodeName, err = os.Hostname(); err != nil {
 			return fmt.Errorf("host name: %w", err)
 		}
 	}
-	if err = config.CheckName("cluster.node", s.Node, membership.MaxName); err != nil {
+	if err = config.CheckName("cluster.node", s.NodeName, membership.MaxName); err != nil {
 		return err
 	}
 	if s.Weight < 1 || s.Weight > partition.MaxWeight {
 		return config.Invalidf("cluster.weight = %d: use 1 to %d", s.Weight, partition.MaxWeight)
 	}
-	bind := f.Cluster.Bind
+	bind := f.Cluster.BindAddr
 	switch bind {
 	case BindAuto:
 		if bind, err = f.ownJoinEntry(s); err != nil {
 			return err
 		}
 	case "":
-		if len(f.Cluster.Join) > 0 {
+		if len(f.Cluster.JoinAddrs) > 0 {
 			return config.Invalidf("cluster.bind is not set: give the address that the others reach this node at, as in \"10.9.0.2:%d\", or %q for its entry in cluster.join", DefaultPort, BindAuto)
 		}
 		bind = "127.0.0.1"
 	}
-	if s.Bind, err = parseEndpoint("cluster.bind", bind); err != nil {
+	if s.BindAddr, err = parseEndpoint("cluster.bind", bind); err != nil {
 		return err
 	}
-	if a := s.Bind.Addr(); a.IsUnspecified() || a.IsMulticast() {
+	if a := s.BindAddr.Addr(); a.IsUnspecified() || a.IsMulticast() {
 		return config.Invalidf("cluster.bind = %q: give the one address that the others reach this node at", bind)
 	}
-	s.Node = f.nodeName(s)
-	if err := s.RecordIfMissing(checkLocalAddress("cluster.bind", s.Bind.Addr())); err != nil {
+	s.NodeName = f.nodeName(s)
+	if err := s.RecordIfMissingPrerequisite(checkLocalAddress("cluster.bind", s.BindAddr.Addr())); err != nil {
 		return err
 	}
-	for _, j := range f.Cluster.Join {
+	for _, j := range f.Cluster.JoinAddrs {
 		at, err := parseEndpoint("cluster.join", j)
 		if err != nil {
 			return err
 		}
-		s.Join = append(s.Join, at)
+		s.JoinAddrs = append(s.JoinAddrs, at)
 	}
-	if len(s.Join) > membership.MaxNodes {
-		return config.Invalidf("cluster.join names %d nodes; a cluster has at most %d", len(s.Join), membership.MaxNodes)
+	if len(s.JoinAddrs) > membership.MaxNodes {
+		return config.Invalidf("cluster.join names %d nodes; a cluster has at most %d", len(s.JoinAddrs), membership.MaxNodes)
 	}
-	for _, p := range f.Cluster.Ping {
+	for _, p := range f.Cluster.PingNodes {
 		a, err := netip.ParseAddr(p)
 		if err != nil || !a.Is4() {
 			return config.Invalidf("cluster.ping = %q: not an IPv4 address such as \"10.9.0.254\"", p)
 		}
-		s.Ping = append(s.Ping, a)
+		s.PingNodes = append(s.PingNodes, a)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (f *File) validateQuorum(s *Share) error {
 	switch f.Cluster.Role {
 	case "director":
 	case "witness":
-		s.Witness = true
+		s.IsWitness = true
 	default:
 		return config.Invalidf("cluster.role = %q: no such value; use \"director\" or \"witness\"", f.Cluster.Role)
 	}
@@ -104,7 +104,7 @@ func (f *File) validateQuorum(s *Share) error {
 		switch {
 		case len(f.Cluster.Voters) > 0:
 			return config.Invalidf("cluster.voters = %q: quorum \"lan\" has no voters; use \"majority\" or remove the key", f.Cluster.Voters)
-		case s.Witness:
+		case s.IsWitness:
 			return config.Invalidf("cluster.role = \"witness\": quorum \"lan\" has no voters, so a witness changes nothing; use \"majority\" on all nodes")
 		}
 		return nil
@@ -127,8 +127,8 @@ func (f *File) validateQuorum(s *Share) error {
 		}
 		s.Voters = append(s.Voters, membership.ID(v))
 	}
-	if s.Witness && !slices.Contains(f.Cluster.Voters, s.Node) {
-		return config.Invalidf("cluster.voters = %q: this witness, %q, is not among them; a witness that does not vote is of no use", f.Cluster.Voters, s.Node)
+	if s.IsWitness && !slices.Contains(f.Cluster.Voters, s.NodeName) {
+		return config.Invalidf("cluster.voters = %q: this witness, %q, is not among them; a witness that does not vote is of no use", f.Cluster.Voters, s.NodeName)
 	}
 	return nil
 }
@@ -153,36 +153,36 @@ func (f *File) validateShare(s *Share) (err error) {
 	if s.ID < 1 || s.ID > 255 {
 		return config.Invalidf("share.id = %d: use 1 to 255", s.ID)
 	}
-	if s.Sense, err = partition.ParseSense(f.Share.Sense); err != nil {
-		return config.Invalidf("share.sense = %q: %v", f.Share.Sense, err)
+	if s.HashedField, err = partition.ParseSense(f.Share.HashedField); err != nil {
+		return config.Invalidf("share.sense = %q: %v", f.Share.HashedField, err)
 	}
-	if s.Method, err = partition.ParseMethod(f.Share.Method); err != nil {
-		return config.Invalidf("share.method = %q: %v", f.Share.Method, err)
+	if s.BucketMethod, err = partition.ParseMethod(f.Share.BucketMethod); err != nil {
+		return config.Invalidf("share.method = %q: %v", f.Share.BucketMethod, err)
 	}
 	if s.Gather, err = parseGather(f.Share.Gather); err != nil {
 		return err
 	}
 	// Nothing is divided, but this sense lets syncd find the owner of a template, too.
 	if s.Mode.HasSingleOwner() {
-		s.Sense, s.Method = partition.SrcAddr, partition.ByHash
+		s.HashedField, s.BucketMethod = partition.SrcAddr, partition.ByHash
 	}
-	if !partition.ValidBuckets(s.Buckets) || s.Buckets < 2 || s.Buckets > membership.MaxBuckets {
-		return config.Invalidf("share.buckets = %d: use a power of two from 2 to %d", s.Buckets, membership.MaxBuckets)
+	if !partition.ValidBuckets(s.BucketCount) || s.BucketCount < 2 || s.BucketCount > membership.MaxBuckets {
+		return config.Invalidf("share.buckets = %d: use a power of two from 2 to %d", s.BucketCount, membership.MaxBuckets)
 	}
-	if s.Witness {
+	if s.IsWitness {
 		if len(f.Share.Addresses) > 0 {
 			return config.Invalidf("share.addresses = %q: a witness has no share; remove the key", f.Share.Addresses)
 		}
 		return nil
 	}
-	switch f.Share.Target {
+	switch f.Share.TrafficTarget {
 	case "ipvs", "local":
-		s.IPVS = f.Share.Target == "ipvs"
+		s.UsesIPVS = f.Share.TrafficTarget == "ipvs"
 	default:
-		return config.Invalidf("share.target = %q: no such value; use \"ipvs\" or \"local\"", f.Share.Target)
+		return config.Invalidf("share.target = %q: no such value; use \"ipvs\" or \"local\"", f.Share.TrafficTarget)
 	}
-	if s.Fragments = f.Share.Fragments; s.Fragments < 1 || s.Fragments > maxFragments {
-		return config.Invalidf("share.fragments = %d: use 1 to %d a second", s.Fragments, maxFragments)
+	if s.MaxFragmentsPerSecond = f.Share.MaxFragmentsPerSecond; s.MaxFragmentsPerSecond < 1 || s.MaxFragmentsPerSecond > maxFragments {
+		return config.Invalidf("share.fragments = %d: use 1 to %d a second", s.MaxFragmentsPerSecond, maxFragments)
 	}
 	if err := f.validateProbe(s); err != nil {
 		return err
@@ -215,21 +215,21 @@ func (f *File) validateShare(s *Share) (err error) {
 }
 
 func (f *File) validateControl(s *Share) error {
-	for _, at := range []struct{ key, path string }{{"control.socket", s.Socket}, {"control.syncd", s.Syncd}, {"control.checkd", f.Control.Checkd}} {
+	for _, at := range []struct{ key, path string }{{"control.socket", s.ControlSocket}, {"control.syncd", s.SyncdSocket}, {"control.checkd", f.Control.CheckdSocket}} {
 		if err := config.CheckSocketPath(at.key, at.path); err != nil {
 			return err
 		}
 	}
-	if at, err := netip.ParseAddrPort(s.Metrics); err == nil && s.IsVIP(at.Addr()) {
-		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.Metrics)
+	if at, err := netip.ParseAddrPort(s.MetricsAddr); err == nil && s.IsVIP(at.Addr()) {
+		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.MetricsAddr)
 	}
-	return metrics.CheckAddress(s.Metrics, DefaultFile().Control.Metrics)
+	return metrics.CheckAddress(s.MetricsAddr, DefaultFile().Control.MetricsAddr)
 }
 
 func (f *File) loadKeys(s *Share) (err error) {
 	if f.Cluster.KeyFile != "" {
 		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
-	} else if len(s.Join) > 0 || len(s.VIPs) > 0 {
+	} else if len(s.JoinAddrs) > 0 || len(s.VIPs) > 0 {
 		return config.Invalidf("cluster.key_file is not set: make one with 'saru keygen' and name it here; use the same key on every node")
 	} else {
 		s.Keys, err = seal.ParseKeyring([]byte(seal.NewKey()))
@@ -239,7 +239,7 @@ func (f *File) loadKeys(s *Share) (err error) {
 	}
 	// The seed is secret, so that clients cannot pick their director. It changes with the
 	// sealing key, so a rotation that replaces that key needs a restart of all directors.
-	s.Seed = binary.BigEndian.Uint32(s.Keys.DeriveSeed("hash seed", 4))
+	s.HashSeed = binary.BigEndian.Uint32(s.Keys.DeriveSeed("hash seed", 4))
 	return nil
 }
 
@@ -250,10 +250,10 @@ const BindAuto = "auto"
 // ownJoinEntry returns the first entry of cluster.join that is an address of this machine. If
 // there is none yet, the share must wait, and the loopback address is a placeholder.
 func (f *File) ownJoinEntry(s *Share) (string, error) {
-	if len(f.Cluster.Join) == 0 {
+	if len(f.Cluster.JoinAddrs) == 0 {
 		return "", config.Invalidf("cluster.bind = %q: list all directors in cluster.join, this one too", BindAuto)
 	}
-	for _, entry := range f.Cluster.Join {
+	for _, entry := range f.Cluster.JoinAddrs {
 		at, err := parseEndpoint("cluster.join", entry)
 		if err == nil {
 			err = checkLocalAddress("cluster.join", at.Addr())
@@ -262,17 +262,17 @@ func (f *File) ownJoinEntry(s *Share) (string, error) {
 			return entry, err
 		}
 	}
-	return "127.0.0.1", s.RecordIfMissing(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.Join))
+	return "127.0.0.1", s.RecordIfMissingPrerequisite(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.JoinAddrs))
 }
 
 // nodeName returns this node's name. s.Bind must be set, and s.Node must hold cluster.node or
 // the host name. The bare host name is enough for a cluster of one. It is also kept if
 // cluster.voters lists it, since the others count this node's vote by that name.
 func (f *File) nodeName(s *Share) string {
-	if c := &f.Cluster; c.Node != "" || c.Bind == "" || slices.Contains(c.Voters, s.Node) {
-		return s.Node
+	if c := &f.Cluster; c.NodeName != "" || c.BindAddr == "" || slices.Contains(c.Voters, s.NodeName) {
+		return s.NodeName
 	}
-	return config.DefaultNodeName(s.Node, s.Bind.Addr())
+	return config.DefaultNodeName(s.NodeName, s.BindAddr.Addr())
 }
 
 // maxProbePorts is how many ports share.probe_ports can name.
@@ -280,16 +280,16 @@ const maxProbePorts = 16
 
 // validateProbe validates share.probe and share.probe_ports.
 func (f *File) validateProbe(s *Share) error {
-	switch f.Share.Probe {
-	case ProbeAct, ProbeShow, ProbeOff:
-		s.Probe = f.Share.Probe
+	switch f.Share.ProbeMode {
+	case ProbeAndGiveShareAway, ProbeAndReportOnly, ProbeOff:
+		s.ProbeMode = f.Share.ProbeMode
 	default:
-		return config.Invalidf("share.probe = %q: no such value; use %q, %q or %q", f.Share.Probe, ProbeAct, ProbeShow, ProbeOff)
+		return config.Invalidf("share.probe = %q: no such value; use %q, %q or %q", f.Share.ProbeMode, ProbeAndGiveShareAway, ProbeAndReportOnly, ProbeOff)
 	}
 	switch all := f.Share.ProbePorts; {
 	case len(all) > maxProbePorts:
 		return config.Invalidf("share.probe_ports names %d ports; use at most %d", len(all), maxProbePorts)
-	case len(all) > 0 && s.IPVS:
+	case len(all) > 0 && s.UsesIPVS:
 		return config.Invalidf("share.probe_ports = %v: with share.target = \"ipvs\" saru probes the services in IPVS; remove the key", all)
 	}
 	for _, port := range f.Share.ProbePorts {

@@ -63,7 +63,7 @@ func FuzzSettings(f *testing.F) {
 			if config.ExitStatus(err) != config.BadInputStatus && !config.IsNotReady(err) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("%q: %q, exit status %d", text, err, config.ExitStatus(err))
 			}
-		case s.Node == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.Buckets) || len(s.ShareIDs) > MaxShares:
+		case s.NodeName == "" || s.Lease <= 0 || s.Lease > membership.MaxLease || !partition.ValidBuckets(s.BucketCount) || len(s.AllShareIDs) > MaxShares:
 			t.Errorf("%q was taken: %+v", text, s)
 		}
 	})
@@ -72,7 +72,7 @@ func FuzzSettings(f *testing.F) {
 // loadFirstShare loads a configuration with the given text, and returns its first share.
 func loadFirstShare(t *testing.T, text string) (*Share, error) {
 	t.Helper()
-	cfg, err := Load(sarutest.ConfigFile(t, text))
+	cfg, err := ReadAndRequirePrerequisites(sarutest.ConfigFile(t, text))
 	if err != nil {
 		return nil, err
 	}
@@ -84,18 +84,18 @@ func TestFullConfigurationIsLoaded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Node != "d1" || s.Weight != 50 || s.Lease != 60*time.Millisecond || s.Interval() != 10*time.Millisecond || s.Delay != 5*time.Second {
+	if s.NodeName != "d1" || s.Weight != 50 || s.Lease != 60*time.Millisecond || s.TickInterval() != 10*time.Millisecond || s.MaxWaitForSyncd != 5*time.Second {
 		t.Errorf("got %+v", s)
 	}
 	want := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.3:7946"), netip.MustParseAddrPort("127.0.0.4:9000")}
-	if len(s.Join) != 2 || s.Join[0] != want[0] || s.Join[1] != want[1] {
-		t.Errorf("join is %v, want %v", s.Join, want)
+	if len(s.JoinAddrs) != 2 || s.JoinAddrs[0] != want[0] || s.JoinAddrs[1] != want[1] {
+		t.Errorf("join is %v, want %v", s.JoinAddrs, want)
 	}
 }
 
 // An address or interface that appears late at boot is not an invalid configuration, and does
 // not hide an invalid key.
-func TestMissingInterfaceOrAddressIsNotInvalid(t *testing.T) {
+func TestMissingInterfaceOrAddressMeansWaitingNotError(t *testing.T) {
 	for old, text := range map[string]string{
 		`bind     = "127.0.0.2:7946"`:          `bind = "192.0.2.1"`,
 		"addresses = []\ninterface = \"eth0\"": "addresses = [\"10.9.0.100\"]\ninterface = \"nope0\"",
@@ -197,19 +197,19 @@ func TestWitnessValidatesBucketCount(t *testing.T) {
 	}
 }
 
-func TestNoConfigurationIsAClusterOfOne(t *testing.T) {
+func TestMissingConfigFileYieldsSingleNodeCluster(t *testing.T) {
 	if fileExists(DefaultPath) {
 		t.Skip("this machine has a configuration")
 	}
-	cfg, err := Load(DefaultPath)
+	cfg, err := ReadAndRequirePrerequisites(DefaultPath)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := cfg.Shares[0]
-	if len(s.VIPs) != 0 || len(s.Join) != 0 || !s.Bind.Addr().IsLoopback() {
+	if len(s.VIPs) != 0 || len(s.JoinAddrs) != 0 || !s.BindAddr.Addr().IsLoopback() {
 		t.Errorf("got %+v", s)
 	}
-	if _, err := Load("/nonexistent/saru.toml"); config.ExitStatus(err) != config.BadInputStatus {
+	if _, err := ReadAndRequirePrerequisites("/nonexistent/saru.toml"); config.ExitStatus(err) != config.BadInputStatus {
 		t.Errorf("a file that was named and is not there: %v", err)
 	}
 }
@@ -230,7 +230,7 @@ func TestHashSeedDerivesFromKey(t *testing.T) {
 		if err := f.loadKeys(&s); err != nil {
 			t.Fatal(err)
 		}
-		return s.Seed
+		return s.HashSeed
 	}
 	was := seed(old + "\n")
 	if was == 0 || seed(old+"\n") != was || seed(old+"\n"+other+"\n") != was || seed(other+"\nseed "+old+"\n") != was {
@@ -242,26 +242,26 @@ func TestHashSeedDerivesFromKey(t *testing.T) {
 }
 
 // Directors that would admit different packets must have different shapes.
-func TestShapeCoversAllThatDecidesAdmission(t *testing.T) {
+func TestPlanHashCoversEverySettingThatAffectsFilter(t *testing.T) {
 	base := func() *Share {
 		s, err := loadFirstShare(t, fullConfig)
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Seed = 1
+		s.HashSeed = 1
 		return s
 	}
 	a := base()
 	a.VIPs = partition.Hosts(netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("10.9.0.2"))
 	b := base()
 	b.VIPs = []netip.Prefix{a.VIPs[1], a.VIPs[0]}
-	b.Node, b.Weight, b.Lease = "d2", 7, time.Second
+	b.NodeName, b.Weight, b.Lease = "d2", 7, time.Second
 	if a.Shape() != b.Shape() {
 		t.Error("the order of addresses, name, weight or lease changes the shape")
 	}
 	for what, change := range map[string]func(*Share){
-		"seed": func(s *Share) { s.Seed++ }, "buckets": func(s *Share) { s.Buckets *= 2 },
-		"sense": func(s *Share) { s.Sense++ }, "addresses": func(s *Share) { s.VIPs = nil },
+		"seed": func(s *Share) { s.HashSeed++ }, "buckets": func(s *Share) { s.BucketCount *= 2 },
+		"sense": func(s *Share) { s.HashedField++ }, "addresses": func(s *Share) { s.VIPs = nil },
 		"mac": func(s *Share) { s.MAC = []byte{2, 0, 0, 0, 0, 1} }, "id": func(s *Share) { s.ID++ },
 	} {
 		s := base()
@@ -281,8 +281,8 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 	}
 	want := DefaultFile()
 	none := []string{}
-	want.Notify.Resources, want.Share.Prefer = none, none
-	want.Cluster.Join, want.Cluster.Voters, want.Cluster.Ping, want.Share.Addresses, want.Share.ProbePorts = none, none, none, none, []int{}
+	want.Notify.Resources, want.Share.PreferredOwners = none, none
+	want.Cluster.JoinAddrs, want.Cluster.Voters, want.Cluster.PingNodes, want.Share.Addresses, want.Share.ProbePorts = none, none, none, none, []int{}
 	if !reflect.DeepEqual(f, want) {
 		t.Errorf("%s has\n%+v, the defaults are\n%+v", name, f, want)
 	}
@@ -290,10 +290,10 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 }
 
 // Prometheus asks one director, at its own address.
-func TestMetricsAreNotAtAVirtualAddress(t *testing.T) {
+func TestVIPIsRefusedAsMetricsAddress(t *testing.T) {
 	for at, good := range map[string]bool{"10.9.0.2:9646": true, "10.9.0.100:9646": false} {
 		f := DefaultFile()
-		s := &Share{Socket: f.Control.Socket, Syncd: f.Control.Syncd, Metrics: at, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"))}
+		s := &Share{ControlSocket: f.Control.Socket, SyncdSocket: f.Control.SyncdSocket, MetricsAddr: at, VIPs: partition.Hosts(netip.MustParseAddr("10.9.0.100"))}
 		if err := f.validateControl(s); (err == nil) != good || !good && config.ExitStatus(err) != config.BadInputStatus {
 			t.Errorf("%s: %v", at, err)
 		}
@@ -328,10 +328,10 @@ func TestNodeNameDefaultsToHostAndAddress(t *testing.T) {
 		{"d1", bind, host, "d1"},
 	} {
 		var f File
-		f.Cluster.Node, f.Cluster.Bind, f.Cluster.Voters = c.node, c.bind, []string{c.voter}
-		s := &Share{Cluster: "c", Weight: 1}
-		if err := f.validateCluster(s); err != nil || s.Node != c.want {
-			t.Errorf("%+v: %q, %v", c, s.Node, err)
+		f.Cluster.NodeName, f.Cluster.BindAddr, f.Cluster.Voters = c.node, c.bind, []string{c.voter}
+		s := &Share{ClusterName: "c", Weight: 1}
+		if err := f.validateCluster(s); err != nil || s.NodeName != c.want {
+			t.Errorf("%+v: %q, %v", c, s.NodeName, err)
 		}
 	}
 }
@@ -359,7 +359,7 @@ func TestProbePortsAreValidated(t *testing.T) {
 		{[]int{65536}, false, "65536 is not a TCP port"},
 		{make([]int, 17), false, "at most 16"},
 	} {
-		f, s := &File{Share: ShareSection{Probe: ProbeAct, ProbePorts: c.ports}}, &Share{IPVS: c.ipvs}
+		f, s := &File{Share: ShareSection{ProbeMode: ProbeAndGiveShareAway, ProbePorts: c.ports}}, &Share{UsesIPVS: c.ipvs}
 		switch err := f.validateProbe(s); {
 		case c.wantText == "" && (err != nil || len(s.ProbePorts) != len(c.ports)):
 			t.Errorf("%v: %v, %v", c.ports, s.ProbePorts, err)

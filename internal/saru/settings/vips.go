@@ -33,7 +33,7 @@ func parseVIPs(key string, texts []string) ([]netip.Prefix, error) {
 		}
 		vips = append(vips, v)
 	}
-	return vips, checkNoHostAddress(key, vips)
+	return vips, checkNoOwnAddressInVIPNetworks(key, vips)
 }
 
 func parseVIP(key, text string) (netip.Prefix, error) {
@@ -52,9 +52,9 @@ func parseVIP(key, text string) (netip.Prefix, error) {
 	return v, nil
 }
 
-// checkNoHostAddress refuses a virtual network that contains an address of this machine. The
+// checkNoOwnAddressInVIPNetworks refuses a virtual network that contains an address of this machine. The
 // whole network would become local, and the neighbours in it unreachable.
-func checkNoHostAddress(key string, vips []netip.Prefix) error {
+func checkNoOwnAddressInVIPNetworks(key string, vips []netip.Prefix) error {
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return !v.IsSingleIP() }) {
 		return nil
 	}
@@ -75,7 +75,7 @@ func checkNoHostAddress(key string, vips []netip.Prefix) error {
 // checkNoDirectorAddress refuses a virtual address that is a director's own. saru would
 // announce it at the shared MAC, and that director would become unreachable.
 func (s *Share) checkNoDirectorAddress() error {
-	own := map[string][]netip.AddrPort{"cluster.bind": {s.Bind}, "cluster.join": s.Join}
+	own := map[string][]netip.AddrPort{"cluster.bind": {s.BindAddr}, "cluster.join": s.JoinAddrs}
 	for _, key := range []string{"cluster.bind", "cluster.join"} {
 		for _, at := range own[key] {
 			if i := slices.IndexFunc(s.VIPs, func(v netip.Prefix) bool { return v.Contains(at.Addr()) }); i >= 0 {
@@ -103,5 +103,5 @@ func VIPTexts(vips []netip.Prefix) []string {
 	return texts
 }
 
-// VIPList formats addresses as one comma-separated list.
-func VIPList(vips []netip.Prefix) string { return strings.Join(VIPTexts(vips), ", ") }
+// JoinVIPs formats addresses as one comma-separated list.
+func JoinVIPs(vips []netip.Prefix) string { return strings.Join(VIPTexts(vips), ", ") }

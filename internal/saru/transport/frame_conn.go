@@ -10,37 +10,37 @@ import (
 // for all users of frames but the engine. Unlike a bare Path, it allocates.
 type FrameConn struct {
 	*Path
-	// FloodedOnly makes Drain skip the frames to the interface's own MAC.
-	FloodedOnly bool
+	// SkipsFramesToOwnMAC makes Drain skip the frames to the interface's own MAC.
+	SkipsFramesToOwnMAC bool
 
-	opener *seal.Opener
-	buf    []byte
+	opener  *seal.Opener
+	recvBuf []byte
 }
 
 // OpenFrameConn opens a FrameConn that sends to mac. purpose selects the key: see package
 // seal. With the purpose of heartbeats it receives heartbeats, and otherwise frames of
-// OtherEtherType.
+// NonHeartbeatEtherType.
 func OpenFrameConn(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring, purpose string) (*FrameConn, error) {
-	frameType := uint16(OtherEtherType)
-	if purpose == Purpose {
+	frameType := uint16(NonHeartbeatEtherType)
+	if purpose == HeartbeatKeyPurpose {
 		frameType = heartbeatEtherType
 	}
-	path, err := OpenFramesOf(frameType, ifi, mac, seal.NewSealer(keys, purpose))
+	path, err := OpenFramePath(frameType, ifi, mac, seal.NewSealer(keys, purpose))
 	if err != nil {
 		return nil, err
 	}
-	return &FrameConn{Path: path, opener: seal.NewOpener(keys, purpose), buf: make([]byte, MaxDatagram)}, nil
+	return &FrameConn{Path: path, opener: seal.NewOpener(keys, purpose), recvBuf: make([]byte, MaxDatagramSize)}, nil
 }
 
-// Drain passes the payload of each waiting frame to handle, for at most DrainLimit frames.
+// ReadWaitingFrames passes the payload of each waiting frame to handle, for at most MaxReadsPerBatch frames.
 // It returns how many frames did not open. It never blocks.
-func (c *FrameConn) Drain(handle func(plain []byte)) (refused uint64) {
-	for range DrainLimit {
-		sealed, _ := c.Receive(c.buf)
+func (c *FrameConn) ReadWaitingFrames(handle func(plain []byte)) (refused uint64) {
+	for range MaxReadsPerBatch {
+		sealed, _ := c.Receive(c.recvBuf)
 		if sealed == nil {
 			break
 		}
-		if c.FloodedOnly && [6]byte(c.buf) != [6]byte(c.Header) {
+		if c.SkipsFramesToOwnMAC && [6]byte(c.recvBuf) != [6]byte(c.EthernetHeader) {
 			continue
 		}
 		if plain, _, _, err := c.opener.Open(nil, sealed); err != nil {

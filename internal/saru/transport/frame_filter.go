@@ -12,9 +12,9 @@ import (
 	"saru/membership"
 )
 
-// packetHost is the type of a frame to the interface's own MAC: PACKET_HOST of
+// packetTypeHost is the type of a frame to the interface's own MAC: PACKET_HOST of
 // include/uapi/linux/if_packet.h.
-const packetHost = 0
+const packetTypeHost = 0
 
 // maxIgnoredSenders bounds the senders whose frames the kernel drops. It has room for the
 // other shares of the largest cluster, and for some restarts.
@@ -26,7 +26,7 @@ const maxIgnoredSenders = membership.MaxNodes * settings.MaxShares
 func attachFrameFilter(fd, ifindex int, mac net.HardwareAddr, ignored []seal.BootID) error {
 	program := append(sock.DropOtherVLANs(ifindex),
 		bpf.LoadExtension{Num: bpf.ExtType},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: packetHost, SkipTrue: 5},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: packetTypeHost, SkipTrue: 5},
 		bpf.LoadAbsolute{Off: 0, Size: 4},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(mac), SkipTrue: 2},
 		bpf.LoadAbsolute{Off: 4, Size: 2},
@@ -35,8 +35,8 @@ func attachFrameFilter(fd, ifindex int, mac net.HardwareAddr, ignored []seal.Boo
 	)
 	if len(ignored) > 0 {
 		program = append(program,
-			bpf.LoadAbsolute{Off: HeaderSize + seal.BootIDOffset, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 0},
-			bpf.LoadAbsolute{Off: HeaderSize + seal.BootIDOffset + 4, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 1})
+			bpf.LoadAbsolute{Off: EthernetHeaderSize + seal.BootIDOffset, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 0},
+			bpf.LoadAbsolute{Off: EthernetHeaderSize + seal.BootIDOffset + 4, Size: 4}, bpf.StoreScratch{Src: bpf.RegA, N: 1})
 	}
 	for _, boot := range ignored {
 		program = append(program,

@@ -24,23 +24,23 @@ func TestFilterIgnoresTheLatestSendersUpToItsLimit(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			return OpenFrames(ifi, shared, sarutest.Keys(t))
+			return OpenHeartbeatFramePath(ifi, shared, sarutest.Keys(t))
 		}))
 	}
 	from, to := paths[0], paths[1]
 	boot := func(i int) seal.BootID { return seal.BootID{0: 0xff, 3: byte(i >> 8), 7: byte(i)} }
 	for i := range maxIgnoredSenders + more {
-		to.Ignore(boot(i))
+		to.IgnoreSender(boot(i))
 	}
 	var want, came []seal.BootID
-	buf := make([]byte, MaxDatagram)
+	buf := make([]byte, MaxDatagramSize)
 	for i := range maxIgnoredSenders + 2*more {
 		if i < more || i >= maxIgnoredSenders+more {
 			want = append(want, boot(i))
 		}
-		frame := append(slices.Clone(from.Header), make([]byte, 64)...)
+		frame := append(slices.Clone(from.EthernetHeader), make([]byte, 64)...)
 		b := boot(i)
-		copy(frame[HeaderSize+seal.BootIDOffset:], b[:])
+		copy(frame[EthernetHeaderSize+seal.BootIDOffset:], b[:])
 		if err := rawsys.SendTo(from.FD, frame, &from.linkAddr); err != nil {
 			t.Fatal(err)
 		}

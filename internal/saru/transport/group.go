@@ -13,34 +13,34 @@ import (
 	"saru/internal/limit"
 )
 
-// A GroupMembership is a path's multicast membership, as a desired.Object. The kernel ends the
+// A MulticastMembership is a path's multicast membership, as a desired.Object. The kernel ends the
 // membership when the interface with the address of cluster.bind disappears.
-type GroupMembership struct {
+type MulticastMembership struct {
 	*Path
-	bind netip.Addr
+	bindAddr netip.Addr
 	// ifindex is the index of the interface that has joined the group, or 0.
 	ifindex int
 }
 
-// NewGroupMembership returns the membership of a path from OpenGroup. bind is the address of its
+// NewMulticastMembership returns the membership of a path from OpenMulticast. bind is the address of its
 // interface.
-func NewGroupMembership(p *Path, bind netip.Addr) *GroupMembership {
+func NewMulticastMembership(p *Path, bind netip.Addr) *MulticastMembership {
 	// After an error the index is 0, and Restore joins again.
-	index, _ := interfaceOf(bind)
-	return &GroupMembership{p, bind, index}
+	index, _ := interfaceIndexOfAddr(bind)
+	return &MulticastMembership{p, bind, index}
 }
 
-func (g *GroupMembership) String() string { return "heartbeats' multicast group" }
+func (g *MulticastMembership) String() string { return "heartbeats' multicast group" }
 
 // stateJoined is the desired state of the membership.
 const stateJoined = "joined"
 
 // Wanted implements desired.Object.
-func (g *GroupMembership) Wanted() desired.State { return desired.State{g.String(): stateJoined} }
+func (g *MulticastMembership) Wanted() desired.State { return desired.State{g.String(): stateJoined} }
 
 // Found implements desired.Object.
-func (g *GroupMembership) Found() (desired.State, error) {
-	index, err := interfaceOf(g.bind)
+func (g *MulticastMembership) Found() (desired.State, error) {
+	index, err := interfaceIndexOfAddr(g.bindAddr)
 	if err != nil {
 		return nil, err
 	}
@@ -53,15 +53,15 @@ func (g *GroupMembership) Found() (desired.State, error) {
 // hasLeftGroup reports whether the interface has left the group. An interface that returns
 // from another network namespace has its old index, but no memberships. The kernel marks the
 // route to a group as local while the interface is a member.
-func (g *GroupMembership) hasLeftGroup() bool {
+func (g *MulticastMembership) hasLeftGroup() bool {
 	const local = 1 << 31 // RTCF_LOCAL of linux/in_route.h
 	routes, err := netlink.RouteGetWithOptions(g.groupAddr.Addr[:], &netlink.RouteGetOptions{OifIndex: g.ifindex})
 	return err == nil && len(routes) > 0 && uint32(routes[0].Flags)&local == 0
 }
 
 // Restore implements desired.Object.
-func (g *GroupMembership) Restore() error {
-	index, err := interfaceOf(g.bind)
+func (g *MulticastMembership) Restore() error {
+	index, err := interfaceIndexOfAddr(g.bindAddr)
 	if err != nil || index == 0 {
 		return err
 	}
@@ -70,15 +70,15 @@ func (g *GroupMembership) Restore() error {
 		_ = unix.SetsockoptIPMreqn(g.FD, unix.IPPROTO_IP, unix.IP_DROP_MEMBERSHIP, &unix.IPMreqn{Multiaddr: g.groupAddr.Addr, Ifindex: int32(g.ifindex)})
 		g.ifindex = 0
 	}
-	if err := g.joinGroup(g.bind); err != nil && !errors.Is(err, unix.EADDRINUSE) {
+	if err := g.joinGroup(g.bindAddr); err != nil && !errors.Is(err, unix.EADDRINUSE) {
 		return fmt.Errorf("join %v: %w", net.IP(g.groupAddr.Addr[:]), err)
 	}
 	g.ifindex = index
 	return nil
 }
 
-// interfaceOf returns the index of the interface that has an address, 0 if none has.
-func interfaceOf(a netip.Addr) (index int, err error) {
+// interfaceIndexOfAddr returns the index of the interface that has an address, 0 if none has.
+func interfaceIndexOfAddr(a netip.Addr) (index int, err error) {
 	routes, err := netlink.RouteGetWithOptions(a.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
 	if limit.IsResourceExhausted(err) {
 		return 0, fmt.Errorf("ask for the interface of %v: %w", a, err)

@@ -14,7 +14,7 @@ import (
 
 // The membership ends with its interface. Once another interface has the address, heartbeats
 // travel through the group again, in both directions.
-func TestGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
+func TestMulticastGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 	l := testnet.NewLAN(t, 2)
 	keys := sarutest.Keys(t)
 	cluster := membership.ClusterID("web")
@@ -25,9 +25,9 @@ func TestGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var g *GroupMembership
+	var g *MulticastMembership
 	within(func() error {
-		g = NewGroupMembership(paths[0], netip.MustParseAddr("10.97.0.1"))
+		g = NewMulticastMembership(paths[0], netip.MustParseAddr("10.97.0.1"))
 		return nil
 	})
 	look := func(what string, restored, broken int) {
@@ -55,7 +55,7 @@ func TestGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 		l.Plug(0)
 		look("it is back", 1, 0)
 	}
-	buf := make([]byte, MaxDatagram)
+	buf := make([]byte, MaxDatagramSize)
 	for _, way := range [][2]*Path{{paths[0], paths[1]}, {paths[1], paths[0]}} {
 		came := false
 		for range 50 {
@@ -67,8 +67,8 @@ func TestGroupIsRejoinedOnRecreatedInterface(t *testing.T) {
 				break
 			}
 		}
-		if !came || way[0].Unsent > 0 {
-			t.Errorf("nothing came by the group; %d not sent", way[0].Unsent)
+		if !came || way[0].SendFailures > 0 {
+			t.Errorf("nothing came by the group; %d not sent", way[0].SendFailures)
 		}
 	}
 }

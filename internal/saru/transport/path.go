@@ -20,15 +20,15 @@ import (
 const (
 	// heartbeatEtherType is "local experimental 1" of IEEE Std 802.
 	heartbeatEtherType = 0x88b5
-	// HeaderSize is the size of an Ethernet header.
-	HeaderSize = 14
-	// MaxDatagram is the size of a buffer for Receive.
-	MaxDatagram = 2048
-	// Purpose selects the key for heartbeats: see package seal.
-	Purpose = "heartbeat"
-	// DrainLimit bounds the datagrams that are read from one path at a time, so that a flood
+	// EthernetHeaderSize is the size of an Ethernet header.
+	EthernetHeaderSize = 14
+	// MaxDatagramSize is the size of a buffer for Receive.
+	MaxDatagramSize = 2048
+	// HeartbeatKeyPurpose selects the key for heartbeats: see package seal.
+	HeartbeatKeyPurpose = "heartbeat"
+	// MaxReadsPerBatch bounds the datagrams that are read from one path at a time, so that a flood
 	// cannot stop the ticks.
-	DrainLimit = 1024
+	MaxReadsPerBatch = 1024
 )
 
 // A Path is one socket for heartbeats. Its methods never block.
@@ -36,22 +36,22 @@ type Path struct {
 	Name   string
 	FD     int
 	Sealer *seal.Sealer
-	// Header is the Ethernet header of a path of frames. It is nil for UDP.
-	Header []byte
+	// EthernetHeader is the Ethernet header of a path of frames. It is nil for UDP.
+	EthernetHeader []byte
 	// linkAddr is the destination of Send on a path of frames.
 	linkAddr unix.RawSockaddrLinklayer
 	// groupAddr is the cluster's multicast group, if Group is set.
 	groupAddr unix.SockaddrInet4
-	// Group is set if Send always sends to groupAddr.
-	Group bool
-	buf   []byte
+	// IsMulticast is set if Send always sends to groupAddr.
+	IsMulticast bool
+	sendBuf     []byte
 	// unicastAddr is the destination of the last SendFrame.
 	unicastAddr unix.RawSockaddrLinklayer
 
-	// ignored are the senders whose frames the kernel drops: see Ignore.
-	ignored []seal.BootID
+	// ignoredSenders are the senders whose frames the kernel drops: see Ignore.
+	ignoredSenders []seal.BootID
 
-	Sent, Unsent, Received, Refused uint64
+	MessagesSent, SendFailures, MessagesReceived, MessagesRefused uint64
 }
 
 // OpenUDP binds the port for heartbeats, which is the port after that of bind, the gossip's
@@ -66,24 +66,24 @@ func OpenUDP(bind netip.AddrPort, keys *seal.Keyring) (*Path, error) {
 		unix.Close(fd)
 		return nil, config.ListenErrorf(err, "cluster.bind = %q: heartbeats take the next port, %v: %w; free it or choose another port", bind, at, err)
 	}
-	return &Path{Name: "udp", FD: fd, Sealer: seal.NewSealer(keys, Purpose)}, nil
+	return &Path{Name: "udp", FD: fd, Sealer: seal.NewSealer(keys, HeartbeatKeyPurpose)}, nil
 }
 
-// GroupOf returns the multicast group of a cluster's heartbeats, in the IPv4 local scope (RFC
+// MulticastGroupOf returns the multicast group of a cluster's heartbeats, in the IPv4 local scope (RFC
 // 2365, section 6.1). Clusters on one LAN mostly get different groups, and so do not disturb
 // each other.
-func GroupOf(cluster uint32) netip.Addr {
+func MulticastGroupOf(cluster uint32) netip.Addr {
 	low := binary.BigEndian.AppendUint16(nil, uint16(cluster))
 	return netip.AddrFrom4([4]byte{239, 255, low[0], low[1]})
 }
 
-// OpenGroup opens the multicast path to the group, on the interface that has the address bind.
-func OpenGroup(bind netip.AddrPort, group netip.Addr, keys *seal.Keyring) (*Path, error) {
+// OpenMulticast opens the multicast path to the group, on the interface that has the address bind.
+func OpenMulticast(bind netip.AddrPort, group netip.Addr, keys *seal.Keyring) (*Path, error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("heartbeat group: %w", err)
 	}
-	p := &Path{Name: "group", FD: fd, Sealer: seal.NewSealer(keys, Purpose), groupAddr: unix.SockaddrInet4{Port: int(bind.Port()) + 1, Addr: group.As4()}, Group: true}
+	p := &Path{Name: "group", FD: fd, Sealer: seal.NewSealer(keys, HeartbeatKeyPurpose), groupAddr: unix.SockaddrInet4{Port: int(bind.Port()) + 1, Addr: group.As4()}, IsMulticast: true}
 	err = errors.Join(
 		// Several nodes on one host bind the same group and port.
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1),
@@ -99,16 +99,16 @@ func OpenGroup(bind netip.AddrPort, group netip.Addr, keys *seal.Keyring) (*Path
 	return p, nil
 }
 
-// Broadcast is where frames go in mode forward, which has no shared MAC.
-var Broadcast = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+// BroadcastMAC is where frames go in mode forward, which has no shared MAC.
+var BroadcastMAC = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-// OpenFrames opens the path of heartbeat frames to mac, which is the shared MAC or Broadcast.
-func OpenFrames(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring) (*Path, error) {
-	return OpenFramesOf(heartbeatEtherType, ifi, mac, seal.NewSealer(keys, Purpose))
+// OpenHeartbeatFramePath opens the path of heartbeat frames to mac, which is the shared MAC or Broadcast.
+func OpenHeartbeatFramePath(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring) (*Path, error) {
+	return OpenFramePath(heartbeatEtherType, ifi, mac, seal.NewSealer(keys, HeartbeatKeyPurpose))
 }
 
-// OpenFramesOf is like OpenFrames, for any Ethernet type and sealer.
-func OpenFramesOf(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, sealer *seal.Sealer) (*Path, error) {
+// OpenFramePath is like OpenHeartbeatFramePath, for any Ethernet type and sealer.
+func OpenFramePath(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, sealer *seal.Sealer) (*Path, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, fmt.Errorf("heartbeat frames on %s: %w", ifi.Name, err)
@@ -131,7 +131,7 @@ func OpenFramesOf(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, se
 	frame := append([]byte(nil), mac...)
 	frame = append(frame, ifi.HardwareAddr...)
 	frame = binary.BigEndian.AppendUint16(frame, etherType)
-	p := &Path{Name: "frame", FD: fd, Sealer: sealer, Header: frame}
+	p := &Path{Name: "frame", FD: fd, Sealer: sealer, EthernetHeader: frame}
 	p.linkAddr = unix.RawSockaddrLinklayer{Family: unix.AF_PACKET, Protocol: sock.NetworkOrder(etherType), Ifindex: int32(ifi.Index), Halen: 6, Addr: address}
 	p.unicastAddr = p.linkAddr
 	return p, nil
@@ -139,8 +139,8 @@ func OpenFramesOf(etherType uint16, ifi *net.Interface, mac net.HardwareAddr, se
 
 // SendFrame seals plain and sends it in a frame to one MAC.
 func (p *Path) SendFrame(plain []byte, mac [6]byte) {
-	buf, _ := p.Sealer.Seal(append(p.buf[:0], p.Header...), plain)
-	p.buf = buf
+	buf, _ := p.Sealer.Seal(append(p.sendBuf[:0], p.EthernetHeader...), plain)
+	p.sendBuf = buf
 	copy(buf, mac[:])
 	copy(p.unicastAddr.Addr[:], mac[:])
 	p.countSend(rawsys.SendTo(p.FD, buf, &p.unicastAddr))
@@ -150,13 +150,13 @@ func (p *Path) SendFrame(plain []byte, mac [6]byte) {
 // group, and a path of frames to its MAC. A path that cannot send now loses the message, as
 // the network may.
 func (p *Path) Send(plain []byte, to []netip.AddrPort) {
-	buf, _ := p.Sealer.Seal(append(p.buf[:0], p.Header...), plain)
-	p.buf = buf
-	if p.Header != nil {
+	buf, _ := p.Sealer.Seal(append(p.sendBuf[:0], p.EthernetHeader...), plain)
+	p.sendBuf = buf
+	if p.EthernetHeader != nil {
 		p.countSend(rawsys.SendTo(p.FD, buf, &p.linkAddr))
 		return
 	}
-	if p.Group {
+	if p.IsMulticast {
 		p.sendUDP(buf, p.groupAddr.Addr, uint16(p.groupAddr.Port))
 		return
 	}
@@ -171,9 +171,9 @@ func (p *Path) sendUDP(b []byte, addr [4]byte, port uint16) {
 
 func (p *Path) countSend(err error) {
 	if err != nil {
-		p.Unsent++
+		p.SendFailures++
 	} else {
-		p.Sent++
+		p.MessagesSent++
 	}
 }
 
@@ -187,12 +187,12 @@ func (p *Path) Receive(buf []byte) ([]byte, netip.AddrPort) {
 		case err != 0:
 			// An ICMP error, or the loss of the link, is reported only once.
 			continue
-		case p.Header == nil:
+		case p.EthernetHeader == nil:
 			return buf[:n], from
-		case n <= HeaderSize:
-			p.Refused++
+		case n <= EthernetHeaderSize:
+			p.MessagesRefused++
 		default:
-			return buf[HeaderSize:n], netip.AddrPort{}
+			return buf[EthernetHeaderSize:n], netip.AddrPort{}
 		}
 	}
 	return nil, netip.AddrPort{}
@@ -222,9 +222,9 @@ func (p *Path) Close() error {
 	return unix.Close(p.FD)
 }
 
-// OtherEtherType is the Ethernet type of frames that are not heartbeats: those of 'saru check',
+// NonHeartbeatEtherType is the Ethernet type of frames that are not heartbeats: those of 'saru check',
 // and probe reports. It is IEEE Std 802, local experimental 2.
-const OtherEtherType = 0x88b6
+const NonHeartbeatEtherType = 0x88b6
 
 // joinGroup joins the path's group on the interface that has the address at, and sends through
 // that interface.
@@ -234,25 +234,25 @@ func (p *Path) joinGroup(at netip.Addr) error {
 		unix.SetsockoptIPMreq(p.FD, unix.IPPROTO_IP, unix.IP_ADD_MEMBERSHIP, &unix.IPMreq{Multiaddr: p.groupAddr.Addr, Interface: at.As4()}))
 }
 
-// ErrRecreated means that the sockets on an interface are useless. The share must
+// ErrInterfaceRecreated means that the sockets on an interface are useless. The share must
 // restart.
-var ErrRecreated = errors.New("the interface was recreated, or has a new MAC")
+var ErrInterfaceRecreated = errors.New("the interface was recreated, or has a new MAC")
 
-// Ignore makes the kernel drop the frames of a sender that belongs to another share.
+// IgnoreSender makes the kernel drop the frames of a sender that belongs to another share.
 // Every share receives frames to this director's own MAC, and broadcasts in mode
 // forward. Only the decrypted frame shows its share.
-func (p *Path) Ignore(sender seal.BootID) {
-	if slices.Contains(p.ignored, sender) {
+func (p *Path) IgnoreSender(sender seal.BootID) {
+	if slices.Contains(p.ignoredSenders, sender) {
 		// The frame was already queued, or the kernel had no room for the filter.
 		return
 	}
-	if len(p.ignored) == maxIgnoredSenders {
-		p.ignored = slices.Delete(p.ignored, 0, 1)
+	if len(p.ignoredSenders) == maxIgnoredSenders {
+		p.ignoredSenders = slices.Delete(p.ignoredSenders, 0, 1)
 	}
-	p.ignored = append(p.ignored, sender)
+	p.ignoredSenders = append(p.ignoredSenders, sender)
 	// The short filter makes room for the long one, because the kernel counts the old filter
 	// against net.core.optmem_max until it has accepted the new one. If it refuses the long
 	// filter, the frames are merely opened in vain.
-	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.Header[:6], nil)
-	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.Header[:6], p.ignored)
+	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.EthernetHeader[:6], nil)
+	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.EthernetHeader[:6], p.ignoredSenders)
 }

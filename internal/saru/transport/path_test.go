@@ -20,13 +20,13 @@ import (
 func openGroupIn(t *testing.T, ns testnet.Namespace, i int, cluster uint32, keys *seal.Keyring) *Path {
 	t.Helper()
 	return sarutest.OpenIn(t, ns, func() (*Path, error) {
-		return OpenGroup(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), GroupOf(cluster), keys)
+		return OpenMulticast(netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(i + 1)}), 7946), MulticastGroupOf(cluster), keys)
 	})
 }
 
 // A message to the group reaches the other nodes of the cluster, known or not, from the
 // address of the sender's heartbeat socket. It reaches neither the sender nor another cluster.
-func TestGroupReachesTheCluster(t *testing.T) {
+func TestMulticastReachesNodesOfTheCluster(t *testing.T) {
 	l := testnet.NewLAN(t, 3)
 	keys := sarutest.Keys(t)
 	clusters := []string{"web", "web", "mail"}
@@ -35,7 +35,7 @@ func TestGroupReachesTheCluster(t *testing.T) {
 		paths = append(paths, openGroupIn(t, ns, i, membership.ClusterID(clusters[i]), keys))
 	}
 	const text = "from the first"
-	buf := make([]byte, MaxDatagram)
+	buf := make([]byte, MaxDatagramSize)
 	var got []byte
 	var from netip.AddrPort
 	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
@@ -44,13 +44,13 @@ func TestGroupReachesTheCluster(t *testing.T) {
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(paths[1].FD), Events: unix.POLLIN}}, 100)
 		got, from = paths[1].Receive(buf)
 	}
-	if paths[0].Unsent > 0 {
-		t.Errorf("%d could not be sent", paths[0].Unsent)
+	if paths[0].SendFailures > 0 {
+		t.Errorf("%d could not be sent", paths[0].SendFailures)
 	}
 	if want := netip.MustParseAddrPort("10.97.0.1:7947"); from != want {
 		t.Errorf("it came from %v, want %v", from, want)
 	}
-	if plain, _, _, err := seal.NewOpener(keys, Purpose).Open(nil, got); err != nil || string(plain) != text {
+	if plain, _, _, err := seal.NewOpener(keys, HeartbeatKeyPurpose).Open(nil, got); err != nil || string(plain) != text {
 		t.Errorf("came %q, %v", plain, err)
 	}
 	for i, who := range map[int]string{0: "the sender", 2: "another cluster's node"} {
@@ -72,17 +72,17 @@ func TestFramesOfAnotherVLANAreDropped(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			return OpenFrames(ifi, Broadcast, keys)
+			return OpenHeartbeatFramePath(ifi, BroadcastMAC, keys)
 		}))
 	}
 	from, to := paths[0], paths[1]
 	send := func(text string, vlan byte) {
-		frame, _ := from.Sealer.Seal(slices.Clone(from.Header), []byte(text))
+		frame, _ := from.Sealer.Seal(slices.Clone(from.EthernetHeader), []byte(text))
 		if err := rawsys.SendTo(from.FD, slices.Insert(frame, 12, 0x81, 0, 0, vlan), &from.linkAddr); err != nil {
 			t.Fatal(err)
 		}
 	}
-	buf := make([]byte, MaxDatagram)
+	buf := make([]byte, MaxDatagramSize)
 	var got []byte
 	for deadline := time.Now().Add(10 * time.Second); got == nil && time.Now().Before(deadline); {
 		send("from VLAN 30", 30)
@@ -91,7 +91,7 @@ func TestFramesOfAnotherVLANAreDropped(t *testing.T) {
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(to.FD), Events: unix.POLLIN}}, 100)
 		got, _ = to.Receive(buf)
 	}
-	if plain, _, _, err := seal.NewOpener(keys, Purpose).Open(nil, got); err != nil || string(plain) != "with a priority" {
+	if plain, _, _, err := seal.NewOpener(keys, HeartbeatKeyPurpose).Open(nil, got); err != nil || string(plain) != "with a priority" {
 		t.Errorf("came %q, %v", plain, err)
 	}
 }

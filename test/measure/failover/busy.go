@@ -95,11 +95,11 @@ func (c *cluster) readCounters(ctx context.Context, binary string) (t counters, 
 		if err != nil {
 			return t, err
 		}
-		t.fences += st.Protocol.Fences + st.Protocol.Mutes + st.Protocol.LostGrants
-		t.probeFaults += st.Members[0].Clients.Faults
-		t.answered += st.Probes["accepted"]
-		t.silent += st.Probes["silence"]
-		t.worstTickMS = max(t.worstTickMS, st.Engine.WorstTickMS)
+		t.fences += st.ProtocolStats.Fences + st.ProtocolStats.Mutes + st.ProtocolStats.LostGrants
+		t.probeFaults += st.Members[0].ProbeStatus.FailureCount
+		t.answered += st.ProbeCountByOutcome["accepted"]
+		t.silent += st.ProbeCountByOutcome["silence"]
+		t.worstTickMS = max(t.worstTickMS, st.Engine.MaxTickDelayMS)
 	}
 	stat, err := os.ReadFile("/proc/stat")
 	if err != nil {
