@@ -19,12 +19,12 @@ import (
 // A linkEvidence records until when this node's own network link is known to have worked, from
 // acks and from the replies of ping nodes.
 type linkEvidence struct {
-	// ackedHeartbeatSentAt is when this node sent the newest heartbeat that was acked.
+	// lastAckedHeartbeatSentAt is when this node sent the newest heartbeat that was acked.
 	lastAckedHeartbeatSentAt time.Duration
 	// lastAckedLease is the lease of that heartbeat.
 	lastAckedLease time.Duration
 	// pingsAnsweredUntil is until when ping nodes have answered without a break since
-	// ackedHeartbeatSentAt.
+	// lastAckedHeartbeatSentAt.
 	pingsAnsweredUntil time.Duration
 }
 

@@ -29,7 +29,7 @@ type handoverState struct {
 	// lingeringBuckets are the buckets that this node has handed over, but whose established
 	// flows it still admits.
 	lingeringBuckets partition.Set
-	// peerReleasedAtByBucket is when this node released each lingering bucket.
+	// releasedAtByBucket is when this node released each lingering bucket.
 	releasedAtByBucket [MaxBuckets]time.Duration
 	// halfOpenAnnouncedAt is the time of the last AnnounceHalfOpen before a release.
 	halfOpenAnnouncedAt time.Duration

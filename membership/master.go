@@ -22,7 +22,7 @@ type assignmentState struct {
 	// partlyReceived is a newer assignment that is arriving in several messages, of which some are
 	// still missing.
 	partlyReceived *Assignment
-	// partlyReceivedBuckets are the buckets whose owners partial has so far.
+	// partlyReceivedBuckets are the buckets whose owners partlyReceived has so far.
 	partlyReceivedBuckets partition.Set
 }
 

@@ -7,6 +7,6 @@ import (
 )
 
 // Directors of this version and of each release are one cluster.
-func TestInteroperatesWithOlderReleases(t *testing.T) {
+func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
 	released.RunMixedVersionTest(t, "sim,released")
 }

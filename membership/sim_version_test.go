@@ -36,7 +36,7 @@ type dividingCore interface {
 	Entered(now time.Duration, token uint64)
 }
 
-// A release is a released version that a node can run, see TestInteroperatesWithOlderReleases.
+// A release is a released version that a node can run, see TestClusterWorksWithNodesOfOlderReleases.
 type release struct {
 	newCore func(cfg Config, now time.Duration) simCore
 	// changesDivision is set if the release's Core is a dividingCore.
