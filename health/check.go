@@ -24,7 +24,8 @@ type Check struct {
 	Fall, Rise int
 	// Damping is the longest hold time of a flapping server, or 0 for none. See Tracker.
 	Damping time.Duration `json:",omitzero"`
-	// Connects is the number of plain TCP connects between two full checks.
+	// Connects is the number of cheap runs, each only a TCP connect, between two runs of the
+	// whole check.
 	Connects int `json:",omitzero"`
 
 	// Source, Interface and Mark are the source address, the outgoing interface and the
@@ -35,8 +36,9 @@ type Check struct {
 
 	// ProxyProtocol is "v1" or "v2" if connections begin with a header of the PROXY protocol.
 	ProxyProtocol string `json:",omitzero"`
-	// SecretFiles has a path for each name. The file's content replaces "${name}" in the
-	// texts that the check sends. The paths are a part of the TargetCheckID, and the contents are not.
+	// SecretFiles maps the name of each secret to the path of its file. The file's content
+	// replaces "${name}" in the texts that the check sends. The paths are a part of the
+	// TargetCheckID, and the contents are not.
 	SecretFiles *map[string]string `json:",omitzero"`
 }
 
@@ -46,8 +48,9 @@ func (c *Check) ReportsLoad() bool {
 	return c.isAdvisory() || isProgram && p.Load
 }
 
-// isAdvisory reports whether the check has no verdict. That is true of an agent check, because
-// an unreachable agent changes nothing.
+// reportsOnlyLoad reports whether the check's passes and failures are ignored when a server is
+// declared up or down. That is true of an agent check, because an unreachable agent changes
+// nothing.
 func (c *Check) isAdvisory() bool {
 	_, is := c.Protocol.(*Agent)
 	return is
@@ -62,8 +65,10 @@ type TargetCheckID [16]byte
 // gets a verdict. The fields named Probe and Probes in this package and in package checker
 // hold TargetChecks.
 type TargetCheck struct {
-	ID     TargetCheckID
-	Check  *Check
+	ID TargetCheckID
+	// Check has the parameters, which all targets of the check share.
+	Check *Check
+	// Target is the real server's address, with the port to test.
 	Target netip.AddrPort
 	// Service is zero unless the check passes the service to a program, or tests the path to
 	// the service.

@@ -15,8 +15,9 @@ type Config struct {
 	// Probes lists each TargetCheck once, however many servers depend on it.
 	Probes []*TargetCheck
 
-	// Template is set if some servers come from DNS. It has a placeholder for the servers
-	// of each name, so it stays the same when they change. Directors compare Template.
+	// Template is the configuration before DNS names were resolved, or nil if no servers come
+	// from DNS. It has a placeholder for the servers of each name, so it stays the same when
+	// DNS answers change. Directors compare Template to see whether they are configured alike.
 	Template *Config `json:",omitzero"`
 }
 
@@ -26,6 +27,7 @@ type ServiceID struct {
 	Protocol string
 	// Addr is invalid if Mark is set. Port 0 stands for all ports.
 	Addr netip.AddrPort
+	// Mark is the firewall mark, or 0 for a service with an address.
 	Mark uint32
 	IPv6 bool
 }
@@ -54,15 +56,16 @@ func (id ServiceID) Label() string {
 
 // A Virtual is a virtual service as the kernel holds it.
 type Virtual struct {
-	ID        ServiceID
+	ID ServiceID
+	// Scheduler is the name of the IPVS scheduler, such as "wrr".
 	Scheduler string
 	Flags     SchedulerFlags
 	// OnePacket makes IPVS schedule each UDP datagram by itself.
 	OnePacket bool
 	// Persistent is the persistence timeout in whole seconds, or 0 without persistence.
 	Persistent time.Duration
-	// Netmask groups clients: those whose masked addresses are equal share a template. If it
-	// is invalid, each client has its own template.
+	// Netmask groups the clients of a persistent service: those whose masked addresses are
+	// equal go to the same real server. If it is invalid, each client is a group of its own.
 	Netmask netip.Addr
 	// Engine is the name of the persistence engine, or empty.
 	Engine string
@@ -75,8 +78,8 @@ func (v *Virtual) Proportional() bool {
 	return slices.Contains([]string{"wrr", "wlc", "sed", "nq", "twos"}, v.Scheduler)
 }
 
-// RefusesAtWeightZero reports whether a server of weight 0 keeps the clients that the
-// scheduler hashes to it. IPVS then refuses them.
+// RefusesAtWeightZero reports whether the scheduler goes on hashing clients to a real server
+// of weight 0. IPVS then refuses those clients instead of choosing another server.
 func (v *Virtual) RefusesAtWeightZero() bool {
 	return v.Scheduler == "dh" || (v.Scheduler == "sh" || v.Scheduler == "mh") && v.Flags&Flag1 == 0
 }
@@ -84,14 +87,15 @@ func (v *Virtual) RefusesAtWeightZero() bool {
 // SchedulerFlags is a set of the flags of "ipvsadm -b".
 type SchedulerFlags uint8
 
-// The scheduler flags.
+// These are the scheduler flags that ipvsadm calls flag-1, flag-2 and flag-3. Each scheduler
+// defines their meaning.
 const (
 	Flag1 SchedulerFlags = 1 << iota // sh-fallback, mh-fallback
 	Flag2                            // sh-port, mh-port
 	Flag3
 )
 
-// A Forward is a forwarding method.
+// A Forward is the method by which IPVS forwards packets to a real server.
 type Forward uint8
 
 // The forwarding methods.
@@ -145,11 +149,12 @@ type Service struct {
 	Name string
 	// Servers is sorted by address, and has each address once.
 	Servers []Server
-	// Fallback replaces the servers while the quorum is lost. It may be one of them.
+	// Fallback is the server that gets the clients while too few of Servers are up to reach
+	// the quorum; keepalived calls it the sorry server. It may be nil, or one of Servers.
 	Fallback *Real
 
-	// FailOpen keeps the servers in use when all of them fail and there is no
-	// fallback. The cause is then often the check, or something that they all need.
+	// FailOpen keeps the servers in use when all of them fail and there is no fallback. The
+	// cause is then often a broken check, or something that all servers depend on.
 	FailOpen bool
 
 	// The service gains its quorum when the configured weights of its usable servers
@@ -158,12 +163,13 @@ type Service struct {
 
 	// SlowStart is the time in which a returning server climbs to its full weight.
 	SlowStart time.Duration
-	// ByLoad makes the weights follow Load.Percent.
+	// ByLoad scales each server's weight by the load that the server reports (Load.Percent).
 	ByLoad bool
 }
 
-// Scale returns the factor between the configured weights and the table's. It is 100
-// where weights vary: the kernel cannot express 75 % of weight 1.
+// Scale returns the factor by which configured weights are multiplied in IPVS. It is 100 if
+// load or slow start can reduce the weights, because the kernel cannot express 75 % of weight
+// 1. Otherwise it is 1.
 func (s *Service) Scale() uint32 {
 	if s.ByLoad || s.SlowStart > 0 {
 		return fullPercent

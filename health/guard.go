@@ -7,21 +7,24 @@ import (
 	"time"
 )
 
-// Spared is the reason of a failed server that Service.GuardedEntry keeps in use.
+// Spared is the Reason of a server that only one director saw fail, and that
+// Service.GuardedEntry keeps in use for now.
 const Spared Reason = "in use: only one director saw it fail"
 
-// GuardWindow is the time in which lone verdicts take out at most half of a service.
+// GuardWindow limits how fast unconfirmed failures remove servers. Within this time, failures
+// that only one director has seen take at most half of a service's weight out of use.
 const GuardWindow = 10 * time.Second
 
-// LoneVerdicts lists the checks that a single director found down while their servers were in
-// use. The numbers are above 0, and order these verdicts in the same way on all directors.
+// LoneVerdicts lists the checks whose failure only one director has seen, while their servers
+// were in use. Each check maps to a number above 0, by which all directors sort these verdicts
+// in the same order.
 type LoneVerdicts map[TargetCheckID]uint64
 
-// GuardedEntry is like Entry, but limits the harm of a single director that is wrong. Lone
-// verdicts take out at most half of the configured weight within GuardWindow, and a server
-// with more than half of the weight waits that long. They take out the last server only if the
-// service then uses its fallback. A service that fails open spares no server, because it uses
-// all of them.
+// GuardedEntry is like Entry, but limits the harm that one director with wrong results can do.
+// Failures that no second director has confirmed take at most half of the configured weight
+// out of use within GuardWindow, and a server with more than half of the weight stays in use
+// that long. They remove the last server only if the service then uses its fallback. The limit
+// does not apply while a service fails open, because it then uses all its servers anyway.
 func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entry {
 	strict, spared := s.Entry(st, now), s.sparedServers(st, lone, now)
 	if len(spared) == 0 || slices.ContainsFunc(strict.Rows, func(r Row) bool { return r.Reason == FailedOpen }) {
@@ -43,22 +46,25 @@ func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entr
 	return e
 }
 
-// Up reports whether the service has its quorum, and not through spared servers alone.
+// Up reports whether the service has its quorum, and uses at least one server whose Reason is
+// not Spared.
 func (e *Entry) Up() bool {
 	return e.Quorate && slices.ContainsFunc(e.Rows, func(r Row) bool { return r.Weight > 0 && r.Reason != Spared })
 }
 
-// A suspect is a server that only lone verdicts keep out of use.
+// An unconfirmedFailure is a real server that would be in use, had not a single director found
+// it down.
 type suspect struct {
 	server *Server
-	// order is the lowest number of the server's verdicts in LoneVerdicts.
+	// verdictOrder is the lowest number that LoneVerdicts has for the server's failed checks.
+	// Servers are taken out of use in this order.
 	order uint64
-	// leavesAt is when the server is taken out of use.
+	// takeOutAt is when the server is taken out of use.
 	leavesAt time.Time
 }
 
-// sparedServers takes the suspects out of use one after another, and returns those that are
-// still in use at the given time.
+// failuresStillInUse schedules the removal of the servers that only one director found down,
+// within the limit of GuardWindow. It returns the servers that stay in use at the given time.
 func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []suspect {
 	if len(lone) == 0 {
 		return nil
@@ -81,7 +87,8 @@ func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []s
 	}
 
 	var nextLeaveAt time.Time
-	// leaving is the weight of suspects[oldest:i+1].
+	// leaving is the summed weight of suspects[oldest:i+1], the servers that are taken out
+	// within one GuardWindow.
 	var leaving int64
 	oldest := 0
 	for i := range last {
@@ -104,8 +111,8 @@ func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []s
 	return suspects[last:]
 }
 
-// asSuspect reports whether only lone verdicts keep a server out of use, and describes the
-// suspect.
+// findUnconfirmedFailure reports whether a server is out of use only because of failures that
+// a single director has seen, and describes the earliest of them.
 func (s *Service) asSuspect(server *Server, st *State, lone LoneVerdicts, now time.Time) (x suspect, is bool) {
 	m := Member{s.ID, server.Addr}
 	for _, p := range server.Probes {

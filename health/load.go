@@ -7,35 +7,42 @@ import (
 	"time"
 )
 
-// Weights vary between these percentages of the configured weight.
+// Load reports and slow start vary a server's weight between these percentages of its
+// configured weight.
 const (
 	minPercent  = 10
 	fullPercent = 100
 )
 
-// These constants tune the Damper. Steps and gaps are in percent of the configured weight.
+// These constants tune how a Damper moves a weight towards the one that the server asks for.
+// Steps and gaps are in percent of the configured weight.
 const (
-	// smoothing gives an exponential average over ten readings.
+	// loadSmoothingFactor gives an exponential moving average over ten load reports.
 	smoothing    = 2.0 / (10 + 1)
 	stepInterval = 10 * time.Second
 	maxStep      = 10
-	// deadBand is the smallest gap that makes a steady weight move.
+	// weightDeadBand is the smallest gap between the requested and the current weight that
+	// makes a steady weight move.
 	deadBand = 5
 	gain     = 0.2
 )
 
-// A Load is a server's own report, after damping. The zero value changes nothing.
+// A Load is what a real server has reported about its own capacity, after a Damper has
+// smoothed it. The zero value leaves the server's configured weight as it is.
 type Load struct {
 	// Percent is the part of the configured weight to use, from 10 to 100. It is 0 before the
 	// first reading.
 	Percent uint32
-	// MaxConn replaces the upper threshold unless it is 0.
+	// MaxConn replaces the server's upper connection threshold in IPVS, unless it is 0.
 	MaxConn uint32
-	Drain   bool
-	Down    bool
+	// Drain is true if the server has asked to get no new clients.
+	Drain bool
+	// Down is true if the server's agent has reported the server as down.
+	Down bool
 }
 
-// A Damper turns one server's reports into a Load. The zero value is ready.
+// A Damper smooths one real server's load reports into a Load whose weight changes slowly. The
+// zero value is ready.
 //
 // A weight that simply follows the reports oscillates: new clients rush to the server
 // that was idle. A server's load is about proportional to its weight, so one point of
@@ -46,26 +53,29 @@ type Load struct {
 //
 // Only one director may run a server's Damper. The others use its Load.
 type Damper struct {
-	// weight is the damped weight, and average the moving average of the readings. Both are in
-	// percent, and 0 before the first reading.
+	// weightPercent is the damped weight, and averageRequestedPercent the moving average of
+	// the weights that the server asked for. Both are in percent of the configured weight, and
+	// 0 before the first report.
 	weight, average float64
-	// lastStep is the last change of weight, or 0 while the weight is steady.
+	// lastWeightStep is the last change of weightPercent, or 0 while the weight is steady.
 	lastStep   float64
 	lastStepAt time.Time
 
 	maxConn uint32
-	// askedForZero is true if the server's last percentage was 0. drain and down are true
-	// after the agent's words of these names.
+	// requestedZeroWeight is true if the server's last percentage was 0. agentRequestedDrain
+	// and agentReportedDown are true after the agent has sent "drain" or "down", or a synonym.
 	askedForZero, drain, down bool
 }
 
-// Load returns the current load.
+// Load returns the damped weight, the connection limit and the flags that follow from the
+// server's reports so far.
 func (d *Damper) Load() Load {
 	return Load{Percent: uint32(math.Round(d.weight)), MaxConn: d.maxConn, Drain: d.askedForZero || d.drain, Down: d.down}
 }
 
-// DrainCauses reports whether the last percentage was 0, and whether the server said "drain".
-// Either sets Load.Drain, but different reports end them.
+// DrainCauses reports why Load.Drain is set: because the server's last percentage was 0, or
+// because its agent sent the word "drain". A percentage above 0 ends the first cause, and the
+// word "ready" the second.
 func (d *Damper) DrainCauses() (byPercent, byWord bool) { return d.askedForZero, d.drain }
 
 // Resume continues from the load that another director's Damper reached at the given time. The

@@ -42,7 +42,8 @@ type Ping struct {
 
 func (*Ping) Validate() error { return nil }
 
-// TCP sends a text and passes if a line of the answer matches, or takes Steps.
+// TCP is a check that sends a text and passes if a line of the answer matches Expect. With
+// Steps it runs a longer dialogue instead.
 type TCP struct {
 	Send   string `toml:"send,omitempty" json:",omitzero"`
 	Expect string `toml:"expect,omitempty" json:",omitzero"`
@@ -108,12 +109,13 @@ func validateExpectation(text, digits string) error {
 type UDP struct {
 	// Payload is the datagram in hexadecimal digits.
 	Payload string `toml:"payload,omitempty" json:",omitzero"`
-	// Reply requires an answer.
+	// Reply makes the check fail unless the server sends a datagram back.
 	Reply bool `toml:"reply,omitempty" json:",omitzero"`
 	// Expect must match the answer. It implies Reply.
 	Expect string `toml:"expect,omitempty" json:",omitzero"`
 
-	// ExpectHex is as in a Step. It implies Reply.
+	// ExpectHex gives the answer's first bytes in hexadecimal digits, where an x stands for
+	// any digit. It implies Reply.
 	ExpectHex string `toml:"expect_hex,omitempty" json:",omitzero"`
 }
 
@@ -245,7 +247,7 @@ func (p *GRPC) Validate() error {
 	return cmp.Or(validateOneLine("service", p.Service), validateOneLine("host", p.Host), validateHeaders(p.Headers, true), p.TLS.validate())
 }
 
-// TLS configures the checks that use it. By default the certificate is not verified.
+// TLS has the TLS settings of a check. By default the server's certificate is not verified.
 type TLS struct {
 	// Verify makes the check verify the certificate's chain, name and expiry.
 	Verify bool `toml:"verify,omitempty" json:",omitzero"`
@@ -385,12 +387,14 @@ func (p *SIP) Validate() error {
 	return cmp.Or(validateOneLine("user", p.User), err)
 }
 
-// Statuses is like HTTP.Statuses. Only final responses count.
+// Statuses returns the ranges of SIP status codes that pass, each with its first and last
+// code. Only final responses, from 200 on, can be listed.
 func (p *SIP) Statuses() (ranges [][2]int, err error) {
 	return parseStatusRanges(cmp.Or(strings.TrimSpace(p.Status), "200"), 200, 699)
 }
 
-// Agent reads one line in the protocol of HAProxy's agent check: see Damper.RecordAgentLine.
+// Agent is a check that asks a program on the real server for the server's load. It reads one
+// line in the protocol of HAProxy's agent check: see Damper.RecordAgentLine.
 type Agent struct {
 	Send string `toml:"send,omitempty" json:",omitzero"`
 }
@@ -411,7 +415,9 @@ const (
 // Program passes if a command exits with status 0.
 type Program struct {
 	// Run is the command line, which SplitCommand splits.
-	Run        string `toml:"run,omitempty" json:",omitzero"`
+	Run string `toml:"run,omitempty" json:",omitzero"`
+	// Convention is Mon, Ldirectord or Keepalived, and decides which arguments are added to
+	// Run.
 	Convention string `toml:"convention,omitempty" json:",omitzero"`
 	// User is "user" or "user:group".
 	User string `toml:"user,omitempty" json:",omitzero"`
@@ -471,7 +477,8 @@ func validatePattern(key, value string) error {
 // Path passes if the server answers for the virtual address when it gets packets as IPVS
 // forwards them, by direct routing or through a tunnel, and does not claim that address on the LAN.
 type Path struct {
-	// ARP, if it is false, allows the server to claim the address.
+	// ARP, if it is false, allows the real server to answer ARP and neighbour discovery for
+	// the virtual address.
 	ARP *bool `toml:"arp,omitempty" json:",omitzero"`
 	// UDP makes the check test a UDP port, whatever the service's protocol is.
 	UDP bool `toml:"udp,omitempty" json:",omitzero"`
@@ -479,8 +486,9 @@ type Path struct {
 
 func (*Path) Validate() error { return nil }
 
-// ForPath applies a check of Path to a real server. The ID of the virtual service must have an
-// address. With port 0, or a protocol other than TCP and UDP, only that address is tested.
+// ForPath applies a path check, whose Protocol is a *Path, to a real server. The ID of the
+// virtual service must have an address. With port 0, or a protocol other than TCP and UDP,
+// only that address is tested.
 func (c *TargetCheckBuilder) ForPath(server Real, virtual ServiceID) (*TargetCheck, error) {
 	if _, is := c.Protocol.(*Path); !is || server.Forward == NAT || !virtual.Addr.IsValid() {
 		return nil, errors.New("a path leads to a virtual address, by direct routing or through a tunnel")

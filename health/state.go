@@ -12,9 +12,10 @@ type Member struct {
 	Server  netip.AddrPort
 }
 
-// A Selector matches members. A zero Service matches every service, port 0 matches
-// every port, and a zero Server matches every server. Where several selectors match,
-// the narrowest holds; the server counts before the service.
+// A Selector names the real servers and services to which an operator's command applies. A
+// zero Service matches every service, port 0 matches every port, and a zero Server matches
+// every server. Where several selectors match, the narrowest holds; the server counts before
+// the service.
 type Selector Member
 
 // State is all that the table depends on besides the configuration and the time.
@@ -22,16 +23,19 @@ type Selector Member
 type State struct {
 	Verdicts map[TargetCheckID]Verdict
 	Loads    map[Member]Load
-	// Drains has the operator's drains. The value false makes an exception from a wider drain.
+	// Drains has the servers that the operator has drained, so that they get no new clients.
+	// The value false exempts a server from a drain with a wider Selector.
 	Drains map[Selector]bool
-	// Forced has the operator's verdicts, which overrule the checks.
+	// Forced has the servers that the operator has declared up or down, whatever their checks
+	// show.
 	Forced map[Selector]Status
 
-	// Adopted has the kernel's weights at the last start or reload. A server keeps
-	// that weight until it has a verdict.
+	// Adopted has the weights that the servers had in IPVS at checkd's last start or reload. A
+	// server keeps that weight until its checks have a verdict.
 	Adopted map[Member]uint32
 
-	// Quorate has Entry.Quorate of the previous table, for the hysteresis.
+	// Quorate records for each service whether it had its quorum in the previous table.
+	// Service.Hysteresis needs that.
 	Quorate map[ServiceID]bool
 
 	// Readmitted has the time at which the operator or a server's agent last let the server
@@ -39,8 +43,8 @@ type State struct {
 	// the map.
 	Readmitted map[Member]time.Time
 
-	// isAssumed is true if the entry of Forced that matches all members comes from Assume and
-	// not from the operator.
+	// hasAssumedStatus is true if Assume made this state. The entry of Forced that matches all
+	// servers is then no command of the operator.
 	isAssumed bool
 }
 
@@ -49,7 +53,8 @@ func Assume(status Status) *State {
 	return &State{Forced: map[Selector]Status{{}: status}, isAssumed: true}
 }
 
-// Orders returns the operator's orders that hold for m.
+// Orders reports whether the operator has drained m, and whether the operator has declared it
+// Up or Down. Otherwise forced is Unknown.
 func (st *State) Orders(m Member) (drained bool, forced Status) {
 	return narrowestMatch(st.Drains, m), narrowestMatch(st.Forced, m)
 }
@@ -59,8 +64,9 @@ func (st *State) isForcedDown(m Member) bool {
 	return narrowestMatch(st.Forced, m) == Down && (!st.isAssumed || st.Forced[Selector{}] != Down)
 }
 
-// isForcedDownByAddress is like isForcedDown, but ignores an order for a whole service. Such
-// an order asks for the fallback, and so does not apply to the fallback.
+// isForcedDownByAddress is like isForcedDown, but requires a command that names the server's
+// address. An operator who declares a whole service down wants its fallback server to be used,
+// so that command does not apply to the fallback.
 func (st *State) isForcedDownByAddress(m Member) bool {
 	for _, server := range [...]netip.AddrPort{m.Server, netip.AddrPortFrom(m.Server.Addr(), 0)} {
 		if st.Forced[Selector{m.Service, server}] == Down || st.Forced[Selector{Server: server}] == Down {

@@ -44,7 +44,7 @@ type Row struct {
 	Configured uint32
 }
 
-// A Reason explains a row's weight.
+// A Reason explains to people why a real server has its weight in the table.
 type Reason string
 
 // The reasons for a weight above 0.
@@ -130,7 +130,8 @@ func (s *Service) canFallBack(st *State) bool {
 // Removable reports whether the server leaves the table when it fails.
 func (s *Server) Removable() bool { return !s.Quiesce && s.Forward != NAT }
 
-// computeRow decides on one server without regard to the others.
+// computeRow returns one server's weight and the reason for it, before the service's quorum,
+// fallback and backup tiers are applied.
 func (s *Service) computeRow(server *Server, st *State, now time.Time) Row {
 	m := Member{s.ID, server.Addr}
 	status, entered := st.combinedStatus(m, server.Probes)

@@ -22,7 +22,8 @@ const Missed Reason = "this director cannot reach it"
 type Verdict struct {
 	Status Status
 	Since  time.Time
-	// First is true if the status before was Unknown.
+	// First is true if this is the check's first verdict, so that the status before was
+	// Unknown.
 	First bool
 }
 
@@ -42,7 +43,7 @@ type Tracker struct {
 	failures int
 	// passingSince is the time of the first of the consecutive passes.
 	passingSince time.Time
-	// holdTime is how long a flapping server must pass before it is up again.
+	// flapHoldTime is how long a flapping server must pass before it is up again.
 	holdTime time.Duration
 }
 
@@ -61,8 +62,9 @@ func (t *Tracker) Record(c *Check, passed bool, now time.Time) bool {
 	return next != old
 }
 
-// Observe adds a result of c and returns the status that the results call for. The verdict
-// stays: directors that share a check agree first, and then call Adopt.
+// Observe counts a result of c and returns the status that the results so far suggest. Unlike
+// Record it does not change the verdict: directors that share a check agree first, and then
+// call Adopt.
 func (t *Tracker) Observe(c *Check, passed bool, now time.Time) Status {
 	if passed {
 		t.passes, t.failures = t.passes+1, 0

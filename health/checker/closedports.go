@@ -19,47 +19,56 @@ const (
 )
 
 const (
-	// icmpReserve is the allowance that must be left before a closed port is tested again.
-	// What remains after that test is for a port that has only just closed.
+	// minICMPAllowanceForRetest is how much of its ICMP rate limit a server must have left
+	// before a closed port is tested again: two and a half errors. What remains after that
+	// test is for a port that has only just closed.
 	icmpReserve = 5 * icmpInterval / 2
 
-	// Any two addresses may belong to one server and share its allowance. So the tests of a
-	// closed port pause for pausePerClosedPort for each closed port that this machine knows,
-	// up to maxClosedPortPause.
+	// Any two addresses may belong to one server and share its ICMP rate limit. So a closed
+	// port is tested less often the more closed ports this machine knows: the wait is
+	// retestDelayPerClosedPort for each of them, up to maxClosedPortRetestDelay.
 	pausePerClosedPort = 3 * icmpInterval
 	maxClosedPortPause = 10 * icmpInterval
 
-	// reopenedPortMemory is how long a port that is open again still counts as closed for that
-	// sum.
+	// reopenedPortRetention is how long a port that is open again is still counted among the
+	// closed ports that lengthen this wait.
 	reopenedPortMemory = 30 * time.Second
 )
 
-// closedPorts keeps the checks of closed UDP ports from using up a server's ICMP errors.
-// Without an error a closed port is as silent as a healthy one, and passes a udp check.
+// A closedPortTracker keeps the checks of closed UDP ports from exhausting a server's rate
+// limit on ICMP errors. Without an ICMP error a closed port is as silent as a healthy one, and
+// passes a udp check.
 //
-// It follows each server's allowance by the errors that arrive. A closed port is tested only
-// now and then, and fails with its last error in between. Silence counts only if the server
-// could have sent an error. The zero value is ready, and safe for concurrent use.
+// The tracker estimates from the errors that arrive how many more each server may send. A
+// closed port is tested only now and then, and fails with its last error in between. Silence
+// counts as a pass only if the server could have sent an error. The zero value is ready, and
+// safe for concurrent use.
 type closedPorts struct {
 	mu sync.Mutex
-	// hosts has the hosts that have sent ICMP errors lately.
+	// hostsByAddr has the servers that have sent ICMP errors lately.
 	hosts map[netip.Addr]*udpHost
-	// portCount counts the ports of all hosts.
+	// closedPortCount counts the entries in closedPorts of all hosts.
 	portCount   int
 	lastSweepAt time.Time
 }
 
+// An icmpLimitedHost is a server with closed UDP ports, and the estimated state of its rate
+// limit on ICMP errors.
 type udpHost struct {
 	ports map[portKey]*udpPort
-	// refilledAt is when the host may send a whole burst again.
+	// burstRefilledAt is when the host may send a whole burst of ICMP errors again.
 	refilledAt time.Time
-	// emptyUntil is the time until which the host may have been unable to send an error.
+	// rateLimitedUntil is the time until which the host may have been unable to send an ICMP
+	// error.
 	emptyUntil time.Time
-	// reliesOnSilenceUntil is the time until which some check of this host passes by silence.
+	// hasPassOnSilenceCheckUntil is the time until which this host counts as having a check
+	// that passes if no ICMP error comes. Only such a check needs the host's errors to be
+	// saved.
 	reliesOnSilenceUntil time.Time
 }
 
-// A portKey separates a port of the server's own address from that of a virtual address.
+// A udpPortKey identifies a UDP port of one host. virtualAddr is set for a path check, which
+// tests the port at the virtual address instead of the server's own.
 type portKey struct {
 	number  uint16
 	virtual netip.Addr
@@ -68,13 +77,15 @@ type portKey struct {
 func portKeyOf(p *health.TargetCheck) portKey { return portKey{p.Target.Port(), p.Service.Addr.Addr()} }
 
 type udpPort struct {
-	// refusal is the port's last ICMP error, or 0 if the port is open again.
+	// lastICMPError is the error that showed the port to be closed, or 0 if the port is open
+	// again.
 	refusal                 syscall.Errno
 	refusals                int
 	lastTestedAt, expiresAt time.Time
 }
 
-// allowance returns the errors that the host may send at a time, multiplied by icmpInterval.
+// icmpAllowance returns how many ICMP errors the host may send at the given time. The number
+// is expressed as a duration, in which each icmpInterval stands for one error.
 func (h *udpHost) allowance(at time.Time) time.Duration {
 	return icmpBurst*icmpInterval - max(h.refilledAt.Sub(at), 0)
 }
@@ -88,7 +99,8 @@ func (h *udpHost) spendAllowance(now time.Time) {
 	}
 }
 
-// A rememberedError is the earlier ICMP error of a port. It is no new sign of the server.
+// A cachedICMPError repeats the last ICMP error of a closed port that was not tested again. It
+// does not show that the server is still there.
 type rememberedError struct{ refusal syscall.Errno }
 
 func (e rememberedError) Error() string { return e.refusal.Error() }
@@ -100,14 +112,15 @@ func passesBySilence(tc *health.TargetCheck) bool {
 	return is && !wantsReply(p) || testsUDPPath(tc)
 }
 
-// nextRunDeadline returns a time before which the check runs again, unless it has been
-// removed.
+// latestNextRunTime returns a time by which the check will surely have run again, unless it
+// has been removed.
 func nextRunDeadline(c *health.Check, now time.Time) time.Time {
 	return now.Add(2*(c.Interval+c.Timeout) + maxClosedPortPause)
 }
 
-// allowSend returns nil if the check may send its datagram, and otherwise the port's last
-// error. An urgent run does not wait for the end of the pause.
+// allowSend returns nil if a UDP check may send its datagram. If the port is known to be
+// closed and not yet due for another test, it returns the port's last ICMP error. An urgent
+// run need not wait until the port is due.
 func (c *closedPorts) allowSend(p *health.TargetCheck, urgent bool, now time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,8 +155,9 @@ func (c *closedPorts) allowSend(p *health.TargetCheck, urgent bool, now time.Tim
 	return nil
 }
 
-// recordRun takes the end of a run that was allowed to send at start, and returns the error
-// that counts. silent is true if the run passed because nothing came.
+// recordRun records the result of a UDP check that sent its datagram at start, and returns the
+// error to report. That may be an error although err is nil, if the server's rate limit may
+// have suppressed an ICMP error. silent is true if the run passed because nothing came.
 func (c *closedPorts) recordRun(p *health.TargetCheck, err error, silent bool, start, now time.Time) error {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	// A firewall sends the last two errors.

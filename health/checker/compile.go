@@ -10,19 +10,20 @@ import (
 	"saru/internal/clientpath"
 )
 
-// An exchange is the dialogue of one protocol. It returns nil if the server is healthy.
+// A protocolFunc talks to the server in the protocol of one kind of check. It returns nil if
+// the server is healthy.
 type exchange func(*session) error
 
 // A compiledCheck is a check that is ready to run. All targets of the check share it.
 type compiledCheck struct {
 	exchange exchange
 	open     openFunc
-	// plainConnects is health.Check.Connects, or 0 unless the check uses TCP.
+	// connectsBetweenFullChecks is health.Check.Connects, or 0 unless the check uses TCP.
 	plainConnects int
 	// expect is nil if the check expects nothing.
 	expect *health.Pattern
 	tls    *tlsSettings
-	// secrets are the texts that must not appear in a cause.
+	// secretsToRedact are the texts that must not appear in Result.Cause.
 	secrets []string
 
 	// clientSpeaksFirst is true if checkd sends data on each of the check's TCP connections
@@ -56,8 +57,9 @@ func compileCheck(c *health.Check) *compiledCheck {
 	return pl
 }
 
-// prepare takes the parameters of a valid check, and returns its exchange, or nil for an
-// unknown kind. Each type of check has its case here.
+// compileProtocol stores the patterns, TLS settings and secrets of a valid check, and returns
+// the function that speaks its protocol, or nil for an unknown kind. Each type of check has
+// its case here.
 func (pl *compiledCheck) prepare(c *health.Check) exchange {
 	switch p := c.Protocol.(type) {
 	case *health.Plain:

@@ -7,17 +7,19 @@ import (
 	"time"
 )
 
-// minDelay is the shortest delay that is not just the work on one batch of runs.
+// minRecordedDelay is the shortest scheduling delay that counts as this machine being late.
+// Shorter ones are just the work on one batch of runs.
 const minDelay = 20 * time.Millisecond
 
-// A delayMeter measures how long a goroutine that could run has to wait. That covers too
-// many checks for the processor, other programs, a cgroup's quota, swapping and a paused
-// machine. The zero value is ready.
+// A schedulingDelayMeter measures how long a runnable goroutine has to wait for a processor.
+// That covers too many checks for the processor, other programs, a cgroup's quota, swapping
+// and a paused machine. The zero value is ready.
 type delayMeter struct {
 	mu sync.Mutex
 	// nextDueAt is when the next measurement is due. It is zero unless the meter runs.
 	nextDueAt time.Time
-	// delays is ordered so that each delay is later and shorter than the one before.
+	// delays has the delays of the last hour that no longer one has followed. So each is later
+	// and shorter than the one before.
 	delays []delay
 }
 

@@ -12,8 +12,8 @@ import (
 	"saru/health"
 )
 
-// An openFunc connects to a port of the check's target by "tcp" or "udp". The connection keeps
-// the deadline.
+// A connectFunc connects to a port of the check's target by "tcp" or "udp". The deadline also
+// applies to all reads and writes of the connection.
 type openFunc func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
 
 func (pl *compiledCheck) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
@@ -60,7 +60,8 @@ func (s *session) dialPort(network string, port uint16) (net.Conn, error) {
 	return conn, nil
 }
 
-// dialService connects by TCP, and with TLS for pops, imaps and ldaps.
+// dialWithImplicitTLS connects by TCP. For pops, imaps and ldaps it also does the TLS
+// handshake.
 func (s *session) dialService() (net.Conn, error) {
 	conn, err := s.dial("tcp")
 	if err != nil || s.tls == nil || !strings.HasSuffix(s.Probe.Check.Kind, "s") {

@@ -1,8 +1,8 @@
 // Package checker runs the checks of package health: once with Run, or again and
 // again with a Scheduler. It produces results and leaves verdicts to health.Tracker.
 //
-// A check is compiled once, and each run is a session. compiledCheck.prepare has a case for
-// each type of check, which names the method of session that speaks the protocol.
+// A check is compiled once, and each run is a session. compiledCheck.compileProtocol has a
+// case for each type of check, which names the method of session that speaks the protocol.
 //
 // What must hold:
 //

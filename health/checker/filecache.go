@@ -40,8 +40,9 @@ func (c *fileCache[T]) get(maxAge time.Duration, load func() (T, error)) (T, err
 
 const secretFileMaxAge = time.Second
 
-// withSecretFiles returns an exchange that runs the check with the secrets that its files
-// hold at that time. The check is compiled again for each new set of secrets, and that copy takes over the session.
+// withSecretFiles returns a protocolFunc that runs the check with the secrets that its files
+// hold at that time. Whenever the secrets change, the check is compiled again, and sessions
+// then use the new copy in place of template.
 func withSecretFiles(template *compiledCheck, c *health.Check) exchange {
 	var (
 		current fileCache[*compiledCheck]
@@ -78,8 +79,9 @@ func withSecretFiles(template *compiledCheck, c *health.Check) exchange {
 	}
 }
 
-// systemAuthorities is shared by all checks. Package x509 reads the system's store only
-// once in a process, so it would not know a new authority until a restart.
+// systemCACache holds the system's certificate authorities for all checks. Package x509 reads
+// the system's store only once in a process, so it would not know a new authority until a
+// restart.
 var systemAuthorities fileCache[*x509.CertPool]
 
 // authorityBundles and authorityDirectories are where the system's store lies on Debian,

@@ -11,7 +11,7 @@ import (
 	"saru/health"
 )
 
-// checkFTP follows RFC 959, section 5.4.
+// checkFTP logs in, and retrieves the file if the check names one (RFC 959, section 5.4).
 func (s *session) checkFTP(p *health.FTP) error {
 	st, err := s.dialForGreeting()
 	if err != nil {
@@ -115,7 +115,8 @@ var (
 	pasvReply = regexp.MustCompile(`(?:\d+,){4}(\d+),(\d+)`) // RFC 1123, section 4.1.2.6
 )
 
-// passivePort ignores the reply's address, which on a real server is often the VIP.
+// parsePassivePort returns the data port from a reply to EPSV or PASV. It ignores the reply's
+// address, which on a real server is often the VIP.
 func passivePort(reply string) (port uint16, ok bool) {
 	if m := epsvReply.FindStringSubmatch(reply); m != nil {
 		n, err := strconv.ParseUint(m[1], 10, 16)

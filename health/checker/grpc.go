@@ -73,7 +73,8 @@ func (s *session) checkGRPC(c *grpcCheck) error {
 	if err != nil {
 		return err
 	}
-	// The trailers may still be arriving after so long a body.
+	// The body was cut off at the limit, so the trailers may still be arriving and must not be
+	// read.
 	if len(body) == maxContent {
 		return errTooLong
 	}

@@ -24,8 +24,9 @@ const (
 	maxHeader    = 64 << 10 // bytes
 )
 
-// An httpCheck writes its own requests and has net/http read all but the usual responses.
-// An http.Transport would add three goroutines to every run.
+// An httpCheck is the compiled form of a health.HTTP. It writes its own requests, parses the
+// usual response itself (simpleResponse), and leaves other responses to net/http. An
+// http.Transport would add three goroutines to every run.
 type httpCheck struct {
 	// firstURL is the URL to request first. It has no port, and may have no host.
 	firstURL pageURL
@@ -40,7 +41,8 @@ type httpCheck struct {
 	md5            string
 }
 
-// A pageURL is a URL, and the target's port that serves it.
+// A pageURL is the URL of a page, with the real server's port from which the check requests
+// it.
 type pageURL struct {
 	scheme, host, path string
 	port               uint16
@@ -81,8 +83,9 @@ func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 	return c
 }
 
-// urlAtTarget completes a URL for the check's target. A default host has the port unless that
-// is the usual one (RFC 9110, section 7.2), or the server is known to want none.
+// urlAtTarget fills in the target's port, and the target's address as the host if the URL has
+// none. Such a host includes the port, unless that is the scheme's default (RFC 9110, section
+// 7.2) or the server is known to pass only without it.
 func (s *session) urlAtTarget(at pageURL) pageURL {
 	if at.port = s.Probe.Target.Port(); at.host == "" {
 		at.host = urlHost(s.Probe.Target.Addr())
@@ -111,7 +114,8 @@ func inRanges(code int, ranges [][2]int) bool {
 	return slices.ContainsFunc(ranges, func(r [2]int) bool { return r[0] <= code && code <= r[1] })
 }
 
-// A hostForm is the form of the default Host header with which a server has passed.
+// A hostHeaderForm records whether a server has passed with or without the port in the Host
+// header. It matters only if the check configures no host.
 type hostForm uint8
 
 const (
@@ -153,7 +157,7 @@ func (s *session) getPage(c *httpCheck) error {
 	return err
 }
 
-// A handshaker is a method like session.handshake.
+// A tlsHandshakeFunc does the client's TLS handshake on conn, as session.handshakeTLS does.
 type handshaker func(s *session, conn net.Conn, host string) (net.Conn, error)
 
 func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
@@ -306,9 +310,9 @@ func endWithReset(conn net.Conn) {
 	}
 }
 
-// isAbruptScriptEnd reports whether an error is the harmless abrupt end of a short body.
-// Health scripts under inetd miscount their text, and the request that they never read turns
-// their close into a reset.
+// isHarmlessTruncation reports whether an error is only the abrupt end of a short body. Health
+// scripts under inetd often send a wrong Content-Length, and since they never read the
+// request, their close becomes a TCP reset.
 func isAbruptScriptEnd(r *http.Response, received int, err error) bool {
 	const short = 1 << 10
 	ended := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)

@@ -13,8 +13,9 @@ import (
 
 const alpnHTTP2 = "h2"
 
-// roundTripHTTP2 is like roundTrip. The connection has its TLS already, so for the
-// transport it is always one with prior knowledge (RFC 9113, section 3.3).
+// roundTripHTTP2 sends a request by HTTP/2 and returns the response. Any TLS handshake has
+// been done on conn already, so net/http is told to speak unencrypted HTTP/2 with prior
+// knowledge (RFC 9113, section 3.3).
 func (s *session) roundTripHTTP2(conn net.Conn, request *httpRequest, at pageURL) (*http.Response, error) {
 	s.step = request.Method
 	filter := &frameFilter{Conn: conn}

@@ -15,7 +15,8 @@ type httpRequest struct {
 	// Only Method and Header of the Request are set.
 	http.Request
 	body string
-	// afterHost is all that follows the Host header in HTTP/1.1.
+	// textAfterHostHeader is the rest of the request in HTTP/1.1, ready to send: the other
+	// headers and the body.
 	afterHost string
 }
 
@@ -29,7 +30,8 @@ func parseHeaders(lines *[]string) http.Header {
 	return headers
 }
 
-// newHTTPRequest adds the default headers that are missing, and keeps the map.
+// newHTTPRequest builds a request, and adds User-Agent and Accept unless headers has them. It
+// changes and retains the map.
 func newHTTPRequest(method string, headers http.Header, body string) *httpRequest {
 	for name, value := range map[string]string{"User-Agent": "checkd", "Accept": "*/*"} {
 		if headers[name] == nil {

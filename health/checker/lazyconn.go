@@ -12,15 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxDirectCalls is the number of reads and writes of a short exchange. Later ones go through
-// the poller, which ends an endless answer at the deadline.
+// maxUnpolledIOCalls is how many reads and writes of a lazyPollConn may bypass the runtime's
+// poller, which is enough for a short request and its response. Later ones go through the
+// poller, because only the poller enforces the deadline on an endless answer.
 const maxDirectCalls = 4
 
 // A lazyConn is a TCP connection that is registered with the runtime's poller only if it has
 // to wait. A server on the LAN has usually answered by the time that the other runs of the
 // batch have sent their requests.
 //
-// Only one goroutine may use it. It watches its context by itself.
+// Only one goroutine may use it. It ends its own waits when its context is canceled, so nobody
+// else has to close it.
 type lazyConn struct {
 	socket
 	ctx      context.Context
@@ -28,7 +30,8 @@ type lazyConn struct {
 	calls    int
 	closed   bool
 
-	// polled owns the descriptor once it is set.
+	// polledConn is the socket as registered with the poller. Once it is set, it owns the
+	// descriptor.
 	polled          fileConn
 	stopWatchingCtx func() bool
 }
@@ -122,7 +125,8 @@ func (c *lazyConn) Close() error {
 	return c.polled.Close()
 }
 
-// Only a PROXY header, and TLS after a redirect, need the other methods.
+// The methods below are needed only for a PROXY header, and for TLS after a redirect, so they
+// simply register the socket with the poller.
 
 func (c *lazyConn) file() fileConn {
 	_ = c.registerWithPoller()

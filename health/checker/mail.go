@@ -9,7 +9,8 @@ import (
 	"saru/health"
 )
 
-// checkSMTP follows RFC 5321, section 3.2.
+// checkSMTP reads the greeting and sends EHLO, or HELO if the server does not know EHLO (RFC
+// 5321, section 3.2).
 func (s *session) checkSMTP(p *health.SMTP) error {
 	st, err := s.dialForGreeting()
 	if err != nil {
@@ -110,7 +111,7 @@ func (s *session) checkIMAP(p *health.Mailbox) error {
 	return nil
 }
 
-// imapStartTLS follows RFC 9051, section 6.2.1.
+// imapStartTLS switches an IMAP connection to TLS (RFC 9051, section 6.2.1).
 func (s *session) imapStartTLS(plain *stream) (*stream, error) {
 	s.step = "STARTTLS"
 	config, err := s.tlsConfig("")
@@ -139,7 +140,7 @@ func (st *stream) imapCommand(tag, command string) error {
 	}
 }
 
-// checkNNTP follows RFC 3977, section 5.1.
+// checkNNTP passes if the news server greets with a code of 20x (RFC 3977, section 5.1).
 func (s *session) checkNNTP() error {
 	st, err := s.dialForGreeting()
 	if err != nil {

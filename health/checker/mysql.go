@@ -50,7 +50,8 @@ func (s *session) checkMySQL(p *health.SQL) (err error) {
 	return err
 }
 
-// maxMySQLGreeting covers the version and the connection's ID.
+// maxMySQLGreetingBytes is how much of the server's first packet is kept. That is enough for
+// the server's version and the connection's ID.
 const maxMySQLGreeting = 128
 
 // parseMySQLGreeting reads the beginning of Protocol::HandshakeV10: four bytes of header,

@@ -9,9 +9,10 @@ import (
 	"saru/internal/clientpath"
 )
 
-// A pathError is a server's fault that a path check has found. Its text must reach the verdict
-// unchanged, because the remedy is looked up by the text. A late machine does not explain this
-// error, because a path check gives the server its time after each packet that it sends.
+// A pathCheckError is a server's fault that a path check has found. Its text must reach the
+// verdict unchanged, because the remedy is looked up by the text. It is never blamed on an
+// overloaded director, because a path check starts its wait anew after each packet that it
+// sends.
 type pathError clientpath.Fault
 
 func (e pathError) Error() string { return string(e) }
@@ -21,7 +22,8 @@ func isPathError(err error) bool {
 	return is
 }
 
-// testsUDPPath reports whether a path check learns of a closed port only by an ICMP error.
+// isUDPPathCheck reports whether p is a path check of a UDP service. Such a check learns of a
+// closed port only by an ICMP error.
 func testsUDPPath(p *health.TargetCheck) bool {
 	_, is := p.Check.Protocol.(*health.Path)
 	return is && p.Service.Protocol == "udp"
@@ -42,7 +44,7 @@ func (s *session) checkPath(prober *clientpath.Prober) error {
 	s.connected = fault != "" && !s.passedBySilence
 	switch {
 	case udp && fault == clientpath.NotListening:
-		// recordRun returns the error that it is given here.
+		// The result is ignored, because recordRun only hands ECONNREFUSED back.
 		_ = s.machine.closedPorts.recordRun(s.Probe, syscall.ECONNREFUSED, false, s.Start, time.Now())
 	case udp && fault == "":
 		err = s.machine.closedPorts.recordRun(s.Probe, nil, true, s.Start, time.Now())

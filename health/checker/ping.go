@@ -45,8 +45,10 @@ func (s *session) checkPing(p *health.Ping) error {
 	return err
 }
 
-// isEchoReply looks from the packet's end, since only raw IPv4 sockets keep the IP
-// header. An ICMP error that quotes the request has the request's type in that place.
+// isEchoReply reports whether a packet is an echo reply that carries the token. It finds the
+// ICMP header by counting from the packet's end, since only raw IPv4 sockets keep the IP
+// header. An ICMP error that quotes the request has the request's type in that place, and so
+// does not match.
 func isEchoReply(packet []byte, reply byte, token []byte) bool {
 	const header = 8
 	front, is := bytes.CutSuffix(packet, token)

@@ -50,7 +50,8 @@ func firstLine(output string) string {
 	return line
 }
 
-// ldirectordArguments follows check_external of ldirectord 4.12.0.
+// ldirectordArguments returns the arguments that ldirectord 4.12.0 gives to an external check
+// (check_external): the virtual address or mark, its port, the real server and its port.
 func ldirectordArguments(p *health.TargetCheck) []string {
 	virtual := fmt.Sprint(p.Service.Mark)
 	if p.Service.Addr.IsValid() {
@@ -59,7 +60,8 @@ func ldirectordArguments(p *health.TargetCheck) []string {
 	return []string{virtual, fmt.Sprint(p.Service.Addr.Port()), urlHost(p.Target.Addr()), fmt.Sprint(p.Target.Port())}
 }
 
-// monEnvironment follows run_monitor of mon 1.3.6. Each server is a group of its own.
+// monEnvironment returns the variables that mon 1.3.6 gives to a monitor program
+// (run_monitor). Each real server appears as a host group of its own.
 func (s *session) monEnvironment() []string {
 	unix := func(t time.Time) string { return fmt.Sprint(max(t.Unix(), 0)) }
 	h := s.history

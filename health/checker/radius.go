@@ -67,7 +67,8 @@ func radiusRequest(p *health.RADIUS) []byte {
 	return packet
 }
 
-// hidePassword follows RFC 2865, section 5.2.
+// encryptRADIUSPassword returns the value of the attribute User-Password (RFC 2865, section
+// 5.2).
 func hidePassword(p *health.RADIUS, authenticator []byte) []byte {
 	blocks := max((len(p.Password)+md5.Size-1)/md5.Size, 1)
 	hidden := make([]byte, blocks*md5.Size)

@@ -49,9 +49,10 @@ type Result struct {
 	// call.
 	Requested bool
 
-	// Shortage names what this machine lacked: "neighbours_ipv4", "neighbours_ipv6",
-	// "conntrack", "processor", "descriptors", "ports", "memory" or "processes". The run is then
-	// Inconclusive, or has passed only because a late machine extended its timeout.
+	// Shortage names the resource that this machine lacked: "neighbours_ipv4",
+	// "neighbours_ipv6", "conntrack", "processor", "descriptors", "ports", "memory" or
+	// "processes". It is usually empty. If it is set, the run is Inconclusive, or has passed
+	// only because its timeout was extended while this machine was overloaded.
 	Shortage string
 }
 

@@ -17,19 +17,21 @@ func Run(ctx context.Context, p *health.TargetCheck) Result {
 	return compileCheck(p.Check).run(ctx, p, new(runHistory))
 }
 
-// A runHistory is what one run of a check leaves for the next.
+// A runHistory is the state that is kept between the runs of one check of one target.
 type runHistory struct {
 	last Result
 	// connectsLeft is the number of plain connects that remain before the next full check.
 	connectsLeft int
-	// timedOut is true if the last run used up its time.
+	// lastRunTimedOut is true if the last run took at least the check's timeout.
 	timedOut bool
 
-	// machine is nil without a Scheduler.
+	// machine is the state that all checks of a Scheduler share. It is nil for a single run
+	// without a Scheduler.
 	machine *machineState
-	// requested is true if the next run answers RunNow.
+	// isNextRunRequested is true if Scheduler.RunNow has asked for the next run.
 	requested bool
-	// timeoutExtension is added to the next run's timeout. See isExcusedByLateness.
+	// timeoutExtension is added to the next run's timeout while this machine is overloaded.
+	// See isTimeoutDueToOverload.
 	timeoutExtension time.Duration
 	// synUnanswered is true if the last run got no answer to its SYN.
 	synUnanswered bool
@@ -37,7 +39,8 @@ type runHistory struct {
 	// hostForm is the form of the Host header that an HTTP check has found to work.
 	hostForm hostForm
 
-	// passes and failures are the latest streak of each kind.
+	// passStreak and failureStreak are the latest series of consecutive passes and of
+	// consecutive failures.
 	passes, failures streak
 }
 
@@ -59,7 +62,7 @@ func (h *runHistory) add(r Result) {
 	h.last, h.timedOut = r, r.Duration >= r.Probe.Check.Timeout
 }
 
-// A session is one run in progress.
+// A session is one run of a check against one target, while it is in progress.
 type session struct {
 	*compiledCheck
 	Result
@@ -70,13 +73,14 @@ type session struct {
 	deadline time.Time
 	history  *runHistory
 	machine  *machineState
-	// step names what the session is waiting for. The cause of a failure begins with it.
+	// currentStep names what the session is doing, such as "connect" or "login". Result.Cause
+	// begins with it.
 	step string
 	// connected is true once a TCP connection has been made.
 	connected bool
 	cleanups  []func()
 
-	// sendsDatagrams is true once closedPorts has allowed the run to send.
+	// mayUseUDP is true once the closedPortTracker has allowed the run to send datagrams.
 	sendsDatagrams bool
 	// passedBySilence is true if the run has passed because no ICMP error came.
 	passedBySilence bool
@@ -122,7 +126,8 @@ func (pl *compiledCheck) run(ctx context.Context, p *health.TargetCheck, h *runH
 	return s.Result
 }
 
-// runExchange runs the full check, or one of the plain connects that follow its success.
+// runFullCheckOrConnect runs the whole check, or only a TCP connect: with
+// health.Check.Connects, that many connects follow each whole check that passes.
 func (s *session) runExchange() (err error) {
 	// A server's answer must not end the daemon through a driver's bug.
 	defer func() {
@@ -175,7 +180,8 @@ func (s *session) classify(err error) (Outcome, string) {
 	return outcome, sanitizeCause(cause, s.secrets)
 }
 
-// hasTargetAnswered computes Result.Answered.
+// hasTargetAnswered reports whether the server sent anything in this run, if only a refusal.
+// For a program it reports whether the program passed.
 func (s *session) hasTargetAnswered(err error) bool {
 	if _, is := s.Probe.Check.Protocol.(*health.Program); is {
 		return err == nil

@@ -10,15 +10,15 @@ import (
 	"saru/health"
 )
 
-// newJobSpacing is the time between the first runs of new jobs. They do not wait for their
-// first turn, which may be a minute away.
+// firstRunSpacing is the time between the first runs of newly added jobs. They do not wait for
+// their regular start time, which may be a minute away.
 const newJobSpacing = time.Millisecond
 
 // A Scheduler runs a changing set of checks. Its methods are safe for concurrent use, and only
 // Run blocks. An idle check costs a timer, a running one a goroutine.
 //
-// Runs of one check never overlap. If a turn comes during a run, the next run follows at once,
-// so a hanging server fails once in each timeout.
+// Runs of one check never overlap. If the next run becomes due during a run, it follows at
+// once, so a hanging server fails once in each timeout.
 type Scheduler struct {
 	report   func(Result)
 	compile  func(*health.Check) *compiledCheck
@@ -36,13 +36,15 @@ type Scheduler struct {
 	jobs        map[health.TargetCheckID]*jobState
 }
 
-// A jobState exists while its check is in the set, is requested, or runs.
+// A jobState is the Scheduler's record of one check. It exists while the check is among the
+// jobs given to Set, waits for a run that RunNow asked for, or is running.
 type jobState struct {
 	Job
 	compiled *compiledCheck
-	// timer is nil unless the check is in the set.
+	// timer starts the regular runs. It is nil unless the check is among the jobs given to
+	// Set.
 	timer *time.Timer
-	// history belongs to the worker.
+	// history is used only by the goroutine that runs the check, so it needs no lock.
 	history runHistory
 
 	due, requested, running bool
@@ -60,8 +62,8 @@ func NewScheduler(report func(Result)) *Scheduler {
 // program's timeout begins when it may start.
 func (s *Scheduler) LimitPrograms(n int) { s.programs.resize(n) }
 
-// Set replaces the jobs. Those that stay keep their rhythm. A run that is under way
-// when its job leaves is still reported.
+// Set replaces the jobs. Jobs that were there before keep their start times. A run that is
+// under way when its job is removed is still reported.
 func (s *Scheduler) Set(jobs []Job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,8 +97,8 @@ func (s *Scheduler) setLocked(jobs []Job) {
 	}
 }
 
-// RunNow runs a check once, whether it is in the set or not. If the check is running, the new
-// run follows that one. Calls that wait for the same run share its result.
+// RunNow runs a check once, whether Set has scheduled it or not. If the check is running, the
+// new run follows that one. Calls that wait for the same run share its result.
 func (s *Scheduler) RunNow(p *health.TargetCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +153,8 @@ func (s *Scheduler) pruneLocked(e *jobState) {
 	}
 }
 
-// onTimer starts a job's turn. It runs in the goroutine of the job's timer.
+// onTimer marks a job as due, sets the timer for its next run, and runs it unless it is
+// running. It is called in the goroutine of the job's timer.
 func (s *Scheduler) onTimer(e *jobState) {
 	growStack(0)
 	s.mu.Lock()
@@ -166,8 +169,8 @@ func (s *Scheduler) onTimer(e *jobState) {
 	}
 }
 
-// growStack makes room for a whole run while the stack has few frames to move. Otherwise
-// each run's goroutine would copy a deep stack twice.
+// growStack enlarges the goroutine's stack to the size that a run needs, while the stack still
+// has few frames to copy. Otherwise each run's goroutine would copy a deep stack twice.
 //
 //go:noinline
 func growStack(i int) byte {
@@ -179,7 +182,8 @@ func (s *Scheduler) isPendingLocked(e *jobState) bool {
 	return (e.due || e.requested) && s.ctx != nil && s.ctx.Err() == nil
 }
 
-// claimLocked reports whether the job needs a worker. The caller must then call runPending.
+// markRunningLocked marks the job as running if a run is pending and none is under way, and
+// reports whether it did. The caller must then call runPending.
 func (s *Scheduler) claimLocked(e *jobState) bool {
 	if e.running || !s.isPendingLocked(e) {
 		return false
@@ -237,8 +241,8 @@ const (
 	minBatchesPerInterval = 10
 )
 
-// untilNextTurn returns the time from now to the job's next turn. It is above 0, and at most
-// the interval.
+// timeUntilNextRun returns the time from now to the job's next regular start. It is above 0,
+// and at most the interval.
 func (j Job) untilNextTurn(now time.Time) time.Duration {
 	interval := j.Probe.Check.Interval
 	offset := time.Duration(binary.BigEndian.Uint64(j.Probe.ID[8:]) % uint64(interval))
@@ -248,7 +252,8 @@ func (j Job) untilNextTurn(now time.Time) time.Duration {
 	return interval - (past+interval)%interval
 }
 
-// untilTurnAfterRun is like wait, but skips a turn that would follow a run too closely.
+// timeUntilFollowingRun is like timeUntilNextRun, but is for a job whose run begins now. It
+// skips a start that is at most a quarter of the interval away.
 func (j Job) untilTurnAfterRun(now time.Time) time.Duration {
 	rest := j.Probe.Check.Interval / 4
 	return rest + j.untilNextTurn(now.Add(rest))
@@ -256,11 +261,13 @@ func (j Job) untilTurnAfterRun(now time.Time) time.Duration {
 
 const defaultMaxPrograms = 32
 
-// programSlots limits the programs that run at once. Slow programs get at most half of the
-// slots, so that the checks of dead servers cannot crowd out the others.
+// A programLimiter limits how many external check programs run at once. Programs whose last
+// run timed out get at most half of the slots, so that the checks of dead servers cannot crowd
+// out the others.
 type programSlots struct {
 	mu sync.Mutex
-	// all and slow are semaphores. A channel serves its senders in order.
+	// allSlots and slowProgramSlots are semaphores. They are fair, because a channel serves
+	// its senders in order.
 	all, slow chan struct{}
 }
 

@@ -129,7 +129,7 @@ func httpSecrets(p *health.HTTP) []string {
 	return secrets
 }
 
-// basicToken follows RFC 7617, section 2.
+// basicAuthToken encodes a login for HTTP's Basic authentication (RFC 7617, section 2).
 func basicToken(user, password string) string {
 	return base64.StdEncoding.EncodeToString([]byte(user + ":" + password))
 }

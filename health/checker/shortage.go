@@ -26,7 +26,8 @@ type machineState struct {
 type synTimeoutError struct {
 	// waited is the time since the first SYN.
 	waited time.Duration
-	// isTracked is the result of shortage.IsTracked for the socket.
+	// hasConntrackEntry is true if connection tracking had an entry for the socket, so that a
+	// full table did not drop the SYN.
 	isTracked bool
 }
 
@@ -91,8 +92,9 @@ func (s *session) neighbourShortage() string {
 	return s.machine.kernel.NeighbourShortage(flow, s.Start)
 }
 
-// hasSourceAddress separates the two meanings of EADDRNOTAVAIL: no port, or no IPv6 address
-// to send from. Connecting a UDP socket sends nothing, and has another error for no port.
+// hasSourceAddress reports whether this machine has an address from which to reach the target.
+// EADDRNOTAVAIL can mean either no free port or no IPv6 source address. Connecting a UDP
+// socket distinguishes them: it sends nothing, and has another error for no free port.
 func hasSourceAddress(p *health.TargetCheck) bool {
 	sock, err := newSocket(p, syscall.SOCK_DGRAM, syscall.IPPROTO_UDP, p.Target.Port())
 	if err != nil {
@@ -110,18 +112,21 @@ const (
 	// wakeUpsPerRun is about how often a run waits for the server, and then for the processor.
 	wakeUpsPerRun = 5
 
-	// maxTimeoutExtension bounds the time that a late machine adds to a timeout.
+	// maxTimeoutExtension bounds the time that is added to a check's timeout while this
+	// machine is overloaded.
 	maxTimeoutExtension = time.Minute
 )
 
-// lostTime estimates how much of the run's time this machine has used up.
+// timeLostToOverload estimates how long the run has waited for this machine's processor rather
+// than for the server.
 func (s *session) lostTime() time.Duration {
 	return max(wakeUpsPerRun*s.machine.delays.longestSince(s.Start, time.Now()), s.runQueueWait)
 }
 
-// isExcusedByLateness reports whether this machine was so late that a timeout proves nothing.
-// It then extends the next run's timeout, until the server has had its full time. So a healthy
-// server passes and a hanging one fails, however long the machine stays busy.
+// isTimeoutDueToOverload reports whether the run waited so long for this machine's processor
+// that its timeout proves nothing about the server. It then extends the next run's timeout,
+// until the server has had its full time. So a healthy server passes and a hanging one fails,
+// however long the machine stays busy.
 func (s *session) isExcusedByLateness(unanswered bool) bool {
 	h, timeout, lost := s.history, s.Probe.Check.Timeout, s.lostTime()
 	// Without a Scheduler there is no next run.
@@ -129,7 +134,9 @@ func (s *session) isExcusedByLateness(unanswered bool) bool {
 		return false
 	}
 	if s.synUnanswered = unanswered; unanswered {
-		// Only a pause of the whole machine stops the kernel too, and hardly twice during a handshake.
+		// The kernel completes a handshake however late this process is. Only a pause of the
+		// whole machine can explain an unanswered SYN, and that hardly happens in two runs in
+		// a row.
 		return lost > timeout/2 && !h.synUnanswered
 	}
 	if lost <= h.timeoutExtension+timeout/2 {
@@ -141,8 +148,8 @@ func (s *session) isExcusedByLateness(unanswered bool) bool {
 	return true
 }
 
-// reviewExtendedRun examines a run that passed with more time than its check allows. It
-// returns a timeout if the server, and not this machine, needed that time.
+// failIfServerWasSlow examines a run that passed with an extended timeout. It returns a
+// timeout error if the server, and not this machine, needed the extra time.
 func (s *session) reviewExtendedRun() error {
 	// A program's lost time is known only after a timeout.
 	_, isProgram := s.Probe.Check.Protocol.(*health.Program)

@@ -77,8 +77,10 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 	return unix.SetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_RECVERR, 1)
 }
 
-// connect returns EALREADY if the handshake is not over. Before it looks for the last time,
-// it lets the other runs of the batch send their SYNs, which takes longer than a LAN's round trip.
+// connect starts or continues the connection without blocking, and returns EALREADY if the
+// handshake is not over. Before its last attempt it yields, so that the other runs of the
+// batch send their SYNs. That takes longer than a LAN's round trip, so the handshake is
+// usually over by then.
 func (s *socket) connect() error {
 	err := s.addressSyscall(unix.SYS_CONNECT, &s.peer)
 	// A server in a container on this machine has answered already.
@@ -110,10 +112,12 @@ func (s socket) establish(ctx context.Context, deadline time.Time) (net.Conn, er
 	return conn, nil
 }
 
-// longAgo as a deadline ends a wait at once.
+// expiredDeadline is a time in the past. Setting it as a deadline ends a wait at once.
 var longAgo = time.Unix(1, 0)
 
-// awaitHandshake takes a copy of the socket, so that only a slow handshake moves it to the heap.
+// awaitHandshake waits in the poller until the TCP handshake ends, the deadline passes or ctx
+// is canceled. Its receiver is a copy, so that only a slow handshake moves the socket to the
+// heap.
 func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(longAgo) })()
 	ended := conn.raw().Write(func(uintptr) bool {
@@ -123,7 +127,8 @@ func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
 	if ended == nil {
 		return err
 	}
-	// The timeout may only mean that this process was late, so the kernel has the last word.
+	// The deadline may have passed only because this process was late, so ask the kernel once
+	// more how the handshake went.
 	switch err = s.addressSyscall(unix.SYS_CONNECT, &s.peer); err {
 	case unix.EALREADY:
 		return synTimeoutError{time.Since(s.synSentAt), shortage.IsTracked(s.fd, s.peer.family() == unix.AF_INET6)}

@@ -12,9 +12,9 @@ import (
 
 var errNoRow = errors.New("the result has no row")
 
-// cancelTimeout is the time for ending a query on the server after the run. A server that
-// waits for a lock does not notice that its client has gone, so checks would use up its
-// connections.
+// queryCancelTimeout bounds the time for canceling an unfinished SQL query after the run. A
+// database that waits for a lock does not notice that its client has gone, so without
+// canceling, checks would use up its connections.
 const cancelTimeout = time.Second
 
 // dialToCancel is the dialFunc for ending a query. It works after the run's deadline, and
@@ -30,12 +30,13 @@ func (s *session) dialToCancel(context.Context, string, string) (net.Conn, error
 	return &boundedConn{conn, maxConnBytes}, nil
 }
 
-// A databaseConn is the connection of a driver. It records what drivers do not reveal.
+// A databaseConn wraps the connection of an SQL driver. It records two things that drivers do
+// not reveal: the server's greeting, and whether the limit on reading was reached.
 type databaseConn struct {
 	net.Conn
 	// greeting has the first bytes from the server, as many as its capacity allows.
 	greeting []byte
-	// exhausted is true if the server has sent more than a check reads.
+	// hitReadLimit is true if the server has sent more than maxBytesReadPerConn.
 	exhausted bool
 }
 

@@ -17,7 +17,8 @@ import (
 // each time that it grows.
 const maxStepAnswer = 64 << 10
 
-// A stepsCheck is a dialogue that the operator wrote.
+// A dialogueCheck is the compiled form of a TCP check with Steps: a series of texts to send
+// and answers to expect.
 type stepsCheck struct {
 	steps  []dialogueStep
 	secure bool

@@ -24,7 +24,7 @@ const (
 
 var errTooLong = errors.New("the answer is too long")
 
-// A boundedConn fails with errTooLong once it has read its allowance.
+// A readLimitedConn fails with errAnswerTooLong once bytesLeft bytes have been read from it.
 type boundedConn struct {
 	net.Conn
 	bytesLeft int
@@ -44,7 +44,8 @@ type stream struct {
 	*bufio.Reader
 	conn boundedConn
 
-	// output and simple are fields so that the next run can reuse their memory.
+	// writeBuffer and simpleResponse are fields so that the next run, which takes the stream
+	// from streamPool, can reuse their memory.
 	output []byte
 	simple simpleResponse
 }
@@ -100,7 +101,8 @@ func (st *stream) readLine() (string, error) {
 	return strings.TrimRight(string(line), "\r\n"), err
 }
 
-// A refusal is a server's complete but unwanted reply.
+// A badReplyError is a complete reply of the server that fails the check, such as the HTTP
+// status 503. Its value is the reply's text.
 type refusal string
 
 func (r refusal) Error() string { return fmt.Sprintf(`the server answered "%s"`, string(r)) }

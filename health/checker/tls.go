@@ -41,14 +41,16 @@ func (t *tlsSettings) current() (*tls.Config, error) {
 	return config, err
 }
 
-// load sets up no session cache: a resumed session would not show the certificate.
+// loadConfig reads the certificate files and builds the TLS configuration. It sets up no
+// session cache, because a resumed session would not show the server's certificate.
 func (t *tlsSettings) load() (*tls.Config, error) {
 	// Some servers renegotiate to ask for a client's certificate on certain paths.
 	c := &tls.Config{InsecureSkipVerify: !t.Verify, Renegotiation: tls.RenegotiateFreelyAsClient}
 	if t.ALPN != "" {
 		c.NextProtos = []string{t.ALPN}
 	}
-	// Without verification the question is whether the server works, however old it is.
+	// A check that does not verify the certificate only asks whether the server works, so it
+	// accepts old TLS versions and ciphers too.
 	if !t.Verify {
 		c.MinVersion = tls.VersionTLS10
 		c.CurvePreferences = []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}
@@ -143,7 +145,8 @@ func (s *session) startTLS(plain *stream, config *tls.Config) (*stream, error) {
 	return s.newStream(conn), nil
 }
 
-// askForTLS is startTLS after a command whose reply must begin with want.
+// negotiateStartTLS sends a command such as STARTTLS, and switches the stream to TLS if the
+// reply begins with want.
 func (s *session) askForTLS(plain *stream, command, want string) (*stream, error) {
 	s.step = command
 	config, err := s.tlsConfig("")

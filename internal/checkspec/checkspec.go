@@ -17,8 +17,9 @@ func UsesTCP(c *health.Check) bool {
 	return true
 }
 
-// AllowsPlainConnects reports whether plain TCP connects can stand in for runs of the check.
-// They cannot for an agent, which must be read each time.
+// AllowsPlainConnects reports whether some runs of the check may be replaced by a mere TCP
+// connect (health.Check.Connects). That is not so for an agent check, whose load report must
+// be read each time.
 func AllowsPlainConnects(c *health.Check) bool {
 	return UsesTCP(c) && c.Kind != "agent" && c.Kind != "connect"
 }

@@ -52,8 +52,8 @@ func WithDummySecrets(c *health.Check) (filled *health.Check, hasFiles bool, err
 	return filled, hasFiles, err
 }
 
-// LacksSecretFiles reports whether a check without SecretFiles has a text that looks
-// like a placeholder. Such a text is sent as it is.
+// HasPlaceholderWithoutFiles reports whether a check sends a text such as "${name}" although
+// it has no SecretFiles. Such a text is sent as it is.
 func LacksSecretFiles(c *health.Check) bool {
 	f := secretFiller{read: func(string) (string, error) { return "", nil }}
 	if c.SecretFiles == nil {
@@ -65,7 +65,7 @@ func LacksSecretFiles(c *health.Check) bool {
 // A secretFiller puts secrets into the parameters of one check.
 type secretFiller struct {
 	read SecretReader
-	// files has the path for each placeholder's name.
+	// pathsByName has the path of the secret's file for each placeholder's name.
 	files map[string]string
 
 	used           map[string]bool
@@ -208,8 +208,8 @@ func (f *secretFiller) readSecret(key, path string) string {
 	return secret
 }
 
-// Hex returns a secret as it stands among hexadecimal digits.
+// EncodeHex returns a secret as hexadecimal digits, for use in send_hex or payload.
 func Hex(secret string) string { return hex.EncodeToString([]byte(secret)) }
 
-// URLEscape returns a secret as it stands in any part of a URL.
+// URLEscape escapes a secret so that it can be put into any part of a URL.
 func URLEscape(secret string) string { return strings.ReplaceAll(url.QueryEscape(secret), "+", "%20") }

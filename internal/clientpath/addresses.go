@@ -20,8 +20,9 @@ type localAddr struct {
 // localAddrs are the addresses from which this director may send.
 type localAddrs []localAddr
 
-// An addressCache keeps the kernel's list for a second, because a director may have thousands
-// of addresses and of failing servers. The zero value is ready.
+// An addressCache keeps the list of this director's addresses for a second. Reading it for
+// each check would be slow, because a director may have thousands of addresses and of failing
+// servers. The zero value is ready.
 type addressCache struct {
 	mu     sync.Mutex
 	list   localAddrs
@@ -52,8 +53,9 @@ func (c *addressCache) get() (localAddrs, error) {
 	return c.list, nil
 }
 
-// sourceFor returns the address that a server behind a link can best answer from the virtual
-// address. It returns the zero address if there is none of that family.
+// bestSourceFor returns the source address for a check of a server on the given interface: the
+// one to which the server can most likely answer from the virtual address. It returns the zero
+// address if there is none of that family.
 func (all localAddrs) sourceFor(virtual netip.Addr, link int) (best netip.Addr) {
 	bestRank := 0
 	for _, a := range all {

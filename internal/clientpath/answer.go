@@ -43,7 +43,8 @@ type answer struct {
 	kind answerKind
 	// target is the address that the check's packet went to.
 	target netip.Addr
-	// token is the sequence number of the SYN, or the data of the echo request.
+	// echoedToken is the number that the answer repeats from the check's packet: the SYN's
+	// sequence number, or the echo request's data.
 	token uint32
 }
 

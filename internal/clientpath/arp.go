@@ -10,22 +10,23 @@ import (
 // ARP query takes two frames, and a third one if it is answered. These limits leave room for
 // the kernel's own frames.
 const (
-	// minQueryGap is the least time between two regular queries.
+	// minARPQueryGap is the least time between two regular ARP queries of this process.
 	minQueryGap = 400 * time.Millisecond
 
-	// Servers that have recently answered for a virtual address share one more query in each
-	// recheckGap, so that a fix shows soon. Each of them gets maxRechecks such queries, since
-	// a frame may be lost.
+	// A server that has wrongly answered ARP for a virtual address is queried again out of
+	// turn, so that a fix shows soon. There is one such recheck in each arpRecheckGap for all
+	// servers together. Each server gets maxARPRechecks of them, since a frame may be lost.
 	recheckGap  = 2 * time.Second
 	maxRechecks = 3
 
-	// cooldownIntervals is the wait before a server is queried again, in intervals of its check.
+	// arpCooldownIntervals is the wait before a server gets another regular ARP query, in
+	// intervals of its check.
 	cooldownIntervals = 5
 )
 
-// An arpSchedule decides which checks may send an ARP query, and keeps the answers for the
-// other checks. Each pair of a server and a virtual address gets one query in a cycle. The
-// zero value is ready.
+// An arpRateLimiter decides which path checks may send an ARP query, and keeps the results for
+// the checks that may not. It works in cycles, in which each pair of a real server and a
+// virtual address gets one query. The zero value is ready.
 type arpSchedule struct {
 	mu    sync.Mutex
 	pairs map[answerKey]*arpPair
@@ -34,16 +35,16 @@ type arpSchedule struct {
 	lastQueryAt, lastRecheckAt, lastReviewAt time.Time
 }
 
-// An arpPair is the state of the queries to one server about one virtual address.
+// An arpQueryState records the ARP queries to one real server about one virtual address.
 type arpPair struct {
 	answeredAt, expiresAt time.Time
-	// interval is that of the check that ran last.
+	// checkInterval is the interval of the last check that asked to send this query.
 	interval time.Duration
-	// querying is true while a check has the turn.
+	// isQueryRunning is true from a successful tryStartQuery until finishQuery.
 	querying bool
-	// doneInCycle is true if the pair has had its query in this cycle.
+	// wasQueriedInCycle is true if the server has had its regular query in this cycle.
 	doneInCycle bool
-	// claimed is true if the server answered the last query for the virtual address.
+	// serverClaimsVIP is true if the server answered the last query for the virtual address.
 	claimed      bool
 	rechecksLeft int
 }
@@ -52,8 +53,8 @@ func (p *arpPair) isCoolingDown(now time.Time) bool {
 	return now.Sub(p.answeredAt) < cooldownIntervals*p.interval
 }
 
-// tryTurn reports whether a check may send a query now. Such a check must call finishTurn. If
-// it may not, known reports whether there is a recent answer.
+// tryStartQuery reports whether a check may send an ARP query now. Such a check must call
+// finishQuery. If it may not, known reports whether another check has a recent result.
 func (s *arpSchedule) tryTurn(claim answerKey, interval time.Duration, now time.Time) (granted, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,9 +84,9 @@ func (s *arpSchedule) tryTurn(claim answerKey, interval time.Duration, now time.
 	return true, false
 }
 
-// reviewCycle forgets the pairs that no check asks for any more, and begins the next cycle
-// when all other pairs have had their query. A pair whose server claims the address is kept
-// for longer, so that slow checks do not clear the fault.
+// expireAndAdvanceCycle forgets the servers that no check asks about any more, and begins the
+// next cycle when all others have had their query. A server that claims the virtual address is
+// remembered for an hour longer, so that checks with long intervals do not clear the fault.
 func (s *arpSchedule) reviewCycle(now time.Time) {
 	if now.Sub(s.lastReviewAt) < minQueryGap {
 		return
@@ -106,8 +107,8 @@ func (s *arpSchedule) reviewCycle(now time.Time) {
 	}
 }
 
-// awaitTurn is for a check that will not be repeated. It waits until the check may send its
-// query, or until another check has the answer.
+// waitToStartQuery waits until a check may send its ARP query, or until another check has the
+// result. It is for a check that runs only once, and so cannot leave the query to a later run.
 func (s *arpSchedule) awaitTurn(ctx context.Context, claim answerKey, interval time.Duration) (granted bool) {
 	for {
 		if granted, known := s.tryTurn(claim, interval, time.Now()); granted || known {
@@ -121,7 +122,8 @@ func (s *arpSchedule) awaitTurn(ctx context.Context, claim answerKey, interval t
 	}
 }
 
-// finishTurn ends a turn. If the query was not completed, the last answer stays in force.
+// finishQuery records whether the server answered an ARP query for the virtual address. If the
+// query was not completed, the previous result stays in force.
 func (s *arpSchedule) finishTurn(claim answerKey, completed, claims bool, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,8 +133,8 @@ func (s *arpSchedule) finishTurn(claim answerKey, completed, claims bool, now ti
 	}
 }
 
-// scheduleRechecks is called when a server answers for the virtual address, even if the answer
-// came too late for its check.
+// scheduleRechecks gives a server extra ARP queries. It is called when the server answers ARP
+// for the virtual address, even if the answer came too late for its check.
 func (s *arpSchedule) scheduleRechecks(claim answerKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +143,8 @@ func (s *arpSchedule) scheduleRechecks(claim answerKey) {
 	}
 }
 
-// isClaimed reports whether the server claimed the address at its last query.
+// serverClaimsVIP reports whether the server answered its last ARP query for the virtual
+// address.
 func (s *arpSchedule) isClaimed(claim answerKey) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

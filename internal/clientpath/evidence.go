@@ -7,7 +7,7 @@ import (
 	"saru/internal/task"
 )
 
-// evidence is a set of observations of one check.
+// evidence is a bit set of the kinds of answers that one run of a path check has received.
 type evidence uint32
 
 const (
@@ -102,9 +102,10 @@ func (r *checkRun) claimFault() Fault {
 	return ""
 }
 
-// diagnose derives the fault from the evidence. A claim of the virtual address comes first,
-// since it harms the other servers' clients. The claim is harmless on a LAN that only leads to
-// the servers, because no client asks for the address there.
+// diagnose derives the server's fault from the answers received, or returns "" for a healthy
+// server. A server that answers ARP for the virtual address is reported first, since it draws
+// away the other servers' clients. That is harmless on a LAN that only leads to the servers,
+// because no client asks for the address there.
 func (r *checkRun) diagnose() Fault {
 	if fault := r.claimFault(); fault != "" && !r.addressOnClientsLAN().IsValid() {
 		return fault

@@ -123,8 +123,9 @@ func (f flow) echoRequest(token uint32) []byte {
 	return f.withChecksum(unix.IPPROTO_ICMPV6, b, 2)
 }
 
-// solicitation asks for the flow's destination, in the unicast form of RFC 4861, section 7.2.2.
-// It names no link-layer address, and Linux answers it without the flag that overrides one.
+// neighbourSolicitation returns an IPv6 neighbour solicitation for the flow's destination, in
+// the unicast form of RFC 4861, section 7.2.2. It names no link-layer address, and Linux
+// answers it without the Override flag.
 func (f flow) solicitation() []byte {
 	f.hopLimit = 255
 	return f.withChecksum(unix.IPPROTO_ICMPV6, append([]byte{icmp6Solicitation, 0, 0, 0, 0, 0, 0, 0}, f.to.Addr().AsSlice()...), 2)

@@ -14,7 +14,8 @@ const (
 	portCount = 1<<16 - firstPort
 )
 
-// processARPSchedule is shared by all probers, because a switch counts all frames from a port.
+// sharedARPLimiter is used by all Probers of the process, because a switch counts all ARP
+// frames from one port together.
 var processARPSchedule arpSchedule
 
 // NewProber returns a Prober that keeps to this process's limit on ARP frames.

@@ -63,8 +63,9 @@ func (r *route) hasNeighbours() bool {
 // errUnresolved means that the kernel asked for the next hop's MAC, and got no answer.
 var errUnresolved = errors.New("no answer to ARP or neighbour discovery")
 
-// resolve sets nextMAC from the kernel's neighbour table, which IPVS uses too.
-// Only the pauses count against the limit, so a late process does not shorten the neighbour's time.
+// resolveNextHop sets nextHopMAC from the kernel's neighbour table, which IPVS uses too, and
+// makes the kernel ask for the MAC if necessary. Only the sleeps between polls count against
+// limit, so the neighbour gets its full time even if this process runs late.
 func (r *route) resolve(ctx context.Context, limit time.Duration) error {
 	for pause := time.Millisecond; r.hasNeighbours(); pause *= 2 {
 		n, err := r.readNeighbour(r.nextHop)

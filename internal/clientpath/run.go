@@ -17,19 +17,21 @@ import (
 )
 
 const (
-	// rounds is how often a check sends its packets, at equal parts of its timeout.
+	// sendRoundsPerCheck is how many times a check sends its packets if no answer comes. The
+	// rounds divide the timeout evenly.
 	rounds = 4
 	// discardPort gets the SYN if the service has no port (RFC 863).
 	discardPort = 9
 
-	// A check that expects no answer waits for two round trips and this long. The first answer
-	// shows that the server is there, but its queues may have reordered the packets.
+	// A healthy server does not answer the ARP query or the UDP datagram. The check waits for
+	// such an answer for two round trips and this long. An answer to another packet has shown
+	// that the server is there, but its queues may have reordered the packets.
 	arpGrace = 2 * time.Millisecond
 	udpGrace = 20 * time.Millisecond
 
-	// After a check, the prober listens for ARP requests from the virtual address for
-	// watchIntervals intervals. Such a request fails the server for holdIntervals intervals,
-	// because no query can show that the server was fixed.
+	// After a check, the prober listens for the server's ARP requests from the virtual address
+	// for arpWatchIntervals of the check's intervals. Such a request fails the server for
+	// arpFaultHoldIntervals intervals, because no query can show that the server was fixed.
 	watchIntervals = 3
 	holdIntervals  = 30
 )
@@ -128,7 +130,8 @@ func (r *checkRun) canQueryNeighbour() bool {
 	return r.isServerOnLink() && r.route.hasNeighbours() && (path.ARP == nil || *path.ARP)
 }
 
-// testsPort reports whether the run tests a port of this protocol, and not only the address.
+// testsServicePort reports whether the run tests a port of this protocol, and not only the
+// virtual address.
 func (r *checkRun) testsPort(protocol string) bool {
 	return r.Service.Protocol == protocol && r.Service.Addr.Port() != 0
 }
@@ -187,7 +190,8 @@ func (r *checkRun) addressOnClientsLAN() netip.Addr {
 	return all.addrOnOtherLAN(r.Service.Addr.Addr(), r.route.link.Index)
 }
 
-// claimKey selects the packets in which the server claims the virtual address.
+// vipClaimKey returns the key of the ARP and neighbour discovery packets in which this server
+// presents the virtual address as its own.
 func (r *checkRun) claimKey() answerKey {
 	return answerKey{addr: r.Service.Addr.Addr(), mac: r.route.nextMAC}
 }
@@ -310,9 +314,9 @@ func (r *checkRun) queryNeighbour() error {
 	virtual := r.Service.Addr.Addr()
 	switch {
 	case !r.queriesNeighbour && r.usesARPSchedule() && r.isSameFamily():
-		// This ping does the job of the second request below: a server that has forgotten this
-		// director asks for it from its own address. The token differs, so the reply counts as
-		// no evidence.
+		// This run may send no ARP query. A ping does the job of the second ARP request below:
+		// a server that lacks this director's MAC then asks for it from its own address, not
+		// from the virtual one. The token differs, so the reply is ignored.
 		return r.sockets[unix.ETH_P_IP].send(r.route, r.serverFlow.echoRequest(r.token^1))
 	case !r.queriesNeighbour:
 		return nil
@@ -350,12 +354,15 @@ func (r *checkRun) confirmClaim(ctx context.Context, limit time.Duration) error 
 	return nil
 }
 
-// awaitFaultyAnswers waits for the answers that only a faulty server sends.
+// awaitSignsOfFault waits briefly for the answers that only a faulty server sends: an ARP
+// reply or neighbour advertisement for the virtual address, or an ICMP error. For a UDP
+// service it first sends the datagram that may cause that error.
 func (r *checkRun) awaitFaultyAnswers(ctx context.Context, roundTrip, limit time.Duration) error {
 	faulty, grace := addressClaimed, arpGrace
 	if r.testsPort("udp") {
 		datagram := r.virtualFlow
-		// A claim may be harmless, so it does not end this wait.
+		// An ARP reply for the virtual address may turn out to be harmless, so only the ICMP
+		// error ends this wait.
 		datagram.hopLimit, faulty, grace = defaultHopLimit, datagramRejected, udpGrace
 		if err := r.forwardToServer(datagram.udpPacket(nil, true)); err != nil {
 			return err

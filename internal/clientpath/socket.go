@@ -32,11 +32,13 @@ type packetSocket struct {
 	overflowAt time.Time
 }
 
-// A subscriber is called for each answer with its key. It must not block.
+// An answerHandler is called for each answer with the key to which it has subscribed. It must
+// not block.
 type subscriber func(answer)
 
 const (
-	// snapSize covers the headers of an ICMP error and of the packet that it quotes.
+	// maxCaptureBytes is how much of each packet is read. It covers the headers of an ICMP
+	// error and of the packet that the error quotes.
 	snapSize = 160
 	// receiveBuffer holds the answers to some thousand checks that run together.
 	receiveBuffer = 4 << 20

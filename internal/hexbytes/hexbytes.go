@@ -47,10 +47,11 @@ func ParsePrefix(digits string) (p Prefix, err error) {
 	return p, err
 }
 
-// Len returns the number of bytes.
+// Len returns the length of the prefix in bytes.
 func (p Prefix) Len() int { return len(p.value) }
 
-// Contradicts reports whether data differs from the prefix, as far as both go.
+// Contradicts reports whether data differs from the prefix in a byte that both have. Data that
+// is merely too short does not contradict it.
 func (p Prefix) Contradicts(data []byte) bool {
 	for i := range min(len(data), len(p.value)) {
 		if data[i]&p.mask[i] != p.value[i] {

@@ -21,12 +21,14 @@ import (
 	"saru/ipvs"
 )
 
-// Dir holds the files. It does not follow the control sockets, so that saru finds them.
+// Dir holds the files. It is fixed even if checkd's control socket is configured to be
+// elsewhere, so that saru finds them.
 const Dir = "/run/saru"
 
 const fileSuffix = ".nat-ports.json"
 
-// File returns the file of the checkd that has a control socket. A machine may run several.
+// FilePath returns the path of the file that belongs to the checkd with the given control
+// socket. A machine may run several checkds.
 func File(dir, socket string) string {
 	return filepath.Join(dir, fmt.Sprintf("checkd.%08x%s", crc32.ChecksumIEEE([]byte(socket)), fileSuffix))
 }
@@ -41,7 +43,8 @@ type serviceKey struct {
 
 func keyOf(s ipvs.Service) serviceKey { return serviceKey{s.Family, s.Protocol, s.Addr, s.FWMark} }
 
-// A fileItem is an element of the list that a file holds.
+// A servicePorts is one element of the JSON list in a file: a virtual service with its real
+// servers' ports.
 type fileItem struct {
 	serviceKey
 	Ports []uint16 `json:"ports"`
@@ -62,7 +65,7 @@ func (p Ports) add(k serviceKey, port uint16) {
 // Of returns the ports of a service, sorted.
 func (p Ports) Of(s ipvs.Service) []uint16 { return p[keyOf(s)] }
 
-// Write replaces a file. Without ports it removes the file.
+// Write replaces the file at path by one that lists p. If p is empty, it removes the file.
 func Write(path string, p Ports) error {
 	if len(p) == 0 {
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
@@ -85,7 +88,7 @@ func Write(path string, p Ports) error {
 }
 
 // Read returns the ports of all files in dir. It skips a file that it cannot read: saru then
-// goes by IPVS alone, as it does beside other health checkers.
+// knows only the ports that IPVS shows, as it does with other health checkers than checkd.
 func Read(dir string) Ports {
 	all := Ports{}
 	// Glob fails only for an invalid pattern.

@@ -35,7 +35,8 @@ var posixClasses = map[string]string{
 	"upper": "AZ", "word": "09AZ__az", "xdigit": "09AFaf",
 }
 
-// With the flag i, a class that contains these characters also matches s and k.
+// These are the Unicode characters "long s" and "Kelvin sign". With the flag i, a class that
+// contains them also matches the ASCII letters s and k.
 const longS, kelvin = 0x17f, 0x212a
 
 // complement returns the characters that the sorted ranges lack. A range may be empty.

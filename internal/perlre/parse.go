@@ -26,13 +26,15 @@ type parser struct {
 	groupNames []string
 	references []*node
 
-	// unicode says that characters are code points instead of bytes.
+	// isUnicode is true if characters are code points instead of bytes.
 	unicode bool
-	// needsUnicode says that the pattern has to be parsed with unicode set.
+	// needsUnicode is true once the pattern has named a Unicode character or property. It must
+	// then be parsed with isUnicode set.
 	needsUnicode bool
 }
 
-// parse returns the tree of a pattern. With unicode it reads UTF-8 whatever the pattern names.
+// parse returns the syntax tree of a pattern. If unicode is true, the tree matches UTF-8
+// instead of bytes even if the pattern names no Unicode character.
 func parse(source string, unicode bool) (*tree, error) {
 	p := &parser{rest: source, unicode: unicode}
 	branches := p.parseBranches()
@@ -199,7 +201,7 @@ func (p *parser) parseGroup() *node {
 }
 
 func (p *parser) setFlags(reset bool, on, off string) {
-	// A single x ends xx.
+	// As in Perl, the flag x replaces an earlier xx instead of adding to it.
 	if strings.Contains(on, "x") {
 		p.flags = strings.ReplaceAll(p.flags, "x", "")
 	}

@@ -25,12 +25,13 @@ const (
 	shortStack, longStack = 2 * stackEntriesPerByte * longTextSize, stackEntriesPerByte << 20
 )
 
-// longMatchSlots lets two long texts be matched at a time, since a stack may take 64 MiB. A
-// pattern takes only one of the slots, so a pattern that backtracks without end does not hold
-// up the others.
+// longMatchSlots is a semaphore that lets the backtracking engine match only two long texts at
+// a time, since its stack may take 64 MiB. A pattern takes only one of the slots, so a pattern
+// that backtracks without end does not hold up the others.
 var longMatchSlots = make(chan struct{}, 2)
 
-// slotTimeout bounds the wait for a slot. It is longer than one match.
+// longMatchWaitTimeout bounds the wait for a place in longMatchSlots. It is longer than one
+// match may take.
 const slotTimeout = longTimeout + time.Second
 
 // ErrBusy means that a text was not searched, because other long texts took too much time.
@@ -38,12 +39,16 @@ var ErrBusy = errors.New("too many long texts wait for a pattern that backtracks
 
 // A Regexp is a compiled pattern. It is safe for concurrent use.
 type Regexp struct {
-	// linear is the pattern for Go's engine, or nil if that engine cannot express it.
+	// linearEngine is the pattern compiled by Go's regexp, or nil if that package cannot
+	// express it.
 	linear *regexp.Regexp
-	// short and long backtrack, with the limits for a short and a long text. They are set if linear is nil.
+	// shortTextBacktracker and longTextBacktracker are the pattern compiled by regexp2, with
+	// the time and stack limits for a short and a long text. They are set if linearEngine is
+	// nil.
 	short *regexp2.Regexp
 	long  func() *regexp2.Regexp
-	// ownSlot is full while this pattern has a slot in longMatchSlots, or waits for one.
+	// longMatchLock lets only one match of this pattern hold or wait for a place in
+	// longMatchSlots.
 	ownSlot chan struct{}
 
 	// encode rewrites a text that is not ASCII for the engines. It is nil if there is no need.
@@ -52,13 +57,16 @@ type Regexp struct {
 	// utf8Variant returns the same pattern compiled for UTF-8 text. It is nil if that would
 	// make no difference.
 	utf8Variant func() (*Regexp, error)
-	// decodingGains and decodingLoses are the results of decodingEffects.
+	// utf8MayAddMatches is true if a text may match as UTF-8 although it does not match as
+	// bytes. utf8MayRemoveMatches is true if the opposite may happen.
 	decodingGains, decodingLoses bool
 
 	// translateErr is why the pattern could not be translated. The engines then got the source
 	// unchanged.
 	translateErr error
-	hasDollar    bool
+	// isUntranslatedWithDollar is true if the untranslated source contains $. Match then also
+	// tries the text without its final line end, as Perl's $ would.
+	hasDollar bool
 }
 
 // Compile compiles a pattern. The empty one matches everything.
@@ -113,7 +121,8 @@ func compileBacktracking(source string, stack int, timeout time.Duration) (*rege
 	return re, nil
 }
 
-// Remark says why the pattern may not mean what it means in Perl, or returns "".
+// Remark returns a warning for the operator if the pattern may not match as it does in Perl.
+// Otherwise it returns "".
 func (re *Regexp) Remark() string {
 	if re.translateErr == nil {
 		return ""
@@ -143,10 +152,10 @@ func (re *Regexp) Match(text []byte) (bool, error) {
 	return found, err
 }
 
-// MatchEitherWay is like Match, but a text that does not match as bytes may still match as
+// MatchBytesOrUTF8 is like Match, but a text that does not match as bytes may still match as
 // UTF-8, as it does in Perl once it is decoded. What a negative look-around forbids must be
-// absent in both readings. If the rest of the pattern depends on the reading too, valid UTF-8
-// is matched only as UTF-8.
+// absent both as bytes and as UTF-8. If the encoding also matters to the rest of such a
+// pattern, valid UTF-8 is matched only as UTF-8.
 func (re *Regexp) MatchEitherWay(text []byte) (bool, error) {
 	if re.utf8Variant == nil || asciiPrefixLen(text) == len(text) {
 		return re.Match(text)
@@ -193,7 +202,8 @@ func asciiPrefixLen(text []byte) int {
 	return len(text)
 }
 
-// appendHighBytes appends the text with one character for each byte.
+// appendBytesAsRunes appends the text with one character for each byte. A byte from 0x80 on
+// becomes a private-use character: see highByteOffset.
 func appendHighBytes(dst, text []byte) []byte {
 	for _, b := range text {
 		if b < utf8.RuneSelf {

@@ -9,10 +9,10 @@ import (
 // A tree is a parsed pattern.
 type tree struct {
 	branches [][]*node
-	// unicode says that the pattern reads UTF-8 instead of bytes.
+	// isUnicode is true if the pattern matches UTF-8 instead of bytes.
 	unicode bool
-	// needsCaptures says that something refers to a group. If nothing does, groups need not
-	// capture, which saves the backtracking engine time and memory.
+	// needsCaptures is true if a back reference or a conditional names a group. Otherwise
+	// groups need not capture, which saves the backtracking engine time and memory.
 	needsCaptures bool
 }
 
@@ -48,7 +48,7 @@ const (
 // A node is an item of a pattern with its quantifier.
 type node struct {
 	kind nodeKind
-	// text is in the syntax of the engines.
+	// engineSyntax is the node's text in the syntax that both Go's regexp and regexp2 read.
 	text     string
 	branches [][]*node
 	// target is the number of the group that a reference or a conditional names.
@@ -77,10 +77,11 @@ func ignoresEncoding(branches [][]*node) bool {
 	})
 }
 
-// decodingEffects reports in gains whether the branches may match a text as UTF-8 that they do
-// not match as bytes. For that they must count characters outside ASCII, or name some of them.
-// Common patterns such as (?i)error.*\d do neither, so a page is searched for them only once.
-// Inside a negative look-around such nodes have the opposite effect, which loses reports.
+// utf8EffectOnMatches reports whether reading a text as UTF-8 instead of bytes may add matches
+// (gains) or remove them (loses). It adds matches if the branches count characters outside
+// ASCII, or name some of them. Common patterns such as (?i)error.*\d do neither, so a page is
+// searched for them only once. Inside a negative look-around such nodes remove matches
+// instead.
 func decodingEffects(branches [][]*node) (gains, loses bool) {
 	const allHighBytes = `\x{e080}-\x{e0ff}`
 	for _, n := range slices.Concat(branches...) {
@@ -100,9 +101,9 @@ func decodingEffects(branches [][]*node) (gains, loses bool) {
 	return gains, loses
 }
 
-// A continuation says what the pattern requires after a node. Perl's anchors look ahead, which
-// Go's engine cannot do. In nearly all patterns the continuation makes the look-ahead
-// unnecessary.
+// A continuation describes what the pattern requires after a node. Perl's anchors such as $
+// need a look-ahead, which Go's regexp lacks. In nearly all patterns, knowing what follows
+// lets the translator write the anchor without a look-ahead.
 type continuation uint8
 
 const (

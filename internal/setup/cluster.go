@@ -36,8 +36,8 @@ type shareSpec struct {
 	scripts   keepalived.NotifyScripts
 }
 
-// An insideSpec is the real servers' side of a share under LVS-NAT. The virtual address is
-// their gateway.
+// A natInsideSpec describes the real servers' side of a share under LVS-NAT: the address that
+// the servers use as their gateway, and the servers' networks.
 type insideSpec struct {
 	virtualAddr
 	networks []netip.Prefix
@@ -50,7 +50,8 @@ func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Fi
 		return nil, nil, err
 	}
 	p := &clusterSpec{sourceConfig: s, Request: r}
-	// The active director of the old pair has the virtual addresses too.
+	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
+	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtual(a.Addr()) })
 	if err := p.buildShares(d); err != nil {
 		return nil, nil, err

@@ -21,7 +21,7 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// A Command is one call of 'saru init'.
+// A Command is one call of 'saru init', with its flags and its standard input and output.
 type Command struct {
 	Request
 	// Config is the path of saru.toml.
@@ -32,7 +32,8 @@ type Command struct {
 	Out io.Writer
 }
 
-// Run does what the flags say.
+// Run exports this director's files, or makes or imports them. Depending on the flags it then
+// prints them, or writes them and starts the daemons.
 func (c *Command) Run(ctx context.Context) (err error) {
 	if c.Config, err = filepath.Abs(c.Config); err != nil {
 		return err

@@ -30,10 +30,12 @@ const (
 	saruFile   = "saru.toml"
 )
 
-// allFiles is in the order in which the daemons start.
+// allFileNames lists the key file, and then the daemons' files in the order in which the
+// daemons start.
 var allFiles = []string{keyFile, checkdFile, syncdFile, saruFile}
 
-// Files are the contents of a director's folder, by name.
+// Files maps the names of a director's configuration files, such as "saru.toml", to their
+// contents.
 type Files map[string][]byte
 
 // Names lists the files in a fixed order.
@@ -55,7 +57,8 @@ func readFiles(dir string) (Files, error) {
 	f := Files{}
 	for _, name := range allFiles {
 		path := filepath.Join(dir, name)
-		// Lstat makes a dangling link an error instead of a free name.
+		// With Lstat a dangling symbolic link counts as an existing file, so that reading it
+		// reports an error.
 		_, err := os.Lstat(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue

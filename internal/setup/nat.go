@@ -42,7 +42,8 @@ func (p *clusterSpec) findInside(d *Dialog) (*insideSpec, error) {
 		return nil, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.Gateway)
 	}
 	in := &insideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
-	// On a LAN with clients, only the real servers themselves are inside.
+	// If clients share the gateway's LAN, only the real servers' own addresses count as the
+	// inside network, not the whole LAN.
 	wholeLAN := !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
 	if wholeLAN {
 		in.networks = append(in.networks, lan.Masked())
@@ -72,7 +73,8 @@ func (p *clusterSpec) guessGateway(servers []netip.Addr) string {
 	return candidates[0].String()
 }
 
-// attachInside gives the real servers' side to the share whose services use NAT.
+// attachNATInside assigns the real servers' gateway and networks to the share whose services
+// use NAT.
 func (p *clusterSpec) attachInside(in *insideSpec) error {
 	if in == nil {
 		return nil

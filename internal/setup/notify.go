@@ -12,7 +12,8 @@ import (
 
 const notifyHeader = "[share.notify]"
 
-// A resourceGroup is one line of haresources, without the resources that the daemons replace.
+// An haResourceGroup is one line of heartbeat's file haresources: its virtual addresses, and
+// the scripts whose work saru's daemons do not take over.
 type resourceGroup struct {
 	at        checks.FileLine
 	addresses []virtualAddr

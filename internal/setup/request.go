@@ -12,7 +12,8 @@ import (
 	"saru/internal/config"
 )
 
-// none is the value of From or Gateway that declines the default.
+// valueNone is the value of --from or --gateway that asks for no old configuration or no
+// gateway, instead of a guessed one.
 const none = "none"
 
 // A Request has the flags of 'saru init' that describe the cluster. They override the
@@ -38,7 +39,8 @@ func (l *List) String() string { return strings.Join(*l, ",") }
 // Type names the value in the help.
 func (*List) Type() string { return "list" }
 
-// A Dialog asks for what the flags leave open. A nil Dialog gets no answers.
+// A Dialog asks the operator on the terminal for the settings that the flags leave open. With
+// a nil Dialog nothing is asked, and every answer is empty.
 type Dialog struct {
 	In  *bufio.Reader
 	Out io.Writer

@@ -18,7 +18,8 @@ import (
 // fromKernel is the value of From for the kernel's IPVS table.
 const fromKernel = "ipvs"
 
-// A sourceConfig is what the old configuration and the flags say about the cluster.
+// An importedConfig has the settings that were read from the configuration of keepalived,
+// heartbeat, ldirectord or mon, or from the IPVS table, with --address and --servers applied.
 type sourceConfig struct {
 	checks.Report
 
@@ -32,7 +33,7 @@ type sourceConfig struct {
 	resourceGroups   []resourceGroup
 
 	checkd *checks.File
-	// services are the validated services of the field checkd.
+	// services are the validated services of checkdConfig.
 	services []health.Service
 	// checkdRemarks become the comments at the top of checkd.toml.
 	checkdRemarks []string

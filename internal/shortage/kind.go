@@ -37,8 +37,8 @@ func Cause(kind string) string {
 	}[kind]
 }
 
-// Remedy says how to end a kind of shortage. The suggested values follow from the current
-// limits, and from the number of addresses that are checked.
+// Remedy returns advice for the operator on how to end a kind of shortage. The suggested
+// values follow from the current limits, and from the number of addresses that are checked.
 func Remedy(kind string, addresses int) string {
 	switch kind {
 	case Neighbours4, Neighbours6:

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A Monitor follows the kernel's counters of failures. The zero value is ready, and safe for
-// concurrent use.
+// A Monitor follows the kernel's counters of neighbour table overflows, refused forks and
+// processes killed for lack of memory. The zero value is ready, and safe for concurrent use.
 type Monitor struct {
 	overflows4, overflows6, refusedForks, oomKills lazyCounter
 }
@@ -50,9 +50,9 @@ type lazyCounter struct {
 	readAt, grewAt time.Time
 }
 
-// grewSince reports whether the number may have grown after t. At the first reading there
-// is nothing to compare with, so read also says whether the number probably grew just now.
-// Checks that time out together share one reading.
+// grewSince reports whether the kernel's counter may have grown after t. At the first reading
+// there is nothing to compare with, so read also returns whether the counter probably grew
+// just now. A recent reading is reused, so checks that time out together share one.
 func (c *lazyCounter) grewSince(t time.Time, read func() (value int, recent bool)) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

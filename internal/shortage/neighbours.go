@@ -16,7 +16,7 @@ import (
 
 // A neighbourTable describes the table of one family, which all network namespaces share.
 type neighbourTable struct {
-	// limit is the sysctl gc_thresh3.
+	// maxEntries is the sysctl gc_thresh3.
 	entries, limit int
 	// overflows is the kernel's counter table_fulls.
 	overflows int
