@@ -45,13 +45,13 @@ type Check struct {
 // ReportsLoad reports whether the check's results include the server's load.
 func (c *Check) ReportsLoad() bool {
 	p, isProgram := c.Protocol.(*Program)
-	return c.isAdvisory() || isProgram && p.Load
+	return c.reportsOnlyLoad() || isProgram && p.Load
 }
 
 // reportsOnlyLoad reports whether the check's passes and failures are ignored when a server is
 // declared up or down. That is true of an agent check, because an unreachable agent changes
 // nothing.
-func (c *Check) isAdvisory() bool {
+func (c *Check) reportsOnlyLoad() bool {
 	_, is := c.Protocol.(*Agent)
 	return is
 }

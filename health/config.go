@@ -172,7 +172,7 @@ type Service struct {
 // 1. Otherwise it is 1.
 func (s *Service) Scale() uint32 {
 	if s.ByLoad || s.SlowStart > 0 {
-		return fullPercent
+		return fullWeightPercent
 	}
 	return 1
 }

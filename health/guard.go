@@ -26,7 +26,7 @@ type LoneVerdicts map[TargetCheckID]uint64
 // that long. They remove the last server only if the service then uses its fallback. The limit
 // does not apply while a service fails open, because it then uses all its servers anyway.
 func (s *Service) GuardedEntry(st *State, lone LoneVerdicts, now time.Time) Entry {
-	strict, spared := s.Entry(st, now), s.sparedServers(st, lone, now)
+	strict, spared := s.Entry(st, now), s.failuresStillInUse(st, lone, now)
 	if len(spared) == 0 || slices.ContainsFunc(strict.Rows, func(r Row) bool { return r.Reason == FailedOpen }) {
 		return strict
 	}
@@ -54,33 +54,33 @@ func (e *Entry) Up() bool {
 
 // An unconfirmedFailure is a real server that would be in use, had not a single director found
 // it down.
-type suspect struct {
+type unconfirmedFailure struct {
 	server *Server
 	// verdictOrder is the lowest number that LoneVerdicts has for the server's failed checks.
 	// Servers are taken out of use in this order.
-	order uint64
+	verdictOrder uint64
 	// takeOutAt is when the server is taken out of use.
-	leavesAt time.Time
+	takeOutAt time.Time
 }
 
 // failuresStillInUse schedules the removal of the servers that only one director found down,
 // within the limit of GuardWindow. It returns the servers that stay in use at the given time.
-func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []suspect {
+func (s *Service) failuresStillInUse(st *State, lone LoneVerdicts, now time.Time) []unconfirmedFailure {
 	if len(lone) == 0 {
 		return nil
 	}
-	var suspects []suspect
+	var suspects []unconfirmedFailure
 	var total int64
 	for i := range s.Servers {
 		total += int64(s.Servers[i].Weight)
-		if x, is := s.asSuspect(&s.Servers[i], st, lone, now); is {
+		if x, is := s.findUnconfirmedFailure(&s.Servers[i], st, lone, now); is {
 			suspects = append(suspects, x)
 		}
 	}
 	if len(suspects) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(suspects, func(a, b suspect) int { return cmp.Compare(a.order, b.order) })
+	slices.SortStableFunc(suspects, func(a, b unconfirmedFailure) int { return cmp.Compare(a.verdictOrder, b.verdictOrder) })
 	last := len(suspects)
 	if !slices.ContainsFunc(s.Servers, func(server Server) bool { return s.computeRow(&server, st, now).Weight > 0 }) {
 		last--
@@ -93,19 +93,19 @@ func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []s
 	oldest := 0
 	for i := range last {
 		x := &suspects[i]
-		nextLeaveAt = laterOf(nextLeaveAt, x.leavesAt)
+		nextLeaveAt = laterOf(nextLeaveAt, x.takeOutAt)
 		for leaving += int64(x.server.Weight); 2*leaving > total && oldest < i; oldest++ {
-			nextLeaveAt = laterOf(nextLeaveAt, suspects[oldest].leavesAt.Add(GuardWindow))
+			nextLeaveAt = laterOf(nextLeaveAt, suspects[oldest].takeOutAt.Add(GuardWindow))
 			leaving -= int64(suspects[oldest].server.Weight)
 		}
 		if 2*leaving > total {
-			nextLeaveAt = laterOf(nextLeaveAt, x.leavesAt.Add(GuardWindow))
+			nextLeaveAt = laterOf(nextLeaveAt, x.takeOutAt.Add(GuardWindow))
 		}
-		if x.leavesAt = nextLeaveAt; nextLeaveAt.After(now) {
+		if x.takeOutAt = nextLeaveAt; nextLeaveAt.After(now) {
 			return suspects[i:]
 		}
 	}
-	if s.canFallBack(st) {
+	if s.canUseFallbackServer(st) {
 		return nil
 	}
 	return suspects[last:]
@@ -113,18 +113,18 @@ func (s *Service) sparedServers(st *State, lone LoneVerdicts, now time.Time) []s
 
 // findUnconfirmedFailure reports whether a server is out of use only because of failures that
 // a single director has seen, and describes the earliest of them.
-func (s *Service) asSuspect(server *Server, st *State, lone LoneVerdicts, now time.Time) (x suspect, is bool) {
+func (s *Service) findUnconfirmedFailure(server *Server, st *State, lone LoneVerdicts, now time.Time) (x unconfirmedFailure, is bool) {
 	m := Member{s.ID, server.Addr}
 	for _, p := range server.Probes {
 		switch v := st.Verdicts[p.ID]; {
-		case p.Check.isAdvisory(), v.Status == Up, v.Status == Unknown && st.Adopted[m] > 0:
+		case p.Check.reportsOnlyLoad(), v.Status == Up, v.Status == Unknown && st.Adopted[m] > 0:
 		case lone[p.ID] == 0:
 			return x, false
-		case !is || lone[p.ID] < x.order:
-			x, is = suspect{server, lone[p.ID], v.Since}, true
+		case !is || lone[p.ID] < x.verdictOrder:
+			x, is = unconfirmedFailure{server, lone[p.ID], v.Since}, true
 		}
 	}
-	return x, is && narrowestMatch(st.Forced, m) == Unknown && s.computeRow(server, st, now).Reason == Failed
+	return x, is && lookupNarrowestSelector(st.Forced, m) == Unknown && s.computeRow(server, st, now).Reason == Failed
 }
 
 func laterOf(a, b time.Time) time.Time {

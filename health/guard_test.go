@@ -7,7 +7,7 @@ import (
 )
 
 // All servers of random services fail at random times, each by a lone verdict.
-func TestLoneVerdictsTakeOutAtMostHalfOfAServiceAtATime(t *testing.T) {
+func TestUnconfirmedFailuresRemoveAtMostHalfOfAServiceAtATime(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		s, st, lone := new(Service), &State{Verdicts: map[TargetCheckID]Verdict{}}, LoneVerdicts{}
@@ -55,7 +55,7 @@ func TestLoneVerdictsTakeOutAtMostHalfOfAServiceAtATime(t *testing.T) {
 }
 
 // If overload has failed all servers, taking out half of them would make it worse.
-func TestFailOpenKeepsAllServersDespiteLoneVerdicts(t *testing.T) {
+func TestFailOpenKeepsAllServersDespiteUnconfirmedFailures(t *testing.T) {
 	s, st := serviceWithStatuses("dddd")
 	s.FailOpen = true
 	if got := weights(s.GuardedEntry(st, LoneVerdicts{{0}: 1, {1}: 2, {2}: 3, {3}: 4}, at(1))); got != "2 2 2 2" {

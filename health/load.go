@@ -10,21 +10,21 @@ import (
 // Load reports and slow start vary a server's weight between these percentages of its
 // configured weight.
 const (
-	minPercent  = 10
-	fullPercent = 100
+	minWeightPercent  = 10
+	fullWeightPercent = 100
 )
 
 // These constants tune how a Damper moves a weight towards the one that the server asks for.
 // Steps and gaps are in percent of the configured weight.
 const (
 	// loadSmoothingFactor gives an exponential moving average over ten load reports.
-	smoothing    = 2.0 / (10 + 1)
-	stepInterval = 10 * time.Second
-	maxStep      = 10
+	loadSmoothingFactor = 2.0 / (10 + 1)
+	weightStepInterval  = 10 * time.Second
+	maxWeightStep       = 10
 	// weightDeadBand is the smallest gap between the requested and the current weight that
 	// makes a steady weight move.
-	deadBand = 5
-	gain     = 0.2
+	weightDeadBand = 5
+	weightStepGain = 0.2
 )
 
 // A Load is what a real server has reported about its own capacity, after a Damper has
@@ -56,34 +56,36 @@ type Damper struct {
 	// weightPercent is the damped weight, and averageRequestedPercent the moving average of
 	// the weights that the server asked for. Both are in percent of the configured weight, and
 	// 0 before the first report.
-	weight, average float64
+	weightPercent, averageRequestedPercent float64
 	// lastWeightStep is the last change of weightPercent, or 0 while the weight is steady.
-	lastStep   float64
-	lastStepAt time.Time
+	lastWeightStep   float64
+	lastWeightStepAt time.Time
 
 	maxConn uint32
 	// requestedZeroWeight is true if the server's last percentage was 0. agentRequestedDrain
 	// and agentReportedDown are true after the agent has sent "drain" or "down", or a synonym.
-	askedForZero, drain, down bool
+	requestedZeroWeight, agentRequestedDrain, agentReportedDown bool
 }
 
 // Load returns the damped weight, the connection limit and the flags that follow from the
 // server's reports so far.
 func (d *Damper) Load() Load {
-	return Load{Percent: uint32(math.Round(d.weight)), MaxConn: d.maxConn, Drain: d.askedForZero || d.drain, Down: d.down}
+	return Load{Percent: uint32(math.Round(d.weightPercent)), MaxConn: d.maxConn, Drain: d.requestedZeroWeight || d.agentRequestedDrain, Down: d.agentReportedDown}
 }
 
 // DrainCauses reports why Load.Drain is set: because the server's last percentage was 0, or
 // because its agent sent the word "drain". A percentage above 0 ends the first cause, and the
 // word "ready" the second.
-func (d *Damper) DrainCauses() (byPercent, byWord bool) { return d.askedForZero, d.drain }
+func (d *Damper) DrainCauses() (byPercent, byWord bool) {
+	return d.requestedZeroWeight, d.agentRequestedDrain
+}
 
 // Resume continues from the load that another director's Damper reached at the given time. The
 // flags are those of DrainCauses.
 func (d *Damper) Resume(l Load, byPercent, byWord bool, at time.Time) {
 	*d = Damper{
-		weight: float64(l.Percent), average: float64(l.Percent), lastStepAt: at,
-		maxConn: l.MaxConn, askedForZero: byPercent, drain: byWord, down: l.Down,
+		weightPercent: float64(l.Percent), averageRequestedPercent: float64(l.Percent), lastWeightStepAt: at,
+		maxConn: l.MaxConn, requestedZeroWeight: byPercent, agentRequestedDrain: byWord, agentReportedDown: l.Down,
 	}
 }
 
@@ -97,9 +99,9 @@ func (d *Damper) RecordAgentLine(line string, now time.Time) {
 	for word := range strings.FieldsSeq(strings.ToLower(strings.ReplaceAll(line, ",", " "))) {
 		switch word {
 		case "up", "down", "fail", "stopped":
-			d.down = word != "up"
+			d.agentReportedDown = word != "up"
 		case "ready", "drain", "maint":
-			d.drain = word != "ready"
+			d.agentRequestedDrain = word != "ready"
 		}
 		if number, is := strings.CutPrefix(word, "maxconn:"); is {
 			if n, err := strconv.ParseUint(number, 10, 32); err == nil {
@@ -107,7 +109,7 @@ func (d *Damper) RecordAgentLine(line string, now time.Time) {
 			}
 		} else if number, is := strings.CutSuffix(word, "%"); is {
 			if percent, ok := parsePercent(number); ok {
-				d.recordPercent(percent, now)
+				d.recordRequestedWeight(percent, now)
 			}
 		}
 	}
@@ -118,7 +120,7 @@ func (d *Damper) RecordAgentLine(line string, now time.Time) {
 // the configured weight.
 func (d *Damper) RecordExitStatus(status int, configured uint32, now time.Time) {
 	if status >= 2 && configured > 0 {
-		d.recordPercent(fullPercent*float64(status-2)/float64(configured), now)
+		d.recordRequestedWeight(fullWeightPercent*float64(status-2)/float64(configured), now)
 	}
 }
 
@@ -128,7 +130,7 @@ func (d *Damper) RecordSummary(output string, now time.Time) {
 	line, _, _ := strings.Cut(output, "\n")
 	for word := range strings.FieldsSeq(line) {
 		if busy, ok := parsePercent(strings.TrimSuffix(word, "%")); ok {
-			d.recordPercent(max(fullPercent-busy, 1), now)
+			d.recordRequestedWeight(max(fullWeightPercent-busy, 1), now)
 			return
 		}
 	}
@@ -139,29 +141,29 @@ func parsePercent(s string) (float64, bool) {
 	return n, err == nil && n >= 0 && !math.IsInf(n, 0)
 }
 
-// recordPercent records the weight that the server asks for, and moves the damped weight
+// recordRequestedWeight records the weight that the server asks for, and moves the damped weight
 // towards it if a step is due.
-func (d *Damper) recordPercent(percent float64, now time.Time) {
-	if d.askedForZero = percent == 0; d.askedForZero {
+func (d *Damper) recordRequestedWeight(percent float64, now time.Time) {
+	if d.requestedZeroWeight = percent == 0; d.requestedZeroWeight {
 		return
 	}
-	if d.weight == 0 {
-		d.weight, d.average = fullPercent, fullPercent
+	if d.weightPercent == 0 {
+		d.weightPercent, d.averageRequestedPercent = fullWeightPercent, fullWeightPercent
 	}
-	percent = min(percent, fullPercent)
-	d.average += smoothing * (percent - d.average)
-	if now.Sub(d.lastStepAt) < stepInterval {
+	percent = min(percent, fullWeightPercent)
+	d.averageRequestedPercent += loadSmoothingFactor * (percent - d.averageRequestedPercent)
+	if now.Sub(d.lastWeightStepAt) < weightStepInterval {
 		return
 	}
-	d.lastStepAt = now
+	d.lastWeightStepAt = now
 
 	// The average lags and the last reading is noisy, so go only as far as both agree.
-	goal := min(max(d.weight, min(percent, d.average)), max(percent, d.average))
-	gap := goal - d.weight
-	if underWay := gap*d.lastStep > 0 && math.Abs(gap) >= 0.5; !underWay && math.Abs(gap) < deadBand {
-		d.lastStep = 0
+	goal := min(max(d.weightPercent, min(percent, d.averageRequestedPercent)), max(percent, d.averageRequestedPercent))
+	gap := goal - d.weightPercent
+	if underWay := gap*d.lastWeightStep > 0 && math.Abs(gap) >= 0.5; !underWay && math.Abs(gap) < weightDeadBand {
+		d.lastWeightStep = 0
 		return
 	}
-	d.lastStep = min(max(gain*gap*d.weight/fullPercent, -maxStep), maxStep)
-	d.weight = max(d.weight+d.lastStep, minPercent)
+	d.lastWeightStep = min(max(weightStepGain*gap*d.weightPercent/fullWeightPercent, -maxWeightStep), maxWeightStep)
+	d.weightPercent = max(d.weightPercent+d.lastWeightStep, minWeightPercent)
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestAgentLinesSetTheLoad(t *testing.T) {
+func TestAgentCheckRepliesSetServerLoad(t *testing.T) {
 	for lines, want := range map[string]Load{
 		"down#disk is up":        {Down: true},
 		"FAIL|100%":              {Down: true, Percent: 100},
@@ -53,7 +53,7 @@ func TestDampedWeightChangesInSmallAndRareSteps(t *testing.T) {
 		if r.IntN(200) == 0 {
 			wanted = 1 + r.IntN(200)
 		}
-		d.recordPercent(float64(wanted), at(second))
+		d.recordRequestedWeight(float64(wanted), at(second))
 		if now := int(d.Load().Percent); now != old {
 			if second-changed < 10 || max(now-old, old-now) > 10 {
 				t.Fatalf("from %d to %d %% after %d s", old, now, second-changed)
@@ -71,7 +71,7 @@ func FuzzLoadReports(f *testing.F) {
 		for i := range 20 {
 			d.RecordAgentLine(line, at(20*i))
 			d.RecordSummary(line, at(20*i+10))
-			if w := d.weight; w != 0 && !(w >= 10 && w <= 100) {
+			if w := d.weightPercent; w != 0 && !(w >= 10 && w <= 100) {
 				t.Fatalf("weight %v", w)
 			}
 		}

@@ -39,7 +39,7 @@ func TestPatternsMatchAsInPerl(t *testing.T) {
 	}
 }
 
-func TestBacktrackingIsBounded(t *testing.T) {
+func TestPatternBacktrackingIsBounded(t *testing.T) {
 	p, err := CompilePattern(`^(a|aa)+\1$`)
 	if err != nil {
 		t.Fatal(err)

@@ -95,14 +95,14 @@ func (s Step) validate() error {
 	if _, err := hexbytes.Parse(s.SendHex); err != nil {
 		return fmt.Errorf("send_hex: %w", err)
 	}
-	return cmp.Or(validateExclusive("send", s.Send, "send_hex", s.SendHex), validateExpectation(s.Expect, s.ExpectHex), validatePattern("reject", s.Reject))
+	return cmp.Or(validateNotBothSet("send", s.Send, "send_hex", s.SendHex), validateExpectOrExpectHex(s.Expect, s.ExpectHex), validatePattern("reject", s.Reject))
 }
 
-func validateExpectation(text, digits string) error {
+func validateExpectOrExpectHex(text, digits string) error {
 	if _, err := hexbytes.ParsePrefix(digits); err != nil {
 		return fmt.Errorf("expect_hex: %w", err)
 	}
-	return cmp.Or(validateExclusive("expect", text, "expect_hex", digits), validatePattern("expect", text))
+	return cmp.Or(validateNotBothSet("expect", text, "expect_hex", digits), validatePattern("expect", text))
 }
 
 // UDP sends a datagram and passes unless an ICMP error returns.
@@ -124,7 +124,7 @@ func (p *UDP) Validate() error {
 		// The error does not quote the value, which may hold a secret.
 		return errors.New("payload: use pairs of hexadecimal digits")
 	}
-	return validateExpectation(p.Expect, p.ExpectHex)
+	return validateExpectOrExpectHex(p.Expect, p.ExpectHex)
 }
 
 // HTTP requests a page: directly, over TLS, or through the server as a proxy.
@@ -445,7 +445,7 @@ func validateRequired(key, value string) error {
 	return nil
 }
 
-func validateExclusive(key, value, otherKey, otherValue string) error {
+func validateNotBothSet(key, value, otherKey, otherValue string) error {
 	if value != "" && otherValue != "" {
 		return fmt.Errorf("give either %s or %s", key, otherKey)
 	}
@@ -522,4 +522,4 @@ func (p *Pattern) String() string { return p.source }
 // Match reports whether the text contains a match. As in Perl, $ also matches before a final
 // line end. An error means that the match needed too much backtracking, or waited too long for
 // other matches that backtrack.
-func (p *Pattern) Match(text []byte) (bool, error) { return p.re.MatchEitherWay(text) }
+func (p *Pattern) Match(text []byte) (bool, error) { return p.re.MatchBytesOrUTF8(text) }

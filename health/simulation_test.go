@@ -79,7 +79,7 @@ func TestWeightsFromLoadDoNotOscillate(t *testing.T) {
 		var worst float64
 		for seed := range uint64(farms) {
 			backtrack, busiest := newFarm(seed).run(control)
-			if worst = max(worst, backtrack); backtrack > deadBand {
+			if worst = max(worst, backtrack); backtrack > weightDeadBand {
 				oscillating++
 			}
 			if busiest > 1 {
@@ -92,10 +92,10 @@ func TestWeightsFromLoadDoNotOscillate(t *testing.T) {
 	_, fixed := simulate("fixed", func(*Damper, float64, time.Time) float64 { return 100 })
 	undamped, _ := simulate("undamped", func(d *Damper, idle float64, _ time.Time) float64 {
 		// Noise alone must not count as oscillation.
-		if math.Abs(idle-d.weight) >= deadBand {
-			d.weight = idle
+		if math.Abs(idle-d.weightPercent) >= weightDeadBand {
+			d.weightPercent = idle
 		}
-		return max(d.weight, minPercent)
+		return max(d.weightPercent, minWeightPercent)
 	})
 	if fixed == 0 || undamped == 0 {
 		t.Fatal("the farms are too easy: they need no weights from load, or no damping")

@@ -45,23 +45,23 @@ type State struct {
 
 	// hasAssumedStatus is true if Assume made this state. The entry of Forced that matches all
 	// servers is then no command of the operator.
-	isAssumed bool
+	hasAssumedStatus bool
 }
 
 // Assume returns a state in which every server has the given status.
 func Assume(status Status) *State {
-	return &State{Forced: map[Selector]Status{{}: status}, isAssumed: true}
+	return &State{Forced: map[Selector]Status{{}: status}, hasAssumedStatus: true}
 }
 
 // Orders reports whether the operator has drained m, and whether the operator has declared it
 // Up or Down. Otherwise forced is Unknown.
 func (st *State) Orders(m Member) (drained bool, forced Status) {
-	return narrowestMatch(st.Drains, m), narrowestMatch(st.Forced, m)
+	return lookupNarrowestSelector(st.Drains, m), lookupNarrowestSelector(st.Forced, m)
 }
 
 // isForcedDown reports whether the operator has declared m down.
 func (st *State) isForcedDown(m Member) bool {
-	return narrowestMatch(st.Forced, m) == Down && (!st.isAssumed || st.Forced[Selector{}] != Down)
+	return lookupNarrowestSelector(st.Forced, m) == Down && (!st.hasAssumedStatus || st.Forced[Selector{}] != Down)
 }
 
 // isForcedDownByAddress is like isForcedDown, but requires a command that names the server's
@@ -106,9 +106,9 @@ func (s *Service) UpdateReadmissions(st *State, now time.Time) {
 	}
 }
 
-// narrowestMatch returns the value of the narrowest selector that matches m, or the zero
+// lookupNarrowestSelector returns the value of the narrowest selector that matches m, or the zero
 // value.
-func narrowestMatch[T any](selected map[Selector]T, m Member) (value T) {
+func lookupNarrowestSelector[T any](selected map[Selector]T, m Member) (value T) {
 	if len(selected) == 0 {
 		return value
 	}
@@ -125,13 +125,13 @@ func narrowestMatch[T any](selected map[Selector]T, m Member) (value T) {
 // combinedStatus combines the verdicts of m's checks. For a server that is up it also returns
 // when the server entered service, or the zero time if it was never out.
 func (st *State) combinedStatus(m Member, checks []*TargetCheck) (status Status, entered time.Time) {
-	if forced := narrowestMatch(st.Forced, m); forced != Unknown {
+	if forced := lookupNarrowestSelector(st.Forced, m); forced != Unknown {
 		return forced, entered
 	}
 	status = Up
 	for _, p := range checks {
 		switch v := st.Verdicts[p.ID]; {
-		case p.Check.isAdvisory():
+		case p.Check.reportsOnlyLoad():
 		case v.Status == Down:
 			return Down, time.Time{}
 		case v.Status == Unknown:

@@ -91,10 +91,10 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 		hasUnchecked = hasUnchecked || row.Reason == Unchecked
 		e.Rows[i] = row
 	}
-	e.Quorate = usable >= s.quorumWeight(st.Quorate[s.ID])
-	s.idleUnneededBackups(e.Rows, max(int64(s.Quorum), 1))
+	e.Quorate = usable >= s.weightNeededForQuorum(st.Quorate[s.ID])
+	s.disableUnneededBackups(e.Rows, max(int64(s.Quorum), 1))
 
-	fallBack := !e.Quorate && s.canFallBack(st)
+	fallBack := !e.Quorate && s.canUseFallbackServer(st)
 	failOpen := s.FailOpen && s.Fallback == nil && usable == 0
 	for i := range e.Rows {
 		switch row, server := &e.Rows[i], &s.Servers[i]; {
@@ -105,26 +105,26 @@ func (s *Service) Entry(st *State, now time.Time) Entry {
 		}
 	}
 	if s.Fallback != nil {
-		e.addFallback(*s.Fallback, fallBack)
+		e.addFallbackRow(*s.Fallback, fallBack)
 	}
 	return e
 }
 
-// quorumWeight returns the sum of weights that the service needs for its quorum. With
+// weightNeededForQuorum returns the sum of weights that the service needs for its quorum. With
 // hysteresis that depends on whether it has the quorum now.
-func (s *Service) quorumWeight(quorate bool) int64 {
+func (s *Service) weightNeededForQuorum(quorate bool) int64 {
 	if quorate {
 		return max(int64(s.Quorum)-int64(s.Hysteresis), 1)
 	}
 	return max(int64(s.Quorum)+int64(s.Hysteresis), 1)
 }
 
-func (s *Service) canFallBack(st *State) bool {
+func (s *Service) canUseFallbackServer(st *State) bool {
 	if s.Fallback == nil || s.Fallback.Weight == 0 {
 		return false
 	}
 	m := Member{s.ID, s.Fallback.Addr}
-	return !st.Loads[m].Drain && !narrowestMatch(st.Drains, m) && !st.isForcedDownByAddress(m)
+	return !st.Loads[m].Drain && !lookupNarrowestSelector(st.Drains, m) && !st.isForcedDownByAddress(m)
 }
 
 // Removable reports whether the server leaves the table when it fails.
@@ -137,7 +137,7 @@ func (s *Service) computeRow(server *Server, st *State, now time.Time) Row {
 	status, entered := st.combinedStatus(m, server.Probes)
 	load := st.Loads[m]
 	// The operator overrules the agent too.
-	if narrowestMatch(st.Forced, m) == Up {
+	if lookupNarrowestSelector(st.Forced, m) == Up {
 		load.Down, load.Drain = false, false
 	}
 
@@ -149,7 +149,7 @@ func (s *Service) computeRow(server *Server, st *State, now time.Time) Row {
 	switch {
 	case load.Down:
 		row.Reason, row.Absent = Withdrawn, server.Removable()
-	case server.Weight == 0 || load.Drain || narrowestMatch(st.Drains, m):
+	case server.Weight == 0 || load.Drain || lookupNarrowestSelector(st.Drains, m):
 		row.Reason, row.Absent = Drained, status == Down && server.Removable()
 	case status == Down:
 		row.Reason, row.Absent = Failed, server.Removable()
@@ -171,21 +171,21 @@ func (s *Service) effectiveWeight(configured uint32, load Load, up time.Duration
 	if s.Scale() == 1 {
 		return configured, Healthy
 	}
-	percent, reason := uint32(fullPercent), Healthy
+	percent, reason := uint32(fullWeightPercent), Healthy
 	if s.ByLoad && load.Percent > 0 && load.Percent < percent {
-		percent, reason = max(load.Percent, minPercent), Loaded
+		percent, reason = max(load.Percent, minWeightPercent), Loaded
 	}
 	if up = max(up, 0); up < s.SlowStart {
 		// Coarse steps keep the directors' tables equal although their clocks differ a little.
-		const steps = (fullPercent - minPercent) / maxStep
-		if ramp := minPercent + maxStep*uint32(steps*up/s.SlowStart); ramp < percent {
+		const steps = (fullWeightPercent - minWeightPercent) / maxWeightStep
+		if ramp := minWeightPercent + maxWeightStep*uint32(steps*up/s.SlowStart); ramp < percent {
 			percent, reason = ramp, Starting
 		}
 	}
 	return configured * percent, reason
 }
 
-func (e *Entry) addFallback(fallback Real, inUse bool) {
+func (e *Entry) addFallbackRow(fallback Real, inUse bool) {
 	row := Row{Real: fallback, Reason: FallenBack, Configured: fallback.Weight}
 	if !inUse {
 		row.Weight, row.Reason, row.Absent = 0, Standby, fallback.Forward != NAT
@@ -199,10 +199,10 @@ func (e *Entry) addFallback(fallback Real, inUse bool) {
 	}
 }
 
-// idleUnneededBackups takes the servers of the tiers that are not needed out of use. A tier is
+// disableUnneededBackups takes the servers of the tiers that are not needed out of use. A tier is
 // needed while the usable weights of the tiers before it sum to less than the quorum. rows has
 // one row for each of s.Servers.
-func (s *Service) idleUnneededBackups(rows []Row, quorum int64) {
+func (s *Service) disableUnneededBackups(rows []Row, quorum int64) {
 	if !slices.ContainsFunc(s.Servers, func(server Server) bool { return server.Tier > 0 }) {
 		return
 	}

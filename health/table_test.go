@@ -41,7 +41,7 @@ func weights(e Entry) string {
 	return strings.Join(all, " ")
 }
 
-func TestEntryWeightsFollowVerdictsOrdersAndQuorum(t *testing.T) {
+func TestWeightsFollowVerdictsOperatorCommandsAndQuorum(t *testing.T) {
 	var s *Service
 	var st *State
 	fallback := func() { s.Fallback = &Real{Addr: serverAddr(9), Weight: 1} }

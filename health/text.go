@@ -13,7 +13,7 @@ import (
 func (t Table) String() string {
 	var b strings.Builder
 	for _, e := range t {
-		e.print(&b)
+		e.writeIPVSAdmLine(&b)
 		var lines []string
 		for _, row := range e.Rows {
 			if !row.Absent {
@@ -26,9 +26,9 @@ func (t Table) String() string {
 	return b.String()
 }
 
-func (v *Virtual) print(b *strings.Builder) {
+func (v *Virtual) writeIPVSAdmLine(b *strings.Builder) {
 	fmt.Fprintf(b, "%v %s", v.ID, v.Scheduler)
-	printIfSet(b, " (%s)", v.flagNames())
+	printIfSet(b, " (%s)", v.schedulerFlagNames())
 	printIfSet(b, " persistent %d", int64(v.Persistent/time.Second))
 	if v.Netmask.Is4() {
 		fmt.Fprintf(b, " mask %v", v.Netmask)
@@ -43,7 +43,7 @@ func (v *Virtual) print(b *strings.Builder) {
 	b.WriteByte('\n')
 }
 
-func (v *Virtual) flagNames() string {
+func (v *Virtual) schedulerFlagNames() string {
 	names := [...]string{"flag-1", "flag-2", "flag-3"}
 	if v.Scheduler == "sh" || v.Scheduler == "mh" {
 		names[0], names[1] = v.Scheduler+"-fallback", v.Scheduler+"-port"

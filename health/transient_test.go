@@ -17,7 +17,7 @@ func (s *turnCounter) add(weight float64) {
 	switch moved := weight - s.extreme; {
 	case s.extreme == 0, moved*s.direction > 0:
 		s.extreme = weight
-	case math.Abs(moved) > deadBand:
+	case math.Abs(moved) > weightDeadBand:
 		if s.direction != 0 {
 			s.turns++
 		}
@@ -48,9 +48,9 @@ func countRingingFarms(farms uint64, slower float64, control controller) (n int)
 }
 
 // TestWeightsFromLoadDoNotOscillate tests the steady state, and this test the way there.
-func TestWeightsFromLoadSettleWithoutCyclesAfterAStep(t *testing.T) {
+func TestWeightsSettleWithoutOscillationAfterSuddenLoadChange(t *testing.T) {
 	const farms = 100
-	if countRingingFarms(10, 1, func(_ *Damper, idle float64, _ time.Time) float64 { return max(idle, minPercent) }) == 0 {
+	if countRingingFarms(10, 1, func(_ *Damper, idle float64, _ time.Time) float64 { return max(idle, minWeightPercent) }) == 0 {
 		t.Fatal("the test does not notice undamped weights")
 	}
 	damped := func(d *Damper, idle float64, now time.Time) float64 {
@@ -59,7 +59,7 @@ func TestWeightsFromLoadSettleWithoutCyclesAfterAStep(t *testing.T) {
 	}
 	handedOver := func(d *Damper, idle float64, now time.Time) float64 {
 		if now.Sub(at(0))%(2*time.Minute) == 0 {
-			d.Resume(d.Load(), false, false, d.lastStepAt)
+			d.Resume(d.Load(), false, false, d.lastWeightStepAt)
 		}
 		return damped(d, idle, now)
 	}

@@ -38,20 +38,20 @@ type Verdict struct {
 // Damping never delays Down.
 type Tracker struct {
 	verdict Verdict
-	// passes and failures count consecutive results. One of them is always 0.
-	passes   int
-	failures int
+	// consecutivePasses and failures count consecutive results. One of them is always 0.
+	consecutivePasses   int
+	consecutiveFailures int
 	// passingSince is the time of the first of the consecutive passes.
 	passingSince time.Time
 	// flapHoldTime is how long a flapping server must pass before it is up again.
-	holdTime time.Duration
+	flapHoldTime time.Duration
 }
 
 // Verdict returns the current verdict.
 func (t *Tracker) Verdict() Verdict { return t.verdict }
 
 // Failures returns the number of failures in a row.
-func (t *Tracker) Failures() int { return t.failures }
+func (t *Tracker) Failures() int { return t.consecutiveFailures }
 
 // Record adds a result of c and reports whether the verdict changed.
 func (t *Tracker) Record(c *Check, passed bool, now time.Time) bool {
@@ -67,17 +67,17 @@ func (t *Tracker) Record(c *Check, passed bool, now time.Time) bool {
 // call Adopt.
 func (t *Tracker) Observe(c *Check, passed bool, now time.Time) Status {
 	if passed {
-		t.passes, t.failures = t.passes+1, 0
+		t.consecutivePasses, t.consecutiveFailures = t.consecutivePasses+1, 0
 	} else {
-		t.passes, t.failures = 0, t.failures+1
+		t.consecutivePasses, t.consecutiveFailures = 0, t.consecutiveFailures+1
 	}
-	if t.passes == 1 {
+	if t.consecutivePasses == 1 {
 		t.passingSince = now
 	}
 	switch {
-	case t.failures >= c.Fall:
+	case t.consecutiveFailures >= c.Fall:
 		return Down
-	case passed && t.verdict.Status == Unknown, t.passes >= c.Rise && now.Sub(t.passingSince) >= t.holdTime:
+	case passed && t.verdict.Status == Unknown, t.consecutivePasses >= c.Rise && now.Sub(t.passingSince) >= t.flapHoldTime:
 		return Up
 	}
 	return t.verdict.Status
@@ -88,18 +88,18 @@ func (t *Tracker) Adopt(c *Check, v Verdict) {
 	if v.Status != t.verdict.Status {
 		t.ResetCounts()
 		if v.Status == Down {
-			t.holdTime = t.nextHoldTime(c, v.Since)
+			t.flapHoldTime = t.nextFlapHoldTime(c, v.Since)
 		}
 	}
 	t.verdict = v
 }
 
 // ResetCounts forgets the consecutive passes or failures.
-func (t *Tracker) ResetCounts() { t.passes, t.failures = 0, 0 }
+func (t *Tracker) ResetCounts() { t.consecutivePasses, t.consecutiveFailures = 0, 0 }
 
-func (t *Tracker) nextHoldTime(c *Check, now time.Time) time.Duration {
+func (t *Tracker) nextFlapHoldTime(c *Check, now time.Time) time.Duration {
 	if v := t.verdict; v.Status != Up || v.First || now.Sub(v.Since) >= c.Damping {
 		return 0
 	}
-	return min(2*max(t.holdTime, time.Duration(c.Rise)*c.Interval), c.Damping)
+	return min(2*max(t.flapHoldTime, time.Duration(c.Rise)*c.Interval), c.Damping)
 }

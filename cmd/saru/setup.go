@@ -23,23 +23,23 @@ func initCommand(f *cli.Flags) *cobra.Command {
   saru init --export | ssh 10.9.0.3 saru init --import --start`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Ctrl-C must end a prompt.
-			c.Config, c.In, c.Out = f.Config, cmd.InOrStdin(), cmd.OutOrStdout()
+			c.ConfigPath, c.In, c.Out = f.Config, cmd.InOrStdin(), cmd.OutOrStdout()
 			return c.Run(cmd.Context())
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&c.From, "from", "", `take over a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or "ipvs" for the kernel's table`)
-	flags.Var(&c.Addresses, "address", "virtual addresses, with the TCP ports of their services")
+	flags.StringVar(&c.ConvertFrom, "from", "", `take over a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or "ipvs" for the kernel's table`)
+	flags.Var(&c.VirtualAddrs, "address", "virtual addresses, with the TCP ports of their services")
 	flags.Var(&c.Servers, "servers", "real servers")
 	flags.Var(&c.Peers, "peers", "the other directors")
 	flags.StringVar(&c.Interface, "interface", "", "interface of the clients' LAN (default: the one in the address's network)")
-	flags.StringVar(&c.Gateway, "gateway", "", `for LVS-NAT: the real servers' default gateway, or "none"`)
-	flags.StringVar(&c.Name, "name", "", "name of the cluster")
+	flags.StringVar(&c.NATGateway, "gateway", "", `for LVS-NAT: the real servers' default gateway, or "none"`)
+	flags.StringVar(&c.ClusterName, "name", "", "name of the cluster")
 	flags.StringVar(&c.Mode, "mode", "", "flood, forward, auto or single (default: flood)")
 	flags.StringVar(&c.Target, "target", "", "ipvs or local (default: ipvs if there are real servers)")
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations, and write nothing")
-	flags.BoolVar(&c.Start, "start", false, "enable and start the daemons with systemctl")
+	flags.BoolVar(&c.StartDaemons, "start", false, "enable and start the daemons with systemctl")
 	flags.BoolVar(&c.Export, "export", false, "write this director's files, with the key, to a pipe")
 	flags.BoolVar(&c.Import, "import", false, "take the files from another director's --export")
 	return cmd

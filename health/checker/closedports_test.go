@@ -92,8 +92,8 @@ func (l *limitedServer) refuses(port netip.AddrPort) bool {
 }
 
 func (l *limitedServer) exchange(s *session) error {
-	pl := *s.compiledCheck
-	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
+	cc := *s.compiledCheck
+	cc.openConn = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		if l.refuses(s.Probe.Target) {
 			return nil, syscall.ECONNREFUSED
 		}
@@ -101,7 +101,7 @@ func (l *limitedServer) exchange(s *session) error {
 		go discardInput(far)
 		return near, near.SetDeadline(s.deadline)
 	}
-	s.compiledCheck = &pl
+	s.compiledCheck = &cc
 	return s.checkUDP(s.Probe.Check.Protocol.(*health.UDP))
 }
 
@@ -150,14 +150,14 @@ func TestClosedUDPPortsFailDespiteTheServersICMPRateLimit(t *testing.T) {
 				server.mu.Lock()
 				clear(server.closed)
 				server.mu.Unlock()
-				time.Sleep(max(maxClosedPortPause, 2*time.Second*time.Duration(c.ports)) + 3*time.Second)
+				time.Sleep(max(maxClosedPortRetestDelay, 2*time.Second*time.Duration(c.ports)) + 3*time.Second)
 				expect(jobs[c.replying:], "p")
 			})
 		}
 	}
 }
 
-func TestShortRestartFailsAUDPCheckOnce(t *testing.T) {
+func TestBriefServerRestartFailsUDPCheckOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := Job{Probe: silentUDPCheck("10.7.0.1:1", time.Second)}
 		server := &limitedServer{closed: map[netip.AddrPort]bool{j.Probe.Target: true}}
@@ -170,7 +170,7 @@ func TestShortRestartFailsAUDPCheckOnce(t *testing.T) {
 		if got := outcomes(r.resultsOf(j)); !strings.HasPrefix(got, "fppp") {
 			t.Errorf("got %s", got)
 		}
-		if len(r.machine.closedPorts.hosts) > 0 {
+		if len(r.machine.closedPorts.hostsByAddr) > 0 {
 			t.Error("the port is not forgotten")
 		}
 	})

@@ -12,19 +12,19 @@ import (
 
 // A protocolFunc talks to the server in the protocol of one kind of check. It returns nil if
 // the server is healthy.
-type exchange func(*session) error
+type protocolFunc func(*session) error
 
 // A compiledCheck is a check that is ready to run. All targets of the check share it.
 type compiledCheck struct {
-	exchange exchange
-	open     openFunc
+	runProtocol protocolFunc
+	openConn    connectFunc
 	// connectsBetweenFullChecks is health.Check.Connects, or 0 unless the check uses TCP.
-	plainConnects int
-	// expect is nil if the check expects nothing.
-	expect *health.Pattern
-	tls    *tlsSettings
+	connectsBetweenFullChecks int
+	// expectPattern is nil if the check expects nothing.
+	expectPattern *health.Pattern
+	tls           *tlsSettings
 	// secretsToRedact are the texts that must not appear in Result.Cause.
-	secrets []string
+	secretsToRedact []string
 
 	// clientSpeaksFirst is true if checkd sends data on each of the check's TCP connections
 	// before it waits for any. It is false if the server greets.
@@ -32,95 +32,95 @@ type compiledCheck struct {
 }
 
 func compileCheck(c *health.Check) *compiledCheck {
-	pl := new(compiledCheck)
-	pl.open = pl.openSocket
+	cc := new(compiledCheck)
+	cc.openConn = cc.openSocket
 	filled, hasSecretFiles, err := checkspec.WithDummySecrets(c)
 	if err == nil {
-		if pl.exchange = pl.prepare(filled); pl.exchange == nil {
+		if cc.runProtocol = cc.compileProtocol(filled); cc.runProtocol == nil {
 			err = fmt.Errorf("unknown kind of check %q", c.Kind)
 		}
 	}
 	if err != nil {
-		return &compiledCheck{exchange: func(*session) error { return localError{err} }}
+		return &compiledCheck{runProtocol: func(*session) error { return localError{err} }}
 	}
-	if pl.clientSpeaksFirst = clientSpeaksFirst(c); checkspec.AllowsPlainConnects(c) {
-		pl.plainConnects = c.Connects
+	if cc.clientSpeaksFirst = clientSpeaksFirst(c); checkspec.AllowsPlainConnects(c) {
+		cc.connectsBetweenFullChecks = c.Connects
 	}
 	if c.ProxyProtocol != "" {
-		pl.open = withProxyHeader(pl.open)
+		cc.openConn = withProxyHeader(cc.openConn)
 	}
-	if pl.secrets = sortLongestFirst(pl.secrets); hasSecretFiles {
+	if cc.secretsToRedact = sortLongestFirst(cc.secretsToRedact); hasSecretFiles {
 		// Hiding the dummy secrets would garble the name of a file that is missing.
-		pl.secrets = nil
-		pl.exchange = withSecretFiles(pl, c)
+		cc.secretsToRedact = nil
+		cc.runProtocol = withSecretFiles(cc, c)
 	}
-	return pl
+	return cc
 }
 
 // compileProtocol stores the patterns, TLS settings and secrets of a valid check, and returns
 // the function that speaks its protocol, or nil for an unknown kind. Each type of check has
 // its case here.
-func (pl *compiledCheck) prepare(c *health.Check) exchange {
+func (cc *compiledCheck) compileProtocol(c *health.Check) protocolFunc {
 	switch p := c.Protocol.(type) {
 	case *health.Plain:
-		return map[string]exchange{"connect": (*session).checkConnect, "nntp": (*session).checkNNTP}[c.Kind]
+		return map[string]protocolFunc{"connect": (*session).checkConnect, "nntp": (*session).checkNNTP}[c.Kind]
 	case *health.Path:
-		return bindExchange(clientpath.NewProber(), (*session).checkPath)
+		return bindProtocolParameters(clientpath.NewProber(), (*session).checkPath)
 	case *health.Ping:
-		return bindExchange(p, (*session).checkPing)
+		return bindProtocolParameters(p, (*session).checkPing)
 	case *health.TCP:
-		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), stepSecrets([]health.Step{{Send: p.Send}})
+		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), guessSecretsInSteps([]health.Step{{Send: p.Send}})
 		if p.Steps == nil {
-			return bindExchange(p, (*session).checkTCP)
+			return bindProtocolParameters(p, (*session).checkTCP)
 		}
-		pl.secrets = stepSecrets(*p.Steps)
-		return bindExchange(newStepsCheck(p), (*session).checkSteps)
+		cc.secretsToRedact = guessSecretsInSteps(*p.Steps)
+		return bindProtocolParameters(newDialogueCheck(p), (*session).checkDialogue)
 	case *health.UDP:
-		pl.expect = compilePattern(p.Expect)
-		return bindExchange(p, (*session).checkUDP)
+		cc.expectPattern = compilePattern(p.Expect)
+		return bindProtocolParameters(p, (*session).checkUDP)
 	case *health.HTTP:
-		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), httpSecrets(p)
+		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), secretsOfHTTPCheck(p)
 		if p.HTTP2 {
-			pl.tls.ALPN = alpnHTTP2
+			cc.tls.ALPN = alpnHTTP2
 		}
-		return bindExchange(newHTTPCheck(c.Kind, p), (*session).checkHTTP)
+		return bindProtocolParameters(newHTTPCheck(c.Kind, p), (*session).checkHTTP)
 	case *health.GRPC:
-		pl.tls, pl.secrets = newTLSSettings(p.TLS), headerSecrets(p.Headers)
-		pl.tls.ALPN = alpnHTTP2
-		return bindExchange(newGRPCCheck(p), (*session).checkGRPC)
+		cc.tls, cc.secretsToRedact = newTLSSettings(p.TLS), guessSecretsInHeaders(p.Headers)
+		cc.tls.ALPN = alpnHTTP2
+		return bindProtocolParameters(newGRPCCheck(p), (*session).checkGRPC)
 	case *health.SMTP:
-		pl.tls = newTLSSettings(p.TLS)
-		return bindExchange(p, (*session).checkSMTP)
+		cc.tls = newTLSSettings(p.TLS)
+		return bindProtocolParameters(p, (*session).checkSMTP)
 	case *health.Mailbox:
-		pl.tls, pl.secrets = newTLSSettings(p.TLS), secretForms(p.Password)
+		cc.tls, cc.secretsToRedact = newTLSSettings(p.TLS), secretEncodings(p.Password)
 		if strings.HasPrefix(c.Kind, "pop") {
-			return bindExchange(p, (*session).checkPOP)
+			return bindProtocolParameters(p, (*session).checkPOP)
 		}
-		return bindExchange(p, (*session).checkIMAP)
+		return bindProtocolParameters(p, (*session).checkIMAP)
 	case *health.FTP:
-		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), secretForms(p.Password)
-		return bindExchange(p, (*session).checkFTP)
+		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), secretEncodings(p.Password)
+		return bindProtocolParameters(p, (*session).checkFTP)
 	case *health.LDAP:
-		pl.expect, pl.tls, pl.secrets = compilePattern(p.Expect), newTLSSettings(p.TLS), secretForms(p.Password)
-		return bindExchange(p, (*session).checkLDAP)
+		cc.expectPattern, cc.tls, cc.secretsToRedact = compilePattern(p.Expect), newTLSSettings(p.TLS), secretEncodings(p.Password)
+		return bindProtocolParameters(p, (*session).checkLDAP)
 	case *health.DNS:
-		pl.expect = compilePattern(p.Expect)
-		return bindExchange(p, (*session).checkDNS)
+		cc.expectPattern = compilePattern(p.Expect)
+		return bindProtocolParameters(p, (*session).checkDNS)
 	case *health.SQL:
-		pl.tls, pl.secrets = newTLSSettings(p.TLS), secretForms(p.Password)
-		return map[string]exchange{
-			"mysql": bindExchange(p, (*session).checkMySQL), "pgsql": bindExchange(p, (*session).checkPostgres), "oracle": bindExchange(p, (*session).checkOracle),
+		cc.tls, cc.secretsToRedact = newTLSSettings(p.TLS), secretEncodings(p.Password)
+		return map[string]protocolFunc{
+			"mysql": bindProtocolParameters(p, (*session).checkMySQL), "pgsql": bindProtocolParameters(p, (*session).checkPostgres), "oracle": bindProtocolParameters(p, (*session).checkOracle),
 		}[c.Kind]
 	case *health.RADIUS:
-		return bindExchange(p, (*session).checkRADIUS)
+		return bindProtocolParameters(p, (*session).checkRADIUS)
 	case *health.SIP:
-		return bindExchange(p, (*session).checkSIP)
+		return bindProtocolParameters(p, (*session).checkSIP)
 	case *health.Agent:
-		pl.secrets = secretWords(p.Send)
-		return bindExchange(p, (*session).checkAgent)
+		cc.secretsToRedact = guessSecretsInText(p.Send)
+		return bindProtocolParameters(p, (*session).checkAgent)
 	case *health.Program:
-		pl.secrets = append(secretValues(p.Env), secretWords(p.Run)...)
-		return bindExchange(p, (*session).checkProgram)
+		cc.secretsToRedact = append(guessSecretsInEnv(p.Env), guessSecretsInText(p.Run)...)
+		return bindProtocolParameters(p, (*session).checkProgram)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func clientSpeaksFirst(c *health.Check) bool {
 	return false
 }
 
-func bindExchange[P any](parameters P, method func(*session, P) error) exchange {
+func bindProtocolParameters[P any](parameters P, method func(*session, P) error) protocolFunc {
 	return func(s *session) error { return method(s, parameters) }
 }
 
@@ -157,22 +157,22 @@ func compilePattern(source string) *health.Pattern {
 }
 
 // matchExpected returns nil if the check expects nothing, or if one of the texts matches.
-func (pl *compiledCheck) matchExpected(texts ...[]byte) error {
-	if pl.expect == nil {
+func (cc *compiledCheck) matchExpected(texts ...[]byte) error {
+	if cc.expectPattern == nil {
 		return nil
 	}
 	for _, text := range texts {
-		if found, err := pl.expect.Match(text); found || err != nil {
+		if found, err := cc.expectPattern.Match(text); found || err != nil {
 			return err
 		}
 	}
-	return pl.mismatchError(texts...)
+	return cc.mismatchError(texts...)
 }
 
-func (pl *compiledCheck) mismatchError(texts ...[]byte) error {
+func (cc *compiledCheck) mismatchError(texts ...[]byte) error {
 	var sample string
 	if len(texts) > 0 {
 		sample = string(texts[0])
 	}
-	return fmt.Errorf("no match for /%v/ in: %s", pl.expect, cmp.Or(sample, "(nothing)"))
+	return fmt.Errorf("no match for /%v/ in: %s", cc.expectPattern, cmp.Or(sample, "(nothing)"))
 }

@@ -20,7 +20,7 @@ const (
 // A resendingConn sends its last datagram again while a Read waits for the answer.
 type resendingConn struct {
 	net.Conn
-	request            []byte
+	lastDatagram       []byte
 	resendDelay        time.Duration
 	resendAt, deadline time.Time
 }
@@ -28,14 +28,14 @@ type resendingConn struct {
 // sendRequest connects and sends a request that has an answer. Over UDP, reading from the
 // connection repeats the request until the timeout.
 func (s *session) sendRequest(network string, text []byte) (net.Conn, error) {
-	conn, err := s.dialResending(network)
+	conn, err := s.dialWithUDPResends(network)
 	if err == nil {
 		_, err = conn.Write(text)
 	}
 	return conn, err
 }
 
-func (s *session) dialResending(network string) (net.Conn, error) {
+func (s *session) dialWithUDPResends(network string) (net.Conn, error) {
 	conn, err := s.dial(network)
 	if err != nil || network != "udp" {
 		return conn, err
@@ -44,7 +44,7 @@ func (s *session) dialResending(network string) (net.Conn, error) {
 }
 
 func (c *resendingConn) Write(b []byte) (int, error) {
-	c.request, c.resendAt = append(c.request[:0], b...), time.Now().Add(c.resendDelay)
+	c.lastDatagram, c.resendAt = append(c.lastDatagram[:0], b...), time.Now().Add(c.resendDelay)
 	return c.Conn.Write(b)
 }
 
@@ -62,7 +62,7 @@ func (c *resendingConn) Read(b []byte) (int, error) {
 			return n, err
 		}
 		c.resendDelay = min(2*c.resendDelay, maxResendDelay)
-		if _, err := c.Write(c.request); err != nil {
+		if _, err := c.Write(c.lastDatagram); err != nil {
 			return 0, err
 		}
 	}
@@ -70,8 +70,8 @@ func (c *resendingConn) Read(b []byte) (int, error) {
 
 func wantsReply(p *health.UDP) bool { return p.Reply || p.Expect != "" || p.ExpectHex != "" }
 
-// sendPayload repeats the datagram of a udp check only if silence would fail the check.
-func (s *session) sendPayload(p *health.UDP, payload []byte) (net.Conn, error) {
+// sendUDPPayload repeats the datagram of a udp check only if silence would fail the check.
+func (s *session) sendUDPPayload(p *health.UDP, payload []byte) (net.Conn, error) {
 	if wantsReply(p) {
 		return s.sendRequest("udp", payload)
 	}

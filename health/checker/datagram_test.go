@@ -15,7 +15,7 @@ import (
 )
 
 // pipeTo returns an opener whose connections are served in memory. Each write is one datagram.
-func pipeTo(handle func(net.Conn)) openFunc {
+func pipeTo(handle func(net.Conn)) connectFunc {
 	return func(_ context.Context, _ *health.TargetCheck, _ string, _ uint16, deadline time.Time) (net.Conn, error) {
 		client, server := net.Pipe()
 		go handle(server)
@@ -29,8 +29,8 @@ func answerDatagram(kind string, request []byte) []byte {
 		answer, _ := new(dns.Msg).SetReply(query).Pack()
 		return answer
 	case kind == "radius":
-		header := []byte{accessAccept, request[1], 0, radiusAttributes}
-		sum := md5.Sum(slices.Concat(header, request[radiusAuthenticator:radiusAttributes], []byte(wrongPassword)))
+		header := []byte{radiusAccessAccept, request[1], 0, radiusAttributesOffset}
+		sum := md5.Sum(slices.Concat(header, request[radiusAuthenticatorOffset:radiusAttributesOffset], []byte(wrongPassword)))
 		return append(header, sum[:]...)
 	}
 	return []byte("SIP/2.0 200 fine\r\n\r\n")
@@ -52,18 +52,18 @@ func TestLostDatagramsAreSentAgain(t *testing.T) {
 		for _, p := range udpChecks(":1") {
 			synctest.Test(t, func(t *testing.T) {
 				p.Check.Timeout = c.timeout
-				pl, start := compileCheck(p.Check), time.Now()
+				cc, start := compileCheck(p.Check), time.Now()
 				var sent []time.Duration
 				var requests []string
-				pl.open = pipeTo(func(conn net.Conn) {
-					b := make([]byte, maxDatagram)
+				cc.openConn = pipeTo(func(conn net.Conn) {
+					b := make([]byte, maxDatagramBytes)
 					for n, err := conn.Read(b); err == nil; n, err = conn.Read(b) {
 						if sent, requests = append(sent, time.Since(start)), append(requests, string(b[:n])); len(sent) > c.lost {
 							conn.Write(answerDatagram(p.Check.Kind, b[:n]))
 						}
 					}
 				})
-				r := pl.run(t.Context(), p, new(runHistory))
+				r := cc.run(t.Context(), p, new(runHistory))
 				if synctest.Wait(); r.Outcome != c.want || r.Duration > c.timeout || !slices.Equal(sent, c.sent) || len(slices.Compact(requests)) != 1 {
 					t.Errorf("%s with %d lost: %v %s after %v; sent at %v", p.Check.Kind, c.lost, r.Outcome, r.Cause, r.Duration, sent)
 				}

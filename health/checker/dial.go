@@ -14,9 +14,9 @@ import (
 
 // A connectFunc connects to a port of the check's target by "tcp" or "udp". The deadline also
 // applies to all reads and writes of the connection.
-type openFunc func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
+type connectFunc func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error)
 
-func (pl *compiledCheck) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
+func (cc *compiledCheck) openSocket(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 	kind, protocol := unix.SOCK_STREAM, unix.IPPROTO_TCP
 	if network == "udp" {
 		kind, protocol = unix.SOCK_DGRAM, unix.IPPROTO_UDP
@@ -28,14 +28,14 @@ func (pl *compiledCheck) openSocket(ctx context.Context, p *health.TargetCheck, 
 	if network == "tcp" {
 		// Without this option the first request over TLS 1.3 may wait for a delayed ACK.
 		sock.setTCPOption(unix.TCP_NODELAY, 1)
-		if pl.clientSpeaksFirst {
-			sock.delayLastACK()
+		if cc.clientSpeaksFirst {
+			sock.delayFinalHandshakeACK()
 		}
 	}
 	if h, is := p.Check.Protocol.(*health.HTTP); is && p.Check.Kind == "http" && !h.HTTP2 {
-		return sock.establishLazily(ctx, deadline)
+		return sock.connectWithLazyPolling(ctx, deadline)
 	}
-	return sock.establish(ctx, deadline)
+	return sock.connectAndRegisterWithPoller(ctx, deadline)
 }
 
 // dial connects to the target. The connection ends with the session.
@@ -44,60 +44,60 @@ func (s *session) dial(network string) (net.Conn, error) {
 }
 
 func (s *session) dialPort(network string, port uint16) (net.Conn, error) {
-	if network == "udp" && !s.sendsDatagrams {
+	if network == "udp" && !s.mayUseUDP {
 		if err := s.machine.closedPorts.allowSend(s.Probe, s.Requested, s.Start); err != nil {
 			return nil, err
 		}
-		s.sendsDatagrams = true
+		s.mayUseUDP = true
 	}
-	s.step = "connect"
-	conn, err := s.open(s.ctx, s.Probe, network, port, s.deadline)
+	s.currentStep = "connect"
+	conn, err := s.openConn(s.ctx, s.Probe, network, port, s.deadline)
 	if err != nil {
 		return nil, err
 	}
-	s.closeAtEnd(conn)
-	s.step, s.connected = "", s.connected || network == "tcp"
+	s.closeOnCleanup(conn)
+	s.currentStep, s.hasConnected = "", s.hasConnected || network == "tcp"
 	return conn, nil
 }
 
 // dialWithImplicitTLS connects by TCP. For pops, imaps and ldaps it also does the TLS
 // handshake.
-func (s *session) dialService() (net.Conn, error) {
+func (s *session) dialWithImplicitTLS() (net.Conn, error) {
 	conn, err := s.dial("tcp")
 	if err != nil || s.tls == nil || !strings.HasSuffix(s.Probe.Check.Kind, "s") {
 		return conn, err
 	}
-	return s.handshake(conn, "")
+	return s.handshakeTLS(conn, "")
 }
 
-// closeAtEnd closes a connection when the session ends or is canceled.
-func (s *session) closeAtEnd(conn net.Conn) {
-	if _, is := conn.(*lazyConn); is {
-		s.atEnd(func() { conn.Close() })
+// closeOnCleanup closes a connection when the session ends or is canceled.
+func (s *session) closeOnCleanup(conn net.Conn) {
+	if _, is := conn.(*lazyPollConn); is {
+		s.addCleanup(func() { conn.Close() })
 		return
 	}
 	stop := context.AfterFunc(s.ctx, func() { conn.Close() })
-	s.atEnd(func() {
+	s.addCleanup(func() {
 		stop()
 		conn.Close()
 	})
 }
 
-// contextUntil returns a context that ends at the deadline or with the session.
-func (s *session) contextUntil(deadline time.Time) context.Context {
+// contextWithDeadline returns a context that ends at the deadline or with the session.
+func (s *session) contextWithDeadline(deadline time.Time) context.Context {
 	ctx, cancel := context.WithDeadline(s.ctx, deadline)
-	s.atEnd(cancel)
+	s.addCleanup(cancel)
 	return ctx
 }
 
 // A dialFunc makes the connections of a database driver.
 type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// dialerUntil returns a dialFunc that takes only the port from the address. Drivers set
+// newDriverDialer returns a dialFunc that takes only the port from the address. Drivers set
 // deadlines of their own, so its connections are closed at the deadline. Drivers also
 // dial from goroutines of their own, so it does not change the session.
-func (s *session) dialerUntil(deadline time.Time) dialFunc {
-	ctx, tc, open := s.contextUntil(deadline), s.Probe, s.open
+func (s *session) newDriverDialer(deadline time.Time) dialFunc {
+	ctx, tc, open := s.contextWithDeadline(deadline), s.Probe, s.openConn
 	return func(_ context.Context, _, address string) (net.Conn, error) {
 		var port uint16
 		if _, err := fmt.Sscan(address[strings.LastIndex(address, ":")+1:], &port); err != nil {
@@ -108,6 +108,6 @@ func (s *session) dialerUntil(deadline time.Time) dialFunc {
 			return nil, err
 		}
 		context.AfterFunc(ctx, func() { conn.Close() })
-		return &boundedConn{conn, maxConnBytes}, nil
+		return &readLimitedConn{conn, maxBytesReadPerConn}, nil
 	}
 }

@@ -20,20 +20,20 @@ func (s *session) checkDNS(p *health.DNS) error {
 		name, kind = reverse, cmp.Or(p.Type, "PTR")
 	}
 	query := new(dns.Msg).SetQuestion(name, dns.StringToType[kind])
-	answer, err := s.exchangeDNS(networkName(p.TCP), query)
-	if answer != nil && answer.Truncated && !p.TCP && s.expect != nil {
+	answer, err := s.exchangeDNS(tcpOrUDP(p.TCP), query)
+	if answer != nil && answer.Truncated && !p.TCP && s.expectPattern != nil {
 		answer, err = s.exchangeDNS("tcp", query)
 	}
 	if err != nil {
 		return err
 	}
 	if answer.Rcode != dns.RcodeSuccess {
-		return refusal(cmp.Or(dns.RcodeToString[answer.Rcode], strconv.Itoa(answer.Rcode)))
+		return badReplyError(cmp.Or(dns.RcodeToString[answer.Rcode], strconv.Itoa(answer.Rcode)))
 	}
 	var values [][]byte
 	for _, record := range answer.Answer {
 		if record.Header().Rrtype == query.Question[0].Qtype {
-			value := recordValue(record)
+			value := formatDNSRecordData(record)
 			values = append(values, []byte(value), []byte(strings.TrimSuffix(value, ".")))
 		}
 	}
@@ -65,15 +65,15 @@ func (s *session) exchangeDNS(network string, query *dns.Msg) (*dns.Msg, error) 
 	return answer, err
 }
 
-// recordValue returns a record's data as in a zone file, but text without its quotes.
-func recordValue(record dns.RR) string {
+// formatDNSRecordData returns a record's data as in a zone file, but text without its quotes.
+func formatDNSRecordData(record dns.RR) string {
 	if text, is := record.(*dns.TXT); is {
 		return strings.Join(text.Txt, "")
 	}
 	return strings.TrimPrefix(record.String(), record.Header().String())
 }
 
-func networkName(tcp bool) string {
+func tcpOrUDP(tcp bool) string {
 	if tcp {
 		return "tcp"
 	}

@@ -38,12 +38,12 @@ func (c *fileCache[T]) get(maxAge time.Duration, load func() (T, error)) (T, err
 	return c.value, nil
 }
 
-const secretFileMaxAge = time.Second
+const secretCacheMaxAge = time.Second
 
 // withSecretFiles returns a protocolFunc that runs the check with the secrets that its files
 // hold at that time. Whenever the secrets change, the check is compiled again, and sessions
 // then use the new copy in place of template.
-func withSecretFiles(template *compiledCheck, c *health.Check) exchange {
+func withSecretFiles(template *compiledCheck, c *health.Check) protocolFunc {
 	var (
 		current fileCache[*compiledCheck]
 		// secrets has the secrets in use by path. The lock of current guards the map.
@@ -61,40 +61,40 @@ func withSecretFiles(template *compiledCheck, c *health.Check) exchange {
 		if maps.Equal(found, secrets) {
 			return current.value, nil
 		}
-		pl := new(*template)
-		pl.exchange, secrets = pl.prepare(filled), found
+		cc := new(*template)
+		cc.runProtocol, secrets = cc.compileProtocol(filled), found
 		for _, secret := range found {
-			pl.secrets = slices.Concat(pl.secrets, secretForms(secret), longWords(secret))
+			cc.secretsToRedact = slices.Concat(cc.secretsToRedact, secretEncodings(secret), splitIntoLongWords(secret))
 		}
-		pl.secrets = sortLongestFirst(pl.secrets)
-		return pl, nil
+		cc.secretsToRedact = sortLongestFirst(cc.secretsToRedact)
+		return cc, nil
 	}
 	return func(s *session) error {
-		pl, err := current.get(secretFileMaxAge, load)
+		cc, err := current.get(secretCacheMaxAge, load)
 		if err != nil {
 			return err
 		}
-		s.compiledCheck = pl
-		return pl.exchange(s)
+		s.compiledCheck = cc
+		return cc.runProtocol(s)
 	}
 }
 
 // systemCACache holds the system's certificate authorities for all checks. Package x509 reads
 // the system's store only once in a process, so it would not know a new authority until a
 // restart.
-var systemAuthorities fileCache[*x509.CertPool]
+var systemCACache fileCache[*x509.CertPool]
 
-// authorityBundles and authorityDirectories are where the system's store lies on Debian,
+// systemCABundlePaths and systemCADirectories are where the system's store lies on Debian,
 // Fedora, SUSE, Alpine and their relatives. SSL_CERT_FILE and SSL_CERT_DIR replace them, as in
 // OpenSSL and package x509.
-var authorityBundles = []string{
+var systemCABundlePaths = []string{
 	"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
 	"/etc/pki/tls/cacert.pem", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/cert.pem",
 }
 
-const authorityDirectories = "/etc/ssl/certs:/etc/pki/tls/certs"
+const systemCADirectories = "/etc/ssl/certs:/etc/pki/tls/certs"
 
-func readSystemAuthorities() (*x509.CertPool, error) {
+func readSystemCAs() (*x509.CertPool, error) {
 	pool, found := x509.NewCertPool(), false
 	var localErr error
 	add := func(path string) bool {
@@ -107,7 +107,7 @@ func readSystemAuthorities() (*x509.CertPool, error) {
 		found = pool.AppendCertsFromPEM(text) || found
 		return err == nil
 	}
-	bundles := authorityBundles
+	bundles := systemCABundlePaths
 	if path := os.Getenv("SSL_CERT_FILE"); path != "" {
 		bundles = []string{path}
 	}
@@ -116,7 +116,7 @@ func readSystemAuthorities() (*x509.CertPool, error) {
 			break
 		}
 	}
-	for _, directory := range filepath.SplitList(cmp.Or(os.Getenv("SSL_CERT_DIR"), authorityDirectories)) {
+	for _, directory := range filepath.SplitList(cmp.Or(os.Getenv("SSL_CERT_DIR"), systemCADirectories)) {
 		entries, err := os.ReadDir(directory)
 		if isLocalError(err) {
 			localErr = err

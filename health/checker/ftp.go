@@ -13,7 +13,7 @@ import (
 
 // checkFTP logs in, and retrieves the file if the check names one (RFC 959, section 5.4).
 func (s *session) checkFTP(p *health.FTP) error {
-	st, err := s.dialForGreeting()
+	st, err := s.dialGreetingServer()
 	if err != nil {
 		return err
 	}
@@ -27,9 +27,9 @@ func (s *session) checkFTP(p *health.FTP) error {
 			return err
 		}
 	}
-	s.step = "login"
-	reply, err := st.command("USER "+cmp.Or(p.User, "anonymous"), "2")
-	if isRefusal(err) && strings.HasPrefix(reply, "331") {
+	s.currentStep = "login"
+	reply, err := st.runCommand("USER "+cmp.Or(p.User, "anonymous"), "2")
+	if isBadReply(err) && strings.HasPrefix(reply, "331") {
 		err = st.requireReply("PASS "+cmp.Or(p.Password, "checkd@"), "2")
 	}
 	if err == nil && p.Path != "" {
@@ -44,8 +44,8 @@ func (s *session) checkFTP(p *health.FTP) error {
 // ftpStartTLS follows RFC 4217, section 4. It also returns the configuration for the data
 // connection, because servers require that connection to resume the control connection's TLS
 // session.
-func (s *session) ftpStartTLS(plain *stream) (*stream, *tls.Config, error) {
-	s.step = "AUTH TLS"
+func (s *session) ftpStartTLS(plain *textStream) (*textStream, *tls.Config, error) {
+	s.currentStep = "AUTH TLS"
 	config, err := s.tlsConfig("")
 	if err == nil {
 		err = plain.requireReply("AUTH TLS", "234")
@@ -62,46 +62,46 @@ func (s *session) ftpStartTLS(plain *stream) (*stream, *tls.Config, error) {
 	return st, config, err
 }
 
-func (s *session) retrieveFile(control *stream, path string, config *tls.Config) error {
+func (s *session) retrieveFile(control *textStream, path string, config *tls.Config) error {
 	if config != nil { // RFC 4217, section 9
-		s.step = "PROT"
+		s.currentStep = "PROT"
 		for _, command := range []string{"PBSZ 0", "PROT P"} {
 			if err := control.requireReply(command, "2"); err != nil {
 				return err
 			}
 		}
 	}
-	s.step = "passive mode"
+	s.currentStep = "passive mode"
 	if err := control.requireReply("TYPE I", "2"); err != nil {
 		return err
 	}
-	reply, err := control.command("EPSV", "229")
-	if isRefusal(err) {
-		reply, err = control.command("PASV", "227")
+	reply, err := control.runCommand("EPSV", "229")
+	if isBadReply(err) {
+		reply, err = control.runCommand("PASV", "227")
 	}
 	if err != nil {
 		return err
 	}
-	port, ok := passivePort(reply)
+	port, ok := parsePassivePort(reply)
 	if !ok {
-		return refusal(reply)
+		return badReplyError(reply)
 	}
 	data, err := s.dialPort("tcp", port)
-	if s.step = "RETR"; err != nil {
+	if s.currentStep = "RETR"; err != nil {
 		return err
 	}
 	if err := control.requireReply("RETR "+path, "1"); err != nil {
 		return err
 	}
 	if config != nil {
-		if data, err = s.handshakeWith(data, config); err != nil {
+		if data, err = s.handshakeTLSWithConfig(data, config); err != nil {
 			return err
 		}
-		s.step = "RETR"
+		s.currentStep = "RETR"
 	}
-	content, err := s.readContent(data)
+	content, err := s.readLimitedContent(data)
 	data.Close()
-	if err == nil && len(content) < maxContent {
+	if err == nil && len(content) < maxContentBytes {
 		err = control.requireReply("", "2")
 	}
 	if err != nil {
@@ -111,18 +111,18 @@ func (s *session) retrieveFile(control *stream, path string, config *tls.Config)
 }
 
 var (
-	epsvReply = regexp.MustCompile(`\(\D{3}(\d+)\D\)`)       // RFC 2428, section 3
-	pasvReply = regexp.MustCompile(`(?:\d+,){4}(\d+),(\d+)`) // RFC 1123, section 4.1.2.6
+	epsvReplyPattern = regexp.MustCompile(`\(\D{3}(\d+)\D\)`)       // RFC 2428, section 3
+	pasvReplyPattern = regexp.MustCompile(`(?:\d+,){4}(\d+),(\d+)`) // RFC 1123, section 4.1.2.6
 )
 
 // parsePassivePort returns the data port from a reply to EPSV or PASV. It ignores the reply's
 // address, which on a real server is often the VIP.
-func passivePort(reply string) (port uint16, ok bool) {
-	if m := epsvReply.FindStringSubmatch(reply); m != nil {
+func parsePassivePort(reply string) (port uint16, ok bool) {
+	if m := epsvReplyPattern.FindStringSubmatch(reply); m != nil {
 		n, err := strconv.ParseUint(m[1], 10, 16)
 		return uint16(n), err == nil
 	}
-	if m := pasvReply.FindStringSubmatch(reply); m != nil {
+	if m := pasvReplyPattern.FindStringSubmatch(reply); m != nil {
 		high, err1 := strconv.ParseUint(m[1], 10, 8)
 		low, err2 := strconv.ParseUint(m[2], 10, 8)
 		return uint16(high<<8 | low), err1 == nil && err2 == nil

@@ -53,16 +53,16 @@ func FuzzServerAnswers(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, which uint8, answer []byte) {
 		p := checks[int(which)%len(checks)]
-		pl := compileCheck(p.Check)
-		pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
+		cc := compileCheck(p.Check)
+		cc.openConn = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 			return cannedConn{bytes.NewReader(answer)}, nil
 		}
-		r := pl.run(t.Context(), p, new(runHistory))
+		r := cc.run(t.Context(), p, new(runHistory))
 		_, isDriver := p.Check.Protocol.(*health.SQL)
 		switch {
 		case r.Outcome == Inconclusive, (r.Outcome == Passed) != (r.Cause == ""),
-			len(r.Cause) > maxCauseSize, !utf8.ValidString(r.Cause), strings.ContainsFunc(r.Cause, unicode.IsControl),
-			len(pl.secrets) > 0 && strings.Contains(r.Cause, password),
+			len(r.Cause) > maxFailureCauseBytes, !utf8.ValidString(r.Cause), strings.ContainsFunc(r.Cause, unicode.IsControl),
+			len(cc.secretsToRedact) > 0 && strings.Contains(r.Cause, password),
 			!isDriver && strings.Contains(r.Cause, "unreadable answer"):
 			t.Errorf("%s %v: %q", p.Check.Kind, r.Outcome, r.Cause)
 		}
@@ -73,7 +73,7 @@ func FuzzGRPCMessages(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x00\x02\x08\x01"))
 	f.Add([]byte("\x00\x00\x00\x00\x05\x12\x01a\x08\x02"))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		if grpcHealthError(body) == nil && (len(body) < 7 || !bytes.ContainsAny(body[grpcPrefixSize:], "\x01\x81")) {
+		if grpcHealthError(body) == nil && (len(body) < 7 || !bytes.ContainsAny(body[grpcMessagePrefixSize:], "\x01\x81")) {
 			t.Error("passed without the status SERVING")
 		}
 	})
@@ -83,24 +83,24 @@ func FuzzGRPCMessages(f *testing.F) {
 func FuzzFrameFilter(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x0c\x00\x00\x00\x00\x00?" + "\x00\x00\x01\x00\x00\x00\x00\x00\x01!"))
 	f.Fuzz(func(t *testing.T, frames []byte) {
-		got, _ := io.ReadAll(&frameFilter{Conn: cannedConn{bytes.NewReader(frames)}})
-		inBytes, _ := io.ReadAll(iotest.OneByteReader(&frameFilter{Conn: cannedConn{iotest.OneByteReader(bytes.NewReader(frames))}}))
+		got, _ := io.ReadAll(&http2FrameFilter{Conn: cannedConn{bytes.NewReader(frames)}})
+		inBytes, _ := io.ReadAll(iotest.OneByteReader(&http2FrameFilter{Conn: cannedConn{iotest.OneByteReader(bytes.NewReader(frames))}}))
 		if !bytes.Equal(got, inBytes) {
 			t.Errorf("%x, but %x byte by byte", got, inBytes)
 		}
-		for len(got) >= frameHeaderSize {
-			if got[3] == framePriority || got[3] > frameContinuation {
+		for len(got) >= http2FrameHeaderSize {
+			if got[3] == http2FramePriority || got[3] > http2FrameContinuation {
 				t.Errorf("passed a frame of type %d", got[3])
 			}
-			got = got[min(len(got), frameHeaderSize+int(got[0])<<16+int(got[1])<<8+int(got[2])):]
+			got = got[min(len(got), http2FrameHeaderSize+int(got[0])<<16+int(got[1])<<8+int(got[2])):]
 		}
 	})
 }
 
 func FuzzForgedPackets(f *testing.F) {
-	request := radiusRequest(&health.RADIUS{User: "ann", Secret: password})
+	request := buildRADIUSRequest(&health.RADIUS{User: "ann", Secret: password})
 	request[1] = 0
-	f.Add(append([]byte{accessAccept, 0, 0, radiusAttributes}, make([]byte, 16)...))
+	f.Add(append([]byte{radiusAccessAccept, 0, 0, radiusAttributesOffset}, make([]byte, 16)...))
 	f.Add([]byte("\x00token"))
 	f.Fuzz(func(t *testing.T, packet []byte) {
 		if verifyRADIUSAnswer(request, packet, []byte(password)) == nil {

@@ -18,15 +18,15 @@ import (
 // A call follows doc/PROTOCOL-HTTP2.md of gRPC, and its messages grpc/health/v1/health.proto.
 // Each message has one field: the service in the request, and the status in the response.
 const (
-	grpcContentType = "application/grpc"
-	grpcPrefixSize  = 5 // compressed (1) | length (4)
-	grpcField       = 1
-	grpcServing     = 1
+	grpcContentType       = "application/grpc"
+	grpcMessagePrefixSize = 5 // compressed (1) | length (4)
+	grpcHealthFieldNumber = 1
+	grpcStatusServing     = 1
 )
 
 var (
-	grpcStatuses = strings.Fields("UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN")
-	grpcCodes    = strings.Fields(`OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS
+	grpcHealthStatusNames = strings.Fields("UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN")
+	grpcCodeNames         = strings.Fields(`OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCEEDED NOT_FOUND ALREADY_EXISTS
 		PERMISSION_DENIED RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL
 		UNAVAILABLE DATA_LOSS UNAUTHENTICATED`)
 
@@ -41,7 +41,7 @@ type grpcCheck struct {
 func newGRPCCheck(p *health.GRPC) *grpcCheck {
 	var message []byte
 	if p.Service != "" {
-		message = protowire.AppendString(protowire.AppendTag(nil, grpcField, protowire.BytesType), p.Service)
+		message = protowire.AppendString(protowire.AppendTag(nil, grpcHealthFieldNumber, protowire.BytesType), p.Service)
 	}
 	body := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
 	headers := parseHeaders(p.Headers)
@@ -61,22 +61,22 @@ func (s *session) checkGRPC(c *grpcCheck) error {
 		return err
 	}
 	response, err := s.roundTripHTTP2(conn, c.request, at)
-	switch s.step = "gRPC"; {
+	switch s.currentStep = "gRPC"; {
 	case err != nil:
 		return err
 	case response.StatusCode != http.StatusOK:
-		return refusal(response.Status)
+		return badReplyError(response.Status)
 	case !strings.HasPrefix(response.Header.Get("Content-Type"), grpcContentType):
 		return errNotGRPC
 	}
-	body, err := s.readContent(response.Body)
+	body, err := s.readLimitedContent(response.Body)
 	if err != nil {
 		return err
 	}
 	// The body was cut off at the limit, so the trailers may still be arriving and must not be
 	// read.
-	if len(body) == maxContent {
-		return errTooLong
+	if len(body) == maxContentBytes {
+		return errAnswerTooLong
 	}
 	trailers := response.Trailer
 	// An error without a message comes in the headers.
@@ -99,28 +99,28 @@ func grpcCallError(trailers http.Header) error {
 	if decoded, err := url.PathUnescape(message); err == nil {
 		message = decoded
 	}
-	return refusal(strings.TrimSuffix(enumName(code, grpcCodes)+": "+message, ": "))
+	return badReplyError(strings.TrimSuffix(enumName(code, grpcCodeNames)+": "+message, ": "))
 }
 
 // grpcHealthError returns nil if the body is one message with the status SERVING.
 func grpcHealthError(body []byte) error {
-	if len(body) < grpcPrefixSize || body[0] != 0 || binary.BigEndian.Uint32(body[1:]) != uint32(len(body)-grpcPrefixSize) {
+	if len(body) < grpcMessagePrefixSize || body[0] != 0 || binary.BigEndian.Uint32(body[1:]) != uint32(len(body)-grpcMessagePrefixSize) {
 		return errNotGRPC
 	}
 	var status uint64
-	for message := body[grpcPrefixSize:]; len(message) > 0; {
+	for message := body[grpcMessagePrefixSize:]; len(message) > 0; {
 		field, kind, size := protowire.ConsumeField(message)
 		if size < 0 {
 			return errNotGRPC
 		}
-		if field == grpcField && kind == protowire.VarintType {
+		if field == grpcHealthFieldNumber && kind == protowire.VarintType {
 			_, _, tagSize := protowire.ConsumeTag(message)
 			status, _ = protowire.ConsumeVarint(message[tagSize:])
 		}
 		message = message[size:]
 	}
-	if status != grpcServing {
-		return refusal(enumName(status, grpcStatuses))
+	if status != grpcStatusServing {
+		return badReplyError(enumName(status, grpcHealthStatusNames))
 	}
 	return nil
 }

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	maxRedirects = 7
-	maxHeader    = 64 << 10 // bytes
+	maxRedirects   = 7
+	maxHeaderBytes = 64 << 10 // bytes
 )
 
 // An httpCheck is the compiled form of a health.HTTP. It writes its own requests, parses the
@@ -31,14 +31,14 @@ type httpCheck struct {
 	// firstURL is the URL to request first. It has no port, and may have no host.
 	firstURL pageURL
 	request  *httpRequest
-	// connectRequest opens a tunnel through a proxy.
-	connectRequest *httpRequest
-	http2          bool
-	proxy          bool
-	follow         bool
-	statuses       [][2]int
-	reject         *health.Pattern
-	md5            string
+	// proxyConnectRequest opens a tunnel through a proxy.
+	proxyConnectRequest *httpRequest
+	usesHTTP2           bool
+	targetIsProxy       bool
+	followsRedirects    bool
+	passingStatusRanges [][2]int
+	rejectPattern       *health.Pattern
+	expectedBodyMD5     string
 }
 
 // A pageURL is the URL of a page, with the real server's port from which the check requests
@@ -54,32 +54,32 @@ func (p pageURL) hostname() string { return (&url.URL{Host: p.host}).Hostname() 
 
 func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 	c := &httpCheck{
-		firstURL: pageURL{scheme: strings.TrimSuffix(kind, "_proxy"), host: p.Host, path: cmp.Or(p.Path, "/")},
-		http2:    p.HTTP2, proxy: kind == "http_proxy", follow: p.Follow, reject: compilePattern(p.Reject), md5: p.MD5,
+		firstURL:  pageURL{scheme: strings.TrimSuffix(kind, "_proxy"), host: p.Host, path: cmp.Or(p.Path, "/")},
+		usesHTTP2: p.HTTP2, targetIsProxy: kind == "http_proxy", followsRedirects: p.Follow, rejectPattern: compilePattern(p.Reject), expectedBodyMD5: p.MD5,
 	}
 	// The configuration was validated, so this cannot fail.
-	c.statuses, _ = p.Statuses()
+	c.passingStatusRanges, _ = p.Statuses()
 	if u, err := url.Parse(p.Path); err == nil && u.IsAbs() {
 		c.firstURL.host, c.firstURL.path = cmp.Or(p.Host, u.Host), u.RequestURI()
-		if c.proxy {
+		if c.targetIsProxy {
 			c.firstURL.scheme, c.firstURL.host = u.Scheme, u.Host
 		}
 	}
 	headers := parseHeaders(p.Headers)
-	if user, password, has := urlLogin(p.Path); has {
-		headers.Set("Authorization", "Basic "+basicToken(user, password))
+	if user, password, has := parseURLCredentials(p.Path); has {
+		headers.Set("Authorization", "Basic "+basicAuthToken(user, password))
 	}
-	if p.User != "" && c.proxy {
-		headers.Set(proxyAuthorization, "Basic "+basicToken(p.User, p.Password))
+	if p.User != "" && c.targetIsProxy {
+		headers.Set(proxyAuthorizationHeader, "Basic "+basicAuthToken(p.User, p.Password))
 	} else if p.User != "" {
-		headers.Set("Authorization", "Basic "+basicToken(p.User, p.Password))
+		headers.Set("Authorization", "Basic "+basicAuthToken(p.User, p.Password))
 	}
 	method := http.MethodGet
 	if p.Body != "" {
 		method = http.MethodPost
 	}
 	c.request = newHTTPRequest(cmp.Or(p.Method, method), headers, p.Body)
-	c.connectRequest = newHTTPRequest(http.MethodConnect, http.Header{proxyAuthorization: headers[proxyAuthorization]}, "")
+	c.proxyConnectRequest = newHTTPRequest(http.MethodConnect, http.Header{proxyAuthorizationHeader: headers[proxyAuthorizationHeader]}, "")
 	return c
 }
 
@@ -89,14 +89,14 @@ func newHTTPCheck(kind string, p *health.HTTP) *httpCheck {
 func (s *session) urlAtTarget(at pageURL) pageURL {
 	if at.port = s.Probe.Target.Port(); at.host == "" {
 		at.host = urlHost(s.Probe.Target.Addr())
-		if s.hostNeedsPort(at) && s.history.hostForm != hostWithoutPort {
+		if s.hostHeaderNeedsPort(at) && s.history.workingHostHeaderForm != hostHeaderWithoutPort {
 			at.host += ":" + strconv.Itoa(int(at.port))
 		}
 	}
 	return at
 }
 
-func (s *session) hostNeedsPort(at pageURL) bool {
+func (s *session) hostHeaderNeedsPort(at pageURL) bool {
 	return s.Probe.Target.Port() != defaultPort(at.scheme) && s.Probe.Check.Kind != "http_proxy"
 }
 
@@ -116,12 +116,12 @@ func inRanges(code int, ranges [][2]int) bool {
 
 // A hostHeaderForm records whether a server has passed with or without the port in the Host
 // header. It matters only if the check configures no host.
-type hostForm uint8
+type hostHeaderForm uint8
 
 const (
-	hostUnknown hostForm = iota
-	hostWithPort
-	hostWithoutPort
+	hostHeaderFormUnknown hostHeaderForm = iota
+	hostHeaderWithPort
+	hostHeaderWithoutPort
 )
 
 // checkHTTP gets the page, and finds out which default Host header the server wants. Some
@@ -129,38 +129,38 @@ const (
 // the whole header, or redirect to "https://" and the header. The first pass settles the form,
 // so that a server that fails later gets no second chance.
 func (s *session) checkHTTP(c *httpCheck) error {
-	err := s.getPage(c)
-	if s.history.hostForm != hostUnknown || c.firstURL.host != "" || !s.hostNeedsPort(c.firstURL) {
+	err := s.fetchAndVerifyPage(c)
+	if s.history.workingHostHeaderForm != hostHeaderFormUnknown || c.firstURL.host != "" || !s.hostHeaderNeedsPort(c.firstURL) {
 		return err
 	}
 	if err == nil {
-		s.history.hostForm = hostWithPort
+		s.history.workingHostHeaderForm = hostHeaderWithPort
 		return nil
 	}
 	mayRepeat := c.request.Method == http.MethodGet || c.request.Method == http.MethodHead
-	if !mayRepeat || !s.connected || s.isOverdue() || isLocalError(err) {
+	if !mayRepeat || !s.hasConnected || s.isPastDeadline() || isLocalError(err) {
 		return err
 	}
-	step := s.step
-	if s.history.hostForm = hostWithoutPort; s.getPage(c) == nil {
+	step := s.currentStep
+	if s.history.workingHostHeaderForm = hostHeaderWithoutPort; s.fetchAndVerifyPage(c) == nil {
 		return nil
 	}
-	s.history.hostForm, s.step = hostUnknown, step
+	s.history.workingHostHeaderForm, s.currentStep = hostHeaderFormUnknown, step
 	return err
 }
 
-func (s *session) getPage(c *httpCheck) error {
-	err := s.followRedirects(c, (*session).handshake)
-	if !c.http2 && s.answeredDuringRenegotiation(err) {
+func (s *session) fetchAndVerifyPage(c *httpCheck) error {
+	err := s.followRedirects(c, (*session).handshakeTLS)
+	if !c.usesHTTP2 && s.isDataDuringTLSRenegotiation(err) {
 		return s.followRedirects(c, (*session).handshakeWithoutRenegotiation)
 	}
 	return err
 }
 
 // A tlsHandshakeFunc does the client's TLS handshake on conn, as session.handshakeTLS does.
-type handshaker func(s *session, conn net.Conn, host string) (net.Conn, error)
+type tlsHandshakeFunc func(s *session, conn net.Conn, host string) (net.Conn, error)
 
-func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
+func (s *session) followRedirects(c *httpCheck, handshake tlsHandshakeFunc) error {
 	at, request := s.urlAtTarget(c.firstURL), c.request
 	for range 1 + maxRedirects {
 		response, conn, err := s.fetch(c, request, at, handshake)
@@ -168,12 +168,12 @@ func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
 			return err
 		}
 		code := response.StatusCode
-		if inRanges(code, c.statuses) {
+		if inRanges(code, c.passingStatusRanges) {
 			return s.verifyBody(c, response, conn)
 		}
 		location := response.Header.Get("Location")
-		if !c.follow || code/100 != 3 || location == "" {
-			return refusal(response.Status)
+		if !c.followsRedirects || code/100 != 3 || location == "" {
+			return badReplyError(response.Status)
 		}
 		next, err := s.resolveRedirect(at, location)
 		if err != nil {
@@ -186,16 +186,16 @@ func (s *session) followRedirects(c *httpCheck, handshake handshaker) error {
 
 // fetch connects and sends one request. It also returns the connection, if nothing but the
 // response's body reads from it.
-func (s *session) fetch(c *httpCheck, request *httpRequest, at pageURL, handshake handshaker) (*http.Response, net.Conn, error) {
+func (s *session) fetch(c *httpCheck, request *httpRequest, at pageURL, handshake tlsHandshakeFunc) (*http.Response, net.Conn, error) {
 	secure, target := at.scheme == "https", at.path
-	if c.proxy {
+	if c.targetIsProxy {
 		if at.port = s.Probe.Target.Port(); !secure {
 			target = at.String()
 		}
 	}
 	conn, err := s.dialPort("tcp", at.port)
-	if err == nil && secure && c.proxy {
-		err, request = s.openTunnel(conn, c.connectRequest, at), request.withoutProxyLogin()
+	if err == nil && secure && c.targetIsProxy {
+		err, request = s.openProxyTunnel(conn, c.proxyConnectRequest, at), request.withoutProxyLogin()
 	}
 	if err == nil && secure {
 		conn, err = handshake(s, conn, at.hostname())
@@ -203,7 +203,7 @@ func (s *session) fetch(c *httpCheck, request *httpRequest, at pageURL, handshak
 	if err != nil {
 		return nil, nil, err
 	}
-	if c.http2 {
+	if c.usesHTTP2 {
 		response, err := s.roundTripHTTP2(conn, request, at)
 		return response, nil, err
 	}
@@ -211,27 +211,27 @@ func (s *session) fetch(c *httpCheck, request *httpRequest, at pageURL, handshak
 	return response, conn, err
 }
 
-func (s *session) openTunnel(proxy net.Conn, connect *httpRequest, to pageURL) error {
+func (s *session) openProxyTunnel(proxy net.Conn, connect *httpRequest, to pageURL) error {
 	authority := net.JoinHostPort(to.hostname(), cmp.Or((&url.URL{Host: to.host}).Port(), "443"))
 	response, err := s.roundTrip(proxy, connect, authority, authority)
 	if err == nil && response.StatusCode/100 != 2 {
-		return refusal(response.Status)
+		return badReplyError(response.Status)
 	}
 	return err
 }
 
 // roundTrip returns the final response. The caller must bound its reading of the body.
 func (s *session) roundTrip(conn net.Conn, request *httpRequest, target, host string) (*http.Response, error) {
-	s.step = request.Method
+	s.currentStep = request.Method
 	st := s.newStream(conn)
-	if err := st.writeAll(request.Method, " ", strings.ReplaceAll(target, " ", "%20"), " HTTP/1.1\r\nHost: ", host, "\r\n", request.afterHost); err != nil {
+	if err := st.writeAll(request.Method, " ", strings.ReplaceAll(target, " ", "%20"), " HTTP/1.1\r\nHost: ", host, "\r\n", request.textAfterHostHeader); err != nil {
 		return nil, err
 	}
-	st.conn.bytesLeft = maxHeader
+	st.conn.bytesLeft = maxHeaderBytes
 	for {
 		response, err := st.readResponse(&request.Request)
 		if err != nil && st.conn.bytesLeft <= 0 {
-			return nil, errTooLong
+			return nil, errAnswerTooLong
 		}
 		if err != nil || response.StatusCode >= http.StatusOK || response.StatusCode == http.StatusSwitchingProtocols {
 			st.conn.bytesLeft = math.MaxInt
@@ -270,40 +270,40 @@ func (s *session) resolveRedirect(from pageURL, location string) (pageURL, error
 // verifyBody reads the body even if nothing is expected of it, because a half-dead server
 // still sends headers.
 func (s *session) verifyBody(c *httpCheck, response *http.Response, conn net.Conn) error {
-	s.step = "body"
-	content, err := s.readContent(response.Body)
-	if err != nil && !isAbruptScriptEnd(response, len(content), err) {
+	s.currentStep = "body"
+	content, err := s.readLimitedContent(response.Body)
+	if err != nil && !isHarmlessTruncation(response, len(content), err) {
 		return err
 	}
-	if len(content) < maxContent {
-		endWithReset(conn)
+	if len(content) < maxContentBytes {
+		resetConnOnClose(conn)
 	}
-	if c.md5 != "" {
+	if c.expectedBodyMD5 != "" {
 		digest := md5.New()
 		digest.Write(content)
-		if len(content) == maxContent {
+		if len(content) == maxContentBytes {
 			if _, err := io.Copy(digest, response.Body); err != nil {
 				return err
 			}
 		}
-		if sum := hex.EncodeToString(digest.Sum(nil)); !strings.EqualFold(sum, c.md5) {
-			return fmt.Errorf("MD5 is %s, not %s", sum, c.md5)
+		if sum := hex.EncodeToString(digest.Sum(nil)); !strings.EqualFold(sum, c.expectedBodyMD5) {
+			return fmt.Errorf("MD5 is %s, not %s", sum, c.expectedBodyMD5)
 		}
 	}
-	if c.reject != nil {
-		if found, err := c.reject.Match(content); found || err != nil {
-			return cmp.Or(err, fmt.Errorf("found the rejected /%v/", c.reject))
+	if c.rejectPattern != nil {
+		if found, err := c.rejectPattern.Match(content); found || err != nil {
+			return cmp.Or(err, fmt.Errorf("found the rejected /%v/", c.rejectPattern))
 		}
 	}
 	return s.matchExpected(content)
 }
 
-// endWithReset makes the close of a connection send a reset, which saves a packet and
+// resetConnOnClose makes the close of a connection send a reset, which saves a packet and
 // the server's TIME_WAIT. The answer must be complete, or the server logs an error. A
 // connection with TLS still ends in order, so that its close_notify arrives.
-func endWithReset(conn net.Conn) {
+func resetConnOnClose(conn net.Conn) {
 	switch conn := conn.(type) {
-	case *lazyConn:
+	case *lazyPollConn:
 		conn.resetOnClose()
 	case fileConn:
 		_ = conn.raw().Control(func(fd uintptr) { (&socket{fd: int(fd)}).resetOnClose() })
@@ -313,7 +313,7 @@ func endWithReset(conn net.Conn) {
 // isHarmlessTruncation reports whether an error is only the abrupt end of a short body. Health
 // scripts under inetd often send a wrong Content-Length, and since they never read the
 // request, their close becomes a TCP reset.
-func isAbruptScriptEnd(r *http.Response, received int, err error) bool {
+func isHarmlessTruncation(r *http.Response, received int, err error) bool {
 	const short = 1 << 10
 	ended := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
 	begun := received > 0 || r.ContentLength < 0

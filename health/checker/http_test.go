@@ -61,7 +61,7 @@ func TestHTTPWithNginx(t *testing.T) {
 }
 
 // The reset must not reach nginx's log, even at the level at which it reports lost clients.
-func TestCompleteHTTPAnswerEndsWithAReset(t *testing.T) {
+func TestHTTPCheckClosesWithResetAfterCompleteResponse(t *testing.T) {
 	newSite(t)
 	serve(t, newCheck("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors info;" -c $PWD/nginx.conf`)
 	for range 10 {

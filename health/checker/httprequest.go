@@ -8,7 +8,7 @@ import (
 	"saru/internal/checkspec"
 )
 
-const proxyAuthorization = "Proxy-Authorization"
+const proxyAuthorizationHeader = "Proxy-Authorization"
 
 // An httpRequest is a request without its URL. All runs of a check share it.
 type httpRequest struct {
@@ -17,13 +17,13 @@ type httpRequest struct {
 	body string
 	// textAfterHostHeader is the rest of the request in HTTP/1.1, ready to send: the other
 	// headers and the body.
-	afterHost string
+	textAfterHostHeader string
 }
 
 // parseHeaders parses lines that have been validated.
 func parseHeaders(lines *[]string) http.Header {
 	headers := http.Header{}
-	for _, line := range checkspec.List(lines) {
+	for _, line := range checkspec.SliceOrNil(lines) {
 		name, value, _ := strings.Cut(line, ":")
 		headers.Add(strings.TrimSpace(name), strings.TrimSpace(value))
 	}
@@ -59,7 +59,7 @@ func (r *httpRequest) afterRedirect(code int, leavesTLS bool) *httpRequest {
 		headers.Del("Content-Type")
 	}
 	if leavesTLS {
-		headers, body = http.Header{proxyAuthorization: headers[proxyAuthorization]}, ""
+		headers, body = http.Header{proxyAuthorizationHeader: headers[proxyAuthorizationHeader]}, ""
 	}
 	return newHTTPRequest(method, headers, body)
 }
@@ -67,10 +67,10 @@ func (r *httpRequest) afterRedirect(code int, leavesTLS bool) *httpRequest {
 // withoutProxyLogin returns the request without the proxy's login, which the origin must not
 // see.
 func (r *httpRequest) withoutProxyLogin() *httpRequest {
-	if r.Header[proxyAuthorization] == nil {
+	if r.Header[proxyAuthorizationHeader] == nil {
 		return r
 	}
 	headers := r.Header.Clone()
-	headers.Del(proxyAuthorization)
+	headers.Del(proxyAuthorizationHeader)
 	return newHTTPRequest(r.Method, headers, r.body)
 }

@@ -23,7 +23,7 @@ func withProxy(version string, p *health.TargetCheck) *health.TargetCheck {
 	return withChange(p, func(c *health.Check) { c.ProxyProtocol = version })
 }
 
-func TestRequestsWithNginx(t *testing.T) {
+func TestCustomHTTPRequestsWithNginx(t *testing.T) {
 	newSite(t)
 	serveNginx(t)
 	for _, way := range []struct {
@@ -99,9 +99,9 @@ func TestHostHeaderWithoutPortIsTriedOnlyBeforeTheFirstPass(t *testing.T) {
 			}
 			fmt.Fprintf(conn, "HTTP/1.0 %d Text\r\n\r\n", c.statuses[i])
 		}), &health.HTTP{Method: c.method})
-		pl, h := compileCheck(p.Check), new(runHistory)
+		cc, h := compileCheck(p.Check), new(runHistory)
 		for i, want := range c.outcomes {
-			if r := pl.run(t.Context(), p, h); r.Outcome != want {
+			if r := cc.run(t.Context(), p, h); r.Outcome != want {
 				t.Errorf("%+v: run %d: %v %s", c, i, r.Outcome, r.Cause)
 			}
 		}
@@ -132,7 +132,7 @@ func TestProxyProtocolWithNginx(t *testing.T) {
 }
 
 // Drivers and plain connects make their connections in ways of their own.
-func TestEveryKindSendsTheProxyHeader(t *testing.T) {
+func TestEveryCheckKindSendsProxyProtocolHeader(t *testing.T) {
 	lines := make(chan []byte, 100)
 	port := listen(t, func(conn net.Conn) {
 		line := make([]byte, len("PROXY TCP4 "))
@@ -159,7 +159,7 @@ func TestUnknownHTTP2FramesAreNotLogged(t *testing.T) {
 		io.WriteString(conn, settings+origin+origin)
 		io.CopyN(io.Discard, conn, int64(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")))
 		// The server reads up to the request's HEADERS frame.
-		for header := make([]byte, frameHeaderSize); header[3] != status[3]; {
+		for header := make([]byte, http2FrameHeaderSize); header[3] != status[3]; {
 			if _, err := io.ReadFull(conn, header); err != nil {
 				return
 			}

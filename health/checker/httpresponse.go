@@ -11,15 +11,15 @@ import (
 
 // readResponse is like http.ReadResponse, but a simpleResponse has no Header. The result is
 // valid until the next call.
-func (st *stream) readResponse(request *http.Request) (*http.Response, error) {
+func (st *textStream) readResponse(request *http.Request) (*http.Response, error) {
 	if _, err := st.Peek(1); err == io.EOF {
 		return nil, io.ErrUnexpectedEOF
 	} else if err != nil {
 		return nil, err
 	}
 	received, _ := st.Peek(st.Buffered())
-	if request.Method != http.MethodHead && st.simple.parse(received) {
-		return &st.simple.Response, nil
+	if request.Method != http.MethodHead && st.simpleResponse.parse(received) {
+		return &st.simpleResponse.Response, nil
 	}
 	return http.ReadResponse(st.Reader, request)
 }
@@ -39,23 +39,23 @@ func (*simpleBody) Close() error { return nil }
 // parse reports whether text is a simpleResponse. It refuses all that is doubtful, so that
 // net/http alone decides what is malformed. The body refers to text.
 func (r *simpleResponse) parse(text []byte) bool {
-	line, text, ok := cutPlainLine(text)
+	line, text, ok := cutPrintableLine(text)
 	proto, status, _ := bytes.Cut(line, []byte(" "))
 	if !ok || string(proto) != "HTTP/1.1" && string(proto) != "HTTP/1.0" || !bytes.HasPrefix(status, []byte("200 ")) {
 		return false
 	}
 	length := -1
 	for {
-		if line, text, ok = cutPlainLine(text); !ok {
+		if line, text, ok = cutPrintableLine(text); !ok {
 			return false
 		} else if len(line) == 0 {
 			break
 		}
 		name, value, ok := bytes.Cut(line, []byte(":"))
 		switch {
-		case !ok || !httpguts.ValidHeaderFieldName(string(name)) || isHeader(name, "Transfer-Encoding"):
+		case !ok || !httpguts.ValidHeaderFieldName(string(name)) || headerNameEquals(name, "Transfer-Encoding"):
 			return false
-		case isHeader(name, "Content-Length"):
+		case headerNameEquals(name, "Content-Length"):
 			n, err := strconv.ParseUint(string(bytes.TrimSpace(value)), 10, 16)
 			if err != nil || length >= 0 {
 				return false
@@ -74,8 +74,8 @@ func (r *simpleResponse) parse(text []byte) bool {
 	return true
 }
 
-// cutPlainLine cuts off a line that consists of printable ASCII and ends with CRLF.
-func cutPlainLine(text []byte) (line, rest []byte, ok bool) {
+// cutPrintableLine cuts off a line that consists of printable ASCII and ends with CRLF.
+func cutPrintableLine(text []byte) (line, rest []byte, ok bool) {
 	for i, c := range text {
 		if c < ' ' || c > '~' {
 			rest, ok = bytes.CutPrefix(text[i:], []byte("\r\n"))
@@ -85,6 +85,6 @@ func cutPlainLine(text []byte) (line, rest []byte, ok bool) {
 	return nil, nil, false
 }
 
-func isHeader(name []byte, want string) bool {
+func headerNameEquals(name []byte, want string) bool {
 	return len(name) == len(want) && bytes.EqualFold(name, []byte(want))
 }

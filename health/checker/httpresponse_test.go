@@ -39,7 +39,7 @@ func compareWithNetHTTP(t *testing.T, answer string, first int, method string, e
 		return io.MultiReader(strings.NewReader(answer[:first]), strings.NewReader(answer[first:]), iotest.ErrReader(end))
 	}
 	request := &http.Request{Method: method}
-	st := &stream{Reader: bufio.NewReader(server())}
+	st := &textStream{Reader: bufio.NewReader(server())}
 	got, want := summarizeResponse(st.readResponse(request)), summarizeResponse(http.ReadResponse(bufio.NewReader(server()), request))
 	if got != want {
 		t.Fatalf("%s, %q then %q:\n got %s\nwant %s", method, answer[:first], answer[first:], got, want)
@@ -65,7 +65,7 @@ func FuzzResponseIsReadAsByNetHTTP(f *testing.F) {
 	})
 }
 
-func TestResponseWithOneChangedByteIsReadAsByNetHTTP(t *testing.T) {
+func TestFastParserAgreesWithNetHTTPOnMutatedResponses(t *testing.T) {
 	const usual = "HTTP/1.1 200 OK\r\nA: b\r\nContent-Length: 2\r\n\r\nok"
 	for i := range len(usual) {
 		compareWithNetHTTP(t, usual, i, "GET", io.EOF)
@@ -89,13 +89,13 @@ func TestResponseOfNginxTakesTheFastParser(t *testing.T) {
 // The second form of the Host header is tried only after a failure.
 func TestPassingHTTPCheckConnectsOnce(t *testing.T) {
 	p := newCheck("http", ":8080", &health.HTTP{})
-	pl, h, connections := compileCheck(p.Check), new(runHistory), 0
-	pl.open = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
+	cc, h, connections := compileCheck(p.Check), new(runHistory), 0
+	cc.openConn = func(context.Context, *health.TargetCheck, string, uint16, time.Time) (net.Conn, error) {
 		connections++
 		return cannedConn{strings.NewReader(nginxResponse)}, nil
 	}
 	for runs := 1; runs <= 3; runs++ {
-		if r := pl.run(t.Context(), p, h); r.Outcome != Passed || connections != runs {
+		if r := cc.run(t.Context(), p, h); r.Outcome != Passed || connections != runs {
 			t.Fatalf("run %d: %v %s, %d connections", runs, r.Outcome, r.Cause, connections)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 func (s *session) checkLDAP(p *health.LDAP) error {
-	conn, err := s.dialService()
+	conn, err := s.dialWithImplicitTLS()
 	if err == nil && p.StartTLS {
 		conn, err = s.ldapStartTLS(conn)
 	}
@@ -21,11 +21,11 @@ func (s *session) checkLDAP(p *health.LDAP) error {
 		return err
 	}
 	// The limit is low, because the answers are two short messages.
-	client := ldap.NewConn(&boundedConn{conn, maxHeader}, false)
+	client := ldap.NewConn(&readLimitedConn{conn, maxHeaderBytes}, false)
 	client.Start()
 	defer client.Close()
 
-	s.step = "bind"
+	s.currentStep = "bind"
 	bind := &ldap.SimpleBindRequest{AllowEmptyPassword: true}
 	// A name without a password is anonymous at best (RFC 4513, section 5.1.2).
 	if p.Password != "" {
@@ -36,7 +36,7 @@ func (s *session) checkLDAP(p *health.LDAP) error {
 	}
 	defer client.Unbind()
 
-	s.step = "search"
+	s.currentStep = "search"
 	const noAttributes = "1.1" // RFC 4511, section 4.5.1.8
 	found, err := client.Search(&ldap.SearchRequest{
 		BaseDN: p.Base, Scope: ldap.ScopeBaseObject, Filter: "(objectClass=*)", Attributes: []string{noAttributes},
@@ -50,18 +50,18 @@ func (s *session) checkLDAP(p *health.LDAP) error {
 	return s.matchExpected([]byte(found.Entries[0].DN))
 }
 
-// startTLSRequest is message 1 with the extended operation of RFC 4511, section 4.14.1.
-const startTLSRequest = "\x30\x1d\x02\x01\x01\x77\x18\x80\x16" + "1.3.6.1.4.1.1466.20037"
+// ldapStartTLSRequest is message 1 with the extended operation of RFC 4511, section 4.14.1.
+const ldapStartTLSRequest = "\x30\x1d\x02\x01\x01\x77\x18\x80\x16" + "1.3.6.1.4.1.1466.20037"
 
 // ldapStartTLS does not use the client's StartTLS, which waits for ever if another message
 // comes first, such as a notice of disconnection. It reads nothing behind the response, so
 // data that the server sends too early fails the handshake.
 func (s *session) ldapStartTLS(conn net.Conn) (net.Conn, error) {
-	s.step = "StartTLS"
-	if _, err := io.WriteString(conn, startTLSRequest); err != nil {
+	s.currentStep = "StartTLS"
+	if _, err := io.WriteString(conn, ldapStartTLSRequest); err != nil {
 		return nil, err
 	}
-	message, err := ber.ReadPacket(&boundedConn{conn, maxHeader})
+	message, err := ber.ReadPacket(&readLimitedConn{conn, maxHeaderBytes})
 	if err != nil {
 		return nil, err
 	}
@@ -71,5 +71,5 @@ func (s *session) ldapStartTLS(conn net.Conn) (net.Conn, error) {
 	if err := ldap.GetLDAPError(message); err != nil {
 		return nil, err
 	}
-	return s.handshake(conn, "")
+	return s.handshakeTLS(conn, "")
 }

@@ -33,7 +33,7 @@ func TestShortBodyThatEndsAbruptlyPasses(t *testing.T) {
 		"Content-Length: 40000\r\n\r\nfine\n":             cut,
 		"Transfer-Encoding: chunked\r\n\r\n4\r\nfine\r\n": cut,
 	} {
-		for _, reads := range []int{1, maxDatagram} {
+		for _, reads := range []int{1, maxDatagramBytes} {
 			p := newCheck("http", listen(t, func(conn net.Conn) {
 				conn.Read(make([]byte, reads))
 				io.WriteString(conn, "HTTP/1.1 200 OK\r\n"+rest)

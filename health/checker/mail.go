@@ -12,24 +12,24 @@ import (
 // checkSMTP reads the greeting and sends EHLO, or HELO if the server does not know EHLO (RFC
 // 5321, section 3.2).
 func (s *session) checkSMTP(p *health.SMTP) error {
-	st, err := s.dialForGreeting()
+	st, err := s.dialGreetingServer()
 	if err != nil {
 		return err
 	}
 	if err := st.requireReply("", "220"); err != nil {
 		return err
 	}
-	name := cmp.Or(p.Helo, addressLiteral(st.conn.LocalAddr()))
-	s.step = "EHLO"
-	reply, err := st.command("EHLO "+name, "250")
+	name := cmp.Or(p.Helo, smtpAddressLiteral(st.conn.LocalAddr()))
+	s.currentStep = "EHLO"
+	reply, err := st.runCommand("EHLO "+name, "250")
 	switch {
 	case p.StartTLS && err == nil: // RFC 3207, section 4
-		if st, err = s.askForTLS(st, "STARTTLS", "220"); err == nil {
-			s.step = "EHLO over TLS"
+		if st, err = s.negotiateStartTLS(st, "STARTTLS", "220"); err == nil {
+			s.currentStep = "EHLO over TLS"
 			err = st.requireReply("EHLO "+name, "250")
 		}
-	case !p.StartTLS && isRefusal(err) && strings.HasPrefix(reply, "5"):
-		s.step = "HELO"
+	case !p.StartTLS && isBadReply(err) && strings.HasPrefix(reply, "5"):
+		s.currentStep = "HELO"
 		err = st.requireReply("HELO "+name, "250")
 	}
 	if err == nil {
@@ -38,8 +38,8 @@ func (s *session) checkSMTP(p *health.SMTP) error {
 	return err
 }
 
-// addressLiteral names this machine without DNS (RFC 5321, section 4.1.3).
-func addressLiteral(local net.Addr) string {
+// smtpAddressLiteral names this machine without DNS (RFC 5321, section 4.1.3).
+func smtpAddressLiteral(local net.Addr) string {
 	host, _, _ := net.SplitHostPort(local.String())
 	if strings.Contains(host, ":") {
 		host = "IPv6:" + host
@@ -50,7 +50,7 @@ func addressLiteral(local net.Addr) string {
 // checkPOP follows RFC 1939, sections 4 and 7. Like checkIMAP, it sends a command after the
 // login, because Dovecot accepts a login before it finds that its storage is broken.
 func (s *session) checkPOP(p *health.Mailbox) error {
-	st, err := s.dialForGreeting()
+	st, err := s.dialGreetingServer()
 	if err != nil {
 		return err
 	}
@@ -58,12 +58,12 @@ func (s *session) checkPOP(p *health.Mailbox) error {
 		return err
 	}
 	if p.StartTLS { // RFC 2595, section 4
-		if st, err = s.askForTLS(st, "STLS", "+OK"); err != nil {
+		if st, err = s.negotiateStartTLS(st, "STLS", "+OK"); err != nil {
 			return err
 		}
 	}
 	if p.User != "" {
-		s.step = "login"
+		s.currentStep = "login"
 		for _, command := range []string{"USER " + p.User, "PASS " + p.Password, "STAT"} {
 			if err := st.requireReply(command, "+OK"); err != nil {
 				return err
@@ -78,7 +78,7 @@ var imapEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // checkIMAP follows RFC 9051, sections 6.2.3 and 7.1.
 func (s *session) checkIMAP(p *health.Mailbox) error {
-	st, err := s.dialForGreeting()
+	st, err := s.dialGreetingServer()
 	if err != nil {
 		return err
 	}
@@ -90,14 +90,14 @@ func (s *session) checkIMAP(p *health.Mailbox) error {
 	case err != nil:
 		return err
 	case loggedIn && p.StartTLS, !loggedIn && !strings.HasPrefix(upper, "* OK"):
-		return refusal(greeting)
+		return badReplyError(greeting)
 	case p.StartTLS:
 		if st, err = s.imapStartTLS(st); err != nil {
 			return err
 		}
 	}
 	if p.User != "" && !loggedIn {
-		s.step = "login"
+		s.currentStep = "login"
 		login := fmt.Sprintf(`LOGIN "%s" "%s"`, imapEscaper.Replace(p.User), imapEscaper.Replace(p.Password))
 		if err := st.imapCommand("A", login); err != nil {
 			return err
@@ -106,14 +106,14 @@ func (s *session) checkIMAP(p *health.Mailbox) error {
 			return err
 		}
 	}
-	// As in stream.quit, a failed logout does not fail the check.
+	// As in textStream.quit, a failed logout does not fail the check.
 	_ = st.imapCommand("C", "LOGOUT")
 	return nil
 }
 
 // imapStartTLS switches an IMAP connection to TLS (RFC 9051, section 6.2.1).
-func (s *session) imapStartTLS(plain *stream) (*stream, error) {
-	s.step = "STARTTLS"
+func (s *session) imapStartTLS(plain *textStream) (*textStream, error) {
+	s.currentStep = "STARTTLS"
 	config, err := s.tlsConfig("")
 	if err == nil {
 		err = plain.imapCommand("S", "STARTTLS")
@@ -125,7 +125,7 @@ func (s *session) imapStartTLS(plain *stream) (*stream, error) {
 }
 
 // imapCommand sends an IMAP command and waits for its OK.
-func (st *stream) imapCommand(tag, command string) error {
+func (st *textStream) imapCommand(tag, command string) error {
 	if err := st.send(tag + " " + command); err != nil {
 		return err
 	}
@@ -135,14 +135,14 @@ func (st *stream) imapCommand(tag, command string) error {
 		case err != nil || strings.HasPrefix(strings.ToUpper(line), tag+" OK"):
 			return err
 		case !strings.HasPrefix(line, "* "):
-			return refusal(strings.TrimPrefix(line, tag+" "))
+			return badReplyError(strings.TrimPrefix(line, tag+" "))
 		}
 	}
 }
 
 // checkNNTP passes if the news server greets with a code of 20x (RFC 3977, section 5.1).
 func (s *session) checkNNTP() error {
-	st, err := s.dialForGreeting()
+	st, err := s.dialGreetingServer()
 	if err != nil {
 		return err
 	}

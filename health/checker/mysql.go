@@ -17,9 +17,9 @@ import (
 )
 
 func (s *session) checkMySQL(p *health.SQL) (err error) {
-	transport := &databaseConn{greeting: make([]byte, 0, maxMySQLGreeting)}
+	transport := &databaseConn{serverGreeting: make([]byte, 0, maxMySQLGreetingBytes)}
 	c := mysql.NewConfig()
-	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), transport.wrapDialer(s.dialerUntil(s.deadline))
+	c.Net, c.Addr, c.DialFunc = "tcp", s.Probe.Target.String(), transport.wrapDialer(s.newDriverDialer(s.deadline))
 	c.User, c.Passwd, c.DBName = p.User, p.Password, p.Database
 	c.Logger, c.AllowFallbackToPlaintext = &mysql.NopLogger{}, p.TLS == nil
 	if c.TLS, err = s.tlsConfig(""); err != nil {
@@ -37,22 +37,22 @@ func (s *session) checkMySQL(p *health.SQL) (err error) {
 	if p.Query == "" {
 		return nil
 	}
-	s.step = "query"
-	version, id := parseMySQLGreeting(transport.greeting)
-	if err := s.limitMySQLQuery(conn, version); err != nil {
+	s.currentStep = "query"
+	version, id := parseMySQLGreeting(transport.serverGreeting)
+	if err := s.setMySQLQueryTimeout(conn, version); err != nil {
 		return err
 	}
 	local := transport.LocalAddr() // A closed connection no longer has this address.
-	if err = s.runQuery(conn, transport, p.Query); err != nil && (s.isOverdue() || s.ctx.Err() != nil) {
-		c.DialFunc = s.dialToCancel
-		s.atEnd(func() { killMySQLQuery(c, id, local, p.Query) })
+	if err = s.runQuery(conn, transport, p.Query); err != nil && (s.isPastDeadline() || s.ctx.Err() != nil) {
+		c.DialFunc = s.dialToCancelQuery
+		s.addCleanup(func() { killMySQLQuery(c, id, local, p.Query) })
 	}
 	return err
 }
 
 // maxMySQLGreetingBytes is how much of the server's first packet is kept. That is enough for
 // the server's version and the connection's ID.
-const maxMySQLGreeting = 128
+const maxMySQLGreetingBytes = 128
 
 // parseMySQLGreeting reads the beginning of Protocol::HandshakeV10: four bytes of header,
 // the protocol's number, the server's version with a NUL, and the connection's ID.
@@ -64,12 +64,12 @@ func parseMySQLGreeting(greeting []byte) (version string, id uint32) {
 	return string(text), binary.LittleEndian.Uint32(rest)
 }
 
-// limitMySQLQuery asks the server to end the query at the deadline by itself, which works even
+// setMySQLQueryTimeout asks the server to end the query at the deadline by itself, which works even
 // if checkd is killed or cannot log in again. A refusal does not fail the check.
 //
 // A server that does not call itself MariaDB may be a proxy, for which an unknown variable can
 // change the routing of the session. So it is asked only after a run that timed out.
-func (s *session) limitMySQLQuery(conn driver.Conn, version string) error {
+func (s *session) setMySQLQueryTimeout(conn driver.Conn, version string) error {
 	// One millisecond is added, because 0 would mean no limit.
 	left := max(time.Until(s.deadline).Milliseconds(), 0) + 1
 	var set string
@@ -77,7 +77,7 @@ func (s *session) limitMySQLQuery(conn driver.Conn, version string) error {
 	case strings.Contains(version, "MariaDB"):
 		set = fmt.Sprintf("SET SESSION max_statement_time = %.3f", float64(left)/1000)
 	// max_execution_time came with MySQL 5.7.8, and applies only to SELECT.
-	case s.history.timedOut:
+	case s.history.lastRunTimedOut:
 		set = fmt.Sprintf("SET SESSION lock_wait_timeout = %d, innodb_lock_wait_timeout = %[1]d /*!50708 , max_execution_time = %d */", left/1000+1, left)
 	default:
 		return nil
@@ -95,7 +95,7 @@ func (s *session) limitMySQLQuery(conn driver.Conn, version string) error {
 //
 // Errors are dropped: the check has failed already, and nothing else is left to try.
 func killMySQLQuery(c *mysql.Config, id uint32, local net.Addr, query string) {
-	// As in runExchange, a driver's panic must not end the daemon.
+	// As in runFullCheckOrConnect, a driver's panic must not end the daemon.
 	defer func() { _ = recover() }()
 	connector, err := mysql.NewConnector(c)
 	if err != nil {

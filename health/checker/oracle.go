@@ -14,7 +14,7 @@ import (
 	"saru/health"
 )
 
-const hasOracle = true
+const hasOracleDriver = true
 
 // checkOracle takes the database as a SID, as ldirectord does, and "/name" as a service name.
 func (s *session) checkOracle(p *health.SQL) error {
@@ -38,7 +38,7 @@ func (s *session) checkOracle(p *health.SQL) error {
 	}
 	connector := ora.NewConnector(url).(*ora.OracleConnector)
 	transport := new(databaseConn)
-	connector.Dialer(transport.wrapDialer(limitRedirects(s.dialerUntil(s.deadline))))
+	connector.Dialer(transport.wrapDialer(limitRedirects(s.newDriverDialer(s.deadline))))
 	connector.WithTLSConfig(config)
 	conn, err := s.loginSQL(connector)
 	if err != nil {

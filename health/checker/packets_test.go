@@ -39,16 +39,16 @@ func TestConnectEndsWithAResetInPlaceOfTheLastACK(t *testing.T) {
 }
 
 // A server that greets needs the handshake's last ACK at once. Others get it with the request.
-func TestOnlyChecksThatSpeakFirstDelayTheLastACK(t *testing.T) {
+func TestFinalHandshakeACKIsDelayedOnlyIfClientSendsFirst(t *testing.T) {
 	target := listen(t, discardInput)
 	const first = "tcp grpc http https http_proxy pops imaps ldap ldaps dns sip pgsql oracle"
 	for _, p := range tcpDialogueChecks(target) {
 		delayed := onOneOfSeveralTries(func() bool {
-			conn, err := compileCheck(p.Check).open(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(longTimeout))
+			conn, err := compileCheck(p.Check).openConn(t.Context(), p, "tcp", p.Target.Port(), time.Now().Add(longTimeout))
 			must(t, err)
 			defer conn.Close()
-			if quick, is := conn.(*lazyConn); is {
-				conn = quick.file()
+			if quick, is := conn.(*lazyPollConn); is {
+				conn = quick.ensurePolledConn()
 			}
 			var info *unix.TCPInfo
 			must(t, conn.(fileConn).raw().Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) }))

@@ -13,47 +13,47 @@ import (
 // verdict unchanged, because the remedy is looked up by the text. It is never blamed on an
 // overloaded director, because a path check starts its wait anew after each packet that it
 // sends.
-type pathError clientpath.Fault
+type pathCheckError clientpath.Fault
 
-func (e pathError) Error() string { return string(e) }
+func (e pathCheckError) Error() string { return string(e) }
 
-func isPathError(err error) bool {
-	_, is := errors.AsType[pathError](err)
+func isPathCheckError(err error) bool {
+	_, is := errors.AsType[pathCheckError](err)
 	return is
 }
 
 // isUDPPathCheck reports whether p is a path check of a UDP service. Such a check learns of a
 // closed port only by an ICMP error.
-func testsUDPPath(p *health.TargetCheck) bool {
+func isUDPPathCheck(p *health.TargetCheck) bool {
 	_, is := p.Check.Protocol.(*health.Path)
 	return is && p.Service.Protocol == "udp"
 }
 
 func (s *session) checkPath(prober *clientpath.Prober) error {
-	udp := testsUDPPath(s.Probe)
+	udp := isUDPPathCheck(s.Probe)
 	if udp && s.machine.closedPorts.allowSend(s.Probe, s.Requested, s.Start) != nil {
-		s.passedBySilence = true
-		return pathError(clientpath.NotListening)
+		s.passedWithoutReply = true
+		return pathCheckError(clientpath.NotListening)
 	}
 	repeats := s.history.machine != nil // A single run must leave no socket behind.
 	fault, err := prober.Run(s.ctx, s.Probe, repeats)
 	if err != nil {
 		return localError{err}
 	}
-	s.passedBySilence = fault == clientpath.Unreachable || fault == clientpath.NoAnswer
-	s.connected = fault != "" && !s.passedBySilence
+	s.passedWithoutReply = fault == clientpath.Unreachable || fault == clientpath.NoAnswer
+	s.hasConnected = fault != "" && !s.passedWithoutReply
 	switch {
 	case udp && fault == clientpath.NotListening:
 		// The result is ignored, because recordRun only hands ECONNREFUSED back.
 		_ = s.machine.closedPorts.recordRun(s.Probe, syscall.ECONNREFUSED, false, s.Start, time.Now())
 	case udp && fault == "":
 		err = s.machine.closedPorts.recordRun(s.Probe, nil, true, s.Start, time.Now())
-		if _, remembered := errors.AsType[rememberedError](err); remembered {
+		if _, remembered := errors.AsType[cachedICMPError](err); remembered {
 			fault = clientpath.NotListening
 		}
 	}
 	if fault == "" {
 		return err
 	}
-	return pathError(fault)
+	return pathCheckError(fault)
 }

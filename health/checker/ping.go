@@ -66,9 +66,9 @@ func (s *session) dialICMP(protocol int) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := sock.establish(s.ctx, s.deadline)
+	conn, err := sock.connectAndRegisterWithPoller(s.ctx, s.deadline)
 	if err == nil {
-		s.closeAtEnd(conn)
+		s.closeOnCleanup(conn)
 	}
 	return conn, err
 }

@@ -26,15 +26,15 @@ func (s *session) checkPostgres(p *health.SQL) error {
 	}
 	// The driver cancels from a goroutine of its own, and then reads its first connection to the end.
 	var loggedIn atomic.Bool
-	dial := s.dialerUntil(s.deadline.Add(cancelTimeout))
+	dial := s.newDriverDialer(s.deadline.Add(queryCancelTimeout))
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if loggedIn.Load() {
-			return s.dialToCancel(ctx, network, address)
+			return s.dialToCancelQuery(ctx, network, address)
 		}
 		return dial(ctx, network, address)
 	}
-	s.step = "login"
-	ctx := s.contextUntil(s.deadline)
+	s.currentStep = "login"
+	ctx := s.contextWithDeadline(s.deadline)
 	conn, err := pgconn.ConnectConfig(ctx, config)
 	if reply, is := errors.AsType[*pgconn.PgError](err); is {
 		return reply
@@ -43,17 +43,17 @@ func (s *session) checkPostgres(p *health.SQL) error {
 		return cmp.Or(errors.Unwrap(err), err)
 	}
 	loggedIn.Store(true)
-	s.atEnd(func() {
+	s.addCleanup(func() {
 		conn.Close(ctx)
 		select {
 		case <-conn.CleanupDone():
-		case <-time.After(cancelTimeout):
+		case <-time.After(queryCancelTimeout):
 		}
 	})
 	if p.Query == "" {
 		return nil
 	}
-	s.step = "query"
+	s.currentStep = "query"
 	results, hasRow := conn.Exec(ctx, p.Query), false
 	for !hasRow && results.NextResult() {
 		hasRow = results.ResultReader().NextRow()
@@ -61,7 +61,7 @@ func (s *session) checkPostgres(p *health.SQL) error {
 	// Close reads the rest, where a later statement or the commit may fail.
 	err = results.Close()
 	_, hugeRow := errors.AsType[*pgproto3.ExceededMaxBodyLenErr](err)
-	return queryResultError(hasRow, hugeRow || errors.Is(err, errTooLong), err)
+	return queryResultError(hasRow, hugeRow || errors.Is(err, errAnswerTooLong), err)
 }
 
 // postgresConfig prefers TLS as libpq does, unless the check requires it.
@@ -73,7 +73,7 @@ func (s *session) postgresConfig(p *health.SQL) (*pgconn.Config, error) {
 	c := defaults.Copy()
 	c.Host, c.Port = s.Probe.Target.Addr().String(), s.Probe.Target.Port()
 	c.User, c.Password, c.Database = p.User, p.Password, p.Database
-	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxConnBytes
+	c.RuntimeParams, c.MaxProtocolMessageBodyLen = map[string]string{"application_name": "checkd"}, maxBytesReadPerConn
 	if p.TLS == nil {
 		c.Fallbacks = []*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port}}
 	}

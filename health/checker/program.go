@@ -28,7 +28,7 @@ func (s *session) checkProgram(p *health.Program) error {
 	}
 	end, err := command.Run(s.ctx)
 	s.Status, s.Output = end.Status, string(end.Output)
-	s.runQueueWait = end.RunQueueWait
+	s.programCPUWait = end.RunQueueWait
 	message := cmp.Or(firstLine(string(end.Stderr)), firstLine(s.Output))
 	_, killed := errors.AsType[*exec.ExitError](err)
 	switch {
@@ -69,11 +69,11 @@ func (s *session) monEnvironment() []string {
 		"MON_GROUP=" + s.Probe.Target.Addr().String(),
 		"MON_SERVICE=" + s.Probe.Check.Name,
 		"MON_DEPEND_STATUS=1",
-		"MON_LAST_SUMMARY=" + firstLine(h.last.Output),
-		"MON_LAST_OUTPUT=" + h.last.Output,
-		"MON_FIRST_SUCCESS=" + unix(h.passes.first),
-		"MON_LAST_SUCCESS=" + unix(h.passes.last),
-		"MON_FIRST_FAILURE=" + unix(h.failures.first),
-		"MON_LAST_FAILURE=" + unix(h.failures.last),
+		"MON_LAST_SUMMARY=" + firstLine(h.lastResult.Output),
+		"MON_LAST_OUTPUT=" + h.lastResult.Output,
+		"MON_FIRST_SUCCESS=" + unix(h.passStreak.firstRunAt),
+		"MON_LAST_SUCCESS=" + unix(h.passStreak.lastRunAt),
+		"MON_FIRST_FAILURE=" + unix(h.failureStreak.firstRunAt),
+		"MON_LAST_FAILURE=" + unix(h.failureStreak.lastRunAt),
 	}
 }

@@ -16,7 +16,7 @@ func scriptCheck(text string, p health.Program) *health.TargetCheck {
 	return newCheck("program", "[2001:db8::1]:8080", &p)
 }
 
-func TestProgramGetsTheArgumentsOfItsConvention(t *testing.T) {
+func TestProgramGetsArgumentsOfItsCallingConvention(t *testing.T) {
 	for _, c := range []struct {
 		convention string
 		service    health.ServiceID
@@ -51,7 +51,7 @@ func TestProgramOutcomeFollowsItsExitStatus(t *testing.T) {
 	expectOutcome(t, scriptCheck("true", health.Program{User: "missing"}), Inconclusive, "missing")
 }
 
-func TestStandardErrorIsNotALoad(t *testing.T) {
+func TestProgramStderrIsNotParsedAsLoad(t *testing.T) {
 	if r := expectPass(t, scriptCheck("echo warning at line 87. >&2; echo 5", health.Program{Load: true})); r.Output != "5\n" {
 		t.Errorf("the load is read from %q", r.Output)
 	}
@@ -69,9 +69,9 @@ func TestProgramRunsAsItsUserAndLeavesNoChild(t *testing.T) {
 
 func TestMonProgramGetsItsLastResultInTheEnvironment(t *testing.T) {
 	p := scriptCheck("echo $MON_SERVICE $MON_FIRST_FAILURE $MON_LAST_SUCCESS, $MON_LAST_SUMMARY; false", health.Program{})
-	pl, h := compileCheck(p.Check), new(runHistory)
-	want := fmt.Sprintf("test %d 0, test 0 0,\n", pl.run(t.Context(), p, h).Start.Unix())
-	if got := pl.run(t.Context(), p, h).Output; got != want {
+	cc, h := compileCheck(p.Check), new(runHistory)
+	want := fmt.Sprintf("test %d 0, test 0 0,\n", cc.run(t.Context(), p, h).Start.Unix())
+	if got := cc.run(t.Context(), p, h).Output; got != want {
 		t.Errorf("the second run printed %q, want %q", got, want)
 	}
 }

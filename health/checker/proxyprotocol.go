@@ -12,15 +12,15 @@ import (
 	"saru/health"
 )
 
-// withProxyHeader returns an openFunc that begins each TCP connection with the header of the
+// withProxyHeader returns an connectFunc that begins each TCP connection with the header of the
 // PROXY protocol. FTP's data connections get none, since servers expect none there.
-func withProxyHeader(open openFunc) openFunc {
+func withProxyHeader(open connectFunc) connectFunc {
 	return func(ctx context.Context, p *health.TargetCheck, network string, port uint16, deadline time.Time) (net.Conn, error) {
 		conn, err := open(ctx, p, network, port, deadline)
 		if err != nil || network != "tcp" || p.Check.Kind == "ftp" && port != p.Target.Port() {
 			return conn, err
 		}
-		if _, err := conn.Write(proxyHeader(p.Check.ProxyProtocol, addrPortOf(conn.LocalAddr()), addrPortOf(conn.RemoteAddr()))); err != nil {
+		if _, err := conn.Write(proxyProtocolHeader(p.Check.ProxyProtocol, addrPortOf(conn.LocalAddr()), addrPortOf(conn.RemoteAddr()))); err != nil {
 			conn.Close()
 			return nil, err
 		}
@@ -33,10 +33,10 @@ func addrPortOf(a net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 }
 
-// proxyHeader follows sections 2.1 and 2.2 of HAProxy's proxy-protocol.txt. It names
+// proxyProtocolHeader follows sections 2.1 and 2.2 of HAProxy's proxy-protocol.txt. It names
 // the connection's own addresses, which every receiver understands. They are invalid
 // only if the server has already reset the connection.
-func proxyHeader(version string, from, to netip.AddrPort) []byte {
+func proxyProtocolHeader(version string, from, to netip.AddrPort) []byte {
 	const (
 		signature = "\r\n\r\n\x00\r\nQUIT\n"
 		// proxyCommand is the command PROXY of version 2.

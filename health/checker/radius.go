@@ -20,23 +20,23 @@ import (
 // An attribute is its type (1), its whole length (1) and its value.
 const (
 	// These are offsets in a packet.
-	radiusAuthenticator = 4
-	radiusAttributes    = 20
+	radiusAuthenticatorOffset = 4
+	radiusAttributesOffset    = 20
 
 	// These are the codes of packets.
-	accessRequest = 1
-	accessAccept  = 2
-	accessReject  = 3
+	radiusAccessRequest = 1
+	radiusAccessAccept  = 2
+	radiusAccessReject  = 3
 
 	// These are the types of attributes.
-	userName             = 1
-	userPassword         = 2
-	nasIdentifier        = 32
-	messageAuthenticator = 80 // RFC 3579, section 3.2
+	radiusAttrUserName             = 1
+	radiusAttrUserPassword         = 2
+	radiusAttrNASIdentifier        = 32
+	radiusAttrMessageAuthenticator = 80 // RFC 3579, section 3.2
 )
 
 func (s *session) checkRADIUS(p *health.RADIUS) error {
-	request := radiusRequest(p)
+	request := buildRADIUSRequest(p)
 	conn, err := s.sendRequest("udp", request)
 	if err != nil {
 		return err
@@ -48,28 +48,28 @@ func (s *session) checkRADIUS(p *health.RADIUS) error {
 	return verifyRADIUSAnswer(request, answer, []byte(p.Secret))
 }
 
-// radiusRequest signs the request: servers that are hardened against CVE-2024-3596 drop
+// buildRADIUSRequest signs the request: servers that are hardened against CVE-2024-3596 drop
 // requests without a Message-Authenticator.
-func radiusRequest(p *health.RADIUS) []byte {
-	packet := make([]byte, radiusAttributes)
+func buildRADIUSRequest(p *health.RADIUS) []byte {
+	packet := make([]byte, radiusAttributesOffset)
 	rand.Read(packet)
 	add := func(kind byte, value []byte) { packet = append(append(packet, kind, byte(2+len(value))), value...) }
-	add(messageAuthenticator, make([]byte, md5.Size))
-	add(userName, []byte(p.User))
-	add(userPassword, hidePassword(p, packet[radiusAuthenticator:radiusAttributes]))
-	add(nasIdentifier, []byte("checkd"))
-	packet[0] = accessRequest
+	add(radiusAttrMessageAuthenticator, make([]byte, md5.Size))
+	add(radiusAttrUserName, []byte(p.User))
+	add(radiusAttrUserPassword, encryptRADIUSPassword(p, packet[radiusAuthenticatorOffset:radiusAttributesOffset]))
+	add(radiusAttrNASIdentifier, []byte("checkd"))
+	packet[0] = radiusAccessRequest
 	binary.BigEndian.PutUint16(packet[2:], uint16(len(packet)))
 
 	mac := hmac.New(md5.New, []byte(p.Secret))
 	mac.Write(packet)
-	copy(packet[radiusAttributes+2:], mac.Sum(nil))
+	copy(packet[radiusAttributesOffset+2:], mac.Sum(nil))
 	return packet
 }
 
 // encryptRADIUSPassword returns the value of the attribute User-Password (RFC 2865, section
 // 5.2).
-func hidePassword(p *health.RADIUS, authenticator []byte) []byte {
+func encryptRADIUSPassword(p *health.RADIUS, authenticator []byte) []byte {
 	blocks := max((len(p.Password)+md5.Size-1)/md5.Size, 1)
 	hidden := make([]byte, blocks*md5.Size)
 	copy(hidden, p.Password)
@@ -84,19 +84,19 @@ func hidePassword(p *health.RADIUS, authenticator []byte) []byte {
 
 func verifyRADIUSAnswer(request, answer, secret []byte) error {
 	var length int
-	if len(answer) >= radiusAttributes {
+	if len(answer) >= radiusAttributesOffset {
 		length = int(binary.BigEndian.Uint16(answer[2:]))
 	}
-	if length < radiusAttributes || length > len(answer) || answer[1] != request[1] {
+	if length < radiusAttributesOffset || length > len(answer) || answer[1] != request[1] {
 		return errors.New("the answer is not a RADIUS response to the request")
 	}
-	want := md5.Sum(slices.Concat(answer[:radiusAuthenticator], request[radiusAuthenticator:radiusAttributes], answer[radiusAttributes:length], secret))
+	want := md5.Sum(slices.Concat(answer[:radiusAuthenticatorOffset], request[radiusAuthenticatorOffset:radiusAttributesOffset], answer[radiusAttributesOffset:length], secret))
 	switch code := answer[0]; {
-	case !hmac.Equal(want[:], answer[radiusAuthenticator:radiusAttributes]):
+	case !hmac.Equal(want[:], answer[radiusAuthenticatorOffset:radiusAttributesOffset]):
 		return errors.New("the answer is signed with another secret")
-	case code == accessReject:
-		return refusal("Access-Reject")
-	case code != accessAccept:
+	case code == radiusAccessReject:
+		return badReplyError("Access-Reject")
+	case code != radiusAccessAccept:
 		return fmt.Errorf("the answer has code %d, not Access-Accept", code)
 	}
 	return nil

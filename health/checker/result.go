@@ -94,7 +94,7 @@ func describeError(err error) string {
 	return err.Error()
 }
 
-const maxCauseSize = 200 // bytes
+const maxFailureCauseBytes = 200 // bytes
 
 // sanitizeCause makes text from a server fit for a log line. Servers do echo passwords,
 // as in "unknown command PASS secret", so nothing may quote or cut the text earlier.
@@ -104,10 +104,10 @@ func sanitizeCause(text string, secrets []string) string {
 			text = strings.ReplaceAll(text, secret, "***")
 		}
 	}
-	text = text[:min(len(text), 2*maxCauseSize)]
+	text = text[:min(len(text), 2*maxFailureCauseBytes)]
 	text = strings.Trim(printable.Line(text, ' '), " :")
-	if len(text) > maxCauseSize {
-		text = strings.ToValidUTF8(text[:maxCauseSize-len("...")], "") + "..."
+	if len(text) > maxFailureCauseBytes {
+		text = strings.ToValidUTF8(text[:maxFailureCauseBytes-len("...")], "") + "..."
 	}
 	return text
 }

@@ -47,7 +47,7 @@ func discardInput(conn net.Conn) { io.Copy(io.Discard, conn) }
 func tcpDialogueChecks(target string) (checks []*health.TargetCheck) {
 	add := func(kinds string, p health.Protocol) {
 		for kind := range strings.FieldsSeq(kinds) {
-			if kind != "oracle" || hasOracle {
+			if kind != "oracle" || hasOracleDriver {
 				checks = append(checks, newCheck(kind, target, p))
 			}
 		}
@@ -173,7 +173,7 @@ func TestMarkAndInterfaceChooseTheRoute(t *testing.T) {
 	})
 }
 
-func TestEchoedPasswordsAreHidden(t *testing.T) {
+func TestPasswordsEchoedByServerAreRedacted(t *testing.T) {
 	for kind, opening := range map[string]string{"pop": "+OK\n+OK\n", "imap": "* OK\n", "ftp": "220\n331\n"} {
 		server := listen(t, func(conn net.Conn) {
 			io.WriteString(conn, opening)
@@ -212,10 +212,10 @@ func TestPlainConnectsRunBetweenFullChecks(t *testing.T) {
 	var greeting atomic.Value
 	p := newCheck("nntp", listen(t, func(conn net.Conn) { io.WriteString(conn, greeting.Load().(string)) }), &health.Plain{})
 	p.Check.Connects = 2
-	pl, h := compileCheck(p.Check), new(runHistory)
+	cc, h := compileCheck(p.Check), new(runHistory)
 	for i, want := range []Outcome{Passed, Passed, Passed, Failed, Failed} {
 		greeting.Store(map[bool]string{true: "200\n", false: "400\n"}[i == 0])
-		if got := pl.run(t.Context(), p, h).Outcome; got != want {
+		if got := cc.run(t.Context(), p, h).Outcome; got != want {
 			t.Errorf("run %d %v, want %v", i, got, want)
 		}
 	}
@@ -253,7 +253,7 @@ func TestEchoedUDPRequestDoesNotPass(t *testing.T) {
 	must(t, err)
 	defer echo.Close()
 	go func() {
-		b := make([]byte, maxDatagram)
+		b := make([]byte, maxDatagramBytes)
 		for n, from, err := echo.ReadFrom(b); err == nil; n, from, err = echo.ReadFrom(b) {
 			echo.WriteTo(b[:n], from)
 		}

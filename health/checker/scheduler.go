@@ -12,7 +12,7 @@ import (
 
 // firstRunSpacing is the time between the first runs of newly added jobs. They do not wait for
 // their regular start time, which may be a minute away.
-const newJobSpacing = time.Millisecond
+const firstRunSpacing = time.Millisecond
 
 // A Scheduler runs a changing set of checks. Its methods are safe for concurrent use, and only
 // Run blocks. An idle check costs a timer, a running one a goroutine.
@@ -20,12 +20,12 @@ const newJobSpacing = time.Millisecond
 // Runs of one check never overlap. If the next run becomes due during a run, it follows at
 // once, so a hanging server fails once in each timeout.
 type Scheduler struct {
-	report   func(Result)
-	compile  func(*health.Check) *compiledCheck
-	programs programSlots
-	machine  machineState
-	ready    chan struct{}
-	workers  sync.WaitGroup
+	reportResult   func(Result)
+	compile        func(*health.Check) *compiledCheck
+	programLimiter programLimiter
+	machine        machineState
+	ready          chan struct{}
+	workers        sync.WaitGroup
 
 	mu sync.Mutex
 	// ctx is nil before Run.
@@ -33,34 +33,34 @@ type Scheduler struct {
 	// initialJobs are the jobs that were set before Run. They get their timers in Run, so that
 	// they do not delay the daemon's start.
 	initialJobs []Job
-	jobs        map[health.TargetCheckID]*jobState
+	jobsByID    map[health.TargetCheckID]*jobState
 }
 
 // A jobState is the Scheduler's record of one check. It exists while the check is among the
 // jobs given to Set, waits for a run that RunNow asked for, or is running.
 type jobState struct {
 	Job
-	compiled *compiledCheck
+	compiledCheck *compiledCheck
 	// timer starts the regular runs. It is nil unless the check is among the jobs given to
 	// Set.
 	timer *time.Timer
 	// history is used only by the goroutine that runs the check, so it needs no lock.
 	history runHistory
 
-	due, requested, running bool
+	isDue, isRunNowRequested, isRunning bool
 }
 
 // NewScheduler returns a Scheduler without jobs. It calls report with every result: in order
 // for one check, concurrently for different ones. report may call the Scheduler.
 func NewScheduler(report func(Result)) *Scheduler {
-	s := &Scheduler{report: report, compile: compileCheck, ready: make(chan struct{}), jobs: map[health.TargetCheckID]*jobState{}}
-	s.LimitPrograms(defaultMaxPrograms)
+	s := &Scheduler{reportResult: report, compile: compileCheck, ready: make(chan struct{}), jobsByID: map[health.TargetCheckID]*jobState{}}
+	s.LimitPrograms(defaultMaxConcurrentPrograms)
 	return s
 }
 
 // LimitPrograms sets how many external programs may run at once; the default is 32. A
 // program's timeout begins when it may start.
-func (s *Scheduler) LimitPrograms(n int) { s.programs.resize(n) }
+func (s *Scheduler) LimitPrograms(n int) { s.programLimiter.resize(n) }
 
 // Set replaces the jobs. Jobs that were there before keep their start times. A run that is
 // under way when its job is removed is still reported.
@@ -70,29 +70,29 @@ func (s *Scheduler) Set(jobs []Job) {
 	if s.ctx == nil {
 		s.initialJobs = slices.Clone(jobs)
 	} else {
-		s.setLocked(jobs)
+		s.setJobsLocked(jobs)
 	}
 }
 
-func (s *Scheduler) setLocked(jobs []Job) {
+func (s *Scheduler) setJobsLocked(jobs []Job) {
 	compiled := map[*health.Check]*compiledCheck{}
 	wanted := make(map[health.TargetCheckID]bool, len(jobs))
 	var queue time.Duration
 	for _, job := range jobs {
 		wanted[job.Probe.ID] = true
-		e := s.jobStateLocked(job.Probe, compiled)
+		e := s.findOrAddJobLocked(job.Probe, compiled)
 		e.Job = job
 		if e.timer == nil {
-			first := min(queue.Truncate(batchInterval), job.untilNextTurn(time.Now()))
+			first := min(queue.Truncate(runBatchInterval), job.timeUntilNextRun(time.Now()))
 			e.timer = time.AfterFunc(first, func() { s.onTimer(e) })
-			queue += newJobSpacing
+			queue += firstRunSpacing
 		}
 	}
-	for id, e := range s.jobs {
+	for id, e := range s.jobsByID {
 		if !wanted[id] && e.timer != nil {
 			e.timer.Stop()
-			e.timer, e.due = nil, false
-			s.pruneLocked(e)
+			e.timer, e.isDue = nil, false
+			s.deleteIfUnusedLocked(e)
 		}
 	}
 }
@@ -102,9 +102,9 @@ func (s *Scheduler) setLocked(jobs []Job) {
 func (s *Scheduler) RunNow(p *health.TargetCheck) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.jobStateLocked(p, map[*health.Check]*compiledCheck{})
-	e.requested = true
-	if s.claimLocked(e) {
+	e := s.findOrAddJobLocked(p, map[*health.Check]*compiledCheck{})
+	e.isRunNowRequested = true
+	if s.markRunningLocked(e) {
 		go s.runPending(e)
 	}
 }
@@ -112,21 +112,21 @@ func (s *Scheduler) RunNow(p *health.TargetCheck) {
 // Run runs the checks until ctx ends. It then cancels the runs, waits for them and returns
 // nil. It may be called once.
 func (s *Scheduler) Run(ctx context.Context) error {
-	s.machine.kernel.ReadBaseline()
-	s.machine.delays.measure(time.Now())
+	s.machine.shortageMonitor.ReadBaseline()
+	s.machine.schedulingDelays.measure(time.Now())
 	s.mu.Lock()
 	s.ctx = ctx
-	s.setLocked(s.initialJobs)
+	s.setJobsLocked(s.initialJobs)
 	s.initialJobs = nil
-	for _, e := range s.jobs {
-		if s.claimLocked(e) {
+	for _, e := range s.jobsByID {
+		if s.markRunningLocked(e) {
 			go s.runPending(e)
 		}
 	}
 	s.mu.Unlock()
 	close(s.ready)
 
-	s.machine.delays.run(ctx)
+	s.machine.schedulingDelays.run(ctx)
 	s.Set(nil)
 	s.workers.Wait()
 	return nil
@@ -137,19 +137,19 @@ func (s *Scheduler) Ready() <-chan struct{} { return s.ready }
 
 func (s *Scheduler) String() string { return "checks" }
 
-func (s *Scheduler) jobStateLocked(p *health.TargetCheck, compiled map[*health.Check]*compiledCheck) *jobState {
-	if s.jobs[p.ID] == nil {
+func (s *Scheduler) findOrAddJobLocked(p *health.TargetCheck, compiled map[*health.Check]*compiledCheck) *jobState {
+	if s.jobsByID[p.ID] == nil {
 		if compiled[p.Check] == nil {
 			compiled[p.Check] = s.compile(p.Check)
 		}
-		s.jobs[p.ID] = &jobState{Job: Job{Probe: p}, compiled: compiled[p.Check], history: runHistory{machine: &s.machine}}
+		s.jobsByID[p.ID] = &jobState{Job: Job{Probe: p}, compiledCheck: compiled[p.Check], history: runHistory{machine: &s.machine}}
 	}
-	return s.jobs[p.ID]
+	return s.jobsByID[p.ID]
 }
 
-func (s *Scheduler) pruneLocked(e *jobState) {
-	if e.timer == nil && !e.requested && !e.running {
-		delete(s.jobs, e.Probe.ID)
+func (s *Scheduler) deleteIfUnusedLocked(e *jobState) {
+	if e.timer == nil && !e.isRunNowRequested && !e.isRunning {
+		delete(s.jobsByID, e.Probe.ID)
 	}
 }
 
@@ -159,10 +159,10 @@ func (s *Scheduler) onTimer(e *jobState) {
 	growStack(0)
 	s.mu.Lock()
 	if e.timer != nil && s.ctx.Err() == nil {
-		e.timer.Reset(e.untilTurnAfterRun(time.Now()))
-		e.due = true
+		e.timer.Reset(e.timeUntilFollowingRun(time.Now()))
+		e.isDue = true
 	}
-	claimed := s.claimLocked(e)
+	claimed := s.markRunningLocked(e)
 	s.mu.Unlock()
 	if claimed {
 		s.runPending(e)
@@ -178,17 +178,17 @@ func growStack(i int) byte {
 	return room[i]
 }
 
-func (s *Scheduler) isPendingLocked(e *jobState) bool {
-	return (e.due || e.requested) && s.ctx != nil && s.ctx.Err() == nil
+func (s *Scheduler) hasPendingRunLocked(e *jobState) bool {
+	return (e.isDue || e.isRunNowRequested) && s.ctx != nil && s.ctx.Err() == nil
 }
 
 // markRunningLocked marks the job as running if a run is pending and none is under way, and
 // reports whether it did. The caller must then call runPending.
-func (s *Scheduler) claimLocked(e *jobState) bool {
-	if e.running || !s.isPendingLocked(e) {
+func (s *Scheduler) markRunningLocked(e *jobState) bool {
+	if e.isRunning || !s.hasPendingRunLocked(e) {
 		return false
 	}
-	e.running = true
+	e.isRunning = true
 	s.workers.Add(1)
 	return true
 }
@@ -196,32 +196,32 @@ func (s *Scheduler) claimLocked(e *jobState) bool {
 func (s *Scheduler) runPending(e *jobState) {
 	defer s.workers.Done()
 	s.mu.Lock()
-	for s.isPendingLocked(e) {
-		tc, requested := e.Probe, e.requested
-		e.due, e.requested = false, false
+	for s.hasPendingRunLocked(e) {
+		tc, requested := e.Probe, e.isRunNowRequested
+		e.isDue, e.isRunNowRequested = false, false
 		s.mu.Unlock()
 		if result := s.runOnce(e, tc, requested); s.ctx.Err() == nil {
-			s.report(result)
+			s.reportResult(result)
 		}
 		s.mu.Lock()
 	}
-	e.running = false
-	s.pruneLocked(e)
+	e.isRunning = false
+	s.deleteIfUnusedLocked(e)
 	s.mu.Unlock()
 }
 
 func (s *Scheduler) runOnce(e *jobState, p *health.TargetCheck, requested bool) Result {
 	if _, is := p.Check.Protocol.(*health.Program); is {
-		release := s.programs.acquire(e.history.timedOut)
+		release := s.programLimiter.acquire(e.history.lastRunTimedOut)
 		defer release()
 	}
 	// A requested run is always a full one, because a plain connect could contradict a peer's
 	// full check.
 	if requested {
-		e.history.connectsLeft = 0
+		e.history.connectsUntilFullCheck = 0
 	}
-	e.history.requested = requested
-	return e.compiled.run(s.ctx, p, &e.history)
+	e.history.isNextRunRequested = requested
+	return e.compiledCheck.run(s.ctx, p, &e.history)
 }
 
 // A Job is a check of one target that runs once in each of its intervals.
@@ -236,54 +236,54 @@ type Job struct {
 
 // Runs start in batches, because waking the process costs more than a check does.
 const (
-	batchInterval = 100 * time.Millisecond
-	// minBatchesPerInterval keeps the runs of a short interval spread out.
-	minBatchesPerInterval = 10
+	runBatchInterval = 100 * time.Millisecond
+	// minBatchesPerCheckInterval keeps the runs of a short interval spread out.
+	minBatchesPerCheckInterval = 10
 )
 
 // timeUntilNextRun returns the time from now to the job's next regular start. It is above 0,
 // and at most the interval.
-func (j Job) untilNextTurn(now time.Time) time.Duration {
+func (j Job) timeUntilNextRun(now time.Time) time.Duration {
 	interval := j.Probe.Check.Interval
 	offset := time.Duration(binary.BigEndian.Uint64(j.Probe.ID[8:]) % uint64(interval))
 	offset += time.Duration(j.Phase * float64(interval))
-	offset = offset.Truncate(min(batchInterval, interval/minBatchesPerInterval))
+	offset = offset.Truncate(min(runBatchInterval, interval/minBatchesPerCheckInterval))
 	past := (time.Duration(now.UnixNano()) - offset) % interval
 	return interval - (past+interval)%interval
 }
 
 // timeUntilFollowingRun is like timeUntilNextRun, but is for a job whose run begins now. It
 // skips a start that is at most a quarter of the interval away.
-func (j Job) untilTurnAfterRun(now time.Time) time.Duration {
+func (j Job) timeUntilFollowingRun(now time.Time) time.Duration {
 	rest := j.Probe.Check.Interval / 4
-	return rest + j.untilNextTurn(now.Add(rest))
+	return rest + j.timeUntilNextRun(now.Add(rest))
 }
 
-const defaultMaxPrograms = 32
+const defaultMaxConcurrentPrograms = 32
 
 // A programLimiter limits how many external check programs run at once. Programs whose last
 // run timed out get at most half of the slots, so that the checks of dead servers cannot crowd
 // out the others.
-type programSlots struct {
+type programLimiter struct {
 	mu sync.Mutex
 	// allSlots and slowProgramSlots are semaphores. They are fair, because a channel serves
 	// its senders in order.
-	all, slow chan struct{}
+	allSlots, slowProgramSlots chan struct{}
 }
 
 // resize changes the limit. Programs that run or wait already count against the old one.
-func (p *programSlots) resize(n int) {
+func (p *programLimiter) resize(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if n = max(n, 1); n != cap(p.all) {
-		p.all, p.slow = make(chan struct{}, n), make(chan struct{}, max(n/2, 1))
+	if n = max(n, 1); n != cap(p.allSlots) {
+		p.allSlots, p.slowProgramSlots = make(chan struct{}, n), make(chan struct{}, max(n/2, 1))
 	}
 }
 
 // acquire waits for a slot. It needs no context, because canceled runs release their slots.
-func (p *programSlots) acquire(isSlow bool) (release func()) {
+func (p *programLimiter) acquire(isSlow bool) (release func()) {
 	p.mu.Lock()
-	all, slow := p.all, p.slow
+	all, slow := p.allSlots, p.slowProgramSlots
 	p.mu.Unlock()
 	if isSlow {
 		slow <- struct{}{}

@@ -20,7 +20,7 @@ type recorder struct {
 }
 
 // startScheduler runs jobs until the test ends. Unless instead is nil, it replaces the checks.
-func startScheduler(t *testing.T, jobs []Job, instead exchange) *recorder {
+func startScheduler(t *testing.T, jobs []Job, instead protocolFunc) *recorder {
 	r := &recorder{results: map[*health.TargetCheck][]Result{}}
 	r.Scheduler = NewScheduler(func(result Result) {
 		r.mu.Lock()
@@ -28,7 +28,7 @@ func startScheduler(t *testing.T, jobs []Job, instead exchange) *recorder {
 		r.results[result.Probe] = append(r.results[result.Probe], result)
 	})
 	if instead != nil {
-		r.compile = func(*health.Check) *compiledCheck { return &compiledCheck{exchange: instead} }
+		r.compile = func(*health.Check) *compiledCheck { return &compiledCheck{runProtocol: instead} }
 	}
 	r.Set(jobs)
 	done := make(chan error)
@@ -68,12 +68,12 @@ func simulatedExchange(s *session) error {
 	if s.Probe.Target.Addr().IsLoopback() {
 		return nil
 	}
-	ctx := s.contextUntil(s.deadline)
+	ctx := s.contextWithDeadline(s.deadline)
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func TestStartsAreSpreadInBatches(t *testing.T) {
+func TestCheckStartsAreSpreadOverIntervalInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		jobs := healthyJobs(1000)
 		r := startScheduler(t, jobs, simulatedExchange)
@@ -83,7 +83,7 @@ func TestStartsAreSpreadInBatches(t *testing.T) {
 		for _, j := range jobs {
 			batches[r.resultsOf(j)[0].Start]++
 		}
-		mean := len(jobs) / int(time.Second/batchInterval)
+		mean := len(jobs) / int(time.Second/runBatchInterval)
 		for at, n := range batches {
 			if n < mean/2 || n > mean*3/2 {
 				t.Errorf("%d runs start at %v, want about %d", n, at, mean)
@@ -114,7 +114,7 @@ func TestSchedulersWithOppositePhasesTakeTurns(t *testing.T) {
 	}
 }
 
-func TestSetKeepsTheRhythmOfUnchangedJobs(t *testing.T) {
+func TestSetKeepsStartTimesOfUnchangedJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		jobs := healthyJobs(3)
 		jobs[2].Probe.Check.Interval = time.Hour
@@ -134,7 +134,7 @@ func TestSetKeepsTheRhythmOfUnchangedJobs(t *testing.T) {
 	})
 }
 
-func TestRunNowCallsDuringARunShareOneMoreRun(t *testing.T) {
+func TestRunNowCallsDuringARunCauseOneExtraRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dead := jobsForServers("192.0", 1, "connect", &health.Plain{})[0]
 		r, start := startScheduler(t, nil, simulatedExchange), time.Now()
@@ -147,13 +147,13 @@ func TestRunNowCallsDuringARunShareOneMoreRun(t *testing.T) {
 		if got := r.resultsOf(dead); len(got) != 2 || !got[0].Requested || !got[1].Requested || got[1].Start.Sub(start) != longTimeout {
 			t.Errorf("want one run at once and one after it, got %+v", got)
 		}
-		if len(r.jobs) > 0 {
+		if len(r.jobsByID) > 0 {
 			t.Error("the check is not forgotten")
 		}
 	})
 }
 
-func TestHangingServerFailsOnceInEachTimeout(t *testing.T) {
+func TestHangingServerFailsOncePerTimeoutPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		jobs := jobsForServers("192.0", 1, "connect", &health.Plain{})
 		jobs[0].Probe.Check.Timeout = 1001 * time.Millisecond
@@ -173,7 +173,7 @@ func TestDeadServersDelayNoOtherCheck(t *testing.T) {
 	}{
 		{&health.Plain{}, 2 * time.Second, 100},
 		// Each program must hang once to count as slow.
-		{&health.Program{}, 5 * longTimeout, defaultMaxPrograms / 2},
+		{&health.Program{}, 5 * longTimeout, defaultMaxConcurrentPrograms / 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			alive, dead := jobsForServers("127.0", 100, "", c.protocol), jobsForServers("192.0", 100, "", c.protocol)
@@ -182,7 +182,7 @@ func TestDeadServersDelayNoOtherCheck(t *testing.T) {
 			r.recordFor(longTimeout)
 			var failures int
 			for i, j := range alive {
-				late := slices.ContainsFunc(r.resultsOf(j), func(r Result) bool { return j.untilNextTurn(r.Start) != time.Second })
+				late := slices.ContainsFunc(r.resultsOf(j), func(r Result) bool { return j.timeUntilNextRun(r.Start) != time.Second })
 				if late || len(r.resultsOf(j)) != int(longTimeout/time.Second) {
 					t.Fatalf("%T: %d runs in %v; late: %t", c.protocol, len(r.resultsOf(j)), longTimeout, late)
 				}

@@ -59,8 +59,8 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 	path := secretFile(t, "old")
 	synctest.Test(t, func(t *testing.T) {
 		p := newCheck("pop", ":1", &health.Mailbox{User: "ann", PasswordFile: path})
-		pl := compileCheck(p.Check)
-		pl.open = pipeTo(func(conn net.Conn) {
+		cc := compileCheck(p.Check)
+		cc.openConn = pipeTo(func(conn net.Conn) {
 			fmt.Fprintln(conn, "+OK")
 			for lines := bufio.NewScanner(conn); lines.Scan(); {
 				fmt.Fprintln(conn, map[bool]string{true: "-ERR", false: "+OK"}[lines.Text() == "PASS old"])
@@ -72,8 +72,8 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 			want   Outcome
 		}{{func() error { return nil }, Failed}, {write, Passed}, {func() error { return os.Remove(path) }, Inconclusive}, {write, Passed}} {
 			must(t, stage.change())
-			time.Sleep(secretFileMaxAge)
-			if r := pl.run(t.Context(), p, new(runHistory)); r.Outcome != stage.want {
+			time.Sleep(secretCacheMaxAge)
+			if r := cc.run(t.Context(), p, new(runHistory)); r.Outcome != stage.want {
 				t.Errorf("stage %d: %v %s, want %v", i, r.Outcome, r.Cause, stage.want)
 			}
 		}
@@ -81,11 +81,11 @@ func TestSecretFilesAreReadAgain(t *testing.T) {
 }
 
 // The server's answer repeats the request.
-func TestEchoedSecretsAreHidden(t *testing.T) {
+func TestSecretsEchoedByServerAreRedacted(t *testing.T) {
 	const secret = "sesame/1"
 	path := secretFile(t, secret)
 	echo := listen(t, func(conn net.Conn) {
-		request := make([]byte, maxDatagram)
+		request := make([]byte, maxDatagramBytes)
 		n, _ := conn.Read(request)
 		fmt.Fprintf(conn, "HTTP/1.1 500 %s\r\n\r\n", strings.Join(strings.Fields(string(request[:n])), " "))
 	})
@@ -110,7 +110,7 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 		withSecret(stepsCheckOf(echo, nil, health.Step{SendHex: "21 ${it}", ExpectHex: "00"}), path),
 	} {
 		r := expectFailure(t, p, `\*\*\*`)
-		for _, form := range []string{"sesame", "ses;a;me", fmt.Sprintf("%x", "sesame"), basicToken("ann", "sesame")} {
+		for _, form := range []string{"sesame", "ses;a;me", fmt.Sprintf("%x", "sesame"), basicAuthToken("ann", "sesame")} {
 			if strings.Contains(r.Cause, form) {
 				t.Errorf("the log, the peers and the mail get: %s", r.Cause)
 			}
@@ -118,7 +118,7 @@ func TestEchoedSecretsAreHidden(t *testing.T) {
 	}
 }
 
-func TestPasswordsOfDialoguesAreHidden(t *testing.T) {
+func TestPasswordsInTCPDialoguesAreRedacted(t *testing.T) {
 	for _, steps := range [][]health.Step{
 		{{Send: "*3\r\n$4\r\nauth\r\n$3\r\nann\r\n$6\r\nsesame\r\n*1\r\n$4\r\nROLE\r\n"}},
 		{{Send: "a1 login \"ann b\" \"sesame\"\r\na2 ROLE\r\n"}},
@@ -128,7 +128,7 @@ func TestPasswordsOfDialoguesAreHidden(t *testing.T) {
 		{{Send: "AUTH LOGIN\r\n"}, {Send: "YW5u\r\n"}, {Send: "sesame\r\n"}, {Send: "ROLE\r\n"}},
 		{{Send: "ann\n", Expect: "[Pp]assword:"}, {Send: "sesame\n"}, {Send: "ROLE\n"}},
 	} {
-		if cause := sanitizeCause("no ROLE with sesame", sortLongestFirst(stepSecrets(steps))); cause != "no ROLE with ***" {
+		if cause := sanitizeCause("no ROLE with sesame", sortLongestFirst(guessSecretsInSteps(steps))); cause != "no ROLE with ***" {
 			t.Errorf("%q: the cause is %q", steps, cause)
 		}
 	}

@@ -15,29 +15,29 @@ import (
 
 // A machineState has what the runs of one Scheduler know about this machine and its network.
 type machineState struct {
-	delays      delayMeter
-	kernel      shortage.Monitor
-	closedPorts closedPorts
+	schedulingDelays schedulingDelayMeter
+	shortageMonitor  shortage.Monitor
+	closedPorts      closedPortTracker
 }
 
 // A synTimeoutError is the timeout of a TCP handshake. The kernel completes a handshake by
 // itself, so a late process does not explain this timeout. It is not a net.Error, because
 // database drivers replace those.
 type synTimeoutError struct {
-	// waited is the time since the first SYN.
-	waited time.Duration
+	// sinceFirstSYN is the time since the first SYN.
+	sinceFirstSYN time.Duration
 	// hasConntrackEntry is true if connection tracking had an entry for the socket, so that a
 	// full table did not drop the SYN.
-	isTracked bool
+	hasConntrackEntry bool
 }
 
 func (synTimeoutError) Error() string { return "the handshake timed out" }
 
 func (synTimeoutError) Is(target error) bool { return target == os.ErrDeadlineExceeded }
 
-// findShortage returns the kind of shortage of this machine that explains a failed run, or
+// findLocalResourceShortage returns the kind of shortage of this machine that explains a failed run, or
 // "" if there is none.
-func (s *session) findShortage(err error, timedOut bool) string {
+func (s *session) findLocalResourceShortage(err error, timedOut bool) string {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	_, isProgram := s.Probe.Check.Protocol.(*health.Program)
 	_, inSetup := errors.AsType[localError](err)
@@ -50,14 +50,14 @@ func (s *session) findShortage(err error, timedOut bool) string {
 	// the host is also unreachable if there was no room for the solicitation.
 	unsent := errno == syscall.EINVAL || errno == syscall.ENOBUFS || errno == syscall.EHOSTUNREACH && s.Probe.Target.Addr().Is6()
 	if timedOut || failedProgram || unsent && !inSetup {
-		if kind := s.neighbourShortage(); kind != "" {
+		if kind := s.findNeighbourTableShortage(); kind != "" {
 			return kind
 		}
 	}
 	switch errno {
 	case syscall.EMFILE, syscall.ENFILE:
 		shortage.ForgetDescriptorLimit()
-		return shortage.Descriptors
+		return shortage.FileDescriptors
 	// ENOSPC comes from epoll.
 	case syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC:
 		return shortage.Memory
@@ -65,31 +65,31 @@ func (s *session) findShortage(err error, timedOut bool) string {
 		if isProgram {
 			return shortage.Processes
 		} else if !inSetup && hasSourceAddress(s.Probe) {
-			return shortage.Ports
+			return shortage.LocalPorts
 		}
 	}
-	dropped := unanswered && !handshake.isTracked || errno == syscall.EPERM && !inSetup
+	dropped := unanswered && !handshake.hasConntrackEntry || errno == syscall.EPERM && !inSetup
 	switch {
-	case failedProgram && !timedOut && s.wasKilled() && s.machine.kernel.KilledForMemorySince(s.Start):
+	case failedProgram && !timedOut && s.wasProgramKilled() && s.machine.shortageMonitor.OOMKilledSince(s.Start):
 		return shortage.Memory
-	case failedProgram && s.machine.kernel.ForkFailedSince(s.Start):
+	case failedProgram && s.machine.shortageMonitor.ForkFailedSince(s.Start):
 		return shortage.Processes
 	case (dropped || failedProgram) && shortage.ConntrackIsFull():
-		return shortage.Conntrack
-	case errors.Is(err, regexp2.ErrMatchTimeout) && s.lostTime() > 0:
-		return shortage.Processor
-	case timedOut && s.isExcusedByLateness(unanswered && handshake.waited >= s.Probe.Check.Timeout*3/4):
-		return shortage.Processor
+		return shortage.ConntrackTable
+	case errors.Is(err, regexp2.ErrMatchTimeout) && s.timeLostToOverload() > 0:
+		return shortage.CPUTime
+	case timedOut && s.isTimeoutDueToOverload(unanswered && handshake.sinceFirstSYN >= s.Probe.Check.Timeout*3/4):
+		return shortage.CPUTime
 	}
 	return ""
 }
 
-// neighbourShortage returns the kind of shortage if a full neighbour table may have kept the
+// findNeighbourTableShortage returns the kind of shortage if a full neighbour table may have kept the
 // run's packets from leaving. Otherwise it returns "".
-func (s *session) neighbourShortage() string {
+func (s *session) findNeighbourTableShortage() string {
 	c := s.Probe.Check
 	flow := shortage.Flow{Target: s.Probe.Target.Addr(), Source: c.Source, Interface: c.Interface, Mark: c.Mark}
-	return s.machine.kernel.NeighbourShortage(flow, s.Start)
+	return s.machine.shortageMonitor.FindNeighbourTableShortage(flow, s.Start)
 }
 
 // hasSourceAddress reports whether this machine has an address from which to reach the target.
@@ -104,9 +104,11 @@ func hasSourceAddress(p *health.TargetCheck) bool {
 	return sock.connect() != syscall.EADDRNOTAVAIL
 }
 
-// wasKilled reports whether a signal ended the program, or SIGKILL ended a command of its
+// wasProgramKilled reports whether a signal ended the program, or SIGKILL ended a command of its
 // shell.
-func (s *session) wasKilled() bool { return s.Status < 0 || s.Status == 128+int(syscall.SIGKILL) }
+func (s *session) wasProgramKilled() bool {
+	return s.Status < 0 || s.Status == 128+int(syscall.SIGKILL)
+}
 
 const (
 	// wakeUpsPerRun is about how often a run waits for the server, and then for the processor.
@@ -119,16 +121,16 @@ const (
 
 // timeLostToOverload estimates how long the run has waited for this machine's processor rather
 // than for the server.
-func (s *session) lostTime() time.Duration {
-	return max(wakeUpsPerRun*s.machine.delays.longestSince(s.Start, time.Now()), s.runQueueWait)
+func (s *session) timeLostToOverload() time.Duration {
+	return max(wakeUpsPerRun*s.machine.schedulingDelays.longestDelaySince(s.Start, time.Now()), s.programCPUWait)
 }
 
 // isTimeoutDueToOverload reports whether the run waited so long for this machine's processor
 // that its timeout proves nothing about the server. It then extends the next run's timeout,
 // until the server has had its full time. So a healthy server passes and a hanging one fails,
 // however long the machine stays busy.
-func (s *session) isExcusedByLateness(unanswered bool) bool {
-	h, timeout, lost := s.history, s.Probe.Check.Timeout, s.lostTime()
+func (s *session) isTimeoutDueToOverload(unanswered bool) bool {
+	h, timeout, lost := s.history, s.Probe.Check.Timeout, s.timeLostToOverload()
 	// Without a Scheduler there is no next run.
 	if h.machine == nil {
 		return false
@@ -137,31 +139,31 @@ func (s *session) isExcusedByLateness(unanswered bool) bool {
 		// The kernel completes a handshake however late this process is. Only a pause of the
 		// whole machine can explain an unanswered SYN, and that hardly happens in two runs in
 		// a row.
-		return lost > timeout/2 && !h.synUnanswered
+		return lost > timeout/2 && !h.lastSYNWasUnanswered
 	}
 	if lost <= h.timeoutExtension+timeout/2 {
-		s.timeoutExtension = min(h.timeoutExtension, 2*lost)
+		s.nextTimeoutExtension = min(h.timeoutExtension, 2*lost)
 		return false
 	}
 	// The extension grows slowly, because a pause of the machine comes only once.
-	s.timeoutExtension = min(2*lost, 3*h.timeoutExtension+timeout, maxTimeoutExtension)
+	s.nextTimeoutExtension = min(2*lost, 3*h.timeoutExtension+timeout, maxTimeoutExtension)
 	return true
 }
 
 // failIfServerWasSlow examines a run that passed with an extended timeout. It returns a
 // timeout error if the server, and not this machine, needed the extra time.
-func (s *session) reviewExtendedRun() error {
+func (s *session) failIfServerWasSlow() error {
 	// A program's lost time is known only after a timeout.
 	_, isProgram := s.Probe.Check.Protocol.(*health.Program)
-	timeout, lost := s.Probe.Check.Timeout, s.lostTime()
+	timeout, lost := s.Probe.Check.Timeout, s.timeLostToOverload()
 	late := lost > timeout/2
 	if late {
-		s.timeoutExtension = min(s.history.timeoutExtension, 2*lost)
+		s.nextTimeoutExtension = min(s.history.timeoutExtension, 2*lost)
 	}
 	switch {
-	case s.Duration <= timeout || s.passedBySilence:
+	case s.Duration <= timeout || s.passedWithoutReply:
 	case late || isProgram:
-		s.Shortage = shortage.Processor
+		s.Shortage = shortage.CPUTime
 	default:
 		return os.ErrDeadlineExceeded
 	}

@@ -46,7 +46,7 @@ func setSysctl(t *testing.T, name string, value any) {
 	t.Cleanup(func() { must(t, os.WriteFile(path, old, 0)) })
 }
 
-func TestTimeoutIsInconclusiveOnlyIfThisMachineWasLate(t *testing.T) {
+func TestTimeoutIsInconclusiveOnlyIfDirectorWasOverloaded(t *testing.T) {
 	const timeout, never = time.Second, time.Hour
 	_, slowMatch := compilePattern(`^(?=a)(a|aa)+$`).Match([]byte(strings.Repeat("a", 100) + "b"))
 	for name, c := range map[string]struct {
@@ -63,28 +63,28 @@ func TestTimeoutIsInconclusiveOnlyIfThisMachineWasLate(t *testing.T) {
 		"paused, slow server":    {[]time.Duration{time.Minute, 0}, 3 * timeout / 2, nil, "iffff"},
 		"busy, healthy server":   {[]time.Duration{timeout}, 3 * timeout, nil, "iippp"},
 		"busy, hanging server":   {[]time.Duration{timeout}, never, os.ErrDeadlineExceeded, "iiiff"},
-		"busy, dead host":        {[]time.Duration{timeout}, never, synTimeoutError{waited: timeout}, "iffff"},
-		"busy, the SYN was late": {[]time.Duration{timeout}, never, synTimeoutError{waited: timeout / 10}, "iiiff"},
+		"busy, dead host":        {[]time.Duration{timeout}, never, synTimeoutError{sinceFirstSYN: timeout}, "iffff"},
+		"busy, the SYN was late": {[]time.Duration{timeout}, never, synTimeoutError{sinceFirstSYN: timeout / 10}, "iiiff"},
 		"busy, closed port":      {[]time.Duration{timeout}, never, syscall.ECONNREFUSED, "fffff"},
 		"busy, slow pattern":     {[]time.Duration{timeout, 0}, timeout / 2, slowMatch, "iffff"},
-		"busy, bad status":       {[]time.Duration{timeout}, never, refusal("503"), "fffff"},
+		"busy, bad status":       {[]time.Duration{timeout}, never, badReplyError("503"), "fffff"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, h := withChange(healthyJobs(1)[0].Probe, func(c *health.Check) { c.Timeout = timeout }), &runHistory{machine: new(machineState)}
-			h.machine.kernel.ReadBaseline()
+			h.machine.shortageMonitor.ReadBaseline()
 			var results []Result
-			pl := &compiledCheck{exchange: func(s *session) error {
+			cc := &compiledCheck{runProtocol: func(s *session) error {
 				time.Sleep(min(c.answers, s.timeout))
-				h.machine.delays.nextDueAt = time.Now().Add(-c.delays[min(len(results), len(c.delays)-1)])
-				h.machine.delays.measure(time.Now())
+				h.machine.schedulingDelays.nextMeasurementAt = time.Now().Add(-c.delays[min(len(results), len(c.delays)-1)])
+				h.machine.schedulingDelays.measure(time.Now())
 				if c.answers > s.timeout && c.err == nil {
 					return os.ErrDeadlineExceeded
 				}
 				return c.err
 			}}
 			for range len(c.want) {
-				r := pl.run(t.Context(), p, h)
-				if results = append(results, r); (r.Shortage == shortage.Processor) == (r.Outcome == Failed) {
+				r := cc.run(t.Context(), p, h)
+				if results = append(results, r); (r.Shortage == shortage.CPUTime) == (r.Outcome == Failed) {
 					t.Errorf("%s: %v with the shortage %q", name, r.Outcome, r.Shortage)
 				}
 			}
@@ -133,16 +133,16 @@ func TestBusyDirectorFailsOnlyDeadServers(t *testing.T) {
 }
 
 // The checker itself is on time, since its processes compete only with each other.
-func TestStarvedProgramIsInconclusive(t *testing.T) {
+func TestProgramStarvedOfCPUIsInconclusive(t *testing.T) {
 	needNamespaces(t)
 	p := scriptCheck(`cpu=$(taskset -cp $$ | grep -o "[0-9]*$"); for i in 1 2 3 4 5 6; do taskset -c $cpu yes >/dev/null & done; wait`, health.Program{})
 	p.Check.Timeout = 500 * time.Millisecond
-	if r := compileCheck(p.Check).run(t.Context(), p, &runHistory{machine: new(machineState)}); r.Outcome != Inconclusive || r.Shortage != shortage.Processor {
+	if r := compileCheck(p.Check).run(t.Context(), p, &runHistory{machine: new(machineState)}); r.Outcome != Inconclusive || r.Shortage != shortage.CPUTime {
 		t.Errorf("%+v", r)
 	}
 }
 
-func TestNoLocalPortIsAShortage(t *testing.T) {
+func TestLocalPortExhaustionIsReportedAsShortage(t *testing.T) {
 	needNamespaces(t)
 	setSysctl(t, "net.ipv4.ip_local_port_range", "50000 50000")
 	tcp, err := net.Listen("tcp", ":50000")
@@ -153,7 +153,7 @@ func TestNoLocalPortIsAShortage(t *testing.T) {
 	defer udp.Close()
 	for _, target := range []string{":1", "[::1]:1"} {
 		for _, p := range slices.Concat(tcpDialogueChecks(target), udpChecks(target), []*health.TargetCheck{newCheck("connect", target, &health.Plain{})}) {
-			expectShortage(t, p, shortage.Ports)
+			expectShortage(t, p, shortage.LocalPorts)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func TestChecksLeaveSomeFileDescriptorsFree(t *testing.T) {
 		runs.Go(func() { results <- Run(ctx, j.Probe) })
 	}
 	for range cap(results) - 128 + 32 {
-		if r := <-results; r.Outcome != Inconclusive || r.Shortage != shortage.Descriptors {
+		if r := <-results; r.Outcome != Inconclusive || r.Shortage != shortage.FileDescriptors {
 			t.Fatalf("%+v", r)
 		}
 	}
@@ -186,10 +186,10 @@ func TestChecksLeaveSomeFileDescriptorsFree(t *testing.T) {
 	expectFailure(t, newCheck("connect", ":1", &health.Plain{}), "refused")
 }
 
-func TestPassingConnectAllocatesOnlyItsSession(t *testing.T) {
+func TestPassingConnectCheckAllocatesOnlyItsSession(t *testing.T) {
 	p, h := newCheck("connect", listen(t, discardInput), &health.Plain{}), &runHistory{machine: new(machineState)}
-	pl := compileCheck(p.Check)
-	if n := testing.AllocsPerRun(100, func() { pl.run(t.Context(), p, h) }); n > 1 || h.last.Outcome != Passed {
-		t.Errorf("%v allocations: %+v", n, h.last)
+	cc := compileCheck(p.Check)
+	if n := testing.AllocsPerRun(100, func() { cc.run(t.Context(), p, h) }); n > 1 || h.lastResult.Outcome != Passed {
+		t.Errorf("%v allocations: %+v", n, h.lastResult)
 	}
 }

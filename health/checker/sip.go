@@ -10,9 +10,9 @@ import (
 	"saru/health"
 )
 
-// sipOptions is the request of RFC 3261, section 11.1, with rport from RFC 3581. The branch is
+// sipOptionsRequestFormat is the request of RFC 3261, section 11.1, with rport from RFC 3581. The branch is
 // new each time, or the server would repeat its last answer.
-const sipOptions = "OPTIONS sip:%[1]s SIP/2.0\r\n" +
+const sipOptionsRequestFormat = "OPTIONS sip:%[1]s SIP/2.0\r\n" +
 	"Via: SIP/2.0/%[2]s %[3]s;branch=z9hG4bK%[4]s;rport\r\n" +
 	"Max-Forwards: 70\r\n" +
 	"To: <sip:%[1]s>\r\n" +
@@ -24,14 +24,14 @@ const sipOptions = "OPTIONS sip:%[1]s SIP/2.0\r\n" +
 	"Content-Length: 0\r\n\r\n"
 
 func (s *session) checkSIP(p *health.SIP) error {
-	network := networkName(p.TCP)
-	conn, err := s.dialResending(network)
+	network := tcpOrUDP(p.TCP)
+	conn, err := s.dialWithUDPResends(network)
 	if err != nil {
 		return err
 	}
-	s.step = "OPTIONS"
+	s.currentStep = "OPTIONS"
 	user := cmp.Or(p.User, s.Probe.Target.String())
-	if _, err := fmt.Fprintf(conn, sipOptions, user, strings.ToUpper(network), conn.LocalAddr(), rand.Text()); err != nil {
+	if _, err := fmt.Fprintf(conn, sipOptionsRequestFormat, user, strings.ToUpper(network), conn.LocalAddr(), rand.Text()); err != nil {
 		return err
 	}
 	// The configuration was validated, so this cannot fail.
@@ -47,7 +47,7 @@ func (s *session) checkSIP(p *health.SIP) error {
 		case isStatus && strings.HasPrefix(status, "1"):
 			provisional = true
 		case isStatus || !provisional && line != "":
-			return refusal(status)
+			return badReplyError(status)
 		}
 	}
 }

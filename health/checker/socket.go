@@ -42,14 +42,14 @@ func newSocket(p *health.TargetCheck, kind, protocol int, port uint16) (socket, 
 		s.close()
 		return socket{}, localError{unix.EMFILE}
 	}
-	if err := s.configure(p.Check, protocol); err != nil {
+	if err := s.applyCheckOptions(p.Check, protocol); err != nil {
 		s.close()
 		return socket{}, localError{err}
 	}
 	return s, nil
 }
 
-func (s *socket) configure(c *health.Check, protocol int) error {
+func (s *socket) applyCheckOptions(c *health.Check, protocol int) error {
 	if c.Interface != "" {
 		if err := unix.BindToDevice(s.fd, c.Interface); err != nil {
 			return fmt.Errorf("interface %s: %w", c.Interface, err)
@@ -63,7 +63,7 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 	if c.Source.IsValid() {
 		// Without this option all targets would share one range of ports. ICMP has no ports.
 		_ = unix.SetsockoptInt(s.fd, unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
-		if err := s.addressSyscall(unix.SYS_BIND, new(newSockaddr(c.Source, 0))); err != nil {
+		if err := s.syscallWithSockaddr(unix.SYS_BIND, new(newSockaddr(c.Source, 0))); err != nil {
 			return fmt.Errorf("source %v: %w", c.Source, err)
 		}
 	}
@@ -82,21 +82,21 @@ func (s *socket) configure(c *health.Check, protocol int) error {
 // batch send their SYNs. That takes longer than a LAN's round trip, so the handshake is
 // usually over by then.
 func (s *socket) connect() error {
-	err := s.addressSyscall(unix.SYS_CONNECT, &s.peer)
+	err := s.syscallWithSockaddr(unix.SYS_CONNECT, &s.peer)
 	// A server in a container on this machine has answered already.
 	if err == unix.EINPROGRESS {
-		err = s.addressSyscall(unix.SYS_CONNECT, &s.peer)
+		err = s.syscallWithSockaddr(unix.SYS_CONNECT, &s.peer)
 	}
 	if err == unix.EALREADY && s.synSentAt.IsZero() {
 		s.synSentAt = time.Now()
 		runtime.Gosched()
-		err = s.addressSyscall(unix.SYS_CONNECT, &s.peer)
+		err = s.syscallWithSockaddr(unix.SYS_CONNECT, &s.peer)
 	}
 	return err
 }
 
-// establish connects, and gives the socket to the poller. After an error it is closed.
-func (s socket) establish(ctx context.Context, deadline time.Time) (net.Conn, error) {
+// connectAndRegisterWithPoller connects, and gives the socket to the poller. After an error it is closed.
+func (s socket) connectAndRegisterWithPoller(ctx context.Context, deadline time.Time) (net.Conn, error) {
 	err := s.connect()
 	conn := fileConn{os.NewFile(uintptr(s.fd), "socket")}
 	if unpollable := conn.SetDeadline(deadline); unpollable != nil {
@@ -113,15 +113,15 @@ func (s socket) establish(ctx context.Context, deadline time.Time) (net.Conn, er
 }
 
 // expiredDeadline is a time in the past. Setting it as a deadline ends a wait at once.
-var longAgo = time.Unix(1, 0)
+var expiredDeadline = time.Unix(1, 0)
 
 // awaitHandshake waits in the poller until the TCP handshake ends, the deadline passes or ctx
 // is canceled. Its receiver is a copy, so that only a slow handshake moves the socket to the
 // heap.
 func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
-	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(longAgo) })()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(expiredDeadline) })()
 	ended := conn.raw().Write(func(uintptr) bool {
-		err = s.addressSyscall(unix.SYS_CONNECT, &s.peer)
+		err = s.syscallWithSockaddr(unix.SYS_CONNECT, &s.peer)
 		return err != unix.EALREADY
 	})
 	if ended == nil {
@@ -129,16 +129,16 @@ func (s socket) awaitHandshake(ctx context.Context, conn fileConn) (err error) {
 	}
 	// The deadline may have passed only because this process was late, so ask the kernel once
 	// more how the handshake went.
-	switch err = s.addressSyscall(unix.SYS_CONNECT, &s.peer); err {
+	switch err = s.syscallWithSockaddr(unix.SYS_CONNECT, &s.peer); err {
 	case unix.EALREADY:
-		return synTimeoutError{time.Since(s.synSentAt), shortage.IsTracked(s.fd, s.peer.family() == unix.AF_INET6)}
+		return synTimeoutError{time.Since(s.synSentAt), shortage.HasConntrackEntry(s.fd, s.peer.family() == unix.AF_INET6)}
 	case unix.ECONNREFUSED:
 		return err
 	}
 	return ended
 }
 
-func (s *socket) addressSyscall(number uintptr, addr *sockaddr) error {
+func (s *socket) syscallWithSockaddr(number uintptr, addr *sockaddr) error {
 	if _, _, errno := unix.RawSyscall(number, uintptr(s.fd), uintptr(unsafe.Pointer(addr)), uintptr(len(addr))); errno != 0 {
 		return errno
 	}
@@ -155,10 +155,10 @@ func (s *socket) setTCPOption(option int, value int32) {
 	unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(s.fd), unix.IPPROTO_TCP, uintptr(option), uintptr(unsafe.Pointer(&value)), unsafe.Sizeof(value), 0)
 }
 
-// delayLastACK makes the handshake's last ACK wait for the first data, and so saves a packet.
+// delayFinalHandshakeACK makes the handshake's last ACK wait for the first data, and so saves a packet.
 // The server accepts the connection only when the ACK comes, so it must not be one that
 // speaks first. See tcp_rcv_synsent_state_process in Linux's net/ipv4/tcp_input.c.
-func (s *socket) delayLastACK() { s.setTCPOption(unix.TCP_QUICKACK, 0) }
+func (s *socket) delayFinalHandshakeACK() { s.setTCPOption(unix.TCP_QUICKACK, 0) }
 
 func (s *socket) close() { unix.RawSyscall(unix.SYS_CLOSE, uintptr(s.fd), 0, 0) }
 

@@ -15,29 +15,29 @@ var errNoRow = errors.New("the result has no row")
 // queryCancelTimeout bounds the time for canceling an unfinished SQL query after the run. A
 // database that waits for a lock does not notice that its client has gone, so without
 // canceling, checks would use up its connections.
-const cancelTimeout = time.Second
+const queryCancelTimeout = time.Second
 
-// dialToCancel is the dialFunc for ending a query. It works after the run's deadline, and
+// dialToCancelQuery is the dialFunc for ending a query. It works after the run's deadline, and
 // after the run was canceled.
-func (s *session) dialToCancel(context.Context, string, string) (net.Conn, error) {
-	deadline := time.Now().Add(cancelTimeout)
-	conn, err := s.open(context.WithoutCancel(s.ctx), s.Probe, "tcp", s.Probe.Target.Port(), deadline)
+func (s *session) dialToCancelQuery(context.Context, string, string) (net.Conn, error) {
+	deadline := time.Now().Add(queryCancelTimeout)
+	conn, err := s.openConn(context.WithoutCancel(s.ctx), s.Probe, "tcp", s.Probe.Target.Port(), deadline)
 	if err != nil {
 		return nil, err
 	}
 	// The connection is closed by a timer, because drivers set deadlines of their own.
 	time.AfterFunc(time.Until(deadline), func() { conn.Close() })
-	return &boundedConn{conn, maxConnBytes}, nil
+	return &readLimitedConn{conn, maxBytesReadPerConn}, nil
 }
 
 // A databaseConn wraps the connection of an SQL driver. It records two things that drivers do
 // not reveal: the server's greeting, and whether the limit on reading was reached.
 type databaseConn struct {
 	net.Conn
-	// greeting has the first bytes from the server, as many as its capacity allows.
-	greeting []byte
+	// serverGreeting has the first bytes from the server, as many as its capacity allows.
+	serverGreeting []byte
 	// hitReadLimit is true if the server has sent more than maxBytesReadPerConn.
-	exhausted bool
+	hitReadLimit bool
 }
 
 // wrapDialer returns a dialFunc that stores the connection of dial in c, and returns c in its
@@ -55,22 +55,22 @@ func (c *databaseConn) wrapDialer(dial dialFunc) dialFunc {
 
 func (c *databaseConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.greeting = append(c.greeting, b[:min(n, cap(c.greeting)-len(c.greeting))]...)
-	c.exhausted = c.exhausted || errors.Is(err, errTooLong)
+	c.serverGreeting = append(c.serverGreeting, b[:min(n, cap(c.serverGreeting)-len(c.serverGreeting))]...)
+	c.hitReadLimit = c.hitReadLimit || errors.Is(err, errAnswerTooLong)
 	return n, err
 }
 
 // loginSQL uses a driver without database/sql, which would repeat a failed attempt. The driver
-// gets no deadline: dialerUntil closes its connection.
+// gets no deadline: newDriverDialer closes its connection.
 func (s *session) loginSQL(connector driver.Connector) (driver.Conn, error) {
-	s.step = "login"
+	s.currentStep = "login"
 	return connector.Connect(context.Background())
 }
 
 // runQuery reads the whole result, since an error may follow the first row. A result that is
 // too long for that passes.
 func (s *session) runQuery(conn driver.Conn, transport *databaseConn, query string) error {
-	s.step = "query"
+	s.currentStep = "query"
 	rows, err := conn.(driver.QueryerContext).QueryContext(context.Background(), query, nil)
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *session) runQuery(conn driver.Conn, transport *databaseConn, query stri
 	}
 	// Close reads the further results of a procedure.
 	err = cmp.Or(err, rows.Close())
-	return queryResultError(hasRow, transport.exhausted, err)
+	return queryResultError(hasRow, transport.hitReadLimit, err)
 }
 
 // queryResultError returns nil if a query's result passes. err is the error that ended the

@@ -100,7 +100,7 @@ func testMySQLQueries(t *testing.T, query func(string) *health.TargetCheck) {
 		p := withChange(c.check, func(c *health.Check) { c.Timeout = time.Second })
 		// A busy machine may spend the whole timeout on the login, so the run is repeated.
 		testnet.Await(t, "a timeout "+name, func() bool {
-			return strings.HasPrefix(compileCheck(p.Check).run(t.Context(), p, &runHistory{timedOut: c.hung}).Cause, "query: "+timeoutCause)
+			return strings.HasPrefix(compileCheck(p.Check).run(t.Context(), p, &runHistory{lastRunTimedOut: c.hung}).Cause, "query: "+timeoutCause)
 		})
 		testnet.Await(t, "the query ends "+name, func() bool { return !hasRow(t, running(locking)) })
 	}

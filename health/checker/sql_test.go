@@ -94,8 +94,8 @@ func TestSQLWithPostgreSQL(t *testing.T) {
 }
 
 // Debian has no Oracle server. This listener only refuses, with a packet of type 4.
-func TestOracleAsksForItsDatabase(t *testing.T) {
-	if !hasOracle {
+func TestOracleCheckRequestsConfiguredDatabase(t *testing.T) {
+	if !hasOracleDriver {
 		expectOutcome(t, database("oracle", ":1521")(""), Inconclusive, "-tags=oracle")
 		return
 	}
@@ -117,7 +117,7 @@ func TestOracleAsksForItsDatabase(t *testing.T) {
 
 // The listener answers with a packet of type 5, as a RAC's SCAN listener does.
 func TestOracleRedirectsAreLimited(t *testing.T) {
-	if !hasOracle {
+	if !hasOracleDriver {
 		t.Skip("needs the build tag oracle")
 	}
 	var asked atomic.Int32

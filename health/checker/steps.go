@@ -13,64 +13,64 @@ import (
 	"saru/internal/hexbytes"
 )
 
-// maxStepAnswer is in bytes. It is small because an unfinished line is matched again
+// maxStepAnswerBytes is in bytes. It is small because an unfinished line is matched again
 // each time that it grows.
-const maxStepAnswer = 64 << 10
+const maxStepAnswerBytes = 64 << 10
 
 // A dialogueCheck is the compiled form of a TCP check with Steps: a series of texts to send
 // and answers to expect.
-type stepsCheck struct {
-	steps  []dialogueStep
-	secure bool
+type dialogueCheck struct {
+	steps   []dialogueStep
+	usesTLS bool
 }
 
 type dialogueStep struct {
-	name string
-	send []byte
-	// expect and reject are nil if the step has no such pattern.
-	expect, reject *health.Pattern
-	prefix         hexbytes.Prefix
+	name        string
+	bytesToSend []byte
+	// expectPattern and reject are nil if the step has no such pattern.
+	expectPattern, rejectPattern *health.Pattern
+	expectedPrefix               hexbytes.Prefix
 }
 
-func newStepsCheck(p *health.TCP) *stepsCheck {
-	c := &stepsCheck{secure: p.TLS != nil}
+func newDialogueCheck(p *health.TCP) *dialogueCheck {
+	c := &dialogueCheck{usesTLS: p.TLS != nil}
 	for i, step := range *p.Steps {
 		// The configuration was validated, so neither parser can fail.
 		binary, _ := hexbytes.Parse(step.SendHex)
 		prefix, _ := hexbytes.ParsePrefix(step.ExpectHex)
 		c.steps = append(c.steps, dialogueStep{
-			name: fmt.Sprint("step ", i+1), send: append(binary, step.Send...),
-			expect: compilePattern(step.Expect), reject: compilePattern(step.Reject), prefix: prefix,
+			name: fmt.Sprint("step ", i+1), bytesToSend: append(binary, step.Send...),
+			expectPattern: compilePattern(step.Expect), rejectPattern: compilePattern(step.Reject), expectedPrefix: prefix,
 		})
 	}
 	return c
 }
 
-// checkSteps runs a dialogue. It keeps its sending side open, because proxies take a half
+// checkDialogue runs a dialogue. It keeps its sending side open, because proxies take a half
 // close for a client that has left.
-func (s *session) checkSteps(c *stepsCheck) error {
-	conn, err := s.dialTCP(c.secure, "")
+func (s *session) checkDialogue(c *dialogueCheck) error {
+	conn, err := s.dialTCP(c.usesTLS, "")
 	if err != nil {
 		return err
 	}
-	a := stepAnswer{conn: conn}
+	a := dialogueAnswer{conn: conn}
 	for _, step := range c.steps {
-		if s.step = step.name; len(step.send) > 0 {
+		if s.currentStep = step.name; len(step.bytesToSend) > 0 {
 			// The rest of the last answer must not pass for the next one.
 			a.data = a.data[:0]
-			if _, err := conn.Write(step.send); err != nil {
+			if _, err := conn.Write(step.bytesToSend); err != nil {
 				return err
 			}
 		}
-		if step.expect != nil {
-			err = a.awaitLine(step.expect, step.reject)
+		if step.expectPattern != nil {
+			err = a.awaitLine(step.expectPattern, step.rejectPattern)
 		} else {
-			err = a.awaitPrefix(step.prefix)
+			err = a.awaitPrefix(step.expectedPrefix)
 		}
 		if err != nil {
 			// A timeout alone would hide the wrong answer.
-			if len(a.data) > 0 && a.err != nil {
-				s.step += ": no match in: " + step.formatAnswer(a.data) + "; after that"
+			if len(a.data) > 0 && a.readErr != nil {
+				s.currentStep += ": no match in: " + step.formatAnswer(a.data) + "; after that"
 			}
 			return err
 		}
@@ -79,38 +79,38 @@ func (s *session) checkSteps(c *stepsCheck) error {
 }
 
 func (step *dialogueStep) formatAnswer(data []byte) string {
-	if step.expect == nil {
+	if step.expectPattern == nil {
 		return fmt.Sprintf("%x", data)
 	}
 	return string(bytes.TrimSpace(data))
 }
 
-// A stepAnswer is what a server has sent since the last text that it got.
-type stepAnswer struct {
+// A dialogueAnswer is what a server has sent since the last text that it got.
+type dialogueAnswer struct {
 	conn net.Conn
 	data []byte
-	// err is the error of the read that returned no data.
-	err error
+	// readErr is the error of the read that returned no data.
+	readErr error
 }
 
 // readMore adds at least one byte, or fails.
-func (a *stepAnswer) readMore() error {
-	if len(a.data) >= maxStepAnswer {
-		return errTooLong
+func (a *dialogueAnswer) readMore() error {
+	if len(a.data) >= maxStepAnswerBytes {
+		return errAnswerTooLong
 	}
 	a.data = slices.Grow(a.data, 512)
 	n, err := io.ReadAtLeast(a.conn, a.data[len(a.data):cap(a.data)], 1)
-	a.data, a.err = a.data[:len(a.data)+n], err
+	a.data, a.readErr = a.data[:len(a.data)+n], err
 	return err
 }
 
 // awaitLine also matches the unfinished last line, because a prompt has no line end.
-func (a *stepAnswer) awaitLine(expect, reject *health.Pattern) error {
+func (a *dialogueAnswer) awaitLine(expect, reject *health.Pattern) error {
 	for finished := 0; ; {
 		for line := range bytes.Lines(a.data[finished:]) {
 			if reject != nil {
 				if found, err := reject.Match(line); found || err != nil {
-					return cmp.Or(err, error(refusal(bytes.TrimSpace(line))))
+					return cmp.Or(err, error(badReplyError(bytes.TrimSpace(line))))
 				}
 			}
 			if found, err := expect.Match(line); found || err != nil {
@@ -126,7 +126,7 @@ func (a *stepAnswer) awaitLine(expect, reject *health.Pattern) error {
 	}
 }
 
-func (a *stepAnswer) awaitPrefix(prefix hexbytes.Prefix) error {
+func (a *dialogueAnswer) awaitPrefix(prefix hexbytes.Prefix) error {
 	for len(a.data) < prefix.Len() && !prefix.Contradicts(a.data) {
 		if err := a.readMore(); err != nil {
 			return err

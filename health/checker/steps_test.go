@@ -13,7 +13,7 @@ func stepsCheckOf(target string, tls *health.TLS, steps ...health.Step) *health.
 	return newCheck("tcp", target, &health.TCP{Steps: &steps, TLS: tls})
 }
 
-func TestStepsWithRedis(t *testing.T) {
+func TestTCPDialogueWithRedis(t *testing.T) {
 	newSite(t)
 	login := health.Step{Send: "AUTH '${it}'\r\n", Expect: `^\+OK`, Reject: "^-"}
 	ping := health.Step{Send: "PING\r\n", Expect: `^\+PONG$`}
@@ -38,7 +38,7 @@ func TestStepsWithRedis(t *testing.T) {
 	redis.testHangAndDeath(secure(ping))
 }
 
-func TestStepsSeeOnlyTheLatestAnswer(t *testing.T) {
+func TestDialogueStepMatchesOnlyTheLatestAnswer(t *testing.T) {
 	port := listen(t, func(conn net.Conn) {
 		io.WriteString(conn, "fine\nfine\nlogin: ")
 		conn.Read(make([]byte, 100))

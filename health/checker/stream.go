@@ -14,68 +14,68 @@ import (
 
 // These limit what a server sends, in bytes.
 const (
-	// maxConnBytes bounds all that is read from one connection.
-	maxConnBytes = 4 << 20
-	// maxContent bounds a page or a file. The rest is not read.
-	maxContent = 1 << 20
-	// maxDatagram bounds a datagram. The rest is cut off.
-	maxDatagram = 8 << 10
+	// maxBytesReadPerConn bounds all that is read from one connection.
+	maxBytesReadPerConn = 4 << 20
+	// maxContentBytes bounds a page or a file. The rest is not read.
+	maxContentBytes = 1 << 20
+	// maxDatagramBytes bounds a datagram. The rest is cut off.
+	maxDatagramBytes = 8 << 10
 )
 
-var errTooLong = errors.New("the answer is too long")
+var errAnswerTooLong = errors.New("the answer is too long")
 
 // A readLimitedConn fails with errAnswerTooLong once bytesLeft bytes have been read from it.
-type boundedConn struct {
+type readLimitedConn struct {
 	net.Conn
 	bytesLeft int
 }
 
-func (c *boundedConn) Read(b []byte) (int, error) {
+func (c *readLimitedConn) Read(b []byte) (int, error) {
 	if c.bytesLeft <= 0 {
-		return 0, errTooLong
+		return 0, errAnswerTooLong
 	}
 	n, err := c.Conn.Read(b)
 	c.bytesLeft -= n
 	return n, err
 }
 
-// A stream is a connection that speaks a text protocol.
-type stream struct {
+// A textStream is a connection that speaks a text protocol.
+type textStream struct {
 	*bufio.Reader
-	conn boundedConn
+	conn readLimitedConn
 
 	// writeBuffer and simpleResponse are fields so that the next run, which takes the stream
 	// from streamPool, can reuse their memory.
-	output []byte
-	simple simpleResponse
+	writeBuffer    []byte
+	simpleResponse simpleResponse
 }
 
-var streams = sync.Pool{New: func() any { return &stream{Reader: bufio.NewReaderSize(nil, maxDatagram)} }}
+var streamPool = sync.Pool{New: func() any { return &textStream{Reader: bufio.NewReaderSize(nil, maxDatagramBytes)} }}
 
-// newStream returns a stream that is valid until the session ends.
-func (s *session) newStream(conn net.Conn) *stream {
-	st := streams.Get().(*stream)
-	st.conn = boundedConn{conn, maxConnBytes}
+// newStream returns a textStream that is valid until the session ends.
+func (s *session) newStream(conn net.Conn) *textStream {
+	st := streamPool.Get().(*textStream)
+	st.conn = readLimitedConn{conn, maxBytesReadPerConn}
 	st.Reset(&st.conn)
-	s.atEnd(func() {
+	s.addCleanup(func() {
 		st.conn.Conn = nil
-		streams.Put(st)
+		streamPool.Put(st)
 	})
 	return st
 }
 
-// dialForGreeting connects to a server that speaks first.
-func (s *session) dialForGreeting() (*stream, error) {
-	conn, err := s.dialService()
+// dialGreetingServer connects to a server that speaks first.
+func (s *session) dialGreetingServer() (*textStream, error) {
+	conn, err := s.dialWithImplicitTLS()
 	if err != nil {
 		return nil, err
 	}
-	s.step = "greeting"
+	s.currentStep = "greeting"
 	return s.newStream(conn), nil
 }
 
 // send writes a command, unless it is empty.
-func (st *stream) send(command string) error {
+func (st *textStream) send(command string) error {
 	if command == "" {
 		return nil
 	}
@@ -83,40 +83,40 @@ func (st *stream) send(command string) error {
 }
 
 // writeAll sends the texts in one write.
-func (st *stream) writeAll(texts ...string) error {
-	st.output = st.output[:0]
+func (st *textStream) writeAll(texts ...string) error {
+	st.writeBuffer = st.writeBuffer[:0]
 	for _, text := range texts {
-		st.output = append(st.output, text...)
+		st.writeBuffer = append(st.writeBuffer, text...)
 	}
-	_, err := st.conn.Write(st.output)
+	_, err := st.conn.Write(st.writeBuffer)
 	return err
 }
 
 // readLine reads a line, and returns it without its end.
-func (st *stream) readLine() (string, error) {
+func (st *textStream) readLine() (string, error) {
 	line, err := st.ReadSlice('\n')
 	if errors.Is(err, bufio.ErrBufferFull) {
-		err = errTooLong
+		err = errAnswerTooLong
 	}
 	return strings.TrimRight(string(line), "\r\n"), err
 }
 
 // A badReplyError is a complete reply of the server that fails the check, such as the HTTP
 // status 503. Its value is the reply's text.
-type refusal string
+type badReplyError string
 
-func (r refusal) Error() string { return fmt.Sprintf(`the server answered "%s"`, string(r)) }
+func (r badReplyError) Error() string { return fmt.Sprintf(`the server answered "%s"`, string(r)) }
 
-func isRefusal(err error) bool {
-	_, is := errors.AsType[refusal](err)
+func isBadReply(err error) bool {
+	_, is := errors.AsType[badReplyError](err)
 	return is
 }
 
-// command sends a command and returns the last line of the reply. The error is a refusal
+// runCommand sends a command and returns the last line of the reply. The error is a badReplyError
 // unless that line begins with want. A reply that begins like "250-" goes on up to a line like
 // "250 text" (RFC 959, section 4.2; RFC 5321, section 4.2.1). Package textproto would refuse a
 // code without a text, which RFC 5321 allows, and would not limit a line.
-func (st *stream) command(command, want string) (string, error) {
+func (st *textStream) runCommand(command, want string) (string, error) {
 	if err := st.send(command); err != nil {
 		return "", err
 	}
@@ -127,29 +127,29 @@ func (st *stream) command(command, want string) (string, error) {
 		}
 	}
 	if err == nil && !strings.HasPrefix(line, want) {
-		err = refusal(line)
+		err = badReplyError(line)
 	}
 	return line, err
 }
 
 // requireReply is like command, for callers that do not need the reply's text.
-func (st *stream) requireReply(command, want string) error {
-	_, err := st.command(command, want)
+func (st *textStream) requireReply(command, want string) error {
+	_, err := st.runCommand(command, want)
 	return err
 }
 
 // quit sends QUIT, so that the server does not log a lost connection. Its failure does not
 // fail the check.
-func (st *stream) quit() { _ = st.requireReply("QUIT", "") }
+func (st *textStream) quit() { _ = st.requireReply("QUIT", "") }
 
-var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
+var contentBufferPool = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// readContent reads up to maxContent bytes. They are valid until the session ends.
-func (s *session) readContent(r io.Reader) ([]byte, error) {
-	b := buffers.Get().(*bytes.Buffer)
+// readLimitedContent reads up to maxContentBytes bytes. They are valid until the session ends.
+func (s *session) readLimitedContent(r io.Reader) ([]byte, error) {
+	b := contentBufferPool.Get().(*bytes.Buffer)
 	b.Reset()
-	s.atEnd(func() { buffers.Put(b) })
-	_, err := b.ReadFrom(io.LimitReader(r, maxContent))
+	s.addCleanup(func() { contentBufferPool.Put(b) })
+	_, err := b.ReadFrom(io.LimitReader(r, maxContentBytes))
 	return b.Bytes(), err
 }
 

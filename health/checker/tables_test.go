@@ -39,13 +39,13 @@ func checksForFullTables(target string) []*health.TargetCheck {
 	}
 }
 
-func TestFullNeighbourTableExplainsOnlyTargetsWithoutAnEntry(t *testing.T) {
+func TestFullNeighbourTableIsBlamedOnlyForTargetsWithoutEntry(t *testing.T) {
 	need.Long(t)
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
 	newNeighbour(t)
 	for _, c := range []struct{ family, kind, prefix, routed string }{
-		{"ipv4", shortage.Neighbours4, "10.7.0.", "10.8.0."}, {"ipv6", shortage.Neighbours6, "2001:db8:7::", "2001:db8:8::"},
+		{"ipv4", shortage.NeighbourTableIPv4, "10.7.0.", "10.8.0."}, {"ipv6", shortage.NeighbourTableIPv6, "2001:db8:7::", "2001:db8:8::"},
 	} {
 		at := func(addr string) string { return netip.AddrPortFrom(netip.MustParseAddr(addr), 1).String() }
 		connect := func(addr string) *health.TargetCheck { return newCheck("connect", at(addr), &health.Plain{}) }
@@ -76,7 +76,7 @@ func TestFullNeighbourTableExplainsOnlyTargetsWithoutAnEntry(t *testing.T) {
 	}
 }
 
-func TestFullConntrackTableExplainsOnlyDroppedPackets(t *testing.T) {
+func TestFullConntrackTableIsBlamedOnlyForDroppedPackets(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 	need.EveryKernel(t)
 	port := listen(t, discardInput)
@@ -100,7 +100,7 @@ func TestFullConntrackTableExplainsOnlyDroppedPackets(t *testing.T) {
 		if p.Check.Kind != "program" {
 			p = withShortTimeout(p)
 		}
-		expectShortage(t, p, shortage.Conntrack)
+		expectShortage(t, p, shortage.ConntrackTable)
 	}
 	expectFailure(t, scriptCheck("echo Connection refused; false", health.Program{}), "refused")
 
@@ -124,7 +124,7 @@ func TestProgramAtACgroupLimitIsInconclusive(t *testing.T) {
 	defer write(root+"/cgroup.procs", 0)
 
 	h := &runHistory{machine: new(machineState)}
-	h.machine.kernel.ReadBaseline()
+	h.machine.shortageMonitor.ReadBaseline()
 	for _, c := range []struct{ script, want string }{
 		{"false", ""},
 		{"echo 1 >" + group + "/pids.max; trap 'echo max >" + group + "/pids.max' EXIT; /bin/true; /bin/true", shortage.Processes},

@@ -15,10 +15,10 @@ import (
 	"saru/health"
 )
 
-// certificateMaxAge is how soon a renewed certificate file takes effect.
-const certificateMaxAge = time.Minute
+// certificateCacheMaxAge is how soon a renewed certificate file takes effect.
+const certificateCacheMaxAge = time.Minute
 
-const stepHandshake = "TLS handshake"
+const stepTLSHandshake = "TLS handshake"
 
 // tlsSettings caches the files of a check's TLS settings.
 type tlsSettings struct {
@@ -30,20 +30,20 @@ func newTLSSettings(t *health.TLS) *tlsSettings {
 	return &tlsSettings{TLS: *cmp.Or(t, &health.TLS{})}
 }
 
-func (t *tlsSettings) current() (*tls.Config, error) {
-	config, err := t.config.get(certificateMaxAge, t.load)
+func (t *tlsSettings) currentConfig() (*tls.Config, error) {
+	config, err := t.config.get(certificateCacheMaxAge, t.loadConfig)
 	if err != nil {
 		return nil, err
 	}
 	if config = config.Clone(); t.Verify && t.CA == "" {
-		config.RootCAs, err = systemAuthorities.get(certificateMaxAge, readSystemAuthorities)
+		config.RootCAs, err = systemCACache.get(certificateCacheMaxAge, readSystemCAs)
 	}
 	return config, err
 }
 
 // loadConfig reads the certificate files and builds the TLS configuration. It sets up no
 // session cache, because a resumed session would not show the server's certificate.
-func (t *tlsSettings) load() (*tls.Config, error) {
+func (t *tlsSettings) loadConfig() (*tls.Config, error) {
 	// Some servers renegotiate to ask for a client's certificate on certain paths.
 	c := &tls.Config{InsecureSkipVerify: !t.Verify, Renegotiation: tls.RenegotiateFreelyAsClient}
 	if t.ALPN != "" {
@@ -88,7 +88,7 @@ func readPEM(path string) ([]byte, error) {
 
 // tlsConfig returns the configuration for a server that is called host, if it has a name.
 func (s *session) tlsConfig(host string) (*tls.Config, error) {
-	config, err := s.tls.current()
+	config, err := s.tls.currentConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -102,23 +102,23 @@ func (s *session) dialTCP(secure bool, host string) (net.Conn, error) {
 	if err != nil || !secure {
 		return conn, err
 	}
-	return s.handshake(conn, host)
+	return s.handshakeTLS(conn, host)
 }
 
-func (s *session) handshake(conn net.Conn, host string) (net.Conn, error) {
-	s.step = stepHandshake
+func (s *session) handshakeTLS(conn net.Conn, host string) (net.Conn, error) {
+	s.currentStep = stepTLSHandshake
 	config, err := s.tlsConfig(host)
 	if err != nil {
 		return nil, err
 	}
-	return s.handshakeWith(conn, config)
+	return s.handshakeTLSWithConfig(conn, config)
 }
 
-func (s *session) handshakeWith(conn net.Conn, config *tls.Config) (net.Conn, error) {
-	s.step = stepHandshake
+func (s *session) handshakeTLSWithConfig(conn net.Conn, config *tls.Config) (net.Conn, error) {
+	s.currentStep = stepTLSHandshake
 	secure := tls.Client(conn, config)
 	// Servers log a missing close_notify, so the TLS connection is closed too.
-	s.atEnd(func() { secure.Close() })
+	s.addCleanup(func() { secure.Close() })
 	switch err := secure.Handshake(); {
 	// The type of TLS alerts is not exported, so the text is compared.
 	case err != nil && strings.HasSuffix(err.Error(), "tls: handshake failure"):
@@ -134,11 +134,11 @@ func (s *session) handshakeWith(conn net.Conn, config *tls.Config) (net.Conn, er
 // startTLS protects a stream after the server has agreed to STARTTLS. What the server sent
 // behind its agreement is not protected, and must not pass for answers to later commands (RFC
 // 3207, section 4.2). If such data has not been read yet, it fails the handshake.
-func (s *session) startTLS(plain *stream, config *tls.Config) (*stream, error) {
+func (s *session) startTLS(plain *textStream, config *tls.Config) (*textStream, error) {
 	if plain.Buffered() > 0 {
 		return nil, errors.New("the server sent data before the TLS handshake")
 	}
-	conn, err := s.handshakeWith(plain.conn.Conn, config)
+	conn, err := s.handshakeTLSWithConfig(plain.conn.Conn, config)
 	if err != nil {
 		return nil, err
 	}
@@ -147,8 +147,8 @@ func (s *session) startTLS(plain *stream, config *tls.Config) (*stream, error) {
 
 // negotiateStartTLS sends a command such as STARTTLS, and switches the stream to TLS if the
 // reply begins with want.
-func (s *session) askForTLS(plain *stream, command, want string) (*stream, error) {
-	s.step = command
+func (s *session) negotiateStartTLS(plain *textStream, command, want string) (*textStream, error) {
+	s.currentStep = command
 	config, err := s.tlsConfig("")
 	if err == nil {
 		err = plain.requireReply(command, want)
@@ -163,13 +163,13 @@ func (s *session) askForTLS(plain *stream, command, want string) (*stream, error
 // (RFC 5246, section 6.2.1). Package tls then gives up the connection. Such a server does
 // not depend on the renegotiation, so an HTTP check tries again and declines it.
 
-// isOwnAlert reports whether err is an alert that package tls sent. Their type is not exported.
-func isOwnAlert(err error, text string) bool {
+// isLocalTLSAlert reports whether err is an alert that package tls sent. Their type is not exported.
+func isLocalTLSAlert(err error, text string) bool {
 	return err != nil && strings.HasSuffix(err.Error(), "local error: tls: "+text)
 }
 
-func (s *session) answeredDuringRenegotiation(err error) bool {
-	return s.step != stepHandshake && isOwnAlert(err, "unexpected message")
+func (s *session) isDataDuringTLSRenegotiation(err error) bool {
+	return s.currentStep != stepTLSHandshake && isLocalTLSAlert(err, "unexpected message")
 }
 
 func (s *session) handshakeWithoutRenegotiation(conn net.Conn, host string) (net.Conn, error) {
@@ -178,7 +178,7 @@ func (s *session) handshakeWithoutRenegotiation(conn net.Conn, host string) (net
 		return nil, err
 	}
 	config.Renegotiation = tls.RenegotiateNever
-	conn, err = s.handshakeWith(conn, config)
+	conn, err = s.handshakeTLSWithConfig(conn, config)
 	return noRenegotiationConn{conn}, err
 }
 
@@ -187,7 +187,7 @@ type noRenegotiationConn struct{ net.Conn }
 
 func (c noRenegotiationConn) Read(b []byte) (int, error) {
 	for {
-		if n, err := c.Conn.Read(b); n > 0 || !isOwnAlert(err, "no renegotiation") {
+		if n, err := c.Conn.Read(b); n > 0 || !isLocalTLSAlert(err, "no renegotiation") {
 			return n, err
 		}
 	}

@@ -21,7 +21,7 @@ func newOpenSSLSite(t *testing.T) {
 	newSite(t)
 }
 
-func TestRenegotiationPasses(t *testing.T) {
+func TestServerThatRenegotiatesTLSPasses(t *testing.T) {
 	newOpenSSLSite(t)
 	serve(t, newCheck("https", ":443", &health.HTTP{}), "exec openssl s_server -www -tls1_2 -cert good.pem -accept 127.0.0.1:443")
 	// The answer comes during the renegotiation.
@@ -50,7 +50,7 @@ func TestALPNIsOffered(t *testing.T) {
 }
 
 // Package tls has no way to use these keys, so the cause must name them.
-func TestCauseNamesUnsupportedTLSKeyTypes(t *testing.T) {
+func TestFailureMessageNamesUnsupportedTLSKeyTypes(t *testing.T) {
 	newOpenSSLSite(t)
 	for port, key := range map[string]string{":443": "rsa-pss -pkeyopt rsa_keygen_bits:2048", ":444": "ec -pkeyopt ec_paramgen_curve:brainpoolP256r1"} {
 		serve(t, newCheck("connect", port, &health.Plain{}), "openssl req -x509 -nodes -subj /CN=x -keyout key -out cert -newkey "+key+`
@@ -59,13 +59,13 @@ func TestCauseNamesUnsupportedTLSKeyTypes(t *testing.T) {
 	}
 }
 
-func TestSystemAuthoritiesAreReadAgain(t *testing.T) {
+func TestSystemCAsAreReloaded(t *testing.T) {
 	newSite(t)
 	serveNginx(t)
 	const store = site + "/store.pem"
 	t.Setenv("SSL_CERT_FILE", store)
 	t.Setenv("SSL_CERT_DIR", t.TempDir())
-	aMinutePasses := func() { systemAuthorities.loadedAt = systemAuthorities.loadedAt.Add(-time.Minute) }
+	aMinutePasses := func() { systemCACache.loadedAt = systemCACache.loadedAt.Add(-time.Minute) }
 	defer aMinutePasses()
 	verify := newCheck("https", ":443", &health.HTTP{TLS: &health.TLS{Verify: true, Name: "good.test"}})
 

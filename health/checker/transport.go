@@ -18,17 +18,17 @@ func (s *session) checkConnect() error {
 	if s.Probe.Check.ProxyProtocol != "" {
 		return s.connectWithProxyHeader()
 	}
-	s.step = "connect"
+	s.currentStep = "connect"
 	sock, err := newSocket(s.Probe, unix.SOCK_STREAM, unix.IPPROTO_TCP, s.Probe.Target.Port())
 	if err != nil {
 		return err
 	}
 	sock.resetOnClose()
-	sock.delayLastACK()
+	sock.delayFinalHandshakeACK()
 	var conn net.Conn
 	if err = sock.connect(); err != unix.EALREADY {
 		sock.close()
-	} else if conn, err = sock.establish(s.ctx, s.deadline); err == nil {
+	} else if conn, err = sock.connectAndRegisterWithPoller(s.ctx, s.deadline); err == nil {
 		conn.Close()
 	}
 	// The server accepted the connection, and was quicker to close it.
@@ -50,7 +50,7 @@ func (s *session) dialAndSend(network string, text []byte) (net.Conn, error) {
 func (s *session) checkUDP(p *health.UDP) error {
 	// The configuration was validated, so this cannot fail.
 	payload, _ := hex.DecodeString(p.Payload)
-	conn, err := s.sendPayload(p, payload)
+	conn, err := s.sendUDPPayload(p, payload)
 	if err != nil {
 		return err
 	}
@@ -58,7 +58,7 @@ func (s *session) checkUDP(p *health.UDP) error {
 	switch {
 	case err == nil:
 		return s.matchDatagram(p, answer)
-	case isTimeout(err) && passesBySilence(s.Probe):
+	case isTimeout(err) && passesWithoutReply(s.Probe):
 		// A read that begins after the deadline does not look at the socket, so an ICMP error
 		// may be waiting.
 		if file, is := conn.(fileConn); is {
@@ -66,14 +66,14 @@ func (s *session) checkUDP(p *health.UDP) error {
 				return err
 			}
 		}
-		s.passedBySilence = true
+		s.passedWithoutReply = true
 		return nil
 	}
 	return err
 }
 
 func readDatagram(conn net.Conn) ([]byte, error) {
-	datagram := make([]byte, maxDatagram)
+	datagram := make([]byte, maxDatagramBytes)
 	n, err := conn.Read(datagram)
 	// io.EOF stands for an empty datagram.
 	if err == io.EOF {
@@ -100,7 +100,7 @@ func (s *session) checkAgent(p *health.Agent) error {
 		}
 		line = append(line, c)
 	}
-	return errTooLong
+	return errAnswerTooLong
 }
 
 // checkTCP follows ldirectord's check_simpletcp: it closes its sending side, and without a
@@ -111,7 +111,7 @@ func (s *session) checkTCP(p *health.TCP) error {
 	if err != nil || p.TLS != nil && p.Send == "" && p.Expect == "" {
 		return err
 	}
-	s.step = ""
+	s.currentStep = ""
 	if _, err := io.WriteString(conn, p.Send); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (s *session) checkTCP(p *health.TCP) error {
 	}
 	st := s.newStream(conn)
 	var first []byte
-	for !s.isOverdue() {
+	for !s.isPastDeadline() {
 		line, err := st.ReadBytes('\n')
 		if len(line) > 0 && s.matchExpected(line) == nil {
 			return nil

@@ -53,7 +53,7 @@ func CompareWithKernel(out io.Writer, s *settings.Settings) error {
 		}
 	}
 	fmt.Fprintf(out, "IPVS           yes: %d services to adopt, %d to add, %d others\n", adopted, len(s.Services)-adopted, w.ServiceCount()-adopted)
-	for _, advice := range append(sysctlAdvice(&s.Config, isSysctlOff), shortage.NeighbourWarnings(serverAddresses(&s.Config))...) {
+	for _, advice := range append(sysctlAdvice(&s.Config, isSysctlOff), shortage.NeighbourTableWarnings(serverAddresses(&s.Config))...) {
 		fmt.Fprintf(out, "warning        %s\n", advice)
 	}
 	return nil

@@ -103,7 +103,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	d.dns, d.hostWatcher = newDNSUpdater(d), &hostWatcher{daemon: d}
 	d.tableKeeper = newTableKeeper(d.Kernel, d.node, d.state, d.events, d.prepareFirstTable, d.alerts.Wake)
 	if o.Kernel == nil {
-		d.tableKeeper.natPortsFile = natports.File(natports.Dir, socket)
+		d.tableKeeper.natPortsFile = natports.FilePath(natports.Dir, socket)
 	}
 	routes.Handler = d.routes()
 	return d.run(ctx, conf, server)

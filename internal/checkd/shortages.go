@@ -120,7 +120,7 @@ func (s *shortageTracker) neighbourWarnings() []string {
 	if current {
 		return warnings
 	}
-	warnings = shortage.NeighbourWarnings(servers)
+	warnings = shortage.NeighbourTableWarnings(servers)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cachedNeighbourWarnings, s.warningsExpireAt = warnings, time.Now().Add(20*time.Since(start))

@@ -24,8 +24,8 @@ func AllowsPlainConnects(c *health.Check) bool {
 	return UsesTCP(c) && c.Kind != "agent" && c.Kind != "connect"
 }
 
-// List returns the elements of a list that may be missing.
-func List[T any](list *[]T) []T {
+// SliceOrNil returns the elements of a list that may be missing.
+func SliceOrNil[T any](list *[]T) []T {
 	if list == nil {
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 	"saru/health"
 )
 
-// placeholder matches "${name}", and "$${", which stands for a literal "${".
-var placeholder = regexp.MustCompile(`\$\$\{|\$\{([\w.-]+)\}`)
+// secretPlaceholderPattern matches "${name}", and "$${", which stands for a literal "${".
+var secretPlaceholderPattern = regexp.MustCompile(`\$\$\{|\$\{([\w.-]+)\}`)
 
 // A SecretReader returns the secret that a file holds.
 type SecretReader func(path string) (string, error)
@@ -25,18 +25,18 @@ type SecretReader func(path string) (string, error)
 // SecretFile and the placeholders of SecretFiles. The copy is validated. It must stay in the
 // checker, because a TargetCheckID is made from the check that only names the files.
 func WithSecrets(c *health.Check, read SecretReader) (*health.Check, error) {
-	f := secretFiller{read: read, used: map[string]bool{}}
+	f := secretFiller{readSecretFile: read, usedSecretNames: map[string]bool{}}
 	if c.SecretFiles != nil {
-		f.files = *c.SecretFiles
+		f.pathsByName = *c.SecretFiles
 	}
 	filled := *c
 	filled.Protocol, filled.SecretFiles = f.fillProtocol(c.Protocol), nil
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		if !f.used[name] {
+	for _, name := range slices.Sorted(maps.Keys(f.pathsByName)) {
+		if !f.usedSecretNames[name] {
 			f.recordError(fmt.Errorf("nothing uses secret_files.%s; write ${%[1]s} where the secret belongs, or remove it", name))
 		}
 	}
-	if err := cmp.Or(f.err, filled.Protocol.Validate()); err != nil {
+	if err := cmp.Or(f.firstErr, filled.Protocol.Validate()); err != nil {
 		return nil, err
 	}
 	return &filled, nil
@@ -54,8 +54,8 @@ func WithDummySecrets(c *health.Check) (filled *health.Check, hasFiles bool, err
 
 // HasPlaceholderWithoutFiles reports whether a check sends a text such as "${name}" although
 // it has no SecretFiles. Such a text is sent as it is.
-func LacksSecretFiles(c *health.Check) bool {
-	f := secretFiller{read: func(string) (string, error) { return "", nil }}
+func HasPlaceholderWithoutFiles(c *health.Check) bool {
+	f := secretFiller{readSecretFile: func(string) (string, error) { return "", nil }}
 	if c.SecretFiles == nil {
 		f.fillProtocol(c.Protocol)
 	}
@@ -64,17 +64,17 @@ func LacksSecretFiles(c *health.Check) bool {
 
 // A secretFiller puts secrets into the parameters of one check.
 type secretFiller struct {
-	read SecretReader
+	readSecretFile SecretReader
 	// pathsByName has the path of the secret's file for each placeholder's name.
-	files map[string]string
+	pathsByName map[string]string
 
-	used           map[string]bool
-	sawPlaceholder bool
-	// err is the first error.
-	err error
+	usedSecretNames map[string]bool
+	sawPlaceholder  bool
+	// firstErr is the first error.
+	firstErr error
 }
 
-func (f *secretFiller) recordError(err error) { f.err = cmp.Or(f.err, err) }
+func (f *secretFiller) recordError(err error) { f.firstErr = cmp.Or(f.firstErr, err) }
 
 // fillProtocol returns a copy of the parameters with the secrets filled in. It leaves the
 // original and its lists as they are.
@@ -87,13 +87,13 @@ func (f *secretFiller) fillProtocol(original health.Protocol) health.Protocol {
 			p.Steps = new(slices.Clone(*p.Steps))
 			for i := range *p.Steps {
 				f.fillText("send", &(*p.Steps)[i].Send)
-				f.fillEncoded("send_hex", &(*p.Steps)[i].SendHex, Hex)
+				f.fillEncoded("send_hex", &(*p.Steps)[i].SendHex, EncodeHex)
 			}
 		}
 		return p
 	case *health.UDP:
 		p = new(*p)
-		f.fillEncoded("payload", &p.Payload, Hex)
+		f.fillEncoded("payload", &p.Payload, EncodeHex)
 		return p
 	case *health.HTTP:
 		p = new(*p)
@@ -175,21 +175,21 @@ func (f *secretFiller) fillText(key string, text *string) {
 // encode. key names the text in errors.
 func (f *secretFiller) fillEncoded(key string, text *string, encode func(string) string) {
 	// Without secret_files, "${" has no meaning, as in the releases that lack that key.
-	if f.files == nil {
-		f.sawPlaceholder = f.sawPlaceholder || placeholder.MatchString(*text)
+	if f.pathsByName == nil {
+		f.sawPlaceholder = f.sawPlaceholder || secretPlaceholderPattern.MatchString(*text)
 		return
 	}
-	*text = placeholder.ReplaceAllStringFunc(*text, func(match string) string {
+	*text = secretPlaceholderPattern.ReplaceAllStringFunc(*text, func(match string) string {
 		if match == "$${" {
 			return "${"
 		}
 		name := match[len("${") : len(match)-len("}")]
-		path, known := f.files[name]
+		path, known := f.pathsByName[name]
 		if !known {
 			f.recordError(fmt.Errorf(`%s has a ${...} that secret_files lacks; add its name there, or write "$${" for "${"`, key))
 			return ""
 		}
-		f.used[name] = true
+		f.usedSecretNames[name] = true
 		return encode(f.readSecret("secret_files."+name, path))
 	})
 }
@@ -201,7 +201,7 @@ func (f *secretFiller) readSecret(key, path string) string {
 		f.recordError(errors.New(key + ": use the absolute path of a file"))
 		return ""
 	}
-	secret, err := f.read(path)
+	secret, err := f.readSecretFile(path)
 	if err != nil {
 		f.recordError(fmt.Errorf("%s: %w", key, err))
 	}
@@ -209,7 +209,7 @@ func (f *secretFiller) readSecret(key, path string) string {
 }
 
 // EncodeHex returns a secret as hexadecimal digits, for use in send_hex or payload.
-func Hex(secret string) string { return hex.EncodeToString([]byte(secret)) }
+func EncodeHex(secret string) string { return hex.EncodeToString([]byte(secret)) }
 
 // URLEscape escapes a secret so that it can be put into any part of a URL.
 func URLEscape(secret string) string { return strings.ReplaceAll(url.QueryEscape(secret), "+", "%20") }

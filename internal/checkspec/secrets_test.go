@@ -11,7 +11,7 @@ import (
 
 func read(path string) (string, error) { return "a b" + path, nil }
 
-func TestSecretsAreEncodedForTheirPlace(t *testing.T) {
+func TestSecretsAreEncodedToSuitTheirField(t *testing.T) {
 	for _, c := range [][2]health.Protocol{
 		{
 			&health.HTTP{Path: "http://u:${s}@h/?t=${s}", Headers: &[]string{"X: ${s}"}, Body: "${s} $${s} $s", Expect: "${s}"},

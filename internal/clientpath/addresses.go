@@ -56,7 +56,7 @@ func (c *addressCache) get() (localAddrs, error) {
 // bestSourceFor returns the source address for a check of a server on the given interface: the
 // one to which the server can most likely answer from the virtual address. It returns the zero
 // address if there is none of that family.
-func (all localAddrs) sourceFor(virtual netip.Addr, link int) (best netip.Addr) {
+func (all localAddrs) bestSourceFor(virtual netip.Addr, link int) (best netip.Addr) {
 	bestRank := 0
 	for _, a := range all {
 		rank := 0

@@ -11,7 +11,7 @@ import (
 
 func FuzzParseAnswer(f *testing.F) {
 	for _, family := range families {
-		out := flow{netip.AddrPortFrom(family.director, firstPort), netip.AddrPortFrom(family.virtual, 80), defaultHopLimit}
+		out := flow{netip.AddrPortFrom(family.director, firstSourcePort), netip.AddrPortFrom(family.virtual, 80), defaultHopLimit}
 		icmp, unreachable := uint8(unix.IPPROTO_ICMP), byte(icmp4Unreachable)
 		if family == ip6 {
 			icmp, unreachable = unix.IPPROTO_ICMPV6, icmp6Unreachable
@@ -27,17 +27,17 @@ func FuzzParseAnswer(f *testing.F) {
 		if isARP {
 			etherType = unix.ETH_P_ARP
 		}
-		if a, ok := parseAnswer(etherType, mac{2}, packet); ok && (a.kind == 0 || !a.target.IsValid() && !a.addr.IsValid()) {
+		if a, ok := parseAnswer(etherType, mac{2}, packet); ok && (a.kind == 0 || !a.probedAddr.IsValid() && !a.addr.IsValid()) {
 			t.Errorf("the answer %+v is about nothing", a)
 		}
 	})
 }
 
 // A longer cause would be cut on its way between directors, and then have no remedy.
-func TestFaultsFitIntoAVerdict(t *testing.T) {
+func TestFaultTextsFitVerdictSizeLimit(t *testing.T) {
 	for _, fault := range []Fault{
-		Unreachable, NoAnswer, NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6, NotListening,
-		PortFiltered, BehindRouter, AnswersARP, AnswersSolicitations, AnnouncesByARP,
+		Unreachable, NoAnswer, LacksVirtualAddress, LacksTunnel, NoAnswerThroughTunnel4, NoAnswerThroughTunnel6, NotListening,
+		PortFiltered, BehindRouter, AnswersARPForVIP, AnswersSolicitationsForVIP, SendsARPFromVIP,
 	} {
 		if len(fault) > 120 {
 			t.Errorf("%q has %d bytes", fault, len(fault))

@@ -13,7 +13,7 @@ import (
 
 // The checks come in a fixed order and partly at the same moment. Every pair must still get
 // its turns.
-func TestARPTurnsAreRareAndReachEveryPair(t *testing.T) {
+func TestARPQueriesAreRateLimitedAndReachEveryServerAndVIP(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		const tick = 100 * time.Millisecond
@@ -22,20 +22,20 @@ func TestARPTurnsAreRareAndReachEveryPair(t *testing.T) {
 		for i := range phases {
 			phases[i] = random.IntN(1 + int(seed)%ticksPerRun)
 		}
-		var s arpSchedule
+		var s arpRateLimiter
 		var times []time.Time
-		for step := range 3 * (pairs + cooldownIntervals + 2) * (ticksPerRun + 4) {
+		for step := range 3 * (pairs + arpCooldownIntervals + 2) * (ticksPerRun + 4) {
 			now := time.Unix(0, 0).Add(time.Duration(step) * tick)
 			for i, phase := range phases {
-				claim := answerKey{port: uint16(i)}
+				claim := answerKey{localPort: uint16(i)}
 				if step%ticksPerRun != phase {
 					continue
 				}
-				if granted, _ := s.tryTurn(claim, time.Duration(ticksPerRun)*tick, now); granted {
+				if granted, _ := s.tryStartQuery(claim, time.Duration(ticksPerRun)*tick, now); granted {
 					if i%3 == 0 {
 						s.scheduleRechecks(claim)
 					}
-					s.finishTurn(claim, true, i%3 == 0, now)
+					s.finishQuery(claim, true, i%3 == 0, now)
 					turns[i]++
 					if times = append(times, now); len(times) > 4 && now.Sub(times[len(times)-5]) <= time.Second {
 						t.Fatalf("seed %d: five queries in a second", seed)
@@ -44,18 +44,18 @@ func TestARPTurnsAreRareAndReachEveryPair(t *testing.T) {
 			}
 		}
 		for i, n := range turns {
-			if n < 2 || s.isClaimed(answerKey{port: uint16(i)}) != (i%3 == 0) {
+			if n < 2 || s.serverClaimsVIP(answerKey{localPort: uint16(i)}) != (i%3 == 0) {
 				t.Errorf("seed %d: pair %d of %d had %d turns", seed, i, pairs, n)
 			}
 		}
 	}
 }
 
-func TestARPFramesDoNotGrowWithTheServices(t *testing.T) {
+func TestARPRateDoesNotGrowWithServiceCount(t *testing.T) {
 	l := newLAN(t)
-	l.prober.arp = new(arpSchedule)
+	l.prober.arpLimiter = new(arpRateLimiter)
 	l.setUpServer(l.server, ip4)
-	l.sysctl(l.server, "ipv4/conf/all/arp_announce=0") // Runs without a turn must not provoke a request.
+	l.sysctl(l.server, "ipv4/conf/all/arp_announce=0") // Runs that may send no ARP query must not provoke a request.
 	l.shell(l.server, "for i in $(seq 101 130); do echo address add 10.97.0.$i/32 dev lo; done | ip -batch -")
 	l.listen(l.server, "tcp", "")
 	frames, start := l.countPackets("arp", "arp operation request"), time.Now()
@@ -72,14 +72,14 @@ func TestARPFramesDoNotGrowWithTheServices(t *testing.T) {
 		}
 	}
 	const ofKernel = 3
-	if n, most := frames(), 2*(1+int(time.Since(start)/minQueryGap))+ofKernel; n > most {
+	if n, most := frames(), 2*(1+int(time.Since(start)/minARPQueryGap))+ofKernel; n > most {
 		t.Errorf("the server got %d requests in %v", n, time.Since(start))
 	}
 }
 
 func TestARPFaultAppliesToAllServicesUntilFixed(t *testing.T) {
 	l := newLAN(t)
-	l.prober.arp = new(arpSchedule)
+	l.prober.arpLimiter = new(arpRateLimiter)
 	l.shell(l.server, "ip address add 10.97.0.100/32 dev lo")
 	l.listen(l.server, "tcp", "")
 	var wg sync.WaitGroup
@@ -92,14 +92,14 @@ func TestARPFaultAppliesToAllServicesUntilFixed(t *testing.T) {
 				fault, err = l.prober.Run(t.Context(), p, false)
 				return err
 			})
-			if fault != AnswersARP || err != nil {
+			if fault != AnswersARPForVIP || err != nil {
 				t.Errorf("%v: got %q and error %v", p.Service.Addr, fault, err)
 			}
 		})
 	}
 	wg.Wait()
 	p := l.probe("tcp", ip4.virtual, ip4.server, nil)
-	l.repair(p, AnswersARP)
+	l.repair(p, AnswersARPForVIP)
 	l.expect(p, "")
 }
 

@@ -13,62 +13,62 @@ type evidence uint32
 const (
 	// The first four are answers for the virtual address: a SYN-ACK, a reset, an echo reply,
 	// and an ICMP error about a UDP datagram.
-	portAccepts evidence = 1 << iota
-	portResets
-	addressEchoes
-	datagramRejected
+	sawSYNACKFromVIP evidence = 1 << iota
+	sawResetFromVIP
+	sawEchoReplyFromVIP
+	sawUDPRejectedAtVIP
 
-	// serverAnswers means that the server answers at its own address.
-	serverAnswers
-	// tunnelWorks means that the server answers at its own address through the tunnel.
-	tunnelWorks
-	// tunnelRefused means that the server rejects the tunnel with an ICMP error.
-	tunnelRefused
-	// addressClaimed means that the server answers ARP or a solicitation for the virtual
+	// sawAnswerFromServerAddr means that the server answers at its own address.
+	sawAnswerFromServerAddr
+	// sawAnswerThroughTunnel means that the server answers at its own address through the tunnel.
+	sawAnswerThroughTunnel
+	// sawTunnelRejected means that the server rejects the tunnel with an ICMP error.
+	sawTunnelRejected
+	// sawNeighbourReplyForVIP means that the server answers ARP or a solicitation for the virtual
 	// address.
-	addressClaimed
-	// addressDefended means that the server also answers an ARP probe for the virtual address,
+	sawNeighbourReplyForVIP
+	// sawARPProbeReplyForVIP means that the server also answers an ARP probe for the virtual address,
 	// which a proxy does not.
-	addressDefended
+	sawARPProbeReplyForVIP
 
-	portAnswers    = portAccepts | portResets
-	addressAnswers = portAnswers | addressEchoes
+	sawTCPAnswerFromVIP = sawSYNACKFromVIP | sawResetFromVIP
+	sawAnyAnswerFromVIP = sawTCPAnswerFromVIP | sawEchoReplyFromVIP
 )
 
 // recordAnswer turns an answer into evidence. A packet socket calls it.
 func (r *checkRun) recordAnswer(a answer) {
 	var e evidence
-	switch toVirtual := a.target == r.Service.Addr.Addr(); {
-	case a.kind == kindARPRequest:
-		r.prober.lastARPRequests.Store(a.answerKey, time.Now())
-	case a.kind == kindNeighbourReply:
-		if e = addressClaimed; r.usesARPSchedule() {
-			r.prober.arp.scheduleRechecks(a.answerKey)
+	switch toVirtual := a.probedAddr == r.Service.Addr.Addr(); {
+	case a.kind == answerARPRequest:
+		r.prober.lastARPRequestTimes.Store(a.answerKey, time.Now())
+	case a.kind == answerNeighbourReply:
+		if e = sawNeighbourReplyForVIP; r.isARPRateLimited() {
+			r.prober.arpLimiter.scheduleRechecks(a.answerKey)
 		}
-	case a.kind == kindARPProbeReply:
-		e = addressClaimed | addressDefended
-	case a.kind == kindUDPError && toVirtual:
-		e = datagramRejected
-	case a.kind == kindTunnelError && a.target == r.server() && r.Tunnel != nil:
-		e = tunnelRefused
-	case a.kind == kindEchoReply && a.token == ^r.token:
-		e = tunnelWorks | serverAnswers
-	case a.token != r.token:
+	case a.kind == answerARPProbeReply:
+		e = sawNeighbourReplyForVIP | sawARPProbeReplyForVIP
+	case a.kind == answerICMPErrorForUDP && toVirtual:
+		e = sawUDPRejectedAtVIP
+	case a.kind == answerICMPErrorForTunnel && a.probedAddr == r.serverAddr() && r.Tunnel != nil:
+		e = sawTunnelRejected
+	case a.kind == answerEchoReply && a.echoedToken == ^r.randomToken:
+		e = sawAnswerThroughTunnel | sawAnswerFromServerAddr
+	case a.echoedToken != r.randomToken:
 	case !toVirtual:
-		e = serverAnswers
-	case a.kind == kindSYNACK:
-		e = portAccepts
-	case a.kind == kindReset:
-		e = portResets
-	case a.kind == kindEchoReply:
-		e = addressEchoes
+		e = sawAnswerFromServerAddr
+	case a.kind == answerSYNACK:
+		e = sawSYNACKFromVIP
+	case a.kind == answerTCPReset:
+		e = sawResetFromVIP
+	case a.kind == answerEchoReply:
+		e = sawEchoReplyFromVIP
 	}
-	r.seen.Or(uint32(e))
-	task.Wake(r.wake)
+	r.seenEvidence.Or(uint32(e))
+	task.Wake(r.answerArrived)
 }
 
 // hasSeen reports whether the run has seen any part of e.
-func (r *checkRun) hasSeen(e evidence) bool { return evidence(r.seen.Load())&e != 0 }
+func (r *checkRun) hasSeen(e evidence) bool { return evidence(r.seenEvidence.Load())&e != 0 }
 
 // awaitEvidence waits for any part of e, and reports whether it came.
 func (r *checkRun) awaitEvidence(ctx context.Context, e evidence, limit time.Duration) bool {
@@ -76,12 +76,12 @@ func (r *checkRun) awaitEvidence(ctx context.Context, e evidence, limit time.Dur
 	defer timer.Stop()
 	for !r.hasSeen(e) {
 		select {
-		case <-r.wake:
+		case <-r.answerArrived:
 		case <-ctx.Done():
 			return false
 		case <-timer.C:
-			for _, socket := range r.sockets {
-				socket.flush()
+			for _, socket := range r.socketsByEtherType {
+				socket.deliverQueuedAnswers()
 			}
 			return r.hasSeen(e)
 		}
@@ -89,15 +89,15 @@ func (r *checkRun) awaitEvidence(ctx context.Context, e evidence, limit time.Dur
 	return true
 }
 
-// claimFault returns the way in which the server claims the virtual address, if it does.
-func (r *checkRun) claimFault() Fault {
+// vipClaimFault returns the way in which the server claims the virtual address, if it does.
+func (r *checkRun) vipClaimFault() Fault {
 	switch {
-	case r.hasSeen(addressDefended), !r.queriesNeighbour && r.usesARPSchedule() && r.prober.arp.isClaimed(r.claimKey()):
-		return AnswersARP
-	case r.hasSeen(addressClaimed) && r.Service.Addr.Addr().Is6():
-		return AnswersSolicitations
-	case r.prober.hasRecentARPRequest(r.claimKey(), holdIntervals*r.Check.Interval):
-		return AnnouncesByARP
+	case r.hasSeen(sawARPProbeReplyForVIP), !r.sendsNeighbourQuery && r.isARPRateLimited() && r.prober.arpLimiter.serverClaimsVIP(r.vipClaimKey()):
+		return AnswersARPForVIP
+	case r.hasSeen(sawNeighbourReplyForVIP) && r.Service.Addr.Addr().Is6():
+		return AnswersSolicitationsForVIP
+	case r.prober.hasRecentARPRequest(r.vipClaimKey(), arpFaultHoldIntervals*r.Check.Interval):
+		return SendsARPFromVIP
 	}
 	return ""
 }
@@ -107,34 +107,34 @@ func (r *checkRun) claimFault() Fault {
 // away the other servers' clients. That is harmless on a LAN that only leads to the servers,
 // because no client asks for the address there.
 func (r *checkRun) diagnose() Fault {
-	if fault := r.claimFault(); fault != "" && !r.addressOnClientsLAN().IsValid() {
+	if fault := r.vipClaimFault(); fault != "" && !r.addressOnClientsLAN().IsValid() {
 		return fault
 	}
 	is4 := r.Service.Addr.Addr().Is4()
 	switch {
-	case r.hasSeen(portAccepts) && r.testsPort("tcp"):
+	case r.hasSeen(sawSYNACKFromVIP) && r.testsServicePort("tcp"):
 		return ""
-	case r.hasSeen(portResets) && r.testsPort("tcp"), r.hasSeen(datagramRejected):
+	case r.hasSeen(sawResetFromVIP) && r.testsServicePort("tcp"), r.hasSeen(sawUDPRejectedAtVIP):
 		return NotListening
-	case r.hasSeen(addressAnswers) && r.testsPort("tcp"):
+	case r.hasSeen(sawAnyAnswerFromVIP) && r.testsServicePort("tcp"):
 		return PortFiltered
-	case r.hasSeen(addressAnswers):
+	case r.hasSeen(sawAnyAnswerFromVIP):
 		return ""
-	case r.hasSeen(tunnelWorks):
-		return NoAddress
-	case r.hasSeen(tunnelRefused):
-		return NoTunnel
-	case !r.hasSeen(serverAnswers) && r.testsPort("tcp"):
+	case r.hasSeen(sawAnswerThroughTunnel):
+		return LacksVirtualAddress
+	case r.hasSeen(sawTunnelRejected):
+		return LacksTunnel
+	case !r.hasSeen(sawAnswerFromServerAddr) && r.testsServicePort("tcp"):
 		return NoAnswer
-	case !r.hasSeen(serverAnswers):
+	case !r.hasSeen(sawAnswerFromServerAddr):
 		// The server's firewall may admit nothing but the service, and UDP need not answer.
 		return ""
 	case r.Tunnel != nil && is4:
-		return TunnelSilent4
+		return NoAnswerThroughTunnel4
 	case r.Tunnel != nil:
-		return TunnelSilent6
+		return NoAnswerThroughTunnel6
 	case !r.isServerOnLink():
 		return BehindRouter
 	}
-	return NoAddress
+	return LacksVirtualAddress
 }

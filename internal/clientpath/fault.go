@@ -20,21 +20,21 @@ const (
 
 // These faults belong to a server that is set up wrongly.
 const (
-	NoAddress            Fault = "lacks the virtual address, or its firewall drops packets for it"
-	NoTunnel             Fault = "lacks the tunnel, or its firewall rejects the tunnel's packets"
-	TunnelSilent4        Fault = "no answer through the tunnel: rp_filter drops its packets, or the tunnel or the virtual address is missing"
-	TunnelSilent6        Fault = "no answer through the tunnel: the tunnel or the virtual address is missing"
-	NotListening         Fault = "nothing listens on the service's port of the virtual address"
-	PortFiltered         Fault = "has the virtual address, but does not answer on the service's port"
-	BehindRouter         Fault = "is behind a router, where direct routing cannot reach it"
-	AnswersARP           Fault = "answers ARP for the virtual address"
-	AnswersSolicitations Fault = "answers neighbour solicitations for the virtual address"
-	AnnouncesByARP       Fault = "sends ARP requests from the virtual address"
+	LacksVirtualAddress        Fault = "lacks the virtual address, or its firewall drops packets for it"
+	LacksTunnel                Fault = "lacks the tunnel, or its firewall rejects the tunnel's packets"
+	NoAnswerThroughTunnel4     Fault = "no answer through the tunnel: rp_filter drops its packets, or the tunnel or the virtual address is missing"
+	NoAnswerThroughTunnel6     Fault = "no answer through the tunnel: the tunnel or the virtual address is missing"
+	NotListening               Fault = "nothing listens on the service's port of the virtual address"
+	PortFiltered               Fault = "has the virtual address, but does not answer on the service's port"
+	BehindRouter               Fault = "is behind a router, where direct routing cannot reach it"
+	AnswersARPForVIP           Fault = "answers ARP for the virtual address"
+	AnswersSolicitationsForVIP Fault = "answers neighbour solicitations for the virtual address"
+	SendsARPFromVIP            Fault = "sends ARP requests from the virtual address"
 )
 
 // DivertsClients reports whether the server draws clients away from the directors, whatever its weight.
 func (f Fault) DivertsClients() bool {
-	return f == AnswersARP || f == AnswersSolicitations || f == AnnouncesByARP
+	return f == AnswersARPForVIP || f == AnswersSolicitationsForVIP || f == SendsARPFromVIP
 }
 
 const arpSysctlCommand = "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2"
@@ -48,12 +48,12 @@ func Remedy(p *health.TargetCheck, cause string) []string {
 	}
 	virtual, server := p.Service.Addr.Addr(), p.Target.Addr()
 	switch Fault(cause) {
-	case NoAddress, NoTunnel, TunnelSilent4, TunnelSilent6:
+	case LacksVirtualAddress, LacksTunnel, NoAnswerThroughTunnel4, NoAnswerThroughTunnel6:
 		return serverSetupCommands(virtual, server, p.Tunnel)
-	case AnswersARP, AnswersSolicitations:
+	case AnswersARPForVIP, AnswersSolicitationsForVIP:
 		// No sysctl hides an address of the LAN's own interface.
 		return append(serverSetupCommands(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
-	case AnnouncesByARP:
+	case SendsARPFromVIP:
 		return []string{arpSysctlCommand}
 	case NotListening:
 		return []string{

@@ -110,7 +110,7 @@ func (l *lan) expect(p *health.TargetCheck, want Fault) {
 		if err == nil && got == want {
 			return
 		}
-		if try == 20 || err == nil && got == "" && p.Service.Protocol == "tcp" && want != AnnouncesByARP {
+		if try == 20 || err == nil && got == "" && p.Service.Protocol == "tcp" && want != SendsARPFromVIP {
 			l.Fatalf("%s through %v: got %q and error %v, want %q", p.Service.Label(), p.Target.Addr(), got, err, want)
 		}
 		time.Sleep(200 * time.Millisecond)

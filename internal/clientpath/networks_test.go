@@ -40,8 +40,8 @@ func TestARPReplyOutsideClientLANIsHarmless(t *testing.T) {
 	l.expect(l.probe("tcp", front.virtual, ip4.server, nil), "")
 
 	l.shell(l.server, "ip address add 10.97.0.100/32 dev lo", "ip address add 10.95.0.100/32 dev lo")
-	l.expect(l.probe("tcp", ip4.virtual, ip4.server, nil), AnswersARP)
-	l.expect(l.probe("tcp", addr("10.95.0.100"), ip4.server, nil), AnswersARP) // Its LAN is unknown.
+	l.expect(l.probe("tcp", ip4.virtual, ip4.server, nil), AnswersARPForVIP)
+	l.expect(l.probe("tcp", addr("10.95.0.100"), ip4.server, nil), AnswersARPForVIP) // Its LAN is unknown.
 }
 
 // The server sends all answers from the virtual address to the clients' router, which does not
@@ -57,7 +57,7 @@ func TestServerWithAPolicyRoutePasses(t *testing.T) {
 		l.listen(l.server, "tcp", "")
 		l.listen(l.server, "udp", "")
 		tcp, udp := l.probe("tcp", front.virtual, f.server, nil), l.probe("udp", front.virtual, f.server, nil)
-		l.repair(tcp, NoAddress)
+		l.repair(tcp, LacksVirtualAddress)
 		l.expect(tcp, "")
 		l.expect(udp, "")
 		testnet.Await(l.T, "the server has no connection", func() bool { return l.shell(l.server, "ss -Htn state connected") == "" })
@@ -75,7 +75,7 @@ func TestProxyARPIsNotAFault(t *testing.T) {
 	l.expect(l.probe("tcp", ip4.virtual, ip4.server, nil), "")
 }
 
-func TestSourceMayBelongToAnotherInterface(t *testing.T) {
+func TestSourceAddressMayBelongToAnotherInterface(t *testing.T) {
 	l := newLAN(t)
 	front := l.addClientsLAN(ip6)
 	l.shell(l.director, "ip address flush to 2001:db8:97::/64 dev eth0")
@@ -127,7 +127,7 @@ func (l *lan) openBlockedSocket() (t *packetSocket, resume func()) {
 
 // flood sends the director segments for a port that runs may use.
 func (l *lan) flood(flags uint8) {
-	segment := flow{netip.AddrPortFrom(ip4.another, 80), netip.AddrPortFrom(ip4.director, firstPort), defaultHopLimit}.tcpPacket(flags, 1)
+	segment := flow{netip.AddrPortFrom(ip4.another, 80), netip.AddrPortFrom(ip4.director, firstSourcePort), defaultHopLimit}.tcpPacket(flags, 1)
 	l.must(testnet.Within(l.another, func() error {
 		// The refusals show that the director's MAC is known, and that the segments have arrived.
 		refused := func() bool {
@@ -146,7 +146,7 @@ func (l *lan) flood(flags uint8) {
 }
 
 // Under NAT the servers' data passes the director, and many clients have ports above 61000.
-func TestClientsDataDoesNotFillTheSocket(t *testing.T) {
+func TestClientTrafficDoesNotFillPacketSocket(t *testing.T) {
 	l := newLAN(t)
 	socket, resume := l.openBlockedSocket()
 	l.flood(flagACK)
@@ -168,5 +168,5 @@ func TestNoAnswerAfterSocketOverflowIsNotAFault(t *testing.T) {
 	if fault, err := l.run(p); fault != "" || !strings.Contains(fmt.Sprint(err), "overflow") {
 		t.Errorf("got %q and error %v", fault, err)
 	}
-	l.expect(p, NoAddress)
+	l.expect(p, LacksVirtualAddress)
 }

@@ -12,12 +12,12 @@ import (
 
 // These are the sizes of headers without options (RFC 791, 8200, 9293, 768, 792 and 826).
 const (
-	ip4Size  = 20
-	ip6Size  = 40
-	tcpSize  = 20
-	udpSize  = 8
-	icmpSize = 8
-	arpSize  = 28
+	ip4HeaderSize  = 20
+	ip6HeaderSize  = 40
+	tcpHeaderSize  = 20
+	udpHeaderSize  = 8
+	icmpHeaderSize = 8
+	arpPacketSize  = 28
 )
 
 const (
@@ -35,12 +35,12 @@ const (
 	icmp6Solicitation  = 135
 	icmp6Advertisement = 136
 
-	arpRequest = 1
+	arpOpRequest = 1
 
 	defaultHopLimit = 64
 )
 
-var be = binary.BigEndian
+var bigEndian = binary.BigEndian
 
 // A mac is an Ethernet address.
 type mac [6]byte
@@ -55,27 +55,27 @@ func (f flow) ipPacket(protocol uint8, payload []byte) []byte {
 	from, to := f.from.Addr().AsSlice(), f.to.Addr().AsSlice()
 	if f.to.Addr().Is6() {
 		header := []byte{0x60, 0, 0, 0, 0, 0, protocol, f.hopLimit}
-		be.PutUint16(header[4:], uint16(len(payload)))
+		bigEndian.PutUint16(header[4:], uint16(len(payload)))
 		return slices.Concat(header, from, to, payload)
 	}
 	b := slices.Concat([]byte{0x45, 0, 0, 0, 0, 0, 0x40, 0, f.hopLimit, protocol, 0, 0}, from, to, payload)
-	be.PutUint16(b[2:], uint16(len(b)))
-	be.PutUint16(b[10:], checksum(b[:ip4Size]))
+	bigEndian.PutUint16(b[2:], uint16(len(b)))
+	bigEndian.PutUint16(b[10:], checksum(b[:ip4HeaderSize]))
 	return b
 }
 
-// withChecksum fills in the checksum at an offset of the payload, and returns the packet.
-func (f flow) withChecksum(protocol uint8, payload []byte, offset int) []byte {
+// ipPacketWithChecksum fills in the checksum at an offset of the payload, and returns the packet.
+func (f flow) ipPacketWithChecksum(protocol uint8, payload []byte, offset int) []byte {
 	var pseudo []byte
 	if protocol != unix.IPPROTO_ICMP {
 		pseudo = slices.Concat(f.from.Addr().AsSlice(), f.to.Addr().AsSlice(), []byte{0, protocol})
-		pseudo = be.AppendUint16(pseudo, uint16(len(payload)))
+		pseudo = bigEndian.AppendUint16(pseudo, uint16(len(payload)))
 	}
 	sum := checksum(append(pseudo, payload...))
 	if sum == 0 && protocol == unix.IPPROTO_UDP {
 		sum = 0xffff // Zero means that there is no checksum.
 	}
-	be.PutUint16(payload[offset:], sum)
+	bigEndian.PutUint16(payload[offset:], sum)
 	return f.ipPacket(protocol, payload)
 }
 
@@ -84,7 +84,7 @@ func (f flow) withChecksum(protocol uint8, payload []byte, offset int) []byte {
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for word := range slices.Chunk(b, 2) {
-		sum += uint32(be.Uint16(word))
+		sum += uint32(bigEndian.Uint16(word))
 	}
 	for sum>>16 != 0 {
 		sum = sum>>16 + sum&0xffff
@@ -92,54 +92,54 @@ func checksum(b []byte) uint16 {
 	return ^uint16(sum)
 }
 
-func (f flow) ports() []byte {
-	return be.AppendUint16(be.AppendUint16(nil, f.from.Port()), f.to.Port())
+func (f flow) encodePorts() []byte {
+	return bigEndian.AppendUint16(bigEndian.AppendUint16(nil, f.from.Port()), f.to.Port())
 }
 
 func (f flow) tcpPacket(flags uint8, seq uint32) []byte {
-	b := append(be.AppendUint32(f.ports(), seq), 0, 0, 0, 0, 0, flags, 0xfa, 0xf0, 0, 0, 0, 0)
+	b := append(bigEndian.AppendUint32(f.encodePorts(), seq), 0, 0, 0, 0, 0, flags, 0xfa, 0xf0, 0, 0, 0, 0)
 	if flags == flagSYN {
 		b = append(b, 2, 4, 0x04, 0xc4) // Some firewalls drop a SYN without a maximum segment size.
 	}
 	b[12] = uint8(len(b) / 4 << 4)
-	return f.withChecksum(unix.IPPROTO_TCP, b, 16)
+	return f.ipPacketWithChecksum(unix.IPPROTO_TCP, b, 16)
 }
 
 func (f flow) udpPacket(payload []byte, withChecksum bool) []byte {
-	b := slices.Concat(be.AppendUint16(f.ports(), uint16(udpSize+len(payload))), []byte{0, 0}, payload)
+	b := slices.Concat(bigEndian.AppendUint16(f.encodePorts(), uint16(udpHeaderSize+len(payload))), []byte{0, 0}, payload)
 	if withChecksum {
-		return f.withChecksum(unix.IPPROTO_UDP, b, 6)
+		return f.ipPacketWithChecksum(unix.IPPROTO_UDP, b, 6)
 	}
 	return f.ipPacket(unix.IPPROTO_UDP, b)
 }
 
 // echoRequest returns an echo request whose identifier is the flow's source port.
 func (f flow) echoRequest(token uint32) []byte {
-	b := be.AppendUint32(append(be.AppendUint16([]byte{icmp4Echo, 0, 0, 0}, f.from.Port()), 0, 1), token)
+	b := bigEndian.AppendUint32(append(bigEndian.AppendUint16([]byte{icmp4Echo, 0, 0, 0}, f.from.Port()), 0, 1), token)
 	if f.to.Addr().Is4() {
-		return f.withChecksum(unix.IPPROTO_ICMP, b, 2)
+		return f.ipPacketWithChecksum(unix.IPPROTO_ICMP, b, 2)
 	}
 	b[0] = icmp6Echo
-	return f.withChecksum(unix.IPPROTO_ICMPV6, b, 2)
+	return f.ipPacketWithChecksum(unix.IPPROTO_ICMPV6, b, 2)
 }
 
 // neighbourSolicitation returns an IPv6 neighbour solicitation for the flow's destination, in
 // the unicast form of RFC 4861, section 7.2.2. It names no link-layer address, and Linux
 // answers it without the Override flag.
-func (f flow) solicitation() []byte {
+func (f flow) neighbourSolicitation() []byte {
 	f.hopLimit = 255
-	return f.withChecksum(unix.IPPROTO_ICMPV6, append([]byte{icmp6Solicitation, 0, 0, 0, 0, 0, 0, 0}, f.to.Addr().AsSlice()...), 2)
+	return f.ipPacketWithChecksum(unix.IPPROTO_ICMPV6, append([]byte{icmp6Solicitation, 0, 0, 0, 0, 0, 0, 0}, f.to.Addr().AsSlice()...), 2)
 }
 
 func arpRequestPacket(own mac, sender, target netip.Addr) []byte {
-	return slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, arpRequest}, own[:], sender.AsSlice(), make([]byte, len(own)), target.AsSlice())
+	return slices.Concat([]byte{0, 1, 8, 0, 6, 4, 0, arpOpRequest}, own[:], sender.AsSlice(), make([]byte, len(own)), target.AsSlice())
 }
 
 // encapsulate wraps a packet as ip_vs_tunnel_xmit does (net/netfilter/ipvs/ip_vs_xmit.c).
 // Like IPVS, it adds no option for "remcsum" to a packet whose own checksum is complete.
 func (f flow) encapsulate(t *health.Tunnel, inner []byte) []byte {
 	protocol := uint8(unix.IPPROTO_IPIP)
-	if etherType(inner) == unix.ETH_P_IPV6 {
+	if etherTypeOfPacket(inner) == unix.ETH_P_IPV6 {
 		protocol = unix.IPPROTO_IPV6
 	}
 	switch t.Type {
@@ -147,18 +147,18 @@ func (f flow) encapsulate(t *health.Tunnel, inner []byte) []byte {
 		f.to = netip.AddrPortFrom(f.to.Addr(), t.Port)
 		return f.udpPacket(append([]byte{0, protocol, 0, 0}, inner...), t.Checksum != "")
 	case "gre":
-		header := be.AppendUint16([]byte{0, 0}, etherType(inner))
+		header := bigEndian.AppendUint16([]byte{0, 0}, etherTypeOfPacket(inner))
 		if t.Checksum != "" {
 			header = append(header, 0, 0, 0, 0)
 			header[0] = 0x80
-			be.PutUint16(header[4:], checksum(slices.Concat(header, inner)))
+			bigEndian.PutUint16(header[4:], checksum(slices.Concat(header, inner)))
 		}
 		return f.ipPacket(unix.IPPROTO_GRE, append(header, inner...))
 	}
 	return f.ipPacket(protocol, inner)
 }
 
-func etherType(packet []byte) uint16 {
+func etherTypeOfPacket(packet []byte) uint16 {
 	if packet[0]>>4 == 6 {
 		return unix.ETH_P_IPV6
 	}

@@ -10,30 +10,30 @@ import (
 // Checks take their source ports from above Linux's usual range for connections. So a packet
 // socket's filter can recognize the answers, and the ports need not be bound.
 const (
-	firstPort = 61000
-	portCount = 1<<16 - firstPort
+	firstSourcePort = 61000
+	sourcePortCount = 1<<16 - firstSourcePort
 )
 
 // sharedARPLimiter is used by all Probers of the process, because a switch counts all ARP
 // frames from one port together.
-var processARPSchedule arpSchedule
+var sharedARPLimiter arpRateLimiter
 
 // NewProber returns a Prober that keeps to this process's limit on ARP frames.
-func NewProber() *Prober { return &Prober{arp: &processARPSchedule} }
+func NewProber() *Prober { return &Prober{arpLimiter: &sharedARPLimiter} }
 
 // A Prober runs path checks, any number at once. The zero value sends ARP queries in every
 // check, without a limit.
 type Prober struct {
-	arp *arpSchedule
+	arpLimiter *arpRateLimiter
 
-	mu         sync.Mutex
-	sockets    map[uint16]*packetSocket
-	portsInUse map[uint16]bool
+	mu                 sync.Mutex
+	socketsByEtherType map[uint16]*packetSocket
+	sourcePortsInUse   map[uint16]bool
 
-	addresses addressCache
+	localAddrCache addressCache
 
-	// lastARPRequests has the time of each server's latest ARP request from a virtual address.
-	lastARPRequests sync.Map
+	// lastARPRequestTimes has the time of each server's latest ARP request from a virtual address.
+	lastARPRequestTimes sync.Map
 }
 
 // acquireSocket returns the packet socket for an EtherType. The socket is closed when its last
@@ -41,22 +41,22 @@ type Prober struct {
 func (p *Prober) acquireSocket(etherType uint16) (socket *packetSocket, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if socket = p.sockets[etherType]; socket == nil {
+	if socket = p.socketsByEtherType[etherType]; socket == nil {
 		if socket, err = openPacketSocket(etherType); err != nil {
 			return nil, nil, err
 		}
-		if p.sockets == nil {
-			p.sockets = map[uint16]*packetSocket{}
+		if p.socketsByEtherType == nil {
+			p.socketsByEtherType = map[uint16]*packetSocket{}
 		}
-		p.sockets[etherType] = socket
+		p.socketsByEtherType[etherType] = socket
 	}
-	socket.users++
+	socket.refCount++
 	return socket, func() {
 		p.mu.Lock()
-		socket.users--
-		last := socket.users == 0
+		socket.refCount--
+		last := socket.refCount == 0
 		if last {
-			delete(p.sockets, etherType)
+			delete(p.socketsByEtherType, etherType)
 		}
 		p.mu.Unlock()
 		if last {
@@ -65,32 +65,32 @@ func (p *Prober) acquireSocket(etherType uint16) (socket *packetSocket, release 
 	}, nil
 }
 
-func (p *Prober) acquirePort() (port uint16, release func(), err error) {
+func (p *Prober) acquireSourcePort() (port uint16, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.portsInUse) == portCount {
+	if len(p.sourcePortsInUse) == sourcePortCount {
 		return 0, nil, errors.New("too many path checks wait for an answer; give them a longer interval")
 	}
-	if p.portsInUse == nil {
-		p.portsInUse = map[uint16]bool{}
+	if p.sourcePortsInUse == nil {
+		p.sourcePortsInUse = map[uint16]bool{}
 	}
-	for port == 0 || p.portsInUse[port] {
-		port = firstPort + rand.N[uint16](portCount)
+	for port == 0 || p.sourcePortsInUse[port] {
+		port = firstSourcePort + rand.N[uint16](sourcePortCount)
 	}
-	p.portsInUse[port] = true
+	p.sourcePortsInUse[port] = true
 	return port, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.portsInUse, port)
+		delete(p.sourcePortsInUse, port)
 	}, nil
 }
 
 // hasRecentARPRequest reports whether a server has sent an ARP request from a virtual address
 // within the last d.
 func (p *Prober) hasRecentARPRequest(claim answerKey, d time.Duration) bool {
-	at, is := p.lastARPRequests.Load(claim)
+	at, is := p.lastARPRequestTimes.Load(claim)
 	if is && time.Since(at.(time.Time)) > d {
-		p.lastARPRequests.CompareAndDelete(claim, at)
+		p.lastARPRequestTimes.CompareAndDelete(claim, at)
 		return false
 	}
 	return is

@@ -16,14 +16,14 @@ import (
 // A route is the path on which IPVS sends packets to a server.
 type route struct {
 	link *netlink.LinkAttrs
-	// local is true if the server is this director.
-	local bool
+	// isLocal is true if the server is this director.
+	isLocal bool
 	// source is the route's source address, in the server's family.
 	source netip.Addr
 	// nextHop is the server or a gateway.
 	nextHop netip.Addr
-	// nextMAC is the next hop's MAC address, which resolve sets.
-	nextMAC mac
+	// nextHopMAC is the next hop's MAC address, which resolveNextHop sets.
+	nextHopMAC mac
 }
 
 func findRoute(server netip.Addr) (*route, error) {
@@ -35,7 +35,7 @@ func findRoute(server netip.Addr) (*route, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the interface to %v: %w", server, err)
 	}
-	r := &route{link: link.Attrs(), local: found[0].Type == unix.RTN_LOCAL, source: addrOf(found[0].Src), nextHop: server}
+	r := &route{link: link.Attrs(), isLocal: found[0].Type == unix.RTN_LOCAL, source: addrOf(found[0].Src), nextHop: server}
 	if via, is := found[0].Via.(*netlink.Via); is {
 		r.nextHop = addrOf(via.Addr)
 	} else if found[0].Gw != nil {
@@ -56,18 +56,18 @@ func familyOf(addr netip.Addr) int {
 	return unix.AF_INET6
 }
 
-func (r *route) hasNeighbours() bool {
+func (r *route) linkUsesARP() bool {
 	return len(r.link.HardwareAddr) == len(mac{}) && r.link.RawFlags&unix.IFF_NOARP == 0
 }
 
-// errUnresolved means that the kernel asked for the next hop's MAC, and got no answer.
-var errUnresolved = errors.New("no answer to ARP or neighbour discovery")
+// errNextHopUnresolved means that the kernel asked for the next hop's MAC, and got no answer.
+var errNextHopUnresolved = errors.New("no answer to ARP or neighbour discovery")
 
 // resolveNextHop sets nextHopMAC from the kernel's neighbour table, which IPVS uses too, and
 // makes the kernel ask for the MAC if necessary. Only the sleeps between polls count against
 // limit, so the neighbour gets its full time even if this process runs late.
-func (r *route) resolve(ctx context.Context, limit time.Duration) error {
-	for pause := time.Millisecond; r.hasNeighbours(); pause *= 2 {
+func (r *route) resolveNextHop(ctx context.Context, limit time.Duration) error {
+	for pause := time.Millisecond; r.linkUsesARP(); pause *= 2 {
 		n, err := r.readNeighbour(r.nextHop)
 		if err != nil {
 			return err
@@ -87,11 +87,11 @@ func (r *route) resolve(ctx context.Context, limit time.Duration) error {
 			}
 		}
 		if known {
-			r.nextMAC = mac(n.HardwareAddr)
+			r.nextHopMAC = mac(n.HardwareAddr)
 			break
 		}
 		if limit <= 0 {
-			return errUnresolved
+			return errNextHopUnresolved
 		}
 		pause = min(pause, limit)
 		limit -= pause
@@ -127,11 +127,11 @@ func (r *route) readNeighbour(addr netip.Addr) (*netlink.Neigh, error) {
 	return netlink.NeighDeserialize(messages[0])
 }
 
-// deleteClaimedNeighbour undoes what a server's answer for the virtual address did to this
+// deleteNeighbourEntryForVIP undoes what a server's answer for the virtual address did to this
 // director's neighbour table. Only a director that lacks the address has such an entry.
-func (r *route) deleteClaimedNeighbour(virtual netip.Addr) {
+func (r *route) deleteNeighbourEntryForVIP(virtual netip.Addr) {
 	n, err := r.readNeighbour(virtual)
-	if err == nil && n.State&unix.NUD_PERMANENT == 0 && string(n.HardwareAddr) == string(r.nextMAC[:]) {
+	if err == nil && n.State&unix.NUD_PERMANENT == 0 && string(n.HardwareAddr) == string(r.nextHopMAC[:]) {
 		// If this fails, the entry expires by itself.
 		_ = netlink.NeighDel(n)
 	}

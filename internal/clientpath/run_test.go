@@ -32,9 +32,9 @@ func TestRemedyFixesServerWithoutVirtualAddress(t *testing.T) {
 		l.listen(l.server, "tcp", "")
 		l.listen(l.server, "udp", "")
 		for _, p := range []*health.TargetCheck{udp, sctp, anyPort} {
-			l.expect(p, NoAddress)
+			l.expect(p, LacksVirtualAddress)
 		}
-		l.repair(tcp, NoAddress)
+		l.repair(tcp, LacksVirtualAddress)
 		for _, p := range []*health.TargetCheck{tcp, udp, sctp, anyPort} {
 			l.expect(p, "")
 		}
@@ -61,10 +61,10 @@ func TestServerListeningOnlyOnOwnAddressFails(t *testing.T) {
 func TestRemedyFixesServerThatAnswersForVirtualAddress(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	inBothFamilies(t, func(l *lan, f family) {
-		p, fault := l.probe("tcp", f.virtual, f.server, nil), AnswersSolicitations
+		p, fault := l.probe("tcp", f.virtual, f.server, nil), AnswersSolicitationsForVIP
 		l.listen(l.server, "tcp", "")
 		if f == ip4 {
-			fault = AnswersARP
+			fault = AnswersARPForVIP
 			l.shell(l.server, "ip address add 10.97.0.100/32 dev lo")
 			l.repair(p, fault)
 			l.expect(p, "")
@@ -96,7 +96,7 @@ func TestARPReplyOfAnotherHostDoesNotFailServer(t *testing.T) {
 		}
 	}
 	wg.Wait()
-	l.expect(claimant, AnswersARP)
+	l.expect(claimant, AnswersARPForVIP)
 }
 
 // The director lacks the virtual address here, like the standby of another program.
@@ -123,7 +123,7 @@ func TestNeighbourQueryPoisonsNoCache(t *testing.T) {
 			return err
 		}))
 		l.shell(l.server, "ip neighbour flush all")
-		l.expect(p, map[family]Fault{ip4: AnswersARP, ip6: AnswersSolicitations}[f])
+		l.expect(p, map[family]Fault{ip4: AnswersARPForVIP, ip6: AnswersSolicitationsForVIP}[f])
 		for _, ns := range []testnet.Namespace{l.director, l.another} {
 			if entry := l.shell(ns, "ip neighbour show to "+f.virtual.String()); entry != "" && !strings.Contains(entry, rightMAC) {
 				l.Errorf("a host has learned %s", entry)
@@ -154,7 +154,7 @@ func TestRemedyFixesServerThatSendsARPFromVirtualAddress(t *testing.T) {
 	l.shell(l.server, "ip neighbour flush all") // The check must not provoke a request either.
 	l.expect(p, "")
 	answerClient()
-	l.repair(p, AnnouncesByARP)
+	l.repair(p, SendsARPFromVIP)
 	p.Check.Interval = time.Millisecond
 	l.expect(p, "")
 	answerClient()
@@ -163,7 +163,7 @@ func TestRemedyFixesServerThatSendsARPFromVirtualAddress(t *testing.T) {
 }
 
 // A server with forwarding routes the check's packets on, here through a gateway to a host with the address.
-func TestAnotherHostCannotPassForTheServer(t *testing.T) {
+func TestAnswerFromAnotherHostDoesNotPassTheCheck(t *testing.T) {
 	inBothFamilies(t, func(l *lan, f family) {
 		behind := testnet.NewNamespace(l.T)
 		testnet.AddVeth(l.T, testnet.Handle(l.T, l.another), "eth1", behind, "eth0")
@@ -179,8 +179,8 @@ func TestAnotherHostCannotPassForTheServer(t *testing.T) {
 			l.shell(ns, fmt.Sprintf("ip route add %v via %s", f.virtual, next))
 		}
 		l.expect(l.probe("tcp", f.virtual, f.another, nil), "") // One hop is allowed, as to a container.
-		l.expect(l.probe("tcp", f.virtual, f.server, nil), NoAddress)
-		l.expect(l.probe("udp", f.virtual, f.server, nil), NoAddress)
+		l.expect(l.probe("tcp", f.virtual, f.server, nil), LacksVirtualAddress)
+		l.expect(l.probe("udp", f.virtual, f.server, nil), LacksVirtualAddress)
 
 		l.shell(l.director, fmt.Sprintf("ip route add %s via %v", far, f.another))
 		l.shell(l.another, fmt.Sprintf("ip route del %v", f.virtual))
@@ -282,15 +282,15 @@ func TestConcurrentChecksGetTheirOwnAnswers(t *testing.T) {
 	testnet.Await(t, "the sockets are closed", func() bool { return strings.Count(l.shell(l.director, "cat /proc/net/packet"), "\n") == 1 })
 }
 
-func TestServerWithoutAnIPTunnelIsRepaired(t *testing.T) { repairTunnel(t, health.Tunnel{}) }
+func TestRemedyFixesServerWithoutIPTunnel(t *testing.T) { repairTunnel(t, health.Tunnel{}) }
 
-func TestServerWithoutGREIsRepaired(t *testing.T) { repairTunnel(t, health.Tunnel{Type: "gre"}) }
+func TestRemedyFixesServerWithoutGRE(t *testing.T) { repairTunnel(t, health.Tunnel{Type: "gre"}) }
 
-func TestServerWithoutGREChecksumsIsRepaired(t *testing.T) {
+func TestRemedyFixesServerWithoutGREChecksums(t *testing.T) {
 	repairTunnel(t, health.Tunnel{Type: "gre", Checksum: "csum"})
 }
 
-func TestServerWithoutGUEIsRepaired(t *testing.T) {
+func TestRemedyFixesServerWithoutGUE(t *testing.T) {
 	repairTunnel(t, health.Tunnel{Type: "gue", Port: 6080}, "csum", "remcsum")
 }
 
@@ -306,9 +306,9 @@ func repairTunnel(t *testing.T, tunnel health.Tunnel, otherChecksums ...string) 
 				l.sysctl(l.server, "ipv4/conf/all/rp_filter=1")
 				l.listen(l.server, "tcp", "")
 				tcp, udp := l.probe("tcp", inner.virtual, outer.server, &tunnel), l.probe("udp", inner.virtual, outer.server, &tunnel)
-				fault := NoTunnel
+				fault := LacksTunnel
 				if tunnel.Type == "gue" && outer == ip6 { // IPv6 sends no error about a datagram without a checksum.
-					fault = map[family]Fault{ip4: TunnelSilent4, ip6: TunnelSilent6}[inner]
+					fault = map[family]Fault{ip4: NoAnswerThroughTunnel4, ip6: NoAnswerThroughTunnel6}[inner]
 				}
 				l.repair(tcp, fault)
 				l.expect(tcp, "")
@@ -331,11 +331,11 @@ func (l *lan) breakTunnel(p *health.TargetCheck) {
 	_, device := tunnelSetupCommands(virtual, p.Target.Addr(), p.Tunnel)
 	if virtual.Is4() {
 		l.sysctl(l.server, "ipv4/conf/"+device+"/rp_filter=1")
-		l.repair(p, TunnelSilent4)
+		l.repair(p, NoAnswerThroughTunnel4)
 		l.expect(p, "")
 		if *p.Tunnel == (health.Tunnel{}) {
 			l.sysctl(l.server, "ipv4/conf/all/arp_ignore=0")
-			l.repair(p, AnswersARP)
+			l.repair(p, AnswersARPForVIP)
 			l.expect(p, "")
 		}
 		return
@@ -344,6 +344,6 @@ func (l *lan) breakTunnel(p *health.TargetCheck) {
 	lo, err := h.LinkByName("lo")
 	l.must(err)
 	l.must(h.AddrDel(lo, &netlink.Addr{IPNet: netlink.NewIPNet(virtual.AsSlice())}))
-	l.repair(p, map[bool]Fault{true: NoAddress, false: TunnelSilent6}[p.Target.Addr().Is6()])
+	l.repair(p, map[bool]Fault{true: LacksVirtualAddress, false: NoAnswerThroughTunnel6}[p.Target.Addr().Is6()])
 	l.expect(p, "")
 }

@@ -15,16 +15,16 @@ func Parse(digits string) ([]byte, error) {
 	for _, group := range groups {
 		var err error
 		if all, err = hex.AppendDecode(all, []byte(group)); err != nil {
-			return nil, errDigits
+			return nil, errInvalidHexDigits
 		}
 	}
 	if digits != "" && len(groups) == 0 {
-		return nil, errDigits
+		return nil, errInvalidHexDigits
 	}
 	return all, nil
 }
 
-var errDigits = errors.New(`use pairs of hexadecimal digits, such as "0d 0a"`)
+var errInvalidHexDigits = errors.New(`use pairs of hexadecimal digits, such as "0d 0a"`)
 
 // A Prefix is the expected beginning of some data.
 type Prefix struct{ value, mask []byte }

@@ -29,7 +29,7 @@ const fileSuffix = ".nat-ports.json"
 
 // FilePath returns the path of the file that belongs to the checkd with the given control
 // socket. A machine may run several checkds.
-func File(dir, socket string) string {
+func FilePath(dir, socket string) string {
 	return filepath.Join(dir, fmt.Sprintf("checkd.%08x%s", crc32.ChecksumIEEE([]byte(socket)), fileSuffix))
 }
 
@@ -45,7 +45,7 @@ func keyOf(s ipvs.Service) serviceKey { return serviceKey{s.Family, s.Protocol, 
 
 // A servicePorts is one element of the JSON list in a file: a virtual service with its real
 // servers' ports.
-type fileItem struct {
+type servicePorts struct {
 	serviceKey
 	Ports []uint16 `json:"ports"`
 }
@@ -62,8 +62,8 @@ func (p Ports) add(k serviceKey, port uint16) {
 	}
 }
 
-// Of returns the ports of a service, sorted.
-func (p Ports) Of(s ipvs.Service) []uint16 { return p[keyOf(s)] }
+// ForService returns the ports of a service, sorted.
+func (p Ports) ForService(s ipvs.Service) []uint16 { return p[keyOf(s)] }
 
 // Write replaces the file at path by one that lists p. If p is empty, it removes the file.
 func Write(path string, p Ports) error {
@@ -73,9 +73,9 @@ func Write(path string, p Ports) error {
 		}
 		return os.Remove(path)
 	}
-	items := make([]fileItem, 0, len(p))
+	items := make([]servicePorts, 0, len(p))
 	for k, ports := range p {
-		items = append(items, fileItem{k, ports})
+		items = append(items, servicePorts{k, ports})
 	}
 	text, err := json.Marshal(items)
 	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
@@ -94,7 +94,7 @@ func Read(dir string) Ports {
 	// Glob fails only for an invalid pattern.
 	paths, _ := filepath.Glob(filepath.Join(dir, "*"+fileSuffix))
 	for _, path := range paths {
-		var items []fileItem
+		var items []servicePorts
 		if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &items) != nil {
 			continue
 		}

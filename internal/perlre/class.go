@@ -14,7 +14,7 @@ const highByteOffset = 0xe000
 
 // These are the first and last characters of the ranges in \h and \v: see perlrecharclass(1).
 var (
-	horizontalSpace = [][2]rune{
+	horizontalSpaceRanges = [][2]rune{
 		{'\t', '\t'},
 		{' ', ' '},
 		{0xa0, 0xa0},
@@ -24,12 +24,12 @@ var (
 		{0x205f, 0x205f},
 		{0x3000, 0x3000},
 	}
-	verticalSpace = [][2]rune{{'\n', '\r'}, {0x85, 0x85}, {0x2028, 0x2029}}
+	verticalSpaceRanges = [][2]rune{{'\n', '\r'}, {0x85, 0x85}, {0x2028, 0x2029}}
 )
 
-// posixClasses has the first and last character of each range. The engines' own classes
+// posixClassRanges has the first and last character of each range. The engines' own classes
 // differ from Perl's and from each other.
-var posixClasses = map[string]string{
+var posixClassRanges = map[string]string{
 	"alnum": "09AZaz", "alpha": "AZaz", "ascii": "\x00\x7f", "blank": "\t\t  ", "cntrl": "\x00\x1f\x7f\x7f",
 	"digit": "09", "graph": "!~", "lower": "az", "print": " ~", "punct": "!/:@[`{~", "space": "\t\r  ",
 	"upper": "AZ", "word": "09AZ__az", "xdigit": "09AFaf",
@@ -37,10 +37,10 @@ var posixClasses = map[string]string{
 
 // These are the Unicode characters "long s" and "Kelvin sign". With the flag i, a class that
 // contains them also matches the ASCII letters s and k.
-const longS, kelvin = 0x17f, 0x212a
+const runeLongS, runeKelvinSign = 0x17f, 0x212a
 
-// complement returns the characters that the sorted ranges lack. A range may be empty.
-func complement(ranges [][2]rune) (others [][2]rune) {
+// complementRanges returns the characters that the sorted ranges lack. A range may be empty.
+func complementRanges(ranges [][2]rune) (others [][2]rune) {
 	var next rune
 	for _, r := range ranges {
 		others, next = append(others, [2]rune{next, r[0] - 1}), r[1]+1
@@ -53,7 +53,7 @@ func (p *parser) formatRune(c rune) string {
 	if isAlphanumeric(c) {
 		return string(c)
 	}
-	if c >= utf8.RuneSelf && !p.unicode {
+	if c >= utf8.RuneSelf && !p.isUnicode {
 		c += highByteOffset
 	}
 	return fmt.Sprintf(`\x{%x}`, c)
@@ -65,7 +65,7 @@ func (p *parser) formatRanges(ranges [][2]rune) string {
 	for _, r := range ranges {
 		// The range is split, because the characters between ASCII and the high bytes
 		// include the Kelvin sign, which (?i) would turn into a k.
-		for _, part := range [][2]rune{{0, 0x7f}, {0x80, ifElse(p.unicode, unicode.MaxRune, 0xff)}} {
+		for _, part := range [][2]rune{{0, 0x7f}, {0x80, ifElse(p.isUnicode, unicode.MaxRune, 0xff)}} {
 			if first, last := max(r[0], part[0]), min(r[1], part[1]); first <= last {
 				members.WriteString(p.formatRune(first) + "-" + p.formatRune(last))
 			}
@@ -75,27 +75,27 @@ func (p *parser) formatRanges(ranges [][2]rune) string {
 }
 
 var (
-	shorthandToken = lazyToken(`[dDwWsShHvV]`)
-	propertyToken  = lazyToken(`([pP])(?:([A-Z])|\{(\^?)([^}]+)\})`)
-	posixClass     = lazyToken(`\[:(\^?)(\w+):\]`)
+	shorthandClassToken  = lazyTokenRegexp(`[dDwWsShHvV]`)
+	unicodePropertyToken = lazyTokenRegexp(`([pP])(?:([A-Z])|\{(\^?)([^}]+)\})`)
+	posixClassToken      = lazyTokenRegexp(`\[:(\^?)(\w+):\]`)
 )
 
 // parseClassEscape reads an escape that stands for a class, and returns the members. It
 // returns "" for other escapes.
 func (p *parser) parseClassEscape() string {
-	if m := p.scan(propertyToken); m != nil {
+	if m := p.consumeToken(unicodePropertyToken); m != nil {
 		p.needsUnicode = true
 		return ifElse((m[1] == "P") != (m[3] == "^"), `\P{`, `\p{`) + m[2] + m[4] + "}"
 	}
-	m := p.scan(shorthandToken)
+	m := p.consumeToken(shorthandClassToken)
 	if m == nil {
 		return ""
 	}
 	negated := m[0] < "a"
 	switch letter := strings.ToLower(m[0]); letter {
 	case "h", "v":
-		ranges := ifElse(letter == "h", horizontalSpace, verticalSpace)
-		return p.formatRanges(ifElse(negated, complement(ranges), ranges))
+		ranges := ifElse(letter == "h", horizontalSpaceRanges, verticalSpaceRanges)
+		return p.formatRanges(ifElse(negated, complementRanges(ranges), ranges))
 	default:
 		return p.formatPosixClass(map[string]string{"d": "digit", "w": "word", "s": "space"}[letter], negated)
 	}
@@ -107,51 +107,51 @@ func (p *parser) formatPosixClass(name string, negated bool) string {
 		name = "alpha"
 	}
 	var ranges [][2]rune
-	for pair := range slices.Chunk([]rune(posixClasses[name]), 2) {
+	for pair := range slices.Chunk([]rune(posixClassRanges[name]), 2) {
 		ranges = append(ranges, [2]rune(pair))
 	}
 	if ranges == nil {
 		p.fail("there is no class [:%s:]", name)
 	}
 	if negated && p.hasFlag("i") && slices.ContainsFunc(ranges, func(r [2]rune) bool { return r[0] <= 'k' && 'k' <= r[1] }) {
-		ranges = append(ranges, [2]rune{longS, longS}, [2]rune{kelvin, kelvin})
+		ranges = append(ranges, [2]rune{runeLongS, runeLongS}, [2]rune{runeKelvinSign, runeKelvinSign})
 	}
-	return p.formatRanges(ifElse(negated, complement(ranges), ranges))
+	return p.formatRanges(ifElse(negated, complementRanges(ranges), ranges))
 }
 
-// parseClass reads what follows an opening bracket.
-func (p *parser) parseClass() *node {
+// parseCharacterClass reads what follows an opening bracket.
+func (p *parser) parseCharacterClass() *node {
 	var class strings.Builder
 	p.skipClassBlanks()
-	class.WriteString(ifElse(p.skip("^"), "[^", "["))
+	class.WriteString(ifElse(p.consumePrefix("^"), "[^", "["))
 	p.skipClassBlanks()
-	for first := true; first || !p.skip("]"); first = false {
-		if p.rest == "" {
+	for first := true; first || !p.consumePrefix("]"); first = false {
+		if p.unparsed == "" {
 			p.fail("missing closing ]")
 			return nil
 		}
-		class.WriteString(p.parseRange())
+		class.WriteString(p.parseClassRange())
 	}
-	return &node{kind: kindSet, text: p.foldCase(class.String() + "]")}
+	return &node{kind: kindCharacterSet, engineSyntax: p.applyIgnoreCaseFlag(class.String() + "]")}
 }
 
 func (p *parser) skipClassBlanks() {
 	if strings.Count(p.flags, "x") > 1 {
-		p.rest = strings.TrimLeft(p.rest, " \t")
+		p.unparsed = strings.TrimLeft(p.unparsed, " \t")
 	}
 }
 
-// parseRange reads a character, a range or a named class between brackets. A hyphen
+// parseClassRange reads a character, a range or a named class between brackets. A hyphen
 // beside a named class or before the closing bracket is a character.
-func (p *parser) parseRange() string {
-	first, members := p.parseMember()
-	if !p.skip("-") {
+func (p *parser) parseClassRange() string {
+	first, members := p.parseClassMember()
+	if !p.consumePrefix("-") {
 		return members
 	}
-	if p.skipClassBlanks(); first < 0 || strings.HasPrefix(p.rest, "]") {
+	if p.skipClassBlanks(); first < 0 || strings.HasPrefix(p.unparsed, "]") {
 		return members + p.formatRune('-')
 	}
-	last, more := p.parseMember()
+	last, more := p.parseClassMember()
 	if last < 0 {
 		return members + p.formatRune('-') + more
 	}
@@ -161,13 +161,13 @@ func (p *parser) parseRange() string {
 	return p.formatRanges([][2]rune{{first, last}})
 }
 
-// parseMember reads a character, or a named class, for which it returns -1.
-func (p *parser) parseMember() (c rune, members string) {
+// parseClassMember reads a character, or a named class, for which it returns -1.
+func (p *parser) parseClassMember() (c rune, members string) {
 	defer p.skipClassBlanks()
-	if m := p.scan(posixClass); m != nil {
+	if m := p.consumeToken(posixClassToken); m != nil {
 		return -1, p.formatPosixClass(m[2], m[1] != "")
 	}
-	if !p.skip(`\`) {
+	if !p.consumePrefix(`\`) {
 		c = p.nextRune()
 	} else if members = p.parseClassEscape(); members != "" {
 		return -1, members

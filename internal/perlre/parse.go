@@ -11,23 +11,23 @@ import (
 	"unicode/utf8"
 )
 
-// maxDepth bounds the nesting of groups, and with it the parser's recursion.
-const maxDepth = 1000
+// maxGroupDepth bounds the nesting of groups, and with it the parser's recursion.
+const maxGroupDepth = 1000
 
 // A parser reads the syntax of perlre(1). After an error it acts as if the pattern had ended.
 type parser struct {
-	rest  string
-	err   error
-	depth int
+	unparsed   string
+	err        error
+	groupDepth int
 
 	// flags holds the letters of the modifiers that are in force.
 	flags string
 	// groupNames has the name of each capture group so far, or "" for a group without a name.
-	groupNames []string
-	references []*node
+	groupNames      []string
+	groupReferences []*node
 
 	// isUnicode is true if characters are code points instead of bytes.
-	unicode bool
+	isUnicode bool
 	// needsUnicode is true once the pattern has named a Unicode character or property. It must
 	// then be parsed with isUnicode set.
 	needsUnicode bool
@@ -35,54 +35,54 @@ type parser struct {
 
 // parse returns the syntax tree of a pattern. If unicode is true, the tree matches UTF-8
 // instead of bytes even if the pattern names no Unicode character.
-func parse(source string, unicode bool) (*tree, error) {
-	p := &parser{rest: source, unicode: unicode}
-	branches := p.parseBranches()
+func parse(source string, unicode bool) (*syntaxTree, error) {
+	p := &parser{unparsed: source, isUnicode: unicode}
+	branches := p.parseAlternatives()
 	if p.needsUnicode && !unicode {
-		p = &parser{rest: source, unicode: true}
-		branches = p.parseBranches()
+		p = &parser{unparsed: source, isUnicode: true}
+		branches = p.parseAlternatives()
 	}
-	if p.rest != "" {
+	if p.unparsed != "" {
 		p.fail("unexpected )")
 	}
-	for _, n := range p.references {
-		p.resolveReference(n)
+	for _, n := range p.groupReferences {
+		p.resolveGroupNumber(n)
 	}
-	return &tree{branches: branches, unicode: p.unicode, needsCaptures: len(p.references) > 0}, p.err
+	return &syntaxTree{alternatives: branches, isUnicode: p.isUnicode, needsCaptures: len(p.groupReferences) > 0}, p.err
 }
 
 func (p *parser) fail(format string, args ...any) {
-	p.err, p.rest = cmp.Or(p.err, fmt.Errorf(format, args...)), ""
+	p.err, p.unparsed = cmp.Or(p.err, fmt.Errorf(format, args...)), ""
 }
 
 func (p *parser) hasFlag(flag string) bool { return strings.Contains(p.flags, flag) }
 
-// skip consumes the prefix if it comes next.
-func (p *parser) skip(prefix string) (found bool) {
-	p.rest, found = strings.CutPrefix(p.rest, prefix)
+// consumePrefix consumes the prefix if it comes next.
+func (p *parser) consumePrefix(prefix string) (found bool) {
+	p.unparsed, found = strings.CutPrefix(p.unparsed, prefix)
 	return found
 }
 
-// scan consumes a match of the token and returns its submatches, or returns nil.
-func (p *parser) scan(token func() *regexp.Regexp) []string {
-	m := token().FindStringSubmatch(p.rest)
+// consumeToken consumes a match of the token and returns its submatches, or returns nil.
+func (p *parser) consumeToken(token func() *regexp.Regexp) []string {
+	m := token().FindStringSubmatch(p.unparsed)
 	if m != nil {
-		p.rest = p.rest[len(m[0]):]
+		p.unparsed = p.unparsed[len(m[0]):]
 	}
 	return m
 }
 
 func (p *parser) nextRune() rune {
-	c, size := utf8.DecodeRuneInString(p.rest)
-	p.rest, p.needsUnicode = p.rest[size:], p.needsUnicode || c >= utf8.RuneSelf
+	c, size := utf8.DecodeRuneInString(p.unparsed)
+	p.unparsed, p.needsUnicode = p.unparsed[size:], p.needsUnicode || c >= utf8.RuneSelf
 	return c
 }
 
-// parseBranches reads alternatives up to a closing parenthesis or the pattern's end.
-func (p *parser) parseBranches() (branches [][]*node) {
+// parseAlternatives reads alternatives up to a closing parenthesis or the pattern's end.
+func (p *parser) parseAlternatives() (branches [][]*node) {
 	var branch []*node
-	for p.skipComments(); p.rest != "" && p.rest[0] != ')'; p.skipComments() {
-		if p.skip("|") {
+	for p.skipComments(); p.unparsed != "" && p.unparsed[0] != ')'; p.skipComments() {
+		if p.consumePrefix("|") {
 			branches, branch = append(branches, branch), nil
 		} else if nodes := p.parseItem(); len(nodes) > 0 {
 			p.parseQuantifier(nodes[len(nodes)-1])
@@ -93,12 +93,12 @@ func (p *parser) parseBranches() (branches [][]*node) {
 }
 
 var (
-	commentToken         = lazyToken(`\(\?#[^)]*\)`)
-	extendedCommentToken = lazyToken(`[ \t-\r]+|#[^\n]*`)
+	commentToken         = lazyTokenRegexp(`\(\?#[^)]*\)`)
+	extendedCommentToken = lazyTokenRegexp(`[ \t-\r]+|#[^\n]*`)
 )
 
 func (p *parser) skipComments() {
-	for p.scan(commentToken) != nil || p.hasFlag("x") && p.scan(extendedCommentToken) != nil {
+	for p.consumeToken(commentToken) != nil || p.hasFlag("x") && p.consumeToken(extendedCommentToken) != nil {
 	}
 }
 
@@ -106,22 +106,22 @@ func (p *parser) skipComments() {
 func (p *parser) parseItem() []*node {
 	var n *node
 	switch {
-	case p.skip(`\Q`):
-		return p.parseQuoted()
-	case p.skip(`\E`):
-	case p.skip(`\`):
+	case p.consumePrefix(`\Q`):
+		return p.parseQuotedLiterals()
+	case p.consumePrefix(`\E`):
+	case p.consumePrefix(`\`):
 		n = p.parseEscape()
-	case p.skip("("):
+	case p.consumePrefix("("):
 		n = p.parseGroup()
-	case p.skip("["):
-		n = p.parseClass()
-	case p.skip("."):
-		n = &node{kind: kindSet, text: ifElse(p.hasFlag("s"), `(?s:.)`, `.`)}
-	case p.skip("^"):
-		n = &node{kind: ifElse(p.hasFlag("m"), kindLineStart, kindAssertion), text: `\A`}
-	case p.skip("$"):
-		n = &node{kind: ifElse(p.hasFlag("m"), kindLineEnd, kindTextEnd), text: `(?:\r?\n)?\z`}
-	case p.scan(quantifierToken) != nil:
+	case p.consumePrefix("["):
+		n = p.parseCharacterClass()
+	case p.consumePrefix("."):
+		n = &node{kind: kindCharacterSet, engineSyntax: ifElse(p.hasFlag("s"), `(?s:.)`, `.`)}
+	case p.consumePrefix("^"):
+		n = &node{kind: ifElse(p.hasFlag("m"), kindLineStart, kindAssertion), engineSyntax: `\A`}
+	case p.consumePrefix("$"):
+		n = &node{kind: ifElse(p.hasFlag("m"), kindLineEnd, kindTextEnd), engineSyntax: `(?:\r?\n)?\z`}
+	case p.consumeToken(quantifierToken) != nil:
 		p.fail("a quantifier has nothing to repeat")
 	default:
 		n = p.newLiteral(p.nextRune())
@@ -132,66 +132,68 @@ func (p *parser) parseItem() []*node {
 	return []*node{n}
 }
 
-func (p *parser) parseQuoted() (nodes []*node) {
-	for p.rest != "" && !p.skip(`\E`) {
+func (p *parser) parseQuotedLiterals() (nodes []*node) {
+	for p.unparsed != "" && !p.consumePrefix(`\E`) {
 		nodes = append(nodes, p.newLiteral(p.nextRune()))
 	}
 	return nodes
 }
 
 func (p *parser) newLiteral(c rune) *node {
-	return &node{kind: ifElse(c < utf8.RuneSelf && !p.hasFlag("i"), kindASCII, kindSet), text: p.foldCase(p.formatRune(c))}
+	return &node{kind: ifElse(c < utf8.RuneSelf && !p.hasFlag("i"), kindASCIILiteral, kindCharacterSet), engineSyntax: p.applyIgnoreCaseFlag(p.formatRune(c))}
 }
 
-// foldCase applies the flag i to a piece of the translation.
-func (p *parser) foldCase(text string) string { return ifElse(p.hasFlag("i"), "(?i:"+text+")", text) }
+// applyIgnoreCaseFlag applies the flag i to a piece of the translation.
+func (p *parser) applyIgnoreCaseFlag(text string) string {
+	return ifElse(p.hasFlag("i"), "(?i:"+text+")", text)
+}
 
 // Perl allows {,n} and blanks between the braces since version 5.34.
-var quantifierToken = lazyToken(`[*+?]|\{[ \t]*(?:(\d+)[ \t]*(?:(,)[ \t]*(\d*))?|(,)[ \t]*(\d+))[ \t]*\}`)
+var quantifierToken = lazyTokenRegexp(`[*+?]|\{[ \t]*(?:(\d+)[ \t]*(?:(,)[ \t]*(\d*))?|(,)[ \t]*(\d+))[ \t]*\}`)
 
 func (p *parser) parseQuantifier(n *node) {
 	p.skipComments()
-	m := p.scan(quantifierToken)
+	m := p.consumeToken(quantifierToken)
 	if m == nil {
 		return
 	}
 	least := cmp.Or(strings.TrimLeft(m[1], "0"), "0")
-	n.repeat = ifElse(len(m[0]) == 1, m[0], "{"+least+m[2]+m[3]+m[4]+m[5]+"}")
-	n.optional = m[0] != "+" && least == "0"
+	n.quantifier = ifElse(len(m[0]) == 1, m[0], "{"+least+m[2]+m[3]+m[4]+m[5]+"}")
+	n.allowsZeroRepeats = m[0] != "+" && least == "0"
 	if len(m[3]+m[5]) > 1 && (m[3] + m[5])[0] == '0' {
 		p.fail("the quantifier %s has a leading zero", m[0])
 	}
 	p.skipComments()
-	if n.possessive = p.skip("+"); !n.possessive {
+	if n.isPossessive = p.consumePrefix("+"); !n.isPossessive {
 		// U is PCRE's flag, which keepalived's option "ungreedy" sets.
-		n.lazy = p.skip("?") != p.hasFlag("U")
+		n.isLazy = p.consumePrefix("?") != p.hasFlag("U")
 	}
 }
 
-const groupName = `[A-Za-z_]\w*`
+const groupNamePattern = `[A-Za-z_]\w*`
 
 var (
-	plainOpening        = lazyToken(`\?(?:[=!>]|<[=!])`)
-	namedOpening        = lazyToken(`\?(?:P?<(` + groupName + `)>|'(` + groupName + `)')`)
-	pythonReference     = lazyToken(`\?P=(` + groupName + `)\)`)
-	groupCondition      = lazyToken(`\?\((?:([1-9]\d*)|<(` + groupName + `)>|'(` + groupName + `)')\)`)
-	lookaroundCondition = lazyToken(`\?\((\?<?[=!])`)
-	modifiersToken      = lazyToken(`\?(\^?)([imsxnadpU]*)(?:-([imsxnU]*))?([:)])`)
+	lookaroundOrAtomicOpeningToken = lazyTokenRegexp(`\?(?:[=!>]|<[=!])`)
+	namedGroupOpeningToken         = lazyTokenRegexp(`\?(?:P?<(` + groupNamePattern + `)>|'(` + groupNamePattern + `)')`)
+	pythonBackrefToken             = lazyTokenRegexp(`\?P=(` + groupNamePattern + `)\)`)
+	groupConditionToken            = lazyTokenRegexp(`\?\((?:([1-9]\d*)|<(` + groupNamePattern + `)>|'(` + groupNamePattern + `)')\)`)
+	lookaroundConditionToken       = lazyTokenRegexp(`\?\((\?<?[=!])`)
+	modifiersToken                 = lazyTokenRegexp(`\?(\^?)([imsxnadpU]*)(?:-([imsxnU]*))?([:)])`)
 )
 
 // parseGroup reads what follows an opening parenthesis. It returns nil for bare modifiers,
 // which last until the end of the enclosing group.
 func (p *parser) parseGroup() *node {
-	n, outerFlags := &node{kind: kindGroup, text: "(?:"}, p.flags
-	if m := p.scan(pythonReference); m != nil {
-		return p.newReference(m[1])
-	} else if m := p.scan(modifiersToken); m != nil {
+	n, outerFlags := &node{kind: kindNonCapturingGroup, engineSyntax: "(?:"}, p.flags
+	if m := p.consumeToken(pythonBackrefToken); m != nil {
+		return p.newBackreference(m[1])
+	} else if m := p.consumeToken(modifiersToken); m != nil {
 		p.setFlags(m[1] != "", m[2], m[3])
 		if m[4] == ")" {
 			return nil
 		}
 	} else {
-		p.parseOpening(n)
+		p.parseGroupOpening(n)
 	}
 	// In Perl, modifiers outlast a conditional.
 	if p.parseGroupBody(n); n.kind != kindConditional {
@@ -210,54 +212,54 @@ func (p *parser) setFlags(reset bool, on, off string) {
 	}, ifElse(reset, "", p.flags)+on)
 }
 
-// parseOpening reads the part of a group that says what kind of group it is.
-func (p *parser) parseOpening(n *node) {
-	if m := p.scan(plainOpening); m != nil {
-		n.text = "(" + m[0]
-	} else if m := p.scan(namedOpening); m != nil {
-		n.kind, p.groupNames = kindCapture, append(p.groupNames, m[1]+m[2])
-	} else if m := p.scan(groupCondition); m != nil {
-		n.kind, n.target, p.references = kindConditional, m[1]+m[2]+m[3], append(p.references, n)
-	} else if m := p.scan(lookaroundCondition); m != nil {
-		n.kind, n.condition = kindConditional, &node{kind: kindGroup, text: "(" + m[1]}
+// parseGroupOpening reads the part of a group that says what kind of group it is.
+func (p *parser) parseGroupOpening(n *node) {
+	if m := p.consumeToken(lookaroundOrAtomicOpeningToken); m != nil {
+		n.engineSyntax = "(" + m[0]
+	} else if m := p.consumeToken(namedGroupOpeningToken); m != nil {
+		n.kind, p.groupNames = kindCaptureGroup, append(p.groupNames, m[1]+m[2])
+	} else if m := p.consumeToken(groupConditionToken); m != nil {
+		n.kind, n.referencedGroup, p.groupReferences = kindConditional, m[1]+m[2]+m[3], append(p.groupReferences, n)
+	} else if m := p.consumeToken(lookaroundConditionToken); m != nil {
+		n.kind, n.condition = kindConditional, &node{kind: kindNonCapturingGroup, engineSyntax: "(" + m[1]}
 		outerFlags := p.flags
 		p.parseGroupBody(n.condition)
 		p.flags = outerFlags
-	} else if strings.HasPrefix(p.rest, "?") || strings.HasPrefix(p.rest, "*") {
-		p.fail("a group that begins with %q is not supported", "("+p.rest[:min(len(p.rest), 2)])
+	} else if strings.HasPrefix(p.unparsed, "?") || strings.HasPrefix(p.unparsed, "*") {
+		p.fail("a group that begins with %q is not supported", "("+p.unparsed[:min(len(p.unparsed), 2)])
 	} else if !p.hasFlag("n") {
-		n.kind, p.groupNames = kindCapture, append(p.groupNames, "")
+		n.kind, p.groupNames = kindCaptureGroup, append(p.groupNames, "")
 	}
 }
 
 func (p *parser) parseGroupBody(n *node) {
-	if p.depth++; p.depth > maxDepth {
+	if p.groupDepth++; p.groupDepth > maxGroupDepth {
 		p.fail("groups nest too deeply")
 	}
-	n.branches = p.parseBranches()
-	if p.depth--; !p.skip(")") {
+	n.alternatives = p.parseAlternatives()
+	if p.groupDepth--; !p.consumePrefix(")") {
 		p.fail("missing closing )")
 	}
 }
 
-// newReference returns a back reference to the group with the given name or number.
-func (p *parser) newReference(target string) *node {
-	n := &node{kind: kindReference, target: target, text: p.foldCase(`\k<%s>`)}
-	p.references = append(p.references, n)
+// newBackreference returns a back reference to the group with the given name or number.
+func (p *parser) newBackreference(target string) *node {
+	n := &node{kind: kindBackreference, referencedGroup: target, engineSyntax: p.applyIgnoreCaseFlag(`\k<%s>`)}
+	p.groupReferences = append(p.groupReferences, n)
 	return n
 }
 
-// resolveReference turns the target into a number. regexp2 numbers named groups after the
+// resolveGroupNumber turns the target into a number. regexp2 numbers named groups after the
 // others, so the translation has no names.
-func (p *parser) resolveReference(n *node) {
-	number, err := strconv.Atoi(n.target)
+func (p *parser) resolveGroupNumber(n *node) {
+	number, err := strconv.Atoi(n.referencedGroup)
 	if errors.Is(err, strconv.ErrSyntax) {
-		if number = slices.Index(p.groupNames, n.target) + 1; slices.Contains(p.groupNames[number:], n.target) {
-			p.fail("several groups are named %s", n.target)
+		if number = slices.Index(p.groupNames, n.referencedGroup) + 1; slices.Contains(p.groupNames[number:], n.referencedGroup) {
+			p.fail("several groups are named %s", n.referencedGroup)
 		}
 	}
 	if number < 1 || number > len(p.groupNames) {
-		p.fail("there is no group %s", n.target)
+		p.fail("there is no group %s", n.referencedGroup)
 	}
-	n.target = strconv.Itoa(number)
+	n.referencedGroup = strconv.Itoa(number)
 }

@@ -41,7 +41,7 @@ func compareWithPerl(t *testing.T, trials []perlCase) (compared int) {
 	var input strings.Builder
 	for _, c := range trials {
 		parsed, _ := parse(c.source, false)
-		fmt.Fprintf(&input, "%d,%x", ifElse(parsed.unicode, 1, 0), c.source)
+		fmt.Fprintf(&input, "%d,%x", ifElse(parsed.isUnicode, 1, 0), c.source)
 		for _, text := range c.texts {
 			fmt.Fprintf(&input, ",%x", text)
 		}
@@ -59,8 +59,8 @@ func compareWithPerl(t *testing.T, trials []perlCase) (compared int) {
 		if err != nil || re.Remark() != "" || answers[i] == "refused" {
 			continue
 		}
-		if compared++; re.short != nil {
-			re.short.MatchTimeout = regexp2.DefaultMatchTimeout // the machine may be busy
+		if compared++; re.shortTextBacktracker != nil {
+			re.shortTextBacktracker.MatchTimeout = regexp2.DefaultMatchTimeout // the machine may be busy
 		}
 		for j, text := range c.texts {
 			if got, err := re.Match([]byte(text)); got != (answers[i][j] == '1') || err != nil {

@@ -15,14 +15,14 @@ import (
 
 // These limits bound the backtracking engine, whose matches may take exponential time.
 const (
-	longTextSize = 64 << 10 // bytes
+	maxShortTextBytes = 64 << 10 // bytes
 
-	shortTimeout, longTimeout = 250 * time.Millisecond, 2 * time.Second
+	shortTextMatchTimeout, longTextMatchTimeout = 250 * time.Millisecond, 2 * time.Second
 
 	// A repeated group such as ((?!error).)* takes some stack entries for each character.
 	// Checks read at most a MiB.
-	stackEntriesPerByte   = 8
-	shortStack, longStack = 2 * stackEntriesPerByte * longTextSize, stackEntriesPerByte << 20
+	backtrackStackEntriesPerByte            = 8
+	shortTextStackLimit, longTextStackLimit = 2 * backtrackStackEntriesPerByte * maxShortTextBytes, backtrackStackEntriesPerByte << 20
 )
 
 // longMatchSlots is a semaphore that lets the backtracking engine match only two long texts at
@@ -32,7 +32,7 @@ var longMatchSlots = make(chan struct{}, 2)
 
 // longMatchWaitTimeout bounds the wait for a place in longMatchSlots. It is longer than one
 // match may take.
-const slotTimeout = longTimeout + time.Second
+const longMatchWaitTimeout = longTextMatchTimeout + time.Second
 
 // ErrBusy means that a text was not searched, because other long texts took too much time.
 var ErrBusy = errors.New("too many long texts wait for a pattern that backtracks; simplify the pattern, or check a shorter page")
@@ -41,32 +41,32 @@ var ErrBusy = errors.New("too many long texts wait for a pattern that backtracks
 type Regexp struct {
 	// linearEngine is the pattern compiled by Go's regexp, or nil if that package cannot
 	// express it.
-	linear *regexp.Regexp
+	linearEngine *regexp.Regexp
 	// shortTextBacktracker and longTextBacktracker are the pattern compiled by regexp2, with
 	// the time and stack limits for a short and a long text. They are set if linearEngine is
 	// nil.
-	short *regexp2.Regexp
-	long  func() *regexp2.Regexp
+	shortTextBacktracker *regexp2.Regexp
+	longTextBacktracker  func() *regexp2.Regexp
 	// longMatchLock lets only one match of this pattern hold or wait for a place in
 	// longMatchSlots.
-	ownSlot chan struct{}
+	longMatchLock chan struct{}
 
-	// encode rewrites a text that is not ASCII for the engines. It is nil if there is no need.
-	encode func(dst, text []byte) []byte
+	// encodeNonASCII rewrites a text that is not ASCII for the engines. It is nil if there is no need.
+	encodeNonASCII func(dst, text []byte) []byte
 
 	// utf8Variant returns the same pattern compiled for UTF-8 text. It is nil if that would
 	// make no difference.
 	utf8Variant func() (*Regexp, error)
 	// utf8MayAddMatches is true if a text may match as UTF-8 although it does not match as
 	// bytes. utf8MayRemoveMatches is true if the opposite may happen.
-	decodingGains, decodingLoses bool
+	utf8MayAddMatches, utf8MayRemoveMatches bool
 
 	// translateErr is why the pattern could not be translated. The engines then got the source
 	// unchanged.
 	translateErr error
 	// isUntranslatedWithDollar is true if the untranslated source contains $. Match then also
 	// tries the text without its final line end, as Perl's $ would.
-	hasDollar bool
+	isUntranslatedWithDollar bool
 }
 
 // Compile compiles a pattern. The empty one matches everything.
@@ -84,12 +84,12 @@ func compile(source string, unicode bool) (*Regexp, error) {
 		if re.compileEngines(source, source) != nil {
 			return nil, err
 		}
-		re.translateErr, re.hasDollar = err, strings.Contains(source, "$")
-	case t.unicode:
-		re.encode = appendLatin1
-	case re.linear == nil || !ignoresEncoding(t.branches):
-		re.encode = appendHighBytes
-		if re.decodingGains, re.decodingLoses = decodingEffects(t.branches); re.decodingGains || re.decodingLoses {
+		re.translateErr, re.isUntranslatedWithDollar = err, strings.Contains(source, "$")
+	case t.isUnicode:
+		re.encodeNonASCII = appendUTF8WithLatin1Fallback
+	case re.linearEngine == nil || !matchesSameAsBytesAndUTF8(t.alternatives):
+		re.encodeNonASCII = appendBytesAsRunes
+		if re.utf8MayAddMatches, re.utf8MayRemoveMatches = utf8EffectOnMatches(t.alternatives); re.utf8MayAddMatches || re.utf8MayRemoveMatches {
 			re.utf8Variant = sync.OnceValues(func() (*Regexp, error) { return compile(source, true) })
 		}
 	}
@@ -97,14 +97,14 @@ func compile(source string, unicode bool) (*Regexp, error) {
 }
 
 func (re *Regexp) compileEngines(linear, backtracking string) (err error) {
-	if re.linear, err = regexp.Compile(linear); err == nil {
+	if re.linearEngine, err = regexp.Compile(linear); err == nil {
 		return nil
 	}
-	re.short, err = compileBacktracking(backtracking, shortStack, shortTimeout)
-	re.ownSlot = make(chan struct{}, 1)
-	re.long = sync.OnceValue(func() *regexp2.Regexp {
-		// An error would have shown for re.short, which has the same source.
-		long, _ := compileBacktracking(backtracking, longStack, longTimeout)
+	re.shortTextBacktracker, err = compileBacktracking(backtracking, shortTextStackLimit, shortTextMatchTimeout)
+	re.longMatchLock = make(chan struct{}, 1)
+	re.longTextBacktracker = sync.OnceValue(func() *regexp2.Regexp {
+		// An error would have shown for shortTextBacktracker, which has the same source.
+		long, _ := compileBacktracking(backtracking, longTextStackLimit, longTextMatchTimeout)
 		return long
 	})
 	return err
@@ -135,17 +135,17 @@ var bufferPool = sync.Pool{New: func() any { return new([]byte) }}
 // Match reports whether the text contains a match. An error says that the match needed
 // too much backtracking, or is ErrBusy.
 func (re *Regexp) Match(text []byte) (bool, error) {
-	isLong := len(text) > longTextSize
-	if re.encode != nil && asciiPrefixLen(text) < len(text) {
+	isLong := len(text) > maxShortTextBytes
+	if re.encodeNonASCII != nil && asciiPrefixLen(text) < len(text) {
 		buffer := bufferPool.Get().(*[]byte)
 		defer bufferPool.Put(buffer)
-		*buffer = re.encode((*buffer)[:0], text)
+		*buffer = re.encodeNonASCII((*buffer)[:0], text)
 		text = *buffer
 	}
 	found, err := re.runEngine(text, isLong)
 	// The engines' own $ matches only at the very end.
 	for _, end := range []string{"\n", "\r\n"} {
-		if line, cut := bytes.CutSuffix(text, []byte(end)); cut && re.hasDollar && !found && err == nil {
+		if line, cut := bytes.CutSuffix(text, []byte(end)); cut && re.isUntranslatedWithDollar && !found && err == nil {
 			found, err = re.runEngine(line, isLong)
 		}
 	}
@@ -156,14 +156,14 @@ func (re *Regexp) Match(text []byte) (bool, error) {
 // UTF-8, as it does in Perl once it is decoded. What a negative look-around forbids must be
 // absent both as bytes and as UTF-8. If the encoding also matters to the rest of such a
 // pattern, valid UTF-8 is matched only as UTF-8.
-func (re *Regexp) MatchEitherWay(text []byte) (bool, error) {
+func (re *Regexp) MatchBytesOrUTF8(text []byte) (bool, error) {
 	if re.utf8Variant == nil || asciiPrefixLen(text) == len(text) {
 		return re.Match(text)
 	}
-	if !re.decodingGains || !re.decodingLoses || !utf8.Valid(text) {
+	if !re.utf8MayAddMatches || !re.utf8MayRemoveMatches || !utf8.Valid(text) {
 		// If decoding can only add matches, a match as bytes is final. If it can add none, a
 		// mismatch is final.
-		if found, err := re.Match(text); found == re.decodingGains || err != nil {
+		if found, err := re.Match(text); found == re.utf8MayAddMatches || err != nil {
 			return found, err
 		}
 	}
@@ -176,13 +176,13 @@ func (re *Regexp) MatchEitherWay(text []byte) (bool, error) {
 
 func (re *Regexp) runEngine(text []byte, isLong bool) (bool, error) {
 	switch {
-	case re.linear != nil:
-		return re.linear.Match(text), nil
+	case re.linearEngine != nil:
+		return re.linearEngine.Match(text), nil
 	case !isLong:
-		return re.short.MatchString(string(text))
+		return re.shortTextBacktracker.MatchString(string(text))
 	}
-	limit := time.After(slotTimeout)
-	for _, slots := range []chan struct{}{re.ownSlot, longMatchSlots} {
+	limit := time.After(longMatchWaitTimeout)
+	for _, slots := range []chan struct{}{re.longMatchLock, longMatchSlots} {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
@@ -190,7 +190,7 @@ func (re *Regexp) runEngine(text []byte, isLong bool) (bool, error) {
 			return false, ErrBusy
 		}
 	}
-	return re.long().MatchString(string(text))
+	return re.longTextBacktracker().MatchString(string(text))
 }
 
 func asciiPrefixLen(text []byte) int {
@@ -204,7 +204,7 @@ func asciiPrefixLen(text []byte) int {
 
 // appendBytesAsRunes appends the text with one character for each byte. A byte from 0x80 on
 // becomes a private-use character: see highByteOffset.
-func appendHighBytes(dst, text []byte) []byte {
+func appendBytesAsRunes(dst, text []byte) []byte {
 	for _, b := range text {
 		if b < utf8.RuneSelf {
 			dst = append(dst, b)
@@ -215,8 +215,8 @@ func appendHighBytes(dst, text []byte) []byte {
 	return dst
 }
 
-// appendLatin1 appends the text, in which it reads the bytes that are not UTF-8 as Latin-1.
-func appendLatin1(dst, text []byte) []byte {
+// appendUTF8WithLatin1Fallback appends the text, in which it reads the bytes that are not UTF-8 as Latin-1.
+func appendUTF8WithLatin1Fallback(dst, text []byte) []byte {
 	for len(text) > 0 {
 		c, size := utf8.DecodeRune(text)
 		dst, text = utf8.AppendRune(dst, ifElse(size == 1, rune(text[0]), c)), text[size:]

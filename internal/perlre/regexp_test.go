@@ -57,7 +57,7 @@ func mustCompile(t testing.TB, source string) *Regexp {
 func TestExamplesMatchOnTheExpectedEngine(t *testing.T) {
 	for _, c := range examples {
 		re := mustCompile(t, c.source)
-		if linear := re.linear != nil; linear != c.linear || re.Remark() != "" {
+		if linear := re.linearEngine != nil; linear != c.linear || re.Remark() != "" {
 			t.Errorf("/%s/: linear = %t, remark %q", c.source, linear, re.Remark())
 		}
 		for text, want := range map[string]bool{c.matches: true, c.differs: false} {
@@ -92,7 +92,7 @@ func TestOnlyEncodingSensitivePatternsGetUTF8Variant(t *testing.T) {
 	}
 }
 
-func TestUntranslatablePatternsAreRefusedOrRemarkedOn(t *testing.T) {
+func TestUntranslatablePatternsGiveErrorOrWarning(t *testing.T) {
 	for source, want := range map[string]string{
 		`a\X`: `\X`, `\y$`: `\y`, `\N{DIGIT ONE}`: `\N`, `\b{wb}`: `\b{`, `\u0041`: `\u`, `(?<a>x)(?<-a>y)`: `(?<`,
 	} {
@@ -111,10 +111,10 @@ func TestUntranslatablePatternsAreRefusedOrRemarkedOn(t *testing.T) {
 }
 
 // This is the usual way to say in ldirectord that a page must not contain a word.
-func TestLookAheadCoversAWholePage(t *testing.T) {
+func TestLookAheadWorksOnLargestCheckedPage(t *testing.T) {
 	re := mustCompile(t, `(?s)^((?!error).)*$`)
-	re.short.MatchTimeout, re.long().MatchTimeout = regexp2.DefaultMatchTimeout, regexp2.DefaultMatchTimeout // the machine may be busy
-	for _, size := range []int{longTextSize, 1 << 20} {
+	re.shortTextBacktracker.MatchTimeout, re.longTextBacktracker().MatchTimeout = regexp2.DefaultMatchTimeout, regexp2.DefaultMatchTimeout // the machine may be busy
+	for _, size := range []int{maxShortTextBytes, 1 << 20} {
 		page := []byte(strings.Repeat("all is working.\n", size/16))
 		if found, err := re.Match(page); !found {
 			t.Errorf("a good page of %d bytes fails: %v", size, err)
@@ -163,14 +163,14 @@ func BenchmarkMatch(b *testing.B) {
 // Each of these matches takes its whole time limit, so the last one would wait for ten seconds.
 func TestSlowPatternGetsErrBusyAndDoesNotBlockOthers(t *testing.T) {
 	slow, other := mustCompile(t, `^(?=a)(a|aa)+\1b`), mustCompile(t, `^(?!b)`)
-	other.long().MatchTimeout = time.Hour // The machine may be busy.
-	page := bytes.Repeat([]byte("a"), longTextSize+1)
+	other.longTextBacktracker().MatchTimeout = time.Hour // The machine may be busy.
+	page := bytes.Repeat([]byte("a"), maxShortTextBytes+1)
 	errs := make([]error, 6)
 	var wg sync.WaitGroup
 	for i := range errs {
 		wg.Go(func() { _, errs[i] = slow.Match(page) })
 	}
-	time.Sleep(longTimeout / 10)
+	time.Sleep(longTextMatchTimeout / 10)
 	if found, err := other.Match(page); !found {
 		t.Errorf("another pattern gets no match, and the error %v", err)
 	}

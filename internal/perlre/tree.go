@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// A tree is a parsed pattern.
-type tree struct {
-	branches [][]*node
+// A syntaxTree is a parsed pattern.
+type syntaxTree struct {
+	alternatives [][]*node
 	// isUnicode is true if the pattern matches UTF-8 instead of bytes.
-	unicode bool
+	isUnicode bool
 	// needsCaptures is true if a back reference or a conditional names a group. Otherwise
 	// groups need not capture, which saves the backtracking engine time and memory.
 	needsCaptures bool
@@ -19,28 +19,28 @@ type tree struct {
 type nodeKind uint8
 
 const (
-	// kindASCII is one character below 0x80.
-	kindASCII nodeKind = iota
-	// kindSet is one character of any other set.
-	kindSet
+	// kindASCIILiteral is one character below 0x80.
+	kindASCIILiteral nodeKind = iota
+	// kindCharacterSet is one character of any other set.
+	kindCharacterSet
 	// kindLineBreak is \R. The node's text is the class \v.
 	kindLineBreak
 	// kindAssertion is a position that the engines define as Perl does.
 	kindAssertion
-	// kindBoundary is \b or \B.
-	kindBoundary
+	// kindWordBoundary is \b or \B.
+	kindWordBoundary
 	// kindLineStart is ^ with the flag m.
 	kindLineStart
 	// kindLineEnd is $ with the flag m.
 	kindLineEnd
 	// kindTextEnd is $ or \Z. The node's text matches the line end that may follow.
 	kindTextEnd
-	// kindReference is a back reference. The node's text is a format for its target.
-	kindReference
-	// kindGroup is a group that does not capture. The node's text is its opening.
-	kindGroup
-	// kindCapture is a group with a number.
-	kindCapture
+	// kindBackreference is a back reference. The node's text is a format for its target.
+	kindBackreference
+	// kindNonCapturingGroup is a group that does not capture. The node's text is its opening.
+	kindNonCapturingGroup
+	// kindCaptureGroup is a group with a number.
+	kindCaptureGroup
 	// kindConditional is a group with a target or a condition.
 	kindConditional
 )
@@ -49,31 +49,31 @@ const (
 type node struct {
 	kind nodeKind
 	// engineSyntax is the node's text in the syntax that both Go's regexp and regexp2 read.
-	text     string
-	branches [][]*node
-	// target is the number of the group that a reference or a conditional names.
-	target    string
-	condition *node
+	engineSyntax string
+	alternatives [][]*node
+	// referencedGroup is the number of the group that a reference or a conditional names.
+	referencedGroup string
+	condition       *node
 
-	// repeat is the quantifier, or "" if there is none.
-	repeat                     string
-	optional, lazy, possessive bool
+	// quantifier is the quantifier, or "" if there is none.
+	quantifier                              string
+	allowsZeroRepeats, isLazy, isPossessive bool
 }
 
-// alwaysConsumes reports whether every match of the node has at least one character.
-func (n *node) alwaysConsumes() bool {
-	if n.kind == kindCapture || n.kind == kindGroup && n.text == "(?:" {
-		return !n.optional && !slices.ContainsFunc(n.branches, func(branch []*node) bool {
-			return !slices.ContainsFunc(branch, (*node).alwaysConsumes)
+// alwaysConsumesInput reports whether every match of the node has at least one character.
+func (n *node) alwaysConsumesInput() bool {
+	if n.kind == kindCaptureGroup || n.kind == kindNonCapturingGroup && n.engineSyntax == "(?:" {
+		return !n.allowsZeroRepeats && !slices.ContainsFunc(n.alternatives, func(branch []*node) bool {
+			return !slices.ContainsFunc(branch, (*node).alwaysConsumesInput)
 		})
 	}
-	return !n.optional && (n.kind == kindASCII || n.kind == kindSet || n.kind == kindLineBreak)
+	return !n.allowsZeroRepeats && (n.kind == kindASCIILiteral || n.kind == kindCharacterSet || n.kind == kindLineBreak)
 }
 
-// ignoresEncoding reports whether the branches give the same answer for bytes and for UTF-8.
-func ignoresEncoding(branches [][]*node) bool {
+// matchesSameAsBytesAndUTF8 reports whether the branches give the same answer for bytes and for UTF-8.
+func matchesSameAsBytesAndUTF8(branches [][]*node) bool {
 	return !slices.ContainsFunc(slices.Concat(branches...), func(n *node) bool {
-		return n.kind == kindSet || n.kind == kindLineBreak || n.text == `\B` || !ignoresEncoding(n.branches)
+		return n.kind == kindCharacterSet || n.kind == kindLineBreak || n.engineSyntax == `\B` || !matchesSameAsBytesAndUTF8(n.alternatives)
 	})
 }
 
@@ -82,20 +82,20 @@ func ignoresEncoding(branches [][]*node) bool {
 // ASCII, or name some of them. Common patterns such as (?i)error.*\d do neither, so a page is
 // searched for them only once. Inside a negative look-around such nodes remove matches
 // instead.
-func decodingEffects(branches [][]*node) (gains, loses bool) {
+func utf8EffectOnMatches(branches [][]*node) (gains, loses bool) {
 	const allHighBytes = `\x{e080}-\x{e0ff}`
 	for _, n := range slices.Concat(branches...) {
-		text := strings.ReplaceAll(n.text, allHighBytes, ".")
+		text := strings.ReplaceAll(n.engineSyntax, allHighBytes, ".")
 		takesAll, takesSome := strings.Contains(text, ".") || strings.Contains(text, "[^"), strings.Contains(text, `\x{e0`)
-		inner := n.branches
+		inner := n.alternatives
 		if n.condition != nil {
 			inner = append(slices.Clip(inner), []*node{n.condition})
 		}
-		innerGains, innerLoses := decodingEffects(inner)
-		if n.text == "(?!" || n.text == "(?<!" {
+		innerGains, innerLoses := utf8EffectOnMatches(inner)
+		if n.engineSyntax == "(?!" || n.engineSyntax == "(?<!" {
 			innerGains, innerLoses = innerLoses, innerGains
 		}
-		gains = gains || innerGains || takesSome || takesAll && n.repeat != "*" && n.repeat != "+"
+		gains = gains || innerGains || takesSome || takesAll && n.quantifier != "*" && n.quantifier != "+"
 		loses = loses || innerLoses
 	}
 	return gains, loses
@@ -107,100 +107,100 @@ func decodingEffects(branches [][]*node) (gains, loses bool) {
 type continuation uint8
 
 const (
-	// thenUnknown means that nothing is known about what follows.
-	thenUnknown continuation = iota
-	// thenEnd means that the match is complete.
-	thenEnd
-	// thenCharacter means that at least one more character must match.
-	thenCharacter
+	// followedByUnknown means that nothing is known about what follows.
+	followedByUnknown continuation = iota
+	// followedByPatternEnd means that the match is complete.
+	followedByPatternEnd
+	// followedByCharacter means that at least one more character must match.
+	followedByCharacter
 )
 
 // A translator writes a tree in the syntax of one of the engines.
 type translator struct {
 	strings.Builder
-	*tree
-	backtracking bool
+	*syntaxTree
+	forBacktrackingEngine bool
 }
 
 // translate returns the pattern in the syntax of an engine. A translation for Go's engine
 // does not compile if that engine cannot express the pattern.
-func (t *tree) translate(backtracking bool) string {
-	w := translator{tree: t, backtracking: backtracking}
-	w.writeBranches(t.branches, thenEnd)
+func (t *syntaxTree) translate(backtracking bool) string {
+	w := translator{syntaxTree: t, forBacktrackingEngine: backtracking}
+	w.writeAlternatives(t.alternatives, followedByPatternEnd)
 	return w.String()
 }
 
-func (w *translator) writeBranches(branches [][]*node, after continuation) {
+func (w *translator) writeAlternatives(branches [][]*node, after continuation) {
 	for i, branch := range branches {
 		w.WriteString(ifElse(i > 0, "|", ""))
 		for j, n := range branch {
 			switch rest := branch[j+1:]; {
-			case w.backtracking:
-				w.writeRepeated(n, thenUnknown)
-			case after == thenCharacter || slices.ContainsFunc(rest, (*node).alwaysConsumes):
-				w.writeRepeated(n, thenCharacter)
-			case len(rest) == 0 && (n.repeat == "" || n.repeat == "?"):
-				w.writeRepeated(n, after)
+			case w.forBacktrackingEngine:
+				w.writeNodeWithQuantifier(n, followedByUnknown)
+			case after == followedByCharacter || slices.ContainsFunc(rest, (*node).alwaysConsumesInput):
+				w.writeNodeWithQuantifier(n, followedByCharacter)
+			case len(rest) == 0 && (n.quantifier == "" || n.quantifier == "?"):
+				w.writeNodeWithQuantifier(n, after)
 			default:
-				w.writeRepeated(n, thenUnknown)
+				w.writeNodeWithQuantifier(n, followedByUnknown)
 			}
 		}
 	}
 }
 
-// atomicOpening opens an atomic group within a named one, which shifts no group's number.
+// atomicGroupOpening opens an atomic group within a named one, which shifts no group's number.
 // regexp2 would otherwise merge (?>a+){2} into a{2,}, and let it backtrack.
-const atomicOpening = "(?<atomic>(?>"
+const atomicGroupOpening = "(?<atomic>(?>"
 
-func (w *translator) writeRepeated(n *node, after continuation) {
-	if n.repeat == "" {
+func (w *translator) writeNodeWithQuantifier(n *node, after continuation) {
+	if n.quantifier == "" {
 		w.writeNode(n, after)
 		return
 	}
-	w.WriteString(ifElse(n.possessive, atomicOpening+"(?:", "(?:"))
+	w.WriteString(ifElse(n.isPossessive, atomicGroupOpening+"(?:", "(?:"))
 	w.writeNode(n, after)
-	w.WriteString(")" + n.repeat + ifElse(n.lazy, "?", "") + ifElse(n.possessive, "))", ""))
+	w.WriteString(")" + n.quantifier + ifElse(n.isLazy, "?", "") + ifElse(n.isPossessive, "))", ""))
 }
 
-const asciiBoundary = `(?<=\w)(?!\w)|(?<!\w)(?=\w)`
+const asciiWordBoundaryPattern = `(?<=\w)(?!\w)|(?<!\w)(?=\w)`
 
 func (w *translator) writeNode(n *node, after continuation) {
-	text := n.text
+	text := n.engineSyntax
 	switch n.kind {
-	case kindASCII, kindSet, kindAssertion:
+	case kindASCIILiteral, kindCharacterSet, kindAssertion:
 	case kindLineBreak:
-		text = ifElse(after == thenEnd, text, `(?>\r\n|`+text+`)`)
-	case kindBoundary:
-		if w.backtracking && w.unicode { // regexp2's own \b counts all letters of Unicode
-			text = ifElse(text == `\b`, "(?=", "(?!") + asciiBoundary + ")"
+		text = ifElse(after == followedByPatternEnd, text, `(?>\r\n|`+text+`)`)
+	case kindWordBoundary:
+		if w.forBacktrackingEngine && w.isUnicode { // regexp2's own \b counts all letters of Unicode
+			text = ifElse(text == `\b`, "(?=", "(?!") + asciiWordBoundaryPattern + ")"
 		}
 	// In Perl no line starts after a final line end.
 	case kindLineStart:
-		text = ifElse(after == thenCharacter, `(?m:^)`, `(?:\A|(?m:^)(?!\z))`)
+		text = ifElse(after == followedByCharacter, `(?m:^)`, `(?:\A|(?m:^)(?!\z))`)
 	case kindLineEnd:
-		text = [...]string{thenUnknown: `(?=\n|(?:\r\n)?\z)`, thenEnd: `(?:(?m:$)|\r\n\z)`, thenCharacter: `(?m:$)`}[after]
+		text = [...]string{followedByUnknown: `(?=\n|(?:\r\n)?\z)`, followedByPatternEnd: `(?:(?m:$)|\r\n\z)`, followedByCharacter: `(?m:$)`}[after]
 	case kindTextEnd:
-		text = ifElse(after == thenEnd, text, "(?="+text+")")
-	case kindReference:
-		text = fmt.Sprintf(text, n.target)
-	case kindGroup, kindCapture, kindConditional:
-		w.writeOpening(n)
-		w.writeBranches(n.branches, after)
-		text = ifElse(n.kind == kindConditional && len(n.branches) == 1, "|)", ifElse(n.text == "(?>", "))", ")"))
+		text = ifElse(after == followedByPatternEnd, text, "(?="+text+")")
+	case kindBackreference:
+		text = fmt.Sprintf(text, n.referencedGroup)
+	case kindNonCapturingGroup, kindCaptureGroup, kindConditional:
+		w.writeGroupOpening(n)
+		w.writeAlternatives(n.alternatives, after)
+		text = ifElse(n.kind == kindConditional && len(n.alternatives) == 1, "|)", ifElse(n.engineSyntax == "(?>", "))", ")"))
 	}
 	w.WriteString(text)
 }
 
-func (w *translator) writeOpening(n *node) {
+func (w *translator) writeGroupOpening(n *node) {
 	switch {
 	case n.condition != nil:
 		w.WriteString("(?")
-		w.writeNode(n.condition, thenUnknown)
+		w.writeNode(n.condition, followedByUnknown)
 	case n.kind == kindConditional:
-		w.WriteString("(?(" + n.target + ")")
-	case n.text == "(?>":
-		w.WriteString(atomicOpening)
+		w.WriteString("(?(" + n.referencedGroup + ")")
+	case n.engineSyntax == "(?>":
+		w.WriteString(atomicGroupOpening)
 	default:
-		w.WriteString(ifElse(n.kind == kindCapture && w.needsCaptures, "(", n.text))
+		w.WriteString(ifElse(n.kind == kindCaptureGroup && w.needsCaptures, "(", n.engineSyntax))
 	}
 }

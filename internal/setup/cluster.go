@@ -17,7 +17,7 @@ const targetLocal = "local"
 
 // A clusterSpec describes the cluster that the files configure.
 type clusterSpec struct {
-	*sourceConfig
+	*importedConfig
 	Request
 	// ownAddrs are the machine's addresses that are not virtual.
 	ownAddrs []interfaceAddr
@@ -28,31 +28,31 @@ type clusterSpec struct {
 
 // A shareSpec has the virtual addresses of one interface.
 type shareSpec struct {
-	device    string
-	addresses []netip.Addr
-	ports     []int
-	inside    *insideSpec
-	resources []string
-	scripts   keepalived.NotifyScripts
+	device          string
+	virtualAddrs    []netip.Addr
+	probePorts      []int
+	natInside       *natInsideSpec
+	resourceScripts []string
+	notifyScripts   keepalived.NotifyScripts
 }
 
 // A natInsideSpec describes the real servers' side of a share under LVS-NAT: the address that
 // the servers use as their gateway, and the servers' networks.
-type insideSpec struct {
+type natInsideSpec struct {
 	virtualAddr
 	networks []netip.Prefix
 }
 
-// Make returns the configurations for the folder dir, and remarks on them.
-func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Files, []string, error) {
-	s, err := r.complete(ctx, m, d)
+// GenerateFiles returns the configurations for the folder dir, and remarks on them.
+func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Files, []string, error) {
+	s, err := r.fillMissingSettings(ctx, m, d)
 	if err != nil {
 		return nil, nil, err
 	}
-	p := &clusterSpec{sourceConfig: s, Request: r}
+	p := &clusterSpec{importedConfig: s, Request: r}
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
-	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtual(a.Addr()) })
+	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
 	if err := p.buildShares(d); err != nil {
 		return nil, nil, err
 	}
@@ -62,28 +62,28 @@ func Make(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Fi
 	if p.pingNodes, err = resolveHosts(ctx, m, s.pingHosts); err != nil {
 		return nil, nil, config.Invalidf("ping node: %w", err)
 	}
-	p.chooseTarget()
-	p.removeCheckSources()
+	p.chooseLocalOrIPVSTarget()
+	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
-	p.assignPrograms()
-	if p.Mode == settings.ModeSingle.String() && len(p.prefer) == 0 {
-		p.remarkf(saruFile, "no director has priority; set share.prefer if one should")
+	p.assignScriptsToShares()
+	if p.Mode == settings.ModeSingle.String() && len(p.preferredDirectors) == 0 {
+		p.addRemarkf(saruFileName, "no director has priority; set share.prefer if one should")
 	}
 	files, err := p.render(dir)
 	return files, p.Remarks(), err
 }
 
-func (p *clusterSpec) remarkf(file, format string, args ...any) {
+func (p *clusterSpec) addRemarkf(file, format string, args ...any) {
 	p.Remarkf(checks.FileLine{File: file}, format, args...)
 }
 
-func (p *clusterSpec) isVirtual(a netip.Addr) bool {
+func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool {
 	return slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr == a })
 }
 
 // buildShares makes a share for each interface with virtual addresses.
 func (p *clusterSpec) buildShares(d *Dialog) error {
-	in, err := p.findInside(d)
+	in, err := p.findNATInside(d)
 	if err != nil {
 		return err
 	}
@@ -91,9 +91,9 @@ func (p *clusterSpec) buildShares(d *Dialog) error {
 		if in != nil && v.Addr == in.Addr {
 			continue
 		}
-		ownAddr, found := longestMatch(p.ownAddrs, v.Addr)
-		if !found && v.bits > 0 && v.bits < v.BitLen() {
-			p.remarkf(saruFile, "a virtual address brings no route to %v; give each director that route, or an address of its own there", netip.PrefixFrom(v.Addr, v.bits).Masked())
+		ownAddr, found := longestPrefixMatch(p.ownAddrs, v.Addr)
+		if !found && v.prefixLen > 0 && v.prefixLen < v.BitLen() {
+			p.addRemarkf(saruFileName, "a virtual address brings no route to %v; give each director that route, or an address of its own there", netip.PrefixFrom(v.Addr, v.prefixLen).Masked())
 		}
 		device := cmp.Or(p.Interface, v.device, ownAddr.device)
 		if device == "" {
@@ -102,19 +102,19 @@ func (p *clusterSpec) buildShares(d *Dialog) error {
 			}
 		}
 		s := p.findOrAddShare(device)
-		if s.addresses = appendUnique(s.addresses, v.Addr); v.port != 0 {
-			s.ports = appendUnique(s.ports, int(v.port))
+		if s.virtualAddrs = appendUnique(s.virtualAddrs, v.Addr); v.port != 0 {
+			s.probePorts = appendUnique(s.probePorts, int(v.port))
 		}
 	}
 	if len(p.shares) == 0 {
 		return config.Invalidf("the real servers' gateway is the only virtual address; name the clients' with --address")
 	}
 	for _, service := range p.services {
-		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtual(a) {
-			p.remarkf(saruFile, "%v has a service but is no virtual address; add it if the directors share it", a)
+		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtualAddr(a) {
+			p.addRemarkf(saruFileName, "%v has a service but is no virtual address; add it if the directors share it", a)
 		}
 	}
-	return p.attachInside(in)
+	return p.attachNATInside(in)
 }
 
 func (p *clusterSpec) findOrAddShare(device string) *shareSpec {
@@ -147,7 +147,7 @@ func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error)
 // peers' network to the clients'.
 func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
 	for _, peer := range p.directors {
-		if a, found := longestMatch(p.ownAddrs, peer); found {
+		if a, found := longestPrefixMatch(p.ownAddrs, peer); found {
 			return a.Addr(), true
 		}
 	}
@@ -165,7 +165,7 @@ func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.
 	for _, host := range hosts {
 		a, err := netip.ParseAddr(host)
 		if err != nil {
-			if strings.EqualFold(shortName(host), m.KeepalivedID) {
+			if strings.EqualFold(shortHostName(host), m.KeepalivedID) {
 				continue
 			}
 			if found, _ := m.Resolver.LookupNetIP(ctx, "ip4", host); len(found) > 0 {
@@ -180,9 +180,9 @@ func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.
 	return all, nil
 }
 
-// removeCheckSources removes the source addresses with which checks would fail on all other directors.
-func (p *clusterSpec) removeCheckSources() {
-	for _, c := range p.checkd.Checks {
+// removeDirectorSpecificCheckSources removes the source addresses with which checks would fail on all other directors.
+func (p *clusterSpec) removeDirectorSpecificCheckSources() {
+	for _, c := range p.checkdConfig.Checks {
 		// A list or a network works on all directors, and does not parse here.
 		source, _ := netip.ParseAddr(strings.Join(c.Source, ","))
 		if len(p.directors) > 1 && slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == source }) {
@@ -192,16 +192,16 @@ func (p *clusterSpec) removeCheckSources() {
 	}
 }
 
-func (p *clusterSpec) chooseTarget() {
+func (p *clusterSpec) chooseLocalOrIPVSTarget() {
 	if len(p.services) > 0 && p.Target == targetLocal {
-		p.remarkf(p.From, "its services are not taken: with --target local the directors answer clients themselves")
+		p.addRemarkf(p.ConvertFrom, "its services are not taken: with --target local the directors answer clients themselves")
 	}
 	if len(p.services) == 0 && p.Target == "" {
 		p.Target = targetLocal
-		p.remarkf(saruFile, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+		p.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
 	}
-	if p.Target == targetLocal && len(p.shares[0].ports) == 0 {
-		p.remarkf(saruFile, "set share.probe_ports, so that a director whose server fails gives its share away")
+	if p.Target == targetLocal && len(p.shares[0].probePorts) == 0 {
+		p.addRemarkf(saruFileName, "set share.probe_ports, so that a director whose server fails gives its share away")
 	}
 }
 

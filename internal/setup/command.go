@@ -24,9 +24,9 @@ import (
 // A Command is one call of 'saru init', with its flags and its standard input and output.
 type Command struct {
 	Request
-	// Config is the path of saru.toml.
-	Config                        string
-	Export, Import, DryRun, Start bool
+	// ConfigPath is the path of saru.toml.
+	ConfigPath                           string
+	Export, Import, DryRun, StartDaemons bool
 
 	In  io.Reader
 	Out io.Writer
@@ -35,14 +35,14 @@ type Command struct {
 // Run exports this director's files, or makes or imports them. Depending on the flags it then
 // prints them, or writes them and starts the daemons.
 func (c *Command) Run(ctx context.Context) (err error) {
-	if c.Config, err = filepath.Abs(c.Config); err != nil {
+	if c.ConfigPath, err = filepath.Abs(c.ConfigPath); err != nil {
 		return err
 	}
 	if err = c.checkFlags(); err != nil {
 		return err
 	}
 	if c.Export {
-		err = Export(c.Out, c.dir())
+		err = Export(c.Out, c.configDir())
 	} else {
 		err = c.configure(ctx)
 	}
@@ -52,26 +52,26 @@ func (c *Command) Run(ctx context.Context) (err error) {
 	return err
 }
 
-func (c *Command) dir() string { return filepath.Dir(c.Config) }
+func (c *Command) configDir() string { return filepath.Dir(c.ConfigPath) }
 
 func (c *Command) checkFlags() error {
 	switch hasRequest := !reflect.ValueOf(c.Request).IsZero(); {
-	case filepath.Base(c.Config) != saruFile:
-		return config.Invalidf("--config %q: name a file %s; the other files go beside it", c.Config, saruFile)
-	case c.Export && (hasRequest || c.Import || c.DryRun || c.Start):
+	case filepath.Base(c.ConfigPath) != saruFileName:
+		return config.Invalidf("--config %q: name a file %s; the other files go beside it", c.ConfigPath, saruFileName)
+	case c.Export && (hasRequest || c.Import || c.DryRun || c.StartDaemons):
 		return config.Invalidf("--export copies the existing files; leave the other flags out")
 	case c.Import && hasRequest:
 		return config.Invalidf("--import takes the files as they are; leave out all flags but --start or --dry_run")
 	case c.Export && isTerminal(c.Out), c.Import && isTerminal(c.In):
 		return config.Invalidf("the files include the key, so use a pipe: saru init --export | ssh DIRECTOR saru init --import")
-	case c.Start && c.Config != settings.DefaultPath:
+	case c.StartDaemons && c.ConfigPath != settings.DefaultPath:
 		return config.Invalidf("--start: the services read %s; leave out --config, or start the daemons yourself", settings.DefaultPath)
 	}
 	return nil
 }
 
 func (c *Command) configure(ctx context.Context) error {
-	m, err := Inspect()
+	m, err := InspectMachine()
 	if err != nil {
 		return err
 	}
@@ -81,26 +81,26 @@ func (c *Command) configure(ctx context.Context) error {
 	}
 	var written []string
 	if c.DryRun {
-		err = files.Check(ctx, m, c.dir())
+		err = files.Check(ctx, m, c.configDir())
 	} else {
-		written, err = files.Write(ctx, m, c.dir())
+		written, err = files.Write(ctx, m, c.configDir())
 	}
 	if err != nil {
 		return err
 	}
 	for _, name := range files.Names() {
-		switch path := filepath.Join(c.dir(), name); {
+		switch path := filepath.Join(c.configDir(), name); {
 		case slices.Contains(written, name):
 			c.printLabelled("wrote", path)
 		case !c.DryRun:
 			c.printLabelled("kept", path)
-		case name != keyFile:
+		case name != keyFileName:
 			fmt.Fprintf(c.Out, "==> %s <==\n%s\n", path, files[name])
 		}
 	}
 	c.printLabelled("note", remarks...)
-	for _, name := range []string{checkdFile, syncdFile} {
-		if path := filepath.Join(c.dir(), name); files[name] == nil && m.hasFile(path) {
+	for _, name := range []string{checkdFileName, syncdFileName} {
+		if path := filepath.Join(c.configDir(), name); files[name] == nil && m.hasFile(path) {
 			c.printLabelled("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
 		}
 	}
@@ -119,37 +119,37 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	if isTerminal(c.In) {
 		d = &Dialog{In: bufio.NewReader(c.In), Out: c.Out}
 	}
-	return Make(ctx, m, c.Request, d, c.dir())
+	return GenerateFiles(ctx, m, c.Request, d, c.configDir())
 }
 
 // checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
 // Without --start a failed check is no error: the old software may still have the address.
 func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
-	cfg, err := settings.ReadAndRequirePrerequisites(c.Config)
+	cfg, err := settings.ReadAndRequirePrerequisites(c.ConfigPath)
 	if err != nil {
 		return err
 	}
 	if err := preflight.Check(c.Out, cfg); err != nil {
-		if c.Start {
+		if c.StartDaemons {
 			return fmt.Errorf("nothing was started: %w", err)
 		}
 		c.printLabelled("BEFORE A START", strings.Split(err.Error(), "\n")...)
 	}
-	if c.isConversion() && c.Start && slices.Contains(daemons, "checkd") {
+	if c.isConversion() && c.StartDaemons && slices.Contains(daemons, "checkd") {
 		if err := c.runPathChecks(ctx); err != nil {
 			return fmt.Errorf("nothing was started: %w", err)
 		}
 	}
-	if c.From != "" && !c.Start {
+	if c.ConvertFrom != "" && !c.StartDaemons {
 		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}
-	if c.Config != settings.DefaultPath {
+	if c.ConfigPath != settings.DefaultPath {
 		// The commands below would use the files in the default folder.
 		return nil
 	}
 	start := exec.CommandContext(ctx, "systemctl", append([]string{"enable", "--now"}, daemons...)...)
 	line, flags := strings.Join(start.Args, " "), "--import"
-	if c.Start {
+	if c.StartDaemons {
 		if out, err := start.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", line, err, strings.TrimSpace(string(out)))
 		}

@@ -22,7 +22,7 @@ type site struct {
 	dir string
 }
 
-var request = Request{Addresses: List{"10.97.0.100:80"}, Servers: List{"10.97.0.21"}, Peers: List{"10.97.0.2"}}
+var request = Request{VirtualAddrs: ListFlag{"10.97.0.100:80"}, Servers: ListFlag{"10.97.0.21"}, Peers: ListFlag{"10.97.0.2"}}
 
 func newSite(t *testing.T) *site {
 	t.Parallel()
@@ -31,7 +31,7 @@ func newSite(t *testing.T) *site {
 
 func (s *site) run(node int, c Command) (string, error) {
 	var out bytes.Buffer
-	if c.Config = filepath.Join(s.dir, saruFile); c.Out == nil {
+	if c.ConfigPath = filepath.Join(s.dir, saruFileName); c.Out == nil {
 		c.Out = &out
 	}
 	err := testnet.Within(s.lan.Nodes[node], func() error { return c.Run(s.Context()) })
@@ -68,18 +68,18 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	out, err := s.run(0, Command{Request: request})
 	must(t, err)
 	first := s.contents()
-	key, private := strings.CutPrefix(first[keyFile], "600 ")
-	if len(first) != len(allFiles) || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "gossip 10.97.0.1:") {
+	key, private := strings.CutPrefix(first[keyFileName], "600 ")
+	if len(first) != len(allFileNames) || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "gossip 10.97.0.1:") {
 		t.Fatalf("files %q, output\n%s", first, out)
 	}
-	if !strings.Contains(first[saruFile], "reset_delay = '5s'") && !strings.Contains(first[saruFile], `reset_delay = "5s"`) {
-		t.Errorf("a cleared table would reset connections:\n%s", first[saruFile])
+	if !strings.Contains(first[saruFileName], "reset_delay = '5s'") && !strings.Contains(first[saruFileName], `reset_delay = "5s"`) {
+		t.Errorf("a cleared table would reset connections:\n%s", first[saruFileName])
 	}
 	if _, err = s.run(0, Command{Request: request}); err != nil || !reflect.DeepEqual(s.contents(), first) {
 		t.Errorf("a second run: %v, %q", err, s.contents())
 	}
 	must(t, testnet.Within(s.lan.Nodes[2], func() error {
-		cfg, err := settings.Read(filepath.Join(s.dir, saruFile))
+		cfg, err := settings.Read(filepath.Join(s.dir, saruFileName))
 		if err == nil && len(cfg.Shares[0].MissingPrerequisites) != 1 {
 			t.Errorf("a director without its address waits for %v", cfg.Shares[0].MissingPrerequisites)
 		}
@@ -91,21 +91,21 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	must(t, os.RemoveAll(s.dir))
 	imports := func(text string) Command { return Command{Import: true, In: strings.NewReader(text)} }
 	s.expectRefusal(2, imports(export), "no address of cluster.join")
-	for _, damaged := range []string{"", "null", export[:len(export)-2], strings.Replace(export, syncdFile, "../other", 1)} {
+	for _, damaged := range []string{"", "null", export[:len(export)-2], strings.Replace(export, syncdFileName, "../other", 1)} {
 		s.expectRefusal(1, imports(damaged), "whole output")
 	}
 	if out, err = s.run(1, imports(export)); err != nil || !reflect.DeepEqual(s.contents(), first) || !strings.Contains(out, "gossip 10.97.0.2:") {
 		t.Errorf("import: %v, files %q, output\n%s", err, s.contents(), out)
 	}
-	must(t, os.WriteFile(filepath.Join(s.dir, keyFile), []byte("another"), 0o600))
+	must(t, os.WriteFile(filepath.Join(s.dir, keyFileName), []byte("another"), 0o600))
 	s.expectRefusal(1, imports(export), "another cluster.key")
-	must(t, os.WriteFile(filepath.Join(s.dir, saruFile), []byte(`cluster.bind = "10.97.0.2"`), 0o600))
+	must(t, os.WriteFile(filepath.Join(s.dir, saruFileName), []byte(`cluster.bind = "10.97.0.2"`), 0o600))
 	s.expectRefusal(1, Command{Export: true}, "this director alone")
 }
 
-func TestRefusalsWriteNothing(t *testing.T) {
+func TestRefusedCommandsWriteNoFiles(t *testing.T) {
 	s := newSite(t)
-	for _, name := range allFiles {
+	for _, name := range allFileNames {
 		for _, text := range []string{"", "# mine\n"} {
 			must(t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
 			s.expectRefusal(0, Command{Request: request}, name)
@@ -115,10 +115,10 @@ func TestRefusalsWriteNothing(t *testing.T) {
 	for want, change := range map[string]func(*Command){
 		"share.mode":   func(c *Command) { c.Mode = "flod" },
 		"eth9":         func(c *Command) { c.Interface = "eth9" },
-		"10.97.0.1;":   func(c *Command) { c.Addresses = List{"10.97.0.1:80"} },
-		"10.97.0.2":    func(c *Command) { c.Addresses = List{"10.97.0.2:80"} },
+		"10.97.0.1;":   func(c *Command) { c.VirtualAddrs = ListFlag{"10.97.0.1:80"} },
+		"10.97.0.2":    func(c *Command) { c.VirtualAddrs = ListFlag{"10.97.0.2:80"} },
 		"other flags":  func(c *Command) { c.Export = true },
-		"out --config": func(c *Command) { c.Start = true },
+		"out --config": func(c *Command) { c.StartDaemons = true },
 	} {
 		c := Command{Request: request}
 		change(&c)
@@ -139,10 +139,10 @@ func TestValidationResolvesPathsRelativeToCheckdFile(t *testing.T) {
 	m, dir := newMachine(nil), t.TempDir()
 	m.Files = loader.OSFiles{}
 	must(t, os.WriteFile(filepath.Join(dir, "www.cf"), []byte(natServers), 0o600))
-	if _, err := (Files{checkdFile: []byte(`ldirectord = "gone.cf"`)}).Write(t.Context(), m, dir); err == nil {
+	if _, err := (Files{checkdFileName: []byte(`ldirectord = "gone.cf"`)}).Write(t.Context(), m, dir); err == nil {
 		t.Error("a missing file was accepted")
 	}
-	_, err := Files{checkdFile: []byte(`ldirectord = "www.cf"`)}.Write(t.Context(), m, dir)
+	_, err := Files{checkdFileName: []byte(`ldirectord = "www.cf"`)}.Write(t.Context(), m, dir)
 	must(t, err)
 }
 
@@ -150,19 +150,19 @@ func TestValidationResolvesPathsRelativeToCheckdFile(t *testing.T) {
 // only.
 func TestLeftoverFilesOfEarlierRunAreReported(t *testing.T) {
 	s := newSite(t)
-	for _, name := range []string{checkdFile, syncdFile} {
+	for _, name := range []string{checkdFileName, syncdFileName} {
 		must(t, os.WriteFile(filepath.Join(s.dir, name), []byte("# old"), 0o600))
 	}
-	out, err := s.run(0, Command{Request: Request{Addresses: request.Addresses, Peers: request.Peers}, DryRun: true})
-	if must(t, err); !strings.Contains(out, checkdFile+" is not part") || !strings.Contains(out, syncdFile+" is not part") {
+	out, err := s.run(0, Command{Request: Request{VirtualAddrs: request.VirtualAddrs, Peers: request.Peers}, DryRun: true})
+	if must(t, err); !strings.Contains(out, checkdFileName+" is not part") || !strings.Contains(out, syncdFileName+" is not part") {
 		t.Error(out)
 	}
 }
 
 func TestConcurrentlyCreatedFileIsNotOverwritten(t *testing.T) {
-	path := filepath.Join(t.TempDir(), saruFile)
+	path := filepath.Join(t.TempDir(), saruFileName)
 	must(t, os.WriteFile(path, []byte("mine"), 0o600))
-	err := Files{saruFile: []byte("new")}.publish([]string{saruFile}, filepath.Dir(path), t.TempDir())
+	err := Files{saruFileName: []byte("new")}.publish([]string{saruFileName}, filepath.Dir(path), t.TempDir())
 	if text, _ := os.ReadFile(path); err == nil || string(text) != "mine" {
 		t.Errorf("%q, %v", text, err)
 	}

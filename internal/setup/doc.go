@@ -1,9 +1,9 @@
 // Package setup is 'saru init'. It makes the files of /etc/saru from a few answers, or
 // from the configuration of the programs that saru replaces.
 //
-//	keepalived.conf, ha.cf, IPVS ──> sourceConfig ─┐
-//	flags and answers ─────────────> Request ──────┼─> clusterSpec ──> Files ──> this director
-//	addresses, names, files ───────> Machine ──────┘                    └─ Export, Import ──> the others
+//	keepalived.conf, ha.cf, IPVS ──> importedConfig ─┐
+//	flags and answers ─────────────> Request ────────┼─> clusterSpec ──> Files ──> this director
+//	addresses, names, files ───────> Machine ────────┘                    └─ Export, Import ──> the others
 //
 // What must hold:
 //
@@ -12,5 +12,5 @@
 //   - A file appears whole, and only after its daemon's own loader has accepted it.
 //   - The key never appears in a command's arguments or on a terminal.
 //   - An old setting that has an effect and is not converted gets a remark.
-//   - Make learns about the machine only through Machine.
+//   - GenerateFiles learns about the machine only through Machine.
 package setup

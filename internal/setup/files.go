@@ -24,15 +24,15 @@ import (
 )
 
 const (
-	keyFile    = "cluster.key"
-	checkdFile = "checkd.toml"
-	syncdFile  = "syncd.toml"
-	saruFile   = "saru.toml"
+	keyFileName    = "cluster.key"
+	checkdFileName = "checkd.toml"
+	syncdFileName  = "syncd.toml"
+	saruFileName   = "saru.toml"
 )
 
 // allFileNames lists the key file, and then the daemons' files in the order in which the
 // daemons start.
-var allFiles = []string{keyFile, checkdFile, syncdFile, saruFile}
+var allFileNames = []string{keyFileName, checkdFileName, syncdFileName, saruFileName}
 
 // Files maps the names of a director's configuration files, such as "saru.toml", to their
 // contents.
@@ -40,7 +40,7 @@ type Files map[string][]byte
 
 // Names lists the files in a fixed order.
 func (f Files) Names() []string {
-	return slices.DeleteFunc(slices.Clone(allFiles), func(name string) bool { return f[name] == nil })
+	return slices.DeleteFunc(slices.Clone(allFileNames), func(name string) bool { return f[name] == nil })
 }
 
 // Daemons lists the programs that f configures, in the order in which they start.
@@ -55,7 +55,7 @@ func (f Files) Daemons() (all []string) {
 
 func readFiles(dir string) (Files, error) {
 	f := Files{}
-	for _, name := range allFiles {
+	for _, name := range allFileNames {
 		path := filepath.Join(dir, name)
 		// With Lstat a dangling symbolic link counts as an existing file, so that reading it
 		// reports an error.
@@ -77,9 +77,9 @@ func (f Files) Write(ctx context.Context, m *Machine, dir string) (written []str
 	if err != nil {
 		return nil, err
 	}
-	if f[keyFile] == nil {
-		if f[keyFile] = have[keyFile]; f[keyFile] == nil {
-			f[keyFile] = []byte(seal.NewKey() + "\n")
+	if f[keyFileName] == nil {
+		if f[keyFileName] = have[keyFileName]; f[keyFileName] == nil {
+			f[keyFileName] = []byte(seal.NewKey() + "\n")
 		}
 	}
 	var inTheWay []string
@@ -115,7 +115,7 @@ func (f Files) Check(ctx context.Context, m *Machine, dir string) error {
 		return err
 	}
 	f = maps.Clone(f)
-	f[keyFile] = []byte(seal.NewKey())
+	f[keyFileName] = []byte(seal.NewKey())
 	return errors.Join(f.validate(ctx, m, dir, stage), os.RemoveAll(stage))
 }
 
@@ -123,23 +123,23 @@ func (f Files) Check(ctx context.Context, m *Machine, dir string) error {
 func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) error {
 	for _, name := range f.Names() {
 		path := filepath.Join(stage, name)
-		text := bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFile)), []byte(filepath.Join(stage, keyFile)))
+		text := bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFileName)), []byte(filepath.Join(stage, keyFileName)))
 		err := os.WriteFile(path, text, 0o600)
 		if err != nil {
 			return err
 		}
 		switch name {
-		case checkdFile:
+		case checkdFileName:
 			// The file may name other files relative to its final path.
 			l, final := m.Loader, filepath.Join(dir, name)
 			l.Files = overlayFiles{l.Files, final, text}
 			_, err = l.Load(ctx, final)
-		case syncdFile:
+		case syncdFileName:
 			// Another key file, such as the default one, may not exist yet.
 			if bytes.Contains(text, []byte(stage)) {
 				_, err = mirror.Load(path)
 			}
-		case saruFile:
+		case saruFileName:
 			_, err = settings.ReadAndRequirePrerequisites(path)
 		}
 		if err != nil {
@@ -152,13 +152,13 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) erro
 // An overlayFiles adds one file that is not written yet to the real files.
 type overlayFiles struct {
 	keepalived.Files
-	path string
-	text []byte
+	pendingPath string
+	pendingText []byte
 }
 
 func (o overlayFiles) ReadFile(path string) ([]byte, error) {
-	if path == o.path {
-		return o.text, nil
+	if path == o.pendingPath {
+		return o.pendingText, nil
 	}
 	return o.Files.ReadFile(path)
 }
@@ -169,7 +169,7 @@ func (f Files) publish(names []string, dir, stage string) error {
 	for _, name := range names {
 		mode := fs.FileMode(0o644)
 		// Checks and commands may contain passwords.
-		if name == keyFile || name == checkdFile || bytes.Contains(f[name], []byte(notifyHeader)) {
+		if name == keyFileName || name == checkdFileName || bytes.Contains(f[name], []byte(notifySectionHeader)) {
 			mode = 0o600
 		}
 		file, err := os.Create(filepath.Join(stage, name))
@@ -199,7 +199,7 @@ func Export(w io.Writer, dir string) error {
 		return err
 	}
 	if !f.hasRequiredFiles() {
-		return config.Invalidf("%s lacks %s or %s; run 'saru init' here first", dir, saruFile, keyFile)
+		return config.Invalidf("%s lacks %s or %s; run 'saru init' here first", dir, saruFileName, keyFileName)
 	}
 	for _, daemon := range f.Daemons() {
 		if name := daemon + ".toml"; isDirectorSpecific(f[name]) {
@@ -218,7 +218,7 @@ func Import(r io.Reader) (f Files, err error) {
 	return f, nil
 }
 
-func (f Files) hasRequiredFiles() bool { return f[saruFile] != nil && f[keyFile] != nil }
+func (f Files) hasRequiredFiles() bool { return f[saruFileName] != nil && f[keyFileName] != nil }
 
 // isDirectorSpecific reports whether a configuration has settings that fit only one director.
 func isDirectorSpecific(text []byte) bool {

@@ -17,12 +17,12 @@ import (
 	"saru/internal/config"
 )
 
-// A heartbeatReader reads ha.cf, haresources and the files that these name. The syntax is that
+// A haConfigReader reads ha.cf, haresources and the files that these name. The syntax is that
 // of ha.cf(5), and of ipres and resource2arg in ResourceManager of heartbeat 3.0.6.
-type heartbeatReader struct {
-	*sourceConfig
-	machine *Machine
-	dir     string
+type haConfigReader struct {
+	*importedConfig
+	machine   *Machine
+	configDir string
 	// ucastInterface is the first interface with a ucast line. Other interfaces lead to the
 	// same peers.
 	ucastInterface string
@@ -30,8 +30,8 @@ type heartbeatReader struct {
 	serviceReport checks.Report
 }
 
-func (s *sourceConfig) readHeartbeat(ctx context.Context, m *Machine, name string) error {
-	h := &heartbeatReader{sourceConfig: s, machine: m, dir: filepath.Dir(name)}
+func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name string) error {
+	h := &haConfigReader{importedConfig: s, machine: m, configDir: filepath.Dir(name)}
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
 		return config.Invalidf("--from: %w", err)
@@ -39,15 +39,15 @@ func (s *sourceConfig) readHeartbeat(ctx context.Context, m *Machine, name strin
 	if h.readDirectives(name, text); s.Err() != nil {
 		return s.Err()
 	}
-	name = filepath.Join(h.dir, "haresources")
+	name = filepath.Join(h.configDir, "haresources")
 	if text, err = m.Files.ReadFile(name); err != nil {
-		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernel)
+		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernelTable)
 	}
 	for at, words := range splitStatements(name, text) {
-		if !slices.Contains(s.prefer, words[0]) {
-			s.prefer = append(s.prefer, words[0])
+		if !slices.Contains(s.preferredDirectors, words[0]) {
+			s.preferredDirectors = append(s.preferredDirectors, words[0])
 		}
-		g, known := resourceGroup{at: at}, len(s.virtualAddrs)
+		g, known := haResourceGroup{location: at}, len(s.virtualAddrs)
 		for _, resource := range words[1:] {
 			if !h.convertResource(at, resource) {
 				g.scripts = append(g.scripts, resource)
@@ -58,13 +58,13 @@ func (s *sourceConfig) readHeartbeat(ctx context.Context, m *Machine, name strin
 		}
 	}
 	// ldirectord often runs on both directors, and is no resource then.
-	if name = filepath.Join(h.dir, "ldirectord.cf"); len(s.checkd.Services) == 0 && m.hasFile(name) {
-		h.includeServices(checks.FileLine{File: name}, ldirectord.Read, name)
+	if name = filepath.Join(h.configDir, "ldirectord.cf"); len(s.checkdConfig.Services) == 0 && m.hasFile(name) {
+		h.readServicesFromFirstFile(checks.FileLine{File: name}, ldirectord.Read, name)
 	}
 	return s.buildServices(ctx, m, &h.serviceReport)
 }
 
-func (h *heartbeatReader) readDirectives(name string, text []byte) {
+func (h *haConfigReader) readDirectives(name string, text []byte) {
 	var nodes []string
 	for at, words := range splitStatements(name, text) {
 		directive, args := strings.ToLower(words[0]), words[1:]
@@ -89,7 +89,7 @@ func (h *heartbeatReader) readDirectives(name string, text []byte) {
 			h.noFailback = !off
 		case "crm", "pacemaker":
 			if !off {
-				h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", fromKernel)
+				h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", fromKernelTable)
 			}
 		case "stonith", "stonith_host", "watchdog":
 			h.Remarkf(at, "%s is not taken: a lease fences a director's packets, but not its resources", directive)
@@ -109,7 +109,7 @@ func (h *heartbeatReader) readDirectives(name string, text []byte) {
 
 // convertResource converts a resource whose work the daemons take over, such as an address or
 // ldirectord. It reports false for any other resource.
-func (h *heartbeatReader) convertResource(at checks.FileLine, resource string) bool {
+func (h *haConfigReader) convertResource(at checks.FileLine, resource string) bool {
 	script, arg, _ := strings.Cut(resource, "::")
 	host, _, _ := strings.Cut(resource, "/")
 	if _, err := netip.ParseAddr(host); err == nil || unicode.IsDigit(rune(resource[0])) {
@@ -124,13 +124,13 @@ func (h *heartbeatReader) convertResource(at checks.FileLine, resource string) b
 				device, _, _ = strings.Cut(part, ":")
 			}
 		}
-		h.addVirtual(at, arg, device)
+		h.addVirtualAddr(at, arg, device)
 	case "ldirectord":
 		// ld_init of ldirectord 4.12.0 looks in these places. Early versions added ".cf".
 		arg = cmp.Or(arg, "ldirectord.cf")
-		h.includeServices(at, ldirectord.Read, filepath.Join(h.dir, arg), filepath.Join(h.dir, "conf", arg), filepath.Join(h.dir, arg+".cf"), arg)
+		h.readServicesFromFirstFile(at, ldirectord.Read, filepath.Join(h.configDir, arg), filepath.Join(h.configDir, "conf", arg), filepath.Join(h.configDir, arg+".cf"), arg)
 	case "mon":
-		h.includeServices(at, mon.Read, "/etc/mon.cf", "/etc/mon/mon.cf")
+		h.readServicesFromFirstFile(at, mon.Read, "/etc/mon.cf", "/etc/mon/mon.cf")
 	case "LVSSyncDaemonSwap":
 		_, device, _ := strings.Cut(arg, "::")
 		h.syncDaemon = keepalived.SyncDaemon{Interface: cmp.Or(device, "eth0")}
@@ -140,11 +140,11 @@ func (h *heartbeatReader) convertResource(at checks.FileLine, resource string) b
 	return true
 }
 
-// includeServices adds the services of the first file that can be read.
-func (h *heartbeatReader) includeServices(at checks.FileLine, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
+// readServicesFromFirstFile adds the services of the first file that can be read.
+func (h *haConfigReader) readServicesFromFirstFile(at checks.FileLine, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
 	for _, name := range names {
 		if text, err := h.machine.Files.ReadFile(name); err == nil {
-			read(h.checkd, name, text, &h.serviceReport)
+			read(h.checkdConfig, name, text, &h.serviceReport)
 			return
 		}
 	}

@@ -16,17 +16,17 @@ import (
 	"saru/ipvs"
 )
 
-func readTable() (_ []*checks.Service, err error) {
+func readIPVSServices() (_ []*checks.Service, err error) {
 	c, err := ipvs.Dial()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	return servicesOf(c)
+	return servicesFromKernel(c)
 }
 
-// servicesOf returns the sections of checkd.toml that describe the kernel's IPVS table.
-func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
+// servicesFromKernel returns the sections of checkd.toml that describe the kernel's IPVS table.
+func servicesFromKernel(k writer.Kernel) (all []*checks.Service, _ error) {
 	w := writer.New(k)
 	if err := w.ReadServices(); err != nil {
 		return nil, err
@@ -38,10 +38,10 @@ func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 			return nil, err
 		}
 		service, _ := w.Service(id)
-		s := serviceSection(service.Virtual)
+		s := toCheckdService(service.Virtual)
 		for _, r := range service.Servers {
 			s.AddServer(s.Start, checks.Server{
-				Address: r.Addr.String(), ForwardingMethod: forwardMethod(r.Real), Weight: r.Weight, UpperThreshold: r.Upper, LowerThreshold: r.Lower, Quiesce: true,
+				Address: r.Addr.String(), ForwardingMethod: formatForwardMethod(r.Real), Weight: r.Weight, UpperThreshold: r.Upper, LowerThreshold: r.Lower, Quiesce: true,
 			})
 		}
 		all = append(all, s)
@@ -49,11 +49,11 @@ func servicesOf(k writer.Kernel) (all []*checks.Service, _ error) {
 	return all, nil
 }
 
-var kernelPlace = checks.FileLine{File: "IPVS"}
+var ipvsTableLocation = checks.FileLine{File: "IPVS"}
 
-func serviceSection(v health.Virtual) *checks.Service {
+func toCheckdService(v health.Virtual) *checks.Service {
 	s := &checks.Service{
-		SectionOrigin: checks.SectionOrigin{Start: kernelPlace}, Protocol: v.ID.Protocol, Scheduler: v.Scheduler,
+		SectionOrigin: checks.SectionOrigin{Start: ipvsTableLocation}, Protocol: v.ID.Protocol, Scheduler: v.Scheduler,
 		OnePacket: v.OnePacket, PersistenceTimeout: config.Duration(v.Persistent), PersistenceEngine: v.Engine,
 	}
 	if v.ID.Mark != 0 {
@@ -75,7 +75,7 @@ func serviceSection(v health.Virtual) *checks.Service {
 	return s
 }
 
-func forwardMethod(r health.Real) string {
+func formatForwardMethod(r health.Real) string {
 	switch r.Forward {
 	case health.DirectRouting:
 		return "dr"

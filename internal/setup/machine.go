@@ -26,11 +26,11 @@ type interfaceAddr struct {
 	device string
 }
 
-// Inspect reads this machine's host name and addresses.
-func Inspect() (*Machine, error) {
+// InspectMachine reads this machine's host name and addresses.
+func InspectMachine() (*Machine, error) {
 	// Without a host name, no name matches this machine.
 	host, _ := os.Hostname()
-	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortName(host), IsImporting: true}, readIPVSTable: readTable}
+	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortHostName(host), IsImporting: true}, readIPVSTable: readIPVSServices}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
@@ -49,13 +49,13 @@ func Inspect() (*Machine, error) {
 	return m, nil
 }
 
-func shortName(host string) string {
+func shortHostName(host string) string {
 	name, _, _ := strings.Cut(host, ".")
 	return name
 }
 
-// longestMatch returns the address with the smallest network that contains a.
-func longestMatch(addresses []interfaceAddr, a netip.Addr) (best interfaceAddr, found bool) {
+// longestPrefixMatch returns the address with the smallest network that contains a.
+func longestPrefixMatch(addresses []interfaceAddr, a netip.Addr) (best interfaceAddr, found bool) {
 	for _, own := range addresses {
 		if own.Contains(a) && own.Bits() > best.Bits() {
 			best = own
@@ -64,8 +64,8 @@ func longestMatch(addresses []interfaceAddr, a netip.Addr) (best interfaceAddr, 
 	return best, best.IsValid()
 }
 
-// suggestSource returns a value for --from that exists on this machine, or "".
-func (m *Machine) suggestSource() string {
+// findExistingConfig returns a value for --from that exists on this machine, or "".
+func (m *Machine) findExistingConfig() string {
 	for _, name := range []string{"/etc/keepalived/keepalived.conf", "/etc/ha.d/ha.cf", "/etc/ha.d/ldirectord.cf"} {
 		if m.hasFile(name) {
 			return name
@@ -73,7 +73,7 @@ func (m *Machine) suggestSource() string {
 	}
 	// A kernel without IPVS gives an error, and no services.
 	if services, _ := m.readIPVSTable(); len(services) > 0 {
-		return fromKernel
+		return fromKernelTable
 	}
 	return ""
 }

@@ -104,8 +104,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func TestMakeRendersFlagsAndOldConfigurations(t *testing.T) {
-	vip, peer, k := List{"10.9.0.100:80"}, List{"wendy"}, Request{From: "k"}
+func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
+	vip, peer, k := ListFlag{"10.9.0.100:80"}, ListFlag{"wendy"}, Request{ConvertFrom: "k"}
 	for name, c := range map[string]struct {
 		disk    fakeDisk
 		r       Request
@@ -114,47 +114,47 @@ func TestMakeRendersFlagsAndOldConfigurations(t *testing.T) {
 		// contain.
 		want []string
 	}{
-		"flags": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.21-22"}}, want: []string{
+		"flags": {r: Request{VirtualAddrs: vip, Peers: peer, Servers: ListFlag{"10.9.0.21-22"}}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `interface = "eth0" mac = "02:73:0a:09:00:64"`, "10.9.0.21-22", "connect", "[sync]", "!target", "!inside",
 			"[check.path] path = {}", "check = ['connect-1', 'path']", "!is new",
 		}},
-		"no servers":       {r: Request{Addresses: vip, Peers: peer}, want: []string{`target = "local" probe_ports = [80]`, "![sync]", "--target ipvs"}},
-		"another checker":  {r: Request{Addresses: vip, Peers: peer, Target: "ipvs"}, want: []string{"[sync]", "!checkd"}},
-		"own among peers":  {r: Request{Addresses: vip, Peers: List{"10.9.0.3", "192.168.6.2", "wendy"}}, want: []string{`join = ["10.9.0.3", "192.168.6.2"]`}},
-		"text stays text":  {r: Request{Addresses: vip, Peers: peer, Name: "a\",\nb"}, want: []string{`name = "a\",\nb"`}},
+		"no servers":       {r: Request{VirtualAddrs: vip, Peers: peer}, want: []string{`target = "local" probe_ports = [80]`, "![sync]", "--target ipvs"}},
+		"another checker":  {r: Request{VirtualAddrs: vip, Peers: peer, Target: "ipvs"}, want: []string{"[sync]", "!checkd"}},
+		"own among peers":  {r: Request{VirtualAddrs: vip, Peers: ListFlag{"10.9.0.3", "192.168.6.2", "wendy"}}, want: []string{`join = ["10.9.0.3", "192.168.6.2"]`}},
+		"text stays text":  {r: Request{VirtualAddrs: vip, Peers: peer, ClusterName: "a\",\nb"}, want: []string{`name = "a\",\nb"`}},
 		"answers":          {answers: "10.9.0.100:80\n10.9.0.21, 10.9.0.22\n 10.9.0.4\u00a0wendy\r\n", want: []string{`"10.9.0.2", "10.9.0.3", "10.9.0.4"`, "10.9.0.22"}},
 		"suggested source": {disk: fakeDisk{"/etc/keepalived/keepalived.conf": vrrp}, answers: "\n", want: []string{"203.0.113.7", `target = "local"`}},
-		"NAT on one LAN": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.21"}, Gateway: "10.9.0.101"}, want: []string{
+		"NAT on one LAN": {r: Request{VirtualAddrs: vip, Peers: peer, Servers: ListFlag{"10.9.0.21"}, NATGateway: "10.9.0.101"}, want: []string{
 			`networks = ["10.9.0.21/32"]`, "'nat'", "!path",
 		}},
-		"director as real server": {r: Request{Addresses: vip, Peers: peer, Servers: List{"10.9.0.3", "10.9.0.21"}}, want: []string{
+		"director as real server": {r: Request{VirtualAddrs: vip, Peers: peer, Servers: ListFlag{"10.9.0.3", "10.9.0.21"}}, want: []string{
 			"10.9.0.3 is both a director and a real server", "!path = {}",
 		}},
-		"director as real server on another LAN": {r: Request{Addresses: vip, Peers: peer, Servers: List{"192.168.6.2-3"}}, want: []string{
+		"director as real server on another LAN": {r: Request{VirtualAddrs: vip, Peers: peer, Servers: ListFlag{"192.168.6.2-3"}}, want: []string{
 			"192.168.6.2 is both a director and a real server", "!path = {}",
 		}},
 		"converted servers get a path check": {disk: fakeDisk{"k": vrrp + virtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
-		"keepalived": {disk: fakeDisk{"k": vrrp + "include more", "more": virtualServer}, r: Request{From: "k"}, want: []string{
+		"keepalived": {disk: fakeDisk{"k": vrrp + "include more", "more": virtualServer}, r: Request{ConvertFrom: "k"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, `id = 2 addresses = ["203.0.113.7"] interface = "eth2"`,
 			`[legacy] interface = "eth1" group = "224.0.0.81:8848" syncid = 51`, "k:19: notify_master is a comment", `#master = "/bin/master"`, "10.9.0.21", "!secret",
 		}},
-		"one at a time": {disk: heartbeatFiles("auto_failback off", resources), r: Request{From: "ha.cf", Mode: "single"}, want: []string{
+		"one at a time": {disk: heartbeatFiles("auto_failback off", resources), r: Request{ConvertFrom: "ha.cf", Mode: "single"}, want: []string{
 			`prefer = ["walter"] failback = false`, "!mac =",
 		}},
-		"heartbeat": {disk: heartbeatFiles("ping 10.9.0.254", resources), r: Request{From: "haresources"}, want: []string{
+		"heartbeat": {disk: heartbeatFiles("ping 10.9.0.254", resources), r: Request{ConvertFrom: "haresources"}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `ping = ["10.9.0.254"]`, `addresses = ["10.9.0.100"] interface = "eth0"`,
 			`[share.inside] interface = "eth1" address = "192.168.6.1"`, `["192.168.6.0/24", "192.168.7.5/32"]`, "haresources:1: the resources are a comment",
 			`#resources = ["MailTo::root::secret"]`,
 		}},
-		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{From: "ha.cf"}, want: []string{
+		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{ConvertFrom: "ha.cf"}, want: []string{
 			`#resources = ["a", "d"] [[share]] id = 2`, `#resources = ["web::1", "c"]`, "haresources:3: this line's resources now follow",
 		}},
 		"script_user": {disk: fakeDisk{"k": "global_defs {\nscript_user nobody\n}\n" + vrrp}, r: k, want: []string{`user = "nobody"`}},
-		"notify scripts": {disk: fakeDisk{"k": vrrp + scripts}, r: Request{From: "k", Mode: "single"}, want: []string{
+		"notify scripts": {disk: fakeDisk{"k": vrrp + scripts}, r: Request{ConvertFrom: "k", Mode: "single"}, want: []string{
 			`[share.notify] master = "/bin/master" [[share]]`, `keepalived = "/bin/all 'a b'" backup = "/bin/b" instance = "G" group = true`, "!user =",
 			"notify is not taken: its share has one", "notify_fault is not taken: its share's scripts run as another", "notify_stop is not taken: > needs a shell",
 		}},
-		"two paths to one peer": {disk: heartbeatFiles("ucast eth1 192.168.6.3\nucast eth0 10.9.0.3", resources), r: Request{From: "ha.cf"}, want: []string{
+		"two paths to one peer": {disk: heartbeatFiles("ucast eth1 192.168.6.3\nucast eth0 10.9.0.3", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`,
 		}},
 		"VRRP on two LANs": {disk: fakeDisk{"k": vrrp + "vrrp_instance B {\ninterface eth1\nunicast_peer {\n10.9.0.3\n}\n}"}, r: k, want: []string{
@@ -172,13 +172,13 @@ func TestMakeRendersFlagsAndOldConfigurations(t *testing.T) {
 		"global effects": {disk: fakeDisk{"k": "net_namespace a\nglobal_defs {\nvrrp_notify_fifo /f\nstartup_script /s\n}\n" + vrrp}, r: k, want: []string{
 			"k:1: net_namespace", "k:3: vrrp_notify_fifo", "k:4: startup_script",
 		}},
-		"priorities":            {disk: fakeDisk{"k": vrrp}, r: Request{From: "k", Mode: "single"}, want: []string{"set share.prefer"}},
-		"services without IPVS": {disk: fakeDisk{"k": vrrp + virtualServer}, r: Request{From: "k", Target: targetLocal}, want: []string{"services are not taken"}},
-		"include in ha.cf":      {disk: heartbeatFiles("include more", resources), r: Request{From: "ha.cf"}, want: []string{"ha.cf:3: include is not"}},
-		"masquerade":            {disk: heartbeatFiles("", ""), r: Request{From: "www.cf", Peers: peer, Gateway: none}, want: []string{`["10.9.0.100"]`, "!inside"}},
+		"priorities":            {disk: fakeDisk{"k": vrrp}, r: Request{ConvertFrom: "k", Mode: "single"}, want: []string{"set share.prefer"}},
+		"services without IPVS": {disk: fakeDisk{"k": vrrp + virtualServer}, r: Request{ConvertFrom: "k", Target: targetLocal}, want: []string{"services are not taken"}},
+		"include in ha.cf":      {disk: heartbeatFiles("include more", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{"ha.cf:3: include is not"}},
+		"masquerade":            {disk: heartbeatFiles("", ""), r: Request{ConvertFrom: "www.cf", Peers: peer, NATGateway: valueNone}, want: []string{`["10.9.0.100"]`, "!inside"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			files, all, err := Make(t.Context(), newMachine(c.disk), c.r, dialogWithAnswers(c.answers), "/etc/saru")
+			files, all, err := GenerateFiles(t.Context(), newMachine(c.disk), c.r, dialogWithAnswers(c.answers), "/etc/saru")
 			must(t, err)
 			for _, name := range files.Names() {
 				all = append(all, strings.Fields(string(files[name]))...)
@@ -198,51 +198,51 @@ func dialogWithAnswers(text string) *Dialog {
 }
 
 // Ctrl-D is not an empty answer, at any point of the dialog.
-func TestDialogThatEndsEarlyMakesNothing(t *testing.T) {
+func TestEOFAtPromptGeneratesNoFiles(t *testing.T) {
 	const answers = "none\n10.9.0.100:80\n10.9.0.21\n"
 	for n := range len(answers) + 1 {
 		m := newMachine(fakeDisk{"/etc/keepalived/keepalived.conf": vrrp})
-		_, _, err := Make(t.Context(), m, Request{Peers: List{"wendy"}}, dialogWithAnswers(answers[:n]), "/")
+		_, _, err := GenerateFiles(t.Context(), m, Request{Peers: ListFlag{"wendy"}}, dialogWithAnswers(answers[:n]), "/")
 		if (err == nil) != (n == len(answers)) {
 			t.Errorf("%q: %v", answers[:n], err)
 		}
 	}
 }
 
-func TestGatewayAnswerAndFlagGiveSameFiles(t *testing.T) {
-	m, r := newMachine(heartbeatFiles("", "")), Request{From: "www.cf", Peers: List{"wendy"}}
+func TestGatewayFromPromptOrFlagGivesSameFiles(t *testing.T) {
+	m, r := newMachine(heartbeatFiles("", "")), Request{ConvertFrom: "www.cf", Peers: ListFlag{"wendy"}}
 	m.addresses = append(m.addresses, interfaceAddr{netip.MustParsePrefix("192.168.6.254/32"), "eth1"})
-	got, _, err := Make(t.Context(), m, r, dialogWithAnswers("192.168.6.254\n"), "/")
+	got, _, err := GenerateFiles(t.Context(), m, r, dialogWithAnswers("192.168.6.254\n"), "/")
 	must(t, err)
-	r.Gateway = "192.168.6.254"
-	want, _, err := Make(t.Context(), m, r, nil, "/")
+	r.NATGateway = "192.168.6.254"
+	want, _, err := GenerateFiles(t.Context(), m, r, nil, "/")
 	if must(t, err); !reflect.DeepEqual(got, want) {
-		t.Errorf("got\n%swant\n%s", got[saruFile], want[saruFile])
+		t.Errorf("got\n%swant\n%s", got[saruFileName], want[saruFileName])
 	}
 }
 
-func TestMakeErrorsNameTheRemedy(t *testing.T) {
-	vip, peer, ha := List{"10.9.0.100"}, List{"wendy"}, Request{From: "ha.cf"}
+func TestGenerateFilesErrorsNameTheRemedy(t *testing.T) {
+	vip, peer, ha := ListFlag{"10.9.0.100"}, ListFlag{"wendy"}, Request{ConvertFrom: "ha.cf"}
 	for _, c := range []struct {
 		disk fakeDisk
 		r    Request
 		want string
 	}{
 		{fakeDisk{"/etc/ha.d/ha.cf": ""}, Request{}, "--from /etc/ha.d/ha.cf"},
-		{nil, Request{From: "nothing"}, "name a keepalived.conf"},
-		{nil, Request{From: fromKernel}, "has no virtual address"},
-		{nil, Request{Addresses: vip}, "--peers"},
-		{nil, Request{Addresses: vip, Peers: List{"wnedy"}}, `"wnedy" is not`},
-		{nil, Request{Addresses: List{"10.9.0.300"}, Peers: peer}, "not an IP address"},
-		{nil, Request{Addresses: List{"10.8.0.100"}, Peers: peer}, "--interface"},
-		{nil, Request{Addresses: vip, Peers: peer, Servers: peer}, "--address 10.9.0.100:80"},
-		{nil, Request{Addresses: vip, Peers: peer, Gateway: "x"}, "--gateway"},
+		{nil, Request{ConvertFrom: "nothing"}, "name a keepalived.conf"},
+		{nil, Request{ConvertFrom: fromKernelTable}, "has no virtual address"},
+		{nil, Request{VirtualAddrs: vip}, "--peers"},
+		{nil, Request{VirtualAddrs: vip, Peers: ListFlag{"wnedy"}}, `"wnedy" is not`},
+		{nil, Request{VirtualAddrs: ListFlag{"10.9.0.300"}, Peers: peer}, "not an IP address"},
+		{nil, Request{VirtualAddrs: ListFlag{"10.8.0.100"}, Peers: peer}, "--interface"},
+		{nil, Request{VirtualAddrs: vip, Peers: peer, Servers: peer}, "--address 10.9.0.100:80"},
+		{nil, Request{VirtualAddrs: vip, Peers: peer, NATGateway: "x"}, "--gateway"},
 		{heartbeatFiles("crm respawn", resources), ha, "ha.cf:3: Pacemaker"},
 		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::www"), ha, "--gateway"},
 		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::gone"), ha, "haresources:1: cannot read"},
 		{heartbeatFiles("", "\nwalter 10.9.0.1000"), ha, "haresources:2:"},
 	} {
-		_, _, err := Make(t.Context(), newMachine(c.disk), c.r, nil, "/etc/saru")
+		_, _, err := GenerateFiles(t.Context(), newMachine(c.disk), c.r, nil, "/etc/saru")
 		if config.ExitStatus(err) != config.BadInputStatus || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v, want %s", c.r, err, c.want)
 		}
@@ -252,7 +252,7 @@ func TestMakeErrorsNameTheRemedy(t *testing.T) {
 // The checkd.toml that is made from a kernel's table describes that same table.
 func TestIPVSTableRoundTripsThroughCheckdFile(t *testing.T) {
 	table := func(text string) health.Table {
-		r, err := newMachine(fakeDisk{checkdFile: text}).Load(t.Context(), checkdFile)
+		r, err := newMachine(fakeDisk{checkdFileName: text}).Load(t.Context(), checkdFileName)
 		must(t, err)
 		return r.Table(health.Assume(health.Up), time.Time{})
 	}
@@ -266,10 +266,10 @@ func TestIPVSTableRoundTripsThroughCheckdFile(t *testing.T) {
 		k, m := new(writertest.Kernel), newMachine(nil)
 		_, err := writer.New(k).Set(&want[0], time.Time{})
 		must(t, err)
-		m.readIPVSTable = func() ([]*checks.Service, error) { return servicesOf(k) }
-		files, _, err := Make(t.Context(), m, Request{From: fromKernel, Addresses: List{"10.9.0.100"}, Peers: List{"walter"}, Gateway: none}, nil, "/")
+		m.readIPVSTable = func() ([]*checks.Service, error) { return servicesFromKernel(k) }
+		files, _, err := GenerateFiles(t.Context(), m, Request{ConvertFrom: fromKernelTable, VirtualAddrs: ListFlag{"10.9.0.100"}, Peers: ListFlag{"walter"}, NATGateway: valueNone}, nil, "/")
 		must(t, err)
-		if got := table(string(files[checkdFile])); !reflect.DeepEqual(got, want) {
+		if got := table(string(files[checkdFileName])); !reflect.DeepEqual(got, want) {
 			t.Errorf("got\n%vwant\n%v", got, want)
 		}
 	}
@@ -283,9 +283,9 @@ func FuzzMake(f *testing.F) {
 		d := heartbeatFiles(text, resources)
 		d["keepalived.conf"] = text
 		for from := range d {
-			files, _, err := Make(t.Context(), newMachine(d), Request{From: from, Interface: "eth0", Mode: "single"}, nil, "/")
+			files, _, err := GenerateFiles(t.Context(), newMachine(d), Request{ConvertFrom: from, Interface: "eth0", Mode: "single"}, nil, "/")
 			if err == nil && !strings.Contains(resources, "\x7f") { // TOML forbids DEL, and Write refuses it
-				must(t, config.Parse(saruFile, string(files[saruFile]), new(settings.File)))
+				must(t, config.Parse(saruFileName, string(files[saruFileName]), new(settings.File)))
 			}
 		}
 	})

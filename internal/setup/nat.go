@@ -20,28 +20,28 @@ func serversBehindNAT(services ...health.Service) (all []netip.Addr) {
 	return all
 }
 
-// findInside returns the real servers' gateway and networks, or nil without LVS-NAT.
-func (p *clusterSpec) findInside(d *Dialog) (*insideSpec, error) {
+// findNATInside returns the real servers' gateway and networks, or nil without LVS-NAT.
+func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	servers := serversBehindNAT(p.services...)
-	if p.Gateway == "" && len(servers) > 0 {
-		if p.Gateway = p.guessGateway(servers); p.Gateway == "" {
-			p.Gateway = d.ask(`Default gateway of the real servers, which the directors will share, or "none"`, "")
+	if p.NATGateway == "" && len(servers) > 0 {
+		if p.NATGateway = p.guessNATGateway(servers); p.NATGateway == "" {
+			p.NATGateway = d.ask(`Default gateway of the real servers, which the directors will share, or "none"`, "")
 		}
-		if p.Gateway == "" {
+		if p.NATGateway == "" {
 			return nil, config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0])
 		}
 	}
-	if p.Gateway == "" || p.Gateway == none {
+	if p.NATGateway == "" || p.NATGateway == valueNone {
 		return nil, nil
 	}
 	// An invalid address is in no network, and is refused below.
-	gateway, _ := netip.ParseAddr(p.Gateway)
+	gateway, _ := netip.ParseAddr(p.NATGateway)
 	p.ownAddrs = slices.DeleteFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == gateway })
-	lan, found := longestMatch(p.ownAddrs, gateway)
+	lan, found := longestPrefixMatch(p.ownAddrs, gateway)
 	if !found {
-		return nil, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.Gateway)
+		return nil, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.NATGateway)
 	}
-	in := &insideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
+	in := &natInsideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
 	// If clients share the gateway's LAN, only the real servers' own addresses count as the
 	// inside network, not the whole LAN.
 	wholeLAN := !slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr != gateway && lan.Contains(v.Addr) })
@@ -56,12 +56,12 @@ func (p *clusterSpec) findInside(d *Dialog) (*insideSpec, error) {
 	return in, nil
 }
 
-// guessGateway returns the virtual address on the servers' LAN that has no service. It returns
+// guessNATGateway returns the virtual address on the servers' LAN that has no service. It returns
 // "" unless there is exactly one.
-func (p *clusterSpec) guessGateway(servers []netip.Addr) string {
+func (p *clusterSpec) guessNATGateway(servers []netip.Addr) string {
 	var candidates []netip.Addr
 	for _, v := range p.virtualAddrs {
-		lan, _ := longestMatch(p.ownAddrs, v.Addr)
+		lan, _ := longestPrefixMatch(p.ownAddrs, v.Addr)
 		serves := func(s health.Service) bool { return s.ID.Addr.Addr() == v.Addr }
 		if slices.ContainsFunc(servers, lan.Contains) && !slices.ContainsFunc(p.services, serves) {
 			candidates = appendUnique(candidates, v.Addr)
@@ -75,14 +75,14 @@ func (p *clusterSpec) guessGateway(servers []netip.Addr) string {
 
 // attachNATInside assigns the real servers' gateway and networks to the share whose services
 // use NAT.
-func (p *clusterSpec) attachInside(in *insideSpec) error {
+func (p *clusterSpec) attachNATInside(in *natInsideSpec) error {
 	if in == nil {
 		return nil
 	}
 	var users []*shareSpec
 	for _, service := range p.services {
 		for _, s := range p.shares {
-			if slices.Contains(s.addresses, service.ID.Addr.Addr()) && len(serversBehindNAT(service)) > 0 {
+			if slices.Contains(s.virtualAddrs, service.ID.Addr.Addr()) && len(serversBehindNAT(service)) > 0 {
 				users = appendUnique(users, s)
 			}
 		}
@@ -90,9 +90,9 @@ func (p *clusterSpec) attachInside(in *insideSpec) error {
 	switch len(users) {
 	// Services with a firewall mark have no address.
 	case 0:
-		p.shares[0].inside = in
+		p.shares[0].natInside = in
 	case 1:
-		users[0].inside = in
+		users[0].natInside = in
 	default:
 		return config.Invalidf("the services on %s and on %s use NAT, and need a gateway each; use --gateway none, then write [share.inside] for each", users[0].device, users[1].device)
 	}

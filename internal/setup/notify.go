@@ -10,27 +10,27 @@ import (
 	"saru/internal/saru/settings"
 )
 
-const notifyHeader = "[share.notify]"
+const notifySectionHeader = "[share.notify]"
 
 // An haResourceGroup is one line of heartbeat's file haresources: its virtual addresses, and
 // the scripts whose work saru's daemons do not take over.
-type resourceGroup struct {
-	at        checks.FileLine
+type haResourceGroup struct {
+	location  checks.FileLine
 	addresses []virtualAddr
 	scripts   []string
 }
 
-// assignPrograms gives resources and notify scripts to the shares that have their addresses.
-func (p *clusterSpec) assignPrograms() {
+// assignScriptsToShares gives resources and notify scripts to the shares that have their addresses.
+func (p *clusterSpec) assignScriptsToShares() {
 	for _, g := range p.resourceGroups {
-		s := p.shareWith(g.addresses)
-		if len(s.resources) > 0 {
-			p.Remarkf(g.at, "this line's resources now follow an earlier line's; to run them on another director, give them a [[share]] of their own")
+		s := p.findShareByAddrs(g.addresses)
+		if len(s.resourceScripts) > 0 {
+			p.Remarkf(g.location, "this line's resources now follow an earlier line's; to run them on another director, give them a [[share]] of their own")
 		}
-		s.resources = append(s.resources, g.scripts...)
-		p.Remarkf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFile)
+		s.resourceScripts = append(s.resourceScripts, g.scripts...)
+		p.Remarkf(g.location, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
 	}
-	for _, scripts := range p.scripts {
+	for _, scripts := range p.notifyScripts {
 		var addresses []virtualAddr
 		for _, a := range scripts.Addresses {
 			host, _, _ := strings.Cut(a.Text, "/")
@@ -38,16 +38,16 @@ func (p *clusterSpec) assignPrograms() {
 				addresses = append(addresses, virtualAddr{Addr: ip})
 			}
 		}
-		p.mergeScripts(&p.shareWith(addresses).scripts, scripts)
+		p.mergeScripts(&p.findShareByAddrs(addresses).notifyScripts, scripts)
 	}
 }
 
-// shareWith returns the first share that has one of the addresses. If none has, it returns the
+// findShareByAddrs returns the first share that has one of the addresses. If none has, it returns the
 // first share.
-func (p *clusterSpec) shareWith(addresses []virtualAddr) *shareSpec {
+func (p *clusterSpec) findShareByAddrs(addresses []virtualAddr) *shareSpec {
 	for _, s := range p.shares {
 		for _, v := range addresses {
-			if slices.Contains(s.addresses, v.Addr) || s.inside != nil && s.inside.Addr == v.Addr {
+			if slices.Contains(s.virtualAddrs, v.Addr) || s.natInside != nil && s.natInside.Addr == v.Addr {
 				return s
 			}
 		}
@@ -75,24 +75,24 @@ func (p *clusterSpec) mergeScripts(to *keepalived.NotifyScripts, from keepalived
 				to.InstanceOrGroupName, to.IsSyncGroup = from.InstanceOrGroupName, from.IsSyncGroup
 			}
 			if p.Mode != settings.ModeSingle.String() {
-				p.Remarkf(c.At, "%s is a comment in %s: a BACKUP serves clients too; remove the # if the script allows that, or use --mode single", c.Keyword, saruFile)
+				p.Remarkf(c.At, "%s is a comment in %s: a BACKUP serves clients too; remove the # if the script allows that, or use --mode single", c.Keyword, saruFileName)
 			}
-			p.remarkf(saruFile, "scripts run in the sandbox of saru.service, as root unless share.notify.user is set; that key needs the drop-in saru-notify.conf")
+			p.addRemarkf(saruFileName, "scripts run in the sandbox of saru.service, as root unless share.notify.user is set; that key needs the drop-in saru-notify.conf")
 		}
 	}
 }
 
-func (p *clusterSpec) renderNotify(t *tomlWriter, s *shareSpec) {
-	if len(s.resources) > 0 {
-		t.section(notifyHeader)
+func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
+	if len(s.resourceScripts) > 0 {
+		t.writeSectionHeader(notifySectionHeader)
 		t.WriteString("# When heartbeat has stopped on all directors, remove the next # and reload saru.\n")
-		t.set("#resources", s.resources)
+		t.writeKey("#resources", s.resourceScripts)
 	}
-	if len(s.scripts.Calls) == 0 {
+	if len(s.notifyScripts.Calls) == 0 {
 		return
 	}
-	t.section(notifyHeader)
-	for _, c := range s.scripts.Calls {
+	t.writeSectionHeader(notifySectionHeader)
+	for _, c := range s.notifyScripts.Calls {
 		key, isRoleScript := strings.CutPrefix(c.Keyword, "notify_")
 		if !isRoleScript {
 			key = "keepalived"
@@ -100,10 +100,10 @@ func (p *clusterSpec) renderNotify(t *tomlWriter, s *shareSpec) {
 		if p.Mode != settings.ModeSingle.String() {
 			key = "#" + key
 		}
-		t.set(key, c.Command)
+		t.writeKey(key, c.Command)
 	}
-	if t.set("instance", s.scripts.InstanceOrGroupName); s.scripts.IsSyncGroup {
-		t.set("group", true)
+	if t.writeKey("instance", s.notifyScripts.InstanceOrGroupName); s.notifyScripts.IsSyncGroup {
+		t.writeKey("group", true)
 	}
-	t.set("user", s.scripts.Calls[0].User)
+	t.writeKey("user", s.notifyScripts.Calls[0].User)
 }

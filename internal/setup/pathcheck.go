@@ -23,13 +23,13 @@ func (p *clusterSpec) addPathCheck() {
 		for _, server := range service.Servers {
 			// The server's IPVS would take the check's packets, and its saru may answer ARP.
 			if server.Forward != health.NAT && len(p.directors) > 1 && p.isDirector(server.Addr.Addr()) {
-				p.remarkf(checkdFile, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
+				p.addRemarkf(checkdFileName, "there is no path check, because %v is both a director and a real server; see checks-path.md", server.Addr.Addr())
 				return
 			}
 		}
 	}
-	if p.checkd.AddPathCheck() && p.isConversion() {
-		p.remarkf(checkdFile, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
+	if p.checkdConfig.AddPathCheck() && p.isConversion() {
+		p.addRemarkf(checkdFileName, "the path check is new: it takes out servers that lack the virtual address or answer ARP for it; "+
 			"run 'checkd check --probe' before a start")
 	}
 }
@@ -40,16 +40,16 @@ func (p *clusterSpec) isDirector(a netip.Addr) bool {
 	return slices.Contains(p.directors, a) || slices.ContainsFunc(p.ownAddrs, func(own interfaceAddr) bool { return own.Addr() == a })
 }
 
-func (r *Request) isConversion() bool { return r.From != "" && r.From != none }
+func (r *Request) isConversion() bool { return r.ConvertFrom != "" && r.ConvertFrom != valueNone }
 
 // runPathChecks returns an error if the path check would take out all servers of a service.
 // The servers of a converted file have served clients so far, and a start must not end that.
 func (c *Command) runPathChecks(ctx context.Context) error {
-	m, err := Inspect()
+	m, err := InspectMachine()
 	if err != nil {
 		return err
 	}
-	conf, err := m.Load(ctx, filepath.Join(c.dir(), checkdFile))
+	conf, err := m.Load(ctx, filepath.Join(c.configDir(), checkdFileName))
 	if err != nil {
 		return err
 	}

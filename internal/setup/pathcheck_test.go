@@ -25,14 +25,14 @@ func TestStartIsRefusedIfThePathCheckWouldEmptyAService(t *testing.T) {
 		_, err := net.Dial("tcp", "10.97.0.2:9")
 		return strings.Contains(fmt.Sprint(err), "refused")
 	})
-	c := &Command{Config: filepath.Join(t.TempDir(), saruFile)}
+	c := &Command{ConfigPath: filepath.Join(t.TempDir(), saruFileName)}
 	for servers, want := range map[string]string{
 		"'10.97.0.2'":                "all servers of tcp 10.97.0.100:80 fail the path check (lacks the virtual address",
 		"'10.98.0.2 forward=tun'":    "the path check cannot run for tcp 10.97.0.100:80: this director has no route",
 		"['10.97.0.2', '127.0.0.1']": "<nil>",
 	} {
 		text := "check.p.path = {}\n[[service]]\nlisten = '10.97.0.100:80'\ncheck = 'p'\nservers = " + servers
-		must(t, os.WriteFile(filepath.Join(c.dir(), checkdFile), []byte(text), 0o600))
+		must(t, os.WriteFile(filepath.Join(c.configDir(), checkdFileName), []byte(text), 0o600))
 		if err := c.runPathChecks(t.Context()); !strings.HasPrefix(fmt.Sprint(err), want) {
 			t.Errorf("%s: the error is %v, want %s", servers, err, want)
 		}

@@ -23,7 +23,7 @@ func readReleased(t *testing.T, name string) Files {
 	t.Helper()
 	files, err := readFiles(filepath.Join(releasedFiles, name))
 	must(t, err)
-	files[keyFile], err = os.ReadFile(filepath.Join(releasedFiles, keyFile))
+	files[keyFileName], err = os.ReadFile(filepath.Join(releasedFiles, keyFileName))
 	must(t, err)
 	return files
 }
@@ -45,7 +45,7 @@ func TestReleasedConfigurations(t *testing.T) {
 		}
 		note := func(what string, v any) { all = append(all, released.FieldValues(name+": "+what, v)...) }
 		must(t, testnet.Within(ns, func() error {
-			cfg, err := settings.ReadAndRequirePrerequisites(filepath.Join(dir, saruFile))
+			cfg, err := settings.ReadAndRequirePrerequisites(filepath.Join(dir, saruFileName))
 			if err != nil {
 				return err
 			}
@@ -53,15 +53,15 @@ func TestReleasedConfigurations(t *testing.T) {
 			note("saru", struct{ Shape, Cluster, Bind, Join, MAC, Lease, Delay, Ports, Preference, Instance any }{
 				settings.ShapeText(s.Shape()), s.ClusterName, s.BindAddr, s.JoinAddrs, s.SharedMAC.String(), s.Lease.String(), s.MaxWaitForSyncd.String(), s.ProbePorts, s.OwnerPreference, s.Notify.VRRPInstanceName,
 			})
-			if files[syncdFile] == nil {
+			if files[syncdFileName] == nil {
 				return nil
 			}
-			m, err := mirror.Load(filepath.Join(dir, syncdFile))
+			m, err := mirror.Load(filepath.Join(dir, syncdFileName))
 			if err != nil {
 				return err
 			}
 			note("syncd", struct{ Peers, Source, Key any }{m.UDP.Peers, m.KernelSource, m.Keys.Derive("test", 8)})
-			c, err := (&loader.Loader{Files: loader.OSFiles{}}).Load(t.Context(), filepath.Join(dir, checkdFile))
+			c, err := (&loader.Loader{Files: loader.OSFiles{}}).Load(t.Context(), filepath.Join(dir, checkdFileName))
 			if err != nil {
 				return err
 			}

@@ -16,67 +16,67 @@ import (
 )
 
 func (p *clusterSpec) render(dir string) (files Files, err error) {
-	key := filepath.Join(dir, keyFile)
-	files = Files{saruFile: p.renderSaru(key)}
+	key := filepath.Join(dir, keyFileName)
+	files = Files{saruFileName: p.renderSaruTOML(key)}
 	if p.Target == targetLocal {
 		return files, nil
 	}
-	if files[syncdFile], err = p.renderSyncd(key); err != nil || len(p.services) == 0 {
+	if files[syncdFileName], err = p.renderSyncdTOML(key); err != nil || len(p.services) == 0 {
 		return files, err
 	}
-	files[checkdFile], err = p.renderCheckd(key)
+	files[checkdFileName], err = p.renderCheckdTOML(key)
 	return files, err
 }
 
-func (p *clusterSpec) renderSaru(key string) []byte {
-	t := newTOMLWriter(saruFile)
-	t.section("[cluster]")
-	t.set("name", p.Name)
-	t.set("bind", settings.BindAuto)
-	t.set("join", toStrings(p.directors))
-	t.set("key_file", key)
-	t.set("ping", toStrings(p.pingNodes))
+func (p *clusterSpec) renderSaruTOML(key string) []byte {
+	t := newTOMLWriter(saruFileName)
+	t.writeSectionHeader("[cluster]")
+	t.writeKey("name", p.ClusterName)
+	t.writeKey("bind", settings.BindAuto)
+	t.writeKey("join", toStrings(p.directors))
+	t.writeKey("key_file", key)
+	t.writeKey("ping", toStrings(p.pingNodes))
 	for i, s := range p.shares {
 		if len(p.shares) == 1 {
-			t.section("[share]")
+			t.writeSectionHeader("[share]")
 		} else {
-			t.section("[[share]]")
-			t.set("id", i+1)
+			t.writeSectionHeader("[[share]]")
+			t.writeKey("id", i+1)
 		}
 		p.renderShare(t, s)
-		p.renderNotify(t, s)
+		p.renderNotifySection(t, s)
 	}
-	t.section("[timing]")
+	t.writeSectionHeader("[timing]")
 	if p.Target == targetLocal {
 		// Without IPVS there are no connections to wait for.
-		t.set("delay", "0s")
+		t.writeKey("delay", "0s")
 	} else {
-		t.set("reset_delay", settings.AdvisedTCPResetDelay.String())
+		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
 	}
 	return t.Bytes()
 }
 
 func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
-	t.set("addresses", toStrings(s.addresses))
-	t.set("interface", s.device)
-	t.set("mac", p.deriveMAC(s.addresses[0]))
-	t.set("mode", p.Mode)
+	t.writeKey("addresses", toStrings(s.virtualAddrs))
+	t.writeKey("interface", s.device)
+	t.writeKey("mac", p.deriveMAC(s.virtualAddrs[0]))
+	t.writeKey("mode", p.Mode)
 	if p.Mode == settings.ModeSingle.String() {
-		t.set("prefer", p.prefer)
-		t.set("failback", !p.noFailback)
+		t.writeKey("prefer", p.preferredDirectors)
+		t.writeKey("failback", !p.noFailback)
 	}
-	if t.set("target", p.Target); p.Target == targetLocal {
-		t.set("probe_ports", s.ports)
+	if t.writeKey("target", p.Target); p.Target == targetLocal {
+		t.writeKey("probe_ports", s.probePorts)
 	} else if p.Mode != settings.ModeSingle.String() {
 		// The default value is for clusters with directors of the first release.
-		t.set("gather", settings.GatherMarks.String())
+		t.writeKey("gather", settings.GatherMarks.String())
 	}
-	if in := s.inside; in != nil {
-		t.section("[share.inside]")
-		t.set("interface", in.device)
-		t.set("address", in.String())
-		t.set("mac", p.deriveMAC(in.Addr))
-		t.set("networks", toStrings(in.networks))
+	if in := s.natInside; in != nil {
+		t.writeSectionHeader("[share.inside]")
+		t.writeKey("interface", in.device)
+		t.writeKey("address", in.String())
+		t.writeKey("mac", p.deriveMAC(in.Addr))
+		t.writeKey("networks", toStrings(in.networks))
 	}
 }
 
@@ -93,34 +93,34 @@ func (p *clusterSpec) deriveMAC(a netip.Addr) string {
 	return mac.String()
 }
 
-func (p *clusterSpec) renderSyncd(key string) ([]byte, error) {
-	t := newTOMLWriter(syncdFile)
-	t.section("[sync]")
-	t.set("peers", toStrings(p.directors))
-	t.set("key_file", key)
+func (p *clusterSpec) renderSyncdTOML(key string) ([]byte, error) {
+	t := newTOMLWriter(syncdFileName)
+	t.writeSectionHeader("[sync]")
+	t.writeKey("peers", toStrings(p.directors))
+	t.writeKey("key_file", key)
 	if old := p.syncDaemon; old.Interface != "" {
 		id, err := strconv.ParseUint(cmp.Or(old.ID, "0"), 10, 8)
 		if err != nil {
-			return nil, config.Invalidf("%s: the sync daemon's ID %q is not a number from 0 to 255", p.From, old.ID)
+			return nil, config.Invalidf("%s: the sync daemon's ID %q is not a number from 0 to 255", p.ConvertFrom, old.ID)
 		}
-		t.section("[legacy]")
-		t.set("interface", old.Interface)
-		t.set("group", net.JoinHostPort(cmp.Or(old.MulticastGroup, "224.0.0.81"), cmp.Or(old.Port, "8848")))
-		t.set("syncid", id)
-		p.remarkf(syncdFile, "[legacy] exchanges connections with the old directors, without a key; remove it when all run syncd")
+		t.writeSectionHeader("[legacy]")
+		t.writeKey("interface", old.Interface)
+		t.writeKey("group", net.JoinHostPort(cmp.Or(old.MulticastGroup, "224.0.0.81"), cmp.Or(old.Port, "8848")))
+		t.writeKey("syncid", id)
+		p.addRemarkf(syncdFileName, "[legacy] exchanges connections with the old directors, without a key; remove it when all run syncd")
 	}
 	return t.Bytes(), nil
 }
 
-func (p *clusterSpec) renderCheckd(key string) ([]byte, error) {
+func (p *clusterSpec) renderCheckdTOML(key string) ([]byte, error) {
 	if len(p.directors) > 1 {
-		p.checkd.Cluster.Peers, p.checkd.Cluster.KeyFile = toStrings(p.directors), key
+		p.checkdConfig.Cluster.Peers, p.checkdConfig.Cluster.KeyFile = toStrings(p.directors), key
 	}
 	if len(p.checkdRemarks) > 0 {
-		p.remarkf(checkdFile, "its first lines list the statements that checkd does not take")
+		p.addRemarkf(checkdFileName, "its first lines list the statements that checkd does not take")
 	}
-	body, err := p.checkd.EncodeTOML(p.checkdRemarks)
-	return append(newTOMLWriter(checkdFile).Bytes(), body...), err
+	body, err := p.checkdConfig.EncodeTOML(p.checkdRemarks)
+	return append(newTOMLWriter(checkdFileName).Bytes(), body...), err
 }
 
 // A tomlWriter builds a TOML file in the layout of the reference configurations.
@@ -132,10 +132,10 @@ func newTOMLWriter(name string) *tomlWriter {
 	return t
 }
 
-func (t *tomlWriter) section(header string) { fmt.Fprintf(t, "\n%s\n", header) }
+func (t *tomlWriter) writeSectionHeader(header string) { fmt.Fprintf(t, "\n%s\n", header) }
 
-// set writes a key, unless its value is empty. JSON's strings and lists are valid TOML.
-func (t *tomlWriter) set(key string, value any) {
+// writeKey writes a key, unless its value is empty. JSON's strings and lists are valid TOML.
+func (t *tomlWriter) writeKey(key string, value any) {
 	// Marshalling strings and numbers cannot fail.
 	b, _ := json.MarshalIndent(value, "", "")
 	if s := strings.NewReplacer(",\n", ", ", "\n", "").Replace(string(b)); s != `""` && s != "null" {

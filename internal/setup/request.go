@@ -14,30 +14,30 @@ import (
 
 // valueNone is the value of --from or --gateway that asks for no old configuration or no
 // gateway, instead of a guessed one.
-const none = "none"
+const valueNone = "none"
 
 // A Request has the flags of 'saru init' that describe the cluster. They override the
-// configuration that From names.
+// configuration that ConvertFrom names.
 type Request struct {
-	From                      string
-	Addresses, Peers, Servers List
-	Interface, Gateway        string
-	Name, Mode, Target        string
+	ConvertFrom                  string
+	VirtualAddrs, Peers, Servers ListFlag
+	Interface, NATGateway        string
+	ClusterName, Mode, Target    string
 }
 
-// A List is a flag's values. Commas or spaces separate them, and the flag may repeat.
-type List []string
+// A ListFlag is a flag's values. Commas or spaces separate them, and the flag may repeat.
+type ListFlag []string
 
 // Set adds the values in text.
-func (l *List) Set(text string) error {
+func (l *ListFlag) Set(text string) error {
 	*l = append(*l, strings.FieldsFunc(text, func(c rune) bool { return c == ',' || checks.IsBlank(c) })...)
 	return nil
 }
 
-func (l *List) String() string { return strings.Join(*l, ",") }
+func (l *ListFlag) String() string { return strings.Join(*l, ",") }
 
 // Type names the value in the help.
-func (*List) Type() string { return "list" }
+func (*ListFlag) Type() string { return "list" }
 
 // A Dialog asks the operator on the terminal for the settings that the flags leave open. With
 // a nil Dialog nothing is asked, and every answer is empty.
@@ -45,11 +45,11 @@ type Dialog struct {
 	In  *bufio.Reader
 	Out io.Writer
 
-	// eof is true if the input ended at a question.
-	eof bool
+	// inputEnded is true if the input ended at a question.
+	inputEnded bool
 }
 
-func (d *Dialog) cannotAsk() bool { return d == nil || d.eof }
+func (d *Dialog) cannotAsk() bool { return d == nil || d.inputEnded }
 
 // ask returns a line of input, or the suggestion for an empty line.
 func (d *Dialog) ask(question, suggestion string) string {
@@ -63,37 +63,37 @@ func (d *Dialog) ask(question, suggestion string) string {
 	line, err := d.In.ReadString('\n')
 	if err != nil {
 		fmt.Fprintln(d.Out)
-		d.eof = true
+		d.inputEnded = true
 		// The missing answer is reported as a missing flag.
 		return ""
 	}
 	return cmp.Or(strings.TrimSpace(line), suggestion)
 }
 
-func (d *Dialog) askList(l *List, question string) {
+func (d *Dialog) askList(l *ListFlag, question string) {
 	if len(*l) == 0 {
 		// Set never fails.
 		_ = l.Set(d.ask(question, ""))
 	}
 }
 
-// complete fills the gaps in r from the old configuration and from the dialog, and returns the
+// fillMissingSettings fills the gaps in r from the old configuration and from the dialog, and returns the
 // old configuration with the flags applied.
-func (r *Request) complete(ctx context.Context, m *Machine, d *Dialog) (*sourceConfig, error) {
+func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog) (*importedConfig, error) {
 	likely := ""
-	if r.From == "" && len(r.Addresses) == 0 {
-		if likely = m.suggestSource(); likely != "" {
-			r.From = d.ask(`Configuration to take over, or "none"`, likely)
+	if r.ConvertFrom == "" && len(r.VirtualAddrs) == 0 {
+		if likely = m.findExistingConfig(); likely != "" {
+			r.ConvertFrom = d.ask(`Configuration to take over, or "none"`, likely)
 		}
 	}
-	s, err := m.readSource(ctx, r.From)
+	s, err := m.importConfig(ctx, r.ConvertFrom)
 	if err != nil {
 		return nil, err
 	}
-	if len(s.virtualAddrs)+len(r.Addresses) == 0 {
-		if d.askList(&r.Addresses, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.Addresses) == 0 {
-			if r.From != "" && r.From != none {
-				return nil, config.Invalidf("%s has no virtual address; name it with --address", r.From)
+	if len(s.virtualAddrs)+len(r.VirtualAddrs) == 0 {
+		if d.askList(&r.VirtualAddrs, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.VirtualAddrs) == 0 {
+			if r.ConvertFrom != "" && r.ConvertFrom != valueNone {
+				return nil, config.Invalidf("%s has no virtual address; name it with --address", r.ConvertFrom)
 			}
 			return nil, config.Invalidf("name the virtual address, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf"))
 		}

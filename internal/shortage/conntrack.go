@@ -6,22 +6,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func readConntrack() (entries, limit int) {
+func readConntrackUsage() (entries, limit int) {
 	const prefix = "/proc/sys/net/netfilter/nf_conntrack_"
-	return readNumber(prefix+"count", ""), readNumber(prefix+"max", "")
+	return readNumberFromFile(prefix+"count", ""), readNumberFromFile(prefix+"max", "")
 }
 
 // ConntrackIsFull reports whether connection tracking is at its limit. Entries expire all
 // the time, so a table that drops packets is often a little below it.
 func ConntrackIsFull() bool {
-	entries, limit := readConntrack()
+	entries, limit := readConntrackUsage()
 	return limit > 0 && entries >= limit-limit/20
 }
 
-// IsTracked reports whether connection tracking has an entry for a TCP socket that is
+// HasConntrackEntry reports whether connection tracking has an entry for a TCP socket that is
 // connecting. If so, a full table did not stop the SYN. See getorigdst in Linux's
 // net/netfilter/nf_conntrack_proto.c; the option has the same number for IPv6.
-func IsTracked(fd int, ipv6 bool) bool {
+func HasConntrackEntry(fd int, ipv6 bool) bool {
 	level := unix.SOL_IP
 	if ipv6 {
 		level = unix.SOL_IPV6

@@ -17,21 +17,21 @@ import (
 // A neighbourTable describes the table of one family, which all network namespaces share.
 type neighbourTable struct {
 	// maxEntries is the sysctl gc_thresh3.
-	entries, limit int
-	// overflows is the kernel's counter table_fulls.
-	overflows int
+	entryCount, maxEntries int
+	// overflowCount is the kernel's counter table_fulls.
+	overflowCount int
 }
 
 // These are from Linux's include/uapi/linux/neighbour.h.
 const (
-	sizeofNdtmsg = 4
+	neighTableMsgHeaderSize = 4
 
-	ndtaThresh3 = 4
-	ndtaConfig  = 5
-	ndtaStats   = 7
+	neighTableAttrThresh3 = 4
+	neighTableAttrConfig  = 5
+	neighTableAttrStats   = 7
 
-	entriesOffset    = 4  // in struct ndt_config
-	tableFullsOffset = 80 // in struct ndt_stats
+	ndtConfigEntriesOffset   = 4  // in struct ndt_config
+	ndtStatsTableFullsOffset = 80 // in struct ndt_stats
 )
 
 func addressFamily(ipv6 bool) uint8 {
@@ -48,18 +48,18 @@ func readNeighbourTable(ipv6 bool) (t neighbourTable, _ error) {
 	request.AddRawData([]byte{addressFamily(ipv6), 0, 0, 0})
 	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
 	// Only the first message describes the table. The others are about single interfaces.
-	if len(messages) == 0 || len(messages[0]) < sizeofNdtmsg {
+	if len(messages) == 0 || len(messages[0]) < neighTableMsgHeaderSize {
 		return t, errors.Join(errors.New("the kernel lists no neighbour table"), err)
 	}
-	attributes, err := nl.ParseRouteAttr(messages[0][sizeofNdtmsg:])
+	attributes, err := nl.ParseRouteAttr(messages[0][neighTableMsgHeaderSize:])
 	for _, a := range attributes {
 		switch v := a.Value; {
-		case a.Attr.Type == ndtaThresh3 && len(v) >= 4:
-			t.limit = int(binary.NativeEndian.Uint32(v))
-		case a.Attr.Type == ndtaConfig && len(v) >= entriesOffset+4:
-			t.entries = int(binary.NativeEndian.Uint32(v[entriesOffset:]))
-		case a.Attr.Type == ndtaStats && len(v) >= tableFullsOffset+8:
-			t.overflows = int(binary.NativeEndian.Uint64(v[tableFullsOffset:]))
+		case a.Attr.Type == neighTableAttrThresh3 && len(v) >= 4:
+			t.maxEntries = int(binary.NativeEndian.Uint32(v))
+		case a.Attr.Type == neighTableAttrConfig && len(v) >= ndtConfigEntriesOffset+4:
+			t.entryCount = int(binary.NativeEndian.Uint32(v[ndtConfigEntriesOffset:]))
+		case a.Attr.Type == neighTableAttrStats && len(v) >= ndtStatsTableFullsOffset+8:
+			t.overflowCount = int(binary.NativeEndian.Uint64(v[ndtStatsTableFullsOffset:]))
 		}
 	}
 	return t, err
@@ -68,17 +68,17 @@ func readNeighbourTable(ipv6 bool) (t neighbourTable, _ error) {
 // isNearLimit reports whether so many entries leave less than a quarter of the table to
 // clients, routers and other directors.
 func (t neighbourTable) isNearLimit(entries int) bool {
-	return t.limit > 0 && entries > t.limit-t.limit/4
+	return t.maxEntries > 0 && entries > t.maxEntries-t.maxEntries/4
 }
 
-func (w *Monitor) overflowedSince(ipv6 bool, t time.Time) bool {
-	overflows := &w.overflows4
+func (w *Monitor) neighbourTableOverflowedSince(ipv6 bool, t time.Time) bool {
+	overflows := &w.neighbourOverflows4
 	if ipv6 {
-		overflows = &w.overflows6
+		overflows = &w.neighbourOverflows6
 	}
 	return overflows.grewSince(t, func() (int, bool) {
 		table, _ := readNeighbourTable(ipv6)
-		return table.overflows, table.isNearLimit(table.entries)
+		return table.overflowCount, table.isNearLimit(table.entryCount)
 	})
 }
 
@@ -89,16 +89,16 @@ type Flow struct {
 	Mark           uint32
 }
 
-// NeighbourShortage returns Neighbours4 or Neighbours6 if a full neighbour table can explain
+// FindNeighbourTableShortage returns NeighbourTableIPv4 or NeighbourTableIPv6 if a full neighbour table can explain
 // why the flow's packets since start did not leave, and otherwise "". The table must have
 // overflowed, and the next hop must not have had an entry all the time. A next hop with an
 // entry was sent the packets, or was asked for its address and did not answer.
-func (w *Monitor) NeighbourShortage(f Flow, start time.Time) string {
-	if !w.overflowedSince(false, start) && !w.overflowedSince(true, start) {
+func (w *Monitor) FindNeighbourTableShortage(f Flow, start time.Time) string {
+	if !w.neighbourTableOverflowedSince(false, start) && !w.neighbourTableOverflowedSince(true, start) {
 		return ""
 	}
 	link, hop, err := nextHop(f)
-	if err != nil || !w.overflowedSince(hop.Is6(), start) {
+	if err != nil || !w.neighbourTableOverflowedSince(hop.Is6(), start) {
 		return ""
 	}
 	entry, err := readNeighbour(link, hop)
@@ -110,17 +110,17 @@ func (w *Monitor) NeighbourShortage(f Flow, start time.Time) string {
 	case err != nil && !errors.Is(err, unix.ENOENT):
 		return ""
 	case hop.Is4() && (err != nil || !hasExistedFor(entry, time.Since(start))):
-		return Neighbours4
-	case hop.Is6() && (err != nil || !hasExistedFor(entry, time.Since(start)) || !couldSolicit(entry, hop)):
-		return Neighbours6
+		return NeighbourTableIPv4
+	case hop.Is6() && (err != nil || !hasExistedFor(entry, time.Since(start)) || !couldSendNeighbourSolicitation(entry, hop)):
+		return NeighbourTableIPv6
 	}
 	return ""
 }
 
-// couldSolicit reports whether an IPv6 neighbour has answered, or could be asked for its
+// couldSendNeighbourSolicitation reports whether an IPv6 neighbour has answered, or could be asked for its
 // address. Unlike an ARP request, the solicitation needs an entry of its own, for the
 // multicast group (RFC 4291, section 2.7.1; ndisc_send_skb in Linux's net/ipv6/ndisc.c).
-func couldSolicit(entry *netlink.Neigh, addr netip.Addr) bool {
+func couldSendNeighbourSolicitation(entry *netlink.Neigh, addr netip.Addr) bool {
 	if entry.State&(unix.NUD_INCOMPLETE|unix.NUD_FAILED) == 0 {
 		return true
 	}
@@ -183,25 +183,25 @@ func neighbourRemedy(ipv6 bool, entries int) string {
 	return fmt.Sprintf("set the sysctls %sgc_thresh3=%d and %[1]sgc_thresh2=%[3]d", prefix, limit, limit/2)
 }
 
-// NeighbourWarnings returns a warning for each family in which the servers on this machine's
+// NeighbourTableWarnings returns a warning for each family in which the servers on this machine's
 // links come near the limit of the neighbour table. The addresses must be distinct.
-func NeighbourWarnings(servers []netip.Addr) (warnings []string) {
+func NeighbourTableWarnings(servers []netip.Addr) (warnings []string) {
 	for _, ipv6 := range []bool{false, true} {
 		table, _ := readNeighbourTable(ipv6)
 		if !table.isNearLimit(len(servers)) {
 			continue
 		}
-		if n := countOnLink(servers, ipv6); table.isNearLimit(n) {
+		if n := countOnLinkServers(servers, ipv6); table.isNearLimit(n) {
 			warnings = append(warnings, fmt.Sprintf("%d real servers are on this director's links, and its neighbour table holds %d entries; "+
-				"neither checks nor clients reach a server without an entry; %s", n, table.limit, neighbourRemedy(ipv6, n)))
+				"neither checks nor clients reach a server without an entry; %s", n, table.maxEntries, neighbourRemedy(ipv6, n)))
 		}
 	}
 	return warnings
 }
 
-// countOnLink counts the servers whose longest route in the main table has no gateway. It
+// countOnLinkServers counts the servers whose longest route in the main table has no gateway. It
 // leaves out those with a permanent entry, to which the limit does not apply.
-func countOnLink(servers []netip.Addr, ipv6 bool) (n int) {
+func countOnLinkServers(servers []netip.Addr, ipv6 bool) (n int) {
 	routes, _ := netlink.RouteList(nil, int(addressFamily(ipv6)))
 	direct := map[netip.Prefix]bool{}
 	for _, r := range routes {

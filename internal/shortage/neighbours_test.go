@@ -9,7 +9,7 @@ import (
 	"saru/test/testnet"
 )
 
-func TestWarningsCountOnlyServersThatNeedAnEntry(t *testing.T) {
+func TestWarningsCountOnlyServersThatNeedANeighbourEntry(t *testing.T) {
 	ns := testnet.NewNamespace(t)
 	within := func(do func() error) {
 		t.Helper()
@@ -38,10 +38,10 @@ func TestWarningsCountOnlyServersThatNeedAnEntry(t *testing.T) {
 			for ; err == nil && !table.isNearLimit(len(servers)); addr = addr.Next() {
 				servers = append(servers, addr)
 			}
-			if got := NeighbourWarnings(servers); len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {
+			if got := NeighbourTableWarnings(servers); len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {
 				t.Errorf("%d servers from %s: %q", len(servers), first, got)
 			}
-			if got := NeighbourWarnings(servers[1:]); got != nil {
+			if got := NeighbourTableWarnings(servers[1:]); got != nil {
 				t.Errorf("%d servers from %s: %q", len(servers)-1, first, got)
 			}
 			return err

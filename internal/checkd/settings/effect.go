@@ -36,7 +36,7 @@ func (r ineffectiveKeyReport) remarkIf(when bool, text string) {
 func (b *builder) reportIneffectiveKeys(c *health.Check, filled health.Protocol, f *Check) {
 	b.reportIneffectiveCommonKeys(c, f)
 	r := ineffectiveKeyReport{b.Report, c.Kind, f.KeyLine(c.Kind)}
-	r.remarkIf(checkspec.LacksSecretFiles(c), "a text has ${...}, which stays as it is; to fill in a secret, name its file in secret_files")
+	r.remarkIf(checkspec.HasPlaceholderWithoutFiles(c), "a text has ${...}, which stays as it is; to fill in a secret, name its file in secret_files")
 	switch p := c.Protocol.(type) {
 	case *health.HTTP:
 		r.checkHTTPKeys(filled.(*health.HTTP))
@@ -151,7 +151,7 @@ func (r ineffectiveKeyReport) checkHTTPKeys(p *health.HTTP) {
 }
 
 func hasHeader(lines *[]string, name string) bool {
-	return slices.ContainsFunc(checkspec.List(lines), func(line string) bool {
+	return slices.ContainsFunc(checkspec.SliceOrNil(lines), func(line string) bool {
 		written, _, _ := strings.Cut(line, ":")
 		return strings.EqualFold(strings.TrimSpace(written), name)
 	})

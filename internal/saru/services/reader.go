@@ -54,7 +54,7 @@ func addConfiguredPorts(all []VirtualService, configured natports.Ports) {
 		for _, port := range v.RealServerPorts {
 			configured.Add(v.Service, port)
 		}
-		all[i].RealServerPorts = configured.Of(v.Service)
+		all[i].RealServerPorts = configured.ForService(v.Service)
 	}
 }
 
