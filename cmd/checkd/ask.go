@@ -45,11 +45,11 @@ func (d remoteDaemon) commands() []*cobra.Command {
 // client returns a client of the daemon's control socket. It works while the configuration is
 // broken, and if there is none at the default path.
 func (d remoteDaemon) client() (*control.Client, error) {
-	if d.Socket != "" {
-		return control.NewClient(d.Socket), nil
+	if d.ControlSocket != "" {
+		return control.NewClient(d.ControlSocket), nil
 	}
-	socket, err := config.ReadSocketPath(d.Config, api.DefaultSocket)
-	if d.Config == defaultConfigPath && errors.Is(err, os.ErrNotExist) {
+	socket, err := config.ReadSocketPath(d.ConfigPath, api.DefaultSocket)
+	if d.ConfigPath == defaultConfigPath && errors.Is(err, os.ErrNotExist) {
 		socket, err = api.DefaultSocket, nil
 	}
 	return control.NewClient(socket), err
@@ -64,9 +64,9 @@ func (d remoteDaemon) call(ctx context.Context, resource string, in, out any) er
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if in == nil {
-		return control.AsInvalid(c.Get(ctx, resource, out))
+		return control.MarkBadRequestAsInvalid(c.Get(ctx, resource, out))
 	}
-	return control.AsInvalid(c.Post(ctx, resource, in, out))
+	return control.MarkBadRequestAsInvalid(c.Post(ctx, resource, in, out))
 }
 
 // A serverAction does something to real servers, and returns their state.

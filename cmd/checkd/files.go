@@ -22,7 +22,7 @@ func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
 	probe := c.Flags().Bool("probe", false, "also run each health check once")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			args = []string{f.Config}
+			args = []string{f.ConfigPath}
 		}
 		r, err := loadConfig(c, l, args)
 		if err != nil {

@@ -36,13 +36,13 @@ func main() {
 
 func rootCommand(o *checkd.Options) *cobra.Command {
 	p := &cli.Program{
-		Name: "checkd", Short: "Keep virtual services and their healthy real servers in IPVS",
-		Version: version, ConfigPath: defaultConfigPath,
+		Name: "checkd", ShortHelp: "Keep virtual services and their healthy real servers in IPVS",
+		Version: version, DefaultConfigPath: defaultConfigPath,
 		Run: func(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
 			hangup := make(chan os.Signal, 1)
 			signal.Notify(hangup, syscall.SIGHUP)
 			defer signal.Stop(hangup)
-			o.ConfigPath, o.SocketPath, o.Version, o.ReloadSignals = f.Config, f.Socket, version, hangup
+			o.ConfigPath, o.SocketPath, o.Version, o.ReloadSignals = f.ConfigPath, f.ControlSocket, version, hangup
 			// The heap only grows during the start. Collecting it as usual takes a quarter of
 			// the time.
 			usual := debug.SetGCPercent(5000)
@@ -54,11 +54,11 @@ func rootCommand(o *checkd.Options) *cobra.Command {
 		},
 	}
 	f, l := new(cli.Flags), &o.Loader
-	root := p.Command(f)
+	root := p.DaemonCommand(f)
 	// Without a host name, no @ condition of keepalived.conf matches.
 	host, _ := os.Hostname()
 	host, _, _ = strings.Cut(host, ".")
-	root.PersistentFlags().StringVar(&f.Socket, "socket", "", "control socket (default: control.socket of the configuration)")
+	root.PersistentFlags().StringVar(&f.ControlSocket, "socket", "", "control socket (default: control.socket of the configuration)")
 	root.PersistentFlags().StringVar(&l.Format, "format", "", "toml, ldirectord, keepalived or mon (default: by the file's content)")
 	root.PersistentFlags().StringVar(&l.KeepalivedID, "id", host, "configuration id for the @ conditions of keepalived.conf")
 	root.AddCommand(checkCommand(l, f), tableCommand(l), importCommand(l), ldirectordCommand(l))

@@ -22,12 +22,12 @@ func main() { os.Exit(cli.Main(rootCommand())) }
 func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
-		Name: "saru", Short: "Divide the clients of a virtual address between all directors of a cluster",
-		Version: version, ConfigPath: settings.DefaultPath,
-		KeepHelp: "leave the closed tables, addresses and settings in the kernel on exit",
-		Run:      runDaemon,
+		Name: "saru", ShortHelp: "Divide the clients of a virtual address between all directors of a cluster",
+		Version: version, DefaultConfigPath: settings.DefaultPath,
+		KeepFlagHelp: "leave the closed tables, addresses and settings in the kernel on exit",
+		Run:          runDaemon,
 	}
-	root := p.Command(&f)
+	root := p.DaemonCommand(&f)
 	root.AddCommand(initCommand(&f), keygenCommand(), checkCommand(&f))
 	for _, c := range []*cobra.Command{
 		statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), moveCommand(&f), explainCommand(&f), bucketsCommand(&f),
@@ -35,18 +35,18 @@ func rootCommand() *cobra.Command {
 		freezeCommand(&f, "freeze", "Stop all planned moves of shares, on all directors", "planned moves are stopped on all directors until 'saru unfreeze'"),
 		freezeCommand(&f, "unfreeze", "Allow planned moves again", "planned moves resume"),
 	} {
-		c.Flags().StringVar(&f.Socket, "socket", "", "the daemon's control socket (default: control.socket of the configuration)")
+		c.Flags().StringVar(&f.ControlSocket, "socket", "", "the daemon's control socket (default: control.socket of the configuration)")
 		root.AddCommand(c)
 	}
 	return root
 }
 
 func runDaemon(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-	cfg, err := settings.Read(f.Config)
+	cfg, err := settings.Read(f.ConfigPath)
 	if err != nil {
 		return err
 	}
 	return saru.Run(ctx, cfg, saru.Options{
-		Log: log, LogLevel: &f.Level, Debug: f.Debug, ConfigPath: f.Config, Version: version, KeepKernelState: f.Keep, OnReady: ready,
+		Log: log, LogLevel: &f.LogLevel, Debug: f.Debug, ConfigPath: f.ConfigPath, Version: version, KeepKernelState: f.KeepKernelState, OnReady: ready,
 	})
 }

@@ -50,7 +50,7 @@ next move. Run it on any director.`,
 			err = c.Post(ctx, "/move", m, nil)
 			done()
 			if err != nil {
-				return control.AsInvalid(err)
+				return control.MarkBadRequestAsInvalid(err)
 			}
 			return printResult(cmd, fmt.Sprintf("%s has share %d", m.ToDirector, m.ShareID))
 		},

@@ -21,13 +21,13 @@ func TestOwnershipReportMatchesServedFlows(t *testing.T) {
 	defer servers.close()
 	client := l.newNS()
 	l.plug(client, "br0", "client", "10.9.0.1")
-	feeds := make([]ownership.Feed, len(l.nodes))
+	feeds := make([]ownership.Tracker, len(l.nodes))
 	update := func(i int, n *node) {
 		var report ownership.Report
-		known := feeds[i].KnownPlans()
+		known := feeds[i].KnownPlanIDs()
 		l.must(control.NewClient(l.dir+"/"+n.name+".sock").Get(t.Context(), "/ownership?known="+known, &report))
-		if (known == report.ID) != (len(report.Plan.VIPs) == 0) {
-			t.Errorf("%s tells plan %q to who has %q: %+v", n.name, report.ID, known, report.Plan)
+		if (known == report.PlanID) != (len(report.Plan.VIPs) == 0) {
+			t.Errorf("%s tells plan %q to who has %q: %+v", n.name, report.PlanID, known, report.Plan)
 		}
 		l.must(feeds[i].Update(time.Now(), &report))
 	}
@@ -42,7 +42,7 @@ func TestOwnershipReportMatchesServedFlows(t *testing.T) {
 			update(i, n)
 			for port := range 256 {
 				k := flow(31000 + port)
-				if whose, _ := feeds[i].OwnerOf(time.Now(), &k); whose == ownership.Unknown {
+				if whose, _ := feeds[i].OwnerOf(time.Now(), &k); whose == ownership.OwnerUnknown {
 					return false
 				}
 			}
@@ -64,9 +64,9 @@ func TestOwnershipReportMatchesServedFlows(t *testing.T) {
 		}))
 		k := flow(port)
 		for i, n := range l.nodes {
-			want := ownership.Elsewhere
+			want := ownership.OwnedElsewhere
 			if n.name == by {
-				want = ownership.Here
+				want = ownership.OwnedHere
 			}
 			// The reports must be fresh.
 			update(i, n)

@@ -23,7 +23,7 @@ func initCommand(f *cli.Flags) *cobra.Command {
   saru init --export | ssh 10.9.0.3 saru init --import --start`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM) // Ctrl-C must end a prompt.
-			c.ConfigPath, c.In, c.Out = f.Config, cmd.InOrStdin(), cmd.OutOrStdout()
+			c.ConfigPath, c.In, c.Out = f.ConfigPath, cmd.InOrStdin(), cmd.OutOrStdout()
 			return c.Run(cmd.Context())
 		},
 	}
@@ -59,7 +59,7 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "check", Short: "Check the configuration, the kernel and the LAN", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := settings.ReadAndRequirePrerequisites(f.Config)
+			cfg, err := settings.ReadAndRequirePrerequisites(f.ConfigPath)
 			if err != nil {
 				return err
 			}

@@ -68,8 +68,8 @@ func testTwoShares(t *testing.T, mode string) {
 	d1, d2 := l.nodes[0], l.nodes[1]
 	var report ownership.Report
 	l.must(control.NewClient(l.dir+"/"+d1.name+".sock").Get(t.Context(), "/ownership", &report))
-	if len(report.Others) != 1 || !report.Others[0].Plan.IsVIP(netip.MustParseAddr("10.9.0.107")) {
-		t.Errorf("syncd is told of %d shares beside the first: %+v", len(report.Others), report)
+	if len(report.OtherShares) != 1 || !report.OtherShares[0].Plan.IsVIP(netip.MustParseAddr("10.9.0.107")) {
+		t.Errorf("syncd is told of %d shares beside the first: %+v", len(report.OtherShares), report)
 	}
 	if out, err := d1.saru("drain"); err != nil {
 		t.Errorf("drain: %v: %s", err, out)

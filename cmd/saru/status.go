@@ -92,7 +92,7 @@ func webCommand(f *cli.Flags) *cobra.Command {
 			}
 			sockets := settings.DefaultFile().Control
 			// A broken file must not disable the console.
-			if cfg, err := settings.Read(f.Config); err == nil {
+			if cfg, err := settings.Read(f.ConfigPath); err == nil {
 				sockets = cfg.File.Control
 			}
 			c := console.Console{

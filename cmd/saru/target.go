@@ -15,10 +15,10 @@ import (
 
 // newControlClient returns a client of the socket that --socket or the configuration names.
 func newControlClient(f *cli.Flags) (*control.Client, error) {
-	if f.Socket != "" {
-		return control.NewClient(f.Socket), nil
+	if f.ControlSocket != "" {
+		return control.NewClient(f.ControlSocket), nil
 	}
-	socket, err := settings.ReadControlSocketPath(f.Config)
+	socket, err := settings.ReadControlSocketPath(f.ConfigPath)
 	if err != nil {
 		return nil, err
 	}

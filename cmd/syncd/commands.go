@@ -21,7 +21,7 @@ import (
 
 func statusCommand(f *cli.Flags) *cobra.Command {
 	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
-		func() (*control.Client, error) { return newClient(f) },
+		func() (*control.Client, error) { return newControlClient(f) },
 		func() cli.Response { return new(api.Status) })
 }
 
@@ -29,7 +29,7 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "check", Short: "Check the configuration, the network and the kernel", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := settings.Load(f.Config)
+			s, err := settings.Load(f.ConfigPath)
 			if err != nil {
 				return err
 			}
@@ -48,7 +48,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 			if _, err := api.ParseQuery(filter.Values()); err != nil {
 				return err
 			}
-			c, err := newClient(f)
+			c, err := newControlClient(f)
 			if err != nil {
 				return err
 			}
@@ -132,12 +132,12 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use: "resync", Short: "Fetch all connections again from all peers", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := newClient(f)
+			c, err := newControlClient(f)
 			if err != nil {
 				return err
 			}
 			var done api.ResyncResponse
-			erase := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), func(ctx context.Context) string { return pullProgress(ctx, c) })
+			erase := cli.ShowProgress(cmd.Context(), cmd.ErrOrStderr(), func(ctx context.Context) string { return describePullProgress(ctx, c) })
 			err = c.Post(cmd.Context(), "/resync", struct{}{}, &done)
 			erase()
 			if err != nil {
@@ -149,7 +149,7 @@ func resyncCommand(f *cli.Flags) *cobra.Command {
 	}
 }
 
-func pullProgress(ctx context.Context, c *control.Client) string {
+func describePullProgress(ctx context.Context, c *control.Client) string {
 	var st api.Status
 	if c.Get(ctx, "/status", &st) == nil {
 		for _, p := range st.Peers {

@@ -28,18 +28,18 @@ func main() { os.Exit(cli.Main(rootCommand())) }
 func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
-		Name: "syncd", Short: "Mirror IPVS connections between all directors of a cluster",
-		Version: version, ConfigPath: settings.DefaultConfigPath,
-		KeepHelp: "leave the kernel's sync threads and settings in place at the end",
-		Run:      run,
+		Name: "syncd", ShortHelp: "Mirror IPVS connections between all directors of a cluster",
+		Version: version, DefaultConfigPath: settings.DefaultConfigPath,
+		KeepFlagHelp: "leave the kernel's sync threads and settings in place at the end",
+		Run:          runDaemon,
 	}
-	root := p.Command(&f)
+	root := p.DaemonCommand(&f)
 	root.AddCommand(statusCommand(&f), connsCommand(&f), traceCommand(&f), resyncCommand(&f), checkCommand(&f))
 	return root
 }
 
-func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
-	s, err := settings.Load(f.Config)
+func runDaemon(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) error {
+	s, err := settings.Load(f.ConfigPath)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
 	return syncd.Run(ctx, log, s, syncd.Options{
-		KeepKernelState: f.Keep, LogLevel: &f.Level, ForceDebug: f.Debug, ReloadSignals: hangup, ConfigPath: f.Config,
+		KeepKernelState: f.KeepKernelState, LogLevel: &f.LogLevel, ForceDebug: f.Debug, ReloadSignals: hangup, ConfigPath: f.ConfigPath,
 		OnReady: ready,
 		OnKernelOpened: func() {
 			// Modules and BPF programs are loaded and files are open, so only these
@@ -59,12 +59,12 @@ func run(ctx context.Context, log *slog.Logger, f *cli.Flags, ready func()) erro
 	})
 }
 
-// newClient returns a client of the control socket that the configuration names. If the
+// newControlClient returns a client of the control socket that the configuration names. If the
 // default configuration file does not exist, it uses the default socket.
-func newClient(f *cli.Flags) (*control.Client, error) {
+func newControlClient(f *cli.Flags) (*control.Client, error) {
 	socket := settings.DefaultFile().Control.Socket
-	if _, err := os.Stat(f.Config); f.Config != settings.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {
-		if socket, err = config.ReadSocketPath(f.Config, socket); err != nil {
+	if _, err := os.Stat(f.ConfigPath); f.ConfigPath != settings.DefaultConfigPath || !errors.Is(err, os.ErrNotExist) {
+		if socket, err = config.ReadSocketPath(f.ConfigPath, socket); err != nil {
 			return nil, err
 		}
 	}

@@ -10,6 +10,6 @@ func TestManualPageMatchesTheCommands(t *testing.T) {
 	clitest.CheckManual(t, "../../packaging/man/syncd.8", rootCommand())
 }
 
-func TestCommandsWithABrokenConfiguration(t *testing.T) {
+func TestCommandsFindDaemonDespiteBrokenConfiguration(t *testing.T) {
 	clitest.CheckBrokenConfig(t, rootCommand, []string{"status"}, []string{"conns"}, []string{"trace"}, []string{"resync"})
 }

@@ -28,7 +28,7 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 			if _, err := api.ParseQuery(query); err != nil || perr != nil {
 				return errors.Join(err, perr)
 			}
-			c, err := newClient(f)
+			c, err := newControlClient(f)
 			if err != nil {
 				return err
 			}
@@ -52,7 +52,7 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 	return cmd
 }
 
-var errTraceEnded = errors.New("the daemon ended the trace")
+var errDaemonEndedTrace = errors.New("the daemon ended the trace")
 
 // printTrace prints the daemon's lines as they come, until count were printed.
 func printTrace(w io.Writer, lines io.Reader, asJSON bool, count uint64) error {
@@ -60,7 +60,7 @@ func printTrace(w io.Writer, lines io.Reader, asJSON bool, count uint64) error {
 	for n := uint64(0); count == 0 || n < count; n++ {
 		var line json.RawMessage
 		if err := dec.Decode(&line); errors.Is(err, io.EOF) {
-			return errTraceEnded
+			return errDaemonEndedTrace
 		} else if err != nil {
 			return fmt.Errorf("the daemon's answer: %w", err)
 		}

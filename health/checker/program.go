@@ -27,7 +27,7 @@ func (s *session) checkProgram(p *health.Program) error {
 		command.Env = append(s.monEnvironment(), p.Env...)
 	}
 	end, err := command.Run(s.ctx)
-	s.Status, s.Output = end.Status, string(end.Output)
+	s.Status, s.Output = end.ExitStatus, string(end.Output)
 	s.programCPUWait = end.RunQueueWait
 	message := cmp.Or(firstLine(string(end.Stderr)), firstLine(s.Output))
 	_, killed := errors.AsType[*exec.ExitError](err)

@@ -66,7 +66,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	}
 	// The control socket comes first: its owner is the only writer of the state file.
 	socket := cmp.Or(o.SocketPath, conf.SocketPath)
-	var routes web.DeferredHandler
+	var routes web.LateBoundHandler
 	server, err := control.Listen("checkd", socket, &routes)
 	if err != nil {
 		return err

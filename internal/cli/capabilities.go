@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lastCap is higher than any capability that a kernel knows
+// maxCapability is higher than any capability number that a kernel knows
 // (include/uapi/linux/capability.h).
-const lastCap = 63
+const maxCapability = 63
 
 // ErrCgoKeepsCapabilities says that this program cannot give up capabilities for all
 // its threads: it was built with cgo.
@@ -27,21 +27,21 @@ func KeepCapabilities(caps ...int) error {
 	for _, c := range caps {
 		keep[c/32] |= 1 << (c % 32)
 	}
-	if err := prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0); err != nil {
+	if err := prctlAllThreads(unix.PR_SET_NO_NEW_PRIVS, 1, 0); err != nil {
 		return fmt.Errorf("no new privileges: %w", err)
 	}
-	for c := range lastCap + 1 {
+	for c := range maxCapability + 1 {
 		if keep[c/32]&(1<<(c%32)) != 0 {
 			continue
 		}
 		// EINVAL: the kernel has no such capability. EPERM: we lack CAP_SETPCAP, but
 		// no_new_privs keeps the capability from returning.
-		if err := prctl(unix.PR_CAPBSET_DROP, uintptr(c), 0); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EPERM) {
+		if err := prctlAllThreads(unix.PR_CAPBSET_DROP, uintptr(c), 0); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.EPERM) {
 			return fmt.Errorf("drop capability %d: %w", c, err)
 		}
 	}
 	// This fails on kernels without ambient capabilities.
-	if err := prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0); err != nil && !errors.Is(err, unix.EINVAL) {
+	if err := prctlAllThreads(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("clear ambient capabilities: %w", err)
 	}
 	hdr := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
@@ -62,8 +62,8 @@ func KeepCapabilities(caps ...int) error {
 	return wrapErrno("capset", errno)
 }
 
-// prctl calls prctl(2) on all threads.
-func prctl(option int, a, b uintptr) error {
+// prctlAllThreads calls prctl(2) on all threads.
+func prctlAllThreads(option int, a, b uintptr) error {
 	_, _, errno := syscall.AllThreadsSyscall6(unix.SYS_PRCTL, uintptr(option), a, b, 0, 0, 0)
 	return wrapErrno("prctl", errno)
 }

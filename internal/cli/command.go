@@ -20,13 +20,14 @@ import (
 	"saru/internal/program"
 )
 
-// A Program is one of the daemons.
+// A Program describes one daemon's command line: its name, version, help texts and main
+// function.
 type Program struct {
-	Name, Short, Version string
-	// ConfigPath is the default of --config.
-	ConfigPath string
-	// KeepHelp is the help text of --keep. If it is empty, there is no such flag.
-	KeepHelp string
+	Name, ShortHelp, Version string
+	// DefaultConfigPath is the default of --config.
+	DefaultConfigPath string
+	// KeepFlagHelp is the help text of --keep. If it is empty, there is no such flag.
+	KeepFlagHelp string
 
 	// Run is the daemon: it reads f's configuration, works until ctx ends and
 	// calls ready once everything works.
@@ -35,16 +36,16 @@ type Program struct {
 
 // Flags are the flags that all daemons have.
 type Flags struct {
-	Config string
-	// Socket is the control socket of the daemon to ask. If it is empty, the configuration
+	ConfigPath string
+	// ControlSocket is the control socket of the daemon to ask. If it is empty, the configuration
 	// names the socket.
-	Socket string
-	Keep   bool
-	Debug  bool
-	// Level is the log's current level. At the start it follows Debug.
-	Level slog.LevelVar
+	ControlSocket   string
+	KeepKernelState bool
+	Debug           bool
+	// LogLevel is the log's current level. At the start it follows Debug.
+	LogLevel slog.LevelVar
 
-	facility string
+	syslogFacility string
 }
 
 // An ExitError is the exit status of a command that has already printed its error.
@@ -63,7 +64,7 @@ func Main(root *cobra.Command) int {
 		return int(exit)
 	}
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s%s: %s\n", JournalPrefix(os.Stderr, slog.LevelError), root.Name(), oneLine(err))
+		fmt.Fprintf(os.Stderr, "%s%s: %s\n", JournalPrefix(os.Stderr, slog.LevelError), root.Name(), formatErrorOnOneLine(err))
 	}
 	return config.ExitStatus(err)
 }
@@ -84,13 +85,15 @@ func signalContext() (context.Context, context.CancelFunc) {
 	}
 }
 
-// oneLine formats an error on one line, even a joined one.
-func oneLine(err error) string { return strings.ReplaceAll(printable.Text(err.Error()), "\n", "; ") }
+// formatErrorOnOneLine formats an error on one line, even a joined one.
+func formatErrorOnOneLine(err error) string {
+	return strings.ReplaceAll(printable.Text(err.Error()), "\n", "; ")
+}
 
-// Root returns a command line without a daemon: it has only its help and "version".
-func (p *Program) Root() *cobra.Command {
+// BareRootCommand returns a command line without a daemon: it has only its help and "version".
+func (p *Program) BareRootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use: p.Name, Short: p.Short, Version: p.Version, Args: NoArgs,
+		Use: p.Name, Short: p.ShortHelp, Version: p.Version, Args: NoArgs,
 		SilenceErrors: true, SilenceUsage: true,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -105,18 +108,18 @@ func (p *Program) Root() *cobra.Command {
 	return root
 }
 
-// Command returns the command line of p: the daemon, "run" and "version". f is
+// DaemonCommand returns the command line of p: the daemon, "run" and "version". f is
 // filled in when a command runs.
-func (p *Program) Command(f *Flags) *cobra.Command {
-	root := p.Root()
+func (p *Program) DaemonCommand(f *Flags) *cobra.Command {
+	root := p.BareRootCommand()
 	root.RunE = func(cmd *cobra.Command, _ []string) error { return p.runDaemon(cmd.Context(), f) }
-	root.PersistentFlags().StringVar(&f.Config, "config", p.ConfigPath, "configuration file")
+	root.PersistentFlags().StringVar(&f.ConfigPath, "config", p.DefaultConfigPath, "configuration file")
 	run := &cobra.Command{Use: "run", Short: "Run the daemon (the default)", Args: NoArgs, RunE: root.RunE}
 	for _, c := range []*cobra.Command{root, run} {
 		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages")
-		c.Flags().StringVar(&f.facility, "log_facility", defaultFacility(), "where to log: a syslog facility, or - for the terminal")
-		if p.KeepHelp != "" {
-			c.Flags().BoolVar(&f.Keep, "keep", false, p.KeepHelp)
+		c.Flags().StringVar(&f.syslogFacility, "log_facility", defaultFacility(), "where to log: a syslog facility, or - for the terminal")
+		if p.KeepFlagHelp != "" {
+			c.Flags().BoolVar(&f.KeepKernelState, "keep", false, p.KeepFlagHelp)
 		}
 	}
 	root.AddCommand(run)
@@ -141,9 +144,9 @@ func explainFlagError(err error) string {
 
 func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 	if f.Debug {
-		f.Level.Set(slog.LevelDebug)
+		f.LogLevel.Set(slog.LevelDebug)
 	}
-	log, flush, err := NewLogger(p.Name, f.facility, &f.Level)
+	log, flush, err := NewLogger(p.Name, f.syslogFacility, &f.LogLevel)
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func TestDaemonSurvivesClosedLogPipe(t *testing.T) {
 			log.Info("nobody reads this")
 			return nil
 		}}
-		root := p.Command(&f)
+		root := p.DaemonCommand(&f)
 		root.SetArgs([]string{"--log_facility", "-"})
 		fmt.Println("ended with", Main(root))
 		return
@@ -62,7 +62,7 @@ func runDaemon(t *testing.T, run func(context.Context)) string {
 			run(ctx)
 			return nil
 		}}
-		root := p.Command(new(Flags))
+		root := p.DaemonCommand(new(Flags))
 		root.SetArgs([]string{"--log_facility", "-"})
 		os.Exit(Main(root))
 	}
@@ -91,7 +91,7 @@ func TestOnlyNotifyScriptsIgnoreSIGPIPE(t *testing.T) {
 }
 
 // The server answers HEAD with a body. Each run of a check would add a line to the log.
-func TestBrokenHTTP2StaysOutOfTheLog(t *testing.T) {
+func TestHTTP2ProtocolErrorsAreLoggedOnlyAtDebugLevel(t *testing.T) {
 	const (
 		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 		status   = "\x00\x00\x01\x01\x04\x00\x00\x00\x01\x88"
@@ -128,10 +128,10 @@ func TestFlagNamesAcceptHyphensAndUnderscores(t *testing.T) {
 	for _, args := range [][]string{{"--log-facility", "-"}, {"run", "--log-facility=-"}, {"run", "--log_facility=-"}} {
 		var f Flags
 		p := &Program{Name: "daemon", Run: func(context.Context, *slog.Logger, *Flags, func()) error { return nil }}
-		root := p.Command(&f)
+		root := p.DaemonCommand(&f)
 		root.SetArgs(args)
-		if err := root.Execute(); err != nil || f.facility != "-" {
-			t.Errorf("%q: %v, facility %q", args, err, f.facility)
+		if err := root.Execute(); err != nil || f.syslogFacility != "-" {
+			t.Errorf("%q: %v, facility %q", args, err, f.syslogFacility)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"saru/internal/config"
 )
 
-var facilities = map[string]syslog.Priority{
+var syslogFacilities = map[string]syslog.Priority{
 	"daemon": syslog.LOG_DAEMON, "user": syslog.LOG_USER,
 	"local0": syslog.LOG_LOCAL0, "local1": syslog.LOG_LOCAL1, "local2": syslog.LOG_LOCAL2, "local3": syslog.LOG_LOCAL3,
 	"local4": syslog.LOG_LOCAL4, "local5": syslog.LOG_LOCAL5, "local6": syslog.LOG_LOCAL6, "local7": syslog.LOG_LOCAL7,
@@ -39,7 +39,7 @@ func NewLogger(tag, facility string, level slog.Leveler) (*slog.Logger, func(), 
 		log, flush := newTerminalLogger(os.Stderr, level)
 		return log, flush, nil
 	}
-	pri, ok := facilities[facility]
+	pri, ok := syslogFacilities[facility]
 	if !ok {
 		return nil, nil, config.Invalidf("--log_facility %q: no such facility; use \"-\" for the terminal, or %s", facility, facilityNames())
 	}
@@ -48,7 +48,7 @@ func NewLogger(tag, facility string, level slog.Leveler) (*slog.Logger, func(), 
 		return NewLogger(tag, "-", level)
 	}
 	q := newLogQueue()
-	return slog.New(&syslogHandler{queue: q, writerFor: func(l slog.Level) func(string) error { return syslogWriterFor(w, l) }, level: level}), q.close, nil
+	return slog.New(&syslogHandler{queue: q, writerForLevel: func(l slog.Level) func(string) error { return syslogWriterFor(w, l) }, level: level}), q.close, nil
 }
 
 func newTerminalLogger(w io.Writer, level slog.Leveler) (*slog.Logger, func()) {
@@ -59,7 +59,7 @@ func newTerminalLogger(w io.Writer, level slog.Leveler) (*slog.Logger, func()) {
 
 func facilityNames() string {
 	var n []string
-	for k := range facilities {
+	for k := range syslogFacilities {
 		n = append(n, k)
 	}
 	slices.Sort(n)
@@ -69,11 +69,11 @@ func facilityNames() string {
 // A syslogHandler writes records as text to syslog or the journal, at syslog's own levels.
 type syslogHandler struct {
 	queue *logQueue
-	// writerFor returns the function that writes a line at a level.
-	writerFor func(slog.Level) func(string) error
-	level     slog.Leveler
-	// wrappers repeat the calls of WithAttrs and WithGroup on the handler that formats a
-	// record.
+	// writerForLevel returns the function that writes a line at a level.
+	writerForLevel func(slog.Level) func(string) error
+	level          slog.Leveler
+	// wrappers replay the calls of WithAttrs and WithGroup on the text handler that Handle
+	// creates for each record.
 	wrappers []func(slog.Handler) slog.Handler
 }
 
@@ -88,7 +88,7 @@ func (h *syslogHandler) Handle(ctx context.Context, r slog.Record) error {
 	if err := t.Handle(ctx, r); err != nil {
 		return err
 	}
-	h.queue.put(logLine{h.writerFor(r.Level), b.String()})
+	h.queue.enqueue(logLine{h.writerForLevel(r.Level), b.String()})
 	return nil
 }
 
@@ -114,7 +114,7 @@ func (h *syslogHandler) WithGroup(name string) slog.Handler {
 }
 
 func (h *syslogHandler) withWrapper(f func(slog.Handler) slog.Handler) *syslogHandler {
-	return &syslogHandler{h.queue, h.writerFor, h.level, append(slices.Clip(h.wrappers), f)}
+	return &syslogHandler{h.queue, h.writerForLevel, h.level, append(slices.Clip(h.wrappers), f)}
 }
 
 func dropTimeAndLevel(groups []string, a slog.Attr) slog.Attr {
@@ -148,10 +148,10 @@ func JournalPrefix(f *os.File, l slog.Level) string {
 	if !isJournal(f) {
 		return ""
 	}
-	return priorityPrefix(l)
+	return syslogPriorityPrefix(l)
 }
 
-func priorityPrefix(l slog.Level) string {
+func syslogPriorityPrefix(l slog.Level) string {
 	switch {
 	case l >= slog.LevelError:
 		return "<3>"
@@ -168,23 +168,23 @@ func priorityPrefix(l slog.Level) string {
 func newJournalLogger(w io.Writer, level slog.Leveler) (*slog.Logger, func()) {
 	q := newLogQueue()
 	at := func(l slog.Level) func(string) error {
-		return func(text string) error { _, err := io.WriteString(w, priorityPrefix(l)+text); return err }
+		return func(text string) error { _, err := io.WriteString(w, syslogPriorityPrefix(l)+text); return err }
 	}
-	return slog.New(&syslogHandler{queue: q, writerFor: at, level: level}), q.close
+	return slog.New(&syslogHandler{queue: q, writerForLevel: at, level: level}), q.close
 }
 
 // SetDefaultLogger sends what libraries write to the packages log and slog to the logger.
 func SetDefaultLogger(logger *slog.Logger) {
 	slog.SetDefault(logger)
-	log.SetOutput(libraryWriter{logger})
+	log.SetOutput(stdLogWriter{logger})
 }
 
-// A libraryWriter logs each line of package log. The complaints of net/http about an HTTP/2
+// A stdLogWriter logs each line of package log. The complaints of net/http about an HTTP/2
 // server get the debug level: each run of a check would repeat them, and the check's result
 // names the error anyway.
-type libraryWriter struct{ logger *slog.Logger }
+type stdLogWriter struct{ logger *slog.Logger }
 
-func (w libraryWriter) Write(b []byte) (int, error) {
+func (w stdLogWriter) Write(b []byte) (int, error) {
 	line, level := strings.TrimSuffix(string(b), "\n"), slog.LevelInfo
 	if strings.HasPrefix(line, "protocol error: received ") || strings.HasPrefix(line, "http2: Transport received ") {
 		level = slog.LevelDebug

@@ -9,7 +9,8 @@ import (
 const (
 	// maxQueuedBytes bounds the lines that wait to be written.
 	maxQueuedBytes = 1 << 20
-	// flushTimeout is how long an exiting program waits for the queue.
+	// flushTimeout is how long an exiting program waits for the queued log lines to be
+	// written.
 	flushTimeout = time.Second
 )
 
@@ -19,14 +20,15 @@ const (
 //
 // A full queue drops lines, and logs their number later.
 type logQueue struct {
-	mu          sync.Mutex
-	changed     *sync.Cond
-	lines       []logLine
-	queuedBytes int
-	dropped     int
-	// droppedWriter is the writer of the last dropped line.
-	droppedWriter func(string) error
-	closed        bool
+	mu           sync.Mutex
+	changed      *sync.Cond
+	lines        []logLine
+	queuedBytes  int
+	droppedLines int
+	// writeDropNotice writes the warning about dropped lines. It is the write function of the
+	// last dropped line.
+	writeDropNotice func(string) error
+	closed          bool
 	// flushed is closed when the queue is closed and all its lines are written.
 	flushed chan struct{}
 }
@@ -45,15 +47,15 @@ func newLogQueue() *logQueue {
 	return q
 }
 
-func (q *logQueue) put(l logLine) {
+func (q *logQueue) enqueue(l logLine) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
 		return
 	case q.queuedBytes+len(l.text) > maxQueuedBytes:
-		q.dropped++
-		q.droppedWriter = l.write
+		q.droppedLines++
+		q.writeDropNotice = l.write
 	default:
 		q.lines = append(q.lines, l)
 		q.queuedBytes += len(l.text)
@@ -90,12 +92,12 @@ func (q *logQueue) run() {
 func (q *logQueue) takeBatch(old []logLine) (batch []logLine, dropped int, to func(string) error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.lines) == 0 && q.dropped == 0 && !q.closed {
+	for len(q.lines) == 0 && q.droppedLines == 0 && !q.closed {
 		q.changed.Wait()
 	}
 	batch, q.lines = q.lines, old[:0]
-	dropped, q.dropped = q.dropped, 0
-	return batch, dropped, q.droppedWriter
+	dropped, q.droppedLines = q.droppedLines, 0
+	return batch, dropped, q.writeDropNotice
 }
 
 func (q *logQueue) markWritten(bytes int) {
@@ -125,6 +127,6 @@ type queueWriter struct {
 }
 
 func (w queueWriter) Write(p []byte) (int, error) {
-	w.queue.put(logLine{w.write, string(p)})
+	w.queue.enqueue(logLine{w.write, string(p)})
 	return len(p), nil
 }

@@ -15,7 +15,7 @@ import (
 	"saru/internal/printable"
 )
 
-// RequestTimeout is how long a daemon may take for a short response.
+// RequestTimeout is how long a command such as "status" waits for the daemon's answer.
 const RequestTimeout = 5 * time.Second
 
 // A Response is a daemon's JSON response that can also be printed as text.
@@ -64,7 +64,7 @@ func MakeWatchable(cmd *cobra.Command, prepare func(args []string) (Query, error
 			return err
 		}
 		if watch {
-			return q.watch(cmd.Context(), cmd.OutOrStdout(), asJSON)
+			return q.printEverySecond(cmd.Context(), cmd.OutOrStdout(), asJSON)
 		}
 		return q.print(cmd.Context(), cmd.OutOrStdout(), asJSON)
 	}
@@ -83,21 +83,21 @@ func (q Query) print(ctx context.Context, w io.Writer, asJSON bool) error {
 	return PrintResponse(w, st, asJSON)
 }
 
-// watch prints the response every second until ctx ends. On a terminal each one overwrites the
-// one before.
-func (q Query) watch(ctx context.Context, w io.Writer, asJSON bool) error {
+// printEverySecond prints the response every second until ctx ends. On a terminal each one
+// overwrites the one before.
+func (q Query) printEverySecond(ctx context.Context, w io.Writer, asJSON bool) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
 		var b bytes.Buffer
 		if err := q.print(ctx, &b, asJSON); err != nil && ctx.Err() == nil {
-			fmt.Fprintln(&b, oneLine(err))
+			fmt.Fprintln(&b, formatErrorOnOneLine(err))
 		}
 		if ctx.Err() != nil {
 			return nil
 		}
 		text := b.String()
-		if s, terminal := screenOf(w); terminal && !asJSON {
+		if s, terminal := terminalSizeOf(w); terminal && !asJSON {
 			text = s.renderFrame(text)
 		}
 		if _, err := io.WriteString(w, text); err != nil {

@@ -19,26 +19,26 @@ import (
 // These are the escape sequences CUP, EL and ED of ECMA-48.
 const cursorHome, eraseLineEnd, eraseScreenEnd = "\x1b[H", "\x1b[K", "\x1b[J"
 
-// A screen is the size of a terminal.
-type screen struct{ columns, rows int }
+// A terminalSize is the size of a terminal.
+type terminalSize struct{ columns, rows int }
 
-// screenOf returns w's present size, if it is a terminal.
-func screenOf(w io.Writer) (_ screen, terminal bool) {
+// terminalSizeOf returns w's present size, if it is a terminal.
+func terminalSizeOf(w io.Writer) (_ terminalSize, terminal bool) {
 	f, ok := w.(*os.File)
 	if !ok || os.Getenv("TERM") == "dumb" {
-		return screen{}, false
+		return terminalSize{}, false
 	}
 	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	// A serial line reports a size of 0.
 	if err != nil || size.Col < 2 || size.Row < 3 {
-		return screen{80, 24}, err == nil
+		return terminalSize{80, 24}, err == nil
 	}
-	return screen{int(size.Col), int(size.Row)}, true
+	return terminalSize{int(size.Col), int(size.Row)}, true
 }
 
-// truncate shortens a line to the screen's width. The last column stays free, because
+// truncateLine shortens a line to the screen's width. The last column stays free, because
 // eraseLineEnd would erase it.
-func (s screen) truncate(line string) string {
+func (s terminalSize) truncateLine(line string) string {
 	runes := []rune(strings.TrimRight(line, " \n"))
 	if len(runes) >= s.columns {
 		runes = append(runes[:s.columns-2], '>')
@@ -49,12 +49,12 @@ func (s screen) truncate(line string) string {
 // renderFrame returns as much of text as fits, with the escapes that overwrite the screen
 // without flicker or scrolling. The first paragraph has the summary and the faults, and is
 // wrapped. Later lines are tables, and are truncated.
-func (s screen) renderFrame(text string) string {
+func (s terminalSize) renderFrame(text string) string {
 	var lines []string
 	wrap := true
 	for line := range strings.Lines(text) {
 		if wrap = wrap && line != "\n"; !wrap {
-			lines = append(lines, s.truncate(line))
+			lines = append(lines, s.truncateLine(line))
 			continue
 		}
 		for part := range slices.Chunk([]rune(strings.TrimSuffix(line, "\n")), s.columns-1) {
@@ -62,7 +62,7 @@ func (s screen) renderFrame(text string) string {
 		}
 	}
 	if room := s.rows - 2; len(lines) >= s.rows {
-		lines = append(lines[:room], s.truncate(fmt.Sprintf("(%d more lines)", len(lines)-room)))
+		lines = append(lines[:room], s.truncateLine(fmt.Sprintf("(%d more lines)", len(lines)-room)))
 	}
 	return cursorHome + strings.Join(append(lines, eraseScreenEnd), eraseLineEnd+"\n")
 }
@@ -70,7 +70,7 @@ func (s screen) renderFrame(text string) string {
 // ShowProgress shows a long command's elapsed time and state on one line of w, if w is a
 // terminal. The returned function erases the line.
 func ShowProgress(ctx context.Context, w io.Writer, state func(context.Context) string) (done func()) {
-	if _, terminal := screenOf(w); !terminal {
+	if _, terminal := terminalSizeOf(w); !terminal {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -79,8 +79,8 @@ func ShowProgress(ctx context.Context, w io.Writer, state func(context.Context) 
 		defer fmt.Fprint(w, "\r"+eraseLineEnd)
 		for start := time.Now(); task.Pause(ctx, 500*time.Millisecond); {
 			line := fmt.Sprintf("%2d s  %s", time.Since(start)/time.Second, state(ctx))
-			s, _ := screenOf(w)
-			fmt.Fprint(w, "\r"+s.truncate(printable.Text(line))+eraseLineEnd)
+			s, _ := terminalSizeOf(w)
+			fmt.Fprint(w, "\r"+s.truncateLine(printable.Text(line))+eraseLineEnd)
 		}
 	})
 	return func() {

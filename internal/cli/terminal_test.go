@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestFrameFitsTheScreen(t *testing.T) {
+func TestWatchOutputFitsTheTerminal(t *testing.T) {
 	for text, want := range map[string]string{
 		"a\nb\n":                    "a\nb\n",
 		"1\n2\n3\n4\n":              "1\n2\n3\n4\n",
@@ -21,7 +21,7 @@ func TestFrameFitsTheScreen(t *testing.T) {
 		"a\n\nµ row of the table\n": "a\n\nµ row of the t>\n",
 	} {
 		want = cursorHome + strings.ReplaceAll(want, "\n", eraseLineEnd+"\n") + eraseScreenEnd
-		if got := (screen{16, 5}).renderFrame(text); got != want {
+		if got := (terminalSize{16, 5}).renderFrame(text); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

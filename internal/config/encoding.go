@@ -9,7 +9,7 @@ import (
 // NormalizeText converts a file to UTF-8 with line feeds. It accepts a byte order mark, UTF-16
 // and carriage returns.
 func NormalizeText(b []byte) []byte {
-	if order := utf16Order(b); order != nil {
+	if order := detectUTF16ByteOrder(b); order != nil {
 		units := make([]uint16, len(b)/2)
 		for i := range units {
 			units[i] = order.Uint16(b[2*i:])
@@ -21,9 +21,9 @@ func NormalizeText(b []byte) []byte {
 	return bytes.ReplaceAll(b, []byte("\r"), []byte("\n"))
 }
 
-// utf16Order returns the byte order of UTF-16, or nil for another encoding. Without a
+// detectUTF16ByteOrder returns the byte order of UTF-16, or nil for another encoding. Without a
 // byte order mark it assumes that the first character is ASCII.
-func utf16Order(b []byte) binary.ByteOrder {
+func detectUTF16ByteOrder(b []byte) binary.ByteOrder {
 	switch {
 	case len(b) < 2:
 	case b[0] == 0xff && b[1] == 0xfe, b[0] != 0 && b[1] == 0:

@@ -61,7 +61,7 @@ func TestBareNumberDurationIsNanoseconds(t *testing.T) {
 }
 
 // The decoder gives no position for a number or boolean in place of a duration.
-func TestWrongDurationsNameTheirLine(t *testing.T) {
+func TestInvalidDurationErrorsNameTheLine(t *testing.T) {
 	for _, value := range []string{"0.3", "true", `"300"`} {
 		var v struct {
 			Lease Duration `toml:"lease"`

@@ -19,7 +19,7 @@ func listKeys(t reflect.Type, entry string) (all []string) {
 		return nil
 	}
 	for f := range t.Fields() {
-		name := keyOf(f)
+		name := tomlKeyOf(f)
 		if name == "" {
 			continue
 		}
@@ -35,17 +35,18 @@ func listKeys(t reflect.Type, entry string) (all []string) {
 	return all
 }
 
-// nestingToken matches strings and comments, the keys of assignments, and brackets and braces.
-var nestingToken = regexp.MustCompile(`(?s)"""(?:[^\\]|\\.)*?"""|'''.*?'''|"(?:[^"\\]|\\.)*"|'[^']*'|#[^\n]*|([\w.-]+)[ \t]*=|[][{},\n]`)
+// nestingTokenPattern matches strings and comments, the keys of assignments, and brackets and
+// braces.
+var nestingTokenPattern = regexp.MustCompile(`(?s)"""(?:[^\\]|\\.)*?"""|'''.*?'''|"(?:[^"\\]|\\.)*"|'[^']*'|#[^\n]*|([\w.-]+)[ \t]*=|[][{},\n]`)
 
-// assignmentsAt returns the keys of the assignments whose values contain a position,
+// enclosingKeysAt returns the keys of the assignments whose values contain a position,
 // outermost first. The decoder leaves some of them out of its errors.
-func assignmentsAt(text string, row, col int) []string {
+func enclosingKeysAt(text string, row, col int) []string {
 	lines := strings.SplitAfter(text, "\n")
 	row = min(max(row, 1), len(lines))
 	before := strings.Join(lines[:row-1], "") + lines[row-1][:min(max(col-1, 0), len(lines[row-1]))]
 	open := []string{""} // The current key at each depth.
-	for _, m := range nestingToken.FindAllStringSubmatch(before, -1) {
+	for _, m := range nestingTokenPattern.FindAllStringSubmatch(before, -1) {
 		switch last := len(open) - 1; {
 		case m[1] != "":
 			open[last] = m[1]
@@ -70,8 +71,8 @@ func listKeysFor(key string, v any) []string {
 	return all
 }
 
-// keysAfter returns the names that directly follow a prefix such as "timing.".
-func keysAfter(all []string, prefix string) (names []string) {
+// keysBelowPrefix returns the names that directly follow a prefix such as "timing.".
+func keysBelowPrefix(all []string, prefix string) (names []string) {
 	for _, k := range all {
 		if rest, is := strings.CutPrefix(k, prefix); is && !strings.Contains(rest, ".") {
 			names = append(names, rest)
@@ -80,14 +81,15 @@ func keysAfter(all []string, prefix string) (names []string) {
 	return names
 }
 
-// describeTable says what to write for a key of v that takes a table.
+// describeTable returns advice, for an error message, on how to write the value of a key of v
+// that takes a TOML table.
 func describeTable(key string, v any) string {
 	all := listKeysFor(key, v)
 	if strings.Count(key, ".") < 2 || !slices.Contains(all, key) {
 		return "a section of its own, as in the reference configuration"
 	}
 	hint := "a table in braces: {}"
-	if names := keysAfter(all, key+"."); len(names) > 0 {
+	if names := keysBelowPrefix(all, key+"."); len(names) > 0 {
 		hint = "a table in braces, which may have " + strings.Join(names, ", ")
 	}
 	// The user may have meant a key of the same name in a table of this section.
@@ -100,7 +102,8 @@ func describeTable(key string, v any) string {
 	return hint
 }
 
-// locateAssignment returns the file's name with the first line that assigns n to key, if it finds one.
+// locateAssignment returns the file's name with the first line that assigns n to key, if it
+// finds one.
 func locateAssignment(name string, text []byte, key string, n int64) string {
 	last := regexp.QuoteMeta(key[strings.LastIndexByte(key, '.')+1:])
 	found := regexp.MustCompile(fmt.Sprintf(`(?mi)^[^#\n]*\b%s\s*=\s*%d\b`, last, n)).FindIndex(text)
@@ -110,8 +113,8 @@ func locateAssignment(name string, text []byte, key string, n int64) string {
 	return fmt.Sprintf("%s:%d", name, 1+strings.Count(string(text[:found[0]]), "\n"))
 }
 
-// keyOf returns the key of a field, or "" if the file cannot set it.
-func keyOf(f reflect.StructField) string {
+// tomlKeyOf returns the key of a field, or "" if the file cannot set it.
+func tomlKeyOf(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
 	if name == "-" {
 		return ""
@@ -150,7 +153,7 @@ func unknownKeyHint(key string, v any) string {
 	if slices.Contains(all, section) {
 		in = section + "."
 	}
-	siblings := keysAfter(all, in)
+	siblings := keysBelowPrefix(all, in)
 	if in == "" {
 		return "the sections are " + strings.Join(siblings, ", ")
 	}
@@ -247,7 +250,7 @@ func findUnitlessDuration(v reflect.Value, at string) (key string, n int64) {
 			if v.Field(i).IsZero() {
 				continue
 			}
-			name := keyOf(v.Type().Field(i))
+			name := tomlKeyOf(v.Type().Field(i))
 			if name == "" {
 				continue
 			}
@@ -263,19 +266,20 @@ func findUnitlessDuration(v reflect.Value, at string) (key string, n int64) {
 	return "", 0
 }
 
-// typeMismatch matches the decoder's type errors, which name Go types.
-var typeMismatch = regexp.MustCompile(`^cannot (?:decode TOML (.+?) into .* type|store an? (.+) in an?) (.+)$`)
+// typeMismatchPattern matches the decoder's type errors, which name Go types.
+var typeMismatchPattern = regexp.MustCompile(`^cannot (?:decode TOML (.+?) into .* type|store an? (.+) in an?) (.+)$`)
 
 // rewordTypeError rewrites a decoder's message about Go types in the terms of TOML.
 func rewordTypeError(msg, key string, v any) string {
-	m := typeMismatch.FindStringSubmatch(msg)
+	m := typeMismatchPattern.FindStringSubmatch(msg)
 	if m == nil {
 		return msg
 	}
 	return fmt.Sprintf("the value has the type %s; write %s", m[1]+m[2], describeType(m[3], key, v))
 }
 
-// describeType says what to write for a key of v that has the given Go type.
+// describeType returns advice, for an error message, on how to write the value of a key of v
+// that has the given Go type.
 func describeType(goType, key string, v any) string {
 	switch {
 	case goType == "string":

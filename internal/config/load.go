@@ -24,9 +24,9 @@ func Load(path string, v any) error {
 	return Parse(path, string(text), v)
 }
 
-// socketAssignment finds control.socket in a file that cannot be parsed. No other key has
+// socketAssignmentPattern finds control.socket in a file that cannot be parsed. No other key has
 // "socket" in its name, and a socket's path is absolute.
-var socketAssignment = regexp.MustCompile(`(?m)^[^#\n]*\bsocket\b[^#/\n]*=[^#/\n]*(/[\w./@:+-]+)`)
+var socketAssignmentPattern = regexp.MustCompile(`(?m)^[^#\n]*\bsocket\b[^#/\n]*=[^#/\n]*(/[\w./@:+-]+)`)
 
 // ReadSocketPath returns control.socket of the configuration at path, or the default. It
 // ignores other errors in the file: the operator must reach a running daemon while the
@@ -43,7 +43,7 @@ func ReadSocketPath(path, fallback string) (string, error) {
 	if toml.Unmarshal(text, &f) == nil {
 		return cmp.Or(f.Control.Socket, fallback), nil
 	}
-	if m := socketAssignment.FindSubmatch(text); m != nil {
+	if m := socketAssignmentPattern.FindSubmatch(text); m != nil {
 		return string(m[1]), nil
 	}
 	return fallback, nil
@@ -80,7 +80,7 @@ func explainDecodeError(path, text string, v any, err error) error {
 	if errors.As(err, &strict) && len(strict.Errors) > 0 {
 		e := &strict.Errors[0]
 		row, col := e.Position()
-		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, assignmentsAt(text, row, col)...), ".")
+		key := strings.Join(slices.Insert(e.Key(), len(e.Key())-1, enclosingKeysAt(text, row, col)...), ".")
 		return Invalidf("%s:%d: unknown key %q; %s", path, row, key, unknownKeyHint(key, v))
 	}
 	var dec *toml.DecodeError
@@ -96,7 +96,7 @@ func explainDecodeError(path, text string, v any, err error) error {
 			return Invalidf("%s:%d:%d: %s", path, row, col, rewordTypeError(hint, "", v))
 		}
 		key := strings.Join(dec.Key(), ".")
-		if open := assignmentsAt(text, row, col); len(open) > 1 && strings.HasSuffix(key, open[0]) {
+		if open := enclosingKeysAt(text, row, col); len(open) > 1 && strings.HasSuffix(key, open[0]) {
 			key += "." + strings.Join(open[1:], ".") // The decoder names only the outermost assignment.
 		}
 		return Invalidf("%s:%d:%d: key %q: %s", path, row, col, key, rewordTypeError(hint, key, v))

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// maxNodeName is the longest name that both daemons' protocols carry, in bytes.
-const maxNodeName = 63
+// maxNodeNameLen is the longest name that both daemons' protocols carry, in bytes.
+const maxNodeNameLen = 63
 
 // DefaultNodeName returns the name of a node whose configuration gives none, such as
 // "lb@10.9.0.2". addr is where its peers reach it. A long host name is truncated.
@@ -20,7 +20,7 @@ const maxNodeName = 63
 // same name where they use the same address.
 func DefaultNodeName(host string, addr netip.Addr) string {
 	at := "@" + addr.WithZone("").String()
-	return host[:min(len(host), maxNodeName-len(at))] + at
+	return host[:min(len(host), maxNodeNameLen-len(at))] + at
 }
 
 // MatchNodeName returns those of the syncds' names that may belong to the director that saru
@@ -38,16 +38,17 @@ func MatchNodeName(name string, names []string, others ...string) []string {
 	for i, group := range otherCandidates {
 		if isGroupTaken(group, otherCandidates) {
 			free = slices.DeleteFunc(free, func(n string) bool {
-				return slices.Contains(group, n) && rankMatch(others[i], n) > rankMatch(name, n)
+				return slices.Contains(group, n) && rankNameMatch(others[i], n) > rankNameMatch(name, n)
 			})
 		}
 	}
 	return bestMatches(name, free)
 }
 
-// isGroupTaken reports whether the other directors need every syncd of group. otherCandidates
-// lists the candidate syncds of each other director. A director has one syncd, however many
-// syncds share its host name.
+// isGroupTaken reports whether every syncd in group must belong to another director, because
+// at least as many directors can match only syncds of that group. otherCandidates lists the
+// matching syncds of each other director. A director has one syncd, however many syncds share
+// its host name.
 func isGroupTaken(group []string, otherCandidates [][]string) bool {
 	outside := func(n string) bool { return !slices.Contains(group, n) }
 	directors := 0
@@ -59,11 +60,12 @@ func isGroupTaken(group []string, otherCandidates [][]string) bool {
 	return directors >= len(group)
 }
 
-// bestMatches returns the names of the syncds that match a saru's name best.
+// bestMatches returns those of the syncds' node names that most likely belong to the director
+// whose saru has the given node name.
 func bestMatches(saru string, syncds []string) (found []string) {
-	best := matchAnyDefault
+	best := matchAnyDefaultName
 	for _, n := range syncds {
-		switch f := rankMatch(saru, n); {
+		switch f := rankNameMatch(saru, n); {
 		case f > best:
 			best, found = f, []string{n}
 		case f == best:
@@ -73,25 +75,25 @@ func bestMatches(saru string, syncds []string) (found []string) {
 	return found
 }
 
-// A matchLevel ranks the evidence that a saru and a syncd run on the same director.
-type matchLevel int
+// A nameMatchLevel ranks the evidence that a saru and a syncd run on the same director.
+type nameMatchLevel int
 
 const (
-	matchNone matchLevel = iota
-	// matchAnyDefault means that the syncd has a default name, so its saru may have any name.
-	matchAnyDefault
+	matchNone nameMatchLevel = iota
+	// matchAnyDefaultName means that the syncd has a default name, so its saru may have any name.
+	matchAnyDefaultName
 	matchSameHost
 	matchSameName
 )
 
-func rankMatch(saru, syncd string) matchLevel {
+func rankNameMatch(saru, syncd string) nameMatchLevel {
 	switch {
 	case saru == syncd:
 		return matchSameName
 	case hostOf(saru) == hostOf(syncd):
 		return matchSameHost
 	case hostOf(syncd) != syncd:
-		return matchAnyDefault
+		return matchAnyDefaultName
 	}
 	return matchNone
 }

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-func TestLongHostNameKeepsTheAddress(t *testing.T) {
+func TestDefaultNodeNameTruncatesHostNameNotAddress(t *testing.T) {
 	const addr = "fe80:1111:2222:3333:4444:5555:6666:7777"
-	if got := DefaultNodeName(strings.Repeat("h", 64), netip.MustParseAddr(addr+"%eth0")); len(got) != maxNodeName || !strings.HasSuffix(got, "h@"+addr) {
+	if got := DefaultNodeName(strings.Repeat("h", 64), netip.MustParseAddr(addr+"%eth0")); len(got) != maxNodeNameLen || !strings.HasSuffix(got, "h@"+addr) {
 		t.Errorf("got %q", got)
 	}
 }
@@ -30,7 +30,7 @@ func TestMatchNodeNamePrefersClosestName(t *testing.T) {
 }
 
 // Naming the other directors never rules out the right syncd, however the names are mixed.
-func TestMatchKeepsTheRightSyncd(t *testing.T) {
+func TestMatchNodeNameNeverExcludesDirectorsOwnSyncd(t *testing.T) {
 	type director struct{ saru, syncd string }
 	namings := func(n string) (all []director) {
 		for _, host := range []string{"lb", "lb" + n} {
@@ -41,7 +41,7 @@ func TestMatchKeepsTheRightSyncd(t *testing.T) {
 			}
 		}
 		// No rule pairs a saru's default name with a syncd's configured one.
-		return slices.DeleteFunc(all, func(d director) bool { return rankMatch(d.saru, d.syncd) == matchNone })
+		return slices.DeleteFunc(all, func(d director) bool { return rankNameMatch(d.saru, d.syncd) == matchNone })
 	}
 	for _, b := range namings("2") {
 		for _, c := range namings("3") {
@@ -56,7 +56,7 @@ func TestMatchKeepsTheRightSyncd(t *testing.T) {
 
 // The wanted director's syncd may be unknown yet. A third director's syncd must not be taken
 // for it.
-func TestMatchSkipsOtherDirectors(t *testing.T) {
+func TestMatchNodeNameSkipsSyncdsOfOtherDirectors(t *testing.T) {
 	for _, c := range []struct{ name, third, among, want string }{
 		{"b@10.0.0.3", "c@10.0.0.4", "c@10.0.0.4", ""},
 		{"b@10.0.0.3", "c@10.0.0.4", "c@fd00::4", ""},

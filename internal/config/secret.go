@@ -22,8 +22,8 @@ var secretPattern = regexp.MustCompile(`(?im)` + strings.Join([]string{
 	`^[^#/]*/[^\s,#]*\s+[^\s,#\]]`, // a program with arguments
 }, "|"))
 
-// maxStatementLines bounds the search for the first line of a statement, since each step parses
-// the file again.
+// maxStatementLines is how many lines mayHoldSecret goes back in search of the start of a TOML
+// statement. Each step parses the file again.
 const maxStatementLines = 50
 
 // mayHoldSecret reports whether an error must not quote the last of the lines. That line may

@@ -35,7 +35,7 @@ func TestErrorsQuoteNoSecret(t *testing.T) {
 	}
 }
 
-func TestHarmlessLineBelowASecretGetsItsRemedy(t *testing.T) {
+func TestSyntaxErrorBelowSecretLineStillGetsHint(t *testing.T) {
 	var file struct{ Password, Path string }
 	err := Parse("test.toml", "password = \"x\"\npath = /health # no token\n", &file)
 	if err == nil || !strings.HasSuffix(err.Error(), `write path = "/health"`) {

@@ -11,17 +11,18 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// assignment matches a key, a separator and a value.
-var assignment = regexp.MustCompile(`^([\w.-]+) *([=: ]) *(.*?)[ ,;]*$`)
+// assignmentPattern matches a key, a separator and a value.
+var assignmentPattern = regexp.MustCompile(`^([\w.-]+) *([=: ]) *(.*?)[ ,;]*$`)
 
-// bareWord matches text without quotes.
-var bareWord = regexp.MustCompile(`^[\w.:/-]+$`)
+// bareWordPattern matches text without quotes.
+var bareWordPattern = regexp.MustCompile(`^[\w.:/-]+$`)
 
-// inlineTable matches the lines that have too many values for syntaxHint to rewrite.
-var inlineTable = regexp.MustCompile(`\{.*=`)
+// inlineTablePattern matches a line with a table in braces, which has too many values for
+// syntaxHint to suggest a corrected line.
+var inlineTablePattern = regexp.MustCompile(`\{.*=`)
 
-// quotes are the characters that people and editors use as quotes.
-const quotes = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
+// quoteChars are the characters that people and editors use as quotes.
+const quoteChars = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
 
 // syntaxHint explains why the last of the lines cannot be parsed and how to write it, or
 // returns "". Most such lines have missing or typographic quotes. inList is true if the line
@@ -33,7 +34,7 @@ func syntaxHint(lines []string, inList bool) string {
 		return ""
 	}
 	line, _, _ = strings.Cut(line, "#")
-	why := describeLookalike(line)
+	why := describeLookalikeChar(line)
 	line = strings.TrimSpace(strings.Map(normalizeSpace, line))
 	if strings.HasPrefix(line, "//") || strings.HasPrefix(line, ";") {
 		return `a comment begins with "#"`
@@ -41,12 +42,12 @@ func syntaxHint(lines []string, inList bool) string {
 	if strings.HasPrefix(line, "```") {
 		return "this line is Markdown; remove it"
 	}
-	if inlineTable.MatchString(line) || mayHoldSecret(lines) {
+	if inlineTablePattern.MatchString(line) || mayHoldSecret(lines) {
 		return cmp.Or(why, "this line is not TOML") + "; put each text between two plain quotes, and check commas and braces"
 	}
-	m := assignment.FindStringSubmatch(line)
+	m := assignmentPattern.FindStringSubmatch(line)
 	if m == nil {
-		if one := strings.TrimRight(line, " ,]"); why == "" && inList && bareWord.MatchString(one) {
+		if one := strings.TrimRight(line, " ,]"); why == "" && inList && bareWordPattern.MatchString(one) {
 			return "text must be in quotes; write " + quoteValue(one)
 		}
 		if why != "" {
@@ -70,9 +71,9 @@ func syntaxHint(lines []string, inList bool) string {
 // boolSpellings maps common spellings of true and false to those of TOML.
 var boolSpellings = map[string]string{"true": "true", "yes": "true", "on": "true", "false": "false", "no": "false", "off": "false"}
 
-// describeLookalike describes the first character of a line that is easily mistaken for an
+// describeLookalikeChar describes the first character of a line that is easily mistaken for an
 // ASCII character, or returns "".
-func describeLookalike(line string) string {
+func describeLookalikeChar(line string) string {
 	for _, c := range line {
 		switch {
 		case c <= unicode.MaxASCII:
@@ -80,7 +81,7 @@ func describeLookalike(line string) string {
 			return fmt.Sprintf("the space %U is not a plain one", c)
 		case unicode.Is(unicode.Cf, c):
 			return fmt.Sprintf("the line has the invisible character %U", c)
-		case strings.ContainsRune(quotes, c):
+		case strings.ContainsRune(quoteChars, c):
 			return fmt.Sprintf("%c (%U) is not a plain quote", c, c)
 		}
 	}
@@ -109,7 +110,7 @@ func describeBadAssignment(separator, value string) string {
 		return "a number must not begin with 0"
 	case boolSpellings[strings.ToLower(value)] != "":
 		return "only true and false are known"
-	case !strings.ContainsAny(value, quotes):
+	case !strings.ContainsAny(value, quoteChars):
 		return "text must be in quotes"
 	case strings.Count(value, `"`)%2 != 0 || strings.Count(value, "'")%2 != 0:
 		return "a quote is missing"
@@ -126,5 +127,5 @@ func quoteValue(value string) string {
 		}
 		return "[" + strings.Join(all, ", ") + "]"
 	}
-	return `"` + strings.Trim(value, quotes+" ") + `"`
+	return `"` + strings.Trim(value, quoteChars+" ") + `"`
 }

@@ -53,14 +53,14 @@ func CheckName(key, name string, maxLen int) error {
 	return nil
 }
 
-// maxSocketPath is less than the 108 bytes of a socket's address (unix(7)), so that a number
+// maxSocketPathLen is less than the 108 bytes of a socket's address (unix(7)), so that a number
 // can be appended.
-const maxSocketPath = 100
+const maxSocketPathLen = 100
 
 // CheckSocketPath validates a socket's path.
 func CheckSocketPath(key, path string) error {
-	if !filepath.IsAbs(path) || len(path) > maxSocketPath {
-		return Invalidf("%s = %q: use an absolute path of at most %d characters", key, path, maxSocketPath)
+	if !filepath.IsAbs(path) || len(path) > maxSocketPathLen {
+		return Invalidf("%s = %q: use an absolute path of at most %d characters", key, path, maxSocketPathLen)
 	}
 	return nil
 }

@@ -13,8 +13,9 @@ import (
 	"saru/internal/saru/api"
 )
 
-// These bound the rows that the page gets.
-const maxEvents, maxConnections, maxServers = 200, 50, 200
+// These are the most events, connections and real servers that one response to the web page
+// lists.
+const maxEventsShown, maxConnectionsShown, maxServersShown = 200, 50, 200
 
 func (c *Console) getCluster(r *http.Request) (any, error) { return c.Saru.ClusterStatus(r.Context()) }
 
@@ -23,28 +24,29 @@ func (c *Console) getCluster(r *http.Request) (any, error) { return c.Saru.Clust
 func (c *Console) getEvents(r *http.Request) (any, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// The cluster's panel already names the directors that do not answer.
-	fresh, _, err := c.feed.Next(r.Context())
+	// Ignore the list of directors that did not answer: the page shows them in its cluster
+	// panel.
+	fresh, _, err := c.eventFeed.Next(r.Context())
 	all := slices.Concat(c.recentEvents, fresh)
 	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
-	c.recentEvents = all[max(0, len(all)-maxEvents):]
+	c.recentEvents = all[max(0, len(all)-maxEventsShown):]
 	return c.recentEvents, err
 }
 
-func (c *Console) getMirror(r *http.Request) (any, error) {
+func (c *Console) getSyncdStatus(r *http.Request) (any, error) {
 	var st json.RawMessage
 	return &st, c.Syncd.Get(r.Context(), "/status", &st)
 }
 
 func (c *Console) getConnections(r *http.Request) (any, error) {
-	query := url.Values{"limit": {strconv.Itoa(maxConnections)}, "client": {r.FormValue("find")}}
+	query := url.Values{"limit": {strconv.Itoa(maxConnectionsShown)}, "client": {r.FormValue("find")}}
 	body, err := c.Syncd.Do(r.Context(), http.MethodGet, "/conns?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
 	defer body.Close()
 	all := []json.RawMessage{}
-	for dec := json.NewDecoder(body); err == nil && len(all) < maxConnections && dec.More(); {
+	for dec := json.NewDecoder(body); err == nil && len(all) < maxConnectionsShown && dec.More(); {
 		var conn json.RawMessage
 		err = dec.Decode(&conn)
 		all = append(all, conn)
@@ -59,13 +61,13 @@ func (c *Console) getServices(r *http.Request) (any, error) {
 		Omitted int `json:"omitted"`
 	}
 	err := c.Checkd.Get(r.Context(), "/status", &st.Status)
-	st.Services, st.Omitted = selectRows(st.Services, r.FormValue("find"), maxServers)
+	st.Services, st.Omitted = selectServiceRows(st.Services, r.FormValue("find"), maxServersShown)
 	return st, err
 }
 
-// selectRows returns the services and servers that contain find, in at most room rows. The
+// selectServiceRows returns the services and servers that contain find, in at most room rows. The
 // failures of all services get their rows before any healthy server. It modifies its argument.
-func selectRows(all []checkd.Service, find string, room int) (shown []checkd.Service, omitted int) {
+func selectServiceRows(all []checkd.Service, find string, room int) (shown []checkd.Service, omitted int) {
 	all = moveToFront(filterServices(all, find), func(s checkd.Service) bool { return countFailureRows(s) > 0 })
 	spare := room
 	for _, s := range all {

@@ -30,15 +30,15 @@ const (
 )
 
 //go:embed page
-var page embed.FS
+var pageFiles embed.FS
 
 // A Console shows the daemons of one director. syncd and checkd need not run.
 type Console struct {
 	Saru          api.Client
 	Syncd, Checkd *control.Client
 
-	mu   sync.Mutex
-	feed api.EventFeed
+	mu        sync.Mutex
+	eventFeed api.EventFeed
 	// recentEvents is sorted with the oldest first.
 	recentEvents []api.Event
 }
@@ -77,16 +77,16 @@ func parseListenAddress(typed string) (string, error) {
 }
 
 func (c *Console) handler(token string) http.Handler {
-	c.feed.Client = c.Saru
+	c.eventFeed.Client = c.Saru
 	api := http.NewServeMux()
 	api.Handle("GET /api/cluster", jsonHandler(queryTimeout, c.getCluster))
 	api.Handle("GET /api/events", jsonHandler(queryTimeout, c.getEvents))
-	api.Handle("GET /api/mirror", jsonHandler(queryTimeout, c.getMirror))
+	api.Handle("GET /api/mirror", jsonHandler(queryTimeout, c.getSyncdStatus))
 	api.Handle("GET /api/connections", jsonHandler(queryTimeout, c.getConnections))
 	api.Handle("GET /api/services", jsonHandler(queryTimeout, c.getServices))
 	api.Handle("POST /api/command", http.MaxBytesHandler(jsonHandler(commandTimeout, c.postCommand), 1<<10))
 	// Sub fails only for a malformed name.
-	files, _ := fs.Sub(page, "page")
+	files, _ := fs.Sub(pageFiles, "page")
 	mux := http.NewServeMux()
 	mux.Handle("/api/", requireToken(token, api))
 	mux.Handle("/", http.FileServerFS(files))

@@ -55,12 +55,12 @@ func TestListensOnLoopbackOnly(t *testing.T) {
 	}
 }
 
-func TestSelectRowsFiltersAndPutsFailuresFirst(t *testing.T) {
+func TestServiceRowsAreFilteredWithFailuresFirst(t *testing.T) {
 	server := func(port uint16, state string) checkd.Server {
 		return checkd.Server{Address: netip.AddrPortFrom(netip.MustParseAddr("10.9.0.21"), port), State: state}
 	}
 	for find, want := range map[string]string{"": "mail 4 3 web 1 +1", "WEB": "web 1 2 +0", "down": "mail 4 +0", "21:2": "web 2 +0", "x": "+0"} {
-		shown, omitted := selectRows([]checkd.Service{
+		shown, omitted := selectServiceRows([]checkd.Service{
 			{Name: "web", Up: true, Servers: []checkd.Server{server(1, checkd.ServerUp), server(2, checkd.ServerUp)}},
 			{Name: "mail", Up: true, Servers: []checkd.Server{server(3, checkd.ServerUp), server(4, checkd.ServerDown)}},
 		}, find, 3)
@@ -78,7 +78,7 @@ func TestSelectRowsFiltersAndPutsFailuresFirst(t *testing.T) {
 }
 
 // Healthy servers of one large service must not crowd out the failed ones of the next.
-func TestSelectRowsShowsFailuresOfAllServices(t *testing.T) {
+func TestServiceRowsShowFailuresOfAllServices(t *testing.T) {
 	const services, each = 37, 1000
 	for _, failed := range []int{0, 1, 5, 6, each} {
 		all := make([]checkd.Service, services)
@@ -88,7 +88,7 @@ func TestSelectRowsShowsFailuresOfAllServices(t *testing.T) {
 				all[i].Servers[each-1-j].State = checkd.ServerDown
 			}
 		}
-		shown, omitted := selectRows(all, "", maxServers)
+		shown, omitted := selectServiceRows(all, "", maxServersShown)
 		rows, down := 0, 0
 		for _, s := range shown {
 			for _, r := range s.Servers {
@@ -97,7 +97,7 @@ func TestSelectRowsShowsFailuresOfAllServices(t *testing.T) {
 				}
 			}
 		}
-		if rows != maxServers || rows+omitted != services*each || down != min(maxServers, services*failed) {
+		if rows != maxServersShown || rows+omitted != services*each || down != min(maxServersShown, services*failed) {
 			t.Errorf("%d failed in each service: %d rows, %d down, %d omitted", failed, rows, down, omitted)
 		}
 	}

@@ -21,8 +21,8 @@ const maxResponseSize = 1 << 30
 
 // A Client sends requests to the daemon behind one control socket.
 type Client struct {
-	socket string
-	http   *http.Client
+	socketPath string
+	http       *http.Client
 }
 
 // NewClient returns a Client of the daemon whose socket is at path.
@@ -74,12 +74,12 @@ func (c *Client) Do(ctx context.Context, method, path string, in io.Reader) (io.
 	resp, err := c.http.Do(req)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, os.ErrNotExist):
-		return nil, fmt.Errorf("%w on %s: is it running, and with this control.socket?", ErrNotRunning, c.socket)
+		return nil, fmt.Errorf("%w on %s: is it running, and with this control.socket?", ErrNotRunning, c.socketPath)
 	case errors.Is(err, os.ErrPermission):
-		return nil, fmt.Errorf("%s: only root may ask the daemon: %w", c.socket, os.ErrPermission)
+		return nil, fmt.Errorf("%s: only root may ask the daemon: %w", c.socketPath, os.ErrPermission)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.socket, err)
+		return nil, fmt.Errorf("%s: %w", c.socketPath, err)
 	}
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()
@@ -92,14 +92,14 @@ func (c *Client) Do(ctx context.Context, method, path string, in io.Reader) (io.
 // A statusError is a daemon's response with an HTTP status other than 2xx.
 type statusError struct {
 	status int
-	text   string
+	body   string
 }
 
-func (r *statusError) Error() string { return r.text }
+func (r *statusError) Error() string { return r.body }
 
-// AsInvalid marks err as bad input (see config.Invalidf) if the daemon answered with status
-// 400. It returns other errors unchanged.
-func AsInvalid(err error) error {
+// MarkBadRequestAsInvalid marks err as bad input (see config.Invalidf) if the daemon answered
+// with status 400. It returns other errors unchanged.
+func MarkBadRequestAsInvalid(err error) error {
 	if r, is := errors.AsType[*statusError](err); is && r.status == http.StatusBadRequest {
 		return config.Invalidf("%w", err)
 	}

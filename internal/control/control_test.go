@@ -95,10 +95,10 @@ func TestListenDoesNotReplaceRegularFile(t *testing.T) {
 }
 
 // Whatever the umask, only the owner can use the socket from the moment it exists.
-func TestSocketIsPrivate(t *testing.T) {
+func TestOnlyOwnerCanAccessSocket(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0))
 	path := filepath.Join(t.TempDir(), "saru.sock")
-	ln, err := listenPrivate(path)
+	ln, err := listenOwnerOnly(path)
 	if err != nil {
 		t.Fatal(err)
 	}

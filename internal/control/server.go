@@ -46,7 +46,7 @@ func Listen(name, path string, h http.Handler) (*web.Server, error) {
 	err = removeStaleSocket(path)
 	var ln net.Listener
 	if err == nil {
-		ln, err = listenPrivate(path)
+		ln, err = listenOwnerOnly(path)
 	}
 	if err != nil {
 		lock.Close()
@@ -69,7 +69,8 @@ func lockFile(path string) (*os.File, error) {
 	return f, nil
 }
 
-// A lockedListener releases its lock file after its socket is removed.
+// A lockedListener is a control socket together with the lock file that keeps a second daemon
+// out. Close removes the socket first, and then releases the lock.
 type lockedListener struct {
 	net.Listener
 	lock *os.File
@@ -94,9 +95,9 @@ func removeStaleSocket(path string) error {
 	return os.Remove(path)
 }
 
-// listenPrivate creates a socket that is never open to other users. Linux gives the
+// listenOwnerOnly creates a socket that is never open to other users. Linux gives the
 // file the descriptor's mode (unix_bind_bsd in net/unix/af_unix.c).
-func listenPrivate(path string) (net.Listener, error) {
+func listenOwnerOnly(path string) (net.Listener, error) {
 	private := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		cerr := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) })
 		return errors.Join(cerr, err)

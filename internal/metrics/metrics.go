@@ -16,9 +16,9 @@ import (
 
 // A Sink collects the samples of one scrape.
 type Sink struct {
-	ctx    context.Context
-	prefix string
-	out    chan<- prometheus.Metric
+	ctx        context.Context
+	namePrefix string
+	out        chan<- prometheus.Metric
 }
 
 // Context ends when the scrape is cancelled.
@@ -49,7 +49,7 @@ func (s *Sink) addSample(kind prometheus.ValueType, name, help string, v float64
 	for i := 0; i+1 < len(labels); i += 2 {
 		names, values = append(names, labels[i]), append(values, strings.ToValidUTF8(labels[i+1], "?"))
 	}
-	desc := prometheus.NewDesc(s.prefix+"_"+name, help, names, nil)
+	desc := prometheus.NewDesc(s.namePrefix+"_"+name, help, names, nil)
 	m, err := prometheus.NewConstMetric(desc, kind, v, values...)
 	if err != nil {
 		m = prometheus.NewInvalidMetric(desc, err)
@@ -59,16 +59,16 @@ func (s *Sink) addSample(kind prometheus.ValueType, name, help string, v float64
 
 // A collector is the prometheus.Collector of one scrape. It gets all samples from write.
 type collector struct {
-	ctx    context.Context
-	prefix string
-	write  func(*Sink) error
+	ctx          context.Context
+	namePrefix   string
+	writeSamples func(*Sink) error
 }
 
 // Describe declares no metrics in advance, because the labels depend on the cluster.
 func (c collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	if err := c.write(&Sink{c.ctx, c.prefix, out}); err != nil {
+	if err := c.writeSamples(&Sink{c.ctx, c.namePrefix, out}); err != nil {
 		out <- prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(err), err)
 	}
 }

@@ -16,22 +16,23 @@ import (
 	"saru/internal/web"
 )
 
-// limits bound the load that any user of the machine can cause. A scrape takes saru some
-// milliseconds in the real-time class. Serving it from a thread of another class would not
-// help: under load, the whole process would wait for that thread when Go collects garbage.
-var limits = web.Limits{MaxConns: 16, AcceptsPerSecond: 200, RequestsPerSecond: 10, Timeout: 10 * time.Second}
+// scrapeLimits bound the load that any user of the machine can cause by requesting metrics. A
+// scrape takes saru some milliseconds at real-time priority. Serving it from a thread of
+// normal priority would not help: under load, the whole process would wait for that thread
+// when Go collects garbage.
+var scrapeLimits = web.Limits{MaxConns: 16, AcceptsPerSecond: 200, RequestsPerSecond: 10, Timeout: 10 * time.Second}
 
 // listenRetryInterval is the time between two attempts to listen on a port that another
 // program holds.
 const listenRetryInterval = time.Second
 
-// A Server serves the metrics at one address. It is a task.
+// A Server serves Prometheus metrics over HTTP at one address. It implements task.Task.
 type Server struct {
 	log     *slog.Logger
 	addr    string
 	handler http.Handler
-	// web is nil until the server listens.
-	web atomic.Pointer[web.Server]
+	// httpServer is nil until the server listens.
+	httpServer atomic.Pointer[web.Server]
 	// listenFailure is the error text of the last failed attempt to listen.
 	listenFailure atomic.Pointer[string]
 	ready         chan struct{}
@@ -69,13 +70,13 @@ func (s *Server) listen() error {
 		s.listenFailure.Store(new(err.Error()))
 		return err
 	}
-	s.web.Store(web.NewServer("metrics", ln, s.handler, limits))
+	s.httpServer.Store(web.NewServer("metrics", ln, s.handler, scrapeLimits))
 	return nil
 }
 
 // ListenFailure returns why the server does not listen yet, or "" if it does.
 func (s *Server) ListenFailure() string {
-	if s.web.Load() != nil {
+	if s.httpServer.Load() != nil {
 		return ""
 	}
 	return *s.listenFailure.Load()
@@ -84,7 +85,7 @@ func (s *Server) ListenFailure() string {
 // Run serves until ctx ends, and waits for the port first if need be.
 func (s *Server) Run(ctx context.Context) error {
 	close(s.ready)
-	if s.web.Load() == nil {
+	if s.httpServer.Load() == nil {
 		s.log.Warn("no metrics: another program holds their port, or no interface has their address; trying again", "address", s.addr, "every", listenRetryInterval)
 		for s.listen() != nil {
 			if !task.Pause(ctx, listenRetryInterval) {
@@ -93,7 +94,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		s.log.Info("the metrics are served now", "address", s.addr)
 	}
-	return s.web.Load().Run(ctx)
+	return s.httpServer.Load().Run(ctx)
 }
 
 // Ready is closed from the start of Run: the daemon's work does not depend on its
@@ -104,17 +105,17 @@ func (s *Server) String() string { return "metrics" }
 
 // Close releases the port of a Server that is not running.
 func (s *Server) Close() error {
-	if w := s.web.Load(); w != nil {
+	if w := s.httpServer.Load(); w != nil {
 		return w.Close()
 	}
 	return nil
 }
 
-// LimitCounts returns how many connections were closed or refused because there were too many,
+// LimitHitCounts returns how many connections were closed or refused because there were too many,
 // and how many requests had to wait. s may be nil.
-func (s *Server) LimitCounts() (connections, requests uint64) {
-	if s == nil || s.web.Load() == nil {
+func (s *Server) LimitHitCounts() (connections, requests uint64) {
+	if s == nil || s.httpServer.Load() == nil {
 		return 0, 0
 	}
-	return s.web.Load().LimitCounts()
+	return s.httpServer.Load().LimitHitCounts()
 }

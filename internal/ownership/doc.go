@@ -2,8 +2,8 @@
 // director serves. syncd then knows each connection's owner, and need not assume that
 // it is the last sender.
 //
-// What must hold: an uncertain owner is reported as unknown. That applies before
-// saru's first report, after MaxReportAge without one, to addresses outside the share, and to
-// entries whose bucket cannot be computed. It also applies for Settle after a bucket
-// moved, since two directors serve its established flows then.
+// What must hold: an uncertain owner is reported as unknown. That applies before saru's first
+// report, after MaxReportAge without one, to addresses outside the share, and to entries whose
+// bucket cannot be computed. It also applies for SettleTime after a bucket moved, since two
+// directors serve its established flows then.
 package ownership

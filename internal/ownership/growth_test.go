@@ -11,10 +11,10 @@ import (
 	"saru/partition"
 )
 
-// newSettledFeed returns a Feed that has had reports for a while of the given number of
+// newSettledFeed returns a Tracker that has had reports for a while of the given number of
 // shares, each with the given number of addresses. It also returns one connection to each
 // address.
-func newSettledFeed(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*conntable.Key) {
+func newSettledFeed(tb testing.TB, shares, addresses int) (*Tracker, time.Time, []*conntable.Key) {
 	tb.Helper()
 	var report Report
 	var keys []*conntable.Key
@@ -29,10 +29,10 @@ func newSettledFeed(tb testing.TB, shares, addresses int) (*Feed, time.Time, []*
 		if one := *NewReport(p, partition.FullSet(p.Buckets)); i == 0 {
 			report = one
 		} else {
-			report.Others = append(report.Others, one)
+			report.OtherShares = append(report.OtherShares, one)
 		}
 	}
-	var f Feed
+	var f Tracker
 	now := time.Unix(1_000_000, 0)
 	for range 2 * SettleTime / time.Second {
 		if err := f.Update(now, &report); err != nil {
@@ -53,8 +53,8 @@ func TestOwnerLookupDoesNotWalkAllAddresses(t *testing.T) {
 	}
 	f.shares = nil
 	for _, k := range keys {
-		if owner, _ := f.OwnerOf(now, k); owner != Here {
-			t.Fatalf("%v: %v, want %v", *k, owner, Here)
+		if owner, _ := f.OwnerOf(now, k); owner != OwnedHere {
+			t.Fatalf("%v: %v, want %v", *k, owner, OwnedHere)
 		}
 	}
 }
@@ -94,16 +94,16 @@ func TestUnchangedPlanReusesItsDivider(t *testing.T) {
 }
 
 // An unchanged report costs the same however many addresses it has.
-func TestUnchangedReportCostsTheSameForAnySize(t *testing.T) {
+func TestCostOfUnchangedReportDoesNotGrowWithPlan(t *testing.T) {
 	again := func(addresses int) float64 {
 		f, now, _ := newSettledFeed(t, 16, addresses)
 		var report Report
 		for i, s := range f.shares {
-			one := Report{ID: fmt.Sprint(i), Plan: s.plan, Serves: NewReport(s.plan, partition.FullSet(s.plan.Buckets)).Serves}
+			one := Report{PlanID: fmt.Sprint(i), Plan: s.plan, ServedBucketsHex: NewReport(s.plan, partition.FullSet(s.plan.Buckets)).ServedBucketsHex}
 			if i == 0 {
 				report = one
 			} else {
-				report.Others = append(report.Others, one)
+				report.OtherShares = append(report.OtherShares, one)
 			}
 		}
 		return testing.AllocsPerRun(10, func() {
@@ -126,13 +126,13 @@ func TestKnownPlanIsOmittedFromReports(t *testing.T) {
 			Proto: partition.TCP, VIP: partition.Hosts(vip.Addr())[0], Port: uint16(1000 + i), Division: partition.Division{Sense: partition.SrcAddr},
 		})
 	}
-	var f Feed
+	var f Tracker
 	now := time.Unix(1_000_000, 0)
 	k := conn("10.1.2.3:4567", netip.AddrPortFrom(vip.Addr(), 1007), false)
 	for i := range 10 {
 		report := NewReport(big, partition.FullSet(big.Buckets))
-		report.ID = "big"
-		report.OmitKnownPlan(f.KnownPlans())
+		report.PlanID = "big"
+		report.OmitKnownPlan(f.KnownPlanIDs())
 		text, err := json.Marshal(report)
 		if err != nil {
 			t.Fatal(err)
@@ -145,10 +145,10 @@ func TestKnownPlanIsOmittedFromReports(t *testing.T) {
 		}
 		now = now.Add(time.Second)
 	}
-	if owner, _ := f.OwnerOf(now, k); owner != Here {
-		t.Errorf("%v: %v, want %v", *k, owner, Here)
+	if owner, _ := f.OwnerOf(now, k); owner != OwnedHere {
+		t.Errorf("%v: %v, want %v", *k, owner, OwnedHere)
 	}
-	if err := new(Feed).Update(now, &Report{ID: "big", Serves: NewReport(big, partition.Set{}).Serves}); err == nil {
+	if err := new(Tracker).Update(now, &Report{PlanID: "big", ServedBucketsHex: NewReport(big, partition.Set{}).ServedBucketsHex}); err == nil {
 		t.Error("who does not know the plan takes the answer without it")
 	}
 }
@@ -176,7 +176,7 @@ func BenchmarkUpdate(b *testing.B) {
 				})
 			}
 			report := NewReport(p, partition.FullSet(p.Buckets))
-			var f Feed
+			var f Tracker
 			now := time.Unix(1_000_000, 0)
 			for b.Loop() {
 				if err := f.Update(now, report); err != nil {

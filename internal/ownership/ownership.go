@@ -31,26 +31,29 @@ const (
 // GET /ownership?known=1f2e,3d4c names the plans that syncd has, and the answer leaves those
 // plans empty.
 type Report struct {
-	// ID identifies Plan. Plans with the same ID divide packets alike.
-	ID   string         `json:"id,omitempty"`
-	Plan partition.Plan `json:"plan"`
-	// Serves is a bitmap in hex of the buckets whose established flows are served under a
+	// PlanID identifies Plan, so that later reports can leave the plan out. Plans with the
+	// same ID map packets to buckets alike.
+	PlanID string         `json:"id,omitempty"`
+	Plan   partition.Plan `json:"plan"`
+	// ServedBucketsHex is a bitmap in hex of the buckets whose established flows are served under a
 	// valid lease. Bucket b is bit b%8 of byte b/8.
-	Serves string   `json:"serves"`
-	Others []Report `json:"others,omitempty"`
+	ServedBucketsHex string   `json:"serves"`
+	OtherShares      []Report `json:"others,omitempty"`
 
-	// Probers are the addresses from which directors probe the share.
-	Probers []netip.Addr `json:"probers,omitempty"`
+	// ProbeSources are the client addresses from which directors send test packets through
+	// each other. syncd does not mirror those connections.
+	ProbeSources []netip.Addr `json:"probers,omitempty"`
 }
 
-// NewReport returns the report of a director that serves set under p.
+// NewReport returns the report of a director that serves the buckets in set, of a share with
+// the plan p.
 func NewReport(p partition.Plan, set partition.Set) *Report {
-	return &Report{Plan: p, Serves: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
+	return &Report{Plan: p, ServedBucketsHex: hex.EncodeToString(set.AppendBits(nil, p.Buckets))}
 }
 
 // OmitKnownPlan leaves out the plan if its ID is in the comma-separated list known.
 func (t *Report) OmitKnownPlan(known string) {
-	if t.ID != "" && slices.Contains(strings.Split(known, ","), t.ID) {
+	if t.PlanID != "" && slices.Contains(strings.Split(known, ","), t.PlanID) {
 		t.Plan = partition.Plan{}
 	}
 }
@@ -60,40 +63,43 @@ type Owner uint8
 
 // The owner is unknown, this director, or another director.
 const (
-	Unknown Owner = iota
-	Here
-	Elsewhere
+	OwnerUnknown Owner = iota
+	OwnedHere
+	OwnedElsewhere
 )
 
-// A Feed keeps saru's last report. The zero Feed knows nothing. It is safe for
-// concurrent use.
-type Feed struct {
+// A Tracker keeps saru's latest report of the buckets that this director serves, and answers
+// who owns a connection. The zero Tracker knows no owners. It is safe for concurrent use.
+type Tracker struct {
 	// updateMu is held throughout Update, and is taken before mu.
 	updateMu sync.Mutex
 
 	mu     sync.Mutex
 	shares []*share
-	// byVIP finds a share by one of its virtual addresses.
-	byVIP prefix.Map[*share]
-	// reportedAt is the time of the last report.
-	reportedAt time.Time
+	// shareByVIP finds a share by one of its virtual addresses.
+	shareByVIP prefix.Map[*share]
+	// lastReportAt is the time of the last report.
+	lastReportAt time.Time
 }
 
-// A share is one share of the last report.
+// A share holds what saru last reported about one group of virtual addresses: how its packets
+// map to buckets, and which buckets this director serves.
 type share struct {
 	// planID is the ID of plan, or "".
 	planID string
 	plan   partition.Plan
-	// shape identifies the share, because the addresses of two shares never overlap.
-	shape   string
-	divider *partition.Divider
-	serves  partition.Set
-	probers []netip.Addr
-	// changedAt is when this director last gained or lost each bucket, as far as the reports
+	// planHash is a hash of the plan. It identifies the share, because the addresses of two
+	// shares never overlap.
+	planHash      string
+	divider       *partition.Divider
+	servedBuckets partition.Set
+	probeSources  []netip.Addr
+	// bucketChangedAt is when this director last gained or lost each bucket, as far as the reports
 	// show.
-	changedAt []time.Time
+	bucketChangedAt []time.Time
 
-	// prevDivider is the divider from before the services last changed, or nil.
+	// prevDivider maps packets to buckets as before the services last changed, or is nil if
+	// they never did.
 	prevDivider *partition.Divider
 	// planChangedAt is when the services last changed.
 	planChangedAt time.Time
@@ -105,19 +111,19 @@ const maxShares = 64
 // Update stores saru's report of time now. It retains t's plans, so the caller must
 // not change them. A share that is new, or differs in more than its services,
 // starts without history. An invalid report changes nothing.
-func (f *Feed) Update(now time.Time, t *Report) error {
-	if len(t.Others) >= maxShares {
-		return fmt.Errorf("ownership: %d shares are more than %d", len(t.Others)+1, maxShares)
+func (f *Tracker) Update(now time.Time, t *Report) error {
+	if len(t.OtherShares) >= maxShares {
+		return fmt.Errorf("ownership: %d shares are more than %d", len(t.OtherShares)+1, maxShares)
 	}
 	f.updateMu.Lock()
 	defer f.updateMu.Unlock()
 	// Only Update changes f.shares, so it may read them without f.mu.
 	last := f.shares
-	reported := make([]*share, 0, 1+len(t.Others))
-	for i := range 1 + len(t.Others) {
+	reported := make([]*share, 0, 1+len(t.OtherShares))
+	for i := range 1 + len(t.OtherShares) {
 		one := t
 		if i > 0 {
-			one = &t.Others[i-1]
+			one = &t.OtherShares[i-1]
 		}
 		s, err := newShare(one, last)
 		if err != nil {
@@ -145,14 +151,15 @@ func (f *Feed) Update(now time.Time, t *Report) error {
 			*last[i] = *s
 		}
 	} else {
-		f.shares, f.byVIP = reported, byVIP
+		f.shares, f.shareByVIP = reported, byVIP
 	}
-	f.reportedAt = now
+	f.lastReportAt = now
 	return nil
 }
 
-// KnownPlans returns the IDs of the last report's plans, for the next request.
-func (f *Feed) KnownPlans() string {
+// KnownPlanIDs returns the IDs of the plans in the last report, separated by commas. The next
+// request names them, so that saru need not send those plans again.
+func (f *Tracker) KnownPlanIDs() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var ids []string
@@ -170,12 +177,12 @@ func newShare(t *Report, last []*share) (*share, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ownership: %w", err)
 	}
-	s.probers = t.Probers
-	raw, err := hex.DecodeString(t.Serves)
+	s.probeSources = t.ProbeSources
+	raw, err := hex.DecodeString(t.ServedBucketsHex)
 	if err != nil {
 		return nil, fmt.Errorf("ownership: bitmap: %w", err)
 	}
-	if s.serves, err = partition.ParseBits(raw, s.plan.Buckets); err != nil {
+	if s.servedBuckets, err = partition.ParseBits(raw, s.plan.Buckets); err != nil {
 		return nil, fmt.Errorf("ownership: %w", err)
 	}
 	return s, nil
@@ -185,15 +192,15 @@ func newShare(t *Report, last []*share) (*share, error) {
 // can: building one for thousands of services is slow.
 func newShareWithPlan(t *Report, last []*share) (*share, error) {
 	for _, s := range last {
-		if t.ID != "" && t.ID == s.planID || isSamePlan(s.plan, t.Plan) {
-			return &share{planID: t.ID, plan: s.plan, shape: s.shape, divider: s.divider}, nil
+		if t.PlanID != "" && t.PlanID == s.planID || isSamePlan(s.plan, t.Plan) {
+			return &share{planID: t.PlanID, plan: s.plan, planHash: s.planHash, divider: s.divider}, nil
 		}
 	}
 	d, err := partition.NewDivider(t.Plan)
 	if err != nil {
 		return nil, err
 	}
-	return &share{planID: t.ID, plan: t.Plan, shape: d.Shape(), divider: d}, nil
+	return &share{planID: t.PlanID, plan: t.Plan, planHash: d.Shape(), divider: d}, nil
 }
 
 func isSamePlan(a, b partition.Plan) bool {
@@ -210,9 +217,9 @@ func isSameExceptServices(a, b *partition.Plan) bool {
 
 // previousShare returns next as it was last reported, or nil if the share is new or that
 // report has expired.
-func (f *Feed) previousShare(now time.Time, next *share) *share {
+func (f *Tracker) previousShare(now time.Time, next *share) *share {
 	for _, s := range f.shares {
-		if (s.shape == next.shape || isSameExceptServices(&s.plan, &next.plan)) && now.Sub(f.reportedAt) <= MaxReportAge {
+		if (s.planHash == next.planHash || isSameExceptServices(&s.plan, &next.plan)) && now.Sub(f.lastReportAt) <= MaxReportAge {
 			return s
 		}
 	}
@@ -223,30 +230,30 @@ func (f *Feed) previousShare(now time.Time, next *share) *share {
 func (s *share) noteBucketChanges(before *share, now time.Time) {
 	if before != nil {
 		// The slice can be reused, because before is discarded.
-		s.changedAt = before.changedAt
+		s.bucketChangedAt = before.bucketChangedAt
 		s.notePlanChange(before, now)
 	} else {
-		s.changedAt = make([]time.Time, s.divider.Buckets)
+		s.bucketChangedAt = make([]time.Time, s.divider.Buckets)
 	}
-	if before != nil && before.serves == s.serves {
+	if before != nil && before.servedBuckets == s.servedBuckets {
 		return
 	}
 	for b := range s.divider.Buckets {
-		if before == nil || before.serves.Has(b) != s.serves.Has(b) {
-			s.changedAt[b] = now
+		if before == nil || before.servedBuckets.Has(b) != s.servedBuckets.Has(b) {
+			s.bucketChangedAt[b] = now
 		}
 	}
 }
 
-// notePlanChange notes a change of the services. Only one earlier divider is kept, so any
-// change before the last one counts for all flows.
+// notePlanChange records the time if the share's services differ from those in before. Only
+// one earlier divider is kept, so the time of an older change is applied to all buckets.
 func (s *share) notePlanChange(before *share, now time.Time) {
-	if s.prevDivider, s.planChangedAt = before.prevDivider, before.planChangedAt; s.shape == before.shape {
+	if s.prevDivider, s.planChangedAt = before.prevDivider, before.planChangedAt; s.planHash == before.planHash {
 		return
 	}
-	for b, at := range s.changedAt {
+	for b, at := range s.bucketChangedAt {
 		if at.Before(s.planChangedAt) {
-			s.changedAt[b] = s.planChangedAt
+			s.bucketChangedAt[b] = s.planChangedAt
 		}
 	}
 	s.prevDivider, s.planChangedAt = before.divider, now
@@ -254,55 +261,55 @@ func (s *share) notePlanChange(before *share, now time.Time) {
 
 // OwnerOf returns the owner of the connection k at time now, and a time since which it has
 // surely been the owner.
-func (f *Feed) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
+func (f *Tracker) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.shareOf(now, k.Virtual.Addr())
 	if s == nil {
-		return Unknown, time.Time{}
+		return OwnerUnknown, time.Time{}
 	}
 	d := s.divider.Decide(&partition.Packet{
 		Src: k.Client.Addr(), Dst: k.Virtual.Addr(), Proto: k.Protocol, SrcPort: k.Client.Port(), DstPort: k.Virtual.Port(),
 	})
 	if d.Bucket < 0 || d.Division < 0 || k.Template && s.divider.Divisions[d.Division].Sense&(partition.SrcPort|partition.DstPort) != 0 {
-		return Unknown, time.Time{}
+		return OwnerUnknown, time.Time{}
 	}
-	since := s.changedAt[d.Bucket]
+	since := s.bucketChangedAt[d.Bucket]
 	if since.Before(s.planChangedAt) && s.prevDivider.DivisionOf(k.Protocol, k.Virtual) != s.divider.Divisions[d.Division] {
 		since = s.planChangedAt
 	}
 	switch {
 	case now.Sub(since) < SettleTime:
-		return Unknown, since
-	case s.serves.Has(d.Bucket):
-		return Here, since
+		return OwnerUnknown, since
+	case s.servedBuckets.Has(d.Bucket):
+		return OwnedHere, since
 	}
-	return Elsewhere, since
+	return OwnedElsewhere, since
 }
 
 // IsProbe reports whether k is one director's probe of another, which is not mirrored.
 // Probes stay in the kernel after saru stops, so even a stale report counts.
-func (f *Feed) IsProbe(k *conntable.Key) bool {
+func (f *Tracker) IsProbe(k *conntable.Key) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s, _ := f.byVIP.Get(k.Virtual.Addr())
-	return s != nil && k.Protocol == partition.TCP && !k.Template && slices.Contains(s.probers, k.Client.Addr())
+	s, _ := f.shareByVIP.Get(k.Virtual.Addr())
+	return s != nil && k.Protocol == partition.TCP && !k.Template && slices.Contains(s.probeSources, k.Client.Addr())
 }
 
 // shareOf returns the share that has the virtual address, or nil if no current report has one.
-func (f *Feed) shareOf(now time.Time, virtual netip.Addr) *share {
-	if now.Sub(f.reportedAt) > MaxReportAge {
+func (f *Tracker) shareOf(now time.Time, virtual netip.Addr) *share {
+	if now.Sub(f.lastReportAt) > MaxReportAge {
 		return nil
 	}
-	s, _ := f.byVIP.Get(virtual)
+	s, _ := f.shareByVIP.Get(virtual)
 	return s
 }
 
 // ShareCount returns how many shares saru reports at time now.
-func (f *Feed) ShareCount(now time.Time) int {
+func (f *Tracker) ShareCount(now time.Time) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now.Sub(f.reportedAt) > MaxReportAge {
+	if now.Sub(f.lastReportAt) > MaxReportAge {
 		return 0
 	}
 	return len(f.shares)

@@ -52,12 +52,12 @@ func overJSON(t *testing.T, report *Report) *Report {
 	return &out
 }
 
-func TestOwnerIsKnownOnlyFromFreshSettledReports(t *testing.T) {
+func TestOwnerIsUnknownIfReportIsStaleOrBucketJustMoved(t *testing.T) {
 	k := conn("10.1.2.3:4567", vip, false)
 	b := bucketOf(t, k)
 	mine, theirs := partition.SetOf(b), partition.FullSet(256)
 	theirs.Remove(b)
-	var f Feed
+	var f Tracker
 	now := time.Unix(1_000_000, 0)
 	want := func(what string, k *conntable.Key, owner Owner) {
 		t.Helper()
@@ -73,27 +73,27 @@ func TestOwnerIsKnownOnlyFromFreshSettledReports(t *testing.T) {
 			}
 		}
 	}
-	want("nothing told", k, Unknown)
+	want("nothing told", k, OwnerUnknown)
 	came := now
 	reportFor(mine, SettleTime/2)
-	want("just told", k, Unknown)
+	want("just told", k, OwnerUnknown)
 	reportFor(mine, SettleTime)
-	want("for a while", k, Here)
+	want("for a while", k, OwnedHere)
 	if _, since := f.OwnerOf(now, k); !since.Equal(came) {
 		t.Errorf("since %v, want %v", since, came)
 	}
-	want("another address", conn("10.1.2.3:4567", other, false), Unknown)
-	want("a template that the ports of its connections would divide", conn("10.1.2.3:0", vip, true), Unknown)
+	want("another address", conn("10.1.2.3:4567", other, false), OwnerUnknown)
+	want("a template that the ports of its connections would divide", conn("10.1.2.3:0", vip, true), OwnerUnknown)
 	reportFor(theirs, SettleTime/2)
-	want("it went", k, Unknown)
+	want("it went", k, OwnerUnknown)
 	reportFor(theirs, SettleTime)
-	want("it is gone", k, Elsewhere)
+	want("it is gone", k, OwnedElsewhere)
 	now = now.Add(MaxReportAge + time.Second)
-	want("saru is silent", k, Unknown)
+	want("saru is silent", k, OwnerUnknown)
 	reportFor(mine, SettleTime/2)
-	want("saru is back", k, Unknown)
+	want("saru is back", k, OwnerUnknown)
 	reportFor(mine, SettleTime)
-	want("saru is back for a while", k, Here)
+	want("saru is back for a while", k, OwnedHere)
 }
 
 // Each of several shares determines the owners of its own connections only. The owners of a
@@ -108,12 +108,12 @@ func TestEachShareHasItsOwnOwners(t *testing.T) {
 		Replies:  []partition.Reply{{Proto: partition.TCP, Port: 80, Division: first.Default}},
 	}
 	a, b := conn("10.1.2.3:4567", vip, false), conn("10.1.2.3:4567", other, false)
-	var f Feed
+	var f Tracker
 	now := time.Unix(1_000_000, 0)
 	reportFor := func(span time.Duration, others ...Report) {
 		t.Helper()
 		report := NewReport(first, partition.FullSet(256))
-		report.Others = others
+		report.OtherShares = others
 		for end := now.Add(span); now.Before(end); now = now.Add(250 * time.Millisecond) {
 			if err := f.Update(now, overJSON(t, report)); err != nil {
 				t.Fatal(err)
@@ -130,21 +130,21 @@ func TestEachShareHasItsOwnOwners(t *testing.T) {
 	}
 	none := *NewReport(second, partition.Set{})
 	reportFor(2*SettleTime, none)
-	want("both are told of", Here, Elsewhere, 2)
+	want("both are told of", OwnedHere, OwnedElsewhere, 2)
 	reportFor(time.Second)
-	want("the second does not answer", Here, Unknown, 1)
+	want("the second does not answer", OwnedHere, OwnerUnknown, 1)
 	reportFor(SettleTime/2, none)
-	want("the second is back", Here, Unknown, 2)
+	want("the second is back", OwnedHere, OwnerUnknown, 2)
 	reportFor(SettleTime, none)
-	want("the second is back for a while", Here, Elsewhere, 2)
+	want("the second is back for a while", OwnedHere, OwnedElsewhere, 2)
 }
 
 // A template and its client's connections have one owner.
-func TestTemplateHasItsConnectionsOwner(t *testing.T) {
+func TestTemplateHasSameOwnerAsItsConnections(t *testing.T) {
 	https := netip.AddrPortFrom(vip.Addr(), 443)
 	// The template's client has a netmask of 24 bits.
 	tmpl := conn("10.1.2.0:0", https, true)
-	var f Feed
+	var f Tracker
 	now := time.Unix(1_000_000, 0)
 	for range 40 {
 		if err := f.Update(now, NewReport(plan, partition.SetOf(bucketOf(t, tmpl)))); err != nil {
@@ -154,23 +154,23 @@ func TestTemplateHasItsConnectionsOwner(t *testing.T) {
 	}
 	for i := range 20 {
 		c := conn(fmt.Sprintf("10.1.2.%d:%d", i+1, 5000+i), https, false)
-		if got, _ := f.OwnerOf(now, c); got != Here {
+		if got, _ := f.OwnerOf(now, c); got != OwnedHere {
 			t.Errorf("%v: %v", c, got)
 		}
 	}
-	if got, _ := f.OwnerOf(now, tmpl); got != Here {
+	if got, _ := f.OwnerOf(now, tmpl); got != OwnedHere {
 		t.Errorf("the template: %v", got)
 	}
 }
 
 func TestInvalidReportsAreRefused(t *testing.T) {
 	for name, report := range map[string]*Report{
-		"no plan": {}, "short bitmap": {Plan: plan, Serves: "00"}, "no hex": {Plan: plan, Serves: "zz"},
-		"bad plan":        {Plan: partition.Plan{Buckets: 256}, Serves: NewReport(plan, partition.Set{}).Serves},
-		"bad other share": {Plan: plan, Serves: NewReport(plan, partition.Set{}).Serves, Others: []Report{{}}},
-		"many shares":     {Plan: plan, Serves: NewReport(plan, partition.Set{}).Serves, Others: slices.Repeat([]Report{*NewReport(plan, partition.Set{})}, maxShares)},
+		"no plan": {}, "short bitmap": {Plan: plan, ServedBucketsHex: "00"}, "no hex": {Plan: plan, ServedBucketsHex: "zz"},
+		"bad plan":        {Plan: partition.Plan{Buckets: 256}, ServedBucketsHex: NewReport(plan, partition.Set{}).ServedBucketsHex},
+		"bad other share": {Plan: plan, ServedBucketsHex: NewReport(plan, partition.Set{}).ServedBucketsHex, OtherShares: []Report{{}}},
+		"many shares":     {Plan: plan, ServedBucketsHex: NewReport(plan, partition.Set{}).ServedBucketsHex, OtherShares: slices.Repeat([]Report{*NewReport(plan, partition.Set{})}, maxShares)},
 	} {
-		var f Feed
+		var f Tracker
 		if f.Update(time.Unix(1, 0), report) == nil || f.ShareCount(time.Unix(1, 0)) > 0 {
 			t.Errorf("%s was taken", name)
 		}
@@ -181,7 +181,7 @@ func TestInvalidReportsAreRefused(t *testing.T) {
 func FuzzReport(f *testing.F) {
 	report := NewReport(plan, partition.SetOf(3, 200))
 	two := *report
-	two.Others = []Report{*report}
+	two.OtherShares = []Report{*report}
 	for _, t := range []*Report{report, &two, {}} {
 		b, err := json.Marshal(t)
 		if err != nil {
@@ -194,24 +194,24 @@ func FuzzReport(f *testing.F) {
 		if json.Unmarshal(b, &report) != nil {
 			return
 		}
-		var feed Feed
+		var feed Tracker
 		now := time.Unix(1_000_000, 0)
 		err := feed.Update(now, &report)
 		if again := feed.Update(now.Add(time.Second), &report); (err == nil) != (again == nil) {
 			t.Errorf("%s: %v, and then %v", b, err, again)
 		}
 		for _, k := range []*conntable.Key{conn("10.1.2.3:4567", vip, false), conn("10.1.2.0:0", vip, true)} {
-			if owner, _ := feed.OwnerOf(now.Add(time.Second), k); err != nil && owner != Unknown {
+			if owner, _ := feed.OwnerOf(now.Add(time.Second), k); err != nil && owner != OwnerUnknown {
 				t.Errorf("%s is refused, and believed: %v", b, owner)
 			}
 		}
 	})
 }
 
-func TestNewDivisionKeepsOtherServicesOwners(t *testing.T) {
+func TestChangingOneServicesDivisionKeepsOwnersOfOthers(t *testing.T) {
 	vip := netip.MustParseAddr("10.9.0.100")
 	plan := partition.Plan{VIPs: partition.Hosts(vip), Buckets: 256, Default: partition.Division{Sense: partition.SrcPort}}
-	var f Feed
+	var f Tracker
 	now := time.Now()
 	for _, step := range []struct {
 		// persistent is the port that becomes persistent in this step, or 0.
@@ -219,10 +219,10 @@ func TestNewDivisionKeepsOtherServicesOwners(t *testing.T) {
 		lasts      time.Duration
 		web, mail  Owner
 	}{
-		{0, 2 * SettleTime, Here, Here},
-		{80, SettleTime / 4, Unknown, Here},
-		{25, SettleTime / 4, Unknown, Unknown},
-		{0, SettleTime, Here, Here},
+		{0, 2 * SettleTime, OwnedHere, OwnedHere},
+		{80, SettleTime / 4, OwnerUnknown, OwnedHere},
+		{25, SettleTime / 4, OwnerUnknown, OwnerUnknown},
+		{0, SettleTime, OwnedHere, OwnedHere},
 	} {
 		if step.persistent != 0 {
 			plan.Services = append(plan.Services, partition.Service{VIP: plan.VIPs[0], Port: step.persistent, Division: partition.Division{Sense: partition.SrcAddr}})

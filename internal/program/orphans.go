@@ -13,12 +13,13 @@ import (
 )
 
 const (
-	// zombieRetryInterval is how long ReapOrphans waits for other code to reap its own child.
+	// zombieRetryInterval is how long ReapOrphans sleeps when the next zombie is a child that
+	// other code in this process will wait for.
 	zombieRetryInterval = 5 * time.Millisecond
-	// ownSessionGrace is how long a zombie in the daemon's own session is left to os/exec.
+	// ownSessionZombieGrace is how long a zombie in the daemon's own session is left to os/exec.
 	// Such a child is one that the daemon started without this package, like modprobe, or one
 	// that a container's entry script left behind.
-	ownSessionGrace = 10 * time.Second
+	ownSessionZombieGrace = 10 * time.Second
 )
 
 var (
@@ -28,7 +29,8 @@ var (
 	forkMu sync.RWMutex
 )
 
-// startTracked starts cmd, and keeps ReapOrphans away from it until reap is called.
+// startTracked starts cmd, and keeps ReapOrphans from taking its exit status until waitTracked
+// has returned.
 func startTracked(cmd *exec.Cmd) error {
 	forkMu.RLock()
 	defer forkMu.RUnlock()
@@ -82,7 +84,7 @@ func reapOrphan(pid int, age time.Duration) bool {
 	// If this fails, Wait4 fails too.
 	session, _ := unix.Getsid(pid)
 	own, _ := unix.Getsid(0)
-	if _, is := trackedCmds.Load(pid); is || session == own && age < ownSessionGrace {
+	if _, is := trackedCmds.Load(pid); is || session == own && age < ownSessionZombieGrace {
 		return false
 	}
 	reaped, _ := unix.Wait4(pid, nil, unix.WNOHANG, nil)
@@ -91,7 +93,8 @@ func reapOrphan(pid int, age time.Duration) bool {
 
 // peekZombie returns the ID of a child that has ended, or 0. It does not reap the child.
 func peekZombie() int {
-	// This is the siginfo_t of waitid(2). unix.Siginfo hides the union, which is aligned like a pointer.
+	// This is the siginfo_t of waitid(2). unix.Siginfo hides the union, which is aligned like
+	// a pointer.
 	var info struct {
 		_   [3]int32
 		_   [0]uintptr

@@ -13,7 +13,7 @@ import (
 )
 
 // The test runs itself again as process 1 of a new PID namespace.
-func TestProcessOneReapsOrphansAndStealsNoStatus(t *testing.T) {
+func TestPID1ReapsOrphansButNotItsOwnCommands(t *testing.T) {
 	need.Root(t)
 	if os.Getpid() != 1 {
 		self := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
@@ -28,8 +28,8 @@ func TestProcessOneReapsOrphansAndStealsNoStatus(t *testing.T) {
 	for range 4 {
 		all.Go(func() {
 			for range 20 {
-				if r, err := (Command{Args: sh("sleep 600 & exit 3")}).Run(t.Context()); r.Status != 3 {
-					t.Errorf("Run: status %d, %v", r.Status, err)
+				if r, err := (Command{Args: sh("sleep 600 & exit 3")}).Run(t.Context()); r.ExitStatus != 3 {
+					t.Errorf("Run: status %d, %v", r.ExitStatus, err)
 				}
 				err := exec.Command("sh", "-c", "exit 4").Run()
 				if exit, is := errors.AsType[*exec.ExitError](err); !is || exit.ExitCode() != 4 {

@@ -11,8 +11,8 @@ import (
 	"saru/internal/printable"
 )
 
-// MaxOutput is the number of bytes that are kept of a program's output.
-const MaxOutput = 8 << 10
+// MaxOutputBytes is the number of bytes that are kept of a program's output.
+const MaxOutputBytes = 8 << 10
 
 // FirstLine returns the first line of the output: at most 200 characters, all printable.
 func (r Result) FirstLine() string {
@@ -22,7 +22,7 @@ func (r Result) FirstLine() string {
 	return strings.TrimSpace(printable.Line(string(runes), ' '))
 }
 
-// An outputBuffer keeps the first MaxOutput bytes that a program writes to a pipe, and
+// An outputBuffer keeps the first MaxOutputBytes bytes that a program writes to a pipe, and
 // discards the rest.
 type outputBuffer struct {
 	// writeEnd is the end of the pipe that the program writes to.
@@ -56,7 +56,7 @@ func newOutputBuffer() (*outputBuffer, error) {
 func (o *outputBuffer) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.data = append(o.data, b[:min(len(b), MaxOutput-len(o.data))]...)
+	o.data = append(o.data, b[:min(len(b), MaxOutputBytes-len(o.data))]...)
 	return len(b), nil
 }
 

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxScans bounds the scans of /proc, in case processes keep forking and cannot be stopped.
-const maxScans = 20
+// maxProcScans bounds the scans of /proc, in case processes keep forking and cannot be stopped.
+const maxProcScans = 20
 
 // killSession kills the processes in the session of a program that has not been reaped. The
 // program's process group is not enough: timeout(1), for one, makes a group of its own.
@@ -24,7 +24,7 @@ func killSession(leader int, descendants bool) {
 	// All are stopped before any is killed, so that none forks or loses its parent unseen.
 	// Signals fail only for processes that are gone or that we may not signal.
 	_ = unix.Kill(-leader, unix.SIGSTOP)
-	for range maxScans {
+	for range maxProcScans {
 		known := len(stopped)
 		for _, pid := range listProcesses() {
 			session, err := unix.Getsid(pid)

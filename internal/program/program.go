@@ -15,8 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pipeWait bounds the wait for pipes that a child of an ended program holds open.
-const pipeWait = 250 * time.Millisecond
+// pipeCloseTimeout is how long Run waits for the end of the output after the program has
+// exited. A child of the program may hold the pipe open.
+const pipeCloseTimeout = 250 * time.Millisecond
 
 // ErrTimeout says that a program was killed at its timeout.
 var ErrTimeout = errors.New("timed out")
@@ -51,11 +52,11 @@ type Command struct {
 
 // A Result describes how a program ended.
 type Result struct {
-	// Status is the exit status, or -1 if Run returned an error.
-	Status int
-	// Output has the first MaxOutput bytes of standard output and standard error.
+	// ExitStatus is the exit status, or -1 if Run returned an error.
+	ExitStatus int
+	// Output has the first MaxOutputBytes bytes of standard output and standard error.
 	Output []byte
-	// Stderr has the first MaxOutput bytes of standard error if SeparateStderr is set.
+	// Stderr has the first MaxOutputBytes bytes of standard error if SeparateStderr is set.
 	Stderr []byte
 
 	// RunQueueWait is how long the program's processes had waited for a processor when they were
@@ -73,7 +74,7 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 		defer cancel()
 	}
 	if ctx.Err() != nil {
-		return Result{Status: -1}, context.Cause(ctx)
+		return Result{ExitStatus: -1}, context.Cause(ctx)
 	}
 	p, err := c.start()
 	if errors.Is(err, errNeedsShell) {
@@ -81,16 +82,16 @@ func (c Command) Run(ctx context.Context) (Result, error) {
 		p, err = c.start()
 	}
 	if err != nil {
-		return Result{Status: -1}, err
+		return Result{ExitStatus: -1}, err
 	}
 	err = p.wait(ctx, c.KeepChildren)
-	deadline := time.Now().Add(pipeWait)
-	r := Result{Status: p.ProcessState.ExitCode(), Output: p.output.awaitEOF(deadline), RunQueueWait: p.runQueueWait}
+	deadline := time.Now().Add(pipeCloseTimeout)
+	r := Result{ExitStatus: p.ProcessState.ExitCode(), Output: p.output.awaitEOF(deadline), RunQueueWait: p.runQueueWait}
 	if p.stderr != nil {
 		r.Stderr = p.stderr.awaitEOF(deadline)
 	}
 	switch {
-	case r.Status >= 0:
+	case r.ExitStatus >= 0:
 		return r, nil
 	case ctx.Err() != nil:
 		return r, context.Cause(ctx)
@@ -125,7 +126,7 @@ func (c Command) start() (*process, error) {
 		return nil, err
 	}
 	defer p.output.writeEnd.Close()
-	p.Env, p.Stdout, p.Stderr, p.WaitDelay = c.environment(), p.output.writeEnd, p.output.writeEnd, pipeWait
+	p.Env, p.Stdout, p.Stderr, p.WaitDelay = c.environment(), p.output.writeEnd, p.output.writeEnd, pipeCloseTimeout
 	if c.SeparateStderr {
 		if p.stderr, err = newOutputBuffer(); err != nil {
 			return nil, err

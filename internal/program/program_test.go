@@ -36,8 +36,8 @@ func TestRunReportsStatusOutputAndErrors(t *testing.T) {
 		"no user":     {Command{Args: sh(":"), User: "no such"}, -1, "", "/etc/passwd"},
 	} {
 		r, err := c.Run(t.Context())
-		if r.Status != c.status || r.FirstLine() != c.line || len(r.Output) > MaxOutput || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
-			t.Errorf("%s: status %d, %q of %d bytes, %v", name, r.Status, r.FirstLine(), len(r.Output), err)
+		if r.ExitStatus != c.status || r.FirstLine() != c.line || len(r.Output) > MaxOutputBytes || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			t.Errorf("%s: status %d, %q of %d bytes, %v", name, r.ExitStatus, r.FirstLine(), len(r.Output), err)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func TestProgramRunsAsGivenUserAndGroup(t *testing.T) {
 }
 
 // The child holds a named pipe open, so the pipe ends when the child does.
-func TestChildrenAreKilledUnlessKept(t *testing.T) {
+func TestChildrenAreKilledUnlessKeepChildrenIsSet(t *testing.T) {
 	const outlast = `until [ -e "$0.go" ]; do sleep .05; done; echo output; printf alive >&3`
 	for name, c := range map[string]struct {
 		script       string

@@ -16,8 +16,9 @@ import (
 // expansion.
 var shellPrefix = []string{"/bin/sh", "-c", `exec "$@"`, "sh"}
 
-// daemonShellPrefix is like shell, and ignores SIGPIPE as systemd does for services. A daemon that
-// the program starts inherits the pipe for its output, and may outlast the pipe's reader.
+// daemonShellPrefix is like shellPrefix, and also ignores SIGPIPE as systemd does for
+// services. A daemon that the program starts inherits the pipe for its output, and may outlast
+// the pipe's reader.
 var daemonShellPrefix = []string{"/bin/sh", "-c", `trap '' PIPE; exec "$@"`, "sh"}
 
 // errNeedsShell says that a program is a script without "#!". execvp(3) gives such a file

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestScriptRunsOrNamesItsDefect(t *testing.T) {
+func TestMalformedScriptRunsOrErrorNamesTheDefect(t *testing.T) {
 	for text, want := range map[string]string{
 		"# old\necho \"$1\"\n":      "$HOME * <nil>",
 		"#!/bin/sh\necho \"$1\"\n":  "$HOME * <nil>",

@@ -44,7 +44,7 @@ func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string)
 	for _, other := range others {
 		if other != nil {
 			other.OmitKnownPlan(knownPlans)
-			report.Others = append(report.Others, *other)
+			report.OtherShares = append(report.OtherShares, *other)
 		}
 	}
 	return report, nil
@@ -85,7 +85,7 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 		return nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	report := ownership.NewReport(s.Plan(), served)
-	report.ID, report.Probers = rs.share.planID(s), rs.prober.ProbeSourceAddrs()
+	report.PlanID, report.ProbeSources = rs.share.planID(s), rs.prober.ProbeSourceAddrs()
 	return report, nil
 }
 

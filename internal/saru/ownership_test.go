@@ -32,12 +32,12 @@ func TestOwnershipReportBypassesOtherSharesControlSockets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, o := range report.Others {
-			if (known == o.ID) != (len(o.Plan.VIPs) == 0) {
-				t.Errorf("plan %q is sent to a caller that knows %q: %+v", o.ID, known, o.Plan)
+		for _, o := range report.OtherShares {
+			if (known == o.PlanID) != (len(o.Plan.VIPs) == 0) {
+				t.Errorf("plan %q is sent to a caller that knows %q: %+v", o.PlanID, known, o.Plan)
 			}
 		}
-		return len(report.Others)
+		return len(report.OtherShares)
 	}
 	if n := others(""); n != 0 {
 		t.Errorf("%d shares report although they do not run", n)

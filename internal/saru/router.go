@@ -199,7 +199,7 @@ func (rt *requestRouter) moveShare(ctx context.Context, m api.MoveRequest) error
 	case !s.Mode.HasSingleOwner():
 		return config.Invalidf("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
 	case sh != rt.ownShare:
-		return control.AsInvalid(sh.controlClient().Post(ctx, "/move", m, nil))
+		return control.MarkBadRequestAsInvalid(sh.controlClient().Post(ctx, "/move", m, nil))
 	}
 	return rt.ownShareState.moveToDirector(ctx, m.ToDirector)
 }

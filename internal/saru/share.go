@@ -44,7 +44,7 @@ type share struct {
 	// controlServer serves the control socket. It is opened anew for each waitingShare and
 	// runningShare, which sets controlHandler.
 	controlServer  *web.Server
-	controlHandler *web.DeferredHandler
+	controlHandler *web.LateBoundHandler
 
 	// runningMu guards the next two fields. A caller from another share holds it for reading,
 	// which keeps the runningShare from being closed during the call.
@@ -158,7 +158,7 @@ func (sh *share) open(ctx context.Context) (*runningShare, error) {
 }
 
 func (sh *share) openControlSocket() (err error) {
-	sh.controlHandler = &web.DeferredHandler{}
+	sh.controlHandler = &web.LateBoundHandler{}
 	sh.controlServer, err = control.Listen("saru", sh.settings().ControlSocket, sh.controlHandler)
 	return err
 }

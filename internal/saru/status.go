@@ -160,7 +160,7 @@ func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
 // also has a line in docs/reference.md and one in cmd/saru/limits_test.go, which compares the
 // three lists.
 func (rs *runningShare) countLimitHits(e engine.LimitHitCounts) map[string]uint64 {
-	connections, requests := rs.metricsServer.LimitCounts()
+	connections, requests := rs.metricsServer.LimitHitCounts()
 	streams, datagrams := rs.gossip.RateLimitDrops()
 	var messages uint64
 	for _, l := range rs.openedLANs() {

@@ -160,7 +160,7 @@ func (ws *waitingShare) ownershipReport(context.Context) (*ownership.Report, err
 		return nil, ws.waitingError()
 	}
 	report := ownership.NewReport(s.Plan(), partition.Set{})
-	report.ID = ws.share.planID(s)
+	report.PlanID = ws.share.planID(s)
 	return report, nil
 }
 

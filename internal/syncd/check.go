@@ -34,7 +34,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 		return err
 	}
 	fmt.Fprintf(w, "IPVS           yes, version %d.%d.%d\n", info.Major, info.Minor, info.Patch)
-	fmt.Fprintf(w, "table          %s\n", describeTableSize(tablesize.Max(info), ipvs.TableGrows()))
+	fmt.Fprintf(w, "table          %s\n", describeTableSize(tablesize.MaxBuckets(info), ipvs.TableGrows()))
 	daemons, err := c.Daemons()
 	if err != nil {
 		return err

@@ -46,7 +46,7 @@ type Options struct {
 }
 
 // Run is the daemon. It mirrors until ctx ends, and then restores the kernel unless
-// o.Keep is set. It refuses bad input before it touches the kernel.
+// o.KeepKernelState is set. It refuses bad input before it touches the kernel.
 func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (err error) {
 	d := &daemon{}
 	defer func() { err = errors.Join(err, d.close()) }()
@@ -193,7 +193,7 @@ func datagramSizeFor(mtu, headers int) int {
 // limit. docs/reference.md lists each limit, and limits_test.go checks that list. Discards are
 // already counted in drops_total.
 func (d *daemon) writeMetrics(s *metrics.Sink) error {
-	connections, requests := d.metricsServer.LimitCounts()
+	connections, requests := d.metricsServer.LimitHitCounts()
 	for limit, n := range map[string]uint64{
 		"metrics_connections": connections,
 		"metrics_requests":    requests,

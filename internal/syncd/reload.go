@@ -11,7 +11,7 @@ import (
 )
 
 // A reloader rereads the configuration on request. It applies the changes that it
-// can, and logs those that need a restart. It is a task.
+// can, and logs those that need a restart. It implements task.Task.
 type reloader struct {
 	Options
 	log    *slog.Logger

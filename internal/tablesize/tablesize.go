@@ -8,10 +8,10 @@ import (
 	"saru/ipvs"
 )
 
-// Max returns the most buckets that the table can have, or 0 if that cannot be read.
+// MaxBuckets returns the most buckets that the table can have, or 0 if that cannot be read.
 // A table that the kernel resizes stops at 2^conn_tab_bits buckets, which is the fixed
 // size on older kernels (ip_vs_conn_desired_size in net/netfilter/ipvs/ip_vs_conn.c).
-func Max(info ipvs.Info) int {
+func MaxBuckets(info ipvs.Info) int {
 	if !ipvs.TableGrows() {
 		return int(info.TableSize)
 	}
@@ -26,6 +26,6 @@ func Max(info ipvs.Info) int {
 	return 1 << bits
 }
 
-// IsSmall reports whether a result of Max is the kernel's default of 4,096 buckets or
+// IsSmall reports whether a result of MaxBuckets is the kernel's default of 4,096 buckets or
 // less, which makes long chains under any real load.
 func IsSmall(buckets int) bool { return buckets > 0 && buckets <= 1<<12 }

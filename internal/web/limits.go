@@ -66,10 +66,10 @@ func (l *retryingListener) Accept() (net.Conn, error) {
 	}
 }
 
-// LimitCounts returns how many connections were closed or refused because there were too many,
+// LimitHitCounts returns how many connections were closed or refused because there were too many,
 // and how many requests had to wait.
-func (s *Server) LimitCounts() (connections, requests uint64) {
-	return s.connLimiter.refusedCount(), s.requestLimiter.Delayed()
+func (s *Server) LimitHitCounts() (connections, requests uint64) {
+	return s.connLimiter.evictedCount(), s.requestLimiter.Delayed()
 }
 
 // A connLimiter bounds the number of a server's connections.
@@ -78,14 +78,14 @@ type connLimiter struct {
 
 	mu sync.Mutex
 	// conns is in the order in which the connections began to wait for a request.
-	conns   []trackedConn
-	refused uint64
+	conns        []trackedConn
+	evictedConns uint64
 }
 
 type trackedConn struct {
 	conn net.Conn
-	// busy is true while a request is being answered.
-	busy bool
+	// isServingRequest is true while a request is being answered.
+	isServingRequest bool
 }
 
 // trackState is the server's http.Server.ConnState hook. It evicts a connection if there are
@@ -101,10 +101,10 @@ func (l *connLimiter) trackState(c net.Conn, to http.ConnState) {
 		l.conns = append(l.conns, trackedConn{conn: c})
 		if len(l.conns) > l.maxConns {
 			// If all older connections are busy, this finds c itself.
-			i := slices.IndexFunc(l.conns, func(v trackedConn) bool { return !v.busy })
+			i := slices.IndexFunc(l.conns, func(v trackedConn) bool { return !v.isServingRequest })
 			l.conns[i].conn.Close()
 			l.conns = slices.Delete(l.conns, i, i+1)
-			l.refused++
+			l.evictedConns++
 		}
 	case http.StateClosed, http.StateHijacked:
 		l.conns = slices.DeleteFunc(l.conns, func(v trackedConn) bool { return v.conn == c })
@@ -113,7 +113,7 @@ func (l *connLimiter) trackState(c net.Conn, to http.ConnState) {
 
 // markBusy marks r's connection as busy until the returned function is called.
 func (l *connLimiter) markBusy(r *http.Request) (done func()) {
-	c, _ := r.Context().Value(connKey{}).(net.Conn)
+	c, _ := r.Context().Value(connContextKey{}).(net.Conn)
 	mark := func(busy bool) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -125,14 +125,14 @@ func (l *connLimiter) markBusy(r *http.Request) (done func()) {
 	return func() { mark(false) }
 }
 
-func (l *connLimiter) refusedCount() uint64 {
+func (l *connLimiter) evictedCount() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.refused
+	return l.evictedConns
 }
 
-type connKey struct{}
+type connContextKey struct{}
 
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, connKey{}, c)
+func contextWithConn(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connContextKey{}, c)
 }

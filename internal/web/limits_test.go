@@ -70,7 +70,7 @@ func TestIdleConnectionsAreEvictedAtLimit(t *testing.T) {
 		}
 		all = append(all, c)
 	}
-	if n, _ := s.LimitCounts(); n != 36 {
+	if n, _ := s.LimitHitCounts(); n != 36 {
 		t.Errorf("%d connections were ended, want 36", n)
 	}
 	for i, c := range all[:36] {
@@ -98,7 +98,7 @@ func TestBusyConnectionsAreNotEvicted(t *testing.T) {
 			t.Errorf("a client that waited: %v", err)
 		}
 	}
-	if n, _ := s.LimitCounts(); n != 1 {
+	if n, _ := s.LimitHitCounts(); n != 1 {
 		t.Errorf("%d connections were refused, want 1", n)
 	}
 }
@@ -115,7 +115,7 @@ func TestRequestsOverRateLimitAreDelayed(t *testing.T) {
 	if d := time.Since(start); d < 400*time.Millisecond {
 		t.Errorf("75 answers took %v, at 50 a second and 50 at once", d)
 	}
-	if _, n := s.LimitCounts(); n == 0 {
+	if _, n := s.LimitHitCounts(); n == 0 {
 		t.Error("no request was counted as delayed")
 	}
 }
@@ -132,7 +132,7 @@ func TestAbandonedRequestsDoNotDelayLaterOnes(t *testing.T) {
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		c.Close()
 	}
-	testnet.Await(t, "requests were delayed", func() bool { _, n := s.LimitCounts(); return n > 100 })
+	testnet.Await(t, "requests were delayed", func() bool { _, n := s.LimitHitCounts(); return n > 100 })
 	start := time.Now()
 	if _, err := sendRequest(t, at); err != nil {
 		t.Fatal(err)

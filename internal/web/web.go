@@ -16,7 +16,7 @@ import (
 	"saru/internal/limit"
 )
 
-// A Server serves one listener. It is a task.
+// A Server serves HTTP on one listener, within Limits. It implements task.Task.
 type Server struct {
 	name           string
 	ln             net.Listener
@@ -24,9 +24,9 @@ type Server struct {
 	limits         Limits
 	connLimiter    connLimiter
 	requestLimiter limit.RateLimiter
-	// handlers is read-locked by each running handler, so that Run can wait for all of them.
-	handlers sync.RWMutex
-	ready    chan struct{}
+	// runningHandlersMu is read-locked by each running handler, so that Run can wait for all of them.
+	runningHandlersMu sync.RWMutex
+	ready             chan struct{}
 }
 
 // NewServer returns a Server called name, which takes ownership of ln. A handler must
@@ -53,7 +53,7 @@ func (s *Server) Run(ctx context.Context) error {
 		Handler: http.HandlerFunc(s.serve), ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ReadTimeout: s.limits.Timeout, WriteTimeout: s.limits.Timeout,
 		BaseContext: func(net.Listener) context.Context { return ctx },
-		ConnContext: withConn, ConnState: s.connLimiter.trackState,
+		ConnContext: contextWithConn, ConnState: s.connLimiter.trackState,
 	}
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
@@ -62,14 +62,14 @@ func (s *Server) Run(ctx context.Context) error {
 		return fmt.Errorf("%s: %w", s.name, err)
 	}
 	// Wait until the last handler has returned.
-	s.handlers.Lock()
-	defer s.handlers.Unlock()
+	s.runningHandlersMu.Lock()
+	defer s.runningHandlersMu.Unlock()
 	return nil
 }
 
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
-	s.handlers.RLock()
-	defer s.handlers.RUnlock()
+	s.runningHandlersMu.RLock()
+	defer s.runningHandlersMu.RUnlock()
 	defer s.connLimiter.markBusy(r)()
 	if s.requestLimiter.Wait(r.Context()) {
 		s.handler.ServeHTTP(w, r)
@@ -81,6 +81,6 @@ func (s *Server) Ready() <-chan struct{} { return s.ready }
 
 func (s *Server) String() string { return s.name }
 
-// A DeferredHandler lets a server be created before its Handler, which must be set before the
+// A LateBoundHandler lets a server be created before its Handler, which must be set before the
 // first request. A daemon opens its listener first, because that excludes a second daemon.
-type DeferredHandler struct{ http.Handler }
+type LateBoundHandler struct{ http.Handler }

@@ -38,8 +38,8 @@ func runCommand(ctx context.Context, c program.Command) (ran bool, err error) {
 	switch {
 	case err != nil:
 		return signaled || errors.Is(err, program.ErrTimeout), fmt.Errorf("%s: %w", c.Args[0], err)
-	case result.Status != 0:
-		return true, fmt.Errorf("%s: exit status %d: %s", c.Args[0], result.Status, result.FirstLine())
+	case result.ExitStatus != 0:
+		return true, fmt.Errorf("%s: exit status %d: %s", c.Args[0], result.ExitStatus, result.FirstLine())
 	}
 	return true, nil
 }

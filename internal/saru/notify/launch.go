@@ -34,13 +34,13 @@ func (n *Notifier) runConfiguredProgram(ctx context.Context, key string, c statu
 func (n *Notifier) runAndRecordOutcome(ctx context.Context, c statusChange, args []string, more ...string) error {
 	name := strings.Join(slices.Concat(args[:1], more), " ")
 	r, err := n.runProgram(ctx, c, args, more...)
-	if r.Status == 0 {
+	if r.ExitStatus == 0 {
 		n.countOutcome(outcomeSucceeded)
 		n.log.Info("notify: program succeeded", "program", name, "event", c.eventName)
 		return nil
 	}
 	if err == nil {
-		err = fmt.Errorf("exit status %d", r.Status)
+		err = fmt.Errorf("exit status %d", r.ExitStatus)
 	}
 	n.countOutcome(outcomeFailed)
 	text := err.Error() + api.ReasonSuffix(r.FirstLine())

@@ -106,7 +106,7 @@ func (m *fakeHost) runFakeProgram(c program.Command, _ context.Context) (program
 	args := c.Args
 	if args[0] == "hang" {
 		time.Sleep(c.Timeout)
-		return program.Result{Status: -1}, program.ErrTimeout
+		return program.Result{ExitStatus: -1}, program.ErrTimeout
 	}
 	m.lock.Lock()
 	defer m.lock.Unlock()
@@ -115,7 +115,7 @@ func (m *fakeHost) runFakeProgram(c program.Command, _ context.Context) (program
 		return program.Result{Output: []byte(map[bool]string{true: "is running", false: "is NOT running"}[m.running[args[0]]])}, nil
 	}
 	if m.calls = append(m.calls, line); line == m.fails {
-		return program.Result{Status: 1, Output: []byte("busy\n")}, nil
+		return program.Result{ExitStatus: 1, Output: []byte("busy\n")}, nil
 	}
 	if m.running[args[0]] = verb == "start"; verb == "start" && !m.announced {
 		m.Errorf("%s before the others know", line)

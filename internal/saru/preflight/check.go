@@ -179,7 +179,7 @@ func probeIPVS() (is string, err error) {
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	info, err := c.Info()
-	if buckets := tablesize.Max(info); err == nil && tablesize.IsSmall(buckets) {
+	if buckets := tablesize.MaxBuckets(info); err == nil && tablesize.IsSmall(buckets) {
 		return fmt.Sprintf("yes, with a table of only %d buckets: set conn_tab_bits of ip_vs to 20", buckets), nil
 	}
 	return "yes", err

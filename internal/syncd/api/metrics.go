@@ -5,7 +5,7 @@ import (
 	"saru/syncproto/peer"
 )
 
-// Scrape exports st as Prometheus metrics, except for Legacy and Drops.
+// Scrape exports st as Prometheus metrics, except for Legacy and DropsByReason.
 func (st *Status) Scrape(s *metrics.Sink) {
 	s.Flag("synced", "1 if this node holds the cluster's connections.", st.Synced)
 	s.Flag("degraded", "1 if capture, injection or the network to the peers fails, or another node has this name.", st.DegradedReason != "")
@@ -120,7 +120,7 @@ func (c *DeferCounts) scrape(s *metrics.Sink) {
 	s.Counter("defer_passed_total", "First packets that were not held back: known before, no peer, neither BPF nor the module, or too many.", c.PassedWithoutHolding)
 }
 
-// Scrape exports l as Prometheus metrics, except for Drops.
+// Scrape exports l as Prometheus metrics, except for DropsByReason.
 func (l *LegacyStatus) Scrape(s *metrics.Sink) {
 	s.Flag("legacy_up", "1 if the interface to legacy directors works.", l.DownReason == "")
 	s.Counter("legacy_heard_total", "Records received from legacy directors.", l.RecordsReceived)

@@ -113,7 +113,8 @@ type OwnershipStatus struct {
 	ReportedBySaru bool `json:"known"`
 	// ShareCount is the number of shares in saru's report.
 	ShareCount int `json:"shares"`
-	// PeerRecordsRejected counts peers' records that were refused because the connection is served here.
+	// PeerRecordsRejected counts peers' records that were refused because the connection is
+	// served here.
 	PeerRecordsRejected uint64 `json:"contested"`
 }
 
@@ -178,8 +179,8 @@ type DeferCounts struct {
 	ReleasedByReceipt uint64 `json:"acknowledged"`
 	// ReleasedByTimeout counts packets that were released at the time limit.
 	ReleasedByTimeout uint64 `json:"late"`
-	// PassedWithoutHolding counts packets that were never held: the connection was known, no peer was heard,
-	// the source is "daemon", or too many packets waited.
+	// PassedWithoutHolding counts packets that were never held: the connection was known, no
+	// peer was heard, the source is "daemon", or too many packets waited.
 	PassedWithoutHolding uint64 `json:"passed"`
 	// DroppedByKernel counts held packets that the kernel dropped. They also count as released.
 	DroppedByKernel uint64 `json:"dropped"`
@@ -195,11 +196,11 @@ type LegacyStatus struct {
 	SyncID    uint8  `json:"syncid"`
 	// DownReason is why the link is down, or empty.
 	DownReason string `json:"down,omitempty"`
-	// RecordsReceived counts the records from legacy directors, and Merged those of them that changed
-	// the mirror.
+	// RecordsReceived counts the records from legacy directors, and RecordsMerged those of
+	// them that changed the mirror.
 	RecordsReceived uint64 `json:"heard"`
 	RecordsMerged   uint64 `json:"taken"`
-	// RecordsSent counts the records to legacy directors, and Resent those of them that were
+	// RecordsSent counts the records to legacy directors, and RecordsResent those of them that were
 	// repetitions in case of loss.
 	RecordsSent   uint64 `json:"told"`
 	RecordsResent uint64 `json:"again"`

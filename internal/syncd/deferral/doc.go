@@ -3,7 +3,7 @@
 // survives this director from the moment that the real server first sees it.
 //
 //	IPVS creates the entry ── event ──► announced up to sequence n ── receipt requested
-//	the packet reaches the gate ── held ──► receipt for n, or the limit ── accepted
+//	the packet is queued ───────── held ──► receipt for n, or the limit ── accepted
 //
 // What must hold: no packet waits longer than the limit, and at most firstpacket.MaxHeld
 // packets wait. None waits while no peer is heard. None waits without BPF or the module,

@@ -252,7 +252,7 @@ func (a *audit) handleUnknownEntry(k *source.Entry) {
 	owner, _ := a.engine.ownership.OwnerOf(time.Now(), &k.Key)
 	// If this director serves the connection now, the entry is its own, even though a peer's
 	// record created it.
-	injected := k.WasInjected && owner != ownership.Here
+	injected := k.WasInjected && owner != ownership.OwnedHere
 	switch {
 	case k.Remaining <= nearExpiry:
 	case injected && k.Template && a.engine.mirror.Evictions() == 0:
@@ -334,7 +334,7 @@ func (a *audit) announceEntry(k *source.Entry, r *conntable.Record) {
 // isServedElsewhere reports whether saru names another director as the owner of k.
 func (a *audit) isServedElsewhere(k *source.Entry) bool {
 	owner, _ := a.engine.ownership.OwnerOf(time.Now(), &k.Key)
-	return owner == ownership.Elsewhere
+	return owner == ownership.OwnedElsewhere
 }
 
 // repairKernelEntry makes the kernel's entry k agree with the mirror's record r of a

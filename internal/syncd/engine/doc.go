@@ -34,13 +34,13 @@
 //	the master sync thread reports it       ipvs/tap.go              readRecords
 //	  │                                     kernelsync/decode.go     Decode
 //	  │                                     source/switch.go         onTapRecord
-//	filter it, give it a version            out_capture.go           Captured, HandleCapturedBatch, mergeCaptured
+//	filter it, give it a version            out_capture.go           HandleCaptured, HandleCapturedBatch, mergeCaptured
 //	  │
 //	merge it         early refresh: stop    conntable/batch.go       ApplyAllLocal
 //	  │                                     conntable/table.go       applyRecord
 //	queue it for the peers                  queue.go                 pushResults
 //	  │
-//	* take its newest state                 out_send.go              runSender, sendQueued, send
+//	* take its newest state                 out_send.go              runSender, sendQueued, sendToPeers
 //	  │
 //	encode, keep for retransmission, seal   peer/session.go          Send, sealNextDatagram
 //	  │                                     peer/paths.go            broadcast
@@ -49,7 +49,7 @@
 //	  │                                     peer/udp.go              receiveLoop
 //	open, note gaps      duplicate: stop    peer/receive.go          handleDatagram, onRecords
 //	  │                                     peer/decode.go           decodeRecords
-//	filter it                               in_merge.go              deliver, mergePeerBatch
+//	filter it                               in_merge.go              mergePeerRecords, mergePeerBatch
 //	  │
 //	merge it             not newer: stop    conntable/batch.go       ApplyAll
 //	  │                                     conntable/table.go       applyRecord
@@ -69,7 +69,7 @@
 //
 //	the kernel module reports               usersync/listener.go     Run
 //	                                        source/feed.go           forwardEvent
-//	                                        out_events.go            Event, mergeEvent
+//	                                        out_events.go            HandleEvent, mergeEvent
 //	the kernel module injects               source/module_inject.go  Inject
 //	                                        usersync/client.go       Create
 //	a template, or a possible conflict      in_merge.go              mergeWithConflictChecks

@@ -83,7 +83,7 @@ type Engine struct {
 	// Ownership and repair.
 	// saruSocket is the path of saru's control socket, or "" if syncd does not ask saru.
 	saruSocket      string
-	ownership       ownership.Feed
+	ownership       ownership.Tracker
 	reassertLimiter reassertLimiter
 	audit           *audit
 

@@ -113,7 +113,7 @@ func TestProbesAndInvalidatedTemplatesAreNotMirrored(t *testing.T) {
 		template.Client = netip.AddrPortFrom(template.Client.Addr(), 0)
 		template.Virtual, template.Dest = netip.AddrPortFrom(vip.Addr(), 65535), netip.AddrPortFrom(template.Dest.Addr(), 65535)
 		told := ownership.NewReport(sharePlan, partition.FullSet(sharePlan.Buckets))
-		told.Probers = []netip.Addr{probe.Client.Addr()}
+		told.ProbeSources = []netip.Addr{probe.Client.Addr()}
 		must(t, a.ownership.Update(time.Now(), told))
 		for _, c := range []conntable.Connection{probe, template, tcp(3, established, time.Hour)} {
 			a.capture(c)

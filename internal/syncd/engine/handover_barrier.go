@@ -84,9 +84,9 @@ func (e *Engine) awaitPendingKernelReports(ctx context.Context) error {
 	}
 }
 
-// forEachMatchingPeer calls do for the syncd of the director that saru calls name. If the name matches
-// several peers, it calls do for all of them that are up: an extra barrier does no harm.
-// others are saru's names of the remaining directors.
+// forEachMatchingPeer calls do for the syncd of the director that saru calls name. If the name
+// matches several peers, it calls do for all of them that are up: an extra barrier does no
+// harm. others are saru's names of the remaining directors.
 func (e *Engine) forEachMatchingPeer(ctx context.Context, name string, others []string, do func(context.Context, string) error) error {
 	var all []string
 	silent := map[string]bool{}

@@ -141,7 +141,7 @@ func (e *Engine) readHandshakes(ctx context.Context) (announced int, err error) 
 // director owns it. That director has chosen a real server itself for any SYN that was
 // retransmitted after the bucket moved.
 func (e *Engine) announceHandshake(k *source.Entry, at conntable.Version) bool {
-	if owner, _ := e.ownership.OwnerOf(time.Now(), &k.Key); owner == ownership.Elsewhere {
+	if owner, _ := e.ownership.OwnerOf(time.Now(), &k.Key); owner == ownership.OwnedElsewhere {
 		return false
 	}
 	var known conntable.Record

@@ -190,7 +190,7 @@ func TestSyncAndBarrierWaitUntilKernelHasProcessedInjections(t *testing.T) {
 		k := sourcetest.New()
 		k.SettleDelay, k.SettleFailures = 10*time.Second, 1
 		b := startNode(t, network, 2, k)
-		// The first call of Settle fails.
+		// The first call of AwaitProcessed fails.
 		time.Sleep(20 * time.Second)
 		if b.Synced() {
 			t.Error("synced before the kernel had taken what it was told")

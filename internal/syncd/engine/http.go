@@ -18,10 +18,10 @@ import (
 //
 //	GET  /status   Status
 //	GET  /conns    Conn after Conn, one a line; ?proto= ?client= ?virtual= ?dest= ?state= ?owner= ?limit=
-//	GET  /trace    Event after Event, one a line, as they happen; the same filters, ?path=
-//	POST /resync   pulls everything again; Resynced when that is done
-//	POST /barrier  Barrier; answers when it is reached
-//	POST /handshakes  announces half-open connections; Handshakes
+//	GET  /trace    TraceEvent after TraceEvent, one a line, as they happen; the same filters, ?path=
+//	POST /resync   pulls everything again; ResyncResponse when that is done
+//	POST /barrier  BarrierRequest; answers when it is reached
+//	POST /handshakes  announces half-open connections; HandshakesResponse
 func (e *Engine) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, e.Status()) })

@@ -26,7 +26,8 @@ type injectionRing struct {
 	ring [injectionRingSize]recentInjection
 	// totalAdded counts all injections, including those that the ring has overwritten.
 	totalAdded int
-	// handledLostDatagrams is the kernel's count of lost datagrams when requeueLostInjections last ran.
+	// handledLostDatagrams is the kernel's count of lost datagrams when requeueLostInjections
+	// last ran.
 	handledLostDatagrams uint64
 }
 

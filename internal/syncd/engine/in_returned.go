@@ -44,10 +44,10 @@ func (e *Engine) isCertainlyFromThisRun(v conntable.Version) bool {
 	return v.Node == e.selfID && since != 0 && v.Clock >= since && !e.peerSession.HasSeenOwnName()
 }
 
-// announceEndIfRemovedHere handles a peer's copy of a connection that this run announced and has since
-// removed, and reports whether r is such a copy. The peer missed the close, so a deletion is
-// announced. Nothing is done once a full mirror has evicted entries, because this entry may be
-// among them.
+// announceEndIfRemovedHere handles a peer's copy of a connection that this run announced and
+// has since removed, and reports whether r is such a copy. The peer missed the close, so a
+// deletion is announced. Nothing is done once a full mirror has evicted entries, because this
+// entry may be among them.
 func (e *Engine) announceEndIfRemovedHere(r *conntable.Record) bool {
 	if r.Deleted || r.Remaining <= nearExpiry || !e.isCertainlyFromThisRun(r.Version) || e.mirror.Lookup(r.Key, new(conntable.Record)) || e.mirror.Evictions() > 0 {
 		return false

@@ -65,8 +65,8 @@ func connForKernel(r *conntable.Record) conntable.Connection {
 	return c
 }
 
-// isStateReportedBySyncThreads reports whether the kernel's sync threads report entries in k's state
-// (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
+// isStateReportedBySyncThreads reports whether the kernel's sync threads report entries in k's
+// state (net/netfilter/ipvs/ip_vs_sync.c, ip_vs_sync_conn_needed).
 func isStateReportedBySyncThreads(k *source.Entry) bool {
 	if k.Template {
 		return true

@@ -48,8 +48,8 @@ type LegacyBridge struct {
 	connsResent, resendPasses atomic.Uint64
 }
 
-// NewLegacyBridge connects e to legacy directors. It must be called before e runs. The link delivers
-// records to Receive.
+// NewLegacyBridge connects e to legacy directors. It must be called before e runs. The link
+// delivers records to Receive.
 func NewLegacyBridge(e *Engine, s settings.Legacy) *LegacyBridge {
 	e.toLegacy = newRefQueue(e.mirror, conntable.ToLegacy)
 	b := &LegacyBridge{Legacy: s, engine: e, log: e.log, ready: make(chan struct{})}

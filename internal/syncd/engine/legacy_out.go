@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// Each legacySendInterval sends at most legacyUpdatesPerSend updates and legacyResendsPerSend repetitions.
-	// By default the receiving kernel buffers 90 datagrams of 40 records, and it
-	// gives no feedback.
+	// Each legacySendInterval sends at most legacyUpdatesPerSend updates and
+	// legacyResendsPerSend repetitions. By default the receiving kernel buffers 90 datagrams
+	// of 40 records, and it gives no feedback.
 	legacySendInterval   = 10 * time.Millisecond
 	legacyUpdatesPerSend = 320
 	legacyResendsPerSend = 50
@@ -81,7 +81,7 @@ func connForLegacy(r *conntable.Record) conntable.Connection {
 
 // A legacyResender repeats this director's connections to the legacy directors, whose protocol
 // does not repair losses. It walks the mirror in small steps, and starts a new pass every
-// LegacyBridge.Resend.
+// LegacyBridge.ResendInterval.
 type legacyResender struct {
 	bridge *LegacyBridge
 	// nextPassAt is when the next pass may begin.

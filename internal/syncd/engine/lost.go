@@ -43,7 +43,7 @@ func (e *Engine) causeOfAbsence(r *conntable.Record) absenceCause {
 	// While the bucket moves, the owner is unknown and since is not zero.
 	owner, since := e.ownership.OwnerOf(time.Now(), &r.Key)
 	switch {
-	case !e.isFromLocalKernel(r), owner == ownership.Elsewhere, owner == ownership.Unknown && !since.IsZero():
+	case !e.isFromLocalKernel(r), owner == ownership.OwnedElsewhere, owner == ownership.OwnerUnknown && !since.IsZero():
 		return absentBecauseLost
 	case hasEnded(&r.Connection):
 		return absentBecauseEnded

@@ -24,9 +24,9 @@ type deletedServer struct {
 // readings of the services. Such a server may have been deleted and added again, which removes
 // its entries.
 type shrunkenServers struct {
-	// lostActiveByServer maps each of them to whether it lost half of its active connections too. When a
-	// server resets its connections, they become inactive some readings before they leave the
-	// table.
+	// lostActiveByServer maps each of them to whether it lost half of its active connections
+	// too. When a server resets its connections, they become inactive some readings before
+	// they leave the table.
 	lostActiveByServer map[source.Target]bool
 	// lostEntries is how many entries the servers have lost.
 	lostEntries int
@@ -162,8 +162,8 @@ func (e *Engine) endConnsOfAbandonedServers() {
 // that serves the connection. If that is unknown, it is the task of the node that announced r,
 // or of every node if that one has gone or restarted.
 func (e *Engine) isResponsibleFor(r *conntable.Record) bool {
-	if owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key); owner != ownership.Unknown {
-		return owner == ownership.Here
+	if owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key); owner != ownership.OwnerUnknown {
+		return owner == ownership.OwnedHere
 	}
 	return r.Version.Node == e.selfID || !e.peerSession.IsAuthorStillUp(r.Version)
 }

@@ -37,7 +37,7 @@ func (e *Engine) canSYNPassAtOnce(k deferral.Flow, limit time.Duration) bool {
 }
 
 // sendReceipts confirms to peers that their records were injected, until ctx ends.
-// It does not call Kernel.Settle: peers ask at every flush, and Settle would delay
+// It does not call Kernel.AwaitProcessed: peers ask at every flush, and AwaitProcessed would delay
 // later injections.
 func (e *Engine) sendReceipts(ctx context.Context) error {
 	for {

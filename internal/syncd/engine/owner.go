@@ -33,9 +33,9 @@ const (
 func (e *Engine) isActiveHere(r *conntable.Record) (here, known bool) {
 	own := e.isFromLocalKernel(r)
 	switch owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key); owner {
-	case ownership.Here:
+	case ownership.OwnedHere:
 		return true, true
-	case ownership.Elsewhere:
+	case ownership.OwnedElsewhere:
 		return false, !own
 	}
 	return own, true
@@ -53,7 +53,7 @@ func (e *Engine) isFromLocalKernel(r *conntable.Record) bool {
 // connection.
 func (e *Engine) isServedHere(r *conntable.Record) bool {
 	owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key)
-	return owner == ownership.Here
+	return owner == ownership.OwnedHere
 }
 
 // isContested reports whether a peer's record r must be rejected although its version is
@@ -61,7 +61,7 @@ func (e *Engine) isServedHere(r *conntable.Record) bool {
 // connection when r was made. The mirror's record is copied to old.
 func (e *Engine) isContested(r, old *conntable.Record) bool {
 	owner, since := e.ownership.OwnerOf(time.Now(), &r.Key)
-	if owner != ownership.Here || !e.mirror.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
+	if owner != ownership.OwnedHere || !e.mirror.Lookup(r.Key, old) || old.Deleted || r.Version.Compare(old.Version) <= 0 {
 		return false
 	}
 	if !e.isFromThisRun(old.Version) && !r.Deleted {
@@ -102,7 +102,7 @@ func (e *Engine) pollOwnership(ctx context.Context) error {
 	for {
 		var report ownership.Report
 		limited, cancel := context.WithTimeout(ctx, ownership.MaxReportAge/2)
-		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.ownership.KnownPlans()}}.Encode(), &report)
+		err := client.Get(limited, "/ownership?"+url.Values{"known": {e.ownership.KnownPlanIDs()}}.Encode(), &report)
 		cancel()
 		if err == nil {
 			err = e.ownership.Update(time.Now(), &report)

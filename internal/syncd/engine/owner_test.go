@@ -188,11 +188,11 @@ func TestOwnershipIsPolledFromSaru(t *testing.T) {
 		if r.URL.Path == "/ownership" {
 			report, second := ownership.NewReport(sharePlan, partition.FullSet(256)), sharePlan
 			second.VIPs = partition.Hosts(netip.MustParseAddr("10.9.0.101"))
-			report.Others = []ownership.Report{*ownership.NewReport(second, partition.Set{})}
-			report.ID, report.Others[0].ID = "1", "2"
+			report.OtherShares = []ownership.Report{*ownership.NewReport(second, partition.Set{})}
+			report.PlanID, report.OtherShares[0].PlanID = "1", "2"
 			report.OmitKnownPlan(r.URL.Query().Get("known"))
-			report.Others[0].OmitKnownPlan(r.URL.Query().Get("known"))
-			if report.Plan.Buckets+report.Others[0].Plan.Buckets == 0 {
+			report.OtherShares[0].OmitKnownPlan(r.URL.Query().Get("known"))
+			if report.Plan.Buckets+report.OtherShares[0].Plan.Buckets == 0 {
 				omitted.Add(1)
 			}
 			control.WriteJSON(w, report)

@@ -11,8 +11,8 @@ import (
 // waits for its mirror's checksums to match theirs.
 const digestMatchTimeout = 30 * time.Second
 
-// joinCluster marks this node as synced once the peers' connections are in the mirror and the kernel,
-// and the digests match.
+// joinCluster marks this node as synced once the peers' connections are in the mirror and the
+// kernel, and the digests match.
 func (e *Engine) joinCluster(ctx context.Context) error {
 	select {
 	case <-ctx.Done():

@@ -2,7 +2,7 @@
 //
 // # What must hold
 //
-//   - Load does not look at the network, which may come later. Locate does.
+//   - Load does not look at the network, which may come later. LocateInterface does.
 //   - An error is one line that names the key and the remedy.
 //   - packaging/syncd.toml lists every key with its default.
 //   - A reload applies a changed key, or [KeysNeedingRestart] names it.

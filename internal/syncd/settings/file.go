@@ -76,8 +76,8 @@ func DefaultFile() File {
 	return f
 }
 
-// maxFirstPacketDelay bounds the delay of a client's first packet. It is far below one second, after
-// which the client retransmits.
+// maxFirstPacketDelay bounds the delay of a client's first packet. It is far below one second,
+// after which the client retransmits.
 const maxFirstPacketDelay = 200 * time.Millisecond
 
 // maxMirrorLimit is the highest value of kernel.limit: the most entries that the mirror can

@@ -100,7 +100,7 @@ type patternIndex struct {
 	portsByAddr prefix.Map[map[portAndProtocol]bool]
 }
 
-// An portAndProtocol is the port and protocol of a servicePattern.
+// A portAndProtocol is the part of a servicePattern that is looked up after the address.
 type portAndProtocol struct {
 	// port is 0 for any port, and protocol is -1 for any protocol.
 	port     uint16

@@ -18,7 +18,7 @@ import (
 type Settings struct {
 	Node string
 	// nodeIsDefault is true if sync.node is not set, so that Node is only the host name. See
-	// Name.
+	// NodeName.
 	nodeIsDefault bool
 	UDP           peer.UDPConfig
 	Keys          *seal.Keyring

@@ -92,13 +92,14 @@ func awaitFtrace(ctx context.Context) bool {
 // include/linux/proc_ns.h).
 const hostPIDNamespaceInode = 0xEFFFFFFC
 
-// errBPFUnsafeInContainer is the reason why "auto" avoids BPF in a PID namespace. When the namespace is
-// killed, its init waits for syncd to exit (zap_pid_ns_processes). syncd's exit detaches the
-// programs, and on Linux 6.1 detaching waits for that init (synchronize_rcu_tasks). ftrace's
-// lock then stays taken until the host reboots.
+// errBPFUnsafeInContainer is the reason why "auto" avoids BPF in a PID namespace. When the
+// namespace is killed, its init waits for syncd to exit (zap_pid_ns_processes). syncd's exit
+// detaches the programs, and on Linux 6.1 detaching waits for that init
+// (synchronize_rcu_tasks). ftrace's lock then stays taken until the host reboots.
 var errBPFUnsafeInContainer = errors.New("syncd runs in a container, and killing that could deadlock the host's kernel; share the host's PID namespace")
 
-// checkPIDNamespace returns errBPFUnsafeInContainer under "auto", in a PID namespace other than the host's.
+// checkPIDNamespace returns errBPFUnsafeInContainer under "auto", in a PID namespace other
+// than the host's.
 func checkPIDNamespace(mode string) error {
 	var ns unix.Stat_t
 	if mode == NameAuto && unix.Stat("/proc/self/ns/pid", &ns) == nil && ns.Ino != hostPIDNamespaceInode {

@@ -62,8 +62,9 @@ func testCapture(log *slog.Logger, tap *ipvs.Tap, listener *observer.Listener) e
 		"use a release of syncd that supports this kernel", observer.ErrUnavailable, rawsys.KernelRelease())
 }
 
-// provokeSelfTestEvents injects an entry, sends it a packet and ends it. IPVS sees the packet only if
-// it has an IPv4 service and no firewall drops the packet. The end is reported in any case.
+// provokeSelfTestEvents injects an entry, sends it a packet and ends it. IPVS sees the packet
+// only if it has an IPv4 service and no firewall drops the packet. The end is reported in any
+// case.
 func provokeSelfTestEvents(tap *ipvs.Tap) (conntable.Connection, error) {
 	socket, err := net.DialUDP("udp4", net.UDPAddrFromAddrPort(selfTestClient), net.UDPAddrFromAddrPort(selfTestVirtual))
 	if err != nil {

@@ -12,7 +12,7 @@
 //	ports.go      the real server's port by which the backup thread binds an entry
 //	protocols.go  the kernel's states, timeouts and names
 //
-// A new source needs a file that implements Kernel, a name beside [Auto] that
+// A new source needs a file that implements Kernel, a constant like [NameAuto] that
 // package settings accepts, and its cases in switch.go.
 //
 // # What must hold

@@ -143,7 +143,7 @@ func (e *Entry) fillFromRecord(r *usersync.Record, timeouts ipvs.Timeouts) bool 
 	return true
 }
 
-// A EventLossRepairer is a Kernel that notices when events are lost, and then compares its table
+// An EventLossRepairer is a Kernel that notices when events are lost, and then compares its table
 // with the mirror.
 type EventLossRepairer interface {
 	// AwaitRepair waits until the kernel's table has been compared with the mirror, in a
@@ -154,7 +154,7 @@ type EventLossRepairer interface {
 // repairPollInterval is how often AwaitRepair checks whether the comparison has ended.
 const repairPollInterval = 10 * time.Millisecond
 
-// AwaitRepair implements Repairer. A new source begins with a comparison of its own, so
+// AwaitRepair implements EventLossRepairer. A new source begins with a comparison of its own, so
 // after a switch the wait starts again.
 func (s *Switch) AwaitRepair(ctx context.Context) error {
 	for {

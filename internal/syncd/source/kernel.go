@@ -36,12 +36,12 @@ type Kernel interface {
 	// AwaitProcessed waits until the kernel has processed all earlier calls of Inject and
 	// Delete, or ctx ends. It may block Inject, so do not call it for each record.
 	AwaitProcessed(ctx context.Context) error
-	// LostDatagramCount returns how many datagrams of Inject and Delete were lost before the kernel read
-	// them, counted from the start to the last check.
+	// LostDatagramCount returns how many datagrams of Inject and Delete were lost before the
+	// kernel read them, counted from the start to the last check.
 	LostDatagramCount() uint64
 	// ForEachEntry calls fn for each entry of the kernel's table; fn must not retain it.
 	// This is no snapshot: while the table changes, entries may be missed or
-	// repeated. Entries calls pace before each slice, on the same goroutine, and
+	// repeated. ForEachEntry calls pace before each slice, on the same goroutine, and
 	// stops at its error. After an *ipvs.UnreadableError, fn has seen all other
 	// entries.
 	ForEachEntry(pace func() error, fn func(*Entry)) error
@@ -84,7 +84,7 @@ type Stats struct {
 	Warnings []string
 	// MalformedByReason counts undecodable input, by reason.
 	MalformedByReason map[string]uint64
-	// RecordsCaptured counts the records from the kernel, and Injected those to the kernel.
+	// RecordsCaptured counts the records from the kernel, and RecordsInjected those to the kernel.
 	RecordsCaptured uint64
 	RecordsInjected uint64
 	// RecordsDropped counts lost and refused records, in both directions.
@@ -138,7 +138,7 @@ type TableDumper interface {
 	Dump(fn func(*usersync.Record) error) error
 }
 
-// A EntryFinder is a Dumper that can also look up one entry.
+// An EntryFinder is a TableDumper that can also look up one entry.
 type EntryFinder interface {
 	TableDumper
 	Find(c *conntable.Connection) (usersync.Record, bool, error)

@@ -106,8 +106,8 @@ func (x *portIndex) addService(s *ipvs.Service, dests []ipvs.Dest) {
 	}
 }
 
-// findMultiportServer returns c's real server, if c belongs to a persistent service on many ports. It
-// tries the services in the order of ip_vs_service_find.
+// findMultiportServer returns c's real server, if c belongs to a persistent service on many
+// ports. It tries the services in the order of ip_vs_service_find.
 func (x *portIndex) findMultiportServer(c *conntable.Connection) (server multiportServer, ok bool) {
 	var (
 		servers map[netip.Addr]multiportServer

@@ -62,7 +62,8 @@ type Services struct {
 	ports *portIndex
 }
 
-// EntryCounts counts the connections and templates of a real server, and the active ones among them.
+// EntryCounts counts the connections and templates of a real server, and the active ones among
+// them.
 type EntryCounts struct{ All, Active int }
 
 // A serviceLister reads the IPVS configuration.
@@ -92,7 +93,7 @@ func (k serviceLister) Services() (Services, error) {
 	drops := readSysctl("drop_entry")
 	out.FlushesDeletedServers, out.DropsRandomEntries = readSysctl("expire_nodest_conn") != "0", drops == "2" || drops == "3"
 	info, err := k.client.Info()
-	out.HashBuckets, out.MaxHashBuckets = int(info.TableSize), tablesize.Max(info)
+	out.HashBuckets, out.MaxHashBuckets = int(info.TableSize), tablesize.MaxBuckets(info)
 	return out, err
 }
 

@@ -374,8 +374,8 @@ func (s *Switch) Delete(c conntable.Connection) error {
 	return s.retryAcrossSwitch(func(k Kernel) error { return k.Delete(c) })
 }
 
-// AwaitProcessed waits for the source in use. A replaced source finishes its pending injections when
-// it closes (ipvs.Tap.Close).
+// AwaitProcessed waits for the source in use. A replaced source finishes its pending
+// injections when it closes (ipvs.Tap.Close).
 func (s *Switch) AwaitProcessed(ctx context.Context) error {
 	return s.active.Load().AwaitProcessed(ctx)
 }
@@ -518,7 +518,7 @@ type ServerPinner interface {
 // is being replaced.
 const pinServersTimeout = time.Second
 
-// PinServers implements Pinner. Only the tap needs it: the other sources report a new
+// PinServers implements ServerPinner. Only the tap needs it: the other sources report a new
 // choice of a real server at the SYN.
 func (s *Switch) PinServers(ctx context.Context) error {
 	k := s.active.Load().tap

@@ -65,7 +65,7 @@ func MarkOf(c *conntable.Connection) uint32 {
 }
 
 // isSupersededTemplate reports whether c is a template that IPVS has invalidated, and
-// that still has the key of its successor. Entries leaves these out, since a reader would
+// that still has the key of its successor. ForEachEntry leaves these out, since a reader would
 // find two real servers for one key.
 //
 // From Linux 7.1 on, ip_vs_check_template (ip_vs_conn.c) sets only the real server's
