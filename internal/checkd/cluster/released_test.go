@@ -15,7 +15,7 @@ import (
 )
 
 // Directors of this version and of 0.2.0 are one cluster.
-func TestBesideTheReleasedVersion(t *testing.T) {
+func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
 	need.RealTime(t, "peers time out")
 	released.RunMixedVersionTest(t, "released")
 }

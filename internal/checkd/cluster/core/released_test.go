@@ -6,4 +6,6 @@ import (
 	"saru/test/released"
 )
 
-func TestBesideTheReleasedVersion(t *testing.T) { released.RunMixedVersionTest(t, "released") }
+func TestClusterWorksWithNodesOfOlderReleases(t *testing.T) {
+	released.RunMixedVersionTest(t, "released")
+}
