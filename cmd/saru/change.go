@@ -63,7 +63,8 @@ func undrainCommand(f *cli.Flags) *cobra.Command {
 	}
 }
 
-// freezeCommand returns "freeze" or "unfreeze".
+// freezeCommand returns the command 'saru freeze' or 'saru unfreeze', whichever use names.
+// result is the line that it prints after a success.
 func freezeCommand(f *cli.Flags, use, short, result string) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cli.NoArgs,
@@ -100,7 +101,8 @@ func weightCommand(f *cli.Flags) *cobra.Command {
 	}
 }
 
-// sendCommandToDirector sends the command with cmd's name to the director that args name, or to the local one.
+// sendCommandToDirector sends the command with cmd's name to the director that args name, or
+// to the local one.
 func sendCommandToDirector(cmd *cobra.Command, f *cli.Flags, args []string, body any) (targetDirector, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 	defer cancel()
@@ -111,7 +113,8 @@ func sendCommandToDirector(cmd *cobra.Command, f *cli.Flags, args []string, body
 	return t, t.SendCommand(ctx, t.name, cmd.Name(), body)
 }
 
-// remarkIfFrozen returns a remark for a change that a freeze delays, or "".
+// remarkIfFrozen returns a note that no bucket will move, to be appended to a command's
+// result, if 'saru freeze' is in force. Otherwise it returns "".
 func (t targetDirector) remarkIfFrozen(ctx context.Context) string {
 	if st, err := t.Status(ctx, ""); err == nil && st.PlannedMovesFrozen {
 		return "; no bucket moves until 'saru unfreeze'"

@@ -38,8 +38,9 @@ func eventsCommand(f *cli.Flags) *cobra.Command {
 	return cmd
 }
 
-// printEventFeed prints the events of a feed. Without follow, a director that does not answer is an
-// error. With follow even the local director may restart, once it has answered.
+// printEventFeed prints the events of several directors. Without follow, a director that does
+// not answer is an error. With follow, it polls every second and only warns of such directors.
+// Even the local director may then restart, provided that it answered the first request.
 func printEventFeed(cmd *cobra.Command, feed *api.EventFeed, follow, asJSON bool) error {
 	ctx := cmd.Context()
 	down := false

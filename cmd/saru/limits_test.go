@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// limits lists saru's limits on unauthenticated traffic. Each also has a line in limitCounts
+// limits lists saru's limits on unauthenticated traffic. Each also has a line in countLimitHits
 // in internal/saru/status.go, and one in the table of docs/reference.md. exceed puts the given
 // load on d1, and returns a function that ends the load.
 var limits = []struct {

@@ -57,7 +57,8 @@ next move. Run it on any director.`,
 	}
 }
 
-// resolveMoveArgs resolves a share's id or address, and a director as 'saru drain' does.
+// resolveMoveArgs turns the arguments of 'saru move' into a request. share is a share's id or
+// one of its virtual addresses. director is a name, a host name or an address.
 func resolveMoveArgs(ctx context.Context, c *control.Client, share, director string) (m api.MoveRequest, err error) {
 	share = strings.TrimSpace(share)
 	if a, err := netip.ParseAddr(share); err == nil {
@@ -72,7 +73,8 @@ func resolveMoveArgs(ctx context.Context, c *control.Client, share, director str
 			continue
 		}
 		m = api.MoveRequest{ShareID: s.Share.ID, ToDirector: director}
-		// A share without peers may be waiting. The daemon then has the better error.
+		// A share that lists no peers may still be waiting to start. Pass the name on
+		// unchecked then, because the daemon's error explains more than "no such director".
 		if len(s.Members) > 1 {
 			m.ToDirector, err = api.ResolveMember(s.Members, director)
 		}

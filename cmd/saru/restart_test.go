@@ -180,10 +180,10 @@ func (n *node) needLinkKind(kind string) {
 	n.must(err)
 }
 
-// A director's interface is deleted and created again, as by a restart of the network.
-// Linux 6.1 then drops the ingress chain, 6.12.113 keeps it without its hook, and 6.18
-// hooks it again. On each the director regains its memberships, answers ARP and serves. It
-// runs alone, so no other director can hide a fault; TestDirectorRejoinsOnRecreatedInterface has two.
+// A director's interface is deleted and created again, as by a restart of the network. Linux
+// 6.1 then drops the ingress chain, 6.12.113 keeps it without its hook, and 6.18 hooks it
+// again. On each the director regains its memberships, answers ARP and serves. It runs alone,
+// so no other director can hide a fault; TestDirectorRejoinsOnRecreatedInterface has two.
 func TestShareRecoversOnRecreatedInterface(t *testing.T) {
 	need.Kernel(t, need.Cluster)
 	const group = "ip maddr show dev eth1 | grep -q 'inet  239.255'"

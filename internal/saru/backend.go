@@ -12,7 +12,8 @@ import (
 	"saru/partition/queue"
 )
 
-// A filterBackend is an open filter of package nft, bpf or queue.
+// A filterBackend is the kernel packet filter that admits only this director's buckets, as
+// implemented by package nft, bpf or queue.
 type filterBackend interface {
 	Arm(n uint64) error
 	Confirm(n uint64) error
@@ -28,7 +29,8 @@ type filterBackend interface {
 	Close() error
 }
 
-// openFilter installs a closed filter of the backend that s names.
+// openFilter installs the packet filter that share.backend selects. The filter admits no
+// packet at first.
 func openFilter(s *settings.Share) (filterBackend, error) {
 	cfg := s.FilterConfig()
 	var f filterBackend
@@ -42,14 +44,14 @@ func openFilter(s *settings.Share) (filterBackend, error) {
 		f, err = nft.Open(cfg)
 	}
 	if err != nil {
-		// f holds a nil pointer now, and would not compare equal to nil.
+		// Do not return f: it holds a typed nil pointer, which would not compare equal to nil.
 		return nil, err
 	}
 	return f, nil
 }
 
-// adaptBackend returns b as the engine needs it, or nil if b is nil. name is the value of
-// share.backend.
+// adaptBackend wraps b in the interface engine.Filter, or returns nil if b is nil. name is the
+// value of share.backend.
 func adaptBackend(b filterBackend, name string) engine.Filter {
 	if b == nil {
 		return nil
@@ -79,7 +81,9 @@ func (a backendAdapter) SuppressResets(buckets *partition.Set, d time.Duration) 
 
 func (a backendAdapter) Overruns() uint64 {
 	if a.backendName != settings.BackendNfqueue {
-		return 0 // Filters in the kernel have none, and reading their counters costs time.
+		// Only nfqueue has a queue that can overrun, and reading the counters of the other
+		// backends costs time.
+		return 0
 	}
 	stats, err := a.Stats()
 	if err != nil {
@@ -105,7 +109,8 @@ func (a shortLeaseAdapter) ArmShort(n uint64, lease time.Duration) error {
 	return toEngineError(a.ShortLeaseFilter.ArmShort(n, lease))
 }
 
-// toEngineError makes a backend's error match the engine's counterpart of it.
+// toEngineError wraps an error of a backend, so that errors.Is also matches the corresponding
+// error of package engine.
 func toEngineError(err error) error {
 	if err == nil {
 		return nil
@@ -113,7 +118,8 @@ func toEngineError(err error) error {
 	return backendError{err}
 }
 
-// A backendError wraps a backend's error, and also matches the engine's name for it.
+// A backendError wraps an error of a backend. It makes nft.ErrGone match engine.ErrFilterGone,
+// and nft.ErrUnknown match engine.ErrFilterStateUnknown.
 type backendError struct{ error }
 
 func (e backendError) Unwrap() error { return e.error }

@@ -59,8 +59,9 @@ func (rs *runningShare) serveRemoteRequests(ctx context.Context) error {
 	}
 }
 
-// handleRemoteRequest makes a request at the control socket, as a local operator would. Only
-// directors ask for /resources.
+// handleRemoteRequest serves another director's request by repeating it at the local control
+// socket, as a local operator would. /resources is answered directly, because only directors
+// ask for it.
 func (rs *runningShare) handleRemoteRequest(ctx context.Context, r *remote.Request) ([]byte, error) {
 	if r.Resource == "/resources" {
 		return strconv.AppendBool(nil, rs.notifier.ClaimsResources()), nil

@@ -16,7 +16,7 @@
 //	    runningShare    the open parts, from a start to the next stop or restart
 //	      mode          flood, forward, auto or single
 //
-// Each share has a control socket, and a port for metrics while it runs. A router serves
+// Each share has a control socket, and a port for metrics while it runs. A requestRouter serves
 // both. The first share has the configured ones, so its router answers for all shares.
 //
 // # Parts

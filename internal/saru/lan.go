@@ -24,7 +24,8 @@ const (
 	vipAnnounceRepeatInterval = 100 * time.Millisecond
 )
 
-// openedLANs returns the open LANs of the share: the real servers' side, if any, and the clients'.
+// openedLANs returns the LANs on which the share has addresses: the real servers' LAN under
+// LVS-NAT, and the clients' LAN.
 func (rs *runningShare) openedLANs() (all []*lan.LAN) {
 	for _, l := range []*lan.LAN{rs.realServerLAN, rs.clientLAN} {
 		if l != nil {
@@ -56,12 +57,15 @@ func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareA
 	switch {
 	case !rs.startSettings.Mode.UsesOwnMAC():
 		rs.lanWatcher.HandleVIPClaim(addr, mac)
-	case time.Since(rs.startedAt) >= rs.startSettings.Lease: // The directors' MACs are unknown during the first lease.
+	// During the first lease the other directors' MACs are still unknown, so their claims
+	// would look foreign.
+	case time.Since(rs.startedAt) >= rs.startSettings.Lease:
 		rs.lanWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
 	}
 }
 
-// requestVIPAnnouncement starts a series of announcements. It never blocks.
+// requestVIPAnnouncement makes announceVIPs send a series of gratuitous ARP or neighbour
+// advertisements now. It never blocks.
 func (rs *runningShare) requestVIPAnnouncement() {
 	task.Wake(rs.announceRequests)
 }
@@ -99,8 +103,8 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 	}
 }
 
-// warnOfFirewallAndLargeNetworks logs firewall rules that drop the share's packets, and networks too
-// large to announce.
+// warnOfFirewallAndLargeNetworks logs firewall rules that drop the share's packets, and
+// networks too large to announce.
 func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
 	if rs.filter == nil {
 		return
@@ -122,7 +126,8 @@ func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
 	}
 }
 
-// diagnoseProbeFailure looks for known causes of failed probes.
+// diagnoseProbeFailure checks this machine for common reasons why probes fail: a firewall that
+// drops by default, LAN faults, a stale virtual address, or another tool's tc program.
 func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
 	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
 	claims, _ := rs.lanWatcher.AddressConflicts.Recent(time.Now())

@@ -22,9 +22,10 @@ import (
 // addresses or interfaces, or another mode. It replaces what it needs itself, and
 // removeLeftoverKernelState removes the rest.
 
-// removeLeftoverKernelState removes an earlier run's kernel state that no share needs. Call it
-// after all shares have their closed tables. Then removing an old table admits no
-// packet.
+// removeLeftoverKernelState removes the tables, programs and addresses of an earlier saru
+// process that no share needs now. Call it only after every share has installed its own
+// filter, which admits nothing yet. Otherwise removing an old table would let packets in
+// unfiltered.
 func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
 	var filters, forwarders []string
 	fences, programs, latePrograms := map[string]bool{}, map[string]bool{}, map[string]bool{}
@@ -71,8 +72,9 @@ const (
 	insideLANStateFileSuffix = ".inside.json"
 )
 
-// openStateFiles reads the record of an earlier run's changes to this machine. The files
-// are beside the control socket, and named after it.
+// openStateFiles reads the files in which an earlier saru process recorded the addresses and
+// sysctls that it changed. The files are in the folder of the control socket, and named after
+// it.
 func openStateFiles(socket string) (*lan.Changes, error) {
 	name := strings.TrimSuffix(socket, ".sock")
 	others := []string{filepath.Clean(name + insideLANStateFileSuffix)}

@@ -14,8 +14,8 @@ import (
 // that serves them. Each implementation has a file mode_NAME.go. Only a share with virtual
 // addresses has a mode.
 type mode interface {
-	// open installs the mode's rules in the kernel. It is called after the closed filter is in
-	// place, and before the virtual addresses, the engine and gossip exist.
+	// open installs the mode's rules in the kernel. It is called after the packet filter is
+	// installed, and before the virtual addresses, the engine and gossip exist.
 	open() (modeHooks, error)
 	// tasks returns the mode's tasks. It is called once, when all parts of the share are open.
 	tasks() []task.Task
@@ -27,21 +27,24 @@ type mode interface {
 
 // modeHooks connects a mode to the other parts of its share. Every field is optional.
 type modeHooks struct {
-	// kernelRules lists the mode's kernel state. saru repairs it, and closes the share if the kernel
-	// refuses the repair.
+	// kernelRules lists the mode's kernel state. saru repairs it, and closes the share if the
+	// kernel refuses the repair.
 	kernelRules []desired.Object
 	// configureLAN adjusts the configuration of each LAN before it is opened.
 	configureLAN func(*lan.Config)
-	// onOpenBucketsChanged is called by the engine when a director's buckets change. It must not block.
+	// onOpenBucketsChanged is called by the engine when any director opens or closes buckets.
+	// It must not block.
 	onOpenBucketsChanged func([]membership.Holding)
-	// wrapPlanLoader extends a change of the plan from the filter to the mode's rules.
+	// wrapPlanLoader wraps the functions that load a new plan into the filter, so that they
+	// load it into the mode's rules too.
 	wrapPlanLoader func(services.PlanLoader) services.PlanLoader
-	// announcesVIPsWithBackoff makes repeated announcements of the virtual addresses thin out
-	// gradually, instead of ending after vipAnnounceRepeats.
+	// announcesVIPsWithBackoff makes the ARP announcements of the virtual addresses repeat at
+	// doubling intervals, instead of only vipAnnounceRepeats times.
 	announcesVIPsWithBackoff bool
 }
 
-// newMode returns the implementation of rs's mode, with nothing open.
+// newMode returns the implementation of the mode that rs is configured with. It installs
+// nothing in the kernel yet.
 func newMode(rs *runningShare) mode {
 	switch m := rs.startSettings.Mode; m {
 	case settings.ModeFlood:

@@ -7,8 +7,8 @@ import (
 	"saru/partition/lan"
 )
 
-// autoMode implements mode auto. It is mode forward, but announces the shared MAC for as
-// long as a trial shows that the LAN floods.
+// autoMode implements share.mode = "auto". It works like mode forward, but announces the
+// shared MAC for as long as the switches are seen to flood frames to all directors.
 type autoMode struct {
 	*forwardMode
 	floodDetector *lanwatch.FloodDetector
@@ -22,7 +22,8 @@ func (m *autoMode) open() (modeHooks, error) {
 	return hooks, err
 }
 
-// tasks also creates the trial, which needs the engine and the prober.
+// tasks also creates the flood detector. That cannot happen in open, because the detector
+// needs the engine and the prober, which are opened later.
 func (m *autoMode) tasks() []task.Task {
 	rs := m.share
 	m.floodDetector = &lanwatch.FloodDetector{

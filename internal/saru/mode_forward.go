@@ -122,7 +122,8 @@ func (m *forwardMode) updateRoutes(ctx context.Context) error {
 	}
 }
 
-// currentRoutes refreshes m.macs from gossip, and returns the routes for the present holdings.
+// currentRoutes refreshes the directors' MACs from gossip, and returns the forwarding routes
+// for the buckets that each director has open now.
 func (m *forwardMode) currentRoutes() nft.Routes {
 	members := m.share.gossip.Members()
 	for name, p := range members {
@@ -153,7 +154,8 @@ func (m *forwardMode) routesFor(own membership.Holding, others []membership.Hold
 	return forward.RoutesOf(own.Open, own.Rest, directors)
 }
 
-// wrapPlanLoader makes each step of a change of the plan reach the forwarding rules, too.
+// wrapPlanLoader returns a PlanLoader that loads each new plan into the forwarding rules as
+// well as into the filter.
 func (m *forwardMode) wrapPlanLoader(filter services.PlanLoader) services.PlanLoader {
 	return services.PlanLoader{
 		PreparePlan: func(ctx context.Context, from, to partition.Plan) error {

@@ -12,8 +12,10 @@ import (
 	"saru/partition/lan"
 )
 
-// singleMode implements mode single. The owner announces its own MAC. A relabeler gives the
-// frames for that MAC the shared MAC, which puts them under the filter's lease.
+// singleMode implements share.mode = "single", in which one director, the owner, serves all
+// clients and announces its own MAC. The filter enforces the lease only on frames to the
+// shared MAC. So a relabeler rewrites the destination of clients' frames to the shared MAC
+// first.
 //
 // Real servers' packets to other hosts stay outside the lease. Each reaches one director
 // only, and a former owner can still translate the replies of connections that it knows.
@@ -27,7 +29,8 @@ func (m *singleMode) open() (modeHooks, error) {
 	rs, s := m.share, m.share.startSettings
 	hooks := modeHooks{
 		configureLAN: func(c *lan.Config) { c.Speaks = func() bool { return rs.engine.AnswersForVIPs() } },
-		// A director that returns from a split or a stall may have drawn hosts to itself.
+		// After a network split or a stall, hosts may have learnt another director's MAC. So
+		// announce again whenever buckets change hands.
 		onOpenBucketsChanged: func([]membership.Holding) { rs.requestVIPAnnouncement() },
 		// Nobody forwards the packets of a host that has missed an announcement.
 		announcesVIPsWithBackoff: true,
@@ -48,7 +51,8 @@ func (m *singleMode) open() (modeHooks, error) {
 
 func (*singleMode) tasks() []task.Task { return nil }
 
-// addStatus adds nothing. A witness shows the owner too, so addOwnerStatus is not called here.
+// addStatus adds nothing. runningShare.status adds the owner instead, because a witness, which
+// has no mode, must show the owner too.
 func (*singleMode) addStatus(*api.Status) {}
 
 func (m *singleMode) close() error {

@@ -13,8 +13,9 @@ import (
 	"saru/membership"
 )
 
-// runNotifyPrograms runs the programs of [notify]. The last ones outlive the engine, and
-// systemd's watchdog must not take that for a hang.
+// runNotifyPrograms runs the operator's programs of the section [notify]. At shutdown the last
+// programs run after the engine has stopped. So it feeds systemd's watchdog meanwhile, which
+// would otherwise assume a hang.
 func (rs *runningShare) runNotifyPrograms(ctx context.Context) error {
 	running, finished := context.WithCancel(context.WithoutCancel(ctx))
 	var g errgroup.Group
@@ -33,7 +34,8 @@ func (rs *runningShare) runNotifyPrograms(ctx context.Context) error {
 	return g.Wait()
 }
 
-// resourceQueryTimeout bounds one round of queries. The engine may have ended meanwhile.
+// resourceQueryTimeout bounds one round of asking the other directors whether they run the
+// resource scripts. Without it a call could hang on an engine that has stopped.
 const resourceQueryTimeout = 3 * time.Second
 
 // A notifyClusterAdapter implements notify.Cluster.
@@ -49,8 +51,10 @@ func (c notifyClusterAdapter) SetDegradedReason(why string) {
 	c.engine.SetFault(c.shutdownCtx, fault.Fault{Source: fault.SourceResourceScripts, Effect: fault.EffectDegrade, Message: why})
 }
 
-// FindResourceClaimants asks the directors that send heartbeats, because gossip may be late. For a
-// director that does not answer, such as one that is stopping, gossip decides.
+// FindResourceClaimants returns the other directors that run or are starting the resource
+// scripts, and those that did not answer. It asks each director that sends heartbeats, because
+// gossip may be late. For a director that does not answer, such as one that is stopping, it
+// relies on gossip.
 func (c notifyClusterAdapter) FindResourceClaimants(ctx context.Context) (claimants, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, resourceQueryTimeout)
 	defer cancel()
@@ -62,7 +66,9 @@ func (c notifyClusterAdapter) FindResourceClaimants(ctx context.Context) (claima
 	peers := c.gossip.Members()
 	for _, m := range snap.Members[1:] {
 		p, inGossip := peers[m.Name]
-		if !m.Heard || m.Role != "director" || m.State == membership.Left.String() || inGossip && !p.AcceptsRequests { // A release without requests has no [notify] either.
+		// A version of saru that accepts no remote requests cannot run resource scripts
+		// either.
+		if !m.Heard || m.Role != "director" || m.State == membership.Left.String() || inGossip && !p.AcceptsRequests {
 			continue
 		}
 		answer, err := c.askDirector(ctx, &remote.Request{From: c.startSettings.NodeName, To: m.Name, Method: http.MethodGet, Resource: "/resources"})

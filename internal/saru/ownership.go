@@ -25,8 +25,9 @@ func (rt *requestRouter) serveOwnership(w http.ResponseWriter, r *http.Request) 
 	writeResult(w, report, err)
 }
 
-// ownershipReport returns the report of the router's own share, with those of the other
-// shares that answer in time. It leaves out the plans whose ids are in knownPlans.
+// ownershipReport tells syncd which buckets this director serves, in the router's own share
+// and in the other shares that answer in time. It leaves out the plans whose ids are in
+// knownPlans, since syncd has them already.
 func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string) (*ownership.Report, error) {
 	report, err := rt.ownShareState.ownershipReport(ctx)
 	if err != nil {
@@ -50,8 +51,9 @@ func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string)
 	return report, nil
 }
 
-// ownershipReportIfRunning returns the share's report, or nil if the share does not run or does not
-// answer. It bypasses the control socket, which would cost too much at syncd's rate.
+// ownershipReportIfRunning returns the buckets that this director serves in the share, or nil
+// if the share does not run or does not answer. It bypasses the share's control socket, which
+// would be too slow for syncd's four requests a second.
 func (sh *share) ownershipReportIfRunning(ctx context.Context) *ownership.Report {
 	sh.runningMu.RLock()
 	defer sh.runningMu.RUnlock()
@@ -89,7 +91,8 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 	return report, nil
 }
 
-// A cachedPlanID is the id of the plan of some settings.
+// A cachedPlanID is the last result of share.planID, with the settings that it was computed
+// from.
 type cachedPlanID struct {
 	settings *settings.Share
 	id       string

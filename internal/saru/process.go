@@ -30,9 +30,10 @@ type Options struct {
 	// ConfigPath is the configuration file that a reload reads.
 	ConfigPath string
 	Version    string
-	// KeepKernelState leaves saru's tables, addresses and sysctls in the kernel at the end.
+	// KeepKernelState leaves saru's tables, addresses and sysctls in the kernel at exit.
 	KeepKernelState bool
-	// OnReady, unless nil, is called once when every share runs or waits.
+	// OnReady, unless nil, is called once, when every share is either running or waiting for a
+	// missing interface, address or IPVS.
 	OnReady func()
 }
 
@@ -47,8 +48,9 @@ type process struct {
 	lanChanges *lan.Changes
 }
 
-// Run serves all shares until ctx ends. Then it gives them away and restores the kernel,
-// unless o.Keep is set. It refuses bad input before it touches the kernel.
+// Run serves all shares until ctx ends. Then it hands their buckets to the other directors and
+// undoes its changes to the kernel, unless o.KeepKernelState is set. It refuses bad input
+// before it touches the kernel.
 //
 // A share waits while the machine lacks something that it needs, and restarts when its
 // interface is recreated. The other shares serve meanwhile.
@@ -118,9 +120,9 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 	return g.Wait()
 }
 
-// openShares opens the shares that need not wait, with all buckets closed. It takes all
-// control sockets first, since they are the lock against a second saru. After an error it
-// returns the shares that are already open.
+// openShares opens the shares whose interfaces and addresses exist, with filters that admit
+// nothing yet. It binds all control sockets first, since they are the lock against a second
+// saru process. After an error it returns the shares that are already open.
 func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened map[*share]*runningShare, err error) {
 	for _, sh := range p.shares {
 		if err := sh.openControlSocket(); err != nil {
@@ -149,8 +151,9 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 	return opened, nil
 }
 
-// addStatus fills in the fields of st that describe the whole process. Every answer to
-// GET /status and every scrape of the metrics passes here, whether its share runs or waits.
+// addStatus fills in the fields of st that describe the whole process rather than one share.
+// It is called for every GET /status and every scrape of the metrics, even while the share
+// waits to start.
 func (p *process) addStatus(st *api.Status) {
 	st.Version = p.Version
 }

@@ -45,7 +45,8 @@ func (sh *share) requestReload(req reloadRequest) {
 	sh.reloadRequests <- req
 }
 
-// recordReloadResult logs a refused reload. The status shows the error until a reload succeeds.
+// recordReloadResult logs err if a reload was refused. The status shows that error until a
+// later reload succeeds.
 func (sh *share) recordReloadResult(err error) {
 	if err == nil {
 		sh.reloadError.Store(nil)
@@ -113,8 +114,8 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 	return nil
 }
 
-// applySettingChange applies and logs one changed key of cfg. A key that can change at run time needs
-// a case here.
+// applySettingChange applies and logs one changed key of cfg. A key that can change at run
+// time needs a case here.
 func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyChange, cfg *settings.Config) error {
 	if strings.Contains(c.Key, "notify") {
 		// The notifier has the new values already. They may hold secrets, and are not logged.

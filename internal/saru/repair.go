@@ -12,21 +12,24 @@ import (
 	"saru/partition"
 )
 
-// A requiredKernelObject is something that the share needs in the kernel.
+// A requiredKernelObject is a piece of kernel state that the share needs, such as an address,
+// a table or a sysctl.
 type requiredKernelObject struct {
 	desired.Object
 	// effectWhileBroken is what happens to the share while the object cannot be restored.
 	effectWhileBroken fault.Effect
 	// isHiddenFromStatus keeps the fault out of the status, because saru works without the object.
 	isHiddenFromStatus bool
-	// faultsOnlyIfRepairRefused reports a fault only if the kernel refused the repair. A table that
-	// differs again right after it was replaced has only met a second reload of the firewall.
+	// faultsOnlyIfRepairRefused reports a fault only if the kernel refused the repair, not if
+	// the object merely differs again afterwards. For an nftables table that only means that
+	// the firewall was reloaded a second time.
 	faultsOnlyIfRepairRefused bool
 }
 
-// requiredKernelObjects lists all that the share needs in the kernel. Sockets that are bound to an
-// interface end only with it, so its link stands for them. Queues of nfnetlink_queue
-// belong to their sockets, and no other program can unbind them.
+// requiredKernelObjects lists the kernel state that saru checks and repairs for the share.
+// Sockets are not listed: one that is bound to an interface breaks only with that interface,
+// which is listed. Neither are the queues of nfnetlink_queue, which no other program can
+// unbind.
 func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requiredKernelObject) {
 	s := rs.startSettings
 	add := func(o desired.Object, effect fault.Effect) {
@@ -90,8 +93,8 @@ func (rs *runningShare) reportRepair(ctx context.Context, o requiredKernelObject
 	rs.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: o.String(), Effect: o.effectWhileBroken, IsHiddenFromStatus: o.isHiddenFromStatus, Message: message})
 }
 
-// awaitRestartRequest returns transport.ErrInterfaceRecreated when the share must restart, or nil when
-// ctx ends.
+// awaitRestartRequest returns transport.ErrInterfaceRecreated when the share must restart, or
+// nil when ctx ends.
 func (rs *runningShare) awaitRestartRequest(ctx context.Context) error {
 	select {
 	case err := <-rs.restartRequests:

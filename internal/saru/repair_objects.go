@@ -17,11 +17,11 @@ import (
 	"saru/partition/lan"
 )
 
-// An watchedInterface is an interface of the share, as a desired.Object. saru cannot repair a
-// cable. But it can follow an interface that was recreated, by a restart of the network or a
-// driver's reload. Sockets, memberships and hooks are lost then, so the share restarts
-// as soon as the addresses are back. It also restarts when the MAC changes, since
-// frames and rules contain it.
+// A watchedInterface is a network interface of the share, as a desired.Object. saru cannot
+// repair a lost link. But it can recover when the interface was recreated, by a restart of the
+// network or a driver's reload. Sockets, multicast memberships and hooks are lost then, so the
+// share restarts as soon as the addresses are back. It also restarts when the MAC changes,
+// since frames and rules contain it.
 type watchedInterface struct {
 	device             string
 	lan                *lan.LAN
@@ -53,11 +53,13 @@ func (l *watchedInterface) Restore() error {
 	return nil
 }
 
-// A leaseRenewer is a Filter that renews its lease by datagrams over lo.
+// A leaseRenewer is a filter backend that renews its lease in the kernel by sending datagrams
+// over the loopback interface.
 type leaseRenewer interface{ Renewable() error }
 
-// A leaseRenewalRoute is the route of the datagrams that renew the lease, as a desired.Object. "ip addr flush dev lo"
-// removes it. The kernel's lease then ends while the heartbeats go on.
+// A leaseRenewalRoute is the loopback route of the datagrams that renew the kernel's lease, as
+// a desired.Object. "ip addr flush dev lo" removes that route. The lease then expires although
+// the heartbeats go on.
 type leaseRenewalRoute struct{ leaseRenewer }
 
 func (l leaseRenewalRoute) String() string { return "the route that renews the lease" }
@@ -74,12 +76,13 @@ func (l leaseRenewalRoute) Found() (desired.State, error) {
 	return l.Wanted(), nil
 }
 
-// Restore implements desired.Object. The error names the remedy.
+// Restore implements desired.Object. It repairs nothing: it returns an error that tells the
+// operator how to restore the route.
 func (l leaseRenewalRoute) Restore() error { return l.Renewable() }
 
 // requiredSysctls holds the sysctls that saru needs but leaves to the operator, as a
-// desired.Object. saru does not start without them (preflight.RecordMissingPrerequisites), but another program
-// may change them later.
+// desired.Object. saru does not start without them (preflight.RecordMissingPrerequisites), but
+// another program may change them later.
 type requiredSysctls struct{ desired.State }
 
 // sysctlsRequiredBy returns the values that the settings need.

@@ -31,7 +31,8 @@ const (
 	maxRequestBody = 4 << 10
 )
 
-// A waitingOrRunningShare answers requests for one share: it is a waitingShare or a runningShare.
+// A waitingOrRunningShare answers the control socket's requests for one share. It is a
+// waitingShare or a runningShare.
 type waitingOrRunningShare interface {
 	// status returns the share's own status, without the process's fields and the other shares.
 	status(ctx context.Context) (*api.Status, error)
@@ -43,9 +44,9 @@ type waitingOrRunningShare interface {
 	addRoutes(mux *http.ServeMux)
 }
 
-// A requestRouter serves one share's control socket and metrics. The first share has the configured
-// socket and port, so its router answers for the whole process. The router of any later share
-// answers for that share alone.
+// A requestRouter serves one share's control socket and metrics. The first share has the
+// configured socket and port, so its router answers for all shares of the process. The router
+// of any other share answers for that share alone.
 type requestRouter struct {
 	process       *process
 	ownShare      *share
@@ -76,8 +77,9 @@ func (rt *requestRouter) handler() http.Handler {
 	return mux
 }
 
-// dispatchToShares picks the shares that a request is for. A command goes to all. A query for events
-// or about a flow goes to the share that it names. own gets everything else.
+// dispatchToShares passes a request to the shares that it concerns. A command goes to all
+// shares. A query for events or about a flow goes to the share that it names. Everything else
+// goes to own, the handler of the router's own share.
 func (rt *requestRouter) dispatchToShares(own http.Handler, w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost && len(rt.otherShares) > 0 && !strings.HasPrefix(r.URL.Path, "/directors/") {
 		rt.postToAllShares(own, w, r)
@@ -112,8 +114,8 @@ func (rt *requestRouter) shareByID(id int) *share {
 	return nil
 }
 
-// otherShareWithVIP returns the one of rt.others that has a virtual address, or nil. The
-// address may include a port.
+// otherShareWithVIP returns the share among rt.otherShares that has the virtual address in
+// text, or nil. text may include a port.
 func (rt *requestRouter) otherShareWithVIP(text string) *share {
 	vip, err := netip.ParseAddr(text)
 	if withPort, perr := netip.ParseAddrPort(text); perr == nil {

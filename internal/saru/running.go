@@ -30,25 +30,27 @@ import (
 
 var errNoShareConfigured = errors.New("this node has no share: no addresses are configured in [share]")
 
-// A runningShare holds the open parts of a share, from one start of the share to its stop or
-// restart.
+// A runningShare holds a share's sockets, kernel state and tasks, from one start of the share
+// to its stop or restart.
 type runningShare struct {
 	process *process
 	share   *share
 	log     *slog.Logger
 	events  eventlog.Log
-	// startSettings never changes. currentSettings is the same with the services that the share is
-	// divided by now.
+	// startSettings holds the settings at the start of the share, and never changes.
+	// currentSettings also has the per-service divisions that were derived from IPVS since.
 	startSettings   *settings.Share
 	currentSettings atomic.Pointer[settings.Share]
-	// startedAt is the time since which this node listens to its peers.
+	// startedAt is when the share began to run, and so to listen to its peers.
 	startedAt time.Time
-	// announceRequests starts a series of announcements of the virtual addresses.
+	// announceRequests gets a value to start a series of ARP announcements of the virtual
+	// addresses.
 	announceRequests chan struct{}
 	// restartRequests receives the reason why the share must restart.
 	restartRequests chan error
 
-	// Every node has the following parts. metrics is nil if control.metrics is empty.
+	// Every node has the following parts, even a witness. metricsServer is nil if
+	// control.metrics is empty.
 	metricsServer  *metrics.Server
 	heartbeatPaths []*transport.Path
 	engine         *engine.Engine
@@ -72,7 +74,8 @@ type runningShare struct {
 	divisionUpdater *services.DivisionUpdater
 }
 
-// newRunningShare returns a runningShare with sh's settings and nothing open.
+// newRunningShare returns a runningShare with the settings of sh. It opens no socket and
+// changes nothing in the kernel.
 func newRunningShare(sh *share) *runningShare {
 	rs := &runningShare{
 		process: sh.process, share: sh, log: sh.log, startSettings: sh.settings(),
@@ -82,11 +85,12 @@ func newRunningShare(sh *share) *runningShare {
 	return rs
 }
 
-// loadCurrentSettings returns the settings with the services that the share is divided by now.
+// loadCurrentSettings returns the share's settings, including the per-service divisions that
+// are in force now.
 func (rs *runningShare) loadCurrentSettings() *settings.Share { return rs.currentSettings.Load() }
 
-// open opens all parts. It takes the ports before it changes the kernel. When ctx ends, the
-// engine gives the share away.
+// open opens the share's sockets, filter, addresses and engine. It binds the ports before it
+// changes the kernel. When ctx ends, the engine hands this director's buckets to the others.
 func (rs *runningShare) open(ctx context.Context) (err error) {
 	s, ipvs := rs.startSettings, rs.process.serviceReader
 	router := rs.process.newRouter(rs.share, rs)
@@ -166,8 +170,9 @@ func (rs *runningShare) openEthernetHeartbeatPath() error {
 	return nil
 }
 
-// openFilterAndLANs installs the closed filter (H1), then the mode's rules, and only then
-// the virtual addresses.
+// openFilterAndLANs installs the packet filter, which admits nothing at first (rule H1 of
+// docs/protocol.md). Then it installs the mode's rules, and only then adds the virtual
+// addresses.
 func (rs *runningShare) openFilterAndLANs() (err error) {
 	s := rs.startSettings
 	if err := rs.openEthernetHeartbeatPath(); err != nil {
@@ -178,7 +183,8 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
 	}
 	if err != nil {
-		// The filter binds a socket for the lease, which only one saru can have.
+		// The filter binds a socket for the lease. That fails if another saru process has it,
+		// so report the error like a port in use.
 		return config.ListenErrorf(err, "%w", err)
 	}
 	rs.mode = newMode(rs)

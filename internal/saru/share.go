@@ -31,9 +31,11 @@ type share struct {
 	id      int
 	log     *slog.Logger
 
-	// acceptedConfig is the configuration of the start, or of the last reload that this share accepted.
+	// acceptedConfig is the configuration that saru started with, or that of the last reload
+	// that this share accepted.
 	acceptedConfig atomic.Pointer[settings.Config]
-	// startSettings holds the settings with which the share last began to wait or to run.
+	// startSettings holds the settings as of the share's last start or restart. Reloads do not
+	// change them.
 	startSettings atomic.Pointer[settings.Share]
 	// reloadRequests holds the latest reload that the share has not handled yet.
 	reloadRequests chan reloadRequest
@@ -51,7 +53,7 @@ type share struct {
 	runningMu sync.RWMutex
 	// running is nil while the share waits or restarts.
 	running *runningShare
-	// runningCtx ends when the engine of running does.
+	// runningCtx is cancelled when the engine of the running share stops.
 	runningCtx context.Context
 }
 
@@ -66,12 +68,12 @@ func newShare(p *process, cfg *settings.Config, s *settings.Share) *share {
 	return sh
 }
 
-// settings returns the settings with which the share last began to wait or to run.
+// settings returns the settings as of the share's last start or restart.
 func (sh *share) settings() *settings.Share { return sh.startSettings.Load() }
 
 // run runs the share until ctx ends, and restarts it whenever one of its interfaces is
-// recreated. If rs is nil, the share must wait first. ready is called whenever the share has
-// begun to wait or to run.
+// recreated. If rs is nil, the share first waits for a missing interface, address or IPVS.
+// ready is called whenever the share has begun to wait or to run.
 func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err error) {
 	if rs == nil {
 		if rs, err = sh.waitForPrerequisitesAndOpen(ctx, ready); err != nil {
@@ -89,8 +91,9 @@ func (sh *share) run(ctx context.Context, rs *runningShare, ready func()) (err e
 	return nil
 }
 
-// restart opens a successor to ended as soon as the configuration fits the machine. It may
-// have to retry, since the new interface can be gone again. It returns nil when ctx ends.
+// restart opens a new runningShare in place of ended, as soon as the machine has the
+// configured interfaces and addresses again. It may have to retry, since the new interface can
+// vanish again. It returns nil when ctx ends.
 func (sh *share) restart(ctx context.Context, ended *runningShare) *runningShare {
 	for logged := false; ctx.Err() == nil; logged = true {
 		next, err := sh.tryRestart(ctx, ended)
@@ -173,14 +176,16 @@ func (sh *share) closeControlSocket() error {
 	return server.Close()
 }
 
-// setRunningShare lets other shares call rs until ctx ends.
+// setRunningShare publishes rs, so that other shares' goroutines can query it directly until
+// ctx ends.
 func (sh *share) setRunningShare(ctx context.Context, rs *runningShare) {
 	sh.runningMu.Lock()
 	defer sh.runningMu.Unlock()
 	sh.running, sh.runningCtx = rs, ctx
 }
 
-// clearRunningShare waits until the calls from other shares have returned, and refuses new ones.
+// clearRunningShare undoes setRunningShare. It waits until the queries from other shares have
+// returned.
 func (sh *share) clearRunningShare() {
 	sh.runningMu.Lock()
 	defer sh.runningMu.Unlock()

@@ -18,7 +18,8 @@ import (
 // maxEventsInStatus is how many of the latest events the status includes.
 const maxEventsInStatus = 8
 
-// configuredStatus returns the part of the status that needs no running share.
+// configuredStatus returns the part of the status that comes from the configuration alone, and
+// so is known even before the share runs.
 func (sh *share) configuredStatus() *api.Status {
 	s := sh.settings()
 	st := &api.Status{
@@ -78,7 +79,9 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 	st.ProbeCountByOutcome = probes
 	st.Quorum = api.QuorumStatus{Policy: snap.Policy, VotersHeard: snap.Have, VotersNeeded: snap.Need}
 	for i, m := range snap.Members {
-		if m.Name == "" { // Only the id can be read from a message of another version.
+		// A message of another protocol version yields only the node's id, so look its name up
+		// in gossip.
+		if m.Name == "" {
 			m.Name = nameInGossip(gossiped, m.Node)
 		}
 		g := gossiped[m.Name]
@@ -134,7 +137,8 @@ func (rs *runningShare) addFilterStatus(st *api.Status) {
 	}
 }
 
-// listSpeciallyDividedServices lists the services that are divided differently from the share's default.
+// listSpeciallyDividedServices lists the services that are divided differently from the
+// share's default.
 func listSpeciallyDividedServices(s *settings.Share) []api.ServiceStatus {
 	own := partition.Division{Sense: s.HashedField, Method: s.BucketMethod}
 	list := []api.ServiceStatus{}
@@ -146,7 +150,8 @@ func listSpeciallyDividedServices(s *settings.Share) []api.ServiceStatus {
 	return list
 }
 
-// addOwnerStatus adds the single owner, and the reasons for choosing it. st must have its members.
+// addOwnerStatus adds to st which director owns the share in mode single, and the preference
+// list and pin that decide it. st.Members must be filled in already.
 func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
 	st.Share.PreferredOwners, st.Share.Failback, st.Share.PinnedOwner = snap.Preference.Order, &snap.Preference.Failback, snap.Pinned
 	for _, m := range st.Members {

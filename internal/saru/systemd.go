@@ -17,8 +17,8 @@ import (
 // systemdStatusInterval is how often the line in 'systemctl status' is brought up to date.
 const systemdStatusInterval = 3 * time.Second
 
-// feedWatchdog feeds systemd's watchdog for as long as the engine answers. A daemon that hangs holds
-// no lease, and is better restarted.
+// feedWatchdog feeds systemd's watchdog for as long as the engine answers. A daemon that hangs
+// holds no lease, and is better restarted.
 func (rs *runningShare) feedWatchdog(ctx context.Context) error {
 	return feedWatchdog(ctx, rs.log, func() error { return rs.engine.WithCore(ctx, func(*membership.Core, time.Duration) {}) })
 }
@@ -32,8 +32,9 @@ func feedWatchdog(ctx context.Context, log *slog.Logger, alive func() error) err
 	return err
 }
 
-// sleepAndFeedWatchdog waits for d, and feeds the watchdog meanwhile. It is for the time between two
-// engines. Work between two pauses feeds nothing, so systemd still notices if that hangs.
+// sleepAndFeedWatchdog waits for d, and feeds systemd's watchdog meanwhile. It is used between
+// attempts to restart a share, when no engine runs. The attempts themselves feed nothing, so
+// systemd still notices if one hangs.
 func sleepAndFeedWatchdog(ctx context.Context, log *slog.Logger, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -41,8 +42,8 @@ func sleepAndFeedWatchdog(ctx context.Context, log *slog.Logger, d time.Duration
 	<-ctx.Done()
 }
 
-// reportHealthToSystemd keeps the line of 'saru health' in 'systemctl status' until ctx ends. It asks
-// the control socket, which answers for all shares, whether they run or wait.
+// reportHealthToSystemd keeps the line of 'saru health' in 'systemctl status' until ctx ends.
+// It asks the control socket, which answers for all shares, whether they run or wait.
 func reportHealthToSystemd(ctx context.Context, log *slog.Logger, socket string) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return

@@ -31,7 +31,8 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 	if len(s.VIPs) == 0 && !s.IsWitness {
 		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}
-	// The other tasks live on until the engine has given the share away.
+	// Do not cancel the tasks with ctx. They must keep running until the engine has handed its
+	// buckets to the other directors.
 	tasksCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	rs.share.setRunningShare(tasksCtx, rs)
@@ -40,7 +41,8 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 	return err
 }
 
-// tasksOfEveryNode returns the tasks that every node runs. stop is called when the engine has ended.
+// tasksOfEveryNode returns the tasks that every node runs. stop is called when the engine has
+// ended.
 func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.CancelFunc) []task.Task {
 	all := []task.Task{
 		cancelOnExitTask{rs.engine, stop},
@@ -85,7 +87,8 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	return append(all, rs.mode.tasks()...)
 }
 
-// adaptDivisionToIPVS keeps the filter and the mode's rules divided as IPVS requires.
+// adaptDivisionToIPVS changes how the filter and the mode's rules map packets to buckets
+// whenever the services in IPVS require it, until ctx ends.
 func (rs *runningShare) adaptDivisionToIPVS(ctx context.Context) error {
 	k := services.PlanLoader{PreparePlan: rs.engine.PreparePlan, ReplacePlan: rs.filter.Replan}
 	if wrap := rs.modeHooks.wrapPlanLoader; wrap != nil {
@@ -94,7 +97,8 @@ func (rs *runningShare) adaptDivisionToIPVS(ctx context.Context) error {
 	return rs.divisionUpdater.Run(ctx, rs.engine, rs.gossip, k, rs.process.serviceReader.Changed)
 }
 
-// watchCheckd degrades this director while it alone cannot reach the real servers.
+// watchCheckd marks this director as degraded while checkd reports that it is the only
+// director that cannot reach the real servers.
 func (rs *runningShare) watchCheckd(ctx context.Context) error {
 	return local.WatchCheckd(ctx, rs.startSettings.File.Control.CheckdSocket, rs.engine.SetFault)
 }

@@ -21,7 +21,8 @@ import (
 	"saru/partition"
 )
 
-// prerequisiteCheckInterval is how often a waiting share inspects the machine.
+// prerequisiteCheckInterval is how often a waiting share checks whether its interface,
+// addresses and IPVS have appeared.
 const prerequisiteCheckInterval = time.Second
 
 // A waitingShare stands in for a share until the machine has all that it needs. After a
@@ -36,7 +37,8 @@ type waitingShare struct {
 	events        eventlog.Log
 }
 
-// waitForPrerequisitesAndOpen waits until the share can start, and opens it. It returns nil if ctx ends first.
+// waitForPrerequisitesAndOpen waits until the share can start, and opens it. It returns nil if
+// ctx ends first.
 func (sh *share) waitForPrerequisitesAndOpen(ctx context.Context, ready func()) (*runningShare, error) {
 	ws := &waitingShare{share: sh}
 	s, err := ws.run(ctx, ready)
@@ -65,8 +67,9 @@ func (ws *waitingShare) run(ctx context.Context, ready func()) (s *settings.Shar
 	return s, err
 }
 
-// waitForMissingPrerequisites inspects the machine regularly, and after each reload, until the share can
-// start. It returns nil when ctx ends.
+// waitForMissingPrerequisites checks every second, and after each reload, whether the machine
+// has the interfaces, addresses and IPVS that the share needs. It returns the share's settings
+// once it has, or nil when ctx ends.
 func (ws *waitingShare) waitForMissingPrerequisites(ctx context.Context) *settings.Share {
 	tick := time.NewTicker(prerequisiteCheckInterval)
 	defer tick.Stop()
@@ -98,8 +101,9 @@ func (ws *waitingShare) checkPrerequisites() (*settings.Share, error) {
 	return s, errors.Join(s.MissingPrerequisites...)
 }
 
-// reload accepts the whole file, so a mistyped interface or address needs no restart. It
-// refuses changes to the settings that the process has already built on.
+// reload accepts the whole new configuration, so that correcting a mistyped interface or
+// address needs no restart. It refuses only changes that the process cannot follow: to the set
+// of shares, to control.socket, or to the presence of [share.inside].
 func (ws *waitingShare) reload(req reloadRequest) error {
 	if req.err != nil {
 		return req.err

@@ -8,8 +8,8 @@ import (
 	"saru/partition"
 )
 
-// BucketTable is the output of 'saru buckets': each bucket's owner, and its packets here
-// since the start.
+// BucketTable is the output of 'saru buckets': each bucket's owner, and how many of its
+// packets this director has seen since the start.
 type BucketTable struct {
 	Node    string         `json:"node"`
 	Buckets []BucketStatus `json:"buckets"`
@@ -23,12 +23,14 @@ type BucketStatus struct {
 	Owner string `json:"owner"`
 	// AdmitsNewFlows is true if this director admits the bucket's new flows.
 	AdmitsNewFlows bool `json:"open"`
-	// AdmitsEstablishedFlows is true if this director admits the bucket's established TCP and SCTP flows.
+	// AdmitsEstablishedFlows is true if this director admits the bucket's established TCP and
+	// SCTP flows.
 	AdmitsEstablishedFlows bool          `json:"rest"`
 	Packets                BucketPackets `json:"packets"`
 }
 
-// BucketPackets counts a bucket's packets.
+// BucketPackets counts the packets of one bucket that the filter admitted or refused,
+// separately for packets that begin a flow and for later ones.
 type BucketPackets struct {
 	NewFlowAdmitted         uint64 `json:"open_admitted"`
 	NewFlowRefused          uint64 `json:"open_refused"`

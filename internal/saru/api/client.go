@@ -17,7 +17,8 @@ import (
 // queryTimeout bounds one query to one director.
 const queryTimeout = 5 * time.Second
 
-// A Client asks directors by name. The name "" is the local director.
+// A Client sends requests to any director of the cluster, through the local daemon's control
+// socket. Its methods take the director's name, or "" for the local director.
 type Client struct{ LocalDaemon *control.Client }
 
 func routeToDirector(director, resource string) string {
@@ -27,7 +28,8 @@ func routeToDirector(director, resource string) string {
 	return "/directors/" + url.PathEscape(director) + resource
 }
 
-// explainMissingRoute replaces the error 404 of an older local daemon with a remedy.
+// explainMissingRoute replaces the HTTP error 404, which means that the running daemon is
+// older than this command, with the advice to restart it.
 func explainMissingRoute(err error) error {
 	if err != nil && err.Error() == "404 page not found" {
 		return errors.New("the saru that runs here is too old for this request; restart it to finish the upgrade")
@@ -51,8 +53,8 @@ func (c Client) SendCommand(ctx context.Context, director, command string, body 
 	return explainMissingRoute(c.LocalDaemon.Post(ctx, routeToDirector(director, "/"+command), body, nil))
 }
 
-// ResolveDirectorName returns the director that an operator means: by its name in any case, its host
-// name without the domain, or its address.
+// ResolveDirectorName returns the director that an operator means: by its name in any case,
+// its host name without the domain, or its address.
 func (c Client) ResolveDirectorName(ctx context.Context, typed string) (string, error) {
 	st, err := c.Status(ctx, "")
 	if err != nil {

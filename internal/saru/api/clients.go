@@ -9,7 +9,8 @@ import (
 	"saru/internal/saru/probe"
 )
 
-// ProbeResultReached is the best ClientsStatus.Result that is possible if only a closed port can be probed.
+// ProbeResultReached is a value of ProbeStatus.Result. It means that the director replies at a
+// closed port, which is the best possible result if there is no service to probe.
 const ProbeResultReached = "reached"
 
 // IsUnanswered reports whether clients get no answer through the director, whatever the cause.
@@ -75,7 +76,7 @@ func (st *Status) probeSummary() string {
 	return ""
 }
 
-// formatResultAge formats the time since View last changed.
+// formatResultAge formats the time since Result last changed.
 func (s *ProbeStatus) formatResultAge() string {
 	return strings.TrimSuffix(formatAge(max(0, time.Since(s.ResultChangedAt))), " ago")
 }

@@ -16,7 +16,7 @@ type ClusterStatus struct {
 // A DirectorReport is one member's report about itself.
 type DirectorReport struct {
 	Name string `json:"name"`
-	// Health is the name of a Level. It is "unknown" if the member does not answer.
+	// Health is the name of a HealthLevel. It is "unknown" if the member does not answer.
 	Health  string `json:"health"`
 	Summary string `json:"summary,omitempty"`
 	// Faults lists the member's faults, or the reason why it does not answer.

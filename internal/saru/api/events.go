@@ -13,7 +13,7 @@ import (
 	"saru/internal/eventlog"
 )
 
-// An Event is an event with the director that recorded it.
+// An Event is an entry of an event log, with the director and the share that recorded it.
 type Event struct {
 	Director string `json:"director"`
 	// ShareID is the share's id, or 0 for the director's first share.
@@ -42,8 +42,8 @@ type eventCursor struct {
 	lastReadFailed bool
 }
 
-// Next returns the new events, ordered by their directors' clocks. missing has an error
-// for each director that has stopped answering since the last call.
+// Next returns the events since the last call, sorted by their timestamps. missing has an
+// error for each director that has stopped answering since the last call.
 func (f *EventFeed) Next(ctx context.Context) (events []Event, missing []error, err error) {
 	local, err := f.Client.Status(ctx, "")
 	if err != nil {
@@ -116,8 +116,9 @@ func (c *eventCursor) readNewEvents(ctx context.Context, client Client, local, d
 	return all, failed
 }
 
-// eventsSince returns a director's events after last. It asks for last, too. If that event is
-// gone, the director has restarted and counts from 1 again.
+// eventsSince returns a director's events after last. It requests last as well, to detect a
+// restart: if that event is gone, the director numbers its events from 1 again, and all are
+// fetched.
 func (c Client) eventsSince(ctx context.Context, resource string, last eventlog.Event) ([]eventlog.Event, error) {
 	if last.Seq > 0 {
 		events, err := c.fetchEvents(ctx, resource, last.Seq-1)

@@ -8,8 +8,8 @@ import (
 	"saru/partition"
 )
 
-// An FlowExplanation is the output of 'saru explain': which director accepts a flow, and
-// why. Only Here differs between directors with the same assignment.
+// A FlowExplanation is the output of 'saru explain': which director accepts a flow, and why.
+// Directors with the same assignment give the same answer, except for LocalDirector.
 type FlowExplanation struct {
 	partition.Explanation
 	// Owner is the director that the assignment names for the flow's bucket, or "".
@@ -30,7 +30,8 @@ type LocalFlowExplanation struct {
 	Node string `json:"node"`
 	// AdmitsNewFlows is true if the director admits the packets that begin the flow.
 	AdmitsNewFlows bool `json:"open"`
-	// AdmitsEstablishedFlows is true if the director admits the later packets of a TCP or SCTP flow.
+	// AdmitsEstablishedFlows is true if the director admits the later packets of a TCP or SCTP
+	// flow.
 	AdmitsEstablishedFlows bool `json:"rest"`
 	// HasValidLease is true while the director's lease is valid. Without a lease it admits nothing.
 	HasValidLease bool `json:"lease"`

@@ -34,8 +34,8 @@ type Health struct {
 	Level HealthLevel
 	// Reason explains the level in one line.
 	Reason string
-	// OpenBuckets counts the buckets that some director has open, and Total all buckets, over all
-	// shares.
+	// OpenBuckets counts the buckets that some director serves, and TotalBuckets all buckets.
+	// Both are sums over all shares.
 	OpenBuckets, TotalBuckets        int
 	ServingDirectors, TotalDirectors int
 }
@@ -75,7 +75,7 @@ func (st *Status) Health() Health {
 		}
 		h.Level = max(h.Level, level)
 		if slices.ContainsFunc(s.Members, func(m MemberStatus) bool { return m.ProbeStatus.IsAtFault && m.OpenBuckets > 0 }) {
-			// faultLines, below, names the director.
+			// No reason is added here, because faultLines, below, names the failing director.
 			h.Level = ClientsUnserved
 		}
 	}

@@ -64,7 +64,8 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	}
 }
 
-// writeMemberMetrics adds a series for each member and share. A member that was stopped cleanly has none.
+// writeMemberMetrics adds a series for each member and share. A member that was stopped
+// cleanly has none.
 func (st *Status) writeMemberMetrics(s *metrics.Sink) {
 	for _, share := range st.allShares() {
 		for _, m := range share.Members {

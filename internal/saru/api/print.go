@@ -196,7 +196,8 @@ func (st *Status) printAdditionalShares(w io.Writer) {
 	}
 }
 
-// overlapLines returns a line for each share that has an overlap.
+// overlapLines returns a warning for each share in which several directors have the same
+// buckets open.
 func (st *Status) overlapLines() (lines []string) {
 	for _, s := range st.Shares {
 		if o := s.BucketOverlap; o != nil {
@@ -219,7 +220,8 @@ func (st *Status) ownerSummary() string {
 	return fmt.Sprintf("%s has share %d; standby: %s", st.Share.Owner, st.Share.ID, orDash(strings.Join(standbys, ", ")))
 }
 
-// modeText describes the choices of mode single or auto. It is "" in other modes.
+// modeText describes the owner and the preference list in mode single, or whether mode auto
+// currently floods or forwards. It returns "" in other modes.
 func (s *ShareStatus) modeText(members []MemberStatus) string {
 	if s.ModeInUse != "" {
 		return s.Mode + ", using " + s.ModeInUse + ReasonSuffix(s.NoFloodingReason)
@@ -243,7 +245,8 @@ func (s *ShareStatus) modeText(members []MemberStatus) string {
 	return fmt.Sprintf("%s; prefer %s; failback %v", text, strings.Join(names, ", "), *s.Failback)
 }
 
-// ReasonSuffix returns a reason to append to a sentence, or "" if there is none.
+// ReasonSuffix returns ": " and why, to be appended to a sentence. It returns "" if why is
+// empty.
 func ReasonSuffix(why string) string {
 	if why == "" {
 		return ""

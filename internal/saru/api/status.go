@@ -32,8 +32,10 @@ type Status struct {
 	// AddressConflicts lists other hosts that claim a virtual address.
 	AddressConflicts []AddressConflict `json:"strangers"`
 	// RejectedPeers lists the senders whose heartbeats arrive and are rejected.
-	RejectedPeers        []RejectedPeer `json:"foreigners"`
-	AddressConflictCount uint64         `json:"stranger_claims"`
+	RejectedPeers []RejectedPeer `json:"foreigners"`
+	// AddressConflictCount counts the ARP and neighbour messages in which other hosts claimed
+	// a virtual address.
+	AddressConflictCount uint64 `json:"stranger_claims"`
 	// LANFaults lists the LAN's faults, as this director sees them.
 	LANFaults []string `json:"lan"`
 	// RecentEvents holds the last few events of 'saru events'.
@@ -87,7 +89,8 @@ type MemberStatus struct {
 	ProbeStatus ProbeStatus `json:"clients"`
 }
 
-// ShareStatus is this director's share.
+// ShareStatus describes one share as this director sees it: its configuration, its buckets and
+// its lease.
 type ShareStatus struct {
 	ID            int      `json:"id"`
 	VIPs          []string `json:"addresses"`
@@ -100,24 +103,29 @@ type ShareStatus struct {
 	// Owner is the director that serves the share. It and the next three fields are set in
 	// mode single only.
 	Owner string `json:"owner,omitempty"`
-	// PinnedOwner is the director that the operator chose, which overrides Prefer.
+	// PinnedOwner is the director that the operator chose with 'saru move'. It overrides
+	// PreferredOwners.
 	PinnedOwner     string   `json:"pinned,omitempty"`
 	PreferredOwners []string `json:"prefer,omitempty"`
 	Failback        *bool    `json:"failback,omitempty"`
 
+	// ModeInUse is "flood" or "forward" in mode auto, and empty in other modes.
 	ModeInUse string `json:"using,omitempty"`
 	// NoFloodingReason is the reason why mode auto does not flood.
 	NoFloodingReason string `json:"using_why,omitempty"`
 
-	// Services lists the services that have a division of their own.
+	// Services lists the IPVS services whose packets are mapped to buckets differently from
+	// the share's default, such as persistent ones.
 	Services []ServiceStatus `json:"services"`
-	// DivisionBlockedReason is the reason why the division does not follow IPVS.
+	// DivisionBlockedReason explains why the mapping of packets to buckets cannot be changed
+	// as the services in IPVS require.
 	DivisionBlockedReason string `json:"services_why,omitempty"`
-	// IsDivisionChanging is true until a change of division has ended.
+	// IsDivisionChanging is true while the directors switch to another mapping of packets to
+	// buckets.
 	IsDivisionChanging bool `json:"changing,omitempty"`
 
-	// TotalBuckets counts all buckets, Buckets those open here, and Assigned those assigned to this
-	// director.
+	// TotalBuckets counts all buckets of the share, OpenBuckets those that this director
+	// serves now, and AssignedBuckets those that the master has assigned to it.
 	TotalBuckets       int     `json:"buckets_total"`
 	OpenBuckets        int     `json:"buckets"`
 	AssignedBuckets    int     `json:"assigned"`
@@ -145,8 +153,8 @@ type FilterStatus struct {
 	PacketsToOwnMAC            uint64 `json:"own_mac_packets"`
 	LastSenderToOwnMAC         string `json:"own_mac_sender,omitempty"`
 	PacketsDroppedWithoutReset uint64 `json:"silenced_packets"`
-	// UnmatchedNATRepliesDropped counts real servers' replies under LVS-NAT that were dropped because they match no
-	// connection.
+	// UnmatchedNATRepliesDropped counts real servers' replies under LVS-NAT that were dropped
+	// because they match no connection.
 	UnmatchedNATRepliesDropped uint64 `json:"leaked_packets"`
 	BucketsSuppressingResets   int    `json:"settling_buckets"`
 	// QueuedPackets is the number of packets in the queues of backend nfqueue.
@@ -285,13 +293,14 @@ func Milliseconds(d time.Duration) float64 { return float64(d.Round(100*time.Mic
 type ProbeStatus struct {
 	// Result is the probes' result, such as "answered", "reached", "not answered" or "refused".
 	Result string `json:"view"`
-	// ResultChangedAt is the time when View took its present value.
+	// ResultChangedAt is when Result last changed.
 	ResultChangedAt time.Time `json:"since"`
 	// ProbingDirectors names the directors whose probes have this result.
 	ProbingDirectors []string `json:"by"`
 	// IsAtFault is true if clients get no answer through this director, but do through others.
 	IsAtFault bool `json:"fails"`
-	// FailureCount counts how often Fails became true while the director was heard.
+	// FailureCount counts how often IsAtFault became true while the director's heartbeats
+	// arrived.
 	FailureCount uint64 `json:"faults"`
 	// FailingRoute is the route of the failing probes, such as "IPv6 through the router".
 	FailingRoute string `json:"way,omitempty"`

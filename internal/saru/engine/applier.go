@@ -13,21 +13,25 @@ import (
 	"saru/partition"
 )
 
-// An bucketApplier writes the bucket sets to the kernel for the engine. It may block on
-// other programs' transactions, which the engine must not. It is a task.
+// A bucketApplier is the task that tells the kernel's filter which buckets to admit. It has
+// its own goroutine, because such a change may block on other programs' nftables transactions,
+// and the engine must never block.
 type bucketApplier struct {
 	log    *slog.Logger
 	filter Filter
-	// suppressesTCPResets is set if IPVS serves the share.
+	// suppressesTCPResets is set if IPVS serves the share. The filter then drops the host's
+	// TCP resets in moving buckets, whose connections may still arrive from syncd.
 	suppressesTCPResets bool
 	applierEngineAccess
 	requests    chan bucketChange
 	queuedCalls chan func()
-	// verifyRequests is the channel of KernelFilter.Alarm.
+	// verifyRequests gets a value to have the filter in the kernel verified now.
+	// RepairableFilter.Alarm returns it.
 	verifyRequests chan struct{}
 	// admitted has the buckets that the kernel admits, as last read back.
 	admitted admittedBuckets
-	// givenAwayBuckets has the lingering buckets, in which resets are suppressed.
+	// givenAwayBuckets has the buckets that went to another director, but whose established
+	// flows are still admitted here. TCP resets are suppressed in them.
 	givenAwayBuckets partition.Set
 	// loggedErrors has the messages that were logged since the last successful change.
 	loggedErrors map[string]bool
@@ -37,7 +41,7 @@ type bucketApplier struct {
 	filterReplacements uint64
 }
 
-// An applierEngineAccess is all that an applier knows of its engine.
+// An applierEngineAccess holds the few parts of the engine that a bucketApplier uses.
 type applierEngineAccess struct {
 	events       *eventlog.Log
 	tickInterval time.Duration
@@ -54,8 +58,8 @@ func newApplier(log *slog.Logger, f Filter, suppressesResets bool, link applierE
 	}
 }
 
-// requestChange requests one change. It never blocks, because the core requests one at a
-// time.
+// requestChange queues a change of the admitted buckets. It never blocks, because
+// membership.Core waits for the result of one change before it requests the next.
 func (a *bucketApplier) requestChange(r bucketChange) { a.requests <- r }
 
 // requestFilterCheck asks the reconciler to check the filter now.
@@ -63,7 +67,8 @@ func (a *bucketApplier) requestFilterCheck() {
 	task.Wake(a.verifyRequests)
 }
 
-// runBetweenChanges calls f on the applier's goroutine, and returns its error.
+// runBetweenChanges calls f on the applier's goroutine, so that f cannot overlap with a change
+// of buckets. It returns the error of f.
 func (a *bucketApplier) runBetweenChanges(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	select {

@@ -13,11 +13,12 @@ import (
 	"saru/internal/task"
 )
 
-// backupTurnsPerTick is how many turns a backup takes in a configured interval. It is high
-// enough for the shortest automatic lease.
+// backupTurnsPerTick is how often a backup thread runs the engine's loop in one configured
+// heartbeat interval. That is often enough for the shortest lease of timing.lease = "auto".
 const backupTurnsPerTick = 25
 
-// A backupThread takes the engine's turns while the engine's thread is blocked. It is a task.
+// A backupThread is a task that runs the engine's loop, and so keeps heartbeats going, while
+// the engine's own thread is blocked.
 //
 // A real-time thread wakes on the processor where it slept. A kernel without preemption
 // first finishes its work there. Another program's nftables transaction of 200,000
@@ -29,8 +30,8 @@ type backupThread struct {
 	ready  chan struct{}
 }
 
-// newBackupThreads returns backup threads for two processors. It returns none with one processor
-// or a preemptible kernel, because each wakes at every tick.
+// newBackupThreads returns backup threads for two processors. It returns none with one
+// processor or a preemptible kernel: there they would not help, yet would wake at every tick.
 func newBackupThreads(e *Engine) (all []*backupThread) {
 	var allowed unix.CPUSet
 	if unix.SchedGetaffinity(0, &allowed) != nil || allowed.Count() < 2 || isKernelPreemptible() {
@@ -87,7 +88,7 @@ func (b *backupThread) Run(ctx context.Context) error {
 	return nil
 }
 
-// takeTurns takes turns until the engine's own goroutine takes one again.
+// takeTurns runs passes of the engine's loop until the engine's own goroutine runs again.
 func (b *backupThread) takeTurns(ctx context.Context) {
 	e := b.engine
 	for since := e.turnCount.Load(); e.turnCount.Load() == since && ctx.Err() == nil; {
@@ -103,9 +104,9 @@ func (b *backupThread) takeTurns(ctx context.Context) {
 	}
 }
 
-// sleepOnThread sleeps without the help of another thread, which might be on the blocked
+// sleepOnThread sleeps without the help of another thread, which might be stuck on the blocked
 // processor. Go's timers need another thread to wake the sleeper, and a rawsys.Deadline would
-// hand its P to one.
+// hand this goroutine's scheduler context (P) to another thread.
 func sleepOnThread(d time.Duration) {
 	t := unix.NsecToTimespec(int64(d))
 	// If a signal interrupts the sleep, the next turn is merely early.

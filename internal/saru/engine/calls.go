@@ -11,7 +11,8 @@ import (
 	"saru/membership"
 )
 
-// queueCall queues f for the engine's next turn. It blocks while the queue is full.
+// queueCall queues f to run in the next pass of the engine's loop. It blocks while the queue
+// is full.
 func (e *Engine) queueCall(ctx context.Context, f func(now time.Duration)) {
 	select {
 	case e.queuedCalls <- f:
@@ -48,12 +49,13 @@ func (e *Engine) queueCallAndWait(ctx context.Context, f func(now time.Duration)
 	}
 }
 
-// WithCore calls f in the engine's turn, and waits for it. f must not block or keep the core.
+// WithCore calls f with the protocol's state machine, inside the engine's loop, and waits for
+// it. f must not block or retain c.
 func (e *Engine) WithCore(ctx context.Context, f func(c *membership.Core, now time.Duration)) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) { f(e.core, now) })
 }
 
-// queryEngine returns the result of f, which runs in the engine's turn.
+// queryEngine runs f inside the engine's loop, and returns its result.
 func queryEngine[T any](ctx context.Context, e *Engine, f func(now time.Duration) T) (zero T, err error) {
 	var result T
 	if err := e.queueCallAndWait(ctx, func(now time.Duration) { result = f(now) }); err != nil {

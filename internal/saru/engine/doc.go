@@ -49,15 +49,15 @@
 //
 // Without a renewal the lease expires in the kernel, even if the daemon hangs or
 // is dead. Opening or closing a bucket needs an nftables transaction, which may
-// block. So it runs on another goroutine: Engine.requestBucketChange, applier.applyChange,
+// block. So it runs on another goroutine: Engine.requestBucketChange, bucketApplier.applyChange,
 // Filter.Apply, and back to membership.Core.Applied. filter.go defines what the engine
 // needs of a backend, and the picture shows the default backend.
 //
 // # Calls from other goroutines
 //
-// A turn is one pass over queued calls, sockets and timers. Exported methods queue
-// a call for the next turn. Those that take a context fail only when it
-// ends, except Hold and Drain.
+// A turn is one pass of the engine's loop over queued calls, sockets and timers. Exported
+// methods queue a call for the next turn. Those that take a context fail only when it ends,
+// except CloseForPlanChange and Drain.
 //
 //	calls.go    the queue, and the inputs from gossip, ping and the LAN
 //	faults.go   this director's faults and their effects; selfcheck.go detects some

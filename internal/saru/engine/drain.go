@@ -28,8 +28,8 @@ var (
 	errPlannedMovesFrozen   = errors.New("planned moves are stopped; run 'saru unfreeze' to let the share go, or 'saru undrain' to cancel the drain")
 )
 
-// errNoOtherDirectorServes refuses a drain before it begins. The protocol ranks a degraded director above
-// a drained one, and would hand it all clients.
+// errNoOtherDirectorServes refuses a drain before it begins. The protocol ranks a degraded
+// director above a drained one, and would hand it all clients.
 var errNoOtherDirectorServes = errors.New("not drained: no other director serves clients now; 'saru status' says why. Repair one first, or stop saru to give the share up anyway")
 
 // Drain gives the share away, and returns when no packet is admitted here, not even of

@@ -19,9 +19,10 @@ import (
 	"saru/membership"
 )
 
-// An Engine drives the protocol, one turn at a time. A turn is one pass over queued calls,
-// sockets and timers. The engine's own goroutine takes the turns, and a backup thread takes
-// over while that goroutine is blocked. An Engine is a task.
+// An Engine is the task that connects the protocol's state machine, membership.Core, to the
+// sockets and the kernel's filter. It runs a loop; one pass over queued calls, sockets and
+// timers is called a turn. A backup thread takes the turns while the engine's own goroutine is
+// blocked.
 type Engine struct {
 	// New sets these fields, and they never change.
 
@@ -49,14 +50,16 @@ type Engine struct {
 	onOpenBucketsChanged   func(all []membership.Holding)
 	onPunctualPeersChanged func(peers int)
 
-	// These fields reach the kernel and syncd. They never change either.
+	// These fields are the engine's access to the kernel's filter and to syncd. They never
+	// change either.
 
 	// filter is nil on a node without a share.
 	filter Filter
 	// shortLeaseFilter is the same filter if that supports short leases, and otherwise nil.
 	shortLeaseFilter ShortLeaseFilter
 	applier          *bucketApplier
-	// syncdBarriers is nil if there are no connections to wait for.
+	// syncdBarriers is nil unless IPVS serves the share. Without IPVS a moving bucket has no
+	// connections that syncd must copy first.
 	syncdBarriers *local.BarrierClient
 
 	// Goroutines share these fields without a lock.
@@ -69,25 +72,30 @@ type Engine struct {
 	isMaster     atomic.Bool
 	// turnCount counts the turns of the engine's own goroutine.
 	turnCount atomic.Uint64
-	// backupTakeoverDeadline is when the backup threads step in for the next tick.
+	// backupTakeoverDeadline is when the backup threads take over if the engine has not run
+	// its next tick.
 	backupTakeoverDeadline rawsys.Deadline
-	// ownerLeaseEnd is a copy of Core.OwnsUntil.
+	// ownerLeaseEnd is until when this director owns the share in mode single, as a
+	// time.Duration since startedAt. It copies Core.OwnsUntil for readers that hold no lock.
 	ownerLeaseEnd atomic.Int64
 
-	// turnMu is held for each turn. It guards the fields below.
+	// turnMu is held during each pass of the engine's loop. It guards the fields below.
 	turnMu sync.Mutex
 
-	// These fields belong to the protocol.
+	// These fields hold the state of the membership protocol.
 
 	core *membership.Core
 	// coreConfig is the configuration of core.
 	coreConfig membership.Config
-	// heartbeatNumberOffset counts the heartbeats of earlier cores. It is added to the numbers that
-	// the filter gets, because those must only grow.
+	// heartbeatNumberOffset counts the heartbeats sent before core was last replaced. A new
+	// core counts from the start again, but the filter needs growing numbers, so the offset is
+	// added.
 	heartbeatNumberOffset uint64
-	// pendingCoreCalls are calls into the core that run after its current actions.
+	// pendingCoreCalls holds results for the core. They are delivered after all its current
+	// actions have been performed.
 	pendingCoreCalls []func(now time.Duration)
-	// lastFailedStageToken identifies the last Enter whose failure was logged.
+	// lastFailedStageToken identifies the last step of a plan change that the filter refused,
+	// so that retries of it are not logged again.
 	lastFailedStageToken uint64
 	nextTickAt           time.Duration
 	// shutdownDeadline is when the engine stops even if it still has buckets. It is 0 until the
@@ -95,18 +103,21 @@ type Engine struct {
 	shutdownDeadline       time.Duration
 	suspendClock           rawsys.SuspendClock
 	holdings, lastHoldings []membership.Holding
-	// punctualPeerCount is the last argument of onPunctualPeersChanged.
+	// punctualPeerCount is the number of peers whose heartbeats arrive on time, as last
+	// reported to the callback.
 	punctualPeerCount int
 
 	// These fields determine whether, and with which weight, this director serves.
 
 	faults fault.Table
-	// weight is the operator's choice. trialWeight replaces it while the director is on trial.
+	// weight is the weight that the operator has set. trialWeight replaces it while the
+	// director gets only a few buckets, to test whether it has recovered from an outage.
 	weight, trialWeight uint16
-	// isClosedForPlanChange means that Hold keeps the share closed while its plan changes.
+	// isClosedForPlanChange is true from CloseForPlanChange until the share reopens or
+	// rejoins.
 	isClosedForPlanChange bool
 
-	// These fields serve to send and receive.
+	// These fields are used to send and receive heartbeats and acks.
 
 	heartbeatPaths []*transport.Path
 	opener         *seal.Opener
@@ -122,7 +133,8 @@ type Engine struct {
 
 	decryptedMessageCount, leaseArmErrors, leaseConfirmErrors uint64
 	dropCountByError                                          map[error]uint64
-	// lateAddressConflicts counts the address conflicts that came too late to delay the start.
+	// lateAddressConflicts counts the address conflicts that were seen after
+	// startupConflictWindow, and so no longer delayed joining the cluster.
 	lateAddressConflicts uint64
 	backupThreadTurns    uint64
 	maxTickDelay         time.Duration

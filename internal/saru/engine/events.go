@@ -10,7 +10,8 @@ import (
 	"saru/membership"
 )
 
-// selfDegradedReason is the protocol's reason for a node that declared itself degraded.
+// selfDegradedReason is the generic reason that package membership gives when a node declares
+// itself degraded. The engine replaces it with the text of the actual fault.
 const selfDegradedReason = "degraded"
 
 // toLogEvent converts an event of the protocol. degradedReason is why this node is degraded,
@@ -32,8 +33,9 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 	return out
 }
 
-// publishCoreChanges logs the core's events, and passes changes of master, holdings and peers to the
-// rest of the daemon.
+// publishCoreChanges logs the protocol's events. It also calls the callbacks of Config if this
+// node has begun to answer for the virtual addresses, or if open buckets or punctual peers
+// have changed.
 func (e *Engine) publishCoreChanges() {
 	if e.updateAnswersForVIPs() && e.onVIPsTaken != nil {
 		e.onVIPsTaken()

@@ -10,8 +10,9 @@ import (
 	"saru/membership"
 )
 
-// bucketsDuringTrial is about how many buckets a director has on trial. Clients' connections in
-// these buckets may fail.
+// bucketsDuringTrial is about how many buckets a director gets after an outage, to test
+// whether it serves clients again. The number is small, because connections in these buckets
+// may fail.
 const bucketsDuringTrial = 2
 
 // SetFault records a fault of this director, or clears it if f has no message. The effect
@@ -32,16 +33,18 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	if f.Effect == fault.EffectDegrade || previous.Effect == fault.EffectDegrade {
 		e.advertiseFitness(now)
 	}
-	// The core does not join before syncd was first polled. Each poll ends in a report, so
-	// the join rules of other sources take effect within a second.
+	// The core may not join the cluster before syncd was polled once, so the join rule is
+	// passed on only with syncd's state. That is reported after every poll, so the join rules
+	// of other faults take effect within a second.
 	if f.Source == fault.SourceSyncdState {
 		rule := e.faults.Fitness().JoinRule
 		e.core.SetGate(now, rule == fault.JoinAlways, rule != fault.JoinNever)
 	}
 }
 
-// logFault writes the log line and the event of a fault that begins. Other faults than
-// warnings and those of the kernel are named in the event of the director's change of state.
+// logFault logs a new warning, or a new failure to restore kernel state, and records an event
+// for it. Other faults need neither: they appear as the reason when the director's state
+// changes.
 func (e *Engine) logFault(previous, f fault.Fault) {
 	switch text := f.Text(); {
 	case f.Source == fault.SourceKernelState:
@@ -68,7 +71,9 @@ func (e *Engine) SetWeight(ctx context.Context, weight int) error {
 	})
 }
 
-// updateShareClosure keeps the share closed while a fault closes it, or while Hold is in force.
+// updateShareClosure makes the protocol close all buckets while a fault has EffectCloseShare,
+// and lets it reopen them afterwards. It changes nothing while the share is closed for a plan
+// change.
 func (e *Engine) updateShareClosure(now time.Duration) {
 	if !e.isClosedForPlanChange {
 		e.core.SetLink(now, !e.faults.Fitness().MustCloseShare)
@@ -100,8 +105,9 @@ func (e *Engine) weightForTrial(now time.Duration) uint16 {
 	return uint16(min(int(e.weight), (bucketsDuringTrial*peersWeight+e.coreConfig.Buckets-1)/e.coreConfig.Buckets))
 }
 
-// IsTrialCostly reports whether the last trial took more than a quarter of this director's
-// weight. That happens with small weights, which cannot be divided any further.
+// IsTrialCostly reports whether the last trial after an outage gave this director more than a
+// quarter of its normal weight, and so put many clients at risk. That happens with small
+// weights, which cannot be divided any further.
 func (e *Engine) IsTrialCostly(ctx context.Context) (bool, error) {
 	return queryEngine(ctx, e, func(time.Duration) bool { return e.isTrialCostly() })
 }

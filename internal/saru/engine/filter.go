@@ -8,13 +8,14 @@ import (
 	"saru/partition"
 )
 
-// A Filter is the kernel's side of a share, as the engine needs it. The caller adapts a
-// backend to it. Arm, Confirm and Enter run in the engine's turn: they must not block, and
-// must not allocate when they succeed.
+// A Filter is the kernel packet filter that admits only this director's buckets, and only
+// under a lease. The caller adapts a backend to it. Arm, Confirm and Enter run in the engine's
+// loop: they must not block, and must not allocate when they succeed.
 type Filter interface {
 	// Arm notes that heartbeat n is about to be sent. Its lease counts from now.
 	Arm(n uint64) error
-	// Confirm renews the lease of heartbeat n, if that is still armed.
+	// Confirm renews the lease, counted from Arm(n), after heartbeat n was granted. It has no
+	// effect if n is no longer armed.
 	Confirm(n uint64) error
 
 	// Apply admits new flows in the buckets of open, and other packets in those of
@@ -27,12 +28,13 @@ type Filter interface {
 
 	// Verify reports whether the kernel still has the filter as it was written.
 	Verify() (intact bool, err error)
-	// Reset replaces whatever the kernel has with a closed filter.
+	// Reset replaces whatever the kernel has with a new filter that admits nothing.
 	Reset() error
 
-	// Prepare loads a new plan beside the current one.
+	// Prepare loads the plan to into the kernel, while the plan from stays in force.
 	Prepare(from, to partition.Plan) error
-	// Enter takes the filter to a stage of the change to the prepared plan.
+	// Enter advances the filter to the given stage of the switch from the current plan to the
+	// prepared one.
 	Enter(s partition.Stage) error
 
 	// Overruns returns how many packets were dropped because the filter could not keep up,
@@ -58,7 +60,8 @@ var (
 	ErrFilterStateUnknown = errors.New("the state of the filter is unknown")
 )
 
-// admittedBuckets holds the two sets of Filter.Apply.
+// admittedBuckets holds the buckets in which the filter admits new flows, and those in which
+// it admits established flows.
 type admittedBuckets struct{ forNewFlows, forEstablishedFlows partition.Set }
 
 func (e *Engine) armLease(a *membership.Action) error {

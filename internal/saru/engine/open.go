@@ -23,7 +23,8 @@ import (
 	"saru/membership"
 )
 
-// A Config holds an Engine's parts. The caller closes Filter and Paths.
+// A Config holds what New needs to build an Engine. The caller closes Filter and
+// HeartbeatPaths.
 type Config struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
@@ -38,11 +39,13 @@ type Config struct {
 	//
 	// OnVIPsTaken is called when AnswersForVIPs becomes true.
 	OnVIPsTaken func()
-	// OnPingNeeded asks for a ping of the ping nodes now. NoteUrgentPingReply takes the replies.
+	// OnPingNeeded asks for an immediate ping of the ping nodes, for heartbeat n. Pass the
+	// replies to NoteUrgentPingReply.
 	OnPingNeeded func(n uint64)
 	// OnOpenBucketsChanged is called when a director has opened or closed buckets.
 	OnOpenBucketsChanged func(all []membership.Holding)
-	// OnPunctualPeersChanged is called when the number of peers whose heartbeats are on time changes.
+	// OnPunctualPeersChanged is called when the number of peers whose heartbeats are on time
+	// changes.
 	OnPunctualPeersChanged func(peers int)
 }
 
@@ -63,12 +66,13 @@ func New(leave context.Context, c Config) (*Engine, error) {
 		e.syncdBarriers = local.NewBarrierClient(c.Log, s.SyncdSocket, func(ctx context.Context, token uint64) {
 			e.queueCall(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
-		e.faults.Set(e.startedAt, services.NoServices.Fault()) // This holds until IPVS was read.
+		// Assume that IPVS has no services until it was first read.
+		e.faults.Set(e.startedAt, services.NoServices.Fault())
 	}
 	return e, nil
 }
 
-// HelperTasks returns the tasks that must run beside the engine.
+// HelperTasks returns the tasks that the caller must run concurrently with the engine.
 func (e *Engine) HelperTasks() []task.Task {
 	all := []task.Task{task.Func{Name: "fitness", Do: e.watchFitness}}
 	for _, s := range newBackupThreads(e) {
@@ -132,7 +136,8 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		Node: s.NodeName, Incarnation: newIncarnation(), Cluster: s.ClusterName, Share: uint16(s.ID),
 		Shape: shape, Buckets: s.BucketCount, Lease: s.Lease, Interval: s.TickInterval(), Arm: s.KernelLease() / 3,
 		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.IsWitness, Voters: s.Voters, Host: hostID(), Frames: len(s.VIPs) > 0,
-		Hysteresis: s.TickInterval(), // It is minimal, because package fault has the real hysteresis.
+		// The hysteresis is minimal here, because package fault already delays faults.
+		Hysteresis: s.TickInterval(),
 	}
 	if s.DependsOnIPVSServices() && !s.IsWitness {
 		e.coreConfig.Base = s.ShapeWithoutServices()

@@ -11,7 +11,7 @@ import (
 	"saru/partition"
 )
 
-// PlanChangeState returns the state of the change of the share's plan.
+// PlanChangeState returns how far the directors are with switching the share to a new plan.
 func (e *Engine) PlanChangeState(ctx context.Context) (membership.Division, error) {
 	return queryEngine(ctx, e, func(time.Duration) membership.Division { return e.core.Division() })
 }
@@ -19,14 +19,16 @@ func (e *Engine) PlanChangeState(ctx context.Context) (membership.Division, erro
 // PlanSwitched receives a value after the share has switched to a prepared plan.
 func (e *Engine) PlanSwitched() <-chan struct{} { return e.planSwitched }
 
-// WithdrawPreparedPlan takes a prepared plan back. It reports whether the filter's plans may be replaced
-// now: no change is under way, and shape is still the current one.
+// WithdrawPreparedPlan cancels OfferPreparedPlan. It reports whether the plans in the filter
+// may be replaced now: no switch is under way, and shape is still the hash of the current
+// plan.
 func (e *Engine) WithdrawPreparedPlan(ctx context.Context, shape uint64) (bool, error) {
 	return queryEngine(ctx, e, func(now time.Duration) bool { return e.core.Division().Shape == shape && e.core.Withdraw(now) })
 }
 
-// PreparePlan loads a plan into the filter beside the current one. Call Withdraw first. Prepare
-// runs beside the applier, so that a takeover does not wait for it.
+// PreparePlan loads a new plan into the filter, while the current one stays in force. Call
+// WithdrawPreparedPlan first. PreparePlan runs on the caller's goroutine, so that it cannot
+// delay the takeover of a dead director's buckets.
 func (e *Engine) PreparePlan(ctx context.Context, from, to partition.Plan) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -34,13 +36,14 @@ func (e *Engine) PreparePlan(ctx context.Context, from, to partition.Plan) error
 	return e.filter.Prepare(from, to)
 }
 
-// OfferPreparedPlan lets the protocol change to the shape of a plan that Prepare has loaded.
+// OfferPreparedPlan lets the protocol switch to the plan that PreparePlan has loaded. shape is
+// the hash of that plan.
 func (e *Engine) OfferPreparedPlan(ctx context.Context, shape uint64) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) { e.core.Prepared(now, shape) })
 }
 
-// enterPlanChangeStage takes the filter to a stage of a change of plan. Like a renewal of the lease, it
-// does not block. The core repeats the request after a failure.
+// enterPlanChangeStage advances the filter by one stage of the switch to a new plan. It does
+// not block. After a failure the core repeats the request.
 func (e *Engine) enterPlanChangeStage(stage partition.Stage, token uint64) {
 	if err := e.filter.Enter(stage); err != nil {
 		if token != e.lastFailedStageToken {
@@ -56,13 +59,13 @@ func (e *Engine) enterPlanChangeStage(stage partition.Stage, token uint64) {
 	}
 }
 
-// shareCloseTimeout bounds how long a share may take to close before its shape changes.
+// shareCloseTimeout bounds how long CloseForPlanChange waits for all buckets to close.
 const shareCloseTimeout = 30 * time.Second
 
 var errBucketsStillOpen = fmt.Errorf("buckets are still open after %v", shareCloseTimeout)
 
-// CloseForPlanChange closes the share, and returns when the kernel confirms that. The share stays
-// closed until Release or Restart.
+// CloseForPlanChange closes all of this director's buckets, and returns when the kernel
+// confirms that. They stay closed until ReopenWithOldPlan or RejoinWithNewPlan.
 func (e *Engine) CloseForPlanChange(ctx context.Context) error {
 	limit := time.Now().Add(shareCloseTimeout)
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -94,13 +97,14 @@ func (e *Engine) CloseForPlanChange(ctx context.Context) error {
 	}
 }
 
-// endPlanChangeClosure ends Hold.
+// endPlanChangeClosure undoes CloseForPlanChange, so that buckets may open again.
 func (e *Engine) endPlanChangeClosure(now time.Duration) {
 	e.isClosedForPlanChange = false
 	e.updateShareClosure(now)
 }
 
-// replaceCore replaces the core with one of another shape and incarnation. No bucket may be open.
+// replaceCore starts the protocol afresh, as a new incarnation of this node with another plan
+// hash (shape). No bucket may be open.
 func (e *Engine) replaceCore(now time.Duration, shape uint64) {
 	own := e.core.Snapshot(now)
 	e.heartbeatNumberOffset += own.N
@@ -114,12 +118,13 @@ func (e *Engine) replaceCore(now time.Duration, shape uint64) {
 	}
 }
 
-// ReopenWithOldPlan ends Hold. The share reopens with its old shape.
+// ReopenWithOldPlan undoes CloseForPlanChange when the plan could not be changed.
 func (e *Engine) ReopenWithOldPlan(ctx context.Context) error {
 	return e.queueCallAndWait(ctx, e.endPlanChangeClosure)
 }
 
-// RejoinWithNewPlan ends Hold, and joins the cluster again with another shape.
+// RejoinWithNewPlan undoes CloseForPlanChange after the plan was changed. The node joins the
+// cluster again with shape, the hash of the new plan.
 func (e *Engine) RejoinWithNewPlan(ctx context.Context, shape uint64) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) { e.replaceCore(now, shape) })
 }

@@ -20,7 +20,8 @@ func (e *Engine) IsShuttingDown() bool {
 	return e.shutdownCtx.Err() != nil
 }
 
-// OperatorOverrides returns the results of 'saru weight' and 'saru drain'. The engine must have stopped.
+// OperatorOverrides returns the weight and the drain that the operator has set with 'saru
+// weight' and 'saru drain'. The engine must have stopped.
 func (e *Engine) OperatorOverrides() (weight int, drained bool) {
 	return int(e.weight), e.core.Draining()
 }
@@ -49,8 +50,9 @@ func (e *Engine) missesFloodedFrames(now time.Duration) bool {
 	})
 }
 
-// OpenBucketsByDirector returns each director's open buckets, the MACs of the nodes that are heard, and the
-// result of MissesFloodedFrames, all from one turn. This node's own MAC is zero.
+// OpenBucketsByDirector returns each director's open buckets, the MACs of the nodes that are
+// heard, and the result of MissesFloodedFrames, as one consistent snapshot. This node's own
+// MAC is zero.
 func (e *Engine) OpenBucketsByDirector(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
 	var all []membership.Holding
 	macs := map[string][6]byte{}

@@ -14,7 +14,8 @@ import (
 	"saru/membership"
 )
 
-// receive opens one datagram, and gives it to the core.
+// receive decrypts and decodes one datagram, and passes the message to the protocol's state
+// machine.
 func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	plain, boot, _, err := e.opener.OpenFrom(e.plaintextBuf[:0], b, e.rateLimitKey(p, from))
 	if err != nil {
@@ -92,9 +93,10 @@ func (e *Engine) isFromDuplicateName(m membership.Message) bool {
 
 func isUnknownKey(err error) bool { return err == seal.ErrUnknownKey }
 
-// rejectSender records and logs the sender of a message that is not for us. A frame to the
-// shared MAC means that the sender serves our addresses, so it also counts as a
-// conflict. The core resolves duplicate names by itself.
+// rejectSender records and logs a sender with another key, of another cluster or share, or
+// with this node's name. If its frame went to the shared MAC, the sender serves our virtual
+// addresses, so that also counts as an address conflict. A duplicate name does not: the
+// protocol resolves that by itself.
 func (e *Engine) rejectSender(p *transport.Path, from netip.AddrPort, name, why string) {
 	now := e.now()
 	source := from.Addr().String()

@@ -18,8 +18,8 @@ const (
 	// after each rejectionLogInterval. Noise on the LAN must not displace other events.
 	rejectionLogBurst    = maxRejectedSenders
 	rejectionLogInterval = time.Minute
-	// startupConflictWindow is how long after its start a director heeds address conflicts. The
-	// protocol then waits some seconds more.
+	// startupConflictWindow is for how long after the start an address conflict keeps this
+	// director from joining the cluster. The protocol then waits some seconds more.
 	startupConflictWindow = 10 * time.Second
 )
 

@@ -9,8 +9,10 @@ import (
 	"saru/membership"
 )
 
-// A RepairableFilter presents the share's filter as a desired.Object. Only the applier replaces
-// the filter, so that the core learns of changes and losses in the kernel's order.
+// A RepairableFilter presents the share's packet filter as a desired.Object, so that it is
+// restored after another program has changed it. The restoring runs on the bucketApplier's
+// goroutine, so that the protocol learns of bucket changes and replacements in the order in
+// which the kernel saw them.
 type RepairableFilter struct {
 	// ctx ends when the applier does.
 	ctx       context.Context
@@ -40,7 +42,8 @@ func (t *RepairableFilter) Wanted() desired.State { return desired.State{t.Strin
 func (t *RepairableFilter) Found() (desired.State, error) {
 	const unread = "cannot read the nftables table; trying again each second"
 	found := t.Wanted()
-	// This reads all rules, so it runs beside the applier: a takeover must not wait for it.
+	// Verify reads all rules, which is slow. It runs outside the applier's goroutine, so that
+	// it cannot delay the takeover of a dead director's buckets.
 	same, err := t.applier.filter.Verify()
 	return found, t.applier.runBetweenChanges(t.ctx, func() error {
 		// The applier may have replaced the filter meanwhile, so verify it again.
@@ -59,7 +62,8 @@ func (t *RepairableFilter) Found() (desired.State, error) {
 	})
 }
 
-// Restore implements desired.Object. The new filter is closed until the core opens it.
+// Restore implements desired.Object. The new filter admits nothing until the protocol opens
+// its buckets again.
 func (t *RepairableFilter) Restore() error {
 	return t.applier.runBetweenChanges(t.ctx, func() error {
 		if _, err := t.applier.replaceFilter(errChangedByOtherProgram); err != nil {

@@ -12,14 +12,17 @@ import (
 )
 
 const (
-	// resetSuppressionAfterTakeover is how long resets of unknown connections are suppressed in a bucket
-	// that was taken from a dead director. Their entries may still arrive from syncd.
+	// resetSuppressionAfterTakeover is how long resets of unknown connections are suppressed
+	// in a bucket that was taken from a dead director. Their entries may still arrive from
+	// syncd.
 	resetSuppressionAfterTakeover = 5 * time.Second
-	// resetSuppressionAfterGiveAway is how long resets are suppressed in a bucket that was given away. It
-	// is longer than such a bucket lingers here.
+	// resetSuppressionAfterGiveAway is how long TCP resets are suppressed in a bucket that
+	// went to another director. It is longer than this director keeps admitting the bucket's
+	// established flows.
 	resetSuppressionAfterGiveAway = membership.DefaultLingerMax + 5*time.Second
-	// resetSuppressionCheckInterval is well below timing.reset_delay, within which the suppression must
-	// begin.
+	// resetSuppressionCheckInterval is how often the engine checks whether IPVS has lost its
+	// services. It is well below timing.reset_delay, because resets must be suppressed before
+	// that delay ends.
 	resetSuppressionCheckInterval = time.Second
 )
 
@@ -39,8 +42,9 @@ func (e *Engine) suppressResetsWithoutServices(ctx context.Context) error {
 	return nil
 }
 
-// suppressResetsInOpenBuckets never shortens a suppression, because no open bucket has a
-// longer one than settings.TCPResetDelayAfterMove.
+// suppressResetsInOpenBuckets suppresses TCP resets in all buckets that this director serves.
+// That never shortens a running suppression, because no open bucket has a longer one than
+// settings.TCPResetDelayAfterMove.
 func (a *bucketApplier) suppressResetsInOpenBuckets() error {
 	if a.admitted.forNewFlows.Empty() {
 		return nil
@@ -53,11 +57,13 @@ func (a *bucketApplier) suppressResetsInOpenBuckets() error {
 
 // suppressResets suppresses resets of unknown connections before a change takes effect.
 //
-// In gained buckets, syncd may still deliver a connection. That includes buckets that are
-// gained only for established flows: a handshake that began at the giver continues here.
+// In gained buckets, syncd may still deliver a connection's entry. That includes buckets that
+// are gained only for established flows: a handshake that began at the previous owner
+// continues here.
 //
-// In buckets given away, new connections belong to the taker. The kernel remembers a
-// limited number of them, and misses those whose first packet did not arrive here.
+// In buckets that were given away, new connections belong to the new owner and must not be
+// reset from here. The filter remembers only a limited number of them, and misses those whose
+// first packet did not arrive here.
 func (a *bucketApplier) suppressResets(r bucketChange) {
 	var moved, takenOver partition.Set
 	if a.suppressesTCPResets {

@@ -19,7 +19,8 @@ const (
 	maxLateTickFraction = 0.25
 )
 
-// A selfCheck is the detector of the faults that show in the engine's own counters.
+// A selfCheck detects faults from the engine's own counters: late ticks, repeated replacements
+// of the filter, and overruns of the nfqueue backend.
 type selfCheck struct {
 	tickInterval time.Duration
 	// lateTicksPerSecond has the number of late ticks in each of the last seconds, newest first.
@@ -54,7 +55,8 @@ func (c *incidentCounter) update(now time.Duration, count uint64) (isRecent bool
 	return c.lastIncreaseAt != 0 && now-c.lastIncreaseAt < incidentLifetime
 }
 
-// detectFaults returns a report for each of its sources, active or not. Call it once a second.
+// detectFaults returns one Fault for each of the three counters. A Fault without a message
+// means that all is well. Call it once a second.
 func (s *selfCheck) detectFaults(now time.Duration, c selfCheckCounters) []fault.Fault {
 	report := func(source fault.Source, isActive bool, format string, args ...any) fault.Fault {
 		f := fault.Fault{Source: source, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent}
@@ -71,10 +73,12 @@ func (s *selfCheck) detectFaults(now time.Duration, c selfCheckCounters) []fault
 	}
 }
 
-// countLateTicks takes the core's counter, and returns the late ticks in the window.
+// countLateTicks takes the total number of late ticks so far, and returns how many occurred in
+// the last lateTickWindowSeconds.
 func (s *selfCheck) countLateTicks(total uint64) (inWindow uint64) {
 	if total < s.lastLateTickTotal {
-		s.lastLateTickTotal = 0 // The core restarted with another shape.
+		// The counter began again, because the core was replaced for a new plan.
+		s.lastLateTickTotal = 0
 	}
 	copy(s.lateTicksPerSecond[1:], s.lateTicksPerSecond[:])
 	s.lateTicksPerSecond[0], s.lastLateTickTotal = total-s.lastLateTickTotal, total

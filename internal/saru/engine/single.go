@@ -13,13 +13,14 @@ import (
 	"saru/membership"
 )
 
-// MoveTimeout bounds the wait for a move. It allows for one barrier of a move that is under
-// way, and one of the requested move.
+// MoveTimeout bounds how long 'saru move' waits. Each move waits for syncd to copy the
+// connections. The timeout covers that wait twice: for a move that is already under way, and
+// for the requested one.
 const MoveTimeout = 2*membership.DefaultBarrierWait + 4*time.Second
 
-// AnswersForVIPs reports whether this node answers for the virtual addresses. That is the master,
-// or in mode single the owner. It never blocks. It reads the clock, so an owner falls
-// silent with its lease even if the engine hangs.
+// AnswersForVIPs reports whether this node answers ARP and NDP for the virtual addresses. That
+// is the master, or in mode single the owner. It never blocks. It reads the clock, so an owner
+// stops answering when its lease expires, even if the engine hangs.
 func (e *Engine) AnswersForVIPs() bool {
 	if e.isSingleMode {
 		return e.now() < time.Duration(e.ownerLeaseEnd.Load())
@@ -44,8 +45,9 @@ func (e *Engine) SetOwnerPreference(ctx context.Context, p membership.Preference
 	})
 }
 
-// PinShareToCurrentOwner keeps the share with its present owner, if that is another director and no pin
-// is in force.
+// PinShareToCurrentOwner prevents a failback to this director in mode single, by pinning the
+// share to its present owner. It does nothing if this director is the owner, or if a pin is in
+// force.
 func (e *Engine) PinShareToCurrentOwner(ctx context.Context) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) {
 		if owner := e.core.Bucket(now, 0).Owner; owner != "" && owner != e.coreConfig.Node && e.core.Snapshot(now).Pinned == "" {
@@ -54,8 +56,8 @@ func (e *Engine) PinShareToCurrentOwner(ctx context.Context) error {
 	})
 }
 
-// MoveToDirector pins the share to the named director, and returns when that one serves. A wrong
-// name is a config.Invalidf.
+// MoveToDirector pins the share to the named director in mode single, and returns when that
+// director serves it. An unknown or ambiguous name yields an error of config.Invalidf.
 func (e *Engine) MoveToDirector(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, MoveTimeout, fmt.Errorf("the share has not reached %s after %v; the request stays in force, and 'saru status' shows the owner", name, MoveTimeout))
 	defer cancel()

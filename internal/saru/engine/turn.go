@@ -11,17 +11,17 @@ import (
 	"saru/membership"
 )
 
-// shutdownTimeout bounds how long a stop may take to give the share away. It is the core's own
-// limit, plus time to close.
+// shutdownTimeout bounds how long a stopping engine may take to hand its buckets to other
+// directors. It is the protocol's own limit for that, plus time to close the filter.
 const shutdownTimeout = membership.DefaultLeaveWithin + 2*time.Second
 
-// Ready is closed when the engine starts to take turns.
+// Ready is closed when the engine's loop starts.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
 func (e *Engine) String() string { return "engine" }
 
-// Run drives the protocol until ctx ends, or until the share is given away after the context
-// of New has ended.
+// Run runs the engine's loop until ctx ends. If the context that was passed to New ends first,
+// Run hands this director's buckets to the others and then returns.
 func (e *Engine) Run(ctx context.Context) error {
 	if e.wantsRealtime {
 		e.realtimeRefusalReason = enableRealtimePriority()
@@ -82,8 +82,8 @@ func (e *Engine) advanceShutdown() (gone bool) {
 	return true
 }
 
-// takeTurn drains the posted calls and the sockets, then runs the timers that are due
-// (H2).
+// takeTurn is one pass of the engine's loop. It runs the queued calls and reads the sockets
+// before it runs the timers that are due (rule H2 of docs/protocol.md).
 func (e *Engine) takeTurn() {
 	e.runQueuedCalls()
 	e.drainSockets()
@@ -91,7 +91,8 @@ func (e *Engine) takeTurn() {
 	e.publishCoreChanges()
 }
 
-// runQueuedCalls runs at most one queueful of calls, so that callers cannot delay a tick.
+// runQueuedCalls runs the calls that other goroutines have queued. It runs no more than fit
+// into the queue, so that busy callers cannot delay a heartbeat.
 func (e *Engine) runQueuedCalls() {
 	var count [8]byte
 	// The read fails with EAGAIN if nobody called wake.
@@ -139,7 +140,8 @@ func (e *Engine) runTimers() {
 	e.performActions()
 }
 
-// performActions executes the core's pending actions, in order.
+// performActions does the I/O that membership.Core has requested, in order: it sends messages,
+// renews the lease, and starts changes of buckets.
 func (e *Engine) performActions() {
 	for _, a := range e.core.Actions() {
 		switch a.Kind {
@@ -186,8 +188,9 @@ func (e *Engine) performActions() {
 	}
 }
 
-// requestBarrier asks syncd to catch up with a peer before a bucket moves. The core gets the
-// answer later, through BarrierDone.
+// requestBarrier asks the local syncd to report when it is in sync with a peer, so that a
+// bucket can move without losing connections. The core gets the answer later, through
+// BarrierDone.
 func (e *Engine) requestBarrier(a membership.Action) {
 	if e.syncdBarriers == nil {
 		e.pendingCoreCalls = append(e.pendingCoreCalls, func(now time.Duration) { e.core.BarrierDone(now, a.N) })

@@ -15,7 +15,7 @@
 //
 // Add a [Source], and report the fault from the code that detects it:
 //
-//	engine.SetFault(ctx, fault.Fault{Source: fault.Disk, Effect: fault.EffectDegrade, Message: message})
+//	engine.SetFault(ctx, fault.Fault{Source: fault.SourceDisk, Effect: fault.EffectDegrade, Message: message})
 //
 // The same call with an empty message clears the fault. A fault that degrades the director
 // is given as the reason in the status and in the event of the change of state. A fault that
@@ -23,7 +23,7 @@
 //
 // # Delays
 //
-// The table applies the one hysteresis between a fault and the share: see [Kind]. Three
+// The table applies the one hysteresis between a fault and the share: see [DegradeKind]. Three
 // kinds of delay are elsewhere:
 //
 //   - A detector decides how much evidence makes a fault, such as two missing ARP replies.

@@ -15,9 +15,10 @@ type Fault struct {
 
 	// Effect is what the fault does to the director's share.
 	Effect Effect
-	// DegradeKind refines the effect Degrade. It means nothing with another effect.
+	// DegradeKind determines how soon and how far the director is degraded. It is used only
+	// with EffectDegrade.
 	DegradeKind DegradeKind
-	// JoinRule restricts a director that has not joined the cluster yet.
+	// JoinRule determines whether the fault keeps a starting director from taking buckets.
 	JoinRule JoinRule
 
 	// Message explains the fault to the operator. A Fault without a message means that
@@ -25,8 +26,8 @@ type Fault struct {
 	Message string
 	// Remedy is what the operator can do about the fault. It may be empty.
 	Remedy string
-	// IsHiddenFromStatus keeps the fault out of Table.Warnings and Fitness.JoinDelayReason. It is for
-	// faults that the status shows in another field, or that cost the clients nothing.
+	// IsHiddenFromStatus keeps the fault out of Table.Warnings and Fitness.JoinDelayReason. It
+	// is for faults that the status shows in another field, or that do not affect clients.
 	IsHiddenFromStatus bool
 
 	// BeganAt is when the fault began. Table.Set fills it in.
@@ -53,11 +54,12 @@ func (f Fault) Text() string {
 	return f.Message + "; " + f.Remedy
 }
 
-// A Source identifies a detector.
+// A Source identifies the check that found a fault.
 type Source uint8
 
-// The sources. Their order is that of the status's warnings. Among faults of one Kind, an
-// earlier source also counts as the more important. The numbers are not stored or sent.
+// These are the sources of faults, in the order in which the status lists their warnings.
+// Among faults of one DegradeKind, an earlier source also counts as the more important. The
+// numbers are not stored or sent.
 const (
 	SourceARP                Source = iota + 1 // Requests for a virtual address get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
@@ -82,28 +84,31 @@ type Effect uint8
 const (
 	// EffectWarn leaves the share where it is.
 	EffectWarn Effect = iota
-	// EffectDegrade gives the share to a healthy director, if there is one.
+	// EffectDegrade moves this director's buckets to a healthy director, if there is one.
 	EffectDegrade
-	// EffectCloseShare closes the share at once, even if no other director can take it.
+	// EffectCloseShare stops admitting the share's packets at once, even if no other director
+	// can take over.
 	EffectCloseShare
 )
 
-// A DegradeKind determines when a fault with the effect Degrade counts, and which weight the
-// director keeps meanwhile.
+// A DegradeKind determines how soon a fault with EffectDegrade takes effect, and which weight
+// the director keeps meanwhile.
 type DegradeKind uint8
 
 // The kinds of faults that degrade a director.
 const (
-	// DegradeImmediately faults count at once. The director recovers when it has had no Definite or
-	// Transient fault for Hysteresis.
+	// DegradeImmediately degrades the director at once. It recovers when it has had no fault
+	// of this kind or of DegradeIfPersistent for the time Hysteresis.
 	DegradeImmediately DegradeKind = iota
-	// DegradeIfPersistent faults may pass by themselves. They count when the director has had one or
-	// another of them for Hysteresis. It recovers as from a Definite fault.
+	// DegradeIfPersistent is for faults that may pass by themselves. The director is degraded
+	// only when it has had one or another of them for the time Hysteresis. It recovers as from
+	// DegradeImmediately.
 	DegradeIfPersistent
-	// DegradeAsOutage means that the director serves no client. The fault counts from the moment
-	// when it is set until it is cleared, and the director has the least weight.
+	// DegradeAsOutage means that the director serves no client. The director is degraded and
+	// has the least weight from when the fault is set until it is cleared, without hysteresis.
 	DegradeAsOutage
-	// IsOnTrial means that the director gets a few buckets, to see whether an Outage is over.
+	// DegradeForTrial gives the director only a few buckets, to test whether an outage is
+	// over.
 	DegradeForTrial
 )
 

@@ -7,17 +7,20 @@ import "cmp"
 type Fitness struct {
 	// MustCloseShare means that the director must admit no packet.
 	MustCloseShare bool
-	// IsDegraded means that Definite or Transient faults count, after the hysteresis.
+	// IsDegraded means that faults of the kinds DegradeImmediately or DegradeIfPersistent are
+	// in effect, after the hysteresis.
 	IsDegraded bool
-	// HasOutage and IsOnTrial mean that the director has a fault of that Kind.
+	// HasOutage and IsOnTrial mean that the director has a fault of the kind DegradeAsOutage
+	// or DegradeForTrial.
 	HasOutage, IsOnTrial bool
 	// DegradedReason explains why the director is degraded. It may be empty while the director
 	// recovers or is on trial.
 	DegradedReason string
 
-	// JoinRule is the strictest rule of all faults.
+	// JoinRule is the strictest JoinRule among the active faults.
 	JoinRule JoinRule
-	// JoinDelayReason explains the first fault that restricts joining and is not Unlisted.
+	// JoinDelayReason is the text of the first fault that keeps the director from joining and
+	// is not hidden from the status.
 	JoinDelayReason string
 }
 
@@ -42,8 +45,9 @@ func (t *Table) Fitness() Fitness {
 // AdvertisedWeight returns the weight and the degraded flag for the director's heartbeats. weight
 // is the operator's choice, and trialWeight is the weight that yields a few buckets.
 //
-// A director with an outage advertises the least weight, besides being degraded. Degraded
-// directors give up their seats one after another, and share by weight if all are degraded.
+// A director with an outage advertises the least weight, besides being degraded. The weight
+// matters, because degraded directors give up their buckets only one after another, and divide
+// them by weight if all are degraded.
 //
 // A director on trial counts as healthy only if it has a healthy peer. As the only healthy
 // director it would get all buckets, whatever its weight.

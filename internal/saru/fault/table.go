@@ -10,8 +10,8 @@ import (
 const (
 	// TickInterval is how often Table.Tick must be called.
 	TickInterval = time.Second
-	// Hysteresis is how long faults must last, or be gone, to move a share. See Kind for
-	// the faults that it applies to.
+	// Hysteresis is how long faults must last before a director is degraded, and how long they
+	// must be gone before it recovers. See DegradeKind for the faults that it applies to.
 	Hysteresis = 10 * time.Second
 )
 
@@ -20,18 +20,20 @@ const (
 type Table struct {
 	// faults is sorted by source, then by subject.
 	faults []Fault
-	// degradedDebouncer applies the hysteresis to the Definite and Transient faults.
+	// degradedDebouncer applies the hysteresis to faults of the kinds DegradeImmediately and
+	// DegradeIfPersistent.
 	degradedDebouncer debouncer
-	// hasNewImmediateFault reports that a Definite fault was set since the last Tick. Such a fault
-	// counts until the next Tick, even if it is cleared sooner.
+	// hasNewImmediateFault means that a fault of the kind DegradeImmediately was set since the
+	// last Tick. It degrades the director until the next Tick, even if it is cleared sooner.
 	hasNewImmediateFault bool
-	// degradedReason explains the Definite and Transient faults as of the last Tick, unless a
-	// Definite fault was set since. Then it is the text of that fault.
+	// degradedReason is the text of the faults that degradedDebouncer saw at the last Tick. A
+	// newer fault of the kind DegradeImmediately replaces it at once.
 	degradedReason string
 }
 
-// Set records f, or clears the fault of f's source and subject if f has no message. It
-// returns the previous fault, or the zero Fault. A fault that only changes keeps its Since.
+// Set records f, or clears the fault of f's source and subject if f has no message. It returns
+// the previous fault, or the zero Fault. A fault that replaces an active one keeps its
+// BeganAt.
 func (t *Table) Set(now time.Time, f Fault) (previous Fault) {
 	i, found := t.search(f.Source, f.Subject)
 	f.BeganAt = now

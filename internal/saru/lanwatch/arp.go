@@ -77,7 +77,8 @@ func (c *arpCheck) findFault(responder string) fault.Fault {
 	return f
 }
 
-// describeARPResponder describes the other director that should answer, or returns "".
+// describeARPResponder names the other director that should answer ARP for the virtual
+// addresses, as in "the master d1". It returns "" if no other director should.
 func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {

@@ -12,14 +12,17 @@ const (
 	// floodAgreementDuration is how long all directors must vote yes before the LAN counts as
 	// flooding.
 	floodAgreementDuration = 3 * time.Second
-	// minFloodVetoDuration is how long a director votes no after probes failed under flooding. The time
-	// doubles with each failure, up to maxFloodVetoDuration, because each trial costs clients some seconds.
+	// minFloodVetoDuration is how long a director votes against flooding after probes failed
+	// while flooding was in use. The time doubles with each failure, up to
+	// maxFloodVetoDuration, because each failed attempt interrupts clients for some seconds.
 	minFloodVetoDuration, maxFloodVetoDuration = 10 * time.Minute, 24 * time.Hour
-	// maxFloodVotes has room for directors that are about to join.
+	// maxFloodVotes bounds the stored votes. It is twice the cluster's size limit, to leave
+	// room for directors that are about to join.
 	maxFloodVotes = 2 * membership.MaxNodes
 )
 
-// A floodVote is the content of one frame.
+// A floodVote is a frame that a director sends to the shared MAC in mode auto. It states
+// whether that director receives the votes of all others, which shows that the switches flood.
 type floodVote struct {
 	ShareID          int    `json:"share"`
 	From             string `json:"from"`
@@ -28,14 +31,16 @@ type floodVote struct {
 	receivedAt time.Duration
 }
 
-// A floodVoteCounter counts ballots. It has no sockets and no clock.
+// A floodVoteCounter decides from the directors' votes whether the LAN floods. It has no
+// sockets and no clock.
 type floodVoteCounter struct {
-	// voteLifetime is how long a ballot counts.
+	// voteLifetime is how long a received vote stays valid.
 	voteLifetime   time.Duration
 	voteByDirector map[string]floodVote
-	// lastReasonAgainstAt is when something last spoke against flooding.
+	// lastReasonAgainstAt is when findReasonAgainstFlooding last found a reason.
 	lastReasonAgainstAt time.Duration
-	// lastVetoDuration is the length of the last veto.
+	// lastVetoDuration is for how long this director last refused flooding after failed
+	// probes.
 	lastVetoDuration time.Duration
 	vetoUntil        time.Duration
 	isLANFlooding    bool

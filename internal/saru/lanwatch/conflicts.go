@@ -18,8 +18,8 @@ const (
 	conflictLifetime = 10 * time.Minute
 )
 
-// A AddressConflictList lists the other hosts that claim a virtual address. It is safe for concurrent
-// use.
+// A AddressConflictList lists the other hosts that claim a virtual address. It is safe for
+// concurrent use.
 type AddressConflictList struct {
 	mu         sync.Mutex
 	conflicts  []api.AddressConflict
@@ -28,7 +28,8 @@ type AddressConflictList struct {
 	unlistedClaimCount uint64
 }
 
-// add records a claim, and reports whether it added a host to the list.
+// add records that the host with mac has claimed the virtual address addr. It reports whether
+// that host is new in the list.
 func (l *AddressConflictList) add(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,8 +96,8 @@ func (w *Watcher) HandleVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	})
 }
 
-// HandleVIPClaimUnlessFromDirector is HandleVIPClaim for the modes in which a director rightly answers
-// with its own MAC.
+// HandleVIPClaimUnlessFromDirector is like HandleVIPClaim, but ignores claims from directors.
+// It is for the modes in which a director rightly answers ARP with its own MAC.
 func (w *Watcher) HandleVIPClaimUnlessFromDirector(addr netip.Addr, mac net.HardwareAddr) {
 	w.Engine.LookUpDirector(mac, func(_ string, found bool) {
 		for _, p := range w.Gossip.Members() {

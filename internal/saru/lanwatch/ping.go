@@ -35,9 +35,9 @@ type PingListener interface {
 	SetFault(ctx context.Context, f fault.Fault)
 }
 
-// A Pinger pings the ping nodes. A director whose only peer is deaf learns from a reply
-// that its own sending works. A director that reaches fewer nodes than its peers gives
-// them its share. It is a task.
+// A Pinger is the task that pings the hosts of cluster.ping. If a director's only peer stops
+// confirming its heartbeats, a ping reply shows that the director's own sending works. A
+// director that reaches fewer ping nodes than its peers gives them its buckets.
 //
 // What must hold:
 //
@@ -48,7 +48,7 @@ type Pinger struct {
 	pingNodes []netip.Addr
 	// missedRoundsByNode has, for each node, the number of rounds since it last replied.
 	missedRoundsByNode []int
-	// unreachableCount is the number of silent nodes in the last report of a fault.
+	// unreachableCount is how many ping nodes did not reply when a fault was last reported.
 	unreachableCount int
 	roundInterval    time.Duration
 	listener         PingListener
@@ -279,7 +279,8 @@ func (p *Pinger) Close() error {
 func (p *Pinger) PingNow(n uint64) {
 	select {
 	case p.urgentRequests <- n:
-	// The socket is stuck, so no reply would be in time.
+	// The previous request is still unsent. So the socket is stuck, and no reply would come in
+	// time.
 	default:
 	}
 }
@@ -315,8 +316,8 @@ func (p *Pinger) send(suffix []byte) error {
 	return nil
 }
 
-// cutHeartbeatNumber splits the reply to an urgent request into a round's reply and the number. It
-// returns any other message whole, and 0.
+// cutHeartbeatNumber removes the heartbeat number that PingNow appends to an echo request from
+// the reply m, and returns both parts. It returns any other message whole, and 0.
 func cutHeartbeatNumber(m []byte) ([]byte, uint64) {
 	const round = icmpHeaderSize + len(echoRound{}.token)
 	if len(m) != round+8 {

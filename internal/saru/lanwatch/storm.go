@@ -17,19 +17,23 @@ import (
 const (
 	byteCountWindow = 10 * time.Second
 
-	// minNormalByteRatio is the least normal ratio of two directors' counts. A receiver that merges
-	// segments counts fewer headers.
+	// minNormalByteRatio is the lowest ratio between two directors' byte counts that is still
+	// normal. The counts differ slightly, because a receiver that merges TCP segments counts
+	// fewer headers.
 	minNormalByteRatio = 0.95
 
-	// minBytesToCompare is the least number of bytes worth comparing. lowTrafficWindowsForFault is how
-	// many windows in a row must fall short.
+	// minBytesToCompare is the least traffic in a window that is worth comparing.
+	// lowTrafficWindowsForFault is for how many windows in a row this director must receive
+	// less than a peer before that is a fault.
 	minBytesToCompare         = 256 << 10
 	lowTrafficWindowsForFault = 3
 )
 
-// A stormControlCheck compares byte counts over several windows.
+// A stormControlCheck detects a switch that limits flooded traffic, by comparing the bytes
+// that this director and its peers receive.
 type stormControlCheck struct {
-	// lowTrafficWindows counts the windows in a row that fell short.
+	// lowTrafficWindows counts the windows in a row in which this director received clearly
+	// less than a peer.
 	lowTrafficWindows int
 	faultMessage      string
 }
@@ -53,8 +57,9 @@ func (c *stormControlCheck) compareByteCounts(own gossip.FloodedTraffic, peers m
 	return c.faultMessage
 }
 
-// WatchStormControl counts, announces and compares until ctx ends. Windows follow the
-// wall clock, so all directors use the same ones.
+// WatchStormControl counts the bytes to the shared MAC in each time window, gossips the count,
+// and reports a fault if the peers receive more. Windows follow the wall clock, so all
+// directors use the same ones. It returns when ctx ends.
 func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats, error)) error {
 	var check stormControlCheck
 	previousBytes, known := uint64(0), false

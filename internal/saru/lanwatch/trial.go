@@ -17,7 +17,8 @@ import (
 	"saru/membership"
 )
 
-// floodVoteKeyPurpose selects the key of ballots: see package seal.
+// floodVoteKeyPurpose is the label from which package seal derives the key that encrypts the
+// votes.
 const floodVoteKeyPurpose = "flooding"
 
 var errBadFloodVote = errors.New("frame is no ballot on flooding")
@@ -28,21 +29,22 @@ type FloodDetectorEngine interface {
 	CountDroppedMessages(ctx context.Context, why error, n uint64)
 }
 
-// A FloodDetector keeps trying whether one share's LAN floods, for mode auto.
+// A FloodDetector keeps testing whether the switches flood frames for the shared MAC to all
+// directors. Mode auto uses it.
 //
-// In that mode every director filters frames to its own MAC and to the shared MAC by the
-// same buckets and lease. The trial only decides which of the two MACs the master announces.
-// So a change leaves no gap, and no wrong result has a packet accepted twice.
+// In that mode every director filters frames to its own MAC and to the shared MAC by the same
+// buckets and lease. The detector only decides which of the two MACs the master announces. So
+// a change interrupts no client, and a wrong result cannot make two directors accept a packet.
 //
-// Each director sends a sealed ballot to the shared MAC four times a second. The ballot
-// states whether its sender receives the ballots of all others. The LAN counts as flooding
-// when all directors have voted yes for three seconds.
+// Each director sends an encrypted vote to the shared MAC four times a second. The vote states
+// whether its sender receives the votes of all others. The LAN counts as flooding when all
+// directors have voted yes for three seconds.
 //
 // What must hold:
 //
 //   - In doubt the result is forward, which needs no flooding.
-//   - A director that sends no ballots, as in mode forward, keeps all at forward.
-//   - Failing probes overrule the ballots: a router may not flood what a switch does.
+//   - A director that sends no votes, as in mode forward, keeps all at forward.
+//   - Failing probes overrule the votes: a router may not flood what a switch does.
 type FloodDetector struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
@@ -50,7 +52,7 @@ type FloodDetector struct {
 	Engine   FloodDetectorEngine
 	// AreProbesFailing reports whether probes through some director fail.
 	AreProbesFailing func() bool
-	// OnResultChanged is called when the result of Floods has changed.
+	// OnResultChanged is called when the result of IsLANFlooding has changed.
 	OnResultChanged func()
 
 	// noFloodingReason is why the LAN does not count as flooding, or "" if it does. It is nil
@@ -75,7 +77,7 @@ func (t *FloodDetector) ModeInUse() (mode, why string) {
 	return settings.ModeFlood.String(), ""
 }
 
-// Run sends and counts ballots until ctx ends. Its socket also makes the interface
+// Run sends and counts votes until ctx ends. Its socket also makes the interface
 // receive the clients' frames to the shared MAC.
 func (t *FloodDetector) Run(ctx context.Context) (err error) {
 	s := t.Settings
@@ -85,7 +87,8 @@ func (t *FloodDetector) Run(ctx context.Context) (err error) {
 		return fmt.Errorf("%w: %w", transport.ErrInterfaceRecreated, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	conn.SkipsFramesToOwnMAC = true // A frame to the own MAC proves no flooding.
+	// A vote that came to this interface's own MAC does not show that the switch floods.
+	conn.SkipsFramesToOwnMAC = true
 	counter := floodVoteCounter{voteLifetime: 3*floodVoteInterval + s.Lease, voteByDirector: map[string]floodVote{}}
 	for start := time.Now(); ; {
 		snap, err := t.Engine.Snapshot(ctx)
@@ -140,8 +143,8 @@ func (t *FloodDetector) publishResult(whyNot string) {
 	t.Events.Note(eventlog.KindLAN, "%s", text)
 }
 
-// receiveFloodVotes adds the waiting ballots of a share to p. It returns how many frames were no
-// ballots.
+// receiveFloodVotes reads the waiting frames, and adds the votes for one share to counter. It
+// returns how many frames could not be decrypted or decoded.
 func receiveFloodVotes(conn *transport.FrameConn, share int, now time.Duration, counter *floodVoteCounter) (refused uint64) {
 	var malformed uint64
 	refused = conn.ReadWaitingFrames(func(plain []byte) {

@@ -22,7 +22,8 @@ type Engine interface {
 	LookUpDirector(mac net.HardwareAddr, f func(name string, found bool))
 }
 
-// A Watcher runs the detectors for one share.
+// A Watcher detects the faults of one share's LAN: missing flooding, storm control, unanswered
+// ARP requests, and other hosts that claim a virtual address.
 type Watcher struct {
 	Log    *slog.Logger
 	Events *eventlog.Log

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxQueuedBarriers bounds the queue. A barrier that finds no room is dropped, and the
-	// protocol goes on without its answer.
+	// maxQueuedBarriers bounds the barrier requests that wait to be sent to syncd. Further
+	// requests are dropped, and their buckets then move without syncd's confirmation.
 	maxQueuedBarriers = 64
 	// maxConcurrentBarriers bounds the requests that syncd serves at a time.
 	maxConcurrentBarriers = 8
@@ -25,33 +25,35 @@ const (
 	barrierRetryInterval = 200 * time.Millisecond
 )
 
-// A SyncBarrier is a request to wait until the taker of a bucket has the giver's
-// connections.
+// A SyncBarrier is a request to wait until the director that takes a bucket over has received
+// the previous owner's connections through syncd.
 type SyncBarrier struct {
 	Token uint64
 	// Peer is the name of the other director.
 	Peer string
-	// WaitsForPeerToCatchUp reverses the barrier, so that it waits until Peer has this director's connections.
+	// WaitsForPeerToCatchUp makes the barrier wait until Peer has this director's connections.
+	// Otherwise it waits until this director has those of Peer.
 	WaitsForPeerToCatchUp bool
 
 	// OtherDirectors names the remaining directors, so that syncd does not mistake one for Peer.
 	OtherDirectors []string
 }
 
-// BarrierClient passes barriers to the local syncd, and reports when they are reached.
-// Without a syncd they are reached at once. It is a task.
+// A BarrierClient is the task that sends each SyncBarrier to the local syncd, and reports when
+// the connections are in sync. If no syncd runs, it reports that at once.
 type BarrierClient struct {
 	log             *slog.Logger
 	onBarrierPassed func(ctx context.Context, token uint64)
 	client          *control.Client
 	requests        chan SyncBarrier
-	// halfOpenAnnounceRequests has a value while a call of AnnounceHalfOpenConns waits to be served.
+	// halfOpenAnnounceRequests has a value while a call of AnnounceHalfOpenConns waits to be
+	// served.
 	halfOpenAnnounceRequests chan struct{}
 	ready                    chan struct{}
 }
 
-// NewBarrierClient returns Barriers for syncd's control socket. It calls reached with the
-// token of each barrier that has passed.
+// NewBarrierClient returns a BarrierClient for syncd's control socket. It calls reached with
+// the token of each barrier that has passed.
 func NewBarrierClient(log *slog.Logger, socket string, reached func(ctx context.Context, token uint64)) *BarrierClient {
 	return &BarrierClient{
 		log: log, onBarrierPassed: reached, client: control.NewClient(socket), requests: make(chan SyncBarrier, maxQueuedBarriers),

@@ -17,17 +17,19 @@ import (
 const (
 	// unsyncedPollInterval is the time between two polls while the director waits for syncd.
 	unsyncedPollInterval = 200 * time.Millisecond
-	// syncedPollInterval applies afterwards. A poll costs each daemon more than a heartbeat.
+	// syncedPollInterval is the time between two polls once syncd is synced. It is longer,
+	// because a poll costs each daemon more processor time than a heartbeat.
 	syncedPollInterval = time.Second
-	// coldStartSyncWait is how long syncd may take to read the kernel's table while no director
-	// serves.
+	// coldStartSyncWait is how long a starting director waits for syncd to read the kernel's
+	// connection table, even if no other director serves.
 	coldStartSyncWait = 2 * time.Second
-	// syncdSilenceTimeout is longer than a syncd takes to restart.
+	// syncdSilenceTimeout is how long syncd must stay silent to count as gone. It is longer
+	// than syncd takes to restart.
 	syncdSilenceTimeout = 5 * time.Second
 )
 
-// A SyncdMonitor polls the local syncd, and keeps this director from joining until it has the
-// cluster's connections. It is a task.
+// A SyncdMonitor is the task that polls the local syncd. It keeps this director from joining
+// the cluster until syncd has copied the other directors' connections.
 type SyncdMonitor struct {
 	log      *slog.Logger
 	events   *eventlog.Log
@@ -77,7 +79,9 @@ func (g *SyncdMonitor) Run(ctx context.Context) error {
 	var previous syncdState
 	for start := time.Now(); ; {
 		state, err := g.poll(ctx, time.Since(start))
-		if limit.IsResourceExhausted(err) { // The error is this process's, so syncd's last answer holds.
+		// This process has run out of a resource, which shows nothing about syncd. So keep
+		// syncd's last state.
+		if limit.IsResourceExhausted(err) {
 			if !task.Pause(ctx, unsyncedPollInterval) {
 				return nil
 			}
@@ -98,8 +102,8 @@ func (g *SyncdMonitor) Run(ctx context.Context) error {
 	}
 }
 
-// publishState publishes the result of a poll. It reports fault.SourceSyncdState even if nothing has
-// changed, because the engine decides on joining at that moment.
+// publishState publishes the result of a poll. It reports fault.SourceSyncdState even if
+// nothing has changed, because the engine decides on joining at that moment.
 func (g *SyncdMonitor) publishState(ctx context.Context, previous, state syncdState) {
 	g.statusText.Store(&state.statusText)
 	if state.degradedReason != previous.degradedReason {

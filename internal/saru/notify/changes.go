@@ -20,18 +20,21 @@ const (
 	roleStop   vrrpRole = "STOP"
 )
 
-// A nodeStatus is this director's situation in the cluster.
+// A nodeStatus is this director's state as the operator's programs see it in their
+// environment.
 type nodeStatus struct {
 	node, state, master string
 	// openBuckets is the number of buckets that are open here.
 	openBuckets int
 	// hasBucketZero is set if bucket 0 is among them.
 	hasBucketZero bool
-	// isFencedOrDegraded is set from when the director is fenced or degraded until it has recovered.
+	// isFencedOrDegraded is set from when the director is fenced or degraded until it has
+	// recovered.
 	isFencedOrDegraded bool
 }
 
-// A statusChange is the reason for running a program.
+// A statusChange describes one change in the cluster, for which the operator's programs are
+// run.
 type statusChange struct {
 	// nodeStatus is the status after the change.
 	nodeStatus
@@ -53,7 +56,8 @@ func (s nodeStatus) role() vrrpRole {
 	return roleBackup
 }
 
-// A statusTracker follows the events of one run of a share, and turns them into changes.
+// A statusTracker reads a share's event log to keep track of this director's state and open
+// buckets. It turns each event into a statusChange for the operator's programs.
 type statusTracker struct {
 	nodeStatus
 	// bucketsAssignedReason is why buckets were last assigned to this director.
@@ -66,10 +70,12 @@ type statusTracker struct {
 	wasDegraded bool
 }
 
-// applyEvent returns the change that an event makes.
+// applyEvent updates the tracked status with an event of the log, and returns the resulting
+// statusChange.
 func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 	c := statusChange{affectedMember: t.node, reason: e.Text}
-	// The list of buckets is in ascending order.
+	// The list of buckets is in ascending order, so it contains bucket 0 exactly if it begins
+	// with "0".
 	hasFirst := strings.HasPrefix(e.Buckets, "0")
 	switch e.Kind {
 	case eventlog.KindDivisionChange:

@@ -15,7 +15,8 @@ import (
 	"saru/internal/saru/settings"
 )
 
-// The outcomes that are counted.
+// These are the outcomes by which runs of the operator's programs are counted in the status
+// and the metrics.
 const (
 	outcomeSucceeded = "succeeded"
 	outcomeFailed    = "failed"

@@ -21,18 +21,18 @@ const (
 	// maxQueuedChanges bounds the changes that wait for notify.run. The oldest are dropped.
 	maxQueuedChanges = 64
 
-	// divisionChangeGracePeriod is how long the role stays unchanged while the share is closed to change
-	// its division, as beside a node of the first release. Such a change should not restart
-	// the resources.
+	// divisionChangeGracePeriod is how long the role stays unchanged while the share is closed
+	// to change how packets map to buckets. That is needed if a peer runs the first release.
+	// Such a short closure should not restart the resources.
 	divisionChangeGracePeriod = 5 * time.Second
 )
 
-// A Cluster is a Notifier's view of the directors.
+// A Cluster lets a Notifier coordinate the resource scripts with the other directors.
 type Cluster interface {
 	// SetResourcesRunning gossips whether this director runs the resources.
 	SetResourcesRunning(running bool)
-	// FindResourceClaimants asks the other directors for Notifier.ClaimsResources. The silent directors are alive,
-	// but did not answer.
+	// FindResourceClaimants returns the other directors that run or are starting the
+	// resources. silent lists the directors that are alive, but did not answer.
 	FindResourceClaimants(ctx context.Context) (claimants, silent []string)
 	// SetDegradedReason degrades this director. An empty reason ends that.
 	SetDegradedReason(why string)
@@ -47,7 +47,8 @@ type Notifier struct {
 	cluster       Cluster
 	runCommand    func(program.Command, context.Context) (program.Result, error)
 
-	// changeProgramQueue, roles and resources are the queues of the three workers.
+	// These are the queues of the three workers, which run notify.run, keepalived's scripts
+	// and the resource scripts.
 	changeProgramQueue, roleScriptQueue, resourceQueue chan statusChange
 	reloadSignal                                       chan struct{}
 
@@ -91,8 +92,9 @@ func (n *Notifier) Reload(s *settings.Share) {
 
 func (n *Notifier) config() *settings.Notify { return &n.latestSettings.Load().Notify }
 
-// Run follows the event log until ctx ends. Then it stops the resources and runs the last
-// scripts. Changes that still wait for notify.run share one timeout.
+// Run runs the operator's programs for each event of the share until ctx ends. Then it stops
+// the resources and runs the scripts for the role STOP. The calls of notify.run that are still
+// queued get one notify.timeout in total.
 func (n *Notifier) Run(ctx context.Context) {
 	uncanceled := context.WithoutCancel(ctx)
 	backlog, abandon := context.WithCancel(uncanceled)

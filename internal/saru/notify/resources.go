@@ -20,15 +20,15 @@ var (
 	runningOutputPattern = regexp.MustCompile(`[Rr]unning|OK`)
 )
 
-// A resourceGroup is the resources of a share. They start from left to right, and stop in
-// reverse.
+// A resourceGroup holds a share's resource scripts, as on a line of Linux-HA's haresources.
+// They start in the listed order, and stop in reverse.
 type resourceGroup struct {
 	*Notifier
 	scripts [][]string
-	// scriptsStarted is how many of the scripts, from the left, are running.
+	// scriptsStarted is how many scripts at the beginning of the list are running.
 	scriptsStarted int
-	// scriptsNeedingStop is how many of the scripts, from the left, need a stop. A start that failed may
-	// have done half its work.
+	// scriptsNeedingStop is how many scripts at the beginning of the list must be stopped. It
+	// includes one whose start failed, since that may have done half its work.
 	scriptsNeedingStop int
 	// isSoleClaimant is set once no other director runs the resources.
 	isSoleClaimant bool
@@ -160,19 +160,19 @@ const resourceClaimPollInterval = 200 * time.Millisecond
 // ClaimsResources reports whether this director runs resources, or is about to start them.
 func (n *Notifier) ClaimsResources() bool { return n.claimsResources.Load() }
 
-// setClaimsResources sets the claim and also gossips it, for times when this director does not answer
-// requests.
+// setClaimsResources records whether this director runs the resources. It also gossips that,
+// for times when this director does not answer requests.
 func (n *Notifier) setClaimsResources(on bool) {
 	n.claimsResources.Store(on)
 	n.cluster.SetResourcesRunning(on)
 }
 
-// waitUntilSoleClaimant returns true once this director alone claims the resources. It gives up when
-// the role or the settings change.
+// waitUntilSoleClaimant returns true once no other director runs or is starting the
+// resources. It gives up when the role or the settings change.
 //
-// A director claims first and asks afterwards, so of two directors at least one sees the
-// other's claim. A director that is alive but does not answer is waited for during one
-// timeout.
+// A director records its own claim first and asks the others afterwards. So if two do that at
+// once, at least one sees the other's claim. A director that is alive but does not answer is
+// waited for until notify.timeout has passed.
 func (g *resourceGroup) waitUntilSoleClaimant(ctx context.Context) bool {
 	for since := time.Now(); !g.hasPendingRoleOrReload(); time.Sleep(resourceClaimPollInterval) {
 		g.claimsResources.Store(true)

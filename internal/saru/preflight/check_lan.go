@@ -32,17 +32,19 @@ const (
 	minFrameSize = 60
 )
 
-// floodTestPayload returns the payload of a check's frame: the node's name, padded with spaces.
+// floodTestPayload returns the payload of a test frame of 'saru check': the node's name,
+// padded with spaces to Ethernet's minimum size.
 func floodTestPayload(node string) []byte {
 	return fmt.Appendf(nil, "%-*s", minFrameSize-transport.EthernetHeaderSize-seal.Overhead, node)
 }
 
-// senderOfPayload returns the name in a greeting, quoted.
+// senderOfPayload returns the node name in the payload of a test frame, quoted.
 func senderOfPayload(payload []byte) string {
 	return fmt.Sprintf("%.*q", membership.MaxName, bytes.TrimRight(payload, " "))
 }
 
-// floodTestResult lists the senders of the frames that a check has received.
+// A floodTestResult lists whose frames arrived while 'saru check' tested whether the switch
+// floods.
 type floodTestResult struct {
 	// directorsHeard has the names of the directors whose heartbeats arrived.
 	directorsHeard map[string]bool
@@ -52,7 +54,8 @@ type floodTestResult struct {
 	undecryptableFrames int
 }
 
-// exchangeFloodTestFrames sends this check's frames, and collects those of others, for floodTestDuration.
+// exchangeFloodTestFrames sends this check's frames, and collects those of others, for
+// floodTestDuration.
 func exchangeFloodTestFrames(s *settings.Share) (h floodTestResult, err error) {
 	h = floodTestResult{directorsHeard: map[string]bool{}, nodesRunningCheck: map[string]bool{}}
 	ifi, err := net.InterfaceByName(s.Interface)
@@ -91,8 +94,8 @@ func exchangeFloodTestFrames(s *settings.Share) (h floodTestResult, err error) {
 	return h, nil
 }
 
-// printFloodTestResult prints whether frames to the shared MAC arrive. served is the result of
-// printAddressOwners.
+// printFloodTestResult tests and prints whether frames to the shared MAC arrive. served means
+// that a running director already answers ARP with the shared MAC.
 func printFloodTestResult(w io.Writer, s *settings.Share, served bool) {
 	h, err := exchangeFloodTestFrames(s)
 	if err != nil {

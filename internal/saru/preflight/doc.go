@@ -1,5 +1,6 @@
-// Package preflight checks whether a share can start on this machine. The daemon
-// uses CheckKernel and RecordMissingPrerequisites. 'saru check' uses Check, which also tests the LAN.
+// Package preflight checks whether a share can start on this machine. The daemon uses
+// CheckKernel and RecordMissingPrerequisites. 'saru check' uses Check, which also tests the
+// LAN.
 //
 // What must hold:
 //

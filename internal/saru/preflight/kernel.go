@@ -15,9 +15,9 @@ import (
 	"saru/partition/nft"
 )
 
-// CheckKernel returns an error of invalid configuration if the share s needs a feature that
-// this kernel lacks. It changes nothing, but must not be polled: each nftables hook that it
-// tries empties all nfqueues.
+// CheckKernel returns a configuration error if the share s needs a feature that this kernel
+// lacks. It changes nothing, but must not be polled: it registers nftables hooks as a test,
+// and removing a hook makes the kernel drop the packets in all nfqueues.
 func CheckKernel(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
 		return nil
@@ -65,7 +65,8 @@ func probeFilterSupport(backend string) error {
 // bpfRequirements is what backend bpf needs of the kernel.
 const bpfRequirements = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
 
-// probeBPF is probeFilterSupport for what backend bpf needs besides nftables.
+// probeBPF returns a configuration error if the kernel or the process's privileges do not
+// allow the backend bpf.
 func probeBPF(s *settings.Share) error {
 	err := bpf.Probe(bpf.Options{XDP: s.UsesXDP})
 	switch {

@@ -36,8 +36,9 @@ func addressesByLAN(s *settings.Share) (all []lanAddresses) {
 	return all
 }
 
-// RecordMissingPrerequisites adds to s.Missing everything else that keeps the share from starting now. It
-// returns an error only if waiting cannot help. It changes nothing in the kernel.
+// RecordMissingPrerequisites checks IPVS, the sysctls and the state of the interfaces, and
+// adds whatever keeps the share from starting now to s.MissingPrerequisites. It returns an
+// error only if waiting cannot help. It changes nothing in the kernel.
 func RecordMissingPrerequisites(s *settings.Share) error {
 	if len(s.VIPs) == 0 {
 		return nil
@@ -54,8 +55,9 @@ func RecordMissingPrerequisites(s *settings.Share) error {
 	return nil
 }
 
-// requireInterfaceUp returns an error if an interface exists and is down. A carrier is not required:
-// without one the share runs closed, and the node still votes over the cluster's network.
+// requireInterfaceUp returns an error if an interface exists and is down. A carrier is not
+// required: without one the share runs closed, and the node still votes over the cluster's
+// network.
 func requireInterfaceUp(device string) error {
 	if ifi, err := net.InterfaceByName(device); err == nil && ifi.Flags&net.FlagUp == 0 {
 		return config.NotReadyf("interface %s is down; run 'ip link set %[1]s up'", device)
@@ -81,8 +83,9 @@ func (p *lanAddresses) requireIPv6() error {
 	return nil
 }
 
-// requireNotMachinesOwnAddress returns an error if a shared address is the machine's own. saru would announce
-// that address at the shared MAC, and the neighbours could no longer reach the machine.
+// requireNotMachinesOwnAddress returns an error if a shared address is the machine's own. saru
+// would announce that address at the shared MAC, and the neighbours could no longer reach the
+// machine.
 func (p *lanAddresses) requireNotMachinesOwnAddress() error {
 	all, err := findStrayVIPs(p.vips)
 	for _, a := range all {

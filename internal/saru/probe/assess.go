@@ -9,26 +9,28 @@ import (
 // as the router or real servers.
 type LANReach uint8
 
-// The values of Reach.
+// These are the values of LANReach.
 const (
 	ReachUnknown LANReach = iota
 	HearsNoLANHost
 	HearsLANHosts
 )
 
-// A Report holds one director's views of the others.
+// A Report holds the results of the probes that one director has sent through the others.
 type Report struct {
-	// ViewByDirector has the view of each watched director, by name. Views that are Unknown are left
-	// out.
+	// ViewByDirector has the result for each probed director, by name. Results that are
+	// ViewUnknown are left out.
 	ViewByDirector map[string]View
 	// WasACKProbeAnswered means that an ACK probe was answered recently, through any director.
 	WasACKProbeAnswered bool
 	LANReach            LANReach
-	// HasReducedShare means that the sender's own breaker does not allow it its full share.
+	// HasReducedShare means that the sender has given up some or all of its buckets, because
+	// probes through it failed.
 	HasReducedShare bool
 }
 
-// An Assessment is what all reports together show about one director.
+// An Assessment is the conclusion about one director, drawn from the probe reports of all
+// directors.
 type Assessment struct {
 	IsAtFault bool
 	// View is the most common failing view if all reporters see a failure. Otherwise it is the
@@ -36,19 +38,19 @@ type Assessment struct {
 	View View
 	// Reporters names the directors that have that view, sorted.
 	Reporters []string
-	// WorkingPeer is set if IsAtFault is. It names another director, which serves or hears
-	// other hosts.
+	// WorkingPeer is set if IsAtFault is. It names another director that answers probes or
+	// hears LAN hosts, which shows that the failure is not common to all.
 	WorkingPeer string
-	// AllDirectorsFail means that the director fails, and so do all that have their full share. So the
-	// service is down.
+	// AllDirectorsFail means that the director fails, and so do all that have their full
+	// share. So the service is down.
 	AllDirectorsFail bool
 }
 
 // Assess returns the assessment of the director called name. The same reports give the same
 // result on every director.
 //
-// A director that answers any peer's probes is not at fault. A fault needs such a
-// director for comparison, so all directors are never at fault at once.
+// A director that answers any peer's probes is not at fault. A director is only found at fault
+// by comparison with a working one, so all directors are never at fault at once.
 func Assess(name string, reports map[string]Report) Assessment {
 	a := combineViews(name, reports)
 	a.AllDirectorsFail = !a.IsAtFault && a.View.IsFailing() && reports[name].LANReach != HearsNoLANHost && allOthersFail(name, reports)
@@ -72,7 +74,8 @@ func allOthersFail(name string, reports map[string]Report) (probed bool) {
 	return probed
 }
 
-// combineViews is Assess without Assessment.AllDirectorsFail.
+// combineViews combines all directors' probe results for the director called name. It is
+// Assess, except that it leaves AllDirectorsFail unset.
 func combineViews(name string, reports map[string]Report) Assessment {
 	reportersOf := map[View][]string{}
 	otherReporters, ackAnswered := 0, false

@@ -2,7 +2,8 @@ package probe
 
 import "time"
 
-// An ShareAllowance is how much of its share a director may have.
+// A ShareAllowance is how many of its buckets a director may keep, given the results of the
+// probes through it.
 type ShareAllowance uint8
 
 // The allowances.
@@ -15,10 +16,11 @@ const (
 )
 
 const (
-	// delayBeforeTrial is the time from the fault, or from a failed trial, to the next trial.
+	// delayBeforeTrial is how long a failing director stays without buckets before it gets a
+	// few back as a trial. It counts from the fault, or from the last failed trial.
 	delayBeforeTrial = 6 * time.Second
-	// longDelayBeforeTrial replaces delayBeforeTrial when the fault has lasted for faultAgeForLongDelay. Each
-	// trial moves buckets, and costs their clients some seconds.
+	// longDelayBeforeTrial replaces delayBeforeTrial when the fault has lasted for
+	// faultAgeForLongDelay. Each trial moves buckets, and costs their clients some seconds.
 	longDelayBeforeTrial = time.Minute
 	faultAgeForLongDelay = 5 * time.Minute
 	// minFaultDuration is how long a fault must last before it counts. It lets all reports arrive,
@@ -28,9 +30,11 @@ const (
 	answeredTimeToPassTrial = 2 * time.Second
 	// A trial fails when its probes have failed for failingTimeToFailTrial.
 	failingTimeToFailTrial = 5 * time.Second
-	// trialTimeout ends a trial as a success if nobody probes, or if all directors fail alike.
+	// trialTimeout is the time after which a trial that has not failed counts as passed. That
+	// covers the cases that nobody probes, or that all directors fail alike.
 	trialTimeout = 20 * time.Second
-	// minFullShareReturnInterval is the least time between two returns to the full share.
+	// minFullShareReturnInterval is the least time between two occasions on which a director
+	// regains all its buckets.
 	minFullShareReturnInterval = time.Minute
 )
 
@@ -42,8 +46,8 @@ const (
 //
 // The zero value allows the full share.
 type CircuitBreaker struct {
-	// IsTrialCostly means that a trial takes much of the director's share. A failed trial is
-	// then repeated only after a minute.
+	// IsTrialCostly means that a trial gives the director a large part of its normal buckets,
+	// and so puts many clients at risk. A failed trial is then repeated only after a minute.
 	IsTrialCostly bool
 
 	allowance ShareAllowance
@@ -57,7 +61,8 @@ type CircuitBreaker struct {
 	answeredSince time.Duration
 	// failingSince is when the unbroken run of failed probes began, in this trial.
 	failingSince time.Duration
-	// hasRegainedFullShare means that the director has regained its full share, last at fullShareRegainedAt.
+	// hasRegainedFullShare means that the director has regained its full share, last at
+	// fullShareRegainedAt.
 	hasRegainedFullShare bool
 	fullShareRegainedAt  time.Duration
 }

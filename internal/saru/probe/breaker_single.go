@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// delayBeforeStandingByAgain is how long a director that gave the share up waits until it stands by again.
+// delayBeforeStandingByAgain is how long a director that gave the share up in mode single
+// waits until it may become the owner again.
 const delayBeforeStandingByAgain = time.Minute
 
 // A SingleModeBreaker replaces Assess and CircuitBreaker where one director has the whole
@@ -29,9 +30,10 @@ type SingleModeBreaker struct {
 	answeredPaths map[int]bool
 }
 
-// Update returns the allowance of the director called name. paths has all reports for each
-// path. suspect is set when the director returns to FullShare without evidence that it works.
-// It may then stand by, but must not take the share from a working owner.
+// Update returns how much of the share the director called name may have. paths has the
+// directors' reports for each network path, such as IPv4 or IPv6. suspect is set when the
+// director returns to FullShare without evidence that it works. It may then stand by, but must
+// not take the share from a working owner.
 func (b *SingleModeBreaker) Update(now time.Duration, name string, paths []map[string]Report) (allowance ShareAllowance, suspect bool) {
 	if b.answeredPaths == nil {
 		b.answeredPaths = map[int]bool{}
@@ -65,8 +67,8 @@ func failsAndHasStandby(name string, reports map[string]Report) bool {
 	})
 }
 
-// lastStandbyFailsToo reports whether the share has reached the last director besides name, and
-// fails there too.
+// lastStandbyFailsToo reports whether probes also fail through every other director that has
+// not given the share up, and there is such a director.
 func lastStandbyFailsToo(name string, reports map[string]Report) (fails bool) {
 	for other, r := range reports {
 		if other == name || r.HasReducedShare {

@@ -29,10 +29,10 @@
 //
 // # From replies to a smaller share
 //
-//	replies ──Watcher.RecordOutcome──► View of each peer ──Report──► Assess ──► CircuitBreaker
-//	         on the probing director                          on the probed director
+//	replies ──Scheduler.RecordOutcome──► View of each peer ──Report──► Assess ──► CircuitBreaker
+//	         on the probing director                                   on the probed director
 //
-// Each director is watched by up to three others. A [Watcher] schedules the probes,
+// Each director is watched by up to three others. A [Scheduler] schedules the probes,
 // and keeps a [View] of each director that it watches. Its [Report] goes to all
 // directors. Each director assesses itself by all reports ([Assess]). Its
 // [CircuitBreaker] then allows it its whole share, none, or a few buckets for a trial.

@@ -334,7 +334,7 @@ func TestFailureOfAllDirectorsMovesNoneOfManyShares(t *testing.T) {
 	})
 }
 
-// A longer timeout must not let a view go stale before it becomes Silent.
+// A longer timeout must not let a view go stale before it becomes ViewSilent.
 func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
 	field := Cluster{ServiceCount: 1, ExpectsSYNACK: true, Directors: []Director{
 		{Name: "d1", SendsReports: true}, {Name: "d2", SendsReports: true, HasBuckets: true, ResetsUnknownConns: true},

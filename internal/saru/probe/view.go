@@ -34,7 +34,8 @@ func (o Outcome) String() string {
 	return [...]string{"void", "silence", "reset", "declined", "accepted"}[o]
 }
 
-// A View is one director's result of probing another.
+// A View is what one director concludes from its recent probes through another: whether that
+// director serves clients, and if not, how it fails.
 type View uint8
 
 // The views.
@@ -78,9 +79,9 @@ func (v View) String() string {
 // IsFailing reports whether the last connections were not accepted, whatever the cause.
 func (v View) IsFailing() bool { return v >= ViewUnclear }
 
-// When something that all directors need comes back, the views of them recover one after
-// another. So for some rounds of probes, a view that has just recovered is no evidence against
-// the other directors.
+// When something that all directors need comes back, such as the router, their probes succeed
+// again one after another. So a director that has just recovered is reported as ViewDoubtful
+// for some rounds. Otherwise it would make the others look faulty by comparison.
 const (
 	doubtfulRoundsAfterRecovery = 3
 	// After ViewNoRealServer the wait is longer, because one of ten real servers may come back
@@ -88,10 +89,10 @@ const (
 	doubtfulRoundsAfterServerRecovery = 15
 )
 
-// These thresholds lead to a worse view.
+// These thresholds determine after how many failed probes a director's View gets worse.
 const (
-	// After failuresForDoubtfulView failed probes in a row the director may still serve, but it is no
-	// evidence that clients are served.
+	// After failuresForDoubtfulView failed probes in a row the director may still serve, but
+	// it is no evidence that clients are served.
 	failuresForDoubtfulView = 2
 	// timeoutsForSilentView is the number of probes in a row without a reply.
 	timeoutsForSilentView = 5
@@ -102,14 +103,16 @@ const (
 	// failuresForNoRealServerView is the number of failed SYNs in a row. It is high, because nine
 	// of ten real servers may be dead.
 	failuresForNoRealServerView = 30
-	// minFailureDuration is how long ago the first probe of such a run must have been sent.
+	// minFailureDuration is how long the timeouts or resets must have lasted before the View
+	// becomes ViewSilent or ViewRefusing.
 	minFailureDuration = 2 * time.Second
 )
 
-// A peerRecord is a Watcher's state for one director.
+// A peerRecord holds the recent probe results and the probe schedule for one director.
 type peerRecord struct {
 	view View
-	// reportDoubtfulUntil is the time before which the view Serving is reported as Doubtful.
+	// reportDoubtfulUntil is the time before which ViewServing is reported as ViewDoubtful,
+	// because the director has only just recovered.
 	reportDoubtfulUntil time.Duration
 
 	// hasBuckets means that the director has buckets to send probes into.
@@ -128,17 +131,17 @@ type peerRecord struct {
 
 	// consecutiveTimeouts counts the probes in a row without a reply.
 	consecutiveTimeouts int
-	// firstTimeoutSentAt is when the first of those probes was sent.
+	// firstTimeoutSentAt is when the first of the consecutive unanswered probes was sent.
 	firstTimeoutSentAt time.Duration
-	// synTimeouts counts the SYNs among those probes.
+	// synTimeouts counts the SYNs among the consecutive unanswered probes.
 	synTimeouts int
 
 	// expectsSYNACK means that real servers should accept the SYNs.
 	expectsSYNACK bool
 	// consecutiveFailedSYNs counts the SYNs in a row that no real server accepted.
 	consecutiveFailedSYNs int
-	// synsResetByDirector counts the latest of the failed SYNs, as far as the director itself reset
-	// them.
+	// synsResetByDirector counts the recent SYNs in a row that the director itself reset,
+	// rather than a real server.
 	synsResetByDirector int
 	// firstResetSYNSentAt is when the first of the reset SYNs was sent.
 	firstResetSYNSentAt time.Duration
@@ -154,7 +157,7 @@ type peerRecord struct {
 	firewallDropsACKProbes bool
 }
 
-// addOutcome notes the outcome of a probe.
+// addOutcome updates the counters and the director's View with the outcome of one probe.
 func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	if o == OutcomeInconclusive {
 		return
@@ -206,8 +209,8 @@ func (r *peerRecord) viewAfterFailedSYNs() View {
 	return ViewUnclear
 }
 
-// addTimeout notes that a probe got no reply. The cause may be a real server. Only a director
-// that resets no ACK probe is silent itself.
+// addTimeout records that a probe got no reply. An unanswered SYN may be a real server's
+// fault. So the director counts as ViewSilent only if it does not reset ACK probes either.
 func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 	if r.consecutiveTimeouts++; r.consecutiveTimeouts == 1 {
 		r.firstTimeoutSentAt = a.sentAt
@@ -246,8 +249,8 @@ func (r *peerRecord) nextProbeKind(resetsUnknown bool) Kind {
 	return ACKProbe
 }
 
-// needsQuickRetry reports whether the last probes failed, and the view does not explain that
-// yet.
+// needsQuickRetry reports whether the next probe should be sent early, because the last ones
+// failed but are not yet enough for a failing View.
 func (r *peerRecord) needsQuickRetry() bool {
 	switch r.view {
 	case ViewSilent, ViewRefusing, ViewNoRealServer:

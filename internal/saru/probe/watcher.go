@@ -10,8 +10,8 @@ import (
 const (
 	// MinReplyTimeout is a probe's shortest timeout: see ReplyTimeout.
 	MinReplyTimeout = 400 * time.Millisecond
-	// MaxProbesPerSecond is the most probes that a director sends in a second. Several shares divide it
-	// among them, but each gets at least minProbesPerSecond.
+	// MaxProbesPerSecond is the most probes that a director sends in a second. Several shares
+	// divide it among them, but each gets at least minProbesPerSecond.
 	MaxProbesPerSecond = 9
 	minProbesPerSecond = 2
 
@@ -20,7 +20,8 @@ const (
 
 	// probersPerDirector is how many reporting directors probe each director.
 	probersPerDirector = 3
-	// After roundsUntilViewExpires rounds without an outcome, a view becomes Unknown.
+	// After roundsUntilViewExpires rounds of probes without an outcome, a director's View
+	// becomes ViewUnknown.
 	roundsUntilViewExpires = 5
 )
 
@@ -30,7 +31,7 @@ func ReplyTimeout(lease time.Duration) time.Duration {
 	return min(max(MinReplyTimeout, lease/2), trialTimeout/(2*timeoutsForSilentView))
 }
 
-// A Cluster describes the cluster to a Watcher.
+// A Cluster tells a Scheduler which directors and services there are to probe.
 type Cluster struct {
 	// Directors lists the directors that are heard, including this one, in any order.
 	Directors []Director
@@ -39,17 +40,18 @@ type Cluster struct {
 	// ExpectsSYNACK means that real servers accept connections to those services. Otherwise
 	// the targets are closed ports.
 	ExpectsSYNACK bool
-	// DirectorsAreServers means that the directors are the servers, so a SYN costs no more than an ACK.
+	// DirectorsAreServers means that the directors are the servers, so a SYN costs no more
+	// than an ACK.
 	DirectorsAreServers bool
 }
 
-// A Director is a Watcher's input about one director of the share.
+// A Director describes one director of the share to a Scheduler.
 type Director struct {
 	Name string
 	// SendsReports means that the director probes others and reports the results.
 	SendsReports bool
-	// HasBuckets means that the director has had buckets for a moment that a probe can be sent
-	// into.
+	// HasBuckets means that the director has had some buckets open for long enough that a
+	// probe can be sent into them.
 	HasBuckets bool
 	// ResetsUnknownConns means that the director resets unknown connections in some of its buckets.
 	// It does not for some time after a move.
@@ -83,8 +85,8 @@ type Scheduler struct {
 	recentSendTimes []time.Duration
 }
 
-// NewScheduler returns the Watcher of the director called self for one share. shares is the
-// number of that director's shares.
+// NewScheduler returns the Scheduler of the director called self for one share. shares is how
+// many shares that director has, since they divide the probe rate among them.
 func NewScheduler(self string, shares int) *Scheduler {
 	every := time.Second * time.Duration((probersPerDirector*shares+MaxProbesPerSecond-1)/MaxProbesPerSecond)
 	return &Scheduler{ownName: self, roundInterval: every, maxProbesPerSecond: max(minProbesPerSecond, MaxProbesPerSecond/shares), recordByDirector: map[string]*peerRecord{}}
@@ -111,7 +113,7 @@ func DirectorsProbedBy(self string, all []Director) (names []string) {
 }
 
 // DueProbes returns the probes that are due. The caller must pass the outcome of each to
-// Record, soon after ReplyTimeout at the latest. Call DueProbes about every 100 ms.
+// RecordOutcome, soon after ReplyTimeout at the latest. Call DueProbes about every 100 ms.
 func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 	watched := DirectorsProbedBy(w.ownName, c.Directors)
 	for name := range w.recordByDirector {
@@ -133,8 +135,8 @@ func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 		r := w.recordByDirector[name]
 		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
 		viewLifetime := roundsUntilViewExpires * w.roundInterval
-		// The old view must be gone before the director's trial begins, however long a round
-		// is.
+		// Forget the old result before a director without buckets gets some back as a trial,
+		// however long a round of probes is.
 		if !d.HasBuckets {
 			viewLifetime = delayBeforeTrial - time.Second
 		}
@@ -165,9 +167,9 @@ func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
 	return due
 }
 
-// ProbeSoonerIfAnyDoubtful shortens long rounds while any report has doubts. Otherwise, if all
-// directors failed at once, an old view would be evidence against the director that was probed
-// first.
+// ProbeSoonerIfAnyDoubtful brings the next probes forward to one second while any report has a
+// ViewDoubtful. Otherwise, if all directors failed at once, an outdated ViewServing of one
+// would put the blame on the director that was probed first.
 func (w *Scheduler) ProbeSoonerIfAnyDoubtful(reports map[string]Report) {
 	doubts := false
 	for _, r := range reports {
@@ -211,7 +213,7 @@ func (w *Scheduler) NextDueAt() time.Duration {
 	return next
 }
 
-// Report returns this director's report. The caller sets Reach and HasReducedShare.
+// Report returns this director's probe results. The caller sets LANReach and HasReducedShare.
 func (w *Scheduler) Report(now time.Duration) Report {
 	r := Report{ViewByDirector: map[string]View{}}
 	for name, record := range w.recordByDirector {

@@ -11,7 +11,7 @@ import (
 // A report is encoded as short text, because gossip has little room. It has three characters,
 // and then seven for each director, as in "2tw3fa9c1s0b77d2x".
 //
-//	0, 1, 2   the Reach
+//	0, 1, 2   the LANReach
 //	t or -    whether an ACK probe was answered
 //	w or o    whether the sender has its whole share, or a reduced one
 //	3fa9c1    a director: the start of the SHA-256 of its name

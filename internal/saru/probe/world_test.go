@@ -62,7 +62,8 @@ type simNode struct {
 	// hashedToDeadServer means that source hashing sends all this director's probes to a dead
 	// real server.
 	hashedToDeadServer bool
-	// firewallDropsACKProbes means that the director's firewall drops packets of unknown connections.
+	// firewallDropsACKProbes means that the director's firewall drops packets of unknown
+	// connections.
 	dropsACKs bool
 }
 

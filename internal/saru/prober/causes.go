@@ -9,9 +9,9 @@ import (
 
 // A Diagnosis lists the known causes of failed probes that this director finds by itself.
 type Diagnosis struct {
-	// FirewallDropsByDefault means that a chain drops packets by default. HasStaleVIP means that a host has a
-	// virtual address on its own MAC. OtherTCProgramRunsFirst means that another tool's program runs
-	// before saru's.
+	// FirewallDropsByDefault means that a chain drops packets by default. HasStaleVIP means
+	// that a host has a virtual address on its own MAC. OtherTCProgramRunsFirst means that
+	// another tool's program runs before saru's.
 	FirewallDropsByDefault, HasStaleVIP, OtherTCProgramRunsFirst bool
 	// Faults holds the director's active faults. Those of the LAN are known causes.
 	Faults []fault.Fault
@@ -24,7 +24,7 @@ func (d Diagnosis) hasFault(source fault.Source) bool {
 // A knownFailureCause is a common reason for probes to fail. Probes decide who serves; a cause only
 // shows the operator where to look.
 type knownFailureCause struct {
-	// wireLetter stands for the cause in a reportSet.
+	// wireLetter is the letter that encodes the cause in the reports that directors exchange.
 	wireLetter string
 	// affectsAllDirectors means that the cause concerns all directors, whichever of them found it.
 	affectsAllDirectors bool

@@ -16,8 +16,9 @@ import (
 
 const (
 	reportFrameKeyPurpose = "probes"
-	// reportFrameLifetime is how long a received request or reportSet counts. The probes' timeout is
-	// added to it, because the sender may be waiting for a probe's reply.
+	// reportFrameLifetime is how long a frame from another director stays valid. The probes'
+	// timeout is added to it, because the sender sends no frame while it waits for a probe's
+	// reply.
 	reportFrameLifetime = 3 * assessInterval
 )
 
@@ -33,7 +34,8 @@ type reportFrameTransport struct {
 	reportExchange
 }
 
-// A reportFrame is the content of one frame.
+// A reportFrame is an Ethernet frame in which a director asks for another's probe reports, or
+// sends its own.
 type reportFrame struct {
 	Share int    `json:"share"`
 	From  string `json:"from"`
@@ -64,13 +66,16 @@ func (x *reportExchange) receive(now time.Duration, plain []byte, heard map[stri
 	}
 }
 
-// reportsFrom returns the text of the reportSet that a director has sent on request.
+// reportsFrom returns the probe reports in a director's last frame. ok is false unless that
+// frame echoes this director's challenge.
 func (x *reportExchange) reportsFrom(from string) (text string, ok bool) {
 	frame := x.lastFrameByDirector[from]
 	return frame.Bulletin, frame.Answers == x.challenge
 }
 
-// frameFor returns the frame that is due to a director, or nil.
+// frameFor returns the frame to send to a director. It asks for that director's reports if
+// gossip does not deliver them, and answers its request, if any. It returns nil if neither is
+// needed.
 func (x *reportExchange) frameFor(to string, gossips bool, own string) []byte {
 	frame := reportFrame{Share: x.shareID, From: x.ownName, Answers: x.lastFrameByDirector[to].Asks, Bulletin: own}
 	if !gossips {

@@ -57,17 +57,19 @@ const (
 	// urgentAssessInterval replaces assessInterval while this director may be about to
 	// lose its share.
 	urgentAssessInterval = 100 * time.Millisecond
-	// assessJitter is by how much two evaluations may be closer than their interval.
+	// assessJitter is how much earlier than planned an assessment may run. It keeps a slightly
+	// early one from skipping the once-a-second sample of buckets.
 	assessJitter = 10 * time.Millisecond
 	// diagnoseInterval is how often known causes are searched for while probes fail.
 	diagnoseInterval = 2 * time.Second
 	// maxSourceAddrs bounds the list of the addresses that directors probe from.
 	maxSourceAddrs = 64
-	// minBucketOpenSeconds is how long a director must have had a bucket before probes are sent into
-	// it.
+	// minBucketOpenSeconds is how long a director must have had a bucket before probes are
+	// sent into it.
 	minBucketOpenSeconds = 2
-	// minBucketOpenSecondsForACK is how long a director must have had a bucket before ACK probes are sent
-	// into it. Until then it may suppress its resets: see settings.TCPResetDelayAfterMove.
+	// minBucketOpenSecondsForACK is how long a director must have had a bucket before ACK
+	// probes are sent into it. Until then it may suppress its resets: see
+	// settings.TCPResetDelayAfterMove.
 	minBucketOpenSecondsForACK = int(settings.TCPResetDelayAfterMove/time.Second) + 1
 )
 
@@ -79,16 +81,16 @@ type Monitor struct {
 	ownName                 string
 	paths                   []*probePath
 	bucketHistoryByDirector map[string]*bucketHistory
-	// settings has the plan that the buckets in histories belong to.
+	// settings has the plan under which the bucket histories were recorded.
 	settings  *settings.Share
 	startedAt time.Time
-	// bucketsSampledAt is when histories last got a sample.
+	// bucketsSampledAt is when the directors' open buckets were last added to their histories.
 	bucketsSampledAt time.Duration
 	neighbours       neighbourMonitor
 	reportTransport  *reportFrameTransport
 	// packetsToOwnMAC is the filter's counter of packets to the own MAC, as last read.
 	packetsToOwnMAC uint64
-	// breaker decides this director's allowance.
+	// breaker decides from the probe results whether this director keeps its buckets.
 	breaker probe.CircuitBreaker
 	// singleModeBreaker replaces breaker in mode single.
 	singleModeBreaker probe.SingleModeBreaker
@@ -110,8 +112,8 @@ type Monitor struct {
 	allowance probe.ShareAllowance
 
 	mu sync.Mutex
-	// lastSeenBySourceAddr has the source addresses of all directors' probes, each with the time when
-	// it was last reported.
+	// lastSeenBySourceAddr has the source addresses of all directors' probes, each with the
+	// time when it was last reported.
 	lastSeenBySourceAddr map[netip.Addr]time.Duration
 	// statusByDirector has the result for each director.
 	statusByDirector map[string]api.ProbeStatus
@@ -187,8 +189,8 @@ func (m *Monitor) Run(ctx context.Context) (err error) {
 	return nil
 }
 
-// assessAndUpdateAllowance assesses all directors by all reports, and acts on this director's own assessment.
-// It returns the time until the next evaluation.
+// assessAndUpdateAllowance assesses all directors by all reports, and acts on this director's
+// own assessment. It returns the time until the next evaluation.
 func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.Duration, err error) {
 	if err := m.sampleBuckets(ctx); err != nil {
 		return 0, err
@@ -205,7 +207,8 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	if m.settings.Mode.HasSingleOwner() {
 		return assessInterval, m.updateSingleModeAllowance(ctx)
 	}
-	// A trial has to succeed on the path that failed.
+	// Remember the path on which this director failed. It regains its buckets only once probes
+	// succeed on that same path.
 	if i := slices.IndexFunc(own, func(f probe.Assessment) bool { return f.IsAtFault }); i >= 0 {
 		m.faultyPathIndex = i
 	}
@@ -279,7 +282,8 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance probe.ShareAllowan
 	return err
 }
 
-// faultForAllowance returns the fault that limits this director to an allowance.
+// faultForAllowance returns the fault that makes the engine give up all buckets for NoShare,
+// or most for TrialShare. For FullShare it returns one that clears the fault.
 func faultForAllowance(allowance probe.ShareAllowance) fault.Fault {
 	f := fault.Fault{Source: fault.SourceProbes, Effect: fault.EffectDegrade}
 	switch allowance {
@@ -291,7 +295,8 @@ func faultForAllowance(allowance probe.ShareAllowance) fault.Fault {
 	return f
 }
 
-// updateSingleModeAllowance sets this director's allowance in mode single: see probe.SingleModeBreaker.
+// updateSingleModeAllowance sets this director's allowance in mode single: see
+// probe.SingleModeBreaker.
 func (m *Monitor) updateSingleModeAllowance(ctx context.Context) error {
 	if !m.mayGiveShareAway.Load() {
 		m.singleModeBreaker = probe.SingleModeBreaker{}

@@ -82,8 +82,8 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 		router4, router6 := findNextHop(index, exampleClientIPv4), findNextHop(index, exampleClientIPv6)
 		hosts := slices.DeleteFunc([]netip.Addr{router4, router6}, func(a netip.Addr) bool { return !a.IsValid() })
 		if alone {
-			// Keep the old list otherwise, because the kernel forgets hosts that do not
-			// answer.
+			// Replace the list only if the kernel still knows some neighbours, because it
+			// forgets hosts that do not answer.
 			if heard := recentNeighbours(index); len(heard) > 0 {
 				learnt = heard
 			}
@@ -138,7 +138,8 @@ func neighbourTable(index int) (entries []netlink.Neigh) {
 	return entries
 }
 
-// isStaticNeighbour reports whether an operator or a routing daemon made an entry. saru leaves it alone.
+// isStaticNeighbour reports whether an operator or a routing daemon made an entry. saru leaves
+// it alone.
 func isStaticNeighbour(e netlink.Neigh) bool {
 	return e.State&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) != 0 || e.Flags&netlink.NTF_EXT_LEARNED != 0 || e.FlagsExt != 0
 }

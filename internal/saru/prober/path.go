@@ -24,8 +24,8 @@ const (
 	targetRefreshInterval = 2 * time.Second
 	// maxTargets limits probing to the first services.
 	maxTargets = 64
-	// A router that has passed no probe on gets routerTestProbeCount probes, and then none for
-	// routerTestPause, because it may log them.
+	// Until a probe through the router is answered, only routerTestProbeCount probes are sent
+	// that way at a time, with a pause of routerTestPause, because the router may log them.
 	routerTestProbeCount, routerTestPause = 12, 5 * time.Minute
 
 	// Probes come from the sourcePortCount ports that begin at firstSourcePort.
@@ -53,7 +53,8 @@ type probePath struct {
 	isViaRouter bool
 	// routerMAC is zero if the LAN has no default router.
 	routerMAC [6]byte
-	// isUsable means that the results of this path count.
+	// isUsable means that failures on this path count against directors. The path through the
+	// router becomes usable once a probe was answered on it.
 	isUsable bool
 	// testProbesSent counts the probes that were sent while the path was not usable.
 	testProbesSent int
@@ -197,10 +198,10 @@ func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
 	return own
 }
 
-// selectTargets returns the TCP services that a probe leaves no trace in. A persistent
-// service would keep a template. Without such services it returns a closed port, which
-// the director resets unless a firewall hides it. ports are served by the directors
-// themselves.
+// selectTargets returns the TCP services to probe. It skips persistent services, in which a
+// probe would leave a template. If none is left, it returns a closed port, which the director
+// resets unless a firewall hides it. ports lists the ports that the directors serve
+// themselves, without IPVS.
 func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []probeTarget) {
 	ours := func(a netip.Addr) bool {
 		return a.Is4() == p.is4 && slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(a) })
@@ -277,9 +278,10 @@ func (p *probePath) requestFor(a probe.Attempt, h *bucketHistory) (q Request, bu
 	return q, bucket, ok && q.DestinationMAC != [6]byte{}
 }
 
-// pickSourcePort returns a source port by which a flow to a service falls into one of some
-// buckets. ACK probes have even ports and SYNs odd ones. An ACK from the port of an earlier
-// SYN would turn its half-open entry in IPVS into an established connection.
+// pickSourcePort returns a source port with which a flow to the service to hashes into one of
+// the buckets in within. ACK probes have even ports and SYNs odd ones, because an ACK from the
+// port of an earlier SYN would turn its half-open entry in IPVS into an established
+// connection.
 func (p *probePath) pickSourcePort(to netip.AddrPort, within partition.Set, kind probe.Kind) (port uint16, bucket int, ok bool) {
 	start, tries := rand.IntN(sourcePortCount), sourcePortCount
 	if p.divider.DivisionOf(partition.TCP, to).Sense&partition.SrcPort == 0 {
@@ -295,8 +297,8 @@ func (p *probePath) pickSourcePort(to netip.AddrPort, within partition.Set, kind
 	return 0, 0, false
 }
 
-// sourcePortStride is coprime with sourcePortCount, so the search visits every port. It is large, so the
-// search soon visits each block of ports.
+// sourcePortStride is coprime with sourcePortCount, so the search visits every port. It is
+// large, so the search soon visits each block of ports.
 const sourcePortStride = 10007
 
 // classifyReply returns the outcome of a probe.

@@ -136,8 +136,8 @@ func (m *Monitor) readOpenBuckets(ctx context.Context) error {
 // A bucketHistory records a director's open buckets over the last seconds.
 type bucketHistory struct {
 	openNow partition.Set
-	// openPerSecond has one set for each second, the latest last, and at most minBucketOpenSecondsForACK of
-	// them.
+	// openPerSecond has one set for each second, the latest last, and at most
+	// minBucketOpenSecondsForACK of them.
 	openPerSecond []partition.Set
 	// directorMAC is the source of the director's frames.
 	directorMAC [6]byte

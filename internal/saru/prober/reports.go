@@ -112,8 +112,9 @@ func (m *Monitor) exchangeReports(ctx context.Context) map[string]reportSet {
 	return all
 }
 
-// recordSourceAddrs remembers the addresses that directors probe from. A director's probes stay
-// in IPVS for a minute after it has gone.
+// recordSourceAddrs remembers the source addresses of all directors' probes for two minutes.
+// It must outlast a director that leaves, because its probes' entries stay in IPVS for another
+// minute.
 func (m *Monitor) recordSourceAddrs(reportSets map[string]reportSet) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -36,7 +36,8 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	next := api.ProbeStatus{Result: a.View.String(), ResultChangedAt: s.ResultChangedAt, ProbingDirectors: append([]string{}, a.Reporters...), IsAtFault: a.IsAtFault, FailureCount: s.FailureCount}
 	switch {
 	case a.path.cluster.ExpectsSYNACK:
-		// The view needs no correction, as it does for probes of a closed port.
+		// A real service was probed, so the result stands. Only results from a closed port are
+		// reworded below.
 	case a.View == probe.ViewServing:
 		next.Result = api.ProbeResultReached
 	case a.View == probe.ViewSilent && !a.IsAtFault:
@@ -55,8 +56,8 @@ func nextStatus(s api.ProbeStatus, a pathAssessment, now time.Time) api.ProbeSta
 	return next
 }
 
-// Status returns the result for each director, and the number of probes by outcome. It
-// may be called on nil.
+// Status returns the probe result for each director, and the number of probes by outcome. It
+// may be called on a nil Monitor.
 func (m *Monitor) Status() (found map[string]api.ProbeStatus, probes map[string]uint64) {
 	if m == nil {
 		return nil, nil

@@ -26,7 +26,8 @@ const (
 	// commandTimeout is longer than any drain.
 	commandTimeout = 2 * time.Minute
 
-	// maxConcurrentCommands leaves half of a member's connections to gossip and to queries.
+	// maxConcurrentCommands bounds the commands of other directors that run at once. It leaves
+	// half of the connections that the gossip port allows a member to gossip and to queries.
 	maxConcurrentCommands = 4
 )
 

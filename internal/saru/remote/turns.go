@@ -6,7 +6,9 @@ import (
 	"sync"
 )
 
-// maxConcurrentQueries and maxConcurrentCommands together leave two of a member's eight connections to gossip.
+// maxConcurrentQueries bounds the queries in progress to one director. The gossip port allows
+// a member eight connections. This limit and maxConcurrentCommands leave two of them to
+// gossip.
 const maxConcurrentQueries = 2
 
 // A QueryLimiter queues the queries to each director, so that a burst is not refused and

@@ -7,21 +7,23 @@ import (
 	"saru/ipvs"
 )
 
-// A derivedDivision is a list of services, with the settings and the shape that Divide derives from it.
+// A derivedDivision is a list of IPVS services, with the settings that DeriveSettings derives
+// from them, and the hash of the resulting plan (shape).
 type derivedDivision struct {
 	services []VirtualService
 	settings *settings.Share
 	shape    uint64
 }
 
-// SetGather applies a new share.gather, as if the services had changed.
+// SetGather applies a reloaded value of share.gather. The division is then derived again, as
+// if the services had changed.
 func (r *DivisionUpdater) SetGather(g settings.Gather) { r.reloadedGather.Store(&g) }
 
-// updateDesiredDivision derives the division from the services. It skips unchanged services: there may
-// be thousands, and they are read each second.
+// updateDesiredDivision derives the division from the services. It skips unchanged services:
+// there may be thousands, and they are read each second.
 //
-// A table without the share's services requires nothing. It is usually about to be filled
-// again, and a change for it would delay the change back by seconds.
+// If IPVS has none of the share's services, the division stays. The table is usually about to
+// be filled again, and changing the division now would delay the change back by seconds.
 func (r *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
 	share := new(*r.activeDivision.settings)
 	if g := r.reloadedGather.Load(); g != nil {
@@ -48,7 +50,7 @@ func (r *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
 	}
 }
 
-// wantedShape returns the shape that this director asks the others for.
+// wantedShape returns the hash (shape) of the plan that this director proposes to the others.
 //
 // Under LVS-NAT the shape contains the real servers' ports. Health checkers remove real
 // servers and add them again, which must not change the division. So the shape stays while
@@ -68,8 +70,8 @@ func (r *DivisionUpdater) wantedShape() uint64 {
 	return r.activeDivision.shape
 }
 
-// withEarlierRealServerPorts returns a copy of all in which each service also has the real servers' ports that
-// it has in earlier.
+// withEarlierRealServerPorts returns a copy of all in which each service also has the real
+// servers' ports that it has in earlier.
 func withEarlierRealServerPorts(all, earlier []VirtualService) []VirtualService {
 	key := func(v VirtualService) ipvs.Service {
 		return ipvs.Service{Family: v.Family, Protocol: v.Protocol, Addr: v.Addr, FWMark: v.FWMark}

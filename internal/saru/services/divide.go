@@ -16,11 +16,11 @@ import (
 
 const ftpPort = 21
 
-// deriveDivisions returns the services of a share that cannot be divided as the
-// share is, because all flows of a client to them must meet one director: the
-// kernel's backup ignores a persistence template with another real server, so
-// two directors that each make one keep both for ever. The result depends only
-// on what all directors have alike, not on the order of all.
+// deriveDivisions returns the services whose packets need their own mapping to buckets,
+// because all flows of a client must reach one director. Otherwise two directors would each
+// create a persistence template and keep it for ever, since the kernel's backup sync ignores a
+// template with another real server. The result does not depend on the order of all, so every
+// director gets the same. These services are divided as follows:
 //
 //   - A persistent service: by the client's address under its netmask.
 //   - FTP: its data connections have other ports, so all of TCP to the address,
@@ -57,8 +57,8 @@ func newDivisionBuilder(s *settings.Share) *divisionBuilder {
 	return &divisionBuilder{settings: s, indexByScope: map[divisionScope]int{}, hasPersistentMarkByIs4: map[bool]bool{}}
 }
 
-// A divisionScope is the packets that a division applies to: a protocol, an address or a network, and
-// a port. A protocol or port of 0 stands for all.
+// A divisionScope is the packets that a division applies to: a protocol, an address or a
+// network, and a port. A protocol or port of 0 stands for all.
 type divisionScope struct {
 	proto uint8
 	vip   netip.Prefix
@@ -158,7 +158,8 @@ func (d *divisionBuilder) divideByClientAddr(at partition.Service, v ipvs.Servic
 	}
 }
 
-// groupsMoreClients reports whether a puts more clients together than b.
+// groupsMoreClients reports whether division a hashes a shorter prefix of the client's address
+// than b, and so puts more clients into the same bucket.
 func groupsMoreClients(a, b partition.Division) bool {
 	return a.Bits(true) < b.Bits(true) || a.Bits(false) < b.Bits(false)
 }
@@ -175,8 +176,9 @@ func (d *divisionBuilder) keepsOwnDivision(proto uint8, a netip.Addr) bool {
 	return true
 }
 
-// exemptOrdinaryServices gives ordinary services the share's own division, where a division for all
-// ports of their address would otherwise cover them.
+// exemptOrdinaryServices keeps the share's default division for ordinary services. Without
+// such an entry they would fall under the division for all ports of their address, which FTP,
+// SIP or a persistent firewall mark requires.
 func (d *divisionBuilder) exemptOrdinaryServices(all []ipvs.Service) {
 	own := partition.Division{Sense: d.settings.HashedField, Method: d.settings.BucketMethod}
 	for _, v := range all {
@@ -193,8 +195,8 @@ func (d *divisionBuilder) exemptOrdinaryServices(all []ipvs.Service) {
 	}
 }
 
-// sortedDivisions returns the divisions in a canonical order. It returns nil if all equal the share's
-// own division.
+// sortedDivisions returns the divisions in a canonical order. It returns nil if all equal the
+// share's own division.
 func (d *divisionBuilder) sortedDivisions() []partition.Service {
 	slices.SortFunc(d.divisions, func(a, b partition.Service) int {
 		return cmp.Or(a.VIP.Addr().Compare(b.VIP.Addr()), cmp.Compare(a.VIP.Bits(), b.VIP.Bits()), cmp.Compare(a.Proto, b.Proto), cmp.Compare(a.Port, b.Port))
@@ -206,8 +208,9 @@ func (d *divisionBuilder) sortedDivisions() []partition.Service {
 	return d.divisions
 }
 
-// widenToAddressWideNetmasks makes each division at least as coarse as the address-wide divisions that cover it.
-// FTP's control port follows its data ports.
+// widenToAddressWideNetmasks makes a division use the shorter netmask of a division for its
+// whole address, unless its service is exempt from that. FTP's control port is never exempt,
+// because it must go with the data ports.
 func (d *divisionBuilder) widenToAddressWideNetmasks() {
 	for i := range d.divisions {
 		o := &d.divisions[i]
@@ -222,8 +225,8 @@ func (d *divisionBuilder) widenToAddressWideNetmasks() {
 	}
 }
 
-// persistenceNetmaskBits returns how many bits of a client's address count for a service. The result is 0,
-// which stands for all bits, unless the service has a netmask of that family.
+// persistenceNetmaskBits returns how many bits of a client's address count for a service. The
+// result is 0, which stands for all bits, unless the service has a netmask of that family.
 func persistenceNetmaskBits(v ipvs.Service) (bits4, bits6 int) {
 	switch v.Family {
 	case unix.AF_INET:

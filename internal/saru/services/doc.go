@@ -1,16 +1,16 @@
 // Package services reads the virtual services in IPVS. It derives how they require a
-// share to be divided (Divide), and whether they can serve clients yet (Readiness).
+// share to be divided (DeriveSettings), and whether they can serve clients yet (Readiness).
 //
-// A Follower changes the share's division when the services require it. It loads the next
+// A DivisionUpdater changes the share's division when the services require it. It loads the next
 // division into the kernel. The protocol then switches all directors over while they serve
-// (membership/division.go). Beside a node of the first release the Follower closes the share,
+// (membership/division.go). If a node runs the first release, the DivisionUpdater closes the share,
 // replaces the division and rejoins instead.
 //
 // What must hold:
 //
-//   - Divide does no I/O. Its result does not depend on the order of the services,
+//   - DeriveSettings does no I/O. Its result does not depend on the order of the services,
 //     so directors with the same services get the same shape. One exception is kept for the
-//     first release's sake: a persistent mark beside SIP with a netmask on a network's address.
+//     first release's sake: a persistent mark together with SIP with a netmask on a network's address.
 //   - All flows of a client to a persistent, FTP or SIP service fall into one bucket.
 //   - Under LVS-NAT both directions of a flow fall into one bucket, unless a netmask covers
 //     all ports and IPVS does not name the real server's port (docs/reference.md).

@@ -12,7 +12,7 @@ import (
 // This file serves follower_engine_test.go, which is outside the package because the engine
 // imports it.
 
-// NewTestFollower returns a Follower whose gossip is the function wantOther.
+// NewTestFollower returns a DivisionUpdater whose gossip is the function wantOther.
 func NewTestFollower(current *atomic.Pointer[settings.Share], p PlanChangeProtocol, read func() ([]VirtualService, error), wantOther func(shape string) []string, k PlanLoader) *DivisionUpdater {
 	s := current.Load()
 	return &DivisionUpdater{

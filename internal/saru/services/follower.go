@@ -43,50 +43,55 @@ type PlanChangeProtocol interface {
 	RejoinWithNewPlan(ctx context.Context, shape uint64) error
 }
 
-// A PlanLoader holds the two ways to give a share's filter another division.
+// A PlanLoader holds the two functions that load a new plan into the kernel's filter.
 type PlanLoader struct {
-	// PreparePlan loads the division of the plan to beside that of the plan from.
+	// PreparePlan loads the plan to, while the plan from stays in force.
 	PreparePlan func(ctx context.Context, from, to partition.Plan) error
-	// ReplacePlan replaces the current division. The share must be closed.
+	// ReplacePlan replaces the current plan at once. The share must have no open buckets.
 	ReplacePlan func(partition.Plan) error
 }
 
-// A DivisionUpdater changes the share's division when the services in IPVS require it.
+// A DivisionUpdater changes how a share's packets map to buckets when the services in IPVS
+// require it, as when a persistent service is added.
 type DivisionUpdater struct {
 	currentSettings *atomic.Pointer[settings.Share]
 	protocol        PlanChangeProtocol
 	planLoader      PlanLoader
 	log             *slog.Logger
 	readServices    func() ([]VirtualService, error)
-	// announceWantedShape gossips the shape that this director wants.
+	// announceWantedShape gossips the hash (shape) of the plan that this director wants.
 	announceWantedShape func(shape string)
-	// directorsNotWantingShape returns the directors that have not announced a shape.
+	// directorsNotWantingShape returns the directors that have not gossiped the given plan
+	// hash.
 	directorsNotWantingShape func(shape string) []string
 
-	// desiredDivision is what the services required when they were last read.
+	// desiredDivision is the division that the services in IPVS required when they were last
+	// read.
 	desiredDivision derivedDivision
 	// activeDivision is the current division. Its services have all real servers' ports that the
 	// division covers.
 	activeDivision derivedDivision
 	// activeCoversDesired is set if the active division also fits the desired services.
 	activeCoversDesired bool
-	// preparedDivision is the division that was last prepared. It is nil once the kernel has only one
-	// division.
+	// preparedDivision is the division that was last prepared. It is nil once the kernel has
+	// only one division.
 	preparedDivision *derivedDivision
-	// isPreparedOffered is set if the protocol had prepared as its next division when it was last asked.
+	// isPreparedOffered is set if, at the last check, the protocol was ready to switch to
+	// preparedDivision.
 	isPreparedOffered bool
-	// unconfirmedDivision is a change that closed the share, and whose result could not be read back.
-	// It is repeated before anything else.
+	// unconfirmedDivision is a division that was written to the kernel with the share closed,
+	// but could not be read back. Writing it is retried before anything else.
 	unconfirmedDivision *derivedDivision
 	// changeFailure is the last failure to change to another division.
 	changeFailure failedChange
-	// cleanupFailure is the last failure to load the active division alone, which ends a
-	// change.
+	// cleanupFailure is the last failure to remove the unused division from the kernel at the
+	// end of a change.
 	cleanupFailure failedChange
 
 	// reloadedGather is the share.gather of the last reload, or nil.
 	reloadedGather atomic.Pointer[settings.Gather]
-	// blockedReason is what Obstacle returns.
+	// blockedReason explains why the division cannot be changed as the services require, or is
+	// "".
 	blockedReason atomic.Pointer[string]
 	isChanging    atomic.Bool
 }
@@ -135,7 +140,8 @@ func (r *DivisionUpdater) logServices(services []partition.Service) {
 	}
 }
 
-// Run follows the services until ctx ends. changed is Reader.Changed.
+// Run keeps the division in line with the services in IPVS until ctx ends. changed returns a
+// channel that is closed when the services change: pass Reader.Changed.
 func (r *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *gossip.Node, k PlanLoader, changed func() <-chan struct{}) error {
 	r.protocol, r.announceWantedShape, r.directorsNotWantingShape, r.planLoader = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
 	tick := time.NewTicker(ReadInterval)
@@ -205,8 +211,9 @@ func (r *DivisionUpdater) reconcile(ctx context.Context) error {
 	return r.closeShareAndChangeDivision(ctx, r.desiredDivision)
 }
 
-// prepareDivision makes next the division that the kernel has beside the current one, and offers it
-// to the protocol. If next is the current one, the kernel forgets any other.
+// prepareDivision loads next into the kernel in addition to the current division, and tells
+// the protocol that this director can switch to it. If next is the current division, the
+// kernel drops any other.
 func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.Division, next derivedDivision) error {
 	stays := next.shape == r.activeDivision.shape
 	if stays && r.preparedDivision == nil || state.Next == next.shape {
@@ -234,8 +241,9 @@ func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.
 	return r.protocol.OfferPreparedPlan(ctx, next.shape)
 }
 
-// closeShareAndChangeDivision closes the share, replaces the table and rejoins. A node of the first release
-// knows no other way, so all nodes do this while one is in the cluster (rule R8).
+// closeShareAndChangeDivision closes all buckets, replaces the filter's table and rejoins the
+// cluster. The first release cannot switch divisions while it serves, so all nodes do this
+// while any node runs that release (rule R8 of docs/protocol.md).
 func (r *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next derivedDivision) error {
 	if err := r.protocol.CloseForPlanChange(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -290,7 +298,8 @@ func (r *DivisionUpdater) recentFailure(shape uint64) error {
 
 func readErrorText(err error) string { return "cannot read the virtual services: " + err.Error() }
 
-// findBlockedReason returns what keeps the directors from dividing by the wanted shape, or "".
+// findBlockedReason explains why the directors cannot switch to the plan with the hash wanted,
+// or returns "". cut means that not all nodes hear each other.
 func (r *DivisionUpdater) findBlockedReason(wanted uint64, frozen, cut bool) string {
 	if err := r.recentFailure(wanted); err != nil {
 		return err.Error()
@@ -307,7 +316,7 @@ func (r *DivisionUpdater) findBlockedReason(wanted uint64, frozen, cut bool) str
 	return ""
 }
 
-// setBlockedReason records the obstacle to a new division, and logs a new one.
+// setBlockedReason records why the division cannot change, and logs the reason if it is new.
 func (r *DivisionUpdater) setBlockedReason(why string) {
 	if why != "" && why != r.BlockedReason() {
 		r.log.Warn("keeping the share's division", "why", why)
@@ -319,7 +328,8 @@ func (r *DivisionUpdater) setBlockedReason(why string) {
 // be called on nil.
 func (r *DivisionUpdater) IsChanging() bool { return r != nil && r.isChanging.Load() }
 
-// BlockedReason returns the obstacle to a new division, or "". It may be called on nil.
+// BlockedReason explains why the division cannot be changed as the services require, or
+// returns "". It may be called on a nil DivisionUpdater.
 func (r *DivisionUpdater) BlockedReason() string {
 	if r == nil || r.blockedReason.Load() == nil {
 		return ""

@@ -19,7 +19,8 @@ import (
 	"saru/test/fixture/sarutest"
 )
 
-// A fakeProtocol is a Protocol whose changes the test makes by hand. Closing the share panics.
+// A fakeProtocol is a PlanChangeProtocol whose changes the test makes by hand. Closing the
+// share panics.
 type fakeProtocol struct {
 	PlanChangeProtocol
 	division membership.Division
@@ -152,7 +153,7 @@ func TestKernelDivisionTracksIPVSServicesAndClusterAgreement(t *testing.T) {
 	}
 }
 
-// Until the next Prepare succeeds, two directors serve the flows that a change has moved. That
+// Until the next PreparePlan succeeds, two directors serve the flows that a change has moved. That
 // must end even if the kernel refuses the following division, and for a while refuses every
 // division.
 func TestDivisionChangeCompletesEvenIfKernelRefusesNextOne(t *testing.T) {

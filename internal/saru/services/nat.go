@@ -24,15 +24,15 @@ func DeriveSettings(s *settings.Share, all []VirtualService) *settings.Share {
 	return &next
 }
 
-// alignNATReplyDivisions makes both directions of a flow under LVS-NAT fall into one bucket. A reply shows
-// its source port, but not its service. So services that translate to the same port get the
-// same division. A service's own port counts too, so that losing the last real server keeps
-// the shape. Other traffic to the address that real servers' outgoing connections use is
-// divided by the remote address.
+// alignNATReplyDivisions makes both directions of a flow under LVS-NAT fall into one bucket. A
+// reply shows its source port, but not its service. So services that translate to the same
+// port get the same division. A service's own port counts too, so that losing the last real
+// server keeps the shape. Other traffic to the address that real servers' outgoing connections
+// use is divided by the remote address.
 func alignNATReplyDivisions(s *settings.Share, all []VirtualService) {
 	base, err := partition.NewDivider(s.Plan())
 	if err != nil {
-		// The shape stays as it is. The plan will be refused again when it is used.
+		// The plan is invalid. Leave it unchanged: it will be refused again when it is used.
 		return
 	}
 	byService := make([]partition.Division, len(all))
@@ -53,7 +53,7 @@ func alignNATReplyDivisions(s *settings.Share, all []VirtualService) {
 		worklist = append(worklist, i)
 	}
 	ports := map[partition.ReplyPort]partition.Division{}
-	// Divisions only get coarser, so this loop ends.
+	// Each step can only make a division group more flows together, so this loop ends.
 	for len(worklist) > 0 {
 		i := worklist[len(worklist)-1]
 		worklist = worklist[:len(worklist)-1]
@@ -100,8 +100,8 @@ func alignNATReplyDivisions(s *settings.Share, all []VirtualService) {
 	})
 }
 
-// divisionForFirewallMarks returns the division of the packets that may get a firewall mark. It goes
-// by the client's address, under the shortest netmask of the persistent marks.
+// divisionForFirewallMarks returns the division of the packets that may get a firewall mark.
+// It goes by the client's address, under the shortest netmask of the persistent marks.
 func divisionForFirewallMarks(all []VirtualService) partition.Division {
 	d := partition.OutboundDivision
 	for _, v := range all {
@@ -113,7 +113,8 @@ func divisionForFirewallMarks(all []VirtualService) partition.Division {
 	return d
 }
 
-// mergeDivisions returns a division that keeps flows together if a or b does.
+// mergeDivisions returns a division that puts two flows into the same bucket whenever a or b
+// does.
 func mergeDivisions(a, b partition.Division) partition.Division {
 	switch {
 	case a.Sense == b.Sense:

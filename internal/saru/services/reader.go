@@ -33,7 +33,7 @@ type Reader struct {
 	changed chan struct{}
 }
 
-// NewReader returns a Reader. Call Add for each share.
+// NewReader returns a Reader. Call AddShare for each share.
 func NewReader() *Reader {
 	r := &Reader{natShareAdded: make(chan struct{})}
 	r.readServices = func() ([]VirtualService, error) {
@@ -65,7 +65,7 @@ func (r *Reader) AddShare(s *settings.Share) {
 	defer r.mu.Unlock()
 	if s.RealServerSide != nil && !r.hasNATShare() {
 		close(r.natShareAdded)
-		// The last reading has no ports.
+		// The cached services lack the real servers' ports, so force a new reading.
 		r.readAt = time.Time{}
 	}
 }

@@ -59,7 +59,7 @@ type readinessReader struct {
 	vips []netip.Prefix
 
 	readiness Readiness
-	// readyService is a service that has a real server, while readiness is Ready.
+	// readyService is a service that has a real server, while readiness is IPVSReady.
 	readyService ipvs.Service
 	// serviceCount is how many services the share had when they were last listed.
 	serviceCount int
@@ -112,7 +112,7 @@ func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, 
 	for first := true; ; first = false {
 		was := r.readiness
 		if err := r.read(); err != nil {
-			// The Follower logs this error as a warning.
+			// The DivisionUpdater gets the same error, and logs it as a warning.
 			log.Debug("cannot read IPVS", "err", err)
 		}
 		if is := r.readiness; is != was || first && r.serviceCount == 0 {

@@ -14,7 +14,8 @@ import (
 const (
 	// minWatchInterval is the shortest time between two polls of Watch.
 	minWatchInterval = 50 * time.Millisecond
-	// watchSleepToPollRatio is how many times longer than a poll takes Watch waits for the next.
+	// watchSleepToPollRatio limits the processor time of Watch: it sleeps this many times as
+	// long as a poll takes.
 	watchSleepToPollRatio = 200
 	// serviceEditSettleTime is how long a program may take to add a service and its real servers. A
 	// division for half of such an edit would delay the right one by seconds.
@@ -40,7 +41,8 @@ func (r *Reader) watch(ctx context.Context, readDigest func() (uint32, error)) {
 	for every := minWatchInterval; task.AwaitNextPeriod(ctx, every); {
 		start, before := time.Now(), took
 		digest, err := readDigest()
-		// The Followers still read the services every second.
+		// This only slows the reaction: each DivisionUpdater still reads the services every
+		// second.
 		if err != nil {
 			every = ReadInterval
 			continue

@@ -13,8 +13,9 @@ import (
 const (
 	// MaxShares is how many shares a cluster can have.
 	MaxShares = 16
-	// portsPerShare is the distance between two shares' ports: each has one for gossip and one
-	// for heartbeats. The same step makes the metrics skip syncd's port.
+	// portsPerShare is the distance between the ports of two consecutive shares: each has one
+	// for gossip and one for heartbeats. The metrics ports are as far apart, which keeps the
+	// second share's off syncd's metrics port.
 	portsPerShare = 2
 )
 
@@ -34,7 +35,8 @@ type Config struct {
 	Shares []*Share
 }
 
-// ReadAndRequirePrerequisites is Read, but also fails if an interface or address of any share is missing.
+// ReadAndRequirePrerequisites is like Read, but also fails if an interface or address of any
+// share is missing.
 func ReadAndRequirePrerequisites(path string) (*Config, error) {
 	c, err := Read(path)
 	if err != nil {
@@ -194,8 +196,9 @@ func checkNoShareConflict(a, b *Share) error {
 	return checkNoRealServerSideConflict(a, b)
 }
 
-// checkNoRealServerSideConflict refuses overlapping insides. A reply's source and gateway must
-// identify its share.
+// checkNoRealServerSideConflict refuses two shares whose [share.inside] sections overlap with
+// each other or with the other's virtual addresses. A real server's reply must be attributable
+// to one share by its source and gateway.
 func checkNoRealServerSideConflict(a, b *Share) error {
 	for _, pair := range [][2]*Share{{a, b}, {b, a}} {
 		in, other := pair[0].RealServerSide, pair[1]

@@ -35,12 +35,12 @@ type File struct {
 	Control ControlSection `toml:"control"`
 	Notify  NotifySection  `toml:"notify"`
 
-	// additionalShares holds the sections after Share, which has the lowest id. They are ordered by
-	// id.
+	// additionalShares holds the other [[share]] sections, ordered by id. The section with the
+	// lowest id is in Share.
 	additionalShares []ShareSection
 }
 
-// A ClusterSection is [cluster].
+// A ClusterSection holds the keys of the section [cluster] of saru.toml.
 type ClusterSection struct {
 	Name      string   `toml:"name"`
 	NodeName  string   `toml:"node"`
@@ -54,7 +54,8 @@ type ClusterSection struct {
 	PingNodes []string `toml:"ping"`
 }
 
-// A ShareSection is [share], or one of several [[share]].
+// A ShareSection holds the keys of the section [share] of saru.toml, or of one of several
+// sections [[share]].
 type ShareSection struct {
 	ID                    int      `toml:"id"`
 	Addresses             []string `toml:"addresses"`
@@ -82,7 +83,7 @@ type ShareSection struct {
 	Notify *NotifySection `toml:"notify"`
 }
 
-// A TimingSection is [timing].
+// A TimingSection holds the keys of the section [timing] of saru.toml.
 type TimingSection struct {
 	Profile         string          `toml:"profile"`
 	Lease           LeaseDuration   `toml:"lease"`
@@ -92,7 +93,7 @@ type TimingSection struct {
 	TCPResetDelay   config.Duration `toml:"reset_delay"`
 }
 
-// A ControlSection is [control].
+// A ControlSection holds the keys of the section [control] of saru.toml.
 type ControlSection struct {
 	Socket       string `toml:"socket"`
 	MetricsAddr  string `toml:"metrics"`
@@ -110,8 +111,8 @@ const (
 
 // The values of share.probe.
 const (
-	// ProbeAndGiveShareAway probes the other directors, and gives the share away if clients get no answer
-	// through this one.
+	// ProbeAndGiveShareAway probes the other directors, and gives the share away if clients
+	// get no answer through this one.
 	ProbeAndGiveShareAway = "act"
 	// ProbeAndReportOnly probes, but only reports the results.
 	ProbeAndReportOnly = "show"
@@ -154,7 +155,7 @@ func readFile(path string) (File, error) {
 	}
 	var kind struct{ Share any }
 	if err != nil || toml.Unmarshal(config.NormalizeText(text), &kind) != nil {
-		// Load fails too, with a better message.
+		// config.Load fails on this file too, and has the better error message.
 		return f, config.Load(path, &f)
 	}
 	if _, many := kind.Share.([]any); !many {
@@ -182,8 +183,8 @@ func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.Failback, s.Gather = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather)
 }
 
-// ReadControlSocketPath returns the control socket that the configuration at path names, even if other keys
-// are invalid.
+// ReadControlSocketPath returns the control socket that the configuration at path names, even
+// if other keys are invalid.
 func ReadControlSocketPath(path string) (string, error) {
 	socket := DefaultFile().Control.Socket
 	if path == DefaultPath && !fileExists(path) {

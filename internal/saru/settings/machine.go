@@ -15,11 +15,12 @@ import (
 )
 
 // A correct configuration can name things that the machine does not have yet. Validation
-// collects them in Share.MissingPrerequisites and goes on, so that a mistake further down in the file
-// is still reported at once.
+// collects them in Share.MissingPrerequisites and goes on, so that a mistake further down in
+// the file is still reported at once.
 
-// RecordIfMissingPrerequisite adds err to s.Missing if it was made by config.NotReadyf. It returns any
-// other error.
+// RecordIfMissingPrerequisite adds err to s.MissingPrerequisites and returns nil if err was
+// made by config.NotReadyf, which marks something that may still appear. It returns any other
+// error.
 func (s *Share) RecordIfMissingPrerequisite(err error) error {
 	if !config.IsNotReady(err) {
 		return err

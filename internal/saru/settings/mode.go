@@ -52,8 +52,8 @@ func (m Mode) UsesSharedMAC() bool { return modeProperties[m].sharedMAC }
 // ForwardsFrames reports whether a director passes frames on to the director that serves them.
 func (m Mode) ForwardsFrames() bool { return modeProperties[m].forwards }
 
-// RewritesDestinationMAC reports whether frames for an interface's own MAC get the shared MAC before the
-// filter sees them.
+// RewritesDestinationMAC reports whether frames for an interface's own MAC get the shared MAC
+// before the filter sees them.
 func (m Mode) RewritesDestinationMAC() bool { return modeProperties[m].relabels }
 
 // HasSingleOwner reports whether one director owns all buckets.

@@ -45,8 +45,8 @@ func (s *Share) OutboundVIP() netip.Addr {
 	return netip.Addr{}
 }
 
-// Shape returns a hash of all settings that decide which director admits a packet. Directors
-// with different shapes must not divide a share between them.
+// Shape returns the plan hash: a hash of all settings that decide which director admits a
+// packet. Directors with different shapes must not divide a share between them.
 func (s *Share) Shape() uint64 {
 	quorum := "lan"
 	if len(s.Voters) > 0 {
@@ -61,7 +61,8 @@ func (s *Share) Shape() uint64 {
 	h := sha256.New()
 	mac := s.MAC.String()
 	if s.Mode.ForwardsFrames() {
-		// Each director has its own MAC, and mode auto works beside mode forward.
+		// Hash a constant instead of the MAC, which differs between directors. Modes auto and
+		// forward use the same constant, since they can be mixed in a cluster.
 		mac = "forward"
 	} else if s.Mode.UsesOwnMAC() {
 		mac = s.Mode.String()
@@ -73,14 +74,15 @@ func (s *Share) Shape() uint64 {
 	return binary.BigEndian.Uint64(h.Sum(nil))
 }
 
-// ShapeWithoutServices is Shape without the part that follows from the services in IPVS.
+// ShapeWithoutServices returns the plan hash without the per-service divisions that are
+// derived from IPVS. So it depends only on the configuration file.
 func (s *Share) ShapeWithoutServices() uint64 {
 	base := *s
 	base.ServiceDivisions, base.NATReplyPorts = nil, nil
 	return base.Shape()
 }
 
-// ShapeText formats a shape for gossip and for syncd.
+// ShapeText formats a plan hash (see Share.Shape) in hexadecimal, for gossip and for syncd.
 func ShapeText(shape uint64) string { return fmt.Sprintf("%016x", shape) }
 
 // TablePrefix is the prefix of saru's table names in nftables.
@@ -111,7 +113,8 @@ func (s *Share) FilterConfig() nft.Config {
 	return c
 }
 
-// filterRealServerSide returns the inside of the filter's configuration.
+// filterRealServerSide returns the part of the filter's configuration that describes the real
+// servers' LAN under LVS-NAT, or nil.
 func (s *Share) filterRealServerSide() *nft.Inside {
 	if s.RealServerSide == nil {
 		return nil
@@ -126,15 +129,16 @@ type Gather uint8
 
 // The values of share.gather.
 const (
-	// GatherAll is the default, because the first release knows no other value. Directors
-	// that derive different divisions cannot serve together.
+	// GatherAll applies the division by client address to the other services in all cases. It
+	// is the default, because the first release always behaves so, and directors that derive
+	// different divisions cannot serve together.
 	GatherAll Gather = iota
-	// GatherMarks selects only the services of firewall marks. That is the least that is
-	// always correct, since IPVS looks a packet's mark up before its port (ip_vs_service_find
-	// in net/netfilter/ipvs/ip_vs_ctl.c).
+	// GatherMarks does so only for persistent firewall marks. That is the least that is always
+	// correct, since IPVS looks a packet's mark up before its port (ip_vs_service_find in
+	// net/netfilter/ipvs/ip_vs_ctl.c).
 	GatherMarks
-	// GatherNone selects none. That is correct if no packet of another service gets a
-	// persistent mark.
+	// GatherNone lets every other service keep its own division. That is correct only if no
+	// packet of those services gets a persistent firewall mark.
 	GatherNone
 )
 

@@ -13,8 +13,8 @@ import (
 )
 
 // A Share is the validated configuration of one share. It includes the sections that all
-// shares have in common, so that a part of saru needs nothing else. Most fields hold the key
-// of the same name, which packaging/saru.toml describes.
+// shares have in common, so that a part of saru needs nothing else. Most fields hold the value
+// of one key, which packaging/saru.toml describes.
 type Share struct {
 	// File is the configuration as it was read, with this share's section as File.Share.
 	File File
@@ -28,7 +28,7 @@ type Share struct {
 	PingNodes   []netip.Addr
 	// IsWitness is true for a node that votes and serves no clients.
 	IsWitness bool
-	// Voters is empty under quorum lan.
+	// Voters lists the nodes of cluster.voters. It is empty with cluster.quorum = "lan".
 	Voters []membership.NodeID
 
 	ID int
@@ -62,16 +62,16 @@ type Share struct {
 	// OwnerPreference orders the candidates for the owner in mode single.
 	OwnerPreference membership.Preference
 
-	// ServiceDivisions lists the services that need a division of their own. It is derived from IPVS
-	// at run time, not from the file.
+	// ServiceDivisions lists the services that need a division of their own. It is derived
+	// from IPVS at run time, not from the file.
 	ServiceDivisions []partition.Service
-	// NATReplyPorts lists the source ports of real servers' replies under LVS-NAT. It is derived from
-	// IPVS, too.
+	// NATReplyPorts lists the source ports of real servers' replies under LVS-NAT. It is
+	// derived from IPVS, too.
 	NATReplyPorts []partition.Reply
 
 	Lease time.Duration
-	// ShortLeases lists the leases that this node may use while it is punctual. It is empty
-	// unless timing.lease is "auto".
+	// ShortLeases lists the shorter leases that this node may use while its heartbeats are on
+	// time. It is empty unless timing.lease is "auto".
 	ShortLeases     []time.Duration
 	TrustPing       bool
 	MaxWaitForSyncd time.Duration
@@ -81,7 +81,8 @@ type Share struct {
 	SyncdSocket     string
 	Notify          Notify
 
-	// MissingPrerequisites lists the reasons why the share must wait. config.IsNotReady is true of each.
+	// MissingPrerequisites lists what the machine still lacks for the share to start, such as
+	// an interface or an address. config.IsNotReady is true of each error.
 	MissingPrerequisites []error
 
 	// AllShareIDs lists the ids of all shares of the process, this one included. It is nil if there

@@ -16,8 +16,9 @@ const (
 	minLease         = fastProfileLease
 	maxLease         = 10 * time.Second
 
-	// maxTimerDelayJiffies is by how many jiffies a kernel's timer may be late. Nodes that wait for a
-	// lease to end allow for that delay, and assume that every kernel has at least assumedHZ.
+	// maxTimerDelayJiffies is by how many jiffies a kernel's timer may be late. Nodes that
+	// wait for a lease to end allow for that delay, and assume that every kernel has at least
+	// assumedHZ.
 	maxTimerDelayJiffies = 6
 	assumedHZ            = 250
 )
@@ -53,7 +54,7 @@ func (f *File) validateTiming(s *Share) error {
 	return nil
 }
 
-// TickInterval is the time between two ticks: six in a lease.
+// TickInterval returns the time between two heartbeats, which is a sixth of the lease.
 func (s *Share) TickInterval() time.Duration { return s.Lease / 6 }
 
 // KernelLease is the lease that this kernel enforces. It is shorter than Lease if the
@@ -79,13 +80,15 @@ func kernelHZ() int {
 // GossipInterval is how often a node pings one other member.
 func (s *Share) GossipInterval() time.Duration { return s.Lease / 3 }
 
-// TCPResetDelayAfterMove is how long unknown connections get no reset in a bucket that came from
-// a running director. It covers the giver's lingering and the delivery of its last updates.
+// TCPResetDelayAfterMove is how long unknown connections get no TCP reset in a bucket that
+// came from a running director. It covers the time for which the previous owner still serves
+// established flows, and the delivery of its last updates by syncd.
 const TCPResetDelayAfterMove = membership.DefaultLinger + membership.DefaultBarrierWait + time.Second
 
-// AdvisedTCPResetDelay is how long a connection that IPVS does not know gets no reset. In this time
-// saru notices that the services are gone, or syncd restores the entries of a reloaded table.
-// "saru init" writes it. The default is no delay, because it also slows the resets that clients need.
+// AdvisedTCPResetDelay is how long a connection that IPVS does not know gets no reset. In this
+// time saru notices that the services are gone, or syncd restores the entries of a reloaded
+// table. "saru init" writes it. The default is no delay, because it also slows the resets that
+// clients need.
 const AdvisedTCPResetDelay = 5 * time.Second
 
 // minTCPResetDelay gives saru enough time to notice that the services are gone, and to mute the

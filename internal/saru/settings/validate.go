@@ -162,7 +162,9 @@ func (f *File) validateShare(s *Share) (err error) {
 	if s.Gather, err = parseGather(f.Share.Gather); err != nil {
 		return err
 	}
-	// Nothing is divided, but this sense lets syncd find the owner of a template, too.
+	// In mode single one director has all buckets, so the hashed field does not matter for
+	// packets. The client's address is used, because syncd can then compute the bucket of a
+	// persistence template, too.
 	if s.Mode.HasSingleOwner() {
 		s.HashedField, s.BucketMethod = partition.SrcAddr, partition.ByHash
 	}
@@ -265,9 +267,9 @@ func (f *File) ownJoinEntry(s *Share) (string, error) {
 	return "127.0.0.1", s.RecordIfMissingPrerequisite(config.NotReadyf("cluster.bind = %q: this machine has no address of cluster.join = %q; list all directors there", BindAuto, f.Cluster.JoinAddrs))
 }
 
-// nodeName returns this node's name. s.Bind must be set, and s.Node must hold cluster.node or
-// the host name. The bare host name is enough for a cluster of one. It is also kept if
-// cluster.voters lists it, since the others count this node's vote by that name.
+// nodeName returns this node's name. s.BindAddr must be set, and s.NodeName must hold
+// cluster.node or the host name. The bare host name is enough for a cluster of one. It is also
+// kept if cluster.voters lists it, since the others count this node's vote by that name.
 func (f *File) nodeName(s *Share) string {
 	if c := &f.Cluster; c.NodeName != "" || c.BindAddr == "" || slices.Contains(c.Voters, s.NodeName) {
 		return s.NodeName

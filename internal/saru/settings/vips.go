@@ -52,8 +52,8 @@ func parseVIP(key, text string) (netip.Prefix, error) {
 	return v, nil
 }
 
-// checkNoOwnAddressInVIPNetworks refuses a virtual network that contains an address of this machine. The
-// whole network would become local, and the neighbours in it unreachable.
+// checkNoOwnAddressInVIPNetworks refuses a virtual network that contains an address of this
+// machine. The whole network would become local, and the neighbours in it unreachable.
 func checkNoOwnAddressInVIPNetworks(key string, vips []netip.Prefix) error {
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return !v.IsSingleIP() }) {
 		return nil

@@ -6,11 +6,13 @@ import (
 	"saru/internal/seal"
 )
 
-// A FrameConn is a Path of Ethernet frames that also opens the frames that it receives. It is
-// for all users of frames but the engine. Unlike a bare Path, it allocates.
+// A FrameConn sends and receives encrypted Ethernet frames. Unlike a bare Path, it decrypts
+// what it receives, and allocates memory for that. So the engine uses a Path, and everything
+// else a FrameConn.
 type FrameConn struct {
 	*Path
-	// SkipsFramesToOwnMAC makes Drain skip the frames to the interface's own MAC.
+	// SkipsFramesToOwnMAC makes ReadWaitingFrames skip the frames that are addressed to the
+	// interface's own MAC.
 	SkipsFramesToOwnMAC bool
 
 	opener  *seal.Opener
@@ -32,8 +34,8 @@ func OpenFrameConn(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring,
 	return &FrameConn{Path: path, opener: seal.NewOpener(keys, purpose), recvBuf: make([]byte, MaxDatagramSize)}, nil
 }
 
-// ReadWaitingFrames passes the payload of each waiting frame to handle, for at most MaxReadsPerBatch frames.
-// It returns how many frames did not open. It never blocks.
+// ReadWaitingFrames passes the decrypted payload of each waiting frame to handle, for at most
+// MaxReadsPerBatch frames. It returns how many frames could not be decrypted. It never blocks.
 func (c *FrameConn) ReadWaitingFrames(handle func(plain []byte)) (refused uint64) {
 	for range MaxReadsPerBatch {
 		sealed, _ := c.Receive(c.recvBuf)

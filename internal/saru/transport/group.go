@@ -22,8 +22,8 @@ type MulticastMembership struct {
 	ifindex int
 }
 
-// NewMulticastMembership returns the membership of a path from OpenMulticast. bind is the address of its
-// interface.
+// NewMulticastMembership returns the membership of a path from OpenMulticast. bind is the
+// address of its interface.
 func NewMulticastMembership(p *Path, bind netip.Addr) *MulticastMembership {
 	// After an error the index is 0, and Restore joins again.
 	index, _ := interfaceIndexOfAddr(bind)

@@ -24,14 +24,16 @@ const (
 	EthernetHeaderSize = 14
 	// MaxDatagramSize is the size of a buffer for Receive.
 	MaxDatagramSize = 2048
-	// HeartbeatKeyPurpose selects the key for heartbeats: see package seal.
+	// HeartbeatKeyPurpose is the label from which package seal derives the key that encrypts
+	// heartbeats.
 	HeartbeatKeyPurpose = "heartbeat"
 	// MaxReadsPerBatch bounds the datagrams that are read from one path at a time, so that a flood
 	// cannot stop the ticks.
 	MaxReadsPerBatch = 1024
 )
 
-// A Path is one socket for heartbeats. Its methods never block.
+// A Path is one of the sockets on which heartbeats travel: UDP unicast, UDP multicast or raw
+// Ethernet frames. Its methods never block.
 type Path struct {
 	Name   string
 	FD     int
@@ -40,7 +42,7 @@ type Path struct {
 	EthernetHeader []byte
 	// linkAddr is the destination of Send on a path of frames.
 	linkAddr unix.RawSockaddrLinklayer
-	// groupAddr is the cluster's multicast group, if Group is set.
+	// groupAddr is the cluster's multicast group, if IsMulticast is set.
 	groupAddr unix.SockaddrInet4
 	// IsMulticast is set if Send always sends to groupAddr.
 	IsMulticast bool
@@ -48,7 +50,7 @@ type Path struct {
 	// unicastAddr is the destination of the last SendFrame.
 	unicastAddr unix.RawSockaddrLinklayer
 
-	// ignoredSenders are the senders whose frames the kernel drops: see Ignore.
+	// ignoredSenders lists the senders whose frames the socket filter drops: see IgnoreSender.
 	ignoredSenders []seal.BootID
 
 	MessagesSent, SendFailures, MessagesReceived, MessagesRefused uint64
@@ -69,9 +71,9 @@ func OpenUDP(bind netip.AddrPort, keys *seal.Keyring) (*Path, error) {
 	return &Path{Name: "udp", FD: fd, Sealer: seal.NewSealer(keys, HeartbeatKeyPurpose)}, nil
 }
 
-// MulticastGroupOf returns the multicast group of a cluster's heartbeats, in the IPv4 local scope (RFC
-// 2365, section 6.1). Clusters on one LAN mostly get different groups, and so do not disturb
-// each other.
+// MulticastGroupOf returns the multicast group of a cluster's heartbeats, in the IPv4 local
+// scope (RFC 2365, section 6.1). Clusters on one LAN mostly get different groups, and so do
+// not disturb each other.
 func MulticastGroupOf(cluster uint32) netip.Addr {
 	low := binary.BigEndian.AppendUint16(nil, uint16(cluster))
 	return netip.AddrFrom4([4]byte{239, 255, low[0], low[1]})
@@ -102,7 +104,8 @@ func OpenMulticast(bind netip.AddrPort, group netip.Addr, keys *seal.Keyring) (*
 // BroadcastMAC is where frames go in mode forward, which has no shared MAC.
 var BroadcastMAC = net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 
-// OpenHeartbeatFramePath opens the path of heartbeat frames to mac, which is the shared MAC or Broadcast.
+// OpenHeartbeatFramePath opens the path of heartbeat frames to mac, which is the shared MAC or
+// BroadcastMAC.
 func OpenHeartbeatFramePath(ifi *net.Interface, mac net.HardwareAddr, keys *seal.Keyring) (*Path, error) {
 	return OpenFramePath(heartbeatEtherType, ifi, mac, seal.NewSealer(keys, HeartbeatKeyPurpose))
 }
@@ -222,8 +225,8 @@ func (p *Path) Close() error {
 	return unix.Close(p.FD)
 }
 
-// NonHeartbeatEtherType is the Ethernet type of frames that are not heartbeats: those of 'saru check',
-// and probe reports. It is IEEE Std 802, local experimental 2.
+// NonHeartbeatEtherType is the Ethernet type of frames that are not heartbeats: those of 'saru
+// check', and probe reports. It is IEEE Std 802, local experimental 2.
 const NonHeartbeatEtherType = 0x88b6
 
 // joinGroup joins the path's group on the interface that has the address at, and sends through
@@ -250,9 +253,9 @@ func (p *Path) IgnoreSender(sender seal.BootID) {
 		p.ignoredSenders = slices.Delete(p.ignoredSenders, 0, 1)
 	}
 	p.ignoredSenders = append(p.ignoredSenders, sender)
-	// The short filter makes room for the long one, because the kernel counts the old filter
-	// against net.core.optmem_max until it has accepted the new one. If it refuses the long
-	// filter, the frames are merely opened in vain.
+	// Attach the filter without ignored senders first, to make room: the kernel counts the old
+	// filter against net.core.optmem_max until it has accepted the new one. If it refuses the
+	// full filter, the other shares' frames are merely decrypted in vain.
 	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.EthernetHeader[:6], nil)
 	_ = attachFrameFilter(p.FD, int(p.linkAddr.Ifindex), p.EthernetHeader[:6], p.ignoredSenders)
 }
