@@ -17,7 +17,8 @@
 //
 // # The channel
 //
-// Host and guest speak over one virtio serial port, in frames:
+// Host and guest speak in frames over one virtio serial port, or over a UART in a guest that
+// may suspend:
 //
 //	 0        1                              5
 //	+--------+------------------------------+----------------

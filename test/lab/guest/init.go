@@ -58,7 +58,7 @@ func initMain() error {
 	if err := mountSystem(); err != nil {
 		return err
 	}
-	port, err := openPort(portName)
+	port, err := openHostPort()
 	if err != nil {
 		return err
 	}
@@ -217,9 +217,33 @@ func loopbackUp() error {
 	return nil
 }
 
-// openPort opens the virtio serial port of that name. The kernel learns the
+// envUART names the kernel parameter, and so init's environment variable, that has the path
+// of a UART to use instead of the virtio port.
+const envUART = "SARU_LAB_UART"
+
+// openHostPort opens the channel to the host.
+func openHostPort() (*os.File, error) {
+	path := os.Getenv(envUART)
+	if path == "" {
+		return openVirtioPort(portName)
+	}
+	port, err := os.OpenFile(path, os.O_RDWR|unix.O_NOCTTY, 0)
+	if err != nil {
+		return nil, err
+	}
+	// The frames are binary, so the terminal must neither echo nor translate.
+	raw := unix.Termios{Cflag: unix.B115200 | unix.CS8 | unix.CREAD | unix.CLOCAL}
+	raw.Cc[unix.VMIN] = 1
+	if err := unix.IoctlSetTermios(int(port.Fd()), unix.TCSETS, &raw); err != nil {
+		port.Close()
+		return nil, fmt.Errorf("make %s raw: %w", path, err)
+	}
+	return port, nil
+}
+
+// openVirtioPort opens the virtio serial port of that name. The kernel learns the
 // name a moment after the driver was loaded, so it waits, for 10 s at most.
-func openPort(name string) (*os.File, error) {
+func openVirtioPort(name string) (*os.File, error) {
 	for range 1000 {
 		names, err := filepath.Glob("/sys/class/virtio-ports/*/name")
 		if err != nil {

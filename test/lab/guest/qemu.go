@@ -45,6 +45,13 @@ func (m *machine) qemuArgs() []string {
 	if os.Getenv(EnvAccel) == Cluster {
 		parameters += clusterParameters
 	}
+	portArgs := []string{"-device", "virtio-serial-pci", "-device", "virtserialport,chardev=lab,name=" + portName}
+	if os.Getenv(EnvAccel) == Dedicated {
+		// Such a guest may suspend. Linux 7.3 then takes the host's end of a virtio port for
+		// closed, and blocks every write. A UART is slower, but has no such state.
+		portArgs = []string{"-serial", "chardev:lab"}
+		parameters += " " + envUART + "=/dev/ttyS1"
+	}
 	args := []string{
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
 		// The emulator walks the page tables anew after each change of process, so four levels are cheaper than five.
@@ -53,12 +60,11 @@ func (m *machine) qemuArgs() []string {
 		"-kernel", m.image.Kernel, "-initrd", m.tempPath("initramfs"),
 		"-append", strings.TrimSpace(parameters + " " + m.Append),
 		"-serial", "file:" + m.Console,
-		"-device", "virtio-serial-pci",
 		"-chardev", "socket,id=lab,server=off,path=" + m.tempPath("port"),
-		"-device", "virtserialport,chardev=lab,name=" + portName,
 		"-virtfs", "local,path=/,mount_tag=" + rootTag +
 			",security_model=none,readonly=on,multidevs=remap",
 	}
+	args = append(args, portArgs...)
 	args = append(args, acceleratorArgs(os.Getenv(EnvAccel))...)
 	if m.Out != "" {
 		args = append(args, "-virtfs", "local,path="+m.Out+",mount_tag="+outTag+
