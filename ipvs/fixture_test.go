@@ -28,8 +28,8 @@ import (
 
 // The kernel tests of this package need IPVS and root. Each runs in a process of its own in a
 // new network namespace, since /proc and sysctls belong to the process's namespace. A second
-// director is another such process. testnet.Isolate does not fit: it runs tests in parallel,
-// and brings lo up.
+// director is another such process. testnet.RunInOwnNamespace does not fit: it runs tests in
+// parallel, and brings lo up.
 
 const (
 	envInside   = "SARU_TEST_INSIDE"

@@ -44,7 +44,7 @@ type runHistory struct {
 	passStreak, failureStreak outcomeStreak
 }
 
-// A outcomeStreak has the start times of the first and the last of consecutive runs with the same
+// An outcomeStreak has the start times of the first and the last of consecutive runs with the same
 // outcome.
 type outcomeStreak struct{ firstRunAt, lastRunAt time.Time }
 

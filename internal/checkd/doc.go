@@ -61,8 +61,8 @@
 //	its parameters and Validate  a struct in health/protocols.go, or health.Plain for none
 //	its key in [check.NAME]      a field of Check in settings/file.go
 //	its dialogue                 a method of session in a file of health/checker, and a
-//	                             case in compiledCheck.prepare there; stream.go has the
-//	                             helpers for protocols of text lines
+//	                             case in compiledCheck.compileProtocol there; stream.go has
+//	                             the helpers for protocols of text lines
 //
 // Four more places switch on the type. Their defaults suit a dialogue over TCP without
 // secret files:

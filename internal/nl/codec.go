@@ -99,7 +99,7 @@ func IndexAttrs(attrs []byte, byType []AttrValue) bool {
 	return true
 }
 
-// A AttrValue is the content of an attribute. Its methods return 0 if the attribute is
+// An AttrValue is the content of an attribute. Its methods return 0 if the attribute is
 // missing or too short.
 type AttrValue []byte
 

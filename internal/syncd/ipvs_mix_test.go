@@ -360,7 +360,7 @@ func (l *mixLAN) procRows(i int) (map[string]tableRow, time.Time) {
 	for line := range strings.Lines(string(text)) {
 		f := strings.Fields(line)
 		if len(f) < 9 || f[0] == "Pro" || strings.HasPrefix(f[1], "7F51") {
-			// Skip the header and the tap's heartbeat.
+			// Skip the header and the tap beat.
 			continue
 		}
 		n, err := strconv.Atoi(f[8])
@@ -383,7 +383,7 @@ func (l *mixLAN) ipvsadmRows(i int) map[string]tableRow {
 	for line := range strings.Lines(l.run(i, "ipvsadm", "-Lnc", "--persistent-conn")) {
 		f := strings.Fields(line)
 		if len(f) < 6 || f[0] == "pro" || strings.HasPrefix(f[3], "127.81.") {
-			// Skip the header and the tap's heartbeat.
+			// Skip the header and the tap beat.
 			continue
 		}
 		var minutes, seconds int
@@ -407,7 +407,7 @@ func (l *mixLAN) moduleRows(i int) map[string]tableRow {
 	out := map[string]tableRow{}
 	for _, r := range l.moduleEntries(i, usersync.Filter{}) {
 		if r.Client.Addr().IsLoopback() {
-			// Skip the tap's heartbeat.
+			// Skip the tap beat.
 			continue
 		}
 		var seq conntable.SeqPair

@@ -126,7 +126,7 @@ func (v *bucketDecider) shouldAcceptInBucket(p *partition.Packet, d partition.Ve
 	return true
 }
 
-// A unknownConnDecider keeps unknown connections in settling buckets from being reset. It drops
+// An unknownConnDecider keeps unknown connections in settling buckets from being reset. It drops
 // this host's TCP resets, and the SCTP packets that IPVS did not take.
 type unknownConnDecider struct{ bucketDecider }
 

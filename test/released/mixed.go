@@ -43,7 +43,7 @@ func RunMixedVersionTest(t *testing.T, tags string) {
 	}
 }
 
-// A overlayBuilder adds packages of one release to an overlay of the go command.
+// An overlayBuilder adds packages of one release to an overlay of the go command.
 type overlayBuilder struct {
 	t       *testing.T
 	release Release

@@ -21,7 +21,7 @@ type Event struct {
 	eventlog.Event
 }
 
-// A EventFeed reads the events of several directors, each event once. It is not safe for
+// An EventFeed reads the events of several directors, each event once. It is not safe for
 // concurrent use.
 type EventFeed struct {
 	Client Client
@@ -33,7 +33,7 @@ type EventFeed struct {
 	cursorByDirector map[string]*eventCursor
 }
 
-// A eventCursor is a position in the event logs of one director. Each share has its own log.
+// An eventCursor is a position in the event logs of one director. Each share has its own log.
 type eventCursor struct {
 	// lastEventByShare holds the latest event that was read, by Event.ShareID.
 	lastEventByShare map[int]eventlog.Event

@@ -18,7 +18,7 @@ const (
 	conflictLifetime = 10 * time.Minute
 )
 
-// A AddressConflictList lists the other hosts that claim a virtual address. It is safe for
+// An AddressConflictList lists the other hosts that claim a virtual address. It is safe for
 // concurrent use.
 type AddressConflictList struct {
 	mu         sync.Mutex

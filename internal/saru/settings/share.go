@@ -92,7 +92,7 @@ type Share struct {
 	indexInConfig int
 }
 
-// An RealServerSide is the real servers' side of a share, under LVS-NAT.
+// A RealServerSide is the real servers' side of a share, under LVS-NAT.
 type RealServerSide struct {
 	Interface string
 	// GatewayAddr is the real servers' gateway. All directors have it.

@@ -14,7 +14,7 @@ import (
 	"saru/partition"
 )
 
-// validateOneShare validates f.Share and the common sections. It ignores f.laterShares.
+// validateOneShare validates f.Share and the common sections. It ignores f.additionalShares.
 func (f *File) validateOneShare() (*Share, error) {
 	s := &Share{
 		File:        *f,

@@ -49,8 +49,8 @@ const (
 // entry. The mirror is right about all other entries, so the audit injects them
 // again where needed.
 //
-// The kernel's table is read in chunks. When entries vanish between two chunks, as the tap's
-// heartbeats constantly do, the read skips others. A peer's entry, or one that the kernel may
+// The kernel's table is read in chunks. When entries vanish between two chunks, as those of
+// tap beats constantly do, the read skips others. A peer's entry, or one that the kernel may
 // have lost (lost.go), is injected again after two misses, which is harmless if it was there.
 // A connection counts as ended only after missesBeforeEnd misses.
 type audit struct {

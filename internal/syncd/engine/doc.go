@@ -77,7 +77,7 @@
 //	                                        peer/resend.go           onNACK
 //	the kernel lost a datagram              in_resend.go             requeueLostInjections
 //	the kernel did not report a change      audit.go                 runPass
-//	the entry is older than this run        start_scan.go            scanKernel, announceScannedEntries
+//	the entry is older than this run        start_scan.go            scanKernel, announceFoundEntries
 //
 // # Three comparisons of kernel and mirror
 //

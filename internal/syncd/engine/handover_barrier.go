@@ -14,8 +14,8 @@ import (
 	"saru/syncproto/peer"
 )
 
-// maxCaptureLag is how long a change in the kernel may take to reach the mirror: two of the
-// tap's heartbeats, which push buffered records out of the sync threads, plus sendBatchWindow.
+// maxCaptureLag is how long a change in the kernel may take to reach the mirror: two
+// tap beats, which push buffered records out of the sync threads, plus sendBatchWindow.
 const maxCaptureLag = 110 * time.Millisecond
 
 // AwaitPeerConns waits until the local kernel has the connections that the named peer's kernel

@@ -135,18 +135,18 @@ func TestHandshakeScanIsBounded(t *testing.T) {
 	}
 }
 
-// If the tap's heartbeats come late, the barrier waits for them and not for a fixed time. It
-// does not wait for the heartbeats of a broken tap.
-func TestBarrierWaitsForSyncThreadHeartbeats(t *testing.T) {
+// If the tap beats come late, the barrier waits for them and not for a fixed time. It
+// does not wait for the beats of a broken tap.
+func TestBarrierWaitsForTapBeats(t *testing.T) {
 	for name, tc := range map[string]struct {
 		stats func(since time.Duration) source.Stats
 		after time.Duration
 	}{
 		"quiet": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.NameSyncThreads, HeartbeatsReturned: uint64(d / (50 * time.Millisecond))}
+			return source.Stats{Source: source.NameSyncThreads, BeatsReturned: uint64(d / (50 * time.Millisecond))}
 		}, maxCaptureLag},
 		"late": {func(d time.Duration) source.Stats {
-			return source.Stats{Source: source.NameSyncThreads, HeartbeatsReturned: uint64(d / time.Second)}
+			return source.Stats{Source: source.NameSyncThreads, BeatsReturned: uint64(d / time.Second)}
 		}, 2 * time.Second},
 		"not heard": {func(time.Duration) source.Stats {
 			return source.Stats{Source: source.NameSyncThreads, DegradedReason: "capture: no heartbeat"}

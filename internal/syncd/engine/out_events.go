@@ -18,7 +18,7 @@ const negligibleTimeLeft = 2 * time.Second
 // local packets and expiries, never injections, so every event is a local update.
 func (e *Engine) HandleEvent(k *usersync.Record) {
 	if ipvs.IsBeat(&k.Connection) {
-		// This is a heartbeat of a tap that is being closed.
+		// This is a beat of a tap that is being closed.
 		return
 	}
 	e.recordsCaptured.Add(1)

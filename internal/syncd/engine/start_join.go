@@ -19,7 +19,7 @@ func (e *Engine) joinCluster(ctx context.Context) error {
 		return nil
 	case <-e.peerSession.Joined():
 	}
-	e.announceScannedEntries()
+	e.announceFoundEntries()
 	if !task.Await(ctx, e.startupScan.done) {
 		return nil
 	}

@@ -72,7 +72,7 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 			close(f.mirroringMayStart)
 		}
 		return ctx.Err()
-	}, e.mergeScannedEntry)
+	}, e.mergeFoundEntry)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -93,8 +93,8 @@ func (e *Engine) scanKernel(ctx context.Context) error {
 	return nil
 }
 
-// mergeScannedEntry merges one entry of the startup scan.
-func (e *Engine) mergeScannedEntry(k *source.Entry) {
+// mergeFoundEntry merges one entry of the startup scan.
+func (e *Engine) mergeFoundEntry(k *source.Entry) {
 	f := e.startupScan
 	f.entriesRead.Add(1)
 	source.ToMirrorForm(&k.Connection)
@@ -123,7 +123,7 @@ func (e *Engine) mergeScannedEntry(k *source.Entry) {
 		q = e.localUpdateQueues()
 	}
 	if !f.announcesImmediately.Load() {
-		// announceScannedEntries announces these entries later.
+		// announceFoundEntries announces these entries later.
 		q &^= conntable.ToPeers
 	}
 	e.addFoundEntry(k, q)
@@ -164,10 +164,10 @@ func (e *Engine) mustWaitForScan(r *conntable.Record) bool {
 	return true
 }
 
-// announceScannedEntries announces the found entries that no peer has. It runs after the peers'
+// announceFoundEntries announces the found entries that no peer has. It runs after the peers'
 // mirrors were pulled. The peers' versions are newer, so an entry that still has its found
 // version is unknown to them.
-func (e *Engine) announceScannedEntries() {
+func (e *Engine) announceFoundEntries() {
 	e.startupScan.announcesImmediately.Store(true)
 	e.mirror.Each(func(r *conntable.Record) bool {
 		if r.Version.Node != e.selfID || !isFoundVersion(r.Version) || r.Deleted {

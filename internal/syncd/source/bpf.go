@@ -51,7 +51,7 @@ func openBPF(log *slog.Logger, p *bpfPrograms, cfg ipvs.Config, mirror Mirror) (
 }
 
 // forwardClientEvent passes on an event, unless it belongs to the self-test or to an earlier
-// tap's heartbeat.
+// tap's beat.
 func (k *bpfKernel) forwardClientEvent(r *usersync.Record) {
 	if !ipvs.IsBeat(&r.Connection) {
 		k.forwardEvent(r)

@@ -24,7 +24,7 @@ const (
 	selfTestEventTimeout = 15 * time.Second
 )
 
-// The self-test's entry has the addresses of a heartbeat (ipvs.IsBeat), so that mirror, audit
+// The self-test's entry has the addresses of a tap beat (ipvs.IsBeat), so that mirror, audit
 // and peers ignore it.
 var (
 	selfTestClient  = netip.MustParseAddrPort("127.81.0.1:0")

@@ -119,7 +119,7 @@ func (f *eventFeed) reconcile(ctx context.Context, table TableDumper, reinjectAl
 }
 
 // fillFromRecord makes e a copy of a record from a dump of the kernel's table. It reports
-// false for a record to be skipped: an expired entry, a heartbeat of the tap, or a superseded
+// false for a record to be skipped: an expired entry, a tap beat, or a superseded
 // template.
 func (e *Entry) fillFromRecord(r *usersync.Record, timeouts ipvs.Timeouts) bool {
 	if r.Remaining <= 0 || ipvs.IsBeat(&r.Connection) || isSupersededTemplate(&r.Connection) {

@@ -89,18 +89,18 @@ type Stats struct {
 	RecordsInjected uint64
 	// RecordsDropped counts lost and refused records, in both directions.
 	RecordsDropped uint64
-	// HeartbeatsReturned counts the tap's heartbeats that came back through the kernel.
-	HeartbeatsReturned uint64
+	// BeatsReturned counts the tap beats that came back through the kernel.
+	BeatsReturned uint64
 
 	// EventBytesWritten is how many bytes of events the BPF programs have written, and
 	// EventBytesMerged how many of these have reached the mirror.
 	EventBytesWritten, EventBytesMerged uint64
 }
 
-// heartbeatsToCatchUp is how many of the tap's heartbeats must come back through the kernel to
+// beatsToCatchUp is how many tap beats must come back through the kernel to
 // prove, on a busy machine, that earlier reports have arrived. The first may have been in
 // flight already; the second pushes the reports out of the kernel.
-const heartbeatsToCatchUp = 2
+const beatsToCatchUp = 2
 
 // HasCaughtUp reports whether the mirror has received all the changes that the kernel had
 // buffered when the earlier Stats, before, were taken. It is also true if the source cannot
@@ -108,7 +108,7 @@ const heartbeatsToCatchUp = 2
 func (s Stats) HasCaughtUp(before Stats) bool {
 	switch s.Source {
 	case NameSyncThreads:
-		return s.DegradedReason != "" || s.HeartbeatsReturned-before.HeartbeatsReturned >= heartbeatsToCatchUp
+		return s.DegradedReason != "" || s.BeatsReturned-before.BeatsReturned >= beatsToCatchUp
 	case NameBPF:
 		return s.EventBytesMerged >= before.EventBytesWritten
 	}

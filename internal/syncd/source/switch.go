@@ -129,7 +129,7 @@ func (a *activeSource) totalStats() Stats {
 	st.RecordsCaptured += a.earlierStats.RecordsCaptured
 	st.RecordsInjected += a.earlierStats.RecordsInjected
 	st.RecordsDropped += a.earlierStats.RecordsDropped
-	st.HeartbeatsReturned += a.earlierStats.HeartbeatsReturned
+	st.BeatsReturned += a.earlierStats.BeatsReturned
 	if st.MalformedByReason == nil {
 		st.MalformedByReason = map[string]uint64{}
 	}
