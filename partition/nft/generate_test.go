@@ -65,6 +65,9 @@ func (g *generator) packet(number int) generatedPacket {
 	dst := g.vip()
 	src := g.client(dst.Is4())
 	kind, proto, payload := g.payload(dst)
+	if proto == partition.TCP {
+		spoilTCPChecksum(src, dst, payload)
+	}
 	var p generatedPacket
 	if dst.Is4() {
 		p = g.ipv4(uint16(number), src, dst, proto, payload)
@@ -82,6 +85,16 @@ func (g *generator) packet(number int) generatedPacket {
 		p.kind += " over IPv6"
 	}
 	return p
+}
+
+// spoilTCPChecksum makes the checksum of a segment wrong if it is right by chance. The
+// director's host would answer that one segment with a reset, which the filter counts.
+func spoilTCPChecksum(src, dst netip.Addr, segment []byte) {
+	pseudoHeader := slices.Concat(src.AsSlice(), dst.AsSlice(), encodePorts(partition.TCP, uint16(len(segment))))
+	// The last zero pads a segment of odd length.
+	if len(segment) >= 20 && checksum(slices.Concat(pseudoHeader, segment, []byte{0})) == 0 {
+		segment[17] ^= 1
+	}
 }
 
 // payload makes a random IP payload, and describes it in kind.

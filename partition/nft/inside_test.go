@@ -97,6 +97,9 @@ func (g *generator) realServerPacket(number int) generatedPacket {
 	default:
 		kind, proto, b = "GRE", 47, g.bytes(48)
 	}
+	if proto == partition.TCP {
+		spoilTCPChecksum(src, dst, b)
+	}
 	p := g.ipv4(uint16(number), src, dst, proto, b)
 	p.kind = kind
 	if len(p.frames) > 1 {
