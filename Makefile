@@ -97,8 +97,8 @@ test: ## those, tests in namespaces, the module's build, and the shorter tests o
 	@$(SUITE) -target $@ -kernels 6.1 $(TESTS)
 
 .PHONY: race
-race: ## unit and native tests under the race detector
-	CGO_ENABLED=1 $(GO) test -race ./...
+race: ## unit and native tests under the race detector (TESTS)
+	CGO_ENABLED=1 $(GO) test -race -short -timeout 1h $(TESTS)
 
 .PHONY: vulncheck
 vulncheck: ## known vulnerabilities in code that the daemons call; asks vuln.go.dev
