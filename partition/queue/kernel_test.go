@@ -218,7 +218,7 @@ type slowDecider struct {
 	decided chan struct{}
 }
 
-func (s *slowDecider) accept(q *queuedPacket) bool {
+func (s *slowDecider) shouldAccept(q *queuedPacket) bool {
 	ok := s.bucketDecider.shouldAccept(q)
 	s.decided <- struct{}{}
 	time.Sleep(100 * time.Millisecond)
@@ -247,7 +247,11 @@ func TestNoOldVerdictTakesEffectAfterApply(t *testing.T) {
 			if err := errors.Join(w.Apply(nft.Desired{Open: all, Rest: all}), w.send()); err != nil {
 				return err
 			}
-			<-decided
+			select {
+			case <-decided:
+			case <-time.After(10 * time.Second):
+				return errors.New("the datagram never reached the decider")
+			}
 			if err := w.Apply(nft.Desired{}); err != nil {
 				return err
 			}
