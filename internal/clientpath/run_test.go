@@ -255,6 +255,9 @@ func TestFullNeighbourTableIsNoFault(t *testing.T) {
 	old := l.shell(machine, "cat /proc/sys/net/"+limit)
 	l.sysctl(machine, limit+"=0")
 	defer l.sysctl(machine, limit+"="+old)
+	// Even a full table takes an entry if it can evict an old one, as earlier tests leave
+	// them. New entries take their places, and are safe for 5 s (neigh_forced_gc).
+	l.shell(l.director, "for i in $(seq 250); do ip neigh add 203.0.113.$i lladdr 2:0:0:0:0:1 nud stale dev eth0 2>&1 | grep 'No buffer space' && exit; done; exit 1")
 	for _, tunnel := range []*health.Tunnel{nil, {}} {
 		if fault, err := l.run(l.probe("tcp", ip4.virtual, ip4.server, tunnel)); fault != "" || !strings.Contains(fmt.Sprint(err), "gc_thresh3") {
 			t.Errorf("got %q and error %v", fault, err)
