@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -304,7 +305,14 @@ func (r *DivisionUpdater) findBlockedReason(wanted uint64, frozen, cut bool) str
 	if err := r.recentFailure(wanted); err != nil {
 		return err.Error()
 	}
-	switch differs := r.directorsNotWantingShape(settings.ShapeText(wanted)); {
+	differs := r.directorsNotWantingShape(settings.ShapeText(wanted))
+	if wanted == r.activeDivision.shape {
+		// A director that is starting has announced no shape yet. It holds up a change, but
+		// does not ask for one.
+		announced := r.directorsNotWantingShape("")
+		differs = slices.DeleteFunc(differs, func(name string) bool { return !slices.Contains(announced, name) })
+	}
+	switch {
 	case len(differs) > 0:
 		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services and share.gather on all directors"
 	case wanted == r.activeDivision.shape:

@@ -268,3 +268,30 @@ func natShare() *settings.Share {
 		RealServerSide: &settings.RealServerSide{GatewayAddr: netip.MustParseAddr("192.168.6.1"), Networks: []netip.Prefix{netip.MustParsePrefix("192.168.6.0/24")}},
 	}
 }
+
+// A director joins the gossip a moment before it announces which division it wants.
+func TestDirectorThatAnnouncedNoDivisionYetIsNotBlamed(t *testing.T) {
+	const active, other = 1, 2
+	for _, c := range []struct {
+		wanted  uint64
+		peers   string
+		blocked bool
+	}{
+		{active, "", false},
+		{active, settings.ShapeText(active), false},
+		{active, settings.ShapeText(other), true},
+		// A change must wait for that director.
+		{other, "", true},
+	} {
+		r := &DivisionUpdater{activeDivision: derivedDivision{shape: active}}
+		r.directorsNotWantingShape = func(shape string) []string {
+			if shape == c.peers {
+				return nil
+			}
+			return []string{"d2"}
+		}
+		if why := r.findBlockedReason(c.wanted, false, false); (why != "") != c.blocked {
+			t.Errorf("this director wants %d, and d2 %q: the reason is %q", c.wanted, c.peers, why)
+		}
+	}
+}
