@@ -96,9 +96,11 @@ test: ## those, tests in namespaces, the module's build, and the shorter tests o
 	@+$(call prepare,6.1)
 	@$(SUITE) -target $@ -kernels 6.1 $(TESTS)
 
+# By default the detector delays each program's exit by a second, and tests run many
+# commands. membership starts no goroutine, and its simulation would take longer than all else.
 .PHONY: race
 race: ## unit and native tests under the race detector (TESTS)
-	CGO_ENABLED=1 $(GO) test -race -short -timeout 1h $(TESTS)
+	GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 $(GO) test -race -short -timeout 1h $$($(GO) list $(TESTS) | grep -vx saru/membership)
 
 .PHONY: vulncheck
 vulncheck: ## known vulnerabilities in code that the daemons call; asks vuln.go.dev
