@@ -3,6 +3,7 @@ package desired
 import (
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -70,17 +71,29 @@ func TestReconcilerRepairsPromptlyAtBoundedRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeObject{state: "right"}
 		var reports []Outcome
-		k := NewReconciler(func(_ Object, f Outcome) { reports = append(reports, f) }, f)
-		go k.keepReconciling(t.Context(), f, k.wakeChannels[0])
-		change := func(to func(), wake bool, after time.Duration) {
-			time.Sleep(2 * pauseAfterRestore)
+		// The test holds the lock except while it sleeps.
+		locked := &lockedObject{Object: f}
+		locked.mu.Lock()
+		defer locked.mu.Unlock()
+		sleep := func(d time.Duration) {
+			locked.mu.Unlock()
+			defer locked.mu.Lock()
+			time.Sleep(d)
 			synctest.Wait()
+		}
+		k := NewReconciler(func(_ Object, o Outcome) {
+			locked.mu.Lock()
+			defer locked.mu.Unlock()
+			reports = append(reports, o)
+		}, locked)
+		go k.keepReconciling(t.Context(), locked, k.wakeChannels[0])
+		change := func(to func(), wake bool, after time.Duration) {
+			sleep(2 * pauseAfterRestore)
 			to()
 			if wake {
 				k.wakeChannels[0] <- struct{}{}
 			}
-			time.Sleep(after)
-			synctest.Wait()
+			sleep(after)
 		}
 		change(func() { f.state = "wrong" }, true, minComparisonPause)
 		if len(reports) != 1 || len(reports[0].RepairedDifferences) != 1 {
@@ -96,7 +109,7 @@ func TestReconcilerRepairsPromptlyAtBoundedRate(t *testing.T) {
 			t.Fatalf("broken, and right again: %+v", reports)
 		}
 		before := f.reads
-		for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Second); time.Now().Before(end); sleep(time.Millisecond) {
 			select {
 			case k.wakeChannels[0] <- struct{}{}:
 			default:
@@ -106,6 +119,24 @@ func TestReconcilerRepairsPromptlyAtBoundedRate(t *testing.T) {
 			t.Errorf("%d looks in a second of changes", n)
 		}
 	})
+}
+
+// A lockedObject lets a test change an Object while a Reconciler runs.
+type lockedObject struct {
+	Object
+	mu sync.Mutex
+}
+
+func (l *lockedObject) Found() (State, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.Object.Found()
+}
+
+func (l *lockedObject) Restore() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.Object.Restore()
 }
 
 type fakeAlarmingObject struct {

@@ -3,6 +3,7 @@ package engine
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,11 +16,13 @@ import (
 // A slowFilter takes a while for each change, and calls duringApply meanwhile.
 type slowFilter struct {
 	sarutest.StubFilter
-	duringApply func()
+	duringApply atomic.Pointer[func()]
 }
 
 func (s *slowFilter) Apply(_, _ partition.Set) error {
-	s.duringApply()
+	if f := s.duringApply.Load(); f != nil {
+		(*f)()
+	}
 	time.Sleep(300 * time.Millisecond)
 	return nil
 }
@@ -35,7 +38,7 @@ func TestDrainContinuesWhenEitherDirectorClosesItsShare(t *testing.T) {
 
 func testCloseDuringDrain(t *testing.T, closes string) {
 	p := newEnginePair(t)
-	e, k := p.engines[0], &slowFilter{duringApply: func() {}}
+	e, k := p.engines[0], &slowFilter{}
 	e.filter, e.applier = k, newApplier(slog.New(slog.DiscardHandler), k, false, e.newApplierAccess())
 	go e.applier.Run(t.Context())
 	for _, e := range p.engines {
@@ -52,13 +55,13 @@ func testCloseDuringDrain(t *testing.T, closes string) {
 			t.Fatalf("%d buckets are open, want half of 256", share())
 		}
 	}
-	k.duringApply = sync.OnceFunc(func() {
+	k.duringApply.Store(new(sync.OnceFunc(func() {
 		for _, e := range p.engines {
 			if e.coreConfig.Node == closes {
 				e.tryQueueCall(func(now time.Duration) { e.core.Fence(now) })
 			}
 		}
-	})
+	})))
 	if err := e.Drain(t.Context(), nil); err != nil {
 		t.Error(err)
 	}

@@ -2,6 +2,7 @@ package services
 
 import (
 	"math/rand/v2"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,8 +15,11 @@ import (
 func TestAllSharesUseOneReadOfIPVSServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const seconds = 20
+		var mu sync.Mutex
 		var reads []time.Time
 		r := &Reader{readServices: func() ([]VirtualService, error) {
+			mu.Lock()
+			defer mu.Unlock()
 			reads = append(reads, time.Now())
 			return make([]VirtualService, len(reads)), nil
 		}}
@@ -24,14 +28,17 @@ func TestAllSharesUseOneReadOfIPVSServices(t *testing.T) {
 				time.Sleep(rand.N(ReadInterval))
 				for range seconds {
 					all, err := r.Services()
+					mu.Lock()
 					if err != nil || time.Since(reads[len(all)-1]) >= ReadInterval {
 						t.Errorf("a share got the services of %v ago, %v", time.Since(reads[len(all)-1]), err)
 					}
+					mu.Unlock()
 					time.Sleep(ReadInterval)
 				}
 			}()
 		}
 		time.Sleep((seconds + 1) * time.Second)
+		synctest.Wait()
 		if len(reads) < seconds || len(reads) > 2*seconds+1 {
 			t.Errorf("for %d shares the services were read %d times in %d s", settings.MaxShares, len(reads), seconds)
 		}

@@ -158,6 +158,7 @@ func TestPacketsWithoutReceiptsTimeOutAndLeaveNoState(t *testing.T) {
 			time.Sleep(100 * time.Microsecond)
 		}
 		time.Sleep(testLimit)
+		synctest.Wait()
 		if len(g.Accepted) != 500 || len(d.heldByDeadline) != 0 || len(d.heldBySequence) != 0 || len(d.heldByFlow) != 0 {
 			t.Errorf("%d let go; %d, %d and %d remembered", len(g.Accepted), len(d.heldByDeadline), len(d.heldBySequence), len(d.heldByFlow))
 		}
