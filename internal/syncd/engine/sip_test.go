@@ -36,11 +36,11 @@ func TestSIPCallsOfOneClientGetSeparateTemplates(t *testing.T) {
 			t.Errorf("the mirror has %d calls, want %d", got, calls)
 		}
 		if got := b.kernel.Injections() - before; got != calls {
-			t.Errorf("the kernel was told %d calls, want %d", got, calls)
+			t.Errorf("the kernel was injected %d calls, want %d", got, calls)
 		}
 		for key := range b.kernel.Conns {
 			if key.Client.Port() != 0 {
-				t.Errorf("the kernel was told a template of port %d", key.Client.Port())
+				t.Errorf("the kernel was injected a template of port %d", key.Client.Port())
 			}
 		}
 		if st := b.Status(); st.Templates.Conflicts != 0 {
@@ -63,17 +63,20 @@ func TestFailedSIPInjectionsAreRepeated(t *testing.T) {
 					a.HandleCaptured(&c)
 				}
 				time.Sleep(500 * time.Millisecond)
-				told := map[string]int{}
-				b.kernel.WithLock(func(k *sourcetest.Kernel) { k.OnInject = func(c *conntable.Connection) { told[string(c.PEData)]++ } })
+				injected := map[string]int{}
+				b.kernel.WithLock(func(k *sourcetest.Kernel) {
+					k.OnInject = func(c *conntable.Connection) { injected[string(c.PEData)]++ }
+				})
 				b.kernel.WithLock(x.end)
 				time.Sleep(2 * time.Second)
-				for call, n := range told {
+				b.kernel.WithLock(func(k *sourcetest.Kernel) { k.OnInject = nil })
+				for call, n := range injected {
 					if n != 1 {
-						t.Errorf("told of %q %d times", call, n)
+						t.Errorf("%q was injected %d times", call, n)
 					}
 				}
-				if len(told) != calls {
-					t.Errorf("told of %d calls of %d", len(told), calls)
+				if len(injected) != calls {
+					t.Errorf("%d calls of %d were injected", len(injected), calls)
 				}
 			})
 		})
