@@ -36,11 +36,11 @@ func TestSIPCallsOfOneClientGetSeparateTemplates(t *testing.T) {
 			t.Errorf("the mirror has %d calls, want %d", got, calls)
 		}
 		if got := b.kernel.Injections() - before; got != calls {
-			t.Errorf("the kernel was injected %d calls, want %d", got, calls)
+			t.Errorf("the kernel was given %d calls, want %d", got, calls)
 		}
 		for key := range b.kernel.Conns {
 			if key.Client.Port() != 0 {
-				t.Errorf("the kernel was injected a template of port %d", key.Client.Port())
+				t.Errorf("the kernel was given a template of port %d", key.Client.Port())
 			}
 		}
 		if st := b.Status(); st.Templates.Conflicts != 0 {
