@@ -26,8 +26,9 @@ func TestPersistentFTPAndSIPServicesAreDividedByClientAddress(t *testing.T) {
 	for what, c := range map[string]struct {
 		services []ipvs.Service
 		flow     string
-		sense    string // of the flow
-		why      string
+		// sense is the field by which the flow must be divided.
+		sense string
+		why   string
 	}{
 		"plain":              {[]ipvs.Service{plain}, "tcp 192.0.2.7:4000 10.9.0.100:80", "src-port", "no service"},
 		"persistent":         {[]ipvs.Service{sarutest.Service(6, "10.9.0.100:80", keep, mask32)}, "tcp 192.0.2.7:4000 10.9.0.100:80", "src-addr", "persistent"},
