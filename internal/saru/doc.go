@@ -40,6 +40,7 @@
 //
 //	0  fault      the table of faults, and the fitness that follows from it; no I/O
 //	   probe      the rules of probes; no I/O
+//	   verdict    whether the whole cluster is healthy, and why not; no I/O
 //
 // The packages gossip and eventlog, which checkd uses too, are in internal.
 //

@@ -5,12 +5,17 @@ import (
 	"time"
 
 	"saru/internal/eventlog"
+	"saru/internal/saru/verdict"
 	"saru/membership"
 )
 
 // A Status is the answer to GET /status, which 'saru status --json' prints. Shares summarizes
 // all shares; the other fields describe the process and the share whose socket was asked.
 type Status struct {
+	// Verdict is the state of the whole cluster. Releases before 0.3 do not send it, so read it
+	// with ClusterVerdict.
+	Verdict *verdict.Verdict `json:"verdict,omitempty"`
+
 	Cluster     string `json:"cluster"`
 	Node        string `json:"node"`
 	Role        string `json:"role"`

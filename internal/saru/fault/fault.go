@@ -21,6 +21,12 @@ type Fault struct {
 	// JoinRule determines whether the fault keeps a starting director from taking buckets.
 	JoinRule JoinRule
 
+	// Impact describes what the fault means for clients or for the next failure, as
+	// in "a failover would lose connections". If it is empty, the verdict words one from Effect.
+	Impact string
+	// FailsClients means that some clients get nothing if they reach this director. The verdict
+	// is then "not served" for as long as the director has clients.
+	FailsClients bool
 	// Message explains the fault to the operator. A Fault without a message means that
 	// the fault of that source and subject is over.
 	Message string
