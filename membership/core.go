@@ -122,6 +122,7 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	h.reachablePingNodes, h.lastPingReplyAt, h.fewerPingNodes = was.reachablePingNodes, was.lastPingReplyAt, was.fewerPingNodes
 	h.degradeRequested, h.degraded = was.degradeRequested, was.degraded
 	next.operator = operatorState{drainRequested: c.operator.drainRequested, freezeToggleCount: c.operator.freezeToggleCount, pin: c.operator.pin}
+	next.SetResourceClaim(now, c.claimsResources())
 	next.reporting.lastReported.freezeToggleCount = c.reporting.lastReported.freezeToggleCount
 	next.adaptiveLease.shortLeaseBackoffs = c.adaptiveLease.shortLeaseBackoffs
 	return next

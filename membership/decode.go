@@ -131,6 +131,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.Flags&FlagChange != 0 {
 		hb.Change = Change{r.Uint64(), r.Uint64(), Step(r.Uint8())}
 	}
+	if hb.Flags&FlagMore != 0 {
+		hb.MoreFlags = r.Uint16()
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

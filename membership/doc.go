@@ -54,6 +54,7 @@
 //	single.go                       one director at a time (M7)
 //	cut.go, cut_majority.go         directors that do not hear each other (M5, M6)
 //	handover.go                     planned moves, with a diagram (S)
+//	resources.go                    the claim on the resources
 //	division.go, division_vote.go   changing the division without a gap, with a diagram (R)
 //	wire.go, decode.go, sets.go     the messages
 //	snapshot.go                     the status

@@ -110,7 +110,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
 		Header: c.newHeader(), N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
-		State: c.state, Flags: c.heartbeatFlags(),
+		State: c.state, Flags: c.heartbeatFlags(), MoreFlags: c.moreHeartbeatFlags(),
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
 		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin, Change: c.currentDivisionChange(),
 		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
@@ -150,14 +150,14 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 }
 
 func (c *Core) heartbeatFlags() uint16 {
-	var f uint16
+	f := uint16(FlagMore)
 	set := func(on bool, flag uint16) {
 		if on {
 			f |= flag
 		}
 	}
 	set(c.operator.leaveRequested, FlagGoing)
-	set(c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed(), FlagLeave)
+	set(c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed() && !c.claimsResources(), FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
 	set(c.cfg.Witness || c.cfg.Base != 0, FlagChange)
 	set(c.cfg.Adaptive, FlagAdaptive)
@@ -171,6 +171,13 @@ func (c *Core) heartbeatFlags() uint16 {
 	return f
 }
 
+func (c *Core) moreHeartbeatFlags() (f uint16) {
+	if c.claimsResources() {
+		f |= moreFlagResources
+	}
+	return f
+}
+
 // needsImmediateHeartbeat reports whether the next heartbeat would differ from the last in a
 // way that must not wait for a tick.
 func (c *Core) needsImmediateHeartbeat() bool {
@@ -181,7 +188,7 @@ func (c *Core) needsImmediateHeartbeat() bool {
 	c.composeHeartbeat(next)
 	const urgent = FlagLeave | FlagAside | FlagGoing | FlagDegraded | FlagIneligible | FlagCut
 	if next.Open != last.Open || next.Want != last.Want || next.Rest != last.Rest || next.State != last.State || (next.Flags^last.Flags)&urgent != 0 ||
-		next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change || len(next.Heard) != len(last.Heard) {
+		next.MoreFlags != last.MoreFlags || next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change || len(next.Heard) != len(last.Heard) {
 		return true
 	}
 	for i := range next.Heard {

@@ -20,6 +20,9 @@ type operatorState struct {
 	leaveRequestedAt  time.Duration
 	// leaveHeartbeatsSent counts the heartbeats that have announced the leave.
 	leaveHeartbeatsSent int
+	// resourcesClaimedSince is the number of the first heartbeat with this node's current claim on
+	// the resources, or 0 without a claim.
+	resourcesClaimedSince uint64
 }
 
 // Applied answers the action Apply. open and established are the buckets that the caller then

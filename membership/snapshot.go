@@ -62,6 +62,8 @@ type MemberInfo struct {
 	Voter bool
 	// Silent is the time since the node's last heartbeat.
 	Silent time.Duration
+	// Resources is a peer's claim on the resources.
+	Resources ResourceClaim
 }
 
 // Snapshot returns the Core's state at time now.
@@ -101,7 +103,7 @@ func roleName(witness bool) string {
 }
 
 func (c *Core) memberInfo(p *peer) MemberInfo {
-	m := MemberInfo{Node: p.id, Heard: p.isHeard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt}
+	m := MemberInfo{Node: p.id, Heard: p.isHeard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p)}
 	if p.hasHeartbeat {
 		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
 		m.Open, m.Rest = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len()

@@ -22,6 +22,7 @@ const (
 	heartbeatFixedSize = 73
 	pinSize            = 12
 	divisionChangeSize = 17
+	moreFlagsSize      = 2
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
@@ -181,6 +182,16 @@ const (
 	// FlagChange means that the sender takes part in changes of division. A Change follows the
 	// echoes and the Pin.
 	FlagChange
+	// FlagMore means that Heartbeat.MoreFlags follows the Change. Versions up to 0.2.0 never
+	// set it, so it also shows that the sender knows those flags.
+	FlagMore
+)
+
+// The flags of Heartbeat.MoreFlags.
+const (
+	// moreFlagResources means that the sender runs the share's resources, or is about to start
+	// them.
+	moreFlagResources = 1 << iota
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has
@@ -238,6 +249,8 @@ type Heartbeat struct {
 	Pin Pin
 	// Change is sent only with FlagChange.
 	Change Change
+	// MoreFlags is sent only with FlagMore.
+	MoreFlags uint16
 }
 
 // Claims returns what the heartbeat claims.
@@ -374,6 +387,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 		b = binary.BigEndian.AppendUint64(b, h.Change.Next)
 		b = append(b, byte(h.Change.Step))
 	}
+	if h.Flags&FlagMore != 0 {
+		b = binary.BigEndian.AppendUint16(b, h.MoreFlags)
+	}
 	return b
 }
 
@@ -401,6 +417,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 	}
 	if h.Flags&FlagChange != 0 {
 		size += divisionChangeSize
+	}
+	if h.Flags&FlagMore != 0 {
+		size += moreFlagsSize
 	}
 	return size
 }
