@@ -56,6 +56,9 @@ type Notifier struct {
 	latestSettings  atomic.Pointer[settings.Share]
 	claimsResources atomic.Bool
 
+	// startingWorkers counts the workers that may be starting a server: see IsStarting.
+	startingWorkers atomic.Int32
+
 	mu                sync.Mutex
 	runCountByOutcome map[string]uint64
 	// errorByConfigKey has the last error for each key of [notify] whose program failed.
@@ -199,6 +202,7 @@ func (n *Notifier) runRoleScripts(ctx context.Context) {
 		// The old role is over, so the fault of its script no longer matters.
 		n.setFault(reported.configKey(), nil)
 		reported = c.role()
+		done := n.markStarting()
 		n.runConfiguredProgram(ctx, reported.configKey(), c)
 		s := n.latestSettings.Load()
 		kind, priority := "INSTANCE", s.Weight
@@ -206,6 +210,7 @@ func (n *Notifier) runRoleScripts(ctx context.Context) {
 			kind, priority = "GROUP", 0
 		}
 		n.runConfiguredProgram(ctx, "keepalived", c, kind, s.Notify.VRRPInstanceName, string(reported), strconv.Itoa(priority))
+		done()
 	}
 }
 

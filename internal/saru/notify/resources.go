@@ -65,6 +65,7 @@ func (g *resourceGroup) applyRole(ctx context.Context, c statusChange) error {
 		return err
 	}
 	if c.role() == roleMaster && len(g.scripts) > 0 {
+		defer g.markStarting()()
 		return g.start(ctx, c)
 	}
 	if err := g.stop(ctx, c, 0); err != nil {
