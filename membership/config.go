@@ -65,6 +65,8 @@ type Config struct {
 	// Frames is set if heartbeats are also sent as Ethernet frames to the shared MAC address.
 	// They then test the path by which the clients' packets arrive.
 	Frames bool
+	// MACs are announced to the peers.
+	MACs MACs
 
 	// Base is like Shape, but does not cover the virtual services. Directors with the same
 	// Base can change their Shape while they serve. If Base is 0, this director cannot.

@@ -134,6 +134,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.Flags&FlagMore != 0 {
 		hb.MoreFlags = r.Uint16()
 	}
+	if hb.MoreFlags&moreFlagMACs != 0 {
+		hb.MACs = r.readMACs()
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

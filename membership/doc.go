@@ -56,7 +56,7 @@
 //	handover.go                     planned moves, with a diagram (S)
 //	resources.go                    the claim on the resources
 //	division.go, division_vote.go   changing the division without a gap, with a diagram (R)
-//	wire.go, decode.go, sets.go     the messages
+//	wire.go, decode.go, sets.go     the messages; macs.go has the directors' MACs
 //	snapshot.go                     the status
 //	event.go, cause.go, overlap.go  events for the log
 //	mutant.go                       deliberate bugs that the tests must catch

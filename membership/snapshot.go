@@ -64,6 +64,8 @@ type MemberInfo struct {
 	Silent time.Duration
 	// Resources is a peer's claim on the resources.
 	Resources ResourceClaim
+	// MACs is what the node's heartbeats announce.
+	MACs MACs
 }
 
 // Snapshot returns the Core's state at time now.
@@ -81,7 +83,7 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id),
+		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs,
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
@@ -106,7 +108,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 	m := MemberInfo{Node: p.id, Heard: p.isHeard, Voter: c.isVoter(p.id), Silent: c.now - p.lastHeardAt, Resources: c.resourceClaimOf(p)}
 	if p.hasHeartbeat {
 		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
-		m.Open, m.Rest = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len()
+		m.Open, m.Rest, m.MACs = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len(), p.heartbeat.MACs
 	}
 	m.State, m.Why = c.describePeer(p)
 	if !p.isHeard && !p.isForeign() {

@@ -192,6 +192,8 @@ const (
 	// moreFlagResources means that the sender runs the share's resources, or is about to start
 	// them.
 	moreFlagResources = 1 << iota
+	// moreFlagMACs means that Heartbeat.MACs follows the MoreFlags.
+	moreFlagMACs
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has
@@ -251,6 +253,8 @@ type Heartbeat struct {
 	Change Change
 	// MoreFlags is sent only with FlagMore.
 	MoreFlags uint16
+	// MACs is zero if the sender has no share, or is of a version up to 0.2.0.
+	MACs MACs
 }
 
 // Claims returns what the heartbeat claims.
@@ -389,6 +393,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 	}
 	if h.Flags&FlagMore != 0 {
 		b = binary.BigEndian.AppendUint16(b, h.MoreFlags)
+		if h.MoreFlags&moreFlagMACs != 0 {
+			b = h.MACs.append(b)
+		}
 	}
 	return b
 }
@@ -420,6 +427,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 	}
 	if h.Flags&FlagMore != 0 {
 		size += moreFlagsSize
+		if h.MoreFlags&moreFlagMACs != 0 {
+			size += macsSize
+		}
 	}
 	return size
 }

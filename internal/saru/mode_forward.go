@@ -22,7 +22,7 @@ import (
 	"saru/partition/nft"
 )
 
-// peerMACRefreshInterval is how often the other directors' MACs are read from gossip.
+// peerMACRefreshInterval is how often the other directors' MACs are read again.
 const peerMACRefreshInterval = time.Second
 
 // forwardMode implements mode forward. Its rules pass each frame on to the director that
@@ -32,8 +32,8 @@ type forwardMode struct {
 	forwarder *forward.Forwarder
 	// holdingsChanged wakes updateRoutes.
 	holdingsChanged chan struct{}
-	// macByDirector holds each director's last known MAC. Gossip may lose a member that still sends
-	// heartbeats.
+	// macByDirector holds each director's last known MAC. close needs them after the engine has
+	// stopped.
 	macByDirector map[string]nft.MAC
 
 	mu sync.Mutex
@@ -105,14 +105,16 @@ func (m *forwardMode) updateRoutes(ctx context.Context) error {
 	defer renew.Stop()
 	lastError := ""
 	for {
+		isRefreshDue := false
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-m.holdingsChanged:
 		case <-renew.C:
 		case <-refresh.C:
+			isRefreshDue = true
 		}
-		switch err := m.forwarder.Set(m.currentRoutes()); {
+		switch err := m.forwarder.Set(m.currentRoutes(ctx, isRefreshDue)); {
 		case err == nil:
 			lastError = ""
 		case err.Error() != lastError:
@@ -122,22 +124,36 @@ func (m *forwardMode) updateRoutes(ctx context.Context) error {
 	}
 }
 
-// currentRoutes refreshes the directors' MACs from gossip, and returns the forwarding routes
-// for the buckets that each director has open now.
-func (m *forwardMode) currentRoutes() nft.Routes {
-	members := m.share.gossip.Members()
-	for name, p := range members {
+// refreshMACs reads the directors' MACs from their heartbeats. Gossip has those of directors
+// of versions up to 0.2.0 whose frames do not arrive.
+func (m *forwardMode) refreshMACs(ctx context.Context, all []membership.Holding) {
+	heard, err := m.share.engine.MACsByDirector(ctx)
+	if err != nil {
+		return // The call fails only when ctx has ended.
+	}
+	for name, p := range m.share.gossip.Members() {
 		if mac, err := net.ParseMAC(p.MAC); err == nil && len(mac) == 6 {
 			m.macByDirector[name] = nft.MAC(mac)
 		}
 	}
-	all := m.copyHoldings()
+	for name, mac := range heard {
+		m.macByDirector[name] = mac
+	}
 	maps.DeleteFunc(m.macByDirector, func(name string, _ nft.MAC) bool {
-		_, inGossip := members[name]
-		return !inGossip && !slices.ContainsFunc(all, func(h membership.Holding) bool { return h.Name == name })
+		return !slices.ContainsFunc(all, func(h membership.Holding) bool { return h.Name == name })
 	})
+}
+
+// currentRoutes returns the forwarding routes for the buckets that each director has open now.
+// It waits for the engine only if refresh is set or a MAC is missing, because clients' packets
+// are lost until a moved bucket has its route.
+func (m *forwardMode) currentRoutes(ctx context.Context, refresh bool) nft.Routes {
+	all := m.copyHoldings()
 	if len(all) == 0 {
 		return nft.Routes{}
+	}
+	if refresh || slices.ContainsFunc(all[1:], func(h membership.Holding) bool { return m.macByDirector[h.Name] == nft.MAC{} }) {
+		m.refreshMACs(ctx, all)
 	}
 	return m.routesFor(all[0], all[1:])
 }

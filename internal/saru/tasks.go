@@ -49,6 +49,9 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		rs.gossip, rs.syncdMonitor, rs.pinger, rs.share.controlServer, rs.newReconciler(ctx),
 		task.Func{Name: "state to gossip", Do: rs.publishStateByGossip},
 		task.Func{Name: "other directors' requests", Do: rs.serveRemoteRequests},
+		task.Func{Name: "gossip check", Do: func(ctx context.Context) error {
+			return rs.lanWatcher.WatchGossip(ctx, rs.startSettings.BindAddr.Port())
+		}},
 		task.Func{Name: "reload", Do: rs.handleReloads},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},

@@ -142,6 +142,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	if s.DependsOnIPVSServices() && !s.IsWitness {
 		e.coreConfig.Base = s.ShapeWithoutServices()
 	}
+	e.coreConfig.MACs = ownMACs(s, paths)
 	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)
@@ -150,6 +151,19 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.weight = e.coreConfig.Weight
 	e.core = membership.New(e.coreConfig, e.now())
 	return e, nil
+}
+
+// ownMACs returns the MACs of the share's interfaces.
+func ownMACs(s *settings.Share, paths []*transport.Path) (macs membership.MACs) {
+	for _, p := range paths {
+		if p.EthernetHeader != nil {
+			copy(macs.Clients[:], p.EthernetHeader[6:12])
+		}
+	}
+	if s.RealServerSide != nil {
+		copy(macs.Inside[:], s.RealServerSide.OwnMAC)
+	}
+	return macs
 }
 
 // hostID identifies this boot and network namespace. A daemon that starts with the

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"net"
 	"slices"
@@ -71,10 +72,38 @@ func (e *Engine) OpenBucketsByDirector(ctx context.Context) ([]membership.Holdin
 	return all, macs, unflooded, nil
 }
 
-// LookUpDirector looks up the director whose frames come from mac, and calls f in the engine's
+// MACsByDirector returns the MACs on the clients' LAN of the other directors that are heard, as
+// far as they are known.
+func (e *Engine) MACsByDirector(ctx context.Context) (map[string][6]byte, error) {
+	return queryEngine(ctx, e, func(now time.Duration) map[string][6]byte {
+		macs := map[string][6]byte{}
+		for _, m := range e.core.Snapshot(now).Members[1:] {
+			if mac := e.macOf(&m); m.Heard && mac != [6]byte{} {
+				macs[m.Name] = mac
+			}
+		}
+		return macs
+	})
+}
+
+// macOf returns a peer's MAC on the clients' LAN, or zero. Versions up to 0.2.0 announce none,
+// so the source of their frames stands in.
+func (e *Engine) macOf(m *membership.MemberInfo) [6]byte {
+	return cmp.Or(m.MACs.Clients, e.addrsByPeer[m.Node].mac)
+}
+
+// LookUpDirector looks up the director that has mac on either LAN, and calls f in the engine's
 // turn. It never blocks: if the engine's queue is full, f is not called.
 func (e *Engine) LookUpDirector(mac net.HardwareAddr, f func(name string, found bool)) {
-	e.tryQueueCall(func(time.Duration) {
+	e.tryQueueCall(func(now time.Duration) {
+		for _, m := range e.core.Snapshot(now).Members[1:] {
+			for _, own := range [...][6]byte{m.MACs.Clients, m.MACs.Inside} {
+				if m.Heard && own != [6]byte{} && bytes.Equal(own[:], mac) {
+					f(m.Name, true)
+					return
+				}
+			}
+		}
 		for id, peer := range e.addrsByPeer {
 			if e.hasRecentFrame(peer) && bytes.Equal(peer.mac[:], mac) {
 				f(e.core.Name(id), true)

@@ -13,6 +13,7 @@
 //	arp.go        the master does not answer ARP requests or solicitations
 //	storm.go      the switch limits flooded traffic
 //	conflicts.go  another host answers for a VIP
+//	gossip.go     a member's heartbeats arrive, and its gossip does not
 //	trial.go      in mode auto, chooses between flood and forward; ballots.go counts the votes
 //	ping.go       pings the nodes of cluster.ping
 package lanwatch
