@@ -97,6 +97,13 @@ type statusError struct {
 
 func (r *statusError) Error() string { return r.body }
 
+// IsUnknownRoute reports whether err says that the daemon lacks the route, as an older release
+// may.
+func IsUnknownRoute(err error) bool {
+	r, is := errors.AsType[*statusError](err)
+	return is && r.status == http.StatusNotFound
+}
+
 // MarkBadRequestAsInvalid marks err as bad input (see config.Invalidf) if the daemon answered
 // with status 400. It returns other errors unchanged.
 func MarkBadRequestAsInvalid(err error) error {

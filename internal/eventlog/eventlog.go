@@ -46,6 +46,7 @@ const (
 	KindStart           = "start"
 	KindPacketFilter    = "filter"
 	KindSyncd           = "syncd"
+	KindCheckd          = "checkd"
 	KindForeignHost     = "stranger"
 	KindSettings        = "settings"
 	KindLAN             = "lan"

@@ -95,6 +95,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
 	changes := settings.ChangedKeys(&previous.File, &next.File)
 	rs.notifier.Reload(next)
+	rs.reloadExpectedDaemons(next)
 	for _, c := range changes {
 		if err := rs.applySettingChange(ctx, c, req.config); err != nil {
 			return err
@@ -142,6 +143,8 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 				return err
 			}
 		}
+	case "control.expect":
+		// Every reload applies this key, whether it has changed or not.
 	case "control.debug":
 		rs.process.setLogLevel(cfg.Debug)
 	default:

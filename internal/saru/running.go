@@ -56,6 +56,7 @@ type runningShare struct {
 	engine         *engine.Engine
 	gossip         *gossip.Node
 	syncdMonitor   *local.SyncdMonitor
+	checkdMonitor  *local.CheckdMonitor
 	pinger         *lanwatch.Pinger
 	lanWatcher     *lanwatch.Watcher
 	notifier       *notify.Notifier
@@ -114,7 +115,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	if err := rs.openEngine(ctx); err != nil {
 		return err
 	}
-	rs.syncdMonitor = local.NewSyncdMonitor(rs.log, &rs.events, s.SyncdSocket, s.MaxWaitForSyncd, rs.engine.SetFault)
+	rs.openDaemonMonitors()
 	if rs.pinger, err = lanwatch.OpenPinger(rs.log, s, rs.engine); err != nil {
 		return err
 	}

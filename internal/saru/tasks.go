@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"saru/internal/eventlog"
-	"saru/internal/saru/local"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -83,7 +82,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 			return services.WatchReadiness(ctx, rs.log, s.VIPs, rs.engine.SetFault)
 		})
 	}
-	add("checkd", rs.watchCheckd)
+	add("checkd", rs.checkdMonitor.Run)
 	add("interfaces", rs.awaitRestartRequest)
 	add("announcements", rs.announceVIPs)
 	add("ARP check", func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, s.Interface, s.VIPs) })
@@ -98,12 +97,6 @@ func (rs *runningShare) adaptDivisionToIPVS(ctx context.Context) error {
 		k = wrap(k)
 	}
 	return rs.divisionUpdater.Run(ctx, rs.engine, rs.gossip, k, rs.process.serviceReader.Changed)
-}
-
-// watchCheckd marks this director as degraded while checkd reports that it is the only
-// director that cannot reach the real servers.
-func (rs *runningShare) watchCheckd(ctx context.Context) error {
-	return local.WatchCheckd(ctx, rs.startSettings.File.Control.CheckdSocket, rs.engine.SetFault)
 }
 
 // cancelOnExitTask wraps a task, and stops all other tasks when it returns.

@@ -42,6 +42,15 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	}
 }
 
+// eventKindByDaemonSource has the kind of event for the warnings that concern syncd, checkd and
+// the table in IPVS.
+var eventKindByDaemonSource = map[fault.Source]string{
+	fault.SourceSyncd: eventlog.KindSyncd, fault.SourceSyncdPeers: eventlog.KindSyncd,
+	fault.SourceCheckd: eventlog.KindCheckd, fault.SourceCheckdState: eventlog.KindCheckd,
+	fault.SourceCheckdHealth: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
+	fault.SourceServices: eventlog.KindClientService, fault.SourceRealServers: eventlog.KindClientService,
+}
+
 // logFault logs a new warning, or a new failure to restore kernel state, and records an event
 // for it. Other faults need neither: they appear as the reason when the director's state
 // changes.
@@ -51,6 +60,11 @@ func (e *Engine) logFault(previous, f fault.Fault) {
 		if f.IsActive() && text != previous.Text() {
 			e.log.Warn("cannot restore kernel state", "fault", text)
 			e.events.Note(eventlog.KindKernelState, "cannot restore kernel state: %s", text)
+		}
+	case eventKindByDaemonSource[f.Source] != "":
+		if f.IsWarning() && text != previous.Text() {
+			e.log.Warn(text)
+			e.events.Note(eventKindByDaemonSource[f.Source], "%s", text)
 		}
 	case f.IsWarning() && !previous.IsActive():
 		e.log.Warn("detected a LAN fault", "fault", text)

@@ -74,10 +74,17 @@ const (
 	SourcePing                                 // A ping node does not reply.
 	SourceKernelState                          // Kernel state that the share needs cannot be restored.
 	SourceIPVS                                 // IPVS has no service or no real server for the share.
+	SourceServices                             // A service of the share has no working real server, or is missing here.
+	SourceRealServers                          // Real servers are down, drained or set up wrongly.
 	SourceProbes                               // The other directors' probes fail through this director.
 	SourceCheckd                               // Only this director's checkd cannot reach the real servers.
+	SourceCheckdState                          // The table in IPVS is stale, because checkd is gone or cannot write it.
+	SourceCheckdHealth                         // checkd reports a problem of its own.
+	SourceCheckdPeers                          // checkd does not hear the checkd of another director.
 	SourceResourceScripts                      // A resource did not start, in mode single.
-	SourceSyncdState                           // syncd is not synced, or has stopped answering.
+	SourceSyncdState                           // A starting director waits for syncd.
+	SourceSyncd                                // syncd is gone, or lacks connections for long.
+	SourceSyncdPeers                           // syncd does not hear the syncd of another director.
 	SourceSyncdHealth                          // syncd reports that it is degraded.
 	SourceFilterReplacements                   // Another program keeps changing the filter.
 	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.

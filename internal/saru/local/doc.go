@@ -4,12 +4,17 @@
 //
 //   - The engine never waits for syncd: requests are queued, and answers are callbacks.
 //   - saru works without syncd. A missing syncd delays the start by timing.delay at most.
-//   - Only a running checkd can degrade the director. A checkd that is absent, dead or
-//     hanging changes nothing, and the fault that it last reported is cleared.
+//   - A daemon that is expected and does not answer is a fault. One that restarts is none.
+//   - A stale table in IPVS degrades the director, unless moving the share would lose
+//     connections. A missing syncd only warns.
+//   - A real server that fails for all directors degrades none.
+//   - A fact that all directors know has the same words on each.
 //
 // # Files
 //
-//	gate.go     asks syncd whether this director has the cluster's connections
-//	barrier.go  waits for a peer's connections before a bucket moves
-//	checkd.go   asks checkd whether this director reaches the real servers
+//	presence.go  decides whether a daemon is expected, and whether it is gone
+//	reporter.go  delays findings, and sets and clears their faults
+//	syncd.go     polls syncd, and holds a starting director back; syncd_faults.go words its faults
+//	checkd.go    polls checkd; checkd_faults.go words its faults
+//	barrier.go   waits for a peer's connections before a bucket moves
 package local

@@ -100,6 +100,8 @@ type ControlSection struct {
 	SyncdSocket  string `toml:"syncd"`
 	CheckdSocket string `toml:"checkd"`
 	Debug        bool   `toml:"debug"`
+	// ExpectedDaemons names the daemons whose absence is a fault even if they never ran.
+	ExpectedDaemons []string `toml:"expect"`
 }
 
 // The values of share.backend, which selects the packet filter.

@@ -222,6 +222,11 @@ func (f *File) validateControl(s *Share) error {
 			return err
 		}
 	}
+	for _, name := range f.Control.ExpectedDaemons {
+		if name != "syncd" && name != "checkd" {
+			return config.Invalidf(`control.expect: %q: use "syncd" or "checkd"`, name)
+		}
+	}
 	if at, err := netip.ParseAddrPort(s.MetricsAddr); err == nil && s.IsVIP(at.Addr()) {
 		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.MetricsAddr)
 	}

@@ -1,0 +1,92 @@
+package api
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// maxSampleSize is how many names a Sample has at most.
+const maxSampleSize = 3
+
+// A SummaryRequest selects the services of a Summary.
+type SummaryRequest struct {
+	// Addresses has the virtual addresses of a share. A service with a firewall mark may stand
+	// for any address of its family.
+	Addresses []netip.Prefix `json:"addresses"`
+}
+
+// A Summary tells saru what is wrong with checkd and with the services of one share. Its size
+// does not depend on the configuration's.
+type Summary struct {
+	// ConfigDigest identifies the services and checks.
+	ConfigDigest string `json:"digest"`
+	// IsStarting is true until the first table is written. The other fields are empty then.
+	IsStarting bool `json:"starting,omitempty"`
+	// OwnsAllServices is true if IPVS has no services of other programs.
+	OwnsAllServices bool `json:"owns_all_services,omitempty"`
+
+	// EmptyServices have no server with a weight, and none that awaits its first check.
+	EmptyServices Sample `json:"empty_services,omitzero"`
+	// FailedServices have only failed servers, which stay in use because no second director has
+	// confirmed the failure.
+	FailedServices Sample `json:"failed_services,omitzero"`
+	// FailedOpenServices use their failed servers because of fail_open.
+	FailedOpenServices Sample `json:"failed_open_services,omitzero"`
+	// FallbackServices use their fallback server.
+	FallbackServices Sample `json:"fallback_services,omitzero"`
+
+	// DownServers, DrainedServers and MisconfiguredServers name each address once. The last are
+	// those that fail the path check. PathCheckCause explains the first of them.
+	DownServers          Sample `json:"down_servers,omitzero"`
+	DrainedServers       Sample `json:"drained_servers,omitzero"`
+	MisconfiguredServers Sample `json:"misconfigured_servers,omitzero"`
+	PathCheckCause       string `json:"path_check_cause,omitempty"`
+
+	// KernelError is the first error that keeps the kernel's table from being the wanted one.
+	KernelError string `json:"kernel_error,omitempty"`
+	// ReloadError is the first error of a refused reload.
+	ReloadError string `json:"reload_error,omitempty"`
+	// CheckingProblem explains why checks cannot run.
+	CheckingProblem string `json:"checking_problem,omitempty"`
+	// NameProblem explains why the servers of a DNS name may be out of date.
+	NameProblem string `json:"name_problem,omitempty"`
+
+	// MissedServers fail their checks on this director alone.
+	MissedServers Sample `json:"missed_servers,omitzero"`
+	// UnreachableServersProblem is set if that concerns most servers of a service, and
+	// ReachesNoServer if it concerns all servers.
+	UnreachableServersProblem string `json:"blind,omitempty"`
+	ReachesNoServer           bool   `json:"reaches_no_server,omitempty"`
+	// IsAskingPeers is true while no server answers, and checkd finds out whether that is so on
+	// the other directors too.
+	IsAskingPeers bool `json:"asking_peers,omitempty"`
+	// IsCutOff is true if neither a server nor another checkd answers.
+	IsCutOff bool `json:"cut_off,omitempty"`
+
+	// SilentPeers has the addresses of the other directors whose checkd does not answer.
+	SilentPeers Sample `json:"silent_peers,omitzero"`
+	// HasPeerWithOtherConfig is true if the directors' configurations differ.
+	HasPeerWithOtherConfig bool `json:"other_config,omitempty"`
+}
+
+// A Sample counts things, and names the first few.
+type Sample struct {
+	Count int      `json:"count"`
+	Names []string `json:"names"`
+}
+
+// Add counts one more thing. name is called only if the name is kept.
+func (s *Sample) Add(name func() string) {
+	if s.Count++; len(s.Names) < maxSampleSize {
+		s.Names = append(s.Names, name())
+	}
+}
+
+// SampleAddrs returns a Sample of the distinct addresses, in ascending order. It reorders addrs.
+func SampleAddrs(addrs []netip.Addr) (s Sample) {
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	for _, a := range slices.Compact(addrs) {
+		s.Add(a.String)
+	}
+	return s
+}

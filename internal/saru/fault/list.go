@@ -1,0 +1,24 @@
+package fault
+
+import (
+	"fmt"
+	"strings"
+)
+
+// maxListedNames is how many names a fault's text lists.
+const maxListedNames = 3
+
+// List words count things for a fault's text, as in "a, b and 7 more". names begins with the
+// first of them.
+func List(names []string, count int) string {
+	switch {
+	case len(names) == 0:
+		return fmt.Sprint(count)
+	case count > min(len(names), maxListedNames):
+		names = names[:min(len(names), maxListedNames-1)]
+		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), count-len(names))
+	case len(names) == 1:
+		return names[0]
+	}
+	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+}

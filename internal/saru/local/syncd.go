@@ -1,0 +1,161 @@
+package local
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/control"
+	"saru/internal/eventlog"
+	"saru/internal/limit"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/task"
+)
+
+// coldStartSyncWait is how long a starting director waits for syncd to read the kernel's
+// connection table, even if no other director serves.
+const coldStartSyncWait = 2 * time.Second
+
+// A SyncdMonitor is the task that polls the local syncd, and reports what syncd knows as
+// faults. It keeps this director from joining the cluster until syncd has copied the other
+// directors' connections.
+type SyncdMonitor struct {
+	*presence
+	config Config
+	client *control.Client
+	// maxWaitForSyncd is how long the director waits for a syncd that does not answer.
+	maxWaitForSyncd time.Duration
+	describeOthers  func(context.Context) OtherDirectors
+	ready           chan struct{}
+	statusText      atomic.Pointer[string]
+	isMirrorBroken  atomic.Bool
+
+	// Only Run uses these fields.
+	reporter reporter
+	wasGone  bool
+	// lastAnswer is nil while syncd is gone or has never answered.
+	lastAnswer *syncdStatus
+}
+
+// OtherDirectors is what saru knows of the other directors, apart from syncd's status.
+type OtherDirectors struct {
+	// Count is how many of them saru hears.
+	Count int
+	// MayHaveStaleTables is true if the checkd of some director does not answer.
+	MayHaveStaleTables bool
+}
+
+// NewSyncdMonitor returns a SyncdMonitor. If no syncd answers, the director may serve after
+// joinDelay.
+func NewSyncdMonitor(c Config, joinDelay time.Duration, describeOthers func(context.Context) OtherDirectors) *SyncdMonitor {
+	return &SyncdMonitor{
+		presence: newPresence(&c, "syncd"), config: c, client: control.NewClient(c.Socket), maxWaitForSyncd: joinDelay,
+		describeOthers: describeOthers, ready: make(chan struct{}), reporter: reporter{setFault: c.SetFault},
+	}
+}
+
+// Ready is closed when polling starts.
+func (m *SyncdMonitor) Ready() <-chan struct{} { return m.ready }
+
+func (m *SyncdMonitor) String() string { return "state gate" }
+
+// Status describes syncd's state to the operator. It returns "" before the first poll.
+func (m *SyncdMonitor) Status() string {
+	if text := m.statusText.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// IsMirrorBroken reports whether syncd is gone, or hears the syncd of none of the other
+// directors. It is false on a director that never had a syncd.
+func (m *SyncdMonitor) IsMirrorBroken() bool { return m.isMirrorBroken.Load() }
+
+// Run polls until ctx ends.
+func (m *SyncdMonitor) Run(ctx context.Context) error {
+	close(m.ready)
+	for runStart := time.Now(); ; {
+		start, interval := time.Now(), quickPollInterval
+		// If this process has run out of a resource, that shows nothing about syncd.
+		if st, err := m.fetchStatus(ctx); !limit.IsResourceExhausted(err) && ctx.Err() == nil {
+			if m.handlePoll(ctx, start, time.Now(), start.Sub(runStart), st) == fault.JoinAlways {
+				interval = pollInterval
+			}
+		}
+		if time.Since(start) < interval && !task.AwaitNextPeriod(ctx, interval) {
+			return nil
+		}
+	}
+}
+
+// fetchStatus asks syncd for its status. It returns nil with an error.
+func (m *SyncdMonitor) fetchStatus(ctx context.Context) (*syncdStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
+	defer cancel()
+	st := new(syncdStatus)
+	if err := m.client.Get(ctx, "/status", st); err != nil {
+		return nil, err
+	}
+	return st, nil
+}
+
+// handlePoll updates the faults after a poll, and returns whether the director may join. st is
+// nil if syncd has not answered.
+func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, uptime time.Duration, st *syncdStatus) fault.JoinRule {
+	m.recordPoll(start, now, st != nil)
+	isGone := m.isGone()
+	if st != nil || isGone || !m.IsExpected() {
+		m.lastAnswer = st
+	}
+	if m.wasGone && st != nil {
+		m.config.Log.Info("syncd answers again")
+		m.config.Events.Note(eventlog.KindSyncd, "syncd answers again")
+	}
+	m.wasGone = isGone
+
+	rule, text := m.decideJoinRule(st, uptime)
+	var findings []finding
+	isMirrorBroken := isGone
+	if last := m.lastAnswer; last != nil {
+		others := m.describeOthers(ctx)
+		findings = findSyncdFaults(last, m.config.IPVSAddrs, others)
+		isMirrorBroken = others.Count > 0 && last.countLivePeers() == 0 && last.Legacy == nil
+	} else if isGone {
+		text = api.SyncdGoneMessage
+		findings = []finding{{Fault: fault.Fault{
+			Source: fault.SourceSyncd, Impact: losesConnections, Message: "syncd does not answer", Remedy: m.remedyForAbsence(),
+		}}}
+	}
+	m.statusText.Store(&text)
+	m.isMirrorBroken.Store(isMirrorBroken)
+	m.reporter.update(ctx, now, findings)
+
+	// This is reported even if nothing has changed, because the engine decides on joining at
+	// that moment.
+	gate := fault.Fault{Source: fault.SourceSyncdState, JoinRule: rule, IsHiddenFromStatus: true}
+	if rule != fault.JoinAlways {
+		gate.Message = text
+	}
+	m.config.SetFault(ctx, gate)
+	return rule
+}
+
+// decideJoinRule returns whether the director may join, and the text for 'saru status'.
+func (m *SyncdMonitor) decideJoinRule(st *syncdStatus, uptime time.Duration) (rule fault.JoinRule, text string) {
+	switch {
+	case st == nil:
+		if uptime < m.maxWaitForSyncd {
+			rule = fault.JoinIfAlone
+		}
+		return rule, "no syncd answers"
+	case !st.Synced:
+		if rule = fault.JoinIfAlone; uptime < coldStartSyncWait {
+			rule = fault.JoinNever
+		}
+		return rule, "syncd is not synced yet" + api.ReasonSuffix(st.Degraded)
+	case st.Degraded != "":
+		return fault.JoinAlways, "synced, and degraded: " + st.Degraded
+	}
+	return fault.JoinAlways, "synced"
+}
