@@ -122,5 +122,5 @@ func (l *lab) addClusterNetwork() {
 		text := strings.Replace(string(b), fmt.Sprintf("bind = %q", n.addr), fmt.Sprintf("bind = \"192.168.6.%d\"", i+2), 1)
 		l.must(os.WriteFile(n.conf, []byte(text), 0o600))
 	}
-	l.editConfig(`join = ["10.9.0.2", "10.9.0.3", "10.9.0.4"]`, `join = ["192.168.6.2", "192.168.6.3"]`)
+	l.editConfig(`join = ["10.9.0.2", "10.9.0.3"]`, `join = ["192.168.6.2", "192.168.6.3"]`)
 }

@@ -188,11 +188,11 @@ func TestDirectorWithEmptyIPVSTakesNoShare(t *testing.T) {
 	late, other := s.nodes[0], s.nodes[1]
 	s.run(late.ns, "ipvsadm -C")
 	late.start()
-	late.awaitStatusText("this node is joining: waiting for virtual services in IPVS")
+	late.awaitStatusText("waiting for virtual services in IPVS")
 	other.start()
 	s.awaitBuckets("the other serves", servedWithout(late))
 	s.run(late.ns, "ipvsadm -A -s rr -t 10.9.0.100:80")
-	late.awaitStatusText("this node is joining: waiting for a real server in IPVS")
+	late.awaitStatusText("waiting for a real server in IPVS")
 	s.awaitAllClientsServed()
 	if st, err := late.status(); err != nil || st.Filter.AcceptedPackets > 0 {
 		t.Errorf("it accepted %d packets (%v)", st.Filter.AcceptedPackets, err)

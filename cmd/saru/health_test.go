@@ -47,13 +47,13 @@ func TestHealthExitStatusMatchesLevel(t *testing.T) {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
-	expect(0, "healthy: all 256 buckets")
-	expect(0, "SARU OK - all 256 buckets", "--icinga")
+	expect(0, "healthy: 1 of 1 directors serve")
+	expect(0, "SARU OK - 1 of 1 directors serve", "--icinga")
 	st.PlannedMovesFrozen = true
-	expect(1, "degraded: planned moves are stopped")
-	expect(1, "SARU WARNING - planned moves are stopped", "--icinga")
+	expect(1, "degraded: 1 of 1 directors serve; only failures move clients (planned moves are stopped)")
+	expect(1, "SARU WARNING - 1 of 1 directors serve; only failures", "--icinga")
 	st.Members[0].OpenBuckets = 0
-	expect(2, "not served: NOBODY serves")
+	expect(2, "not served: clients get nothing")
 	stop()
 	if err := <-ended; err != nil {
 		t.Error(err)
@@ -85,10 +85,10 @@ func TestHealthFollowsDirectorFailures(t *testing.T) {
 			return got == status && strings.Contains(out, wantText)
 		})
 	}
-	ends(0, "healthy: all 256 buckets have an acceptor; 2 of 2 directors serve")
+	ends(0, "healthy: 2 of 2 directors serve")
 	d2.signal(syscall.SIGKILL)
 	d2.wait()
-	ends(1, "degraded: d2 is unreachable")
+	ends(1, "redundancy is reduced (d2 is unreachable)")
 	log, err := os.ReadFile(d1.conf + ".log")
 	if err != nil || !strings.Contains(string(log), `level=WARN msg="d2 is unreachable`) {
 		t.Errorf("no warning of a dead director: %v\n%s", err, log)

@@ -181,6 +181,8 @@ func newLab(t *testing.T, directors int, extra string) *lab {
 	l.addBridge("br0")
 	key := filepath.Join(l.dir, "key")
 	l.must(os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600))
+	// Further directors find the cluster through the first three.
+	listed := []string{`"10.9.0.2"`, `"10.9.0.3"`, `"10.9.0.4"`}[:min(directors, 3)]
 	for i := range directors {
 		n := &node{lab: l, name: fmt.Sprintf("d%d", i+1), addr: fmt.Sprintf("10.9.0.%d", i+2), ns: l.newNS()}
 		l.plug(n.ns, "br0", n.name, n.addr)
@@ -190,7 +192,7 @@ func newLab(t *testing.T, directors int, extra string) *lab {
 name = "lab"
 node = %q
 bind = %q
-join = ["10.9.0.2", "10.9.0.3", "10.9.0.4"]
+join = [%s]
 key_file = %q
 [share]
 addresses = ["10.9.0.100"]
@@ -203,7 +205,7 @@ delay = "0s"
 socket = %q
 syncd = "/nonexistent"
 %s
-`, n.name, n.addr, key, pace.lease, l.dir+"/"+n.name+".sock", extra), 0o600))
+`, n.name, n.addr, strings.Join(listed, ", "), key, pace.lease, l.dir+"/"+n.name+".sock", extra), 0o600))
 		l.nodes = append(l.nodes, n)
 		t.Cleanup(n.cleanUp)
 	}

@@ -31,7 +31,7 @@ func rootCommand() *cobra.Command {
 	root.AddCommand(initCommand(&f), keygenCommand(), checkCommand(&f))
 	for _, c := range []*cobra.Command{
 		statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), moveCommand(&f), explainCommand(&f), bucketsCommand(&f),
-		drainCommand(&f), undrainCommand(&f), webCommand(&f),
+		drainCommand(&f), undrainCommand(&f), forgetCommand(&f), webCommand(&f),
 		freezeCommand(&f, "freeze", "Stop all planned moves of shares, on all directors", "planned moves are stopped on all directors until 'saru unfreeze'"),
 		freezeCommand(&f, "unfreeze", "Allow planned moves again", "planned moves resume"),
 	} {

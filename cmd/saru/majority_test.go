@@ -76,7 +76,7 @@ func TestOutageWithTwoVotersIsExplained(t *testing.T) {
 	l.start()
 	d.awaitWarning("survives no failure")
 	l.nodes[1].kill()
-	d.awaitExit("health", 2, "NOBODY serves")
+	d.awaitExit("health", 2, "no director serves")
 	d.awaitWarning("d2 is unreachable")
 	d.awaitWarning("no lease")
 	d.awaitExit("status", 0, "! this node is degraded: hears no majority")

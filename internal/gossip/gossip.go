@@ -168,7 +168,7 @@ func (g *Node) handleEvent(ctx context.Context, ev memberlist.NodeEvent) {
 	if ev.Event == memberlist.NodeJoin {
 		g.log.Info("gossip: member joined", "member", n.Name, "addr", at)
 	}
-	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources})
+	g.updateMember(n.Name, netip.AddrPortFrom(addr.Unmap(), n.Port), Peer{n.Name, at, m.Role, m.Weight, m.State, m.Version, m.WantedShape, m.MAC, m.InsideMAC, m.FloodedTraffic, m.ProbeResults, m.AcceptsRequests, m.RunsResources, m.ReportDigest})
 	g.listener.Discovered(ctx, n.Name, at)
 }
 
@@ -235,6 +235,12 @@ func (g *Node) SetFloodedTraffic(f FloodedTraffic) {
 // through other directors were answered.
 func (g *Node) SetProbeResults(text string) {
 	g.updateMetadata(func(m *metadata) { m.ProbeResults = text })
+}
+
+// SetReportDigest announces the digest of this node's report. It does not wait until gossip has
+// sent the change.
+func (g *Node) SetReportDigest(digest string) {
+	g.updateMetadataWithin(time.Nanosecond, func(m *metadata) { m.ReportDigest = digest })
 }
 
 // SetRunsResources announces whether this node runs the resources: the operator's programs

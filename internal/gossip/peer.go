@@ -28,6 +28,9 @@ type Peer struct {
 	// RunsResources is set if the member runs the operator's programs from the section
 	// [notify], which run on only one director.
 	RunsResources bool
+	// ReportDigest changes whenever the member's report of its faults does. It is empty if the
+	// member makes no reports.
+	ReportDigest string
 }
 
 // metadata is a member's metadata on the wire. Peer explains the fields.
@@ -48,6 +51,8 @@ type metadata struct {
 
 	AcceptsRequests bool `json:"req,omitempty"`
 	RunsResources   bool `json:"res,omitempty"`
+
+	ReportDigest string `json:"rep,omitempty"`
 }
 
 // FloodedTraffic counts the bytes that arrived at the shared MAC in one window of time.

@@ -16,6 +16,7 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /buckets", rs.serveBuckets)
 	mux.HandleFunc("GET /events", rs.events.Serve)
 	mux.HandleFunc("POST /weight", rs.serveWeight)
+	mux.HandleFunc("POST /forget", func(w http.ResponseWriter, r *http.Request) { rs.share.forgetNode(w, r, &rs.events) })
 	mux.HandleFunc("/directors/{name}/{route}", rs.proxyToDirector)
 	for path, command := range map[string]func(context.Context) error{
 		"/drain": func(ctx context.Context) error {

@@ -60,11 +60,14 @@ func (rs *runningShare) serveRemoteRequests(ctx context.Context) error {
 }
 
 // handleRemoteRequest serves another director's request by repeating it at the local control
-// socket, as a local operator would. /resources is answered directly, because only directors
-// ask for it.
+// socket, as a local operator would. /resources and /report are answered directly, because only
+// directors ask for them.
 func (rs *runningShare) handleRemoteRequest(ctx context.Context, r *remote.Request) ([]byte, error) {
 	if r.Resource == "/resources" {
 		return strconv.AppendBool(nil, rs.notifier.ClaimsResources()), nil
+	}
+	if r.Resource == "/report" {
+		return rs.reports.encodedOwnReport(), nil
 	}
 	if r.IsCommand() {
 		command, _, _ := strings.Cut(r.Resource[1:], "?")

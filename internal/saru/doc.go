@@ -65,6 +65,7 @@
 //	systemd.go    feeds the watchdog, and shows the health in 'systemctl status'
 //	router.go     passes a request to the shares that it is for
 //	control.go    serves commands; status.go, explain.go and ownership.go serve queries
+//	reports.go    exchanges the directors' reports, for the verdict; expected.go adds what should be there
 //	directors.go  passes requests on to other directors, and answers theirs
 //
 // # Where to add

@@ -126,6 +126,12 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 	switch next := cfg.Share(rs.share.id); c.Key {
 	case "cluster.weight":
 		return rs.setWeight(ctx, next.Weight)
+	case "cluster.join":
+		rs.gossip.SetSeeds(next.JoinAddrs)
+		rs.share.expectListedNodes(next)
+		if err := rs.engine.SetSeeds(ctx, next); err != nil {
+			return err
+		}
 	case "cluster.ping":
 		rs.pinger.SetNodes(next.PingNodes)
 	case "share.probe":

@@ -20,6 +20,7 @@ import (
 	"saru/internal/ownership"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/verdict"
 )
 
 const (
@@ -145,20 +146,24 @@ func (rt *requestRouter) status(ctx context.Context) (*api.Status, error) {
 	return st, nil
 }
 
-// addShareSummaries fills in st.Shares. A share that does not answer has the state "unknown".
+// addShareSummaries fills in st.Shares, and extends the verdict to all shares. A share that does
+// not answer has the state "unknown".
 func (rt *requestRouter) addShareSummaries(ctx context.Context, st *api.Status) {
 	st.Shares = []api.ShareSummary{st.ShareSummary()}
+	verdicts := []verdict.ShareVerdict{{ID: st.Share.ID, Verdict: st.ClusterVerdict()}}
 	ctx, cancel := context.WithTimeout(ctx, otherShareQueryTimeout)
 	defer cancel()
 	for _, sh := range rt.otherShares {
 		var other api.Status
 		if err := sh.controlClient().Get(ctx, "/status", &other); err != nil {
 			addresses := settings.VIPTexts(sh.settings().VIPs)
-			other = api.Status{State: "unknown", StateReason: err.Error(), Share: api.ShareStatus{ID: sh.id, VIPs: addresses}}
+			other = api.Status{Node: st.Node, State: api.StateUnknown, StateReason: err.Error(), Share: api.ShareStatus{ID: sh.id, VIPs: addresses}}
 		}
 		st.Shares = append(st.Shares, other.ShareSummary())
 		st.Notify.AddFaults(sh.id, other.Notify)
+		verdicts = append(verdicts, verdict.ShareVerdict{ID: sh.id, Verdict: other.ClusterVerdict()})
 	}
+	st.Verdict = verdict.Combine(verdicts)
 }
 
 func (rt *requestRouter) serveStatus(w http.ResponseWriter, r *http.Request) {

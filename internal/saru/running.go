@@ -62,6 +62,7 @@ type runningShare struct {
 	notifier       *notify.Notifier
 	remoteServer   remote.Server
 	queryLimiter   remote.QueryLimiter
+	reports        reportExchange
 
 	// The following parts are nil on a node without virtual addresses.
 	filter    filterBackend
@@ -81,6 +82,7 @@ func newRunningShare(sh *share) *runningShare {
 	rs := &runningShare{
 		process: sh.process, share: sh, log: sh.log, startSettings: sh.settings(),
 		announceRequests: make(chan struct{}, 1), restartRequests: make(chan error, 1),
+		reports: reportExchange{fetching: map[string]bool{}},
 	}
 	rs.currentSettings.Store(rs.startSettings)
 	return rs

@@ -11,6 +11,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
+	"saru/internal/saru/verdict"
 	"saru/internal/web"
 )
 
@@ -43,6 +44,9 @@ type share struct {
 	reloadError atomic.Pointer[string]
 	lastPlanID  atomic.Pointer[cachedPlanID]
 
+	rosterMu sync.Mutex
+	roster   verdict.Roster
+
 	// controlServer serves the control socket. It is opened anew for each waitingShare and
 	// runningShare, which sets controlHandler.
 	controlServer  *web.Server
@@ -65,6 +69,7 @@ func newShare(p *process, cfg *settings.Config, s *settings.Share) *share {
 	}
 	sh.acceptedConfig.Store(cfg)
 	sh.startSettings.Store(s)
+	sh.expectListedNodes(s)
 	return sh
 }
 
@@ -139,6 +144,7 @@ func (sh *share) revalidateSettings() (*settings.Share, error) {
 // restart.
 func (sh *share) reopen(ctx context.Context, s *settings.Share, drained bool) (*runningShare, error) {
 	sh.startSettings.Store(s)
+	sh.expectListedNodes(s)
 	sh.process.setLogLevel(sh.acceptedConfig.Load().Debug)
 	if err := sh.openControlSocket(); err != nil {
 		return nil, err

@@ -38,14 +38,35 @@ func (sh *share) configuredStatus() *api.Status {
 	return st
 }
 
-// status collects the status from all parts of the share.
+// status collects the status from all parts of the share, and adds the verdict on the share.
 func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
+	st, snap, err := rs.protocolStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rs.addFilterStatus(st)
+	if rs.mode != nil {
+		rs.mode.addStatus(st)
+	}
+	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
+	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
+	establishedBuckets := 0
+	for _, m := range snap.Members {
+		establishedBuckets += m.Rest
+	}
+	st.Verdict, err = rs.decideVerdict(ctx, st, establishedBuckets)
+	return st, err
+}
+
+// protocolStatus returns the part of the status that needs no request to the kernel. It is cheap
+// enough to be taken every second.
+func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engine.StateReport, error) {
 	s, st := rs.startSettings, rs.share.configuredStatus()
 	st.Share.Services, st.Share.DivisionBlockedReason = listSpeciallyDividedServices(rs.loadCurrentSettings()), rs.divisionUpdater.BlockedReason()
 	st.Share.IsDivisionChanging = rs.divisionUpdater.IsChanging()
 	snap, err := rs.engine.Status(ctx, st)
 	if err != nil {
-		return nil, fmt.Errorf("the engine does not answer: %w", err)
+		return nil, nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
 	st.State, st.StateReason, st.Master = snap.State.String(), snap.Why, snap.Master
 	st.PlannedMovesFrozen, st.BucketOverlap = snap.Frozen, api.NewBucketOverlapStatus(snap.Overlap)
@@ -57,19 +78,13 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	if s.Mode.HasSingleOwner() {
 		addOwnerStatus(st, &snap.Snapshot)
 	}
-	rs.addFilterStatus(st)
-	if rs.mode != nil {
-		rs.mode.addStatus(st)
-	}
 	st.AddressConflicts, st.AddressConflictCount = rs.lanWatcher.AddressConflicts.Recent(time.Now())
 	st.SyncdStatus = rs.syncdMonitor.Status()
 	if rs.metricsServer != nil {
 		st.MetricsListenError = rs.metricsServer.ListenFailure()
 	}
 	st.Notify, st.RemoteRequestsRefused = rs.notifier.Status(), rs.remoteServer.RefusedRequests()
-	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
-	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
-	return st, nil
+	return st, snap, nil
 }
 
 // addMemberStatus lists the members: this node first, then the others by name.
@@ -96,7 +111,9 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 			ms.Addr, ms.Version = rs.startSettings.BindAddr.Addr().String(), rs.process.Version
 		}
 		delete(gossiped, m.Name)
-		st.Members = append(st.Members, ms)
+		if i == 0 || !rs.share.isForgotten(ms) {
+			st.Members = append(st.Members, ms)
+		}
 	}
 	for _, g := range gossiped {
 		st.Members = append(st.Members, api.MemberStatus{

@@ -51,6 +51,7 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		task.Func{Name: "gossip check", Do: func(ctx context.Context) error {
 			return rs.lanWatcher.WatchGossip(ctx, rs.startSettings.BindAddr.Port())
 		}},
+		task.Func{Name: "reports", Do: rs.exchangeReports},
 		task.Func{Name: "reload", Do: rs.handleReloads},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},

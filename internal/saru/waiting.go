@@ -138,6 +138,7 @@ func (ws *waitingShare) addRoutes(mux *http.ServeMux) {
 			control.WriteJSON(w, struct{}{})
 		})
 	}
+	mux.HandleFunc("POST /forget", func(w http.ResponseWriter, r *http.Request) { ws.share.forgetNode(w, r, &ws.events) })
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, ws.waitingError().Error(), http.StatusServiceUnavailable)
 	})

@@ -30,7 +30,8 @@ func NewDirectorReport(name string, st *Status, err error) DirectorReport {
 	if err != nil {
 		return DirectorReport{Name: name, Health: HealthUnknown.String(), Faults: []string{err.Error()}}
 	}
-	return DirectorReport{name, st.Health().Level.String(), st.summary() + st.probeSummary(), append([]string{}, st.faultLines()...), st}
+	v := st.ClusterVerdict()
+	return DirectorReport{name, v.Level.String(), v.Summary, v.ProblemTexts(), st}
 }
 
 // Print writes every director's faults, then a row for each director and share. Rows that

@@ -15,7 +15,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 		s.Flag("state", "1 for the state that this director is in.", st.State == state, "state", state)
 	}
 	s.Gauge("build_info", "Always 1; the labels name this saru.", 1, "version", st.Version, "goversion", runtime.Version(), "node", st.Node)
-	s.Gauge("health", "The status of 'saru health': 0 healthy, 1 degraded, 2 clients are not served.", float64(st.Health().Level))
+	st.writeVerdictMetrics(s)
 	s.Flag("frozen", "1 while planned moves are stopped.", st.PlannedMovesFrozen)
 	s.Flag("master", "1 if this director is the master.", st.Master == st.Node)
 	s.Gauge("epoch", "The assignment's epoch; it only grows.", float64(st.Epoch))
@@ -61,6 +61,30 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	stats := reflect.ValueOf(st.ProtocolStats)
 	for i := range stats.NumField() {
 		s.Counter("protocol_total", "Membership protocol events, by type.", stats.Field(i).Uint(), "event", stats.Type().Field(i).Name)
+	}
+}
+
+// writeVerdictMetrics adds the verdict, with a series for each kind of problem and director.
+func (st *Status) writeVerdictMetrics(s *metrics.Sink) {
+	v := st.ClusterVerdict()
+	s.Gauge("health", "The status of 'saru health': 0 healthy, 1 degraded, 2 clients are not served.", float64(v.Level))
+	s.Gauge("directors_expected", "Directors that are configured or were heard, including missing ones.", float64(v.ExpectedDirectors))
+	s.Gauge("directors_serving", "Directors that have clients.", float64(v.ServingDirectors))
+	type series struct{ kind, director string }
+	isWritten := map[series]bool{}
+	// The worst problems come first, so a series gets the worst level among its problems.
+	for _, p := range v.Problems {
+		directors := p.Directors
+		if len(directors) == 0 {
+			directors = []string{""}
+		}
+		for _, director := range directors {
+			if key := (series{p.Kind, director}); !isWritten[key] {
+				isWritten[key] = true
+				s.Gauge("problem", "A problem that 'saru status' lists: 1 if it degrades the cluster, 2 if clients are not served.",
+					float64(p.Level), "kind", p.Kind, "director", director)
+			}
+		}
 	}
 }
 

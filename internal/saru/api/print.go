@@ -14,8 +14,9 @@ import (
 // Print writes the status as text: a summary, the faults, the members, and the latest
 // events.
 func (st *Status) Print(w io.Writer) error {
-	fmt.Fprintf(w, "cluster %s, seen by %s: %s%s\n", st.Cluster, st.Node, st.summary(), st.probeSummary())
-	for _, t := range append(st.faultLines(), st.packetLossLines()...) {
+	v := st.ClusterVerdict()
+	fmt.Fprintf(w, "cluster %s, seen by %s: %s\n", st.Cluster, st.Node, v.Headline())
+	for _, t := range append(v.ProblemTexts(), st.packetLossLines()...) {
 		fmt.Fprintf(w, "  ! %s\n", t)
 	}
 	if st.State == StateWaiting {
@@ -34,72 +35,6 @@ func (st *Status) Print(w io.Writer) error {
 		fmt.Fprintf(w, "path    %-6s sent %d, received %d, refused %d, unsent %d\n", p.Name, p.MessagesSent, p.MessagesReceived, p.MessagesRefused, p.SendFailures)
 	}
 	return st.printRecentEvents(w, time.Now())
-}
-
-// summary describes in one line how the share is served.
-func (st *Status) summary() string {
-	if st.State == StateWaiting {
-		return "waiting to start" + ReasonSuffix(st.StateReason)
-	}
-	if len(st.Share.VIPs) == 0 && st.Role != "witness" {
-		return "no addresses are configured in [share], membership only"
-	}
-	serving, directors := st.countDirectors()
-	open, total := st.countOpenBuckets(), st.Share.TotalBuckets
-	if st.Role == "witness" {
-		return fmt.Sprintf("%d of %d directors serve %d buckets", serving, directors, open)
-	}
-	switch {
-	case st.BucketOverlap != nil:
-		return fmt.Sprintf("%d of %d buckets have MORE THAN ONE ACCEPTOR; %d of %d directors serve", st.BucketOverlap.OverlappingBuckets, total, serving, directors)
-	case open == total && st.Share.Owner != "":
-		return st.ownerSummary()
-	case open == total:
-		return fmt.Sprintf("all %d buckets have an acceptor; %d of %d directors serve", total, serving, directors)
-	case open == 0:
-		return fmt.Sprintf("NOBODY serves any of the %d buckets", total)
-	case open < total:
-		return fmt.Sprintf("%d of %d buckets have NO ACCEPTOR; %d of %d directors serve", total-open, total, serving, directors)
-	}
-	return fmt.Sprintf("the share is moving; %d of %d directors serve", serving, directors)
-}
-
-// faultLines describes this director's current faults, with their remedies. Another member's
-// faults are in its row of the table.
-func (st *Status) faultLines() (all []string) {
-	add := func(when bool, format string, args ...any) {
-		if when {
-			all = append(all, fmt.Sprintf(format, args...))
-		}
-	}
-	add(st.ReloadError != "", "the last reload was refused, and the old configuration stays in force: %s", st.ReloadError)
-	if st.State == StateWaiting {
-		return all
-	}
-	add(st.State != "ready" && st.State != "left", "this node is %s%s", st.State, ReasonSuffix(st.StateReason))
-	all = append(all, st.failedProbeLines()...)
-	all = append(all, st.overlapLines()...)
-	for _, s := range st.AddressConflicts {
-		add(true, "%s (last seen %s)", s.Text(), formatAge(max(0, time.Since(s.LastSeenAt))))
-	}
-	for i := range st.RejectedPeers {
-		add(true, "%s", st.RejectedPeers[i].Text())
-	}
-	for _, fault := range st.LANFaults {
-		add(true, "%s", fault)
-	}
-	all = append(all, st.Notify.Faults...)
-	add(st.SyncdStatus == SyncdGoneMessage, "%s", SyncdGoneMessage)
-	add(st.MetricsListenError != "", "metrics are not served yet: %s", st.MetricsListenError)
-	add(st.PlannedMovesFrozen, "planned moves are stopped until 'saru unfreeze'; failures still move shares")
-	if len(st.Share.VIPs) > 0 {
-		add(st.Filter.ReadError != "", "cannot read the kernel's filter: %s", st.Filter.ReadError)
-		add(st.Filter.ReadError == "" && !st.Filter.IsIntact, "another program changed the packet filter; the share is closed until the next lease")
-		add(st.Share.DivisionBlockedReason != "", "the share keeps its old division: %s", st.Share.DivisionBlockedReason)
-		add(st.Share.OpenBuckets > 0 && st.Share.LeaseLeftMS == 0, "%d buckets are open here without a lease, so nothing is accepted", st.Share.OpenBuckets)
-	}
-	add(!st.Engine.HasRealtimePriority, "the engine has no real-time priority, so high load can cause a false failover; the log says why")
-	return all
 }
 
 // packetLossLines describes the packets that were dropped or misdirected since the start. They do
@@ -194,30 +129,6 @@ func (st *Status) printAdditionalShares(w io.Writer) {
 			fmt.Fprintf(w, "        mode %s\n", text)
 		}
 	}
-}
-
-// overlapLines returns a warning for each share in which several directors have the same
-// buckets open.
-func (st *Status) overlapLines() (lines []string) {
-	for _, s := range st.Shares {
-		if o := s.BucketOverlap; o != nil {
-			lines = append(lines, fmt.Sprintf("%d buckets of share %d are open on more than one of %s: these directors do not all hear each other; repair the network between them, or stop saru on one side",
-				o.OverlappingBuckets, s.Share.ID, strings.Join(o.Directors, ", ")))
-		}
-	}
-	return lines
-}
-
-// ownerSummary names the owner and the directors that could take over.
-func (st *Status) ownerSummary() string {
-	var standbys []string
-	for _, m := range st.Members {
-		if m.Role == "director" && m.State == "ready" && m.Name != st.Share.Owner {
-			standbys = append(standbys, m.Name)
-		}
-	}
-	slices.Sort(standbys)
-	return fmt.Sprintf("%s has share %d; standby: %s", st.Share.Owner, st.Share.ID, orDash(strings.Join(standbys, ", ")))
 }
 
 // modeText describes the owner and the preference list in mode single, or whether mode auto

@@ -226,26 +226,14 @@ func (st *Status) allShares() []ShareSummary {
 	return append([]ShareSummary{st.ShareSummary()}, st.Shares[min(1, len(st.Shares)):]...)
 }
 
-// countOpenBuckets returns the number of buckets that the members have open.
-func (st *Status) countOpenBuckets() (n int) {
-	for i := range st.Members {
-		n += st.Members[i].OpenBuckets
+// CountOpenBuckets returns the number of buckets of st's own share that the members have open.
+func (st *Status) CountOpenBuckets() int { return countOpenBuckets(st.Members) }
+
+func countOpenBuckets(members []MemberStatus) (n int) {
+	for i := range members {
+		n += members[i].OpenBuckets
 	}
 	return n
-}
-
-// countDirectors returns how many directors serve, and how many there are.
-func (st *Status) countDirectors() (serving, all int) {
-	for i := range st.Members {
-		m := &st.Members[i]
-		if m.OpenBuckets > 0 {
-			serving++
-		}
-		if m.Role != "witness" && m.State != "left" {
-			all++
-		}
-	}
-	return serving, all
 }
 
 // An AddressConflict is a host that claims a virtual address, such as an old keepalived or a
@@ -261,10 +249,15 @@ type AddressConflict struct {
 
 // Text describes the conflict and its remedy.
 func (s AddressConflict) Text() string {
+	cause, remedy := s.describe()
+	return cause + ": " + remedy
+}
+
+func (s AddressConflict) describe() (cause, remedy string) {
 	if s.Director != "" {
-		return fmt.Sprintf("%s answers for %s with its own MAC %s: remove the address from its interface", s.Director, s.Addr, s.MAC)
+		return fmt.Sprintf("%s answers for %s with its own MAC %s", s.Director, s.Addr, s.MAC), "remove the address from its interface"
 	}
-	return fmt.Sprintf("%s claims %s but is not a director of this cluster: remove the address from that host", s.MAC, s.Addr)
+	return fmt.Sprintf("%s claims %s but is not a director of this cluster", s.MAC, s.Addr), "remove the address from that host"
 }
 
 // A RejectedPeer is a sender whose heartbeats are rejected.

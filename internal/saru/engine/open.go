@@ -121,12 +121,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	for _, id := range s.AllShareIDs {
 		e.allShareIDs = append(e.allShareIDs, uint16(id))
 	}
-	for _, j := range s.JoinAddrs {
-		// All nodes may use the same list, so it may name this one.
-		if j != s.BindAddr {
-			e.seedAddrs = append(e.seedAddrs, netip.AddrPortFrom(j.Addr(), j.Port()+1))
-		}
-	}
+	e.seedAddrs = listSeedAddrs(s)
 	shape := s.Shape()
 	if s.IsWitness {
 		// A witness has no share, and votes for any shape.
@@ -178,3 +173,20 @@ func hostID() uint64 {
 
 // Close frees the engine's descriptors. Call it after Run and the helpers have returned.
 func (e *Engine) Close() error { return errors.Join(e.poller.close(), unix.Close(e.wakeFD)) }
+
+// SetSeeds makes the engine send its heartbeats to the nodes of cluster.join in s, besides
+// those that it has heard.
+func (e *Engine) SetSeeds(ctx context.Context, s *settings.Share) error {
+	return e.queueCallAndWait(ctx, func(time.Duration) { e.seedAddrs = listSeedAddrs(s) })
+}
+
+// listSeedAddrs returns the heartbeat addresses of the other nodes in cluster.join.
+func listSeedAddrs(s *settings.Share) (addrs []netip.AddrPort) {
+	for _, j := range s.JoinAddrs {
+		// All nodes may use the same list, so it may name this one.
+		if j != s.BindAddr {
+			addrs = append(addrs, netip.AddrPortFrom(j.Addr(), j.Port()+1))
+		}
+	}
+	return addrs
+}

@@ -2,7 +2,7 @@
 // director's fitness from it. It has no sockets, no clock and no goroutines.
 //
 //	detector ──Engine.SetFault──► Table ──Table.Fitness──► membership.Core
-//	                                └────────────────────► status, events
+//	                                └────────────────────► status, events, the verdict of all directors
 //
 // What must hold:
 //
@@ -17,9 +17,9 @@
 //
 //	engine.SetFault(ctx, fault.Fault{Source: fault.SourceDisk, Effect: fault.EffectDegrade, Message: message})
 //
-// The same call with an empty message clears the fault. A fault that degrades the director
-// is given as the reason in the status and in the event of the change of state. A fault that
-// warns or closes is listed in the status, and has an event of its own.
+// The same call with an empty message clears the fault. Each fault becomes a problem in the
+// verdict of all directors (package verdict), under its source's name in names.go. So keep its
+// texts free of ages and counters: each change makes the others fetch this director's report.
 //
 // # Delays
 //

@@ -34,6 +34,7 @@ type Fault struct {
 	Remedy string
 	// IsHiddenFromStatus keeps the fault out of Table.Warnings and Fitness.JoinDelayReason. It
 	// is for faults that the status shows in another field, or that do not affect clients.
+	// The verdict leaves such a fault out too, unless it has an Impact.
 	IsHiddenFromStatus bool
 
 	// BeganAt is when the fault began. Table.Set fills it in.
@@ -65,7 +66,7 @@ type Source uint8
 
 // These are the sources of faults, in the order in which the status lists their warnings.
 // Among faults of one DegradeKind, an earlier source also counts as the more important. The
-// numbers are not stored or sent.
+// numbers are not stored or sent. Each source has a name in names.go.
 const (
 	SourceARP                Source = iota + 1 // Requests for a virtual address get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
@@ -89,6 +90,8 @@ const (
 	SourceFilterReplacements                   // Another program keeps changing the filter.
 	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.
 	SourceLateTicks                            // The daemon gets too little processor time.
+
+	sourceCount
 )
 
 // An Effect is what a fault does to a director's share.

@@ -225,6 +225,7 @@ func (p *Pinger) reportReachableNodes(ctx context.Context) {
 		f := fault.Fault{Source: fault.SourcePing, Effect: fault.EffectWarn, IsHiddenFromStatus: true}
 		if unreached > 0 {
 			f.Message = fmt.Sprintf("%d of %d ping nodes do not reply", unreached, len(p.pingNodes))
+			f.Impact, f.Remedy = "a split of the network may be decided wrongly", "look at the link, or correct cluster.ping"
 		}
 		p.listener.SetFault(ctx, f)
 	}

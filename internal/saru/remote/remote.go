@@ -32,7 +32,7 @@ const (
 )
 
 // allowedRoutes are the requests that other directors may make.
-var allowedRoutes = []string{"GET /status", "GET /events", "GET /resources", "POST /drain", "POST /undrain", "POST /weight"}
+var allowedRoutes = []string{"GET /status", "GET /events", "GET /resources", "GET /report", "POST /drain", "POST /undrain", "POST /weight", "POST /forget"}
 
 // A Request is a request to another director's control socket.
 type Request struct {

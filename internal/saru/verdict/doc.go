@@ -1,2 +1,31 @@
 // Package verdict decides whether the cluster is healthy. It has no I/O and no clock.
+//
+// The status, 'saru health', the console, the metrics and the alert rules all show one
+// [Verdict]. Every director computes it, from the same inputs:
+//
+//	table of faults ─┐
+//	settings ────────┼─► Report ──to all directors──┐
+//	Roster ──────────┘                              ├─► Decide ──► Combine ──► Verdict
+//	heartbeats and probes ──────────────────────────┘   a share    all shares
+//
+// What must hold:
+//
+//   - The level is Healthy only if there is no [Problem]. A director that is expected and not
+//     heard is a problem, and so is one whose report is unknown.
+//   - The level is NotServed only if clients fail. So the fault of a director that has no
+//     clients only degrades the cluster.
+//   - Directors that hear each other come to the same level.
+//   - One failure is one problem, however many directors and shares report it.
+//   - A report is bounded, and its texts are printable, whatever its sender put into it.
+//
+// # Files
+//
+//	verdict.go      the result
+//	report.go       what a director tells the others about itself
+//	inbox.go        the reports of the others, and which of them must be fetched
+//	roster.go       which nodes are expected and missing
+//	decide.go       the verdict on one share, and on all
+//	clients.go      the problems that leave clients unserved, and the summary
+//	directors.go    the problems of single directors
+//	differences.go  the settings and daemons in which directors differ
 package verdict

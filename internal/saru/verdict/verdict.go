@@ -1,6 +1,8 @@
 package verdict
 
 import (
+	"cmp"
+	"fmt"
 	"strings"
 	"time"
 )
@@ -38,18 +40,48 @@ type Verdict struct {
 	// Summary describes in a few words who serves, as in "2 of 3 directors serve". If clients
 	// get nothing, it begins with that.
 	Summary string `json:"summary"`
-	// ServingDirectors counts the directors that have clients of some share. ExpectedDirectors
-	// also counts those that stand by or are missing.
+	// ServingDirectors counts the directors that have clients of the first share.
+	// ExpectedDirectors also counts those that stand by or are missing.
 	ServingDirectors  int `json:"serving"`
 	ExpectedDirectors int `json:"expected"`
 	// Problems begins with the worst. It is empty if Level is Healthy.
 	Problems []Problem `json:"problems"`
-	// Missing lists the nodes that are expected and not heard. Each also has a Problem.
+	// Missing lists the nodes that are expected and not heard.
 	Missing []MissingNode `json:"missing"`
 }
 
 // Headline returns the level and the summary, as the first line of the status has them.
 func (v *Verdict) Headline() string { return v.Level.String() + ": " + v.Summary }
+
+// ProblemTexts returns a line for each problem. It never returns nil.
+func (v *Verdict) ProblemTexts() []string {
+	texts := make([]string, len(v.Problems))
+	for i := range v.Problems {
+		texts[i] = v.Problems[i].Text()
+	}
+	return texts
+}
+
+// maxProblemsInLine bounds the problems that Verdict.Reason spells out.
+const maxProblemsInLine = 6
+
+// Reason returns the summary and the problems in one line. If clients get nothing, the line
+// begins with the cause of that.
+func (v *Verdict) Reason() string {
+	parts := []string{v.Summary}
+	for i := range v.Problems[:min(len(v.Problems), maxProblemsInLine)] {
+		p := &v.Problems[i]
+		if rest, repeats := strings.CutPrefix(v.Summary, p.effectInShare()+"; "); i == 0 && repeats {
+			parts = []string{p.Text(), rest}
+		} else {
+			parts = append(parts, p.Text())
+		}
+	}
+	if more := len(v.Problems) - maxProblemsInLine; more > 0 {
+		parts = append(parts, fmt.Sprintf("'saru status' lists %d more", more))
+	}
+	return strings.Join(parts, "; ")
+}
 
 // A Problem is one reason why the cluster is not healthy. Its texts are clauses without a
 // capital letter or a full stop, so that they can be joined into one line.
@@ -75,29 +107,95 @@ type Problem struct {
 
 // Text returns the effect, the cause and the remedy in one line.
 func (p *Problem) Text() string {
-	text := p.Effect + " (" + p.LocatedCause() + ")"
+	text := p.effectInShare() + " (" + p.LocatedCause() + ")"
 	if p.Remedy != "" {
 		text += ": " + p.Remedy
 	}
 	return text
 }
 
-// LocatedCause returns the cause after the directors that have it, as in "d2: syncd is gone".
+// effectInShare returns the effect, after the share's id if other shares lack the problem.
+func (p *Problem) effectInShare() string {
+	if p.Share == 0 {
+		return p.Effect
+	}
+	return fmt.Sprintf("share %d: %s", p.Share, p.Effect)
+}
+
+// LocatedCause returns the cause after the directors that have it, as in "d2: syncd is gone"
+// or "d2 is unreachable".
 func (p *Problem) LocatedCause() string {
-	if len(p.Directors) == 0 {
+	switch {
+	case len(p.Directors) == 0:
 		return p.Cause
+	case len(p.Directors) == 1 && p.describesDirectorState():
+		return p.Directors[0] + " " + p.Cause
 	}
 	return strings.Join(p.Directors, ", ") + ": " + p.Cause
 }
+
+// describesDirectorState reports whether the cause is a predicate of one director, such as
+// "is drained".
+func (p *Problem) describesDirectorState() bool {
+	return p.Kind == KindDirectorMissing || p.Kind == KindDirectorNotReady || p.Kind == KindDirectorDrained
+}
+
+// These are the values of Problem.Kind, besides the names of the sources in package fault.
+const (
+	KindNoAddresses        = "no_addresses"
+	KindShareNotRunning    = "share_not_running"
+	KindClientsUnassigned  = "clients_unassigned"
+	KindClientsOverlap     = "clients_overlap"
+	KindClientsUnanswered  = "clients_unanswered"
+	KindDirectorMissing    = "director_missing"
+	KindDirectorNotReady   = "director_not_ready"
+	KindDirectorDrained    = "director_drained"
+	KindDirectorCutOff     = "director_cut_off"
+	KindVoterMissing       = "voter_missing"
+	KindReportUnknown      = "report_unknown"
+	KindSettingsDiffer     = "settings_differ"
+	KindDaemonMissing      = "daemon_missing"
+	KindFrozen             = "frozen"
+	KindReloadRefused      = "reload_refused"
+	KindAddressConflict    = "address_conflict"
+	KindPeerRejected       = "peer_rejected"
+	KindDivisionBlocked    = "division_blocked"
+	KindFilter             = "filter"
+	KindMetrics            = "metrics"
+	KindNoRealtimePriority = "no_realtime_priority"
+	// KindOther is for the faults of a daemon of an earlier release, which are only texts.
+	KindOther = "other"
+)
+
+// These are the values of MissingNode.State.
+const (
+	NodeNeverHeard  = "never heard"
+	NodeStopped     = "stopped"
+	NodeUnreachable = "unreachable"
+	// NodeRejected means that heartbeats come from the node's address, and are rejected.
+	NodeRejected = "rejected"
+)
 
 // A MissingNode is a director or witness that is expected and not heard.
 type MissingNode struct {
 	// Name is empty if no director has heard the node since its own start.
 	Name string `json:"name,omitempty"`
 	Addr string `json:"addr,omitempty"`
-	// State is "never heard", "stopped" or "unreachable".
+
 	State     string `json:"state"`
 	IsWitness bool   `json:"witness,omitempty"`
 	// Since is when the node was last heard. It is zero if it never was.
 	Since time.Time `json:"since,omitzero"`
+}
+
+// Label returns the node's name, or its address if the name is unknown.
+func (n *MissingNode) Label() string { return cmp.Or(n.Name, n.Addr) }
+
+// isNode reports whether n is the node with that name and address. Either may be unknown.
+// Several nodes may share an address, so names decide where both are known.
+func (n *MissingNode) isNode(name, addr string) bool {
+	if n.Name != "" && name != "" {
+		return n.Name == name
+	}
+	return n.Addr != "" && n.Addr == addr
 }

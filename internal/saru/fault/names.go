@@ -1,0 +1,30 @@
+package fault
+
+// nameBySource has the names under which faults appear as problems of the verdict. Scripts and
+// alert rules rely on them, so a name never changes.
+var nameBySource = [sourceCount]string{
+	SourceARP:                "arp",
+	SourceStormControl:       "storm_control",
+	SourceFlooding:           "flooding",
+	SourceGossip:             "gossip",
+	SourcePing:               "ping",
+	SourceKernelState:        "kernel_state",
+	SourceIPVS:               "ipvs",
+	SourceServices:           "services",
+	SourceRealServers:        "real_servers",
+	SourceProbes:             "probes",
+	SourceCheckd:             "servers_unreachable",
+	SourceCheckdState:        "stale_table",
+	SourceCheckdHealth:       "checkd",
+	SourceCheckdPeers:        "checkd_peers",
+	SourceResourceScripts:    "resources",
+	SourceSyncdState:         "waiting_for_syncd",
+	SourceSyncd:              "syncd",
+	SourceSyncdPeers:         "syncd_peers",
+	SourceSyncdHealth:        "syncd_degraded",
+	SourceFilterReplacements: "filter_replaced",
+	SourceQueueOverruns:      "queue_overruns",
+	SourceLateTicks:          "late_ticks",
+}
+
+func (s Source) String() string { return nameBySource[s] }

@@ -1,0 +1,164 @@
+package saru
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/remote"
+	"saru/internal/saru/verdict"
+	"saru/internal/task"
+)
+
+const (
+	// reportInterval is how often a director renews its own report, and looks for new ones of
+	// the others.
+	reportInterval = time.Second
+	// reportFetchTimeout bounds the wait for another director's report.
+	reportFetchTimeout = 2 * time.Second
+	// maxMoveGap is how long buckets may lack a director before a planned move no longer
+	// explains that.
+	maxMoveGap = 3 * time.Second
+)
+
+// A reportExchange holds the reports from which a share's verdict is decided.
+type reportExchange struct {
+	mu sync.Mutex
+	// own is the report that the other directors get, and encodedOwn is its encoding.
+	own        verdict.Report
+	encodedOwn []byte
+	inbox      verdict.Inbox
+	// fetching has the directors whose reports are being fetched.
+	fetching map[string]bool
+	// allBucketsOpenAt is when every bucket was last seen to have a director.
+	allBucketsOpenAt time.Time
+}
+
+// exchangeReports publishes this director's report, and fetches those of the others whenever
+// they change, until ctx ends.
+func (rs *runningShare) exchangeReports(ctx context.Context) error {
+	var fetches sync.WaitGroup
+	defer fetches.Wait()
+	for {
+		for _, name := range rs.reserveOutdatedReports() {
+			fetches.Go(func() { rs.fetchReport(ctx, name) })
+		}
+		st, _, err := rs.protocolStatus(ctx)
+		if err == nil {
+			err = rs.publishReport(ctx, st)
+		}
+		if err != nil || !task.AwaitNextPeriod(ctx, reportInterval) {
+			return nil // The engine fails to answer only when ctx has ended.
+		}
+	}
+}
+
+// publishReport stores this director's report for the others, and gossips its digest.
+func (rs *runningShare) publishReport(ctx context.Context, st *api.Status) error {
+	own, err := rs.makeReport(ctx, st)
+	if err != nil {
+		return err
+	}
+	encoded, digest := own.Encode()
+	x := &rs.reports
+	x.mu.Lock()
+	x.own, x.encodedOwn = *own, encoded
+	if st.CountOpenBuckets() >= st.Share.TotalBuckets {
+		x.allBucketsOpenAt = time.Now()
+	}
+	x.mu.Unlock()
+	rs.gossip.SetReportDigest(digest)
+	return nil
+}
+
+// makeReport returns this director's report as of st.
+func (rs *runningShare) makeReport(ctx context.Context, st *api.Status) (*verdict.Report, error) {
+	faults, err := rs.engine.Faults(ctx)
+	if err != nil {
+		return nil, err
+	}
+	own := &verdict.Report{
+		State: st.State, StateReason: st.StateReason, Problems: st.ListOwnProblems(), Missing: rs.share.findMissingNodes(st),
+		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(),
+	}
+	if len(rs.startSettings.Voters) > st.Quorum.VotersHeard {
+		own.Problems = append(own.Problems, verdict.Problem{
+			Kind: verdict.KindVoterMissing, Level: verdict.Degraded, Effect: "the quorum survives fewer failures",
+			Cause: "not all of cluster.voters are heard", Remedy: "compare that list with the nodes' names",
+		})
+	}
+	own.AddFaults(faults)
+	own.Normalize()
+	rs.reports.mu.Lock()
+	defer rs.reports.mu.Unlock()
+	own.KeepStartTimes(&rs.reports.own, time.Now())
+	return own, nil
+}
+
+// reserveOutdatedReports returns the directors whose reports have changed, and marks them as
+// being fetched.
+func (rs *runningShare) reserveOutdatedReports() []string {
+	digests := map[string]string{}
+	for name, peer := range rs.gossip.Members() {
+		digests[name] = peer.ReportDigest
+	}
+	x := &rs.reports
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	names := slices.DeleteFunc(x.inbox.NoteDigests(time.Now(), digests), func(name string) bool { return x.fetching[name] })
+	for _, name := range names {
+		x.fetching[name] = true
+	}
+	return names
+}
+
+// fetchReport fetches a director's report. If that keeps failing, the verdict says so.
+func (rs *runningShare) fetchReport(ctx context.Context, name string) {
+	ctx, cancel := context.WithTimeout(ctx, reportFetchTimeout)
+	defer cancel()
+	encoded, err := rs.askDirector(ctx, &remote.Request{From: rs.startSettings.NodeName, To: name, Method: http.MethodGet, Resource: "/report"})
+	x := &rs.reports
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	delete(x.fetching, name)
+	if err == nil {
+		err = x.inbox.Add(time.Now(), name, encoded)
+	}
+	if err != nil {
+		rs.log.Debug("cannot fetch a report", "director", name, "err", err)
+	}
+}
+
+// encodedOwnReport returns the answer to another director's GET /report.
+func (x *reportExchange) encodedOwnReport() []byte {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.encodedOwn
+}
+
+// decideVerdict returns the verdict on the share as of st. establishedBuckets counts the buckets
+// in which some member serves established flows.
+func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, establishedBuckets int) (*verdict.Verdict, error) {
+	own, err := rs.makeReport(ctx, st)
+	if err != nil {
+		return nil, err
+	}
+	own.Problems = append(own.Problems, st.ListFilterProblems()...)
+	s, x, now := st.VerdictInput(), &rs.reports, time.Now()
+	s.Members[0].Report = own
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for i := 1; i < len(s.Members); i++ {
+		m := &s.Members[i]
+		var known bool
+		m.Report, known = x.inbox.Report(now, m.Name)
+		m.IsReportUnknown = !known
+	}
+	// In a planned move the old director keeps a bucket's established flows until the new one
+	// has opened the bucket.
+	s.IsMoving = establishedBuckets >= s.TotalBuckets && now.Sub(x.allBucketsOpenAt) < maxMoveGap
+	return verdict.Decide(s), nil
+}

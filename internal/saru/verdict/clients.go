@@ -1,0 +1,189 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const (
+	effectNoClientServed = "clients get nothing"
+	// These two end a summary if probes have shown that clients are answered.
+	answersThroughOwner = "; clients are answered"
+	answersThroughEach  = "; clients are answered through each"
+)
+
+// findClientProblems returns the problems that heartbeats and probes show: clients that no
+// director serves, or several, or that get no answer.
+func (s *Share) findClientProblems() (all []Problem) {
+	self := s.Members[0]
+	switch {
+	case s.NotRunningReason != "":
+		return []Problem{{
+			Kind: KindShareNotRunning, Level: NotServed, Directors: []string{self.Name},
+			Effect: "clients get nothing here", Cause: s.NotRunningReason,
+		}}
+	case !s.HasAddresses && !self.IsWitness:
+		return []Problem{{
+			Kind: KindNoAddresses, Level: NotServed, Directors: []string{self.Name},
+			Effect: "clients get nothing here", Cause: "no addresses are configured in [share]", Remedy: "set share.addresses and share.interface",
+		}}
+	}
+	if open, total := s.countBuckets(); open == 0 {
+		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
+	} else if open < total && s.IsMoving {
+		all = append(all, Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "new connections may wait for a moment", Cause: "clients are moving between directors"})
+	} else if open < total {
+		all = append(all, Problem{
+			Kind: KindClientsUnassigned, Level: NotServed, Effect: formatClientsPart(total-open, total) + " get nothing", Cause: "no director has taken them over",
+		})
+	}
+	if s.OverlappingBuckets > 0 {
+		all = append(all, Problem{
+			Kind: KindClientsOverlap, Level: NotServed, Directors: s.OverlappingDirectors,
+			Effect: formatClientsPart(s.OverlappingBuckets, s.TotalBuckets) + " reach more than one director", Cause: "these directors do not all hear each other",
+			Remedy: "repair the network between them, or stop saru on one side",
+		})
+	}
+	if s.IsFrozen {
+		all = append(all, Problem{
+			Kind: KindFrozen, Level: Degraded, Effect: "only failures move clients", Cause: "planned moves are stopped", Remedy: "run 'saru unfreeze' when the work is done",
+		})
+	}
+	return append(all, s.findProbeProblems()...)
+}
+
+// findProbeProblems returns a problem for each director through which probes fail, or a single
+// one if they fail through all that serve.
+func (s *Share) findProbeProblems() (all []Problem) {
+	servers := "the real servers"
+	if !s.UsesIPVS {
+		servers = "the server that runs there"
+	}
+	serving := s.listServingMembers()
+	failsThroughAll := len(serving) > 0 && !slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered || m.Probes.IsAtFault })
+	if failsThroughAll {
+		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: serving[0].Probes.Failure, Remedy: "look at " + servers, Since: serving[0].Probes.Since}
+		for _, m := range serving {
+			p.Directors = append(p.Directors, m.Name)
+		}
+		all = append(all, p)
+	}
+	for _, m := range s.sortMembersByName() {
+		p := Problem{Kind: KindClientsUnanswered, Level: Degraded, Directors: []string{m.Name}, Cause: m.Probes.Failure, Since: m.Probes.Since}
+		switch fails := m.Probes.IsAtFault || m.Probes.IsUnanswered; {
+		case m.isMissing() || failsThroughAll && m.OpenBuckets > 0:
+			continue
+		case m.Probes.IsAtFault && m.OpenBuckets > 0:
+			p.Level, p.Effect, p.Remedy = NotServed, "clients get nothing through "+m.Name, "look at its firewall, its links and "+servers
+		case fails && m.OpenBuckets > 0:
+			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, "look at the firewalls, the links and "+servers
+		case fails:
+			p.Effect, p.Remedy = "clients would get nothing through "+m.Name, "look at its firewall, its links and "+servers
+		case m.Probes.IsSilentAlone:
+			p.Effect, p.Cause = "clients may get nothing through "+m.Name, "nothing is answered there, not even at a closed port"
+			p.Remedy = "see whether a firewall there keeps clients out"
+		default:
+			continue
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// countBuckets returns how many buckets the members have open, and how many there are.
+func (s *Share) countBuckets() (open, total int) {
+	for _, m := range s.Members {
+		open += m.OpenBuckets
+	}
+	if s.Members[0].IsWitness {
+		// A witness does not know how many buckets there are.
+		return open, open
+	}
+	return open, s.TotalBuckets
+}
+
+// formatClientsPart words part of whole buckets as a part of the clients. It rounds up, so that
+// a few clients do not become none.
+func formatClientsPart(part, whole int) string {
+	if part >= whole {
+		return "all clients"
+	}
+	return fmt.Sprintf("%d %% of the clients", min(99, (100*part+whole-1)/whole))
+}
+
+func (s *Share) listServingMembers() []Member {
+	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return m.OpenBuckets == 0 })
+}
+
+// sortMembersByName returns the members in an order that is the same on all directors.
+func (s *Share) sortMembersByName() []Member {
+	return slices.SortedFunc(slices.Values(s.Members), func(a, b Member) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// countDirectors returns how many directors serve, and how many should be there.
+func (s *Share) countDirectors(missing []MissingNode) (serving, expected int) {
+	for _, m := range s.Members {
+		if !m.IsWitness && !m.isMissing() {
+			expected++
+		}
+	}
+	for _, n := range missing {
+		if !n.IsWitness {
+			expected++
+		}
+	}
+	return len(s.listServingMembers()), expected
+}
+
+// describeWhoServes returns the part of the summary that scripts wait for.
+func (s *Share) describeWhoServes(v *Verdict) string {
+	serving := s.listServingMembers()
+	if !s.HasSingleOwner || len(serving) != 1 || serving[0].State == stateForeign {
+		return fmt.Sprintf("%d of %d directors serve", v.ServingDirectors, v.ExpectedDirectors)
+	}
+	var standbys []string
+	for _, m := range s.sortMembersByName() {
+		if !m.IsWitness && m.State == stateReady && m.OpenBuckets == 0 {
+			standbys = append(standbys, m.Name)
+		}
+	}
+	if len(standbys) == 0 {
+		standbys = []string{"-"}
+	}
+	return fmt.Sprintf("%s has share %d; standby: %s", serving[0].Name, s.ID, strings.Join(standbys, ", "))
+}
+
+// describeAnswers returns the summary's end if probes are answered through all that serve.
+func (s *Share) describeAnswers() string {
+	serving := s.listServingMembers()
+	switch {
+	case len(serving) == 0 || slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsAnswered || m.Probes.IsAtFault }):
+		return ""
+	case s.HasSingleOwner:
+		return answersThroughOwner
+	}
+	return answersThroughEach
+}
+
+// setProblems sets the problems, and the level and the summary that follow from them.
+func (v *Verdict) setProblems(all []Problem, whoServes, answers string) {
+	v.Problems = append([]Problem{}, all...)
+	sortWorstFirst(v.Problems)
+	if len(all) > 0 {
+		v.Level = v.Problems[0].Level
+	}
+	v.Summary = whoServes + answers
+	if v.Level == NotServed {
+		v.Summary = v.Problems[0].effectInShare() + "; " + whoServes
+	}
+}
+
+// splitSummary returns the two parts that setProblems was given.
+func (v *Verdict) splitSummary() (whoServes, answers string) {
+	if v.Level == NotServed && len(v.Problems) > 0 {
+		return strings.TrimPrefix(v.Summary, v.Problems[0].effectInShare()+"; "), ""
+	}
+	whoServes, _, _ = strings.Cut(v.Summary, answersThroughOwner)
+	return whoServes, v.Summary[len(whoServes):]
+}

@@ -1,0 +1,150 @@
+package verdict
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// These are the states of a Member that the verdict tells apart. The status has the same names.
+const (
+	stateReady       = "ready"
+	stateJoining     = "joining"
+	stateDegraded    = "degraded"
+	stateDraining    = "draining"
+	stateLeft        = "left"
+	stateUnreachable = "unreachable"
+	stateForeign     = "foreign"
+	stateUnheard     = "unheard"
+)
+
+// A Share is all that one director knows about one share.
+type Share struct {
+	ID int
+	// NotRunningReason is set if the share waits to start on this director, or does not answer.
+	NotRunningReason string
+	HasAddresses     bool
+	// HasSingleOwner is true in mode single, and UsesIPVS unless the directors answer clients
+	// themselves.
+	HasSingleOwner, UsesIPVS bool
+	IsFrozen                 bool
+
+	TotalBuckets int
+	// IsMoving means that buckets without a director are in a planned move, which takes moments.
+	IsMoving bool
+	// OverlappingBuckets counts the buckets that several of OverlappingDirectors have had open
+	// for longer than a move explains.
+	OverlappingBuckets   int
+	OverlappingDirectors []string
+
+	// Members lists this director first, and then all nodes that it has heard.
+	Members []Member
+}
+
+// A Member is a director or witness, as one director sees it.
+type Member struct {
+	Name, Addr string
+	IsWitness  bool
+	// State and StateReason follow from the member's heartbeats.
+	State, StateReason string
+	SinceLastHeard     time.Duration
+	OpenBuckets        int
+	Probes             ProbeResult
+
+	// Report is nil if the member runs a release that makes none, or if IsReportUnknown.
+	Report          *Report
+	IsReportUnknown bool
+}
+
+func (m *Member) isMissing() bool { return m.State == stateLeft || m.State == stateUnreachable }
+
+// A ProbeResult states whether the other directors' probes are answered through a director.
+type ProbeResult struct {
+	// IsAnswered means that a server accepts connections. IsUnanswered means that connections
+	// fail. If neither is set, nothing is known.
+	IsAnswered, IsUnanswered bool
+	// IsAtFault means that connections fail through this director, and not through others.
+	IsAtFault bool
+	// IsSilentAlone means that the director does not even reply at a closed port, and others do.
+	IsSilentAlone bool
+	// Failure describes what fails, and possible causes.
+	Failure string
+	Since   time.Time
+}
+
+// Decide returns the verdict on one share. It does not modify s.
+func Decide(s *Share) *Verdict {
+	v := &Verdict{Missing: s.listMissingNodes()}
+	v.ServingDirectors, v.ExpectedDirectors = s.countDirectors(v.Missing)
+	all := slices.Concat(s.findClientProblems(), describeMissingNodes(v.Missing), s.findDirectorProblems(len(v.Missing) > 0), s.findDifferences())
+	v.setProblems(mergeAcrossDirectors(all), s.describeWhoServes(v), s.describeAnswers())
+	return v
+}
+
+// A ShareVerdict is the verdict on the share with an id.
+type ShareVerdict struct {
+	ID int
+	*Verdict
+}
+
+// Combine returns the verdict on all shares, of which there must be at least one. A problem that
+// all shares have is listed once, and any other with its share's id. The summary describes the
+// first share, after the clients of any share that get nothing.
+func Combine(shares []ShareVerdict) *Verdict {
+	first := shares[0].Verdict
+	if len(shares) == 1 {
+		return first
+	}
+	v := &Verdict{ServingDirectors: first.ServingDirectors, ExpectedDirectors: first.ExpectedDirectors, Missing: []MissingNode{}}
+	var all []Problem
+	for i, s := range shares {
+		for _, p := range s.Problems {
+			if slices.ContainsFunc(shares, func(o ShareVerdict) bool { return !slices.ContainsFunc(o.Problems, p.isSameProblem) }) {
+				p.Share = s.ID
+			} else if i > 0 {
+				continue
+			}
+			all = append(all, p)
+		}
+		for _, n := range s.Missing {
+			v.Missing = addMissingNode(v.Missing, n)
+		}
+	}
+	whoServes, answers := first.splitSummary()
+	if slices.ContainsFunc(shares, func(o ShareVerdict) bool { _, other := o.splitSummary(); return other == "" }) {
+		answers = ""
+	}
+	v.setProblems(all, whoServes, answers)
+	return v
+}
+
+// mergeAcrossDirectors joins the problems that differ only in their directors, such as a dead
+// real server that all directors report.
+func mergeAcrossDirectors(all []Problem) (merged []Problem) {
+	for _, p := range all {
+		i := slices.IndexFunc(merged, func(o Problem) bool {
+			return p.hasSameCause(o) && (p.Effect == o.Effect || p.Kind != KindClientsUnanswered)
+		})
+		if i < 0 || p.describesDirectorState() {
+			merged = append(merged, p)
+			continue
+		}
+		m := &merged[i]
+		m.Directors = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.Directors, p.Directors))))
+		if p.Level > m.Level {
+			m.Level, m.Effect = p.Level, p.Effect
+		}
+		if m.Since.IsZero() || !p.Since.IsZero() && p.Since.Before(m.Since) {
+			m.Since = p.Since
+		}
+	}
+	return merged
+}
+
+func (p *Problem) isSameProblem(o Problem) bool {
+	return p.hasSameCause(o) && p.Level == o.Level && p.Effect == o.Effect && slices.Equal(p.Directors, o.Directors)
+}
+
+func sortWorstFirst(all []Problem) {
+	slices.SortStableFunc(all, func(a, b Problem) int { return cmp.Compare(b.Level, a.Level) })
+}

@@ -1,0 +1,147 @@
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"saru/internal/saru/fault"
+)
+
+const effectLessRedundancy = "redundancy is reduced"
+
+// listMissingNodes returns the nodes that some director expects, and that this one does not hear.
+func (s *Share) listMissingNodes() []MissingNode {
+	missing := []MissingNode{}
+	for _, reporter := range s.Members {
+		if reporter.Report == nil || reporter.isMissing() {
+			continue
+		}
+		for _, n := range reporter.Report.Missing {
+			if !slices.ContainsFunc(s.Members, func(m Member) bool { return !m.isMissing() && n.isNode(m.Name, m.Addr) }) {
+				missing = addMissingNode(missing, n)
+			}
+		}
+	}
+	slices.SortFunc(missing, func(a, b MissingNode) int { return strings.Compare(a.Label(), b.Label()) })
+	return missing
+}
+
+// addMissingNode adds n unless it is listed. A director that has heard the node knows more about
+// it than one that started later, so an entry with a name replaces one without.
+func addMissingNode(all []MissingNode, n MissingNode) []MissingNode {
+	i := slices.IndexFunc(all, func(o MissingNode) bool { return o.isNode(n.Name, n.Addr) })
+	if i < 0 {
+		return append(all, n)
+	}
+	if all[i].Name == "" && n.Name != "" {
+		all[i] = n
+	}
+	return all
+}
+
+func describeMissingNodes(missing []MissingNode) (all []Problem) {
+	for _, n := range missing {
+		p := Problem{Kind: KindDirectorMissing, Level: Degraded, Directors: []string{n.Label()}, Effect: effectLessRedundancy, Since: n.Since}
+		ifRemoved := fmt.Sprintf("if it was removed on purpose, run 'saru forget %s'", n.Label())
+		switch n.State {
+		case NodeNeverHeard:
+			p.Cause, p.Remedy = "is in cluster.join and was never heard", "start saru there and open its ports, or correct cluster.join and reload"
+		case NodeStopped:
+			p.Cause, p.Remedy = "is stopped", "start saru there; "+ifRemoved
+		case NodeRejected:
+			p.Cause, p.Remedy = "runs, but is not part of the cluster", "see 'saru status' there"
+		default:
+			p.Cause, p.Remedy = "is unreachable", "look at the machine, its cables and its saru; "+ifRemoved
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// findDirectorProblems returns the problems of the members that are heard.
+func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
+	for _, m := range s.sortMembersByName() {
+		if m.isMissing() {
+			continue
+		}
+		own := m.listReportedProblems(isAnyNodeMissing)
+		if p, has := m.findStateProblem(); has && s.NotRunningReason == "" {
+			own = append(own, p)
+		}
+		if m.IsReportUnknown && !s.Members[0].hasFault(fault.SourceGossip) && m.State != stateForeign && m.State != stateUnheard {
+			own = append(own, Problem{
+				Kind: KindReportUnknown, Level: Degraded, Effect: "faults may go unnoticed", Cause: "its report has not arrived",
+				Remedy: "if this lasts, open the port of cluster.bind between the directors, for TCP and UDP",
+			})
+		}
+		for _, p := range own {
+			p.Directors = []string{m.Name}
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// hasFault reports whether the member has a fault of that source.
+func (m *Member) hasFault(source fault.Source) bool {
+	return m.Report != nil && slices.ContainsFunc(m.Report.Problems, func(p Problem) bool { return p.Kind == source.String() })
+}
+
+// listReportedProblems returns the problems of the member's report that nothing else explains.
+func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
+	if m.Report == nil {
+		return nil
+	}
+	for _, p := range m.Report.Problems {
+		switch {
+		case isAnyNodeMissing && slices.Contains(kindsCausedByMissingNode, p.Kind):
+			continue
+		case p.Kind == fault.SourceProbes.String() && m.Probes.IsAtFault:
+			// findProbeProblems describes the same failure.
+			continue
+		case p.Level == NotServed && m.OpenBuckets == 0:
+			p.Level, p.Effect = Degraded, effectLessRedundancy
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// kindsCausedByMissingNode lists the problems that every director has while a node is missing.
+var kindsCausedByMissingNode = []string{KindVoterMissing, fault.SourceSyncdPeers.String(), fault.SourceCheckdPeers.String()}
+
+// findStateProblem returns the problem of a member that is not simply ready, unless its faults
+// explain that.
+func (m *Member) findStateProblem() (p Problem, has bool) {
+	reason := m.StateReason
+	if r := m.Report; r != nil && r.State == m.State {
+		if r.IsStateExplained {
+			return p, false
+		}
+		reason = cmp.Or(r.StateReason, reason)
+	}
+	p = Problem{Kind: KindDirectorNotReady, Level: Degraded, Effect: effectLessRedundancy, Cause: "is " + m.State}
+	switch m.State {
+	case stateReady:
+		return Problem{
+			Kind: KindDirectorCutOff, Level: Degraded, Effect: "a failover may not work", Cause: reason, Remedy: "look at the network and the firewalls between the directors",
+		}, reason != ""
+	case stateDraining:
+		p.Kind, p.Cause, p.Remedy = KindDirectorDrained, "is drained", fmt.Sprintf("run 'saru undrain %s' when the work is done", m.Name)
+		if m.OpenBuckets > 0 {
+			p.Cause = "is draining"
+		}
+		return p, true
+	case stateDegraded:
+		if reason == stateDegraded {
+			// The director gives no other reason once its faults are over.
+			p.Cause, reason = "is recovering from a fault, and soon takes clients again", ""
+		}
+	}
+	if reason != "" {
+		p.Cause += ": " + reason
+	}
+	return p, true
+}

@@ -1,0 +1,161 @@
+package verdict
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/printable"
+	"saru/internal/saru/fault"
+)
+
+// These constants bound a report. The worst problems are kept.
+const (
+	maxReportBytes      = 512 << 10
+	maxProblemsInReport = 32
+	maxEntriesInReport  = 64 // of each other list
+	maxTextBytes        = 800
+	maxNameBytes        = 63
+)
+
+// A Report is what one director tells the others about itself, for one share. It holds only
+// what they cannot learn from heartbeats and probes, and nothing that changes by the second.
+type Report struct {
+	// State is the director's state when it made the report, and StateReason explains it.
+	State       string `json:"state"`
+	StateReason string `json:"why,omitempty"`
+	// IsStateExplained means that Problems has the faults that put the director into State.
+	IsStateExplained bool `json:"explained,omitempty"`
+	// Problems lists the director's own problems, without its name. The level NotServed means
+	// that clients fail if they reach this director.
+	Problems []Problem `json:"problems,omitempty"`
+	// Missing lists the nodes that the director expects and does not hear.
+	Missing []MissingNode `json:"missing,omitempty"`
+	// Settings lists the values that should be the same on all directors.
+	Settings []Setting `json:"settings,omitempty"`
+	// Daemons names the other daemons that belong on this director, whether they run or not.
+	Daemons []string `json:"daemons,omitempty"`
+}
+
+// AddFaults adds a problem for each fault that concerns the operator. r.State must be set.
+func (r *Report) AddFaults(faults []fault.Fault) {
+	for _, f := range faults {
+		if f.IsHiddenFromStatus && f.Impact == "" {
+			continue
+		}
+		p := Problem{
+			Kind: f.Source.String(), Level: Degraded, Effect: cmp.Or(f.Impact, describeEffect(f)), Cause: f.Message, Remedy: f.Remedy,
+			Since: f.BeganAt.Round(time.Second),
+		}
+		if f.FailsClients {
+			p.Level = NotServed
+		}
+		r.Problems = append(r.Problems, p)
+		r.IsStateExplained = r.IsStateExplained ||
+			r.State == stateDegraded && f.Effect == fault.EffectDegrade ||
+			r.State == stateJoining && f.JoinRule != fault.JoinAlways
+	}
+}
+
+// describeEffect words the effect of a fault that has no Impact.
+func describeEffect(f fault.Fault) string {
+	switch {
+	case f.FailsClients:
+		return "some clients get nothing"
+	case f.Effect == fault.EffectWarn && f.JoinRule == fault.JoinAlways:
+		return "clients may be affected"
+	}
+	return effectLessRedundancy
+}
+
+// KeepStartTimes gives each problem and missing node the time at which it began. That is its
+// time in previous, if it is there, and otherwise its own time or now. So a report stays the same
+// for as long as the director's situation does.
+func (r *Report) KeepStartTimes(previous *Report, now time.Time) {
+	now = now.Round(time.Second)
+	for i := range r.Problems {
+		p := &r.Problems[i]
+		if j := slices.IndexFunc(previous.Problems, p.hasSameCause); j >= 0 {
+			p.Since = previous.Problems[j].Since
+		} else if p.Since.IsZero() {
+			p.Since = now
+		}
+	}
+	for i := range r.Missing {
+		n := &r.Missing[i]
+		if j := slices.IndexFunc(previous.Missing, func(o MissingNode) bool { return o.isNode(n.Name, n.Addr) && o.State == n.State }); j >= 0 {
+			n.Since = previous.Missing[j].Since
+		}
+	}
+}
+
+func (p *Problem) hasSameCause(o Problem) bool { return p.Kind == o.Kind && p.Cause == o.Cause }
+
+// Encode returns the report as it is sent, and a short digest that changes with it.
+func (r *Report) Encode() (encoded []byte, digest string) {
+	encoded, _ = json.Marshal(r) // All fields can be marshalled.
+	return encoded, digestOf(encoded)
+}
+
+func digestOf(b []byte) string {
+	sum := sha256.Sum256(b)
+	return base64.RawURLEncoding.EncodeToString(sum[:9])
+}
+
+// ParseReport decodes another director's report. It ignores fields that it does not know.
+func ParseReport(encoded []byte) (*Report, error) {
+	if len(encoded) > maxReportBytes {
+		return nil, fmt.Errorf("the report has more than %d bytes", maxReportBytes)
+	}
+	var r Report
+	if err := json.Unmarshal(encoded, &r); err != nil {
+		return nil, fmt.Errorf("the report is malformed: %w", err)
+	}
+	r.Normalize()
+	return &r, nil
+}
+
+// Normalize cuts the report's lists and texts to their limits, and makes each text one printable
+// line. The sender calls it too, so that all directors decide on the same report.
+func (r *Report) Normalize() {
+	r.State, r.StateReason = limitText(r.State, maxNameBytes), limitText(r.StateReason, maxTextBytes)
+	for i := range r.Problems {
+		p := &r.Problems[i]
+		p.Kind, p.Level, p.Directors, p.Share = limitText(p.Kind, maxNameBytes), min(max(p.Level, Degraded), NotServed), nil, 0
+		p.Effect, p.Cause, p.Remedy = limitText(p.Effect, maxTextBytes), limitText(p.Cause, maxTextBytes), limitText(p.Remedy, maxTextBytes)
+	}
+	sortWorstFirst(r.Problems)
+	if more := len(r.Problems) - maxProblemsInReport; more > 0 {
+		r.Problems = append(r.Problems[:maxProblemsInReport-1], Problem{
+			Kind: KindOther, Level: Degraded, Effect: "not all problems are shown", Cause: fmt.Sprintf("%d more problems", more+1), Remedy: "see the log there",
+		})
+	}
+	r.Missing, r.Settings, r.Daemons = limitList(r.Missing), limitList(r.Settings), limitList(r.Daemons)
+	for i := range r.Missing {
+		n := &r.Missing[i]
+		n.Name, n.Addr, n.State = limitText(n.Name, maxNameBytes), limitText(n.Addr, maxNameBytes), limitText(n.State, maxNameBytes)
+	}
+	for i := range r.Settings {
+		s := &r.Settings[i]
+		s.Name, s.Value, s.Digest = limitText(s.Name, maxNameBytes), limitText(s.Value, maxShownValueBytes), limitText(s.Digest, maxNameBytes)
+	}
+	for i, name := range r.Daemons {
+		r.Daemons[i] = limitText(name, maxNameBytes)
+	}
+}
+
+func limitList[T any](list []T) []T { return list[:min(len(list), maxEntriesInReport)] }
+
+// limitText returns text as one printable line of at most limit bytes. A cut is marked.
+func limitText(text string, limit int) string {
+	text = printable.Line(strings.ReplaceAll(text, "\n", "; "), '?')
+	if len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:limit-len("...")], "") + "..."
+}

@@ -1,0 +1,77 @@
+package verdict
+
+import (
+	"slices"
+	"time"
+)
+
+// maxForgottenNodes bounds each of a Roster's lists of nodes that are no longer expected.
+const maxForgottenNodes = 64
+
+// A Roster knows which nodes one director expects: those of cluster.join, and all that it has
+// heard since its start, unless the operator has removed them. The zero Roster expects only those
+// that were heard. It is not safe for concurrent use.
+type Roster struct {
+	// listedAddrs has the addresses of cluster.join, without this director's own.
+	listedAddrs []string
+	// unlistedAddrs has the addresses that a reload removed from cluster.join. The operator may
+	// stop such a node before or after the reload.
+	unlistedAddrs []string
+	// forgotten has the nodes of 'saru forget', until they are heard again.
+	forgotten []MissingNode
+}
+
+// SetListed sets the other nodes' addresses in cluster.join. A node whose address was listed
+// before, and is not now, is no longer expected.
+func (r *Roster) SetListed(addrs []string) {
+	isListed := func(a string) bool { return slices.Contains(addrs, a) }
+	r.unlistedAddrs = keepLatest(slices.DeleteFunc(slices.Concat(r.unlistedAddrs, r.listedAddrs), isListed))
+	r.listedAddrs = slices.Compact(slices.Sorted(slices.Values(addrs)))
+}
+
+// Forget stops expecting a node until it is heard again. Its name or its address may be empty.
+func (r *Roster) Forget(name, addr string) {
+	r.forgotten = keepLatest(append(r.forgotten, MissingNode{Name: limitText(name, maxNameBytes), Addr: limitText(addr, maxNameBytes)}))
+}
+
+func keepLatest[T any](list []T) []T { return list[max(0, len(list)-maxForgottenNodes):] }
+
+// IsExpected reports whether a node counts as missing if it is not heard.
+func (r *Roster) IsExpected(name, addr string) bool {
+	return !slices.Contains(r.unlistedAddrs, addr) && !slices.ContainsFunc(r.forgotten, func(n MissingNode) bool { return n.isNode(name, addr) })
+}
+
+// FindMissing returns the expected nodes that are not heard. members lists the nodes that were
+// heard since the start, and rejectedAddrs the senders whose heartbeats are rejected.
+func (r *Roster) FindMissing(now time.Time, members []Member, rejectedAddrs []string) (missing []MissingNode) {
+	heardWithoutAddr := 0
+	for _, m := range members {
+		if !m.isMissing() {
+			r.forgotten = slices.DeleteFunc(r.forgotten, func(n MissingNode) bool { return n.isNode(m.Name, m.Addr) })
+		} else if r.IsExpected(m.Name, m.Addr) {
+			n := MissingNode{Name: m.Name, Addr: m.Addr, State: NodeUnreachable, IsWitness: m.IsWitness, Since: now.Add(-m.SinceLastHeard).Round(time.Second)}
+			if m.State == stateLeft {
+				n.State = NodeStopped
+			}
+			missing = append(missing, n)
+		}
+		if m.Addr == "" {
+			heardWithoutAddr++
+		}
+	}
+	var neverHeard []MissingNode
+	for _, addr := range r.listedAddrs {
+		if r.IsExpected("", addr) && !slices.ContainsFunc(members, func(m Member) bool { return m.Addr == addr }) {
+			neverHeard = append(neverHeard, MissingNode{Addr: addr, State: NodeNeverHeard})
+		}
+	}
+	// A member whose heartbeats come only in Ethernet frames has no known address, so it may be
+	// any of the listed nodes.
+	missing = append(missing, neverHeard[min(len(neverHeard), heardWithoutAddr):]...)
+	for i := range missing {
+		if slices.Contains(rejectedAddrs, missing[i].Addr) {
+			missing[i].State = NodeRejected
+		}
+	}
+	return missing
+}
