@@ -24,6 +24,15 @@ groups:
         annotations:
           summary: "All directors of {{ $labels.cluster }} report unserved clients; see 'saru status --all'"
 
+      # Every reason for which 'saru health' is not 0. Drains and freezes are planned, and have
+      # slower alerts below.
+      - alert: SaruUnhealthy
+        expr: max by (cluster, kind, director) (saru_problem{kind!~"director_drained|frozen"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} has the problem {{ $labels.kind }} {{ $labels.director }}; 'saru status' has the cause and the remedy"
+
       - alert: SaruBucketsWithTwoAcceptors
         expr: sum by (cluster, rank) (saru_share_buckets) > max by (cluster, rank) (saru_share_buckets_all)
         for: 1m

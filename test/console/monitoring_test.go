@@ -94,7 +94,7 @@ func TestWatchedMetricsExist(t *testing.T) {
 	}
 	for _, use := range uses {
 		// These labels come from prometheus.yml.
-		have := `job= job!="witness" instance= rank= cluster="$cluster"`
+		have := `job= job!="witness" kind!~"director_drained|frozen" instance= rank= cluster="$cluster"`
 		need := func(list, suffix string) {
 			for label := range strings.SplitSeq(list, ", ") {
 				if !strings.Contains(have, label+suffix) {

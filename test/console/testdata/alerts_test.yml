@@ -7,6 +7,7 @@ tests:
       - {series: 'saru_state{instance="d1", state="ready"}', values: 0x10}
       - {series: 'saru_state{instance="d1", state="draining"}', values: 1x10}
       - {series: 'saru_health{instance="d2"}', values: 1x9 2}
+      - {series: 'saru_problem{instance="d2", kind="director_drained", director="d1"}', values: 1x10}
       - {series: 'saru_share_buckets{instance="d2"}', values: 256x10}
       - {series: 'saru_share_buckets{instance="d2", rank="2"}', values: 256x10}
       - {series: 'saru_share_buckets_all{instance="d2"}', values: 256x10}
@@ -16,6 +17,16 @@ tests:
       - &firing
         expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
+
+  - name: a stopped director calls once, however many report it
+    interval: 1m
+    input_series:
+      - {series: 'saru_problem{instance="d1", kind="director_missing", director="d3"}', values: 1x10}
+      - {series: 'saru_problem{instance="d2", kind="director_missing", director="d3"}', values: 1x10}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SaruUnhealthy"}', value: 1}
 
   - name: a split, after the syncds have forgotten each other
     interval: 1m
