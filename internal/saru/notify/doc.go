@@ -13,5 +13,6 @@
 //	notifier.go   follows the event log; a worker passes each change to notify.run
 //	              another passes the role to keepalived's scripts
 //	resources.go  a worker starts and stops the resources, once no other director claims them
+//	status.go     interprets the "status" of a resource; pure
 //	launch.go     runs one program, and records its outcome
 package notify

@@ -3,7 +3,6 @@ package notify
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -12,13 +11,6 @@ import (
 // A start or stop that failed is retried. The delay doubles from minRetryDelay to
 // maxRetryDelay.
 const minRetryDelay, maxRetryDelay = time.Second, time.Minute
-
-// Linux-HA's heartbeat reads the output of "status" and ignores the exit status: see
-// we_own_resource in its ResourceManager. These patterns do the same.
-var (
-	stoppedOutputPattern = regexp.MustCompile(`(?s)[Nn][Oo][Tt] .*[Rr]unning`)
-	runningOutputPattern = regexp.MustCompile(`[Rr]unning|OK`)
-)
 
 // A resourceGroup holds a share's resource scripts, as on a line of Linux-HA's haresources.
 // They start in the listed order, and stop in reverse.
@@ -88,7 +80,7 @@ func (g *resourceGroup) setScripts(ctx context.Context, c statusChange, scripts 
 	}
 	g.scripts = scripts
 	for i := same; i < len(scripts); i++ {
-		if g.isRunning(ctx, c, scripts[i]) {
+		if g.queryStatus(ctx, c, scripts[i]) != statusStopped {
 			g.scriptsNeedingStop = i + 1
 			g.setClaimsResources(true)
 		}
@@ -113,7 +105,7 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 		}
 		g.scriptsNeedingStop = max(g.scriptsNeedingStop, g.scriptsStarted+1)
 		script := g.scripts[g.scriptsStarted]
-		if g.isRunning(ctx, c, script) {
+		if g.queryStatus(ctx, c, script) == statusRunning {
 			continue
 		}
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
@@ -138,7 +130,7 @@ func (g *resourceGroup) stop(ctx context.Context, c statusChange, keep int) erro
 		script := g.scripts[g.scriptsNeedingStop-1]
 		// Many scripts fail to stop a service that does not run.
 		if err := g.runAndRecordOutcome(ctx, c, script, "stop"); err != nil {
-			if status, unknown := g.runProgram(ctx, c, script, "status"); unknown != nil || isRunningOutput(status.Output) {
+			if g.queryStatus(ctx, c, script) != statusStopped {
 				return err
 			}
 		}
@@ -146,13 +138,13 @@ func (g *resourceGroup) stop(ctx context.Context, c statusChange, keep int) erro
 	return nil
 }
 
-func (g *resourceGroup) isRunning(ctx context.Context, c statusChange, script []string) bool {
-	status, err := g.runProgram(ctx, c, script, "status")
-	return err == nil && isRunningOutput(status.Output)
-}
-
-func isRunningOutput(status []byte) bool {
-	return runningOutputPattern.Match(status) && !stoppedOutputPattern.Match(status)
+func (g *resourceGroup) queryStatus(ctx context.Context, c statusChange, script []string) resourceStatus {
+	r, err := g.runProgram(ctx, c, script, "status")
+	status := parseStatus(r, err)
+	if status == statusUnknown {
+		g.log.Warn("notify: the status of a resource is unknown, so it may be running", "resource", script[0], "exit", r.ExitStatus, "err", err)
+	}
+	return status
 }
 
 // resourceClaimPollInterval is how often a director asks whether another still runs the resources.
