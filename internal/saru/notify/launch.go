@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -40,13 +41,24 @@ func (n *Notifier) runAndRecordOutcome(ctx context.Context, c statusChange, args
 		n.log.Info("notify: program succeeded", "program", name, "event", c.eventName)
 		return nil
 	}
-	if err == nil {
+	wasKilled := err != nil
+	if !wasKilled {
 		err = fmt.Errorf("exit status %d", r.ExitStatus)
 	}
 	n.countOutcome(outcomeFailed)
 	text := err.Error() + api.ReasonSuffix(r.FirstLine())
-	return fmt.Errorf("%s: %s%s", name, text, systemdSandboxHint(text))
+	err = fmt.Errorf("%s: %s%s", name, text, systemdSandboxHint(text))
+	if wasKilled {
+		return unfinishedError{err}
+	}
+	return err
 }
+
+// An unfinishedError is the failure of a program that did not exit by itself: it was killed, or
+// could not be started.
+type unfinishedError struct{ error }
+
+func isUnfinished(err error) bool { return errors.As(err, new(unfinishedError)) }
 
 // systemdSandboxHint returns the remedy for an error that the unit's sandbox may have caused.
 func systemdSandboxHint(text string) string {

@@ -22,6 +22,9 @@ type resourceGroup struct {
 	// scriptsNeedingStop is how many scripts at the beginning of the list must be stopped. It
 	// includes one whose start failed, since that may have done half its work.
 	scriptsNeedingStop int
+	// unfinishedStopAt is the position in the list, from 1, of a script whose last stop was killed.
+	// It is 0 if there is none.
+	unfinishedStopAt int
 	// isSoleClaimant is set once no other director runs the resources.
 	isSoleClaimant bool
 }
@@ -105,7 +108,10 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 		}
 		g.scriptsNeedingStop = max(g.scriptsNeedingStop, g.scriptsStarted+1)
 		script := g.scripts[g.scriptsStarted]
-		if g.queryStatus(ctx, c, script) == statusRunning {
+		if g.unfinishedStopAt == g.scriptsStarted+1 {
+			// Only a start keeps that stop from taking effect later.
+			g.unfinishedStopAt = 0
+		} else if g.queryStatus(ctx, c, script) == statusRunning {
 			continue
 		}
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
@@ -128,11 +134,19 @@ func (g *resourceGroup) hasPendingRoleOrReload() bool {
 func (g *resourceGroup) stop(ctx context.Context, c statusChange, keep int) error {
 	for g.scriptsStarted = min(g.scriptsStarted, keep); g.scriptsNeedingStop > keep; g.scriptsNeedingStop-- {
 		script := g.scripts[g.scriptsNeedingStop-1]
-		// Many scripts fail to stop a service that does not run.
-		if err := g.runAndRecordOutcome(ctx, c, script, "stop"); err != nil {
-			if g.queryStatus(ctx, c, script) != statusStopped {
-				return err
-			}
+		g.unfinishedStopAt = 0
+		switch err := g.runAndRecordOutcome(ctx, c, script, "stop"); {
+		case err == nil:
+		// The work may go on without the script, as a job of systemd does, and many scripts'
+		// status says "not running" meanwhile.
+		case isUnfinished(err):
+			g.unfinishedStopAt = g.scriptsNeedingStop
+			return err
+		case g.queryStatus(ctx, c, script) != statusStopped:
+			return err
+		default:
+			// Many scripts fail to stop a service that does not run.
+			g.log.Warn("notify: a stop failed, but the resource does not run", "err", err)
 		}
 	}
 	return nil
