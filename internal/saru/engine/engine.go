@@ -103,6 +103,8 @@ type Engine struct {
 	shutdownDeadline       time.Duration
 	suspendClock           rawsys.SuspendClock
 	holdings, lastHoldings []membership.Holding
+	// claimsResources is the last value of SetResourceClaim.
+	claimsResources bool
 	// punctualPeerCount is the number of peers whose heartbeats arrive on time, as last
 	// reported to the callback.
 	punctualPeerCount int

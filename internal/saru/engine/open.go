@@ -145,6 +145,9 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.coreConfig.TrustPing = s.TrustPing
 	e.weight = e.coreConfig.Weight
 	e.core = membership.New(e.coreConfig, e.now())
+	// A crashed run may have left the resources running, so the first heartbeat claims them.
+	e.claimsResources = len(s.Notify.ResourceScripts) > 0
+	e.core.SetResourceClaim(e.now(), e.claimsResources)
 	return e, nil
 }
 

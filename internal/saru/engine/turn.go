@@ -75,7 +75,7 @@ func (e *Engine) advanceShutdown() (gone bool) {
 	if e.shutdownDeadline == 0 || e.core.HasLeft() {
 		return e.shutdownDeadline != 0
 	}
-	if e.now() <= e.shutdownDeadline {
+	if e.now() <= e.shutdownDeadline || e.waitsForResources() {
 		return false
 	}
 	e.log.Warn("stopping before the share was confirmed closed", "waited", shutdownTimeout)

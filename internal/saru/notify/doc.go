@@ -6,6 +6,7 @@
 //   - At most three programs run for a share, one for each of the workers below.
 //   - However many changes were skipped, scripts and resources end in the latest role.
 //   - Resources do not start while a living director claims them.
+//   - A stopping director keeps its claim until its resources have stopped, or it gives up.
 //
 // From an event to a program:
 //
@@ -13,6 +14,7 @@
 //	notifier.go   follows the event log; a worker passes each change to notify.run
 //	              another passes the role to keepalived's scripts
 //	resources.go  a worker starts and stops the resources, once no other director claims them
+//	claim.go      announces this director's claim, and waits for the others' to end
 //	status.go     interprets the "status" of a resource; pure
 //	launch.go     runs one program, and records its outcome
 package notify

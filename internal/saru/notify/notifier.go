@@ -29,13 +29,19 @@ const (
 
 // A Cluster lets a Notifier coordinate the resource scripts with the other directors.
 type Cluster interface {
+	// SetResourceClaim tells the other directors whether this one runs the resources, or is about
+	// to start them. A stopping share waits until the claim has ended.
+	SetResourceClaim(on bool)
 	// SetResourcesRunning gossips whether this director runs the resources.
 	SetResourcesRunning(running bool)
 	// FindResourceClaimants returns the other directors that run or are starting the
-	// resources. silent lists the directors that are alive, but did not answer.
+	// resources. silent lists the directors that are alive, but have not answered
+	// this director's claim.
 	FindResourceClaimants(ctx context.Context) (claimants, silent []string)
 	// SetDegradedReason degrades this director. An empty reason ends that.
 	SetDegradedReason(why string)
+	// Stopping returns a channel that is closed when the share begins to stop.
+	Stopping() <-chan struct{}
 }
 
 // A Notifier runs the programs of one share.

@@ -77,6 +77,8 @@ type fakeHost struct {
 	silent    []string
 	broken    string
 	announced bool
+	claimed   bool
+	stopping  chan struct{}
 }
 
 func (m *fakeHost) locked(f func()) {
@@ -85,10 +87,14 @@ func (m *fakeHost) locked(f func()) {
 	f()
 }
 
+func (m *fakeHost) Stopping() <-chan struct{} { return m.stopping }
+
+func (m *fakeHost) SetResourceClaim(on bool) { m.locked(func() { m.claimed = on }) }
+
 func (m *fakeHost) SetResourcesRunning(running bool) { m.locked(func() { m.announced = running }) }
 
 func (m *fakeHost) FindResourceClaimants(context.Context) (others, silent []string) {
-	if !m.ClaimsResources() {
+	if !m.ClaimsResources() || !m.claimed {
 		m.Error("it asks before it claims, so two directors could miss each other")
 	}
 	m.locked(func() { others, silent = m.others, m.silent })
@@ -149,7 +155,7 @@ func (m *fakeHost) expectFaults(want ...string) {
 // simulate runs test beside a Notifier. The resource "leftover" runs from the start.
 func simulate(t *testing.T, n settings.Notify, test func(m *fakeHost)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &fakeHost{T: t, running: map[string]bool{"leftover": true}}
+		m := &fakeHost{T: t, running: map[string]bool{"leftover": true}, stopping: make(chan struct{})}
 		n.Timeout = time.Second
 		m.Notifier = New(slog.New(slog.DiscardHandler), &eventlog.Log{}, &settings.Share{NodeName: "d1", Weight: 90, Notify: n}, m)
 		m.runCommand = m.runFakeProgram

@@ -2,15 +2,22 @@ package notify
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
 // A start or stop that failed is retried. The delay doubles from minRetryDelay to
 // maxRetryDelay.
 const minRetryDelay, maxRetryDelay = time.Second, time.Minute
+
+// When saru stops, it waits for the resources, but not for ever.
+const (
+	// maxFailedStopsAtExit bounds the tries of a stop that exits with an error.
+	maxFailedStopsAtExit = 2
+	// maxWaitAtExit is for how long a stop that is killed is repeated. It is longer than the 90 s
+	// that systemd gives a unit to stop.
+	maxWaitAtExit = 2 * time.Minute
+)
 
 // A resourceGroup holds a share's resource scripts, as on a line of Linux-HA's haresources.
 // They start in the listed order, and stop in reverse.
@@ -33,15 +40,30 @@ type resourceGroup struct {
 // otherwise.
 func (n *Notifier) manageResources(ctx context.Context) {
 	g := resourceGroup{Notifier: n}
-	c := <-n.resourceQueue
+	c, stopping := <-n.resourceQueue, n.cluster.Stopping()
+	// exitDeadline is zero until the share begins to stop.
+	var exitDeadline time.Time
+	failedStops := 0
 	for pause := minRetryDelay; ; {
 		var retry <-chan time.Time
 		err := g.applyRole(ctx, c)
 		if n.setFault("resources", err); err != nil {
 			retry, pause = time.After(pause), min(2*pause, maxRetryDelay)
 		}
+		if err != nil && !exitDeadline.IsZero() && c.role() != roleMaster {
+			if pause = minRetryDelay; !isUnfinished(err) {
+				failedStops++
+			}
+			if failedStops == maxFailedStopsAtExit || time.Now().After(exitDeadline) {
+				n.log.Error("notify: saru stops, but its resources may still run; another director may start them too", "err", err)
+				n.setClaimsResources(false)
+				return
+			}
+		}
 		select {
 		case <-retry:
+		case <-stopping:
+			stopping, exitDeadline, pause = nil, time.Now().Add(maxWaitAtExit), minRetryDelay
 		case <-n.reloadSignal:
 			pause = minRetryDelay
 			n.cluster.SetDegradedReason("")
@@ -159,43 +181,4 @@ func (g *resourceGroup) queryStatus(ctx context.Context, c statusChange, script 
 		g.log.Warn("notify: the status of a resource is unknown, so it may be running", "resource", script[0], "exit", r.ExitStatus, "err", err)
 	}
 	return status
-}
-
-// resourceClaimPollInterval is how often a director asks whether another still runs the resources.
-const resourceClaimPollInterval = 200 * time.Millisecond
-
-// ClaimsResources reports whether this director runs resources, or is about to start them.
-func (n *Notifier) ClaimsResources() bool { return n.claimsResources.Load() }
-
-// setClaimsResources records whether this director runs the resources. It also gossips that,
-// for times when this director does not answer requests.
-func (n *Notifier) setClaimsResources(on bool) {
-	n.claimsResources.Store(on)
-	n.cluster.SetResourcesRunning(on)
-}
-
-// waitUntilSoleClaimant returns true once no other director runs or is starting the
-// resources. It gives up when the role or the settings change.
-//
-// A director records its own claim first and asks the others afterwards. So if two do that at
-// once, at least one sees the other's claim. A director that is alive but does not answer is
-// waited for until notify.timeout has passed.
-func (g *resourceGroup) waitUntilSoleClaimant(ctx context.Context) bool {
-	for since := time.Now(); !g.hasPendingRoleOrReload(); time.Sleep(resourceClaimPollInterval) {
-		g.claimsResources.Store(true)
-		claimants, silent := g.cluster.FindResourceClaimants(ctx)
-		overdue := time.Since(since) > g.config().Timeout
-		if len(claimants) == 0 && (len(silent) == 0 || overdue) {
-			if len(silent) > 0 {
-				g.log.Warn("notify: starting the resources, though some directors did not say whether they run them", "directors", silent)
-			}
-			g.setClaimsResources(true)
-			return true
-		}
-		g.claimsResources.Store(g.scriptsNeedingStop > 0)
-		if slices.Sort(claimants); overdue {
-			g.setFault("resources", fmt.Errorf("waiting for %s to stop them; see 'saru status %s'", strings.Join(claimants, " and "), claimants[0]))
-		}
-	}
-	return false
 }
