@@ -71,9 +71,7 @@ func (c notifyClusterAdapter) SetResourceClaim(on bool) {
 
 func (c notifyClusterAdapter) SetResourcesRunning(running bool) { c.gossip.SetRunsResources(running) }
 
-func (c notifyClusterAdapter) SetDegradedReason(why string) {
-	c.engine.SetFault(c.shutdownCtx, fault.Fault{Source: fault.SourceResourceScripts, Effect: fault.EffectDegrade, Message: why})
-}
+func (c notifyClusterAdapter) SetFault(f fault.Fault) { c.engine.SetFault(c.share.runningCtx, f) }
 
 // FindResourceClaimants returns the other directors that run or are starting the resource
 // scripts, and those that have not answered. A director's heartbeats decide. Those of version 0.2.0

@@ -83,6 +83,7 @@ const (
 	SourceCheckdHealth                         // checkd reports a problem of its own.
 	SourceCheckdPeers                          // checkd does not hear the checkd of another director.
 	SourceResourceScripts                      // A resource did not start, in mode single.
+	SourceNotifyPrograms                       // A program of [notify] failed. The subject is its key.
 	SourceSyncdState                           // A starting director waits for syncd.
 	SourceSyncd                                // syncd is gone, or lacks connections for long.
 	SourceSyncdPeers                           // syncd does not hear the syncd of another director.

@@ -43,7 +43,7 @@ func (g *resourceGroup) waitUntilSoleClaimant(ctx context.Context) bool {
 			return true
 		}
 		if slices.Sort(claimants); overdue {
-			g.setFault("resources", fmt.Errorf("waiting for %s to stop them; see 'saru status %s'", strings.Join(claimants, " and "), claimants[0]))
+			g.setFault("resources", waitError{fmt.Errorf("waiting for %s to stop them; see 'saru status %s'", strings.Join(claimants, " and "), claimants[0])})
 		}
 		time.Sleep(pause)
 	}

@@ -17,4 +17,5 @@
 //	claim.go      announces this director's claim, and waits for the others' to end
 //	status.go     interprets the "status" of a resource; pure
 //	launch.go     runs one program, and records its outcome
+//	faults.go     reports failures to the table of faults
 package notify

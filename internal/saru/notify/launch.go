@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"saru/internal/eventlog"
 	"saru/internal/program"
 	"saru/internal/saru/api"
 	"saru/internal/saru/settings"
@@ -91,19 +90,6 @@ func (n *Notifier) countOutcome(outcome string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.runCountByOutcome[outcome]++
-}
-
-// setFault records the last outcome for a key of [notify]. A new fault is logged.
-func (n *Notifier) setFault(key string, err error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if err == nil {
-		delete(n.errorByConfigKey, key)
-	} else if text := fmt.Sprintf("notify.%s: %v", key, err); text != n.errorByConfigKey[key] {
-		n.errorByConfigKey[key] = text
-		n.log.Warn(text)
-		n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Text: text, IsTrouble: true})
-	}
 }
 
 // Status returns the counts and the current faults. A nil or idle Notifier has none.

@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/program"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
 	"saru/membership"
@@ -38,8 +39,8 @@ type Cluster interface {
 	// resources. silent lists the directors that are alive, but have not answered
 	// this director's claim.
 	FindResourceClaimants(ctx context.Context) (claimants, silent []string)
-	// SetDegradedReason degrades this director. An empty reason ends that.
-	SetDegradedReason(why string)
+	// SetFault records a fault of this director, or clears it if f has no message.
+	SetFault(f fault.Fault)
 	// Stopping returns a channel that is closed when the share begins to stop.
 	Stopping() <-chan struct{}
 }
@@ -85,7 +86,7 @@ func New(log *slog.Logger, events *eventlog.Log, s *settings.Share, c Cluster) *
 }
 
 // Reload takes [notify] and the weight from s. It forgets the faults of programs that have
-// changed, and gives a resource that did not start another chance. It never blocks. A nil
+// changed, and gives a resource that did not start another chance. It waits for no program. A nil
 // Notifier ignores it.
 func (n *Notifier) Reload(s *settings.Share) {
 	if n == nil {

@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/program"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/settings"
 )
 
@@ -77,6 +78,7 @@ type fakeHost struct {
 	silent    []string
 	broken    string
 	announced bool
+	faults    fault.Table
 	claimed   bool
 	stopping  chan struct{}
 }
@@ -101,7 +103,13 @@ func (m *fakeHost) FindResourceClaimants(context.Context) (others, silent []stri
 	return others, silent
 }
 
-func (m *fakeHost) SetDegradedReason(why string) { m.locked(func() { m.broken = why }) }
+func (m *fakeHost) SetFault(f fault.Fault) {
+	m.locked(func() {
+		if m.faults.Set(time.Now(), f); f.Effect == fault.EffectDegrade {
+			m.broken = f.Message
+		}
+	})
+}
 
 func (m *fakeHost) reload(n settings.Notify) {
 	n.Timeout = 2 * time.Second
@@ -149,6 +157,17 @@ func (m *fakeHost) expectFaults(want ...string) {
 	m.Helper()
 	if got := m.Status().Faults; !slices.Equal(got, want) {
 		m.Errorf("faults %q, want %q", got, want)
+	}
+	var inTable []string
+	m.locked(func() {
+		for _, f := range m.faults.All() {
+			if f.Source == fault.SourceNotifyPrograms && f.Impact != "" {
+				inTable = append(inTable, f.Message)
+			}
+		}
+	})
+	if !slices.Equal(inTable, want) {
+		m.Errorf("the table has %q, want %q", inTable, want)
 	}
 }
 

@@ -66,7 +66,7 @@ func (n *Notifier) manageResources(ctx context.Context) {
 			stopping, exitDeadline, pause = nil, time.Now().Add(maxWaitAtExit), minRetryDelay
 		case <-n.reloadSignal:
 			pause = minRetryDelay
-			n.cluster.SetDegradedReason("")
+			n.setStartFailed("")
 		case next, more := <-n.resourceQueue:
 			if !more {
 				return
@@ -138,12 +138,12 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 		}
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
 			if g.startSettings.Mode.HasSingleOwner() {
-				g.cluster.SetDegradedReason("resource " + script[0] + " did not start; repair it, then reload saru")
+				g.setStartFailed(script[0])
 			}
 			return err
 		}
 	}
-	g.cluster.SetDegradedReason("")
+	g.setStartFailed("")
 	return nil
 }
 
@@ -163,9 +163,9 @@ func (g *resourceGroup) stop(ctx context.Context, c statusChange, keep int) erro
 		// status says "not running" meanwhile.
 		case isUnfinished(err):
 			g.unfinishedStopAt = g.scriptsNeedingStop
-			return err
+			return stopError{err}
 		case g.queryStatus(ctx, c, script) != statusStopped:
-			return err
+			return stopError{err}
 		default:
 			// Many scripts fail to stop a service that does not run.
 			g.log.Warn("notify: a stop failed, but the resource does not run", "err", err)

@@ -1,0 +1,63 @@
+package notify
+
+import (
+	"fmt"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/fault"
+)
+
+// setFault records the last outcome for a key of [notify], here and in the table of faults. A new
+// fault is logged.
+func (n *Notifier) setFault(key string, err error) {
+	// The status shows these faults in notify.faults, and not again among its warnings.
+	f := fault.Fault{Source: fault.SourceNotifyPrograms, Subject: key, Effect: fault.EffectWarn, IsHiddenFromStatus: true}
+	if err != nil {
+		f.Message = fmt.Sprintf("notify.%s: %v", key, err)
+		f.Impact, f.Remedy = describeFailure(key, err)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if f.Message == n.errorByConfigKey[key] {
+		return
+	}
+	n.cluster.SetFault(f)
+	if err == nil {
+		delete(n.errorByConfigKey, key)
+		return
+	}
+	n.errorByConfigKey[key] = f.Message
+	n.log.Warn(f.Message)
+	n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Text: f.Message, IsTrouble: true})
+}
+
+// A stopError is the failure of a resource's stop.
+type stopError struct{ error }
+
+func (e stopError) Unwrap() error { return e.error }
+
+// A waitError says that other directors still claim the resources. Its text has the remedy.
+type waitError struct{ error }
+
+// describeFailure returns the impact of a failure under a key of [notify], and its remedy.
+func describeFailure(key string, err error) (impact, remedy string) {
+	switch err.(type) {
+	case waitError:
+		return "the resources do not run where the clients are", ""
+	case stopError:
+		return "no other director can start the resources", "stop the resource by hand, or raise notify.timeout if it is only slow"
+	}
+	if key == "resources" {
+		return "a resource does not run", "repair the resource; its start is repeated"
+	}
+	return "a change may have gone unhandled", "repair the program; the fault ends when it next succeeds"
+}
+
+// setStartFailed degrades this director because a resource did not start. An empty name ends that.
+func (n *Notifier) setStartFailed(resource string) {
+	f := fault.Fault{Source: fault.SourceResourceScripts, Effect: fault.EffectDegrade}
+	if resource != "" {
+		f.Impact, f.Message, f.Remedy = "clients would miss a resource here", "resource "+resource+" did not start", "repair it, then reload saru"
+	}
+	n.cluster.SetFault(f)
+}
