@@ -255,9 +255,9 @@ func (g *Node) MembersRunningResources() []string {
 	return g.memberNames(func(p Peer) bool { return p.RunsResources })
 }
 
-// RateLimitDrops returns how many connections and datagrams the rate limits have refused.
+// RateLimitDrops returns how many connections and datagrams the limits have closed or dropped.
 func (g *Node) RateLimitDrops() (connections, datagrams uint64) {
-	return g.transport.connLimit.Refused(), g.transport.droppedDatagrams()
+	return g.transport.connLimit.Evicted(), g.transport.droppedDatagrams()
 }
 
 // SetWantedShape announces the shape that this node's services require: the hash of how they

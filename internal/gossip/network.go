@@ -22,8 +22,12 @@ const (
 	// maxConnsFromUnknownAddrs bounds the open connections from unknown addresses. memberlist ends each
 	// after TCPTimeout.
 	maxConnsFromUnknownAddrs = 64
-	// maxConnsPerAddr bounds the open connections from one address.
-	maxConnsPerAddr = 8
+	// maxConnsPerUnknownAddr bounds the open connections from one unknown address.
+	maxConnsPerUnknownAddr = 8
+	// maxConnsPerKnownAddr bounds those from a member's address, which its local users share.
+	// However fast they connect, acceptsPerSecond then leaves the member 64 ms or more to show
+	// its key.
+	maxConnsPerKnownAddr = 128
 	// acceptsPerSecond bounds the connections that are accepted in a second.
 	acceptsPerSecond = 1000
 	// maxBytesPerConn bounds the bytes that are read from one connection. The state of 64
@@ -64,7 +68,7 @@ type limitedTransport struct {
 func openTransport(bind netip.AddrPort, known func(netip.Addr) bool) (*limitedTransport, error) {
 	n := &limitedTransport{
 		bindAddr: bind, isKnownAddr: known, packets: make(chan *memberlist.Packet), gossipConns: make(chan net.Conn), requestConns: make(chan net.Conn),
-		connLimit:            limit.ConnLimiter{MaxFromUnknownHosts: maxConnsFromUnknownAddrs, MaxPerAddr: maxConnsPerAddr},
+		connLimit:            limit.ConnLimiter{MaxFromUnknownHosts: maxConnsFromUnknownAddrs, MaxPerUnknownAddr: maxConnsPerUnknownAddr, MaxPerKnownAddr: maxConnsPerKnownAddr},
 		acceptLimit:          limit.RateLimiter{Interval: time.Second / acceptsPerSecond, Burst: maxConnsFromUnknownAddrs},
 		unknownDatagramLimit: limit.RateLimiter{Interval: time.Second / unknownAddrDatagramsPerSecond, Burst: unknownAddrDatagramsPerSecond},
 		memberDatagramLimit:  limit.SenderLimiter{Interval: time.Second / memberDatagramsPerSecond, Burst: memberDatagramsPerSecond},
@@ -96,11 +100,7 @@ func (n *limitedTransport) acceptConns() {
 		at, _ := netip.ParseAddrPort(c.RemoteAddr().String())
 		from := limit.ConnOrigin{From: at.Addr().Unmap()}
 		from.IsUnknownHost = !n.isKnownAddr(from.From)
-		if !n.connLimit.Acquire(from) {
-			c.Close()
-			continue
-		}
-		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, releaseSlot: sync.OnceFunc(func() { n.connLimit.Release(from) })}
+		g := &limitedConn{Conn: c, bytesLeft: maxBytesPerConn, releaseSlot: n.connLimit.Admit(from, c)}
 		n.tasks.Go(func() { n.routeConn(g) })
 	}
 }
@@ -163,6 +163,9 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 	c.bytesLeft -= size
 	return size, err
 }
+
+// MarkAuthenticated exempts the connection from the limit on connections without a key.
+func (c *limitedConn) MarkAuthenticated() { c.releaseSlot() }
 
 func (c *limitedConn) Close() error {
 	defer c.releaseSlot()

@@ -19,7 +19,8 @@ const (
 )
 
 // RequestConns delivers the connections on which other directors send requests. They arrive at
-// the gossip's port too. The receiver closes them.
+// the gossip's port too. The receiver closes them. Until it calls a connection's method
+// MarkAuthenticated, that connection may be closed to make room for newer ones.
 func (g *Node) RequestConns() <-chan net.Conn { return g.transport.requestConns }
 
 // Dial connects to a member for a request.

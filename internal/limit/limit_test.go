@@ -87,27 +87,37 @@ func TestZeroRateLimiterDelaysNobody(t *testing.T) {
 
 // Unknown hosts are bounded by address and in total. A known host is bounded by its address
 // alone.
-func TestConnLimiterKeepsRoomForKnownHosts(t *testing.T) {
-	g := ConnLimiter{MaxFromUnknownHosts: 4, MaxPerAddr: 2}
-	at := func(i byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, i}) }
-	acquire := func(i byte, unknown, want bool) {
+type closerFunc func()
+
+func (f closerFunc) Close() error { f(); return nil }
+
+func TestConnLimiterClosesTheOldestAndKeepsRoomForKnownHosts(t *testing.T) {
+	g := ConnLimiter{MaxFromUnknownHosts: 4, MaxPerUnknownAddr: 2, MaxPerKnownAddr: 3}
+	closed := ""
+	admit := func(name string, host byte, unknown bool, displaces string) (release func()) {
 		t.Helper()
-		if got := g.Acquire(ConnOrigin{at(i), unknown}); got != want {
-			t.Errorf("a connection of 10.9.0.%d, unknown %v: acquired %v", i, unknown, got)
+		closed = ""
+		release = g.Admit(ConnOrigin{netip.AddrFrom4([4]byte{10, 9, 0, host}), unknown}, closerFunc(func() { closed += name }))
+		if closed != displaces {
+			t.Errorf("%s displaced %q, want %q", name, closed, displaces)
 		}
+		return release
 	}
-	acquire(1, true, true)
-	acquire(1, true, true)
-	acquire(1, true, false)
-	acquire(2, true, true)
-	acquire(3, true, true)
-	acquire(4, true, false)
-	acquire(5, false, true)
-	acquire(5, false, true)
-	acquire(5, false, false)
-	g.Release(ConnOrigin{at(1), true})
-	acquire(4, true, true)
-	if n := g.Refused(); n != 3 {
-		t.Errorf("%d refused, want 3", n)
+	authenticate := admit("known 1", 5, false, "")
+	admit("a", 2, true, "")
+	endEvicted := admit("b", 1, true, "")
+	admit("c", 1, true, "")
+	admit("d", 1, true, "b")
+	endEvicted()
+	admit("e", 3, true, "")
+	admit("f", 4, true, "a")
+	admit("known 2", 5, false, "")
+	admit("known 3", 5, false, "")
+	authenticate()
+	authenticate()
+	admit("known 4", 5, false, "")
+	admit("known 5", 5, false, "known 2")
+	if n := g.Evicted(); n != 3 {
+		t.Errorf("%d evicted, want 3", n)
 	}
 }

@@ -21,12 +21,16 @@ const acceptRetryPause = 100 * time.Millisecond
 
 // A connection is unauthenticated until it has proved that it has a key. Such connections are
 // limited in number and in time. One from a live peer's address counts only against that
-// address, so an attacker cannot lock peers out.
+// address, and at a limit the oldest is closed. So an attacker cannot lock peers out.
 const (
 	// maxUnauthenticatedConns is the limit for all addresses that are no peer's.
 	maxUnauthenticatedConns = 64
-	// maxUnauthenticatedPerAddr is the limit for each address.
+	// maxUnauthenticatedPerAddr is the limit for each of those addresses.
 	maxUnauthenticatedPerAddr = 8
+	// maxUnauthenticatedPerPeer is the limit for a peer's address, which its local users share.
+	// However fast they connect, acceptInterval then leaves the peer 64 ms or more to show its key.
+	maxUnauthenticatedPerPeer = 128
+	acceptInterval            = time.Millisecond
 	handshakeTimeout          = 5 * time.Second
 )
 
@@ -54,8 +58,9 @@ func (s *Session) serveStreams(ctx context.Context) error {
 	defer stop()
 	var streams sync.WaitGroup
 	defer streams.Wait()
-	srv := streamServer{session: s, unauthenticatedLimiter: limit.ConnLimiter{MaxFromUnknownHosts: maxUnauthenticatedConns, MaxPerAddr: maxUnauthenticatedPerAddr}, streamSemaphore: make(chan struct{}, maxConcurrentStreams)}
-	for {
+	srv := streamServer{session: s, unauthenticatedLimiter: limit.ConnLimiter{MaxFromUnknownHosts: maxUnauthenticatedConns, MaxPerUnknownAddr: maxUnauthenticatedPerAddr, MaxPerKnownAddr: maxUnauthenticatedPerPeer}, streamSemaphore: make(chan struct{}, maxConcurrentStreams)}
+	accepts := limit.RateLimiter{Interval: acceptInterval, Burst: maxUnauthenticatedConns}
+	for accepts.Wait(ctx) {
 		conn, err := ln.Accept()
 		if ctx.Err() != nil {
 			if err == nil {
@@ -74,22 +79,18 @@ func (s *Session) serveStreams(ctx context.Context) error {
 			}
 			continue
 		}
-		from := s.classifyConn(conn)
-		if !srv.unauthenticatedLimiter.Acquire(from) {
-			s.drops.count(DropStream)
-			conn.Close()
-			continue
-		}
+		release := srv.unauthenticatedLimiter.Admit(s.classifyConn(conn), conn)
 		streams.Go(func() {
 			defer conn.Close()
 			stop := context.AfterFunc(ctx, func() { conn.Close() })
 			defer stop()
-			if err := srv.serve(conn, from); err != nil && ctx.Err() == nil {
+			if err := srv.serve(conn, release); err != nil && ctx.Err() == nil {
 				s.drops.count(DropStream)
 				s.log.Debug("serve pull", "addr", conn.RemoteAddr(), "err", err)
 			}
 		})
 	}
+	return nil
 }
 
 // A streamServer serves the streams of one Session.
@@ -102,10 +103,11 @@ type streamServer struct {
 
 var errTooManyStreams = errors.New("as many streams as there may be are served already")
 
-// serve authenticates a connection, and serves it if a slot is free.
-func (v *streamServer) serve(conn net.Conn, from limit.ConnOrigin) error {
+// serve authenticates a connection, and serves it if a slot is free. release frees its place among
+// the unauthenticated connections.
+func (v *streamServer) serve(conn net.Conn, release func()) error {
 	st, first, err := v.session.authenticate(conn)
-	v.unauthenticatedLimiter.Release(from)
+	release()
 	if err != nil {
 		return err
 	}

@@ -12,5 +12,5 @@
 //   - A request that is diverted to another director, share or cluster is refused.
 //   - Only the listed routes are served, so a request is never passed on.
 //   - Time, size and the number of running commands are bounded. Package gossip bounds
-//     the connections, and QueryLimiter keeps a sender within that bound.
+//     the connections that have shown no key, and Server the others.
 package remote

@@ -26,9 +26,11 @@ const (
 	// commandTimeout is longer than any drain.
 	commandTimeout = 2 * time.Minute
 
-	// maxConcurrentCommands bounds the commands of other directors that run at once. It leaves
-	// half of the connections that the gossip port allows a member to gossip and to queries.
+	// maxConcurrentCommands bounds the commands of other directors that run at once.
 	maxConcurrentCommands = 4
+	// maxAuthenticatedConns bounds the open connections that have shown the key. It is more than
+	// the queries and commands of 15 directors.
+	maxAuthenticatedConns = 64
 )
 
 // allowedRoutes are the requests that other directors may make.
@@ -106,8 +108,9 @@ type Server struct {
 	Share  *settings.Share
 	Handle func(context.Context, *Request) ([]byte, error)
 
-	runningCommands atomic.Int32
-	refusedRequests atomic.Uint64
+	runningCommands    atomic.Int32
+	authenticatedConns atomic.Int32
+	refusedRequests    atomic.Uint64
 }
 
 // RefusedRequests returns the number of requests that were not handled.
@@ -125,6 +128,14 @@ func (s *Server) Serve(ctx context.Context, c net.Conn) {
 	if err != nil || receiveJSON(stream, &r) != nil {
 		s.refusedRequests.Add(1)
 		return
+	}
+	defer s.authenticatedConns.Add(-1)
+	if s.authenticatedConns.Add(1) > maxAuthenticatedConns {
+		s.refusedRequests.Add(1)
+		return
+	}
+	if limited, is := c.(interface{ MarkAuthenticated() }); is {
+		limited.MarkAuthenticated()
 	}
 	setTimeout(c, r.timeout())
 	ctx, cancel := context.WithCancel(ctx)

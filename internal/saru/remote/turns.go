@@ -6,9 +6,8 @@ import (
 	"sync"
 )
 
-// maxConcurrentQueries bounds the queries in progress to one director. The gossip port allows
-// a member eight connections. This limit and maxConcurrentCommands leave two of them to
-// gossip.
+// maxConcurrentQueries bounds the queries in progress to one director. Version 0.2.0 allows a
+// member eight connections. This limit and maxConcurrentCommands leave two of them to gossip.
 const maxConcurrentQueries = 2
 
 // A QueryLimiter queues the queries to each director, so that a burst is not refused and
