@@ -38,6 +38,8 @@ type Config struct {
 	Weight          int
 	MAC, InsideMAC  string
 	AcceptsRequests bool
+	// ShareID is the id of saru's share, or 0. Members of other shares are ignored.
+	ShareID int
 }
 
 // Open binds the gossip port.
@@ -46,7 +48,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 		name: s.Name, log: log, bindAddr: s.Bind, listener: l, ready: make(chan struct{}), eventsQueued: make(chan struct{}, 1),
 		ownMeta: metadata{
 			Role: s.Role, HeartbeatPort: s.Bind.Port() + 1, State: stateJoining, Version: s.Version,
-			Weight: s.Weight, MAC: s.MAC, InsideMAC: s.InsideMAC, AcceptsRequests: s.AcceptsRequests,
+			Weight: s.Weight, MAC: s.MAC, InsideMAC: s.InsideMAC, AcceptsRequests: s.AcceptsRequests, ShareID: s.ShareID,
 		},
 		peersByName: map[string]Peer{}, knownAddrByName: map[string]netip.AddrPort{}, joinsInProgress: map[string]bool{},
 	}
@@ -64,7 +66,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	c.TCPTimeout = 2 * time.Second
 	c.DeadNodeReclaimTime = time.Second
 	c.LogOutput = debugLogWriter{log}
-	c.Delegate, c.Events, c.Conflict = g, g, g
+	c.Delegate, c.Events, c.Conflict, c.Alive = g, g, g, g
 	keys := s.Keys.Derive(s.KeyPurpose, 32)
 	ring, err := memberlist.NewKeyring(keys, keys[0])
 	if err != nil {

@@ -53,6 +53,8 @@ type metadata struct {
 	RunsResources   bool `json:"res,omitempty"`
 
 	ReportDigest string `json:"rep,omitempty"`
+	// ShareID is 0 from checkd, and from versions up to 0.2.0.
+	ShareID int `json:"share,omitempty"`
 }
 
 // FloodedTraffic counts the bytes that arrived at the shared MAC in one window of time.

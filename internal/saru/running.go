@@ -220,7 +220,7 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 func (rs *runningShare) gossipConfig() gossip.Config {
 	s := rs.startSettings
 	c := gossip.Config{
-		Name: s.NodeName, Cluster: s.ClusterName, Role: s.Role(), Version: rs.process.Version, Weight: s.Weight, AcceptsRequests: true,
+		Name: s.NodeName, Cluster: s.ClusterName, Role: s.Role(), Version: rs.process.Version, Weight: s.Weight, AcceptsRequests: true, ShareID: s.ID,
 		Bind: s.BindAddr, BindSettingName: "cluster.bind", Seeds: s.JoinAddrs,
 		Keys: s.Keys, KeyPurpose: "gossip", PingInterval: s.GossipInterval(),
 	}
