@@ -31,10 +31,14 @@ var (
 
 // startTracked starts cmd, and keeps ReapOrphans from taking its exit status until waitTracked
 // has returned.
-func startTracked(cmd *exec.Cmd) error {
+func startTracked(cmd *exec.Cmd, isGated bool) (err error) {
 	forkMu.RLock()
 	defer forkMu.RUnlock()
-	err := startWithoutRealTime(cmd)
+	if isGated {
+		err = startThroughGate(cmd, makeOrdinary)
+	} else {
+		err = startWithoutRealTime(cmd)
+	}
 	if err == nil {
 		trackedCmds.Store(cmd.Process.Pid, cmd)
 	}

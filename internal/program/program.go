@@ -46,7 +46,8 @@ type Command struct {
 	// ThroughShell lets /bin/sh start the program, as is done anyway for a script without
 	// "#!". Go cannot preempt a thread between vfork and exec, so a program on a slow disk
 	// would hold up the garbage collector. The price is that a program that cannot start
-	// gives the exit status 126 or 127 instead of an error.
+	// gives the exit status 126 or 127 instead of an error. A daemon that depends on its
+	// real-time class must set it: see realtime.go.
 	ThroughShell bool
 }
 
@@ -115,11 +116,9 @@ func (c Command) start() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	args := c.Args
-	if c.ThroughShell && c.KeepChildren {
-		args = slices.Concat(daemonShellPrefix, args)
-	} else if c.ThroughShell {
-		args = slices.Concat(shellPrefix, args)
+	args, isGated := c.Args, c.ThroughShell && isRealTime()
+	if c.ThroughShell {
+		args = slices.Concat(shellPrefix(c.KeepChildren, isGated), args)
 	}
 	p := &process{Cmd: exec.Command(args[0], args[1:]...)}
 	if p.output, err = newOutputBuffer(); err != nil {
@@ -139,7 +138,7 @@ func (c Command) start() (*process, error) {
 	}
 	// A session leader cannot leave its process group, and has no terminal to wait for.
 	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: user}
-	if err := startTracked(p.Cmd); err != nil {
+	if err := startTracked(p.Cmd, isGated); err != nil {
 		return nil, explainStartError(p.Path, err)
 	}
 	return p, nil

@@ -5,21 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"runtime"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
-// shellPrefix makes /bin/sh start the program in the following arguments, without any
-// expansion.
-var shellPrefix = []string{"/bin/sh", "-c", `exec "$@"`, "sh"}
-
-// daemonShellPrefix is like shellPrefix, and also ignores SIGPIPE as systemd does for
-// services. A daemon that the program starts inherits the pipe for its output, and may outlast
-// the pipe's reader.
-var daemonShellPrefix = []string{"/bin/sh", "-c", `trap '' PIPE; exec "$@"`, "sh"}
+// shellPrefix returns the arguments that make /bin/sh start the program in the following ones,
+// without any expansion. With isGated the shell first waits for startThroughGate.
+//
+// With mayStartDaemon it ignores SIGPIPE, as systemd does for services. A daemon that the program
+// starts inherits the pipe for its output, and may outlast the pipe's reader.
+func shellPrefix(mayStartDaemon, isGated bool) []string {
+	script := `exec "$@"`
+	if isGated {
+		script = `read gate <&3 || exit 126; exec "$@" 3<&-`
+	}
+	if mayStartDaemon {
+		script = `trap '' PIPE; ` + script
+	}
+	return []string{"/bin/sh", "-c", script, "sh"}
+}
 
 // errNeedsShell says that a program is a script without "#!". execvp(3) gives such a file
 // to the shell, and so does Perl, by which ldirectord and mon start their programs.
@@ -58,24 +61,4 @@ func readFirstLine(path string) (line []byte, readable bool) {
 	n, _ := file.Read(line)
 	line, _, _ = bytes.Cut(line[:n], []byte("\n"))
 	return line, true
-}
-
-// startWithoutRealTime starts cmd outside the daemon's real-time class, where a busy loop
-// would starve the machine. SCHED_FLAG_RESET_ON_FORK is set only for this fork, because new
-// threads must inherit the class.
-func startWithoutRealTime(cmd *exec.Cmd) error {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	was, err := unix.SchedGetAttr(0, 0)
-	if err != nil || was.Policy != unix.SCHED_RR && was.Policy != unix.SCHED_FIFO {
-		return cmd.Start()
-	}
-	reset := *was
-	reset.Flags |= unix.SCHED_FLAG_RESET_ON_FORK
-	if err := unix.SchedSetAttr(0, &reset, 0); err != nil {
-		return fmt.Errorf("cannot keep the program out of the real-time class: %w", err)
-	}
-	// Without CAP_SYS_NICE this fails, and the flag stays set.
-	defer func() { _ = unix.SchedSetAttr(0, was, 0) }()
-	return cmd.Start()
 }

@@ -75,7 +75,7 @@ func (n *Notifier) runProgram(ctx context.Context, c statusChange, args []string
 	s, config := n.startSettings, n.config()
 	return n.runCommand(program.Command{
 		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
-		// Starting a program from a slow disk must not hold up the engine.
+		// Starting a program from a slow disk or on a busy processor must not hold up the engine.
 		ThroughShell: true,
 		Env: []string{
 			"SARU_EVENT=" + c.eventName, "SARU_REASON=" + c.reason, "SARU_MEMBER=" + c.affectedMember,
