@@ -66,7 +66,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	c.TCPTimeout = 2 * time.Second
 	c.DeadNodeReclaimTime = time.Second
 	c.LogOutput = debugLogWriter{log}
-	c.Delegate, c.Events, c.Conflict, c.Alive = g, g, g, g
+	g.setDelegates(c)
 	keys := s.Keys.Derive(s.KeyPurpose, 32)
 	ring, err := memberlist.NewKeyring(keys, keys[0])
 	if err != nil {
@@ -83,6 +83,10 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.transport.Shutdown())
 	}
 	return g, nil
+}
+
+func (g *Node) setDelegates(c *memberlist.Config) {
+	c.Delegate, c.Events, c.Conflict, c.Alive = g, g, g, g
 }
 
 // SetSeeds replaces Config.Seeds.
