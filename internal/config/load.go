@@ -87,7 +87,7 @@ func explainDecodeError(path, text string, v any, err error) error {
 	if errors.As(err, &dec) {
 		row, col := dec.Position()
 		if lines := strings.Split(text, "\n"); len(dec.Key()) == 0 && row >= 1 && row <= len(lines) {
-			if hint := syntaxHint(lines[:row], strings.Contains(dec.Error(), "array")); hint != "" {
+			if hint := syntaxHint(lines[:row], strings.Contains(dec.Error(), "array"), v); hint != "" {
 				return Invalidf("%s:%d: %s", path, row, hint)
 			}
 		}

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"unicode"
@@ -12,32 +14,44 @@ import (
 	"github.com/pelletier/go-toml/v2"
 )
 
-// secretPattern matches the beginning of a statement whose value may hold a secret, or a value
-// that looks like a secret under any key. Errors must not quote such lines, because errors
-// reach the log, the status and alert mails.
+// secretKeys are the keys of requests and commands, in all daemons.
+const secretKeys = `(send|send_hex|payload|env|run|headers|body|query|steps|resources|keepalived|master|backup|fault|stop)`
+
+// secretPattern matches a statement whose value may hold a secret, or a value that looks like a
+// secret under any key. Errors must not quote such lines, because errors reach the log, alert
+// mails, systemd's line of status, and the other directors.
 var secretPattern = regexp.MustCompile(`(?im)` + strings.Join([]string{
-	`^\W*([\w"'. -]+\.\W*)?(send|send_hex|payload|env|run|headers|body|query|steps)\b`, // requests and commands
+	`^\W*([\w"'. -]+\.\W*)?` + secretKeys + `\b`,
+	`\b` + secretKeys + `\s*=`, // behind another assignment
 	`passw|passphrase|secret|token|bearer|authorization|api[_-]?key|community`,
 	`://.*@|/.*\?`,                 // a URL with a login or a query
 	`^[^#/]*/[^\s,#]*\s+[^\s,#\]]`, // a program with arguments
+	`[a-z0-9+/]{43}=`,              // a cluster's key
 }, "|"))
+
+// leadingKeyPattern finds the last part of the key with which a statement begins.
+var leadingKeyPattern = regexp.MustCompile(`^\W*(?:[\w-]+\.)*([\w-]*)`)
 
 // maxStatementLines is how many lines mayHoldSecret goes back in search of the start of a TOML
 // statement. Each step parses the file again.
 const maxStatementLines = 50
 
 // mayHoldSecret reports whether an error must not quote the last of the lines. That line may
-// continue a list or a string whose key stands above it.
-func mayHoldSecret(lines []string) bool {
+// continue a list or a string whose key stands above it. Only the value of a key that v has is
+// safe, because any other key may be a misspelt "password".
+func mayHoldSecret(lines []string, v any) bool {
 	for first := len(lines) - 1; first >= max(len(lines)-maxStatementLines, 0); first-- {
 		if line, _, _ := strings.Cut(lines[first], " #"); secretPattern.MatchString(line) {
 			return true
 		}
 		if toml.Unmarshal([]byte(strings.Join(lines[:first], "\n")), new(map[string]any)) == nil {
-			break
+			name := leadingKeyPattern.FindStringSubmatch(lines[first])[1]
+			return !slices.ContainsFunc(listKeys(reflect.TypeOf(v), "NAME"), func(key string) bool {
+				return strings.EqualFold(key[strings.LastIndexByte(key, '.')+1:], name)
+			})
 		}
 	}
-	return false
+	return true
 }
 
 const maxSecretFileSize = 64 << 10 // bytes

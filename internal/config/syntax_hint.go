@@ -26,8 +26,8 @@ const quoteChars = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
 
 // syntaxHint explains why the last of the lines cannot be parsed and how to write it, or
 // returns "". Most such lines have missing or typographic quotes. inList is true if the line
-// continues a list.
-func syntaxHint(lines []string, inList bool) string {
+// continues a list. v is what the file is decoded into.
+func syntaxHint(lines []string, inList bool, v any) string {
 	line := lines[len(lines)-1]
 	if toml.Unmarshal([]byte(line), new(map[string]any)) == nil {
 		// The mistake is in an earlier line.
@@ -42,7 +42,9 @@ func syntaxHint(lines []string, inList bool) string {
 	if strings.HasPrefix(line, "```") {
 		return "this line is Markdown; remove it"
 	}
-	if inlineTablePattern.MatchString(line) || mayHoldSecret(lines) {
+	// The header of a section is never quoted below, and the decoder explains it better.
+	isHeader := strings.HasPrefix(line, "[")
+	if inlineTablePattern.MatchString(line) || !isHeader && mayHoldSecret(lines, v) {
 		return cmp.Or(why, "this line is not TOML") + "; put each text between two plain quotes, and check commas and braces"
 	}
 	m := assignmentPattern.FindStringSubmatch(line)

@@ -22,6 +22,15 @@ func (r Result) FirstLine() string {
 	return strings.TrimSpace(printable.Line(string(runes), ' '))
 }
 
+// NameForLog returns the first word of a command without what may be an argument or a variable,
+// and thus a secret. Wrong quotes put those into that word, as in "'page -k 1234'".
+func NameForLog(word string) string {
+	if i := strings.IndexAny(word, " \t\n=:\"'\\"); i >= 0 {
+		return word[:i+1] + "..."
+	}
+	return word
+}
+
 // An outputBuffer keeps the first MaxOutputBytes bytes that a program writes to a pipe, and
 // discards the rest.
 type outputBuffer struct {

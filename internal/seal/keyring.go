@@ -54,6 +54,9 @@ func LoadKeyring(path string) (*Keyring, error) {
 		return nil, config.Invalidf("key_file is not set; name the file that 'saru keygen' wrote")
 	}
 	st, err := os.Stat(path)
+	if _, notKey := ParseKeyring([]byte(path)); err != nil && notKey == nil {
+		return nil, config.Invalidf("key_file holds a key instead of a path; put the key into a file of mode 600, and name that file")
+	}
 	if err != nil {
 		return nil, config.Invalidf("key_file %q: %v; make one with 'saru keygen > %s' under umask 077 and copy it to every node", path, unwrapPathError(err), path)
 	}

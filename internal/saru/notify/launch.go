@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,7 @@ func (n *Notifier) runConfiguredProgram(ctx context.Context, key string, c statu
 // runAndRecordOutcome runs a program, counts the outcome, and returns an error unless the program
 // succeeds. The log omits the configured arguments, which may be secret.
 func (n *Notifier) runAndRecordOutcome(ctx context.Context, c statusChange, args []string, more ...string) error {
-	name := strings.Join(slices.Concat(args[:1], more), " ")
+	name := strings.Join(append([]string{program.NameForLog(args[0])}, more...), " ")
 	r, err := n.runProgram(ctx, c, args, more...)
 	if r.ExitStatus == 0 {
 		n.countOutcome(outcomeSucceeded)
@@ -45,6 +46,8 @@ func (n *Notifier) runAndRecordOutcome(ctx context.Context, c statusChange, args
 		err = fmt.Errorf("exit status %d", r.ExitStatus)
 	}
 	n.countOutcome(outcomeFailed)
+	// The shell names a program that it cannot find.
+	r.Output = bytes.ReplaceAll(r.Output, []byte(args[0]), []byte(program.NameForLog(args[0])))
 	text := err.Error() + api.ReasonSuffix(r.FirstLine())
 	err = fmt.Errorf("%s: %s%s", name, text, systemdSandboxHint(text))
 	if wasKilled {

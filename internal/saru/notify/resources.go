@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"saru/internal/program"
 )
 
 // A start or stop that failed is retried. The delay doubles from minRetryDelay to
@@ -138,7 +140,7 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 		}
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
 			if g.startSettings.Mode.HasSingleOwner() {
-				g.setStartFailed(script[0])
+				g.setStartFailed(program.NameForLog(script[0]))
 			}
 			return err
 		}
@@ -178,7 +180,7 @@ func (g *resourceGroup) queryStatus(ctx context.Context, c statusChange, script 
 	r, err := g.runProgram(ctx, c, script, "status")
 	status := parseStatus(r, err)
 	if status == statusUnknown {
-		g.log.Warn("notify: the status of a resource is unknown, so it may be running", "resource", script[0], "exit", r.ExitStatus, "err", err)
+		g.log.Warn("notify: the status of a resource is unknown, so it may be running", "resource", program.NameForLog(script[0]), "exit", r.ExitStatus, "err", err)
 	}
 	return status
 }

@@ -62,7 +62,7 @@ func (f *File) validateNotify(s *Share) (err error) {
 }
 
 // validate validates the section for the share with the given id. Its errors begin with the
-// key.
+// key. They quote no command line, which may hold a secret.
 func (n *NotifySection) validate(share int) (v Notify, err error) {
 	v = Notify{
 		ProgramByKey: map[string][]string{}, VRRPInstanceName: cmp.Or(n.VRRPInstanceName, fmt.Sprint("VI_", share)), IsVRRPSyncGroup: n.IsVRRPSyncGroup,
@@ -81,13 +81,13 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 			continue
 		}
 		if v.ProgramByKey[p.key], err = SplitCommandLine(p.line); err != nil {
-			return v, fmt.Errorf("%s = %q: %w", p.key, p.line, err)
+			return v, fmt.Errorf("%s: %w", p.key, err)
 		}
 	}
-	for _, word := range n.Resources {
+	for i, word := range n.Resources {
 		args, err := parseResource(strings.TrimSpace(word))
 		if err != nil {
-			return v, fmt.Errorf("resources: %q: %w", word, err)
+			return v, fmt.Errorf("resources: entry %d: %w", i+1, err)
 		}
 		v.ResourceScripts = append(v.ResourceScripts, args)
 	}
@@ -129,7 +129,7 @@ func (n *Notify) warnings() (all []string) {
 	for _, args := range slices.AppendSeq(slices.Clone(n.ResourceScripts), maps.Values(n.ProgramByKey)) {
 		path, _ := exec.LookPath(args[0])
 		if file, err := os.Stat(path); err != nil {
-			all = append(all, fmt.Sprintf("notify: %q is missing or not executable; install it, or run 'chmod +x'", args[0]))
+			all = append(all, fmt.Sprintf("notify: %q is missing or not executable; install it, or run 'chmod +x'", program.NameForLog(args[0])))
 		} else if file.Mode()&0o002 != 0 {
 			all = append(all, fmt.Sprintf("notify: every user can change %q; run 'chmod o-w'", path))
 		}

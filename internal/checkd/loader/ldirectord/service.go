@@ -132,6 +132,10 @@ func (r *reader) readRealServer(d directive, e requestReceive) (_ settings.Serve
 		}
 		var err error
 		if *to, err = settings.ParseCount(number); err != nil || to == &s.Weight && i > 0 {
+			// A request that has lost its quotes may hold a token.
+			if len(word) > 3 && strings.Trim(number, "-0123456789") != "" {
+				word = word[:3] + "..."
+			}
 			r.Errorf(d.at, `unexpected %q; write %s=ADDRESS METHOD [WEIGHT] ["REQUEST", "RECEIVE"] [l:N] [u:N]`, word, d.name)
 			return s, e, false
 		}

@@ -104,13 +104,13 @@ func (r *reader) parseSections(lines []line) (all []*service) {
 			s = &service{block: block{line: l}, hostGroup: group}
 			all = append(all, s)
 		case s == nil:
-			r.Errorf(l.at, "unexpected %q outside a service; if the file uses m4, run that first", l.keyword)
+			r.Errorf(l.at, "unexpected %q outside a service; if the file uses m4, run that first", l.keywordForLog())
 		case l.keyword == "period":
 			s.periods = append(s.periods, &block{line: l})
 		case slices.Contains(serviceKeywords, l.keyword):
 			s.lines = append(s.lines, l)
 		case !slices.Contains(periodKeywords, l.keyword):
-			r.Errorf(l.at, "unknown keyword %q", l.keyword)
+			r.Errorf(l.at, "unknown keyword %q", l.keywordForLog())
 		case len(s.periods) == 0:
 			r.Errorf(l.at, "%s needs a period above it", l.keyword)
 		default:
@@ -147,4 +147,13 @@ func (r *reader) readCount(l line) uint16 {
 		r.Errorf(l.at, "%s: %q is not a number from 0 to 65535", l.keyword, l.text)
 	}
 	return uint16(n)
+}
+
+// keywordForLog returns the line's first word if that looks like a keyword. Any other word may be
+// a secret argument from a line that has lost its backslash.
+func (l line) keywordForLog() string {
+	if strings.Trim(l.keyword, "abcdefghijklmnopqrstuvwxyz_") != "" {
+		return l.keyword[:1] + "..."
+	}
+	return l.keyword
 }
