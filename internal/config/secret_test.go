@@ -22,7 +22,7 @@ func TestErrorsQuoteNoSecret(t *testing.T) {
 		"env = PW=7357", "env = [PW=7357]", "env = [\n  \"A=b\",\n\n  PW=x7357,\n]", "env = [\n  \"A=b\"\n  PW=7357\n]",
 		"headers = [\n  X-Login: 7357,\n]", "headers = [\n  x7357\n]",
 		"run = mysqladmin -p7357", "master = /usr/bin/page -k 7357",
-		"path = /health?k=7357", "path = http://ann:7357@web/",
+		"pasword = x7357", `path = "/" run = 'x 7357'`, "path = /health?k=7357", "path = http://ann:7357@web/",
 	} {
 		var file struct {
 			request
@@ -36,7 +36,10 @@ func TestErrorsQuoteNoSecret(t *testing.T) {
 }
 
 func TestSyntaxErrorBelowSecretLineStillGetsHint(t *testing.T) {
-	var file struct{ Password, Path string }
+	var file struct {
+		Password string `toml:"password"`
+		Path     string `toml:"path"`
+	}
 	err := Parse("test.toml", "password = \"x\"\npath = /health # no token\n", &file)
 	if err == nil || !strings.HasSuffix(err.Error(), `write path = "/health"`) {
 		t.Error(err)
