@@ -14,6 +14,8 @@ type conflictState struct {
 	// ignored until ignoreRefusalsUntil.
 	wonBuckets          partition.Set
 	ignoreRefusalsUntil time.Duration
+	// lostAt is when this node last lost buckets in a conflict, or 0.
+	lostAt time.Duration
 }
 
 // resolveConflicts decides who keeps the buckets that both this node and a peer have open, as
@@ -53,6 +55,9 @@ func (c *Core) resolveConflicts() {
 		c.conflict.ignoreRefusalsUntil = c.now + 2*c.cfg.Interval
 	}
 	c.conflict.wonBuckets = c.conflict.wonBuckets.Minus(lost)
+	if !lost.Empty() {
+		c.conflict.lostAt = c.now
+	}
 	c.requestClose(lost, reasonLostConflict)
 }
 
@@ -75,6 +80,12 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 		return both
 	}
 	var win, lose partition.Set
+	switch d := c.compareStandings(c.id, p.id); {
+	case d > 0:
+		return both
+	case d < 0:
+		return partition.Set{}
+	}
 	if own, hash := c.currentEpoch(); own == p.heartbeat.Epoch && hash == p.heartbeat.Hash && c.assignment.current != nil && !c.hasOtherDivision(p) {
 		win, lose = both.Intersect(c.assignment.ownedBuckets), both.Intersect(c.assignment.current.Owned(p.id, p.incarnation))
 	}

@@ -55,6 +55,7 @@ type Core struct {
 	lease    leaseState
 	claims   claimState
 	conflict conflictState
+	standing standingState
 	handover handoverState
 	division divisionState
 
@@ -192,6 +193,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.chooseLeaseLength()
 	c.challengePeers()
 	c.updateFitness()
+	c.updateStanding()
 	c.announceAbsenceIfIsolated()
 
 	// Do the work that only a tick does.

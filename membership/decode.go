@@ -137,6 +137,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.MoreFlags&moreFlagMACs != 0 {
 		hb.MACs = r.readMACs()
 	}
+	if hb.MoreFlags&moreFlagStanding != 0 {
+		hb.standing = standing{r.Uint8(), r.Uint16(), r.Uint32()}
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

@@ -110,7 +110,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
 		Header: c.newHeader(), N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
-		State: c.state, Flags: c.heartbeatFlags(), MoreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs,
+		State: c.state, Flags: c.heartbeatFlags(), MoreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs, standing: c.standing.announced,
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
 		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin, Change: c.currentDivisionChange(),
 		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
@@ -172,6 +172,9 @@ func (c *Core) heartbeatFlags() uint16 {
 }
 
 func (c *Core) moreHeartbeatFlags() (f uint16) {
+	if c.cfg.Single {
+		f |= moreFlagStanding
+	}
 	if c.claimsResources() {
 		f |= moreFlagResources
 	}

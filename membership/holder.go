@@ -193,7 +193,7 @@ func (c *Core) closeRefusedBuckets() {
 		return
 	}
 	for s := range c.confirmableHeartbeats {
-		if !s.hasRefusal {
+		if !s.hasRefusal || c.isSplitHealing() {
 			continue
 		}
 		v := c.countVotes(s)

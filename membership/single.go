@@ -108,21 +108,29 @@ func (c *Core) assignedOwner() NodeID {
 	return a.Seats[a.Owner[0]].Node
 }
 
-// incumbentOwner returns the director that has the share or is about to get it. A new master
-// prefers the director that actually serves, because the assignment may come from the other
-// side of a split (rule M2).
+// incumbentOwner returns the director that has the share or is about to get it. After a split
+// the assignment comes from one side, and the director that keeps the share may come from the
+// other (rule M2). So an assignee without open buckets counts only in a move that this master
+// has begun, between two directors with seats.
 func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 	assignee := c.assignedOwner()
-	incumbent := assignee
+	var holder *candidate
 	for i := range cs {
-		switch s := &cs[i]; {
-		case s.Node == assignee && (issuedHere || s.hasOpenBuckets):
-			return assignee
-		case s.hasOpenBuckets && !s.isUnreachable:
-			incumbent = s.Node
+		s := &cs[i]
+		if !s.hasOpenBuckets || s.isUnreachable && s.Node != assignee {
+			continue
+		}
+		if holder == nil {
+			holder = s
+		} else if d := c.compareStandings(s.Node, holder.Node); d > 0 || d == 0 && holder.Node != assignee {
+			holder = s
 		}
 	}
-	return incumbent
+	isMoving := issuedHere && slices.ContainsFunc(cs, func(s candidate) bool { return s.Node == assignee })
+	if holder == nil || isMoving && holder.Since != noSeniority {
+		return assignee
+	}
+	return holder.Node
 }
 
 // electOwner returns the candidate that shall own the share (rule M7). It compares lists of

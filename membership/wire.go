@@ -23,6 +23,7 @@ const (
 	pinSize            = 12
 	divisionChangeSize = 17
 	moreFlagsSize      = 2
+	standingSize       = 7
 
 	// MaxBuckets is the most buckets that a share can have.
 	MaxBuckets = partition.MaxBuckets
@@ -194,6 +195,8 @@ const (
 	moreFlagResources = 1 << iota
 	// moreFlagMACs means that Heartbeat.MACs follows the MoreFlags.
 	moreFlagMACs
+	// moreFlagStanding means that the sender's standing follows MoreFlags. It is set in mode single.
+	moreFlagStanding
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has
@@ -255,6 +258,8 @@ type Heartbeat struct {
 	MoreFlags uint16
 	// MACs is zero if the sender has no share, or is of a version up to 0.2.0.
 	MACs MACs
+	// standing is sent only with moreFlagStanding.
+	standing standing
 }
 
 // Claims returns what the heartbeat claims.
@@ -396,6 +401,11 @@ func (h *Heartbeat) Append(b []byte) []byte {
 		if h.MoreFlags&moreFlagMACs != 0 {
 			b = h.MACs.append(b)
 		}
+		if h.MoreFlags&moreFlagStanding != 0 {
+			b = append(b, h.standing.reachesPingNode)
+			b = binary.BigEndian.AppendUint16(b, h.standing.clientRecency)
+			b = binary.BigEndian.AppendUint32(b, h.standing.ownedSeconds)
+		}
 	}
 	return b
 }
@@ -429,6 +439,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 		size += moreFlagsSize
 		if h.MoreFlags&moreFlagMACs != 0 {
 			size += macsSize
+		}
+		if h.MoreFlags&moreFlagStanding != 0 {
+			size += standingSize
 		}
 	}
 	return size

@@ -1,8 +1,10 @@
 package saru
 
 import (
+	"context"
 	"errors"
 	"net"
+	"time"
 
 	"saru/internal/config"
 	"saru/internal/saru/api"
@@ -49,7 +51,35 @@ func (m *singleMode) open() (modeHooks, error) {
 	return hooks, nil
 }
 
-func (*singleMode) tasks() []task.Task { return nil }
+func (m *singleMode) tasks() []task.Task {
+	return []task.Task{task.Func{Name: "clients' packets", Do: m.reportClientPackets}}
+}
+
+// reportClientPackets tells the protocol each second whether the owner's filter has admitted
+// packets, until ctx ends. After a split, the director that had the clients keeps the share.
+func (m *singleMode) reportClientPackets(ctx context.Context) error {
+	rs := m.share
+	var admitted uint64
+	for wasOwner := false; task.AwaitNextPeriod(ctx, time.Second); {
+		// A former owner reads once more, so that its last packets do not count when it next
+		// has the share.
+		isOwner := rs.engine.AnswersForVIPs()
+		if !isOwner && !wasOwner {
+			continue
+		}
+		wasOwner = isOwner
+		st, err := rs.filter.Stats()
+		if err != nil {
+			// The filter is being repaired, which reports its own errors.
+			continue
+		}
+		if st.Accepted > admitted && rs.engine.WithCore(ctx, (*membership.Core).NoteClientPackets) != nil {
+			break // The call fails only when ctx has ended.
+		}
+		admitted = st.Accepted
+	}
+	return nil
+}
 
 // addStatus adds nothing. runningShare.status adds the owner instead, because a witness, which
 // has no mode, must show the owner too.
