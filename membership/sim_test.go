@@ -77,6 +77,8 @@ var profiles = map[string]faults{
 	"single":   {single: true, drop: 0.05, dup: 0.05, delay: 0.02, skew: time.Millisecond, stalls: true, kills: true, slowFilter: true, flush: true, drain: true, moves: true},
 	"splanned": {single: true, plannedOnly: true, drain: true, moves: true, skew: 9 * time.Millisecond},
 	"slasting": {single: true, lasting: true, cuts: true, drain: true, moves: true},
+	"shalves":  {single: true, cuts: true, halves: true},
+	"smixed":   {single: true, mixedVersions: true, cuts: true, kills: true, drop: 0.02, delay: 0.02, drain: true, moves: true},
 	"msingle":  {single: true, lasting: true, majority: true, witnesses: 1, drain: true, moves: true, skew: time.Millisecond},
 }
 

@@ -1,0 +1,114 @@
+package membership
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// splitWorld returns a world in mode single without failback, in which one director is preferred.
+func splitWorld(seed uint64, directors int, preferred string, pings bool) *world {
+	w := newWorld(seed, directors, faults{single: true, cuts: true, moves: true, pings: pings, preference: &Preference{Order: []string{preferred}}}, 0)
+	w.after(0, w.monitor)
+	return w
+}
+
+// runWithClientsAt lets time pass, while clients reach only the given directors.
+func (w *world) runWithClientsAt(d time.Duration, reached ...*simNode) {
+	for end := w.now + d; w.now < end; w.run(w.now + time.Second) {
+		for _, n := range reached {
+			if open := n.kernel.admittedBuckets(w.now); !open.Empty() {
+				n.call((*Core).NoteClientPackets)
+			}
+		}
+	}
+}
+
+// healAndWantOwner ends the split, and checks that the owner on one side never lets go.
+func (w *world) healAndWantOwner(t *testing.T, side ...*simNode) {
+	t.Helper()
+	var owner *simNode
+	for _, n := range side {
+		if w.bucketCounts()[n.index] > 0 {
+			owner = n
+		}
+	}
+	w.heal()
+	w.recordFaultChange()
+	for end := w.now + 4*time.Second; w.now < end; w.run(w.now + 5*time.Millisecond) {
+		if owner == nil || w.bucketCounts()[owner.index] == 0 {
+			t.Fatalf("the director that served the clients lost the share: %v\n%s", w.bucketCounts(), w.dump())
+		}
+	}
+	w.settle(t, time.Second)
+	want := make([]int, len(w.nodes))
+	want[owner.index] = simBuckets
+	w.wantBucketCounts(t, "after the split", want...)
+}
+
+func TestDirectorThatServedClientsKeepsShareAfterSplit(t *testing.T) {
+	for _, c := range []struct {
+		name                       string
+		startsLate, clients, pings bool
+	}{
+		{"a start behind a blocked port", true, true, false},
+		{"a start behind a blocked port, without clients", true, false, false},
+		{"a director is cut off", false, true, false},
+		{"a director is cut off, with ping nodes and without clients", false, false, true},
+	} {
+		for variant := range 12 {
+			directors, cutOff, preferred := 2+variant%2, variant/2%2, fmt.Sprint("d", variant/4%2)
+			t.Run(fmt.Sprintf("%s/d%d of %d, prefer %s", c.name, cutOff, directors, preferred), func(t *testing.T) {
+				w := splitWorld(uint64(variant), directors, preferred, c.pings)
+				lone := w.nodes[cutOff]
+				var others, reached []*simNode
+				for _, n := range w.nodes {
+					if n != lone {
+						others = append(others, n)
+					}
+				}
+				if c.clients {
+					reached = others
+				}
+				w.runWithClientsAt(4*time.Second, w.nodes...)
+				if c.startsLate {
+					lone.kill()
+					w.runWithClientsAt(3*time.Second, reached...)
+				}
+				for _, n := range others {
+					w.setCut(lone, n, true)
+				}
+				w.recordFaultChange()
+				if lone.pingNodes = 0; c.startsLate {
+					lone.start()
+				}
+				w.runWithClientsAt(6*time.Second, reached...)
+				lone.pingNodes = 2
+				w.healAndWantOwner(t, others...)
+			})
+		}
+	}
+}
+
+// The larger side of a split need not be the one with the clients.
+func TestLoneDirectorWithClientsKeepsShareAgainstLargerSide(t *testing.T) {
+	for i := range 3 {
+		w := splitWorld(uint64(i), 3, "d0", false)
+		w.runWithClientsAt(4*time.Second, w.nodes...)
+		w.cutOff(i, (i+1)%3, (i+2)%3)
+		w.recordFaultChange()
+		w.runWithClientsAt(6*time.Second, w.nodes[i])
+		w.healAndWantOwner(t, w.nodes[i])
+	}
+}
+
+func TestStandingSurvivesEncoding(t *testing.T) {
+	hb := Heartbeat{Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: FlagMore, MoreFlags: moreFlagStanding, standing: standing{1, 2, 3}}
+	b := hb.Append(nil)
+	if m, err := Decode(b); err != nil || m.(*Heartbeat).standing != hb.standing || len(b) != hb.size() {
+		t.Errorf("%d bytes, want %d, decoded as %+v, %v", len(b), hb.size(), m, err)
+	}
+	if _, err := Decode(b[:len(b)-1]); err != ErrTruncated {
+		t.Errorf("without its last byte: %v", err)
+	}
+}
