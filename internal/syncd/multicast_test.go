@@ -98,6 +98,7 @@ func TestThreeNodesMirrorOverMulticastAndUnicast(t *testing.T) {
 		}
 		return out
 	}
+	all := func(_, nodes int) []netip.AddrPort { return unicast(-1, nodes) }
 	none := func(int, int) []netip.AddrPort { return nil }
 	for _, c := range []struct {
 		name  string
@@ -107,6 +108,7 @@ func TestThreeNodesMirrorOverMulticastAndUnicast(t *testing.T) {
 		{"multicast", peer.DefaultGroup, none},
 		{"IPv6 multicast", peer.DefaultGroup6, none},
 		{"unicast", peer.DefaultGroup, unicast},
+		{"unicast with one list for all", peer.DefaultGroup, all},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			const each = 3000

@@ -164,8 +164,12 @@ func (u *UDP) Broadcast(datagrams [][]byte) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	var errs []error
+	s, isBound := u.binding.Sockets()
 	for _, to := range u.destinations {
-		errs = append(errs, u.sendLocked(datagrams, to))
+		// The list of peers may be the same on all nodes, and so include this one.
+		if at := to.AddrPort(); !isBound || at.Addr().Unmap() != s.Addr.WithZone("") || at.Port() != u.Port() {
+			errs = append(errs, u.sendLocked(datagrams, to))
+		}
 	}
 	return errors.Join(errs...)
 }
