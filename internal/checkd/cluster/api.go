@@ -79,6 +79,9 @@ func (n *Node) CheckingProblem() string {
 	return withCore(n, func(c *core.Core) string { return c.CheckingProblem(time.Now()) })
 }
 
+// Reachability returns what this director knows of its own way to the real servers.
+func (n *Node) Reachability() core.Reachability { return withCore(n, (*core.Core).Reachability) }
+
 // CheckStatus explains a check's verdict.
 func (n *Node) CheckStatus(id health.TargetCheckID) CheckStatus {
 	return withCore(n, func(c *core.Core) CheckStatus { return c.CheckStatus(id) })

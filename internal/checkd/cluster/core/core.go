@@ -83,6 +83,11 @@ type Core struct {
 	// isReachabilityStale is true if a verdict, a local failure or the group has changed, so
 	// that updateServerReachability must run at the next heartbeat.
 	isReachabilityStale bool
+	// reachesNoServer is true if every server that is up fails a check on this director alone.
+	reachesNoServer bool
+	// isInquiring is true while inquiries are open. hasNewFailure is true if a check that is up has
+	// failed since the last heartbeat, which may call for one.
+	isInquiring, hasNewFailure bool
 
 	surveys       []*ConnCountSurvey
 	countRequests []ConnCountRequest
@@ -199,6 +204,7 @@ func (c *Core) runPeriodicWork(now time.Time) {
 	c.sendHeartbeats(now)
 	c.pullDifferingPages(now)
 	c.advancePolls(now)
+	c.advanceInquiries(now)
 	for _, s := range c.surveys {
 		c.requestConnCounts(s, now)
 	}

@@ -34,6 +34,7 @@
 //	endpoints.go    addresses of DNS names
 //	notes.go        alerts that were sent, and the starts of slow starts
 //	missed.go       checks that fail on this director alone
+//	unreachable.go  the quick proof that this director alone reaches no server
 //	isolation.go    the guard of a director that may have lost its network
 //	connections.go  counting a drained server's connections on the peers
 //	status.go       events, counters, status and problems

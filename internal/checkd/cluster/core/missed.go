@@ -14,7 +14,7 @@ import (
 //
 // A server that answers at random must not make a director count as blind. So the director
 // must be outvoted in maxLostPolls polls in a row, and on at least two checks if two or more
-// are up.
+// are up. A director that reaches no server at all has quicker evidence: see inquiry.
 
 // UnreachableServersProblem describes the service of which this director cannot reach most
 // healthy servers, or returns "". Such a director should give its clients to the others.
@@ -60,8 +60,9 @@ func (c *Core) updateServerReachability() {
 		}
 	}
 	c.unreachableServersProblem, c.isReachabilityStale = "", false
+	c.reachesNoServer = missed > 0 && c.holdsForEveryServer((*checkState).isFailingOnlyHere)
 	for _, s := range c.services {
-		if s.hasLocallyFailingCheck && missed >= min(2, up) && c.unreachableServersProblem == "" {
+		if s.hasLocallyFailingCheck && (missed >= min(2, up) || c.reachesNoServer) && c.unreachableServersProblem == "" {
 			c.unreachableServersProblem = c.describeUnreachableServers(s)
 		}
 	}

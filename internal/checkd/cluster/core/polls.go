@@ -15,6 +15,9 @@ const (
 	maxLostPolls    = 3
 	lostPollBackoff = 10 * time.Second
 
+	// answerAgeMargin is how much older than the check's interval a result may be in an answer.
+	answerAgeMargin = 2 * heartbeatInterval
+
 	// maxPollResendsPerHeartbeat bounds the polls that repeat their questions in one heartbeat
 	// interval.
 	maxPollResendsPerHeartbeat = 2048
@@ -99,7 +102,7 @@ func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 		if agrees {
 			validFor = max(validFor, p.Check.Timeout)
 		}
-		recent := now.Sub(p.lastResultAt) <= validFor+2*heartbeatInterval
+		recent := now.Sub(p.lastResultAt) <= validFor+answerAgeMargin
 		if !agrees || !recent {
 			c.RunCheckNow(p.TargetCheck)
 		}
@@ -110,7 +113,11 @@ func (c *Core) answerPollQuestion(from *peer, b Ballot, now time.Time) {
 }
 
 func (c *Core) handlePollAnswer(from *peer, b Ballot, now time.Time) {
-	if p := c.findCheck(b.Probe); p != nil && p.openPoll != nil && p.openPoll.round == b.Round {
+	p := c.findCheck(b.Probe)
+	if p == nil {
+		return
+	}
+	if c.handleInquiryAnswer(p, b, now); p.openPoll != nil && p.openPoll.round == b.Round {
 		p.openPoll.answersByPeer[from.addr] = b
 		c.tallyPoll(p.openPoll, now)
 	}

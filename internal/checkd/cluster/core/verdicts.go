@@ -65,6 +65,9 @@ type checkState struct {
 	lastCause      string
 	lastResultAt   time.Time
 	isolationGuard isolationGuard
+	inquiry        inquiry
+	// didServerAnswer is true if the server sent something in the latest run.
+	didServerAnswer bool
 
 	// inconclusiveRuns counts the latest consecutive inconclusive runs.
 	inconclusiveRuns int
@@ -161,10 +164,10 @@ func (c *Core) announceNoResult(p *checkState, now time.Time) {
 func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	passed := r.Status == health.Up
 	if r.Status != p.lastResult {
-		p.isolationGuard, p.consecutivePasses = isolationGuard{}, 0
+		p.isolationGuard, p.inquiry, p.consecutivePasses = isolationGuard{}, inquiry{}, 0
 		p.resetPolls()
 	}
-	if p.lastResult, p.lastResultAt = r.Status, now; !passed || !p.failsOnlyHere {
+	if p.lastResult, p.lastResultAt, p.didServerAnswer = r.Status, now, r.DidServerAnswer; !passed || !p.failsOnlyHere {
 		p.lastCause = r.Cause
 	}
 	if passed {
@@ -178,6 +181,9 @@ func (c *Core) updateLocalStatus(p *checkState, r *CheckResult, now time.Time) {
 	}
 	if p.localStatus = p.tracker.Observe(p.Check, passed, now); p.localStatus != r.Status {
 		p.localStatus = health.Unknown
+	}
+	if !passed {
+		c.recordFailureInInquiry(p, r.StartedAt, now)
 	}
 	c.openPollIfNeeded(p, now)
 }
@@ -241,6 +247,7 @@ func (c *Core) adoptVerdict(p *checkState, r record) {
 	if v.Status != p.verdictStatus() {
 		c.addEvent(VerdictEvent{p.TargetCheck, v.Status, printable.Line(r.value[1:], '?'), r.writtenAt, p.verdictStatus() == health.Unknown})
 		p.resetPolls()
+		p.inquiry = inquiry{}
 		p.localStatus, p.failsOnlyHere, c.isReachabilityStale = health.Unknown, false, true
 	}
 	p.tracker.Adopt(p.Check, v)
