@@ -41,6 +41,7 @@
 //	state.go        what a run leaves for the next
 //	routes.go       the control socket; selection.go resolves its arguments
 //	status.go       "checkd status"; metrics.go, orders.go and shortages.go add to it
+//	summary.go      what saru learns of the services and the daemon
 //	explain.go      "checkd explain"; results.go and pathcheck.go add to it
 //	events.go       "checkd events"
 //	check.go        "checkd check"; runonce.go is its --probe

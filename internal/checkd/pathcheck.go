@@ -45,6 +45,12 @@ func (e *serviceDescriber) addPathCheckRemedy(r *api.Server, checks []*health.Ta
 	}
 }
 
+// isPathCheckProblem reports whether a server needs the remedy of a path check. A drained server
+// does only if it takes clients away from the directors.
+func isPathCheckProblem(r *api.Server) bool {
+	return r.RemedyCommands != nil && (r.State == api.ServerDown || clientpath.Fault(r.StateCause).DivertsClients())
+}
+
 // pathCheckProblems sums up the servers that fail their path check, as one problem for the status.
 // Such a server is set up wrongly, and unlike one that is down it looks healthy to its own
 // monitoring.
@@ -55,7 +61,7 @@ type pathCheckProblems struct {
 
 func (p *pathCheckProblems) add(s *api.Service) {
 	for _, r := range s.Servers {
-		if r.RemedyCommands == nil || r.State != api.ServerDown && !clientpath.Fault(r.StateCause).DivertsClients() {
+		if !isPathCheckProblem(&r) {
 			continue
 		}
 		if p.failedServerCount++; p.failedServerCount == 1 {

@@ -23,6 +23,7 @@ func (d *daemon) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /events", d.events.recentEvents.Serve)
 	mux.HandleFunc("GET /cluster", func(w http.ResponseWriter, _ *http.Request) { control.WriteJSON(w, d.node.Status()) })
+	mux.HandleFunc("POST /summary", d.serveSummary)
 	for pattern, answer := range map[string]controlHandlerFunc{
 		"GET /status":      func(r *http.Request) (any, error) { return d.status(r.FormValue("brief") == ""), nil },
 		"GET /explain":     d.answerExplain,

@@ -17,6 +17,8 @@ import (
 type tableSnapshot struct {
 	services     []serviceSnapshot
 	kernelErrors []string
+	// tableError is the one of kernelErrors that concerns all services, or "".
+	tableError string
 	// foreignServiceCount counts the services of other programs.
 	foreignServiceCount int
 	counters            api.Counters
@@ -49,6 +51,7 @@ func (k *tableKeeper) snapshot() tableSnapshot {
 		snap.kernelErrors = append(snap.kernelErrors, formatKernelError(id, text))
 	}
 	slices.Sort(snap.kernelErrors)
+	snap.tableError = k.kernelErrorByService[allServices]
 	return snap
 }
 

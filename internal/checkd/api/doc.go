@@ -1,7 +1,8 @@
 // Package api has the answers of checkd's control socket, as JSON and as text.
 //
 //	GET  /status    Status; with ?brief=1 without its Services
-//	GET  /cluster   cluster.Status, which saru polls
+//	GET  /cluster   cluster.Status, which saru 0.2.0 polls
+//	POST /summary   SummaryRequest → Summary, which saru polls; it changes nothing
 //	GET  /events    one eventlog.Event a line; ?after=SEQ, ?follow=1
 //	GET  /explain   ServerExplanation of the ServerSelection in the query; with ?peers=1 also its Peers
 //	POST /drain     ServerSelection → ServerExplanation, like the next three
@@ -10,7 +11,7 @@
 //	POST /force/down
 //	POST /reload    → Configuration
 //
-// A POST acts on all directors. Bad input gets status 400, with cause and remedy as text.
+// Any other POST acts on all directors. Bad input gets status 400, with cause and remedy as text.
 //
 // What must hold: fields are added, never renamed. No answer contains a password.
 package api

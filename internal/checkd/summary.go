@@ -1,0 +1,163 @@
+package checkd
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/health"
+	"saru/internal/checkd/api"
+	"saru/internal/control"
+	"saru/internal/printable"
+)
+
+const (
+	// maxSummaryRequestSize has room for some ten thousand addresses.
+	maxSummaryRequestSize = 1 << 20
+	// maxExaminedServers bounds the failed servers whose checks one summary looks at. Further
+	// ones count as down, whichever check they fail.
+	maxExaminedServers = 256
+)
+
+// serveSummary answers saru's poll. Unlike the other routes it does not wait for the first
+// table, because saru takes silence for a hanging daemon.
+func (d *daemon) serveSummary(w http.ResponseWriter, r *http.Request) {
+	var request api.SummaryRequest
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxSummaryRequestSize)).Decode(&request); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	select {
+	case <-d.tableKeeper.Ready():
+		control.WriteJSON(w, d.summarize(request.Addresses))
+	default:
+		control.WriteJSON(w, api.Summary{IsStarting: true})
+	}
+}
+
+// summarize sums up the daemon, and the services of the given addresses. It reads the rows of
+// the table once, and describes none.
+func (d *daemon) summarize(addrs []netip.Prefix) *api.Summary {
+	snap, shared, reach := d.tableKeeper.snapshot(), d.node.Status(), d.node.Reachability()
+	s := &api.Summary{
+		ConfigDigest: shared.ConfigDigest, OwnsAllServices: snap.foreignServiceCount == 0, KernelError: snap.tableError,
+		UnreachableServersProblem: shared.UnreachableServersProblem, MissedServers: api.SampleAddrs(reach.MissedServers),
+		ReachesNoServer: reach.ReachesNoServer, IsAskingPeers: reach.IsInquiring, IsCutOff: reach.IsCutOff,
+		CheckingProblem: printable.Line(cmp.Or(first(d.shortages.addProblems(nil, time.Now())), reach.UnrunnableCause), '?'),
+		ReloadError:     printable.Line(first(d.reloader.activeConfig.Load().status.ReloadErrors), '?'),
+	}
+	var ofNames api.Status
+	d.dns.addToStatus(&ofNames)
+	d.hostWatcher.addToStatus(&ofNames)
+	s.NameProblem = printable.Line(first(ofNames.Problems), '?')
+
+	var silent []netip.Addr
+	for _, at := range shared.SilentPeers {
+		silent = append(silent, at.Addr())
+	}
+	s.SilentPeers = api.SampleAddrs(silent)
+	for _, p := range shared.Peers {
+		s.HasPeerWithOtherConfig = s.HasPeerWithOtherConfig || p.HasOtherConfig
+	}
+
+	servers := serverTally{describer: serviceDescriber{daemon: d}}
+	for i := range snap.services {
+		if service := &snap.services[i]; isServiceOfAddrs(service.ID, addrs) {
+			addServiceToSummary(s, service)
+			servers.addService(service)
+		}
+	}
+	servers.fillSummary(s)
+	return s
+}
+
+func first(texts []string) string {
+	if len(texts) == 0 {
+		return ""
+	}
+	return texts[0]
+}
+
+// isServiceOfAddrs reports whether a service has one of the addresses. A firewall mark may
+// stand for any address of its family.
+func isServiceOfAddrs(id health.ServiceID, addrs []netip.Prefix) bool {
+	return slices.ContainsFunc(addrs, func(p netip.Prefix) bool {
+		return p.Contains(id.Addr.Addr()) || id.Mark != 0 && p.Addr().Is6() == id.IPv6
+	})
+}
+
+// addServiceToSummary adds a service that has no working server of its own, or that the kernel
+// refuses.
+func addServiceToSummary(s *api.Summary, service *serviceSnapshot) {
+	if s.KernelError == "" && service.kernelError != "" {
+		s.KernelError = formatKernelError(service.ID, service.kernelError)
+	}
+	sample, hasUnchecked := &s.EmptyServices, false
+	for i := range service.wantedEntry.Rows {
+		switch row := &service.wantedEntry.Rows[i]; {
+		case row.Weight == 0:
+			hasUnchecked = hasUnchecked || row.Reason == health.Unchecked
+		case row.Reason == health.Spared:
+			sample = &s.FailedServices
+		case row.Reason == health.FailedOpen:
+			sample = &s.FailedOpenServices
+		case row.Reason == health.FallenBack:
+			sample = &s.FallbackServices
+		default:
+			return
+		}
+	}
+	if !hasUnchecked {
+		sample.Add(service.ID.Label)
+	}
+}
+
+// A serverTally collects the real servers that take no clients.
+type serverTally struct {
+	describer                    serviceDescriber
+	down, drained, misconfigured []netip.Addr
+	// firstMisconfigured is the lowest address in misconfigured, and firstCause is its cause.
+	firstMisconfigured netip.Addr
+	firstCause         string
+	examined           int
+}
+
+func (t *serverTally) addService(service *serviceSnapshot) {
+	for i := range service.wantedEntry.Rows {
+		row := &service.wantedEntry.Rows[i]
+		switch addr, state := row.Addr.Addr(), serverStateByWeightReason[row.Reason]; {
+		case row.Status == health.Down && t.addIfMisconfigured(service, row, state):
+		case state == api.ServerDown:
+			t.down = append(t.down, addr)
+		// A server with weight 0 in the configuration is not meant to take clients.
+		case state == api.ServerDrained && row.Configured > 0:
+			t.drained = append(t.drained, addr)
+		}
+	}
+}
+
+// addIfMisconfigured adds a failed server if the path check has the cause, and reports whether
+// it did.
+func (t *serverTally) addIfMisconfigured(service *serviceSnapshot, row *health.Row, state string) bool {
+	i, isServer := slices.BinarySearchFunc(service.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) })
+	if t.examined++; !isServer || t.examined > maxExaminedServers {
+		return false
+	}
+	server := api.Server{State: state}
+	if t.describer.addPathCheckRemedy(&server, service.Servers[i].Probes); !isPathCheckProblem(&server) {
+		return false
+	}
+	addr := row.Addr.Addr()
+	if t.misconfigured = append(t.misconfigured, addr); len(t.misconfigured) == 1 || addr.Less(t.firstMisconfigured) {
+		t.firstMisconfigured, t.firstCause = addr, server.StateCause
+	}
+	return true
+}
+
+func (t *serverTally) fillSummary(s *api.Summary) {
+	s.DownServers, s.DrainedServers, s.MisconfiguredServers = api.SampleAddrs(t.down), api.SampleAddrs(t.drained), api.SampleAddrs(t.misconfigured)
+	s.PathCheckCause = t.firstCause
+}
