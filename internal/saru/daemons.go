@@ -2,7 +2,6 @@ package saru
 
 import (
 	"context"
-	"slices"
 
 	"saru/internal/saru/local"
 	"saru/internal/saru/settings"
@@ -15,23 +14,17 @@ func (rs *runningShare) openDaemonMonitors() {
 	if s.UsesIPVS {
 		c.IPVSAddrs = s.VIPs
 	}
-	c.Socket, c.IsConfigured = s.SyncdSocket, expectsDaemon(s, "syncd")
+	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
 	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.describeOtherDirectors)
-	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, expectsDaemon(s, "checkd")
+	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, s.ExpectsDaemon("checkd")
 	rs.checkdMonitor = local.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
 }
 
 // reloadExpectedDaemons applies control.expect, and forgets the daemons that were only seen and
 // are gone.
 func (rs *runningShare) reloadExpectedDaemons(s *settings.Share) {
-	rs.syncdMonitor.Reload(expectsDaemon(s, "syncd"))
-	rs.checkdMonitor.Reload(expectsDaemon(s, "checkd"))
-}
-
-// expectsDaemon reports whether control.expect names a daemon. A node that serves no clients
-// needs none, although it may have a copy of the directors' file.
-func expectsDaemon(s *settings.Share, name string) bool {
-	return len(s.VIPs) > 0 && slices.Contains(s.File.Control.ExpectedDaemons, name)
+	rs.syncdMonitor.Reload(s.ExpectsDaemon("syncd"))
+	rs.checkdMonitor.Reload(s.ExpectsDaemon("checkd"))
 }
 
 func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherDirectors {

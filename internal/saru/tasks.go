@@ -80,7 +80,10 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	}
 	if s.UsesIPVS {
 		add("IPVS readiness", func(ctx context.Context) error {
-			return services.WatchReadiness(ctx, rs.log, s.VIPs, rs.engine.SetFault)
+			return services.WatchReadiness(ctx, rs.log, s.VIPs, rs.checkdMonitor, rs.engine.SetFault)
+		})
+		add("services without servers", func(ctx context.Context) error {
+			return services.WatchEmptyServices(ctx, rs.log, s.VIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
 		})
 	}
 	add("checkd", rs.checkdMonitor.Run)

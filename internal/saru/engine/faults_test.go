@@ -116,9 +116,9 @@ func TestJoinWaitsForIPVS(t *testing.T) {
 			state membership.State
 			why   string
 		}{
-			{services.NoServices.Fault(), membership.Joining, "waiting for virtual services in IPVS"},
-			{services.NoRealServers.Fault(), membership.Ready, ""},
-			{services.NoServices.Fault(), membership.Degraded, "waiting for virtual services in IPVS"},
+			{services.NoServices.Fault(false), membership.Joining, "waiting for virtual services in IPVS"},
+			{services.NoRealServers.Fault(false), membership.Ready, ""},
+			{services.NoServices.Fault(false), membership.Degraded, "waiting for virtual services in IPVS"},
 			{fault.Fault{Source: fault.SourceIPVS}, membership.Ready, ""},
 		} {
 			e.SetFault(t.Context(), step.ipvs)

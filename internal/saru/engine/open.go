@@ -67,7 +67,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 			e.queueCall(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
 		// Assume that IPVS has no services until it was first read.
-		e.faults.Set(e.startedAt, services.NoServices.Fault())
+		e.faults.Set(e.startedAt, services.NoServices.Fault(s.ExpectsDaemon("checkd")))
 	}
 	return e, nil
 }

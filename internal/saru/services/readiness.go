@@ -31,23 +31,27 @@ const (
 )
 
 // Fault returns the fault of a director whose IPVS is in this state. It has no message if
-// IPVS is ready.
-func (f Readiness) Fault() fault.Fault {
+// IPVS is ready. hasCheckd is true if checkd is the program that fills IPVS.
+func (f Readiness) Fault(hasCheckd bool) fault.Fault {
+	is := fault.Fault{Source: fault.SourceIPVS}
 	switch f {
 	case NoRealServers:
-		return fault.Fault{
-			Source: fault.SourceIPVS, Effect: fault.EffectWarn, JoinRule: fault.JoinIfAlone,
-			Message: "waiting for a real server in IPVS: no virtual service of the share has one with a weight above 0",
+		is.JoinRule, is.Message = fault.JoinIfAlone, "waiting for a real server in IPVS"
+		if hasCheckd {
+			is.Message, is.Remedy = "waiting for checkd's first checks, or for a real server that passes them", seeCheckd
 		}
 	case NoServices:
-		return fault.Fault{
-			Source: fault.SourceIPVS, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage, JoinRule: fault.JoinNever,
-			Message: "waiting for virtual services in IPVS: it has none for share.addresses",
-			Remedy:  `start keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`,
+		is.Effect, is.DegradeKind, is.JoinRule, is.FailsClients = fault.EffectDegrade, fault.DegradeAsOutage, fault.JoinNever, true
+		is.Impact, is.Message = "it cannot serve clients", "waiting for virtual services in IPVS: it has none for share.addresses"
+		is.Remedy = `start checkd, keepalived or ldirectord, or use share.target = "local" if this machine answers clients itself`
+		if hasCheckd {
+			is.Message, is.Remedy = "waiting for checkd's first checks: IPVS has no service for share.addresses yet", seeCheckd
 		}
 	}
-	return fault.Fault{Source: fault.SourceIPVS}
+	return is
 }
+
+const seeCheckd = "see 'checkd status' if this lasts"
 
 // readinessPollInterval is how often IPVS is polled. IPVS does not report changes by itself.
 const readinessPollInterval = 200 * time.Millisecond
@@ -106,20 +110,22 @@ func (r *readinessReader) hasUsableRealServer(s ipvs.Service) (bool, error) {
 }
 
 // WatchReadiness reports the fault of a share's IPVS at each change, until ctx ends.
-func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, report func(context.Context, fault.Fault)) (err error) {
+func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
 	r := readinessReader{vips: vips, serviceLister: serviceLister{dial: dialIPVS}, readiness: NoServices}
 	defer func() { err = errors.Join(err, r.close()) }()
-	for first := true; ; first = false {
-		was := r.readiness
+	var last fault.Fault
+	for isFirst := true; ; isFirst = false {
 		if err := r.read(); err != nil {
 			// The DivisionUpdater gets the same error, and logs it as a warning.
 			log.Debug("cannot read IPVS", "err", err)
 		}
-		if is := r.readiness; is != was || first && r.serviceCount == 0 {
-			if is != IPVSReady {
-				log.Warn(is.Fault().Text())
+		// A table that has services at the start gets one more reading before it is reported.
+		isLoading := r.readiness == NoServices && r.serviceCount > 0 && isFirst
+		if f := r.readiness.Fault(checkd.IsExpected()); f != last && !isLoading {
+			if last = f; f.IsActive() {
+				log.Warn(f.Text())
 			}
-			report(ctx, is.Fault())
+			report(ctx, f)
 		}
 		wait := readinessPollInterval
 		if r.readiness != IPVSReady {

@@ -45,7 +45,7 @@ func TestReadinessRecoversAfterModuleReload(t *testing.T) {
 		err = r.read()
 	}
 	if err != nil || r.readiness != IPVSReady {
-		t.Errorf("%s: %v", r.readiness.Fault().Text(), err)
+		t.Errorf("%s: %v", r.readiness.Fault(false).Text(), err)
 	}
 }
 

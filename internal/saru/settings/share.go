@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/internal/seal"
@@ -141,4 +142,10 @@ func (s *Share) quorumWarning() string {
 	}
 	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: all directors stop serving when one voter fails; "+
 		"use three voters; one may be a witness", len(s.Voters))
+}
+
+// ExpectsDaemon reports whether control.expect names a daemon. A node that serves no clients
+// needs none, although it may have a copy of the directors' file.
+func (s *Share) ExpectsDaemon(name string) bool {
+	return len(s.VIPs) > 0 && slices.Contains(s.File.Control.ExpectedDaemons, name)
 }
