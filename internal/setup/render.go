@@ -53,6 +53,14 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 	} else {
 		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
 	}
+	if p.Target != targetLocal {
+		daemons := []string{"syncd"}
+		if len(p.services) > 0 {
+			daemons = append(daemons, "checkd")
+		}
+		t.writeSectionHeader("[control]")
+		t.writeKey("expect", daemons)
+	}
 	return t.Bytes()
 }
 
