@@ -47,7 +47,7 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 var eventKindByDaemonSource = map[fault.Source]string{
 	fault.SourceSyncd: eventlog.KindSyncd, fault.SourceSyncdPeers: eventlog.KindSyncd,
 	fault.SourceCheckd: eventlog.KindCheckd, fault.SourceCheckdState: eventlog.KindCheckd,
-	fault.SourceCheckdHealth: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
+	fault.SourceCheckdHealth: eventlog.KindCheckd, fault.SourceCheckdFiles: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
 	fault.SourceServices: eventlog.KindClientService, fault.SourceRealServers: eventlog.KindClientService,
 }
 

@@ -81,6 +81,7 @@ const (
 	SourceCheckd                               // Only this director's checkd cannot reach the real servers.
 	SourceCheckdState                          // The table in IPVS is stale, because checkd is gone or cannot write it.
 	SourceCheckdHealth                         // checkd reports a problem of its own.
+	SourceCheckdFiles                          // checkd has another configuration than the checkd of another director.
 	SourceCheckdPeers                          // checkd does not hear the checkd of another director.
 	SourceResourceScripts                      // A resource did not start, in mode single.
 	SourceNotifyPrograms                       // A program of [notify] failed. The subject is its key.

@@ -16,6 +16,7 @@ var nameBySource = [sourceCount]string{
 	SourceCheckd:             "servers_unreachable",
 	SourceCheckdState:        "stale_table",
 	SourceCheckdHealth:       "checkd",
+	SourceCheckdFiles:        "checkd_files",
 	SourceCheckdPeers:        "checkd_peers",
 	SourceResourceScripts:    "resources",
 	SourceSyncdState:         "waiting_for_syncd",

@@ -95,7 +95,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 		Message: "checkd: " + s.NameProblem, Remedy: "see 'checkd status'",
 	})
 	add(s.HasPeerWithOtherConfig, peerFaultDelay, fault.Fault{
-		Source: fault.SourceCheckdHealth, Subject: "files", Impact: "directors may treat clients differently",
+		Source: fault.SourceCheckdFiles, Impact: "directors may treat clients differently",
 		Message: "checkd's configuration differs between directors", Remedy: "copy the file to all directors and run 'checkd reload'",
 	})
 	add(s.SilentPeers.Count > 0, peerFaultDelay, fault.Fault{

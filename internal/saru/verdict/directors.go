@@ -66,7 +66,7 @@ func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
 		if m.isMissing() {
 			continue
 		}
-		own := m.listReportedProblems(isAnyNodeMissing)
+		own := slices.DeleteFunc(m.listReportedProblems(isAnyNodeMissing), func(p Problem) bool { return s.isExplainedByDaemons(&m, p) })
 		if p, has := m.findStateProblem(); has && s.NotRunningReason == "" {
 			own = append(own, p)
 		}

@@ -1,0 +1,31 @@
+package verdict
+
+import (
+	"slices"
+
+	"saru/internal/saru/fault"
+)
+
+// isExplainedByDaemons reports whether a problem of m only repeats what the verdict says
+// elsewhere of checkd or syncd.
+func (s *Share) isExplainedByDaemons(m *Member, p Problem) bool {
+	hasOther := func(holds func(o *Member) bool) bool {
+		return slices.ContainsFunc(s.Members, func(o Member) bool { return o.Name != m.Name && !o.IsWitness && !o.isMissing() && holds(&o) })
+	}
+	lacks := func(o *Member, daemon string) bool {
+		return o.Report != nil && !slices.Contains(o.Report.Daemons, daemon)
+	}
+	switch p.Kind {
+	case fault.SourceCheckdPeers.String():
+		return hasOther(func(o *Member) bool { return o.hasFault(fault.SourceCheckdState) || lacks(o, "checkd") })
+	case fault.SourceSyncdPeers.String():
+		return hasOther(func(o *Member) bool { return o.hasFault(fault.SourceSyncd) || lacks(o, "syncd") })
+	case fault.SourceCheckdFiles.String():
+		// findDifferences compares the configurations of all directors that make reports.
+		return hasOther(func(o *Member) bool { return o.Report != nil }) && !hasOther(func(o *Member) bool { return o.Report == nil })
+	case fault.SourceIPVS.String():
+		// The director waits for a real server, and another problem names the services.
+		return p.Level == Degraded && m.hasFault(fault.SourceServices)
+	}
+	return false
+}
