@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -46,6 +47,8 @@ type siteOptions struct {
 
 	// resetDelay is saru's timing.reset_delay.
 	resetDelay time.Duration
+	// ownLease, if set, replaces the constant lease.
+	ownLease time.Duration
 }
 
 // A site is a lab whose directors run saru and syncd.
@@ -171,7 +174,7 @@ func (s *site) startDaemon(d *lab.Director, daemon, extraConfig string) *lab.Pro
 		}
 		conf = fmt.Sprintf("[cluster]\nname = %q\nnode = %q\nbind = %q\njoin = [%s]\nkey_file = %q\n"+
 			"[share]\naddresses = [%s]\ninterface = \"eth0\"\n%s\n[timing]\nlease = %q\n%s[control]\nsocket = %q\nsyncd = %q\nmetrics = \"\"\n%s",
-			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).ConfigLines()+s.shareConfig, lease, timing, saru, syncd, extraConfig)
+			s.lab.Topology.Name, d.Name, d.Addr, strings.Join(join, ", "), key, vips, s.backendFor(d).ConfigLines()+s.shareConfig, cmp.Or(s.ownLease, lease), timing, saru, syncd, extraConfig)
 	}
 	if err := os.WriteFile(s.configPath(d, daemon), []byte(conf), 0o600); err != nil {
 		s.t.Fatal(err)

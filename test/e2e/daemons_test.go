@@ -1,0 +1,183 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/test/lab"
+	"saru/test/need"
+)
+
+// startDefaultPair starts two directors with all three daemons and the default timing.
+func startDefaultPair(t *testing.T, name, shareConfig string) (f *checkedSite, config string) {
+	need.Long(t)
+	options := siteOptions{manualStart: true, modules: []string{"ip_vs_rr"}, ownLease: 300 * time.Millisecond, shareConfig: shareConfig}
+	f = asCheckedSite(newSite(t, lab.Topology{Name: name, Directors: 2, RealServers: 2, Clients: 1}, options))
+	f.startServers()
+	config = f.writeFile("checkd.toml", fmt.Sprintf(`
+check.web = { connect = {}, port = 80 }
+check.path = { path = {} }
+[[service]]
+listen = ["10.9.0.100:80", "10.9.0.100:%d"]
+scheduler = "rr"
+check = ["web", "path"]
+servers = "10.9.0.21-22"`, echoPort)+f.clusterSection())
+	for _, d := range f.lab.Directors {
+		f.startChecker(d, "checkd", config)
+		f.startDaemon(d, "syncd", "")
+		f.startDaemon(d, "saru", `expect = ["syncd", "checkd"]`)
+	}
+	f.awaitHealth("the start", waitTimeout, 0)
+	return f, config
+}
+
+// awaitWithin waits for a condition, and fails the test if that took longer than limit.
+func (f *checkedSite) awaitWithin(what string, limit time.Duration, check func() error) {
+	f.t.Helper()
+	began := time.Now()
+	f.eventually(what, check)
+	took := time.Since(began).Round(10 * time.Millisecond)
+	if f.t.Logf("%s: after %v", what, took); took > limit {
+		f.t.Errorf("%s took more than %v", what, limit)
+	}
+}
+
+// awaitHealth waits until 'saru health' has this exit status and these texts on all directors.
+func (f *checkedSite) awaitHealth(what string, limit time.Duration, status int, texts ...string) {
+	f.t.Helper()
+	var said string
+	f.awaitWithin("health knows of "+what, limit, func() error {
+		for _, d := range f.lab.Directors {
+			out, err := exec.CommandContext(f.t.Context(), f.bin.Saru, "health", "--config", f.configPath(d, "saru")).CombinedOutput()
+			got := 0
+			if exit, is := errors.AsType[*exec.ExitError](err); is {
+				got = exit.ExitCode()
+			} else if err != nil {
+				return err
+			}
+			isRight := got == status
+			for _, text := range texts {
+				isRight = isRight && strings.Contains(string(out), text)
+			}
+			if said = string(out); !isRight {
+				return fmt.Errorf("%s has status %d: %s", d.Name, got, out)
+			}
+		}
+		return nil
+	})
+	f.t.Log(said)
+}
+
+// awaitWholeShare waits five seconds at most until d has all buckets.
+func (f *checkedSite) awaitWholeShare(what string, d *lab.Director) {
+	f.t.Helper()
+	f.awaitWithin(d.Name+" has the whole share after "+what, 5*time.Second, func() error {
+		if n := f.saruStatus(d).Share.OpenBuckets; n != 256 {
+			return fmt.Errorf("%d buckets", n)
+		}
+		return nil
+	})
+}
+
+// assertShareStays asserts that for some seconds no director is degraded, and no bucket moves.
+func (f *checkedSite) assertShareStays(what string, action func()) {
+	f.t.Helper()
+	describe := func() (text string) {
+		for _, d := range f.lab.Directors {
+			st := f.saruStatus(d)
+			text += fmt.Sprintln(d.Name, st.State, st.Share.OpenBuckets)
+		}
+		return text
+	}
+	before := describe()
+	action()
+	for range 14 {
+		time.Sleep(time.Second / 2)
+		if now := describe(); now != before {
+			f.t.Fatalf("after %s:\n%sbefore:\n%s", what, now, before)
+		}
+	}
+}
+
+func (f *checkedSite) signalDaemon(d *lab.Director, daemon string, s unix.Signal) {
+	f.must(unix.Kill(f.running[d.Name+" "+daemon].Pid(), s))
+}
+
+func TestHealthAndShareFollowWhatTheDaemonsKnow(t *testing.T) {
+	const soon, recovered = 10 * time.Second, 30 * time.Second
+	f, config := startDefaultPair(t, "daemons", "")
+	d1, d2, r2, talks := f.lab.Directors[0], f.lab.Directors[1], f.lab.RealServers[1], f.newEchoFlows()
+	talks.openFlows(f.lab.Clients[0], 8)
+
+	f.assertShareStays("a restart of checkd", func() {
+		f.stopDaemon(d2, "checkd")
+		f.startChecker(d2, "checkd", config)
+	})
+	f.awaitHealth("the restart", 3*time.Second, 0)
+
+	f.must(f.running["d2 checkd"].Kill())
+	f.signalNginx("r2", unix.SIGKILL)
+	f.awaitWholeShare("the end of d2's checkd", d1)
+	f.awaitHealth("both failures", 5*time.Second, 1, "d2: checkd does not answer", "10.9.0.22 is down")
+	f.assertServedBy("r1")
+	talks.awaitAllAnswered("checkd killed")
+	f.startChecker(d2, "checkd", config)
+	f.awaitAllBucketsServed()
+
+	f.assertShareStays("the last server's death", func() { f.signalNginx("r1", unix.SIGKILL) })
+	f.awaitHealth("the dead servers", 3*time.Second, 2, "tcp 10.9.0.100:80")
+	for _, r := range f.lab.RealServers {
+		_, err := r.Start(t.Context(), "nginx", []string{"nginx", "-c", f.dir + "/nginx-" + r.Name + "/nginx.conf"}, lab.Options{})
+		f.must(err)
+	}
+	f.awaitHealth("their return", recovered, 0)
+
+	// The talks of the dead servers have lost their entries in IPVS.
+	talks = f.newEchoFlows()
+	talks.openFlows(f.lab.Clients[0], 8)
+	f.runOn(d2.Node, "ip", "link", "add", "void", "type", "veth")
+	f.runOn(d2.Node, "sh", "-ec", "ip link set void up arp off; ip link set veth0 up; ip route add 10.9.0.20/30 dev void")
+	f.awaitWholeShare("d2's loss of the servers", d1)
+	f.awaitHealth("that loss", 5*time.Second, 1, "reaches no real server")
+	talks.awaitAllAnswered("d2 reaches no server")
+	f.runOn(d2.Node, "ip", "link", "del", "void")
+
+	f.signalDaemon(d1, "syncd", unix.SIGSTOP)
+	f.awaitHealth("the hanging syncd", 7*time.Second, 1, "d1: syncd does not answer")
+	f.signalDaemon(d1, "syncd", unix.SIGCONT)
+
+	f.runOn(r2, "ip", "address", "del", "10.9.0.100/32", "dev", "lo")
+	f.awaitHealth("the missing address", soon, 1, "10.9.0.22 fails the path check: lacks the virtual address", "checkd explain 10.9.0.22")
+	f.runOn(r2, "ip", "address", "add", "10.9.0.100/32", "dev", "lo")
+	f.awaitAllBucketsServed()
+
+	// checkd leaves these services alone.
+	f.runOn(d1.Node, "ipvsadm", "-A", "-u", "10.9.0.100:53", "-s", "rr")
+	f.awaitHealth("a service without servers", soon, 2, "udp 10.9.0.100:53")
+	f.runOn(d1.Node, "ipvsadm", "-a", "-u", "10.9.0.100:53", "-r", "10.9.0.21", "-g")
+	f.awaitHealth("a service that d2 lacks", recovered, 1, "d2: IPVS lacks services")
+}
+
+func TestOwnerWithStaleTableGivesShareToStandby(t *testing.T) {
+	f, _ := startDefaultPair(t, "stale", "mode = \"single\"\nprefer = [\"d1\", \"d2\"]")
+	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
+	f.awaitHealth("the preferred owner", waitTimeout, 0, "d1 has share 1")
+	talks.openFlows(f.lab.Clients[0], 8)
+
+	f.signalDaemon(d1, "checkd", unix.SIGSTOP)
+	f.awaitWholeShare("d1's checkd hung", d2)
+	talks.awaitAllAnswered("one table is stale")
+
+	f.stopDaemon(d2, "checkd")
+	f.awaitHealth("both", 10*time.Second, 1, "d1, d2: checkd does not answer")
+	time.Sleep(3 * time.Second)
+	f.assertServedBy("r1", "r2")
+	talks.awaitAllAnswered("both tables are stale")
+	f.signalDaemon(d1, "checkd", unix.SIGCONT)
+}
