@@ -22,8 +22,9 @@ var tunnelEndpoints = map[Forward]struct {
 	GRE:  {[]string{"ip_gre"}, "gre0"},
 }
 
-// setUpTunnel makes a real server decapsulate the packets of any director.
-func (n *Node) setUpTunnel(f Forward) error {
+// SetUpTunnel makes a real server decapsulate the packets of any director. The lab does so by
+// itself for the services of its topology.
+func (n *Node) SetUpTunnel(f Forward) error {
 	endpoint := tunnelEndpoints[f]
 	for _, m := range endpoint.modules {
 		if _, err := n.Run(n.lab.ctx, "modprobe", m); err != nil {

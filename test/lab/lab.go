@@ -74,6 +74,9 @@ func New(ctx context.Context, t Topology, dir string) (*Lab, error) {
 	if l.switchNS, err = newSwitch(); err != nil {
 		return nil, fmt.Errorf("topology %s: switch: %w", t.Name, err)
 	}
+	if err := l.addNetworks(); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
 	for _, n := range l.Nodes() {
 		if err := os.MkdirAll(n.Dir, 0o755); err != nil {
 			return nil, errors.Join(err, l.Close())
@@ -214,7 +217,7 @@ func (l *Lab) setUpRealServer(r *Node) error {
 		}
 	}
 	for _, f := range tunnels {
-		if err := r.setUpTunnel(f); err != nil {
+		if err := r.SetUpTunnel(f); err != nil {
 			return err
 		}
 	}

@@ -84,6 +84,9 @@ func (n *Node) Boot() error {
 	if err := ns.do(n.configureLinks); err != nil {
 		return fmt.Errorf("%s: boot: %w", n.Name, err)
 	}
+	if err := n.joinNetworks(ns); err != nil {
+		return fmt.Errorf("%s: boot: %w", n.Name, err)
+	}
 	if n.onBoot != nil {
 		if err := n.onBoot(); err != nil {
 			return fmt.Errorf("%s: boot: %w", n.Name, err)
@@ -148,6 +151,21 @@ func (n *Node) Sysctl(name, value string) error {
 	return nil
 }
 
+// SetHostname gives the programs that the node starts from now on a host name of their own. It
+// lasts until a power cut.
+func (n *Node) SetHostname(name string) error {
+	ns, err := n.namespace()
+	if err != nil {
+		return err
+	}
+	return ns.runOnOwnerThread(func() error {
+		if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
+			return fmt.Errorf("%s: host name: %w", n.Name, err)
+		}
+		return unix.Sethostname([]byte(name))
+	})
+}
+
 // PowerCut takes the node's power away: its link goes down, its processes are
 // killed, its namespace is destroyed. It returns when the kernel has removed
 // the namespace and all in it; Boot brings the node back empty.
@@ -159,7 +177,7 @@ func (n *Node) PowerCut() error {
 	// Otherwise the kernel would try for a minute or two to close the TCP connections of the
 	// killed processes, and would keep the namespace for that long.
 	orphanErr := n.Sysctl("net.ipv4.tcp_orphan_retries", "1")
-	linkErr := n.lab.setPortUp(n, false)
+	linkErr := errors.Join(n.lab.setPortUp(n, false), n.leaveNetworks())
 	n.mu.Lock()
 	n.ns = nil
 	processes := n.processes

@@ -87,6 +87,9 @@ type Topology struct {
 	// Gateway is the real servers' next hop for replies under Masq. The default is the first
 	// director.
 	Gateway netip.Addr
+
+	// Networks are further LANs beside the clients'. A split of the switch leaves them whole.
+	Networks []Network
 }
 
 // VIP6 is the virtual address of a topology with IPv6.
