@@ -33,6 +33,16 @@ e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KER
 sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and in the end a table of all that failed
 	GOGC=2000 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines|TestStallDuringDivisionChangeCostsOthersNoBucket)$$' -sim.seeds $(SEEDS) -timeout 0
 
+# SEEDS counts only if it is given: its default is that of the simulation.
+CHAOS = -variant $(or $(VARIANT),both) -first $(or $(FIRST),1) $(if $(filter file,$(origin SEEDS)),,-seeds $(SEEDS)) \
+        $(if $(LIST),-list $(LIST)) -parallel $(or $(PARALLEL),0) -bin $(or $(BIN),bin) -kernel $(KERNEL) \
+        -out $(OUT)/chaos $(if $(V),-v) $(if $(PLAN),-plan)
+
+.PHONY: chaos
+chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, BIN, PLAN=1)
+	@$(GO) build -o bin/ ./test/chaos/cmd/chaos
+	bin/chaos $(strip $(CHAOS))
+
 .PHONY: fuzz
 fuzz: ## every fuzz target for FUZZTIME=10s, one after another; ends with what failed and its input
 	$(GO) run ./test/cmd/fuzz -time $(FUZZTIME)

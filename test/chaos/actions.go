@@ -1,0 +1,199 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"saru/internal/seal"
+	"saru/test/lab"
+)
+
+// restartDelay is RestartSec of the daemons' units.
+const restartDelay = time.Second
+
+// errRefused marks the failure of a command that saru may refuse while the cluster has a fault.
+var errRefused = errors.New("refused")
+
+// perform carries out a step. directorOf maps roles to directors. untouched is a director that
+// no event of the episode acts on.
+func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]int, untouched *director) error {
+	d := s.directors[directorOf[step.Target]]
+	// either runs the action, or in a repair its undoing.
+	either := func(do, undo func() error) error {
+		if step.IsRepair {
+			return undo()
+		}
+		return do()
+	}
+	command := func(on *director, args ...string) func() error {
+		return func() error {
+			if _, err := on.runSaru(ctx, args...); err != nil {
+				return fmt.Errorf("%w: %w", errRefused, err)
+			}
+			return nil
+		}
+	}
+	edit := func(file string, change func(string) string) error {
+		return either(func() error { return d.editFile(file, change) }, func() error { return d.restoreFile(file) })
+	}
+	block := func(node *lab.Node, rules string) error {
+		if step.IsRepair {
+			rules = "delete table inet firewall"
+		}
+		_, err := node.Run(ctx, "nft", rules)
+		return err
+	}
+	startDaemon := func() error { return d.startDaemon(ctx, step.Daemon) }
+
+	switch step.Kind {
+	case quiet:
+		return nil
+	case reload:
+		return d.reloadDaemons(d.daemons...)
+	case move:
+		return command(untouched, "move", "1", s.clusterAddr(d).String())()
+	case drain:
+		return either(command(d, "drain"), command(d, "undrain"))
+	case freeze:
+		return either(command(untouched, "freeze"), command(untouched, "unfreeze"))
+
+	case reloadWeight:
+		err := edit("saru.toml", func(text string) string { return setKey(text, "cluster", "weight", "200") })
+		return errors.Join(err, d.reloadDaemons("saru"))
+	case refusedReload:
+		err := edit(step.Daemon+".toml", func(text string) string { return text + "misspelt = true\n" })
+		return errors.Join(err, d.reloadDaemons(step.Daemon))
+	case editedChecks:
+		addr := s.serverAddrs()[0]
+		err := edit("checkd.toml", func(text string) string { return strings.ReplaceAll(text, "'"+addr+"'", "'"+addr+" weight=2'") })
+		return errors.Join(err, d.reloadDaemons("checkd"))
+	case editedShare:
+		err := edit("saru.toml", func(text string) string { return setKey(text, "share", "buckets", "128") })
+		return errors.Join(err, d.restartDaemons(ctx, "saru"))
+	case otherKey:
+		err := edit("cluster.key", func(string) string { return seal.NewKey() + "\n" })
+		return errors.Join(err, d.restartDaemons(ctx, d.daemons...))
+
+	case restart:
+		return d.restartDaemons(ctx, step.Daemon)
+	case crash:
+		err := d.takeProcess(step.Daemon).Kill()
+		time.Sleep(restartDelay)
+		return errors.Join(err, startDaemon())
+	case stop:
+		return either(func() error { return d.stopDaemon(step.Daemon) }, startDaemon)
+	case kill:
+		return either(func() error { return d.takeProcess(step.Daemon).Kill() }, startDaemon)
+	case hang:
+		if step.IsRepair {
+			defer d.setProcess("saru", d.hung)
+			return d.hung.Resume()
+		}
+		d.hung = d.takeProcess("saru")
+		return d.hung.Suspend()
+
+	case flushIPVS:
+		_, err := d.Run(ctx, "ipvsadm", "-C")
+		return err
+	case flushNftables:
+		_, err := d.Run(ctx, "nft", "flush ruleset")
+		return err
+
+	case powerCut:
+		return either(func() error { return s.cutPower(d) }, func() error { return s.boot(ctx, d, true) })
+	case bootWithNoServer:
+		return either(func() error { return errors.Join(s.cutPower(d), s.boot(ctx, d, false)) }, s.localServer(d).start)
+	case noCarrier:
+		return either(d.CutLink, d.RestoreLink)
+	case silentLink, deadUplink:
+		var far []*lab.Node
+		for _, role := range step.roles() {
+			far = append(far, s.directors[directorOf[role]].Node)
+		}
+		return either(func() error { return s.lab.Split(far...) }, s.lab.Heal)
+
+	case blockClients:
+		return block(d.Node, firewall("input", fmt.Sprintf("meta l4proto { tcp, udp } th dport %d", servicePort)))
+	case blockGossip:
+		return block(d.Node, firewall("input", "meta l4proto { tcp, udp } th dport 7946"))
+	case blockServers:
+		// Under direct routing only the next hop tells that a packet goes to a real server.
+		return block(d.Node, firewall("output", "rt ip nexthop { "+strings.Join(s.serverAddrs(), ", ")+" }"))
+
+	case deadLocalServer:
+		return setServersRunning(step.IsRepair, s.localServer(d))
+	case deadServer:
+		return setServersRunning(step.IsRepair, s.servers[step.Target])
+	case allServersDead:
+		return setServersRunning(step.IsRepair, s.servers...)
+	case silentServer:
+		return block(s.lab.RealServers[step.Target], firewall("input", ""))
+	case serverLacksVIP:
+		if step.IsRepair {
+			return s.setServerVIP(s.lab.RealServers[step.Target], netlink.AddrAdd)
+		}
+		return s.setServerVIP(s.lab.RealServers[step.Target], netlink.AddrDel)
+	}
+	return fmt.Errorf("no action for %s", step.Kind)
+}
+
+// firewall returns an nftables table that drops the matching packets at a hook.
+func firewall(hook, match string) string {
+	return fmt.Sprintf("table inet firewall { chain %s { type filter hook %[1]s priority 0; %s drop; }; }", hook, match)
+}
+
+func setServersRunning(shouldRun bool, servers ...*server) (err error) {
+	for _, server := range servers {
+		if shouldRun {
+			err = errors.Join(err, server.start())
+		} else {
+			server.stop()
+		}
+	}
+	return err
+}
+
+// localServer returns the server on a director, or nil if the site has real servers.
+func (s *site) localServer(d *director) *server {
+	for _, server := range s.servers {
+		if server.node == d.Node {
+			return server
+		}
+	}
+	return nil
+}
+
+func (s *site) cutPower(d *director) (err error) {
+	// The daemons must not notice the end of the link, nor the clients that of the server.
+	for _, daemon := range d.daemons {
+		err = errors.Join(err, d.takeProcess(daemon).Suspend())
+	}
+	err = errors.Join(err, d.CutLink())
+	if server := s.localServer(d); server != nil {
+		server.stop()
+	}
+	if s.resources != nil {
+		err = errors.Join(err, s.resources.recordStop(d.Name))
+	}
+	return errors.Join(err, d.PowerCut())
+}
+
+func (s *site) boot(ctx context.Context, d *director, startsServer bool) error {
+	if err := d.Boot(); err != nil {
+		return err
+	}
+	if err := d.prepareMachine(); err != nil {
+		return err
+	}
+	if server := s.localServer(d); server != nil && startsServer {
+		if err := server.start(); err != nil {
+			return err
+		}
+	}
+	return d.startDaemons(ctx)
+}

@@ -1,0 +1,194 @@
+// Command chaos runs seeds of package chaos, as "make chaos" does.
+//
+//	chaos -variant native -first 1 -seeds 100
+//	chaos -variant guest -first 7 -seeds 1 -bin .cache/released/ab61ca1
+//	chaos -plan
+//
+// The exit status is 0 if every seed passed, 1 if not, and 2 for bad usage.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"saru/test/chaos"
+	"saru/test/lab"
+	"saru/test/lab/guest"
+)
+
+type options struct {
+	variants []chaos.Variant
+	first    uint64
+	// seeds and parallel are 0 for the variant's default.
+	seeds, parallel int
+	// list, unless it is empty, replaces first and seeds.
+	list                   []uint64
+	binDir, outDir, kernel string
+	isPlanOnly, isVerbose  bool
+	// isInGuest is set in the copy of this program that a guest runs.
+	isInGuest bool
+}
+
+var (
+	defaultSeeds    = map[chaos.Variant]int{chaos.Native: 100, chaos.Guest: 20}
+	defaultParallel = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 2}
+)
+
+func main() {
+	if guest.IsInit() {
+		guest.Init()
+	}
+	o, err := parseFlags()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "chaos:", err)
+		os.Exit(2)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err = run(ctx, o)
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "chaos:", err)
+		os.Exit(1)
+	}
+}
+
+func parseFlags() (o options, err error) {
+	variant := flag.String("variant", "both", "native, guest or both")
+	flag.Uint64Var(&o.first, "first", 1, "the first seed")
+	flag.IntVar(&o.seeds, "seeds", 0, "the number of seeds (default 100 natively, 20 in guests)")
+	flag.Func("list", "these seeds instead, separated by commas", func(list string) error {
+		for word := range strings.SplitSeq(list, ",") {
+			seed, err := strconv.ParseUint(word, 10, 64)
+			if err != nil {
+				return err
+			}
+			o.list = append(o.list, seed)
+		}
+		return nil
+	})
+	flag.IntVar(&o.parallel, "parallel", 0, "seeds side by side (default 20 natively, 2 in guests)")
+	flag.StringVar(&o.binDir, "bin", "bin", "the folder with saru, syncd and checkd")
+	flag.StringVar(&o.outDir, "out", "out/chaos", "the folder for the logs of seeds that fail")
+	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel")
+	flag.BoolVar(&o.isPlanOnly, "plan", false, "print the plans, and run none")
+	flag.BoolVar(&o.isVerbose, "v", false, "also print the steps of seeds that pass, and keep their logs")
+	flag.BoolVar(&o.isInGuest, "in-guest", false, "run the seeds on this kernel, and write their results to -out")
+	flag.Parse()
+	switch v := chaos.Variant(*variant); v {
+	case chaos.Native, chaos.Guest:
+		o.variants = []chaos.Variant{v}
+	case "both":
+		o.variants = []chaos.Variant{chaos.Native, chaos.Guest}
+	default:
+		return o, fmt.Errorf("variant %q: give native, guest or both", v)
+	}
+	if flag.NArg() > 0 || o.seeds < 0 || o.parallel < 0 {
+		return o, errors.New("give only flags, and no negative number")
+	}
+	if o.binDir, err = filepath.Abs(o.binDir); err != nil {
+		return o, err
+	}
+	o.outDir, err = filepath.Abs(o.outDir)
+	return o, err
+}
+
+func (o options) plans(variant chaos.Variant) (plans []chaos.Plan) {
+	seeds := o.list
+	if len(seeds) == 0 {
+		for i := range orDefault(o.seeds, defaultSeeds[variant]) {
+			seeds = append(seeds, o.first+uint64(i))
+		}
+	}
+	for _, seed := range seeds {
+		plans = append(plans, chaos.NewPlan(variant, seed))
+	}
+	return plans
+}
+
+func orDefault(n, fallback int) int {
+	if n == 0 {
+		return fallback
+	}
+	return n
+}
+
+// seedDir returns the folder that keeps a seed's logs.
+func (o options) seedDir(p chaos.Plan) string {
+	return filepath.Join(o.outDir, fmt.Sprintf("%s-%d", p.Config.Variant, p.Seed))
+}
+
+func run(ctx context.Context, o options) error {
+	if o.isPlanOnly {
+		for _, variant := range o.variants {
+			for _, p := range o.plans(variant) {
+				fmt.Println(p)
+			}
+		}
+		return nil
+	}
+	if err := errors.Join(lab.CheckRoot(), os.MkdirAll(o.outDir, 0o755)); err != nil {
+		return err
+	}
+	if o.isInGuest {
+		return runInsideGuest(ctx, o)
+	}
+	s := &summary{options: o}
+	for _, variant := range o.variants {
+		parallel := orDefault(o.parallel, defaultParallel[variant])
+		s.measure(variant, func() {
+			if variant == chaos.Native {
+				runNatively(ctx, o, parallel, s.add)
+			} else {
+				runInGuests(ctx, o, parallel, s.add)
+			}
+		})
+	}
+	return errors.Join(s.print(), ctx.Err())
+}
+
+// An outcome is a seed's result, with what the command adds to it.
+type outcome struct {
+	chaos.Result
+	// Error says why the seed could not be judged.
+	Error string
+	// Stalls has the failed check and the machine's stall for each run that did not count.
+	Stalls []string
+}
+
+func (o outcome) hasPassed() bool { return o.FailedCheck == "" && o.Error == "" }
+
+// runSeed runs a plan in a temporary folder, and copies the logs to keepDir if they are wanted.
+func runSeed(ctx context.Context, o options, p chaos.Plan, keepDir string) outcome {
+	out := outcome{Result: chaos.Result{Plan: p}}
+	dir, err := os.MkdirTemp("", "chaos-")
+	if err == nil {
+		out.Result, err = chaos.Run(ctx, p, o.binDir, dir)
+		if err != nil || out.FailedCheck != "" || o.isVerbose {
+			err = errors.Join(err, keepLogs(dir, keepDir, out.Report))
+		}
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	if err != nil {
+		out.Error = err.Error()
+	}
+	return out
+}
+
+// keepLogs copies a site's folder without its keys.
+func keepLogs(dir, keepDir, report string) error {
+	// The pattern is well-formed.
+	keys, _ := filepath.Glob(filepath.Join(dir, "*", "etc", "*.key"))
+	var err error
+	for _, key := range keys {
+		err = errors.Join(err, os.Remove(key))
+	}
+	return errors.Join(err, os.WriteFile(filepath.Join(dir, "report.txt"), []byte(report), 0o644), os.CopyFS(keepDir, os.DirFS(dir)))
+}

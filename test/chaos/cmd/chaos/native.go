@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"saru/test/chaos"
+)
+
+const (
+	// stallLimit is the delay of a timer from which a failed seed does not count. It is half
+	// of the default lease.
+	stallLimit    = 150 * time.Millisecond
+	stallInterval = 50 * time.Millisecond
+	// maxRuns bounds the runs of a seed on a machine that keeps stalling.
+	maxRuns = 3
+	// startInterval keeps the sites from starting all their programs at the same moment.
+	startInterval = 500 * time.Millisecond
+	niceness      = -10
+)
+
+// runNatively runs the native seeds side by side in this process.
+func runNatively(ctx context.Context, o options, parallel int, report func(outcome)) {
+	setNiceness(niceness)
+	defer setNiceness(0)
+	ctx, cancel := context.WithCancel(ctx)
+	var stalls stallMonitor
+	var watching sync.WaitGroup
+	watching.Go(func() { stalls.watch(ctx) })
+	defer watching.Wait()
+	defer cancel()
+
+	var seeds errgroup.Group
+	seeds.SetLimit(parallel)
+	for _, p := range o.plans(chaos.Native) {
+		seeds.Go(func() error {
+			if ctx.Err() == nil {
+				report(runUntilUnstalled(ctx, o, p, &stalls))
+			}
+			return nil
+		})
+		if ctx.Err() == nil {
+			time.Sleep(startInterval)
+		}
+	}
+	// No seed returns an error.
+	_ = seeds.Wait()
+}
+
+// runUntilUnstalled repeats a seed whose last episode failed while the machine stalled.
+func runUntilUnstalled(ctx context.Context, o options, p chaos.Plan, stalls *stallMonitor) outcome {
+	var notes []string
+	for {
+		if err := os.RemoveAll(o.seedDir(p)); err != nil {
+			return outcome{Result: chaos.Result{Plan: p}, Error: err.Error()}
+		}
+		out := runSeed(ctx, o, p, o.seedDir(p))
+		stall := stalls.longestSince(out.EpisodeBegan)
+		hasStalled := out.FailedCheck != "" && stall > 0
+		if hasStalled {
+			notes = append(notes, fmt.Sprintf("%s in step %d, while the machine stalled for %d ms", out.FailedCheck, out.DoneSteps, stall.Milliseconds()))
+		}
+		if out.Stalls = notes; !hasStalled || len(notes) == maxRuns || ctx.Err() != nil {
+			return out
+		}
+	}
+}
+
+// setNiceness applies to all threads, and so to the programs that they start. If it is refused,
+// the run only sees more stalls.
+func setNiceness(n int) {
+	threads, _ := os.ReadDir("/proc/self/task")
+	for _, thread := range threads {
+		if id, err := strconv.Atoi(thread.Name()); err == nil {
+			_ = unix.Setpriority(unix.PRIO_PROCESS, id, n)
+		}
+	}
+}
+
+// A stallMonitor records when this process, and so the clients and servers, could not run.
+type stallMonitor struct {
+	mu     sync.Mutex
+	stalls []stall
+}
+
+type stall struct {
+	ended  time.Time
+	length time.Duration
+}
+
+func (m *stallMonitor) watch(ctx context.Context) {
+	for last := time.Now(); ctx.Err() == nil; {
+		time.Sleep(stallInterval)
+		now := time.Now()
+		if late := now.Sub(last) - stallInterval; late >= stallLimit {
+			m.mu.Lock()
+			m.stalls = append(m.stalls, stall{now, late})
+			m.mu.Unlock()
+		}
+		last = now
+	}
+}
+
+// longestSince returns the longest stall after t, or 0.
+func (m *stallMonitor) longestSince(t time.Time) (longest time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, s := range m.stalls {
+		if s.ended.After(t) {
+			longest = max(longest, s.length)
+		}
+	}
+	return longest
+}

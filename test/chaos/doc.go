@@ -1,0 +1,21 @@
+// Package chaos runs the whole product under random operator actions, mistakes and failures,
+// and judges it from outside: by what clients get, and by the exit status of 'saru health'.
+//
+//	seed ── NewPlan ──> steps ── expectations ──> what must hold after each step
+//	                      │                                   │
+//	                 site.perform                        judgeStep ──> a violation
+//	                      │                                   │
+//	           three real directors ── clients, watcher ──> observations
+//
+// The plan (plan.go, kinds.go), the model (model.go) and the judge (judge.go) are pure. The site
+// (site.go, actions.go) is a network of package lab, with the files that 'saru init' writes.
+//
+// A plan consists of episodes. An episode begins in a healthy cluster, has one or two events,
+// repairs them in any order, and ends when the cluster is healthy again.
+//
+// What must hold:
+//
+//   - The same seed and variant give the same plan. Timing and the cluster's key differ between runs.
+//   - The model excuses only what the product's documents name as a limit. docs/testing.md lists each case.
+//   - A seed that fails while the machine stalls is repeated and counted. It never passes silently.
+package chaos

@@ -1,0 +1,292 @@
+package chaos
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"time"
+)
+
+const (
+	// holdTime is how long all must be as expected before a step ends.
+	holdTime = 2 * time.Second
+	// graceTime is the age from which an observation is judged. By then the watcher has seen the
+	// trial that may excuse it.
+	graceTime = pollInterval + 250*time.Millisecond
+	// silenceLimit is how long an established flow may go unanswered while clients are served.
+	silenceLimit = 15 * time.Second
+	// mirrorLag is the age below which a connection counts as one of the newest.
+	mirrorLag = 250 * time.Millisecond
+	// stepLimit ends a step in which things never stay as expected for holdTime.
+	stepLimit = 3 * time.Minute
+
+	numBuckets = 256
+	// maxTrialBuckets is the most that a director on trial has: the share of weight 1 beside 100.
+	maxTrialBuckets = 3
+)
+
+// The checks, by the names that reports give them.
+const (
+	checkConnections = "connection lost"
+	checkServed      = "clients unserved"
+	checkHealth      = "health untrue"
+	checkQuiet       = "not quiet"
+	checkRecovery    = "no recovery"
+	checkResources   = "resources overlap"
+	checkAction      = "action failed"
+	checkDaemons     = "daemon ended"
+)
+
+// A violation is a failed check.
+type violation struct{ check, detail string }
+
+func violationf(check, format string, args ...any) *violation {
+	return &violation{check, fmt.Sprintf(format, args...)}
+}
+
+// A bucketSet is a bitmap of buckets.
+type bucketSet [numBuckets / 8]byte
+
+func (s bucketSet) has(bucket int) bool { return s[bucket/8]&(1<<(bucket%8)) != 0 }
+
+func (s bucketSet) count() (n int) {
+	for _, b := range s {
+		n += bits.OnesCount8(b)
+	}
+	return n
+}
+
+// noHealth is the level of a director whose saru was not asked, because it is stopped or hangs.
+const noHealth = -1
+
+// A sample is the state of all directors at one time.
+type sample struct {
+	at      time.Duration
+	health  [numDirectors]int
+	buckets [numDirectors]bucketSet
+}
+
+// observations is what has been seen since a step began. All times count from the start of the run.
+type observations struct {
+	now time.Duration
+	// began and acted are when the step's action began and ended.
+	began, acted time.Duration
+	// stepBegan has the start of each step so far.
+	stepBegan []time.Duration
+	// wasUnserved is set if nobody could serve before the step.
+	wasUnserved bool
+	// directorOf maps roles to directors, and serverOf the indexes of lossAllowance.onServer to servers.
+	directorOf, serverOf [numDirectors]int
+
+	// failures has the new flows that failed. lastFailure also covers earlier steps.
+	failures    []flow
+	lastFailure time.Duration
+	// lost has the established flows that ended, and silent those that wait for an answer.
+	lost, silent []flow
+	// samples begins with the episode.
+	samples []sample
+	// runningResources counts the directors that run the resource. It is 1 in a site without one.
+	runningResources int
+	// bucketOf returns a flow's bucket, or -1. It is called only if a director is on trial.
+	bucketOf func(flow) int
+}
+
+// judgeStep returns the first violation. Without one, pending says why the step cannot end
+// yet, and is empty if it can.
+func judgeStep(e expectation, o observations) (pending string, v *violation) {
+	j := judge{expectation: e, observations: o}
+	j.findTrials()
+	for _, check := range []func() *violation{j.checkNewClients, j.checkConnections, j.checkHealth, j.checkRecovery} {
+		if v := check(); v != nil {
+			return "", v
+		}
+	}
+	if j.pending != "" && o.now-o.acted > stepLimit {
+		return "", violationf(checkRecovery, "after %v still: %s", stepLimit, j.pending)
+	}
+	return j.pending, nil
+}
+
+type judge struct {
+	expectation
+	observations
+	// trialBuckets has the buckets that directors on trial have had, last at lastTrial.
+	trialBuckets bucketSet
+	lastTrial    time.Duration
+	pending      string
+}
+
+func (j *judge) findTrials() {
+	for _, s := range j.samples {
+		for role, d := range j.directorOf {
+			if n := s.buckets[d].count(); j.mayBeOnTrial[role] && n > 0 && n <= maxTrialBuckets {
+				j.lastTrial = s.at
+				for i, b := range s.buckets[d] {
+					j.trialBuckets[i] |= b
+				}
+			}
+		}
+	}
+}
+
+func (j *judge) isInTrialBucket(f flow) bool {
+	if j.lastTrial == 0 {
+		return false
+	}
+	bucket := j.bucketOf(f)
+	return bucket >= 0 && j.trialBuckets.has(bucket)
+}
+
+func (j *judge) checkNewClients() *violation {
+	if !j.canServe {
+		return nil
+	}
+	failures := slices.DeleteFunc(slices.Clone(j.failures), j.isInTrialBucket)
+	if len(failures) == 0 {
+		return nil
+	}
+	if j.isQuiet {
+		return violationf(checkQuiet, "a new client failed: %v", failures[0])
+	}
+	start := failures[0].opened
+	if j.wasUnserved {
+		start = max(start, j.acted)
+	}
+	for _, f := range failures {
+		if f.opened > start+j.outageLimit && j.now-f.opened > graceTime {
+			return violationf(checkServed, "new clients have failed since %s, and one still did %s later: %v", seconds(start), seconds(f.opened-start), f)
+		}
+		if j.now-f.opened < holdTime+attemptTimeout {
+			j.pending = "new clients fail"
+		}
+	}
+	return nil
+}
+
+// isExcused reports whether the model allows the loss of an established flow.
+func (o *observations) isExcused(l lossAllowance, f flow) bool {
+	for i, server := range o.serverOf {
+		if l.onServer[i] && f.server == server {
+			return true
+		}
+	}
+	return l.all || l.udp && f.isUDP ||
+		slices.ContainsFunc(l.newestAtSteps, func(i int) bool { return (f.opened - o.stepBegan[i]).Abs() < mirrorLag }) ||
+		slices.ContainsFunc(l.sinceSteps, func(i int) bool { return f.opened > o.stepBegan[i]-mirrorLag })
+}
+
+func (j *judge) checkConnections() *violation {
+	// Without IPVS a connection cannot follow its bucket to a director on trial.
+	isExcused := func(f flow) bool { return j.isExcused(j.mayLose, f) || f.isLocal && j.isInTrialBucket(f) }
+	for _, f := range j.lost {
+		switch {
+		case isExcused(f):
+		case j.now-f.ended > graceTime:
+			return violationf(checkConnections, "%v", f)
+		default:
+			j.pending = "a connection was lost"
+		}
+	}
+	for _, f := range j.silent {
+		if !j.canServe || isExcused(f) {
+			continue
+		}
+		// TCP backs off, so after an outage it may wait as long again before it retransmits.
+		outage := max(0, j.lastFailure-f.waitingSince)
+		if j.now-f.waitingSince > 2*outage+silenceLimit {
+			return violationf(checkConnections, "no answer since %s: %v", seconds(f.waitingSince), f)
+		}
+		j.pending = "a connection gets no answer"
+	}
+	return nil
+}
+
+func (j *judge) checkHealth() *violation {
+	for _, s := range j.samples {
+		if s.at < j.began {
+			continue
+		}
+		for role, d := range j.directorOf {
+			level := s.health[d]
+			if j.isQuiet && level != 0 {
+				return violationf(checkQuiet, "d%d reported health %d at %s in a cluster without a fault", d+1, level, seconds(s.at))
+			}
+			untrue, deadline := j.findUntruth(role, level, s.at)
+			if untrue != "" && s.at > deadline {
+				return violationf(checkHealth, "d%d reported health %d at %s, although %s", d+1, level, seconds(s.at), untrue)
+			}
+			if untrue != "" && j.now-s.at < holdTime {
+				j.pending = "health is untrue"
+			}
+		}
+	}
+	return nil
+}
+
+// findUntruth says what contradicts a level of health, and until when that is allowed.
+func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, deadline time.Duration) {
+	switch {
+	case level == 0 && j.mustWarn:
+		return "redundancy is not intact", j.acted + healthLimit
+	case level == 0 && len(j.failures) > 0 && j.lastFailure > at-holdTime && j.failures[0].opened < at:
+		return "new clients fail", max(j.acted, j.failures[0].opened) + healthLimit
+	case level >= 2 && !j.isIsolated[role]:
+		// The clients of a director on trial fail, even if none of ours is among them.
+		if failed := max(j.lastFailure, j.lastTrial); at > failed+holdTime {
+			return "all clients are served", max(j.acted, failed) + healthLimit
+		}
+	}
+	return "", 0
+}
+
+// checkRecovery waits until the cluster is as it was before the episode.
+func (j *judge) checkRecovery() *violation {
+	if j.recoveryLimit == 0 {
+		return nil
+	}
+	lacks := describeUnsettled(j.samples, j.acted)
+	if lacks == "" && j.runningResources != 1 {
+		lacks = fmt.Sprintf("%d directors run the resource", j.runningResources)
+	}
+	if lacks == "" {
+		return nil
+	}
+	if j.now-j.acted > j.recoveryLimit {
+		return violationf(checkRecovery, "%v after the last repair %s", j.recoveryLimit, lacks)
+	}
+	j.pending = lacks
+	return nil
+}
+
+// settledSamples is the number of samples in a row that must show the same healthy cluster.
+const settledSamples = 3
+
+// describeUnsettled returns "" if the latest samples, all taken after since, show health 0 and
+// one lasting director for each bucket.
+func describeUnsettled(samples []sample, since time.Duration) string {
+	if len(samples) < settledSamples || samples[len(samples)-settledSamples].at < since {
+		return "too few samples were taken"
+	}
+	latest := samples[len(samples)-1]
+	for _, s := range samples[len(samples)-settledSamples:] {
+		for d, level := range s.health {
+			if level != 0 {
+				return fmt.Sprintf("d%d reports health %d", d+1, level)
+			}
+		}
+		if s.buckets != latest.buckets {
+			return "buckets still move"
+		}
+	}
+	var counts []int
+	sum := 0
+	for _, set := range latest.buckets {
+		counts, sum = append(counts, set.count()), sum+set.count()
+	}
+	if hasOneOwner := slices.Max(counts) == numBuckets; sum != numBuckets || !hasOneOwner && slices.Min(counts) < numBuckets/4 {
+		return fmt.Sprintf("the directors serve %v buckets", counts)
+	}
+	return ""
+}
+
+func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }

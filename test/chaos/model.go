@@ -1,0 +1,259 @@
+package chaos
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// outageLimit is 5 s plus the default interval of checkd's checks and of saru's probes.
+	outageLimit = 5*time.Second + time.Second
+	// healthLimit is the time that 'saru health' has to become true.
+	healthLimit = 10 * time.Second
+	// recoveryLimit bounds the time from the last repair to a healthy cluster. A degraded director
+	// recovers 10 s after its reason has ended.
+	recoveryLimit = 40 * time.Second
+	// trialRecoveryLimit applies instead after failed probes, which cost a director up to a minute.
+	trialRecoveryLimit = recoveryLimit + time.Minute
+)
+
+// An expectation is what must hold after a step. Directors are indexed by their roles.
+type expectation struct {
+	// canServe is set if some director can serve new clients.
+	canServe bool
+	// outageLimit bounds the time from the first new client that fails to the last.
+	outageLimit time.Duration
+	// mustWarn is set if redundancy is not intact, so that no director may report health 0.
+	mustWarn bool
+	// isQuiet is set if the cluster has no fault, and the step gives no reason to move anything.
+	isQuiet bool
+	// recoveryLimit is 0 while a fault remains. Otherwise the step ends its episode, and the
+	// cluster must be healthy within that time.
+	recoveryLimit time.Duration
+	// isIsolated marks the directors that cannot know the cluster, and so may report health 2.
+	isIsolated [numDirectors]bool
+	// mayBeOnTrial marks the directors that probes may have found at fault. Such a director gets
+	// about two buckets now and then, whose clients may fail.
+	mayBeOnTrial [numDirectors]bool
+	// mayOverlapResources is set after an event against which resources are not fenced.
+	mayOverlapResources bool
+	mayLose             lossAllowance
+}
+
+// A lossAllowance lists the established connections that may be lost. It only grows within an
+// episode, because a client may notice a loss some steps later.
+type lossAllowance struct {
+	all bool
+	// onServer is indexed by real server, or by a director's role in the native variant.
+	onServer [numDirectors]bool
+	// udp allows a UDP flow to get another real server.
+	udp bool
+	// newestAtSteps lists the steps whose newest connections may not have been mirrored yet.
+	newestAtSteps []int
+	// sinceSteps lists the steps from which on connections were not mirrored.
+	sinceSteps []int
+}
+
+func (e expectation) String() string {
+	var words []string
+	add := func(condition bool, text string) {
+		if condition {
+			words = append(words, text)
+		}
+	}
+	add(e.isQuiet, "nothing happens")
+	add(e.canServe && !e.isQuiet, fmt.Sprintf("served in %v", e.outageLimit))
+	add(!e.canServe, "may be unserved")
+	add(e.mustWarn, "health not 0")
+	add(e.recoveryLimit > 0 && !e.isQuiet, fmt.Sprintf("health 0 in %v", e.recoveryLimit))
+	l := e.mayLose
+	add(l.all, "may lose any connection")
+	add(!l.all && (l.udp || slices.Contains(l.onServer[:], true) || len(l.newestAtSteps)+len(l.sinceSteps) > 0), "may lose some connections")
+	return strings.Join(words, ", ")
+}
+
+// endsSaru reports whether the event takes a director's saru away, for a moment or until its repair.
+func (s Step) endsSaru() bool {
+	switch s.Kind {
+	case restart, crash, stop, kill:
+		return s.Daemon == "saru"
+	}
+	return s.Kind == hang || s.Kind == powerCut || s.Kind == bootWithNoServer || s.staysOut()
+}
+
+func (s Step) staysOut() bool { return s.Kind == otherKey || s.Kind == editedShare }
+
+func (s Step) cutsOff() bool {
+	return s.Kind == noCarrier || s.Kind == silentLink || s.Kind == deadUplink
+}
+
+// failsClients reports whether the director keeps its heartbeats, and its clients get nothing.
+func (s Step) failsClients() bool {
+	return s.Kind == blockClients || s.Kind == blockServers || s.Kind == deadLocalServer || s.Kind == bootWithNoServer
+}
+
+// takesShare reports whether the event's directors lose their clients to the others.
+func (s Step) takesShare() bool {
+	return s.endsSaru() || s.cutsOff() || s.failsClients() || s.Kind == drain || s.Kind == flushIPVS || s.Kind == flushNftables
+}
+
+func (s Step) movesClients() bool { return s.takesShare() || s.Kind == move || s.Kind == reloadWeight }
+
+func (s Step) endsSyncd() bool { return s.Daemon == "syncd" && (s.Kind == stop || s.Kind == kill) }
+
+// isSudden reports whether the event gives saru no time to hand anything over.
+func (s Step) isSudden() bool {
+	return s.cutsOff() || s.endsSaru() && s.Kind != restart && s.Kind != stop && !s.staysOut()
+}
+
+// An episode is the model's state since the cluster was last healthy.
+type episode struct {
+	config Config
+	// events has all events so far, and faults those that still wait for their repair.
+	events, faults []Step
+	// syncdEndedAt lists the steps that ended a syncd.
+	syncdEndedAt []int
+	mayLose      lossAllowance
+}
+
+// expectations returns what must hold after each step of the plan.
+func expectations(p Plan) []expectation {
+	var all []expectation
+	ep := episode{config: p.Config}
+	for i, s := range p.Steps {
+		ep.record(s)
+		if p.Config.Variant == Native {
+			ep.allowLocalLosses(s)
+		} else {
+			ep.allowIPVSLosses(i, s)
+		}
+		all = append(all, ep.expect(s))
+		if len(ep.faults) == 0 {
+			ep = episode{config: p.Config}
+		}
+	}
+	return all
+}
+
+func (ep *episode) record(s Step) {
+	if s.IsRepair {
+		ep.faults = slices.DeleteFunc(ep.faults, func(f Step) bool { return f.Kind == s.Kind && f.Target == s.Target })
+		return
+	}
+	ep.events = append(ep.events, s)
+	if s.Kind.info().hasRepair {
+		ep.faults = append(ep.faults, s)
+	}
+}
+
+func (ep *episode) hasFault(k Kind) bool {
+	return slices.ContainsFunc(ep.faults, func(f Step) bool { return f.Kind == k })
+}
+
+// allowLocalLosses is for directors that are their own servers. A connection then ends whenever
+// its client moves to another director, also in a drain.
+func (ep *episode) allowLocalLosses(s Step) {
+	if s.Kind == move || s.Kind == reloadWeight || s.Kind == allServersDead {
+		ep.mayLose.all = true
+	}
+	if !s.takesShare() {
+		return
+	}
+	for _, role := range s.roles() {
+		ep.mayLose.onServer[role] = true
+	}
+	// A director that returns takes clients from the others, except in mode single without failback.
+	returns := s.IsRepair || !s.Kind.info().hasRepair || s.Kind == bootWithNoServer
+	if returns && (!isSingle(ep.config) || ep.config.Failback) {
+		ep.mayLose.all = true
+	}
+}
+
+// allowIPVSLosses allows the connections of failed servers, and the mirror's documented limits.
+func (ep *episode) allowIPVSLosses(i int, s Step) {
+	if s.IsRepair {
+		return
+	}
+	switch {
+	case s.Kind == allServersDead:
+		ep.mayLose.all = true
+	case s.Kind.info().target == onServer:
+		ep.mayLose.onServer[s.Target] = true
+	case s.Kind == flushIPVS:
+		// See "Editing one director's table" in docs/operating.md.
+		ep.mayLose.udp = true
+	case s.Kind == powerCut || s.cutsOff():
+		// The mirror is some milliseconds behind the kernel.
+		ep.mayLose.newestAtSteps = append(ep.mayLose.newestAtSteps, i)
+	case s.endsSyncd():
+		ep.syncdEndedAt = append(ep.syncdEndedAt, i)
+	}
+	// A director without syncd neither sends nor gets new connections. That harms only clients
+	// that another event moves.
+	if slices.ContainsFunc(ep.events, Step.movesClients) {
+		ep.mayLose.sinceSteps = ep.syncdEndedAt
+	}
+}
+
+func (ep *episode) expect(s Step) expectation {
+	e := expectation{canServe: ep.canServe(), outageLimit: outageLimit, mayLose: ep.mayLose}
+	recovery := recoveryLimit
+	failing := 0
+	for _, event := range ep.events {
+		e.mayOverlapResources = e.mayOverlapResources || event.isSudden()
+		if event.failsClients() {
+			failing++
+		}
+		if event.failsClients() || event.cutsOff() || event.Kind == allServersDead {
+			recovery = trialRecoveryLimit
+			for _, role := range event.roles() {
+				e.mayBeOnTrial[role] = !isSingle(ep.config)
+			}
+		}
+	}
+	if isSingle(ep.config) {
+		// A standby is tested only by taking over, so each that fails clients costs an outage.
+		e.outageLimit *= time.Duration(max(1, failing))
+	}
+	for _, f := range ep.faults {
+		e.mustWarn = e.mustWarn || ep.mustBeReported(f, s)
+		for _, role := range f.roles() {
+			e.isIsolated[role] = e.isIsolated[role] || f.cutsOff() || f.staysOut()
+		}
+	}
+	if len(ep.faults) == 0 {
+		e.recoveryLimit = recovery
+		e.isQuiet = s.Kind == quiet || s.Kind == reload
+	}
+	return e
+}
+
+// canServe reports whether new clients can be served. One director is always untouched.
+func (ep *episode) canServe() bool {
+	deadServers := 0
+	for _, f := range ep.faults {
+		if f.Kind.info().target == onServer {
+			deadServers++
+		}
+	}
+	// Under 'saru freeze' failed probes move no share.
+	isHeldByFreeze := ep.hasFault(freeze) && slices.ContainsFunc(ep.faults, Step.failsClients)
+	return deadServers < numServers && !ep.hasFault(allServersDead) && !isHeldByFreeze
+}
+
+// mustBeReported reports whether the fault f rules out health 0 after the step s.
+func (ep *episode) mustBeReported(f, s Step) bool {
+	switch {
+	case f.Kind == freeze, f.Kind == reloadWeight, f.Kind == blockGossip:
+		// Every director can still serve.
+		return false
+	case f.Kind == drain:
+		return !ep.hasFault(freeze)
+	case f.failsClients() && isSingle(ep.config):
+		// Nobody probes a standby, and a former owner is one again after a minute.
+		return f.Target == 0 && f.Kind != bootWithNoServer && len(ep.events) == 1 && !s.IsRepair
+	}
+	return true
+}

@@ -1,0 +1,250 @@
+package chaos
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Variant is the kind of site.
+type Variant string
+
+const (
+	// Native has saru alone, with target local and a server on each director. It needs no IPVS.
+	Native Variant = "native"
+	// Guest has all three daemons, IPVS and two real servers.
+	Guest Variant = "guest"
+)
+
+const (
+	numDirectors = 3
+	numServers   = 2
+	// minSteps is the length at which a plan gets no further episode.
+	minSteps = 7
+)
+
+// Config is what a seed chooses for the whole run.
+type Config struct {
+	Variant Variant
+	Mode    string
+	// Forwarding is "dr", "nat" or "tun", as in checkd.toml, or "local".
+	Forwarding string
+	// HasOwnNetwork gives the directors a network for themselves, beside the clients' LAN.
+	HasOwnNetwork bool
+	// HasPreference, Failback and HasResources apply to mode single.
+	HasPreference, Failback, HasResources bool
+}
+
+func (c Config) String() string {
+	words := []string{c.Mode, c.Forwarding}
+	for _, option := range []struct {
+		isSet bool
+		word  string
+	}{{c.HasOwnNetwork, "own-network"}, {c.HasPreference, "prefer"}, {c.Failback, "failback"}, {c.HasResources, "resources"}} {
+		if option.isSet {
+			words = append(words, option.word)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// daemons lists a director's daemons in the order in which they start.
+func (c Config) daemons() []string {
+	if c.Variant == Native {
+		return []string{"saru"}
+	}
+	return []string{"checkd", "syncd", "saru"}
+}
+
+// A Step is one action, or the repair of an earlier one.
+type Step struct {
+	Kind Kind
+	// Target is the index of a real server, or the role of a director. In mode single the
+	// director that has the share at the start of the episode has role 0. Otherwise d1 has it.
+	Target int
+	// Daemon is set for the kinds that act on one daemon.
+	Daemon   string
+	IsRepair bool
+	// Watch is the time for which the step is watched at least.
+	Watch time.Duration
+}
+
+// roles returns the roles of the directors that the step acts on.
+func (s Step) roles() []int {
+	switch s.Kind.info().target {
+	case onDirector, onDaemon:
+		return []int{s.Target}
+	case onTwoDirectors:
+		return []int{s.Target, (s.Target + 1) % numDirectors}
+	}
+	return nil
+}
+
+// describe returns the step in words. names has the director of each role.
+func (s Step) describe(names [numDirectors]string) string {
+	words := []string{string(s.Kind)}
+	if s.IsRepair {
+		words = []string{"repair", string(s.Kind)}
+	}
+	if s.Daemon != "" {
+		words = append(words, s.Daemon)
+	}
+	for _, role := range s.roles() {
+		words = append(words, names[role])
+	}
+	if s.Kind.info().target == onServer {
+		words = append(words, fmt.Sprintf("r%d", s.Target+1))
+	}
+	return strings.Join(words, " ")
+}
+
+// A Plan is all that a seed decides.
+type Plan struct {
+	Seed   uint64
+	Config Config
+	Steps  []Step
+}
+
+func (p Plan) String() string {
+	names := [numDirectors]string{"d1", "d2", "d3"}
+	if isSingle(p.Config) {
+		names = [numDirectors]string{"owner", "standby-1", "standby-2"}
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s seed %d: %v\n", p.Config.Variant, p.Seed, p.Config)
+	for i, e := range expectations(p) {
+		fmt.Fprintf(&b, "  %2d  %-42s %v\n", i+1, p.Steps[i].describe(names), e)
+	}
+	return b.String()
+}
+
+// NewPlan returns the plan of a seed.
+func NewPlan(variant Variant, seed uint64) Plan {
+	r := rand.New(rand.NewPCG(seed, uint64(len(variant))))
+	p := Plan{Seed: seed, Config: chooseConfig(r, variant)}
+	quietEpisode := r.IntN(3)
+	for episode := 0; len(p.Steps) < minSteps || episode <= quietEpisode; episode++ {
+		if episode == quietEpisode {
+			p.Steps = append(p.Steps, Step{Kind: quiet})
+		} else {
+			p.Steps = append(p.Steps, chooseEpisode(r, p.Config)...)
+		}
+	}
+	for i := range p.Steps {
+		s := &p.Steps[i]
+		// Most steps end as soon as all is as it should be. Some go on beyond every deadline.
+		s.Watch = choose(r, 3*time.Second, 3*time.Second, 3*time.Second, 3*time.Second, 6*time.Second, 14*time.Second)
+		if !s.IsRepair {
+			s.Watch = max(s.Watch, s.Kind.info().minWatch)
+		}
+	}
+	return p
+}
+
+func choose[T any](r *rand.Rand, options ...T) T { return options[r.IntN(len(options))] }
+
+func chooseConfig(r *rand.Rand, variant Variant) Config {
+	c := Config{Variant: variant, Forwarding: "local", HasOwnNetwork: r.IntN(2) == 0}
+	c.Mode = choose(r, "flood", "flood", "forward", "auto", "single", "single")
+	if variant == Guest {
+		c.Forwarding = choose(r, "dr", "tun")
+		// LVS-NAT works only in these modes.
+		if (c.Mode == "flood" || isSingle(c)) && r.IntN(5) < 2 {
+			c.Forwarding = "nat"
+		}
+	}
+	if isSingle(c) {
+		c.HasPreference, c.Failback, c.HasResources = r.IntN(3) > 0, r.IntN(3) > 0, r.IntN(5) < 2
+	}
+	return c
+}
+
+// chooseEpisode returns one or two events, followed by their repairs in any order.
+func chooseEpisode(r *rand.Rand, c Config) []Step {
+	steps := []Step{chooseEvent(r, c)}
+	first := steps[0]
+	if followers := likelyFollowers(c, first); len(followers) > 0 && r.IntN(3) > 0 {
+		steps = append(steps, choose(r, followers...))
+	} else if first.Kind.info().hasRepair && (first.Kind == freeze || r.IntN(5) < 2) {
+		second := chooseEvent(r, c)
+		for !canOverlap(first, second) {
+			second = chooseEvent(r, c)
+		}
+		steps = append(steps, second)
+	}
+	for _, i := range r.Perm(len(steps)) {
+		if repair := steps[i]; repair.Kind.info().hasRepair {
+			repair.IsRepair = true
+			steps = append(steps, repair)
+		}
+	}
+	return steps
+}
+
+func chooseEvent(r *rand.Rand, c Config) Step {
+	var weighted []kindInfo
+	for _, info := range kindInfos {
+		if info.fits == nil || info.fits(c) {
+			weighted = append(weighted, slices.Repeat([]kindInfo{info}, info.weight)...)
+		}
+	}
+	info := choose(r, weighted...)
+	s := Step{Kind: info.kind}
+	switch {
+	case info.target == onCluster:
+	case info.target == onServer:
+		s.Target = r.IntN(numServers)
+	case info.kind == move:
+		s.Target = choose(r, 1, 2)
+	case isSingle(c):
+		s.Target = choose(r, 0, 0, 0, 1, 2)
+	default:
+		s.Target = r.IntN(numDirectors)
+	}
+	if info.target == onDaemon {
+		s.Daemon = choose(r, c.daemons()...)
+	}
+	return s
+}
+
+// likelyFollowers lists events that show the harm of a first event, which does none by itself.
+// Independent choices would seldom bring them together.
+func likelyFollowers(c Config, first Step) []Step {
+	same, next := first.Target, (first.Target+1)%numDirectors
+	switch {
+	case first.Kind == blockGossip:
+		return []Step{{Kind: restart, Target: same, Daemon: "saru"}, {Kind: restart, Target: next, Daemon: "saru"}, {Kind: drain, Target: same}}
+	case first.Daemon == "checkd" && (first.Kind == stop || first.Kind == kill):
+		return []Step{{Kind: deadServer}, {Kind: deadServer, Target: 1}, {Kind: flushIPVS, Target: same}}
+	case first.Kind == freeze && isSingle(c):
+		return []Step{{Kind: blockClients}}
+	}
+	return nil
+}
+
+// canOverlap reports whether second may happen before first is repaired. It leaves one director
+// untouched, which the model relies on, and keeps a repair from undoing the other event.
+func canOverlap(first, second Step) bool {
+	a, b := first.Kind.info().target, second.Kind.info().target
+	if a == onServer && b == onServer {
+		return first.Target != second.Target
+	}
+	if first.Kind == second.Kind && a == onCluster {
+		return false
+	}
+	for _, pair := range [][2]Step{{first, second}, {second, first}} {
+		one, other := pair[0], pair[1]
+		if one.Kind == allServersDead && other.Kind != freeze {
+			return false
+		}
+		// The lab's switch has only one far half.
+		if one.Kind == silentLink && other.Kind == silentLink {
+			return false
+		}
+	}
+	touched := slices.Concat(first.roles(), second.roles())
+	slices.Sort(touched)
+	return len(touched) < numDirectors && len(slices.Compact(slices.Clone(touched))) == len(touched)
+}

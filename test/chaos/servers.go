@@ -1,0 +1,104 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"saru/test/lab"
+)
+
+// A server answers each new connection, each byte and each datagram with its own index.
+type server struct {
+	node  *lab.Node
+	index byte
+	// udpAddr is the address that clients' datagrams have when they arrive, and so the source
+	// of the answers. The node need not have it yet.
+	udpAddr netip.AddrPort
+
+	// cancel is nil while the server is stopped.
+	cancel  context.CancelFunc
+	serving sync.WaitGroup
+}
+
+func (s *server) start() error {
+	config := net.ListenConfig{KeepAlive: -1, Control: func(_, _ string, c syscall.RawConn) error {
+		var err error
+		return errors.Join(c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) }), err)
+	}}
+	config.SetMultipathTCP(false)
+	ctx, cancel := context.WithCancel(context.Background())
+	s.cancel = cancel
+	return s.node.Do(func() error {
+		tcp, err := config.Listen(ctx, "tcp4", fmt.Sprintf(":%d", s.udpAddr.Port()))
+		if err != nil {
+			return fmt.Errorf("server on %s: %w", s.node, err)
+		}
+		udp, err := config.ListenPacket(ctx, "udp4", s.udpAddr.String())
+		if err != nil {
+			tcp.Close()
+			return fmt.Errorf("server on %s: %w", s.node, err)
+		}
+		s.serving.Go(func() { s.acceptConnections(ctx, tcp.(*net.TCPListener)) })
+		s.serving.Go(func() { s.answerDatagrams(udp) })
+		s.serving.Go(func() {
+			<-ctx.Done()
+			tcp.Close()
+			udp.Close()
+		})
+		return nil
+	})
+}
+
+// stop closes the ports and resets all connections, as the end of a process does.
+func (s *server) stop() {
+	if s.cancel != nil {
+		s.cancel()
+		s.serving.Wait()
+		s.cancel = nil
+	}
+}
+
+func (s *server) acceptConnections(ctx context.Context, l *net.TCPListener) {
+	for {
+		conn, err := l.AcceptTCP()
+		if err != nil {
+			return
+		}
+		s.serving.Go(func() { s.answerConnection(ctx, conn) })
+	}
+}
+
+func (s *server) answerConnection(ctx context.Context, conn *net.TCPConn) {
+	defer conn.Close()
+	// A lingering socket would keep a director's namespace through its power cut.
+	if conn.SetLinger(0) != nil {
+		return
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	for request := make([]byte, 1); ; {
+		if _, err := conn.Write([]byte{s.index}); err != nil {
+			return
+		}
+		if _, err := conn.Read(request); err != nil {
+			return
+		}
+	}
+}
+
+func (s *server) answerDatagrams(conn net.PacketConn) {
+	for request := make([]byte, 1); ; {
+		_, from, err := conn.ReadFrom(request)
+		if err != nil {
+			return
+		}
+		// The client counts an answer that cannot be sent.
+		_, _ = conn.WriteTo([]byte{s.index}, from)
+	}
+}

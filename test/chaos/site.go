@@ -1,0 +1,262 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sync/errgroup"
+
+	"saru/test/lab"
+)
+
+const (
+	servicePort = 80
+	numClients  = 2
+)
+
+var (
+	clusterNetwork = lab.Network{Interface: "eth1", Subnet: netip.MustParsePrefix("10.9.1.0/24")}
+	// insideNetwork has the real servers under LVS-NAT.
+	insideNetwork = lab.Network{Interface: "eth2", Subnet: netip.MustParsePrefix("10.9.2.0/24"), HasRealServers: true}
+	insideGateway = netip.MustParseAddr("10.9.2.1")
+)
+
+// A site is three directors with their servers and clients.
+type site struct {
+	config    Config
+	lab       *lab.Lab
+	directors []*director
+	// servers are the real servers, or in the native variant the directors' own.
+	servers []*server
+	// resources is nil in a site without resources.
+	resources *resourceLog
+}
+
+// newSite makes the network and the files, and starts servers and daemons. The caller must close
+// a site that is not nil, also after an error.
+func newSite(ctx context.Context, c Config, binDir, dir string) (*site, error) {
+	topology := lab.Topology{Directors: numDirectors, Clients: numClients}
+	if c.Variant == Guest {
+		topology.RealServers = numServers
+		if err := preload(c, binDir); err != nil {
+			return nil, err
+		}
+	}
+	if c.HasOwnNetwork {
+		topology.Networks = append(topology.Networks, clusterNetwork)
+	}
+	if c.Forwarding == "nat" {
+		topology.Networks = append(topology.Networks, insideNetwork)
+	}
+	l, err := lab.New(ctx, topology, dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &site{config: c, lab: l}
+	for _, d := range l.Directors {
+		s.directors = append(s.directors, &director{Node: d.Node, binDir: binDir, daemons: c.daemons(), running: map[string]*lab.Process{}})
+	}
+	if err := s.forEachDirector((*director).prepareMachine); err != nil {
+		return s, err
+	}
+	if err := s.startServers(); err != nil {
+		return s, err
+	}
+	if err := s.writeConfigs(ctx); err != nil {
+		return s, err
+	}
+	return s, s.forEachDirector(func(d *director) error { return d.startDaemons(ctx) })
+}
+
+// preload reads programs and modules that a step would otherwise be the first to need.
+// A counted clock leaps ahead while the guest waits for a file.
+func preload(c Config, binDir string) error {
+	if !lab.HasIPVS() {
+		return lab.ErrNoIPVS
+	}
+	programs := []string{"/proc/self/exe"}
+	for _, daemon := range c.daemons() {
+		programs = append(programs, filepath.Join(binDir, daemon))
+	}
+	if err := lab.Preload(programs...); err != nil {
+		return err
+	}
+	script := "modprobe ip_vs_wlc && ipvsadm -L && sleep 0 && rm -f '' && nft --check '" + firewall("output", "rt ip nexthop 10.9.0.21") + "'"
+	if out, err := exec.Command("sh", "-c", script).CombinedOutput(); err != nil {
+		return fmt.Errorf("preload: %w: %s", err, out)
+	}
+	return nil
+}
+
+func (s *site) close() error {
+	for _, server := range s.servers {
+		server.stop()
+	}
+	return s.lab.Close()
+}
+
+func (s *site) forEachDirector(f func(*director) error) error {
+	var group errgroup.Group
+	for _, d := range s.directors {
+		group.Go(func() error { return f(d) })
+	}
+	return group.Wait()
+}
+
+func (s *site) service() netip.AddrPort { return netip.AddrPortFrom(s.lab.Topology.VIP, servicePort) }
+
+// clusterAddr returns the address at which the other directors know d.
+func (s *site) clusterAddr(d *director) netip.Addr {
+	if s.config.HasOwnNetwork {
+		return clusterNetwork.AddrOf(d.Node)
+	}
+	return d.Addr
+}
+
+// serverAddrs returns the addresses at which the directors know the real servers.
+func (s *site) serverAddrs() (addrs []string) {
+	for _, r := range s.lab.RealServers {
+		addr := r.Addr
+		if s.config.Forwarding == "nat" {
+			addr = insideNetwork.AddrOf(r)
+		}
+		addrs = append(addrs, addr.String())
+	}
+	return addrs
+}
+
+func (s *site) startServers() error {
+	nodes := s.lab.RealServers
+	if s.config.Variant == Native {
+		for _, d := range s.directors {
+			nodes = append(nodes, d.Node)
+		}
+	}
+	for i, node := range nodes {
+		server := &server{node: node, index: byte(i), udpAddr: s.service()}
+		var err error
+		switch s.config.Forwarding {
+		case "tun":
+			err = node.SetUpTunnel(lab.IPIP)
+		case "nat":
+			server.udpAddr = netip.AddrPortFrom(insideNetwork.AddrOf(node), servicePort)
+			err = errors.Join(s.setServerVIP(node, netlink.AddrDel), node.Do(routeThroughInsideGateway))
+		}
+		if err != nil {
+			return err
+		}
+		s.servers = append(s.servers, server)
+		if err := server.start(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// routeThroughInsideGateway takes a real server off the clients' LAN.
+func routeThroughInsideGateway() error {
+	return errors.Join(
+		netlink.LinkSetDown(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: lab.Interface}}),
+		netlink.RouteAdd(&netlink.Route{Gw: insideGateway.AsSlice()}),
+	)
+}
+
+// setServerVIP adds or deletes the virtual address on a real server's lo.
+func (s *site) setServerVIP(r *lab.Node, change func(netlink.Link, *netlink.Addr) error) error {
+	return r.Do(func() error {
+		lo, err := netlink.LinkByName("lo")
+		if err != nil {
+			return err
+		}
+		return change(lo, &netlink.Addr{IPNet: netlink.NewIPNet(s.lab.Topology.VIP.AsSlice())})
+	})
+}
+
+// writeConfigs follows docs/guide-new.md: 'saru init' on d1, and an import on the others.
+func (s *site) writeConfigs(ctx context.Context) error {
+	first, others := s.directors[0], s.directors[1:]
+	peers := s.clusterAddr(others[0]).String() + "," + s.clusterAddr(others[1]).String()
+	args := []string{"init", "--address", s.service().String(), "--peers", peers, "--mode", s.config.Mode}
+	if s.config.Variant == Guest {
+		args = append(args, "--servers", strings.Join(s.serverAddrs(), ","))
+	}
+	if s.config.Forwarding == "nat" {
+		args = append(args, "--gateway", insideGateway.String())
+	}
+	if _, err := first.runSaru(ctx, args...); err != nil {
+		return err
+	}
+	if err := s.editConfigs(first); err != nil {
+		return err
+	}
+	// The export has the key, so it stays apart from the messages that a report may quote.
+	exported, err := first.Run(ctx, append([]string{"sh", "-c", `exec "$@" 2>/dev/null`, "sh"}, first.command("saru", "init", "--export")...)...)
+	if err != nil {
+		return fmt.Errorf("saru init --export: %w", errors.Unwrap(err))
+	}
+	return s.forEachDirector(func(d *director) (err error) {
+		if d != first {
+			_, err = d.RunWith(ctx, lab.Options{Stdin: []byte(exported)}, d.command("saru", "init", "--import")...)
+		}
+		return err
+	})
+}
+
+// editConfigs adds what 'saru init' has no flag for: the UDP service, the tunnel, and the
+// options of mode single.
+func (s *site) editConfigs(d *director) error {
+	c := s.config
+	if c.Variant == Guest {
+		err := d.editFile("checkd.toml", func(text string) string {
+			const header = "[[service]]\n"
+			if c.Forwarding == "tun" {
+				text = strings.Replace(text, header, header+"forward = 'tun'\n", 1)
+			}
+			_, service, _ := strings.Cut(text, header)
+			return text + "\n" + header + "protocol = 'udp'\n" + service
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if !isSingle(c) {
+		return nil
+	}
+	var notify string
+	if c.HasResources {
+		s.resources = &resourceLog{path: filepath.Join(s.lab.Dir, "resource.log")}
+		script := filepath.Join(s.lab.Dir, "resource")
+		if err := os.WriteFile(script, []byte(s.resources.script()), 0o755); err != nil {
+			return err
+		}
+		notify = fmt.Sprintf("\n[notify]\nresources = [%q]\n", script)
+	}
+	return d.editFile("saru.toml", func(text string) string {
+		text = setKey(text, "share", "failback", fmt.Sprint(c.Failback))
+		if c.HasPreference {
+			text = setKey(text, "share", "prefer", `["d1", "d2", "d3"]`)
+		}
+		return text + notify
+	})
+}
+
+// setKey sets a key in a section of a TOML text. No other section may have that key.
+func setKey(text, section, key, value string) string {
+	var edited strings.Builder
+	for line := range strings.Lines(text) {
+		if !strings.HasPrefix(line, key+" ") {
+			edited.WriteString(line)
+		}
+		if line == "["+section+"]\n" {
+			fmt.Fprintf(&edited, "%s = %s\n", key, value)
+		}
+	}
+	return edited.String()
+}

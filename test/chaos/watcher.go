@@ -1,0 +1,160 @@
+package chaos
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"saru/internal/control"
+	"saru/internal/eventlog"
+	"saru/internal/ownership"
+	"saru/internal/saru/api"
+	"saru/test/lab"
+)
+
+const (
+	pollInterval = time.Second
+	queryTimeout = 5 * time.Second
+	metricsAddr  = "127.0.0.1:9646"
+)
+
+// A watcher samples the directors' health and buckets.
+type watcher struct {
+	site  *site
+	clock func() time.Duration
+	// sampled gets a value after each sample, unless the last one is still unread.
+	sampled chan struct{}
+
+	mu      sync.Mutex
+	samples []sample
+}
+
+func (w *watcher) run(ctx context.Context) {
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		s := sample{at: w.clock()}
+		for i, d := range w.site.directors {
+			s.health[i] = noHealth
+			if p := d.process("saru"); p != nil {
+				level := d.pollHealth(ctx)
+				// A step may have ended the daemon meanwhile.
+				if d.process("saru") == p {
+					s.health[i], s.buckets[i] = level, readBuckets(ctx, p)
+				}
+			}
+		}
+		w.add(s)
+		select {
+		case w.sampled <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func (w *watcher) add(s sample) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.samples = append(w.samples, s)
+}
+
+func (w *watcher) samplesSince(t time.Duration) []sample {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(w.samples), func(s sample) bool { return s.at < t })
+}
+
+// pollHealth reads the metric saru_health, which costs much less than a command. It runs the
+// command if the metric is not there, as in release 0.2.0.
+func (d *director) pollHealth(ctx context.Context) int {
+	var page []byte
+	err := d.Do(func() error {
+		conn, err := net.DialTimeout("tcp4", metricsAddr, queryTimeout)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		_, err = io.WriteString(conn, "GET /metrics HTTP/1.0\r\nHost: "+metricsAddr+"\r\n\r\n")
+		if err := errors.Join(err, conn.SetDeadline(time.Now().Add(queryTimeout))); err != nil {
+			return err
+		}
+		page, err = io.ReadAll(conn)
+		return err
+	})
+	if _, rest, _ := bytes.Cut(page, []byte("\nsaru_health ")); err == nil && len(rest) > 0 {
+		return int(rest[0] - '0')
+	}
+	level, _ := d.runHealth(ctx)
+	return level
+}
+
+// runHealth returns the exit status and the line of 'saru health'.
+func (d *director) runHealth(ctx context.Context) (level int, line string) {
+	out, err := d.runSaru(ctx, "health")
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return exit.ExitCode(), strings.TrimSpace(out)
+	} else if err != nil {
+		return noHealth, err.Error()
+	}
+	return 0, strings.TrimSpace(out)
+}
+
+// querySaru decodes the answer to a request on saru's control socket.
+func querySaru(ctx context.Context, saru *lab.Process, path string, answer any) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	return control.NewClient(socketPath(saru)).Get(ctx, path, answer)
+}
+
+// readBuckets returns the buckets that a director serves. One that does not answer serves none.
+func readBuckets(ctx context.Context, saru *lab.Process) (set bucketSet) {
+	var report ownership.Report
+	if querySaru(ctx, saru, "/ownership", &report) == nil {
+		bitmap, _ := hex.DecodeString(report.ServedBucketsHex)
+		copy(set[:], bitmap)
+	}
+	return set
+}
+
+// findBucket returns the bucket of a flow, or -1.
+func (s *site) findBucket(ctx context.Context, d *director, f flow) int {
+	var explanation api.FlowExplanation
+	path := api.ExplainRequestPath(f.protocol(), f.client.String(), s.service().String())
+	if querySaru(ctx, d.process("saru"), path, &explanation) != nil {
+		return -1
+	}
+	return explanation.Bucket
+}
+
+// findDisturbance returns the first event since a time that reports trouble or moves buckets, or "".
+func (d *director) findDisturbance(ctx context.Context, since time.Time) (string, error) {
+	out, err := d.runSaru(ctx, "events", "--json")
+	if err != nil {
+		return "", err
+	}
+	for decoder := json.NewDecoder(strings.NewReader(out)); decoder.More(); {
+		var event eventlog.Event
+		if err := decoder.Decode(&event); err != nil {
+			return "", fmt.Errorf("events of %s: %w", d, err)
+		}
+		if event.Time.After(since) && (event.IsTrouble || event.BucketCount > 0) {
+			return event.Text, nil
+		}
+	}
+	return "", nil
+}
