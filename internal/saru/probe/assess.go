@@ -27,6 +27,11 @@ type Report struct {
 	// HasReducedShare means that the sender has given up some or all of its buckets, because
 	// probes through it failed.
 	HasReducedShare bool
+	// Services has the results for the single services.
+	Services ServiceResults
+	// RouterID identifies the router that the probes were handed to. It is 0 if there is none, and
+	// in the reports of release 0.2.0.
+	RouterID uint16
 }
 
 // An Assessment is the conclusion about one director, drawn from the probe reports of all

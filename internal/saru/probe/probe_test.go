@@ -11,9 +11,8 @@ import (
 
 var seeds = flag.Int("seeds", 30, "random courses of events that TestRandomFailuresAlwaysLeaveOneDirectorServing tries")
 
-// A failing director loses its share within 5 s. That takes 7 s if it lacks services, and 25 s
-// if it reaches no real server. After the repair it regains its full share. The others keep
-// theirs throughout.
+// A failing director loses its share within 5 s. After the repair it regains its full share. The
+// others keep theirs throughout.
 func TestFailingDirectorLosesShareAndRegainsIt(t *testing.T) {
 	for _, n := range []int{2, 3, 5, 16} {
 		for _, how := range []failure{mute, withoutServices, isolated, withoutServers} {
@@ -26,14 +25,7 @@ func TestFailingDirectorLosesShareAndRegainsIt(t *testing.T) {
 					})
 					bad := w.nodes[w.rand.IntN(n)]
 					bad.failure = how
-					within := 5 * time.Second
-					switch how {
-					case withoutServices:
-						within = 7 * time.Second
-					case withoutServers:
-						within = 25 * time.Second
-					}
-					w.run(within, func() { check(t, w, "the others", othersHaveFullShare(w, bad)) })
+					w.run(5*time.Second, func() { check(t, w, "the others", othersHaveFullShare(w, bad)) })
 					check(t, w, "soon after", bad.breaker.Allowance() != FullShare)
 					w.run(15*time.Second+time.Duration(w.rand.Int64N(int64(15*time.Second))), func() {
 						check(t, w, "later", bad.breaker.Allowance() != FullShare && othersHaveFullShare(w, bad))
@@ -149,6 +141,7 @@ func TestFailuresOutsideTheDirectorMoveNoShare(t *testing.T) {
 func TestDeadServerUnderSourceHashingMovesNoShare(t *testing.T) {
 	for _, n := range []int{3, 4} {
 		w := newWorld(1, n)
+		w.pinsProbes = true
 		w.nodes[0].hashedToDeadServer, w.nodes[1].hashedToDeadServer = true, true
 		w.run(2*time.Minute, func() { check(t, w, "nobody loses a share", slices.Equal(w.allowances(), repeated(FullShare, n))) })
 		if w.nodes[0].published.ViewByDirector["d3"] != ViewNoRealServer {
@@ -201,21 +194,21 @@ func (w *world) afterWarmUp(f func()) {
 	f()
 }
 
-// No director sends more than MaxProbesPerSecond probes a second, whatever the cluster's size and
-// failures, and every director is probed.
+// No director sends more than MaxProbesPerSecond probes a second and those that it has saved,
+// whatever the cluster's size and failures, and every director is probed.
 func TestProbeRateIsBounded(t *testing.T) {
 	for _, c := range []struct{ n, old int }{{2, 0}, {3, 0}, {16, 0}, {16, 15}, {16, 12}} {
 		w := newWorld(1, c.n)
 		w.oldDirectors = c.old
-		most := 0
-		count := func() {
-			for _, n := range w.nodes {
-				most = max(most, len(n.watcher.recentSendTimes))
-			}
+		const seconds = 30
+		countMost := func() (most int) {
+			forEachNode(w, func(n *simNode) { n.probesSent = 0 })
+			w.run(seconds*time.Second, func() {})
+			forEachNode(w, func(n *simNode) { most = max(most, n.probesSent) })
+			return most
 		}
-		w.run(10*time.Second, count)
-		if quiet := most; quiet > MaxProbesPerSecond || c.old == 0 && quiet > probersPerDirector+1 {
-			t.Errorf("%d directors, %d old: %d probes a second while all is well", c.n, c.old, quiet)
+		if quiet := countMost(); quiet > seconds*MaxProbesPerSecond+MaxSavedProbes || c.old == 0 && quiet > seconds*(probersPerDirector+1) {
+			t.Errorf("%d directors, %d old: %d probes in %d s while all is well", c.n, c.old, quiet, seconds)
 		}
 		views := 0
 		for _, n := range w.nodes {
@@ -224,10 +217,14 @@ func TestProbeRateIsBounded(t *testing.T) {
 		if want := c.n * min(probersPerDirector, c.n-1); c.old == 0 && views != want || c.old > 0 && views < c.n-1 {
 			t.Errorf("%d directors, %d old: %d views", c.n, c.old, views)
 		}
-		forEachNode(w, func(n *simNode) { n.failure = mute })
-		w.run(20*time.Second, count)
-		if most > MaxProbesPerSecond {
-			t.Errorf("%d directors, %d old: %d probes a second", c.n, c.old, most)
+		for _, fail := range []func(){
+			func() { w.deadServerRate = 0.5 },
+			func() { forEachNode(w, func(n *simNode) { n.failure = mute }) },
+		} {
+			fail()
+			if most := countMost(); most > seconds*MaxProbesPerSecond+MaxSavedProbes {
+				t.Errorf("%d directors, %d old: %d probes in %d s", c.n, c.old, most, seconds)
+			}
 		}
 	}
 }
@@ -279,7 +276,10 @@ func TestSharesDivideTheProbeRate(t *testing.T) {
 		const seconds = 60
 		for now := time.Duration(0); now < seconds*time.Second; now += step {
 			for _, a := range w.DueProbes(now, f) {
-				sent++
+				// An ACK probe accompanies a SYN twice a minute.
+				if a.Kind == SYNProbe {
+					sent++
+				}
 				w.RecordOutcome(now, a, OutcomeAccepted)
 			}
 		}
@@ -350,8 +350,11 @@ func TestSilentDirectorIsFoundWithAnyReplyTimeout(t *testing.T) {
 			if now > trialTimeout {
 				t.Fatalf("lease %v: no verdict within a trial", lease)
 			}
-			for _, a := range w.DueProbes(now, field) {
+			due := w.DueProbes(now, field)
+			if len(due) > 0 {
 				now += ReplyTimeout(lease)
+			}
+			for _, a := range due {
 				w.RecordOutcome(now, a, OutcomeNoReply)
 			}
 		}

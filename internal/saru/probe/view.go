@@ -1,6 +1,9 @@
 package probe
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A Kind is a type of probe.
 type Kind uint8
@@ -79,14 +82,20 @@ func (v View) String() string {
 // IsFailing reports whether the last connections were not accepted, whatever the cause.
 func (v View) IsFailing() bool { return v >= ViewUnclear }
 
+// isFinal reports whether more failed probes would add nothing to the view.
+func (v View) isFinal() bool { return v >= ViewNoRealServer }
+
 // When something that all directors need comes back, such as the router, their probes succeed
 // again one after another. So a director that has just recovered is reported as ViewDoubtful
 // for some rounds. Otherwise it would make the others look faulty by comparison.
 const (
 	doubtfulRoundsAfterRecovery = 3
-	// After ViewNoRealServer the wait is longer, because one of ten real servers may come back
-	// long before the others.
-	doubtfulRoundsAfterServerRecovery = 15
+	// The wait is longer while the director serves only a part of its connections, because one of
+	// ten real servers may come back long before the others.
+	doubtfulRoundsAfterPartialRecovery = 15
+	// Release 0.2.0 sends one SYN at a time, so it may find the one real server of ten that is back
+	// much later. Beside it, the wait after ViewNoRealServer is longer.
+	doubtfulRoundsBesideSlowProber = 15
 )
 
 // These thresholds determine after how many failed probes a director's View gets worse.
@@ -96,17 +105,47 @@ const (
 	failuresForDoubtfulView = 2
 	// timeoutsForSilentView is the number of probes in a row without a reply.
 	timeoutsForSilentView = 5
-	// resetsForRefusingView is the least number of SYNs in a row that the director must reset. It
-	// must also reset one for each service, up to maxResetsForRefusingView.
-	resetsForRefusingView    = 3
-	maxResetsForRefusingView = 8
-	// failuresForNoRealServerView is the number of failed SYNs in a row. It is high, because nine
-	// of ten real servers may be dead.
+	// resetsForRefusingView is the least number of SYNs in a row that the director must reset.
+	resetsForRefusingView = 3
+	// failuresForNoRealServerView is the number of failed SYNs in a row. It is high, because many
+	// real servers may have just died.
 	failuresForNoRealServerView = 30
-	// minFailureDuration is how long the timeouts or resets must have lasted before the View
-	// becomes ViewSilent or ViewRefusing.
+	// failuresBesideDeadServers replaces it while some real servers are known to be dead. Even if
+	// nine of ten are, only one in seven million runs of failures is that long.
+	failuresBesideDeadServers = 150
+	// minFailureDuration is how long the failures must have lasted before the View becomes final.
 	minFailureDuration = 2 * time.Second
+	// minFailureDurationBesideSlowProber replaces it for ViewNoRealServer beside release 0.2.0,
+	// which needs that long to notice that the real servers are dead for its peers too.
+	minFailureDurationBesideSlowProber = 6 * time.Second
 )
+
+// A director's scatter counts failures between accepted connections, with the weights of a
+// service's score. It reaches scatterForDoubt at two failures close together, and
+// scatterForDeadServers at three.
+const (
+	scatterForDoubt       = failureWeight * 3 / 2
+	scatterForDeadServers = 2*failureWeight + 1
+	maxScatter            = acceptedRunToRecover
+)
+
+// viewRules are the thresholds that depend on the cluster.
+type viewRules struct {
+	expectsSYNACK bool
+	// failuresForNoRealServer is 0 if no number of failures shows that the director reaches no real
+	// server.
+	failuresForNoRealServer int
+	durationForNoRealServer time.Duration
+	// doubtAfterRecovery and doubtAfterServerRecovery are for how long a director that has
+	// recovered is reported as ViewDoubtful.
+	doubtAfterRecovery, doubtAfterServerRecovery time.Duration
+}
+
+// A result is a probe with its outcome.
+type result struct {
+	Attempt
+	outcome Outcome
+}
 
 // A peerRecord holds the recent probe results and the probe schedule for one director.
 type peerRecord struct {
@@ -119,11 +158,22 @@ type peerRecord struct {
 	hasBuckets bool
 	// nextProbeAt is when the next probe is due.
 	nextProbeAt time.Duration
-	awaitsReply bool
-	// probesSent counts the probes, to alternate between their kinds.
-	probesSent int
-	// nextServiceIndex is the service for the next SYN.
-	nextServiceIndex int
+	// rules applied when the last batch was sent, at batchSentAt.
+	rules       viewRules
+	batchSentAt time.Duration
+	batchesSent int
+	// awaited counts the probes of the last batch that have no outcome yet, and results has the
+	// others.
+	awaited int
+	results []result
+
+	// services has a record for each service, by index.
+	services []serviceRecord
+	// nextServiceIndex, nextLikelyService and examinedService are where the searches for the next
+	// SYN's service continue.
+	nextServiceIndex, nextLikelyService, examinedService int
+	// scatter rises with each failure of a service that worked, while other SYNs are accepted.
+	scatter int
 	// lastAnsweredService is the service that replied last. ACK probes go there.
 	lastAnsweredService int
 	// lastOutcomeAt is when a probe last had an outcome.
@@ -136,10 +186,11 @@ type peerRecord struct {
 	// synTimeouts counts the SYNs among the consecutive unanswered probes.
 	synTimeouts int
 
-	// expectsSYNACK means that real servers should accept the SYNs.
-	expectsSYNACK bool
-	// consecutiveFailedSYNs counts the SYNs in a row that no real server accepted.
+	// consecutiveFailedSYNs counts the SYNs in a row that no real server accepted. The first of
+	// them was sent at firstFailedSYNSentAt, and untried has the services that none of them went to.
 	consecutiveFailedSYNs int
+	firstFailedSYNSentAt  time.Duration
+	untried               ServiceSet
 	// synsResetByDirector counts the recent SYNs in a row that the director itself reset,
 	// rather than a real server.
 	synsResetByDirector int
@@ -149,6 +200,8 @@ type peerRecord struct {
 	// hasClosedPortReplied means that a closed port once replied, so no firewall hid it then.
 	hasClosedPortReplied bool
 
+	// ackSentAt is when an ACK probe was last sent.
+	ackSentAt time.Duration
 	// ackAnsweredAt is when an ACK probe was last answered, or 0.
 	ackAnsweredAt time.Duration
 	// ackTimeouts counts the ACK probes in a row without a reply.
@@ -157,16 +210,82 @@ type peerRecord struct {
 	firewallDropsACKProbes bool
 }
 
+// addBatch updates the director's View and its services with the outcomes of a whole batch.
+func (r *peerRecord) addBatch(now time.Duration, results []result) {
+	accepted := slices.IndexFunc(results, func(p result) bool { return p.Kind == SYNProbe && p.outcome == OutcomeAccepted })
+	r.addServiceResults(results, accepted >= 0)
+	for _, p := range results {
+		if p.Kind == ACKProbe {
+			r.addOutcome(now, p.Attempt, p.outcome)
+		}
+	}
+	if accepted >= 0 {
+		r.addOutcome(now, results[accepted].Attempt, OutcomeAccepted)
+		return
+	}
+	if r.consecutiveFailedSYNs == 0 {
+		r.firstFailedSYNSentAt, r.untried = r.batchSentAt, firstServices(len(r.services))
+	}
+	for _, p := range results {
+		if p.Kind == SYNProbe && !p.isExtra {
+			// A service counts as tried even if no source port leads from it to this director.
+			r.untried &^= 1 << p.ServiceIndex
+			r.addOutcome(now, p.Attempt, p.outcome)
+		}
+	}
+}
+
+// addServiceResults adds a batch to the records of the services. If the director accepted no SYN
+// of the batch, it may be at fault itself. Then only the first failure counts, which is too little
+// for a result, but leads to more probes of that service.
+func (r *peerRecord) addServiceResults(results []result, wasAnyAccepted bool) {
+	worked := r.servicesWhere((*serviceRecord).isAnswered)
+	for _, p := range results {
+		if p.Kind == SYNProbe && p.outcome == OutcomeAccepted {
+			worked |= 1 << p.ServiceIndex
+		}
+	}
+	isFirstFailure := r.consecutiveFailedSYNs == 0
+	for _, p := range results {
+		if p.Kind != SYNProbe || p.outcome == OutcomeInconclusive || !r.rules.expectsSYNACK {
+			continue
+		}
+		s := &r.services[p.ServiceIndex]
+		switch s.wasLastAccepted = p.outcome == OutcomeAccepted; {
+		case s.wasLastAccepted:
+			s.addAcceptance()
+			r.scatter = max(0, r.scatter-1)
+		case wasAnyAccepted:
+			if s.addFailure(); worked.Has(p.ServiceIndex) {
+				r.scatter = min(r.scatter+failureWeight, maxScatter)
+			}
+		case isFirstFailure && !p.isExtra:
+			s.addFailure()
+			isFirstFailure = false
+		}
+	}
+}
+
+// servicesWhere returns the services whose records satisfy a condition.
+func (r *peerRecord) servicesWhere(holds func(*serviceRecord) bool) (set ServiceSet) {
+	for i := range r.services {
+		if holds(&r.services[i]) {
+			set |= 1 << i
+		}
+	}
+	return set
+}
+
 // addOutcome updates the counters and the director's View with the outcome of one probe.
 func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	if o == OutcomeInconclusive {
 		return
 	}
-	r.lastOutcomeAt, r.expectsSYNACK = now, a.expectsSYNACK
+	r.lastOutcomeAt = now
 	if r.view == ViewNoRealServer {
-		r.reportDoubtfulUntil = now + doubtfulRoundsAfterServerRecovery*a.roundInterval
+		r.reportDoubtfulUntil = now + r.rules.doubtAfterServerRecovery
 	} else if r.view.IsFailing() {
-		r.reportDoubtfulUntil = max(r.reportDoubtfulUntil, now+doubtfulRoundsAfterRecovery*a.roundInterval)
+		r.reportDoubtfulUntil = max(r.reportDoubtfulUntil, now+r.rules.doubtAfterRecovery)
 	}
 	if o == OutcomeNoReply {
 		r.addTimeout(now, a)
@@ -183,7 +302,7 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	}
 	if o == OutcomeAccepted {
 		r.firewallDropsACKProbes = r.firewallDropsACKProbes || r.ackTimeouts >= 2
-		r.consecutiveFailedSYNs, r.synsResetByDirector, r.hasClosedPortReplied = 0, 0, !a.expectsSYNACK
+		r.consecutiveFailedSYNs, r.synsResetByDirector, r.hasClosedPortReplied = 0, 0, !r.rules.expectsSYNACK
 		r.view = ViewServing
 		return
 	}
@@ -191,29 +310,41 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	if o != ResetByDirector {
 		r.synsResetByDirector = 0
 	} else if r.synsResetByDirector++; r.synsResetByDirector == 1 {
-		r.firstResetSYNSentAt = a.sentAt
+		r.firstResetSYNSentAt = r.batchSentAt
 	}
 	switch {
-	case r.synsResetByDirector >= max(resetsForRefusingView, min(a.serviceCount, maxResetsForRefusingView)) && now-r.firstResetSYNSentAt >= minFailureDuration:
+	case r.synsResetByDirector >= resetsForRefusingView && r.untried == 0 && now-r.firstResetSYNSentAt >= minFailureDuration:
 		r.view = ViewRefusing
 	case r.synsResetByDirector == 0 && r.consecutiveFailedSYNs >= resetsForRefusingView:
-		r.view = r.viewAfterFailedSYNs()
+		r.view = r.viewAfterFailedSYNs(now)
 	}
 }
 
 // viewAfterFailedSYNs returns the view after several SYNs that no real server accepted.
-func (r *peerRecord) viewAfterFailedSYNs() View {
-	if r.expectsSYNACK && r.consecutiveFailedSYNs >= failuresForNoRealServerView {
+func (r *peerRecord) viewAfterFailedSYNs(now time.Duration) View {
+	needed := r.rules.failuresForNoRealServer
+	if needed > 0 && r.consecutiveFailedSYNs >= needed && r.untried == 0 && now-r.firstFailedSYNSentAt >= r.rules.durationForNoRealServer {
 		return ViewNoRealServer
 	}
 	return ViewUnclear
+}
+
+// hasFailedEverywhere reports whether many SYNs in a row have failed, at all services.
+func (r *peerRecord) hasFailedEverywhere() bool {
+	return r.consecutiveFailedSYNs >= failuresForNoRealServerView && r.untried == 0
+}
+
+// awaitsMoreFailures reports whether the last SYNs failed, and more failures would change the View.
+func (r *peerRecord) awaitsMoreFailures() bool {
+	return r.consecutiveFailedSYNs > 0 && !r.view.isFinal() &&
+		(r.view != ViewUnclear || r.rules.failuresForNoRealServer > 0 || r.rules.expectsSYNACK && !r.hasFailedEverywhere())
 }
 
 // addTimeout records that a probe got no reply. An unanswered SYN may be a real server's
 // fault. So the director counts as ViewSilent only if it does not reset ACK probes either.
 func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 	if r.consecutiveTimeouts++; r.consecutiveTimeouts == 1 {
-		r.firstTimeoutSentAt = a.sentAt
+		r.firstTimeoutSentAt = r.batchSentAt
 	}
 	if a.Kind == ACKProbe {
 		r.ackTimeouts++
@@ -224,12 +355,12 @@ func (r *peerRecord) addTimeout(now time.Duration, a Attempt) {
 		// real server causes timeouts again and again.
 		r.synsResetByDirector = max(0, r.synsResetByDirector-1)
 	}
-	expectsReply := a.expectsSYNACK || r.hasClosedPortReplied
+	expectsReply := r.rules.expectsSYNACK || r.hasClosedPortReplied
 	switch {
 	case r.consecutiveTimeouts >= timeoutsForSilentView && r.ackTimeouts >= 2 && r.synTimeouts >= 2 && now-r.firstTimeoutSentAt >= minFailureDuration && !r.firewallDropsACKProbes && expectsReply:
 		r.view = ViewSilent
 	case r.consecutiveFailedSYNs >= resetsForRefusingView && r.synsResetByDirector == 0 && (r.firewallDropsACKProbes || r.ackTimeouts == 0 || !expectsReply):
-		r.view = r.viewAfterFailedSYNs()
+		r.view = r.viewAfterFailedSYNs(now)
 	}
 }
 
@@ -241,22 +372,8 @@ func (r *peerRecord) reportedView(now time.Duration) View {
 	return r.view
 }
 
-// nextProbeKind returns the kind of the next probe.
-func (r *peerRecord) nextProbeKind(resetsUnknown bool) Kind {
-	if r.synsResetByDirector > 0 || !resetsUnknown || r.probesSent%2 == 1 || r.consecutiveFailedSYNs >= resetsForRefusingView && r.ackTimeouts == 0 && r.probesSent%4 != 0 {
-		return SYNProbe
-	}
-	return ACKProbe
-}
-
-// needsQuickRetry reports whether the next probe should be sent early, because the last ones
-// failed but are not yet enough for a failing View.
+// needsQuickRetry reports whether the next batch should be sent early, because the last probes
+// failed but are not yet enough for a final View.
 func (r *peerRecord) needsQuickRetry() bool {
-	switch r.view {
-	case ViewSilent, ViewRefusing, ViewNoRealServer:
-		return false
-	case ViewUnclear:
-		return r.expectsSYNACK && r.consecutiveFailedSYNs > 0
-	}
-	return r.consecutiveTimeouts > 0 || r.synsResetByDirector > 0 || r.view == ViewServing && r.consecutiveFailedSYNs == 1
+	return r.awaitsMoreFailures() || !r.view.IsFailing() && r.consecutiveTimeouts > 0
 }

@@ -2,6 +2,7 @@ package probe
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -10,10 +11,18 @@ import (
 const (
 	// MinReplyTimeout is a probe's shortest timeout: see ReplyTimeout.
 	MinReplyTimeout = 400 * time.Millisecond
-	// MaxProbesPerSecond is the most probes that a director sends in a second. Several shares
-	// divide it among them, but each gets at least minProbesPerSecond.
+	// MaxProbesPerSecond is the most probes that a director sends in a second, on average. Several
+	// shares divide it among them, but each gets at least minProbesPerSecond.
 	MaxProbesPerSecond = 9
 	minProbesPerSecond = 2
+	// MaxSavedProbes is how many probes a director saves up, for the bursts that follow a failure.
+	// Several shares divide it too, but each gets at least minSavedProbes. Half of them are
+	// reserved for probes on which a View depends.
+	MaxSavedProbes = 180
+	minSavedProbes = 80
+
+	// hurryDuration is for how long all directors are probed more often after a View got worse.
+	hurryDuration = 3 * time.Second
 
 	// ackAnswerLifetime is how long an answered ACK probe counts for Report.WasACKProbeAnswered.
 	ackAnswerLifetime = time.Minute
@@ -35,14 +44,16 @@ func ReplyTimeout(lease time.Duration) time.Duration {
 type Cluster struct {
 	// Directors lists the directors that are heard, including this one, in any order.
 	Directors []Director
-	// ServiceCount is the number of virtual services to probe. It is at least 1.
+	// ServiceCount is the number of virtual services to probe, up to MaxServices. It is used only
+	// if Services is empty, for services about which nothing else is known.
 	ServiceCount int
+	// Services lists the virtual services to probe, in the same order on all directors.
+	Services []Service
 	// ExpectsSYNACK means that real servers accept connections to those services. Otherwise
 	// the targets are closed ports.
 	ExpectsSYNACK bool
-	// DirectorsAreServers means that the directors are the servers, so a SYN costs no more
-	// than an ACK.
-	DirectorsAreServers bool
+	// IsPathUnproven means that the path may carry no probes at all, so they are sent one by one.
+	IsPathUnproven bool
 }
 
 // A Director describes one director of the share to a Scheduler.
@@ -62,34 +73,45 @@ type Director struct {
 type Attempt struct {
 	ToDirector string
 	Kind       Kind
-	// ServiceIndex is the index of the virtual service. It is below Cluster.ServiceCount.
+	// ServiceIndex is the index of the virtual service in Cluster.Services.
 	ServiceIndex int
 
-	serviceCount  int
-	expectsSYNACK bool
-	sentAt        time.Duration
-	// roundInterval is the time between two probes of one director.
-	roundInterval time.Duration
+	// isExtra means that the service may well fail, which would show nothing about the director.
+	isExtra bool
 }
 
 // A Scheduler schedules one director's probes and keeps their results. It is not safe for
 // concurrent use.
 type Scheduler struct {
 	ownName string
-	// roundInterval is the time between two probes of one director.
-	roundInterval time.Duration
-	// maxProbesPerSecond is the most probes in a second.
-	maxProbesPerSecond int
-	recordByDirector   map[string]*peerRecord
-	// recentSendTimes has the times of the last second's probes, oldest first.
-	recentSendTimes []time.Duration
+	// roundInterval is the time between two batches for one director, while all is well.
+	roundInterval    time.Duration
+	recordByDirector map[string]*peerRecord
+	budget           budget
+
+	services []Service
+	listID   uint16
+	// everAnswered has the services that any director has ever found to work.
+	everAnswered ServiceSet
+
+	// The remaining fields follow from the reports that NoteReports got last.
+	reports map[string]Report
+	// reported is the union of their results for the services.
+	reported ServiceResults
+	// hasSlowProber means that a director of release 0.2.0 probes too.
+	hasSlowProber bool
+	// hurryUntil is when the haste ends that a worse View has caused.
+	hurryUntil time.Duration
 }
 
 // NewScheduler returns the Scheduler of the director called self for one share. shares is how
 // many shares that director has, since they divide the probe rate among them.
 func NewScheduler(self string, shares int) *Scheduler {
-	every := time.Second * time.Duration((probersPerDirector*shares+MaxProbesPerSecond-1)/MaxProbesPerSecond)
-	return &Scheduler{ownName: self, roundInterval: every, maxProbesPerSecond: max(minProbesPerSecond, MaxProbesPerSecond/shares), recordByDirector: map[string]*peerRecord{}}
+	return &Scheduler{
+		ownName: self, recordByDirector: map[string]*peerRecord{}, listID: listIDOf(nil),
+		roundInterval: time.Second * time.Duration((probersPerDirector*shares+MaxProbesPerSecond-1)/MaxProbesPerSecond),
+		budget:        budget{cost: time.Second / time.Duration(max(minProbesPerSecond, MaxProbesPerSecond/shares)), capacity: max(minSavedProbes, MaxSavedProbes/shares)},
+	}
 }
 
 // DirectorsProbedBy returns the directors that self probes. The directors form a ring, sorted by
@@ -112,89 +134,203 @@ func DirectorsProbedBy(self string, all []Director) (names []string) {
 	return names
 }
 
+// minBatchBudget is enough for an ACK and two SYNs, which every batch needs at most, except bursts.
+const minBatchBudget = 3
+
 // DueProbes returns the probes that are due. The caller must pass the outcome of each to
 // RecordOutcome, soon after ReplyTimeout at the latest. Call DueProbes about every 100 ms.
 func (w *Scheduler) DueProbes(now time.Duration, c Cluster) (due []Attempt) {
-	watched := DirectorsProbedBy(w.ownName, c.Directors)
-	for name := range w.recordByDirector {
-		if !slices.Contains(watched, name) {
-			delete(w.recordByDirector, name)
-		}
+	if len(c.Services) == 0 {
+		c.Services = make([]Service, max(1, c.ServiceCount))
 	}
-	w.recentSendTimes = slices.DeleteFunc(w.recentSendTimes, func(at time.Duration) bool { return now-at >= time.Second })
+	w.setServices(c.Services)
+	watched := DirectorsProbedBy(w.ownName, c.Directors)
+	maps.DeleteFunc(w.recordByDirector, func(name string, _ *peerRecord) bool { return !slices.Contains(watched, name) })
 	for _, name := range watched {
 		if w.recordByDirector[name] == nil {
-			w.recordByDirector[name] = &peerRecord{nextProbeAt: now, lastOutcomeAt: now}
+			w.recordByDirector[name] = &peerRecord{nextProbeAt: now, lastOutcomeAt: now, services: make([]serviceRecord, len(w.services))}
 		}
 	}
-	// If the rate does not allow all probes, the most overdue go first.
+	// If the budget does not allow all probes, the most overdue go first.
 	slices.SortStableFunc(watched, func(a, b string) int {
 		return cmp.Compare(w.recordByDirector[a].nextProbeAt, w.recordByDirector[b].nextProbeAt)
 	})
 	for _, name := range watched {
 		r := w.recordByDirector[name]
 		d := c.Directors[slices.IndexFunc(c.Directors, func(d Director) bool { return d.Name == name })]
-		viewLifetime := roundsUntilViewExpires * w.roundInterval
-		// Forget the old result before a director without buckets gets some back as a trial,
-		// however long a round of probes is.
-		if !d.HasBuckets {
-			viewLifetime = delayBeforeTrial - time.Second
-		}
-		if now-r.lastOutcomeAt >= viewLifetime {
-			*r = peerRecord{nextProbeAt: r.nextProbeAt, awaitsReply: r.awaitsReply, probesSent: r.probesSent, lastOutcomeAt: now, firewallDropsACKProbes: r.firewallDropsACKProbes, hasClosedPortReplied: r.hasClosedPortReplied}
-		}
-		r.hasBuckets = d.HasBuckets
-		if !d.HasBuckets || r.awaitsReply || now < r.nextProbeAt || len(w.recentSendTimes) >= w.maxProbesPerSecond {
+		w.forgetOldResults(now, r, d)
+		if r.hasBuckets = d.HasBuckets; !d.HasBuckets || r.awaited > 0 || now < r.nextProbeAt || w.budget.available(now) < minBatchBudget {
 			continue
 		}
-		a := Attempt{ToDirector: name, Kind: r.nextProbeKind(d.ResetsUnknownConns), ServiceIndex: r.lastAnsweredService, serviceCount: max(1, c.ServiceCount), expectsSYNACK: c.ExpectsSYNACK, sentAt: now, roundInterval: w.roundInterval}
-		if c.DirectorsAreServers && r.consecutiveTimeouts == 0 && r.ackAnsweredAt != 0 && now-r.ackAnsweredAt < ackAnswerLifetime/2 {
-			// A SYN finds a dead server one round sooner.
-			a.Kind = SYNProbe
-		}
-		if a.Kind == SYNProbe {
-			a.ServiceIndex = r.nextServiceIndex
-			r.nextServiceIndex++
-		}
-		a.ServiceIndex %= a.serviceCount
-		r.probesSent++
-		r.awaitsReply = true
+		r.rules = w.rulesFor(name, c)
+		b := w.planBatch(now, r, d, c)
+		probes := b.probes[:min(len(b.probes), max(b.needed, w.budget.spare(now)), w.budget.available(now))]
+		w.budget.spend(now, len(probes))
+		r.batchesSent++
+		r.awaited, r.batchSentAt = len(probes), now
 		// A director that watches many others probes each of them less often.
 		r.nextProbeAt = now + w.roundInterval*time.Duration(1+(len(watched)-1)/MaxProbesPerSecond)
-		w.recentSendTimes = append(w.recentSendTimes, now)
-		due = append(due, a)
+		for _, a := range probes {
+			if a.ToDirector = name; a.Kind == ACKProbe {
+				r.ackSentAt = now
+			} else {
+				r.services[a.ServiceIndex].lastBatch = r.batchesSent
+			}
+			due = append(due, a)
+		}
 	}
 	return due
 }
 
-// ProbeSoonerIfAnyDoubtful brings the next probes forward to one second while any report has a
-// ViewDoubtful. Otherwise, if all directors failed at once, an outdated ViewServing of one
-// would put the blame on the director that was probed first.
-func (w *Scheduler) ProbeSoonerIfAnyDoubtful(reports map[string]Report) {
-	doubts := false
-	for _, r := range reports {
-		for _, v := range r.ViewByDirector {
-			doubts = doubts || v == ViewDoubtful
+// forgetOldResults makes a director's View unknown if no probe has had an outcome for long.
+func (w *Scheduler) forgetOldResults(now time.Duration, r *peerRecord, d Director) {
+	lifetime := roundsUntilViewExpires * w.roundInterval
+	// Forget the old result before a director without buckets gets some back as a trial,
+	// however long a round of probes is.
+	if !d.HasBuckets {
+		lifetime = delayBeforeTrial - time.Second
+	}
+	if now-r.lastOutcomeAt >= lifetime && r.awaited == 0 {
+		*r = peerRecord{
+			nextProbeAt: r.nextProbeAt, batchesSent: r.batchesSent, nextServiceIndex: r.nextServiceIndex, lastOutcomeAt: now, services: make([]serviceRecord, len(w.services)),
+			firewallDropsACKProbes: r.firewallDropsACKProbes, hasClosedPortReplied: r.hasClosedPortReplied,
 		}
 	}
-	for _, r := range w.recordByDirector {
-		if doubts && w.roundInterval > time.Second && r.view == ViewServing {
-			r.nextProbeAt = min(r.nextProbeAt, r.lastOutcomeAt+time.Second)
+}
+
+// setServices adopts a list of services. Those that were in the old list keep their results.
+func (w *Scheduler) setServices(services []Service) {
+	old := w.services
+	w.services = services
+	if slices.EqualFunc(old, services, func(a, b Service) bool { return a.Addr == b.Addr }) {
+		return
+	}
+	oldIndex, everAnswered := make([]int, len(services)), ServiceSet(0)
+	for i, s := range services {
+		oldIndex[i] = slices.IndexFunc(old, func(o Service) bool { return o.Addr == s.Addr })
+		if oldIndex[i] >= 0 && w.everAnswered.Has(oldIndex[i]) {
+			everAnswered |= 1 << i
 		}
+	}
+	w.listID, w.everAnswered, w.reported = listIDOf(services), everAnswered, ServiceResults{}
+	for _, r := range w.recordByDirector {
+		records := make([]serviceRecord, len(services))
+		for i, from := range oldIndex {
+			if from >= 0 {
+				records[i] = r.services[from]
+			}
+		}
+		// The outcomes of a batch that is under way are dropped, since its indexes are outdated.
+		r.services, r.untried, r.lastAnsweredService, r.awaited, r.results = records, w.allServices(), 0, 0, nil
+	}
+}
+
+func (w *Scheduler) allServices() ServiceSet { return firstServices(len(w.services)) }
+
+// pinningServices returns the services that give all of this director's probes to one real server.
+func (w *Scheduler) pinningServices() (set ServiceSet) {
+	for i, s := range w.services {
+		if s.PinsProbesToOneServer {
+			set |= 1 << i
+		}
+	}
+	return set
+}
+
+// rulesFor returns the thresholds for the View of the director called name.
+func (w *Scheduler) rulesFor(name string, c Cluster) viewRules {
+	rules := viewRules{
+		expectsSYNACK: c.ExpectsSYNACK, failuresForNoRealServer: failuresForNoRealServerView, durationForNoRealServer: minFailureDuration,
+		doubtAfterRecovery: doubtfulRoundsAfterRecovery * w.roundInterval, doubtAfterServerRecovery: doubtfulRoundsAfterRecovery * w.roundInterval,
+	}
+	if w.hasSlowProber {
+		rules.durationForNoRealServer, rules.doubtAfterServerRecovery = minFailureDurationBesideSlowProber, doubtfulRoundsBesideSlowProber*w.roundInterval
+	}
+	switch {
+	case !c.ExpectsSYNACK:
+		rules.failuresForNoRealServer = 0
+	case w.reported.HasScatteredFailures:
+		rules.failuresForNoRealServer = failuresBesideDeadServers
+	}
+	return rules
+}
+
+// NoteReports takes the latest reports of all directors, including this one. When a View gets
+// worse or begins to recover, all directors are probed more often for a while. Otherwise, if all
+// failed at once, an outdated ViewServing of one would put the blame on the director that was
+// probed first.
+func (w *Scheduler) NoteReports(now time.Duration, reports map[string]Report) {
+	w.reported, w.hasSlowProber = ServiceResults{ListID: w.listID}, false
+	for by, report := range reports {
+		for of, v := range report.ViewByDirector {
+			if v >= ViewDoubtful && v != w.reports[by].ViewByDirector[of] {
+				w.hurryUntil = now + hurryDuration
+			}
+		}
+		results := report.Services
+		w.hasSlowProber = w.hasSlowProber || results.ListID == 0 && len(report.ViewByDirector) > 0
+		w.reported.HasScatteredFailures = w.reported.HasScatteredFailures || results.HasScatteredFailures
+		if results.ListID == w.listID {
+			w.reported.Answered |= results.Answered & w.allServices()
+			w.reported.Failing |= results.Failing & w.allServices()
+		}
+	}
+	w.reports = reports
+	w.everAnswered |= w.reported.Answered
+	for _, r := range w.recordByDirector {
+		w.bringNextBatchForward(now, r)
+	}
+}
+
+// IsHurried reports whether a View has changed lately, so that a director may be about to be found
+// at fault.
+func (w *Scheduler) IsHurried(now time.Duration) bool { return now < w.hurryUntil }
+
+// needsComparison reports whether more probes should show if a failure is common to all directors.
+// They are not needed once some real servers are known to be dead.
+func (w *Scheduler) needsComparison(now time.Duration) bool {
+	return w.IsHurried(now) && !w.reported.HasScatteredFailures
+}
+
+// ServiceResults returns the union of all directors' results for the services, and the services
+// that were ever answered.
+func (w *Scheduler) ServiceResults() (services []Service, results ServiceResults, everAnswered ServiceSet) {
+	return w.services, w.reported, w.everAnswered
+}
+
+// bringNextBatchForward shortens the wait for a director's next batch while results are needed.
+func (w *Scheduler) bringNextBatchForward(now time.Duration, r *peerRecord) {
+	// After inconclusive probes, more of the same would not help.
+	if r.awaited > 0 || r.lastOutcomeAt < r.batchSentAt {
+		return
+	}
+	wantsMore := w.needsComparison(now) || r.servicesWhere((*serviceRecord).isUndecided) != 0
+	if r.consecutiveFailedSYNs > 0 {
+		wantsMore = w.IsHurried(now) || w.reported.HasScatteredFailures
+	}
+	switch {
+	case r.needsQuickRetry(), r.rules.expectsSYNACK && wantsMore && w.budget.spare(now) > smallBatchSize:
+		r.nextProbeAt = min(r.nextProbeAt, max(now, r.batchSentAt+MinReplyTimeout))
+	case w.IsHurried(now):
+		r.nextProbeAt = min(r.nextProbeAt, r.lastOutcomeAt+time.Second)
 	}
 }
 
 // RecordOutcome records the outcome of a probe.
 func (w *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
 	r := w.recordByDirector[a.ToDirector]
-	if r == nil {
-		// The director is not watched any more.
+	if r == nil || r.awaited == 0 || a.ServiceIndex >= len(r.services) {
+		// The director is not watched any more, or the services have changed.
 		return
 	}
-	r.awaitsReply = false
-	r.addOutcome(now, a, o)
-	if r.needsQuickRetry() {
-		r.nextProbeAt = min(r.nextProbeAt, max(now, a.sentAt+MinReplyTimeout))
+	r.results = append(r.results, result{a, o})
+	if r.awaited--; r.awaited == 0 {
+		r.addBatch(now, r.results)
+		for _, p := range r.results {
+			w.clearRecoveredService(p.ServiceIndex)
+		}
+		r.results = r.results[:0]
+		w.bringNextBatchForward(now, r)
 	}
 }
 
@@ -203,24 +339,61 @@ func (w *Scheduler) RecordOutcome(now time.Duration, a Attempt, o Outcome) {
 func (w *Scheduler) NextDueAt() time.Duration {
 	next := time.Duration(math.MaxInt64)
 	for _, r := range w.recordByDirector {
-		if r.hasBuckets && !r.awaitsReply {
+		if r.hasBuckets && r.awaited == 0 {
 			next = min(next, r.nextProbeAt)
 		}
 	}
-	if len(w.recentSendTimes) >= w.maxProbesPerSecond {
-		next = max(next, w.recentSendTimes[0]+time.Second)
-	}
-	return next
+	return max(next, w.budget.availableAt(minBatchBudget))
 }
 
-// Report returns this director's probe results. The caller sets LANReach and HasReducedShare.
+// Report returns this director's probe results. The caller sets LANReach, HasReducedShare and
+// RouterID.
 func (w *Scheduler) Report(now time.Duration) Report {
-	r := Report{ViewByDirector: map[string]View{}}
+	r := Report{ViewByDirector: map[string]View{}, Services: ServiceResults{ListID: w.listID}}
 	for name, record := range w.recordByDirector {
-		if v := record.reportedView(now); v != ViewUnknown {
+		v := record.reportedView(now)
+		if v == ViewServing && w.isUnfitForComparison(now, record) {
+			v = ViewDoubtful
+		}
+		if v != ViewUnknown {
 			r.ViewByDirector[name] = v
 		}
 		r.WasACKProbeAnswered = r.WasACKProbeAnswered || record.ackAnsweredAt != 0 && now-record.ackAnsweredAt < ackAnswerLifetime
+		if record.hasBuckets && !w.reports[name].HasReducedShare {
+			w.addServiceResults(&r.Services, record)
+		}
 	}
 	return r
+}
+
+// addServiceResults adds what the probes through one director show about the services.
+func (w *Scheduler) addServiceResults(results *ServiceResults, r *peerRecord) {
+	if r.hasFailedEverywhere() && (r.view == ViewUnclear || r.view == ViewNoRealServer) {
+		// The clients that are hashed like this director fail, whoever is to blame.
+		results.Failing |= w.pinningServices()
+	}
+	if !r.view.isFinal() {
+		results.Answered |= r.servicesWhere((*serviceRecord).isAnswered)
+		results.Failing |= r.servicesWhere(func(s *serviceRecord) bool { return s.isFailing })
+		results.HasScatteredFailures = results.HasScatteredFailures || r.scatter >= scatterForDeadServers
+	}
+}
+
+// isUnfitForComparison reports whether a director that serves only a part of its connections must
+// not be the evidence against one that seems to reach no real server. The probers of that director
+// may not have heard of the dead real servers yet, or not have found the few that are back.
+func (w *Scheduler) isUnfitForComparison(now time.Duration, r *peerRecord) bool {
+	hasJustRecovered := now < r.reportDoubtfulUntil+doubtfulRoundsAfterPartialRecovery*w.roundInterval
+	return r.scatter >= scatterForDoubt && (w.IsHurried(now) || hasJustRecovered) && w.isAnyViewReported(ViewNoRealServer)
+}
+
+func (w *Scheduler) isAnyViewReported(view View) bool {
+	for _, r := range w.reports {
+		for _, v := range r.ViewByDirector {
+			if v == view {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -17,11 +18,16 @@ import (
 //	3fa9c1    a director: the start of the SHA-256 of its name
 //	s         the sender's View of that director
 //
-// Further characters, and unknown letters, are reserved for later versions.
+// A semicolon and five numbers in base 36 may follow, as in ";1ekf,v,w,0,0": the ListID, Answered,
+// Failing and HasScatteredFailures of the ServiceResults, and the RouterID. Release 0.2.0 skips
+// them as unknown directors.
+//
+// Further numbers, and unknown letters, are reserved for later versions.
 const (
 	reportHeaderSize = 3
 	directorIDSize   = 6
 	encodedViewSize  = directorIDSize + 1
+	numberBase       = 36
 )
 
 // letterByView has the encoding of each view.
@@ -46,6 +52,15 @@ func (r Report) Text() string {
 			b = append(append(b, shortDirectorID(name)...), l)
 		}
 	}
+	if s := r.Services; s.ListID != 0 {
+		scattered, separator := uint64(0), byte(';')
+		if s.HasScatteredFailures {
+			scattered = 1
+		}
+		for _, n := range []uint64{uint64(s.ListID), uint64(s.Answered), uint64(s.Failing), scattered, uint64(r.RouterID)} {
+			b, separator = strconv.AppendUint(append(b, separator), n, numberBase), ','
+		}
+	}
 	return string(b)
 }
 
@@ -59,7 +74,9 @@ func ParseReport(text string, names []string) (r Report, ok bool) {
 	if reach := LANReach(text[0] - '0'); reach <= HearsLANHosts {
 		r.LANReach = reach
 	}
-	for text = text[reportHeaderSize:]; len(text) >= encodedViewSize; text = text[encodedViewSize:] {
+	text, numbers, _ := strings.Cut(text[reportHeaderSize:], ";")
+	r.Services, r.RouterID = parseNumbers(numbers)
+	for ; len(text) >= encodedViewSize; text = text[encodedViewSize:] {
 		i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(text, shortDirectorID(name)) })
 		if i < 0 {
 			continue
@@ -71,4 +88,18 @@ func ParseReport(text string, names []string) (r Report, ok bool) {
 		}
 	}
 	return r, true
+}
+
+// parseNumbers decodes what follows the semicolon. It returns zeros for malformed text.
+func parseNumbers(text string) (results ServiceResults, routerID uint16) {
+	var n [5]uint64
+	for i, bitSize := range [...]int{16, 64, 64, 64, 16} {
+		field, rest, _ := strings.Cut(text, ",")
+		number, err := strconv.ParseUint(field, numberBase, bitSize)
+		if err != nil || i == 0 && number == 0 {
+			return ServiceResults{}, 0
+		}
+		n[i], text = number, rest
+	}
+	return ServiceResults{ListID: uint16(n[0]), Answered: ServiceSet(n[1]), Failing: ServiceSet(n[2]), HasScatteredFailures: n[3]&1 != 0}, uint16(n[4])
 }

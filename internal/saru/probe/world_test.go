@@ -3,6 +3,7 @@ package probe
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -40,6 +41,10 @@ type world struct {
 	lossRate float64
 	// deadServerRate is the fraction of the SYNs that meet a dead real server.
 	deadServerRate float64
+	// deadServices accept no connection through any director.
+	deadServices ServiceSet
+	// pinsProbes means that the services' scheduler hashes the source address.
+	pinsProbes     bool
 	maxReportDelay time.Duration
 	// The last oldDirectors nodes run an old version, which sends no reports.
 	oldDirectors int
@@ -62,6 +67,10 @@ type simNode struct {
 	// hashedToDeadServer means that source hashing sends all this director's probes to a dead
 	// real server.
 	hashedToDeadServer bool
+	// deadServices accept no connection through this director.
+	deadServices ServiceSet
+	// probesSent counts the director's probes.
+	probesSent int
 	// firewallDropsACKProbes means that the director's firewall drops packets of unknown
 	// connections.
 	dropsACKs bool
@@ -91,7 +100,10 @@ func newWorld(seed uint64, n int) *world {
 func (w *world) sendsReports(i int) bool { return i < len(w.nodes)-w.oldDirectors }
 
 func (w *world) cluster() (f Cluster) {
-	f.ServiceCount, f.ExpectsSYNACK = w.services, w.services > 0
+	f.ExpectsSYNACK = w.services > 0
+	for i := range w.services {
+		f.Services = append(f.Services, Service{netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(i+1)), w.pinsProbes})
+	}
 	for i, n := range w.nodes {
 		f.Directors = append(f.Directors, Director{Name: n.name, SendsReports: w.sendsReports(i), HasBuckets: n.openSince >= 0 && w.now-n.openSince > time.Second, ResetsUnknownConns: n.openSince >= 0 && w.now-n.openSince > resetSuppression})
 	}
@@ -111,7 +123,7 @@ func (w *world) outcome(from, to int, a Attempt) (Outcome, time.Duration) {
 		return OutcomeAccepted, 0
 	case n.failure == withoutServices:
 		return ResetByDirector, 0
-	case n.failure == withoutServers || w.nodes[from].hashedToDeadServer || w.rand.Float64() < w.deadServerRate:
+	case n.failure == withoutServers || (w.deadServices | n.deadServices).Has(a.ServiceIndex) || w.nodes[from].hashedToDeadServer || w.rand.Float64() < w.deadServerRate:
 		if w.rand.IntN(2) == 0 {
 			return ResetByServer, 0
 		}
@@ -138,6 +150,7 @@ func (w *world) run(d time.Duration, check func()) {
 			}
 			for _, a := range n.watcher.DueProbes(w.now, f) {
 				to := slices.IndexFunc(w.nodes, func(o *simNode) bool { return o.name == a.ToDirector })
+				n.probesSent++
 				what, after := w.outcome(i, to, a)
 				w.inFlight = append(w.inFlight, pendingOutcome{w.now + after, i, a, what})
 			}
@@ -176,7 +189,7 @@ func (w *world) updateBreakers() {
 		if !w.sendsReports(i) {
 			continue
 		}
-		n.watcher.ProbeSoonerIfAnyDoubtful(all)
+		n.watcher.NoteReports(w.now, all)
 		was := n.breaker.Allowance()
 		if is := n.breaker.Update(w.now, Assess(n.name, all)); is != was {
 			n.enteredAt[is] = w.now

@@ -216,7 +216,7 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 		m.breaker, own[m.faultyPathIndex] = probe.CircuitBreaker{}, probe.Assessment{}
 	}
 	interval = assessInterval
-	if v := assessments[m.settings.NodeName]; m.mayGiveShareAway.Load() && (v.IsAtFault || v.View == probe.ViewDoubtful) {
+	if v := assessments[m.settings.NodeName]; m.mayGiveShareAway.Load() && (v.IsAtFault || v.View >= probe.ViewDoubtful && v.path.scheduler.IsHurried(m.now())) {
 		interval = urgentAssessInterval
 	}
 	return interval, m.setAllowance(ctx, m.breaker.Update(m.now(), own[m.faultyPathIndex]))

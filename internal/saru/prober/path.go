@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"saru/internal/nl"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
@@ -22,8 +20,6 @@ import (
 const (
 	// targetRefreshInterval is how often the services and own addresses are read.
 	targetRefreshInterval = 2 * time.Second
-	// maxTargets limits probing to the first services.
-	maxTargets = 64
 	// Until a probe through the router is answered, only routerTestProbeCount probes are sent
 	// that way at a time, with a pause of routerTestPause, because the router may log them.
 	routerTestProbeCount, routerTestPause = 12, 5 * time.Minute
@@ -34,20 +30,13 @@ const (
 	discardPort = 9
 )
 
-// A probeTarget is a destination of probes.
-type probeTarget struct {
-	addr netip.AddrPort
-	// expectsSYNACK means that a real server accepts connections there. Otherwise any reply
-	// counts as a success.
-	expectsSYNACK bool
-}
-
 // A probePath is one path by which clients arrive: by IPv4 or IPv6, from the LAN or through
 // its router. Directors are compared on each path separately.
 //
 // A switch that routes may flood a director's frames, but not the frames that it has routed.
 // So probes are also handed to the router. Not every router sends a packet back to the LAN
-// that it came from, so that path counts only once a probe was answered on it.
+// that it came from, so that path counts only once a probe was answered on it. Directors with
+// different routers are not compared on it, since either router may be the one that fails.
 type probePath struct {
 	is4         bool
 	isViaRouter bool
@@ -70,6 +59,8 @@ type probePath struct {
 	// disabledReason explains why no probes are sent, or is "".
 	disabledReason string
 	targets        []probeTarget
+	// listRealServers returns the real servers of a service in IPVS. It may be nil.
+	listRealServers func(ipvs.Service) []ipvs.Dest
 	// targetsRefreshedAt is when sourceAddr and targets were read, or 0.
 	targetsRefreshedAt time.Duration
 	// resetTTLByDirector has the TTL with which each director's own resets arrive.
@@ -198,45 +189,6 @@ func (p *probePath) findSourceAddr(s *settings.Share) (own netip.Addr) {
 	return own
 }
 
-// selectTargets returns the TCP services to probe. It skips persistent services, in which a
-// probe would leave a template. If none is left, it returns a closed port, which the director
-// resets unless a firewall hides it. ports lists the ports that the directors serve
-// themselves, without IPVS.
-func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports []uint16) (targets []probeTarget) {
-	ours := func(a netip.Addr) bool {
-		return a.Is4() == p.is4 && slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(a) })
-	}
-	for _, s := range all {
-		if s.Protocol == partition.TCP && s.FWMark == 0 && s.Flags&ipvs.ServicePersistent == 0 && s.PEName == "" && !services.IsFTP(s) &&
-			s.Addr.Port() != 0 && ours(s.Addr.Addr()) {
-			targets = append(targets, probeTarget{s.Addr, true})
-		}
-	}
-	for _, v := range vips {
-		for _, port := range ports {
-			if v.Addr().Is4() == p.is4 {
-				targets = append(targets, probeTarget{netip.AddrPortFrom(v.Addr(), port), true})
-			}
-		}
-	}
-	slices.SortFunc(targets, func(a, b probeTarget) int { return a.addr.Compare(b.addr) })
-	if len(targets) > 0 {
-		return targets[:min(len(targets), maxTargets)]
-	}
-	for _, v := range vips {
-		if v.Addr().Is4() == p.is4 && !slices.ContainsFunc(all, func(s ipvs.Service) bool { return isPersistentOnAllPorts(s, v.Addr()) }) {
-			targets = append(targets, probeTarget{addr: netip.AddrPortFrom(v.Addr(), discardPort)})
-		}
-	}
-	return targets
-}
-
-// isPersistentOnAllPorts reports whether a service may make a template for any port of an address.
-func isPersistentOnAllPorts(s ipvs.Service, a netip.Addr) bool {
-	return s.Flags&ipvs.ServicePersistent != 0 &&
-		(s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0))
-}
-
 // updateCluster takes the latest reports, and updates the list of directors that can be
 // probed.
 func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHistory, reports map[string]probe.Report) {
@@ -246,9 +198,12 @@ func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHisto
 		}
 	}
 	p.reportByDirector = reports
-	p.scheduler.ProbeSoonerIfAnyDoubtful(reports)
+	p.scheduler.NoteReports(now, reports)
 	sends := p.canProbe() && (p.isUsable || now >= p.testProbesPausedUntil)
-	p.cluster = probe.Cluster{ServiceCount: len(p.targets), ExpectsSYNACK: len(p.targets) > 0 && p.targets[0].expectsSYNACK, DirectorsAreServers: p.directorsAreServers()}
+	p.cluster = probe.Cluster{ExpectsSYNACK: len(p.targets) > 0 && p.targets[0].expectsSYNACK, IsPathUnproven: !p.isUsable}
+	for _, t := range p.targets {
+		p.cluster.Services = append(p.cluster.Services, probe.Service{Addr: t.addr, PinsProbesToOneServer: t.pinsProbesToOneServer})
+	}
 	for name, h := range all {
 		open, settled := h.bucketsOpenForAtLeast(minBucketOpenSeconds), p.bucketsForACKProbes(h)
 		_, sendsReports := reports[name]

@@ -38,8 +38,8 @@ func TestProbeTargetsExcludePersistentServices(t *testing.T) {
 		all  []ipvs.Service
 		want []probeTarget
 	}{
-		{true, append(good, traced...), []probeTarget{{netip.MustParseAddrPort("10.9.0.100:80"), true}, {netip.MustParseAddrPort("10.9.7.3:80"), true}}},
-		{false, append(good, traced...), []probeTarget{{netip.MustParseAddrPort("[2001:db8::100]:80"), true}}},
+		{true, append(good, traced...), []probeTarget{{addr: netip.MustParseAddrPort("10.9.0.100:80"), expectsSYNACK: true}, {addr: netip.MustParseAddrPort("10.9.7.3:80"), expectsSYNACK: true}}},
+		{false, append(good, traced...), []probeTarget{{addr: netip.MustParseAddrPort("[2001:db8::100]:80"), expectsSYNACK: true}}},
 		{true, traced, []probeTarget{{addr: netip.MustParseAddrPort("10.9.0.100:9")}, {addr: netip.MustParseAddrPort("10.9.7.0:9")}}},
 		{true, []ipvs.Service{{Family: unix.AF_INET, FWMark: 5, Flags: ipvs.ServicePersistent}}, nil},
 		{true, []ipvs.Service{at(partition.TCP, "10.9.0.100:0", func(s *ipvs.Service) { s.Flags = ipvs.ServicePersistent })}, []probeTarget{{addr: netip.MustParseAddrPort("10.9.7.0:9")}}},
@@ -156,7 +156,7 @@ func TestRouterGetsFewProbesUntilOneIsAnswered(t *testing.T) {
 	if sent := minute(nil); sent != routerTestProbeCount || w.isUsable {
 		t.Errorf("%d probes without an answer; the way counts: %v", sent, w.isUsable)
 	}
-	if sent := minute(map[string]probe.Report{"d2": {ViewByDirector: map[string]probe.View{"d1": probe.ViewServing}}}); sent != 60 || !w.isUsable {
+	if sent := minute(map[string]probe.Report{"d2": {ViewByDirector: map[string]probe.View{"d1": probe.ViewServing}}}); sent < 60 || !w.isUsable {
 		t.Errorf("%d probes after another's was answered; the way counts: %v", sent, w.isUsable)
 	}
 }

@@ -97,7 +97,10 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 			h.openPerSecond = h.openPerSecond[max(0, len(h.openPerSecond)-minBucketOpenSecondsForACK):]
 		}
 	}
+	var servers realServerLister
+	defer servers.close()
 	for _, p := range m.paths {
+		p.listRealServers = servers.list
 		if p.routerMAC = m.neighbours.routerMAC(p.is4); p.isViaRouter && p.routerMAC == [6]byte{} {
 			continue
 		}
