@@ -160,7 +160,7 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		}
 	}
 	if p.targets = p.selectTargets(s.VIPs, all, s.ProbePorts); len(p.targets) == 0 {
-		p.disabledReason = "every port of the virtual addresses may be persistent in IPVS"
+		p.disabledReason = "every port of the virtual addresses may be persistent in IPVS, or have a limit of connections"
 	}
 }
 
@@ -224,7 +224,7 @@ func (p *probePath) requestFor(a probe.Attempt, h *bucketHistory) (q Request, bu
 	}
 	at := p.targets[a.ServiceIndex%len(p.targets)].addr
 	port, bucket, ok := p.pickSourcePort(at, within, a.Kind)
-	q = Request{DestinationMAC: h.directorMAC, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, IsSYN: a.Kind == probe.SYNProbe}
+	q = Request{DestinationMAC: h.directorMAC, From: netip.AddrPortFrom(p.sourceAddr, port), To: at, IsSYN: a.Kind == probe.SYNProbe, PassesIPVS: !p.directorsAreServers()}
 	if p.isViaRouter {
 		q.DestinationMAC = p.routerMAC
 	} else if !p.settings.Mode.UsesOwnMAC() {

@@ -24,6 +24,7 @@ const (
 
 // TCP's flags.
 const (
+	flagFIN = 0x01
 	flagSYN = 0x02
 	flagRST = 0x04
 	flagACK = 0x10

@@ -24,6 +24,8 @@ type Request struct {
 	To netip.AddrPort
 	// IsSYN selects the kind of probe. If it is false, the probe is an ACK of no connection.
 	IsSYN bool
+	// PassesIPVS means that a SYN makes an entry in IPVS, which Send closes if the SYN is accepted.
+	PassesIPVS bool
 }
 
 // A Reply is the result of a Request.
@@ -169,7 +171,16 @@ func (a *probeBatch) writeSegment(s *segment) error {
 // at the real server.
 func (a *probeBatch) sendReset(i int) {
 	s := a.sentSegments[i]
-	s.flags, s.seq = flagRST, s.seq+1
+	s.seq++
+	if a.requests[i].PassesIPVS && a.replies[i].IsSYNACK {
+		// IPVS ignores a reset in state SYN_RECV, and would count an active connection for a minute.
+		// After a FIN the reset closes the entry (tcp_states in ip_vs_proto_tcp.c). The real server
+		// ignores a FIN without ACK. Other entries stay, as a client's would, so that
+		// least-connection scheduling does not prefer a dead real server.
+		s.flags = flagFIN
+		_ = a.writeSegment(&s) // At worst the entry stays for that minute.
+	}
+	s.flags = flagRST
 	// If this fails, the real server forgets the connection after a minute.
 	_ = a.writeSegment(&s)
 }

@@ -47,9 +47,9 @@ func TestSendGetsRepliesAndLeavesNoConnection(t *testing.T) {
 	for _, ends := range [][2]string{{"10.97.0.1", "10.97.0.100"}, {"2001:db8:97::1", "2001:db8:97::100"}} {
 		from, to := netip.MustParseAddr(ends[0]), netip.MustParseAddr(ends[1])
 		all = append(all,
-			Request{macs[1], netip.AddrPortFrom(from, 40001), netip.AddrPortFrom(to, 80), true},
-			Request{macs[1], netip.AddrPortFrom(from, 40002), netip.AddrPortFrom(to, 80), false},
-			Request{macs[1], netip.AddrPortFrom(from, 40003), netip.AddrPortFrom(to, 81), true})
+			Request{macs[1], netip.AddrPortFrom(from, 40001), netip.AddrPortFrom(to, 80), true, true},
+			Request{macs[1], netip.AddrPortFrom(from, 40002), netip.AddrPortFrom(to, 80), false, true},
+			Request{macs[1], netip.AddrPortFrom(from, 40003), netip.AddrPortFrom(to, 81), true, true})
 	}
 	ask := func() (got []Reply) {
 		t.Helper()

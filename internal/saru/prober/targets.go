@@ -37,7 +37,9 @@ func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports
 		if len(targets) == probe.MaxServices {
 			break
 		}
-		targets = append(targets, probeTarget{s.Addr, true, pinsProbesToOneServer(s, p.realServersOf(s))})
+		if servers := p.realServersOf(s); !limitsConnections(s, servers) {
+			targets = append(targets, probeTarget{s.Addr, true, pinsProbesToOneServer(s, servers)})
+		}
 	}
 	for _, v := range vips {
 		for _, port := range ports {
@@ -55,7 +57,7 @@ func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports
 // be probed may take every port of that address.
 func (p *probePath) selectClosedPorts(vips []netip.Prefix, all []ipvs.Service) (targets []probeTarget) {
 	avoided := slices.DeleteFunc(slices.Clone(all), func(s ipvs.Service) bool {
-		return s.Flags&ipvs.ServicePersistent == 0
+		return s.Flags&ipvs.ServicePersistent == 0 && (s.FWMark == 0 || !limitsConnections(s, p.realServersOf(s)))
 	})
 	for _, v := range vips {
 		if !slices.ContainsFunc(avoided, func(s ipvs.Service) bool { return mayTakeAllPorts(s, v.Addr()) }) {
@@ -81,6 +83,12 @@ func isPlainTCP(s ipvs.Service) bool {
 // mayTakeAllPorts reports whether a service may get the connections to any port of an address.
 func mayTakeAllPorts(s ipvs.Service, a netip.Addr) bool {
 	return s.FWMark != 0 && a.Is4() == (s.Family == unix.AF_INET) || s.Protocol == partition.TCP && s.Addr == netip.AddrPortFrom(a, 0)
+}
+
+// limitsConnections reports whether a real server of s takes only so many connections, of which
+// probes would use some. Scheduler ovf takes the weight as that limit.
+func limitsConnections(s ipvs.Service, servers []ipvs.Dest) bool {
+	return s.Scheduler == "ovf" || slices.ContainsFunc(servers, func(d ipvs.Dest) bool { return d.Upper > 0 })
 }
 
 // pinsProbesToOneServer reports whether the scheduler of s gives all probes of one sender to the
