@@ -246,8 +246,11 @@ func (w *Scheduler) rulesFor(name string, c Cluster) viewRules {
 	if w.hasSlowProber {
 		rules.durationForNoRealServer, rules.doubtAfterServerRecovery = minFailureDurationBesideSlowProber, doubtfulRoundsBesideSlowProber*w.roundInterval
 	}
-	switch {
-	case !c.ExpectsSYNACK:
+	isOnlyProber := !slices.ContainsFunc(c.Directors, func(d Director) bool { return d.SendsReports && d.Name != name && d.Name != w.ownName })
+	switch working := cmp.Or(w.reported.Answered, w.allServices()); {
+	case !c.ExpectsSYNACK, isOnlyProber && working&^w.pinningServices() == 0:
+		// In the second case this director's own address may lead to a dead real server, and
+		// nobody can compare that with the same address through another director.
 		rules.failuresForNoRealServer = 0
 	case w.reported.HasScatteredFailures:
 		rules.failuresForNoRealServer = failuresBesideDeadServers
