@@ -400,3 +400,6 @@ func (w *Scheduler) isAnyViewReported(view View) bool {
 	}
 	return false
 }
+
+// ForgetResults discards the results of all probes so far.
+func (w *Scheduler) ForgetResults() { clear(w.recordByDirector) }

@@ -234,6 +234,7 @@ func (m *Monitor) assessAllDirectors(reportSets map[string]reportSet) (assessmen
 				reports[name], reduced[name] = r, r.HasReducedShare
 			}
 		}
+		p.dropReportsOnOtherRouters(reports)
 		wasUsable := p.isUsable
 		if p.updateCluster(m.now(), m.bucketHistoryByDirector, reports); !p.isUsable {
 			continue

@@ -101,7 +101,7 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 	defer servers.close()
 	for _, p := range m.paths {
 		p.listRealServers = servers.list
-		if p.routerMAC = m.neighbours.routerMAC(p.is4); p.isViaRouter && p.routerMAC == [6]byte{} {
+		if p.setRouter(m.neighbours.routerMAC(p.is4)); p.isViaRouter && p.routerMAC == [6]byte{} {
 			continue
 		}
 		was := p.disabledReason

@@ -63,6 +63,8 @@ func (m *Monitor) publishReports() reportSet {
 		r.HasReducedShare = m.allowance != probe.FullShare
 		if !p.isViaRouter {
 			r.LANReach, set.sourceAddrs = m.neighbours.currentLANReach(), append(set.sourceAddrs, p.sourceAddr)
+		} else {
+			p.completeRouterReport(&r)
 		}
 		set.reportByPath[i] = r.Text()
 	}
