@@ -91,6 +91,7 @@ const (
 	SourceSyncdHealth                          // syncd reports that it is degraded.
 	SourceFilterReplacements                   // Another program keeps changing the filter.
 	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.
+	SourceProbedServices                       // Probes of some services fail, and no director is to blame.
 	SourceLateTicks                            // The daemon gets too little processor time.
 
 	sourceCount

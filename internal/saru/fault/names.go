@@ -25,6 +25,7 @@ var nameBySource = [sourceCount]string{
 	SourceSyncdHealth:        "syncd_degraded",
 	SourceFilterReplacements: "filter_replaced",
 	SourceQueueOverruns:      "queue_overruns",
+	SourceProbedServices:     "services_unanswered",
 	SourceLateTicks:          "late_ticks",
 }
 

@@ -94,6 +94,8 @@ type Monitor struct {
 	breaker probe.CircuitBreaker
 	// singleModeBreaker replaces breaker in mode single.
 	singleModeBreaker probe.SingleModeBreaker
+	// serviceFaults turns the results for single services into faults.
+	serviceFaults serviceFaultTracker
 	// faultyPathIndex is the index of the path on which this director was last at fault.
 	faultyPathIndex int
 	// causeLetters has the letters of the known causes that this director finds while any probes
@@ -198,6 +200,7 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	reportSets := m.exchangeReports(ctx)
 	m.recordSourceAddrs(reportSets)
 	assessments, own := m.assessAllDirectors(reportSets)
+	m.reportServiceFaults(ctx)
 	switch failing := m.updateStatuses(assessments, reportSets); {
 	case !failing:
 		m.causeLetters = ""

@@ -1,0 +1,173 @@
+package prober
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+	"time"
+
+	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
+)
+
+// A serviceState is how a service fails, if no director is to blame for that.
+type serviceState uint8
+
+const (
+	// serviceIdle is a port of share.probe_ports that was never answered at one of the addresses.
+	serviceIdle serviceState = iota
+	// serviceDown means that no connection is accepted, although IPVS has the service, or
+	// although some were accepted before.
+	serviceDown
+	// serviceFailsInPart means that some connections are accepted, and many are not.
+	serviceFailsInPart
+	serviceStateCount
+)
+
+const (
+	// serviceFaultDelay is for how long the services of a fault must be the same before the fault
+	// is set or reworded. It lets the reports of all directors arrive.
+	serviceFaultDelay = time.Second
+	// serviceRecoveryTime is how long all directors may need to notice that a service is back.
+	// Meanwhile their reports look like those of a service that fails in part.
+	serviceRecoveryTime = 5 * time.Second
+	// maxNamedServices is how many services a fault names.
+	maxNamedServices = 4
+)
+
+// A serviceResult is what all directors' probes show of one service.
+type serviceResult struct {
+	addr                                   netip.AddrPort
+	isAnswered, isFailing, wasEverAnswered bool
+}
+
+// A serviceFaultTracker turns the results for single services into one fault for each
+// serviceState. The zero value is ready for use.
+type serviceFaultTracker struct {
+	// outageByService has the services that lately accepted no connection at all.
+	outageByService map[netip.AddrPort]serviceOutage
+	faults          [serviceStateCount]delayedFault
+}
+
+type serviceOutage struct {
+	state      serviceState
+	lastSeenAt time.Duration
+}
+
+// A delayedFault holds a fault back until it has been the same for serviceFaultDelay.
+type delayedFault struct {
+	reported, pending      fault.Fault
+	activeSince, pendingAt time.Duration
+}
+
+// update returns whether f is to be reported now. The end of a fault always is. A fault that keeps
+// changing is reported once, and reworded when it has settled.
+func (d *delayedFault) update(now time.Duration, f fault.Fault) (isDue bool) {
+	if !d.pending.IsActive() {
+		d.activeSince = now
+	}
+	if f != d.pending {
+		d.pending, d.pendingAt = f, now
+	}
+	since := d.pendingAt
+	if !d.reported.IsActive() {
+		since = d.activeSince
+	}
+	if f.Message == d.reported.Message || f.IsActive() && now-since < serviceFaultDelay {
+		return false
+	}
+	d.reported = f
+	return true
+}
+
+// update returns the faults that have begun, changed or ended.
+func (t *serviceFaultTracker) update(now time.Duration, results []serviceResult, usesIPVS bool) (changed []fault.Fault) {
+	var addrs [serviceStateCount][]netip.AddrPort
+	outages := map[netip.AddrPort]serviceOutage{}
+	for _, r := range results {
+		outage, hadOutage := t.outageByService[r.addr]
+		switch {
+		case !r.isFailing:
+			continue
+		case r.isAnswered && (!hadOutage || now-outage.lastSeenAt >= serviceRecoveryTime):
+			addrs[serviceFailsInPart] = append(addrs[serviceFailsInPart], r.addr)
+			continue
+		case r.isAnswered:
+			// The service is probably just recovering, so it keeps its state.
+		case usesIPVS || r.wasEverAnswered:
+			outage = serviceOutage{serviceDown, now}
+		default:
+			outage = serviceOutage{serviceIdle, now}
+		}
+		outages[r.addr], addrs[outage.state] = outage, append(addrs[outage.state], r.addr)
+	}
+	t.outageByService = outages
+	for state := range serviceStateCount {
+		if f := describeServiceFault(state, addrs[state], usesIPVS); t.faults[state].update(now, f) {
+			changed = append(changed, f)
+		}
+	}
+	return changed
+}
+
+// describeServiceFault returns the fault of the services in one state. It has no message if there
+// are none.
+func describeServiceFault(state serviceState, addrs []netip.AddrPort, usesIPVS bool) fault.Fault {
+	f := fault.Fault{Source: fault.SourceProbedServices, Subject: [...]string{"idle", "down", "partial"}[state]}
+	if len(addrs) == 0 {
+		return f
+	}
+	names := nameServices(addrs)
+	switch state {
+	case serviceIdle:
+		f.Impact, f.Message = "some ports have no server", "nothing answers at "+names
+		f.Remedy = "start their servers, or take them out of share.addresses or share.probe_ports"
+	case serviceDown:
+		f.FailsClients, f.Impact = true, "the clients of some services get nothing"
+		f.Message, f.Remedy = "connections to "+names+" are accepted through no director", "start their servers on the directors"
+		if usesIPVS {
+			f.Remedy = "look at their real servers: 'checkd check --probe' tests each"
+		}
+	case serviceFailsInPart:
+		f.FailsClients, f.Impact = true, "some clients get nothing"
+		f.Message, f.Remedy = "a steady part of the connections to "+names+" is not accepted", "see that their servers run on every director, and that no link loses packets"
+		if usesIPVS {
+			f.Message += ", probably by a real server that is dead or lacks the virtual address"
+			f.Remedy = "'checkd check --probe' names it, and checkd's path check keeps it out"
+		}
+	}
+	return f
+}
+
+func nameServices(addrs []netip.AddrPort) string {
+	var names []string
+	for _, a := range addrs[:min(len(addrs), maxNamedServices)] {
+		names = append(names, a.String())
+	}
+	if len(addrs) > maxNamedServices {
+		return strings.Join(names, ", ") + " and more"
+	}
+	return strings.Join(names, ", ")
+}
+
+// reportServiceFaults reports the services that fail while no director does. Every director reports
+// what all have found, because in mode single the one that has the clients sends no probes.
+func (m *Monitor) reportServiceFaults(ctx context.Context) {
+	var results []serviceResult
+	for _, p := range m.paths {
+		if !p.isViaRouter && p.canProbe() {
+			results = appendServiceResults(results, p.scheduler)
+		}
+	}
+	for _, f := range m.serviceFaults.update(m.now(), results, m.settings.UsesIPVS) {
+		m.cfg.Engine.SetFault(ctx, f)
+	}
+}
+
+func appendServiceResults(results []serviceResult, s *probe.Scheduler) []serviceResult {
+	services, reported, everAnswered := s.ServiceResults()
+	for i, service := range services {
+		results = append(results, serviceResult{service.Addr, reported.Answered.Has(i), reported.Failing.Has(i), everAnswered.Has(i)})
+	}
+	return results
+}
