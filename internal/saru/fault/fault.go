@@ -92,6 +92,7 @@ const (
 	SourceFilterReplacements                   // Another program keeps changing the filter.
 	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.
 	SourceProbedServices                       // Probes of some services fail, and no director is to blame.
+	SourceInterface                            // A virtual address belongs to the network of another interface.
 	SourceLateTicks                            // The daemon gets too little processor time.
 
 	sourceCount

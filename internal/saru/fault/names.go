@@ -26,6 +26,7 @@ var nameBySource = [sourceCount]string{
 	SourceFilterReplacements: "filter_replaced",
 	SourceQueueOverruns:      "queue_overruns",
 	SourceProbedServices:     "services_unanswered",
+	SourceInterface:          "interface",
 	SourceLateTicks:          "late_ticks",
 }
 

@@ -96,6 +96,9 @@ type Monitor struct {
 	singleModeBreaker probe.SingleModeBreaker
 	// serviceFaults turns the results for single services into faults.
 	serviceFaults serviceFaultTracker
+	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
+	interfaceFault     fault.Fault
+	interfaceCheckedAt time.Duration
 	// faultyPathIndex is the index of the path on which this director was last at fault.
 	faultyPathIndex int
 	// causeLetters has the letters of the known causes that this director finds while any probes
@@ -201,6 +204,7 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 	m.recordSourceAddrs(reportSets)
 	assessments, own := m.assessAllDirectors(reportSets)
 	m.reportServiceFaults(ctx)
+	m.reportWrongInterface(ctx)
 	switch failing := m.updateStatuses(assessments, reportSets); {
 	case !failing:
 		m.causeLetters = ""

@@ -57,3 +57,8 @@ func (p *probePath) dropReportsOnOtherRouters(reports map[string]probe.Report) {
 		}
 	}
 }
+
+// isAnsweredThroughRouter reports whether the router has passed on probes that were answered.
+func (m *Monitor) isAnsweredThroughRouter(is4 bool) bool {
+	return slices.ContainsFunc(m.paths, func(p *probePath) bool { return p.is4 == is4 && p.isViaRouter && p.isUsable })
+}
