@@ -206,9 +206,9 @@ func TestDirectorWithEmptyIPVSTakesNoShare(t *testing.T) {
 // serve better, so no share moves, neither at the fault nor at the repair.
 func TestSwitchFaultAffectingAllDirectorsMovesNoShare(t *testing.T) {
 	for _, c := range []struct{ name, hook, match, wantText string }{
-		{"no flooding", "egress", "ether daddr 02:00:5e:00:01:01", "possible cause: the switch does not flood"},
+		{"no flooding", "egress", "ether daddr 02:00:5e:00:01:01", "probably the switch does not flood"},
 		{"routed to none", "egress", "ether daddr 02:00:5e:00:01:01 ip ttl 63", "are not answered there (IPv4 through the router)"},
-		{"ARP inspection", "ingress", "arp saddr ip 10.9.0.100", "possible cause: requests for a virtual address get no answer (ARP inspection"},
+		{"ARP inspection", "ingress", "arp saddr ip 10.9.0.100", "probably requests for a virtual address get no answer"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

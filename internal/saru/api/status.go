@@ -302,6 +302,10 @@ type ProbeStatus struct {
 	FailureCount uint64 `json:"faults"`
 	// FailingRoute is the route of the failing probes, such as "IPv6 through the router".
 	FailingRoute string `json:"way,omitempty"`
+	// LikelyCause is the likeliest of PossibleCauses, and Remedy what to do. They are set only if
+	// probes do not even get as far as the servers.
+	LikelyCause string `json:"likely_cause,omitempty"`
+	Remedy      string `json:"remedy,omitempty"`
 	// PossibleCauses lists possible causes of the failure.
 	PossibleCauses []string `json:"causes,omitempty"`
 }

@@ -70,6 +70,7 @@ func (st *Status) VerdictInput() *verdict.Share {
 			Probes: verdict.ProbeResult{
 				IsAnswered: p.Result == probe.ViewServing.String(), IsUnanswered: p.IsUnanswered(), IsAtFault: p.IsAtFault,
 				IsSilentAlone: isAnyReached && p.Result == probe.ViewUnclear.String(), Failure: p.FailureText(), Since: p.ResultChangedAt,
+				LikelyCause: p.LikelyCause, Remedy: p.Remedy,
 			},
 		})
 	}

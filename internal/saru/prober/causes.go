@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
 )
 
 // A Diagnosis lists the known causes of failed probes that this director finds by itself.
@@ -28,17 +29,19 @@ type knownFailureCause struct {
 	wireLetter string
 	// affectsAllDirectors means that the cause concerns all directors, whichever of them found it.
 	affectsAllDirectors bool
-	text                string
+	text, remedy        string
 	isFound             func(Diagnosis) bool
 }
 
+const causeNoFlooding = "u"
+
 var knownFailureCauses = []knownFailureCause{
-	{"f", false, "its firewall drops packets by default ('saru check' there names the chain)", func(d Diagnosis) bool { return d.FirewallDropsByDefault }},
-	{"u", false, "the switch does not flood frames for the shared MAC to it", func(d Diagnosis) bool { return d.hasFault(fault.SourceFlooding) }},
-	{"s", false, "it gets less of the flooded traffic than others (storm control)", func(d Diagnosis) bool { return d.hasFault(fault.SourceStormControl) }},
-	{"a", true, "requests for a virtual address get no answer (ARP inspection, MLD snooping)", func(d Diagnosis) bool { return d.hasFault(fault.SourceARP) }},
-	{"v", true, "a machine answers for a virtual address with its own MAC (a stale VIP)", func(d Diagnosis) bool { return d.HasStaleVIP }},
-	{"t", false, "another tool's tc program runs before saru's ('bpftool net' there lists them)", func(d Diagnosis) bool { return d.OtherTCProgramRunsFirst }},
+	{"f", false, "its firewall drops packets by default ('saru check' there names the chain)", "let it accept packets to the virtual addresses", func(d Diagnosis) bool { return d.FirewallDropsByDefault }},
+	{causeNoFlooding, false, "the switch does not flood frames for the shared MAC to it", "enable unknown unicast flooding there, or use share.mode = \"forward\"", func(d Diagnosis) bool { return d.hasFault(fault.SourceFlooding) }},
+	{"s", false, "it gets less of the flooded traffic than others (storm control)", "raise the switch's limit, or use share.mode = \"forward\"", func(d Diagnosis) bool { return d.hasFault(fault.SourceStormControl) }},
+	{"a", true, "requests for a virtual address get no answer (ARP inspection, MLD snooping)", "let the switch pass the directors' replies for the virtual addresses", func(d Diagnosis) bool { return d.hasFault(fault.SourceARP) }},
+	{"v", true, "a machine answers for a virtual address with its own MAC (a stale VIP)", "remove the address from that machine", func(d Diagnosis) bool { return d.HasStaleVIP }},
+	{"t", false, "another tool's tc program runs before saru's ('bpftool net' there lists them)", "remove that program, or let it pass frames on", func(d Diagnosis) bool { return d.OtherTCProgramRunsFirst }},
 }
 
 // causeLetters returns the letters of the causes that this director finds.
@@ -62,4 +65,24 @@ func possibleFailureCauses(name string, all map[string]reportSet) (texts []strin
 		}
 	}
 	return texts
+}
+
+// findCauseBeforeServers returns the likeliest cause of a failure, and its remedy, if the probes
+// do not even get as far as the servers. causes is the result of possibleFailureCauses. The cause
+// is "" if none is known, and both are if the servers may be at fault.
+func findCauseBeforeServers(view probe.View, causes []string) (cause, remedy string) {
+	if view == probe.ViewSilent {
+		remedy = "look at the switch, the router and the firewalls"
+	}
+	for _, c := range knownFailureCauses {
+		switch {
+		case !slices.Contains(causes, c.text):
+		case c.wireLetter == causeNoFlooding:
+			// Heartbeats have shown this cause, so it holds whatever the view is.
+			return c.text, c.remedy
+		case view == probe.ViewSilent && cause == "":
+			cause, remedy = c.text, c.remedy
+		}
+	}
+	return cause, remedy
 }

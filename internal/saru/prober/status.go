@@ -90,6 +90,7 @@ func (m *Monitor) updateStatuses(assessments map[string]pathAssessment, reportSe
 		status := nextStatus(m.statusByDirector[name], assessment, time.Now().Round(0))
 		if status.FailingRoute != "" {
 			status.PossibleCauses, failing = possibleFailureCauses(name, reportSets), true
+			status.LikelyCause, status.Remedy = findCauseBeforeServers(assessment.View, status.PossibleCauses)
 		}
 		m.statusByDirector[name] = status
 		switch {

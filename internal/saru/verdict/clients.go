@@ -64,6 +64,11 @@ func (s *Share) findProbeProblems() (all []Problem) {
 	failsThroughAll := len(serving) > 0 && !slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered || m.Probes.IsAtFault })
 	if failsThroughAll {
 		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: serving[0].Probes.Failure, Remedy: "look at " + servers, Since: serving[0].Probes.Since}
+		if probes := serving[0].Probes; probes.LikelyCause != "" {
+			p.Cause, p.Remedy = "probably "+probes.LikelyCause, probes.Remedy
+		} else if probes.Remedy != "" {
+			p.Remedy = probes.Remedy
+		}
 		for _, m := range serving {
 			p.Directors = append(p.Directors, m.Name)
 		}

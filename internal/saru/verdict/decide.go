@@ -69,7 +69,9 @@ type ProbeResult struct {
 	IsSilentAlone bool
 	// Failure describes what fails, and possible causes.
 	Failure string
-	Since   time.Time
+	// LikelyCause and Remedy are set, as far as known, if probes do not even reach the servers.
+	LikelyCause, Remedy string
+	Since               time.Time
 }
 
 // Decide returns the verdict on one share. It does not modify s.
