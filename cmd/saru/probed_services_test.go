@@ -1,0 +1,222 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/test/need"
+)
+
+// awaitMoreProbes waits until the directors together have had count more outcomes of probes.
+func (l *lab) awaitMoreProbes(count uint64) {
+	l.Helper()
+	total := func() (sum uint64) {
+		for _, n := range l.nodes {
+			st, err := n.status()
+			l.must(err)
+			for _, c := range st.ProbeCountByOutcome {
+				sum += c
+			}
+		}
+		return sum
+	}
+	want := total() + count
+	l.eventually("more probes are sent", func() string {
+		if got := total(); got < want {
+			return fmt.Sprintf("%d are missing", want-got)
+		}
+		return ""
+	})
+}
+
+// checkNobodyWasBlamed checks that no director has given its share away, or was said to fail.
+func (l *lab) checkNobodyWasBlamed() {
+	l.Helper()
+	for _, n := range l.nodes {
+		log, err := os.ReadFile(n.conf + ".log")
+		l.must(err)
+		for line := range strings.Lines(string(log)) {
+			if strings.Contains(line, "gives its share to other directors") || strings.Contains(line, "clients get nothing through a director") {
+				l.Errorf("%s logged: %s", n.name, line)
+			}
+		}
+	}
+}
+
+// Half of the addresses have no server on any director. They are named, and no client is said
+// to fail. When a port that was answered dies everywhere, clients do fail.
+func TestIdleAddressesAreNamedAndBlameNoDirector(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	for _, mode := range []string{"single", "flood"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			l := newLab(t, 2, "")
+			l.editConfig("[share]", fmt.Sprintf("[share]\nmode = %q\nprobe_ports = [80, 443]", mode))
+			var addrs []string
+			for i := range 10 {
+				addrs = append(addrs, fmt.Sprintf(`"10.9.0.%d"`, 100+i))
+			}
+			l.editConfig(`"10.9.0.100"`, strings.Join(addrs, ", "))
+			for _, n := range l.nodes {
+				l.run(n.ns, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
+				for i := range 5 {
+					l.serveHTTP(n.ns, fmt.Sprintf("10.9.0.%d:80", 100+i), n.name)
+					l.serveHTTP(n.ns, fmt.Sprintf("10.9.0.%d:443", 100+i), n.name)
+				}
+			}
+			l.startEach()
+			defer l.checkNobodyWasBlamed()
+			for _, n := range l.nodes {
+				n.awaitExit("health", 1, "nothing answers at 10.9.0.105:80, 10.9.0.105:443, 10.9.0.106:80")
+			}
+			for _, n := range l.nodes {
+				n.blockVIP("tcp dport 443")
+			}
+			for _, n := range l.nodes {
+				n.awaitExit("health", 2, "connections to 10.9.0.100:443 are accepted through no director")
+			}
+		})
+	}
+}
+
+// Every second handshake is lost behind all directors, as with a real server that lacks the
+// virtual address.
+func TestSteadyPartOfUnansweredHandshakesIsReported(t *testing.T) {
+	t.Parallel()
+	s := newGraySite(t, graySiteOptions{})
+	s.startAndAwaitProbes()
+	defer s.checkNobodyWasBlamed()
+	for _, n := range s.nodes {
+		n.blockVIP("tcp flags syn numgen inc mod 2 0")
+	}
+	mark := time.Now()
+	for _, n := range s.nodes {
+		n.awaitExit("health", 2, "a steady part of the connections to 10.9.0.100:80")
+	}
+	named := time.Since(mark)
+	for _, n := range s.nodes {
+		n.unblockVIP()
+	}
+	mark = time.Now()
+	for _, n := range s.nodes {
+		n.awaitExit("health", 0, "")
+	}
+	t.Logf("reported after %.1f s, healthy %.1f s after the repair", named.Seconds(), time.Since(mark).Seconds())
+}
+
+// The directors have different default routers. One of them sends no packets back to the LAN,
+// from the start or later on. That concerns no client.
+func TestRouterOfProbingDirectorCountsAgainstNobody(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	for name, forwardsAtFirst := range map[string]int{"from the start": 0, "later": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newGraySite(t, graySiteOptions{})
+			other := s.newNS()
+			s.plug(other, "br0", "router", "10.9.0.252")
+			s.run(s.neighbourNS, "sysctl -qw net.ipv4.ip_forward=1")
+			s.run(other, fmt.Sprint("sysctl -qw net.ipv4.ip_forward=", forwardsAtFirst))
+			s.run(s.nodes[0].ns, "ip route add default via 10.9.0.1")
+			s.run(s.nodes[1].ns, "ip route add default via 10.9.0.252")
+			s.startAndAwaitProbes()
+			for _, n := range s.nodes[:1+forwardsAtFirst] {
+				n.awaitLogText("the router passes probes on")
+			}
+			s.run(other, "sysctl -qw net.ipv4.ip_forward=0")
+			s.awaitMoreProbes(50)
+			s.checkNobodyWasBlamed()
+			for _, n := range s.nodes {
+				n.awaitExit("health", 0, "")
+			}
+		})
+	}
+}
+
+// The virtual address belongs to eth0's network, and share.interface names eth1.
+func TestVIPInNetworkOfAnotherInterfaceIsReported(t *testing.T) {
+	t.Parallel()
+	s := newGraySite(t, graySiteOptions{clusterNetwork: true})
+	s.editConfig(`interface = "eth0"`, `interface = "eth1"`)
+	s.startEach()
+	for _, n := range s.nodes {
+		n.awaitExit("health", 2, "10.9.0.100 is in the network of eth0")
+	}
+}
+
+// readServerCounts returns the active and inactive connections of the last real server in a
+// director's IPVS.
+func (s *graySite) readServerCounts(n *node) (active, inactive int) {
+	s.Helper()
+	table := strings.Fields(s.run(n.ns, "ipvsadm -Ln"))
+	active, err := strconv.Atoi(table[len(table)-2])
+	s.must(err)
+	inactive, err = strconv.Atoi(table[len(table)-1])
+	s.must(err)
+	return active, inactive
+}
+
+// Probes do not count as a real server's active connections, by which lc and wlc choose. They
+// leave the server altogether once it gets an upper threshold.
+func TestProbesTakeNoPlacesAtRealServer(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
+	s := newGraySite(t, graySiteOptions{method: "-g"})
+	s.start()
+	s.awaitMoreProbes(20)
+	for _, n := range s.nodes {
+		// One probe may be under way, and one may have been answered late.
+		if active, inactive := s.readServerCounts(n); active > 2 || active+inactive == 0 {
+			t.Errorf("probes hold %d active and %d inactive entries on %s", active, inactive, n.name)
+		}
+		s.run(n.ns, "ipvsadm -e -t 10.9.0.100:80 -r 10.9.0.21:80 -g -x 5")
+	}
+	s.eventually("probes hold no entries", func() string {
+		for _, n := range s.nodes {
+			if active, inactive := s.readServerCounts(n); active+inactive > 0 {
+				return fmt.Sprintf("%d active and %d inactive on %s", active, inactive, n.name)
+			}
+		}
+		return ""
+	})
+	s.checkNobodyWasBlamed()
+}
+
+// Scheduler sh sends one of two directors to a dead real server, through either director.
+func TestSourceHashingToDeadServerBlamesNeitherOfTwo(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
+	s := newGraySite(t, graySiteOptions{method: "-g"})
+	for _, n := range s.nodes {
+		s.run(n.ns, "ipvsadm -E -s sh -t 10.9.0.100:80")
+		// No machine has this address.
+		s.run(n.ns, "ipvsadm -a -t 10.9.0.100:80 -r 10.9.0.22:80 -g")
+	}
+	s.start()
+	defer s.checkNobodyWasBlamed()
+	for _, n := range s.nodes {
+		n.awaitExit("health", 2, "checkd check --probe")
+	}
+	s.awaitMoreProbes(10)
+}
+
+// A switch that has never flooded is the first cause that health names, and the servers are not
+// suspected.
+func TestHealthBeginsWithSwitchThatDoesNotFlood(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	s := newGraySite(t, graySiteOptions{})
+	s.dropAtSwitch("egress", "ether daddr 02:00:5e:00:01:01", s.nodes...)
+	s.startEach()
+	for _, n := range s.nodes {
+		n.awaitExit("health", 2, "probably the switch does not flood")
+		if out, _ := n.saru("health"); strings.Contains(out, "server") {
+			t.Errorf("health suspects the servers: %s", out)
+		}
+	}
+}

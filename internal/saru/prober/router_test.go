@@ -1,0 +1,34 @@
+package prober
+
+import (
+	"testing"
+
+	"saru/internal/saru/probe"
+)
+
+// Failures through a router count only if that router is this director's too, or if a director of
+// release 0.2.0 was answered through it before.
+func TestReportsCountOnlyForSameOrProvenRouter(t *testing.T) {
+	p := newProbePath("d1", 1, true, true)
+	p.setRouter([6]byte{2, 1})
+	for i, c := range []struct {
+		routerID uint16
+		view     probe.View
+		counts   bool
+	}{
+		{p.routerID, probe.ViewSilent, true},
+		{p.routerID + 1, probe.ViewSilent, false},
+		{0, probe.ViewSilent, false},
+		{0, probe.ViewServing, true},
+		{0, probe.ViewSilent, true},
+	} {
+		reports := map[string]probe.Report{"d2": {RouterID: c.routerID, ViewByDirector: map[string]probe.View{"d1": c.view}}}
+		if p.dropReportsOnOtherRouters(reports); (len(reports) == 1) != c.counts {
+			t.Errorf("report %d: %v is left", i, reports)
+		}
+	}
+	p.isUsable = true
+	if p.setRouter([6]byte{2, 2}); p.isUsable {
+		t.Error("a new router counts before it has passed a probe on")
+	}
+}
