@@ -17,15 +17,21 @@
 //   - So never are all directors at fault, whichever of them fail, and whichever of the
 //     paths between them.
 //   - A real server that is dead, slow or restarting puts no director at fault, and neither
-//     does a service without servers. A director is at fault if thirty SYNs through it
-//     reach no real server, while SYNs through other directors do.
+//     do services without servers. A director is at fault if thirty SYNs through it, and
+//     one for each service, reach no real server, while SYNs through other directors do.
+//     That takes two seconds. While some real servers are known to be dead, it takes 150 SYNs.
+//   - A single prober whose own address selects the real server finds no director at fault
+//     for that server.
+//   - A service counts as failing only by SYNs that failed while others through the same
+//     director were accepted. A loss of one probe in fifty makes no service fail.
 //   - One lost packet puts no director at fault. It takes several in a row, for two seconds.
 //   - When all directors recover from a common failure, some watchers notice that first.
 //     That puts no director at fault.
 //   - Silence at a closed port counts only if that port has replied before.
 //   - A director that sends no reports counts neither for nor against any other.
 //   - A director takes its whole share back at most once a minute.
-//   - A director sends at most MaxProbesPerSecond probes a second, however many peers it has.
+//   - A director sends at most MaxProbesPerSecond probes a second on average, however many
+//     peers it has. Bursts use at most MaxSavedProbes that it has saved.
 //
 // # From replies to a smaller share
 //
@@ -36,6 +42,9 @@
 // and keeps a [View] of each director that it watches. Its [Report] goes to all
 // directors. Each director assesses itself by all reports ([Assess]). Its
 // [CircuitBreaker] then allows it its whole share, none, or a few buckets for a trial.
+//
+// A report also states which services are answered, and which fail ([ServiceResults]).
+// That moves no share. It tells the probers where to look, and the operator what to repair.
 //
 // If two directors get no reply through each other, one of them may have lost the
 // clients' LAN. That director hears no other host there either, while its peer does

@@ -9,6 +9,8 @@
 //   - A packet counts as a reply only if it has the probe's sequence number.
 //   - A probe leaves no persistence template in IPVS. A reset follows each SYN, so no real
 //     server keeps a half-open connection.
+//   - Probes take no client's place: a service with a limit of connections gets none, and an
+//     accepted probe is no active connection in IPVS.
 //   - The probes' sockets are open only while a reply is awaited. So they cost clients'
 //     packets nothing in between, and a recreated interface needs no care.
 //   - Known causes explain a fault. They never decide one.
@@ -16,7 +18,8 @@
 // # From a probe to a smaller share
 //
 //	note each director's buckets         probing.go   sampleBuckets
-//	pick a service and a source port     path.go      requestFor
+//	list the services to probe           targets.go   selectTargets
+//	pick a source port                   path.go      requestFor
 //	send the probes, read the replies    probing.go   sendDueProbes
 //	                                     send.go      Send
 //	exchange results by gossip           reports.go   exchangeReports
@@ -24,4 +27,7 @@
 //	assess every director                monitor.go   assessAllDirectors
 //	show the result, with known causes   status.go    updateStatuses
 //	report this director's fault         monitor.go   setAllowance
+//
+// router.go decides which reports count on the path through the router. servicefaults.go reports
+// the services that fail while no director does, and interface.go a wrong share.interface.
 package prober
