@@ -6,10 +6,12 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"saru/health"
 	"saru/internal/checkd/api"
+	"saru/internal/clientpath"
 	"saru/internal/control"
 	"saru/internal/printable"
 )
@@ -66,7 +68,7 @@ func (d *daemon) summarize(addrs []netip.Prefix) *api.Summary {
 	servers := serverTally{describer: serviceDescriber{daemon: d}}
 	for i := range snap.services {
 		if service := &snap.services[i]; isServiceOfAddrs(service.ID, addrs) {
-			addServiceToSummary(s, service)
+			servers.addServiceIfFailing(s, service)
 			servers.addService(service)
 		}
 	}
@@ -89,9 +91,22 @@ func isServiceOfAddrs(id health.ServiceID, addrs []netip.Prefix) bool {
 	})
 }
 
-// addServiceToSummary adds a service that has no working server of its own, or that the kernel
+// A serverTally collects the real servers that have failed or are drained.
+type serverTally struct {
+	describer                    serviceDescriber
+	down, drained, misconfigured []netip.Addr
+	// firstMisconfigured is the lowest address in misconfigured, and firstCause is its cause.
+	firstMisconfigured netip.Addr
+	firstCause         string
+	// examined and examinedInUse count the failed servers whose checks were looked at, by
+	// addIfMisconfigured and by turnsClientsAway.
+	examined, examinedInUse int
+	lastTurnedAway          bool
+}
+
+// addServiceIfFailing adds a service that has no working server of its own, or that the kernel
 // refuses.
-func addServiceToSummary(s *api.Summary, service *serviceSnapshot) {
+func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapshot) {
 	if s.KernelError == "" && service.kernelError != "" {
 		s.KernelError = formatKernelError(service.ID, service.kernelError)
 	}
@@ -100,29 +115,48 @@ func addServiceToSummary(s *api.Summary, service *serviceSnapshot) {
 		switch row := &service.wantedEntry.Rows[i]; {
 		case row.Weight == 0:
 			hasUnchecked = hasUnchecked || row.Reason == health.Unchecked
-		case row.Reason == health.Spared:
-			sample = &s.FailedServices
-		case row.Reason == health.FailedOpen:
-			sample = &s.FailedOpenServices
 		case row.Reason == health.FallenBack:
 			sample = &s.FallbackServices
-		default:
+		case row.Reason != health.Spared && row.Reason != health.FailedOpen:
 			return
+		case sample == &s.SuspectServices:
+		case t.turnsClientsAway(service, row):
+			sample = &s.FailedServices
+		default:
+			sample = &s.SuspectServices
 		}
 	}
-	if !hasUnchecked {
+	if !hasUnchecked || sample != &s.EmptyServices {
 		sample.Add(service.ID.Label)
 	}
 }
 
-// A serverTally collects the real servers that take no clients.
-type serverTally struct {
-	describer                    serviceDescriber
-	down, drained, misconfigured []netip.Addr
-	// firstMisconfigured is the lowest address in misconfigured, and firstCause is its cause.
-	firstMisconfigured netip.Addr
-	firstCause         string
-	examined           int
+// turnsClientsAway reports whether a failed check of a server shows that clients fail too: the
+// check has taken their path, or could not connect to their port. Servers beyond
+// maxExaminedServers are taken to be like the last one examined.
+func (t *serverTally) turnsClientsAway(service *serviceSnapshot, row *health.Row) bool {
+	if t.examinedInUse++; t.examinedInUse > maxExaminedServers {
+		return t.lastTurnedAway
+	}
+	t.lastTurnedAway = slices.ContainsFunc(service.checksOf(row), func(p *health.TargetCheck) bool {
+		switch v := t.describer.node.CheckStatus(p.ID); {
+		case v.Status != health.Down:
+			return false
+		case isPathCheck(p):
+			return !clientpath.Fault(v.Cause).DivertsClients()
+		default:
+			return p.Target == row.Addr && strings.HasPrefix(v.Cause, "connect:")
+		}
+	})
+	return t.lastTurnedAway
+}
+
+// checksOf returns the checks of a row's server. A fallback server has none.
+func (s *serviceSnapshot) checksOf(row *health.Row) []*health.TargetCheck {
+	if i, ok := slices.BinarySearchFunc(s.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) }); ok {
+		return s.Servers[i].Probes
+	}
+	return nil
 }
 
 func (t *serverTally) addService(service *serviceSnapshot) {
@@ -142,12 +176,11 @@ func (t *serverTally) addService(service *serviceSnapshot) {
 // addIfMisconfigured adds a failed server if the path check has the cause, and reports whether
 // it did.
 func (t *serverTally) addIfMisconfigured(service *serviceSnapshot, row *health.Row, state string) bool {
-	i, isServer := slices.BinarySearchFunc(service.Servers, row.Addr, func(r health.Server, a netip.AddrPort) int { return r.Addr.Compare(a) })
-	if t.examined++; !isServer || t.examined > maxExaminedServers {
+	if t.examined++; t.examined > maxExaminedServers {
 		return false
 	}
 	server := api.Server{State: state}
-	if t.describer.addPathCheckRemedy(&server, service.Servers[i].Probes); !isPathCheckProblem(&server) {
+	if t.describer.addPathCheckRemedy(&server, service.checksOf(row)); !isPathCheckProblem(&server) {
 		return false
 	}
 	addr := row.Addr.Addr()

@@ -27,11 +27,11 @@ type Summary struct {
 
 	// EmptyServices have no server with a weight, and none that awaits its first check.
 	EmptyServices Sample `json:"empty_services,omitzero"`
-	// FailedServices have only failed servers, which stay in use because no second director has
-	// confirmed the failure.
-	FailedServices Sample `json:"failed_services,omitzero"`
-	// FailedOpenServices use their failed servers because of fail_open.
-	FailedOpenServices Sample `json:"failed_open_services,omitzero"`
+	// FailedServices and SuspectServices have only failed servers, which stay in use because of
+	// fail_open, or because no second director has confirmed the failure. The servers of the
+	// former accept no connection at the clients' port. With the latter, the check may be wrong.
+	FailedServices  Sample `json:"failed_services,omitzero"`
+	SuspectServices Sample `json:"suspect_services,omitzero"`
 	// FallbackServices use their fallback server.
 	FallbackServices Sample `json:"fallback_services,omitzero"`
 

@@ -38,11 +38,11 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 
 	add(s.FailedServices.Count > 0, 0, fault.Fault{
 		Source: fault.SourceServices, Subject: "failed", FailsClients: true,
-		Impact: "clients of " + list(s.FailedServices) + " get no answer", Message: "all real servers fail their checks", Remedy: seeStatus,
+		Impact: "clients of " + list(s.FailedServices) + " get no answer", Message: "no real server accepts connections", Remedy: seeStatus,
 	})
-	add(s.FailedOpenServices.Count > 0, 0, fault.Fault{
-		Source: fault.SourceServices, Subject: "fail_open",
-		Impact: "clients of " + list(s.FailedOpenServices) + " may get no answer", Message: "all real servers fail their checks, and fail_open keeps them in use", Remedy: seeStatus,
+	add(s.SuspectServices.Count > 0, 0, fault.Fault{
+		Source: fault.SourceServices, Subject: "suspect",
+		Impact: "clients of " + list(s.SuspectServices) + " may get no answer", Message: "all real servers fail their checks, but stay in use", Remedy: seeStatus,
 	})
 	add(s.FallbackServices.Count > 0, 0, fault.Fault{
 		Source: fault.SourceServices, Subject: "fallback",
