@@ -42,6 +42,12 @@ func (p *Preference) positionOf(node string) int {
 	return len(p.Order)
 }
 
+// FailsBack reports whether the director called to takes the share from the one called from, if
+// both are equally fit and no pin is in force.
+func (p *Preference) FailsBack(from, to string) bool {
+	return p.Failback && p.positionOf(to) < p.positionOf(from)
+}
+
 // A Pin is the operator's choice of the director that owns the share in mode single. It
 // overrides the Preference. Every director repeats the newest Pin that it has heard, so a pin
 // outlives the master.

@@ -125,13 +125,14 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 		return err
 	}
 	rs.lanWatcher = &lanwatch.Watcher{Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, IsSingleMode: s.Mode.HasSingleOwner()}
+	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	if len(s.VIPs) > 0 {
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
-			Settings: rs.loadCurrentSettings, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure, PinShareToCurrentOwner: rs.engine.PinShareToCurrentOwner,
+			Settings: rs.loadCurrentSettings, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure,
+			OwnerEngine: rs.engine, ServerStarter: rs.notifier,
 		})
 	}
-	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	rs.remoteServer.Share, rs.remoteServer.Handle = s, rs.handleRemoteRequest
 	rs.share.controlHandler.Handler = router.handler()
 	return nil

@@ -45,12 +45,12 @@ func (e *Engine) SetOwnerPreference(ctx context.Context, p membership.Preference
 	})
 }
 
-// PinShareToCurrentOwner prevents a failback to this director in mode single, by pinning the
-// share to its present owner. It does nothing if this director is the owner, or if a pin is in
-// force.
-func (e *Engine) PinShareToCurrentOwner(ctx context.Context) error {
+// PreventFailback pins the share to its present owner in mode single, if this director would
+// otherwise take it by preference. It leaves a pin alone that is in force.
+func (e *Engine) PreventFailback(ctx context.Context) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) {
-		if owner := e.core.Bucket(now, 0).Owner; owner != "" && owner != e.coreConfig.Node && e.core.Snapshot(now).Pinned == "" {
+		owner := e.core.Bucket(now, 0).Owner
+		if owner != "" && e.coreConfig.Preference.FailsBack(owner, e.coreConfig.Node) && e.core.Snapshot(now).Pinned == "" {
 			e.core.Pin(now, membership.ID(owner))
 		}
 	})

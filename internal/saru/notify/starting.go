@@ -9,3 +9,10 @@ func (n *Notifier) markStarting() (done func()) {
 	n.startingWorkers.Add(1)
 	return func() { n.startingWorkers.Add(-1) }
 }
+
+// MayStartServer reports whether a program runs when this director gets the share. It may be
+// the one that starts the server.
+func (n *Notifier) MayStartServer() bool {
+	c := n.config()
+	return len(c.ResourceScripts) > 0 || c.ProgramByKey[roleMaster.configKey()] != nil || c.ProgramByKey["keepalived"] != nil || c.ProgramByKey["run"] != nil
+}

@@ -1,83 +1,187 @@
 package probe
 
-import (
-	"slices"
-	"time"
+import "time"
+
+// An OwnerState is what a director in mode single knows of its own ability to serve.
+type OwnerState uint8
+
+// The states: see SingleModeBreaker.
+const (
+	// OwnerFit means that nothing speaks against the director.
+	OwnerFit OwnerState = iota
+	// OwnerServerDown means that the director's own server does not listen.
+	OwnerServerDown
+	// OwnerFailed means that probes failed through the director when it had the share.
+	OwnerFailed
+	// OwnerUnproven means that the director stands by again after OwnerFailed, although nothing
+	// has shown that it was repaired.
+	OwnerUnproven
 )
 
-// delayBeforeStandingByAgain is how long a director that gave the share up in mode single
-// waits until it may become the owner again.
-const delayBeforeStandingByAgain = time.Minute
+func (s OwnerState) String() string {
+	return [...]string{"fit", "server down", "failed", "unproven"}[s]
+}
+
+// Allowance returns how much of the share a director in that state may have. A director with
+// NoShare still has the share while no other is fitter.
+func (s OwnerState) Allowance() ShareAllowance {
+	if s == OwnerServerDown || s == OwnerFailed {
+		return NoShare
+	}
+	return FullShare
+}
+
+const (
+	// ownerMayNotListenFor is how long the owner's server may take to restart.
+	ownerMayNotListenFor = 2 * time.Second
+	// noticesArriveWithin is how long after its start a director may lack the others' notices.
+	noticesArriveWithin = 5 * time.Second
+	// causeAppearsWithin is how long after a failure another fault may appear and still count
+	// as its cause. Health checks are slower than probes.
+	causeAppearsWithin = 15 * time.Second
+	// delayBeforeStandingByAgain is how long a failed director stays out beside a healthy owner.
+	delayBeforeStandingByAgain = time.Minute
+	// While the owner fails too, a failed director is tried again after firstRetryDelay. The
+	// delay doubles with each failure, at most maxRetryDoublings times.
+	firstRetryDelay   = 15 * time.Second
+	maxRetryDoublings = 7
+	// outageEndsAfter is how long an owner must be answered until the retry delay begins anew.
+	outageEndsAfter = 10 * time.Second
+	// A director that loses the share twice within repeatedLossWindow does not take it back.
+	repeatedLossWindow = 10 * time.Minute
+)
 
 // A SingleModeBreaker replaces Assess and CircuitBreaker where one director has the whole
-// share. A standby accepts no probes, so the owner can be compared only with its successor:
+// share. A standby accepts no probes, so there are only two kinds of evidence: probes through
+// the owner, and whether a director's own server listens.
 //
-//	FullShare ──probes that used to be answered fail, and a standby is left──► NoShare
-//	    ▲                                                                         │
-//	    └───────────── all others have failed too, or a minute has passed ────────┘
+//	           its server does not listen (from any state)
+//	OwnerFit ─────────────────────────────────────────────► OwnerServerDown
+//	 │ ▲ ▲ ▲                   it listens                          │
+//	 │ │ │ └───────────────────────────────────────────────────────┘
+//	 │ │ └───────────────────── repaired ──────────────────────────┐
+//	 │ │ repaired                                                  │
+//	 ▼ │               its turn has come again                     │
+//	OwnerFailed ──────────────────────────────────────────► OwnerUnproven
+//	 ▲                                                             │
+//	 └────────── probes fail through it (as from OwnerFit) ────────┘
 //
-// A director gives the share up once for each outage. So dead real servers do not keep
-// the share moving, and a firewall that never let probes in does not move it at all.
+// A failed director is repaired when it is answered as the owner, when the cause that it knew
+// of has ended, or when a failed owner recovers without a move, so that the cause was common to
+// all. Its turn comes after a minute if the owner is healthy, and it then leaves the share where
+// it is. If the owner serves nobody either, its turn comes after a delay that doubles.
 //
-// The zero value allows the full share.
+// The breaker only says how fit this director is, and the master moves the share. So a drain or
+// a freeze needs no rule here: the share moves as soon as a fitter director may have it.
+//
+// What must hold:
+//
+//   - If some director could serve clients, then soon one does.
+//   - An owner that serves keeps the share against a director that is known to have failed.
+//   - While no director can serve, the pauses between the moves double.
+//   - A path or a firewall that never let a probe through moves nothing, and neither does a
+//     server that is still being started.
+//
+// The zero value is a fit director that has just started, at time 0.
 type SingleModeBreaker struct {
-	allowance ShareAllowance
-	// trippedAt is when the director last gave the share up.
-	trippedAt time.Duration
-	// lastHealthyAt is when the director was last not at fault.
-	lastHealthyAt time.Duration
-	// answeredPaths has the paths on which a probe was answered since trippedAt.
-	answeredPaths map[int]bool
+	state    OwnerState
+	evidence ownerEvidence
+	// hadShareAt is when this director last had the share.
+	hadShareAt time.Duration
+	// lastLossAt and previousLossAt are the last two times at which this director became unfit
+	// as the owner, or 0.
+	lastLossAt, previousLossAt time.Duration
+	// failuresInOutage counts this director's failures since an owner was last answered for a
+	// while.
+	failuresInOutage int
+	// The next two fields name the causes that this director found for its last failure.
+	failedWithOtherFault, failedWithoutListener bool
 }
 
-// Update returns how much of the share the director called name may have. paths has the
-// directors' reports for each network path, such as IPv4 or IPv6. suspect is set when the
-// director returns to FullShare without evidence that it works. It may then stand by, but must
-// not take the share from a working owner.
-func (b *SingleModeBreaker) Update(now time.Duration, name string, paths []map[string]Report) (allowance ShareAllowance, suspect bool) {
-	if b.answeredPaths == nil {
-		b.answeredPaths = map[int]bool{}
+// Update takes the latest facts, and returns the director's state. Call it twice a second or more
+// often. mustNotFailBack means that the share must be pinned to its owner before the state takes
+// effect, if this director would take it otherwise.
+func (b *SingleModeBreaker) Update(now time.Duration, in SingleModeInput) (state OwnerState, mustNotFailBack bool) {
+	e := &b.evidence
+	e.update(now, &in)
+	if e.isOwner {
+		b.hadShareAt = now
 	}
-	fault, cleared := false, false
-	for path, reports := range paths {
-		for other := range reports {
-			b.answeredPaths[path] = b.answeredPaths[path] || combineViews(other, reports).View == ViewServing
-		}
-		fault = fault || b.answeredPaths[path] && failsAndHasStandby(name, reports)
-		cleared = cleared || lastStandbyFailsToo(name, reports)
+	if now-e.lastUnansweredAt >= outageEndsAfter {
+		b.failuresInOutage = 0
 	}
-	if !fault || b.allowance == NoShare {
-		b.lastHealthyAt = now
+	previous := b.state
+	b.changeState(now, b.nextState(now, &in), &in)
+	if b.state == OwnerFailed && now-b.lastLossAt <= causeAppearsWithin {
+		b.failedWithOtherFault = b.failedWithOtherFault || in.HasOtherFault
 	}
+	failsOften := b.previousLossAt != 0 && now-b.previousLossAt < repeatedLossWindow
+	isDoubtful := b.state == OwnerUnproven || b.state == OwnerFit && previous != OwnerFit && failsOften
+	return b.state, isDoubtful && !e.isOwner && e.owner.IsHealthy
+}
+
+func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) OwnerState {
+	e := &b.evidence
 	switch {
-	case now-b.lastHealthyAt >= minFaultDuration:
-		b.allowance, b.trippedAt, b.answeredPaths = NoShare, now, nil
-	case b.allowance == NoShare && (cleared || now-b.trippedAt >= delayBeforeStandingByAgain):
-		b.allowance, suspect = FullShare, !cleared
+	case e.isServerDown(now, in) && (b.state == OwnerServerDown || !e.isOwner || now-e.lastListenedAt >= ownerMayNotListenFor):
+		return OwnerServerDown
+	case b.state == OwnerServerDown:
+		return OwnerFit
+	case e.isOwner && now-e.lastBlamelessAt >= minFaultDuration:
+		return OwnerFailed
+	case b.state == OwnerFit || b.isRepaired(in):
+		return OwnerFit
+	case b.state == OwnerFailed && b.hasTurnCome(now):
+		return OwnerUnproven
 	}
-	return b.allowance, suspect
+	return b.state
 }
 
-// failsAndHasStandby reports whether all probes of a director fail, and one of their senders
-// could take over. A sender that hears nobody on the LAN is at fault itself.
-func failsAndHasStandby(name string, reports map[string]Report) bool {
-	a := combineViews(name, reports)
-	return a.View >= ViewNoRealServer && slices.ContainsFunc(a.Reporters, func(by string) bool {
-		return !reports[by].HasReducedShare && reports[by].LANReach != HearsNoLANHost
-	})
+func (b *SingleModeBreaker) changeState(now time.Duration, next OwnerState, in *SingleModeInput) {
+	if next == b.state {
+		return
+	}
+	if b.evidence.isOwner && next.Allowance() == NoShare {
+		b.previousLossAt, b.lastLossAt = b.lastLossAt, now
+	}
+	if next == OwnerFailed {
+		b.failuresInOutage++
+		b.failedWithOtherFault, b.failedWithoutListener = false, in.Listener == NotListening
+	}
+	b.state = next
 }
 
-// lastStandbyFailsToo reports whether probes also fail through every other director that has
-// not given the share up, and there is such a director.
-func lastStandbyFailsToo(name string, reports map[string]Report) (fails bool) {
-	for other, r := range reports {
-		if other == name || r.HasReducedShare {
-			continue
-		}
-		if combineViews(other, reports).View < ViewNoRealServer {
-			return false
-		}
-		fails = true
+// isRepaired reports whether there is evidence that the director's last failure is over.
+func (b *SingleModeBreaker) isRepaired(in *SingleModeInput) bool {
+	e := &b.evidence
+	switch {
+	case b.failedWithOtherFault && !in.HasOtherFault, b.failedWithoutListener && in.Listener == Listening:
+		return true
+	case e.isOwner:
+		return e.result == ownerAnswered
 	}
-	return fails
+	return b.state == OwnerFailed && e.result == ownerAnswered && e.hasOwnerFailedInPlace
+}
+
+// hasTurnCome reports whether a failed director shall stand by again without evidence.
+func (b *SingleModeBreaker) hasTurnCome(now time.Duration) bool {
+	e := &b.evidence
+	switch {
+	case e.isOwner:
+		// Nobody took the share, and the probes no longer call for a move.
+		return e.result == ownerNotProbed || e.result == ownerPartlyAnswered && !e.hasFitStandby
+	case e.owner.IsHealthy:
+		return now-b.hadShareAt >= delayBeforeStandingByAgain
+	case e.owner.HasOutage && (e.result == ownerUnanswered || e.result == ownerNotProbed):
+		return b.failuresInOutage == 0 || now-b.hadShareAt >= firstRetryDelay<<min(b.failuresInOutage-1, maxRetryDoublings)
+	}
+	// An owner that is merely degraded serves, and would lose the share to this director.
+	return false
+}
+
+// Notice returns what this director tells the others.
+func (b *SingleModeBreaker) Notice() OwnerNotice {
+	n := b.evidence.ownNotice
+	n.State, n.AnsweredPaths = b.state, b.evidence.answeredPaths
+	return n
 }

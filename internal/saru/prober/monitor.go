@@ -47,8 +47,9 @@ type Config struct {
 	FilterStats func() (nft.Stats, error)
 	// Diagnose is called only while probes fail.
 	Diagnose func(context.Context) Diagnosis
-	// PinShareToCurrentOwner prevents a failback to this director, in mode single.
-	PinShareToCurrentOwner func(context.Context) error
+	// OwnerEngine and ServerStarter are used in mode single.
+	OwnerEngine   OwnerEngine
+	ServerStarter ServerStarter
 }
 
 const (
@@ -99,6 +100,8 @@ type Monitor struct {
 	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
 	interfaceFault     fault.Fault
 	interfaceCheckedAt time.Duration
+	// ownerState is the state of singleModeBreaker that is in effect.
+	ownerState probe.OwnerState
 	// faultyPathIndex is the index of the path on which this director was last at fault.
 	faultyPathIndex int
 	// causeLetters has the letters of the known causes that this director finds while any probes
@@ -212,7 +215,7 @@ func (m *Monitor) assessAndUpdateAllowance(ctx context.Context) (interval time.D
 		m.causeLetters, m.diagnosedAt = m.cfg.Diagnose(ctx).causeLetters(), m.now()
 	}
 	if m.settings.Mode.HasSingleOwner() {
-		return assessInterval, m.updateSingleModeAllowance(ctx)
+		return assessInterval, m.updateOwnerState(ctx, reportSets)
 	}
 	// Remember the path on which this director failed. It regains its buckets only once probes
 	// succeed on that same path.
@@ -273,9 +276,6 @@ func (m *Monitor) setAllowance(ctx context.Context, allowance probe.ShareAllowan
 		probe.TrialShare: "takes a few buckets, to see whether clients are answered again",
 		probe.FullShare:  "takes its whole share again",
 	}[allowance]
-	if m.settings.Mode.HasSingleOwner() && allowance == probe.FullShare {
-		text = "stands by again"
-	}
 	level := slog.LevelInfo
 	if allowance == probe.NoShare {
 		level = slog.LevelWarn
@@ -301,24 +301,4 @@ func faultForAllowance(allowance probe.ShareAllowance) fault.Fault {
 		f.DegradeKind, f.Message = fault.DegradeForTrial, "clients got nothing through it, and it is on trial"
 	}
 	return f
-}
-
-// updateSingleModeAllowance sets this director's allowance in mode single: see
-// probe.SingleModeBreaker.
-func (m *Monitor) updateSingleModeAllowance(ctx context.Context) error {
-	if !m.mayGiveShareAway.Load() {
-		m.singleModeBreaker = probe.SingleModeBreaker{}
-		return m.setAllowance(ctx, probe.FullShare)
-	}
-	var paths []map[string]probe.Report
-	for _, p := range m.paths {
-		paths = append(paths, p.reportByDirector)
-	}
-	allowance, suspect := m.singleModeBreaker.Update(m.now(), m.ownName, paths)
-	if suspect {
-		if err := m.cfg.PinShareToCurrentOwner(ctx); err != nil {
-			return err
-		}
-	}
-	return m.setAllowance(ctx, allowance)
 }

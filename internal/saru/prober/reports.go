@@ -18,7 +18,8 @@ type reportSet struct {
 	// reportByPath has a probe.Report.Text for each probePath, or "" where the director does not
 	// probe.
 	reportByPath []string
-	// causeLetters has the letter of each known cause that the director has found.
+	// causeLetters has the letter of each known cause that the director has found. In mode
+	// single the text of its probe.OwnerNotice follows.
 	causeLetters string
 	// lastSeenBySourceAddr has the source address of the director's probes, one for each family.
 	sourceAddrs []netip.Addr
@@ -54,7 +55,7 @@ func (s reportSet) reportForPath(path int) string {
 
 // publishReports returns this director's reportSet, and queues it for gossip.
 func (m *Monitor) publishReports() reportSet {
-	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters}
+	set := reportSet{reportByPath: make([]string, len(m.paths)), causeLetters: m.causeLetters + m.singleModeBreaker.Notice().Text()}
 	for i, p := range m.paths {
 		if !p.canProbe() {
 			continue

@@ -1,0 +1,202 @@
+package probe
+
+import (
+	"slices"
+	"time"
+)
+
+// A ListenerState says whether a server on this director listens on a probed port.
+type ListenerState uint8
+
+// The values of ListenerState. It is ListenerUnknown if the directors are not the servers.
+const (
+	ListenerUnknown ListenerState = iota
+	NotListening
+	Listening
+)
+
+// A SingleModeDirector is a director that is heard, as its heartbeats and its notice describe it.
+type SingleModeDirector struct {
+	Name     string
+	HasShare bool
+	// IsHealthy means that the director is ready, and neither degraded nor drained.
+	IsHealthy bool
+	// HasOutage means that the director announces that it serves no client, for any reason.
+	HasOutage bool
+	Notice    OwnerNotice
+}
+
+// A SingleModeInput is all that a SingleModeBreaker decides by.
+type SingleModeInput struct {
+	// Name is this director's name.
+	Name string
+	// Directors includes this director, whose Notice is ignored.
+	Directors []SingleModeDirector
+	// ReportsByPath has the directors' reports for each of at most eight paths, such as IPv4
+	// or IPv6. A path has the same index on all directors.
+	ReportsByPath []map[string]Report
+	// ProbeInterval is the time between two probes of one director.
+	ProbeInterval time.Duration
+
+	Listener ListenerState
+	// MayStartServer means that a program of the operator may start the server when this
+	// director gets the share. A standby need not listen then.
+	MayStartServer bool
+	// IsStartingServer means that such a program runs, or waits for its turn.
+	IsStartingServer bool
+	// HasOtherFault means that another detector has degraded this director.
+	HasOtherFault bool
+}
+
+// ProbeInterval returns the usual time between two probes of one director.
+func (w *Scheduler) ProbeInterval() time.Duration { return w.roundInterval }
+
+// An ownerResult sums up the probes through the owner, on all paths that count.
+type ownerResult uint8
+
+const (
+	// ownerUndecided means that there is no owner, that it is too early to judge the owner, or
+	// that only some of the last probes failed.
+	ownerUndecided ownerResult = iota
+	ownerNotProbed
+	ownerAnswered
+	// ownerPartlyAnswered means that probes fail on one path, and are answered on another.
+	ownerPartlyAnswered
+	ownerUnanswered
+)
+
+// Views from before a change, such as a new owner, are replaced after two rounds of probes and
+// staleViewTime. A server that a program has started gets serverWarmUpTime more to listen.
+const (
+	staleViewTime    = 2 * time.Second
+	serverWarmUpTime = 2 * time.Second
+)
+
+// An ownerEvidence turns a SingleModeBreaker's inputs into the conditions of its transitions.
+type ownerEvidence struct {
+	// owner is the director that has the share, or the zero value.
+	owner   SingleModeDirector
+	isOwner bool
+	// hasFitStandby means that a director without any known failure could take the share.
+	hasFitStandby bool
+	ownNotice     OwnerNotice
+
+	// answeredPaths has a bit for each path on which a probe was ever answered, as far as any
+	// director remembers. So the knowledge outlasts a restart.
+	answeredPaths uint8
+	// judgeOwnerFrom is the time from which the views show the owner as it is now.
+	judgeOwnerFrom time.Duration
+	result         ownerResult
+	// lastBlamelessAt is when the result last did not call for a move.
+	lastBlamelessAt time.Duration
+	// lastUnansweredAt is when the result was last another than ownerAnswered.
+	lastUnansweredAt time.Duration
+	// hasOwnerFailedInPlace means that the owner has been OwnerFailed, and kept the share.
+	hasOwnerFailedInPlace bool
+
+	// lastListenedAt is when this director's server was last not known to be down.
+	lastListenedAt time.Duration
+	// needsListener means that some director's server has listened. Clients may also be served
+	// without a listener, as by DNAT to a container.
+	needsListener bool
+	// servesWithoutListener means that this director was answered while nothing listened here.
+	servesWithoutListener bool
+}
+
+func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
+	previous := e.owner
+	e.readDirectors(in)
+	if e.owner.Name != previous.Name {
+		e.hasOwnerFailedInPlace, e.judgeOwnerFrom = false, 0
+	}
+	viewDelay := staleViewTime + 2*in.ProbeInterval
+	if e.owner.Notice.IsStartingServer {
+		e.judgeOwnerFrom = now + serverWarmUpTime + viewDelay
+	} else if e.owner.Name != previous.Name || e.owner.Notice.IsListening && !previous.Notice.IsListening {
+		e.judgeOwnerFrom = max(e.judgeOwnerFrom, now+viewDelay)
+	}
+	if e.result = e.sumUpProbes(in.ReportsByPath); e.owner.Name == "" || now < e.judgeOwnerFrom {
+		e.result = ownerUndecided
+	}
+	// A move for one path is worth it only if the next owner may be answered on all.
+	if e.result != ownerUnanswered && (e.result != ownerPartlyAnswered || !e.hasFitStandby) || !e.isOwner {
+		e.lastBlamelessAt = now
+	}
+	if e.result != ownerAnswered {
+		e.lastUnansweredAt = now
+	}
+	e.hasOwnerFailedInPlace = e.hasOwnerFailedInPlace || e.result == ownerUnanswered && e.owner.Notice.State == OwnerFailed
+	if in.Listener != NotListening {
+		e.lastListenedAt, e.servesWithoutListener = now, false
+	} else if e.isOwner && e.result == ownerAnswered && now-e.lastListenedAt >= 2*viewDelay {
+		e.servesWithoutListener = true
+	}
+}
+
+// readDirectors finds the owner, and takes over what the other directors know.
+func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
+	e.ownNotice = OwnerNotice{IsListening: in.Listener == Listening, IsStartingServer: in.IsStartingServer}
+	e.owner, e.isOwner, e.hasFitStandby = SingleModeDirector{}, false, false
+	for _, d := range in.Directors {
+		isSelf := d.Name == in.Name
+		if isSelf {
+			d.Notice = e.ownNotice
+		}
+		if d.HasShare && !e.isOwner {
+			e.owner, e.isOwner = d, isSelf
+		}
+		e.hasFitStandby = e.hasFitStandby || !isSelf && d.IsHealthy && d.Notice.State == OwnerFit
+		e.needsListener = e.needsListener || d.Notice.IsListening
+		e.answeredPaths |= d.Notice.AnsweredPaths
+	}
+}
+
+// sumUpProbes returns the result of the probes through the owner, and notes the paths on which
+// they are answered. A path counts only once it was answered: clients may not use it, or a
+// firewall may keep only the probes out. But an owner that refuses on every path has no such
+// firewall, and serves nobody.
+func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResult {
+	var probed, answered, doubtful, failing, refusing uint8
+	for i, reports := range reportsByPath {
+		a, path := combineViews(e.owner.Name, reports), uint8(1)<<i
+		// A director that hears nobody on the LAN gets no answer through any owner.
+		if !slices.ContainsFunc(a.Reporters, func(by string) bool { return reports[by].LANReach != HearsNoLANHost }) {
+			continue
+		}
+		probed |= path
+		switch a.View {
+		case ViewServing:
+			answered |= path
+		case ViewDoubtful:
+			doubtful |= path
+		case ViewRefusing:
+			failing, refusing = failing|path, refusing|path
+		case ViewNoRealServer, ViewSilent:
+			failing |= path
+		}
+	}
+	e.answeredPaths |= answered
+	counted := probed & e.answeredPaths
+	if e.answeredPaths == 0 && refusing == probed {
+		counted = probed
+	}
+	switch {
+	case counted == 0:
+		return ownerNotProbed
+	case counted == answered:
+		return ownerAnswered
+	case counted&failing == 0:
+		return ownerUndecided
+	case answered|doubtful != 0:
+		return ownerPartlyAnswered
+	}
+	return ownerUnanswered
+}
+
+// isServerDown reports whether clients would be refused here for lack of a listener. A standby
+// that has just started assumes that it needs one. It could otherwise take the share before it
+// has learnt that the owner has a listener.
+func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) bool {
+	needsListener := e.needsListener || now < noticesArriveWithin && !e.isOwner
+	return in.Listener == NotListening && needsListener && !in.MayStartServer && !e.servesWithoutListener
+}

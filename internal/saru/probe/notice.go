@@ -1,0 +1,57 @@
+package probe
+
+import "strings"
+
+// An OwnerNotice is what a director in mode single tells the others besides its reports. The
+// zero value stands for a director that tells nothing, as versions up to 0.2.0 do.
+type OwnerNotice struct {
+	State            OwnerState
+	IsListening      bool
+	IsStartingServer bool
+	// AnsweredPaths has bit i set if a probe was ever answered on path i.
+	AnsweredPaths uint8
+}
+
+// A notice is encoded as a set of capital letters and digits, as in "FL02".
+//
+//	D, F, U  the state: server down, failed, unproven
+//	L        a server listens
+//	S        a server is being started
+//	0 to 7   a path that was answered
+//
+// Other characters are ignored, so a notice can share a field with small letters.
+const (
+	stateLetters = " DFU"
+	pathDigits   = "01234567"
+)
+
+// Text encodes the notice.
+func (n OwnerNotice) Text() string {
+	var b []byte
+	add := func(on bool, c byte) {
+		if on {
+			b = append(b, c)
+		}
+	}
+	add(n.State != OwnerFit, stateLetters[n.State])
+	add(n.IsListening, 'L')
+	add(n.IsStartingServer, 'S')
+	for i := range pathDigits {
+		add(n.AnsweredPaths>>i&1 != 0, pathDigits[i])
+	}
+	return string(b)
+}
+
+// ParseOwnerNotice decodes the result of OwnerNotice.Text.
+func ParseOwnerNotice(text string) (n OwnerNotice) {
+	for _, c := range text {
+		if i := strings.IndexRune(stateLetters, c); i > 0 {
+			n.State = OwnerState(i)
+		}
+		if i := strings.IndexRune(pathDigits, c); i >= 0 {
+			n.AnsweredPaths |= 1 << i
+		}
+		n.IsListening, n.IsStartingServer = n.IsListening || c == 'L', n.IsStartingServer || c == 'S'
+	}
+	return n
+}

@@ -1,0 +1,124 @@
+package prober
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
+	"saru/membership"
+)
+
+// An OwnerEngine is what a Monitor needs of the engine in mode single. *engine.Engine is one.
+type OwnerEngine interface {
+	Snapshot(ctx context.Context) (membership.Snapshot, error)
+	Faults(ctx context.Context) ([]fault.Fault, error)
+	PreventFailback(ctx context.Context) error
+}
+
+// A ServerStarter runs the operator's programs, which may start the server that clients call.
+// *notify.Notifier is one.
+type ServerStarter interface {
+	MayStartServer() bool
+	IsStarting() bool
+}
+
+// updateOwnerState applies the rules of probe.SingleModeBreaker to this director.
+func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]reportSet) error {
+	in, err := m.gatherSingleModeInput(ctx, reportSets)
+	if err != nil {
+		return err
+	}
+	state, mustNotFailBack := m.singleModeBreaker.Update(m.now(), in)
+	if !m.mayGiveShareAway.Load() {
+		m.singleModeBreaker, state, mustNotFailBack = probe.SingleModeBreaker{}, probe.OwnerFit, false
+	}
+	if mustNotFailBack {
+		if err := m.cfg.OwnerEngine.PreventFailback(ctx); err != nil {
+			return err
+		}
+	}
+	if state == m.ownerState {
+		return nil
+	}
+	if allowance := state.Allowance(); allowance != m.allowance {
+		m.allowance = allowance
+		m.logOwnerState(ctx, state)
+	}
+	m.ownerState = state
+	m.cfg.Engine.SetFault(ctx, m.faultForOwnerState(state))
+	return nil
+}
+
+func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[string]reportSet) (in probe.SingleModeInput, err error) {
+	snap, err := m.cfg.OwnerEngine.Snapshot(ctx)
+	if err != nil {
+		return in, err
+	}
+	faults, err := m.cfg.OwnerEngine.Faults(ctx)
+	if err != nil {
+		return in, err
+	}
+	in = probe.SingleModeInput{
+		Name: m.ownName, ReportsByPath: make([]map[string]probe.Report, len(m.paths)), Listener: findListener(m.settings),
+		MayStartServer: m.cfg.ServerStarter.MayStartServer(), IsStartingServer: m.cfg.ServerStarter.IsStarting(),
+		HasOtherFault: slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.Source != fault.SourceProbes && f.Effect != fault.EffectWarn }),
+	}
+	for i, p := range m.paths {
+		if in.ProbeInterval = p.scheduler.ProbeInterval(); p.isUsable {
+			in.ReportsByPath[i] = p.reportByDirector
+		}
+	}
+	for _, d := range snap.Members {
+		if d.Heard && d.Role == "director" {
+			in.Directors = append(in.Directors, probe.SingleModeDirector{
+				Name: d.Name, HasShare: d.Open > 0, IsHealthy: d.State == membership.Ready.String(),
+				// A director that serves no client announces the least weight.
+				HasOutage: d.State == membership.Degraded.String() && d.Weight <= 1,
+				Notice:    probe.ParseOwnerNotice(reportSets[d.Name].causeLetters),
+			})
+		}
+	}
+	return in, nil
+}
+
+// logOwnerState reports that this director has ceased to stand by, or does so again.
+func (m *Monitor) logOwnerState(ctx context.Context, state probe.OwnerState) {
+	level, text := slog.LevelInfo, "stands by again"
+	switch state {
+	case probe.OwnerServerDown:
+		level, text = slog.LevelWarn, "leaves the share to other directors, since its server does not listen"
+	case probe.OwnerFailed:
+		level, text = slog.LevelWarn, "gives its share to other directors, since clients get nothing through it"
+	}
+	m.log.Log(ctx, level, "this director "+text)
+	m.cfg.Events.Note(eventlog.KindClientService, "%s %s", m.ownName, text)
+}
+
+// faultForOwnerState returns the fault of a director in that state. For probe.OwnerFit it
+// returns one that clears the fault.
+func (m *Monitor) faultForOwnerState(state probe.OwnerState) fault.Fault {
+	f := fault.Fault{Source: fault.SourceProbes, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage}
+	suspects := "its firewall and the server that runs there"
+	if m.settings.UsesIPVS {
+		suspects = "its firewall and its way to the real servers"
+	}
+	switch state {
+	case probe.OwnerServerDown:
+		var ports []string
+		for _, port := range m.settings.ProbePorts {
+			ports = append(ports, fmt.Sprint(port))
+		}
+		f.Impact, f.FailsClients = "clients that reach it are refused", true
+		f.Message, f.Remedy = "no server listens on its TCP port "+fault.List(ports, len(ports)), "start the server on that director"
+	case probe.OwnerFailed:
+		f.Message, f.Remedy = "clients get nothing through it", "look at "+suspects
+	case probe.OwnerUnproven:
+		f.Effect, f.Impact, f.Message = fault.EffectWarn, "a failover may not work", "clients got nothing through it when it last had the share"
+		f.Remedy = "look at " + suspects + ", then try it with 'saru move'"
+	}
+	return f
+}
