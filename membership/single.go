@@ -70,6 +70,13 @@ func (c *Core) Pin(now time.Duration, to NodeID) {
 	c.finishInput()
 }
 
+// WouldFollowPin reports whether the share would go to a director if it were pinned there, as far
+// as this node can tell. It would not if another director is fitter.
+func (c *Core) WouldFollowPin(to NodeID) bool {
+	cs := c.chooseCandidates()
+	return len(cs) > 0 && c.electOwnerWithPin(cs, true, to) == to
+}
+
 // SetPreference replaces the Preference, and ends a pin.
 func (c *Core) SetPreference(now time.Duration, p Preference) {
 	c.cfg.Preference = p
@@ -139,9 +146,14 @@ func (c *Core) incumbentOwner(cs []candidate, issuedHere bool) NodeID {
 	return holder.Node
 }
 
-// electOwner returns the candidate that shall own the share (rule M7). It compares lists of
-// penalties, the most important first. Seniority breaks a tie.
+// electOwner returns the candidate that shall own the share (rule M7).
 func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
+	return c.electOwnerWithPin(cs, issuedHere, c.operator.pin.Node)
+}
+
+// electOwnerWithPin is electOwner for a given pin. It compares lists of penalties, the most
+// important first. Seniority breaks a tie.
+func (c *Core) electOwnerWithPin(cs []candidate, issuedHere bool, pinned NodeID) NodeID {
 	incumbent, stuck := c.incumbentOwner(cs, issuedHere), c.hasStrandedBuckets(cs)
 	penalties := func(s *candidate) [8]int {
 		stays := s.Node == incumbent
@@ -151,7 +163,7 @@ func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
 			int(s.rank),
 			// A director that serves no client announces the least weight.
 			penaltyUnless(s.rank == rankHealthy || s.Weight > 1),
-			penaltyUnless(s.Node == c.operator.pin.Node),
+			penaltyUnless(s.Node == pinned),
 			penaltyUnless(stays && !c.cfg.Preference.Failback),
 			c.cfg.Preference.positionOf(s.name),
 			penaltyUnless(stays),

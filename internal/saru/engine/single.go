@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,33 +58,69 @@ func (e *Engine) PreventFailback(ctx context.Context) error {
 }
 
 // MoveToDirector pins the share to the named director in mode single, and returns when that
-// director serves it. An unknown or ambiguous name yields an error of config.Invalidf.
+// director serves it. A move that fails leaves the pin as it was. An unknown or ambiguous name
+// yields an error of config.Invalidf.
 func (e *Engine) MoveToDirector(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, MoveTimeout, fmt.Errorf("the share has not reached %s after %v; the request stays in force, and 'saru status' shows the owner", name, MoveTimeout))
+	var to membership.MemberInfo
+	var previousPin string
+	var refusal error
+	err := e.queueCallAndWait(ctx, func(now time.Duration) {
+		snap := e.core.Snapshot(now)
+		previousPin = snap.Pinned
+		if to, refusal = findMoveTarget(&snap, name); refusal != nil {
+			return
+		}
+		if !e.core.WouldFollowPin(to.Node) {
+			refusal = fmt.Errorf("not moved: %s is less fit than another director; 'saru status' says why", to.Name)
+			return
+		}
+		e.core.Pin(now, to.Node)
+	})
+	if err != nil {
+		return err
+	}
+	if refusal != nil {
+		return refusal
+	}
+	// If the caller goes away, the move goes on.
+	if err = e.awaitMove(ctx, to); err != nil && ctx.Err() == nil {
+		return errors.Join(err, e.restorePin(ctx, to.Name, previousPin))
+	}
+	return err
+}
+
+// awaitMove waits until the pinned director has the share, for at most MoveTimeout.
+func (e *Engine) awaitMove(ctx context.Context, to membership.MemberInfo) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, MoveTimeout, fmt.Errorf("the move was cancelled: the share has not reached %s after %v; see 'saru status'", to.Name, MoveTimeout))
 	defer cancel()
-	snap, err := e.Snapshot(ctx)
-	if err != nil {
-		return err
-	}
-	to, err := findMoveTarget(&snap, name)
-	if err != nil {
-		return err
-	}
-	if err := e.queueCallAndWait(ctx, func(now time.Duration) { e.core.Pin(now, to.Node) }); err != nil {
-		return err
-	}
 	for task.Pause(ctx, moveProgressPollInterval) {
-		if snap, err = e.Snapshot(ctx); err != nil {
-			break
+		snap, err := e.Snapshot(ctx)
+		if err != nil {
+			return cmp.Or(context.Cause(ctx), err)
 		}
 		if snap.Pinned != to.Name {
-			return fmt.Errorf("the move was cancelled: %s is less fit than another director, or a later move replaced it; see 'saru status'", to.Name)
+			return fmt.Errorf("the move was cancelled: %s has become less fit than another director, or a later move replaced it; see 'saru status'", to.Name)
 		}
 		if slices.ContainsFunc(snap.Members, func(m membership.MemberInfo) bool { return m.Node == to.Node && m.Open > 0 }) {
 			return nil
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// restorePin puts back the pin that a failed move to target has replaced, unless a later move
+// has set another. previous is "" if there was no pin.
+func (e *Engine) restorePin(ctx context.Context, target, previous string) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) {
+		if pinned := e.core.Snapshot(now).Pinned; pinned != "" && pinned != target {
+			return
+		}
+		var node membership.NodeID
+		if previous != "" {
+			node = membership.ID(previous)
+		}
+		e.core.Pin(now, node)
+	})
 }
 
 // findMoveTarget returns the named director, or why the share cannot move there.
