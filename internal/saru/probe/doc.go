@@ -49,4 +49,6 @@
 // If two directors get no reply through each other, one of them may have lost the
 // clients' LAN. That director hears no other host there either, while its peer does
 // (Report.LANReach). If their reach is unknown, neither is at fault.
+//
+// In mode single a [SingleModeBreaker] takes the place of Assess and CircuitBreaker.
 package probe
