@@ -32,6 +32,7 @@ e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KER
 .PHONY: sim
 sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and in the end a table of all that failed
 	GOGC=2000 $(GO) test -tags sim -v ./membership -run '^(TestSimulation|TestSlowMachines|TestStallDuringDivisionChangeCostsOthersNoBucket)$$' -sim.seeds $(SEEDS) -timeout 0
+	GOGC=2000 $(GO) test ./internal/saru/probe -run '^TestSingleModeSimulation$$' -owner.seeds $(SEEDS) -timeout 0
 
 # SEEDS counts only if it is given: its default is that of the simulation.
 CHAOS = -variant $(or $(VARIANT),both) -first $(or $(FIRST),1) $(if $(filter file,$(origin SEEDS)),,-seeds $(SEEDS)) \

@@ -1,0 +1,35 @@
+package prober
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+
+	"saru/internal/saru/probe"
+	"saru/internal/saru/settings"
+)
+
+func TestListenerCountsOnlyOnVirtualAddressAndProbedPort(t *testing.T) {
+	if _, err := listTCPListeners(); err != nil {
+		t.Skipf("the kernel lists no sockets: %v", err)
+	}
+	ln, err := net.Listen("tcp4", "127.0.0.77:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	port := ln.Addr().(*net.TCPAddr).AddrPort().Port()
+	check := func(vips string, want probe.ListenerState, ports ...uint16) {
+		t.Helper()
+		if got := findListener(&settings.Share{VIPs: []netip.Prefix{netip.MustParsePrefix(vips)}, ProbePorts: ports}); got != want {
+			t.Errorf("%s, ports %v: state %d, want %d", vips, ports, got, want)
+		}
+	}
+	check("127.0.0.77/32", probe.Listening, 1, port)
+	check("127.0.0.0/24", probe.Listening, port)
+	check("127.0.0.78/32", probe.NotListening, port)
+	check("127.0.0.77/32", probe.NotListening, 1)
+	check("127.0.0.77/32", probe.ListenerUnknown)
+	ln.Close()
+	check("127.0.0.77/32", probe.NotListening, port)
+}
