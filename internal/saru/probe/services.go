@@ -15,6 +15,8 @@ type Service struct {
 	// PinsProbesToOneServer means that the service has several real servers, and that its
 	// scheduler gives all probes of one sender to the same one, as source hashing does.
 	PinsProbesToOneServer bool
+	// ServersID changes when a real server begins or ceases to get new connections.
+	ServersID uint32
 }
 
 // A ServiceSet has one bit for each index of a list of services.
@@ -99,6 +101,17 @@ func (s *serviceRecord) recover() { s.history, s.score, s.isFailing = 0, 0, fals
 
 // acceptedRun returns how many of the last connections were accepted in a row.
 func (s *serviceRecord) acceptedRun() int { return bits.TrailingZeros64(s.history) }
+
+// forgetPartialFailure discards the failures of a service whose real servers have changed, since a
+// health check has probably taken the dead one out. A service that accepts nothing keeps its result.
+func (w *Scheduler) forgetPartialFailure(service int) {
+	for _, r := range w.recordByDirector {
+		if s := &r.services[service]; s.isAnswered() || !s.isFailing {
+			s.recover()
+			r.scatter = 0
+		}
+	}
+}
 
 // clearRecoveredService ends the failure of a service if enough connections were accepted in a
 // row. The runs through all directors add up, so that a larger cluster does not take longer.

@@ -159,6 +159,24 @@ func TestSteadyPartOfFailuresIsFoundAndCleared(t *testing.T) {
 	}
 }
 
+// When a health check takes the dead real server out, its failures are forgotten at once. A director
+// that fails next is found as soon as ever.
+func TestRemovalOfDeadServerEndsPartialFailure(t *testing.T) {
+	forEachWorld(t, 1, func(t *testing.T, w *world) {
+		w.warmUp(t)
+		w.deadServerRate = 0.5
+		w.runWithoutBlame(t, 10*time.Second)
+		w.checkServices(t, "while it is in IPVS", 0, 1)
+		w.deadServerRate, w.lossRate, w.serversID = 0, 0, 1
+		w.runWithoutBlame(t, 2*time.Second)
+		w.checkServices(t, "after its removal", 0, 0)
+		w.runWithoutBlame(t, 2*time.Second)
+		w.nodes[0].failure = withoutServers
+		w.run(5*time.Second, func() {})
+		check(t, w, "5 s after a director failed", w.nodes[0].breaker.Allowance() == NoShare)
+	})
+}
+
 // Neither lost packets, nor short outages of all paths, nor a failing director make a service look
 // faulty.
 func TestLostPacketsAndFailingDirectorsBlameNoService(t *testing.T) {

@@ -203,6 +203,11 @@ func (w *Scheduler) setServices(services []Service) {
 	old := w.services
 	w.services = services
 	if slices.EqualFunc(old, services, func(a, b Service) bool { return a.Addr == b.Addr }) {
+		for i := range services {
+			if services[i].ServersID != old[i].ServersID {
+				w.forgetPartialFailure(i)
+			}
+		}
 		return
 	}
 	oldIndex, everAnswered := make([]int, len(services)), ServiceSet(0)

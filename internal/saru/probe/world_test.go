@@ -43,6 +43,8 @@ type world struct {
 	deadServerRate float64
 	// deadServices accept no connection through any director.
 	deadServices ServiceSet
+	// serversID changes with the real servers in IPVS.
+	serversID uint32
 	// pinsProbes means that the services' scheduler hashes the source address.
 	pinsProbes     bool
 	maxReportDelay time.Duration
@@ -102,7 +104,7 @@ func (w *world) sendsReports(i int) bool { return i < len(w.nodes)-w.oldDirector
 func (w *world) cluster() (f Cluster) {
 	f.ExpectsSYNACK = w.services > 0
 	for i := range w.services {
-		f.Services = append(f.Services, Service{netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(i+1)), w.pinsProbes})
+		f.Services = append(f.Services, Service{netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(i+1)), w.pinsProbes, w.serversID})
 	}
 	for i, n := range w.nodes {
 		f.Directors = append(f.Directors, Director{Name: n.name, SendsReports: w.sendsReports(i), HasBuckets: n.openSince >= 0 && w.now-n.openSince > time.Second, ResetsUnknownConns: n.openSince >= 0 && w.now-n.openSince > resetSuppression})

@@ -207,7 +207,7 @@ func (p *probePath) updateCluster(now time.Duration, all map[string]*bucketHisto
 	sends := p.canProbe() && (p.isUsable || now >= p.testProbesPausedUntil)
 	p.cluster = probe.Cluster{ExpectsSYNACK: len(p.targets) > 0 && p.targets[0].expectsSYNACK, IsPathUnproven: !p.isUsable}
 	for _, t := range p.targets {
-		p.cluster.Services = append(p.cluster.Services, probe.Service{Addr: t.addr, PinsProbesToOneServer: t.pinsProbesToOneServer})
+		p.cluster.Services = append(p.cluster.Services, probe.Service{Addr: t.addr, PinsProbesToOneServer: t.pinsProbesToOneServer, ServersID: t.serversID})
 	}
 	for name, h := range all {
 		open, settled := h.bucketsOpenForAtLeast(minBucketOpenSeconds), p.bucketsForACKProbes(h)

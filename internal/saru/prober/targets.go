@@ -1,6 +1,7 @@
 package prober
 
 import (
+	"hash/crc32"
 	"net/netip"
 	"slices"
 
@@ -23,6 +24,8 @@ type probeTarget struct {
 	expectsSYNACK bool
 	// pinsProbesToOneServer is probe.Service.PinsProbesToOneServer.
 	pinsProbesToOneServer bool
+	// serversID is probe.Service.ServersID.
+	serversID uint32
 }
 
 // selectTargets returns the TCP services to probe. It skips those in which a probe would leave a
@@ -38,7 +41,7 @@ func (p *probePath) selectTargets(vips []netip.Prefix, all []ipvs.Service, ports
 			break
 		}
 		if servers := p.realServersOf(s); !limitsConnections(s, servers) {
-			targets = append(targets, probeTarget{s.Addr, true, pinsProbesToOneServer(s, servers)})
+			targets = append(targets, probeTarget{s.Addr, true, pinsProbesToOneServer(s, servers), hashActiveServers(servers)})
 		}
 	}
 	for _, v := range vips {
@@ -102,6 +105,16 @@ func pinsProbesToOneServer(s ipvs.Service, servers []ipvs.Dest) bool {
 		return len(servers) > 1
 	}
 	return false
+}
+
+// hashActiveServers returns a hash of the real servers that get new connections, in any order.
+func hashActiveServers(servers []ipvs.Dest) (sum uint32) {
+	for _, d := range servers {
+		if d.Weight > 0 {
+			sum += crc32.ChecksumIEEE(d.Addr.AppendTo(nil))
+		}
+	}
+	return sum
 }
 
 // A realServerLister reads real servers from IPVS. It connects when it is first used.

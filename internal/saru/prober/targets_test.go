@@ -14,7 +14,7 @@ import (
 // them all to one real server.
 func TestProbeTargetsDependOnSchedulerAndThresholds(t *testing.T) {
 	vips, web := []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, netip.MustParseAddrPort("10.9.0.100:80")
-	spread, pinned := probeTarget{web, true, false}, probeTarget{web, true, true}
+	spread, pinned := probeTarget{web, true, false, 0}, probeTarget{web, true, true, 0}
 	closed := probeTarget{addr: netip.AddrPortFrom(web.Addr(), discardPort)}
 	one, two, limited := []ipvs.Dest{{}}, []ipvs.Dest{{}, {}}, []ipvs.Dest{{}, {Upper: 25}}
 	for _, c := range []struct {
