@@ -203,7 +203,10 @@ func (t *table) computeBlockBucket(f *ipFamily, l *headerLayout, d partition.Div
 	default:
 		key = exprs{loadPayload(transportHeader, keyReg, l.servicePortOffset, 2)}
 	}
-	return append(key, lookupValue(blocks, keyReg, bucketReg))
+	// nft 1.0.6 aborts a listing if a map's result is the key of another lookup. It tracks only
+	// the register at which a value begins. So the map's values have two words, of which the
+	// second is the bucket, and nft lists the constant in the bucket's place.
+	return append(key, immediate(bucketReg, nativeUint32(0)...), lookupValue(blocks, keyReg, bucketReg-1))
 }
 
 // computeAddrBucket returns expressions that compute the bucket of a packet without ports into

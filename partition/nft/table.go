@@ -178,7 +178,8 @@ func (t *table) newBucketMap(name string, buckets int) *nftables.Set {
 }
 
 // addRangeToBucketMap adds and returns the interval map from a field's value to its bucket. It
-// returns nil if no division uses partition.ByBlock on a field of this type.
+// returns nil if no division uses partition.ByBlock on a field of this type. A value is a word
+// of padding and the bucket; computeBlockBucket explains why.
 func (t *table) addRangeToBucketMap(name string, key nftables.SetDatatype) *nftables.Set {
 	const addrs = partition.SrcAddr | partition.DstAddr
 	isAddr := key == nftables.TypeIPAddr
@@ -188,14 +189,14 @@ func (t *table) addRangeToBucketMap(name string, key nftables.SetDatatype) *nfta
 		return nil
 	}
 	s := t.newSet(name, key)
-	s.IsMap, s.DataType, s.Interval, s.Constant = true, nftables.TypeMark, true, true
+	s.IsMap, s.DataType, s.Interval, s.Constant = true, nftables.MustConcatSetType(nftables.TypeMark, nftables.TypeMark), true, true
 	var elements []nftables.SetElement
 	for b := range t.divider.Buckets {
 		start := binary.BigEndian.AppendUint32(nil, uint32(t.divider.BlockStart(b, int(key.Bytes)*8)))[4-key.Bytes:]
 		if b > 0 {
 			elements = append(elements, nftables.SetElement{Key: start, IntervalEnd: true})
 		}
-		elements = append(elements, nftables.SetElement{Key: start, Val: nativeUint32(uint32(b))})
+		elements = append(elements, nftables.SetElement{Key: start, Val: append(nativeUint32(0), nativeUint32(uint32(b))...)})
 	}
 	t.constantSets = append(t.constantSets, setWithElements{s, elements})
 	return s
