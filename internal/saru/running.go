@@ -209,6 +209,8 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 // openEngine creates the engine, which gives the share away when shutdownCtx ends.
 func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c := engine.Config{Log: rs.log, Events: &rs.events, Settings: rs.loadCurrentSettings(), HeartbeatPaths: rs.heartbeatPaths, UseRealtimePriority: true}
+	// Package foreign lets the director join. It runs wherever there is a filter.
+	c.HoldsFirstJoin = rs.filter != nil
 	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend)
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
@@ -223,7 +225,7 @@ func (rs *runningShare) gossipConfig() gossip.Config {
 	c := gossip.Config{
 		Name: s.NodeName, Cluster: s.ClusterName, Role: s.Role(), Version: rs.process.Version, Weight: s.Weight, AcceptsRequests: true, ShareID: s.ID,
 		Bind: s.BindAddr, BindSettingName: "cluster.bind", Seeds: s.JoinAddrs,
-		Keys: s.Keys, KeyPurpose: "gossip", PingInterval: s.GossipInterval(),
+		Keys: s.Keys, KeyPurpose: settings.GossipKeyPurpose, PingInterval: s.GossipInterval(),
 	}
 	if s.RealServerSide != nil {
 		c.InsideMAC = s.RealServerSide.OwnMAC.String()

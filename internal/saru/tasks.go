@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/internal/eventlog"
+	"saru/internal/saru/foreign"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -87,6 +88,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 		})
 	}
 	add("checkd", rs.checkdMonitor.Run)
+	add("foreign directors", func(ctx context.Context) error { return foreign.Watch(ctx, rs.log, s, rs.engine) })
 	add("interfaces", rs.awaitRestartRequest)
 	add("announcements", rs.announceVIPs)
 	add("ARP check", func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, s.Interface, s.VIPs) })

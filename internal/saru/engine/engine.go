@@ -118,6 +118,9 @@ type Engine struct {
 	// isClosedForPlanChange is true from CloseForPlanChange until the share reopens or
 	// rejoins.
 	isClosedForPlanChange bool
+	// wasSyncdPolled is true once syncd's state has been reported.
+	wasSyncdPolled bool
+	firstJoin      firstJoinHold
 
 	// These fields are used to send and receive heartbeats and acks.
 

@@ -37,8 +37,8 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	// passed on only with syncd's state. That is reported after every poll, so the join rules
 	// of other faults take effect within a second.
 	if f.Source == fault.SourceSyncdState {
-		rule := e.faults.Fitness().JoinRule
-		e.core.SetGate(now, rule == fault.JoinAlways, rule != fault.JoinNever)
+		e.wasSyncdPolled = true
+		e.updateJoinGate(now)
 	}
 }
 

@@ -34,6 +34,8 @@ type Config struct {
 	HeartbeatPaths []*transport.Path
 	// UseRealtimePriority makes Run give the whole process real-time priority.
 	UseRealtimePriority bool
+	// HoldsFirstJoin keeps the director out until HoldFirstJoin lets it join.
+	HoldsFirstJoin bool
 
 	// The callbacks are optional. They run in the engine's turn, and must not block.
 	//
@@ -59,6 +61,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	e.events, e.onVIPsTaken, e.onOpenBucketsChanged = c.Events, c.OnVIPsTaken, c.OnOpenBucketsChanged
 	e.onPingNeeded, e.onPunctualPeersChanged = c.OnPingNeeded, c.OnPunctualPeersChanged
 	e.wantsRealtime = c.UseRealtimePriority
+	e.firstJoin = firstJoinHold{isPossible: c.HoldsFirstJoin, isOn: c.HoldsFirstJoin}
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.UsesIPVS, e.newApplierAccess())
 	}

@@ -132,7 +132,7 @@ func (e *Engine) noteAddressConflict(now time.Duration) {
 		return
 	}
 	e.lateAddressConflicts++
-	if e.lateAddressConflicts == 1 && e.core.State() == membership.Joining {
+	if e.lateAddressConflicts == 1 && e.core.State() == membership.Joining && !e.firstJoin.isOn {
 		e.log.Warn("a host without the cluster key seems to serve the share; joining anyway", "waited", startupConflictWindow)
 	}
 }

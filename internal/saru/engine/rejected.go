@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	reasonOtherKey      = "seals its heartbeats with another key; give all directors the same cluster.key_file"
+	reasonOtherKey      = "seals its heartbeats with another key; copy the key file of a director that serves to the other one, and restart the daemons there"
 	reasonDuplicateName = "uses this node's name; change cluster.node on one of the two"
 	reasonOtherCluster  = "belongs to another cluster, or another share of it; compare cluster.name and share.id, and give each share its own MAC"
 )

@@ -88,6 +88,7 @@ func (e *Engine) takeTurn() {
 	e.runQueuedCalls()
 	e.drainSockets()
 	e.runTimers()
+	e.endFirstJoinHoldIfDue(e.now())
 	e.publishCoreChanges()
 }
 

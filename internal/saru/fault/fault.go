@@ -93,6 +93,7 @@ const (
 	SourceQueueOverruns                        // The nfqueue backend cannot keep up with the packets.
 	SourceProbedServices                       // Probes of some services fail, and no director is to blame.
 	SourceInterface                            // A virtual address belongs to the network of another interface.
+	SourceForeignDirector                      // A director of cluster.join has another key, cluster.name or share.id.
 	SourceLateTicks                            // The daemon gets too little processor time.
 
 	sourceCount

@@ -20,6 +20,9 @@ const (
 	// DefaultPort is the TCP and UDP port of gossip. Heartbeats use the next port.
 	DefaultPort = 7946
 
+	// GossipKeyPurpose is the label from which package seal derives the keys of saru's gossip.
+	GossipKeyPurpose = "gossip"
+
 	// maxFragments is the upper limit of share.fragments. A link of 100 Gbit/s carries fewer
 	// in a second.
 	maxFragments = 100_000_000
