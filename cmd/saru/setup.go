@@ -38,6 +38,7 @@ func initCommand(f *cli.Flags) *cobra.Command {
 	flags.StringVar(&c.ClusterName, "name", "", "name of the cluster")
 	flags.StringVar(&c.Mode, "mode", "", "flood, forward, auto or single (default: flood)")
 	flags.StringVar(&c.Target, "target", "", "ipvs or local (default: ipvs if there are real servers)")
+	flags.Var(&c.Ignore, "ignore", `go on although the "interface" or the "key" seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations, and write nothing")
 	flags.BoolVar(&c.StartDaemons, "start", false, "enable and start the daemons with systemctl")
 	flags.BoolVar(&c.Export, "export", false, "write this director's files, with the key, to a pipe")
@@ -63,7 +64,7 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return preflight.Check(cmd.OutOrStdout(), cfg)
+			return preflight.Check(cmd.Context(), cmd.OutOrStdout(), cfg)
 		},
 	}
 }

@@ -27,6 +27,8 @@ type Command struct {
 	// ConfigPath is the path of saru.toml.
 	ConfigPath                           string
 	Export, Import, DryRun, StartDaemons bool
+	// Ignore names the likely mistakes at which the command does not stop.
+	Ignore ListFlag
 
 	In  io.Reader
 	Out io.Writer
@@ -58,10 +60,12 @@ func (c *Command) checkFlags() error {
 	switch hasRequest := !reflect.ValueOf(c.Request).IsZero(); {
 	case filepath.Base(c.ConfigPath) != saruFileName:
 		return config.Invalidf("--config %q: name a file %s; the other files go beside it", c.ConfigPath, saruFileName)
-	case c.Export && (hasRequest || c.Import || c.DryRun || c.StartDaemons):
+	case slices.ContainsFunc(c.Ignore, func(what string) bool { return what != mistakeInterface && what != mistakeKey }):
+		return config.Invalidf("--ignore %q: name %s, %s or both", c.Ignore.String(), mistakeInterface, mistakeKey)
+	case c.Export && (hasRequest || c.Import || c.DryRun || c.StartDaemons || len(c.Ignore) > 0):
 		return config.Invalidf("--export copies the existing files; leave the other flags out")
 	case c.Import && hasRequest:
-		return config.Invalidf("--import takes the files as they are; leave out all flags but --start or --dry_run")
+		return config.Invalidf("--import takes the files as they are; leave out all flags but --start, --ignore or --dry_run")
 	case c.Export && isTerminal(c.Out), c.Import && isTerminal(c.In):
 		return config.Invalidf("the files include the key, so use a pipe: saru init --export | ssh DIRECTOR saru init --import")
 	case c.StartDaemons && c.ConfigPath != settings.DefaultPath:
@@ -79,14 +83,18 @@ func (c *Command) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var written []string
-	if c.DryRun {
-		err = files.Check(ctx, m, c.configDir())
-	} else {
-		written, err = files.Write(ctx, m, c.configDir())
-	}
+	cfg, err := files.Check(ctx, m, c.configDir())
 	if err != nil {
 		return err
+	}
+	if err := c.refuseMistakes(ctx, files, cfg); err != nil {
+		return err
+	}
+	var written []string
+	if !c.DryRun {
+		if written, err = files.Write(ctx, m, c.configDir()); err != nil {
+			return err
+		}
 	}
 	for _, name := range files.Names() {
 		switch path := filepath.Join(c.configDir(), name); {
@@ -129,7 +137,7 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	if err != nil {
 		return err
 	}
-	if err := preflight.Check(c.Out, cfg); err != nil {
+	if err := preflight.Check(ctx, c.Out, cfg); err != nil {
 		if c.StartDaemons {
 			return fmt.Errorf("nothing was started: %w", err)
 		}
@@ -149,6 +157,9 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	}
 	start := exec.CommandContext(ctx, "systemctl", append([]string{"enable", "--now"}, daemons...)...)
 	line, flags := strings.Join(start.Args, " "), "--import"
+	if len(c.Ignore) > 0 {
+		flags += " --ignore " + c.Ignore.String()
+	}
 	if c.StartDaemons {
 		if out, err := start.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w: %s", line, err, strings.TrimSpace(string(out)))

@@ -101,32 +101,34 @@ func (f Files) Write(ctx context.Context, m *Machine, dir string) (written []str
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(stage)) }()
-	if err := f.validate(ctx, m, dir, stage); err != nil {
+	if _, err := f.validate(ctx, m, dir, stage); err != nil {
 		return nil, err
 	}
 	return written, f.publish(written, dir, stage)
 }
 
-// Check validates the files as Write does, but leaves dir alone. It uses a throwaway key,
-// so that the real one never reaches the temporary folder.
-func (f Files) Check(ctx context.Context, m *Machine, dir string) error {
+// Check validates the files as Write does, but leaves dir alone. It returns saru's configuration.
+// It uses a throwaway key, so that the real one never reaches the temporary folder.
+func (f Files) Check(ctx context.Context, m *Machine, dir string) (*settings.Config, error) {
 	stage, err := os.MkdirTemp("", "saru-init")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	f = maps.Clone(f)
 	f[keyFileName] = []byte(seal.NewKey())
-	return errors.Join(f.validate(ctx, m, dir, stage), os.RemoveAll(stage))
+	cfg, err := f.validate(ctx, m, dir, stage)
+	return cfg, errors.Join(err, os.RemoveAll(stage))
 }
 
-// validate gives the daemons' loaders a copy of the files, in the folder stage.
-func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) error {
+// validate gives the daemons' loaders a copy of the files, in the folder stage. It returns saru's
+// configuration, or nil if f has none.
+func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) (cfg *settings.Config, _ error) {
 	for _, name := range f.Names() {
 		path := filepath.Join(stage, name)
 		text := bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFileName)), []byte(filepath.Join(stage, keyFileName)))
 		err := os.WriteFile(path, text, 0o600)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		switch name {
 		case checkdFileName:
@@ -140,13 +142,13 @@ func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) erro
 				_, err = mirror.Load(path)
 			}
 		case saruFileName:
-			_, err = settings.ReadAndRequirePrerequisites(path)
+			cfg, err = settings.ReadAndRequirePrerequisites(path)
 		}
 		if err != nil {
-			return config.Invalidf("nothing was written: %s", strings.ReplaceAll(err.Error(), stage, dir))
+			return nil, config.Invalidf("nothing was written: %s", strings.ReplaceAll(err.Error(), stage, dir))
 		}
 	}
-	return nil
+	return cfg, nil
 }
 
 // An overlayFiles adds one file that is not written yet to the real files.

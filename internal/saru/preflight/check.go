@@ -21,7 +21,7 @@ import (
 // Check prints the configuration, and what the kernel and the LAN can do. It fails if saru
 // would refuse to start, would have to wait, or would get all clients because an interface has
 // a virtual address.
-func Check(w io.Writer, cfg *settings.Config) error {
+func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	s := cfg.Shares[0]
 	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.NodeName, s.ClusterName, s.BindAddr, s.BindAddr.Port()+1)
 	if cfg.File.IsBlank() {
@@ -31,6 +31,12 @@ func Check(w io.Writer, cfg *settings.Config) error {
 		for _, warning := range share.Warnings() {
 			fmt.Fprintf(w, "WARNING        %s\n", warning)
 		}
+		if text := DescribeWrongInterface(share); text != "" {
+			fmt.Fprintf(w, "WARNING        %s\n", text)
+		}
+	}
+	if text := DescribeWrongKey(ctx, s); text != "" {
+		fmt.Fprintf(w, "WARNING        %s\n", text)
 	}
 	if len(s.VIPs) == 0 {
 		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")

@@ -118,7 +118,7 @@ func (h *floodTestResult) describe(s *settings.Share, served bool) string {
 	case len(names) > 0:
 		return fmt.Sprintf("yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
 	case h.undecryptableFrames > 0:
-		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare cluster.key_file", what, s.Interface)
+		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare the contents of the key files", what, s.Interface)
 	case served && !s.Mode.UsesOwnMAC():
 		return fmt.Sprintf("NO: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)
 	}

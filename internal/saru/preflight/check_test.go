@@ -49,7 +49,7 @@ func TestCheckWarnsOfFewerThanThreeVoters(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		if err := Check(&out, s); err != nil || strings.Contains(out.String(), "survives no failure") != warns {
+		if err := Check(t.Context(), &out, s); err != nil || strings.Contains(out.String(), "survives no failure") != warns {
 			t.Errorf("voters %s: %v\n%s", voters, err, out.String())
 		}
 	}
@@ -77,7 +77,7 @@ func TestCheckPrintsWhenToChangeTheKey(t *testing.T) {
 			s.Shares[0].JoinAddrs = append(s.Shares[0].JoinAddrs, netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1 + i}), settings.DefaultPort))
 		}
 		var out strings.Builder
-		if err := Check(&out, s); err != nil || !strings.Contains(out.String(), want) {
+		if err := Check(t.Context(), &out, s); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("lease %s: %v, want %s in\n%s", lease, err, want, &out)
 		}
 	}
