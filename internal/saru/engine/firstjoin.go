@@ -57,8 +57,10 @@ func (e *Engine) firstJoinHoldReason() string {
 	if !e.firstJoin.isOn {
 		return ""
 	}
-	if f := e.faults.Get(fault.SourceForeignDirector, ""); f.IsActive() {
-		return f.Text()
+	for _, source := range []fault.Source{fault.SourceForeignCluster, fault.SourceForeignDirector} {
+		if f := e.faults.Get(source, ""); f.IsActive() {
+			return f.Message
+		}
 	}
 	return "listening for others"
 }

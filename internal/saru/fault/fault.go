@@ -94,6 +94,7 @@ const (
 	SourceProbedServices                       // Probes of some services fail, and no director is to blame.
 	SourceInterface                            // A virtual address belongs to the network of another interface.
 	SourceForeignDirector                      // A director of cluster.join has another key, cluster.name or share.id.
+	SourceForeignCluster                       // This director stays out, because a foreign cluster serves the share.
 	SourceLateTicks                            // The daemon gets too little processor time.
 
 	sourceCount

@@ -27,6 +27,8 @@ var nameBySource = [sourceCount]string{
 	SourceQueueOverruns:      "queue_overruns",
 	SourceProbedServices:     "services_unanswered",
 	SourceInterface:          "interface",
+	SourceForeignDirector:    "foreign_director",
+	SourceForeignCluster:     "foreign_cluster",
 	SourceLateTicks:          "late_ticks",
 }
 

@@ -38,12 +38,14 @@ func remedy(d Difference, keyFile, from, to string) string {
 // startFault returns the fault of a director that may not join because of the directors in all.
 func startFault(d decision, all []Director, keyFile string) fault.Fault {
 	f := fault.Fault{
-		Source:  fault.SourceForeignDirector,
-		Impact:  "this director takes no part in the cluster or in a failover",
+		Source: fault.SourceForeignCluster, JoinRule: fault.JoinNever,
+		Impact:  "redundancy is reduced",
 		Message: "stays out: " + Describe(all) + ", and that cluster serves the virtual addresses",
 		Remedy:  remedy(all[0].Difference, keyFile, all[0].Addr.Addr().String(), "this director"),
 	}
 	if d != staysOut {
+		// The engine enforces the turns. A join rule would take effect too late for them.
+		f.Source, f.JoinRule = fault.SourceForeignDirector, fault.JoinAlways
 		f.Impact = "no director serves yet, and only one will"
 		f.Message = "stays out until its turn: " + Describe(all)
 	}
@@ -54,7 +56,7 @@ func startFault(d decision, all []Director, keyFile string) fault.Fault {
 func memberFault(all []Director, keyFile string) fault.Fault {
 	return fault.Fault{
 		Source:  fault.SourceForeignDirector,
-		Impact:  "a configured director is not in the cluster, and takes no part in a failover",
+		Impact:  "a configured director takes no part in a failover",
 		Message: Describe(all),
 		Remedy:  remedy(all[0].Difference, keyFile, "this director", all[0].Addr.Addr().String()),
 	}

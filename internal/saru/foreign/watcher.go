@@ -51,6 +51,7 @@ type watcher struct {
 	// startedAt limits the wait for the first heartbeat of a director that has this one's key.
 	startedAt time.Time
 
+	lastFault fault.Fault
 	// lastFound is the result of the last survey.
 	lastFound []Director
 	// confirmed has the directors that two surveys in a row have found. A director that is being
@@ -78,12 +79,26 @@ func Watch(ctx context.Context, log *slog.Logger, s *settings.Share, e Engine) e
 		} else {
 			f = w.surveyAsMember(ctx, view, found)
 		}
-		f.Source, w.lastFound = fault.SourceForeignDirector, found
-		e.SetFault(ctx, f)
+		w.lastFound = found
+		w.report(ctx, f)
 		if !task.Pause(ctx, pause) {
 			return nil
 		}
 	}
+}
+
+// report makes f the watcher's only fault. f is the zero Fault if there is none.
+func (w *watcher) report(ctx context.Context, f fault.Fault) {
+	if f == w.lastFault {
+		return
+	}
+	if f.IsActive() {
+		w.engine.SetFault(ctx, f)
+	}
+	if w.lastFault.IsActive() && w.lastFault.Source != f.Source {
+		w.engine.SetFault(ctx, fault.Fault{Source: w.lastFault.Source})
+	}
+	w.lastFault = f
 }
 
 // surveyAtStart holds or releases a director that has not joined yet, and returns its fault.

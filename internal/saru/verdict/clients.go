@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"saru/internal/saru/fault"
 )
 
 const (
@@ -28,6 +30,10 @@ func (s *Share) findClientProblems() (all []Problem) {
 			Kind: KindNoAddresses, Level: NotServed, Directors: []string{self.Name},
 			Effect: "clients get nothing here", Cause: "no addresses are configured in [share]", Remedy: "set share.addresses and share.interface",
 		}}
+	}
+	if self.hasFault(fault.SourceForeignCluster) {
+		// Another cluster serves the clients, and only its directors can tell how well.
+		return nil
 	}
 	if open, total := s.countBuckets(); open == 0 {
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
