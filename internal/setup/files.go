@@ -170,8 +170,9 @@ func (o overlayFiles) ReadFile(path string) ([]byte, error) {
 func (f Files) publish(names []string, dir, stage string) error {
 	for _, name := range names {
 		mode := fs.FileMode(0o644)
-		// Checks and commands may contain passwords.
-		if name == keyFileName || name == checkdFileName || bytes.Contains(f[name], []byte(notifySectionHeader)) {
+		// Checks and commands may contain passwords. TOML has many spellings of a section, and
+		// a command in a comment is as secret, so any mention of notify counts.
+		if name == keyFileName || name == checkdFileName || bytes.Contains(bytes.ToLower(f[name]), []byte("notify")) {
 			mode = 0o600
 		}
 		file, err := os.Create(filepath.Join(stage, name))
