@@ -65,6 +65,7 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	p.chooseLocalOrIPVSTarget()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
+	p.chooseModeForResources()
 	p.assignScriptsToShares()
 	if p.Mode == settings.ModeSingle.String() && len(p.preferredDirectors) == 0 {
 		p.addRemarkf(saruFileName, "no director has priority; set share.prefer if one should")

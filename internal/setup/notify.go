@@ -20,6 +20,20 @@ type haResourceGroup struct {
 	scripts   []string
 }
 
+// chooseModeForResources deals with resources, which run on one director only. If the directors
+// answer clients themselves, the resources are what the clients need, so only that director may
+// get clients. In other cases the operator must judge.
+func (p *clusterSpec) chooseModeForResources() {
+	switch single := settings.ModeSingle.String(); {
+	case len(p.resourceGroups) == 0 || p.Mode == single:
+	case p.Mode == "" && p.Target == targetLocal:
+		p.Mode = single
+		p.addRemarkf(saruFileName, "the mode is single, because the resources run on one director, and the clients need them")
+	default:
+		p.Remarkf(p.resourceGroups[0].location, "the resources will run on one director, while all directors get clients; if clients need them, use --mode single")
+	}
+}
+
 // assignScriptsToShares gives resources and notify scripts to the shares that have their addresses.
 func (p *clusterSpec) assignScriptsToShares() {
 	for _, g := range p.resourceGroups {
