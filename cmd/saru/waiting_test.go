@@ -222,6 +222,6 @@ func TestBlankConfigurationIsRefused(t *testing.T) {
 		if status := d.wait(); status != 2 {
 			t.Errorf("exit status %d, want 2", status)
 		}
-		d.awaitExit("check", 0, "saru keygen")
+		d.checkOutput("check", 2, `^[^\n]*saru keygen[^\n]*\n$`)
 	}
 }

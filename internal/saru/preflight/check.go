@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"saru/internal/config"
 	"saru/internal/saru/settings"
 	"saru/internal/tablesize"
 	"saru/ipvs"
@@ -23,10 +24,10 @@ import (
 // a virtual address.
 func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	s := cfg.Shares[0]
-	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.NodeName, s.ClusterName, s.BindAddr, s.BindAddr.Port()+1)
 	if cfg.File.IsBlank() {
-		fmt.Fprintf(w, "WARNING        saru will not start: %s\n", settings.SetupAdvice)
+		return config.Invalidf("%s", settings.SetupAdvice)
 	}
+	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.NodeName, s.ClusterName, s.BindAddr, s.BindAddr.Port()+1)
 	for _, share := range cfg.Shares {
 		for _, warning := range share.Warnings() {
 			fmt.Fprintf(w, "WARNING        %s\n", warning)
