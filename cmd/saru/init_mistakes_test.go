@@ -37,7 +37,7 @@ func TestInitStopsAtWrongInterface(t *testing.T) {
 	d.checkInitStops(flags+"--address 10.9.0.100:80 --interface eth1 --ignore key --dry_run", cause)
 	d.checkInitStops(flags+"--ignore all", "name interface, key or both")
 	d.checkOutput("init "+flags+"--address 203.0.113.7:80 --interface eth1 --dry_run", 0, "203.0.113.7")
-	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface mv0 --dry_run", 0, "mv0")
+	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface mv0 --mode forward --dry_run", 0, "mv0")
 	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --ignore interface", 0, "wrote")
 	d.checkOutput("check", 0, "WARNING +"+cause)
 }
