@@ -42,15 +42,18 @@ func DescribeWrongInterface(s *settings.Share) string {
 	return ""
 }
 
-// findNetworkElsewhere returns the smallest network that contains addr, unless device has one as
-// small.
-func findNetworkElsewhere(networks []localNetwork, addr netip.Addr, device string) (best localNetwork, found bool) {
+// findNetworkElsewhere returns a network that contains addr, unless device has one.
+func findNetworkElsewhere(networks []localNetwork, addr netip.Addr, device string) (other localNetwork, found bool) {
 	for _, n := range networks {
-		if n.Contains(addr) && (n.Bits() > best.Bits() || n.Bits() == best.Bits() && n.device == device) {
-			best = n
+		if !n.Contains(addr) {
+			continue
 		}
+		if n.device == device {
+			return localNetwork{}, false
+		}
+		other, found = n, true
 	}
-	return best, best.IsValid() && best.device != device
+	return other, found
 }
 
 // listLocalNetworks returns the networks of the interfaces that have neighbours. A macvlan is on
