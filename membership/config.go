@@ -65,6 +65,9 @@ type Config struct {
 	// Frames is set if heartbeats are also sent as Ethernet frames to the shared MAC address.
 	// They then test the path by which the clients' packets arrive.
 	Frames bool
+	// HasOwnNetwork is set if heartbeats also travel on another network than the clients' LAN.
+	// The caller must then call NoteUnicastFrame, and heed NeedsLANEvidence.
+	HasOwnNetwork bool
 	// MACs are announced to the peers.
 	MACs MACs
 

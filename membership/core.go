@@ -40,6 +40,7 @@ type Core struct {
 	join      joinState
 	probation probationState
 	health    healthState
+	lanSplit  lanSplitState
 	operator  operatorState
 
 	// peers are the other nodes, sorted by id.

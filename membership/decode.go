@@ -140,6 +140,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.MoreFlags&moreFlagStanding != 0 {
 		hb.standing = standing{r.Uint8(), r.Uint16(), r.Uint32()}
 	}
+	if hb.MoreFlags&moreFlagLAN != 0 {
+		hb.LAN = r.readLANReport()
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

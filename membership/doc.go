@@ -44,6 +44,7 @@
 //
 //	core.go, inputs.go, config.go   the Core, its inputs and its actions
 //	state.go, fitness.go            this node's states, with a diagram, and its fitness
+//	lansplit.go                     which side of a split clients' LAN serves (H9)
 //	heartbeat.go, quorum.go         claiming buckets, and counting the votes (rules H)
 //	holder.go, conflict.go          opening and closing buckets, also after a split (H)
 //	clock.go, probation.go          stalls and slow machines (H7, H8)

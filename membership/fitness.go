@@ -78,13 +78,22 @@ func (c *Core) updateFitness() {
 		healDelay = 0
 	}
 	c.health.missesSomeDirectors.update(c.now, c.join.firstHeartbeatSentAt != 0 && !c.hearsAllDirectors() && !c.hasBug(bugIgnoresNetworkCuts), cutDelay, healDelay)
-	if c.health.missesSharedMACFrames = c.areSharedMACFramesLost(); c.health.missesSharedMACFrames {
-		if c.state.isActive() {
-			c.stats.FramesLost++
-			c.fence(reasonSharedMACFramesLost)
-		}
-		c.join.listeningBeganAt = c.listeningTime()
+	c.compareLANEvidence()
+	switch c.health.missesSharedMACFrames = c.areSharedMACFramesLost(); {
+	case c.lanSplit.cutOff.isOn:
+		c.stayClosed(reasonCutOffFromClients)
+	case c.health.missesSharedMACFrames:
+		c.stayClosed(reasonSharedMACFramesLost)
 	}
+}
+
+// stayClosed fences a node that the clients' packets do not reach, and keeps it from joining.
+func (c *Core) stayClosed(reason string) {
+	if c.state.isActive() {
+		c.stats.FramesLost++
+		c.fence(reason)
+	}
+	c.join.listeningBeganAt = c.listeningTime()
 }
 
 // impairedDelay returns how long another director must reach more ping nodes before this node
@@ -108,13 +117,14 @@ func (c *Core) reachesFewerPingNodes() bool {
 }
 
 // areSharedMACFramesLost reports whether this node receives no frames to the shared MAC while
-// another director does. The clients' packets do not arrive here either then.
+// another director does. The clients' packets do not arrive here either then, unless the LAN is
+// split and the clients are on this node's side.
 func (c *Core) areSharedMACFramesLost() bool {
 	if !c.cfg.Frames || c.now-max(c.health.lastSharedMACFrameAt, c.clock.ticksOnTimeSince) <= c.maxLeaseWait {
 		return false
 	}
 	for _, p := range c.peers {
-		if p.isHeardDirector() && p.hasFlag(FlagFrames) && c.hasFreshEcho(p) {
+		if p.isHeardDirector() && p.hasFlag(FlagFrames) && c.hasFreshEcho(p) && !(p.areFramesMissing && c.hearsClientsSide()) {
 			return true
 		}
 	}

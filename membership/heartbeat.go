@@ -110,7 +110,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
 		Header: c.newHeader(), N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
-		State: c.state, Flags: c.heartbeatFlags(), MoreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs, standing: c.standing.announced,
+		State: c.state, Flags: c.heartbeatFlags(), MoreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs, standing: c.standing.announced, LAN: c.lanSplit.report,
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
 		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin, Change: c.currentDivisionChange(),
 		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
@@ -167,7 +167,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.health.degraded.isOn, FlagDegraded)
 	set(c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn, FlagIneligible)
 	set(c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, FlagCut)
-	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.cfg.Interval && c.health.lastSharedMACFrameAt > c.startedAt, FlagFrames)
+	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.cfg.Interval && c.health.lastSharedMACFrameAt > c.startedAt && !c.mayBeCutOff(), FlagFrames)
 	return f
 }
 
@@ -180,6 +180,9 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	}
 	if c.cfg.MACs != (MACs{}) {
 		f |= moreFlagMACs
+	}
+	if c.NeedsLANEvidence() {
+		f |= moreFlagLAN
 	}
 	return f
 }

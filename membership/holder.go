@@ -101,6 +101,7 @@ const (
 	reasonTableReplaced       = "another program changed the packet filter"
 	reasonFenceRequested      = "on request"
 	reasonLinkDown            = "no carrier on the share's interface, or its filter is not usable"
+	reasonCutOffFromClients   = "cut off from the clients' LAN, which other directors hear"
 	reasonSharedMACFramesLost = "frames to the shared MAC reach other directors, but not this one"
 	reasonLeaseLapsed         = "the lease lapsed"
 	reasonNoAcks              = "no lease for half its time: others do not answer"

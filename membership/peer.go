@@ -55,6 +55,10 @@ type peer struct {
 	echoedHeartbeatSentAt time.Duration
 	// cloneHeardAt is when another machine was last heard under the peer's name.
 	cloneHeardAt time.Duration
+	// lastFrameAt is when a frame of the peer last arrived, to any MAC. areFramesMissing is the
+	// result of areFramesMissingFrom at the last tick.
+	lastFrameAt      time.Duration
+	areFramesMissing bool
 	// missedTicks counts the ticks since the peer's last heartbeat.
 	missedTicks    int
 	listeningTimes listeningTimes

@@ -57,6 +57,7 @@ func (c *Core) Receive(now time.Duration, m Message) {
 func (c *Core) NoteFrame(now time.Duration, m Message) {
 	if h := m.header(); h.Cluster == c.clusterID && h.Share == c.cfg.Share && h.From != c.id {
 		c.now, c.health.lastSharedMACFrameAt = now, now
+		c.NoteUnicastFrame(now, m)
 	}
 }
 

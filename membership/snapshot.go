@@ -66,6 +66,11 @@ type MemberInfo struct {
 	Resources ResourceClaim
 	// MACs is what the node's heartbeats announce.
 	MACs MACs
+	// LAN is the node's report on a split of the clients' LAN.
+	LAN LANReport
+	// AreFramesMissing is set if a peer's heartbeats arrive, and its frames do not. IsAcrossSplit
+	// is set if both nodes moreover find the LAN split. They need Config.HasOwnNetwork.
+	AreFramesMissing, IsAcrossSplit bool
 }
 
 // Snapshot returns the Core's state at time now.
@@ -83,7 +88,7 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
-		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs,
+		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
@@ -109,6 +114,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 	if p.hasHeartbeat {
 		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
 		m.Open, m.Rest, m.MACs = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len(), p.heartbeat.MACs
+		m.LAN, m.AreFramesMissing, m.IsAcrossSplit = p.heartbeat.LAN, p.areFramesMissing, c.isAcrossSplit(p)
 	}
 	m.State, m.Why = c.describePeer(p)
 	if !p.isHeard && !p.isForeign() {
@@ -133,6 +139,8 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		return "unreachable", "no heartbeat for longer than its lease"
 	case c.isReplay(p):
 		return "unreachable", "its heartbeats are replayed, or it cannot hear this node"
+	case c.isAcrossSplit(p) && p.heartbeat.LAN.IsCutOff:
+		state, why = p.heartbeat.State.String(), "is cut off from the clients' LAN"
 	case p.heartbeat.State == Ready && p.hasFlag(FlagIneligible):
 		state, why = Degraded.String(), ReachesLess.String()
 	case p.heartbeat.State == Ready && p.hasFlag(FlagDegraded):
@@ -159,6 +167,8 @@ func (c *Core) stateReason() string {
 		return "leaving"
 	case c.health.linkDown:
 		return reasonLinkDown
+	case c.lanSplit.cutOff.isOn, c.health.missesSharedMACFrames && c.mayBeCutOff():
+		return reasonCutOffFromClients
 	case c.health.missesSharedMACFrames:
 		return "hears no frames to the shared MAC while others do: has a switch learned it at another port?"
 	case c.state == Fenced:
@@ -185,7 +195,7 @@ func (c *Core) stateReason() string {
 		return reasonOtherDivision
 	case c.kernel.readBackFailed || c.kernel.mustCloseAll || c.holdsBuckets():
 		return "the kernel's table is not known to be closed"
-	case c.listeningTime()-c.join.listeningBeganAt <= c.maxLeaseWait:
+	case c.listeningTime()-c.join.listeningBeganAt <= c.maxLeaseWait, c.mustAwaitLANEvidence():
 		return "listening for others"
 	case c.isOnProbation():
 		return "was too slow, and is on probation while others serve"

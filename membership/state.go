@@ -60,7 +60,7 @@ func (c *Core) finishJoining() {
 	}
 	hasListened := c.listeningTime()-c.join.listeningBeganAt > c.maxLeaseWait
 	hasAnnounced := c.join.firstHeartbeatSentAt != 0 && c.now-c.join.firstHeartbeatSentAt > 3*c.cfg.Interval
-	if !hasListened || !hasAnnounced || c.areSharedMACFramesLost() {
+	if !hasListened || !hasAnnounced || c.areSharedMACFramesLost() || c.mustAwaitLANEvidence() {
 		return
 	}
 	if !c.cfg.Witness && (c.hasConflictingNode() || c.mustWaitForConnectionSync()) {

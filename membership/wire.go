@@ -165,7 +165,8 @@ const (
 	// FlagIneligible means that the sender reaches fewer ping nodes or voters than other
 	// directors.
 	FlagIneligible
-	// FlagFrames means that the sender receives frames to the shared MAC.
+	// FlagFrames means that the sender receives frames to the shared MAC, and has no reason to
+	// think that it is cut off from the clients.
 	FlagFrames
 	// FlagAside means that the sender has closed everything, and that nobody need wait for its
 	// acks.
@@ -197,6 +198,8 @@ const (
 	moreFlagMACs
 	// moreFlagStanding means that the sender's standing follows MoreFlags. It is set in mode single.
 	moreFlagStanding
+	// moreFlagLAN means that Heartbeat.LAN follows the standing.
+	moreFlagLAN
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has
@@ -260,6 +263,8 @@ type Heartbeat struct {
 	MACs MACs
 	// standing is sent only with moreFlagStanding.
 	standing standing
+	// LAN is zero unless some director's frames are missing at the sender.
+	LAN LANReport
 }
 
 // Claims returns what the heartbeat claims.
@@ -406,6 +411,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 			b = binary.BigEndian.AppendUint16(b, h.standing.clientRecency)
 			b = binary.BigEndian.AppendUint32(b, h.standing.ownedSeconds)
 		}
+		if h.MoreFlags&moreFlagLAN != 0 {
+			b = h.LAN.append(b)
+		}
 	}
 	return b
 }
@@ -442,6 +450,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 		}
 		if h.MoreFlags&moreFlagStanding != 0 {
 			size += standingSize
+		}
+		if h.MoreFlags&moreFlagLAN != 0 {
+			size += lanReportSize
 		}
 	}
 	return size

@@ -60,6 +60,7 @@
 //
 //	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
 //	lan.go        announces the VIPs while this director is the master, or the owner
+//	lansplit.go   connects the search for clients during a split of the LAN
 //	mode*.go      bring the clients' frames to the directors that serve them
 //	repair*.go    restore kernel state that another program changed
 //	reload.go     applies a changed configuration

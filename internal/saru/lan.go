@@ -46,10 +46,20 @@ func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net
 		Claimed:     rs.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
+	if !c.Router {
+		c.Answer = rs.noteClientHostAndAnswer
+	}
 	if configure := rs.modeHooks.configureLAN; configure != nil {
 		configure(&c)
 	}
 	return lan.Open(c)
+}
+
+// noteClientHostAndAnswer remembers a host that asks for a virtual address, and reports whether
+// this director answers it.
+func (rs *runningShare) noteClientHostAndAnswer(host netip.Addr) bool {
+	rs.splitWatcher.NoteClientHost(host)
+	return rs.engine.AnswersForVIPs()
 }
 
 // handleForeignVIPClaim handles another host's claim that a virtual address is at mac.

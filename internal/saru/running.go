@@ -65,11 +65,12 @@ type runningShare struct {
 	reports        reportExchange
 
 	// The following parts are nil on a node without virtual addresses.
-	filter    filterBackend
-	mode      mode
-	modeHooks modeHooks
-	clientLAN *lan.LAN
-	prober    *prober.Monitor
+	filter       filterBackend
+	mode         mode
+	modeHooks    modeHooks
+	clientLAN    *lan.LAN
+	prober       *prober.Monitor
+	splitWatcher *lanwatch.SplitWatcher
 	// realServerLAN is nil except under LVS-NAT.
 	realServerLAN *lan.LAN
 	// divisionUpdater is nil unless the plan depends on the services in IPVS.
@@ -127,6 +128,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	rs.lanWatcher = &lanwatch.Watcher{Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, IsSingleMode: s.Mode.HasSingleOwner()}
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	if len(s.VIPs) > 0 {
+		rs.splitWatcher = rs.newSplitWatcher()
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
 			Settings: rs.loadCurrentSettings, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure,

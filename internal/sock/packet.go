@@ -51,3 +51,16 @@ func DropOtherVLANs(ifindex int) []bpf.Instruction {
 		bpf.RetConstant{Val: 0},
 	}
 }
+
+// DropTaggedFrames is like DropOtherVLANs, for a socket that is bound to all protocols. Such a
+// socket gets a frame while it still has its tag.
+func DropTaggedFrames() []bpf.Instruction {
+	const vlanIDMask = 0x0fff
+	return []bpf.Instruction{
+		bpf.LoadExtension{Num: bpf.ExtVLANTagPresent},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: 0, SkipTrue: 3},
+		bpf.LoadExtension{Num: bpf.ExtVLANTag},
+		bpf.JumpIf{Cond: bpf.JumpBitsNotSet, Val: vlanIDMask, SkipTrue: 1},
+		bpf.RetConstant{Val: 0},
+	}
+}

@@ -64,12 +64,13 @@ type Engine struct {
 
 	// Goroutines share these fields without a lock.
 
-	queuedCalls  chan func(now time.Duration)
-	wakeFD       int
-	poller       *poller
-	ready        chan struct{}
-	planSwitched chan struct{}
-	isMaster     atomic.Bool
+	queuedCalls       chan func(now time.Duration)
+	wakeFD            int
+	poller            *poller
+	ready             chan struct{}
+	planSwitched      chan struct{}
+	lanEvidenceNeeded chan struct{}
+	isMaster          atomic.Bool
 	// turnCount counts the turns of the engine's own goroutine.
 	turnCount atomic.Uint64
 	// backupTakeoverDeadline is when the backup threads take over if the engine has not run
@@ -108,6 +109,8 @@ type Engine struct {
 	// punctualPeerCount is the number of peers whose heartbeats arrive on time, as last
 	// reported to the callback.
 	punctualPeerCount int
+	// neededLANEvidence is the result of Core.NeedsLANEvidence in the last turn.
+	neededLANEvidence bool
 
 	// These fields determine whether, and with which weight, this director serves.
 

@@ -46,6 +46,7 @@ func (e *Engine) publishCoreChanges() {
 			e.onOpenBucketsChanged(e.holdings)
 		}
 	}
+	e.publishNeedForLANEvidence()
 	if n := e.core.PunctualPeers(); n != e.punctualPeerCount && e.onPunctualPeersChanged != nil {
 		e.punctualPeerCount = n
 		e.onPunctualPeersChanged(n)

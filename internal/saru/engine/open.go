@@ -119,7 +119,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		tickInterval: s.TickInterval(), startedAt: time.Now(), queuedCalls: make(chan func(time.Duration), 64), wakeFD: fd, poller: w,
 		ready: make(chan struct{}), shutdownCtx: leave, addrsByPeer: map[membership.NodeID]peerAddresses{},
 		events: &eventlog.Log{}, recvBuf: make([]byte, transport.MaxDatagramSize), dropCountByError: map[error]uint64{},
-		rejectedPeers: newRejectedSenderList(), planSwitched: make(chan struct{}, 1),
+		rejectedPeers: newRejectedSenderList(), planSwitched: make(chan struct{}, 1), lanEvidenceNeeded: make(chan struct{}, 1),
 	}
 	for _, id := range s.AllShareIDs {
 		e.allShareIDs = append(e.allShareIDs, uint16(id))
@@ -140,7 +140,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	if s.DependsOnIPVSServices() && !s.IsWitness {
 		e.coreConfig.Base = s.ShapeWithoutServices()
 	}
-	e.coreConfig.MACs = ownMACs(s, paths)
+	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), len(s.VIPs) > 0 && !isOnInterface(s.BindAddr.Addr(), s.Interface)
 	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)

@@ -45,22 +45,24 @@ func (e *Engine) MissesFloodedFrames(ctx context.Context) (bool, error) {
 
 // missesFloodedFrames reports whether there are other directors, and no flooded frame came
 // within a lease. Frames to this director's own MAC do not count: they need no flooding.
+// Nor do directors across a split of the LAN, which is a fault of its own.
 func (e *Engine) missesFloodedFrames(now time.Duration) bool {
 	return now-e.lastFloodedFrameAt >= e.coreConfig.Lease && slices.ContainsFunc(e.core.Snapshot(now).Members[1:], func(m membership.MemberInfo) bool {
-		return m.Heard && m.Role != "witness"
+		return m.Heard && m.Role != "witness" && !m.IsAcrossSplit
 	})
 }
 
 // OpenBucketsByDirector returns each director's open buckets, the MACs of the nodes that are
 // heard, and the result of MissesFloodedFrames, as one consistent snapshot. This node's own
-// MAC is zero.
+// MAC is zero. Directors across a split of the LAN have no MAC: probes between them and this
+// director fail, whichever side has the clients.
 func (e *Engine) OpenBucketsByDirector(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
 	var all []membership.Holding
 	macs := map[string][6]byte{}
 	unflooded, err := queryEngine(ctx, e, func(now time.Duration) bool {
 		all, macs[e.coreConfig.Node] = e.core.AppendHoldings(nil), [6]byte{}
 		for _, m := range e.core.Snapshot(now).Members {
-			if m.Heard {
+			if m.Heard && !m.IsAcrossSplit {
 				macs[m.Name] = e.addrsByPeer[m.Node].mac
 			}
 		}

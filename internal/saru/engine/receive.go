@@ -54,6 +54,8 @@ func (e *Engine) receive(p *transport.Path, b []byte, from netip.AddrPort) {
 	if p.EthernetHeader != nil && bytes.Equal(e.recvBuf[:6], p.EthernetHeader[:6]) {
 		e.lastFloodedFrameAt = e.now()
 		e.core.NoteFrame(e.now(), m)
+	} else if p.EthernetHeader != nil {
+		e.core.NoteUnicastFrame(e.now(), m)
 	}
 	e.core.Receive(e.now(), m)
 }

@@ -71,6 +71,7 @@ const (
 	SourceARP                Source = iota + 1 // Requests for a virtual address get no reply.
 	SourceStormControl                         // The switch limits flooded traffic.
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
+	SourceLANSplit                             // The clients' LAN is split between the directors.
 	SourceGossip                               // A member's heartbeats arrive, and its gossip does not.
 	SourcePing                                 // A ping node does not reply.
 	SourceKernelState                          // Kernel state that the share needs cannot be restored.

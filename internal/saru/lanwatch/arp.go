@@ -82,7 +82,7 @@ func (c *arpCheck) findFault(responder string) fault.Fault {
 func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	for _, m := range s.Members[1:] {
 		switch {
-		case m.Open == 0 || !m.Heard:
+		case m.Open == 0 || !m.Heard || m.IsAcrossSplit:
 		case w.IsSingleMode:
 			return "the owner " + m.Name
 		case m.Name == s.Master:

@@ -87,6 +87,18 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 		if !task.Pause(ctx, byteCountWindow/2) {
 			return nil
 		}
-		w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceStormControl, Effect: fault.EffectWarn, Message: check.compareByteCounts(own, w.Gossip.Members())})
+		w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceStormControl, Effect: fault.EffectWarn, Message: check.compareByteCounts(own, w.membersOnThisSide(ctx))})
 	}
+}
+
+// membersOnThisSide returns the members of gossip, without those across a split of the LAN.
+func (w *Watcher) membersOnThisSide(ctx context.Context) map[string]gossip.Peer {
+	peers := w.Gossip.Members()
+	snap, _ := w.Engine.Snapshot(ctx) // It fails only when ctx has ended.
+	for _, m := range snap.Members {
+		if m.IsAcrossSplit {
+			delete(peers, m.Name)
+		}
+	}
+	return peers
 }

@@ -53,7 +53,9 @@ func (n *neighbourMonitor) routerMAC(is4 bool) [6]byte {
 }
 
 // currentLANReach reports whether any neighbour answers. If two directors miss each other's
-// frames, the one that no neighbour answers has lost the LAN.
+// frames, the one that no neighbour answers has lost the LAN. That decides only beside a
+// director of version 0.2.0: newer ones compare their evidence in heartbeats, and do not probe
+// each other across a split.
 func (n *neighbourMonitor) currentLANReach() probe.LANReach {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -101,6 +103,18 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 		}
 		n.mu.Unlock()
 	}
+}
+
+// FindLANHosts returns the default routers that are on device, and the neighbours there that
+// answered most recently.
+func FindLANHosts(device string) (routers, neighbours []netip.Addr) {
+	link, err := netlink.LinkByName(device)
+	if err != nil {
+		return nil, nil
+	}
+	index := link.Attrs().Index
+	routers = []netip.Addr{findNextHop(index, exampleClientIPv4), findNextHop(index, exampleClientIPv6)}
+	return slices.DeleteFunc(routers, func(a netip.Addr) bool { return !a.IsValid() }), recentNeighbours(index)
 }
 
 // Addresses for documentation (RFC 5737, RFC 3849) stand for clients when the default route
