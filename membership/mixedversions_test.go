@@ -10,6 +10,7 @@ import (
 func TestMixedVersions(t *testing.T) {
 	for name, r := range map[string]*release{"0.1.0": release010, "0.2.0": release020} {
 		t.Run("drains and deaths beside "+name, func(t *testing.T) { testDrainsAndDeaths(t, r) })
+		t.Run("a split LAN beside "+name, func(t *testing.T) { testSplitLAN(t, r) })
 		t.Run("a death beside a cut and "+name, func(t *testing.T) { testDeathBesideACut(t, r) })
 	}
 	t.Run("short leases beside 0.1.0", testReleaseJoinsShortLeases)
@@ -59,6 +60,29 @@ func testDrainsAndDeaths(t *testing.T, r *release) {
 				w.wantEvenShares(t, "after a death")
 			}
 		}
+	}
+}
+
+// testSplitLAN splits the LAN in every way, with one director of a release. A director on the
+// clients' side keeps its buckets, and no bucket is open twice or stays closed.
+func testSplitLAN(t *testing.T, r *release) {
+	for side := 1; side < 0b111; side++ {
+		w := newWorld(uint64(side), 3, faults{splitLAN: true}, 0)
+		w.nodes[0].release = r
+		w.after(0, w.monitor)
+		w.settle(t, 6*time.Second)
+		before := w.bucketCounts()
+		w.splitLAN(side, HearsClients, HearsNobody)
+		w.settle(t, splitReactionTime)
+		w.checkAllServed()
+		for i, n := range w.bucketCounts() {
+			if side>>i&1 == 1 && n < before[i]-1 {
+				t.Errorf("side %b: the buckets went from %v to %v", side, before, w.bucketCounts())
+			}
+		}
+		w.heal()
+		w.settle(t, 5*time.Second)
+		w.wantEvenShares(t, "after the repair")
 	}
 }
 

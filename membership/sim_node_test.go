@@ -69,6 +69,8 @@ type simNode struct {
 	conflictUntil time.Duration
 	// pingNodes is the number of ping nodes that answer the node.
 	pingNodes int
+	// lanEvidence is whom the node hears while the LAN is split.
+	lanEvidence LANEvidence
 	// lastPinglessAt is when no ping node last answered.
 	lastPinglessAt time.Duration
 	// secondBeganAt is the start of the second in which heartbeats and assignments are being
@@ -124,7 +126,7 @@ func (n *simNode) start() {
 	clear(k.armedUntil)
 	cfg := Config{
 		Node: n.name, Incarnation: n.w.Uint64() | 1, Host: uint64(n.index) + 1, Cluster: "c", Share: 1, Shape: 7, Buckets: n.w.buckets,
-		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true,
+		Lease: n.lease, Interval: n.interval, Arm: n.arm, Settle: 10 * time.Millisecond, Weight: 100, Frames: true, HasOwnNetwork: n.w.faults.splitLAN,
 		// These timeouts are short enough to expire within a world.
 		BarrierWait: 2 * time.Second, LeaveWithin: 10 * time.Second,
 		Voters: n.w.configuredVoters(), bugs: inject(n.w.mutant),
@@ -158,6 +160,9 @@ func (n *simNode) start() {
 	n.w.logf(n, "starts, incarnation %x", n.core.cfg.Incarnation)
 	n.nextTickAt = n.w.now
 	run := n.run
+	if n.w.faults.splitLAN {
+		n.w.after(0, func() { n.surveyRegularly(run) })
+	}
 	n.w.after(n.w.randomDuration(0, n.w.interval), func() { n.tick(run) })
 	if n.noCarrier {
 		n.core.SetLink(n.localTime(), false)

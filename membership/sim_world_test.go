@@ -54,6 +54,8 @@ type faults struct {
 	halves bool
 	// loseFrames loses all frames to one node for a while.
 	loseFrames bool
+	// splitLAN stops the frames between two groups of nodes, which then compare their evidence.
+	splitLAN bool
 	// rogueMaster adds a master that often sends random assignments.
 	rogueMaster bool
 	majority    bool

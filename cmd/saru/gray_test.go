@@ -27,6 +27,8 @@ type grayFault struct {
 	wantStatus string
 	// notMaster applies the fault to another director than the master, which also answers ARP.
 	notMaster bool
+	// isFoundWithoutProbes means that the directors' missing frames show the fault.
+	isFoundWithoutProbes bool
 }
 
 var (
@@ -65,7 +67,7 @@ var (
 	lostVLAN = grayFault{
 		inject:     func(s *graySite, bad *node) { s.run(s.switchNS, "ip link set "+bad.name+" nomaster") },
 		repair:     func(s *graySite, bad *node) { s.run(s.switchNS, "ip link set "+bad.name+" master br0") },
-		wantStatus: "are not answered there",
+		wantStatus: "cut off from the clients' LAN", isFoundWithoutProbes: true,
 	}
 	// With routedToOne the switch floods the directors' frames, but sends the router's frames
 	// to the master alone.
@@ -152,6 +154,10 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 				defer s.lab.startClient("datagrams", "br0", "10.9.0.9")()
 			}
 			s.checkRecovery(c.fault, bad)
+			if c.fault.isFoundWithoutProbes {
+				bad.awaitWarning("cut off from the clients' LAN")
+				return
+			}
 			other.awaitLogText(`level=WARN msg="clients get nothing through a director" director=` + bad.name)
 		})
 	}

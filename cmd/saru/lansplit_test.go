@@ -1,0 +1,293 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/test/need"
+	"saru/test/released"
+)
+
+// A splitSite has a cluster network, and a second switch on the clients' LAN with the first
+// directors. The client is on the first switch.
+type splitSite struct {
+	*graySite
+	splitSiteOptions
+	// cutOff has the directors on the second switch, and connected has the others.
+	cutOff, connected []*node
+}
+
+type splitSiteOptions struct {
+	mode              string
+	directors, cutOff int
+	// isHelped adds a ping node, and a default router that passes probes on.
+	isHelped bool
+	// isUDPOnly leaves the directors without any port to probe.
+	isUDPOnly bool
+	// hasServerBehind puts a host on the second switch that the directors there talk to.
+	hasServerBehind bool
+}
+
+func newSplitSite(t *testing.T, o splitSiteOptions) *splitSite {
+	t.Helper()
+	s := &splitSite{splitSiteOptions: o, graySite: newGraySite(t, graySiteOptions{
+		directors: o.directors, shareKeys: fmt.Sprintf("mode = %q", o.mode), clusterNetwork: true, noProbePorts: o.isUDPOnly,
+	})}
+	s.cutOff, s.connected = s.nodes[:o.cutOff], s.nodes[o.cutOff:]
+	// The test counts fences, so a busy machine must cause none.
+	s.editConfig(fmt.Sprintf("lease = %q", pace.lease), fmt.Sprintf("lease = %q", min(3*pace.lease, 6*time.Second)))
+	s.addBridge("br2")
+	s.run(s.switchNS, "ip link add up0 type veth peer name up2")
+	s.run(s.switchNS, "ip link set up0 master br0 up")
+	s.run(s.switchNS, "ip link set up2 master br2 up")
+	for _, n := range s.cutOff {
+		s.run(s.switchNS, "ip link set "+n.name+" master br2")
+	}
+	if o.isHelped {
+		s.editConfig("[cluster]", "[cluster]\nping = ['10.9.0.1']")
+		s.run(s.neighbourNS, "sysctl -qw net.ipv4.ip_forward=1")
+		for _, n := range s.nodes {
+			s.run(n.ns, "ip route add default via 10.9.0.1")
+		}
+	}
+	if o.hasServerBehind {
+		server := s.newNS()
+		s.plug(server, "br2", "server", "10.9.0.21")
+		s.serveHTTP(server, ":80", "server")
+		for _, n := range s.cutOff {
+			s.countAnswers(n.ns, "tcp4", n.addr, "10.9.0.21:80", 0, 0)
+		}
+	}
+	if o.isUDPOnly {
+		for _, n := range s.nodes {
+			n.echoDatagrams()
+		}
+	}
+	return s
+}
+
+// echoDatagrams answers the datagrams to port 53 of the virtual address.
+func (n *node) echoDatagrams() {
+	n.lab.run(n.ns, "sysctl -qw net.ipv4.ip_nonlocal_bind=1")
+	var c net.PacketConn
+	n.must(inNamespace(n.ns, func() (err error) {
+		c, err = net.ListenPacket("udp4", vip4+":53")
+		return err
+	}))
+	n.goUntilCleanup(func() { c.Close() }, func() {
+		for b := make([]byte, 16); ; {
+			size, from, err := c.ReadFrom(b)
+			if err != nil {
+				return
+			}
+			// The client notices a lost answer.
+			_, _ = c.WriteTo(b[:size], from)
+		}
+	})
+}
+
+// findUnservedClient is that of a graySite, by UDP if the site has nothing else.
+func (s *splitSite) findUnservedClient() string {
+	if !s.isUDPOnly {
+		return s.graySite.findUnservedClient()
+	}
+	ask := func() error {
+		c, err := net.Dial("udp4", vip4+":53")
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if _, err := c.Write([]byte("?")); err != nil {
+			return err
+		}
+		s.must(c.SetDeadline(time.Now().Add(250 * time.Millisecond)))
+		_, err = c.Read(make([]byte, 16))
+		return err
+	}
+	for range 40 {
+		if err := inNamespace(s.client, ask); err != nil {
+			return err.Error()
+		}
+	}
+	return ""
+}
+
+// start starts d1 first, so that the master or owner is on the second switch.
+func (s *splitSite) start() {
+	s.Helper()
+	s.nodes[0].start()
+	s.awaitBuckets("d1 serves", s.sharedBy(1))
+	for _, n := range s.nodes[1:] {
+		n.start()
+	}
+	s.awaitAllReady()
+}
+
+func (s *splitSite) awaitAllReady() {
+	s.Helper()
+	s.awaitBuckets("all take part", func(open map[string]int) bool {
+		return s.isEvenlyShared(open) || s.mode == "single" && len(open) == len(s.nodes)
+	})
+}
+
+// The uplink fails without any loss of carrier, so the first switch keeps sending frames for
+// the MACs that it has learnt into it.
+func (s *splitSite) cutUplink()    { s.run(s.switchNS, "ip link set up2 nomaster") }
+func (s *splitSite) repairUplink() { s.run(s.switchNS, "ip link set up2 master br2") }
+
+// checkNeverGaveWay checks that the directors were neither fenced for lost frames nor blamed.
+func (s *splitSite) checkNeverGaveWay(nodes []*node) {
+	s.Helper()
+	for _, n := range nodes {
+		st, err := n.status()
+		s.must(err)
+		if c := n.clientsOf(n.name); st.ProtocolStats.FramesLost > 0 || c.FailureCount > 0 {
+			s.Errorf("%s was fenced %d times, and blamed %d times", n.name, st.ProtocolStats.FramesLost, c.FailureCount)
+		}
+	}
+}
+
+func TestDirectorsThatHearClientsServeWhenLANSplits(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		splitSiteOptions
+		short bool
+	}{
+		{"2 of 3", splitSiteOptions{mode: "flood", directors: 3, cutOff: 2}, true},
+		{"2 of 3, helped", splitSiteOptions{mode: "flood", directors: 3, cutOff: 2, isHelped: true}, false},
+		{"2 of 4", splitSiteOptions{mode: "flood", directors: 4, cutOff: 2}, false},
+		{"2 of 4, helped", splitSiteOptions{mode: "flood", directors: 4, cutOff: 2, isHelped: true}, false},
+		{"3 of 5", splitSiteOptions{mode: "flood", directors: 5, cutOff: 3}, false},
+		{"3 of 5, helped", splitSiteOptions{mode: "flood", directors: 5, cutOff: 3, isHelped: true}, false},
+		{"1 of 2, UDP", splitSiteOptions{mode: "flood", directors: 2, cutOff: 1, isUDPOnly: true}, false},
+		{"1 of 2, UDP, server, forward", splitSiteOptions{mode: "forward", directors: 2, cutOff: 1, isUDPOnly: true, hasServerBehind: true}, false},
+		{"1 of 2, UDP, server, single", splitSiteOptions{mode: "single", directors: 2, cutOff: 1, isUDPOnly: true, hasServerBehind: true}, true},
+		{"2 of 3, server, auto", splitSiteOptions{mode: "auto", directors: 3, cutOff: 2, hasServerBehind: true}, false},
+		{"2 of 4, forward", splitSiteOptions{mode: "forward", directors: 4, cutOff: 2}, false},
+		{"2 of 3, helped, single", splitSiteOptions{mode: "single", directors: 3, cutOff: 2, isHelped: true}, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if testing.Short() && !c.short {
+				t.Skip("not in short runs")
+			}
+			t.Parallel()
+			s := newSplitSite(t, c.splitSiteOptions)
+			// The client learns the address from d1 alone, before the others can hear it ask.
+			s.nodes[0].start()
+			s.eventually("d1 serves the client", s.findUnservedClient)
+			for _, n := range s.nodes[1:] {
+				n.start()
+			}
+			s.awaitAllReady()
+			s.eventually("all clients are served", s.findUnservedClient)
+			s.cutUplink()
+			cutAt := time.Now()
+			s.eventually("all clients are served after the cut", s.findUnservedClient)
+			t.Logf("served %.1f s after the cut", time.Since(cutAt).Seconds())
+			for _, n := range s.cutOff {
+				n.awaitLANFault("cut off", "eth0", s.connected[0].name, "uplink")
+			}
+			// Probes would have blamed a director by now.
+			time.Sleep(5 * time.Second)
+			for _, n := range s.connected {
+				n.awaitLANFault()
+			}
+			s.eventually("all clients are still served", s.findUnservedClient)
+			s.repairUplink()
+			s.awaitAllReady()
+			s.eventually("all clients are served after the repair", s.findUnservedClient)
+			for _, n := range s.nodes {
+				n.awaitLANFault()
+			}
+			s.checkNeverGaveWay(s.connected)
+		})
+	}
+}
+
+// Nothing shows which side is cut off until the first client comes.
+func TestIdleClusterMovesNothingWhenLANSplits(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 3, cutOff: 2})
+	s.start()
+	s.cutUplink()
+	for _, n := range s.nodes {
+		n.awaitLANFault("split", "neither side hears clients")
+	}
+	s.awaitBuckets("nothing has moved", s.isEvenlyShared)
+	s.checkNeverGaveWay(s.nodes)
+	s.eventually("the first client is served", s.findUnservedClient)
+}
+
+// Only the side with the real server hears anybody, until a client calls on the other side.
+func TestFirstClientOutranksRealServerWhenLANSplits(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	s := newSplitSite(t, splitSiteOptions{mode: "forward", directors: 2, cutOff: 1, hasServerBehind: true})
+	s.start()
+	s.cutUplink()
+	s.connected[0].awaitLANFault("cut off")
+	calledAt := time.Now()
+	s.eventually("the first client is served", s.findUnservedClient)
+	t.Logf("served %.1f s after the first call", time.Since(calledAt).Seconds())
+	s.cutOff[0].awaitLANFault("cut off")
+}
+
+func TestNothingMovesWhenBothSidesOfSplitLANHaveClients(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 2, cutOff: 1})
+	second := s.newNS()
+	s.plug(second, "br2", "second", "10.9.0.9")
+	s.start()
+	s.countAnswers(second, "tcp4", "10.9.0.9", vip4+":80", 0, 0)
+	s.eventually("all clients are served", s.findUnservedClient)
+	s.cutUplink()
+	for _, n := range s.nodes {
+		n.awaitLANFault("split", "both sides hear clients")
+	}
+	s.awaitBuckets("nothing has moved", s.isEvenlyShared)
+	s.checkNeverGaveWay(s.nodes)
+}
+
+// A switch that drops only the directors' frames has not split the LAN.
+func TestLANThatDropsOnlyHeartbeatFramesIsNotSplit(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	s := newSplitSite(t, splitSiteOptions{mode: "forward", directors: 2, cutOff: 1})
+	s.dropAtSwitch("ingress", "ether type 0x88b5", s.nodes...)
+	s.start()
+	for end := time.Now().Add(6 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
+		s.eventually("all clients are served", s.findUnservedClient)
+	}
+	for _, n := range s.nodes {
+		if st, err := n.status(); err != nil || strings.Contains(strings.Join(st.LANFaults, ""), "split") {
+			t.Errorf("%s warns of %q (%v)", n.name, st.LANFaults, err)
+		}
+	}
+	s.checkNeverGaveWay(s.nodes)
+}
+
+// A released director reports no evidence. It must keep its share beside two that hear nobody.
+func TestDirectorOfOlderReleaseIsNotFencedByCutOffMajority(t *testing.T) {
+	need.Target(t, "test-modes")
+	skipShort(t)
+	released.ForEach(t, func(t *testing.T, r released.Release) {
+		t.Parallel()
+		saru := released.Binaries(t, r).Saru
+		s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 3, cutOff: 2, isHelped: true, isUDPOnly: true})
+		old := s.connected[0]
+		// Release 0.1.0 has no backend bpf.
+		old.editOwnConfig("[share]", "[share]\nbackend = 'nftables'")
+		old.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, saru)
+		for _, n := range s.cutOff {
+			n.start()
+		}
+		s.awaitAllReady()
+		s.cutUplink()
+		s.eventually("all clients are served after the cut", s.findUnservedClient)
+	})
+}
