@@ -29,7 +29,8 @@ func (m *autoMode) tasks() []task.Task {
 	m.floodDetector = &lanwatch.FloodDetector{
 		Log: rs.log, Events: &rs.events, Settings: rs.startSettings, Engine: rs.engine, AreProbesFailing: rs.prober.HasFailingDirector, OnResultChanged: rs.requestVIPAnnouncement,
 	}
-	return append(m.forwardMode.tasks(), task.Func{Name: "flooding trial", Do: m.floodDetector.Run})
+	isForwarding := func() bool { return !m.floodDetector.IsLANFlooding() }
+	return append(m.forwardingTasks(isForwarding), task.Func{Name: "flooding trial", Do: m.floodDetector.Run})
 }
 
 func (m *autoMode) addStatus(st *api.Status) {

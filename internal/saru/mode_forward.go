@@ -13,6 +13,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/desired"
 	"saru/internal/saru/api"
+	"saru/internal/saru/prober"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -55,7 +56,15 @@ func (m *forwardMode) open() (modeHooks, error) {
 }
 
 func (m *forwardMode) tasks() []task.Task {
-	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}}
+	return m.forwardingTasks(func() bool { return true })
+}
+
+// forwardingTasks returns the tasks that forward frames, and that test the master's forwarding
+// while isInUse returns true.
+func (m *forwardMode) forwardingTasks(isInUse func() bool) []task.Task {
+	rs := m.share
+	check := &prober.ForwardingCheck{Engine: rs.engine, Settings: rs.loadCurrentSettings, IsWanted: func() bool { return rs.prober.IsProbing() && isInUse() }}
+	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}, task.Func{Name: "forwarding check", Do: check.Run}}
 }
 
 func (m *forwardMode) addStatus(st *api.Status) {

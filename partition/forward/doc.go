@@ -14,7 +14,8 @@
 //     nftables nothing is accepted. Without the Fence the rules still decide.
 //   - Forwarding admits nothing. The next director decides the frame under its own
 //     lease. A stale route can lose a packet, but never has it accepted twice.
-//   - No frame loops: a frame from a director is never forwarded again.
+//   - No frame loops: a frame from a director is never forwarded again, except
+//     once if it is a probe (nft.ForwardingProbeSeq).
 //   - While a bucket moves, both directors get its established flows, as they would
 //     from a switch that floods (Routes.Held).
 //   - Close leaves the interface as Open found it.

@@ -26,7 +26,8 @@ import (
 //	       found: write MACs, send a copy ─► none of it ours? drop
 //	                                    else leave it to the Filter
 //
-// A frame that comes from a director is not forwarded again, so no frame loops. Every director
+// A frame that comes from a director is not forwarded again, so no frame loops. The one
+// exception, which is forwarded once, is ForwardingProbeSeq. Every director
 // gets a copy of a fragment, as it would from a switch that floods.
 //
 // The rules outlive the process. After its death the other directors have its buckets, but a

@@ -2,6 +2,7 @@ package nft
 
 import (
 	"bytes"
+	"encoding/binary"
 	"maps"
 	"slices"
 
@@ -149,15 +150,36 @@ func (f *forwarderTable) familyChains(v *vipFamily, cfg *Config, send exprs) []c
 	services := t.serviceDispatchRules(v, &v.packetLayout, partition.ProtosWithPorts, func(proto uint8, k int) string {
 		return t.flowChainName(partition.ProtoName(proto), k, v.ipFamily)
 	})
+	fromDirector := exprs{loadPayload(linkHeader, keyReg, 6, 6), inSet(f.peerMACs, keyReg)}
 	rules := []exprs{
 		rule(matchDstMAC(cfg.MAC, expr.CmpOpNeq), accept()),
-		rule(exprs{loadPayload(linkHeader, keyReg, 6, 6), inSet(f.peerMACs, keyReg)}, accept()),
+		rule(fromDirector, matchAndMarkForwardingProbe(), goTo("flow_"+v.name)),
+		rule(fromDirector, accept()),
 	}
 	rules = append(rules, v.unfragmentedRules(goTo("flow_"+v.name))...)
 	rules = append(rules, rule(v.matchFragment, goTo("pieces")), goTo("flow_"+v.name))
 	return append(chains,
 		chain{name: "flow_" + v.name, rules: append(services, rule(matchL4Proto(v.icmpProto), goTo("icmp_"+v.name)), goTo("other_"+v.name))},
 		chain{name: "vip_" + v.name, rules: rules})
+}
+
+// ForwardingProbeSeq is the sequence number of the one kind of frame from a director that a
+// Forwarder forwards: a TCP segment to port 9 with only the flag RST. With it a director can
+// test whether it gets its clients' packets.
+const ForwardingProbeSeq = 0x73617275
+
+// matchAndMarkForwardingProbe matches such a segment, and swaps the halves of its sequence
+// number. That keeps the checksum, and no other Forwarder matches the segment again.
+func matchAndMarkForwardingProbe() exprs {
+	const dstPortOffset, seqOffset, flagsOffset, discardPort, flagRST = 2, 4, 13, 9, 0x04
+	seq := binary.BigEndian.AppendUint32(nil, ForwardingProbeSeq)
+	return rule(
+		matchL4Proto(partition.TCP), matchTransportBytes(seqOffset, seq...),
+		matchTransportBytes(dstPortOffset, 0, discardPort), matchTransportBytes(flagsOffset, flagRST),
+		exprs{
+			immediate(keyReg, seq[2], seq[3], seq[0], seq[1]),
+			&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: keyReg, Base: expr.PayloadBaseTransportHeader, Offset: seqOffset, Len: 4},
+		})
 }
 
 // routeRules returns the rules that send matching frames to the directors that m names for

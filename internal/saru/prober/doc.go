@@ -30,4 +30,6 @@
 //
 // router.go decides which reports count on the path through the router. servicefaults.go reports
 // the services that fail while no director does, and interface.go a wrong share.interface.
+//
+// forwarding.go has a check of its own: whether the master forwards this director's packets.
 package prober
