@@ -1,0 +1,24 @@
+package prober
+
+import "testing"
+
+func TestForwardingIsFaultAfterLossesInRowAtOneMaster(t *testing.T) {
+	var c ForwardingCheck
+	loseAllButOne := func(master string) {
+		for range lostForwardingProbesForFault - 1 {
+			if f := c.recordOutcome(master, true); f.IsActive() {
+				t.Fatalf("too soon: %s", f.Text())
+			}
+		}
+	}
+	loseAllButOne("d1")
+	c.recordOutcome("d1", false)
+	loseAllButOne("d1")
+	loseAllButOne("d3")
+	if f := c.recordOutcome("d3", true); !f.IsActive() || !f.FailsClients {
+		t.Errorf("no fault: %+v", f)
+	}
+	if f := c.recordOutcome("d3", false); f.IsActive() {
+		t.Errorf("after the repair: %s", f.Text())
+	}
+}
