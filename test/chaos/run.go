@@ -28,8 +28,8 @@ type Result struct {
 	Duration time.Duration
 	// NewFlows counts the clients' new flows.
 	NewFlows int
-	// EpisodeBegan is when the cluster was last known to be healthy.
-	EpisodeBegan time.Time
+	// Ended is when the last check passed or failed.
+	Ended time.Time
 }
 
 // A run is a plan in progress.
@@ -90,7 +90,7 @@ func Run(ctx context.Context, plan Plan, binDir, dir string) (result Result, err
 	attempts, _ := r.clientHistory()
 	result = Result{
 		Plan: plan, DoneSteps: len(r.stepBegan), Duration: r.clock(), NewFlows: len(attempts),
-		EpisodeBegan: r.start.Add(r.episodeBegan), Report: r.report(ctx, v),
+		Ended: time.Now(), Report: r.report(ctx, v),
 	}
 	if v != nil {
 		result.FailedCheck = v.check

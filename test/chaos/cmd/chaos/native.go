@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -19,6 +20,9 @@ const (
 	// of the default lease.
 	stallLimit    = 150 * time.Millisecond
 	stallInterval = 50 * time.Millisecond
+	// stallEffect is how long before a failure a stall may have caused it. A director that
+	// was late can be degraded after 10 s, and recovers 10 s after that.
+	stallEffect = 25 * time.Second
 	// maxRuns bounds the runs of a seed on a machine that keeps stalling.
 	maxRuns = 3
 	// startInterval keeps the sites from starting all their programs at the same moment.
@@ -54,20 +58,28 @@ func runNatively(ctx context.Context, o options, parallel int, report func(outco
 	_ = seeds.Wait()
 }
 
-// runUntilUnstalled repeats a seed whose last episode failed while the machine stalled.
+// runUntilUnstalled repeats a seed that failed soon after the machine stalled. It keeps the logs
+// of each such run.
 func runUntilUnstalled(ctx context.Context, o options, p chaos.Plan, stalls *stallMonitor) outcome {
 	var notes []string
 	for {
-		if err := os.RemoveAll(o.seedDir(p)); err != nil {
+		dir := o.seedDir(p)
+		if err := os.RemoveAll(dir); err != nil {
 			return outcome{Result: chaos.Result{Plan: p}, Error: err.Error()}
 		}
-		out := runSeed(ctx, o, p, o.seedDir(p))
-		stall := stalls.longestSince(out.EpisodeBegan)
-		hasStalled := out.FailedCheck != "" && stall > 0
-		if hasStalled {
-			notes = append(notes, fmt.Sprintf("%s in step %d, while the machine stalled for %d ms", out.FailedCheck, out.DoneSteps, stall.Milliseconds()))
+		out := runSeed(ctx, o, p, dir)
+		stall := stalls.longestBetween(out.Ended.Add(-stallEffect), out.Ended)
+		if out.Stalls = notes; out.FailedCheck == "" || stall == 0 || ctx.Err() != nil {
+			return out
 		}
-		if out.Stalls = notes; !hasStalled || len(notes) == maxRuns || ctx.Err() != nil {
+		if len(notes)+1 < maxRuns {
+			kept := fmt.Sprintf("%s-stalled-%d", dir, len(notes)+1)
+			if errors.Join(os.RemoveAll(kept), os.Rename(dir, kept)) == nil {
+				dir = kept
+			}
+		}
+		notes = append(notes, fmt.Sprintf("%s in step %d, after a stall of %d ms; logs in %s", out.FailedCheck, out.DoneSteps, stall.Milliseconds(), dir))
+		if out.Stalls = notes; len(notes) == maxRuns {
 			return out
 		}
 	}
@@ -108,12 +120,12 @@ func (m *stallMonitor) watch(ctx context.Context) {
 	}
 }
 
-// longestSince returns the longest stall after t, or 0.
-func (m *stallMonitor) longestSince(t time.Time) (longest time.Duration) {
+// longestBetween returns the longest stall that overlaps the time between from and until, or 0.
+func (m *stallMonitor) longestBetween(from, until time.Time) (longest time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, s := range m.stalls {
-		if s.ended.After(t) {
+		if s.ended.After(from) && s.ended.Add(-s.length).Before(until) {
 			longest = max(longest, s.length)
 		}
 	}
