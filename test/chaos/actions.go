@@ -13,8 +13,12 @@ import (
 	"saru/test/lab"
 )
 
-// restartDelay is RestartSec of the daemons' units.
-const restartDelay = time.Second
+const (
+	// restartDelay is RestartSec of the daemons' units.
+	restartDelay = time.Second
+	// rebootTime lets the others take a director's share before it is back.
+	rebootTime = 2 * time.Second
+)
 
 // errRefused marks the failure of a command that saru may refuse while the cluster has a fault.
 var errRefused = errors.New("refused")
@@ -107,7 +111,12 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 	case powerCut:
 		return either(func() error { return s.cutPower(d) }, func() error { return s.boot(ctx, d, true) })
 	case bootWithNoServer:
-		return either(func() error { return errors.Join(s.cutPower(d), s.boot(ctx, d, false)) }, s.localServer(d).start)
+		if step.IsRepair {
+			return s.localServer(d).start()
+		}
+		err := s.cutPower(d)
+		time.Sleep(rebootTime)
+		return errors.Join(err, s.boot(ctx, d, false))
 	case noCarrier:
 		return either(d.CutLink, d.RestoreLink)
 	case silentLink, deadUplink:

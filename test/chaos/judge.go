@@ -141,7 +141,9 @@ func (j *judge) checkNewClients() *violation {
 	if !j.canServe {
 		return nil
 	}
-	failures := slices.DeleteFunc(slices.Clone(j.failures), j.isInTrialBucket)
+	failures := slices.DeleteFunc(slices.Clone(j.failures), func(f flow) bool {
+		return j.ignoresAction && f.opened < j.acted || j.isInTrialBucket(f)
+	})
 	if len(failures) == 0 {
 		return nil
 	}

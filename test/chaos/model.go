@@ -25,6 +25,8 @@ type expectation struct {
 	canServe bool
 	// outageLimit bounds the time from the first new client that fails to the last.
 	outageLimit time.Duration
+	// ignoresAction is set if the action begins with a power cut, whose outage is not the step's subject.
+	ignoresAction bool
 	// mustWarn is set if redundancy is not intact, so that no director may report health 0.
 	mustWarn bool
 	// isQuiet is set if the cluster has no fault, and the step gives no reason to move anything.
@@ -199,6 +201,7 @@ func (ep *episode) allowIPVSLosses(i int, s Step) {
 
 func (ep *episode) expect(s Step) expectation {
 	e := expectation{canServe: ep.canServe(), outageLimit: outageLimit, mayLose: ep.mayLose}
+	e.ignoresAction = s.Kind == bootWithNoServer && !s.IsRepair
 	recovery := recoveryLimit
 	failing := 0
 	for _, event := range ep.events {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -34,11 +35,12 @@ type Result struct {
 
 // A run is a plan in progress.
 type run struct {
-	plan    Plan
-	site    *site
-	start   time.Time
-	clients []*client
-	watcher *watcher
+	plan     Plan
+	site     *site
+	start    time.Time
+	clients  []*client
+	watcher  *watcher
+	progress io.Writer
 
 	// episodeBegan is when the last episode began, and directorOf maps its roles to directors.
 	episodeBegan time.Duration
@@ -53,17 +55,18 @@ type run struct {
 
 // Run carries out a plan with the programs in binDir, until its end or the first failed check.
 // The directors' files and logs go to dir. It needs root, and for the variant Guest a kernel
-// with IPVS. An error means that the site could not be set up or observed.
-func Run(ctx context.Context, plan Plan, binDir, dir string) (result Result, err error) {
+// with IPVS. progress gets a line when a step begins. An error means that the site could not
+// be set up or observed.
+func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer) (result Result, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	r := &run{plan: plan, start: time.Now(), buckets: map[flow]int{}}
+	r := &run{plan: plan, progress: progress, start: time.Now(), buckets: map[flow]int{}}
 	r.site, err = newSite(ctx, plan.Config, binDir, dir)
 	if r.site != nil {
 		defer func() { err = errors.Join(err, r.site.close()) }()
 	}
 	if err != nil {
-		return Result{Plan: plan}, err
+		return Result{Plan: plan, Ended: time.Now()}, err
 	}
 
 	background, ctx := errgroup.WithContext(ctx)
@@ -173,6 +176,7 @@ func (r *run) performStep(ctx context.Context, step Step, before, e expectation)
 	began := r.clock()
 	r.stepBegan = append(r.stepBegan, began)
 	r.stepLines = append(r.stepLines, step.describe(names))
+	fmt.Fprintf(r.progress, "%s seed %d at %s: %s\n", r.plan.Config.Variant, r.plan.Seed, seconds(began), step.describe(names))
 	err := r.site.perform(ctx, step, r.directorOf, r.untouched)
 	// A drain or a move may be refused beside another fault, but never in a healthy cluster.
 	if errors.Is(err, errRefused) && before.recoveryLimit == 0 && !step.IsRepair && step.Kind != freeze {
@@ -219,8 +223,9 @@ func (r *run) watchStep(ctx context.Context, step Step, e expectation, o observa
 			return nil, err
 		}
 		pending, v, err := judge()
-		if v == nil && err == nil && pending == "" && o.now-o.acted >= step.Watch {
-			confirmations = append(confirmations, r.sampleByCommand(ctx, o.samples[len(o.samples)-1]))
+		latest := r.watcher.samplesSince(o.acted + step.Watch - pollInterval/2)
+		if v == nil && err == nil && pending == "" && len(latest) > 0 {
+			confirmations = append(confirmations, r.sampleByCommand(ctx, latest[len(latest)-1]))
 			if pending, v, err = judge(); pending == "" {
 				return v, err
 			}

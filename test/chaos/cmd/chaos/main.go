@@ -12,6 +12,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -33,8 +34,8 @@ type options struct {
 	list                   []uint64
 	binDir, outDir, kernel string
 	isPlanOnly, isVerbose  bool
-	// isInGuest is set in the copy of this program that a guest runs.
-	isInGuest bool
+	// isWorker is set in the copies of this program that run the seeds.
+	isWorker bool
 }
 
 var (
@@ -79,8 +80,8 @@ func parseFlags() (o options, err error) {
 	flag.StringVar(&o.outDir, "out", "out/chaos", "the folder for the logs of seeds that fail")
 	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel")
 	flag.BoolVar(&o.isPlanOnly, "plan", false, "print the plans, and run none")
-	flag.BoolVar(&o.isVerbose, "v", false, "also print the steps of seeds that pass, and keep their logs")
-	flag.BoolVar(&o.isInGuest, "in-guest", false, "run the seeds on this kernel, and write their results to -out")
+	flag.BoolVar(&o.isVerbose, "v", false, "print each step when it begins, and keep the logs of seeds that pass")
+	flag.BoolVar(&o.isWorker, "worker", false, "for the program's own use: run the seeds here, and print their outcomes as JSON")
 	flag.Parse()
 	switch v := chaos.Variant(*variant); v {
 	case chaos.Native, chaos.Guest:
@@ -137,19 +138,12 @@ func run(ctx context.Context, o options) error {
 	if err := errors.Join(lab.CheckRoot(), os.MkdirAll(o.outDir, 0o755)); err != nil {
 		return err
 	}
-	if o.isInGuest {
-		return runInsideGuest(ctx, o)
+	if o.isWorker {
+		return work(ctx, o)
 	}
 	s := &summary{options: o}
 	for _, variant := range o.variants {
-		parallel := orDefault(o.parallel, defaultParallel[variant])
-		s.measure(variant, func() {
-			if variant == chaos.Native {
-				runNatively(ctx, o, parallel, s.add)
-			} else {
-				runInGuests(ctx, o, parallel, s.add)
-			}
-		})
+		s.measure(variant, func() { runWorkers(ctx, o, variant, s.add) })
 	}
 	return errors.Join(s.print(), ctx.Err())
 }
@@ -170,7 +164,11 @@ func runSeed(ctx context.Context, o options, p chaos.Plan, keepDir string) outco
 	out := outcome{Result: chaos.Result{Plan: p}}
 	dir, err := os.MkdirTemp("", "chaos-")
 	if err == nil {
-		out.Result, err = chaos.Run(ctx, p, o.binDir, dir)
+		progress := io.Discard
+		if o.isVerbose {
+			progress = os.Stderr
+		}
+		out.Result, err = chaos.Run(ctx, p, o.binDir, dir, progress)
 		if err != nil || out.FailedCheck != "" || o.isVerbose {
 			err = errors.Join(err, keepLogs(dir, keepDir, out.Report))
 		}

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"time"
@@ -27,13 +30,19 @@ const (
 	maxRuns = 3
 	// startInterval keeps the sites from starting all their programs at the same moment.
 	startInterval = 500 * time.Millisecond
-	niceness      = -10
+	// extraThreads lets clients and servers run while other threads wait for the programs that
+	// they start. Such a thread keeps its place in Go's scheduler.
+	extraThreads = 16
+	memoryLimit  = 512 << 20
 )
 
 // runNatively runs the native seeds side by side in this process.
-func runNatively(ctx context.Context, o options, parallel int, report func(outcome)) {
-	setNiceness(niceness)
-	defer setNiceness(0)
+func runNatively(ctx context.Context, o options, report func(outcome)) {
+	raisePriority()
+	runtime.GOMAXPROCS(runtime.NumCPU() + extraThreads)
+	// A collection stops all threads until such a wait is over, so collect seldom.
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(memoryLimit)
 	ctx, cancel := context.WithCancel(ctx)
 	var stalls stallMonitor
 	var watching sync.WaitGroup
@@ -42,7 +51,7 @@ func runNatively(ctx context.Context, o options, parallel int, report func(outco
 	defer cancel()
 
 	var seeds errgroup.Group
-	seeds.SetLimit(parallel)
+	seeds.SetLimit(orDefault(o.parallel, defaultParallel[chaos.Native]))
 	for _, p := range o.plans(chaos.Native) {
 		seeds.Go(func() error {
 			if ctx.Err() == nil {
@@ -69,7 +78,7 @@ func runUntilUnstalled(ctx context.Context, o options, p chaos.Plan, stalls *sta
 		}
 		out := runSeed(ctx, o, p, dir)
 		stall := stalls.longestBetween(out.Ended.Add(-stallEffect), out.Ended)
-		if out.Stalls = notes; out.FailedCheck == "" || stall == 0 || ctx.Err() != nil {
+		if out.Stalls = notes; out.hasPassed() || stall == 0 || ctx.Err() != nil {
 			return out
 		}
 		if len(notes)+1 < maxRuns {
@@ -78,20 +87,25 @@ func runUntilUnstalled(ctx context.Context, o options, p chaos.Plan, stalls *sta
 				dir = kept
 			}
 		}
-		notes = append(notes, fmt.Sprintf("%s in step %d, after a stall of %d ms; logs in %s", out.FailedCheck, out.DoneSteps, stall.Milliseconds(), dir))
+		notes = append(notes, fmt.Sprintf("%s in step %d, after a stall of %d ms; logs in %s", cmp.Or(out.FailedCheck, "an error"), out.DoneSteps, stall.Milliseconds(), dir))
 		if out.Stalls = notes; len(notes) == maxRuns {
 			return out
 		}
 	}
 }
 
-// setNiceness applies to all threads, and so to the programs that they start. If it is refused,
+// raisePriority applies to all threads, and so to the programs that they start. If it is refused,
 // the run only sees more stalls.
-func setNiceness(n int) {
+func raisePriority() {
+	const niceness = -10
+	// Linux may divide the processors between sessions first. Only a session of our own is changed.
+	if session, err := unix.Getsid(0); err == nil && session == os.Getpid() {
+		_ = os.WriteFile("/proc/self/autogroup", []byte(strconv.Itoa(niceness)), 0)
+	}
 	threads, _ := os.ReadDir("/proc/self/task")
 	for _, thread := range threads {
 		if id, err := strconv.Atoi(thread.Name()); err == nil {
-			_ = unix.Setpriority(unix.PRIO_PROCESS, id, n)
+			_ = unix.Setpriority(unix.PRIO_PROCESS, id, niceness)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func (o outcome) describe() string {
 	switch {
 	case o.hasPassed():
 		return "ok"
-	case o.Error != "":
+	case o.Error != "" && len(o.Stalls) < maxRuns:
 		return "NOT JUDGED: an error"
 	case len(o.Stalls) == maxRuns:
 		return "NOT JUDGED: the machine stalled in every run"

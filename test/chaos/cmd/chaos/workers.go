@@ -1,0 +1,139 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"saru/test/chaos"
+	"saru/test/lab/guest"
+)
+
+const (
+	// guestSeedTimeout bounds a seed by the host's clock.
+	guestSeedTimeout = 30 * time.Minute
+	guestMemoryMiB   = 2048
+)
+
+// runWorkers has copies of this program run the seeds. One worker runs all native seeds. A guest
+// runs its part of the seeds one after another, which saves a boot for each.
+func runWorkers(ctx context.Context, o options, variant chaos.Variant, report func(outcome)) {
+	plansByWorker := make([][]chaos.Plan, 1)
+	if variant == chaos.Guest {
+		plansByWorker = make([][]chaos.Plan, orDefault(o.parallel, defaultParallel[variant]))
+	}
+	for i, p := range o.plans(variant) {
+		plansByWorker[i%len(plansByWorker)] = append(plansByWorker[i%len(plansByWorker)], p)
+	}
+	var workers sync.WaitGroup
+	for _, plans := range plansByWorker {
+		workers.Go(func() {
+			// A worker that fails costs one seed, and the next worker runs the rest.
+			for len(plans) > 0 && ctx.Err() == nil {
+				var err error
+				if plans, err = runWorker(ctx, o, plans, report); len(plans) > 0 && ctx.Err() == nil {
+					report(outcome{Result: chaos.Result{Plan: plans[0]}, Error: fmt.Sprint("the worker gave no result: ", err)})
+					plans = plans[1:]
+				}
+			}
+		})
+	}
+	workers.Wait()
+}
+
+// runWorker runs one worker to its end, and returns the plans that it has not reported.
+func runWorker(ctx context.Context, o options, plans []chaos.Plan, report func(outcome)) (left []chaos.Plan, err error) {
+	self, err := os.Executable()
+	var seeds []string
+	for _, p := range plans {
+		seeds = append(seeds, fmt.Sprint(p.Seed))
+		err = errors.Join(err, os.RemoveAll(o.seedDir(p)))
+	}
+	if err != nil {
+		return plans, err
+	}
+	variant := plans[0].Config.Variant
+	argv := []string{
+		self, "-worker", "-variant", string(variant), "-list", strings.Join(seeds, ","),
+		"-bin", o.binDir, "-parallel", fmt.Sprint(o.parallel), fmt.Sprintf("-v=%t", o.isVerbose),
+	}
+
+	left = slices.Clone(plans)
+	outcomes, stdout := io.Pipe()
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		defer outcomes.Close()
+		for decoder := json.NewDecoder(outcomes); ; {
+			var out outcome
+			if decoder.Decode(&out) != nil {
+				return
+			}
+			left = slices.DeleteFunc(left, func(p chaos.Plan) bool { return p.Seed == out.Plan.Seed })
+			report(out)
+		}
+	})
+	if variant == chaos.Guest {
+		err = runInGuest(ctx, o, argv, time.Duration(len(plans))*guestSeedTimeout, stdout)
+	} else {
+		err = runInOwnSession(ctx, append(argv, "-out", o.outDir), stdout)
+	}
+	stdout.Close()
+	reading.Wait()
+	return left, err
+}
+
+func runInGuest(ctx context.Context, o options, argv []string, timeout time.Duration, stdout io.Writer) error {
+	if err := os.Setenv(guest.EnvAccel, guest.CountedClock); err != nil {
+		return err
+	}
+	config := guest.Config{
+		Kernel: o.kernel, SMP: 1, Memory: guestMemoryMiB, Out: o.outDir, Init: argv[0],
+		Timeout: timeout, Stdout: stdout, Stderr: os.Stderr,
+	}
+	status, err := guest.Run(ctx, config, append(argv, "-out", guest.OutDir)...)
+	if err == nil && status != 0 {
+		err = fmt.Errorf("exit status %d", status)
+	}
+	return err
+}
+
+// runInOwnSession lets a worker raise its priority without changing that of the terminal.
+func runInOwnSession(ctx context.Context, argv []string, stdout io.Writer) error {
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr = stdout, os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	return cmd.Run()
+}
+
+// work runs the seeds in this process, and writes their outcomes to the standard output.
+func work(ctx context.Context, o options) (err error) {
+	var writing sync.Mutex
+	report := func(out outcome) {
+		writing.Lock()
+		defer writing.Unlock()
+		// A seed that was interrupted has no outcome.
+		if ctx.Err() == nil {
+			err = errors.Join(err, json.NewEncoder(os.Stdout).Encode(out))
+		}
+	}
+	if o.variants[0] == chaos.Native {
+		runNatively(ctx, o, report)
+		return err
+	}
+	for _, p := range o.plans(chaos.Guest) {
+		if ctx.Err() == nil {
+			report(runSeed(ctx, o, p, o.seedDir(p)))
+		}
+	}
+	return err
+}
