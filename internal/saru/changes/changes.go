@@ -1,0 +1,67 @@
+package changes
+
+import (
+	"slices"
+	"time"
+
+	"saru/internal/eventlog"
+)
+
+// An Event is an entry of an event log, with the director and the share that recorded it.
+type Event struct {
+	Director string `json:"director"`
+	// ShareID is the share's id, or 0 for the director's first share.
+	ShareID int `json:"share,omitempty"`
+	eventlog.Event
+}
+
+// A Cluster holds what the events do not say themselves.
+type Cluster struct {
+	// Shares begins with the first share, whose events have the ShareID 0.
+	Shares []Share
+	// ShortNames maps a director's name to the name to show. Other names are shown in full.
+	ShortNames map[string]string
+}
+
+// A Share has the number of buckets from which percentages are computed.
+type Share struct{ ID, TotalBuckets int }
+
+// A Change is one thing that happened to the cluster, with its consequence.
+type Change struct {
+	// Time is when the first director noticed the change.
+	Time time.Time `json:"time"`
+	Text string    `json:"text"`
+	// IsTrouble is set for a failure, and not for a planned change or a recovery.
+	IsTrouble bool `json:"trouble,omitempty"`
+
+	// sources identifies the change while further events make it grow.
+	sources  []source
+	hasMoves bool
+	// settleTime is for how long further events of the change are to be expected.
+	settleTime time.Duration
+}
+
+// Summarize returns the changes that the events describe, oldest first. The events of each log
+// must be in their order; those of different logs may be mixed in any way.
+func Summarize(events []Event, cluster Cluster) []Change {
+	eventsByLog := map[logID][]*Event{}
+	var logs []logID
+	for i := range events {
+		id := logID{events[i].Director, events[i].ShareID}
+		if eventsByLog[id] == nil {
+			logs = append(logs, id)
+		}
+		eventsByLog[id] = append(eventsByLog[id], &events[i])
+	}
+	var all []*observation
+	for _, id := range logs {
+		all = append(all, observeLog(id, eventsByLog[id])...)
+	}
+	slices.SortStableFunc(all, func(a, b *observation) int { return a.beganAt.Compare(b.beganAt) })
+
+	changes := []Change{}
+	for _, g := range mergeSimultaneous(dropViewsOfIsolated(mergeLogs(all))) {
+		changes = append(changes, cluster.describe(g))
+	}
+	return changes
+}

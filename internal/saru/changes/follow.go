@@ -1,0 +1,59 @@
+package changes
+
+import "time"
+
+const (
+	// stopSettleTime is for how long a drain without moves may still turn out to be a stop.
+	stopSettleTime = 5 * time.Second
+	// joinSettleTime is for how long a director's start is held back until it gets clients.
+	// After a crash, a director waits for half a minute.
+	joinSettleTime = 40 * time.Second
+)
+
+// A source identifies an observation from one call of Summarize to the next.
+type source struct {
+	log      logID
+	subject  string
+	family   cause
+	unixNano int64
+}
+
+// A Follower picks the changes to print from a summary that keeps growing. Its zero value is
+// ready. It remembers only the changes of the last summary.
+type Follower struct{ progressBySource map[source]progress }
+
+// progress is what a Follower knows of one change.
+type progress struct {
+	text string
+	// textChangedAt is by the follower's clock, since the directors' clocks may differ from it.
+	textChangedAt                     time.Time
+	wasReturned, wasReturnedWithMoves bool
+}
+
+// Next returns the changes that have settled since the last call. The first call returns all.
+// A change is returned a second time only if its clients had not moved by the first time.
+func (f *Follower) Next(summary []Change, now time.Time) (settled []Change) {
+	isFirstCall := f.progressBySource == nil
+	next := map[source]progress{}
+	for _, c := range summary {
+		p := progress{text: c.Text, textChangedAt: now}
+		for _, s := range c.sources {
+			old := f.progressBySource[s]
+			if old.text == c.Text {
+				p.textChangedAt = old.textChangedAt
+			}
+			p.wasReturned = p.wasReturned || old.wasReturned
+			p.wasReturnedWithMoves = p.wasReturnedWithMoves || old.wasReturnedWithMoves
+		}
+		isNews := !p.wasReturned || c.hasMoves && !p.wasReturnedWithMoves
+		if isNews && (isFirstCall || now.Sub(p.textChangedAt) >= c.settleTime) {
+			settled = append(settled, c)
+			p.wasReturned, p.wasReturnedWithMoves = true, c.hasMoves
+		}
+		for _, s := range c.sources {
+			next[s] = p
+		}
+	}
+	f.progressBySource = next
+	return settled
+}

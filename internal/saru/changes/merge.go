@@ -1,0 +1,127 @@
+package changes
+
+import (
+	"slices"
+	"time"
+)
+
+// A group holds the observations of one change, oldest first. It is never empty.
+type group []*observation
+
+func (g group) beganAt() time.Time { return g[0].beganAt }
+
+// cause returns the most exact cause that any director gives.
+func (g group) cause() (c cause) {
+	for _, o := range g {
+		c = max(c, o.cause)
+	}
+	return c
+}
+
+// detail prefers what the subject says of itself.
+func (g group) detail() (detail string) {
+	for _, o := range g {
+		if o.detail != "" && (detail == "" || o.subject == o.log.director) {
+			detail = o.detail
+		}
+	}
+	return detail
+}
+
+// collect returns the distinct values of a field, sorted and without the empty one.
+func (g group) collect(field func(*observation) string) (values []string) {
+	for _, o := range g {
+		if v := field(o); v != "" && !slices.Contains(values, v) {
+			values = append(values, v)
+		}
+	}
+	slices.Sort(values)
+	return values
+}
+
+func (g group) subjects() []string {
+	return g.collect(func(o *observation) string { return o.subject })
+}
+
+func (g group) observers() []string {
+	return g.collect(func(o *observation) string { return o.log.director })
+}
+
+// mergeLogs groups the observations that different logs have of one change. A group takes one
+// observation from each log, so a director that fails twice in a few seconds makes two groups.
+// all must be sorted by time.
+func mergeLogs(all []*observation) (groups []group) {
+	firstRecent := 0
+	for _, o := range all {
+		for firstRecent < len(groups) && !isWithin(sameChange, groups[firstRecent].beganAt(), o.beganAt) {
+			firstRecent++
+		}
+		// Prefer a group of the same moment. Otherwise the clocks differ, and taking the oldest
+		// group keeps the order.
+		match := -1
+		for i := firstRecent; i < len(groups); i++ {
+			if groups[i].accepts(o) && (match < 0 || groups[i].distanceTo(o) < min(sameMoment, groups[match].distanceTo(o))) {
+				match = i
+			}
+		}
+		if match < 0 {
+			groups = append(groups, group{o})
+		} else {
+			groups[match] = append(groups[match], o)
+		}
+	}
+	return groups
+}
+
+func (g group) accepts(o *observation) bool {
+	first := g[0]
+	return first.subject == o.subject && first.cause.family() == o.cause.family() && (o.cause >= causeDegraded || first.detail == o.detail) &&
+		!slices.ContainsFunc(g, func(other *observation) bool { return other.log == o.log })
+}
+
+func (g group) distanceTo(o *observation) time.Duration { return o.beganAt.Sub(g[len(g)-1].beganAt) }
+
+// dropViewsOfIsolated removes what a director that was cut off logged of the others: to it,
+// they all failed and came back. The side with more observers is believed.
+func dropViewsOfIsolated(groups []group) []group {
+	failuresBySubject := map[string][]group{}
+	for _, g := range groups {
+		if g.cause() == causeUnreachable {
+			failuresBySubject[g[0].subject] = append(failuresBySubject[g[0].subject], g)
+		}
+	}
+	for _, g := range groups {
+		if g.cause() != causeUnreachable {
+			continue
+		}
+		for _, o := range g {
+			o.isViewOfIsolated = o.isViewOfIsolated || o.log.director != o.subject && slices.ContainsFunc(failuresBySubject[o.log.director], func(own group) bool {
+				return isWithin(sameChange, own.beganAt(), g.beganAt()) && slices.Contains(own.observers(), o.subject) && len(own.observers()) > len(g.observers())
+			})
+		}
+	}
+	return slices.DeleteFunc(groups, func(g group) bool {
+		return !slices.ContainsFunc(g, func(o *observation) bool {
+			return !o.isViewOfIsolated && (o.previous == nil || !o.previous.isViewOfIsolated || o.cause != causeBack)
+		})
+	})
+}
+
+// mergeSimultaneous joins the changes that happened to several directors at once, as in a power
+// cut or at the cluster's start.
+func mergeSimultaneous(groups []group) (merged []group) {
+next:
+	for _, g := range groups {
+		for i, earlier := range slices.Backward(merged) {
+			if !isWithin(sameMoment, earlier.beganAt(), g.beganAt()) {
+				break
+			}
+			if g[0].subject != "" && earlier.cause() == g.cause() && earlier.detail() == g.detail() && !slices.Contains(earlier.subjects(), g[0].subject) {
+				merged[i] = append(earlier, g...)
+				continue next
+			}
+		}
+		merged = append(merged, g)
+	}
+	return merged
+}

@@ -1,0 +1,362 @@
+package changes
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/membership"
+)
+
+const (
+	// sameMoment is the longest time between two events of one log that one step causes.
+	sameMoment = 2 * time.Second
+	// sameChange is the longest time between the events of one change. It allows for
+	// hysteresis, for a planned move's wait for connections, and for clocks that differ.
+	sameChange = 15 * time.Second
+)
+
+// A cause is what happened to a director. Within a family, a later cause is the more exact one.
+type cause int
+
+const (
+	causeNote cause = iota // An event that is shown with its own text.
+	causeMove              // A move for which no director's state is the reason.
+	causeConflict
+	causeWeight
+	causeDegraded
+
+	causeCannotServe
+	causeUnreachable
+
+	causeDrained
+	causeStopped
+
+	causeBack
+	causeRecovered
+	causeUndrained
+	causeStarted
+)
+
+// family returns the first of the causes that different directors may give for one change.
+func (c cause) family() cause {
+	for _, first := range []cause{causeBack, causeDrained, causeCannotServe} {
+		if c >= first {
+			return first
+		}
+	}
+	return c
+}
+
+func (c cause) isArrival() bool   { return c >= causeBack }
+func (c cause) isDeparture() bool { return c >= causeDegraded && !c.isArrival() }
+
+type logID struct {
+	director string
+	shareID  int
+}
+
+// An observation is a change as one log has it.
+type observation struct {
+	log logID
+	// subject is the director that changed. It is empty for a change of the whole cluster.
+	subject string
+	cause   cause
+	// detail is the reason, the new weight, or the text of a note.
+	detail      string
+	requestedBy string
+	isTrouble   bool
+	beganAt     time.Time
+	moves       []*Event
+	// isJoining is set while the subject has arrived but may not take clients yet.
+	isJoining bool
+	// previous is the change of the subject's state that this one ends.
+	previous *observation
+	// isViewOfIsolated means that the observer lost contact, and the subject was well.
+	isViewOfIsolated bool
+}
+
+// A logReader collects the observations of one log.
+type logReader struct {
+	id  logID
+	all []*observation
+	// statesBySubject holds the changes of each director's state, oldest first.
+	statesBySubject map[string][]*observation
+}
+
+// observeLog reads the states first, because a move or a note may be logged just before the
+// state that explains it.
+func observeLog(id logID, events []*Event) []*observation {
+	r := logReader{id: id, statesBySubject: map[string][]*observation{}}
+	for _, e := range events {
+		r.readState(e)
+	}
+	r.readMoves(events)
+	for _, e := range events {
+		r.readNote(e)
+	}
+	return r.all
+}
+
+func (r *logReader) add(e *Event, subject string, c cause, detail string) *observation {
+	o := &observation{log: r.id, subject: subject, cause: c, detail: detail, beganAt: e.Time}
+	o.isTrouble = c == causeConflict || c == causeDegraded || c.family() == causeCannotServe
+	r.all = append(r.all, o)
+	return o
+}
+
+// findOrAdd returns an equal observation of the same moment, or else a new one.
+func (r *logReader) findOrAdd(e *Event, subject string, c cause, detail string) *observation {
+	for _, o := range r.all {
+		if o.subject == subject && o.cause == c && o.detail == detail && isWithin(sameMoment, o.beganAt, e.Time) {
+			return o
+		}
+	}
+	return r.add(e, subject, c, detail)
+}
+
+// stateAt returns the subject's last change of state that began by the time t, or nil.
+func (r *logReader) stateAt(subject string, t time.Time) *observation {
+	for _, o := range slices.Backward(r.statesBySubject[subject]) {
+		if !o.beganAt.After(t) {
+			return o
+		}
+	}
+	return nil
+}
+
+// findState returns the change of state that is in force at the time of e, or begins a moment
+// later, if its cause matches. Otherwise it returns nil.
+func (r *logReader) findState(e *Event, subject string, matches func(cause) bool) *observation {
+	for _, t := range []time.Time{e.Time, e.Time.Add(sameMoment)} {
+		if o := r.stateAt(subject, t); o != nil && matches(o.cause) {
+			return o
+		}
+	}
+	return nil
+}
+
+func (r *logReader) readState(e *Event) {
+	subject, c, detail, ok := classifyState(e)
+	if !ok {
+		return
+	}
+	var o *observation
+	if states := r.statesBySubject[subject]; len(states) > 0 {
+		o = states[len(states)-1]
+	}
+	if o == nil || !o.isContinuedBy(e, c) {
+		previous := o
+		o = r.add(e, subject, c, "")
+		o.previous = previous
+		r.statesBySubject[subject] = append(r.statesBySubject[subject], o)
+	}
+	o.cause, o.detail, o.isJoining = max(o.cause, c), cmp.Or(detail, o.detail), e.NewValue == "joining"
+	if own := r.stateAt(r.id.director, e.Time); c == causeUnreachable && own != nil {
+		o.isViewOfIsolated = own.cause == causeCannotServe && isWithin(sameChange, own.beganAt, e.Time)
+	}
+}
+
+// isContinuedBy reports whether e, which has the cause c, is a further step of the change o.
+func (o *observation) isContinuedBy(e *Event, c cause) bool {
+	switch {
+	case o.cause.family() != c.family():
+		return false
+	case c == causeStarted:
+		return isWithin(sameMoment, o.beganAt, e.Time)
+	case c == causeStopped && o.cause == causeDrained, c == causeUnreachable && o.cause == causeCannotServe:
+		return isWithin(sameChange, o.beganAt, e.Time)
+	}
+	return true
+}
+
+// classifyState returns the change of a director's state that e reports, if it reports one.
+func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
+	switch {
+	case e.Kind == eventlog.KindClientService && e.Node != "" && e.Reason != "":
+		return e.Node, causeDegraded, "clients get nothing through it", true
+	case e.Kind == eventlog.KindClientService && e.Node != "":
+		return e.Node, causeRecovered, "", true
+	case e.Kind != membership.StateChanged.String():
+		return "", 0, "", false
+	}
+	// Only a director itself knows why it cannot serve. Its peers log guesses.
+	if e.Node == e.Director {
+		detail = e.Reason
+	}
+	was, is := e.OldValue, e.NewValue
+	switch {
+	case is == "foreign":
+		return e.Node, causeCannotServe, e.Reason, true
+	case is == "unreachable":
+		return e.Node, causeUnreachable, "", true
+	case is == "left", is == "draining" && e.Reason == "leaving":
+		return e.Node, causeStopped, "", true
+	case e.Reason == "restarted", was == "left", was == "" && (is == "joining" || e.Node == e.Director):
+		return e.Node, causeStarted, "", true
+	case was == "", was == "fenced" && is == "joining":
+		// The first is a newcomer's first sight of a peer, and the second is no recovery yet.
+		return "", 0, "", false
+	case is == "draining":
+		return e.Node, causeDrained, "", true
+	case is == "degraded":
+		return e.Node, causeDegraded, detail, true
+	case was == "draining" && is != "fenced":
+		return e.Node, causeUndrained, "", true
+	case is == "fenced", is == "joining" && was != "unreachable" && was != "foreign":
+		return e.Node, causeCannotServe, strings.TrimPrefix(detail, "closing its buckets: "), true
+	case was == "degraded":
+		return e.Node, causeRecovered, "", true
+	}
+	return e.Node, causeBack, "", true
+}
+
+// causeByMoveReason has the reasons for which the master takes all buckets from a director.
+var causeByMoveReason = map[string]cause{
+	membership.IsUnreachable.String(): causeUnreachable,
+	membership.IsDeaf.String():        causeUnreachable,
+	membership.HasLeft.String():       causeStopped,
+	membership.IsLeaving.String():     causeStopped,
+	membership.WasRestarted.String():  causeStopped,
+	membership.Drains.String():        causeDrained,
+	membership.HadToClose.String():    causeCannotServe,
+	membership.WasSlow.String():       causeCannotServe,
+	membership.Unknown.String():       causeCannotServe,
+	membership.ReachesLess.String():   causeDegraded,
+	membership.IsDegraded.String():    causeDegraded,
+}
+
+var (
+	weightMovePattern = regexp.MustCompile(`^the weight of (.+) is (\d+), was \d+$`)
+	weightNotePattern = regexp.MustCompile(`^the weight of this node is (\d+)`)
+	requestPattern    = regexp.MustCompile(`^(?:drain|undrain|weight) was requested from "(.+)"$`)
+)
+
+func (r *logReader) readMoves(events []*Event) {
+	// When a split heals, a director learns the moves of the other side, where it counted as
+	// dead, and the moves that undo them. Neither happened to its own clients.
+	var healedAt []time.Time
+	for _, e := range events {
+		isOwnFailure := e.Kind == membership.Moved.String() && e.FromNode == r.id.director && departureCause(e) == causeUnreachable
+		if e.Kind == membership.Conflicted.String() || isOwnFailure && r.findState(e, e.FromNode, cause.isDeparture) == nil {
+			healedAt = append(healedAt, e.Time)
+		}
+	}
+	for _, e := range events {
+		if e.Kind == membership.Moved.String() && !slices.ContainsFunc(healedAt, func(t time.Time) bool { return isWithin(sameMoment/4, t, e.Time) }) {
+			o := r.explainMove(e)
+			o.moves = append(o.moves, e)
+		}
+	}
+}
+
+// departureCause returns why the giver of a move lost all its buckets, or causeNote if it did not.
+func departureCause(move *Event) cause {
+	return causeByMoveReason[strings.TrimPrefix(move.Reason, move.FromNode+" ")]
+}
+
+// explainMove returns the observation to which a move belongs.
+func (r *logReader) explainMove(e *Event) *observation {
+	if c := departureCause(e); c != causeNote {
+		o := r.findState(e, e.FromNode, cause.isDeparture)
+		if o == nil {
+			// Directors that start together may each make an assignment, of which one wins.
+			if start := r.findState(e, e.FromNode, cause.isArrival); start.isRecent(e) && strings.HasSuffix(e.Reason, membership.Unknown.String()) {
+				return start
+			}
+			return r.findOrAdd(e, e.FromNode, c, "")
+		}
+		if o.cause == causeDrained && c == causeStopped && o.isRecent(e) {
+			o.cause = c
+		}
+		return o
+	}
+	if m := weightMovePattern.FindStringSubmatch(e.Reason); m != nil {
+		// A director in an outage or on trial lowers its own weight.
+		if o := r.findState(e, m[1], func(c cause) bool { return c == causeDegraded || c == causeRecovered }); o.isRecent(e) {
+			return o
+		}
+		return r.findOrAdd(e, m[1], causeWeight, m[2])
+	}
+	if e.Reason == "on request" {
+		return r.findOrAdd(e, "", causeMove, "move requested")
+	}
+	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) {
+		return o
+	}
+	// A director that has failed before may have to wait for minutes until it gets clients.
+	takesPart := e.FromNode == "" || e.Reason == e.ToNode+" takes part"
+	if o := r.findState(e, e.ToNode, cause.isArrival); o.isRecent(e) || o != nil && takesPart && len(o.moves) == 0 {
+		return o
+	}
+	return r.findOrAdd(e, "", causeMove, e.Reason)
+}
+
+// isRecent reports whether o exists, and began or moved buckets shortly before e.
+func (o *observation) isRecent(e *Event) bool {
+	return o != nil && (isWithin(sameChange, o.beganAt, e.Time) || len(o.moves) > 0 && isWithin(sameMoment, o.moves[len(o.moves)-1].Time, e.Time))
+}
+
+// readNote reads the events that are neither states nor moves.
+func (r *logReader) readNote(e *Event) {
+	self, text, isTrouble := r.id.director, e.Text, e.IsTrouble
+	switch e.Kind {
+	case membership.StateChanged.String(), membership.Moved.String(), membership.MasterChanged.String(),
+		membership.Assigned.String(), membership.Opened.String(), membership.LeaseChanged.String():
+		return
+	case membership.Frozen.String(), membership.Thawed.String():
+		r.add(e, "", causeNote, text)
+		return
+	case membership.Conflicted.String():
+		r.findOrAdd(e, "", causeConflict, "two directors served the same clients while they did not hear each other")
+		return
+	case membership.Divided.String():
+		if !isTrouble {
+			return
+		}
+	case membership.Closed.String():
+		if !isTrouble || r.findOwn(e, func(c cause) bool { return c == causeConflict || c.isDeparture() }) != nil {
+			return
+		}
+		text = "stopped serving clients: " + e.Reason
+	case eventlog.KindStart:
+		if strings.HasSuffix(text, " starts") {
+			return
+		}
+	case eventlog.KindSettings:
+		if m := weightNotePattern.FindStringSubmatch(text); m != nil {
+			r.findOrAdd(e, self, causeWeight, m[1])
+			return
+		}
+	case eventlog.KindOperatorCommand:
+		if m := requestPattern.FindStringSubmatch(text); m != nil {
+			if o := r.findOwn(e, func(c cause) bool { return c == causeDrained || c == causeUndrained || c == causeWeight }); o != nil {
+				o.requestedBy = m[1]
+				return
+			}
+		}
+	case eventlog.KindClientService, eventlog.KindKernelState, eventlog.KindLAN, eventlog.KindPacketFilter, eventlog.KindSyncd:
+		// The state that such a fault causes has the same reason.
+		if e.Node != "" || r.findOwn(e, func(c cause) bool { return c == causeDegraded || c == causeCannotServe }) != nil {
+			return
+		}
+	}
+	r.findOrAdd(e, self, causeNote, strings.TrimPrefix(text, self+" ")).isTrouble = isTrouble
+}
+
+// findOwn returns the matching change of the log's own director, or of the whole cluster, that
+// began nearest to e within the same moment. It returns nil if there is none.
+func (r *logReader) findOwn(e *Event, matches func(cause) bool) (found *observation) {
+	nearest := sameMoment
+	for _, o := range r.all {
+		if distance := o.beganAt.Sub(e.Time).Abs(); (o.subject == r.id.director || o.subject == "") && matches(o.cause) && distance <= nearest {
+			found, nearest = o, distance
+		}
+	}
+	return found
+}
+
+func isWithin(limit time.Duration, a, b time.Time) bool { return a.Sub(b).Abs() <= limit }

@@ -1,0 +1,173 @@
+package changes
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// phrasesByCause has the words that follow the name of one director, and of several.
+var phrasesByCause = map[cause][2]string{
+	causeWeight:      {"has weight", "have weight"},
+	causeDegraded:    {"degraded", "degraded"},
+	causeCannotServe: {"cannot serve", "cannot serve"},
+	causeUnreachable: {"unreachable", "unreachable"},
+	causeDrained:     {"drained", "drained"},
+	causeStopped:     {"stopped", "stopped"},
+	causeBack:        {"is back", "are back"},
+	causeRecovered:   {"recovered", "recovered"},
+	causeUndrained:   {"undrained", "undrained"},
+	causeStarted:     {"started", "started"},
+}
+
+// describe words a change: the cause first, and then where the clients went.
+func (c Cluster) describe(g group) Change {
+	moves := c.describeMoves(g)
+	change := Change{Time: g.beganAt(), Text: strings.Join(append([]string{c.describeCause(g)}, moves...), "; "), hasMoves: len(moves) > 0}
+	change.settleTime = sameMoment
+	if g.cause() == causeDrained && !change.hasMoves {
+		change.settleTime = stopSettleTime
+	}
+	for _, o := range g {
+		change.IsTrouble = change.IsTrouble || o.isTrouble
+		change.sources = append(change.sources, source{o.log, o.subject, o.cause.family(), o.beganAt.UnixNano()})
+		if o.isJoining && o.cause.isArrival() && !change.hasMoves {
+			change.settleTime = joinSettleTime
+		}
+	}
+	if id := g[0].log.shareID; id != 0 && !change.hasMoves && !slices.ContainsFunc(g, func(o *observation) bool { return o.log.shareID != id }) {
+		change.Text = fmt.Sprintf("share %d: %s", id, change.Text)
+	}
+	return change
+}
+
+func (c Cluster) describeCause(g group) string {
+	subjects, detail := g.subjects(), g.detail()
+	switch {
+	case len(subjects) == 0:
+		return detail
+	case g.cause() == causeNote:
+		return c.listNames(subjects) + ": " + detail
+	case g.cause() == causeUnreachable && slices.ContainsFunc(g, func(o *observation) bool {
+		return o.log.director != o.subject && slices.Contains(subjects, o.log.director)
+	}):
+		return c.listNames(subjects) + " lost contact with each other"
+	}
+	text := c.listNames(subjects) + " " + phrasesByCause[g.cause()][min(len(subjects), 2)-1]
+	if g.cause() == causeWeight {
+		text += " " + detail
+	} else if detail != "" {
+		text += " (" + detail + ")"
+	}
+	if askers := g.collect(func(o *observation) string { return o.requestedBy }); len(askers) > 0 {
+		text += " at the request of " + c.listNames(askers)
+	}
+	return text
+}
+
+// A transfer sums up the moves of one change in one share.
+type transfer struct {
+	buckets        int
+	givers, takers []string
+}
+
+// describeMoves returns a clause for each share in which the change moved clients, or one clause
+// if it is the same for all shares.
+func (c Cluster) describeMoves(g group) (clauses []string) {
+	transferByShare := g.sumMoves()
+	var withoutID []string
+	for _, id := range slices.Sorted(maps.Keys(transferByShare)) {
+		t, share := transferByShare[id], Share{ID: id}
+		if i := slices.IndexFunc(c.Shares, func(s Share) bool { return s.ID == id || id == 0 }); i >= 0 {
+			share = c.Shares[i]
+		}
+		part := "clients"
+		if share.TotalBuckets > 0 {
+			part = FormatPercent(t.buckets, share.TotalBuckets)
+		}
+		withoutID = append(withoutID, c.describeTransfer(g, t, part+" of each share"))
+		if len(c.Shares) > 1 || id != 0 {
+			part += fmt.Sprint(" of share ", share.ID)
+		}
+		clauses = append(clauses, c.describeTransfer(g, t, part))
+	}
+	if len(c.Shares) > 1 && len(clauses) == len(c.Shares) && len(slices.Compact(withoutID)) == 1 {
+		return withoutID[:1]
+	}
+	return clauses
+}
+
+func (c Cluster) describeTransfer(g group, t transfer, part string) string {
+	its, it := "its", "it"
+	if len(g.subjects()) > 1 {
+		its, it = "their", "they"
+	}
+	from, to := "", " to "+c.listNames(t.takers)
+	if len(t.givers) > 0 {
+		from = " from " + c.listNames(t.givers)
+	}
+	switch {
+	case g.cause().isDeparture():
+		return its + " " + part + " went" + to
+	case g.cause().isArrival():
+		return it + " got " + part + from
+	}
+	return part + " went" + from + to
+}
+
+// sumMoves returns what the change moved, by Event.ShareID. Each director logs the same moves,
+// but may miss some, so the most complete log counts.
+func (g group) sumMoves() map[int]transfer {
+	subjects, c := g.subjects(), g.cause()
+	transferByLog, transferByShare := map[logID]transfer{}, map[int]transfer{}
+	for _, o := range g {
+		t := transferByLog[o.log]
+		for _, m := range o.moves {
+			gives, takes := slices.Contains(subjects, m.FromNode), slices.Contains(subjects, m.ToNode)
+			if c.isDeparture() && (!gives || takes) || c.isArrival() && (gives || !takes) {
+				continue
+			}
+			t.buckets += m.BucketCount
+			t.takers = append(t.takers, m.ToNode)
+			if m.FromNode != "" {
+				t.givers = append(t.givers, m.FromNode)
+			}
+		}
+		transferByLog[o.log] = t
+		if t.buckets > transferByShare[o.log.shareID].buckets {
+			transferByShare[o.log.shareID] = t
+		}
+	}
+	return transferByShare
+}
+
+// maxNamesListed is the most directors that a line names. Of more, it gives the number.
+const maxNamesListed = 4
+
+// listNames returns a list such as "d1, d2 and d3".
+func (c Cluster) listNames(names []string) string {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) > maxNamesListed {
+		return fmt.Sprint(len(names), " directors")
+	}
+	for i, name := range names {
+		names[i] = cmp.Or(c.ShortNames[name], name)
+	}
+	if last := len(names) - 1; last > 0 {
+		return strings.Join(names[:last], ", ") + " and " + names[last]
+	}
+	return strings.Join(names, "")
+}
+
+// FormatPercent returns a text such as "33 %". Only none is 0 %, and only all is 100 %.
+func FormatPercent(part, whole int) string {
+	switch {
+	case part <= 0 || whole <= 0:
+		return "0 %"
+	case part >= whole:
+		return "100 %"
+	}
+	return fmt.Sprint(min(max((200*part+whole)/(2*whole), 1), 99), " %")
+}
