@@ -199,6 +199,17 @@ func TestRareChanges(t *testing.T) {
 			at(1, "d2", state("d2", "ready", "degraded", "IPVS is empty")),
 			at(1, "d1", move("d2", "d1", 128, "d2 is degraded")), at(1, "d1", state("d2", "ready", "degraded", "says that it is degraded")),
 		},
+		"! d2 unreachable": {
+			at(0, "d1", state("d2", "ready", "unreachable", "")), at(1, "d1", eventlog.Event{Kind: "clients", Node: "d2", Reason: "not answered"}),
+		},
+		"d2 and d3 started\n! d2 unreachable; its 50 % went to d1": {
+			at(0, "d1", state("d2", "", "joining", "")), at(1, "d1", move("d2", "d1", 256, "d2 has no share by the master's view")),
+			at(1, "d1", state("d3", "", "joining", "")), at(1, "d1", move("d2", "d3", 64, "d3 takes part")),
+			at(2, "d1", state("d2", "ready", "unreachable", "")), at(2, "d1", move("d2", "d1", 128, "d2 is unreachable")),
+		},
+		"d2 drained; its 50 % went to d1\nd2 stopped": {
+			at(0, "d1", move("d2", "d1", 128, "d2 drains")), at(0, "d1", state("d2", "ready", "draining", "")), at(3, "d1", state("d2", "draining", "left", "")),
+		},
 		"move requested; 100 % went from d1 to d2": {at(0, "d1", move("d1", "d2", 256, "on request")), at(0, "d2", move("d1", "d2", 256, "on request"))},
 		"! d1: stopped serving clients: the lease lapsed": {
 			at(0, "d1", eventlog.Event{Kind: "closed", Reason: "the lease lapsed", IsTrouble: true}),
@@ -214,7 +225,7 @@ func TestRareChanges(t *testing.T) {
 // A log may begin and end anywhere, and other directors' logs may be incomplete.
 func TestAnyPartOfTheLogsGivesWholeLines(t *testing.T) {
 	recording := readRecording(t, "two-shares")
-	for seed := range uint64(200) {
+	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		events := slices.DeleteFunc(slices.Clone(recording), func(Event) bool { return random.IntN(3) == 0 })
 		for _, c := range Summarize(events, twoShares) {

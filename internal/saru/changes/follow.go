@@ -32,8 +32,14 @@ type progress struct {
 
 // Next returns the changes that have settled since the last call. The first call returns all.
 // A change is returned a second time only if its clients had not moved by the first time.
-func (f *Follower) Next(summary []Change, now time.Time) (settled []Change) {
-	isFirstCall := f.progressBySource == nil
+func (f *Follower) Next(summary []Change, now time.Time) []Change {
+	return f.pick(summary, now, f.progressBySource == nil)
+}
+
+// Flush returns the changes that Next still holds back.
+func (f *Follower) Flush(summary []Change) []Change { return f.pick(summary, time.Time{}, true) }
+
+func (f *Follower) pick(summary []Change, now time.Time, isAllSettled bool) (settled []Change) {
 	next := map[source]progress{}
 	for _, c := range summary {
 		p := progress{text: c.Text, textChangedAt: now}
@@ -46,7 +52,7 @@ func (f *Follower) Next(summary []Change, now time.Time) (settled []Change) {
 			p.wasReturnedWithMoves = p.wasReturnedWithMoves || old.wasReturnedWithMoves
 		}
 		isNews := !p.wasReturned || c.hasMoves && !p.wasReturnedWithMoves
-		if isNews && (isFirstCall || now.Sub(p.textChangedAt) >= c.settleTime) {
+		if isNews && (isAllSettled || now.Sub(p.textChangedAt) >= c.settleTime) {
 			settled = append(settled, c)
 			p.wasReturned, p.wasReturnedWithMoves = true, c.hasMoves
 		}

@@ -81,8 +81,9 @@ type observation struct {
 
 // A logReader collects the observations of one log.
 type logReader struct {
-	id  logID
-	all []*observation
+	id     logID
+	events []*Event
+	all    []*observation
 	// statesBySubject holds the changes of each director's state, oldest first.
 	statesBySubject map[string][]*observation
 }
@@ -90,11 +91,11 @@ type logReader struct {
 // observeLog reads the states first, because a move or a note may be logged just before the
 // state that explains it.
 func observeLog(id logID, events []*Event) []*observation {
-	r := logReader{id: id, statesBySubject: map[string][]*observation{}}
+	r := logReader{id: id, events: events, statesBySubject: map[string][]*observation{}}
 	for _, e := range events {
 		r.readState(e)
 	}
-	r.readMoves(events)
+	r.readMoves()
 	for _, e := range events {
 		r.readNote(e)
 	}
@@ -148,7 +149,11 @@ func (r *logReader) readState(e *Event) {
 	if states := r.statesBySubject[subject]; len(states) > 0 {
 		o = states[len(states)-1]
 	}
-	if o == nil || !o.isContinuedBy(e, c) {
+	if e.Kind == eventlog.KindClientService && o != nil && o.cause.isDeparture() && o.cause != causeDegraded {
+		// Probes say nothing new about a director that is dead or drained.
+		return
+	}
+	if o == nil || !o.isContinuedBy(e, c) || c == causeStopped && o.cause == causeDrained && r.wasDrainedByOperator(o, e.Time) {
 		previous := o
 		o = r.add(e, subject, c, "")
 		o.previous = previous
@@ -158,6 +163,14 @@ func (r *logReader) readState(e *Event) {
 	if own := r.stateAt(r.id.director, e.Time); c == causeUnreachable && own != nil {
 		o.isViewOfIsolated = own.cause == causeCannotServe && isWithin(sameChange, own.beganAt, e.Time)
 	}
+}
+
+// wasDrainedByOperator tells a drain that a stop follows from a plain stop. Peers see the state
+// "draining" in both, but the moves have different reasons.
+func (r *logReader) wasDrainedByOperator(drain *observation, until time.Time) bool {
+	return slices.ContainsFunc(r.events, func(e *Event) bool {
+		return e.FromNode == drain.subject && departureCause(e) == causeDrained && e.Time.After(drain.beganAt.Add(-sameMoment)) && !e.Time.After(until)
+	})
 }
 
 // isContinuedBy reports whether e, which has the cause c, is a further step of the change o.
@@ -235,17 +248,17 @@ var (
 	requestPattern    = regexp.MustCompile(`^(?:drain|undrain|weight) was requested from "(.+)"$`)
 )
 
-func (r *logReader) readMoves(events []*Event) {
+func (r *logReader) readMoves() {
 	// When a split heals, a director learns the moves of the other side, where it counted as
 	// dead, and the moves that undo them. Neither happened to its own clients.
 	var healedAt []time.Time
-	for _, e := range events {
+	for _, e := range r.events {
 		isOwnFailure := e.Kind == membership.Moved.String() && e.FromNode == r.id.director && departureCause(e) == causeUnreachable
 		if e.Kind == membership.Conflicted.String() || isOwnFailure && r.findState(e, e.FromNode, cause.isDeparture) == nil {
 			healedAt = append(healedAt, e.Time)
 		}
 	}
-	for _, e := range events {
+	for _, e := range r.events {
 		if e.Kind == membership.Moved.String() && !slices.ContainsFunc(healedAt, func(t time.Time) bool { return isWithin(sameMoment/4, t, e.Time) }) {
 			o := r.explainMove(e)
 			o.moves = append(o.moves, e)
@@ -261,12 +274,12 @@ func departureCause(move *Event) cause {
 // explainMove returns the observation to which a move belongs.
 func (r *logReader) explainMove(e *Event) *observation {
 	if c := departureCause(e); c != causeNote {
-		o := r.findState(e, e.FromNode, cause.isDeparture)
+		// Directors that start together may each make an assignment, of which one wins.
+		if start := r.stateAt(e.FromNode, e.Time); start.isRecent(e) && start.cause == causeStarted && strings.HasSuffix(e.Reason, membership.Unknown.String()) {
+			return start
+		}
+		o := cmp.Or(r.findState(e, e.FromNode, func(own cause) bool { return own.family() == c.family() }), r.findState(e, e.FromNode, cause.isDeparture))
 		if o == nil {
-			// Directors that start together may each make an assignment, of which one wins.
-			if start := r.findState(e, e.FromNode, cause.isArrival); start.isRecent(e) && strings.HasSuffix(e.Reason, membership.Unknown.String()) {
-				return start
-			}
 			return r.findOrAdd(e, e.FromNode, c, "")
 		}
 		if o.cause == causeDrained && c == causeStopped && o.isRecent(e) {
@@ -284,11 +297,11 @@ func (r *logReader) explainMove(e *Event) *observation {
 	if e.Reason == "on request" {
 		return r.findOrAdd(e, "", causeMove, "move requested")
 	}
-	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) {
+	takesPart := e.FromNode == "" || e.Reason == e.ToNode+" takes part"
+	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) && !takesPart {
 		return o
 	}
 	// A director that has failed before may have to wait for minutes until it gets clients.
-	takesPart := e.FromNode == "" || e.Reason == e.ToNode+" takes part"
 	if o := r.findState(e, e.ToNode, cause.isArrival); o.isRecent(e) || o != nil && takesPart && len(o.moves) == 0 {
 		return o
 	}
