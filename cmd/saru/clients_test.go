@@ -95,7 +95,7 @@ func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 			l.awaitBuckets("none has moved", l.sharedBy(3))
 			bad.unblockVIP()
 			l.awaitClientsStatus("all say that it is back", bad.name, isAnswered)
-			out, err = l.nodes[2].saru("events")
+			out, err = l.nodes[2].saru("events", "--verbose")
 			l.must(err)
 			for _, want := range []string{"clients get nothing through d2: connections from d1 and d3 are not answered there", "clients are answered through d2 again"} {
 				if strings.Count(out, want) != 1 {

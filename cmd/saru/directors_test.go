@@ -28,7 +28,8 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	d1.checkOutput("status 10.9.0.4", 0, "seen by d3")
 	d1.checkOutput("drain d4", 2, "use one of d1, d2, d3")
 	d1.checkOutput("weight D3 50", 0, "^d3 has weight 50\n$")
-	d1.checkOutput("events d3", 0, "share 2: the weight of this node is 50")
+	d1.checkOutput("events d3 --verbose", 0, "share 2: the weight of this node is 50")
+	d1.checkOutput("events d3", 0, "d3 has weight 50 at the request of d1")
 
 	d1.checkOutput("freeze", 0, "stopped on all directors")
 	l.nodes[1].awaitExit("status", 0, "planned moves are stopped")
@@ -37,8 +38,9 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 	d1.checkOutput("unfreeze", 0, "resume")
 
 	d1.checkOutput("drain d2", 0, "d2 is drained until 'saru undrain d2'")
-	d1.checkOutput("status --all", 0, `d1 +2 +ready .*d2 +1 +draining +0 .*d2 +2 +draining +0 .*d3 +1 +ready`)
-	d1.checkOutput("events --all", 0, `\[d3\] weight was requested.*\[d2\] drain was requested from "d1".*\[d1\] took`)
+	d1.checkOutput("status --all", 0, `d2 +drained +0 % +\w.*d1 +ready.*d3 +ready`)
+	d1.checkOutput("status --all --verbose", 0, `d1 +2 +ready .*d2 +1 +draining +0 .*d2 +2 +draining +0 .*d3 +1 +ready`)
+	d1.checkOutput("events --all --verbose", 0, `\[d3\] weight was requested.*\[d2\] drain was requested from "d1".*\[d1\] took`)
 
 	started := func() (names []string) {
 		events, _, err := feed.Next(t.Context())
@@ -54,8 +56,9 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 		t.Errorf("the feed has the starts of %v, then of %v", first, second)
 	}
 	d3.kill()
-	d1.checkOutput("status --all", 0, `! d3 is unreachable.*d2 +1 +draining.*d3 +- +no answer`)
-	d1.checkOutput("events --all", 1, `\[d2\].*d3 is unreachable`)
+	d1.checkOutput("status --all", 0, `d3 +\w+ +\d+ % +no answer`)
+	d1.checkOutput("events --all --verbose", 1, `\[d2\].*d3 is unreachable`)
+	d1.checkOutput("events --all", 1, `d2 drained at the request of d1.*saru: .*d3`)
 	d3.start()
 	l.eventually("the feed notices the restart", func() string {
 		if !slices.Equal(started(), []string{"d3"}) {

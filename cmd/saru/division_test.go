@@ -45,7 +45,7 @@ func testDivisionBesideReleased(t *testing.T, r released.Release) {
 			return ""
 		})
 		l.awaitBuckets(when, l.sharedBy(3))
-		events, err := d1.saru("events")
+		events, err := d1.saru("events", "--verbose")
 		l.must(err)
 		news, seen = events[seen:], len(events)
 		return news

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,54 +11,105 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
+	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/printable"
 	"saru/internal/saru/api"
+	"saru/internal/saru/changes"
 	"saru/internal/task"
 )
 
 func eventsCommand(f *cli.Flags) *cobra.Command {
-	var asJSON, follow, all bool
+	var asJSON, follow, all, verbose bool
 	cmd := &cobra.Command{
-		Use: "events [DIRECTOR]", Short: "List the last 1,000 changes of states, masters and shares, with their causes",
+		Use: "events [DIRECTOR]", Short: "List the cluster's failures, drains, starts and stops, and where the clients went",
+		Long: `List what happened to the cluster, one line for each change: first the cause,
+then where the clients went. A failure is marked with "!".
+
+The lines sum up the last 1,000 events of each share, as this director or
+DIRECTOR has logged them since its start. --verbose and --json list these events.`,
 		Args: acceptAtMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
 				return err
 			}
-			if all || t.name != "" {
-				return printEventFeed(cmd, &api.EventFeed{Client: t.Client, OnlyDirector: t.name}, follow, asJSON)
+			feed := t.newEventFeed()
+			feed.OnlyLocal = feed.OnlyLocal && !all
+			switch {
+			case !verbose && !asJSON:
+				return printChanges(cmd, feed, follow)
+			case !feed.OnlyLocal:
+				return printEventFeed(cmd, &feed, follow, asJSON)
 			}
 			return cli.PrintEvents(cmd, t.LocalDaemon, follow, asJSON, func() cli.Response { return new(eventlog.Event) })
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object a line")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print the protocol's events, one JSON object a line")
+	cmd.Flags().BoolVar(&verbose, "verbose", false, "print the protocol's events instead of one line for each change")
 	cmd.Flags().BoolVar(&follow, "follow", false, "keep printing new events")
 	cmd.Flags().BoolVar(&all, "all", false, "merge the events of all directors")
 	return cmd
 }
 
-// printEventFeed prints the events of several directors. Without follow, a director that does
-// not answer is an error. With follow, it polls every second and only warns of such directors.
-// Even the local director may then restart, provided that it answered the first request.
+// printChanges prints one line for each change of the cluster. With follow, a line is printed
+// once its consequences are known.
+func printChanges(cmd *cobra.Command, feed api.EventFeed, follow bool) error {
+	history := api.EventHistory{Feed: feed}
+	var follower changes.Follower
+	var summary []changes.Change
+	printAll := func(all []changes.Change) (err error) {
+		for i := 0; i < len(all) && err == nil; i++ {
+			err = api.PrintChange(cmd.OutOrStdout(), all[i])
+		}
+		return err
+	}
+	err := pollEvents(cmd, follow, !feed.OnlyLocal, history.Update, func() error {
+		summary = history.Summarize()
+		return printAll(follower.Next(summary, time.Now()))
+	})
+	// No further event will come, so what is still held back is complete.
+	return errors.Join(err, printAll(follower.Flush(summary)))
+}
+
+// printEventFeed prints the protocol's events of several directors.
 func printEventFeed(cmd *cobra.Command, feed *api.EventFeed, follow, asJSON bool) error {
+	var events []api.Event
+	fetch := func(ctx context.Context) (missing []error, err error) {
+		events, missing, err = feed.Next(ctx)
+		return missing, err
+	}
+	return pollEvents(cmd, follow, true, fetch, func() (err error) {
+		for i := 0; i < len(events) && err == nil; i++ {
+			err = printDirectorEvent(cmd.OutOrStdout(), events[i], asJSON)
+		}
+		return err
+	})
+}
+
+// pollEvents calls fetch and then show. Without follow, a director that does not answer is an
+// error. With follow, it repeats every second and only warns of such directors. If
+// outlivesDaemon is true, even the local director may restart after the first request.
+func pollEvents(cmd *cobra.Command, follow, outlivesDaemon bool, fetch func(context.Context) (missing []error, err error), show func() error) error {
 	ctx := cmd.Context()
 	down := false
 	for pause := time.Duration(0); task.Pause(ctx, pause); pause = time.Second {
-		events, missing, err := feed.Next(ctx)
+		missing, err := fetch(ctx)
 		if ctx.Err() != nil {
 			break
 		}
 		wasDown := down
 		if down = err != nil && pause > 0; down {
+			if !outlivesDaemon && errors.Is(err, control.ErrNotRunning) {
+				return errors.New("the daemon has stopped")
+			}
 			if !wasDown {
 				missing = []error{err}
 			}
 			err = nil
 		}
-		for i := 0; i < len(events) && err == nil; i++ {
-			err = printDirectorEvent(cmd.OutOrStdout(), events[i], asJSON)
+		if err == nil {
+			err = show()
 		}
 		if err != nil || !follow {
 			return errors.Join(append(missing, err)...)

@@ -71,7 +71,7 @@ func TestThreeDirectorsKeepServingDuringMovesAndFailures(t *testing.T) {
 	l.checkFailover("power cut", func() { d3.setLink(false); d3.kill() }, "return", func() { d3.setLink(true); d3.start() })
 	l.checkFailover("SIGSTOP", func() { d3.signal(syscall.SIGSTOP) }, "SIGCONT", func() { d3.signal(syscall.SIGCONT) })
 	l.checkFailover("cable pulled", func() { d1.setLink(false) }, "cable back", func() { d1.setLink(true) })
-	out, err = d1.saru("events")
+	out, err = d1.saru("events", "--verbose")
 	l.must(err)
 	for _, why := range []string{"from d2 to d1: d2 is unreachable", "from d3 to d1: d3 drains"} {
 		if !strings.Contains(out, why) {

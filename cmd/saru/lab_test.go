@@ -8,7 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -262,7 +264,7 @@ func (n *node) cleanUp() {
 	}
 }
 
-// saru runs a subcommand beside the daemon.
+// saru runs a subcommand beside the daemon. It joins the lines that the status has wrapped.
 func (n *node) saru(args ...string) (string, error) {
 	exe, err := os.Executable()
 	n.must(err)
@@ -271,8 +273,14 @@ func (n *node) saru(args ...string) (string, error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = inNamespace(n.ns, cmd.Run)
+	if args[0] == "status" && !slices.Contains(args, "--json") {
+		return wrappedLinePattern.ReplaceAllString(out.String(), " "), err
+	}
 	return out.String(), err
 }
+
+// wrappedLinePattern matches where the status breaks a field that is too long for a line.
+var wrappedLinePattern = regexp.MustCompile(`\n {9,}`)
 
 // status queries the daemon's socket, as 'saru status --json' does. A process for each query
 // would take processor time from the daemons.

@@ -194,7 +194,7 @@ func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 		l.must(asked.command("move", "1", to))
 		for _, n := range l.nodes {
 			n.awaitStatusText(to + " has share 1")
-			n.checkOutput("events", 0, "to "+to+": on request")
+			n.checkOutput("events", 0, "move requested; 100 % .*to "+to)
 		}
 	}
 }

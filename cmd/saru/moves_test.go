@@ -85,10 +85,10 @@ func TestWeightChangesByCommandAndReload(t *testing.T) {
 		return err == nil && strings.Contains(string(log), "the configuration was not reloaded")
 	})
 	out, err := d2.saru("status")
-	if refused := "! the last reload was refused, and the old configuration stays in force: " + d2.conf; err != nil || !strings.Contains(out, refused) {
+	if refused := "the last reload was refused: "; err != nil || !strings.Contains(out, refused) {
 		t.Errorf("status beside a broken configuration: %v; %q is not in\n%s", err, refused, out)
 	}
-	out, err = d2.saru("events")
+	out, err = d2.saru("events", "--verbose")
 	l.must(err)
 	for _, want := range []string{
 		"the weight of this node is 900", "cluster.ping is [10.9.0.2], was []", "share.buckets has changed from 256 to 128; restart saru to apply the change",

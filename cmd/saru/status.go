@@ -18,16 +18,35 @@ import (
 )
 
 func statusCommand(f *cli.Flags) *cobra.Command {
-	var all bool
-	cmd := &cobra.Command{Use: "status [DIRECTOR]", Short: "Show the cluster's members, their states and shares, and any faults", Args: acceptAtMostOneDirector}
-	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own state and faults")
+	var all, verbose bool
+	cmd := &cobra.Command{
+		Use: "status [DIRECTOR]", Short: "Show whether clients are served, what is wrong, and which directors serve",
+		Long: `Show whether clients are served, what is wrong, and which directors serve.
+
+The first line is the verdict on the whole cluster. Each problem follows with
+its effect, its cause and a remedy. The lines on the daemons and the last
+changes are those of this director, or of DIRECTOR.`,
+		Args: acceptAtMostOneDirector,
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own verdict and daemons")
+	cmd.Flags().BoolVar(&verbose, "verbose", false, "also show buckets, master, quorum, lease, filter and paths")
 	return cli.MakeWatchable(cmd, func(args []string) (cli.Query, error) {
 		t, err := resolveTargetDirector(cmd.Context(), f, args)
+		history := &api.EventHistory{Feed: t.newEventFeed()}
+		asJSON, _ := cmd.Flags().GetBool("json") // MakeWatchable has added the flag.
 		return func(ctx context.Context) (cli.Response, error) {
 			if all {
-				return t.ClusterStatus(ctx)
+				c, err := t.ClusterStatus(ctx)
+				return &api.ClusterScreen{ClusterStatus: c, IsVerbose: verbose}, err
 			}
-			return t.Status(ctx, t.name)
+			st, err := t.Status(ctx, t.name)
+			screen := &api.StatusScreen{Status: st, IsVerbose: verbose}
+			if err == nil && !asJSON && !verbose {
+				// If this fails, the screen makes do with the few events in the status.
+				_, _ = history.Update(ctx)
+				screen.Changes = history.Summarize()
+			}
+			return screen, err
 		}, err
 	})
 }
@@ -38,10 +57,14 @@ func healthCommand(f *cli.Flags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health",
 		Short: "Report in one line whether clients are served; exit with status 0, 1 or 2",
-		Long: `Report in one line whether clients are served, and what is wrong.
+		Long: `Report in one line whether clients are served, and what is wrong. The verdict
+covers all directors with their saru, syncd and checkd, and the real servers.
+'saru status' shows the same verdict at more length.
 
-The exit status is 0 if all is well, 1 if all clients are served but something
-needs attention, and 2 if clients are not served or the daemon does not answer.`,
+Exit status:
+  0  healthy: clients are served, and redundancy is intact
+  1  degraded: no client is known to fail, but something needs attention
+  2  not served: some or all clients get nothing, or the daemon does not answer`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			h := queryHealth(cmd.Context(), f)

@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -22,7 +24,12 @@ func newControlClient(f *cli.Flags) (*control.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return control.NewClient(socket), nil
+	c := control.NewClient(socket)
+	c.NotRunningAdvice = "start it with 'systemctl start saru'; if it does not start, 'saru check' says why"
+	if _, err := os.Stat(f.ConfigPath); errors.Is(err, os.ErrNotExist) {
+		c.NotRunningAdvice = "there is no " + f.ConfigPath + " either; set up a cluster with 'saru init'"
+	}
+	return c, nil
 }
 
 // A targetDirector is the director that a command is meant for.
@@ -33,6 +40,11 @@ type targetDirector struct {
 }
 
 func (t targetDirector) String() string { return cmp.Or(t.name, "this director") }
+
+// newEventFeed returns a feed of the director's own events.
+func (t targetDirector) newEventFeed() api.EventFeed {
+	return api.EventFeed{Client: t.Client, OnlyDirector: t.name, OnlyLocal: t.name == ""}
+}
 
 // resolveTargetDirector returns the director that args name, or the local one if there are none.
 func resolveTargetDirector(ctx context.Context, f *cli.Flags, args []string) (t targetDirector, err error) {

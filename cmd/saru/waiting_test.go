@@ -187,7 +187,7 @@ func TestShareWaitingToStartAcceptsCommands(t *testing.T) {
 	d.awaitExit("status", 0, "the last reload was refused")
 	l.editConfig(`eth0`, `"eth0"`)
 	d.signal(syscall.SIGHUP)
-	d.awaitExit("status", 0, "this node is draining")
+	d.awaitExit("status", 0, "d1 is drain")
 }
 
 // A killed keepalived leaves the virtual addresses on the LAN interface.

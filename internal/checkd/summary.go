@@ -65,7 +65,7 @@ func (d *daemon) summarize(addrs []netip.Prefix) *api.Summary {
 		s.HasPeerWithOtherConfig = s.HasPeerWithOtherConfig || p.HasOtherConfig
 	}
 
-	servers := serverTally{describer: serviceDescriber{daemon: d}}
+	servers := serverTally{describer: serviceDescriber{daemon: d}, isUpByAddr: map[netip.Addr]bool{}}
 	for i := range snap.services {
 		if service := &snap.services[i]; isServiceOfAddrs(service.ID, addrs) {
 			servers.addServiceIfFailing(s, service)
@@ -95,6 +95,8 @@ func isServiceOfAddrs(id health.ServiceID, addrs []netip.Prefix) bool {
 type serverTally struct {
 	describer                    serviceDescriber
 	down, drained, misconfigured []netip.Addr
+	// isUpByAddr has each server, and whether it is up in all its services.
+	isUpByAddr map[netip.Addr]bool
 	// firstMisconfigured is the lowest address in misconfigured, and firstCause is its cause.
 	firstMisconfigured netip.Addr
 	firstCause         string
@@ -162,7 +164,12 @@ func (s *serviceSnapshot) checksOf(row *health.Row) []*health.TargetCheck {
 func (t *serverTally) addService(service *serviceSnapshot) {
 	for i := range service.wantedEntry.Rows {
 		row := &service.wantedEntry.Rows[i]
-		switch addr, state := row.Addr.Addr(), serverStateByWeightReason[row.Reason]; {
+		addr, state := row.Addr.Addr(), serverStateByWeightReason[row.Reason]
+		if state != api.ServerFallback && state != api.ServerLeaving {
+			wasUp, isKnown := t.isUpByAddr[addr]
+			t.isUpByAddr[addr] = state == api.ServerUp && (wasUp || !isKnown)
+		}
+		switch {
 		case row.Status == health.Down && t.addIfMisconfigured(service, row, state):
 		case state == api.ServerDown:
 			t.down = append(t.down, addr)
@@ -192,5 +199,10 @@ func (t *serverTally) addIfMisconfigured(service *serviceSnapshot, row *health.R
 
 func (t *serverTally) fillSummary(s *api.Summary) {
 	s.DownServers, s.DrainedServers, s.MisconfiguredServers = api.SampleAddrs(t.down), api.SampleAddrs(t.drained), api.SampleAddrs(t.misconfigured)
-	s.PathCheckCause = t.firstCause
+	s.PathCheckCause, s.ServerCount = t.firstCause, len(t.isUpByAddr)
+	for _, isUp := range t.isUpByAddr {
+		if isUp {
+			s.UpServerCount++
+		}
+	}
 }

@@ -21,6 +21,9 @@ const maxResponseSize = 1 << 30
 
 // A Client sends requests to the daemon behind one control socket.
 type Client struct {
+	// NotRunningAdvice ends the error that says that no daemon answers.
+	NotRunningAdvice string
+
 	socketPath string
 	http       *http.Client
 }
@@ -31,7 +34,10 @@ func NewClient(path string) *Client {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", path)
 	}
-	return &Client{path, &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}}
+	return &Client{
+		socketPath: path, http: &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}},
+		NotRunningAdvice: "is it running, and with this control.socket?",
+	}
 }
 
 // ErrNotRunning says that no daemon answers on the socket.
@@ -74,7 +80,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in io.Reader) (io.
 	resp, err := c.http.Do(req)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, os.ErrNotExist):
-		return nil, fmt.Errorf("%w on %s: is it running, and with this control.socket?", ErrNotRunning, c.socketPath)
+		return nil, fmt.Errorf("%w on %s: %s", ErrNotRunning, c.socketPath, c.NotRunningAdvice)
 	case errors.Is(err, os.ErrPermission):
 		return nil, fmt.Errorf("%s: only root may ask the daemon: %w", c.socketPath, os.ErrPermission)
 	}

@@ -3,6 +3,7 @@ package saru
 import (
 	"context"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/local"
 	"saru/internal/saru/settings"
 )
@@ -39,4 +40,9 @@ func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherD
 		}
 	}
 	return others
+}
+
+// describeDaemons returns the state of syncd, checkd and the share's real servers for the status.
+func (rs *runningShare) describeDaemons() api.DaemonsStatus {
+	return api.DaemonsStatus{SyncdState: rs.syncdMonitor.State(), CheckdState: rs.checkdMonitor.State(), Servers: rs.checkdMonitor.CountServers()}
 }

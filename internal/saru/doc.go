@@ -77,7 +77,7 @@
 //	                             mode_NAME.go, which newMode in mode.go selects
 //	a fault                      see package fault; start its detector in tasks.go
 //	kernel state to repair       requiredKernelObjects in repair.go
-//	a process-wide status field  api/status.go, and its text in api/print.go;
+//	a process-wide status field  api/status.go, and its text in api/screen.go;
 //	                             fill it in process.addStatus
 //	a share's status field       api/status.go; fill it in status.go
 //	a metric                     api/metrics.go, from a field of the status

@@ -155,7 +155,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 // It is called for every GET /status and every scrape of the metrics, even while the share
 // waits to start.
 func (p *process) addStatus(st *api.Status) {
-	st.Version = p.Version
+	st.Version, st.IPVSConnections = p.Version, readIPVSConnections()
 }
 
 // setLogLevel applies the value of control.debug.

@@ -48,6 +48,7 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 	if rs.mode != nil {
 		rs.mode.addStatus(st)
 	}
+	st.Daemons = rs.describeDaemons()
 	st.HitCountByLimit = rs.countLimitHits(snap.LimitHits)
 	st.RecentEvents, _ = rs.events.EventsAfter(0, maxEventsInStatus)
 	establishedBuckets := 0

@@ -30,7 +30,7 @@ func TestTryServesThroughPowerCutAndCleansUp(t *testing.T) {
 	for _, turn := range []struct{ see, key string }{
 		{`Now kill one`, "2"},
 		{`d1 +\d+ #+ *d2  0 \(off\) +d3 +\d+ #.* failed  0`, "s"},
-		{`seen by d1`, "2"},
+		{`2 of 3 directors serve`, "2"},
 		{`d2 +\d+ #.* r1 +[1-9].* r2 +[1-9].* failed  0`, "q"},
 	} {
 		for want := regexp.MustCompile(turn.see); !want.Match(screen.Bytes()); t.Log(screen.Text()) {

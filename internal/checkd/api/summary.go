@@ -35,6 +35,10 @@ type Summary struct {
 	// FallbackServices use their fallback server.
 	FallbackServices Sample `json:"fallback_services,omitzero"`
 
+	// ServerCount counts the addresses of the real servers, without fallbacks. UpServerCount
+	// counts those that are up in all their services.
+	ServerCount   int `json:"servers"`
+	UpServerCount int `json:"servers_up"`
 	// DownServers, DrainedServers and MisconfiguredServers name each address once. The last are
 	// those that fail the path check. PathCheckCause explains the first of them.
 	DownServers          Sample `json:"down_servers,omitzero"`

@@ -1,9 +1,13 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"io"
-	"text/tabwriter"
+	"slices"
+	"time"
+
+	"saru/internal/saru/verdict"
 )
 
 // A ClusterStatus is the output of 'saru status --all --json'.
@@ -23,6 +27,8 @@ type DirectorReport struct {
 	Faults []string `json:"troubles"`
 	// Status is nil if the member does not answer.
 	Status *Status `json:"status,omitempty"`
+	// ReceivedAt is when Status arrived, by the clock of the machine that asked.
+	ReceivedAt time.Time `json:"-"`
 }
 
 // NewDirectorReport summarizes a member's status, or the failure to get it.
@@ -31,34 +37,80 @@ func NewDirectorReport(name string, st *Status, err error) DirectorReport {
 		return DirectorReport{Name: name, Health: HealthUnknown.String(), Faults: []string{err.Error()}}
 	}
 	v := st.ClusterVerdict()
-	return DirectorReport{name, v.Level.String(), v.Summary, v.ProblemTexts(), st}
+	return DirectorReport{name, v.Level.String(), v.Summary, v.ProblemTexts(), st, time.Now()}
 }
 
-// Print writes every director's faults, then a row for each director and share. Rows that
-// name different masters show a split.
-func (c *ClusterStatus) Print(w io.Writer) error {
-	fmt.Fprintf(w, "cluster %s: %s\n", c.Name, c.Directors[0].Summary)
-	for _, d := range c.Directors {
-		for _, t := range d.Faults {
-			if d.Status != nil {
-				t = d.Name + ": " + t
-			}
-			fmt.Fprintf(w, "  ! %s\n", t)
-		}
-	}
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(tw, "\nDIRECTOR\tSHARE\tSTATE\tBUCKETS\tMASTER\tACCEPTED\tVERSION\tSYNCD")
+// A ClusterScreen is the text of 'saru status --all'. As JSON it is the ClusterStatus alone.
+type ClusterScreen struct {
+	*ClusterStatus
+	// IsVerbose adds each director's view of the protocol.
+	IsVerbose bool `json:"-"`
+}
+
+// Print writes the local director's verdict, the problems that only others see, and a row with
+// what each director says of itself. Only the first line may exceed 80 columns.
+func (c *ClusterScreen) Print(w io.Writer) error {
+	var p page
+	local, now := c.Directors[0].Status, time.Now()
+	p.addLine(local.ClusterVerdict().Headline())
+	var shown []verdict.Problem
 	for _, d := range c.Directors {
 		if d.Status == nil {
-			fmt.Fprintf(tw, "%s\t-\tno answer\t-\t-\t-\t-\t-\n", d.Name)
+			continue
+		}
+		for _, problem := range d.Status.ClusterVerdict().Problems {
+			if slices.ContainsFunc(shown, func(o verdict.Problem) bool { return o.Share == problem.Share && o.Text() == problem.Text() }) {
+				continue
+			}
+			shown = append(shown, problem)
+			if local.addProblem(&p, problem, now); d.Status != local {
+				p.addParagraph("  seen by ", local.shortenNamesIn(d.Name))
+			}
+		}
+	}
+	p.addLine("")
+	c.addDirectors(&p)
+	if c.IsVerbose {
+		p.addLine("")
+		c.addProtocolViews(&p)
+	}
+	return p.writeTo(w)
+}
+
+func (c *ClusterScreen) addDirectors(p *page) {
+	local := c.Directors[0].Status
+	var rows []tableRow
+	for _, n := range local.ListNodes(new(local.ShareSummary())) {
+		row := tableRow{cells: []string{cmp.Or(n.ShortName, n.Addr), n.State, fmt.Sprintf("%7s", cmp.Or(n.ClientPercent, "witness")), "no answer", "", "", ""}}
+		i := slices.IndexFunc(c.Directors, func(d DirectorReport) bool { return d.Name == n.Name })
+		switch {
+		case i >= 0 && c.Directors[i].Status != nil:
+			st := c.Directors[i].Status
+			copy(row.cells[3:], []string{c.Directors[i].Health, st.Version, st.Daemons.SyncdState, st.Daemons.CheckdState})
+		case i >= 0 && !n.IsMissing:
+			row.notes = c.Directors[i].Faults
+		}
+		rows = append(rows, row)
+	}
+	p.addTable([]string{"DIRECTOR", "STATE", "CLIENTS", "VERDICT", "VERSION", "SYNCD", "CHECKD"}, rows)
+}
+
+// addProtocolViews adds a row for each director and share. Rows that name different masters
+// show a split.
+func (c *ClusterScreen) addProtocolViews(p *page) {
+	var rows []tableRow
+	for _, d := range c.Directors {
+		if d.Status == nil {
+			rows = append(rows, tableRow{[]string{d.Name, "-", "no answer", "-", "-", "-"}, d.Faults})
 			continue
 		}
 		for _, s := range d.Status.allShares() {
-			fmt.Fprintf(tw, "%s\t%d\t%s\t%d\t%s\t%d\t%s\t%s\n",
-				d.Name, s.Share.ID, s.State, s.Share.OpenBuckets, orDash(s.Master), s.Filter.AcceptedPackets, d.Status.Version, orDash(d.Status.SyncdStatus))
+			rows = append(rows, tableRow{cells: []string{
+				d.Name, fmt.Sprint(s.Share.ID), s.State, fmt.Sprint(s.Share.OpenBuckets), orDash(s.Master), fmt.Sprint(s.Filter.AcceptedPackets),
+			}})
 		}
 	}
-	return tw.Flush()
+	p.addTable([]string{"DIRECTOR", "SHARE", "STATE", "BUCKETS", "MASTER", "ACCEPTED"}, rows)
 }
 
 // DrainProgress describes what a drain of this director is waiting for.

@@ -11,15 +11,11 @@ import (
 	"sync"
 
 	"saru/internal/eventlog"
+	"saru/internal/saru/changes"
 )
 
 // An Event is an entry of an event log, with the director and the share that recorded it.
-type Event struct {
-	Director string `json:"director"`
-	// ShareID is the share's id, or 0 for the director's first share.
-	ShareID int `json:"share,omitempty"`
-	eventlog.Event
-}
+type Event = changes.Event
 
 // An EventFeed reads the events of several directors, each event once. It is not safe for
 // concurrent use.
@@ -27,7 +23,11 @@ type EventFeed struct {
 	Client Client
 	// OnlyDirector selects one other director by name. If it is empty, all directors are read.
 	OnlyDirector string
+	// OnlyLocal selects the local director instead.
+	OnlyLocal bool
 
+	// cluster is from the local director's latest status.
+	cluster changes.Cluster
 	// cursorByDirector holds a cursor for each director. It is nil until the local director has
 	// answered.
 	cursorByDirector map[string]*eventCursor
@@ -53,6 +53,10 @@ func (f *EventFeed) Next(ctx context.Context) (events []Event, missing []error, 
 	if f.OnlyDirector != "" {
 		names = []string{f.OnlyDirector}
 	}
+	if f.OnlyLocal {
+		names = []string{local.Node}
+	}
+	f.cluster = local.describeCluster()
 	if f.cursorByDirector == nil {
 		f.cursorByDirector = map[string]*eventCursor{}
 	}
@@ -110,7 +114,7 @@ func (c *eventCursor) readNewEvents(ctx context.Context, client Client, local, d
 		}
 		failed = errors.Join(failed, err)
 		for _, e := range news {
-			all, c.lastEventByShare[share] = append(all, Event{director, share, e}), e
+			all, c.lastEventByShare[share] = append(all, Event{Director: director, ShareID: share, Event: e}), e
 		}
 	}
 	return all, failed

@@ -58,6 +58,12 @@ type Status struct {
 	// ProbeCountByOutcome counts the probes that were sent, by outcome.
 	ProbeCountByOutcome map[string]uint64 `json:"probes"`
 
+	// Daemons describes this director's syncd and checkd.
+	Daemons DaemonsStatus `json:"daemons,omitzero"`
+	// IPVSConnections counts the connections that IPVS has scheduled on this director, for all
+	// shares. It is nil without IPVS.
+	IPVSConnections *uint64 `json:"ipvs_connections,omitempty"`
+
 	Notify NotifyStatus `json:"notify,omitzero"`
 	// RemoteRequestsRefused counts the requests that were refused at the gossip port.
 	RemoteRequestsRefused uint64 `json:"requests_refused"`
@@ -213,11 +219,12 @@ type ShareSummary struct {
 	Filter        FilterStatus         `json:"filter"`
 	Members       []MemberStatus       `json:"members"`
 	BucketOverlap *BucketOverlapStatus `json:"overlap,omitempty"`
+	Daemons       DaemonsStatus        `json:"daemons,omitzero"`
 }
 
 // ShareSummary returns the part of st that belongs to its own share.
 func (st *Status) ShareSummary() ShareSummary {
-	return ShareSummary{st.State, st.StateReason, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.BucketOverlap}
+	return ShareSummary{st.State, st.StateReason, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.BucketOverlap, st.Daemons}
 }
 
 // allShares returns the summaries of all shares. It includes st's own share even if st.Shares

@@ -36,7 +36,7 @@ var errNoOtherDirectorServes = errors.New("not drained: no other director serves
 // established flows. probed has the probes' results by director: Drain refuses if all
 // takers fail.
 func (e *Engine) Drain(ctx context.Context, probed map[string]api.ProbeStatus) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, DrainTimeout, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining buckets", DrainTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, DrainTimeout, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining clients", DrainTimeout))
 	defer cancel()
 	if err := e.beginDrain(ctx, probed); err != nil {
 		return err

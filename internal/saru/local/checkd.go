@@ -10,6 +10,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/limit"
+	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/task"
 )
@@ -69,6 +70,15 @@ func (m *CheckdMonitor) ServicesWithoutServers() (firstNames []string, count int
 		return s.EmptyServices.Names, s.EmptyServices.Count, true
 	}
 	return nil, 0, false
+}
+
+// CountServers returns the numbers of the share's real servers, or nil if checkd gives none.
+func (m *CheckdMonitor) CountServers() *api.ServerCounts {
+	s := m.summary.Load()
+	if s == nil || s.ServerCount == 0 {
+		return nil
+	}
+	return &api.ServerCounts{Total: s.ServerCount, Up: s.UpServerCount, Down: s.DownServers.Count + s.MisconfiguredServers.Count, Drained: s.DrainedServers.Count}
 }
 
 // Run polls until ctx ends.

@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"saru/internal/saru/api"
 )
 
 const (
@@ -96,6 +98,21 @@ func (p *presence) isGone() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.isSilent && (p.isConfigured || p.wasSeen)
+}
+
+// State returns the daemon's state for the status.
+func (p *presence) State() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case !p.isConfigured && !p.wasSeen:
+		return api.DaemonUnused
+	case p.isSilent:
+		return api.DaemonGone
+	case !p.hasAnswered || p.failedPolls > 0:
+		return api.DaemonAwaited
+	}
+	return api.DaemonRunning
 }
 
 // remedyForAbsence returns what the operator can do about a daemon that is gone.

@@ -134,7 +134,7 @@ func NewDivisionUpdater(log *slog.Logger, current *atomic.Pointer[settings.Share
 func (r *DivisionUpdater) logServices(services []partition.Service) {
 	for i, s := range services {
 		if i == maxServicesLogged {
-			r.log.Info("more services have their own division; 'saru status' lists them", "services", len(services)-i)
+			r.log.Info("more services have their own division; 'saru status --verbose' lists them", "services", len(services)-i)
 			break
 		}
 		r.log.Info("service has its own division", "service", s.String(), "by", s.Division.String(), "why", s.Why)

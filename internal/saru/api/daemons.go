@@ -1,0 +1,91 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+)
+
+// These are the states of syncd and checkd in a DaemonsStatus.
+const (
+	DaemonRunning = "running"
+	// DaemonAwaited means that the daemon is expected, and has not been silent for long.
+	DaemonAwaited = "awaited"
+	// DaemonGone means that the daemon is expected, and does not answer.
+	DaemonGone = "gone"
+	// DaemonUnused means that the daemon is neither configured nor was seen.
+	DaemonUnused = "not used"
+)
+
+// DaemonsStatus describes the other daemons of one director. Releases before 0.3 leave it empty.
+type DaemonsStatus struct {
+	SyncdState  string `json:"syncd"`
+	CheckdState string `json:"checkd"`
+	// Servers is nil unless checkd has reported on the share's real servers.
+	Servers *ServerCounts `json:"servers,omitempty"`
+}
+
+// ServerCounts counts the real servers of one share, each address once.
+type ServerCounts struct {
+	Total int `json:"total"`
+	// Down counts the servers that are down in any of their services.
+	Down    int `json:"down"`
+	Drained int `json:"drained"`
+	// Up counts the servers that are up in all their services.
+	Up int `json:"up"`
+}
+
+// describeSyncd returns syncd's state in a few words.
+func (st *Status) describeSyncd() string {
+	switch state := st.Daemons.SyncdState; {
+	case state == DaemonGone || st.SyncdStatus == SyncdGoneMessage:
+		return "gone: connections are not mirrored"
+	case state == DaemonUnused || state == DaemonAwaited:
+		return state
+	}
+	return orUnknown(st.SyncdStatus)
+}
+
+func (st *Status) describeCheckd() string {
+	if st.Daemons.CheckdState == DaemonGone {
+		return "gone: real servers are not checked"
+	}
+	return orUnknown(st.Daemons.CheckdState)
+}
+
+// describeServers counts the real servers of the shares that have any.
+func (st *Status) describeServers() string {
+	var clauses []string
+	shares, usesIPVS := st.allShares(), false
+	for _, s := range shares {
+		usesIPVS = usesIPVS || s.Share.TrafficTarget != "local"
+		c := s.Daemons.Servers
+		if c == nil || s.Share.TrafficTarget == "local" {
+			continue
+		}
+		text := fmt.Sprintf("%d of %d up", c.Up, c.Total)
+		if c.Down > 0 {
+			text += fmt.Sprintf(", %d down", c.Down)
+		}
+		if c.Drained > 0 {
+			text += fmt.Sprintf(", %d drained", c.Drained)
+		}
+		if len(shares) > 1 {
+			text = fmt.Sprintf("share %d: %s", s.Share.ID, text)
+		}
+		clauses = append(clauses, text)
+	}
+	switch {
+	case !usesIPVS:
+		return "none: the directors answer clients themselves"
+	case len(clauses) == 0:
+		return "none that checkd knows of"
+	}
+	return strings.Join(clauses, "; ")
+}
+
+func orUnknown(s string) string {
+	if s == "" {
+		return "unknown"
+	}
+	return s
+}

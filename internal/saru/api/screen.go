@@ -1,0 +1,213 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/saru/changes"
+	"saru/internal/saru/verdict"
+)
+
+const (
+	// maxChangesOnScreen is how many of the last changes the status shows.
+	maxChangesOnScreen = 5
+	// maxShareColumns is how many shares have a column in the table of directors.
+	maxShareColumns = 3
+)
+
+// A StatusScreen is the text of 'saru status'. As JSON it is the Status alone.
+type StatusScreen struct {
+	*Status
+	// Changes lists the cluster's changes, oldest first. If it is empty, they are taken from the
+	// few events that the Status has.
+	Changes []changes.Change `json:"-"`
+	// IsVerbose adds the details of the protocol.
+	IsVerbose bool `json:"-"`
+}
+
+// Print writes the verdict, the directors, the daemons and the last changes. Only the first line
+// may exceed 80 columns, because scripts wait for its phrases.
+func (s *StatusScreen) Print(w io.Writer) error {
+	var p page
+	v, now := s.ClusterVerdict(), time.Now()
+	p.addLine(v.Headline())
+	for _, problem := range v.Problems {
+		s.addProblem(&p, problem, now)
+	}
+	p.addLine("")
+	s.addDirectors(&p)
+	p.addLine("")
+	s.addOverview(&p)
+	if s.IsVerbose {
+		s.addProtocolDetails(&p, now)
+	} else {
+		s.addLastChanges(&p, now)
+	}
+	return p.writeTo(w)
+}
+
+// A ProblemText is a problem as the status and the console show it.
+type ProblemText struct {
+	Level  verdict.Level `json:"level"`
+	Effect string        `json:"effect"`
+	Cause  string        `json:"cause"`
+	Remedy string        `json:"remedy,omitempty"`
+	Since  time.Time     `json:"since,omitzero"`
+}
+
+// DescribeProblem puts the share into the effect and the directors into the cause, and shortens
+// the directors' names.
+func (st *Status) DescribeProblem(p verdict.Problem) ProblemText {
+	if p.Share != 0 {
+		p.Effect = fmt.Sprintf("share %d: %s", p.Share, p.Effect)
+	}
+	return ProblemText{p.Level, st.shortenNamesIn(p.Effect), st.shortenNamesIn(p.LocatedCause()), st.shortenNamesIn(p.Remedy), p.Since}
+}
+
+func (st *Status) addProblem(p *page, problem verdict.Problem, now time.Time) {
+	p.addLine("")
+	text := st.DescribeProblem(problem)
+	p.addParagraph("! ", text.Effect)
+	p.addParagraph("  cause   ", text.Cause)
+	if text.Remedy != "" {
+		p.addParagraph("  remedy  ", text.Remedy)
+	}
+	if !problem.Since.IsZero() {
+		p.addParagraph("  since   ", formatTime(problem.Since, now)+", "+formatAge(max(0, now.Sub(problem.Since))))
+	}
+}
+
+// addDirectors adds a row for each node of the first share. What differs in another share goes
+// below the row.
+func (st *Status) addDirectors(p *page) {
+	shares := st.allShares()
+	nodesByShare := make([][]Node, len(shares))
+	head := []string{"DIRECTOR", "ADDRESS", "STATE"}
+	for i := range shares {
+		if nodesByShare[i] = st.ListNodes(&shares[i]); len(shares) == 1 {
+			head = append(head, "CLIENTS")
+		} else if i < maxShareColumns {
+			head = append(head, fmt.Sprint("SHARE ", shares[i].Share.ID))
+		}
+	}
+	var rows []tableRow
+	for _, n := range nodesByShare[0] {
+		row := tableRow{cells: []string{orDash(n.ShortName), n.Addr, n.State}}
+		for i, nodes := range nodesByShare {
+			in := Node{ClientPercent: "-"}
+			if j := slices.IndexFunc(nodes, func(o Node) bool { return o.Name == n.Name && (n.Name != "" || o.Addr == n.Addr) }); j >= 0 {
+				in = nodes[j]
+			}
+			if i < maxShareColumns {
+				row.cells = append(row.cells, fmt.Sprintf("%7s", cmp.Or(in.ClientPercent, "witness")))
+			}
+			if i == 0 && n.StateReason != "" {
+				row.notes = append(row.notes, n.StateReason)
+			} else if in.State != "" && in.State != n.State {
+				row.notes = append(row.notes, fmt.Sprintf("share %d: %s%s", shares[i].Share.ID, in.State, ReasonSuffix(in.StateReason)))
+			}
+		}
+		weight, probes := "", ""
+		if !n.IsMissing && !n.IsWitness && st.hasUnequalWeights() {
+			weight = fmt.Sprintf("%6d", n.member.Weight)
+		}
+		if !n.IsMissing && len(n.member.ProbeStatus.ProbingDirectors) > 0 {
+			probes = n.member.ProbeStatus.Result
+		}
+		row.cells = append(row.cells, weight, probes)
+		rows = append(rows, row)
+	}
+	if head = append(head, "WEIGHT", "PROBES"); !fitsPage(head, rows) {
+		// IPv6 addresses leave no room for the other columns.
+		for i := range rows {
+			if row := &rows[i]; row.cells[1] != "" {
+				row.notes, row.cells[1] = slices.Insert(row.notes, 0, row.cells[1]), ""
+			}
+		}
+	}
+	p.addTable(head, rows)
+}
+
+// hasUnequalWeights reports whether the weights explain the directors' parts.
+func (st *Status) hasUnequalWeights() bool {
+	weights := map[int]bool{}
+	for _, m := range st.Members {
+		if m.Role != "witness" && m.State == "ready" {
+			weights[m.Weight] = true
+		}
+	}
+	return len(weights) > 1
+}
+
+// addField adds a paragraph whose label is aligned with those of the other fields.
+func (p *page) addField(label, format string, args ...any) {
+	p.addParagraph(fmt.Sprintf("%-8s ", label), fmt.Sprintf(format, args...))
+}
+
+// addOverview adds a line for each share, for each daemon and for the real servers.
+func (st *Status) addOverview(p *page) {
+	p.addField("cluster", "%s, seen by %s", st.Cluster, st.shortenNamesIn(st.Node))
+	for i, s := range st.allShares() {
+		if len(s.Share.VIPs) == 0 {
+			continue
+		}
+		text := strings.Join(s.Share.VIPs, ", ")
+		if s.Share.Interface != "" {
+			text += " on " + s.Share.Interface + "; mode " + cmp.Or(st.shortenNamesIn(s.Share.modeText(s.Members)), s.Share.Mode)
+		}
+		if i >= maxShareColumns && s.Share.Owner == "" {
+			for _, n := range st.ListNodes(&s) {
+				if n.member.OpenBuckets > 0 {
+					text += "; " + n.ShortName + " " + n.ClientPercent
+				}
+			}
+		}
+		p.addField(fmt.Sprint("share ", s.Share.ID), "%s", text)
+	}
+	switch {
+	case st.State == StateWaiting:
+		p.addField("saru", "waiting to start, version %s", st.Version)
+	case st.Role == "witness":
+		p.addField("saru", "running as a witness, which only votes; version %s", st.Version)
+	default:
+		p.addField("saru", "running, version %s", st.Version)
+		p.addField("syncd", "%s", st.describeSyncd())
+		p.addField("checkd", "%s", st.describeCheckd())
+		p.addField("servers", "%s", st.describeServers())
+	}
+	for _, text := range st.packetLossLines() {
+		p.addField("note", "%s", text)
+	}
+}
+
+func (s *StatusScreen) addLastChanges(p *page, now time.Time) {
+	all := s.Changes
+	if len(all) == 0 {
+		var events []Event
+		for _, e := range s.RecentEvents {
+			events = append(events, Event{Director: s.Node, Event: e})
+		}
+		all = changes.Summarize(events, s.describeCluster())
+	}
+	if len(all) == 0 {
+		return
+	}
+	p.addLine("")
+	p.addLine("LAST CHANGES ('saru events' has more)")
+	all = all[max(0, len(all)-maxChangesOnScreen):]
+	for _, c := range all {
+		p.addParagraph(fmt.Sprintf("%*s %s", len(formatTime(all[0].Time, now)), formatTime(c.Time, now), markTrouble(c)), c.Text)
+	}
+}
+
+// formatTime returns the time of day, after the date unless that is today.
+func formatTime(t, now time.Time) string {
+	if t = t.Local(); t.Format(time.DateOnly) == now.Local().Format(time.DateOnly) {
+		return t.Format(time.TimeOnly)
+	}
+	return t.Format(time.DateTime)
+}
