@@ -79,7 +79,7 @@ test-sharing: ## checkd's cluster: 400 simulations, 37,000 checks, the time to a
 test-console: deps build fetch-$(KERNEL) ## 'saru web' in Chromium, alert rules by promtool; screenshots in out/console
 	@test/install.sh chromium prometheus icinga2-bin systemd
 	@mkdir -p $(OUT)/console
-	SARU_LAB_ACCEL=icount $(GO) test -count=1 -run '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console \
+	SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 30m -run '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console \
 		-exec '$(CURDIR)/bin/lab run --smp 1 --kernel $(KERNEL) --out $(abspath $(OUT))/console --env SARU_CONSOLE_OUT=/lab/out --'
 	SARU_CONSOLE_OUT=$(abspath $(OUT))/console $(GO) test -count=1 -skip '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console
 	$(GO) test -count=1 -run '^TestRemoteRequestsInClusterWithOlderRelease$$' ./cmd/saru

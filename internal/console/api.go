@@ -7,17 +7,46 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	checkd "saru/internal/checkd/api"
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 )
 
 // These are the most events, connections and real servers that one response to the web page
 // lists.
 const maxEventsShown, maxConnectionsShown, maxServersShown = 200, 50, 200
 
-func (c *Console) getCluster(r *http.Request) (any, error) { return c.Saru.ClusterStatus(r.Context()) }
+// A clusterView is the answer to GET /api/cluster.
+type clusterView struct {
+	*api.ClusterStatus
+	// Time is by the director's clock, like the other times. The browser's may differ.
+	Time time.Time `json:"time"`
+	// Verdict and Problems are the local director's, as 'saru status' shows them.
+	Verdict  *verdict.Verdict  `json:"verdict"`
+	Problems []api.ProblemText `json:"problems"`
+	// NodesByShare lists the nodes of each share, by the share's id.
+	NodesByShare map[int][]api.Node `json:"nodes"`
+	Traffic      trafficView        `json:"traffic"`
+}
+
+func (c *Console) getCluster(r *http.Request) (any, error) {
+	cluster, err := c.Saru.ClusterStatus(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	local := cluster.Directors[0].Status
+	view := clusterView{cluster, time.Now(), local.ClusterVerdict(), []api.ProblemText{}, map[int][]api.Node{}, c.traffic.view(time.Now())}
+	for _, p := range view.Verdict.Problems {
+		view.Problems = append(view.Problems, local.DescribeProblem(p))
+	}
+	for _, share := range local.Shares {
+		view.NodesByShare[share.Share.ID] = local.ListNodes(&share)
+	}
+	return view, nil
+}
 
 // getEvents returns the latest events of all directors. The events of a dead director are
 // kept.
@@ -26,11 +55,18 @@ func (c *Console) getEvents(r *http.Request) (any, error) {
 	defer c.mu.Unlock()
 	// Ignore the list of directors that did not answer: the page shows them in its cluster
 	// panel.
-	fresh, _, err := c.eventFeed.Next(r.Context())
-	all := slices.Concat(c.recentEvents, fresh)
-	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
-	c.recentEvents = all[max(0, len(all)-maxEventsShown):]
-	return c.recentEvents, err
+	_, err := c.history.Update(r.Context())
+	all := slices.SortedStableFunc(slices.Values(c.history.Events), func(a, b api.Event) int { return a.Time.Compare(b.Time) })
+	return all[max(0, len(all)-maxEventsShown):], err
+}
+
+// getChanges is like getEvents, but returns one line for each change of the cluster.
+func (c *Console) getChanges(r *http.Request) (any, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, err := c.history.Update(r.Context())
+	all := c.history.Summarize()
+	return all[max(0, len(all)-maxEventsShown):], err
 }
 
 func (c *Console) getSyncdStatus(r *http.Request) (any, error) {

@@ -37,10 +37,11 @@ type Console struct {
 	Saru          api.Client
 	Syncd, Checkd *control.Client
 
-	mu        sync.Mutex
-	eventFeed api.EventFeed
-	// recentEvents is sorted with the oldest first.
-	recentEvents []api.Event
+	traffic trafficHistory
+
+	// mu guards history.
+	mu      sync.Mutex
+	history api.EventHistory
 }
 
 // Run serves the page until ctx ends, and prints its address to out. listen is a port, or
@@ -61,6 +62,11 @@ func (c *Console) Run(ctx context.Context, listen string, out io.Writer) error {
 	token := rand.Text()
 	fmt.Fprintf(out, "The console of cluster %s runs until Ctrl-C. Its address is its password:\n\n  http://%v/#%s\n\n", st.Cluster, ln.Addr(), token)
 	fmt.Fprintf(out, "From another machine, first run: ssh -NL %d:%v %s\n", ln.Addr().(*net.TCPAddr).Port, ln.Addr(), st.Members[0].Addr)
+	ctx, cancel := context.WithCancel(ctx)
+	var sampling sync.WaitGroup
+	defer sampling.Wait()
+	defer cancel()
+	sampling.Go(func() { c.sampleTraffic(ctx) })
 	return web.NewServer("console", ln, c.handler(token), web.Limits{MaxConns: 64, AcceptsPerSecond: 200, RequestsPerSecond: 100, Timeout: commandTimeout}).Run(ctx)
 }
 
@@ -77,10 +83,11 @@ func parseListenAddress(typed string) (string, error) {
 }
 
 func (c *Console) handler(token string) http.Handler {
-	c.eventFeed.Client = c.Saru
+	c.history.Feed.Client = c.Saru
 	api := http.NewServeMux()
 	api.Handle("GET /api/cluster", jsonHandler(queryTimeout, c.getCluster))
 	api.Handle("GET /api/events", jsonHandler(queryTimeout, c.getEvents))
+	api.Handle("GET /api/changes", jsonHandler(queryTimeout, c.getChanges))
 	api.Handle("GET /api/mirror", jsonHandler(queryTimeout, c.getSyncdStatus))
 	api.Handle("GET /api/connections", jsonHandler(queryTimeout, c.getConnections))
 	api.Handle("GET /api/services", jsonHandler(queryTimeout, c.getServices))

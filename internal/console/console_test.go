@@ -31,7 +31,7 @@ func TestForeignHostOriginOrTokenIsRefused(t *testing.T) {
 	} {
 		for route, want := range map[string]int{
 			"GET /": c.page, "POST /api/command": c.post,
-			"GET /api/cluster": c.get, "GET /api/events": c.get, "GET /api/mirror": c.get, "GET /api/connections": c.get, "GET /api/services": c.get,
+			"GET /api/cluster": c.get, "GET /api/events": c.get, "GET /api/changes": c.get, "GET /api/mirror": c.get, "GET /api/connections": c.get, "GET /api/services": c.get,
 		} {
 			method, path, _ := strings.Cut(route, " ")
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://"+c.host+path, strings.NewReader(`{"command":"freeze"}`))

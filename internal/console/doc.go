@@ -9,7 +9,8 @@
 //   - Another site reaches nothing, neither directly (Origin) nor by DNS rebinding (Host).
 //   - The page loads nothing from elsewhere, and cannot turn text into markup: its
 //     content security policy forbids both.
-//   - An answer's size does not grow with the connections or the real servers.
+//   - An answer's size does not grow with the connections or the real servers, and memory does
+//     not grow with time.
 //
 // The files in page/ are served as they are. test/console tries them in Chromium.
 package console

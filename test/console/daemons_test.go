@@ -3,10 +3,12 @@ package console
 import (
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,13 +32,15 @@ servers = "10.9.0.21-22"
 check = "port"
 `
 
+const ipvsShareConfig = "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'"
+
 // The console shows a real syncd and checkd. Their answers are saved for the other tests.
 func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
-	s := newSite(t, lab.Topology{Directors: 2, RealServers: 3, Clients: 1})
+	s := newSite(t, lab.Topology{Directors: 3, RealServers: 3, Clients: 1})
 	if !lab.HasIPVS() {
 		t.Fatal(lab.ErrNoIPVS)
 	}
-	for _, r := range s.RealServers[:2] {
+	startServer := func(r *lab.Node) {
 		s.must(r.Sysctl("net.ipv4.conf.all.arp_ignore", "1"))
 		s.must(r.Sysctl("net.ipv4.conf.all.arp_announce", "2"))
 		_, err := r.Run(t.Context(), "ip", "address", "replace", "10.9.0.100/32", "dev", "lo")
@@ -44,18 +48,21 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 		s.serve(r, "tcp4", ":80", http.NotFoundHandler())
 		s.serve(r, "tcp4", ":8080", http.NotFoundHandler())
 	}
+	startServer(s.RealServers[0])
+	startServer(s.RealServers[1])
+	var checkds, syncds []*lab.Process
 	for _, d := range s.Directors {
-		s.startDaemon(d, "checkd", checkdServices+"[control]")
-		s.startDaemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[control]", d.Name, s.keyFile()))
+		checkds = append(checkds, s.startDaemon(d, "checkd", checkdServices+"[control]"))
+		syncds = append(syncds, s.startDaemon(d, "syncd", fmt.Sprintf("[sync]\nnode = %q\ninterface = 'eth0'\nkey_file = %q\n[control]", d.Name, s.keyFile())))
 	}
 	d1 := s.Directors[0]
-	s.startSaru(d1, d1.Name, "[share]\naddresses = ['10.9.0.100']\ninterface = 'eth0'\n[timing]\nlease = '6s'")
+	s.startSaru(d1, d1.Name, ipvsShareConfig)
 	_, address, token := s.startConsole()
 	shows := func(panel, pattern string) {
 		t.Helper()
 		s.await(pattern, func() string { return s.get(address+"api/"+panel, token) })
 	}
-	shows("cluster", "all 256 buckets have an acceptor")
+	shows("cluster", "1 of 1 directors serve")
 	shows("services?find=down", `"servers_up": 4.*10.9.0.23:80`)
 	for range 4 {
 		s.must(s.Clients[0].Do(func() error {
@@ -86,4 +93,66 @@ func TestConsoleShowsRealSyncdAndCheckd(t *testing.T) {
 		_, err = f.ReadFrom(body)
 		s.must(errors.Join(err, f.Close(), body.Close()))
 	}
+
+	startServer(s.RealServers[2])
+	s.startSaru(s.Directors[1], "d2", ipvsShareConfig)
+	lastSaru := s.startSaru(s.Directors[2], "d3", ipvsShareConfig)
+	s.awaitScreen("status", "3 of 3 directors serve.*syncd +synced.*checkd +running.*servers +3 of 3 up")
+	s.sendRequests(36 * time.Second)
+	if status := s.recordScene("healthy", address, token); !strings.HasPrefix(status, "healthy") {
+		t.Errorf("with all daemons and servers:\n%s", status)
+	}
+
+	s.must(errors.Join(lastSaru.Kill(), checkds[2].Kill(), syncds[2].Kill()))
+	s.awaitScreen("events", "! d3 unreachable; its 33 % went to d1 and d2")
+	s.sendRequests(12 * time.Second)
+	s.recordScene("director-down", address, token)
+
+	s.must(checkds[0].Kill())
+	s.awaitScreen("status", "checkd +gone")
+	s.recordScene("checkd-gone", address, token)
+}
+
+// awaitScreen waits until a command of saru on the first director prints a pattern. It asks
+// seldom, since a new process costs a guest much.
+func (s *site) awaitScreen(command, pattern string) {
+	s.Helper()
+	s.Log(s.await(".*"+pattern+".*", func() string { time.Sleep(2 * time.Second); return s.runSaru(command) })[0])
+}
+
+func (s *site) runSaru(args ...string) string {
+	path, err := filepath.Abs("../../bin/saru")
+	s.must(err)
+	d := s.Directors[0]
+	out, err := d.Run(s.Context(), slices.Concat([]string{path}, args, []string{"--socket", socketPath(d, "saru")})...)
+	s.must(err)
+	return out
+}
+
+// sendRequests opens connections to the virtual address for a while, at a rate that rises and falls.
+func (s *site) sendRequests(duration time.Duration) {
+	s.must(s.Clients[0].Do(func() error {
+		for start := time.Now(); time.Since(start) < duration; {
+			c, err := net.DialTimeout("tcp", "10.9.0.100:80", time.Minute)
+			if err != nil {
+				return err
+			}
+			c.Close()
+			time.Sleep(time.Duration((150 + 70*math.Sin(time.Since(start).Seconds()/6)) * float64(time.Millisecond)))
+		}
+		return nil
+	}))
+}
+
+// recordScene saves all answers of the console, for a browser outside the guest. It also saves
+// and returns the output of 'saru status'.
+func (s *site) recordScene(name, address, token string) (status string) {
+	dir := filepath.Join(s.outDir, name)
+	s.must(os.MkdirAll(dir, 0o755))
+	for _, panel := range []string{"cluster", "changes", "mirror", "services"} {
+		s.must(os.WriteFile(filepath.Join(dir, panel), []byte(s.get(address+"api/"+panel, token)), 0o644))
+	}
+	status = s.runSaru("status")
+	s.must(os.WriteFile(filepath.Join(dir, "status.txt"), []byte(status), 0o644))
+	return status
 }

@@ -52,17 +52,17 @@ func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
 		s.serve(d.Node, "tcp4", ":80", http.NotFoundHandler())
 		last = s.startSaru(d, d.Name, sharesConfig)
 	}
-	web, address, token := s.startConsole()
+	// saru must not see the recorded syncd and checkd, which only the console is to show.
+	d1 := s.Directors[0]
+	web, address, token := s.startConsole("--syncd", socketPath(d1, "recorded-syncd"), "--checkd", socketPath(d1, "recorded-checkd"))
 	b := s.startBrowser()
 	b.call("Page.navigate", jsonObject{"url": address})
 	b.awaitText(".verdict", "the token is missing")
 	b.call("Page.navigate", jsonObject{"url": address + "#" + token})
 	b.awaitText(".verdict", "Healthy.*3 of 3 directors serve; clients are answered through each")
-	b.awaitText(".share", `(d\d.*ready.*answered.*ms left.*){3}`)
+	b.awaitText(".share", `(d\d.*ready.*3\d %.*answered\s+[\d.,]+\s.*){3}`)
 
 	b.checkSyncdAndCheckdPanels()
-	b.screenshot("light", "light", 1280)
-	b.screenshot("dark", "dark", 1280)
 	b.checkCancelledDialogs()
 	b.checkCommands()
 	b.checkDeadDirectorAndEscaping(last)
@@ -75,10 +75,10 @@ func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
 }
 
 func (b *browser) checkSyncdAndCheckdPanels() {
-	b.awaitText("#mirror", "no daemon answers on .*syncd")
-	b.awaitText("#services", "no daemon answers on .*checkd")
+	b.awaitText("#mirror", "not used.*runs no syncd")
+	b.awaitText("#services", "not used.*runs no checkd")
 	for _, daemon := range []string{"syncd", "checkd"} {
-		b.serve(b.Directors[0].Node, "unix", socketPath(b.Directors[0], daemon), http.FileServer(http.Dir(filepath.Join(b.outDir, daemon))))
+		b.serve(b.Directors[0].Node, "unix", socketPath(b.Directors[0], "recorded-"+daemon), http.FileServer(http.Dir(filepath.Join(b.outDir, daemon))))
 	}
 	b.awaitText("#mirror", `In the mirror\s+4.*synced.*d2.*up`)
 	b.search("Service, server or state", "none such")
@@ -93,7 +93,7 @@ func (b *browser) checkSyncdAndCheckdPanels() {
 // that the focus survives the page's updates.
 func (b *browser) checkCancelledDialogs() {
 	b.pressAndConfirm("Move share 2 to d3", "d3 has share 2")
-	b.awaitText("#events", `d3\s+share 2: took 0-255`)
+	b.awaitText("#changes", "move requested; 100 % of share 2 went from d1 to d3")
 	for _, key := range []string{"Escape", "Enter"} {
 		b.tabTo("Drain d1")
 		b.press("Enter")
@@ -104,7 +104,7 @@ func (b *browser) checkCancelledDialogs() {
 		b.press(key)
 	}
 	b.awaitText("#results", "^$")
-	b.awaitText("#cluster", "pinned to d3.*d3 · 100%")
+	b.awaitText("#cluster", "pinned to d3.*d3 · 100 %")
 	if b.focusedLabel() != "Drain d1" {
 		b.Errorf("the focus is on %v", b.focusedLabel())
 	}
@@ -112,29 +112,30 @@ func (b *browser) checkCancelledDialogs() {
 
 func (b *browser) checkCommands() {
 	b.pressAndConfirm("Freeze planned moves", "Planned moves are stopped")
-	b.awaitText(".verdict", "d1, d2, d3: planned moves are stopped")
+	b.awaitText(".verdict", `Degraded.*Cause\s+planned moves are stopped\s+Remedy\s+.*saru unfreeze`)
 	b.pressAndConfirm("Drain d2", "Drain d2 failed.*saru unfreeze")
 	b.screenshot("phone-frozen", "dark", 360)
 	b.pressAndConfirm("Unfreeze planned moves", "Planned moves resume")
 	b.awaitText("#results .bad", "^$")
-	b.awaitText(".bar", `^d1 · 50%\s+d3 · 50%$`)
+	b.awaitText(".share tbody tr", `^d2.*drained`)
+	b.awaitText(".bar", `^d1 · 50 %\s+d3 · 50 %$`)
 	b.pressAndConfirm("Undrain d2", "d2 may take a share again")
 	b.awaitText(".bar", "d2 · 3")
-	b.awaitText("#events", `d2\s+undrain was requested from "d1"`)
+	b.awaitText("#changes", "d2 undrained at the request of d1; it got 33 % of share 1 from d1 and d3")
 }
 
 func (b *browser) checkDeadDirectorAndEscaping(saru *lab.Process) {
 	d3 := b.Directors[2]
 	b.must(saru.Kill())
-	b.awaitText(".verdict", "Degraded.*2 of 3 directors serve.*d3 is unreachable")
-	b.awaitText("#events .trouble", "d3 is unreachable")
-	b.screenshot("failure", "dark", 1280)
-	b.screenshot("phone", "light", 390)
+	b.awaitText(".verdict", `Degraded.*2 of 3 directors serve.*Cause\s+d3 is unreachable\s+Remedy.*Since.*ago`)
+	b.awaitText(".share tbody tr", `^d3.*unreachable`)
+	b.awaitText("#changes .trouble", "d3 unreachable; its 33 % of share 1 went to d1 and d2; its 100 % of share 2 went to d1")
+	b.screenshot("two-shares", "light", 1280)
 
 	const markup = "<i>d4</i>&amp;"
 	b.startSaru(d3, markup, sharesConfig)
 	b.awaitText(".bar", markup)
-	b.awaitText("#events", markup+`\s+took`)
+	b.awaitText("#changes", markup+" started")
 	b.pressAndConfirm("Drain "+markup, markup+" is drained")
 	if got := b.eval("try { document.body.innerHTML = 'x' } catch (e) { e.name }"); got != "TypeError" {
 		b.Errorf("the policy allows markup from text: %v", got)

@@ -98,14 +98,14 @@ func (s *site) startDaemon(d *lab.Director, name, config string) *lab.Process {
 }
 
 func (s *site) startSaru(d *lab.Director, node, sections string) *lab.Process {
-	return s.startDaemon(d, "saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\nbind = %q\njoin = ['10.9.0.2']\nkey_file = %q\n%s\n[control]",
-		node, d.Addr, s.keyFile(), sections))
+	return s.startDaemon(d, "saru", fmt.Sprintf("[cluster]\nname = 'shop'\nnode = %q\nbind = %q\njoin = ['10.9.0.2']\nkey_file = %q\n%s\n[control]\nsyncd = %q\ncheckd = %q",
+		node, d.Addr, s.keyFile(), sections, socketPath(d, "syncd"), socketPath(d, "checkd")))
 }
 
 // startConsole starts the console.
-func (s *site) startConsole() (p *lab.Process, address, token string) {
+func (s *site) startConsole(flags ...string) (p *lab.Process, address, token string) {
 	d := s.Directors[0]
-	p, output := s.startProgram(d, "saru", "web", "--syncd", socketPath(d, "syncd"), "--checkd", socketPath(d, "checkd"))
+	p, output := s.startProgram(d, "saru", append([]string{"web"}, flags...)...)
 	m := s.await(`(http://\S+)#(\w+)\n`, output)
 	return p, m[1], m[2]
 }

@@ -1,82 +1,101 @@
-// The panel of saru: api.Cluster in internal/saru/api.
+// The panel of saru: clusterView in api.go.
 
 import { commandButton } from "./commands.js";
-import { badge, clock, count, detail, el, faults, table, toneOf } from "./dom.js";
+import { badge, clock, dayAndClock, detail, el, table, toneOf } from "./dom.js";
+import { rateCells } from "./graph.js";
 
 const colours = 6; // .c0 to .c5 in console.css
-const absent = ["unreachable", "unheard", "foreign", "left"];
+const levels = ["healthy", "degraded", "not served"];
+const withoutCommands = ["unheard", "foreign"];
 
-export function cluster({ cluster: name, directors }) {
-  const [{ status, summary }] = directors;
-  const health = directors[0].health === "healthy" && directors.some((d) => d.health !== "healthy")
-    ? "degraded" : directors[0].health;
-  document.title = `${name}: ${health} · saru`;
+export function cluster(view) {
+  const { cluster: name, time, verdict, problems, nodes, directors: [{ status }] } = view;
+  const level = levels[verdict.level];
+  const own = nodes[status.share.id].find((n) => n.name === status.node);
+  document.title = `${name}: ${level} · saru`;
   return [
     el("header.top",
-      el("div", el("h1", name), detail(`seen by ${status.node} at ${clock(Date.now())} · saru ${status.version}`)),
-      el("div.actions", status.frozen && badge("frozen")),
+      el("div", el("h1", name), detail(`seen by ${own.short_name} at ${clock(time)} · saru ${status.version}`))),
+    el(`section.verdict.${toneOf(level)}`,
+      el("h2", level), el("p", verdict.summary),
+      el("ul.problems", problems.map((p) => problem(p, time)))),
+    status.shares.map((one, i) => shareCard(one, view, i === 0)),
+    el("p.freeze",
+      status.frozen ? [badge("frozen"), "Drains, moves and new directors wait."] : "To keep clients where they are, unless a director fails:",
       commandButton({ command: status.frozen ? "unfreeze" : "freeze" })),
-    el(`section.verdict.${toneOf(health)}`, el("h2", health), el("p", summary), faults(troubles(directors))),
-    status.shares.map((one) => shareCard(one, directors)),
   ];
 }
 
-// troubles lists each fault once, with the directors that report it.
-function troubles(directors) {
-  const reporters = new Map();
-  for (const d of directors) {
-    for (const text of d.troubles) reporters.set(text, [...reporters.get(text) ?? [], d]);
-  }
-  return [...reporters].map(([text, all]) => all[0].status ? `${all.map((d) => d.name).join(", ")}: ${text}` : text);
+function problem({ level, effect, cause, remedy, since }, now) {
+  const line = (label, text) => text && el("p", el("span", label), el("span", text));
+  return el(`li.${toneOf(levels[level])}`,
+    el("h3", effect),
+    line("Cause", cause),
+    line("Remedy", remedy),
+    line("Since", since && `${dayAndClock(since)}, ${age(since, now)}`));
 }
 
-function shareCard({ share, master, members, why }, directors) {
-  const sorted = [...members ?? []].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
-  const rows = sorted.map((m, i) => {
-    const own = directors.find((d) => d.name === m.name)?.status?.shares.find((s) => s.share.id === share.id);
-    const notes = [m.addr, share.mode === "single" ? m.name === share.owner && "owner" : m.name === master && "master",
-      m.role === "witness" && m.role];
+function age(time, now) {
+  const seconds = Math.max(0, Math.floor((new Date(now) - new Date(time)) / 1000));
+  if (seconds < 120) return `${seconds} s ago`;
+  return seconds < 7200 ? `${Math.floor(seconds / 60)} min ago` : `${Math.floor(seconds / 3600)} h ago`;
+}
+
+function shareCard({ share, members, why }, { nodes: nodesByShare, directors, traffic }, isFirst) {
+  const nodes = nodesByShare[share.id];
+  // A director keeps its colour and its place in the bar when a failure moves its row up.
+  const byName = nodes.filter((n) => n.name).sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+  const colourOf = (n) => n.name ? `c${byName.indexOf(n) % colours}` : "c5";
+  const memberOf = (n) => members?.find((m) => m.name === n.name);
+  const packets = rateCells(traffic, share.id);
+  const connections = isFirst && rateCells(traffic, 0); // IPVS counts them for all shares together
+  const rows = nodes.map((n) => {
+    const m = memberOf(n);
+    const report = directors.find((d) => d.name === n.name);
+    const notes = [n.name && n.addr, n.name && n.name === share.owner && "owner", n.witness && "witness"];
     return [
-      [el(`b.member.c${i % colours}`, m.name), detail(notes.filter(Boolean).join(" · "))],
-      [badge(m.state), detail(m.why)],
-      [m.buckets, detail(`weight ${m.weight}`)],
-      probes(m.clients),
-      own?.share.lease_left_ms > 0
-        ? [`${Math.round(own.share.lease_left_ms)} ms left`, detail(`of ${own.share.lease_ms} ms`)] : "–",
-      own ? count(own.filter.accepted_packets) : "–",
-      actions(m, share),
+      [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), detail(notes.filter(Boolean).join(" · "))],
+      [badge(n.state), detail(n.why), isFirst && !n.missing && daemons(report)],
+      n.witness ? "–" : [n.percent, !n.missing && detail(`weight ${m.weight}`)],
+      n.missing ? "–" : probes(m.clients),
+      packets?.(n.name, colourOf(n)) ?? "–",
+      ...connections ? [connections(n.name, colourOf(n))] : [],
+      actions(n, share),
     ];
   });
-  const facts = [share.interface, `mode ${share.mode}`, share.using && `using ${share.using}`,
-    share.pinned && `pinned to ${share.pinned}`, share.mode !== "single" && `by ${share.sense}`];
+  const facts = [share.interface, `mode ${share.mode}`, share.using && `using ${share.using}`, share.pinned && `pinned to ${share.pinned}`];
   return el("section.card.share",
     el("header",
       el("h2", `Share ${share.id} `, el("code", share.addresses?.join(", "))),
       detail(members ? facts.filter(Boolean).join(" · ") : why)),
-    bar(sorted, share.buckets_total),
-    table(["Director", "State", "Buckets", "Clients' probes", "Lease", "Packets", ""], rows));
+    bar(byName.map((n) => ({ colour: colourOf(n), name: n.short_name, percent: n.percent, buckets: memberOf(n)?.buckets ?? 0 })), share.buckets_total),
+    table(["Director", "State", "Clients", "Probes", "Packets/s", ...connections ? ["Connections/s"] : [], ""], rows));
 }
 
-function probes({ view, by, fails, causes }) {
-  if (!by?.length) return "–";
-  return [badge(view, fails ? "bad" : toneOf(view)), detail(`from ${by.join(", ")}`), causes?.map(detail)];
+// daemons marks a director whose syncd or checkd is gone, or which does not answer the console.
+function daemons(report) {
+  if (!report?.status) return detail(report?.troubles[0]);
+  return ["syncd", "checkd"].map((name) => report.status.daemons?.[name] === "gone" && el("small", badge(`${name} gone`, "bad")));
 }
 
-function actions({ name: director, role, state }, share) {
-  if (role === "witness" || absent.includes(state)) return "";
+function probes({ view, by, fails }) {
+  return by?.length ? badge(view, fails ? "bad" : toneOf(view)) : "–";
+}
+
+function actions({ name: director, witness, missing, state }, share) {
+  if (witness || missing || withoutCommands.includes(state)) return "";
   const movable = share.mode === "single" && state === "ready" && share.owner !== director;
   return el("div.actions", // laid out from the right, so the first button keeps its place
-    commandButton({ command: state === "draining" ? "undrain" : "drain", director }),
+    commandButton({ command: state.startsWith("drain") ? "undrain" : "drain", director }),
     movable && commandButton({ command: "move", share: share.id, director }));
 }
 
-function bar(members, total) {
-  const part = (colour, name, buckets) => {
-    const span = el(`span.${colour}`, `${name} · ${Math.round(100 * buckets / total)}%`);
+function bar(parts, total) {
+  const draw = ({ colour, name, percent, buckets }) => {
+    const span = el(`span.${colour}`, percent ? `${name} · ${percent}` : name);
     span.style.flexGrow = buckets;
     return buckets > 0 && span;
   };
-  return el("div.bar",
-    members.map((m, i) => part(`c${i % colours}`, m.name, m.buckets)),
-    part("unserved", "no acceptor", members.reduce((left, m) => left - m.buckets, total)));
+  return el("div.bar", parts.map(draw),
+    draw({ colour: "unserved", name: "no director", buckets: parts.reduce((left, p) => left - p.buckets, total) }));
 }

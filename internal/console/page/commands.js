@@ -17,13 +17,13 @@ const wording = ({ command, director, share }) => ({
     done: `${director} may take a share again.`,
   },
   freeze: {
-    label: "Freeze",
+    label: "Freeze planned moves",
     title: "Freeze planned moves",
     effect: "Drains, moves and new directors wait until an unfreeze. A director that fails is still replaced.",
     done: "Planned moves are stopped.",
   },
   unfreeze: {
-    label: "Unfreeze",
+    label: "Unfreeze planned moves",
     title: "Unfreeze planned moves",
     effect: "Moves that have been waiting begin at once.",
     done: "Planned moves resume.",

@@ -54,7 +54,7 @@ export function table(columns, rows) {
 const tones = {
   good: ["healthy", "ready", "up", "answered", "reached", "synced"],
   warn: ["degraded", "draining", "drained", "joining", "pulling", "waiting", "leaving", "frozen", "differs", "sometimes answered"],
-  bad: ["not served", "unreachable", "unheard", "foreign", "fenced", "down", "silent", "not answered", "refused",
+  bad: ["not served", "unreachable", "stopped", "never heard", "rejected", "gone", "unheard", "foreign", "fenced", "down", "silent", "not answered", "refused",
     "answered by no real server"],
 };
 
@@ -63,6 +63,7 @@ export const badge = (state, tone = toneOf(state)) => el(`span.badge.${tone}`, s
 export const detail = (text) => text && el("small", text);
 export const count = (n) => n.toLocaleString("en");
 export const clock = (time) => new Date(time).toLocaleTimeString("en-GB");
+export const dayAndClock = (time) => `${new Date(time).toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${clock(time)}`;
 export const faults = (...texts) => el("ul.faults", present(texts).map((text) => el("li", text)));
 export const figures = (all) =>
   el("dl", Object.entries(all).map(([name, value]) => el("div", el("dt", name), el("dd", value))));

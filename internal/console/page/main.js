@@ -4,13 +4,21 @@ import { ask } from "./api.js";
 import { cluster } from "./cluster.js";
 import { perform } from "./commands.js";
 import { el, update } from "./dom.js";
-import { connections, events, mirror, services } from "./panels.js";
+import { absence, changes, connections, mirror, services } from "./panels.js";
+
+// stateByDaemon is what this director's saru last said of syncd and checkd.
+let stateByDaemon = {};
+
+function drawCluster(view) {
+  stateByDaemon = view.directors[0].status.daemons ?? {};
+  return cluster(view);
+}
 
 const panels = {
-  cluster: { draw: cluster, everyMS: 1000 },
-  events: { draw: events, everyMS: 2000 },
-  mirror: { draw: mirror, everyMS: 2000 },
-  services: { draw: services, everyMS: 2000, restFactor: 10 }, // a large table costs checkd time
+  cluster: { draw: drawCluster, everyMS: 1000 },
+  changes: { draw: changes, everyMS: 2000 },
+  mirror: { draw: mirror, daemon: "syncd", everyMS: 2000 },
+  services: { draw: services, daemon: "checkd", everyMS: 2000, restFactor: 10 }, // a large table costs checkd time
   connections: { draw: connections }, // on request only: a search reads the whole mirror
 };
 
@@ -19,7 +27,8 @@ async function refresh(name) {
   const panel = panels[name];
   const turn = panel.turn = Symbol();
   const content = await ask(`${name}?find=${encodeURIComponent(panel.find ?? "")}`).then(panel.draw).catch((error) => {
-    if (name !== "cluster") return el("p.note", error.message);
+    if (name !== "cluster") return absence(panel.daemon, stateByDaemon[panel.daemon], error);
+    stateByDaemon = {};
     document.title = "no answer · saru";
     return el("section.verdict.bad", el("h2", "no answer"), el("p", error.message));
   });

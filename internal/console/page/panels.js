@@ -1,6 +1,6 @@
 // The panels of checkd, syncd and the events. Each turns an answer of api.go into elements.
 
-import { badge, clock, count, detail, el, faults, figures, table } from "./dom.js";
+import { badge, clock, count, dayAndClock, detail, el, faults, figures, table } from "./dom.js";
 
 export function services({ totals, problems, services: all = [], omitted }) {
   const rows = (service) => {
@@ -63,22 +63,14 @@ export function connections(all) {
   ];
 }
 
-// merged returns the events, newest first. One that several directors saw within a second appears once.
-function merged(all) {
-  const lines = [];
-  for (const e of all.reverse()) {
-    const same = lines.find((l) => l.text === e.text && l.share === e.share &&
-      new Date(l.time) - new Date(e.time) < 1000 && !l.directors.includes(e.director));
-    if (same) same.directors.push(e.director);
-    else lines.push({ ...e, directors: [e.director] });
-  }
-  return lines;
+export function changes(all) {
+  return el("ol", all.reverse().map((c) => el(c.trouble ? "li.trouble" : "li", el("time", dayAndClock(c.time)), el("span", c.text))));
 }
 
-export function events(all) {
-  const day = (time) => new Date(time).toLocaleDateString("en-GB", { day: "numeric", month: "short" });
-  return el("ol", merged(all ?? []).map((e) => el(e.trouble ? "li.trouble" : "li",
-    el("time", `${day(e.time)} ${clock(e.time)}`),
-    el("b", e.directors.length > 3 ? `${e.directors.length} directors` : e.directors.sort().join(", ")),
-    el("span", e.share && `share ${e.share}: `, e.text))));
+// absence explains why syncd or checkd does not answer. state is what saru knows of the daemon.
+export function absence(daemon, state, error) {
+  const loss = { syncd: "connections are not mirrored", checkd: "real servers are not checked" }[daemon];
+  if (state === "not used") return el("p.note", badge("not used"), ` This director runs no ${daemon}, and none is expected.`);
+  if (state !== "gone") return el("p.note", error.message);
+  return el("p.note.gone", badge("gone"), ` ${daemon} does not answer, so ${loss} on this director. Start it with `, el("code", `systemctl start ${daemon}`), ".");
 }
