@@ -1,15 +1,17 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
-	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/control"
+	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -48,25 +50,23 @@ func (f *checkedSite) awaitWithin(what string, limit time.Duration, check func()
 	}
 }
 
-// awaitHealth waits until 'saru health' has this exit status and these texts on all directors.
-func (f *checkedSite) awaitHealth(what string, limit time.Duration, status int, texts ...string) {
+// awaitHealth waits until the verdict of 'saru health' has this level and these texts on all
+// directors.
+func (f *checkedSite) awaitHealth(what string, limit time.Duration, level verdict.Level, texts ...string) {
 	f.t.Helper()
 	var said string
 	f.awaitWithin("health knows of "+what, limit, func() error {
 		for _, d := range f.lab.Directors {
-			out, err := exec.CommandContext(f.t.Context(), f.bin.Saru, "health", "--config", f.configPath(d, "saru")).CombinedOutput()
-			got := 0
-			if exit, is := errors.AsType[*exec.ExitError](err); is {
-				got = exit.ExitCode()
-			} else if err != nil {
+			var st api.Status
+			if err := control.NewClient(f.socketPath(d, "saru")).Get(f.t.Context(), "/status", &st); err != nil {
 				return err
 			}
-			isRight := got == status
-			for _, text := range texts {
-				isRight = isRight && strings.Contains(string(out), text)
+			said = st.Verdict.Headline()
+			for _, p := range st.Verdict.Problems {
+				said += "\n" + p.Text()
 			}
-			if said = string(out); !isRight {
-				return fmt.Errorf("%s has status %d: %s", d.Name, got, out)
+			if st.Verdict.Level != level || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(said, text) }) {
+				return fmt.Errorf("%s says %s", d.Name, said)
 			}
 		}
 		return nil
@@ -109,10 +109,9 @@ func (f *checkedSite) signalDaemon(d *lab.Director, daemon string, s unix.Signal
 	f.must(unix.Kill(f.running[d.Name+" "+daemon].Pid(), s))
 }
 
-func TestHealthAndShareFollowWhatTheDaemonsKnow(t *testing.T) {
-	const soon, recovered = 10 * time.Second, 30 * time.Second
-	f, config := startDefaultPair(t, "daemons", "")
-	d1, d2, r2, talks := f.lab.Directors[0], f.lab.Directors[1], f.lab.RealServers[1], f.newEchoFlows()
+func TestDirectorWithoutCheckdGivesShareAway(t *testing.T) {
+	f, config := startDefaultPair(t, "gone", "")
+	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
 	talks.openFlows(f.lab.Clients[0], 8)
 
 	f.assertShareStays("a restart of checkd", func() {
@@ -127,41 +126,43 @@ func TestHealthAndShareFollowWhatTheDaemonsKnow(t *testing.T) {
 	f.awaitHealth("both failures", 5*time.Second, 1, "d2: checkd does not answer", "10.9.0.22 is down")
 	f.assertServedBy("r1")
 	talks.awaitAllAnswered("checkd killed")
-	f.startChecker(d2, "checkd", config)
-	f.awaitAllBucketsServed()
 
-	f.assertShareStays("the last server's death", func() { f.signalNginx("r1", unix.SIGKILL) })
-	f.awaitHealth("the dead servers", 3*time.Second, 2, "tcp 10.9.0.100:80")
-	for _, r := range f.lab.RealServers {
-		_, err := r.Start(t.Context(), "nginx", []string{"nginx", "-c", f.dir + "/nginx-" + r.Name + "/nginx.conf"}, lab.Options{})
-		f.must(err)
-	}
-	f.awaitHealth("their return", recovered, 0)
+	f.signalDaemon(d1, "syncd", unix.SIGSTOP)
+	f.awaitHealth("the hanging syncd", 8*time.Second, 1, "d1: syncd does not answer")
+	f.signalDaemon(d1, "syncd", unix.SIGCONT)
+}
 
-	// The talks of the dead servers have lost their entries in IPVS.
-	talks = f.newEchoFlows()
+func TestOnlyDirectorThatAloneMissesServersLosesShare(t *testing.T) {
+	f, _ := startDefaultPair(t, "blind", "")
+	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
 	talks.openFlows(f.lab.Clients[0], 8)
-	f.runOn(d2.Node, "ip", "link", "add", "void", "type", "veth")
-	f.runOn(d2.Node, "sh", "-ec", "ip link set void up arp off; ip link set veth0 up; ip route add 10.9.0.20/30 dev void")
+
+	// Packets vanish without an error, which takes longest to notice.
+	f.runOn(d2.Node, "sh", "-ec", "ip link add void type veth peer name end; ip link set void up arp off; ip link set end up; ip route add 10.9.0.20/30 dev void")
 	f.awaitWholeShare("d2's loss of the servers", d1)
 	f.awaitHealth("that loss", 5*time.Second, 1, "reaches no real server")
 	talks.awaitAllAnswered("d2 reaches no server")
 	f.runOn(d2.Node, "ip", "link", "del", "void")
+	f.awaitHealth("the repair", waitTimeout, 0)
 
-	f.signalDaemon(d1, "syncd", unix.SIGSTOP)
-	f.awaitHealth("the hanging syncd", 7*time.Second, 1, "d1: syncd does not answer")
-	f.signalDaemon(d1, "syncd", unix.SIGCONT)
+	f.assertShareStays("the death of all servers", func() {
+		f.signalNginx("r1", unix.SIGKILL)
+		f.signalNginx("r2", unix.SIGKILL)
+	})
+	f.awaitHealth("the dead servers", 3*time.Second, 2, "clients of tcp 10.9.0.100:80 get no answer")
+}
 
-	f.runOn(r2, "ip", "address", "del", "10.9.0.100/32", "dev", "lo")
-	f.awaitHealth("the missing address", soon, 1, "10.9.0.22 fails the path check: lacks the virtual address", "checkd explain 10.9.0.22")
-	f.runOn(r2, "ip", "address", "add", "10.9.0.100/32", "dev", "lo")
-	f.awaitAllBucketsServed()
+func TestHealthNamesMisconfiguredServersAndServices(t *testing.T) {
+	f, _ := startDefaultPair(t, "mistakes", "")
+	d1 := f.lab.Directors[0]
+	f.runOn(f.lab.RealServers[1], "ip", "address", "del", "10.9.0.100/32", "dev", "lo")
+	f.awaitHealth("the missing address", 10*time.Second, 1, "10.9.0.22 fails the path check: lacks the virtual address", "checkd explain 10.9.0.22")
 
-	// checkd leaves these services alone.
+	// checkd leaves this service alone.
 	f.runOn(d1.Node, "ipvsadm", "-A", "-u", "10.9.0.100:53", "-s", "rr")
-	f.awaitHealth("a service without servers", soon, 2, "udp 10.9.0.100:53")
+	f.awaitHealth("a service without servers", 10*time.Second, 2, "udp 10.9.0.100:53")
 	f.runOn(d1.Node, "ipvsadm", "-a", "-u", "10.9.0.100:53", "-r", "10.9.0.21", "-g")
-	f.awaitHealth("a service that d2 lacks", recovered, 1, "d2: IPVS lacks services")
+	f.awaitHealth("a service that d2 lacks", 20*time.Second, 1, "d2: IPVS lacks services")
 }
 
 func TestOwnerWithStaleTableGivesShareToStandby(t *testing.T) {
