@@ -57,7 +57,7 @@ var (
 	noReturnRoute = grayFault{
 		inject:     func(s *graySite, bad *node) { s.run(bad.ns, "ip rule add from 10.9.0.100 prohibit pref 10") },
 		repair:     func(s *graySite, bad *node) { s.run(bad.ns, "ip rule del pref 10") },
-		wantStatus: "this node is degraded: clients get nothing through it",
+		wantStatus: "are not answered there",
 	}
 	noServerReached = grayFault{
 		inject:     func(_ *graySite, bad *node) { bad.blockVIP("tcp flags syn") },
@@ -82,7 +82,7 @@ var (
 	emptyIPVS = grayFault{
 		inject:     func(s *graySite, bad *node) { s.run(bad.ns, "ipvsadm -C") },
 		repair:     (*graySite).addService,
-		wantStatus: "this node is degraded: waiting for virtual services in IPVS",
+		wantStatus: "waiting for virtual services in IPVS",
 	}
 )
 
