@@ -96,6 +96,7 @@ func TestSingleModeDoesNotFailBackToDeadServer(t *testing.T) {
 	d1.start()
 	l.checkShareStaysAt(d2, 12*time.Second)
 	d2.awaitExit("health", 1, "no server listens")
+	d2.awaitStatusText("d2 has share 1; standby: d1 (server down)")
 
 	servers.start(l.lab, d1, 0, "tcp4", ":80")
 	l.awaitServedBy(d1)

@@ -80,6 +80,7 @@ const (
 	SourceServices                             // A service of the share has no working real server, or is missing here.
 	SourceRealServers                          // Real servers are down, drained or set up wrongly.
 	SourceProbes                               // The other directors' probes fail through this director.
+	SourceListener                             // The director's own server does not listen, in mode single.
 	SourceCheckd                               // Only this director's checkd cannot reach the real servers.
 	SourceCheckdState                          // The table in IPVS is stale, because checkd is gone or cannot write it.
 	SourceCheckdHealth                         // checkd reports a problem of its own.

@@ -13,6 +13,7 @@ var nameBySource = [sourceCount]string{
 	SourceServices:           "services",
 	SourceRealServers:        "real_servers",
 	SourceProbes:             "probes",
+	SourceListener:           "server_not_listening",
 	SourceCheckd:             "servers_unreachable",
 	SourceCheckdState:        "stale_table",
 	SourceCheckdHealth:       "checkd",

@@ -48,8 +48,13 @@ func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]re
 		m.allowance = allowance
 		m.logOwnerState(ctx, state)
 	}
+	// The new fault comes first, so that the director is not fit for a moment in between.
+	previous, next := m.faultForOwnerState(m.ownerState), m.faultForOwnerState(state)
+	m.cfg.Engine.SetFault(ctx, next)
+	if previous.Source != next.Source {
+		m.cfg.Engine.SetFault(ctx, fault.Fault{Source: previous.Source})
+	}
 	m.ownerState = state
-	m.cfg.Engine.SetFault(ctx, m.faultForOwnerState(state))
 	return nil
 }
 
@@ -65,7 +70,9 @@ func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[stri
 	in = probe.SingleModeInput{
 		Name: m.ownName, ReportsByPath: make([]map[string]probe.Report, len(m.paths)), Listener: findListener(m.settings),
 		MayStartServer: m.cfg.ServerStarter.MayStartServer(), IsStartingServer: m.cfg.ServerStarter.IsStarting(),
-		HasOtherFault: slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.Source != fault.SourceProbes && f.Effect != fault.EffectWarn }),
+		HasOtherFault: slices.ContainsFunc(faults, func(f fault.Fault) bool {
+			return f.Source != fault.SourceProbes && f.Source != fault.SourceListener && f.Effect != fault.EffectWarn
+		}),
 	}
 	for i, p := range m.paths {
 		if in.ProbeInterval = p.scheduler.ProbeInterval(); p.isUsable {
@@ -112,7 +119,7 @@ func (m *Monitor) faultForOwnerState(state probe.OwnerState) fault.Fault {
 		for _, port := range m.settings.ProbePorts {
 			ports = append(ports, fmt.Sprint(port))
 		}
-		f.Impact, f.FailsClients = "clients that reach it are refused", true
+		f.Source, f.Impact, f.FailsClients = fault.SourceListener, "clients that reach it are refused", true
 		f.Message, f.Remedy = "no server listens on its TCP port "+fault.List(ports, len(ports)), "start the server on that director"
 	case probe.OwnerFailed:
 		f.Message, f.Remedy = "clients get nothing through it", "look at "+suspects

@@ -159,6 +159,12 @@ func (s *Share) describeWhoServes(v *Verdict) string {
 			standbys = append(standbys, m.Name)
 		}
 	}
+	// Release 0.2.0 lists a standby whether or not its server runs, and scripts wait for that.
+	for _, m := range s.sortMembersByName() {
+		if m.State == stateDegraded && m.OpenBuckets == 0 && m.hasFault(fault.SourceListener) {
+			standbys = append(standbys, m.Name+" (server down)")
+		}
+	}
 	if len(standbys) == 0 {
 		standbys = []string{"-"}
 	}
