@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -119,8 +120,7 @@ func (l *lab) addClusterNetwork() {
 		l.plugInside(n.ns, "eth1", n.name+"-in", fmt.Sprintf("192.168.6.%d", i+2))
 		b, err := os.ReadFile(n.conf)
 		l.must(err)
-		text := strings.Replace(string(b), fmt.Sprintf("bind = %q", n.addr), fmt.Sprintf("bind = \"192.168.6.%d\"", i+2), 1)
+		text := regexp.MustCompile(`(?m)^(bind|join) = .*`).ReplaceAllStringFunc(string(b), strings.NewReplacer("10.9.0.", "192.168.6.").Replace)
 		l.must(os.WriteFile(n.conf, []byte(text), 0o600))
 	}
-	l.editConfig(`join = ["10.9.0.2", "10.9.0.3"]`, `join = ["192.168.6.2", "192.168.6.3"]`)
 }

@@ -65,7 +65,7 @@ func TestClientsAreServedWithoutGossip(t *testing.T) {
 				s.run(d1.ns, "nft add table ip operator { chain in { type filter hook input priority 0 ; th dport 7946 drop ; } ; "+
 					"chain out { type filter hook output priority 0 ; th dport 7946 drop ; } ; }")
 			} else {
-				s.editConfig(`join = ["10.9.0.2", "10.9.0.3", "10.9.0.4"]`, "")
+				s.editConfig("join = ", "# join = ")
 				// Mode auto forwards only where the switch does not flood.
 				s.run(s.switchNS, "bridge link set dev d1 flood off")
 			}
