@@ -79,5 +79,5 @@ func TestOutageWithTwoVotersIsExplained(t *testing.T) {
 	d.awaitExit("health", 2, "no director serves")
 	d.awaitWarning("d2 is unreachable")
 	d.awaitWarning("no lease")
-	d.awaitExit("status", 0, "! this node is degraded: hears no majority")
+	d.awaitExit("status", 0, "d1 is degraded: hears no majority")
 }

@@ -24,25 +24,26 @@
 // Start with package engine, which follows a heartbeat from the tick to the lease. The
 // numbers are the layers.
 //
-//	4  engine     drives membership.Core: heartbeats, the lease, the bucket sets
+//	5  engine     drives membership.Core: heartbeats, the lease, the bucket sets
 //	   prober     probes the other directors as a client would
 //	   lanwatch   detects faults of the LAN, tries whether it floods, pings the ping nodes
 //	   preflight  checks the kernel and the machine before a start; 'saru check'
 //
-//	3  foreign    finds listed directors with another key, and keeps this one out beside them
+//	4  foreign    finds listed directors with another key, and keeps this one out beside them
 //
-//	2  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
+//	3  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   services   reads IPVS, and changes the share's division as it requires
 //	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes
 //	   remote     carries an operator's request to another director
 //
-//	1  settings   the configuration file, validated
+//	2  settings   the configuration file, validated
 //	   api        status, health, explain and metrics, as types and as text; their client
+//
+//	1  verdict    whether the whole cluster is healthy, and why not; no I/O
 //
 //	0  fault      the table of faults, and the fitness that follows from it; no I/O
 //	   probe      the rules of probes; no I/O
-//	   verdict    whether the whole cluster is healthy, and why not; no I/O
 //
 // The packages gossip and eventlog, which checkd uses too, are in internal.
 //

@@ -27,6 +27,7 @@ func TestReloadReportsChangesAndNewShares(t *testing.T) {
 		t.Fatal(err)
 	}
 	rs := newRunningShare(newProcess(cfg, testOptions()).shares[0])
+	rs.openDaemonMonitors()
 	rs.prober = &prober.Monitor{}
 	rs.prober.SetMode(settings.ProbeAndGiveShareAway)
 	for _, step := range []struct{ text, wantEvent string }{

@@ -20,6 +20,7 @@ var nameBySource = [sourceCount]string{
 	SourceCheckdFiles:        "checkd_files",
 	SourceCheckdPeers:        "checkd_peers",
 	SourceResourceScripts:    "resources",
+	SourceNotifyPrograms:     "notify",
 	SourceSyncdState:         "waiting_for_syncd",
 	SourceSyncd:              "syncd",
 	SourceSyncdPeers:         "syncd_peers",
