@@ -35,7 +35,11 @@ servers = "10.9.0.21-22"`, echoPort)+f.clusterSection())
 		f.startDaemon(d, "syncd", "")
 		f.startDaemon(d, "saru", `expect = ["syncd", "checkd"]`)
 	}
-	f.awaitHealth("the start", waitTimeout, 0)
+	whoServes := "2 of 2 directors serve"
+	if strings.Contains(shareConfig, "single") {
+		whoServes = "d1 has share 1; standby: d2"
+	}
+	f.awaitHealth("the start", waitTimeout, 0, whoServes)
 	return f, config
 }
 
@@ -168,7 +172,6 @@ func TestHealthNamesMisconfiguredServersAndServices(t *testing.T) {
 func TestOwnerWithStaleTableGivesShareToStandby(t *testing.T) {
 	f, _ := startDefaultPair(t, "stale", "mode = \"single\"\nprefer = [\"d1\", \"d2\"]")
 	d1, d2, talks := f.lab.Directors[0], f.lab.Directors[1], f.newEchoFlows()
-	f.awaitHealth("the preferred owner", waitTimeout, 0, "d1 has share 1")
 	talks.openFlows(f.lab.Clients[0], 8)
 
 	f.signalDaemon(d1, "checkd", unix.SIGSTOP)
