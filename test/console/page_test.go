@@ -63,6 +63,7 @@ func TestConsoleWorksByKeyboardInBrowser(t *testing.T) {
 	b.awaitText(".share", `(d\d.*ready.*3\d %.*answered\s+[\d.,]+\s.*){3}`)
 
 	b.checkSyncdAndCheckdPanels()
+	b.screenshotOnAllScreens("two-shares")
 	b.checkCancelledDialogs()
 	b.checkCommands()
 	b.checkDeadDirectorAndEscaping(last)
@@ -130,7 +131,7 @@ func (b *browser) checkDeadDirectorAndEscaping(saru *lab.Process) {
 	b.awaitText(".verdict", `Degraded.*2 of 3 directors serve.*Cause\s+d3 is unreachable\s+Remedy.*Since.*ago`)
 	b.awaitText(".share tbody tr", `^d3.*unreachable`)
 	b.awaitText("#changes .trouble", "d3 unreachable; its 33 % of share 1 went to d1 and d2; its 100 % of share 2 went to d1")
-	b.screenshot("two-shares", "light", 1280)
+	b.screenshotOnAllScreens("two-shares-director-down")
 
 	const markup = "<i>d4</i>&amp;"
 	b.startSaru(d3, markup, sharesConfig)

@@ -210,7 +210,10 @@ func TestRareChanges(t *testing.T) {
 		"d2 drained; its 50 % went to d1\nd2 stopped": {
 			at(0, "d1", move("d2", "d1", 128, "d2 drains")), at(0, "d1", state("d2", "ready", "draining", "")), at(3, "d1", state("d2", "draining", "left", "")),
 		},
-		"move requested; 100 % went from d1 to d2": {at(0, "d1", move("d1", "d2", 256, "on request")), at(0, "d2", move("d1", "d2", 256, "on request"))},
+		"move requested; 100 % went from d1 to d2\nmove requested; 100 % went from d2 to d3": {
+			at(0, "d1", move("d1", "d2", 256, "on request")), at(0, "d2", move("d1", "d2", 256, "on request")),
+			at(1, "d1", move("d2", "d3", 256, "on request")), at(1, "d2", move("d2", "d3", 256, "on request")),
+		},
 		"! d1: stopped serving clients: the lease lapsed": {
 			at(0, "d1", eventlog.Event{Kind: "closed", Reason: "the lease lapsed", IsTrouble: true}),
 		},

@@ -295,7 +295,7 @@ func (r *logReader) explainMove(e *Event) *observation {
 		return r.findOrAdd(e, m[1], causeWeight, m[2])
 	}
 	if e.Reason == "on request" {
-		return r.findOrAdd(e, "", causeMove, "move requested")
+		return r.add(e, "", causeMove, "move requested")
 	}
 	takesPart := e.FromNode == "" || e.Reason == e.ToNode+" takes part"
 	if o := r.findState(e, e.FromNode, cause.isDeparture); o.isRecent(e) && !takesPart {
