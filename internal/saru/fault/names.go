@@ -6,6 +6,8 @@ var nameBySource = [sourceCount]string{
 	SourceARP:                "arp",
 	SourceStormControl:       "storm_control",
 	SourceFlooding:           "flooding",
+	SourceLANSplit:           "lan_split",
+	SourceForwarding:         "forwarding",
 	SourceGossip:             "gossip",
 	SourcePing:               "ping",
 	SourceKernelState:        "kernel_state",
