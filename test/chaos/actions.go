@@ -129,7 +129,8 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 	case blockClients:
 		return block(d.Node, firewall("input", fmt.Sprintf("meta l4proto { tcp, udp } th dport %d", servicePort)))
 	case blockGossip:
-		return block(d.Node, firewall("input", "meta l4proto { tcp, udp } th dport 7946"))
+		const match = "meta l4proto { tcp, udp } th dport 7946"
+		return block(d.Node, firewall("input", match)+"; "+firewall("output", match))
 	case blockServers:
 		// Under direct routing only the next hop tells that a packet goes to a real server.
 		return block(d.Node, firewall("output", "rt ip nexthop { "+strings.Join(s.serverAddrs(), ", ")+" }"))

@@ -209,7 +209,7 @@ func chooseEvent(r *rand.Rand, c Config) Step {
 	return s
 }
 
-// likelyFollowers lists events that show the harm of a first event, which does none by itself.
+// likelyFollowers lists events that show the harm of a first event, which does little by itself.
 // Independent choices would seldom bring them together.
 func likelyFollowers(c Config, first Step) []Step {
 	same, next := first.Target, (first.Target+1)%numDirectors
@@ -218,6 +218,9 @@ func likelyFollowers(c Config, first Step) []Step {
 		return []Step{{Kind: restart, Target: same, Daemon: "saru"}, {Kind: restart, Target: next, Daemon: "saru"}, {Kind: drain, Target: same}}
 	case first.Daemon == "checkd" && (first.Kind == stop || first.Kind == kill):
 		return []Step{{Kind: deadServer}, {Kind: deadServer, Target: 1}, {Kind: flushIPVS, Target: same}}
+	case isSingle(c) && withoutIPVS(c) && same != 0 && (first.Kind == stop || first.Kind == kill || first.Kind == powerCut):
+		// Two directors are left, and only one of them can test the owner.
+		return []Step{{Kind: bootWithNoServer}, {Kind: deadLocalServer}}
 	case first.Kind == freeze && isSingle(c):
 		return []Step{{Kind: blockClients}}
 	}

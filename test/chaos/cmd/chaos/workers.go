@@ -98,6 +98,8 @@ func runInGuest(ctx context.Context, o options, argv []string, timeout time.Dura
 	config := guest.Config{
 		Kernel: o.kernel, SMP: 1, Memory: guestMemoryMiB, Out: o.outDir, Init: argv[0],
 		Timeout: timeout, Stdout: stdout, Stderr: os.Stderr,
+		// Timers that fire together at the kernel's tick save the emulator most of its wake-ups.
+		Append: "highres=off",
 	}
 	status, err := guest.Run(ctx, config, append(argv, "-out", guest.OutDir)...)
 	if err == nil && status != 0 {

@@ -1,0 +1,52 @@
+package chaos
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"saru/test/need"
+)
+
+// This part of the seed has a quiet step, a stopped saru, and a power cut beside it.
+func TestShortSeedPassesNatively(t *testing.T) {
+	need.Root(t)
+	need.RealTime(t, "real daemons with the default lease")
+	plan := NewPlan(Native, 3)
+	plan.Steps = plan.Steps[:5]
+	requirePass(t, plan)
+}
+
+// This part of the seed has a power cut, and a flushed IPVS table beside it.
+func TestShortSeedPassesWithIPVS(t *testing.T) {
+	need.IPVS(t, need.CountedClock)
+	need.Long(t)
+	plan := NewPlan(Guest, 60)
+	plan.Steps = plan.Steps[:3]
+	requirePass(t, plan)
+}
+
+func requirePass(t *testing.T, plan Plan) {
+	t.Helper()
+	binDir, err := filepath.Abs("../../bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(binDir, "saru")); err != nil {
+		t.Skipf("%v; run 'make build' first", err)
+	}
+	dir := t.TempDir()
+	result, err := Run(t.Context(), plan, binDir, dir, io.Discard)
+	t.Log(result.Report)
+	if err == nil && result.FailedCheck == "" {
+		return
+	}
+	// The pattern is well-formed.
+	logs, _ := filepath.Glob(filepath.Join(dir, "d?", "*.log"))
+	for _, path := range logs {
+		text, _ := os.ReadFile(path)
+		t.Logf("%s:\n%s", path, text)
+	}
+	t.Fatalf("failed check: %q; error: %v; 'make chaos VARIANT=%s LIST=%d' runs the whole seed", result.FailedCheck, err, plan.Config.Variant, plan.Seed)
+}
