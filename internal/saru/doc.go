@@ -41,6 +41,7 @@
 //	   api        status, health, explain and metrics, as types and as text; their client
 //
 //	1  verdict    whether the whole cluster is healthy, and why not; no I/O
+//	   changes    one line for each thing that happened, from the directors' events; no I/O
 //
 //	0  fault      the table of faults, and the fitness that follows from it; no I/O
 //	   probe      the rules of probes; no I/O
