@@ -164,7 +164,7 @@ func (s *serviceSnapshot) checksOf(row *health.Row) []*health.TargetCheck {
 func (t *serverTally) addService(service *serviceSnapshot) {
 	for i := range service.wantedEntry.Rows {
 		row := &service.wantedEntry.Rows[i]
-		addr, state := row.Addr.Addr(), serverStateByWeightReason[row.Reason]
+		addr, state := row.Addr.Addr(), cmp.Or(serverStateByWeightReason[row.Reason], api.ServerUp)
 		if state != api.ServerFallback && state != api.ServerLeaving {
 			wasUp, isKnown := t.isUpByAddr[addr]
 			t.isUpByAddr[addr] = state == api.ServerUp && (wasUp || !isKnown)
