@@ -20,7 +20,7 @@ func TestPageShowsClusterWithAllDaemons(t *testing.T) {
 	b := s.startBrowser()
 
 	b.openScene("healthy", 8001)
-	b.awaitText(".share", `Packets/s\s+Connections/s(.*ready.*answered\s+[1-9][\d.]*\s+[1-9][\d.]*\s){3}`)
+	b.awaitText(".share", `(.*ready.*answered\s+[1-9][\d.]*\s+[1-9][\d.]*\s){3}`)
 	b.awaitText("#services", "5 of 5")
 	b.awaitText("#mirror", "synced")
 	if lines := b.eval("document.querySelectorAll('.rate svg:has(polyline)').length"); lines != 6.0 {

@@ -54,9 +54,9 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
     const report = directors.find((d) => d.name === n.name);
     const notes = [n.name && n.addr, n.name && n.name === share.owner && "owner", n.witness && "witness"];
     return [
-      [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), detail(notes.filter(Boolean).join(" · "))],
-      [badge(n.state), detail(n.why), isFirst && !n.missing && daemons(report)],
-      n.witness ? "–" : [n.percent, !n.missing && detail(`weight ${m.weight}`)],
+      [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), " ", detail(notes.filter(Boolean).join(" · "))],
+      [badge(n.state), " ", detail(n.why), isFirst && !n.missing && daemons(report)],
+      n.witness ? "–" : [n.percent, " ", !n.missing && detail(`weight ${m.weight}`)],
       n.missing ? "–" : probes(m.clients),
       packets?.(n.name, colourOf(n)) ?? "–",
       ...connections ? [connections(n.name, colourOf(n))] : [],

@@ -77,6 +77,8 @@ func (st *Status) describeServers() string {
 	switch {
 	case !usesIPVS:
 		return "none: the directors answer clients themselves"
+	case len(clauses) == 0 && st.Daemons.CheckdState != DaemonRunning:
+		return "unknown without checkd"
 	case len(clauses) == 0:
 		return "none that checkd knows of"
 	}
