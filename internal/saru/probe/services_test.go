@@ -210,7 +210,7 @@ func TestNoRealServerViewWaitsForSlowProber(t *testing.T) {
 	for ; w.Report(now).ViewByDirector["d2"] != ViewNoRealServer && now < time.Minute; now += step {
 		w.NoteReports(now, map[string]Report{"d2": old})
 		for _, a := range w.DueProbes(now, c) {
-			w.RecordOutcome(now, a, ResetByServer)
+			w.RecordOutcome(now, a, OutcomeNoReply)
 		}
 	}
 	if now < 5*time.Second || now > 8*time.Second {

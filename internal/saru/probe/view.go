@@ -118,6 +118,10 @@ const (
 	// minFailureDurationBesideSlowProber replaces it for ViewNoRealServer beside release 0.2.0,
 	// which needs that long to notice that the real servers are dead for its peers too.
 	minFailureDurationBesideSlowProber = 6 * time.Second
+	// minRefusalDuration replaces it too if real servers have refused most of the SYNs. The director
+	// does reach them, and a health check is about to take them out. Until then one such server can
+	// get all new connections, because under NAT it has the fewest.
+	minRefusalDuration = 6 * time.Second
 )
 
 // A director's scatter counts failures between accepted connections, with the weights of a
@@ -191,6 +195,8 @@ type peerRecord struct {
 	consecutiveFailedSYNs int
 	firstFailedSYNSentAt  time.Duration
 	untried               ServiceSet
+	// synsResetByServer counts those of them that a real server refused.
+	synsResetByServer int
 	// synsResetByDirector counts the recent SYNs in a row that the director itself reset,
 	// rather than a real server.
 	synsResetByDirector int
@@ -224,7 +230,7 @@ func (r *peerRecord) addBatch(now time.Duration, results []result) {
 		return
 	}
 	if r.consecutiveFailedSYNs == 0 {
-		r.firstFailedSYNSentAt, r.untried = r.batchSentAt, firstServices(len(r.services))
+		r.firstFailedSYNSentAt, r.untried, r.synsResetByServer = r.batchSentAt, firstServices(len(r.services)), 0
 	}
 	for _, p := range results {
 		if p.Kind == SYNProbe && !p.isExtra {
@@ -308,6 +314,7 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 	}
 	r.consecutiveFailedSYNs++
 	if o != ResetByDirector {
+		r.synsResetByServer++
 		r.synsResetByDirector = 0
 	} else if r.synsResetByDirector++; r.synsResetByDirector == 1 {
 		r.firstResetSYNSentAt = r.batchSentAt
@@ -322,8 +329,11 @@ func (r *peerRecord) addOutcome(now time.Duration, a Attempt, o Outcome) {
 
 // viewAfterFailedSYNs returns the view after several SYNs that no real server accepted.
 func (r *peerRecord) viewAfterFailedSYNs(now time.Duration) View {
-	needed := r.rules.failuresForNoRealServer
-	if needed > 0 && r.consecutiveFailedSYNs >= needed && r.untried == 0 && now-r.firstFailedSYNSentAt >= r.rules.durationForNoRealServer {
+	needed, duration := r.rules.failuresForNoRealServer, r.rules.durationForNoRealServer
+	if 5*r.synsResetByServer >= 4*r.consecutiveFailedSYNs {
+		duration = max(duration, minRefusalDuration)
+	}
+	if needed > 0 && r.consecutiveFailedSYNs >= needed && r.untried == 0 && now-r.firstFailedSYNSentAt >= duration {
 		return ViewNoRealServer
 	}
 	return ViewUnclear
