@@ -157,14 +157,17 @@ func (c *Core) electOwnerWithPin(cs []candidate, issuedHere bool, pinned NodeID)
 	incumbent, stuck := c.incumbentOwner(cs, issuedHere), c.hasStrandedBuckets(cs)
 	penalties := func(s *candidate) [8]int {
 		stays := s.Node == incumbent
+		// A director that serves no client announces the least weight.
+		serves := s.rank == rankHealthy || s.Weight > 1
 		return [...]int{
 			penaltyUnless(s.canGainBuckets || stays && !stuck),
 			penaltyUnless(stays && c.Frozen()),
 			int(s.rank),
-			// A director that serves no client announces the least weight.
-			penaltyUnless(s.rank == rankHealthy || s.Weight > 1),
+			penaltyUnless(serves),
 			penaltyUnless(s.Node == pinned),
-			penaltyUnless(stays && !c.cfg.Preference.Failback),
+			// A failback to a director that serves no client gains nothing, and probes could no
+			// longer show when the owner is repaired.
+			penaltyUnless(stays && (!c.cfg.Preference.Failback || !serves)),
 			c.cfg.Preference.positionOf(s.name),
 			penaltyUnless(stays),
 		}

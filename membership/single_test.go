@@ -64,6 +64,7 @@ func TestSingleModeOwnerFollowsPreferencePinAndFitness(t *testing.T) {
 		{"a pin ends", true, "pin d0 d0, drain d0 d2, undrain d0 d2, pin d1 d1, kill d1 d2, start d1 d2"},
 		{"frozen", true, "freeze d0 d2, kill d2 d1, start d2 d1, drain d1 d1, kill d0 d1, thaw d1 d2"},
 		{"all degraded", true, "degrade d2 d1, degrade d1 d0, degrade d0 d2, empty d2 d1"},
+		{"no failback while none serves", true, "empty d2 d1, empty d1 d0, empty d0 d0, kill d0 d2"},
 		{"all drained", true, "drain d2 d1, drain d1 d0, drain d0 d0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

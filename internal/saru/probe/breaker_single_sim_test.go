@@ -135,7 +135,7 @@ func (w *ownerWorld) elect() {
 	var best *simDirector
 	penalties := func(d *simDirector) []int {
 		stays := d == w.owner
-		return []int{penalty(!stays || !w.isFrozen), rank(d), penalty(d != w.pinned), penalty(!stays || w.failback)}
+		return []int{penalty(!stays || !w.isFrozen), rank(d), penalty(d != w.pinned), penalty(!stays || w.failback && !w.hasOutage(d))}
 	}
 	for _, d := range w.all {
 		if w.hasJoined(d) && (best == nil || slices.Compare(penalties(d), penalties(best)) < 0) {

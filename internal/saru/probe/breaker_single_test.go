@@ -38,6 +38,7 @@ func TestSingleModeShareGoesToDirectorThatServes(t *testing.T) {
 		{"a repaired server gets the share back", plain, "kill-server d1, 30s, start-server d1", "d1 d2 d1", 3, "fit, fit"},
 		{"but not twice", plain, "kill-server d1, 9s, start-server d1, 9s, kill-server d1, 9s, start-server d1", "d1 d2 d1 d2", 6, "fit, fit"},
 		{"a standby with a dead server is skipped", three, "kill-server d2, 1s, kill-server d1", "d1 d3", 3, "server down, server down, fit"},
+		{"a failed owner keeps the share against a dead server", plain, "kill-server d1, 9s, block d2, 40s, unblock d2", "d1 d2", 43, "server down, fit"},
 		{"the director without a firewall is found", three, "block d1, block d2", "d1 d2 d3", 10, "unproven, unproven, fit"},
 		{"a path that is refused everywhere", pair(serverWithoutListener, ResetByDirector), "kill-server d1", "d1 d2", 5, "unproven, fit"},
 		{"a path that is silent everywhere", pair(serverWithoutListener, OutcomeNoReply), "kill-server d1", "d1 d2", 5, "unproven, fit"},
