@@ -58,6 +58,7 @@ const (
 	// ownerUndecided means that there is no owner, that it is too early to judge the owner, or
 	// that only some of the last probes failed.
 	ownerUndecided ownerResult = iota
+	// ownerNotProbed means that no probe shows whether the owner serves.
 	ownerNotProbed
 	ownerAnswered
 	// ownerPartlyAnswered means that probes fail on one path, and are answered on another.
@@ -117,6 +118,8 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 	}
 	if e.result = e.sumUpProbes(in.ReportsByPath); e.owner.Name == "" || now < e.judgeOwnerFrom {
 		e.result = ownerUndecided
+	} else if e.doProbesMissOutage() {
+		e.result = ownerNotProbed
 	}
 	// A move for one path is worth it only if the next owner may be answered on all.
 	if e.result != ownerUnanswered && (e.result != ownerPartlyAnswered || !e.hasFitStandby) || !e.isOwner {
@@ -131,6 +134,12 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 	} else if e.isOwner && e.result == ownerAnswered && now-e.lastListenedAt >= 2*viewDelay {
 		e.servesWithoutListener = true
 	}
+}
+
+// doProbesMissOutage reports whether another director has the share, and serves nobody for a
+// reason that the probes do not show. A closed port replies without any real server.
+func (e *ownerEvidence) doProbesMissOutage() bool {
+	return !e.isOwner && e.owner.HasOutage && e.owner.Notice.State.Allowance() == FullShare && e.result != ownerUnanswered
 }
 
 // readDirectors finds the owner, and takes over what the other directors know.
