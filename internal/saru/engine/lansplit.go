@@ -27,6 +27,14 @@ func isOnInterface(a netip.Addr, device string) bool {
 	return err == nil && slices.ContainsFunc(addrs, func(own nl.Addr) bool { return own.Addr() == a })
 }
 
+// mayBeUnableToSend reports whether all frames arrive at this director, the first of members,
+// while some are missing at a peer. They may be this director's.
+func mayBeUnableToSend(members []membership.MemberInfo) bool {
+	return members[0].LAN.Evidence == membership.NoFramesMissing && slices.ContainsFunc(members[1:], func(m membership.MemberInfo) bool {
+		return m.Heard && m.LAN.Evidence != membership.NoFramesMissing && m.LAN.Evidence != membership.HearsAllDirectors
+	})
+}
+
 // LANEvidenceNeeded returns a channel that gets a value when some director's frames have gone
 // missing. The receiver must then call ReportLANEvidence until they are back.
 func (e *Engine) LANEvidenceNeeded() <-chan struct{} { return e.lanEvidenceNeeded }

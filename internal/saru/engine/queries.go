@@ -53,25 +53,26 @@ func (e *Engine) missesFloodedFrames(now time.Duration) bool {
 }
 
 // OpenBucketsByDirector returns each director's open buckets, the MACs of the nodes that are
-// heard, and the result of MissesFloodedFrames, as one consistent snapshot. This node's own
-// MAC is zero. Directors across a split of the LAN have no MAC: probes between them and this
-// director fail, whichever side has the clients.
+// heard, and whether this director may have lost the clients' LAN, as one consistent snapshot.
+// This node's own MAC is zero. Directors across a split of the LAN have no MAC: probes between
+// them and this director fail, whichever side has the clients.
 func (e *Engine) OpenBucketsByDirector(ctx context.Context) ([]membership.Holding, map[string][6]byte, bool, error) {
 	var all []membership.Holding
 	macs := map[string][6]byte{}
-	unflooded, err := queryEngine(ctx, e, func(now time.Duration) bool {
+	mayHaveLostLAN, err := queryEngine(ctx, e, func(now time.Duration) bool {
 		all, macs[e.coreConfig.Node] = e.core.AppendHoldings(nil), [6]byte{}
-		for _, m := range e.core.Snapshot(now).Members {
+		members := e.core.Snapshot(now).Members
+		for _, m := range members {
 			if m.Heard && !m.IsAcrossSplit {
 				macs[m.Name] = e.addrsByPeer[m.Node].mac
 			}
 		}
-		return e.missesFloodedFrames(now)
+		return e.missesFloodedFrames(now) || mayBeUnableToSend(members)
 	})
 	if err != nil {
 		return nil, nil, false, err
 	}
-	return all, macs, unflooded, nil
+	return all, macs, mayHaveLostLAN, nil
 }
 
 // MACsByDirector returns the MACs on the clients' LAN of the other directors that are heard, as

@@ -48,8 +48,9 @@
 //
 // If two directors get no reply through each other, one of them may have lost the
 // clients' LAN. That director hears no other host there either, while its peer does
-// (Report.LANReach). If their reach is unknown, neither is at fault. That is needed only
-// beside version 0.2.0: newer directors do not probe each other across a split of the LAN.
+// (Report.LANReach). If their reach is unknown, neither is at fault. That is needed only if
+// a director receives and cannot send, or beside version 0.2.0. Otherwise directors do not probe
+// each other across a split of the LAN.
 //
 // In mode single a [SingleModeBreaker] takes the place of Assess and CircuitBreaker.
 package probe

@@ -27,7 +27,7 @@ import (
 
 // An Engine is what a Monitor needs of the engine. *engine.Engine is one.
 type Engine interface {
-	OpenBucketsByDirector(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, unflooded bool, err error)
+	OpenBucketsByDirector(ctx context.Context) (all []membership.Holding, macs map[string][6]byte, mayHaveLostLAN bool, err error)
 	SetFault(ctx context.Context, f fault.Fault)
 	IsTrialCostly(ctx context.Context) (bool, error)
 	CountDroppedMessages(ctx context.Context, why error, n uint64)

@@ -35,8 +35,9 @@ const (
 type neighbourMonitor struct {
 	device    string
 	pingNodes []netip.Addr
-	// missesPeerFrames means that other directors are alive, but none of their frames arrives.
-	missesPeerFrames atomic.Bool
+	// mayHaveLostLAN means that other directors are alive, but none of their frames arrives, or
+	// that this director's frames may not arrive there.
+	mayHaveLostLAN atomic.Bool
 
 	mu sync.Mutex
 	// routerMACByIs4 has the MAC of the IPv4 router under true, and that of the IPv6 router under
@@ -52,14 +53,14 @@ func (n *neighbourMonitor) routerMAC(is4 bool) [6]byte {
 	return n.routerMACByIs4[is4]
 }
 
-// currentLANReach reports whether any neighbour answers. If two directors miss each other's
-// frames, the one that no neighbour answers has lost the LAN. That decides only beside a
-// director of version 0.2.0: newer ones compare their evidence in heartbeats, and do not probe
-// each other across a split.
+// currentLANReach reports whether any neighbour answers. If two directors get no reply through
+// each other, the one that no neighbour answers has lost the LAN. That decides if one of them only
+// cannot send, or is of version 0.2.0. Otherwise they compare their evidence in heartbeats, and do
+// not probe each other.
 func (n *neighbourMonitor) currentLANReach() probe.LANReach {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.missesPeerFrames.Load() {
+	if !n.mayHaveLostLAN.Load() {
 		n.lanReach = probe.ReachUnknown
 	}
 	return n.lanReach
@@ -70,7 +71,7 @@ func (n *neighbourMonitor) run(ctx context.Context) {
 	var checkedAt time.Time
 	var learnt []netip.Addr
 	for task.AwaitNextPeriod(ctx, neighbourTimeout) {
-		alone := n.missesPeerFrames.Load()
+		alone := n.mayHaveLostLAN.Load()
 		if !alone && time.Since(checkedAt) < routeCheckInterval {
 			continue
 		}

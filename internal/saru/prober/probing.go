@@ -115,11 +115,11 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 
 // readOpenBuckets records the open buckets of each director that is heard.
 func (m *Monitor) readOpenBuckets(ctx context.Context) error {
-	all, macs, unflooded, err := m.cfg.Engine.OpenBucketsByDirector(ctx)
+	all, macs, mayHaveLostLAN, err := m.cfg.Engine.OpenBucketsByDirector(ctx)
 	if err != nil {
 		return err
 	}
-	m.neighbours.missesPeerFrames.Store(m.sendsProbes.Load() && unflooded)
+	m.neighbours.mayHaveLostLAN.Store(m.sendsProbes.Load() && mayHaveLostLAN)
 	present := map[string]bool{}
 	for _, a := range all {
 		mac, heard := macs[a.Name]
