@@ -26,8 +26,8 @@ var errBadReportFrame = errors.New("frame is no report on probes")
 
 // A reportFrameTransport carries reportSets in Ethernet frames between directors that hear each
 // other's heartbeats, but no gossip. A firewall that keeps clients out may keep gossip out as
-// well, and the director behind it must still learn of its fault. While gossip works, a
-// reportFrameTransport sends nothing.
+// well, and the director behind it must still learn of its fault. While gossip delivers the
+// reportSets, a reportFrameTransport sends nothing.
 type reportFrameTransport struct {
 	conn         *transport.FrameConn
 	replyTimeout time.Duration
@@ -102,14 +102,22 @@ func openReportFrameTransport(s *settings.Share) (*reportFrameTransport, error) 
 	return &reportFrameTransport{conn, probe.ReplyTimeout(s.Lease), exchange}, nil
 }
 
+// doesGossipDeliverReports reports whether gossip has a director's probe reports, if it makes any.
+// Gossip drops reports that are too long for it, as those on many services in both address
+// families may be. Version 0.1.0 makes no reports and could not open a request for them, so only
+// directors that announce a digest are asked then.
+func doesGossipDeliverReports(peers map[string]gossip.Peer, name string) bool {
+	p, isMember := peers[name]
+	return isMember && (p.ProbeResults != "" || p.ReportDigest == "")
+}
+
 // exchange reads the frames that have arrived, and sends those that are due. It returns how
 // many frames did not open.
 func (t *reportFrameTransport) exchange(now time.Duration, heard map[string]*bucketHistory, peers map[string]gossip.Peer, own string) (refused uint64) {
 	maps.DeleteFunc(t.lastFrameByDirector, func(_ string, l reportFrame) bool { return now-l.receivedAt > reportFrameLifetime+t.replyTimeout })
 	refused = t.conn.ReadWaitingFrames(func(plain []byte) { t.receive(now, plain, heard) })
 	for name, h := range heard {
-		_, gossips := peers[name]
-		if b := t.frameFor(name, gossips, own); b != nil && h.directorMAC != [6]byte{} {
+		if b := t.frameFor(name, doesGossipDeliverReports(peers, name), own); b != nil && h.directorMAC != [6]byte{} {
 			t.conn.SendFrame(b, h.directorMAC)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"saru/internal/gossip"
 	"saru/test/released"
 )
 
@@ -22,6 +23,15 @@ func TestReportFrameMustEchoCurrentChallenge(t *testing.T) {
 		m.receive(0, answer, heard)
 		if text, ok := m.reportsFrom("d1"); ok != (m == d2) || ok && text != "news" {
 			t.Errorf("%s has %q, %v", name, text, ok)
+		}
+	}
+}
+
+func TestReportsThatGossipDropsAreRequestedInFrames(t *testing.T) {
+	peers := map[string]gossip.Peer{"short": {ProbeResults: "0-w/  1", ReportDigest: "x"}, "too long": {ReportDigest: "x"}, "0.1.0": {}}
+	for name, want := range map[string]bool{"short": true, "too long": false, "0.1.0": true, "blocked": false} {
+		if got := doesGossipDeliverReports(peers, name); got != want {
+			t.Errorf("%s: gossip delivers the reports: %v, want %v", name, got, want)
 		}
 	}
 }
