@@ -131,16 +131,16 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.Flags&FlagChange != 0 {
 		hb.Change = Change{r.Uint64(), r.Uint64(), Step(r.Uint8())}
 	}
-	if hb.Flags&FlagMore != 0 {
-		hb.MoreFlags = r.Uint16()
+	if hb.Flags&flagMore != 0 {
+		hb.moreFlags = r.Uint16()
 	}
-	if hb.MoreFlags&moreFlagMACs != 0 {
+	if hb.moreFlags&moreFlagMACs != 0 {
 		hb.MACs = r.readMACs()
 	}
-	if hb.MoreFlags&moreFlagStanding != 0 {
+	if hb.moreFlags&moreFlagStanding != 0 {
 		hb.standing = standing{r.Uint8(), r.Uint16(), r.Uint32()}
 	}
-	if hb.MoreFlags&moreFlagLAN != 0 {
+	if hb.moreFlags&moreFlagLAN != 0 {
 		hb.LAN = r.readLANReport()
 	}
 	return hb.Change.Step <= StepAsksBack

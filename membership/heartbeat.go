@@ -110,7 +110,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 	heard := hb.Heard[:0]
 	*hb = Heartbeat{
 		Header: c.newHeader(), N: c.lease.lastSentSeq + 1, Lease: c.announcedLease(), Shape: c.cfg.Shape, Host: c.cfg.Host,
-		State: c.state, Flags: c.heartbeatFlags(), MoreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs, standing: c.standing.announced, LAN: c.lanSplit.report,
+		State: c.state, Flags: c.heartbeatFlags(), moreFlags: c.moreHeartbeatFlags(), MACs: c.cfg.MACs, standing: c.standing.announced, LAN: c.lanSplit.report,
 		Since:  Epoch{Term: c.assignment.seniority.Term, Counter: c.assignment.seniority.Counter},
 		Weight: c.cfg.Weight, Reach: c.health.reachablePingNodes, Freeze: c.operator.freezeToggleCount, Pin: c.operator.pin, Change: c.currentDivisionChange(),
 		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
@@ -150,7 +150,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 }
 
 func (c *Core) heartbeatFlags() uint16 {
-	f := uint16(FlagMore)
+	f := uint16(flagMore)
 	set := func(on bool, flag uint16) {
 		if on {
 			f |= flag
@@ -197,7 +197,7 @@ func (c *Core) needsImmediateHeartbeat() bool {
 	c.composeHeartbeat(next)
 	const urgent = FlagLeave | FlagAside | FlagGoing | FlagDegraded | FlagIneligible | FlagCut
 	if next.Open != last.Open || next.Want != last.Want || next.Rest != last.Rest || next.State != last.State || (next.Flags^last.Flags)&urgent != 0 ||
-		next.MoreFlags != last.MoreFlags || next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change || len(next.Heard) != len(last.Heard) {
+		next.moreFlags != last.moreFlags || next.Epoch != last.Epoch || next.Freeze != last.Freeze || next.Pin != last.Pin || next.Change != last.Change || len(next.Heard) != len(last.Heard) {
 		return true
 	}
 	for i := range next.Heard {

@@ -101,7 +101,7 @@ func TestLoneCutOffDirectorIsReplacedWithinLeaseWait(t *testing.T) {
 func TestMACsAndLANReportSurviveEncoding(t *testing.T) {
 	for _, host := range []netip.Addr{{}, netip.MustParseAddr("10.9.0.1"), netip.MustParseAddr("fe80::1")} {
 		hb := Heartbeat{
-			Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: FlagMore, MoreFlags: moreFlagMACs | moreFlagLAN,
+			Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: flagMore, moreFlags: moreFlagMACs | moreFlagLAN,
 			MACs: MACs{[6]byte{2, 1, 2, 3, 4, 5}, [6]byte{2, 6, 7, 8, 9, 10}}, LAN: LANReport{HearsClients, true, host},
 		}
 		b := hb.Append(nil)

@@ -38,9 +38,9 @@ func (c *Core) claimsResources() bool { return c.operator.resourcesClaimedSince 
 
 func (c *Core) resourceClaimOf(p *peer) ResourceClaim {
 	switch {
-	case !p.isHeard || c.isReplay(p) || !p.hasFlag(FlagMore):
+	case !p.isHeard || c.isReplay(p) || !p.hasFlag(flagMore):
 		return ClaimUnknown
-	case p.heartbeat.MoreFlags&moreFlagResources != 0:
+	case p.heartbeat.moreFlags&moreFlagResources != 0:
 		return ClaimHeld
 	// A deaf peer never echoes the claim. The resources must not stay down for its sake.
 	case !c.claimsResources() || c.isDeaf(p):

@@ -61,7 +61,7 @@ func TestSuccessorKeepsTheResourceClaim(t *testing.T) {
 	p, a, _ := newSettledPair()
 	a.SetResourceClaim(p.now, true)
 	var hb Heartbeat
-	if a.Successor(a.cfg, p.now).composeHeartbeat(&hb); hb.MoreFlags&moreFlagResources == 0 {
+	if a.Successor(a.cfg, p.now).composeHeartbeat(&hb); hb.moreFlags&moreFlagResources == 0 {
 		t.Error("the successor's heartbeat has no claim")
 	}
 }

@@ -93,7 +93,7 @@ func (c *Core) standingOf(id NodeID) (s standing, ok bool) {
 		return c.standing.announced, c.cfg.Single
 	}
 	if p := c.peer(id); p != nil {
-		return p.heartbeat.standing, p.heartbeat.MoreFlags&moreFlagStanding != 0
+		return p.heartbeat.standing, p.heartbeat.moreFlags&moreFlagStanding != 0
 	}
 	return s, false
 }

@@ -103,7 +103,7 @@ func TestLoneDirectorWithClientsKeepsShareAgainstLargerSide(t *testing.T) {
 }
 
 func TestStandingSurvivesEncoding(t *testing.T) {
-	hb := Heartbeat{Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: FlagMore, MoreFlags: moreFlagStanding, standing: standing{1, 2, 3}}
+	hb := Heartbeat{Header: Header{From: ID("d1")}, Name: "d1", Words: 1, Flags: flagMore, moreFlags: moreFlagStanding, standing: standing{1, 2, 3}}
 	b := hb.Append(nil)
 	if m, err := Decode(b); err != nil || m.(*Heartbeat).standing != hb.standing || len(b) != hb.size() {
 		t.Errorf("%d bytes, want %d, decoded as %+v, %v", len(b), hb.size(), m, err)

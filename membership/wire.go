@@ -184,19 +184,19 @@ const (
 	// FlagChange means that the sender takes part in changes of division. A Change follows the
 	// echoes and the Pin.
 	FlagChange
-	// FlagMore means that Heartbeat.MoreFlags follows the Change. Versions up to 0.2.0 never
+	// flagMore means that Heartbeat.moreFlags follows the Change. Versions up to 0.2.0 never
 	// set it, so it also shows that the sender knows those flags.
-	FlagMore
+	flagMore
 )
 
-// The flags of Heartbeat.MoreFlags.
+// The flags of Heartbeat.moreFlags.
 const (
 	// moreFlagResources means that the sender runs the share's resources, or is about to start
 	// them.
 	moreFlagResources = 1 << iota
-	// moreFlagMACs means that Heartbeat.MACs follows the MoreFlags.
+	// moreFlagMACs means that Heartbeat.MACs follows the moreFlags.
 	moreFlagMACs
-	// moreFlagStanding means that the sender's standing follows MoreFlags. It is set in mode single.
+	// moreFlagStanding means that the sender's standing follows the MACs. It is set in mode single.
 	moreFlagStanding
 	// moreFlagLAN means that Heartbeat.LAN follows the standing.
 	moreFlagLAN
@@ -257,8 +257,8 @@ type Heartbeat struct {
 	Pin Pin
 	// Change is sent only with FlagChange.
 	Change Change
-	// MoreFlags is sent only with FlagMore.
-	MoreFlags uint16
+	// moreFlags is sent only with flagMore.
+	moreFlags uint16
 	// MACs is zero if the sender has no share, or is of a version up to 0.2.0.
 	MACs MACs
 	// standing is sent only with moreFlagStanding.
@@ -401,17 +401,17 @@ func (h *Heartbeat) Append(b []byte) []byte {
 		b = binary.BigEndian.AppendUint64(b, h.Change.Next)
 		b = append(b, byte(h.Change.Step))
 	}
-	if h.Flags&FlagMore != 0 {
-		b = binary.BigEndian.AppendUint16(b, h.MoreFlags)
-		if h.MoreFlags&moreFlagMACs != 0 {
+	if h.Flags&flagMore != 0 {
+		b = binary.BigEndian.AppendUint16(b, h.moreFlags)
+		if h.moreFlags&moreFlagMACs != 0 {
 			b = h.MACs.append(b)
 		}
-		if h.MoreFlags&moreFlagStanding != 0 {
+		if h.moreFlags&moreFlagStanding != 0 {
 			b = append(b, h.standing.reachesPingNode)
 			b = binary.BigEndian.AppendUint16(b, h.standing.clientRecency)
 			b = binary.BigEndian.AppendUint32(b, h.standing.ownedSeconds)
 		}
-		if h.MoreFlags&moreFlagLAN != 0 {
+		if h.moreFlags&moreFlagLAN != 0 {
 			b = h.LAN.append(b)
 		}
 	}
@@ -443,15 +443,15 @@ func (h *Heartbeat) sizeWithoutSets() int {
 	if h.Flags&FlagChange != 0 {
 		size += divisionChangeSize
 	}
-	if h.Flags&FlagMore != 0 {
+	if h.Flags&flagMore != 0 {
 		size += moreFlagsSize
-		if h.MoreFlags&moreFlagMACs != 0 {
+		if h.moreFlags&moreFlagMACs != 0 {
 			size += macsSize
 		}
-		if h.MoreFlags&moreFlagStanding != 0 {
+		if h.moreFlags&moreFlagStanding != 0 {
 			size += standingSize
 		}
-		if h.MoreFlags&moreFlagLAN != 0 {
+		if h.moreFlags&moreFlagLAN != 0 {
 			size += lanReportSize
 		}
 	}
