@@ -31,7 +31,8 @@
 //   - A director that sends no reports counts neither for nor against any other.
 //   - A director takes its whole share back at most once a minute.
 //   - A director sends at most MaxProbesPerSecond probes a second on average, however many
-//     peers it has. Bursts use at most MaxSavedProbes that it has saved.
+//     peers it has. Bursts use at most MaxSavedProbes that it has saved. Both limits hold for
+//     each path, and many shares raise them.
 //
 // # From replies to a smaller share
 //
