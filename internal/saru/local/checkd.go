@@ -36,6 +36,9 @@ type CheckdMonitor struct {
 	// Only Run uses these fields.
 	reporter reporter
 	wasGone  bool
+	// isStarting is true if checkd's latest answer said so. It outlasts unanswered polls, so that a
+	// checkd that keeps crashing during its start counts as one long start.
+	isStarting bool
 	// isGivingShareAway is true while a stale table degrades the director.
 	isGivingShareAway bool
 }
@@ -117,6 +120,9 @@ func (m *CheckdMonitor) handlePoll(ctx context.Context, start, now time.Time, s 
 		m.config.Events.Note(eventlog.KindCheckd, "checkd answers again")
 	}
 	m.wasGone = isGone
+	if s != nil || !m.IsExpected() {
+		m.isStarting = s != nil && s.IsStarting
+	}
 
 	var findings []finding
 	var stale finding
@@ -125,7 +131,7 @@ func (m *CheckdMonitor) handlePoll(ctx context.Context, start, now time.Time, s 
 	}
 	if isGone {
 		stale.Message, stale.Remedy = "checkd does not answer", m.remedyForAbsence()
-	} else if s != nil && s.IsStarting {
+	} else if m.isStarting {
 		stale.Message, stale.Remedy, stale.delay = "checkd has not finished its start", "see checkd's log if this lasts", maxCheckdStartTime
 	}
 	// A stale table harms clients only if a server fails, but a move without syncd ends
