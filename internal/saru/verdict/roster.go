@@ -17,7 +17,7 @@ type Roster struct {
 	// unlistedAddrs has the addresses that a reload removed from cluster.join. The operator may
 	// stop such a node before or after the reload.
 	unlistedAddrs []string
-	// forgotten has the nodes of 'saru forget', until they are heard again.
+	// forgotten has the nodes that were removed or renamed, until they are heard again.
 	forgotten []MissingNode
 }
 
@@ -41,14 +41,28 @@ func (r *Roster) IsExpected(name, addr string) bool {
 	return !slices.Contains(r.unlistedAddrs, addr) && !slices.ContainsFunc(r.forgotten, func(n MissingNode) bool { return n.isNode(name, addr) })
 }
 
+// updateForgotten expects the nodes again that are heard, and forgets those that are gone for good.
+func (r *Roster) updateForgotten(members []Member) {
+	heard := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.isMissing() })
+	for _, m := range heard {
+		r.forgotten = slices.DeleteFunc(r.forgotten, func(n MissingNode) bool { return n.isNode(m.Name, m.Addr) })
+	}
+	// A node whose address and role another has taken was renamed, as by an upgrade from 0.1.0.
+	for _, m := range members {
+		isSuccessor := func(o Member) bool { return o.Addr == m.Addr && o.IsWitness == m.IsWitness }
+		if m.isMissing() && m.Addr != "" && r.IsExpected(m.Name, "") && slices.ContainsFunc(heard, isSuccessor) {
+			r.Forget(m.Name, "")
+		}
+	}
+}
+
 // FindMissing returns the expected nodes that are not heard. members lists the nodes that were
 // heard since the start, and rejectedAddrs the senders whose heartbeats are rejected.
 func (r *Roster) FindMissing(now time.Time, members []Member, rejectedAddrs []string) (missing []MissingNode) {
+	r.updateForgotten(members)
 	heardWithoutAddr := 0
 	for _, m := range members {
-		if !m.isMissing() {
-			r.forgotten = slices.DeleteFunc(r.forgotten, func(n MissingNode) bool { return n.isNode(m.Name, m.Addr) })
-		} else if r.IsExpected(m.Name, m.Addr) {
+		if m.isMissing() && r.IsExpected(m.Name, m.Addr) {
 			n := MissingNode{Name: m.Name, Addr: m.Addr, State: NodeUnreachable, IsWitness: m.IsWitness, Since: now.Add(-m.SinceLastHeard).Round(time.Second)}
 			if m.State == stateLeft {
 				n.State = NodeStopped
