@@ -15,16 +15,17 @@ type Roster struct {
 	// listedAddrs has the addresses of cluster.join, without this director's own.
 	listedAddrs []string
 	// unlistedAddrs has the addresses that a reload removed from cluster.join. The operator may
-	// stop such a node before or after the reload.
+	// stop such a node before or after the reload. Once it is gone, it moves to forgotten.
 	unlistedAddrs []string
 	// forgotten has the nodes that were removed or renamed, until they are heard again.
 	forgotten []MissingNode
 }
 
 // SetListed sets the other nodes' addresses in cluster.join. A node whose address was listed
-// before, and is not now, is no longer expected.
+// before, and is not now, is no longer expected. One that is newly listed is expected again.
 func (r *Roster) SetListed(addrs []string) {
 	isListed := func(a string) bool { return slices.Contains(addrs, a) }
+	r.forgotten = slices.DeleteFunc(r.forgotten, func(n MissingNode) bool { return isListed(n.Addr) && !slices.Contains(r.listedAddrs, n.Addr) })
 	r.unlistedAddrs = keepLatest(slices.DeleteFunc(slices.Concat(r.unlistedAddrs, r.listedAddrs), isListed))
 	r.listedAddrs = slices.Compact(slices.Sorted(slices.Values(addrs)))
 }
@@ -54,6 +55,13 @@ func (r *Roster) updateForgotten(members []Member) {
 			r.Forget(m.Name, "")
 		}
 	}
+	r.unlistedAddrs = slices.DeleteFunc(r.unlistedAddrs, func(addr string) bool {
+		isGone := !slices.ContainsFunc(heard, func(m Member) bool { return m.Addr == addr })
+		if isGone {
+			r.Forget("", addr)
+		}
+		return isGone
+	})
 }
 
 // FindMissing returns the expected nodes that are not heard. members lists the nodes that were
