@@ -121,11 +121,12 @@ func Combine(shares []ShareVerdict) *Verdict {
 }
 
 // mergeAcrossDirectors joins the problems that differ only in their directors, such as a dead
-// real server that all directors report.
+// real server that all directors report. On a director without clients the same cause only
+// reduces redundancy.
 func mergeAcrossDirectors(all []Problem) (merged []Problem) {
 	for _, p := range all {
 		i := slices.IndexFunc(merged, func(o Problem) bool {
-			return p.hasSameCause(o) && (p.Effect == o.Effect || p.Kind != KindClientsUnanswered)
+			return p.hasSameCause(o) && (p.Effect == o.Effect || p.Effect == effectLessRedundancy || o.Effect == effectLessRedundancy)
 		})
 		if i < 0 || p.describesDirectorState() {
 			merged = append(merged, p)
