@@ -131,6 +131,10 @@ func (r *Report) Normalize() {
 	}
 	sortWorstFirst(r.Problems)
 	if more := len(r.Problems) - maxProblemsInReport; more > 0 {
+		// Any host on the LAN can cause these kinds, so they are the first to be cut.
+		isOfOtherHost := func(p Problem) bool { return p.Kind == KindAddressConflict || p.Kind == KindPeerRejected }
+		ofOtherHosts := slices.DeleteFunc(slices.Clone(r.Problems), func(p Problem) bool { return !isOfOtherHost(p) })
+		r.Problems = append(slices.DeleteFunc(r.Problems, isOfOtherHost), ofOtherHosts...)
 		r.Problems = append(r.Problems[:maxProblemsInReport-1], Problem{
 			Kind: KindOther, Level: Degraded, Effect: "not all problems are shown", Cause: fmt.Sprintf("%d more problems", more+1), Remedy: "see the log there",
 		})
