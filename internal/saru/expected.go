@@ -98,7 +98,7 @@ func (rs *runningShare) listSharedSettings() []verdict.Setting {
 		verdict.NewSetting("share.probe_ports", formatSet(s.ProbePorts)),
 	}
 	if digest := rs.checkdMonitor.ConfigDigest(); digest != "" {
-		all = append(all, verdict.NewOpaqueSetting("checkd's configuration", digest))
+		all = append(all, verdict.NewOpaqueSetting(verdict.CheckdSettingName, digest))
 	}
 	if s.Mode.UsesSharedMAC() {
 		all = append(all, verdict.NewSetting("share.mac", s.SharedMAC.String()))

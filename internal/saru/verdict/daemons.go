@@ -21,8 +21,8 @@ func (s *Share) isExplainedByDaemons(m *Member, p Problem) bool {
 	case fault.SourceSyncdPeers.String():
 		return hasOther(func(o *Member) bool { return o.hasFault(fault.SourceSyncd) || lacks(o, "syncd") })
 	case fault.SourceCheckdFiles.String():
-		// findDifferences compares the configurations of all directors that make reports.
-		return hasOther(func(o *Member) bool { return o.Report != nil }) && !hasOther(func(o *Member) bool { return o.Report == nil })
+		// findDifferences also names the directors, if their reports show the difference.
+		return len(describeValues(CheckdSettingName, s.listReportingDirectors())) > 1
 	case fault.SourceIPVS.String():
 		// The director waits for a real server, and another problem names the services.
 		return p.Level == Degraded && m.hasFault(fault.SourceServices)

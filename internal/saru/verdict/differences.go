@@ -8,6 +8,9 @@ import (
 // maxShownValueBytes bounds Setting.Value.
 const maxShownValueBytes = 60
 
+// CheckdSettingName names the Setting that stands for checkd's services and checks.
+const CheckdSettingName = "checkd's configuration"
+
 // A Setting is a value that should be the same on all directors.
 type Setting struct {
 	// Name is the key, as in "share.prefer".
@@ -28,7 +31,7 @@ func NewOpaqueSetting(name, value string) Setting { return Setting{name, "", dig
 // daemon that only some of them have. A setting that a report lacks is not compared with it, so
 // later releases can add settings.
 func (s *Share) findDifferences() (all []Problem) {
-	reporters := slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return m.Report == nil || m.IsWitness || m.isMissing() })
+	reporters := s.listReportingDirectors()
 	var settings, daemons []string
 	for _, m := range reporters {
 		for _, setting := range m.Report.Settings {
@@ -57,6 +60,10 @@ func (s *Share) findDifferences() (all []Problem) {
 		}
 	}
 	return all
+}
+
+func (s *Share) listReportingDirectors() []Member {
+	return slices.DeleteFunc(s.sortMembersByName(), func(m Member) bool { return m.Report == nil || m.IsWitness || m.isMissing() })
 }
 
 // describeValues returns a text for each value that a setting has, with the directors that have it.
