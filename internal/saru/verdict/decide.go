@@ -79,7 +79,7 @@ func Decide(s *Share) *Verdict {
 	v := &Verdict{Missing: s.listMissingNodes()}
 	v.ServingDirectors, v.ExpectedDirectors = s.countDirectors(v.Missing)
 	all := slices.Concat(s.findClientProblems(), describeMissingNodes(v.Missing), s.findDirectorProblems(len(v.Missing) > 0), s.findDifferences())
-	v.setProblems(mergeAcrossDirectors(all), s.describeWhoServes(v), s.describeAnswers())
+	v.setProblems(dropConsequences(mergeAcrossDirectors(all), v.Missing), s.describeWhoServes(v), s.describeAnswers())
 	return v
 }
 

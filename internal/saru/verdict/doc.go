@@ -28,4 +28,5 @@
 //	clients.go      the problems that leave clients unserved, and the summary
 //	directors.go    the problems of single directors
 //	differences.go  the settings and daemons in which directors differ
+//	causes.go       the problems that only follow from others; daemons.go has those of the daemons
 package verdict

@@ -58,6 +58,7 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 		r.Problems = append(r.Problems, p)
 		r.IsStateExplained = r.IsStateExplained ||
 			r.State == stateDegraded && f.Effect == fault.EffectDegrade ||
+			r.State != stateReady && r.State != stateDraining && f.Effect == fault.EffectCloseShare ||
 			r.State == stateJoining && f.JoinRule != fault.JoinAlways
 	}
 }

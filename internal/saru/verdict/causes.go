@@ -1,0 +1,62 @@
+package verdict
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"saru/internal/saru/fault"
+)
+
+// dropConsequences leaves out the problems that follow from another one, because several
+// detectors often notice one failure. A problem gives way only to one that is at least as bad, so
+// the level stays the same.
+func dropConsequences(all []Problem, missing []MissingNode) []Problem {
+	return slices.DeleteFunc(slices.Clone(all), func(p Problem) bool {
+		return slices.ContainsFunc(all, func(cause Problem) bool { return cause.Level >= p.Level && p.followsFrom(&cause, missing) })
+	})
+}
+
+// followsFrom reports whether cause describes the same failure as p, and more exactly.
+func (p *Problem) followsFrom(cause *Problem, missing []MissingNode) bool {
+	isForeign := cause.hasSource(fault.SourceForeignDirector, fault.SourceForeignCluster)
+	switch p.Kind {
+	case KindDirectorMissing:
+		return isForeign && slices.ContainsFunc(missing, func(n MissingNode) bool { return n.Label() == p.Directors[0] && cause.namesAddrsOf(n.Addr) })
+	case KindPeerRejected:
+		return isForeign && cause.namesAddrsOf(p.Cause)
+	case fault.SourceProbedServices.String():
+		return cause.hasSource(fault.SourceServices) && cause.namesAddrsOf(p.Cause)
+	case KindClientsUnanswered:
+		// A problem that fails clients stays, because the summary begins with its effect.
+		return p.Level == Degraded && cause.hasSource(fault.SourceListener, fault.SourceCheckd, fault.SourceIPVS) && cause.hasDirectorsOf(p)
+	case KindFilter:
+		return cause.hasSource(fault.SourceFilterReplacements) && cause.hasDirectorsOf(p)
+	}
+	return false
+}
+
+func (p *Problem) hasSource(sources ...fault.Source) bool {
+	return slices.ContainsFunc(sources, func(s fault.Source) bool { return p.Kind == s.String() })
+}
+
+func (p *Problem) hasDirectorsOf(o *Problem) bool { return containsAll(p.Directors, o.Directors) }
+
+// namesAddrsOf reports whether text has addresses, and p's effect and cause name them all.
+func (p *Problem) namesAddrsOf(text string) bool {
+	addrs := listAddrsIn(text)
+	return len(addrs) > 0 && containsAll(listAddrsIn(p.Effect+" "+p.Cause), addrs)
+}
+
+// listAddrsIn returns the words of text that are IP addresses, with or without a port.
+func listAddrsIn(text string) []string {
+	return slices.DeleteFunc(strings.Fields(strings.ReplaceAll(text, ",", " ")), func(word string) bool {
+		_, addrErr := netip.ParseAddr(word)
+		_, portErr := netip.ParseAddrPort(word)
+		return addrErr != nil && portErr != nil
+	})
+}
+
+func containsAll(list, wanted []string) bool {
+	return !slices.ContainsFunc(wanted, func(s string) bool { return !slices.Contains(list, s) })
+}

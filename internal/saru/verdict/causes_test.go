@@ -1,0 +1,114 @@
+package verdict
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"saru/internal/saru/fault"
+)
+
+func listKinds(v *Verdict) (kinds []string) {
+	for _, p := range v.Problems {
+		kinds = append(kinds, p.Kind)
+	}
+	return kinds
+}
+
+func TestConsequencesOfListedProblemAreLeftOut(t *testing.T) {
+	otherKey := func(missingAddr string) func(*Share) {
+		return func(s *Share) {
+			for _, m := range s.Members {
+				m.Report.Missing = []MissingNode{{Addr: missingAddr, State: NodeNeverHeard}}
+				m.Report.Problems = []Problem{{Kind: KindPeerRejected, Level: Degraded, Cause: missingAddr + " has another key"}}
+				m.Report.AddFaults([]fault.Fault{{Source: fault.SourceForeignDirector, Message: "10.9.0.50, 10.9.0.51 and 10.9.0.52 run with another key"}})
+			}
+		}
+	}
+	deadService := func(probed string, isCertain bool) func(*Share) {
+		return func(s *Share) {
+			s.Members[0].Report.AddFaults([]fault.Fault{
+				{Source: fault.SourceServices, FailsClients: isCertain, Impact: "clients of tcp [2001:db8::1]:80 get no answer", Message: "no real server is up"},
+				{Source: fault.SourceProbedServices, FailsClients: true, Message: "connections to " + probed + " are accepted through no director"},
+			})
+		}
+	}
+	serverDown := func(probed int) func(*Share) {
+		return func(s *Share) {
+			handOver(s, 1)
+			handOver(s, 2)
+			s.Members[1].Report.AddFaults([]fault.Fault{{Source: fault.SourceListener, FailsClients: true, Message: "no server listens"}})
+			s.Members[probed].Probes = ProbeResult{IsUnanswered: true, Failure: "connections are refused"}
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*Share)
+		want   []string
+	}{
+		"a director has another key":         {otherKey("10.9.0.50"), []string{"foreign_director"}},
+		"and a further one is missing":       {otherKey("10.9.0.5"), []string{"director_missing", "peer_rejected", "foreign_director"}},
+		"checks and probes find one service": {deadService("[2001:db8::1]:80", true), []string{"services"}},
+		"probes find a further service":      {deadService("[2001:db8::1]:80, [2001:db8::1]:443", true), []string{"services", "services_unanswered"}},
+		"only probes show that clients fail": {deadService("[2001:db8::1]:80", false), []string{"services_unanswered", "services"}},
+		"a standby's server is down":         {serverDown(1), []string{"server_not_listening"}},
+		"and probes fail through another":    {serverDown(2), []string{"clients_unanswered", "server_not_listening"}},
+		"a link is down": {func(s *Share) {
+			handOver(s, 1)
+			setState(s, 1, stateJoining)
+			s.Members[1].Report.AddFaults([]fault.Fault{{Source: fault.SourceKernelState, Effect: fault.EffectCloseShare, Message: "interface eth0 is down"}})
+		}, []string{"kernel_state"}},
+	} {
+		s := healthyShare()
+		c.change(s)
+		if v := Decide(s); !slices.Equal(listKinds(v), c.want) {
+			t.Errorf("%s: %v, want %v: %s", name, listKinds(v), c.want, v.Reason())
+		}
+	}
+}
+
+func TestSameCauseInDifferentServicesIsNotMerged(t *testing.T) {
+	s := healthyShare()
+	handOver(s, 0)
+	for i, port := range []int{80, 80, 443} {
+		s.Members[i].Report.AddFaults([]fault.Fault{{
+			Source: fault.SourceServices, FailsClients: true, Impact: fmt.Sprintf("clients of port %d get no answer", port), Message: "no real server is up",
+		}})
+	}
+	var got []string
+	for _, p := range Decide(s).Problems {
+		got = append(got, p.Text())
+	}
+	want := []string{"clients of port 80 get no answer (d1, d2: no real server is up)", "clients of port 443 get no answer (d3: no real server is up)"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// The checkd that differs may run on a machine without saru, so that no report has its digest.
+func TestDifferingCheckdCountsAlthoughReportsAgree(t *testing.T) {
+	s := healthyShare()
+	for _, m := range s.Members {
+		m.Report.Settings = []Setting{NewOpaqueSetting("checkd's configuration", "a")}
+		m.Report.AddFaults([]fault.Fault{{Source: fault.SourceCheckdFiles, Message: "differs"}})
+	}
+	if got := listKinds(Decide(s)); !slices.Equal(got, []string{"checkd_files"}) {
+		t.Errorf("the reports agree: %v", got)
+	}
+	s.Members[1].Report.Settings = []Setting{NewOpaqueSetting("checkd's configuration", "b")}
+	if got := listKinds(Decide(s)); !slices.Equal(got, []string{KindSettingsDiffer}) {
+		t.Errorf("the reports differ: %v", got)
+	}
+}
+
+func TestHostsWithoutKeyCannotDisplaceFaultsFromReport(t *testing.T) {
+	m := healthyShare().Members[0]
+	for i := range 16 {
+		for _, kind := range []string{KindAddressConflict, KindPeerRejected} {
+			m.Report.Problems = append(m.Report.Problems, Problem{Kind: kind, Level: Degraded, Cause: fmt.Sprint("host ", i)})
+		}
+	}
+	m.Report.AddFaults([]fault.Fault{{Source: fault.SourceSyncd, Message: "syncd does not answer"}})
+	if m.Report.Normalize(); !m.hasFault(fault.SourceSyncd) {
+		t.Error("the report lacks the director's own fault")
+	}
+}
