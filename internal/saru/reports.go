@@ -84,12 +84,7 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status) (*verdic
 		State: st.State, StateReason: st.StateReason, Problems: st.ListOwnProblems(), Missing: rs.share.findMissingNodes(st),
 		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(),
 	}
-	if len(rs.startSettings.Voters) > st.Quorum.VotersHeard {
-		own.Problems = append(own.Problems, verdict.Problem{
-			Kind: verdict.KindVoterMissing, Level: verdict.Degraded, Effect: "the quorum survives fewer failures",
-			Cause: "not all of cluster.voters are heard", Remedy: "compare that list with the nodes' names",
-		})
-	}
+	own.Problems = append(own.Problems, verdict.FindMissingVoters(rs.startSettings.File.Cluster.Voters, st.VerdictInput().Members)...)
 	own.AddFaults(faults)
 	own.Normalize()
 	rs.reports.mu.Lock()

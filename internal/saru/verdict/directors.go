@@ -60,6 +60,21 @@ func describeMissingNodes(missing []MissingNode) (all []Problem) {
 	return all
 }
 
+// FindMissingVoters returns a problem if some names of cluster.voters are not among the members
+// that are heard. The quorum's own count would not do, since it drops with each late heartbeat.
+func FindMissingVoters(voters []string, members []Member) []Problem {
+	missing := slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(name string) bool {
+		return slices.ContainsFunc(members, func(m Member) bool { return m.Name == name && !m.isMissing() })
+	})
+	if len(missing) == 0 {
+		return nil
+	}
+	return []Problem{{
+		Kind: KindVoterMissing, Level: Degraded, Effect: "the quorum survives fewer failures",
+		Cause: "cluster.voters names nodes that are not heard: " + strings.Join(missing, ", "), Remedy: "start them, or correct that list on all nodes",
+	}}
+}
+
 // findDirectorProblems returns the problems of the members that are heard.
 func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
 	for _, m := range s.sortMembersByName() {
