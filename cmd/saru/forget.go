@@ -74,7 +74,7 @@ func findMissingNode(st *api.Status, typed string) (verdict.MissingNode, error) 
 }
 
 // forgetOnAllDirectors tells every node that is heard, because each node's expectations count in
-// the verdict of all.
+// the verdict of all. Earlier releases have no expectations, and would refuse the command.
 func forgetOnAllDirectors(ctx context.Context, c api.Client, st *api.Status, node verdict.MissingNode) error {
 	body := api.ForgetRequest{Name: node.Name, Addr: node.Addr}
 	if err := c.SendCommand(ctx, "", "forget", body); err != nil {
@@ -82,7 +82,7 @@ func forgetOnAllDirectors(ctx context.Context, c api.Client, st *api.Status, nod
 	}
 	var errs []error
 	for _, m := range st.Members[1:] {
-		if m.State != "left" && m.State != "unreachable" {
+		if m.State != "left" && m.State != "unreachable" && !m.MakesNoReports {
 			errs = append(errs, c.SendCommand(ctx, m.Name, "forget", body))
 		}
 	}

@@ -100,10 +100,11 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 		if m.Name == "" {
 			m.Name = nameInGossip(gossiped, m.Node)
 		}
-		g := gossiped[m.Name]
+		g, isGossiped := gossiped[m.Name]
 		ms := api.MemberStatus{
 			Name: m.Name, Addr: snap.AddrByNode[m.Node], Role: m.Role, State: m.State, StateReason: m.Why, Weight: m.Weight,
 			OpenBuckets: m.Open, SinceLastHeardMS: api.Milliseconds(m.Silent), Version: g.Version, ProbeStatus: found[m.Name],
+			MakesNoReports: i > 0 && isGossiped && g.ReportDigest == "",
 		}
 		if m.Name == "" {
 			ms.Name = m.Node.String()
@@ -118,7 +119,7 @@ func (rs *runningShare) addMemberStatus(st *api.Status, snap *engine.StateReport
 	}
 	for _, g := range gossiped {
 		st.Members = append(st.Members, api.MemberStatus{
-			Name: g.Name, Addr: g.Addr.Addr().String(), Role: g.Role, State: "unheard", Weight: g.Weight, Version: g.Version,
+			Name: g.Name, Addr: g.Addr.Addr().String(), Role: g.Role, State: "unheard", Weight: g.Weight, Version: g.Version, MakesNoReports: g.ReportDigest == "",
 			StateReason: "seen in gossip, but no heartbeats arrive; are its UDP port and its frames blocked, or does its share.id differ?",
 		})
 	}

@@ -95,6 +95,8 @@ type MemberStatus struct {
 	OpenBuckets      int     `json:"buckets"`
 	SinceLastHeardMS float64 `json:"silent_ms"`
 	Version          string  `json:"version,omitempty"`
+	// MakesNoReports is true for a member of a release before 0.3, which expects no other node.
+	MakesNoReports bool `json:"no_reports,omitempty"`
 
 	// ProbeStatus shows whether clients are answered through the member.
 	ProbeStatus ProbeStatus `json:"clients"`
