@@ -30,22 +30,22 @@ func TestSelfCheckReportsRecentIncidents(t *testing.T) {
 	}
 	expect(1, selfCheckCounters{}, "")
 	expect(2, selfCheckCounters{lateTicks: 24}, "")
-	expect(3, selfCheckCounters{lateTicks: 25}, "too little processor time: 25 of 100 ticks")
+	expect(3, selfCheckCounters{lateTicks: 25}, "too little processor time")
 	expect(4, selfCheckCounters{lateTicks: 25}, "too little processor time")
 	expect(5, selfCheckCounters{lateTicks: 25}, "too little processor time")
 	expect(6, selfCheckCounters{lateTicks: 25}, "too little processor time")
 	expect(7, selfCheckCounters{lateTicks: 25}, "") // The late ticks have left the window.
-	expect(8, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program keeps changing")
+	expect(8, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program has changed")
 	table.Set(time.Time{}, fault.Fault{Source: fault.SourceSyncdHealth, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent, Message: "syncd: capture"})
 	expect(9, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "syncd: capture")
 	table.Set(time.Time{}, fault.Fault{Source: fault.SourceSyncdHealth})
-	expect(12, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program keeps changing")
+	expect(12, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "another program has changed")
 	expect(13, selfCheckCounters{lateTicks: 25, filterReplacements: 1}, "")
 	expect(20, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "packets arrive faster")
 	expect(25, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "")
 	expect(26, selfCheckCounters{lateTicks: 2, filterReplacements: 1, queueOverruns: 9}, "") // A new core counts from 0.
 	expect(27, selfCheckCounters{lateTicks: 24, filterReplacements: 1, queueOverruns: 9}, "")
-	expect(28, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "too little processor time: 25 of 100 ticks")
+	expect(28, selfCheckCounters{lateTicks: 25, filterReplacements: 1, queueOverruns: 9}, "too little processor time")
 }
 
 // With a weight of 1 a trial is the whole share. A dead director gets that once a minute.

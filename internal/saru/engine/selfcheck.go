@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"saru/internal/saru/fault"
@@ -58,18 +57,21 @@ func (c *incidentCounter) update(now time.Duration, count uint64) (isRecent bool
 // detectFaults returns one Fault for each of the three counters. A Fault without a message
 // means that all is well. Call it once a second.
 func (s *selfCheck) detectFaults(now time.Duration, c selfCheckCounters) []fault.Fault {
-	report := func(source fault.Source, isActive bool, format string, args ...any) fault.Fault {
+	report := func(source fault.Source, isActive bool, impact, message, remedy string) fault.Fault {
 		f := fault.Fault{Source: source, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent}
 		if isActive {
-			f.Message = fmt.Sprintf(format, args...)
+			f.Impact, f.Message, f.Remedy = impact, message, remedy
 		}
 		return f
 	}
 	late, ticks := s.countLateTicks(c.lateTicks), float64(lateTickWindowSeconds*time.Second)/float64(s.tickInterval)
 	return []fault.Fault{
-		report(fault.SourceFilterReplacements, s.filterReplacements.update(now, c.filterReplacements), "another program keeps changing the packet filter, %d times so far", c.filterReplacements),
-		report(fault.SourceQueueOverruns, s.queueOverruns.update(now, c.queueOverruns), "packets arrive faster than the nfqueue backend can filter them"),
-		report(fault.SourceLateTicks, float64(late) >= maxLateTickFraction*ticks, "too little processor time: %d of %d ticks were late", late, int(ticks)),
+		report(fault.SourceFilterReplacements, s.filterReplacements.update(now, c.filterReplacements),
+			"its clients may lose packets", "another program has changed saru's packet filter", "make the firewall's reload leave saru's table alone"),
+		report(fault.SourceQueueOverruns, s.queueOverruns.update(now, c.queueOverruns),
+			"its clients lose packets", "packets arrive faster than the nfqueue backend can filter them", "use another share.backend, or add a director"),
+		report(fault.SourceLateTicks, float64(late) >= maxLateTickFraction*ticks,
+			"a false failover may happen", "too little processor time: saru's heartbeats are often late", "lower the machine's load, or raise timing.lease"),
 	}
 }
 

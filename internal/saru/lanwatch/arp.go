@@ -65,14 +65,16 @@ func (c *arpCheck) recordResult(a netip.Addr, answered bool) {
 func (c *arpCheck) findFault(responder string) fault.Fault {
 	f := fault.Fault{Source: fault.SourceARP, Effect: fault.EffectWarn}
 	i := slices.IndexFunc(c.vips, func(a netip.Addr) bool { return c.missedRepliesByAddr[a] >= missedARPRepliesForFault })
-	switch {
-	case i < 0:
-	case c.vips[i].Is6():
-		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s: "+
-			"does a switch snoop MLD, with no querier on the LAN?", c.vips[i], responder)
-	default:
-		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s: does a switch drop them (ARP inspection)?", c.vips[i], responder)
-		f.Remedy = "Let it trust the directors' ports"
+	if i < 0 {
+		return f
+	}
+	f.Impact = "clients and routers may not find the virtual address"
+	if c.vips[i].Is6() {
+		f.Message = fmt.Sprintf("no reply to neighbour solicitations for %v from %s", c.vips[i], responder)
+		f.Remedy = "if the switches snoop MLD, switch a querier on"
+	} else {
+		f.Message = fmt.Sprintf("no reply to ARP requests for %v from %s", c.vips[i], responder)
+		f.Remedy = "if a switch has ARP inspection, let it trust the directors' ports"
 	}
 	return f
 }

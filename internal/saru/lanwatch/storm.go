@@ -51,8 +51,9 @@ func (c *stormControlCheck) compareByteCounts(own gossip.FloodedTraffic, peers m
 		c.lowTrafficWindows, c.faultMessage = 0, ""
 		return ""
 	}
-	if c.lowTrafficWindows++; c.lowTrafficWindows >= lowTrafficWindowsForFault {
-		c.faultMessage = fmt.Sprintf("this director receives only %d %% of the flooded traffic that %s receives: does the switch limit floods on this port (storm control)?", own.Bytes*100/most, by)
+	if c.lowTrafficWindows++; c.lowTrafficWindows == lowTrafficWindowsForFault {
+		// The message keeps its first figure, because each new text would count as a new problem.
+		c.faultMessage = fmt.Sprintf("it receives only %d %% of the flooded traffic that %s receives", own.Bytes*100/most, by)
 	}
 	return c.faultMessage
 }
@@ -87,7 +88,10 @@ func (w *Watcher) WatchStormControl(ctx context.Context, stats func() (nft.Stats
 		if !task.Pause(ctx, byteCountWindow/2) {
 			return nil
 		}
-		w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceStormControl, Effect: fault.EffectWarn, Message: check.compareByteCounts(own, w.membersOnThisSide(ctx))})
+		w.Engine.SetFault(ctx, fault.Fault{
+			Source: fault.SourceStormControl, Effect: fault.EffectWarn, Impact: "its clients lose packets",
+			Message: check.compareByteCounts(own, w.membersOnThisSide(ctx)), Remedy: "raise the switch's limit for floods on its port (storm control)",
+		})
 	}
 }
 

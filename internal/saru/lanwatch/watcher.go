@@ -40,8 +40,8 @@ const noFloodingFaultDelay = 5 * time.Second
 
 const (
 	noFloodingMessage = "other directors' UDP heartbeats arrive, but their frames to the shared MAC do not: " +
-		"the switch does not flood them or clients' packets."
-	noFloodingRemedy = `Enable unknown unicast flooding, or use share.mode = "forward"`
+		"the switch does not flood them or clients' packets"
+	noFloodingRemedy = `enable unknown unicast flooding, or use share.mode = "forward"`
 )
 
 // WatchFlooding detects a switch that floods to no director, until ctx ends. The
@@ -58,7 +58,7 @@ func (w *Watcher) WatchFlooding(ctx context.Context) error {
 		case !missing:
 			since = time.Now()
 		case time.Since(since) >= noFloodingFaultDelay:
-			f.Message, f.Remedy = noFloodingMessage, noFloodingRemedy
+			f.Impact, f.Message, f.Remedy = "clients may get nothing", noFloodingMessage, noFloodingRemedy
 		}
 		w.Engine.SetFault(ctx, f)
 	}

@@ -297,8 +297,10 @@ func faultForAllowance(allowance probe.ShareAllowance) fault.Fault {
 	switch allowance {
 	case probe.NoShare:
 		f.DegradeKind, f.Message = fault.DegradeAsOutage, "clients get nothing through it"
+		f.Remedy = "look at its firewall, its links and its way to the servers"
 	case probe.TrialShare:
 		f.DegradeKind, f.Message = fault.DegradeForTrial, "clients got nothing through it, and it is on trial"
+		f.Impact, f.Remedy = "it has only a few clients", "wait: it gets its part back if they are answered"
 	}
 	return f
 }

@@ -44,7 +44,7 @@ func (s *Share) findDifferences() (all []Problem) {
 		if groups := describeValues(name, reporters); len(groups) > 1 {
 			all = append(all, Problem{
 				Kind: KindSettingsDiffer, Level: Degraded, Effect: "the directors do not act alike",
-				Cause: name + " differs: " + strings.Join(groups, "; "), Remedy: "make their files the same, and reload",
+				Cause: name + " differs: " + strings.Join(groups, "; "), Remedy: "make their files the same and reload; the log says if that takes a restart",
 			})
 		}
 	}
