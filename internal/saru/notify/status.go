@@ -34,6 +34,8 @@ var (
 	// unitStatePattern finds the state in the output of 'systemctl status', which init scripts
 	// call. That output ends with old lines of log, in which any word may occur.
 	unitStatePattern = regexp.MustCompile(`(?m)^\s*Active: (active|reloading|activating|deactivating|inactive|failed)\b`)
+	// missingUnitPattern is what 'systemctl status' prints with the exit status 4.
+	missingUnitPattern = regexp.MustCompile(`(?m)^Unit \S+ could not be found`)
 )
 
 // parseStatus interprets a run of "status". err is the error of program.Command.Run.
@@ -51,8 +53,8 @@ func parseStatus(r program.Result, err error) resourceStatus {
 		return statusStopped
 	}
 	switch {
-	// A standby that lacks the script must not keep the owner from starting the resource.
-	case r.ExitStatus == exitNotExecutable, r.ExitStatus == exitNotFound:
+	// A standby that lacks the script or the unit must not keep the owner from starting the resource.
+	case r.ExitStatus == exitNotExecutable, r.ExitStatus == exitNotFound, missingUnitPattern.Match(r.Output):
 		return statusStopped
 	case r.ExitStatus == exitNotRunning, stoppedOutputPattern.Match(r.Output):
 		return statusStopped

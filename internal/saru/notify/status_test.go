@@ -49,6 +49,7 @@ func TestResourceStatusIsReadCorrectly(t *testing.T) {
 		{0, "     Active: active (running)\n\nDec 01 d1 app[812]: cache not found, running without", "app stop", ""},
 		{3, "     Active: deactivating (stop-sigterm)", "app stop", "app start"},
 		{4, "", "app stop", "app start"},
+		{4, "Unit app.service could not be found.", "", "app start"},
 		{1, "app is running", "app stop", ""},
 		{0, "app is not running", "", "app start"},
 		{0, "", "", "app start"},
