@@ -135,7 +135,7 @@ func unknownKeyHint(key string, v any) string {
 		if i := strings.LastIndexByte(k, '.'); i >= 0 {
 			in, last = k[:i], k[i+1:]
 		}
-		d := editDistance(name, last)
+		d := EditDistance(name, last)
 		if in != section {
 			// Keys of the same section are preferred.
 			d += 100
@@ -164,7 +164,7 @@ func unknownKeyHint(key string, v any) string {
 // an extra suffix, or is an abbreviation.
 func isMisspelling(a, b string) bool {
 	short := strings.ToLower(a)
-	if editDistance(a, b) <= min(2, len(b)/3) || strings.HasPrefix(short, b) {
+	if EditDistance(a, b) <= min(2, len(b)/3) || strings.HasPrefix(short, b) {
 		return true
 	}
 	for _, c := range b {
@@ -173,9 +173,9 @@ func isMisspelling(a, b string) bool {
 	return short == "" && len(a) >= 3 && a[0]|0x20 == b[0]
 }
 
-// editDistance returns how many letters must be changed, added or removed to turn a into b
+// EditDistance returns how many letters must be changed, added or removed to turn a into b
 // (Levenshtein).
-func editDistance(a, b string) int {
+func EditDistance(a, b string) int {
 	a = strings.ToLower(a)
 	row := make([]int, len(b)+1)
 	for j := range row {

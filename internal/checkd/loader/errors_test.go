@@ -85,7 +85,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{"include gone", "f:1: include: open gone"},
 
 		{watch + "interval 5", "f:3: interval"},
-		{watch + "period|alret lvs.alert", `f:4: unknown keyword "alret"`},
+		{watch + "period|alret lvs.alert", `f:4: unknown keyword; did you mean "alert"?`},
 		{watch + "alert x", "f:3: alert needs a period"},
 		{watch + "period|alert lvs.alert -R 10.0.0.2", "f:4: write lvs.alert"},
 		{watch + "period|alert lvs.alert -V 10.0.0.1:80 -R nowhere", `f:4: cannot resolve "nowhere"`},

@@ -35,3 +35,12 @@ func TestTyposShowNoSecret(t *testing.T) {
 		})
 	}
 }
+
+// The line has lost its backslash, and the password looks like a keyword.
+func TestMonQuotesNoUnknownWord(t *testing.T) {
+	for _, text := range []string{watch + "monitor pop.monitor -p|swordfish", "watch web|swordfish"} {
+		if _, err := load("", strings.ReplaceAll(text, "|", "\n")); err == nil || strings.Contains(err.Error(), "sword") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/checkd/settings"
+	"saru/internal/config"
 )
 
 // A line is a keyword with the text after it.
@@ -104,13 +105,13 @@ func (r *reader) parseSections(lines []line) (all []*service) {
 			s = &service{block: block{line: l}, hostGroup: group}
 			all = append(all, s)
 		case s == nil:
-			r.Errorf(l.at, "unexpected %q outside a service; if the file uses m4, run that first", l.keywordForLog())
+			r.Errorf(l.at, "this line is outside a service; if the file uses m4, run that first")
 		case l.keyword == "period":
 			s.periods = append(s.periods, &block{line: l})
 		case slices.Contains(serviceKeywords, l.keyword):
 			s.lines = append(s.lines, l)
 		case !slices.Contains(periodKeywords, l.keyword):
-			r.Errorf(l.at, "unknown keyword %q", l.keywordForLog())
+			r.Errorf(l.at, "unknown keyword%s", suggestKeyword(l.keyword))
 		case len(s.periods) == 0:
 			r.Errorf(l.at, "%s needs a period above it", l.keyword)
 		default:
@@ -149,11 +150,15 @@ func (r *reader) readCount(l line) uint16 {
 	return uint16(n)
 }
 
-// keywordForLog returns the line's first word if that looks like a keyword. Any other word may be
-// a secret argument from a line that has lost its backslash.
-func (l line) keywordForLog() string {
-	if strings.Trim(l.keyword, "abcdefghijklmnopqrstuvwxyz_") != "" {
-		return l.keyword[:1] + "..."
+// suggestKeyword returns a hint at the keyword that word resembles, or "". Errors never quote the
+// word itself, which may be a secret argument from a line that has lost its backslash.
+func suggestKeyword(word string) string {
+	const maxTypos = 2
+	best := slices.MinFunc(slices.Concat(serviceKeywords, periodKeywords, []string{"period", "service"}), func(a, b string) int {
+		return config.EditDistance(word, a) - config.EditDistance(word, b)
+	})
+	if config.EditDistance(word, best) > maxTypos {
+		return ""
 	}
-	return l.keyword
+	return "; did you mean " + strconv.Quote(best) + "?"
 }
