@@ -40,6 +40,10 @@ func TestInitStopsAtWrongInterface(t *testing.T) {
 	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface mv0 --mode forward --dry_run", 0, "mv0")
 	d.checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --ignore interface", 0, "wrote")
 	d.checkOutput("check", 0, "WARNING +"+cause)
+
+	// The networks of both interfaces contain the address.
+	l.run(d.ns, "ip addr add 10.8.0.2/8 dev eth1")
+	l.nodes[0].withoutFiles().checkOutput("init "+flags+"--address 10.9.0.100:80 --interface eth1 --dry_run", 0, "eth1")
 }
 
 func TestInitStopsAtWrongKey(t *testing.T) {

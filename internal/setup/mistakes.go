@@ -23,7 +23,7 @@ func (c *Command) refuseMistakes(ctx context.Context, files Files, cfg *settings
 		return config.Invalidf("nothing was written: %s (to go on anyway, add --ignore %s)", text, mistake)
 	}
 	for _, s := range cfg.Shares {
-		if text := preflight.DescribeWrongInterface(s); text != "" && !slices.Contains(c.Ignore, mistakeInterface) {
+		if text := preflight.DescribeWrongInterface(ctx, s); text != "" && !slices.Contains(c.Ignore, mistakeInterface) {
 			return refuse(mistakeInterface, text)
 		}
 	}

@@ -32,7 +32,7 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 		for _, warning := range share.Warnings() {
 			fmt.Fprintf(w, "WARNING        %s\n", warning)
 		}
-		if text := DescribeWrongInterface(share); text != "" {
+		if text := DescribeWrongInterface(ctx, share); text != "" {
 			fmt.Fprintf(w, "WARNING        %s\n", text)
 		}
 	}

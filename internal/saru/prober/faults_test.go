@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"saru/internal/saru/fault"
+	"saru/internal/saru/ifcheck"
 )
 
 // Each step lasts for some seconds, and must leave the fault with that subject, or none.
@@ -54,21 +55,14 @@ func TestServiceFaultFollowsResults(t *testing.T) {
 	}
 }
 
-func TestWrongInterfaceIsToldFromRoutedAddress(t *testing.T) {
-	on := func(device, prefix string) network { return network{device, netip.MustParsePrefix(prefix)} }
-	lan, inside := on("eth0", "10.9.0.0/24"), on("eth1", "192.168.6.0/24")
-	for name, c := range map[string]struct {
-		networks                         []network
-		hasRouter, isFault, failsClients bool
-	}{
-		"the wrong interface":          {[]network{inside, lan}, false, true, true},
-		"and a router on it":           {[]network{inside, lan}, true, true, false},
-		"an interface without address": {[]network{lan}, false, true, false},
-		"a routed address":             {[]network{inside, on("eth0", "10.8.0.0/24")}, false, false, false},
-		"the network of both":          {[]network{on("eth0", "10.0.0.0/8"), on("eth1", "10.9.0.0/24")}, false, false, false},
+func TestWrongInterfaceFailsClientsOnlyIfThatIsCertain(t *testing.T) {
+	for name, c := range map[string]struct{ hasOwnNetwork, hasRouter, failsClients bool }{
+		"the wrong interface":          {true, false, true},
+		"and a router on it":           {true, true, false},
+		"an interface without address": {false, false, false},
 	} {
-		f := findWrongInterface("eth1", []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")}, c.networks, func(bool) bool { return c.hasRouter })
-		if f.IsActive() != c.isFault || f.FailsClients != c.failsClients {
+		m := &ifcheck.Mismatch{Addr: netip.MustParseAddr("10.9.0.100"), OtherDevice: "eth0", HasOwnNetwork: c.hasOwnNetwork}
+		if f := describeMismatch("eth1", m, func(bool) bool { return c.hasRouter }); !f.IsActive() || f.FailsClients != c.failsClients {
 			t.Errorf("%s: %+v", name, f)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"saru/internal/gossip"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/ifcheck"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -100,6 +101,7 @@ type Monitor struct {
 	// interfaceFault is the last fault of share.interface, as found at interfaceCheckedAt.
 	interfaceFault     fault.Fault
 	interfaceCheckedAt time.Duration
+	interfaceChecker   ifcheck.Checker
 	// ownerState is the state of singleModeBreaker that is in effect.
 	ownerState probe.OwnerState
 	// faultyPathIndex is the index of the path on which this director was last at fault.
