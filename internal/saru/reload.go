@@ -3,6 +3,7 @@ package saru
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -165,4 +166,12 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 func (rs *runningShare) logSettingChange(format string, args ...any) {
 	rs.log.Info(fmt.Sprintf(format, args...))
 	rs.events.Note(eventlog.KindSettings, format, args...)
+}
+
+// loadJoinAddrs returns cluster.join as of the last reload.
+func (rs *runningShare) loadJoinAddrs() []netip.AddrPort {
+	if s := rs.share.acceptedConfig.Load().Share(rs.share.id); s != nil {
+		return s.JoinAddrs
+	}
+	return rs.startSettings.JoinAddrs
 }

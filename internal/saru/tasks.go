@@ -88,7 +88,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 		})
 	}
 	add("checkd", rs.checkdMonitor.Run)
-	add("foreign directors", func(ctx context.Context) error { return foreign.Watch(ctx, rs.log, s, rs.engine) })
+	add("foreign directors", func(ctx context.Context) error { return foreign.Watch(ctx, rs.log, s, rs.loadJoinAddrs, rs.engine) })
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
 	add("announcements", rs.announceVIPs)

@@ -40,16 +40,16 @@ const (
 	maxProbedAddresses = 16
 )
 
-// FindDirectors asks the other entries of cluster.join, and returns the foreign directors among
+// FindDirectors asks the other listed addresses, and returns the foreign directors among
 // them in the order of that list. hasOwnPeer means that another entry has this director's key and
 // cluster.name, and is not known to have another share. It takes at most a second.
 //
 // It skips the addresses of members. otherShares has the addresses that send heartbeats for another
 // share, since gossip does not show the share. Both may be nil.
-func FindDirectors(ctx context.Context, s *settings.Share, members, otherShares []netip.Addr) (all []Director, hasOwnPeer bool) {
-	identities := make([]gossip.Identity, len(s.JoinAddrs))
+func FindDirectors(ctx context.Context, s *settings.Share, listed []netip.AddrPort, members, otherShares []netip.Addr) (all []Director, hasOwnPeer bool) {
+	identities := make([]gossip.Identity, len(listed))
 	var asking sync.WaitGroup
-	for i, at := range s.JoinAddrs {
+	for i, at := range listed {
 		if at == s.BindAddr || slices.Contains(members, at.Addr()) {
 			continue
 		}
@@ -58,7 +58,7 @@ func FindDirectors(ctx context.Context, s *settings.Share, members, otherShares 
 		})
 	}
 	asking.Wait()
-	for i, at := range s.JoinAddrs {
+	for i, at := range listed {
 		switch id := identities[i]; {
 		case id == gossip.OtherKey:
 			all = append(all, Director{at, OtherKey})

@@ -63,15 +63,15 @@ type watcher struct {
 }
 
 // Watch looks for foreign directors until ctx ends. It decides when the engine may first join,
-// and reports the faults.
-func Watch(ctx context.Context, log *slog.Logger, s *settings.Share, e Engine) error {
+// and reports the faults. joinAddrs returns cluster.join, which a reload may change.
+func Watch(ctx context.Context, log *slog.Logger, s *settings.Share, joinAddrs func() []netip.AddrPort, e Engine) error {
 	w := &watcher{log: log, settings: s, engine: e, rule: newStartRule(s.BindAddr, s.Lease), startedAt: time.Now()}
 	for {
 		view, err := e.ForeignView(ctx)
 		if err != nil {
 			return nil // It fails only when ctx has ended.
 		}
-		found, hasOwnPeer := FindDirectors(ctx, s, view.Members, view.OtherShares)
+		found, hasOwnPeer := FindDirectors(ctx, s, joinAddrs(), view.Members, view.OtherShares)
 		var f fault.Fault
 		pause := surveyPause
 		if view.CanBeHeld {

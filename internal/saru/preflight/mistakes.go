@@ -37,7 +37,7 @@ const foreignFrameWait = 600 * time.Millisecond
 // this director's key and cluster.name. Otherwise it returns "".
 func DescribeWrongKey(ctx context.Context, s *settings.Share) string {
 	const takeFiles = "if that director serves, take its files by running there: saru init --export | ssh %v saru init --import"
-	found, hasOwnPeer := foreign.FindDirectors(ctx, s, nil, nil)
+	found, hasOwnPeer := foreign.FindDirectors(ctx, s, s.JoinAddrs, nil, nil)
 	switch {
 	case hasOwnPeer:
 		return ""
