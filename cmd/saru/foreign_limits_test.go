@@ -8,6 +8,23 @@ import (
 	"saru/internal/seal"
 )
 
+// A real server that answers ARP for the virtual address is a common mistake, and is no cluster.
+func TestHostThatOnlyAnswersARPDoesNotProlongStayingOut(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	l := newLab(t, 2, "")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	d2.useKeys(seal.NewKey())
+	d1.start()
+	l.awaitBuckets("one serves", l.sharedBy(1))
+	d2.start()
+	d2.awaitStatusText("stays out: 10.9.0.2")
+	l.plug(l.newNS(), "br0", "server", "10.9.0.100")
+	d1.kill()
+	d2.checkStaysOut(startDelayLimit / 3)
+	l.awaitBuckets("the newcomer takes over", l.sharedBy(1))
+}
+
 func TestForeignDirectorsFollowReloadedJoinList(t *testing.T) {
 	t.Parallel()
 	const cause = "10.9.0.3 runs with another key"

@@ -11,6 +11,6 @@
 //     cluster.join. Packets with a forged source cannot do that.
 //   - Only a director that has not yet joined, and has no verified peer, is kept out. The engine
 //     enforces that. So nothing here closes a share or delays a failover.
-//   - A director stays out without a limit only while another host answers for a virtual address.
-//     Such a host can take the clients anyway.
+//   - A director stays out without a limit only while the foreign cluster shows itself, and another
+//     host answers for a virtual address. Such a host can take the clients anyway.
 package foreign

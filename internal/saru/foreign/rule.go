@@ -40,42 +40,72 @@ type startRule struct {
 	ownAddr    netip.AddrPort
 	turnLength time.Duration
 
-	// hasMetForeignCluster stays set while the addresses are answered, because the director that
-	// serves may be one that cluster.join does not list.
+	// hasMetForeignCluster is set once two surveys in a row have found a foreign director. One is not
+	// enough, because a peer that is being stopped looks foreign for a moment.
 	hasMetForeignCluster bool
+	// didFindDirectors is set if the last survey found one.
+	didFindDirectors bool
 	// servedUntil is when the foreign cluster counts as gone, unless it answers again.
 	servedUntil time.Time
 	// firstSeenAt is bounded by cluster.join. An entry never changes, or a director that keeps
 	// restarting would put the turns off for ever.
 	firstSeenAt map[netip.AddrPort]time.Time
+	// lastTurnAt is when it was last this director's turn.
+	lastTurnAt time.Time
+}
+
+// A survey is what a starting director has just found out.
+type survey struct {
+	// running has the foreign directors among the listed ones.
+	running []Director
+	// isAnswered means that another host answers for a virtual address.
+	isAnswered bool
+	// hearsHeartbeats means that some host sends foreign heartbeats.
+	hearsHeartbeats bool
 }
 
 func newStartRule(ownAddr netip.AddrPort, lease time.Duration) *startRule {
 	return &startRule{ownAddr: ownAddr, turnLength: max(minTurnLength, 3*lease), firstSeenAt: map[netip.AddrPort]time.Time{}}
 }
 
-// decide takes the foreign directors that run now, and whether another host answers for a virtual
-// address.
-func (r *startRule) decide(now time.Time, running []Director, isAnswered bool) decision {
-	for _, d := range running {
+func (r *startRule) decide(now time.Time, s survey) decision {
+	for _, d := range s.running {
 		if _, known := r.firstSeenAt[d.Addr]; !known {
 			r.firstSeenAt[d.Addr] = now
 		}
-		r.hasMetForeignCluster = true
 	}
-	if r.hasMetForeignCluster && isAnswered {
+	isFound := len(s.running) > 0
+	r.hasMetForeignCluster = r.hasMetForeignCluster || isFound && r.didFindDirectors
+	r.didFindDirectors = isFound
+	// A director that cluster.join does not list may have taken over in that cluster. Its heartbeats
+	// tell it from a real server that answers for the address by mistake.
+	if s.isAnswered && (isFound || r.hasMetForeignCluster && s.hearsHeartbeats) {
 		r.servedUntil = now.Add(r.turnLength)
 	}
 	switch {
 	case now.Before(r.servedUntil):
 		return staysOut
-	case len(running) == 0:
+	case !isFound:
 		r.hasMetForeignCluster = false
 		return mayJoin
-	case r.isOwnTurn(now, running):
+	case r.isOwnTurn(now, s.running):
+		r.lastTurnAt = now
+		return mayJoin
+	case r.isTurnOverdue(now):
 		return mayJoin
 	}
 	return waitsForTurn
+}
+
+// isTurnOverdue grants an extra turn after each round without a regular one. Hosts that come and go
+// change this director's rank, and could otherwise make it miss every turn.
+func (r *startRule) isTurnOverdue(now time.Time) bool {
+	waited := min(now.Sub(r.servedUntil), now.Sub(r.lastTurnAt))
+	for _, at := range r.firstSeenAt {
+		waited = min(waited, now.Sub(at)-firstTurnDelay)
+	}
+	round := time.Duration(len(r.firstSeenAt)+1) * r.turnLength
+	return waited >= round && waited%round < turnOpening
 }
 
 func (r *startRule) isOwnTurn(now time.Time, running []Director) bool {

@@ -34,7 +34,7 @@ func TestNewcomerStaysOutWhileTheListedClusterServes(t *testing.T) {
 		{"the cluster is gone", 86507, nil, false, mayJoin},
 		{"any host answers afterwards", 86508, nil, true, mayJoin},
 	} {
-		if got := r.decide(at(step.second*time.Second), step.running, step.isAnswered); got != step.want {
+		if got := r.decide(at(step.second*time.Second), survey{step.running, step.isAnswered, true}); got != step.want {
 			t.Errorf("%s: decision %d, want %d", step.what, got, step.want)
 		}
 	}
@@ -75,7 +75,7 @@ func TestOneOfSeveralForeignDirectorsServes(t *testing.T) {
 							isAnswered = isAnswered || now > other.joinsAt+time.Second
 						}
 					}
-					d.isReleased = d.rule.decide(at(now), running, isAnswered) == mayJoin
+					d.isReleased = d.rule.decide(at(now), survey{running, isAnswered, true}) == mayJoin
 					d.nextSurveyAt = now + 800*time.Millisecond + upTo(600*time.Millisecond)
 				}
 				if d.isReleased && now >= d.readyAt {
@@ -91,6 +91,44 @@ func TestOneOfSeveralForeignDirectorsServes(t *testing.T) {
 		}
 		if serving != 1 {
 			t.Errorf("seed %d: %d of %d directors serve", seed, serving, len(all))
+		}
+	}
+}
+
+// Hosts at two listed addresses appear so that it is never this director's turn.
+func TestChangingHostsCannotPutTheTurnOffForEver(t *testing.T) {
+	r := newStartRule(addrOf(1), testLease)
+	lower, higher := Director{addrOf(0), OtherKey}, Director{addrOf(2), OtherKey}
+	r.decide(at(0), survey{running: []Director{lower, higher}})
+	for elapsed := time.Duration(0); elapsed <= 4*minTurnLength; elapsed += time.Second {
+		running := []Director{lower, higher}[elapsed/minTurnLength%2:][:1]
+		if r.decide(at(firstTurnDelay+elapsed), survey{running: running}) == mayJoin {
+			return
+		}
+	}
+	t.Error("the director still waits")
+}
+
+// Some host goes on answering for the virtual address after the listed director has gone.
+func TestAnswersAloneKeepNobodyOut(t *testing.T) {
+	for name, c := range map[string]struct {
+		surveys         int
+		hearsHeartbeats bool
+	}{
+		"a real server answers":               {surveys: 5},
+		"a peer looked foreign as it stopped": {surveys: 1, hearsHeartbeats: true},
+	} {
+		r := newStartRule(addrOf(1), testLease)
+		var d decision
+		for i := range 15 {
+			s := survey{isAnswered: true, hearsHeartbeats: c.hearsHeartbeats}
+			if i < c.surveys {
+				s.running = []Director{{addrOf(0), OtherClusterName}}
+			}
+			d = r.decide(at(time.Duration(i)*time.Second), s)
+		}
+		if d != mayJoin {
+			t.Errorf("%s: decision %d", name, d)
 		}
 	}
 }

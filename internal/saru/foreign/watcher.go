@@ -75,7 +75,7 @@ func Watch(ctx context.Context, log *slog.Logger, s *settings.Share, joinAddrs f
 		var f fault.Fault
 		pause := surveyPause
 		if view.CanBeHeld {
-			f, pause = w.surveyAtStart(ctx, found, hasOwnPeer && !view.HearsPeer), startSurveyPause
+			f, pause = w.surveyAtStart(ctx, view, found, hasOwnPeer && !view.HearsPeer), startSurveyPause
 		} else {
 			f = w.surveyAsMember(ctx, view, found)
 		}
@@ -103,9 +103,9 @@ func (w *watcher) report(ctx context.Context, f fault.Fault) {
 
 // surveyAtStart holds or releases a director that has not joined yet, and returns its fault.
 // hasUnheardPeer means that a director with this one's key runs, whose share is still unknown.
-func (w *watcher) surveyAtStart(ctx context.Context, found []Director, hasUnheardPeer bool) fault.Fault {
+func (w *watcher) surveyAtStart(ctx context.Context, view View, found []Director, hasUnheardPeer bool) fault.Fault {
 	isAnswered := (len(found) > 0 || w.rule.hasMetForeignCluster) && w.isShareAnswered(ctx)
-	d := w.rule.decide(time.Now(), found, isAnswered)
+	d := w.rule.decide(time.Now(), survey{running: found, isAnswered: isAnswered, hearsHeartbeats: view.HearsForeignHeartbeats})
 	awaitsHeartbeat := hasUnheardPeer && time.Since(w.startedAt) < w.rule.turnLength/2
 	w.engine.HoldFirstJoin(ctx, d != mayJoin || awaitsHeartbeat)
 	// A cluster that still serves is described by the last directors that were found.
