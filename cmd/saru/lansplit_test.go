@@ -29,12 +29,14 @@ type splitSiteOptions struct {
 	isUDPOnly bool
 	// hasServerBehind puts a host on the second switch that the directors there talk to.
 	hasServerBehind bool
+	// isIPv6 gives the share an IPv6 address.
+	isIPv6 bool
 }
 
 func newSplitSite(t *testing.T, o splitSiteOptions) *splitSite {
 	t.Helper()
 	s := &splitSite{splitSiteOptions: o, graySite: newGraySite(t, graySiteOptions{
-		directors: o.directors, shareKeys: fmt.Sprintf("mode = %q", o.mode), clusterNetwork: true, noProbePorts: o.isUDPOnly,
+		directors: o.directors, shareKeys: fmt.Sprintf("mode = %q", o.mode), clusterNetwork: true, noProbePorts: o.isUDPOnly, ipv6: o.isIPv6,
 	})}
 	s.cutOff, s.connected = s.nodes[:o.cutOff], s.nodes[o.cutOff:]
 	// The test counts fences, so a busy machine must cause none.
@@ -166,6 +168,8 @@ func TestDirectorsThatHearClientsServeWhenLANSplits(t *testing.T) {
 		{"1 of 2, UDP, server, forward", splitSiteOptions{mode: "forward", directors: 2, cutOff: 1, isUDPOnly: true, hasServerBehind: true}, false},
 		{"1 of 2, UDP, server, single", splitSiteOptions{mode: "single", directors: 2, cutOff: 1, isUDPOnly: true, hasServerBehind: true}, true},
 		{"2 of 3, server, auto", splitSiteOptions{mode: "auto", directors: 3, cutOff: 2, hasServerBehind: true}, false},
+		{"2 of 3, IPv6", splitSiteOptions{mode: "flood", directors: 3, cutOff: 2, isIPv6: true}, false},
+		{"1 of 2, IPv6, server, single", splitSiteOptions{mode: "single", directors: 2, cutOff: 1, isIPv6: true, hasServerBehind: true}, false},
 		{"2 of 4, forward", splitSiteOptions{mode: "forward", directors: 4, cutOff: 2}, false},
 		{"2 of 3, helped, single", splitSiteOptions{mode: "single", directors: 3, cutOff: 2, isHelped: true}, false},
 	} {
