@@ -48,7 +48,8 @@
 //   - Tables differ only by facts about one director: its local checks, and the checks
 //     that it misses.
 //   - A director without a group fails no server before something else has answered it.
-//     Its failures never overrule the verdicts of directors that it meets later.
+//     Its failures never overrule the verdicts of directors that it meets later. Those of a
+//     group do only where the check does not pass.
 //   - Times travel as ages. Wall clocks only break ties between concurrent versions.
 //   - A datagram counts only if it echoes a recent stamp of this run.
 //   - The configuration or a constant bounds every queue and map.

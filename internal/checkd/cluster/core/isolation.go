@@ -72,6 +72,25 @@ func (c *Core) holdBackFailure(p *checkState, now time.Time) {
 	}
 }
 
+// overruleFailureFromSplit reports whether r is a failure that peers found while they did not
+// hear this director, of a check that passes here. They may have been cut off from the servers
+// together, so this director publishes its own verdict again. If the check goes on failing for
+// them, they win a new poll.
+func (c *Core) overruleFailureFromSplit(from *peer, r *record, now time.Time) bool {
+	p, own := c.findCheck(r.ID), c.store.records[r.Key]
+	if r.Kind != kindVerdict || r.value == "" || r.value[0]&verdictFlagUp != 0 || p == nil || own == nil || own.precedence != precedenceNormal {
+		return false
+	}
+	// A run that began during the split may fail up to a timeout after its end.
+	isFromSplit := r.writtenAt.Before(from.metAt.Add(p.Check.Timeout + answerAgeMargin))
+	passesHere := p.lastResult == health.Up && now.Sub(p.lastResultAt) <= p.Check.Interval+answerAgeMargin
+	if !isFromSplit || !passesHere || !p.isUpForGroup() {
+		return false
+	}
+	c.highestRecordSerial = max(c.highestRecordSerial, r.serial)
+	return c.publishRecord(*own, now)
+}
+
 // recordFailureInGuard clears the isolation guard if the failed run began after the network
 // was seen to work.
 func (c *Core) recordFailureInGuard(p *checkState, started, now time.Time) {

@@ -27,6 +27,8 @@ type peer struct {
 	// lastStamp is the latest stamp that the peer has sent.
 	lastStamp   Stamp
 	lastHeardAt time.Time
+	// metAt is when the peer was first heard after its start or a silence.
+	metAt time.Time
 
 	// pendingDatagram is the datagram that is being filled.
 	pendingDatagram []byte
@@ -129,7 +131,7 @@ func (c *Core) addPeer(addr netip.AddrPort, stamp Stamp, now time.Time) *peer {
 		c.peers = append(c.peers, p)
 	}
 	*p = *newPeer(addr)
-	p.lastStamp = stamp
+	p.lastStamp, p.metAt = stamp, now
 	slices.SortFunc(c.peers, func(a, b *peer) int { return a.addr.Compare(b.addr) })
 	c.queueItem(p, c.buildHeartbeat().Append(c.itemBuffer[:0]), now)
 	return p

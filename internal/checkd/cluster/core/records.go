@@ -42,7 +42,7 @@ func (c *Core) mergeRecord(from *peer, w RecordItem, now time.Time) {
 	r := record{w.Key, min(w.Standing, precedenceNormal), w.Serial, w.Value, now.Add(-w.Age)}
 	if !c.sharesPage(from, r.pageIndex()) {
 		c.CountDrop("other_config")
-	} else if r.supersedes(c.store.records[r.Key]) && !r.isExpired(now) {
+	} else if r.supersedes(c.store.records[r.Key]) && !r.isExpired(now) && !c.overruleFailureFromSplit(from, &r, now) {
 		c.storeRecord(r)
 	}
 }

@@ -1,0 +1,38 @@
+package core
+
+import (
+	"testing"
+	"time"
+)
+
+// Two of three directors are behind a dead uplink, so they agree that all servers have failed.
+func TestFailuresFromBehindADeadUplinkTakeNoServerFromTheOthers(t *testing.T) {
+	file := farm(1, 2)
+	file.Services[0].FailOpen = true
+	for seed := range uint64(40) {
+		w := newWorld(t, seed, 3, file)
+		w.run(5 * second)
+		w.forbidOtherWeights("[1 1]", w.directors[0])
+		for _, d := range w.directors[1:] {
+			d.side, d.misses = 1, allServers
+		}
+		w.run(2*second + time.Duration(seed)*100*time.Millisecond)
+		w.heal()
+		w.run(1500 * time.Millisecond)
+		w.expectWeights(0, "[1 1]")
+		w.runUntil(0, "right", w.hasCorrectVerdicts)
+	}
+}
+
+func TestServerThatMostDirectorsMissLeavesAfterASplit(t *testing.T) {
+	w := newWorld(t, 1, 3, farm(1, 2))
+	for _, d := range w.directors[1:] {
+		d.side, d.misses = 1, onlyServer(server(0, 0))
+	}
+	w.run(10 * second)
+	for _, d := range w.directors {
+		d.side = 0
+	}
+	w.run(5 * second)
+	w.expectWeights(0, "[0 1]")
+}
