@@ -22,6 +22,13 @@ const (
 	// guestSeedTimeout bounds a seed by the host's clock.
 	guestSeedTimeout = 30 * time.Minute
 	guestMemoryMiB   = 2048
+	// guestParameters spare the emulator work that the daemons do not depend on. Timers that fire
+	// together at the kernel's tick save most wake-ups. String instructions are emulated byte by
+	// byte, so clearing memory is slow. The rest is hardening and accounting.
+	guestParameters = "highres=off clearcpuid=erms,fsrm,smap nopku init_on_alloc=0 transparent_hugepage=never " +
+		"hardened_usercopy=off randomize_kstack_offset=off cgroup_disable=memory psi=0 lsm=bpf no_timer_check"
+	// guestEnv makes the programs collect garbage less often.
+	guestEnv = "GOGC=400"
 )
 
 // runWorkers has copies of this program run the seeds. One worker runs all native seeds. A guest
@@ -98,8 +105,7 @@ func runInGuest(ctx context.Context, o options, argv []string, timeout time.Dura
 	config := guest.Config{
 		Kernel: o.kernel, SMP: 1, Memory: guestMemoryMiB, Out: o.outDir, Init: argv[0],
 		Timeout: timeout, Stdout: stdout, Stderr: os.Stderr,
-		// Timers that fire together at the kernel's tick save the emulator most of its wake-ups.
-		Append: "highres=off",
+		Append: guestParameters, Env: []string{guestEnv},
 	}
 	status, err := guest.Run(ctx, config, append(argv, "-out", guest.OutDir)...)
 	if err == nil && status != 0 {
