@@ -26,6 +26,14 @@ func TestSecondInterfaceOnTheSameLANIsNoMistake(t *testing.T) {
 			l.editConfig(`interface = "eth0"`, "interface = 'eth1'\nmode = 'single'")
 			d.start()
 			l.awaitBuckets("one serves", l.sharedBy(1))
+			defer l.startTraffic()()
+			began := time.Now()
+			l.eventually("clients are served", func() string {
+				if len(l.ledger.Between(began, time.Now()).By) == 0 {
+					return "no datagram was accepted"
+				}
+				return ""
+			})
 			// The daemon first compares the networks 3 s after its start.
 			for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
 				if out, _ := d.saru("health"); strings.Contains(out, "is in the network") {
