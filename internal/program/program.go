@@ -116,7 +116,7 @@ func (c Command) start() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	args, isGated := c.Args, c.ThroughShell && isRealTime()
+	args, isGated := c.Args, c.ThroughShell && isRealTime() && (user == nil || canScheduleOtherUsers())
 	if c.ThroughShell {
 		args = slices.Concat(shellPrefix(c.KeepChildren, isGated), args)
 	}

@@ -21,6 +21,14 @@ func isRealTime() bool {
 	return err == nil && (attr.Policy == unix.SCHED_RR || attr.Policy == unix.SCHED_FIFO)
 }
 
+// canScheduleOtherUsers reports whether the calling thread may change the class of another user's
+// process, as startThroughGate must.
+func canScheduleOtherUsers() bool {
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var caps [2]unix.CapUserData
+	return unix.Capget(&header, &caps[0]) == nil && caps[0].Effective&(1<<unix.CAP_SYS_NICE) != 0
+}
+
 // startThroughGate starts a gated shell (see shellPrefix) in the daemon's class. The shell waits
 // until leaveClass has made it ordinary. If that fails or the daemon dies, the shell exits without
 // running the program.

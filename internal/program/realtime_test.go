@@ -104,3 +104,22 @@ func BenchmarkStartBesideBusyLoops(b *testing.B) {
 	b.ReportMetric(slices.Max(ordinary).Seconds()*1000, "ms-ordinary")
 	b.ReportMetric(float64(slices.Max(ordinary))/float64(slices.Max(gated)), "ordinary/gated")
 }
+
+// A daemon may be real-time by RLIMIT_RTPRIO alone, as in a container. It cannot change the class
+// of another user's process then.
+func TestProgramOfAnotherUserRunsWithoutCapSysNice(t *testing.T) {
+	enterRealTime(t)
+	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
+	var caps [2]unix.CapUserData
+	if err := unix.Capget(&header, &caps[0]); err != nil || caps[0].Effective&(1<<unix.CAP_SETUID) == 0 {
+		t.Skip("cannot change the user: ", err)
+	}
+	caps[0].Effective &^= 1 << unix.CAP_SYS_NICE
+	if err := unix.Capset(&header, &caps[0]); err != nil {
+		t.Fatal(err)
+	}
+	c := Command{Args: sh(`cut -d' ' -f41 /proc/$$/stat`), ThroughShell: true, User: "nobody"}
+	if r, err := c.Run(t.Context()); r.FirstLine() != "0" {
+		t.Errorf("%q, %v", r.Output, err)
+	}
+}
