@@ -114,12 +114,15 @@ func (n *node) awaitStatusText(text string) {
 		}
 		st.RecentEvents = nil
 		var out strings.Builder
-		if n.must(st.Print(&out)); strings.Contains(out.String(), text) {
+		if n.must(st.Print(&out)); strings.Contains(unwrap(out.String()), unwrap(text)) {
 			return ""
 		}
 		return out.String()
 	})
 }
+
+// unwrap joins the lines and columns of a screen with single spaces.
+func unwrap(screen string) string { return strings.Join(strings.Fields(screen), " ") }
 
 // awaitLogText waits until a director's log contains text.
 func (n *node) awaitLogText(text string) {
