@@ -67,6 +67,7 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		servers = "the server that runs there"
 	}
 	serving := s.listServingMembers()
+	_, total := s.countBuckets()
 	failsThroughAll := len(serving) > 0 && !slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsUnanswered || m.Probes.IsAtFault })
 	if failsThroughAll {
 		p := Problem{Kind: KindClientsUnanswered, Level: NotServed, Effect: effectNoClientServed, Cause: serving[0].Probes.Failure, Remedy: "look at " + servers, Since: serving[0].Probes.Since}
@@ -86,7 +87,7 @@ func (s *Share) findProbeProblems() (all []Problem) {
 		case m.isMissing() || failsThroughAll && m.OpenBuckets > 0:
 			continue
 		case m.Probes.IsAtFault && m.OpenBuckets > 0:
-			p.Level, p.Effect, p.Remedy = NotServed, "clients get nothing through "+m.Name, "look at its firewall, its links and "+servers
+			p.Level, p.Effect, p.Remedy = NotServed, formatClientsPart(m.OpenBuckets, total)+" get nothing through "+m.Name, "look at its firewall, its links and "+servers
 		case fails && m.OpenBuckets > 0:
 			p.Effect, p.Remedy = "clients may get nothing through "+m.Name, "look at the firewalls, the links and "+servers
 		case fails:
