@@ -34,6 +34,13 @@ type Event struct {
 	Buckets string `json:"buckets,omitempty"`
 	// BucketCount is the number of buckets that Buckets lists.
 	BucketCount int `json:"count,omitempty"`
+	// Fault names the source of the fault that the event is about, as the verdict does.
+	Fault string `json:"fault,omitempty"`
+	// Nodes, Effect and IsDegrading belong to KindProblem. They are the directors that have the
+	// fault, its effect, and whether it makes them give their clients away.
+	Nodes       []string `json:"nodes,omitempty"`
+	Effect      string   `json:"effect,omitempty"`
+	IsDegrading bool     `json:"degrades,omitempty"`
 	// Text is the whole event as a sentence.
 	Text string `json:"text"`
 	// IsTrouble is set if the event is a failure or its consequence, and not a planned change.
@@ -55,6 +62,9 @@ const (
 	KindNotifyProgram   = "notify"
 	KindOperatorCommand = "command"
 	KindDivisionChange  = "redivide"
+	// KindProblem marks the beginning, a change or the end of any director's fault. OldValue and
+	// NewValue are its cause before and after.
+	KindProblem = "problem"
 )
 
 // Print writes the event as one line.

@@ -3,6 +3,7 @@ package eventlog
 import (
 	"encoding/json"
 	"net/http/httptest"
+	"reflect"
 	"testing"
 )
 
@@ -44,7 +45,7 @@ func TestServeWritesEventsAfterANumberAsJSON(t *testing.T) {
 	if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil {
 		t.Fatalf("%v: %s", err, w.Body)
 	}
-	if want.Seq, want.Time = 2, got.Time; got != want || got.Time.IsZero() {
+	if want.Seq, want.Time = 2, got.Time; !reflect.DeepEqual(got, want) || got.Time.IsZero() {
 		t.Errorf("%+v", got)
 	}
 	w = httptest.NewRecorder()

@@ -40,6 +40,7 @@
 //
 //	2  settings   the configuration file, validated
 //	   api        status, health, explain and metrics, as types and as text; their client
+//	   faultlog   an event for the beginning and the end of each director's faults; no I/O
 //
 //	1  verdict    whether the whole cluster is healthy, and why not; no I/O
 //	   changes    one line for each thing that happened, from the directors' events; no I/O

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/faultlog"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/verdict"
 	"saru/internal/task"
@@ -42,26 +43,41 @@ type reportExchange struct {
 func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
+	var recorder faultlog.Recorder
 	for {
 		for _, name := range rs.reserveOutdatedReports() {
 			fetches.Go(func() { rs.fetchReport(ctx, name) })
 		}
 		st, _, err := rs.protocolStatus(ctx)
+		var own *verdict.Report
 		if err == nil {
-			err = rs.publishReport(ctx, st)
+			own, err = rs.makeReport(ctx, st)
 		}
-		if err != nil || !task.AwaitNextPeriod(ctx, reportInterval) {
+		if err != nil {
 			return nil // The engine fails to answer only when ctx has ended.
+		}
+		rs.publishReport(st, own)
+		rs.recordProblems(&recorder, st, own)
+		if !task.AwaitNextPeriod(ctx, reportInterval) {
+			return nil
 		}
 	}
 }
 
-// publishReport stores this director's report for the others, and gossips its digest.
-func (rs *runningShare) publishReport(ctx context.Context, st *api.Status) error {
-	own, err := rs.makeReport(ctx, st)
-	if err != nil {
-		return err
+// recordProblems adds an event when a fault of any director has begun or ended.
+func (rs *runningShare) recordProblems(recorder *faultlog.Recorder, st *api.Status, own *verdict.Report) {
+	s := rs.gatherVerdictInput(st, own)
+	for _, e := range recorder.Update(time.Now(), s, verdict.Decide(s)) {
+		// The detectors log the beginning of this director's faults, but not their end.
+		if !e.IsTrouble && slices.Contains(e.Nodes, st.Node) {
+			rs.log.Info("a fault is over", "fault", e.OldValue)
+		}
+		rs.events.Add(e)
 	}
+}
+
+// publishReport stores this director's report for the others, and gossips its digest.
+func (rs *runningShare) publishReport(st *api.Status, own *verdict.Report) {
 	encoded, digest := own.Encode()
 	x := &rs.reports
 	x.mu.Lock()
@@ -71,7 +87,6 @@ func (rs *runningShare) publishReport(ctx context.Context, st *api.Status) error
 	}
 	x.mu.Unlock()
 	rs.gossip.SetReportDigest(digest)
-	return nil
 }
 
 // makeReport returns this director's report as of st.
@@ -142,6 +157,17 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, estab
 		return nil, err
 	}
 	own.Problems = append(own.Problems, st.ListFilterProblems()...)
+	s, x := rs.gatherVerdictInput(st, own), &rs.reports
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	// In a planned move the old director keeps a bucket's established flows until the new one
+	// has opened the bucket.
+	s.IsMoving = establishedBuckets >= s.TotalBuckets && time.Since(x.allBucketsOpenAt) < maxMoveGap
+	return verdict.Decide(s), nil
+}
+
+// gatherVerdictInput returns what st shows of the share, with all members' reports.
+func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) *verdict.Share {
 	s, x, now := st.VerdictInput(), &rs.reports, time.Now()
 	s.Members[0].Report = own
 	x.mu.Lock()
@@ -152,8 +178,5 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, estab
 		m.Report, known = x.inbox.Report(now, m.Name)
 		m.IsReportUnknown = !known
 	}
-	// In a planned move the old director keeps a bucket's established flows until the new one
-	// has opened the bucket.
-	s.IsMoving = establishedBuckets >= s.TotalBuckets && now.Sub(x.allBucketsOpenAt) < maxMoveGap
-	return verdict.Decide(s), nil
+	return s
 }

@@ -10,7 +10,7 @@
 //
 // What must hold:
 //
-//   - It reads only what all releases log, so that it works in a mixed cluster.
+//   - It needs only what all releases log, so that it works in a mixed cluster.
 //   - An event of an unknown kind is shown with its own text. Only known steps of the protocol
 //     are left out, and 'saru events --verbose' has them all.
 //   - The order of two events is trusted only within one log.

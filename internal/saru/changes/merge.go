@@ -18,9 +18,12 @@ func (g group) cause() (c cause) {
 	return c
 }
 
-// detail prefers what the subject says of itself.
+// detail prefers a fault's cause, and then what the subject says of itself.
 func (g group) detail() (detail string) {
 	for _, o := range g {
+		if o.isExplained {
+			return o.detail
+		}
 		if o.detail != "" && (detail == "" || o.subject == o.log.director) {
 			detail = o.detail
 		}
@@ -75,7 +78,7 @@ func mergeLogs(all []*observation) (groups []group) {
 
 func (g group) accepts(o *observation) bool {
 	first := g[0]
-	return first.subject == o.subject && first.cause.family() == o.cause.family() && (o.cause >= causeDegraded || first.detail == o.detail) &&
+	return first.subject == o.subject && first.cause.family() == o.cause.family() && (o.cause >= causeDegraded || first.detail == o.detail && first.effect == o.effect) &&
 		!slices.ContainsFunc(g, func(other *observation) bool { return other.log == o.log })
 }
 
@@ -112,11 +115,16 @@ func dropViewsOfIsolated(groups []group) []group {
 func mergeSimultaneous(groups []group) (merged []group) {
 next:
 	for _, g := range groups {
+		window := sameMoment
+		if g.cause() == causeProblem || g.cause() == causeResolved {
+			// Each director's daemons find a common fault by themselves.
+			window = sameChange
+		}
 		for i, earlier := range slices.Backward(merged) {
-			if !isWithin(sameMoment, earlier.beganAt(), g.beganAt()) {
+			if !isWithin(window, earlier.beganAt(), g.beganAt()) {
 				break
 			}
-			if g[0].subject != "" && earlier.cause() == g.cause() && earlier.detail() == g.detail() && !slices.Contains(earlier.subjects(), g[0].subject) {
+			if g[0].subject != "" && earlier.cause() == g.cause() && earlier.detail() == g.detail() && earlier[0].effect == g[0].effect && !slices.Contains(earlier.subjects(), g[0].subject) {
 				merged[i] = append(earlier, g...)
 				continue next
 			}

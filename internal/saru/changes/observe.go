@@ -17,6 +17,8 @@ const (
 	// sameChange is the longest time between the events of one change. It allows for
 	// hysteresis, for a planned move's wait for connections, and for clocks that differ.
 	sameChange = 15 * time.Second
+	// reportDelay is the longest usual time until the other directors know of a fault.
+	reportDelay = 5 * time.Second
 )
 
 // A cause is what happened to a director. Within a family, a later cause is the more exact one.
@@ -27,6 +29,8 @@ const (
 	causeMove              // A move for which no director's state is the reason.
 	causeConflict
 	causeWeight
+	causeProblem // A fault that has begun or changed, and moves no clients.
+	causeResolved
 	causeDegraded
 
 	causeCannotServe
@@ -66,11 +70,15 @@ type observation struct {
 	subject string
 	cause   cause
 	// detail is the reason, the new weight, or the text of a note.
-	detail      string
+	detail string
+	// effect is what a problem means for clients.
+	effect      string
 	requestedBy string
 	isTrouble   bool
 	beganAt     time.Time
 	moves       []*Event
+	// isExplained means that detail is the cause of a fault, and not the reason of a state.
+	isExplained bool
 	// isJoining is set while the subject has arrived but may not take clients yet.
 	isJoining bool
 	// previous is the change of the subject's state that this one ends.
@@ -104,7 +112,7 @@ func observeLog(id logID, events []*Event) []*observation {
 
 func (r *logReader) add(e *Event, subject string, c cause, detail string) *observation {
 	o := &observation{log: r.id, subject: subject, cause: c, detail: detail, beganAt: e.Time}
-	o.isTrouble = c == causeConflict || c == causeDegraded || c.family() == causeCannotServe
+	o.isTrouble = c == causeConflict || c == causeProblem || c == causeDegraded || c.family() == causeCannotServe
 	r.all = append(r.all, o)
 	return o
 }
@@ -316,6 +324,13 @@ func (o *observation) isRecent(e *Event) bool {
 // readNote reads the events that are neither states nor moves.
 func (r *logReader) readNote(e *Event) {
 	self, text, isTrouble := r.id.director, e.Text, e.IsTrouble
+	if e.Kind == eventlog.KindProblem {
+		r.readProblem(e)
+	}
+	if e.Fault != "" {
+		// A detector's own event says the same as the one of KindProblem.
+		return
+	}
 	switch e.Kind {
 	case membership.StateChanged.String(), membership.Moved.String(), membership.MasterChanged.String(),
 		membership.Assigned.String(), membership.Opened.String(), membership.LeaseChanged.String():
@@ -358,6 +373,39 @@ func (r *logReader) readNote(e *Event) {
 		}
 	}
 	r.findOrAdd(e, self, causeNote, strings.TrimPrefix(text, self+" ")).isTrouble = isTrouble
+}
+
+// readProblem reads the beginning or the end of a fault. If the fault moves clients, it is part
+// of the change of state that does so.
+func (r *logReader) readProblem(e *Event) {
+	for _, subject := range e.Nodes {
+		if e.NewValue == "" {
+			if r.findStateCausedBy(e, subject, causeRecovered) == nil {
+				r.add(e, subject, causeResolved, e.OldValue)
+			}
+			continue
+		}
+		if o := r.findStateCausedBy(e, subject, causeDegraded); o != nil && !o.isExplained {
+			o.detail, o.isExplained = e.NewValue, true
+			continue
+		}
+		detail := e.NewValue
+		if e.OldValue != "" && e.OldValue != e.NewValue {
+			detail += " (before: " + e.OldValue + ")"
+		}
+		r.add(e, subject, causeProblem, detail).effect = e.Effect
+	}
+}
+
+// findStateCausedBy returns the change of state that the problem in e led to, or nil. Reports
+// arrive a little after heartbeats, and the hysteresis may delay the state.
+func (r *logReader) findStateCausedBy(e *Event, subject string, c cause) *observation {
+	for _, o := range r.statesBySubject[subject] {
+		if delay := o.beganAt.Sub(e.Time); e.IsDegrading && o.cause == c && delay >= -reportDelay && delay <= sameChange {
+			return o
+		}
+	}
+	return nil
 }
 
 // findOwn returns the matching change of the log's own director, or of the whole cluster, that

@@ -30,6 +30,9 @@ func (c Cluster) describe(g group) Change {
 	if g.cause() == causeDrained && !change.hasMoves {
 		change.settleTime = stopSettleTime
 	}
+	if g.cause() == causeDegraded && g.detail() == "" {
+		change.settleTime = reportDelay
+	}
 	for _, o := range g {
 		change.IsTrouble = change.IsTrouble || o.isTrouble
 		change.sources = append(change.sources, source{o.log, o.subject, o.cause.family(), o.beganAt.UnixNano()})
@@ -50,6 +53,10 @@ func (c Cluster) describeCause(g group) string {
 		return detail
 	case g.cause() == causeNote:
 		return c.listNames(subjects) + ": " + detail
+	case g.cause() == causeProblem:
+		return c.listNames(subjects) + ": " + detail + "; " + g[0].effect
+	case g.cause() == causeResolved:
+		return "resolved on " + c.listNames(subjects) + ": " + detail
 	case g.cause() == causeUnreachable && slices.ContainsFunc(g, func(o *observation) bool {
 		return o.log.director != o.subject && slices.Contains(subjects, o.log.director)
 	}):

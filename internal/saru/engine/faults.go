@@ -54,22 +54,25 @@ var eventKindByDaemonSource = map[fault.Source]string{
 
 // logFault logs a new warning, or a new failure to restore kernel state, and records an event
 // for it. Other faults need neither: they appear as the reason when the director's state
-// changes.
+// changes. The lines of 'saru events' come from package faultlog instead.
 func (e *Engine) logFault(previous, f fault.Fault) {
+	note := func(kind, text string) {
+		e.events.Add(eventlog.Event{Kind: kind, Fault: f.Source.String(), Text: text})
+	}
 	switch text := f.Text(); {
 	case f.Source == fault.SourceKernelState:
 		if f.IsActive() && text != previous.Text() {
 			e.log.Warn("cannot restore kernel state", "fault", text)
-			e.events.Note(eventlog.KindKernelState, "cannot restore kernel state: %s", text)
+			note(eventlog.KindKernelState, "cannot restore kernel state: "+text)
 		}
 	case eventKindByDaemonSource[f.Source] != "":
 		if f.IsWarning() && text != previous.Text() {
 			e.log.Warn(text)
-			e.events.Note(eventKindByDaemonSource[f.Source], "%s", text)
+			note(eventKindByDaemonSource[f.Source], text)
 		}
 	case f.IsWarning() && !previous.IsActive():
 		e.log.Warn("detected a LAN fault", "fault", text)
-		e.events.Note(eventlog.KindLAN, "%s", text)
+		note(eventlog.KindLAN, text)
 	}
 }
 

@@ -1,5 +1,7 @@
 package fault
 
+import "slices"
+
 // nameBySource has the names under which faults appear as problems of the verdict. Scripts and
 // alert rules rely on them, so a name never changes.
 var nameBySource = [sourceCount]string{
@@ -36,4 +38,12 @@ var nameBySource = [sourceCount]string{
 	SourceLateTicks:          "late_ticks",
 }
 
-func (s Source) String() string { return nameBySource[s] }
+func (s Source) String() string {
+	if s >= sourceCount {
+		return "other"
+	}
+	return nameBySource[s]
+}
+
+// IsSourceName reports whether a problem of that kind is a fault.
+func IsSourceName(kind string) bool { return kind != "" && slices.Contains(nameBySource[:], kind) }

@@ -117,7 +117,7 @@ func (m *CheckdMonitor) handlePoll(ctx context.Context, start, now time.Time, s 
 	}
 	if m.wasGone && s != nil {
 		m.config.Log.Info("checkd answers again")
-		m.config.Events.Note(eventlog.KindCheckd, "checkd answers again")
+		m.config.Events.Add(eventlog.Event{Kind: eventlog.KindCheckd, Fault: fault.SourceCheckdState.String(), Text: "checkd answers again"})
 	}
 	m.wasGone = isGone
 	if s != nil || !m.IsExpected() {

@@ -110,7 +110,7 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	}
 	if m.wasGone && st != nil {
 		m.config.Log.Info("syncd answers again")
-		m.config.Events.Note(eventlog.KindSyncd, "syncd answers again")
+		m.config.Events.Add(eventlog.Event{Kind: eventlog.KindSyncd, Fault: fault.SourceSyncd.String(), Text: "syncd answers again"})
 	}
 	m.wasGone = isGone
 

@@ -28,7 +28,7 @@ func (n *Notifier) setFault(key string, err error) {
 	}
 	n.errorByConfigKey[key] = f.Message
 	n.log.Warn(f.Message)
-	n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Text: f.Message, IsTrouble: true})
+	n.events.Add(eventlog.Event{Kind: eventlog.KindNotifyProgram, Fault: f.Source.String(), Text: f.Message, IsTrouble: true})
 }
 
 // A stopError is the failure of a resource's stop.

@@ -50,7 +50,7 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 		}
 		p := Problem{
 			Kind: f.Source.String(), Level: Degraded, Effect: cmp.Or(f.Impact, describeEffect(f)), Cause: f.Message, Remedy: f.Remedy,
-			Since: f.BeganAt.Round(time.Second),
+			IsDegrading: f.Effect == fault.EffectDegrade, Since: f.BeganAt.Round(time.Second),
 		}
 		if f.FailsClients {
 			p.Level = NotServed

@@ -101,6 +101,8 @@ type Problem struct {
 	Cause string `json:"cause"`
 	// Remedy is what the operator can do. It may be empty.
 	Remedy string `json:"remedy,omitempty"`
+	// IsDegrading means that the problem is a fault for which its director gives its clients away.
+	IsDegrading bool `json:"degrades,omitempty"`
 	// Since is when the problem began, if that is known.
 	Since time.Time `json:"since,omitzero"`
 }
