@@ -26,6 +26,14 @@ type Cluster struct {
 // A Share has the number of buckets from which percentages are computed.
 type Share struct{ ID, TotalBuckets int }
 
+// findShare returns the share that has an Event.ShareID. Of an unknown one it has only the id.
+func (c Cluster) findShare(id int) Share {
+	if i := slices.IndexFunc(c.Shares, func(s Share) bool { return s.ID == id || id == 0 }); i >= 0 {
+		return c.Shares[i]
+	}
+	return Share{ID: id}
+}
+
 // A Change is one thing that happened to the cluster, with its consequence.
 type Change struct {
 	// Time is when the first director noticed the change.
@@ -60,7 +68,7 @@ func Summarize(events []Event, cluster Cluster) []Change {
 	slices.SortStableFunc(all, func(a, b *observation) int { return a.beganAt.Compare(b.beganAt) })
 
 	changes := []Change{}
-	for _, g := range mergeSimultaneous(dropViewsOfIsolated(mergeLogs(all))) {
+	for _, g := range mergeSimultaneous(cluster.dropTrials(dropViewsOfIsolated(mergeLogs(all)))) {
 		changes = append(changes, cluster.describe(g))
 	}
 	return changes

@@ -6,6 +6,7 @@
 //
 //	read one log      observe.go  observeLog
 //	merge the logs    merge.go    mergeLogs, dropViewsOfIsolated, mergeSimultaneous
+//	                  trial.go    dropTrials
 //	word the result   text.go     describe
 //
 // What must hold:

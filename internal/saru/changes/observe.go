@@ -79,6 +79,9 @@ type observation struct {
 	moves       []*Event
 	// isExplained means that detail is the cause of a fault, and not the reason of a state.
 	isExplained bool
+	// failsProbes means that the subject's probes failed when the change began, and isProven that
+	// it was answered or got its whole part afterwards.
+	failsProbes, isProven bool
 	// isJoining is set while the subject has arrived but may not take clients yet.
 	isJoining bool
 	// previous is the change of the subject's state that this one ends.
@@ -94,12 +97,14 @@ type logReader struct {
 	all    []*observation
 	// statesBySubject holds the changes of each director's state, oldest first.
 	statesBySubject map[string][]*observation
+	// failsProbes has the directors whose probes fail, as of the event that is being read.
+	failsProbes map[string]bool
 }
 
 // observeLog reads the states first, because a move or a note may be logged just before the
 // state that explains it.
 func observeLog(id logID, events []*Event) []*observation {
-	r := logReader{id: id, events: events, statesBySubject: map[string][]*observation{}}
+	r := logReader{id: id, events: events, statesBySubject: map[string][]*observation{}, failsProbes: map[string]bool{}}
 	for _, e := range events {
 		r.readState(e)
 	}
@@ -157,6 +162,9 @@ func (r *logReader) readState(e *Event) {
 	if states := r.statesBySubject[subject]; len(states) > 0 {
 		o = states[len(states)-1]
 	}
+	if e.Kind == eventlog.KindClientService || c == causeStarted {
+		r.failsProbes[subject] = c == causeDegraded
+	}
 	if e.Kind == eventlog.KindClientService && o != nil && o.cause.isDeparture() && o.cause != causeDegraded {
 		// Probes say nothing new about a director that is dead or drained.
 		return
@@ -164,10 +172,11 @@ func (r *logReader) readState(e *Event) {
 	if o == nil || !o.isContinuedBy(e, c) || c == causeStopped && o.cause == causeDrained && r.wasDrainedByOperator(o, e.Time) {
 		previous := o
 		o = r.add(e, subject, c, "")
-		o.previous = previous
+		o.previous, o.failsProbes = previous, r.failsProbes[subject]
 		r.statesBySubject[subject] = append(r.statesBySubject[subject], o)
 	}
 	o.cause, o.detail, o.isJoining = max(o.cause, c), cmp.Or(detail, o.detail), e.NewValue == "joining"
+	o.isProven = o.isProven || e.Kind == eventlog.KindClientService && c == causeRecovered
 	if own := r.stateAt(r.id.director, e.Time); c == causeUnreachable && own != nil {
 		o.isViewOfIsolated = own.cause == causeCannotServe && isWithin(sameChange, own.beganAt, e.Time)
 	}
@@ -297,7 +306,9 @@ func (r *logReader) explainMove(e *Event) *observation {
 	}
 	if m := weightMovePattern.FindStringSubmatch(e.Reason); m != nil {
 		// A director in an outage or on trial lowers its own weight.
-		if o := r.findState(e, m[1], func(c cause) bool { return c == causeDegraded || c == causeRecovered }); o.isRecent(e) {
+		if o := r.findState(e, m[1], func(c cause) bool { return c == causeDegraded || c == causeRecovered }); o.isRecent(e) || o.isOnTrial() {
+			// The first move of a trial may be due to the weight too.
+			o.isProven = o.isProven || e.ToNode == o.subject && !isWithin(sameMoment, o.beganAt, e.Time)
 			return o
 		}
 		return r.findOrAdd(e, m[1], causeWeight, m[2])
@@ -314,6 +325,11 @@ func (r *logReader) explainMove(e *Event) *observation {
 		return o
 	}
 	return r.findOrAdd(e, "", causeMove, e.Reason)
+}
+
+// isOnTrial reports whether o exists, and is a recovery that may still wait for its whole weight.
+func (o *observation) isOnTrial() bool {
+	return o != nil && o.cause == causeRecovered && o.failsProbes && len(o.moves) > 0 && isWithin(sameMoment, o.beganAt, o.moves[len(o.moves)-1].Time)
 }
 
 // isRecent reports whether o exists, and began or moved buckets shortly before e.
@@ -367,8 +383,9 @@ func (r *logReader) readNote(e *Event) {
 			}
 		}
 	case eventlog.KindClientService, eventlog.KindKernelState, eventlog.KindLAN, eventlog.KindPacketFilter, eventlog.KindSyncd:
-		// The state that such a fault causes has the same reason.
-		if e.Node != "" || r.findOwn(e, func(c cause) bool { return c == causeDegraded || c == causeCannotServe }) != nil {
+		// The state that such a fault causes has the same reason. It also tells what the prober
+		// does about its own director.
+		if e.Node != "" || e.Kind == eventlog.KindClientService && strings.HasPrefix(text, self+" ") || r.findOwn(e, func(c cause) bool { return c == causeDegraded || c == causeCannotServe }) != nil {
 			return
 		}
 	}

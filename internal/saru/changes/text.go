@@ -86,10 +86,7 @@ func (c Cluster) describeMoves(g group) (clauses []string) {
 	transferByShare := g.sumMoves()
 	var withoutID []string
 	for _, id := range slices.Sorted(maps.Keys(transferByShare)) {
-		t, share := transferByShare[id], Share{ID: id}
-		if i := slices.IndexFunc(c.Shares, func(s Share) bool { return s.ID == id || id == 0 }); i >= 0 {
-			share = c.Shares[i]
-		}
+		t, share := transferByShare[id], c.findShare(id)
 		part := "clients"
 		if share.TotalBuckets > 0 {
 			part = FormatPercent(t.buckets, share.TotalBuckets)
