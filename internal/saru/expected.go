@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -58,7 +59,10 @@ func (sh *share) forgetNode(w http.ResponseWriter, r *http.Request, events *even
 	sh.roster.Forget(node.Name, node.Addr)
 	sh.rosterMu.Unlock()
 	sh.log.Info("a node is no longer expected", "name", node.Name, "addr", node.Addr)
-	events.Note(eventlog.KindOperatorCommand, "%.80q is no longer expected", strings.TrimSpace(node.Name+" "+node.Addr))
+	events.Add(eventlog.Event{
+		Kind: eventlog.KindOperatorCommand, Node: fmt.Sprintf("%.80s", cmp.Or(node.Name, node.Addr)),
+		Text: fmt.Sprintf("%.80q is no longer expected", strings.TrimSpace(node.Name+" "+node.Addr)),
+	})
 	writeResult(w, struct{}{}, nil)
 }
 

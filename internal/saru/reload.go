@@ -77,7 +77,7 @@ func (rs *runningShare) handleReloads(ctx context.Context) error {
 			err := rs.reload(ctx, req)
 			rs.share.recordReloadResult(err)
 			if err != nil {
-				rs.events.Note(eventlog.KindSettings, "the configuration was not reloaded: %v", err)
+				rs.events.Add(eventlog.Event{Kind: eventlog.KindSettings, Text: "the configuration was not reloaded: " + err.Error(), IsTrouble: true})
 			}
 		}
 	}

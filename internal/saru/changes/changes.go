@@ -1,7 +1,9 @@
 package changes
 
 import (
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"saru/internal/eventlog"
@@ -67,9 +69,35 @@ func Summarize(events []Event, cluster Cluster) []Change {
 	}
 	slices.SortStableFunc(all, func(a, b *observation) int { return a.beganAt.Compare(b.beganAt) })
 
+	cluster.ShortNames = addFormerNodes(cluster.ShortNames, all)
 	changes := []Change{}
 	for _, g := range mergeSimultaneous(cluster.dropTrials(dropViewsOfIsolated(mergeLogs(all)))) {
 		changes = append(changes, cluster.describe(g))
 	}
 	return changes
+}
+
+// addFormerNodes returns shortNames with the nodes that only the events still name. A node keeps
+// its full name if another has the same host name.
+func addFormerNodes(shortNames map[string]string, all []*observation) map[string]string {
+	names := map[string]bool{}
+	for name := range shortNames {
+		names[name] = true
+	}
+	for _, o := range all {
+		names[o.subject], names[o.log.director] = true, true
+	}
+	namesByHost := map[string][]string{}
+	for name := range names {
+		host, _, _ := strings.Cut(name, "@")
+		namesByHost[host] = append(namesByHost[host], name)
+	}
+	added := map[string]string{}
+	for host, same := range namesByHost {
+		if len(same) == 1 {
+			added[same[0]] = host
+		}
+	}
+	maps.Copy(added, shortNames)
+	return added
 }

@@ -84,7 +84,7 @@ func TestEachChangeOfTheClusterIsOneLine(t *testing.T) {
 
 func TestChangeOfSeveralSharesIsOneLine(t *testing.T) {
 	checkTexts(t, Summarize(readRecording(t, "two-shares"), twoShares), `
-d1, d2 and d3 started; they got 100 % of each share
+d1, d2 and d3 started; they got 100 % of share 1; d1 got 100 % of share 2
 ! d3 unreachable; its 33 % of share 1 went to d1 and d2
 d3 started; it got 33 % of share 1 from d1 and d2
 d2 drained at the request of d1; its 50 % of share 1 went to d1
@@ -92,7 +92,7 @@ d2 undrained at the request of d1; it got 50 % of share 1 from d1
 ! d3 unreachable (no carrier on the share's interface, or its filter is not usable); its 33 % of share 1 went to d1 and d2
 d3 is back; it got 33 % of share 1 from d1 and d2
 ! d3 unreachable; its 33 % of share 1 went to d1 and d2
-share 2: d2: ce:b2:69:f5:78:e0 claims 10.9.0.101 but is not a director of this cluster: remove the address from that host
+! share 2: d2: ce:b2:69:f5:78:e0 claims 10.9.0.101 but is not a director of this cluster: remove the address from that host
 d3 is back
 ! two directors served the same clients while they did not hear each other
 d2 has weight 50 at the request of d1; 13 % of share 1 went from d2 to d1 and d3

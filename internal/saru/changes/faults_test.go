@@ -59,3 +59,55 @@ func TestFaultThatMovesClientsIsTheReasonInEveryLog(t *testing.T) {
 	checkTexts(t, Summarize(s, oneShare), want)
 	checkTexts(t, Summarize(onlyLogsOf("d1", s), oneShare), want)
 }
+
+// A director whose server is dead gets a few clients from time to time, to try it.
+func TestTrialIsNoRecovery(t *testing.T) {
+	var s script
+	s.log(0, eventlog.Event{Kind: "clients", Node: "d2", Reason: "refused"}, "d1", "d2")
+	fail := func(second, buckets int) {
+		s.log(second, eventlog.Event{Kind: "clients", Text: "d2 gives its share to other directors"}, "d2")
+		s.log(second, stateEvent("d2", "ready", "degraded", "clients get nothing through it"), "d1", "d2", "witness")
+		s.log(second, moveEvent("d2", "d1", buckets, "d2 is degraded"), "d1", "d2")
+	}
+	try := func(second int) {
+		s.log(second, eventlog.Event{Kind: "clients", Text: "d2 takes a few buckets, to see whether clients are answered again"}, "d2")
+		s.log(second, stateEvent("d2", "degraded", "ready", ""), "d1", "d2", "witness")
+		s.log(second, moveEvent("d1", "d2", 3, "d2 takes part"), "d1", "d2")
+	}
+	const failure = "\n! d2 degraded (clients get nothing through it); its 50 % went to d1"
+	fail(1, 128)
+	try(7)
+	checkTexts(t, Summarize(s, oneShare), failure)
+	fail(11, 3)
+	try(25)
+	checkTexts(t, Summarize(s, oneShare), failure)
+	s.log(45, eventlog.Event{Kind: "clients", Text: "d2 takes its whole share again"}, "d2")
+	s.log(45, moveEvent("d1", "d2", 125, "the weight of d2 is 100, was 1"), "d1", "d2")
+	s.log(46, eventlog.Event{Kind: "clients", Node: "d2"}, "d1", "d2")
+	checkTexts(t, Summarize(s, oneShare), failure+"\nd2 recovered; it got 50 % from d1")
+}
+
+func TestLineNamesOnlyTheDirectorsThatGotClients(t *testing.T) {
+	var s script
+	s.log(0, stateEvent("d1", "", "joining", ""), "d1")
+	s.log(0, stateEvent("d2", "", "joining", ""), "d1")
+	s.log(1, moveEvent("", "d1", 256, ""), "d1")
+	checkTexts(t, Summarize(s, oneShare), "\nd1 and d2 started; d1 got 100 %")
+}
+
+func TestForgottenDirectorIsOneLineAndKeepsItsShortName(t *testing.T) {
+	var s script
+	s.log(0, stateEvent("d4@10.9.0.5", "ready", "left", ""), "d1", "d2")
+	s.log(0, stateEvent("d2@10.9.0.9", "ready", "unreachable", ""), "d1", "d2")
+	s.log(9, eventlog.Event{Kind: "command", Text: `forget was requested from "d1"`}, "d2")
+	s.log(9, eventlog.Event{Kind: "command", Node: "d4@10.9.0.5", Text: `"d4@10.9.0.5 10.9.0.5" is no longer expected`}, "d1", "d2")
+	checkTexts(t, Summarize(s, oneShare), "\nd4 stopped\n! d2@10.9.0.9 unreachable\nd4 is no longer expected")
+}
+
+func TestDirectorWithAnotherKeyIsOneFailure(t *testing.T) {
+	var s script
+	s.log(0, eventlog.Event{Kind: "stranger", Text: "10.9.0.3 seals its heartbeats with another key"}, "d1")
+	checkTexts(t, Summarize(s, oneShare), "\n! d1: 10.9.0.3 seals its heartbeats with another key")
+	s.log(5, eventlog.Event{Kind: eventlog.KindProblem, Fault: "foreign_director", NewValue: "10.9.0.3 runs with another key", Effect: "no failover", Nodes: []string{"d1"}}, "d1")
+	checkTexts(t, Summarize(s, oneShare), "\n! d1: 10.9.0.3 runs with another key; no failover")
+}

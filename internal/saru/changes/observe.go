@@ -29,6 +29,7 @@ const (
 	causeMove              // A move for which no director's state is the reason.
 	causeConflict
 	causeWeight
+	causeForgotten
 	causeProblem // A fault that has begun or changed, and moves no clients.
 	causeResolved
 	causeDegraded
@@ -375,7 +376,19 @@ func (r *logReader) readNote(e *Event) {
 			r.findOrAdd(e, self, causeWeight, m[1])
 			return
 		}
+	case eventlog.KindForeignHost:
+		if r.hasProblemAbout(e) {
+			return
+		}
+		isTrouble = true
 	case eventlog.KindOperatorCommand:
+		if e.Node != "" {
+			r.findOrAdd(e, e.Node, causeForgotten, "")
+			return
+		}
+		if strings.HasPrefix(text, "forget was requested ") {
+			return
+		}
 		if m := requestPattern.FindStringSubmatch(text); m != nil {
 			if o := r.findOwn(e, func(c cause) bool { return c == causeDrained || c == causeUndrained || c == causeWeight }); o != nil {
 				o.requestedBy = m[1]
@@ -423,6 +436,14 @@ func (r *logReader) findStateCausedBy(e *Event, subject string, c cause) *observ
 		}
 	}
 	return nil
+}
+
+// hasProblemAbout reports whether a fault soon names the host with which e's text begins.
+func (r *logReader) hasProblemAbout(e *Event) bool {
+	host, _, _ := strings.Cut(e.Text, " ")
+	return slices.ContainsFunc(r.events, func(p *Event) bool {
+		return p.Kind == eventlog.KindProblem && isWithin(sameChange, e.Time, p.Time) && slices.Contains(strings.Fields(strings.ReplaceAll(p.NewValue, ",", " ")), host)
+	})
 }
 
 // findOwn returns the matching change of the log's own director, or of the whole cluster, that

@@ -11,6 +11,7 @@ import (
 // phrasesByCause has the words that follow the name of one director, and of several.
 var phrasesByCause = map[cause][2]string{
 	causeWeight:      {"has weight", "have weight"},
+	causeForgotten:   {"is no longer expected", "are no longer expected"},
 	causeDegraded:    {"degraded", "degraded"},
 	causeCannotServe: {"cannot serve", "cannot serve"},
 	causeUnreachable: {"unreachable", "unreachable"},
@@ -66,6 +67,9 @@ func (c Cluster) describeCause(g group) string {
 	if g.cause() == causeWeight {
 		text += " " + detail
 	} else if detail != "" {
+		if len(subjects) > 1 {
+			detail = strings.Replace(detail, " through it", " through them", 1)
+		}
 		text += " (" + detail + ")"
 	}
 	if askers := g.collect(func(o *observation) string { return o.requestedBy }); len(askers) > 0 {
@@ -78,6 +82,8 @@ func (c Cluster) describeCause(g group) string {
 type transfer struct {
 	buckets        int
 	givers, takers []string
+	// gainByNode also counts the moves between the change's own subjects.
+	gainByNode map[string]int
 }
 
 // describeMoves returns a clause for each share in which the change moved clients, or one clause
@@ -116,6 +122,10 @@ func (c Cluster) describeTransfer(g group, t transfer, part string) string {
 	case g.cause().isDeparture():
 		return its + " " + part + " went" + to
 	case g.cause().isArrival():
+		// A standby or a witness may have arrived with the others.
+		if holders := slices.DeleteFunc(g.subjects(), func(s string) bool { return t.gainByNode[s] == 0 }); len(holders) > 0 && len(holders) < len(g.subjects()) {
+			it = c.listNames(holders)
+		}
 		return it + " got " + part + from
 	}
 	return part + " went" + from + to
@@ -128,7 +138,12 @@ func (g group) sumMoves() map[int]transfer {
 	transferByLog, transferByShare := map[logID]transfer{}, map[int]transfer{}
 	for _, o := range g {
 		t := transferByLog[o.log]
+		if t.gainByNode == nil {
+			t.gainByNode = map[string]int{}
+		}
 		for _, m := range o.moves {
+			t.gainByNode[m.ToNode] += m.BucketCount
+			t.gainByNode[m.FromNode] -= m.BucketCount
 			gives, takes := slices.Contains(subjects, m.FromNode), slices.Contains(subjects, m.ToNode)
 			if c.isDeparture() && (!gives || takes) || c.isArrival() && (gives || !takes) {
 				continue
