@@ -66,7 +66,7 @@ func TestTrialIsNoRecovery(t *testing.T) {
 	s.log(0, eventlog.Event{Kind: "clients", Node: "d2", Reason: "refused"}, "d1", "d2")
 	fail := func(second, buckets int) {
 		s.log(second, eventlog.Event{Kind: "clients", Text: "d2 gives its share to other directors"}, "d2")
-		s.log(second, stateEvent("d2", "ready", "degraded", "clients get nothing through it"), "d1", "d2", "witness")
+		s.log(second, stateEvent("d2", "ready", "degraded", "clients get nothing through it; look at it"), "d1", "d2", "witness")
 		s.log(second, moveEvent("d2", "d1", buckets, "d2 is degraded"), "d1", "d2")
 	}
 	try := func(second int) {
