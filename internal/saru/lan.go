@@ -4,8 +4,10 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
+	"saru/internal/saru/api"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -23,6 +25,9 @@ const (
 	vipAnnounceRepeats        = 3
 	vipAnnounceRepeatInterval = 100 * time.Millisecond
 )
+
+// vipRequestTime is the time over which askForVIPs spreads its requests.
+const vipRequestTime = 600 * time.Millisecond
 
 // openedLANs returns the LANs on which the share has addresses: the real servers' LAN under
 // LVS-NAT, and the clients' LAN.
@@ -71,6 +76,22 @@ func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareA
 	// would look foreign.
 	case time.Since(rs.startedAt) >= rs.startSettings.Lease:
 		rs.lanWatcher.HandleVIPClaimUnlessFromDirector(addr, mac)
+	}
+}
+
+// askForVIPs sends ARP requests or solicitations for virtual addresses, each on its own LAN.
+func (rs *runningShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
+	addrsByDevice := map[string][]netip.Addr{}
+	for _, a := range addrs {
+		device := rs.startSettings.Interface
+		if in := rs.startSettings.RealServerSide; in != nil && a == in.GatewayAddr {
+			device = in.Interface
+		}
+		addrsByDevice[device] = append(addrsByDevice[device], a)
+	}
+	for device, addrs := range addrsByDevice {
+		// An error means that the link is down, which another detector reports.
+		_, _ = lan.Probe(ctx, device, addrs, vipRequestTime)
 	}
 }
 
@@ -147,7 +168,7 @@ func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnos
 	return prober.Diagnosis{
 		FirewallDropsByDefault:  err == nil && len(drops) > 0,
 		Faults:                  faults,
-		HasStaleVIP:             len(claims)+len(own) > 0,
+		HasStaleVIP:             len(own) > 0 || slices.ContainsFunc(claims, func(c api.AddressConflict) bool { return !c.HasEnded }),
 		OtherTCProgramRunsFirst: isBPF && bpfFilter.Preceded(len(rs.startSettings.AllShareIDs)),
 	}
 }

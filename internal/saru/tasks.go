@@ -92,6 +92,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
 	add("announcements", rs.announceVIPs)
+	add("address conflicts", func(ctx context.Context) error { return rs.lanWatcher.WatchAddressConflicts(ctx, rs.askForVIPs) })
 	add("ARP check", func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, s.Interface, s.VIPs) })
 	return append(all, rs.mode.tasks()...)
 }

@@ -254,6 +254,8 @@ type AddressConflict struct {
 
 	// Director is set if the MAC belongs to a director of this cluster.
 	Director string `json:"director,omitempty"`
+	// HasEnded means that the host no longer claims the address. It stays listed for a while.
+	HasEnded bool `json:"ended,omitempty"`
 }
 
 // Text describes the conflict and its remedy.

@@ -95,7 +95,7 @@ func (st *Status) ListOwnProblems() (all []verdict.Problem) {
 	}
 	for _, c := range st.AddressConflicts {
 		cause, remedy := c.describe()
-		add(true, verdict.KindAddressConflict, "clients may go to the wrong host", cause, remedy)
+		add(!c.HasEnded, verdict.KindAddressConflict, "clients may go to the wrong host", cause, remedy)
 	}
 	for i := range st.RejectedPeers {
 		add(true, verdict.KindPeerRejected, "a node is kept out of the cluster", st.RejectedPeers[i].Text(), "")

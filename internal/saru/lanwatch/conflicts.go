@@ -1,6 +1,7 @@
 package lanwatch
 
 import (
+	"context"
 	"net"
 	"net/netip"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/saru/api"
+	"saru/internal/task"
 )
 
 const (
@@ -16,16 +18,45 @@ const (
 	maxConflicts = 16
 	// conflictLifetime is how long a host stays listed after it last claimed an address.
 	conflictLifetime = 10 * time.Minute
+	// conflictCheckInterval is how often a claimed address is asked for. A host that still has
+	// it answers, which is another claim.
+	conflictCheckInterval = time.Second
+	// conflictEndsAfter is how long a host must be silent until its conflict has ended.
+	conflictEndsAfter = 8 * time.Second
+	// directorIsHeardWithin is how much later than a director's claim its heartbeat may arrive,
+	// at a start or after a split.
+	directorIsHeardWithin = time.Second
 )
+
+// A claim is a host's statement that a virtual address is at its MAC.
+type claim struct {
+	addr netip.Addr
+	mac  string
+}
+
+// A conflict is an entry of an AddressConflictList.
+type conflict struct {
+	api.AddressConflict
+	addr netip.Addr
+	// longestPause is the longest time between two claims. A host that answers no request claims
+	// the address only now and then, and its conflict must not end in between.
+	longestPause time.Duration
+}
+
+func (c *conflict) hasEnded(now time.Time) bool {
+	return now.Sub(c.LastSeenAt) > min(max(conflictEndsAfter, 2*c.longestPause), conflictLifetime)
+}
 
 // An AddressConflictList lists the other hosts that claim a virtual address. It is safe for
 // concurrent use.
 type AddressConflictList struct {
 	mu         sync.Mutex
-	conflicts  []api.AddressConflict
+	conflicts  []conflict
 	claimCount uint64
 	// unlistedClaimCount counts the claims that found the list full.
 	unlistedClaimCount uint64
+	// heldSinceByClaim has the claims that may still turn out to be a director's.
+	heldSinceByClaim map[claim]time.Time
 }
 
 // add records that the host with mac has claimed the virtual address addr. It reports whether
@@ -34,10 +65,10 @@ func (l *AddressConflictList) add(addr netip.Addr, mac net.HardwareAddr, now tim
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.claimCount++
-	l.conflicts = slices.DeleteFunc(l.conflicts, func(o api.AddressConflict) bool { return now.Sub(o.LastSeenAt) > conflictLifetime })
+	l.conflicts = slices.DeleteFunc(l.conflicts, func(o conflict) bool { return now.Sub(o.LastSeenAt) > conflictLifetime })
 	for i := range l.conflicts {
 		if o := &l.conflicts[i]; o.Addr == addr.String() && o.MAC == mac.String() {
-			o.LastSeenAt = now
+			o.LastSeenAt, o.longestPause = now, max(o.longestPause, now.Sub(o.LastSeenAt))
 			return false
 		}
 	}
@@ -45,8 +76,54 @@ func (l *AddressConflictList) add(addr netip.Addr, mac net.HardwareAddr, now tim
 		l.unlistedClaimCount++
 		return false
 	}
-	l.conflicts = append(l.conflicts, api.AddressConflict{Addr: addr.String(), MAC: mac.String(), LastSeenAt: now})
+	l.conflicts = append(l.conflicts, conflict{AddressConflict: api.AddressConflict{Addr: addr.String(), MAC: mac.String(), LastSeenAt: now}, addr: addr})
 	return true
+}
+
+// hold keeps a claim back for takeHeldClaims. It returns false if the host is listed already, or
+// if too many claims are held.
+func (l *AddressConflictList) hold(addr netip.Addr, mac net.HardwareAddr, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := claim{addr, string(mac)}
+	if _, isHeld := l.heldSinceByClaim[c]; isHeld {
+		return true
+	}
+	isListed := slices.ContainsFunc(l.conflicts, func(o conflict) bool { return o.addr == addr && o.MAC == mac.String() && !o.hasEnded(now) })
+	if isListed || len(l.heldSinceByClaim) == maxConflicts {
+		return false
+	}
+	if l.heldSinceByClaim == nil {
+		l.heldSinceByClaim = map[claim]time.Time{}
+	}
+	l.heldSinceByClaim[c] = now
+	return true
+}
+
+// takeHeldClaims removes and returns the claims whose hosts would be heard by now if they were
+// directors.
+func (l *AddressConflictList) takeHeldClaims(now time.Time) (due []claim) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c, since := range l.heldSinceByClaim {
+		if now.Sub(since) >= directorIsHeardWithin {
+			due = append(due, c)
+			delete(l.heldSinceByClaim, c)
+		}
+	}
+	return due
+}
+
+// listContestedAddrs returns the addresses of the conflicts that have not ended.
+func (l *AddressConflictList) listContestedAddrs(now time.Time) (addrs []netip.Addr) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range l.conflicts {
+		if !o.hasEnded(now) && !slices.Contains(addrs, o.addr) {
+			addrs = append(addrs, o.addr)
+		}
+	}
+	return addrs
 }
 
 // Recent returns the recent conflicts, and the number of claims since the start.
@@ -56,7 +133,8 @@ func (l *AddressConflictList) Recent(now time.Time) ([]api.AddressConflict, uint
 	out := []api.AddressConflict{}
 	for _, o := range l.conflicts {
 		if now.Sub(o.LastSeenAt) <= conflictLifetime {
-			out = append(out, o)
+			o.HasEnded = o.hasEnded(now)
+			out = append(out, o.AddressConflict)
 		}
 	}
 	return out, l.claimCount
@@ -84,6 +162,10 @@ func (l *AddressConflictList) UnlistedClaimCount() uint64 {
 // that once.
 func (w *Watcher) HandleVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 	w.Engine.ReportAddressConflict()
+	w.listConflict(addr, mac)
+}
+
+func (w *Watcher) listConflict(addr netip.Addr, mac net.HardwareAddr) {
 	if !w.AddressConflicts.add(addr, mac, time.Now()) {
 		return
 	}
@@ -99,12 +181,37 @@ func (w *Watcher) HandleVIPClaim(addr netip.Addr, mac net.HardwareAddr) {
 // HandleVIPClaimUnlessFromDirector is like HandleVIPClaim, but ignores claims from directors.
 // It is for the modes in which a director rightly answers ARP with its own MAC.
 func (w *Watcher) HandleVIPClaimUnlessFromDirector(addr netip.Addr, mac net.HardwareAddr) {
+	w.callUnlessDirector(mac, func() {
+		w.Engine.ReportAddressConflict()
+		if !w.AddressConflicts.hold(addr, mac, time.Now()) {
+			w.listConflict(addr, mac)
+		}
+	})
+}
+
+// callUnlessDirector calls f in the engine's turn if no known director has mac.
+func (w *Watcher) callUnlessDirector(mac net.HardwareAddr, f func()) {
 	w.Engine.LookUpDirector(mac, func(_ string, found bool) {
 		for _, p := range w.Gossip.Members() {
 			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()
 		}
 		if !found {
-			w.HandleVIPClaim(addr, mac)
+			f()
 		}
 	})
+}
+
+// WatchAddressConflicts lists the held claims that were no director's, and keeps the conflicts
+// current, until ctx ends. askFor sends ARP requests or solicitations, whose answers arrive as claims.
+func (w *Watcher) WatchAddressConflicts(ctx context.Context, askFor func(context.Context, []netip.Addr)) error {
+	for task.AwaitNextPeriod(ctx, conflictCheckInterval) {
+		for _, c := range w.AddressConflicts.takeHeldClaims(time.Now()) {
+			mac := net.HardwareAddr(c.mac)
+			w.callUnlessDirector(mac, func() { w.listConflict(c.addr, mac) })
+		}
+		if addrs := w.AddressConflicts.listContestedAddrs(time.Now()); len(addrs) > 0 {
+			askFor(ctx, addrs)
+		}
+	}
+	return nil
 }

@@ -22,13 +22,19 @@ type Engine interface {
 	LookUpDirector(mac net.HardwareAddr, f func(name string, found bool))
 }
 
+// A Gossip is what a Watcher needs of gossip. *gossip.Node is one.
+type Gossip interface {
+	Members() map[string]gossip.Peer
+	SetFloodedTraffic(f gossip.FloodedTraffic)
+}
+
 // A Watcher detects the faults of one share's LAN: missing flooding, storm control, unanswered
 // ARP requests, and other hosts that claim a virtual address.
 type Watcher struct {
 	Log    *slog.Logger
 	Events *eventlog.Log
 	Engine Engine
-	Gossip *gossip.Node
+	Gossip Gossip
 	// IsSingleMode means that the owner answers for the virtual addresses, not the master.
 	IsSingleMode bool
 
