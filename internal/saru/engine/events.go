@@ -37,7 +37,11 @@ func toLogEvent(e *membership.Event, degradedReason string) eventlog.Event {
 // node has begun to answer for the virtual addresses, or if open buckets or punctual peers
 // have changed.
 func (e *Engine) publishCoreChanges() {
-	if e.updateAnswersForVIPs() && e.onVIPsTaken != nil {
+	events := e.core.Events()
+	// A director that was cut off has announced its own MAC, and hosts may still send there when
+	// it is back. So they need an announcement when it returns, and when it fails.
+	hasStateChanged := slices.ContainsFunc(events, func(event membership.Event) bool { return event.Kind == membership.StateChanged })
+	if (e.updateAnswersForVIPs() || hasStateChanged && e.AnswersForVIPs()) && e.onVIPsTaken != nil {
 		e.onVIPsTaken()
 	}
 	if e.onOpenBucketsChanged != nil {
@@ -51,7 +55,6 @@ func (e *Engine) publishCoreChanges() {
 		e.punctualPeerCount = n
 		e.onPunctualPeersChanged(n)
 	}
-	events := e.core.Events()
 	for i := range events {
 		event := toLogEvent(&events[i], e.faults.Fitness().DegradedReason)
 		level := slog.LevelInfo

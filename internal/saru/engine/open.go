@@ -39,7 +39,8 @@ type Config struct {
 
 	// The callbacks are optional. They run in the engine's turn, and must not block.
 	//
-	// OnVIPsTaken is called when AnswersForVIPs becomes true.
+	// OnVIPsTaken is called when AnswersForVIPs becomes true, and while it is true whenever a
+	// member's state changes.
 	OnVIPsTaken func()
 	// OnPingNeeded asks for an immediate ping of the ping nodes, for heartbeat n. Pass the
 	// replies to NoteUrgentPingReply.
