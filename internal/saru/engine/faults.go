@@ -24,9 +24,6 @@ func (e *Engine) SetFault(ctx context.Context, f fault.Fault) {
 func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	previous := e.faults.Set(e.startedAt.Add(now), f)
 	e.logFault(previous, f)
-	if f.DegradeKind == fault.DegradeForTrial {
-		e.trialWeight = e.weightForTrial(now)
-	}
 	if f.Effect == fault.EffectCloseShare || previous.Effect == fault.EffectCloseShare {
 		e.updateShareClosure(now)
 	}
@@ -101,6 +98,9 @@ func (e *Engine) updateShareClosure(now time.Duration) {
 // advertiseFitness sets the weight and the degraded flag of this director's heartbeats.
 func (e *Engine) advertiseFitness(now time.Duration) {
 	fit := e.faults.Fitness()
+	if fit.IsOnTrial {
+		e.trialWeight = uint16(min(int(e.weight), weightForTrial(e.core.Snapshot(now).Members[1:], e.coreConfig.Buckets)))
+	}
 	weight, degraded := fit.AdvertisedWeight(e.weight, e.trialWeight, fit.IsOnTrial && e.hasHealthyPeer(now))
 	e.core.SetWeight(now, weight)
 	e.core.SetDegraded(now, degraded)
@@ -112,15 +112,16 @@ func (e *Engine) hasHealthyPeer(now time.Duration) bool {
 	})
 }
 
-// weightForTrial returns the weight that gives this director about bucketsDuringTrial buckets.
-func (e *Engine) weightForTrial(now time.Duration) uint16 {
+// weightForTrial returns the weight that yields about bucketsDuringTrial buckets beside the peers.
+// Only those that are ready count, since the others get no buckets.
+func weightForTrial(peers []membership.MemberInfo, buckets int) int {
 	peersWeight := 0
-	for _, m := range e.core.Snapshot(now).Members[1:] {
-		if m.Role == "director" && m.State != membership.Left.String() {
+	for _, m := range peers {
+		if m.Role == "director" && m.State == membership.Ready.String() {
 			peersWeight += m.Weight
 		}
 	}
-	return uint16(min(int(e.weight), (bucketsDuringTrial*peersWeight+e.coreConfig.Buckets-1)/e.coreConfig.Buckets))
+	return (bucketsDuringTrial*peersWeight + buckets - 1) / buckets
 }
 
 // IsTrialCostly reports whether the last trial after an outage gave this director more than a
