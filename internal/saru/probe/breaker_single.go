@@ -70,6 +70,8 @@ const (
 // of has ended, or when a failed owner recovers without a move, so that the cause was common to
 // all. Its turn comes after a minute if the owner is healthy, and it then leaves the share where
 // it is. If the owner serves nobody either, its turn comes after a delay that doubles.
+// Once its firewall has changed, the failure says nothing about it any more. It is then as fit as
+// any standby that was never tried, but still leaves the share where it is.
 //
 // The breaker only says how fit this director is, and the master moves the share. So a drain or
 // a freeze needs no rule here: the share moves as soon as a fitter director may have it.
@@ -116,7 +118,8 @@ func (b *SingleModeBreaker) Update(now time.Duration, in SingleModeInput) (state
 		b.failedWithOtherFault = b.failedWithOtherFault || in.HasOtherFault
 	}
 	failsOften := b.previousLossAt != 0 && now-b.previousLossAt < repeatedLossWindow
-	isDoubtful := b.state == OwnerUnproven || b.state == OwnerFit && previous != OwnerFit && failsOften
+	isDoubtful := b.state == OwnerUnproven || b.state == OwnerFit && previous != OwnerFit && failsOften ||
+		previous == OwnerUnproven && in.HasFirewallChanged
 	return b.state, isDoubtful && !e.isOwner && e.owner.IsHealthy
 }
 
@@ -133,6 +136,8 @@ func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) Ow
 		return OwnerFit
 	case b.state == OwnerFailed && b.hasTurnCome(now):
 		return OwnerUnproven
+	case b.state == OwnerUnproven && in.HasFirewallChanged && !e.isOwner && e.owner.IsHealthy:
+		return OwnerFit
 	}
 	return b.state
 }

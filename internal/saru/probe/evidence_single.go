@@ -46,6 +46,8 @@ type SingleModeInput struct {
 	IsStartingServer bool
 	// HasOtherFault means that another detector has degraded this director.
 	HasOtherFault bool
+	// HasFirewallChanged means that this director's firewall is not the one with which it last failed.
+	HasFirewallChanged bool
 }
 
 // ProbeInterval returns the usual time between two probes of one director.
@@ -111,12 +113,16 @@ func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 		e.hasOwnerFailedInPlace, e.judgeOwnerFrom = false, 0
 	}
 	viewDelay := staleViewTime + 2*in.ProbeInterval
+	e.result = e.sumUpProbes(in.ReportsByPath)
 	if e.owner.Notice.IsStartingServer {
-		e.judgeOwnerFrom = now + serverWarmUpTime + viewDelay
+		// A server that answers already does not depend on the program.
+		if e.judgeOwnerFrom = now + viewDelay; e.result != ownerAnswered {
+			e.judgeOwnerFrom += serverWarmUpTime
+		}
 	} else if e.owner.Name != previous.Name || e.owner.Notice.IsListening && !previous.Notice.IsListening {
 		e.judgeOwnerFrom = max(e.judgeOwnerFrom, now+viewDelay)
 	}
-	if e.result = e.sumUpProbes(in.ReportsByPath); e.owner.Name == "" || now < e.judgeOwnerFrom {
+	if e.owner.Name == "" || now < e.judgeOwnerFrom {
 		e.result = ownerUndecided
 	} else if e.doProbesMissOutage() {
 		e.result = ownerNotProbed

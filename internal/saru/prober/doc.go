@@ -31,5 +31,7 @@
 // router.go decides which reports count on the path through the router. servicefaults.go reports
 // the services that fail while no director does, and interface.go a wrong share.interface.
 //
+// In mode single, single.go applies the owner's rules, with the evidence of listener.go and firewall.go.
+//
 // forwarding.go has a check of its own: whether the master forwards this director's packets.
 package prober

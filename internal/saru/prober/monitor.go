@@ -104,6 +104,8 @@ type Monitor struct {
 	interfaceChecker   ifcheck.Checker
 	// ownerState is the state of singleModeBreaker that is in effect.
 	ownerState probe.OwnerState
+	// firewall has the rules with which this director last failed as the owner.
+	firewall firewallRecord
 	// faultyPathIndex is the index of the path on which this director was last at fault.
 	faultyPathIndex int
 	// causeLetters has the letters of the known causes that this director finds while any probes

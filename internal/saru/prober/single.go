@@ -54,6 +54,9 @@ func (m *Monitor) updateOwnerState(ctx context.Context, reportSets map[string]re
 	if previous.Source != next.Source {
 		m.cfg.Engine.SetFault(ctx, fault.Fault{Source: previous.Source})
 	}
+	if state == probe.OwnerFailed {
+		m.firewall.remember()
+	}
 	m.ownerState = state
 	return nil
 }
@@ -70,6 +73,7 @@ func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[stri
 	in = probe.SingleModeInput{
 		Name: m.ownName, ReportsByPath: make([]map[string]probe.Report, len(m.paths)), Listener: findListener(m.settings),
 		MayStartServer: m.cfg.ServerStarter.MayStartServer(), IsStartingServer: m.cfg.ServerStarter.IsStarting(),
+		HasFirewallChanged: m.ownerState == probe.OwnerUnproven && m.firewall.hasChanged(m.now()),
 		HasOtherFault: slices.ContainsFunc(faults, func(f fault.Fault) bool {
 			return f.Source != fault.SourceProbes && f.Source != fault.SourceListener && f.Effect != fault.EffectWarn
 		}),

@@ -1,0 +1,44 @@
+package probe
+
+import (
+	"testing"
+	"time"
+)
+
+// runOwner updates the breaker of d1 for some time, while d3 has a view of the owner. It returns
+// the last state, and whether the share had to be pinned then.
+func runOwner(b *SingleModeBreaker, now *time.Duration, d time.Duration, owner string, view View, in SingleModeInput) (state OwnerState, pins bool) {
+	in.Name, in.ProbeInterval = "d1", time.Second
+	for _, name := range []string{"d1", "d2", "d3"} {
+		in.Directors = append(in.Directors, SingleModeDirector{Name: name, HasShare: name == owner, IsHealthy: true})
+	}
+	in.ReportsByPath = []map[string]Report{{"d3": {ViewByDirector: map[string]View{owner: view}}}}
+	for end := *now + d; *now < end; *now += ownerSimStep {
+		state, pins = b.Update(*now, in)
+	}
+	return state, pins
+}
+
+func TestServerThatAnsweredDuringResourcesStartGetsNoTimeToWarmUp(t *testing.T) {
+	for viewDuringStart, want := range map[View]OwnerState{ViewServing: OwnerFailed, ViewRefusing: OwnerFit} {
+		var b SingleModeBreaker
+		var now time.Duration
+		runOwner(&b, &now, 10*time.Second, "d1", viewDuringStart, SingleModeInput{IsStartingServer: true})
+		if got, _ := runOwner(&b, &now, 5*time.Second, "d1", ViewRefusing, SingleModeInput{}); got != want {
+			t.Errorf("%v during the start, then refused for 5 s: %v, want %v", viewDuringStart, got, want)
+		}
+	}
+}
+
+func TestFormerOwnerIsFitAfterItsFirewallChangesAndDoesNotFailBack(t *testing.T) {
+	var b SingleModeBreaker
+	var now time.Duration
+	runOwner(&b, &now, 10*time.Second, "d1", ViewServing, SingleModeInput{})
+	runOwner(&b, &now, 2*time.Second, "d1", ViewSilent, SingleModeInput{})
+	if state, _ := runOwner(&b, &now, time.Hour, "d2", ViewServing, SingleModeInput{}); state != OwnerUnproven {
+		t.Fatalf("%v with the same firewall", state)
+	}
+	if state, pins := runOwner(&b, &now, ownerSimStep, "d2", ViewServing, SingleModeInput{HasFirewallChanged: true}); state != OwnerFit || !pins {
+		t.Errorf("%v with another firewall; pins the share: %t", state, pins)
+	}
+}
