@@ -65,6 +65,8 @@ type Notifier struct {
 
 	// startingWorkers counts the workers that may be starting a server: see IsStarting.
 	startingWorkers atomic.Int32
+	// areResourcesStopped is set while this director is known to run no resource.
+	areResourcesStopped atomic.Bool
 
 	mu                sync.Mutex
 	runCountByOutcome map[string]uint64

@@ -80,6 +80,7 @@ func (n *Notifier) manageResources(ctx context.Context) {
 
 // applyRole starts or stops the configured resources for c's role.
 func (g *resourceGroup) applyRole(ctx context.Context, c statusChange) error {
+	g.areResourcesStopped.Store(false)
 	if err := g.setScripts(ctx, c, g.config().ResourceScripts); err != nil {
 		return err
 	}
@@ -91,6 +92,7 @@ func (g *resourceGroup) applyRole(ctx context.Context, c statusChange) error {
 		return err
 	}
 	g.isSoleClaimant = false
+	g.areResourcesStopped.Store(true)
 	g.setClaimsResources(false)
 	return nil
 }

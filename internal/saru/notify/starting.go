@@ -13,6 +13,14 @@ func (n *Notifier) markStarting() (done func()) {
 // MayStartServer reports whether a program runs when this director gets the share. It may be
 // the one that starts the server.
 func (n *Notifier) MayStartServer() bool {
+	return len(n.config().ResourceScripts) > 0 || n.hasMasterProgram()
+}
+
+// RunsNoServer reports whether no server here can have been started by a program: the resources
+// are stopped, and there is no role's script, whose server could outlast the role.
+func (n *Notifier) RunsNoServer() bool { return n.areResourcesStopped.Load() && !n.hasMasterProgram() }
+
+func (n *Notifier) hasMasterProgram() bool {
 	c := n.config()
-	return len(c.ResourceScripts) > 0 || c.ProgramByKey[roleMaster.configKey()] != nil || c.ProgramByKey["keepalived"] != nil || c.ProgramByKey["run"] != nil
+	return c.ProgramByKey[roleMaster.configKey()] != nil || c.ProgramByKey["keepalived"] != nil || c.ProgramByKey["run"] != nil
 }

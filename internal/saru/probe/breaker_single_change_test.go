@@ -42,3 +42,20 @@ func TestFormerOwnerIsFitAfterItsFirewallChangesAndDoesNotFailBack(t *testing.T)
 		t.Errorf("%v with another firewall; pins the share: %t", state, pins)
 	}
 }
+
+// A standby that listens shows that the resources do not start the server.
+func TestNoFailbackToDeadServerThatResourcesDoNotStart(t *testing.T) {
+	for listenerOfStandby, want := range map[ListenerState]OwnerState{Listening: OwnerServerDown, NotListening: OwnerFit} {
+		var d1, d2 SingleModeBreaker
+		var now time.Duration
+		runOwner(&d2, &now, 10*time.Second, "d3", ViewServing, SingleModeInput{Listener: listenerOfStandby, MayStartServer: true, AreProgramsStopped: true})
+		runOwner(&d2, &now, 10*time.Second, "d1", ViewServing, SingleModeInput{Listener: Listening, MayStartServer: true})
+		got, _ := d1.Update(time.Second, SingleModeInput{
+			Name: "d1", Listener: NotListening, MayStartServer: true,
+			Directors: []SingleModeDirector{{Name: "d1"}, {Name: "d2", HasShare: true, IsHealthy: true, Notice: ParseOwnerNotice(d2.Notice().Text())}},
+		})
+		if got != want {
+			t.Errorf("the owner's listener had the state %d as a standby: %v, want %v", listenerOfStandby, got, want)
+		}
+	}
+}

@@ -44,6 +44,8 @@ type SingleModeInput struct {
 	MayStartServer bool
 	// IsStartingServer means that such a program runs, or waits for its turn.
 	IsStartingServer bool
+	// AreProgramsStopped means that nothing runs here that such a program has started.
+	AreProgramsStopped bool
 	// HasOtherFault means that another detector has degraded this director.
 	HasOtherFault bool
 	// HasFirewallChanged means that this director's firewall is not the one with which it last failed.
@@ -75,6 +77,9 @@ const (
 	serverWarmUpTime = 2 * time.Second
 )
 
+// serverEndsWithin is how long a server may still listen after the program that stopped it.
+const serverEndsWithin = 3 * time.Second
+
 // An ownerEvidence turns a SingleModeBreaker's inputs into the conditions of its transitions.
 type ownerEvidence struct {
 	// owner is the director that has the share, or the zero value.
@@ -104,10 +109,21 @@ type ownerEvidence struct {
 	needsListener bool
 	// servesWithoutListener means that this director was answered while nothing listened here.
 	servesWithoutListener bool
+	// listensWithoutPrograms means that this director's server listened when its programs were
+	// last stopped. peerListensWithoutPrograms means the same of another director. The programs do
+	// not start the server then, so a standby must listen too.
+	listensWithoutPrograms, peerListensWithoutPrograms bool
+	// programsRanAt is when AreProgramsStopped was last false.
+	programsRanAt time.Duration
 }
 
 func (e *ownerEvidence) update(now time.Duration, in *SingleModeInput) {
 	previous := e.owner
+	if !in.AreProgramsStopped {
+		e.programsRanAt = now
+	} else if now-e.programsRanAt >= serverEndsWithin {
+		e.listensWithoutPrograms = in.Listener == Listening
+	}
 	e.readDirectors(in)
 	if e.owner.Name != previous.Name {
 		e.hasOwnerFailedInPlace, e.judgeOwnerFrom = false, 0
@@ -150,7 +166,8 @@ func (e *ownerEvidence) doProbesMissOutage() bool {
 
 // readDirectors finds the owner, and takes over what the other directors know.
 func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
-	e.ownNotice = OwnerNotice{IsListening: in.Listener == Listening, IsStartingServer: in.IsStartingServer}
+	e.ownNotice = OwnerNotice{IsListening: in.Listener == Listening, IsStartingServer: in.IsStartingServer, ListensWithoutPrograms: e.listensWithoutPrograms}
+	e.peerListensWithoutPrograms = false
 	e.owner, e.isOwner, e.hasFitStandby = SingleModeDirector{}, false, false
 	for _, d := range in.Directors {
 		isSelf := d.Name == in.Name
@@ -162,6 +179,7 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 		}
 		e.hasFitStandby = e.hasFitStandby || !isSelf && d.IsHealthy && d.Notice.State == OwnerFit
 		e.needsListener = e.needsListener || d.Notice.IsListening
+		e.peerListensWithoutPrograms = e.peerListensWithoutPrograms || !isSelf && d.Notice.ListensWithoutPrograms
 		e.answeredPaths |= d.Notice.AnsweredPaths
 	}
 }
@@ -213,5 +231,6 @@ func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResu
 // has learnt that the owner has a listener.
 func (e *ownerEvidence) isServerDown(now time.Duration, in *SingleModeInput) bool {
 	needsListener := e.needsListener || now < noticesArriveWithin && !e.isOwner
-	return in.Listener == NotListening && needsListener && !in.MayStartServer && !e.servesWithoutListener
+	mayStartServer := in.MayStartServer && !e.peerListensWithoutPrograms
+	return in.Listener == NotListening && needsListener && !mayStartServer && !e.servesWithoutListener
 }

@@ -8,6 +8,8 @@ type OwnerNotice struct {
 	State            OwnerState
 	IsListening      bool
 	IsStartingServer bool
+	// ListensWithoutPrograms means that the server listened while the resources were stopped.
+	ListensWithoutPrograms bool
 	// AnsweredPaths has bit i set if a probe was ever answered on path i.
 	AnsweredPaths uint8
 }
@@ -17,6 +19,7 @@ type OwnerNotice struct {
 //	D, F, U  the state: server down, failed, unproven
 //	L        a server listens
 //	S        a server is being started
+//	W        a server listens without the resources
 //	0 to 7   a path that was answered
 //
 // Other characters are ignored, so a notice can share a field with small letters.
@@ -36,6 +39,7 @@ func (n OwnerNotice) Text() string {
 	add(n.State != OwnerFit, stateLetters[n.State])
 	add(n.IsListening, 'L')
 	add(n.IsStartingServer, 'S')
+	add(n.ListensWithoutPrograms, 'W')
 	for i := range pathDigits {
 		add(n.AnsweredPaths>>i&1 != 0, pathDigits[i])
 	}
@@ -52,6 +56,7 @@ func ParseOwnerNotice(text string) (n OwnerNotice) {
 			n.AnsweredPaths |= 1 << i
 		}
 		n.IsListening, n.IsStartingServer = n.IsListening || c == 'L', n.IsStartingServer || c == 'S'
+		n.ListensWithoutPrograms = n.ListensWithoutPrograms || c == 'W'
 	}
 	return n
 }

@@ -24,6 +24,7 @@ type OwnerEngine interface {
 type ServerStarter interface {
 	MayStartServer() bool
 	IsStarting() bool
+	RunsNoServer() bool
 }
 
 // updateOwnerState applies the rules of probe.SingleModeBreaker to this director.
@@ -73,6 +74,7 @@ func (m *Monitor) gatherSingleModeInput(ctx context.Context, reportSets map[stri
 	in = probe.SingleModeInput{
 		Name: m.ownName, ReportsByPath: make([]map[string]probe.Report, len(m.paths)), Listener: findListener(m.settings),
 		MayStartServer: m.cfg.ServerStarter.MayStartServer(), IsStartingServer: m.cfg.ServerStarter.IsStarting(),
+		AreProgramsStopped: m.cfg.ServerStarter.RunsNoServer(),
 		HasFirewallChanged: m.ownerState == probe.OwnerUnproven && m.firewall.hasChanged(m.now()),
 		HasOtherFault: slices.ContainsFunc(faults, func(f fault.Fault) bool {
 			return f.Source != fault.SourceProbes && f.Source != fault.SourceListener && f.Effect != fault.EffectWarn
