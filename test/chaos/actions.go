@@ -18,6 +18,8 @@ const (
 	restartDelay = time.Second
 	// rebootTime lets the others take a director's share before it is back.
 	rebootTime = 2 * time.Second
+	// rejoinTime lets a restarted director serve again before the next one stops.
+	rejoinTime = 3 * time.Second
 )
 
 // errRefused marks the failure of a command that saru may refuse while the cluster has a fault.
@@ -85,6 +87,14 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 
 	case restart:
 		return d.restartDaemons(ctx, step.Daemon)
+	case restartAll:
+		for _, d := range s.directors {
+			if err := d.restartDaemons(ctx, "saru"); err != nil {
+				return err
+			}
+			time.Sleep(rejoinTime)
+		}
+		return nil
 	case crash:
 		err := d.takeProcess(step.Daemon).Kill()
 		time.Sleep(restartDelay)

@@ -11,6 +11,7 @@ const (
 	reload        Kind = "reload"
 	move          Kind = "move"
 	restart       Kind = "restart"
+	restartAll    Kind = "restart-all"
 	crash         Kind = "crash"
 	flushIPVS     Kind = "flush-ipvs"
 	flushNftables Kind = "flush-nftables"
@@ -78,6 +79,7 @@ var kindInfos = []kindInfo{
 	{kind: reload, weight: 1, minWatch: 4 * time.Second},
 	{kind: move, weight: 5, fits: isSingle},
 	{kind: restart, target: onDaemon, weight: 4},
+	{kind: restartAll, target: onCluster},
 	{kind: crash, target: onDaemon, weight: 3},
 	{kind: flushIPVS, weight: 3, minWatch: 7 * time.Second, fits: withIPVS},
 	{kind: flushNftables, weight: 2},

@@ -25,7 +25,8 @@ type expectation struct {
 	canServe bool
 	// outageLimit bounds the time from the first new client that fails to the last.
 	outageLimit time.Duration
-	// ignoresAction is set if the action begins with a power cut, whose outage is not the step's subject.
+	// ignoresAction is set if the action begins with a power cut or has several restarts, whose
+	// outages are not the step's subject.
 	ignoresAction bool
 	// mustWarn is set if redundancy is not intact, so that no director may report health 0.
 	mustWarn bool
@@ -101,7 +102,12 @@ func (s Step) takesShare() bool {
 	return s.endsSaru() || s.cutsOff() || s.failsClients() || s.Kind == drain || s.Kind == flushIPVS || s.Kind == flushNftables
 }
 
-func (s Step) movesClients() bool { return s.takesShare() || s.Kind == move || s.Kind == reloadWeight }
+func (s Step) movesClients() bool { return s.takesShare() || s.movesAnyClient() }
+
+// movesAnyClient reports whether the event may move the clients of untouched directors too.
+func (s Step) movesAnyClient() bool {
+	return s.Kind == move || s.Kind == reloadWeight || s.Kind == restartAll
+}
 
 func (s Step) endsSyncd() bool { return s.Daemon == "syncd" && (s.Kind == stop || s.Kind == kill) }
 
@@ -157,7 +163,7 @@ func (ep *episode) hasFault(k Kind) bool {
 // allowLocalLosses is for directors that are their own servers. A connection then ends whenever
 // its client moves to another director, also in a drain.
 func (ep *episode) allowLocalLosses(s Step) {
-	if s.Kind == move || s.Kind == reloadWeight || s.Kind == allServersDead {
+	if s.movesAnyClient() || s.Kind == allServersDead {
 		ep.mayLose.all = true
 	}
 	if !s.takesShare() {
@@ -201,12 +207,12 @@ func (ep *episode) allowIPVSLosses(i int, s Step) {
 
 func (ep *episode) expect(s Step) expectation {
 	e := expectation{canServe: ep.canServe(), outageLimit: outageLimit, mayLose: ep.mayLose}
-	e.ignoresAction = s.Kind == bootWithNoServer && !s.IsRepair
+	e.ignoresAction = s.Kind == bootWithNoServer && !s.IsRepair || s.Kind == restartAll
 	recovery := recoveryLimit
 	failing := 0
 	for _, event := range ep.events {
 		e.mayOverlapResources = e.mayOverlapResources || event.isSudden()
-		if event.failsClients() {
+		if event.failsClients() && (event.Target == 0 || !ep.isKnownOnStandby(event)) {
 			failing++
 		}
 		if event.failsClients() || event.cutsOff() || event.Kind == allServersDead {
@@ -217,11 +223,11 @@ func (ep *episode) expect(s Step) expectation {
 		}
 	}
 	if isSingle(ep.config) {
-		// A standby is tested only by taking over, so each that fails clients costs an outage.
+		// A standby's firewall is tested only by taking over, so each such director costs an outage.
 		e.outageLimit *= time.Duration(max(1, failing))
 	}
 	for _, f := range ep.faults {
-		e.mustWarn = e.mustWarn || ep.mustBeReported(f, s)
+		e.mustWarn = e.mustWarn || ep.mustBeReported(f)
 		for _, role := range f.roles() {
 			e.isIsolated[role] = e.isIsolated[role] || f.cutsOff() || f.staysOut()
 		}
@@ -246,17 +252,21 @@ func (ep *episode) canServe() bool {
 	return deadServers < numServers && !ep.hasFault(allServersDead) && !isHeldByFreeze
 }
 
-// mustBeReported reports whether the fault f rules out health 0 after the step s.
-func (ep *episode) mustBeReported(f, s Step) bool {
+// mustBeReported reports whether the fault f rules out health 0.
+func (ep *episode) mustBeReported(f Step) bool {
 	switch {
-	case f.Kind == freeze, f.Kind == reloadWeight, f.Kind == blockGossip:
+	case f.Kind == reloadWeight:
 		// Every director can still serve.
 		return false
-	case f.Kind == drain:
-		return !ep.hasFault(freeze)
 	case f.failsClients() && isSingle(ep.config):
-		// Nobody probes a standby, and a former owner is one again after a minute.
-		return f.Target == 0 && f.Kind != bootWithNoServer && len(ep.events) == 1 && !s.IsRepair
+		// Nobody probes a standby. Only the episode's first event is sure to meet the owner.
+		return ep.isKnownOnStandby(f) || f.Target == 0 && f == ep.events[0]
 	}
 	return true
+}
+
+// isKnownOnStandby reports whether a standby in mode single can tell that the event would fail its
+// clients. Beside resources it needs another director that has listened without them.
+func (ep *episode) isKnownOnStandby(f Step) bool {
+	return (f.Kind == deadLocalServer || f.Kind == bootWithNoServer) && (!ep.config.HasResources || f == ep.events[0])
 }

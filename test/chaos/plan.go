@@ -140,6 +140,14 @@ func NewPlan(variant Variant, seed uint64) Plan {
 			s.Watch = max(s.Watch, s.Kind.info().minWatch)
 		}
 	}
+	// Directors remember what gossip has told them. So only a cluster in which all have started
+	// since shows whether the master can forward without it. In a guest that would take minutes.
+	if variant == Native && p.Config.Mode == "forward" && r.IntN(2) == 0 {
+		const watch = 3 * time.Second
+		blocked := r.IntN(numDirectors)
+		p.Steps = append(p.Steps, Step{Kind: blockGossip, Target: blocked, Watch: watch},
+			Step{Kind: restartAll, Watch: healthLimit + holdTime}, Step{Kind: blockGossip, Target: blocked, IsRepair: true, Watch: watch})
+	}
 	return p
 }
 
