@@ -64,6 +64,8 @@ type sample struct {
 	at      time.Duration
 	health  [numDirectors]int
 	buckets [numDirectors]bucketSet
+	// problems explains health. A short problem is over by the time a report is written.
+	problems [numDirectors]string
 }
 
 // observations is what has been seen since a step began. All times count from the start of the run.
@@ -211,11 +213,11 @@ func (j *judge) checkHealth() *violation {
 		for role, d := range j.directorOf {
 			level := s.health[d]
 			if j.isQuiet && level != 0 {
-				return violationf(checkQuiet, "d%d reported health %d at %s in a cluster without a fault", d+1, level, seconds(s.at))
+				return violationf(checkQuiet, "d%d reported health %d at %s in a cluster without a fault: %s", d+1, level, seconds(s.at), s.problems[d])
 			}
 			untrue, deadline := j.findUntruth(role, level, s.at)
 			if untrue != "" && s.at > deadline {
-				return violationf(checkHealth, "d%d reported health %d at %s, although %s", d+1, level, seconds(s.at), untrue)
+				return violationf(checkHealth, "d%d reported health %d at %s, although %s. %s", d+1, level, seconds(s.at), untrue, s.problems[d])
 			}
 			if untrue != "" && j.now-s.at < holdTime {
 				j.pending = "health is untrue"

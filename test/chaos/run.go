@@ -241,7 +241,7 @@ func (r *run) sampleByCommand(ctx context.Context, latest sample) sample {
 	latest.at = r.clock()
 	for i, d := range r.site.directors {
 		if d.process("saru") != nil {
-			latest.health[i], _ = d.runHealth(ctx)
+			latest.health[i], latest.problems[i] = d.runHealth(ctx)
 		}
 	}
 	return latest

@@ -52,10 +52,10 @@ func (w *watcher) run(ctx context.Context) {
 		for i, d := range w.site.directors {
 			s.health[i] = noHealth
 			if p := d.process("saru"); p != nil {
-				level := d.pollHealth(ctx)
+				level, problems := d.pollHealth(ctx)
 				// A step may have ended the daemon meanwhile.
 				if d.process("saru") == p {
-					s.health[i], s.buckets[i] = level, readBuckets(ctx, p)
+					s.health[i], s.problems[i], s.buckets[i] = level, problems, readBuckets(ctx, p)
 				}
 			}
 		}
@@ -79,9 +79,9 @@ func (w *watcher) samplesSince(t time.Duration) []sample {
 	return slices.DeleteFunc(slices.Clone(w.samples), func(s sample) bool { return s.at < t })
 }
 
-// pollHealth reads the metric saru_health, which costs much less than a command. It runs the
-// command if the metric is not there, as in release 0.2.0.
-func (d *director) pollHealth(ctx context.Context) int {
+// pollHealth reads the metrics saru_health and saru_problem, which costs much less than a command.
+// It runs the command if they are not there, as in release 0.2.0.
+func (d *director) pollHealth(ctx context.Context) (level int, problems string) {
 	var page []byte
 	err := d.Do(func() error {
 		conn, err := net.DialTimeout("tcp4", metricsAddr, queryTimeout)
@@ -97,10 +97,15 @@ func (d *director) pollHealth(ctx context.Context) int {
 		return err
 	})
 	if _, rest, _ := bytes.Cut(page, []byte("\nsaru_health ")); err == nil && len(rest) > 0 {
-		return int(rest[0] - '0')
+		for line := range bytes.Lines(page) {
+			if labels, is := bytes.CutPrefix(line, []byte("saru_problem{")); is {
+				labels, _, _ = bytes.Cut(labels, []byte("}"))
+				problems += "{" + string(labels) + "}"
+			}
+		}
+		return int(rest[0] - '0'), problems
 	}
-	level, _ := d.runHealth(ctx)
-	return level
+	return d.runHealth(ctx)
 }
 
 // runHealth returns the exit status and the line of 'saru health'.
