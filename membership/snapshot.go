@@ -149,7 +149,8 @@ func (c *Core) describePeer(p *peer) (state, why string) {
 		state = p.heartbeat.State.String()
 	}
 	switch {
-	case c.isDeaf(p):
+	// One late heartbeat is enough for isDeaf, and is no fault.
+	case c.isDeafForWholeLease(p):
 		why = "does not hear this node"
 	case p.hasFlag(FlagCut) && why == "":
 		why = "does not hear all directors, or is not heard by all"
