@@ -70,7 +70,7 @@ const (
 // of has ended, or when a failed owner recovers without a move, so that the cause was common to
 // all. Its turn comes after a minute if the owner is healthy, and it then leaves the share where
 // it is. If the owner serves nobody either, its turn comes after a delay that doubles.
-// Once its firewall has changed, the failure says nothing about it any more. It is then as fit as
+// If its firewall has changed, or it was recovering as it lost the share, it is then as fit as
 // any standby that was never tried, but still leaves the share where it is.
 //
 // The breaker only says how fit this director is, and the master moves the share. So a drain or
@@ -98,6 +98,9 @@ type SingleModeBreaker struct {
 	failuresInOutage int
 	// The next two fields name the causes that this director found for its last failure.
 	failedWithOtherFault, failedWithoutListener bool
+	// wasRecovering means that probes were answered again when this director last had the share,
+	// if only for too short a time to count as a repair.
+	wasRecovering bool
 }
 
 // Update takes the latest facts, and returns the director's state. Call it twice a second or more
@@ -107,7 +110,7 @@ func (b *SingleModeBreaker) Update(now time.Duration, in SingleModeInput) (state
 	e := &b.evidence
 	e.update(now, &in)
 	if e.isOwner {
-		b.hadShareAt = now
+		b.hadShareAt, b.wasRecovering = now, e.isSometimesAnswered
 	}
 	if now-e.lastUnansweredAt >= outageEndsAfter {
 		b.failuresInOutage = 0
@@ -119,7 +122,7 @@ func (b *SingleModeBreaker) Update(now time.Duration, in SingleModeInput) (state
 	}
 	failsOften := b.previousLossAt != 0 && now-b.previousLossAt < repeatedLossWindow
 	isDoubtful := b.state == OwnerUnproven || b.state == OwnerFit && previous != OwnerFit && failsOften ||
-		previous == OwnerUnproven && in.HasFirewallChanged
+		previous == OwnerUnproven && b.isFailureOutdated(&in)
 	return b.state, isDoubtful && !e.isOwner && e.owner.IsHealthy
 }
 
@@ -136,7 +139,7 @@ func (b *SingleModeBreaker) nextState(now time.Duration, in *SingleModeInput) Ow
 		return OwnerFit
 	case b.state == OwnerFailed && b.hasTurnCome(now):
 		return OwnerUnproven
-	case b.state == OwnerUnproven && in.HasFirewallChanged && !e.isOwner && e.owner.IsHealthy:
+	case b.state == OwnerUnproven && b.isFailureOutdated(in) && !e.isOwner && e.owner.IsHealthy:
 		return OwnerFit
 	}
 	return b.state
@@ -166,6 +169,11 @@ func (b *SingleModeBreaker) isRepaired(in *SingleModeInput) bool {
 		return e.result == ownerAnswered
 	}
 	return b.state == OwnerFailed && e.result == ownerAnswered && e.hasOwnerFailedInPlace
+}
+
+// isFailureOutdated reports whether the last failure no longer says anything about the director.
+func (b *SingleModeBreaker) isFailureOutdated(in *SingleModeInput) bool {
+	return in.HasFirewallChanged || b.wasRecovering
 }
 
 // hasTurnCome reports whether a failed director shall stand by again without evidence.

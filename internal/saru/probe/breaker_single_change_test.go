@@ -59,3 +59,15 @@ func TestNoFailbackToDeadServerThatResourcesDoNotStart(t *testing.T) {
 		}
 	}
 }
+
+// Under a freeze the repair may come just before the move.
+func TestOwnerThatWasRecoveringWhenItLostShareBecomesFit(t *testing.T) {
+	var b SingleModeBreaker
+	var now time.Duration
+	runOwner(&b, &now, 10*time.Second, "d1", ViewServing, SingleModeInput{})
+	runOwner(&b, &now, 2*time.Second, "d1", ViewSilent, SingleModeInput{})
+	runOwner(&b, &now, 2*time.Second, "d1", ViewDoubtful, SingleModeInput{})
+	if state, _ := runOwner(&b, &now, 2*time.Minute, "d2", ViewServing, SingleModeInput{}); state != OwnerFit {
+		t.Errorf("%v two minutes later", state)
+	}
+}

@@ -95,6 +95,8 @@ type ownerEvidence struct {
 	// judgeOwnerFrom is the time from which the views show the owner as it is now.
 	judgeOwnerFrom time.Duration
 	result         ownerResult
+	// isSometimesAnswered means that some of the last probes were answered on every path that counts.
+	isSometimesAnswered bool
 	// lastBlamelessAt is when the result last did not call for a move.
 	lastBlamelessAt time.Duration
 	// lastUnansweredAt is when the result was last another than ownerAnswered.
@@ -213,6 +215,7 @@ func (e *ownerEvidence) sumUpProbes(reportsByPath []map[string]Report) ownerResu
 	if e.answeredPaths == 0 && refusing == probed {
 		counted = probed
 	}
+	e.isSometimesAnswered = counted != 0 && counted&^(answered|doubtful) == 0
 	switch {
 	case counted == 0:
 		return ownerNotProbed
