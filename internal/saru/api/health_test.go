@@ -59,7 +59,7 @@ func TestHealthLevelAndReason(t *testing.T) {
 			other := healthyStatus()
 			other.Share.ID, other.Members[1].ProbeStatus.Result, other.Members[1].ProbeStatus.IsAtFault = 2, "not answered", true
 			st.Shares = []ShareSummary{st.ShareSummary(), other.ShareSummary()}
-		}, ClientsUnserved, "share 2: clients get nothing through d2"},
+		}, ClientsUnserved, "share 2: 50 % of the clients get nothing through d2"},
 		"another share does not answer": {func(st *Status) {
 			st.Shares = []ShareSummary{st.ShareSummary(), {State: "unknown", StateReason: "timeout", Share: ShareStatus{ID: 2}}}
 		}, ClientsUnserved, "share 2: clients get nothing here (d1: no answer: timeout)"},

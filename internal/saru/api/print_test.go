@@ -38,7 +38,7 @@ func TestStatusTextListsFaults(t *testing.T) {
 		"fenced: no carrier": {func(st *Status) {
 			st.State, st.StateReason, st.Members[0].OpenBuckets, st.Members[1].OpenBuckets = "fenced", "no carrier on the share's interface", 0, 0
 		}, 2},
-		"! clients get nothing through d2 cause d2: connections from d1 and d3 are not answered there": {func(st *Status) {
+		"! 50 % of the clients get nothing through d2 cause d2: connections from d1 and d3 are not answered there": {func(st *Status) {
 			st.Members[1].ProbeStatus = ProbeStatus{Result: "not answered", ProbingDirectors: []string{"d1", "d3"}, IsAtFault: true}
 		}, 1},
 		"not even at a closed port": {func(st *Status) {
