@@ -41,7 +41,7 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 			return WasSlow
 		case p.hasLeft:
 			return HasLeft
-		case !p.isHeard || p.missedTicks >= suspectAfterMissedTicks:
+		case !p.isHeard || c.isHeartbeatOverdue(p):
 			return IsUnreachable
 		case c.isDeafForWholeLease(p):
 			return IsDeaf
