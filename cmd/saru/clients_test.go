@@ -85,7 +85,7 @@ func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 			l.awaitClientsStatus("all name it", bad.name, isFailing)
 			out, err := l.nodes[0].saru("status")
 			l.must(err)
-			if want := "not served: clients get nothing through d2"; !strings.Contains(out, want) {
+			if want := "not served: 33 % of the clients get nothing through d2"; !strings.Contains(out, want) {
 				t.Errorf("%q is not in\n%s", want, out)
 			}
 			for _, n := range []*node{l.nodes[0], l.nodes[2]} {

@@ -287,7 +287,7 @@ func TestGrayFailureMovesOnlyAffectedShare(t *testing.T) {
 	other.awaitStatusText("clients are answered through each")
 	bad.blockVIP("")
 	s.awaitBuckets("it has the first share only", has(0))
-	other.awaitStatusText("share 7: clients get nothing through " + bad.name)
+	other.awaitStatusText("share 7: clients would get nothing through " + bad.name)
 	s.awaitAllClientsServed()
 	bad.unblockVIP()
 	s.awaitBuckets("it has both again", has(128))

@@ -266,7 +266,8 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 	d1.start()
 	d1.awaitStatusText("owner d1; prefer d2")
 	d2.start()
-	d2.awaitStatusText(second + ": ready, 0 of 256")
+	d2.awaitStatusText("d1 10.9.0.2 ready 100 % 100 %")
+	d2.awaitStatusText("d2 10.9.0.3 ready 0 % 0 %")
 	l.checkServedBy(d1, second)
 
 	l.editConfig("failback = false", "failback = true")

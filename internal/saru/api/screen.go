@@ -97,6 +97,7 @@ func (st *Status) addDirectors(p *page) {
 	var rows []tableRow
 	for _, n := range nodesByShare[0] {
 		row := tableRow{cells: []string{orDash(n.ShortName), n.Addr, n.State}}
+		probes := ""
 		for i, nodes := range nodesByShare {
 			in := Node{ClientPercent: "-"}
 			if j := slices.IndexFunc(nodes, func(o Node) bool { return o.Name == n.Name && (n.Name != "" || o.Addr == n.Addr) }); j >= 0 {
@@ -105,18 +106,19 @@ func (st *Status) addDirectors(p *page) {
 			if i < maxShareColumns {
 				row.cells = append(row.cells, fmt.Sprintf("%7s", cmp.Or(in.ClientPercent, "witness")))
 			}
+			// The column has room for one share's result, and a failure matters most.
+			if p := &in.member.ProbeStatus; !in.IsMissing && len(p.ProbingDirectors) > 0 && (probes == "" || p.IsUnanswered()) {
+				probes = p.Result
+			}
 			if i == 0 && n.StateReason != "" {
 				row.notes = append(row.notes, n.StateReason)
 			} else if in.State != "" && in.State != n.State {
 				row.notes = append(row.notes, fmt.Sprintf("share %d: %s%s", shares[i].Share.ID, in.State, ReasonSuffix(in.StateReason)))
 			}
 		}
-		weight, probes := "", ""
+		weight := ""
 		if !n.IsMissing && !n.IsWitness && st.hasUnequalWeights() {
 			weight = fmt.Sprintf("%6d", n.member.Weight)
-		}
-		if !n.IsMissing && len(n.member.ProbeStatus.ProbingDirectors) > 0 {
-			probes = n.member.ProbeStatus.Result
 		}
 		row.cells = append(row.cells, weight, probes)
 		rows = append(rows, row)

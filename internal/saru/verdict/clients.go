@@ -115,13 +115,13 @@ func (s *Share) countBuckets() (open, total int) {
 	return open, s.TotalBuckets
 }
 
-// formatClientsPart words part of whole buckets as a part of the clients. It rounds up, so that
-// a few clients do not become none.
+// formatClientsPart words part of whole buckets as a part of the clients. Rounding never turns a
+// few clients into none, or most into all.
 func formatClientsPart(part, whole int) string {
 	if part >= whole {
 		return "all clients"
 	}
-	return fmt.Sprintf("%d %% of the clients", min(99, (100*part+whole-1)/whole))
+	return fmt.Sprintf("%d %% of the clients", min(max((100*part+whole/2)/whole, 1), 99))
 }
 
 func (s *Share) listServingMembers() []Member {

@@ -72,7 +72,7 @@ func TestVerdictNamesEffectCauseAndRemedy(t *testing.T) {
 			Degraded, 1, "2 of 3 directors serve; clients are answered through each; redundancy is reduced (d3 is unreachable): look at the machine",
 		},
 		"a director died, and its clients have not moved": {
-			func(s *Share) { lose(s, 2) }, NotServed, 2, "34 % of the clients get nothing (no director has taken them over); 2 of 3 directors serve",
+			func(s *Share) { lose(s, 2) }, NotServed, 2, "33 % of the clients get nothing (no director has taken them over); 2 of 3 directors serve",
 		},
 		"a planned move": {func(s *Share) { s.Members[0].OpenBuckets, s.IsMoving = 80, true }, Degraded, 1, "3 of 3 directors serve"},
 		"only another director lists a mistyped address": {
