@@ -23,11 +23,15 @@ const (
 	// maxMoveGap is how long buckets may lack a director before a planned move no longer
 	// explains that.
 	maxMoveGap = 3 * time.Second
+	// firstHeartbeatsTime is how long a director that starts may take to hear all others.
+	firstHeartbeatsTime = 2 * time.Second
 )
 
 // A reportExchange holds the reports from which a share's verdict is decided.
 type reportExchange struct {
 	mu sync.Mutex
+	// startedAt is when the share's parts began to run. Opening them may have taken long.
+	startedAt time.Time
 	// own is the report that the other directors get, and encodedOwn is its encoding.
 	own        verdict.Report
 	encodedOwn []byte
@@ -43,6 +47,9 @@ type reportExchange struct {
 func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
+	rs.reports.mu.Lock()
+	rs.reports.startedAt = time.Now()
+	rs.reports.mu.Unlock()
 	var recorder faultlog.Recorder
 	for {
 		for _, name := range rs.reserveOutdatedReports() {
@@ -172,6 +179,7 @@ func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) 
 	s.Members[0].Report = own
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	s.HasJustStarted = x.startedAt.IsZero() || now.Sub(x.startedAt) < firstHeartbeatsTime
 	for i := 1; i < len(s.Members); i++ {
 		m := &s.Members[i]
 		var known bool

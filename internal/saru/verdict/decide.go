@@ -28,6 +28,8 @@ type Share struct {
 	// themselves.
 	HasSingleOwner, UsesIPVS bool
 	IsFrozen                 bool
+	// HasJustStarted means that this director may not have heard the others yet.
+	HasJustStarted bool
 
 	TotalBuckets int
 	// IsMoving means that buckets without a director are in a planned move, which takes moments.
@@ -78,9 +80,27 @@ type ProbeResult struct {
 func Decide(s *Share) *Verdict {
 	v := &Verdict{Missing: s.listMissingNodes()}
 	v.ServingDirectors, v.ExpectedDirectors = s.countDirectors(v.Missing)
-	all := slices.Concat(s.findClientProblems(), describeMissingNodes(v.Missing), s.findDirectorProblems(len(v.Missing) > 0), s.findDifferences())
+	first, second := describeMissingNodes(v.Missing), s.findDirectorProblems(len(v.Missing) > 0)
+	if v.ServingDirectors == 0 {
+		// This director's own fault may be why it hears nobody.
+		first, second = second, first
+	}
+	all := slices.Concat(s.findClientProblems(), first, second, s.findDifferences())
+	if s.awaitsFirstHeartbeats(v.Missing) {
+		all = []Problem{{
+			Kind: KindDirectorNotReady, Level: Degraded, Directors: []string{s.Members[0].Name},
+			Effect: "who serves is not known yet", Cause: "is starting", Remedy: "ask again in a moment",
+		}}
+	}
 	v.setProblems(dropConsequences(mergeAcrossDirectors(all), v.Missing), s.describeWhoServes(v), s.describeAnswers())
 	return v
+}
+
+// awaitsFirstHeartbeats reports whether this director has only just started, and has yet to hear
+// some of the others. Their clients would seem to have no director.
+func (s *Share) awaitsFirstHeartbeats(missing []MissingNode) bool {
+	return s.HasJustStarted && s.Members[0].State == stateJoining &&
+		(len(missing) > 0 || slices.ContainsFunc(s.Members, func(m Member) bool { return m.State == stateUnheard }))
 }
 
 // A ShareVerdict is the verdict on the share with an id.
