@@ -169,7 +169,7 @@ func (rs *runningShare) decideVerdict(ctx context.Context, st *api.Status, estab
 	defer x.mu.Unlock()
 	// In a planned move the old director keeps a bucket's established flows until the new one
 	// has opened the bucket.
-	s.IsMoving = establishedBuckets >= s.TotalBuckets && time.Since(x.allBucketsOpenAt) < maxMoveGap
+	s.IsMoving = establishedBuckets >= s.TotalBuckets && (s.HasJustStarted || time.Since(x.allBucketsOpenAt) < maxMoveGap)
 	return verdict.Decide(s), nil
 }
 

@@ -35,10 +35,10 @@ func (s *Share) findClientProblems() (all []Problem) {
 		// Another cluster serves the clients, and only its directors can tell how well.
 		return nil
 	}
-	if open, total := s.countBuckets(); open == 0 {
-		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
-	} else if open < total && s.IsMoving {
+	if open, total := s.countBuckets(); open < total && s.IsMoving {
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "new connections may wait for a moment", Cause: "clients are moving between directors"})
+	} else if open == 0 {
+		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
 	} else if open < total {
 		all = append(all, Problem{
 			Kind: KindClientsUnassigned, Level: NotServed, Effect: formatClientsPart(total-open, total) + " get nothing", Cause: "no director has taken them over",

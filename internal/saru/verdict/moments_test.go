@@ -56,3 +56,23 @@ func TestDirectorWithoutCarrierNamesItFirstAndOnce(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// In mode single a planned move takes all buckets at once.
+func TestPlannedMoveOfAllClientsIsNoOutage(t *testing.T) {
+	s := healthyShare()
+	for i := range s.Members {
+		s.Members[i].OpenBuckets = 0
+	}
+	s.HasSingleOwner, s.IsMoving = true, true
+	if v := Decide(s); v.Level != Degraded {
+		t.Errorf("%v: %s", v.Level, v.Reason())
+	}
+}
+
+func TestPartOfClientsIsRoundedAsInTheTableOfDirectors(t *testing.T) {
+	for buckets, want := range map[int]string{1: "1 %", 85: "33 %", 86: "34 %", 255: "99 %"} {
+		if got := formatClientsPart(buckets, 256); !strings.HasPrefix(got, want) {
+			t.Errorf("%d of 256 buckets are %q, want %s", buckets, got, want)
+		}
+	}
+}
