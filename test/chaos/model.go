@@ -173,7 +173,9 @@ func (ep *episode) allowLocalLosses(s Step) {
 		ep.mayLose.onServer[role] = true
 	}
 	// A director that returns takes clients from the others, except in mode single without failback.
-	returns := s.IsRepair || !s.Kind.info().hasRepair || s.Kind == bootWithNoServer
+	// There is no failback either to a director that knows that its server is dead.
+	isKnownDead := isSingle(ep.config) && !ep.config.HasResources
+	returns := s.IsRepair || !s.Kind.info().hasRepair || s.Kind == bootWithNoServer && !isKnownDead
 	if returns && (!isSingle(ep.config) || ep.config.Failback) {
 		ep.mayLose.all = true
 	}
