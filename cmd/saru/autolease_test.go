@@ -90,7 +90,8 @@ func TestAutoLeaseShortensFailover(t *testing.T) {
 			l.start()
 			stop := l.startTraffic()
 			defer stop()
-			first.awaitStatusText(fmt.Sprintf("lease   %d ms", shortLease.Milliseconds()))
+			first.awaitLease(shortLease)
+			first.checkOutput("status --verbose", 0, fmt.Sprintf(`lease +%d ms`, shortLease.Milliseconds()))
 			first.failUntilTakeover(how)
 			// Without a restart it would remember its stall, and wait longer for others too.
 			first.restartCleanly()
