@@ -64,7 +64,7 @@ type Summary struct {
 	// IsAskingPeers is true while no server answers, and checkd finds out whether that is so on
 	// the other directors too.
 	IsAskingPeers bool `json:"asking_peers,omitempty"`
-	// IsCutOff is true if neither a server nor another checkd answers.
+	// IsCutOff is true if no server answers, and some other checkd is silent too.
 	IsCutOff bool `json:"cut_off,omitempty"`
 
 	// SilentPeers has the addresses of the other directors whose checkd does not answer.

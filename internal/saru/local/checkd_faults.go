@@ -76,7 +76,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	case s.UnreachableServersProblem != "":
 		unreachable.Message = "checkd: " + s.UnreachableServersProblem
 	case s.IsCutOff:
-		unreachable.Message = "it reaches no real server and no other checkd"
+		unreachable.Message = "it reaches no real server, and not every other checkd"
 	case s.MissedServers.Count > 0:
 		unreachable.Effect, unreachable.Message = fault.EffectWarn, servers(s.MissedServers, "answers", "answer")+" only other directors"
 	}

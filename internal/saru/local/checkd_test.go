@@ -100,7 +100,7 @@ func TestCheckdSummaryBecomesFaults(t *testing.T) {
 		{checkdapi.Summary{KernelError: "no memory"}, "cannot update IPVS: no memory", true},
 		{checkdapi.Summary{IsStarting: true}, "has not finished its start", true},
 		{checkdapi.Summary{ReachesNoServer: true, MissedServers: nine}, "reaches no real server", true},
-		{checkdapi.Summary{IsCutOff: true}, "no other checkd", true},
+		{checkdapi.Summary{IsCutOff: true}, "not every other checkd", true},
 	} {
 		d := newDirector(t)
 		d.pass(12*time.Second, syncedAlone, &c.summary)

@@ -36,3 +36,16 @@ func TestServerThatMostDirectorsMissLeavesAfterASplit(t *testing.T) {
 	w.run(5 * second)
 	w.expectWeights(0, "[0 1]")
 }
+
+func TestDirectorsBehindADeadUplinkAreCutOff(t *testing.T) {
+	w := newWorld(t, 1, 3, farm(1, 2))
+	for _, d := range w.directors[1:] {
+		d.side, d.misses = 1, allServers
+	}
+	w.run(4200 * time.Millisecond)
+	for i, d := range w.directors {
+		if got := d.Reachability().IsCutOff; got != (i > 0) {
+			t.Errorf("director %d: IsCutOff is %t", i, got)
+		}
+	}
+}

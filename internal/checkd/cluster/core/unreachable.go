@@ -147,10 +147,10 @@ func (c *Core) recordFailureInInquiry(p *checkState, started, now time.Time) {
 	c.updateServerReachability()
 }
 
-// isCutOff reports whether the configured peers are silent, and no check gets an answer from a
-// server any more. A refusal is an answer.
+// isCutOff reports whether some configured peer is silent, and no check gets an answer from a
+// server any more. A refusal is an answer. Peers that are heard may be cut off with this director.
 func (c *Core) isCutOff() bool {
-	if len(c.peers) > 0 || len(c.candidatePeerAddrs) == 0 {
+	if len(c.peers) >= len(c.candidatePeerAddrs) {
 		return false
 	}
 	hasFailed := false
@@ -173,7 +173,7 @@ type Reachability struct {
 	// ReachesNoServer is true if that concerns all servers. IsInquiring is true while the
 	// director finds that out.
 	ReachesNoServer, IsInquiring bool
-	// IsCutOff is true if neither a peer nor a server answers.
+	// IsCutOff is true if no server answers, and some peer is silent too.
 	IsCutOff bool
 	// UnrunnableCause explains why the first check that cannot run here does not.
 	UnrunnableCause string
