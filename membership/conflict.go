@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"time"
 
 	"saru/partition"
@@ -80,7 +81,7 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 		return both
 	}
 	var win, lose partition.Set
-	switch d := c.compareStandings(c.id, p.id); {
+	switch d := cmp.Or(c.compareStandings(c.id, p.id), c.compareDegradation(p)); {
 	case d > 0:
 		return both
 	case d < 0:
@@ -93,6 +94,16 @@ func (c *Core) bucketsWonAgainst(p *peer, both partition.Set) partition.Set {
 		return both.Minus(lose)
 	}
 	return win
+}
+
+// compareDegradation is positive if only p is degraded, and negative if only this node is. The
+// degraded side of a split may have been cut off from the clients, and then lacks their newer
+// connections. The result is 0 beside version 0.2.0, which does not know this rule.
+func (c *Core) compareDegradation(p *peer) int {
+	if !p.hasFlag(flagMore) {
+		return 0
+	}
+	return cmp.Compare(p.heartbeat.Flags&FlagDegraded, c.outbox.lastHeartbeat.Flags&FlagDegraded)
 }
 
 // outranks reports whether this node wins a conflict with p that no common assignment decides.

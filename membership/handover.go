@@ -179,7 +179,8 @@ func (c *Core) bucketsToRelease() (s partition.Set) {
 		if !p.isHeardDirector() || c.isDeaf(p) || !p.heartbeat.State.isActive() {
 			continue
 		}
-		ready := surplus.Intersect(p.heartbeat.Rest)
+		// A bucket that p has open too is in conflict after a split, and p lacks its connections.
+		ready := surplus.Intersect(p.heartbeat.Rest).Minus(p.heartbeat.Open)
 		if ready.Empty() {
 			continue
 		}

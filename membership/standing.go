@@ -105,10 +105,11 @@ func (c *Core) hasJustLostShare() bool {
 	return c.cfg.Single && c.conflict.lostAt != 0 && c.now-c.conflict.lostAt < 3*c.maxLeaseWait
 }
 
-// isSplitHealing reports whether, in mode single, a director has only just come to be heard. Its
-// refusal may overtake the heartbeat that shows the conflict, and the winner must not close
-// for it. A refusal still keeps the lease from being renewed.
+// isSplitHealing reports whether a director has only just come to be heard, in mode single or
+// while only that director is degraded. Its refusal may overtake the heartbeat that shows the
+// conflict, and the winner must not close for it. A refusal still keeps the lease from being renewed.
 func (c *Core) isSplitHealing() bool {
-	return c.cfg.Single && !c.usesMajorityQuorum() &&
-		slices.ContainsFunc(c.peers, func(p *peer) bool { return p.isHeardDirector() && c.now-p.heardSince <= c.cfg.Interval })
+	return !c.usesMajorityQuorum() && slices.ContainsFunc(c.peers, func(p *peer) bool {
+		return p.isHeardDirector() && c.now-p.heardSince <= c.cfg.Interval && (c.cfg.Single || c.compareDegradation(p) > 0)
+	})
 }
