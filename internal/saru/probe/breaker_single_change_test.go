@@ -71,3 +71,18 @@ func TestOwnerThatWasRecoveringWhenItLostShareBecomesFit(t *testing.T) {
 		t.Errorf("%v two minutes later", state)
 	}
 }
+
+// The owner's server may have been started by hand while it stood by. That must not keep out the
+// director whose resources would start a working one.
+func TestStandbyWithResourcesNeedNotListenBesideFailedOwner(t *testing.T) {
+	for stateOfOwner, want := range map[OwnerState]OwnerState{OwnerFit: OwnerServerDown, OwnerFailed: OwnerFit, OwnerServerDown: OwnerFit} {
+		var d1 SingleModeBreaker
+		got, _ := d1.Update(time.Second, SingleModeInput{
+			Name: "d1", Listener: NotListening, MayStartServer: true, AreProgramsStopped: true,
+			Directors: []SingleModeDirector{{Name: "d1"}, {Name: "d2", HasShare: true, Notice: OwnerNotice{State: stateOfOwner, ListensWithoutPrograms: true}}},
+		})
+		if got != want {
+			t.Errorf("beside an owner in the state %q: %v, want %v", stateOfOwner, got, want)
+		}
+	}
+}

@@ -181,7 +181,10 @@ func (e *ownerEvidence) readDirectors(in *SingleModeInput) {
 		}
 		e.hasFitStandby = e.hasFitStandby || !isSelf && d.IsHealthy && d.Notice.State == OwnerFit
 		e.needsListener = e.needsListener || d.Notice.IsListening
-		e.peerListensWithoutPrograms = e.peerListensWithoutPrograms || !isSelf && d.Notice.ListensWithoutPrograms
+		// That server may have been started by hand, so it keeps nobody out once its director has failed.
+		if !isSelf && d.Notice.ListensWithoutPrograms && d.Notice.State.Allowance() == FullShare {
+			e.peerListensWithoutPrograms = true
+		}
 		e.answeredPaths |= d.Notice.AnsweredPaths
 	}
 }
