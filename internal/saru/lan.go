@@ -91,8 +91,30 @@ func (rs *runningShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
 	}
 	for device, addrs := range addrsByDevice {
 		// An error means that the link is down, which another detector reports.
-		_, _ = lan.Probe(ctx, device, addrs, vipRequestTime)
+		if ipv6 := slices.DeleteFunc(slices.Clone(addrs), netip.Addr.Is4); len(ipv6) > 0 {
+			_ = solicit(device, ipv6)
+		}
+		if ipv4 := slices.DeleteFunc(addrs, netip.Addr.Is6); len(ipv4) > 0 {
+			_, _ = lan.Probe(ctx, device, ipv4, vipRequestTime)
+		}
 	}
+}
+
+// solicit asks for IPv6 addresses from this director's own. A host would answer lan.Probe to all
+// nodes, and so draw the clients to itself.
+func solicit(device string, addrs []netip.Addr) error {
+	var vips []netip.Prefix
+	for _, a := range addrs {
+		vips = append(vips, netip.PrefixFrom(a, a.BitLen()))
+	}
+	survey, err := lan.OpenSurvey(device, vips)
+	if err != nil {
+		return err
+	}
+	for _, a := range addrs {
+		survey.Ask(a)
+	}
+	return survey.Close()
 }
 
 // requestVIPAnnouncement makes announceVIPs send a series of gratuitous ARP or neighbour
