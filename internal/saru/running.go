@@ -125,7 +125,10 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	if rs.gossip, err = gossip.Open(rs.log, rs.gossipConfig(), rs.engine); err != nil {
 		return err
 	}
-	rs.lanWatcher = &lanwatch.Watcher{Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, IsSingleMode: s.Mode.HasSingleOwner()}
+	rs.lanWatcher = &lanwatch.Watcher{
+		Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, IsSingleMode: s.Mode.HasSingleOwner(),
+		OnConflictEnded: rs.requestVIPAnnouncement,
+	}
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	if len(s.VIPs) > 0 {
 		rs.splitWatcher = rs.newSplitWatcher()

@@ -204,13 +204,19 @@ func (w *Watcher) callUnlessDirector(mac net.HardwareAddr, f func()) {
 // WatchAddressConflicts lists the held claims that were no director's, and keeps the conflicts
 // current, until ctx ends. askFor sends ARP requests or solicitations, whose answers arrive as claims.
 func (w *Watcher) WatchAddressConflicts(ctx context.Context, askFor func(context.Context, []netip.Addr)) error {
+	var contested []netip.Addr
 	for task.AwaitNextPeriod(ctx, conflictCheckInterval) {
 		for _, c := range w.AddressConflicts.takeHeldClaims(time.Now()) {
 			mac := net.HardwareAddr(c.mac)
 			w.callUnlessDirector(mac, func() { w.listConflict(c.addr, mac) })
 		}
-		if addrs := w.AddressConflicts.listContestedAddrs(time.Now()); len(addrs) > 0 {
-			askFor(ctx, addrs)
+		previous := contested
+		contested = w.AddressConflicts.listContestedAddrs(time.Now())
+		if w.OnConflictEnded != nil && slices.ContainsFunc(previous, func(a netip.Addr) bool { return !slices.Contains(contested, a) }) {
+			w.OnConflictEnded()
+		}
+		if len(contested) > 0 {
+			askFor(ctx, contested)
 		}
 	}
 	return nil

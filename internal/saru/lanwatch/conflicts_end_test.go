@@ -84,3 +84,22 @@ func TestConflictLastsWhileHostAnswersAndEndsSoonAfter(t *testing.T) {
 		expectAfter(80*time.Second, true)
 	})
 }
+
+// Clients that have learnt the other host's MAC get nothing until the next announcement.
+func TestEndOfConflictAsksForOneAnnouncement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var announcements atomic.Int32
+		w := &Watcher{Log: slog.New(slog.DiscardHandler), Events: &eventlog.Log{}, Engine: &lookupEngine{}, OnConflictEnded: func() { announcements.Add(1) }}
+		go w.WatchAddressConflicts(t.Context(), func(context.Context, []netip.Addr) {})
+		w.HandleVIPClaim(claimedVIP, claimantMAC)
+		for _, step := range []struct {
+			pause time.Duration
+			want  int32
+		}{{conflictEndsAfter / 2, 0}, {conflictEndsAfter, 1}, {time.Minute, 1}} {
+			time.Sleep(step.pause)
+			if got := announcements.Load(); got != step.want {
+				t.Fatalf("%d announcements after another %v, want %d", got, step.pause, step.want)
+			}
+		}
+	})
+}

@@ -37,6 +37,9 @@ type Watcher struct {
 	Gossip Gossip
 	// IsSingleMode means that the owner answers for the virtual addresses, not the master.
 	IsSingleMode bool
+	// OnConflictEnded, unless nil, is called when no other host claims a virtual address any more.
+	// Clients may still have that host's MAC.
+	OnConflictEnded func()
 
 	AddressConflicts AddressConflictList
 }
