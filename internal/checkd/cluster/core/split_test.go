@@ -3,6 +3,8 @@ package core
 import (
 	"testing"
 	"time"
+
+	"saru/health"
 )
 
 // Two of three directors are behind a dead uplink, so they agree that all servers have failed.
@@ -47,5 +49,20 @@ func TestDirectorsBehindADeadUplinkAreCutOff(t *testing.T) {
 		if got := d.Reachability().IsCutOff; got != (i > 0) {
 			t.Errorf("director %d: IsCutOff is %t", i, got)
 		}
+	}
+}
+
+// A check of a UDP service passes if nothing comes back.
+func TestPassWithoutAnAnswerDoesNotHideACutOff(t *testing.T) {
+	udp := *connectCheck
+	udp.Name, udp.Interval = "udp", time.Hour
+	file := farm(1, 1, &udp)
+	w := newWorld(t, 1, 2, file)
+	d := w.directors[0]
+	d.side, d.misses = 1, allServers
+	w.run(5 * time.Second)
+	d.ReportResult(&CheckResult{CheckID: file.Probes[1].ID, Status: health.Up, StartedAt: w.clock(d)}, w.clock(d))
+	if !d.Reachability().IsCutOff {
+		t.Error("nothing answers, and the director does not count as cut off")
 	}
 }

@@ -158,10 +158,11 @@ func (c *Core) isCutOff() bool {
 		if p.isLoopback || p.isAgent() {
 			continue
 		}
-		if !p.hasJustFailed() || p.didServerAnswer {
+		// A pass is not always an answer, because a check of UDP may pass by silence.
+		if p.lastResult == health.Unknown || p.didServerAnswer {
 			return false
 		}
-		hasFailed = hasFailed || p.tracker.Failures() >= p.Check.Fall || p.verdictStatus() == health.Down
+		hasFailed = hasFailed || p.hasJustFailed() && (p.tracker.Failures() >= p.Check.Fall || p.verdictStatus() == health.Down)
 	}
 	return hasFailed
 }
