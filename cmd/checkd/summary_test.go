@@ -31,7 +31,7 @@ func TestSummaryNamesFailedServersAndServicesOfOneShare(t *testing.T) {
 	d.must(d.start())
 	d.awaitTable("1: 1=1 2=1 3=1; 2: 2=1")
 	s := d.awaitSummary(share, "a summary", func(*api.Summary) bool { return true })
-	if want := (api.Summary{ConfigDigest: d.status().Configuration.Digest, OwnsAllServices: true}); fmt.Sprint(*s) != fmt.Sprint(want) {
+	if want := (api.Summary{ConfigDigest: d.status().Configuration.Digest, OwnsAllServices: true, ServerCount: 3, UpServerCount: 3}); fmt.Sprint(*s) != fmt.Sprint(want) {
 		t.Errorf("all is well, and the summary is %+v", s)
 	}
 
