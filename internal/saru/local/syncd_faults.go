@@ -13,6 +13,8 @@ const (
 	losesConnections = "a failover would lose connections"
 	// maxPeerLag is how long a peer's datagram may be missing. A repair takes milliseconds.
 	maxPeerLag = time.Second
+	// refusedReloadPrefix begins syncd's warning of a refused reload. The reason follows it.
+	refusedReloadPrefix = "the last reload was refused, and the old configuration stays in force: "
 )
 
 // syncdStatus is the part of syncd's status that saru reads. All releases have these fields.
@@ -20,6 +22,7 @@ type syncdStatus struct {
 	Synced   bool        `json:"synced"`
 	Degraded string      `json:"degraded"`
 	Peers    []syncdPeer `json:"peers"`
+	Warnings []string    `json:"warnings"`
 	// Legacy is set if syncd also mirrors to directors that run the kernel's sync daemon.
 	Legacy *struct{} `json:"legacy"`
 }
@@ -50,6 +53,14 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 			Source: fault.SourceSyncdHealth, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent,
 			Impact: losesConnections, Message: "syncd: " + st.Degraded,
 		}})
+	}
+	for _, warning := range st.Warnings {
+		if reason, isRefused := strings.CutPrefix(warning, refusedReloadPrefix); isRefused {
+			all = append(all, finding{Fault: fault.Fault{
+				Source: fault.SourceSyncdHealth, Subject: "reload", Impact: "syncd keeps its old configuration",
+				Message: "syncd refused a reload: " + reason, Remedy: "correct the file and reload syncd",
+			}})
+		}
 	}
 	if len(ipvsAddrs) == 0 {
 		return all
