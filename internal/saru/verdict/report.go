@@ -18,9 +18,10 @@ import (
 const (
 	maxReportBytes      = 512 << 10
 	maxProblemsInReport = 32
-	maxEntriesInReport  = 64 // of each other list
-	maxTextBytes        = 800
-	maxNameBytes        = 63
+	// maxEntriesInReport bounds the missing nodes, the settings and the daemons, each.
+	maxEntriesInReport = 64
+	maxTextBytes       = 800
+	maxNameBytes       = 63
 )
 
 // A Report is what one director tells the others about itself, for one share. It holds only
