@@ -1,0 +1,83 @@
+package iproute
+
+import (
+	"errors"
+	"net/netip"
+)
+
+// An Address is an address of an interface, as in "10.9.0.100/24 dev eth0 label eth0:1".
+type Address struct {
+	// Prefix is the address with the length of its network. It keeps its host bits.
+	Prefix netip.Prefix
+	// Device and Label are empty unless the text names them.
+	Device, Label string
+	// Broadcast and Peer are zero unless the text names them.
+	Broadcast netip.Addr
+	Peer      netip.Prefix
+	Scope     uint8
+	// HasNoPrefixRoute keeps the kernel from adding a route to the address's network.
+	HasNoPrefixRoute bool
+	// IsDeprecated keeps the kernel from choosing an IPv6 address as the source of this host's
+	// own connections. As in keepalived, it is the default for an address without a network.
+	IsDeprecated bool
+}
+
+// ParseAddress parses the arguments of 'ip address add'.
+func ParseAddress(text string) (a Address, err error) {
+	r := newWordReader(text)
+	ok := false
+	if a.Prefix, ok = parsePrefix(r.readValue()); !ok {
+		return a, errors.New("it must begin with an address, such as 10.9.0.100/24")
+	}
+	is4 := a.Prefix.Addr().Is4()
+	a.IsDeprecated = !is4 && a.Prefix.IsSingleIP()
+	readBroadcast := func() {
+		if r.skipWord("+") {
+			a.Broadcast = lastAddrOf(a.Prefix)
+		} else {
+			a.Broadcast = r.readAddr()
+		}
+	}
+	err = r.readKeywords(map[string]func(){
+		"dev":           func() { a.Device = r.readName() },
+		"label":         func() { a.Label = r.readName() },
+		"brd":           readBroadcast,
+		"broadcast":     readBroadcast,
+		"peer":          func() { a.Peer = r.readPeer() },
+		"scope":         func() { a.Scope = r.readScope() },
+		"noprefixroute": func() { a.HasNoPrefixRoute = true },
+		"preferred_lft": func() { a.IsDeprecated = r.readIsDeprecated() && !is4 },
+	}, nil)
+	if err == nil && !is4 && (a.Label != "" || a.Broadcast.IsValid()) {
+		return a, errors.New("an IPv6 address has no label and no broadcast address; remove them")
+	}
+	r.findFamily(a.Prefix.Addr(), a.Broadcast, a.Peer.Addr())
+	return a, r.err
+}
+
+func (r *wordReader) readPeer() netip.Prefix {
+	text := r.readValue()
+	p, ok := parsePrefix(text)
+	if !ok {
+		r.failf("peer %q: not an IP address", text)
+	}
+	return p
+}
+
+func (r *wordReader) readIsDeprecated() bool {
+	text := r.readValue()
+	if text != "0" && text != "forever" {
+		r.failf("preferred_lft %q: use 0 or forever", text)
+	}
+	return text == "0"
+}
+
+// lastAddrOf returns the highest address of a network.
+func lastAddrOf(p netip.Prefix) netip.Addr {
+	b := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < len(b)*8; bit++ {
+		b[bit/8] |= 0x80 >> (bit % 8)
+	}
+	a, _ := netip.AddrFromSlice(b)
+	return a
+}
