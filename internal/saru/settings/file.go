@@ -71,6 +71,9 @@ type ShareSection struct {
 	Mode                  string   `toml:"mode"`
 	PreferredOwners       []string `toml:"prefer"`
 	Failback              *bool    `toml:"failback"`
+	LocalOn               string   `toml:"local"`
+	Routes                []string `toml:"routes"`
+	Rules                 []string `toml:"rules"`
 	Backend               string   `toml:"backend"`
 	XDP                   bool     `toml:"xdp"`
 	TrafficTarget         string   `toml:"target"`
@@ -131,7 +134,7 @@ func DefaultFile() File {
 	f.Cluster.Name, f.Cluster.Role, f.Cluster.Quorum, f.Cluster.Weight = "saru", "director", "lan", 100
 	f.Share = ShareSection{
 		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, TrafficTarget: "ipvs",
-		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(),
+		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.MaxWaitForSyncd = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
 	f.Timing.MaxLease = config.Duration(defaultLease)
@@ -185,7 +188,7 @@ func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.ID, s.BucketCount, s.MaxFragmentsPerSecond = cmp.Or(s.ID, d.ID), cmp.Or(s.BucketCount, d.BucketCount), cmp.Or(s.MaxFragmentsPerSecond, d.MaxFragmentsPerSecond)
 	s.HashedField, s.BucketMethod, s.Mode = cmp.Or(s.HashedField, d.HashedField), cmp.Or(s.BucketMethod, d.BucketMethod), cmp.Or(s.Mode, d.Mode)
 	s.Backend, s.TrafficTarget, s.ProbeMode = cmp.Or(s.Backend, d.Backend), cmp.Or(s.TrafficTarget, d.TrafficTarget), cmp.Or(s.ProbeMode, d.ProbeMode)
-	s.Failback, s.Gather = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather)
+	s.Failback, s.Gather, s.LocalOn = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather), cmp.Or(s.LocalOn, d.LocalOn)
 }
 
 // ReadControlSocketPath returns the control socket that the configuration at path names, even

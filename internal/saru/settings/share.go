@@ -63,6 +63,9 @@ type Share struct {
 	// OwnerPreference orders the candidates for the owner in mode single.
 	OwnerPreference membership.Preference
 
+	// OwnerNetwork is nil unless the virtual addresses are local on the owner only.
+	OwnerNetwork *OwnerNetwork
+
 	// ServiceDivisions lists the services that need a division of their own. It is derived
 	// from IPVS at run time, not from the file.
 	ServiceDivisions []partition.Service

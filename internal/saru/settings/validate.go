@@ -189,7 +189,7 @@ func (f *File) validateShare(s *Share) (err error) {
 	if err := f.validateProbe(s); err != nil {
 		return err
 	}
-	if s.VIPs, err = parseVIPs("share.addresses", f.Share.Addresses); err != nil {
+	if err := f.validateAddresses(s); err != nil {
 		return err
 	}
 	if err := s.checkNoDirectorAddress(); err != nil {

@@ -282,7 +282,7 @@ func TestReferenceFileHasAllKeysWithDefaults(t *testing.T) {
 	want := DefaultFile()
 	none := []string{}
 	want.Control.ExpectedDaemons = none
-	want.Notify.Resources, want.Share.PreferredOwners = none, none
+	want.Notify.Resources, want.Share.PreferredOwners, want.Share.Routes, want.Share.Rules = none, none, none, none
 	want.Cluster.JoinAddrs, want.Cluster.Voters, want.Cluster.PingNodes, want.Share.Addresses, want.Share.ProbePorts = none, none, none, none, []int{}
 	if !reflect.DeepEqual(f, want) {
 		t.Errorf("%s has\n%+v, the defaults are\n%+v", name, f, want)

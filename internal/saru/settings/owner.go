@@ -1,0 +1,129 @@
+package settings
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"saru/internal/config"
+	"saru/internal/iproute"
+)
+
+// The values of share.local, which says on which directors the virtual addresses are local.
+const (
+	// LocalOnAll keeps them on lo of every director.
+	LocalOnAll = "all"
+	// LocalOnOwner puts them on the owner's interfaces, as VRRP does.
+	LocalOnOwner = "owner"
+)
+
+const (
+	// MaxInterfaces is on how many interfaces a share can have addresses.
+	MaxInterfaces = 64
+	// MaxRoutes limits share.routes, and also share.rules.
+	MaxRoutes = 1024
+)
+
+// An OwnerNetwork is the network configuration that only the owner of a share has. It exists
+// with share.local = "owner".
+type OwnerNetwork struct {
+	// Addresses has an entry for each single address of Share.VIPs, with its Device set.
+	Addresses []iproute.Address
+	Routes    []iproute.Route
+	Rules     []iproute.Rule
+}
+
+// Interfaces returns the interfaces on which the share has virtual addresses, beginning with
+// share.interface. It leaves out that of [share.inside], unless a virtual address is there too.
+func (s *Share) Interfaces() []string {
+	if s.Interface == "" {
+		return nil
+	}
+	names := []string{s.Interface}
+	if s.OwnerNetwork != nil {
+		for _, a := range s.OwnerNetwork.Addresses {
+			if !slices.Contains(names, a.Device) {
+				names = append(names, a.Device)
+			}
+		}
+	}
+	return names
+}
+
+// VIPsOn returns the virtual addresses and networks of one of the share's Interfaces.
+func (s *Share) VIPsOn(device string) []netip.Prefix {
+	deviceOf := map[netip.Addr]string{}
+	if s.OwnerNetwork != nil {
+		for _, a := range s.OwnerNetwork.Addresses {
+			deviceOf[a.Prefix.Addr()] = a.Device
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(s.VIPs), func(v netip.Prefix) bool { return cmp.Or(deviceOf[v.Addr()], s.Interface) != device })
+}
+
+// validateAddresses validates share.addresses, and the keys that say what moves with them.
+func (f *File) validateAddresses(s *Share) (err error) {
+	c := &f.Share
+	texts := c.Addresses
+	switch {
+	case c.LocalOn == LocalOnOwner && !s.Mode.HasSingleOwner():
+		return config.Invalidf("share.local = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.LocalOn, s.Mode, ModeSingle)
+	case c.LocalOn == LocalOnOwner:
+		s.OwnerNetwork = new(OwnerNetwork)
+		if texts, err = s.OwnerNetwork.parse(c); err != nil {
+			return err
+		}
+	case c.LocalOn != LocalOnAll:
+		return config.Invalidf("share.local = %q: no such value; use %q or %q", c.LocalOn, LocalOnAll, LocalOnOwner)
+	case len(c.Routes)+len(c.Rules) > 0:
+		return config.Invalidf("share.routes and share.rules move with the share's owner; %s", adviceToSetLocalOnOwner)
+	default:
+		if i := slices.IndexFunc(texts, hasAddressOptions); i >= 0 {
+			return config.Invalidf("share.addresses = %q: the addresses are on lo, where these words mean nothing; remove them, or %s", texts[i], adviceToSetLocalOnOwner)
+		}
+	}
+	s.VIPs, err = parseVIPs("share.addresses", texts)
+	return err
+}
+
+const adviceToSetLocalOnOwner = `set share.mode = "single" and share.local = "owner"`
+
+func hasAddressOptions(text string) bool { return len(strings.Fields(text)) > 1 }
+
+// parse reads a share's addresses, routes and rules. It returns share.addresses without the
+// prefix lengths and options of single addresses.
+func (n *OwnerNetwork) parse(c *ShareSection) (bare []string, err error) {
+	for _, text := range c.Addresses {
+		// The first address of a prefix names a virtual network, unless options follow.
+		if p, err := netip.ParsePrefix(text); err == nil && p == p.Masked() && !p.IsSingleIP() {
+			bare = append(bare, text)
+			continue
+		}
+		a, err := iproute.ParseAddress(text)
+		if err != nil {
+			return nil, config.Invalidf("share.addresses = %q: %v", text, err)
+		}
+		a.Device = cmp.Or(a.Device, c.Interface)
+		n.Addresses, bare = append(n.Addresses, a), append(bare, a.Prefix.Addr().String())
+	}
+	if n.Routes, err = parseEach("share.routes", c.Routes, iproute.ParseRoute); err != nil {
+		return nil, err
+	}
+	n.Rules, err = parseEach("share.rules", c.Rules, iproute.ParseRule)
+	return bare, err
+}
+
+func parseEach[T any](key string, texts []string, parse func(string) (T, error)) (all []T, err error) {
+	if len(texts) > MaxRoutes {
+		return nil, config.Invalidf("%s has %d entries; use at most %d", key, len(texts), MaxRoutes)
+	}
+	for _, text := range texts {
+		v, err := parse(text)
+		if err != nil {
+			return nil, config.Invalidf("%s = %q: %v", key, text, err)
+		}
+		all = append(all, v)
+	}
+	return all, nil
+}
