@@ -15,7 +15,7 @@ import (
 )
 
 // secretKeys are the keys of requests and commands, in all daemons.
-const secretKeys = `(send|send_hex|payload|env|run|headers|body|query|steps|resources|keepalived|master|backup|fault|stop)`
+const secretKeys = `(send|send_hex|payload|env|run|headers|body|query|steps|resources|keepalived|master|backup|fault|stop|command|process)`
 
 // secretPattern matches a statement whose value may hold a secret, or a value that looks like a
 // secret under any key. Errors must not quote such lines, because errors reach the log, alert

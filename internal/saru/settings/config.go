@@ -33,6 +33,8 @@ type Config struct {
 	Debug bool
 	// Shares has at least one entry, and is ordered by id.
 	Shares []*Share
+	// Trackers holds the sections [[track]], in the order of the file.
+	Trackers []Tracker
 }
 
 // ReadAndRequirePrerequisites is like Read, but also fails if an interface or address of any
@@ -75,6 +77,9 @@ func (f *File) Validate() (*Config, error) {
 		if err := c.addShare(section); err != nil {
 			return nil, err
 		}
+	}
+	if err := c.validateTrackers(); err != nil {
+		return nil, err
 	}
 	if len(c.Shares) > 1 {
 		for _, s := range c.Shares {
@@ -127,11 +132,12 @@ func (c *Config) ShareAtSamePosition(old *Share) (*Share, error) {
 	if slices.Equal(s.AllShareIDs, old.AllShareIDs) {
 		return s, nil
 	}
+	trackers := s.Trackers
 	s, err := s.File.validateOneShare()
 	if err != nil {
 		return nil, err
 	}
-	s.indexInConfig, s.AllShareIDs = old.indexInConfig, old.AllShareIDs
+	s.indexInConfig, s.AllShareIDs, s.Trackers = old.indexInConfig, old.AllShareIDs, trackers
 	if s.indexInConfig > 0 {
 		if err := s.assignOwnPortsAndSocket(); err != nil {
 			return nil, err

@@ -37,6 +37,7 @@ type File struct {
 	Timing  TimingSection  `toml:"timing"`
 	Control ControlSection `toml:"control"`
 	Notify  NotifySection  `toml:"notify"`
+	Track   []TrackSection `toml:"track,omitempty"`
 
 	// additionalShares holds the other [[share]] sections, ordered by id. The section with the
 	// lowest id is in Share.
@@ -60,26 +61,27 @@ type ClusterSection struct {
 // A ShareSection holds the keys of the section [share] of saru.toml, or of one of several
 // sections [[share]].
 type ShareSection struct {
-	ID                    int      `toml:"id"`
-	Addresses             []string `toml:"addresses"`
-	Interface             string   `toml:"interface"`
-	HashedField           string   `toml:"sense"`
-	BucketMethod          string   `toml:"method"`
-	Gather                string   `toml:"gather"`
-	BucketCount           int      `toml:"buckets"`
-	MAC                   string   `toml:"mac"`
-	Mode                  string   `toml:"mode"`
-	PreferredOwners       []string `toml:"prefer"`
-	Failback              *bool    `toml:"failback"`
-	LocalOn               string   `toml:"local"`
-	Routes                []string `toml:"routes"`
-	Rules                 []string `toml:"rules"`
-	Backend               string   `toml:"backend"`
-	XDP                   bool     `toml:"xdp"`
-	TrafficTarget         string   `toml:"target"`
-	MaxFragmentsPerSecond int      `toml:"fragments"`
-	ProbeMode             string   `toml:"probe"`
-	ProbePorts            []int    `toml:"probe_ports"`
+	ID                    int             `toml:"id"`
+	Addresses             []string        `toml:"addresses"`
+	Interface             string          `toml:"interface"`
+	HashedField           string          `toml:"sense"`
+	BucketMethod          string          `toml:"method"`
+	Gather                string          `toml:"gather"`
+	BucketCount           int             `toml:"buckets"`
+	MAC                   string          `toml:"mac"`
+	Mode                  string          `toml:"mode"`
+	PreferredOwners       []string        `toml:"prefer"`
+	Failback              *bool           `toml:"failback"`
+	FailbackDelay         config.Duration `toml:"failback_delay"`
+	LocalOn               string          `toml:"local"`
+	Routes                []string        `toml:"routes"`
+	Rules                 []string        `toml:"rules"`
+	Backend               string          `toml:"backend"`
+	XDP                   bool            `toml:"xdp"`
+	TrafficTarget         string          `toml:"target"`
+	MaxFragmentsPerSecond int             `toml:"fragments"`
+	ProbeMode             string          `toml:"probe"`
+	ProbePorts            []int           `toml:"probe_ports"`
 	Inside                *struct {
 		Interface string   `toml:"interface"`
 		Address   string   `toml:"address"`
@@ -151,6 +153,7 @@ type multiShareFile struct {
 	Timing  TimingSection  `toml:"timing"`
 	Control ControlSection `toml:"control"`
 	Notify  NotifySection  `toml:"notify"`
+	Track   []TrackSection `toml:"track,omitempty"`
 }
 
 // readFile reads the configuration at path. It returns the defaults if path is DefaultPath and
@@ -180,7 +183,7 @@ func readFile(path string) (File, error) {
 		m.Share[i].fillDefaults(&f.Share)
 	}
 	slices.SortStableFunc(m.Share, func(a, b ShareSection) int { return cmp.Compare(a.ID, b.ID) })
-	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, Notify: m.Notify, additionalShares: m.Share[1:]}, nil
+	return File{Cluster: m.Cluster, Share: m.Share[0], Timing: m.Timing, Control: m.Control, Notify: m.Notify, Track: m.Track, additionalShares: m.Share[1:]}, nil
 }
 
 // fillDefaults sets unset keys to their defaults.

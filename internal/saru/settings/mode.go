@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"saru/internal/config"
 	"saru/membership"
@@ -97,6 +98,8 @@ func (f *File) validateMode(s *Share) (err error) {
 		return config.Invalidf("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.PreferredOwners, s.Mode, ModeSingle)
 	case !c.failsBack():
 		return config.Invalidf("share.failback = false: in mode %q all directors serve; set share.mode = %q, or remove the key", s.Mode, ModeSingle)
+	case c.FailbackDelay != 0:
+		return config.Invalidf("share.failback_delay = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.FailbackDelay, s.Mode, ModeSingle)
 	}
 	switch {
 	case s.Mode == ModeAuto && s.Backend == BackendNfqueue:
@@ -111,6 +114,8 @@ func (f *File) validateMode(s *Share) (err error) {
 	return nil
 }
 
+const maxFailbackDelay = 24 * time.Hour
+
 func (s *ShareSection) failsBack() bool { return s.Failback == nil || *s.Failback }
 
 // validateSingleOwner validates the keys of a share that one director serves at a time.
@@ -121,6 +126,10 @@ func (f *File) validateSingleOwner(s *Share) error {
 		return config.Invalidf("share.inside.mac = %q: mode %q uses the interfaces' own addresses; remove the key", c.Inside.MAC, s.Mode)
 	case c.XDP:
 		return config.Invalidf("share.xdp = true: in mode %q no other director's packets arrive; remove the key", s.Mode)
+	case c.FailbackDelay < 0 || c.FailbackDelay.Std() > maxFailbackDelay:
+		return config.Invalidf("share.failback_delay = %q: use 0s to 24h", c.FailbackDelay)
+	case c.FailbackDelay != 0 && !c.failsBack():
+		return config.Invalidf("share.failback_delay = %q: with share.failback = false there is no failback; remove one of the keys", c.FailbackDelay)
 	case len(c.PreferredOwners) > membership.MaxNodes:
 		return config.Invalidf("share.prefer names %d directors; a cluster has at most %d", len(c.PreferredOwners), membership.MaxNodes)
 	}
@@ -133,6 +142,7 @@ func (f *File) validateSingleOwner(s *Share) error {
 		}
 	}
 	s.OwnerPreference = membership.Preference{Order: c.PreferredOwners, Failback: c.failsBack()}
+	s.FailbackDelay = c.FailbackDelay.Std()
 	return nil
 }
 

@@ -127,13 +127,21 @@ func parseResource(word string) ([]string, error) {
 // warnings names programs that are missing or unsafe. Neither keeps a director from serving.
 func (n *Notify) warnings() (all []string) {
 	for _, args := range slices.AppendSeq(slices.Clone(n.ResourceScripts), maps.Values(n.ProgramByKey)) {
-		path, _ := exec.LookPath(args[0])
-		if file, err := os.Stat(path); err != nil {
-			all = append(all, fmt.Sprintf("notify: %q is missing or not executable; install it, or run 'chmod +x'", program.NameForLog(args[0])))
-		} else if file.Mode()&0o002 != 0 {
-			all = append(all, fmt.Sprintf("notify: every user can change %q; run 'chmod o-w'", path))
+		if warning := programWarning(args[0]); warning != "" {
+			all = append(all, "notify: "+warning)
 		}
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
+}
+
+// programWarning says that a program is missing or unsafe, or returns "".
+func programWarning(name string) string {
+	path, _ := exec.LookPath(name)
+	if file, err := os.Stat(path); err != nil {
+		return fmt.Sprintf("%q is missing or not executable; install it, or run 'chmod +x'", program.NameForLog(name))
+	} else if file.Mode()&0o002 != 0 {
+		return fmt.Sprintf("every user can change %q; run 'chmod o-w'", path)
+	}
+	return ""
 }

@@ -62,6 +62,8 @@ type Share struct {
 	HashSeed uint32
 	// OwnerPreference orders the candidates for the owner in mode single.
 	OwnerPreference membership.Preference
+	// FailbackDelay is how long this director must have been fit to take the share by preference.
+	FailbackDelay time.Duration
 
 	// OwnerNetwork is nil unless the virtual addresses are local on the owner only.
 	OwnerNetwork *OwnerNetwork
@@ -84,6 +86,8 @@ type Share struct {
 	MetricsAddr     string
 	SyncdSocket     string
 	Notify          Notify
+	// Trackers lists the trackers that concern this share.
+	Trackers []Tracker
 
 	// MissingPrerequisites lists what the machine still lacks for the share to start, such as
 	// an interface or an address. config.IsNotReady is true of each error.
@@ -135,7 +139,7 @@ func (s *Share) Warnings() (all []string) {
 	if s.RealServerSide != nil {
 		warnIfVRRP("share.inside.mac", s.RealServerSide.SharedMAC)
 	}
-	return append(all, s.Notify.warnings()...)
+	return slices.Concat(all, s.Notify.warnings(), s.trackerWarnings())
 }
 
 // quorumWarning returns a warning if one voter's failure would end the majority, or "".

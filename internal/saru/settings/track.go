@@ -1,0 +1,253 @@
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/config"
+	"saru/internal/program"
+)
+
+const (
+	// MaxTrackers is how many sections [[track]] a configuration can have.
+	MaxTrackers = 64
+	// MaxTrackerName is the length of the longest track.name.
+	MaxTrackerName = 64
+
+	defaultTrackInterval = time.Second
+	minTrackTime         = 50 * time.Millisecond
+	maxTrackTime         = 24 * time.Hour
+	maxRiseOrFall        = 10_000
+)
+
+// The values of track.effect.
+const (
+	// TrackDegrade gives the share to a fitter director, if there is one.
+	TrackDegrade = "degrade"
+	// TrackClose gives the share up even if nobody takes it.
+	TrackClose = "close"
+)
+
+// The values of track.match, which says how a process's arguments are compared.
+const (
+	// MatchExact wants the given arguments and no others.
+	MatchExact = "exact"
+	// MatchPartial wants the given arguments, and allows more after them.
+	MatchPartial = "partial"
+	// MatchInitial is like MatchPartial, but the last given argument need only begin the process's.
+	MatchInitial = "initial"
+)
+
+// A TrackerKind is the key that says what a tracker watches.
+type TrackerKind string
+
+// The kinds of tracker.
+const (
+	TrackCommand   TrackerKind = "command"
+	TrackProcess   TrackerKind = "process"
+	TrackFile      TrackerKind = "file"
+	TrackInterface TrackerKind = "interface"
+)
+
+// A TrackSection holds the keys of one section [[track]] of saru.toml.
+type TrackSection struct {
+	Name        string          `toml:"name"`
+	Command     string          `toml:"command"`
+	Process     string          `toml:"process"`
+	MinCount    *int            `toml:"min_count"`
+	MaxCount    *int            `toml:"max_count"`
+	FullCommand bool            `toml:"full_command"`
+	Match       string          `toml:"match"`
+	File        string          `toml:"file"`
+	Interface   string          `toml:"interface"`
+	Interval    config.Duration `toml:"interval"`
+	Timeout     config.Duration `toml:"timeout"`
+	Rise        *int            `toml:"rise"`
+	Fall        *int            `toml:"fall"`
+	User        string          `toml:"user"`
+	Invert      bool            `toml:"invert"`
+	Effect      string          `toml:"effect"`
+	ShareIDs    []int           `toml:"shares"`
+}
+
+// A Tracker is a validated TrackSection.
+type Tracker struct {
+	Name string
+	Kind TrackerKind
+	// Subject is the program, the process's name, the file's path or the interface's name.
+	Subject string
+	// Args holds the arguments of the program or the process. They may hold secrets.
+	Args []string
+	User string
+
+	MinCount, MaxCount int
+	// FullCommand compares Subject with the first word of a command line, not with a name.
+	FullCommand bool
+	// Match is "" if the arguments of a process do not matter.
+	Match string
+
+	Interval, Timeout time.Duration
+	Rise, Fall        int
+	Invert            bool
+	// Effect is TrackDegrade or TrackClose.
+	Effect string
+	// ShareIDs is empty if the tracker concerns all shares.
+	ShareIDs []int
+}
+
+// Concerns reports whether the tracker counts for the share with the given id.
+func (t *Tracker) Concerns(share int) bool {
+	return len(t.ShareIDs) == 0 || slices.Contains(t.ShareIDs, share)
+}
+
+// validateTrackers validates all sections [[track]], and gives each share of c its own.
+func (c *Config) validateTrackers() error {
+	if n := len(c.File.Track); n > MaxTrackers {
+		return config.Invalidf("%d sections [[track]]: use at most %d", n, MaxTrackers)
+	}
+	for i := range c.File.Track {
+		t, err := c.File.Track[i].validate()
+		if err != nil {
+			return config.Invalidf("[[track]] number %d: %v", i+1, err)
+		}
+		if slices.ContainsFunc(c.Trackers, func(o Tracker) bool { return o.Name == t.Name }) {
+			return config.Invalidf("[[track]] number %d: two trackers are called %q; give each its own name", i+1, t.Name)
+		}
+		for _, id := range t.ShareIDs {
+			if c.Share(id) == nil {
+				return config.Invalidf("[[track]] number %d: shares = %v: there is no share %d; name a share.id, or remove the key for all", i+1, t.ShareIDs, id)
+			}
+		}
+		c.Trackers = append(c.Trackers, t)
+		for _, s := range c.Shares {
+			if t.Concerns(s.ID) {
+				s.Trackers = append(s.Trackers, t)
+			}
+		}
+	}
+	return nil
+}
+
+// validate validates the section. Its errors quote no command line, which may hold a secret.
+func (s *TrackSection) validate() (t Tracker, err error) {
+	t = Tracker{User: s.User, Invert: s.Invert, Effect: cmp.Or(s.Effect, TrackDegrade), ShareIDs: s.ShareIDs}
+	for _, check := range []func(*Tracker) error{s.validateSubject, s.validateProcess, s.validateTimes} {
+		if err := check(&t); err != nil {
+			return t, err
+		}
+	}
+	if t.Effect != TrackDegrade && t.Effect != TrackClose {
+		return t, fmt.Errorf("effect = %q: no such value; use %q or %q", s.Effect, TrackDegrade, TrackClose)
+	}
+	if s.ShareIDs != nil && len(s.ShareIDs) == 0 {
+		return t, errors.New("shares = [] names no share; remove the key for all")
+	}
+	if s.User != "" && t.Kind != TrackCommand {
+		return t, fmt.Errorf("user = %q: only a command runs as a user; remove the key", s.User)
+	}
+	if _, err := program.LookupCredential(s.User); err != nil {
+		return t, fmt.Errorf("user: %w; add it, or name another", err)
+	}
+	if t.Name = s.Name; t.Name == "" {
+		t.Name = filepath.Base(program.NameForLog(t.Subject))
+	}
+	return t, config.CheckName("name", t.Name, MaxTrackerName)
+}
+
+// validateSubject sets what the tracker watches.
+func (s *TrackSection) validateSubject(t *Tracker) error {
+	for _, key := range []struct {
+		kind  TrackerKind
+		value string
+	}{{TrackCommand, s.Command}, {TrackProcess, s.Process}, {TrackFile, s.File}, {TrackInterface, s.Interface}} {
+		if strings.TrimSpace(key.value) == "" {
+			continue
+		}
+		if t.Kind != "" {
+			return fmt.Errorf("both %s and %s are set; give each its own [[track]]", t.Kind, key.kind)
+		}
+		t.Kind, t.Subject = key.kind, strings.TrimSpace(key.value)
+	}
+	switch {
+	case t.Kind == "":
+		return errors.New("nothing to track; set one of command, process, file and interface")
+	case t.Kind == TrackFile && !filepath.IsAbs(t.Subject):
+		return fmt.Errorf("file = %q: use an absolute path", s.File)
+	case t.Kind == TrackInterface && (len(t.Subject) > 127 || strings.ContainsAny(t.Subject, "/: \t\n")):
+		return fmt.Errorf("interface = %q: name one interface, such as \"eth1\"", s.Interface)
+	case t.Kind == TrackCommand || t.Kind == TrackProcess && (s.FullCommand || s.Match != ""):
+		words, err := SplitCommandLine(t.Subject)
+		if err != nil {
+			return fmt.Errorf("%s: %w", t.Kind, err)
+		}
+		t.Subject, t.Args = words[0], words[1:]
+	}
+	return nil
+}
+
+// validateProcess validates the keys that say which processes count, and how many are wanted.
+func (s *TrackSection) validateProcess(t *Tracker) error {
+	if t.Kind != TrackProcess {
+		if s.MinCount != nil || s.MaxCount != nil || s.FullCommand || s.Match != "" {
+			return fmt.Errorf("min_count, max_count, full_command and match belong to process, not to %s; remove them", t.Kind)
+		}
+		return nil
+	}
+	t.FullCommand, t.Match = s.FullCommand || s.Match != "", s.Match
+	if t.Match == "" && len(t.Args) > 0 {
+		t.Match = MatchExact
+	}
+	if !slices.Contains([]string{"", MatchExact, MatchPartial, MatchInitial}, t.Match) {
+		return fmt.Errorf("match = %q: no such value; use %q, %q or %q", s.Match, MatchExact, MatchPartial, MatchInitial)
+	}
+	// A name may have blanks and slashes, as "tmux: server" and "kworker/0:1" do.
+	if !t.FullCommand && (filepath.IsAbs(t.Subject) || strings.Contains(t.Subject, " -")) {
+		return errors.New("process: a name has no directory and no arguments; remove them, or set full_command = true")
+	}
+	t.MaxCount = *cmp.Or(s.MaxCount, new(math.MaxInt))
+	t.MinCount = *cmp.Or(s.MinCount, new(min(1, t.MaxCount)))
+	switch {
+	case t.MinCount < 0 || t.MaxCount < 0:
+		return errors.New("min_count and max_count cannot be negative; use 0 or more")
+	case t.MinCount > t.MaxCount:
+		return fmt.Errorf("min_count = %d is above max_count = %d; lower it", t.MinCount, t.MaxCount)
+	}
+	return nil
+}
+
+// validateTimes validates how often the tracker looks, and how many results change its state.
+func (s *TrackSection) validateTimes(t *Tracker) error {
+	t.Interval = cmp.Or(s.Interval.Std(), defaultTrackInterval)
+	t.Timeout = cmp.Or(s.Timeout.Std(), max(t.Interval, defaultTrackInterval))
+	t.Rise, t.Fall = *cmp.Or(s.Rise, new(1)), *cmp.Or(s.Fall, new(1))
+	switch {
+	case t.Interval < minTrackTime || t.Interval > maxTrackTime:
+		return fmt.Errorf("interval = %q: use 50ms to 24h", t.Interval)
+	case t.Timeout < minTrackTime || t.Timeout > maxTrackTime:
+		return fmt.Errorf("timeout = %q: use 50ms to 24h", t.Timeout)
+	case t.Rise < 1 || t.Rise > maxRiseOrFall:
+		return fmt.Errorf("rise = %d: use 1 to %d", t.Rise, maxRiseOrFall)
+	case t.Fall < 1 || t.Fall > maxRiseOrFall:
+		return fmt.Errorf("fall = %d: use 1 to %d", t.Fall, maxRiseOrFall)
+	}
+	return nil
+}
+
+// trackerWarnings names the share's commands that are missing or unsafe.
+func (s *Share) trackerWarnings() (all []string) {
+	for _, t := range s.Trackers {
+		if t.Kind != TrackCommand {
+			continue
+		}
+		if warning := programWarning(t.Subject); warning != "" {
+			all = append(all, fmt.Sprintf("tracker %s: %s", t.Name, warning))
+		}
+	}
+	return all
+}
