@@ -1,16 +1,13 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"saru/internal/checkd/loader/keepalived"
-	checks "saru/internal/checkd/settings"
+	"saru/health"
 	"saru/internal/config"
-	"saru/internal/saru/settings"
 )
 
 const targetLocal = "local"
@@ -24,16 +21,6 @@ type clusterSpec struct {
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
-}
-
-// A shareSpec has the virtual addresses of one interface.
-type shareSpec struct {
-	device          string
-	virtualAddrs    []netip.Addr
-	probePorts      []int
-	natInside       *natInsideSpec
-	resourceScripts []string
-	notifyScripts   keepalived.NotifyScripts
 }
 
 // A natInsideSpec describes the real servers' side of a share under LVS-NAT: the address that
@@ -53,6 +40,7 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
+	p.chooseMode()
 	if err := p.buildShares(d); err != nil {
 		return nil, nil, err
 	}
@@ -65,67 +53,20 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	p.chooseLocalOrIPVSTarget()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
-	p.chooseModeForResources()
-	p.assignScriptsToShares()
-	if p.Mode == settings.ModeSingle.String() && len(p.preferredDirectors) == 0 {
-		p.addRemarkf(saruFileName, "no director has priority; set share.prefer if one should")
+	p.remarkOnResources()
+	if err := p.choosePreferredDirectors(); err != nil {
+		return nil, nil, err
 	}
 	files, err := p.render(dir)
-	return files, p.Remarks(), err
-}
-
-func (p *clusterSpec) addRemarkf(file, format string, args ...any) {
-	p.Remarkf(checks.FileLine{File: file}, format, args...)
+	return files, p.sortedRemarks(), err
 }
 
 func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool {
-	return slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return v.Addr == a })
+	return containsAddr(p.virtualAddrs, a)
 }
 
-// buildShares makes a share for each interface with virtual addresses.
-func (p *clusterSpec) buildShares(d *Dialog) error {
-	in, err := p.findNATInside(d)
-	if err != nil {
-		return err
-	}
-	for _, v := range p.virtualAddrs {
-		if in != nil && v.Addr == in.Addr {
-			continue
-		}
-		ownAddr, found := longestPrefixMatch(p.ownAddrs, v.Addr)
-		if !found && v.prefixLen > 0 && v.prefixLen < v.BitLen() {
-			p.addRemarkf(saruFileName, "a virtual address brings no route to %v; give each director that route, or an address of its own there", netip.PrefixFrom(v.Addr, v.prefixLen).Masked())
-		}
-		device := cmp.Or(p.Interface, v.device, ownAddr.device)
-		if device == "" {
-			if device = d.ask("Interface on which clients reach "+v.String(), ""); device == "" {
-				return config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface", v.Addr)
-			}
-		}
-		s := p.findOrAddShare(device)
-		if s.virtualAddrs = appendUnique(s.virtualAddrs, v.Addr); v.port != 0 {
-			s.probePorts = appendUnique(s.probePorts, int(v.port))
-		}
-	}
-	if len(p.shares) == 0 {
-		return config.Invalidf("the real servers' gateway is the only virtual address; name the clients' with --address")
-	}
-	for _, service := range p.services {
-		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtualAddr(a) {
-			p.addRemarkf(saruFileName, "%v has a service but is no virtual address; add it if the directors share it", a)
-		}
-	}
-	return p.attachNATInside(in)
-}
-
-func (p *clusterSpec) findOrAddShare(device string) *shareSpec {
-	for _, s := range p.shares {
-		if s.device == device {
-			return s
-		}
-	}
-	p.shares = append(p.shares, &shareSpec{device: device})
-	return p.shares[len(p.shares)-1]
+func (p *clusterSpec) hasService(a netip.Addr) bool {
+	return slices.ContainsFunc(p.services, func(s health.Service) bool { return s.ID.Addr.Addr() == a })
 }
 
 // findDirectors resolves the peers, and adds this director unless it is among them.
@@ -199,9 +140,12 @@ func (p *clusterSpec) chooseLocalOrIPVSTarget() {
 	}
 	if len(p.services) == 0 && p.Target == "" {
 		p.Target = targetLocal
-		p.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+		if !p.isLocalOnOwner() {
+			p.addRemarkf(saruFileName, "there are no real servers, so the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+		}
 	}
-	if p.Target == targetLocal && len(p.shares[0].probePorts) == 0 {
+	// A converted group fails over for the same reasons as before, and needs no further one.
+	if p.Target == targetLocal && len(p.shares[0].probePorts()) == 0 && !p.isLocalOnOwner() {
 		p.addRemarkf(saruFileName, "set share.probe_ports, so that a director whose server fails gives its share away")
 	}
 }

@@ -26,6 +26,7 @@ type haConfigReader struct {
 	// ucastInterface is the first interface with a ucast line. Other interfaces lead to the
 	// same peers.
 	ucastInterface string
+	noFailback     bool
 	// serviceReport collects the errors and remarks about the services.
 	serviceReport checks.Report
 }
@@ -44,17 +45,15 @@ func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name stri
 		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernelTable)
 	}
 	for at, words := range splitStatements(name, text) {
-		if !slices.Contains(s.preferredDirectors, words[0]) {
-			s.preferredDirectors = append(s.preferredDirectors, words[0])
-		}
-		g, known := haResourceGroup{location: at}, len(s.virtualAddrs)
+		g, known := &failoverGroup{at: at, name: "the line of " + words[0]}, len(s.virtualAddrs)
+		g.preferred, g.noFailback = words[:1], h.noFailback
 		for _, resource := range words[1:] {
 			if !h.convertResource(at, resource) {
-				g.scripts = append(g.scripts, resource)
+				g.resources = append(g.resources, resource)
 			}
 		}
-		if g.addresses = s.virtualAddrs[known:]; len(g.scripts) > 0 {
-			s.resourceGroups = append(s.resourceGroups, g)
+		if g.addrs = slices.Clone(s.virtualAddrs[known:]); len(g.addrs)+len(g.resources) > 0 {
+			s.groups = append(s.groups, g)
 		}
 	}
 	// ldirectord often runs on both directors, and is no resource then.

@@ -105,7 +105,7 @@ func must(t testing.TB, err error) {
 }
 
 func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
-	vip, peer, k := ListFlag{"10.9.0.100:80"}, ListFlag{"wendy"}, Request{ConvertFrom: "k"}
+	vip, peer, k, flood := ListFlag{"10.9.0.100:80"}, ListFlag{"wendy"}, Request{ConvertFrom: "k"}, Request{ConvertFrom: "k", Mode: "flood"}
 	for name, c := range map[string]struct {
 		disk    fakeDisk
 		r       Request
@@ -134,36 +134,32 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 			"192.168.6.2 is both a director and a real server", "!path = {}",
 		}},
 		"converted servers get a path check": {disk: fakeDisk{"k": vrrp + virtualServer}, r: k, want: []string{"check = ['path']", "the path check is new"}},
-		"keepalived": {disk: fakeDisk{"k": vrrp + "include more", "more": virtualServer}, r: Request{ConvertFrom: "k"}, want: []string{
+		"keepalived": {disk: fakeDisk{"k": vrrp + "include more", "more": virtualServer}, r: flood, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, `id = 2 addresses = ["203.0.113.7"] interface = "eth2"`,
-			`[legacy] interface = "eth1" group = "224.0.0.81:8848" syncid = 51`, "k:19: notify_master is a comment", `#master = "/bin/master"`, "10.9.0.21", "!secret",
+			`[legacy] interface = "eth1" group = "224.0.0.81:8848" syncid = 51`, "k:19: in mode flood notify_master is a comment", `#master = "/bin/master"`, "10.9.0.21", "!secret",
 		}},
 		"one at a time": {disk: heartbeatFiles("auto_failback off", resources), r: Request{ConvertFrom: "ha.cf", Mode: "single"}, want: []string{
 			`prefer = ["walter"] failback = false`, "!mac =",
 		}},
-		"heartbeat": {disk: heartbeatFiles("ping 10.9.0.254", resources), r: Request{ConvertFrom: "haresources"}, want: []string{
+		"heartbeat": {disk: heartbeatFiles("ping 10.9.0.254", resources), r: Request{ConvertFrom: "haresources", Mode: "flood"}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `ping = ["10.9.0.254"]`, `addresses = ["10.9.0.100"] interface = "eth0"`,
-			`[share.inside] interface = "eth1" address = "192.168.6.1"`, `["192.168.6.0/24", "192.168.7.5/32"]`, "haresources:1: the resources are a comment",
+			`[share.inside] interface = "eth1" address = "192.168.6.1"`, `["192.168.6.0/24", "192.168.7.5/32"]`, "haresources:1: TO DO: the resources are a comment",
 			`#resources = ["MailTo::root::secret"]`,
 		}},
-		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{ConvertFrom: "ha.cf"}, want: []string{
+		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{ConvertFrom: "ha.cf", Mode: "flood"}, want: []string{
 			`#resources = ["a", "d"] [[share]] id = 2`, `#resources = ["web::1", "c"]`, "haresources:3: this line's resources now follow",
 		}},
 		"script_user": {disk: fakeDisk{"k": "global_defs {\nscript_user nobody\n}\n" + vrrp}, r: k, want: []string{`user = "nobody"`}},
-		"notify scripts": {disk: fakeDisk{"k": vrrp + scripts}, r: Request{ConvertFrom: "k", Mode: "single"}, want: []string{
-			`[share.notify] master = "/bin/master" [[share]]`, `keepalived = "/bin/all 'a b'" backup = "/bin/b" instance = "G" group = true`, "!user =",
-			"notify is not taken: its share has one", "notify_fault is not taken: its share's scripts run as another", "notify_stop is not taken: > needs a shell",
-		}},
 		"two paths to one peer": {disk: heartbeatFiles("ucast eth1 192.168.6.3\nucast eth0 10.9.0.3", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`,
 		}},
 		"VRRP on two LANs": {disk: fakeDisk{"k": vrrp + "vrrp_instance B {\ninterface eth1\nunicast_peer {\n10.9.0.3\n}\n}"}, r: k, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, "k:23: unicast_peer is not taken",
 		}},
-		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n2001:db8::1", 1)}, r: k, want: []string{
+		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n2001:db8::1", 1)}, r: flood, want: []string{
 			`["10.9.0.100", "2001:db8::1"]`, "k:17: fe80::1 is not taken",
 		}},
-		"network of the virtual address alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: k, want: []string{
+		"network of the virtual address alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: flood, want: []string{
 			"route to 203.0.113.0/28", "!route to 10.9",
 		}},
 		"check from this director": {disk: fakeDisk{"k": vrrp + strings.Replace(virtualServer, "}", "TCP_CHECK {\nbindto 10.9.0.2\n}\n}", 1)}, r: k, want: []string{
@@ -172,7 +168,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		"global effects": {disk: fakeDisk{"k": "net_namespace a\nglobal_defs {\nvrrp_notify_fifo /f\nstartup_script /s\n}\n" + vrrp}, r: k, want: []string{
 			"k:1: net_namespace", "k:3: vrrp_notify_fifo", "k:4: startup_script",
 		}},
-		"priorities":            {disk: fakeDisk{"k": vrrp}, r: Request{ConvertFrom: "k", Mode: "single"}, want: []string{"set share.prefer"}},
+		"priorities":            {r: Request{VirtualAddrs: vip, Peers: peer, Mode: "single"}, want: []string{"set share.prefer"}},
 		"services without IPVS": {disk: fakeDisk{"k": vrrp + virtualServer}, r: Request{ConvertFrom: "k", Target: targetLocal}, want: []string{"services are not taken"}},
 		"include in ha.cf":      {disk: heartbeatFiles("include more", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{"ha.cf:3: include is not"}},
 		"masquerade":            {disk: heartbeatFiles("", ""), r: Request{ConvertFrom: "www.cf", Peers: peer, NATGateway: valueNone}, want: []string{`["10.9.0.100"]`, "!inside"}},
@@ -238,7 +234,7 @@ func TestGenerateFilesErrorsNameTheRemedy(t *testing.T) {
 		{nil, Request{VirtualAddrs: vip, Peers: peer, Servers: peer}, "--address 10.9.0.100:80"},
 		{nil, Request{VirtualAddrs: vip, Peers: peer, NATGateway: "x"}, "--gateway"},
 		{heartbeatFiles("crm respawn", resources), ha, "ha.cf:3: Pacemaker"},
-		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::www"), ha, "--gateway"},
+		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::www"), Request{ConvertFrom: "ha.cf", Mode: "flood"}, "--gateway"},
 		{heartbeatFiles("", "walter 10.9.0.100 ldirectord::gone"), ha, "haresources:1: cannot read"},
 		{heartbeatFiles("", "\nwalter 10.9.0.1000"), ha, "haresources:2:"},
 	} {

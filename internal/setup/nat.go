@@ -34,12 +34,9 @@ func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	if p.NATGateway == "" || p.NATGateway == valueNone {
 		return nil, nil
 	}
-	// An invalid address is in no network, and is refused below.
-	gateway, _ := netip.ParseAddr(p.NATGateway)
-	p.ownAddrs = slices.DeleteFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == gateway })
-	lan, found := longestPrefixMatch(p.ownAddrs, gateway)
-	if !found {
-		return nil, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.NATGateway)
+	gateway, lan, err := p.findGatewayLAN()
+	if err != nil {
+		return nil, err
 	}
 	in := &natInsideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
 	// If clients share the gateway's LAN, only the real servers' own addresses count as the
@@ -56,14 +53,51 @@ func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	return in, nil
 }
 
+// findGatewayLAN returns the address of --gateway, and this director's own address on its LAN.
+func (p *clusterSpec) findGatewayLAN() (netip.Addr, interfaceAddr, error) {
+	// An invalid address is in no network, and is refused below.
+	gateway, _ := netip.ParseAddr(p.NATGateway)
+	p.ownAddrs = slices.DeleteFunc(p.ownAddrs, func(a interfaceAddr) bool { return a.Addr() == gateway })
+	lan, found := longestPrefixMatch(p.ownAddrs, gateway)
+	if !found {
+		return gateway, lan, config.Invalidf("--gateway %q: use an IP address on a LAN where this director has another address of its own", p.NATGateway)
+	}
+	return gateway, lan, nil
+}
+
+// addGatewayAddress makes the address of --gateway move with the services that use NAT. Where
+// only the owner has the addresses, the gateway is one more address of the share.
+func (p *clusterSpec) addGatewayAddress() error {
+	if a, _ := netip.ParseAddr(p.NATGateway); p.NATGateway == "" || p.NATGateway == valueNone || p.isVirtualAddr(a) {
+		return nil
+	}
+	gateway, lan, err := p.findGatewayLAN()
+	if err != nil {
+		return err
+	}
+	s := append(p.findSharesWithNAT(), p.shares[0])[0]
+	s.addrs = append(s.addrs, virtualAddr{Addr: gateway, device: lan.device, prefixLen: lan.Bits()})
+	return nil
+}
+
+func (p *clusterSpec) findSharesWithNAT() (users []*shareSpec) {
+	for _, service := range p.services {
+		for _, s := range p.shares {
+			if s.hasAddr(service.ID.Addr.Addr()) && len(serversBehindNAT(service)) > 0 {
+				users = appendUnique(users, s)
+			}
+		}
+	}
+	return users
+}
+
 // guessNATGateway returns the virtual address on the servers' LAN that has no service. It returns
 // "" unless there is exactly one.
 func (p *clusterSpec) guessNATGateway(servers []netip.Addr) string {
 	var candidates []netip.Addr
 	for _, v := range p.virtualAddrs {
 		lan, _ := longestPrefixMatch(p.ownAddrs, v.Addr)
-		serves := func(s health.Service) bool { return s.ID.Addr.Addr() == v.Addr }
-		if slices.ContainsFunc(servers, lan.Contains) && !slices.ContainsFunc(p.services, serves) {
+		if slices.ContainsFunc(servers, lan.Contains) && !p.hasService(v.Addr) {
 			candidates = appendUnique(candidates, v.Addr)
 		}
 	}
@@ -79,15 +113,7 @@ func (p *clusterSpec) attachNATInside(in *natInsideSpec) error {
 	if in == nil {
 		return nil
 	}
-	var users []*shareSpec
-	for _, service := range p.services {
-		for _, s := range p.shares {
-			if slices.Contains(s.virtualAddrs, service.ID.Addr.Addr()) && len(serversBehindNAT(service)) > 0 {
-				users = appendUnique(users, s)
-			}
-		}
-	}
-	switch len(users) {
+	switch users := p.findSharesWithNAT(); len(users) {
 	// Services with a firewall mark have no address.
 	case 0:
 		p.shares[0].natInside = in

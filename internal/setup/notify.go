@@ -1,123 +1,119 @@
 package setup
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 
-	"saru/internal/checkd/loader/keepalived"
-	checks "saru/internal/checkd/settings"
 	"saru/internal/saru/settings"
 )
 
 const notifySectionHeader = "[share.notify]"
 
-// An haResourceGroup is one line of heartbeat's file haresources: its virtual addresses, and
-// the scripts whose work saru's daemons do not take over.
-type haResourceGroup struct {
-	location  checks.FileLine
-	addresses []virtualAddr
-	scripts   []string
-}
+// roleKeywords are keepalived's statements for scripts, in the order in which they are written.
+var roleKeywords = []string{"notify", "notify_master", "notify_backup", "notify_fault", "notify_stop"}
 
-// chooseModeForResources deals with resources, which run on one director only. If the directors
-// answer clients themselves, the resources are what the clients need, so only that director may
-// get clients. In other cases the operator must judge.
-func (p *clusterSpec) chooseModeForResources() {
-	switch single := settings.ModeSingle.String(); {
-	case len(p.resourceGroups) == 0 || p.Mode == single:
-	case p.Mode == "" && p.Target == targetLocal:
-		p.Mode = single
-		p.addRemarkf(saruFileName, "the mode is single, because the resources run on one director, and the clients need them")
-	default:
-		p.Remarkf(p.resourceGroups[0].location, "the resources will run on one director, while all directors get clients; if clients need them, use --mode single")
-	}
-}
-
-// assignScriptsToShares gives resources and notify scripts to the shares that have their addresses.
-func (p *clusterSpec) assignScriptsToShares() {
-	for _, g := range p.resourceGroups {
-		s := p.findShareByAddrs(g.addresses)
-		if len(s.resourceScripts) > 0 {
-			p.Remarkf(g.location, "this line's resources now follow an earlier line's; to run them on another director, give them a [[share]] of their own")
-		}
-		s.resourceScripts = append(s.resourceScripts, g.scripts...)
-		p.Remarkf(g.location, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
-	}
-	for _, scripts := range p.notifyScripts {
-		var addresses []virtualAddr
-		for _, a := range scripts.Addresses {
-			host, _, _ := strings.Cut(a.Text, "/")
-			if ip, err := netip.ParseAddr(host); err == nil {
-				addresses = append(addresses, virtualAddr{Addr: ip})
-			}
-		}
-		p.mergeScripts(&p.findShareByAddrs(addresses).notifyScripts, scripts)
-	}
-}
-
-// findShareByAddrs returns the first share that has one of the addresses. If none has, it returns the
-// first share.
-func (p *clusterSpec) findShareByAddrs(addresses []virtualAddr) *shareSpec {
-	for _, s := range p.shares {
-		for _, v := range addresses {
-			if slices.Contains(s.virtualAddrs, v.Addr) || s.natInside != nil && s.natInside.Addr == v.Addr {
-				return s
-			}
-		}
-	}
-	return p.shares[0]
-}
-
-// mergeScripts adds the scripts of from that fit into to, and makes a remark for each other
-// one. A share has one script of each kind, and one user.
-func (p *clusterSpec) mergeScripts(to *keepalived.NotifyScripts, from keepalived.NotifyScripts) {
-	for _, c := range from.Calls {
-		if c.User == "root" || c.User == "root:root" {
-			// root is saru's own user, which needs no systemd drop-in.
-			c.User = ""
-		}
-		switch _, err := settings.SplitCommandLine(c.Command); {
-		case err != nil:
-			p.Remarkf(c.At, "%s is not taken: %v", c.Keyword, err)
-		case slices.ContainsFunc(to.Calls, func(had keepalived.NotifyCall) bool { return had.Keyword == c.Keyword }):
-			p.Remarkf(c.At, "%s is not taken: its share has one already; call both from one script", c.Keyword)
-		case len(to.Calls) > 0 && to.Calls[0].User != c.User:
-			p.Remarkf(c.At, "%s is not taken: its share's scripts run as another user", c.Keyword)
-		default:
-			if to.Calls = append(to.Calls, c); c.Keyword == "notify" {
-				to.InstanceOrGroupName, to.IsSyncGroup = from.InstanceOrGroupName, from.IsSyncGroup
-			}
-			if p.Mode != settings.ModeSingle.String() {
-				p.Remarkf(c.At, "%s is a comment in %s: a BACKUP serves clients too; remove the # if the script allows that, or use --mode single", c.Keyword, saruFileName)
-			}
-			p.addRemarkf(saruFileName, "scripts run in the sandbox of saru.service, as root unless share.notify.user is set; that key needs the drop-in saru-notify.conf")
+func (p *clusterSpec) remarkOnResources() {
+	for _, g := range p.groups {
+		if len(g.resources) > 0 {
+			p.addTaskf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
 		}
 	}
 }
 
 func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
-	if len(s.resourceScripts) > 0 {
-		t.writeSectionHeader(notifySectionHeader)
-		t.WriteString("# When heartbeat has stopped on all directors, remove the next # and reload saru.\n")
-		t.writeKey("#resources", s.resourceScripts)
-	}
-	if len(s.notifyScripts.Calls) == 0 {
+	if len(s.resources)+len(s.scripts) == 0 {
 		return
 	}
 	t.writeSectionHeader(notifySectionHeader)
-	for _, c := range s.notifyScripts.Calls {
-		key, isRoleScript := strings.CutPrefix(c.Keyword, "notify_")
-		if !isRoleScript {
+	if len(s.resources) > 0 {
+		t.WriteString("# When heartbeat has stopped on all directors, remove the next # and reload saru.\n")
+		t.writeKey("#resources", s.resources)
+	}
+	if len(s.scripts) == 0 {
+		return
+	}
+	user := commonUser(s.scripts)
+	for _, keyword := range roleKeywords {
+		scripts := slices.DeleteFunc(slices.Clone(s.scripts), func(c roleScript) bool { return c.keyword != keyword })
+		if len(scripts) == 0 {
+			continue
+		}
+		key, isForOneRole := strings.CutPrefix(keyword, "notify_")
+		if !isForOneRole {
 			key = "keepalived"
 		}
-		if p.Mode != settings.ModeSingle.String() {
+		if !p.isSingle() {
 			key = "#" + key
 		}
-		t.writeKey(key, c.Command)
+		t.writeKey(key, combineScripts(scripts, user))
+		if !isForOneRole {
+			if t.writeKey("instance", scripts[0].instance); scripts[0].isSyncGroup {
+				t.writeKey("group", true)
+			}
+		}
 	}
-	if t.writeKey("instance", s.notifyScripts.InstanceOrGroupName); s.notifyScripts.IsSyncGroup {
-		t.writeKey("group", true)
+	t.writeKey("user", user)
+}
+
+// commonUser returns the user of all scripts, or "" if they differ.
+func commonUser(scripts []roleScript) string {
+	if slices.ContainsFunc(scripts, func(c roleScript) bool { return c.user != scripts[0].user }) {
+		return ""
 	}
-	t.writeKey("user", s.notifyScripts.Calls[0].User)
+	return scripts[0].user
+}
+
+// combineScripts returns one command that runs all scripts of one keyword, because a share has
+// one command for each. The command itself runs as sectionUser.
+func combineScripts(scripts []roleScript, sectionUser string) string {
+	var calls []string
+	for _, c := range scripts {
+		words, _ := settings.SplitCommandLine(c.command)
+		if c.user != sectionUser {
+			words = append(wordsToRunAs(c.user), words...)
+		}
+		call := joinWords(words)
+		if len(scripts) == 1 {
+			return call
+		}
+		// Each script gets the name of its own instance, then saru's words for role and priority.
+		if c.keyword == "notify" {
+			kind := "INSTANCE"
+			if c.isSyncGroup {
+				kind = "GROUP"
+			}
+			call += " " + joinWords([]string{kind, c.instance}) + ` "$3" "$4"`
+		}
+		// As under keepalived, a script runs even if an earlier one has failed.
+		calls = append(calls, call+" || failed=1; ")
+	}
+	return joinWords([]string{"/bin/sh", "-c", "failed=0; " + strings.Join(calls, "") + "exit $failed", "sh"})
+}
+
+// wordsToRunAs returns the words that make root run a command as "user" or "user:group".
+func wordsToRunAs(user string) []string {
+	words := []string{"runuser"}
+	name, group, hasGroup := strings.Cut(user, ":")
+	if hasGroup {
+		words = append(words, "-g", group)
+	}
+	return append(words, "-u", name, "--")
+}
+
+// joinWords returns a line that both saru and a shell split into the words again.
+func joinWords(words []string) string {
+	isSpecial := func(c rune) bool {
+		return !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.ContainsRune("%+,-./:=@_", c))
+	}
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		switch {
+		case word != "" && !strings.ContainsFunc(word, isSpecial):
+		case strings.Contains(word, "'") && !strings.ContainsAny(word, "\"$`\\"):
+			quoted[i] = `"` + word + `"`
+		default:
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
 }

@@ -46,6 +46,7 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 		p.renderShare(t, s)
 		p.renderNotifySection(t, s)
 	}
+	p.renderTrackers(t)
 	t.writeSectionHeader("[timing]")
 	if p.Target == targetLocal {
 		// Without IPVS there are no connections to wait for.
@@ -65,17 +66,28 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 }
 
 func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
-	t.writeKey("addresses", toStrings(s.virtualAddrs))
-	t.writeKey("interface", s.device)
-	t.writeKey("mac", p.deriveMAC(s.virtualAddrs[0]))
-	t.writeKey("mode", p.Mode)
-	if p.Mode == settings.ModeSingle.String() {
-		t.writeKey("prefer", p.preferredDirectors)
-		t.writeKey("failback", !p.noFailback)
+	if p.isLocalOnOwner() {
+		t.writeList("addresses", s.formatOwnerAddrs())
+		t.writeKey("interface", s.device)
+		t.writeKey("mode", p.Mode)
+		t.writeKey("local", settings.LocalOnOwner)
+		t.writeTexts("routes", s.routes)
+		t.writeTexts("rules", s.rules)
+	} else {
+		t.writeList("addresses", toStrings(s.distinctAddrs()))
+		t.writeKey("interface", s.device)
+		t.writeKey("mac", p.deriveMAC(s.addrs[0].Addr))
+		t.writeKey("mode", p.Mode)
+	}
+	if p.isSingle() {
+		t.writeKey("prefer", s.preferred)
+		if t.writeKey("failback", !s.noFailback); s.failbackDelay > 0 && !s.noFailback {
+			t.writeKey("failback_delay", s.failbackDelay.String())
+		}
 	}
 	if t.writeKey("target", p.Target); p.Target == targetLocal {
-		t.writeKey("probe_ports", s.probePorts)
-	} else if p.Mode != settings.ModeSingle.String() {
+		t.writeKey("probe_ports", s.probePorts())
+	} else if !p.isSingle() {
 		// The default value is for clusters with directors of the first release.
 		t.writeKey("gather", settings.GatherMarks.String())
 	}
@@ -85,6 +97,49 @@ func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 		t.writeKey("address", in.String())
 		t.writeKey("mac", p.deriveMAC(in.Addr))
 		t.writeKey("networks", toStrings(in.networks))
+	}
+}
+
+// formatOwnerAddrs returns share.addresses for local = "owner".
+func (s *shareSpec) formatOwnerAddrs() (all []string) {
+	for _, v := range s.distinctAddrs() {
+		text := v.String()
+		if v.prefixLen > 0 {
+			text += "/" + strconv.Itoa(v.prefixLen)
+		}
+		// Without further words, the first address of a network would stand for all of it.
+		if v.device != s.device || v.prefixLen > 0 && v.prefixLen < v.BitLen() && v.network().Addr() == v.Addr {
+			text += " dev " + v.device
+		}
+		all = append(all, strings.TrimSpace(text+" "+v.options))
+	}
+	return all
+}
+
+// renderTrackers writes each tracker once, with the shares that have it.
+func (p *clusterSpec) renderTrackers(t *tomlWriter) {
+	var trackers []trackerSpec
+	sharesOf := map[trackerSpec][]int{}
+	for i, s := range p.shares {
+		for _, tracker := range s.trackers {
+			if sharesOf[tracker] == nil {
+				trackers = append(trackers, tracker)
+			}
+			sharesOf[tracker] = appendUnique(sharesOf[tracker], i+1)
+		}
+	}
+	isTaken := map[string]bool{}
+	for _, tracker := range trackers {
+		name := tracker.name
+		for n := 2; isTaken[name]; n++ {
+			name = fmt.Sprintf("%s-%d", tracker.name, n)
+		}
+		isTaken[name] = true
+		t.writeSectionHeader("[[track]]")
+		t.writeKey("name", name)
+		if t.WriteString(tracker.keys); len(sharesOf[tracker]) < len(p.shares) {
+			t.writeKey("shares", sharesOf[tracker])
+		}
 	}
 }
 
@@ -142,13 +197,46 @@ func newTOMLWriter(name string) *tomlWriter {
 
 func (t *tomlWriter) writeSectionHeader(header string) { fmt.Fprintf(t, "\n%s\n", header) }
 
-// writeKey writes a key, unless its value is empty. JSON's strings and lists are valid TOML.
+// writeKey writes a key, unless its value is empty.
 func (t *tomlWriter) writeKey(key string, value any) {
-	// Marshalling strings and numbers cannot fail.
-	b, _ := json.MarshalIndent(value, "", "")
-	if s := strings.NewReplacer(",\n", ", ", "\n", "").Replace(string(b)); s != `""` && s != "null" {
+	if s := formatValue(value); s != `""` && s != "null" {
 		fmt.Fprintf(t, "%-9s = %s\n", key, s)
 	}
+}
+
+// writeList writes a list even if it is empty. A long list gets a line for each value.
+func (t *tomlWriter) writeList(key string, values []string) {
+	const maxWidth = 100
+	if len(formatValue(values)) <= maxWidth {
+		t.writeKey(key, append([]string{}, values...))
+		return
+	}
+	fmt.Fprintf(t, "%-9s = [\n", key)
+	for _, v := range values {
+		fmt.Fprintf(t, "  %s,\n", formatValue(v))
+	}
+	t.WriteString("]\n")
+}
+
+func (t *tomlWriter) writeTexts(key string, values []locatedText) {
+	var texts []string
+	for _, v := range values {
+		texts = appendUnique(texts, v.text)
+	}
+	if len(texts) > 0 {
+		t.writeList(key, texts)
+	}
+}
+
+// formatValue returns a value as TOML. JSON's strings and lists are valid TOML, but for DEL.
+func formatValue(value any) string {
+	var b strings.Builder
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	e.SetIndent("", " ")
+	// Encoding strings and numbers cannot fail.
+	_ = e.Encode(value)
+	return strings.NewReplacer(",\n ", ", ", "\n ", "", "\n", "", "\x7f", `\u007f`).Replace(b.String())
 }
 
 func toStrings[T fmt.Stringer](values []T) (all []string) {

@@ -21,6 +21,7 @@ const valueNone = "none"
 type Request struct {
 	ConvertFrom                  string
 	VirtualAddrs, Peers, Servers ListFlag
+	PreferredDirectors           ListFlag
 	Interface, NATGateway        string
 	ClusterName, Mode, Target    string
 }
@@ -90,7 +91,7 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	if err != nil {
 		return nil, err
 	}
-	if len(s.virtualAddrs)+len(r.VirtualAddrs) == 0 {
+	if len(s.virtualAddrs)+len(s.groups)+len(r.VirtualAddrs) == 0 {
 		if d.askList(&r.VirtualAddrs, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.VirtualAddrs) == 0 {
 			if r.ConvertFrom != "" && r.ConvertFrom != valueNone {
 				return nil, config.Invalidf("%s has no virtual address; name it with --address", r.ConvertFrom)

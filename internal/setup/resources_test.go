@@ -16,8 +16,8 @@ func TestResourcesGetModeSingleOrARemark(t *testing.T) {
 	}{
 		"the directors answer":   {apache, "", true, false},
 		"another mode is named":  {apache, "flood", false, true},
-		"there are real servers": {resources, "", false, true},
-		"only an address":        {"walter 10.9.0.100/24/eth0\n", "", false, false},
+		"there are real servers": {resources, "", true, false},
+		"only an address":        {"walter 10.9.0.100/24/eth0\n", "", true, false},
 	} {
 		files, remarks, err := GenerateFiles(t.Context(), newMachine(heartbeatFiles("", c.resources)), Request{ConvertFrom: "ha.cf", Mode: c.mode}, nil, "/etc/saru")
 		must(t, err)

@@ -25,12 +25,11 @@ type importedConfig struct {
 
 	virtualAddrs []virtualAddr
 	// peers and pingHosts are addresses or host names.
-	peers, pingHosts   []string
-	preferredDirectors []string
-	noFailback         bool
-	syncDaemon         keepalived.SyncDaemon
-	notifyScripts      []keepalived.NotifyScripts
-	resourceGroups     []haResourceGroup
+	peers, pingHosts []string
+	syncDaemon       keepalived.SyncDaemon
+	// groups have all virtualAddrs, unless the source moves no addresses itself.
+	groups           []*failoverGroup
+	singleOwnerNeeds []singleOwnerNeed
 
 	checkdConfig *checks.File
 	// services are the validated services of checkdConfig.
@@ -48,7 +47,13 @@ type virtualAddr struct {
 	port uint16
 	// prefixLen is the prefix length of the address's LAN, or 0.
 	prefixLen int
+	// options are further words of 'ip address add', such as "label eth0:1". They apply only
+	// where the owner has the address on its interface.
+	options string
+	at      checks.FileLine
 }
+
+func (v virtualAddr) network() netip.Prefix { return netip.PrefixFrom(v.Addr, v.prefixLen).Masked() }
 
 func (m *Machine) importConfig(ctx context.Context, from string) (*importedConfig, error) {
 	s := &importedConfig{checkdConfig: new(checks.File)}
@@ -67,7 +72,7 @@ func (m *Machine) importConfig(ctx context.Context, from string) (*importedConfi
 	if err != nil {
 		return nil, err
 	}
-	if len(s.virtualAddrs) == 0 {
+	if len(s.virtualAddrs)+len(s.groups) == 0 {
 		for _, service := range s.services {
 			if a := service.ID.Addr.Addr(); a.IsValid() {
 				s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a})
@@ -89,7 +94,7 @@ func (s *importedConfig) readFile(ctx context.Context, m *Machine, name string) 
 	}
 	s.checkdConfig, s.services, s.checkdRemarks = r.File, r.Services, r.Remarks
 	vrrp := keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &s.Report)
-	s.peers, s.noFailback, s.syncDaemon, s.notifyScripts = vrrp.Peers, vrrp.NoPreempt, vrrp.SyncDaemon, vrrp.Scripts
+	s.peers, s.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
 	for _, a := range vrrp.Addresses {
 		host, _, _ := strings.Cut(a.Text, "/")
 		// VRRP for IPv6 lists a link-local address first.
@@ -98,6 +103,15 @@ func (s *importedConfig) readFile(ctx context.Context, m *Machine, name string) 
 			continue
 		}
 		s.addVirtualAddr(a.At, a.Text, a.Interface)
+	}
+	if len(s.virtualAddrs) > 0 {
+		g := &failoverGroup{at: vrrp.Addresses[0].At, name: "VRRP", addrs: s.virtualAddrs, ownerChoice: ownerChoice{noFailback: vrrp.NoPreempt}}
+		for _, scripts := range vrrp.Scripts {
+			for _, c := range scripts.Calls {
+				g.scripts = append(g.scripts, roleScript{c.At, c.Keyword, c.Command, c.User, scripts.InstanceOrGroupName, scripts.IsSyncGroup})
+			}
+		}
+		s.groups = append(s.groups, g)
 	}
 	return nil
 }
@@ -109,9 +123,9 @@ func (s *importedConfig) addVirtualAddr(at checks.FileLine, text, device string)
 	// haresources may have an interface in place of the length.
 	bits, _ := strconv.Atoi(length)
 	if a, err := netip.ParseAddrPort(text); err == nil {
-		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a.Addr(), device: device, port: a.Port()})
+		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a.Addr(), device: device, port: a.Port(), at: at})
 	} else if a, err := netip.ParseAddr(host); err == nil {
-		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a, device: device, prefixLen: bits})
+		s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a, device: device, prefixLen: bits, at: at})
 	} else {
 		s.Errorf(at, "%q is not an IP address such as 10.9.0.100", text)
 	}
@@ -124,6 +138,9 @@ func (s *importedConfig) applyFlags(ctx context.Context, m *Machine, r *Request)
 	}
 	for _, text := range r.VirtualAddrs {
 		s.addVirtualAddr(checks.FileLine{File: "--address"}, text, "")
+	}
+	if len(r.VirtualAddrs) > 0 {
+		s.replaceGroupAddrs()
 	}
 	if err := s.Err(); err != nil || len(r.Servers) == 0 {
 		return err

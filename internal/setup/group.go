@@ -1,0 +1,91 @@
+package setup
+
+import (
+	"fmt"
+	"time"
+
+	checks "saru/internal/checkd/settings"
+)
+
+// A failoverGroup is what the old program moved as one: a sync group or an instance of
+// keepalived, or a line of haresources. In mode single each group becomes a share. In the other
+// modes the shares follow the interfaces, and take a group's trackers and scripts along.
+type failoverGroup struct {
+	at checks.FileLine
+	// name is what the remarks call the group, such as "vrrp_instance VI_1".
+	name string
+	// device is the group's own interface, or "" if the source names none.
+	device string
+	addrs  []virtualAddr
+	// routes and rules are in the words of ip(8).
+	routes, rules []locatedText
+	trackers      []trackerSpec
+	scripts       []roleScript
+	// resources are the words of haresources whose work the daemons do not take over.
+	resources []string
+	ownerChoice
+}
+
+// A locatedText is a value with its place in the old configuration.
+type locatedText struct {
+	at   checks.FileLine
+	text string
+}
+
+// An ownerChoice says which director has a group while all are healthy.
+type ownerChoice struct {
+	// preferred has the names or addresses of the preferred directors, the first one first.
+	preferred []string
+	// ownRank stands in for preferred if the source describes only this director.
+	ownRank       rank
+	noFailback    bool
+	failbackDelay time.Duration
+}
+
+// A rank is this director's place in the order of preference.
+type rank int
+
+const (
+	rankUnknown rank = iota
+	rankFirst
+	rankLast
+)
+
+// A trackerSpec is a [[track]] section.
+type trackerSpec struct {
+	name string
+	// keys has all keys but name and shares, as lines of TOML. Equal trackers of several groups
+	// become one section.
+	keys string
+}
+
+// A roleScript is a program that keepalived ran at a change of role.
+type roleScript struct {
+	at checks.FileLine
+	// keyword is "notify", or one of the kind of "notify_master".
+	keyword       string
+	command, user string
+	// instance names the instance, or the sync group if isSyncGroup is set.
+	instance    string
+	isSyncGroup bool
+}
+
+// A singleOwnerNeed is a part of the old configuration that works only in mode single.
+type singleOwnerNeed struct {
+	at checks.FileLine
+	// reason is a clause, such as "the resources run on one director".
+	reason string
+	// loss is a clause that says what happens in another mode.
+	loss string
+}
+
+// needSingleOwner makes mode single the default. If --mode names another one, the loss becomes
+// a remark. chooseMode finds the needs that the groups' fields show.
+func (s *importedConfig) needSingleOwner(at checks.FileLine, reason, loss string, args ...any) {
+	s.singleOwnerNeeds = append(s.singleOwnerNeeds, singleOwnerNeed{at, reason, fmt.Sprintf(loss, args...)})
+}
+
+// addGroup adds a group, and its addresses to the virtual addresses.
+func (s *importedConfig) addGroup(g *failoverGroup) {
+	s.groups, s.virtualAddrs = append(s.groups, g), append(s.virtualAddrs, g.addrs...)
+}
