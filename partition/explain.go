@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+
+	"saru/internal/printable"
 )
 
 // An Explanation states which bucket a flow falls into, and why. All directors with the same
@@ -38,7 +40,7 @@ func (d *Divider) formatVIPs() string {
 			all = append(all, v.String())
 		}
 	}
-	return strings.Join(all, ", ")
+	return strings.Join(printable.Abbreviate(all), ", ")
 }
 
 // Explain describes how the bucket of a flow's first packet is decided. It fails if the flow

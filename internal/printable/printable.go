@@ -55,4 +55,17 @@ func Escape[T string | []byte](text T) string {
 	return b.String()
 }
 
+// maxListItems is the length beyond which Abbreviate shortens a list.
+const maxListItems = 16
+
+// Abbreviate returns a list of a length that people read. The end of a longer one is replaced
+// by an item such as "and 585 more".
+func Abbreviate(items []string) []string {
+	if len(items) <= maxListItems {
+		return items
+	}
+	const shown = maxListItems - 1
+	return append(items[:shown:shown], fmt.Sprintf("and %d more", len(items)-shown))
+}
+
 func isPrintableASCII(c byte) bool { return c >= ' ' && c <= '~' }

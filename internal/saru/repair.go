@@ -2,10 +2,12 @@ package saru
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"saru/internal/desired"
 	"saru/internal/eventlog"
+	"saru/internal/printable"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/transport"
@@ -81,16 +83,26 @@ func (rs *runningShare) newReconciler(ctx context.Context) *desired.Reconciler {
 func (rs *runningShare) reportRepair(ctx context.Context, o requiredKernelObject, outcome desired.Outcome) {
 	// The engine logs the repairs of its own table.
 	if _, isTable := o.Object.(*engine.RepairableFilter); !isTable {
-		for _, what := range outcome.RepairedDifferences {
+		for _, what := range printable.Abbreviate(outcome.RepairedDifferences) {
 			rs.log.Warn("restored kernel state that another program changed", "state", what)
 			rs.events.Note(eventlog.KindKernelState, "restored kernel state that another program changed: %s", what)
 		}
 	}
-	message := strings.ReplaceAll(strings.Join(outcome.RemainingDifferences, "; "), "\n", "; ")
+	message := describeDifferences(outcome.RemainingDifferences)
 	if o.faultsOnlyIfRepairRefused && outcome.Err == nil {
 		message = ""
 	}
 	rs.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: o.String(), Effect: o.effectWhileBroken, IsHiddenFromStatus: o.isHiddenFromStatus, Message: message})
+}
+
+// describeDifferences joins differences into one line of a readable length. The last one is kept,
+// since it has the errors of the repair, one to a line.
+func describeDifferences(all []string) string {
+	if len(all) == 0 {
+		return ""
+	}
+	last := len(all) - 1
+	return strings.Join(slices.Concat(printable.Abbreviate(all[:last]), printable.Abbreviate(strings.Split(all[last], "\n"))), "; ")
 }
 
 // awaitRestartRequest returns transport.ErrInterfaceRecreated when the share must restart, or

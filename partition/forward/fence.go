@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"runtime"
 	"unsafe"
@@ -92,6 +93,10 @@ func Tidy(needed func(device string, share int) bool) (removed []string, err err
 // loadProgram loads a program into the kernel (bpf(2), BPF_PROG_LOAD). If that fails, it tries
 // again to get the verifier's log.
 func loadProgram(code []byte) (fd int, err error) {
+	// A jump's distance has 16 bits.
+	if len(code)/insnSize > math.MaxInt16 {
+		return -1, errors.New("forward: too many virtual addresses for one fence")
+	}
 	fd, errno := loadProgramWithLog(code, nil)
 	if errno == 0 {
 		return fd, nil

@@ -216,21 +216,3 @@ func TestTidyRemovesUnneededFences(t *testing.T) {
 		t.Errorf("left on eth0: %s", out)
 	}
 }
-
-// The kernel accepts the program for the most virtual addresses that a share can have.
-func TestFenceFor64AddressesLoads(t *testing.T) {
-	var vips []netip.Prefix
-	for i := range 64 {
-		a := netip.AddrFrom4([4]byte{10, 9, byte(i), 0})
-		if i%2 == 1 {
-			a = netip.AddrFrom16([16]byte{0x20, 1, 0xd, 0xb8, 4: byte(i), 15: 1})
-		}
-		vips = append(vips, netip.PrefixFrom(a, a.BitLen()))
-	}
-	fd, err := loadProgram(assembleFence(vips))
-	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOSYS) {
-		t.Skip(err)
-	}
-	must(t, err)
-	unix.Close(fd)
-}

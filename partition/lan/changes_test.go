@@ -46,7 +46,7 @@ func vipsOnLo(t *testing.T) (all []string) {
 
 // crash closes a LAN's sockets without undoing its changes, as the death of its process would.
 func (l *LAN) crash() {
-	for _, f := range []*os.File{l.arpSocket, l.ndSocket, l.multicastSocket} {
+	for _, f := range append([]*os.File{l.arpSocket, l.ndSocket}, l.multicastSocket...) {
 		if f != nil {
 			f.Close()
 		}

@@ -104,7 +104,7 @@ type LAN struct {
 	// ndSocket receives neighbour discovery messages, and multicastSocket holds the multicast
 	// memberships. Both are nil if there is no virtual IPv6 address.
 	ndSocket        *os.File
-	multicastSocket *os.File
+	multicastSocket groupSockets
 	ready           chan struct{}
 	readyOnce       sync.Once
 
@@ -198,12 +198,13 @@ func (l *LAN) Close() error {
 	if l.changes != nil {
 		errs = append(errs, l.changes.removeLAN(l))
 	}
-	for _, f := range []**os.File{&l.arpSocket, &l.ndSocket, &l.multicastSocket} {
+	for _, f := range []**os.File{&l.arpSocket, &l.ndSocket} {
 		if *f != nil {
 			errs = append(errs, (*f).Close())
 			*f = nil
 		}
 	}
+	errs = append(errs, l.multicastSocket.close())
 	if l.netlinkDumpConn != nil {
 		errs = append(errs, l.netlinkDumpConn.Close())
 		l.netlinkDumpConn = nil

@@ -318,16 +318,16 @@ func TestARPFloodIsRateLimited(t *testing.T) {
 	})
 }
 
-// A share may have 64 addresses even if the kernel gives a socket little memory for its
-// filter, as it does by default before Linux 6.9.
-func TestSocketFilterFits64Addresses(t *testing.T) {
+// A share may have 1,024 addresses even if the kernel gives a socket little memory for its
+// filter and its multicast groups, as it does by default before Linux 6.9.
+func TestSocketsHold1024Addresses(t *testing.T) {
 	inNamespace(t, func(t *testing.T) {
 		// On older kernels this setting applies to the whole machine.
 		_ = os.WriteFile("/proc/sys/net/core/optmem_max", []byte("20480"), 0)
 		for _, first := range []string{"10.9.0.100", "2001:db8::100"} {
 			cfg := testConfig()
 			cfg.VIPs = hostPrefixes(netip.MustParseAddr(first))
-			for len(cfg.VIPs) < 64 {
+			for len(cfg.VIPs) < 1024 {
 				cfg.VIPs = append(cfg.VIPs, hostPrefixes(cfg.VIPs[len(cfg.VIPs)-1].Addr().Next())...)
 			}
 			l, err := Open(cfg)

@@ -33,15 +33,18 @@ func (c *Changes) addVIPsToLo(l *LAN) error {
 	if err != nil {
 		return fmt.Errorf("lan: list addresses of lo: %w", err)
 	}
+	labelByVIP := map[netip.Prefix]string{}
+	for _, a := range have {
+		labelByVIP[netip.PrefixFrom(a.Addr(), a.Addr().BitLen())] = a.Label
+	}
+	c.state.recordVIPsOnLo(slices.DeleteFunc(slices.Clone(l.cfg.VIPs), func(vip netip.Prefix) bool {
+		label, isOnLo := labelByVIP[vip]
+		return isOnLo && label != ourAddrLabel
+	}))
 	// One failure does not stop the other addresses.
 	var errs []error
 	for _, vip := range l.cfg.VIPs {
-		i := slices.IndexFunc(have, func(a nl.Addr) bool { return vip.IsSingleIP() && a.Addr() == vip.Addr() })
-		if i >= 0 && have[i].Label != ourAddrLabel && !slices.Contains(c.state.Local, vip) {
-			continue
-		}
-		c.state.recordVIPOnLo(vip)
-		if i >= 0 {
+		if _, isOnLo := labelByVIP[vip]; isOnLo {
 			continue
 		}
 		if !vip.IsSingleIP() {

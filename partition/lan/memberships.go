@@ -116,9 +116,7 @@ func (l *LAN) rejoinMACAndGroups() error {
 		}
 	}
 	if slices.ContainsFunc(l.singleIPv6VIPs(), func(a netip.Addr) bool { return found[l.membershipKey(solicitedNodeGroup(a))] != stateMembershipJoined }) {
-		if l.multicastSocket != nil {
-			l.multicastSocket.Close()
-		}
+		_ = l.multicastSocket.close() // Nothing was written.
 		l.multicastSocket, err = joinSolicitedNodeGroups(&net.Interface{Index: l.ifindex, Name: l.cfg.Interface}, l.singleIPv6VIPs())
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
@@ -179,21 +180,39 @@ func attachNDFilter(fd, ifindex int, addrs []netip.Prefix) error {
 	return sock.AttachFilter(fd, append(program, addressFilter(addrs, false, 22, ndTargetOffset)...)...)
 }
 
-// joinSolicitedNodeGroups returns a socket that keeps the interface in the addresses'
+// maxGroupsPerSocket is how many multicast groups one socket joins. The kernel charges them to
+// net.core.optmem_max, whose default before Linux 6.9 has room for 365.
+const maxGroupsPerSocket = 128
+
+// groupSockets hold an interface's memberships of multicast groups.
+type groupSockets []*os.File
+
+// close leaves the groups. It may be called twice.
+func (g *groupSockets) close() (err error) {
+	for _, f := range *g {
+		err = errors.Join(err, f.Close())
+	}
+	*g = nil
+	return err
+}
+
+// joinSolicitedNodeGroups returns sockets that keep the interface in the addresses'
 // solicited-node groups. The kernel reports them by MLD (RFC 3810), so that snooping
 // switches deliver solicitations.
-func joinSolicitedNodeGroups(ifi *net.Interface, vips []netip.Addr) (*os.File, error) {
-	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, err
-	}
-	for _, a := range vips {
-		mreq := &unix.IPv6Mreq{Multiaddr: solicitedNodeGroup(a).As16(), Interface: uint32(ifi.Index)}
-		err := unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP, mreq)
-		if err != nil && !errors.Is(err, unix.EADDRINUSE) { // two addresses may have one group
-			unix.Close(fd)
-			return nil, fmt.Errorf("join %v, the group of %v: %w; is IPv6 on there?", solicitedNodeGroup(a), a, err)
+func joinSolicitedNodeGroups(ifi *net.Interface, vips []netip.Addr) (sockets groupSockets, err error) {
+	for some := range slices.Chunk(vips, maxGroupsPerSocket) {
+		fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			return nil, errors.Join(err, sockets.close())
+		}
+		sockets = append(sockets, os.NewFile(uintptr(fd), "groups "+ifi.Name))
+		for _, a := range some {
+			mreq := &unix.IPv6Mreq{Multiaddr: solicitedNodeGroup(a).As16(), Interface: uint32(ifi.Index)}
+			err := unix.SetsockoptIPv6Mreq(fd, unix.IPPROTO_IPV6, unix.IPV6_JOIN_GROUP, mreq)
+			if err != nil && !errors.Is(err, unix.EADDRINUSE) { // two addresses may have one group
+				return nil, errors.Join(fmt.Errorf("join %v, the group of %v: %w; is IPv6 on there?", solicitedNodeGroup(a), a, err), sockets.close())
+			}
 		}
 	}
-	return os.NewFile(uintptr(fd), "groups "+ifi.Name), nil
+	return sockets, nil
 }

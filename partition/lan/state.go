@@ -79,10 +79,15 @@ func parseState(b []byte) (s undoState, err error) {
 	return s, nil
 }
 
-// recordVIPOnLo records an address in the file before it is added to lo.
-func (s *undoState) recordVIPOnLo(vip netip.Prefix) {
-	if !slices.Contains(s.Local, vip) {
-		s.Local = append(s.Local, vip)
+// recordVIPsOnLo records addresses in the file before they are added to lo.
+func (s *undoState) recordVIPsOnLo(vips []netip.Prefix) {
+	before := len(s.Local)
+	for _, vip := range vips {
+		if !slices.Contains(s.Local, vip) {
+			s.Local = append(s.Local, vip)
+		}
+	}
+	if len(s.Local) > before {
 		s.save()
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"saru/internal/printable"
 	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
 )
@@ -157,7 +158,7 @@ func (st *Status) addOverview(p *page) {
 		if len(s.Share.VIPs) == 0 {
 			continue
 		}
-		text := strings.Join(s.Share.VIPs, ", ")
+		text := strings.Join(printable.Abbreviate(s.Share.VIPs), ", ")
 		if s.Share.Interface != "" {
 			text += " on " + s.Share.Interface + "; mode " + cmp.Or(st.shortenNamesIn(s.Share.modeText(s.Members)), s.Share.Mode)
 		}

@@ -6,16 +6,17 @@ import (
 	"strings"
 
 	"saru/internal/config"
+	"saru/internal/printable"
 	"saru/partition/lan"
 )
 
 // maxVIPs is how many virtual addresses and networks a share can have.
-const maxVIPs = 64
+const maxVIPs = 1024
 
 // parseVIPs parses virtual addresses and networks, and refuses overlaps.
 func parseVIPs(key string, texts []string) ([]netip.Prefix, error) {
 	if len(texts) > maxVIPs {
-		return nil, config.Invalidf("%s has %d addresses; use at most %d", key, len(texts), maxVIPs)
+		return nil, config.Invalidf("%s has %d addresses; use at most %d, or several shares", key, len(texts), maxVIPs)
 	}
 	var vips []netip.Prefix
 	for _, t := range texts {
@@ -103,5 +104,7 @@ func VIPTexts(vips []netip.Prefix) []string {
 	return texts
 }
 
-// JoinVIPs formats addresses as one comma-separated list.
-func JoinVIPs(vips []netip.Prefix) string { return strings.Join(VIPTexts(vips), ", ") }
+// JoinVIPs formats addresses as one comma-separated list for people. A long list is abbreviated.
+func JoinVIPs(vips []netip.Prefix) string {
+	return strings.Join(printable.Abbreviate(VIPTexts(vips)), ", ")
+}
