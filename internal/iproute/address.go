@@ -2,7 +2,9 @@ package iproute
 
 import (
 	"errors"
+	"fmt"
 	"net/netip"
+	"strings"
 )
 
 // An Address is an address of an interface, as in "10.9.0.100/24 dev eth0 label eth0:1".
@@ -80,4 +82,24 @@ func lastAddrOf(p netip.Prefix) netip.Addr {
 	}
 	a, _ := netip.AddrFromSlice(b)
 	return a
+}
+
+// String returns a text that parses to a.
+func (a Address) String() string {
+	text := a.Prefix.String()
+	add := func(isSet bool, words ...any) {
+		if isSet {
+			text += " " + strings.TrimSpace(fmt.Sprintln(words...))
+		}
+	}
+	add(a.Peer.IsValid(), "peer", a.Peer)
+	add(a.Broadcast.IsValid(), "brd", a.Broadcast)
+	add(a.Device != "", "dev", a.Device)
+	add(a.Label != "", "label", a.Label)
+	add(a.Scope != 0, "scope", a.Scope)
+	add(a.HasNoPrefixRoute, "noprefixroute")
+	isDeprecatedByDefault := a.Prefix.Addr().Is6() && a.Prefix.IsSingleIP()
+	add(a.IsDeprecated && !isDeprecatedByDefault, "preferred_lft 0")
+	add(!a.IsDeprecated && isDeprecatedByDefault, "preferred_lft forever")
+	return text
 }

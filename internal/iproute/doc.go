@@ -5,6 +5,7 @@
 // names it, so nothing is ignored.
 //
 //	address.go, route.go, rule.go  the three kinds and their parsers
+//	kernel.go                      adding and deleting them
 //	words.go                       what the parsers share
 //	tables.go                      the names of routing tables
 package iproute

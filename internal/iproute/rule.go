@@ -2,6 +2,7 @@ package iproute
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"net/netip"
 	"strings"
@@ -74,4 +75,12 @@ func (r *wordReader) readMark() (mark, mask uint32) {
 		mask = r.parseNumber(maskText, math.MaxUint32)
 	}
 	return mark, mask
+}
+
+// WithDefaultPriority returns the rule with the given priority, unless it has one.
+func (rule Rule) WithDefaultPriority(priority uint32) Rule {
+	if rule.Priority == 0 {
+		rule.Priority, rule.text = priority, fmt.Sprint(rule.text, " priority ", priority)
+	}
+	return rule
 }

@@ -51,12 +51,12 @@ func openFilter(s *settings.Share) (filterBackend, error) {
 }
 
 // adaptBackend wraps b in the interface engine.Filter, or returns nil if b is nil. name is the
-// value of share.backend.
-func adaptBackend(b filterBackend, name string) engine.Filter {
+// value of share.backend. onAdmission is told after each change whether any bucket is admitted.
+func adaptBackend(b filterBackend, name string, onAdmission func(admitsPackets bool)) engine.Filter {
 	if b == nil {
 		return nil
 	}
-	adapter := backendAdapter{b, name}
+	adapter := backendAdapter{b, name, onAdmission}
 	if short, ok := b.(engine.ShortLeaseFilter); ok {
 		return shortLeaseAdapter{adapter, short}
 	}
@@ -67,12 +67,23 @@ func adaptBackend(b filterBackend, name string) engine.Filter {
 type backendAdapter struct {
 	filterBackend
 	backendName string
+	onAdmission func(admitsPackets bool)
 }
 
 func (a backendAdapter) Arm(n uint64) error { return toEngineError(a.filterBackend.Arm(n)) }
 
 func (a backendAdapter) Apply(open, established partition.Set) error {
-	return toEngineError(a.filterBackend.Apply(nft.Desired{Open: open, Rest: established}))
+	if err := a.filterBackend.Apply(nft.Desired{Open: open, Rest: established}); err != nil {
+		return toEngineError(err)
+	}
+	a.onAdmission(!established.Empty())
+	return nil
+}
+
+func (a backendAdapter) Reset() error {
+	// The old filter is gone or changed, even if no new one can be installed.
+	a.onAdmission(false)
+	return a.filterBackend.Reset()
 }
 
 func (a backendAdapter) SuppressResets(buckets *partition.Set, d time.Duration) error {

@@ -33,6 +33,7 @@
 //
 //	3  transport  the sockets of heartbeats: UDP, multicast, Ethernet frames
 //	   services   reads IPVS, and changes the share's division as it requires
+//	   ownernet   gives the owner its addresses, routes and rules, with share.local = "owner"
 //	   ifcheck    finds a virtual address that belongs to another interface
 //	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes

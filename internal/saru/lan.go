@@ -51,6 +51,8 @@ func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net
 		Claimed:     rs.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
+	// The real servers' gateway stays on lo of all directors.
+	c.CallerMakesVIPsLocal = rs.ownerNetwork != nil && rs.startSettings.IsVIP(addresses[0].Addr())
 	if !c.Router {
 		c.Answer = rs.noteClientHostAndAnswer
 	}
@@ -184,7 +186,7 @@ func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
 func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
 	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
 	claims, _ := rs.lanWatcher.AddressConflicts.Recent(time.Now())
-	own, _ := rs.clientLAN.VIPsOnInterface() // The reconciler reports the error.
+	own, _ := rs.process.findStrayVIPs(rs.clientLAN) // The reconciler reports the error.
 	bpfFilter, isBPF := rs.filter.(*bpf.Filter)
 	faults, _ := rs.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{

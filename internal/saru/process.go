@@ -14,6 +14,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -46,6 +47,8 @@ type process struct {
 	serviceReader *services.Reader
 	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
 	lanChanges *lan.Changes
+	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
+	ownerNetworks *ownernet.Registry
 }
 
 // Run serves all shares until ctx ends. Then it hands their buckets to the other directors and
@@ -135,6 +138,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 	for _, err := range p.lanChanges.Damaged {
 		p.Log.Warn("cannot read a state file; sysctls changed by an earlier run will not be restored", "err", err)
 	}
+	p.openOwnerNetworkRegistry(cfg.ControlSocket)
 	opened = map[*share]*runningShare{}
 	for _, sh := range p.shares {
 		if len(sh.settings().MissingPrerequisites) > 0 {

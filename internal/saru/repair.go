@@ -46,11 +46,11 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 	}
 	if rs.clientLAN != nil {
 		addRules(rs.engine.RepairableFilter(ctx, s.TableName()))
-		add(&strayVIPCheck{rs.clientLAN, s.VIPs}, fault.EffectWarn)
+		add(&strayVIPCheck{rs.process, rs.clientLAN, s.VIPs}, fault.EffectWarn)
 		add(sysctlsRequiredBy(s), fault.EffectDegrade)
 	}
 	if rs.realServerLAN != nil {
-		add(&strayVIPCheck{rs.realServerLAN, partition.Hosts(s.RealServerSide.GatewayAddr)}, fault.EffectWarn)
+		add(&strayVIPCheck{rs.process, rs.realServerLAN, partition.Hosts(s.RealServerSide.GatewayAddr)}, fault.EffectWarn)
 	}
 	if renewer, ok := rs.filter.(leaseRenewer); ok {
 		add(leaseRenewalRoute{renewer}, fault.EffectCloseShare)

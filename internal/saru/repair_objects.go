@@ -130,8 +130,9 @@ func (r requiredSysctls) Restore() error {
 // desired.Object. A killed keepalived or an old network configuration leaves them there.
 // saru did not add them, so it does not remove them.
 type strayVIPCheck struct {
-	lan  *lan.LAN
-	vips []netip.Prefix
+	process *process
+	lan     *lan.LAN
+	vips    []netip.Prefix
 }
 
 func (m *strayVIPCheck) String() string { return "virtual addresses of " + m.lan.String() }
@@ -146,7 +147,7 @@ func (m *strayVIPCheck) Wanted() desired.State {
 
 func (m *strayVIPCheck) Found() (desired.State, error) {
 	found := m.Wanted()
-	all, err := m.lan.VIPsOnInterface()
+	all, err := m.process.findStrayVIPs(m.lan)
 	for _, a := range all {
 		found[a.String()] = "on " + m.lan.Device()
 	}

@@ -17,6 +17,7 @@ import (
 	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/local"
 	"saru/internal/saru/notify"
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/remote"
 	"saru/internal/saru/services"
@@ -73,6 +74,8 @@ type runningShare struct {
 	splitWatcher *lanwatch.SplitWatcher
 	// realServerLAN is nil except under LVS-NAT.
 	realServerLAN *lan.LAN
+	// ownerNetwork is nil unless the addresses are local on the owner only.
+	ownerNetwork *ownernet.Keeper
 	// divisionUpdater is nil unless the plan depends on the services in IPVS.
 	divisionUpdater *services.DivisionUpdater
 }
@@ -86,6 +89,7 @@ func newRunningShare(sh *share) *runningShare {
 		reports: reportExchange{fetching: map[string]bool{}},
 	}
 	rs.currentSettings.Store(rs.startSettings)
+	rs.ownerNetwork = rs.newOwnerNetworkKeeper()
 	return rs
 }
 
@@ -216,7 +220,7 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c := engine.Config{Log: rs.log, Events: &rs.events, Settings: rs.loadCurrentSettings(), HeartbeatPaths: rs.heartbeatPaths, UseRealtimePriority: true}
 	// Package foreign lets the director join. It runs wherever there is a filter.
 	c.HoldsFirstJoin = rs.filter != nil
-	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend)
+	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend, rs.followAdmission)
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
 	c.OnPingNeeded = func(n uint64) { rs.pinger.PingNow(n) }
@@ -268,6 +272,9 @@ func (rs *runningShare) close() error {
 // removeKernelState removes the virtual addresses before the filter, so that no client's
 // packet reaches them unfiltered. The mode's rules go last.
 func (rs *runningShare) removeKernelState() (errs []error) {
+	if rs.ownerNetwork != nil {
+		errs = append(errs, rs.ownerNetwork.Close())
+	}
 	for _, l := range rs.openedLANs() {
 		errs = append(errs, l.Close())
 	}

@@ -76,6 +76,9 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	for _, l := range rs.openedLANs() {
 		all = append(all, l)
 	}
+	if rs.ownerNetwork != nil {
+		add("the owner's network", rs.keepOwnerNetwork)
+	}
 	if rs.divisionUpdater != nil {
 		add("services", rs.adaptDivisionToIPVS)
 	}

@@ -173,7 +173,7 @@ func (c *Changes) undoUnneededLocked(h *netlink.Handle) (undone []string, err er
 }
 
 func (c *Changes) needsVIPOnLo(vip netip.Prefix) bool {
-	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool { return slices.Contains(l.cfg.VIPs, vip) })
+	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool { return slices.Contains(l.vipsOnLo(), vip) })
 }
 
 func (c *Changes) needsSysctl(key string) bool {

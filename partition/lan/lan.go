@@ -47,6 +47,10 @@ type Config struct {
 	// queries the kernel, which may take longer than a lease.
 	Speaks func() bool
 
+	// CallerMakesVIPsLocal keeps the virtual addresses off lo, for a caller that adds them to the
+	// machine only while it serves them.
+	CallerMakesVIPsLocal bool
+
 	// NoRedirects turns off ICMP redirects, for an interface that forwards packets to
 	// hosts on the same LAN.
 	NoRedirects bool

@@ -22,6 +22,14 @@ const ourAddrLabel = "lo:saru"
 // /etc/iproute2/rt_protos.
 const ourRouteProtocol = 201
 
+// vipsOnLo returns the virtual addresses that the LAN keeps on lo.
+func (l *LAN) vipsOnLo() []netip.Prefix {
+	if l.cfg.CallerMakesVIPsLocal {
+		return nil
+	}
+	return l.cfg.VIPs
+}
+
 // addVIPsToLo adds a LAN's single virtual addresses to lo, and its virtual networks as local
 // routes. Those that the operator had already added are not recorded, so Close leaves them.
 func (c *Changes) addVIPsToLo(l *LAN) error {
@@ -37,13 +45,13 @@ func (c *Changes) addVIPsToLo(l *LAN) error {
 	for _, a := range have {
 		labelByVIP[netip.PrefixFrom(a.Addr(), a.Addr().BitLen())] = a.Label
 	}
-	c.state.recordVIPsOnLo(slices.DeleteFunc(slices.Clone(l.cfg.VIPs), func(vip netip.Prefix) bool {
+	c.state.recordVIPsOnLo(slices.DeleteFunc(slices.Clone(l.vipsOnLo()), func(vip netip.Prefix) bool {
 		label, isOnLo := labelByVIP[vip]
 		return isOnLo && label != ourAddrLabel
 	}))
 	// One failure does not stop the other addresses.
 	var errs []error
-	for _, vip := range l.cfg.VIPs {
+	for _, vip := range l.vipsOnLo() {
 		if _, isOnLo := labelByVIP[vip]; isOnLo {
 			continue
 		}

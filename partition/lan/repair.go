@@ -42,7 +42,7 @@ func (l *LAN) Wanted() desired.State {
 	if l.hasIPv4VIP() {
 		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = stateRPFilterNotStrict
 	}
-	for _, v := range l.cfg.VIPs {
+	for _, v := range l.vipsOnLo() {
 		want[formatVIP(v)] = stateVIPOnLo
 	}
 	return want
@@ -73,7 +73,7 @@ func (l *LAN) Found() (desired.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, v := range l.cfg.VIPs {
+	for _, v := range l.vipsOnLo() {
 		routes, err := l.netlinkHandle.RouteGet(v.Addr().AsSlice())
 		if limit.IsResourceExhausted(err) {
 			return nil, fmt.Errorf("ask for %v: %w", v, err)

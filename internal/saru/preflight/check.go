@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 	"saru/internal/tablesize"
 	"saru/ipvs"
@@ -91,7 +92,7 @@ func checkMachine(s *settings.Share) error {
 	}
 	errs := slices.Clone(s.MissingPrerequisites)
 	for _, p := range addressesByLAN(s) {
-		all, err := findStrayVIPs(p.vips)
+		all, err := findStrayVIPs(s, p.vips)
 		errs = append(errs, err)
 		for _, a := range all {
 			if !a.interfaceHasOnlyVIPs && a.device == p.device {
@@ -132,7 +133,8 @@ func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
 	if err != nil {
 		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
 	}
-	for _, a := range own {
+	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
+	for _, a := range slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] }) {
 		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, StrayVIPWarning)
 	}
 	found, err := lan.Probe(context.Background(), s.Interface, ask, addressProbeTimeout)

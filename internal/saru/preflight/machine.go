@@ -15,6 +15,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/nl"
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 )
 
@@ -45,7 +46,7 @@ func RecordMissingPrerequisites(s *settings.Share) error {
 	}
 	found := []error{requireIPVS(s), requireInterfaceUp("lo")}
 	for _, p := range addressesByLAN(s) {
-		found = append(found, requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress())
+		found = append(found, requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress(s))
 	}
 	for _, err := range found {
 		if err := s.RecordIfMissingPrerequisite(err); err != nil {
@@ -86,8 +87,8 @@ func (p *lanAddresses) requireIPv6() error {
 // requireNotMachinesOwnAddress returns an error if a shared address is the machine's own. saru
 // would announce that address at the shared MAC, and the neighbours could no longer reach the
 // machine.
-func (p *lanAddresses) requireNotMachinesOwnAddress() error {
-	all, err := findStrayVIPs(p.vips)
+func (p *lanAddresses) requireNotMachinesOwnAddress(s *settings.Share) error {
+	all, err := findStrayVIPs(s, p.vips)
 	for _, a := range all {
 		if a.interfaceHasOnlyVIPs {
 			return config.NotReadyf("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
@@ -114,18 +115,23 @@ func AdviceToRemoveAddress(p netip.Prefix, device string) string {
 }
 
 // findStrayVIPs returns the addresses of vips that are on an interface with neighbours.
-// lo, dummy interfaces and tunnels have no neighbours.
-func findStrayVIPs(vips []netip.Prefix) (all []strayVIP, err error) {
+// lo, dummy interfaces and tunnels have no neighbours. It leaves out those that saru has put there
+// as an owner.
+func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err error) {
 	addrs, err := nl.ListConsistently(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_UNSPEC) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
+	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
 	hasOwn := map[int]bool{}
 	shared := map[netip.Prefix][]int{}
 	for _, a := range addrs {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		bits, _ := a.Mask.Size()
 		p := netip.PrefixFrom(ip.Unmap(), bits)
+		if addedBySaru[p.Addr()] {
+			continue
+		}
 		if slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Contains(p.Addr()) }) {
 			shared[p] = append(shared[p], a.LinkIndex)
 		} else if p.Addr().IsGlobalUnicast() {

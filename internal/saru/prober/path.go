@@ -144,7 +144,8 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 	if p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""; !p.sourceAddr.IsValid() {
 		p.disabledReason = "no address of its own on " + s.Interface
 	}
-	if p.is4 && lan.LogsMartians(s.Interface) {
+	// A reply is a martian only where the virtual address is local.
+	if p.is4 && s.OwnerNetwork == nil && lan.LogsMartians(s.Interface) {
 		p.sourceAddr, p.disabledReason = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
 	}
 	var all []ipvs.Service

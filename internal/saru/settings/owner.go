@@ -23,6 +23,10 @@ const (
 	MaxInterfaces = 64
 	// MaxRoutes limits share.routes, and also share.rules.
 	MaxRoutes = 1024
+
+	// firstRulePriority is the priority of the first rule that names none. Later rules get lower
+	// numbers and so take precedence, as with keepalived and with 'ip rule add'.
+	firstRulePriority = 16384
 )
 
 // An OwnerNetwork is the network configuration that only the owner of a share has. It exists
@@ -30,8 +34,25 @@ const (
 type OwnerNetwork struct {
 	// Addresses has an entry for each single address of Share.VIPs, with its Device set.
 	Addresses []iproute.Address
-	Routes    []iproute.Route
-	Rules     []iproute.Rule
+	// Routes has a local route for each virtual network, and then share.routes.
+	Routes []iproute.Route
+	// Rules all have a priority.
+	Rules []iproute.Rule
+}
+
+// Entries returns the addresses, routes and rules, in the order in which they can be added.
+func (n *OwnerNetwork) Entries() []iproute.Entry {
+	entries := make([]iproute.Entry, 0, len(n.Addresses)+len(n.Routes)+len(n.Rules))
+	for _, a := range n.Addresses {
+		entries = append(entries, a)
+	}
+	for _, route := range n.Routes {
+		entries = append(entries, route)
+	}
+	for _, rule := range n.Rules {
+		entries = append(entries, rule)
+	}
+	return entries
 }
 
 // Interfaces returns the interfaces on which the share has virtual addresses, beginning with
@@ -97,7 +118,11 @@ func (n *OwnerNetwork) parse(c *ShareSection) (bare []string, err error) {
 	for _, text := range c.Addresses {
 		// The first address of a prefix names a virtual network, unless options follow.
 		if p, err := netip.ParsePrefix(text); err == nil && p == p.Masked() && !p.IsSingleIP() {
-			bare = append(bare, text)
+			route, err := iproute.ParseRoute("local " + text + " dev lo")
+			if err != nil {
+				return nil, config.Invalidf("share.addresses = %q: %v", text, err)
+			}
+			n.Routes, bare = append(n.Routes, route), append(bare, text)
 			continue
 		}
 		a, err := iproute.ParseAddress(text)
@@ -107,10 +132,15 @@ func (n *OwnerNetwork) parse(c *ShareSection) (bare []string, err error) {
 		a.Device = cmp.Or(a.Device, c.Interface)
 		n.Addresses, bare = append(n.Addresses, a), append(bare, a.Prefix.Addr().String())
 	}
-	if n.Routes, err = parseEach("share.routes", c.Routes, iproute.ParseRoute); err != nil {
+	routes, err := parseEach("share.routes", c.Routes, iproute.ParseRoute)
+	if err != nil {
 		return nil, err
 	}
+	n.Routes = append(n.Routes, routes...)
 	n.Rules, err = parseEach("share.rules", c.Rules, iproute.ParseRule)
+	for i, rule := range n.Rules {
+		n.Rules[i] = rule.WithDefaultPriority(uint32(firstRulePriority - i))
+	}
 	return bare, err
 }
 

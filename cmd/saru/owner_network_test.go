@@ -1,0 +1,148 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// ownerNetworkKeys replaces the lab's addresses with a network that only the owner has.
+const ownerNetworkKeys = `["10.9.0.100/24 label eth0:web", "2001:db8:9::100", "10.60.0.1/28", "10.9.7.0/24"]
+mode = "single"
+local = "owner"
+prefer = ["d1"]
+routes = ["172.29.4.0/24 via 10.60.0.9 src 10.60.0.1", "default via 10.9.0.9 table 7", "2001:db8:77::/48 via 2001:db8:9::9"]
+rules = ["from 10.9.0.100 table 7"]`
+
+// ownerNetworkLines are what ip(8) shows of ownerNetworkKeys.
+var ownerNetworkLines = []string{
+	"inet 10.9.0.100/24 scope global secondary eth0:web", "inet6 2001:db8:9::100/128", "inet 10.60.0.1/28 scope global eth0",
+	"local 10.9.7.0/24 dev lo", "172.29.4.0/24 via 10.60.0.9 dev eth0 proto 202 src 10.60.0.1", "default via 10.9.0.9 dev eth0 table 7",
+	"2001:db8:77::/48 via 2001:db8:9::9", "from 10.9.0.100 lookup 7",
+}
+
+const showNetworkCommand = "ip address; ip route show table all; ip rule"
+
+func newOwnerNetworkLab(t *testing.T, directors int) *modeLab {
+	l := newModeLab(t, directors, "")
+	l.editConfig(fmt.Sprintf("[%q, %q]", vip4, vip6), ownerNetworkKeys)
+	return l
+}
+
+func (n *node) showNetwork() (text string) {
+	for command := range strings.SplitSeq(showNetworkCommand, "; ") {
+		text += n.run(n.ns, command)
+	}
+	return text
+}
+
+// compareOwnerNetwork returns a complaint unless text has all of ownerNetworkLines, or none.
+func compareOwnerNetwork(text string, wantsAll bool) string {
+	for _, line := range ownerNetworkLines {
+		if strings.Contains(text, line) != wantsAll {
+			return fmt.Sprintf("%q is there: %v, in\n%s", line, !wantsAll, text)
+		}
+	}
+	return ""
+}
+
+func (n *node) awaitOwnerNetwork(wantsAll bool) {
+	n.Helper()
+	n.eventually(n.name+" has the owner's network only as the owner", func() string { return compareOwnerNetwork(n.showNetwork(), wantsAll) })
+}
+
+func TestOnlyOwnerHasAddressesRoutesAndRules(t *testing.T) {
+	l := newOwnerNetworkLab(t, 2)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	seenByScript := filepath.Join(l.dir, "seen")
+	d2.editOwnConfig("[timing]", fmt.Sprintf("[notify]\nmaster = \"sh -c '(%s) >%s.new; mv %[2]s.new %[2]s'\"\n[timing]", showNetworkCommand, seenByScript))
+	l.run(l.host, "ip addr add 10.60.0.9/28 dev eth0")
+	d1.start()
+	l.checkOwner(d1)
+	d2.start()
+	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d1.awaitOwnerNetwork(true)
+	d2.awaitOwnerNetwork(false)
+	for _, to := range []string{vip4 + ":80", "[" + vip6 + "]:80"} {
+		if by := l.countAnswers(d2.ns, "tcp", "", to, 0, 0); by["d1"] != 1 {
+			t.Errorf("a program on the standby that calls %s is answered by %v, want the owner", to, by)
+		}
+	}
+	l.checkServedBy(d1, "10.60.0.1")
+	d1.awaitExit("health", 0, "")
+	if out, err := d1.saru("check"); err != nil || strings.Contains(out, "gets all clients") {
+		t.Errorf("saru check on the owner: %v\n%s", err, out)
+	}
+
+	// A planned move takes everything along, and the script finds it in place.
+	d1.awaitExit("move 1 d2", 0, "d2 has share 1")
+	l.checkOwner(d2)
+	d1.awaitOwnerNetwork(false)
+	l.eventually("the master's script has seen the network", func() string {
+		seen, _ := os.ReadFile(seenByScript)
+		return compareOwnerNetwork(string(seen), true)
+	})
+
+	// What another program removes comes back.
+	d2.exec("ip", "address", "del", "10.60.0.1/28", "dev", "eth0")
+	d2.exec("ip", "rule", "del", "from", vip4)
+	d2.awaitOwnerNetwork(true)
+
+	// A director that wakes up without its lease gives everything up.
+	d2.signal(syscall.SIGSTOP)
+	l.awaitFenced(d2)
+	d1.awaitOwnerNetwork(true)
+	d2.signal(syscall.SIGCONT)
+	d2.awaitOwnerNetwork(false)
+	l.checkOwner(d1)
+
+	l.stopCleanly(d1)
+	if complaint := compareOwnerNetwork(d1.showNetwork(), false); complaint != "" {
+		t.Error("after a stop: ", complaint)
+	}
+	l.checkOwner(d2)
+}
+
+// After a crash the next start removes the owner's network, even if its configuration has none.
+// The operator's own addresses and routes stay, however similar they are.
+func TestStartRemovesCrashedOwnersNetworkAndNothingElse(t *testing.T) {
+	l := newOwnerNetworkLab(t, 1)
+	d1 := l.nodes[0]
+	d1.exec("ip", "route", "add", "default", "via", "10.9.0.8", "table", "7")
+	d1.exec("sysctl", "-w", "net.ipv4.conf.all.promote_secondaries=0", "net.ipv4.conf.eth0.promote_secondaries=0")
+	d1.start()
+	d1.awaitOwnerNetwork(true)
+	if route := l.run(d1.ns, "ip route get 198.51.100.1 from "+vip4); !strings.Contains(route, "via 10.9.0.9") {
+		t.Errorf("the owner's route does not take precedence: %s", route)
+	}
+	d1.exec("ip", "address", "add", "10.60.0.5/28", "dev", "eth0")
+	d1.kill()
+	d1.editOwnConfig(ownerNetworkKeys, `["10.9.0.101"]`)
+	d1.start()
+	d1.awaitOwnerNetwork(false)
+	for _, line := range []string{"inet 10.60.0.5/28", "inet 10.9.0.2/24", "default via 10.9.0.8 dev eth0 table 7"} {
+		if text := d1.showNetwork(); !strings.Contains(text, line) {
+			t.Errorf("%q is gone:\n%s", line, text)
+		}
+	}
+}
+
+func TestRouteThatKernelRefusesIsReportedUntilItWorks(t *testing.T) {
+	l := newOwnerNetworkLab(t, 1)
+	d1 := l.nodes[0]
+	l.editConfig(`routes = [`, `routes = ["172.29.5.0/24 via 10.61.0.1", `)
+	d1.start()
+	l.checkOwner(d1)
+	d1.awaitExit("health", 1, "cannot add the route 172.29.5.0/24 via 10.61.0.1")
+	d1.awaitOwnerNetwork(true)
+	d1.exec("ip", "address", "add", "10.61.0.2/24", "dev", "eth0")
+	l.eventually("the route is added, and the problem is over", func() string {
+		if out, _ := d1.saru("health"); strings.Contains(out, "cannot add") || !strings.Contains(d1.showNetwork(), "172.29.5.0/24") {
+			return out
+		}
+		return ""
+	})
+}

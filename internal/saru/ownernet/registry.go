@@ -1,0 +1,191 @@
+package ownernet
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/iproute"
+	"saru/internal/nl"
+	"saru/internal/sysctl"
+)
+
+// A Registry knows the entries that all shares of a process have added to the kernel. It is safe
+// for concurrent use.
+type Registry struct {
+	mu   sync.Mutex
+	file sysctl.UndoFile
+	// added has the entries that are saru's, in the order of their addition. They are in the state
+	// file too.
+	added []iproute.Entry
+	// wantedByShare has the entries of the shares that this director owns.
+	wantedByShare map[int][]iproute.Entry
+}
+
+// OpenRegistry removes what an earlier saru process with the same control.socket has left in the
+// kernel, and returns that too. The Registry works even after an error.
+func OpenRegistry(controlSocket string) (r *Registry, removed []string, err error) {
+	r = &Registry{file: stateFileOf(controlSocket), wantedByShare: map[int][]iproute.Entry{}}
+	r.added, err = loadEntries(r.file)
+	for _, e := range r.added {
+		removed = append(removed, describe(e))
+	}
+	o := r.set(0, nil)
+	return r, removed, errors.Join(append(o.otherErrs, err)...)
+}
+
+// AddedAddrs returns the addresses that saru has put on this machine's interfaces.
+func (r *Registry) AddedAddrs() map[netip.Addr]bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return addrsOf(r.added)
+}
+
+// An outcome is the result of Registry.set.
+type outcome struct {
+	// restored describes the entries that had been added before, and were missing.
+	restored []string
+	// addressErrs has an error for each address that is missing still.
+	addressErrs, otherErrs []error
+}
+
+// set makes entries the ones that a share wants. It deletes the entries that no share wants any
+// more, and adds those of this share that the kernel lacks, in the order given.
+func (r *Registry) set(share int, entries []iproute.Entry) (o outcome) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.wantedByShare[share] = entries; len(entries)+len(r.added) == 0 {
+		return o
+	}
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return outcome{otherErrs: []error{fmt.Errorf("open a netlink socket: %w", err)}}
+	}
+	defer h.Close()
+	o.otherErrs = r.deleteUnwantedLocked(h)
+	missing, err := dropPresentAddresses(entries)
+	if err != nil {
+		o.otherErrs = append(o.otherErrs, err)
+		return o
+	}
+	wasAdded := setOf(r.added)
+	if err := r.recordLocked(missing, wasAdded); err != nil {
+		o.otherErrs = append(o.otherErrs, err)
+	}
+	for _, e := range missing {
+		_, isAddress := e.(iproute.Address)
+		switch err := e.Add(h); {
+		case errors.Is(err, unix.EEXIST):
+		case err != nil && isAddress:
+			o.addressErrs = append(o.addressErrs, fmt.Errorf("cannot add %s: %w", describe(e), err))
+		case err != nil:
+			o.otherErrs = append(o.otherErrs, fmt.Errorf("cannot add %s: %w", describe(e), err))
+		case wasAdded[describe(e)]:
+			o.restored = append(o.restored, describe(e))
+		}
+	}
+	return o
+}
+
+// deleteUnwantedLocked deletes the entries that no share wants, the newest first. Those that fail
+// stay in the state file.
+func (r *Registry) deleteUnwantedLocked(h *netlink.Handle) (errs []error) {
+	var all []iproute.Entry
+	for _, entries := range r.wantedByShare {
+		all = append(all, entries...)
+	}
+	isWanted := setOf(all)
+	var kept []iproute.Entry
+	for _, e := range slices.Backward(r.added) {
+		if !isWanted[describe(e)] {
+			err := e.Delete(h)
+			if err == nil {
+				continue
+			}
+			errs = append(errs, fmt.Errorf("cannot remove %s: %w", describe(e), err))
+		}
+		kept = append(kept, e)
+	}
+	if len(kept) == len(r.added) {
+		return errs
+	}
+	slices.Reverse(kept)
+	r.added = kept
+	if err := storeEntries(r.file, r.added); err != nil {
+		errs = append(errs, fmt.Errorf("cannot write the state file: %w", err))
+	}
+	return errs
+}
+
+// recordLocked writes the entries that are new to the state file, before they are added.
+func (r *Registry) recordLocked(entries []iproute.Entry, wasAdded map[string]bool) error {
+	before := len(r.added)
+	for _, e := range entries {
+		if !wasAdded[describe(e)] {
+			r.added = append(r.added, e)
+		}
+	}
+	if len(r.added) == before {
+		return nil
+	}
+	if err := storeEntries(r.file, r.added); err != nil {
+		return fmt.Errorf("cannot write the state file, so a crash would leave the addresses here: %w", err)
+	}
+	return nil
+}
+
+// dropPresentAddresses returns entries without the addresses that their interface has already.
+// So an address of the operator's never becomes saru's. Routes and rules stay: listing them is
+// expensive on a router, and the kernel refuses to add one twice.
+func dropPresentAddresses(entries []iproute.Entry) ([]iproute.Entry, error) {
+	conn, err := nl.Dial()
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	addrsByDevice := map[string]map[netip.Addr]bool{}
+	return slices.DeleteFunc(slices.Clone(entries), func(e iproute.Entry) bool {
+		a, isAddress := e.(iproute.Address)
+		if isAddress && addrsByDevice[a.Device] == nil {
+			addrsByDevice[a.Device] = listAddrs(conn, a.Device)
+		}
+		return isAddress && addrsByDevice[a.Device][a.Prefix.Addr()]
+	}), nil
+}
+
+// listAddrs returns the addresses of an interface. It ignores errors, which recur when an address
+// is added.
+func listAddrs(conn *nl.Conn, device string) map[netip.Addr]bool {
+	has := map[netip.Addr]bool{}
+	if link, err := conn.Link(device); err == nil {
+		addrs, _ := conn.Addrs(link.Index)
+		for _, a := range addrs {
+			has[a.Addr()] = true
+		}
+	}
+	return has
+}
+
+// describe names an entry for the operator. Entries with the same description are the same.
+func describe(e iproute.Entry) string {
+	switch e.(type) {
+	case iproute.Address:
+		return "the address " + e.String()
+	case iproute.Route:
+		return "the route " + e.String()
+	}
+	return "the rule " + e.String()
+}
+
+func setOf(entries []iproute.Entry) map[string]bool {
+	set := make(map[string]bool, len(entries))
+	for _, e := range entries {
+		set[describe(e)] = true
+	}
+	return set
+}

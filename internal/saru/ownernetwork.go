@@ -1,0 +1,52 @@
+package saru
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"saru/internal/saru/ownernet"
+	"saru/partition/lan"
+)
+
+// openOwnerNetworkRegistry removes the addresses, routes and rules that an earlier process had as
+// the owner of a share. The process must hold the control socket.
+func (p *process) openOwnerNetworkRegistry(controlSocket string) {
+	registry, removed, err := ownernet.OpenRegistry(controlSocket)
+	if p.ownerNetworks = registry; len(removed) > 0 {
+		p.Log.Info("removed what an earlier run had as the owner", "entries", len(removed), "first", removed[0])
+	}
+	if err != nil {
+		p.Log.Warn("cannot remove all that an earlier run had as the owner; compare 'ip address', 'ip route' and 'ip rule' with the configuration", "err", err)
+	}
+}
+
+// newOwnerNetworkKeeper returns nil unless the addresses are local on the owner only.
+func (rs *runningShare) newOwnerNetworkKeeper() *ownernet.Keeper {
+	if rs.startSettings.OwnerNetwork == nil {
+		return nil
+	}
+	return &ownernet.Keeper{Log: rs.log, Events: &rs.events, Registry: rs.process.ownerNetworks, Settings: rs.loadCurrentSettings}
+}
+
+// followAdmission gives this director the owner's network for as long as its filter admits any
+// packet. A former owner thus keeps the addresses while its connections are still served here.
+// The engine waits for the call, and only then announces the addresses or reports the new role.
+func (rs *runningShare) followAdmission(admitsPackets bool) {
+	if rs.ownerNetwork != nil {
+		rs.ownerNetwork.SetOwner(admitsPackets)
+	}
+}
+
+func (rs *runningShare) keepOwnerNetwork(ctx context.Context) error {
+	return rs.ownerNetwork.Run(ctx, rs.engine.SetFault)
+}
+
+// findStrayVIPs returns the virtual addresses that another program has put on a LAN's interface.
+func (p *process) findStrayVIPs(l *lan.LAN) ([]netip.Addr, error) {
+	// The share may come or go while the kernel is being read.
+	before := p.ownerNetworks.AddedAddrs()
+	all, err := l.VIPsOnInterface()
+	after := p.ownerNetworks.AddedAddrs()
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return before[a] || after[a] }), err
+}
