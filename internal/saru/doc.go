@@ -64,6 +64,7 @@
 // While a share runs:
 //
 //	backend.go    adapts the filters of nftables, BPF and nfqueue to the engine
+//	election.go   stands in for the filter of a share without an address
 //	lan.go        announces the VIPs while this director is the master, or the owner
 //	lansplit.go   connects the search for clients during a split of the LAN
 //	mode*.go      bring the clients' frames to the directors that serve them

@@ -17,7 +17,7 @@ import (
 // explainFlow returns which director accepts a flow, and why.
 func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
 	s := rs.loadCurrentSettings()
-	if len(s.VIPs) == 0 {
+	if !s.HasAddresses() {
 		return nil, errNoShareConfigured
 	}
 	divider, err := partition.NewDivider(s.Plan())

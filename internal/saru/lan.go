@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
+	"saru/partition"
 	"saru/partition/bpf"
 	"saru/partition/lan"
 	"saru/partition/nft"
@@ -30,30 +32,45 @@ const (
 const vipRequestTime = 600 * time.Millisecond
 
 // openedLANs returns the LANs on which the share has addresses: the real servers' LAN under
-// LVS-NAT, and the clients' LAN.
+// LVS-NAT, and the clients' LANs.
 func (rs *runningShare) openedLANs() (all []*lan.LAN) {
-	for _, l := range []*lan.LAN{rs.realServerLAN, rs.clientLAN} {
-		if l != nil {
-			all = append(all, l)
-		}
+	if rs.realServerLAN != nil {
+		all = append(all, rs.realServerLAN)
 	}
-	return all
+	return append(all, rs.clientLANs...)
+}
+
+// openClientLANs opens a LAN on each of the share's interfaces. That of share.interface may have
+// no address.
+func (rs *runningShare) openClientLANs() (err error) {
+	s := rs.startSettings
+	for _, device := range s.Interfaces() {
+		l, err := rs.openLAN(device, s.VIPsOn(device), s.OwnMACOn(device))
+		if err != nil {
+			return err
+		}
+		rs.clientLANs = append(rs.clientLANs, l)
+	}
+	rs.ownerMACs, err = lanwatch.OpenOwnerMACs(s)
+	return err
 }
 
 // openLAN adds addresses to this machine, and prepares to answer ARP and NDP for them on device.
 func (rs *runningShare) openLAN(device string, addresses []netip.Prefix, mac net.HardwareAddr) (*lan.LAN, error) {
+	s, in := rs.startSettings, rs.startSettings.RealServerSide
 	c := lan.Config{
 		Interface: device, VIPs: addresses, MAC: mac, Own: rs.startSettings.Mode.UsesOwnMAC(),
-		Router:      rs.startSettings.RealServerSide != nil && addresses[0].Contains(rs.startSettings.RealServerSide.GatewayAddr),
-		NoRedirects: rs.startSettings.RealServerSide != nil && rs.startSettings.RealServerSide.Interface == rs.startSettings.Interface,
+		Router:      in != nil && slices.Equal(addresses, partition.Hosts(in.GatewayAddr)),
+		NoRedirects: in != nil && in.Interface == device && slices.Contains(s.Interfaces(), device),
 		Changes:     rs.process.lanChanges,
 		Answer:      func(netip.Addr) bool { return rs.engine.AnswersForVIPs() },
 		Claimed:     rs.handleForeignVIPClaim,
 		Kept:        true, // The reconciler in repair.go repairs the LAN.
 	}
 	// The real servers' gateway stays on lo of all directors.
-	c.CallerMakesVIPsLocal = rs.ownerNetwork != nil && rs.startSettings.IsVIP(addresses[0].Addr())
-	if !c.Router {
+	c.CallerMakesVIPsLocal = rs.ownerNetwork != nil && !c.Router
+	// Splits are looked for on share.interface only.
+	if !c.Router && device == s.Interface {
 		c.Answer = rs.noteClientHostAndAnswer
 	}
 	if configure := rs.modeHooks.configureLAN; configure != nil {
@@ -85,10 +102,7 @@ func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareA
 func (rs *runningShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
 	addrsByDevice := map[string][]netip.Addr{}
 	for _, a := range addrs {
-		device := rs.startSettings.Interface
-		if in := rs.startSettings.RealServerSide; in != nil && a == in.GatewayAddr {
-			device = in.Interface
-		}
+		device := rs.loadCurrentSettings().InterfaceOf(a)
 		addrsByDevice[device] = append(addrsByDevice[device], a)
 	}
 	for device, addrs := range addrsByDevice {
@@ -140,6 +154,7 @@ func (rs *runningShare) announceVIPs(ctx context.Context) error {
 		case <-next.C:
 		}
 		if rs.engine.AnswersForVIPs() {
+			rs.ownerMACs.Send()
 			for _, l := range rs.openedLANs() {
 				if err := l.Announce(); err != nil {
 					rs.log.Warn("cannot announce the virtual addresses", "on", l.String(), "err", err)
@@ -171,7 +186,8 @@ func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
 	for _, o := range all {
 		rs.log.Warn("a firewall rule may drop the share's packets", "where", o.Where, "effect", o.What)
 	}
-	tooLarge, err := rs.clientLAN.UnannouncedNetworks()
+	// Virtual networks are always on share.interface.
+	tooLarge, err := rs.clientLANs[0].UnannouncedNetworks()
 	if err != nil {
 		rs.log.Warn("cannot read the LAN's subnets", "err", err)
 	}
@@ -186,7 +202,7 @@ func (rs *runningShare) warnOfFirewallAndLargeNetworks() {
 func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnosis {
 	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
 	claims, _ := rs.lanWatcher.AddressConflicts.Recent(time.Now())
-	own, _ := rs.process.findStrayVIPs(rs.clientLAN) // The reconciler reports the error.
+	own, _ := rs.process.findStrayVIPs(rs.clientLANs[0]) // The reconciler reports the error.
 	bpfFilter, isBPF := rs.filter.(*bpf.Filter)
 	faults, _ := rs.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{

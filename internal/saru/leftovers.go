@@ -32,12 +32,15 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, all []*se
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
 	serves := false
 	for _, s := range all {
-		if len(s.VIPs) == 0 {
+		if !s.HasAddresses() {
 			continue
 		}
 		serves = true
 		filters = append(filters, s.TableName())
-		places := []string{place(s.Interface, s.ID)}
+		var places []string
+		for _, device := range s.Interfaces() {
+			places = append(places, place(device, s.ID))
+		}
 		if s.RealServerSide != nil {
 			places = append(places, place(s.RealServerSide.Interface, s.ID))
 		}

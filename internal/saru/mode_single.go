@@ -41,6 +41,10 @@ func (m *singleMode) open() (modeHooks, error) {
 	if in := s.RealServerSide; in != nil && in.Interface != s.Interface {
 		sharedMACs[in.Interface] = in.SharedMAC
 	}
+	for _, device := range s.FurtherInterfaces() {
+		sharedMACs[device] = s.SharedMAC
+	}
+	// Each relabeler has all addresses, since a host may call the address of another LAN.
 	for device, mac := range sharedMACs {
 		r, err := forward.OpenRelabeler(device, s.ID, s.Plan().VIPs, mac)
 		if err != nil {

@@ -74,7 +74,7 @@ func (sh *share) ownershipReportIfRunning(ctx context.Context) *ownership.Report
 // lists none if the lease has expired.
 func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report, error) {
 	s := rs.loadCurrentSettings()
-	if len(s.VIPs) == 0 {
+	if !s.HasAddresses() {
 		return nil, errNoShareConfigured
 	}
 	var served partition.Set

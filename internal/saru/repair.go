@@ -44,9 +44,14 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 		add(&watchedInterface{l.Device(), l, rs.share.revalidateSettings, rs.restartRequests}, fault.EffectCloseShare)
 		add(l, fault.EffectDegrade)
 	}
-	if rs.clientLAN != nil {
+	if s.OnlyElects() && s.Interface != "" {
+		add(watchedCarrier(s.Interface), fault.EffectCloseShare)
+	}
+	for _, l := range rs.clientLANs {
+		add(&strayVIPCheck{rs.process, l, s.VIPsOn(l.Device())}, fault.EffectWarn)
+	}
+	if rs.filter != nil {
 		addRules(rs.engine.RepairableFilter(ctx, s.TableName()))
-		add(&strayVIPCheck{rs.process, rs.clientLAN, s.VIPs}, fault.EffectWarn)
 		add(sysctlsRequiredBy(s), fault.EffectDegrade)
 	}
 	if rs.realServerLAN != nil {

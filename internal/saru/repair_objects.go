@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"saru/internal/desired"
 	"saru/internal/limit"
 	"saru/internal/saru/preflight"
@@ -53,6 +56,31 @@ func (l *watchedInterface) Restore() error {
 	return nil
 }
 
+// A watchedCarrier names the interface of a share without an address, as a desired.Object. No
+// socket is bound to that interface, so the share need not restart when it is recreated.
+type watchedCarrier string
+
+func (w watchedCarrier) String() string { return "interface " + string(w) }
+
+func (w watchedCarrier) Wanted() desired.State { return desired.State{w.String(): lan.LinkUp} }
+
+func (w watchedCarrier) Found() (desired.State, error) {
+	state := lan.LinkUp
+	switch link, err := netlink.LinkByName(string(w)); {
+	case errors.As(err, &netlink.LinkNotFoundError{}):
+		state = "gone"
+	case err != nil:
+		return nil, err
+	case link.Attrs().RawFlags&unix.IFF_UP == 0:
+		state = "down"
+	case link.Attrs().RawFlags&unix.IFF_RUNNING == 0:
+		state = "without a carrier"
+	}
+	return desired.State{w.String(): state}, nil
+}
+
+func (w watchedCarrier) Restore() error { return nil }
+
 // A leaseRenewer is a filter backend that renews its lease in the kernel by sending datagrams
 // over the loopback interface.
 type leaseRenewer interface{ Renewable() error }
@@ -88,7 +116,7 @@ type requiredSysctls struct{ desired.State }
 // sysctlsRequiredBy returns the values that the settings need.
 func sysctlsRequiredBy(s *settings.Share) requiredSysctls {
 	want := desired.State{}
-	if s.UsesIPVS && len(s.VIPs) > 0 {
+	if s.UsesIPVS && s.HasAddresses() {
 		want["net.ipv4.vs.sloppy_tcp"], want["net.ipv4.vs.sloppy_sctp"] = "0", "0"
 	}
 	switch {

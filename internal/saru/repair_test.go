@@ -61,14 +61,14 @@ func TestKernelQueryCostIsIndependentOfOtherInterfaces(t *testing.T) {
 				return err
 			}
 			jobs := map[string]func() error{
-				"announcement": rs.clientLAN.Announce,
-				"repair":       rs.clientLAN.Restore,
+				"announcement": rs.clientLANs[0].Announce,
+				"repair":       rs.clientLANs[0].Restore,
 				"ARP probe":    func() error { _, err := lan.Probe(t.Context(), "eth0", nil, 0); return err },
 			}
 			for _, k := range rs.requiredKernelObjects(t.Context()) {
 				jobs[k.String()] = func() error { _, err := desired.Reconcile(k); return err }
 			}
-			testnet.Await(t, "a carrier", func() bool { is, _ := rs.clientLAN.Link(); return is == lan.LinkUp })
+			testnet.Await(t, "a carrier", func() bool { is, _ := rs.clientLANs[0].Link(); return is == lan.LinkUp })
 			alone := map[string]uint64{}
 			for name, job := range jobs {
 				alone[name] = countAllocations(t, job)

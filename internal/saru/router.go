@@ -201,7 +201,7 @@ func (rt *requestRouter) moveShare(ctx context.Context, m api.MoveRequest) error
 		return config.Invalidf("share %d: no such share; 'saru status' lists the shares", m.ShareID)
 	}
 	switch s := sh.settings(); {
-	case len(s.VIPs) == 0:
+	case !s.HasShare():
 		return config.Invalidf("%v; run 'saru move' on a director", errNoShareConfigured)
 	case !s.Mode.HasSingleOwner():
 		return config.Invalidf("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)

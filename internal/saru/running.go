@@ -69,9 +69,12 @@ type runningShare struct {
 	filter       filterBackend
 	mode         mode
 	modeHooks    modeHooks
-	clientLAN    *lan.LAN
 	prober       *prober.Monitor
 	splitWatcher *lanwatch.SplitWatcher
+	// clientLANs has a LAN for each of the share's interfaces, beginning with share.interface.
+	clientLANs []*lan.LAN
+	// ownerMACs is nil unless the share has further interfaces.
+	ownerMACs *lanwatch.OwnerMACs
 	// realServerLAN is nil except under LVS-NAT.
 	realServerLAN *lan.LAN
 	// ownerNetwork is nil unless the addresses are local on the owner only.
@@ -114,7 +117,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	if err := rs.openUDPHeartbeatPaths(); err != nil {
 		return err
 	}
-	if len(s.VIPs) > 0 {
+	if s.HasAddresses() {
 		if err := rs.openFilterAndLANs(); err != nil {
 			return err
 		}
@@ -131,10 +134,10 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	}
 	rs.lanWatcher = &lanwatch.Watcher{
 		Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, IsSingleMode: s.Mode.HasSingleOwner(),
-		OnConflictEnded: rs.requestVIPAnnouncement,
+		OnConflictEnded: rs.requestVIPAnnouncement, OwnerMACs: rs.ownerMACs,
 	}
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
-	if len(s.VIPs) > 0 {
+	if s.HasAddresses() {
 		rs.splitWatcher = rs.newSplitWatcher()
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
@@ -204,7 +207,7 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 	if rs.modeHooks, err = rs.mode.open(); err != nil {
 		return err
 	}
-	if rs.clientLAN, err = rs.openLAN(s.Interface, s.VIPs, s.MAC); err != nil || s.RealServerSide == nil {
+	if err := rs.openClientLANs(); err != nil || s.RealServerSide == nil {
 		return err
 	}
 	mac := s.RealServerSide.SharedMAC
@@ -218,9 +221,12 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 // openEngine creates the engine, which gives the share away when shutdownCtx ends.
 func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c := engine.Config{Log: rs.log, Events: &rs.events, Settings: rs.loadCurrentSettings(), HeartbeatPaths: rs.heartbeatPaths, UseRealtimePriority: true}
-	// Package foreign lets the director join. It runs wherever there is a filter.
-	c.HoldsFirstJoin = rs.filter != nil
+	// Package foreign lets the director join. It runs wherever there is a share.
+	c.HoldsFirstJoin = rs.startSettings.HasShare()
 	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend, rs.followAdmission)
+	if rs.startSettings.OnlyElects() {
+		c.Filter = emptyFilter{rs.followAdmission}
+	}
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
 	// The pinger and gossip are opened after the engine, so these cannot be method values.
 	c.OnPingNeeded = func(n uint64) { rs.pinger.PingNow(n) }
@@ -254,6 +260,7 @@ func (rs *runningShare) close() error {
 	if !rs.process.KeepKernelState {
 		errs = append(errs, rs.removeKernelState()...)
 	}
+	errs = append(errs, rs.ownerMACs.Close())
 	if rs.pinger != nil {
 		errs = append(errs, rs.pinger.Close())
 	}

@@ -32,6 +32,13 @@ func (sh *share) configuredStatus() *api.Status {
 	}
 	st.Share.Mode = s.Mode.String()
 	st.Share.VIPs = settings.VIPTexts(s.VIPs)
+	st.Share.OnlyElects = s.OnlyElects()
+	if devices := s.Interfaces(); len(devices) > 1 {
+		st.Share.VIPsByInterface = map[string][]string{}
+		for _, device := range devices {
+			st.Share.VIPsByInterface[device] = settings.VIPTexts(s.VIPsOn(device))
+		}
+	}
 	if why := sh.reloadError.Load(); why != nil {
 		st.ReloadError = *why
 	}

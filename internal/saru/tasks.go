@@ -28,7 +28,7 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 		log.Warn(warning)
 	}
 	rs.events.Note(eventlog.KindStart, "saru %s starts", rs.process.Version)
-	if len(s.VIPs) == 0 && !s.IsWitness {
+	if !s.HasShare() && !s.IsWitness {
 		log.Warn("share.addresses is not set: this director is a member of the cluster, but serves no clients")
 	}
 	// Do not cancel the tasks with ctx. They must keep running until the engine has handed its
@@ -57,6 +57,14 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
+	if s := rs.startSettings; s.HasShare() {
+		all = append(all,
+			task.Func{Name: "checkd", Do: rs.checkdMonitor.Run},
+			task.Func{Name: "foreign directors", Do: func(ctx context.Context) error { return foreign.Watch(ctx, rs.log, s, rs.loadJoinAddrs, rs.engine) }})
+	}
+	if rs.ownerNetwork != nil {
+		all = append(all, task.Func{Name: "the owner's network", Do: rs.keepOwnerNetwork})
+	}
 	if rs.metricsServer != nil {
 		all = append(all, rs.metricsServer)
 	}
@@ -76,9 +84,6 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	for _, l := range rs.openedLANs() {
 		all = append(all, l)
 	}
-	if rs.ownerNetwork != nil {
-		add("the owner's network", rs.keepOwnerNetwork)
-	}
 	if rs.divisionUpdater != nil {
 		add("services", rs.adaptDivisionToIPVS)
 	}
@@ -90,13 +95,16 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 			return services.WatchEmptyServices(ctx, rs.log, s.VIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
 		})
 	}
-	add("checkd", rs.checkdMonitor.Run)
-	add("foreign directors", func(ctx context.Context) error { return foreign.Watch(ctx, rs.log, s, rs.loadJoinAddrs, rs.engine) })
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
 	add("announcements", rs.announceVIPs)
 	add("address conflicts", func(ctx context.Context) error { return rs.lanWatcher.WatchAddressConflicts(ctx, rs.askForVIPs) })
-	add("ARP check", func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, s.Interface, s.VIPs) })
+	for _, device := range s.Interfaces() {
+		add("ARP check on "+device, func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, device, s.VIPsOn(device)) })
+	}
+	if rs.ownerMACs != nil {
+		add("owner's MACs", func(ctx context.Context) error { return rs.ownerMACs.Run(ctx, rs.engine.AnswersForVIPs) })
+	}
 	return append(all, rs.mode.tasks()...)
 }
 

@@ -161,7 +161,7 @@ func (ws *waitingShare) status(context.Context) (*api.Status, error) {
 // ownershipReport reports the share's plan, and that this director serves none of its buckets.
 func (ws *waitingShare) ownershipReport(context.Context) (*ownership.Report, error) {
 	s := ws.share.settings()
-	if len(s.VIPs) == 0 {
+	if !s.HasAddresses() {
 		return nil, ws.waitingError()
 	}
 	report := ownership.NewReport(s.Plan(), partition.Set{})

@@ -142,6 +142,11 @@ func (f *Filter) loadProgramsForInterfaces(c *partition.Change, slot uint8) (*eb
 	if here, _ := currentNetns(); here != f.netns {
 		return nil, errors.New("bpf: called outside the filter's network namespace")
 	}
+	for _, name := range f.cfg.FurtherInterfaces {
+		if _, err := f.resolveInterface(name); err != nil {
+			return nil, err
+		}
+	}
 	inside, err := f.resolveInterface(f.cfg.Interface)
 	if err == nil && f.cfg.Inside != nil {
 		inside, err = f.resolveInterface(f.cfg.Inside.Interface)

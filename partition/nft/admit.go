@@ -74,6 +74,8 @@ func (t *table) ingressChains(cfg *Config, s filterSecrets) []chain {
 			goTo(chainMovingBucket),
 		)})
 	}
+	// The copies are made first, because real servers' packets do not arrive on those interfaces.
+	chains = append(chains, cfg.copyToFurtherInterfaces(base)...)
 	if cfg.Inside != nil {
 		chains = append(chains, t.lvsNATChains(cfg, s, &base)...)
 	}
@@ -143,10 +145,10 @@ func (t *table) dropWithoutLeaseRule() exprs {
 	return rule(exprs{loadPayload(linkHeader, keyReg, 0, 6), notInSet(t.leasedMACs, keyReg)}, incrementCounter(counterNoLease), drop())
 }
 
-// setPacketHostChains returns the netdev table's chains: one for the LAN interface, and one
-// for the real servers' interface if that is another.
+// setPacketHostChains returns the netdev table's chains: one for each interface.
 func setPacketHostChains(cfg *Config, s filterSecrets) []chain {
 	all := []chain{setPacketHostChain("gate", cfg.Interface, s)}
+	all = append(all, cfg.copyToFurtherInterfaces(all[0])...)
 	if cfg.Inside != nil && cfg.Inside.Interface != cfg.Interface {
 		all = append(all, setPacketHostChain("gate_inside", cfg.Inside.Interface, s))
 	}
@@ -232,11 +234,7 @@ func (t *table) dropUnrelabeledChain(cfg *Config) chain {
 	for _, mac := range cfg.sharedMACs() {
 		c.rules = append(c.rules, rule(matchDstMAC(mac, expr.CmpOpEq), accept()))
 	}
-	devices := []string{cfg.Interface}
-	if in := cfg.Inside; in != nil && in.Interface != cfg.Interface {
-		devices = append(devices, in.Interface)
-	}
-	for _, device := range devices {
+	for _, device := range cfg.interfaces() {
 		var name [unix.IFNAMSIZ]byte
 		copy(name[:], device)
 		for _, f := range t.families {

@@ -19,6 +19,10 @@ type Config struct {
 	Name string
 	// Interface is the LAN interface of the virtual addresses.
 	Interface string
+	// FurtherInterfaces are treated like Interface, under the same lease: a packet for any virtual
+	// address is decided on each. They need Relabeled, and include neither Interface nor that of
+	// Inside.
+	FurtherInterfaces []string
 	// MAC is the shared MAC. It must be unicast, and belong to no interface unless Own is set.
 	MAC net.HardwareAddr
 	// Plan divides the flows, and must be the same on all directors.
@@ -151,6 +155,9 @@ func (c *Config) check() (*partition.Divider, error) {
 		return nil, fmt.Errorf("nft: %v is not the own MAC of %s, which is %v", c.MAC, c.Interface, ifi.HardwareAddr)
 	} else if own && !c.Own {
 		return nil, fmt.Errorf("nft: shared MAC %v is the own one of %s: it must belong to no interface", c.MAC, c.Interface)
+	}
+	if err := c.checkFurtherInterfaces(); err != nil {
+		return nil, err
 	}
 	if err := c.Inside.check(c, d); err != nil {
 		return nil, err

@@ -122,6 +122,7 @@
 //	stats.go            Stats and Buckets
 //	table.go            the sets, and the table as a whole
 //	admit.go            the chains at the hooks: ingress, gate and input
+//	interfaces.go       their copies for Config.FurtherInterfaces
 //	decide.go           the chains that find a packet's service, class and bucket
 //	family.go           the fields of IPv4 and IPv6, and the bucket's computation
 //	inside.go           the chains for real servers' packets under LVS-NAT

@@ -80,6 +80,7 @@ func (t *table) buildNFQueueChains(cfg *Config, s filterSecrets, native bool) {
 			rule(incrementCounter(counterAccepted), accept()),
 		}})
 	}
+	all = append(all, cfg.copyToFurtherInterfaces(ingress)...)
 	t.chains = append(append(all, ingress, input, judged, muted, dropResetBaseChain(goTo(muted.name))), t.leaseRenewalChains(cfg, s)...)
 	if cfg.Backstop {
 		backstop.rules = append(backstop.rules, t.exemptProbesFromDelayRules()...)

@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
-	"saru/internal/printable"
 	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
 )
@@ -155,12 +153,12 @@ func (p *page) addField(label, format string, args ...any) {
 func (st *Status) addOverview(p *page) {
 	p.addField("cluster", "%s, seen by %s", st.Cluster, st.shortenNamesIn(st.Node))
 	for i, s := range st.allShares() {
-		if len(s.Share.VIPs) == 0 {
+		if !s.Share.IsConfigured() {
 			continue
 		}
-		text := strings.Join(printable.Abbreviate(s.Share.VIPs), ", ")
-		if s.Share.Interface != "" {
-			text += " on " + s.Share.Interface + "; mode " + cmp.Or(st.shortenNamesIn(s.Share.modeText(s.Members)), s.Share.Mode)
+		text := s.Share.describeAddresses()
+		if s.Share.Interface != "" || s.Share.OnlyElects {
+			text += "; mode " + cmp.Or(st.shortenNamesIn(s.Share.modeText(s.Members)), s.Share.Mode)
 		}
 		if i >= maxShareColumns && s.Share.Owner == "" {
 			for _, n := range st.ListNodes(&s) {

@@ -113,6 +113,11 @@ type ShareStatus struct {
 	TrafficTarget string   `json:"target"`
 	HashedField   string   `json:"sense"`
 
+	// VIPsByInterface is set if the share has addresses on another interface than Interface.
+	VIPsByInterface map[string][]string `json:"addresses_by_interface,omitempty"`
+	// OnlyElects is true if the share has no address, and only elects an owner.
+	OnlyElects bool `json:"only_elects,omitempty"`
+
 	// Owner is the director that serves the share. It and the next three fields are set in
 	// mode single only.
 	Owner string `json:"owner,omitempty"`

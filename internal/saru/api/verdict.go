@@ -49,7 +49,7 @@ func (st *Status) decideWithoutReports() *verdict.Verdict {
 // VerdictInput returns what st shows of its own share. The caller adds the members' reports.
 func (st *Status) VerdictInput() *verdict.Share {
 	s := &verdict.Share{
-		ID: st.Share.ID, HasAddresses: len(st.Share.VIPs) > 0, HasSingleOwner: st.Share.Owner != "", UsesIPVS: st.Share.TrafficTarget != "local",
+		ID: st.Share.ID, HasAddresses: len(st.Share.VIPs) > 0, OnlyElects: st.Share.OnlyElects, HasSingleOwner: st.Share.Owner != "", UsesIPVS: st.Share.TrafficTarget != "local",
 		IsFrozen: st.PlannedMovesFrozen, TotalBuckets: st.Share.TotalBuckets,
 	}
 	switch st.State {

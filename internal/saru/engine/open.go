@@ -66,7 +66,7 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.UsesIPVS, e.newApplierAccess())
 	}
-	if s.UsesIPVS && len(s.VIPs) > 0 {
+	if s.UsesIPVS && s.HasAddresses() {
 		e.syncdBarriers = local.NewBarrierClient(c.Log, s.SyncdSocket, func(ctx context.Context, token uint64) {
 			e.queueCall(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
@@ -134,14 +134,14 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.coreConfig = membership.Config{
 		Node: s.NodeName, Incarnation: newIncarnation(), Cluster: s.ClusterName, Share: uint16(s.ID),
 		Shape: shape, Buckets: s.BucketCount, Lease: s.Lease, Interval: s.TickInterval(), Arm: s.KernelLease() / 3,
-		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.IsWitness, Voters: s.Voters, Host: hostID(), Frames: len(s.VIPs) > 0,
+		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.IsWitness, Voters: s.Voters, Host: hostID(), Frames: s.HasAddresses(),
 		// The hysteresis is minimal here, because package fault already delays faults.
 		Hysteresis: s.TickInterval(),
 	}
 	if s.DependsOnIPVSServices() && !s.IsWitness {
 		e.coreConfig.Base = s.ShapeWithoutServices()
 	}
-	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), len(s.VIPs) > 0 && !isOnInterface(s.BindAddr.Addr(), s.Interface)
+	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), s.HasAddresses() && !isOnInterface(s.BindAddr.Addr(), s.Interface)
 	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)

@@ -76,10 +76,16 @@ func FindDirectors(ctx context.Context, s *settings.Share, listed []netip.AddrPo
 // isShareAnswered reports whether another host answers ARP or neighbour discovery for a virtual
 // address. In every mode and release, a cluster that serves does so.
 func isShareAnswered(ctx context.Context, s *settings.Share) (bool, error) {
+	if !s.HasAddresses() {
+		return false, nil
+	}
+	// All addresses have one owner, so one interface is enough.
+	device := s.InterfaceOf(s.VIPs[0].Addr())
+	vips := s.VIPsOn(device)
 	var addrs []netip.Addr
-	for _, v := range s.VIPs[:min(len(s.VIPs), maxProbedAddresses)] {
+	for _, v := range vips[:min(len(vips), maxProbedAddresses)] {
 		addrs = append(addrs, v.Addr())
 	}
-	found, err := lan.Probe(ctx, s.Interface, addrs, addressProbeTimeout)
+	found, err := lan.Probe(ctx, device, addrs, addressProbeTimeout)
 	return len(found) > 0, err
 }

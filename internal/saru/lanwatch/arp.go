@@ -108,7 +108,7 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Pref
 		responder := w.describeARPResponder(&snap)
 		if responder == "" {
 			clear(check.missedRepliesByAddr)
-			w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceARP})
+			w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceARP, Subject: device})
 			continue
 		}
 		addrs := check.nextAddrs()
@@ -123,7 +123,9 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Pref
 		for _, a := range addrs {
 			check.recordResult(a, found[a] != nil)
 		}
-		w.Engine.SetFault(ctx, check.findFault(responder))
+		f := check.findFault(responder)
+		f.Subject = device
+		w.Engine.SetFault(ctx, f)
 	}
 	return nil
 }

@@ -191,6 +191,9 @@ func (w *Watcher) HandleVIPClaimUnlessFromDirector(addr netip.Addr, mac net.Hard
 
 // callUnlessDirector calls f in the engine's turn if no known director has mac.
 func (w *Watcher) callUnlessDirector(mac net.HardwareAddr, f func()) {
+	if w.OwnerMACs.Has(mac) {
+		return
+	}
 	w.Engine.LookUpDirector(mac, func(_ string, found bool) {
 		for _, p := range w.Gossip.Members() {
 			found = found || p.MAC == mac.String() || p.InsideMAC == mac.String()

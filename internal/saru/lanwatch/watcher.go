@@ -40,6 +40,8 @@ type Watcher struct {
 	// OnConflictEnded, unless nil, is called when no other host claims a virtual address any more.
 	// Clients may still have that host's MAC.
 	OnConflictEnded func()
+	// OwnerMACs is nil unless the share has further interfaces.
+	OwnerMACs *OwnerMACs
 
 	AddressConflicts AddressConflictList
 }

@@ -2,12 +2,14 @@ package preflight
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"saru/internal/config"
@@ -40,10 +42,10 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	if text := DescribeWrongKey(ctx, s); text != "" {
 		fmt.Fprintf(w, "WARNING        %s\n", text)
 	}
-	if len(s.VIPs) == 0 {
-		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")
+	if s.HasShare() {
+		fmt.Fprintf(w, "share          %s, lease %v\n", describeShare(s), s.Lease)
 	} else {
-		fmt.Fprintf(w, "share          %s on %s, MAC %v, %d buckets by %v, lease %v\n", settings.JoinVIPs(s.VIPs), s.Interface, s.MAC, s.BucketCount, s.HashedField, s.Lease)
+		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")
 	}
 	if in := s.RealServerSide; in != nil {
 		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.GatewayAddr, in.Interface, in.SharedMAC, settings.JoinVIPs(in.Networks))
@@ -53,12 +55,15 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	fmt.Fprintf(w, "nfqueue        %s\n", yesOrNo("yes", nft.ProbeQueues()))
 	printBPFSupport(w, cfg)
 	fmt.Fprintf(w, "IPVS           %s\n", yesOrNo(probeIPVS()))
-	if len(s.VIPs) > 0 {
+	if s.HasAddresses() {
 		printDroppingFirewallRules(w, s)
-		printFloodTestResult(w, s, printAddressOwners(w, s))
+		printFloodTestResult(w, s, printAddressOwners(w, s, s.Interface))
+		for _, device := range s.Interfaces()[1:] {
+			printAddressOwners(w, s, device)
+		}
 	}
 	for _, o := range cfg.Shares[1:] {
-		fmt.Fprintf(w, "share %-8d %s on %s, MAC %v, %d buckets by %v\n", o.ID, settings.JoinVIPs(o.VIPs), o.Interface, o.MAC, o.BucketCount, o.HashedField)
+		fmt.Fprintf(w, "share %-8d %s\n", o.ID, describeShare(o))
 	}
 	for _, share := range cfg.Shares {
 		if err := checkMachine(share); err != nil {
@@ -66,6 +71,18 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 		}
 	}
 	return nil
+}
+
+// describeShare names a share's addresses with their interfaces, and its buckets.
+func describeShare(s *settings.Share) string {
+	if s.OnlyElects() {
+		return "no address: it only elects an owner"
+	}
+	var places []string
+	for _, device := range s.Interfaces() {
+		places = append(places, fmt.Sprintf("%s on %s, MAC %v", cmp.Or(settings.JoinVIPs(s.VIPsOn(device)), "no address"), device, s.OwnMACOn(device)))
+	}
+	return fmt.Sprintf("%s, %d buckets by %v", strings.Join(places, "; "), s.BucketCount, s.HashedField)
 }
 
 // printBPFSupport prints whether backend bpf works here.
@@ -120,24 +137,24 @@ func printKeyLifetime(w io.Writer, cfg *settings.Config) {
 // advertisements.
 const addressProbeTimeout = 900 * time.Millisecond
 
-// printAddressOwners prints which hosts answer for the virtual addresses. It reports whether a
-// director already serves with the shared MAC.
-func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
+// printAddressOwners prints which hosts answer for the virtual addresses on device. It reports
+// whether a director already serves with the shared MAC.
+func printAddressOwners(w io.Writer, s *settings.Share, device string) (served bool) {
 	var ask []netip.Addr
-	for _, v := range s.VIPs {
+	for _, v := range s.VIPsOn(device) {
 		if v.IsSingleIP() {
 			ask = append(ask, v.Addr())
 		}
 	}
-	own, err := lan.VIPsOnInterface(s.Interface, s.VIPs)
+	own, err := lan.VIPsOnInterface(device, s.VIPsOn(device))
 	if err != nil {
 		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
 	}
 	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
 	for _, a := range slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] }) {
-		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, s.Interface, StrayVIPWarning)
+		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, device, StrayVIPWarning)
 	}
-	found, err := lan.Probe(context.Background(), s.Interface, ask, addressProbeTimeout)
+	found, err := lan.Probe(context.Background(), device, ask, addressProbeTimeout)
 	if err != nil {
 		fmt.Fprintf(w, "addresses      not checked: %v\n", err)
 		return false
@@ -145,7 +162,7 @@ func printAddressOwners(w io.Writer, s *settings.Share) (served bool) {
 	for _, a := range ask {
 		switch mac := found[a]; {
 		case mac == nil:
-			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for it\n", a, s.Interface)
+			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for it\n", a, device)
 		case s.Mode.UsesSharedMAC() && bytes.Equal(mac, s.SharedMAC):
 			served = true
 			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)

@@ -19,7 +19,7 @@ import (
 // lacks. It changes nothing, but must not be polled: it registers nftables hooks as a test,
 // and removing a hook makes the kernel drop the packets in all nfqueues.
 func CheckKernel(s *settings.Share) error {
-	if len(s.VIPs) == 0 {
+	if !s.HasAddresses() {
 		return nil
 	}
 	if err := probeFilterSupport(s.Backend); err != nil {

@@ -28,8 +28,11 @@ type lanAddresses struct {
 }
 
 func addressesByLAN(s *settings.Share) (all []lanAddresses) {
-	if len(s.VIPs) > 0 {
-		all = append(all, lanAddresses{"share.addresses", s.Interface, s.VIPs})
+	if !s.HasAddresses() {
+		return nil
+	}
+	for _, device := range s.Interfaces() {
+		all = append(all, lanAddresses{"share.addresses", device, s.VIPsOn(device)})
 	}
 	if in := s.RealServerSide; in != nil {
 		all = append(all, lanAddresses{"share.inside.address", in.Interface, []netip.Prefix{netip.PrefixFrom(in.GatewayAddr, in.GatewayAddr.BitLen())}})
@@ -41,7 +44,7 @@ func addressesByLAN(s *settings.Share) (all []lanAddresses) {
 // adds whatever keeps the share from starting now to s.MissingPrerequisites. It returns an
 // error only if waiting cannot help. It changes nothing in the kernel.
 func RecordMissingPrerequisites(s *settings.Share) error {
-	if len(s.VIPs) == 0 {
+	if !s.HasAddresses() {
 		return nil
 	}
 	found := []error{requireIPVS(s), requireInterfaceUp("lo")}

@@ -53,7 +53,7 @@ func DescribeWrongKey(ctx context.Context, s *settings.Share) string {
 // mode flood: the other modes send heartbeats as broadcasts, as any cluster on the LAN may.
 func hearsOnlyForeignFrames(s *settings.Share) bool {
 	ifi, err := net.InterfaceByName(s.Interface)
-	if err != nil || len(s.VIPs) == 0 || s.Mode.UsesOwnMAC() {
+	if err != nil || !s.HasAddresses() || s.Mode.UsesOwnMAC() {
 		return false
 	}
 	frames, err := transport.OpenFrameConn(ifi, s.MAC, s.Keys, transport.HeartbeatKeyPurpose)

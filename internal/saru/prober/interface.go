@@ -29,7 +29,7 @@ func (m *Monitor) reportWrongInterface(ctx context.Context) {
 	m.interfaceCheckedAt = now
 	hasRouter := func(is4 bool) bool { return m.neighbours.routerMAC(is4) != [6]byte{} }
 	// If the router on share.interface passes probes on to an address, it does so for clients too.
-	vips := slices.DeleteFunc(slices.Clone(m.settings.VIPs), func(v netip.Prefix) bool {
+	vips := slices.DeleteFunc(m.settings.VIPsOn(m.settings.Interface), func(v netip.Prefix) bool {
 		is4 := v.Addr().Is4()
 		return m.isAnsweredThroughRouter(is4) || now < routerProofTime && hasRouter(is4)
 	})

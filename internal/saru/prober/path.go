@@ -144,6 +144,12 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 	if p.sourceAddr, p.disabledReason = p.findSourceAddr(s), ""; !p.sourceAddr.IsValid() {
 		p.disabledReason = "no address of its own on " + s.Interface
 	}
+	// The servers or the firewall may admit the clients of another interface's addresses only there.
+	vips := s.VIPsOn(s.Interface)
+	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Addr().Is4() == p.is4 }) {
+		p.targets, p.disabledReason = nil, "probes are sent on "+s.Interface+", which has no such virtual address"
+		return
+	}
 	// A reply is a martian only where the virtual address is local.
 	if p.is4 && s.OwnerNetwork == nil && lan.LogsMartians(s.Interface) {
 		p.sourceAddr, p.disabledReason = netip.Addr{}, "net.ipv4.conf."+s.Interface+".log_martians or net.ipv4.conf.all.log_martians is 1, so the kernel would log every reply; set both to 0"
@@ -165,7 +171,7 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 			return
 		}
 	}
-	if p.targets = p.selectTargets(s.VIPs, all, s.ProbePorts); len(p.targets) == 0 {
+	if p.targets = p.selectTargets(vips, all, s.ProbePorts); len(p.targets) == 0 {
 		p.disabledReason = "every port of the virtual addresses may be persistent in IPVS, or have a limit of connections"
 	}
 }

@@ -22,7 +22,9 @@ func (f *File) validateRealServerSide(s *Share) (err error) {
 	}
 	out := &RealServerSide{Interface: in.Interface}
 	switch {
-	case len(s.VIPs) == 0:
+	case s.OnlyElects():
+		return config.Invalidf("share.inside: LVS-NAT needs a virtual address; name share.addresses, or remove the section")
+	case !s.HasShare():
 		return config.Invalidf("share.inside: there is no share; name share.addresses, or remove the section")
 	case !s.UsesIPVS:
 		return config.Invalidf("share.inside: LVS-NAT needs share.target = \"ipvs\"; remove the section, or change the target")

@@ -57,11 +57,8 @@ func checkLocalAddress(key string, a netip.Addr) error {
 // validateInterface returns the LAN interface that key names. For a missing interface it
 // returns a placeholder without a MAC address.
 func (s *Share) validateInterface(key, name string) (*net.Interface, error) {
-	// The kernel refuses such names (dev_valid_name in net/core/dev.c), and invisible
-	// characters come from pasted text.
-	wrong := func(c rune) bool { return !unicode.IsPrint(c) || strings.ContainsRune("/: ", c) }
-	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, wrong) {
-		return nil, config.Invalidf("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
+	if err := checkInterfaceName(key, name); err != nil {
+		return nil, err
 	}
 	ifi, err := lookUpInterface(key, name)
 	if err != nil {
@@ -71,6 +68,16 @@ func (s *Share) validateInterface(key, name string) (*net.Interface, error) {
 		return nil, config.Invalidf("%s = %q: not an Ethernet interface; name the interface of that LAN", key, name)
 	}
 	return ifi, nil
+}
+
+func checkInterfaceName(key, name string) error {
+	// The kernel refuses such names (dev_valid_name in net/core/dev.c), and invisible
+	// characters come from pasted text.
+	wrong := func(c rune) bool { return !unicode.IsPrint(c) || strings.ContainsRune("/: ", c) }
+	if name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsFunc(name, wrong) {
+		return config.Invalidf("%s = %q: not the name of an interface; use one that 'ip link' lists, such as \"eth0\"", key, name)
+	}
+	return nil
 }
 
 // lookUpInterface returns the LAN interface that key names, if it exists and is usable.

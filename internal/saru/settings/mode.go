@@ -167,5 +167,5 @@ func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 // DependsOnIPVSServices reports whether the filter depends on the services in IPVS. A single
 // owner divides nothing, and needs only the real servers' ports under LVS-NAT.
 func (s *Share) DependsOnIPVSServices() bool {
-	return s.UsesIPVS && len(s.VIPs) > 0 && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
+	return s.UsesIPVS && s.HasAddresses() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
 }

@@ -34,9 +34,9 @@ func (s *Share) addRealServerSide(p *partition.Plan) {
 }
 
 // OutboundVIP returns the virtual address that is the source of the flows that real servers
-// begin.
+// begin. One on share.interface is preferred, since those flows leave towards the clients.
 func (s *Share) OutboundVIP() netip.Addr {
-	for _, v := range s.VIPs {
+	for _, v := range slices.Concat(s.VIPsOn(s.Interface), s.VIPs) {
 		if v.IsSingleIP() && v.Addr().Is4() == s.RealServerSide.GatewayAddr.Is4() {
 			return v.Addr()
 		}
@@ -57,6 +57,10 @@ func (s *Share) Shape() uint64 {
 	// NewDivider fails only if there is no share, or if validation refuses it.
 	if d, err := partition.NewDivider(s.Plan()); err == nil {
 		plan = d.Shape()
+	}
+	if s.OnlyElects() {
+		// This keeps a mere member out, which would take the share and run nothing.
+		plan = fmt.Sprint("no address ", s.BucketCount)
 	}
 	h := sha256.New()
 	mac := s.MAC.String()
@@ -106,7 +110,7 @@ func (s *Share) FilterConfig() nft.Config {
 		c.ResetDelay = s.TCPResetDelay
 	}
 	if s.Mode.RewritesDestinationMAC() {
-		c.MAC, c.Relabeled = s.SharedMAC, true
+		c.MAC, c.Relabeled, c.FurtherInterfaces = s.SharedMAC, true, s.FurtherInterfaces()
 	} else if s.Mode.UsesOwnMAC() && s.Mode.UsesSharedMAC() {
 		c.Flooded = s.SharedMAC
 	}

@@ -33,7 +33,7 @@ type Share struct {
 	Voters []membership.NodeID
 
 	ID int
-	// VIPs is empty for a node that is only a member of the cluster.
+	// VIPs is empty for a node that is only a member of the cluster, and if the share OnlyElects.
 	VIPs         []netip.Prefix
 	Interface    string
 	HashedField  partition.Sense
@@ -98,6 +98,8 @@ type Share struct {
 	AllShareIDs []int
 	// indexInConfig is the share's position in Config.Shares.
 	indexInConfig int
+	// macByFurtherInterface has the own MAC of each of Interfaces but share.interface.
+	macByFurtherInterface map[string]net.HardwareAddr
 }
 
 // A RealServerSide is the real servers' side of a share, under LVS-NAT.
@@ -154,5 +156,5 @@ func (s *Share) quorumWarning() string {
 // ExpectsDaemon reports whether control.expect names a daemon. A node that serves no clients
 // needs none, although it may have a copy of the directors' file.
 func (s *Share) ExpectsDaemon(name string) bool {
-	return len(s.VIPs) > 0 && slices.Contains(s.File.Control.ExpectedDaemons, name)
+	return s.HasShare() && slices.Contains(s.File.Control.ExpectedDaemons, name)
 }

@@ -195,7 +195,10 @@ func (f *File) validateShare(s *Share) (err error) {
 	if err := s.checkNoDirectorAddress(); err != nil {
 		return err
 	}
-	if len(s.VIPs) == 0 {
+	if s.OnlyElects() {
+		return f.validateElectingShare(s)
+	}
+	if !s.HasShare() {
 		return nil
 	}
 	s.Interface = f.Share.Interface
@@ -207,6 +210,9 @@ func (f *File) validateShare(s *Share) (err error) {
 		return err
 	}
 	if err := f.validateMACs(s, ifi); err != nil {
+		return err
+	}
+	if err := s.validateFurtherInterfaces(); err != nil {
 		return err
 	}
 	_, err = partition.NewDivider(s.Plan())
@@ -236,7 +242,7 @@ func (f *File) validateControl(s *Share) error {
 func (f *File) loadKeys(s *Share) (err error) {
 	if f.Cluster.KeyFile != "" {
 		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
-	} else if len(s.JoinAddrs) > 0 || len(s.VIPs) > 0 {
+	} else if len(s.JoinAddrs) > 0 || s.HasShare() {
 		return config.Invalidf("cluster.key_file is not set: make one with 'saru keygen' and name it here; use the same key on every node")
 	} else {
 		s.Keys, err = seal.ParseKeyring([]byte(seal.NewKey()))

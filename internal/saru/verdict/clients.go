@@ -25,7 +25,7 @@ func (s *Share) findClientProblems() (all []Problem) {
 			Kind: KindShareNotRunning, Level: NotServed, Directors: []string{self.Name},
 			Effect: "clients get nothing here", Cause: s.NotRunningReason,
 		}}
-	case !s.HasAddresses && !self.IsWitness:
+	case !s.HasAddresses && !s.OnlyElects && !self.IsWitness:
 		return []Problem{{
 			Kind: KindNoAddresses, Level: NotServed, Directors: []string{self.Name},
 			Effect: "clients get nothing here", Cause: "no addresses are configured in [share]", Remedy: "set share.addresses and share.interface",

@@ -24,6 +24,8 @@ type Share struct {
 	// NotRunningReason is set if the share waits to start on this director, or does not answer.
 	NotRunningReason string
 	HasAddresses     bool
+	// OnlyElects means that the share has no address on purpose.
+	OnlyElects bool
 	// HasSingleOwner is true in mode single, and UsesIPVS unless the directors answer clients
 	// themselves.
 	HasSingleOwner, UsesIPVS bool
