@@ -3,6 +3,7 @@ package ldirectord
 import (
 	"cmp"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -106,6 +107,21 @@ func (r *reader) readForwardingMethod(d directive, word string) (string, bool) {
 
 var requestReceivePattern = regexp.MustCompile(`"(.*)"\s*[,\s]\s*"(.*)"`)
 
+var commaBeforeRequestPattern = regexp.MustCompile(`,\s\s`)
+
+// dropSkippedText removes the words behind a real server's method that ldirectord passes over
+// as it searches for the weight, as in "gate weight 5".
+func (r *reader) dropSkippedText(d directive, words []string) []string {
+	method := wordPattern.FindString(words[0])
+	weight := 1 + slices.IndexFunc(words[1:], func(word string) bool { return leadingDigits.FindString(word) == word })
+	skipped := words[1:max(weight, 1)]
+	if weight == 0 || method == words[0] && len(skipped) == 0 || slices.ContainsFunc(skipped, func(word string) bool { return strings.Contains(word, ":") }) {
+		return append([]string{method}, words[1:]...)
+	}
+	r.Remarkf(d.at, "%s: the text before %q is ignored, as in ldirectord", d.name, words[weight])
+	return append([]string{method}, words[weight:]...)
+}
+
 // readRealServer parses: ADDRESS gate|masq|ipip [WEIGHT] ["REQUEST", "RECEIVE"] [l:N] [u:N].
 func (r *reader) readRealServer(d directive, e requestReceive) (_ settings.Server, _ requestReceive, ok bool) {
 	address, rest := r.cutAddress(d)
@@ -115,11 +131,13 @@ func (r *reader) readRealServer(d directive, e requestReceive) (_ settings.Serve
 	}
 	if m := requestReceivePattern.FindStringSubmatch(rest); m != nil {
 		e, rest = requestReceive{m[1], m[2]}, strings.Replace(rest, m[0], " ", 1)
+		rest = commaBeforeRequestPattern.ReplaceAllString(rest, " ")
 	}
 	words := strings.FieldsFunc(rest, settings.IsBlank)
 	if len(words) == 0 {
 		words = []string{""}
 	}
+	words = r.dropSkippedText(d, words)
 	if s.ForwardingMethod, ok = r.readForwardingMethod(d, words[0]); !ok {
 		return s, e, false
 	}

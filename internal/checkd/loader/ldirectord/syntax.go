@@ -23,6 +23,13 @@ var (
 		emailalertstatus failurecount fallback fallback6 fallbackcommand negotiatetimeout quiescent smtp`)
 )
 
+var (
+	// Of these values ldirectord reads the first word, whatever surrounds it.
+	oneWordDirectives = strings.Fields("checktype httpmethod protocol scheduler service")
+	// These values are taken whole, so a wrong quote would become part of them.
+	textDirectives = strings.Fields("callback checkcommand database fallbackcommand load logfile login passwd receive request secret")
+)
+
 // A directive is a line "name = value". The zero value stands for a missing one.
 type directive struct {
 	at          settings.FileLine
@@ -84,14 +91,34 @@ func (r *reader) parseDirective(at settings.FileLine, line string) (directive, b
 		r.Errorf(at, `this line is not a directive; write name=value, or begin a comment with "#"`)
 		return d, false
 	}
-	if d.value = r.unquote(d); d.value == "" && d.name != "comment" && d.name != "servicename" && d.name != "virtualhost" {
+	if slices.Contains(oneWordDirectives, d.name) {
+		d.value = r.firstWord(d)
+	} else {
+		d.value = r.unquote(d)
+	}
+	switch {
+	case d.value != "" || d.name == "comment" || d.name == "servicename" || d.name == "virtualhost":
+	case strings.HasPrefix(d.name, "virtual") || strings.HasPrefix(d.name, "real"):
 		r.Errorf(at, "%s has no value", d.name)
+		return d, false
+	default:
+		r.Remarkf(at, "%s has no value and is ignored", d.name)
 		return d, false
 	}
 	if why := ignoredDirectives[d.name]; why != "" {
 		r.Remarkf(at, "%s is not taken: %s", d.name, why)
 	}
 	return d, true
+}
+
+var wordPattern = regexp.MustCompile(`\w[\w-]*`)
+
+func (r *reader) firstWord(d directive) string {
+	word := wordPattern.FindString(d.value)
+	if word != "" && word != strings.Trim(d.value, `"`) {
+		r.Remarkf(d.at, "%s is read as %s", d.name, word)
+	}
+	return word
 }
 
 const quoteChars = `"“”„`
@@ -112,14 +139,23 @@ func cutComment(line string) string {
 // unquote returns the text from the first quote to the last. Nothing in it is escaped.
 func (r *reader) unquote(d directive) string {
 	first, size := utf8.DecodeRuneInString(d.value)
-	if strings.ContainsRune("'‘’", first) && d.name != "comment" && d.name != "servicename" {
+	switch {
+	case !strings.ContainsRune("'‘’", first) || d.name == "comment" || d.name == "servicename":
+	case slices.Contains(textDirectives, d.name) && !strings.HasSuffix(d.name, "command"):
 		r.Errorf(d.at, `%s: use double quotes`, d.name)
+	default:
+		r.Remarkf(d.at, "%s has single quotes; read as double ones", d.name)
+		return strings.Trim(d.value, "'‘’")
 	}
 	if !strings.ContainsRune(quoteChars, first) || d.name == "emailalertfrom" && strings.HasSuffix(d.value, ">") {
 		return d.value
 	}
 	rest := d.value[size:]
 	end := strings.LastIndexAny(rest, quoteChars)
+	if end < 0 && !slices.Contains(textDirectives, d.name) {
+		r.Remarkf(d.at, "%s lacks its closing quote; read to the end of the line", d.name)
+		return rest
+	}
 	if end < 0 {
 		r.Errorf(d.at, "%s lacks its closing quote", d.name)
 		return d.value
@@ -133,15 +169,18 @@ func (r *reader) unquote(d directive) string {
 	return rest[:end]
 }
 
-var leadingDigits = regexp.MustCompile(`^\d+`)
+var (
+	leadingDigits = regexp.MustCompile(`^\d+`)
+	digitsPattern = regexp.MustCompile(`\d+`)
+)
 
-// readNumber returns the value of d, or 0 if d is missing. As in ldirectord, text may follow
+// readNumber returns the value of d, or 0 if d is missing. As in ldirectord, text may surround
 // the digits.
 func (r *reader) readNumber(d directive, least, most int) int {
 	if d.value == "" {
 		return 0
 	}
-	text := leadingDigits.FindString(d.value)
+	text := digitsPattern.FindString(d.value)
 	n, err := strconv.Atoi(text)
 	if err != nil || n < least || n > most {
 		r.Errorf(d.at, "%s=%s: use a number from %d to %d", d.name, d.value, least, most)
