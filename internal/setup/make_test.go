@@ -166,7 +166,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 			"!source =", "source 10.9.0.2 is not taken",
 		}},
 		"global effects": {disk: fakeDisk{"k": "net_namespace a\nglobal_defs {\nvrrp_notify_fifo /f\nstartup_script /s\n}\n" + vrrp}, r: k, want: []string{
-			"k:1: net_namespace", "k:3: vrrp_notify_fifo", "k:4: startup_script",
+			"k:1: TO DO: net_namespace", "k:3: TO DO: vrrp_notify_fifo", "k:4: TO DO: startup_script",
 		}},
 		"priorities":            {r: Request{VirtualAddrs: vip, Peers: peer, Mode: "single"}, want: []string{"set share.prefer"}},
 		"services without IPVS": {disk: fakeDisk{"k": vrrp + virtualServer}, r: Request{ConvertFrom: "k", Target: targetLocal}, want: []string{"services are not taken"}},

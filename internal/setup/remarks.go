@@ -5,10 +5,11 @@ import (
 	"strings"
 
 	checks "saru/internal/checkd/settings"
+	"saru/internal/keywords"
 )
 
 // taskPrefix begins a remark that asks the operator to do something. All other remarks inform.
-const taskPrefix = "TO DO: "
+const taskPrefix = keywords.TaskPrefix
 
 // addTaskf adds a remark about something without which the service is not the same as before.
 func (s *importedConfig) addTaskf(at checks.FileLine, format string, args ...any) {
@@ -22,7 +23,7 @@ func (s *importedConfig) addRemarkf(file, format string, args ...any) {
 // sortedRemarks returns the remarks in the order of the files, but with the tasks last.
 func (s *importedConfig) sortedRemarks() []string {
 	var facts, tasks []string
-	for _, remark := range s.Remarks() {
+	for _, remark := range slices.Concat(s.checkdRemarks, s.Remarks()) {
 		if strings.Contains(remark, ": "+taskPrefix) {
 			tasks = append(tasks, remark)
 		} else {

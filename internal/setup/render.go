@@ -179,10 +179,7 @@ func (p *clusterSpec) renderCheckdTOML(key string) ([]byte, error) {
 	if len(p.directors) > 1 {
 		p.checkdConfig.Cluster.Peers, p.checkdConfig.Cluster.KeyFile = toStrings(p.directors), key
 	}
-	if len(p.checkdRemarks) > 0 {
-		p.addRemarkf(checkdFileName, "its first lines list the statements that checkd does not take")
-	}
-	body, err := p.checkdConfig.EncodeTOML(p.checkdRemarks)
+	body, err := p.checkdConfig.EncodeTOML(nil)
 	return append(newTOMLWriter(checkdFileName).Bytes(), body...), err
 }
 

@@ -34,7 +34,7 @@ type importedConfig struct {
 	checkdConfig *checks.File
 	// services are the validated services of checkdConfig.
 	services []health.Service
-	// checkdRemarks become the comments at the top of checkd.toml.
+	// checkdRemarks are the remarks of checkd's readers on the old configuration.
 	checkdRemarks []string
 }
 
@@ -88,7 +88,9 @@ func (s *importedConfig) readFile(ctx context.Context, m *Machine, name string) 
 	if err != nil {
 		return config.Invalidf("--from: %w; name a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or %q", err, fromKernelTable)
 	}
-	r, err := m.Load(ctx, name)
+	l := m.Loader
+	l.ReplacesVRRP = true
+	r, err := l.Load(ctx, name)
 	if err != nil {
 		return err
 	}

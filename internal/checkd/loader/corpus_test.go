@@ -100,12 +100,12 @@ func TestCorpusGivesTheSameTablesAsLdirectord(t *testing.T) {
 func TestKeepalivedCorpusLoadsOrIsRefusedAsExpected(t *testing.T) {
 	refused := map[string][]string{
 		"07": {"FNAT", "local_address_group", "syn_proxy"},
-		"22": {"<NETMASK>", "<ip>", `HTTP_GET: unexpected "|"`},
-		"23": {`virtual_server lacks its "{"`},
+		"22": {"<ip>"},
 	}
 	sizes := map[string]string{
 		"01": "1/3", "02": "1/1", "03": "1/1", "04": "1/3", "06": "1/2", "08": "1/1", "09": "1/1", "11": "1/2", "12": "13/26",
 		"13": "1/1", "14": "1/10", "15": "1/1", "17": "1/1", "18": "0/0", "19": "1/1", "20": "1/1", "21": "1/2",
+		"23": "1/1",
 	}
 	eachInCorpus(t, "keepalived/*.conf", refused, func(t *testing.T, _, number string, r *LoadedConfig) {
 		if countServicesAndServers(r) != sizes[number] {

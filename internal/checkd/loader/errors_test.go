@@ -73,16 +73,12 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{virtual + `passwd hunter2`, "f:2: this line is not a directive"},
 		{"checktimeout=0|quiescent=maybe", "f:1: checktimeout=0: use a number from 1 to 2147483647\nf:2: quiescent=maybe"},
 
-		{block + "}", `f:1: virtual_server lacks its "}"`},
-		{block + "}|}|}", `f:5: unexpected "}"`},
-		{"virtual_server 10.0.0.1 80", `f:1: virtual_server lacks its "{"`},
-		{block + "weight x|}|}", "f:3: weight"},
 		{block + "lb_kind FNAT|}|}", "f:3: lb_kind FNAT"},
 		{block + "~SEQ(i,1,2) x|}|}", "f:3: ~SEQ"},
 		{block + "$A=${A}${A}|$A", "f:4: includes or parameters expand too far"},
 		{"include f|include f", "f:1: includes or parameters expand too far"},
 		{block + "\x1b[1mweight 2|}|}", "contains a control character"},
-		{"include gone", "f:1: include: open gone"},
+		{block + "}|}|includer gone", "f:5: include: open gone"},
 
 		{watch + "interval 5", "f:3: interval"},
 		{watch + "period|alret lvs.alert", `f:4: unknown keyword; did you mean "alert"?`},

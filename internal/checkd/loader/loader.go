@@ -32,6 +32,8 @@ type Loader struct {
 	// IsImporting is true if another program's file is read to be written as TOML, by "checkd
 	// import". See settings.File.IsImporting.
 	IsImporting bool
+	// ReplacesVRRP is true for "saru init". See settings.File.ReplacesVRRP.
+	ReplacesVRRP bool
 
 	// SkipDNSServers leaves the names with resolve= without servers. The daemon sets it,
 	// because it looks those names up itself.
@@ -97,7 +99,7 @@ func (l *Loader) readNonEmpty(name string) ([]byte, error) {
 }
 
 func (l *Loader) parse(name, format string, text []byte, report *settings.Report) (*settings.File, error) {
-	f := &settings.File{SectionOrigin: settings.SectionOrigin{Start: settings.FileLine{File: name}}, IsImporting: l.IsImporting}
+	f := &settings.File{SectionOrigin: settings.SectionOrigin{Start: settings.FileLine{File: name}}, IsImporting: l.IsImporting, ReplacesVRRP: l.ReplacesVRRP}
 	switch format {
 	case FormatTOML:
 		return settings.Parse(name, text)

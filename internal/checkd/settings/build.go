@@ -104,7 +104,7 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 			b.Remarkf(c.section.Start, "no server uses check %q", name)
 		}
 	}
-	if len(f.Services) == 0 {
+	if len(f.Services) == 0 && !f.ReplacesVRRP {
 		b.Remarkf(FileLine{File: f.Start.File}, "there is no virtual service")
 	}
 	s := b.collectDNSNames(f)

@@ -2,6 +2,8 @@ package keepalived
 
 import (
 	"cmp"
+	"math"
+	"regexp"
 	"strings"
 	"time"
 
@@ -13,7 +15,7 @@ import (
 func (r *reader) readChecks(real *statement) (names []string) {
 	for _, n := range real.childrenNamed("TCP_CHECK", "HTTP_GET", "SSL_GET", "SMTP_CHECK", "DNS_CHECK", "MISC_CHECK", "UDP_CHECK", "PING_CHECK") {
 		if len(n.args) > 0 {
-			r.Errorf(n.at, `%s: unexpected %q; write "{" after the checker's name`, n.name, n.arg(0))
+			r.Remarkf(n.at, "%s: the text after the checker's name is ignored, as in keepalived", n.name)
 		}
 		add := func(block *statement, kind string, p health.Protocol) {
 			c := r.readCommonOptions(block, n.name)
@@ -28,6 +30,10 @@ func (r *reader) readChecks(real *statement) (names []string) {
 		case "UDP_CHECK":
 			add(n, "udp", r.readUDP(n))
 		case "MISC_CHECK":
+			if n.lastChild("misc_path").arg(0) == "" {
+				r.Remarkf(n.at, "a MISC_CHECK without misc_path is left out, as in keepalived")
+				continue
+			}
 			add(n, "program", r.readProgram(n))
 		case "DNS_CHECK":
 			add(n, "dns", &health.DNS{Name: r.readText(n.lastChild("name")), Type: strings.ToUpper(cmp.Or(r.readText(n.lastChild("type")), "SOA"))})
@@ -51,8 +57,11 @@ func (r *reader) readChecks(real *statement) (names []string) {
 // subBlocksOrSelf returns the inner blocks that each become a check, or else the checker
 // itself.
 func (r *reader) subBlocksOrSelf(checker *statement, name string) []*statement {
-	if found := r.childBlocks(checker, name); len(found) > 0 {
+	if found := checker.childrenNamed(name); len(found) > 0 {
 		return found
+	}
+	if name == "url" {
+		r.Remarkf(checker.at, "%s has no url and is run all the same; keepalived leaves it out", checker.name)
 	}
 	return []*statement{checker}
 }
@@ -61,27 +70,55 @@ func (r *reader) subBlocksOrSelf(checker *statement, name string) []*statement {
 func (r *reader) readCommonOptions(n *statement, checker string) *settings.Check {
 	c := &settings.Check{SectionOrigin: settings.SectionOrigin{Start: n.at}}
 	retry := n.findInherited("retry", "nb_get_retry")
-	if retry != nil && retry.name == "nb_get_retry" && !strings.HasSuffix(retry.parent.name, "_GET") {
-		r.Remarkf(retry.at, "nb_get_retry is read as retry; keepalived ignores it here")
-	}
 	interval := r.readSeconds(n.findInherited("delay_loop"), time.Minute)
 	retries := uint32(1)
 	switch checker {
 	case "DNS_CHECK":
 		retries = 3
 	case "MISC_CHECK":
-		c.SetTiming(interval, r.readSeconds(n.lastChild("misc_timeout"), interval), 1+int(r.readNumber(retry, 16, 0)))
+		r.setTiming(c, n, interval, r.readSeconds(n.lastChild("misc_timeout"), interval), r.readNumber(retry, 16, 0))
 		return c
 	}
-	c.SetTiming(interval, r.readSeconds(n.findInherited("connect_timeout"), 5*time.Second), 1+int(r.readNumber(retry, 16, retries)))
+	r.setTiming(c, n, interval, r.readSeconds(n.findInherited("connect_timeout"), 5*time.Second), r.readNumber(retry, 16, retries))
 	c.Address, c.Port = r.readText(n.findInherited("connect_ip")), uint16(r.readNumber(n.findInherited("connect_port"), 16, 0))
 	c.Interface, c.Mark = r.readText(n.findInherited("bind_if")), r.readNumber(n.findInherited("fwmark"), 32, 0)
-	if source := n.findInherited("bindto"); source != nil {
+	if source := n.findInherited("bindto"); r.readText(source) != "" {
 		c.Source = settings.StringList{r.readText(source)}
 		c.RecordKeyLine("source", source.at)
 	}
 	return c
 }
+
+// setTiming sets the timing of a check. keepalived retries after delay_before_retry, while checkd
+// has only one interval. An import keeps the time for which a server may fail before it is down.
+func (r *reader) setTiming(c *settings.Check, n *statement, interval, timeout time.Duration, retries uint32) {
+	const shortestInterval, mostRetries = time.Second, 999
+	fall := 1 + int(retries)
+	if delay := n.findInherited("delay_before_retry"); delay != nil && retries > 0 {
+		pause := min(shortestInterval, interval)
+		if strings.Trim(delay.arg(0), "0.") != "" {
+			pause = max(pause, r.readSeconds(delay, interval))
+		}
+		switch {
+		case pause == interval:
+		case !r.file.IsImporting:
+			r.Remarkf(delay.at, `delay_before_retry is not taken: retries follow at the check's interval; "checkd import" converts it`)
+		case pause > interval:
+			fall = 1 + int(min(math.Ceil(float64(retries)*float64(pause)/float64(interval)), mostRetries))
+		default:
+			if interval > 2*pause {
+				r.Remarkf(delay.at, "delay_before_retry becomes the check's interval, so servers are checked every %v instead of every %v", pause, interval)
+			}
+			interval = pause
+		}
+	}
+	c.SetTiming(interval, timeout, fall)
+}
+
+var (
+	digestPattern = regexp.MustCompile(`^[[:xdigit:]]{32}$`)
+	statusPattern = regexp.MustCompile(`^[1-5]\d\d(-[1-5]\d\d)?$`)
+)
 
 var regexFlags = map[string]string{"caseless": "(?i)", "dotall": "(?s)", "multiline": "(?m)", "ungreedy": "(?U)"}
 
@@ -91,7 +128,17 @@ func (r *reader) readHTTP(url *statement, tls *health.TLS) *health.HTTP {
 		MD5: r.readText(url.lastChild("digest")), Expect: r.readText(url.lastChild("regex")), TLS: tls,
 	}
 	for _, n := range url.childrenNamed("status_code") {
-		p.Status = strings.TrimSpace(p.Status + " " + strings.Join(n.args, " "))
+		for _, code := range n.args {
+			if statusPattern.MatchString(code) {
+				p.Status = strings.TrimSpace(p.Status + " " + code)
+			} else {
+				r.Remarkf(n.at, "status_code %q is no status and is ignored, as in keepalived", code)
+			}
+		}
+	}
+	if p.MD5 != "" && !digestPattern.MatchString(p.MD5) {
+		p.MD5 = ""
+		r.Remarkf(url.lastChild("digest").at, "digest is not 32 hexadecimal digits and is ignored, as in keepalived")
 	}
 	if p.Expect == "" {
 		return p

@@ -1,7 +1,7 @@
 // Package keepalived reads the virtual servers of keepalived.conf. The reference is
 // keepalived.conf(5) of version 2.2.7.
 //
-// What must hold: every statement is taken or gets a remark. The reader marks the
-// statements that it uses and reports all others, so it needs no list of them.
-// Unbalanced braces and unusable values are errors, although keepalived only warns.
+// What must hold: every statement is taken, is harmless or gets a remark, as the table in
+// package keywords says. What keepalived only warns of, such as unbalanced braces and unusable
+// values, is a remark too. Only an address that is none, and the keywords of DPVS, are errors.
 package keepalived

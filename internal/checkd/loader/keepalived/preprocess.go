@@ -1,6 +1,8 @@
 package keepalived
 
 import (
+	"errors"
+	"io/fs"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -89,7 +91,7 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 		if (id == p.configID) != negated {
 			p.processLine(at, line[len(condition):], depth+1)
 		} else {
-			p.Remarkf(at, "%s is not taken: the configuration id is %q; see --id", condition, p.configID)
+			p.Remarkf(at, "%s is not taken: the configuration id is %q, from the host name or checkd's --id", condition, p.configID)
 		}
 		return
 	}
@@ -111,13 +113,14 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 		return
 	}
 	words, ok := splitWords(strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!"))
+	if !ok {
+		p.Remarkf(at, "a quote is missing or typographic, and is read as keepalived reads it; use two plain ones")
+	}
 	switch {
-	case !ok:
-		p.Errorf(at, "a quote is missing or typographic; use two plain ones")
-	case len(words) == 2 && slices.Contains(includeKeywords, words[0].text):
-		p.include(at, words[1].text, depth+1)
+	case len(words) >= 2 && slices.Contains(includeKeywords, words[0].text):
+		p.include(at, words[0].text, words[1].text, depth+1)
 	default:
-		p.addLine(at, words)
+		p.readLine(at, words)
 	}
 }
 
@@ -137,7 +140,7 @@ func (p *preprocessor) substituteParameters(at settings.FileLine, line string) s
 	})
 }
 
-func (p *preprocessor) include(at settings.FileLine, pattern string, depth int) {
+func (p *preprocessor) include(at settings.FileLine, keyword, pattern string, depth int) {
 	if strings.Contains(pattern, "{") {
 		p.Errorf(at, "include %s: braces are not supported; write one include for each alternative", pattern)
 		return
@@ -158,7 +161,10 @@ func (p *preprocessor) include(at settings.FileLine, pattern string, depth int) 
 		}
 	}
 	for _, name := range names {
-		if text, err := p.files.ReadFile(name); err != nil {
+		if text, err := p.files.ReadFile(name); errors.Is(err, fs.ErrNotExist) && keyword == "include" {
+			// Only the keyword's other forms make keepalived insist on the file.
+			p.Remarkf(at, "include %s matches no file", pattern)
+		} else if err != nil {
 			p.Errorf(at, "include: %v", err)
 		} else if p.countExpandedBytes(at, depth, len(text)) {
 			p.processFile(name, text, depth)

@@ -3,26 +3,10 @@ package keepalived
 import (
 	"cmp"
 	"strings"
-	"unicode"
 
 	"saru/health"
 	"saru/internal/checkd/settings"
 )
-
-// ignoredStatements has the reason for some of the statements that have no counterpart.
-var ignoredStatements = map[string]string{
-	"alpha":                "a new server always waits for its first check",
-	"warmup":               "a new server always waits for its first check",
-	"omega":                `use an alert with on = "stop"`,
-	"delay_before_retry":   "retries follow at the check's interval, so consider a shorter one",
-	"ha_suspend":           "all directors are active",
-	"enable_sni":           "the virtual host is always the server name",
-	"nat_mask":             "keepalived ignores it too",
-	"virtual_server_group": "no virtual server uses it",
-	"vrrp_instance":        "virtual addresses belong in saru.toml",
-	"BFD_CHECK":            "the server counts as up unless another check fails",
-	"FILE_CHECK":           "the server counts as up unless another check fails",
-}
 
 type reader struct {
 	*settings.Report
@@ -35,13 +19,9 @@ type reader struct {
 // Read adds the virtual servers of the file called name to f, and reports errors and
 // remarks. Lines that begin with "@" are compared with id.
 func Read(f *settings.File, name string, text []byte, id string, files Files, report *settings.Report) {
-	root := new(statement)
-	p := preprocessor{treeBuilder: &treeBuilder{report, root}, configID: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-	if p.processFile(name, text, 0); p.hasExceededLimits {
+	root := parseFile(name, text, id, files, report)
+	if root == nil {
 		return
-	}
-	if p.openBlock != root {
-		report.Errorf(p.openBlock.at, `%s lacks its "}"`, p.openBlock.name)
 	}
 	r := &reader{Report: report, file: f, globalDefs: new(statement), sslBlock: root.lastChild("SSL"), serverGroupsByName: map[string]*statement{}}
 	for _, n := range root.childrenNamed("global_defs") {
@@ -52,29 +32,14 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 			r.serverGroupsByName[n.arg(0)] = n
 		}
 	}
-	r.readMail()
-	for _, n := range r.childBlocks(root, "virtual_server") {
+	services := root.childrenNamed("virtual_server")
+	if len(services) > 0 {
+		r.readMail()
+	}
+	for _, n := range services {
 		r.readService(n)
 	}
-	r.reportUnused(root)
-}
-
-// reportUnused reports the unused statements. It omits their arguments, which may be secret.
-func (r *reader) reportUnused(n *statement) {
-	for _, child := range n.children {
-		switch {
-		case child.isUsed:
-			r.reportUnused(child)
-		case strings.ContainsFunc(child.name, unicode.IsControl):
-			r.Errorf(child.at, "%q contains a control character", child.name)
-		case child.name == "local_address_group" || child.name == "laddr_group_name" || child.name == "syn_proxy":
-			r.Errorf(child.at, "%s belongs to DPVS; Linux IPVS does not have it", child.name)
-		case child.name == "virtual_server" || child.name == "real_server":
-			r.Errorf(child.at, "%s is in the wrong block; check the braces above", child.name)
-		default:
-			r.Remarkf(child.at, "%s is not taken: %s", child.name, cmp.Or(ignoredStatements[child.name], "it has no meaning for checkd in this place"))
-		}
-	}
+	r.remarkOnKeywords(root)
 }
 
 func (r *reader) readMail() {
@@ -83,7 +48,7 @@ func (r *reader) readMail() {
 		r.file.RecordKeyLine("mail.from", n.at)
 	}
 	server := r.globalDefs.lastChild("smtp_server")
-	if server == nil {
+	if server.arg(0) == "" {
 		// Without a server keepalived sends no mail.
 		return
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func (r *reader) readService(n *statement) {
-	reals := r.childBlocks(n, "real_server")
+	reals := r.realServersOf(n)
 	if len(reals) == 0 {
 		r.Remarkf(n.at, "a virtual_server without real servers is left out, as in keepalived")
 		return
@@ -29,14 +29,14 @@ func (r *reader) readService(n *statement) {
 		s.AddServer(real.at, settings.Server{
 			Address:          joinHostPort(real.arg(0), real.arg(1)),
 			ForwardingMethod: r.readForward(real.findInherited("lvs_method", "lb_kind")),
-			Weight:           r.readNumber(real.lastChild("weight"), 31, 1),
+			Weight:           r.readNumber(real.findInherited("weight"), 31, 1),
 			UpperThreshold:   r.readNumber(real.lastChild("uthreshold"), 31, 0),
 			LowerThreshold:   r.readNumber(real.lastChild("lthreshold"), 31, 0),
 			Quiesce:          r.isEnabled(real.findInherited("inhibit_on_failure")),
 			Checks:           r.readChecks(real),
 		})
 	}
-	if sorry := n.lastChild("sorry_server"); sorry != nil {
+	if sorry := n.lastChild("sorry_server"); sorry.arg(0) != "" {
 		method := cmp.Or(n.lastChild("sorry_server_lvs_method"), n.lastChild("lvs_method", "lb_kind"))
 		s.SetFallback(sorry.at, joinHostPort(sorry.arg(0), sorry.arg(1)), r.readForward(method))
 	}
@@ -51,6 +51,20 @@ func (r *reader) readService(n *statement) {
 		other.Listen, other.Marks, other.IPv6 = nil, otherMarks, !s.IPv6
 		r.file.Services = append(r.file.Services, &other)
 	}
+}
+
+// realServersOf returns the real servers of a virtual server, but for those of the other address
+// family that are not tunneled.
+func (r *reader) realServersOf(n *statement) []*statement {
+	virtual, err := netip.ParseAddr(n.arg(0))
+	return slices.DeleteFunc(n.childrenNamed("real_server"), func(real *statement) bool {
+		a, _ := netip.ParseAddr(real.arg(0))
+		differs := err == nil && a.IsValid() && a.Is4() != virtual.Is4() && !strings.EqualFold(real.findInherited("lvs_method", "lb_kind").arg(0), "TUN")
+		if differs {
+			r.Remarkf(real.at, "a real_server of the other address family is left out, as in keepalived")
+		}
+		return differs
+	})
 }
 
 // isIPv6 returns the family of a virtual server's marks. Tunneled servers do not imply one.
@@ -73,7 +87,7 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 	if n.arg(0) == "group" {
 		group := r.serverGroupsByName[n.arg(1)]
 		if group == nil || len(group.children) == 0 {
-			r.Errorf(n.at, "virtual_server_group %q is missing or empty", n.arg(1))
+			r.Remarkf(n.at, "virtual_server_group %q is missing or empty, so this virtual_server is left out, as in keepalived", n.arg(1))
 			return nil
 		}
 		group.isUsed, members = true, group.children
@@ -93,12 +107,16 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 	if len(s.Listen) == 0 {
 		return other
 	}
-	if protocol := n.lastChild("protocol"); protocol != nil {
+	switch protocol := n.lastChild("protocol"); strings.ToLower(protocol.arg(0)) {
+	case "tcp", "udp", "sctp":
 		s.Protocol = strings.ToLower(r.readText(protocol))
 		s.RecordKeyLine("protocol", protocol.at)
-	} else {
+	case "":
 		s.Protocol = "udp"
 		r.Remarkf(n.at, "protocol is missing; using UDP, as keepalived does")
+	default:
+		s.Protocol = "udp"
+		r.Remarkf(protocol.at, "unknown protocol %q; using UDP, as keepalived does", protocol.arg(0))
 	}
 	return other
 }
@@ -124,6 +142,10 @@ func (r *reader) readScheduler(n *statement, s *settings.Service) {
 		r.Remarkf(scheduler.at, "unknown scheduler %q; using wlc, as keepalived does", scheduler.arg(0))
 	}
 	for _, flag := range n.childrenNamed("flag-1", "flag-2", "flag-3", "sh-port", "sh-fallback", "mh-port", "mh-fallback") {
+		if owner, _, _ := strings.Cut(flag.name, "-"); owner != "flag" && owner != s.Scheduler {
+			r.Remarkf(flag.at, "%s is ignored without the scheduler %s, as in keepalived", flag.name, owner)
+			continue
+		}
 		s.SchedulerFlags = append(s.SchedulerFlags, flag.name)
 	}
 	s.OnePacket = (s.Protocol == "udp" || len(s.Listen) == 0) && n.lastChild("ops") != nil
@@ -135,13 +157,17 @@ func (r *reader) readPersistence(n *statement, s *settings.Service) {
 	switch {
 	case timeout.arg(0) == "0":
 		r.Remarkf(timeout.at, "persistence_timeout 0 is ignored, as in keepalived")
+	case timeout.arg(0) != "" && !secondsPattern.MatchString(timeout.arg(0)):
+		r.Remarkf(timeout.at, "persistence_timeout %q is no number and is ignored, as in keepalived", timeout.arg(0))
 	case timeout.arg(0) != "":
 		s.PersistenceTimeout = config.Duration(r.readSeconds(timeout, standard))
 		s.RecordKeyLine("persistent", timeout.at)
 	case timeout != nil:
 		s.PersistenceTimeout = config.Duration(standard)
 	}
-	if mask != nil {
+	if _, err := netip.ParseAddr(mask.arg(0)); mask != nil && err != nil && !secondsPattern.MatchString(mask.arg(0)) {
+		r.Remarkf(mask.at, "persistence_granularity %q is no mask and is ignored, as in keepalived", mask.arg(0))
+	} else if mask != nil {
 		// keepalived's pgr_handler makes the service persistent too.
 		s.PersistenceTimeout = cmp.Or(s.PersistenceTimeout, config.Duration(standard))
 		s.Netmask = r.readText(mask)
@@ -158,9 +184,19 @@ func (r *reader) readForward(n *statement) string {
 		return "nat"
 	}
 	method := strings.ToLower(n.arg(0))
-	if method != "nat" && method != "dr" && method != "tun" {
+	switch {
+	case method == "fnat" || method == "snat" || method == "fullnat":
 		r.Errorf(n.at, "%s %s: Linux IPVS has only NAT, DR and TUN", n.name, n.arg(0))
 		return "nat"
+	case method != "nat" && method != "dr" && method != "tun":
+		r.Remarkf(n.at, "%s: %q is not NAT, DR or TUN; using NAT, keepalived's default", n.name, n.arg(0))
+		return "nat"
+	case method != "nat" && n.arg(0) != strings.ToUpper(method):
+		r.Remarkf(n.at, "%s %s is read as %s; keepalived knows it only in capitals, and uses NAT by default", n.name, n.arg(0), strings.ToUpper(method))
+	}
+	if method != "tun" && len(n.args) > 1 && n.arg(1) != "type" {
+		r.Remarkf(n.at, "%s: the text after the value is not taken", n.name)
+		return method
 	}
 	var port, checksum string
 	for i := 1; i < len(n.args); i++ {
@@ -174,7 +210,8 @@ func (r *reader) readForward(n *statement) string {
 			i++
 			port = ":" + n.arg(i)
 		default:
-			r.Errorf(n.at, "%s: unknown option %q", n.name, word)
+			r.Remarkf(n.at, "%s: the option %q is unknown, so none is taken, as in keepalived", n.name, word)
+			return strings.ToLower(n.arg(0))
 		}
 	}
 	return method + port + checksum

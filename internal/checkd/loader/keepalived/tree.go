@@ -73,6 +73,7 @@ type treeBuilder struct {
 	*settings.Report
 	// openBlock is the innermost open block.
 	openBlock *statement
+	braceState
 }
 
 func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
@@ -85,7 +86,7 @@ func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
 		case w == word{text: "}"} && t.openBlock.parent != nil:
 			t.openBlock, current = t.openBlock.parent, nil
 		case w == word{text: "{"}, w == word{text: "}"}:
-			t.Errorf(at, "unexpected %q; check the braces above", w.text)
+			t.isUnbalanced = true
 		case current == nil:
 			current = &statement{at: at, name: w.text, parent: t.openBlock}
 			t.openBlock.children = append(siblings, current)

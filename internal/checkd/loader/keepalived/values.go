@@ -2,9 +2,18 @@ package keepalived
 
 import (
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
+)
+
+// keepalived warns of a value that it cannot use, and goes on. So these functions only remark.
+
+var (
+	leadingDigitsPattern  = regexp.MustCompile(`^\d+`)
+	leadingSecondsPattern = regexp.MustCompile(`^[\d.]+`)
+	secondsPattern        = regexp.MustCompile(`^[\d.]+$`)
 )
 
 // readText returns the only argument of n, or "" if n is missing.
@@ -12,7 +21,7 @@ func (r *reader) readText(n *statement) string {
 	switch {
 	case n == nil:
 	case len(n.args) == 0:
-		r.Errorf(n.at, "%s has no value", n.name)
+		r.Remarkf(n.at, "%s has no value and is ignored", n.name)
 	case len(n.args) > 1:
 		r.Remarkf(n.at, "%s: the text after the value is not taken", n.name)
 	}
@@ -24,7 +33,16 @@ func (r *reader) readNumber(n *statement, bits int, otherwise uint32) uint32 {
 	if r.readText(n) == "" {
 		return otherwise
 	}
-	return r.parseNumber(n, n.arg(0), bits)
+	digits := leadingDigitsPattern.FindString(strings.TrimPrefix(n.arg(0), "+"))
+	value, err := strconv.ParseUint(digits, 10, bits)
+	if err != nil {
+		r.Remarkf(n.at, "%s: %q is not a number from 0 to %d; using the default", n.name, n.arg(0), uint64(1)<<bits-1)
+		return otherwise
+	}
+	if digits != n.arg(0) {
+		r.Remarkf(n.at, "%s: %q is read as %d", n.name, n.arg(0), value)
+	}
+	return uint32(value)
 }
 
 func (r *reader) parseNumber(n *statement, s string, bits int) uint32 {
@@ -41,10 +59,14 @@ func (r *reader) readSeconds(n *statement, otherwise time.Duration) time.Duratio
 	if s == "" {
 		return otherwise
 	}
-	d, err := time.ParseDuration(s + "s")
-	if err != nil || d <= 0 || strings.Trim(s, "0123456789.") != "" {
-		r.Errorf(n.at, "%s: %q is not a number of seconds above 0", n.name, s)
+	number := leadingSecondsPattern.FindString(s)
+	d, err := time.ParseDuration(number + "s")
+	if err != nil || d <= 0 {
+		r.Remarkf(n.at, "%s: %q is not a number of seconds above 0; using %v", n.name, s, otherwise)
 		return otherwise
+	}
+	if number != s {
+		r.Remarkf(n.at, "%s: %q is read as %v", n.name, s, d)
 	}
 	return d
 }
@@ -56,21 +78,9 @@ func (r *reader) isEnabled(n *statement) bool {
 		return n != nil
 	case "off", "false", "no":
 	default:
-		r.Errorf(n.at, "%s: %q is not on or off", n.name, n.arg(0))
+		r.Remarkf(n.at, "%s: %q is not on or off; read as off", n.name, n.arg(0))
 	}
 	return false
-}
-
-// childBlocks returns the children of n with one of the names, and reports an error for each
-// that lacks its braces.
-func (r *reader) childBlocks(n *statement, names ...string) []*statement {
-	found := n.childrenNamed(names...)
-	for _, child := range found {
-		if !child.hasBlock {
-			r.Errorf(child.at, `%s lacks its "{"`, child.name)
-		}
-	}
-	return found
 }
 
 func joinHostPort(host, port string) string {

@@ -3,7 +3,6 @@ package keepalived
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"saru/internal/checkd/settings"
 )
@@ -35,9 +34,10 @@ type SyncDaemon struct{ Interface, ID, MulticastGroup, Port string }
 // ReadVRRP returns the VRRP instances of a file, merged, and remarks on the statements
 // that the operator must replace. It leaves syntax errors to Read.
 func ReadVRRP(name string, text []byte, id string, files Files, report *settings.Report) (v VRRP) {
-	root := new(statement)
-	p := preprocessor{treeBuilder: &treeBuilder{new(settings.Report), root}, configID: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-	p.processFile(name, text, 0)
+	root := parseFile(name, text, id, files, new(settings.Report))
+	if root == nil {
+		return v
+	}
 	routerIDs := map[string]string{}
 	for _, n := range root.childrenNamed("vrrp_instance") {
 		v.addInstance(n)
@@ -51,10 +51,6 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 			v.SyncDaemon = SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
 		}
 	}
-	for _, n := range root.childrenNamed("vrrp_instance", "vrrp_sync_group", "global_defs") {
-		remarkOnUnsupportedVRRPStatements(n, report)
-	}
-	remarkOnUnsupportedVRRPStatements(root, report)
 	v.Scripts = readScripts(root)
 	return v
 }
@@ -85,24 +81,6 @@ func (v *VRRP) addUnicastPeers(n *statement, report *settings.Report) {
 		}
 		if own := n.lastChild("unicast_src_ip"); own != nil && len(list.children) > 0 {
 			v.Peers = append(v.Peers, own.arg(0))
-		}
-	}
-}
-
-// remarkOnUnsupportedVRRPStatements names the statements that do more than tune VRRP.
-func remarkOnUnsupportedVRRPStatements(parent *statement, report *settings.Report) {
-	for _, n := range parent.children {
-		switch kind, _, _ := strings.Cut(n.name, "_"); {
-		// readScripts handles these.
-		case slices.Contains(notifyKeywords, n.name):
-		case kind == "notify", strings.HasPrefix(n.name, "vrrp_notify_fifo"), n.name == "smtp_alert":
-			report.Remarkf(n.at, "%s is not taken: use [notify] in saru.toml", n.name)
-		case kind == "track" && parent.hasBlock:
-			report.Remarkf(n.at, "%s is not taken: the directors probe each other's services instead", n.name)
-		case n.name == "net_namespace", n.name == "startup_script", n.name == "shutdown_script":
-			report.Remarkf(n.at, "%s is not taken: move it to the daemons' units", n.name)
-		case kind == "static", n.name == "virtual_routes", n.name == "virtual_rules":
-			report.Remarkf(n.at, "%s is not taken: move it to each director's network configuration", n.name)
 		}
 	}
 }

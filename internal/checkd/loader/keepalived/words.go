@@ -9,6 +9,8 @@ import (
 type word struct {
 	text   string
 	quoted bool
+	// touchesBrace is true if "{" follows without a space. To keepalived that is one word.
+	touchesBrace bool
 }
 
 // nextWord splits the first word off a line that begins with one. It fails if the
@@ -20,7 +22,7 @@ func nextWord(line string) (w word, rest string, ok bool) {
 			case '\\':
 				i++
 			case quote[0]:
-				return word{strings.ReplaceAll(line[1:i], `\`+quote, quote), true}, line[i+1:], true
+				return word{text: strings.ReplaceAll(line[1:i], `\`+quote, quote), quoted: true}, line[i+1:], true
 			}
 		}
 		return word{}, "", false
@@ -31,8 +33,9 @@ func nextWord(line string) (w word, rest string, ok bool) {
 	}
 	// A brace may follow a word without a space, as in "TCP_CHECK{".
 	if end > 1 && line[end-1] == '{' {
-		end--
-	} else if line[:end] == "{}" {
+		return word{text: line[:end-1], touchesBrace: true}, line[end-1:], true
+	}
+	if line[:end] == "{}" {
 		end = 1
 	}
 	return word{text: line[:end]}, line[end:], true
@@ -52,15 +55,27 @@ func cutComment(line string) string {
 	}
 }
 
+// splitWords splits a line into words. If a quote is missing or typographic, ok is false, and
+// the words are keepalived's: it drops the text from a lone double quote on, and takes any other
+// quote for a letter.
 func splitWords(line string) (words []word, ok bool) {
-	for {
+	for ok = true; ; {
 		if line = strings.TrimLeftFunc(line, settings.IsBlank); line == "" {
-			return words, true
+			return words, ok
 		}
-		var w word
-		if w, line, ok = nextWord(line); !ok || !w.quoted && strings.IndexAny(w.text, "“”„‘’") == 0 {
-			return nil, false
+		w, rest, isClosed := nextWord(line)
+		switch {
+		case !isClosed && line[0] == '"':
+			return words, false
+		case !isClosed:
+			// Without its quotes the rest is read in one pass, however many it has.
+			for text := range strings.FieldsFuncSeq(line, settings.IsBlank) {
+				words = append(words, word{text: text})
+			}
+			return words, false
+		case !w.quoted && strings.IndexAny(w.text, "“”„‘’") == 0:
+			ok = false
 		}
-		words = append(words, w)
+		words, line = append(words, w), rest
 	}
 }

@@ -1,0 +1,193 @@
+package keepalived
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"saru/internal/keywords"
+)
+
+// A keywordWalker compares the statements of a file with the table of keywords. Its remarks omit
+// the arguments, which may be secret.
+type keywordWalker struct {
+	*reader
+	// instances are the VRRP instances, and roleSenders also the sync groups.
+	instances, roleSenders  []*statement
+	hasServices, hasScripts bool
+	canMail                 bool
+}
+
+// remarkOnKeywords names the statements whose effect is lost, and those that keepalived ignores.
+// Call it after all else is read, because it looks at which statements were used.
+func (r *reader) remarkOnKeywords(root *statement) {
+	w := &keywordWalker{reader: r, hasScripts: hasScripts(root)}
+	for _, n := range root.children {
+		switch n.name {
+		case "vrrp_instance":
+			w.instances = append(w.instances, n)
+			fallthrough
+		case "vrrp_sync_group":
+			w.roleSenders = append(w.roleSenders, n)
+		case "virtual_server":
+			w.hasServices = true
+		}
+	}
+	w.canMail = r.globalDefs.peekChild("smtp_server").arg(0) != "" && !r.globalDefs.peekChild("notification_email").isEmpty()
+	w.walkBlock(root)
+}
+
+func (w *keywordWalker) walkBlock(block *statement) {
+	isUsedByName := map[string]bool{}
+	for _, n := range block.children {
+		isUsedByName[n.name] = isUsedByName[n.name] || n.isUsed
+	}
+	for _, n := range block.children {
+		k, isKnown := keywords.Find(block.tableName(), n.name)
+		switch {
+		case !isKnown:
+			w.remarkOnIgnored(n)
+		case k.Treatment == keywords.Refused:
+			w.Errorf(n.at, "%s %s", n.name, k.Text)
+		case k.IsVRRP && !w.file.ReplacesVRRP:
+			// keepalived may go on with VRRP beside checkd, so one remark for each instance is enough.
+			if n.name == "vrrp_instance" || strings.HasPrefix(n.name, "static_") {
+				w.Remarkf(n.at, "%s is not taken: checkd has no addresses or routes; 'saru init --from' converts VRRP", n.name)
+			}
+		case k.Treatment == keywords.Named && w.holds(k.Condition, n):
+			note := k.Note(n.name)
+			if k.IsTask && w.file.ReplacesVRRP {
+				note = keywords.TaskPrefix + note
+			}
+			w.Remarkf(n.at, "%s", note)
+		case k.Shape != keywords.Line && !n.hasBlock:
+			w.Remarkf(n.at, "%s lacks its braces and is read as empty; keepalived takes the following lines for its content", n.name)
+		case k.Shape == keywords.Line && n.hasBlock:
+			w.Remarkf(n.at, "%s has no block, so the lines in its braces are not taken", n.name)
+		case k.Shape == keywords.Block:
+			w.walkBlock(n)
+		case k.Treatment == keywords.Converted && !k.IsVRRP && !n.isUsed && isUsedByName[n.name]:
+			w.Remarkf(n.at, "%s is not taken: keepalived ignores a second one too", n.name)
+		}
+	}
+}
+
+// remarkOnIgnored names a statement that keepalived does not know in its place.
+func (w *keywordWalker) remarkOnIgnored(n *statement) {
+	places := keywords.KeepalivedPlaces(n.name)
+	here := slices.IndexFunc(places, func(p keywords.Place) bool { return p.Block == n.parent.tableName() })
+	var why string
+	switch {
+	case strings.ContainsFunc(n.name, unicode.IsControl):
+		w.Errorf(n.at, "%q contains a control character", n.name)
+		return
+	case n.isUsed:
+		w.Remarkf(n.at, "%s is taken, although keepalived ignores it in %s", n.name, n.parent.name)
+		return
+	case len(places) == 0:
+		why = "keepalived does not know it either; check its spelling"
+	case here >= 0:
+		why = "keepalived knows it only as " + places[here].Name
+	case n.parent.parent == nil:
+		why = "keepalived ignores it too outside " + places[0].Block + "; check the braces above"
+	default:
+		why = "keepalived ignores it too in " + n.parent.name + "; check the braces above"
+	}
+	if n.hasBlock && n.parent.parent != nil {
+		why += `. keepalived also ends ` + n.parent.name + ` at its "}", while here the lines after that are read`
+	}
+	w.Remarkf(n.at, "%s is not taken: %s", n.name, why)
+}
+
+// holds reports whether a statement has the effect that its note describes.
+func (w *keywordWalker) holds(c keywords.Condition, n *statement) bool {
+	// keepalived ignores a value that is no number, so it counts as 0.
+	number, _ := strconv.ParseFloat(n.arg(0), 64)
+	switch c {
+	case keywords.IfOn:
+		return !n.isOff()
+	case keywords.IfOff:
+		return n.isOff()
+	case keywords.IfAboveZero:
+		return number > 0
+	case keywords.IfAboveOne:
+		return number > 1
+	case keywords.IfBelowThirty:
+		return number > 0 && number < 30
+	case keywords.IfNotThree:
+		return number != 3
+	case keywords.IfNotEmpty:
+		return !n.isEmpty()
+	case keywords.IfStrict:
+		return !n.isOff() && slices.ContainsFunc(w.instances, func(i *statement) bool { return i.peekChild("strict_mode") == nil })
+	case keywords.IfRolesMailed:
+		return w.mailsRoles(n)
+	case keywords.IfServersMailed:
+		return w.canMail && w.hasServices
+	case keywords.IfScripts:
+		return w.hasScripts
+	case keywords.IfServices:
+		return w.hasServices
+	case keywords.IfOldHTTP:
+		return n.arg(0) != "1.1"
+	case keywords.IfSyncOptions:
+		return slices.Contains(n.args, "ttl") || slices.Contains(n.args, "maxlen")
+	}
+	return true
+}
+
+// mailsRoles reports whether a statement smtp_alert or smtp_alert_vrrp makes keepalived send mail
+// about an instance or a sync group. The most specific of these statements decides.
+func (w *keywordWalker) mailsRoles(n *statement) bool {
+	switch {
+	case !w.canMail || n.isOff():
+		return false
+	case n.parent.name != "global_defs":
+		return true
+	case n.name == "smtp_alert" && w.globalDefs.peekChild("smtp_alert_vrrp") != nil:
+		return false
+	}
+	return slices.ContainsFunc(w.roleSenders, func(s *statement) bool { return s.peekChild("smtp_alert") == nil })
+}
+
+var scriptKeywords = []string{
+	"script", "misc_path", "quorum_up", "quorum_down", "notify_up", "notify_down",
+	"notify", "notify_master", "notify_backup", "notify_fault", "notify_stop",
+}
+
+func hasScripts(n *statement) bool {
+	return slices.Contains(scriptKeywords, n.name) || slices.ContainsFunc(n.children, hasScripts)
+}
+
+// peekChild returns the last child with the name, and does not mark it as used.
+func (n *statement) peekChild(name string) *statement {
+	for _, child := range slices.Backward(n.children) {
+		if child.name == name {
+			return child
+		}
+	}
+	return nil
+}
+
+func (n *statement) isOff() bool { return slices.Contains([]string{"off", "false", "no"}, n.arg(0)) }
+
+func (n *statement) isEmpty() bool { return n == nil || len(n.children)+len(n.args) == 0 }
+
+// tableName returns the name that the table of keywords has for this block.
+func (n *statement) tableName() string {
+	if n.parent == nil {
+		return keywords.KeepalivedConf
+	}
+	return n.name
+}
+
+// shapeOf returns what keepalived expects behind a keyword in this block.
+func (n *statement) shapeOf(keyword string) keywords.Shape {
+	k, _ := keywords.Find(n.tableName(), keyword)
+	return k.Shape
+}
+
+func (n *statement) isList() bool {
+	return n.parent != nil && n.parent.shapeOf(n.name) == keywords.List
+}

@@ -1,0 +1,37 @@
+package keywords
+
+// heartbeatSections follows ha.cf(5) and the resource scripts of heartbeat 3.0.6.
+var heartbeatSections = []section{
+	{"ha.cf", HAConf, true, []row{
+		converted("node ucast", "`cluster.join`"),
+		converted("ping ping_group", "`cluster.ping`, and a `[[track]]` if ipfail runs"),
+		converted("auto_failback nice_failback", "`share.failback`; `on` and `legacy`, the default, fail back"),
+		converted("include", "the file is read"),
+		converted("crm pacemaker", "nothing if off; otherwise Pacemaker has the resources, and the file is refused"),
+		harmless(`bcast mcast mcast6 ucast6 udp udpport baud hopfudge keepalive warntime deadping compression
+			compression_threshold traditional_compression msgfmt hbgenmethod uuidfrom max_rexmit_delay normalpoll`,
+			"they tune heartbeat's own messages, which saru does not send"),
+		harmless(`apiauth realtime rtprio coredumps memreserve debug use_logd conn_logd_time logfacility syslogmsgfmt
+			log_badpack record_config_changes record_pengine_inputs enable_config_writes crm_daemon_dir
+			crmd_spawns_pengine cluster env`, "they tune heartbeat's own processes"),
+		named("logfile debugfile", "saru logs to the journal or syslog; point whatever reads that file there"),
+		named("deadtime", "a silent owner loses its addresses and resources after 0.3 s; if it should have longer, raise `timing.lease`"),
+		named("initdead", "a director that starts alone does not wait this long for the others; if its network comes up late, order saru.service after it"),
+		named("serial", "the directors talk over IP alone; set `cluster.ping`, so that one without a network gives up"),
+		task("stonith stonith_host", "a lease fences a director's packets, but not its resources; use shared storage only if it refuses a second writer"),
+		named("watchdog", "a hung director loses its lease, but is not rebooted; set `RuntimeWatchdogSec=` in systemd-system.conf"),
+		task("ping6 hbaping", "saru pings IPv4 addresses only; track a command that makes this test"),
+		named("quorum_server", "use a witness with `cluster.quorum = \"majority\"`"),
+		namedIf(IfNotNone, "autojoin", "only the nodes of this file are in `cluster.join`; name all directors with --peers"),
+		taskIf(IfNotIPFail, "respawn failfast", "start that program by a service of its own"),
+	}},
+	{"haresources", HAResources, true, []row{
+		converted("IPaddr IPaddr2 IPv6addr", "`share.addresses`, with prefix, interface, label and broadcast address; so is a bare address"),
+		converted("ldirectord mon", "checkd.toml"),
+		converted("LVSSyncDaemonSwap", "`[legacy]` in syncd.toml"),
+		harmless("SendArp", "a new owner announces its addresses by itself, so this stays a resource only for another address"),
+		converted("IPsrcaddr Route", "`resources`, with a note, because `share.routes` is the better place"),
+		converted(`apache AudibleAlarm db2 Delay drbddisk Filesystem ICP ids LinuxSCSI LVM MailTo OCF portblock Raid1 ServeRAID
+			WAS WinPopup Xinetd`, "[`resources`](notify.md#heartbeats-resources), like any other script"),
+	}},
+}
