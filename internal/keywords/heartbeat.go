@@ -4,7 +4,7 @@ package keywords
 var heartbeatSections = []section{
 	{"ha.cf", HAConf, true, []row{
 		converted("node ucast", "`cluster.join`"),
-		converted("ping ping_group", "`cluster.ping`, and a `[[track]]` if ipfail runs"),
+		converted("ping ping_group", "`cluster.ping`, which does the work of ipfail"),
 		converted("auto_failback nice_failback", "`share.failback`; `on` and `legacy`, the default, fail back"),
 		converted("include", "the file is read"),
 		converted("crm pacemaker", "nothing if off; otherwise Pacemaker has the resources, and the file is refused"),
@@ -27,10 +27,11 @@ var heartbeatSections = []section{
 	}},
 	{"haresources", HAResources, true, []row{
 		converted("IPaddr IPaddr2 IPv6addr", "`share.addresses`, with prefix, interface, label and broadcast address; so is a bare address"),
-		converted("ldirectord mon", "checkd.toml"),
+		converted("ldirectord mon", "checkd.toml; a mon that does not call `lvs.alert` stays a resource"),
 		converted("LVSSyncDaemonSwap", "`[legacy]` in syncd.toml"),
 		harmless("SendArp", "a new owner announces its addresses by itself, so this stays a resource only for another address"),
-		converted("IPsrcaddr Route", "`resources`, with a note, because `share.routes` is the better place"),
+		task("IPsrcaddr", "the default route would vanish with the address; add one with `src` and a lower metric to `share.routes`"),
+		converted("Route", "`resources`, with a note, because `share.routes` is the better place"),
 		converted(`apache AudibleAlarm db2 Delay drbddisk Filesystem ICP ids LinuxSCSI LVM MailTo OCF portblock Raid1 ServeRAID
 			WAS WinPopup Xinetd`, "[`resources`](notify.md#heartbeats-resources), like any other script"),
 	}},

@@ -1,21 +1,21 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode"
 
-	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/loader/ldirectord"
-	"saru/internal/checkd/loader/mon"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/keywords"
 )
+
+// maxHAIncludes bounds the files that ha.cf includes, which may include each other.
+const maxHAIncludes = 64
 
 // A haConfigReader reads ha.cf, haresources and the files that these name. The syntax is that
 // of ha.cf(5), and of ipres and resource2arg in ResourceManager of heartbeat 3.0.6.
@@ -23,16 +23,21 @@ type haConfigReader struct {
 	*importedConfig
 	machine   *Machine
 	configDir string
-	// ucastInterface is the first interface with a ucast line. Other interfaces lead to the
-	// same peers.
-	ucastInterface string
-	noFailback     bool
+	nodes     []string
+	// ucastDevices has the interfaces of the ucast lines in their order.
+	ucastDevices       []string
+	ucastHostsByDevice map[string][]string
+	noFailback         bool
+	// firstPingLine is zero if there is no ping node.
+	firstPingLine checks.FileLine
+	runsIPFail    bool
+	includes      int
 	// serviceReport collects the errors and remarks about the services.
 	serviceReport checks.Report
 }
 
 func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name string) error {
-	h := &haConfigReader{importedConfig: s, machine: m, configDir: filepath.Dir(name)}
+	h := &haConfigReader{importedConfig: s, machine: m, configDir: filepath.Dir(name), ucastHostsByDevice: map[string][]string{}}
 	text, err := m.Files.ReadFile(name)
 	if err != nil {
 		return config.Invalidf("--from: %w", err)
@@ -40,114 +45,127 @@ func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name stri
 	if h.readDirectives(name, text); s.Err() != nil {
 		return s.Err()
 	}
-	name = filepath.Join(h.configDir, "haresources")
-	if text, err = m.Files.ReadFile(name); err != nil {
+	h.choosePeers()
+	if len(h.pingHosts) > 0 && !h.runsIPFail {
+		h.Remarkf(h.firstPingLine, "without ipfail ping nodes moved nothing; now a director that reaches fewer of them than another gives its share away")
+	}
+	s.addrsFile = filepath.Join(h.configDir, "haresources")
+	if text, err = m.Files.ReadFile(s.addrsFile); err != nil {
 		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernelTable)
 	}
-	for at, words := range splitStatements(name, text) {
-		g, known := &failoverGroup{at: at, name: "the line of " + words[0]}, len(s.virtualAddrs)
-		g.preferred, g.noFailback = words[:1], h.noFailback
-		for _, resource := range words[1:] {
-			if !h.convertResource(at, resource) {
-				g.resources = append(g.resources, resource)
-			}
-		}
-		if g.addrs = slices.Clone(s.virtualAddrs[known:]); len(g.addrs)+len(g.resources) > 0 {
-			s.groups = append(s.groups, g)
-		}
+	for at, words := range splitStatements(s.addrsFile, text) {
+		h.readResourceLine(at, words[0], words[1:])
 	}
 	// ldirectord often runs on both directors, and is no resource then.
-	if name = filepath.Join(h.configDir, "ldirectord.cf"); len(s.checkdConfig.Services) == 0 && m.hasFile(name) {
-		h.readServicesFromFirstFile(checks.FileLine{File: name}, ldirectord.Read, name)
+	if name, text, found := h.readFirstFile(filepath.Join(h.configDir, "ldirectord.cf")); found && len(s.checkdConfig.Services) == 0 {
+		ldirectord.Read(h.checkdConfig, name, text, &h.serviceReport)
 	}
+	s.checkdConfig.ReplacesVRRP = true
 	return s.buildServices(ctx, m, &h.serviceReport)
 }
 
 func (h *haConfigReader) readDirectives(name string, text []byte) {
-	var nodes []string
 	for at, words := range splitStatements(name, text) {
 		directive, args := strings.ToLower(words[0]), words[1:]
-		if len(args) == 0 {
-			continue
+		switch k, isKnown := keywords.Find(keywords.HAConf, directive); {
+		case !isKnown:
+			h.Remarkf(at, "%s is not taken: heartbeat 3 does not know it either; check its spelling", words[0])
+		case k.Treatment == keywords.Harmless:
+		case len(args) == 0:
+			h.Remarkf(at, "%s has no value and is ignored", directive)
+		case k.Treatment == keywords.Converted:
+			h.convertDirective(at, directive, args)
+		case k.Condition == keywords.IfNotNone && strings.EqualFold(args[0], "none"):
+		case k.Condition == keywords.IfNotIPFail && namesProgram(args, "ipfail"):
+			h.runsIPFail = true
+		case k.Condition == keywords.IfNotIPFail && namesProgram(args, "ccm"):
+		default:
+			h.addKeywordNote(at, directive, k)
 		}
-		off := slices.Contains([]string{"off", "no", "n", "false", "0"}, strings.ToLower(args[0]))
-		switch directive {
-		case "node":
-			nodes = append(nodes, args...)
-		case "ucast":
-			if len(h.peers) == 0 || args[0] == h.ucastInterface {
-				h.ucastInterface, h.peers = args[0], append(h.peers, args[1:]...)
-			}
-		case "ping":
-			h.pingHosts = append(h.pingHosts, args...)
-		case "ping_group":
-			h.pingHosts = append(h.pingHosts, args[1:]...)
-		case "auto_failback":
-			h.noFailback = off
-		case "nice_failback":
-			h.noFailback = !off
-		case "crm", "pacemaker":
-			if !off {
-				h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", fromKernelTable)
-			}
-		case "stonith", "stonith_host", "watchdog":
-			h.Remarkf(at, "%s is not taken: a lease fences a director's packets, but not its resources", directive)
-		case "include":
-			h.Remarkf(at, "include is not taken: if that file has node, ucast or ping lines, copy them here")
-		case "respawn":
-			// cluster.ping replaces ipfail.
-			if !strings.HasSuffix(args[len(args)-1], "/ipfail") {
-				h.Remarkf(at, "respawn is not taken: start that program by a service of its own")
-			}
-		}
-	}
-	if len(h.peers) == 0 {
-		h.peers = nodes
 	}
 }
 
-// convertResource converts a resource whose work the daemons take over, such as an address or
-// ldirectord. It reports false for any other resource.
-func (h *haConfigReader) convertResource(at checks.FileLine, resource string) bool {
-	script, arg, _ := strings.Cut(resource, "::")
-	host, _, _ := strings.Cut(resource, "/")
-	if _, err := netip.ParseAddr(host); err == nil || unicode.IsDigit(rune(resource[0])) {
-		script, arg = "IPaddr", resource
-	}
-	switch script {
-	case "IPaddr", "IPaddr2", "IPv6addr":
-		// ADDRESS[/MASK][/INTERFACE[:LABEL]][/BROADCAST]
-		device := ""
-		for _, part := range strings.Split(arg, "/")[1:] {
-			if strings.ContainsFunc(part, unicode.IsLetter) {
-				device, _, _ = strings.Cut(part, ":")
-			}
-		}
-		h.addVirtualAddr(at, arg, device)
-	case "ldirectord":
-		// ld_init of ldirectord 4.12.0 looks in these places. Early versions added ".cf".
-		arg = cmp.Or(arg, "ldirectord.cf")
-		h.readServicesFromFirstFile(at, ldirectord.Read, filepath.Join(h.configDir, arg), filepath.Join(h.configDir, "conf", arg), filepath.Join(h.configDir, arg+".cf"), arg)
-	case "mon":
-		h.readServicesFromFirstFile(at, mon.Read, "/etc/mon.cf", "/etc/mon/mon.cf")
-	case "LVSSyncDaemonSwap":
-		_, device, _ := strings.Cut(arg, "::")
-		h.syncDaemon = keepalived.SyncDaemon{Interface: cmp.Or(device, "eth0")}
-	default:
-		return false
-	}
-	return true
+func namesProgram(args []string, program string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool { return filepath.Base(arg) == program })
 }
 
-// readServicesFromFirstFile adds the services of the first file that can be read.
-func (h *haConfigReader) readServicesFromFirstFile(at checks.FileLine, read func(*checks.File, string, []byte, *checks.Report), names ...string) {
-	for _, name := range names {
-		if text, err := h.machine.Files.ReadFile(name); err == nil {
-			read(h.checkdConfig, name, text, &h.serviceReport)
+func (h *haConfigReader) addKeywordNote(at checks.FileLine, name string, k keywords.Keyword) {
+	if k.IsTask {
+		h.addTaskf(at, "%s", k.Note(name))
+	} else {
+		h.Remarkf(at, "%s", k.Note(name))
+	}
+}
+
+func (h *haConfigReader) convertDirective(at checks.FileLine, directive string, args []string) {
+	value := strings.ToLower(args[0])
+	isOff := slices.Contains([]string{"off", "no", "n", "false", "0"}, value)
+	switch directive {
+	case "node":
+		h.nodes = append(h.nodes, args...)
+	case "ucast":
+		if _, has := h.ucastHostsByDevice[args[0]]; !has {
+			h.ucastDevices = append(h.ucastDevices, args[0])
+		}
+		h.ucastHostsByDevice[args[0]] = append(h.ucastHostsByDevice[args[0]], args[1:]...)
+	case "ping", "ping_group":
+		if directive == "ping_group" {
+			if args = args[1:]; len(args) > 1 {
+				h.Remarkf(at, "ping_group counted as one ping node; now each host counts, so a director that misses one of them gives its share away")
+			}
+		}
+		if len(h.pingHosts) == 0 {
+			h.firstPingLine = at
+		}
+		h.pingHosts = append(h.pingHosts, args...)
+	case "auto_failback", "nice_failback":
+		if !isOff && !slices.Contains([]string{"on", "yes", "y", "true", "1", "legacy"}, value) {
+			h.Remarkf(at, "%s: %q is not on, off or legacy, and is ignored", directive, args[0])
+			return
+		}
+		h.noFailback = isOff == (directive == "auto_failback")
+	case "crm", "pacemaker":
+		if !isOff {
+			h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", fromKernelTable)
+		}
+	case "include":
+		h.include(at, args[0])
+	}
+}
+
+func (h *haConfigReader) include(at checks.FileLine, name string) {
+	if h.includes++; h.includes > maxHAIncludes {
+		h.Errorf(at, "more than %d files are included; one of them may include itself", maxHAIncludes)
+		return
+	}
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(h.configDir, name)
+	}
+	if text, err := h.machine.Files.ReadFile(name); err != nil {
+		h.addTaskf(at, "include is not taken: %v; copy that file here and convert again", err)
+	} else {
+		h.readDirectives(name, text)
+	}
+}
+
+// choosePeers takes the ucast lines of the first interface that leads to all other nodes, or else
+// the nodes. Taking several of these would count a director twice.
+func (h *haConfigReader) choosePeers() {
+	h.peers = h.nodes
+	for _, device := range h.ucastDevices {
+		hosts := h.ucastHostsByDevice[device]
+		others := slices.Compact(slices.Sorted(slices.Values(slices.DeleteFunc(slices.Clone(hosts), h.isThisMachine))))
+		if len(others) >= max(len(h.nodes)-1, 1) {
+			h.peers = hosts
 			return
 		}
 	}
-	h.Errorf(at, "cannot read any of %s", strings.Join(names, ", "))
+}
+
+func (h *haConfigReader) isThisMachine(host string) bool {
+	a, _ := netip.ParseAddr(host)
+	return strings.EqualFold(shortHostName(host), h.machine.KeepalivedID) ||
+		slices.ContainsFunc(h.machine.addresses, func(own interfaceAddr) bool { return own.Addr() == a })
 }
 
 // splitStatements iterates over the words of each statement. A backslash continues a line.

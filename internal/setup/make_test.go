@@ -90,7 +90,7 @@ vrrp_instance B {
 `
 	virtualServer = "virtual_server 10.9.0.100 80 {\nlb_kind DR\nprotocol TCP\nreal_server 10.9.0.21 80 {\n}\n}\n"
 	natServers    = "virtual=10.9.0.100:80\n\treal=192.168.6.4:80 masq\n\treal=192.168.7.5:80 masq\n"
-	resources     = "walter 10.9.0.100/24/eth0:0/10.9.0.255 \\\n IPaddr2::192.168.6.1 ldirectord::www MailTo::root::secret # x\n"
+	resources     = "walter 10.9.0.100/24/eth0:0/10.9.0.255 \\\n IPaddr2::192.168.6.1 ldirectord::www db::root::secret # x\n"
 )
 
 func heartbeatFiles(cf, resources string) fakeDisk {
@@ -144,7 +144,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		"heartbeat": {disk: heartbeatFiles("ping 10.9.0.254", resources), r: Request{ConvertFrom: "haresources", Mode: "flood"}, want: []string{
 			`join = ["10.9.0.2", "10.9.0.3"]`, `ping = ["10.9.0.254"]`, `addresses = ["10.9.0.100"] interface = "eth0"`,
 			`[share.inside] interface = "eth1" address = "192.168.6.1"`, `["192.168.6.0/24", "192.168.7.5/32"]`, "haresources:1: TO DO: the resources are a comment",
-			`#resources = ["MailTo::root::secret"]`,
+			`#resources = ["db::root::secret"]`,
 		}},
 		"resources follow their address": {disk: heartbeatFiles("", "walter 10.9.0.100 a\nwendy 203.0.113.7/24/eth2 web::1 c\nwendy 10.9.0.101 d"), r: Request{ConvertFrom: "ha.cf", Mode: "flood"}, want: []string{
 			`#resources = ["a", "d"] [[share]] id = 2`, `#resources = ["web::1", "c"]`, "haresources:3: this line's resources now follow",
@@ -170,7 +170,7 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		}},
 		"priorities":            {r: Request{VirtualAddrs: vip, Peers: peer, Mode: "single"}, want: []string{"set share.prefer"}},
 		"services without IPVS": {disk: fakeDisk{"k": vrrp + virtualServer}, r: Request{ConvertFrom: "k", Target: targetLocal}, want: []string{"services are not taken"}},
-		"include in ha.cf":      {disk: heartbeatFiles("include more", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{"ha.cf:3: include is not"}},
+		"include in ha.cf":      {disk: heartbeatFiles("include more", resources), r: Request{ConvertFrom: "ha.cf"}, want: []string{"ha.cf:3: TO DO: include is not"}},
 		"masquerade":            {disk: heartbeatFiles("", ""), r: Request{ConvertFrom: "www.cf", Peers: peer, NATGateway: valueNone}, want: []string{`["10.9.0.100"]`, "!inside"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -14,7 +14,7 @@ var roleKeywords = []string{"notify", "notify_master", "notify_backup", "notify_
 
 func (p *clusterSpec) remarkOnResources() {
 	for _, g := range p.groups {
-		if len(g.resources) > 0 {
+		if mustNotRunTwice(g.resources) {
 			p.addTaskf(g.at, "the resources are a comment in %s, so that they never run twice; when heartbeat has stopped on all directors, remove the # and reload saru", saruFileName)
 		}
 	}
@@ -25,9 +25,11 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 		return
 	}
 	t.writeSectionHeader(notifySectionHeader)
-	if len(s.resources) > 0 {
+	if mustNotRunTwice(s.resources) {
 		t.WriteString("# When heartbeat has stopped on all directors, remove the next # and reload saru.\n")
 		t.writeKey("#resources", s.resources)
+	} else {
+		t.writeKey("resources", s.resources)
 	}
 	if len(s.scripts) == 0 {
 		return

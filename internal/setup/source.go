@@ -24,6 +24,8 @@ type importedConfig struct {
 	checks.Report
 
 	virtualAddrs []virtualAddr
+	// addrsFile is the file that should have the addresses, if that is not the file of --from.
+	addrsFile string
 	// peers and pingHosts are addresses or host names.
 	peers, pingHosts []string
 	syncDaemon       keepalived.SyncDaemon

@@ -30,7 +30,7 @@ type File struct {
 	// may its reader use keys that version 0.2.0 lacks. Such keys change the IDs of checks,
 	// and directors of both versions must agree on a file that they run as it is.
 	IsImporting bool `toml:"-"`
-	// ReplacesVRRP is true if keepalived's VRRP is converted too. The remarks then name what that
+	// ReplacesVRRP is true if keepalived's VRRP or heartbeat is converted too. The remarks then name what that
 	// conversion loses.
 	ReplacesVRRP bool `toml:"-"`
 
