@@ -1,12 +1,14 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"saru/internal/control"
 	"saru/internal/seal"
 )
 
@@ -100,6 +102,23 @@ func TestShareWithoutAddressFollowsCarrierAndCrash(t *testing.T) {
 	l.awaitRoles("MASTER", "BACKUP")
 	d1.kill()
 	l.awaitRoles("MASTER", "MASTER")
+}
+
+// syncd asks the first share's socket for the buckets of all shares.
+func TestShareWithoutAddressDoesNotHideOtherSharesFromSyncd(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 1, "")
+	l.editConfig("[share]", "[[share]]\nmode = 'single'\nlocal = 'owner'\n[[share]]\nid = 2")
+	d := l.nodes[0]
+	d.start()
+	d.awaitStatusText("healthy: d1 has share 1")
+	l.eventually("the share with an address is reported", func() string {
+		var report json.RawMessage
+		if err := control.NewClient(l.dir+"/d1.sock").Get(t.Context(), "/ownership", &report); !strings.Contains(string(report), vip4) {
+			return fmt.Sprintf("%s, %v", report, err)
+		}
+		return ""
+	})
 }
 
 // Nothing shows whether a director with another key runs the scripts, so the newcomer stays out.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netns"
+
+	"saru/test/need"
 )
 
 const farVIP4, farVIP6 = "10.9.6.1", "2001:db8:6::1"
@@ -228,6 +230,94 @@ func TestAllAddressesOnAFurtherInterface(t *testing.T) {
 	l.checkStaysHealthy(17 * time.Second)
 	d1.kill()
 	l.awaitAnswer(l.far, farVIP4, d2)
+}
+
+func TestAddressOnTheWrongFurtherInterfaceIsReported(t *testing.T) {
+	t.Parallel()
+	skipShort(t)
+	l := newRouterLab(t, "")
+	l.editConfig("'10.9.0.100/24'", "'10.9.0.100/24 dev eth1'")
+	l.nodes[0].checkOutput("check", 0, "WARNING +10.9.0.100 is in the network 10.9.0.0/24 of eth0")
+	l.startEach()
+	l.nodes[0].awaitExit("health", 1, "10.9.0.100 is in the network of eth0, but share.addresses has it on eth1")
+}
+
+// The filter on eth0 also sees the frames of the interfaces that are stacked on it.
+func TestFurtherInterfaceStackedOnTheFirst(t *testing.T) {
+	t.Parallel()
+	skipShort(t)
+	for _, kind := range []string{"vlan id 6", "macvlan"} {
+		for _, backend := range []string{"nftables", "bpf"} {
+			t.Run(kind+" "+backend, func(t *testing.T) {
+				t.Parallel()
+				l := newRouterLab(t, fmt.Sprintf("backend = %q", backend))
+				d1, d2 := l.nodes[0], l.nodes[1]
+				stack := func(ns netns.NsHandle, addr string) {
+					if err := (&node{ns: ns}).sh("ip link add eth1 link eth0 up type " + kind); err != nil {
+						t.Skip("this kernel: ", err)
+					}
+					l.run(ns, "ip addr add "+addr+"/24 dev eth1")
+				}
+				for i, n := range l.nodes {
+					l.run(n.ns, "ip link del eth1")
+					stack(n.ns, fmt.Sprint("10.9.6.", i+2))
+				}
+				stack(l.near, "10.9.6.8")
+				l.startEach()
+				d2.awaitStatusText("d1 has share 1; standby: d2")
+				l.awaitAnswer(l.near, farVIP4, d1)
+				l.drain(d1)
+				l.awaitAnswer(l.near, farVIP4, d2)
+				l.checkNoConflicts()
+				l.checkNoLANFaults()
+			})
+		}
+	}
+}
+
+// One further interface is that of the real servers, and another is a third LAN.
+func TestSeveralInterfacesUnderNAT(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	need.Long(t)
+	site := natSites["IPv4"]
+	l, client, servers := site.build(t, 2)
+	l.editConfig(`["10.9.0.100"]`, `['10.9.5.1/24 dev eth1', '10.9.7.1/24 dev eth2', '10.9.0.100/24']
+mode = 'single'
+local = 'owner'
+prefer = ['d1', 'd2']`)
+	l.addBridge("br2")
+	third := l.newNS()
+	l.plug(third, "br2", "third", "10.9.7.9")
+	l.run(third, "ip route add default via 10.9.7.1")
+	for _, n := range l.nodes {
+		l.plugInside(n.ns, "eth2", n.name+"-third", "10.9.7."+n.addr[len("10.9.0."):])
+		l.run(l.switchNS, "ip link set "+n.name+"-third master br2")
+	}
+	checkOwner := func(n *node) {
+		t.Helper()
+		n.awaitStatusText(n.name + " has share 1")
+		for _, host := range []netns.NsHandle{client, third} {
+			l.eventually("a real server answers", func() string {
+				if err := inNamespace(host, func() error { _, err := fetchName("tcp4", "", vip4+":80"); return err }); err != nil {
+					return err.Error()
+				}
+				return ""
+			})
+		}
+		if out := l.run(servers[0], "curl -s -m 20 http://10.9.0.1:443/"); !strings.HasPrefix(out, "outside to "+vip4+":") {
+			t.Errorf("a real server asked outside and got %q", out)
+		}
+		if err := dialFrom(servers[0], "10.9.5.1"); err == nil || !strings.Contains(err.Error(), "refused") {
+			t.Errorf("a real server called the address on its own LAN: %v, want a refusal by the owner", err)
+		}
+	}
+	d1, d2 := l.nodes[0], l.nodes[1]
+	l.startEach()
+	d2.awaitStatusText("d1 has share 1; standby: d2")
+	checkOwner(d1)
+	l.run(l.switchNS, "ip link set d1-third down")
+	checkOwner(d2)
+	(&routerLab{lab: l}).checkNoConflicts()
 }
 
 // checkStaysHealthy checks that no director reports a problem for a while, once all are healthy.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,10 +31,10 @@ func (rt *requestRouter) serveOwnership(w http.ResponseWriter, r *http.Request) 
 // knownPlans, since syncd has them already.
 func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string) (*ownership.Report, error) {
 	report, err := rt.ownShareState.ownershipReport(ctx)
-	if err != nil {
+	// A share without an address has no connections, but the other shares may.
+	if err != nil && !rt.ownShare.settings().OnlyElects() {
 		return nil, err
 	}
-	report.OmitKnownPlan(knownPlans)
 	ctx, cancel := context.WithTimeout(ctx, otherShareOwnershipTimeout)
 	defer cancel()
 	others := make([]*ownership.Report, len(rt.otherShares))
@@ -42,13 +43,16 @@ func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string)
 		wg.Go(func() { others[i] = sh.ownershipReportIfRunning(ctx) })
 	}
 	wg.Wait()
-	for _, other := range others {
-		if other != nil {
-			other.OmitKnownPlan(knownPlans)
-			report.OtherShares = append(report.OtherShares, *other)
-		}
+	all := slices.DeleteFunc(append([]*ownership.Report{report}, others...), func(r *ownership.Report) bool { return r == nil })
+	if len(all) == 0 {
+		return nil, err
 	}
-	return report, nil
+	all[0].OmitKnownPlan(knownPlans)
+	for _, other := range all[1:] {
+		other.OmitKnownPlan(knownPlans)
+		all[0].OtherShares = append(all[0].OtherShares, *other)
+	}
+	return all[0], nil
 }
 
 // ownershipReportIfRunning returns the buckets that this director serves in the share, or nil

@@ -158,7 +158,11 @@ func (rs *runningShare) addFilterStatus(st *api.Status) {
 	o.QueuedPackets, o.QueueOverrunPackets, o.QueueFlushedPackets, o.FloodedBytes = f.Waiting, f.Overruns, f.Flushed, f.Bytes
 	o.UnmatchedNATRepliesDropped, o.RateLimitedFragments = f.Leaks, f.Flood
 	o.BucketsSuppressingResets, o.IsIntact = f.Settling.Len(), f.Intact
-	if f.OwnSender != nil {
+	if len(rs.clientLANs) > 1 {
+		// The filter of an interface also sees its VLANs' frames, before their own relabelers do.
+		// Those are not misdirected.
+		o.PacketsToOwnMAC = 0
+	} else if f.OwnSender != nil {
 		o.LastSenderToOwnMAC = f.OwnSender.String()
 	}
 }

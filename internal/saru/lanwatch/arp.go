@@ -7,6 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"saru/internal/saru/fault"
 	"saru/internal/task"
 	"saru/membership"
@@ -97,7 +100,8 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 // WatchARP resolves the virtual addresses on device until ctx ends.
 func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Prefix) error {
 	check := newARPCheck(vips)
-	if len(check.vips) == 0 {
+	// Nobody answers on a dummy interface, which only holds addresses.
+	if link, err := netlink.LinkByName(device); len(check.vips) == 0 || err == nil && link.Attrs().RawFlags&unix.IFF_NOARP != 0 {
 		return nil
 	}
 	for task.Pause(ctx, arpCheckInterval) {

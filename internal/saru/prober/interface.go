@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/saru/fault"
 	"saru/internal/saru/ifcheck"
+	"saru/partition"
 )
 
 const (
@@ -27,6 +28,7 @@ func (m *Monitor) reportWrongInterface(ctx context.Context) {
 		return
 	}
 	m.interfaceCheckedAt = now
+	m.reportWrongFurtherInterfaces(ctx)
 	hasRouter := func(is4 bool) bool { return m.neighbours.routerMAC(is4) != [6]byte{} }
 	// If the router on share.interface passes probes on to an address, it does so for clients too.
 	vips := slices.DeleteFunc(m.settings.VIPsOn(m.settings.Interface), func(v netip.Prefix) bool {
@@ -43,6 +45,47 @@ func (m *Monitor) reportWrongInterface(ctx context.Context) {
 		m.interfaceFault = f
 		m.cfg.Engine.SetFault(ctx, f)
 	}
+}
+
+// reportWrongFurtherInterfaces reports the addresses whose "dev" names another interface than
+// the one that has their network. An address without a prefix may be routed to any interface.
+func (m *Monitor) reportWrongFurtherInterfaces(ctx context.Context) {
+	for _, device := range m.settings.Interfaces() {
+		if device == m.settings.Interface {
+			continue
+		}
+		var vips []netip.Prefix
+		for _, a := range m.settings.OwnerNetwork.Addresses {
+			if a.Device == device && !a.Prefix.IsSingleIP() {
+				vips = append(vips, partition.Hosts(a.Prefix.Addr())...)
+			}
+		}
+		check := m.checkByFurtherInterface[device]
+		if check == nil {
+			check = &interfaceCheck{Checker: ifcheck.Checker{Device: device}}
+			m.checkByFurtherInterface[device] = check
+		}
+		mismatch, err := check.FindMismatch(ctx, vips)
+		if err != nil {
+			continue // The interface is gone, which another detector reports.
+		}
+		f := fault.Fault{Source: fault.SourceInterface, Subject: device}
+		if mismatch != nil {
+			f.Impact = "clients on " + mismatch.OtherDevice + " may get nothing"
+			f.Message = fmt.Sprintf("%v is in the network of %s, but share.addresses has it on %s", mismatch.Addr, mismatch.OtherDevice, device)
+			f.Remedy = fmt.Sprintf("write \"dev %s\" after it, and restart saru", mismatch.OtherDevice)
+		}
+		if f != check.lastFault {
+			check.lastFault = f
+			m.cfg.Engine.SetFault(ctx, f)
+		}
+	}
+}
+
+// An interfaceCheck is the state of the check of one further interface.
+type interfaceCheck struct {
+	ifcheck.Checker
+	lastFault fault.Fault
 }
 
 // describeMismatch returns the fault of device. It is not active if m is nil.

@@ -102,6 +102,8 @@ type Monitor struct {
 	interfaceFault     fault.Fault
 	interfaceCheckedAt time.Duration
 	interfaceChecker   ifcheck.Checker
+	// checkByFurtherInterface has the like for the share's other interfaces.
+	checkByFurtherInterface map[string]*interfaceCheck
 	// ownerState is the state of singleModeBreaker that is in effect.
 	ownerState probe.OwnerState
 	// firewall has the rules with which this director last failed as the owner.
@@ -141,8 +143,9 @@ func NewMonitor(cfg Config) *Monitor {
 	m := &Monitor{
 		log: cfg.Log, cfg: cfg, ownName: s.NodeName, bucketHistoryByDirector: map[string]*bucketHistory{}, startedAt: time.Now(), ready: make(chan struct{}),
 		neighbours: neighbourMonitor{device: s.Interface, pingNodes: s.PingNodes}, gossipQueue: make(chan string, 1),
-		lastSeenBySourceAddr: map[netip.Addr]time.Duration{},
-		statusByDirector:     map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
+		checkByFurtherInterface: map[string]*interfaceCheck{},
+		lastSeenBySourceAddr:    map[netip.Addr]time.Duration{},
+		statusByDirector:        map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
 	}
 	m.SetMode(s.ProbeMode)
 	for _, is4 := range []bool{true, false} {

@@ -37,6 +37,8 @@ func (s *Share) findClientProblems() (all []Problem) {
 	}
 	if open, total := s.countBuckets(); open < total && s.IsMoving {
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: Degraded, Effect: "new connections may wait for a moment", Cause: "clients are moving between directors"})
+	} else if open == 0 && s.OnlyElects {
+		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: "the owner's programs run nowhere", Cause: "no director has the share"})
 	} else if open == 0 {
 		all = append(all, Problem{Kind: KindClientsUnassigned, Level: NotServed, Effect: effectNoClientServed, Cause: "no director serves"})
 	} else if open < total {
