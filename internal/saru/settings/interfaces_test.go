@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/seal"
+	"saru/test/fixture/sarutest"
 )
 
 // loadSingleShare loads a share in mode single with further keys, which "; " separates.
@@ -19,12 +20,13 @@ func loadSingleShare(t *testing.T, keys string) (*Share, error) {
 	if err := os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, err := loadFirstShare(t, fmt.Sprintf("[cluster]\nkey_file = %q\n[share]\nmode = 'single'\n%s", key, strings.ReplaceAll(keys, "; ", "\n")))
-	if err == nil {
-		// Each call has a key of its own.
-		s.HashSeed = 0
+	cfg, err := Read(sarutest.ConfigFile(t, fmt.Sprintf("[cluster]\nkey_file = %q\n[share]\nmode = 'single'\n%s", key, strings.ReplaceAll(keys, "; ", "\n"))))
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+	// Each call has a key of its own.
+	cfg.Shares[0].HashSeed = 0
+	return cfg.Shares[0], nil
 }
 
 func TestUnusableInterfacesAndKeysWithoutAddressAreRefused(t *testing.T) {
