@@ -40,6 +40,8 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
+	p.takeOverLocalServices()
+	p.inspectServiceScripts(m)
 	p.chooseMode()
 	if err := p.buildShares(d); err != nil {
 		return nil, nil, err
@@ -93,9 +95,16 @@ func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
 			return a.Addr(), true
 		}
 	}
-	for _, a := range p.ownAddrs {
-		if a.device == p.shares[0].device && a.Addr().Is4() {
-			return a.Addr(), true
+	// An interface with virtual addresses may have no address of its own.
+	devices := []string{p.shares[0].device}
+	for _, g := range p.groups {
+		devices = append(devices, g.device)
+	}
+	for _, device := range devices {
+		for _, a := range p.ownAddrs {
+			if a.device == device && a.Addr().Is4() {
+				return a.Addr(), true
+			}
 		}
 	}
 	return netip.Addr{}, false

@@ -40,6 +40,8 @@ type ownerChoice struct {
 	ownRank       rank
 	noFailback    bool
 	failbackDelay time.Duration
+	// preferenceRemark says how sure ownRank is. It is shown unless --prefer settles the matter.
+	preferenceRemark locatedText
 }
 
 // A rank is this director's place in the order of preference.

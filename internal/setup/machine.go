@@ -5,10 +5,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"saru/internal/checkd/loader"
 	checks "saru/internal/checkd/settings"
+	"saru/internal/program"
 )
 
 // A Machine is the director on which the files are made.
@@ -18,6 +20,11 @@ type Machine struct {
 
 	addresses     []interfaceAddr
 	readIPVSTable func() ([]*checks.Service, error)
+	hasInterface  func(name string) bool
+	findProgram   func(name string) programFile
+	// lookUpUser returns an error unless "user" or "user:group" exists, or the name is "".
+	lookUpUser     func(name string) error
+	runsKeepalived bool
 }
 
 // An interfaceAddr is an address of this machine on an interface other than loopback.
@@ -35,6 +42,14 @@ func InspectMachine() (*Machine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
+	m.hasInterface = func(name string) bool {
+		return slices.ContainsFunc(interfaces, func(ifi net.Interface) bool { return ifi.Name == name })
+	}
+	m.lookUpUser = func(name string) error {
+		_, err := program.LookupCredential(name)
+		return err
+	}
+	m.findProgram, m.runsKeepalived = findProgramFile, isKeepalivedRunning()
 	for _, ifi := range interfaces {
 		addrs, err := ifi.Addrs()
 		if err != nil {

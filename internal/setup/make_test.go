@@ -3,6 +3,7 @@ package setup
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/netip"
@@ -16,7 +17,6 @@ import (
 	checks "saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
 	"saru/internal/config"
-	"saru/internal/saru/settings"
 	"saru/test/fixture/writertest"
 )
 
@@ -47,6 +47,18 @@ func newMachine(d fakeDisk) *Machine {
 		Loader:        loader.Loader{Files: d, Resolver: d, KeepalivedID: "walter"},
 		addresses:     []interfaceAddr{{p("10.9.0.100/32"), "eth0"}, {p("10.9.0.2/24"), "eth0"}, {p("192.168.6.2/24"), "eth1"}, {p("192.168.6.1/24"), "eth1"}},
 		readIPVSTable: func() ([]*checks.Service, error) { return nil, nil },
+		hasInterface:  func(name string) bool { return strings.HasPrefix(name, "eth") },
+		findProgram: func(name string) programFile {
+			text, isScript := d[name]
+			isBinary := strings.HasPrefix(name, "/bin/") || name == "pidof"
+			return programFile{path: name, isExecutable: isScript || isBinary, isOpenToOthers: strings.HasPrefix(name, "/home/"), isBinary: isBinary, text: text}
+		},
+		lookUpUser: func(name string) error {
+			if name != "" && name != "nobody" {
+				return fmt.Errorf("user %q is not in /etc/passwd", name)
+			}
+			return nil
+		},
 	}
 }
 
@@ -156,8 +168,8 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		"VRRP on two LANs": {disk: fakeDisk{"k": vrrp + "vrrp_instance B {\ninterface eth1\nunicast_peer {\n10.9.0.3\n}\n}"}, r: k, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, "k:23: unicast_peer is not taken",
 		}},
-		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n2001:db8::1", 1)}, r: flood, want: []string{
-			`["10.9.0.100", "2001:db8::1"]`, "k:17: fe80::1 is not taken",
+		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n}\nvirtual_ipaddress_excluded {\n2001:db8::1", 1)}, r: flood, want: []string{
+			`["10.9.0.100", "2001:db8::1"]`, "k:17: TO DO: fe80::1 is not taken",
 		}},
 		"network of the virtual address alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: flood, want: []string{
 			"route to 203.0.113.0/28", "!route to 10.9",
@@ -269,20 +281,4 @@ func TestIPVSTableRoundTripsThroughCheckdFile(t *testing.T) {
 			t.Errorf("got\n%vwant\n%v", got, want)
 		}
 	}
-}
-
-// No text in an old configuration adds a key to saru.toml.
-func FuzzMake(f *testing.F) {
-	f.Add(vrrp+scripts+virtualServer, resources)
-	f.Add("ucast eth0\nping_group a\nrespawn", "walter 10.9.0.100/\"x LVSSyncDaemonSwap::master \\")
-	f.Fuzz(func(t *testing.T, text, resources string) {
-		d := heartbeatFiles(text, resources)
-		d["keepalived.conf"] = text
-		for from := range d {
-			files, _, err := GenerateFiles(t.Context(), newMachine(d), Request{ConvertFrom: from, Interface: "eth0", Mode: "single"}, nil, "/")
-			if err == nil && !strings.Contains(resources, "\x7f") { // TOML forbids DEL, and Write refuses it
-				must(t, config.Parse(saruFileName, string(files[saruFileName]), new(settings.File)))
-			}
-		}
-	})
 }

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"slices"
 
 	"saru/health"
@@ -12,15 +13,17 @@ func (p *clusterSpec) isSingle() bool { return p.Mode == settings.ModeSingle.Str
 // chooseMode chooses mode single if the old configuration needs one director at a time. If
 // --mode names another mode, it says what is lost.
 func (p *clusterSpec) chooseMode() {
-	if p.isSingle() {
+	if p.findSingleOwnerNeeds(); p.isSingle() {
 		return
 	}
-	p.findSingleOwnerNeeds()
 	if len(p.singleOwnerNeeds) > 0 && p.Mode == "" {
 		first := p.singleOwnerNeeds[0]
 		p.Mode = settings.ModeSingle.String()
 		p.Remarkf(first.at, "the mode is single, one director at a time, because %s", first.reason)
 		return
+	}
+	if len(p.groups) > 0 && p.Mode == "" {
+		p.Remarkf(p.groups[0].at, "all directors now serve at once, so none is preferred; for one at a time, use --mode single")
 	}
 	for _, need := range p.singleOwnerNeeds {
 		p.Remarkf(need.at, "in mode %s %s; to keep that as it was, use --mode single", p.Mode, need.loss)
@@ -37,7 +40,11 @@ func (p *clusterSpec) findSingleOwnerNeeds() {
 		p.needSingleOwner(p.groups[0].at, "there are no real servers, so the directors answer clients themselves",
 			"the programs of all directors get clients at once, and no packets are routed through a virtual address")
 	}
+	gateway := cmp.Or(p.NATGateway, p.guessNATGateway(serversBehindNAT(p.services...)))
 	for _, g := range p.groups {
+		if p.spansInterfaces(g, gateway) {
+			p.needSingleOwner(g.at, g.name+" moves as one over several interfaces", "the addresses of %s move apart, in one share for each interface", g.name)
+		}
 		if len(g.resources) > 0 {
 			p.needSingleOwner(g.at, "the resources run on one director", "the resources run on one director, while all directors get clients")
 		}
@@ -53,23 +60,29 @@ func (p *clusterSpec) findSingleOwnerNeeds() {
 		}
 	}
 	if hasServices {
-		p.findNeedsOfServices()
+		p.findNeedsOfServices(gateway)
 	}
 }
 
 // findNeedsOfServices finds what keeps the directors from serving the virtual services together.
-func (p *clusterSpec) findNeedsOfServices() {
-	gateway, behindNAT := p.NATGateway, serversBehindNAT(p.services...)
-	if gateway == "" && len(behindNAT) > 0 {
-		if gateway = p.guessNATGateway(behindNAT); gateway == "" {
-			p.needSingleOwner(p.groups[0].at, "the replies of the servers behind NAT must return to one director, and no virtual address is clearly their gateway",
-				"the servers behind NAT need a gateway that the directors share")
+func (p *clusterSpec) findNeedsOfServices(gateway string) {
+	if gateway == "" && len(serversBehindNAT(p.services...)) > 0 {
+		p.needSingleOwner(p.groups[0].at, "the replies of the servers behind NAT must return to one director, and no virtual address is clearly their gateway",
+			"the servers behind NAT need a gateway that the directors share")
+	}
+	for _, service := range p.services {
+		for _, server := range service.Servers {
+			if a := server.Addr.Addr(); p.isOwnAddr(a) {
+				p.needSingleOwner(p.groups[0].at, "this director is its own real server, "+a.String(), "the directors, which are real servers too, all get clients")
+				if len(service.Servers) == 1 {
+					p.addTaskf(p.groups[0].at, "all directors get this director, %v, as the only real server of %s; if each had itself, add the others in %s, or use --target local", a, service.ID.Label(), checkdFileName)
+				}
+			}
 		}
 	}
 	// A service with a firewall mark can stand for any address.
 	hasMarks := slices.ContainsFunc(p.services, func(s health.Service) bool { return s.ID.Mark != 0 })
 	for _, g := range p.groups {
-		var devices []string
 		for _, v := range g.addrs {
 			if v.String() == gateway {
 				continue
@@ -81,12 +94,18 @@ func (p *clusterSpec) findNeedsOfServices() {
 			if p.lacksRouteTo(v) {
 				p.needSingleOwner(v.at, "only the owner of "+v.String()+" has a route to its network", "a virtual address brings no route")
 			}
-			if device, err := p.findDevice(v, nil); err == nil {
-				devices = appendUnique(devices, device)
-			}
-		}
-		if len(devices) > 1 {
-			p.needSingleOwner(g.at, g.name+" moves as one over several interfaces", "the addresses of %s move apart, in one share for each interface", g.name)
 		}
 	}
+}
+
+// spansInterfaces reports whether a group has addresses on several interfaces. The real servers'
+// gateway does not count, because [share.inside] moves it with its share in any mode.
+func (p *clusterSpec) spansInterfaces(g *failoverGroup, gateway string) bool {
+	var devices []string
+	for _, v := range g.addrs {
+		if device, err := p.findDevice(v, nil); err == nil && v.String() != gateway {
+			devices = appendUnique(devices, device)
+		}
+	}
+	return len(devices) > 1
 }

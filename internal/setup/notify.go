@@ -4,13 +4,11 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/saru/settings"
 )
 
 const notifySectionHeader = "[share.notify]"
-
-// roleKeywords are keepalived's statements for scripts, in the order in which they are written.
-var roleKeywords = []string{"notify", "notify_master", "notify_backup", "notify_fault", "notify_stop"}
 
 func (p *clusterSpec) remarkOnResources() {
 	for _, g := range p.groups {
@@ -34,8 +32,11 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 	if len(s.scripts) == 0 {
 		return
 	}
+	if p.isSingle() {
+		p.Remarkf(s.scripts[0].at, "unlike under keepalived, a share's notify scripts run one at a time, and are killed after share.notify.timeout, which is 30s")
+	}
 	user := commonUser(s.scripts)
-	for _, keyword := range roleKeywords {
+	for _, keyword := range keepalived.NotifyKeywords {
 		scripts := slices.DeleteFunc(slices.Clone(s.scripts), func(c roleScript) bool { return c.keyword != keyword })
 		if len(scripts) == 0 {
 			continue

@@ -37,7 +37,7 @@ func (p *clusterSpec) addPathCheck() {
 // isDirector reports whether a is any address of this director, or the address by which
 // another director joins.
 func (p *clusterSpec) isDirector(a netip.Addr) bool {
-	return slices.Contains(p.directors, a) || slices.ContainsFunc(p.ownAddrs, func(own interfaceAddr) bool { return own.Addr() == a })
+	return slices.Contains(p.directors, a) || p.isOwnAddr(a)
 }
 
 func (r *Request) isConversion() bool { return r.ConvertFrom != "" && r.ConvertFrom != valueNone }

@@ -25,6 +25,12 @@ func (p *clusterSpec) choosePreferredDirectors() error {
 		}
 	}
 	for _, s := range p.shares {
+		if remark := s.preferenceRemark; remark.text != "" && len(p.PreferredDirectors) == 0 && len(others) > 0 {
+			p.Remarkf(remark.at, "%s", remark.text)
+		}
+		if s.ownRank != rankUnknown && len(p.PreferredDirectors) == 0 && len(others) > 1 {
+			p.addRemarkf(saruFileName, "one director's file does not show the order of the others; if it matters, name all in order with --prefer")
+		}
 		switch {
 		case len(p.PreferredDirectors) > 0:
 			s.preferred = p.PreferredDirectors

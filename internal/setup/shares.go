@@ -79,6 +79,9 @@ func (p *clusterSpec) buildSharesByInterface(d *Dialog) error {
 		if in != nil && v.Addr == in.Addr {
 			continue
 		}
+		if v.options != "" {
+			p.Remarkf(v.at, "the address is on lo of all directors, without a label or other options; to keep them, use --mode single")
+		}
 		if p.lacksRouteTo(v) {
 			p.addTaskf(v.at, "a virtual address brings no route to %v; give each director that route, or an address of its own there", v.network())
 		}
@@ -124,6 +127,9 @@ func (p *clusterSpec) attachGroup(g *failoverGroup) {
 		shares = p.shares[:1]
 	}
 	for _, s := range shares {
+		if len(g.trackers) > 0 && slices.ContainsFunc(s.addrs, func(v virtualAddr) bool { return !containsAddr(g.addrs, v.Addr) }) {
+			p.Remarkf(g.at, "the trackers of %s now count for all addresses on %s; to keep them apart, use --mode single", g.name, s.device)
+		}
 		s.trackers = append(s.trackers, g.trackers...)
 	}
 	first := shares[0]
@@ -134,11 +140,12 @@ func (p *clusterSpec) attachGroup(g *failoverGroup) {
 }
 
 func (p *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
+	groupOf := map[netip.Addr]*failoverGroup{}
 	for _, g := range p.groups {
 		s := &shareSpec{failoverGroup: *g}
 		s.addrs = nil
 		for _, v := range g.addrs {
-			if slices.ContainsFunc(p.shares, func(earlier *shareSpec) bool { return earlier.hasAddr(v.Addr) }) {
+			if groupOf[v.Addr] = cmp.Or(groupOf[v.Addr], g); groupOf[v.Addr] != g {
 				p.Remarkf(g.at, "%v stays with the earlier share that has it too: an address has one owner", v.Addr)
 				continue
 			}

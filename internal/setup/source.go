@@ -97,26 +97,7 @@ func (s *importedConfig) readFile(ctx context.Context, m *Machine, name string) 
 		return err
 	}
 	s.checkdConfig, s.services, s.checkdRemarks = r.File, r.Services, r.Remarks
-	vrrp := keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &s.Report)
-	s.peers, s.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
-	for _, a := range vrrp.Addresses {
-		host, _, _ := strings.Cut(a.Text, "/")
-		// VRRP for IPv6 lists a link-local address first.
-		if ip, _ := netip.ParseAddr(host); ip.IsLinkLocalUnicast() {
-			s.Remarkf(a.At, "%v is not taken: saru shares no link-local address, so point routes at another one", ip)
-			continue
-		}
-		s.addVirtualAddr(a.At, a.Text, a.Interface)
-	}
-	if len(s.virtualAddrs) > 0 {
-		g := &failoverGroup{at: vrrp.Addresses[0].At, name: "VRRP", addrs: s.virtualAddrs, ownerChoice: ownerChoice{noFailback: vrrp.NoPreempt}}
-		for _, scripts := range vrrp.Scripts {
-			for _, c := range scripts.Calls {
-				g.scripts = append(g.scripts, roleScript{c.At, c.Keyword, c.Command, c.User, scripts.InstanceOrGroupName, scripts.IsSyncGroup})
-			}
-		}
-		s.groups = append(s.groups, g)
-	}
+	s.convertVRRP(m, keepalived.ReadVRRP(name, text, m.KeepalivedID, m.Files, &s.Report))
 	return nil
 }
 

@@ -112,7 +112,8 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 		p.Errorf(at, "~SEQ and ~LST are not supported; write the lines out")
 		return
 	}
-	words, ok := splitWords(strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!"))
+	p.currentLine = strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!")
+	words, ok := splitWords(p.currentLine)
 	if !ok {
 		p.Remarkf(at, "a quote is missing or typographic, and is read as keepalived reads it; use two plain ones")
 	}

@@ -8,9 +8,11 @@ import (
 
 // A statement is a statement with its block. A nil node stands for a missing statement.
 type statement struct {
-	at       settings.FileLine
-	name     string
-	args     []string
+	at   settings.FileLine
+	name string
+	args []string
+	// line is the whole line, for the statements that keepalived splits in another way.
+	line     string
 	hasBlock bool
 	parent   *statement
 	children []*statement
@@ -73,6 +75,8 @@ type treeBuilder struct {
 	*settings.Report
 	// openBlock is the innermost open block.
 	openBlock *statement
+	// currentLine is the line whose words are being added.
+	currentLine string
 	braceState
 }
 
@@ -88,7 +92,7 @@ func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
 		case w == word{text: "{"}, w == word{text: "}"}:
 			t.isUnbalanced = true
 		case current == nil:
-			current = &statement{at: at, name: w.text, parent: t.openBlock}
+			current = &statement{at: at, name: w.text, line: t.currentLine, parent: t.openBlock}
 			t.openBlock.children = append(siblings, current)
 		default:
 			current.args = append(current.args, w.text)

@@ -3,36 +3,31 @@ package keepalived
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"saru/internal/checkd/settings"
 )
 
-// VRRP is the part of a keepalived.conf that saru and syncd replace. Its values are as
-// they were written.
+// VRRP is the part of a keepalived.conf that saru and syncd replace, as keepalived 2.2.7
+// understands it.
 type VRRP struct {
-	Addresses []VirtualAddress
+	Groups []*Group
 	// Peers are those of unicast VRRP. They may include this director.
-	Peers     []string
-	NoPreempt bool
-	Scripts   []NotifyScripts
+	Peers []string
 	// SyncDaemon has no Interface if there is no sync daemon.
 	SyncDaemon SyncDaemon
+	// HasScriptSecurity is enable_script_security.
+	HasScriptSecurity bool
 
 	// peersInterface is the interface of Peers.
 	peersInterface string
 }
 
-// A VirtualAddress is a virtual address, perhaps with a prefix length.
-type VirtualAddress struct {
-	At              settings.FileLine
-	Text, Interface string
-}
-
 // A SyncDaemon is the statement lvs_sync_daemon.
 type SyncDaemon struct{ Interface, ID, MulticastGroup, Port string }
 
-// ReadVRRP returns the VRRP instances of a file, merged, and remarks on the statements
-// that the operator must replace. It leaves syntax errors to Read.
+// ReadVRRP returns the VRRP instances of a file, and remarks on those of their statements that
+// keepalived ignored. It leaves syntax errors and the other remarks to Read.
 func ReadVRRP(name string, text []byte, id string, files Files, report *settings.Report) (v VRRP) {
 	root := parseFile(name, text, id, files, new(settings.Report))
 	if root == nil {
@@ -40,7 +35,9 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 	}
 	routerIDs := map[string]string{}
 	for _, n := range root.childrenNamed("vrrp_instance") {
-		v.addInstance(n)
+		if old := n.lastChild("lvs_sync_daemon_interface"); old != nil {
+			v.SyncDaemon = SyncDaemon{Interface: old.arg(0), ID: n.lastChild("virtual_router_id").arg(0)}
+		}
 		v.addUnicastPeers(n, report)
 		routerIDs[n.arg(0)] = n.lastChild("virtual_router_id").arg(0)
 	}
@@ -51,20 +48,9 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 			v.SyncDaemon = SyncDaemon{n.arg(0), id, n.argAfter("group"), n.argAfter("port")}
 		}
 	}
-	v.Scripts = readScripts(root)
+	r := newGroupReader(root, report)
+	v.Groups, v.HasScriptSecurity = r.readGroups(), r.globalByName["enable_script_security"] != nil
 	return v
-}
-
-func (v *VRRP) addInstance(n *statement) {
-	for _, list := range n.childrenNamed("virtual_ipaddress", "virtual_ipaddress_excluded") {
-		for _, a := range list.children {
-			v.Addresses = append(v.Addresses, VirtualAddress{a.at, a.name, cmp.Or(a.argAfter("dev"), n.lastChild("interface").arg(0))})
-		}
-	}
-	if old := n.lastChild("lvs_sync_daemon_interface"); old != nil {
-		v.SyncDaemon = SyncDaemon{Interface: old.arg(0), ID: n.lastChild("virtual_router_id").arg(0)}
-	}
-	v.NoPreempt = v.NoPreempt || n.lastChild("nopreempt") != nil
 }
 
 // addUnicastPeers takes the peers of only one interface, so that no director counts twice.
@@ -77,12 +63,18 @@ func (v *VRRP) addUnicastPeers(n *statement, report *settings.Report) {
 		}
 		v.peersInterface = device
 		for _, peer := range list.children {
-			v.Peers = append(v.Peers, peer.name)
+			v.Peers = append(v.Peers, withoutPrefixLength(peer.name))
 		}
 		if own := n.lastChild("unicast_src_ip"); own != nil && len(list.children) > 0 {
-			v.Peers = append(v.Peers, own.arg(0))
+			v.Peers = append(v.Peers, withoutPrefixLength(own.arg(0)))
 		}
 	}
+}
+
+// withoutPrefixLength removes what keepalived ignores behind a peer's address.
+func withoutPrefixLength(text string) string {
+	host, _, _ := strings.Cut(text, "/")
+	return host
 }
 
 // argAfter returns the argument that follows the given one, or "".
@@ -91,55 +83,4 @@ func (n *statement) argAfter(name string) string {
 		return n.arg(i + 1)
 	}
 	return ""
-}
-
-var notifyKeywords = []string{"notify", "notify_master", "notify_backup", "notify_fault", "notify_stop"}
-
-// NotifyScripts are the notify scripts of a VRRP instance or a sync group.
-type NotifyScripts struct {
-	InstanceOrGroupName string
-	IsSyncGroup         bool
-	// Addresses are those of the instance, or of the group's instances.
-	Addresses []VirtualAddress
-	Calls     []NotifyCall
-}
-
-// A NotifyCall is one statement such as notify_master.
-type NotifyCall struct {
-	At                     settings.FileLine
-	Keyword, Command, User string
-}
-
-// readScripts returns the sync groups' scripts, then the instances'.
-func readScripts(root *statement) (all []NotifyScripts) {
-	r := reader{globalDefs: new(statement)}
-	for _, n := range root.childrenNamed("global_defs") {
-		r.globalDefs.children = append(r.globalDefs.children, n.children...)
-	}
-	instances := root.childrenNamed("vrrp_instance")
-	for _, n := range append(root.childrenNamed("vrrp_sync_group"), instances...) {
-		s := NotifyScripts{InstanceOrGroupName: n.arg(0), IsSyncGroup: n.name == "vrrp_sync_group"}
-		for _, keyword := range notifyKeywords {
-			if call := n.firstChild(keyword); call.arg(0) != "" {
-				s.Calls = append(s.Calls, NotifyCall{call.at, keyword, call.arg(0), r.readUser(call, 1)})
-			}
-		}
-		if len(s.Calls) == 0 {
-			continue
-		}
-		var members VRRP
-		for _, instance := range instances {
-			if instance == n || n.lastChild("group").hasWord(instance.arg(0)) {
-				members.addInstance(instance)
-			}
-		}
-		s.Addresses = members.Addresses
-		all = append(all, s)
-	}
-	return all
-}
-
-// hasWord reports whether a block has the word on any of its lines.
-func (n *statement) hasWord(word string) bool {
-	return n != nil && slices.ContainsFunc(n.children, func(c *statement) bool { return c.name == word || slices.Contains(c.args, word) })
 }

@@ -1,0 +1,212 @@
+package keepalived
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"saru/internal/checkd/settings"
+)
+
+// The priorities of RFC 5798 that have a meaning of their own.
+const (
+	DefaultPriority = 100
+	// OwnerPriority always preempts, and no tracker lowers it.
+	OwnerPriority = 255
+)
+
+// A Group is a vrrp_sync_group, or a vrrp_instance that is in none.
+type Group struct {
+	At          settings.FileLine
+	Name        string
+	IsSyncGroup bool
+	Instances   []*Instance
+	// Trackers and Notifications include those of the instances.
+	Trackers      []Tracker
+	Notifications []Notification
+}
+
+// An Instance is a vrrp_instance.
+type Instance struct {
+	At        settings.FileLine
+	Name      string
+	Interface string
+	// VirtualInterface is the interface that use_vmac or use_ipvlan made, or "".
+	VirtualInterface string
+	DontTrackPrimary bool
+
+	// State is "MASTER", "BACKUP" or "".
+	State    string
+	Priority int
+	// NoPreempt and PreemptDelay are zero where keepalived clears them.
+	NoPreempt    bool
+	PreemptDelay time.Duration
+
+	Addresses, ExcludedAddresses, Routes, Rules []Line
+}
+
+// A Line is one line of a block such as virtual_ipaddress.
+type Line struct {
+	At    settings.FileLine
+	Words []string
+}
+
+// A groupReader reads the instances and sync groups. Like keepalived it takes any file: it makes
+// a remark on a wrong value, and goes on with the default.
+type groupReader struct {
+	*settings.Report
+	root *statement
+	// globalByName has the last statement of each name in global_defs.
+	globalByName map[string]*statement
+	// definitions has the blocks such as vrrp_script that have been read so far.
+	definitions map[trackerName]Tracker
+}
+
+func newGroupReader(root *statement, report *settings.Report) *groupReader {
+	r := &groupReader{Report: report, root: root, globalByName: map[string]*statement{}, definitions: map[trackerName]Tracker{}}
+	for _, n := range root.childrenNamed("global_defs") {
+		for _, child := range n.children {
+			r.globalByName[child.name] = child
+		}
+	}
+	return r
+}
+
+// readGroups returns the groups in the order of their first instances.
+func (r *groupReader) readGroups() (groups []*Group) {
+	var instances []*Group
+	syncGroupOf, isDefined := map[string]*Group{}, map[[2]string]bool{}
+	syncBlocks := map[*Group]*statement{}
+	// The order matters, because keepalived knows only the trackers that are defined above.
+	for _, n := range r.root.children {
+		if n.name != "vrrp_instance" && n.name != "vrrp_sync_group" {
+			r.readTrackerDefinition(n)
+			continue
+		}
+		id := [2]string{n.name, n.arg(0)}
+		if len(n.args) != 1 || isDefined[id] {
+			r.Remarkf(n.at, "%s is not taken: keepalived ignored it too, because it needs one name of its own", n.name)
+			continue
+		}
+		isDefined[id] = true
+		g := &Group{At: n.at, Name: n.arg(0), IsSyncGroup: n.name == "vrrp_sync_group", Trackers: r.readTrackers(n)}
+		if g.Notifications = r.readNotifications(n); !g.IsSyncGroup {
+			g.Instances, instances = []*Instance{r.readInstance(n)}, append(instances, g)
+			continue
+		}
+		syncBlocks[g] = n
+		for _, line := range readLines(n, "group") {
+			for _, name := range line.Words {
+				syncGroupOf[name] = cmp.Or(syncGroupOf[name], g)
+			}
+		}
+	}
+	for _, member := range instances {
+		g := syncGroupOf[member.Name]
+		keepsWeights := g == nil || syncBlocks[g].lastChild("sync_group_tracking_weight", "global_tracking") != nil
+		member.markIgnoredWeights(keepsWeights)
+		if g == nil {
+			groups = append(groups, member)
+			continue
+		}
+		if len(g.Instances) == 0 {
+			groups = append(groups, g)
+		}
+		g.Instances, g.Trackers = append(g.Instances, member.Instances...), append(g.Trackers, member.Trackers...)
+		g.Notifications = append(g.Notifications, member.Notifications...)
+	}
+	return groups
+}
+
+func (r *groupReader) readInstance(n *statement) *Instance {
+	in := &Instance{
+		At: n.at, Name: n.arg(0), Interface: cmp.Or(n.lastChild("interface").arg(0), r.globalByName["default_interface"].arg(0)),
+		Addresses: readLines(n, "virtual_ipaddress"), ExcludedAddresses: readLines(n, "virtual_ipaddress_excluded"),
+		Routes: readLines(n, "virtual_routes"), Rules: readLines(n, "virtual_rules"),
+	}
+	if virtual := n.lastChild("use_vmac", "use_ipvlan"); virtual != nil {
+		in.VirtualInterface = cmp.Or(virtual.arg(0), "vrrp."+n.lastChild("virtual_router_id").arg(0))
+	}
+	in.DontTrackPrimary = n.lastChild("dont_track_primary") != nil
+	for _, state := range n.childrenNamed("state") {
+		if in.State != "MASTER" && (state.arg(0) == "MASTER" || state.arg(0) == "BACKUP") {
+			in.State = state.arg(0)
+		}
+	}
+	in.Priority = DefaultPriority
+	if priority := n.lastChild("priority"); priority != nil {
+		in.Priority = r.readInt(priority, 0, 1, OwnerPriority, DefaultPriority)
+	} else if in.State == "MASTER" {
+		in.Priority = OwnerPriority
+	}
+	r.readPreemption(n, in)
+	return in
+}
+
+// readPreemption follows vrrp_complete_instance in keepalived's vrrp.c.
+func (r *groupReader) readPreemption(n *statement, in *Instance) {
+	isStrict := r.globalByName["vrrp_strict"] != nil
+	if own := n.lastChild("strict_mode"); own != nil {
+		isStrict = !slices.Contains([]string{"off", "false", "no"}, own.arg(0))
+	}
+	startsAsMaster := in.State == "MASTER" && !isStrict || in.Priority == OwnerPriority
+	if flag := n.lastChild("preempt", "nopreempt"); flag != nil && flag.name == "nopreempt" {
+		if in.NoPreempt = !startsAsMaster; startsAsMaster {
+			r.Remarkf(flag.at, "nopreempt is not taken: keepalived ignored it too, on a director that starts as MASTER; to keep an address where it is, set share.failback = false")
+		}
+	}
+	if delay := n.lastChild("preempt_delay"); delay != nil {
+		in.PreemptDelay = r.readDelay(delay)
+		if in.PreemptDelay > 0 && (startsAsMaster || isStrict || in.NoPreempt) {
+			in.PreemptDelay = 0
+			r.Remarkf(delay.at, "preempt_delay is not taken: keepalived ignored it too, beside state MASTER, nopreempt or vrrp_strict")
+		}
+	}
+}
+
+// readLines returns the lines of all blocks in n that have the name.
+func readLines(n *statement, name string) (lines []Line) {
+	for _, block := range n.childrenNamed(name) {
+		for _, c := range block.children {
+			lines = append(lines, Line{c.at, append([]string{c.name}, c.args...)})
+		}
+	}
+	return lines
+}
+
+// readInt returns argument i of n, or otherwise if n is missing or the number is wrong.
+func (r *groupReader) readInt(n *statement, i, least, most, otherwise int) int {
+	if n == nil {
+		return otherwise
+	}
+	// keepalived uses the digits before a unit or a decimal point, as in "2s".
+	text := n.arg(i)
+	if end := strings.IndexFunc(text, func(c rune) bool { return !strings.ContainsRune("+-0123456789", c) }); end >= 0 {
+		text = text[:end]
+	}
+	value, err := strconv.Atoi(text)
+	if err != nil || value < least || value > most {
+		value = otherwise
+	}
+	if strings.TrimPrefix(n.arg(i), "+") != strconv.Itoa(value) {
+		r.Remarkf(n.at, "%s: %q is not a whole number from %d to %d, so %d is used", n.name, n.arg(i), least, most, value)
+	}
+	return value
+}
+
+// readDelay returns the seconds in n, or 0.
+func (r *groupReader) readDelay(n *statement) time.Duration {
+	const maxSeconds = 3600
+	if n == nil {
+		return 0
+	}
+	seconds, err := strconv.ParseFloat(strings.TrimSuffix(n.arg(0), "s"), 64)
+	if err != nil || math.IsNaN(seconds) || seconds < 0 || seconds > maxSeconds {
+		r.Remarkf(n.at, "%s is not taken: %q is not a number of seconds from 0 to %d", n.name, n.arg(0), maxSeconds)
+		return 0
+	}
+	return time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
+}

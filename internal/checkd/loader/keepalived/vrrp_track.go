@@ -1,0 +1,183 @@
+package keepalived
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"saru/internal/checkd/settings"
+)
+
+// A TrackerKind is the name of the block that lists trackers of one kind.
+type TrackerKind string
+
+// The kinds of tracker.
+const (
+	TrackScript    TrackerKind = "track_script"
+	TrackProcess   TrackerKind = "track_process"
+	TrackFile      TrackerKind = "track_file"
+	TrackInterface TrackerKind = "track_interface"
+)
+
+// MaxWeight is the largest weight. A file that lowers the priority by as much is a fault.
+const MaxWeight = 254
+
+// A Tracker is a line of a block such as track_script, together with the definition that it names.
+type Tracker struct {
+	At   settings.FileLine
+	Kind TrackerKind
+	Name string
+	// Weight is 0 if a failure makes the instance FAULT.
+	Weight     int
+	IsReversed bool
+	// IgnoredBecause is a clause if keepalived dropped the tracker for its weight.
+	IgnoredBecause string
+
+	Script            Command
+	Interval, Timeout time.Duration
+	Rise, Fall        int
+
+	// Process is the name, or the command line if IsFullCommand is set.
+	Process       []string
+	IsFullCommand bool
+	// Match is "exact", "initial", "partial", or "" if the arguments do not matter.
+	Match string
+	// MaxCount is math.MaxInt if there is no limit.
+	MinCount, MaxCount        int
+	ForkDelay, TerminateDelay time.Duration
+
+	Path string
+	// InitialValue is what keepalived wrote into a missing file, or into any if Overwrites is set.
+	InitialValue int
+	Overwrites   bool
+}
+
+type trackerName struct {
+	kind TrackerKind
+	name string
+}
+
+// readTrackerDefinition keeps n if it defines a tracker.
+func (r *groupReader) readTrackerDefinition(n *statement) {
+	t := Tracker{Name: n.arg(0)}
+	switch n.name {
+	case "vrrp_script":
+		r.readScript(n, &t)
+	case "vrrp_track_process":
+		r.readProcess(n, &t)
+	case "track_file", "vrrp_track_file":
+		r.readFile(n, &t)
+	default:
+		return
+	}
+	weight := n.lastChild("weight")
+	t.Weight, t.IsReversed = r.readInt(weight, 0, -MaxWeight, MaxWeight, t.Weight), weight.arg(1) == "reverse"
+	name := trackerName{t.Kind, t.Name}
+	if _, isDefined := r.definitions[name]; !isDefined && (len(t.Script.Words) > 0 || len(t.Process) > 0 || t.Path != "") {
+		r.definitions[name] = t
+	}
+}
+
+func (r *groupReader) readScript(n *statement, t *Tracker) {
+	const maxSeconds, maxRuns = 4294, 10_000
+	t.Kind = TrackScript
+	if script := n.lastChild("script"); script != nil {
+		var rest []string
+		if t.Script, rest = r.readCommand(script); len(rest) > 0 {
+			r.Remarkf(script.at, "script runs without the words after the first, as under keepalived; to pass them, put the whole command in quotes")
+		}
+		if user := n.lastChild("user"); user.arg(0) != "" {
+			t.Script.User = joinUserAndGroup(user.args)
+		}
+	}
+	interval := r.readInt(n.lastChild("interval"), 0, 1, maxSeconds, 1)
+	t.Interval = time.Duration(interval) * time.Second
+	t.Timeout = time.Duration(r.readInt(n.lastChild("timeout"), 0, 1, maxSeconds, interval)) * time.Second
+	t.Rise, t.Fall = r.readInt(n.lastChild("rise"), 0, 1, maxRuns, 1), r.readInt(n.lastChild("fall"), 0, 1, maxRuns, 1)
+}
+
+func (r *groupReader) readProcess(n *statement, t *Tracker) {
+	t.Kind, t.MinCount, t.MaxCount = TrackProcess, 1, math.MaxInt
+	if process := n.firstChild("process"); process != nil {
+		t.Process = process.args
+	}
+	if match := n.lastChild("param_match"); match != nil && slices.Contains([]string{"", "initial", "partial"}, match.arg(0)) {
+		t.Match = cmp.Or(match.arg(0), "exact")
+	} else if len(t.Process) > 1 {
+		t.Match = "exact"
+	}
+	t.IsFullCommand = t.Match != "" || n.lastChild("full_command") != nil
+	for _, c := range n.children {
+		switch c.name {
+		case "quorum":
+			t.MinCount = r.readInt(c, 0, 1, min(t.MaxCount, math.MaxUint16), t.MinCount)
+		case "quorum_max":
+			if t.MinCount <= 1 && c.arg(0) == "0" {
+				t.MinCount, t.MaxCount = 0, 0
+			} else {
+				t.MaxCount = r.readInt(c, 0, t.MinCount, math.MaxUint16, t.MaxCount)
+			}
+		}
+	}
+	t.ForkDelay, t.TerminateDelay = r.readDelay(n.lastChild("delay", "fork_delay")), r.readDelay(n.lastChild("delay", "terminate_delay"))
+}
+
+func (r *groupReader) readFile(n *statement, t *Tracker) {
+	t.Kind, t.Weight, t.Path = TrackFile, 1, n.firstChild("file").arg(0)
+	if initial := n.lastChild("init_file"); initial != nil {
+		t.Overwrites = slices.Contains(initial.args, "overwrite")
+		if i := slices.IndexFunc(initial.args, func(word string) bool { return word != "overwrite" }); i >= 0 {
+			t.InitialValue = r.readInt(initial, i, math.MinInt32, math.MaxInt32, 0)
+		}
+	}
+}
+
+// readTrackers returns the trackers of an instance or a sync group.
+func (r *groupReader) readTrackers(n *statement) (all []Tracker) {
+	isListed := map[trackerName]bool{}
+	for _, block := range n.childrenNamed(string(TrackScript), string(TrackProcess), string(TrackFile), string(TrackInterface)) {
+		for _, line := range block.children {
+			name := trackerName{TrackerKind(block.name), line.name}
+			t, isDefined := r.definitions[name]
+			if name.kind == TrackInterface {
+				t, isDefined = Tracker{Kind: TrackInterface, Name: line.name}, true
+			}
+			switch {
+			case isListed[name]:
+			case !isDefined:
+				r.Remarkf(line.at, "%s %s is not taken: keepalived ignored it too, because no complete definition stands above it", block.name, line.name)
+			case len(line.args) > 0 && (line.arg(0) != "weight" || line.arg(1) == ""):
+				r.Remarkf(line.at, "%s %s is not taken: keepalived ignored it too, because only a weight may follow the name", block.name, line.name)
+			default:
+				if len(line.args) > 0 {
+					t.Weight = r.readInt(line, 1, -MaxWeight, MaxWeight, t.Weight)
+					t.IsReversed = line.arg(2) == "reverse" || t.IsReversed && line.arg(2) != "noreverse"
+				}
+				t.At, isListed[name] = line.at, true
+				all = append(all, t)
+			}
+		}
+	}
+	return all
+}
+
+// markIgnoredWeights applies keepalived's rules for the trackers of one instance whose priority
+// must not change. They are at the end of vrrp_complete_instance in vrrp.c.
+func (g *Group) markIgnoredWeights(syncGroupKeepsWeights bool) {
+	because := "its instance is in a sync group"
+	if syncGroupKeepsWeights {
+		if because = "the priority is 255"; g.Instances[0].Priority != OwnerPriority {
+			return
+		}
+	}
+	for i := range g.Trackers {
+		switch t := &g.Trackers[i]; {
+		case t.Weight == 0 || t.Kind == TrackProcess:
+		case t.Kind == TrackFile && t.Weight == 1, t.Kind == TrackInterface && !syncGroupKeepsWeights:
+			t.Weight = 0
+		default:
+			t.IgnoredBecause = because
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package setup
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"saru/internal/checkd/loader/keepalived"
+)
+
+// These limits keep a conversion quick. No larger file fits into one cluster in practice.
+const (
+	maxNetworkLines = 16 << 10
+	maxVRRPParts    = 4 << 10
+)
+
+// A vrrpConverter turns keepalived's instances and sync groups into failover groups.
+type vrrpConverter struct {
+	*importedConfig
+	machine *Machine
+	vrrp    keepalived.VRRP
+	// parentOf maps the interfaces that keepalived made to those below them.
+	parentOf map[string]string
+	// These describe the leading instances of all groups.
+	lowestPriority, highestPriority int
+	hasMaster                       bool
+}
+
+func (s *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
+	c := &vrrpConverter{importedConfig: s, machine: m, vrrp: vrrp, parentOf: map[string]string{}, lowestPriority: keepalived.OwnerPriority}
+	s.peers, s.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
+	lines, parts := 0, 0
+	for _, from := range vrrp.Groups {
+		leader := findLeadingInstance(from)
+		c.lowestPriority, c.highestPriority = min(c.lowestPriority, leader.Priority), max(c.highestPriority, leader.Priority)
+		c.hasMaster = c.hasMaster || isMaster(leader)
+		parts += len(from.Instances) + len(from.Trackers) + len(from.Notifications)
+		for _, in := range from.Instances {
+			lines += len(in.Addresses) + len(in.ExcludedAddresses) + len(in.Routes) + len(in.Rules)
+			if in.VirtualInterface != "" {
+				c.parentOf[in.VirtualInterface] = in.Interface
+			}
+		}
+		if lines > maxNetworkLines || parts > maxVRRPParts {
+			s.Errorf(from.At, "the file has more than %d addresses, routes and rules, or more than %d instances, trackers and scripts; divide it between clusters", maxNetworkLines, maxVRRPParts)
+			return
+		}
+	}
+	for _, from := range vrrp.Groups {
+		c.convertGroup(from)
+	}
+}
+
+func (c *vrrpConverter) convertGroup(from *keepalived.Group) {
+	g := &failoverGroup{at: from.At, name: "vrrp_instance " + from.Name, device: from.Instances[0].Interface}
+	if from.IsSyncGroup {
+		g.name = "vrrp_sync_group " + from.Name
+	}
+	var links []keepalived.Tracker
+	for _, in := range from.Instances {
+		links = append(links, c.convertNetwork(in, g)...)
+	}
+	c.convertNotifications(from.Notifications, g)
+	if len(g.addrs)+len(g.routes)+len(g.rules)+len(g.scripts) == 0 {
+		c.Remarkf(g.at, "%s is not taken: it has no address, route or notify script", g.name)
+		return
+	}
+	leader := findLeadingInstance(from)
+	c.convertPreference(leader, g)
+	c.convertTrackers(from.Trackers, links, leader, g)
+	c.addGroup(g)
+}
+
+// findLeadingInstance returns the instance whose state and priority stand for its group.
+func findLeadingInstance(g *keepalived.Group) *keepalived.Instance {
+	return g.Instances[max(0, slices.IndexFunc(g.Instances, isMaster))]
+}
+
+func isMaster(in *keepalived.Instance) bool {
+	return in.State == "MASTER" || in.Priority == keepalived.OwnerPriority
+}
+
+// convertPreference decides whether this director is the preferred one. keepalived compared the
+// priorities, but we have only this director's, so anything but a plain state is an assumption.
+func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGroup) {
+	g.noFailback, g.failbackDelay = in.NoPreempt, in.PreemptDelay
+	lowest, highest := c.lowestPriority, c.highestPriority
+	holds := slices.ContainsFunc(c.machine.addresses, func(a interfaceAddr) bool { return containsAddr(g.addrs, a.Addr()) })
+	standsBy := !holds && len(g.addrs) > 0 && c.machine.runsKeepalived
+	// nopreempt and preempt_delay need state BACKUP on all directors.
+	isPlainBackup := in.State == "BACKUP" && !in.NoPreempt && in.PreemptDelay == 0
+	byPriority := fmt.Sprintf("its priority is %d", in.Priority)
+
+	var because string
+	switch {
+	case isMaster(in):
+		if g.ownRank = rankFirst; standsBy || !holds && (in.Priority < keepalived.DefaultPriority || in.Priority < highest) {
+			because = "its state is MASTER, though the other's priority may be higher"
+		}
+	case holds:
+		g.ownRank, because = rankFirst, "it has the address now"
+	case isPlainBackup && (standsBy || c.hasMaster):
+		g.ownRank = rankLast
+	case standsBy:
+		g.ownRank, because = rankLast, "keepalived runs here without the address"
+	case lowest < highest:
+		g.ownRank, because = rankIf(in.Priority == highest), byPriority+", and another instance's is not"
+	case isPlainBackup:
+		if g.ownRank = rankLast; in.Priority > keepalived.DefaultPriority {
+			because = "its state is BACKUP, though " + byPriority
+		}
+	case in.Priority != keepalived.DefaultPriority:
+		g.ownRank, because = rankIf(in.Priority > keepalived.DefaultPriority), byPriority
+	}
+	g.preferenceRemark = locatedText{in.At, describePreference(g.ownerChoice, because)}
+}
+
+func rankIf(isFirst bool) rank {
+	if isFirst {
+		return rankFirst
+	}
+	return rankLast
+}
+
+// describePreference returns the remark on a choice, or "" if the choice is plain. because is
+// the evidence for an assumed rank.
+func describePreference(o ownerChoice, because string) string {
+	var text string
+	switch {
+	case o.ownRank == rankUnknown && o.noFailback:
+		return "no director is preferred: this file does not show whose priority is higher, and with nopreempt that matters only at a common start"
+	case o.ownRank == rankUnknown:
+		text = taskPrefix + "no director is preferred, because this file does not show whose priority is higher; name it with --prefer"
+	case because != "" && o.ownRank == rankFirst:
+		text = "it is assumed that this director is the preferred one, because " + because + "; if not, use --prefer"
+	case because != "":
+		text = "it is assumed that another director is the preferred one, because " + because + "; if not, use --prefer"
+	}
+	if o.failbackDelay > 0 {
+		text = cmp.Or(text, "the preferred director waits as before") + "; preempt_delay has become share.failback_delay"
+	}
+	return text
+}

@@ -1,0 +1,214 @@
+package setup
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"saru/health"
+	"saru/internal/checkd/loader/keepalived"
+	checks "saru/internal/checkd/settings"
+	"saru/internal/saru/settings"
+)
+
+// defaultScriptUser runs keepalived's scripts if it exists and the file names no user.
+const defaultScriptUser = "keepalived_script"
+
+func (c *vrrpConverter) convertNotifications(all []keepalived.Notification, g *failoverGroup) {
+	for _, n := range all {
+		user, ok := c.findScriptUser(n.Command, n.Keyword)
+		if !ok {
+			continue
+		}
+		if !c.machine.findProgram(n.Words[0]).isExecutable {
+			c.addTaskf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", n.Words[0])
+		}
+		scripts := c.readScripts(n.At, n.Words)
+		if n.Keyword == "notify" && len(n.Words) == 1 && strings.Contains(strings.ReplaceAll(scripts[0].text, "${4", "$4"), "$4") {
+			c.Remarkf(n.At, "the script's fourth argument is now cluster.weight, not the priority")
+		}
+		c.remarkOnUseOfKeepalived(n.At, scripts, "; to give the addresses away, call 'saru drain'")
+		c.remarkOnShellSyntax(n.Command)
+		g.scripts = append(g.scripts, roleScript{n.At, n.Keyword, formatCommand(n.Words), user, n.Owner, n.IsOfSyncGroup})
+	}
+}
+
+// convertCheckCommand returns the command and the user for a vrrp_script.
+func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, user string, ok bool) {
+	at, words := t.Script.At, t.Script.Words
+	if user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name); !ok {
+		return "", "", false
+	}
+	// This is the one form that keepalived gives to a shell. It needs bash's /dev/tcp.
+	if strings.HasPrefix(words[0], "</") {
+		return joinWords([]string{"/bin/bash", "-c", strings.Join(words, " ")}), user, true
+	}
+	c.remarkOnShellSyntax(t.Script)
+	if !c.machine.findProgram(words[0]).isExecutable {
+		// A failing tracker could keep all directors from serving, and another one may have the program.
+		c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", words[0])
+		status := "0"
+		if t.IsReversed {
+			status = "1"
+		}
+		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)}), user, true
+	}
+	scripts := c.readScripts(at, words)
+	if replaced, ok := replaceStopsOfKeepalived(scripts, words); ok && !t.IsReversed {
+		c.Remarkf(at, "%s stops keepalived to force a failover; saru runs it with 'exit 1' in that place, so the director returns once the script passes", scripts[0].path)
+		return joinWords(replaced), user, true
+	}
+	c.remarkOnUseOfKeepalived(at, scripts, "; to force a failover, exit with status 1")
+	return formatCommand(words), user, true
+}
+
+// findScriptUser returns the user of a command, or "" for root. It reports false, with a remark,
+// if keepalived refused to run the command.
+func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) (user string, ok bool) {
+	if user = command.User; user == "" && (c.vrrp.HasScriptSecurity || c.machine.lookUpUser(defaultScriptUser) == nil) {
+		user = defaultScriptUser
+	}
+	if user == "root" || user == "root:root" {
+		user = ""
+	}
+	if text := strings.Join(command.Words, " "); !utf8.ValidString(text) || strings.Contains(text, "\x00") {
+		c.addTaskf(command.At, "%s is not taken: its command has bytes that TOML cannot hold; move it into a script", what)
+		return "", false
+	}
+	if err := c.machine.lookUpUser(user); err != nil {
+		remedy := "add that user and convert again"
+		if command.User == "" {
+			remedy = "set script_user, which enable_script_security asks for, and convert again"
+		} else if strings.HasPrefix(what, "notify") {
+			remedy += ", or move the word into the command's quotes if it is an argument"
+		}
+		c.Remarkf(command.At, "%s is not taken: %v, so keepalived did not run it here either; to run it, %s", what, err, remedy)
+		return "", false
+	}
+	if p := c.machine.findProgram(command.Words[0]); c.vrrp.HasScriptSecurity && user == "" && p.isOpenToOthers {
+		c.Remarkf(command.At, "%s is not taken: users other than root can change %s, so keepalived did not run it either", what, p.path)
+		return "", false
+	}
+	return user, true
+}
+
+// formatCommand returns a command line of saru.toml that gives the program just these words.
+func formatCommand(words []string) string {
+	if _, err := settings.SplitCommandLine(joinWords(words)); err != nil {
+		// saru refuses a word such as "|", even in quotes.
+		words = []string{"/bin/sh", "-c", "exec " + joinWords(words)}
+	}
+	return joinWords(words)
+}
+
+var shellOperatorPattern = regexp.MustCompile("^(\\|\\|?|&&?|;|[12&]?>.*|<|\\$\\(.*|`.*)$")
+
+func (c *vrrpConverter) remarkOnShellSyntax(command keepalived.Command) {
+	if i := slices.IndexFunc(command.Words, shellOperatorPattern.MatchString); i > 0 && !slices.Contains(command.Words[:i], "-c") {
+		c.Remarkf(command.At, `no shell reads this command, as under keepalived 2, so its operators are plain arguments; keepalived 1 used a shell, and for that write "sh -c '...'"`)
+	}
+}
+
+// A scriptText is the text of a script, or of a command line if path is "".
+type scriptText struct{ path, text string }
+
+var launcherPattern = regexp.MustCompile(`^((ba|da|z|k)?sh|python[0-9.]*|perl|ruby|php|node|sudo|env|timeout|nohup|flock)$`)
+
+// readScripts returns the scripts that a command runs, and then its own line.
+func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) (all []scriptText) {
+	for i, word := range words {
+		if i > 0 && (!launcherPattern.MatchString(filepath.Base(words[0])) || !filepath.IsAbs(word) || strings.Contains(word, " ")) {
+			continue
+		}
+		switch p := c.machine.findProgram(word); {
+		case p.isBinary:
+		case p.text != "":
+			all = append(all, scriptText{p.path, p.text})
+			if i == 0 && p.isExecutable && !strings.HasPrefix(p.text, "#!") {
+				c.Remarkf(at, "%s has no #! line: saru runs it with sh, while many builds of keepalived never ran it", p.path)
+			}
+		case i > 0 || p.isExecutable:
+			c.Remarkf(at, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", word)
+		}
+	}
+	return append(all, scriptText{text: strings.Join(words, " ")})
+}
+
+var (
+	// keepalivedUsePattern matches what controls keepalived, looks for it, or reads its files. A
+	// script that merely lives in /etc/keepalived, or logs under that name, goes on working.
+	keepalivedUsePattern = regexp.MustCompile(`\b(systemctl|service|rc-service|supervisorctl|monit|docker|kill|killall|pkill|pidof|pgrep|ps|journalctl)\b.*[\s"'=]keepalived(\.service)?([\s"'` + "`" + `;|&),]|$)` +
+		`|(init\.d|rc\.d|s?bin)/keepalived([^\w.-]|$)|keepalived\.(pid|conf|data|stats|json)\b|\bvrrp\.pid\b|=["']?keepalived(\.service)?["']?\s*$`)
+	// keepalivedStopPattern matches a line of a shell script that ends with stopping keepalived.
+	keepalivedStopPattern = regexp.MustCompile(`^(?:|[^|(` + "`" + `]*(?:&&|\|\||;|\bthen|\belse))\s*((?:sudo +)?(?:/[\w/]+/)?` +
+		`(?:systemctl +(?:stop|kill) +keepalived(?:\.service)?|service +keepalived +stop|(?:init|rc)\.d/keepalived +stop|(?:killall|pkill)(?: +-(?:9|15|TERM|KILL))? +keepalived))` +
+		`(?:\s*[12&]?>\s*[\w/&.]+)*\s*(?:;\s*(?:fi)?\s*)?(?:#.*)?$`)
+	shellPattern = regexp.MustCompile(`^#!\s*\S*/(env +)?(ba)?sh\s*\n`)
+)
+
+// findUsesOfKeepalived returns the lines, by their numbers, that need keepalived to run.
+func (s scriptText) findUsesOfKeepalived() (numbers []int, lines []string) {
+	for i, line := range strings.Split(s.text, "\n") {
+		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "#") && keepalivedUsePattern.MatchString(line) {
+			numbers, lines = append(numbers, i+1), append(lines, line)
+		}
+	}
+	return numbers, lines
+}
+
+func (c *vrrpConverter) remarkOnUseOfKeepalived(at checks.FileLine, scripts []scriptText, advice string) {
+	for _, s := range scripts {
+		switch numbers, _ := s.findUsesOfKeepalived(); {
+		case len(numbers) == 0:
+		case s.path == "":
+			c.addTaskf(at, "this command uses keepalived, which will not run, so change it%s", advice)
+		default:
+			c.addTaskf(at, "%s:%d uses keepalived, which will not run, so change the script%s", s.path, numbers[0], advice)
+		}
+	}
+}
+
+// replaceStopsOfKeepalived returns a command that runs a check script with "exit 1" in place of
+// the commands that stop keepalived. The file stays as it is, because keepalived needs it until
+// the switch, and for a way back. It reports false unless the script is a shell script that uses
+// keepalived in no other way.
+func replaceStopsOfKeepalived(scripts []scriptText, words []string) ([]string, bool) {
+	if len(scripts) != 2 {
+		return nil, false
+	}
+	script := scripts[0]
+	if name := filepath.Base(words[0]); (name == "sh" || name == "bash") && len(words) > 1 && words[1] == script.path {
+		words = words[1:]
+	} else if filepath.Base(script.path) != name || strings.HasPrefix(script.text, "#!") && !shellPattern.MatchString(script.text) {
+		return nil, false
+	}
+	var edits []string
+	_, lines := script.findUsesOfKeepalived()
+	for _, line := range lines {
+		m := keepalivedStopPattern.FindStringSubmatch(line)
+		if m == nil || keepalivedUsePattern.MatchString(strings.Replace(line, m[1], "", 1)) {
+			return nil, false
+		}
+		edits = appendUnique(edits, "s|"+m[1]+"|exit 1|")
+	}
+	// One command may contain another, as with and without its folder.
+	slices.SortStableFunc(edits, func(a, b string) int { return len(b) - len(a) })
+	return append([]string{"/bin/bash", "-c", `. <(sed "` + strings.Join(edits, ";") + `" "$0")`, script.path}, words[1:]...), len(edits) > 0
+}
+
+// inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.
+func (p *clusterSpec) inspectServiceScripts(m *Machine) {
+	c := &vrrpConverter{importedConfig: p.importedConfig, machine: m}
+	for _, service := range c.checkdConfig.Services {
+		for _, alert := range service.Alerts {
+			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
+				if !c.machine.findProgram(words[0]).isExecutable {
+					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", words[0])
+				}
+				c.remarkOnUseOfKeepalived(alert.Start, c.readScripts(alert.Start, words), "; to give the addresses away, call 'saru drain'")
+			}
+		}
+	}
+}
