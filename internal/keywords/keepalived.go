@@ -58,7 +58,7 @@ var keepalivedSections = []section{
 			startup_script_timeout shutdown_script_timeout reload_repeat no_email_faults
 			nftables_ipvs_priority nftables_ipvs_start_fwmark`, "they only qualify another statement, which gets the note"),
 		namedIf(IfServersMailed, "smtp_helo_name", "checkd greets the mail server with the host name; allow that name there"),
-		namedIf(IfScripts, "enable_script_security", "scripts run whoever may write to them; keep them writable by root alone"),
+		namedIf(IfScripts, "enable_script_security", "a script that others than root can change later still runs; keep scripts writable by root alone"),
 		namedIf(IfScripts, "umask", "scripts get the umask of the daemons; set `UMask=` in their units"),
 		harmless("set_supplementary_groups", "a script always has its user's groups"),
 		task("startup_script shutdown_script", "move it to `ExecStartPre=` or `ExecStopPost=` in the daemons' units"),

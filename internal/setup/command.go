@@ -106,6 +106,9 @@ func (c *Command) configure(ctx context.Context) error {
 			fmt.Fprintf(c.Out, "==> %s <==\n%s\n", path, files[name])
 		}
 	}
+	if err := c.liftSandbox(ctx, files); err != nil {
+		return err
+	}
 	c.printLabelled("note", remarks...)
 	for _, name := range []string{checkdFileName, syncdFileName} {
 		if path := filepath.Join(c.configDir(), name); files[name] == nil && m.hasFile(path) {
@@ -116,6 +119,23 @@ func (c *Command) configure(ctx context.Context) error {
 		return nil
 	}
 	return c.checkAndStart(ctx, files.Daemons())
+}
+
+// liftSandbox lets the programs of a converted configuration do what they did before.
+func (c *Command) liftSandbox(ctx context.Context, files Files) error {
+	// saru.service reads only the default file.
+	if c.DryRun || c.ConfigPath != settings.DefaultPath {
+		return nil
+	}
+	wrote, err := files.installDropIn("/")
+	if !wrote || err != nil {
+		return err
+	}
+	c.printLabelled("wrote", dropInPath+", which lifts the sandbox of saru.service for your scripts")
+	if out, err := exec.CommandContext(ctx, "systemctl", "daemon-reload").CombinedOutput(); err != nil {
+		return fmt.Errorf("systemctl daemon-reload: %w: %s", err, strings.TrimSpace(string(out)))
+	}
+	return nil
 }
 
 func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
@@ -148,7 +168,9 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 			return fmt.Errorf("nothing was started: %w", err)
 		}
 	}
-	if c.ConvertFrom != "" && !c.StartDaemons {
+	if c.isConversion() && !c.StartDaemons && cfg.Shares[0].OwnerNetwork != nil {
+		c.printLabelled("note", "to switch, stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first")
+	} else if c.ConvertFrom != "" && !c.StartDaemons {
 		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}
 	if c.ConfigPath != settings.DefaultPath {

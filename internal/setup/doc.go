@@ -5,12 +5,17 @@
 //	flags and answers ─────────────> Request ────────┼─> clusterSpec ──> Files ──> this director
 //	addresses, names, files ───────> Machine ────────┘                    └─ Export, Import ──> the others
 //
+// An importedConfig has a failoverGroup for all that the old program moved as one. chooseMode
+// decides from the groups whether one director serves at a time, and buildShares then makes a
+// share for each group, or else for each interface.
+//
 // What must hold:
 //
 //   - All directors get the same files, and a second run makes the same files again.
 //   - No existing file is changed. If one is in the way, nothing is written.
 //   - A file appears whole, and only after its daemon's own loader has accepted it.
 //   - The key never appears in a command's arguments or on a terminal.
-//   - An old setting that has an effect and is not converted gets a remark.
+//   - An old setting that has an effect and is not converted gets a remark. A remark that needs
+//     action begins with "TO DO".
 //   - GenerateFiles learns about the machine only through Machine.
 package setup

@@ -171,8 +171,9 @@ func (f Files) publish(names []string, dir, stage string) error {
 	for _, name := range names {
 		mode := fs.FileMode(0o644)
 		// Checks and commands may contain passwords. TOML has many spellings of a section, and
-		// a command in a comment is as secret, so any mention of notify counts.
-		if name == keyFileName || name == checkdFileName || bytes.Contains(bytes.ToLower(f[name]), []byte("notify")) {
+		// a command in a comment is as secret, so any mention of notify or track counts.
+		text := bytes.ToLower(f[name])
+		if name == keyFileName || name == checkdFileName || bytes.Contains(text, []byte("notify")) || bytes.Contains(text, []byte("track")) {
 			mode = 0o600
 		}
 		file, err := os.Create(filepath.Join(stage, name))

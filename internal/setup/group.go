@@ -59,6 +59,8 @@ type trackerSpec struct {
 	// keys has all keys but name and shares, as lines of TOML. Equal trackers of several groups
 	// become one section.
 	keys string
+	// needsDropIn is set if the tracker may not work in the sandbox of saru.service.
+	needsDropIn bool
 }
 
 // A roleScript is a program that keepalived ran at a change of role.

@@ -1,7 +1,10 @@
 package setup
 
 import (
+	"cmp"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	checks "saru/internal/checkd/settings"
@@ -20,15 +23,30 @@ func (s *importedConfig) addRemarkf(file, format string, args ...any) {
 	s.Remarkf(checks.FileLine{File: file}, format, args...)
 }
 
+var remarkPlacePattern = regexp.MustCompile(`^(.*?)(?::(\d+))?: `)
+
 // sortedRemarks returns the remarks in the order of the files, but with the tasks last.
 func (s *importedConfig) sortedRemarks() []string {
-	var facts, tasks []string
-	for _, remark := range slices.Concat(s.checkdRemarks, s.Remarks()) {
-		if strings.Contains(remark, ": "+taskPrefix) {
-			tasks = append(tasks, remark)
-		} else {
-			facts = append(facts, remark)
-		}
+	type placedRemark struct {
+		taskCount, line int
+		file, text      string
 	}
-	return slices.Concat(facts, tasks)
+	var remarks []placedRemark
+	for _, text := range slices.Concat(s.checkdRemarks, s.Remarks()) {
+		r := placedRemark{taskCount: min(1, strings.Count(text, ": "+taskPrefix)), text: text}
+		if m := remarkPlacePattern.FindStringSubmatch(text); m != nil {
+			// A remark on a whole file has no line, and comes first.
+			r.file = m[1]
+			r.line, _ = strconv.Atoi(m[2])
+		}
+		remarks = append(remarks, r)
+	}
+	slices.SortStableFunc(remarks, func(a, b placedRemark) int {
+		return cmp.Or(a.taskCount-b.taskCount, strings.Compare(a.file, b.file), a.line-b.line)
+	})
+	var texts []string
+	for _, r := range remarks {
+		texts = append(texts, r.text)
+	}
+	return texts
 }

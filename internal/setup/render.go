@@ -30,6 +30,9 @@ func (p *clusterSpec) render(dir string) (files Files, err error) {
 
 func (p *clusterSpec) renderSaruTOML(key string) []byte {
 	t := newTOMLWriter(saruFileName)
+	if p.needsDropIn() {
+		t.WriteString(dropInRequest)
+	}
 	t.writeSectionHeader("[cluster]")
 	t.writeKey("name", p.ClusterName)
 	t.writeKey("bind", settings.BindAuto)

@@ -37,6 +37,7 @@ func TestFileWithCommandsIsPrivate(t *testing.T) {
 		"[share]\nnotify.run = 'true --token=hunter2'":      0o600,
 		"# [notify]\n# run = 'true --token=hunter2'":        0o600,
 		"share = {notify = {run = 'true --token=hunter2'}}": 0o600,
+		"[[track]]\ncommand = 'true --token=hunter2'":       0o600,
 		"[share]\nid = 1": 0o644,
 	} {
 		dir := t.TempDir()

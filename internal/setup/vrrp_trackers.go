@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,9 @@ import (
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/saru/settings"
 )
+
+// hiddenPathPattern matches the paths that PrivateTmp and ProtectHome hide from saru.service.
+var hiddenPathPattern = regexp.MustCompile(`^/*(tmp|var/tmp|home|root|run/user)/`)
 
 // convertTrackers adds the trackers to g. links are the interfaces that keepalived watched by
 // itself, and in is the instance whose priority the weights changed.
@@ -37,7 +41,8 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 			effect = settings.TrackDegrade
 		}
 		keys.writeKey("effect", effect)
-		if spec := (trackerSpec{toTrackerName(t.Name), keys.String()}); !slices.Contains(g.trackers, spec) {
+		spec := trackerSpec{toTrackerName(t.Name), keys.String(), t.Kind == keepalived.TrackScript || hiddenPathPattern.MatchString(t.Path)}
+		if !slices.Contains(g.trackers, spec) {
 			if g.trackers = append(g.trackers, spec); t.Weight != 0 {
 				weighted = append(weighted, t)
 			}

@@ -59,9 +59,27 @@ func TestGuideForNewClusterWorks(t *testing.T) {
 	s.awaitConnsTo(vip, "r1")
 }
 
+func TestGuideFromKeepalivedKeepsActiveAndStandby(t *testing.T) {
+	s, _ := newDirectRoutingSite(t, "docs/guide-keepalived.md", "bookworm-lvs", "d1", "d2")
+	s.runSections("An active and a standby")
+	s.mustRun("d2", "sed -i 's/MASTER/BACKUP/; s/priority .*/priority 100/' /etc/keepalived/keepalived.conf")
+	// The check needs only a process of that name.
+	const startProxy = "systemd-run --unit proxy /usr/local/bin/haproxy infinity"
+	for _, d := range []string{"d1", "d2"} {
+		s.mustRun(d, "cp /bin/sleep /usr/local/bin/haproxy; "+startProxy+"; systemctl start keepalived")
+	}
+	s.repeatUntil("d1", "ip address", vip)
+	s.runSections("Convert", "Hand over")
+	s.mustRun("d2", "test -s /etc/systemd/system/saru.service.d/saru-notify.conf")
+	s.mustRun("d1", "systemctl stop proxy")
+	s.repeatUntil("d2", "ip address show eth0", vip)
+	s.mustRun("d1", startProxy)
+	s.repeatUntil("d1", "ip address show eth0", vip)
+}
+
 func TestGuideFromKeepalivedKeepsConnections(t *testing.T) {
 	s, _ := newDirectRoutingSite(t, "docs/guide-keepalived.md", "bookworm-lvs", "d1", "d2")
-	s.runSections("Before")
+	s.runSections("With virtual servers")
 	s.mustRun("d1", "systemctl start keepalived")
 	s.repeatUntil("d1", "ip address", vip)
 	s.mustRun("d2", "sed -i 's/priority .*/priority 50/' /etc/keepalived/keepalived.conf; systemctl start keepalived")
