@@ -13,7 +13,7 @@ import (
 func (l *lab) checkNoLeftovers(n *node, sysctls string) {
 	l.Helper()
 	for command, ours := range map[string]string{
-		"nft list tables": "saru", "ip addr show dev lo": "global", "ip route show table local": "proto 201", "ip -6 route show table local": "proto 201",
+		"nft list tables": "saru", "ip addr show dev lo": "global", "ip -4 addr show dev lo": "lo:saru", "ip route show table local": "proto 201", "ip -6 route show table local": "proto 201",
 		"tc qdisc show dev eth0": "clsact",
 	} {
 		if out := l.run(n.ns, command); strings.Contains(out, ours) {

@@ -179,7 +179,8 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			deletedAddress("10.9.0.100/32"),
 			deletedAddress("2001:db8:9::100/128"),
 			{"ip route del local 10.9.0.128/30 dev lo", "10.9.0.128/30", "ip route show table local | grep -q 10.9.0.128/30"},
-			changedSysctl("all.arp_ignore", "0", "1"),
+			changedSysctl("eth0.arp_ignore", "0", "3"),
+			flushedNftObject("set arp saru_claims vips", "10.9.0.100"),
 			changedSysctl("eth0.arp_announce", "0", "2"),
 			changedSysctl("eth0.rp_filter", "1", "2"),
 			deletedMAC("02:00:5e:00:01", "eth0"),
@@ -207,7 +208,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 		},
 		setupNAT: {
 			deletedAddress("192.168.6.1/32"),
-			changedSysctl("eth1.arp_ignore", "0", "1"),
+			changedSysctl("eth1.arp_ignore", "0", "3"),
 			deletedMAC("02:00:5e:00:02", "eth1"),
 			flushedNftObject("chain inet saru ingress_inside", byBackend("goto", "priority.set")),
 		},

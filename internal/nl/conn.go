@@ -88,6 +88,16 @@ func (c *Conn) ExtraMACs(index int) (all [][6]byte, err error) {
 	return all, err
 }
 
+// ForwardsIPv6 returns the sysctl forwarding of an interface's IPv6.
+func (c *Conn) ForwardsIPv6(index int) (forwards bool, err error) {
+	// These are NETCONFA_IFINDEX and NETCONFA_FORWARDING of include/uapi/linux/netconf.h.
+	const attrIndex, attrForwarding = 1, 2
+	err = c.query(unix.RTM_GETNETCONF, 0, []byte{unix.AF_INET6, 0, 0, 0}, func(_ []byte, attrs map[uint16][]byte) {
+		forwards = readInt(attrs[attrForwarding]) != 0
+	}, netlink.Attribute{Type: attrIndex, Data: binary.NativeEndian.AppendUint32(nil, uint32(index))})
+	return forwards, err
+}
+
 // dumpForInterface dumps a kernel table, and calls each for the entries of the interface with
 // that index. An entry's fixed header has size bytes. Both struct ifaddrmsg and struct ndmsg
 // have the family at offset 0 and the index at 4 (rtnetlink(7)).

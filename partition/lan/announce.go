@@ -12,8 +12,8 @@ import (
 const maxAnnouncedAddrs = 1024
 
 // Announce broadcasts the MAC of the virtual addresses, so that hosts replace a stale MAC in
-// their caches. It sends ARP announcements (RFC 5227 section 2.3) and unsolicited neighbour
-// advertisements (RFC 4861 section 7.2.6).
+// their caches. It sends ARP announcements (RFC 5227 section 2.3), gratuitous ARP replies for
+// routers that ignore those, and unsolicited neighbour advertisements (RFC 4861 section 7.2.6).
 //
 // The addresses of a virtual network are announced only with Config.Own, because only then
 // does their MAC change with the master. The network must also be on the LAN: other networks
@@ -24,16 +24,33 @@ func (l *LAN) Announce() error {
 		return err
 	}
 	networks, _, firstErr := l.onLinkNetworks()
-	// A lost frame affects only one address, so continue with the others.
-	announce := func(a netip.Addr) { firstErr = cmp.Or(firstErr, l.announceAddr(a, own)) }
+	var addrs []netip.Addr
 	for _, v := range l.cfg.VIPs {
 		if v.IsSingleIP() {
-			announce(v.Addr())
+			addrs = append(addrs, v.Addr())
 		}
 	}
 	for _, v := range networks {
 		for a := v.Addr(); v.Contains(a); a = a.Next() {
-			announce(a)
+			addrs = append(addrs, a)
+		}
+	}
+	var flags byte
+	if slices.ContainsFunc(addrs, netip.Addr.Is6) {
+		flags = l.advertisementFlags()
+	}
+	// A lost frame affects only one address, so continue with the others.
+	for _, a := range addrs {
+		if a.Is4() {
+			firstErr = cmp.Or(firstErr, l.sendGratuitousARP(arpOpRequest, a, own))
+		} else {
+			firstErr = cmp.Or(firstErr, l.sendUnsolicitedAdvertisement(flags, a, own))
+		}
+	}
+	// The replies go last. Fewer hosts need them, and a switch may drop the end of a burst.
+	for _, a := range addrs {
+		if a.Is4() {
+			firstErr = cmp.Or(firstErr, l.sendGratuitousARP(arpOpReply, a, own))
 		}
 	}
 	return firstErr
@@ -71,12 +88,18 @@ func (l *LAN) onLinkNetworks() (announced, tooLarge []netip.Prefix, err error) {
 	return announced, tooLarge, nil
 }
 
-func (l *LAN) announceAddr(vip netip.Addr, own [6]byte) error {
-	var buf [ndFrameLen]byte
-	if vip.Is4() {
-		p := arpPacket{op: arpOpRequest, senderMAC: l.advertisedMAC(), senderIP: vip, targetIP: vip}
-		return l.writeFrame(l.arpSocket, p.appendFrame(buf[:0], broadcastMAC, own))
+func (l *LAN) sendGratuitousARP(op uint16, vip netip.Addr, own [6]byte) error {
+	p := arpPacket{op: op, senderMAC: l.advertisedMAC(), senderIP: vip, targetIP: vip}
+	if op == arpOpReply {
+		// A gratuitous reply repeats the MAC (RFC 5944 section 4.6).
+		p.targetMAC = p.senderMAC
 	}
-	p := ndPacket{icmpType: neighbourAdvertisement, flags: l.advertisementFlags(), src: vip, dst: allNodesGroup, target: vip, mac: l.advertisedMAC()}
+	var buf [arpFrameLen]byte
+	return l.writeFrame(l.arpSocket, p.appendFrame(buf[:0], broadcastMAC, own))
+}
+
+func (l *LAN) sendUnsolicitedAdvertisement(flags byte, vip netip.Addr, own [6]byte) error {
+	p := ndPacket{icmpType: neighbourAdvertisement, flags: flags, src: vip, dst: allNodesGroup, target: vip, mac: l.advertisedMAC()}
+	var buf [ndFrameLen]byte
 	return l.writeFrame(l.ndSocket, p.appendFrame(buf[:0], multicastMAC(allNodesGroup), own))
 }

@@ -28,9 +28,10 @@ func TestOnLinkNetworksAreAnnouncedWithOwnMAC(t *testing.T) {
 			must(t, err)
 			w := openWire(t)
 			must(t, l.Announce())
-			for _, vip := range want {
+			// The requests come first, and then the replies.
+			for i, vip := range slices.Concat(want, want) {
 				p, _ := w.next(t)
-				if p.senderIP.String() != vip || p.targetIP != p.senderIP || p.senderMAC != [6]byte(cfg.MAC) {
+				if int(p.op) != arpOpRequest+i/len(want) || p.senderIP.String() != vip || p.targetIP != p.senderIP || p.senderMAC != [6]byte(cfg.MAC) {
 					t.Errorf("own MAC %v: announced %+v, want %s", own, p, vip)
 				}
 			}

@@ -131,7 +131,7 @@ func (l *LAN) answerND(frame []byte) error {
 	to := p.mac
 	switch {
 	case p.src == unspecifiedIPv6: // duplicate address detection (RFC 4862 section 5.4.3)
-		reply.flags, reply.dst, to = l.advertisementFlags(), allNodesGroup, multicastMAC(allNodesGroup)
+		reply.flags, reply.dst, to = reply.flags&^ndFlagSolicited, allNodesGroup, multicastMAC(allNodesGroup)
 	case !isUnicast(to):
 		to = [6]byte(frame[6:])
 	}
@@ -146,9 +146,14 @@ func (l *LAN) answerND(frame []byte) error {
 	return nil
 }
 
-// advertisementFlags returns the flags that all advertisements carry.
+// advertisementFlags returns the flags that all advertisements carry. Like the kernel, it sets the
+// router flag while the interface forwards.
 func (l *LAN) advertisementFlags() byte {
-	if l.cfg.Router {
+	// After an error the last known value counts.
+	if forwards, err := l.netlinkDumpConn.ForwardsIPv6(l.ifindex); err == nil {
+		l.forwardsIPv6.Store(forwards)
+	}
+	if l.cfg.Router || l.forwardsIPv6.Load() {
 		return ndFlagRouter | ndFlagOverride
 	}
 	return ndFlagOverride

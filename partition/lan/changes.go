@@ -6,13 +6,16 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/claimfilter"
 )
 
-// Changes records the addresses and routes of lo, and the sysctls, that a process's
-// LANs have set. A change that several LANs need stays until the last of them is
+// Changes records the addresses and routes of lo, the sysctls, and the nftables tables that a
+// process's LANs have set. A change that several LANs need stays until the last of them is
 // closed.
 //
 // Each change is written to a file, if possible, before it is made. So Tidy can undo
@@ -22,6 +25,11 @@ type Changes struct {
 	state undoState
 	// openLANs are the open LANs.
 	openLANs []*LAN
+	// claimFilter keeps the kernel from claiming the virtual addresses. It is nil while there are
+	// none.
+	claimFilter *claimfilter.Filter
+	// lacksARPFilter is set once the kernel has refused the filter's table for IPv4.
+	lacksARPFilter atomic.Bool
 
 	// Damaged has an error for each state file that could not be parsed. Of the changes in
 	// such a file, only addresses and routes can be undone, because they carry our label or
@@ -99,13 +107,19 @@ func (c *Changes) reapply(l *LAN) error {
 }
 
 func (c *Changes) setSysctlsAndAddVIPsLocked(l *LAN) error {
-	// The sysctls come first: the kernel must never answer for the addresses.
-	var errs []error
+	// The filter and the sysctls come first: the kernel must never answer for the addresses.
+	if err := c.installClaimFilterLocked(l); err != nil {
+		return err
+	}
+	errs := []error{c.undoObsoleteARPSysctlsLocked()}
 	for _, s := range l.requiredSysctls() {
 		errs = append(errs, c.state.setSysctl(s.key, s.value))
 	}
 	if l.hasIPv4VIP() {
 		errs = append(errs, c.state.loosenRPFilter(l.cfg.Interface))
+	}
+	if l.hasIPv4VIPOnLo() {
+		errs = append(errs, c.state.ignoreARPForHostScope(l.cfg.Interface))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -164,7 +178,7 @@ func (c *Changes) Tidy() (undone []string, err error) {
 func (c *Changes) undoUnneededLocked(h *netlink.Handle) (undone []string, err error) {
 	removed, err := c.removeUnneededVIPsFromLo(h)
 	restored, serr := c.state.restoreSysctls(c.needsSysctl)
-	if err = errors.Join(err, serr); len(c.state.Local)+len(c.state.Sysctls) == 0 {
+	if err = errors.Join(err, serr, c.updateClaimFilterLocked()); len(c.state.Local)+len(c.state.Sysctls) == 0 {
 		err = errors.Join(err, c.state.removeFile())
 	} else if len(removed)+len(restored) > 0 {
 		c.state.save()
@@ -179,6 +193,7 @@ func (c *Changes) needsVIPOnLo(vip netip.Prefix) bool {
 func (c *Changes) needsSysctl(key string) bool {
 	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool {
 		return l.hasIPv4VIP() && key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") ||
+			l.hasIPv4VIPOnLo() && key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore") ||
 			slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})
 }

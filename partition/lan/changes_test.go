@@ -46,7 +46,7 @@ func vipsOnLo(t *testing.T) (all []string) {
 
 // crash closes a LAN's sockets without undoing its changes, as the death of its process would.
 func (l *LAN) crash() {
-	for _, f := range append([]*os.File{l.arpSocket, l.ndSocket}, l.multicastSocket...) {
+	for _, f := range append([]*os.File{l.arpSocket, l.ndSocket, l.repeater.socket}, l.multicastSocket...) {
 		if f != nil {
 			f.Close()
 		}
@@ -128,7 +128,7 @@ func TestTidyUndoesOnlyUnneededChangesAfterCrash(t *testing.T) {
 		if got := vipsOnLo(t); !slices.Equal(got, []string{"10.9.0.100/32", "192.0.2.1/32", "2001:db8:9::100/128"}) {
 			t.Errorf("on lo: %v", got)
 		}
-		if v, err := sysctl.Read(redirects); err != nil || v != "1" || readARPSysctls(t) != [4]string{"1", "2", "1", "2"} {
+		if v, err := sysctl.Read(redirects); err != nil || v != "1" || readARPSysctls(t) != openARPSysctls {
 			t.Errorf("send_redirects %s, %v; the others %v", v, err, readARPSysctls(t))
 		}
 

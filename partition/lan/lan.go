@@ -57,7 +57,7 @@ type Config struct {
 
 	// Router is set if hosts use the addresses as their gateway. Advertisements then carry the
 	// router flag, without which a host removes the gateway from its default routers (RFC 4861
-	// section 7.2.5).
+	// section 7.2.5). They also carry it while the interface forwards IPv6.
 	Router bool
 
 	// Claimed, unless nil, is called whenever another host claims a virtual address.
@@ -109,15 +109,19 @@ type LAN struct {
 	// memberships. Both are nil if there is no virtual IPv6 address.
 	ndSocket        *os.File
 	multicastSocket groupSockets
-	ready           chan struct{}
-	readyOnce       sync.Once
+	// repeater repeats the kernel's requests from a virtual address.
+	repeater *requestRepeater
+	// forwardsIPv6 is the last known value of the interface's sysctl.
+	forwardsIPv6 atomic.Bool
+	ready        chan struct{}
+	readyOnce    sync.Once
 
 	arpLimiter, ndLimiter                                                          *senderLimiter
 	vipRequestsSeen, answersSent, addressConflicts, malformedMessages, repairCount atomic.Uint64
 }
 
-// Open adds the virtual addresses to lo, sets the sysctls, and joins the shared MAC and the
-// multicast groups. It works in the network namespace of the calling thread, and changes
+// Open keeps the kernel from claiming the virtual addresses, adds them to lo, and joins the shared
+// MAC and the multicast groups. It works in the network namespace of the calling thread, and changes
 // nothing if it fails.
 func Open(cfg Config) (_ *LAN, err error) {
 	if len(cfg.MAC) != 6 || cfg.MAC[0]&1 != 0 {
@@ -160,6 +164,9 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if err := l.openIPv6Sockets(ifi); err != nil {
 		return nil, fmt.Errorf("lan: IPv6 on %s: %w", cfg.Interface, err)
 	}
+	if l.repeater, err = openRequestRepeater(l); err != nil {
+		return nil, fmt.Errorf("lan: watch the requests on %s: %w", cfg.Interface, err)
+	}
 	if l.changes = cfg.Changes; l.changes != nil {
 		return l, l.changes.addLAN(l)
 	}
@@ -177,7 +184,7 @@ func (l *LAN) requiredSysctls() []sysctlSetting {
 	if !l.hasIPv4VIP() {
 		return nil
 	}
-	return ipv4Sysctls(l.cfg.Interface, l.cfg.NoRedirects)
+	return ipv4Sysctls(l.cfg.Interface, l.cfg.NoRedirects, l.changes.lacksARPFilter.Load())
 }
 
 func (l *LAN) hasIPv4VIP() bool {
@@ -209,6 +216,10 @@ func (l *LAN) Close() error {
 		}
 	}
 	errs = append(errs, l.multicastSocket.close())
+	if l.repeater != nil {
+		errs = append(errs, l.repeater.socket.Close())
+		l.repeater = nil
+	}
 	if l.netlinkDumpConn != nil {
 		errs = append(errs, l.netlinkDumpConn.Close())
 		l.netlinkDumpConn = nil
@@ -236,6 +247,7 @@ func (l *LAN) Run(ctx context.Context) error {
 	if l.ndSocket != nil {
 		group.Go(func() error { return l.answerRequests(ctx, l.ndSocket, l.ndLimiter, l.answerND) })
 	}
+	group.Go(func() error { return l.answerRequests(ctx, l.repeater.socket, newSenderLimiter(), l.repeater.repeat) })
 	if !l.cfg.Kept {
 		group.Go(func() error { return l.newReconciler().Run(ctx) })
 	}

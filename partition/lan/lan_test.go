@@ -39,7 +39,14 @@ func inNamespace(t *testing.T, f func(t *testing.T)) {
 	for _, name := range []string{"lo", "eth0", "wire"} {
 		testnet.LinkUp(t, h, name)
 	}
-	must(t, testnet.Within(ns, func() error { f(t); return nil }))
+	must(t, testnet.Within(ns, func() error {
+		// A new namespace inherits the host's values.
+		for _, key := range arpSysctlKeys {
+			must(t, sysctl.Write(key, "0"))
+		}
+		f(t)
+		return nil
+	}))
 }
 
 func must(t *testing.T, err error) {
@@ -64,6 +71,9 @@ var arpSysctlKeys = []string{
 	"net/ipv4/conf/all/arp_ignore", "net/ipv4/conf/all/arp_announce",
 	"net/ipv4/conf/eth0/arp_ignore", "net/ipv4/conf/eth0/arp_announce",
 }
+
+// openARPSysctls are the values of arpSysctlKeys while a LAN is open.
+var openARPSysctls = [4]string{"0", "0", "3", "2"}
 
 func readARPSysctls(t *testing.T) (v [4]string) {
 	for i, key := range arpSysctlKeys {
@@ -94,7 +104,7 @@ func TestCloseRestoresAddressesAndSysctls(t *testing.T) {
 		if got := loAddrs(t); len(got) != len(addrs)+1 || got[len(got)-1] != "10.9.0.100/32 lo:saru" {
 			t.Errorf("addresses %v", got)
 		}
-		if got := readARPSysctls(t); got != [4]string{"1", "2", "1", "2"} {
+		if got := readARPSysctls(t); got != [4]string{"0", "0", "2", "2"} {
 			t.Errorf("sysctls %v", got)
 		}
 		for range 2 {
@@ -120,10 +130,10 @@ func TestCloseLeavesOperatorsAddressAndSysctl(t *testing.T) {
 		must(t, netlink.AddrAdd(lo, mine))
 		before := loAddrs(t)
 		want := readARPSysctls(t)
-		want[1] = "1"
+		want[3] = "1"
 		l, err := Open(testConfig())
 		must(t, err)
-		must(t, sysctl.Write(arpSysctlKeys[1], "1"))
+		must(t, sysctl.Write(arpSysctlKeys[3], "1"))
 		must(t, l.Close())
 		if got := loAddrs(t); len(got) != len(before) {
 			t.Errorf("addresses %v, before %v", got, before)

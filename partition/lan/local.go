@@ -49,6 +49,7 @@ func (c *Changes) addVIPsToLo(l *LAN) error {
 		label, isOnLo := labelByVIP[vip]
 		return isOnLo && label != ourAddrLabel
 	}))
+	scope := c.chooseLoScopeLocked(l)
 	// One failure does not stop the other addresses.
 	var errs []error
 	for _, vip := range l.vipsOnLo() {
@@ -61,7 +62,7 @@ func (c *Changes) addVIPsToLo(l *LAN) error {
 				err = c.forgetRouteUnlessOurs(l.netlinkHandle, lo, vip)
 			}
 		} else {
-			err = l.netlinkHandle.AddrAdd(lo, loAddr(vip))
+			err = l.netlinkHandle.AddrAdd(lo, loAddrWithScope(vip, scope))
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("lan: add %v to lo: %w%s", vip, err, hintForFailedAddrAdd(vip)))
@@ -113,6 +114,30 @@ func loAddr(vip netip.Prefix) *netlink.Addr {
 	}
 	return &netlink.Addr{IPNet: ipNet(vip), Flags: unix.IFA_F_NODAD, ValidLft: math.MaxUint32, PreferedLft: 0}
 }
+
+// loAddrWithScope is loAddr with another scope for an IPv4 address.
+func loAddrWithScope(vip netip.Prefix, scope int) *netlink.Addr {
+	a := loAddr(vip)
+	if vip.Addr().Is4() {
+		a.Scope = scope
+	}
+	return a
+}
+
+// chooseLoScopeLocked returns the scope for a LAN's IPv4 addresses on lo. Scope host lets
+// arp_ignore tell them from the machine's other addresses, and keeps an interface without an
+// address from borrowing one as its source (inet_select_addr in net/ipv4/devinet.c). If the LAN's
+// own interface is such a one, it has no other source that its neighbours can answer.
+func (c *Changes) chooseLoScopeLocked(l *LAN) int {
+	if slices.ContainsFunc(c.claimFilter.OwnSubnets(l.ifindex), isIPv4) {
+		return unix.RT_SCOPE_HOST
+	}
+	return unix.RT_SCOPE_UNIVERSE
+}
+
+func isIPv4(p netip.Prefix) bool { return p.Addr().Is4() }
+
+func (l *LAN) hasIPv4VIPOnLo() bool { return slices.ContainsFunc(l.vipsOnLo(), isIPv4) }
 
 func localRoute(lo netlink.Link, vip netip.Prefix) *netlink.Route {
 	return &netlink.Route{

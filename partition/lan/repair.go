@@ -19,10 +19,13 @@ import (
 // This file makes a LAN a desired.Object, whose state is its addresses, sysctls and
 // memberships. An address counts as present if the kernel routes it to this host.
 
-// These are the values that Wanted gives for a virtual address and for the sysctl rp_filter.
+// These are the values that Wanted gives for a virtual address, for the sysctls rp_filter and
+// arp_ignore, and for the claim filter.
 const (
 	stateVIPOnLo           = "on lo"
 	stateRPFilterNotStrict = "loose, or off"
+	stateARPIgnoreSet      = "above 0"
+	stateFilterInPlace     = "in place"
 )
 
 // A new IPv6 address becomes usable some milliseconds later, after a kernel worker has
@@ -42,6 +45,10 @@ func (l *LAN) Wanted() desired.State {
 	if l.hasIPv4VIP() {
 		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = stateRPFilterNotStrict
 	}
+	if l.needsARPIgnoreForHostScope() {
+		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "arp_ignore"))] = stateARPIgnoreSet
+	}
+	want[claimFilterKey] = stateFilterInPlace
 	for _, v := range l.vipsOnLo() {
 		want[formatVIP(v)] = stateVIPOnLo
 	}
@@ -65,6 +72,9 @@ func (l *LAN) Found() (desired.State, error) {
 				return fmt.Errorf("sysctl: %w", err)
 			}
 			found[dottedSysctlName(s.key)] = is
+		}
+		if err := l.addClaimDefencesTo(found); err != nil {
+			return err
 		}
 		is, err := hasStrictRPFilter(l.cfg.Interface)
 		found[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = map[bool]string{true: "strict", false: stateRPFilterNotStrict}[is]
@@ -97,6 +107,10 @@ func (l *LAN) Restore() error {
 			return err
 		}
 		time.Sleep(addrReadyInterval)
+		// A firewall's script may flush the ruleset more than once.
+		if err := l.changes.restoreClaimFilter(); err != nil {
+			return err
+		}
 	}
 	return nil
 }

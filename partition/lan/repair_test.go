@@ -43,7 +43,7 @@ func TestReconcileRepairsAddressesAndSysctls(t *testing.T) {
 			if len(look.RemainingDifferences) > 0 || (c.named == "") != (len(look.RepairedDifferences) == 0) || !strings.Contains(strings.Join(look.RepairedDifferences, "; "), c.named) {
 				t.Errorf("%s: %+v, want %q restored", c.done, look, c.named)
 			}
-			if now := vipsOnLo(t); !slices.Equal(now, all) || readARPSysctls(t) != [4]string{"1", "2", "1", "2"} {
+			if now := vipsOnLo(t); !slices.Equal(now, all) || readARPSysctls(t) != openARPSysctls {
 				t.Errorf("%s: on lo %v, want %v; sysctls %v", c.done, now, all, readARPSysctls(t))
 			}
 		}

@@ -1,0 +1,171 @@
+package claimfilter
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// TableName is the name of both tables.
+const TableName = "saru_claims"
+
+const (
+	vipSetName      = "vips"
+	outputChainName = "output"
+	senderChainName = "replace_sender"
+)
+
+// These are offsets in an ARP packet for Ethernet (RFC 826), in the IPv6 header, and in a
+// neighbour message (RFC 4861 sections 4.3 and 4.4).
+const (
+	arpHardwareLenOffset, arpOpOffset, arpSenderOffset, arpTargetOffset = 4, 6, 14, 24
+	ipv6SourceOffset                                                    = 8
+	ndTypeOffset, ndChecksumOffset, ndTargetOffset                      = 0, 2, 8
+)
+
+const (
+	arpOpRequest           = 1
+	neighbourSolicitation  = 135
+	neighbourAdvertisement = 136
+)
+
+// A layout names the parts of one family's table.
+type layout struct {
+	is4                 bool
+	table               *nftables.Table
+	vipSet              *nftables.Set
+	output, senderChain *nftables.Chain
+}
+
+func newLayout(is4 bool, name string) layout {
+	family, keyType, hook := nftables.TableFamilyIPv6, nftables.TypeIP6Addr, nftables.ChainHookOutput
+	if is4 {
+		const arpOutputHook = 1 // NF_ARP_OUT
+		family, keyType, hook = nftables.TableFamilyARP, nftables.TypeIPAddr, nftables.ChainHookRef(arpOutputHook)
+	}
+	t := &nftables.Table{Name: name, Family: family}
+	return layout{
+		is4: is4, table: t,
+		vipSet:      &nftables.Set{Table: t, Name: vipSetName, KeyType: keyType, Interval: true},
+		output:      &nftables.Chain{Table: t, Name: outputChainName, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter},
+		senderChain: &nftables.Chain{Table: t, Name: senderChainName},
+	}
+}
+
+type rule = []expr.Any
+
+// outputRules returns the rules that find the kernel's claims.
+func (l *layout) outputRules() []rule {
+	toSenders := rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: senderChainName}}
+	if l.is4 {
+		isClaim := slices.Concat(matchBytes(expr.PayloadBaseNetworkHeader, arpHardwareLenOffset, 6), l.matchVIP(expr.PayloadBaseNetworkHeader, arpSenderOffset))
+		return []rule{
+			slices.Concat(isClaim, matchBytes(expr.PayloadBaseNetworkHeader, arpOpOffset, 0, arpOpRequest), toSenders),
+			slices.Concat(isClaim, verdict(expr.VerdictDrop)),
+		}
+	}
+	isType := func(icmpType byte) rule {
+		return slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_ICMPV6), matchBytes(expr.PayloadBaseTransportHeader, ndTypeOffset, icmpType))
+	}
+	return []rule{
+		slices.Concat(isType(neighbourSolicitation), l.matchVIP(expr.PayloadBaseNetworkHeader, ipv6SourceOffset), toSenders),
+		slices.Concat(isType(neighbourAdvertisement), l.matchVIP(expr.PayloadBaseTransportHeader, ndTargetOffset), verdict(expr.VerdictDrop)),
+	}
+}
+
+// senderRules returns the rules that replace a request's sender. A request that none of them
+// could change is dropped.
+func (l *layout) senderRules(senders []senderRule) (all []rule) {
+	for _, s := range senders {
+		r := matchMeta(expr.MetaKeyOIF, binaryutil.NativeEndian.PutUint32(uint32(s.ifindex))...)
+		if s.targets.Bits() > 0 {
+			r = append(r,
+				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: arpTargetOffset, Len: 4},
+				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: net.CIDRMask(s.targets.Bits(), 32), Xor: make([]byte, 4)},
+				&expr.Cmp{Register: 1, Data: s.targets.Addr().AsSlice()})
+		}
+		all = append(all, slices.Concat(r, setSenderAndAccept(s.sender)))
+	}
+	if l.is4 {
+		all = append(all, setSenderAndAccept(netip.IPv4Unspecified()))
+	}
+	return append(all, verdict(expr.VerdictDrop))
+}
+
+func setSenderAndAccept(sender netip.Addr) rule {
+	const network, transport = expr.PayloadBaseNetworkHeader, expr.PayloadBaseTransportHeader
+	size := uint32(sender.BitLen() / 8)
+	write := func(register uint32, base expr.PayloadBase, offset uint32) *expr.Payload {
+		return &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: register, Base: base, Offset: offset, Len: size}
+	}
+	loadSender, accept := &expr.Immediate{Register: 1, Data: sender.AsSlice()}, &expr.Verdict{Kind: expr.VerdictAccept}
+	if sender.Is4() {
+		return rule{loadSender, write(1, network, arpSenderOffset), accept}
+	}
+	// ICMPv6's checksum covers the source. Package nftables cannot ask the kernel to correct it for
+	// a write to the IPv6 header, since it omits CsumFlags without a CsumType. So the same change
+	// is first made in the field of the target, with a correction, and the target is put back.
+	writeWithChecksum := write(1, transport, ndTargetOffset)
+	writeWithChecksum.CsumType, writeWithChecksum.CsumOffset = expr.CsumTypeInet, ndChecksumOffset
+	return rule{
+		&expr.Payload{DestRegister: 2, Base: transport, Offset: ndTargetOffset, Len: size},
+		&expr.Payload{DestRegister: 1, Base: network, Offset: ipv6SourceOffset, Len: size},
+		write(1, transport, ndTargetOffset),
+		loadSender, writeWithChecksum,
+		write(2, transport, ndTargetOffset),
+		write(1, network, ipv6SourceOffset),
+		accept,
+	}
+}
+
+func (l *layout) matchVIP(base expr.PayloadBase, offset uint32) rule {
+	return rule{
+		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: l.vipSet.KeyType.Bytes},
+		&expr.Lookup{SourceRegister: 1, SetName: vipSetName},
+	}
+}
+
+func matchBytes(base expr.PayloadBase, offset uint32, want ...byte) rule {
+	return rule{&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(want))}, &expr.Cmp{Register: 1, Data: want}}
+}
+
+func matchMeta(key expr.MetaKey, want ...byte) rule {
+	return rule{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Register: 1, Data: want}}
+}
+
+func verdict(kind expr.VerdictKind) rule { return rule{&expr.Verdict{Kind: kind}} }
+
+// queueRemoval queues the table's removal, which succeeds also if there is no table.
+func (l *layout) queueRemoval(c *nftables.Conn) {
+	c.AddTable(l.table)
+	c.DelTable(l.table)
+}
+
+// queueTable queues the creation of the table, with an empty set and no rules for senders.
+func (l *layout) queueTable(c *nftables.Conn) error {
+	c.AddTable(l.table)
+	if err := c.AddSet(l.vipSet, nil); err != nil {
+		return err
+	}
+	c.AddChain(l.senderChain)
+	c.AddChain(l.output)
+	for _, r := range l.outputRules() {
+		c.AddRule(&nftables.Rule{Table: l.table, Chain: l.output, Exprs: r})
+	}
+	return nil
+}
+
+// queueContent queues the replacement of the set's elements and of the rules for senders.
+func (l *layout) queueContent(c *nftables.Conn, vips []addrRange, senders []senderRule) error {
+	c.FlushChain(l.senderChain)
+	for _, r := range l.senderRules(senders) {
+		c.AddRule(&nftables.Rule{Table: l.table, Chain: l.senderChain, Exprs: r})
+	}
+	c.FlushSet(l.vipSet)
+	return c.SetAddElements(l.vipSet, elementsOf(vips))
+}
