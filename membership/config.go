@@ -74,6 +74,9 @@ type Config struct {
 	// Base is like Shape, but does not cover the virtual services. Directors with the same
 	// Base can change their Shape while they serve. If Base is 0, this director cannot.
 	Base uint64
+	// Addressless lets this director serve beside directors with other virtual addresses. If it
+	// is zero, they are foreign.
+	Addressless Addressless
 
 	// Single gives all buckets to one director, while the others stand by. The caller must
 	// include this setting in the hash Shape.

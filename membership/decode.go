@@ -143,6 +143,9 @@ func (d *Decoder) decodeHeartbeat(h Header, r *messageReader) (ok bool) {
 	if hb.moreFlags&moreFlagLAN != 0 {
 		hb.LAN = r.readLANReport()
 	}
+	if hb.moreFlags&moreFlagAddressless != 0 {
+		hb.addressless = addresslessShapes{r.Uint64(), r.Uint64(), r.Uint64()}
+	}
 	return hb.Change.Step <= StepAsksBack
 }
 

@@ -55,7 +55,7 @@ type Change struct {
 // divisionState is this node's progress in a change of division. The current shape is
 // Core.cfg.Shape.
 type divisionState struct {
-	nextShape uint64
+	nextShape shapeID
 	step      Step
 	// requestedStage is the stage that was last requested from the kernel.
 	requestedStage partition.Stage
@@ -81,10 +81,14 @@ func (d *divisionState) isChangeUnderWay() bool { return d.requestedStage != par
 // Prepared records that the kernel has loaded a second division of packets into buckets, which
 // this node's new services require. shape is its hash. The change to it begins once all
 // directors have prepared the same division.
-func (c *Core) Prepared(now time.Duration, shape uint64) {
+func (c *Core) Prepared(now time.Duration, shape uint64) { c.PreparedAddressless(now, shape, 0) }
+
+// PreparedAddressless is Prepared for a director with Config.Addressless. addressless is the
+// twin of shape.
+func (c *Core) PreparedAddressless(now time.Duration, shape, addressless uint64) {
 	c.beginInput(now)
-	if !c.division.isChangeUnderWay() && shape != c.cfg.Shape {
-		c.division = divisionState{nextShape: shape, step: StepPrepared}
+	if next := (shapeID{shape, addressless}); !c.division.isChangeUnderWay() && !next.matches(c.currentShape()) {
+		c.division = divisionState{nextShape: next, step: StepPrepared}
 	}
 	c.finishInput()
 }
@@ -120,6 +124,8 @@ type Division struct {
 	Shape uint64
 	// Next is the hash of the division that was passed to Prepared, or 0.
 	Next uint64
+	// AddresslessShape and AddresslessNext are the twins of Shape and Next: see Addressless.
+	AddresslessShape, AddresslessNext uint64
 	// UnderWay is set while the kernel uses two divisions.
 	UnderWay bool
 	// Rigid names a node that cannot change its division without closing the share, or is
@@ -131,7 +137,8 @@ type Division struct {
 
 // Division returns the state of this node's division.
 func (c *Core) Division() Division {
-	d := Division{Shape: c.cfg.Shape, Next: c.division.nextShape, UnderWay: c.division.isChangeUnderWay(), Cut: !c.canCompleteDivisionChange()}
+	d := Division{Shape: c.cfg.Shape, Next: c.division.nextShape.full, UnderWay: c.division.isChangeUnderWay(), Cut: !c.canCompleteDivisionChange()}
+	d.AddresslessShape, d.AddresslessNext = c.cfg.Addressless.Shape, c.division.nextShape.addressless
 	if p := c.findPeerWithoutDivisionChange(); p != nil {
 		d.Rigid = c.nameOf(p.id)
 	}
@@ -213,7 +220,7 @@ func (c *Core) activateNextDivision() {
 // waits.
 func (c *Core) takesPartInDivisionChange(p *peer) bool {
 	has := p.heartbeat.activeShapes()
-	return c.isLiveDirector(p) && (has.has(c.cfg.Shape) || p.mayAdmitPackets() && has.intersects(c.activeShapes()))
+	return c.isLiveDirector(p) && (has.has(c.currentShape()) || p.mayAdmitPackets() && has.intersects(c.activeShapes()))
 }
 
 // mayAdmitPackets reports whether p has open buckets, or may claim some.
@@ -224,7 +231,7 @@ func (p *peer) mayAdmitPackets() bool {
 // divisionStepOf returns p's step towards this node's next division, and StepSettled if p is not
 // on the way there.
 func (c *Core) divisionStepOf(p *peer) Step {
-	if p.heartbeat.Shape != c.cfg.Shape || p.heartbeat.Change.Next != c.division.nextShape || p.heartbeat.Change.Step == StepAsksBack {
+	if !p.heartbeat.currentShape().matches(c.currentShape()) || !p.heartbeat.nextShape().matches(c.division.nextShape) || p.heartbeat.Change.Step == StepAsksBack {
 		return StepSettled
 	}
 	return p.heartbeat.Change.Step
@@ -325,7 +332,7 @@ func (c *Core) chooseDivisionToKeep() Step {
 			continue
 		}
 		has := p.heartbeat.activeShapes()
-		if !has.has(c.cfg.Shape) {
+		if !has.has(c.currentShape()) {
 			// p has switched already.
 			return StepAsksNext
 		}
@@ -349,7 +356,8 @@ func (c *Core) chooseDivisionToKeep() Step {
 // switchDivision keeps only the next division. Heartbeats announce that at once, because the
 // kernel has the next division whether or not the Enter succeeds.
 func (c *Core) switchDivision() {
-	c.cfg.Shape, c.division = c.division.nextShape, divisionState{}
+	next := c.division.nextShape
+	c.cfg.Shape, c.cfg.Addressless.Shape, c.division = next.full, next.addressless, divisionState{}
 	c.requestDivisionStage(partition.Switched, "")
 }
 
@@ -383,7 +391,7 @@ func (c *Core) changeDivisionWhileClosed() {
 			continue
 		}
 		has := p.heartbeat.activeShapes().has(d.nextShape)
-		if allWantNext = allWantNext && (has || p.heartbeat.Change.Next == d.nextShape); p.mayAdmitPackets() {
+		if allWantNext = allWantNext && (has || p.heartbeat.nextShape().matches(d.nextShape)); p.mayAdmitPackets() {
 			anyServes, serversHaveNext = true, serversHaveNext && has
 		}
 	}

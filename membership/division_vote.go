@@ -12,41 +12,45 @@ import (
 
 // A shapeSet holds the hashes (shapes) of the one or two divisions of packets into buckets
 // that a director's kernel surely uses. A single division is listed twice.
-type shapeSet [2]uint64
+type shapeSet [2]shapeID
 
-func singleShapeSet(shape uint64) shapeSet { return shapeSet{shape, shape} }
+func singleShapeSet(shape shapeID) shapeSet { return shapeSet{shape, shape} }
 
-func (s shapeSet) has(shape uint64) bool { return s[0] == shape || s[1] == shape }
+func (s shapeSet) has(shape shapeID) bool { return s[0].matches(shape) || s[1].matches(shape) }
 
 func (s shapeSet) intersects(o shapeSet) bool { return s.has(o[0]) || s.has(o[1]) }
 
 func (s shapeSet) contains(o shapeSet) bool { return s.has(o[0]) && s.has(o[1]) }
 
-func (ch Change) activeShapes(current uint64) shapeSet {
-	if ch.Step >= StepBoth {
-		return shapeSet{current, ch.Next}
+func (s Step) activeShapes(current, next shapeID) shapeSet {
+	if s >= StepBoth {
+		return shapeSet{current, next}
 	}
 	return singleShapeSet(current)
 }
 
-func (h *Heartbeat) activeShapes() shapeSet { return h.Change.activeShapes(h.Shape) }
+func (h *Heartbeat) activeShapes() shapeSet {
+	return h.Change.Step.activeShapes(h.currentShape(), h.nextShape())
+}
 
-func (c *Core) activeShapes() shapeSet { return c.currentDivisionChange().activeShapes(c.cfg.Shape) }
+func (c *Core) activeShapes() shapeSet {
+	return c.division.step.activeShapes(c.currentShape(), c.division.nextShape)
+}
 
 func (c *Core) currentDivisionChange() Change {
-	return Change{c.cfg.Base, c.division.nextShape, c.division.step}
+	return Change{c.cfg.Base, c.division.nextShape.full, c.division.step}
 }
 
 // requestedShape returns the hash of the division that h's sender asks to keep when it drops
-// its other one, or 0 if it asks nothing.
-func (h *Heartbeat) requestedShape() uint64 {
+// its other one, or zero if it asks nothing.
+func (h *Heartbeat) requestedShape() shapeID {
 	switch h.Change.Step {
 	case StepAsksNext:
-		return h.Change.Next
+		return h.nextShape()
 	case StepAsksBack:
-		return h.Shape
+		return h.currentShape()
 	}
-	return 0
+	return shapeID{}
 }
 
 // A Consent is a voter's answer when a director that uses two divisions asks to drop one of
@@ -96,7 +100,7 @@ func (c *Core) mayHaveMissedDivisionSwitch(hb *Heartbeat) bool {
 func (c *Core) promiseDivisions(hb *Heartbeat, hasClaims bool) (fits bool, answer Consent) {
 	has, requested := hb.activeShapes(), hb.requestedShape()
 	switch {
-	case requested == 0:
+	case !requested.isSet():
 	case c.mayHavePreRestartPromises() || !c.allowsDivisions(hb, singleShapeSet(requested)):
 		answer = Objects
 	case c.hasBug(bugForgetsDivisionConsent):
@@ -181,7 +185,7 @@ func (c *Core) isDivisionSwitchGranted() bool {
 		if s.seq < c.lease.lastConfirmedSeq || s.seq < c.division.firstHeartbeatOfStep && !c.hasBug(bugUsesStaleDivisionConsent) {
 			break
 		}
-		if s.requestedShape != 0 && c.canCountVotes(s) && c.countVotes(s).divisionSwitchGranted {
+		if s.requestedShape.isSet() && c.canCountVotes(s) && c.countVotes(s).divisionSwitchGranted {
 			return true
 		}
 	}

@@ -26,7 +26,7 @@ type sentHeartbeat struct {
 	activeShapes shapeSet
 	// requestedShape is the hash of the division that the heartbeat asked to keep when
 	// dropping the other one, or 0.
-	requestedShape uint64
+	requestedShape shapeID
 	// ownDivisionConsent is this node's own answer, as a voter, to the request for requestedShape.
 	ownDivisionConsent Consent
 
@@ -116,6 +116,7 @@ func (c *Core) composeHeartbeat(hb *Heartbeat) {
 		Words: c.bucketSetWords, Open: c.kernel.openBuckets, Want: c.wantedBuckets(), Rest: c.fullySyncedBuckets(), Name: c.cfg.Node, Voters: c.cfg.Voters,
 	}
 	hb.Epoch, hb.Hash = c.currentEpoch()
+	hb.addressless = c.announcedAddresslessShapes()
 	for _, p := range c.peers {
 		if p.longestVerifiedLease > c.cfg.Lease && !c.hasBug(bugForgetsLongLeases) {
 			hb.Longer = max(hb.Longer, uint8(min(255, (p.longestVerifiedLease+longerLeaseUnit-1)/longerLeaseUnit)))
@@ -184,6 +185,9 @@ func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.NeedsLANEvidence() {
 		f |= moreFlagLAN
 	}
+	if c.cfg.Witness || c.cfg.Addressless.Shape != 0 {
+		f |= moreFlagAddressless
+	}
 	return f
 }
 
@@ -222,7 +226,7 @@ func (c *Core) sendHeartbeat() {
 	c.addAction(Action{Kind: Arm, N: hb.N, Lease: s.lease})
 	c.send(0, hb)
 	c.askPingNodes(hb.N)
-	if v := c.countVotes(s); v.quorumAnswered && (c.holdsBuckets() || !s.wantedBuckets.Empty() || s.requestedShape != 0) {
+	if v := c.countVotes(s); v.quorumAnswered && (c.holdsBuckets() || !s.wantedBuckets.Empty() || s.requestedShape.isSet()) {
 		// The heartbeat needs no ack, so it can be confirmed at once.
 		c.requestWake(c.now)
 	}

@@ -83,10 +83,10 @@ func (c *Core) sendAssignment(to NodeID) {
 }
 
 // isForThisShare reports whether the assignment a is for this share. An assignment stays valid
-// when the division changes.
+// when the division or the addresses change.
 func (c *Core) isForThisShare(a *Assignment) bool {
 	p := c.peer(a.From)
-	return a.Shape == c.cfg.Shape || p != nil && p.incarnation == a.Inc && !p.isForeign() && c.differsOnlyInServices(&p.heartbeat)
+	return a.Shape == c.cfg.Shape || p != nil && p.incarnation == a.Inc && !p.isForeign() && c.dividesSameShare(&p.heartbeat)
 }
 
 // collectAssignmentParts reassembles the newest assignment from the messages that carry it. It

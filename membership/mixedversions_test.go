@@ -12,6 +12,7 @@ func TestMixedVersions(t *testing.T) {
 		t.Run("drains and deaths beside "+name, func(t *testing.T) { testDrainsAndDeaths(t, r) })
 		t.Run("a split LAN beside "+name, func(t *testing.T) { testSplitLAN(t, r) })
 		t.Run("a death beside a cut and "+name, func(t *testing.T) { testDeathBesideACut(t, r) })
+		t.Run("other addresses beside "+name, func(t *testing.T) { testAddressesBesideRelease(t, r) })
 	}
 	t.Run("short leases beside 0.1.0", testReleaseJoinsShortLeases)
 	t.Run("a change of division beside 0.1.0", testChangeBeside010)
@@ -197,4 +198,27 @@ func testChangeBeside020(t *testing.T) {
 			}
 		}
 	}
+}
+
+// testAddressesBesideRelease checks that a change of addresses waits beside a director of a
+// release. A director that starts with other addresses stays out, and holds up no move.
+func testAddressesBesideRelease(t *testing.T, r *release) {
+	w := settledWorld(t, 3, faults{changingAddresses: true})
+	a, b, older := w.nodes[0], w.nodes[1], w.nodes[2]
+	older.kill()
+	older.release = r
+	older.start()
+	w.settle(t, 5*time.Second)
+	w.wantEvenShares(t, "with the same addresses")
+	if got := a.core.NodeWithFixedAddresses(); got != older.name {
+		t.Errorf("a change waits for %q", got)
+	}
+	b.kill()
+	w.addresses[b.index] = 1
+	b.start()
+	w.settle(t, 5*time.Second)
+	w.wantBucketCounts(t, "after a start with other addresses", 8, 0, 8)
+	a.call(func(c *Core, now time.Duration) { c.Drain(now, true) })
+	w.settle(t, 5*time.Second)
+	w.wantBucketCounts(t, "after a drain", 0, 0, 16)
 }

@@ -350,9 +350,14 @@ func (c *Core) isDisplacedByClone() bool { return c.isOwnNameUsedElsewhere() && 
 // none.
 func (c *Core) isBlockedByForeignNode() bool {
 	for _, p := range c.peers {
-		if p.isForeign() && p.foreignMayHoldBuckets && c.now-p.lastHeardAt < conflictingNodeTimeout && !c.isReplay(p) {
+		if c.isServingForeigner(p) {
 			return true
 		}
 	}
 	return false
+}
+
+// isServingForeigner reports whether p is foreign, was heard lately, and may have buckets open.
+func (c *Core) isServingForeigner(p *peer) bool {
+	return p.isForeign() && p.foreignMayHoldBuckets && c.now-p.lastHeardAt < conflictingNodeTimeout && !c.isReplay(p)
 }

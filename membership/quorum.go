@@ -89,7 +89,7 @@ func (t *bucketTally) countedAtLeast(n int) partition.Set { return t.bucketsByMi
 // lists.
 func (c *Core) countLANVotes(s *sentHeartbeat) voteResult {
 	v := voteResult{quorumAnswered: true, bucketsToKeep: s.openBuckets, bucketsToGain: s.wantedBuckets}
-	mayGain := !s.wantedBuckets.Empty() || s.requestedShape != 0
+	mayGain := !s.wantedBuckets.Empty() || s.requestedShape.isSet()
 	for i := range s.acks {
 		a := &s.acks[i]
 		if !mayGain && !s.hasRefusal {

@@ -225,7 +225,7 @@ func (c *Core) isCompatible(hb *Heartbeat) bool {
 	if c.cfg.Witness || hb.Flags&FlagWitness != 0 {
 		return true
 	}
-	if hb.Shape != c.cfg.Shape && !c.differsOnlyInServices(hb) || hb.Words != c.bucketSetWords || (len(hb.Voters) > 0) != c.usesMajorityQuorum() {
+	if !c.dividesSameShare(hb) || hb.Words != c.bucketSetWords || (len(hb.Voters) > 0) != c.usesMajorityQuorum() {
 		return false
 	}
 	// Any majorities of two lists that differ in one voter share a voter.
@@ -243,9 +243,11 @@ func (c *Core) isCompatible(hb *Heartbeat) bool {
 	return missing+extra <= 1
 }
 
-// differsOnlyInServices reports whether hb's sender differs from this node at most in its services.
-func (c *Core) differsOnlyInServices(hb *Heartbeat) bool {
-	return c.cfg.Base != 0 && hb.Change.Base == c.cfg.Base
+// dividesSameShare reports whether hb's sender differs from this node at most in its services
+// and its addresses, and only as far as both can change these while they serve.
+func (c *Core) dividesSameShare(hb *Heartbeat) bool {
+	twins := c.announcedAddresslessShapes()
+	return hb.currentShape().matches(shapeID{c.cfg.Shape, twins.current}) || c.cfg.Base != 0 && hb.baseShape().matches(shapeID{c.cfg.Base, twins.base})
 }
 
 // echoedHeartbeat returns this node's heartbeat that hb lists as heard, or nil.

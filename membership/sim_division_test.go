@@ -144,7 +144,7 @@ func (w *world) checkDivisions() {
 		if n.up && !n.witness && n.kernel.admittedFlows(n.kernel.open) != flowsIn(want, n.kernel.open) {
 			w.fail("%s does not divide by shape %d", n.name, want)
 		}
-		if n.up && !n.witness && n.core.activeShapes() != singleShapeSet(want) {
+		if n.up && !n.witness && !singleShapeSet(n.shapeFor(want)).contains(n.core.activeShapes()) {
 			w.fail("%s has the shapes %v, want %d", n.name, n.core.activeShapes(), want)
 		}
 	}
@@ -188,12 +188,13 @@ func (n *simNode) followServices(run int) {
 			return
 		}
 		k.updateAdmitTimes(w.now)
+		d.Shape %= shapesPerList
 		was := k.admittedFlows(k.open)
 		if k.from, k.to, k.stage = d.Shape, want, partition.Prepared; k.admittedFlows(k.open) != was {
 			w.fail("%s reports shape %d, which does not rule its kernel", n.name, d.Shape)
 		}
 		w.after(w.randomDuration(0, 30*time.Millisecond), func() {
-			n.input(run, func() { n.dividingCore().Prepared(n.localTime(), want); n.followServices(run) })
+			n.input(run, func() { n.offerDivision(want); n.followServices(run) })
 		})
 	}
 	w.after(w.randomDuration(0, 200*time.Millisecond), func() { n.input(run, look) })

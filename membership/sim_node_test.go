@@ -151,6 +151,9 @@ func (n *simNode) start() {
 	if n.w.faults.changingServices && !n.witness {
 		n.configureDivision(&cfg)
 	}
+	if n.w.faults.changingAddresses && !n.witness {
+		n.configureAddresses(&cfg)
+	}
 	n.core, n.releasedCore = New(cfg, n.localTime()), nil
 	if n.release != nil {
 		n.releasedCore = n.release.newCore(cfg, n.localTime())

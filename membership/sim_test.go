@@ -77,6 +77,10 @@ var profiles = map[string]faults{
 	"dhalves":  {changingServices: true, cuts: true, halves: true},
 	"dsingle":  {changingServices: true, faultsInChanges: true, kills: true, single: true, adaptive: true, drain: true, skew: time.Millisecond},
 
+	"reloads":  {changingAddresses: true, plannedOnly: true, drain: true, moves: true, skew: 9 * time.Millisecond},
+	"sreloads": {changingAddresses: true, single: true, kills: true, stalls: true, drain: true, drop: 0.02, delay: 0.02, skew: time.Millisecond},
+	"dreloads": {changingAddresses: true, changingServices: true, faultsInChanges: true, kills: true, cuts: true, majority: true, witnesses: 1, drop: 0.02, delay: 0.05, skew: time.Millisecond},
+
 	"single":   {single: true, drop: 0.05, dup: 0.05, delay: 0.02, skew: time.Millisecond, stalls: true, kills: true, slowFilter: true, flush: true, drain: true, moves: true},
 	"splanned": {single: true, plannedOnly: true, drain: true, moves: true, skew: 9 * time.Millisecond},
 	"slasting": {single: true, lasting: true, cuts: true, drain: true, moves: true},
@@ -144,6 +148,9 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 	if f.changingServices {
 		w.after(2*time.Second, func() { w.changeServices(ends) })
 		duration += 2 * DefaultLinger // a change may have to end before the last one begins
+	}
+	if f.changingAddresses {
+		w.after(time.Second, func() { w.changeAddresses(duration) })
 	}
 	w.run(duration)
 	if len(w.failures) > 0 {

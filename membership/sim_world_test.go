@@ -99,6 +99,9 @@ type faults struct {
 
 	// changingServices changes the virtual services, and with them the division.
 	changingServices bool
+	// changingAddresses changes the directors' lists of virtual addresses, one at a time. The
+	// simulated flows are those of the addresses that stay.
+	changingAddresses bool
 	// faultsInChanges causes faults right at the steps of a change of division.
 	faultsInChanges bool
 
@@ -151,6 +154,8 @@ type world struct {
 	longestOverlap time.Duration
 	availability
 	divisionChanges
+	// addresses stands for the list of virtual addresses in each director's file.
+	addresses [maxSimNodes]uint64
 	// encodeBuf is the buffer in which messages are encoded.
 	encodeBuf []byte
 	trace     []string

@@ -200,6 +200,8 @@ const (
 	moreFlagStanding
 	// moreFlagLAN means that Heartbeat.LAN follows the standing.
 	moreFlagLAN
+	// moreFlagAddressless means that the sender's addressless shapes follow the LAN report.
+	moreFlagAddressless
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has
@@ -265,6 +267,8 @@ type Heartbeat struct {
 	standing standing
 	// LAN is zero unless some director's frames are missing at the sender.
 	LAN LANReport
+	// addressless is sent only with moreFlagAddressless.
+	addressless addresslessShapes
 }
 
 // Claims returns what the heartbeat claims.
@@ -414,6 +418,9 @@ func (h *Heartbeat) Append(b []byte) []byte {
 		if h.moreFlags&moreFlagLAN != 0 {
 			b = h.LAN.append(b)
 		}
+		if h.moreFlags&moreFlagAddressless != 0 {
+			b = h.addressless.append(b)
+		}
 	}
 	return b
 }
@@ -453,6 +460,9 @@ func (h *Heartbeat) sizeWithoutSets() int {
 		}
 		if h.moreFlags&moreFlagLAN != 0 {
 			size += lanReportSize
+		}
+		if h.moreFlags&moreFlagAddressless != 0 {
+			size += addresslessShapesSize
 		}
 	}
 	return size
