@@ -78,14 +78,14 @@ func NewChange(from, to *Divider) (*Change, error) {
 
 // Next returns the change between the plans from and to, for a filter that is at stage s of
 // the change c. It fails unless from is the only plan that decides new flows at that stage,
-// because preparing the new change must not alter which flows the filter admits.
+// because preparing the new change must not alter which flows the filter admits. Only virtual
+// addresses may be added and removed: see Plan.WithVIPs.
 func (c *Change) Next(s Stage, from, to Plan) (*Change, error) {
 	next, err := NewChangeFromPlans(from, to)
 	if err != nil {
 		return nil, err
 	}
-	shape := next.From.Shape()
-	if s != Switched && c.From.Shape() != shape || (s == Switched || s == Both) && c.To.Shape() != shape {
+	if s != Switched && !c.From.dividesCommonVIPsLike(next.From) || (s == Switched || s == Both) && !c.To.dividesCommonVIPsLike(next.From) {
 		return nil, errors.New("a change must start from the plan that rules alone")
 	}
 	return next, nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/mdlayher/netlink"
@@ -41,6 +42,9 @@ type SelfWatchingObject interface {
 // A Reconciler keeps Objects in their desired state. It is a task.Task. Each Object has a
 // goroutine of its own, so a slow one delays no other.
 type Reconciler struct {
+	// pauseMu is held for reading while an Object is compared or restored.
+	pauseMu sync.RWMutex
+
 	objects       []Object
 	reportOutcome func(Object, Outcome)
 	wakeChannels  []chan struct{}
@@ -99,6 +103,14 @@ func (r *Reconciler) watchKernelChanges(ctx context.Context, conn *netlink.Conn)
 	}
 }
 
+// WhilePaused calls change while no Object is being compared or restored. An Object whose wanted
+// state changes in the middle of a comparison would seem to have been changed by another program.
+func (r *Reconciler) WhilePaused(change func() error) error {
+	r.pauseMu.Lock()
+	defer r.pauseMu.Unlock()
+	return change()
+}
+
 // keepReconciling reconciles one Object again and again until ctx ends.
 func (r *Reconciler) keepReconciling(ctx context.Context, obj Object, wake <-chan struct{}) {
 	var broken []string
@@ -110,7 +122,10 @@ func (r *Reconciler) keepReconciling(ctx context.Context, obj Object, wake <-cha
 		pause := minComparisonPause
 		// If the kernel cannot be read, nothing is reported, and the last outcome stays in
 		// force.
-		if outcome, err := Reconcile(obj); err == nil {
+		r.pauseMu.RLock()
+		outcome, err := Reconcile(obj)
+		r.pauseMu.RUnlock()
+		if err == nil {
 			if len(outcome.RepairedDifferences) > 0 || !slices.Equal(outcome.RemainingDifferences, broken) {
 				r.reportOutcome(obj, outcome)
 			}

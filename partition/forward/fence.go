@@ -7,6 +7,8 @@ import (
 	"math"
 	"net/netip"
 	"runtime"
+	"slices"
+	"sync"
 	"unsafe"
 
 	"github.com/vishvananda/netlink"
@@ -23,7 +25,12 @@ type Fence struct {
 	netlinkHandle *netlink.Handle
 	tcFilter      *nl.IngressFilter
 	device        string
-	bytecode      []byte
+	// assemble returns the program for some addresses.
+	assemble func(vips []netip.Prefix) []byte
+
+	// mu guards vips, and serialises the attaching of programs.
+	mu   sync.Mutex
+	vips []netip.Prefix
 }
 
 // fenceTCFilter is the tc filter that holds a Fence. It has a late priority, so that other
@@ -32,10 +39,10 @@ var fenceTCFilter = nl.IngressFilterKind{Name: "fence", Priority: 0x5a00}
 
 // OpenFence attaches the program. It replaces one that a crash left.
 func OpenFence(device string, share int, vips []netip.Prefix) (*Fence, error) {
-	return openFence(device, share, assembleFence(vips))
+	return openFence(device, share, vips, assembleFence)
 }
 
-func openFence(device string, share int, code []byte) (*Fence, error) {
+func openFence(device string, share int, vips []netip.Prefix, assemble func([]netip.Prefix) []byte) (*Fence, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("forward: open a netlink socket: %w", err)
@@ -45,7 +52,7 @@ func openFence(device string, share int, code []byte) (*Fence, error) {
 		h.Close()
 		return nil, fmt.Errorf("forward: interface %q: %w", device, err)
 	}
-	f := &Fence{netlinkHandle: h, tcFilter: fenceTCFilter.FilterOn(h, link, share), device: device, bytecode: code}
+	f := &Fence{netlinkHandle: h, tcFilter: fenceTCFilter.FilterOn(h, link, share), device: device, assemble: assemble, vips: vips}
 	if err := f.Restore(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -56,7 +63,24 @@ func (f *Fence) String() string { return "the fence on " + f.device }
 
 // Restore attaches the program, or replaces it.
 func (f *Fence) Restore() error {
-	fd, err := loadProgram(f.bytecode)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.attachLocked(f.vips)
+}
+
+// SetVIPs replaces the program by one for other addresses, in one step. After an error the old
+// addresses stay.
+func (f *Fence) SetVIPs(vips []netip.Prefix) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if slices.Equal(vips, f.vips) {
+		return nil
+	}
+	return f.attachLocked(vips)
+}
+
+func (f *Fence) attachLocked(vips []netip.Prefix) error {
+	fd, err := loadProgram(f.assemble(vips))
 	if err != nil {
 		return err
 	}
@@ -64,6 +88,7 @@ func (f *Fence) Restore() error {
 	if err := f.tcFilter.Attach(fd); err != nil {
 		return fmt.Errorf("forward: %w", err)
 	}
+	f.vips = vips
 	return nil
 }
 

@@ -39,8 +39,10 @@ func (f *Forwarder) Set(r nft.Routes) error { return f.rules.Set(r) }
 func (f *Forwarder) Replan(p partition.Plan) error { return f.rules.Replan(p) }
 
 // Prepare begins a change of the plan: frames then go to their owner under each of the two
-// plans. See [nft.Forwarder.Prepare].
-func (f *Forwarder) Prepare(from, to partition.Plan) error { return f.rules.Prepare(from, to) }
+// plans. Their virtual addresses apply at once. See [nft.Forwarder.Prepare].
+func (f *Forwarder) Prepare(from, to partition.Plan) error {
+	return errors.Join(f.fence.SetVIPs(from.VIPs), f.rules.Prepare(from, to))
+}
 
 // Probe checks that the kernel can load a Fence's program. It changes nothing.
 func Probe() error {

@@ -25,7 +25,7 @@ func OpenRelabeler(device string, share int, vips []netip.Prefix, to net.Hardwar
 	if len(to) != 6 {
 		return Relabeler{}, fmt.Errorf("forward: %q is not an Ethernet address", to)
 	}
-	f, err := openFence(device, share, assembleRelabeler(vips, to))
+	f, err := openFence(device, share, vips, func(vips []netip.Prefix) []byte { return assembleRelabeler(vips, to) })
 	return Relabeler{f}, err
 }
 

@@ -25,7 +25,7 @@ func (l *LAN) Announce() error {
 	}
 	networks, _, firstErr := l.onLinkNetworks()
 	var addrs []netip.Addr
-	for _, v := range l.cfg.VIPs {
+	for _, v := range l.VIPs() {
 		if v.IsSingleIP() {
 			addrs = append(addrs, v.Addr())
 		}
@@ -75,7 +75,7 @@ func (l *LAN) onLinkNetworks() (announced, tooLarge []netip.Prefix, err error) {
 		return nil, nil, fmt.Errorf("lan: list addresses of %s: %w", l.cfg.Interface, err)
 	}
 	left := maxAnnouncedAddrs
-	for _, v := range l.cfg.VIPs {
+	for _, v := range l.VIPs() {
 		if v.IsSingleIP() || !v.Addr().Is4() || !slices.ContainsFunc(have, v.Overlaps) {
 			continue
 		}

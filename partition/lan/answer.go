@@ -50,7 +50,7 @@ func isTemporarySendError(err error) bool {
 }
 
 func (l *LAN) isVIP(a netip.Addr) bool {
-	for _, v := range l.cfg.VIPs {
+	for _, v := range l.VIPs() {
 		if v.Contains(a) {
 			return true
 		}

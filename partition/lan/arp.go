@@ -74,7 +74,7 @@ func openARPSocket(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.
 	// Attach the filter before bind, so that no frame bypasses it.
 	err = errors.Join(
 		growReceiveBuffer(fd),
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(ifi.Index), addressFilter(addrs, true, 28, 38)...)...),
+		attachARPFilter(fd, ifi.Index, addrs),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(unix.ETH_P_ARP), Ifindex: ifi.Index}),
 		unix.SetsockoptPacketMreq(fd, unix.SOL_PACKET, unix.PACKET_ADD_MEMBERSHIP, macMembershipRequest(ifi.Index, mac)))
 	if err != nil {
@@ -82,6 +82,11 @@ func openARPSocket(ifi *net.Interface, mac [6]byte, addrs ...netip.Prefix) (*os.
 		return nil, err
 	}
 	return os.NewFile(uintptr(fd), "arp "+ifi.Name), nil
+}
+
+// attachARPFilter restricts a packet socket to ARP packets about the addresses.
+func attachARPFilter(fd, ifindex int, addrs []netip.Prefix) error {
+	return sock.AttachFilter(fd, append(sock.DropOtherVLANs(ifindex), addressFilter(addrs, true, 28, 38)...)...)
 }
 
 // maxFilterPrefixes limits the networks in one socket filter. Linux 6.1 has room for 22 IPv6

@@ -29,7 +29,7 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 	vips, foreign := slices.Clone(c.state.Local), map[netip.Prefix]bool{}
 	var lans []claimfilter.Interface
 	for _, l := range c.openLANs {
-		vips = append(vips, l.cfg.VIPs...)
+		vips = append(vips, l.VIPs()...)
 		l.addForeignAddrsTo(foreign)
 		if lan := (claimfilter.Interface{Index: l.ifindex, MAC: [6]byte(l.ownMAC)}); !slices.Contains(lans, lan) {
 			lans = append(lans, lan)
@@ -44,7 +44,7 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 		c.claimFilter = nil
 	}
 	for _, l := range c.openLANs {
-		err = errors.Join(err, l.repeater.follow(l.cfg.VIPs, c.claimFilter.OwnSubnets(l.ifindex)))
+		err = errors.Join(err, l.repeater.follow(l.VIPs(), c.claimFilter.OwnSubnets(l.ifindex)))
 	}
 	if err != nil {
 		return fmt.Errorf("lan: %w", err)
@@ -78,7 +78,7 @@ func (c *Changes) installClaimFilterLocked(l *LAN) error {
 	}
 	err := c.claimFilter.Restore()
 	for _, is4 := range []bool{true, false} {
-		if l.cfg.CallerMakesVIPsLocal && slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return isIPv4(v) == is4 }) {
+		if l.cfg.CallerMakesVIPsLocal && slices.ContainsFunc(l.VIPs(), func(v netip.Prefix) bool { return isIPv4(v) == is4 }) {
 			err = errors.Join(err, c.claimFilter.WhyUnsupported(is4))
 		}
 	}

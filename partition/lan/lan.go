@@ -89,7 +89,9 @@ const maxFrameLen = 2048
 // A LAN makes a director receive the frames for the virtual addresses on one interface. Its
 // Run method answers ARP requests and neighbour solicitations for them.
 type LAN struct {
-	cfg     Config
+	cfg Config
+	// vips takes the place of cfg.VIPs, since SetVIPs changes it.
+	vips    atomic.Pointer[[]netip.Prefix]
 	vipMAC  [6]byte
 	ifindex int
 	// ownMAC is the interface's MAC at the time of Open.
@@ -106,7 +108,9 @@ type LAN struct {
 	// shared MAC.
 	arpSocket *os.File
 	// ndSocket receives neighbour discovery messages, and multicastSocket holds the multicast
-	// memberships. Both are nil if there is no virtual IPv6 address.
+	// memberships. Both are nil until there is a virtual IPv6 address. ndSocketOpened is
+	// closed then.
+	ndSocketOpened  chan struct{}
 	ndSocket        *os.File
 	multicastSocket groupSockets
 	// repeater repeats the kernel's requests from a virtual address.
@@ -128,10 +132,10 @@ func Open(cfg Config) (_ *LAN, err error) {
 		return nil, fmt.Errorf("lan: shared MAC %q: use a unicast Ethernet address such as 02:00:5e:00:01:c9", cfg.MAC)
 	}
 	l := &LAN{cfg: cfg, vipMAC: [6]byte(cfg.MAC), ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
-	for _, v := range cfg.VIPs {
-		if !v.IsValid() || v != v.Masked() || v.Addr().Is4In6() {
-			return nil, fmt.Errorf("lan: virtual address %v: use an address or a network", v)
-		}
+	l.ndSocketOpened = make(chan struct{})
+	l.vips.Store(&cfg.VIPs)
+	if err := checkVIPs(cfg.VIPs); err != nil {
+		return nil, err
 	}
 	ifi, err := net.InterfaceByName(cfg.Interface)
 	if err != nil {
@@ -161,7 +165,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lan: %w", err)
 	}
-	if err := l.openIPv6Sockets(ifi); err != nil {
+	if err := l.listenForIPv6(cfg.VIPs); err != nil {
 		return nil, fmt.Errorf("lan: IPv6 on %s: %w", cfg.Interface, err)
 	}
 	if l.repeater, err = openRequestRepeater(l); err != nil {
@@ -188,19 +192,10 @@ func (l *LAN) requiredSysctls() []sysctlSetting {
 }
 
 func (l *LAN) hasIPv4VIP() bool {
-	return slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() })
+	return slices.ContainsFunc(l.VIPs(), func(v netip.Prefix) bool { return v.Addr().Is4() })
 }
 
-func (l *LAN) openIPv6Sockets(ifi *net.Interface) (err error) {
-	if !slices.ContainsFunc(l.cfg.VIPs, func(v netip.Prefix) bool { return v.Addr().Is6() }) {
-		return nil
-	}
-	if l.ndSocket, err = openNDSocket(ifi, l.cfg.VIPs...); err != nil {
-		return err
-	}
-	l.multicastSocket, err = joinSolicitedNodeGroups(ifi, l.singleIPv6VIPs())
-	return err
-}
+func (l *LAN) hasIPv6VIP() bool { return slices.ContainsFunc(l.VIPs(), isIPv6) }
 
 // Close undoes Open, except for changes that other LANs still need. It may be called
 // twice, but not during Run.
@@ -244,10 +239,15 @@ func (l *LAN) Device() string { return l.cfg.Interface }
 func (l *LAN) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return l.answerRequests(ctx, l.arpSocket, l.arpLimiter, l.answerARP) })
-	if l.ndSocket != nil {
-		group.Go(func() error { return l.answerRequests(ctx, l.ndSocket, l.ndLimiter, l.answerND) })
-	}
 	group.Go(func() error { return l.answerRequests(ctx, l.repeater.socket, newSenderLimiter(), l.repeater.repeat) })
+	group.Go(func() error {
+		select {
+		case <-l.ndSocketOpened:
+			return l.answerRequests(ctx, l.ndSocket, l.ndLimiter, l.answerND)
+		case <-ctx.Done():
+			return nil
+		}
+	})
 	if !l.cfg.Kept {
 		group.Go(func() error { return l.newReconciler().Run(ctx) })
 	}

@@ -182,7 +182,7 @@ func linkStateOfSocket(fd int, device string) (string, error) {
 // That is a mistake: the kernel answers ARP requests and solicitations for them, so clients
 // send all packets to this director.
 func (l *LAN) VIPsOnInterface() ([]netip.Addr, error) {
-	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.ifindex, l.cfg.VIPs)
+	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.ifindex, l.VIPs())
 }
 
 // Addrs returns the addresses of the interface, each with the length of its subnet.

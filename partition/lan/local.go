@@ -27,7 +27,7 @@ func (l *LAN) vipsOnLo() []netip.Prefix {
 	if l.cfg.CallerMakesVIPsLocal {
 		return nil
 	}
-	return l.cfg.VIPs
+	return l.VIPs()
 }
 
 // addVIPsToLo adds a LAN's single virtual addresses to lo, and its virtual networks as local

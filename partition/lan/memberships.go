@@ -27,8 +27,10 @@ func (l *LAN) membershipKey(of fmt.Stringer) string {
 }
 
 // singleIPv6VIPs returns the single virtual IPv6 addresses.
-func (l *LAN) singleIPv6VIPs() (all []netip.Addr) {
-	for _, v := range l.cfg.VIPs {
+func (l *LAN) singleIPv6VIPs() []netip.Addr { return singleIPv6Addrs(l.VIPs()) }
+
+func singleIPv6Addrs(vips []netip.Prefix) (all []netip.Addr) {
+	for _, v := range vips {
 		if v.Addr().Is6() && v.IsSingleIP() {
 			all = append(all, v.Addr())
 		}
@@ -47,7 +49,7 @@ func (l *LAN) wantedMemberships() desired.State {
 	for _, a := range l.singleIPv6VIPs() {
 		want[l.membershipKey(solicitedNodeGroup(a))] = stateMembershipJoined
 	}
-	if l.ndSocket != nil {
+	if l.hasIPv6VIP() {
 		want[dottedSysctlName(l.disableIPv6Sysctl())] = "0"
 	}
 	return want
@@ -64,7 +66,7 @@ func (l *LAN) readMemberships() (desired.State, error) {
 	if has {
 		found[l.membershipKey(l.cfg.MAC)] = stateMembershipJoined
 	}
-	if l.ndSocket != nil {
+	if l.hasIPv6VIP() {
 		err = cmp.Or(err, l.addJoinedGroupsTo(found))
 	}
 	if err != nil || len(desired.Differences(l.wantedMemberships(), found)) > 0 {

@@ -102,6 +102,11 @@ func (l *LAN) Restore() error {
 	if err := l.inOwnNamespace(func() error { return errors.Join(l.changes.reapply(l), l.rejoinMACAndGroups()) }); err != nil {
 		return err
 	}
+	return l.awaitWantedState()
+}
+
+// awaitWantedState waits briefly until new addresses have taken effect.
+func (l *LAN) awaitWantedState() error {
 	for range addrReadyAttempts {
 		if found, err := l.Found(); err != nil || len(desired.Differences(l.Wanted(), found)) == 0 {
 			return err

@@ -36,7 +36,7 @@ type stageTracker struct {
 // Prepare puts the rules for a change of the plan into the kernel, at the stage
 // partition.Prepared. The share stays open, and loses no packet. from must be the only plan
 // that decides new flows now. A plan that only still admits established flows is forgotten, so
-// Prepare(p, p) ends a change.
+// Prepare(p, p) ends a change. from may have other virtual addresses, which apply at once.
 //
 // Apply and Settle can run during Prepare, and wait for at most one of its transactions.
 // Reset, Replan and Close wait until it returns. After an error from is still the only ruling

@@ -220,13 +220,22 @@ func (t *table) addFamily(f *ipFamily) {
 			s.inlineVIPs = append(s.inlineVIPs, v.Addr())
 		}
 	} else {
-		s.vipSet = t.addAddressSet("vips_"+f.name, f, vips, networks)
+		s.vipSet = t.addAddressSet(t.vipSetName(f), f, vips, networks)
 	}
 	s.supersededFlows = t.newDynamicSet("superseded_"+f.name, nftables.MustConcatSetType(
 		f.addrType, f.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeInetProto), maxSupersededFlows)
 	s.supersededFlows.Concatenation = true
 	t.addRealServerNetworkSet(&s)
 	t.families = append(t.families, s)
+}
+
+// vipSetName returns the name of a family's set of virtual addresses. Each edit has a new set,
+// since it may change the addresses.
+func (t *table) vipSetName(f *ipFamily) string {
+	if t.editCount == 0 {
+		return "vips_" + f.name
+	}
+	return fmt.Sprintf("vips_%s_v%d", f.name, t.editCount)
 }
 
 // addAddressSet adds and returns a constant set of addresses. If networks is set, it is an

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -30,7 +31,9 @@ const maxReadAttempts = 5
 // A Filter is like nft.Filter, but decides packets in user space. Nothing is accepted unless
 // Run is running.
 type Filter struct {
-	table      *nft.Filter
+	table *nft.Filter
+	// tablePlan is the plan that table has. Only its addresses are kept current.
+	tablePlan  partition.Plan
 	share      *shareState
 	allBuckets partition.Set
 	readers    []*reader
@@ -47,7 +50,7 @@ func Open(cfg nft.Config) (_ *Filter, err error) {
 		return nil, fmt.Errorf("queue: %w", err)
 	}
 	f := &Filter{
-		share: newShareState(divider), allBuckets: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
+		share: newShareState(divider), tablePlan: divider.Plan, allBuckets: partition.FullSet(divider.Buckets), ready: make(chan struct{}),
 		queues: nft.Queues{First: uint16(firstQueueNumber + queuesPerShare*cfg.ShareID), N: uint16(min(runtime.NumCPU(), maxQueues))},
 	}
 	cfg.Queues = &f.queues
@@ -178,12 +181,13 @@ func (f *Filter) Replan(p partition.Plan) error {
 	f.share.applyBuckets(nft.Desired{})
 	if err = f.table.Replan(p); err == nil {
 		f.share.replacePlan(divider)
+		f.tablePlan = divider.Plan
 	}
 	return err
 }
 
 // Prepare begins a change of the plan, like nft.Filter.Prepare. It needs no nftables
-// transaction, since only user space knows the services.
+// transaction unless the addresses change, since only user space knows the services.
 func (f *Filter) Prepare(from, to partition.Plan) error {
 	s := f.share
 	s.mu.RLock()
@@ -193,6 +197,13 @@ func (f *Filter) Prepare(from, to partition.Plan) error {
 	next, err := last.Next(stage, from, to)
 	if err != nil {
 		return fmt.Errorf("queue: %w", err)
+	}
+	if vips := next.From.VIPs; !slices.Equal(vips, f.tablePlan.VIPs) {
+		p := f.tablePlan.WithVIPs(vips)
+		if err := f.table.Prepare(p, p); err != nil {
+			return err
+		}
+		f.tablePlan = p
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
