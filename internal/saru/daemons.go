@@ -13,7 +13,7 @@ func (rs *runningShare) openDaemonMonitors() {
 	s := rs.startSettings
 	c := local.Config{Log: rs.log, Events: &rs.events, SetFault: rs.engine.SetFault, MarkerPrefix: s.ControlSocket}
 	if s.UsesIPVS {
-		c.IPVSAddrs = s.VIPs
+		c.IPVSAddrs = rs.loadVIPs
 	}
 	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
 	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.describeOtherDirectors)

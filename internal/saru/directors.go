@@ -60,14 +60,17 @@ func (rs *runningShare) serveRemoteRequests(ctx context.Context) error {
 }
 
 // handleRemoteRequest serves another director's request by repeating it at the local control
-// socket, as a local operator would. /resources and /report are answered directly, because only
-// directors ask for them.
+// socket, as a local operator would. /resources, /report and /addresses are answered directly,
+// because only directors ask for them.
 func (rs *runningShare) handleRemoteRequest(ctx context.Context, r *remote.Request) ([]byte, error) {
 	if r.Resource == "/resources" {
 		return strconv.AppendBool(nil, rs.notifier.ClaimsResources()), nil
 	}
 	if r.Resource == "/report" {
 		return rs.reports.encodedOwnReport(), nil
+	}
+	if r.Resource == "/addresses" {
+		return rs.encodeAddressReport()
 	}
 	if r.IsCommand() {
 		command, _, _ := strings.Cut(r.Resource[1:], "?")

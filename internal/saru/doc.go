@@ -70,6 +70,7 @@
 //	mode*.go      bring the clients' frames to the directors that serve them
 //	repair*.go    restore kernel state that another program changed
 //	reload.go     applies a changed configuration
+//	addresses*.go change the addresses while the share serves, and learn those of the others
 //	notify.go     runs the programs of [notify]
 //	systemd.go    feeds the watchdog, and shows the health in 'systemctl status'
 //	router.go     passes a request to the shares that it is for

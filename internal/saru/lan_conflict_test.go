@@ -26,6 +26,7 @@ func TestHostWithVirtualIPv6AddressAnswersOnlyTheDirectorThatAsks(t *testing.T) 
 	testnet.LinkUp(t, host, "wire", vip.String()+"/64")
 	testnet.LinkUp(t, testnet.Handle(t, director), "eth0", "2001:db8:9::1/64")
 	rs := &runningShare{startSettings: &settings.Share{Interface: "eth0"}}
+	rs.currentSettings.Store(rs.startSettings)
 	err := testnet.Within(director, func() error {
 		fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK, int(sock.NetworkOrder(unix.ETH_P_IPV6)))
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 func (rs *runningShare) newSplitWatcher() *lanwatch.SplitWatcher {
 	s := rs.startSettings
 	return &lanwatch.SplitWatcher{
-		Log: rs.log, Engine: rs.engine, Device: s.Interface, VIPs: s.VIPs, Needed: rs.engine.LANEvidenceNeeded(),
+		Log: rs.log, Engine: rs.engine, Device: s.Interface, VIPs: rs.loadVIPs, Needed: rs.engine.LANEvidenceNeeded(),
 		FindHosts: func() (routers, pingNodes, neighbours []netip.Addr) {
 			routers, neighbours = prober.FindLANHosts(s.Interface)
 			return routers, rs.share.settings().PingNodes, neighbours

@@ -63,7 +63,7 @@ func (m *forwardMode) tasks() []task.Task {
 // while isInUse returns true.
 func (m *forwardMode) forwardingTasks(isInUse func() bool) []task.Task {
 	rs := m.share
-	check := &prober.ForwardingCheck{Engine: rs.engine, Settings: rs.loadCurrentSettings, IsWanted: func() bool { return rs.prober.IsProbing() && isInUse() }}
+	check := &prober.ForwardingCheck{Engine: rs.engine, Settings: rs.loadCurrentSettings, CommonVIPs: rs.findCommonVIPs, IsWanted: func() bool { return rs.prober.IsProbing() && isInUse() }}
 	return []task.Task{task.Func{Name: "forwarding", Do: m.updateRoutes}, task.Func{Name: "forwarding check", Do: check.Run}}
 }
 

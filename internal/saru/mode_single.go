@@ -8,8 +8,10 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/services"
 	"saru/internal/task"
 	"saru/membership"
+	"saru/partition"
 	"saru/partition/forward"
 	"saru/partition/lan"
 )
@@ -36,6 +38,7 @@ func (m *singleMode) open() (modeHooks, error) {
 		onOpenBucketsChanged: func([]membership.Holding) { rs.requestVIPAnnouncement() },
 		// Nobody forwards the packets of a host that has missed an announcement.
 		announcesVIPsWithBackoff: true,
+		wrapPlanLoader:           m.wrapPlanLoader,
 	}
 	sharedMACs := map[string]net.HardwareAddr{s.Interface: s.SharedMAC}
 	if in := s.RealServerSide; in != nil && in.Interface != s.Interface {
@@ -53,6 +56,21 @@ func (m *singleMode) open() (modeHooks, error) {
 		m.relabelers, hooks.kernelRules = append(m.relabelers, r), append(hooks.kernelRules, r)
 	}
 	return hooks, nil
+}
+
+// wrapPlanLoader returns a PlanLoader that also gives the relabelers the addresses of each plan.
+func (m *singleMode) wrapPlanLoader(k services.PlanLoader) services.PlanLoader {
+	prepareFilter := k.PreparePlan
+	k.PreparePlan = func(ctx context.Context, from, to partition.Plan) error {
+		err := prepareFilter(ctx, from, to)
+		for _, r := range m.relabelers {
+			if err == nil {
+				err = r.SetVIPs(from.VIPs)
+			}
+		}
+		return err
+	}
+	return k
 }
 
 func (m *singleMode) tasks() []task.Task {

@@ -97,6 +97,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 	changes := settings.ChangedKeys(&previous.File, &next.File)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
+	rs.addresses.request(next)
 	for _, c := range changes {
 		if err := rs.applySettingChange(ctx, c, req.config); err != nil {
 			return err
@@ -150,6 +151,10 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 				return err
 			}
 		}
+	case "share.addresses", "share.routes", "share.rules":
+		// These lists may be long. applyReloadedAddresses logs what it has done, or what it waits for.
+		rs.logSettingChange("%s has changed", c.Key)
+		return nil
 	case "control.expect":
 		// Every reload applies this key, whether it has changed or not.
 	case "control.debug":

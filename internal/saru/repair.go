@@ -11,7 +11,6 @@ import (
 	"saru/internal/saru/engine"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/transport"
-	"saru/partition"
 )
 
 // A requiredKernelObject is a piece of kernel state that the share needs, such as an address,
@@ -48,14 +47,14 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 		add(watchedCarrier(s.Interface), fault.EffectCloseShare)
 	}
 	for _, l := range rs.clientLANs {
-		add(&strayVIPCheck{rs.process, l, s.VIPsOn(l.Device())}, fault.EffectWarn)
+		add(&strayVIPCheck{rs.process, l}, fault.EffectWarn)
 	}
 	if rs.filter != nil {
 		addRules(rs.engine.RepairableFilter(ctx, s.TableName()))
 		add(sysctlsRequiredBy(s), fault.EffectDegrade)
 	}
 	if rs.realServerLAN != nil {
-		add(&strayVIPCheck{rs.process, rs.realServerLAN, partition.Hosts(s.RealServerSide.GatewayAddr)}, fault.EffectWarn)
+		add(&strayVIPCheck{rs.process, rs.realServerLAN}, fault.EffectWarn)
 	}
 	if renewer, ok := rs.filter.(leaseRenewer); ok {
 		add(leaseRenewalRoute{renewer}, fault.EffectCloseShare)

@@ -160,14 +160,13 @@ func (r requiredSysctls) Restore() error {
 type strayVIPCheck struct {
 	process *process
 	lan     *lan.LAN
-	vips    []netip.Prefix
 }
 
 func (m *strayVIPCheck) String() string { return "virtual addresses of " + m.lan.String() }
 
 func (m *strayVIPCheck) Wanted() desired.State {
 	want := desired.State{}
-	for _, v := range m.vips {
+	for _, v := range m.lan.VIPs() {
 		want[settings.VIPText(v)] = "on lo only"
 	}
 	return want
@@ -186,7 +185,7 @@ func (m *strayVIPCheck) Restore() error {
 	addrs, err := m.lan.Addrs()
 	advice := preflight.StrayVIPWarning
 	for _, a := range addrs {
-		if slices.Contains(m.vips, netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
+		if slices.Contains(m.lan.VIPs(), netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
 			advice += "; " + preflight.AdviceToRemoveAddress(a, m.lan.Device())
 		}
 	}

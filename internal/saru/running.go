@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/desired"
 	"saru/internal/eventlog"
 	"saru/internal/gossip"
 	"saru/internal/metrics"
@@ -39,7 +40,8 @@ type runningShare struct {
 	log     *slog.Logger
 	events  eventlog.Log
 	// startSettings holds the settings at the start of the share, and never changes.
-	// currentSettings also has the per-service divisions that were derived from IPVS since.
+	// currentSettings has the addresses that are in force, and the per-service divisions that were
+	// derived from IPVS since.
 	startSettings   *settings.Share
 	currentSettings atomic.Pointer[settings.Share]
 	// startedAt is when the share began to run, and so to listen to its peers.
@@ -64,6 +66,8 @@ type runningShare struct {
 	remoteServer   remote.Server
 	queryLimiter   remote.QueryLimiter
 	reports        reportExchange
+	reconciler     *desired.Reconciler
+	addresses      addressChanges
 
 	// The following parts are nil on a node without virtual addresses.
 	filter       filterBackend
@@ -89,15 +93,15 @@ func newRunningShare(sh *share) *runningShare {
 	rs := &runningShare{
 		process: sh.process, share: sh, log: sh.log, startSettings: sh.settings(),
 		announceRequests: make(chan struct{}, 1), restartRequests: make(chan error, 1),
-		reports: reportExchange{fetching: map[string]bool{}},
+		reports: reportExchange{fetching: map[string]bool{}}, addresses: addressChanges{reloaded: make(chan *settings.Share, 1), fetchRequests: make(chan struct{}, 1)},
 	}
 	rs.currentSettings.Store(rs.startSettings)
 	rs.ownerNetwork = rs.newOwnerNetworkKeeper()
 	return rs
 }
 
-// loadCurrentSettings returns the share's settings, including the per-service divisions that
-// are in force now.
+// loadCurrentSettings returns the share's settings, with the addresses and the per-service
+// divisions that are in force now.
 func (rs *runningShare) loadCurrentSettings() *settings.Share { return rs.currentSettings.Load() }
 
 // open opens the share's sockets, filter, addresses and engine. It binds the ports before it
@@ -108,6 +112,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	if s.DependsOnIPVSServices() {
 		ipvs.AddShare(s)
 		rs.divisionUpdater = services.NewDivisionUpdater(rs.log, &rs.currentSettings, ipvs.Services)
+		rs.divisionUpdater.FindDivisionToJoin = rs.findDivisionToJoin
 	}
 	if s.MetricsAddr != "" {
 		if rs.metricsServer, err = metrics.Listen(rs.log, s.MetricsAddr, metrics.Handler("saru", router.writeMetrics)); err != nil {
@@ -137,11 +142,12 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 		OnConflictEnded: rs.requestVIPAnnouncement, OwnerMACs: rs.ownerMACs,
 	}
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
+	rs.notifier.CurrentSettings = rs.loadCurrentSettings
 	if s.HasAddresses() {
 		rs.splitWatcher = rs.newSplitWatcher()
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
-			Settings: rs.loadCurrentSettings, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure,
+			Settings: rs.loadCurrentSettings, CommonVIPs: rs.findCommonVIPs, Services: ipvs.Services, FilterStats: rs.filter.Stats, Diagnose: rs.diagnoseProbeFailure,
 			OwnerEngine: rs.engine, ServerStarter: rs.notifier,
 		})
 	}

@@ -35,8 +35,8 @@ type share struct {
 	// acceptedConfig is the configuration that saru started with, or that of the last reload
 	// that this share accepted.
 	acceptedConfig atomic.Pointer[settings.Config]
-	// startSettings holds the settings as of the share's last start or restart. Reloads do not
-	// change them.
+	// startSettings holds the settings as of the share's last start or restart. A reload changes
+	// only their addresses, routes and rules, once these are in force.
 	startSettings atomic.Pointer[settings.Share]
 	// reloadRequests holds the latest reload that the share has not handled yet.
 	reloadRequests chan reloadRequest
@@ -73,7 +73,8 @@ func newShare(p *process, cfg *settings.Config, s *settings.Share) *share {
 	return sh
 }
 
-// settings returns the settings as of the share's last start or restart.
+// settings returns the settings as of the share's last start or restart, with the addresses that
+// are in force.
 func (sh *share) settings() *settings.Share { return sh.startSettings.Load() }
 
 // run runs the share until ctx ends, and restarts it whenever one of its interfaces is

@@ -3,9 +3,11 @@ package saru
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 
 	"saru/internal/eventlog"
+	"saru/internal/prefix"
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -44,9 +46,10 @@ func (rs *runningShare) run(ctx context.Context, ready func()) (err error) {
 // tasksOfEveryNode returns the tasks that every node runs. stop is called when the engine has
 // ended.
 func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.CancelFunc) []task.Task {
+	rs.reconciler = rs.newReconciler(ctx)
 	all := []task.Task{
 		cancelOnExitTask{rs.engine, stop},
-		rs.gossip, rs.syncdMonitor, rs.pinger, rs.share.controlServer, rs.newReconciler(ctx),
+		rs.gossip, rs.syncdMonitor, rs.pinger, rs.share.controlServer, rs.reconciler,
 		task.Func{Name: "state to gossip", Do: rs.publishStateByGossip},
 		task.Func{Name: "other directors' requests", Do: rs.serveRemoteRequests},
 		task.Func{Name: "gossip check", Do: func(ctx context.Context) error {
@@ -54,13 +57,16 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		}},
 		task.Func{Name: "reports", Do: rs.exchangeReports},
 		task.Func{Name: "reload", Do: rs.handleReloads},
+		task.Func{Name: "address changes", Do: rs.applyReloadedAddresses},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
 	if s := rs.startSettings; s.HasShare() {
 		all = append(all,
 			task.Func{Name: "checkd", Do: rs.checkdMonitor.Run},
-			task.Func{Name: "foreign directors", Do: func(ctx context.Context) error { return foreign.Watch(ctx, rs.log, s, rs.loadJoinAddrs, rs.engine) }})
+			task.Func{Name: "foreign directors", Do: func(ctx context.Context) error {
+				return foreign.Watch(ctx, rs.log, rs.loadCurrentSettings, rs.loadJoinAddrs, rs.engine)
+			}})
 	}
 	if rs.ownerNetwork != nil {
 		all = append(all, task.Func{Name: "the owner's network", Do: rs.keepOwnerNetwork})
@@ -89,18 +95,23 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	}
 	if s.UsesIPVS {
 		add("IPVS readiness", func(ctx context.Context) error {
-			return services.WatchReadiness(ctx, rs.log, s.VIPs, rs.checkdMonitor, rs.engine.SetFault)
+			return services.WatchReadiness(ctx, rs.log, rs.loadVIPs, rs.checkdMonitor, rs.engine.SetFault)
 		})
 		add("services without servers", func(ctx context.Context) error {
-			return services.WatchEmptyServices(ctx, rs.log, s.VIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
+			return services.WatchEmptyServices(ctx, rs.log, rs.loadVIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
 		})
 	}
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
+	add("other directors' addresses", rs.fetchOtherDirectorsAddresses)
 	add("announcements", rs.announceVIPs)
 	add("address conflicts", func(ctx context.Context) error { return rs.lanWatcher.WatchAddressConflicts(ctx, rs.askForVIPs) })
 	for _, device := range s.Interfaces() {
-		add("ARP check on "+device, func(ctx context.Context) error { return rs.lanWatcher.WatchARP(ctx, device, s.VIPsOn(device)) })
+		add("ARP check on "+device, func(ctx context.Context) error {
+			return rs.lanWatcher.WatchARP(ctx, device, func() []netip.Prefix {
+				return prefix.Intersect(rs.loadCurrentSettings().VIPsOn(device), rs.findCommonVIPs(ctx))
+			})
+		})
 	}
 	if rs.ownerMACs != nil {
 		add("owner's MACs", func(ctx context.Context) error { return rs.ownerMACs.Run(ctx, rs.engine.AnswersForVIPs) })
@@ -111,11 +122,16 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 // adaptDivisionToIPVS changes how the filter and the mode's rules map packets to buckets
 // whenever the services in IPVS require it, until ctx ends.
 func (rs *runningShare) adaptDivisionToIPVS(ctx context.Context) error {
+	return rs.divisionUpdater.Run(ctx, rs.engine, rs.gossip, rs.planLoader(), rs.process.serviceReader.Changed)
+}
+
+// planLoader returns the functions that load a plan into the filter and the mode's rules.
+func (rs *runningShare) planLoader() services.PlanLoader {
 	k := services.PlanLoader{PreparePlan: rs.engine.PreparePlan, ReplacePlan: rs.filter.Replan}
 	if wrap := rs.modeHooks.wrapPlanLoader; wrap != nil {
 		k = wrap(k)
 	}
-	return rs.divisionUpdater.Run(ctx, rs.engine, rs.gossip, k, rs.process.serviceReader.Changed)
+	return k
 }
 
 // cancelOnExitTask wraps a task, and stops all other tasks when it returns.

@@ -139,7 +139,10 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		Hysteresis: s.TickInterval(),
 	}
 	if s.DependsOnIPVSServices() && !s.IsWitness {
-		e.coreConfig.Base = s.ShapeWithoutServices()
+		e.coreConfig.Base, e.coreConfig.Addressless.Base = s.ShapeWithoutServices(), s.WithoutServices().AddresslessShape()
+	}
+	if !s.IsWitness {
+		e.coreConfig.Addressless.Shape = s.AddresslessShape()
 	}
 	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), s.HasAddresses() && !isOnInterface(s.BindAddr.Addr(), s.Interface)
 	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness

@@ -20,10 +20,12 @@ func (e *Engine) PlanChangeState(ctx context.Context) (membership.Division, erro
 func (e *Engine) PlanSwitched() <-chan struct{} { return e.planSwitched }
 
 // WithdrawPreparedPlan cancels OfferPreparedPlan. It reports whether the plans in the filter
-// may be replaced now: no switch is under way, and shape is still the hash of the current
-// plan.
-func (e *Engine) WithdrawPreparedPlan(ctx context.Context, shape uint64) (bool, error) {
-	return queryEngine(ctx, e, func(now time.Duration) bool { return e.core.Division().Shape == shape && e.core.Withdraw(now) })
+// may be replaced now: no switch is under way, and addressless is still the addressless hash of
+// the current plan.
+func (e *Engine) WithdrawPreparedPlan(ctx context.Context, addressless uint64) (bool, error) {
+	return queryEngine(ctx, e, func(now time.Duration) bool {
+		return e.core.Division().AddresslessShape == addressless && e.core.Withdraw(now)
+	})
 }
 
 // PreparePlan loads a new plan into the filter, while the current one stays in force. Call
@@ -36,10 +38,10 @@ func (e *Engine) PreparePlan(ctx context.Context, from, to partition.Plan) error
 	return e.filter.Prepare(from, to)
 }
 
-// OfferPreparedPlan lets the protocol switch to the plan that PreparePlan has loaded. shape is
-// the hash of that plan.
-func (e *Engine) OfferPreparedPlan(ctx context.Context, shape uint64) error {
-	return e.queueCallAndWait(ctx, func(now time.Duration) { e.core.Prepared(now, shape) })
+// OfferPreparedPlan lets the protocol switch to the plan that PreparePlan has loaded. shape and
+// addressless are the hashes of that plan.
+func (e *Engine) OfferPreparedPlan(ctx context.Context, shape, addressless uint64) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) { e.core.PreparedAddressless(now, shape, addressless) })
 }
 
 // enterPlanChangeStage advances the filter by one stage of the switch to a new plan. It does
@@ -105,10 +107,10 @@ func (e *Engine) endPlanChangeClosure(now time.Duration) {
 
 // replaceCore starts the protocol afresh, as a new incarnation of this node with another plan
 // hash (shape). No bucket may be open.
-func (e *Engine) replaceCore(now time.Duration, shape uint64) {
+func (e *Engine) replaceCore(now time.Duration, shape, addressless uint64) {
 	own := e.core.Snapshot(now)
 	e.heartbeatNumberOffset += own.N
-	e.coreConfig.Incarnation, e.coreConfig.Shape = newIncarnation(), shape
+	e.coreConfig.Incarnation, e.coreConfig.Shape, e.coreConfig.Addressless.Shape = newIncarnation(), shape, addressless
 	// The weight may have changed since the start.
 	e.coreConfig.Weight = uint16(own.Members[0].Weight)
 	e.core = e.core.Successor(e.coreConfig, now)
@@ -124,7 +126,7 @@ func (e *Engine) ReopenWithOldPlan(ctx context.Context) error {
 }
 
 // RejoinWithNewPlan undoes CloseForPlanChange after the plan was changed. The node joins the
-// cluster again with shape, the hash of the new plan.
-func (e *Engine) RejoinWithNewPlan(ctx context.Context, shape uint64) error {
-	return e.queueCallAndWait(ctx, func(now time.Duration) { e.replaceCore(now, shape) })
+// cluster again with shape and addressless, the hashes of the new plan.
+func (e *Engine) RejoinWithNewPlan(ctx context.Context, shape, addressless uint64) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) { e.replaceCore(now, shape, addressless) })
 }

@@ -60,7 +60,7 @@ func TestRejoinAdoptsNewPlanHashAndKeepsWeight(t *testing.T) {
 	e := newEnginePair(t).engines[0]
 	was := e.coreConfig
 	e.core.SetWeight(e.now(), 70)
-	e.replaceCore(e.now(), was.Shape+1)
+	e.replaceCore(e.now(), was.Shape+1, 0)
 	if is := e.coreConfig; is.Shape != was.Shape+1 || is.Incarnation == was.Incarnation || is.Weight != 70 {
 		t.Errorf("after the restart: %+v; before: %+v", is, was)
 	}

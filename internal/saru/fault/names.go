@@ -10,6 +10,7 @@ var nameBySource = [sourceCount]string{
 	SourceFlooding:           "flooding",
 	SourceLANSplit:           "lan_split",
 	SourceForwarding:         "forwarding",
+	SourceAddresses:          "addresses",
 	SourceGossip:             "gossip",
 	SourcePing:               "ping",
 	SourceKernelState:        "kernel_state",

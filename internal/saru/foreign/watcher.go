@@ -63,14 +63,17 @@ type watcher struct {
 }
 
 // Watch looks for foreign directors until ctx ends. It decides when the engine may first join,
-// and reports the faults. joinAddrs returns cluster.join, which a reload may change.
-func Watch(ctx context.Context, log *slog.Logger, s *settings.Share, joinAddrs func() []netip.AddrPort, e Engine) error {
+// and reports the faults. A reload may change what current and joinAddrs return: the share's
+// addresses, and cluster.join.
+func Watch(ctx context.Context, log *slog.Logger, current func() *settings.Share, joinAddrs func() []netip.AddrPort, e Engine) error {
+	s := current()
 	w := &watcher{log: log, settings: s, engine: e, rule: newStartRule(s.BindAddr, s.Lease), startedAt: time.Now()}
 	for {
 		view, err := e.ForeignView(ctx)
 		if err != nil {
 			return nil // It fails only when ctx has ended.
 		}
+		w.settings = current()
 		found, hasOwnPeer := FindDirectors(ctx, s, joinAddrs(), view.Members, view.OtherShares)
 		var f fault.Fault
 		pause := surveyPause

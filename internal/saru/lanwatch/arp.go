@@ -97,20 +97,25 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	return ""
 }
 
-// WatchARP resolves the virtual addresses on device until ctx ends.
-func (w *Watcher) WatchARP(ctx context.Context, device string, vips []netip.Prefix) error {
-	check := newARPCheck(vips)
+// WatchARP resolves the virtual addresses on device until ctx ends. listVIPs returns the addresses
+// that all directors have there.
+func (w *Watcher) WatchARP(ctx context.Context, device string, listVIPs func() []netip.Prefix) error {
 	// Nobody answers on a dummy interface, which only holds addresses.
-	if link, err := netlink.LinkByName(device); len(check.vips) == 0 || err == nil && link.Attrs().RawFlags&unix.IFF_NOARP != 0 {
+	if link, err := netlink.LinkByName(device); err == nil && link.Attrs().RawFlags&unix.IFF_NOARP != 0 {
 		return nil
 	}
+	var vips []netip.Prefix
+	check := newARPCheck(nil)
 	for task.Pause(ctx, arpCheckInterval) {
+		if now := listVIPs(); !slices.Equal(now, vips) {
+			vips, check = now, newARPCheck(now)
+		}
 		snap, err := w.Engine.Snapshot(ctx)
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
 		responder := w.describeARPResponder(&snap)
-		if responder == "" {
+		if responder == "" || len(check.vips) == 0 {
 			clear(check.missedRepliesByAddr)
 			w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceARP, Subject: device})
 			continue

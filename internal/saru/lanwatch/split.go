@@ -43,7 +43,7 @@ type SplitWatcher struct {
 	Log    *slog.Logger
 	Engine SplitEngine
 	Device string
-	VIPs   []netip.Prefix
+	VIPs   func() []netip.Prefix
 	// Needed gets a value when the protocol begins to need evidence.
 	Needed <-chan struct{}
 	// FindHosts returns the hosts that are worth asking.
@@ -98,7 +98,7 @@ func (w *SplitWatcher) Run(ctx context.Context) error {
 
 // surveyUntilSplitEnds returns nil when no evidence is needed any more, or ctx has ended.
 func (w *SplitWatcher) surveyUntilSplitEnds(ctx context.Context) error {
-	sockets, err := lan.OpenSurvey(w.Device, w.VIPs)
+	sockets, err := lan.OpenSurvey(w.Device, w.VIPs())
 	if err != nil {
 		return err
 	}

@@ -136,7 +136,7 @@ func (m *CheckdMonitor) handlePoll(ctx context.Context, start, now time.Time, s 
 	}
 	// A stale table harms clients only if a server fails, but a move without syncd ends
 	// connections for certain. A share that has left stays away, for the same reason.
-	m.isGivingShareAway = stale.IsActive() && len(m.config.IPVSAddrs) > 0 && (m.isGivingShareAway || m.areConnsMirrored())
+	m.isGivingShareAway = stale.IsActive() && len(m.config.listIPVSAddrs()) > 0 && (m.isGivingShareAway || m.areConnsMirrored())
 	if stale.IsActive() {
 		stale.Source, stale.Impact = fault.SourceCheckdState, "a real server that fails would keep getting clients"
 		if m.isGivingShareAway {
@@ -152,7 +152,7 @@ func (m *CheckdMonitor) fetchSummary(ctx context.Context) (*checkdapi.Summary, e
 	ctx, cancel := context.WithTimeout(ctx, checkdPollTimeout)
 	defer cancel()
 	s := new(checkdapi.Summary)
-	err := m.client.Post(ctx, "/summary", checkdapi.SummaryRequest{Addresses: m.config.IPVSAddrs}, s)
+	err := m.client.Post(ctx, "/summary", checkdapi.SummaryRequest{Addresses: m.config.listIPVSAddrs()}, s)
 	if control.IsUnknownRoute(err) {
 		err = m.fetchClusterStatus(ctx, s)
 	}

@@ -35,7 +35,7 @@ func newDirector(t *testing.T) *director {
 	d, dir := &director{t: t, now: time.Unix(1e9, 0)}, t.TempDir()
 	d.config = Config{
 		Log: slog.New(slog.DiscardHandler), Events: new(eventlog.Log), SetFault: func(_ context.Context, f fault.Fault) { d.table.Set(d.now, f) },
-		Socket: filepath.Join(dir, "d.sock"), MarkerPrefix: filepath.Join(dir, "saru.sock"), IPVSAddrs: []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")},
+		Socket: filepath.Join(dir, "d.sock"), MarkerPrefix: filepath.Join(dir, "saru.sock"), IPVSAddrs: func() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("10.9.0.100/32")} },
 	}
 	d.restartSaru()
 	return d

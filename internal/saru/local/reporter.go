@@ -32,8 +32,8 @@ type Config struct {
 	IsConfigured bool
 	// MarkerPrefix begins the path of the file which records that the daemon was seen.
 	MarkerPrefix string
-	// IPVSAddrs holds the share's virtual addresses. It is empty unless IPVS serves them.
-	IPVSAddrs []netip.Prefix
+	// IPVSAddrs returns the share's virtual addresses. It is nil unless IPVS serves them.
+	IPVSAddrs func() []netip.Prefix
 }
 
 // A finding is a fault that one poll has found.
@@ -79,4 +79,11 @@ func (r *reporter) update(ctx context.Context, now time.Time, findings []finding
 		}
 	}
 	r.foundAt, r.reported = foundAt, reported
+}
+
+func (c *Config) listIPVSAddrs() []netip.Prefix {
+	if c.IPVSAddrs == nil {
+		return nil
+	}
+	return c.IPVSAddrs()
 }

@@ -119,7 +119,7 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 	isMirrorBroken := isGone
 	if last := m.lastAnswer; last != nil {
 		others := m.describeOthers(ctx)
-		findings = findSyncdFaults(last, m.config.IPVSAddrs, others)
+		findings = findSyncdFaults(last, m.config.listIPVSAddrs(), others)
 		isMirrorBroken = others.Count > 0 && last.countLivePeers() == 0 && last.Legacy == nil
 	} else if isGone {
 		text = api.SyncdGoneMessage

@@ -76,6 +76,9 @@ func systemdSandboxHint(text string) string {
 // runProgram runs a program with the environment that describes the change c.
 func (n *Notifier) runProgram(ctx context.Context, c statusChange, args []string, more ...string) (program.Result, error) {
 	s, config := n.startSettings, n.config()
+	if n.CurrentSettings != nil {
+		s = n.CurrentSettings()
+	}
 	return n.runCommand(program.Command{
 		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
 		// Starting a program from a slow disk or on a busy processor must not hold up the engine.

@@ -47,6 +47,10 @@ type Cluster interface {
 
 // A Notifier runs the programs of one share.
 type Notifier struct {
+	// CurrentSettings, unless nil, returns the settings with the addresses that are in force. Set
+	// it before Run.
+	CurrentSettings func() *settings.Share
+
 	log    *slog.Logger
 	events *eventlog.Log
 	// startSettings has the settings as they were at the start.

@@ -46,9 +46,13 @@ type ForwardingCheck struct {
 	Engine ForwardingEngine
 	// Settings returns the settings with the share's current plan.
 	Settings func() *settings.Share
+	// CommonVIPs returns the addresses that all directors have.
+	CommonVIPs func(context.Context) []netip.Prefix
 	// IsWanted reports whether probes are on, and clients send to the master's own MAC.
 	IsWanted func() bool
 
+	// vips is the last result of CommonVIPs.
+	vips []netip.Prefix
 	// divider was built from settings.
 	settings *settings.Share
 	divider  *partition.Divider
@@ -65,6 +69,7 @@ func (c *ForwardingCheck) Run(ctx context.Context) error {
 		if err != nil {
 			return nil // The call fails only when ctx has ended.
 		}
+		c.vips = c.CommonVIPs(ctx)
 		if f := c.recordOutcome(snap.Master, c.isProbeLost(&snap)); f.Message != reported {
 			reported = f.Message
 			c.Engine.SetFault(ctx, f)
@@ -122,7 +127,7 @@ func (c *ForwardingCheck) isProbeLost(snap *membership.Snapshot) bool {
 // composeProbe returns a probe that falls into one of the buckets. ok is false if there is none,
 // or if the kernel would log the probe when it comes back from this director's own address.
 func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set) (s segment, ok bool) {
-	i := slices.IndexFunc(c.settings.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 })
+	i := slices.IndexFunc(c.vips, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 })
 	if i < 0 || c.divider == nil || is4 && lan.LogsMartians(c.settings.Interface) {
 		return s, false
 	}
@@ -130,7 +135,7 @@ func (c *ForwardingCheck) composeProbe(is4 bool, buckets partition.Set) (s segme
 	if p.sourceAddr = p.findSourceAddr(c.settings); !p.sourceAddr.IsValid() {
 		return s, false
 	}
-	to := netip.AddrPortFrom(c.settings.VIPs[i].Addr(), discardPort)
+	to := netip.AddrPortFrom(c.vips[i].Addr(), discardPort)
 	port, _, ok := p.pickSourcePort(to, buckets, probe.ACKProbe)
 	return segment{src: netip.AddrPortFrom(p.sourceAddr, port), dst: to, flags: flagRST, seq: nft.ForwardingProbeSeq, ack: rand.Uint32()}, ok
 }

@@ -42,6 +42,9 @@ type Config struct {
 	Gossip *gossip.Node
 	// Settings returns the settings with the share's current plan.
 	Settings func() *settings.Share
+	// CommonVIPs returns the addresses that all directors have. Only these are probed. If it is
+	// nil, all are.
+	CommonVIPs func(context.Context) []netip.Prefix
 	// Services lists the services in IPVS.
 	Services func() ([]services.VirtualService, error)
 	// FilterStats reads the counters of the share's filter.
@@ -84,8 +87,10 @@ type Monitor struct {
 	paths                   []*probePath
 	bucketHistoryByDirector map[string]*bucketHistory
 	// settings has the plan under which the bucket histories were recorded.
-	settings  *settings.Share
-	startedAt time.Time
+	settings *settings.Share
+	// commonVIPs are the addresses for which paths was made.
+	commonVIPs []netip.Prefix
+	startedAt  time.Time
 	// bucketsSampledAt is when the directors' open buckets were last added to their histories.
 	bucketsSampledAt time.Duration
 	neighbours       neighbourMonitor
@@ -148,14 +153,27 @@ func NewMonitor(cfg Config) *Monitor {
 		statusByDirector:        map[string]api.ProbeStatus{}, failureLoggedByDirector: map[string]bool{}, outcomeCounts: map[string]uint64{},
 	}
 	m.SetMode(s.ProbeMode)
+	m.makePaths(s, s.VIPs)
+	return m
+}
+
+// makePaths makes the paths for probing the addresses common, without any results. Directors
+// report on paths and services by position, so all must probe the same addresses.
+func (m *Monitor) makePaths(s *settings.Share, common []netip.Prefix) {
+	m.paths, m.commonVIPs, m.faultyPathIndex = nil, common, 0
+	// Without a common address the paths stay, and only say why they send nothing.
+	ofFamilies := common
+	if len(common) == 0 {
+		ofFamilies = s.VIPs
+	}
 	for _, is4 := range []bool{true, false} {
-		if slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
+		if slices.ContainsFunc(ofFamilies, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
 			for _, routed := range []bool{false, true} {
-				m.paths = append(m.paths, newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed))
+				p := newProbePath(s.NodeName, len(s.AllShareIDs), is4, routed)
+				p.commonVIPs, m.paths = &common, append(m.paths, p)
 			}
 		}
 	}
-	return m
 }
 
 // SetMode applies share.probe.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/nl"
+	"saru/internal/prefix"
 	"saru/internal/saru/probe"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -70,7 +71,9 @@ type probePath struct {
 	targetsRefreshedAt time.Duration
 	// resetTTLByDirector has the TTL with which each director's own resets arrive.
 	resetTTLByDirector map[string]uint8
-	divider            *partition.Divider
+	// commonVIPs, unless nil, limits the probes to the addresses that all directors have.
+	commonVIPs *[]netip.Prefix
+	divider    *partition.Divider
 	// settings is what divider was built from.
 	settings *settings.Share
 }
@@ -146,6 +149,12 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 	}
 	// The servers or the firewall may admit the clients of another interface's addresses only there.
 	vips := s.VIPsOn(s.Interface)
+	if p.commonVIPs != nil && len(vips) > 0 {
+		if vips = prefix.Intersect(vips, *p.commonVIPs); len(vips) == 0 {
+			p.targets, p.disabledReason = nil, "it knows of no virtual address that all directors have"
+			return
+		}
+	}
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return v.Addr().Is4() == p.is4 }) {
 		p.targets, p.disabledReason = nil, "probes are sent on "+s.Interface+", which has no such virtual address"
 		return

@@ -3,6 +3,7 @@ package prober
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -86,6 +87,11 @@ func (m *Monitor) sampleBuckets(ctx context.Context) error {
 		// Under a new plan the buckets hold other flows, so their history is void.
 		m.settings = s
 		clear(m.bucketHistoryByDirector)
+	}
+	if m.cfg.CommonVIPs != nil {
+		if common := m.cfg.CommonVIPs(ctx); !slices.Equal(common, m.commonVIPs) {
+			m.makePaths(m.settings, common)
+		}
 	}
 	if err := m.readOpenBuckets(ctx); err != nil {
 		return err

@@ -34,7 +34,7 @@ const (
 )
 
 // allowedRoutes are the requests that other directors may make.
-var allowedRoutes = []string{"GET /status", "GET /events", "GET /resources", "GET /report", "POST /drain", "POST /undrain", "POST /weight", "POST /forget"}
+var allowedRoutes = []string{"GET /status", "GET /events", "GET /resources", "GET /report", "GET /addresses", "POST /drain", "POST /undrain", "POST /weight", "POST /forget"}
 
 // A Request is a request to another director's control socket.
 type Request struct {

@@ -8,11 +8,18 @@ import (
 )
 
 // A derivedDivision is a list of IPVS services, with the settings that DeriveSettings derives
-// from them, and the hash of the resulting plan (shape).
+// from them, and the hashes of the resulting plan.
 type derivedDivision struct {
 	services []VirtualService
 	settings *settings.Share
-	shape    uint64
+	// shape identifies the division. It does not cover the addresses, which change apart from it.
+	shape uint64
+	// fullShape covers the addresses too. Gossip has this hash, as the first release does.
+	fullShape uint64
+}
+
+func newDerivedDivision(all []VirtualService, s *settings.Share) derivedDivision {
+	return derivedDivision{all, s, s.AddresslessShape(), s.Shape()}
 }
 
 // SetGather applies a reloaded value of share.gather. The division is then derived again, as
@@ -39,35 +46,40 @@ func (r *DivisionUpdater) updateDesiredDivision(all []VirtualService) {
 		return
 	}
 	next := DeriveSettings(share, all)
-	r.desiredDivision = derivedDivision{all, next, next.Shape()}
+	r.desiredDivision = newDerivedDivision(all, next)
 	if r.desiredDivision.shape == r.activeDivision.shape {
 		r.activeDivision.services, r.activeCoversDesired = all, true
+		if r.activeDivision.settings.HasInheritedDivision() {
+			// The new addresses need no other division.
+			r.activeDivision = r.desiredDivision
+			r.currentSettings.Store(next)
+		}
 		return
 	}
 	all = withEarlierRealServerPorts(all, r.activeDivision.services)
-	if r.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).Shape() == r.activeDivision.shape; r.activeCoversDesired {
+	if r.activeCoversDesired = share.RealServerSide != nil && DeriveSettings(share, all).AddresslessShape() == r.activeDivision.shape; r.activeCoversDesired {
 		r.activeDivision.services = all
 	}
 }
 
-// wantedShape returns the hash (shape) of the plan that this director proposes to the others.
+// wantedDivision returns the division that this director proposes to the others.
 //
 // Under LVS-NAT the shape contains the real servers' ports. Health checkers remove real
 // servers and add them again, which must not change the division. So the shape stays while
 // only ports have gone. A director that starts meanwhile knows these ports only if checkd is
 // its health checker. Otherwise it asks for the shape without them. Then all directors give the
 // ports up, as the newcomer could not join otherwise.
-func (r *DivisionUpdater) wantedShape() uint64 {
+func (r *DivisionUpdater) wantedDivision() derivedDivision {
 	if !r.activeCoversDesired || r.desiredDivision.shape == r.activeDivision.shape {
-		return r.desiredDivision.shape
+		return r.desiredDivision
 	}
-	notAsked := r.directorsNotWantingShape(settings.ShapeText(r.desiredDivision.shape))
-	for _, name := range r.directorsNotWantingShape(settings.ShapeText(r.activeDivision.shape)) {
+	notAsked := r.directorsNotWantingShape(settings.ShapeText(r.desiredDivision.fullShape))
+	for _, name := range r.directorsNotWantingShape(settings.ShapeText(r.activeDivision.fullShape)) {
 		if !slices.Contains(notAsked, name) {
-			return r.desiredDivision.shape
+			return r.desiredDivision
 		}
 	}
-	return r.activeDivision.shape
+	return r.activeDivision
 }
 
 // withEarlierRealServerPorts returns a copy of all in which each service also has the real

@@ -109,7 +109,7 @@ func emptyServicesFault(names []string, count int, hasCheckd bool) fault.Fault {
 
 // WatchEmptyServices reports the share's services that have no real server, until ctx ends. It
 // reads the real servers from IPVS only if checkd cannot tell.
-func WatchEmptyServices(ctx context.Context, log *slog.Logger, vips []netip.Prefix, reader *Reader, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
+func WatchEmptyServices(ctx context.Context, log *slog.Logger, vips func() []netip.Prefix, reader *Reader, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
 	scanner := emptyServiceScanner{serviceLister: serviceLister{dial: dialIPVS}}
 	defer func() { err = errors.Join(err, scanner.close()) }()
 	last := emptyServicesFault(nil, 0, false)
@@ -122,7 +122,7 @@ func WatchEmptyServices(ctx context.Context, log *slog.Logger, vips []netip.Pref
 				scanner.emptyScansByName[name] = 1
 			}
 		} else {
-			all, err := reader.servicesOfVIPs(vips)
+			all, err := reader.servicesOfVIPs(vips())
 			if err == nil {
 				names, err = scanner.scan(all)
 			}

@@ -16,7 +16,7 @@ import (
 func NewTestFollower(current *atomic.Pointer[settings.Share], p PlanChangeProtocol, read func() ([]VirtualService, error), wantOther func(shape string) []string, k PlanLoader) *DivisionUpdater {
 	s := current.Load()
 	return &DivisionUpdater{
-		currentSettings: current, activeDivision: derivedDivision{nil, s, s.Shape()}, protocol: p, planLoader: k, log: slog.New(slog.DiscardHandler),
+		currentSettings: current, activeDivision: newDerivedDivision(nil, s), protocol: p, planLoader: k, log: slog.New(slog.DiscardHandler),
 		readServices: read, announceWantedShape: func(string) {}, directorsNotWantingShape: wantOther,
 	}
 }

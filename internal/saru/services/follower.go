@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -35,13 +37,14 @@ type PlanChangeProtocol interface {
 	ArePlannedMovesFrozen(ctx context.Context) (bool, error)
 
 	PlanChangeState(ctx context.Context) (membership.Division, error)
-	WithdrawPreparedPlan(ctx context.Context, shape uint64) (bool, error)
-	OfferPreparedPlan(ctx context.Context, shape uint64) error
+	WithdrawPreparedPlan(ctx context.Context, addressless uint64) (bool, error)
+	OfferPreparedPlan(ctx context.Context, shape, addressless uint64) error
 	PlanSwitched() <-chan struct{}
+	DirectorsWithOtherAddresses(ctx context.Context) (map[string]uint64, error)
 
 	CloseForPlanChange(ctx context.Context) error
 	ReopenWithOldPlan(ctx context.Context) error
-	RejoinWithNewPlan(ctx context.Context, shape uint64) error
+	RejoinWithNewPlan(ctx context.Context, shape, addressless uint64) error
 }
 
 // A PlanLoader holds the two functions that load a new plan into the kernel's filter.
@@ -55,6 +58,12 @@ type PlanLoader struct {
 // A DivisionUpdater changes how a share's packets map to buckets when the services in IPVS
 // require it, as when a persistent service is added.
 type DivisionUpdater struct {
+	// FindDivisionToJoin returns the division of the directors that serve, if that keeps this
+	// director out and was derived for other addresses. It may be nil. Set it before Run.
+	FindDivisionToJoin func(context.Context) (settings.Division, bool)
+
+	// mu serialises reconcile and ChangeAddresses.
+	mu              sync.Mutex
 	currentSettings *atomic.Pointer[settings.Share]
 	protocol        PlanChangeProtocol
 	planLoader      PlanLoader
@@ -119,13 +128,13 @@ func NewDivisionUpdater(log *slog.Logger, current *atomic.Pointer[settings.Share
 	r := &DivisionUpdater{currentSettings: current, log: log, readServices: read}
 	all, err := read()
 	if err != nil {
-		r.activeDivision = derivedDivision{nil, current.Load(), current.Load().Shape()}
+		r.activeDivision = newDerivedDivision(nil, current.Load())
 		r.setBlockedReason(readErrorText(err))
 		return r
 	}
 	s := DeriveSettings(current.Load(), all)
 	current.Store(s)
-	r.activeDivision = derivedDivision{all, s, s.Shape()}
+	r.activeDivision = newDerivedDivision(all, s)
 	r.logServices(s.ServiceDivisions)
 	return r
 }
@@ -144,7 +153,9 @@ func (r *DivisionUpdater) logServices(services []partition.Service) {
 // Run keeps the division in line with the services in IPVS until ctx ends. changed returns a
 // channel that is closed when the services change: pass Reader.Changed.
 func (r *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *gossip.Node, k PlanLoader, changed func() <-chan struct{}) error {
+	r.mu.Lock()
 	r.protocol, r.announceWantedShape, r.directorsNotWantingShape, r.planLoader = p, peers.SetWantedShape, peers.DirectorsNotWantingShape, k
+	r.mu.Unlock()
 	tick := time.NewTicker(ReadInterval)
 	defer tick.Stop()
 	for {
@@ -165,6 +176,8 @@ func (r *DivisionUpdater) Run(ctx context.Context, p PlanChangeProtocol, peers *
 // reconcile adopts a change that the protocol has completed, reads the services, and takes the
 // next step towards the division that they require.
 func (r *DivisionUpdater) reconcile(ctx context.Context) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	state, err := r.protocol.PlanChangeState(ctx)
 	if err != nil {
 		return err
@@ -172,7 +185,7 @@ func (r *DivisionUpdater) reconcile(ctx context.Context) error {
 	if state.UnderWay {
 		r.isChanging.Store(true)
 	}
-	if state.Shape != r.activeDivision.shape && r.preparedDivision != nil {
+	if state.AddresslessShape != r.activeDivision.shape && r.preparedDivision != nil {
 		r.adoptDivision(*r.preparedDivision)
 	} else if r.isPreparedOffered && state.Next == 0 {
 		// The change was reverted. Back off, because each try refuses some flows.
@@ -193,13 +206,21 @@ func (r *DivisionUpdater) reconcile(ctx context.Context) error {
 		return r.prepareDivision(ctx, state, r.activeDivision)
 	}
 	r.updateDesiredDivision(all)
-	wanted := r.wantedShape()
-	r.announceWantedShape(settings.ShapeText(wanted))
+	wantedDivision := r.wantedDivision()
+	wanted := wantedDivision.shape
+	r.announceWantedShape(settings.ShapeText(wantedDivision.fullShape))
+	if theirs, ok := r.findDivisionToJoin(ctx, all); ok && state.Rigid == "" {
+		return r.prepareDivision(ctx, state, theirs)
+	}
 	frozen, err := r.protocol.ArePlannedMovesFrozen(ctx)
 	if err != nil {
 		return err
 	}
-	why := r.findBlockedReason(wanted, frozen, state.Cut && state.Rigid == "")
+	withOtherAddresses, err := r.protocol.DirectorsWithOtherAddresses(ctx)
+	if err != nil {
+		return err
+	}
+	why := r.findBlockedReason(wantedDivision, slices.Sorted(maps.Keys(withOtherAddresses)), frozen, state.Cut && state.Rigid == "")
 	r.setBlockedReason(why)
 	switch {
 	case wanted != r.activeDivision.shape && state.Rigid == "" && r.recentFailure(wanted) == nil:
@@ -217,7 +238,7 @@ func (r *DivisionUpdater) reconcile(ctx context.Context) error {
 // kernel drops any other.
 func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.Division, next derivedDivision) error {
 	stays := next.shape == r.activeDivision.shape
-	if stays && r.preparedDivision == nil || state.Next == next.shape {
+	if stays && r.preparedDivision == nil || state.AddresslessNext == next.shape {
 		return nil
 	}
 	if free, err := r.protocol.WithdrawPreparedPlan(ctx, r.activeDivision.shape); !free {
@@ -239,7 +260,7 @@ func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.
 		return nil
 	}
 	r.isPreparedOffered = true
-	return r.protocol.OfferPreparedPlan(ctx, next.shape)
+	return r.protocol.OfferPreparedPlan(ctx, next.fullShape, next.shape)
 }
 
 // closeShareAndChangeDivision closes all buckets, replaces the filter's table and rejoins the
@@ -267,12 +288,16 @@ func (r *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next 
 		return r.protocol.ReopenWithOldPlan(ctx)
 	}
 	r.adoptDivision(next)
-	return r.protocol.RejoinWithNewPlan(ctx, next.shape)
+	return r.protocol.RejoinWithNewPlan(ctx, next.fullShape, next.shape)
 }
 
 // adoptDivision publishes the division that the kernel has changed to.
 func (r *DivisionUpdater) adoptDivision(next derivedDivision) {
 	r.activeDivision, r.desiredDivision, r.activeCoversDesired, r.changeFailure = next, next, true, failedChange{}
+	if next.settings.HasInheritedDivision() {
+		// This is the other directors' division, and the services may require another.
+		r.desiredDivision = derivedDivision{}
+	}
 	r.currentSettings.Store(next.settings)
 	r.logServices(next.settings.ServiceDivisions)
 	r.log.Info("changed the share's division to fit the virtual services", "services", len(next.settings.ServiceDivisions))
@@ -299,13 +324,15 @@ func (r *DivisionUpdater) recentFailure(shape uint64) error {
 
 func readErrorText(err error) string { return "cannot read the virtual services: " + err.Error() }
 
-// findBlockedReason explains why the directors cannot switch to the plan with the hash wanted,
-// or returns "". cut means that not all nodes hear each other.
-func (r *DivisionUpdater) findBlockedReason(wanted uint64, frozen, cut bool) string {
+// findBlockedReason explains why the directors cannot switch to the division next, or returns "".
+// cut means that not all nodes hear each other.
+func (r *DivisionUpdater) findBlockedReason(next derivedDivision, withOtherAddresses []string, frozen, cut bool) string {
+	wanted := next.shape
 	if err := r.recentFailure(wanted); err != nil {
 		return err.Error()
 	}
-	differs := r.directorsNotWantingShape(settings.ShapeText(wanted))
+	// The gossiped hash covers the addresses, so it says nothing of such a director's services.
+	differs := slices.DeleteFunc(r.directorsNotWantingShape(settings.ShapeText(next.fullShape)), func(name string) bool { return slices.Contains(withOtherAddresses, name) })
 	if wanted == r.activeDivision.shape {
 		// A director that is starting has announced no shape yet. It holds up a change, but
 		// does not ask for one.
@@ -316,6 +343,8 @@ func (r *DivisionUpdater) findBlockedReason(wanted uint64, frozen, cut bool) str
 	case len(differs) > 0:
 		return "the virtual services of " + strings.Join(differs, ", ") + " require another division; configure the same services and share.gather on all directors"
 	case wanted == r.activeDivision.shape:
+	case len(withOtherAddresses) > 0:
+		return "the virtual services require another division, which waits for " + strings.Join(withOtherAddresses, ", ") + "; give all directors the same share.addresses and services, and reload them"
 	case frozen:
 		return "the virtual services require another division, but planned moves are stopped; run 'saru unfreeze'"
 	case cut:

@@ -155,7 +155,7 @@ func (r *restartRecorder) PlanChangeState(context.Context) (membership.Division,
 	return membership.Division{Rigid: "b"}, nil
 }
 
-func (r *restartRecorder) RejoinWithNewPlan(ctx context.Context, shape uint64) error {
+func (r *restartRecorder) RejoinWithNewPlan(ctx context.Context, shape, addressless uint64) error {
 	r.shape = shape
-	return r.Engine.RejoinWithNewPlan(ctx, shape)
+	return r.Engine.RejoinWithNewPlan(ctx, shape, addressless)
 }

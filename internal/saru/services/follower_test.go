@@ -23,7 +23,8 @@ import (
 // share panics.
 type fakeProtocol struct {
 	PlanChangeProtocol
-	division membership.Division
+	division           membership.Division
+	withOtherAddresses map[string]uint64
 }
 
 func (p *fakeProtocol) IsShuttingDown() bool                                { return false }
@@ -34,14 +35,23 @@ func (p *fakeProtocol) PlanChangeState(context.Context) (membership.Division, er
 
 func (p *fakeProtocol) WithdrawPreparedPlan(context.Context, uint64) (bool, error) {
 	if !p.division.UnderWay {
-		p.division.Next = 0
+		p.division.Next, p.division.AddresslessNext = 0, 0
 	}
 	return !p.division.UnderWay, nil
 }
 
-func (p *fakeProtocol) OfferPreparedPlan(_ context.Context, shape uint64) error {
-	p.division.Next = shape
+func (p *fakeProtocol) OfferPreparedPlan(_ context.Context, shape, addressless uint64) error {
+	p.division.Next, p.division.AddresslessNext = shape, addressless
 	return nil
+}
+
+func (p *fakeProtocol) DirectorsWithOtherAddresses(context.Context) (map[string]uint64, error) {
+	return p.withOtherAddresses, nil
+}
+
+func (p *fakeProtocol) switchOver() {
+	d := &p.division
+	d.Shape, d.AddresslessShape, d.Next, d.AddresslessNext = d.Next, d.AddresslessNext, 0, 0
 }
 
 // A reload of share.gather changes the division, although the services stay as they are.
@@ -54,14 +64,14 @@ func TestReloadedGatherSettingChangesTheDivision(t *testing.T) {
 	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return listed, nil })
 	r.directorsNotWantingShape = func(string) []string { return nil }
 	r.updateDesiredDivision(listed)
-	first := r.wantedShape()
+	first := r.wantedDivision().fullShape
 	r.SetGather(settings.GatherMarks)
-	if r.updateDesiredDivision(listed); r.wantedShape() == first {
+	if r.updateDesiredDivision(listed); r.wantedDivision().fullShape == first {
 		t.Error("SIP still gathers the other service")
 	}
 	r.adoptDivision(r.desiredDivision)
 	r.SetGather(settings.GatherAll)
-	if r.updateDesiredDivision(listed); r.wantedShape() != first {
+	if r.updateDesiredDivision(listed); r.wantedDivision().fullShape != first {
 		t.Error("the first division does not return")
 	}
 }
@@ -75,7 +85,7 @@ func TestEmptyIPVSTableKeepsTheDivision(t *testing.T) {
 	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return web, nil })
 	r.directorsNotWantingShape = func(string) []string { return nil }
 	for _, all := range [][]VirtualService{nil, foreign, web, nil} {
-		if r.updateDesiredDivision(all); r.wantedShape() != current.Load().Shape() {
+		if r.updateDesiredDivision(all); r.wantedDivision().fullShape != current.Load().Shape() {
 			t.Errorf("%v requires another division", all)
 		}
 	}
@@ -93,7 +103,7 @@ func TestKernelDivisionTracksIPVSServicesAndClusterAgreement(t *testing.T) {
 	share.RealServerSide = nil
 	current.Store(share)
 	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return listed, nil })
-	p := &fakeProtocol{division: membership.Division{Shape: share.Shape()}}
+	p := &fakeProtocol{division: membership.Division{Shape: share.Shape(), AddresslessShape: share.AddresslessShape()}}
 	r.protocol, r.announceWantedShape, r.directorsNotWantingShape = p, func(string) {}, func(string) []string { return nil }
 	r.planLoader.PreparePlan = func(_ context.Context, from, to partition.Plan) error {
 		if p.division.Next != 0 || p.division.UnderWay {
@@ -103,8 +113,8 @@ func TestKernelDivisionTracksIPVSServicesAndClusterAgreement(t *testing.T) {
 		return refusal
 	}
 	begin := func() { p.division.UnderWay = true }
-	switchOver := func() { p.division.Shape, p.division.Next = p.division.Next, 0 }
-	end := func() { p.division.UnderWay, p.division.Next = false, 0 }
+	switchOver := p.switchOver
+	end := func() { p.division.UnderWay, p.division.Next, p.division.AddresslessNext = false, 0, 0 }
 	for _, step := range []struct {
 		what     string
 		do       func()
@@ -178,7 +188,7 @@ func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 	share.RealServerSide = nil
 	current.Store(share)
 	r := NewDivisionUpdater(slog.New(slog.DiscardHandler), &current, func() ([]VirtualService, error) { return listed, nil })
-	p := &fakeProtocol{division: membership.Division{Shape: share.Shape()}}
+	p := &fakeProtocol{division: membership.Division{Shape: share.Shape(), AddresslessShape: share.AddresslessShape()}}
 	r.protocol, r.announceWantedShape, r.directorsNotWantingShape = p, func(string) {}, func(string) []string { return nil }
 	r.planLoader.PreparePlan = func(_ context.Context, _, to partition.Plan) error {
 		if tries++; len(to.Services) > 1 || time.Now().Before(healed) {
@@ -199,9 +209,9 @@ func testRefusedChange(t *testing.T, switched bool, refusesAll time.Duration) {
 
 	add("10.9.0.100:80", 1)
 	if switched {
-		p.division.Shape = p.division.Next
+		p.switchOver()
 	}
-	p.division.Next, lingers, healed = 0, true, time.Now().Add(refusesAll)
+	p.division.Next, p.division.AddresslessNext, lingers, healed = 0, 0, true, time.Now().Add(refusesAll)
 	add("10.9.0.100:81", 100)
 	if lingers || tries > 15 || !strings.Contains(r.BlockedReason(), "no memory") {
 		t.Errorf("the last change lingers: %v; %d tries; the obstacle is %q", lingers, tries, r.BlockedReason())
@@ -224,7 +234,7 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 		var current atomic.Pointer[settings.Share]
 		current.Store(DeriveSettings(natShare(), nil))
 		var peer uint64 // the shape that the other director asks for
-		r := &DivisionUpdater{currentSettings: &current, log: slog.New(slog.DiscardHandler), activeDivision: derivedDivision{nil, current.Load(), current.Load().Shape()}, directorsNotWantingShape: func(shape string) []string {
+		r := &DivisionUpdater{currentSettings: &current, log: slog.New(slog.DiscardHandler), activeDivision: newDerivedDivision(nil, current.Load()), directorsNotWantingShape: func(shape string) []string {
 			if shape == settings.ShapeText(peer) {
 				return nil
 			}
@@ -252,7 +262,7 @@ func TestFailedRealServersCloseNoShare(t *testing.T) {
 			if step.changes {
 				want = fresh
 			}
-			if r.updateDesiredDivision(step.services); r.wantedShape() != want {
+			if r.updateDesiredDivision(step.services); r.wantedDivision().fullShape != want {
 				t.Errorf("%s, %s: the shape changes: %v, want %v", name, step.what, !step.changes, step.changes)
 			}
 			if step.changes {
@@ -290,7 +300,7 @@ func TestDirectorThatAnnouncedNoDivisionYetIsNotBlamed(t *testing.T) {
 			}
 			return []string{"d2"}
 		}
-		if why := r.findBlockedReason(c.wanted, false, false); (why != "") != c.blocked {
+		if why := r.findBlockedReason(derivedDivision{shape: c.wanted, fullShape: c.wanted}, nil, false, false); (why != "") != c.blocked {
 			t.Errorf("this director wants %d, and d2 %q: the reason is %q", c.wanted, c.peers, why)
 		}
 	}

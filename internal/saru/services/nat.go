@@ -12,12 +12,12 @@ import (
 
 // DeriveSettings returns a copy of the settings s with the divisions that the services require.
 func DeriveSettings(s *settings.Share, all []VirtualService) *settings.Share {
-	next := *s
+	next := *s.WithoutServices()
 	services := make([]ipvs.Service, len(all))
 	for i, v := range all {
 		services[i] = v.Service
 	}
-	next.ServiceDivisions, next.NATReplyPorts = deriveDivisions(s, services), nil
+	next.ServiceDivisions = deriveDivisions(s, services)
 	if s.RealServerSide != nil {
 		alignNATReplyDivisions(&next, all)
 	}

@@ -73,7 +73,7 @@ type readinessReader struct {
 func (r *readinessReader) read() error { return r.withConn(r.update) }
 
 func (r *readinessReader) update() error {
-	if r.readiness == IPVSReady {
+	if r.readiness == IPVSReady && IsServiceOfVIPs(r.vips, r.readyService) {
 		if ok, err := r.hasUsableRealServer(r.readyService); ok || err != nil {
 			return err
 		}
@@ -110,11 +110,12 @@ func (r *readinessReader) hasUsableRealServer(s ipvs.Service) (bool, error) {
 }
 
 // WatchReadiness reports the fault of a share's IPVS at each change, until ctx ends.
-func WatchReadiness(ctx context.Context, log *slog.Logger, vips []netip.Prefix, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
-	r := readinessReader{vips: vips, serviceLister: serviceLister{dial: dialIPVS}, readiness: NoServices}
+func WatchReadiness(ctx context.Context, log *slog.Logger, vips func() []netip.Prefix, checkd Checkd, report func(context.Context, fault.Fault)) (err error) {
+	r := readinessReader{serviceLister: serviceLister{dial: dialIPVS}, readiness: NoServices}
 	defer func() { err = errors.Join(err, r.close()) }()
 	var last fault.Fault
 	for isFirst := true; ; isFirst = false {
+		r.vips = vips()
 		if err := r.read(); err != nil {
 			// The DivisionUpdater gets the same error, and logs it as a warning.
 			log.Debug("cannot read IPVS", "err", err)

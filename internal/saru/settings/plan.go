@@ -48,11 +48,6 @@ func (s *Share) OutboundVIP() netip.Addr {
 // Shape returns the plan hash: a hash of all settings that decide which director admits a
 // packet. Directors with different shapes must not divide a share between them.
 func (s *Share) Shape() uint64 {
-	quorum := "lan"
-	if len(s.Voters) > 0 {
-		// The voters' names are left out, so that they can be changed one at a time.
-		quorum = "majority"
-	}
 	plan := ""
 	// NewDivider fails only if there is no share, or if validation refuses it.
 	if d, err := partition.NewDivider(s.Plan()); err == nil {
@@ -61,6 +56,16 @@ func (s *Share) Shape() uint64 {
 	if s.OnlyElects() {
 		// This keeps a mere member out, which would take the share and run nothing.
 		plan = fmt.Sprint("no address ", s.BucketCount)
+	}
+	return s.hashWithPlan(plan)
+}
+
+// hashWithPlan hashes a plan's text together with the other settings that Shape covers.
+func (s *Share) hashWithPlan(plan string) uint64 {
+	quorum := "lan"
+	if len(s.Voters) > 0 {
+		// The voters' names are left out, so that they can be changed one at a time.
+		quorum = "majority"
 	}
 	h := sha256.New()
 	mac := s.MAC.String()
@@ -80,10 +85,13 @@ func (s *Share) Shape() uint64 {
 
 // ShapeWithoutServices returns the plan hash without the per-service divisions that are
 // derived from IPVS. So it depends only on the configuration file.
-func (s *Share) ShapeWithoutServices() uint64 {
+func (s *Share) ShapeWithoutServices() uint64 { return s.WithoutServices().Shape() }
+
+// WithoutServices returns a copy of s without what was derived from IPVS.
+func (s *Share) WithoutServices() *Share {
 	base := *s
-	base.ServiceDivisions, base.NATReplyPorts = nil, nil
-	return base.Shape()
+	base.ServiceDivisions, base.NATReplyPorts, base.inherited = nil, nil, nil
+	return &base
 }
 
 // ShapeText formats a plan hash (see Share.Shape) in hexadecimal, for gossip and for syncd.

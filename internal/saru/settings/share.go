@@ -71,6 +71,9 @@ type Share struct {
 	// ServiceDivisions lists the services that need a division of their own. It is derived
 	// from IPVS at run time, not from the file.
 	ServiceDivisions []partition.Service
+	// inherited is the division in force if it was derived for other addresses than VIPs, and
+	// nil otherwise. ServiceDivisions is then its part for VIPs.
+	inherited *Division
 	// NATReplyPorts lists the source ports of real servers' replies under LVS-NAT. It is
 	// derived from IPVS, too.
 	NATReplyPorts []partition.Reply

@@ -10,13 +10,13 @@ import (
 	"saru/partition/lan"
 )
 
-// maxVIPs is how many virtual addresses and networks a share can have.
-const maxVIPs = 1024
+// MaxVIPs is how many virtual addresses and networks a share can have.
+const MaxVIPs = 1024
 
 // parseVIPs parses virtual addresses and networks, and refuses overlaps.
 func parseVIPs(key string, texts []string) ([]netip.Prefix, error) {
-	if len(texts) > maxVIPs {
-		return nil, config.Invalidf("%s has %d addresses; use at most %d, or several shares", key, len(texts), maxVIPs)
+	if len(texts) > MaxVIPs {
+		return nil, config.Invalidf("%s has %d addresses; use at most %d, or several shares", key, len(texts), MaxVIPs)
 	}
 	var vips []netip.Prefix
 	for _, t := range texts {

@@ -1,0 +1,184 @@
+package saru
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/prefix"
+	"saru/internal/printable"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+)
+
+// This file applies reloaded addresses, routes and rules while the share serves. Each director
+// does that on its own (rules A of docs/protocol.md).
+
+const (
+	// addressWaitInterval is how often a change of addresses looks whether it may go on.
+	addressWaitInterval = 250 * time.Millisecond
+	// addressRetryInterval is how often a change that the kernel has refused is tried again.
+	addressRetryInterval = 5 * time.Second
+)
+
+// addressChanges is the state of a share's changes of addresses.
+type addressChanges struct {
+	// reloaded holds the settings of the latest reload that was not looked at yet.
+	reloaded chan *settings.Share
+	// isIncomplete is set while the kernel may have a mixture of two lists of addresses.
+	isIncomplete bool
+
+	// fetchRequests gets a value when another director's list is needed, and is not known.
+	fetchRequests chan struct{}
+	mu            sync.Mutex
+	// reportByDirector has the lists of the directors that have other addresses.
+	reportByDirector map[string]addressReport
+}
+
+// request asks for the addresses of next, in place of any earlier request. It never blocks, since
+// only one goroutine calls it.
+func (c *addressChanges) request(next *settings.Share) {
+	select {
+	case <-c.reloaded:
+	default:
+	}
+	c.reloaded <- next
+}
+
+// loadVIPs returns the virtual addresses that are in force.
+func (rs *runningShare) loadVIPs() []netip.Prefix { return rs.loadCurrentSettings().VIPs }
+
+// applyReloadedAddresses applies the addresses of each reload until ctx ends. It reports a fault
+// while that is not possible.
+func (rs *runningShare) applyReloadedAddresses(ctx context.Context) error {
+	var next *settings.Share
+	var retry <-chan time.Time
+	for reported := ""; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case next = <-rs.addresses.reloaded:
+		case <-retry:
+		}
+		f, retryAfter := rs.tryAddressChange(ctx, next)
+		if retry = nil; retryAfter > 0 {
+			retry = time.After(retryAfter)
+		}
+		if f.Message != reported && ctx.Err() == nil {
+			f.Source, f.Effect, f.Impact = fault.SourceAddresses, fault.EffectWarn, "the reloaded share.addresses is not in force"
+			if reported = f.Message; reported != "" {
+				rs.log.Warn(f.Impact + ": " + f.Text())
+			}
+			rs.engine.SetFault(ctx, f)
+		}
+	}
+}
+
+// tryAddressChange gives the share the addresses of next. If it cannot, it returns the reason as a
+// fault, and when to try again. A short wait is no fault.
+func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Share) (_ fault.Fault, retryAfter time.Duration) {
+	current := rs.loadCurrentSettings()
+	if current.HasAddressesOf(next) && !rs.addresses.isIncomplete {
+		return fault.Fault{}, 0
+	}
+	if err := rs.startSettings.CheckAddressChange(next); err != nil {
+		return fault.Fault{Message: err.Error(), Remedy: "restart saru to apply the change"}, 0
+	}
+	if current.WithAddressesOf(next).ShapeWithoutServices() != current.ShapeWithoutServices() {
+		// The call fails only when ctx has ended, and then so does the change.
+		if older, _ := rs.engine.NodeWithFixedAddresses(ctx); older != "" {
+			return fault.Fault{
+				Message: older + " runs an older version, which cannot serve beside other addresses",
+				Remedy:  "upgrade " + older + ", or restart it with the new addresses",
+			}, addressWaitInterval
+		}
+	}
+	switch err := rs.divisionUpdater.ChangeAddresses(ctx, func() error { return rs.changeAddresses(ctx, next) }); {
+	case errors.Is(err, services.ErrDivisionChanging):
+		return fault.Fault{}, addressWaitInterval
+	case err != nil:
+		return fault.Fault{Message: err.Error(), Remedy: "remove the cause, or undo the change and reload"}, addressRetryInterval
+	}
+	return fault.Fault{}, 0
+}
+
+// changeAddresses replaces the share's addresses. The filter and then the LANs get the new addresses
+// first, and lose the old ones last. So an address is local only while the filter has it, and the
+// other directors hear of a list only while this director serves all of it.
+func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Share) error {
+	old := rs.loadCurrentSettings()
+	next := old.WithAddressesOf(wanted)
+	both := prefix.Union(old.VIPs, next.VIPs)
+	added, removed := subtractVIPs(next.VIPs, old.VIPs), subtractVIPs(old.VIPs, next.VIPs)
+	wasIncomplete := rs.addresses.isIncomplete
+	rs.addresses.isIncomplete = true
+	if len(added) > 0 {
+		if err := rs.loadVIPsIntoFilter(ctx, old, both); err != nil {
+			return err
+		}
+	}
+	bothOn := func(device string) []netip.Prefix { return prefix.Union(old.VIPsOn(device), next.VIPsOn(device)) }
+	if err := rs.setVIPsOfLANs(bothOn); err != nil {
+		return errors.Join(err, rs.setVIPsOfLANs(old.VIPsOn))
+	}
+	rs.currentSettings.Store(next)
+	rs.share.startSettings.Store(rs.startSettings.WithAddressesOf(next))
+	if rs.ownerNetwork != nil {
+		rs.ownerNetwork.Update()
+	}
+	if err := rs.engine.SetAddresses(ctx, next); err != nil {
+		return err
+	}
+	if err := rs.setVIPsOfLANs(next.VIPsOn); err != nil {
+		return err
+	}
+	rs.requestVIPAnnouncement()
+	rs.logVIPs("added", added)
+	rs.logVIPs("removed", removed)
+	if len(removed) > 0 || wasIncomplete {
+		if err := rs.loadVIPsIntoFilter(ctx, next, next.VIPs); err != nil {
+			return err
+		}
+	}
+	rs.addresses.isIncomplete = false
+	return nil
+}
+
+// loadVIPsIntoFilter makes the filter and the mode's rules apply the division of s to vips.
+func (rs *runningShare) loadVIPsIntoFilter(ctx context.Context, s *settings.Share, vips []netip.Prefix) error {
+	if rs.filter == nil {
+		return nil
+	}
+	p := s.WithAddressesOf(&settings.Share{VIPs: vips, OwnerNetwork: s.OwnerNetwork}).Plan()
+	if err := rs.planLoader().PreparePlan(ctx, p, p); err != nil {
+		return fmt.Errorf("cannot change the filter: %w", err)
+	}
+	return nil
+}
+
+func (rs *runningShare) setVIPsOfLANs(vipsOn func(device string) []netip.Prefix) error {
+	return rs.reconciler.WhilePaused(func() error {
+		for _, l := range rs.clientLANs {
+			if err := l.SetVIPs(vipsOn(l.Device())); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (rs *runningShare) logVIPs(verb string, vips []netip.Prefix) {
+	for _, text := range printable.Abbreviate(settings.VIPTexts(vips)) {
+		rs.logSettingChange("share.addresses: %s %s", verb, text)
+	}
+}
+
+// subtractVIPs returns the entries of all that others lacks.
+func subtractVIPs(all, others []netip.Prefix) []netip.Prefix {
+	return slices.DeleteFunc(slices.Clone(all), func(v netip.Prefix) bool { return slices.Contains(others, v) })
+}
