@@ -239,6 +239,7 @@ func TestGenerateFilesErrorsNameTheRemedy(t *testing.T) {
 		{fakeDisk{"/etc/ha.d/ha.cf": ""}, Request{}, "--from /etc/ha.d/ha.cf"},
 		{nil, Request{ConvertFrom: "nothing"}, "name a keepalived.conf"},
 		{nil, Request{ConvertFrom: fromKernelTable}, "has no virtual address"},
+		{fakeDisk{"k": formatInstance("A", "VIP")}, Request{ConvertFrom: "k"}, `k:5: "VIP" is not taken`},
 		{nil, Request{VirtualAddrs: vip}, "--peers"},
 		{nil, Request{VirtualAddrs: vip, Peers: ListFlag{"wnedy"}}, `"wnedy" is not`},
 		{nil, Request{VirtualAddrs: ListFlag{"10.9.0.300"}, Peers: peer}, "not an IP address"},

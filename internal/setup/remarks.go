@@ -50,3 +50,14 @@ func (s *importedConfig) sortedRemarks() []string {
 	}
 	return texts
 }
+
+// listTasks returns the first tasks, each after a line break. They explain an error that keeps the
+// remarks from being printed.
+func (s *importedConfig) listTasks() (text string) {
+	const most = 5
+	tasks := slices.DeleteFunc(s.sortedRemarks(), func(remark string) bool { return !strings.Contains(remark, ": "+taskPrefix) })
+	for _, task := range tasks[:min(len(tasks), most)] {
+		text += "\n" + strings.Replace(task, taskPrefix, "", 1)
+	}
+	return text
+}

@@ -94,7 +94,7 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	if len(s.virtualAddrs)+len(s.groups)+len(r.VirtualAddrs) == 0 {
 		if d.askList(&r.VirtualAddrs, "Virtual addresses with ports, such as 10.9.0.100:80"); len(r.VirtualAddrs) == 0 {
 			if r.ConvertFrom != "" && r.ConvertFrom != valueNone {
-				return nil, config.Invalidf("%s has no virtual address; name it with --address", cmp.Or(s.addrsFile, r.ConvertFrom))
+				return nil, config.Invalidf("%s has no virtual address; name it with --address%s", cmp.Or(s.addrsFile, r.ConvertFrom), s.listTasks())
 			}
 			return nil, config.Invalidf("name the virtual address, as in --address 10.9.0.100:80, or a configuration to take over, as in --from %s", cmp.Or(likely, "keepalived.conf"))
 		}

@@ -109,6 +109,8 @@ func (c *vrrpConverter) convertAddress(line keepalived.Line, device string) (v v
 		}
 		option := strings.Join(rest[:n], " ")
 		switch _, err := iproute.ParseAddress(host + " " + option); {
+		case option == "dev lo":
+			c.Remarkf(line.At, "the address goes on the instance's interface instead of lo, so its owner also answers ARP for it there")
 		case rest[0] == "dev" && n == 2:
 			device = rest[1]
 		case option == "no_track":

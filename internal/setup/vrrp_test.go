@@ -4,6 +4,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -271,6 +273,25 @@ func TestScriptsOfAGroupAndItsInstancesAllRun(t *testing.T) {
 	}
 	if out, status := runCommandLine(t, shares[0].Notify.MasterCommand); out != "up\n" || status != 1 {
 		t.Errorf("status %d, output %q", status, out)
+	}
+}
+
+// Whichever words of a file are replaced, init refuses it or writes a file that saru takes.
+func TestFilesWithWrongWordsConvertToValidFiles(t *testing.T) {
+	samples, random := readKeepalivedSamples(t), rand.New(rand.NewPCG(1, 2))
+	odd := []string{"", `""`, `" "`, `"'"`, `\`, `"\x00"`, `"\xff"`, "0", "-1", "255", "99999999999", "NaN", "|", "a/b", "é", "\u00a0", `"\n"`, "weight", "dev", "{", "}"}
+	for _, name := range slices.Sorted(maps.Keys(samples)) {
+		for range 60 {
+			words := strings.Split(strings.ReplaceAll(strings.ReplaceAll(samples[name], "    ", ""), "\n", " \n "), " ")
+			for range 3 {
+				words[random.IntN(len(words))] = odd[random.IntN(len(odd))]
+			}
+			text := strings.Join(words, " ")
+			files, _, err := GenerateFiles(t.Context(), newMachine(fakeDisk{"k": text}), Request{ConvertFrom: "k", Peers: ListFlag{"wendy"}}, nil, "/")
+			if err == nil {
+				parseSaruTOML(t, string(files[saruFileName]))
+			}
+		}
 	}
 }
 
