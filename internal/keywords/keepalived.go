@@ -25,7 +25,7 @@ var keepalivedSections = []section{
 		converted("include includer includem includew includeb includea", "the files are read"),
 		harmless("instance use_pid_dir child_wait_time namespace_with_ipsets linkbeat_use_polling", tunesProcess),
 		task("net_namespace net_namespace_ipvs", "the daemons run in the host's namespace; set `NetworkNamespacePath=` in their units"),
-		refused("local_address_group", dpvs),
+		named("local_address_group[]", "it belongs to DPVS, and has no effect without `laddr_group_name`"),
 	}},
 	{"The top level, for VRRP", KeepalivedConf, true, []row{
 		converted("vrrp_instance{} vrrp_sync_group{}", "a share"),
@@ -137,7 +137,8 @@ var keepalivedSections = []section{
 		named("notify_deleted notify_master_rx_lower_pri", "saru has no such event; `notify.run` in saru.toml is called at every change"),
 	}},
 	{"vrrp_script", "vrrp_script", true, []row{
-		converted("script interval timeout rise fall user weight init_fail", "`command`, the keys of the same names, `effect` and `invert`"),
+		converted("script interval timeout rise fall user weight", "`command`, the keys of the same names, `effect` and `invert`"),
+		named("init_fail", "a starting director waits for the first result, and one pass is then enough, whatever `rise` says"),
 	}},
 	{"vrrp_track_process", "vrrp_track_process", true, []row{
 		converted("process param_match full_command quorum quorum_max weight delay fork_delay terminate_delay", "`process`, `match`, `full_command`, `min_count`, `max_count`, `effect`, `rise` and `fall`"),

@@ -45,6 +45,9 @@ func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name stri
 	if h.readDirectives(name, text); s.Err() != nil {
 		return s.Err()
 	}
+	if len(h.nodes) == 0 {
+		h.addRemarkf(name, "it names no node; check that the file is complete")
+	}
 	h.choosePeers()
 	if len(h.pingHosts) > 0 && !h.runsIPFail {
 		h.Remarkf(h.firstPingLine, "without ipfail ping nodes moved nothing; now a director that reaches fewer of them than another gives its share away")

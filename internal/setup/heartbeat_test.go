@@ -68,6 +68,14 @@ func TestEveryNamedDirectiveOfHeartbeatReachesTheNotes(t *testing.T) {
 	}
 }
 
+func TestHAConfWithoutNodesIsNamed(t *testing.T) {
+	d := fakeDisk{"ha.cf": "", "haresources": "walter 10.9.0.100"}
+	_, notes, err := GenerateFiles(t.Context(), newMachine(d), Request{ConvertFrom: "ha.cf", Peers: ListFlag{"wendy"}}, nil, "/")
+	if must(t, err); !strings.Contains(strings.Join(notes, "\n"), "ha.cf: it names no node") {
+		t.Error(notes)
+	}
+}
+
 func TestUnusableHeartbeatFilesGetATrueMessage(t *testing.T) {
 	for _, c := range [][3]string{
 		{"", "# nothing\n", "haresources has no virtual address"},

@@ -99,7 +99,7 @@ func TestCorpusGivesTheSameTablesAsLdirectord(t *testing.T) {
 
 func TestKeepalivedCorpusLoadsOrIsRefusedAsExpected(t *testing.T) {
 	refused := map[string][]string{
-		"07": {"FNAT", "local_address_group", "syn_proxy"},
+		"07": {"FNAT", "laddr_group_name", "syn_proxy"},
 		"22": {"<ip>"},
 	}
 	sizes := map[string]string{

@@ -55,6 +55,7 @@ func TestWhatTheOldProgramToleratesIsAccepted(t *testing.T) {
 		{server + "}|virtualhost \"www|}", one, "f:5: a quote is missing"},
 		{strings.Replace(one, "TCP", "HTTP", 1), strings.Replace(one, "TCP", "UDP", 1), `f:2: unknown protocol "HTTP"`},
 		{one + "|virtual_server group gone {|real_server 10.0.0.2 80 {|}|}", one, `f:6: virtual_server_group "gone" is missing`},
+		{one + "|local_address_group g {|10.0.0.9|}", one, "f:6: local_address_group is not taken"},
 		{server + "}|weight 4|}", server + "weight 4|}|}", ""},
 
 		{`fallbackcommand=""|` + ldOne, ldOne, "f:1: fallbackcommand has no value"},
@@ -79,6 +80,13 @@ func TestWhatTheOldProgramToleratesIsAccepted(t *testing.T) {
 		if got := strings.Join(r.Remarks, "\n"); !strings.Contains(got, c.remark) {
 			t.Errorf("%q:\n got %s\nwant %s", c.text, got, c.remark)
 		}
+	}
+}
+
+func TestEscapedCommentSignIsText(t *testing.T) {
+	r := mustLoad(t, strings.ReplaceAll(tcpService+`real_server 10.0.0.2 80 {|HTTP_GET {|url {|path /a\!b\#c # d|}|}|}|}`, "|", "\n"))
+	if text := roundTripTOML(t, r); !strings.Contains(text, "'/a!b#c'") {
+		t.Error(text)
 	}
 }
 

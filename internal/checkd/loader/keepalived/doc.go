@@ -3,5 +3,5 @@
 //
 // What must hold: every statement is taken, is harmless or gets a remark, as the table in
 // package keywords says. What keepalived only warns of, such as unbalanced braces and unusable
-// values, is a remark too. Only an address that is none, and the keywords of DPVS, are errors.
+// values, is a remark too. Only an address that is none, and a service that needs DPVS, are errors.
 package keepalived

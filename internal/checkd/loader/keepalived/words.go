@@ -41,16 +41,33 @@ func nextWord(line string) (w word, rest string, ok bool) {
 	return word{text: line[:end]}, line[end:], true
 }
 
-// cutComment cuts a line at the first "#" or "!" outside quotes.
+var commentSignUnescaper = strings.NewReplacer(`\#`, "#", `\!`, "!")
+
+// cutComment cuts a line at the first "#" or "!" outside quotes. There a backslash makes the
+// sign a letter, and is removed.
 func cutComment(line string) string {
+	if !strings.ContainsAny(line, "#!") {
+		return line
+	}
+	var kept strings.Builder
 	for rest := line; ; {
-		if rest = strings.TrimLeftFunc(rest, settings.IsBlank); rest == "" {
-			return line
+		start := strings.TrimLeftFunc(rest, settings.IsBlank)
+		if start == "" {
+			return kept.String()
 		}
-		w, after, _ := nextWord(rest)
-		if i := strings.IndexAny(w.text, "#!"); i >= 0 && !w.quoted {
-			return line[:len(line)-len(rest)+i]
+		w, after, isClosed := nextWord(start)
+		text := rest[:len(rest)-len(after)]
+		if w.quoted || !isClosed {
+			kept.WriteString(text)
+			rest = after
+			continue
 		}
+		for i, c := range text {
+			if (c == '#' || c == '!') && (i == 0 || text[i-1] != '\\') {
+				return kept.String() + commentSignUnescaper.Replace(text[:i])
+			}
+		}
+		kept.WriteString(commentSignUnescaper.Replace(text))
 		rest = after
 	}
 }
