@@ -240,6 +240,12 @@ func TestAddressOnTheWrongFurtherInterfaceIsReported(t *testing.T) {
 	l.nodes[0].checkOutput("check", 0, "WARNING +10.9.0.100 is in the network 10.9.0.0/24 of eth0")
 	l.startEach()
 	l.nodes[0].awaitExit("health", 1, "10.9.0.100 is in the network of eth0, but share.addresses has it on eth1")
+	l.editConfig("'10.9.0.100/24 dev eth1', '10.9.6.1/24 dev eth1', '2001:db8:6::1/64 dev eth1'", "'10.9.0.100/24'")
+	for _, n := range l.nodes {
+		n.signal(syscall.SIGHUP)
+	}
+	l.awaitAnswer(l.near, vip4, l.nodes[0])
+	l.nodes[0].awaitExit("health", 0, "")
 }
 
 // The filter on eth0 also sees the frames of the interfaces that are stacked on it.

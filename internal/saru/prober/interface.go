@@ -51,19 +51,17 @@ func (m *Monitor) reportWrongInterface(ctx context.Context) {
 // the one that has their network. An address without a prefix may be routed to any interface.
 func (m *Monitor) reportWrongFurtherInterfaces(ctx context.Context) {
 	for _, device := range m.settings.Interfaces() {
-		if device == m.settings.Interface {
-			continue
+		if device != m.settings.Interface && m.checkByFurtherInterface[device] == nil {
+			m.checkByFurtherInterface[device] = &interfaceCheck{Checker: ifcheck.Checker{Device: device}}
 		}
+	}
+	// An interface stays in the map after a reload has taken its addresses, so that its fault ends.
+	for device, check := range m.checkByFurtherInterface {
 		var vips []netip.Prefix
 		for _, a := range m.settings.OwnerNetwork.Addresses {
 			if a.Device == device && !a.Prefix.IsSingleIP() {
 				vips = append(vips, partition.Hosts(a.Prefix.Addr())...)
 			}
-		}
-		check := m.checkByFurtherInterface[device]
-		if check == nil {
-			check = &interfaceCheck{Checker: ifcheck.Checker{Device: device}}
-			m.checkByFurtherInterface[device] = check
 		}
 		mismatch, err := check.FindMismatch(ctx, vips)
 		if err != nil {
