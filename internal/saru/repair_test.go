@@ -103,6 +103,7 @@ func openKernelState(t *testing.T, mode settings.Mode) (*runningShare, error) {
 		s.MAC = net.HardwareAddr{2, 0, 0, 0, 0, 2}
 	}
 	rs := newRunningShare(newTestProcess(s).shares[0])
+	rs.process.openOwnerNetworkRegistry(t.TempDir() + "/saru.sock")
 	group, err := transport.OpenMulticast(s.BindAddr, transport.MulticastGroupOf(1), keys)
 	rs.heartbeatPaths = append(rs.heartbeatPaths, group)
 	err = errors.Join(err, rs.openFilterAndLANs())
