@@ -378,3 +378,29 @@ func TestAnnouncementReachesRouterThatHeedsOnlyReplies(t *testing.T) {
 		})
 	})
 }
+
+// On a kernel without the family arp, sysctls for all interfaces keep it silent.
+func TestSysctlsStandInForMissingARPFilter(t *testing.T) {
+	inNeighbourhood(t, func(n *neighbourhood) {
+		n.run("ip addr add 10.9.0.2/24 dev eth0")
+		cfg := testConfig()
+		var err error
+		cfg.Changes, err = OpenChanges("")
+		must(t, err)
+		cfg.Changes.lacksARPFilter.Store(true)
+		l, err := Open(cfg)
+		must(t, err)
+		if outcome, err := desired.Reconcile(l); err != nil || len(outcome.RepairedDifferences)+len(outcome.RemainingDifferences) > 0 {
+			t.Errorf("%+v, %v", outcome, err)
+		}
+		n.plug("eth1")
+		n.run("nft flush ruleset; ip addr add 10.9.0.3/24 dev eth1")
+		if got := n.routerResolves(vip.String(), "10.9.0.3"); len(got) > 0 || readARPSysctls(t) != [4]string{"1", "2", "1", "2"} {
+			t.Errorf("the kernel answers for %v, with the sysctls %v", got, readARPSysctls(t))
+		}
+		must(t, l.Close())
+		if got := readARPSysctls(t); got != [4]string{"0", "0", "0", "0"} {
+			t.Errorf("after Close: %v", got)
+		}
+	})
+}

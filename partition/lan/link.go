@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/limit"
+	"saru/internal/vrf"
 )
 
 // LinkUp is the state of a working interface.
@@ -56,6 +57,17 @@ func (l *LAN) Link() (status string, err error) {
 		return "", err
 	case vlan != "":
 		return "receiving tagged frames, since " + vlan + " has reorder_hdr off", nil
+	}
+	// Virtual networks are routes to lo, whoever adds them.
+	onLo := l.cfg.VIPs
+	if l.cfg.CallerMakesVIPsLocal && link.Attrs().MasterIndex != 0 {
+		onLo = slices.DeleteFunc(slices.Clone(onLo), netip.Prefix.IsSingleIP)
+	}
+	switch name, err := vrf.FindHiding(l.netlinkHandle, link, onLo); {
+	case err != nil:
+		return "", err
+	case name != "":
+		return "in the VRF " + name + ", whose packets do not reach the addresses on lo", nil
 	}
 	return LinkUp, nil
 }

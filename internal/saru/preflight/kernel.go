@@ -3,10 +3,13 @@ package preflight
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	"saru/internal/claimfilter"
 	"saru/internal/config"
 	"saru/internal/saru/settings"
 	"saru/ipvs"
@@ -35,9 +38,29 @@ func CheckKernel(s *settings.Share) error {
 			return config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 		}
 	}
+	if err := probeClaimFilter(s); err != nil {
+		return err
+	}
 	if s.RealServerSide != nil {
 		if err := nft.ProbeInside(); err != nil {
 			return config.Invalidf("share.inside: %v", err)
+		}
+	}
+	return nil
+}
+
+// probeClaimFilter returns a configuration error if the kernel would answer for the addresses on
+// the interfaces of an owner that has lost its lease. For addresses on lo, sysctls can prevent that.
+func probeClaimFilter(s *settings.Share) error {
+	for _, is4 := range []bool{true, false} {
+		if s.OwnerNetwork == nil || !slices.ContainsFunc(s.VIPs, func(v netip.Prefix) bool { return v.Addr().Is4() == is4 }) {
+			continue
+		}
+		switch err := claimfilter.Probe(is4); {
+		case errors.Is(err, claimfilter.ErrNotSupported):
+			return config.Invalidf("share.local = %q: %v", settings.LocalOnOwner, err)
+		case err != nil:
+			return fmt.Errorf("ask the kernel whether it can filter its ARP and neighbour messages: %w", err)
 		}
 	}
 	return nil

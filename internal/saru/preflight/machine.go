@@ -49,7 +49,7 @@ func RecordMissingPrerequisites(s *settings.Share) error {
 	}
 	found := []error{requireIPVS(s), requireInterfaceUp("lo")}
 	for _, p := range addressesByLAN(s) {
-		found = append(found, requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress(s))
+		found = append(found, requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress(s), p.requireNotHiddenByVRF(s))
 	}
 	for _, err := range found {
 		if err := s.RecordIfMissingPrerequisite(err); err != nil {
