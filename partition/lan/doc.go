@@ -6,10 +6,12 @@
 //   - no frame ever leaves with the shared MAC as its Ethernet source, so no
 //     switch learns where it is and all switches flood it;
 //   - the kernel never answers ARP or a neighbour solicitation for a virtual
-//     address; the LAN does, on the one director whose Config.Answer returns true;
+//     address, and never asks from one; the LAN does, on the one director whose
+//     Config.Answer returns true. An address that another program has put on the
+//     interface is exempt, unless Config.CallerMakesVIPsLocal is set;
 //   - receiving is not accepting: such frames are PACKET_OTHERHOST until
 //     partition/nft admits them, and the membership ends with the process;
-//   - Close leaves addresses and sysctls as Open found them. An address that
+//   - Close leaves addresses, sysctls and tables as Open found them. An address that
 //     the operator had put on the loopback interface stays.
 //
 // With Config.Own there is no shared MAC. The LAN answers with the interface's own
@@ -19,9 +21,13 @@
 // # IPv4
 //
 // The virtual addresses are /32 on lo, with a label that identifies them after a
-// crash. arp_ignore=1 and arp_announce=2 (Documentation/networking/ip-sysctl.rst) keep
-// the kernel from answering for them, and from using them in its own requests. Run
-// restores these sysctls if they change.
+// crash. The nftables tables saru_claims keep the kernel from claiming them, on all
+// interfaces. While a firewall's reload has removed the tables, the addresses' scope host,
+// arp_ignore=3 and arp_announce=2 (Documentation/networking/ip-sysctl.rst) do that on the
+// LAN's own interface. Run restores the tables and the sysctls if they change.
+//
+// A kernel without the family arp gets arp_ignore=1 and arp_announce=2 for all
+// interfaces instead, and cannot have Config.CallerMakesVIPsLocal.
 //
 // # IPv6
 //
@@ -42,6 +48,7 @@
 //	lan.go          Config, Open, Run, Close and Stats
 //	answer.go       answers to ARP requests and solicitations; ratelimit.go limits them
 //	announce.go     unsolicited announcements
+//	claims.go       the filter for the kernel's claims; repeat.go asks again from a virtual address
 //	probe.go        the search for other hosts that use an address
 //	arp.go, ndp.go  the wire formats, the sockets and their filters
 //	link.go         the interface's state and addresses
