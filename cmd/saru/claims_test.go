@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netns"
 
 	"saru/partition/lan"
 	"saru/test/need"
@@ -53,6 +56,52 @@ func TestFormerOwnersKernelClaimsNothing(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A router pair shares the link-local address that hosts have as their gateway. The same address
+// on another link of a director is not affected.
+func TestLinkLocalAddressMovesWithOwner(t *testing.T) {
+	const gateway = "fe80::1"
+	l := newModeLab(t, 2, "mode = \"single\"\nlocal = \"owner\"\nprefer = [\"d1\"]")
+	l.editConfig(fmt.Sprintf("%q]", vip6), fmt.Sprintf(`%q, "%s/64"]`, vip6, gateway))
+	d1, d2 := l.nodes[0], l.nodes[1]
+	container := l.newNS()
+	l.run(d2.ns, fmt.Sprintf("ip link add box0 up type veth peer name eth0 netns /proc/%d/fd/%d", os.Getpid(), int(container)))
+	l.run(d2.ns, "ip addr add "+gateway+"/64 dev box0 nodad")
+	l.run(container, "ip link set eth0 up")
+	awaitGateway := func(ns netns.NsHandle, mac string) {
+		t.Helper()
+		l.eventually("the gateway is at "+mac, func() string {
+			// Sending fails until the interface's own address is usable.
+			_ = inNamespace(ns, func() error { return sendOneDatagram("", gateway+"%"+indexOfEth0()) })
+			if entry := l.run(ns, "ip neigh show "+gateway); !strings.Contains(entry, mac) {
+				return "the entry is " + entry
+			}
+			return ""
+		})
+	}
+	d1.start()
+	l.checkOwner(d1)
+	d2.start()
+	d2.awaitStatusText("d1 has share 1; standby: d2")
+	awaitGateway(l.host, d1.macOf("eth0"))
+	awaitGateway(container, d2.macOf("box0"))
+	d1.awaitExit("health", 0, "")
+	d1.kill()
+	l.checkOwner(d2)
+	awaitGateway(l.host, d2.macOf("eth0"))
+	if st, err := d2.status(); err != nil || len(st.LANFaults) > 0 {
+		t.Errorf("faults of the new owner: %+v, %v", st, err)
+	}
+}
+
+// indexOfEth0 returns a zone for the thread's namespace. Package net caches the zones' names.
+func indexOfEth0() string {
+	ifi, err := net.InterfaceByName("eth0")
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprint(ifi.Index)
 }
 
 // sendOneDatagram sends to the discard port. The socket is not connected, so an answer has no effect.

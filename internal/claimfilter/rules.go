@@ -69,20 +69,20 @@ func (l *layout) outputRules() []rule {
 			slices.Concat(isClaim, verdict(expr.VerdictDrop)),
 		}
 	}
-	isType := func(icmpType byte) rule {
-		return slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_ICMPV6), matchBytes(expr.PayloadBaseTransportHeader, ndTypeOffset, icmpType))
-	}
 	return []rule{
-		slices.Concat(isType(neighbourSolicitation), l.matchVIP(expr.PayloadBaseNetworkHeader, ipv6SourceOffset), toSenders),
-		slices.Concat(isType(neighbourAdvertisement), l.matchVIP(expr.PayloadBaseTransportHeader, ndTargetOffset), verdict(expr.VerdictDrop)),
+		slices.Concat(matchICMPv6(neighbourSolicitation), l.matchVIP(expr.PayloadBaseNetworkHeader, ipv6SourceOffset), toSenders),
+		slices.Concat(matchICMPv6(neighbourAdvertisement), l.matchVIP(expr.PayloadBaseTransportHeader, ndTargetOffset), toSenders),
 	}
 }
 
-// senderRules returns the rules that replace a request's sender. A request that none of them
-// could change is dropped.
+// senderRules returns the rules that replace a request's sender. An advertisement, and a request
+// that none of them could change, are dropped.
 func (l *layout) senderRules(senders []senderRule) (all []rule) {
 	for _, s := range senders {
 		r := matchMeta(expr.MetaKeyOIF, binaryutil.NativeEndian.PutUint32(uint32(s.ifindex))...)
+		if !l.is4 {
+			all = append(all, slices.Concat(r, matchICMPv6(neighbourAdvertisement), verdict(expr.VerdictDrop)))
+		}
 		if s.targets.Bits() > 0 {
 			r = append(r,
 				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: arpTargetOffset, Len: 4},
@@ -93,6 +93,9 @@ func (l *layout) senderRules(senders []senderRule) (all []rule) {
 	}
 	if l.is4 {
 		all = append(all, setSenderAndAccept(netip.IPv4Unspecified()))
+	} else {
+		// Beyond the LANs, the same link-local address is another address.
+		all = append(all, slices.Concat(matchBytes(expr.PayloadBaseNetworkHeader, ipv6SourceOffset, 0xfe, 0x80), verdict(expr.VerdictAccept)))
 	}
 	return append(all, verdict(expr.VerdictDrop))
 }
@@ -132,6 +135,10 @@ func (l *layout) matchVIP(base expr.PayloadBase, offset uint32) rule {
 
 func matchBytes(base expr.PayloadBase, offset uint32, want ...byte) rule {
 	return rule{&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(want))}, &expr.Cmp{Register: 1, Data: want}}
+}
+
+func matchICMPv6(icmpType byte) rule {
+	return slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_ICMPV6), matchBytes(expr.PayloadBaseTransportHeader, ndTypeOffset, icmpType))
 }
 
 func matchMeta(key expr.MetaKey, want ...byte) rule {

@@ -144,7 +144,12 @@ func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err 
 	for p, indexes := range shared {
 		for _, index := range indexes {
 			// An interface that is gone by now has no addresses.
-			if l, err := netlink.LinkByIndex(index); err == nil && l.Attrs().RawFlags&(unix.IFF_LOOPBACK|unix.IFF_NOARP) == 0 {
+			l, err := netlink.LinkByIndex(index)
+			if err != nil || l.Attrs().RawFlags&(unix.IFF_LOOPBACK|unix.IFF_NOARP) != 0 {
+				continue
+			}
+			// On another link, the same link-local address is another address.
+			if !p.Addr().IsLinkLocalUnicast() || slices.Contains(s.Interfaces(), l.Attrs().Name) {
 				all = append(all, strayVIP{p, l.Attrs().Name, !hasOwn[index]})
 			}
 		}

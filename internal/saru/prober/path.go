@@ -148,7 +148,8 @@ func (p *probePath) refreshTargets(s *settings.Share, readServices func() ([]ser
 		p.disabledReason = "no address of its own on " + s.Interface
 	}
 	// The servers or the firewall may admit the clients of another interface's addresses only there.
-	vips := s.VIPsOn(s.Interface)
+	// A link-local address is a gateway's, which offers no service and which no router reaches.
+	vips := slices.DeleteFunc(s.VIPsOn(s.Interface), settings.IsLinkLocalVIP)
 	if p.commonVIPs != nil && len(vips) > 0 {
 		if vips = prefix.Intersect(vips, *p.commonVIPs); len(vips) == 0 {
 			p.targets, p.disabledReason = nil, "it knows of no virtual address that all directors have"

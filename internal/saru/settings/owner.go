@@ -104,7 +104,7 @@ func (f *File) validateAddresses(s *Share) (err error) {
 			return config.Invalidf("share.addresses = %q: the addresses are on lo, where these words mean nothing; remove them, or %s", texts[i], adviceToSetLocalOnOwner)
 		}
 	}
-	s.VIPs, err = parseVIPs("share.addresses", texts)
+	s.VIPs, err = parseVIPs("share.addresses", texts, s.OwnerNetwork != nil)
 	return err
 }
 

@@ -13,14 +13,20 @@ import (
 // MaxVIPs is how many virtual addresses and networks a share can have.
 const MaxVIPs = 1024
 
-// parseVIPs parses virtual addresses and networks, and refuses overlaps.
-func parseVIPs(key string, texts []string) ([]netip.Prefix, error) {
+// parseVIPs parses virtual addresses and networks, and refuses overlaps. A link-local IPv6 address
+// works only on an interface, so it needs areOnInterfaces.
+func parseVIPs(key string, texts []string, areOnInterfaces bool) ([]netip.Prefix, error) {
 	if len(texts) > MaxVIPs {
 		return nil, config.Invalidf("%s has %d addresses; use at most %d, or several shares", key, len(texts), MaxVIPs)
 	}
 	var vips []netip.Prefix
 	for _, t := range texts {
 		v, err := parseVIP(key, t)
+		if IsLinkLocalVIP(v) {
+			if err = nil; !areOnInterfaces {
+				err = config.Invalidf("%s = %q: a link-local address cannot be on lo; %s", key, t, adviceToSetLocalOnOwner)
+			}
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -35,6 +41,11 @@ func parseVIPs(key string, texts []string) ([]netip.Prefix, error) {
 		vips = append(vips, v)
 	}
 	return vips, checkNoOwnAddressInVIPNetworks(key, vips)
+}
+
+// IsLinkLocalVIP reports whether v is a single link-local IPv6 address, such as a router's fe80::1.
+func IsLinkLocalVIP(v netip.Prefix) bool {
+	return v.IsSingleIP() && v.Addr().Is6() && !v.Addr().Is4In6() && v.Addr().IsLinkLocalUnicast()
 }
 
 func parseVIP(key, text string) (netip.Prefix, error) {
