@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
@@ -93,7 +94,10 @@ func loadConfig(c *cobra.Command, l *loader.Loader, args []string) (*loader.Load
 	if len(args) != 1 {
 		return nil, config.Invalidf("name one file; see '%s --help'", c.CommandPath())
 	}
-	r, err := l.Load(c.Context(), args[0])
+	r, err := input.UntilStopped(c.Context(), func() (*loader.LoadedConfig, error) { return l.Load(c.Context(), args[0]) })
+	if errors.Is(err, input.ErrStopped) {
+		return nil, err
+	}
 	if err != nil {
 		printWarnings(c, strings.Split(err.Error(), "\n")...)
 		return nil, cli.ExitError(config.ExitStatus(err))

@@ -17,6 +17,7 @@ import (
 
 	"saru/internal/checkd/api"
 	"saru/internal/control"
+	"saru/internal/input"
 	"saru/internal/task"
 )
 
@@ -45,7 +46,7 @@ func findLdirectordInstance(name string) *ldirectordInstance {
 			break
 		}
 	}
-	text, _ := os.ReadFile(i.PIDFile)
+	text, _ := input.ReadFile(i.PIDFile, input.MaxFileSize)
 	if pid, _ := strconv.Atoi(string(bytes.TrimSpace(text))); isDaemonProcess(pid) {
 		i.PID = pid
 	}

@@ -14,6 +14,7 @@ import (
 	"saru/health"
 	"saru/internal/checkspec"
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 // A fileCache holds a value that was read from some files.
@@ -117,7 +118,7 @@ func readSystemCAs() (*x509.CertPool, error) {
 		}
 	}
 	for _, directory := range filepath.SplitList(cmp.Or(os.Getenv("SSL_CERT_DIR"), systemCADirectories)) {
-		entries, err := os.ReadDir(directory)
+		entries, err := input.ReadDir(directory)
 		if isLocalError(err) {
 			localErr = err
 		}

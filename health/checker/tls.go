@@ -8,11 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"time"
 
 	"saru/health"
+	"saru/internal/input"
 )
 
 // certificateCacheMaxAge is how soon a renewed certificate file takes effect.
@@ -82,7 +82,7 @@ func (t *tlsSettings) loadConfig() (*tls.Config, error) {
 
 // readPEM drops a byte order mark, behind which package pem finds no block.
 func readPEM(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
+	text, err := input.ReadFile(path, input.MaxFileSize)
 	return bytes.TrimPrefix(text, []byte("\ufeff")), err
 }
 

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"saru/health"
+	"saru/internal/input"
 	"saru/internal/task"
 )
 
@@ -61,7 +61,7 @@ func (m *maintenanceWatcher) syncWithDirectory(ctx context.Context) {
 }
 
 func (m *maintenanceWatcher) readDirectory(ctx context.Context, dir string) (wanted []health.Selector, _ error) {
-	entries, err := os.ReadDir(dir)
+	entries, err := input.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/settings"
 	"saru/internal/eventlog"
+	"saru/internal/input"
 )
 
 // fileWatchInterval is how often the daemon looks at ldirectord.cf and maintenance_dir.
@@ -92,7 +93,7 @@ func (r *reloader) requestReload(ctx context.Context) error {
 // reload loads and applies the file. An error also goes to the log and the status.
 func (r *reloader) reload(ctx context.Context) error {
 	conf, err := r.source.load(ctx)
-	if err == nil {
+	if err = cmp.Or(input.CheckReloadable(r.source.path), err); err == nil {
 		err = r.awaitPeersAndApply(ctx, conf)
 	}
 	return r.recordOutcome(err)

@@ -10,6 +10,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/cluster"
 	"saru/internal/eventlog"
+	"saru/internal/input"
 )
 
 // A savedState is the content of the state file, which lets a restarted checkd continue. Its
@@ -47,7 +48,7 @@ type stateFile struct {
 
 func openStateFile(path string, e *eventLogger) *stateFile {
 	f := &stateFile{path: path, events: e}
-	text, err := os.ReadFile(path)
+	text, err := input.ReadFile(path, input.MaxFileSize)
 	if err == nil {
 		err = json.Unmarshal(text, &f.state)
 	}

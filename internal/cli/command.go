@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"saru/internal/config"
+	"saru/internal/input"
 	"saru/internal/printable"
 	"saru/internal/program"
 )
@@ -58,15 +59,32 @@ func (e ExitError) Error() string { return fmt.Sprintf("exit status %d", int(e))
 func Main(root *cobra.Command) int {
 	ctx, stop := signalContext()
 	defer stop()
+	fitHeapIntoAddressSpace()
+	input.AllowStreams(ctx, listPossiblePaths(os.Args[1:])...)
 	err := root.ExecuteContext(ctx)
 	var exit ExitError
 	if errors.As(err, &exit) {
 		return int(exit)
 	}
+	if errors.Is(err, input.ErrStopped) {
+		// Readers wrap their errors as bad input, which this is not.
+		err = input.ErrStopped
+	}
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%s%s: %s\n", JournalPrefix(os.Stderr, slog.LevelError), root.Name(), formatErrorOnOneLine(err))
 	}
 	return config.ExitStatus(err)
+}
+
+// listPossiblePaths returns the arguments and the values of the flags.
+func listPossiblePaths(args []string) (paths []string) {
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "--") {
+			_, arg, _ = strings.Cut(arg, "=")
+		}
+		paths = append(paths, arg)
+	}
+	return paths
 }
 
 // signalContext returns a context that ends at SIGTERM or SIGINT. From then on Ctrl-C kills the
@@ -158,13 +176,18 @@ func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 	// is ignored, one that is caught has its usual effect on the programs that the daemon runs.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	go program.ReapOrphans(ctx)
-	return p.Run(ctx, log, f, func() {
+	err = p.Run(ctx, log, f, func() {
 		log.Info("ready")
 		// Without systemd the notification does nothing.
 		if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 			log.Warn("could not notify systemd", "err", err)
 		}
 	})
+	if errors.Is(err, input.ErrStopped) {
+		log.Info(input.ErrStopped.Error())
+		return nil
+	}
+	return err
 }
 
 func (p *Program) versionCommand() *cobra.Command {

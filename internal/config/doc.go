@@ -8,6 +8,9 @@
 //
 //	errors.go       bad input, "not ready", and the exit status
 //	load.go         reading and decoding a file
+//	toml_limits.go  the limits of TOML, checked before it is parsed
+//	toml_keys.go    one pass that finds unknown and repeated keys
+//	toml_batches.go decoding thousands of named sections in linear time
 //	encoding.go     UTF-16, byte order marks and line ends
 //	values.go       durations, names, socket paths and interfaces
 //	syntax_hint.go  remedies for lines that are not TOML

@@ -7,7 +7,7 @@ import (
 )
 
 // NormalizeText converts a file to UTF-8 with line feeds. It accepts a byte order mark, UTF-16
-// and carriage returns.
+// and carriage returns. The result may share its memory with b.
 func NormalizeText(b []byte) []byte {
 	if order := detectUTF16ByteOrder(b); order != nil {
 		units := make([]uint16, len(b)/2)
@@ -17,6 +17,9 @@ func NormalizeText(b []byte) []byte {
 		b = []byte(string(utf16.Decode(units)))
 	}
 	b = bytes.TrimPrefix(b, []byte("\ufeff"))
+	if bytes.IndexByte(b, '\r') < 0 {
+		return b
+	}
 	b = bytes.ReplaceAll(b, []byte("\r\n"), []byte("\n"))
 	return bytes.ReplaceAll(b, []byte("\r"), []byte("\n"))
 }

@@ -1,21 +1,19 @@
 package config
 
 import (
+	"bytes"
 	"fmt"
-	"maps"
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
 // listKeys returns the dotted names of all keys and sections of the struct type t. The user
 // chooses the names of a map's sections; entry is used in their place.
 func listKeys(t reflect.Type, entry string) (all []string) {
-	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
-		t = t.Elem()
-	}
-	if t.Kind() != reflect.Struct {
+	if t = elementType(t); t.Kind() != reflect.Struct {
 		return nil
 	}
 	for f := range t.Fields() {
@@ -46,7 +44,7 @@ func enclosingKeysAt(text string, row, col int) []string {
 	row = min(max(row, 1), len(lines))
 	before := strings.Join(lines[:row-1], "") + lines[row-1][:min(max(col-1, 0), len(lines[row-1]))]
 	open := []string{""} // The current key at each depth.
-	for _, m := range nestingTokenPattern.FindAllStringSubmatch(before, -1) {
+	for _, m := range nestingTokenPattern.FindAllStringSubmatch(cutBeforeStatement(before), -1) {
 		switch last := len(open) - 1; {
 		case m[1] != "":
 			open[last] = m[1]
@@ -106,11 +104,15 @@ func describeTable(key string, v any) string {
 // finds one.
 func locateAssignment(name string, text []byte, key string, n int64) string {
 	last := regexp.QuoteMeta(key[strings.LastIndexByte(key, '.')+1:])
-	found := regexp.MustCompile(fmt.Sprintf(`(?mi)^[^#\n]*\b%s\s*=\s*%d\b`, last, n)).FindIndex(text)
-	if found == nil {
-		return name
+	number := strconv.FormatInt(n, 10)
+	pattern, row := regexp.MustCompile(`(?i)^[^#\n]*\b`+last+`\s*=\s*`+number+`\b`), 0
+	for line := range bytes.Lines(text) {
+		// The pattern is slow, so it gets only the lines that may match.
+		if row++; bytes.Contains(line, []byte(number)) && pattern.Match(line) {
+			return fmt.Sprintf("%s:%d", name, row)
+		}
 	}
-	return fmt.Sprintf("%s:%d", name, 1+strings.Count(string(text[:found[0]]), "\n"))
+	return name
 }
 
 // tomlKeyOf returns the key of a field, or "" if the file cannot set it.
@@ -174,8 +176,12 @@ func isMisspelling(a, b string) bool {
 }
 
 // EditDistance returns how many letters must be changed, added or removed to turn a into b
-// (Levenshtein).
+// (Levenshtein). For an a that is too long to be a word, it returns only an estimate.
 func EditDistance(a, b string) int {
+	const maxWordLen = 100
+	if len(a) > maxWordLen+len(b) {
+		return len(a)
+	}
 	a = strings.ToLower(a)
 	row := make([]int, len(b)+1)
 	for j := range row {
@@ -194,31 +200,6 @@ func EditDistance(a, b string) int {
 		}
 	}
 	return row[len(b)]
-}
-
-// findDuplicateKey returns two keys of the file that differ only in case. The decoder would
-// ignore one of them.
-func findDuplicateKey(v any) (a, b string) {
-	switch v := v.(type) {
-	case []any:
-		for _, one := range v {
-			if a, b = findDuplicateKey(one); a != "" {
-				return a, b
-			}
-		}
-	case map[string]any:
-		seen := map[string]string{}
-		for _, k := range slices.Sorted(maps.Keys(v)) {
-			if had, is := seen[strings.ToLower(k)]; is {
-				return had, k
-			}
-			seen[strings.ToLower(k)] = k
-			if a, b = findDuplicateKey(v[k]); a != "" {
-				return a, b
-			}
-		}
-	}
-	return "", ""
 }
 
 // findUnitlessDuration returns the first duration key of v whose value is a small number

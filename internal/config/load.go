@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -12,16 +11,35 @@ import (
 	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
+
+	"saru/internal/input"
+	"saru/internal/printable"
 )
 
 // Load reads the TOML file path into the struct that v points to, whose
 // fields hold the defaults. Keys that the struct does not have are errors.
 func Load(path string, v any) error {
-	text, err := os.ReadFile(path)
+	text, err := ReadFile(path)
 	if err != nil {
-		return Invalidf("configuration: %v; name the file with --config", err)
+		return err
 	}
 	return Parse(path, string(text), v)
+}
+
+// ReadFile reads the file that --config names.
+func ReadFile(path string) ([]byte, error) {
+	text, err := input.ReadFile(path, input.MaxFileSize)
+	if err != nil {
+		return nil, Invalidf("configuration: %w; name the file with --config", err)
+	}
+	return text, nil
+}
+
+// Peek decodes the keys that v has, and ignores all others. It reports whether it succeeded;
+// Parse explains why not.
+func Peek(text []byte, v any) bool {
+	text = NormalizeText(text)
+	return checkTOMLLimits("", text) == nil && !scanKeys(text, reflect.TypeFor[any]()).hasStopped() && toml.Unmarshal(text, v) == nil
 }
 
 // socketAssignmentPattern finds control.socket in a file that cannot be parsed. No other key has
@@ -32,19 +50,24 @@ var socketAssignmentPattern = regexp.MustCompile(`(?m)^[^#\n]*\bsocket\b[^#/\n]*
 // ignores other errors in the file: the operator must reach a running daemon while the
 // configuration is broken.
 func ReadSocketPath(path, fallback string) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := ReadFile(path)
 	if err != nil {
-		return "", Invalidf("configuration: %w; name the file with --config", err)
+		return "", err
 	}
 	var f struct {
 		Control struct{ Socket string }
 	}
-	text = NormalizeText(text)
-	if toml.Unmarshal(text, &f) == nil {
+	if Peek(text, &f) {
 		return cmp.Or(f.Control.Socket, fallback), nil
 	}
-	if m := socketAssignmentPattern.FindSubmatch(text); m != nil {
-		return string(m[1]), nil
+	for line := range bytes.Lines(NormalizeText(text)) {
+		// The pattern is slow, so it gets only the lines that may match.
+		if len(line) > maxExplainedLineSize || !bytes.Contains(line, []byte("socket")) {
+			continue
+		}
+		if m := socketAssignmentPattern.FindSubmatch(line); m != nil {
+			return string(m[1]), nil
+		}
 	}
 	return fallback, nil
 }
@@ -52,20 +75,31 @@ func ReadSocketPath(path, fallback string) (string, error) {
 // Parse is Load for a configuration in memory. Errors use name as the file's name.
 func Parse(name, text string, v any) error {
 	b := NormalizeText([]byte(text))
-	for n, line := range bytes.Split(b, []byte("\n")) {
-		if !utf8.Valid(line) {
-			return Invalidf("%s:%d: a character of this line is not UTF-8; save the file in that encoding", name, n+1)
+	if err := checkTOMLLimits(name, b); err != nil {
+		return err
+	}
+	n := 0
+	for line := range bytes.Lines(b) {
+		if n++; !utf8.Valid(line) {
+			return Invalidf("%s:%d: a character of this line is not UTF-8; save the file in that encoding", name, n)
 		}
 	}
-	if err := toml.NewDecoder(bytes.NewReader(b)).DisallowUnknownFields().Decode(v); err != nil {
-		return explainDecodeError(name, string(b), v, err)
+	keys := scanKeys(b, reflect.TypeOf(v))
+	if keys.distinctKeys > input.MaxDistinctKeys {
+		return Invalidf("%s has more than %s different keys; let services share their checks", name, input.FormatCount(input.MaxDistinctKeys))
 	}
-	var all map[string]any
-	if err := toml.Unmarshal(b, &all); err != nil {
-		return explainDecodeError(name, string(b), v, err)
+	for _, part := range [][]byte{keys.upToUnknownKey, b} {
+		part, err := keys.decode(part, v)
+		// The decoder gives no position for a value without quotes.
+		if value, is := errors.AsType[durationError](err); is && keys.badValueKey != "" {
+			return Invalidf("%s:%d: key %q: %s", name, lineAt(b, keys.badValueOffset), keys.badValueKey, printable.Shorten(value.Error()))
+		}
+		if err != nil {
+			return Invalidf("%s", printable.Shorten(explainDecodeError(name, string(part), v, err).Error()))
+		}
 	}
-	if one, other := findDuplicateKey(all); one != "" {
-		return Invalidf("%s: %q and %q are the same key; remove one", name, one, other)
+	if same := keys.sameKeys; same != nil {
+		return Invalidf("%s: %.100q and %.100q are the same key; remove one", name, same[0], same[1])
 	}
 	if key, n := findUnitlessDuration(reflect.ValueOf(v), ""); key != "" {
 		return Invalidf("%s: %s = %d has no unit; write \"%dms\" or \"%ds\"", locateAssignment(name, b, key, n), key, n, n, n)
@@ -100,16 +134,6 @@ func explainDecodeError(path, text string, v any, err error) error {
 			key += "." + strings.Join(open[1:], ".") // The decoder names only the outermost assignment.
 		}
 		return Invalidf("%s:%d:%d: key %q: %s", path, row, col, key, rewordTypeError(hint, key, v))
-	}
-	// The decoder gives no position for a value without quotes, so search for the line.
-	if value, is := errors.AsType[durationError](err); is {
-		lines := strings.Split(text, "\n")
-		for n, line := range lines {
-			if errors.Is(toml.Unmarshal([]byte(strings.Join(lines[:n+1], "\n")), v), value) {
-				key, _, _ := strings.Cut(line, "=")
-				return Invalidf("%s:%d: key %q: %v", path, n+1, strings.TrimSpace(key), value)
-			}
-		}
 	}
 	return Invalidf("%s: %s", path, strings.TrimPrefix(err.Error(), "toml: "))
 }

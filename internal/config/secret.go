@@ -1,9 +1,8 @@
 package config
 
 import (
+	"errors"
 	"fmt"
-	"io"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -11,7 +10,7 @@ import (
 	"syscall"
 	"unicode"
 
-	"github.com/pelletier/go-toml/v2"
+	"saru/internal/input"
 )
 
 // secretKeys are the keys of requests and commands, in all daemons.
@@ -32,43 +31,33 @@ var secretPattern = regexp.MustCompile(`(?im)` + strings.Join([]string{
 // leadingKeyPattern finds the last part of the key with which a statement begins.
 var leadingKeyPattern = regexp.MustCompile(`^\W*(?:[\w-]+\.)*([\w-]*)`)
 
-// maxStatementLines is how many lines mayHoldSecret goes back in search of the start of a TOML
-// statement. Each step parses the file again.
+// maxStatementLines is the length of the longest statement that mayHoldSecret examines.
 const maxStatementLines = 50
 
 // mayHoldSecret reports whether an error must not quote the last of the lines. That line may
 // continue a list or a string whose key stands above it. Only the value of a key that v has is
 // safe, because any other key may be a misspelt "password".
 func mayHoldSecret(lines []string, v any) bool {
-	for first := len(lines) - 1; first >= max(len(lines)-maxStatementLines, 0); first-- {
-		if line, _, _ := strings.Cut(lines[first], " #"); secretPattern.MatchString(line) {
-			return true
-		}
-		if toml.Unmarshal([]byte(strings.Join(lines[:first], "\n")), new(map[string]any)) == nil {
-			name := leadingKeyPattern.FindStringSubmatch(lines[first])[1]
-			return !slices.ContainsFunc(listKeys(reflect.TypeOf(v), "NAME"), func(key string) bool {
-				return strings.EqualFold(key[strings.LastIndexByte(key, '.')+1:], name)
-			})
-		}
+	statement := strings.Split(cutBeforeStatement(strings.Join(lines, "\n")), "\n")
+	if len(statement) > maxStatementLines || slices.ContainsFunc(statement, func(line string) bool {
+		line, _, _ = strings.Cut(line, " #")
+		return len(line) > maxExplainedLineSize || secretPattern.MatchString(line)
+	}) {
+		return true
 	}
-	return true
+	name := leadingKeyPattern.FindStringSubmatch(statement[0])[1]
+	return !slices.ContainsFunc(listKeys(reflect.TypeOf(v), "NAME"), func(key string) bool {
+		return strings.EqualFold(key[strings.LastIndexByte(key, '.')+1:], name)
+	})
 }
-
-const maxSecretFileSize = 64 << 10 // bytes
 
 // ReadSecret returns the one line of a file, without the blanks around it. An empty file
 // is an error, because editors and scripts empty a file before they write it.
 func ReadSecret(path string) (string, error) {
-	// O_NONBLOCK keeps a named pipe from blocking the open.
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return "", err
+	text, err := input.ReadFile(path, input.MaxSecretSize)
+	if errors.Is(err, input.ErrRefused) || errors.Is(err, syscall.EISDIR) {
+		return "", fmt.Errorf("%s is not a regular file of at most %s", path, input.FormatSize(input.MaxSecretSize))
 	}
-	defer file.Close()
-	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() || info.Size() > maxSecretFileSize {
-		return "", fmt.Errorf("%s is not a regular file of at most %d KiB", path, maxSecretFileSize>>10)
-	}
-	text, err := io.ReadAll(io.LimitReader(file, maxSecretFileSize))
 	if err != nil {
 		return "", err
 	}

@@ -24,11 +24,20 @@ var inlineTablePattern = regexp.MustCompile(`\{.*=`)
 // quoteChars are the characters that people and editors use as quotes.
 const quoteChars = "\"'`´“”„‟‘’‚‛«»‹›″′＂"
 
+// maxExplainedLineSize is the length of the longest line for which a corrected one is suggested.
+const maxExplainedLineSize = 2 << 10
+
+// plainSyntaxAdvice is the remedy for a line that an error does not quote.
+const plainSyntaxAdvice = "; put each text between two plain quotes, and check commas and braces"
+
 // syntaxHint explains why the last of the lines cannot be parsed and how to write it, or
 // returns "". Most such lines have missing or typographic quotes. inList is true if the line
 // continues a list. v is what the file is decoded into.
 func syntaxHint(lines []string, inList bool, v any) string {
 	line := lines[len(lines)-1]
+	if len(line) > maxExplainedLineSize {
+		return cmp.Or(describeLookalikeChar(line), "this line is not TOML") + plainSyntaxAdvice
+	}
 	if toml.Unmarshal([]byte(line), new(map[string]any)) == nil {
 		// The mistake is in an earlier line.
 		return ""
@@ -45,7 +54,7 @@ func syntaxHint(lines []string, inList bool, v any) string {
 	// The header of a section is never quoted below, and the decoder explains it better.
 	isHeader := strings.HasPrefix(line, "[")
 	if inlineTablePattern.MatchString(line) || !isHeader && mayHoldSecret(lines, v) {
-		return cmp.Or(why, "this line is not TOML") + "; put each text between two plain quotes, and check commas and braces"
+		return cmp.Or(why, "this line is not TOML") + plainSyntaxAdvice
 	}
 	m := assignmentPattern.FindStringSubmatch(line)
 	if m == nil {

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"saru/internal/input"
 	"saru/ipvs"
 )
 
@@ -91,11 +92,11 @@ func Write(path string, p Ports) error {
 // knows only the ports that IPVS shows, as it does with other health checkers than checkd.
 func Read(dir string) Ports {
 	all := Ports{}
-	// Glob fails only for an invalid pattern.
-	paths, _ := filepath.Glob(filepath.Join(dir, "*"+fileSuffix))
+	// Glob fails only for an invalid pattern, or for a directory that is not ours.
+	paths, _ := input.Glob(filepath.Join(dir, "*"+fileSuffix))
 	for _, path := range paths {
 		var items []servicePorts
-		if text, err := os.ReadFile(path); err != nil || json.Unmarshal(text, &items) != nil {
+		if text, err := input.ReadFile(path, input.MaxFileSize); err != nil || json.Unmarshal(text, &items) != nil {
 			continue
 		}
 		for _, it := range items {

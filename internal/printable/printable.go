@@ -55,6 +55,19 @@ func Escape[T string | []byte](text T) string {
 	return b.String()
 }
 
+// maxMessageSize is the length in bytes beyond which Shorten shortens a message.
+const maxMessageSize = 2000
+
+// Shorten cuts the middle out of a message that quotes a huge value. The start names the place,
+// and the end the remedy.
+func Shorten(message string) string {
+	if len(message) <= maxMessageSize {
+		return message
+	}
+	const kept = maxMessageSize / 8
+	return strings.ToValidUTF8(message[:kept]+" ... "+message[len(message)-kept:], "")
+}
+
 // maxListItems is the length beyond which Abbreviate shortens a list.
 const maxListItems = 16
 

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"syscall"
+
+	"saru/internal/input"
 )
 
 // shellPrefix returns the arguments that make /bin/sh start the program in the following ones,
@@ -51,14 +52,7 @@ func explainStartError(path string, err error) error {
 
 // readFirstLine returns the first line of a file, as far as the kernel reads it.
 func readFirstLine(path string) (line []byte, readable bool) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, false
-	}
-	defer file.Close()
-	line = make([]byte, 256)
-	// An empty file is a script too.
-	n, _ := file.Read(line)
-	line, _, _ = bytes.Cut(line[:n], []byte("\n"))
-	return line, true
+	line, err := input.ReadStart(path, 256)
+	line, _, _ = bytes.Cut(line, []byte("\n"))
+	return line, err == nil
 }

@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -8,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"saru/internal/input"
 )
 
 // LookupCredential looks up "user" or "user:group", each a name or a number. It returns nil
@@ -15,6 +18,10 @@ import (
 func LookupCredential(name string) (*syscall.Credential, error) {
 	if name == "" {
 		return nil, nil
+	}
+	// Package user would read them without a limit.
+	if err := cmp.Or(input.CheckFile("/etc/passwd", input.MaxFileSize), input.CheckFile("/etc/group", input.MaxFileSize)); err != nil {
+		return nil, err
 	}
 	name, group, _ := strings.Cut(name, ":")
 	u, err := user.Lookup(name)

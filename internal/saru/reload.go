@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -10,6 +11,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/eventlog"
+	"saru/internal/input"
 	"saru/internal/saru/settings"
 )
 
@@ -30,6 +32,7 @@ func (p *process) reloadOnSIGHUP(ctx context.Context, hangups <-chan os.Signal) 
 		case <-hangups:
 		}
 		cfg, err := settings.Read(p.ConfigPath)
+		err = cmp.Or(input.CheckReloadable(p.ConfigPath), err)
 		for _, sh := range p.shares {
 			sh.requestReload(reloadRequest{cfg, err})
 		}

@@ -8,12 +8,14 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"syscall"
 
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 const (
@@ -69,7 +71,10 @@ func LoadKeyring(path string) (*Keyring, error) {
 	if st, is := st.Sys().(*syscall.Stat_t); is && st.Uid != 0 && int(st.Uid) != os.Geteuid() {
 		return nil, config.Invalidf("key_file %q belongs to user %d, who can read and change it; run 'chown root %s'", path, st.Uid, path)
 	}
-	b, err := os.ReadFile(path)
+	b, err := input.ReadFile(path, input.MaxKeyFileSize)
+	if errors.Is(err, input.ErrRefused) {
+		return nil, config.Invalidf("key_file: %v; name the file that 'saru keygen' wrote", err)
+	}
 	if err != nil {
 		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it", path, unwrapPathError(err))
 	}

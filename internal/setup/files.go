@@ -14,10 +14,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pelletier/go-toml/v2"
-
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/config"
+	"saru/internal/input"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
 	mirror "saru/internal/syncd/settings"
@@ -63,7 +62,7 @@ func readFiles(dir string) (Files, error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if f[name], err = os.ReadFile(path); err != nil {
+		if f[name], err = input.ReadFile(path, input.MaxFileSize); err != nil {
 			return nil, err
 		}
 	}
@@ -193,9 +192,6 @@ func (f Files) publish(names []string, dir, stage string) error {
 	return nil
 }
 
-// maxExportSize has room for the largest checkd.toml, in base64.
-const maxExportSize = 64 << 20
-
 // Export writes the files in dir for Import. The key is among them.
 func Export(w io.Writer, dir string) error {
 	f, err := readFiles(dir)
@@ -213,9 +209,19 @@ func Export(w io.Writer, dir string) error {
 	return json.NewEncoder(w).Encode(f)
 }
 
+// maxExportColons leaves room for some text behind the output of Export, such as a prompt.
+const maxExportColons = 1000
+
 // Import reads the output of Export. It refuses one that was cut short.
 func Import(r io.Reader) (f Files, err error) {
-	err = json.NewDecoder(io.LimitReader(r, maxExportSize)).Decode(&f)
+	text, err := input.ReadAll(r, "the input", input.MaxExportSize)
+	if err != nil {
+		return nil, config.Invalidf("%w; give it the output of 'saru init --export'", err)
+	}
+	// Decoding a great many names would take too much memory. Base64 has no colon.
+	if bytes.Count(text, []byte(":")) <= maxExportColons {
+		err = json.NewDecoder(bytes.NewReader(text)).Decode(&f)
+	}
 	if err != nil || !f.hasRequiredFiles() || len(f) != len(f.Names()) {
 		return nil, config.Invalidf("the input is not the whole output of 'saru init --export'")
 	}
@@ -230,7 +236,7 @@ func isDirectorSpecific(text []byte) bool {
 		Cluster, Sync struct{ Node, Bind, Listen string }
 	}
 	// The importing director reports syntax errors.
-	_ = toml.Unmarshal(config.NormalizeText(text), &f)
+	config.Peek(text, &f)
 	c := f.Cluster
 	return f.Sync.Node+c.Node+c.Listen != "" || c.Bind != "" && c.Bind != settings.BindAuto
 }

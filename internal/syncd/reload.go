@@ -1,10 +1,12 @@
 package syncd
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"reflect"
 
+	"saru/internal/input"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/settings"
 	"saru/internal/task"
@@ -40,7 +42,7 @@ func (r *reloader) String() string { return "reload" }
 // reload reads and applies the configuration. An invalid one changes nothing.
 func (r *reloader) reload() {
 	s, err := settings.Load(r.ConfigPath)
-	if err != nil {
+	if err = cmp.Or(input.CheckReloadable(r.ConfigPath), err); err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
 		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
 		return

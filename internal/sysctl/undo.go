@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"saru/internal/input"
 )
 
 // An UndoFile is the path of a file that lists the original values of kernel settings.
@@ -29,9 +31,12 @@ func (e *CorruptUndoFileError) Unwrap() error { return e.Err }
 // parse must reject keys that the caller never changes, because the caller will write the
 // loaded values to those keys.
 func LoadUndoFile[T any](f UndoFile, parse func([]byte) (T, error)) (list T, found bool, err error) {
-	b, err := os.ReadFile(string(f))
+	b, err := input.ReadFile(string(f), input.MaxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return list, false, nil
+	}
+	if errors.Is(err, input.ErrRefused) {
+		return list, false, &CorruptUndoFileError{err}
 	}
 	if err != nil {
 		return list, false, err

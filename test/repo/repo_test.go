@@ -63,11 +63,12 @@ func TestEveryPackageHasAComment(t *testing.T) {
 // final slash stands for all packages below it. Imports point one way, and a domain package
 // imports another only if its subject requires that.
 var allowedImports = map[string][]string{
-	"internal/config":  {"internal/limit"},
+	"internal/config":  {"internal/input", "internal/limit", "internal/printable"},
+	"internal/input":   {},
 	"internal/control": {"internal/config", "internal/web"},
 	"internal/limit":   {"internal/task"},
 	"internal/sock":    {},
-	"internal/seal":    {"internal/config", "internal/limit"},
+	"internal/seal":    {"internal/config", "internal/input", "internal/limit"},
 	"internal/task":    {},
 	"internal/web":     {"internal/limit"},
 	"health":           {"health", "health/", "internal/"},

@@ -74,7 +74,7 @@ func TestErrorsNameLineAndCause(t *testing.T) {
 		{"checktimeout=0|quiescent=maybe", "f:1: checktimeout=0: use a number from 1 to 2147483647\nf:2: quiescent=maybe"},
 
 		{block + "lb_kind FNAT|}|}", "f:3: lb_kind FNAT"},
-		{block + "~SEQ(i,1,2) x|}|}", "f:3: ~SEQ"},
+		{block + "~SEQ(i,1,0,2) x|}|}", "f:3: ~SEQ"},
 		{block + "$A=${A}${A}|$A", "f:4: includes or parameters expand too far"},
 		{"include f|include f", "f:1: includes or parameters expand too far"},
 		{block + "\x1b[1mweight 2|}|}", "contains a control character"},

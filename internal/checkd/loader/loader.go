@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,6 +15,7 @@ import (
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 // A Loader reads configurations. All its I/O goes through Files and Resolver, except
@@ -81,6 +80,9 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 		ldirectord.Read(f, other, text, &report)
 		r.LdirectordPath, f.LdirectordPath = other, ""
 	}
+	if report.HasExceededLimit() {
+		return nil, report.Err()
+	}
 	if r.Settings, err = f.Build(ctx, l.Resolver, &report); err != nil {
 		return nil, err
 	}
@@ -115,27 +117,20 @@ func (l *Loader) parse(name, format string, text []byte, report *settings.Report
 	return f, nil
 }
 
-const maxFileSize = 32 << 20
-
 // OSFiles is the machine's file system.
 type OSFiles struct{}
 
-// ReadFile reads a file of at most 32 MiB.
+// ReadFile reads a configuration within the limits of package input.
 func (OSFiles) ReadFile(name string) ([]byte, error) {
-	f, err := os.Open(name)
+	text, err := input.ReadFile(name, input.MaxFileSize)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
-	if len(text) > maxFileSize {
-		return nil, fmt.Errorf("%s is larger than %d MiB", name, maxFileSize>>20)
-	}
-	return text, err
+	return text, input.CheckLines(name, config.NormalizeText(text))
 }
 
-// Glob is filepath.Glob.
-func (OSFiles) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
+// Glob is input.Glob.
+func (OSFiles) Glob(pattern string) ([]string, error) { return input.Glob(pattern) }
 
 // The formats.
 const (
@@ -163,8 +158,11 @@ func detectFormat(name string, text []byte) string {
 		return FormatTOML
 	}
 	for _, line := range settings.Lines(name, text) {
+		if line = strings.TrimLeftFunc(line, settings.IsBlank); len(line) < len("watch") || line[0] == '#' {
+			continue
+		}
 		for _, s := range formatSignatures {
-			if s.line.MatchString(strings.TrimLeftFunc(line, settings.IsBlank)) {
+			if s.line.MatchString(line) {
 				return s.format
 			}
 		}

@@ -43,6 +43,9 @@ type AlertRule struct {
 }
 
 func (b *builder) addAlert(f *Alert, services []health.ServiceID) {
+	if !b.CountValues(f.Start, len(f.Recipients)) {
+		return
+	}
 	a := AlertRule{
 		Recipients: f.Recipients, ConfigFile: f.Start.File, User: f.User, Events: f.Events, Services: services, MaxAlertsPerOutage: int(f.MaxAlertsPerOutage),
 		CallingConvention: b.validateChoice(&f.SectionOrigin, "convention", f.CallingConvention, health.Mon, health.Ldirectord, health.Keepalived),

@@ -94,7 +94,9 @@ func (f *File) Build(ctx context.Context, resolver Resolver, r *Report) (*Settin
 		b.checks[name] = b.buildCheck(name, f.Checks[name])
 	}
 	for _, s := range f.Services {
-		b.addServices(s)
+		if b.addServices(s); b.HasExceededLimit() {
+			return nil, r.Err()
+		}
 	}
 	for _, a := range f.Alerts {
 		b.addAlert(a, nil)
@@ -172,7 +174,7 @@ func (b *builder) reportIfError(at FileLine, err error) bool {
 // reserveEntries counts n more entries, and reports whether they are within the limit.
 func (b *builder) reserveEntries(at FileLine, n int) bool {
 	if b.entryCount += n; b.entryCount > maxConfigEntries {
-		b.Errorf(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxConfigEntries)
+		b.RefuseAtLimit(at, "the configuration has more than %d services, servers and checks of servers; use fewer checks, or divide the services among directors", maxConfigEntries)
 	}
 	return b.entryCount <= maxConfigEntries
 }

@@ -169,23 +169,26 @@ func (b *builder) collectDNSNames(f *File) *Settings {
 		return s
 	}
 	b.poolsByName = map[names.Query][]*dnsPool{}
+	var placeholdersAndNames []string
 	for i := range s.Services {
 		for _, p := range b.dnsPoolsByService[s.Services[i].ID] {
 			if b.poolsByName[p.query] == nil {
 				s.DNSQueries = append(s.DNSQueries, p.query)
 			}
 			b.poolsByName[p.query] = append(b.poolsByName[p.query], p)
-			b.errors.replace(p.placeholderAddr.String(), p.query.Name)
+			placeholdersAndNames = append(placeholdersAndNames, p.placeholderAddr.String(), p.query.Name)
 		}
 	}
+	b.errors.replace(strings.NewReplacer(placeholdersAndNames...))
 	s.builder = b
 	return s
 }
 
-// replace rewrites a word in all messages.
-func (n messageSet) replace(word, by string) {
+// replace rewrites words in all messages.
+func (s *messageSet) replace(words *strings.Replacer) {
+	n := s.placesByText
 	for _, text := range slices.Collect(maps.Keys(n)) {
-		if changed := strings.ReplaceAll(text, word, by); changed != text {
+		if changed := words.Replace(text); changed != text {
 			n[changed] = append(n[changed], n[text]...)
 			delete(n, text)
 		}

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"crypto/sha256"
 	"strconv"
 	"time"
 
@@ -34,8 +35,8 @@ type File struct {
 	// conversion loses.
 	ReplacesVRRP bool `toml:"-"`
 
-	// checkNameByContent has the names of the added checks by their content.
-	checkNameByContent map[string]string
+	// checkNameByDigest has the names of the added checks by the hash of their content.
+	checkNameByDigest map[[sha256.Size]byte]string
 }
 
 // Cluster names the directors that share the checks. Without peers checkd is alone.

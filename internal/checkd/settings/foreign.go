@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"iter"
@@ -44,21 +45,22 @@ func (r *Report) ToUTF8(at FileLine, value string) string {
 func (f *File) AddCheck(c *Check) string {
 	// Marshal cannot fail, because a Check holds only strings and numbers.
 	content, _ := json.Marshal(c)
-	if name, ok := f.checkNameByContent[string(content)]; ok {
+	digest := sha256.Sum256(content)
+	if name, ok := f.checkNameByDigest[digest]; ok {
 		return name
 	}
 	if f.Checks == nil {
 		f.Checks = map[string]*Check{}
 	}
-	if f.checkNameByContent == nil {
-		f.checkNameByContent = map[string]string{}
+	if f.checkNameByDigest == nil {
+		f.checkNameByDigest = map[[sha256.Size]byte]string{}
 	}
 	kinds, _ := c.protocols()
 	var name string
 	for n := len(f.Checks) + 1; name == "" || f.Checks[name] != nil; n++ {
 		name = fmt.Sprintf("%s-%d", strings.Join(kinds, "-"), n)
 	}
-	f.Checks[name], f.checkNameByContent[string(content)] = c, name
+	f.Checks[name], f.checkNameByDigest[digest] = c, name
 	return name
 }
 

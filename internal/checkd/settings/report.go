@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"saru/internal/config"
+	"saru/internal/input"
 	"saru/internal/printable"
 )
 
@@ -48,7 +49,40 @@ func (o *SectionOrigin) elementLine(key string, i int) FileLine {
 }
 
 // A Report collects the errors and remarks on a configuration. The zero value is ready.
-type Report struct{ errors, remarks messageSet }
+type Report struct {
+	errors, remarks messageSet
+	// limitError is the message about the first limit that was exceeded, or "".
+	limitError       string
+	sections, values int
+}
+
+// RefuseAtLimit records that a limit is exceeded. Err then returns only this error, because the
+// others may come from reading only a part of the file.
+func (r *Report) RefuseAtLimit(at FileLine, format string, args ...any) {
+	if r.Errorf(at, format, args...); r.limitError == "" {
+		r.limitError = printable.Line(printable.Shorten(fmt.Sprintf("%v: %s", at, fmt.Sprintf(format, args...))), '?')
+	}
+}
+
+// HasExceededLimit reports whether a reader must stop.
+func (r *Report) HasExceededLimit() bool { return r.limitError != "" }
+
+// CountSection counts a service or a similar section, and reports whether reading may go on.
+func (r *Report) CountSection(at FileLine) bool {
+	if r.sections++; r.sections > input.MaxSections {
+		r.RefuseAtLimit(at, "the file has more than %s sections; use ranges, or divide the services among directors", input.FormatCount(input.MaxSections))
+	}
+	return !r.HasExceededLimit()
+}
+
+// CountValues counts the values that one use of a group or a list stands for, and reports whether
+// reading may go on.
+func (r *Report) CountValues(at FileLine, n int) bool {
+	if r.values += n; r.values > input.MaxValues {
+		r.RefuseAtLimit(at, "groups and lists stand for more than %s values in all; use smaller ones", input.FormatCount(input.MaxValues))
+	}
+	return !r.HasExceededLimit()
+}
 
 // Errorf records a reason to refuse the configuration.
 func (r *Report) Errorf(at FileLine, format string, args ...any) {
@@ -61,33 +95,55 @@ func (r *Report) Remarkf(at FileLine, format string, args ...any) {
 }
 
 // Remarks returns the remarks in the order of the file, one line each.
-func (r *Report) Remarks() []string { return r.remarks.lines() }
+func (r *Report) Remarks() []string {
+	lines := r.remarks.lines()
+	if r.remarks.omitted > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more remarks", r.remarks.omitted))
+	}
+	return lines
+}
 
 // Err returns the first errors as bad input, one line each, or nil.
 func (r *Report) Err() error {
+	if r.HasExceededLimit() {
+		return config.Invalidf("%s", r.limitError)
+	}
 	const most = 20
 	lines := r.errors.lines()
 	if len(lines) == 0 {
 		return nil
 	}
 	if len(lines) > most {
-		lines = append(lines[:most], fmt.Sprintf("and %d more errors", len(lines)-most))
+		lines = append(lines[:most], fmt.Sprintf("and %d more errors", len(lines)-most+r.errors.omitted))
 	}
 	return config.Invalidf("%s", strings.Join(lines, "\n"))
 }
 
 // A messageSet has the places of each message. Generated files repeat a mistake hundreds of
 // times.
-type messageSet map[string][]FileLine
-
-func (n *messageSet) add(at FileLine, text string) {
-	if *n == nil {
-		*n = messageSet{}
-	}
-	(*n)[text] = append((*n)[text], at)
+type messageSet struct {
+	placesByText map[string][]FileLine
+	// omitted counts the messages that came after maxMessages different ones.
+	omitted int
 }
 
-func (n messageSet) lines() []string {
+const maxMessages = 100_000
+
+func (s *messageSet) add(at FileLine, text string) {
+	if s.placesByText == nil {
+		s.placesByText = map[string][]FileLine{}
+	}
+	text = printable.Shorten(text)
+	switch places := s.placesByText[text]; {
+	case places == nil && len(s.placesByText) == maxMessages:
+		s.omitted++
+	case places == nil || places[len(places)-1] != at:
+		s.placesByText[text] = append(places, at)
+	}
+}
+
+func (s *messageSet) lines() []string {
+	n := s.placesByText
 	order := func(a, b FileLine) int { return cmp.Or(cmp.Compare(a.File, b.File), a.Line-b.Line) }
 	var lines []string
 	for text, places := range n {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pelletier/go-toml/v2"
-
 	"saru/internal/config"
 	"saru/partition/nft"
 )
@@ -160,20 +158,17 @@ type multiShareFile struct {
 // does not exist.
 func readFile(path string) (File, error) {
 	f := DefaultFile()
-	text, err := os.ReadFile(path)
+	text, err := config.ReadFile(path)
 	if path == DefaultPath && errors.Is(err, os.ErrNotExist) {
 		return f, nil
+	} else if err != nil {
+		return f, err
 	}
-	var kind struct{ Share any }
-	if err != nil || toml.Unmarshal(config.NormalizeText(text), &kind) != nil {
-		// config.Load fails on this file too, and has the better error message.
-		return f, config.Load(path, &f)
-	}
-	if _, many := kind.Share.([]any); !many {
-		return f, config.Load(path, &f)
+	if !config.HasArray(text, "share") {
+		return f, config.Parse(path, string(text), &f)
 	}
 	m := multiShareFile{Cluster: f.Cluster, Timing: f.Timing, Control: f.Control, Notify: f.Notify}
-	if err := config.Load(path, &m); err != nil {
+	if err := config.Parse(path, string(text), &m); err != nil {
 		return f, err
 	}
 	if len(m.Share) == 0 {

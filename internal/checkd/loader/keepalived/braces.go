@@ -26,7 +26,7 @@ func parseFile(name string, text []byte, id string, files Files, report *setting
 		t := &treeBuilder{Report: report, openBlock: root}
 		t.followsKeepalived = followsKeepalived
 		p := preprocessor{treeBuilder: t, configID: id, files: files, parameters: map[string]string{"_INSTANCE": id}}
-		if p.processFile(name, text, 0); p.hasExceededLimits {
+		if p.processFile(name, text, 0); p.HasExceededLimit() {
 			break
 		}
 		if !followsKeepalived && (t.isUnbalanced || t.openBlock != root) {
@@ -55,7 +55,7 @@ type braceState struct {
 
 func (t *treeBuilder) readLine(at settings.FileLine, words []word) {
 	switch {
-	case len(words) == 0:
+	case len(words) == 0 || !t.countWords(at, len(words)):
 	case t.followsKeepalived:
 		t.addLineAsKeepalived(at, joinTouchingBraces(words))
 	default:

@@ -1,49 +1,42 @@
 package keepalived
 
 import (
-	"errors"
-	"io/fs"
+	"bytes"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
 	"saru/internal/checkd/settings"
+	"saru/internal/config"
+	"saru/internal/input"
 )
 
-// Files gives access to included files.
-type Files interface {
-	ReadFile(name string) ([]byte, error)
-	Glob(pattern string) ([]string, error)
-}
+var continuedDefinitionPattern = regexp.MustCompile(`^(@\S+\s+)?\$\w+=.*\\$`)
 
-// These limit includes and parameters, which may refer to themselves.
-const (
-	maxNestingDepth = 32
-	// maxLineBytes bounds the bytes of a line after substitution.
-	maxLineBytes = 64 << 10
-	// maxExpandedBytes bounds the bytes of all expansions together.
-	maxExpandedBytes = 64 << 20
-)
-
-var (
-	definitionPattern          = regexp.MustCompile(`(?s)^\$([A-Za-z_]\w*)=(.*)`)
-	continuedDefinitionPattern = regexp.MustCompile(`^(@\S+\s+)?\$\w+=.*\\$`)
-	parameterPattern           = regexp.MustCompile(`\$\{\w+\}|\$\w+(\s|$)`)
-	includeKeywords            = []string{"include", "includer", "includem", "includew", "includeb", "includea"}
-)
-
-// A preprocessor resolves conditions, parameters and includes, and feeds a tree.
+// A preprocessor resolves conditions, parameters and includes, and feeds a tree. Includes and
+// parameters may refer to themselves, so it counts all that it processes.
 type preprocessor struct {
 	*treeBuilder
-	configID          string
-	files             Files
-	parameters        map[string]string
-	expandedBytes     int
-	hasExceededLimits bool
+	includeCache
+	configID   string
+	files      Files
+	parameters map[string]string
+	// directoryByFile has the values of ${_PWD}.
+	directoryByFile map[string]string
+
+	byteCount, lineCount, includeCount, repetitionCount int
 }
 
 func (p *preprocessor) processFile(name string, text []byte, depth int) {
+	p.processText(settings.FileLine{File: name}, name, config.NormalizeText(text), depth)
+}
+
+// processText processes the content of a file that the line from includes.
+func (p *preprocessor) processText(from settings.FileLine, name string, text []byte, depth int) {
+	if !p.countBytes(from, len(text)) || !p.countLines(from, bytes.Count(text, []byte("\n"))) {
+		return
+	}
 	// pending has the lines of a continued definition so far.
 	var pending []string
 	var start settings.FileLine
@@ -58,7 +51,12 @@ func (p *preprocessor) processFile(name string, text []byte, depth int) {
 			pending = append(pending, strings.TrimSpace(head))
 			continue
 		}
-		p.processLine(start, strings.Join(append(pending, line), "\n"), depth)
+		if pending != nil {
+			line = strings.Join(append(pending, line), "\n")
+		}
+		if p.processLine(start, line, depth); p.HasExceededLimit() {
+			return
+		}
 		pending = nil
 	}
 	if pending != nil {
@@ -66,23 +64,34 @@ func (p *preprocessor) processFile(name string, text []byte, depth int) {
 	}
 }
 
-// countExpandedBytes counts some expanded bytes, and reports whether the limits are kept.
-func (p *preprocessor) countExpandedBytes(at settings.FileLine, depth, size int) bool {
-	if p.expandedBytes += size; depth > maxNestingDepth || p.expandedBytes > maxExpandedBytes {
-		p.reportExceededLimits(at)
+// countBytes, countLines and checkDepth report whether all limits are still kept.
+func (p *preprocessor) countBytes(at settings.FileLine, n int) bool {
+	if p.byteCount += n; p.byteCount > input.MaxExpandedSize {
+		p.refuseExpansion(at, input.FormatSize(input.MaxExpandedSize))
 	}
-	return !p.hasExceededLimits
+	return !p.HasExceededLimit()
 }
 
-func (p *preprocessor) reportExceededLimits(at settings.FileLine) {
-	if !p.hasExceededLimits {
-		p.Errorf(at, "includes or parameters expand too far; one of them may refer to itself")
+func (p *preprocessor) countLines(at settings.FileLine, n int) bool {
+	if p.lineCount += n; p.lineCount > input.MaxLines {
+		p.refuseExpansion(at, input.FormatCount(input.MaxLines)+" lines")
 	}
-	p.hasExceededLimits = true
+	return !p.HasExceededLimit()
+}
+
+func (p *preprocessor) checkDepth(at settings.FileLine, depth int) bool {
+	if depth > input.MaxDepth {
+		p.refuseExpansion(at, input.FormatCount(input.MaxDepth)+" levels")
+	}
+	return !p.HasExceededLimit()
+}
+
+func (p *preprocessor) refuseExpansion(at settings.FileLine, limit string) {
+	p.RefuseAtLimit(at, "includes or parameters expand too far, to more than %s; one of them may refer to itself", limit)
 }
 
 func (p *preprocessor) processLine(at settings.FileLine, line string, depth int) {
-	if line = strings.TrimSpace(line); !p.countExpandedBytes(at, depth, len(line)+1) || line == "" {
+	if line = strings.TrimSpace(line); !p.checkDepth(at, depth) || line == "" {
 		return
 	}
 	if line[0] == '@' {
@@ -95,21 +104,21 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 		}
 		return
 	}
-	if m := definitionPattern.FindStringSubmatch(line); m != nil {
-		p.parameters[m[1]] = m[2]
+	if name, value, is := cutDefinition(line); is {
+		p.parameters[name] = value
+		return
+	}
+	if line[0] == '~' {
+		p.repeatLine(at, line, depth)
 		return
 	}
 	if replaced := p.substituteParameters(at, line); replaced != line {
-		if len(replaced) > maxLineBytes {
-			p.reportExceededLimits(at)
+		if !p.countLines(at, 1+strings.Count(replaced, "\n")) {
+			return
 		}
 		for part := range strings.SplitSeq(replaced, "\n") {
 			p.processLine(at, part, depth+1)
 		}
-		return
-	}
-	if line[0] == '~' {
-		p.Errorf(at, "~SEQ and ~LST are not supported; write the lines out")
 		return
 	}
 	p.currentLine = strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!")
@@ -125,50 +134,79 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 	}
 }
 
+// cutName splits the letters, digits and underscores off the start of text.
+func cutName(text string) (name, rest string) {
+	rest = strings.TrimLeftFunc(text, func(c rune) bool {
+		return c == '_' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	})
+	return text[:len(text)-len(rest)], rest
+}
+
+// cutDefinition splits "$NAME=value".
+func cutDefinition(line string) (name, value string, ok bool) {
+	if line[0] != '$' {
+		return "", "", false
+	}
+	name, value = cutName(line[1:])
+	value, ok = strings.CutPrefix(value, "=")
+	return name, value, ok && name != "" && name[0] > '9'
+}
+
+// cutReference splits what follows a "$" if it is "{NAME}", or NAME at the end of a word.
+func cutReference(text string) (name, rest string, ok bool) {
+	if inner, is := strings.CutPrefix(text, "{"); is {
+		name, rest = cutName(inner)
+		rest, ok = strings.CutPrefix(rest, "}")
+		return name, rest, ok
+	}
+	name, rest = cutName(text)
+	return name, rest, rest == "" || strings.IndexByte(" \t\n\f\r", rest[0]) >= 0
+}
+
 // substituteParameters replaces the defined parameters of a line once.
 func (p *preprocessor) substituteParameters(at settings.FileLine, line string) string {
 	if !strings.Contains(line, "$") {
 		return line
 	}
-	p.parameters["_PWD"], _ = filepath.Abs(filepath.Dir(at.File))
-	return parameterPattern.ReplaceAllStringFunc(line, func(match string) string {
-		name := strings.TrimSpace(match)
-		value, defined := p.parameters[strings.Trim(name, "${}")]
-		if !defined || !p.countExpandedBytes(at, 0, len(value)) {
-			return match
+	var b strings.Builder
+	for rest, more := line, true; more; {
+		var plain string
+		plain, rest, more = strings.Cut(rest, "$")
+		b.WriteString(plain)
+		name, after, isReference := cutReference(rest)
+		if value, defined := p.lookupParameter(at, name); more && isReference && defined {
+			b.WriteString(value)
+			rest = after
+		} else if more {
+			b.WriteByte('$')
 		}
-		return value + match[len(name):]
-	})
+		if b.Len() > input.MaxLineSize {
+			p.refuseExpansion(at, input.FormatSize(input.MaxLineSize)+" in one line")
+			return ""
+		}
+	}
+	p.countBytes(at, b.Len())
+	return b.String()
 }
 
-func (p *preprocessor) include(at settings.FileLine, keyword, pattern string, depth int) {
-	if strings.Contains(pattern, "{") {
-		p.Errorf(at, "include %s: braces are not supported; write one include for each alternative", pattern)
-		return
+// substituteFully also replaces the parameters within the values of parameters.
+func (p *preprocessor) substituteFully(at settings.FileLine, text string) string {
+	for depth, before := 0, ""; text != before && p.checkDepth(at, depth); depth++ {
+		before, text = text, p.substituteParameters(at, text)
 	}
-	if !filepath.IsAbs(pattern) {
-		pattern = filepath.Join(filepath.Dir(at.File), pattern)
+	return text
+}
+
+func (p *preprocessor) lookupParameter(at settings.FileLine, name string) (value string, defined bool) {
+	if name != "_PWD" {
+		value, defined = p.parameters[name]
+		return value, defined && name != ""
 	}
-	names := []string{pattern}
-	if strings.ContainsAny(pattern, "*?[") {
-		var err error
-		if names, err = p.files.Glob(pattern); err != nil {
-			p.Errorf(at, "include %s: %v", pattern, err)
+	if p.directoryByFile[at.File] == "" {
+		if p.directoryByFile == nil {
+			p.directoryByFile = map[string]string{}
 		}
-		// As in glob(3), a wildcard does not match a hidden file.
-		names = slices.DeleteFunc(names, func(name string) bool { return filepath.Base(name)[0] == '.' && filepath.Base(pattern)[0] != '.' })
-		if len(names) == 0 {
-			p.Remarkf(at, "include %s matches no file", pattern)
-		}
+		p.directoryByFile[at.File], _ = filepath.Abs(filepath.Dir(at.File))
 	}
-	for _, name := range names {
-		if text, err := p.files.ReadFile(name); errors.Is(err, fs.ErrNotExist) && keyword == "include" {
-			// Only the keyword's other forms make keepalived insist on the file.
-			p.Remarkf(at, "include %s matches no file", pattern)
-		} else if err != nil {
-			p.Errorf(at, "include: %v", err)
-		} else if p.countExpandedBytes(at, depth, len(text)) {
-			p.processFile(name, text, depth)
-		}
-	}
+	return p.directoryByFile[at.File], true
 }

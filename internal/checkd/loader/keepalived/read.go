@@ -37,6 +37,9 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 		r.readMail()
 	}
 	for _, n := range services {
+		if !r.CountSection(n.at) {
+			return
+		}
 		r.readService(n)
 	}
 	r.remarkOnKeywords(root)

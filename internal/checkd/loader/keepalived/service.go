@@ -90,6 +90,9 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 			r.Remarkf(n.at, "virtual_server_group %q is missing or empty, so this virtual_server is left out, as in keepalived", n.arg(1))
 			return nil
 		}
+		if !r.CountValues(n.at, len(group.children)) {
+			return nil
+		}
 		group.isUsed, members = true, group.children
 	}
 	for _, m := range members {

@@ -2,8 +2,10 @@ package keepalived
 
 import (
 	"slices"
+	"strings"
 
 	"saru/internal/checkd/settings"
+	"saru/internal/input"
 )
 
 // A statement is a statement with its block. A nil node stands for a missing statement.
@@ -13,10 +15,15 @@ type statement struct {
 	args []string
 	// line is the whole line, for the statements that keepalived splits in another way.
 	line     string
-	hasBlock bool
 	parent   *statement
 	children []*statement
+	hasBlock bool
 	isUsed   bool
+	// depth is the number of enclosing blocks.
+	depth uint8
+	// lastChildByNames keeps the results of lastChild for a large block, in which each child may
+	// look for an inherited statement.
+	lastChildByNames map[string]*statement
 }
 
 // childrenNamed returns the children with one of the names, and marks them as used.
@@ -34,6 +41,23 @@ func (n *statement) childrenNamed(names ...string) (found []*statement) {
 
 // lastChild returns the last child with one of the names.
 func (n *statement) lastChild(names ...string) *statement {
+	const smallBlock = 32
+	if n == nil || len(n.children) <= smallBlock {
+		return n.searchLastChild(names)
+	}
+	key := strings.Join(names, " ")
+	last, known := n.lastChildByNames[key]
+	if !known {
+		if n.lastChildByNames == nil {
+			n.lastChildByNames = map[string]*statement{}
+		}
+		last = n.searchLastChild(names)
+		n.lastChildByNames[key] = last
+	}
+	return last
+}
+
+func (n *statement) searchLastChild(names []string) *statement {
 	if found := n.childrenNamed(names...); len(found) > 0 {
 		return found[len(found)-1]
 	}
@@ -77,7 +101,16 @@ type treeBuilder struct {
 	openBlock *statement
 	// currentLine is the line whose words are being added.
 	currentLine string
+	wordCount   int
 	braceState
+}
+
+// countWords reports whether all limits are still kept with n more words.
+func (t *treeBuilder) countWords(at settings.FileLine, n int) bool {
+	if t.wordCount += n; t.wordCount > input.MaxWords {
+		t.RefuseAtLimit(at, "the configuration has more than %s words; use groups, or divide the services among directors", input.FormatCount(input.MaxWords))
+	}
+	return !t.HasExceededLimit()
 }
 
 func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
@@ -86,13 +119,19 @@ func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
 		switch siblings := t.openBlock.children; {
 		case w == word{text: "{"} && len(siblings) > 0 && !siblings[len(siblings)-1].hasBlock:
 			t.openBlock, current = siblings[len(siblings)-1], nil
-			t.openBlock.hasBlock = true
+			if t.openBlock.hasBlock = true; t.openBlock.depth >= input.MaxDepth {
+				t.RefuseAtLimit(at, `blocks are nested more than %d deep; a "}" may be missing above`, input.MaxDepth)
+				return
+			}
 		case w == word{text: "}"} && t.openBlock.parent != nil:
 			t.openBlock, current = t.openBlock.parent, nil
 		case w == word{text: "{"}, w == word{text: "}"}:
 			t.isUnbalanced = true
 		case current == nil:
 			current = &statement{at: at, name: w.text, line: t.currentLine, parent: t.openBlock}
+			if t.openBlock.parent != nil {
+				current.depth = t.openBlock.depth + 1
+			}
 			t.openBlock.children = append(siblings, current)
 		default:
 			current.args = append(current.args, w.text)

@@ -58,6 +58,10 @@ func (r *reader) splitIntoSections(name string, text []byte) {
 		switch indented := trimmed != line; {
 		case !ok:
 		case d.name == "virtual" || d.name == "virtual6":
+			if !r.CountSection(at) {
+				r.virtuals = nil
+				return
+			}
 			open = &virtualSection{virtualDirective: d, directives: section{}}
 			r.virtuals = append(r.virtuals, open)
 		case slices.Contains(globalDirectives, d.name), slices.Contains(globalOrVirtualDirectives, d.name) && (open == nil || !indented):

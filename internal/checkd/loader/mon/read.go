@@ -31,6 +31,9 @@ func Read(f *settings.File, name string, text []byte, report *settings.Report) {
 		servicesByKey: map[virtualKey]*settings.Service{}, realServersByKey: map[realServerKey]*realServer{},
 	}
 	for _, s := range r.parseSections(r.logicalLines(name, text)) {
+		if !r.CountValues(s.at, len(r.hostsByGroup[s.hostGroup])) {
+			return
+		}
 		r.readService(s)
 	}
 	for _, m := range r.realServersInOrder {
@@ -81,13 +84,15 @@ func (r *reader) readMonitor(s *service) monitor {
 		// A watch without a group names a host.
 		m.hosts = []string{s.hostGroup}
 	}
+	isExcluded := map[string]bool{}
 	for _, l := range s.lines {
 		switch l.keyword {
 		case "interval":
 			m.interval = r.readDuration(l)
 		case "exclude_hosts":
-			excluded := strings.Fields(l.text)
-			m.hosts = slices.DeleteFunc(m.hosts, func(host string) bool { return slices.Contains(excluded, host) })
+			for host := range strings.FieldsSeq(l.text) {
+				isExcluded[host] = true
+			}
 		case "monitor":
 			text, withoutHosts := strings.CutSuffix(l.text, ";;")
 			m.at, m.program = l.at, &health.Program{Run: r.absoluteCommand("mondir", strings.TrimSpace(text)), Env: s.env}
@@ -98,6 +103,7 @@ func (r *reader) readMonitor(s *service) monitor {
 			r.remarkIgnored(l)
 		}
 	}
+	m.hosts = slices.DeleteFunc(m.hosts, func(host string) bool { return isExcluded[host] })
 	return m
 }
 
@@ -105,12 +111,13 @@ func (r *reader) readService(s *service) {
 	m := r.readMonitor(s)
 	var members []*realServer
 	var alerts []settings.Alert
+	isMember := map[*realServer]bool{}
 	for _, b := range s.periods {
 		p := r.readPeriod(b, m.interval)
 		alerts = append(alerts, p.alerts...)
 		for _, call := range p.lvsAlertCalls {
-			if member := r.realServerForCall(call); member != nil && !slices.Contains(members, member) {
-				members = append(members, member)
+			if member := r.realServerForCall(call); member != nil && !isMember[member] {
+				members, isMember[member] = append(members, member), true
 				member.Checks = append(member.Checks, r.addChecks(s, m, member.Address, p.failuresBeforeAlert)...)
 			}
 		}
@@ -124,7 +131,7 @@ func (r *reader) readService(s *service) {
 	alerted := map[string]bool{}
 	for _, member := range members {
 		host, _, _ := settings.SplitPort(member.Address)
-		if alerted[host] {
+		if alerted[host] || !r.CountValues(s.at, len(alerts)) {
 			continue
 		}
 		alerted[host] = true
@@ -149,6 +156,9 @@ func (r *reader) addChecks(s *service, m monitor, server string, fall int) (name
 		if addresses = []string{""}; len(m.hosts) > 1 {
 			r.Remarkf(s.at, "each real server follows its own check; in mon any host of %s takes all of them out", s.hostGroup)
 		}
+	}
+	if !r.CountValues(s.at, len(addresses)*(1+len(s.env))) {
+		return nil
 	}
 	for _, address := range addresses {
 		c := &settings.Check{SectionOrigin: settings.SectionOrigin{Start: m.at}, Program: m.program, Address: address}

@@ -38,6 +38,7 @@ var (
 		redistribute trapduration traptimeout unack_summary`)
 	periodKeywords = strings.Fields(`alert upalert startupalert ackalert disablealert alertevery alertafter
 		upalertafter alerts_dont_count numalerts comp_alerts no_comp_alerts`)
+	allKeywords = slices.Concat(serviceKeywords, periodKeywords, []string{"period", "service"})
 )
 
 // logicalLines drops the comments and joins the lines that end in a backslash.
@@ -78,8 +79,13 @@ func (r *reader) parseSections(lines []line) (all []*service) {
 	var section, group string
 	var s *service
 	for _, l := range lines {
-		variable := assignmentPattern.FindStringSubmatch(strings.TrimSpace(l.keyword + " " + l.text))
+		var variable []string
+		if strings.Contains(l.keyword, "=") || strings.HasPrefix(l.text, "=") {
+			variable = assignmentPattern.FindStringSubmatch(strings.TrimSpace(l.keyword + " " + l.text))
+		}
 		switch {
+		case (l.keyword == "service" || l.keyword == "period") && !r.CountSection(l.at):
+			return nil
 		case l.keyword == "":
 			if section != "watch" {
 				section = ""
@@ -154,10 +160,16 @@ func (r *reader) readCount(l line) uint16 {
 // word itself, which may be a secret argument from a line that has lost its backslash.
 func suggestKeyword(word string) string {
 	const maxTypos = 2
-	best := slices.MinFunc(slices.Concat(serviceKeywords, periodKeywords, []string{"period", "service"}), func(a, b string) int {
-		return config.EditDistance(word, a) - config.EditDistance(word, b)
-	})
-	if config.EditDistance(word, best) > maxTypos {
+	best, least := "", maxTypos+1
+	for _, known := range allKeywords {
+		if max(len(word)-len(known), len(known)-len(word)) > maxTypos {
+			continue
+		}
+		if d := config.EditDistance(word, known); d < least {
+			best, least = known, d
+		}
+	}
+	if best == "" {
 		return ""
 	}
 	return "; did you mean " + strconv.Quote(best) + "?"

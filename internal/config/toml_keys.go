@@ -1,0 +1,197 @@
+package config
+
+import (
+	"encoding"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2/unstable"
+
+	"saru/internal/input"
+)
+
+// A keyScanner compares the keys of TOML with a Go type in one pass, before the decoder runs. It
+// finds what the decoder misses, reports without a place, or takes quadratic time for. It stops
+// at a syntax error and at the first unknown key.
+type keyScanner struct {
+	parser unstable.Parser
+	// fieldTypes has, for each struct, the types of its fields by their keys in lower case.
+	fieldTypes map[reflect.Type]map[string]reflect.Type
+	// closers has the brackets and braces that would close the current value, outermost first.
+	closers []byte
+	batchPlan
+
+	// upToUnknownKey is valid TOML that ends with the first unknown key, or nil. The decoder
+	// searches the whole text once for each unknown key.
+	upToUnknownKey []byte
+	// distinctKeys counts the keys through which the decoder searches for each further one.
+	distinctKeys int
+	// sameKeys are the first two keys that differ only in case. The decoder would ignore one.
+	sameKeys []string
+	// badValueKey is the first key whose type refuses a value without quotes, and badValueOffset
+	// is the value's place.
+	badValueKey    string
+	badValueOffset int
+}
+
+// A scannedKey is a key with the keys that were seen below it.
+type scannedKey struct {
+	spelling string
+	goType   reflect.Type
+	children map[string]*scannedKey
+}
+
+func (k *scannedKey) isMap() bool { return k != nil && k.goType.Kind() == reflect.Map }
+
+func scanKeys(text []byte, t reflect.Type) *keyScanner {
+	s := &keyScanner{fieldTypes: map[reflect.Type]map[string]reflect.Type{}}
+	s.batchByName = map[string]int{}
+	s.parser.Reset(text)
+	root := &scannedKey{goType: elementType(t)}
+	for table := root; !s.hasStopped() && s.parser.NextExpression(); {
+		switch n := s.parser.Expression(); n.Kind {
+		case unstable.KeyValue:
+			s.scanAssignment(table, n)
+		case unstable.Table:
+			s.planSection(root, n)
+			table = s.walkKey(root, n, "]")
+		case unstable.ArrayTable:
+			s.planSection(root, n)
+			if table = s.walkKey(root, n, "]]"); table != nil {
+				s.forgetChildren(table)
+			}
+		}
+	}
+	return s
+}
+
+// HasArray reports whether a key at the top of a TOML text is an array, or an array of tables.
+// It does not look behind a syntax error.
+func HasArray(text []byte, key string) bool {
+	if text = NormalizeText(text); checkTOMLLimits("", text) != nil {
+		return false
+	}
+	var p unstable.Parser
+	p.Reset(text)
+	for isAtTop := true; p.NextExpression(); {
+		n := p.Expression()
+		isAtTop = isAtTop && n.Kind == unstable.KeyValue
+		if parts := n.Key(); parts.Next() && parts.IsLast() && strings.EqualFold(string(parts.Node().Data), key) {
+			if n.Kind == unstable.ArrayTable || isAtTop && n.Value().Kind == unstable.Array {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (s *keyScanner) hasStopped() bool {
+	return s.upToUnknownKey != nil || s.distinctKeys > input.MaxDistinctKeys
+}
+
+// forgetChildren begins the next element of an array.
+func (s *keyScanner) forgetChildren(k *scannedKey) {
+	for _, child := range k.children {
+		s.distinctKeys--
+		s.forgetChildren(child)
+	}
+	k.children = nil
+}
+
+// walkKey follows the dotted key of n from table. It returns nil for an unknown key. ending
+// completes a statement that was cut behind its key.
+func (s *keyScanner) walkKey(table *scannedKey, n *unstable.Node, ending string) *scannedKey {
+	var last unstable.Range
+	for parts := n.Key(); parts.Next(); {
+		if last = parts.Node().Raw; table != nil {
+			child := s.childOf(table, string(parts.Node().Data))
+			if n.Kind == unstable.KeyValue && s.currentBatch() == 0 && (table.isMap() || child.isMap()) {
+				s.isMixed = true
+			}
+			table = child
+		}
+	}
+	if table == nil {
+		slices.Reverse(s.closers)
+		s.upToUnknownKey = slices.Concat(s.parser.Data()[:last.Offset+last.Length], []byte(ending), s.closers)
+	}
+	return table
+}
+
+func (s *keyScanner) childOf(table *scannedKey, name string) *scannedKey {
+	lower := strings.ToLower(name)
+	if child := table.children[lower]; child != nil {
+		if child.spelling != name && s.sameKeys == nil {
+			s.sameKeys = []string{min(name, child.spelling), max(name, child.spelling)}
+		}
+		return child
+	}
+	// Any key passes below a value of another kind, where the decoder reports the wrong type.
+	child := &scannedKey{spelling: name, goType: reflect.TypeFor[any]()}
+	switch table.goType.Kind() {
+	case reflect.Map:
+		child.goType = elementType(table.goType.Elem())
+	case reflect.Struct:
+		if child.goType = s.fieldsOf(table.goType)[lower]; child.goType == nil {
+			return nil
+		}
+	}
+	if table.children == nil {
+		table.children = map[string]*scannedKey{}
+	}
+	table.children[lower] = child
+	s.distinctKeys++
+	return child
+}
+
+func (s *keyScanner) fieldsOf(t reflect.Type) map[string]reflect.Type {
+	if s.fieldTypes[t] == nil {
+		s.fieldTypes[t] = map[string]reflect.Type{}
+		for _, f := range reflect.VisibleFields(t) {
+			if name := tomlKeyOf(f); name != "" {
+				s.fieldTypes[t][strings.ToLower(name)] = elementType(f.Type)
+			} else if f.IsExported() && f.Tag.Get("toml") != "-" {
+				s.fieldTypes[t][strings.ToLower(f.Name)] = elementType(f.Type)
+			}
+		}
+	}
+	return s.fieldTypes[t]
+}
+
+// elementType removes the pointers and slices from a type.
+func elementType(t reflect.Type) reflect.Type {
+	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	return t
+}
+
+func (s *keyScanner) scanAssignment(table *scannedKey, n *unstable.Node) {
+	if key := s.walkKey(table, n, "=0"); key != nil {
+		s.scanValue(key, n.Value())
+	}
+}
+
+func (s *keyScanner) scanValue(key *scannedKey, value *unstable.Node) {
+	switch value.Kind {
+	case unstable.Array:
+		s.closers = append(s.closers, ']')
+		for elements := value.Children(); !s.hasStopped() && elements.Next(); {
+			s.forgetChildren(key)
+			s.scanValue(key, elements.Node())
+		}
+		s.closers = s.closers[:len(s.closers)-1]
+	case unstable.InlineTable:
+		s.closers = append(s.closers, '}')
+		for inner := value.Children(); !s.hasStopped() && inner.Next(); {
+			s.scanAssignment(key, inner.Node())
+		}
+		s.closers = s.closers[:len(s.closers)-1]
+	case unstable.String, unstable.Integer:
+	default:
+		if u, is := reflect.New(key.goType).Interface().(encoding.TextUnmarshaler); is && s.badValueKey == "" && u.UnmarshalText(value.Data) != nil {
+			s.badValueKey, s.badValueOffset = key.spelling, int(s.parser.Range(value.Data).Offset)
+		}
+	}
+}
