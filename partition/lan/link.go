@@ -59,7 +59,7 @@ func (l *LAN) Link() (status string, err error) {
 		return "receiving tagged frames, since " + vlan + " has reorder_hdr off", nil
 	}
 	// Virtual networks are routes to lo, whoever adds them.
-	onLo := l.cfg.VIPs
+	onLo := l.VIPs()
 	if l.cfg.CallerMakesVIPsLocal && link.Attrs().MasterIndex != 0 {
 		onLo = slices.DeleteFunc(slices.Clone(onLo), netip.Prefix.IsSingleIP)
 	}
