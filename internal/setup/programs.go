@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"saru/internal/input"
 )
 
 // A programFile describes a program that an old configuration names.
@@ -70,7 +72,7 @@ func isOpenToOthers(path string) bool {
 
 // isKeepalivedRunning reports whether keepalived's file of process ids names a live process.
 func isKeepalivedRunning() bool {
-	pid, err := os.ReadFile("/run/keepalived.pid")
+	pid, err := input.ReadFile("/run/keepalived.pid", input.MaxFileSize)
 	if err != nil {
 		return false
 	}

@@ -49,14 +49,7 @@ func isTemporarySendError(err error) bool {
 		func(e error) bool { return errors.Is(err, e) })
 }
 
-func (l *LAN) isVIP(a netip.Addr) bool {
-	for _, v := range l.VIPs() {
-		if v.Contains(a) {
-			return true
-		}
-	}
-	return false
-}
+func (l *LAN) isVIP(a netip.Addr) bool { return l.vips.Load().index.Contains(a) }
 
 // advertisedMAC returns the MAC that hosts should send to.
 func (l *LAN) advertisedMAC() [6]byte {

@@ -91,7 +91,7 @@ const maxFrameLen = 2048
 type LAN struct {
 	cfg Config
 	// vips takes the place of cfg.VIPs, since SetVIPs changes it.
-	vips    atomic.Pointer[[]netip.Prefix]
+	vips    atomic.Pointer[vipList]
 	vipMAC  [6]byte
 	ifindex int
 	// ownMAC is the interface's MAC at the time of Open.
@@ -120,6 +120,9 @@ type LAN struct {
 	ready        chan struct{}
 	readyOnce    sync.Once
 
+	// routeQueryRound selects the addresses whose routes findLocalVIPs asks for.
+	routeQueryRound atomic.Uint32
+
 	arpLimiter, ndLimiter                                                          *senderLimiter
 	vipRequestsSeen, answersSent, addressConflicts, malformedMessages, repairCount atomic.Uint64
 }
@@ -133,7 +136,7 @@ func Open(cfg Config) (_ *LAN, err error) {
 	}
 	l := &LAN{cfg: cfg, vipMAC: [6]byte(cfg.MAC), ready: make(chan struct{}), arpLimiter: newSenderLimiter(), ndLimiter: newSenderLimiter()}
 	l.ndSocketOpened = make(chan struct{})
-	l.vips.Store(&cfg.VIPs)
+	l.vips.Store(newVIPList(cfg.VIPs))
 	if err := checkVIPs(cfg.VIPs); err != nil {
 		return nil, err
 	}

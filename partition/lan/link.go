@@ -194,7 +194,7 @@ func linkStateOfSocket(fd int, device string) (string, error) {
 // That is a mistake: the kernel answers ARP requests and solicitations for them, so clients
 // send all packets to this director.
 func (l *LAN) VIPsOnInterface() ([]netip.Addr, error) {
-	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.ifindex, l.VIPs())
+	return findVIPsOnInterface(l.netlinkHandle.RouteGetWithOptions, l.ifindex, l.listPossiblyStrayVIPs())
 }
 
 // Addrs returns the addresses of the interface, each with the length of its subnet.

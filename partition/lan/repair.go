@@ -9,10 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"saru/internal/desired"
-	"saru/internal/limit"
 	"saru/internal/sysctl"
 )
 
@@ -83,14 +80,12 @@ func (l *LAN) Found() (desired.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, v := range l.vipsOnLo() {
-		routes, err := l.netlinkHandle.RouteGet(v.Addr().AsSlice())
-		if limit.IsResourceExhausted(err) {
-			return nil, fmt.Errorf("ask for %v: %w", v, err)
-		}
-		if err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
-			found[formatVIP(v)] = stateVIPOnLo
-		}
+	local, err := l.findLocalVIPs()
+	if err != nil {
+		return nil, err
+	}
+	for _, v := range local {
+		found[formatVIP(v)] = stateVIPOnLo
 	}
 	return found, nil
 }

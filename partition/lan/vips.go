@@ -8,10 +8,26 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+
+	"saru/internal/prefix"
 )
 
+// A vipList has the virtual addresses in their order, and indexed for the lookup of each request.
+type vipList struct {
+	prefixes []netip.Prefix
+	index    prefix.Map[struct{}]
+}
+
+func newVIPList(vips []netip.Prefix) *vipList {
+	list := &vipList{prefixes: vips}
+	for _, v := range vips {
+		list.index.Set(v, struct{}{})
+	}
+	return list
+}
+
 // VIPs returns the virtual addresses and networks. The caller must not change the result.
-func (l *LAN) VIPs() []netip.Prefix { return *l.vips.Load() }
+func (l *LAN) VIPs() []netip.Prefix { return l.vips.Load().prefixes }
 
 // SetVIPs replaces the virtual addresses, and leaves those that stay untouched. It announces
 // nothing. After an error the LAN has its old addresses again, as far as the kernel allows.
@@ -50,7 +66,7 @@ func (l *LAN) applyVIPs(vips []netip.Prefix) error {
 func (c *Changes) replaceVIPs(l *LAN, vips []netip.Prefix) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	l.vips.Store(&vips)
+	l.vips.Store(newVIPList(vips))
 	if err := c.setSysctlsAndAddVIPsLocked(l); err != nil {
 		return err
 	}
