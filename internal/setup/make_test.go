@@ -168,8 +168,8 @@ func TestFilesAreGeneratedFromFlagsAndOldConfigurations(t *testing.T) {
 		"VRRP on two LANs": {disk: fakeDisk{"k": vrrp + "vrrp_instance B {\ninterface eth1\nunicast_peer {\n10.9.0.3\n}\n}"}, r: k, want: []string{
 			`join = ["192.168.6.2", "192.168.6.3"]`, "k:23: unicast_peer is not taken",
 		}},
-		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "fe80::1/64\n}\nvirtual_ipaddress_excluded {\n2001:db8::1", 1)}, r: flood, want: []string{
-			`["10.9.0.100", "2001:db8::1"]`, "k:17: TO DO: fe80::1 is not taken",
+		"link-local address": {disk: fakeDisk{"k": strings.Replace(vrrp, "203.0.113.7 dev eth2", "}\nvirtual_ipaddress_excluded {\nfe80::1/64\n2001:db8::1", 1)}, r: flood, want: []string{
+			`["10.9.0.100", "2001:db8::1"]`, "k:19: TO DO: fe80::1 is not taken",
 		}},
 		"network of the virtual address alone": {disk: fakeDisk{"k": strings.Replace(vrrp, "113.7", "113.7/28", 1)}, r: flood, want: []string{
 			"route to 203.0.113.0/28", "!route to 10.9",

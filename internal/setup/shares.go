@@ -79,6 +79,10 @@ func (p *clusterSpec) buildSharesByInterface(d *Dialog) error {
 		if in != nil && v.Addr == in.Addr {
 			continue
 		}
+		if v.IsLinkLocalUnicast() {
+			p.addTaskf(v.at, "%v is not taken: only mode single shares a link-local address; if hosts use it, point them at another one", v.Addr)
+			continue
+		}
 		if v.options != "" {
 			p.Remarkf(v.at, "the address is on lo of all directors, without a label or other options; to keep them, use --mode single")
 		}
@@ -140,17 +144,27 @@ func (p *clusterSpec) attachGroup(g *failoverGroup) {
 }
 
 func (p *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
-	groupOf := map[netip.Addr]*failoverGroup{}
+	type place struct {
+		group  *failoverGroup
+		device string
+	}
+	placeOf := map[netip.Addr]place{}
 	for _, g := range p.groups {
 		s := &shareSpec{failoverGroup: *g}
 		s.addrs = nil
 		for _, v := range g.addrs {
-			if groupOf[v.Addr] = cmp.Or(groupOf[v.Addr], g); groupOf[v.Addr] != g {
-				p.Remarkf(g.at, "%v stays with the earlier share that has it too: an address has one owner", v.Addr)
-				continue
-			}
 			if v.device, err = p.findDevice(v, d); err != nil {
 				return err
+			}
+			switch first, isKnown := placeOf[v.Addr]; {
+			case !isKnown:
+				placeOf[v.Addr] = place{g, v.device}
+			case first.device != v.device:
+				p.addTaskf(v.at, "%v is not taken on %s, because %s has it already and saru takes an address once; use another one here", v.Addr, v.device, first.device)
+				continue
+			case first.group != g:
+				p.Remarkf(v.at, "%v stays with %s, which has it too: an address has one owner", v.Addr, first.group.name)
+				continue
 			}
 			s.addrs = append(s.addrs, v)
 		}

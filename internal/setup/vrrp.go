@@ -86,7 +86,8 @@ func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGr
 	g.noFailback, g.failbackDelay = in.NoPreempt, in.PreemptDelay
 	lowest, highest := c.lowestPriority, c.highestPriority
 	holds := slices.ContainsFunc(c.machine.addresses, func(a interfaceAddr) bool { return containsAddr(g.addrs, a.Addr()) })
-	standsBy := !holds && len(g.addrs) > 0 && c.machine.runsKeepalived
+	// Machine lists no link-local addresses, so their absence shows nothing.
+	standsBy := !holds && c.machine.runsKeepalived && slices.ContainsFunc(g.addrs, virtualAddr.IsGlobalUnicast)
 	// nopreempt and preempt_delay need state BACKUP on all directors.
 	isPlainBackup := in.State == "BACKUP" && !in.NoPreempt && in.PreemptDelay == 0
 	byPriority := fmt.Sprintf("its priority is %d", in.Priority)

@@ -90,11 +90,8 @@ func (c *vrrpConverter) convertAddress(line keepalived.Line, device string) (v v
 	case err != nil || a.Zone() != "" || a.Is4In6():
 		c.addTaskf(line.At, "%q is not taken, as under keepalived: it is no IP address; correct it, or remove it", host)
 		return v, false
-	case a.IsLinkLocalUnicast():
-		c.addTaskf(line.At, "%v is not taken: saru shares no link-local address; if hosts use it, point them at another one", a)
-		return v, false
-	case !a.IsGlobalUnicast():
-		c.addTaskf(line.At, "%v is not taken: clients cannot reach such an address; if it is needed, add it in share.notify.master", a)
+	case !a.IsGlobalUnicast() && !(a.Is6() && a.IsLinkLocalUnicast()):
+		c.addTaskf(line.At, "%v is not taken: saru shares no address of this kind; if it is needed, add it in share.notify.master", a)
 		return v, false
 	}
 	v = virtualAddr{Addr: a, at: line.At}
