@@ -139,6 +139,11 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 				// Probes of an address that only one director has would fail by now.
 				time.Sleep(8 * time.Second)
 			}
+			for _, n := range l.nodes {
+				if st, err := n.status(); err != nil || len(st.Verdict.Problems) != 1 {
+					t.Errorf("%s has more than the difference to report: %+v, %v, %v", n.name, st.Verdict, st.ProbeCountByOutcome, err)
+				}
+			}
 			l.reloadAddresses(d2, more)
 			l.awaitAnswers(serving, "10.9.0.101", vip6, "10.9.0.130", vip4)
 			l.awaitHealthEverywhere(0, "")
