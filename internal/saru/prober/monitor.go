@@ -43,7 +43,7 @@ type Config struct {
 	// Settings returns the settings with the share's current plan.
 	Settings func() *settings.Share
 	// CommonVIPs returns the addresses that all directors have. Only these are probed. If it is
-	// nil, all are.
+	// nil, those of the first settings are.
 	CommonVIPs func(context.Context) []netip.Prefix
 	// Services lists the services in IPVS.
 	Services func() ([]services.VirtualService, error)
