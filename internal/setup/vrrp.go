@@ -110,7 +110,8 @@ func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGr
 		if g.ownRank = rankLast; in.Priority > keepalived.DefaultPriority {
 			because = "its state is BACKUP, though " + byPriority
 		}
-	case in.Priority != keepalived.DefaultPriority:
+	// Both priorities may be above the default, so this is too weak for a file without a state.
+	case in.State != "" && in.Priority != keepalived.DefaultPriority:
 		g.ownRank, because = rankIf(in.Priority > keepalived.DefaultPriority), byPriority
 	}
 	g.preferenceRemark = locatedText{in.At, describePreference(g.ownerChoice, because)}

@@ -116,7 +116,6 @@ func TestFilesOfBothDirectorsGiveOneResult(t *testing.T) {
 		{"state MASTER\npriority 50", "state BACKUP\npriority 40", true},
 		{"state BACKUP\npriority 100", "state BACKUP\npriority 90", true},
 		{"priority 150", "priority 120", true},
-		{"priority 110", "priority 90", false},
 		{"state BACKUP\nnopreempt\npriority 110", "state BACKUP\nnopreempt\npriority 90", false},
 		{"state BACKUP\nnopreempt\npriority 150", "state BACKUP\nnopreempt\npriority 120", true},
 		{"state BACKUP\npreempt_delay 9\npriority 150", "state BACKUP\npreempt_delay 9\npriority 100", true},
@@ -135,7 +134,7 @@ func TestFilesOfBothDirectorsGiveOneResult(t *testing.T) {
 }
 
 func TestUnknownPreferenceIsATaskUntilTheFlagSettlesIt(t *testing.T) {
-	text := formatInstance("A", "10.9.0.110", "priority 100")
+	text := formatInstance("A", "10.9.0.110", "priority 120")
 	if file, remarks := convertKeepalived(t, newMachine(fakeDisk{}), Request{}, text); strings.Contains(file, "prefer") || !strings.Contains(remarks, "k:1: TO DO: no director is preferred") {
 		t.Errorf("%s\n%s", file, remarks)
 	}
