@@ -12,6 +12,10 @@ type candidate struct {
 	Seat
 	name string
 	rank fitnessRank
+	// failedTrackers is the number of the director's trackers that fail.
+	failedTrackers uint8
+	// delaysFailback is set if the director must not take the share by preference yet.
+	delaysFailback bool
 	// hasOpenBuckets is set if the director has buckets open.
 	hasOpenBuckets bool
 	// missesSomeDirectors is set if the director does not hear all others.
@@ -26,6 +30,9 @@ type candidate struct {
 	// isUnreachable is set if this node and the director do not hear each other.
 	isUnreachable bool
 }
+
+// servesClients is false for a director with an outage, which announces the least weight.
+func (s *candidate) servesClients() bool { return s.rank == rankHealthy || s.Weight > 1 }
 
 // A fitnessRank says how fit a director is to serve, and lower is better. The directors of the
 // best rank get the buckets, so the last remaining director serves even if it is in poor
@@ -73,6 +80,7 @@ func (c *Core) rankDirectors() []candidate {
 	if r := c.rankOf(c.state, c.heartbeatFlags()); r != rankUnfit {
 		cs = append(cs, candidate{
 			Seat: c.seatFor(c.id, c.cfg.Incarnation, c.cfg.Weight), name: c.cfg.Node, rank: r,
+			failedTrackers: c.health.trackers.failedCount, delaysFailback: c.delaysFailback(),
 			hasOpenBuckets: !c.kernel.openBuckets.Empty(), missesSomeDirectors: c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, canGainBuckets: c.usesMajorityQuorum() || !c.health.missesSomeDirectors.isOn,
 		})
 	}
@@ -83,6 +91,7 @@ func (c *Core) rankDirectors() []candidate {
 		if r := c.rankOf(p.heartbeat.State, p.heartbeat.Flags); r != rankUnfit {
 			cs = append(cs, candidate{
 				Seat: c.seatFor(p.id, p.incarnation, p.heartbeat.Weight), name: p.heartbeat.Name, rank: r,
+				failedTrackers: p.heartbeat.failedTrackers(), delaysFailback: p.heartbeat.moreFlags&moreFlagDelaysFailback != 0,
 				hasOpenBuckets: !p.heartbeat.Open.Empty(), missesSomeDirectors: p.hasFlag(FlagCut), canGainBuckets: c.usesMajorityQuorum() || !p.hasFlag(FlagCut),
 			})
 		}

@@ -30,6 +30,7 @@ func (w Cause) String() string { return causeText[min(w, numCauses)%numCauses] }
 // it.
 func (c *Core) causeOfLostSeat(s *Seat) Cause {
 	state, flags, inc := c.state, c.heartbeatFlags(), c.cfg.Incarnation
+	failedTrackers := c.health.trackers.failedCount
 	if s.Node != c.id {
 		p := c.peer(s.Node)
 		switch {
@@ -47,10 +48,13 @@ func (c *Core) causeOfLostSeat(s *Seat) Cause {
 			return IsDeaf
 		}
 		state, flags, inc = p.heartbeat.State, p.heartbeat.Flags, p.incarnation
+		failedTrackers = p.heartbeat.failedTrackers()
 	}
 	switch {
 	case inc != s.Inc:
 		return WasRestarted
+	case failedTrackers > 0 && flags&FlagLeave == 0 && state == Ready:
+		return IsDegraded
 	case flags&(FlagGoing|FlagLeave) != 0:
 		return IsLeaving
 	case state == Draining:

@@ -83,6 +83,12 @@ type Config struct {
 	Single bool
 	// Preference chooses the owner if Single is set.
 	Preference Preference
+	// FailbackDelay is how long this director must have been fit before it takes the share from
+	// an equally fit owner by preference. A master of a version up to 0.2.0 ignores it.
+	FailbackDelay time.Duration
+	// AddrOf, unless nil, returns a node's IP address as text, or "" if that is not known. It
+	// lets Preference.Order name directors by address. It must not block.
+	AddrOf func(NodeID) string
 
 	// Linger is the shortest time for which this node goes on admitting the established flows
 	// of a bucket that it has handed over.

@@ -57,6 +57,7 @@ type Core struct {
 	claims   claimState
 	conflict conflictState
 	standing standingState
+	failback failbackState
 	handover handoverState
 	division divisionState
 
@@ -122,7 +123,7 @@ func (c *Core) Successor(cfg Config, now time.Duration) *Core {
 	next.join.hasSyncedConnections, next.join.mayStartWithoutConnections = c.join.hasSyncedConnections, c.join.mayStartWithoutConnections
 	h, was := &next.health, &c.health
 	h.reachablePingNodes, h.lastPingReplyAt, h.fewerPingNodes = was.reachablePingNodes, was.lastPingReplyAt, was.fewerPingNodes
-	h.degradeRequested, h.degraded = was.degradeRequested, was.degraded
+	h.degradeRequested, h.degraded, h.trackers = was.degradeRequested, was.degraded, was.trackers
 	next.operator = operatorState{drainRequested: c.operator.drainRequested, freezeToggleCount: c.operator.freezeToggleCount, pin: c.operator.pin}
 	next.SetResourceClaim(now, c.claimsResources())
 	next.reporting.lastReported.freezeToggleCount = c.reporting.lastReported.freezeToggleCount
@@ -195,6 +196,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.challengePeers()
 	c.updateFitness()
 	c.updateStanding()
+	c.updateFailback()
 	c.announceAbsenceIfIsolated()
 
 	// Do the work that only a tick does.
@@ -277,6 +279,7 @@ func (c *Core) takeDueSteps() {
 	c.resolveConflicts()
 	c.closeOnLeaseExpiry()
 	c.closeRefusedBuckets()
+	c.closeIfWithdrawn()
 	c.finishLeaving()
 	c.advanceDivisionChange()
 	c.prepareTakeovers()

@@ -52,7 +52,8 @@
 //	receive.go, peer.go, proof.go   the other nodes, and the defence against replays
 //	voter.go                        promises (V)
 //	master.go, candidates.go        assignments (M)
-//	single.go                       one director at a time (M7)
+//	single.go                       one director at a time (M7); failback.go delays its return
+//	trackers.go                     directors whose trackers fail (M8)
 //	cut.go, cut_majority.go         directors that do not hear each other (M5, M6)
 //	handover.go                     planned moves, with a diagram (S)
 //	resources.go                    the claim on the resources

@@ -323,6 +323,8 @@ func (c *Core) moveReason(before *Assignment, from, to *Seat, moved partition.Se
 		return c.nameOf(from.Node) + " " + why.String()
 	case c.cfg.Single:
 		return c.electionReason(from.Node, to.Node)
+	case c.failedTrackersOf(from.Node) > c.failedTrackersOf(to.Node):
+		return c.nameOf(to.Node) + " is fitter"
 	case before.findSeat(to.Node, to.Inc) == nil:
 		return c.nameOf(to.Node) + " takes part"
 	case kept.Weight != from.Weight:

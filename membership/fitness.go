@@ -26,6 +26,7 @@ type healthState struct {
 	degradeRequested bool
 	// degraded follows degradeRequested, with Config.Hysteresis.
 	degraded debouncer
+	trackers trackerState
 	// fewerPingNodes is on while this node reaches fewer ping nodes than another director.
 	fewerPingNodes debouncer
 	// noQuorum is on while this node has no quorum.

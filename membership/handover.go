@@ -59,8 +59,8 @@ func (c *Core) prepareTakeovers() {
 	if stops {
 		c.handover.incomingBuckets = partition.Set{}
 	}
-	// A node that is leaving begins no move.
-	if stops || c.operator.leaveRequested {
+	// A node that is leaving or withdrawn begins no move.
+	if stops || c.refusesBuckets() {
 		for _, p := range c.peers {
 			p.takeoverBarrier = syncBarrier{}
 		}

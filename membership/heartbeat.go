@@ -54,7 +54,7 @@ func (s *sentHeartbeat) isAckedBy(id NodeID) bool {
 // wantedBuckets returns the buckets to claim besides the open ones. It omits buckets that a
 // peer has open or was promised: an early claim could take them from their holder.
 func (c *Core) wantedBuckets() partition.Set {
-	if !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed {
+	if !c.state.isActive() || c.kernel.mustCloseAll || c.kernel.readBackFailed || c.health.trackers.isWithdrawn {
 		return partition.Set{}
 	}
 	want := c.assignment.ownedBuckets.Union(c.handover.incomingBuckets).Union(c.master.vacancyProbeBuckets)
@@ -157,7 +157,7 @@ func (c *Core) heartbeatFlags() uint16 {
 			f |= flag
 		}
 	}
-	set(c.operator.leaveRequested, FlagGoing)
+	set(c.refusesBuckets(), FlagGoing)
 	set(c.operator.leaveRequested && c.kernel.mustCloseAll && c.isFilterKnownClosed() && !c.claimsResources(), FlagLeave)
 	set(c.cfg.Witness, FlagWitness)
 	set(c.cfg.Witness || c.cfg.Base != 0, FlagChange)
@@ -165,7 +165,7 @@ func (c *Core) heartbeatFlags() uint16 {
 	set(c.hasShortLeaseExpired(), FlagPaused)
 	set(c.operator.pin.Serial != 0, FlagPin)
 	set(c.probation.absenceHeartbeatsLeft > 0, FlagAside)
-	set(c.health.degraded.isOn, FlagDegraded)
+	set(c.isDegraded(), FlagDegraded)
 	set(c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn, FlagIneligible)
 	set(c.health.missesSomeDirectors.isOn || c.health.noQuorum.isOn, FlagCut)
 	set(c.cfg.Frames && c.now-c.health.lastSharedMACFrameAt <= 3*c.cfg.Interval && c.health.lastSharedMACFrameAt > c.startedAt && !c.mayBeCutOff(), FlagFrames)
@@ -175,6 +175,10 @@ func (c *Core) heartbeatFlags() uint16 {
 func (c *Core) moreHeartbeatFlags() (f uint16) {
 	if c.cfg.Single {
 		f |= moreFlagStanding
+	}
+	f |= uint16(c.health.trackers.failedCount) << failedTrackersShift
+	if c.delaysFailback() {
+		f |= moreFlagDelaysFailback
 	}
 	if c.claimsResources() {
 		f |= moreFlagResources

@@ -111,6 +111,7 @@ const (
 	reasonLostConflict        = "another director keeps it after a split"
 	reasonOtherDivision       = "other directors divide the share for other virtual services; configure the same services on all"
 	reasonHandedOver          = "handed over"
+	reasonTrackerFails        = "a tracker fails"
 	reasonLeaving             = "leaving"
 )
 
@@ -217,7 +218,7 @@ func (c *Core) closeRefusedBuckets() {
 // out (rule H3).
 func (c *Core) bucketsToOpen() partition.Set {
 	var all partition.Set
-	if c.kernel.mustCloseAll || c.kernel.readBackFailed {
+	if c.kernel.mustCloseAll || c.kernel.readBackFailed || c.health.trackers.isWithdrawn {
 		return all
 	}
 	for s := range c.confirmableHeartbeats {

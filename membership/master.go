@@ -41,6 +41,8 @@ type masterState struct {
 	isUnevenAfterCut bool
 	// unevenLastNeededAt is when the uneven assignment was last necessary.
 	unevenLastNeededAt time.Duration
+	// passedOverDigest is digestPassedOver of the candidates in this node's last assignment.
+	passedOverDigest NodeID
 }
 
 // currentEpoch returns the epoch and the hash of the current assignment, or zeros.
@@ -173,7 +175,7 @@ func (c *Core) Master() string {
 // when the candidates or their weights have changed. It first waits for its peers' highest
 // assignment (rule M2).
 func (c *Core) assignIfMaster() {
-	if !c.state.isActive() || c.operator.leaveRequested {
+	if !c.state.isActive() || c.refusesBuckets() {
 		return
 	}
 	highest, ok := c.highestKnownEpoch()
@@ -207,7 +209,8 @@ func (c *Core) assignIfMaster() {
 	}
 	c.expirePin(cs)
 	// A director without FlagChange adopts only assignments of its own shape (rule R8).
-	unchanged := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs) && !c.shouldChangeOwner(cs)
+	unchanged := issuedHere && current.Shape == c.cfg.Shape && c.matchesCurrentAssignment(cs) && !c.shouldChangeOwner(cs) &&
+		(c.cfg.Single || c.master.passedOverDigest == digestPassedOver(cs))
 	if rebalance := c.isRebalanceDue(cs); unchanged && !rebalance && !c.hasStrandedBuckets(cs) {
 		return
 	}
@@ -217,6 +220,7 @@ func (c *Core) assignIfMaster() {
 		return
 	}
 	owners := c.chooseOwners(cs, issuedHere)
+	c.master.passedOverDigest = digestPassedOver(cs)
 	next := Epoch{highest.Term, highest.Counter + 1, c.cfg.Incarnation}
 	if !issuedHere {
 		next = Epoch{highest.Term + 1, 1, c.cfg.Incarnation}
@@ -312,7 +316,7 @@ func (c *Core) chooseOwners(cs []candidate, issuedHere bool) []string {
 	}
 	var members []partition.Member
 	for _, s := range cs {
-		if !s.isFallback {
+		if !s.isFallback && !s.isPassedOver(cs) {
 			members = append(members, partition.Member{Name: s.Node.String(), Weight: int(s.Weight)})
 		}
 	}

@@ -15,6 +15,7 @@ func TestMixedVersions(t *testing.T) {
 		t.Run("other addresses beside "+name, func(t *testing.T) { testAddressesBesideRelease(t, r) })
 	}
 	t.Run("short leases beside 0.1.0", testReleaseJoinsShortLeases)
+	t.Run("trackers beside both", testTrackersBesideReleases)
 	t.Run("a change of division beside 0.1.0", testChangeBeside010)
 	t.Run("a change of division beside 0.2.0", testChangeBeside020)
 	t.Run("a split in mode single beside 0.2.0", testSplitInSingleModeBeside020)

@@ -139,7 +139,7 @@ func (n *simNode) start() {
 		cfg.TrustPing = n.w.faults.trustPing
 	}
 	if n.w.faults.single && !n.witness {
-		cfg.Single, cfg.Preference = true, n.w.preference()
+		cfg.Single, cfg.Preference, cfg.FailbackDelay = true, n.w.preference(), n.w.faults.failbackDelay
 	}
 	if n.w.faults.gray {
 		// As in the daemon, the probes have a hysteresis of their own.

@@ -114,6 +114,8 @@ type faults struct {
 	// preference is the Preference of all directors. If it is nil, each start draws a random
 	// one.
 	preference *Preference
+	// failbackDelay is the Config.FailbackDelay of all directors.
+	failbackDelay time.Duration
 }
 
 // A world is a simulated cluster with its network and its clock.

@@ -14,8 +14,8 @@ import (
 // A Preference defines which director should own the share. Only the master's Preference
 // counts.
 type Preference struct {
-	// Order lists directors, best first, as MatchesName matches them. All other directors come
-	// after these.
+	// Order lists directors, best first, as MatchesName matches them, or by their addresses (see
+	// Config.AddrOf). All other directors come after these.
 	Order []string
 	// Failback lets a better director take the share from a healthy owner.
 	Failback bool
@@ -40,6 +40,30 @@ func (p *Preference) positionOf(node string) int {
 		return i
 	}
 	return len(p.Order)
+}
+
+// positionOf returns a director's index in Preference.Order, or its length. The director may be
+// listed by its name or by its address, with or without a port.
+func (c *Core) positionOf(id NodeID, name string) int {
+	order := c.cfg.Preference.Order
+	position := c.cfg.Preference.positionOf(name)
+	if c.cfg.AddrOf == nil {
+		return position
+	}
+	if addr := c.cfg.AddrOf(id); addr != "" {
+		for i, entry := range order[:position] {
+			if host, _, _ := strings.Cut(entry, ":"); host == addr {
+				return i
+			}
+		}
+	}
+	return position
+}
+
+// WouldFailBackFrom is Preference.FailsBack for this director and the one called owner. It also
+// knows the directors by their addresses.
+func (c *Core) WouldFailBackFrom(owner string) bool {
+	return c.cfg.Preference.Failback && c.positionOf(c.id, c.cfg.Node) < c.positionOf(ID(owner), owner)
 }
 
 // FailsBack reports whether the director called to takes the share from the one called from, if
@@ -155,20 +179,36 @@ func (c *Core) electOwner(cs []candidate, issuedHere bool) NodeID {
 // important first. Seniority breaks a tie.
 func (c *Core) electOwnerWithPin(cs []candidate, issuedHere bool, pinned NodeID) NodeID {
 	incumbent, stuck := c.incumbentOwner(cs, issuedHere), c.hasStrandedBuckets(cs)
-	penalties := func(s *candidate) [8]int {
+	fitness := func(s *candidate) [6]int {
 		stays := s.Node == incumbent
-		// A director that serves no client announces the least weight.
-		serves := s.rank == rankHealthy || s.Weight > 1
 		return [...]int{
 			penaltyUnless(s.canGainBuckets || stays && !stuck),
 			penaltyUnless(stays && c.Frozen()),
 			int(s.rank),
-			penaltyUnless(serves),
+			penaltyUnless(s.servesClients()),
+			int(s.failedTrackers),
 			penaltyUnless(s.Node == pinned),
-			// A failback to a director that serves no client gains nothing, and probes could no
-			// longer show when the owner is repaired.
-			penaltyUnless(stays && (!c.cfg.Preference.Failback || !serves)),
-			c.cfg.Preference.positionOf(s.name),
+		}
+	}
+	best, isIncumbentBest := fitness(&cs[0]), false
+	for i := range cs {
+		f := fitness(&cs[i])
+		if slices.Compare(f[:], best[:]) < 0 {
+			best, isIncumbentBest = f, false
+		}
+		isIncumbentBest = isIncumbentBest || cs[i].Node == incumbent && f == best
+	}
+	penalties := func(s *candidate) [5]int {
+		stays := s.Node == incumbent
+		// A failback to a director that serves no client or fails as many trackers gains nothing,
+		// and probes could no longer show when the owner is repaired.
+		failsBack := c.cfg.Preference.Failback && s.servesClients() && s.failedTrackers == 0
+		return [...]int{
+			penaltyUnless(fitness(s) == best),
+			penaltyUnless(stays && !failsBack),
+			// The delay holds a director back only from an owner that is as fit.
+			penaltyUnless(stays || !s.delaysFailback || !isIncumbentBest),
+			c.positionOf(s.Node, s.name),
 			penaltyUnless(stays),
 		}
 	}
@@ -198,7 +238,7 @@ func (c *Core) electionReason(from, to NodeID) string {
 	switch name := c.nameOf(to); {
 	case to == c.operator.pin.Node:
 		return "on request"
-	case c.cfg.Preference.positionOf(name) < c.cfg.Preference.positionOf(c.nameOf(from)):
+	case c.failedTrackersOf(from) <= c.failedTrackersOf(to) && c.positionOf(to, name) < c.positionOf(from, c.nameOf(from)):
 		return name + " is preferred"
 	default:
 		return name + " is fitter"

@@ -40,6 +40,10 @@ type Snapshot struct {
 	// Pinned is the name of the pinned director, or is empty.
 	Pinned     string
 	Preference Preference
+	// DelayedFailback names the director that gets the share when its Config.FailbackDelay is over,
+	// or is empty. FailbackDelayLeft is the rest of that delay, if the director is this node.
+	DelayedFailback   string
+	FailbackDelayLeft time.Duration
 	// Lease is the length of the lease in force.
 	Lease time.Duration
 }
@@ -62,6 +66,10 @@ type MemberInfo struct {
 	Voter bool
 	// Silent is the time since the node's last heartbeat.
 	Silent time.Duration
+	// FailedTrackers is the number of the node's trackers that fail, up to 7.
+	FailedTrackers int
+	// RefusesBuckets is set if the node is leaving, or a tracker has withdrawn it.
+	RefusesBuckets bool
 	// Resources is a peer's claim on the resources.
 	Resources ResourceClaim
 	// MACs is what the node's heartbeats announce.
@@ -83,12 +91,14 @@ func (c *Core) Snapshot(now time.Duration) Snapshot {
 	s.Epoch, _ = c.currentEpoch()
 	s.Lease = c.adaptiveLease.currentLease
 	s.Pinned, s.Preference = c.pinnedName(), c.cfg.Preference
+	s.DelayedFailback, s.FailbackDelayLeft = c.delayedFailback()
 	if c.lease.lastConfirmedSeq > 0 && c.holdsBuckets() {
 		s.LeaseLeft = max(0, c.lease.startedAt+c.lease.length-now)
 	}
 	s.Members = append(s.Members, MemberInfo{
 		Node: c.id, Name: c.cfg.Node, Role: roleName(c.cfg.Witness), State: s.State.String(), Why: s.Why,
 		Weight: int(c.cfg.Weight), Open: c.kernel.openBuckets.Len(), Rest: c.kernel.establishedBuckets.Len(), Heard: true, Voter: c.isVoter(c.id), MACs: c.cfg.MACs, LAN: c.lanSplit.report,
+		FailedTrackers: int(c.health.trackers.failedCount), RefusesBuckets: c.refusesBuckets(),
 	})
 	for _, p := range c.peers {
 		s.Members = append(s.Members, c.memberInfo(p))
@@ -114,6 +124,7 @@ func (c *Core) memberInfo(p *peer) MemberInfo {
 	if p.hasHeartbeat {
 		m.Name, m.Role, m.Weight = p.heartbeat.Name, roleName(p.hasFlag(FlagWitness)), int(p.heartbeat.Weight)
 		m.Open, m.Rest, m.MACs = p.heartbeat.Open.Len(), p.heartbeat.Rest.Len(), p.heartbeat.MACs
+		m.FailedTrackers, m.RefusesBuckets = int(p.heartbeat.failedTrackers()), p.hasFlag(FlagGoing)
 		m.LAN, m.AreFramesMissing, m.IsAcrossSplit = p.heartbeat.LAN, p.areFramesMissing, c.isAcrossSplit(p)
 	}
 	m.State, m.Why = c.describePeer(p)
@@ -180,7 +191,7 @@ func (c *Core) stateReason() string {
 		return "does not hear all directors, or is not heard by all: it keeps its share and can take nothing more"
 	case c.state == Ready && c.health.fewerPingNodes.isOn:
 		return "reaches fewer ping nodes than others"
-	case c.state == Ready && c.health.degraded.isOn:
+	case c.state == Ready && c.isDegraded():
 		return "degraded"
 	case !c.cfg.Witness && c.kernel.openBuckets.Empty() && c.hasPossibleReplay():
 		return "a director is heard but does not answer: the path to it is broken, or its heartbeats are replayed; set cluster.ping to detect replays"
@@ -208,7 +219,7 @@ func (c *Core) stateReason() string {
 
 // State returns this node's state.
 func (c *Core) State() State {
-	if c.state == Ready && (c.health.degraded.isOn || c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn) {
+	if c.state == Ready && (c.isDegraded() || c.health.fewerPingNodes.isOn || c.health.noQuorum.isOn) {
 		return Degraded
 	}
 	return c.state

@@ -41,6 +41,7 @@ type joinState struct {
 func (c *Core) changeState(to State) {
 	from := c.state
 	c.state = to
+	c.updateFailback()
 	switch {
 	case to == Joining:
 		c.join.listeningBeganAt = c.listeningTime()

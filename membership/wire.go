@@ -156,7 +156,8 @@ type Message interface {
 const (
 	// FlagLeave means that the sender has closed everything and sends nothing more.
 	FlagLeave = 1 << iota
-	// FlagGoing means that the sender gives its share away in order to leave.
+	// FlagGoing means that the sender gives its share away, in order to leave or because a
+	// tracker has withdrawn it.
 	FlagGoing
 	// FlagWitness means that the sender votes and never gets buckets.
 	FlagWitness
@@ -202,6 +203,15 @@ const (
 	moreFlagLAN
 	// moreFlagAddressless means that the sender's addressless shapes follow the LAN report.
 	moreFlagAddressless
+)
+
+// These parts of Heartbeat.moreFlags are counted from its upper end. No field follows for them.
+const (
+	// moreFlagDelaysFailback means that the sender has not been fit for its Config.FailbackDelay.
+	moreFlagDelaysFailback = 1 << 15
+	// moreMaskFailedTrackers covers the number of the sender's trackers that fail.
+	moreMaskFailedTrackers = 7 << failedTrackersShift
+	failedTrackersShift    = 12
 )
 
 // An Echo is an entry in a heartbeat. It names the newest heartbeat that the sender has

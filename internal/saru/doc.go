@@ -10,7 +10,7 @@
 //
 // # Who owns what
 //
-//	process             SIGHUP, systemd, the log level, the IPVS reader, the state file
+//	process             SIGHUP, systemd, the log level, the IPVS reader, the trackers, the state file
 //	  share             one for each configured share: its accepted configuration and socket
 //	    waitingShare    while the machine lacks an interface, an address or IPVS
 //	    runningShare    the open parts, from a start to the next stop or restart
@@ -37,6 +37,7 @@
 //	   ifcheck    finds a virtual address that belongs to another interface
 //	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes
+//	   track      runs the trackers, once for all shares
 //	   remote     carries an operator's request to another director
 //
 //	2  settings   the configuration file, validated
@@ -72,6 +73,7 @@
 //	reload.go     applies a changed configuration
 //	addresses*.go change the addresses while the share serves, and learn those of the others
 //	notify.go     runs the programs of [notify]
+//	trackers.go   passes the trackers' faults to the engine
 //	systemd.go    feeds the watchdog, and shows the health in 'systemctl status'
 //	router.go     passes a request to the shares that it is for
 //	control.go    serves commands; status.go, explain.go and ownership.go serve queries

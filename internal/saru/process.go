@@ -18,6 +18,7 @@ import (
 	"saru/internal/saru/preflight"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
+	"saru/internal/saru/track"
 	"saru/partition/lan"
 )
 
@@ -45,6 +46,8 @@ type process struct {
 	shares []*share
 	// serviceReader reads the virtual services once for all shares.
 	serviceReader *services.Reader
+	// trackers runs each tracker once for all shares.
+	trackers *track.Set
 	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
 	lanChanges *lan.Changes
 	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
@@ -79,7 +82,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, serviceReader: services.NewReader()}
+	p := &process{Options: o, serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
 	for _, s := range cfg.Shares {
 		p.shares = append(p.shares, newShare(p, cfg, s))
 	}
@@ -111,6 +114,7 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 		})
 	}
 	g.Go(func() error { return p.serviceReader.Watch(ctx) })
+	g.Go(func() error { return p.trackers.Run(ctx) })
 	g.Go(func() error { return p.reloadOnSIGHUP(ctx, hangups) })
 	g.Go(func() error {
 		starting.Wait()
@@ -160,6 +164,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 // waits to start.
 func (p *process) addStatus(st *api.Status) {
 	st.Version, st.IPVSConnections = p.Version, readIPVSConnections()
+	st.Trackers = p.trackers.Status()
 }
 
 // setLogLevel applies the value of control.debug.

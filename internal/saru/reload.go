@@ -33,6 +33,9 @@ func (p *process) reloadOnSIGHUP(ctx context.Context, hangups <-chan os.Signal) 
 		}
 		cfg, err := settings.Read(p.ConfigPath)
 		err = cmp.Or(input.CheckReloadable(p.ConfigPath), err)
+		if err == nil {
+			p.trackers.Configure(cfg.Trackers)
+		}
 		for _, sh := range p.shares {
 			sh.requestReload(reloadRequest{cfg, err})
 		}
@@ -123,8 +126,8 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 // applySettingChange applies and logs one changed key of cfg. A key that can change at run
 // time needs a case here.
 func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyChange, cfg *settings.Config) error {
-	if strings.Contains(c.Key, "notify") {
-		// The notifier has the new values already. They may hold secrets, and are not logged.
+	if strings.Contains(c.Key, "notify") || c.Key == "track" {
+		// The notifier and the trackers have the new values already. They may hold secrets, and are not logged.
 		rs.logSettingChange("%s has changed", c.Key)
 		return nil
 	}
@@ -158,6 +161,10 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 		// These lists may be long. applyReloadedAddresses logs what it has done, or what it waits for.
 		rs.logSettingChange("%s has changed", c.Key)
 		return nil
+	case "share.failback_delay":
+		if err := rs.engine.SetFailbackDelay(ctx, next.FailbackDelay); err != nil {
+			return err
+		}
 	case "control.expect":
 		// Every reload applies this key, whether it has changed or not.
 	case "control.debug":

@@ -130,6 +130,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	if err := rs.openEngine(ctx); err != nil {
 		return err
 	}
+	rs.holdJoinForTrackers(ctx)
 	rs.openDaemonMonitors()
 	if rs.pinger, err = lanwatch.OpenPinger(rs.log, s, rs.engine); err != nil {
 		return err

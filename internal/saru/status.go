@@ -184,6 +184,7 @@ func listSpeciallyDividedServices(s *settings.Share) []api.ServiceStatus {
 // list and pin that decide it. st.Members must be filled in already.
 func addOwnerStatus(st *api.Status, snap *membership.Snapshot) {
 	st.Share.PreferredOwners, st.Share.Failback, st.Share.PinnedOwner = snap.Preference.Order, &snap.Preference.Failback, snap.Pinned
+	st.Share.DelayedFailback, st.Share.FailbackDelayLeftMS = snap.DelayedFailback, api.Milliseconds(snap.FailbackDelayLeft)
 	for _, m := range st.Members {
 		if m.OpenBuckets > 0 && m.State != "foreign" {
 			st.Share.Owner = m.Name

@@ -59,6 +59,7 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 		task.Func{Name: "reload", Do: rs.handleReloads},
 		task.Func{Name: "address changes", Do: rs.applyReloadedAddresses},
 		task.Func{Name: "watchdog", Do: rs.feedWatchdog},
+		task.Func{Name: "trackers", Do: rs.followTrackers},
 		task.Func{Name: "notify", Do: rs.runNotifyPrograms},
 	}
 	if s := rs.startSettings; s.HasShare() {

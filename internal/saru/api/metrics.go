@@ -45,6 +45,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	for outcome, n := range st.Notify.RunCountByOutcome {
 		s.Counter("notify_total", "Runs of the programs of [notify], by outcome.", n, "outcome", outcome)
 	}
+	st.writeTrackerMetrics(s)
 	st.writeMemberMetrics(s)
 	st.writeProbeMetrics(s)
 	for outcome, n := range st.ProbeCountByOutcome {

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -55,11 +56,21 @@ func (s *ShareStatus) modeText(members []MemberStatus) string {
 	}
 	names := slices.Clone(s.PreferredOwners)
 	for i, name := range names {
-		if !slices.ContainsFunc(members, func(m MemberStatus) bool { return membership.MatchesName(name, m.Name) }) {
+		host, _, _ := strings.Cut(name, ":")
+		if !slices.ContainsFunc(members, func(m MemberStatus) bool {
+			return membership.MatchesName(name, m.Name) || host == m.Addr
+		}) {
 			names[i] += " (no such member)"
 		}
 	}
-	return fmt.Sprintf("%s; prefer %s; failback %v", text, strings.Join(names, ", "), *s.Failback)
+	text = fmt.Sprintf("%s; prefer %s; failback %v", text, strings.Join(names, ", "), *s.Failback)
+	if s.DelayedFailback != "" {
+		text += "; the failback to " + s.DelayedFailback + " is waiting"
+	}
+	if s.FailbackDelayLeftMS > 0 {
+		text += fmt.Sprintf(" for another %v", time.Duration(math.Ceil(s.FailbackDelayLeftMS/1000))*time.Second)
+	}
+	return text
 }
 
 // ReasonSuffix returns ": " and why, to be appended to a sentence. It returns "" if why is

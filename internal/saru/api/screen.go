@@ -180,6 +180,9 @@ func (st *Status) addOverview(p *page) {
 		p.addField("checkd", "%s", st.describeCheckd())
 		p.addField("servers", "%s", st.describeServers())
 	}
+	for _, t := range st.Trackers {
+		p.addField("tracker", "%s", t.text())
+	}
 	for _, text := range st.packetLossLines() {
 		p.addField("note", "%s", text)
 	}

@@ -64,6 +64,9 @@ type Status struct {
 	// shares. It is nil without IPVS.
 	IPVSConnections *uint64 `json:"ipvs_connections,omitempty"`
 
+	// Trackers lists this director's trackers, of all shares.
+	Trackers []TrackerStatus `json:"trackers,omitempty"`
+
 	Notify NotifyStatus `json:"notify,omitzero"`
 	// RemoteRequestsRefused counts the requests that were refused at the gossip port.
 	RemoteRequestsRefused uint64 `json:"requests_refused"`
@@ -126,6 +129,10 @@ type ShareStatus struct {
 	PinnedOwner     string   `json:"pinned,omitempty"`
 	PreferredOwners []string `json:"prefer,omitempty"`
 	Failback        *bool    `json:"failback,omitempty"`
+	// DelayedFailback is the director that gets the share when its share.failback_delay is over.
+	// Only that director knows FailbackDelayLeftMS.
+	DelayedFailback     string  `json:"failback_waiting,omitempty"`
+	FailbackDelayLeftMS float64 `json:"failback_left_ms,omitempty"`
 
 	// ModeInUse is "flood" or "forward" in mode auto, and empty in other modes.
 	ModeInUse string `json:"using,omitempty"`

@@ -67,7 +67,14 @@ func queryEngine[T any](ctx context.Context, e *Engine, f func(now time.Duration
 
 // Discovered records the address of a member's heartbeat socket.
 func (e *Engine) Discovered(ctx context.Context, name string, at netip.AddrPort) {
-	e.queueCall(ctx, func(time.Duration) { e.recordPeerAddr(membership.ID(name), at) })
+	e.queueCall(ctx, func(time.Duration) {
+		id := membership.ID(name)
+		e.recordPeerAddr(id, at)
+		if peer, known := e.addrsByPeer[id]; known {
+			peer.addrText, peer.isGossiped = at.Addr().String(), true
+			e.addrsByPeer[id] = peer
+		}
+	})
 }
 
 // NameConflict records another machine with this node's name. It never blocks.

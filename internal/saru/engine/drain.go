@@ -109,7 +109,7 @@ func isLastToServe(members []membership.MemberInfo, probed map[string]api.ProbeS
 		// A director without services is not probed, but it advertises the least weight: see
 		// fault.Fitness.Advertise.
 		hasOutage := m.State == membership.Degraded.String() && m.Weight == 1 && self.Weight > 1
-		if !hasOutage && !probed[m.Name].IsAtFault {
+		if !hasOutage && m.FailedTrackers <= self.FailedTrackers && !probed[m.Name].IsAtFault {
 			return false
 		}
 		takers++
@@ -119,7 +119,7 @@ func isLastToServe(members []membership.MemberInfo, probed map[string]api.ProbeS
 
 // canTakeShare reports whether m may take this node's share.
 func canTakeShare(m membership.MemberInfo) bool {
-	return m.Heard && m.Role == "director" && (m.State == membership.Ready.String() || m.State == membership.Degraded.String())
+	return m.Heard && m.Role == "director" && !m.RefusesBuckets && (m.State == membership.Ready.String() || m.State == membership.Degraded.String())
 }
 
 // StartDrained makes an engine that does not run yet start without taking a share.

@@ -164,6 +164,10 @@ func (e *Engine) now() time.Duration { return time.Since(e.startedAt) }
 type peerAddresses struct {
 	// udpAddr is the source of the node's UDP datagrams.
 	udpAddr netip.AddrPort
+	// addrText is the address by which share.prefer may name the node. It comes from gossip, which
+	// is authenticated, and only until gossip has found the node from udpAddr.
+	addrText   string
+	isGossiped bool
 	// mac is the source of the node's frames.
 	mac [6]byte
 	// lastFrameAt is when the node's last frame arrived, or 0 if none has.

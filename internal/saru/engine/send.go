@@ -13,6 +13,9 @@ const maxPeers = 64
 // recordPeerAddr records a node's UDP address.
 func (e *Engine) recordPeerAddr(id membership.NodeID, at netip.AddrPort) {
 	if peer, room := e.lookUpPeerAddrs(id); room {
+		if !peer.isGossiped && peer.udpAddr != at {
+			peer.addrText = at.Addr().String()
+		}
 		peer.udpAddr = at
 		e.addrsByPeer[id] = peer
 	}

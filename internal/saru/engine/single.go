@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -46,12 +47,31 @@ func (e *Engine) SetOwnerPreference(ctx context.Context, p membership.Preference
 	})
 }
 
+// SetFailbackDelay applies share.failback_delay.
+func (e *Engine) SetFailbackDelay(ctx context.Context, delay time.Duration) error {
+	return e.queueCallAndWait(ctx, func(now time.Duration) {
+		e.coreConfig.FailbackDelay = delay
+		e.core.SetFailbackDelay(now, delay)
+	})
+}
+
+// directorAddrLookup returns a function for membership.Config.AddrOf. own is this node's address.
+func (e *Engine) directorAddrLookup(own netip.Addr) func(membership.NodeID) string {
+	ownText := own.String()
+	return func(id membership.NodeID) string {
+		if id == e.nodeID {
+			return ownText
+		}
+		return e.addrsByPeer[id].addrText
+	}
+}
+
 // PreventFailback pins the share to its present owner in mode single, if this director would
 // otherwise take it by preference. It leaves a pin alone that is in force.
 func (e *Engine) PreventFailback(ctx context.Context) error {
 	return e.queueCallAndWait(ctx, func(now time.Duration) {
 		owner := e.core.Bucket(now, 0).Owner
-		if owner != "" && e.coreConfig.Preference.FailsBack(owner, e.coreConfig.Node) && e.core.Snapshot(now).Pinned == "" {
+		if owner != "" && e.core.WouldFailBackFrom(owner) && e.core.Snapshot(now).Pinned == "" {
 			e.core.Pin(now, membership.ID(owner))
 		}
 	})

@@ -88,6 +88,8 @@ const (
 	SourceCheckdFiles                          // checkd has another configuration than the checkd of another director.
 	SourceCheckdPeers                          // checkd does not hear the checkd of another director.
 	SourceResourceScripts                      // A resource did not start, in mode single.
+	SourceTracker                              // A tracker fails, or has no result yet. The subject is its name.
+	SourceTrackerSetup                         // A tracker cannot see what it should watch. The subject is its name.
 	SourceNotifyPrograms                       // A program of [notify] failed. The subject is its key.
 	SourceSyncdState                           // A starting director waits for syncd.
 	SourceSyncd                                // syncd is gone, or lacks connections for long.
@@ -137,6 +139,13 @@ const (
 	// DegradeForTrial gives the director only a few buckets, to test whether an outage is
 	// over.
 	DegradeForTrial
+	// DegradeByTracker degrades the director from when the fault is set until it is cleared,
+	// since a tracker has its own hysteresis. The more such faults a director has, the less fit
+	// it is. Each is worse than the first two kinds, and better than an outage.
+	DegradeByTracker
+	// DegradeAndWithdraw is like DegradeByTracker, but the director gives its buckets up even if
+	// nobody takes them. Unlike EffectCloseShare it first hands them over, if it can.
+	DegradeAndWithdraw
 )
 
 // A JoinRule determines whether a director that is starting may take buckets.

@@ -1,6 +1,9 @@
 package fault
 
-import "cmp"
+import (
+	"cmp"
+	"strings"
+)
 
 // Fitness is how able a director is to serve. The zero Fitness is that of a director
 // without faults.
@@ -13,6 +16,10 @@ type Fitness struct {
 	// HasOutage and IsOnTrial mean that the director has a fault of the kind DegradeAsOutage
 	// or DegradeForTrial.
 	HasOutage, IsOnTrial bool
+	// FailedTrackers counts the faults of the kinds DegradeByTracker and DegradeAndWithdraw.
+	// IsWithdrawn means that there is one of the latter.
+	FailedTrackers int
+	IsWithdrawn    bool
 	// DegradedReason explains why the director is degraded. It may be empty while the director
 	// recovers or is on trial.
 	DegradedReason string
@@ -27,7 +34,12 @@ type Fitness struct {
 // Fitness derives the director's fitness from the table.
 func (t *Table) Fitness() Fitness {
 	fit := Fitness{IsDegraded: t.degradedDebouncer.stableValue || t.hasNewImmediateFault}
+	var trackerReasons []string
 	for _, f := range t.faults {
+		if withdraws := f.degradesAs(DegradeAndWithdraw); withdraws || f.degradesAs(DegradeByTracker) {
+			fit.FailedTrackers, fit.IsWithdrawn = fit.FailedTrackers+1, fit.IsWithdrawn || withdraws
+			trackerReasons = append(trackerReasons, f.Message)
+		}
 		fit.MustCloseShare = fit.MustCloseShare || f.Effect == EffectCloseShare
 		fit.IsOnTrial = fit.IsOnTrial || f.degradesAs(DegradeForTrial)
 		if f.degradesAs(DegradeAsOutage) && !fit.HasOutage {
@@ -38,7 +50,7 @@ func (t *Table) Fitness() Fitness {
 			fit.JoinDelayReason = f.Text()
 		}
 	}
-	fit.DegradedReason = cmp.Or(fit.DegradedReason, t.degradedReason)
+	fit.DegradedReason = cmp.Or(strings.Join(trackerReasons, "; "), fit.DegradedReason, t.degradedReason)
 	return fit
 }
 

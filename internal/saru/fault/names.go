@@ -25,6 +25,8 @@ var nameBySource = [sourceCount]string{
 	SourceCheckdFiles:        "checkd_files",
 	SourceCheckdPeers:        "checkd_peers",
 	SourceResourceScripts:    "resources",
+	SourceTracker:            "tracker",
+	SourceTrackerSetup:       "tracker_setup",
 	SourceNotifyPrograms:     "notify",
 	SourceSyncdState:         "waiting_for_syncd",
 	SourceSyncd:              "syncd",

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/config"
 	"saru/internal/program"
 )
@@ -179,7 +181,7 @@ func (s *TrackSection) validateSubject(t *Tracker) error {
 		return errors.New("nothing to track; set one of command, process, file and interface")
 	case t.Kind == TrackFile && !filepath.IsAbs(t.Subject):
 		return fmt.Errorf("file = %q: use an absolute path", s.File)
-	case t.Kind == TrackInterface && (len(t.Subject) > 127 || strings.ContainsAny(t.Subject, "/: \t\n")):
+	case t.Kind == TrackInterface && (len(t.Subject) >= unix.IFNAMSIZ || strings.ContainsAny(t.Subject, "/: \t\n")):
 		return fmt.Errorf("interface = %q: name one interface, such as \"eth1\"", s.Interface)
 	case t.Kind == TrackCommand || t.Kind == TrackProcess && (s.FullCommand || s.Match != ""):
 		words, err := SplitCommandLine(t.Subject)

@@ -1,0 +1,46 @@
+package api
+
+import (
+	"fmt"
+	"time"
+
+	"saru/internal/metrics"
+)
+
+// The values of TrackerStatus.State.
+const (
+	TrackerPending = "pending"
+	TrackerPassing = "passing"
+	TrackerFailing = "failing"
+)
+
+// TrackerStatus is the state of one section [[track]].
+type TrackerStatus struct {
+	Name string `json:"name"`
+	// Kind is "command", "process", "file" or "interface".
+	Kind   string `json:"kind"`
+	Effect string `json:"effect"`
+	// ShareIDs is empty if the tracker concerns all shares.
+	ShareIDs []int `json:"shares,omitempty"`
+	// State is the state after rise and fall, and Since is when it began.
+	State string    `json:"state"`
+	Since time.Time `json:"since,omitzero"`
+	// Detail describes the last result, which may not have changed State yet.
+	Detail string `json:"detail,omitempty"`
+	// PassedChecks and FailedChecks count the single results.
+	PassedChecks uint64 `json:"passed"`
+	FailedChecks uint64 `json:"failed"`
+}
+
+func (t *TrackerStatus) text() string {
+	return fmt.Sprintf("%s is %s%s", t.Name, t.State, ReasonSuffix(t.Detail))
+}
+
+func (st *Status) writeTrackerMetrics(s *metrics.Sink) {
+	const help = "Checks by a tracker, by result."
+	for _, t := range st.Trackers {
+		s.Flag("tracker_failing", "1 while a tracker makes this director unfit.", t.State == TrackerFailing, "tracker", t.Name)
+		s.Counter("tracker_checks_total", help, t.PassedChecks, "tracker", t.Name, "result", "passed")
+		s.Counter("tracker_checks_total", help, t.FailedChecks, "tracker", t.Name, "result", "failed")
+	}
+}

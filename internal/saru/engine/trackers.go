@@ -1,0 +1,45 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"saru/internal/saru/fault"
+)
+
+// SetTrackerFaults replaces all faults of trackers in one turn, so that the director is not fit
+// for a moment between the end of one and the beginning of another.
+func (e *Engine) SetTrackerFaults(ctx context.Context, faults []fault.Fault) {
+	e.queueCall(ctx, func(now time.Duration) {
+		before := e.faults.Fitness()
+		for _, old := range e.faults.All() {
+			isKept := slices.ContainsFunc(faults, func(f fault.Fault) bool {
+				// The wait for a first result must not pass its start time on to a failure.
+				return f.Source == old.Source && f.Subject == old.Subject && f.Effect == old.Effect
+			})
+			if !isKept && (old.Source == fault.SourceTracker || old.Source == fault.SourceTrackerSetup) {
+				e.faults.Set(e.startedAt.Add(now), fault.Fault{Source: old.Source, Subject: old.Subject})
+			}
+		}
+		for _, f := range faults {
+			e.faults.Set(e.startedAt.Add(now), f)
+		}
+		// The results come before the gate, or a director that fails would join as a healthy one.
+		if fit := e.faults.Fitness(); fit.FailedTrackers != before.FailedTrackers || fit.IsWithdrawn != before.IsWithdrawn {
+			e.core.SetTrackerResults(now, fit.FailedTrackers, fit.IsWithdrawn)
+		}
+		e.updateJoinGate(now)
+	})
+}
+
+// pendingTrackerReason names a tracker whose first result a starting director waits for, or
+// returns "".
+func (e *Engine) pendingTrackerReason() string {
+	for _, f := range e.faults.All() {
+		if f.Source == fault.SourceTracker && f.JoinRule == fault.JoinNever {
+			return f.Message
+		}
+	}
+	return ""
+}

@@ -1,0 +1,42 @@
+package track
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"saru/internal/program"
+	"saru/internal/saru/settings"
+)
+
+// These are the shell's exit statuses for a program that it cannot start.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+)
+
+// checkCommand runs a tracker's command, which passes with the exit status 0.
+func checkCommand(ctx context.Context, t *settings.Tracker, box sandbox) result {
+	name := program.NameForLog(t.Subject)
+	// Such scripts often restart the server that they check, which must outlive them.
+	ran, err := program.Command{
+		Args: append([]string{t.Subject}, t.Args...), User: t.User, Env: []string{"SARU_TRACKER=" + t.Name}, KeepChildren: true, ThroughShell: true,
+	}.Run(ctx)
+	r := result{passed: ran.ExitStatus == 0, detail: fmt.Sprintf("%s exits with status %d", name, ran.ExitStatus), remedy: "run the command by hand to see why"}
+	switch {
+	case err != nil:
+		r.detail = fmt.Sprintf("%s: %v", name, err)
+	case ran.ExitStatus == exitNotExecutable || ran.ExitStatus == exitNotFound:
+		r.detail += ": a program is missing or not executable"
+	}
+	// The output is no guide to whether the sandbox is the cause, since most scripts discard it.
+	if box.isActive {
+		r.remedy = "run the command by hand; if it passes there, saru.service forbids something: " + dropInRemedy
+	}
+	for _, word := range strings.Fields(t.Subject + " " + strings.Join(t.Args, " ")) {
+		if o := box.obstacleFor(strings.TrimLeft(word, `'"<`)); o.cause != "" {
+			r.obstacle = o
+		}
+	}
+	return r
+}

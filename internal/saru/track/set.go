@@ -1,0 +1,151 @@
+package track
+
+import (
+	"context"
+	"log/slog"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+)
+
+// A Set holds all trackers of a process. It is safe for concurrent use.
+type Set struct {
+	log *slog.Logger
+	// newCheck returns the check of a tracker. Tests replace it.
+	newCheck func(*settings.Tracker) check
+	// updateRequests wakes Run when trackers may have to be started.
+	updateRequests chan struct{}
+
+	mu        sync.Mutex
+	isStarted bool
+	trackers  []*tracker
+	// changed is closed and replaced whenever the faults change.
+	changed chan struct{}
+}
+
+// A tracker is one entry of a Set. Set.mu guards its fields, but for config, which never changes.
+type tracker struct {
+	config settings.Tracker
+	state  state
+	// stop is nil until the tracker runs.
+	stop      context.CancelFunc
+	isRemoved bool
+}
+
+// NewSet returns a set of pending trackers. They run once Run and Start have been called.
+func NewSet(log *slog.Logger, configs []settings.Tracker) *Set {
+	checks := &checker{sandbox: sync.OnceValue(detectSandbox)}
+	s := &Set{log: log, newCheck: checks.newCheck, updateRequests: make(chan struct{}, 1), changed: make(chan struct{})}
+	s.Configure(configs)
+	return s
+}
+
+// Start lets the checks begin. It may be called again.
+func (s *Set) Start() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.isStarted = true
+	task.Wake(s.updateRequests)
+}
+
+// Configure replaces the trackers. A changed tracker keeps the state of the one with its name, so
+// that an edit does not make a failing director fit.
+func (s *Set) Configure(configs []settings.Tracker) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var next []*tracker
+	for _, config := range configs {
+		t := &tracker{config: config}
+		if i := slices.IndexFunc(s.trackers, func(o *tracker) bool { return o.config.Name == config.Name }); i >= 0 {
+			if old := s.trackers[i]; reflect.DeepEqual(old.config, config) {
+				t = old
+			} else {
+				t.state = old.state
+			}
+		}
+		next = append(next, t)
+	}
+	for _, t := range s.trackers {
+		if t.isRemoved = !slices.Contains(next, t); t.isRemoved && t.stop != nil {
+			t.stop()
+		}
+	}
+	s.trackers = next
+	s.announceChangeLocked()
+	task.Wake(s.updateRequests)
+}
+
+// Run runs the trackers until ctx ends. Their last states stay.
+func (s *Set) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.updateRequests:
+		}
+		s.mu.Lock()
+		for _, t := range s.trackers {
+			if s.isStarted && t.stop == nil {
+				ctx, stop := context.WithCancel(ctx)
+				t.stop = stop
+				running.Go(func() { repeatCheck(ctx, &t.config, s.newCheck(&t.config), func(r result) { s.record(t, r) }) })
+			}
+		}
+		s.mu.Unlock()
+	}
+}
+
+func (s *Set) record(t *tracker, r result) {
+	s.mu.Lock()
+	before := t.state
+	changed := !t.isRemoved && t.state.record(time.Now(), &t.config, r)
+	if !slices.Equal(before.faults(&t.config), t.state.faults(&t.config)) {
+		s.announceChangeLocked()
+	}
+	s.mu.Unlock()
+	switch {
+	case changed && r.passed:
+		s.log.Info("a tracker passes", "tracker", t.config.Name, "result", r.detail)
+	case changed:
+		s.log.Warn("a tracker fails", "tracker", t.config.Name, "result", fault.Fault{Message: r.detail, Remedy: r.remedy}.Text())
+	}
+	if r.obstacle.cause != "" && r.obstacle != before.last.obstacle {
+		s.log.Warn("a tracker "+r.obstacle.cause, "tracker", t.config.Name, "remedy", r.obstacle.remedy)
+	}
+}
+
+func (s *Set) announceChangeLocked() {
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// Faults returns the faults of a share's trackers, and a channel that is closed when they may have
+// changed.
+func (s *Set) Faults(share int) (all []fault.Fault, changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.trackers {
+		if t.config.Concerns(share) {
+			all = append(all, t.state.faults(&t.config)...)
+		}
+	}
+	return all, s.changed
+}
+
+// Status returns the state of each tracker, in the order of the configuration.
+func (s *Set) Status() (all []api.TrackerStatus) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.trackers {
+		all = append(all, t.state.status(&t.config))
+	}
+	return all
+}

@@ -1,0 +1,96 @@
+package track
+
+import (
+	"fmt"
+	"time"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/settings"
+)
+
+// A result is the outcome of one check.
+type result struct {
+	passed bool
+	// detail says what the check found, without a number that keeps changing.
+	detail string
+	// remedy is advice for a failure, if there is any better than the general one.
+	remedy string
+	// obstacle is set if the check could not see its subject, so that passed may be wrong.
+	obstacle obstacle
+}
+
+// An obstacle keeps a check from seeing its subject.
+type obstacle struct{ cause, remedy string }
+
+// A state follows a tracker's results. The zero state is pending.
+type state struct {
+	hasResult, isFailing bool
+	since                time.Time
+	// contraryResults counts the last results in a row that disagree with isFailing.
+	contraryResults int
+	// last is the last result, and lastFailure the last one that did not pass.
+	last, lastFailure          result
+	passedChecks, failedChecks uint64
+}
+
+// record applies a result, and reports whether the tracker has begun to pass or to fail.
+func (s *state) record(now time.Time, t *settings.Tracker, r result) (changed bool) {
+	s.last = r
+	needed := t.Rise
+	if r.passed {
+		s.passedChecks++
+	} else {
+		s.failedChecks++
+		s.lastFailure, needed = r, t.Fall
+	}
+	if s.hasResult && r.passed != s.isFailing {
+		s.contraryResults = 0
+		return false
+	}
+	if s.contraryResults++; s.hasResult && s.contraryResults < needed {
+		return false
+	}
+	s.hasResult, s.isFailing, s.since, s.contraryResults = true, !r.passed, now, 0
+	return true
+}
+
+// faults returns the tracker's faults in this state.
+func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
+	f := fault.Fault{Source: fault.SourceTracker, Subject: t.Name}
+	switch {
+	case !s.hasResult:
+		f.Message, f.JoinRule, f.IsHiddenFromStatus = "waiting for the first result of tracker "+t.Name, fault.JoinNever, true
+		all = append(all, f)
+	case s.isFailing:
+		f.Effect, f.DegradeKind, f.Impact = fault.EffectDegrade, fault.DegradeByTracker, "clients go to a fitter director, if there is one"
+		if t.Effect == settings.TrackClose {
+			f.DegradeKind, f.Impact = fault.DegradeAndWithdraw, "a director takes no clients"
+		}
+		f.Message, f.Remedy = fmt.Sprintf("tracker %s fails: %s", t.Name, s.lastFailure.detail), s.lastFailure.remedy
+		if f.Remedy == "" {
+			f.Remedy = "repair what it tracks; the director returns by itself"
+		}
+		all = append(all, f)
+	}
+	if o := s.last.obstacle; o.cause != "" {
+		all = append(all, fault.Fault{
+			Source: fault.SourceTrackerSetup, Subject: t.Name, Impact: "a failure may go unnoticed",
+			Message: fmt.Sprintf("tracker %s %s", t.Name, o.cause), Remedy: o.remedy,
+		})
+	}
+	return all
+}
+
+func (s *state) status(t *settings.Tracker) api.TrackerStatus {
+	st := api.TrackerStatus{
+		Name: t.Name, Kind: string(t.Kind), Effect: t.Effect, ShareIDs: t.ShareIDs, State: api.TrackerPending,
+		Since: s.since, Detail: s.last.detail, PassedChecks: s.passedChecks, FailedChecks: s.failedChecks,
+	}
+	if s.isFailing {
+		st.State = api.TrackerFailing
+	} else if s.hasResult {
+		st.State = api.TrackerPassing
+	}
+	return st
+}

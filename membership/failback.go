@@ -1,0 +1,80 @@
+package membership
+
+import (
+	"slices"
+	"time"
+)
+
+// This file delays a failback in mode single. Each director times its own delay and announces
+// that it still waits, so a new master needs no history.
+
+// coldStartTolerance is how much longer than its wait for other nodes a director may take to
+// become fit, and still count as part of a cold start.
+const coldStartTolerance = 2 * time.Second
+
+// failbackState holds what decides whether this director may take the share by preference.
+type failbackState struct {
+	// fitSince is when this director last became fit. It means nothing unless isFit is set.
+	fitSince time.Duration
+	isFit    bool
+	// coldStartEndsAt is 0 unless this node has heard other directors before any had an
+	// assignment. A director that is fit by then does not wait: the directors started together,
+	// and only chance made another one the first owner. VRRP elects the preferred one then, too.
+	coldStartEndsAt time.Duration
+}
+
+// SetFailbackDelay replaces Config.FailbackDelay. The time for which this director has been fit
+// counts towards the new delay.
+func (c *Core) SetFailbackDelay(now, delay time.Duration) {
+	c.beginInput(now)
+	c.cfg.FailbackDelay = delay
+	c.finishInput()
+}
+
+// updateFailback must be called whenever this node's state or fitness may have changed.
+func (c *Core) updateFailback() {
+	f := &c.failback
+	isFit := c.State() == Ready
+	if isFit && !f.isFit {
+		f.fitSince = c.now
+	}
+	f.isFit = isFit
+	if c.cfg.Single && c.assignment.current == nil && slices.ContainsFunc(c.peers, (*peer).isHeardDirector) &&
+		!slices.ContainsFunc(c.peers, func(p *peer) bool { return p.heartbeat.Epoch != Epoch{} }) {
+		f.coldStartEndsAt = c.now + c.maxLeaseWait + coldStartTolerance
+	}
+}
+
+// delaysFailback reports whether this director must not take the share from an equally fit owner.
+func (c *Core) delaysFailback() bool {
+	f := &c.failback
+	if !c.cfg.Single || c.cfg.FailbackDelay <= 0 {
+		return false
+	}
+	return !f.isFit || f.fitSince >= f.coldStartEndsAt && c.now-f.fitSince < c.cfg.FailbackDelay
+}
+
+// delayedFailback returns the director that would get the share now but for its delay, or "".
+// left is the rest of the delay if that director is this node.
+func (c *Core) delayedFailback() (name string, left time.Duration) {
+	if !c.cfg.Single {
+		return "", 0
+	}
+	cs := c.chooseCandidates()
+	if len(cs) == 0 {
+		return "", 0
+	}
+	owner := c.electOwner(cs, true)
+	for i := range cs {
+		// A director that is not fit has not begun to wait.
+		cs[i].delaysFailback = cs[i].delaysFailback && cs[i].rank != rankHealthy
+	}
+	switch next := c.electOwner(cs, true); next {
+	case owner:
+		return "", 0
+	case c.id:
+		return c.cfg.Node, c.failback.fitSince + c.cfg.FailbackDelay - c.now
+	default:
+		return c.nameOf(next), 0
+	}
+}
