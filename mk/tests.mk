@@ -62,6 +62,11 @@ test-modes: SHORT =
 test-modes: deps build released $(KERNELS:%=fetch-%) ## modes single and auto, resources and remote requests, natively and in guests (KERNELS, ONLY=TestName)
 	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
 
+.PHONY: test-differential
+test-differential: SHORT =
+test-differential: deps build fetch-$(KERNEL) ## the same files and events under keepalived and under saru, as root (ONLY=TestName)
+	@$(SUITE) -target $@ -kernels $(KERNEL) ./test/differential
+
 .PHONY: test-checks
 test-checks: ## every health check against a real server, as root; installs Exim in place of another mail server
 	@test/install.sh iproute2 socat $(CHECKED)

@@ -1,0 +1,207 @@
+package differential
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"saru/test/lab"
+	"saru/test/need"
+)
+
+var keepalivedTwice = flag.Bool("keepalived.twice", false, "run keepalived in saru's place")
+
+const (
+	// steadyAfterMove exceeds the 3.6 s after which a backup of VRRP replaces a silent master.
+	steadyAfterMove = 5 * time.Second
+	// steadyOtherwise also exceeds the 10 s after which saru counts a director as fit again.
+	steadyOtherwise = 15 * time.Second
+	// steadyLooks keeps a stall of the machine from counting as a steady time.
+	steadyLooks = 4
+	// patience only ends a step whose sites never agree.
+	patience     = 90 * time.Second
+	lookInterval = 700 * time.Millisecond
+)
+
+// TestMain runs more cases at once than there are processors, because they mostly wait.
+func TestMain(m *testing.M) {
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	os.Exit(m.Run())
+}
+
+// A scenario is a keepalived.conf and the network around it.
+type scenario struct {
+	// file is the configuration of both directors. Each replaces these words:
+	//
+	//	                      d1        d2
+	//	STATE                 MASTER    BACKUP
+	//	PRIORITY              150       100
+	//	OPPOSITE_STATE        BACKUP    MASTER
+	//	OPPOSITE_PRIORITY     100       150
+	//	SELF, PEER            its own address, and the other's
+	//	WORKER                the name of its tracked process
+	file string
+	// calls has, for each address, the names of the nodes that call it.
+	calls map[string]string
+	// prepare has a shell script for c1 or r1.
+	prepare       map[string]string
+	tracksProcess bool
+}
+
+// An effect is what an event does to the owners under keepalived.
+type effect int
+
+const (
+	unknown effect = iota
+	moves
+	stays
+)
+
+// A step is an event on some directors.
+type step struct {
+	event  event
+	on     []int
+	effect effect
+	// note is set where saru is known to differ. It is a regular expression for the note of
+	// "saru init" that says so.
+	note string
+	// noted, if it is set, turns saru's facts into keepalived's. It allows no other difference.
+	noted *strings.Replacer
+}
+
+var d1, d2, both = []int{0}, []int{1}, []int{0, 1}
+
+func do(e event, on []int, effect effect) step { return step{event: e, on: on, effect: effect} }
+
+func (s step) differsAsNoted(note string) step {
+	s.note = note
+	return s
+}
+
+// reportsFaultForBackup marks a step after which a weighted tracker fails on the standby.
+func (s step) reportsFaultForBackup() step {
+	s.noted = strings.NewReplacer(" fault", " backup", " FAULT", " BACKUP")
+	return s.differsAsNoted(`keepalived.conf:\d+: .*FAULT instead of BACKUP`)
+}
+
+func (s step) String() string {
+	text := s.event.name
+	for _, i := range s.on {
+		text += fmt.Sprintf(" d%d", i+1)
+	}
+	return text
+}
+
+// compare runs the steps under keepalived and under saru, and ends at the first difference.
+func compare(t *testing.T, sc scenario, steps ...step) {
+	need.Root(t)
+	need.RealTime(t, "the timers of VRRP and of the lease")
+	need.Target(t, "test-differential")
+	if _, err := exec.LookPath("keepalived"); err != nil {
+		t.Skip("needs keepalived; run 'make deps'")
+	}
+	program, err := filepath.Abs("../../bin/saru")
+	must(t, err)
+	if _, err := os.Stat(program); err != nil {
+		t.Fatalf("%v; run 'make build' first", err)
+	}
+	must(t, lab.Preload(program))
+	t.Parallel()
+
+	converted := &saru{program: program}
+	var candidate product = converted
+	if *keepalivedTwice {
+		candidate = keepalived{"second-"}
+	}
+	sites := [2]*site{newSite(t, &sc, keepalived{"first-"}), newSite(t, &sc, candidate)}
+	var owners observation
+	for i, step := range steps {
+		t.Logf("step %d: %v", i+1, step)
+		if *keepalivedTwice {
+			step.note, step.noted = "", nil
+		}
+		if step.note != "" && !regexp.MustCompile(`(?m)^note .*`+step.note).MatchString(converted.initOutput) {
+			t.Fatalf("no note of 'saru init' matches %q", step.note)
+		}
+		for _, s := range sites {
+			for _, d := range step.on {
+				step.event.apply(s.directors[d])
+			}
+		}
+		owners = awaitAgreement(t, sites, step, owners)
+	}
+}
+
+// awaitAgreement waits until both sites are steady in a state that the step allows. It returns
+// the owners under keepalived.
+func awaitAgreement(t *testing.T, sites [2]*site, step step, before observation) observation {
+	steady := steadyOtherwise
+	if step.effect == moves && step.note == "" {
+		steady = steadyAfterMove
+	}
+	var last [2]observation
+	var change observation
+	began := time.Now()
+	since, looks := began, 0
+	for ; ; time.Sleep(lookInterval) {
+		var now [2]observation
+		var wg sync.WaitGroup
+		for i, s := range sites {
+			wg.Go(func() { now[i] = s.observe() })
+		}
+		wg.Wait()
+		if looks++; !slices.Equal(now[0], last[0]) || !slices.Equal(now[1], last[1]) {
+			since, looks = time.Now(), 0
+			change = slices.Concat(now[0].without(last[0]), now[1].without(last[1]))
+		}
+		last = now
+		problem := step.judge(before, now[0], now[1])
+		switch {
+		case problem == "" && looks >= steadyLooks && time.Since(since) >= steady:
+			t.Logf("steady after %.0f s, with these owners:%v", since.Sub(began).Seconds(), now[0].owners())
+			return now[0].owners()
+		case time.Since(began) < patience:
+		case problem != "":
+			t.Fatalf("after %q: %s", step, problem)
+		case time.Since(began) > 2*patience:
+			t.Fatalf("after %q: the sites keep changing:%v", step, change)
+		}
+	}
+}
+
+// judge returns what is wrong with the observations of both sites, or "".
+func (s step) judge(ownersBefore, oracle, candidate observation) string {
+	moved, agree := !slices.Equal(oracle.owners(), ownersBefore), slices.Equal(oracle, candidate)
+	if s.noted != nil {
+		candidate = strings.Split(s.noted.Replace(strings.Join(candidate, "\n")), "\n")
+	}
+	switch mustAgree := s.note == "" || s.noted != nil; {
+	case mustAgree && !slices.Equal(oracle, candidate):
+		return fmt.Sprintf("the sites differ\nonly with keepalived:%v\nonly with saru:%v", oracle.without(candidate), candidate.without(oracle))
+	case agree && s.note != "":
+		return "the sites agree, although the case expects a difference"
+	case s.effect == moves && !moved:
+		return fmt.Sprintf("keepalived was to change the owners, but they are still:%v", ownersBefore)
+	case s.effect == stays && moved:
+		return fmt.Sprintf("keepalived was to keep the owners:%v\nbut they are:%v", ownersBefore, oracle.owners())
+	}
+	return ""
+}
+
+// skipIfShort leaves a case to "make test-differential".
+func skipIfShort(t *testing.T) {
+	need.OnlyTarget(t, "test-differential")
+	if testing.Short() {
+		t.Skip("waits for minutes; run 'make test-differential'")
+	}
+}

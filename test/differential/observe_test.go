@@ -1,0 +1,167 @@
+package differential
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/test/lab"
+)
+
+const (
+	callTimeout = time.Second
+	nobody      = "nobody"
+)
+
+// An observation is what can be seen of a site from outside its daemons, as sorted sentences.
+type observation []string
+
+func (s *site) observe() observation {
+	var (
+		wg    sync.WaitGroup
+		mu    sync.Mutex
+		facts observation
+	)
+	collect := func(n *lab.Node, look func() ([]string, error)) {
+		if !n.Running() {
+			return
+		}
+		wg.Go(func() {
+			var found []string
+			if err := n.Do(func() (err error) { found, err = look(); return err }); err != nil {
+				// A listing fails if it is interrupted by a change. A lasting error is a difference.
+				found = []string{fmt.Sprintf("cannot be observed under %v: %v", s.product, err)}
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			for _, fact := range found {
+				facts = append(facts, n.Name+" "+fact)
+			}
+		})
+	}
+	for address, callers := range s.scenario.calls {
+		for _, caller := range strings.Fields(callers) {
+			collect(s.node(caller), func() ([]string, error) {
+				return []string{"calls " + address + " and gets " + call(address)}, nil
+			})
+		}
+	}
+	for _, d := range s.directors {
+		collect(d.Node, func() ([]string, error) {
+			network, err := listNetwork()
+			roles, rolesErr := listRoles()
+			return append(network, roles...), errors.Join(err, rolesErr)
+		})
+	}
+	wg.Wait()
+	slices.Sort(facts)
+	return facts
+}
+
+// call returns the name of the node that answers a new connection.
+func call(address string) string {
+	dialer := net.Dialer{Timeout: callTimeout, Control: resetOnClose}
+	conn, err := dialer.Dial("tcp", net.JoinHostPort(address, answerPort))
+	if err != nil {
+		return nobody
+	}
+	defer conn.Close()
+	name := make([]byte, len("d1"))
+	err = conn.SetDeadline(time.Now().Add(callTimeout))
+	if _, readErr := io.ReadFull(conn, name); err != nil || readErr != nil {
+		return nobody
+	}
+	return string(name)
+}
+
+// resetOnClose keeps a connection from outliving a power cut, also if Dial itself closes it.
+func resetOnClose(_, _ string, raw syscall.RawConn) (err error) {
+	controlErr := raw.Control(func(fd uintptr) {
+		err = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+	})
+	return errors.Join(controlErr, err)
+}
+
+// listNetwork describes all addresses, routes and rules. It leaves out their protocol, by
+// which each product marks its own.
+func listNetwork() (facts []string, err error) {
+	links, err := netlink.LinkList()
+	if err != nil {
+		return nil, err
+	}
+	names := map[int]string{}
+	for _, link := range links {
+		names[link.Attrs().Index] = link.Attrs().Name
+	}
+	addresses, addressErr := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	for _, a := range addresses {
+		facts = append(facts, fmt.Sprintf("has address %v dev %s label %q brd %v scope %d deprecated %t",
+			a.IPNet, names[a.LinkIndex], a.Label, a.Broadcast, a.Scope, a.Flags&unix.IFA_F_DEPRECATED != 0))
+	}
+	var errs []error
+	for family, version := range map[int]string{netlink.FAMILY_V4: "IPv4", netlink.FAMILY_V6: "IPv6"} {
+		routes, routeErr := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+		for _, r := range routes {
+			// The local table only repeats the addresses.
+			if r.Table != unix.RT_TABLE_LOCAL {
+				facts = append(facts, fmt.Sprintf("has route %v via %v dev %s src %v metric %d table %d type %d",
+					r.Dst, r.Gw, names[r.LinkIndex], r.Src, r.Priority, r.Table, r.Type))
+			}
+		}
+		rules, ruleErr := netlink.RuleList(family)
+		for _, r := range rules {
+			facts = append(facts, fmt.Sprintf("has %s rule %d from %v to %v table %d", version, r.Priority, r.Src, r.Dst, r.Table))
+		}
+		errs = append(errs, routeErr, ruleErr)
+	}
+	return facts, errors.Join(append(errs, addressErr)...)
+}
+
+// listRoles describes the last call of each role script.
+func listRoles() (facts []string, err error) {
+	paths, err := filepath.Glob(siteDir + "/ran.*")
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+		facts = append(facts, strings.ReplaceAll(filepath.Base(path), ".", " ")+" "+strings.TrimSpace(string(text)))
+	}
+	return facts, err
+}
+
+// owners returns the facts that tell which director serves: the answers that c1 gets, and the
+// master scripts that ran last.
+func (o observation) owners() observation {
+	return slices.DeleteFunc(slices.Clone(o), func(fact string) bool {
+		isAnswer := strings.HasPrefix(fact, "c1 calls") && !strings.HasSuffix(fact, nobody)
+		return !isAnswer && !strings.HasSuffix(fact, " master")
+	})
+}
+
+// without returns the facts that the other observation lacks, or has less often.
+func (o observation) without(other observation) (rest observation) {
+	counts := map[string]int{}
+	for _, fact := range other {
+		counts[fact]++
+	}
+	for _, fact := range o {
+		if counts[fact]--; counts[fact] < 0 {
+			rest = append(rest, fact)
+		}
+	}
+	return rest
+}
+
+func (o observation) String() string { return "\n\t" + strings.Join(o, "\n\t") }

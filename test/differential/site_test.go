@@ -1,0 +1,203 @@
+package differential
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"saru/test/lab"
+)
+
+const (
+	// siteDir has the scripts and their files. Each director has its own, until a power cut.
+	siteDir    = "/run/site"
+	answerPort = "8080"
+)
+
+// scripts are the programs that the cases' files name. The role scripts replace their file
+// by a rename, so that an observer never reads half of it.
+var scripts = map[string]string{
+	"check":  `test ! -e ` + siteDir + `/broken`,
+	"role":   `cd ` + siteDir + ` && echo "$2" >new.$$ && mv new.$$ "ran.role.$1"`,
+	"notify": `cd ` + siteDir + ` && echo "$1 $3" >new.$$ && mv new.$$ "ran.notify.$2"`,
+}
+
+// A site is a pair of directors that run one product, with a host on each of their networks.
+type site struct {
+	t         *testing.T
+	scenario  *scenario
+	product   product
+	lab       *lab.Lab
+	directors [2]*director
+}
+
+// A director is a node and what runs on it.
+type director struct {
+	*lab.Node
+	site  *site
+	index int
+	// daemon is nil while the product is stopped.
+	daemon *lab.Process
+	// launcher is the command that runs a program among the director's own processes. It is
+	// empty if the director sees all processes of the machine.
+	launcher []string
+	// stopServer closes the listener, which would keep the namespace alive after a power cut.
+	stopServer func()
+}
+
+func newSite(t *testing.T, sc *scenario, p product) *site {
+	l, err := lab.New(t.Context(), lab.Topology{
+		Directors: 2, Clients: 1, RealServers: 1, IPv6: true,
+		// The lab puts this address on r1, so no case may use it.
+		VIP:      netip.MustParseAddr("10.9.0.250"),
+		Networks: []lab.Network{{Interface: "eth1", Subnet: netip.MustParsePrefix("10.9.1.0/24"), HasRealServers: true}},
+	}, t.TempDir())
+	must(t, err)
+	s := &site{t: t, scenario: sc, product: p, lab: l}
+	t.Cleanup(func() {
+		if t.Failed() {
+			s.printLogs()
+		}
+		must(t, l.Close())
+	})
+	// r1 leaves the clients' LAN, so that only a director can carry packets between them.
+	s.run(l.RealServers[0], "ip link set eth0 down; ip address flush dev lo scope global")
+	s.answerWithName(l.RealServers[0])
+	for name, script := range sc.prepare {
+		s.run(s.node(name), script)
+	}
+	for i, node := range l.Directors {
+		s.directors[i] = &director{Node: node.Node, site: s, index: i}
+		s.directors[i].prepare()
+	}
+	p.install(s)
+	return s
+}
+
+func (s *site) node(name string) *lab.Node {
+	for _, n := range s.lab.Nodes() {
+		if n.Name == name {
+			return n
+		}
+	}
+	panic("no node " + name)
+}
+
+// run runs a shell script on a node, and fails the test if one of its commands fails.
+func (s *site) run(n *lab.Node, script string) string {
+	s.t.Helper()
+	// The output goes to a file, because the lab gives a pipe only a second to drain.
+	p, err := n.Start(s.t.Context(), "script", []string{"sh", "-ec", script}, lab.Options{})
+	must(s.t, err)
+	exit := p.Wait()
+	out, err := os.ReadFile(p.Log)
+	if err := errors.Join(exit, err, os.Remove(p.Log)); err != nil {
+		s.t.Fatalf("%s: %s: %v\n%s", n.Name, script, err, out)
+	}
+	return string(out)
+}
+
+// answerWithName answers connections to any of the node's addresses with the node's name. It
+// returns a function that ends the server.
+func (s *site) answerWithName(n *lab.Node) (stop func()) {
+	// Half-open connections and those of Multipath TCP would keep the namespace for up to a
+	// minute after a power cut.
+	var config net.ListenConfig
+	config.SetMultipathTCP(false)
+	must(s.t, n.Sysctl("net.ipv4.tcp_synack_retries", "1"))
+	var listener net.Listener
+	must(s.t, n.Do(func() (err error) {
+		listener, err = config.Listen(s.t.Context(), "tcp", "[::]:"+answerPort)
+		return err
+	}))
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go answer(conn.(*net.TCPConn), n.Name)
+		}
+	}()
+	stop = func() { listener.Close(); <-done }
+	s.t.Cleanup(stop)
+	return stop
+}
+
+// answer ignores errors, since the caller reports a missing answer. It ends with a reset, so
+// that the connection cannot outlive a power cut.
+func answer(conn *net.TCPConn, name string) {
+	defer conn.Close()
+	_ = conn.SetLinger(0)
+	_ = conn.SetDeadline(time.Now().Add(callTimeout))
+	_, _ = io.WriteString(conn, name)
+	_, _ = io.Copy(io.Discard, conn)
+}
+
+// prepare gives a director that has just booted its name, its scripts and its server.
+func (d *director) prepare() {
+	t := d.site.t
+	must(t, d.SetHostname(d.Name))
+	// A shell writes the scripts: a child of this process could inherit a descriptor that is
+	// open for writing, and the kernel would then refuse to run the script.
+	script := "mkdir " + siteDir + "; cd " + siteDir + "; echo 0 >away\n"
+	for name, text := range scripts {
+		script += fmt.Sprintf("printf '#!/bin/sh\\n%%s\\n' '%s' >%s; chmod 755 %[2]s\n", text, name)
+	}
+	d.site.run(d.Node, script)
+	d.stopServer = d.site.answerWithName(d.Node)
+}
+
+// writeFile writes the director's keepalived.conf, and returns its path.
+func (d *director) writeFile(text string) string {
+	peer := d.site.directors[1-d.index]
+	priorities := [2]int{150, 100}
+	text = strings.NewReplacer(
+		"STATE", [2]string{"MASTER", "BACKUP"}[d.index],
+		"OPPOSITE_STATE", [2]string{"BACKUP", "MASTER"}[d.index],
+		"PRIORITY", strconv.Itoa(priorities[d.index]),
+		"OPPOSITE_PRIORITY", strconv.Itoa(priorities[peer.index]),
+		"SELF", d.Addr.String(),
+		"PEER", peer.Addr.String(),
+		"WORKER", d.site.product.workerName(d),
+	).Replace(text)
+	path := filepath.Join(d.Dir, "keepalived.conf")
+	must(d.site.t, os.WriteFile(path, []byte(text), 0o644))
+	return path
+}
+
+func (d *director) startProcess(name string, argv ...string) *lab.Process {
+	p, err := d.Start(d.site.t.Context(), name, slices.Concat(d.launcher, argv), lab.Options{})
+	must(d.site.t, err)
+	return p
+}
+
+func (s *site) printLogs() {
+	const tail = 60
+	for _, d := range s.lab.Directors {
+		text, err := os.ReadFile(filepath.Join(d.Dir, "daemon.log"))
+		if errors.Is(err, os.ErrNotExist) {
+			continue
+		}
+		lines := strings.Split(string(text), "\n")
+		s.t.Logf("%v on %s:\n%s", s.product, d.Name, strings.Join(lines[max(0, len(lines)-tail):], "\n"))
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
