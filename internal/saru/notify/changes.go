@@ -20,6 +20,10 @@ const (
 	roleStop   vrrpRole = "STOP"
 )
 
+// linkDownReason is the reason that package membership gives while this director cannot
+// receive the share's packets.
+const linkDownReason = "no carrier on the share's interface, or its filter is not usable"
+
 // A nodeStatus is this director's state as the operator's programs see it in their
 // environment.
 type nodeStatus struct {
@@ -66,6 +70,8 @@ type statusTracker struct {
 	bucketsRemovedReason string
 	// isChangingDivision is set while the share closes to change its division.
 	isChangingDivision bool
+	// rejoinsForDivision is set from then until this director has joined again.
+	rejoinsForDivision bool
 	// wasDegraded is set if the director was degraded since it was last ready.
 	wasDegraded bool
 }
@@ -79,7 +85,7 @@ func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 	hasFirst := strings.HasPrefix(e.Buckets, "0")
 	switch e.Kind {
 	case eventlog.KindDivisionChange:
-		t.isChangingDivision, t.bucketsRemovedReason = true, e.Text
+		t.isChangingDivision, t.rejoinsForDivision, t.bucketsRemovedReason = true, true, e.Text
 	case membership.Moved.String():
 		if e.ToNode == t.node {
 			t.bucketsAssignedReason = e.Reason
@@ -137,9 +143,13 @@ func (t *statusTracker) applyStateChange(e *eventlog.Event) (event string) {
 		}
 		return ""
 	}
-	// A fenced director stays in the state Joining for as long as its fault lasts.
+	// A fenced director stays in the state Joining for as long as its fault lasts. A standby has
+	// nothing to close, and enters that state without being fenced first.
 	if e.NewValue != membership.Joining.String() {
 		t.isFencedOrDegraded = e.NewValue == membership.Fenced.String() || e.NewValue == membership.Degraded.String()
+		t.rejoinsForDivision = false
+	} else if e.Reason == linkDownReason && !t.rejoinsForDivision {
+		t.isFencedOrDegraded = true
 	}
 	switch t.state = e.NewValue; {
 	case e.NewValue == membership.Degraded.String() && !t.wasDegraded:
