@@ -14,13 +14,13 @@ const ownerNetworkKeys = `["10.9.0.100/24 label eth0:web", "2001:db8:9::100", "1
 mode = "single"
 local = "owner"
 prefer = ["d1"]
-routes = ["172.29.4.0/24 via 10.60.0.9 src 10.60.0.1", "default via 10.9.0.9 table 7", "2001:db8:77::/48 via 2001:db8:9::9"]
+routes = ["172.29.4.0/24 via 10.60.0.9 src 10.60.0.1", "198.51.100.0/24 via 10.9.0.9 table 7", "2001:db8:77::/48 via 2001:db8:9::9"]
 rules = ["from 10.9.0.100 table 7"]`
 
 // ownerNetworkLines are what ip(8) shows of ownerNetworkKeys.
 var ownerNetworkLines = []string{
 	"inet 10.9.0.100/24 scope global secondary eth0:web", "inet6 2001:db8:9::100/128", "inet 10.60.0.1/28 scope global eth0",
-	"local 10.9.7.0/24 dev lo", "172.29.4.0/24 via 10.60.0.9 dev eth0 proto 202 src 10.60.0.1", "default via 10.9.0.9 dev eth0 table 7",
+	"local 10.9.7.0/24 dev lo", "172.29.4.0/24 via 10.60.0.9 dev eth0 proto 202 src 10.60.0.1", "198.51.100.0/24 via 10.9.0.9 dev eth0 table 7",
 	"2001:db8:77::/48 via 2001:db8:9::9", "from 10.9.0.100 lookup 7",
 }
 
@@ -78,7 +78,9 @@ func TestOnlyOwnerHasAddressesRoutesAndRules(t *testing.T) {
 	}
 
 	// A planned move takes everything along, and the script finds it in place.
-	d1.awaitExit("move 1 d2", 0, "d2 has share 1")
+	if out, err := d1.saru("move", "1", "d2"); err != nil {
+		t.Fatalf("saru move: %v: %s", err, out)
+	}
 	l.checkOwner(d2)
 	d1.awaitOwnerNetwork(false)
 	l.eventually("the master's script has seen the network", func() string {
@@ -111,7 +113,7 @@ func TestOnlyOwnerHasAddressesRoutesAndRules(t *testing.T) {
 func TestStartRemovesCrashedOwnersNetworkAndNothingElse(t *testing.T) {
 	l := newOwnerNetworkLab(t, 1)
 	d1 := l.nodes[0]
-	d1.exec("ip", "route", "add", "default", "via", "10.9.0.8", "table", "7")
+	d1.exec("ip", "route", "add", "198.51.100.0/24", "via", "10.9.0.8", "table", "7")
 	d1.exec("sysctl", "-w", "net.ipv4.conf.all.promote_secondaries=0", "net.ipv4.conf.eth0.promote_secondaries=0")
 	d1.start()
 	d1.awaitOwnerNetwork(true)
@@ -123,7 +125,7 @@ func TestStartRemovesCrashedOwnersNetworkAndNothingElse(t *testing.T) {
 	d1.editOwnConfig(ownerNetworkKeys, `["10.9.0.101"]`)
 	d1.start()
 	d1.awaitOwnerNetwork(false)
-	for _, line := range []string{"inet 10.60.0.5/28", "inet 10.9.0.2/24", "default via 10.9.0.8 dev eth0 table 7"} {
+	for _, line := range []string{"inet 10.60.0.5/28", "inet 10.9.0.2/24", "198.51.100.0/24 via 10.9.0.8 dev eth0 table 7"} {
 		if text := d1.showNetwork(); !strings.Contains(text, line) {
 			t.Errorf("%q is gone:\n%s", line, text)
 		}

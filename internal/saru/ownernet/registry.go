@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -77,9 +78,14 @@ func (r *Registry) set(share int, entries []iproute.Entry) (o outcome) {
 	if err := r.recordLocked(missing, wasAdded); err != nil {
 		o.otherErrs = append(o.otherErrs, err)
 	}
+	var newIPv6Addrs []netip.Addr
 	for _, e := range missing {
-		_, isAddress := e.(iproute.Address)
-		switch err := e.Add(h); {
+		a, isAddress := e.(iproute.Address)
+		err := e.Add(h)
+		if err == nil && a.Prefix.Addr().Is6() {
+			newIPv6Addrs = append(newIPv6Addrs, a.Prefix.Addr())
+		}
+		switch {
 		case errors.Is(err, unix.EEXIST):
 		case err != nil && isAddress:
 			o.addressErrs = append(o.addressErrs, fmt.Errorf("cannot add %s: %w", describe(e), err))
@@ -89,7 +95,22 @@ func (r *Registry) set(share int, entries []iproute.Entry) (o outcome) {
 			o.restored = append(o.restored, describe(e))
 		}
 	}
+	awaitLocalRoutes(h, newIPv6Addrs)
 	return o
+}
+
+// awaitLocalRoutes waits briefly until the kernel accepts packets for new IPv6 addresses. A kernel
+// worker adds their routes a moment later (addrconf_dad_work in net/ipv6/addrconf.c), and a client
+// that followed an announcement before then would lose its first packet.
+func awaitLocalRoutes(h *netlink.Handle, addrs []netip.Addr) {
+	const pollInterval, timeout = time.Millisecond, 100 * time.Millisecond
+	for deadline := time.Now().Add(timeout); len(addrs) > 0 && time.Now().Before(deadline); {
+		if routes, _ := h.RouteGet(addrs[0].AsSlice()); len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
+			addrs = addrs[1:]
+		} else {
+			time.Sleep(pollInterval)
+		}
+	}
 }
 
 // deleteUnwantedLocked deletes the entries that no share wants, the newest first. Those that fail
