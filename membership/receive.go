@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"slices"
 	"time"
 
 	"saru/partition"
@@ -228,19 +227,7 @@ func (c *Core) isCompatible(hb *Heartbeat) bool {
 	if !c.dividesSameShare(hb) || hb.Words != c.bucketSetWords || (len(hb.Voters) > 0) != c.usesMajorityQuorum() {
 		return false
 	}
-	// Any majorities of two lists that differ in one voter share a voter.
-	missing, extra := 0, 0
-	for _, v := range c.cfg.Voters {
-		if !slices.Contains(hb.Voters, v) {
-			missing++
-		}
-	}
-	for _, v := range hb.Voters {
-		if !slices.Contains(c.cfg.Voters, v) {
-			extra++
-		}
-	}
-	return missing+extra <= 1
+	return countVoterDifferences(c.cfg.Voters, hb.Voters) <= 1
 }
 
 // dividesSameShare reports whether hb's sender differs from this node at most in its services

@@ -99,6 +99,11 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 	if next == nil {
 		return config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", sh.id)
 	}
+	if rs.canReloadVoters(next) {
+		if err := rs.engine.SetVoters(ctx, next.Voters); err != nil {
+			return config.Invalidf("cluster.voters: %v", err)
+		}
+	}
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
 	changes := settings.ChangedKeys(&previous.File, &next.File)
 	rs.notifier.Reload(next)
@@ -140,6 +145,11 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 		if err := rs.engine.SetSeeds(ctx, next); err != nil {
 			return err
 		}
+	case "cluster.voters":
+		if !rs.canReloadVoters(next) {
+			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
+			return nil
+		}
 	case "cluster.ping":
 		rs.pinger.SetNodes(next.PingNodes)
 	case "share.probe":
@@ -175,6 +185,20 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 	}
 	rs.logSettingChange("%s is %v, was %v", c.Key, c.New, c.Old)
 	return nil
+}
+
+// canReloadVoters reports whether a reload applies next.Voters. It does not if the quorum policy
+// changes too, or this node's name, which can depend on the list.
+func (rs *runningShare) canReloadVoters(next *settings.Share) bool {
+	return len(next.Voters) > 0 && len(rs.startSettings.Voters) > 0 && next.NodeName == rs.startSettings.NodeName
+}
+
+// listVoters returns the value of cluster.voters that is in force.
+func (rs *runningShare) listVoters() []string {
+	if s := rs.share.acceptedConfig.Load().Share(rs.share.id); rs.canReloadVoters(s) {
+		return s.File.Cluster.Voters
+	}
+	return rs.startSettings.File.Cluster.Voters
 }
 
 // logSettingChange logs a change of settings, and keeps it as an event.

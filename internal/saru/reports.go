@@ -106,7 +106,7 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status) (*verdic
 		State: st.State, StateReason: st.StateReason, Problems: st.ListOwnProblems(), Missing: rs.share.findMissingNodes(st),
 		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(),
 	}
-	own.Problems = append(own.Problems, verdict.FindMissingVoters(rs.startSettings.File.Cluster.Voters, st.VerdictInput().Members)...)
+	own.Problems = append(own.Problems, verdict.FindMissingVoters(rs.listVoters(), st.VerdictInput().Members)...)
 	own.AddFaults(faults)
 	own.Normalize()
 	rs.reports.mu.Lock()

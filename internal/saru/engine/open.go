@@ -191,6 +191,20 @@ func (e *Engine) SetSeeds(ctx context.Context, s *settings.Share) error {
 	return e.queueCallAndWait(ctx, func(time.Duration) { e.seedAddrs = listSeedAddrs(s) })
 }
 
+// SetVoters applies cluster.voters. The error says why the change is not safe now.
+func (e *Engine) SetVoters(ctx context.Context, voters []membership.NodeID) error {
+	var refusal error
+	err := e.queueCallAndWait(ctx, func(now time.Duration) {
+		if refusal = e.core.SetVoters(now, voters); refusal == nil {
+			e.coreConfig.Voters = voters
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return refusal
+}
+
 // listSeedAddrs returns the heartbeat addresses of the other nodes in cluster.join.
 func listSeedAddrs(s *settings.Share) (addrs []netip.AddrPort) {
 	for _, j := range s.JoinAddrs {
