@@ -78,7 +78,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	}
 	d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
 	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
-	r := &reloader{Options: o, log: log, engine: d.engine, current: s}
+	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: d.peerTransport.SetPeers, current: s}
 	r.setLogLevel(s.LogLevel)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.deferral != nil {

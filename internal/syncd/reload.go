@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net/netip"
 	"reflect"
+	"slices"
 
 	"saru/internal/input"
 	"saru/internal/syncd/engine"
@@ -18,6 +20,8 @@ type reloader struct {
 	Options
 	log    *slog.Logger
 	engine *engine.Engine
+	// setPeers applies sync.peers, and reports whether that works without a restart.
+	setPeers func([]netip.AddrPort) bool
 	// current holds the settings in force.
 	current *settings.Settings
 }
@@ -60,6 +64,9 @@ func (r *reloader) reload() {
 	if !reflect.DeepEqual(s.Keys, r.current.Keys) {
 		r.engine.SetKeys(s.Keys)
 		applied = append(applied, "sync.key_file")
+	}
+	if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) && r.setPeers(s.UDP.Peers) {
+		r.current.UDP.Peers, applied = s.UDP.Peers, append(applied, "sync.peers")
 	}
 	r.current.Filter, r.current.LogLevel, r.current.Keys = s.Filter, s.LogLevel, s.Keys
 	if pending := settings.KeysNeedingRestart(r.current, s); len(pending) > 0 {

@@ -40,12 +40,13 @@ const (
 //
 // While Receive runs, the sockets follow the interface and its address.
 type UDP struct {
-	cfg          UDPConfig
-	binding      *netif.Binding[*sockets]
-	ln           *streamListener
-	destinations []*net.UDPAddr
+	cfg     UDPConfig
+	binding *netif.Binding[*sockets]
+	ln      *streamListener
 
 	mu sync.Mutex
+	// destinations are where Broadcast sends. They are guarded by mu.
+	destinations []*net.UDPAddr
 	// sendMsgs is reused for each batch that is sent. It is guarded by mu.
 	sendMsgs []ipv4.Message
 }
@@ -109,10 +110,27 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 		return nil, err
 	}
 	u := &UDP{cfg: cfg, binding: bound, ln: newListener(bound), sendMsgs: make([]ipv4.Message, receiveBatchSize)}
-	for _, to := range cfg.destinations() {
+	u.setDestinations(cfg.destinations())
+	return u, nil
+}
+
+// SetPeers replaces UDPConfig.Peers, and reports whether it could. It cannot switch between
+// multicast and a list, or to another address family. The sockets stay on their interface.
+func (u *UDP) SetPeers(peers []netip.AddrPort) bool {
+	if len(peers) == 0 || u.Group() || peers[0].Addr().Is6() != u.cfg.IsIPv6() {
+		return false
+	}
+	u.setDestinations(peers)
+	return true
+}
+
+func (u *UDP) setDestinations(all []netip.AddrPort) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.destinations = nil
+	for _, to := range all {
 		u.destinations = append(u.destinations, net.UDPAddrFromAddrPort(withoutZone(to)))
 	}
-	return u, nil
 }
 
 // Receive delivers datagrams, one at a time, until ctx ends.
