@@ -12,6 +12,11 @@ import (
 // become fit, and still count as part of a cold start.
 const coldStartTolerance = 2 * time.Second
 
+// minDelayWhileTrackersFail is the least delay of a failback to a director whose trackers fail.
+// The directors notice the beginning and the end of a common failure at different moments, and a
+// short failure should not send the share to and fro. A backup of VRRP waits about as long.
+const minDelayWhileTrackersFail = 4 * time.Second
+
 // failbackState holds what decides whether this director may take the share by preference.
 type failbackState struct {
 	// fitSince is when this director last became fit. It means nothing unless isFit is set.
@@ -34,7 +39,7 @@ func (c *Core) SetFailbackDelay(now, delay time.Duration) {
 // updateFailback must be called whenever this node's state or fitness may have changed.
 func (c *Core) updateFailback() {
 	f := &c.failback
-	isFit := c.State() == Ready
+	isFit := c.isFitForFailback()
 	if isFit && !f.isFit {
 		f.fitSince = c.now
 	}
@@ -45,13 +50,34 @@ func (c *Core) updateFailback() {
 	}
 }
 
+// isFitForFailback reports whether this director's delay runs. With failing trackers it runs
+// while no other director does better, as keepalived's runs while the master's priority is lower.
+func (c *Core) isFitForFailback() bool {
+	t := &c.health.trackers
+	if t.failedCount == 0 {
+		return c.State() == Ready
+	}
+	return c.state == Ready && !t.isWithdrawn && !slices.ContainsFunc(c.peers, func(p *peer) bool {
+		other := candidate{Seat: Seat{Weight: p.heartbeat.Weight}, rank: c.rankOf(p.heartbeat.State, p.heartbeat.Flags)}
+		return c.isInContact(p) && other.rank <= rankDegraded && other.servesClients() && p.heartbeat.failedTrackers() < t.failedCount
+	})
+}
+
+// failbackDelay returns how long this director must have been fit for a failback.
+func (c *Core) failbackDelay() time.Duration {
+	if c.health.trackers.failedCount > 0 {
+		return max(c.cfg.FailbackDelay, minDelayWhileTrackersFail)
+	}
+	return c.cfg.FailbackDelay
+}
+
 // delaysFailback reports whether this director must not take the share from an equally fit owner.
 func (c *Core) delaysFailback() bool {
-	f := &c.failback
-	if !c.cfg.Single || c.cfg.FailbackDelay <= 0 {
+	f, delay := &c.failback, c.failbackDelay()
+	if !c.cfg.Single || delay <= 0 {
 		return false
 	}
-	return !f.isFit || f.fitSince >= f.coldStartEndsAt && c.now-f.fitSince < c.cfg.FailbackDelay
+	return !f.isFit || f.fitSince >= f.coldStartEndsAt && c.now-f.fitSince < delay
 }
 
 // delayedFailback returns the director that would get the share now but for its delay, or "".
@@ -66,14 +92,15 @@ func (c *Core) delayedFailback() (name string, left time.Duration) {
 	}
 	owner := c.electOwner(cs, true)
 	for i := range cs {
-		// A director that is not fit has not begun to wait.
-		cs[i].delaysFailback = cs[i].delaysFailback && cs[i].rank != rankHealthy
+		// A director that is not fit has not begun to wait, unless it is for its trackers. Then it
+		// wins only if no other director does better.
+		cs[i].delaysFailback = cs[i].delaysFailback && cs[i].rank != rankHealthy && cs[i].failedTrackers == 0
 	}
 	switch next := c.electOwner(cs, true); next {
 	case owner:
 		return "", 0
 	case c.id:
-		return c.cfg.Node, c.failback.fitSince + c.cfg.FailbackDelay - c.now
+		return c.cfg.Node, max(0, c.failback.fitSince+c.failbackDelay()-c.now)
 	default:
 		return c.nameOf(next), 0
 	}

@@ -200,9 +200,9 @@ func (c *Core) electOwnerWithPin(cs []candidate, issuedHere bool, pinned NodeID)
 	}
 	penalties := func(s *candidate) [5]int {
 		stays := s.Node == incumbent
-		// A failback to a director that serves no client or fails as many trackers gains nothing,
-		// and probes could no longer show when the owner is repaired.
-		failsBack := c.cfg.Preference.Failback && s.servesClients() && s.failedTrackers == 0
+		// A failback to a director that serves no client gains nothing, and probes could no longer
+		// show when the owner is repaired.
+		failsBack := c.cfg.Preference.Failback && s.servesClients()
 		return [...]int{
 			penaltyUnless(fitness(s) == best),
 			penaltyUnless(stays && !failsBack),

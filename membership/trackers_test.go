@@ -68,9 +68,12 @@ func TestTrackersDecideWhoServes(t *testing.T) {
 		preference *Preference
 		steps      string
 	}{
-		{"the last one stays", failback, "fail d1 d0, fail d0 d0, pass d1 d1, pass d0 d1"},
-		{"no failback", noFailback, "pin d1 d1, fail d1 d0, pass d1 d0, fail d0 d1"},
-		{"fewer failures win", failback, "fail d0 d1, fail d1 d1, fail2 d1 d0, fail d1 d0"},
+		{"a short common failure", failback, "fail d1 d0, fail d0 d0, pass d0 d0, wait d0 d0, pass d1 d1"},
+		{"a lasting common failure", failback, "fail d1 d0, wait d1 d0, fail d0 d0, wait d0 d1, pass d0 d0, fail d0 d0, wait d0 d1"},
+		{"the owner notices last", failback, "fail d0 d1, fail d1 d1, wait d1 d1"},
+		{"no failback", noFailback, "pin d1 d1, fail d1 d0, pass d1 d0, fail d0 d1, fail d1 d1, fail2 d1 d0, fail d1 d0, wait d1 d0"},
+		{"no failback to an outage", failback, "fail d1 d0, outage d1 d0, fail d0 d0, wait d0 d0"},
+		{"fewer failures win", failback, "fail d0 d1, fail d1 d1, fail2 d1 d0, fail d1 d0, wait d1 d1"},
 		{"beside milder faults", failback, "degrade d0 d1, degrade d1 d1, fail d1 d0, pass d1 d1"},
 		{"better than an outage", failback, "fail d0 d1, outage d1 d0"},
 		{"all close", failback, "close d1 d0, close d0 -, pass d0 d0, close d0 -, pass d1 d1"},
@@ -115,6 +118,7 @@ func TestFailbackWaitsForTheDelay(t *testing.T) {
 		"not for a less fit owner": "fail d2 d1, pass d2 d1, degrade d1 d2",
 		"not for a move":           "fail d2 d1, pass d2 d1, pin d2 d2",
 		"not after a reload":       "fail d2 d1, pass d2 d1, nodelay d2 d2",
+		"after a common failure":   "fail d2 d1, fail d1 d0, wait d0 d0, wait d0 d0, fail d0 d0, wait d0 d0, wait d0 d2",
 		"each for its own":         "fail d1 d2, fail d2 d0, pass d1 d0, wait d1 d0, pass d2 d0, wait d1 d1, wait d2 d2",
 	} {
 		t.Run(name, func(t *testing.T) { delayedWorld(t, 7).runFitnessSteps(t, steps) })
@@ -163,8 +167,10 @@ func TestRandomTrackerResultsAndFailbacks(t *testing.T) {
 				action = "start"
 			}
 			fitnessActions[action](w.nodes[i])
-			if unfitness[i] != 0 {
-				fitSince[i] = w.now
+			for j := range unfitness {
+				if unfitness[j] > min(slices.Min(unfitness[:]), closed-1) {
+					fitSince[j] = w.now
+				}
 			}
 			unfitness[i] = unfitnessByAction[action]
 			w.run(w.now + 3*time.Second)
@@ -177,11 +183,11 @@ func TestRandomTrackerResultsAndFailbacks(t *testing.T) {
 			case best >= closed && next < 0:
 			case best >= closed, next < 0, unfitness[next] != best:
 				w.fail("%s serves", w.servingNames())
-			case owner >= 0 && next != owner && unfitness[owner] == best && (best > 0 || next < owner || w.now-fitSince[next] < simFailbackDelay):
+			case owner >= 0 && next != owner && unfitness[owner] == best && (next < owner || w.now-fitSince[next] < simFailbackDelay):
 				w.fail("the share has left d%d", owner)
 			}
-			for j := next + 1; best == 0 && j < 3; j++ {
-				if unfitness[j] == 0 && w.now-fitSince[j] > simFailbackDelay+3*time.Second {
+			for j := next + 1; best < closed && j < 3; j++ {
+				if unfitness[j] == best && w.now-fitSince[j] > simFailbackDelay+3*time.Second {
 					w.fail("no failback to d%d", j)
 				}
 			}

@@ -62,11 +62,11 @@ keepalived = "sh -c 'echo $3 >DIR/NODE.role' sh"`)
 	d1.awaitExit("events", 0, "tracker alive fails")
 	d1.writeTrackedFile(".health", "sick")
 	d2.awaitStatusText("d1, d2: tracker alive fails")
-	l.checkOwner(d1)
-
-	d1.writeTrackedFile(".away", "1")
 	l.checkOwner(d2)
+
 	d2.writeTrackedFile(".away", "1")
+	l.checkOwner(d1)
+	d1.writeTrackedFile(".away", "1")
 	d1.awaitExit("health", 2, "clients get nothing")
 	for _, n := range l.nodes {
 		awaitRole(n, "FAULT")

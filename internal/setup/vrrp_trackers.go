@@ -54,11 +54,8 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 	if len(weighted) > 0 {
 		c.keepBackupScriptsRunning(g)
 	}
-	if len(weighted) > 0 && !in.NoPreempt && weighted[0].IgnoredBecause == "" {
-		c.Remarkf(weighted[0].At, "while %s fails on all directors, the owner keeps the addresses; keepalived gave them to the highest priority", weighted[0].Name)
-	}
 	if len(weighted) > 1 {
-		c.Remarkf(weighted[0].At, "weights are not added up: a director with one failing tracker ranks like one with several")
+		c.Remarkf(weighted[0].At, "weights are not added up: the director with fewer failing trackers wins, whatever their weights")
 	}
 }
 

@@ -133,7 +133,7 @@ func TestScriptWithNegativeWeight(t *testing.T) {
 	compare(t, pairWithScript(-60),
 		do(start, both, moves),
 		do(failCheck, d1, moves).reportsFaultForBackup(),
-		do(failCheck, d2, moves).differsAsNoted(`keepalived.conf:\d+: while check fails on all directors, the owner keeps`),
+		do(failCheck, d2, moves).reportsFaultForBackup(),
 		do(passCheck, d2, moves).reportsFaultForBackup(),
 		do(passCheck, d1, moves))
 }
