@@ -47,6 +47,13 @@ func (c *Core) isDegraded() bool {
 	return c.health.degraded.isOn || c.health.trackers.failedCount > 0 || c.health.trackers.isWithdrawn
 }
 
+// IsDegradedOnlyByTrackers reports whether this node is degraded for no other reason than
+// trackers that let it serve.
+func (c *Core) IsDegradedOnlyByTrackers() bool {
+	h := &c.health
+	return c.State() == Degraded && !h.trackers.isWithdrawn && !h.degraded.isOn && !h.fewerPingNodes.isOn && !h.noQuorum.isOn
+}
+
 // refusesBuckets reports whether this node announces FlagGoing.
 func (c *Core) refusesBuckets() bool {
 	return c.operator.leaveRequested || c.health.trackers.isWithdrawn

@@ -45,7 +45,25 @@ type Event struct {
 	Text string `json:"text"`
 	// IsTrouble is set if the event is a failure or its consequence, and not a planned change.
 	IsTrouble bool `json:"trouble,omitempty"`
+	// Condition belongs to KindCondition and to the changes of this node's own state. It stays
+	// within the daemon.
+	Condition Condition `json:"-"`
 }
+
+// A Condition says what a director's state does not tell about its ability to serve.
+type Condition uint8
+
+// The conditions.
+const (
+	// ConditionOrdinary means that the state tells all.
+	ConditionOrdinary Condition = iota
+	// ConditionOnlyTrackersFail means that nothing degrades the director but trackers that let it
+	// serve.
+	ConditionOnlyTrackersFail
+	// ConditionMustStayClosed means that a fault forbids the director to serve, such as a lost
+	// carrier or a tracker with the effect "close".
+	ConditionMustStayClosed
+)
 
 // These are the kinds of events that the daemons add themselves. The protocol's events have
 // the names of membership.EventKind.
@@ -62,6 +80,8 @@ const (
 	KindNotifyProgram   = "notify"
 	KindOperatorCommand = "command"
 	KindDivisionChange  = "redivide"
+	// KindCondition marks a change of this node's Condition that leaves its state as it is.
+	KindCondition = "condition"
 	// KindProblem marks the beginning, a change or the end of any director's fault. OldValue and
 	// NewValue are its cause before and after.
 	KindProblem = "problem"

@@ -35,27 +35,6 @@ func (c *vrrpConverter) convertNotifications(all []keepalived.Notification, g *f
 	}
 }
 
-// keepBackupScriptsRunning is for a group with weighted trackers. A director at which one fails
-// was BACKUP under keepalived, and is FAULT under saru. It must still undo what notify_master did.
-func (c *vrrpConverter) keepBackupScriptsRunning(g *failoverGroup) {
-	const difference = "a director whose weighted tracker fails is now FAULT instead of BACKUP, so "
-	for _, script := range slices.Clone(g.scripts) {
-		isItsFaultScript := func(s roleScript) bool {
-			return s.keyword == "notify_fault" && s.instance == script.instance && s.isSyncGroup == script.isSyncGroup
-		}
-		switch {
-		case script.keyword == "notify":
-			c.Remarkf(script.at, difference+"this script is told FAULT then")
-		case script.keyword == "notify_fault":
-			c.Remarkf(script.at, difference+"this script runs then, and notify_backup only after the recovery")
-		case script.keyword == "notify_backup" && !slices.ContainsFunc(g.scripts, isItsFaultScript):
-			c.Remarkf(script.at, difference+"this script is share.notify.fault too")
-			script.keyword = "notify_fault"
-			g.scripts = append(g.scripts, script)
-		}
-	}
-}
-
 // convertCheckCommand returns the command and the user for a vrrp_script.
 func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, user string, ok bool) {
 	at, words := t.Script.At, t.Script.Words

@@ -51,9 +51,6 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 	for _, t := range weighted {
 		c.Remarkf(t.At, "weight %d: a director at which %s fails now hands over to any healthy one; %s", t.Weight, t.Name, describeOldEffect(t, in, g.ownRank))
 	}
-	if len(weighted) > 0 {
-		c.keepBackupScriptsRunning(g)
-	}
 	if len(weighted) > 1 {
 		c.Remarkf(weighted[0].At, "weights are not added up: the director with fewer failing trackers wins, whatever their weights")
 	}

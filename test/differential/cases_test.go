@@ -132,9 +132,9 @@ func TestScriptWithNegativeWeight(t *testing.T) {
 	skipIfShort(t)
 	compare(t, pairWithScript(-60),
 		do(start, both, moves),
-		do(failCheck, d1, moves).reportsFaultForBackup(),
-		do(failCheck, d2, moves).reportsFaultForBackup(),
-		do(passCheck, d2, moves).reportsFaultForBackup(),
+		do(failCheck, d1, moves),
+		do(failCheck, d2, moves),
+		do(passCheck, d2, moves),
 		do(passCheck, d1, moves))
 }
 
@@ -142,9 +142,9 @@ func TestScriptWithPositiveWeight(t *testing.T) {
 	skipIfShort(t)
 	compare(t, pairWithScript(60),
 		do(start, both, moves),
-		do(failCheck, d2, stays).reportsFaultForBackup(),
-		do(failCheck, d1, stays).reportsFaultForBackup(),
-		do(passCheck, d2, moves).reportsFaultForBackup(),
+		do(failCheck, d2, stays),
+		do(failCheck, d1, stays),
+		do(passCheck, d2, moves),
 		do(stop, d2, moves))
 }
 

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -75,8 +74,6 @@ type step struct {
 	// note is set where saru is known to differ. It is a regular expression for the note of
 	// "saru init" that says so.
 	note string
-	// noted, if it is set, turns saru's facts into keepalived's. It allows no other difference.
-	noted *strings.Replacer
 }
 
 var d1, d2, both = []int{0}, []int{1}, []int{0, 1}
@@ -86,12 +83,6 @@ func do(e event, on []int, effect effect) step { return step{event: e, on: on, e
 func (s step) differsAsNoted(note string) step {
 	s.note = note
 	return s
-}
-
-// reportsFaultForBackup marks a step after which a weighted tracker fails on the standby.
-func (s step) reportsFaultForBackup() step {
-	s.noted = strings.NewReplacer(" fault", " backup", " FAULT", " BACKUP")
-	return s.differsAsNoted(`keepalived.conf:\d+: .*FAULT instead of BACKUP`)
 }
 
 func (s step) String() string {
@@ -128,7 +119,7 @@ func compare(t *testing.T, sc scenario, steps ...step) {
 	for i, step := range steps {
 		t.Logf("step %d: %v", i+1, step)
 		if *keepalivedTwice {
-			step.note, step.noted = "", nil
+			step.note = ""
 		}
 		if step.note != "" && !regexp.MustCompile(`(?m)^note .*`+step.note).MatchString(converted.initOutput) {
 			t.Fatalf("no note of 'saru init' matches %q", step.note)
@@ -182,11 +173,8 @@ func awaitAgreement(t *testing.T, sites [2]*site, step step, before observation)
 // judge returns what is wrong with the observations of both sites, or "".
 func (s step) judge(ownersBefore, oracle, candidate observation) string {
 	moved, agree := !slices.Equal(oracle.owners(), ownersBefore), slices.Equal(oracle, candidate)
-	if s.noted != nil {
-		candidate = strings.Split(s.noted.Replace(strings.Join(candidate, "\n")), "\n")
-	}
-	switch mustAgree := s.note == "" || s.noted != nil; {
-	case mustAgree && !slices.Equal(oracle, candidate):
+	switch {
+	case !agree && s.note == "":
 		return fmt.Sprintf("the sites differ\nonly with keepalived:%v\nonly with saru:%v", oracle.without(candidate), candidate.without(oracle))
 	case agree && s.note != "":
 		return "the sites agree, although the case expects a difference"

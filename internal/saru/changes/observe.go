@@ -352,7 +352,7 @@ func (r *logReader) readNote(e *Event) {
 	}
 	switch e.Kind {
 	case membership.StateChanged.String(), membership.Moved.String(), membership.MasterChanged.String(),
-		membership.Assigned.String(), membership.Opened.String(), membership.LeaseChanged.String():
+		membership.Assigned.String(), membership.Opened.String(), membership.LeaseChanged.String(), eventlog.KindCondition:
 		return
 	case membership.Frozen.String(), membership.Thawed.String():
 		r.add(e, "", causeNote, text)

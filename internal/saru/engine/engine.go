@@ -118,6 +118,11 @@ type Engine struct {
 	// weight is the weight that the operator has set. trialWeight replaces it while the
 	// director gets only a few buckets, to test whether it has recovered from an outage.
 	weight, trialWeight uint16
+	// mustStayClosed is true while a fault has EffectCloseShare, or a tracker has withdrawn this
+	// director.
+	mustStayClosed bool
+	// loggedCondition is the last condition in the event log.
+	loggedCondition eventlog.Condition
 	// isClosedForPlanChange is true from CloseForPlanChange until the share reopens or
 	// rejoins.
 	isClosedForPlanChange bool

@@ -55,8 +55,12 @@ func (e *Engine) publishCoreChanges() {
 		e.punctualPeerCount = n
 		e.onPunctualPeersChanged(n)
 	}
+	condition := e.condition()
 	for i := range events {
 		event := toLogEvent(&events[i], e.faults.Fitness().DegradedReason)
+		if events[i].Kind == membership.StateChanged && event.Node == e.coreConfig.Node {
+			event.Condition, e.loggedCondition = condition, condition
+		}
 		level := slog.LevelInfo
 		if events[i].Trouble() {
 			level = slog.LevelWarn
@@ -64,4 +68,5 @@ func (e *Engine) publishCoreChanges() {
 		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
 		e.events.Add(event)
 	}
+	e.logConditionIfChanged(condition)
 }

@@ -26,6 +26,7 @@ func (e *Engine) setFault(now time.Duration, f fault.Fault) {
 	e.logFault(previous, f)
 	if f.Effect == fault.EffectCloseShare || previous.Effect == fault.EffectCloseShare {
 		e.updateShareClosure(now)
+		e.updateMustStayClosed()
 	}
 	if f.Effect == fault.EffectDegrade || previous.Effect == fault.EffectDegrade {
 		e.advertiseFitness(now)

@@ -28,6 +28,7 @@ func (e *Engine) SetTrackerFaults(ctx context.Context, faults []fault.Fault) {
 		// The results come before the gate, or a director that fails would join as a healthy one.
 		if fit := e.faults.Fitness(); fit.FailedTrackers != before.FailedTrackers || fit.IsWithdrawn != before.IsWithdrawn {
 			e.core.SetTrackerResults(now, fit.FailedTrackers, fit.IsWithdrawn)
+			e.updateMustStayClosed()
 		}
 		e.updateJoinGate(now)
 	})

@@ -20,10 +20,6 @@ const (
 	roleStop   vrrpRole = "STOP"
 )
 
-// linkDownReason is the reason that package membership gives while this director cannot
-// receive the share's packets.
-const linkDownReason = "no carrier on the share's interface, or its filter is not usable"
-
 // A nodeStatus is this director's state as the operator's programs see it in their
 // environment.
 type nodeStatus struct {
@@ -32,9 +28,8 @@ type nodeStatus struct {
 	openBuckets int
 	// hasBucketZero is set if bucket 0 is among them.
 	hasBucketZero bool
-	// isFencedOrDegraded is set from when the director is fenced or degraded until it has
-	// recovered.
-	isFencedOrDegraded bool
+	// isAtFault is set while the director's role is FAULT, unless it has bucket 0.
+	isAtFault bool
 }
 
 // A statusChange describes one change in the cluster, for which the operator's programs are
@@ -54,7 +49,7 @@ func (s nodeStatus) role() vrrpRole {
 		return roleMaster
 	case s.state == membership.Left.String():
 		return roleStop
-	case s.isFencedOrDegraded:
+	case s.isAtFault:
 		return roleFault
 	}
 	return roleBackup
@@ -70,8 +65,6 @@ type statusTracker struct {
 	bucketsRemovedReason string
 	// isChangingDivision is set while the share closes to change its division.
 	isChangingDivision bool
-	// rejoinsForDivision is set from then until this director has joined again.
-	rejoinsForDivision bool
 	// wasDegraded is set if the director was degraded since it was last ready.
 	wasDegraded bool
 }
@@ -85,7 +78,9 @@ func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 	hasFirst := strings.HasPrefix(e.Buckets, "0")
 	switch e.Kind {
 	case eventlog.KindDivisionChange:
-		t.isChangingDivision, t.rejoinsForDivision, t.bucketsRemovedReason = true, true, e.Text
+		t.isChangingDivision, t.bucketsRemovedReason = true, e.Text
+	case eventlog.KindCondition:
+		t.updateIsAtFault(e.Condition)
 	case membership.Moved.String():
 		if e.ToNode == t.node {
 			t.bucketsAssignedReason = e.Reason
@@ -143,15 +138,9 @@ func (t *statusTracker) applyStateChange(e *eventlog.Event) (event string) {
 		}
 		return ""
 	}
-	// A fenced director stays in the state Joining for as long as its fault lasts. A standby has
-	// nothing to close, and enters that state without being fenced first.
-	if e.NewValue != membership.Joining.String() {
-		t.isFencedOrDegraded = e.NewValue == membership.Fenced.String() || e.NewValue == membership.Degraded.String()
-		t.rejoinsForDivision = false
-	} else if e.Reason == linkDownReason && !t.rejoinsForDivision {
-		t.isFencedOrDegraded = true
-	}
-	switch t.state = e.NewValue; {
+	t.state = e.NewValue
+	t.updateIsAtFault(e.Condition)
+	switch {
 	case e.NewValue == membership.Degraded.String() && !t.wasDegraded:
 		t.wasDegraded = true
 		return "degraded"
@@ -160,6 +149,20 @@ func (t *statusTracker) applyStateChange(e *eventlog.Event) (event string) {
 		return "recovered"
 	}
 	return ""
+}
+
+// updateIsAtFault must be called when the state or the condition has changed.
+func (t *statusTracker) updateIsAtFault(c eventlog.Condition) {
+	switch {
+	case c == eventlog.ConditionMustStayClosed, t.state == membership.Fenced.String():
+		t.isAtFault = true
+	case t.state == membership.Degraded.String():
+		// A weighted tracker of keepalived only lowers the priority, and the director is BACKUP.
+		t.isAtFault = c != eventlog.ConditionOnlyTrackersFail
+	case t.state != membership.Joining.String():
+		// A director that had to close is not back before it has joined again.
+		t.isAtFault = false
+	}
 }
 
 // changeAtExit returns the change for saru's exit. If buckets are still open then, the engine
