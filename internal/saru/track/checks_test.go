@@ -33,7 +33,7 @@ func TestFileIsReadAsByStrtol(t *testing.T) {
 	if err := syscall.Mkfifo(path+".pipe", 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := checkFile(t.Context(), path+".pipe", sandbox{}); !strings.Contains(r.obstacle.cause, "not a regular file") {
+	if r := checkFile(t.Context(), path+".pipe", sandbox{}); !strings.Contains(r.obstacle.cause, "use a regular file") {
 		t.Errorf("a named pipe: %+v", r)
 	}
 }

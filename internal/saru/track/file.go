@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"regexp"
-	"syscall"
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/input"
 	"saru/internal/task"
 )
 
@@ -26,14 +24,12 @@ const (
 // decimal, octal or hexadecimal. keepalived reads the file so.
 var nonZeroPattern = regexp.MustCompile(`^[\s\v]*[-+]?([1-9]|0+[1-7]|0[xX]0*[1-9a-fA-F])`)
 
-var errNotRegular = errors.New("not a regular file")
-
 // checkFile fails if a file begins with a number other than 0. As in keepalived, a file that is
 // missing or unreadable or holds anything else counts as 0.
 func checkFile(ctx context.Context, path string, box sandbox) result {
-	text, err := readFileStart(path)
+	text, err := input.ReadStart(path, maxFileBytes)
 	if err == nil && len(text) == 0 && task.Pause(ctx, rewriteTime) {
-		text, err = readFileStart(path)
+		text, err = input.ReadStart(path, maxFileBytes)
 	}
 	r := result{passed: true, obstacle: box.obstacleFor(path)}
 	switch {
@@ -50,17 +46,4 @@ func checkFile(ctx context.Context, path string, box sandbox) result {
 		r.detail = path + " holds 0, or no number"
 	}
 	return r
-}
-
-func readFileStart(path string) ([]byte, error) {
-	// O_NONBLOCK keeps a named pipe from blocking the open.
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s: %w", path, errNotRegular)
-	}
-	return io.ReadAll(io.LimitReader(file, maxFileBytes))
 }
