@@ -55,7 +55,7 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
     const notes = [n.name && n.addr, n.name && n.name === share.owner && "owner", n.witness && "witness"];
     return [
       [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), " ", detail(notes.filter(Boolean).join(" · "))],
-      [badge(n.state), " ", detail(n.why), isFirst && !n.missing && daemons(report)],
+      [badge(n.state), " ", detail(n.why), isFirst && !n.missing && daemons(report), !n.missing && !n.witness && trackers(report, share)],
       n.witness ? "–" : [n.percent, " ", !n.missing && detail(`weight ${m.weight}`)],
       n.missing ? "–" : probes(m.clients),
       packets?.(n.name, colourOf(n)) ?? "–",
@@ -63,7 +63,8 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
       actions(n, share),
     ];
   });
-  const facts = [share.interface, `mode ${share.mode}`, share.using && `using ${share.using}`, share.pinned && `pinned to ${share.pinned}`];
+  const facts = [share.interface, `mode ${share.mode}`, share.using && `using ${share.using}`, share.pinned && `pinned to ${share.pinned}`,
+    share.failback_waiting && `the failback to ${share.failback_waiting} is waiting`];
   return el("section.card.share",
     el("header",
       el("h2", `Share ${share.id} `, el("code", share.addresses?.join(", "))),
@@ -76,6 +77,14 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
 function daemons(report) {
   if (!report?.status) return detail(report?.troubles[0]);
   return ["syncd", "checkd"].map((name) => report.status.daemons?.[name] === "gone" && el("small", badge(`${name} gone`, "bad")));
+}
+
+// trackers lists a director's trackers that concern the share.
+function trackers(report, share) {
+  const tones = { passing: "good", failing: "bad" };
+  return (report?.status?.trackers ?? [])
+    .filter((t) => !t.shares || t.shares.includes(share.id))
+    .map((t) => el("small", badge(`${t.name} ${t.state}`, tones[t.state] ?? "plain")));
 }
 
 function probes({ view, by, fails }) {
