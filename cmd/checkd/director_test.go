@@ -38,6 +38,8 @@ type director struct {
 	// lookups steers a lookup of the name "slow", which sends nil and then receives its error.
 	lookups chan error
 	stop    func()
+	// keepalivedPath, if set, is the file that the daemon runs instead of c.toml.
+	keepalivedPath string
 }
 
 func newDirector(t *testing.T) *director {
@@ -114,7 +116,11 @@ func webService(mark int, servers ...string) string {
 }
 
 func (d *director) options() *checkd.Options {
-	return &checkd.Options{ConfigPath: d.path("c.toml"), Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: d}, Kernel: &d.kernel}
+	o := &checkd.Options{ConfigPath: d.path("c.toml"), Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: d}, Kernel: &d.kernel}
+	if d.keepalivedPath != "" {
+		o.ConfigPath, o.SocketPath = d.keepalivedPath, d.path("c.sock")
+	}
+	return o
 }
 
 func (d *director) start() error {

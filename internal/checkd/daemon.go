@@ -74,6 +74,9 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	}
 	defer server.Close()
 	d.state = openStateFile(strings.TrimSuffix(socket, ".sock")+".state.json", d.events)
+	if err := d.state.refuseIncomplete(conf); err != nil {
+		return err
+	}
 	if d.Kernel == nil {
 		client, err := dialIPVS()
 		if err != nil {

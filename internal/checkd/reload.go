@@ -176,6 +176,9 @@ func (r *reloader) awaitPeersAndApply(ctx context.Context, conf *loader.LoadedCo
 	if old := r.activeConfig.Load(); conf.SocketPath != old.SocketPath || conf.MetricsAddr != old.MetricsAddr {
 		return fmt.Errorf("%s: [control] cannot change at a reload; restart checkd, which disturbs no traffic", r.source.path)
 	}
+	if err := r.daemon.state.refuseIncomplete(conf); err != nil {
+		return err
+	}
 	if err := r.daemon.node.ReloadClusterSettings(ctx, conf.Cluster); err != nil {
 		return err
 	}
@@ -194,6 +197,7 @@ func (r *reloader) apply(conf *loader.LoadedConfig) error {
 	if err := d.dns.configure(conf); err != nil {
 		return err
 	}
+	d.state.recordCompleteness(conf)
 	d.checkResults.retainOnly(conf.Probes)
 	d.shortages.configure(&conf.Config)
 	d.checkScheduler.LimitPrograms(conf.MaxPrograms)

@@ -33,6 +33,9 @@ type savedState struct {
 	AgentFlags cluster.AgentFlags `json:"words,omitempty"`
 	// EndpointsByDNSName has the last endpoints of each name with resolve=.
 	EndpointsByDNSName map[string][]string `json:"names,omitempty"`
+	// IncompleteDigest is the digest of the configuration in use if its file may be incomplete,
+	// and otherwise 0.
+	IncompleteDigest uint64 `json:"incomplete,omitempty"`
 }
 
 // A stateFile lies beside the control socket, so a reboot removes it together with the

@@ -45,6 +45,8 @@ type LoadedConfig struct {
 	// File includes the content of an ldirectord.cf that the file names.
 	File    *settings.File
 	Remarks []string
+	// IncompleteErr is set if the file may be half written. Such a file must not replace a table.
+	IncompleteErr error
 
 	// LdirectordPath is the path of the ldirectord.cf that was read, if any.
 	LdirectordPath string
@@ -86,7 +88,7 @@ func (l *Loader) Load(ctx context.Context, name string) (*LoadedConfig, error) {
 	if r.Settings, err = f.Build(ctx, l.Resolver, &report); err != nil {
 		return nil, err
 	}
-	r.Remarks = report.Remarks()
+	r.Remarks, r.IncompleteErr = report.Remarks(), report.IncompleteErr()
 	l.resolveNames(ctx, r)
 	return r, nil
 }

@@ -54,7 +54,21 @@ type Report struct {
 	// limitError is the message about the first limit that was exceeded, or "".
 	limitError       string
 	sections, values int
+	// incompleteErr is the result of IncompleteErr.
+	incompleteErr error
 }
+
+// MarkIncomplete records a fault that the old program tolerates, but that a half-written file
+// would have too. The caller makes the remark.
+func (r *Report) MarkIncomplete(at FileLine, format string, args ...any) {
+	if r.incompleteErr == nil {
+		cause := printable.Line(printable.Shorten(fmt.Sprintf("%v: %s", at, fmt.Sprintf(format, args...))), '?')
+		r.incompleteErr = config.Invalidf("%s, so the file may be incomplete and the table stays as it is; correct the file", cause)
+	}
+}
+
+// IncompleteErr returns the first fault that MarkIncomplete has recorded as bad input, or nil.
+func (r *Report) IncompleteErr() error { return r.incompleteErr }
 
 // RefuseAtLimit records that a limit is exceeded. Err then returns only this error, because the
 // others may come from reading only a part of the file.

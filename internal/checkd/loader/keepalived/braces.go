@@ -29,6 +29,9 @@ func parseFile(name string, text []byte, id string, files Files, report *setting
 		if p.processFile(name, text, 0); p.HasExceededLimit() {
 			break
 		}
+		if t.openBlock != root {
+			report.MarkIncomplete(t.openBlock.at, `%s lacks its "}"`, t.openBlock.name)
+		}
 		if !followsKeepalived && (t.isUnbalanced || t.openBlock != root) {
 			continue
 		}

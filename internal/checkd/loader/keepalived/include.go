@@ -69,6 +69,7 @@ func (p *preprocessor) include(at settings.FileLine, keyword, pattern string, de
 			p.RefuseAtLimit(at, "include: %v", f.err)
 		case errors.Is(f.err, fs.ErrNotExist) && keyword == "include":
 			// Only the keyword's other forms make keepalived insist on the file.
+			p.MarkIncomplete(at, "%s is missing", name)
 			p.Remarkf(at, "include %s matches no file", pattern)
 		case f.err != nil:
 			p.Errorf(at, "include: %v", f.err)

@@ -62,6 +62,9 @@ func (w *keywordWalker) walkBlock(block *statement) {
 			}
 			w.Remarkf(n.at, "%s", note)
 		case k.Shape != keywords.Line && !n.hasBlock:
+			if n.isUsed && k.Shape == keywords.Block && n.name != "global_defs" && n.name != "SSL" {
+				w.MarkIncomplete(n.at, `%s lacks its "{"`, n.name)
+			}
 			w.Remarkf(n.at, "%s lacks its braces and is read as empty; keepalived takes the following lines for its content", n.name)
 		case k.Shape == keywords.Line && n.hasBlock:
 			w.Remarkf(n.at, "%s has no block, so the lines in its braces are not taken", n.name)

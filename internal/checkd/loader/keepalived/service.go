@@ -87,6 +87,7 @@ func (r *reader) readListen(n *statement, s *settings.Service, ipv6 bool) (other
 	if n.arg(0) == "group" {
 		group := r.serverGroupsByName[n.arg(1)]
 		if group == nil || len(group.children) == 0 {
+			r.MarkIncomplete(n.at, "virtual_server_group %q is missing or empty", n.arg(1))
 			r.Remarkf(n.at, "virtual_server_group %q is missing or empty, so this virtual_server is left out, as in keepalived", n.arg(1))
 			return nil
 		}

@@ -127,6 +127,7 @@ func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
 			t.openBlock, current = t.openBlock.parent, nil
 		case w == word{text: "{"}, w == word{text: "}"}:
 			t.isUnbalanced = true
+			t.MarkIncomplete(at, "the braces do not balance")
 		case current == nil:
 			current = &statement{at: at, name: w.text, line: t.currentLine, parent: t.openBlock}
 			if t.openBlock.parent != nil {
