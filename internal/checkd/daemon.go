@@ -14,7 +14,6 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/writer"
 	"saru/internal/control"
-	"saru/internal/input"
 	"saru/internal/metrics"
 	"saru/internal/natports"
 	"saru/internal/task"
@@ -61,7 +60,7 @@ type daemon struct {
 func Run(ctx context.Context, log *slog.Logger, o Options) error {
 	d := &daemon{Options: o, startedAt: time.Now(), events: &eventLogger{log: log}}
 	d.reloader = newReloader(d)
-	conf, err := input.UntilStopped(ctx, func() (*loader.LoadedConfig, error) { return d.reloader.source.load(ctx) })
+	conf, err := d.reloader.source.load(ctx)
 	if err != nil {
 		return err
 	}

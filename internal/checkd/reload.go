@@ -215,7 +215,7 @@ func (r *reloader) apply(conf *loader.LoadedConfig) error {
 // recordOutcome counts a reload as accepted or refused, and reports its error, which it
 // returns.
 func (r *reloader) recordOutcome(err error) error {
-	if errors.Is(err, errLoadSuperseded) {
+	if errors.Is(err, errLoadSuperseded) || errors.Is(err, input.ErrStopped) {
 		return err
 	}
 	if r.peerReloadRetry = nil; err == nil {

@@ -14,6 +14,7 @@ import (
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 const (
@@ -39,14 +40,18 @@ type configSource struct {
 }
 
 // load loads the configuration. If a name server failed, the error is one of config.NotReadyf,
-// because the file may be right.
+// because the file may be right. When ctx ends, it returns input.ErrStopped at once.
 func (s *configSource) load(ctx context.Context) (*loader.LoadedConfig, error) {
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	resolving, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	l := s.loader
+	l, path := s.loader, s.path
 	w := &loadObserver{Files: l.Files, resolver: l.Resolver, stamps: map[string]fileStamp{s.watchedPath: readFileStamp(s.watchedPath)}, digests: map[string]fileDigest{}}
 	l.Files, l.Resolver, l.SkipDNSServers = w, w, true
-	conf, err := l.Load(ctx, s.path)
+	conf, err := input.UntilStopped(ctx, func() (*loader.LoadedConfig, error) { return l.Load(resolving, path) })
+	if errors.Is(err, input.ErrStopped) {
+		// The reader may still write to w.
+		return nil, err
+	}
 	if err == nil {
 		s.watchedPath = conf.LdirectordPath
 	}

@@ -1,12 +1,16 @@
 package checkd
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"saru/internal/checkd/loader"
+	"saru/internal/input"
 )
 
 // ldirectord's callback exists to copy the file to the other director. If that copy were
@@ -25,4 +29,28 @@ func TestRewrittenFileWithSameContentNeedsNoReload(t *testing.T) {
 		}
 		last = text
 	}
+}
+
+// A stalledFiles takes a minute for each file.
+type stalledFiles struct {
+	loader.OSFiles
+	onRead func()
+}
+
+func (f stalledFiles) ReadFile(string) ([]byte, error) {
+	f.onRead()
+	time.Sleep(time.Minute)
+	return nil, os.ErrNotExist
+}
+
+func TestStopEndsAReloadThatIsReading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, stop := context.WithCancel(t.Context())
+		// The reader must end before the test does.
+		defer time.Sleep(time.Hour)
+		s := configSource{path: "checkd.toml", loader: loader.Loader{Files: stalledFiles{onRead: stop}}}
+		if _, err := s.load(ctx); !errors.Is(err, input.ErrStopped) {
+			t.Errorf("the load has ended with %v", err)
+		}
+	})
 }

@@ -83,7 +83,7 @@ func readIfAllowedStream(path string, limit int) (text []byte, ok bool, err erro
 }
 
 // UntilStopped returns the result of read, or ErrStopped as soon as ctx ends. read then goes on
-// in the background, so ctx must be one that ends only with the process.
+// in the background, so it must share no variables with the caller's further work.
 func UntilStopped[T any](ctx context.Context, read func() (T, error)) (none T, _ error) {
 	var result T
 	done := make(chan error, 1)
