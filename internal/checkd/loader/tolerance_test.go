@@ -57,6 +57,7 @@ func TestWhatTheOldProgramToleratesIsAccepted(t *testing.T) {
 		{one + "|virtual_server group gone {|real_server 10.0.0.2 80 {|}|}", one, `f:6: virtual_server_group "gone" is missing`},
 		{one + "|local_address_group g {|10.0.0.9|}", one, "f:6: local_address_group is not taken"},
 		{server + "}|weight 4|}", server + "weight 4|}|}", ""},
+		{server + "}|weight 0|}", one, "f:5: weight 0 of a virtual_server is ignored"},
 
 		{`fallbackcommand=""|` + ldOne, ldOne, "f:1: fallbackcommand has no value"},
 		{`callback=""|` + ldOne, ldOne, "f:1: callback has no value"},

@@ -29,7 +29,7 @@ func (r *reader) readService(n *statement) {
 		s.AddServer(real.at, settings.Server{
 			Address:          joinHostPort(real.arg(0), real.arg(1)),
 			ForwardingMethod: r.readForward(real.findInherited("lvs_method", "lb_kind")),
-			Weight:           r.readNumber(real.findInherited("weight"), 31, 1),
+			Weight:           r.readWeight(real),
 			UpperThreshold:   r.readNumber(real.lastChild("uthreshold"), 31, 0),
 			LowerThreshold:   r.readNumber(real.lastChild("lthreshold"), 31, 0),
 			Quiesce:          r.isEnabled(real.findInherited("inhibit_on_failure")),
@@ -51,6 +51,17 @@ func (r *reader) readService(n *statement) {
 		other.Listen, other.Marks, other.IPv6 = nil, otherMarks, !s.IPv6
 		r.file.Services = append(r.file.Services, &other)
 	}
+}
+
+// readWeight returns a real server's own weight, or else that of its virtual server.
+func (r *reader) readWeight(real *statement) uint32 {
+	n := real.findInherited("weight")
+	weight := r.readNumber(n, 31, 1)
+	if weight == 0 && n.parent != real {
+		r.Remarkf(n.at, "weight 0 of a virtual_server is ignored, as in keepalived")
+		return 1
+	}
+	return weight
 }
 
 // realServersOf returns the real servers of a virtual server, but for those of the other address
