@@ -88,6 +88,9 @@ func Parse(name, text string, v any) error {
 	if keys.distinctKeys > input.MaxDistinctKeys {
 		return Invalidf("%s has more than %s different keys; let services share their checks", name, input.FormatCount(input.MaxDistinctKeys))
 	}
+	if keys.current.keyCount > input.MaxSectionKeys {
+		return Invalidf("%s has more than %s different keys in one section; give each check a section of its own", name, input.FormatCount(input.MaxSectionKeys))
+	}
 	for _, part := range [][]byte{keys.upToUnknownKey, b} {
 		part, err := keys.decode(part, v)
 		// The decoder gives no position for a value without quotes.

@@ -14,42 +14,74 @@ import (
 // on each other, so they are decoded in batches. Batch 0 is the rest of the file.
 const namesPerBatch = 64
 
+// allBatches stands for the header of a map, such as [check]. Its assignments need it in each batch.
+const allBatches = -1
+
 // A batchPlan divides a TOML text among batches.
 type batchPlan struct {
-	// runs has the start of each run of sections with one batch. The text before the first run
+	// runs has the start of each run of statements with one batch. The text before the first run
 	// belongs to batch 0.
-	runs        []sectionRun
-	batchByName map[string]int
-	// isMixed is true if named sections are also written as assignments. Only the whole text then
-	// shows whether they conflict.
+	runs           []statementRun
+	sectionsByName map[[2]string]*plannedSection
+	// current is the section of the statement that is scanned. rest stands for all that is in no
+	// named section.
+	current *plannedSection
+	rest    plannedSection
+
+	// hasMapHeader has the maps whose own header was seen.
+	hasMapHeader map[string]bool
+	// openMap is the map whose own header was the last one, or "".
+	openMap       string
+	isBelowHeader bool
+	// isMixed is true if a map is assigned as a whole. Only the whole text then shows whether
+	// other statements conflict with that.
 	isMixed bool
 }
 
-type sectionRun struct{ offset, batch int }
-
-func (p *batchPlan) currentBatch() int {
-	if len(p.runs) == 0 {
-		return 0
-	}
-	return p.runs[len(p.runs)-1].batch
+// A plannedSection is a named section, in whatever way it is written.
+type plannedSection struct {
+	batch int
+	// keyCount counts the keys through which the decoder searches for each further one.
+	keyCount int
 }
 
-// planSection assigns the section that begins with header to a batch.
-func (s *keyScanner) planSection(root *scannedKey, header *unstable.Node) {
-	parts, batch := header.Key(), 0
+type statementRun struct{ offset, batch int }
+
+// planStatement assigns a header or an assignment to a batch.
+func (s *keyScanner) planStatement(root *scannedKey, n *unstable.Node) {
+	parts, mapName := n.Key(), ""
+	if n.Kind != unstable.KeyValue {
+		s.openMap, s.isBelowHeader = "", true
+	} else if s.isBelowHeader && s.openMap == "" {
+		// The assignment stays with its header.
+		return
+	}
 	parts.Next()
-	offset, first := parts.Node().Raw.Offset, strings.ToLower(string(parts.Node().Data))
-	if root.goType.Kind() == reflect.Struct && parts.Next() {
+	offset, hasName := parts.Node().Raw.Offset, true
+	if mapName = s.openMap; mapName == "" && root.goType.Kind() == reflect.Struct {
+		first := strings.ToLower(string(parts.Node().Data))
 		if t := s.fieldsOf(root.goType)[first]; t != nil && t.Kind() == reflect.Map {
-			name := first + "." + string(parts.Node().Data)
-			if s.batchByName[name] == 0 {
-				s.batchByName[name] = 1 + len(s.batchByName)/namesPerBatch
-			}
-			batch = s.batchByName[name]
+			mapName, hasName = first, parts.Next()
 		}
 	}
-	if batch != s.currentBatch() {
-		s.runs = append(s.runs, sectionRun{bytes.LastIndexByte(s.parser.Data()[:offset], '\n') + 1, batch})
+	s.current = &s.rest
+	batch := 0
+	switch {
+	case mapName == "" || s.isMixed:
+	case hasName:
+		name := [2]string{mapName, string(parts.Node().Data)}
+		if s.sectionsByName[name] == nil {
+			s.sectionsByName[name] = &plannedSection{batch: 1 + len(s.sectionsByName)/namesPerBatch}
+		}
+		s.current = s.sectionsByName[name]
+		batch = s.current.batch
+	case n.Kind == unstable.Table && !s.hasMapHeader[mapName]:
+		s.hasMapHeader[mapName], s.openMap, batch = true, mapName, allBatches
+	case n.Kind == unstable.KeyValue:
+		s.isMixed = true
+	}
+	if len(s.runs) == 0 || batch != s.runs[len(s.runs)-1].batch || batch == allBatches {
+		s.runs = append(s.runs, statementRun{bytes.LastIndexByte(s.parser.Data()[:offset], '\n') + 1, batch})
 	}
 }
 
@@ -57,18 +89,30 @@ func (s *keyScanner) planSection(root *scannedKey, header *unstable.Node) {
 // to which the error's position refers. That has the same line numbers.
 func (p *batchPlan) decode(text []byte, v any) ([]byte, error) {
 	decode := func(b []byte) error { return toml.NewDecoder(bytes.NewReader(b)).DisallowUnknownFields().Decode(v) }
-	if p.isMixed || len(p.batchByName) <= namesPerBatch || len(text) == 0 {
+	if p.isMixed || len(p.sectionsByName) <= namesPerBatch || len(text) == 0 {
 		return text, decode(text)
 	}
-	batches := make([][]byte, 2+len(p.batchByName)/namesPerBatch)
-	p.forEachRun(text, func(batch int, run []byte) { batches[batch] = append(batches[batch], run...) })
+	batches := make([][]byte, 2+len(p.sectionsByName)/namesPerBatch)
+	p.forEachRun(text, func(batch int, run []byte) {
+		if batch != allBatches {
+			batches[batch] = append(batches[batch], run...)
+			return
+		}
+		// Spaces and comments may be huge, so only batch 0 gets them. A map's name has no "]".
+		header, _, _ := bytes.Cut(run, []byte("]"))
+		header = append(bytes.Join(bytes.Fields(header), nil), "]\n"...)
+		batches[0] = append(batches[0], run...)
+		for i := 1; i < len(batches); i++ {
+			batches[i] = append(batches[i], header...)
+		}
+	})
 	for i, b := range batches {
 		if decode(b) == nil {
 			continue
 		}
 		var padded []byte
 		p.forEachRun(text, func(batch int, run []byte) {
-			if batch != i {
+			if batch != i && batch != allBatches {
 				run = bytes.Repeat([]byte("\n"), bytes.Count(run, []byte("\n")))
 			}
 			padded = append(padded, run...)
@@ -79,7 +123,7 @@ func (p *batchPlan) decode(text []byte, v any) ([]byte, error) {
 }
 
 func (p *batchPlan) forEachRun(text []byte, f func(batch int, run []byte)) {
-	var current sectionRun
+	var current statementRun
 	for _, next := range p.runs {
 		f(current.batch, text[current.offset:next.offset])
 		current = next

@@ -25,7 +25,7 @@ type keyScanner struct {
 	// upToUnknownKey is valid TOML that ends with the first unknown key, or nil. The decoder
 	// searches the whole text once for each unknown key.
 	upToUnknownKey []byte
-	// distinctKeys counts the keys through which the decoder searches for each further one.
+	// distinctKeys counts the keys of all sections.
 	distinctKeys int
 	// sameKeys are the first two keys that differ only in case. The decoder would ignore one.
 	sameKeys []string
@@ -42,22 +42,19 @@ type scannedKey struct {
 	children map[string]*scannedKey
 }
 
-func (k *scannedKey) isMap() bool { return k != nil && k.goType.Kind() == reflect.Map }
-
 func scanKeys(text []byte, t reflect.Type) *keyScanner {
 	s := &keyScanner{fieldTypes: map[reflect.Type]map[string]reflect.Type{}}
-	s.batchByName = map[string]int{}
+	s.sectionsByName, s.hasMapHeader, s.current = map[[2]string]*plannedSection{}, map[string]bool{}, &s.rest
 	s.parser.Reset(text)
 	root := &scannedKey{goType: elementType(t)}
 	for table := root; !s.hasStopped() && s.parser.NextExpression(); {
-		switch n := s.parser.Expression(); n.Kind {
+		n := s.parser.Expression()
+		switch s.planStatement(root, n); n.Kind {
 		case unstable.KeyValue:
 			s.scanAssignment(table, n)
 		case unstable.Table:
-			s.planSection(root, n)
 			table = s.walkKey(root, n, "]")
 		case unstable.ArrayTable:
-			s.planSection(root, n)
 			if table = s.walkKey(root, n, "]]"); table != nil {
 				s.forgetChildren(table)
 			}
@@ -87,13 +84,14 @@ func HasArray(text []byte, key string) bool {
 }
 
 func (s *keyScanner) hasStopped() bool {
-	return s.upToUnknownKey != nil || s.distinctKeys > input.MaxDistinctKeys
+	return s.upToUnknownKey != nil || s.distinctKeys > input.MaxDistinctKeys || s.current.keyCount > input.MaxSectionKeys
 }
 
 // forgetChildren begins the next element of an array.
 func (s *keyScanner) forgetChildren(k *scannedKey) {
 	for _, child := range k.children {
 		s.distinctKeys--
+		s.current.keyCount--
 		s.forgetChildren(child)
 	}
 	k.children = nil
@@ -105,11 +103,7 @@ func (s *keyScanner) walkKey(table *scannedKey, n *unstable.Node, ending string)
 	var last unstable.Range
 	for parts := n.Key(); parts.Next(); {
 		if last = parts.Node().Raw; table != nil {
-			child := s.childOf(table, string(parts.Node().Data))
-			if n.Kind == unstable.KeyValue && s.currentBatch() == 0 && (table.isMap() || child.isMap()) {
-				s.isMixed = true
-			}
-			table = child
+			table = s.childOf(table, string(parts.Node().Data))
 		}
 	}
 	if table == nil {
@@ -142,6 +136,7 @@ func (s *keyScanner) childOf(table *scannedKey, name string) *scannedKey {
 	}
 	table.children[lower] = child
 	s.distinctKeys++
+	s.current.keyCount++
 	return child
 }
 

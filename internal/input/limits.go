@@ -31,7 +31,10 @@ const (
 	// stand for in the other formats.
 	MaxValues = 2_000_000
 	// MaxDistinctKeys applies to TOML. All elements of an array of tables count as one.
-	MaxDistinctKeys = 200_000
+	MaxDistinctKeys = 400_000
+	// MaxSectionKeys applies to the keys of one [check.NAME], and to all others together. The
+	// decoder compares these with each other.
+	MaxSectionKeys = 10_000
 	// MaxWords, MaxIncludes and MaxRepetitions apply to a keepalived.conf with its includes and
 	// parameters. A repetition is one round of ~SEQ or ~LST.
 	MaxWords       = 4_000_000
