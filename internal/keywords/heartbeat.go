@@ -8,13 +8,18 @@ var heartbeatSections = []section{
 		converted("auto_failback nice_failback", "`share.failback`; `on` and `legacy`, the default, fail back"),
 		converted("include", "the file is read"),
 		converted("crm pacemaker", "nothing if off; otherwise Pacemaker has the resources, and the file is refused"),
-		harmless(`bcast mcast mcast6 ucast6 udp udpport baud hopfudge keepalive warntime deadping compression
+		converted("bcast udp mcast mcast6 ucast6", "the directors talk at the addresses of `cluster.join` and on the shares' interfaces; another interface gets a note"),
+		harmless(`udpport baud hopfudge keepalive warntime compression
 			compression_threshold traditional_compression msgfmt hbgenmethod uuidfrom max_rexmit_delay normalpoll`,
 			"they tune heartbeat's own messages, which saru does not send"),
-		harmless(`apiauth realtime rtprio coredumps memreserve debug use_logd conn_logd_time logfacility syslogmsgfmt
+		harmless(`apiauth realtime rtprio coredumps memreserve debug conn_logd_time syslogmsgfmt
 			log_badpack record_config_changes record_pengine_inputs enable_config_writes crm_daemon_dir
-			crmd_spawns_pengine cluster env`, "they tune heartbeat's own processes"),
+			crmd_spawns_pengine cluster`, "they tune heartbeat's own processes"),
 		named("logfile debugfile", "saru logs to the journal or syslog; point whatever reads that file there"),
+		namedIf(IfNotNone, "logfacility", "saru logs to the facility daemon; for another one, start it with `--log_facility`"),
+		namedIf(IfOn, "use_logd", "saru logs to the journal or syslog, whatever logd.cf says"),
+		named("env", "resource scripts get only `PATH`, `LANG` and `TZ`; set other variables in the scripts"),
+		named("deadping", "saru has its own, shorter time for a silent ping node; name only hosts that answer every ping"),
 		named("deadtime", "a silent owner loses its addresses and resources after 0.3 s; if it should have longer, raise `timing.lease`"),
 		named("initdead", "a director that starts alone does not wait this long for the others; if its network comes up late, order saru.service after it"),
 		named("serial", "the directors talk over IP alone; set `cluster.ping`, so that one without a network gives up"),

@@ -56,6 +56,7 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
 	p.remarkOnResources()
+	p.remarkOnUnusedLinks()
 	if err := p.choosePreferredDirectors(); err != nil {
 		return nil, nil, err
 	}

@@ -79,6 +79,7 @@ func (h *haConfigReader) readDirectives(name string, text []byte) {
 		case k.Treatment == keywords.Converted:
 			h.convertDirective(at, directive, args)
 		case k.Condition == keywords.IfNotNone && strings.EqualFold(args[0], "none"):
+		case k.Condition == keywords.IfOn && isOff(args[0]):
 		case k.Condition == keywords.IfNotIPFail && namesProgram(args, "ipfail"):
 			h.runsIPFail = true
 		case k.Condition == keywords.IfNotIPFail && namesProgram(args, "ccm"):
@@ -100,13 +101,23 @@ func (h *haConfigReader) addKeywordNote(at checks.FileLine, name string, k keywo
 	}
 }
 
+func isOff(value string) bool {
+	return slices.Contains([]string{"off", "no", "n", "false", "0"}, strings.ToLower(value))
+}
+
 func (h *haConfigReader) convertDirective(at checks.FileLine, directive string, args []string) {
 	value := strings.ToLower(args[0])
-	isOff := slices.Contains([]string{"off", "no", "n", "false", "0"}, value)
 	switch directive {
 	case "node":
 		h.nodes = append(h.nodes, args...)
+	case "bcast", "udp":
+		for _, device := range strings.Fields(strings.ReplaceAll(strings.Join(args, " "), ",", " ")) {
+			h.heartbeatLinks = append(h.heartbeatLinks, locatedText{at, device})
+		}
+	case "mcast", "mcast6", "ucast6":
+		h.heartbeatLinks = append(h.heartbeatLinks, locatedText{at, args[0]})
 	case "ucast":
+		h.heartbeatLinks = append(h.heartbeatLinks, locatedText{at, args[0]})
 		if _, has := h.ucastHostsByDevice[args[0]]; !has {
 			h.ucastDevices = append(h.ucastDevices, args[0])
 		}
@@ -122,13 +133,13 @@ func (h *haConfigReader) convertDirective(at checks.FileLine, directive string, 
 		}
 		h.pingHosts = append(h.pingHosts, args...)
 	case "auto_failback", "nice_failback":
-		if !isOff && !slices.Contains([]string{"on", "yes", "y", "true", "1", "legacy"}, value) {
+		if !isOff(value) && !slices.Contains([]string{"on", "yes", "y", "true", "1", "legacy"}, value) {
 			h.Remarkf(at, "%s: %q is not on, off or legacy, and is ignored", directive, args[0])
 			return
 		}
-		h.noFailback = isOff == (directive == "auto_failback")
+		h.noFailback = isOff(value) == (directive == "auto_failback")
 	case "crm", "pacemaker":
-		if !isOff {
+		if !isOff(value) {
 			h.Errorf(at, "Pacemaker has the resources, not haresources; use --from with ldirectord.cf or %q", fromKernelTable)
 		}
 	case "include":
@@ -161,6 +172,23 @@ func (h *haConfigReader) choosePeers() {
 		if len(others) >= max(len(h.nodes)-1, 1) {
 			h.peers = hosts
 			return
+		}
+	}
+}
+
+// remarkOnUnusedLinks names the interfaces over which only heartbeat talked. Often that is a
+// direct cable, which kept the pair from splitting when a switch failed.
+func (p *clusterSpec) remarkOnUnusedLinks() {
+	isUsed := map[string]bool{}
+	for _, s := range p.shares {
+		isUsed[s.device] = true
+	}
+	for _, a := range p.ownAddrs {
+		isUsed[a.device] = isUsed[a.device] || slices.Contains(p.directors, a.Addr())
+	}
+	for _, link := range p.heartbeatLinks {
+		if !isUsed[link.text] {
+			p.Remarkf(link.at, "the directors no longer talk over %s; if they should, name their addresses there with --peers", link.text)
 		}
 	}
 }

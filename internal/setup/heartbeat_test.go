@@ -37,7 +37,10 @@ func TestHeartbeatPairIsConverted(t *testing.T) {
 		"ping without ipfail":   {"ping 10.9.0.254", address, []string{"ha.cf:3: without ipfail"}},
 		"ping group":            {"ping_group g 10.9.0.253 10.9.0.254\nrespawn a ipfail", address, []string{`["10.9.0.253", "10.9.0.254"]`, "ha.cf:3: ping_group"}},
 		"include":               {"include more.cf", address, []string{"failback = false", "more.cf:2: TO DO: stonith_host", "!secret"}},
-		"harmless":              {"keepalive 1\nbcast eth0\nautojoin none\ncrm no\nlogfacility local0", address, []string{"!ha.cf:"}},
+		"harmless":              {"keepalive 1\nbcast eth0\nautojoin none\ncrm no\nlogfacility none\nuse_logd no", address, []string{"!ha.cf:"}},
+		"crossover cable":       {"bcast eth0, eth1", address, []string{"ha.cf:3: the directors no longer talk over eth1", "!over eth0"}},
+		"second ucast":          {"ucast eth0 10.9.0.3\nucast eth1 192.168.6.3", address, []string{"ha.cf:4: the directors no longer talk over eth1"}},
+		"lost effects":          {"deadping 30\nenv A=b\nlogfacility local0", address, []string{"ha.cf:3: deadping", "ha.cf:4: env", "ha.cf:5: logfacility"}},
 		"unknown":               {"dedtime 5", address, []string{"ha.cf:3: dedtime is not taken"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -28,7 +28,9 @@ type importedConfig struct {
 	addrsFile string
 	// peers and pingHosts are addresses or host names.
 	peers, pingHosts []string
-	syncDaemon       keepalived.SyncDaemon
+	// heartbeatLinks are the interfaces over which heartbeat talked.
+	heartbeatLinks []locatedText
+	syncDaemon     keepalived.SyncDaemon
 	// groups have all virtualAddrs, unless the source moves no addresses itself.
 	groups           []*failoverGroup
 	singleOwnerNeeds []singleOwnerNeed
