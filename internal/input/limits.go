@@ -40,6 +40,8 @@ const (
 	MaxWords       = 4_000_000
 	MaxIncludes    = 250_000
 	MaxRepetitions = 250_000
+	// MaxUnknownKeywords applies to a keepalived.conf too.
+	MaxUnknownKeywords = 200_000
 	// MaxDirEntries applies to a directory, and to all that one wildcard searches.
 	MaxDirEntries = 100_000
 )

@@ -26,7 +26,12 @@ func Lines(name string, text []byte) iter.Seq2[FileLine, string] {
 }
 
 // IsBlank reports whether c is a space or invisible, as in text copied from a web page.
-func IsBlank(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c) }
+func IsBlank(c rune) bool {
+	if c < utf8.RuneSelf {
+		return c == ' ' || '\t' <= c && c <= '\r'
+	}
+	return unicode.IsSpace(c) || unicode.Is(unicode.Cf, c)
+}
 
 // ToUTF8 returns a value in UTF-8, which TOML requires. It reads other text as Latin-1.
 func (r *Report) ToUTF8(at FileLine, value string) string {

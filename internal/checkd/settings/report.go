@@ -83,7 +83,13 @@ func (r *Report) HasExceededLimit() bool { return r.limitError != "" }
 
 // CountSection counts a service or a similar section, and reports whether reading may go on.
 func (r *Report) CountSection(at FileLine) bool {
-	if r.sections++; r.sections > input.MaxSections {
+	r.sections++
+	return r.CheckSectionCount(at, r.sections)
+}
+
+// CheckSectionCount is CountSection for a reader that counts by itself.
+func (r *Report) CheckSectionCount(at FileLine, count int) bool {
+	if count > input.MaxSections {
 		r.RefuseAtLimit(at, "the file has more than %s sections; use ranges, or divide the services among directors", input.FormatCount(input.MaxSections))
 	}
 	return !r.HasExceededLimit()
@@ -141,7 +147,8 @@ type messageSet struct {
 	omitted int
 }
 
-const maxMessages = 100_000
+// maxMessages also bounds what a load writes to the log and keeps in the status.
+const maxMessages = 10_000
 
 func (s *messageSet) add(at FileLine, text string) {
 	if s.placesByText == nil {

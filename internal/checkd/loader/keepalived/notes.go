@@ -13,8 +13,11 @@ import (
 // the arguments, which may be secret.
 type keywordWalker struct {
 	*reader
-	// instances are the VRRP instances, and roleSenders also the sync groups.
-	instances, roleSenders  []*statement
+	// inheritsStrict is true if a VRRP instance has no strict_mode, and inheritsMail if an instance
+	// or a sync group has no smtp_alert.
+	inheritsStrict, inheritsMail bool
+	// hasRoleMailDefault is true if global_defs has smtp_alert_vrrp.
+	hasRoleMailDefault      bool
 	hasServices, hasScripts bool
 	canMail                 bool
 }
@@ -26,22 +29,25 @@ func (r *reader) remarkOnKeywords(root *statement) {
 	for _, n := range root.children {
 		switch n.name {
 		case "vrrp_instance":
-			w.instances = append(w.instances, n)
+			w.inheritsStrict = w.inheritsStrict || n.peekChild("strict_mode") == nil
 			fallthrough
 		case "vrrp_sync_group":
-			w.roleSenders = append(w.roleSenders, n)
+			w.inheritsMail = w.inheritsMail || n.peekChild("smtp_alert") == nil
 		case "virtual_server":
 			w.hasServices = true
 		}
 	}
 	w.canMail = r.globalDefs.peekChild("smtp_server").arg(0) != "" && !r.globalDefs.peekChild("notification_email").isEmpty()
+	w.hasRoleMailDefault = r.globalDefs.peekChild("smtp_alert_vrrp") != nil
 	w.walkBlock(root)
 }
 
 func (w *keywordWalker) walkBlock(block *statement) {
 	isUsedByName := map[string]bool{}
 	for _, n := range block.children {
-		isUsedByName[n.name] = isUsedByName[n.name] || n.isUsed
+		if n.isUsed {
+			isUsedByName[n.name] = true
+		}
 	}
 	for _, n := range block.children {
 		k, isKnown := keywords.Find(block.tableName(), n.name)
@@ -123,7 +129,7 @@ func (w *keywordWalker) holds(c keywords.Condition, n *statement) bool {
 	case keywords.IfNotEmpty:
 		return !n.isEmpty()
 	case keywords.IfStrict:
-		return !n.isOff() && slices.ContainsFunc(w.instances, func(i *statement) bool { return i.peekChild("strict_mode") == nil })
+		return !n.isOff() && w.inheritsStrict
 	case keywords.IfRolesMailed:
 		return w.mailsRoles(n)
 	case keywords.IfServersMailed:
@@ -148,10 +154,10 @@ func (w *keywordWalker) mailsRoles(n *statement) bool {
 		return false
 	case n.parent.name != "global_defs":
 		return true
-	case n.name == "smtp_alert" && w.globalDefs.peekChild("smtp_alert_vrrp") != nil:
+	case n.name == "smtp_alert" && w.hasRoleMailDefault:
 		return false
 	}
-	return slices.ContainsFunc(w.roleSenders, func(s *statement) bool { return s.peekChild("smtp_alert") == nil })
+	return w.inheritsMail
 }
 
 var scriptKeywords = []string{

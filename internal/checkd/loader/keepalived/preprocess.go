@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
@@ -24,6 +25,7 @@ type preprocessor struct {
 	parameters map[string]string
 	// directoryByFile has the values of ${_PWD}.
 	directoryByFile map[string]string
+	wordBuffer      []word
 
 	byteCount, lineCount, includeCount, repetitionCount int
 }
@@ -35,6 +37,11 @@ func (p *preprocessor) processFile(name string, text []byte, depth int) {
 // processText processes the content of a file that the line from includes.
 func (p *preprocessor) processText(from settings.FileLine, name string, text []byte, depth int) {
 	if !p.countBytes(from, len(text)) || !p.countLines(from, bytes.Count(text, []byte("\n"))) {
+		return
+	}
+	if p.wordCount+len(text)/2 > input.MaxWords && p.wordCount+countPlainWords(text) > input.MaxWords {
+		// This spares the time and memory for millions of statements.
+		p.countWords(settings.FileLine{File: name}, input.MaxWords+1)
 		return
 	}
 	// pending has the lines of a continued definition so far.
@@ -62,6 +69,25 @@ func (p *preprocessor) processText(from settings.FileLine, name string, text []b
 	if pending != nil {
 		p.Errorf(start, "the file ends inside this definition; remove the last backslash")
 	}
+}
+
+// countPlainWords counts the words of each line up to a comment, a quote, a condition or a
+// parameter. The file has at least as many.
+func countPlainWords(text []byte) (count int) {
+	isPlain, isInWord := true, false
+	for _, c := range text {
+		switch {
+		case c == '\n':
+			isPlain, isInWord = true, false
+		case c == '#' || c == '!' || c == '"' || c == '\'' || c == '@' || c == '$' || c >= utf8.RuneSelf:
+			isPlain = false
+		case c <= ' ':
+			isInWord = false
+		case isPlain && !isInWord:
+			count, isInWord = count+1, true
+		}
+	}
+	return count
 }
 
 // countBytes, countLines and checkDepth report whether all limits are still kept.
@@ -122,7 +148,8 @@ func (p *preprocessor) processLine(at settings.FileLine, line string, depth int)
 		return
 	}
 	p.currentLine = strings.ReplaceAll(strings.ReplaceAll(line, "${_HASH}", "#"), "${_BANG}", "!")
-	words, ok := splitWords(p.currentLine)
+	words, ok := splitWords(p.wordBuffer[:0], p.currentLine)
+	p.wordBuffer = words
 	if !ok {
 		p.Remarkf(at, "a quote is missing or typographic, and is read as keepalived reads it; use two plain ones")
 	}

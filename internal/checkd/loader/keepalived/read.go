@@ -37,10 +37,9 @@ func Read(f *settings.File, name string, text []byte, id string, files Files, re
 		r.readMail()
 	}
 	for _, n := range services {
-		if !r.CountSection(n.at) {
+		if r.readService(n); r.HasExceededLimit() {
 			return
 		}
-		r.readService(n)
 	}
 	r.remarkOnKeywords(root)
 }
@@ -78,6 +77,7 @@ func (r *reader) wantsMail(n *statement, otherwise bool) bool {
 
 func (r *reader) readAlerts(virtual *statement, reals []*statement) (all []*settings.Alert) {
 	mail := func(server string, on ...string) {
+		r.CountValues(virtual.at, len(r.recipients))
 		origin := settings.SectionOrigin{Start: r.globalDefs.lastChild("notification_email").at}
 		all = append(all, &settings.Alert{SectionOrigin: origin, Recipients: r.recipients, Server: server, Events: on})
 	}

@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/checkd/settings"
 	"saru/internal/input"
+	"saru/internal/keywords"
 )
 
 // A statement is a statement with its block. A nil node stands for a missing statement.
@@ -102,6 +103,9 @@ type treeBuilder struct {
 	// currentLine is the line whose words are being added.
 	currentLine string
 	wordCount   int
+	// serviceCount counts the virtual servers, and unknownCount the statements outside lists whose
+	// keywords are unknown.
+	serviceCount, unknownCount int
 	braceState
 }
 
@@ -111,6 +115,18 @@ func (t *treeBuilder) countWords(at settings.FileLine, n int) bool {
 		t.RefuseAtLimit(at, "the configuration has more than %s words; use groups, or divide the services among directors", input.FormatCount(input.MaxWords))
 	}
 	return !t.HasExceededLimit()
+}
+
+// countStatement applies the limits that need not wait for the end of the file.
+func (t *treeBuilder) countStatement(n *statement) {
+	if n.name == "virtual_server" {
+		t.serviceCount++
+		t.CheckSectionCount(n.at, t.serviceCount)
+	} else if _, isKnown := keywords.Find(n.parent.tableName(), n.name); !isKnown && !n.parent.isList() {
+		if t.unknownCount++; t.unknownCount > input.MaxUnknownKeywords {
+			t.RefuseAtLimit(n.at, "the configuration has more than %s unknown keywords; is it the right file?", input.FormatCount(input.MaxUnknownKeywords))
+		}
+	}
 }
 
 func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
@@ -134,6 +150,7 @@ func (t *treeBuilder) addLine(at settings.FileLine, words []word) {
 				current.depth = t.openBlock.depth + 1
 			}
 			t.openBlock.children = append(siblings, current)
+			t.countStatement(current)
 		default:
 			current.args = append(current.args, w.text)
 		}

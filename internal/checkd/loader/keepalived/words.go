@@ -2,6 +2,7 @@ package keepalived
 
 import (
 	"strings"
+	"unicode/utf8"
 
 	"saru/internal/checkd/settings"
 )
@@ -72,10 +73,10 @@ func cutComment(line string) string {
 	}
 }
 
-// splitWords splits a line into words. If a quote is missing or typographic, ok is false, and
+// splitWords appends the words of a line to words. If a quote is missing or typographic, ok is false, and
 // the words are keepalived's: it drops the text from a lone double quote on, and takes any other
 // quote for a letter.
-func splitWords(line string) (words []word, ok bool) {
+func splitWords(words []word, line string) (_ []word, ok bool) {
 	for ok = true; ; {
 		if line = strings.TrimLeftFunc(line, settings.IsBlank); line == "" {
 			return words, ok
@@ -90,7 +91,7 @@ func splitWords(line string) (words []word, ok bool) {
 				words = append(words, word{text: text})
 			}
 			return words, false
-		case !w.quoted && strings.IndexAny(w.text, "“”„‘’") == 0:
+		case !w.quoted && w.text[0] >= utf8.RuneSelf && strings.IndexAny(w.text, "“”„‘’") == 0:
 			ok = false
 		}
 		words, line = append(words, w), rest
