@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"saru/health"
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 const targetLocal = "local"
@@ -18,6 +18,8 @@ type clusterSpec struct {
 	Request
 	// ownAddrs are the machine's addresses that are not virtual.
 	ownAddrs []interfaceAddr
+	// These have the addresses of virtualAddrs and of services, which may be thousands.
+	virtualAddrSet, serviceAddrSet map[netip.Addr]bool
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
@@ -36,7 +38,13 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	if err != nil {
 		return nil, nil, err
 	}
-	p := &clusterSpec{importedConfig: s, Request: r}
+	p := &clusterSpec{importedConfig: s, Request: r, virtualAddrSet: map[netip.Addr]bool{}, serviceAddrSet: map[netip.Addr]bool{}}
+	for _, v := range s.virtualAddrs {
+		p.virtualAddrSet[v.Addr] = true
+	}
+	for _, service := range s.services {
+		p.serviceAddrSet[service.ID.Addr.Addr()] = true
+	}
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
@@ -64,12 +72,10 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	return files, p.sortedRemarks(), err
 }
 
-func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool {
-	return containsAddr(p.virtualAddrs, a)
-}
+func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool { return p.virtualAddrSet[a] }
 
 func (p *clusterSpec) hasService(a netip.Addr) bool {
-	return slices.ContainsFunc(p.services, func(s health.Service) bool { return s.ID.Addr.Addr() == a })
+	return len(p.services) > 0 && p.serviceAddrSet[a]
 }
 
 // findDirectors resolves the peers, and adds this director unless it is among them.
@@ -114,7 +120,14 @@ func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
 // resolveHosts returns the hosts' IPv4 addresses. It skips the machine's own name, which
 // Debian resolves to 127.0.1.1.
 func resolveHosts(ctx context.Context, m *Machine, hosts []string) (all []netip.Addr, err error) {
+	const maxHosts = 1000
+	var distinct []string
 	for _, host := range hosts {
+		if distinct = appendUnique(distinct, host); len(distinct) > maxHosts {
+			return nil, config.Invalidf("more than %s hosts are named", input.FormatCount(maxHosts))
+		}
+	}
+	for _, host := range distinct {
 		a, err := netip.ParseAddr(host)
 		if err != nil {
 			if strings.EqualFold(shortHostName(host), m.KeepalivedID) {

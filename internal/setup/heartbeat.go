@@ -2,7 +2,8 @@ package setup
 
 import (
 	"context"
-	"iter"
+	"errors"
+	"io/fs"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -13,9 +14,6 @@ import (
 	"saru/internal/config"
 	"saru/internal/keywords"
 )
-
-// maxHAIncludes bounds the files that ha.cf includes, which may include each other.
-const maxHAIncludes = 64
 
 // A haConfigReader reads ha.cf, haresources and the files that these name. The syntax is that
 // of ha.cf(5), and of ipres and resource2arg in ResourceManager of heartbeat 3.0.6.
@@ -31,7 +29,7 @@ type haConfigReader struct {
 	// firstPingLine is zero if there is no ping node.
 	firstPingLine checks.FileLine
 	runsIPFail    bool
-	includes      int
+	counts        haCounts
 	// serviceReport collects the errors and remarks about the services.
 	serviceReport checks.Report
 }
@@ -54,21 +52,29 @@ func (s *importedConfig) readHAConfig(ctx context.Context, m *Machine, name stri
 	}
 	s.addrsFile = filepath.Join(h.configDir, "haresources")
 	if text, err = m.Files.ReadFile(s.addrsFile); err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			return config.Invalidf("%w", err)
+		}
 		return config.Invalidf("%w; without it use --from with ldirectord.cf or %q", err, fromKernelTable)
 	}
-	for at, words := range splitStatements(s.addrsFile, text) {
+	for at, words := range h.splitStatements(s.addrsFile, text) {
 		h.readResourceLine(at, words[0], words[1:])
 	}
 	// ldirectord often runs on both directors, and is no resource then.
-	if name, text, found := h.readFirstFile(filepath.Join(h.configDir, "ldirectord.cf")); found && len(s.checkdConfig.Services) == 0 {
-		ldirectord.Read(h.checkdConfig, name, text, &h.serviceReport)
+	if len(s.checkdConfig.Services) == 0 {
+		if name, text, found := h.readFirstFile(checks.FileLine{File: name}, filepath.Join(h.configDir, "ldirectord.cf")); found {
+			ldirectord.Read(h.checkdConfig, name, text, &h.serviceReport)
+		}
+	}
+	if s.HasExceededLimit() {
+		return s.Err()
 	}
 	s.checkdConfig.ReplacesVRRP = true
 	return s.buildServices(ctx, m, &h.serviceReport)
 }
 
 func (h *haConfigReader) readDirectives(name string, text []byte) {
-	for at, words := range splitStatements(name, text) {
+	for at, words := range h.splitStatements(name, text) {
 		directive, args := strings.ToLower(words[0]), words[1:]
 		switch k, isKnown := keywords.Find(keywords.HAConf, directive); {
 		case !isKnown:
@@ -148,14 +154,10 @@ func (h *haConfigReader) convertDirective(at checks.FileLine, directive string, 
 }
 
 func (h *haConfigReader) include(at checks.FileLine, name string) {
-	if h.includes++; h.includes > maxHAIncludes {
-		h.Errorf(at, "more than %d files are included; one of them may include itself", maxHAIncludes)
-		return
-	}
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(h.configDir, name)
 	}
-	if text, err := h.machine.Files.ReadFile(name); err != nil {
+	if text, err := h.readNamedFile(at, name); err != nil {
 		h.addTaskf(at, "include is not taken: %v; copy that file here and convert again", err)
 	} else {
 		h.readDirectives(name, text)
@@ -197,29 +199,4 @@ func (h *haConfigReader) isThisMachine(host string) bool {
 	a, _ := netip.ParseAddr(host)
 	return strings.EqualFold(shortHostName(host), h.machine.KeepalivedID) ||
 		slices.ContainsFunc(h.machine.addresses, func(own interfaceAddr) bool { return own.Addr() == a })
-}
-
-// splitStatements iterates over the words of each statement. A backslash continues a line.
-func splitStatements(name string, text []byte) iter.Seq2[checks.FileLine, []string] {
-	return func(yield func(checks.FileLine, []string) bool) {
-		var start checks.FileLine
-		var words []string
-		for at, line := range checks.Lines(name, text) {
-			if len(words) == 0 {
-				start = at
-			}
-			line, _, _ = strings.Cut(line, "#")
-			line, continued := strings.CutSuffix(strings.TrimSpace(line), `\`)
-			if words = append(words, strings.FieldsFunc(line, checks.IsBlank)...); continued || len(words) == 0 {
-				continue
-			}
-			if !yield(start, words) {
-				return
-			}
-			words = nil
-		}
-		if len(words) > 0 {
-			yield(start, words)
-		}
-	}
 }

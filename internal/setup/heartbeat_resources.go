@@ -68,14 +68,14 @@ func (h *haConfigReader) convertResource(g *failoverGroup, resource string) bool
 		// ld_init of ldirectord 4.12.0 looks in these places. Early versions added ".cf".
 		arg = cmp.Or(arg, "ldirectord.cf")
 		names := []string{filepath.Join(h.configDir, arg), filepath.Join(h.configDir, "conf", arg), filepath.Join(h.configDir, arg+".cf"), arg}
-		if name, text, found := h.readFirstFile(names...); found {
+		if name, text, found := h.readFirstFile(g.at, names...); found {
 			ldirectord.Read(h.checkdConfig, name, text, &h.serviceReport)
 		} else {
 			h.Errorf(g.at, "cannot read any of %s", strings.Join(names, ", "))
 		}
 	case "mon":
 		// Without lvs.alert mon watches something else, such as a database, and must go on.
-		name, text, _ := h.readFirstFile("/etc/mon.cf", "/etc/mon/mon.cf")
+		name, text, _ := h.readFirstFile(g.at, "/etc/mon.cf", "/etc/mon/mon.cf")
 		if !strings.Contains(string(text), "lvs.alert") {
 			h.Remarkf(g.at, "mon stays a resource, because no mon.cf here calls lvs.alert; an alert that stops heartbeat must now call 'saru drain'")
 			return false
@@ -131,15 +131,6 @@ func (h *haConfigReader) parseAddrResource(at checks.FileLine, text string) (v v
 		}
 	}
 	return v, true
-}
-
-func (h *haConfigReader) readFirstFile(names ...string) (name string, text []byte, found bool) {
-	for _, name := range names {
-		if text, err := h.machine.Files.ReadFile(name); err == nil {
-			return name, text, true
-		}
-	}
-	return "", nil, false
 }
 
 // mustNotRunTwice reports whether harm can come of heartbeat and saru running these resources on

@@ -49,7 +49,15 @@ func InspectMachine() (*Machine, error) {
 		_, err := program.LookupCredential(name)
 		return err
 	}
-	m.findProgram, m.runsKeepalived = findProgramFile, isKeepalivedRunning()
+	// Thousands of real servers may name one script.
+	programs := map[string]programFile{}
+	m.findProgram = func(name string) programFile {
+		if _, isKnown := programs[name]; !isKnown {
+			programs[name] = findProgramFile(name)
+		}
+		return programs[name]
+	}
+	m.runsKeepalived = isKeepalivedRunning()
 	for _, ifi := range interfaces {
 		addrs, err := ifi.Addrs()
 		if err != nil {

@@ -45,9 +45,10 @@ func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	if wholeLAN {
 		in.networks = append(in.networks, lan.Masked())
 	}
+	isListed := map[netip.Addr]bool{}
 	for _, a := range servers {
-		if !wholeLAN || !lan.Contains(a) {
-			in.networks = appendUnique(in.networks, netip.PrefixFrom(a, a.BitLen()))
+		if (!wholeLAN || !lan.Contains(a)) && !isListed[a] {
+			isListed[a], in.networks = true, append(in.networks, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}
 	return in, nil
@@ -97,7 +98,7 @@ func (p *clusterSpec) guessNATGateway(servers []netip.Addr) string {
 	var candidates []netip.Addr
 	for _, v := range p.virtualAddrs {
 		lan, _ := longestPrefixMatch(p.ownAddrs, v.Addr)
-		if slices.ContainsFunc(servers, lan.Contains) && !p.hasService(v.Addr) {
+		if len(candidates) < 2 && lan.IsValid() && !p.hasService(v.Addr) && slices.ContainsFunc(servers, lan.Contains) {
 			candidates = appendUnique(candidates, v.Addr)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/input"
 )
 
 // valueNone is the value of --from or --gateway that asks for no old configuration or no
@@ -112,6 +113,9 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 	}
 	if d.askList(&r.Peers, "Addresses of the other directors"); len(r.Peers) == 0 {
 		return nil, config.Invalidf("name the other directors, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address")
+	}
+	if len(r.VirtualAddrs) == 0 && len(s.virtualAddrs) > maxNetworkLines {
+		return nil, config.Invalidf("%s has more than %s virtual addresses; divide it between clusters", r.ConvertFrom, input.FormatCount(maxNetworkLines))
 	}
 	return s, s.applyFlags(ctx, m, r)
 }

@@ -208,8 +208,8 @@ func (p *clusterSpec) mergeSurplusShares() error {
 
 // absorb adds all that moves with another group.
 func (g *failoverGroup) absorb(from *failoverGroup) {
-	g.addrs, g.routes, g.rules = slices.Concat(g.addrs, from.addrs), slices.Concat(g.routes, from.routes), slices.Concat(g.rules, from.rules)
-	g.trackers, g.scripts, g.resources = slices.Concat(g.trackers, from.trackers), slices.Concat(g.scripts, from.scripts), slices.Concat(g.resources, from.resources)
+	g.addrs, g.routes, g.rules = append(g.addrs, from.addrs...), append(g.routes, from.routes...), append(g.rules, from.rules...)
+	g.trackers, g.scripts, g.resources = append(g.trackers, from.trackers...), append(g.scripts, from.scripts...), append(g.resources, from.resources...)
 }
 
 // replaceGroupAddrs makes the groups have just the addresses of --address. An address that the

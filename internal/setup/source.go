@@ -77,9 +77,10 @@ func (m *Machine) importConfig(ctx context.Context, from string) (*importedConfi
 		return nil, err
 	}
 	if len(s.virtualAddrs)+len(s.groups) == 0 {
+		isListed := map[netip.Addr]bool{}
 		for _, service := range s.services {
-			if a := service.ID.Addr.Addr(); a.IsValid() {
-				s.virtualAddrs = append(s.virtualAddrs, virtualAddr{Addr: a})
+			if a := service.ID.Addr.Addr(); a.IsValid() && !isListed[a] {
+				isListed[a], s.virtualAddrs = true, append(s.virtualAddrs, virtualAddr{Addr: a})
 			}
 		}
 	}
