@@ -39,6 +39,7 @@
 //	dns.go          follows the servers with resolve=; hosts.go watches the other names
 //	maintenance.go  drains by files in maintenance_dir
 //	state.go        what a run leaves for the next
+//	incomplete.go   keeps a half-written file from changing the table
 //	routes.go       the control socket; selection.go resolves its arguments
 //	status.go       "checkd status"; metrics.go, orders.go and shortages.go add to it
 //	summary.go      what saru learns of the services and the daemon
