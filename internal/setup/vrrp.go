@@ -21,13 +21,15 @@ type vrrpConverter struct {
 	vrrp    keepalived.VRRP
 	// parentOf maps the interfaces that keepalived made to those below them.
 	parentOf map[string]string
+	// stopsKeepalived has the names of the check scripts that forced a failover in that way.
+	stopsKeepalived map[string]bool
 	// These describe the leading instances of all groups.
 	lowestPriority, highestPriority int
 	hasMaster                       bool
 }
 
 func (s *importedConfig) convertVRRP(m *Machine, vrrp keepalived.VRRP) {
-	c := &vrrpConverter{importedConfig: s, machine: m, vrrp: vrrp, parentOf: map[string]string{}, lowestPriority: keepalived.OwnerPriority}
+	c := &vrrpConverter{importedConfig: s, machine: m, vrrp: vrrp, parentOf: map[string]string{}, stopsKeepalived: map[string]bool{}, lowestPriority: keepalived.OwnerPriority}
 	s.peers, s.syncDaemon = vrrp.Peers, vrrp.SyncDaemon
 	lines, parts := 0, 0
 	for _, from := range vrrp.Groups {

@@ -56,8 +56,10 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 		return joinWords([]string{"/bin/sh", "-c", `test -x "$(command -v ` + joinWords(words[:1]) + `)" || exit ` + status + "; exec " + joinWords(words)}), user, true
 	}
 	scripts := c.readScripts(at, words)
-	if replaced, ok := replaceStopsOfKeepalived(scripts, words); ok && !t.IsReversed {
-		c.Remarkf(at, "%s stops keepalived to force a failover; saru runs it with 'exit 1' in that place, so the director returns once the script passes", scripts[0].path)
+	if replaced, ok := replaceStopsOfKeepalived(scripts, words, t.Weight != 0); ok && !t.IsReversed {
+		c.Remarkf(at, "%s stops keepalived to force a failover; saru lets it fail in that place instead, and goes on running it; "+
+			"so the director returns without an operator once the script passes, and to keep it from taking the addresses back, set share.failback = false", scripts[0].path)
+		c.stopsKeepalived[t.Name] = true
 		return joinWords(replaced), user, true
 	}
 	c.remarkOnUseOfKeepalived(at, scripts, "; to force a failover, exit with status 1")
@@ -136,66 +138,29 @@ func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) (all []s
 	return append(all, scriptText{text: strings.Join(words, " ")})
 }
 
-var (
-	// keepalivedUsePattern matches what controls keepalived, looks for it, or reads its files. A
-	// script that merely lives in /etc/keepalived, or logs under that name, goes on working.
-	keepalivedUsePattern = regexp.MustCompile(`\b(systemctl|service|rc-service|supervisorctl|monit|docker|kill|killall|pkill|pidof|pgrep|ps|journalctl)\b.*[\s"'=]keepalived(\.service)?([\s"'` + "`" + `;|&),]|$)` +
-		`|(init\.d|rc\.d|s?bin)/keepalived([^\w.-]|$)|keepalived\.(pid|conf|data|stats|json)\b|\bvrrp\.pid\b|=["']?keepalived(\.service)?["']?\s*$`)
-	// keepalivedStopPattern matches a line of a shell script that ends with stopping keepalived.
-	keepalivedStopPattern = regexp.MustCompile(`^(?:|[^|(` + "`" + `]*(?:&&|\|\||;|\bthen|\belse))\s*((?:sudo +)?(?:/[\w/]+/)?` +
-		`(?:systemctl +(?:stop|kill) +keepalived(?:\.service)?|service +keepalived +stop|(?:init|rc)\.d/keepalived +stop|(?:killall|pkill)(?: +-(?:9|15|TERM|KILL))? +keepalived))` +
-		`(?:\s*[12&]?>\s*[\w/&.]+)*\s*(?:;\s*(?:fi)?\s*)?(?:#.*)?$`)
-	shellPattern = regexp.MustCompile(`^#!\s*\S*/(env +)?(ba)?sh\s*\n`)
-)
+// keepalivedUsePattern matches what controls keepalived, looks for it, or reads its files. A
+// script that merely lives in /etc/keepalived, or logs under that name, goes on working.
+var keepalivedUsePattern = regexp.MustCompile(`\b(systemctl|service|rc-service|supervisorctl|monit|docker|kill|killall|pkill|pidof|pgrep|ps|journalctl)\b.*[\s"'=]keepalived(\.service)?([\s"'` + "`" + `;|&),]|$)` +
+	`|(init\.d|rc\.d|s?bin)/keepalived([^\w.-]|$)|keepalived\.(pid|conf|data|stats|json)\b|\bvrrp\.pid\b|=["']?keepalived(\.service)?["']?\s*$`)
 
-// findUsesOfKeepalived returns the lines, by their numbers, that need keepalived to run.
-func (s scriptText) findUsesOfKeepalived() (numbers []int, lines []string) {
-	for i, line := range strings.Split(s.text, "\n") {
-		if line = strings.TrimSpace(line); !strings.HasPrefix(line, "#") && keepalivedUsePattern.MatchString(line) {
-			numbers, lines = append(numbers, i+1), append(lines, line)
-		}
-	}
-	return numbers, lines
+// findUseOfKeepalived returns the number of the first line that needs keepalived to run, or 0.
+func (s scriptText) findUseOfKeepalived() int {
+	return 1 + slices.IndexFunc(strings.Split(s.text, "\n"), func(line string) bool {
+		line = strings.TrimSpace(line)
+		return !strings.HasPrefix(line, "#") && keepalivedUsePattern.MatchString(line)
+	})
 }
 
 func (c *vrrpConverter) remarkOnUseOfKeepalived(at checks.FileLine, scripts []scriptText, advice string) {
 	for _, s := range scripts {
-		switch numbers, _ := s.findUsesOfKeepalived(); {
-		case len(numbers) == 0:
+		switch line := s.findUseOfKeepalived(); {
+		case line == 0:
 		case s.path == "":
 			c.addTaskf(at, "this command uses keepalived, which will not run, so change it%s", advice)
 		default:
-			c.addTaskf(at, "%s:%d uses keepalived, which will not run, so change the script%s", s.path, numbers[0], advice)
+			c.addTaskf(at, "%s:%d uses keepalived, which will not run, so change the script%s", s.path, line, advice)
 		}
 	}
-}
-
-// replaceStopsOfKeepalived returns a command that runs a check script with "exit 1" in place of
-// the commands that stop keepalived. The file stays as it is, because keepalived needs it until
-// the switch, and for a way back. It reports false unless the script is a shell script that uses
-// keepalived in no other way.
-func replaceStopsOfKeepalived(scripts []scriptText, words []string) ([]string, bool) {
-	if len(scripts) != 2 {
-		return nil, false
-	}
-	script := scripts[0]
-	if name := filepath.Base(words[0]); (name == "sh" || name == "bash") && len(words) > 1 && words[1] == script.path {
-		words = words[1:]
-	} else if filepath.Base(script.path) != name || strings.HasPrefix(script.text, "#!") && !shellPattern.MatchString(script.text) {
-		return nil, false
-	}
-	var edits []string
-	_, lines := script.findUsesOfKeepalived()
-	for _, line := range lines {
-		m := keepalivedStopPattern.FindStringSubmatch(line)
-		if m == nil || keepalivedUsePattern.MatchString(strings.Replace(line, m[1], "", 1)) {
-			return nil, false
-		}
-		edits = appendUnique(edits, "s|"+m[1]+"|exit 1|")
-	}
-	// One command may contain another, as with and without its folder.
-	slices.SortStableFunc(edits, func(a, b string) int { return len(b) - len(a) })
-	return append([]string{"/bin/bash", "-c", `. <(sed "` + strings.Join(edits, ";") + `" "$0")`, script.path}, words[1:]...), len(edits) > 0
 }
 
 // inspectServiceScripts looks into the scripts of the virtual servers, which checkd runs.

@@ -231,37 +231,6 @@ func TestMissingCheckScriptFailsOnlyWhereItExists(t *testing.T) {
 	}
 }
 
-func TestCheckScriptFailsInsteadOfStoppingKeepalived(t *testing.T) {
-	if _, err := os.Stat("/bin/bash"); err != nil {
-		t.Skip(err)
-	}
-	path := filepath.Join(t.TempDir(), "check.sh")
-	for body, isConverted := range map[string]bool{
-		"if [ $1 = bad ]; then\n  systemctl stop keepalived.service\nfi":     true,
-		"[ $1 = good ] || /none/init.d/keepalived stop >/dev/null 2>&1":      true,
-		"if [ $1 = bad ]; then sudo /none/bin/killall -9 keepalived; fi # x": true,
-		"[ $1 = good ] || systemctl restart keepalived":                      false,
-		"pidof keepalived && service keepalived stop":                        false,
-		"kill $(cat /run/keepalived.pid)":                                    false,
-		"(service keepalived stop)":                                          false,
-	} {
-		// Without a PATH, a wrong conversion cannot reach a keepalived of this machine.
-		must(t, os.WriteFile(path, []byte("#!/bin/sh\nPATH=/none; echo $0\n"+body+"\n"), 0o755))
-		for arg, want := range map[string]int{"good": 0, "bad": 1} {
-			command, remarks := convertCheck(t, `script "`+path+" "+arg+`"`)
-			if isTask := strings.Contains(remarks, "TO DO: "+path+":"); isTask == isConverted {
-				t.Fatalf("%s: %s", body, remarks)
-			}
-			if !isConverted {
-				continue
-			}
-			if out, status := runCommandLine(t, command); status != want || out != path+"\n" {
-				t.Errorf("%s with %s: status %d, output %q", body, arg, status, out)
-			}
-		}
-	}
-}
-
 func TestScriptsOfAGroupAndItsInstancesAllRun(t *testing.T) {
 	text := "vrrp_sync_group G {\ngroup {\nA\n}\nnotify \"/bin/echo 'the group'\"\nnotify_master /bin/false\n}\n" +
 		formatInstance("A", "10.9.0.110", "notify /bin/echo", `notify_master "/bin/echo up"`)

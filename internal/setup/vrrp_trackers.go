@@ -49,7 +49,7 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 		}
 	}
 	for _, t := range weighted {
-		c.Remarkf(t.At, "weight %d: a director at which %s fails now hands over to any healthy one; %s", t.Weight, t.Name, describeOldEffect(t, in, g.ownRank))
+		c.Remarkf(t.At, "weight %d: a director at which %s fails now hands over to any healthy one; %s", t.Weight, t.Name, c.describeOldEffect(t, in, g.ownRank))
 	}
 	if len(weighted) > 1 {
 		c.Remarkf(weighted[0].At, "weights are not added up: the director with fewer failing trackers wins, whatever their weights")
@@ -57,13 +57,15 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 }
 
 // describeOldEffect says when the weight of a failing tracker made keepalived hand over.
-func describeOldEffect(t keepalived.Tracker, in *keepalived.Instance, ownRank rank) string {
+func (c *vrrpConverter) describeOldEffect(t keepalived.Tracker, in *keepalived.Instance, ownRank rank) string {
 	// Equal priorities are left out, because the addresses decide between them.
 	gap := max(t.Weight, -t.Weight) - 1
 	least, most := max(1, in.Priority-gap), min(keepalived.OwnerPriority-1, in.Priority+gap)
 	switch {
 	case t.IgnoredBecause != "":
 		return "keepalived ignored this tracker, because " + t.IgnoredBecause
+	case t.Kind == keepalived.TrackScript && c.stopsKeepalived[t.Name]:
+		return "keepalived did the same when the script stopped it"
 	case in.NoPreempt:
 		return "under nopreempt keepalived did not"
 	case t.Kind == keepalived.TrackFile:

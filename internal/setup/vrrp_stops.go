@@ -1,0 +1,103 @@
+package setup
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+var (
+	// keepalivedStopPattern matches a line of a shell script that has a command to stop keepalived.
+	// Its groups are the text before that command, and the command.
+	keepalivedStopPattern = regexp.MustCompile(`^(|.*?(?:&&|\|\||[;{(]|^[\w*|]+\)|\b(?:then|else|do)\b))\s*((?:sudo +)?(?:/[\w/]+/)?(?:` +
+		`systemctl +(?:stop|kill) +keepalived(?:\.service)?|service +keepalived +stop|(?:init|rc)\.d/keepalived +stop|` +
+		`(?:killall|pkill)` + signalPattern + ` +keepalived|` +
+		`kill` + signalPattern + " +(?:\\$\\(|`)(?:(?:pidof|pgrep) +keepalived|cat +/[\\w/]+/keepalived\\.pid)[)`]" +
+		`))(?:\s*[12&]?>>?\s*[\w/&.$-]+)*\s*(?:$|[;)#]|&&|\|\|)`)
+	// shellPattern matches the first line of a script for sh or bash. Its groups are the shell and
+	// its options.
+	shellPattern = regexp.MustCompile(`^#![ \t]*(?:\S*/env +)?((?:\S*/)?(?:ba)?sh)(?: +(-[eux]+))?[ \t]*\n`)
+	// blockEndPattern matches a line that has no exit status of its own.
+	blockEndPattern = regexp.MustCompile(`^(fi|done|esac|;;|\}|#.*|)$`)
+	// sedSpecialsReplacer turns what is special to sed or between double quotes into a wildcard.
+	sedSpecialsReplacer = strings.NewReplacer("$", ".", "`", ".")
+)
+
+const (
+	signalPattern = `(?: +-(?:9|15|TERM|KILL))?`
+	// failDefinition defines what runs in place of a stop. Like the stop it ends the script at once.
+	// The signal does so from a subshell too, which 'exit' alone would merely leave.
+	failDefinition = `trap "exit 1" USR1; saru_fail() { kill -USR1 $$; exit 1; }; `
+)
+
+// replaceStopsOfKeepalived returns a command that runs a check script, and fails where the script
+// would stop keepalived. The file stays as it is, because keepalived needs it until the switch, and
+// for a way back. It reports false unless the script is a shell script that uses keepalived in no
+// other way.
+func replaceStopsOfKeepalived(scripts []scriptText, words []string, isWeighted bool) ([]string, bool) {
+	if len(scripts) != 2 {
+		return nil, false
+	}
+	script := scripts[0]
+	shell, args, isShellScript := findShell(script, words)
+	stops, endsInStop := script.findStops()
+	// A script that the shell gets as text has no BASH_SOURCE. A here-document may go to another host.
+	if !isShellScript || len(stops) == 0 || strings.Contains(script.text, "BASH_SOURCE") || strings.Contains(strings.ReplaceAll(script.text, "<<<", ""), "<<") {
+		return nil, false
+	}
+	// One command may contain another, as with and without its folder.
+	slices.SortStableFunc(stops, func(a, b string) int { return len(b) - len(a) })
+	var edits []string
+	for _, stop := range stops {
+		edits = append(edits, "s|"+sedSpecialsReplacer.Replace(stop)+"|saru_fail|")
+	}
+	line := failDefinition + `eval "$(sed "` + strings.Join(edits, ";") + `" "$0")"`
+	// After "test && stop" the status is 1 while all is well. That cost all directors the same weight.
+	if endsInStop && isWeighted {
+		line += "; exit 0"
+	}
+	return slices.Concat(shell, []string{"-c", line, script.path}, args), true
+}
+
+// findShell returns the shell that runs a script in the command words, and the script's arguments.
+func findShell(script scriptText, words []string) (shell, args []string, found bool) {
+	name := filepath.Base(words[0])
+	switch m := shellPattern.FindStringSubmatch(script.text); {
+	case (name == "sh" || name == "bash") && len(words) > 1 && words[1] == script.path:
+		return words[:1], words[2:], true
+	case name != filepath.Base(script.path):
+		return nil, nil, false
+	case m != nil:
+		return strings.Fields(m[1] + " " + m[2]), words[1:], true
+	}
+	return []string{"/bin/sh"}, words[1:], !strings.HasPrefix(script.text, "#!")
+}
+
+// findStops returns the commands that stop keepalived, or nil if the script uses keepalived in
+// another way too. endsInStop is true if the script's last command is of the form "test && stop".
+func (s scriptText) findStops() (stops []string, endsInStop bool) {
+	var rest []string
+	isArgument := false
+	for line := range strings.Lines(s.text) {
+		if line = strings.TrimSpace(line); blockEndPattern.MatchString(line) {
+			continue
+		}
+		m := keepalivedStopPattern.FindStringSubmatch(line)
+		isStop := m != nil && !(isArgument && m[1] == "") && strings.Count(m[1], `"`)%2+strings.Count(m[1], "'")%2 == 0
+		endsInStop = isStop && strings.HasSuffix(m[1], "&&")
+		before, isContinued := strings.CutSuffix(line, `\`)
+		before = strings.TrimSpace(before)
+		isArgument = isContinued && !strings.HasSuffix(before, "&&") && !strings.HasSuffix(before, "||")
+		if isStop {
+			stops, line = appendUnique(stops, m[2]), strings.Replace(line, m[2], "", 1)
+		}
+		rest = append(rest, line)
+	}
+	// sed would also replace a stop that is the beginning of another command.
+	text := strings.Join(rest, "\n")
+	if slices.ContainsFunc(rest, keepalivedUsePattern.MatchString) || slices.ContainsFunc(stops, func(stop string) bool { return strings.Contains(text, stop) }) {
+		return nil, false
+	}
+	return stops, endsInStop
+}
