@@ -83,7 +83,8 @@ func isMaster(in *keepalived.Instance) bool {
 }
 
 // convertPreference decides whether this director is the preferred one. keepalived compared the
-// priorities, but we have only this director's, so anything but a plain state is an assumption.
+// priorities, but we have only this director's, so the choice is an assumption unless the state
+// and the address's present place agree.
 func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGroup) {
 	g.noFailback, g.failbackDelay = in.NoPreempt, in.PreemptDelay
 	lowest, highest := c.lowestPriority, c.highestPriority
@@ -96,22 +97,23 @@ func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGr
 
 	var because string
 	switch {
-	case isMaster(in):
-		if g.ownRank = rankFirst; standsBy || !holds && (in.Priority < keepalived.DefaultPriority || in.Priority < highest) {
-			because = "its state is MASTER, though the other's priority may be higher"
-		}
+	case in.Priority == keepalived.OwnerPriority, isMaster(in) && holds:
+		g.ownRank = rankFirst
 	case holds:
 		g.ownRank, because = rankFirst, "it has the address now"
-	case isPlainBackup && (standsBy || c.hasMaster):
+	case isPlainBackup && standsBy:
 		g.ownRank = rankLast
 	case standsBy:
 		g.ownRank, because = rankLast, "keepalived runs here without the address"
+	// Both files of a pair often have the same state.
+	case isMaster(in):
+		g.ownRank, because = rankFirst, fmt.Sprintf("its state is MASTER, which is right unless another's priority is above %d", in.Priority)
+	case isPlainBackup && c.hasMaster:
+		g.ownRank = rankLast
 	case lowest < highest:
 		g.ownRank, because = rankIf(in.Priority == highest), byPriority+", and another instance's is not"
 	case isPlainBackup:
-		if g.ownRank = rankLast; in.Priority > keepalived.DefaultPriority {
-			because = "its state is BACKUP, though " + byPriority
-		}
+		g.ownRank, because = rankLast, fmt.Sprintf("this one's state is BACKUP, which is right if another's priority is above %d", in.Priority)
 	// Both priorities may be above the default, so this is too weak for a file without a state.
 	case in.State != "" && in.Priority != keepalived.DefaultPriority:
 		g.ownRank, because = rankIf(in.Priority > keepalived.DefaultPriority), byPriority
