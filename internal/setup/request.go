@@ -112,7 +112,7 @@ func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog
 		r.Peers = s.peers
 	}
 	if d.askList(&r.Peers, "Addresses of the other directors"); len(r.Peers) == 0 {
-		return nil, config.Invalidf("name the other directors, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address")
+		return nil, config.Invalidf("name the other directors by IPv4, as in --peers 10.9.0.3,10.9.0.4; a director without others names its own address")
 	}
 	if len(r.VirtualAddrs) == 0 && len(s.virtualAddrs) > maxNetworkLines {
 		return nil, config.Invalidf("%s has more than %s virtual addresses; divide it between clusters", r.ConvertFrom, input.FormatCount(maxNetworkLines))

@@ -53,10 +53,14 @@ func ReadVRRP(name string, text []byte, id string, files Files, report *settings
 	return v
 }
 
-// addUnicastPeers takes the peers of only one interface, so that no director counts twice.
+// addUnicastPeers takes the IPv4 peers of only one interface, so that no director counts twice.
 func (v *VRRP) addUnicastPeers(n *statement, report *settings.Report) {
 	device := n.lastChild("interface").arg(0)
 	for _, list := range n.childrenNamed("unicast_peer") {
+		if slices.ContainsFunc(list.children, func(peer *statement) bool { return strings.Contains(peer.name, ":") }) {
+			report.Remarkf(list.at, "unicast_peer is not taken for IPv6: the directors talk over IPv4; if these are further directors, name all with --peers")
+			continue
+		}
 		if len(v.Peers) > 0 && device != v.peersInterface {
 			report.Remarkf(list.at, "unicast_peer is not taken on a second interface: if these are further directors, name all with --peers")
 			continue
