@@ -10,6 +10,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/loader/keepalived"
 	checks "saru/internal/checkd/settings"
+	"saru/internal/program"
 	"saru/internal/saru/settings"
 )
 
@@ -23,7 +24,7 @@ func (c *vrrpConverter) convertNotifications(all []keepalived.Notification, g *f
 			continue
 		}
 		if !c.machine.findProgram(n.Words[0]).isExecutable {
-			c.addTaskf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", n.Words[0])
+			c.addTaskf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", program.NameForLog(n.Words[0]))
 		}
 		scripts := c.readScripts(n.At, n.Words)
 		if n.Keyword == "notify" && len(n.Words) == 1 && strings.Contains(strings.ReplaceAll(scripts[0].text, "${4", "$4"), "$4") {
@@ -48,7 +49,7 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 	c.remarkOnShellSyntax(t.Script)
 	if !c.machine.findProgram(words[0]).isExecutable {
 		// A failing tracker could keep all directors from serving, and another one may have the program.
-		c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", words[0])
+		c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", program.NameForLog(words[0]))
 		status := "0"
 		if t.IsReversed {
 			status = "1"
@@ -80,13 +81,15 @@ func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) 
 		return "", false
 	}
 	if err := c.machine.lookUpUser(user); err != nil {
-		remedy := "add that user and convert again"
+		cause, remedy := err.Error(), "add that user and convert again"
 		if command.User == "" {
 			remedy = "set script_user, which enable_script_security asks for, and convert again"
 		} else if strings.HasPrefix(what, "notify") {
-			remedy += ", or move the word into the command's quotes if it is an argument"
+			// The word may have been meant as an argument, such as a password.
+			cause = "its user or group is unknown"
+			remedy += ", or move the word after the command into its quotes if it is an argument"
 		}
-		c.Remarkf(command.At, "%s is not taken: %v, so keepalived did not run it here either; to run it, %s", what, err, remedy)
+		c.Remarkf(command.At, "%s is not taken: %s, so keepalived did not run it here either; to run it, %s", what, cause, remedy)
 		return "", false
 	}
 	if p := c.machine.findProgram(command.Words[0]); c.vrrp.HasScriptSecurity && user == "" && p.isOpenToOthers {
@@ -116,26 +119,43 @@ func (c *vrrpConverter) remarkOnShellSyntax(command keepalived.Command) {
 // A scriptText is the text of a script, or of a command line if path is "".
 type scriptText struct{ path, text string }
 
-var launcherPattern = regexp.MustCompile(`^((ba|da|z|k)?sh|python[0-9.]*|perl|ruby|php|node|sudo|env|timeout|nohup|flock)$`)
+const interpreters = `(ba|da|z|k)?sh|python[0-9.]*|perl|ruby|php|node`
 
-// readScripts returns the scripts that a command runs, and then its own line.
-func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) (all []scriptText) {
-	for i, word := range words {
-		if i > 0 && (!launcherPattern.MatchString(filepath.Base(words[0])) || !filepath.IsAbs(word) || strings.Contains(word, " ")) {
+var (
+	interpreterPattern = regexp.MustCompile(`^(` + interpreters + `)$`)
+	launcherPattern    = regexp.MustCompile(`^(` + interpreters + `|sudo|env|timeout|nohup|flock)$`)
+)
+
+// readScripts returns the first script that a command runs, if there is one, and then its own line.
+func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) []scriptText {
+	ownLine := scriptText{text: strings.Join(words, " ")}
+	names := words[:1]
+	if launcherPattern.MatchString(filepath.Base(words[0])) {
+		// The script may stand inside a line for a shell.
+		names = strings.FieldsFunc(ownLine.text, func(c rune) bool { return strings.ContainsRune(" \t;&|()", c) })
+	}
+	previous := ""
+	for i, name := range names {
+		// An interpreter's script need not be executable. Any other such path is a mere argument.
+		isInterpreted := interpreterPattern.MatchString(filepath.Base(previous))
+		if !strings.HasPrefix(name, "-") {
+			previous = name
+		}
+		if i > 0 && !filepath.IsAbs(name) {
 			continue
 		}
-		switch p := c.machine.findProgram(word); {
-		case p.isBinary:
-		case p.text != "":
-			all = append(all, scriptText{p.path, p.text})
-			if i == 0 && p.isExecutable && !strings.HasPrefix(p.text, "#!") {
+		switch p := c.machine.findProgram(name); {
+		case p.isBinary, !p.isExecutable && !isInterpreted:
+		case p.text == "":
+			c.Remarkf(at, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(name))
+		default:
+			if i == 0 && !strings.HasPrefix(p.text, "#!") {
 				c.Remarkf(at, "%s has no #! line: saru runs it with sh, while many builds of keepalived never ran it", p.path)
 			}
-		case i > 0 || p.isExecutable:
-			c.Remarkf(at, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", word)
+			return []scriptText{{p.path, p.text}, ownLine}
 		}
 	}
-	return append(all, scriptText{text: strings.Join(words, " ")})
+	return []scriptText{ownLine}
 }
 
 // keepalivedUsePattern matches what controls keepalived, looks for it, or reads its files. A
@@ -170,7 +190,7 @@ func (p *clusterSpec) inspectServiceScripts(m *Machine) {
 		for _, alert := range service.Alerts {
 			if words, err := health.SplitCommand(alert.Command); err == nil && alert.CallingConvention == health.Keepalived {
 				if !c.machine.findProgram(words[0]).isExecutable {
-					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", words[0])
+					c.Remarkf(alert.Start, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(words[0]))
 				}
 				c.remarkOnUseOfKeepalived(alert.Start, c.readScripts(alert.Start, words), "; to give the addresses away, call 'saru drain'")
 			}
