@@ -121,23 +121,6 @@ func (c *Command) configure(ctx context.Context) error {
 	return c.checkAndStart(ctx, files.Daemons())
 }
 
-// liftSandbox lets the programs of a converted configuration do what they did before.
-func (c *Command) liftSandbox(ctx context.Context, files Files) error {
-	// saru.service reads only the default file.
-	if c.DryRun || c.ConfigPath != settings.DefaultPath {
-		return nil
-	}
-	wrote, err := files.installDropIn("/")
-	if !wrote || err != nil {
-		return err
-	}
-	c.printLabelled("wrote", dropInPath+", which lifts the sandbox of saru.service for your scripts")
-	if out, err := exec.CommandContext(ctx, "systemctl", "daemon-reload").CombinedOutput(); err != nil {
-		return fmt.Errorf("systemctl daemon-reload: %w: %s", err, strings.TrimSpace(string(out)))
-	}
-	return nil
-}
-
 func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
 	if c.Import {
 		files, err := Import(c.In)

@@ -2,12 +2,18 @@ package setup
 
 import (
 	"bytes"
+	"context"
 	_ "embed"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
+
+	"saru/internal/saru/settings"
 )
 
 // dropIn is a copy of packaging/systemd/saru-notify.conf, which a machine may lack because it is
@@ -22,26 +28,78 @@ const dropInPath = "/etc/systemd/system/saru.service.d/saru-notify.conf"
 // to older releases there.
 const dropInRequest = "# The programs below ran outside a sandbox, so 'saru init' installs the drop-in saru-notify.conf.\n"
 
-// needsDropIn reports whether the shares run programs of the old setup, or watch files that
-// saru.service hides. We cannot know what a program needs: even 'killall -0' fails in the sandbox.
+// needsDropIn reports whether the shares run programs of the old setup, or watch files, that may
+// not work in the sandbox of saru.service.
 func (p *clusterSpec) needsDropIn() bool {
+	scriptNeedsIt := func(c roleScript) bool {
+		words, err := settings.SplitCommandLine(c.command)
+		return err != nil || !worksInSandbox(words, c.user)
+	}
 	return slices.ContainsFunc(p.shares, func(s *shareSpec) bool {
-		return len(s.resources) > 0 || len(s.scripts) > 0 && p.isSingle() || slices.ContainsFunc(s.trackers, func(t trackerSpec) bool { return t.needsDropIn })
+		return len(s.resources) > 0 || p.isSingle() && slices.ContainsFunc(s.scripts, scriptNeedsIt) ||
+			slices.ContainsFunc(s.trackers, func(t trackerSpec) bool { return t.needsDropIn })
 	})
+}
+
+// worksInSandbox reports whether a command is known to work in the sandbox. We cannot know what a
+// script needs, and even 'killall -0' fails there.
+func worksInSandbox(words []string, user string) bool {
+	namesFile := func(arg string) bool {
+		return strings.Contains(arg, "/") && arg != "/dev/null" && !strings.HasPrefix(arg, "http://") && !strings.HasPrefix(arg, "https://")
+	}
+	isSystemProgram := slices.Contains([]string{".", "/bin", "/sbin", "/usr/bin", "/usr/sbin"}, filepath.Dir(words[0]))
+	isKnown := isSystemProgram && slices.Contains([]string{"curl", "logger", "nc", "pgrep", "pidof", "systemctl"}, filepath.Base(words[0]))
+	return user == "" && (isKnown || strings.HasPrefix(words[0], "</dev/tcp/")) && !slices.ContainsFunc(words[1:], namesFile)
+}
+
+// asksForDropIn reports whether saru.toml has the request, and still has a section with programs.
+func (f Files) asksForDropIn() bool {
+	hasLine := func(line string) bool { return bytes.Contains(f[saruFileName], []byte("\n"+line)) }
+	return hasLine(dropInRequest) && (hasLine(trackSectionHeader) || hasLine(notifySectionHeader))
 }
 
 // installDropIn writes the drop-in below root, if the files ask for it and systemd runs. It leaves
 // an existing one alone, so an empty file keeps the sandbox.
 func (f Files) installDropIn(root string) (wrote bool, _ error) {
-	if _, err := os.Stat(filepath.Join(root, "/run/systemd/system")); err != nil || !bytes.Contains(f[saruFileName], []byte("\n"+dropInRequest)) {
+	if _, err := os.Stat(filepath.Join(root, "/run/systemd/system")); err != nil || !f.asksForDropIn() {
 		return false, nil
 	}
 	path := filepath.Join(root, dropInPath)
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return false, err
-	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return false, err
 	}
-	return true, os.WriteFile(path, dropIn, 0o644)
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if errors.Is(err, fs.ErrExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	_, err = file.Write(dropIn)
+	if err = errors.Join(err, file.Close()); err != nil {
+		// The next run would take a part of the file for the operator's own.
+		return false, errors.Join(err, os.Remove(path))
+	}
+	return true, nil
+}
+
+// liftSandbox lets the programs of a converted configuration do what they did before.
+func (c *Command) liftSandbox(ctx context.Context, files Files) error {
+	const effect = "it removes the sandbox of saru.service, so that saru and your scripts have all of root's rights, as before the conversion"
+	if !files.asksForDropIn() {
+		return nil
+	}
+	// saru.service reads only the default file.
+	if c.DryRun || c.ConfigPath != settings.DefaultPath {
+		c.printLabelled("note", "under systemd your scripts may need "+dropInPath+", which 'saru init' writes only without --dry_run and --config; "+effect)
+		return nil
+	}
+	wrote, err := files.installDropIn("/")
+	if !wrote || err != nil {
+		return err
+	}
+	c.printLabelled("wrote", dropInPath+"; "+effect+"; to keep the sandbox, empty that file and run 'systemctl daemon-reload'")
+	if out, err := exec.CommandContext(ctx, "systemctl", "daemon-reload").CombinedOutput(); err != nil {
+		c.printLabelled("BEFORE A START", fmt.Sprintf("run 'systemctl daemon-reload', which failed: %v: %s", err, strings.TrimSpace(string(out))))
+	}
+	return nil
 }

@@ -119,6 +119,8 @@ func (s *shareSpec) formatOwnerAddrs() (all []string) {
 	return all
 }
 
+const trackSectionHeader = "[[track]]"
+
 // renderTrackers writes each tracker once, with the shares that have it.
 func (p *clusterSpec) renderTrackers(t *tomlWriter) {
 	var trackers []trackerSpec
@@ -138,7 +140,7 @@ func (p *clusterSpec) renderTrackers(t *tomlWriter) {
 			name = fmt.Sprintf("%s-%d", tracker.name, n)
 		}
 		isTaken[name] = true
-		t.writeSectionHeader("[[track]]")
+		t.writeSectionHeader(trackSectionHeader)
 		t.writeKey("name", name)
 		if t.WriteString(tracker.keys); len(sharesOf[tracker]) < len(p.shares) {
 			t.writeKey("shares", sharesOf[tracker])

@@ -41,7 +41,8 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 			effect = settings.TrackDegrade
 		}
 		keys.writeKey("effect", effect)
-		spec := trackerSpec{toTrackerName(t.Name), keys.String(), t.Kind == keepalived.TrackScript || hiddenPathPattern.MatchString(t.Path)}
+		needsDropIn := t.Kind == keepalived.TrackScript && !worksInSandbox(t.Script.Words, t.Script.User) || hiddenPathPattern.MatchString(t.Path)
+		spec := trackerSpec{toTrackerName(t.Name), keys.String(), needsDropIn}
 		if !slices.Contains(g.trackers, spec) {
 			if g.trackers = append(g.trackers, spec); t.Weight != 0 {
 				weighted = append(weighted, t)
@@ -82,7 +83,7 @@ func (c *vrrpConverter) describeOldEffect(t keepalived.Tracker, in *keepalived.I
 }
 
 // writeSubject writes the keys that say what a tracker watches. It may change the tracker's
-// weight and sense. It reports false if there is nothing to write.
+// weight, sense and user. It reports false if there is nothing to write.
 func (c *vrrpConverter) writeSubject(keys *tomlWriter, t *keepalived.Tracker, g *failoverGroup) bool {
 	switch t.Kind {
 	case keepalived.TrackScript:
@@ -115,6 +116,7 @@ func (c *vrrpConverter) writeScript(keys *tomlWriter, t *keepalived.Tracker) boo
 	if !ok {
 		return false
 	}
+	t.Script.User = user
 	keys.writeKey("command", command)
 	keys.writeKey("user", user)
 	if keys.writeKey("interval", t.Interval.String()); t.Timeout != t.Interval {

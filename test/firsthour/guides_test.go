@@ -66,6 +66,8 @@ func TestGuideFromKeepalivedKeepsActiveAndStandby(t *testing.T) {
 	// The check needs only a process of that name.
 	const startProxy = "systemd-run --unit proxy /usr/local/bin/haproxy infinity"
 	for _, d := range []string{"d1", "d2"} {
+		// The guide's check works in the sandbox, but a notify script may not.
+		s.mustRun(d, "sed -i '/virtual_router_id/a notify_stop /bin/true' /etc/keepalived/keepalived.conf")
 		s.mustRun(d, "cp /bin/sleep /usr/local/bin/haproxy; "+startProxy+"; systemctl start keepalived")
 	}
 	s.repeatUntil("d1", "ip address", vip)
