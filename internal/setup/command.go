@@ -84,10 +84,14 @@ func (c *Command) configure(ctx context.Context) error {
 		return err
 	}
 	cfg, err := files.Check(ctx, m, c.configDir())
-	if err != nil {
-		return err
+	if err == nil {
+		err = c.refuseMistakes(ctx, files, cfg)
 	}
-	if err := c.refuseMistakes(ctx, files, cfg); err != nil {
+	if err != nil {
+		if c.Import {
+			// What differs on this director is the likely cause.
+			c.printLabelled("note", remarks...)
+		}
 		return err
 	}
 	var written []string
@@ -124,7 +128,10 @@ func (c *Command) configure(ctx context.Context) error {
 func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, error) {
 	if c.Import {
 		files, err := Import(c.In)
-		return files, nil, err
+		if err != nil {
+			return nil, nil, err
+		}
+		return files, m.compareWithOwnConfig(ctx, files, c.configDir()), nil
 	}
 	var d *Dialog
 	if isTerminal(c.In) {
@@ -155,6 +162,9 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 		c.printLabelled("note", "to switch, stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first")
 	} else if c.ConvertFrom != "" && !c.StartDaemons {
 		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
+	}
+	if c.ConvertFrom == keepalivedConfigPath && len(cfg.Shares[0].JoinAddrs) > 1 {
+		c.printLabelled("note", "the other directors get this file's interfaces, scripts and arguments; --import names what differs in their own files")
 	}
 	if c.ConfigPath != settings.DefaultPath {
 		// The commands below would use the files in the default folder.

@@ -89,7 +89,7 @@ func longestPrefixMatch(addresses []interfaceAddr, a netip.Addr) (best interface
 
 // findExistingConfig returns a value for --from that exists on this machine, or "".
 func (m *Machine) findExistingConfig() string {
-	for _, name := range []string{"/etc/keepalived/keepalived.conf", "/etc/ha.d/ha.cf", "/etc/ha.d/ldirectord.cf"} {
+	for _, name := range []string{keepalivedConfigPath, "/etc/ha.d/ha.cf", "/etc/ha.d/ldirectord.cf"} {
 		if m.hasFile(name) {
 			return name
 		}
