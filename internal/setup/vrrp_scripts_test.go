@@ -13,6 +13,7 @@ func TestRemarksQuoteNoArguments(t *testing.T) {
 		`notify_master "'mysql -psecret'"`,
 		`notify_master "/bin/sh /etc/keepalived/claim.sh /secret"`,
 		"track_script {\ns\n}",
+		"authentication {\nauth_pass\nsecret\n}",
 	} {
 		text := "vrrp_script s {\nscript \"MYSQL_PWD=secret mysql\"\n}\n" + formatInstance("A", "10.9.0.110", statement)
 		if _, remarks := convertKeepalived(t, newMachine(sampleScripts()), Request{}, text); strings.Contains(remarks, "secret") {

@@ -94,6 +94,10 @@ func (w *keywordWalker) remarkOnIgnored(n *statement) {
 	case n.isUsed:
 		w.Remarkf(n.at, "%s is taken, although keepalived ignores it in %s", n.name, n.parent.name)
 		return
+	case len(places) == 0 && n.parent.name == "authentication" && len(n.args) == 0:
+		// The word may be a password that has slipped to the next line.
+		w.Remarkf(n.at, "a lone word in authentication is not taken: the cluster's key protects all messages")
+		return
 	case len(places) == 0:
 		why = "keepalived does not know it either; check its spelling"
 	case here >= 0:
