@@ -62,6 +62,9 @@ func replaceStopsOfKeepalived(scripts []scriptText, words []string, isWeighted b
 
 // findShell returns the shell that runs a script in the command words, and the script's arguments.
 func findShell(script scriptText, words []string) (shell, args []string, found bool) {
+	if len(words) == 3 && words[1] == "-c" && words[2] == script.path {
+		words = words[2:]
+	}
 	name := filepath.Base(words[0])
 	switch m := shellPattern.FindStringSubmatch(script.text); {
 	case (name == "sh" || name == "bash") && len(words) > 1 && words[1] == script.path:

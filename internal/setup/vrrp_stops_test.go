@@ -54,6 +54,16 @@ func TestScriptThatStopsKeepalivedKeepsItsShellAndItsStatus(t *testing.T) {
 	}
 }
 
+func TestStopIsReplacedInAScriptThatAShellStarts(t *testing.T) {
+	path := writeCheckScript(t, "#!/bin/sh", "pkill keepalived\nexit 0")
+	for _, launcher := range []string{"sh", "/bin/sh -c"} {
+		command, remarks := convertCheck(t, `script "`+launcher+" "+path+`"`)
+		if _, status := runCommandLine(t, command); status != 1 {
+			t.Errorf("%s: status %d\n%s", command, status, remarks)
+		}
+	}
+}
+
 func TestOtherUsesOfKeepalivedAreTasks(t *testing.T) {
 	for _, body := range []string{
 		"[ $1 = good ] || systemctl restart keepalived",
