@@ -77,7 +77,8 @@ func TestResetReplanAndCloseWaitForPrepare(t *testing.T) {
 		}
 	}
 	during(f.Close)
-	if err, left := f.Prepare(from, to), d.run("nft list tables"); !errors.Is(err, os.ErrClosed) || left != "" {
+	// The director's LAN is still open, and has a table of its own.
+	if err, left := f.Prepare(from, to), d.run("nft list tables"); !errors.Is(err, os.ErrClosed) || left != "table arp saru_claims\n" {
 		t.Errorf("Prepare after Close: %v; tables: %q", err, left)
 	}
 }
