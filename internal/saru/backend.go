@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"saru/internal/saru/engine"
+	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 	"saru/partition"
 	"saru/partition/bpf"
@@ -51,12 +52,14 @@ func openFilter(s *settings.Share) (filterBackend, error) {
 }
 
 // adaptBackend wraps b in the interface engine.Filter, or returns nil if b is nil. name is the
-// value of share.backend. onAdmission is told after each change whether any bucket is admitted.
-func adaptBackend(b filterBackend, name string, onAdmission func(admitsPackets bool)) engine.Filter {
+// value of share.backend. The director has ownerNetwork, unless that is nil, for as long as any
+// bucket is admitted. The engine waits for that, and only then announces the addresses or reports
+// the new role.
+func adaptBackend(b filterBackend, name string, ownerNetwork *ownernet.Keeper) engine.Filter {
 	if b == nil {
 		return nil
 	}
-	adapter := backendAdapter{b, name, onAdmission}
+	adapter := backendAdapter{b, name, ownerNetwork}
 	if short, ok := b.(engine.ShortLeaseFilter); ok {
 		return shortLeaseAdapter{adapter, short}
 	}
@@ -66,8 +69,8 @@ func adaptBackend(b filterBackend, name string, onAdmission func(admitsPackets b
 // A backendAdapter implements engine.Filter.
 type backendAdapter struct {
 	filterBackend
-	backendName string
-	onAdmission func(admitsPackets bool)
+	backendName  string
+	ownerNetwork *ownernet.Keeper
 }
 
 func (a backendAdapter) Arm(n uint64) error { return toEngineError(a.filterBackend.Arm(n)) }
@@ -76,14 +79,18 @@ func (a backendAdapter) Apply(open, established partition.Set) error {
 	if err := a.filterBackend.Apply(nft.Desired{Open: open, Rest: established}); err != nil {
 		return toEngineError(err)
 	}
-	a.onAdmission(!established.Empty())
+	a.ownerNetwork.SetOwner(!established.Empty())
 	return nil
 }
 
 func (a backendAdapter) Reset() error {
-	// The old filter is gone or changed, even if no new one can be installed.
-	a.onAdmission(false)
-	return a.filterBackend.Reset()
+	if err := a.filterBackend.Reset(); err != nil {
+		// Without a filter nothing would keep clients from the addresses.
+		a.ownerNetwork.SetOwner(false)
+		return err
+	}
+	a.ownerNetwork.AwaitReopening()
+	return nil
 }
 
 func (a backendAdapter) SuppressResets(buckets *partition.Set, d time.Duration) error {

@@ -30,7 +30,7 @@ func (s *shortLeaseStub) ConfirmShort(uint64, time.Duration) error { return s.er
 func TestAdapterTranslatesBackendErrors(t *testing.T) {
 	for _, cause := range []error{nft.ErrGone, nft.ErrUnknown, nft.ErrNotArmed} {
 		stub := &shortLeaseStub{stubBackend{err: fmt.Errorf("nft: %w", cause)}}
-		f := adaptBackend(stub, "", func(bool) {})
+		f := adaptBackend(stub, "", nil)
 		for _, err := range []error{f.Arm(1), f.Apply(partition.Set{}, partition.Set{}), f.(engine.ShortLeaseFilter).ArmShort(1, time.Second)} {
 			if !errors.Is(err, cause) || err.Error() != stub.err.Error() ||
 				errors.Is(err, engine.ErrFilterGone) != (cause == nft.ErrGone) ||
@@ -42,23 +42,23 @@ func TestAdapterTranslatesBackendErrors(t *testing.T) {
 }
 
 func TestAdapterOffersOnlyFeaturesOfItsBackend(t *testing.T) {
-	if f := adaptBackend(nil, "", func(bool) {}); f != nil {
+	if f := adaptBackend(nil, "", nil); f != nil {
 		t.Errorf("without a backend: %#v", f)
 	}
-	if _, ok := adaptBackend(&stubBackend{}, "", func(bool) {}).(engine.ShortLeaseFilter); ok {
+	if _, ok := adaptBackend(&stubBackend{}, "", nil).(engine.ShortLeaseFilter); ok {
 		t.Error("the adapter offers short leases, and the backend has none")
 	}
 }
 
 func TestAdapterPassesNewAndEstablishedFlowBuckets(t *testing.T) {
 	stub, want := &stubBackend{}, nft.Desired{Open: partition.FullSet(2), Rest: partition.FullSet(4)}
-	if err := adaptBackend(stub, "", func(bool) {}).Apply(want.Open, want.Rest); err != nil || stub.applied != want {
+	if err := adaptBackend(stub, "", nil).Apply(want.Open, want.Rest); err != nil || stub.applied != want {
 		t.Errorf("applied %+v: %v", stub.applied, err)
 	}
 }
 
 func TestAdapterRenewsLeaseWithoutAllocating(t *testing.T) {
-	f := adaptBackend(&shortLeaseStub{}, "", func(bool) {})
+	f := adaptBackend(&shortLeaseStub{}, "", nil)
 	short := f.(engine.ShortLeaseFilter)
 	if n := testing.AllocsPerRun(10, func() {
 		if errors.Join(f.Arm(1), f.Confirm(1), short.ArmShort(2, time.Second), short.ConfirmShort(2, time.Second)) != nil {

@@ -3,20 +3,21 @@ package saru
 import (
 	"time"
 
+	"saru/internal/saru/ownernet"
 	"saru/partition"
 )
 
 // An emptyFilter is the engine.Filter of a share without an address. There are no packets to
 // admit, but the owner's routes and rules follow its buckets as they do with any other filter.
-type emptyFilter struct{ onAdmission func(admitsPackets bool) }
+type emptyFilter struct{ ownerNetwork *ownernet.Keeper }
 
 func (f emptyFilter) Apply(_, established partition.Set) error {
-	f.onAdmission(!established.Empty())
+	f.ownerNetwork.SetOwner(!established.Empty())
 	return nil
 }
 
 func (f emptyFilter) Reset() error {
-	f.onAdmission(false)
+	f.ownerNetwork.AwaitReopening()
 	return nil
 }
 

@@ -29,15 +29,6 @@ func (rs *runningShare) newOwnerNetworkKeeper() *ownernet.Keeper {
 	return &ownernet.Keeper{Log: rs.log, Events: &rs.events, Registry: rs.process.ownerNetworks, Settings: rs.loadCurrentSettings}
 }
 
-// followAdmission gives this director the owner's network for as long as its filter admits any
-// packet. A former owner thus keeps the addresses while its connections are still served here.
-// The engine waits for the call, and only then announces the addresses or reports the new role.
-func (rs *runningShare) followAdmission(admitsPackets bool) {
-	if rs.ownerNetwork != nil {
-		rs.ownerNetwork.SetOwner(admitsPackets)
-	}
-}
-
 func (rs *runningShare) keepOwnerNetwork(ctx context.Context) error {
 	return rs.ownerNetwork.Run(ctx, rs.engine.SetFault)
 }

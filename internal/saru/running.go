@@ -230,9 +230,9 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	c := engine.Config{Log: rs.log, Events: &rs.events, Settings: rs.loadCurrentSettings(), HeartbeatPaths: rs.heartbeatPaths, UseRealtimePriority: true}
 	// Package foreign lets the director join. It runs wherever there is a share.
 	c.HoldsFirstJoin = rs.startSettings.HasShare()
-	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend, rs.followAdmission)
+	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend, rs.ownerNetwork)
 	if rs.startSettings.OnlyElects() {
-		c.Filter = emptyFilter{rs.followAdmission}
+		c.Filter = emptyFilter{rs.ownerNetwork}
 	}
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
 	// The pinger and gossip are opened after the engine, so these cannot be method values.

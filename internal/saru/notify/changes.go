@@ -111,6 +111,12 @@ func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 	return c
 }
 
+// mayLoseBucketsBy reports whether an event assigns this director's buckets to another, or
+// changes its state.
+func (t *statusTracker) mayLoseBucketsBy(e *eventlog.Event) bool {
+	return e.Kind == membership.Moved.String() && e.FromNode == t.node || e.Kind == membership.StateChanged.String() && e.Node == t.node
+}
+
 // applyBucketsClosed returns the SARU_EVENT and the reason for an event of closed buckets.
 func (t *statusTracker) applyBucketsClosed(e *eventlog.Event) (event, reason string) {
 	reason, t.bucketsRemovedReason = t.bucketsRemovedReason, ""

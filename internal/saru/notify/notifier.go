@@ -22,10 +22,10 @@ const (
 	// maxQueuedChanges bounds the changes that wait for notify.run. The oldest are dropped.
 	maxQueuedChanges = 64
 
-	// divisionChangeGracePeriod is how long the role stays unchanged while the share is closed
-	// to change how packets map to buckets. That is needed if a peer runs the first release.
-	// Such a short closure should not restart the resources.
-	divisionChangeGracePeriod = 5 * time.Second
+	// reopenGracePeriod is how long the role stays unchanged while the share is closed for a
+	// moment, which should not restart the resources. That happens after a firewall's reload, and to
+	// change how packets map to buckets if a peer runs the first release.
+	reopenGracePeriod = 5 * time.Second
 )
 
 // A Cluster lets a Notifier coordinate the resource scripts with the other directors.
@@ -135,7 +135,9 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		latest = statusChange{nodeStatus: t.nodeStatus, affectedMember: t.node, reason: "saru starts"}
 		sent   vrrpRole
 		hold   <-chan time.Time
-		seq    uint64
+		// holdCause is the kind of the event that began the hold.
+		holdCause string
+		seq       uint64
 	)
 	for ended := false; !ended; {
 		ended = ctx.Err() != nil
@@ -146,9 +148,12 @@ func (n *Notifier) followEvents(ctx context.Context) {
 			if seq = e.Seq; c.role() != latest.role() {
 				latest = c
 			}
-			if e.Kind == eventlog.KindDivisionChange && hold == nil {
-				hold = time.After(divisionChangeGracePeriod)
-			} else if e.Kind == membership.Opened.String() {
+			switch {
+			case e.Kind == eventlog.KindDivisionChange || e.Kind == eventlog.KindPacketFilter && hold == nil:
+				if holdCause = e.Kind; hold == nil {
+					hold = time.After(reopenGracePeriod)
+				}
+			case e.Kind == membership.Opened.String(), holdCause == eventlog.KindPacketFilter && t.mayLoseBucketsBy(&e):
 				hold = nil
 			}
 		}

@@ -293,7 +293,7 @@ func TestResourcesKeepRunningDuringDivisionChange(t *testing.T) {
 		m.expect("", redivide, lost)
 		m.expect("", taken)
 		m.expect("", redivide, lost)
-		time.Sleep(divisionChangeGracePeriod)
+		time.Sleep(reopenGracePeriod)
 		m.expect("server stop, disk /mnt stop")
 	})
 }

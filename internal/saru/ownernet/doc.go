@@ -9,6 +9,8 @@
 //   - The addresses are no fence. A director that hangs or is killed keeps them, and the lease
 //     in the filter keeps its clients out.
 //   - A new owner has everything before it announces the addresses or runs a script.
+//   - A former owner keeps everything while it accepts packets of its connections, and a firewall's
+//     reload takes nothing away.
 //   - Only what saru has added is removed. Each entry is written to the state file first, so the
 //     next start removes what a crash has left.
 //   - An entry that two shares list stays until neither needs it.

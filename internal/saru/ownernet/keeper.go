@@ -14,10 +14,15 @@ import (
 	"saru/internal/task"
 )
 
-// checkInterval is how often a Keeper looks for entries that another program has removed.
-const checkInterval = time.Second
+const (
+	// checkInterval is how often a Keeper looks for entries that another program has removed.
+	checkInterval = time.Second
+	// reopenGracePeriod is how long the entries outlast a filter that another program has removed.
+	reopenGracePeriod = 5 * time.Second
+)
 
 // A Keeper keeps one share's entries in the kernel for as long as this director owns the share.
+// SetOwner and AwaitReopening do nothing on a nil Keeper.
 type Keeper struct {
 	Log      *slog.Logger
 	Events   *eventlog.Log
@@ -27,6 +32,8 @@ type Keeper struct {
 
 	mu      sync.Mutex
 	isOwner bool
+	// releaseAt is when the entries are removed unless SetOwner is called, or zero.
+	releaseAt time.Time
 	// last is the outcome of the last update.
 	last outcome
 }
@@ -34,11 +41,29 @@ type Keeper struct {
 // SetOwner adds or removes the entries, and returns when the kernel has done that. Run reports
 // what has failed, and tries it again.
 func (k *Keeper) SetOwner(isOwner bool) {
+	if k == nil {
+		return
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.isOwner != isOwner {
+	if k.releaseAt = (time.Time{}); k.isOwner != isOwner {
 		k.isOwner = isOwner
 		k.updateLocked()
+	}
+}
+
+// AwaitReopening keeps the entries for a while although the filter admits nothing. It does not
+// block. After a firewall's reload the owner opens its new filter within a heartbeat or two. With
+// the addresses, the kernel would delete other programs' routes that depend on them, and forget
+// the connections that it masquerades with them.
+func (k *Keeper) AwaitReopening() {
+	if k == nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.releaseAt.IsZero() {
+		k.releaseAt = time.Now().Add(reopenGracePeriod)
 	}
 }
 
@@ -51,6 +76,9 @@ func (k *Keeper) Update() {
 
 func (k *Keeper) updateLocked() {
 	s := k.Settings()
+	if !k.releaseAt.IsZero() && time.Now().After(k.releaseAt) {
+		k.isOwner = false
+	}
 	if !k.isOwner {
 		k.last = k.Registry.set(s.ID, nil)
 		return
