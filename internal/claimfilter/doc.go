@@ -13,10 +13,14 @@
 //	a solicitation from a VIP                replaces the source with an own address of the
 //	                                         interface, or else with StandInSource
 //
+// The caller may let the kernel claim some VIPs on those interfaces that have them. During a
+// migration they are VRRP's, which serves the clients while the directors wait.
+//
 // The kernel takes a request's sender from the packet that waits for the answer (arp_solicit
 // in net/ipv4/arp.c, ndisc_solicit in net/ipv6/ndisc.c). Dropping such requests would keep
 // the director from answering its clients.
 //
 // table.go writes and checks a table, rules.go has its rules, senders.go chooses the own
-// addresses, and ranges.go converts between addresses and the elements of a set.
+// addresses, exemptions.go finds VRRP's, and ranges.go converts between addresses and the
+// elements of a set.
 package claimfilter

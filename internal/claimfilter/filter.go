@@ -31,8 +31,8 @@ type Filter struct {
 	// tables has the table for IPv4, then the one for IPv6.
 	tables [2]*table
 
-	vips []netip.Prefix
-	lans []Interface
+	vips, exemptable []netip.Prefix
+	lans             []Interface
 	// isOutdated is set while the tables lack a change of vips, lans or the own addresses.
 	isOutdated bool
 }
@@ -77,9 +77,11 @@ func (f *Filter) Close() (err error) {
 // Set replaces the virtual addresses and the LANs, without a gap for the addresses that stay.
 // A family without addresses has no table. A kernel that cannot have a table causes no error;
 // see WhyUnsupported.
-func (f *Filter) Set(vips []netip.Prefix, lans []Interface) error {
-	if !slices.Equal(vips, f.vips) || !slices.Equal(lans, f.lans) {
-		f.vips, f.lans, f.isOutdated = slices.Clone(vips), slices.Clone(lans), true
+//
+// The kernel may claim an address of exemptable on an interface that has it.
+func (f *Filter) Set(vips, exemptable []netip.Prefix, lans []Interface) error {
+	if !slices.Equal(vips, f.vips) || !slices.Equal(exemptable, f.exemptable) || !slices.Equal(lans, f.lans) {
+		f.vips, f.exemptable, f.lans, f.isOutdated = slices.Clone(vips), slices.Clone(exemptable), slices.Clone(lans), true
 	}
 	if !f.isOutdated {
 		return nil
@@ -96,23 +98,18 @@ func (f *Filter) IsOutdated() bool {
 	return f.isOutdated
 }
 
-func (f *Filter) updateTable(t *table) (err error) {
-	var vips []addrRange
-	for _, v := range f.vips {
-		if v.Addr().Is4() == t.is4 {
-			vips = append(vips, rangeOf(v))
-		}
-	}
-	if vips = mergeRanges(vips); len(vips) == 0 {
+func (f *Filter) updateTable(t *table) error {
+	vips := rangesOfFamily(f.vips, t.is4)
+	if len(vips) == 0 {
 		t.ownAddrs = nil
-		return t.update(f.nft, nil, nil)
+		return t.update(f.nft, content{})
 	}
-	own, err := listOwnAddrs(f.routing, t.is4, vips, f.lans)
+	all, err := listAddrs(f.routing, t.is4)
 	if err != nil {
 		return err
 	}
-	t.ownAddrs = own
-	return t.update(f.nft, vips, chooseSenders(t.is4, own, f.lans))
+	t.ownAddrs = findOwnAddrs(all, t.is4, vips, f.lans)
+	return t.update(f.nft, content{vips, findExemptions(all, rangesOfFamily(f.exemptable, t.is4)), chooseSenders(t.is4, t.ownAddrs, f.lans)})
 }
 
 // OwnSubnets returns the subnets in which a LAN interface has an address that is not virtual.
@@ -166,7 +163,7 @@ func Probe(is4 bool) error {
 	}
 	l := newLayout(is4, TableName+"_probe")
 	senders := chooseSenders(is4, nil, []Interface{{Index: 1}})
-	err = cmp.Or(l.queueTable(c), l.queueContent(c, nil, senders))
+	err = cmp.Or(l.queueTable(c), l.queueContent(c, content{senders: senders}))
 	c.CreateTable(l.table)
 	switch err = cmp.Or(err, c.Flush()); {
 	case isUnsupported(err):

@@ -73,7 +73,7 @@ func TestSetReplaces1024AddressesInPlace(t *testing.T) {
 					vips = append(vips, netip.PrefixFrom(a, a.BitLen()))
 				}
 			}
-			err := f.Set(vips, nil)
+			err := f.Set(vips, nil, nil)
 			intact, ierr := f.IsIntact()
 			if err != nil || ierr != nil || !intact {
 				t.Errorf("intact: %v, %v, %v", intact, err, ierr)
@@ -84,7 +84,7 @@ func TestSetReplaces1024AddressesInPlace(t *testing.T) {
 			}
 			heading, _, _ = strings.Cut(rules, "\n")
 		}
-		if err := errors.Join(f.Set(nil, nil), Probe(true), Probe(false)); err != nil || listRuleset(t) != "" {
+		if err := errors.Join(f.Set(nil, nil, nil), Probe(true), Probe(false)); err != nil || listRuleset(t) != "" {
 			t.Errorf("%v; left:\n%s", err, listRuleset(t))
 		}
 	})
@@ -94,7 +94,7 @@ func TestMissingFamilyIsNoErrorAndSparesTheOther(t *testing.T) {
 	withFilter(t, func(f *Filter) {
 		const familyWithoutTables = 12 // NFPROTO_DECNET
 		f.tables[0].table.Family = familyWithoutTables
-		err := errors.Join(f.Set([]netip.Prefix{netip.MustParsePrefix("10.9.0.100/32"), netip.MustParsePrefix("2001:db8::/64")}, nil), f.Restore())
+		err := errors.Join(f.Set([]netip.Prefix{netip.MustParsePrefix("10.9.0.100/32"), netip.MustParsePrefix("2001:db8::/64")}, nil, nil), f.Restore())
 		if intact, _ := f.IsIntact(); err != nil || !intact || !errors.Is(f.WhyUnsupported(true), ErrNotSupported) || f.WhyUnsupported(false) != nil {
 			t.Errorf("%v; intact: %v; IPv4: %v; IPv6: %v", err, intact, f.WhyUnsupported(true), f.WhyUnsupported(false))
 		}

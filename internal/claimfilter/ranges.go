@@ -36,6 +36,16 @@ func mergeRanges(all []addrRange) (merged []addrRange) {
 	return merged
 }
 
+// rangesOfFamily returns the merged ranges of the IPv4 or the IPv6 networks.
+func rangesOfFamily(networks []netip.Prefix, is4 bool) (all []addrRange) {
+	for _, p := range networks {
+		if p.Addr().Is4() == is4 {
+			all = append(all, rangeOf(p))
+		}
+	}
+	return mergeRanges(all)
+}
+
 // rangesContain reports whether one of the merged ranges contains a.
 func rangesContain(merged []addrRange, a netip.Addr) bool {
 	i, _ := slices.BinarySearchFunc(merged, a, func(r addrRange, a netip.Addr) int { return r.last.Compare(a) })

@@ -1,6 +1,7 @@
 package claimfilter
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"slices"
@@ -15,9 +16,10 @@ import (
 const TableName = "saru_claims"
 
 const (
-	vipSetName      = "vips"
-	outputChainName = "output"
-	senderChainName = "replace_sender"
+	vipSetName       = "vips"
+	exemptionSetName = "exemptions"
+	outputChainName  = "output"
+	senderChainName  = "replace_sender"
 )
 
 // These are offsets in an ARP packet for Ethernet (RFC 826), in the IPv6 header, and in a
@@ -36,10 +38,10 @@ const (
 
 // A layout names the parts of one family's table.
 type layout struct {
-	is4                 bool
-	table               *nftables.Table
-	vipSet              *nftables.Set
-	output, senderChain *nftables.Chain
+	is4                  bool
+	table                *nftables.Table
+	vipSet, exemptionSet *nftables.Set
+	output, senderChain  *nftables.Chain
 }
 
 func newLayout(is4 bool, name string) layout {
@@ -51,9 +53,10 @@ func newLayout(is4 bool, name string) layout {
 	t := &nftables.Table{Name: name, Family: family}
 	return layout{
 		is4: is4, table: t,
-		vipSet:      &nftables.Set{Table: t, Name: vipSetName, KeyType: keyType, Interval: true},
-		output:      &nftables.Chain{Table: t, Name: outputChainName, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter},
-		senderChain: &nftables.Chain{Table: t, Name: senderChainName},
+		vipSet:       &nftables.Set{Table: t, Name: vipSetName, KeyType: keyType, Interval: true},
+		exemptionSet: &nftables.Set{Table: t, Name: exemptionSetName, KeyType: nftables.MustConcatSetType(nftables.TypeIFIndex, keyType)},
+		output:       &nftables.Chain{Table: t, Name: outputChainName, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: nftables.ChainPriorityFilter},
+		senderChain:  &nftables.Chain{Table: t, Name: senderChainName},
 	}
 }
 
@@ -65,10 +68,12 @@ func (l *layout) outputRules() []rule {
 	if l.is4 {
 		isClaim := slices.Concat(matchBytes(expr.PayloadBaseNetworkHeader, arpHardwareLenOffset, 6), l.matchVIP(expr.PayloadBaseNetworkHeader, arpSenderOffset))
 		return []rule{
+			slices.Concat(isClaim, l.acceptExemption(expr.PayloadBaseNetworkHeader, arpSenderOffset)),
 			slices.Concat(isClaim, matchBytes(expr.PayloadBaseNetworkHeader, arpOpOffset, 0, arpOpRequest), toSenders),
 			slices.Concat(isClaim, verdict(expr.VerdictDrop)),
 		}
 	}
+	// All IPv6 packets pass this chain, so the exemptions are looked up in the other one.
 	return []rule{
 		slices.Concat(matchICMPv6(neighbourSolicitation), l.matchVIP(expr.PayloadBaseNetworkHeader, ipv6SourceOffset), toSenders),
 		slices.Concat(matchICMPv6(neighbourAdvertisement), l.matchVIP(expr.PayloadBaseTransportHeader, ndTargetOffset), toSenders),
@@ -78,6 +83,11 @@ func (l *layout) outputRules() []rule {
 // senderRules returns the rules that replace a request's sender. An advertisement, and a request
 // that none of them could change, are dropped.
 func (l *layout) senderRules(senders []senderRule) (all []rule) {
+	if !l.is4 {
+		all = append(all,
+			slices.Concat(matchICMPv6(neighbourSolicitation), l.acceptExemption(expr.PayloadBaseNetworkHeader, ipv6SourceOffset)),
+			slices.Concat(matchICMPv6(neighbourAdvertisement), l.acceptExemption(expr.PayloadBaseTransportHeader, ndTargetOffset)))
+	}
 	for _, s := range senders {
 		r := matchMeta(expr.MetaKeyOIF, binaryutil.NativeEndian.PutUint32(uint32(s.ifindex))...)
 		if !l.is4 {
@@ -133,6 +143,17 @@ func (l *layout) matchVIP(base expr.PayloadBase, offset uint32) rule {
 	}
 }
 
+// acceptExemption accepts a packet whose interface and claimed address have an exemption.
+func (l *layout) acceptExemption(base expr.PayloadBase, offset uint32) rule {
+	return rule{
+		&expr.Meta{Key: expr.MetaKeyOIF, Register: 1},
+		// Register 1 begins with NFT_REG32_00, so this continues the key.
+		&expr.Payload{DestRegister: unix.NFT_REG32_01, Base: base, Offset: offset, Len: l.vipSet.KeyType.Bytes},
+		&expr.Lookup{SourceRegister: 1, SetName: exemptionSetName},
+		&expr.Verdict{Kind: expr.VerdictAccept},
+	}
+}
+
 func matchBytes(base expr.PayloadBase, offset uint32, want ...byte) rule {
 	return rule{&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(want))}, &expr.Cmp{Register: 1, Data: want}}
 }
@@ -153,10 +174,10 @@ func (l *layout) queueRemoval(c *nftables.Conn) {
 	c.DelTable(l.table)
 }
 
-// queueTable queues the creation of the table, with an empty set and no rules for senders.
+// queueTable queues the creation of the table, with empty sets and no rules for senders.
 func (l *layout) queueTable(c *nftables.Conn) error {
 	c.AddTable(l.table)
-	if err := c.AddSet(l.vipSet, nil); err != nil {
+	if err := cmp.Or(c.AddSet(l.vipSet, nil), c.AddSet(l.exemptionSet, nil)); err != nil {
 		return err
 	}
 	c.AddChain(l.senderChain)
@@ -167,12 +188,17 @@ func (l *layout) queueTable(c *nftables.Conn) error {
 	return nil
 }
 
-// queueContent queues the replacement of the set's elements and of the rules for senders.
-func (l *layout) queueContent(c *nftables.Conn, vips []addrRange, senders []senderRule) error {
+// queueContent queues the replacement of the sets' elements and of the rules for senders.
+func (l *layout) queueContent(c *nftables.Conn, want content) error {
 	c.FlushChain(l.senderChain)
-	for _, r := range l.senderRules(senders) {
+	for _, r := range l.senderRules(want.senders) {
 		c.AddRule(&nftables.Rule{Table: l.table, Chain: l.senderChain, Exprs: r})
 	}
 	c.FlushSet(l.vipSet)
-	return c.SetAddElements(l.vipSet, elementsOf(vips))
+	c.FlushSet(l.exemptionSet)
+	var exemptions []nftables.SetElement
+	for _, key := range want.exemptions {
+		exemptions = append(exemptions, nftables.SetElement{Key: key})
+	}
+	return cmp.Or(c.SetAddElements(l.vipSet, elementsOf(want.vips)), c.SetAddElements(l.exemptionSet, exemptions))
 }

@@ -17,6 +17,9 @@ import (
 // first. On further interfaces the sender becomes 0.0.0.0.
 const maxOwnAddrs = 256
 
+// loopbackIndex is the index of lo in every network namespace (LOOPBACK_IFINDEX).
+const loopbackIndex = 1
+
 // An ownAddr is an address of the machine that is not virtual.
 type ownAddr struct {
 	ifindex int
@@ -74,10 +77,7 @@ func hasIndex(lans []Interface, index int) bool {
 	return slices.ContainsFunc(lans, func(lan Interface) bool { return lan.Index == index })
 }
 
-// listOwnAddrs returns one usable address of a family for each subnet of each interface. For
-// IPv6 it looks only at the LANs, because a solicitation's source is always an address of its
-// interface.
-func listOwnAddrs(h *netlink.Handle, is4 bool, vips []addrRange, lans []Interface) (own []ownAddr, err error) {
+func listAddrs(h *netlink.Handle, is4 bool) ([]netlink.Addr, error) {
 	family := unix.AF_INET6
 	if is4 {
 		family = unix.AF_INET
@@ -86,7 +86,12 @@ func listOwnAddrs(h *netlink.Handle, is4 bool, vips []addrRange, lans []Interfac
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	const loopbackIndex = 1
+	return all, nil
+}
+
+// findOwnAddrs returns one usable address for each subnet of each interface. For IPv6 it looks
+// only at the LANs, because a solicitation's source is always an address of its interface.
+func findOwnAddrs(all []netlink.Addr, is4 bool, vips []addrRange, lans []Interface) (own []ownAddr) {
 	var others []ownAddr
 	seen := map[ownAddr]bool{}
 	for _, a := range all {
@@ -106,7 +111,7 @@ func listOwnAddrs(h *netlink.Handle, is4 bool, vips []addrRange, lans []Interfac
 		}
 	}
 	own = append(own, others...)
-	return own[:min(len(own), maxOwnAddrs)], nil
+	return own[:min(len(own), maxOwnAddrs)]
 }
 
 // An addrWatch is a socket that tells whether an address of the machine has changed. It spares

@@ -17,12 +17,18 @@ import (
 // transaction can corrupt a listing.
 const maxReadAttempts = 3
 
+// A content is the part of a table that changes.
+type content struct {
+	vips       []addrRange
+	exemptions []exemption
+	senders    []senderRule
+}
+
 // A table is the filter for one address family.
 type table struct {
 	layout
-	// vips and senders are the wanted content. Without vips there should be no table.
-	vips    []addrRange
-	senders []senderRule
+	// content is the wanted content. Without vips there should be no table.
+	content
 	// ownAddrs are the addresses from which senders were chosen.
 	ownAddrs []ownAddr
 
@@ -43,6 +49,7 @@ type reading struct {
 	output                   *nftables.Chain
 	outputRules, senderRules []*nftables.Rule
 	vips                     []addrRange
+	exemptions               []exemption
 }
 
 func (t *table) String() string {
@@ -54,14 +61,14 @@ func (t *table) String() string {
 
 // update gives the table a new content, in one transaction. It leaves the repair of an
 // unchanged content to write.
-func (t *table) update(c *nftables.Conn, vips []addrRange, senders []senderRule) error {
-	if slices.Equal(vips, t.vips) && slices.Equal(senders, t.senders) && t.mayExist == (len(vips) > 0) {
+func (t *table) update(c *nftables.Conn, want content) error {
+	if reflect.DeepEqual(want, t.content) && t.mayExist == (len(want.vips) > 0) {
 		return nil
 	}
 	// The hook stays if it can, because its removal drops the packets in all nfqueues.
 	intact, _ := t.isIntact(c)
-	t.vips, t.senders = vips, senders
-	if intact && t.written != nil && len(vips) > 0 && cmp.Or(t.queueContent(c, vips, senders), c.Flush()) == nil {
+	t.content = want
+	if intact && t.written != nil && len(want.vips) > 0 && cmp.Or(t.queueContent(c, want), c.Flush()) == nil {
 		t.record(c)
 		return nil
 	}
@@ -76,7 +83,7 @@ func (t *table) write(c *nftables.Conn) (err error) {
 	t.written = nil
 	t.queueRemoval(c)
 	if len(t.vips) > 0 {
-		err = cmp.Or(t.queueTable(c), t.queueContent(c, t.vips, t.senders))
+		err = cmp.Or(t.queueTable(c), t.queueContent(c, t.content))
 	}
 	switch err = cmp.Or(err, c.Flush()); {
 	case !t.mayExist && isUnsupported(err):
@@ -112,7 +119,7 @@ func (t *table) record(c *nftables.Conn) {
 	t.written, t.checkedGeneration = nil, 0
 	for range maxReadAttempts {
 		r, err := t.read(c)
-		if err == nil && r.flags == 0 && slices.Equal(r.vips, t.vips) &&
+		if err == nil && r.flags == 0 && slices.Equal(r.vips, t.vips) && reflect.DeepEqual(r.exemptions, t.exemptions) &&
 			len(r.outputRules) == len(t.outputRules()) && len(r.senderRules) == len(t.senderRules(t.senders)) {
 			t.written = r
 			return
@@ -166,6 +173,11 @@ func (t *table) read(c *nftables.Conn) (*reading, error) {
 		return nil, err
 	}
 	elements, err := c.GetSetElements(t.vipSet)
+	if err != nil {
+		return nil, err
+	}
 	r.vips = rangesOf(elements)
+	elements, err = c.GetSetElements(t.exemptionSet)
+	r.exemptions = exemptionsOf(elements)
 	return r, err
 }

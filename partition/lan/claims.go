@@ -26,16 +26,18 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 	}
 	// A change from here on is left for the next call.
 	c.claimFilter.IsOutdated()
-	vips, foreign := slices.Clone(c.state.Local), map[netip.Prefix]bool{}
+	vips := slices.Clone(c.state.Local)
+	// An address that we keep on lo is another program's if an interface has it. During a migration
+	// that is VRRP, which serves the clients while the directors wait.
+	var exemptable []netip.Prefix
 	var lans []claimfilter.Interface
 	for _, l := range c.openLANs {
-		vips = append(vips, l.VIPs()...)
-		l.addForeignAddrsTo(foreign)
+		vips, exemptable = append(vips, l.VIPs()...), append(exemptable, l.vipsOnLo()...)
 		if lan := (claimfilter.Interface{Index: l.ifindex, MAC: [6]byte(l.ownMAC)}); !slices.Contains(lans, lan) {
 			lans = append(lans, lan)
 		}
 	}
-	err = c.claimFilter.Set(slices.DeleteFunc(vips, func(v netip.Prefix) bool { return foreign[v] }), lans)
+	err = c.claimFilter.Set(vips, exemptable, lans)
 	if c.claimFilter.WhyUnsupported(true) != nil {
 		c.lacksARPFilter.Store(true)
 	}
@@ -50,21 +52,6 @@ func (c *Changes) updateClaimFilterLocked() (err error) {
 		return fmt.Errorf("lan: %w", err)
 	}
 	return nil
-}
-
-// addForeignAddrsTo adds the addresses that other programs have put on the interface. The kernel
-// goes on answering for a virtual address among them: during a migration it is VRRP's, which
-// serves the clients while the directors wait. With Config.CallerMakesVIPsLocal it counts as the
-// caller's instead.
-func (l *LAN) addForeignAddrsTo(foreign map[netip.Prefix]bool) {
-	if l.cfg.CallerMakesVIPsLocal {
-		return
-	}
-	// An interface that is gone has no addresses.
-	addrs, _ := l.Addrs()
-	for _, a := range addrs {
-		foreign[netip.PrefixFrom(a.Addr(), a.Addr().BitLen())] = true
-	}
 }
 
 // installClaimFilterLocked updates and repairs the filter. Sysctls can stand in for it only if l

@@ -7,8 +7,8 @@
 //     switch learns where it is and all switches flood it;
 //   - the kernel never answers ARP or a neighbour solicitation for a virtual
 //     address, and never asks from one; the LAN does, on the one director whose
-//     Config.Answer returns true. An address that another program has put on the
-//     interface is exempt, unless Config.CallerMakesVIPsLocal is set;
+//     Config.Answer returns true. An address that another program has put on an
+//     interface is exempt there, unless Config.CallerMakesVIPsLocal is set;
 //   - receiving is not accepting: such frames are PACKET_OTHERHOST until
 //     partition/nft admits them, and the membership ends with the process;
 //   - Close leaves addresses, sysctls and tables as Open found them. An address that
