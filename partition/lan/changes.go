@@ -115,11 +115,8 @@ func (c *Changes) setSysctlsAndAddVIPsLocked(l *LAN) error {
 	for _, s := range l.requiredSysctls() {
 		errs = append(errs, c.state.setSysctl(s.key, s.value))
 	}
-	if l.hasIPv4VIP() {
-		errs = append(errs, c.state.loosenRPFilter(l.cfg.Interface))
-	}
 	if l.hasIPv4VIPOnLo() {
-		errs = append(errs, c.state.ignoreARPForHostScope(l.cfg.Interface))
+		errs = append(errs, c.state.loosenRPFilter(l.cfg.Interface), c.state.ignoreARPForHostScope(l.cfg.Interface))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
@@ -192,7 +189,7 @@ func (c *Changes) needsVIPOnLo(vip netip.Prefix) bool {
 
 func (c *Changes) needsSysctl(key string) bool {
 	return slices.ContainsFunc(c.openLANs, func(l *LAN) bool {
-		return l.hasIPv4VIP() && key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") ||
+		return l.hasIPv4VIPOnLo() && key == ipv4SysctlPath(l.cfg.Interface, "rp_filter") ||
 			l.hasIPv4VIPOnLo() && key == ipv4SysctlPath(l.cfg.Interface, "arp_ignore") ||
 			slices.ContainsFunc(l.requiredSysctls(), func(s sysctlSetting) bool { return s.key == key })
 	})

@@ -48,7 +48,7 @@ type Config struct {
 	Speaks func() bool
 
 	// CallerMakesVIPsLocal keeps the virtual addresses off lo, for a caller that adds them to the
-	// machine only while it serves them.
+	// machine only while it serves them. As with VRRP, the reverse path filter then stays as it is.
 	CallerMakesVIPsLocal bool
 
 	// NoRedirects turns off ICMP redirects, for an interface that forwards packets to

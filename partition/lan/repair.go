@@ -39,7 +39,7 @@ func (l *LAN) Wanted() desired.State {
 	for _, s := range l.requiredSysctls() {
 		want[dottedSysctlName(s.key)] = s.value
 	}
-	if l.hasIPv4VIP() {
+	if l.hasIPv4VIPOnLo() {
 		want[dottedSysctlName(ipv4SysctlPath(l.cfg.Interface, "rp_filter"))] = stateRPFilterNotStrict
 	}
 	if l.needsARPIgnoreForHostScope() {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"saru/internal/desired"
+	"saru/internal/sysctl"
 )
 
 // With use_vmac, keepalived has the addresses on an interface of its own. The kernel answers for
@@ -32,6 +33,20 @@ func TestKernelAnswersForVIPsOnVRRPsOwnInterface(t *testing.T) {
 		n.onRouter("ip link set to-vrrp.51 nomaster; ip neigh flush all")
 		if got := n.routerResolves(vip.String(), "10.9.0.2"); len(got) > 0 {
 			t.Errorf("eth0 answers for %v", got)
+		}
+	})
+}
+
+// A firewall that takes VRRP's place keeps its defence against forged sources.
+func TestStrictRPFilterStaysIfCallerMakesVIPsLocal(t *testing.T) {
+	inNeighbourhood(t, func(n *neighbourhood) {
+		key := ipv4SysctlPath("eth0", "rp_filter")
+		must(t, sysctl.Write(key, "1"))
+		l, stop := n.serve(true, vip)
+		defer stop()
+		outcome, err := desired.Reconcile(l)
+		if value, _ := sysctl.Read(key); value != "1" || err != nil || len(outcome.RepairedDifferences)+len(outcome.RemainingDifferences) > 0 {
+			t.Errorf("rp_filter is %s: %+v, %v", value, outcome, err)
 		}
 	})
 }
