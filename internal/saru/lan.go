@@ -102,8 +102,9 @@ func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareA
 func (rs *runningShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
 	addrsByDevice := map[string][]netip.Addr{}
 	for _, a := range addrs {
-		device := rs.loadCurrentSettings().InterfaceOf(a)
-		addrsByDevice[device] = append(addrsByDevice[device], a)
+		for _, device := range rs.loadCurrentSettings().InterfacesOf(a) {
+			addrsByDevice[device] = append(addrsByDevice[device], a)
+		}
 	}
 	for device, addrs := range addrsByDevice {
 		// An error means that the link is down, which another detector reports.

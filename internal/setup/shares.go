@@ -22,12 +22,17 @@ func containsAddr(addrs []virtualAddr, a netip.Addr) bool {
 	return slices.ContainsFunc(addrs, func(v virtualAddr) bool { return v.Addr == a })
 }
 
-// distinctAddrs returns each address once. --address names an address once for each port.
+// distinctAddrs returns each address once, or a link-local one once for each interface. --address
+// names an address once for each port.
 func (s *shareSpec) distinctAddrs() (all []virtualAddr) {
 	seen := map[netip.Addr]bool{}
 	for _, v := range s.addrs {
-		if !seen[v.Addr] {
-			seen[v.Addr], all = true, append(all, v)
+		key := v.Addr
+		if v.IsLinkLocalUnicast() {
+			key = key.WithZone(v.device)
+		}
+		if !seen[key] {
+			seen[key], all = true, append(all, v)
 		}
 	}
 	return all
@@ -159,6 +164,8 @@ func (p *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
 			switch first, isKnown := placeOf[v.Addr]; {
 			case !isKnown:
 				placeOf[v.Addr] = place{g, v.device}
+			case first.group == g && v.Is6() && v.IsLinkLocalUnicast():
+				// Each interface of a share may have the same link-local address.
 			case first.device != v.device:
 				p.addTaskf(v.at, "%v is not taken on %s, because %s has it already and saru takes an address once; use another one here", v.Addr, v.device, first.device)
 				continue

@@ -80,7 +80,7 @@ func isShareAnswered(ctx context.Context, s *settings.Share) (bool, error) {
 		return false, nil
 	}
 	// All addresses have one owner, so one interface is enough.
-	device := s.InterfaceOf(s.VIPs[0].Addr())
+	device := s.InterfacesOf(s.VIPs[0].Addr())[0]
 	vips := s.VIPsOn(device)
 	var addrs []netip.Addr
 	for _, v := range vips[:min(len(vips), maxProbedAddresses)] {

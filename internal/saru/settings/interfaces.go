@@ -31,19 +31,16 @@ func (s *Share) FurtherInterfaces() []string {
 	})
 }
 
-// InterfaceOf returns the interface of a virtual address, or of the real servers' gateway.
-func (s *Share) InterfaceOf(a netip.Addr) string {
+// InterfacesOf returns the interface of a virtual address, or of the real servers' gateway. Only
+// a link-local address can have several.
+func (s *Share) InterfacesOf(a netip.Addr) []string {
 	if in := s.RealServerSide; in != nil && a == in.GatewayAddr {
-		return in.Interface
+		return []string{in.Interface}
 	}
-	if s.OwnerNetwork != nil {
-		for _, o := range s.OwnerNetwork.Addresses {
-			if o.Prefix.Addr() == a {
-				return o.Device
-			}
-		}
+	if devices := s.OwnerNetwork.devicesOf(a); len(devices) > 0 {
+		return devices
 	}
-	return s.Interface
+	return []string{s.Interface}
 }
 
 // OwnMACOn returns the MAC that one of the share's Interfaces had when it was validated, or the

@@ -35,16 +35,19 @@ func TestUnusableInterfacesAndKeysWithoutAddressAreRefused(t *testing.T) {
 		many = append(many, fmt.Sprintf("'10.9.%d.1 dev none%[1]d'", i+1))
 	}
 	for keys, want := range map[string]string{
-		"interface = 'none0'; addresses = [" + strings.Join(many[1:], ",") + "]": "",
-		"interface = 'none0'; addresses = [" + strings.Join(many, ",") + "]":     "use at most 64",
-		"interface = 'none0'; addresses = ['10.9.6.1 dev lo']":                   "not an Ethernet interface",
-		"interface = 'none0'; addresses = ['10.9.6.1 dev a/b']":                  `"a/b"`,
-		"addresses = ['10.9.6.1 dev none1']":                                     "share.interface is not set",
-		"addresses = []":                                                         "",
-		"interface = 'lo'":                                                       "",
-		"interface = 'a b'":                                                      "not the name of an interface",
-		"target = 'local'; probe_ports = [80]":                                   "no address to probe",
-		"inside.interface = 'none1'":                                             "needs a virtual address",
+		"interface = 'none0'; addresses = [" + strings.Join(many[1:], ",") + "]":          "",
+		"interface = 'none0'; addresses = [" + strings.Join(many, ",") + "]":              "use at most 64",
+		"interface = 'none0'; addresses = ['10.9.6.1 dev lo']":                            "not an Ethernet interface",
+		"interface = 'none0'; addresses = ['10.9.6.1 dev a/b']":                           `"a/b"`,
+		"addresses = ['10.9.6.1 dev none1']":                                              "share.interface is not set",
+		"interface = 'none0'; addresses = ['fe80::1', 'fe80::1 dev none1']":               "",
+		"interface = 'none0'; addresses = ['fe80::1 dev none1', 'fe80::1', 'fe80::1/64']": "names fe80::1 twice",
+		"interface = 'none0'; addresses = ['fd00::1', 'fd00::1 dev none1']":               "names fd00::1 twice",
+		"addresses = []":                       "",
+		"interface = 'lo'":                     "",
+		"interface = 'a b'":                    "not the name of an interface",
+		"target = 'local'; probe_ports = [80]": "no address to probe",
+		"inside.interface = 'none1'":           "needs a virtual address",
 	} {
 		_, err := loadSingleShare(t, "local = 'owner'; "+keys)
 		if (err == nil) != (want == "") || err != nil && (config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), want)) {

@@ -32,7 +32,8 @@ const (
 // An OwnerNetwork is the network configuration that only the owner of a share has. It exists
 // with share.local = "owner".
 type OwnerNetwork struct {
-	// Addresses has an entry for each single address of Share.VIPs, with its Device set.
+	// Addresses has an entry for each single address of Share.VIPs, with its Device set. A
+	// link-local address has one for each interface that has it.
 	Addresses []iproute.Address
 	// Routes has a local route for each virtual network, and then share.routes.
 	Routes []iproute.Route
@@ -74,13 +75,17 @@ func (s *Share) Interfaces() []string {
 
 // VIPsOn returns the virtual addresses and networks of one of the share's Interfaces.
 func (s *Share) VIPsOn(device string) []netip.Prefix {
-	deviceOf := map[netip.Addr]string{}
+	// A virtual network has no entry. It is on share.interface.
+	isOnDevice := map[netip.Addr]bool{}
 	if s.OwnerNetwork != nil {
 		for _, a := range s.OwnerNetwork.Addresses {
-			deviceOf[a.Prefix.Addr()] = a.Device
+			isOnDevice[a.Prefix.Addr()] = isOnDevice[a.Prefix.Addr()] || a.Device == device
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(s.VIPs), func(v netip.Prefix) bool { return cmp.Or(deviceOf[v.Addr()], s.Interface) != device })
+	return slices.DeleteFunc(slices.Clone(s.VIPs), func(v netip.Prefix) bool {
+		is, hasEntry := isOnDevice[v.Addr()]
+		return !is && (hasEntry || device != s.Interface)
+	})
 }
 
 // validateAddresses validates share.addresses, and the keys that say what moves with them.
@@ -115,6 +120,9 @@ func hasAddressOptions(text string) bool { return len(strings.Fields(text)) > 1 
 // parse reads a share's addresses, routes and rules. It returns share.addresses without the
 // prefix lengths and options of single addresses.
 func (n *OwnerNetwork) parse(c *ShareSection) (bare []string, err error) {
+	if err := checkVIPCount("share.addresses", c.Addresses); err != nil {
+		return nil, err
+	}
 	for _, text := range c.Addresses {
 		// The first address of a prefix names a virtual network, unless options follow.
 		if p, err := netip.ParsePrefix(text); err == nil && p == p.Masked() && !p.IsSingleIP() {
@@ -130,7 +138,10 @@ func (n *OwnerNetwork) parse(c *ShareSection) (bare []string, err error) {
 			return nil, config.Invalidf("share.addresses = %q: %v", text, err)
 		}
 		a.Device = cmp.Or(a.Device, c.Interface)
-		n.Addresses, bare = append(n.Addresses, a), append(bare, a.Prefix.Addr().String())
+		if !n.hasOnOtherLinkOnly(a) {
+			bare = append(bare, a.Prefix.Addr().String())
+		}
+		n.Addresses = append(n.Addresses, a)
 	}
 	routes, err := parseEach("share.routes", c.Routes, iproute.ParseRoute)
 	if err != nil {
@@ -142,6 +153,30 @@ func (n *OwnerNetwork) parse(c *ShareSection) (bare []string, err error) {
 		n.Rules[i] = rule.WithDefaultPriority(uint32(firstRulePriority - i))
 	}
 	return bare, err
+}
+
+// hasOnOtherLinkOnly reports whether a repeats a link-local address of other interfaces, as the
+// gateway fe80::1 of a router does.
+func (n *OwnerNetwork) hasOnOtherLinkOnly(a iproute.Address) bool {
+	addr := a.Prefix.Addr()
+	if !addr.Is6() || !addr.IsLinkLocalUnicast() {
+		return false
+	}
+	devices := n.devicesOf(addr)
+	return len(devices) > 0 && !slices.Contains(devices, a.Device)
+}
+
+// devicesOf returns the interfaces that have an address. n may be nil.
+func (n *OwnerNetwork) devicesOf(addr netip.Addr) (devices []string) {
+	if n == nil {
+		return nil
+	}
+	for i := range n.Addresses {
+		if a := &n.Addresses[i]; a.Prefix.Addr() == addr {
+			devices = append(devices, a.Device)
+		}
+	}
+	return devices
 }
 
 func parseEach[T any](key string, texts []string, parse func(string) (T, error)) (all []T, err error) {

@@ -16,8 +16,8 @@ const MaxVIPs = 1024
 // parseVIPs parses virtual addresses and networks, and refuses overlaps. A link-local IPv6 address
 // works only on an interface, so it needs areOnInterfaces.
 func parseVIPs(key string, texts []string, areOnInterfaces bool) ([]netip.Prefix, error) {
-	if len(texts) > MaxVIPs {
-		return nil, config.Invalidf("%s has %d addresses; use at most %d, or several shares", key, len(texts), MaxVIPs)
+	if err := checkVIPCount(key, texts); err != nil {
+		return nil, err
 	}
 	var vips []netip.Prefix
 	for _, t := range texts {
@@ -41,6 +41,13 @@ func parseVIPs(key string, texts []string, areOnInterfaces bool) ([]netip.Prefix
 		vips = append(vips, v)
 	}
 	return vips, checkNoOwnAddressInVIPNetworks(key, vips)
+}
+
+func checkVIPCount(key string, texts []string) error {
+	if len(texts) > MaxVIPs {
+		return config.Invalidf("%s has %d addresses; use at most %d, or several shares", key, len(texts), MaxVIPs)
+	}
+	return nil
 }
 
 // IsLinkLocalVIP reports whether v is a single link-local IPv6 address, such as a router's fe80::1.
