@@ -1,9 +1,11 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 )
 
@@ -38,4 +40,53 @@ func TestSameLinkLocalGatewayOnTwoInterfaces(t *testing.T) {
 	if addrs := l.run(d1.ns, "ip address"); strings.Contains(addrs, gateway+"/") {
 		t.Errorf("left on d1:\n%s", addrs)
 	}
+}
+
+// addTunnel gives a director the interface tun0, which has a carrier until the result is closed.
+func (n *node) addTunnel() *os.File {
+	tun := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: "tun0"}, Mode: netlink.TUNTAP_MODE_TUN, Queues: 1}
+	if err := inNamespace(n.ns, func() error { return netlink.LinkAdd(tun) }); err != nil {
+		n.Skip("this kernel has no tun: ", err)
+	}
+	n.Cleanup(func() { tun.Fds[0].Close() })
+	n.exec("ip", "link", "set", "tun0", "up")
+	return tun.Fds[0]
+}
+
+func TestAddressesOnInterfacesWithoutMACMoveWithOwner(t *testing.T) {
+	t.Parallel()
+	const onLo, onTunnel = "198.51.100.1", "10.9.8.1"
+	l := newRouterLab(t, "")
+	l.editConfig("'10.9.0.100/24'", "'"+onLo+" dev lo', '"+onTunnel+"/24 dev tun0', '10.9.0.100/24'")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	tunnel := d1.addTunnel()
+	d2.addTunnel()
+	awaitOwner := func(owner, standby *node) {
+		t.Helper()
+		l.awaitAnswer(l.near, onLo, owner)
+		l.awaitAnswer(l.near, onTunnel, owner)
+		l.eventually("the standby has neither address", func() string {
+			if addrs := l.run(standby.ns, "ip address"); strings.Contains(addrs, onLo) || strings.Contains(addrs, onTunnel) {
+				return addrs
+			}
+			return ""
+		})
+	}
+	l.startEach()
+	d2.awaitStatusText("d1 has share 1; standby: d2")
+	d2.awaitStatusText(onLo + " on lo")
+	awaitOwner(d1, d2)
+	d1.awaitExit("health", 0, "")
+	d1.checkOutput("check", 0, onTunnel+" on tun0")
+
+	l.must(tunnel.Close())
+	d2.awaitStatusText("interface tun0 is without a carrier")
+	awaitOwner(d2, d1)
+	d2.kill()
+	l.eventually("the lease keeps clients out", func() string {
+		if err := dialFromWithin(l.near, onLo, pace.lease); err == nil {
+			return "d2 answers"
+		}
+		return ""
+	})
 }

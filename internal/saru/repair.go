@@ -46,6 +46,9 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 	if s.OnlyElects() && s.Interface != "" {
 		add(watchedCarrier(s.Interface), fault.EffectCloseShare)
 	}
+	for _, device := range s.InterfacesWithoutMAC() {
+		add(watchedCarrier(device), fault.EffectCloseShare)
+	}
 	for _, l := range rs.clientLANs {
 		add(&strayVIPCheck{rs.process, l}, fault.EffectWarn)
 	}

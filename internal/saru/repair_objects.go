@@ -56,7 +56,7 @@ func (l *watchedInterface) Restore() error {
 	return nil
 }
 
-// A watchedCarrier names the interface of a share without an address, as a desired.Object. No
+// A watchedCarrier names an interface of the share that has no LAN, as a desired.Object. No
 // socket is bound to that interface, so the share need not restart when it is recreated.
 type watchedCarrier string
 

@@ -33,7 +33,7 @@ func (sh *share) configuredStatus() *api.Status {
 	st.Share.Mode = s.Mode.String()
 	st.Share.VIPs = settings.VIPTexts(s.VIPs)
 	st.Share.OnlyElects = s.OnlyElects()
-	if devices := s.Interfaces(); len(devices) > 1 {
+	if devices := s.AllInterfaces(); len(devices) > 1 {
 		st.Share.VIPsByInterface = map[string][]string{}
 		for _, device := range devices {
 			st.Share.VIPsByInterface[device] = settings.VIPTexts(s.VIPsOn(device))

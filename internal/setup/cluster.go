@@ -20,6 +20,8 @@ type clusterSpec struct {
 	ownAddrs []interfaceAddr
 	// These have the addresses of virtualAddrs and of services, which may be thousands.
 	virtualAddrSet, serviceAddrSet map[netip.Addr]bool
+	// interfacesWithoutMAC cannot be a share.interface.
+	interfacesWithoutMAC []string
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
@@ -45,6 +47,7 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	for _, service := range s.services {
 		p.serviceAddrSet[service.ID.Addr.Addr()] = true
 	}
+	p.interfacesWithoutMAC = m.interfacesWithoutMAC
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })

@@ -21,7 +21,9 @@ type Machine struct {
 	addresses     []interfaceAddr
 	readIPVSTable func() ([]*checks.Service, error)
 	hasInterface  func(name string) bool
-	findProgram   func(name string) programFile
+	// interfacesWithoutMAC lists lo and the tunnels.
+	interfacesWithoutMAC []string
+	findProgram          func(name string) programFile
 	// lookUpUser returns an error unless "user" or "user:group" exists, or the name is "".
 	lookUpUser     func(name string) error
 	runsKeepalived bool
@@ -59,6 +61,9 @@ func InspectMachine() (*Machine, error) {
 	}
 	m.runsKeepalived = isKeepalivedRunning()
 	for _, ifi := range interfaces {
+		if len(ifi.HardwareAddr) == 0 {
+			m.interfacesWithoutMAC = append(m.interfacesWithoutMAC, ifi.Name)
+		}
 		addrs, err := ifi.Addrs()
 		if err != nil {
 			return nil, fmt.Errorf("list addresses of %s: %w", ifi.Name, err)

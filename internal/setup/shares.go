@@ -176,8 +176,8 @@ func (p *clusterSpec) buildSharesByGroup(d *Dialog) (err error) {
 			s.addrs = append(s.addrs, v)
 		}
 		// The share's interface need not be the one that carried the old program's heartbeats.
-		if len(s.addrs) > 0 {
-			s.device = s.addrs[0].device
+		if i := slices.IndexFunc(s.addrs, func(v virtualAddr) bool { return !slices.Contains(p.interfacesWithoutMAC, v.device) }); i >= 0 {
+			s.device = s.addrs[i].device
 		} else if s.device = cmp.Or(p.Interface, s.device); s.device == "" && len(p.ownAddrs) > 0 {
 			s.device = p.ownAddrs[0].device
 		}

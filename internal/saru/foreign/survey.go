@@ -76,11 +76,13 @@ func FindDirectors(ctx context.Context, s *settings.Share, listed []netip.AddrPo
 // isShareAnswered reports whether another host answers ARP or neighbour discovery for a virtual
 // address. In every mode and release, a cluster that serves does so.
 func isShareAnswered(ctx context.Context, s *settings.Share) (bool, error) {
-	if !s.HasAddresses() {
+	// All addresses have one owner, so one interface is enough.
+	devices := s.Interfaces()
+	i := slices.IndexFunc(devices, func(device string) bool { return len(s.VIPsOn(device)) > 0 })
+	if i < 0 {
 		return false, nil
 	}
-	// All addresses have one owner, so one interface is enough.
-	device := s.InterfacesOf(s.VIPs[0].Addr())[0]
+	device := devices[i]
 	vips := s.VIPsOn(device)
 	var addrs []netip.Addr
 	for _, v := range vips[:min(len(vips), maxProbedAddresses)] {

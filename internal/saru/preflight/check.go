@@ -82,6 +82,9 @@ func describeShare(s *settings.Share) string {
 	for _, device := range s.Interfaces() {
 		places = append(places, fmt.Sprintf("%s on %s, MAC %v", cmp.Or(settings.JoinVIPs(s.VIPsOn(device)), "no address"), device, s.OwnMACOn(device)))
 	}
+	for _, device := range s.InterfacesWithoutMAC() {
+		places = append(places, settings.JoinVIPs(s.VIPsOn(device))+" on "+device)
+	}
 	return fmt.Sprintf("%s, %d buckets by %v", strings.Join(places, "; "), s.BucketCount, s.HashedField)
 }
 

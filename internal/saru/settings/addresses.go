@@ -77,8 +77,8 @@ func (s *Share) CheckAddressChange(next *Share) error {
 	case !s.HasAddresses():
 		return nil
 	}
-	for _, device := range next.Interfaces() {
-		if !slices.Contains(s.Interfaces(), device) {
+	for _, device := range next.AllInterfaces() {
+		if !slices.Contains(s.AllInterfaces(), device) {
 			return fmt.Errorf("the share does not have the interface %s yet", device)
 		}
 	}

@@ -31,6 +31,18 @@ func (s *Share) FurtherInterfaces() []string {
 	})
 }
 
+// InterfacesWithoutMAC returns the interfaces such as lo and tunnels on which the owner has virtual
+// addresses. Nobody asks for those there, so they need no LAN, and no filter watches them.
+func (s *Share) InterfacesWithoutMAC() []string {
+	if s.OwnerNetwork == nil {
+		return nil
+	}
+	return s.OwnerNetwork.interfacesWithoutMAC
+}
+
+// AllInterfaces returns Interfaces and InterfacesWithoutMAC.
+func (s *Share) AllInterfaces() []string { return append(s.Interfaces(), s.InterfacesWithoutMAC()...) }
+
 // InterfacesOf returns the interface of a virtual address, or of the real servers' gateway. Only
 // a link-local address can have several.
 func (s *Share) InterfacesOf(a netip.Addr) []string {
@@ -61,6 +73,10 @@ func (s *Share) validateFurtherInterfaces() error {
 	}
 	s.macByFurtherInterface = map[string]net.HardwareAddr{}
 	for _, name := range names[1:] {
+		if ifi, err := net.InterfaceByName(name); err == nil && len(ifi.HardwareAddr) == 0 {
+			s.OwnerNetwork.interfacesWithoutMAC = append(s.OwnerNetwork.interfacesWithoutMAC, name)
+			continue
+		}
 		ifi, err := s.validateInterface(key, name)
 		if err != nil {
 			return err

@@ -37,7 +37,8 @@ func TestUnusableInterfacesAndKeysWithoutAddressAreRefused(t *testing.T) {
 	for keys, want := range map[string]string{
 		"interface = 'none0'; addresses = [" + strings.Join(many[1:], ",") + "]":          "",
 		"interface = 'none0'; addresses = [" + strings.Join(many, ",") + "]":              "use at most 64",
-		"interface = 'none0'; addresses = ['10.9.6.1 dev lo']":                            "not an Ethernet interface",
+		"interface = 'none0'; addresses = ['10.9.6.1 dev lo']":                            "",
+		"interface = 'lo'; addresses = ['10.9.6.1']":                                      "not an Ethernet interface",
 		"interface = 'none0'; addresses = ['10.9.6.1 dev a/b']":                           `"a/b"`,
 		"addresses = ['10.9.6.1 dev none1']":                                              "share.interface is not set",
 		"interface = 'none0'; addresses = ['fe80::1', 'fe80::1 dev none1']":               "",

@@ -39,6 +39,8 @@ type OwnerNetwork struct {
 	Routes []iproute.Route
 	// Rules all have a priority.
 	Rules []iproute.Rule
+	// interfacesWithoutMAC lists those interfaces of Addresses that have no LAN.
+	interfacesWithoutMAC []string
 }
 
 // Entries returns the addresses, routes and rules, in the order in which they can be added.
@@ -56,7 +58,7 @@ func (n *OwnerNetwork) Entries() []iproute.Entry {
 	return entries
 }
 
-// Interfaces returns the interfaces on which the share has virtual addresses, beginning with
+// Interfaces returns the Ethernet interfaces on which the share has virtual addresses, beginning with
 // share.interface. It leaves out that of [share.inside], unless a virtual address is there too.
 func (s *Share) Interfaces() []string {
 	if s.Interface == "" {
@@ -65,7 +67,7 @@ func (s *Share) Interfaces() []string {
 	names := []string{s.Interface}
 	if s.OwnerNetwork != nil {
 		for _, a := range s.OwnerNetwork.Addresses {
-			if !slices.Contains(names, a.Device) {
+			if !slices.Contains(names, a.Device) && !slices.Contains(s.InterfacesWithoutMAC(), a.Device) {
 				names = append(names, a.Device)
 			}
 		}
@@ -73,7 +75,7 @@ func (s *Share) Interfaces() []string {
 	return names
 }
 
-// VIPsOn returns the virtual addresses and networks of one of the share's Interfaces.
+// VIPsOn returns the virtual addresses and networks of one of the share's AllInterfaces.
 func (s *Share) VIPsOn(device string) []netip.Prefix {
 	// A virtual network has no entry. It is on share.interface.
 	isOnDevice := map[netip.Addr]bool{}
