@@ -66,6 +66,7 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	p.chooseLocalOrIPVSTarget()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
+	p.noteStandbyAsRealServer()
 	p.remarkOnResources()
 	p.remarkOnUnusedLinks()
 	if err := p.choosePreferredDirectors(); err != nil {

@@ -75,7 +75,7 @@ func (p *clusterSpec) findNeedsOfServices(gateway string) {
 			if a := server.Addr.Addr(); p.isOwnAddr(a) {
 				p.needSingleOwner(p.groups[0].at, "this director is its own real server, "+a.String(), "the directors, which are real servers too, all get clients")
 				if len(service.Servers) == 1 {
-					p.addTaskf(p.groups[0].at, "all directors get this director, %v, as the only real server of %s; if each had itself, add the others in %s, or use --target local", a, service.ID.Label(), checkdFileName)
+					p.addTaskf(p.groups[0].at, "all directors get this director, %v, as the only real server of %s; if each had itself, use --target local", a, service.ID.Label())
 				}
 			}
 		}
@@ -93,6 +93,23 @@ func (p *clusterSpec) findNeedsOfServices(gateway string) {
 			}
 			if p.lacksRouteTo(v) {
 				p.needSingleOwner(v.at, "only the owner of "+v.String()+" has a route to its network", "a virtual address brings no route")
+			}
+		}
+	}
+}
+
+// noteStandbyAsRealServer adds a task if the owner would route clients directly to another
+// director. A standby has no lease, and drops their packets.
+func (p *clusterSpec) noteStandbyAsRealServer() {
+	if !p.isSingle() || p.Target == targetLocal {
+		return
+	}
+	for _, service := range p.services {
+		for _, server := range service.Servers {
+			if a := server.Addr.Addr(); server.Forward == health.DirectRouting && p.isDirector(a) && !p.isOwnAddr(a) {
+				p.addRemarkf(checkdFileName, taskPrefix+"%v is a director and a real server of %s, but in mode single a standby drops the clients that direct routing sends to it; "+
+					"let each director answer its own clients with --mode flood --target local, or use other real servers", a, service.ID.Label())
+				return
 			}
 		}
 	}
