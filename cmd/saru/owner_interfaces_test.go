@@ -90,3 +90,14 @@ func TestAddressesOnInterfacesWithoutMACMoveWithOwner(t *testing.T) {
 		return ""
 	})
 }
+
+// The advice for addresses on lo would be wrong here.
+func TestAddressThatKeepalivedLeftIsReportedAsNotMoving(t *testing.T) {
+	t.Parallel()
+	l := newOwnerNetworkLab(t, 1)
+	d1 := l.nodes[0]
+	d1.exec("ip", "address", "add", vip4+"/24", "dev", "eth0")
+	d1.start()
+	d1.awaitExit("health", 1, "must be added by saru only")
+	d1.checkOutput("check", 1, "stays here when the share moves")
+}

@@ -50,14 +50,14 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 		add(watchedCarrier(device), fault.EffectCloseShare)
 	}
 	for _, l := range rs.clientLANs {
-		add(&strayVIPCheck{rs.process, l}, fault.EffectWarn)
+		add(&strayVIPCheck{rs.process, l, s.OwnerNetwork != nil}, fault.EffectWarn)
 	}
 	if rs.filter != nil {
 		addRules(rs.engine.RepairableFilter(ctx, s.TableName()))
 		add(sysctlsRequiredBy(s), fault.EffectDegrade)
 	}
 	if rs.realServerLAN != nil {
-		add(&strayVIPCheck{rs.process, rs.realServerLAN}, fault.EffectWarn)
+		add(&strayVIPCheck{rs.process, rs.realServerLAN, false}, fault.EffectWarn)
 	}
 	if renewer, ok := rs.filter.(leaseRenewer); ok {
 		add(leaseRenewalRoute{renewer}, fault.EffectCloseShare)

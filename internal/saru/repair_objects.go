@@ -158,16 +158,20 @@ func (r requiredSysctls) Restore() error {
 // desired.Object. A killed keepalived or an old network configuration leaves them there.
 // saru did not add them, so it does not remove them.
 type strayVIPCheck struct {
-	process *process
-	lan     *lan.LAN
+	process        *process
+	lan            *lan.LAN
+	isLocalOnOwner bool
 }
 
 func (m *strayVIPCheck) String() string { return "virtual addresses of " + m.lan.String() }
 
 func (m *strayVIPCheck) Wanted() desired.State {
-	want := desired.State{}
+	want, place := desired.State{}, "on lo only"
+	if m.isLocalOnOwner {
+		place = "added by saru only"
+	}
 	for _, v := range m.lan.VIPs() {
-		want[settings.VIPText(v)] = "on lo only"
+		want[settings.VIPText(v)] = place
 	}
 	return want
 }
@@ -183,7 +187,7 @@ func (m *strayVIPCheck) Found() (desired.State, error) {
 
 func (m *strayVIPCheck) Restore() error {
 	addrs, err := m.lan.Addrs()
-	advice := preflight.StrayVIPWarning
+	advice := preflight.DescribeStrayVIPHarm(m.isLocalOnOwner)
 	for _, a := range addrs {
 		if slices.Contains(m.lan.VIPs(), netip.PrefixFrom(a.Addr(), a.Addr().BitLen())) {
 			advice += "; " + preflight.AdviceToRemoveAddress(a, m.lan.Device())

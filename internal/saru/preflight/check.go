@@ -111,12 +111,16 @@ func checkMachine(s *settings.Share) error {
 		return err
 	}
 	errs := slices.Clone(s.MissingPrerequisites)
+	harm := "which then gets all clients"
+	if s.OwnerNetwork != nil {
+		harm = "which keeps it as a standby"
+	}
 	for _, p := range addressesByLAN(s) {
 		all, err := findStrayVIPs(s, p.vips)
 		errs = append(errs, err)
 		for _, a := range all {
 			if !a.interfaceHasOnlyVIPs && a.device == p.device {
-				errs = append(errs, fmt.Errorf("%v is on %s of this machine, which then gets all clients; %s", a.prefix.Addr(), a.device, AdviceToRemoveAddress(a.prefix, a.device)))
+				errs = append(errs, fmt.Errorf("%v is on %s of this machine, %s; %s", a.prefix.Addr(), a.device, harm, AdviceToRemoveAddress(a.prefix, a.device)))
 			}
 		}
 	}
@@ -155,7 +159,7 @@ func printAddressOwners(w io.Writer, s *settings.Share, device string) (served b
 	}
 	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
 	for _, a := range slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] }) {
-		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, device, StrayVIPWarning)
+		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
 	}
 	found, err := lan.Probe(context.Background(), device, ask, addressProbeTimeout)
 	if err != nil {

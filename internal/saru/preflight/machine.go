@@ -158,5 +158,11 @@ func findStrayVIPs(s *settings.Share, vips []netip.Prefix) (all []strayVIP, err 
 	return all, nil
 }
 
-// StrayVIPWarning describes the harm of a virtual address on the LAN interface.
-const StrayVIPWarning = "this director answers for it with its own MAC, and gets all clients"
+// DescribeStrayVIPHarm describes the harm of a virtual address that another program has put on
+// the LAN interface.
+func DescribeStrayVIPHarm(isLocalOnOwner bool) string {
+	if isLocalOnOwner {
+		return "it stays here when the share moves, and programs here then do not reach the owner"
+	}
+	return "this director answers for it with its own MAC, and gets all clients"
+}
