@@ -105,7 +105,11 @@ func (p *clusterSpec) noteStandbyAsRealServer() {
 		return
 	}
 	for _, service := range p.services {
-		for _, server := range service.Servers {
+		servers := slices.Clone(service.Servers)
+		if service.Fallback != nil {
+			servers = append(servers, health.Server{Real: *service.Fallback})
+		}
+		for _, server := range servers {
 			if a := server.Addr.Addr(); server.Forward == health.DirectRouting && p.isDirector(a) && !p.isOwnAddr(a) {
 				p.addRemarkf(checkdFileName, taskPrefix+"%v is a director and a real server of %s, but in mode single a standby drops the clients that direct routing sends to it; "+
 					"let each director answer its own clients with --mode flood --target local, or use other real servers", a, service.ID.Label())
