@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -85,6 +86,21 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		err := edit("cluster.key", func(string) string { return seal.NewKey() + "\n" })
 		return errors.Join(err, d.restartDaemons(ctx, d.daemons...))
 
+	case finishedAddressChange:
+		return either(func() error { return s.reloadAddresses(d, !s.hasSecondVIP) }, s.finishAddressChange)
+	case undoneAddressChange:
+		return s.reloadAddresses(d, s.hasSecondVIP == step.IsRepair)
+
+	case trackerDegrades, trackerCloses:
+		path := d.filePath(string(step.Kind))
+		return either(func() error { return os.WriteFile(path, []byte("1\n"), 0o644) }, func() error { return os.Remove(path) })
+	case groupLinkDown:
+		set := func(change func(netlink.Link) error) func() error {
+			link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: groupNetwork.Interface}}
+			return func() error { return d.Do(func() error { return change(link) }) }
+		}
+		return either(set(netlink.LinkSetDown), set(netlink.LinkSetUp))
+
 	case restart:
 		return d.restartDaemons(ctx, step.Daemon)
 	case restartAll:
@@ -105,8 +121,10 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return either(func() error { return d.takeProcess(step.Daemon).Kill() }, startDaemon)
 	case hang:
 		if step.IsRepair {
-			defer d.setProcess("saru", d.hung)
-			return d.hung.Resume()
+			hung := d.hung
+			d.hung = nil
+			defer d.setProcess("saru", hung)
+			return hung.Resume()
 		}
 		d.hung = d.takeProcess("saru")
 		return d.hung.Suspend()

@@ -33,6 +33,7 @@ const (
 	checkQuiet       = "not quiet"
 	checkRecovery    = "no recovery"
 	checkResources   = "resources overlap"
+	checkUnfit       = "unfit director serves"
 	checkAction      = "action failed"
 	checkDaemons     = "daemon ended"
 )
@@ -91,6 +92,8 @@ type observations struct {
 	runningResources int
 	// bucketOf returns a flow's bucket, or -1. It is called only if a director is on trial.
 	bucketOf func(flow) int
+	// describeMisplacedAddresses examines the directors of a cluster that seems to have recovered.
+	describeMisplacedAddresses func(sample) string
 }
 
 // judgeStep returns the first violation. Without one, pending says why the step cannot end
@@ -98,7 +101,7 @@ type observations struct {
 func judgeStep(e expectation, o observations) (pending string, v *violation) {
 	j := judge{expectation: e, observations: o}
 	j.findTrials()
-	for _, check := range []func() *violation{j.checkNewClients, j.checkConnections, j.checkHealth, j.checkRecovery} {
+	for _, check := range []func() *violation{j.checkNewClients, j.checkConnections, j.checkHealth, j.checkUnfitDirectors, j.checkRecovery} {
 		if v := check(); v != nil {
 			return "", v
 		}
@@ -151,6 +154,9 @@ func (j *judge) checkNewClients() *violation {
 	}
 	if j.isQuiet {
 		return violationf(checkQuiet, "a new client failed: %v", failures[0])
+	}
+	if j.isSeamless {
+		return violationf(checkServed, "a new client of the address that stays failed: %v", failures[0])
 	}
 	start := failures[0].opened
 	if j.wasUnserved {
@@ -243,6 +249,22 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	return "", 0
 }
 
+// checkUnfitDirectors waits until the directors that must give way have no buckets.
+func (j *judge) checkUnfitDirectors() *violation {
+	for _, s := range j.samples {
+		for role, d := range j.directorOf {
+			switch n := s.buckets[d].count(); {
+			case !j.mustGiveWay[role] || n == 0:
+			case s.at > j.acted+healthLimit:
+				return violationf(checkUnfit, "d%d still had %d buckets at %s", d+1, n, seconds(s.at))
+			case j.now-s.at < holdTime:
+				j.pending = "an unfit director serves"
+			}
+		}
+	}
+	return nil
+}
+
 // checkRecovery waits until the cluster is as it was before the episode.
 func (j *judge) checkRecovery() *violation {
 	if j.recoveryLimit == 0 {
@@ -251,6 +273,9 @@ func (j *judge) checkRecovery() *violation {
 	lacks := describeUnsettled(j.samples, j.acted)
 	if lacks == "" && j.runningResources != 1 {
 		lacks = fmt.Sprintf("%d directors run the resource", j.runningResources)
+	}
+	if lacks == "" {
+		lacks = j.describeMisplacedAddresses(j.samples[len(j.samples)-1])
 	}
 	if lacks == "" {
 		return nil

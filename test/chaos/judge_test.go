@@ -12,7 +12,7 @@ func observeFor(length time.Duration, level int) observations {
 	o := observations{
 		began: began, acted: began, now: began + length, stepBegan: []time.Duration{began},
 		directorOf: [numDirectors]int{0, 1, 2}, serverOf: [numDirectors]int{0, 1, 2}, runningResources: 1,
-		bucketOf: func(f flow) int { return 7 },
+		bucketOf: func(f flow) int { return 7 }, describeMisplacedAddresses: func(sample) string { return "" },
 	}
 	for at := began; at <= o.now; at += pollInterval {
 		s := sample{at: at, health: [numDirectors]int{level, level, level}}
@@ -54,6 +54,10 @@ func TestJudgeNamesTheFailedCheck(t *testing.T) {
 	repaired := expectation{canServe: true, outageLimit: outageLimit, recoveryLimit: recoveryLimit}
 	isQuiet := repaired
 	isQuiet.isQuiet = true
+	unfit, seamless := faulty, faulty
+	unfit.mustGiveWay[0], seamless.isSeamless = true, true
+	misplaced := observeFor(recoveryLimit+time.Second, 0)
+	misplaced.describeMisplacedAddresses = func(sample) string { return "d2 has the owner's route" }
 	silent := observeFor(long, 1)
 	silent.silent = []flow{{waitingSince: silent.began}}
 
@@ -80,6 +84,10 @@ func TestJudgeNamesTheFailedCheck(t *testing.T) {
 		"a recovery":                    {repaired, observeFor(long, 0), ends},
 		"a recovery under way":          {repaired, observeFor(long, 1), waits},
 		"no recovery":                   {repaired, observeFor(recoveryLimit+time.Second, 1), checkRecovery},
+		"a route on a standby":          {repaired, misplaced, checkRecovery},
+		"a tracker has just failed":     {unfit, observeFor(time.Second, 1), waits},
+		"a tracker moves nothing":       {unfit, observeFor(long, 1), checkUnfit},
+		"a failure at a reload":         {seamless, failing(observeFor(long, 1), 1), checkServed},
 		"a warning without a fault":     {isQuiet, observeFor(time.Second, 1), checkQuiet},
 		"a failure without a fault":     {isQuiet, failing(observeFor(long, 0), 1), checkQuiet},
 	} {

@@ -42,6 +42,12 @@ const (
 	silentServer     Kind = "silent-server"
 	serverLacksVIP   Kind = "server-lacks-address"
 	allServersDead   Kind = "all-servers-dead"
+	trackerDegrades  Kind = "tracker-degrades"
+	trackerCloses    Kind = "tracker-closes"
+	groupLinkDown    Kind = "second-interface-down"
+	// One director adds or removes an address. The repair makes the others follow, or undoes that.
+	finishedAddressChange Kind = "address-change"
+	undoneAddressChange   Kind = "undone-address-change"
 )
 
 // A targetType says what a step acts on.
@@ -107,6 +113,12 @@ var kindInfos = []kindInfo{
 	{kind: silentServer, target: onServer, weight: 1, hasRepair: true, fits: withIPVS},
 	{kind: serverLacksVIP, target: onServer, weight: 2, hasRepair: true, fits: func(c Config) bool { return withIPVS(c) && c.Forwarding != "nat" }},
 	{kind: allServersDead, target: onCluster, weight: 1, hasRepair: true},
+	// These have no weight, because chooseLastEpisode chooses them.
+	{kind: trackerDegrades, hasRepair: true},
+	{kind: trackerCloses, hasRepair: true},
+	{kind: groupLinkDown, hasRepair: true, fits: func(c Config) bool { return c.HasGroup }},
+	{kind: finishedAddressChange, hasRepair: true},
+	{kind: undoneAddressChange, hasRepair: true},
 }
 
 func (k Kind) info() kindInfo {

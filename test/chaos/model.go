@@ -32,6 +32,10 @@ type expectation struct {
 	mustWarn bool
 	// isQuiet is set if the cluster has no fault, and the step gives no reason to move anything.
 	isQuiet bool
+	// isSeamless is set if no new client may fail, although the cluster may report a problem.
+	isSeamless bool
+	// mustGiveWay marks the directors that must soon have no buckets.
+	mustGiveWay [numDirectors]bool
 	// recoveryLimit is 0 while a fault remains. Otherwise the step ends its episode, and the
 	// cluster must be healthy within that time.
 	recoveryLimit time.Duration
@@ -67,7 +71,9 @@ func (e expectation) String() string {
 		}
 	}
 	add(e.isQuiet, "nothing happens")
-	add(e.canServe && !e.isQuiet, fmt.Sprintf("served in %v", e.outageLimit))
+	add(e.isSeamless, "no client fails")
+	add(slices.Contains(e.mustGiveWay[:], true), "gives its share away")
+	add(e.canServe && !e.isQuiet && !e.isSeamless, fmt.Sprintf("served in %v", e.outageLimit))
 	add(!e.canServe, "may be unserved")
 	add(e.mustWarn, "health not 0")
 	add(e.recoveryLimit > 0 && !e.isQuiet, fmt.Sprintf("health 0 in %v", e.recoveryLimit))
@@ -99,7 +105,16 @@ func (s Step) failsClients() bool {
 
 // takesShare reports whether the event's directors lose their clients to the others.
 func (s Step) takesShare() bool {
-	return s.endsSaru() || s.cutsOff() || s.failsClients() || s.Kind == drain || s.Kind == flushIPVS || s.Kind == flushNftables
+	return s.endsSaru() || s.cutsOff() || s.failsClients() || s.makesUnfit() || s.Kind == drain || s.Kind == flushIPVS || s.Kind == flushNftables
+}
+
+// makesUnfit reports whether the director must give its share away, although it could serve.
+func (s Step) makesUnfit() bool {
+	return s.Kind == trackerDegrades || s.Kind == trackerCloses || s.Kind == groupLinkDown
+}
+
+func (s Step) changesAddresses() bool {
+	return s.Kind == finishedAddressChange || s.Kind == undoneAddressChange
 }
 
 func (s Step) movesClients() bool { return s.takesShare() || s.movesAnyClient() }
@@ -232,8 +247,11 @@ func (ep *episode) expect(s Step) expectation {
 		e.mustWarn = e.mustWarn || ep.mustBeReported(f)
 		for _, role := range f.roles() {
 			e.isIsolated[role] = e.isIsolated[role] || f.cutsOff() || f.staysOut()
+			// Under 'saru freeze' a degraded director keeps its share.
+			e.mustGiveWay[role] = f.makesUnfit() && (f.Kind != trackerDegrades || !ep.hasFault(freeze))
 		}
 	}
+	e.isSeamless = len(ep.events) == 1 && s.changesAddresses()
 	if len(ep.faults) == 0 {
 		e.recoveryLimit = recovery
 		e.isQuiet = s.Kind == quiet || s.Kind == reload

@@ -35,6 +35,11 @@ type Config struct {
 	HasOwnNetwork bool
 	// HasPreference, Failback and HasResources apply to mode single.
 	HasPreference, Failback, HasResources bool
+	// HasGroup gives a share in mode single an address on a second interface, and a route. Only
+	// the owner has them, and the clients' address.
+	HasGroup bool
+	// StartsWithSecondVIP makes a change of the addresses remove one, instead of adding it.
+	StartsWithSecondVIP bool
 }
 
 func (c Config) String() string {
@@ -42,7 +47,14 @@ func (c Config) String() string {
 	for _, option := range []struct {
 		isSet bool
 		word  string
-	}{{c.HasOwnNetwork, "own-network"}, {c.HasPreference, "prefer"}, {c.Failback, "failback"}, {c.HasResources, "resources"}} {
+	}{
+		{c.HasOwnNetwork, "own-network"},
+		{c.HasPreference, "prefer"},
+		{c.Failback, "failback"},
+		{c.HasResources, "resources"},
+		{c.HasGroup, "group"},
+		{c.StartsWithSecondVIP, "two-addresses"},
+	} {
 		if option.isSet {
 			words = append(words, option.word)
 		}
@@ -132,14 +144,7 @@ func NewPlan(variant Variant, seed uint64) Plan {
 			p.Steps = append(p.Steps, chooseEpisode(r, p.Config)...)
 		}
 	}
-	for i := range p.Steps {
-		s := &p.Steps[i]
-		// Most steps end as soon as all is as it should be. Some go on beyond every deadline.
-		s.Watch = choose(r, 3*time.Second, 3*time.Second, 3*time.Second, 3*time.Second, 6*time.Second, 14*time.Second)
-		if !s.IsRepair {
-			s.Watch = max(s.Watch, s.Kind.info().minWatch)
-		}
-	}
+	p.Steps = chooseWatchTimes(r, p.Steps)
 	// Directors remember what gossip has told them. So only a cluster in which all have started
 	// since shows whether the master can forward without it. In a guest that would take minutes.
 	if variant == Native && p.Config.Mode == "forward" && r.IntN(2) == 0 {
@@ -148,7 +153,36 @@ func NewPlan(variant Variant, seed uint64) Plan {
 		p.Steps = append(p.Steps, Step{Kind: blockGossip, Target: blocked, Watch: watch},
 			Step{Kind: restartAll, Watch: healthLimit + holdTime}, Step{Kind: blockGossip, Target: blocked, IsRepair: true, Watch: watch})
 	}
+	p.Config.HasGroup, p.Config.StartsWithSecondVIP = isSingle(p.Config) && r.IntN(3) > 0, r.IntN(2) == 0
+	p.Steps = append(p.Steps, chooseWatchTimes(r, chooseLastEpisode(r, p.Config))...)
 	return p
+}
+
+func chooseWatchTimes(r *rand.Rand, steps []Step) []Step {
+	for i := range steps {
+		s := &steps[i]
+		// Most steps end as soon as all is as it should be. Some go on beyond every deadline.
+		s.Watch = choose(r, 3*time.Second, 3*time.Second, 3*time.Second, 3*time.Second, 6*time.Second, 14*time.Second)
+		if !s.IsRepair {
+			s.Watch = max(s.Watch, s.Kind.info().minWatch)
+		}
+	}
+	return steps
+}
+
+// chooseLastEpisode returns an episode that begins with a failing tracker, a group's lost
+// interface or a change of the addresses. Most have any other event beside that.
+func chooseLastEpisode(r *rand.Rand, c Config) []Step {
+	kinds := []Kind{trackerDegrades, trackerCloses, finishedAddressChange, finishedAddressChange, undoneAddressChange}
+	if c.HasGroup {
+		kinds = append(kinds, groupLinkDown, groupLinkDown)
+	}
+	// Role 0 is the owner in mode single.
+	steps := []Step{{Kind: choose(r, kinds...), Target: choose(r, 0, 0, 1, 2)}}
+	if r.IntN(3) > 0 {
+		steps = append(steps, chooseEventBeside(r, c, steps[0]))
+	}
+	return appendRepairs(r, steps)
 }
 
 func choose[T any](r *rand.Rand, options ...T) T { return options[r.IntN(len(options))] }
@@ -176,12 +210,21 @@ func chooseEpisode(r *rand.Rand, c Config) []Step {
 	if followers := likelyFollowers(c, first); len(followers) > 0 && r.IntN(3) > 0 {
 		steps = append(steps, choose(r, followers...))
 	} else if first.Kind.info().hasRepair && (first.Kind == freeze || r.IntN(5) < 2) {
-		second := chooseEvent(r, c)
-		for !canOverlap(first, second) {
-			second = chooseEvent(r, c)
-		}
-		steps = append(steps, second)
+		steps = append(steps, chooseEventBeside(r, c, first))
 	}
+	return appendRepairs(r, steps)
+}
+
+// chooseEventBeside returns an event that may happen before first is repaired.
+func chooseEventBeside(r *rand.Rand, c Config, first Step) Step {
+	for {
+		if second := chooseEvent(r, c); canOverlap(first, second) {
+			return second
+		}
+	}
+}
+
+func appendRepairs(r *rand.Rand, steps []Step) []Step {
 	for _, i := range r.Perm(len(steps)) {
 		if repair := steps[i]; repair.Kind.info().hasRepair {
 			repair.IsRepair = true

@@ -74,7 +74,7 @@ func TestPlanRepairsEveryFaultAndLeavesOneDirectorUntouched(t *testing.T) {
 				clear(touched)
 			}
 		}
-		if len(faults) > 0 || len(p.Steps) < minSteps || len(p.Steps) > minSteps+6 {
+		if len(faults) > 0 || len(p.Steps) < minSteps || len(p.Steps) > minSteps+10 {
 			t.Fatalf("the plan ends with a fault, or has a wrong length:\n%v", p)
 		}
 	})

@@ -187,7 +187,8 @@ func (r *run) performStep(ctx context.Context, step Step, before, e expectation)
 	o := observations{
 		began: began, acted: r.clock(), stepBegan: r.stepBegan, wasUnserved: !before.canServe,
 		directorOf: r.directorOf, serverOf: [numDirectors]int{0, 1, 2},
-		bucketOf: func(f flow) int { return r.findBucket(ctx, f) },
+		bucketOf:                   func(f flow) int { return r.findBucket(ctx, f) },
+		describeMisplacedAddresses: r.site.describeMisplacedAddresses,
 	}
 	if r.plan.Config.Variant == Native {
 		o.serverOf = r.directorOf

@@ -37,6 +37,8 @@ type site struct {
 	servers []*server
 	// resources is nil in a site without resources.
 	resources *resourceLog
+	// hasSecondVIP is set if secondVIP is in the list that all directors last had in common.
+	hasSecondVIP bool
 }
 
 // newSite makes the network and the files, and starts servers and daemons. The caller must close
@@ -55,11 +57,14 @@ func newSite(ctx context.Context, c Config, binDir, dir string) (*site, error) {
 	if c.Forwarding == "nat" {
 		topology.Networks = append(topology.Networks, insideNetwork)
 	}
+	if c.HasGroup {
+		topology.Networks = append(topology.Networks, groupNetwork)
+	}
 	l, err := lab.New(ctx, topology, dir)
 	if err != nil {
 		return nil, err
 	}
-	s := &site{config: c, lab: l}
+	s := &site{config: c, lab: l, hasSecondVIP: c.StartsWithSecondVIP}
 	for _, d := range l.Directors {
 		s.directors = append(s.directors, &director{Node: d.Node, binDir: binDir, daemons: c.daemons(), running: map[string]*lab.Process{}})
 	}
@@ -209,8 +214,8 @@ func (s *site) writeConfigs(ctx context.Context) error {
 	})
 }
 
-// editConfigs adds what 'saru init' has no flag for: the UDP service, the tunnel, and the
-// options of mode single.
+// editConfigs adds what 'saru init' has no flag for: the UDP service, the tunnel, further
+// addresses, trackers, and the options of mode single.
 func (s *site) editConfigs(d *director) error {
 	c := s.config
 	if c.Variant == Guest {
@@ -226,8 +231,11 @@ func (s *site) editConfigs(d *director) error {
 			return err
 		}
 	}
-	if !isSingle(c) {
-		return nil
+	err := d.editFile("saru.toml", func(text string) string {
+		return s.setAddresses(text, s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
+	})
+	if err != nil || !isSingle(c) {
+		return err
 	}
 	var notify string
 	if c.HasResources {
@@ -245,6 +253,11 @@ func (s *site) editConfigs(d *director) error {
 		}
 		return text + notify
 	})
+}
+
+// trackerSection returns a tracker that fails while configDir has a file with the kind's name.
+func trackerSection(k Kind, effect string) string {
+	return fmt.Sprintf("\n[[track]]\nname = %q\nfile = %q\neffect = %q\n", k, filepath.Join(configDir, string(k)), effect)
 }
 
 // setKey sets a key in a section of a TOML text. No other section may have that key.

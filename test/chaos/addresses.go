@@ -1,0 +1,120 @@
+package chaos
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/test/lab"
+)
+
+var (
+	// secondVIP is the address that reloads add and remove. The clients' flows do not use it.
+	secondVIP = netip.MustParseAddr("10.9.0.101")
+
+	// groupNetwork is the second LAN of a share over two interfaces. The owner has groupVIP there,
+	// and a route to groupRouteTarget.
+	groupNetwork     = lab.Network{Interface: "eth3", Subnet: netip.MustParsePrefix("10.9.3.0/24")}
+	groupVIP         = netip.MustParseAddr("10.9.3.1")
+	groupRouteTarget = netip.MustParseAddr("10.9.77.1")
+)
+
+// setAddresses returns a saru.toml whose share has secondVIP, or lacks it.
+func (s *site) setAddresses(text string, hasSecondVIP bool) string {
+	addrs := []string{s.lab.Topology.VIP.String()}
+	if hasSecondVIP {
+		addrs = append(addrs, secondVIP.String())
+	}
+	if s.config.HasGroup {
+		addrs = append(addrs, fmt.Sprintf("%v/24 dev %s", groupVIP, groupNetwork.Interface))
+		text = setKey(text, "share", "local", "'owner'")
+		text = setKey(text, "share", "routes", fmt.Sprintf("['%v via 10.9.3.200 src %v']", groupRouteTarget, groupVIP))
+	}
+	return setKey(text, "share", "addresses", "['"+strings.Join(addrs, "', '")+"']")
+}
+
+// reloadAddresses edits a director's list of addresses, and reloads its saru if it has one. The
+// edit outlasts the repair of another step that has edited the file.
+func (s *site) reloadAddresses(d *director, hasSecondVIP bool) error {
+	const name = "saru.toml"
+	text, err := os.ReadFile(d.filePath(name))
+	if err != nil {
+		return err
+	}
+	if original, isEdited := d.originals[name]; isEdited {
+		d.originals[name] = s.setAddresses(original, hasSecondVIP)
+	}
+	err = os.WriteFile(d.filePath(name), []byte(s.setAddresses(string(text), hasSecondVIP)), 0o600)
+	// A saru that hangs gets the signal when it resumes.
+	for _, p := range []*lab.Process{d.process("saru"), d.hung} {
+		if p != nil {
+			err = errors.Join(err, unix.Kill(p.Pid(), unix.SIGHUP))
+		}
+	}
+	return err
+}
+
+// finishAddressChange reloads all directors with the list that one of them has already.
+func (s *site) finishAddressChange() (err error) {
+	s.hasSecondVIP = !s.hasSecondVIP
+	for _, d := range s.directors {
+		err = errors.Join(err, s.reloadAddresses(d, s.hasSecondVIP))
+	}
+	return err
+}
+
+// describeMisplacedAddresses returns "" if a healthy cluster has its addresses and routes on the
+// right directors, and on no others. latest shows who owns the share.
+func (s *site) describeMisplacedAddresses(latest sample) string {
+	for i, d := range s.directors {
+		isOwner := latest.buckets[i].count() == numBuckets
+		isVIPLocal, hasGroup := isOwner || !s.config.HasGroup, isOwner && s.config.HasGroup
+		want := map[netip.Addr]bool{s.lab.Topology.VIP: isVIPLocal, secondVIP: isVIPLocal && s.hasSecondVIP, groupVIP: hasGroup}
+		err := d.Do(func() error {
+			addrs, err := netlink.AddrList(nil, unix.AF_INET)
+			if err != nil {
+				return err
+			}
+			for vip, isWanted := range want {
+				if has := slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return a.IP.Equal(vip.AsSlice()) }); has != isWanted {
+					return fmt.Errorf("has %v: %v", vip, has)
+				}
+			}
+			// Without a route the call fails.
+			routes, _ := netlink.RouteGet(groupRouteTarget.AsSlice())
+			if has := len(routes) > 0 && routes[0].Src.Equal(groupVIP.AsSlice()); has != hasGroup {
+				return fmt.Errorf("has the owner's route: %v", has)
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Sprintf("%s %v", d, err)
+		}
+	}
+	// IPVS has no service on secondVIP, so only the directors' own servers answer there.
+	if s.hasSecondVIP && s.config.Variant == Native {
+		if err := s.lab.Clients[0].Do(connectToSecondVIP); err != nil {
+			return err.Error()
+		}
+	}
+	return ""
+}
+
+// connectToSecondVIP makes enough connections to meet every director that serves.
+func connectToSecondVIP() error {
+	for range 4 * numDirectors {
+		conn, err := net.DialTimeout("tcp4", netip.AddrPortFrom(secondVIP, servicePort).String(), attemptTimeout)
+		if err != nil {
+			return err
+		}
+		conn.Close()
+	}
+	return nil
+}
