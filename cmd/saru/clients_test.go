@@ -85,7 +85,10 @@ func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 			l.awaitClientsStatus("all name it", bad.name, isFailing)
 			out, err := l.nodes[0].saru("status")
 			l.must(err)
-			if want := "not served: 33 % of the clients get nothing through d2"; !strings.Contains(out, want) {
+			// The most senior director has 86 buckets, and the others 85.
+			st, err := bad.status()
+			l.must(err)
+			if want := fmt.Sprintf("not served: %.0f %% of the clients get nothing through d2", float64(st.Share.OpenBuckets)*100/256); !strings.Contains(out, want) {
 				t.Errorf("%q is not in\n%s", want, out)
 			}
 			for _, n := range []*node{l.nodes[0], l.nodes[2]} {
