@@ -114,7 +114,8 @@ func compare(t *testing.T, sc scenario, steps ...step) {
 	if *keepalivedTwice {
 		candidate = keepalived{"second-"}
 	}
-	sites := [2]*site{newSite(t, &sc, keepalived{"first-"}), newSite(t, &sc, candidate)}
+	labs := newLabs(t)
+	sites := [2]*site{newSite(t, labs[0], &sc, keepalived{"first-"}), newSite(t, labs[1], &sc, candidate)}
 	var owners observation
 	for i, step := range steps {
 		t.Logf("step %d: %v", i+1, step)

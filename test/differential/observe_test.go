@@ -4,13 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -20,8 +19,11 @@ import (
 )
 
 const (
-	callTimeout = time.Second
-	nobody      = "nobody"
+	// connectTimeout ends a call before the kernel repeats its SYN, so one lost packet shows.
+	connectTimeout = 900 * time.Millisecond
+	// answerTimeout is long, because the answer comes from this process, which may be starved.
+	answerTimeout = 10 * time.Second
+	nobody        = "nobody"
 )
 
 // An observation is what can be seen of a site from outside its daemons, as sorted sentences.
@@ -71,26 +73,44 @@ func (s *site) observe() observation {
 
 // call returns the name of the node that answers a new connection.
 func call(address string) string {
-	dialer := net.Dialer{Timeout: callTimeout, Control: resetOnClose}
-	conn, err := dialer.Dial("tcp", net.JoinHostPort(address, answerPort))
+	fd, err := connect(netip.MustParseAddr(address))
 	if err != nil {
 		return nobody
 	}
+	conn := os.NewFile(uintptr(fd), address)
 	defer conn.Close()
 	name := make([]byte, len("d1"))
-	err = conn.SetDeadline(time.Now().Add(callTimeout))
+	err = conn.SetDeadline(time.Now().Add(answerTimeout))
 	if _, readErr := io.ReadFull(conn, name); err != nil || readErr != nil {
 		return nobody
 	}
 	return string(name)
 }
 
-// resetOnClose keeps a connection from outliving a power cut, also if Dial itself closes it.
-func resetOnClose(_, _ string, raw syscall.RawConn) (err error) {
-	controlErr := raw.Control(func(fd uintptr) {
-		err = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
-	})
-	return errors.Join(controlErr, err)
+// connect lets the kernel say whether a connection was made in time. net.Dialer also reports a
+// timeout when only this process was late, and each such call would begin the steady time anew.
+func connect(to netip.Addr) (fd int, err error) {
+	family, peer := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.As16(), Port: answerPort})
+	if to.Is4() {
+		family, peer = unix.AF_INET, &unix.SockaddrInet4{Addr: to.As4(), Port: answerPort}
+	}
+	if fd, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0); err != nil {
+		return -1, err
+	}
+	// A reset at the close keeps the connection from outliving a power cut.
+	if err = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}); err == nil {
+		err = unix.Connect(fd, peer)
+	}
+	for deadline := time.Now().Add(connectTimeout); errors.Is(err, unix.EINPROGRESS) || errors.Is(err, unix.EINTR); {
+		_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, int(max(0, time.Until(deadline).Milliseconds())))
+	}
+	if err == nil {
+		_, err = unix.Getpeername(fd)
+	}
+	if err != nil {
+		return -1, errors.Join(err, unix.Close(fd))
+	}
+	return fd, nil
 }
 
 // listNetwork describes all addresses, routes and rules. It leaves out their protocol, by

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 const (
 	// siteDir has the scripts and their files. Each director has its own, until a power cut.
 	siteDir    = "/run/site"
-	answerPort = "8080"
+	answerPort = 8080
 )
 
 // scripts are the programs that the cases' files name. The role scripts replace their file
@@ -54,20 +55,56 @@ type director struct {
 	stopServer func()
 }
 
-func newSite(t *testing.T, sc *scenario, p product) *site {
-	l, err := lab.New(t.Context(), lab.Topology{
-		Directors: 2, Clients: 1, RealServers: 1, IPv6: true,
-		// The lab puts this address on r1, so no case may use it.
-		VIP:      netip.MustParseAddr("10.9.0.250"),
-		Networks: []lab.Network{{Interface: "eth1", Subnet: netip.MustParsePrefix("10.9.1.0/24"), HasRealServers: true}},
-	}, t.TempDir())
-	must(t, err)
+// newLabs builds the networks of both sites. Building and removing them mostly waits for the
+// kernel, for seconds on a loaded machine, so those waits run side by side.
+func newLabs(t *testing.T) (labs [2]*lab.Lab) {
+	var errs [2]error
+	var wg sync.WaitGroup
+	for i := range labs {
+		dir := t.TempDir()
+		wg.Go(func() {
+			labs[i], errs[i] = lab.New(t.Context(), lab.Topology{
+				Directors: 2, Clients: 1, RealServers: 1, IPv6: true,
+				// The lab puts this address on r1, so no case may use it.
+				VIP:      netip.MustParseAddr("10.9.0.250"),
+				Networks: []lab.Network{{Interface: "eth1", Subnet: netip.MustParsePrefix("10.9.1.0/24"), HasRealServers: true}},
+			}, dir)
+		})
+	}
+	wg.Wait()
+	t.Cleanup(func() {
+		for i, l := range labs {
+			if errs[i] == nil {
+				wg.Go(func() { closeLab(t, l) })
+			}
+		}
+		wg.Wait()
+	})
+	must(t, errors.Join(errs[:]...))
+	return labs
+}
+
+func closeLab(t *testing.T, l *lab.Lab) {
+	nodes := l.Nodes()
+	errs := make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		if n.Running() {
+			wg.Go(func() { errs[i] = n.PowerCut() })
+		}
+	}
+	wg.Wait()
+	if err := errors.Join(append(errs, l.Close())...); err != nil {
+		t.Error(err)
+	}
+}
+
+func newSite(t *testing.T, l *lab.Lab, sc *scenario, p product) *site {
 	s := &site{t: t, scenario: sc, product: p, lab: l}
 	t.Cleanup(func() {
 		if t.Failed() {
 			s.printLogs()
 		}
-		must(t, l.Close())
 	})
 	// r1 leaves the clients' LAN, so that only a director can carry packets between them.
 	s.run(l.RealServers[0], "ip link set eth0 down; ip address flush dev lo scope global")
@@ -116,7 +153,7 @@ func (s *site) answerWithName(n *lab.Node) (stop func()) {
 	must(s.t, n.Sysctl("net.ipv4.tcp_synack_retries", "1"))
 	var listener net.Listener
 	must(s.t, n.Do(func() (err error) {
-		listener, err = config.Listen(s.t.Context(), "tcp", "[::]:"+answerPort)
+		listener, err = config.Listen(s.t.Context(), "tcp", fmt.Sprint("[::]:", answerPort))
 		return err
 	}))
 	done := make(chan struct{})
@@ -140,7 +177,7 @@ func (s *site) answerWithName(n *lab.Node) (stop func()) {
 func answer(conn *net.TCPConn, name string) {
 	defer conn.Close()
 	_ = conn.SetLinger(0)
-	_ = conn.SetDeadline(time.Now().Add(callTimeout))
+	_ = conn.SetDeadline(time.Now().Add(answerTimeout))
 	_, _ = io.WriteString(conn, name)
 	_, _ = io.Copy(io.Discard, conn)
 }
