@@ -115,9 +115,16 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 }
 
 // SetPeers replaces UDPConfig.Peers, and reports whether it could. It cannot switch between
-// multicast and a list, or to another address family. The sockets stay on their interface.
+// multicast and a list, or to peers that need another address family, interface or source address.
 func (u *UDP) SetPeers(peers []netip.AddrPort) bool {
 	if len(peers) == 0 || u.Group() || peers[0].Addr().Is6() != u.cfg.IsIPv6() {
+		return false
+	}
+	next := u.cfg
+	next.Peers = peers
+	// While the network is down, neither list has a location.
+	before, _ := u.cfg.Locate()
+	if after, _ := next.Locate(); after != before {
 		return false
 	}
 	u.setDestinations(peers)
