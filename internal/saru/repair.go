@@ -40,7 +40,8 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 		all = append(all, requiredKernelObject{Object: o, effectWhileBroken: fault.EffectCloseShare, faultsOnlyIfRepairRefused: true})
 	}
 	for _, l := range rs.openedLANs() {
-		add(&watchedInterface{l.Device(), l, rs.share.revalidateSettings, rs.restartRequests}, fault.EffectCloseShare)
+		isFurther := slices.Contains(s.FurtherInterfaces(), l.Device())
+		add(&watchedInterface{l.Device(), l, isFurther, rs.share.revalidateSettings, rs.restartRequests}, fault.EffectCloseShare)
 		add(l, fault.EffectDegrade)
 	}
 	if s.OnlyElects() && s.Interface != "" {

@@ -26,8 +26,10 @@ import (
 // share restarts as soon as the addresses are back. It also restarts when the MAC changes,
 // since frames and rules contain it.
 type watchedInterface struct {
-	device             string
-	lan                *lan.LAN
+	device string
+	lan    *lan.LAN
+	// isOptional is set for a further interface. The share needs it only while it has addresses.
+	isOptional         bool
 	revalidateSettings func() (*settings.Share, error)
 	// restartRequests is buffered. An error that is sent to it makes the share restart.
 	restartRequests chan<- error
@@ -39,11 +41,23 @@ func (l *watchedInterface) Wanted() desired.State { return desired.State{l.Strin
 
 func (l *watchedInterface) Found() (desired.State, error) {
 	state, err := l.lan.Link()
+	if l.isUnused() && !l.needsRestart(state) {
+		state = lan.LinkUp
+	}
 	return desired.State{l.String(): state}, err
 }
 
+// isUnused reports whether a reload has taken the last address from a further interface.
+func (l *watchedInterface) isUnused() bool { return l.isOptional && len(l.lan.VIPs()) == 0 }
+
+// needsRestart reports whether a restart of the share ends that state of the link. The filter has
+// hooks on an unused interface too, and only a restart lets it do without them.
+func (l *watchedInterface) needsRestart(state string) bool {
+	return state == lan.LinkReplaced || state == lan.LinkNewMAC || state == lan.LinkGone && l.isUnused()
+}
+
 func (l *watchedInterface) Restore() error {
-	if state, err := l.lan.Link(); err != nil || state != lan.LinkReplaced && state != lan.LinkNewMAC {
+	if state, err := l.lan.Link(); err != nil || !l.needsRestart(state) {
 		return err
 	}
 	if _, err := l.revalidateSettings(); err != nil {

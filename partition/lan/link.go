@@ -18,6 +18,9 @@ import (
 // LinkUp is the state of a working interface.
 const LinkUp = "up"
 
+// LinkGone is the state of an interface that was deleted or renamed since Open.
+const LinkGone = "gone"
+
 // LinkReplaced is the state of an interface that was deleted and recreated since Open.
 // The old sockets are useless, so the LAN has to be opened again.
 const LinkReplaced = "deleted and made again"
@@ -26,8 +29,8 @@ const LinkReplaced = "deleted and made again"
 // bridges change theirs with their ports. The LAN has to be opened again.
 const LinkNewMAC = "using a new MAC"
 
-// Link returns the interface's state: LinkUp, LinkReplaced, LinkNewMAC, or a description of
-// what is wrong. After an error the state is unknown. Link opens no file descriptor, so it
+// Link returns the interface's state: LinkUp, LinkGone, LinkReplaced, LinkNewMAC, or a description
+// of what is wrong. After an error the state is unknown. Link opens no file descriptor, so it
 // works when the process has none left.
 func (l *LAN) Link() (status string, err error) {
 	raw, err := l.arpSocket.SyscallConn()
@@ -42,7 +45,7 @@ func (l *LAN) Link() (status string, err error) {
 	}
 	link, err := l.netlinkHandle.LinkByIndex(l.ifindex)
 	if err != nil {
-		return "gone", ignoreLinkNotFound(err)
+		return LinkGone, ignoreLinkNotFound(err)
 	}
 	switch master, err := bridgeOrBondOf(l.netlinkHandle, link); {
 	case err != nil:
@@ -163,7 +166,7 @@ func linkStateOfSocket(fd int, device string) (string, error) {
 	}
 	err = unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, ifr)
 	if errors.Is(err, unix.ENODEV) {
-		return "gone", nil
+		return LinkGone, nil
 	}
 	if err != nil {
 		return "", err
@@ -179,7 +182,7 @@ func linkStateOfSocket(fd int, device string) (string, error) {
 	err = unix.IoctlIfreq(fd, unix.SIOCGIFFLAGS, ifr)
 	switch flags := ifr.Uint16(); {
 	case errors.Is(err, unix.ENODEV):
-		return "gone", nil
+		return LinkGone, nil
 	case err != nil:
 		return "", err
 	case flags&unix.IFF_UP == 0:
