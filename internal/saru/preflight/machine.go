@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -49,7 +50,7 @@ func RecordMissingPrerequisites(s *settings.Share) error {
 	}
 	found := []error{requireIPVS(s), requireInterfaceUp("lo")}
 	for _, p := range addressesByLAN(s) {
-		found = append(found, requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress(s), p.requireNotHiddenByVRF(s))
+		found = append(found, p.listObstacles(s)...)
 	}
 	for _, err := range found {
 		if err := s.RecordIfMissingPrerequisite(err); err != nil {
@@ -57,6 +58,22 @@ func RecordMissingPrerequisites(s *settings.Share) error {
 		}
 	}
 	return nil
+}
+
+// CheckAddresses returns the first reason why the machine cannot have the addresses of s now. It
+// applies the checks of a start to the addresses of a reload.
+func CheckAddresses(s *settings.Share) error {
+	for _, p := range addressesByLAN(s) {
+		if err := cmp.Or(p.listObstacles(s)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// listObstacles returns the result of each check of the LAN, which is nil if it has passed.
+func (p *lanAddresses) listObstacles(s *settings.Share) []error {
+	return []error{requireInterfaceUp(p.device), p.requireIPv6(), p.requireNotMachinesOwnAddress(s), p.requireNotHiddenByVRF(s)}
 }
 
 // requireInterfaceUp returns an error if an interface exists and is down. A carrier is not
