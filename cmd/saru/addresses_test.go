@@ -5,11 +5,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"saru/internal/saru/verdict"
 	"saru/test/need"
 	"saru/test/released"
 )
@@ -101,6 +103,10 @@ func (l *lab) checkUndisturbed() (openBuckets string) {
 	return openBuckets
 }
 
+func isNotAboutAddresses(p verdict.Problem) bool {
+	return !strings.Contains(p.Cause, "share.addresses")
+}
+
 // The new list has the share's first IPv6 address and a network, and so changes the filter most.
 func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 	need.Target(t, "test-modes")
@@ -131,6 +137,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 			defer l.startTraffic()()
 			time.Sleep(pace.lease)
 			since, buckets := time.Now(), l.checkUndisturbed()
+			checkConnections := l.holdConnections(l.host, vip4)
 
 			l.reloadAddresses(d1, more)
 			d1.awaitStatusText("10.9.0.101")
@@ -140,10 +147,11 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 				time.Sleep(8 * time.Second)
 			}
 			for _, n := range l.nodes {
-				if st, err := n.status(); err != nil || len(st.Verdict.Problems) != 1 {
+				if st, err := n.status(); err != nil || slices.ContainsFunc(st.Verdict.Problems, isNotAboutAddresses) {
 					t.Errorf("%s has more than the difference to report: %+v, %v, %v", n.name, st.Verdict, st.ProbeCountByOutcome, err)
 				}
 			}
+			checkConnections()
 			l.reloadAddresses(d2, more)
 			l.awaitAnswers(serving, "10.9.0.101", vip6, "10.9.0.130", vip4)
 			l.awaitHealthEverywhere(0, "")
@@ -153,6 +161,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 			l.reloadAddresses(d1, addressesThatStay)
 			d1.awaitNoTrace("10.9.0.101", vip6, "10.9.0.128")
 			l.awaitHealthEverywhere(0, "")
+			checkConnections()
 			l.checkSeamless("four reloads", since)
 			l.checkNoDuplicates()
 			if now := l.checkUndisturbed(); now != buckets {
@@ -222,7 +231,7 @@ func TestAddressesThatCannotBeAppliedAreReportedUntilUndone(t *testing.T) {
 	d1.start()
 	l.awaitAnswers(1, vip4)
 	d1.exec("sysctl", "-w", "net.ipv6.conf.lo.disable_ipv6=1")
-	for list, cause := range map[string]string{`[]`: "restart saru to apply the change", `["` + vip6 + `", "10.9.0.101"]`: "is IPv6 switched off"} {
+	for list, cause := range map[string]string{`[]`: "restart saru to apply the change", `["` + vip6 + `", "10.9.0.101"]`: "IPv6 is switched off on lo"} {
 		l.reloadAddresses(d1, list)
 		d1.awaitWarning(cause)
 		l.checkServedBy(d1, vip4)

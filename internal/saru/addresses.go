@@ -7,11 +7,14 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"saru/internal/prefix"
 	"saru/internal/printable"
+	"saru/internal/saru/addrlist"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 )
@@ -33,6 +36,8 @@ type addressChanges struct {
 	// isIncomplete is set while the kernel may have a mixture of two lists of addresses.
 	isIncomplete bool
 
+	// givesWay is set while this director leaves the share to one with other addresses.
+	givesWay atomic.Bool
 	// fetchRequests gets a value when another director's list is needed, and is not known.
 	fetchRequests chan struct{}
 	mu            sync.Mutex
@@ -57,23 +62,25 @@ func (rs *runningShare) loadVIPs() []netip.Prefix { return rs.loadCurrentSetting
 // while that is not possible.
 func (rs *runningShare) applyReloadedAddresses(ctx context.Context) error {
 	var next *settings.Share
+	var reloadedAt time.Time
 	var retry <-chan time.Time
 	for reported := ""; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case next = <-rs.addresses.reloaded:
+			reloadedAt = time.Now()
 		case <-retry:
 		}
 		f, retryAfter := rs.tryAddressChange(ctx, next)
 		if retry = nil; retryAfter > 0 {
 			retry = time.After(retryAfter)
 		}
-		if f.Message != reported && ctx.Err() == nil {
+		// The other shares and directors may be about to follow.
+		mayPass := f.IsActive() && retryAfter == addressComparisonInterval && time.Since(reloadedAt) < addrlist.SettleTime
+		if f.Message != reported && !mayPass && ctx.Err() == nil {
 			f.Source, f.Effect, f.Impact = fault.SourceAddresses, fault.EffectWarn, "the reloaded share.addresses is not in force"
-			if reported = f.Message; reported != "" {
-				rs.log.Warn(f.Impact + ": " + f.Text())
-			}
+			reported = f.Message
 			rs.engine.SetFault(ctx, f)
 		}
 	}
@@ -98,6 +105,16 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 			}, addressWaitInterval
 		}
 	}
+	if hasAddedAddresses(current, next) {
+		if err := preflight.CheckAddresses(current.WithAddressesOf(next)); err != nil {
+			return fault.Fault{Message: err.Error()}, addressRetryInterval
+		}
+	}
+	if added := subtractVIPs(next.VIPs, current.VIPs); len(added) > 0 {
+		if f := rs.findOtherShareWith(ctx, added); f.IsActive() {
+			return f, addressComparisonInterval
+		}
+	}
 	switch err := rs.divisionUpdater.ChangeAddresses(ctx, func() error { return rs.changeAddresses(ctx, next) }); {
 	case errors.Is(err, services.ErrDivisionChanging):
 		return fault.Fault{}, addressWaitInterval
@@ -105,6 +122,13 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 		return fault.Fault{Message: err.Error(), Remedy: "remove the cause, or undo the change and reload"}, addressRetryInterval
 	}
 	return fault.Fault{}, 0
+}
+
+// hasAddedAddresses reports whether next has an address on an interface where current lacks it.
+func hasAddedAddresses(current, next *settings.Share) bool {
+	return slices.ContainsFunc(next.Interfaces(), func(device string) bool {
+		return len(subtractVIPs(next.VIPsOn(device), current.VIPsOn(device))) > 0
+	})
 }
 
 // changeAddresses replaces the share's addresses. The filter and then the LANs get the new addresses
@@ -117,6 +141,7 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	added, removed := subtractVIPs(next.VIPs, old.VIPs), subtractVIPs(old.VIPs, next.VIPs)
 	wasIncomplete := rs.addresses.isIncomplete
 	rs.addresses.isIncomplete = true
+	rs.share.recordHeldAddresses(prefix.Union(rs.share.heldAddresses.Load().VIPs, next.VIPs))
 	if len(added) > 0 {
 		if err := rs.loadVIPsIntoFilter(ctx, old, both); err != nil {
 			return err
@@ -146,6 +171,7 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 		}
 	}
 	rs.addresses.isIncomplete = false
+	rs.share.recordHeldAddresses(next.VIPs)
 	return nil
 }
 

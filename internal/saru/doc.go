@@ -35,6 +35,7 @@
 //	   services   reads IPVS, and changes the share's division as it requires
 //	   ownernet   gives the owner its addresses, routes and rules, with share.local = "owner"
 //	   ifcheck    finds a virtual address that belongs to another interface
+//	   addrlist   compares this director's addresses with those of the others; no I/O
 //	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes
 //	   track      runs the trackers, once for all shares

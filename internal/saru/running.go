@@ -96,6 +96,7 @@ func newRunningShare(sh *share) *runningShare {
 		reports: reportExchange{fetching: map[string]bool{}}, addresses: addressChanges{reloaded: make(chan *settings.Share, 1), fetchRequests: make(chan struct{}, 1)},
 	}
 	rs.currentSettings.Store(rs.startSettings)
+	sh.recordHeldAddresses(rs.startSettings.VIPs)
 	rs.ownerNetwork = rs.newOwnerNetworkKeeper()
 	return rs
 }

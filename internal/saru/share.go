@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/control"
+	"saru/internal/saru/addrlist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/saru/verdict"
@@ -38,6 +39,9 @@ type share struct {
 	// startSettings holds the settings as of the share's last start or restart. A reload changes
 	// only their addresses, routes and rules, once these are in force.
 	startSettings atomic.Pointer[settings.Share]
+	// heldAddresses covers all addresses that the share may have in the kernel, also in the middle
+	// of a change. It is nil until the share has run.
+	heldAddresses atomic.Pointer[addrlist.List]
 	// reloadRequests holds the latest reload that the share has not handled yet.
 	reloadRequests chan reloadRequest
 	// reloadError is the reason why the last reload was refused, or nil.

@@ -104,7 +104,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	}
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
-	add("other directors' addresses", rs.fetchOtherDirectorsAddresses)
+	add("other directors' addresses", rs.compareAddresses)
 	add("announcements", rs.announceVIPs)
 	add("address conflicts", func(ctx context.Context) error { return rs.lanWatcher.WatchAddressConflicts(ctx, rs.askForVIPs) })
 	for _, device := range s.Interfaces() {

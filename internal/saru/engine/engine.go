@@ -127,8 +127,9 @@ type Engine struct {
 	// rejoins.
 	isClosedForPlanChange bool
 	// wasSyncdPolled is true once syncd's state has been reported.
-	wasSyncdPolled bool
-	firstJoin      firstJoinHold
+	wasSyncdPolled    bool
+	firstJoin         firstJoinHold
+	addressComparison addressComparison
 
 	// These fields are used to send and receive heartbeats and acks.
 

@@ -63,6 +63,11 @@ func (e *Engine) logFault(previous, f fault.Fault) {
 			e.log.Warn("cannot restore kernel state", "fault", text)
 			note(eventlog.KindKernelState, "cannot restore kernel state: "+text)
 		}
+	case f.Source == fault.SourceAddresses:
+		if f.IsActive() && !f.IsHiddenFromStatus && text != previous.Text() {
+			e.log.Warn(f.Impact + ": " + text)
+			note(eventlog.KindSettings, f.Impact+": "+text)
+		}
 	case eventKindByDaemonSource[f.Source] != "":
 		if f.IsWarning() && text != previous.Text() {
 			e.log.Warn(text)

@@ -46,6 +46,9 @@ func (e *Engine) endFirstJoinHoldIfDue(now time.Duration) {
 // before syncd was polled once.
 func (e *Engine) updateJoinGate(now time.Duration) {
 	rule := e.faults.Fitness().JoinRule
+	if e.addressComparison.awaitedDirector != "" {
+		rule = max(rule, fault.JoinIfAlone)
+	}
 	if e.firstJoin.isOn || !e.wasSyncdPolled {
 		rule = fault.JoinNever
 	}

@@ -31,7 +31,7 @@ func (e *Engine) Status(ctx context.Context, st *api.Status) (*StateReport, erro
 		e.fillCounters(st, &snap)
 		fit := e.faults.Fitness()
 		if snap.State == membership.Joining {
-			snap.Why = cmp.Or(e.firstJoinHoldReason(), fit.JoinDelayReason, e.pendingTrackerReason(), snap.Why)
+			snap.Why = cmp.Or(e.firstJoinHoldReason(), fit.JoinDelayReason, e.pendingTrackerReason(), e.addressComparison.holdReason(), snap.Why)
 			snap.Members[0].Why = snap.Why
 		}
 		if snap.Why == selfDegradedReason {

@@ -89,6 +89,7 @@ func (e *Engine) takeTurn() {
 	e.drainSockets()
 	e.runTimers()
 	e.endFirstJoinHoldIfDue(e.now())
+	e.holdJoinForAddressComparison(e.now())
 	e.publishCoreChanges()
 }
 

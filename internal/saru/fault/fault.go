@@ -73,7 +73,7 @@ const (
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
 	SourceLANSplit                             // The clients' LAN is split between the directors.
 	SourceForwarding                           // The master does not forward this director's packets.
-	SourceAddresses                            // A reloaded share.addresses is not in force yet.
+	SourceAddresses                            // A reloaded share.addresses is not in force yet, or lacks others' addresses.
 	SourceGossip                               // A member's heartbeats arrive, and its gossip does not.
 	SourcePing                                 // A ping node does not reply.
 	SourceKernelState                          // Kernel state that the share needs cannot be restored.
