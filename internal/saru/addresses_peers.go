@@ -146,7 +146,7 @@ func (rs *runningShare) compareAddressesOnce(ctx context.Context, listIDByDirect
 	c.mu.Lock()
 	c.reportByDirector = reports
 	c.mu.Unlock()
-	f := addrlist.Compare(rs.describeOwnAddresses(rs.loadCurrentSettings()).List, directors, differsFor)
+	f := addrlist.Compare(rs.startSettings.NodeName, rs.describeOwnAddresses(rs.loadCurrentSettings()).List, directors, differsFor)
 	c.givesWay.Store(f.JoinRule != fault.JoinAlways)
 	rs.engine.SetAddressComparison(ctx, compared, f)
 }

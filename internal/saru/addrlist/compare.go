@@ -56,30 +56,30 @@ func (d *Director) FindInOtherShare(name string, vips []netip.Prefix) (text stri
 
 // Compare returns the fault of a director that has the list own, and has differed from the others
 // for the time differsFor. The director gives way if the fault has a JoinRule.
-func Compare(own List, others map[string]Director, differsFor time.Duration) fault.Fault {
-	f := findReasonToGiveWay(own, others)
+func Compare(ownName string, own List, others map[string]Director, differsFor time.Duration) fault.Fault {
+	f := findReasonToGiveWay(ownName, own, others)
 	switch {
 	case f.IsActive() && differsFor < SettleTime:
 		f = fault.Fault{Message: f.Message, JoinRule: f.JoinRule, IsHiddenFromStatus: true}
 	case !f.IsActive() && differsFor >= SettleTime:
-		f = findMissingAddresses(own, others, differsFor)
+		f = findMissingAddresses(ownName, own, others, differsFor)
 	}
 	f.Source, f.Subject = fault.SourceAddresses, "other directors"
 	return f
 }
 
 // findReasonToGiveWay returns a fault if this director must not serve beside one of the others.
-func findReasonToGiveWay(own List, others map[string]Director) fault.Fault {
+func findReasonToGiveWay(ownName string, own List, others map[string]Director) fault.Fault {
 	f := fault.Fault{Effect: fault.EffectDegrade, DegradeKind: fault.DegradeAsOutage, JoinRule: fault.JoinIfAlone}
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		d := others[name]
 		if text, since := d.FindInOtherShare(name, own.VIPs); text != "" && since.Before(own.Since) {
-			f.Impact, f.Message, f.Remedy = "it leaves the share to the others", text, "give "+name+" the same shares, and reload it"
+			f.Impact, f.Message, f.Remedy = ownName+" leaves the share to the others", text, "give "+name+" the same shares, and reload it"
 			return f
 		}
 		// A director that gives way has no clients, and must not keep out one that restarts.
 		if !d.GivesWay && d.Since.Before(own.Since) && !findOverlap(own.VIPs, d.VIPs).IsValid() {
-			f.Impact, f.Message = "it leaves the share to the others", "its share.addresses has none of the addresses of "+name
+			f.Impact, f.Message = ownName+" leaves the share to the others", "its share.addresses has none of the addresses of "+name
 			f.Remedy = "correct the list that is wrong, and reload"
 			return f
 		}
@@ -89,7 +89,7 @@ func findReasonToGiveWay(own List, others map[string]Director) fault.Fault {
 
 // findMissingAddresses returns a fault if another director has addresses that this one lacks. An
 // address of an older list has had clients. One of a newer list is probably being added.
-func findMissingAddresses(own List, others map[string]Director, differsFor time.Duration) fault.Fault {
+func findMissingAddresses(ownName string, own List, others map[string]Director, differsFor time.Duration) fault.Fault {
 	var worst fault.Fault
 	for _, name := range slices.Sorted(maps.Keys(others)) {
 		d := others[name]
@@ -101,11 +101,11 @@ func findMissingAddresses(own List, others map[string]Director, differsFor time.
 		}
 		texts := fault.List(settings.VIPTexts(missing), len(missing))
 		f := fault.Fault{
-			Impact: "clients of " + texts + " would get nothing through it", Message: "its share.addresses lacks " + texts + ", unlike that of " + name,
+			Impact: "clients of " + texts + " would get nothing through " + ownName, Message: "its share.addresses lacks " + texts + ", unlike that of " + name,
 			Remedy: "give all directors the same list, and reload them",
 		}
 		if d.Since.Before(own.Since) || differsFor >= rolloutTime {
-			f.FailsClients, f.Impact = true, "clients of "+texts+" get nothing through it"
+			f.FailsClients, f.Impact = true, "clients of "+texts+" get nothing through "+ownName
 			return f
 		}
 		worst = cmp.Or(worst, f)

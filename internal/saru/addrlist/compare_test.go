@@ -40,7 +40,7 @@ func TestCompare(t *testing.T) {
 		"moved from another share here":  {Director{List: listSince(older, a), ListByOtherShare: map[int]List{2: listSince(older, b)}}, time.Minute, true, false, "10.0.0.2 is still in share 2 on d2"},
 		"moved to another share there":   {Director{List: listSince(newer, a), ListByOtherShare: map[int]List{2: listSince(newer, b)}}, time.Minute, false, false, ""},
 	} {
-		f := Compare(own, map[string]Director{"d2": c.other}, c.differsFor)
+		f := Compare("d1", own, map[string]Director{"d2": c.other}, c.differsFor)
 		isShown := f.IsActive() && !f.IsHiddenFromStatus
 		if (f.JoinRule != fault.JoinAlways) != c.givesWay || (f.Effect == fault.EffectDegrade) != (c.givesWay && isShown) ||
 			f.FailsClients != c.failsClients || isShown != (c.shown != "") || !strings.Contains(f.Message, c.shown) {
