@@ -28,7 +28,8 @@ type Fence struct {
 	// assemble returns the program for some addresses.
 	assemble func(vips []netip.Prefix) []byte
 
-	// mu guards vips, and serialises the attaching of programs.
+	// mu guards vips and tcFilter. Even a query of tcFilter rewrites the handle by which it
+	// replaces its program.
 	mu   sync.Mutex
 	vips []netip.Prefix
 }
@@ -94,6 +95,8 @@ func (f *Fence) attachLocked(vips []netip.Prefix) error {
 
 // Intact reports whether the program is in place.
 func (f *Fence) Intact() (bool, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	id, err := f.tcFilter.AttachedProgramID()
 	return id != 0, err
 }
