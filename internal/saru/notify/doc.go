@@ -3,7 +3,8 @@
 // What must hold:
 //
 //   - The protocol never waits for a program. Changes come from the event log.
-//   - At most three programs run for a share, one for each of the workers below.
+//   - At most three programs run for a share, one for each of the workers below, and up to
+//     maxDetachedScripts that notify.detach_after has left running.
 //   - However many changes were skipped, scripts and resources end in the latest role.
 //   - Resources do not start while a living director claims them.
 //   - A stopping director keeps its claim until its resources have stopped, or it gives up.
@@ -12,7 +13,7 @@
 //
 //	changes.go    turns events into changes and a role; pure
 //	notifier.go   follows the event log; a worker passes each change to notify.run
-//	              another passes the role to keepalived's scripts
+//	roles.go      a worker passes the role to keepalived's scripts
 //	resources.go  a worker starts and stops the resources, once no other director claims them
 //	claim.go      announces this director's claim, and waits for the others' to end
 //	status.go     interprets the "status" of a resource; pure

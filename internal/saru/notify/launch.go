@@ -34,8 +34,13 @@ func (n *Notifier) runConfiguredProgram(ctx context.Context, key string, c statu
 // runAndRecordOutcome runs a program, counts the outcome, and returns an error unless the program
 // succeeds. The log omits the configured arguments, which may be secret.
 func (n *Notifier) runAndRecordOutcome(ctx context.Context, c statusChange, args []string, more ...string) error {
-	name := strings.Join(append([]string{program.NameForLog(args[0])}, more...), " ")
 	r, err := n.runProgram(ctx, c, args, more...)
+	return n.recordOutcome(r, err, c, args, more...)
+}
+
+// recordOutcome is the part of runAndRecordOutcome that follows the program's end.
+func (n *Notifier) recordOutcome(r program.Result, err error, c statusChange, args []string, more ...string) error {
+	name := strings.Join(append([]string{program.NameForLog(args[0])}, more...), " ")
 	if r.ExitStatus == 0 {
 		n.countOutcome(outcomeSucceeded)
 		n.log.Info("notify: program succeeded", "program", name, "event", c.eventName)
@@ -75,11 +80,15 @@ func systemdSandboxHint(text string) string {
 
 // runProgram runs a program with the environment that describes the change c.
 func (n *Notifier) runProgram(ctx context.Context, c statusChange, args []string, more ...string) (program.Result, error) {
+	return n.runCommand(n.buildCommand(c, args, more...), ctx)
+}
+
+func (n *Notifier) buildCommand(c statusChange, args []string, more ...string) program.Command {
 	s, config := n.startSettings, n.config()
 	if n.CurrentSettings != nil {
 		s = n.CurrentSettings()
 	}
-	return n.runCommand(program.Command{
+	return program.Command{
 		Args: slices.Concat(args, more), User: config.User, Timeout: config.Timeout, KeepChildren: true,
 		// Starting a program from a slow disk or on a busy processor must not hold up the engine.
 		ThroughShell: true,
@@ -89,7 +98,7 @@ func (n *Notifier) runProgram(ctx context.Context, c statusChange, args []string
 			"SARU_CLUSTER=" + s.ClusterName, "SARU_NODE=" + s.NodeName, "SARU_SHARE=" + strconv.Itoa(s.ID),
 			"SARU_INTERFACE=" + s.Interface, "SARU_ADDRESSES=" + strings.Join(settings.VIPTexts(s.VIPs), " "),
 		},
-	}, ctx)
+	}
 }
 
 func (n *Notifier) countOutcome(outcome string) {

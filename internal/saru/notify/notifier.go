@@ -4,8 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -208,29 +206,3 @@ func (n *Notifier) runChangeProgram(ctx context.Context) {
 		n.runConfiguredProgram(ctx, "run", c)
 	}
 }
-
-// runRoleScripts calls the script of each new role, then the general one. Its arguments are
-// those of notify_script_exec in keepalived's vrrp_notify.c.
-func (n *Notifier) runRoleScripts(ctx context.Context) {
-	var reported vrrpRole
-	for c := range n.roleScriptQueue {
-		if c.role() == reported {
-			continue
-		}
-		// The old role is over, so the fault of its script no longer matters.
-		n.setFault(reported.configKey(), nil)
-		reported = c.role()
-		done := n.markStarting()
-		n.runConfiguredProgram(ctx, reported.configKey(), c)
-		s := n.latestSettings.Load()
-		kind, priority := "INSTANCE", s.Weight
-		if s.Notify.IsVRRPSyncGroup {
-			kind, priority = "GROUP", 0
-		}
-		n.runConfiguredProgram(ctx, "keepalived", c, kind, s.Notify.VRRPInstanceName, string(reported), strconv.Itoa(priority))
-		done()
-	}
-}
-
-// configKey returns the key of [notify] that names the role's script.
-func (r vrrpRole) configKey() string { return strings.ToLower(string(r)) }

@@ -33,6 +33,9 @@ type NotifySection struct {
 	StopCommand       string          `toml:"stop"`
 	User              string          `toml:"user"`
 	Timeout           config.Duration `toml:"timeout"`
+	VRRPPriority      int             `toml:"priority"`
+	DetachAfter       config.Duration `toml:"detach_after"`
+	SkipsBackupAtStop bool            `toml:"skip_backup_at_stop"`
 }
 
 // Notify is a validated NotifySection.
@@ -45,6 +48,13 @@ type Notify struct {
 	IsVRRPSyncGroup  bool
 	User             string
 	Timeout          time.Duration
+	// VRRPPriority is 0 if the weight stands in for it.
+	VRRPPriority int
+	// DetachAfter is how long a role's script holds up the next. If it is 0, the script is killed
+	// at Timeout instead.
+	DetachAfter time.Duration
+	// SkipsBackupAtStop is set if STOP is the only role that the scripts see once saru stops.
+	SkipsBackupAtStop bool
 }
 
 func (f *File) validateNotify(s *Share) (err error) {
@@ -67,6 +77,13 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 	v = Notify{
 		ProgramByKey: map[string][]string{}, VRRPInstanceName: cmp.Or(n.VRRPInstanceName, fmt.Sprint("VI_", share)), IsVRRPSyncGroup: n.IsVRRPSyncGroup,
 		User: n.User, Timeout: cmp.Or(n.Timeout.Std(), defaultNotifyTimeout),
+		VRRPPriority: n.VRRPPriority, DetachAfter: n.DetachAfter.Std(), SkipsBackupAtStop: n.SkipsBackupAtStop,
+	}
+	if v.VRRPPriority < 0 || v.VRRPPriority > 255 {
+		return v, fmt.Errorf("priority = %d: use 1 to 255, or 0 for cluster.weight", v.VRRPPriority)
+	}
+	if v.DetachAfter < 0 || v.DetachAfter > 10*time.Minute {
+		return v, fmt.Errorf("detach_after = %q: use up to 10m, or 0s to kill a script at its timeout", v.DetachAfter)
 	}
 	if v.Timeout < 100*time.Millisecond || v.Timeout > 10*time.Minute {
 		return v, fmt.Errorf("timeout = %q: use 100ms to 10m", v.Timeout)
