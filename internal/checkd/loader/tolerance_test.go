@@ -29,8 +29,9 @@ func TestWhatTheOldProgramToleratesIsAccepted(t *testing.T) {
 		{clean + "|}", clean, `f:9: this "}" belongs to no block`},
 		{strings.Replace(clean, "2 80 {", "2 80", 1), clean, `f:3: real_server lacks its "{"`},
 		{strings.Replace(clean, "2 80 {", "2 80|{|{", 1), clean, `f:5: this "{" belongs to no block`},
-		{strings.Replace(clean, "{|weight 3|}", "{ weight 3 }", 1), clean, "f:3: this line is read as it is written"},
-		{server + "TCP_CHECK{|}|}|}", one, "f:4: this line is read as it is written"},
+		{strings.Replace(clean, "{|weight 3|}", "{ weight 3 }", 1), clean, ""},
+		{server + "TCP_CHECK{|}|}|}", one, ""},
+		{tcpService + "real_server 10.0.0.2 80{ weight 3 }", server + "weight 3|}|}", `f:1: virtual_server lacks its "}"`},
 		// The second server is inside the first, so its lines go to the first.
 		{server + "real_server 10.0.0.3 80 {|weight 7|}|}", server + "weight 7|}|}", "f:4: real_server is not taken: keepalived ignores it too in real_server"},
 		{"virtual_server 10.0.0.1 81|" + "}|" + one, one, `f:1: virtual_server lacks its "{"`},

@@ -10,8 +10,6 @@ import (
 type word struct {
 	text   string
 	quoted bool
-	// touchesBrace is true if "{" follows without a space. To keepalived that is one word.
-	touchesBrace bool
 }
 
 // nextWord splits the first word off a line that begins with one. It fails if the
@@ -34,7 +32,7 @@ func nextWord(line string) (w word, rest string, ok bool) {
 	}
 	// A brace may follow a word without a space, as in "TCP_CHECK{".
 	if end > 1 && line[end-1] == '{' {
-		return word{text: line[:end-1], touchesBrace: true}, line[end-1:], true
+		return word{text: line[:end-1]}, line[end-1:], true
 	}
 	if line[:end] == "{}" {
 		end = 1
