@@ -20,7 +20,7 @@ var heartbeatSections = []section{
 		namedIf(IfOn, "use_logd", "saru logs to the journal or syslog, whatever logd.cf says"),
 		named("env", "resource scripts get only `PATH`, `LANG` and `TZ`; set other variables in the scripts"),
 		named("deadping", "saru has its own, shorter time for a silent ping node; name only hosts that answer every ping"),
-		named("deadtime", "a silent owner loses its addresses and resources after 0.3 s; if it should have longer, raise `timing.lease`"),
+		namedIf(IfAboveLease, "deadtime", "a silent owner loses its addresses and resources after 0.3 s; if it should have longer, raise `timing.lease`"),
 		named("initdead", "a director that starts alone does not wait this long for the others; if its network comes up late, order saru.service after it"),
 		named("serial", "the directors talk over IP alone; set `cluster.ping`, so that one without a network gives up"),
 		task("stonith stonith_host", "a lease fences a director's packets, but not its resources; use shared storage only if it refuses a second writer"),

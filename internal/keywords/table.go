@@ -65,6 +65,7 @@ const (
 	IfServices      Condition = "if the file has virtual servers"
 	IfOldHTTP       Condition = "unless it is 1.1"
 	IfSyncOptions   Condition = "with `ttl` or `maxlen`"
+	IfAboveLease    Condition = "if above 0.3 s"
 	IfNotNone       Condition = "unless it is `none`"
 	IfNotIPFail     Condition = "unless it starts ipfail, which `cluster.ping` replaces, or ccm"
 )

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"saru/internal/checkd/loader/ldirectord"
 	checks "saru/internal/checkd/settings"
@@ -85,6 +86,7 @@ func (h *haConfigReader) readDirectives(name string, text []byte) {
 		case k.Treatment == keywords.Converted:
 			h.convertDirective(at, directive, args)
 		case k.Condition == keywords.IfNotNone && strings.EqualFold(args[0], "none"):
+		case k.Condition == keywords.IfAboveLease && isWithinLease(args[0]):
 		case k.Condition == keywords.IfOn && isOff(args[0]):
 		case k.Condition == keywords.IfNotIPFail && namesProgram(args, "ipfail"):
 			h.runsIPFail = true
@@ -105,6 +107,15 @@ func (h *haConfigReader) addKeywordNote(at checks.FileLine, name string, k keywo
 	} else {
 		h.Remarkf(at, "%s", k.Note(name))
 	}
+}
+
+// isWithinLease reports whether a time of ha.cf is no longer than saru's takeover.
+func isWithinLease(value string) bool {
+	if !strings.HasSuffix(value, "s") {
+		value += "s"
+	}
+	d, err := time.ParseDuration(value)
+	return err == nil && d <= 300*time.Millisecond
 }
 
 func isOff(value string) bool {

@@ -94,7 +94,7 @@ func (h *haConfigReader) convertResource(g *failoverGroup, resource string) bool
 }
 
 // parseAddrResource parses ADDRESS[/MASK][/INTERFACE[:LABEL]][/BROADCAST]. As in heartbeat's findif,
-// the mask is by default that of the LAN.
+// the mask is by default that of the LAN. Its IPaddr skips repeated slashes.
 func (h *haConfigReader) parseAddrResource(at checks.FileLine, text string) (v virtualAddr, ok bool) {
 	parts := strings.Split(text, "/")
 	a, err := netip.ParseAddr(parts[0])
@@ -103,12 +103,11 @@ func (h *haConfigReader) parseAddrResource(at checks.FileLine, text string) (v v
 	}
 	v = virtualAddr{Addr: a, at: at}
 	var options []string
-	for i, part := range parts[1:] {
+	for i, part := range slices.DeleteFunc(parts[1:], func(part string) bool { return part == "" }) {
 		bits, err := strconv.Atoi(part)
 		dotted, _ := netip.ParseAddr(part)
 		maskBits, maskSize := net.IPMask(dotted.AsSlice()).Size()
 		switch {
-		case part == "":
 		case i == 0 && err == nil && bits > 0 && bits <= a.BitLen():
 			v.prefixLen = bits
 		case i == 0 && maskSize == a.BitLen() && maskBits > 0:

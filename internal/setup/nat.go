@@ -12,7 +12,8 @@ import (
 func serversBehindNAT(services ...health.Service) (all []netip.Addr) {
 	for _, service := range services {
 		for _, s := range service.Servers {
-			if s.Forward == health.NAT && !s.Addr.Addr().IsLoopback() {
+			// A server at the virtual address runs on the director itself.
+			if a := s.Addr.Addr(); s.Forward == health.NAT && !a.IsLoopback() && a != service.ID.Addr.Addr() {
 				all = append(all, s.Addr.Addr())
 			}
 		}

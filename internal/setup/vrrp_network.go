@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/iproute"
 )
@@ -37,6 +39,10 @@ func (c *vrrpConverter) convertNetwork(in *keepalived.Instance, g *failoverGroup
 		if err != nil {
 			c.addTaskf(line.At, "this route is not taken: %v; if it is needed, add it in share.notify.master", err)
 			continue
+		}
+		// ip(8) gives a route without a gateway the scope link, and keepalived does not.
+		if route.Scope == unix.RT_SCOPE_LINK && !slices.Contains(line.Words, "scope") {
+			text += " scope global"
 		}
 		if g.routes = append(g.routes, locatedText{line.At, text}); isTracked && len(route.NextHops) == 1 && route.NextHops[0].Device != "" {
 			watch(route.NextHops[0].Device)
