@@ -72,6 +72,8 @@ type roleScript struct {
 	// instance names the instance, or the sync group if isSyncGroup is set.
 	instance    string
 	isSyncGroup bool
+	// priority is the instance's, or 0 for a sync group.
+	priority int
 }
 
 // A singleOwnerNeed is a part of the old configuration that works only in mode single.

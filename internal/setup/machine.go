@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 
 	"saru/internal/checkd/loader"
 	checks "saru/internal/checkd/settings"
@@ -27,6 +28,9 @@ type Machine struct {
 	// lookUpUser returns an error unless "user" or "user:group" exists, or the name is "".
 	lookUpUser     func(name string) error
 	runsKeepalived bool
+	// needsInterpreterLine reports whether keepalived cannot run a script without "#!" here.
+	needsInterpreterLine func() bool
+	isShBash             bool
 }
 
 // An interfaceAddr is an address of this machine on an interface other than loopback.
@@ -59,7 +63,7 @@ func InspectMachine() (*Machine, error) {
 		}
 		return programs[name]
 	}
-	m.runsKeepalived = isKeepalivedRunning()
+	m.runsKeepalived, m.needsInterpreterLine, m.isShBash = isKeepalivedRunning(), sync.OnceValue(needsInterpreterLine), isShBash()
 	for _, ifi := range interfaces {
 		if len(ifi.HardwareAddr) == 0 {
 			m.interfacesWithoutMAC = append(m.interfacesWithoutMAC, ifi.Name)

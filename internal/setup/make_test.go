@@ -50,9 +50,10 @@ func newMachine(d fakeDisk) *Machine {
 		hasInterface:  func(name string) bool { return strings.HasPrefix(name, "eth") },
 		findProgram: func(name string) programFile {
 			text, isScript := d[name]
-			isBinary := strings.HasPrefix(name, "/bin/") || name == "pidof"
+			isBinary := strings.HasPrefix(name, "/bin/") && !strings.HasSuffix(name, "\r") || name == "pidof"
 			return programFile{path: name, isExecutable: isScript || isBinary, isOpenToOthers: strings.HasPrefix(name, "/home/"), isBinary: isBinary, text: text}
 		},
+		needsInterpreterLine: func() bool { return false },
 		lookUpUser: func(name string) error {
 			if name != "" && name != "nobody" {
 				return fmt.Errorf("user %q is not in /etc/passwd", name)

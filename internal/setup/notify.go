@@ -2,6 +2,7 @@ package setup
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"saru/internal/checkd/loader/keepalived"
@@ -9,6 +10,10 @@ import (
 )
 
 const notifySectionHeader = "[share.notify]"
+
+// detachScriptsAfter exceeds the 3.6 s that keepalived leaves between BACKUP and MASTER at a
+// start, so scripts that did not overlap there do not overlap here.
+const detachScriptsAfter = "5s"
 
 func (p *clusterSpec) remarkOnResources() {
 	for _, g := range p.groups {
@@ -32,9 +37,6 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 	if len(s.scripts) == 0 {
 		return
 	}
-	if p.isSingle() {
-		p.Remarkf(s.scripts[0].at, "unlike under keepalived, a share's notify scripts run one at a time, and are killed after share.notify.timeout, which is 30s")
-	}
 	user := commonUser(s.scripts)
 	for _, keyword := range keepalived.NotifyKeywords {
 		scripts := slices.DeleteFunc(slices.Clone(s.scripts), func(c roleScript) bool { return c.keyword != keyword })
@@ -52,10 +54,14 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 		if !isForOneRole {
 			if t.writeKey("instance", scripts[0].instance); scripts[0].isSyncGroup {
 				t.writeKey("group", true)
+			} else {
+				t.writeKey("priority", scripts[0].priority)
 			}
 		}
 	}
 	t.writeKey("user", user)
+	t.writeKey("detach_after", detachScriptsAfter)
+	t.writeKey("skip_backup_at_stop", true)
 }
 
 // commonUser returns the user of all scripts, or "" if they differ.
@@ -79,18 +85,18 @@ func combineScripts(scripts []roleScript, sectionUser string) string {
 		if len(scripts) == 1 {
 			return call
 		}
-		// Each script gets the name of its own instance, then saru's words for role and priority.
+		// Each script gets the name and the priority of its own instance, and saru's word for the role.
 		if c.keyword == "notify" {
 			kind := "INSTANCE"
 			if c.isSyncGroup {
 				kind = "GROUP"
 			}
-			call += " " + joinWords([]string{kind, c.instance}) + ` "$3" "$4"`
+			call += " " + joinWords([]string{kind, c.instance}) + ` "$3" ` + strconv.Itoa(c.priority)
 		}
-		// As under keepalived, a script runs even if an earlier one has failed.
-		calls = append(calls, call+" || failed=1; ")
+		// As under keepalived, a script runs even if an earlier one fails or never ends.
+		calls = append(calls, call+` & all="$all $!"; `)
 	}
-	return joinWords([]string{"/bin/sh", "-c", "failed=0; " + strings.Join(calls, "") + "exit $failed", "sh"})
+	return joinWords([]string{"/bin/sh", "-c", strings.Join(calls, "") + "failed=0; for one in $all; do wait $one || failed=1; done; exit $failed", "sh"})
 }
 
 // wordsToRunAs returns the words that make root run a command as "user" or "user:group".

@@ -17,29 +17,50 @@ import (
 // defaultScriptUser runs keepalived's scripts if it exists and the file names no user.
 const defaultScriptUser = "keepalived_script"
 
-func (c *vrrpConverter) convertNotifications(all []keepalived.Notification, g *failoverGroup) {
-	for _, n := range all {
+// convertNotifications reports whether it has left out a script that needs a repair.
+func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failoverGroup) (awaitsRepair bool) {
+	for _, n := range from.Notifications {
 		user, ok := c.findScriptUser(n.Command, n.Keyword)
 		if !ok {
+			continue
+		}
+		if !c.checkStart(n.Command, n.Keyword) {
+			awaitsRepair = true
 			continue
 		}
 		if !c.machine.findProgram(n.Words[0]).isExecutable {
 			c.addTaskf(n.At, "%s is missing here or not executable, so it was not seen; install it on all directors, and see that it does not use keepalived", program.NameForLog(n.Words[0]))
 		}
 		scripts := c.readScripts(n.At, n.Words)
-		if n.Keyword == "notify" && len(n.Words) == 1 && strings.Contains(strings.ReplaceAll(scripts[0].text, "${4", "$4"), "$4") {
-			c.Remarkf(n.At, "the script's fourth argument is now cluster.weight, not the priority")
+		priority := 0
+		if i := slices.IndexFunc(from.Instances, func(in *keepalived.Instance) bool { return in.Name == n.Owner }); i >= 0 && !n.IsOfSyncGroup {
+			if priority = from.Instances[i].HealthyPriority; n.Keyword == "notify" && mayReadPriority(scripts[0], n.Words) {
+				c.Remarkf(n.At, "the priority, keepalived's fourth argument, is now always %d, also on the other directors; if the script needs another there, set share.notify.priority", priority)
+			}
+			if priority == keepalived.OwnerPriority && (n.Keyword == "notify" || n.Keyword == "notify_backup") {
+				c.Remarkf(n.At, "this script now runs for BACKUP at each start, which keepalived left out at priority 255")
+			}
 		}
 		c.remarkOnUseOfKeepalived(n.At, scripts, "; to give the addresses away, call 'saru drain'")
 		c.remarkOnShellSyntax(n.Command)
-		g.scripts = append(g.scripts, roleScript{n.At, n.Keyword, formatCommand(n.Words), user, n.Owner, n.IsOfSyncGroup})
+		g.scripts = append(g.scripts, roleScript{n.At, n.Keyword, formatCommand(n.Words), user, n.Owner, n.IsOfSyncGroup, priority})
 	}
+	return awaitsRepair
+}
+
+var laterArgumentPattern = regexp.MustCompile(`\$\{?[4-9@*]|\bshift\b`)
+
+// mayReadPriority reports false if a notify command runs a shell script that does not look at its
+// last argument.
+func mayReadPriority(script scriptText, words []string) bool {
+	_, _, isShellScript := findShell(script, words)
+	return script.path == "" || !isShellScript || laterArgumentPattern.MatchString(script.text)
 }
 
 // convertCheckCommand returns the command and the user for a vrrp_script.
 func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, user string, ok bool) {
 	at, words := t.Script.At, t.Script.Words
-	if user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name); !ok {
+	if user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name); !ok || !c.checkStart(t.Script, "vrrp_script "+t.Name) {
 		return "", "", false
 	}
 	// This is the one form that keepalived gives to a shell. It needs bash's /dev/tcp.
@@ -47,9 +68,13 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 		return joinWords([]string{"/bin/bash", "-c", strings.Join(words, " ")}), user, true
 	}
 	c.remarkOnShellSyntax(t.Script)
-	if !c.machine.findProgram(words[0]).isExecutable {
+	if p := c.machine.findProgram(words[0]); !p.isExecutable {
 		// A failing tracker could keep all directors from serving, and another one may have the program.
-		c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", program.NameForLog(words[0]))
+		if p.text != "" || p.isBinary {
+			c.addTaskf(at, "%s is not executable, so the tracker has no effect, as under keepalived; to use it, run 'chmod +x' on all directors, and convert again", p.path)
+		} else {
+			c.Remarkf(at, "%s is missing here or not executable, so it was not seen; as under keepalived, the tracker has no effect where that is so", program.NameForLog(words[0]))
+		}
 		status := "0"
 		if t.IsReversed {
 			status = "1"
@@ -84,6 +109,8 @@ func (c *vrrpConverter) findScriptUser(command keepalived.Command, what string) 
 		cause, remedy := err.Error(), "add that user and convert again"
 		if command.User == "" {
 			remedy = "set script_user, which enable_script_security asks for, and convert again"
+		} else if strings.ContainsAny(command.Words[0], "“”„‘’") {
+			cause, remedy = "its quotes are typographic", "use plain quotes and convert again"
 		} else if strings.HasPrefix(what, "notify") {
 			// The word may have been meant as an argument, such as a password.
 			cause = "its user or group is unknown"
@@ -149,8 +176,8 @@ func (c *vrrpConverter) readScripts(at checks.FileLine, words []string) []script
 		case p.text == "":
 			c.Remarkf(at, "%s was not seen, because it cannot be read here; it must not use keepalived, which will not run", program.NameForLog(name))
 		default:
-			if i == 0 && !strings.HasPrefix(p.text, "#!") {
-				c.Remarkf(at, "%s has no #! line: saru runs it with sh, while many builds of keepalived never ran it", p.path)
+			if i > 0 && strings.HasSuffix(names[i-1], "sh") && strings.Contains(p.text, "\r\n") {
+				c.addTaskf(at, "%s has CR LF line ends, so it may always fail; save it with LF", p.path)
 			}
 			return []scriptText{{p.path, p.text}, ownLine}
 		}

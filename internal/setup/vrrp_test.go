@@ -236,7 +236,7 @@ func TestScriptsOfAGroupAndItsInstancesAllRun(t *testing.T) {
 		formatInstance("A", "10.9.0.110", "notify /bin/echo", `notify_master "/bin/echo up"`)
 	file, _ := convertKeepalived(t, newMachine(fakeDisk{}), Request{}, text)
 	shares, _ := parseSaruTOML(t, file)
-	if out, status := runCommandLine(t, shares[0].Notify.KeepalivedCommand, "GROUP", "G", "MASTER", "100"); out != "the group GROUP G MASTER 100\nINSTANCE A MASTER 100\n" || status != 0 {
+	if out, status := runCommandLine(t, shares[0].Notify.KeepalivedCommand, "GROUP", "G", "MASTER", "0"); !slices.Equal(slices.Sorted(strings.Lines(out)), []string{"INSTANCE A MASTER 100\n", "the group GROUP G MASTER 0\n"}) || status != 0 {
 		t.Errorf("status %d, output %q", status, out)
 	}
 	if out, status := runCommandLine(t, shares[0].Notify.MasterCommand); out != "up\n" || status != 1 {

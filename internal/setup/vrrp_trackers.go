@@ -59,7 +59,7 @@ func (c *vrrpConverter) convertTrackers(trackers, links []keepalived.Tracker, in
 
 // describeOldEffect says when the weight of a failing tracker made keepalived hand over.
 func (c *vrrpConverter) describeOldEffect(t keepalived.Tracker, in *keepalived.Instance, ownRank rank) string {
-	// Equal priorities are left out, because the addresses decide between them.
+	// Priorities that the weight makes equal are left out, because the addresses decide between them.
 	gap := max(t.Weight, -t.Weight) - 1
 	least, most := max(1, in.Priority-gap), min(keepalived.OwnerPriority-1, in.Priority+gap)
 	switch {
@@ -77,9 +77,9 @@ func (c *vrrpConverter) describeOldEffect(t keepalived.Tracker, in *keepalived.I
 		least = in.Priority
 	}
 	if least >= most {
-		return fmt.Sprintf("keepalived surely did so only if the other's priority is %d too", in.Priority)
+		return fmt.Sprintf("keepalived surely did so only if the other has this tracker too, and the same priority, %d", in.Priority)
 	}
-	return fmt.Sprintf("keepalived did the same if the other's priority is from %d to %d", least, most)
+	return fmt.Sprintf("keepalived did the same if the other has this tracker too, and its priority is from %d to %d", least, most)
 }
 
 // writeSubject writes the keys that say what a tracker watches. It may change the tracker's

@@ -51,7 +51,9 @@ func (r *groupReader) readNotifications(n *statement) (all []Notification) {
 // readCommand returns the command in the first argument of n, and the other arguments. keepalived
 // splits the line, and then splits that argument again.
 func (r *groupReader) readCommand(n *statement) (c Command, rest []string) {
-	c.At = n.at
+	if c.At = n.at; strings.TrimSpace(cutComment(n.line)) == n.name && r.remarkOnMissingValue(n) {
+		return Command{}, nil
+	}
 	if user := r.globalByName["script_user"]; user != nil {
 		c.User = joinUserAndGroup(user.args)
 	}

@@ -41,6 +41,8 @@ type Instance struct {
 	// State is "MASTER", "BACKUP" or "".
 	State    string
 	Priority int
+	// HealthyPriority includes the weights of the instance's trackers while all of them pass.
+	HealthyPriority int
 	// NoPreempt and PreemptDelay are zero where keepalived clears them.
 	NoPreempt    bool
 	PreemptDelay time.Duration
@@ -108,6 +110,7 @@ func (r *groupReader) readGroups() (groups []*Group) {
 		g := syncGroupOf[member.Name]
 		keepsWeights := g == nil || syncBlocks[g].lastChild("sync_group_tracking_weight", "global_tracking") != nil
 		member.markIgnoredWeights(keepsWeights)
+		member.Instances[0].HealthyPriority = member.sumWeights()
 		if g == nil {
 			groups = append(groups, member)
 			continue
@@ -132,8 +135,13 @@ func (r *groupReader) readInstance(n *statement) *Instance {
 	}
 	in.DontTrackPrimary = n.lastChild("dont_track_primary") != nil
 	for _, state := range n.childrenNamed("state") {
-		if in.State != "MASTER" && (state.arg(0) == "MASTER" || state.arg(0) == "BACKUP") {
-			in.State = state.arg(0)
+		switch word := state.arg(0); {
+		case word != "MASTER" && word != "BACKUP":
+			if in.State = cmp.Or(in.State, "BACKUP"); !r.remarkOnMissingValue(state) {
+				r.Remarkf(state.at, "state %q is unknown, and counts as BACKUP, as in keepalived", word)
+			}
+		case in.State != "MASTER":
+			in.State = word
 		}
 	}
 	in.Priority = DefaultPriority
@@ -177,9 +185,18 @@ func readLines(n *statement, name string) (lines []Line) {
 	return lines
 }
 
+// remarkOnMissingValue reports whether n has no argument. keepalived exits at such a statement, so
+// the file is not the one that runs.
+func (r *groupReader) remarkOnMissingValue(n *statement) bool {
+	if len(n.args) == 0 {
+		r.Remarkf(n.at, "%s lacks a value and is not taken; keepalived 2.2 refuses such a file, so check that this is the one in use", n.name)
+	}
+	return len(n.args) == 0
+}
+
 // readInt returns argument i of n, or otherwise if n is missing or the number is wrong.
 func (r *groupReader) readInt(n *statement, i, least, most, otherwise int) int {
-	if n == nil {
+	if n == nil || r.remarkOnMissingValue(n) {
 		return otherwise
 	}
 	// keepalived uses the digits before a unit or a decimal point, as in "2s".

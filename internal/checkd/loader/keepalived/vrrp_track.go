@@ -71,6 +71,9 @@ func (r *groupReader) readTrackerDefinition(n *statement) {
 	default:
 		return
 	}
+	if n.name == "vrrp_script" && r.remarkOnMissingValue(n) {
+		return
+	}
 	weight := n.lastChild("weight")
 	t.Weight, t.IsReversed = r.readInt(weight, 0, -MaxWeight, MaxWeight, t.Weight), weight.arg(1) == "reverse"
 	name := trackerName{t.Kind, t.Name}
@@ -146,7 +149,7 @@ func (r *groupReader) readTrackers(n *statement) (all []Tracker) {
 			switch {
 			case isListed[name]:
 			case !isDefined:
-				r.Remarkf(line.at, "%s %s is not taken: keepalived ignored it too, because no complete definition stands above it", block.name, line.name)
+				r.Remarkf(line.at, "%s %s is not taken: keepalived does not use it either, because no complete definition stands above it", block.name, line.name)
 			case len(line.args) > 0 && (line.arg(0) != "weight" || line.arg(1) == ""):
 				r.Remarkf(line.at, "%s %s is not taken: keepalived ignored it too, because only a weight may follow the name", block.name, line.name)
 			default:
@@ -180,4 +183,23 @@ func (g *Group) markIgnoredWeights(syncGroupKeepsWeights bool) {
 			t.IgnoredBecause = because
 		}
 	}
+}
+
+// sumWeights returns the priority of a group of one instance while all its trackers pass. A file
+// counts as holding 0.
+func (g *Group) sumWeights() int {
+	priority := g.Instances[0].Priority
+	if priority == OwnerPriority {
+		return priority
+	}
+	for _, t := range g.Trackers {
+		if t.Weight > 0 && t.Kind != TrackFile && t.IgnoredBecause == "" {
+			if t.IsReversed {
+				priority -= t.Weight
+			} else {
+				priority += t.Weight
+			}
+		}
+	}
+	return min(max(priority, 1), OwnerPriority-1)
 }
