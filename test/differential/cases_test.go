@@ -90,6 +90,20 @@ func TestPairWhoseMasterStartsFirst(t *testing.T) {
 		do(stop, d1, moves), do(stop, d2, moves))
 }
 
+func TestAllScriptsAtStartsAndStops(t *testing.T) {
+	skipIfShort(t)
+	sc := pair("", preferD1)
+	sc.comparesAllRoles = true
+	compare(t, sc, do(start, d1, moves), do(start, d2, stays), do(stop, d1, moves), do(stop, d2, moves))
+}
+
+func TestAllScriptsAtStartsWithACheck(t *testing.T) {
+	skipIfShort(t)
+	sc := pairWithScript(0)
+	sc.comparesAllRoles = true
+	compare(t, sc, do(start, d1, moves), do(failCheck.then(start), d2, stays), do(stop, d2, stays), do(stop, d1, moves))
+}
+
 func TestPairWhoseStandbyStartsFirst(t *testing.T) {
 	skipIfShort(t)
 	compare(t, pair("", preferD1, "unicast_src_ip SELF", block("unicast_peer", "PEER")),

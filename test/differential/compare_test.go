@@ -55,6 +55,9 @@ type scenario struct {
 	// prepare has a shell script for c1 or r1.
 	prepare       map[string]string
 	tracksProcess bool
+	// comparesAllRoles compares every call of the role scripts instead of the last. The steps must
+	// leave no race between the directors.
+	comparesAllRoles bool
 }
 
 // An effect is what an event does to the owners under keepalived.

@@ -62,7 +62,7 @@ func (s *site) observe() observation {
 	for _, d := range s.directors {
 		collect(d.Node, func() ([]string, error) {
 			network, err := listNetwork()
-			roles, rolesErr := listRoles()
+			roles, rolesErr := listRoles(s.scenario.comparesAllRoles)
 			return append(network, roles...), errors.Join(err, rolesErr)
 		})
 	}
@@ -148,15 +148,20 @@ func listNetwork() (facts []string, err error) {
 	return facts, errors.Join(append(errs, addressErr)...)
 }
 
-// listRoles describes the last call of each role script.
-func listRoles() (facts []string, err error) {
+// listRoles describes the last call of each role script, and on request all calls in order.
+func listRoles(withAll bool) (facts []string, err error) {
 	paths, err := filepath.Glob(siteDir + "/ran.*")
+	if withAll && err == nil {
+		var logs []string
+		logs, err = filepath.Glob(siteDir + "/all.*")
+		paths = append(paths, logs...)
+	}
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
-		facts = append(facts, strings.ReplaceAll(filepath.Base(path), ".", " ")+" "+strings.TrimSpace(string(text)))
+		facts = append(facts, strings.ReplaceAll(filepath.Base(path), ".", " ")+" "+strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", ","))
 	}
 	return facts, err
 }
