@@ -145,6 +145,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	}
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	rs.notifier.CurrentSettings = rs.loadCurrentSettings
+	rs.notifier.AwaitTrackers = func() bool { return rs.engine.AwaitTrackers(ctx) }
 	if s.HasAddresses() {
 		rs.splitWatcher = rs.newSplitWatcher()
 		rs.prober = prober.NewMonitor(prober.Config{

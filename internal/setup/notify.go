@@ -61,7 +61,7 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 	}
 	t.writeKey("user", user)
 	t.writeKey("detach_after", detachScriptsAfter)
-	t.writeKey("skip_backup_at_stop", true)
+	t.writeKey("keepalived_roles", true)
 }
 
 // commonUser returns the user of all scripts, or "" if they differ.

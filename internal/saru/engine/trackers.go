@@ -44,3 +44,16 @@ func (e *Engine) pendingTrackerReason() string {
 	}
 	return ""
 }
+
+// AwaitTrackers waits until each tracker has a result, or ctx ends. It reports whether a fault then
+// forbids the director to serve.
+func (e *Engine) AwaitTrackers(ctx context.Context) (mustStayClosed bool) {
+	const pollInterval = 20 * time.Millisecond
+	type answer struct{ isPending, mustStayClosed bool }
+	for ; ; time.Sleep(pollInterval) {
+		a, err := queryEngine(ctx, e, func(time.Duration) answer { return answer{e.pendingTrackerReason() != "", e.mustStayClosed} })
+		if err != nil || !a.isPending {
+			return a.mustStayClosed
+		}
+	}
+}

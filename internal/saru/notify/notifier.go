@@ -48,6 +48,9 @@ type Notifier struct {
 	// CurrentSettings, unless nil, returns the settings with the addresses that are in force. Set
 	// it before Run.
 	CurrentSettings func() *settings.Share
+	// AwaitTrackers, unless nil, waits until each tracker has a result or the share stops. It
+	// reports whether a fault forbids the director to serve. Set it before Run.
+	AwaitTrackers func() (mustStayClosed bool)
 
 	log    *slog.Logger
 	events *eventlog.Log

@@ -30,7 +30,7 @@ func (n *Notifier) runRoleScripts(ctx context.Context) {
 	r := &roleRunner{Notifier: n, detachedSlots: make(chan struct{}, maxDetachedScripts)}
 	var reported vrrpRole
 	for c := range n.roleScriptQueue {
-		if c.role() == reported || c.role() != roleStop && n.config().SkipsBackupAtStop && n.isStopping() {
+		if c.role() == reported || n.config().HasKeepalivedRoles && n.isSkippedByKeepalived(reported, c.role()) {
 			continue
 		}
 		r.endTurn(reported)
@@ -45,6 +45,15 @@ func (n *Notifier) runRoleScripts(ctx context.Context) {
 		r.runScript(ctx, "keepalived", c, kind, s.Notify.VRRPInstanceName, string(reported), strconv.Itoa(priority))
 		done()
 	}
+}
+
+// isSkippedByKeepalived reports whether keepalived would not report the role next. It reports its
+// first role when its checks have a result, and only STOP when it stops.
+func (n *Notifier) isSkippedByKeepalived(reported, next vrrpRole) bool {
+	if reported == "" && next == roleBackup && n.AwaitTrackers != nil && n.AwaitTrackers() {
+		return true
+	}
+	return next != roleStop && n.isStopping()
 }
 
 func (n *Notifier) isStopping() bool {

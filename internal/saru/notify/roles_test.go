@@ -16,7 +16,7 @@ func roleScripts() map[string][]string {
 
 func TestStoppingOwnerIsBackupUnlessThatIsSkipped(t *testing.T) {
 	for skips, want := range map[bool]string{false: "down", true: ""} {
-		simulate(t, settings.Notify{ProgramByKey: roleScripts(), SkipsBackupAtStop: skips}, func(m *fakeHost) {
+		simulate(t, settings.Notify{ProgramByKey: roleScripts(), HasKeepalivedRoles: skips}, func(m *fakeHost) {
 			m.expect("down, up", taken)
 			m.expect("down", released)
 			m.expect("up", taken)
@@ -25,6 +25,15 @@ func TestStoppingOwnerIsBackupUnlessThatIsSkipped(t *testing.T) {
 			m.stop()
 			m.expect("end")
 		})
+	}
+}
+
+func TestFirstBackupWaitsForTheTrackers(t *testing.T) {
+	for _, fails := range []bool{false, true} {
+		n := &Notifier{cluster: &fakeHost{}, AwaitTrackers: func() bool { return fails }}
+		if n.isSkippedByKeepalived("", roleBackup) != fails || n.isSkippedByKeepalived("", roleFault) || n.isSkippedByKeepalived(roleFault, roleBackup) {
+			t.Errorf("wrong roles are skipped if the tracker's failure is %t", fails)
+		}
 	}
 }
 

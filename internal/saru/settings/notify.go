@@ -22,20 +22,20 @@ const defaultNotifyTimeout = 30 * time.Second
 
 // A NotifySection is [notify], or a share's own [share.notify].
 type NotifySection struct {
-	RunCommand        string          `toml:"run"`
-	Resources         []string        `toml:"resources"`
-	KeepalivedCommand string          `toml:"keepalived"`
-	VRRPInstanceName  string          `toml:"instance"`
-	IsVRRPSyncGroup   bool            `toml:"group"`
-	MasterCommand     string          `toml:"master"`
-	BackupCommand     string          `toml:"backup"`
-	FaultCommand      string          `toml:"fault"`
-	StopCommand       string          `toml:"stop"`
-	User              string          `toml:"user"`
-	Timeout           config.Duration `toml:"timeout"`
-	VRRPPriority      int             `toml:"priority"`
-	DetachAfter       config.Duration `toml:"detach_after"`
-	SkipsBackupAtStop bool            `toml:"skip_backup_at_stop"`
+	RunCommand         string          `toml:"run"`
+	Resources          []string        `toml:"resources"`
+	KeepalivedCommand  string          `toml:"keepalived"`
+	VRRPInstanceName   string          `toml:"instance"`
+	IsVRRPSyncGroup    bool            `toml:"group"`
+	MasterCommand      string          `toml:"master"`
+	BackupCommand      string          `toml:"backup"`
+	FaultCommand       string          `toml:"fault"`
+	StopCommand        string          `toml:"stop"`
+	User               string          `toml:"user"`
+	Timeout            config.Duration `toml:"timeout"`
+	VRRPPriority       int             `toml:"priority"`
+	DetachAfter        config.Duration `toml:"detach_after"`
+	HasKeepalivedRoles bool            `toml:"keepalived_roles"`
 }
 
 // Notify is a validated NotifySection.
@@ -53,8 +53,8 @@ type Notify struct {
 	// DetachAfter is how long a role's script holds up the next. If it is 0, the script is killed
 	// at Timeout instead.
 	DetachAfter time.Duration
-	// SkipsBackupAtStop is set if STOP is the only role that the scripts see once saru stops.
-	SkipsBackupAtStop bool
+	// HasKeepalivedRoles is set if the scripts see no BACKUP before STOP, or before a first FAULT.
+	HasKeepalivedRoles bool
 }
 
 func (f *File) validateNotify(s *Share) (err error) {
@@ -77,7 +77,7 @@ func (n *NotifySection) validate(share int) (v Notify, err error) {
 	v = Notify{
 		ProgramByKey: map[string][]string{}, VRRPInstanceName: cmp.Or(n.VRRPInstanceName, fmt.Sprint("VI_", share)), IsVRRPSyncGroup: n.IsVRRPSyncGroup,
 		User: n.User, Timeout: cmp.Or(n.Timeout.Std(), defaultNotifyTimeout),
-		VRRPPriority: n.VRRPPriority, DetachAfter: n.DetachAfter.Std(), SkipsBackupAtStop: n.SkipsBackupAtStop,
+		VRRPPriority: n.VRRPPriority, DetachAfter: n.DetachAfter.Std(), HasKeepalivedRoles: n.HasKeepalivedRoles,
 	}
 	if v.VRRPPriority < 0 || v.VRRPPriority > 255 {
 		return v, fmt.Errorf("priority = %d: use 1 to 255, or 0 for cluster.weight", v.VRRPPriority)
