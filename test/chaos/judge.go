@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -220,6 +221,10 @@ func (j *judge) checkHealth() *violation {
 			level := s.health[d]
 			if j.isQuiet && level != 0 {
 				return violationf(checkQuiet, "d%d reported health %d at %s in a cluster without a fault: %s", d+1, level, seconds(s.at), s.problems[d])
+			}
+			// None of our clients uses secondVIP, so none confirms that its clients fail.
+			if j.addressesDiffer && strings.Contains(s.problems[d], "clients of "+secondVIP.String()+" get nothing") {
+				level = min(level, 1)
 			}
 			untrue, deadline := j.findUntruth(role, level, s.at)
 			if untrue != "" && s.at > deadline {

@@ -30,6 +30,8 @@ type expectation struct {
 	ignoresAction bool
 	// mustWarn is set if redundancy is not intact, so that no director may report health 0.
 	mustWarn bool
+	// addressesDiffer is set while only some directors have secondVIP, whose clients then fail.
+	addressesDiffer bool
 	// isQuiet is set if the cluster has no fault, and the step gives no reason to move anything.
 	isQuiet bool
 	// isSeamless is set if no new client may fail, although the cluster may report a problem.
@@ -245,6 +247,7 @@ func (ep *episode) expect(s Step) expectation {
 	}
 	for _, f := range ep.faults {
 		e.mustWarn = e.mustWarn || ep.mustBeReported(f)
+		e.addressesDiffer = e.addressesDiffer || f.changesAddresses()
 		for _, role := range f.roles() {
 			e.isIsolated[role] = e.isIsolated[role] || f.cutsOff() || f.staysOut()
 			// Under 'saru freeze' a degraded director keeps its share.
