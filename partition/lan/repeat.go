@@ -6,7 +6,9 @@ import (
 	"os"
 	"slices"
 	"sync/atomic"
+	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
@@ -17,7 +19,8 @@ import (
 // A requestRepeater lets a director resolve its neighbours where it has only a virtual address.
 // The claim filter makes the kernel ask from 0.0.0.0 there, which some routers ignore, or from an
 // IPv6 address that gets no answer. The director that answers for the virtual addresses asks again
-// from one of them, and the kernel learns from the reply.
+// from one of them, and the kernel learns from the reply. The share's filter keeps IPv6 neighbour
+// messages to a virtual address from the kernel, so the repeater passes those replies on.
 type requestRepeater struct {
 	lan *LAN
 	// socket receives the kernel's requests. It must be bound to all protocols for that, which
@@ -26,6 +29,49 @@ type requestRepeater struct {
 	// senders are the virtual addresses that the kernel may want to ask from, and for which the
 	// interface has no own address instead.
 	senders atomic.Pointer[[]netip.Addr]
+	// solicitedAt has the IPv6 neighbours whose advertisement is awaited. Only repeat uses it.
+	solicitedAt map[netip.Addr]time.Time
+}
+
+const (
+	// maxSolicited bounds solicitedAt. It is the default size of the kernel's neighbour table.
+	maxSolicited = 1024
+	// advertisementTimeout is how long the kernel tries to resolve a neighbour by default.
+	advertisementTimeout = 3 * time.Second
+)
+
+// repeaterFilter accepts the ARP requests from 0.0.0.0 and the solicitations that leave the
+// interface, and the advertisements that arrive for its own MAC.
+func repeaterFilter() []bpf.Instruction {
+	accept, reject := bpf.RetConstant{Val: maxFrameLen}, bpf.RetConstant{Val: 0}
+	acceptOnly := func(icmpType uint32) []bpf.Instruction {
+		return []bpf.Instruction{
+			bpf.LoadAbsolute{Off: 12, Size: 2},
+			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_IPV6, SkipTrue: 5},
+			bpf.LoadAbsolute{Off: 20, Size: 1},
+			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 3},
+			bpf.LoadAbsolute{Off: ndHeaderOffset, Size: 1},
+			bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: icmpType, SkipTrue: 1},
+			accept, reject,
+		}
+	}
+	incoming := acceptOnly(neighbourAdvertisement)
+	return slices.Concat([]bpf.Instruction{
+		// A VLAN on top of the interface is another LAN.
+		bpf.LoadExtension{Num: bpf.ExtVLANTagPresent},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: 0, SkipTrue: 1},
+		reject,
+		bpf.LoadExtension{Num: bpf.ExtType},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_HOST, SkipTrue: uint8(len(incoming))},
+	}, incoming, []bpf.Instruction{
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.PACKET_OUTGOING, SkipTrue: 1},
+		reject,
+		bpf.LoadAbsolute{Off: 12, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_ARP, SkipTrue: 4},
+		bpf.LoadAbsolute{Off: 28, Size: 4},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: 0, SkipTrue: 1},
+		accept, reject,
+	}, acceptOnly(neighbourSolicitation))
 }
 
 func openRequestRepeater(l *LAN) (*requestRepeater, error) {
@@ -33,28 +79,12 @@ func openRequestRepeater(l *LAN) (*requestRepeater, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = sock.AttachFilter(fd,
-		bpf.LoadExtension{Num: bpf.ExtType},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.PACKET_OUTGOING, SkipTrue: 12},
-		// A VLAN on top of the interface is another LAN.
-		bpf.LoadExtension{Num: bpf.ExtVLANTagPresent},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: 0, SkipTrue: 10},
-		bpf.LoadAbsolute{Off: 12, Size: 2},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_ARP, SkipTrue: 2},
-		bpf.LoadAbsolute{Off: 28, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: 0, SkipTrue: 5, SkipFalse: 6},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.ETH_P_IPV6, SkipTrue: 5},
-		bpf.LoadAbsolute{Off: 20, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 3},
-		bpf.LoadAbsolute{Off: ndHeaderOffset, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: neighbourSolicitation, SkipTrue: 1},
-		bpf.RetConstant{Val: maxFrameLen},
-		bpf.RetConstant{Val: 0})
+	err = sock.AttachFilter(fd, repeaterFilter()...)
 	if err != nil {
 		unix.Close(fd)
 		return nil, err
 	}
-	r := &requestRepeater{lan: l, socket: os.NewFile(uintptr(fd), "requests "+l.cfg.Interface)}
+	r := &requestRepeater{lan: l, socket: os.NewFile(uintptr(fd), "requests "+l.cfg.Interface), solicitedAt: map[netip.Addr]time.Time{}}
 	r.senders.Store(new([]netip.Addr))
 	return r, nil
 }
@@ -100,20 +130,43 @@ func (r *requestRepeater) bind(receives bool) error {
 	return cmp.Or(closed, err)
 }
 
-// repeat sends a request of the kernel again, from a virtual address.
+// repeat sends a request of the kernel again, from a virtual address, or passes its reply on.
 func (r *requestRepeater) repeat(frame []byte) error {
 	l, own := r.lan, [6]byte(r.lan.ownMAC)
 	if p, err := parseARP(frame); err == nil && p.op == arpOpRequest && p.senderMAC == own {
 		if p.senderIP = r.chooseSender(p.targetIP); p.senderIP.IsValid() {
 			return l.send(l.arpSocket, p.appendFrame, [6]byte(frame))
 		}
-	} else if p, err := parseND(frame); err == nil && p.src == claimfilter.StandInSource(own) {
+	} else if p, err := parseND(frame); err == nil && p.icmpType == neighbourAdvertisement {
+		r.recordNeighbour(&p, [6]byte(frame[6:]))
+	} else if err == nil && p.src == claimfilter.StandInSource(own) {
 		if p.src = r.chooseSender(p.target); p.src.IsValid() {
-			p.mac = own
+			if len(r.solicitedAt) == maxSolicited {
+				clear(r.solicitedAt)
+			}
+			p.mac, r.solicitedAt[p.target] = own, time.Now()
 			return l.send(l.arpSocket, p.appendFrame, [6]byte(frame))
 		}
 	}
 	return nil
+}
+
+// recordNeighbour enters the answer to a repeated solicitation into the kernel's table. It ignores
+// all other advertisements, which could otherwise replace a static entry.
+func (r *requestRepeater) recordNeighbour(p *ndPacket, frameSource [6]byte) {
+	at, isAwaited := r.solicitedAt[p.target]
+	// The answer to a unicast solicitation need not name the MAC.
+	mac := cmp.Or(p.mac, frameSource)
+	if !isAwaited || time.Since(at) > advertisementTimeout || p.flags&ndFlagSolicited == 0 || mac[0]&1 != 0 || !r.lan.isVIP(p.dst) {
+		return
+	}
+	delete(r.solicitedAt, p.target)
+	entry := &netlink.Neigh{LinkIndex: r.lan.ifindex, Family: unix.AF_INET6, State: unix.NUD_REACHABLE, IP: p.target.AsSlice(), HardwareAddr: mac[:]}
+	if p.flags&ndFlagRouter != 0 {
+		entry.Flags = unix.NTF_ROUTER
+	}
+	// A failure counts as a lost frame: the kernel asks again.
+	_ = r.lan.netlinkHandle.NeighSet(entry)
 }
 
 // chooseSender returns the virtual address that is nearest to target, or the zero Addr if the
