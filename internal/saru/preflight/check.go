@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/printable"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 	"saru/internal/tablesize"
@@ -54,7 +55,7 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	fmt.Fprintf(w, "nftables       %s\n", yesOrNo("yes", nft.Probe()))
 	fmt.Fprintf(w, "nfqueue        %s\n", yesOrNo("yes", nft.ProbeQueues()))
 	printBPFSupport(w, cfg)
-	fmt.Fprintf(w, "IPVS           %s\n", yesOrNo(probeIPVS()))
+	printIPVSSupport(w, cfg)
 	if s.HasAddresses() {
 		printDroppingFirewallRules(w, s)
 		printFloodTestResult(w, s, printAddressOwners(w, s, s.Interface))
@@ -102,6 +103,15 @@ func printBPFSupport(w io.Writer, cfg *settings.Config) {
 	}
 }
 
+// printIPVSSupport prints whether the kernel has IPVS, and why not if a share needs it.
+func printIPVSSupport(w io.Writer, cfg *settings.Config) {
+	text, err := probeIPVS()
+	if errors.Is(err, ipvs.ErrNotSupported) && !slices.ContainsFunc(cfg.Shares, func(s *settings.Share) bool { return s.UsesIPVS }) {
+		text, err = "no, and no share needs it", nil
+	}
+	fmt.Fprintf(w, "IPVS           %s\n", yesOrNo(text, err))
+}
+
 // checkMachine returns everything that must change on this machine for the share.
 func checkMachine(s *settings.Share) error {
 	if err := CheckKernel(s); err != nil {
@@ -111,20 +121,49 @@ func checkMachine(s *settings.Share) error {
 		return err
 	}
 	errs := slices.Clone(s.MissingPrerequisites)
-	harm := "which then gets all clients"
-	if s.OwnerNetwork != nil {
-		harm = "which keeps it as a standby"
-	}
 	for _, p := range addressesByLAN(s) {
 		all, err := findStrayVIPs(s, p.vips)
-		errs = append(errs, err)
-		for _, a := range all {
-			if !a.interfaceHasOnlyVIPs && a.device == p.device {
-				errs = append(errs, fmt.Errorf("%v is on %s of this machine, %s; %s", a.prefix.Addr(), a.device, harm, AdviceToRemoveAddress(a.prefix, a.device)))
-			}
-		}
+		all = slices.DeleteFunc(all, func(a strayVIP) bool { return a.interfaceHasOnlyVIPs || a.device != p.device })
+		errs = append(errs, err, strayVIPsError(all, s.OwnerNetwork != nil))
 	}
 	return errors.Join(errs...)
+}
+
+// strayVIPsError describes the stray addresses of one interface in one line. It returns nil if
+// there are none.
+func strayVIPsError(all []strayVIP, isLocalOnOwner bool) error {
+	if len(all) == 0 {
+		return nil
+	}
+	var addrs addressList
+	for _, a := range all {
+		addrs = append(addrs, a.prefix.Addr())
+	}
+	first, pronoun, harm := all[0], addrs.choose("it", "them"), "which then gets all clients"
+	if isLocalOnOwner {
+		harm = "which keeps " + pronoun + " as a standby"
+	}
+	return fmt.Errorf("%v %s on %s of this machine, %s; %s; otherwise %s%s", addrs, addrs.choose("is", "are"), first.device, harm,
+		adviceToLeaveAddresses(pronoun), AdviceToRemoveAddress(first.prefix, first.device), addrs.choose("", ", and likewise for the others"))
+}
+
+// An addressList holds the addresses of which one line says the same.
+type addressList []netip.Addr
+
+func (l addressList) String() string {
+	texts := make([]string, len(l))
+	for i, a := range l {
+		texts[i] = a.String()
+	}
+	return strings.Join(printable.Abbreviate(texts), ", ")
+}
+
+// choose returns the words that fit the number of addresses.
+func (l addressList) choose(singular, plural string) string {
+	if len(l) == 1 {
+		return singular
+	}
+	return plural
 }
 
 // printKeyLifetime prints how often the key must be changed, for the number of nodes that the
@@ -158,18 +197,28 @@ func printAddressOwners(w io.Writer, s *settings.Share, device string) (served b
 		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
 	}
 	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
-	for _, a := range slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] }) {
-		fmt.Fprintf(w, "addresses      %v is on %s: %s\n", a, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
+	if stray := addressList(slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] })); len(stray) > 0 {
+		fmt.Fprintf(w, "addresses      %s%v is on %s: %s\n", stray.choose("", "each of "), stray, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
 	}
 	found, err := lan.Probe(context.Background(), device, ask, addressProbeTimeout)
 	if err != nil {
 		fmt.Fprintf(w, "addresses      not checked: %v\n", err)
 		return false
 	}
+	var macs []string
+	byMAC := map[string]addressList{}
 	for _, a := range ask {
-		switch mac := found[a]; {
+		mac := string(found[a])
+		if byMAC[mac] == nil {
+			macs = append(macs, mac)
+		}
+		byMAC[mac] = append(byMAC[mac], a)
+	}
+	for _, key := range macs {
+		a := byMAC[key]
+		switch mac := found[a[0]]; {
 		case mac == nil:
-			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for it\n", a, device)
+			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for %s\n", a, device, a.choose("it", "them"))
 		case s.Mode.UsesSharedMAC() && bytes.Equal(mac, s.SharedMAC):
 			served = true
 			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)
@@ -178,7 +227,8 @@ func printAddressOwners(w io.Writer, s *settings.Share, device string) (served b
 		case s.Mode.ForwardsFrames():
 			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the master?\n", a, mac)
 		default:
-			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the address from that machine, or it keeps getting the clients\n", a, mac)
+			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients\n",
+				a, mac, a.choose("address", "addresses"))
 		}
 	}
 	return served

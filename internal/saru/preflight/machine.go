@@ -111,8 +111,8 @@ func (p *lanAddresses) requireNotMachinesOwnAddress(s *settings.Share) error {
 	all, err := findStrayVIPs(s, p.vips)
 	for _, a := range all {
 		if a.interfaceHasOnlyVIPs {
-			return config.NotReadyf("%s has %v, which is this machine's own address on %s; share another address, or give %[3]s another one and %s",
-				p.configKey, a.prefix.Addr(), a.device, AdviceToRemoveAddress(a.prefix, a.device))
+			return config.NotReadyf("%s has %v, which is this machine's own address on %s; %s; otherwise share another address, or give %[3]s another one and %[5]s",
+				p.configKey, a.prefix.Addr(), a.device, adviceToLeaveAddresses("it"), AdviceToRemoveAddress(a.prefix, a.device))
 		}
 	}
 	return err
@@ -132,6 +132,12 @@ type strayVIP struct {
 // interface.
 func AdviceToRemoveAddress(p netip.Prefix, device string) string {
 	return fmt.Sprintf("run 'ip addr del %v dev %s'", p, device)
+}
+
+// adviceToLeaveAddresses goes before the advice to remove addresses. During a migration the old
+// software still serves them, and removing them would take the service down.
+func adviceToLeaveAddresses(pronoun string) string {
+	return fmt.Sprintf("if keepalived or heartbeat serves %s, leave %[1]s, and stop that program right before saru starts", pronoun)
 }
 
 // findStrayVIPs returns the addresses of vips that are on an interface with neighbours.

@@ -1,0 +1,31 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// 'saru init' and 'saru check' run while keepalived still serves the addresses. An operator who
+// removes them as told takes the service down, and one with many addresses must find the advice.
+func TestCheckBesideKeepalivedIsShortAndSaysToLeaveItsAddresses(t *testing.T) {
+	l, _ := newManyAddressesLab(t, 100, "mode = \"single\"\nlocal = \"owner\"")
+	active := l.nodes[0]
+	for i := 1; i < 20; i++ {
+		l.run(active.ns, fmt.Sprintf("ip addr add 10.10.0.%d/16 dev eth0", 1+2*i))
+	}
+	for n, wants := range map[*node][]string{
+		active:     {"and 4 more are on eth0", "if keepalived or heartbeat serves them, leave them", "ip addr del 10.10.0.3/16 dev eth0"},
+		l.nodes[1]: {"and 4 more: answered by " + fmt.Sprint(active.macOf("eth0")), "no other host on eth0 answers for them"},
+	} {
+		out, _ := n.saru("check")
+		if lines := strings.Count(out, "\n"); lines > 20 {
+			t.Errorf("%s prints %d lines", n.name, lines)
+		}
+		for _, want := range wants {
+			if !strings.Contains(out, want) {
+				t.Errorf("%s does not say %q:\n%.2000s", n.name, want, out)
+			}
+		}
+	}
+}
