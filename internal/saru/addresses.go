@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -94,6 +95,12 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 		return fault.Fault{}, 0
 	}
 	if err := rs.startSettings.CheckAddressChange(next); err != nil {
+		// After a restart the share would wait for a mistyped interface.
+		for _, device := range next.Interfaces() {
+			if _, err := net.InterfaceByName(device); err != nil && device != "" {
+				return fault.Fault{Message: "this machine has no interface " + device, Remedy: "correct the name and reload, or create the interface"}, addressRetryInterval
+			}
+		}
 		return fault.Fault{Message: err.Error(), Remedy: "restart saru to apply the change"}, 0
 	}
 	if current.WithAddressesOf(next).ShapeWithoutServices() != current.ShapeWithoutServices() {

@@ -97,6 +97,13 @@ func (w *Watcher) describeARPResponder(s *membership.Snapshot) string {
 	return ""
 }
 
+// lacksCarrier reports whether an interface is down or has no carrier. That is a fault of its own,
+// and explains why nobody is heard there.
+func lacksCarrier(device string) bool {
+	link, err := netlink.LinkByName(device)
+	return err == nil && link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0
+}
+
 // WatchARP resolves the virtual addresses on device until ctx ends. listVIPs returns the addresses
 // that all directors have there.
 func (w *Watcher) WatchARP(ctx context.Context, device string, listVIPs func() []netip.Prefix) error {
@@ -115,7 +122,7 @@ func (w *Watcher) WatchARP(ctx context.Context, device string, listVIPs func() [
 			return nil // The call fails only when ctx has ended.
 		}
 		responder := w.describeARPResponder(&snap)
-		if responder == "" || len(check.vips) == 0 {
+		if responder == "" || len(check.vips) == 0 || lacksCarrier(device) {
 			clear(check.missedRepliesByAddr)
 			w.Engine.SetFault(ctx, fault.Fault{Source: fault.SourceARP, Subject: device})
 			continue

@@ -177,6 +177,9 @@ func (s *splitSurvey) askHosts(now time.Duration, members []membership.MemberInf
 
 func (s *splitSurvey) reportFault(ctx context.Context, now time.Duration, members []membership.MemberInfo) {
 	f, isTie := describeSplit(members, s.watcher.Device)
+	if f.Message != "" && lacksCarrier(s.watcher.Device) {
+		f, isTie = fault.Fault{Source: fault.SourceLANSplit}, false
+	}
 	if !isTie {
 		s.lastUntiedAt = now
 	} else if now-s.lastUntiedAt < tieFaultDelay {
