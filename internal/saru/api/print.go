@@ -25,7 +25,8 @@ func (st *Status) packetLossLines() (all []string) {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
-	add(st.Filter.PacketsToOwnMAC > 0, "%d packets came to this node's own MAC, last from %s: that host has a stale ARP entry", st.Filter.PacketsToOwnMAC, st.Filter.LastSenderToOwnMAC)
+	// In mode single the owner's own MAC is the right one.
+	add(st.Filter.PacketsToOwnMAC > 0 && st.Share.Mode != "single", "%d packets came to this node's own MAC, last from %s: that host has a stale ARP entry", st.Filter.PacketsToOwnMAC, st.Filter.LastSenderToOwnMAC)
 	add(st.Filter.QueueOverrunPackets > 0, "%d packets were dropped because the queues were full", st.Filter.QueueOverrunPackets)
 	add(st.Filter.RateLimitedFragments > 0, "%d fragments were dropped by the rate limit share.fragments; raise it if they come from clients", st.Filter.RateLimitedFragments)
 	return all

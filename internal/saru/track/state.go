@@ -63,7 +63,7 @@ func (s *state) faults(t *settings.Tracker) (all []fault.Fault) {
 		f.Message, f.JoinRule, f.IsHiddenFromStatus = "waiting for the first result of tracker "+t.Name, fault.JoinNever, true
 		all = append(all, f)
 	case s.isFailing:
-		f.Effect, f.DegradeKind, f.Impact = fault.EffectDegrade, fault.DegradeByTracker, "clients go to a fitter director, if there is one"
+		f.Effect, f.DegradeKind = fault.EffectDegrade, fault.DegradeByTracker
 		if t.Effect == settings.TrackClose {
 			f.DegradeKind, f.Impact = fault.DegradeAndWithdraw, "a director takes no clients"
 		}

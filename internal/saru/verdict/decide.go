@@ -2,7 +2,9 @@ package verdict
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -113,7 +115,7 @@ type ShareVerdict struct {
 
 // Combine returns the verdict on all shares, of which there must be at least one. A problem that
 // all shares have is listed once, and any other with its share's id. The summary describes the
-// first share, after the clients of any share that get nothing.
+// first share, after the clients of any share that get nothing, and before the other owners.
 func Combine(shares []ShareVerdict) *Verdict {
 	first := shares[0].Verdict
 	if len(shares) == 1 {
@@ -138,8 +140,27 @@ func Combine(shares []ShareVerdict) *Verdict {
 	if slices.ContainsFunc(shares, func(o ShareVerdict) bool { _, other := o.splitSummary(); return other == "" }) {
 		answers = ""
 	}
-	v.setProblems(all, whoServes, answers)
+	v.setProblems(all, whoServes, answers+describeOtherOwners(shares))
 	return v
+}
+
+// describeOtherOwners returns the summary's end, which names the shares in mode single whose owner
+// is not that of the first share.
+func describeOtherOwners(shares []ShareVerdict) (text string) {
+	firstOwner := ""
+	for i, s := range shares {
+		whoServes, _ := s.splitSummary()
+		switch owner, _, hasOwner := strings.Cut(whoServes, " has share "); {
+		case i == 0 && !hasOwner:
+			// Such a summary calls nobody a standby.
+			return ""
+		case i == 0:
+			firstOwner = owner
+		case hasOwner && owner != firstOwner:
+			text += fmt.Sprintf("; %s has share %d", owner, s.ID)
+		}
+	}
+	return text
 }
 
 // mergeAcrossDirectors joins the problems that differ only in their directors, such as a dead

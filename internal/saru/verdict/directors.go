@@ -116,6 +116,8 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 		case p.Kind == fault.SourceProbes.String() && m.Probes.IsAtFault:
 			// findProbeProblems describes the same failure.
 			continue
+		case p.Kind == fault.SourceTracker.String() && m.OpenBuckets > 0 && m.State == stateDegraded:
+			p.Effect = "clients stay with a director that may fail them"
 		case p.Level == NotServed && (m.OpenBuckets == 0 || p.IsDegrading && m.Report.State == stateDegraded && m.State == stateReady):
 			// In the second case the director has recovered, and its next report is on the way.
 			p.Level, p.Effect = Degraded, effectLessRedundancy

@@ -1,0 +1,38 @@
+package verdict
+
+import (
+	"strings"
+	"testing"
+
+	"saru/internal/saru/fault"
+)
+
+// ownedShare returns a share in mode single of which member i is the owner.
+func ownedShare(id, i int) *Share {
+	s := healthyShare()
+	s.ID, s.HasSingleOwner = id, true
+	for j := range s.Members {
+		s.Members[j].OpenBuckets = 0
+	}
+	s.Members[i].OpenBuckets = s.TotalBuckets
+	return s
+}
+
+// An operator who reads only "standby: d2" would take d2 for idle.
+func TestSummaryNamesOwnersOfOtherShares(t *testing.T) {
+	v := Combine([]ShareVerdict{{1, Decide(ownedShare(1, 0))}, {2, Decide(ownedShare(2, 1))}, {3, Decide(ownedShare(3, 0))}})
+	if want := "d1 has share 1; standby: d2, d3; clients are answered; d2 has share 2"; v.Summary != want {
+		t.Errorf("got %q, want %q", v.Summary, want)
+	}
+}
+
+func TestFailingTrackerSaysWhetherClientsHaveLeft(t *testing.T) {
+	for i, want := range []string{"clients stay with a director that may fail them", "redundancy is reduced"} {
+		s := ownedShare(1, 0)
+		setState(s, i, stateDegraded)
+		s.Members[i].Report.AddFaults([]fault.Fault{{Source: fault.SourceTracker, Effect: fault.EffectDegrade, Message: "tracker haproxy fails"}})
+		if v := Decide(s); len(v.Problems) != 1 || !strings.Contains(v.Reason(), want) {
+			t.Errorf("at member %d: %s", i, v.Reason())
+		}
+	}
+}
