@@ -124,8 +124,19 @@ func tomlKeyOf(f reflect.StructField) string {
 	return name
 }
 
+// A keyAdviser is a configuration that knows which keys people expect from other programs.
+type keyAdviser interface {
+	// AdviseOnUnknownKey returns what to write instead of a key, or "".
+	AdviseOnUnknownKey(key string) string
+}
+
 // unknownKeyHint suggests a correction for a key that v does not have.
 func unknownKeyHint(key string, v any) string {
+	if adviser, is := v.(keyAdviser); is {
+		if advice := adviser.AdviseOnUnknownKey(key); advice != "" {
+			return advice
+		}
+	}
 	all := listKeysFor(key, v)
 	section, name := "", key
 	if i := strings.LastIndexByte(key, '.'); i >= 0 {

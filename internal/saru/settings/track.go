@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -244,6 +245,11 @@ func (s *TrackSection) validateTimes(t *Tracker) error {
 // trackerWarnings names the share's commands that are missing or unsafe.
 func (s *Share) trackerWarnings() (all []string) {
 	for _, t := range s.Trackers {
+		if t.Kind == TrackInterface {
+			if _, err := net.InterfaceByName(t.Subject); err != nil {
+				all = append(all, fmt.Sprintf("tracker %s: this machine has no interface %s; correct the name, or create the interface", t.Name, t.Subject))
+			}
+		}
 		if t.Kind != TrackCommand {
 			continue
 		}

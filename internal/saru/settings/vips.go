@@ -63,6 +63,9 @@ func parseVIP(key, text string) (netip.Prefix, error) {
 	switch a := v.Addr(); {
 	case err != nil || a.Zone() != "" || a.Is4In6() || a.IsMulticast() || a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast():
 		return v, config.Invalidf("%s = %q: not an address that clients can use, such as \"10.9.0.100\" or \"2001:db8::100\", or a network", key, text)
+	case v != v.Masked() && key == "share.addresses":
+		return v, config.Invalidf("%s = %q: use the network %v, or the address %v; to put it on the interface as VRRP does, set share.mode = \"single\" and share.local = \"owner\"",
+			key, text, v.Masked(), a)
 	case v != v.Masked():
 		return v, config.Invalidf("%s = %q: use the network %v, or the address %v", key, text, v.Masked(), a)
 	case v.Bits() < 8:

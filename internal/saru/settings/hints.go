@@ -1,0 +1,16 @@
+package settings
+
+// adviceByKeepalivedKey says what replaces the words of keepalived.conf that people write by habit.
+var adviceByKeepalivedKey = map[string]string{
+	"track.weight":        `use effect = "degrade", or "close" for keepalived's weight 0`,
+	"track.script":        "use command",
+	"share.preempt_delay": "use failback_delay",
+	"share.nopreempt":     "use failback = false",
+	"share.priority":      "list the directors in prefer, the best one first",
+}
+
+// AdviseOnUnknownKey returns what to write instead of a key of keepalived, or "".
+func (*File) AdviseOnUnknownKey(key string) string { return adviceByKeepalivedKey[key] }
+
+// AdviseOnUnknownKey is that of a File.
+func (*multiShareFile) AdviseOnUnknownKey(key string) string { return adviceByKeepalivedKey[key] }
