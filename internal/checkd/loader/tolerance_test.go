@@ -106,7 +106,7 @@ func TestImportConvertsDelayBeforeRetry(t *testing.T) {
 		interval time.Duration
 		fall     int
 		remarks  int
-	}{{"6", 6 * time.Second, 4, 0}, {"3", 3 * time.Second, 4, 0}, {"10", 6 * time.Second, 6, 0}, {"0", time.Second, 4, 1}} {
+	}{{"6", 6 * time.Second, 4, 0}, {"3", 3 * time.Second, 4, 1}, {"10", 6 * time.Second, 6, 0}, {"0", time.Second, 4, 1}} {
 		text := tcpService + "delay_loop 6|real_server 10.0.0.2 80 {|TCP_CHECK {|retry 3|delay_before_retry " + c.delay + "|}|}|}"
 		l := Loader{Files: fstest.MapFS{"f": {Data: []byte(strings.ReplaceAll(text, "|", "\n"))}}, IsImporting: true}
 		r, err := l.Load(t.Context(), "f")

@@ -106,9 +106,7 @@ func (r *reader) setTiming(c *settings.Check, n *statement, interval, timeout ti
 		case pause > interval:
 			fall = 1 + int(min(math.Ceil(float64(retries)*float64(pause)/float64(interval)), mostRetries))
 		default:
-			if interval > 2*pause {
-				r.Remarkf(delay.at, "delay_before_retry becomes the check's interval, so servers are checked every %v instead of every %v", pause, interval)
-			}
+			r.Remarkf(delay.at, "delay_before_retry becomes the check's interval, so servers are checked every %v instead of every %v", pause, interval)
 			interval = pause
 		}
 	}
