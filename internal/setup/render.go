@@ -19,6 +19,9 @@ func (p *clusterSpec) render(dir string) (files Files, err error) {
 	key := filepath.Join(dir, keyFileName)
 	files = Files{saruFileName: p.renderSaruTOML(key)}
 	if p.Target == targetLocal {
+		if p.syncDaemon.Interface != "" {
+			p.addRemarkf(saruFileName, "the IPVS sync daemon is not taken, because the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
+		}
 		return files, nil
 	}
 	if files[syncdFileName], err = p.renderSyncdTOML(key); err != nil || len(p.services) == 0 {

@@ -107,7 +107,7 @@ func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGr
 		g.ownRank, because = rankLast, "keepalived runs here without the address"
 	// Both files of a pair often have the same state.
 	case isMaster(in):
-		g.ownRank, because = rankFirst, fmt.Sprintf("its state is MASTER, which is right unless another's priority is above %d", in.Priority)
+		g.ownRank, because = rankFirst, fmt.Sprintf("its state is MASTER, which is right if the others' priorities are below %d", in.Priority)
 	case isPlainBackup && c.hasMaster:
 		g.ownRank = rankLast
 	case lowest < highest:
@@ -118,7 +118,7 @@ func (c *vrrpConverter) convertPreference(in *keepalived.Instance, g *failoverGr
 	case in.State != "" && in.Priority != keepalived.DefaultPriority:
 		g.ownRank, because = rankIf(in.Priority > keepalived.DefaultPriority), byPriority
 	}
-	g.preferenceRemark = locatedText{in.At, describePreference(g.ownerChoice, because)}
+	g.preferenceRemark = locatedText{in.At, describePreference(g.ownerChoice, because, in.Priority)}
 }
 
 func rankIf(isFirst bool) rank {
@@ -129,8 +129,8 @@ func rankIf(isFirst bool) rank {
 }
 
 // describePreference returns the remark on a choice, or "" if the choice is plain. because is
-// the evidence for an assumed rank.
-func describePreference(o ownerChoice, because string) string {
+// the evidence for an assumed rank, and priority is this director's.
+func describePreference(o ownerChoice, because string, priority int) string {
 	var text string
 	switch {
 	case o.ownRank == rankUnknown && o.noFailback:
@@ -144,6 +144,11 @@ func describePreference(o ownerChoice, because string) string {
 	}
 	if o.failbackDelay > 0 {
 		text = cmp.Or(text, "the preferred director waits as before") + "; preempt_delay has become share.failback_delay"
+	}
+	// keepalived preempts only with a higher priority, even in state MASTER, and many pairs have equal ones.
+	if o.ownRank != rankUnknown && !o.noFailback && priority != keepalived.OwnerPriority {
+		text = cmp.Or(text, "the preferred director takes the addresses back when it returns") +
+			fmt.Sprintf("; if another has priority %d too, keepalived left the addresses where they were, and for that set share.failback = false", priority)
 	}
 	return text
 }
