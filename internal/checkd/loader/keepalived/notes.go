@@ -68,7 +68,8 @@ func (w *keywordWalker) walkBlock(block *statement) {
 			}
 			w.Remarkf(n.at, "%s", note)
 		case k.Shape != keywords.Line && !n.hasBlock:
-			if n.isUsed && k.Shape == keywords.Block && n.name != "global_defs" && n.name != "SSL" {
+			// Version 0.2.0 took other blocks without braces, such as a bare TCP_CHECK.
+			if n.isUsed && slices.Contains([]string{"virtual_server", "real_server", "url", "host"}, n.name) {
 				w.MarkIncomplete(n.at, `%s lacks its "{"`, n.name)
 			}
 			w.Remarkf(n.at, "%s lacks its braces and is read as empty; keepalived takes the following lines for its content", n.name)
