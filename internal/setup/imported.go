@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -106,8 +107,11 @@ func (c conversionResult) prefersAnother(s settings.ShareSection) bool {
 	return slices.Contains(c.peers, other.PreferredOwners[0]) && !slices.ContainsFunc(s.PreferredOwners, func(a string) bool { return slices.Contains(other.PreferredOwners, a) })
 }
 
+// combinedPriorityPattern matches the priority that combineScripts gives to a script.
+var combinedPriorityPattern = regexp.MustCompile(`"\$3" \d+ &`)
+
 // listValues returns the sorted values of the keys that say what a director does. It leaves out
-// names, times and weights, in which the files of a pair often differ without harm.
+// names, times, priorities and weights, in which the files of a pair often differ without harm.
 func (c conversionResult) listValues() map[string][]string {
 	values := map[string][]string{"share.notify": nil, "[[track]]": nil}
 	add := func(key string, more ...string) { values[key] = append(values[key], more...) }
@@ -117,7 +121,8 @@ func (c conversionResult) listValues() map[string][]string {
 		add("share.routes", s.Routes...)
 		add("share.rules", s.Rules...)
 		if n := s.Notify; n != nil {
-			add("share.notify", formatValue([]string{n.KeepalivedCommand, n.MasterCommand, n.BackupCommand, n.FaultCommand, n.StopCommand, n.User}))
+			general := combinedPriorityPattern.ReplaceAllString(n.KeepalivedCommand, "")
+			add("share.notify", formatValue([]string{general, n.MasterCommand, n.BackupCommand, n.FaultCommand, n.StopCommand, n.User}))
 		}
 	}
 	for _, t := range c.trackers {

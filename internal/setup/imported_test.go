@@ -10,6 +10,7 @@ func TestImportNamesWhatDiffersInThisDirectorsOwnFile(t *testing.T) {
 	const script = "vrrp_script s {\nscript \"/bin/probe secret-1\"\ninterval 2\n}\n"
 	pair := script + formatInstance("A", "10.9.0.110", "state MASTER\npriority 100", `notify_master "/bin/follow 10.9.0.3"`, "track_script {\ns\n}")
 	balancer := formatInstance("A", "10.9.0.100", "state MASTER") + virtualServer
+	group := "vrrp_sync_group G {\ngroup {\nA\n}\nnotify /bin/group\n}\n" + formatInstance("A", "10.9.0.110", "state MASTER\npriority 100", "notify /bin/instance")
 	for _, c := range []struct{ text, old, new, want string }{
 		{pair, "interval 2", "interval 5", ""},
 		{pair, "10.9.0.110", "10.9.0.120", ""},
@@ -18,6 +19,8 @@ func TestImportNamesWhatDiffersInThisDirectorsOwnFile(t *testing.T) {
 		{pair, "follow 10.9.0.3", "follow 10.9.0.2", "in share.notify;"},
 		{pair, "secret-1", "secret-2", "in [[track]];"},
 		{balancer, "10.9.0.21 80", "unknown 80", "not compared"},
+		{group, "priority 100", "priority 90", ""},
+		{group, "/bin/instance", "/bin/other", "in share.notify;"},
 		{balancer, "", "", ""},
 		{balancer, "10.9.0.21", "10.9.0.22", "in checkd.toml;"},
 	} {
