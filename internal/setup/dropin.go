@@ -49,7 +49,8 @@ func worksInSandbox(words []string, user string) bool {
 	}
 	isSystemProgram := slices.Contains([]string{".", "/bin", "/sbin", "/usr/bin", "/usr/sbin"}, filepath.Dir(words[0]))
 	isKnown := isSystemProgram && slices.Contains([]string{"curl", "logger", "nc", "pgrep", "pidof", "systemctl"}, filepath.Base(words[0]))
-	return user == "" && (isKnown || strings.HasPrefix(words[0], "</dev/tcp/")) && !slices.ContainsFunc(words[1:], namesFile)
+	onlyConnects := len(words) == 1 && strings.HasPrefix(words[0], "</dev/tcp/")
+	return user == "" && (isKnown || onlyConnects) && !slices.ContainsFunc(words[1:], namesFile)
 }
 
 // asksForDropIn reports whether saru.toml has the request, and still has a section with programs.

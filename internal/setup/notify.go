@@ -93,8 +93,9 @@ func combineScripts(scripts []roleScript, sectionUser string) string {
 			}
 			call += " " + joinWords([]string{kind, c.instance}) + ` "$3" ` + strconv.Itoa(c.priority)
 		}
-		// As under keepalived, a script runs even if an earlier one fails or never ends.
-		calls = append(calls, call+` & all="$all $!"; `)
+		// As under keepalived, a script runs even if an earlier one fails or never ends. exec keeps
+		// the shell from taking the first word for a keyword, a builtin or an assignment.
+		calls = append(calls, "exec "+call+` & all="$all $!"; `)
 	}
 	return joinWords([]string{"/bin/sh", "-c", strings.Join(calls, "") + "failed=0; for one in $all; do wait $one || failed=1; done; exit $failed", "sh"})
 }

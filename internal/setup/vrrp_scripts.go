@@ -35,7 +35,7 @@ func (c *vrrpConverter) convertNotifications(from *keepalived.Group, g *failover
 		priority := 0
 		if i := slices.IndexFunc(from.Instances, func(in *keepalived.Instance) bool { return in.Name == n.Owner }); i >= 0 && !n.IsOfSyncGroup {
 			if priority = from.Instances[i].HealthyPriority; n.Keyword == "notify" && mayReadPriority(scripts[0], n.Words) {
-				c.Remarkf(n.At, "the priority, keepalived's fourth argument, is now always %d, also on the other directors; if the script needs another there, set share.notify.priority", priority)
+				c.Remarkf(n.At, "the priority, keepalived's fourth argument, is now always %d, also on the other directors; if the script needs another there, change it in [share.notify]", priority)
 			}
 			if priority == keepalived.OwnerPriority && (n.Keyword == "notify" || n.Keyword == "notify_backup") {
 				c.Remarkf(n.At, "this script now runs for BACKUP at each start, which keepalived left out at priority 255")
@@ -63,9 +63,13 @@ func (c *vrrpConverter) convertCheckCommand(t *keepalived.Tracker) (command, use
 	if user, ok = c.findScriptUser(t.Script, "vrrp_script "+t.Name); !ok || !c.checkStart(t.Script, "vrrp_script "+t.Name) {
 		return "", "", false
 	}
-	// This is the one form that keepalived gives to a shell. It needs bash's /dev/tcp.
-	if strings.HasPrefix(words[0], "</") {
-		return joinWords([]string{"/bin/bash", "-c", strings.Join(words, " ")}), user, true
+	// This is the one word that keepalived gives to a shell unquoted. It needs bash's /dev/tcp.
+	if line := words[0]; strings.HasPrefix(line, "</") {
+		if len(words) > 1 {
+			line += " " + joinWords(words[1:])
+			c.addTaskf(at, `the words after the redirection are a program and its arguments, as under keepalived 2, so the check may always fail; remove them, or write "bash -c '...'"`)
+		}
+		return joinWords([]string{"/bin/bash", "-c", line}), user, true
 	}
 	c.remarkOnShellSyntax(t.Script)
 	if p := c.machine.findProgram(words[0]); !p.isExecutable {
