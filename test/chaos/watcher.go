@@ -103,7 +103,10 @@ func (d *director) pollHealth(ctx context.Context) (level int, problems string) 
 				problems += "{" + string(labels) + "}"
 			}
 		}
-		return int(rest[0] - '0'), problems
+		// Only the command says whose clients fail, which the judge needs to know.
+		if rest[0] != '2' || !strings.Contains(problems, `kind="addresses"`) {
+			return int(rest[0] - '0'), problems
+		}
 	}
 	return d.runHealth(ctx)
 }
