@@ -41,22 +41,22 @@ func (rs *runningShare) encodeAddressReport() ([]byte, error) {
 // describeOwnAddresses returns the addresses of s, which are the current settings, and those of
 // this director's other shares.
 func (rs *runningShare) describeOwnAddresses(s *settings.Share) addrlist.Director {
+	now := time.Now()
 	d := addrlist.Director{
-		List:     addrlist.List{VIPs: s.VIPs, Since: rs.share.heldAddresses.Load().Since},
-		GivesWay: rs.addresses.givesWay.Load(), ListByOtherShare: map[int]addrlist.List{},
+		List:     addrlist.List{VIPs: s.VIPs, Since: rs.share.heldAddresses.Load().Since}.AsOf(now),
+		GivesWay: rs.addresses.givesWay.Load(), ListByOtherShare: map[int]addrlist.List{}, Now: now,
 	}
 	for _, sh := range rs.process.shares {
 		if held := sh.heldAddresses.Load(); sh != rs.share && held != nil {
-			d.ListByOtherShare[sh.id] = *held
+			d.ListByOtherShare[sh.id] = held.AsOf(now)
 		}
 	}
 	return d
 }
 
-// recordHeldAddresses sets sh.heldAddresses. The time has no monotonic part, so that it compares
-// here as it does on the other directors.
+// recordHeldAddresses sets sh.heldAddresses.
 func (sh *share) recordHeldAddresses(vips []netip.Prefix) {
-	held := &addrlist.List{VIPs: vips, Since: time.Now().Round(0)}
+	held := &addrlist.List{VIPs: vips, Since: time.Now()}
 	if old := sh.heldAddresses.Load(); old == nil || !slices.Equal(old.VIPs, vips) {
 		sh.heldAddresses.Store(held)
 	}
@@ -65,9 +65,11 @@ func (sh *share) recordHeldAddresses(vips []netip.Prefix) {
 func (rs *runningShare) fetchAddressReport(ctx context.Context, director string) (r addressReport, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, reportFetchTimeout)
 	defer cancel()
+	askedAt := time.Now()
 	encoded, err := rs.askDirector(ctx, &remote.Request{From: rs.startSettings.NodeName, To: director, Method: http.MethodGet, Resource: "/addresses"})
 	if err == nil {
 		err = json.Unmarshal(encoded, &r)
+		r.ConvertToLocalClock(askedAt, time.Now())
 	}
 	if err == nil && len(r.VIPs) > settings.MaxVIPs {
 		err = fmt.Errorf("it has %d addresses", len(r.VIPs))

@@ -24,7 +24,7 @@ const (
 // A List holds the addresses that one share has on one director.
 type List struct {
 	VIPs []netip.Prefix `json:"addresses"`
-	// Since is when the list came into force, by that director's clock.
+	// Since is when the list came into force.
 	Since time.Time `json:"since"`
 }
 
@@ -35,6 +35,8 @@ type Director struct {
 	ListByOtherShare map[int]List `json:"other_shares,omitempty"`
 	// GivesWay is set while the director leaves the share to one with an older list.
 	GivesWay bool `json:"gives_way,omitempty"`
+	// Now is what the director's clock showed when it told this.
+	Now time.Time `json:"now"`
 }
 
 // IsOutsider reports whether d leaves the share to others, and has none of vips.

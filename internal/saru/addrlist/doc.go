@@ -3,6 +3,6 @@
 // It has no sockets, no clock and no goroutines.
 //
 // Nothing shows which of two lists is the mistaken one. The older list has had the clients, so the
-// director with the newer list gives way. Both compare the same two times, and so agree on that
-// even if their clocks do not.
+// director with the newer list gives way. Each director says what its clock shows, so a wrong
+// clock does not make a list older.
 package addrlist
