@@ -33,9 +33,6 @@ func (p *process) reloadOnSIGHUP(ctx context.Context, hangups <-chan os.Signal) 
 		}
 		cfg, err := settings.Read(p.ConfigPath)
 		err = cmp.Or(input.CheckReloadable(p.ConfigPath), err)
-		if err == nil {
-			p.trackers.Configure(cfg.Trackers)
-		}
 		for _, sh := range p.shares {
 			sh.requestReload(reloadRequest{cfg, err})
 		}
@@ -106,6 +103,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
 	}
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
 	changes := settings.ChangedKeys(&previous.File, &next.File)
+	rs.process.trackers.Configure(req.config.Trackers)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
 	rs.addresses.request(next)

@@ -90,3 +90,29 @@ func TestReloadReadsConfigFileOnceForAllShares(t *testing.T) {
 		t.Errorf("a broken file gives %+v", req)
 	}
 }
+
+func TestOnlyAcceptedReloadChangesTrackers(t *testing.T) {
+	const tracker = "[[track]]\nname = 'link'\ninterface = 'lo'\n"
+	cfg, err := settings.Read(sarutest.ConfigFile(t, "[share]\nid = 1\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := newProcess(cfg, testOptions())
+	rs := newRunningShare(p.shares[0])
+	rs.openDaemonMonitors()
+	hangups := make(chan os.Signal)
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() { _ = p.reloadOnSIGHUP(t.Context(), hangups) })
+	for _, step := range []struct {
+		share      string
+		isAccepted bool
+	}{{"[share]\nid = 2\n", false}, {"[share]\nid = 1\n", true}} {
+		p.ConfigPath = sarutest.ConfigFile(t, step.share+tracker)
+		hangups <- syscall.SIGHUP
+		err := rs.reload(t.Context(), <-rs.share.reloadRequests)
+		if trackers := p.trackers.Status(); (err == nil) != step.isAccepted || (len(trackers) == 1) != step.isAccepted {
+			t.Errorf("%q gives the error %v, and the trackers %+v", step.share, err, trackers)
+		}
+	}
+}

@@ -113,6 +113,7 @@ func (ws *waitingShare) reload(req reloadRequest) error {
 		return config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
 	ws.share.acceptedConfig.Store(req.config)
+	ws.share.process.trackers.Configure(req.config.Trackers)
 	return nil
 }
 
