@@ -120,3 +120,41 @@ func TestReloadDoesNotShareMachinesOwnAddress(t *testing.T) {
 		t.Errorf("the address is shared:\n%s", text)
 	}
 }
+
+func TestTunnelThatLostItsAddressNoLongerClosesShare(t *testing.T) {
+	need.Target(t, "test-modes")
+	skipShort(t)
+	t.Parallel()
+	const onTunnel = ", '10.9.8.1/24 dev tun0'"
+	l := newRouterLab(t, "")
+	d1 := l.nodes[0]
+	reloadAll := func(old, text string) {
+		l.editConfig(old, text)
+		for _, n := range l.nodes {
+			n.signal(syscall.SIGHUP)
+		}
+	}
+	l.editConfig(vip4+"/24'", vip4+"/24'"+onTunnel)
+	for _, n := range l.nodes {
+		n.addTunnel()
+	}
+	l.startEach()
+	l.nodes[1].awaitStatusText("d1 has share 1; standby: d2")
+	l.awaitAnswer(l.near, vip4, d1)
+	reloadAll(onTunnel, "")
+	for _, n := range l.nodes {
+		n.awaitLogText("removed 10.9.8.1")
+		l.run(n.ns, "ip link set tun0 down")
+	}
+	l.awaitHealthEverywhere(0, "")
+	l.checkStaysHealthy(3 * time.Second)
+
+	// The address waits for its tunnel, since it would close the share.
+	reloadAll(vip4+"/24'", vip4+"/24'"+onTunnel)
+	d1.awaitWarning("interface tun0 is down")
+	for _, n := range l.nodes {
+		l.run(n.ns, "ip link del tun0")
+	}
+	d1.awaitWarning("this machine has no interface tun0")
+	l.awaitAnswer(l.near, vip4, d1)
+}

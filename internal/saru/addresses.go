@@ -96,10 +96,8 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 	}
 	if err := rs.startSettings.CheckAddressChange(next); err != nil {
 		// After a restart the share would wait for a mistyped interface.
-		for _, device := range next.Interfaces() {
-			if _, err := net.InterfaceByName(device); err != nil && device != "" {
-				return fault.Fault{Message: "this machine has no interface " + device, Remedy: "correct the name and reload, or create the interface"}, addressRetryInterval
-			}
+		if f := findMissingInterface(next); f.IsActive() {
+			return f, addressRetryInterval
 		}
 		return fault.Fault{Message: err.Error(), Remedy: "restart saru to apply the change"}, 0
 	}
@@ -113,6 +111,9 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 		}
 	}
 	if hasAddedAddresses(current, next) {
+		if f := findMissingInterface(next); f.IsActive() {
+			return f, addressRetryInterval
+		}
 		if err := preflight.CheckAddresses(current.WithAddressesOf(next)); err != nil {
 			return fault.Fault{Message: err.Error()}, addressRetryInterval
 		}
@@ -131,9 +132,19 @@ func (rs *runningShare) tryAddressChange(ctx context.Context, next *settings.Sha
 	return fault.Fault{}, 0
 }
 
+// findMissingInterface returns a fault if this machine lacks an interface of s.
+func findMissingInterface(s *settings.Share) fault.Fault {
+	for _, device := range s.AllInterfaces() {
+		if _, err := net.InterfaceByName(device); err != nil && device != "" {
+			return fault.Fault{Message: "this machine has no interface " + device, Remedy: "correct the name and reload, or create the interface"}
+		}
+	}
+	return fault.Fault{}
+}
+
 // hasAddedAddresses reports whether next has an address on an interface where current lacks it.
 func hasAddedAddresses(current, next *settings.Share) bool {
-	return slices.ContainsFunc(next.Interfaces(), func(device string) bool {
+	return slices.ContainsFunc(next.AllInterfaces(), func(device string) bool {
 		return len(subtractVIPs(next.VIPsOn(device), current.VIPsOn(device))) > 0
 	})
 }

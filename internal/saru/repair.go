@@ -45,10 +45,10 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 		add(l, fault.EffectDegrade)
 	}
 	if s.OnlyElects() && s.Interface != "" {
-		add(watchedCarrier(s.Interface), fault.EffectCloseShare)
+		add(watchedCarrier{s.Interface, rs.loadCurrentSettings}, fault.EffectCloseShare)
 	}
 	for _, device := range s.InterfacesWithoutMAC() {
-		add(watchedCarrier(device), fault.EffectCloseShare)
+		add(watchedCarrier{device, rs.loadCurrentSettings}, fault.EffectCloseShare)
 	}
 	for _, l := range rs.clientLANs {
 		add(&strayVIPCheck{rs.process, l, s.OwnerNetwork != nil}, fault.EffectWarn)

@@ -70,17 +70,24 @@ func (l *watchedInterface) Restore() error {
 	return nil
 }
 
-// A watchedCarrier names an interface of the share that has no LAN, as a desired.Object. No
+// A watchedCarrier is an interface of the share that has no LAN, as a desired.Object. No
 // socket is bound to that interface, so the share need not restart when it is recreated.
-type watchedCarrier string
+type watchedCarrier struct {
+	device       string
+	loadSettings func() *settings.Share
+}
 
-func (w watchedCarrier) String() string { return "interface " + string(w) }
+func (w watchedCarrier) String() string { return "interface " + w.device }
 
 func (w watchedCarrier) Wanted() desired.State { return desired.State{w.String(): lan.LinkUp} }
 
 func (w watchedCarrier) Found() (desired.State, error) {
+	if !slices.Contains(w.loadSettings().AllInterfaces(), w.device) {
+		// A reload has taken its last address.
+		return w.Wanted(), nil
+	}
 	state := lan.LinkUp
-	switch link, err := netlink.LinkByName(string(w)); {
+	switch link, err := netlink.LinkByName(w.device); {
 	case errors.As(err, &netlink.LinkNotFoundError{}):
 		state = "gone"
 	case err != nil:

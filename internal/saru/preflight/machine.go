@@ -63,6 +63,11 @@ func RecordMissingPrerequisites(s *settings.Share) error {
 // CheckAddresses returns the first reason why the machine cannot have the addresses of s now. It
 // applies the checks of a start to the addresses of a reload.
 func CheckAddresses(s *settings.Share) error {
+	for _, device := range s.InterfacesWithoutMAC() {
+		if err := requireInterfaceUp(device); err != nil {
+			return err
+		}
+	}
 	for _, p := range addressesByLAN(s) {
 		if err := cmp.Or(p.listObstacles(s)...); err != nil {
 			return err
