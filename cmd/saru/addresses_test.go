@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -71,11 +72,15 @@ func (l *addressLab) awaitAnswers(directors int, vips ...string) {
 	}
 }
 
+// flowElement matches a set's element for one client's flow. Such an element expires by itself
+// after a minute.
+var flowElement = regexp.MustCompile(`\S+ \. \S+ \. \d+ \. \d+ \. \w+ timeout \S+ expires \S+`)
+
 // awaitNoTrace waits until n's addresses, routes and rules no longer have any of the texts.
 func (n *node) awaitNoTrace(texts ...string) {
 	n.Helper()
 	n.eventually(n.name+" has given the addresses up", func() string {
-		state := n.showNetwork() + n.run(n.ns, "nft list ruleset")
+		state := n.showNetwork() + flowElement.ReplaceAllString(n.run(n.ns, "nft list ruleset"), "")
 		for _, text := range texts {
 			if strings.Contains(state, text) {
 				return text + " is in\n" + state
