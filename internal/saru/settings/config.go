@@ -81,6 +81,9 @@ func (f *File) Validate() (*Config, error) {
 	if err := c.validateTrackers(); err != nil {
 		return nil, err
 	}
+	if err := c.checkRepeatIsUsed(); err != nil {
+		return nil, err
+	}
 	if len(c.Shares) > 1 {
 		for _, s := range c.Shares {
 			for _, other := range c.Shares {

@@ -86,6 +86,7 @@ type ShareSection struct {
 		MAC       string   `toml:"mac"`
 		Networks  []string `toml:"networks"`
 	} `toml:"inside"`
+	Route  RouteSection   `toml:"route"`
 	Notify *NotifySection `toml:"notify"`
 }
 
@@ -135,12 +136,13 @@ func DefaultFile() File {
 	f.Share = ShareSection{
 		ID: 1, HashedField: "src-port", BucketMethod: "hash", BucketCount: 256, Mode: ModeFlood.String(), Backend: BackendNftables, TrafficTarget: "ipvs",
 		MaxFragmentsPerSecond: nft.DefaultFragments, ProbeMode: ProbeAndGiveShareAway, Failback: new(true), Gather: GatherAll.String(), LocalOn: LocalOnAll,
+		Route: defaultRouteSection(),
 	}
 	f.Timing.Profile, f.Timing.Lease, f.Timing.MaxWaitForSyncd = "default", LeaseDuration(defaultLease), config.Duration(30*time.Second)
 	f.Timing.MaxLease = config.Duration(defaultLease)
 	f.Control.Socket, f.Control.MetricsAddr, f.Control.SyncdSocket = "/run/saru/saru.sock", "127.0.0.1:9646", "/run/saru/syncd.sock"
 	f.Control.CheckdSocket = "/run/saru/checkd.sock"
-	f.Notify.Timeout = config.Duration(defaultNotifyTimeout)
+	f.Notify.Timeout, f.Notify.Repeat = config.Duration(defaultNotifyTimeout), new(config.Duration(defaultNotifyRepeat))
 	return f
 }
 
@@ -187,6 +189,7 @@ func (s *ShareSection) fillDefaults(d *ShareSection) {
 	s.HashedField, s.BucketMethod, s.Mode = cmp.Or(s.HashedField, d.HashedField), cmp.Or(s.BucketMethod, d.BucketMethod), cmp.Or(s.Mode, d.Mode)
 	s.Backend, s.TrafficTarget, s.ProbeMode = cmp.Or(s.Backend, d.Backend), cmp.Or(s.TrafficTarget, d.TrafficTarget), cmp.Or(s.ProbeMode, d.ProbeMode)
 	s.Failback, s.Gather, s.LocalOn = cmp.Or(s.Failback, d.Failback), cmp.Or(s.Gather, d.Gather), cmp.Or(s.LocalOn, d.LocalOn)
+	s.Route.fillDefaults()
 }
 
 // ReadControlSocketPath returns the control socket that the configuration at path names, even

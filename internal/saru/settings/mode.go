@@ -27,17 +27,20 @@ const (
 	ModeAuto
 	// ModeSingle has one director serve all clients.
 	ModeSingle
+	// ModeRouted has routers spread the flows, and every director forward what it gets.
+	ModeRouted
 )
 
 // modeProperties holds the name and the properties of each Mode. The methods of Mode explain them.
 var modeProperties = [...]struct {
-	name                                               string
-	ownMAC, sharedMAC, forwards, relabels, singleOwner bool
+	name                                                       string
+	ownMAC, sharedMAC, forwards, relabels, singleOwner, routed bool
 }{
 	ModeFlood:   {name: "flood", sharedMAC: true},
 	ModeForward: {name: "forward", ownMAC: true, forwards: true},
 	ModeAuto:    {name: "auto", ownMAC: true, sharedMAC: true, forwards: true},
 	ModeSingle:  {name: "single", ownMAC: true, relabels: true, singleOwner: true},
+	ModeRouted:  {name: "routed", routed: true},
 }
 
 func (m Mode) String() string { return modeProperties[m].name }
@@ -59,6 +62,9 @@ func (m Mode) RewritesDestinationMAC() bool { return modeProperties[m].relabels 
 
 // HasSingleOwner reports whether one director owns all buckets.
 func (m Mode) HasSingleOwner() bool { return modeProperties[m].singleOwner }
+
+// IsRouted reports whether routers divide the packets. The share then has no LAN, filter or lease.
+func (m Mode) IsRouted() bool { return modeProperties[m].routed }
 
 func parseMode(text string) (Mode, error) {
 	var names []string
@@ -89,11 +95,16 @@ func (f *File) validateMode(s *Share) (err error) {
 	if s.Mode, err = parseMode(c.Mode); err != nil {
 		return err
 	}
+	if err := f.validateRoute(s); err != nil {
+		return err
+	}
 	switch {
-	case s.Mode.HasSingleOwner():
+	case s.ElectsOwner():
 		if err := f.validateSingleOwner(s); err != nil {
 			return err
 		}
+	case s.Mode.IsRouted() && (!c.failsBack() || c.FailbackDelay != 0):
+		return config.Invalidf("share.failback and share.failback_delay: in mode %q only share.prefer elects a director; set that, or remove the keys", s.Mode)
 	case len(c.PreferredOwners) > 0:
 		return config.Invalidf("share.prefer = %q: in mode %q all directors serve; set share.mode = %q, or remove the key", c.PreferredOwners, s.Mode, ModeSingle)
 	case !c.failsBack():
@@ -167,5 +178,5 @@ func (f *File) validateMACs(s *Share, ifi *net.Interface) (err error) {
 // DependsOnIPVSServices reports whether the filter depends on the services in IPVS. A single
 // owner divides nothing, and needs only the real servers' ports under LVS-NAT.
 func (s *Share) DependsOnIPVSServices() bool {
-	return s.UsesIPVS && s.HasAddresses() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
+	return s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() && (!s.Mode.HasSingleOwner() || s.RealServerSide != nil)
 }

@@ -18,24 +18,28 @@ import (
 	"saru/internal/program"
 )
 
-const defaultNotifyTimeout = 30 * time.Second
+const (
+	defaultNotifyTimeout = 30 * time.Second
+	defaultNotifyRepeat  = time.Minute
+)
 
 // A NotifySection is [notify], or a share's own [share.notify].
 type NotifySection struct {
-	RunCommand         string          `toml:"run"`
-	Resources          []string        `toml:"resources"`
-	KeepalivedCommand  string          `toml:"keepalived"`
-	VRRPInstanceName   string          `toml:"instance"`
-	IsVRRPSyncGroup    bool            `toml:"group"`
-	MasterCommand      string          `toml:"master"`
-	BackupCommand      string          `toml:"backup"`
-	FaultCommand       string          `toml:"fault"`
-	StopCommand        string          `toml:"stop"`
-	User               string          `toml:"user"`
-	Timeout            config.Duration `toml:"timeout"`
-	VRRPPriority       int             `toml:"priority"`
-	DetachAfter        config.Duration `toml:"detach_after"`
-	HasKeepalivedRoles bool            `toml:"keepalived_roles"`
+	RunCommand         string           `toml:"run"`
+	Resources          []string         `toml:"resources"`
+	KeepalivedCommand  string           `toml:"keepalived"`
+	VRRPInstanceName   string           `toml:"instance"`
+	IsVRRPSyncGroup    bool             `toml:"group"`
+	MasterCommand      string           `toml:"master"`
+	BackupCommand      string           `toml:"backup"`
+	FaultCommand       string           `toml:"fault"`
+	StopCommand        string           `toml:"stop"`
+	User               string           `toml:"user"`
+	Timeout            config.Duration  `toml:"timeout"`
+	VRRPPriority       int              `toml:"priority"`
+	DetachAfter        config.Duration  `toml:"detach_after"`
+	HasKeepalivedRoles bool             `toml:"keepalived_roles"`
+	Repeat             *config.Duration `toml:"repeat"`
 }
 
 // Notify is a validated NotifySection.
@@ -55,6 +59,8 @@ type Notify struct {
 	DetachAfter time.Duration
 	// HasKeepalivedRoles is set if the scripts see no BACKUP before STOP, or before a first FAULT.
 	HasKeepalivedRoles bool
+	// Repeat is how often the owner of a routed share runs notify.master again, or 0 for never.
+	Repeat time.Duration
 }
 
 func (f *File) validateNotify(s *Share) (err error) {
@@ -67,6 +73,15 @@ func (f *File) validateNotify(s *Share) (err error) {
 	}
 	if s.Notify, err = n.validate(s.ID); err != nil {
 		return config.Invalidf("%s.%v", section, err)
+	}
+	repeat := time.Duration(*cmp.Or(n.Repeat, new(config.Duration(defaultNotifyRepeat))))
+	switch {
+	case repeat != 0 && (repeat < time.Second || repeat > 24*time.Hour):
+		return config.Invalidf("%s.repeat = %q: use 1s to 24h, or 0s for never", section, *n.Repeat)
+	case s.Mode.IsRouted() && s.ElectsOwner():
+		s.Notify.Repeat = repeat
+	case repeat != defaultNotifyRepeat && f.Share.Notify != nil:
+		return config.Invalidf("%s.repeat = %q: only with share.mode = %q and share.prefer; remove the key", section, *n.Repeat, ModeRouted)
 	}
 	return nil
 }
@@ -161,4 +176,14 @@ func programWarning(name string) string {
 		return fmt.Sprintf("every user can change %q; run 'chmod o-w'", path)
 	}
 	return ""
+}
+
+// checkRepeatIsUsed refuses a notify.repeat that applies to none of the shares.
+func (c *Config) checkRepeatIsUsed() error {
+	repeat := c.File.Notify.Repeat
+	usesIt := func(s *Share) bool { return s.Mode.IsRouted() && s.ElectsOwner() && s.File.Share.Notify == nil }
+	if repeat == nil || repeat.Std() == defaultNotifyRepeat || slices.ContainsFunc(c.Shares, usesIt) {
+		return nil
+	}
+	return config.Invalidf("notify.repeat = %q: only with share.mode = %q and share.prefer; remove the key", *repeat, ModeRouted)
 }

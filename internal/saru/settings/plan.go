@@ -57,6 +57,10 @@ func (s *Share) Shape() uint64 {
 		// This keeps a mere member out, which would take the share and run nothing.
 		plan = fmt.Sprint("no address ", s.BucketCount)
 	}
+	if s.Mode.IsRouted() {
+		// No packet depends on the buckets, so the directors need to agree on the election only.
+		plan = fmt.Sprint("routed ", s.BucketCount, s.ElectsOwner())
+	}
 	return s.hashWithPlan(plan)
 }
 

@@ -65,6 +65,9 @@ type Share struct {
 	// FailbackDelay is how long this director must have been fit to take the share by preference.
 	FailbackDelay time.Duration
 
+	// Route is used in mode routed only.
+	Route Route
+
 	// OwnerNetwork is nil unless the virtual addresses are local on the owner only.
 	OwnerNetwork *OwnerNetwork
 

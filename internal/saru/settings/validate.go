@@ -201,6 +201,9 @@ func (f *File) validateShare(s *Share) (err error) {
 	if !s.HasShare() {
 		return nil
 	}
+	if s.Mode.IsRouted() {
+		return nil
+	}
 	s.Interface = f.Share.Interface
 	if s.Interface == "" {
 		return config.Invalidf("share.interface is not set: name the interface of the clients' LAN, such as \"eth0\"")
