@@ -6,4 +6,7 @@
 // report, after MaxReportAge without one, to addresses outside the share, and to entries whose
 // bucket cannot be computed. It also applies for SettleTime after a bucket moved, since two
 // directors serve its established flows then.
+//
+// The connections of a routed share never have an owner. That an address is routed does not
+// expire with the report (routed.go).
 package ownership

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"saru/conntable"
@@ -43,6 +44,10 @@ type Report struct {
 	// ProbeSources are the client addresses from which directors send test packets through
 	// each other. syncd does not mirror those connections.
 	ProbeSources []netip.Addr `json:"probers,omitempty"`
+
+	// RoutedShares are the shares in mode routed. If the director has no other, the fields
+	// above are empty.
+	RoutedShares []RoutedShare `json:"routed,omitempty"`
 }
 
 // NewReport returns the report of a director that serves the buckets in set, of a share with
@@ -73,6 +78,8 @@ const (
 type Tracker struct {
 	// updateMu is held throughout Update, and is taken before mu.
 	updateMu sync.Mutex
+	// routed is nil until an address is known to be routed.
+	routed atomic.Pointer[routedSet]
 
 	mu     sync.Mutex
 	shares []*share
@@ -115,6 +122,9 @@ func (f *Tracker) Update(now time.Time, t *Report) error {
 	if len(t.OtherShares) >= maxShares {
 		return fmt.Errorf("ownership: %d shares are more than %d", len(t.OtherShares)+1, maxShares)
 	}
+	if err := checkRoutedShares(t.RoutedShares); err != nil {
+		return err
+	}
 	f.updateMu.Lock()
 	defer f.updateMu.Unlock()
 	// Only Update changes f.shares, so it may read them without f.mu.
@@ -125,6 +135,9 @@ func (f *Tracker) Update(now time.Time, t *Report) error {
 		if i > 0 {
 			one = &t.OtherShares[i-1]
 		}
+		if !one.hasBuckets() {
+			continue
+		}
 		s, err := newShare(one, last)
 		if err != nil {
 			return err
@@ -133,6 +146,7 @@ func (f *Tracker) Update(now time.Time, t *Report) error {
 	}
 	// Reports come four times a second, and usually only their buckets differ.
 	same := slices.EqualFunc(reported, last, func(a, b *share) bool { return a.divider == b.divider })
+	f.updateRouted(t.RoutedShares, reported, !same)
 	var byVIP prefix.Map[*share]
 	if !same {
 		for _, s := range slices.Backward(reported) {
@@ -290,10 +304,16 @@ func (f *Tracker) OwnerOf(now time.Time, k *conntable.Key) (Owner, time.Time) {
 // IsProbe reports whether k is one director's probe of another, which is not mirrored.
 // Probes stay in the kernel after saru stops, so even a stale report counts.
 func (f *Tracker) IsProbe(k *conntable.Key) bool {
+	if k.Protocol != partition.TCP || k.Template {
+		return false
+	}
+	if s := f.routedShareOf(k.Virtual.Addr()); s != nil {
+		return slices.Contains(s.ProbeSources, k.Client.Addr())
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s, _ := f.shareByVIP.Get(k.Virtual.Addr())
-	return s != nil && k.Protocol == partition.TCP && !k.Template && slices.Contains(s.probeSources, k.Client.Addr())
+	return s != nil && slices.Contains(s.probeSources, k.Client.Addr())
 }
 
 // shareOf returns the share that has the virtual address, or nil if no current report has one.
@@ -311,6 +331,9 @@ func (f *Tracker) ShareCount(now time.Time) int {
 	defer f.mu.Unlock()
 	if now.Sub(f.lastReportAt) > MaxReportAge {
 		return 0
+	}
+	if set := f.routed.Load(); set != nil {
+		return len(f.shares) + set.reportedCount
 	}
 	return len(f.shares)
 }

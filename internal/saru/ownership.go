@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -43,16 +42,10 @@ func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string)
 		wg.Go(func() { others[i] = sh.ownershipReportIfRunning(ctx) })
 	}
 	wg.Wait()
-	all := slices.DeleteFunc(append([]*ownership.Report{report}, others...), func(r *ownership.Report) bool { return r == nil })
-	if len(all) == 0 {
-		return nil, err
+	if all := ownership.Combine(append([]*ownership.Report{report}, others...), knownPlans); all != nil {
+		return all, nil
 	}
-	all[0].OmitKnownPlan(knownPlans)
-	for _, other := range all[1:] {
-		other.OmitKnownPlan(knownPlans)
-		all[0].OtherShares = append(all[0].OtherShares, *other)
-	}
-	return all[0], nil
+	return nil, err
 }
 
 // ownershipReportIfRunning returns the buckets that this director serves in the share, or nil
