@@ -9,6 +9,9 @@
 //	d1  d2  d3   r1 r2   directors    10.9.0.2 …
 //	                     real servers 10.9.0.21 …
 //
+// A routed topology has a router in the switch's place, and a subnet for each node (routed.go,
+// router.go). The router's links keep their carrier when a node loses its power or its cable.
+//
 // The LAN interface of every node is eth0. Where the kernel has IPVS the
 // directors get their services from the topology; where it has none, topologies
 // without services still work. Package guest brings a kernel with IPVS.

@@ -26,6 +26,11 @@ var tunnelEndpoints = map[Forward]struct {
 // itself for the services of its topology.
 func (n *Node) SetUpTunnel(f Forward) error {
 	endpoint := tunnelEndpoints[f]
+	if n.lab.Topology.Routed && n.lab.Topology.IPv6 {
+		if err := n.setUpTunnel6(f); err != nil {
+			return err
+		}
+	}
 	for _, m := range endpoint.modules {
 		if _, err := n.Run(n.lab.ctx, "modprobe", m); err != nil {
 			return err
@@ -51,6 +56,23 @@ func (n *Node) SetUpTunnel(f Forward) error {
 		}
 		return nil
 	})
+}
+
+// setUpTunnel6 is the part of SetUpTunnel for IPv6 in IPv6.
+func (n *Node) setUpTunnel6(f Forward) error {
+	commands, device := [][]string{{"modprobe", "ip6_tunnel"}}, "ip6tnl0"
+	switch f {
+	case GUE:
+		commands = append(commands, []string{"modprobe", "fou6"}, []string{"ip", "-6", "fou", "add", "port", guePort, "gue"})
+	case GRE:
+		commands, device = [][]string{{"modprobe", "ip6_gre"}}, "ip6gre0"
+	}
+	for _, argv := range commands {
+		if _, err := n.Run(n.lab.ctx, argv...); err != nil {
+			return err
+		}
+	}
+	return n.Do(func() error { return setLinkUp(device) })
 }
 
 // gatewayTable is the routing table for packets that a real server sends from its own address.

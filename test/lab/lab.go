@@ -27,6 +27,8 @@ type Lab struct {
 	Directors   []*Director
 	RealServers []*Node
 	Clients     []*Node
+	// Router is nil unless the topology is routed.
+	Router *Router
 
 	// ctx governs the commands that configure a node, also at later boots.
 	ctx context.Context
@@ -77,6 +79,11 @@ func New(ctx context.Context, t Topology, dir string) (*Lab, error) {
 	if err := l.addNetworks(); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	if t.Routed {
+		if err := l.addRouter(); err != nil {
+			return nil, errors.Join(fmt.Errorf("topology %s: router: %w", t.Name, err), l.Close())
+		}
+	}
 	for _, n := range l.Nodes() {
 		if err := os.MkdirAll(n.Dir, 0o755); err != nil {
 			return nil, errors.Join(err, l.Close())
@@ -107,11 +114,14 @@ func (l *Lab) createNodes() {
 
 func (l *Lab) newNode(prefix string, i, first int) *Node {
 	name := fmt.Sprintf("%s%d", prefix, i+1)
-	addr := hostAddr(l.Topology.Subnet, first+i)
-	return &Node{lab: l, Name: name, Addr: addr, Addr6: hostAddr6(first + i), MAC: hardwareAddr(addr), Dir: filepath.Join(l.Dir, name)}
+	addr, addr6 := hostAddr(l.Topology.Subnet, first+i), hostAddr6(first+i)
+	if l.Topology.Routed {
+		addr, addr6 = routedAddrs(first + i)
+	}
+	return &Node{lab: l, Name: name, Addr: addr, Addr6: addr6, MAC: hardwareAddr(addr), Dir: filepath.Join(l.Dir, name)}
 }
 
-// Nodes lists all nodes: directors, real servers, clients.
+// Nodes lists the directors, real servers and clients.
 func (l *Lab) Nodes() []*Node {
 	var all []*Node
 	for _, d := range l.Directors {
@@ -199,7 +209,7 @@ func (d *Director) RestoreServices() error {
 		}
 		marks[s.Mark] = true
 		rules.WriteString(s.ipvsadmRules(d.lab.Topology.VIP, four))
-		if d.lab.Topology.IPv6 && s.Forward == Gate {
+		if d.lab.Topology.IPv6 && (s.Forward == Gate || d.lab.Topology.Routed) {
 			rules.WriteString(s.ipvsadmRules(VIP6, six))
 		}
 	}
@@ -235,6 +245,9 @@ func (l *Lab) Close() error {
 		if n.Running() {
 			errs = append(errs, n.PowerCut())
 		}
+	}
+	if l.Router != nil {
+		errs = append(errs, l.Router.close())
 	}
 	if l.switchNS != nil {
 		errs = append(errs, l.switchNS.killProcesses())

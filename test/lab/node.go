@@ -78,6 +78,11 @@ func (n *Node) Boot() error {
 	n.mu.Lock()
 	n.ns = ns
 	n.mu.Unlock()
+	if n.lab.Topology.Routed {
+		if err := n.relaxLinkChecks(); err != nil {
+			return fmt.Errorf("%s: boot: %w", n.Name, err)
+		}
+	}
 	if err := n.lab.plug(n, ns); err != nil {
 		return fmt.Errorf("%s: boot: %w", n.Name, err)
 	}
@@ -118,6 +123,9 @@ func (n *Node) configureLinks() error {
 	}
 	if err := netlink.LinkSetUp(eth); err != nil {
 		return fmt.Errorf("%s up: %w", Interface, err)
+	}
+	if n.lab.Topology.Routed {
+		return n.routeThroughRouter()
 	}
 	return nil
 }
@@ -178,21 +186,27 @@ func (n *Node) PowerCut() error {
 	// killed processes, and would keep the namespace for that long.
 	orphanErr := n.Sysctl("net.ipv4.tcp_orphan_retries", "1")
 	linkErr := errors.Join(n.lab.setPortUp(n, false), n.leaveNetworks())
-	n.mu.Lock()
-	n.ns = nil
-	processes := n.processes
-	n.processes = nil
-	n.mu.Unlock()
-	killErr := ns.killProcesses()
-	ns.release()
-	for _, p := range processes {
-		<-p.done
-	}
+	killErr := n.endProcesses(ns)
 	goneErr := n.lab.waitUnplugged(n, ns)
 	if err := errors.Join(orphanErr, linkErr, killErr, goneErr); err != nil {
 		return fmt.Errorf("%s: power cut: %w", n.Name, err)
 	}
 	return nil
+}
+
+// endProcesses kills all that runs in the node's namespace, and releases the namespace.
+func (n *Node) endProcesses(ns *namespace) error {
+	n.mu.Lock()
+	n.ns = nil
+	processes := n.processes
+	n.processes = nil
+	n.mu.Unlock()
+	err := ns.killProcesses()
+	ns.release()
+	for _, p := range processes {
+		<-p.done
+	}
+	return err
 }
 
 // CutLink pulls the node's cable: its interface has no carrier.

@@ -59,7 +59,7 @@ func (l *Lab) plug(n *Node, ns *namespace) error {
 	l.mu.Unlock()
 	return l.switchNS.do(func() error {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name = n.Name
+		attrs.Name, attrs.MTU = n.Name, n.linkMTU()
 		port := &netlink.Veth{
 			LinkAttrs:        attrs,
 			PeerName:         Interface,
@@ -69,7 +69,7 @@ func (l *Lab) plug(n *Node, ns *namespace) error {
 		if err := netlink.LinkAdd(port); err != nil {
 			return fmt.Errorf("plug into the switch: %w", err)
 		}
-		if err := setBridge(n.Name, far); err != nil {
+		if err := setBridge(n.Name, n.bridge(far)); err != nil {
 			return err
 		}
 		if l.Topology.NoFlood {
@@ -81,12 +81,19 @@ func (l *Lab) plug(n *Node, ns *namespace) error {
 	})
 }
 
-// setBridge moves a port to one half of the switch.
-func setBridge(port string, far bool) error {
-	name := nearBridge
-	if far {
-		name = farBridge
+// bridge returns the bridge that the node's port belongs on.
+func (n *Node) bridge(isFar bool) string {
+	switch {
+	case isFar:
+		return farBridge
+	case n.lab.Topology.Routed:
+		return n.ownBridge()
 	}
+	return nearBridge
+}
+
+// setBridge moves a port to the named bridge.
+func setBridge(port, name string) error {
 	link, err := netlink.LinkByName(port)
 	if err != nil {
 		return fmt.Errorf("port %s: %w", port, err)
@@ -163,7 +170,8 @@ func findNamespaceHolders(inode uint64) []string {
 }
 
 // Split cuts the switch in two: the named nodes are on one half, all others on
-// the other. Links stay up, as when a cable between two switches breaks.
+// the other. Links stay up, as when a cable between two switches breaks. In a routed
+// topology the named nodes lose the router, and so each other too.
 func (l *Lab) Split(nodes ...*Node) error {
 	far := map[string]bool{}
 	for _, n := range nodes {
@@ -185,7 +193,7 @@ func (l *Lab) setFarNodes(far map[string]bool) error {
 			if was[n.Name] == far[n.Name] || !n.Running() {
 				continue
 			}
-			if err := setBridge(n.Name, far[n.Name]); err != nil {
+			if err := setBridge(n.Name, n.bridge(far[n.Name])); err != nil {
 				return err
 			}
 		}

@@ -39,7 +39,7 @@ type Service struct {
 	Port uint16
 	// Scheduler is named as for ipvsadm. The default is rr.
 	Scheduler string
-	// Forward defaults to Gate.
+	// Forward defaults to Gate, and in a routed topology to IPIP.
 	Forward Forward
 	// RealPort is the port at the real servers. It defaults to Port, and may differ only under
 	// Masq.
@@ -66,8 +66,12 @@ type Topology struct {
 	// VIP defaults to host 100 of Subnet.
 	VIP netip.Addr
 	// IPv6 also gives every node its host number in 2001:db8:9::/64, and adds the Gate
-	// services at VIP6.
+	// services at VIP6. In a routed topology it adds all services there.
 	IPv6 bool
+	// Routed gives each node a subnet of its own at a Router: host N of the LAN becomes 10.8.N.N/24
+	// and 2001:db8:8:N::N/64. The virtual addresses stay, and so are in no node's subnet.
+	// Services must use a tunnel.
+	Routed bool
 	// Directors is at most 8. They are named d1, d2 …, and begin at host 2 of Subnet.
 	Directors int
 	// RealServers is at most 50. They are named r1, r2 …, and begin at host 21.
@@ -116,6 +120,9 @@ func (t Topology) withDefaults() (Topology, error) {
 	if !t.Subnet.Addr().Is4() || t.Subnet.Bits() > 24 {
 		return t, fmt.Errorf("topology %s: subnet %v: give an IPv4 one of /24 or larger", t.Name, t.Subnet)
 	}
+	if t.Routed && t.Subnet.Bits() != 24 {
+		return t, fmt.Errorf("topology %s: subnet %v: a routed topology needs one of /24", t.Name, t.Subnet)
+	}
 	t.Subnet = t.Subnet.Masked()
 	if !t.VIP.IsValid() {
 		t.VIP = hostAddr(t.Subnet, vipHost)
@@ -137,6 +144,12 @@ func (t Topology) withDefaults() (Topology, error) {
 	}
 	services := make([]Service, len(t.Services))
 	for i, s := range t.Services {
+		if t.Routed && s.Forward == "" {
+			s.Forward = IPIP
+		}
+		if t.Routed && (s.Forward == Gate || s.Forward == Masq) {
+			return t, fmt.Errorf("topology %s: service forwarding %q: a routed topology needs a tunnel", t.Name, s.Forward)
+		}
 		var err error
 		if services[i], err = s.withDefaults(); err != nil {
 			return t, fmt.Errorf("topology %s: %w", t.Name, err)
