@@ -28,7 +28,7 @@ func rootCommand() *cobra.Command {
 		Run:          runDaemon,
 	}
 	root := p.DaemonCommand(&f)
-	root.AddCommand(initCommand(&f), keygenCommand(), checkCommand(&f))
+	root.AddCommand(initCommand(&f), keygenCommand(), checkCommand(&f), routesCommand())
 	for _, c := range []*cobra.Command{
 		statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), moveCommand(&f), explainCommand(&f), bucketsCommand(&f),
 		drainCommand(&f), undrainCommand(&f), forgetCommand(&f), webCommand(&f),

@@ -40,6 +40,7 @@
 //	   notify     runs the operator's programs at changes
 //	   track      runs the trackers, once for all shares
 //	   remote     carries an operator's request to another director
+//	   bgpconf    the snippets of BIRD and FRR that 'saru routes' prints; no I/O
 //
 //	2  settings   the configuration file, validated
 //	   api        status, health, explain and metrics, as types and as text; their client

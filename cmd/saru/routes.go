@@ -1,0 +1,71 @@
+package main
+
+import (
+	"io"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"saru/internal/config"
+	"saru/internal/saru/bgpconf"
+)
+
+// routesCommand returns 'saru routes'.
+func routesCommand() *cobra.Command {
+	snippets := map[string]func(uint32) string{"bird": bgpconf.BIRD, "bird2": bgpconf.BIRD, "frr": bgpconf.FRR}
+	var as string
+	cmd := &cobra.Command{
+		Use:   "routes bird|frr",
+		Short: "Print the lines with which BIRD or FRR exports the addresses of mode routed",
+		Long: `Print the lines with which BIRD 2 or FRR exports the addresses of mode routed.
+
+They name no address, so they fit every director, IPv4 and IPv6, and stay right
+when saru.toml changes. Their comments say what your own file needs: peers, BFD,
+and no graceful restart.
+
+Give --as if the routers are in another AS (eBGP). An unfit director's path is
+then five hops longer, so that a fit one is preferred even if it is further away.
+Leave --as out with iBGP, where the routers would take that path for a loop.`,
+		Example: `  saru routes bird --as 65001 > /etc/bird/saru.conf
+  saru routes frr --as 65001 >> /etc/frr/frr.conf`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return config.Invalidf("%d arguments: use 'saru routes bird' or 'saru routes frr'", len(args))
+			}
+			if snippets[strings.ToLower(args[0])] == nil {
+				return config.Invalidf("routing daemon %q: use bird or frr", args[0])
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var ownAS uint32
+			if cmd.Flags().Changed("as") {
+				var ok bool
+				if ownAS, ok = parseASNumber(as); !ok {
+					return config.Invalidf("--as %q: give the directors' AS number, from 1 to %d, such as 65001", as, uint32(math.MaxUint32-1))
+				}
+			}
+			_, err := io.WriteString(cmd.OutOrStdout(), snippets[strings.ToLower(args[0])](ownAS))
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&as, "as", "", "the directors' own AS `number`, if their BGP peers are external")
+	return cmd
+}
+
+// parseASNumber accepts 65001, AS65001, and the dotted 1.10 of RFC 5396. The first and the last
+// number are reserved.
+func parseASNumber(text string) (_ uint32, ok bool) {
+	text = strings.TrimSpace(strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "AS"))
+	n, err := strconv.ParseUint(text, 10, 32)
+	if highText, lowText, dotted := strings.Cut(text, "."); dotted {
+		var high uint64
+		if high, err = strconv.ParseUint(highText, 10, 16); err == nil {
+			n, err = strconv.ParseUint(lowText, 10, 16)
+			n |= high << 16
+		}
+	}
+	return uint32(n), err == nil && n != 0 && n != math.MaxUint32
+}
