@@ -1,0 +1,80 @@
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/saru/bgpconf"
+)
+
+const frrPrograms = "/usr/lib/frr/"
+
+func (n *Node) startFRR(ctx context.Context, c SpeakerConfig, s *Speaker) error {
+	if c.GracefulRestart != 0 {
+		return errors.New("the lab has graceful restart only for BIRD")
+	}
+	// FRR keeps buffers in /var/tmp/frr, and no option moves them.
+	err := n.Do(func() error { return unix.Mount("tmpfs", "/var/tmp", "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "") })
+	if err != nil {
+		return fmt.Errorf("private /var/tmp: %w", err)
+	}
+	names := []string{"zebra", "bgpd"}
+	files := map[string]string{"zebra.conf": "", "bgpd.conf": c.bgpdConf()}
+	if c.BFD != 0 {
+		names = slices.Insert(names, 1, "bfdd")
+		files["bfdd.conf"] = fmt.Sprintf("bfd\n profile saru\n  receive-interval %d\n  transmit-interval %[1]d\n  detect-multiplier 3\n", c.BFD.Milliseconds())
+	}
+	if err := n.writePrivateFiles("/run/frr", files); err != nil {
+		return err
+	}
+	for _, name := range names {
+		// FRR insists on the group frrvty. If it changed its user or group itself, the kernel
+		// would no longer kill it together with this process.
+		err := s.startProcess(ctx, n, name, "/run/frr/"+name+".vty",
+			"setpriv", "--regid", "frrvty", "--keep-groups", "--pdeathsig", "keep",
+			frrPrograms+name, "--user", "root", "--group", "frrvty", "--config_file", "/run/frr/"+name+".conf", "--vty_port", "0", "--log", "stdout")
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bgpdConf follows the comments of the snippet, with shorter waits between attempts.
+func (c SpeakerConfig) bgpdConf() string {
+	var b strings.Builder
+	if !c.IsRouter {
+		b.WriteString(bgpconf.FRR(c.snippetAS()))
+	}
+	fmt.Fprintf(&b, "router bgp %d\n bgp router-id %v\n", c.AS, c.RouterID)
+	b.WriteString(" bgp log-neighbor-changes\n no bgp ebgp-requires-policy\n no bgp default ipv4-unicast\n bgp graceful-restart-disable\n")
+	activate := map[string]string{}
+	for _, n := range c.Neighbors {
+		peer, kind := n.Addr.String(), ""
+		if n.isUnnumbered() {
+			peer, kind = n.Addr.Zone(), "interface "
+		}
+		hold := int(c.HoldTime.Seconds())
+		fmt.Fprintf(&b, " neighbor %s %sremote-as %d\n", peer, kind, n.AS)
+		fmt.Fprintf(&b, " neighbor %s timers connect 1\n neighbor %[1]s timers %d %d\n", peer, hold/3, hold)
+		if c.BFD != 0 {
+			fmt.Fprintf(&b, " neighbor %s bfd\n neighbor %[1]s bfd profile saru\n", peer)
+		}
+		for _, family := range n.families() {
+			activate[family] += fmt.Sprintf("  neighbor %s activate\n", peer)
+		}
+	}
+	for _, family := range []string{"ipv4", "ipv6"} {
+		fmt.Fprintf(&b, " address-family %s unicast\n%s", family, activate[family])
+		if !c.IsRouter {
+			b.WriteString("  redistribute connected route-map saru\n")
+		}
+		b.WriteString(" exit-address-family\n")
+	}
+	return b.String()
+}
