@@ -61,3 +61,10 @@ func (n *Notifier) setStartFailed(resource string) {
 	}
 	n.cluster.SetFault(f)
 }
+
+// hasFault reports whether the program of a key failed at its last run.
+func (n *Notifier) hasFault(key string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.errorByConfigKey[key] != ""
+}

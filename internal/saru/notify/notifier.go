@@ -63,6 +63,9 @@ type Notifier struct {
 	// and the resource scripts.
 	changeProgramQueue, roleScriptQueue, resourceQueue chan statusChange
 	reloadSignal                                       chan struct{}
+	// rivalSignal gets a value when another director may have run notify.master, or when a reload
+	// has changed how this one does.
+	rivalSignal chan struct{}
 
 	// latestSettings has the settings of the last reload.
 	latestSettings  atomic.Pointer[settings.Share]
@@ -84,6 +87,7 @@ func New(log *slog.Logger, events *eventlog.Log, s *settings.Share, c Cluster) *
 	n := &Notifier{
 		log: log, events: events, startSettings: s, cluster: c, runCommand: program.Command.Run,
 		changeProgramQueue: make(chan statusChange, maxQueuedChanges), roleScriptQueue: make(chan statusChange, 1), resourceQueue: make(chan statusChange, 1), reloadSignal: make(chan struct{}, 1),
+		rivalSignal:       make(chan struct{}, 1),
 		runCountByOutcome: map[string]uint64{outcomeSucceeded: 0, outcomeFailed: 0, outcomeDropped: 0}, errorByConfigKey: map[string]string{},
 	}
 	n.latestSettings.Store(s)
@@ -99,7 +103,11 @@ func (n *Notifier) Reload(s *settings.Share) {
 	if n == nil {
 		return
 	}
-	for key, args := range n.latestSettings.Swap(s).Notify.ProgramByKey {
+	old := &n.latestSettings.Swap(s).Notify
+	if key := roleMaster.configKey(); old.Repeat != s.Notify.Repeat || !slices.Equal(old.ProgramByKey[key], s.Notify.ProgramByKey[key]) {
+		defer task.Wake(n.rivalSignal)
+	}
+	for key, args := range old.ProgramByKey {
 		if !slices.Equal(args, s.Notify.ProgramByKey[key]) {
 			n.setFault(key, nil)
 		}
@@ -146,6 +154,10 @@ func (n *Notifier) followEvents(ctx context.Context) {
 		for _, e := range events {
 			c := t.applyEvent(&e)
 			n.queueStatusChange(c)
+			if c.eventName == "member_up" {
+				// That director may have been cut off rather than dead, and have taken the role.
+				task.Wake(n.rivalSignal)
+			}
 			if seq = e.Seq; c.role() != latest.role() {
 				latest = c
 			}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"saru/internal/task"
 )
 
 // maxDetachedScripts bounds the scripts that run without a timeout. Further ones get one.
@@ -22,6 +24,12 @@ type roleRunner struct {
 	turnMu sync.Mutex
 	// turn counts the roles. The outcome of a script from an earlier turn is no fault.
 	turn int
+
+	// role is the last change that was reported to the scripts.
+	role    statusChange
+	repeats repeatSchedule
+	// repeatTimer fires when notify.master is to run again. It is nil in the other roles.
+	repeatTimer <-chan time.Time
 }
 
 // runRoleScripts calls the script of each new role, then the general one. Its arguments are
@@ -29,22 +37,63 @@ type roleRunner struct {
 func (n *Notifier) runRoleScripts(ctx context.Context) {
 	r := &roleRunner{Notifier: n, detachedSlots: make(chan struct{}, maxDetachedScripts)}
 	var reported vrrpRole
-	for c := range n.roleScriptQueue {
-		if c.role() == reported || n.config().HasKeepalivedRoles && n.isSkippedByKeepalived(reported, c.role()) {
-			continue
+	for {
+		select {
+		case c, isOpen := <-n.roleScriptQueue:
+			if !isOpen {
+				return
+			}
+			if c.role() == roleMaster && reported == roleMaster {
+				// The queue has dropped a role in between, during which another director had this one.
+				task.Wake(n.rivalSignal)
+			}
+			if c.role() == reported || n.config().HasKeepalivedRoles && n.isSkippedByKeepalived(reported, c.role()) {
+				continue
+			}
+			r.endTurn(reported)
+			reported = c.role()
+			r.reportRole(ctx, c)
+		case <-n.rivalSignal:
+			r.repeats.noteRival(time.Now(), n.config().Timeout)
+			r.repeatMasterScript(ctx)
+		case <-r.repeatTimer:
+			r.repeatMasterScript(ctx)
 		}
-		r.endTurn(reported)
-		reported = c.role()
-		done := n.markStarting()
-		r.runScript(ctx, reported.configKey(), c)
-		s := n.latestSettings.Load()
-		kind, priority := "INSTANCE", cmp.Or(s.Notify.VRRPPriority, s.Weight)
-		if s.Notify.IsVRRPSyncGroup {
-			kind, priority = "GROUP", 0
-		}
-		r.runScript(ctx, "keepalived", c, kind, s.Notify.VRRPInstanceName, string(reported), strconv.Itoa(priority))
-		done()
 	}
+}
+
+// reportRole calls the scripts for a new role.
+func (r *roleRunner) reportRole(ctx context.Context, c statusChange) {
+	defer r.markStarting()()
+	r.role, r.repeats = c, repeatSchedule{}
+	r.repeats.noteRival(time.Now(), r.config().Timeout)
+	r.runRoleScript(ctx, c)
+	s := r.latestSettings.Load()
+	kind, priority := "INSTANCE", cmp.Or(s.Notify.VRRPPriority, s.Weight)
+	if s.Notify.IsVRRPSyncGroup {
+		kind, priority = "GROUP", 0
+	}
+	r.runScript(ctx, "keepalived", c, kind, s.Notify.VRRPInstanceName, string(c.role()), strconv.Itoa(priority))
+}
+
+// runRoleScript runs the script of c's role, and plans its repetition.
+func (r *roleRunner) runRoleScript(ctx context.Context, c statusChange) {
+	began, key := time.Now(), c.role().configKey()
+	r.runScript(ctx, key, c)
+	r.repeatTimer = nil
+	if interval := r.config().Repeat; interval > 0 && c.role() == roleMaster {
+		r.repeatTimer = time.After(r.repeats.recordRun(began, time.Now(), r.hasFault(key), interval))
+	}
+}
+
+// repeatMasterScript runs notify.master again, unless this director is about to leave that role.
+func (r *roleRunner) repeatMasterScript(ctx context.Context) {
+	if r.role.role() != roleMaster || r.config().Repeat == 0 || r.isStopping() || len(r.roleScriptQueue) > 0 {
+		return
+	}
+	c := r.role
+	c.eventName, c.reason = "repeat", "notify.repeat"
+	r.runRoleScript(ctx, c)
 }
 
 // isSkippedByKeepalived reports whether keepalived would not report the role next. It reports its
