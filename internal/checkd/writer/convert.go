@@ -51,7 +51,8 @@ var (
 	}
 )
 
-func toService(v health.Virtual) ipvs.Service {
+// ToService returns a service as the kernel holds it.
+func ToService(v health.Virtual) ipvs.Service {
 	s := ipvs.Service{
 		Family: unix.AF_INET, Protocol: protocolMapping.toKernel(v.ID.Protocol), Addr: v.ID.Addr, FWMark: v.ID.Mark,
 		Scheduler: v.Scheduler, Flags: uint32(v.Flags) * ipvs.ServiceSched1,
@@ -100,11 +101,11 @@ func NATPorts(c *health.Config) natports.Ports {
 		s := &c.Services[i]
 		for j := range s.Servers {
 			if r := &s.Servers[j]; r.Forward == health.NAT {
-				all.Add(toService(s.Virtual), r.Addr.Port())
+				all.Add(ToService(s.Virtual), r.Addr.Port())
 			}
 		}
 		if r := s.Fallback; r != nil && r.Forward == health.NAT {
-			all.Add(toService(s.Virtual), r.Addr.Port())
+			all.Add(ToService(s.Virtual), r.Addr.Port())
 		}
 	}
 	return all

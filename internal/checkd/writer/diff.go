@@ -125,7 +125,7 @@ type serviceEdit struct {
 // diff appends the changes that turn have into want. have is zero if the kernel lacks the service.
 func diff(changes []ipvs.Change, have Service, want *health.Entry, c diffConditions) *serviceEdit {
 	e := &serviceEdit{
-		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.deletedForFlows}, mayReorder: c.mayReorder, service: toService(want.Virtual),
+		rules: serviceRules{&want.Virtual, c.expiresTemplates, have.ID != want.ID, have.deletedForFlows}, mayReorder: c.mayReorder, service: ToService(want.Virtual),
 		// The first slot is reserved for the change of the service itself. That change is
 		// computed last, but may have to be applied first.
 		changes:          append(changes, ipvs.Change{}),
@@ -276,7 +276,7 @@ func (e *serviceEdit) setService(have *Service, want health.Virtual) {
 		want = flagged
 	}
 	e.resultingService.Virtual, e.resultingService.lastWritten = want, want
-	change := ipvs.Change{Op: ipvs.SetService, Service: toService(want)}
+	change := ipvs.Change{Op: ipvs.SetService, Service: ToService(want)}
 	if have.ID != want.ID {
 		change.Op = ipvs.AddService
 	}

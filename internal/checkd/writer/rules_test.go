@@ -167,7 +167,7 @@ func TestHashTableDoesNotDependOnEarlierTables(t *testing.T) {
 			pick("", "persistent='1m'", "flags='flag-1'"), pick("", "fallback='10.1.0.4'", "fallback='10.1.0.4'; forward='nat'"))
 		expires := random.IntN(2) == 0
 		h.on[SysctlExpireConnections] = expires
-		service := toService(healthyEntry(t, keys).Virtual)
+		service := ToService(healthyEntry(t, keys).Virtual)
 		foreign := []ipvs.Change{{Op: ipvs.AddService, Service: service}}
 		for _, n := range random.Perm(7) {
 			real := health.Real{Addr: netip.AddrPortFrom(serverAt(n+1).Server.Addr(), service.Addr.Port()), Weight: random.Uint32N(3)}

@@ -90,7 +90,7 @@ func (w *Writer) ReadServers(id health.ServiceID, now time.Time) error {
 	if !ok {
 		return nil
 	}
-	dests, err := w.kernel.Dests(toService(old.Virtual))
+	dests, err := w.kernel.Dests(ToService(old.Virtual))
 	if err != nil {
 		return err
 	}
@@ -201,7 +201,7 @@ func (w *Writer) apply(e *serviceEdit, expiry *expirySysctl, now time.Time) (map
 
 // Delete deletes a service with its real servers, if the kernel has it.
 func (w *Writer) Delete(id health.ServiceID) error {
-	refused, err := w.kernel.Apply([]ipvs.Change{{Op: ipvs.DeleteService, Service: toService(health.Virtual{ID: id})}})
+	refused, err := w.kernel.Apply([]ipvs.Change{{Op: ipvs.DeleteService, Service: ToService(health.Virtual{ID: id})}})
 	if err = cmp.Or(err, refused[0]); err != nil && !errors.Is(err, unix.ESRCH) {
 		return err
 	}

@@ -80,6 +80,7 @@ const (
 	SourceIPVS                                 // IPVS has no service or no real server for the share.
 	SourceServices                             // A service of the share has no working real server, or is missing here.
 	SourceRealServers                          // Real servers are down, drained or set up wrongly.
+	SourceRoutedServices                       // Services break a rule of mode routed. The subject is the rule.
 	SourceProbes                               // The other directors' probes fail through this director.
 	SourceListener                             // The director's own server does not listen, in mode single.
 	SourceCheckd                               // Only this director's checkd cannot reach the real servers.

@@ -17,6 +17,7 @@ var nameBySource = [sourceCount]string{
 	SourceIPVS:               "ipvs",
 	SourceServices:           "services",
 	SourceRealServers:        "real_servers",
+	SourceRoutedServices:     "routed_services",
 	SourceProbes:             "probes",
 	SourceListener:           "server_not_listening",
 	SourceCheckd:             "servers_unreachable",

@@ -71,7 +71,7 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 			return err
 		}
 	}
-	return nil
+	return checkRoutedServices(ctx, w, cfg)
 }
 
 // describeShare names a share's addresses with their interfaces, and its buckets.

@@ -107,7 +107,8 @@ func requireIPVS(s *settings.Share) error {
 	if !s.UsesIPVS {
 		return nil
 	}
-	if err := requireSloppyModeOff(ipvsSysctlDir); err != nil {
+	// In mode routed it depends on the services whether sloppy mode does harm.
+	if err := requireSloppyModeOff(ipvsSysctlDir); err != nil && !s.Mode.IsRouted() {
 		return err
 	}
 	if err := requireIPForwarding(s); err != nil {

@@ -1,5 +1,6 @@
 // Package services reads the virtual services in IPVS. It derives how they require a
-// share to be divided (DeriveSettings), and whether they can serve clients yet (Readiness).
+// share to be divided (DeriveSettings), and whether they can serve clients yet (Readiness). For mode routed it finds the services that
+// need more than a mirrored table (CheckRoutedRules).
 //
 // A DivisionUpdater changes the share's division when the services require it. It loads the next
 // division into the kernel. The protocol then switches all directors over while they serve

@@ -25,6 +25,8 @@ const (
 // master, table, lease and control socket, so a fault in one never opens another's bucket.
 // The first share uses the configured ports and socket, and the others' are derived from those.
 type Config struct {
+	// Path names the file, if the configuration was read from one.
+	Path string
 	// File is the whole configuration as it was read.
 	File File
 	// ControlSocket is control.socket. It belongs to the first share, and answers for all.
@@ -59,7 +61,12 @@ func Read(path string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	return f.Validate()
+	c, err := f.Validate()
+	if err != nil {
+		return nil, err
+	}
+	c.Path = path
+	return c, nil
 }
 
 // Validate validates f against the machine as it is now. It reads the interfaces and the key

@@ -29,7 +29,7 @@ const (
 
 // A RouteSection holds the keys of the section [share.route].
 type RouteSection struct {
-	Hold       config.Duration  `toml:"hold"`
+	Hold       *config.Duration `toml:"hold"`
 	Linger     *config.Duration `toml:"linger"`
 	LastResort *bool            `toml:"last_resort"`
 }
@@ -45,7 +45,7 @@ type Route struct {
 }
 
 func defaultRouteSection() RouteSection {
-	return RouteSection{Hold: config.Duration(10 * time.Second), Linger: new(config.Duration(3 * time.Second)), LastResort: new(true)}
+	return RouteSection{Hold: new(config.Duration(10 * time.Second)), Linger: new(config.Duration(3 * time.Second)), LastResort: new(true)}
 }
 
 // route returns the section's values, with the defaults for unset keys.
@@ -84,7 +84,7 @@ func (f *File) validateRoute(s *Share) error {
 	}
 	switch r := s.Route; {
 	case r.Hold < minRouteHold || r.Hold > maxRouteHold || r.Hold%time.Second != 0:
-		return config.Invalidf("share.route.hold = %q: use whole seconds from 3s to 1h", c.Route.Hold)
+		return config.Invalidf("share.route.hold = %q: use whole seconds from 3s to 1h", config.Duration(r.Hold))
 	case r.Linger < 0 || r.Linger > maxRouteLinger:
 		return config.Invalidf("share.route.linger = %q: use 0s to 5m", config.Duration(r.Linger))
 	case c.Inside != nil:

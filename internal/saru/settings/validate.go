@@ -236,6 +236,9 @@ func (f *File) validateControl(s *Share) error {
 			return config.Invalidf(`control.expect: %q: use "syncd" or "checkd"`, name)
 		}
 	}
+	if s.MetricsAddr == BindAuto {
+		s.MetricsAddr = netip.AddrPortFrom(s.BindAddr.Addr(), netip.MustParseAddrPort(DefaultFile().Control.MetricsAddr).Port()).String()
+	}
 	if at, err := netip.ParseAddrPort(s.MetricsAddr); err == nil && s.IsVIP(at.Addr()) {
 		return config.Invalidf("control.metrics = %q: is a virtual address, which clients reach on any director; use this node's own", s.MetricsAddr)
 	}

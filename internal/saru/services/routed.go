@@ -1,0 +1,145 @@
+package services
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"saru/health"
+	"saru/internal/checkd/writer"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/settings"
+	"saru/ipvs"
+)
+
+// This file has the rules that virtual services must keep in mode routed, where any director may
+// get any packet. It does no I/O.
+
+// maglevScheduler is the only scheduler that makes the same choice on all directors. The table of
+// sh depends on the order in which the real servers were added.
+const maglevScheduler = "mh"
+
+// A RoutedService is what the rules need to know of a virtual service.
+type RoutedService struct {
+	ipvs.Service
+	HasServerBehindNAT bool
+}
+
+// addNATServer records a real server under LVS-NAT. One that runs on the director itself does not
+// count, since its replies pass no router.
+func (v *RoutedService) addNATServer(a netip.Addr) {
+	v.HasServerBehindNAT = v.HasServerBehindNAT || !a.IsLoopback() && a != v.Addr.Addr()
+}
+
+// FromConfigured returns checkd's services as IPVS has them while all their real servers are up.
+func FromConfigured(configured []health.Service) []RoutedService {
+	all := make([]RoutedService, len(configured))
+	for i, service := range configured {
+		all[i].Service = writer.ToService(service.Virtual)
+		for _, server := range service.Servers {
+			if server.Forward == health.NAT {
+				all[i].addNATServer(server.Addr.Addr())
+			}
+		}
+		if r := service.Fallback; r != nil && r.Forward == health.NAT {
+			all[i].addNATServer(r.Addr.Addr())
+		}
+	}
+	return all
+}
+
+// SloppyMode says for which protocols IPVS schedules a packet from the middle of a connection.
+type SloppyMode struct{ TCP, SCTP bool }
+
+// A routedRule describes services that mode routed cannot serve correctly.
+type routedRule struct {
+	name                  string
+	isBrokenBy            func(v RoutedService) bool
+	impact, cause, remedy string
+}
+
+func listRoutedRules(s *settings.Share, sloppy SloppyMode) []routedRule {
+	const useMaglev = `use the scheduler "mh" without the flag mh-port`
+	sloppyRule := func(name string, isOn bool, protocol uint8) routedRule {
+		return routedRule{
+			name:       name,
+			isBrokenBy: func(v RoutedService) bool { return isOn && mayCarry(v, protocol) && v.Scheduler != maglevScheduler },
+			impact:     "a connection to %s that changes its director may be reset",
+			cause:      "net.ipv4.vs." + name + " gives it to any real server if it arrives before its record",
+			remedy:     `set that to 0, or use the scheduler "mh"`,
+		}
+	}
+	return []routedRule{
+		{
+			name:       "nat",
+			isBrokenBy: func(v RoutedService) bool { return v.HasServerBehindNAT },
+			impact:     "clients of %s may wait or get no answer",
+			cause:      "under LVS-NAT a reply can reach a director that does not know its connection",
+			remedy:     "reach the real servers by tunnel",
+		},
+		{
+			// A peer's kernel does not use a mirrored template for the data connections.
+			name:       "ftp",
+			isBrokenBy: func(v RoutedService) bool { return IsFTP(v.Service) && !hashesClientAddress(v) },
+			impact:     "FTP transfers of %s may fail",
+			cause:      "a data connection can reach another director than its control connection, and so another real server",
+			remedy:     useMaglev,
+		},
+		{
+			name: "persistence",
+			isBrokenBy: func(v RoutedService) bool {
+				return v.Flags&ipvs.ServicePersistent != 0 && !IsFTP(v.Service) && !hashesClientAddress(v) && !s.RoutersHashAddresses()
+			},
+			impact: "a client of %s may meet several real servers",
+			cause:  "its first connections can reach different directors, and each chooses for itself",
+			remedy: useMaglev + `; or make the routers hash addresses alone, and set share.sense = "src-addr"`,
+		},
+		sloppyRule("sloppy_tcp", sloppy.TCP, unix.IPPROTO_TCP),
+		sloppyRule("sloppy_sctp", sloppy.SCTP, unix.IPPROTO_SCTP),
+	}
+}
+
+func hashesClientAddress(v RoutedService) bool {
+	return v.Scheduler == maglevScheduler && v.Flags&ipvs.ServiceSched2 == 0
+}
+
+// mayCarry reports whether v may get packets of a protocol. A firewall mark can stand for any.
+func mayCarry(v RoutedService, protocol uint8) bool { return v.FWMark != 0 || v.Protocol == protocol }
+
+// CheckRoutedRules returns a fault for each rule of mode routed, which is active if services of
+// the share s break the rule. A service may be listed twice.
+func CheckRoutedRules(s *settings.Share, all []RoutedService, sloppy SloppyMode) []fault.Fault {
+	all = keepServicesOf(s, all)
+	var faults []fault.Fault
+	for _, rule := range listRoutedRules(s, sloppy) {
+		var names []string
+		for _, v := range all {
+			if rule.isBrokenBy(v) {
+				names = append(names, serviceLabel(v.Service))
+			}
+		}
+		slices.Sort(names)
+		f := fault.Fault{Source: fault.SourceRoutedServices, Subject: rule.name}
+		if names = slices.Compact(names); len(names) > 0 {
+			f.Impact, f.Message, f.Remedy = fmt.Sprintf(rule.impact, fault.List(names, len(names))), rule.cause, rule.remedy
+			// The verdict shows it. A warning would lack the services' names.
+			f.IsHiddenFromStatus = true
+		}
+		faults = append(faults, f)
+	}
+	return faults
+}
+
+// GainsFromSloppyTCP reports whether all services use the scheduler mh for TCP, and s has such a
+// service. A director then finds the real server of a connection whose record it lacks.
+func GainsFromSloppyTCP(s *settings.Share, all []RoutedService) bool {
+	isTCP := func(v RoutedService) bool { return mayCarry(v, unix.IPPROTO_TCP) }
+	return slices.ContainsFunc(keepServicesOf(s, all), isTCP) &&
+		!slices.ContainsFunc(all, func(v RoutedService) bool { return isTCP(v) && v.Scheduler != maglevScheduler })
+}
+
+func keepServicesOf(s *settings.Share, all []RoutedService) []RoutedService {
+	return slices.DeleteFunc(slices.Clone(all), func(v RoutedService) bool { return !IsServiceOfVIPs(s.VIPs, v.Service) })
+}

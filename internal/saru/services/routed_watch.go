@@ -1,0 +1,80 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/conntable"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+	"saru/ipvs"
+)
+
+// rulesPauseFactor is how many times longer than a reading of all real servers the pause after it
+// lasts, so that a large table costs no more processor time than a small one.
+const rulesPauseFactor = 200
+
+// ReadRoutedServices reads all services and their real servers from IPVS.
+func ReadRoutedServices() (all []RoutedService, err error) {
+	c, err := ipvs.Dial()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	services, err := c.Services()
+	if err != nil {
+		return nil, err
+	}
+	for _, service := range services {
+		dests, err := c.Dests(service)
+		if err != nil {
+			return nil, err
+		}
+		v := RoutedService{Service: service}
+		for _, d := range dests {
+			if d.Forward&conntable.FlagFwdMask == conntable.FlagFwdMasq {
+				v.addNATServer(d.Addr.Addr())
+			}
+		}
+		all = append(all, v)
+	}
+	return all, nil
+}
+
+// ReadSloppyMode reads the sysctls of this network namespace. They are off until IPVS is loaded.
+func ReadSloppyMode() SloppyMode {
+	isOn := func(name string) bool {
+		b, err := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
+		return err == nil && strings.TrimSpace(string(b)) != "0"
+	}
+	return SloppyMode{TCP: isOn("sloppy_tcp"), SCTP: isOn("sloppy_sctp")}
+}
+
+// WatchRoutedRules reports the services in IPVS that break a rule of mode routed, until ctx ends.
+func WatchRoutedRules(ctx context.Context, log *slog.Logger, current func() *settings.Share, report func(context.Context, fault.Fault)) error {
+	var last []fault.Fault
+	for pause := ReadInterval; task.Pause(ctx, pause); {
+		began := time.Now()
+		all, err := ReadRoutedServices()
+		pause = min(max(2*ReadInterval, rulesPauseFactor*time.Since(began)), time.Minute)
+		if err != nil {
+			// WatchReadiness reports an IPVS that cannot be read.
+			log.Debug("cannot read the real servers in IPVS", "err", err)
+			continue
+		}
+		faults := CheckRoutedRules(current(), all, ReadSloppyMode())
+		for _, f := range faults {
+			if !slices.Contains(last, f) {
+				report(ctx, f)
+			}
+		}
+		last = faults
+	}
+	return nil
+}
