@@ -19,6 +19,7 @@ func initCommand(f *cli.Flags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "init", Short: "Write the key and the configurations of a cluster; asks for what is missing", Args: cli.NoArgs,
 		Example: `  saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 --peers 10.9.0.3 --start
+  saru init --routed --address 192.0.2.10:80 --servers 10.2.1.2,10.2.2.2 --peers 10.1.2.2 --start
   saru init --from /etc/keepalived/keepalived.conf --dry_run
   saru init --export | ssh 10.9.0.3 saru init --import --start`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -36,8 +37,9 @@ func initCommand(f *cli.Flags) *cobra.Command {
 	flags.StringVar(&c.Interface, "interface", "", "interface of the clients' LAN (default: the one in the address's network)")
 	flags.StringVar(&c.NATGateway, "gateway", "", `for LVS-NAT: the real servers' default gateway, or "none"`)
 	flags.StringVar(&c.ClusterName, "name", "", "name of the cluster")
-	flags.StringVar(&c.Mode, "mode", "", "flood, forward, auto or single (default: single if --from needs it, or else flood)")
-	flags.Var(&c.PreferredDirectors, "prefer", "in mode single: the preferred directors (default: as in --from)")
+	flags.StringVar(&c.Mode, "mode", "", "flood, forward, auto, single or routed (default: single if --from needs it, or else flood)")
+	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
+	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors (default: as in --from)")
 	flags.StringVar(&c.Target, "target", "", "ipvs or local (default: ipvs if there are real servers)")
 	flags.Var(&c.Ignore, "ignore", `go on although the "interface" or the "key" seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations, and write nothing")

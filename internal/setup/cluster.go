@@ -89,6 +89,11 @@ func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error)
 	}
 	if !slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(p.directors, a.Addr()) }) {
 		own, found := p.chooseOwnAddress()
+		if !found && p.isRouted() {
+			if own, found = p.findSourceTowardsPeers(m); !found {
+				return config.Invalidf("this director has no route to the others; add one, or name all directors with --peers, this one too")
+			}
+		}
 		if !found {
 			return config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device)
 		}
@@ -105,6 +110,9 @@ func (p *clusterSpec) chooseOwnAddress() (netip.Addr, bool) {
 		if a, found := longestPrefixMatch(p.ownAddrs, peer); found {
 			return a.Addr(), true
 		}
+	}
+	if p.isRouted() {
+		return netip.Addr{}, false
 	}
 	// An interface with virtual addresses may have no address of its own.
 	devices := []string{p.shares[0].device}

@@ -160,11 +160,14 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	}
 	if c.isConversion() && !c.StartDaemons && cfg.Shares[0].OwnerNetwork != nil {
 		c.printLabelled("note", "to switch, stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first")
-	} else if c.ConvertFrom != "" && !c.StartDaemons {
+	} else if c.ConvertFrom != "" && !c.StartDaemons && !cfg.Shares[0].Mode.IsRouted() {
 		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
 	}
 	if c.ConvertFrom == keepalivedConfigPath && len(cfg.Shares[0].JoinAddrs) > 1 {
 		c.printLabelled("note", "the other directors get this file's interfaces, scripts and arguments; --import names what differs in their own files")
+	}
+	if cfg.Shares[0].Mode.IsRouted() {
+		c.printLabelled("note", "no client comes until the routers know this director: see 'saru routes bird', 'saru routes frr', or guide-routed.md for clouds")
 	}
 	if c.ConfigPath != settings.DefaultPath {
 		// The commands below would use the files in the default folder.

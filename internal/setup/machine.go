@@ -22,6 +22,8 @@ type Machine struct {
 	addresses     []interfaceAddr
 	readIPVSTable func() ([]*checks.Service, error)
 	hasInterface  func(name string) bool
+	// findSource returns the source address of the route to a host, or an invalid address.
+	findSource func(host netip.Addr) netip.Addr
 	// interfacesWithoutMAC lists lo and the tunnels.
 	interfacesWithoutMAC []string
 	findProgram          func(name string) programFile
@@ -43,7 +45,7 @@ type interfaceAddr struct {
 func InspectMachine() (*Machine, error) {
 	// Without a host name, no name matches this machine.
 	host, _ := os.Hostname()
-	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortHostName(host), IsImporting: true}, readIPVSTable: readIPVSServices}
+	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortHostName(host), IsImporting: true}, readIPVSTable: readIPVSServices, findSource: findSourceAddr}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)

@@ -9,6 +9,10 @@ import (
 
 // choosePreferredDirectors sets share.prefer, from --prefer or from the old configuration.
 func (p *clusterSpec) choosePreferredDirectors() error {
+	if p.isRouted() {
+		p.shares[0].preferred = p.PreferredDirectors
+		return nil
+	}
 	if !p.isSingle() {
 		if len(p.PreferredDirectors) > 0 {
 			return config.Invalidf("--prefer: all directors serve in this mode; leave the flag out, or add --mode single")

@@ -53,11 +53,12 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 		p.renderNotifySection(t, s)
 	}
 	p.renderTrackers(t)
-	t.writeSectionHeader("[timing]")
 	if p.Target == targetLocal {
 		// Without IPVS there are no connections to wait for.
+		t.writeSectionHeader("[timing]")
 		t.writeKey("delay", "0s")
-	} else {
+	} else if !p.isRouted() {
+		t.writeSectionHeader("[timing]")
 		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
 	}
 	if p.Target != targetLocal {
@@ -72,6 +73,10 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 }
 
 func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
+	if p.isRouted() {
+		p.renderRoutedShare(t, s)
+		return
+	}
 	if p.isLocalOnOwner() {
 		t.writeList("addresses", s.formatOwnerAddrs())
 		t.writeKey("interface", s.device)

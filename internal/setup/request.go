@@ -25,6 +25,8 @@ type Request struct {
 	PreferredDirectors           ListFlag
 	Interface, NATGateway        string
 	ClusterName, Mode, Target    string
+	// IsRouted stands for the Mode "routed".
+	IsRouted bool
 }
 
 // A ListFlag is a flag's values. Commas or spaces separate them, and the flag may repeat.
@@ -82,6 +84,9 @@ func (d *Dialog) askList(l *ListFlag, question string) {
 // fillMissingSettings fills the gaps in r from the old configuration and from the dialog, and returns the
 // old configuration with the flags applied.
 func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog) (*importedConfig, error) {
+	if err := r.applyRoutedFlag(); err != nil {
+		return nil, err
+	}
 	likely := ""
 	if r.ConvertFrom == "" && len(r.VirtualAddrs) == 0 {
 		if likely = m.findExistingConfig(); likely != "" {

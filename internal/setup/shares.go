@@ -53,12 +53,15 @@ func (p *clusterSpec) isLocalOnOwner() bool { return p.isSingle() && len(p.group
 
 func (p *clusterSpec) buildShares(d *Dialog) error {
 	for _, service := range p.services {
-		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtualAddr(a) {
+		if a := service.ID.Addr.Addr(); a.IsValid() && !p.isVirtualAddr(a) && !p.isInRoutedNetwork(a) {
 			p.addRemarkf(saruFileName, "%v has a service but is no virtual address; add it if the directors share it", a)
 		}
 	}
-	if p.isLocalOnOwner() {
+	switch {
+	case p.isLocalOnOwner():
 		return p.buildSharesByGroup(d)
+	case p.isRouted():
+		return p.buildRoutedShare()
 	}
 	return p.buildSharesByInterface(d)
 }

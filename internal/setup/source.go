@@ -146,6 +146,9 @@ func (s *importedConfig) applyFlags(ctx context.Context, m *Machine, r *Request)
 	if r.NATGateway != "" && r.NATGateway != valueNone {
 		service.ForwardingMethod = "nat"
 	}
+	if r.isRouted() {
+		service.ForwardingMethod = "tun"
+	}
 	s.checkdConfig.Services = []*checks.Service{service}
 	return s.buildServices(ctx, m, new(checks.Report))
 }

@@ -1,0 +1,130 @@
+package setup
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"saru/health"
+	"saru/internal/config"
+	"saru/internal/saru/services"
+	"saru/internal/saru/settings"
+	"saru/partition"
+)
+
+func (r *Request) isRouted() bool { return r.Mode == settings.ModeRouted.String() }
+
+// applyRoutedFlag turns --routed into the mode, and refuses the flags of a LAN with it.
+func (r *Request) applyRoutedFlag() error {
+	if r.IsRouted {
+		if r.Mode != "" && !r.isRouted() {
+			return config.Invalidf("--routed is --mode routed, and does not go with --mode %q; leave one out", r.Mode)
+		}
+		r.Mode = settings.ModeRouted.String()
+	}
+	switch {
+	case !r.isRouted():
+	case r.Interface != "":
+		return config.Invalidf("--interface: in mode routed clients' packets may come by any interface; leave the flag out")
+	case r.NATGateway != "" && r.NATGateway != valueNone:
+		return config.Invalidf("--gateway: LVS-NAT does not work in mode routed; leave the flag out, and the real servers are reached by tunnel")
+	}
+	return nil
+}
+
+// routedPrefix returns the network that --address names by its first address, or else v alone.
+// In an old configuration a prefix length describes the LAN.
+func (p *clusterSpec) routedPrefix(v virtualAddr) netip.Prefix {
+	if len(p.VirtualAddrs) > 0 && v.prefixLen > 0 && v.network().Addr() == v.Addr {
+		return v.network()
+	}
+	return netip.PrefixFrom(v.Addr, v.BitLen())
+}
+
+func (p *clusterSpec) isInRoutedNetwork(a netip.Addr) bool {
+	return p.isRouted() && slices.ContainsFunc(p.virtualAddrs, func(v virtualAddr) bool { return p.routedPrefix(v).Contains(a) })
+}
+
+// buildRoutedShare puts all addresses into one share, since none belongs to an interface.
+func (p *clusterSpec) buildRoutedShare() error {
+	if servers := serversBehindNAT(p.services...); len(servers) > 0 {
+		return config.Invalidf("%v is behind NAT, which does not work in mode routed; reach the real servers by tunnel, or use another mode", servers[0])
+	}
+	s := &shareSpec{failoverGroup: failoverGroup{device: "this director"}}
+	var onLAN []netip.Addr
+	for _, v := range p.virtualAddrs {
+		if v.IsLinkLocalUnicast() {
+			p.addTaskf(v.at, "%v is not taken: no router forwards to a link-local address; if hosts use it, point them at another one", v.Addr)
+			continue
+		}
+		if _, found := longestPrefixMatch(p.ownAddrs, v.Addr); found {
+			onLAN = append(onLAN, v.Addr)
+		}
+		s.addrs = append(s.addrs, v)
+	}
+	if len(s.addrs) == 0 {
+		return config.Invalidf("%s has no virtual address that can be routed; name one with --address", p.ConvertFrom)
+	}
+	if len(onLAN) > 0 {
+		p.addRemarkf(saruFileName, "%v is in a network of this director, whose hosts ask for it by ARP and use no route; unless a cloud routes it, take an address outside, or another mode", onLAN[0])
+	}
+	p.shares = []*shareSpec{s}
+	for _, g := range p.groups {
+		p.attachGroup(g)
+	}
+	p.remarkOnRoutedServices()
+	return nil
+}
+
+// remarkOnRoutedServices names what must change in converted services.
+func (p *clusterSpec) remarkOnRoutedServices() {
+	if p.Target == targetLocal {
+		return
+	}
+	defaults := settings.Share{HashedField: partition.SrcPort}
+	for _, v := range p.shares[0].addrs {
+		defaults.VIPs = append(defaults.VIPs, p.routedPrefix(v))
+	}
+	for _, f := range services.CheckRoutedRules(&defaults, services.FromConfigured(p.services), services.SloppyMode{}) {
+		if f.IsActive() {
+			p.addRemarkf(checkdFileName, taskPrefix+"%s: %s", f.Impact, f.Text())
+		}
+	}
+	if slices.ContainsFunc(p.services, func(s health.Service) bool {
+		return slices.ContainsFunc(s.Servers, func(r health.Server) bool { return r.Forward == health.DirectRouting })
+	}) {
+		p.addRemarkf(checkdFileName, `direct routing needs every director on the real servers' LAN; otherwise set forward = "tun"`)
+	}
+}
+
+func (p *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
+	var prefixes []netip.Prefix
+	for _, v := range s.distinctAddrs() {
+		prefixes = append(prefixes, p.routedPrefix(v))
+	}
+	t.writeList("addresses", settings.VIPTexts(prefixes))
+	t.writeKey("mode", p.Mode)
+	t.writeKey("prefer", s.preferred)
+	if t.writeKey("target", p.Target); p.Target == targetLocal {
+		t.writeKey("probe_ports", s.probePorts())
+	}
+}
+
+// findSourceTowardsPeers returns the address from which this director reaches another.
+func (p *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, bool) {
+	for _, peer := range p.directors {
+		if a := m.findSource(peer); a.Is4() && !p.isVirtualAddr(a) {
+			return a, true
+		}
+	}
+	return netip.Addr{}, false
+}
+
+func findSourceAddr(host netip.Addr) (source netip.Addr) {
+	// An error means that there is no route.
+	if routes, _ := netlink.RouteGet(host.AsSlice()); len(routes) > 0 {
+		source, _ = netip.AddrFromSlice(routes[0].Src)
+	}
+	return source.Unmap()
+}
