@@ -104,6 +104,9 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	}
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
+	if s.Mode.NeedsOneLAN() {
+		add("subnet check", func(ctx context.Context) error { return rs.lanWatcher.WatchSubnets(ctx, s.Interface, s.Mode) })
+	}
 	add("other directors' addresses", rs.compareAddresses)
 	add("announcements", rs.announceVIPs)
 	add("address conflicts", func(ctx context.Context) error { return rs.lanWatcher.WatchAddressConflicts(ctx, rs.askForVIPs) })

@@ -72,6 +72,7 @@ const (
 	SourceStormControl                         // The switch limits flooded traffic.
 	SourceFlooding                             // The switch does not flood frames for the shared MAC.
 	SourceLANSplit                             // The clients' LAN is split between the directors.
+	SourceSubnets                              // Another director is behind a router, in a mode that needs one LAN.
 	SourceForwarding                           // The master does not forward this director's packets.
 	SourceAddresses                            // A reloaded share.addresses is not in force yet, or lacks others' addresses.
 	SourceGossip                               // A member's heartbeats arrive, and its gossip does not.

@@ -9,6 +9,7 @@ var nameBySource = [sourceCount]string{
 	SourceStormControl:       "storm_control",
 	SourceFlooding:           "flooding",
 	SourceLANSplit:           "lan_split",
+	SourceSubnets:            "subnets",
 	SourceForwarding:         "forwarding",
 	SourceAddresses:          "addresses",
 	SourceGossip:             "gossip",

@@ -8,4 +8,6 @@
 //     arrive anywhere.
 //   - The two interfaces are on different LANs. A macvlan is on its parent's LAN, and so is a
 //     second card on which the other interface answers ARP or neighbour discovery.
+//
+// It also finds the directors that are not on the interface's LAN at all.
 package ifcheck

@@ -39,6 +39,8 @@ type Checker struct {
 	// onSameLAN has the names of the interfaces that were found on Device's LAN. They are not asked
 	// again, so that a lost answer raises no alarm.
 	onSameLAN []string
+	// hostsOnLAN is the like for hosts in other subnets.
+	hostsOnLAN []netip.Addr
 }
 
 // FindMismatch returns the first of vips for which the interface is wrong, or nil. It sends

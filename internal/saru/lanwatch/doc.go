@@ -14,6 +14,7 @@
 //	storm.go      the switch limits flooded traffic
 //	conflicts.go  another host answers for a VIP
 //	gossip.go     a member's heartbeats arrive, and its gossip does not
+//	subnets.go    another director is behind a router
 //	split.go      the LAN is split between the directors; evidence.go weighs who is heard
 //	trial.go      in mode auto, chooses between flood and forward; ballots.go counts the votes
 //	ping.go       pings the nodes of cluster.ping

@@ -36,8 +36,10 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 		for _, warning := range share.Warnings() {
 			fmt.Fprintf(w, "WARNING        %s\n", warning)
 		}
-		if text := DescribeWrongInterface(ctx, share); text != "" {
-			fmt.Fprintf(w, "WARNING        %s\n", text)
+		for _, text := range []string{DescribeWrongInterface(ctx, share), describeDirectorsBehindRouter(ctx, share)} {
+			if text != "" {
+				fmt.Fprintf(w, "WARNING        %s\n", text)
+			}
 		}
 	}
 	if text := DescribeWrongKey(ctx, s); text != "" {

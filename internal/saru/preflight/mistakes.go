@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 
 	"saru/internal/saru/foreign"
@@ -12,7 +13,7 @@ import (
 	"saru/internal/saru/transport"
 )
 
-// This file finds two mistakes with which saru starts, and serves nobody. The operator may know
+// This file finds mistakes with which saru starts, and serves nobody. The operator may know
 // better, so 'saru check' only warns, and 'saru init' can be told to go on.
 
 // DescribeWrongInterface returns the cause and the remedy if a shared address belongs to another
@@ -27,6 +28,27 @@ func DescribeWrongInterface(ctx context.Context, s *settings.Share) string {
 		}
 	}
 	return ""
+}
+
+// describeDirectorsBehindRouter returns the cause and the remedy if the share needs one LAN, and a
+// node of cluster.join is not on it. Otherwise it returns "".
+func describeDirectorsBehindRouter(ctx context.Context, s *settings.Share) string {
+	if !s.HasAddresses() || !s.Mode.NeedsOneLAN() {
+		return ""
+	}
+	var listed []netip.Addr
+	for _, at := range s.JoinAddrs {
+		listed = append(listed, at.Addr())
+	}
+	checker := ifcheck.Checker{Device: s.Interface}
+	// Other checks report a missing interface.
+	found, _ := checker.FindHostsBehindRouter(ctx, listed)
+	if len(found) == 0 {
+		return ""
+	}
+	behind := addressList(found)
+	return fmt.Sprintf("%v %s behind a router on %s, and mode %s needs all directors on one LAN; only a witness may be there, or else %s",
+		behind, behind.choose("is", "are"), s.Interface, s.Mode, settings.AdviceForSeveralSubnets)
 }
 
 // foreignFrameWait is how long DescribeWrongKey listens for heartbeats. Several arrive in that time,

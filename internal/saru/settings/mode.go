@@ -66,6 +66,13 @@ func (m Mode) HasSingleOwner() bool { return modeProperties[m].singleOwner }
 // IsRouted reports whether routers divide the packets. The share then has no LAN, filter or lease.
 func (m Mode) IsRouted() bool { return modeProperties[m].routed }
 
+// NeedsOneLAN reports whether the directors reach each other's share.interface by frames. In mode
+// single a program of [notify] can move a route instead.
+func (m Mode) NeedsOneLAN() bool { return m.UsesSharedMAC() || m.ForwardsFrames() }
+
+// AdviceForSeveralSubnets is the remedy if directors in such a mode are on different LANs.
+const AdviceForSeveralSubnets = `use share.mode = "routed", or connect them to one LAN`
+
 func parseMode(text string) (Mode, error) {
 	var names []string
 	for m, row := range modeProperties {
