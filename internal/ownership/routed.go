@@ -9,8 +9,8 @@ import (
 )
 
 // maxRoutedNetworks bounds the routed addresses and networks that a Tracker holds. saru has at
-// most a quarter of that.
-const maxRoutedNetworks = 1 << 12
+// most 16 shares of 1,024.
+const maxRoutedNetworks = 1 << 14
 
 // A RoutedShare is a share in mode routed. The routers may send any packet to any director, so
 // its connections have no owner.
@@ -21,7 +21,8 @@ type RoutedShare struct {
 	ProbeSources []netip.Addr `json:"probers,omitempty"`
 }
 
-func (s RoutedShare) equal(o RoutedShare) bool {
+// Equal reports whether s and o have the same addresses and probe sources, in the same order.
+func (s RoutedShare) Equal(o RoutedShare) bool {
 	return slices.Equal(s.Addresses, o.Addresses) && slices.Equal(s.ProbeSources, o.ProbeSources)
 }
 
@@ -103,8 +104,15 @@ func newRoutedSet(reported []RoutedShare, withBuckets []*share, earlier []Routed
 	for _, s := range withBuckets {
 		named = append(named, s.plan.VIPs...)
 	}
+	var index prefix.Map[struct{}]
+	for _, p := range named {
+		index.Set(p, struct{}{})
+	}
+	isNamed := func(p netip.Prefix) bool {
+		return index.Contains(p.Addr()) || !p.IsSingleIP() && slices.ContainsFunc(named, p.Overlaps)
+	}
 	for _, s := range earlier {
-		s.Addresses = slices.DeleteFunc(slices.Clone(s.Addresses), func(p netip.Prefix) bool { return slices.ContainsFunc(named, p.Overlaps) })
+		s.Addresses = slices.DeleteFunc(slices.Clone(s.Addresses), isNamed)
 		if room -= len(s.Addresses); len(s.Addresses) > 0 && room >= 0 {
 			set.shares = append(set.shares, s)
 		}
@@ -123,7 +131,7 @@ func (f *Tracker) updateRouted(reported []RoutedShare, withBuckets []*share, buc
 	case last == nil && len(reported) == 0:
 	case last == nil:
 		f.routed.Store(newRoutedSet(reported, nil, nil))
-	case bucketSharesChanged || !slices.EqualFunc(reported, last.shares[:last.reportedCount], RoutedShare.equal):
+	case bucketSharesChanged || !slices.EqualFunc(reported, last.shares[:last.reportedCount], RoutedShare.Equal):
 		f.routed.Store(newRoutedSet(reported, withBuckets, last.shares))
 	}
 }
@@ -142,6 +150,9 @@ func (f *Tracker) routedShareOf(virtual netip.Addr) *RoutedShare {
 // with saru's report, because a director without saru still forwards. It ends only when saru
 // reports the address in a share with buckets.
 func (f *Tracker) IsRouted(virtual netip.Addr) bool { return f.routedShareOf(virtual) != nil }
+
+// HasRoutedShare reports whether IsRouted is true for any address.
+func (f *Tracker) HasRoutedShare() bool { return len(f.RoutedShares()) > 0 }
 
 // RoutedShares returns the shares for whose addresses IsRouted is true. The caller must not
 // change them.

@@ -89,10 +89,10 @@ func TestRoutedAddressesAreBounded(t *testing.T) {
 	var f Tracker
 	now := time.Unix(1_000_000, 0)
 	var last []netip.Prefix
-	for i := range 100 {
+	for i := range 20 {
 		last = nil
-		for j := range 64 {
-			last = append(last, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 8, byte(i), byte(j)}), 32))
+		for j := range 1024 {
+			last = append(last, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(100 + i), byte(j >> 8), byte(j)}), 32))
 		}
 		if err := f.Update(now, NewRoutedReport(last, nil)); err != nil {
 			t.Fatal(err)
@@ -103,7 +103,7 @@ func TestRoutedAddressesAreBounded(t *testing.T) {
 			t.Errorf("a report of %d networks, such as %v, was taken", len(bad), bad[0])
 		}
 	}
-	if n := 64 * len(f.RoutedShares()); n != maxRoutedNetworks || !f.IsRouted(last[0].Addr()) {
+	if n := 1024 * len(f.RoutedShares()); n != maxRoutedNetworks || !f.IsRouted(last[0].Addr()) {
 		t.Errorf("%d addresses are kept, want the newest %d", n, maxRoutedNetworks)
 	}
 }
