@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -78,7 +80,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	}
 	d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
 	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
-	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: d.peerTransport.SetPeers, current: s}
+	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: func(peers []netip.AddrPort) bool { return d.setPeers(s.UDP, peers) }, current: s}
 	r.setLogLevel(s.LogLevel)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.deferral != nil {
@@ -102,6 +104,7 @@ type daemon struct {
 	controlHandler startupHandler
 	controlServer  *web.Server
 	peerTransport  *peer.UDP
+	ownAddr        netip.Addr
 	metricsServer  *metrics.Server
 	kernel         *source.Switch
 	engine         *engine.Engine
@@ -113,12 +116,13 @@ type daemon struct {
 // open opens the peers' sockets, the engine, the legacy link and the metrics server, and IPVS
 // last, so that bad settings never change the kernel.
 func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Location, keep bool) (err error) {
-	s.UDP.Log = log
+	s.UDP.Log, d.ownAddr = log, place.Addr
 	if d.peerTransport, err = peer.NewUDP(s.UDP); err != nil {
 		return err
 	}
-	d.engine = engine.New(engine.Config{NodeName: s.NodeName(place.Addr), Keys: s.Keys, Transport: d.peerTransport, Log: log, MaxEntries: s.MirrorLimit, SaruSocket: s.SaruSocket, DatagramSize: datagramSizeFor(place.MTU, d.peerTransport.Headers())})
+	d.engine = engine.New(engine.Config{NodeName: s.NodeName(place.Addr), Keys: s.Keys, Transport: d.peerTransport, Log: log, MaxEntries: s.MirrorLimit, SaruSocket: s.SaruSocket, RoutedFile: routedFileOf(s), DatagramSize: datagramSizeFor(place.MTU, d.peerTransport.Headers())})
 	d.engine.SetFilter(s.Filter)
+	d.listPeers(&s.UDP)
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err
 	}
@@ -141,6 +145,34 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 		log.Debug("cannot remove the defer table of an earlier run", "err", err)
 	}
 	return nil
+}
+
+// routedFileOf returns the path of the file that keeps saru's routed addresses, or "" if syncd
+// does not ask saru.
+func routedFileOf(s *settings.Settings) string {
+	if s.SaruSocket == "" {
+		return ""
+	}
+	return filepath.Clean(strings.TrimSuffix(s.ControlSocket, ".sock") + ".routed.json")
+}
+
+// setPeers applies a new sync.peers to cfg, and reports whether that works without a restart.
+func (d *daemon) setPeers(cfg peer.UDPConfig, peers []netip.AddrPort) bool {
+	if !d.peerTransport.SetPeers(peers) {
+		return false
+	}
+	cfg.Peers = peers
+	d.listPeers(&cfg)
+	return true
+}
+
+// listPeers tells the engine which peers to expect. sync.peers may be the same on all directors,
+// and so include this one.
+func (d *daemon) listPeers(cfg *peer.UDPConfig) {
+	own := netip.AddrPortFrom(d.ownAddr.WithZone(""), cfg.Group.Port())
+	d.engine.SetListedPeers(slices.DeleteFunc(slices.Clone(cfg.Peers), func(p netip.AddrPort) bool {
+		return netip.AddrPortFrom(p.Addr().WithZone(""), p.Port()) == own
+	}))
 }
 
 // openLegacy joins directors that speak the kernel's own sync protocol.

@@ -26,6 +26,7 @@
 //	peers.go, catchup.go        a peer's state; waiting for all that it has sent
 //	paths.go                    the size of datagrams, and who gets them by unicast
 //	join.go, pull.go, serve.go  joining; fetching a peer's table over TCP
+//	rejoin.go                   knowing when a node that was cut off has caught up
 //	pullstate.go                the states of a pull, drawn
 //	repair.go                   comparing digests, and fetching the differences
 //	services.go, receipt.go     comparing the services; receipts

@@ -81,6 +81,8 @@ type peerState struct {
 	services peerServices
 
 	repair peerRepair
+
+	lastReturn peerReturn
 }
 
 func (p *peerState) isUp(now time.Time) bool { return now.Sub(p.lastHeardAt) < peerTimeout }

@@ -165,7 +165,8 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 		return
 	}
 	s.cfg.Clock.Observe(hb.clock)
-	if !p.isUp(now) {
+	wasUp := p.isUp(now)
+	if !wasUp {
 		s.log.Info("peer heard", "peer", p.name, "addr", from)
 	}
 	p.addr, p.tcpPort, p.lastHeardAt = from, hb.tcpPort, now
@@ -184,6 +185,7 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 		}
 	}
 	s.noteAnswersLocked(p, hb)
+	s.noteReturnLocked(p, hb, wasUp, now)
 	if hb.digestHorizon != 0 {
 		p.digests.set(hb.digestHorizon, hb.digest)
 		s.compareDigestsLocked(p)

@@ -36,6 +36,8 @@ type peerRepair struct {
 	// done is set once a repair from this run of the peer has completed.
 	done     bool
 	attempts uint64
+	// completed counts the attempts that have succeeded.
+	completed uint64
 	// recordsFetched counts the records that repairs have received.
 	recordsFetched uint64
 }
@@ -209,6 +211,7 @@ func (s *Session) runRepair(ctx context.Context, t pullTarget, horizon uint64, d
 		return
 	}
 	p.repair.done = true
+	p.repair.completed++
 	s.signalDigestsComparedLocked()
 	for _, q := range s.peers {
 		if q != p && q.digests.matches(&p.digests) {

@@ -222,6 +222,7 @@ type Session struct {
 	streamsBeingRead int
 	// joinSource is the peer that this node pulls from while it joins.
 	joinSource *peerState
+	rejoin     rejoinState
 	// digestsCompared is closed and replaced when digests are compared.
 	digestsCompared chan struct{}
 	// pullEnded is closed and replaced when a pull ends.

@@ -42,6 +42,11 @@ func (st *Status) Print(w io.Writer) error {
 	} else {
 		fmt.Fprintf(ew, "  ownership    unknown, saru is not running; the last sender counts as owner\n")
 	}
+	if routed := st.Ownership.RoutedAddresses; len(routed) == 1 {
+		fmt.Fprintf(ew, "  routed       1 address or network, whose connections have no owner: %v\n", routed[0])
+	} else if len(routed) > 1 {
+		fmt.Fprintf(ew, "  routed       %d addresses or networks, whose connections have no owner\n", len(routed))
+	}
 	if st.Templates.Conflicts > 0 {
 		fmt.Fprintf(ew, "  templates    %d that directors disagreed on, %d of them left alone\n", st.Templates.Conflicts, st.Templates.ConflictsSkipped)
 	}
@@ -87,6 +92,11 @@ func (st *Status) Headline() string {
 	}
 	if st.DegradedReason != "" {
 		s += "\n  DEGRADED: " + st.DegradedReason
+	}
+	if n := len(st.UnheardPeers); n == 1 {
+		s += fmt.Sprintf("\n  WARNING: sync.peers lists %v, which is not heard", st.UnheardPeers[0])
+	} else if n > 1 {
+		s += fmt.Sprintf("\n  WARNING: sync.peers lists %v and %d more, which are not heard", st.UnheardPeers[0], n-1)
 	}
 	for _, w := range st.Warnings {
 		if w != st.DegradedReason {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"net/netip"
 	"time"
 
 	"saru/syncproto/peer"
@@ -33,6 +34,12 @@ type Status struct {
 	Ownership          OwnershipStatus   `json:"ownership"`
 	Templates          TemplateCounts    `json:"templates"`
 	Sent               SentCounts        `json:"sent"`
+	// UnheardPeers has the addresses in sync.peers at which no peer is up. Unlike Peers, it
+	// includes those that were never heard, or not for long.
+	UnheardPeers []netip.AddrPort `json:"unheard_peers,omitempty"`
+	// HearsNoPeer is true if peers are known or listed, and none is up. Either they are dead,
+	// or this node is cut off. Synced stays true, because only saru can tell which.
+	HearsNoPeer bool `json:"hears_no_peer,omitempty"`
 	// Defer and Legacy are nil if the feature is off.
 	Defer  *DeferCounts  `json:"defer,omitempty"`
 	Legacy *LegacyStatus `json:"legacy,omitempty"`
@@ -116,6 +123,8 @@ type OwnershipStatus struct {
 	// PeerRecordsRejected counts peers' records that were refused because the connection is
 	// served here.
 	PeerRecordsRejected uint64 `json:"contested"`
+	// RoutedAddresses are those whose connections have no owner. They stay while saru is gone.
+	RoutedAddresses []netip.Prefix `json:"routed,omitempty"`
 }
 
 // TemplateCounts counts how often two directors chose different real servers for one client,

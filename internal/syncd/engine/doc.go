@@ -17,6 +17,8 @@
 //	start_*               the scan of the kernel's table, and joining the peers
 //	audit*, reconcile     compare kernel and mirror: constantly, and after lost events
 //	lost*                 entries that leave the kernel although their connections live
+//	routed*               addresses whose packets may reach any director at any time
+//	rejoin                peers that are not heard, and catching up after a cut
 //	handover_*            saru's requests while buckets move
 //	legacy*               directors that use the kernel's own sync protocol
 //	http, status          the control socket's answers
@@ -109,7 +111,7 @@
 //     never waits for a queue's reader, and urgent updates go before refreshes.
 //   - The kernel is right about connections that are active here, and the mirror
 //     about all others. saru knows the owner (owner.go); without saru, the last
-//     announcer counts as owner.
+//     announcer counts as owner. A routed connection has none (routed.go).
 //   - The audit repairs differences that outlast an update in flight (audit.go). It
 //     announces unreported changes, and injects lost entries again.
 //   - Peers keep an entry for at least half its timeout, or for as long as it lives

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"log/slog"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +50,8 @@ type Engine struct {
 	startupScan *startupScan
 	ready       chan struct{}
 	synced      atomic.Bool
+	// rejoinsInjected is the number of cuts after which the kernel has got all that it missed.
+	rejoinsInjected atomic.Uint64
 
 	// From the kernel to the peers.
 	captureBuf captureBuffer
@@ -84,6 +87,7 @@ type Engine struct {
 	// saruSocket is the path of saru's control socket, or "" if syncd does not ask saru.
 	saruSocket      string
 	ownership       ownership.Tracker
+	routedFile      routedFile
 	reassertLimiter reassertLimiter
 	audit           *audit
 
@@ -95,6 +99,8 @@ type Engine struct {
 	// For the operator.
 	recordCounters
 	tracer api.Tracer
+	// listedPeers has the other directors' addresses from sync.peers, or is nil.
+	listedPeers atomic.Pointer[[]netip.AddrPort]
 	// daemonWarning is a warning from outside the engine that the status shows, such as a
 	// refused reload (SetWarning).
 	daemonWarning atomic.Pointer[string]
@@ -143,8 +149,11 @@ func (e *Engine) SetKernel(k source.Kernel) { e.kernel = k }
 
 // Synced reports whether this node has finished joining, and no other node has its
 // name. The mirror and the kernel then have the connections that the reachable
-// peers held when it joined.
-func (e *Engine) Synced() bool { return e.synced.Load() && e.peerSession.NameConflict() == "" }
+// peers held when it joined. With routed addresses it is false again while the
+// node catches up after a cut (rejoin.go).
+func (e *Engine) Synced() bool {
+	return e.synced.Load() && e.peerSession.NameConflict() == "" && !e.isCatchingUp()
+}
 
 // mirrorSize returns the mirror's size, tombstones included.
 func (e *Engine) mirrorSize() int { return e.mirror.Len() + e.mirror.Tombstones() }

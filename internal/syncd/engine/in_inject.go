@@ -63,6 +63,7 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 			}
 		case e.kernelLacksServer(r):
 			e.recordsWithoutServer.Add(1)
+			e.lookForServerOf(r)
 			if r.Moved {
 				// Taking r cleared its mark of a changed real server. Set it again for the
 				// later injection.

@@ -17,13 +17,14 @@ func (e *Engine) mergePeerRecords(recs []conntable.Record) {
 	ownersKnown := e.ownership.ShareCount(time.Now()) > 0
 	checkFound := e.entriesFoundByScan.Load() > 0 && e.certainRunStartClock.Load() == 0
 	var old conntable.Record
-	n := 0
+	n, now := 0, e.clock.Now()
 	for i := range recs {
 		r := &recs[i]
 		switch {
 		case !e.passesFilter(&r.Connection):
 		case shadowsValidTemplate(&r.Connection):
 			e.recordsFilteredOut.Add(1)
+		case e.keepIfUsedLater(r, now):
 		case r.Template || r.Version.Node == e.selfID || ownersKnown && e.isServedHere(r) || checkFound && e.hasNewerFoundEntry(r, &old):
 			e.mergeWithConflictChecks(r)
 		default:

@@ -57,7 +57,12 @@ func (e *Engine) announceEndIfRemovedHere(r *conntable.Record) bool {
 	switch res.Outcome {
 	// No other update arrived meanwhile.
 	case conntable.Added:
-		e.enqueue(e.mirror.DeleteIf(r, e.clock.Next(), e.localUpdateQueues()))
+		v := e.clock.Next()
+		if e.isRouted(&r.Key) {
+			// The client may have used its port again at a director that this one does not hear.
+			v.Clock = r.Version.Clock + 1
+		}
+		e.enqueue(e.mirror.DeleteIf(r, v, e.localUpdateQueues()))
 	case conntable.Ended:
 		e.reannounceEnd(r, res.Prev.Version)
 	}

@@ -47,7 +47,7 @@ func (e *Engine) causeOfAbsence(r *conntable.Record) absenceCause {
 		return absentBecauseLost
 	case hasEnded(&r.Connection):
 		return absentBecauseEnded
-	case e.kernelLacksServer(r):
+	case e.isRouted(&r.Key), e.kernelLacksServer(r):
 		return absentBecauseLost
 	case e.serviceWatch.kernelMayFlush.Load():
 		return absentForUnknownCause

@@ -124,7 +124,7 @@ const abandonedServerTimeout = 3 * servicesPollInterval
 
 // endConnsOfAbandonedServers ends the connections of real servers that no director has any more.
 // They would otherwise return with their server, and count as its load until their
-// timeout.
+// timeout. Routed connections do return (routed.go).
 func (e *Engine) endConnsOfAbandonedServers() {
 	if len(e.serviceWatch.deletedServers) == 0 {
 		return
@@ -146,7 +146,7 @@ func (e *Engine) endConnsOfAbandonedServers() {
 	}
 	all, ends := e.realServers.Load(), 0
 	e.mirror.Each(func(r *conntable.Record) bool {
-		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && e.isResponsibleFor(r) {
+		if t, ok := all.deletedTargetOf(r); ok && abandoned[t] && !r.Deleted && !e.isRouted(&r.Key) && e.isResponsibleFor(r) {
 			e.announceEnd(r)
 			ends++
 		}

@@ -52,6 +52,9 @@ func (e *Engine) isFromLocalKernel(r *conntable.Record) bool {
 // isServedHere reports whether saru names this director as the owner of r's
 // connection.
 func (e *Engine) isServedHere(r *conntable.Record) bool {
+	if e.isRouted(&r.Key) {
+		return false // This saves a lock for each of the peers' records.
+	}
 	owner, _ := e.ownership.OwnerOf(time.Now(), &r.Key)
 	return owner == ownership.OwnedHere
 }
@@ -98,7 +101,7 @@ func (i *reassertLimiter) allow(k *conntable.Key) bool {
 // answer ownership is unknown, and versions decide.
 func (e *Engine) pollOwnership(ctx context.Context) error {
 	client := control.NewClient(e.saruSocket)
-	var lastErr error
+	var lastErr, lastStoreErr error
 	for {
 		var report ownership.Report
 		limited, cancel := context.WithTimeout(ctx, ownership.MaxReportAge/2)
@@ -110,7 +113,11 @@ func (e *Engine) pollOwnership(ctx context.Context) error {
 		if (err == nil) != (lastErr == nil) && !errors.Is(err, control.ErrNotRunning) {
 			e.log.Debug("cannot read saru's shares", "known", err == nil, "err", err)
 		}
-		lastErr = err
+		storeErr := e.routedFile.store(e.ownership.RoutedShares())
+		if storeErr != nil && lastStoreErr == nil {
+			e.log.Warn("cannot store which addresses are routed; a restart without saru would forget them", "err", storeErr)
+		}
+		lastErr, lastStoreErr = err, storeErr
 		if !task.Pause(ctx, ownershipPollInterval) {
 			return nil
 		}

@@ -32,6 +32,9 @@ type Config struct {
 	MaxEntries int
 	// SaruSocket is the path of saru's control socket, which reports ownership. It may be empty.
 	SaruSocket string
+	// RoutedFile is the path of the file that keeps saru's routed addresses across a restart.
+	// It may be empty.
+	RoutedFile string
 	// StartPeriod and DatagramSize are passed on to the session with the peers; see
 	// peer.Config.
 	StartPeriod  time.Duration
@@ -51,6 +54,10 @@ func New(cfg Config) *Engine {
 		mirror: table, toPeers: newRefQueue(table, conntable.ToPeers), toKernel: newRefQueue(table, conntable.ToKernel),
 		startupScan: newStartupScan(), ready: make(chan struct{}), startedAt: time.Now(), handshakeScan: handshakeScan{lock: make(chan struct{}, 1)},
 		serviceWatch: newServiceWatch(), pendingExpiries: pendingExpiries{overflowedServers: map[source.Target]bool{}},
+	}
+	e.routedFile.path = cfg.RoutedFile
+	if err := e.routedFile.load(&e.ownership); err != nil {
+		e.log.Warn("cannot read which addresses are routed; waiting for saru's report", "file", cfg.RoutedFile, "err", err)
 	}
 	e.mergeBuffers.New = func() any { return new(mergeBuffer) }
 	e.mirror.RefuseLate(e.clock, maxClockSkew)
@@ -83,6 +90,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	g.Go(func() error { return e.runInjector(ctx) })
 	g.Go(func() error { return e.sendReceipts(ctx) })
 	g.Go(func() error { return e.joinCluster(ctx) })
+	g.Go(func() error { return e.finishRejoins(ctx) })
 	g.Go(func() error { return task.Every(ctx, housekeepingInterval, e.runHousekeeping) })
 	g.Go(func() error { return e.watchServices(ctx) })
 	g.Go(func() error { return task.Every(ctx, templateStepInterval, e.advanceTemplateReplacements) })

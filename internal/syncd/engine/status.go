@@ -55,6 +55,10 @@ func (e *Engine) Status() api.Status {
 	}
 	shares := e.ownership.ShareCount(time.Now())
 	st.Ownership = api.OwnershipStatus{ReportedBySaru: shares > 0, ShareCount: shares, PeerRecordsRejected: e.peerRecordsRejected.Load()}
+	for _, s := range e.ownership.RoutedShares() {
+		st.Ownership.RoutedAddresses = append(st.Ownership.RoutedAddresses, s.Addresses...)
+	}
+	st.UnheardPeers, st.HearsNoPeer = e.findUnheardPeers(st.Peers)
 	st.Kernel.RecordsWithoutServer, st.Audit = e.recordsWithoutServer.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.ConflictsSkipped = e.templateReplacer.conflictCounts()
 	st.Sent.Datagrams, st.Sent.Records = e.peerSession.Sent()
