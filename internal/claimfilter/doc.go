@@ -21,6 +21,5 @@
 // the director from answering its clients.
 //
 // table.go writes and checks a table, rules.go has its rules, senders.go chooses the own
-// addresses, exemptions.go finds VRRP's, and ranges.go converts between addresses and the
-// elements of a set.
+// addresses, and exemptions.go finds VRRP's.
 package claimfilter

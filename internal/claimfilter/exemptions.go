@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
+
+	"saru/internal/addrset"
 )
 
 // maxExemptions limits the exemptions of one family. Further addresses stay filtered.
@@ -19,10 +21,10 @@ type exemption = []byte
 
 // findExemptions returns, in order, an exemption for each address within exemptable that an
 // interface other than lo has.
-func findExemptions(all []netlink.Addr, exemptable []addrRange) (found []exemption) {
+func findExemptions(all []netlink.Addr, exemptable []addrset.Range) (found []exemption) {
 	for _, a := range all {
 		addr, _ := netip.AddrFromSlice(a.IP)
-		if addr = addr.Unmap(); a.LinkIndex != loopbackIndex && rangesContain(exemptable, addr) && len(found) < maxExemptions {
+		if addr = addr.Unmap(); a.LinkIndex != loopbackIndex && addrset.Contains(exemptable, addr) && len(found) < maxExemptions {
 			found = append(found, append(binary.NativeEndian.AppendUint32(nil, uint32(a.LinkIndex)), addr.AsSlice()...))
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/addrset"
 )
 
 // ErrNotSupported is wrapped by the errors of a kernel that cannot have the filter.
@@ -99,7 +101,7 @@ func (f *Filter) IsOutdated() bool {
 }
 
 func (f *Filter) updateTable(t *table) error {
-	vips := rangesOfFamily(f.vips, t.is4)
+	vips := addrset.OfFamily(f.vips, t.is4)
 	if len(vips) == 0 {
 		t.ownAddrs = nil
 		return t.update(f.nft, content{})
@@ -109,7 +111,7 @@ func (f *Filter) updateTable(t *table) error {
 		return err
 	}
 	t.ownAddrs = findOwnAddrs(all, t.is4, vips, f.lans)
-	return t.update(f.nft, content{vips, findExemptions(all, rangesOfFamily(f.exemptable, t.is4)), chooseSenders(t.is4, t.ownAddrs, f.lans)})
+	return t.update(f.nft, content{vips, findExemptions(all, addrset.OfFamily(f.exemptable, t.is4)), chooseSenders(t.is4, t.ownAddrs, f.lans)})
 }
 
 // OwnSubnets returns the subnets in which a LAN interface has an address that is not virtual.

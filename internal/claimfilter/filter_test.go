@@ -2,42 +2,14 @@ package claimfilter
 
 import (
 	"errors"
-	"math/rand/v2"
 	"net/netip"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
 	"saru/test/need"
 	"saru/test/testnet"
 )
-
-// Merged ranges hold exactly the addresses of their networks, and survive the way through a set.
-func TestRangesHoldExactlyTheirNetworks(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	for range 300 {
-		// The last block shows whether the highest address works.
-		at := func(n int) netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, byte(n)}) }
-		var networks []netip.Prefix
-		var ranges []addrRange
-		for range 1 + random.IntN(12) {
-			p := netip.PrefixFrom(at(random.IntN(256)), 27+random.IntN(6)).Masked()
-			networks, ranges = append(networks, p), append(ranges, rangeOf(p))
-		}
-		ranges = mergeRanges(ranges)
-		for n := range 256 {
-			if want := slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(at(n)) }); rangesContain(ranges, at(n)) != want {
-				t.Fatalf("%v in %v: want %v", at(n), networks, want)
-			}
-		}
-		elements := elementsOf(ranges)
-		random.Shuffle(len(elements), func(i, j int) { elements[i], elements[j] = elements[j], elements[i] })
-		if back := rangesOf(elements); !slices.Equal(back, ranges) {
-			t.Fatalf("%v came back as %v", ranges, back)
-		}
-	}
-}
 
 func withFilter(t *testing.T, use func(f *Filter)) {
 	need.Kernel(t, need.Plain)

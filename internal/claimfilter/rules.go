@@ -10,6 +10,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"saru/internal/addrset"
 )
 
 // TableName is the name of both tables.
@@ -200,5 +202,5 @@ func (l *layout) queueContent(c *nftables.Conn, want content) error {
 	for _, key := range want.exemptions {
 		exemptions = append(exemptions, nftables.SetElement{Key: key})
 	}
-	return cmp.Or(c.SetAddElements(l.vipSet, elementsOf(want.vips)), c.SetAddElements(l.exemptionSet, exemptions))
+	return cmp.Or(c.SetAddElements(l.vipSet, addrset.ToElements(want.vips)), c.SetAddElements(l.exemptionSet, exemptions))
 }

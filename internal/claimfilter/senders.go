@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/addrset"
 	"saru/internal/nl"
 )
 
@@ -91,7 +92,7 @@ func listAddrs(h *netlink.Handle, is4 bool) ([]netlink.Addr, error) {
 
 // findOwnAddrs returns one usable address for each subnet of each interface. For IPv6 it looks
 // only at the LANs, because a solicitation's source is always an address of its interface.
-func findOwnAddrs(all []netlink.Addr, is4 bool, vips []addrRange, lans []Interface) (own []ownAddr) {
+func findOwnAddrs(all []netlink.Addr, is4 bool, vips []addrset.Range, lans []Interface) (own []ownAddr) {
 	var others []ownAddr
 	seen := map[ownAddr]bool{}
 	for _, a := range all {
@@ -100,7 +101,7 @@ func findOwnAddrs(all []netlink.Addr, is4 bool, vips []addrRange, lans []Interfa
 		base, _ := netip.AddrFromSlice(network.IP)
 		bits, _ := network.Mask.Size()
 		o := ownAddr{ifindex: a.LinkIndex, subnet: netip.PrefixFrom(base.Unmap(), bits).Masked()}
-		if seen[o] || a.LinkIndex == loopbackIndex || a.Scope == unix.RT_SCOPE_HOST || a.Flags&unix.IFA_F_TENTATIVE != 0 || rangesContain(vips, addr.Unmap()) {
+		if seen[o] || a.LinkIndex == loopbackIndex || a.Scope == unix.RT_SCOPE_HOST || a.Flags&unix.IFA_F_TENTATIVE != 0 || addrset.Contains(vips, addr.Unmap()) {
 			continue
 		}
 		seen[o], o.addr = true, addr.Unmap()

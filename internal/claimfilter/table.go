@@ -10,6 +10,7 @@ import (
 	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/addrset"
 	"saru/internal/limit"
 )
 
@@ -19,7 +20,7 @@ const maxReadAttempts = 3
 
 // A content is the part of a table that changes.
 type content struct {
-	vips       []addrRange
+	vips       []addrset.Range
 	exemptions []exemption
 	senders    []senderRule
 }
@@ -48,7 +49,7 @@ type reading struct {
 	flags                    nftables.TableFlags
 	output                   *nftables.Chain
 	outputRules, senderRules []*nftables.Rule
-	vips                     []addrRange
+	vips                     []addrset.Range
 	exemptions               []exemption
 }
 
@@ -176,7 +177,7 @@ func (t *table) read(c *nftables.Conn) (*reading, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.vips = rangesOf(elements)
+	r.vips = addrset.FromElements(elements)
 	elements, err = c.GetSetElements(t.exemptionSet)
 	r.exemptions = exemptionsOf(elements)
 	return r, err

@@ -1,4 +1,5 @@
-package claimfilter
+// Package addrset converts between networks and the elements of an interval set of nftables.
+package addrset
 
 import (
 	"bytes"
@@ -8,22 +9,22 @@ import (
 	"github.com/google/nftables"
 )
 
-// An addrRange is the addresses from first to last, inclusive.
-type addrRange struct{ first, last netip.Addr }
+// A Range is the addresses from first to last, inclusive.
+type Range struct{ first, last netip.Addr }
 
-func rangeOf(p netip.Prefix) addrRange {
+func rangeOf(p netip.Prefix) Range {
 	last := p.Addr().AsSlice()
 	for bit := p.Bits(); bit < 8*len(last); bit++ {
 		last[bit/8] |= 0x80 >> (bit % 8)
 	}
 	a, _ := netip.AddrFromSlice(last)
-	return addrRange{p.Masked().Addr(), a}
+	return Range{p.Masked().Addr(), a}
 }
 
 // mergeRanges sorts ranges of one family, and joins those that overlap or touch, since the
 // kernel refuses overlaps. It modifies its argument.
-func mergeRanges(all []addrRange) (merged []addrRange) {
-	slices.SortFunc(all, func(a, b addrRange) int { return a.first.Compare(b.first) })
+func mergeRanges(all []Range) (merged []Range) {
+	slices.SortFunc(all, func(a, b Range) int { return a.first.Compare(b.first) })
 	for _, r := range all {
 		n := len(merged) - 1
 		switch {
@@ -36,8 +37,8 @@ func mergeRanges(all []addrRange) (merged []addrRange) {
 	return merged
 }
 
-// rangesOfFamily returns the merged ranges of the IPv4 or the IPv6 networks.
-func rangesOfFamily(networks []netip.Prefix, is4 bool) (all []addrRange) {
+// OfFamily returns the merged ranges of the IPv4 or the IPv6 networks.
+func OfFamily(networks []netip.Prefix, is4 bool) (all []Range) {
 	for _, p := range networks {
 		if p.Addr().Is4() == is4 {
 			all = append(all, rangeOf(p))
@@ -46,15 +47,15 @@ func rangesOfFamily(networks []netip.Prefix, is4 bool) (all []addrRange) {
 	return mergeRanges(all)
 }
 
-// rangesContain reports whether one of the merged ranges contains a.
-func rangesContain(merged []addrRange, a netip.Addr) bool {
-	i, _ := slices.BinarySearchFunc(merged, a, func(r addrRange, a netip.Addr) int { return r.last.Compare(a) })
+// Contains reports whether one of the merged ranges contains a.
+func Contains(merged []Range, a netip.Addr) bool {
+	i, _ := slices.BinarySearchFunc(merged, a, func(r Range, a netip.Addr) int { return r.last.Compare(a) })
 	return i < len(merged) && !a.Less(merged[i].first)
 }
 
-// elementsOf returns merged ranges as the elements of an interval set. An interval ends before
+// ToElements returns merged ranges as the elements of an interval set. An interval ends before
 // its second element, and has none if it reaches the highest address.
-func elementsOf(merged []addrRange) (all []nftables.SetElement) {
+func ToElements(merged []Range) (all []nftables.SetElement) {
 	for _, r := range merged {
 		all = append(all, nftables.SetElement{Key: r.first.AsSlice()})
 		if end := r.last.Next(); end.IsValid() {
@@ -64,8 +65,8 @@ func elementsOf(merged []addrRange) (all []nftables.SetElement) {
 	return all
 }
 
-// rangesOf is the inverse of elementsOf, for elements in any order. It modifies its argument.
-func rangesOf(elements []nftables.SetElement) (all []addrRange) {
+// FromElements is the inverse of ToElements, for elements in any order. It modifies its argument.
+func FromElements(elements []nftables.SetElement) (all []Range) {
 	slices.SortFunc(elements, func(a, b nftables.SetElement) int {
 		if order := bytes.Compare(a.Key, b.Key); order != 0 || a.IntervalEnd == b.IntervalEnd {
 			return order
@@ -79,7 +80,7 @@ func rangesOf(elements []nftables.SetElement) (all []addrRange) {
 		switch a, ok := netip.AddrFromSlice(e.Key); {
 		case !ok:
 		case !e.IntervalEnd:
-			all = append(all, addrRange{a, rangeOf(netip.PrefixFrom(a, 0)).last})
+			all = append(all, Range{a, rangeOf(netip.PrefixFrom(a, 0)).last})
 		case len(all) > 0:
 			all[len(all)-1].last = a.Prev()
 		}
