@@ -41,6 +41,7 @@
 //	   track      runs the trackers, once for all shares
 //	   remote     carries an operator's request to another director
 //	   bgpconf    the snippets of BIRD and FRR that 'saru routes' prints; no I/O
+//	   guard      holds back resets of connections whose entries may be under way, in mode routed
 //
 //	2  settings   the configuration file, validated
 //	   api        status, health, explain and metrics, as types and as text; their client

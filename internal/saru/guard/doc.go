@@ -1,0 +1,31 @@
+// Package guard keeps a director in mode routed from ending a connection that it does not know
+// yet.
+//
+// A router may hand a packet to this director before syncd has brought the connection's entry.
+// IPVS passes such a packet to the host, which would reset the connection. The guard is an
+// nftables table on the output hook that drops the host's answer, until Delay has passed since
+// the first one. The client retransmits meanwhile, and by then IPVS has the entry. A connection
+// that nobody knows still gets its reset, only later.
+//
+//	the host sends, for a virtual address                      the guard
+//	a TCP reset without ACK: it has no such connection         holds it
+//	an SCTP ABORT with the T bit: it has no such association   holds it
+//	ICMP that says it has no SCTP, unless for an INIT          holds it
+//	a TCP reset with ACK: a refused SYN, or a server's abort   passes it
+//	any of these to the loopback                               passes it
+//	ICMP "port unreachable"                                    passes it
+//
+// IPVS schedules an unknown UDP datagram like a first one, so "port unreachable" is always a
+// real refusal. A real server's reset never meets the guard: it does not come through the
+// director, or it is forwarded, past the output hook.
+//
+// What must hold:
+//
+//   - The table needs no process, so it also holds for a saru that hangs or was killed.
+//   - Its sets are bounded. An answer that finds no room in them is dropped, so that a flood
+//     of stray packets cannot make the director reset living connections.
+//   - A packet that IPVS forwards is compared with a few constants, and looked up in no set.
+//
+// rules.go has the table's layout, guard.go writes and checks it, and counts.go reads its
+// counters.
+package guard

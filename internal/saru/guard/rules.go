@@ -1,0 +1,228 @@
+package guard
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/addrset"
+)
+
+// Delay is how long the answer to an unknown connection is held.
+const Delay = 3 * time.Second
+
+const (
+	// maxAnswers is how many answers the table remembers for each address family.
+	maxAnswers = 65535
+
+	// memoryAfterDelay is how long an answer is remembered after its delay, so that the next
+	// one passes. It is longer than the 120 s between two retransmissions (TCP_RTO_MAX).
+	memoryAfterDelay = 130 * time.Second
+
+	// hookPriority is after that of IPVS and of NAT, which give a local server's answer the
+	// virtual address.
+	hookPriority = 110
+)
+
+// These are offsets in the headers of TCP, SCTP and ICMP.
+const (
+	tcpFlagsOffset   = 13
+	sctpChunkOffset  = 12
+	icmpQuotedOffset = 8
+)
+
+const (
+	network   = expr.PayloadBaseNetworkHeader
+	transport = expr.PayloadBaseTransportHeader
+	keyReg    = unix.NFT_REG32_00
+)
+
+// An ipVersion describes the packets of IPv4 or IPv6.
+type ipVersion struct {
+	name     string
+	nfproto  byte
+	addrType nftables.SetDatatype
+	// The offsets are in the IP header. The destination follows the source.
+	protocolOffset, sourceOffset, headerLen uint32
+	icmp                                    byte
+	// unknownProtocol is the type and code of the ICMP error for a protocol that the host lacks.
+	unknownProtocol []byte
+}
+
+var (
+	ipv4 = ipVersion{"ip", unix.NFPROTO_IPV4, nftables.TypeIPAddr, 9, 12, 20, unix.IPPROTO_ICMP, []byte{3, 2}}
+	ipv6 = ipVersion{"ip6", unix.NFPROTO_IPV6, nftables.TypeIP6Addr, 6, 8, 40, unix.IPPROTO_ICMPV6, []byte{4, 1}}
+)
+
+// A family is the part of the table for one version of IP.
+type family struct {
+	ipVersion
+	// held has an answer during its delay, and seen for memoryAfterDelay longer.
+	vips, held, seen *nftables.Set
+}
+
+type rule = []expr.Any
+
+type chain struct {
+	*nftables.Chain
+	rules []rule
+}
+
+// A layout is the whole table, except for the virtual addresses.
+type layout struct {
+	table    *nftables.Table
+	families []family
+	// chains has each chain after those that it refers to.
+	chains []chain
+	delay  time.Duration
+}
+
+func newLayout(name string, delay time.Duration, capacity uint32) *layout {
+	l := &layout{table: &nftables.Table{Name: name, Family: nftables.TableFamilyINet}, delay: delay}
+	const fin, syn, rst, ack = 0x01, 0x02, 0x04, 0x10
+	const sctpInit, sctpAbort, sctpTBit = 1, 6, 0x01
+	var answerRules, outputRules []rule
+	for _, v := range []ipVersion{ipv4, ipv6} {
+		key := nftables.MustConcatSetType(v.addrType, v.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeMark)
+		answers := func(name string) *nftables.Set {
+			return &nftables.Set{Table: l.table, Name: name + v.name, KeyType: key, Concatenation: true, Dynamic: true, HasTimeout: true, Size: capacity}
+		}
+		f := family{v, &nftables.Set{Table: l.table, Name: "vips_" + v.name, KeyType: v.addrType, Interval: true}, answers("held_"), answers("seen_")}
+		l.families = append(l.families, f)
+
+		isFamily, source, destination := matchMeta(expr.MetaKeyNFPROTO, v.nfproto), v.sourceOffset, v.sourceOffset+v.addrType.Bytes
+		answerRules = append(answerRules, slices.Concat(isFamily,
+			l.addHoldChain("hold_"+v.name, f, answerFields{network, source, destination, 0})))
+
+		// The error may come from another address of the host, so the quoted packet decides.
+		quotedSCTP := icmpQuotedOffset + v.headerLen
+		outputRules = append(outputRules, slices.Concat(
+			matchMeta(expr.MetaKeyL4PROTO, v.icmp), isFamily, compareBytes(0, expr.CmpOpEq, v.unknownProtocol...),
+			compareBytes(icmpQuotedOffset+v.protocolOffset, expr.CmpOpEq, unix.IPPROTO_SCTP),
+			compareBytes(quotedSCTP+sctpChunkOffset, expr.CmpOpNeq, sctpInit),
+			l.addHoldChain("hold_icmp_"+v.name, f, answerFields{transport, icmpQuotedOffset + destination, icmpQuotedOffset + source, quotedSCTP})))
+	}
+	toAnswer := l.addChain(&nftables.Chain{Name: "answer"}, answerRules)
+	l.addChain(&nftables.Chain{Name: "output", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookOutput, Priority: nftables.ChainPriorityRef(hookPriority)},
+		append(outputRules,
+			slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_TCP), matchBits(tcpFlagsOffset, fin|syn|rst|ack, rst), toAnswer),
+			slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_SCTP), compareBytes(sctpChunkOffset, expr.CmpOpEq, sctpAbort),
+				matchBits(sctpChunkOffset+1, sctpTBit, sctpTBit), toAnswer)))
+	return l
+}
+
+// answerFields says where a packet has the fields that identify an answer.
+type answerFields struct {
+	addrBase                expr.PayloadBase
+	vipOffset, clientOffset uint32
+	// portsOffset is counted from the transport header. Four more bytes follow the ports: SCTP's
+	// verification tag, or the sequence number of a reset. That number is what the client has
+	// acknowledged (RFC 9293 section 3.5.2). It stays while the client retransmits, and advances
+	// when the server answers, so that a later gap in the mirror is bridged like the first.
+	portsOffset uint32
+}
+
+// addHoldChain adds a chain that drops an answer until its delay is over. It returns the end of
+// a rule that sends a virtual address's answers there.
+func (l *layout) addHoldChain(name string, f family, at answerFields) rule {
+	addrLen := f.addrType.Bytes
+	portsReg := keyReg + addrLen/2
+	key := rule{
+		&expr.Payload{DestRegister: keyReg, Base: at.addrBase, Offset: at.vipOffset, Len: addrLen},
+		&expr.Payload{DestRegister: keyReg + addrLen/4, Base: at.addrBase, Offset: at.clientOffset, Len: addrLen},
+		&expr.Payload{DestRegister: portsReg, Base: transport, Offset: at.portsOffset, Len: 2},
+		&expr.Payload{DestRegister: portsReg + 1, Base: transport, Offset: at.portsOffset + 2, Len: 2},
+		&expr.Payload{DestRegister: portsReg + 2, Base: transport, Offset: at.portsOffset + 4, Len: 4},
+	}
+	isIn := func(s *nftables.Set) rule {
+		return append(slices.Clone(key), &expr.Lookup{SourceRegister: keyReg, SetName: s.Name})
+	}
+	// A rule ends at an insertion into a full set.
+	insert := func(s *nftables.Set, timeout time.Duration) rule {
+		return append(slices.Clone(key), &expr.Dynset{SrcRegKey: keyReg, SetName: s.Name, Operation: unix.NFT_DYNSET_OP_ADD, Timeout: timeout})
+	}
+	drop, accept := rule{&expr.Verdict{Kind: expr.VerdictDrop}}, rule{&expr.Verdict{Kind: expr.VerdictAccept}}
+	isNotHeld := append(slices.Clone(key), &expr.Lookup{SourceRegister: keyReg, SetName: f.held.Name, Invert: true})
+	toChain := l.addChain(&nftables.Chain{Name: name}, []rule{
+		slices.Concat(matchMeta(expr.MetaKeyOIFTYPE, binaryutil.NativeEndian.PutUint16(unix.ARPHRD_LOOPBACK)...), accept),
+		// A new key enters held first, and is looked up in seen first. In any other order, a
+		// second processor could find it in seen alone.
+		slices.Concat(isIn(f.seen), isNotHeld, count(counterSent), accept),
+		slices.Concat(isIn(f.seen), count(counterHeld), drop),
+		slices.Concat(insert(f.held, l.delay), insert(f.seen, l.delay+memoryAfterDelay), count(counterHeld), drop),
+		slices.Concat(count(counterOverflowed), drop),
+	})
+	return slices.Concat(rule{key[0], &expr.Lookup{SourceRegister: keyReg, SetName: f.vips.Name}}, toChain)
+}
+
+// addChain adds a chain, and returns the verdict that goes to it.
+func (l *layout) addChain(c *nftables.Chain, rules []rule) rule {
+	c.Table = l.table
+	l.chains = append(l.chains, chain{c, rules})
+	return rule{&expr.Verdict{Kind: expr.VerdictGoto, Chain: c.Name}}
+}
+
+func matchMeta(key expr.MetaKey, want ...byte) rule {
+	return rule{&expr.Meta{Key: key, Register: 1}, &expr.Cmp{Register: 1, Data: want}}
+}
+
+// compareBytes compares bytes of the transport header.
+func compareBytes(offset uint32, op expr.CmpOp, with ...byte) rule {
+	return rule{&expr.Payload{DestRegister: 1, Base: transport, Offset: offset, Len: uint32(len(with))}, &expr.Cmp{Op: op, Register: 1, Data: with}}
+}
+
+// matchBits compares some bits of a byte of the transport header.
+func matchBits(offset uint32, mask, want byte) rule {
+	return rule{
+		&expr.Payload{DestRegister: 1, Base: transport, Offset: offset, Len: 1},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{mask}, Xor: []byte{0}},
+		&expr.Cmp{Register: 1, Data: []byte{want}},
+	}
+}
+
+func count(counter string) rule {
+	return rule{&expr.Objref{Type: int(nftables.ObjTypeCounter), Name: counter}}
+}
+
+// queueRemoval queues the table's removal, which succeeds also if there is no table.
+func (l *layout) queueRemoval(c *nftables.Conn) {
+	c.AddTable(l.table)
+	c.DelTable(l.table)
+}
+
+// queueTable queues the creation of the table, without virtual addresses.
+func (l *layout) queueTable(c *nftables.Conn) (err error) {
+	c.AddTable(l.table)
+	for _, name := range []string{counterHeld, counterSent, counterOverflowed} {
+		c.AddObj(&nftables.NamedObj{Table: l.table, Name: name, Type: nftables.ObjTypeCounter, Obj: &expr.Counter{}})
+	}
+	for _, f := range l.families {
+		err = cmp.Or(err, c.AddSet(f.vips, nil), c.AddSet(f.held, nil), c.AddSet(f.seen, nil))
+	}
+	for _, ch := range l.chains {
+		c.AddChain(ch.Chain)
+		for _, r := range ch.rules {
+			c.AddRule(&nftables.Rule{Table: l.table, Chain: ch.Chain, Exprs: r})
+		}
+	}
+	return err
+}
+
+// queueVIPs queues the replacement of the virtual addresses.
+func (l *layout) queueVIPs(c *nftables.Conn, vips []netip.Prefix) (err error) {
+	for _, f := range l.families {
+		c.FlushSet(f.vips)
+		err = cmp.Or(err, c.SetAddElements(f.vips, addrset.ToElements(f.rangesOf(vips))))
+	}
+	return err
+}
+
+func (f family) rangesOf(vips []netip.Prefix) []addrset.Range {
+	return addrset.OfFamily(vips, f.nfproto == unix.NFPROTO_IPV4)
+}
