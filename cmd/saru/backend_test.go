@@ -45,7 +45,8 @@ func (n *node) useTestedBackend() kernel.Backend {
 		return ""
 	}
 	conf, err := os.ReadFile(n.conf)
-	if err != nil {
+	// Mode routed has no filter.
+	if err != nil || strings.Contains(string(conf), `mode = "routed"`) {
 		return ""
 	}
 	b := kernel.TestedBackend()

@@ -12,6 +12,7 @@ import (
 	"saru/internal/printable"
 	"saru/internal/saru/api"
 	"saru/internal/saru/engine"
+	"saru/internal/saru/route"
 	"saru/partition"
 )
 
@@ -23,7 +24,7 @@ func drainCommand(f *cli.Flags) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), engine.DrainTimeout+cli.RequestTimeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), max(engine.DrainTimeout, route.MaxDrainTime)+cli.RequestTimeout)
 			defer cancel()
 			done := cli.ShowProgress(ctx, cmd.ErrOrStderr(), t.describeDrainProgress)
 			err = t.SendCommand(ctx, t.name, "drain", struct{}{})

@@ -80,6 +80,8 @@ const (
 	KindNotifyProgram   = "notify"
 	KindOperatorCommand = "command"
 	KindDivisionChange  = "redivide"
+	// KindRoute marks a change of a director's state in mode routed.
+	KindRoute = "route"
 	// KindCondition marks a change of this node's Condition that leaves its state as it is.
 	KindCondition = "condition"
 	// KindProblem marks the beginning, a change or the end of any director's fault. OldValue and

@@ -174,6 +174,11 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 	if rs.ownerNetwork != nil {
 		rs.ownerNetwork.Update()
 	}
+	if rs.routed != nil {
+		if err := rs.routed.applyAddresses(ctx); err != nil {
+			return err
+		}
+	}
 	if err := rs.engine.SetAddresses(ctx, next); err != nil {
 		return err
 	}

@@ -20,11 +20,17 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("/directors/{name}/{route}", rs.proxyToDirector)
 	for path, command := range map[string]func(context.Context) error{
 		"/drain": func(ctx context.Context) error {
+			if rs.routed != nil {
+				return rs.routed.drain(ctx)
+			}
 			probed, _ := rs.prober.Status()
 			return rs.engine.Drain(ctx, probed)
 		},
 		"/undrain": func(ctx context.Context) error {
-			return rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.Drain(now, false) })
+			if rs.routed != nil {
+				return rs.routed.undrain(ctx)
+			}
+			return rs.engine.SetDrained(ctx, false)
 		},
 		"/freeze": func(ctx context.Context) error {
 			return rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.Freeze(now, true) })

@@ -14,7 +14,7 @@
 //	  share             one for each configured share: its accepted configuration and socket
 //	    waitingShare    while the machine lacks an interface, an address or IPVS
 //	    runningShare    the open parts, from a start to the next stop or restart
-//	      mode          flood, forward, auto or single
+//	      mode          flood, forward, auto, single or routed
 //
 // Each share has a control socket, and a port for metrics while it runs. A requestRouter serves
 // both. The first share has the configured ones, so its router answers for all shares.
@@ -36,6 +36,7 @@
 //	   ownernet   gives the owner its addresses, routes and rules, with share.local = "owner"
 //	   ifcheck    finds a virtual address that belongs to another interface
 //	   addrlist   compares this director's addresses with those of the others; no I/O
+//	   route      says how fit the director is, by addresses that a routing daemon exports
 //	   local      asks the syncd and the checkd of this director
 //	   notify     runs the operator's programs at changes
 //	   track      runs the trackers, once for all shares

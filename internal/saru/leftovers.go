@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
 	"saru/partition/forward"
@@ -26,8 +27,8 @@ import (
 // process that no share needs now. Call it only after every share has installed its own
 // filter, which admits nothing yet. Otherwise removing an old table would let packets in
 // unfiltered.
-func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, all []*settings.Share) {
-	var filters, forwarders []string
+func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *route.Interfaces, all []*settings.Share) {
+	var filters, forwarders, counters []string
 	fences, programs, latePrograms := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	place := func(device string, share int) string { return fmt.Sprint(device, " ", share) }
 	serves := false
@@ -36,6 +37,10 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, all []*se
 			continue
 		}
 		serves = true
+		if s.Mode.IsRouted() {
+			counters = append(counters, s.TableName())
+			continue
+		}
 		filters = append(filters, s.TableName())
 		var places []string
 		for _, device := range s.Interfaces() {
@@ -59,11 +64,13 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, all []*se
 	oldPrograms, perr := bpf.Tidy(func(device string, share int) bool { return programs[place(device, share)] })
 	oldLate, lerr := bpf.TidyLate(func(device string, share int) bool { return latePrograms[place(device, share)] })
 	tables, terr := nft.Tidy(settings.TablePrefix, filters, forwarders)
-	if removed := slices.Concat(addresses, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
+	oldRoutes, rerr := routes.RemoveUnneeded()
+	oldCounters, cerr := route.RemoveUnneededCounters(counters)
+	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack nftables, or the privileges to list its tables.
-	if err := errors.Join(aerr, ferr, perr, lerr, terr); err != nil && serves {
+	if err := errors.Join(aerr, rerr, cerr, ferr, perr, lerr, terr); err != nil && serves {
 		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }

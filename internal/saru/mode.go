@@ -55,6 +55,9 @@ func newMode(rs *runningShare) mode {
 		return &autoMode{forwardMode: newForwardMode(rs)}
 	case settings.ModeSingle:
 		return &singleMode{share: rs}
+	case settings.ModeRouted:
+		rs.routed = newRoutedMode(rs)
+		return rs.routed
 	default:
 		panic("mode " + m.String() + " has no implementation")
 	}

@@ -52,6 +52,9 @@ func (rt *requestRouter) ownershipReport(ctx context.Context, knownPlans string)
 // if the share does not run or does not answer. It bypasses the share's control socket, which
 // would be too slow for syncd's four requests a second.
 func (sh *share) ownershipReportIfRunning(ctx context.Context) *ownership.Report {
+	if report := sh.routedReport(); report != nil {
+		return report
+	}
 	sh.runningMu.RLock()
 	defer sh.runningMu.RUnlock()
 	if sh.running == nil || sh.runningCtx.Err() != nil {
@@ -74,6 +77,9 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 	if !s.HasAddresses() {
 		return nil, errNoShareConfigured
 	}
+	if report := rs.share.routedReport(); report != nil {
+		return report, nil
+	}
 	var served partition.Set
 	err := rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) {
 		if snap := c.Snapshot(now); snap.LeaseLeft > 0 {
@@ -86,6 +92,16 @@ func (rs *runningShare) ownershipReport(ctx context.Context) (*ownership.Report,
 	report := ownership.NewReport(s.Plan(), served)
 	report.PlanID, report.ProbeSources = rs.share.planID(s), rs.prober.ProbeSourceAddrs()
 	return report, nil
+}
+
+// routedReport returns the report of a share in mode routed, whether it runs or not. It returns nil
+// for any other share.
+func (sh *share) routedReport() *ownership.Report {
+	s := sh.settings()
+	if !s.Mode.IsRouted() || !s.HasAddresses() {
+		return nil
+	}
+	return ownership.NewRoutedReport(s.VIPs, nil)
 }
 
 // A cachedPlanID is the last result of share.planID, with the settings that it was computed

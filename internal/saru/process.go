@@ -16,6 +16,7 @@ import (
 	"saru/internal/saru/api"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/preflight"
+	"saru/internal/saru/route"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/track"
@@ -50,6 +51,8 @@ type process struct {
 	trackers *track.Set
 	// lanChanges records the addresses and sysctls that the shares have changed on this machine.
 	lanChanges *lan.Changes
+	// routeInterfaces holds the interfaces that the routed shares have in common.
+	routeInterfaces route.Interfaces
 	// ownerNetworks records the addresses, routes and rules that this director has as an owner.
 	ownerNetworks *ownernet.Registry
 }
@@ -152,7 +155,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 			return opened, err
 		}
 	}
-	removeLeftoverKernelState(p.Log, p.lanChanges, cfg.Shares)
+	removeLeftoverKernelState(p.Log, p.lanChanges, &p.routeInterfaces, cfg.Shares)
 	if err := p.lanChanges.SaveError(); err != nil {
 		p.Log.Warn("cannot write the state file; saru's changes to this machine would remain after a crash", "err", err)
 	}

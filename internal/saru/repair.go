@@ -92,8 +92,7 @@ func (rs *runningShare) reportRepair(ctx context.Context, o requiredKernelObject
 	// The engine logs the repairs of its own table.
 	if _, isTable := o.Object.(*engine.RepairableFilter); !isTable {
 		for _, what := range printable.Abbreviate(outcome.RepairedDifferences) {
-			rs.log.Warn("restored kernel state that another program changed", "state", what)
-			rs.events.Note(eventlog.KindKernelState, "restored kernel state that another program changed: %s", what)
+			rs.logRepair(what)
 		}
 	}
 	message := describeDifferences(outcome.RemainingDifferences)
@@ -101,6 +100,11 @@ func (rs *runningShare) reportRepair(ctx context.Context, o requiredKernelObject
 		message = ""
 	}
 	rs.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: o.String(), Effect: o.effectWhileBroken, IsHiddenFromStatus: o.isHiddenFromStatus, Message: message})
+}
+
+func (rs *runningShare) logRepair(what string) {
+	rs.log.Warn("restored kernel state that another program changed", "state", what)
+	rs.events.Note(eventlog.KindKernelState, "restored kernel state that another program changed: %s", what)
 }
 
 // describeDifferences joins differences into one line of a readable length. The last one is kept,

@@ -107,6 +107,9 @@ func (rs *runningShare) makeReport(ctx context.Context, st *api.Status) (*verdic
 		Settings: rs.listSharedSettings(), Daemons: rs.listExpectedDaemons(),
 	}
 	own.Problems = append(own.Problems, verdict.FindMissingVoters(rs.listVoters(), st.VerdictInput().Members)...)
+	if rs.routed != nil {
+		own.Route = rs.routed.reportRoute(st.Share.Route.Route)
+	}
 	own.AddFaults(faults)
 	own.Normalize()
 	rs.reports.mu.Lock()
@@ -147,6 +150,14 @@ func (rs *runningShare) fetchReport(ctx context.Context, name string) {
 	if err != nil {
 		rs.log.Debug("cannot fetch a report", "director", name, "err", err)
 	}
+}
+
+// reportOf returns another director's report, or nil if none is known.
+func (x *reportExchange) reportOf(name string) *verdict.Report {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	r, _ := x.inbox.Report(time.Now(), name)
+	return r
 }
 
 // encodedOwnReport returns the answer to another director's GET /report.

@@ -78,6 +78,14 @@ func (rt *requestRouter) handler() http.Handler {
 	return mux
 }
 
+// metricsHandler returns the handler of the metrics port.
+func (rt *requestRouter) metricsHandler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", metrics.Handler("saru", rt.writeMetrics))
+	mux.HandleFunc("GET /fit", rt.serveFit)
+	return mux
+}
+
 // dispatchToShares passes a request to the shares that it concerns. A command goes to all
 // shares. A query for events or about a flow goes to the share that it names. Everything else
 // goes to own, the handler of the router's own share.

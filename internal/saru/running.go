@@ -69,6 +69,13 @@ type runningShare struct {
 	reconciler     *desired.Reconciler
 	addresses      addressChanges
 
+	// routed is the mode of a director in mode routed, which has none of the other parts below.
+	routed *routedMode
+	// stopRequested is closed when saru is asked to stop. In mode routed the engine runs on until
+	// the director is drained, and leaveCluster is called.
+	stopRequested <-chan struct{}
+	leaveCluster  context.CancelFunc
+
 	// The following parts are nil on a node without virtual addresses.
 	filter       filterBackend
 	mode         mode
@@ -116,17 +123,23 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 		rs.divisionUpdater.FindDivisionToJoin = rs.findDivisionToJoin
 	}
 	if s.MetricsAddr != "" {
-		if rs.metricsServer, err = metrics.Listen(rs.log, s.MetricsAddr, metrics.Handler("saru", router.writeMetrics)); err != nil {
+		if rs.metricsServer, err = metrics.Listen(rs.log, s.MetricsAddr, router.metricsHandler()); err != nil {
 			return err
 		}
 	}
 	if err := rs.openUDPHeartbeatPaths(); err != nil {
 		return err
 	}
-	if s.HasAddresses() {
-		if err := rs.openFilterAndLANs(); err != nil {
-			return err
-		}
+	switch {
+	case s.HasAddresses() && s.Mode.IsRouted():
+		rs.stopRequested, rs.mode = ctx.Done(), newMode(rs)
+		ctx, rs.leaveCluster = context.WithCancel(context.WithoutCancel(ctx))
+		rs.modeHooks, err = rs.mode.open()
+	case s.HasAddresses():
+		err = rs.openFilterAndLANs()
+	}
+	if err != nil {
+		return err
 	}
 	if err := rs.openEngine(ctx); err != nil {
 		return err
@@ -146,7 +159,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	rs.notifier.CurrentSettings = rs.loadCurrentSettings
 	rs.notifier.AwaitTrackers = func() bool { return rs.engine.AwaitTrackers(ctx) }
-	if s.HasAddresses() {
+	if rs.filter != nil {
 		rs.splitWatcher = rs.newSplitWatcher()
 		rs.prober = prober.NewMonitor(prober.Config{
 			Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip,
@@ -159,7 +172,8 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// openUDPHeartbeatPaths opens the unicast and multicast paths of heartbeats. Multicast is optional.
+// openUDPHeartbeatPaths opens the unicast and multicast paths of heartbeats. Multicast is optional,
+// and of no use across routers.
 func (rs *runningShare) openUDPHeartbeatPaths() error {
 	s := rs.startSettings
 	udp, err := transport.OpenUDP(s.BindAddr, s.Keys)
@@ -167,6 +181,9 @@ func (rs *runningShare) openUDPHeartbeatPaths() error {
 		return err
 	}
 	rs.heartbeatPaths = append(rs.heartbeatPaths, udp)
+	if s.Mode.IsRouted() {
+		return nil
+	}
 	if group, err := transport.OpenMulticast(s.BindAddr, transport.MulticastGroupOf(membership.ClusterID(s.ClusterName)), s.Keys); err == nil {
 		rs.heartbeatPaths = append(rs.heartbeatPaths, group)
 	} else {
@@ -233,7 +250,7 @@ func (rs *runningShare) openEngine(leaveCtx context.Context) (err error) {
 	// Package foreign lets the director join. It runs wherever there is a share.
 	c.HoldsFirstJoin = rs.startSettings.HasShare()
 	c.Filter = adaptBackend(rs.filter, rs.startSettings.Backend, rs.ownerNetwork)
-	if rs.startSettings.OnlyElects() {
+	if rs.startSettings.OnlyElects() || rs.routed != nil && rs.startSettings.ElectsOwner() {
 		c.Filter = emptyFilter{rs.ownerNetwork}
 	}
 	c.OnVIPsTaken, c.OnOpenBucketsChanged = rs.requestVIPAnnouncement, rs.modeHooks.onOpenBucketsChanged
@@ -263,6 +280,9 @@ func (rs *runningShare) gossipConfig() gossip.Config {
 // close closes the parts that are open, and the share's control socket last.
 func (rs *runningShare) close() error {
 	var errs []error
+	if rs.leaveCluster != nil {
+		rs.leaveCluster()
+	}
 	if rs.gossip != nil {
 		errs = append(errs, rs.gossip.Close())
 	}

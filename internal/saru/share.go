@@ -47,6 +47,8 @@ type share struct {
 	// reloadError is the reason why the last reload was refused, or nil.
 	reloadError atomic.Pointer[string]
 	lastPlanID  atomic.Pointer[cachedPlanID]
+	// routed is set once a share in mode routed is open. Such a share never restarts.
+	routed atomic.Pointer[routedMode]
 
 	rosterMu sync.Mutex
 	roster   verdict.Roster

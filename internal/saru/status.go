@@ -86,6 +86,9 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	if s.Mode.HasSingleOwner() {
 		addOwnerStatus(st, &snap.Snapshot)
 	}
+	if s.Mode.IsRouted() {
+		rs.addRouteStatus(st)
+	}
 	st.AddressConflicts, st.AddressConflictCount = rs.lanWatcher.AddressConflicts.Recent(time.Now())
 	st.SyncdStatus = rs.syncdMonitor.Status()
 	if rs.metricsServer != nil {

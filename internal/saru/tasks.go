@@ -8,6 +8,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/prefix"
+	"saru/internal/saru/fault"
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
@@ -80,6 +81,13 @@ func (rs *runningShare) tasksOfEveryNode(ctx context.Context, stop context.Cance
 
 // tasksForServingClients returns the additional tasks of a node that has virtual addresses.
 func (rs *runningShare) tasksForServingClients() []task.Task {
+	if rs.routed != nil {
+		return append(append(rs.tasksForWatchingIPVS(rs.routed.setIPVSFault), rs.routed.tasks()...), task.Func{Name: "drain before a stop", Do: func(ctx context.Context) error {
+			rs.routed.drainBeforeStop(ctx, rs.stopRequested, rs.leaveCluster)
+			<-ctx.Done()
+			return nil
+		}})
+	}
 	if rs.filter == nil {
 		return nil
 	}
@@ -94,14 +102,7 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 	if rs.divisionUpdater != nil {
 		add("services", rs.adaptDivisionToIPVS)
 	}
-	if s.UsesIPVS {
-		add("IPVS readiness", func(ctx context.Context) error {
-			return services.WatchReadiness(ctx, rs.log, rs.loadVIPs, rs.checkdMonitor, rs.engine.SetFault)
-		})
-		add("services without servers", func(ctx context.Context) error {
-			return services.WatchEmptyServices(ctx, rs.log, rs.loadVIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
-		})
-	}
+	all = append(all, rs.tasksForWatchingIPVS(rs.engine.SetFault)...)
 	add("interfaces", rs.awaitRestartRequest)
 	add("LAN split check", rs.splitWatcher.Run)
 	if s.Mode.NeedsOneLAN() {
@@ -121,6 +122,22 @@ func (rs *runningShare) tasksForServingClients() []task.Task {
 		add("owner's MACs", func(ctx context.Context) error { return rs.ownerMACs.Run(ctx, rs.engine.AnswersForVIPs) })
 	}
 	return append(all, rs.mode.tasks()...)
+}
+
+// tasksForWatchingIPVS returns the tasks that look for missing services and real servers.
+// setIPVSFault gets the fault of fault.SourceIPVS.
+func (rs *runningShare) tasksForWatchingIPVS(setIPVSFault func(context.Context, fault.Fault)) []task.Task {
+	if !rs.startSettings.UsesIPVS {
+		return nil
+	}
+	return []task.Task{
+		task.Func{Name: "IPVS readiness", Do: func(ctx context.Context) error {
+			return services.WatchReadiness(ctx, rs.log, rs.loadVIPs, rs.checkdMonitor, setIPVSFault)
+		}},
+		task.Func{Name: "services without servers", Do: func(ctx context.Context) error {
+			return services.WatchEmptyServices(ctx, rs.log, rs.loadVIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
+		}},
+	}
 }
 
 // adaptDivisionToIPVS changes how the filter and the mode's rules map packets to buckets

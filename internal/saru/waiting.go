@@ -165,6 +165,9 @@ func (ws *waitingShare) ownershipReport(context.Context) (*ownership.Report, err
 	if !s.HasAddresses() {
 		return nil, ws.waitingError()
 	}
+	if report := ws.share.routedReport(); report != nil {
+		return report, nil
+	}
 	report := ownership.NewReport(s.Plan(), partition.Set{})
 	report.PlanID = ws.share.planID(s)
 	return report, nil

@@ -157,7 +157,7 @@ func (st *Status) addOverview(p *page) {
 			continue
 		}
 		text := s.Share.describeAddresses()
-		if s.Share.Interface != "" || s.Share.OnlyElects {
+		if s.Share.Interface != "" || s.Share.OnlyElects || s.Share.IsRouted() {
 			text += "; mode " + cmp.Or(st.shortenNamesIn(s.Share.modeText(s.Members)), s.Share.Mode)
 		}
 		if i >= maxShareColumns && s.Share.Owner == "" {
@@ -168,6 +168,9 @@ func (st *Status) addOverview(p *page) {
 			}
 		}
 		p.addField(fmt.Sprint("share ", s.Share.ID), "%s", text)
+		if s.Share.Route != nil {
+			p.addField("route", "%s", s.Share.Route.text())
+		}
 	}
 	switch {
 	case st.State == StateWaiting:

@@ -101,6 +101,9 @@ type MemberStatus struct {
 	// MakesNoReports is true for a member of a release before 0.3, which expects no other node.
 	MakesNoReports bool `json:"no_reports,omitempty"`
 
+	// Route is set in mode routed, once the member's report has arrived.
+	Route *verdict.Route `json:"route,omitempty"`
+
 	// ProbeStatus shows whether clients are answered through the member.
 	ProbeStatus ProbeStatus `json:"clients"`
 }
@@ -133,6 +136,9 @@ type ShareStatus struct {
 	// Only that director knows FailbackDelayLeftMS.
 	DelayedFailback     string  `json:"failback_waiting,omitempty"`
 	FailbackDelayLeftMS float64 `json:"failback_left_ms,omitempty"`
+
+	// Route is set in mode routed, on a director whose share runs.
+	Route *RouteStatus `json:"route,omitempty"`
 
 	// ModeInUse is "flood" or "forward" in mode auto, and empty in other modes.
 	ModeInUse string `json:"using,omitempty"`

@@ -74,6 +74,9 @@ func (st *Status) VerdictInput() *verdict.Share {
 			},
 		})
 	}
+	if st.Share.IsRouted() {
+		st.countRoutesAsBuckets(s)
+	}
 	if len(s.Members) == 0 {
 		s.Members = []verdict.Member{{Name: st.Node}}
 	}
@@ -103,7 +106,8 @@ func (st *Status) ListOwnProblems() (all []verdict.Problem) {
 	add(st.Share.DivisionBlockedReason != "", verdict.KindDivisionBlocked, "connections of one client may reach different directors",
 		"the share keeps its old division: "+st.Share.DivisionBlockedReason, "")
 	add(st.MetricsListenError != "", verdict.KindMetrics, "metrics are not served yet", st.MetricsListenError, "free the port, or change control.metrics")
-	add(!st.Engine.HasRealtimePriority, verdict.KindNoRealtimePriority, "high load can cause a false failover", "saru has no real-time priority", "its log says why")
+	// Only an election depends on punctual heartbeats in mode routed.
+	add(!st.Engine.HasRealtimePriority && (!st.Share.IsRouted() || st.Share.Failback != nil), verdict.KindNoRealtimePriority, "high load can cause a false failover", "saru has no real-time priority", "its log says why")
 	return all
 }
 
@@ -113,7 +117,7 @@ func (st *Status) ListOwnProblems() (all []verdict.Problem) {
 func (st *Status) ListFilterProblems() []verdict.Problem {
 	p := verdict.Problem{Kind: verdict.KindFilter, Level: verdict.Degraded, Effect: "clients may get nothing here for a moment"}
 	switch {
-	case len(st.Share.VIPs) == 0 || st.State == StateWaiting || st.State == StateUnknown:
+	case len(st.Share.VIPs) == 0 || st.Share.IsRouted() || st.State == StateWaiting || st.State == StateUnknown:
 		return nil
 	case st.Filter.ReadError != "":
 		p.Cause = "cannot read the kernel's filter: " + st.Filter.ReadError

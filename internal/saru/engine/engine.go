@@ -42,6 +42,8 @@ type Engine struct {
 	shutdownCtx   context.Context
 	wantsRealtime bool
 	isSingleMode  bool
+	// isRouted means that no packet depends on the buckets or the lease.
+	isRouted bool
 
 	// These are the callbacks of Config. Each may be nil.
 

@@ -47,7 +47,7 @@ var eventKindByDaemonSource = map[fault.Source]string{
 	fault.SourceCheckd: eventlog.KindCheckd, fault.SourceCheckdState: eventlog.KindCheckd,
 	fault.SourceCheckdHealth: eventlog.KindCheckd, fault.SourceCheckdFiles: eventlog.KindCheckd, fault.SourceCheckdPeers: eventlog.KindCheckd,
 	fault.SourceServices: eventlog.KindClientService, fault.SourceRealServers: eventlog.KindClientService,
-	fault.SourceProbes: eventlog.KindClientService,
+	fault.SourceProbes: eventlog.KindClientService, fault.SourceRouters: eventlog.KindClientService,
 }
 
 // logFault logs a new warning, or a new failure to restore kernel state, and records an event

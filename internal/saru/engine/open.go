@@ -66,10 +66,13 @@ func New(leave context.Context, c Config) (*Engine, error) {
 	if c.Filter != nil {
 		e.applier = newApplier(c.Log, c.Filter, s.UsesIPVS, e.newApplierAccess())
 	}
-	if s.UsesIPVS && s.HasAddresses() {
+	// In mode routed no connection moves with a bucket.
+	if s.UsesIPVS && s.HasAddresses() && !s.Mode.IsRouted() {
 		e.syncdBarriers = local.NewBarrierClient(c.Log, s.SyncdSocket, func(ctx context.Context, token uint64) {
 			e.queueCall(ctx, func(now time.Duration) { e.core.BarrierDone(now, token) })
 		})
+	}
+	if s.UsesIPVS && s.HasAddresses() {
 		// Assume that IPVS has no services until it was first read.
 		e.faults.Set(e.startedAt, services.NoServices.Fault(s.ExpectsDaemon("checkd")))
 	}
@@ -126,7 +129,8 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		e.allShareIDs = append(e.allShareIDs, uint16(id))
 	}
 	e.seedAddrs = listSeedAddrs(s)
-	shape := s.Shape()
+	shape, hasLAN := s.Shape(), s.HasAddresses() && !s.Mode.IsRouted()
+	e.isRouted = s.Mode.IsRouted()
 	if s.IsWitness {
 		// A witness has no share, and votes for any shape.
 		shape = 0
@@ -134,7 +138,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	e.coreConfig = membership.Config{
 		Node: s.NodeName, Incarnation: newIncarnation(), Cluster: s.ClusterName, Share: uint16(s.ID),
 		Shape: shape, Buckets: s.BucketCount, Lease: s.Lease, Interval: s.TickInterval(), Arm: s.KernelLease() / 3,
-		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.IsWitness, Voters: s.Voters, Host: hostID(), Frames: s.HasAddresses(),
+		Settle: 10 * time.Millisecond, Weight: uint16(s.Weight), Witness: s.IsWitness, Voters: s.Voters, Host: hostID(), Frames: hasLAN,
 		// The hysteresis is minimal here, because package fault already delays faults.
 		Hysteresis: s.TickInterval(),
 	}
@@ -144,7 +148,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 	if !s.IsWitness {
 		e.coreConfig.Addressless.Shape = s.AddresslessShape()
 	}
-	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), s.HasAddresses() && !isOnInterface(s.BindAddr.Addr(), s.Interface)
+	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), hasLAN && !isOnInterface(s.BindAddr.Addr(), s.Interface)
 	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
 	e.coreConfig.FailbackDelay, e.coreConfig.AddrOf = s.FailbackDelay, e.directorAddrLookup(s.BindAddr.Addr())

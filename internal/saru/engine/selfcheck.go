@@ -105,7 +105,10 @@ func (e *Engine) watchFitness(ctx context.Context) error {
 				counters.filterReplacements = e.applier.filterReplacements
 			}
 			for _, f := range self.detectFaults(now, counters) {
-				e.setFault(now, f)
+				// Late heartbeats do not delay a routed packet.
+				if !e.isRouted || f.Source != fault.SourceLateTicks {
+					e.setFault(now, f)
+				}
 			}
 			e.faults.Tick(e.startedAt.Add(now))
 			e.advertiseFitness(now)

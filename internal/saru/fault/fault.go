@@ -103,6 +103,7 @@ const (
 	SourceInterface                            // A virtual address belongs to the network of another interface.
 	SourceForeignDirector                      // A director of cluster.join has another key, cluster.name or share.id.
 	SourceForeignCluster                       // This director stays out, because a foreign cluster serves the share.
+	SourceRouters                              // The clients' packets do not follow this director's route, in mode routed.
 	SourceLateTicks                            // The daemon gets too little processor time.
 
 	sourceCount

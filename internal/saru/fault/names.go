@@ -40,6 +40,7 @@ var nameBySource = [sourceCount]string{
 	SourceInterface:          "interface",
 	SourceForeignDirector:    "foreign_director",
 	SourceForeignCluster:     "foreign_cluster",
+	SourceRouters:            "routers",
 	SourceLateTicks:          "late_ticks",
 }
 

@@ -30,6 +30,7 @@ type SyncdMonitor struct {
 	ready           chan struct{}
 	statusText      atomic.Pointer[string]
 	isMirrorBroken  atomic.Bool
+	lastPoll        atomic.Pointer[SyncdPoll]
 
 	// Only Run uses these fields.
 	reporter reporter
@@ -104,6 +105,7 @@ func (m *SyncdMonitor) fetchStatus(ctx context.Context) (*syncdStatus, error) {
 // nil if syncd has not answered.
 func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, uptime time.Duration, st *syncdStatus) fault.JoinRule {
 	m.recordPoll(start, now, st != nil)
+	m.lastPoll.Store(&SyncdPoll{now, st != nil, st != nil && st.Synced, uptime >= m.maxWaitForSyncd})
 	isGone := m.isGone()
 	if st != nil || isGone || !m.IsExpected() {
 		m.lastAnswer = st

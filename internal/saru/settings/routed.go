@@ -22,9 +22,10 @@ const (
 const (
 	// minRouteHold lets two renewals be late. They come each second, and the kernel counts
 	// lifetimes in whole seconds.
-	minRouteHold   = 3 * time.Second
-	maxRouteHold   = time.Hour
-	maxRouteLinger = 5 * time.Minute
+	minRouteHold = 3 * time.Second
+	maxRouteHold = time.Hour
+	// maxRouteLinger lets a drain end within the time that a remote command may take.
+	maxRouteLinger = time.Minute
 )
 
 // A RouteSection holds the keys of the section [share.route].
@@ -86,7 +87,7 @@ func (f *File) validateRoute(s *Share) error {
 	case r.Hold < minRouteHold || r.Hold > maxRouteHold || r.Hold%time.Second != 0:
 		return config.Invalidf("share.route.hold = %q: use whole seconds from 3s to 1h", config.Duration(r.Hold))
 	case r.Linger < 0 || r.Linger > maxRouteLinger:
-		return config.Invalidf("share.route.linger = %q: use 0s to 5m", config.Duration(r.Linger))
+		return config.Invalidf("share.route.linger = %q: use 0s to 1m", config.Duration(r.Linger))
 	case c.Inside != nil:
 		return config.Invalidf("share.inside: LVS-NAT does not work in mode %q, since a reply can reach a director before its connection does; reach the real servers by tunnel", s.Mode)
 	case c.Interface != "":

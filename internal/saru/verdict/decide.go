@@ -32,6 +32,9 @@ type Share struct {
 	// themselves.
 	HasSingleOwner, UsesIPVS bool
 	IsFrozen                 bool
+	// IsRouted means that routers divide the clients. Each director that they should use then has
+	// one bucket.
+	IsRouted bool
 	// HasJustStarted means that this director may not have heard the others yet.
 	HasJustStarted bool
 

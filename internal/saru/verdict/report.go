@@ -20,6 +20,7 @@ const (
 	maxProblemsInReport = 32
 	// maxEntriesInReport bounds the missing nodes, the settings and the daemons, each.
 	maxEntriesInReport = 64
+	maxClientsInReport = 1 << 16
 	maxTextBytes       = 800
 	maxNameBytes       = 63
 )
@@ -41,6 +42,8 @@ type Report struct {
 	Settings []Setting `json:"settings,omitempty"`
 	// Daemons names the other daemons that belong on this director, whether they run or not.
 	Daemons []string `json:"daemons,omitempty"`
+	// Route is set in mode routed.
+	Route *Route `json:"route,omitempty"`
 }
 
 // AddFaults adds a problem for each fault that concerns the operator. r.State must be set.
@@ -140,6 +143,9 @@ func (r *Report) Normalize() {
 		r.Problems = append(r.Problems[:maxProblemsInReport-1], Problem{
 			Kind: KindOther, Level: Degraded, Effect: "not all problems are shown", Cause: fmt.Sprintf("%d more problems", more+1), Remedy: "see the log there",
 		})
+	}
+	if r.Route != nil {
+		r.Route.State, r.Route.Clients = limitText(r.Route.State, maxNameBytes), min(max(r.Route.Clients, 0), maxClientsInReport)
 	}
 	r.Missing, r.Settings, r.Daemons = limitList(r.Missing), limitList(r.Settings), limitList(r.Daemons)
 	for i := range r.Missing {

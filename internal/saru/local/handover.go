@@ -1,0 +1,59 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/internal/control"
+)
+
+// A SyncdPoll is the result of the last poll of syncd.
+type SyncdPoll struct {
+	// EndedAt is zero before the first poll has ended.
+	EndedAt              time.Time
+	IsAnswered, IsSynced bool
+	// IsDelayOver means that the monitor has run for timing.delay.
+	IsDelayOver bool
+}
+
+// LastPoll returns the result of the last poll.
+func (m *SyncdMonitor) LastPoll() SyncdPoll {
+	if p := m.lastPoll.Load(); p != nil {
+		return *p
+	}
+	return SyncdPoll{}
+}
+
+// HandOverConnections returns when each peer that syncd hears has all connections that this
+// director had at the call, including half-open ones. It asks syncd for the peers, since they may
+// belong to other clusters of saru. Without a syncd it does nothing.
+func (m *SyncdMonitor) HandOverConnections(ctx context.Context) error {
+	st, err := m.fetchStatus(ctx)
+	if errors.Is(err, control.ErrNotRunning) && !m.IsExpected() {
+		return nil
+	} else if err != nil {
+		return errors.New("syncd does not answer")
+	}
+	// A table that is too large to scan is no reason to wait, and the barrier covers all the rest.
+	if err := m.client.Post(ctx, "/handshakes", nil, nil); err != nil && ctx.Err() == nil {
+		m.config.Log.Debug("cannot announce half-open connections", "err", err)
+	}
+	var g errgroup.Group
+	for _, p := range st.Peers {
+		if !p.isLive() {
+			continue
+		}
+		g.Go(func() error {
+			if err := m.client.Post(ctx, "/barrier", map[string]any{"peer": p.Name, "back": true}, nil); err != nil {
+				m.config.Log.Debug("a barrier failed", "peer", p.Name, "err", err)
+				return fmt.Errorf("the syncd of %s has not confirmed them", p.Name)
+			}
+			return nil
+		})
+	}
+	return g.Wait()
+}

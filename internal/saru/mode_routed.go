@@ -1,0 +1,266 @@
+package saru
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"saru/internal/config"
+	"saru/internal/eventlog"
+	"saru/internal/printable"
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/route"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+)
+
+const (
+	// routeDecisionInterval is how often the facts are looked at.
+	routeDecisionInterval = 250 * time.Millisecond
+	// routeRenewalInterval is how often the kernel is brought in line with a decision that has not
+	// changed. It is a little less than four of routeDecisionInterval.
+	routeRenewalInterval = 900 * time.Millisecond
+	// maxSyncdPollAge is how long an answer of syncd lets the preferred route be renewed. syncd is
+	// polled each second.
+	maxSyncdPollAge = 1500 * time.Millisecond
+)
+
+// routedMode implements mode routed. Routers divide the packets and syncd lets any director
+// forward any of them, so the mode has no filter and no LAN. It only says how fit this director
+// is: see package route.
+//
+//	mode_routed.go         gathers the facts, and keeps the routes in line with them
+//	mode_routed_drain.go   'saru drain', and the drain before a stop
+//	mode_routed_status.go  the status, the report, the warnings about packets, and GET /fit
+type routedMode struct {
+	share *runningShare
+	// isOpen is set once the share has a place on the process's interfaces.
+	isOpen bool
+	// wasIPVSRead is set once the table of faults has a true reading of IPVS.
+	wasIPVSRead atomic.Bool
+	// isStopping is set when the drain before a stop has begun, and isWithdrawing when it is over.
+	isStopping, isWithdrawing atomic.Bool
+	// handOverRequests gets a value when the preferred route has ended by a fault.
+	handOverRequests chan struct{}
+	// current is never nil after open.
+	current atomic.Pointer[routeState]
+
+	// updateMu is held during updateRoute, and guards the next fields.
+	updateMu      sync.Mutex
+	wasReady      bool
+	syncdFailedAt time.Time
+	appliedAt     time.Time
+	kernelFault   string
+
+	// trafficMu guards the next fields.
+	trafficMu sync.Mutex
+	counter   *route.Counter
+	traffic   route.Traffic
+	// uncountedAt is when packets may last have gone uncounted.
+	uncountedAt time.Time
+	reported    reportedTraffic
+}
+
+// A routeState is a decision, and what the kernel has made of it.
+type routeState struct {
+	route.Decision
+	route.Outcome
+	// since is when Decision.State began.
+	since time.Time
+}
+
+func (s *routeState) isPreferred(now time.Time) bool { return now.Before(s.ExpiresAt) }
+
+func newRoutedMode(rs *runningShare) *routedMode {
+	return &routedMode{share: rs, handOverRequests: make(chan struct{}, 1)}
+}
+
+// loadSettings returns [share.route] as of the last reload that kept the mode.
+func (m *routedMode) loadSettings() settings.Route {
+	if s := m.share.share.acceptedConfig.Load().Share(m.share.share.id); s != nil && s.Mode.IsRouted() {
+		return s.Route
+	}
+	return m.share.startSettings.Route
+}
+
+func (m *routedMode) open() (hooks modeHooks, err error) {
+	rs, s := m.share, m.share.startSettings
+	if m.counter, err = route.OpenCounter(s.TableName(), s.VIPs); err != nil {
+		m.counter = nil
+		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+	}
+	m.isOpen = true
+	outcome, err := rs.process.routeInterfaces.Open(s.ID, s.VIPs, s.Route.Hold)
+	if err != nil {
+		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+	}
+	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: !outcome.ExpiresAt.IsZero()})
+	m.current.Store(&routeState{first, outcome, time.Now()})
+	rs.share.routed.Store(m)
+	return hooks, nil
+}
+
+func (m *routedMode) tasks() []task.Task {
+	return []task.Task{
+		task.Func{Name: "route", Do: m.keepRoute},
+		task.Func{Name: "clients' packets", Do: m.watchTraffic},
+		task.Func{Name: "handover", Do: m.handOverAfterFaults},
+	}
+}
+
+func (m *routedMode) close() (err error) {
+	if m.isOpen {
+		err = m.share.process.routeInterfaces.Close(m.share.share.id)
+	}
+	if m.counter != nil {
+		err = errors.Join(err, m.counter.Close())
+	}
+	return err
+}
+
+// setIPVSFault passes on a report of services.WatchReadiness.
+func (m *routedMode) setIPVSFault(ctx context.Context, f fault.Fault) {
+	m.share.engine.SetFault(ctx, f)
+	m.wasIPVSRead.Store(true)
+}
+
+// keepRoute follows the facts until ctx ends. It needs an answer of the engine each time, so the
+// preferred route expires if the engine hangs.
+func (m *routedMode) keepRoute(ctx context.Context) error {
+	for m.updateRoute(ctx) == nil && task.AwaitNextPeriod(ctx, routeDecisionInterval) {
+	}
+	return nil
+}
+
+// updateRoute decides on the state, and applies it to the kernel if it has changed or is due for
+// renewal. It fails only when ctx has ended.
+func (m *routedMode) updateRoute(ctx context.Context) error {
+	m.updateMu.Lock()
+	defer m.updateMu.Unlock()
+	rs, old, s := m.share, m.current.Load(), m.loadSettings()
+	facts, err := m.gatherFacts(ctx, old, s)
+	if err != nil {
+		return err
+	}
+	now, next := time.Now(), *old
+	if next.Decision = route.Decide(facts); next.Decision == old.Decision && now.Sub(m.appliedAt) < routeRenewalInterval {
+		return nil
+	}
+	m.appliedAt, m.wasReady = now, m.wasReady || next.Preferred == route.Add
+	next.Outcome, err = rs.process.routeInterfaces.Apply(rs.share.id, rs.loadVIPs(), s.Hold, next.Decision)
+	if next.State != old.State {
+		next.since = now
+	}
+	m.current.Store(&next)
+	m.reportKernelState(ctx, next.Repairs, err)
+	if next.State != old.State {
+		m.announceStateChange(old, &next)
+	}
+	return nil
+}
+
+// applyAddresses makes the kernel follow a reload of share.addresses at once.
+func (m *routedMode) applyAddresses(ctx context.Context) error {
+	m.updateMu.Lock()
+	m.appliedAt = time.Time{}
+	m.updateMu.Unlock()
+	return m.updateRoute(ctx)
+}
+
+// gatherFacts collects the input of route.Decide. The caller holds m.updateMu.
+func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s settings.Route) (route.Facts, error) {
+	rs := m.share
+	// This is read first, so that the engine's answer includes the reading.
+	wasIPVSRead := m.wasIPVSRead.Load()
+	fit, err := rs.engine.LocalFitness(ctx)
+	if err != nil {
+		return route.Facts{}, err
+	}
+	now := time.Now()
+	f := route.Facts{
+		IsDrained: fit.IsDrained, IsStopping: m.isStopping.Load(), LastResort: s.LastResort && !m.isWithdrawing.Load(),
+		HasPreferredRoute: old.isPreferred(now), WasReady: m.wasReady,
+		Services: route.ServicesUsable, ServicesReason: fit.IPVSFault.Message, Syncd: m.describeSyncd(now),
+		IsDegraded: fit.IsDegraded || fit.HasOutage || fit.FailedTrackers > 0, IsWithdrawn: fit.IsWithdrawn || fit.MustCloseShare,
+		DegradedReason: fit.DegradedReason, PendingTracker: fit.PendingTracker,
+	}
+	switch {
+	case !rs.startSettings.UsesIPVS:
+	case !wasIPVSRead:
+		f.Services = route.ServicesUnread
+	case fit.IPVSFault.Effect == fault.EffectDegrade:
+		f.Services = route.ServicesMissing
+	case fit.IPVSFault.IsActive():
+		f.Services = route.ServicesWithoutServer
+	}
+	if m.wasReady && (f.Syncd == route.SyncdSilent || f.Syncd == route.SyncdUnsynced) {
+		m.syncdFailedAt = now
+	}
+	f.HasSyncdFailedLately = now.Sub(m.syncdFailedAt) < fault.Hysteresis
+	return f, nil
+}
+
+func (m *routedMode) describeSyncd(now time.Time) route.Syncd {
+	monitor := m.share.syncdMonitor
+	switch poll := monitor.LastPoll(); {
+	case poll.EndedAt.IsZero() || poll.IsSynced && now.Sub(poll.EndedAt) > maxSyncdPollAge:
+		return route.SyncdUnasked
+	case poll.IsSynced:
+		return route.SyncdSynced
+	case poll.IsAnswered:
+		return route.SyncdUnsynced
+	case monitor.IsExpected():
+		return route.SyncdSilent
+	case poll.IsDelayOver:
+		return route.SyncdUnused
+	}
+	return route.SyncdAwaited
+}
+
+// reportKernelState logs repairs, and reports what the kernel has refused as a fault.
+func (m *routedMode) reportKernelState(ctx context.Context, repairs []string, err error) {
+	rs := m.share
+	for _, what := range printable.Abbreviate(repairs) {
+		rs.logRepair(what)
+	}
+	message := ""
+	if err != nil {
+		message = strings.Join(printable.Abbreviate(strings.Split(err.Error(), "\n")), "; ")
+	}
+	if message != m.kernelFault {
+		m.kernelFault = message
+		rs.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: "routes", Effect: fault.EffectDegrade, Message: message})
+	}
+}
+
+// announceStateChange logs a change of the state, and tells the other directors.
+func (m *routedMode) announceStateChange(old, next *routeState) {
+	rs := m.share
+	e := eventlog.Event{
+		Kind: eventlog.KindRoute, Node: rs.startSettings.NodeName, OldValue: string(old.State), NewValue: string(next.State), Reason: next.Reason,
+		IsTrouble: next.State == route.Degraded || old.State == route.Ready && next.State != route.Drained,
+	}
+	e.Text = e.Node + " is " + e.NewValue + api.ReasonSuffix(next.Reason) + "; " + describeRoute(next)
+	if rs.events.Add(e); e.IsTrouble {
+		rs.log.Warn(e.Text, "kind", e.Kind)
+	} else {
+		rs.log.Info(e.Text, "kind", e.Kind)
+	}
+	if old.State == route.Ready && next.State != route.Drained {
+		task.Wake(m.handOverRequests)
+	}
+}
+
+func describeRoute(s *routeState) string {
+	switch {
+	case s.isPreferred(time.Now()):
+		return "its route is preferred"
+	case s.HasLastResort:
+		return "its route is the last resort"
+	}
+	return "it has no route"
+}

@@ -1,0 +1,137 @@
+package saru
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"saru/internal/saru/route"
+	"saru/internal/task"
+)
+
+const (
+	// drainPollInterval is how often a drain reads the packet counter.
+	drainPollInterval = 100 * time.Millisecond
+	// handOverInterval is the pause between two requests to syncd while the routers follow a drain.
+	handOverInterval = 400 * time.Millisecond
+)
+
+// These errors explain why a drain has not finished. After the last two the director stays drained.
+var (
+	errDrainCancelled  = errors.New("the drain was cancelled by 'saru undrain'")
+	errLastDirector    = errors.New("drained, but packets still come: no other director is ready, so the routers go on using this one; make another one ready, or run 'saru undrain'")
+	errRoutersIgnoreIt = errors.New("drained, but packets still come; check that the routing daemon exports saru-last with a longer path ('saru routes'), and that the routers have a route to another director")
+)
+
+// drain gives up the preferred route, and returns when the clients' packets have ended and the
+// other directors have all connections. If the caller goes away, the director stays drained.
+func (m *routedMode) drain(ctx context.Context) error {
+	// Flows may move at once, so their connections go first.
+	_ = m.handOver(ctx) // The last handover reports a failure that lasts.
+	lasting := m.share.share.runningCtx
+	if err := errors.Join(m.share.engine.SetDrained(lasting, true), m.updateRoute(lasting)); err != nil {
+		return err
+	}
+	return m.finishDrain(ctx)
+}
+
+// undrain ends a drain.
+func (m *routedMode) undrain(ctx context.Context) error {
+	return errors.Join(m.share.engine.SetDrained(ctx, false), m.updateRoute(ctx))
+}
+
+// finishDrain waits for the end of the packets. Connections begin here until the routers have
+// followed, so syncd is asked again and again to hand them over, and once more at the end.
+func (m *routedMode) finishDrain(ctx context.Context) error {
+	waiting, stop := context.WithCancel(ctx)
+	var requests sync.WaitGroup
+	requests.Go(func() {
+		for task.Pause(waiting, handOverInterval) {
+			_ = m.handOver(waiting)
+		}
+	})
+	err := m.awaitLastPacket(ctx)
+	stop()
+	requests.Wait()
+	if handOverErr := m.handOver(ctx); err == nil && handOverErr != nil {
+		return fmt.Errorf("drained, but the other directors may lack its connections: %w", handOverErr)
+	}
+	return err
+}
+
+func (m *routedMode) awaitLastPacket(ctx context.Context) error {
+	d := route.Drain{BeganAt: time.Now(), Linger: m.loadSettings().Linger, IsStopping: m.isStopping.Load()}
+	for task.Pause(ctx, drainPollInterval) {
+		state := m.current.Load()
+		if state.State != route.Drained {
+			return errDrainCancelled
+		}
+		now, lastPacketAt, err := m.readTraffic()
+		if err != nil {
+			return fmt.Errorf("drained, but saru cannot tell whether packets still come: %w", err)
+		}
+		isLast := state.HasLastResort && m.surveyOthers(ctx).ready == 0
+		switch progress := d.Judge(now, lastPacketAt, isLast); {
+		case progress == route.DrainIsComplete:
+			return nil
+		case progress == route.DrainIsStuck && isLast:
+			return errLastDirector
+		case progress == route.DrainIsStuck:
+			return errRoutersIgnoreIt
+		}
+	}
+	return ctx.Err()
+}
+
+// handOver asks syncd to deliver all connections that it still holds back.
+func (m *routedMode) handOver(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, route.HandOverTimeout)
+	defer cancel()
+	return m.share.syncdMonitor.HandOverConnections(ctx)
+}
+
+// handOverAfterFaults hands the connections over whenever a fault has ended the preferred route,
+// until ctx ends. The route does not wait for that.
+func (m *routedMode) handOverAfterFaults(ctx context.Context) error {
+	for task.Await(ctx, m.handOverRequests) {
+		_ = m.handOver(ctx) // The monitor of syncd reports its faults.
+	}
+	return nil
+}
+
+// drainBeforeStop waits for a request to stop saru, drains this director and withdraws its routes.
+// Then it calls leave, which stops the engine and so ends ctx.
+func (m *routedMode) drainBeforeStop(ctx context.Context, stopRequested <-chan struct{}, leave func()) {
+	defer leave()
+	if !task.Await(ctx, stopRequested) || m.share.process.KeepKernelState {
+		return
+	}
+	if state := m.current.Load(); !state.isPreferred(time.Now()) && !state.HasLastResort && !m.hasRecentPackets() {
+		return
+	}
+	// The default of TimeoutStopSec is shorter than a drain with a long share.route.linger.
+	notifySystemd(m.share.log, fmt.Sprint("EXTEND_TIMEOUT_USEC=", (2*route.MaxDrainTime).Microseconds()))
+	_ = m.handOver(ctx) // finishDrain reports a failure that lasts.
+	m.isStopping.Store(true)
+	// The protocol's drain moves an election, and with it a floating address.
+	err := errors.Join(m.share.engine.SetDrained(ctx, true), m.updateRoute(ctx))
+	if err == nil {
+		err = m.finishDrain(ctx)
+	}
+	m.isWithdrawing.Store(true)
+	if m.updateRoute(ctx) == nil && errors.Is(err, errLastDirector) && m.surveyOthers(ctx).lastResorts > 0 {
+		// The others are no better than this one, so its clients move only now.
+		err = m.finishDrain(ctx)
+	}
+	if err != nil {
+		m.share.log.Warn("stopping before the drain is complete", "why", err)
+	}
+}
+
+// hasRecentPackets reports whether a client's packet has come within share.route.linger.
+func (m *routedMode) hasRecentPackets() bool {
+	now, lastPacketAt, _ := m.readTraffic() // After an error packets count as recent.
+	return now.Sub(lastPacketAt) <= m.loadSettings().Linger
+}

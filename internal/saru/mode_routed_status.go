@@ -1,0 +1,201 @@
+package saru
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/fault"
+	"saru/internal/saru/route"
+	"saru/internal/saru/verdict"
+	"saru/internal/task"
+	"saru/membership"
+)
+
+// trafficReportInterval is the least time between two changes of the traffic in the report. Each
+// change makes all other directors fetch it.
+const trafficReportInterval = 4 * time.Second
+
+// reportedTraffic is the traffic as the other directors know it.
+type reportedTraffic struct {
+	packetsPerSecond uint64
+	clients          int
+	changedAt        time.Time
+}
+
+// readTraffic reads the packet counter. It returns the time of the reading, and the latest time
+// at which a packet may have come.
+func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
+	m.trafficMu.Lock()
+	defer m.trafficMu.Unlock()
+	counts, wasReplaced, err := m.counter.Read(m.share.loadVIPs())
+	if now = time.Now(); wasReplaced {
+		m.uncountedAt = now
+	}
+	m.traffic.Add(now, &counts)
+	if m.uncountedAt.After(m.traffic.LastPacketAt) {
+		return now, m.uncountedAt, err
+	}
+	return now, m.traffic.LastPacketAt, err
+}
+
+// watchTraffic reads the packet counter each second until ctx ends, and warns if the routers do
+// not do what the route asks of them.
+func (m *routedMode) watchTraffic(ctx context.Context) error {
+	var watch route.TrafficWatch
+	for reported := (fault.Fault{Source: fault.SourceRouters}); task.AwaitNextPeriod(ctx, time.Second); {
+		now, lastPacketAt, err := m.readTraffic()
+		state, others := m.current.Load(), m.surveyOthers(ctx)
+		f := fault.Fault{Source: fault.SourceRouters}
+		switch finding := watch.Judge(route.Observation{
+			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.share.startSettings.ElectsOwner(),
+			OtherReadyDirectors: others.ready, ClientsOfOthers: others.clients,
+		}); {
+		case err != nil:
+			f.Impact, f.Message = "a drain cannot tell when it is complete", "cannot count the clients' packets: "+err.Error()
+		case finding == route.ReadyWithoutPackets:
+			f.Impact, f.Message = "the routers may not use this director", "it is ready and gets no packets, while others have many clients"
+			f.Remedy = "look at its routing daemon's sessions, and at the routers' limit on equal paths"
+		case finding == route.DrainedWithPackets:
+			f.Impact, f.Message = "work on this director would disturb clients", "it is drained, and still gets packets"
+			if f.Remedy = "check the routing daemon's export with 'saru routes', and the routers' choice of paths"; others.ready == 0 {
+				f.Remedy = "make another director ready"
+			}
+		}
+		if f != reported {
+			reported = f
+			m.share.engine.SetFault(ctx, f)
+		}
+	}
+	return nil
+}
+
+// otherRoutes sums up the routes of the other directors that are heard.
+type otherRoutes struct{ ready, lastResorts, clients int }
+
+func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
+	snap, err := m.share.engine.Snapshot(ctx)
+	if err != nil {
+		return o // The share is stopping.
+	}
+	for _, member := range snap.Members[1:] {
+		r := m.share.reports.reportOf(member.Name)
+		if !member.Heard || member.State == membership.Left.String() || r == nil || r.Route == nil {
+			continue
+		}
+		if o.clients += r.Route.Clients; r.Route.IsPreferred {
+			o.ready++
+		} else if r.Route.IsLastResort {
+			o.lastResorts++
+		}
+	}
+	return o
+}
+
+// status describes this director's route.
+func (m *routedMode) status() *api.RouteStatus {
+	now, state := time.Now(), m.current.Load()
+	m.trafficMu.Lock()
+	defer m.trafficMu.Unlock()
+	st := &api.RouteStatus{
+		Route: verdict.Route{
+			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort,
+			PacketsPerSecond: uint64(math.Ceil(m.traffic.PacketsPerSecond)), Clients: m.traffic.CountClients(now),
+		},
+		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
+	}
+	if st.IsPreferred {
+		st.LifetimeLeftMS = api.Milliseconds(state.ExpiresAt.Sub(now))
+	}
+	return st
+}
+
+// reportRoute returns the route for this director's report. The traffic follows only large changes.
+func (m *routedMode) reportRoute(r verdict.Route) *verdict.Route {
+	m.trafficMu.Lock()
+	defer m.trafficMu.Unlock()
+	differs := func(a, b float64) bool { return math.Abs(a-b) > max(a, b)/8 }
+	if old := m.reported; time.Since(old.changedAt) >= trafficReportInterval &&
+		(differs(float64(r.PacketsPerSecond), float64(old.packetsPerSecond)) || differs(float64(r.Clients), float64(old.clients))) {
+		m.reported = reportedTraffic{r.PacketsPerSecond, r.Clients, time.Now()}
+	}
+	r.PacketsPerSecond, r.Clients = m.reported.packetsPerSecond, m.reported.clients
+	return &r
+}
+
+// addStatus adds nothing. addRouteStatus does, because a witness and the reports need it too.
+func (*routedMode) addStatus(*api.Status) {}
+
+// addRouteStatus replaces the protocol's view of the directors by that of their routes. The
+// protocol's states depend on the lease and the quorum, which no routed packet does.
+func (rs *runningShare) addRouteStatus(st *api.Status) {
+	for i := range st.Members {
+		m := &st.Members[i]
+		if i == 0 && rs.routed != nil {
+			st.Share.Route = rs.routed.status()
+			st.State, st.StateReason = protocolStateFor(route.State(st.Share.Route.State)), st.Share.Route.StateReason
+			m.Route, m.State, m.StateReason = &st.Share.Route.Route, st.State, st.StateReason
+		} else if r := rs.reports.reportOf(m.Name); i > 0 && r != nil && r.Route != nil && m.State != "left" && m.State != "unreachable" {
+			if m.Route = r.Route; m.State != "foreign" && m.State != "unheard" {
+				m.State, m.StateReason = r.State, r.StateReason
+			}
+		}
+		if !rs.startSettings.ElectsOwner() {
+			m.OpenBuckets = 0
+		}
+	}
+	if !rs.startSettings.ElectsOwner() {
+		st.Share.TotalBuckets, st.Share.OpenBuckets, st.Share.AssignedBuckets, st.Share.OpenBucketFraction, st.BucketOverlap = 0, 0, 0, 0, nil
+	}
+}
+
+// protocolStateFor returns the name that a state has in the other modes, so that scripts and
+// alert rules need no new values. There "waiting" means that a share does not run at all.
+func protocolStateFor(s route.State) string {
+	switch s {
+	case route.Waiting:
+		return membership.Joining.String()
+	case route.Drained:
+		return membership.Draining.String()
+	}
+	return string(s)
+}
+
+// serveFit answers GET /fit at the metrics port, for a balancer in front of the directors. The
+// status is 200 if each routed share that the port answers for has its preferred route, or the one
+// that ?share= names. It waits for nothing, and ends with the route's lifetime if the engine hangs.
+func (rt *requestRouter) serveFit(w http.ResponseWriter, r *http.Request) {
+	only := r.URL.Query().Get("share")
+	var lines []string
+	status := http.StatusOK
+	for _, sh := range append([]*share{rt.ownShare}, rt.otherShares...) {
+		if s := sh.settings(); !s.Mode.IsRouted() || !s.HasAddresses() || only != "" && only != strconv.Itoa(sh.id) {
+			continue
+		}
+		state := &routeState{Decision: route.Decision{State: route.Waiting}}
+		if m := sh.routed.Load(); m != nil {
+			state = m.current.Load()
+		}
+		name := state.State
+		if !state.isPreferred(time.Now()) {
+			if status = http.StatusServiceUnavailable; name == route.Ready {
+				name = route.Degraded
+			}
+		}
+		// The port has no authentication, so the reasons stay in the status.
+		lines = append(lines, fmt.Sprintf("share %d: %s\n", sh.id, name))
+	}
+	if len(lines) == 0 {
+		http.Error(w, `no such share in mode "routed"`, http.StatusNotFound)
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = w.Write([]byte(strings.Join(lines, ""))) // Writing fails only if the client has gone.
+}

@@ -1,0 +1,219 @@
+package route
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"saru/internal/nl"
+	"saru/internal/saru/settings"
+)
+
+const (
+	counterTableSuffix = "-traffic"
+	counterChain       = "count"
+	clientGroupSet     = "clients"
+	// counterPriority is before the firewall and IPVS, so that all packets which arrive are counted.
+	counterPriority = -10
+	// maxElementsPerMessage keeps a message's attribute below its limit of 64 KiB.
+	maxElementsPerMessage = 512
+)
+
+// A Counter counts the packets that other hosts send to a share's addresses. IPVS's own counters
+// would not do: they lag by seconds, and include the director's probes. It is not safe for
+// concurrent use.
+//
+//	table inet saru-traffic {
+//		chain count { iif != lo ip daddr @vips4 jhash ip saddr mod 64 @clients }
+//	}
+//
+// Each element of @clients has a counter. The table drops nothing, and keeps no state per client.
+type Counter struct {
+	table *nftables.Table
+	vips  []netip.Prefix
+	// installed is the chain as it was read after its installation.
+	installed nl.NftChain
+	counts    Counts
+}
+
+// OpenCounter installs the counter of the share whose filter would have that name on a LAN.
+func OpenCounter(tableName string, vips []netip.Prefix) (*Counter, error) {
+	c := &Counter{table: &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName + counterTableSuffix}, vips: vips}
+	return c, c.install()
+}
+
+// Read returns the counts for vips. wasReplaced means that the table had to be installed again,
+// for other addresses or because another program changed it. Some packets are then not counted.
+func (c *Counter) Read(vips []netip.Prefix) (_ Counts, wasReplaced bool, err error) {
+	before := c.counts
+	err = c.readCounts()
+	isIntact := err == nil
+	if isIntact && c.counts == before {
+		// Counts that grow need no further proof.
+		chain, err := nl.ReadNftChain(c.table, counterChain)
+		isIntact = err == nil && chain.IsUnchangedSince(c.installed)
+	}
+	if isIntact && slices.Equal(vips, c.vips) {
+		return c.counts, false, nil
+	}
+	former := c.vips
+	c.vips = vips
+	if err = c.install(); err != nil {
+		c.vips = former
+	}
+	return c.counts, true, err
+}
+
+func (c *Counter) clientGroups() *nftables.Set {
+	return &nftables.Set{Table: c.table, Name: clientGroupSet, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian}
+}
+
+func (c *Counter) readCounts() error {
+	conn, err := nftables.New()
+	if err != nil {
+		return err
+	}
+	elements, err := conn.GetSetElements(c.clientGroups())
+	if err != nil {
+		return err
+	}
+	var counts Counts
+	found := 0
+	for _, e := range elements {
+		if len(e.Key) == 4 && binary.NativeEndian.Uint32(e.Key) < ClientGroups && e.Counter != nil {
+			counts[binary.NativeEndian.Uint32(e.Key)] = e.Counter.Packets
+			found++
+		}
+	}
+	if found != ClientGroups {
+		return errors.New("counters are missing")
+	}
+	c.counts = counts
+	return nil
+}
+
+// install replaces the table in one transaction. The counters go on from their last reading.
+func (c *Counter) install() error {
+	conn, err := nftables.New()
+	if err == nil {
+		conn.AddTable(c.table)
+		conn.DelTable(c.table)
+		conn.AddTable(c.table)
+		err = c.addRules(conn)
+	}
+	if err == nil {
+		err = conn.Flush()
+	}
+	if err == nil {
+		c.installed, err = nl.ReadNftChain(c.table, counterChain)
+	}
+	if err != nil {
+		return fmt.Errorf("install the nftables table %s: %w", c.table.Name, err)
+	}
+	return nil
+}
+
+func (c *Counter) addRules(conn *nftables.Conn) error {
+	groups, counters := c.clientGroups(), make([]nftables.SetElement, ClientGroups)
+	for i := range counters {
+		counters[i] = nftables.SetElement{Key: binary.NativeEndian.AppendUint32(nil, uint32(i)), Counter: &expr.Counter{Packets: c.counts[i]}}
+	}
+	if err := conn.AddSet(groups, counters); err != nil {
+		return err
+	}
+	chain := conn.AddChain(&nftables.Chain{
+		Table: c.table, Name: counterChain, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookInput, Priority: nftables.ChainPriorityRef(counterPriority),
+	})
+	for _, family := range []struct {
+		set                   string
+		keyType               nftables.SetDatatype
+		protocol              byte
+		sourceOffset, addrLen uint32
+	}{{"vips4", nftables.TypeIPAddr, unix.NFPROTO_IPV4, 12, 4}, {"vips6", nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 8, 16}} {
+		intervals := listIntervals(c.vips, int(family.addrLen)*8)
+		if len(intervals) == 0 {
+			continue
+		}
+		vips := &nftables.Set{Table: c.table, Name: family.set, KeyType: family.keyType, Interval: true}
+		if err := conn.AddSet(vips, nil); err != nil {
+			return err
+		}
+		for part := range slices.Chunk(intervals, maxElementsPerMessage) {
+			if err := conn.SetAddElements(vips, part); err != nil {
+				return err
+			}
+		}
+		conn.AddRule(&nftables.Rule{Table: c.table, Chain: chain, Exprs: []expr.Any{
+			&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{family.protocol}},
+			&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: family.sourceOffset + family.addrLen, Len: family.addrLen, DestRegister: 1},
+			&expr.Lookup{SourceRegister: 1, SetName: vips.Name, SetID: vips.ID},
+			&expr.Meta{Key: expr.MetaKeyIIF, Register: 1},
+			&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: binary.NativeEndian.AppendUint32(nil, loopbackIndex)},
+			&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: family.sourceOffset, Len: family.addrLen, DestRegister: 2},
+			&expr.Hash{Type: expr.HashTypeJenkins, SourceRegister: 2, DestRegister: 1, Length: family.addrLen, Modulus: ClientGroups, Seed: 1},
+			&expr.Lookup{SourceRegister: 1, SetName: groups.Name, SetID: groups.ID},
+		}})
+	}
+	return nil
+}
+
+// listIntervals returns the elements of an interval set for the prefixes of one family.
+func listIntervals(vips []netip.Prefix, addrBits int) (all []nftables.SetElement) {
+	for _, p := range slices.SortedFunc(slices.Values(vips), func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) }) {
+		if p.Addr().BitLen() != addrBits {
+			continue
+		}
+		all = append(all, nftables.SetElement{Key: p.Addr().AsSlice()})
+		if end := lastAddrOf(p).Next(); end.IsValid() {
+			all = append(all, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
+		}
+	}
+	return all
+}
+
+// Close removes the table.
+func (c *Counter) Close() error { return deleteTable(c.table) }
+
+func deleteTable(t *nftables.Table) error {
+	conn, err := nftables.New()
+	if err == nil {
+		conn.DelTable(t)
+		err = conn.Flush()
+	}
+	if err != nil && !errors.Is(err, unix.ENOENT) {
+		return fmt.Errorf("remove the nftables table %s: %w", t.Name, err)
+	}
+	return nil
+}
+
+// RemoveUnneededCounters removes the counters that an earlier process has left, except those for
+// the given names of OpenCounter. It returns what it has removed.
+func RemoveUnneededCounters(needed []string) (removed []string, err error) {
+	conn, err := nftables.New()
+	if err != nil {
+		return nil, err
+	}
+	tables, err := conn.ListTablesOfFamily(nftables.TableFamilyINet)
+	for _, t := range tables {
+		name, isCounter := strings.CutSuffix(t.Name, counterTableSuffix)
+		id, _ := strings.CutPrefix(name, settings.TablePrefix)
+		if !isCounter || id == name || strings.Trim(id, "-0123456789") != "" || slices.Contains(needed, name) {
+			continue
+		}
+		if derr := deleteTable(t); derr != nil {
+			err = errors.Join(err, derr)
+		} else {
+			removed = append(removed, "table inet "+t.Name)
+		}
+	}
+	return removed, err
+}

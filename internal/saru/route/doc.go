@@ -1,0 +1,26 @@
+// Package route tells the routing daemon how fit this director is, in mode routed.
+//
+// saru speaks no routing protocol. It puts the virtual addresses on two dummy interfaces, and
+// BIRD or FRR exports what it finds there:
+//
+//	local facts ──Decide──► Decision ──Interfaces.Apply──► saru-fit   preferred, with a lifetime
+//	                                                       saru-last  last resort, permanent
+//	                                                       lo         local routes, never exported
+//
+// What must hold:
+//
+//   - The decision depends on facts of this director alone: never on buckets, the lease, a
+//     quorum or another director.
+//   - An address on saru-fit always has a lifetime, so it outlives nobody by more than that.
+//   - A fact that is not known yet changes nothing in the kernel, so a restart changes no route.
+//   - An address stays local after its route is withdrawn, because packets are still on their way.
+//
+// # Files
+//
+//	state.go       the state as a function of the facts; no I/O
+//	drain.go       when a drain is complete; no I/O
+//	traffic.go     packets and clients over time, and what their absence means; no I/O
+//	interfaces.go  the two interfaces, and each share's addresses on them
+//	netlink.go     the requests for links, addresses and local routes
+//	counter.go     the nftables table that counts the clients' packets
+package route

@@ -1,0 +1,333 @@
+package route
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"sync"
+	"time"
+
+	"saru/internal/saru/settings"
+)
+
+// FRR exports only the better of two connected routes to one network, which the metric decides.
+const (
+	preferredMetric  = 10
+	lastResortMetric = 20
+)
+
+// Interfaces holds the two dummy interfaces, which all routed shares of a process have in common.
+// They exist while a share is open, and have no address but those of the open shares. The zero
+// value is ready, and safe for concurrent use.
+type Interfaces struct {
+	mu        sync.Mutex
+	shareByID map[int]*shareState
+}
+
+// A shareState is what the kernel has for one share, as far as this process knows.
+type shareState struct {
+	vips []netip.Prefix
+	// expiresAt is when the addresses leave saru-fit. It is zero if they are not there.
+	expiresAt time.Time
+	// hasLastResort and isLocal report that the last Apply has put all of vips there.
+	hasLastResort, isLocal bool
+}
+
+// An Outcome is what the kernel has for a share after a change.
+type Outcome struct {
+	// ExpiresAt is when the preferred route ends unless it is renewed. It is zero without one.
+	ExpiresAt     time.Time
+	HasLastResort bool
+	// Repairs describes the changes of other programs that were undone.
+	Repairs []string
+}
+
+// Open creates the interfaces if need be, and takes over what an earlier process has left there
+// for the share. It renews a preferred route once, so that the facts have time to come in.
+func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration) (Outcome, error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.shareByID == nil {
+		in.shareByID = map[int]*shareState{}
+	}
+	s := &shareState{vips: vips}
+	in.shareByID[id] = s
+	c, err := dialKernel()
+	if err != nil {
+		return Outcome{}, err
+	}
+	defer c.Close()
+	fit, err := readDevice(c, settings.FitInterface)
+	if err != nil {
+		return Outcome{}, err
+	}
+	last, err := readDevice(c, settings.LastResortInterface)
+	if err != nil {
+		return Outcome{}, err
+	}
+	for _, p := range vips {
+		if _, has := fit.addresses[p]; has {
+			s.expiresAt = time.Now().Add(hold)
+			err = errors.Join(err, c.setAddress(fit.name, fit.index, p, address{hold, preferredMetric}))
+		}
+	}
+	return Outcome{ExpiresAt: s.expiresAt, HasLastResort: last.hasAny(vips)}, err
+}
+
+// A device is one of the two interfaces, as it was found.
+type device struct {
+	name      string
+	index     int
+	addresses map[netip.Prefix]address
+	// change describes what was wrong with the interface itself.
+	change string
+}
+
+func readDevice(c kernelConn, name string) (d device, err error) {
+	d.name = name
+	if d.index, d.change, err = ensureDummy(name); err == nil {
+		d.addresses, err = c.listAddresses(d.index)
+	}
+	return d, err
+}
+
+func (d *device) hasAny(vips []netip.Prefix) bool {
+	for _, p := range vips {
+		if _, has := d.addresses[p]; has {
+			return true
+		}
+	}
+	return false
+}
+
+// Apply brings the kernel in line with a decision for an open share, whose addresses are now vips.
+// It also undoes what other programs have changed. After an error it has done all that it could.
+func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d Decision) (Outcome, error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	s := in.shareByID[id]
+	c, err := dialKernel()
+	if err != nil {
+		return Outcome{ExpiresAt: s.expiresAt, HasLastResort: s.hasLastResort}, err
+	}
+	defer c.Close()
+	u := in.newUpdate(c, id, vips)
+	// An address is local before a route to it is announced, and until none is. The last resort is
+	// there before the preferred route goes.
+	if d.Local != Remove {
+		u.updateLocalRoutes(s, d.Local)
+	}
+	hasLastResort := false
+	if d.LastResort != Remove {
+		hasLastResort = u.updateLastResort(s, d.LastResort)
+	}
+	u.updatePreferred(s, d.Preferred, hold)
+	if d.LastResort == Remove {
+		u.updateLastResort(s, Remove)
+	}
+	if d.Local == Remove {
+		u.updateLocalRoutes(s, Remove)
+	}
+	s.vips = vips
+	return Outcome{ExpiresAt: s.expiresAt, HasLastResort: hasLastResort, Repairs: u.repairs}, errors.Join(u.errs...)
+}
+
+// Close removes a share's addresses, and the interfaces after the last share.
+func (in *Interfaces) Close(id int) error {
+	in.mu.Lock()
+	delete(in.shareByID, id)
+	in.mu.Unlock()
+	_, err := in.RemoveUnneeded()
+	return err
+}
+
+// RemoveUnneeded removes the interfaces, addresses and local routes that no open share needs, and
+// returns them.
+func (in *Interfaces) RemoveUnneeded() (removed []string, err error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	c, err := dialKernel()
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	u := in.newUpdate(c, 0, nil)
+	for _, name := range []string{settings.FitInterface, settings.LastResortInterface} {
+		if len(in.shareByID) > 0 {
+			if d, ok := u.readDevice(name); ok {
+				u.removeAddresses(&d, false)
+			}
+		} else if deleted, err := deleteDummy(name); u.succeeded(err) && deleted {
+			u.removed = append(u.removed, "interface "+name)
+		}
+	}
+	u.updateLocalRoutes(&shareState{}, Remove)
+	return u.removed, errors.Join(u.errs...)
+}
+
+type prefixSet map[netip.Prefix]bool
+
+func (s prefixSet) add(all []netip.Prefix) prefixSet {
+	for _, p := range all {
+		s[p] = true
+	}
+	return s
+}
+
+// An update is one pass over the kernel's state for one share.
+type update struct {
+	conn kernelConn
+	vips []netip.Prefix
+	// own has the share's addresses, former those of its last update, and others those of the other
+	// shares. All three include the broadcast addresses that listLocalPrefixes adds.
+	own, former, others prefixSet
+
+	repairs, removed []string
+	errs             []error
+}
+
+func (in *Interfaces) newUpdate(c kernelConn, id int, vips []netip.Prefix) *update {
+	u := &update{conn: c, vips: vips, own: prefixSet{}.add(listLocalPrefixes(vips)), former: prefixSet{}, others: prefixSet{}}
+	for otherID, s := range in.shareByID {
+		if otherID == id {
+			u.former.add(listLocalPrefixes(s.vips))
+		} else {
+			u.others.add(listLocalPrefixes(s.vips))
+		}
+	}
+	return u
+}
+
+// listLocalPrefixes returns the prefixes that need a local route. The last address of an IPv4
+// network needs its own, to precede the broadcast route that the kernel adds for it.
+func listLocalPrefixes(vips []netip.Prefix) (all []netip.Prefix) {
+	for _, p := range vips {
+		if all = append(all, p); p.Addr().Is4() && p.Bits() < 31 {
+			all = append(all, netip.PrefixFrom(lastAddrOf(p), 32))
+		}
+	}
+	return all
+}
+
+func lastAddrOf(p netip.Prefix) netip.Addr {
+	b := p.Addr().As16()
+	hostBits := p.Addr().BitLen() - p.Bits()
+	binary.BigEndian.PutUint64(b[8:], binary.BigEndian.Uint64(b[8:])|(1<<min(hostBits, 64)-1))
+	binary.BigEndian.PutUint64(b[:8], binary.BigEndian.Uint64(b[:8])|(1<<max(hostBits-64, 0)-1))
+	return netip.AddrFrom16(b).Unmap()
+}
+
+// succeeded records an error, and reports whether there was none.
+func (u *update) succeeded(err error) bool {
+	if err != nil {
+		u.errs = append(u.errs, err)
+	}
+	return err == nil
+}
+
+func (u *update) noteRepair(format string, args ...any) {
+	u.repairs = append(u.repairs, fmt.Sprintf(format, args...))
+}
+
+func (u *update) readDevice(name string) (d device, ok bool) {
+	d, err := readDevice(u.conn, name)
+	if d.change != "" {
+		u.noteRepair("%s", d.change)
+	}
+	return d, u.succeeded(err)
+}
+
+// removeAddresses removes the addresses that belong to no share, and the share's own unless keepsOwn.
+func (u *update) removeAddresses(d *device, keepsOwn bool) {
+	for p := range d.addresses {
+		if u.others[p] && !u.own[p] || keepsOwn && u.own[p] || !u.succeeded(u.conn.deleteAddress(d.name, d.index, p)) {
+			continue
+		}
+		if u.removed = append(u.removed, fmt.Sprintf("%v on %s", p, d.name)); !u.own[p] && !u.former[p] {
+			u.noteRepair("%v was added to %s", p, d.name)
+		}
+	}
+}
+
+// setAddress adds or corrects an address. wasThere means that only another program explains a difference.
+func (u *update) setAddress(d *device, p netip.Prefix, a address, wasThere bool) bool {
+	if !u.succeeded(u.conn.setAddress(d.name, d.index, p, a)) {
+		return false
+	}
+	if found, has := d.addresses[p]; wasThere && u.former[p] && d.change == "" {
+		if !has {
+			u.noteRepair("%v was removed from %s", p, d.name)
+		} else if found.metric != a.metric || (found.lifetime == forever) != (a.lifetime == forever) {
+			u.noteRepair("%v was changed on %s", p, d.name)
+		}
+	}
+	return true
+}
+
+// updateLastResort reports whether the share has addresses on saru-last afterwards.
+func (u *update) updateLastResort(s *shareState, action Action) (has bool) {
+	d, ok := u.readDevice(settings.LastResortInterface)
+	if !ok {
+		return s.hasLastResort
+	}
+	isComplete, wanted := action == Add, address{forever, lastResortMetric}
+	for _, p := range u.vips {
+		if action == Add && d.addresses[p] != wanted && !u.setAddress(&d, p, wanted, s.hasLastResort) {
+			isComplete = false
+		}
+	}
+	u.removeAddresses(&d, action != Remove)
+	s.hasLastResort = isComplete
+	return isComplete || action != Remove && d.hasAny(u.vips)
+}
+
+func (u *update) updatePreferred(s *shareState, action Action, hold time.Duration) {
+	d, ok := u.readDevice(settings.FitInterface)
+	if !ok {
+		return
+	}
+	now := time.Now()
+	left := s.expiresAt.Sub(now).Truncate(time.Second)
+	switch {
+	case action == Add:
+		for _, p := range u.vips {
+			if u.setAddress(&d, p, address{hold, preferredMetric}, left > time.Second) {
+				s.expiresAt = now.Add(hold)
+			}
+		}
+	case action == Leave && now.Before(s.expiresAt):
+		for _, p := range u.vips {
+			if found, has := d.addresses[p]; left > time.Second && (!has || found.lifetime > left+2*time.Second) {
+				u.setAddress(&d, p, address{left, preferredMetric}, true)
+			}
+		}
+	default:
+		// The kernel may be a second late with an expiry.
+		s.expiresAt = time.Time{}
+	}
+	u.removeAddresses(&d, !s.expiresAt.IsZero())
+}
+
+func (u *update) updateLocalRoutes(s *shareState, action Action) {
+	found, err := u.conn.listLocalRoutes()
+	if !u.succeeded(err) {
+		return
+	}
+	isComplete := action == Add
+	for _, p := range listLocalPrefixes(u.vips) {
+		switch {
+		case action != Add || found[p]:
+		case !u.succeeded(u.conn.changeLocalRoute(p, true)):
+			isComplete = false
+		case s.isLocal && u.former[p]:
+			u.noteRepair("the local route for %v was removed", p)
+		}
+	}
+	for p := range found {
+		if !u.others[p] && (action == Remove || !u.own[p]) && u.succeeded(u.conn.changeLocalRoute(p, false)) {
+			u.removed = append(u.removed, fmt.Sprintf("the local route for %v", p))
+		}
+	}
+	s.isLocal = isComplete
+}

@@ -1,0 +1,14 @@
+package verdict
+
+// A Route is what a director tells the others about its route, in mode routed.
+type Route struct {
+	// State is a route.State.
+	State string `json:"state"`
+	// IsPreferred and IsLastResort say which of its two routes the director announces.
+	IsPreferred  bool `json:"preferred"`
+	IsLastResort bool `json:"last_resort"`
+	// PacketsPerSecond and Clients describe what the director gets. Clients is a lower bound. In
+	// a report both follow only large changes, and by some seconds.
+	PacketsPerSecond uint64 `json:"packets_per_second"`
+	Clients          int    `json:"clients"`
+}
