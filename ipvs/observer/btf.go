@@ -73,7 +73,7 @@ func (k kernelTypes) checkFunctions(spec *ebpf.CollectionSpec) error {
 var (
 	// nonKernelStructs are the BPF programs' own structs, which are not compared with the
 	// kernel's.
-	nonKernelStructs = []string{"record", "engine", "before", "walk"}
+	nonKernelStructs = []string{"record", "engine", "before", "walk", "slot"}
 	// structsCopiedWhole are kernel structs that the programs copy as a whole, so their layout
 	// must be the kernel's.
 	structsCopiedWhole = []string{"nf_inet_addr", "ip_vs_seq"}

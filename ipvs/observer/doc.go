@@ -14,7 +14,9 @@
 //   - An injection is never reported. The first packet after it is, provided that
 //     net.ipv4.vs.sync_threshold starts with 0.
 //   - An active connection is reported every 10 s, or four times per timeout if that is
-//     more often. Its other packets cost no event.
+//     more often. Its other packets cost no event, except for the next rule.
+//   - A closed TCP connection may be only half closed. Its first packet after the window
+//     (Listener.SetWindow) is reported, unless it was already reported as closed and not brief.
 //   - Open compares each field that the programs read with the kernel's BTF (btf.go).
 //   - A template that IPVS has retired is neither reported nor listed.
 //   - Only Open needs capabilities. Nothing stays in the kernel when the process ends.

@@ -1,6 +1,7 @@
 package observer
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -43,8 +44,17 @@ func (o *Observer) locateConnTable() error {
 // resizes the table, Dump waits for the new one and lists it from its start. That repeats
 // entries, and misses none.
 func (o *Observer) Dump(pace func() error, fn func(*usersync.Record) error) error {
+	return o.dump(dumpChunk{}, pace, fn)
+}
+
+// DumpOpen is like Dump, but leaves out the closed TCP connections that local packets have
+// touched. These are most of a busy director's table.
+func (o *Observer) DumpOpen(pace func() error, fn func(*usersync.Record) error) error {
+	return o.dump(dumpChunk{omitsClosed: true}, pace, fn)
+}
+
+func (o *Observer) dump(s dumpChunk, pace func() error, fn func(*usersync.Record) error) error {
 	dec := decoder{kernelHZ: o.kernelHZ}
-	var s dumpChunk
 	for s.result != listDone {
 		if pace != nil {
 			if err := pace(); err != nil {
@@ -91,6 +101,8 @@ type dumpChunk struct {
 	records    []byte
 	nextCursor tableCursor
 	result     listResult
+	// omitsClosed is set for DumpOpen.
+	omitsClosed bool
 
 	// resizeRestarts counts the tables that were replaced while they were listed.
 	resizeRestarts int
@@ -103,7 +115,7 @@ func (o *Observer) listNextChunk(s *dumpChunk) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	shared := o.bpf.Variables["cursor"]
-	if err := shared.Set(s.nextCursor); err != nil {
+	if err := errors.Join(shared.Set(s.nextCursor), o.bpf.Variables["omit_closed"].Set(s.omitsClosed)); err != nil {
 		return err
 	}
 	result, err := o.bpf.Programs["list"].Run(&ebpf.RunOptions{})

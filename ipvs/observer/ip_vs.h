@@ -12,6 +12,11 @@
 #define IP_VS_DIR_INPUT		0
 #define IP_VS_DIR_OUTPUT	1
 #define IP_VS_TCP_S_ESTABLISHED	1
+#define IP_VS_TCP_S_SYN_RECV	3
+#define IP_VS_TCP_S_FIN_WAIT	4
+#define IP_VS_TCP_S_TIME_WAIT	5
+#define IP_VS_TCP_S_CLOSE	6
+#define IP_VS_TCP_S_LAST_ACK	8
 
 #define rcu_head callback_head /* as in include/linux/types.h */
 
@@ -28,6 +33,7 @@ struct timer_list { struct hlist_node entry; unsigned long expires; };
 struct net { __u64 net_cookie; };
 struct netns_ipvs { struct net *net; };
 struct ip_vs_pe { char *name; };
+struct sk_buff { unsigned char *head; __u16 transport_header; };
 
 struct ip_vs_conn {
 	struct netns_ipvs	*ipvs;

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +32,16 @@ type Listener struct {
 	attachedPrograms []link.Link
 	// reportedLosses is the number of lost events that Run has reported.
 	reportedLosses atomic.Uint64
+	// window is the last argument of SetWindow.
+	window atomic.Int64
+	// mustReadFunc is the method value l.mustRead. It is stored so that waiting does not
+	// allocate.
+	mustReadFunc func(uintptr) bool
+
+	// readMu is held while the ring is read, and guards the fields below.
+	readMu   sync.Mutex
+	decoder  decoder
+	isClosed bool
 }
 
 // Listen attaches the programs. Events are queued for Run from then on.
@@ -38,7 +49,11 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 	if err := o.keepIPVSLoaded(); err != nil {
 		return nil, err
 	}
-	l := &Listener{observer: o}
+	l := &Listener{observer: o, decoder: decoder{kernelHZ: o.kernelHZ}}
+	l.mustReadFunc = l.mustRead
+	if err := o.setWindow(0); err != nil {
+		return nil, err
+	}
 	lost, err := o.countLostEvents()
 	if err != nil {
 		return nil, err
@@ -68,21 +83,13 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 // Run passes events to h until ctx ends. A loss is reported after the events before it. If
 // the kernel stops the programs, Run returns ErrStopped. It may be called again.
 func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
-	defer context.AfterFunc(ctx, func() { l.ring.file.SetReadDeadline(time.Unix(1, 0)) })()
-	dec := decoder{kernelHZ: l.observer.kernelHZ}
-	deliver := func(raw []byte) {
-		if r, _, err := dec.decode(raw); err != nil {
-			h.Lost(err)
-		} else {
-			h.Event(r)
-		}
-	}
+	defer context.AfterFunc(ctx, l.interruptWait)()
 	for ctx.Err() == nil {
-		if err := l.readFor(lossCheckInterval, deliver); err != nil {
+		if err := l.readFor(lossCheckInterval, h); err != nil {
 			return fmt.Errorf("read IPVS events: %w", err)
 		}
 		lost, err := l.observer.countLostEvents()
-		if l.ring.drain(deliver) && lost > l.reportedLosses.Load() {
+		if l.drain(h) && lost > l.reportedLosses.Load() {
 			h.Lost(fmt.Errorf("the BPF programs lost %d events", lost-l.reportedLosses.Load()))
 			l.reportedLosses.Store(lost)
 		}
@@ -93,19 +100,42 @@ func (l *Listener) Run(ctx context.Context, h usersync.Handler) error {
 	return nil
 }
 
-func (l *Listener) readFor(d time.Duration, deliver func([]byte)) error {
+// interruptWait ends the present call of readFor. It fails only on a closed ring.
+func (l *Listener) interruptWait() { _ = l.ring.file.SetReadDeadline(time.Unix(1, 0)) }
+
+func (l *Listener) readFor(d time.Duration, h usersync.Handler) error {
 	if err := l.ring.file.SetReadDeadline(time.Now().Add(d)); err != nil {
 		return err
 	}
 	for {
-		if err := l.ring.wait(); errors.Is(err, os.ErrDeadlineExceeded) {
+		if err := l.ring.poller.Read(l.mustReadFunc); errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		l.ring.drain(deliver)
+		l.drain(h)
 		time.Sleep(readBatchPause)
 	}
+}
+
+// mustRead reports whether there are events that no call of Poll is going to read.
+func (l *Listener) mustRead(uintptr) bool {
+	l.readMu.Lock()
+	defer l.readMu.Unlock()
+	return l.ring.hasRecord() && l.window.Load() == 0
+}
+
+// drain passes the queued events to h. It reports false if it stopped at an unfinished one.
+func (l *Listener) drain(h usersync.Handler) bool {
+	l.readMu.Lock()
+	defer l.readMu.Unlock()
+	return !l.isClosed && l.ring.drain(func(raw []byte) {
+		if r, _, err := l.decoder.decode(raw); err != nil {
+			h.Lost(err)
+		} else {
+			h.Event(r)
+		}
+	})
 }
 
 // Progress returns how many bytes of events the kernel has written, and how many of them Run
@@ -139,6 +169,9 @@ func (o *Observer) countLostEvents() (n uint64, err error) {
 
 // Close detaches the programs. Run must have returned.
 func (l *Listener) Close() error {
+	l.readMu.Lock()
+	l.isClosed = true
+	l.readMu.Unlock()
 	err := l.ring.close()
 	for _, attached := range slices.Backward(l.attachedPrograms) {
 		err = errors.Join(err, attached.Close())

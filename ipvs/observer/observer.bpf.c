@@ -15,6 +15,7 @@
 #include <bpf/bpf_tracing.h>
 
 #include "record.h"
+#include "window.h"
 
 /* The kernel lets only programs under the GPL read its memory. */
 char _license[] SEC("license") = "GPL";
@@ -31,11 +32,13 @@ __u64 lost; /* events that found the ring full */
 /*
  * This function is global, so that the verifier checks it once in a program and
  * not on each path to each call. A global function can take no kernel pointer.
+ * It returns 0 if the event is lost.
  */
-__noinline int report_address(__u64 address, enum kind kind, __u64 restart)
+__noinline int report_address(__u64 address, __u32 kind, __u64 restart)
 {
-	if (!write_record(&events, address, kind, restart))
-		__sync_fetch_and_add(&lost, 1);
+	if (write_record(&events, address, kind, restart))
+		return 1;
+	__sync_fetch_and_add(&lost, 1);
 	return 0;
 }
 
@@ -127,6 +130,9 @@ static __always_inline void report_one_packet_template(const struct ip_vs_conn *
 
 /* ---- Packets ---- */
 
+/* No packet causes a record of this kind. */
+#define NO_EVENT LISTED
+
 /*
  * Is this the first packet since the entry was injected? The backup thread sets
  * in_pkts to sync_threshold, which must be 0 (ip_vs_sync.c, ip_vs_proc_conn).
@@ -137,11 +143,31 @@ static __always_inline bool adopted(const struct ip_vs_conn *cp, int direction)
 	return !cp->in_pkts.counter && (direction == IP_VS_DIR_INPUT || once_in(hz, cp));
 }
 
+/* Reports a TCP packet that caused an event of this kind, or with NO_EVENT a late one (window.h). */
+static __always_inline void report_segment(const struct ip_vs_conn *cp, int direction, const struct sk_buff *skb, __u32 kind)
+{
+	__u64 address = address_of(cp);
+	__u32 cookie = cookie_of(address);
+	struct slot *s = slot_of(cookie);
+
+	if (kind == NO_EVENT) {
+		if (!is_late(s, cookie))
+			return;
+		kind = UPDATE;
+	} else if (kind != UPDATE && track_change(s, cookie, cp, direction, skb)) {
+		kind |= BRIEF;
+	}
+	if (report_address(address, kind, cp->timeout) && !(kind & BRIEF) && is_closed(cp))
+		note_reported(s, cookie);
+}
+
 /*
  * Reports what a packet did to its entry. IPVS has yet to forward the packet,
- * count it and restart the timer (ip_vs_core.c, ip_vs_in_hook).
+ * count it and restart the timer (ip_vs_core.c, ip_vs_in_hook). skb is read only
+ * for TCP.
  */
-static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bool changed, bool control_changed)
+static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bool tcp, const struct sk_buff *skb,
+				  bool changed, bool control_changed)
 {
 	enum kind kind;
 
@@ -161,11 +187,16 @@ static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bo
 		kind = STATE;
 	else if (control_changed || refresh_due(cp))
 		kind = UPDATE;
+	else if (tcp && is_closed(cp))
+		kind = NO_EVENT;
 	else
 		return 0;
 
-	report(cp, kind, cp->timeout);
-	if (kind != STATE || control_changed)
+	if (tcp)
+		report_segment(cp, direction, skb, kind);
+	else
+		report(cp, kind, cp->timeout);
+	if (kind != NO_EVENT && (kind != STATE || control_changed))
 		report_controlling(cp, kind);
 	return 0;
 }
@@ -202,7 +233,7 @@ static __always_inline int enter(const struct ip_vs_conn *cp)
 	return 0;
 }
 
-static __always_inline int leave(const struct ip_vs_conn *cp, int direction)
+static __always_inline int leave(const struct ip_vs_conn *cp, int direction, bool tcp, const struct sk_buff *skb)
 {
 	struct before *b = this_cpu();
 	bool unknown;
@@ -213,38 +244,38 @@ static __always_inline int leave(const struct ip_vs_conn *cp, int direction)
 	unknown = b->cp != cp;
 	barrier_var(cp); /* or clang reads through b->cp, whose type the verifier does not know */
 	b->cp = NULL;
-	return packet(cp, direction, unknown || b->state != cp->state,
+	return packet(cp, direction, tcp, skb, unknown || b->state != cp->state,
 		      unknown || b->control_state != control_state(cp));
 }
 
 /* IPVS calls state_transition for every packet of these protocols, in both directions. */
-#define TRACE_TRANSITIONS(proto)						\
-	SEC("fentry/" #proto "_state_transition")				\
-	int BPF_PROG(proto##_enter, struct ip_vs_conn *cp)			\
-	{									\
-		return enter(cp);						\
-	}									\
-	SEC("fexit/" #proto "_state_transition")				\
-	int BPF_PROG(proto##_leave, struct ip_vs_conn *cp, int direction)	\
-	{									\
-		return leave(cp, direction);					\
+#define TRACE_TRANSITIONS(proto, is_tcp)							\
+	SEC("fentry/" #proto "_state_transition")						\
+	int BPF_PROG(proto##_enter, struct ip_vs_conn *cp)					\
+	{											\
+		return enter(cp);								\
+	}											\
+	SEC("fexit/" #proto "_state_transition")						\
+	int BPF_PROG(proto##_leave, struct ip_vs_conn *cp, int direction, struct sk_buff *skb)	\
+	{											\
+		return leave(cp, direction, is_tcp, skb);					\
 	}
 
-TRACE_TRANSITIONS(tcp)
-TRACE_TRANSITIONS(udp)
-TRACE_TRANSITIONS(sctp)
+TRACE_TRANSITIONS(tcp, true)
+TRACE_TRANSITIONS(udp, false)
+TRACE_TRANSITIONS(sctp, false)
 
 /* AH and ESP have no states. They keep the entry of ISAKMP alive (ip_vs_proto_ah_esp.c). */
 SEC("fexit/ah_esp_conn_in_get")
 int BPF_PROG(ipsec_in, void *ipvs, int af, void *skb, void *iph, struct ip_vs_conn *found)
 {
-	return found ? packet(found, IP_VS_DIR_INPUT, false, false) : 0;
+	return found ? packet(found, IP_VS_DIR_INPUT, false, NULL, false, false) : 0;
 }
 
 SEC("fexit/ah_esp_conn_out_get")
 int BPF_PROG(ipsec_out, void *ipvs, int af, void *skb, void *iph, struct ip_vs_conn *found)
 {
-	return found ? packet(found, IP_VS_DIR_OUTPUT, false, false) : 0;
+	return found ? packet(found, IP_VS_DIR_OUTPUT, false, NULL, false, false) : 0;
 }
 
 /* ---- Expiry ---- */
@@ -260,11 +291,29 @@ int BPF_PROG(postponed, struct timer_list *timer)
 	return 0;
 }
 
-/* Every entry comes here exactly once, an RCU grace period after it left the table. */
+/*
+ * Is this a closed TCP connection that this director served? Most entries of a busy
+ * director are, and its mirror lacks the brief ones.
+ */
+static __always_inline bool was_closed_here(const struct ip_vs_conn *cp)
+{
+	/* A template's states are those below FIN_WAIT. */
+	return is_closed_state(BPF_CORE_READ(cp, state)) && BPF_CORE_READ(cp, protocol) == IPPROTO_TCP &&
+	       BPF_CORE_READ(cp, in_pkts.counter);
+}
+
+/*
+ * Every entry comes here exactly once, an RCU grace period after it left the table.
+ * Under load the end of a closed connection is not reported: the peers' copies
+ * expire by themselves, and a successor with the same key replaces them.
+ */
 SEC("fentry/ip_vs_conn_rcu_free")
 int BPF_PROG(freed, struct rcu_head *head)
 {
-	report(conn_of(head, ip_vs_conn, rcu_head), EXPIRED, 0);
+	const struct ip_vs_conn *cp = conn_of(head, ip_vs_conn, rcu_head);
+
+	if (!window.polled || !was_closed_here(cp))
+		report(cp, EXPIRED, 0);
 	return 0;
 }
 
@@ -318,6 +367,8 @@ struct {
 	__u32 bucket;
 	__u32 passed;		/* nodes of its chain */
 } cursor;
+
+bool omit_closed; /* list leaves out the entries for which was_closed_here holds */
 
 /*
  * Finds the namespace's present table, and rewinds the cursor if that belongs to
@@ -399,7 +450,7 @@ static long step(__u32 steps, struct walk *w)
 		return steps < SLICE ? CONTINUE : STOP;
 	}
 	cp = cursor.passed >= w->skip ? conn_of_node(node) : NULL;
-	if (cp && !write_record(&listed, (__u64)cp, LISTED, 0))
+	if (cp && !(omit_closed && was_closed_here(cp)) && !write_record(&listed, (__u64)cp, LISTED, 0))
 		return STOP;
 	cursor.passed++;
 	w->node = next_node(node);

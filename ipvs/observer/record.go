@@ -27,7 +27,7 @@ type bpfRecord struct {
 	cookie, flags, fwmark, packets        uint32
 	cport, vport, dport                   [2]byte
 	state                                 uint16
-	kind, protocol, af, daf, bound, peLen uint8
+	kind, protocol, af, daf, bound, peLen, brief uint8
 }
 
 const (
@@ -62,6 +62,7 @@ func (d *decoder) decode(b []byte) (*usersync.Record, int, error) {
 
 	r := &d.record
 	r.Kind, r.Stamp, r.Cookie = usersync.Kind(in.kind), in.stamp, uint64(in.cookie)
+	r.Brief = in.brief != 0
 	r.Protocol, r.Template = in.protocol, in.flags&conntable.FlagTemplate != 0
 	r.Client = decodeAddrPort(in.af, &in.caddr, in.cport)
 	r.Virtual = decodeAddrPort(in.af, &in.vaddr, in.vport)

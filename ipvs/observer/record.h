@@ -15,7 +15,7 @@ struct record {
 	__u32			cookie, flags, fwmark, packets;
 	__be16			cport, vport, dport;
 	__u16			state;
-	__u8			kind, protocol, af, daf, bound, pe_len;
+	__u8			kind, protocol, af, daf, bound, pe_len, brief;
 };
 
 /* Follows the record if pe_len is not 0. */
@@ -31,6 +31,15 @@ volatile const __u64 netns;		/* cookie of the observed network namespace */
 volatile const __u64 hz;		/* jiffies a second */
 volatile const __u64 cookie_key;	/* random and odd */
 volatile const bool resizable;		/* the kernel has a table for each namespace */
+
+/* Set by Listener.SetWindow. */
+volatile struct {
+	__u32 jiffies;	/* how long a connection counts as young */
+	__u32 polled;	/* user space reads the ring by itself, and must not be woken */
+} window;
+
+/* Added to a kind: the connection has begun and ended within the window (window.h). */
+#define BRIEF 0x100
 
 #define NSEC_PER_SEC 1000000000
 
@@ -55,6 +64,11 @@ static __always_inline __u32 cookie_of(__u64 address)
 static __always_inline bool timer_pending(const struct ip_vs_conn *cp)
 {
 	return cp->timer.entry.pprev;
+}
+
+static __always_inline bool is_closed_state(__u16 tcp_state)
+{
+	return tcp_state >= IP_VS_TCP_S_FIN_WAIT && tcp_state <= IP_VS_TCP_S_LAST_ACK;
 }
 
 static __always_inline void fill_fields(struct record *r, const struct ip_vs_conn *cp)
@@ -113,16 +127,27 @@ static __always_inline bool is_retired_template(const struct ip_vs_conn *cp)
 	return cp->flags & IP_VS_CONN_F_TEMPLATE && cp->dport == 0xffff;
 }
 
+/* The observed namespace's IPVS, once it was seen. User space keeps the namespace alive. */
+static const struct netns_ipvs *observed_ipvs;
+
+static __always_inline bool is_observed(const struct netns_ipvs *ipvs)
+{
+	if (observed_ipvs)
+		return ipvs == observed_ipvs;
+	if (BPF_CORE_READ(ipvs, net, net_cookie) != netns)
+		return false;
+	observed_ipvs = ipvs;
+	return true;
+}
+
 /*
  * One-packet entries are not worth mirroring. An entry that waits for the
  * client's port (FTP data) has no key yet.
  */
 static __always_inline bool wanted(const struct ip_vs_conn *cp)
 {
-	const struct netns_ipvs *ipvs = cp->ipvs;
-
 	return !(cp->flags & (IP_VS_CONN_F_ONE_PACKET | IP_VS_CONN_F_NO_CPORT)) && !is_retired_template(cp) &&
-	       BPF_CORE_READ(ipvs, net, net_cookie) == netns;
+	       is_observed(cp->ipvs);
 }
 
 /*
@@ -130,7 +155,7 @@ static __always_inline bool wanted(const struct ip_vs_conn *cp)
  * is the timeout that the kernel is about to start, or 0. Returns false if the
  * record is lost.
  */
-static __always_inline bool write_record(void *ring, __u64 address, enum kind kind, __u64 restart)
+static __always_inline bool write_record(void *ring, __u64 address, __u32 kind, __u64 restart)
 {
 	/* Stamp first: then the later of two records holds all that the earlier one does. */
 	__u64 stamp = bpf_ktime_get_ns();
@@ -155,10 +180,11 @@ static __always_inline bool write_record(void *ring, __u64 address, enum kind ki
 		return false;
 
 	r->kind = kind;
+	r->brief = !!(kind & BRIEF);
 	r->stamp = stamp;
 	r->cookie = cookie_of(address);
 	fill_fields(r, cp);
 	fill_times(r, cp, restart);
-	bpf_ringbuf_submit(r, 0);
+	bpf_ringbuf_submit(r, kind == LISTED || window.polled ? BPF_RB_NO_WAKEUP : 0);
 	return true;
 }

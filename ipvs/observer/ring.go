@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A ring reads a BPF ring buffer in place (kernel/bpf/ringbuf.c), for one goroutine.
+// A ring reads a BPF ring buffer in place (kernel/bpf/ringbuf.c), for one goroutine at a time.
 //
 // Package ringbuf of cilium/ebpf is not used, because it waits in a blocking system call. The
 // Go scheduler then leaves the goroutines that an event has just woken without a processor.
@@ -21,9 +21,6 @@ import (
 type ring struct {
 	file   *os.File
 	poller syscall.RawConn
-	// hasRecordFunc is the method value r.hasRecord. It is stored so that waiting does not
-	// allocate.
-	hasRecordFunc func(uintptr) bool
 
 	// mu keeps close from unmapping the memory while progress reads it.
 	mu sync.Mutex
@@ -52,7 +49,7 @@ func openRing(m *ebpf.Map) (*ring, error) {
 		_ = r.close()
 		return nil, fmt.Errorf("map ring %v: %w", m, err)
 	}
-	r.data, r.hasRecordFunc = r.producerPages[page:], r.hasRecord
+	r.data = r.producerPages[page:]
 	r.readPos.Store(ringPositionIn(r.consumerPage).Load())
 	return r, nil
 }
@@ -70,19 +67,25 @@ func (r *ring) recordAt(at uint64) []byte {
 	return b[unix.BPF_RINGBUF_HDR_SZ:][:size]
 }
 
+// publishInterval is how many bytes drain reads before it gives their room back.
+const publishInterval = 4096
+
 // drain passes the present records to fn, which must not keep or change them. It reports
 // false if it stopped at an unfinished one.
 //
-// The last record counts as unread until commitReadPos. The kernel wakes the reader only for
+// The last records count as unread until commitReadPos. The kernel wakes the reader only for
 // the first record of an empty ring, so a busy ring costs no interrupts.
 func (r *ring) drain(fn func([]byte)) bool {
 	at, end := r.readPos.Load(), ringPositionIn(r.producerPages).Load()
-	for at < end {
+	for published := at; at < end; {
 		b := r.recordAt(at)
 		if b == nil {
 			break
 		}
-		ringPositionIn(r.consumerPage).Store(at)
+		if at-published >= publishInterval {
+			ringPositionIn(r.consumerPage).Store(at)
+			published = at
+		}
 		fn(b)
 		at += uint64(unix.BPF_RINGBUF_HDR_SZ+len(b)+7) &^ 7
 	}
@@ -92,15 +95,13 @@ func (r *ring) drain(fn func([]byte)) bool {
 
 func (r *ring) commitReadPos() { ringPositionIn(r.consumerPage).Store(r.readPos.Load()) }
 
-// wait blocks until there is a record, or the deadline of r.file passes.
-func (r *ring) wait() error { return r.poller.Read(r.hasRecordFunc) }
-
-func (r *ring) hasRecord(uintptr) bool {
+// hasRecord reports whether a record is unread. It may still be unfinished. If there is none,
+// the kernel signals the next one.
+func (r *ring) hasRecord() bool {
 	// The kernel signals a new record only if the ring looks empty. So publish the read
 	// position first, or that signal could be missed.
 	r.commitReadPos()
-	at := r.readPos.Load()
-	return at < ringPositionIn(r.producerPages).Load() && r.recordAt(at) != nil
+	return r.readPos.Load() < ringPositionIn(r.producerPages).Load()
 }
 
 // progress returns the bytes written and drained so far. Any goroutine may call it.

@@ -55,6 +55,9 @@ type Record struct {
 	Bound bool
 	// Commanded is set if the entry ended because of Client.Delete, and not by its timeout.
 	Commanded bool
+	// Brief is set if a TCP connection has begun and ended within the window, and any later
+	// packet will be reported (observer.Listener.SetWindow). The module never sets it.
+	Brief bool
 }
 
 // A Batch is the header of an event message.

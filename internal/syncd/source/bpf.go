@@ -21,6 +21,8 @@ type bpfKernel struct {
 	*eventFeed
 	observer *observer.Observer
 	listener *observer.Listener
+	// handler passes the listener's events to the mirror.
+	handler usersync.Handler
 	// stopErr is why the kernel has stopped the programs, or nil while they run.
 	stopErr atomic.Pointer[error]
 
@@ -39,15 +41,21 @@ func openBPF(log *slog.Logger, p *bpfPrograms, cfg ipvs.Config, mirror Mirror) (
 		return nil, err
 	}
 	if err = p.attach(); err == nil {
+		// The listener may have served an earlier source.
+		err = p.listener.SetWindow(0)
+	}
+	if err == nil {
 		err = testCapture(log, tap.tap, p.listener)
 	}
 	if err != nil {
 		return nil, errors.Join(err, tap.close())
 	}
-	return &bpfKernel{
+	k := &bpfKernel{
 		tapKernel: tap, eventFeed: newEventFeed(log, mirror), observer: p.observer, listener: p.listener,
 		selfTestInjections: tap.tap.Stats().Injected,
-	}, nil
+	}
+	k.handler = usersync.Handler{Event: k.forwardClientEvent, Lost: k.noteLostEvents}
+	return k, nil
 }
 
 // forwardClientEvent passes on an event, unless it belongs to the self-test or to an earlier
@@ -67,7 +75,7 @@ func (k *bpfKernel) run(ctx context.Context, keepRunning bool) error {
 	g.Go(func() error { k.runRepair(ctx, bpfTable{k.observer, ctx.Err, k.restorePort}); return nil })
 	g.Go(func() error {
 		for {
-			err := k.listener.Run(ctx, usersync.Handler{Event: k.forwardClientEvent, Lost: k.noteLostEvents})
+			err := k.listener.Run(ctx, k.handler)
 			if !keepRunning || !errors.Is(err, observer.ErrStopped) {
 				return err
 			}
@@ -102,12 +110,16 @@ func (k *bpfKernel) forwardEvent(r *usersync.Record) {
 }
 
 func (k *bpfKernel) ForEachEntry(pace func() error, fn func(*Entry)) error {
+	return k.listEntries(k.observer.Dump, pace, fn)
+}
+
+func (k *bpfKernel) listEntries(dump func(func() error, func(*usersync.Record) error) error, pace func() error, fn func(*Entry)) error {
 	timeouts, err := k.client.Timeouts()
 	if err != nil {
 		return err
 	}
 	var out Entry
-	return k.observer.Dump(pace, func(r *usersync.Record) error {
+	return dump(pace, func(r *usersync.Record) error {
 		k.restorePort(&r.Connection)
 		if out.fillFromRecord(r, timeouts) {
 			fn(&out)

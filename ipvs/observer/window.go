@@ -1,0 +1,44 @@
+package observer
+
+import (
+	"fmt"
+	"time"
+
+	"saru/ipvs/usersync"
+)
+
+// SetWindow prepares the programs for a reader that gathers events under load. With a window
+// above 0:
+//
+//   - Events no longer wake Run, which reads them only four times a second. Call Poll.
+//   - The event that ends a TCP connection younger than the window has Record.Brief set.
+//   - The expiry of a closed TCP connection is not reported.
+//
+// A window of 0 restores the default. Calls must not be concurrent.
+func (l *Listener) SetWindow(window time.Duration) error {
+	if time.Duration(l.window.Load()) == window {
+		return nil
+	}
+	if err := l.observer.setWindow(window); err != nil {
+		return err
+	}
+	if l.window.Store(int64(window)); window == 0 {
+		// The kernel does not signal events while earlier ones are unread.
+		l.interruptWait()
+	}
+	return nil
+}
+
+// setWindow sets the variable "window" of record.h.
+func (o *Observer) setWindow(window time.Duration) error {
+	// Rounding down keeps a young connection within the window.
+	value := [2]uint32{uint32(uint64(window) * o.kernelHZ / uint64(time.Second)), uint32(min(window, 1))}
+	if err := o.bpf.Variables["window"].Set(value[:]); err != nil {
+		return fmt.Errorf("set the window of the BPF programs: %w", err)
+	}
+	return nil
+}
+
+// Poll passes the queued events to h, without waiting for more. Any goroutine may call it, also
+// after Run has returned. Calls of the handlers of Poll and Run never overlap for events.
+func (l *Listener) Poll(h usersync.Handler) { l.drain(h) }
