@@ -122,6 +122,7 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 	}
 	d.engine = engine.New(engine.Config{NodeName: s.NodeName(place.Addr), Keys: s.Keys, Transport: d.peerTransport, Log: log, MaxEntries: s.MirrorLimit, SaruSocket: s.SaruSocket, RoutedFile: routedFileOf(s), DatagramSize: datagramSizeFor(place.MTU, d.peerTransport.Headers())})
 	d.engine.SetFilter(s.Filter)
+	d.engine.SetMaxDelay(s.MaxDelay)
 	d.listPeers(&s.UDP)
 	if err := d.openLegacy(log, s.Legacy); err != nil {
 		return err

@@ -57,6 +57,10 @@ func (r *reloader) reload() {
 		r.engine.SetFilter(s.Filter)
 		applied = append(applied, "filter")
 	}
+	if s.MaxDelay != r.current.MaxDelay {
+		r.engine.SetMaxDelay(s.MaxDelay)
+		r.current.MaxDelay, applied = s.MaxDelay, append(applied, "sync.max_delay")
+	}
 	if s.LogLevel != r.current.LogLevel {
 		r.setLogLevel(s.LogLevel)
 		applied = append(applied, "control.debug")

@@ -39,6 +39,8 @@ const services = `
 -a -t $VIP:83 -r 10.97.0.99 -g
 -A --sctp-service $VIP:84 -s rr
 -a --sctp-service $VIP:84 -r 10.97.0.99 -g
+-A -t $VIP:85 -s rr
+-a -t $VIP:85 -r 10.97.0.99 -g
 -A -u $VIP:53 -s rr
 -a -u $VIP:53 -r $SERVER -m
 -A -u $VIP:54 -s rr -o -p 4
@@ -55,7 +57,7 @@ func TestObserverReportsEachKindOfConnection(t *testing.T) {
 	spec := loadSpec(t)
 	spec.Maps["events"].MaxEntries = 64 << 10
 	s := newSite(t, spec, services)
-	s.listen(t, s.record)
+	l := s.listen(t, s.record)
 	t.Run("a handshake and a server's reset", s.testReset)
 	t.Run("a half-open connection and a reused port", s.testReusedPort)
 	t.Run("a template in use", s.testTemplate)
@@ -68,6 +70,7 @@ func TestObserverReportsEachKindOfConnection(t *testing.T) {
 	t.Run("a SIP call", s.testCall)
 	t.Run("an injected entry", s.testAdoption)
 	t.Run("only its own namespace", s.testNamespace)
+	t.Run("the window", s.testWindow(l))
 	t.Run("losses", s.testLoss)
 }
 

@@ -20,13 +20,13 @@ import (
 // fields are those of struct record in record.h. As in IPVS, the prefixes c, v and d stand for
 // the client, the virtual service and the real server (destination).
 type bpfRecord struct {
-	_                                     structs.HostLayout
-	stamp, timeout, remaining             uint64
-	caddr, vaddr, daddr                   [16]byte
-	inSeq, outSeq                         conntable.Seq
-	cookie, flags, fwmark, packets        uint32
-	cport, vport, dport                   [2]byte
-	state                                 uint16
+	_                                            structs.HostLayout
+	stamp, timeout, remaining                    uint64
+	caddr, vaddr, daddr                          [16]byte
+	inSeq, outSeq                                conntable.Seq
+	cookie, flags, fwmark, packets               uint32
+	cport, vport, dport                          [2]byte
+	state                                        uint16
 	kind, protocol, af, daf, bound, peLen, brief uint8
 }
 

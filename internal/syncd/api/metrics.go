@@ -19,6 +19,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	st.Connections.scrape(s)
 	st.Kernel.scrape(s)
 	st.scrapeAudit(s)
+	st.Window.scrape(s)
 	st.Defer.scrape(s)
 	st.scrapePeers(s)
 }

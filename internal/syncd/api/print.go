@@ -59,6 +59,7 @@ func (st *Status) Print(w io.Writer) error {
 	}
 	fmt.Fprintf(ew, "  sent         %d records in %d datagrams, %d refreshes suppressed%s; up for %v\n",
 		st.Sent.Records, st.Sent.Datagrams, st.Sent.RefreshesSuppressed, more, time.Duration(st.UptimeSeconds*float64(time.Second)).Round(time.Second))
+	st.Window.print(ew)
 	st.Legacy.print(ew)
 	fmt.Fprintln(ew)
 	st.printPeers(ew)

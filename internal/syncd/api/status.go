@@ -34,6 +34,7 @@ type Status struct {
 	Ownership          OwnershipStatus   `json:"ownership"`
 	Templates          TemplateCounts    `json:"templates"`
 	Sent               SentCounts        `json:"sent"`
+	Window             WindowStatus      `json:"window"`
 	// UnheardPeers has the addresses in sync.peers at which no peer is up. Unlike Peers, it
 	// includes those that were never heard, or not for long.
 	UnheardPeers []netip.AddrPort `json:"unheard_peers,omitempty"`

@@ -75,6 +75,12 @@ type audit struct {
 	// sourceReportsExpiries is true if the kernel tells syncd when an entry expires, as BPF
 	// and the module do and the sync threads do not.
 	sourceReportsExpiries bool
+	// omitsClosedConns is true if this pass does not read the closed connections that were
+	// served here (out_closed.go). They are most of a busy director's table.
+	omitsClosedConns bool
+	// needsWholeTable is true if the last pass missed an entry repeatedly. The entry may be
+	// among the closed ones, so the next pass reads those too.
+	needsWholeTable bool
 	// keysInKernel holds the keys that this pass has read from the kernel.
 	keysInKernel      *bloomFilter
 	kernelEntriesRead int
@@ -121,7 +127,12 @@ func (a *audit) runPass(ctx context.Context) {
 	a.passStartedAt, a.sourceReportsExpiries = start, source.ReportsFirstPackets(sourceName)
 	a.notInKernel.beginPass()
 	a.notInMirror.beginPass()
-	skipped, err := e.readKernelTable(func() error {
+	read := e.kernel.ForEachEntry
+	a.omitsClosedConns, a.needsWholeTable = !a.needsWholeTable && e.leavesOutClosedConns(), false
+	if a.omitsClosedConns {
+		read = e.kernel.(source.WindowedKernel).ForEachOpenEntry
+	}
+	skipped, err := e.readKernelTableWith(read, func() error {
 		if !a.cpuLimiter.waitForBudget(ctx, 0) {
 			return ctx.Err()
 		}
@@ -191,6 +202,9 @@ func (a *audit) compareEntry(k *source.Entry) {
 	}
 	var r conntable.Record
 	known, slept := a.engine.mirror.Lookup(k.Key, &r), a.engine.isIdleSinceSuspend(k)
+	if !k.WasInjected && a.engine.isLeftOut(&k.Connection, &r, known) {
+		return
+	}
 	if !known {
 		if !slept {
 			a.handleUnknownEntry(k)
@@ -199,6 +213,10 @@ func (a *audit) compareEntry(k *source.Entry) {
 	}
 	a.renewTemplate(k, &r)
 	if !a.isTooOldToBeInFlight(&r, a.chunkStartVersion.Clock) || k.Remaining <= nearExpiry {
+		return
+	}
+	if a.sourceReportsExpiries && a.engine.window.isOpen() && !a.engine.isFromLocalKernel(&r) && a.wasUsedAfter(k, &r) {
+		// The event of that packet may still wait in the window.
 		return
 	}
 	here, sure := a.engine.isActiveHere(&r)
@@ -403,6 +421,9 @@ const auditWalkBatchSize = 256
 // handleMissingEntry handles a mirrored entry that this pass did not see in the kernel.
 func (a *audit) handleMissingEntry(r *conntable.Record) {
 	e := a.engine
+	if a.omitsClosedConns && r.Version.Node == e.selfID && isClosedTCP(&r.Connection) {
+		return
+	}
 	if e.kernelLacksServer(r) {
 		a.entriesWithoutServer++
 		return
@@ -412,7 +433,8 @@ func (a *audit) handleMissingEntry(r *conntable.Record) {
 	}
 	// The real server may have been deleted since the services were read.
 	missed := a.notInKernel.increment(&r.Key)
-	if missed < missesBeforeReinject || !e.ensureServicesReadSince(a.tableReadDoneAt) {
+	a.needsWholeTable = a.needsWholeTable || missed >= missesBeforeReinject
+	if missed < missesBeforeReinject || a.omitsClosedConns || !e.ensureServicesReadSince(a.tableReadDoneAt) {
 		return
 	}
 	switch cause := a.causeOfAbsence(r); {

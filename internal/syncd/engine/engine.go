@@ -54,8 +54,10 @@ type Engine struct {
 	rejoinsInjected atomic.Uint64
 
 	// From the kernel to the peers.
-	captureBuf captureBuffer
-	toPeers    *refQueue
+	captureBuf  captureBuffer
+	window      sendWindow
+	closedConns closedConns
+	toPeers     *refQueue
 	// peerMissingAt is when a peer was last silent or not synced. Only the goroutine of
 	// runHousekeeping uses it.
 	peerMissingAt time.Time

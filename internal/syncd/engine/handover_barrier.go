@@ -22,6 +22,8 @@ const maxCaptureLag = 110 * time.Millisecond
 // had at the call, as far as the peer's sync threads report them. Only the peer can see how
 // far those threads lag, so AwaitPeerConns allows a fixed time for the lag.
 func (e *Engine) AwaitPeerConns(ctx context.Context, peer string, others ...string) error {
+	// Both directors serve the moving buckets for a while.
+	e.pauseWindow(movePause)
 	var err error
 	if source.ReportsFirstPackets(e.kernel.Stats().Source) {
 		// Pending events may show that the local kernel has lost entries.
@@ -55,14 +57,21 @@ func (e *Engine) awaitLostEventsRepaired(ctx context.Context) error {
 //
 // That includes half-open connections, which the scan for handshakes may have missed when this
 // director gave its buckets away. In saru's mode single they never complete here, so the sync
-// threads would never report them.
+// threads would never report them. It also includes all that the window holds or has left out.
 func (e *Engine) AwaitConnsDeliveredTo(ctx context.Context, peer string, others ...string) error {
+	if err := e.announceEverything(ctx); err != nil {
+		return err
+	}
 	if e.needsHandshakeScan() {
 		if _, err := e.scanHandshakes(ctx); err != nil {
 			e.log.Debug("the barrier omits some half-open connections", "err", err)
 		}
 	}
 	if err := e.awaitPendingKernelReports(ctx); err != nil {
+		return err
+	}
+	// The repair of lost events may have left closed connections out.
+	if err := e.announceEverything(ctx); err != nil {
 		return err
 	}
 	if err := e.toPeers.waitFlushed(ctx); err != nil {

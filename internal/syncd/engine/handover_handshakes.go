@@ -56,7 +56,13 @@ type handshakeScan struct {
 // A bucket's next owner then sends a retransmitted SYN to the same real server, and
 // a slow handshake does not depend on how long the giver lingers. An error explains why
 // some were not announced.
+//
+// saru calls it before and while connections move, so it also announces all that the window
+// holds or has left out.
 func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err error) {
+	if err := e.announceEverything(ctx); err != nil {
+		return 0, err
+	}
 	if !e.needsHandshakeScan() {
 		return 0, nil
 	}

@@ -14,6 +14,7 @@ type mergeBuffer struct{ batch conntable.Batch }
 // Most are merged as a batch; those that may conflict with local state go to
 // mergeWithConflictChecks.
 func (e *Engine) mergePeerRecords(recs []conntable.Record) {
+	e.restoreSetAsideEntries(recs)
 	ownersKnown := e.ownership.ShareCount(time.Now()) > 0
 	checkFound := e.entriesFoundByScan.Load() > 0 && e.certainRunStartClock.Load() == 0
 	var old conntable.Record

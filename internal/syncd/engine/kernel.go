@@ -27,7 +27,12 @@ const minDeadlineExtension = 15 * time.Second
 // Lines that cannot be parsed are not an error: it returns them, and the status warns of them
 // until a reading has none.
 func (e *Engine) readKernelTable(pace func() error, fn func(*source.Entry)) (skipped *ipvs.UnreadableError, err error) {
-	if err := e.kernel.ForEachEntry(pace, fn); err != nil && !errors.As(err, &skipped) {
+	return e.readKernelTableWith(e.kernel.ForEachEntry, pace, fn)
+}
+
+// readKernelTableWith is readKernelTable for another method of reading than ForEachEntry.
+func (e *Engine) readKernelTableWith(read func(func() error, func(*source.Entry)) error, pace func() error, fn func(*source.Entry)) (skipped *ipvs.UnreadableError, err error) {
+	if err := read(pace, fn); err != nil && !errors.As(err, &skipped) {
 		return nil, err
 	}
 	e.unreadableLines.Store(skipped)

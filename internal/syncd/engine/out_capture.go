@@ -79,6 +79,10 @@ func (e *Engine) mergeCaptured(c *captureBuffer) {
 		case conntable.Same, conntable.Stale:
 			e.mergeLocalUpdate(&c.recs[i])
 			continue
+		case conntable.Added:
+			if !c.recs[i].Template {
+				e.window.newConns.Add(1)
+			}
 		case conntable.Full:
 			e.droppedMirrorFull.Add(1)
 		}

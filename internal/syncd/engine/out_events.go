@@ -24,7 +24,7 @@ func (e *Engine) HandleEvent(k *usersync.Record) {
 	e.recordsCaptured.Add(1)
 	source.ToMirrorForm(&k.Connection)
 	switch {
-	case !e.shouldAnnounce(&k.Connection):
+	case e.updateHeldConn(k), !e.shouldAnnounce(&k.Connection), e.holdOrSkip(k):
 	case k.Kind == usersync.KindExpired:
 		e.mergeExpiry(k)
 	case k.Template && k.Remaining < k.Timeout-deadlineTolerance:

@@ -22,40 +22,79 @@ const (
 // together with the urgent updates.
 const minRefreshBatch = 128
 
-// runSender announces queued updates to the peers. After an idle period it sends at
-// once; otherwise it batches for sendBatchWindow.
+// runSender announces queued updates to the peers. After an idle period it sends at once, and
+// otherwise it batches for sendBatchWindow. On a busy director it alone reads the events and
+// sends them, with one timer for each batch (out_window.go). When ctx ends it sends the rest.
 func (e *Engine) runSender(ctx context.Context) error {
-	var refs []conntable.Ref
-	recs := make([]conntable.Record, 0, sendBatchSize)
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	last := time.Time{}
-	for {
+	s := sender{engine: e, recs: make([]conntable.Record, 0, sendBatchSize), timer: time.NewTimer(0)}
+	defer s.timer.Stop()
+	for s.awaitNextBatch(ctx) {
+		s.lastBatchAt = time.Now()
+		s.interval = e.advanceWindow(s.lastBatchAt)
+		s.sendBatch()
+	}
+	if e.window.maxDelay.Load() > 0 {
+		e.queueEverythingAtStop()
+		// Updates that come from now on must not keep syncd running.
+		for left := e.toPeers.len(); left > 0; {
+			left -= max(1, s.sendBatch())
+		}
+	}
+	return nil
+}
+
+// A sender is the state of runSender.
+type sender struct {
+	engine *Engine
+	refs   []conntable.Ref
+	recs   []conntable.Record
+	timer  *time.Timer
+	// lastBatchAt is when the last batch began.
+	lastBatchAt time.Time
+	// interval is the time between two batches while the window is open, and otherwise 0.
+	interval time.Duration
+}
+
+// awaitNextBatch waits until the next batch is due. It returns false if ctx ended.
+func (s *sender) awaitNextBatch(ctx context.Context) bool {
+	e, pause := s.engine, s.interval
+	if pause == 0 {
 		select {
 		case <-ctx.Done():
-			return nil
+			return false
 		case <-e.toPeers.readableChan():
 		}
-		if rest := sendBatchWindow - time.Since(last); rest > 0 && e.toPeers.len() < sendBatchSize {
-			timer.Reset(rest)
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-timer.C:
-			}
-		}
-		refs = e.toPeers.dequeueBatch(refs)
-		e.clock.ResetShared()
-		last = time.Now()
-		// Send urgent updates separately, unless only a few refreshes follow.
-		n := e.toPeers.urgentInProgress()
-		if len(refs)-n < minRefreshBatch {
-			n = len(refs)
-		}
-		recs = e.sendQueued(refs[:n], recs)
-		recs = e.sendQueued(refs[n:], recs)
-		e.toPeers.markDone(len(refs))
+		pause = sendBatchWindow
 	}
+	if rest := pause - time.Since(s.lastBatchAt); rest > 0 && e.toPeers.len() < sendBatchSize {
+		s.timer.Reset(rest)
+		var shortened <-chan struct{}
+		if s.interval > 0 {
+			shortened = e.window.shortened
+		}
+		select {
+		case <-ctx.Done():
+		case <-shortened:
+		case <-s.timer.C:
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// sendBatch sends the urgent updates and some refreshes, and returns how many.
+func (s *sender) sendBatch() int {
+	e := s.engine
+	s.refs = e.toPeers.dequeueBatch(s.refs)
+	e.clock.ResetShared()
+	// Send urgent updates separately, unless only a few refreshes follow.
+	n := e.toPeers.urgentInProgress()
+	if len(s.refs)-n < minRefreshBatch {
+		n = len(s.refs)
+	}
+	s.recs = e.sendQueued(s.refs[:n], s.recs)
+	s.recs = e.sendQueued(s.refs[n:], s.recs)
+	e.toPeers.markDone(len(s.refs))
+	return len(s.refs)
 }
 
 // sendQueued announces the newest state of each entry in refs. It returns the buffer recs.

@@ -134,6 +134,7 @@ func (e *Engine) reconcileEntry(k *usersync.Record, reinjectAll bool, out *sourc
 	touched := k.Packets > 0
 	own := known && m.Version.Node == e.selfID && (touched || e.isFromLocalKernel(&m))
 	switch {
+	case touched && e.isLeftOut(&k.Connection, &m, known):
 	case !known && (touched || k.Flags&conntable.FlagSync == 0), own && hasUnmirroredChange(k, &m):
 		out.UpdatesAnnounced++
 		e.mergeEvent(k, e.backdatedVersion(m.Version, e.versionAt(k.Stamp).Clock, k.Timeout, k.Remaining))

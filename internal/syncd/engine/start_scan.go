@@ -37,6 +37,7 @@ type startupScan struct {
 	// announcesImmediately is true once the peers' mirrors were pulled. From then on each
 	// entry that the scan finds is queued for the peers.
 	announcesImmediately atomic.Bool
+	setAside             setAsideEntries
 
 	// mu guards foundKeyHashes, outdatedKeys, and the change of isTableRead.
 	mu sync.Mutex
@@ -117,6 +118,8 @@ func (e *Engine) mergeFoundEntry(k *source.Entry) {
 		default:
 			f.noteOutdatedKey(&k.Key)
 		}
+	} else if e.setAsideIfClosed(k) {
+		return
 	}
 	q := conntable.Queue(0)
 	if f.outlastedStartupWait {

@@ -37,7 +37,7 @@ func (e *Engine) Status() api.Status {
 	if e.legacyBridge != nil {
 		st.Legacy = e.legacyBridge.Status()
 	}
-	st.Defer = e.deferral.Counts()
+	st.Defer, st.Window = e.deferral.Counts(), e.windowStatus()
 	if w := st.Connections.FullMirrorWarning(); w != "" {
 		st.Warnings = append(st.Warnings, w)
 	}

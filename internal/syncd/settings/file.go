@@ -25,14 +25,18 @@ const DefaultConfigPath = "/etc/saru/syncd.toml"
 // DefaultMirrorLimit is the mirror's default capacity, in connections.
 const DefaultMirrorLimit = 4 << 20
 
+// DefaultMaxDelay is the default of sync.max_delay.
+const DefaultMaxDelay = 50 * time.Millisecond
+
 // A File is syncd.toml as it is written. packaging/syncd.toml explains the keys.
 type File struct {
 	Sync struct {
-		Node      string   `toml:"node"`
-		Interface string   `toml:"interface"`
-		Group     string   `toml:"group"`
-		Peers     []string `toml:"peers"`
-		KeyFile   string   `toml:"key_file"`
+		Node      string          `toml:"node"`
+		Interface string          `toml:"interface"`
+		Group     string          `toml:"group"`
+		Peers     []string        `toml:"peers"`
+		KeyFile   string          `toml:"key_file"`
+		MaxDelay  config.Duration `toml:"max_delay"`
 	} `toml:"sync"`
 	Kernel struct {
 		Source string          `toml:"source"`
@@ -64,6 +68,7 @@ func DefaultFile() File {
 	var f File
 	f.Sync.Group = peer.DefaultGroup.String()
 	f.Sync.KeyFile = "/etc/saru/cluster.key"
+	f.Sync.MaxDelay = config.Duration(DefaultMaxDelay)
 	f.Kernel.Source = "auto"
 	f.Kernel.Limit = DefaultMirrorLimit
 	f.Legacy.Group = legacy.DefaultGroup.String()
@@ -96,7 +101,7 @@ func Load(path string) (*Settings, error) {
 
 func (f *File) check() (*Settings, error) {
 	s := &Settings{Node: f.Sync.Node, MirrorLimit: f.Kernel.Limit, ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
-	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl, f.checkKeys} {
+	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkMaxDelay, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl, f.checkKeys} {
 		if err := step(s); err != nil {
 			return nil, err
 		}
@@ -171,6 +176,21 @@ func (f *File) checkInterface(s *Settings) error {
 func checkInterfaceName(key, name string) error {
 	if len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t\r\n\x00") {
 		return config.Invalidf("%s = %q: not an interface name; use one that 'ip link' lists, such as \"eth0\"", key, name)
+	}
+	return nil
+}
+
+// The bounds of sync.max_delay. Even a quiet director takes some milliseconds. The audit and
+// the digests expect an update to arrive within two seconds.
+const (
+	shortestMaxDelay = 5 * time.Millisecond
+	longestMaxDelay  = time.Second
+)
+
+func (f *File) checkMaxDelay(s *Settings) error {
+	s.MaxDelay = f.Sync.MaxDelay.Std()
+	if s.MaxDelay != 0 && (s.MaxDelay < shortestMaxDelay || s.MaxDelay > longestMaxDelay) {
+		return config.Invalidf("sync.max_delay = %q: must be %v to %v, or \"0s\" to send at once under any load", s.MaxDelay, shortestMaxDelay, longestMaxDelay)
 	}
 	return nil
 }

@@ -22,6 +22,8 @@ type Settings struct {
 	nodeIsDefault bool
 	UDP           peer.UDPConfig
 	Keys          *seal.Keyring
+	// MaxDelay is how long a busy director may take from a packet to its record's datagram.
+	MaxDelay time.Duration
 	// KernelSource is source.NameAuto or the name of one source.
 	KernelSource string
 	// MaxFirstPacketDelay is how long a first packet may be held back, or 0 if none is.

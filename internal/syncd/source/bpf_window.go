@@ -2,6 +2,12 @@ package source
 
 import "time"
 
+// A FirstPacketReporter is a Kernel whose source may report a connection at its first packet,
+// and without delay.
+type FirstPacketReporter interface {
+	ReportsFirstPackets() bool
+}
+
 // A WindowedKernel is a Kernel that helps the engine to gather connections under load. Only BPF
 // can, so the methods other than ReportsLatePackets fall back to plain behaviour under another
 // source.
