@@ -24,7 +24,9 @@ struct engine {
 	__u8	data[IP_VS_PEDATA_MAXLEN];
 };
 
-const struct record *record_type; /* keeps the layout in the BTF, where a test reads it */
+/* These keep the types in the BTF, where a test reads them. */
+const struct record *record_type;
+const enum kind *kind_type;
 
 /* Set by the loader. */
 volatile const __u64 netns;		/* cookie of the observed network namespace */
