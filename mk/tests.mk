@@ -102,9 +102,9 @@ test-packages: root-bookworm root-trixie ## all packages, lintian, and install t
 	@$(SUITE) -target $@ $(TESTS)
 
 # Guides share guests: killed directors must leave a kernel in which the next ones work.
-test-guides: PACKAGES += openssh-client
+test-guides: PACKAGES += openssh-client bird2
 test-guides: LAB_TIMEOUT = 2h
-test-guides: deps build try-programs root-bookworm root-bookworm-lvs fetch-$(KERNEL) ## "make try", and the commands of the README and the guides in a guest (ONLY=TestName)
+test-guides: deps build try-programs root-bookworm root-bookworm-lvs root-bookworm-bird fetch-$(KERNEL) ## "make try", and the commands of the README and the guides in a guest (ONLY=TestName)
 	rm -rf out/$@ && $(MAKE) deb DIST=out/$@ LEVEL=0
 	$(GO) test -count=1 -run '^TestInstallForGuides$$' ./test/firsthour
 	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)

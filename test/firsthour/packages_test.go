@@ -96,7 +96,7 @@ const installCommand = "apt install ./saru_*.deb"
 // The files that the installation changes become a layer of the directors' roots.
 func TestInstallForGuides(t *testing.T) {
 	shared := requirePrepared(t, "test-guides", "out/test-guides")
-	for _, root := range []string{"bookworm", "bookworm-lvs"} {
+	for _, root := range []string{"bookworm", "bookworm-lvs", "bookworm-bird"} {
 		t.Run(root, func(t *testing.T) {
 			commands := `touch /tmp/began; ` + installCommand + `; mkdir -p "$0"
 				find /etc /usr /var/lib/dpkg -cnewer /tmp/began | tar -c --no-recursion -T - | tar -xC "$0"`

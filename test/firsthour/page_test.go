@@ -71,6 +71,7 @@ var testedSections = map[string][]string{
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance"},
 	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Prepare", "Switch", "Clean up"},
 	"docs/guide-heartbeat.md":  {"Before", "Prepare", "Switch"},
+	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "Clouds"},
 }
 
 func TestEveryCommandInTheGuidesIsTested(t *testing.T) {
