@@ -26,7 +26,8 @@ func moveCommand(f *cli.Flags) *cobra.Command {
 
 SHARE is the share's id, or one of its addresses. The share stays pinned there,
 whatever share.prefer says, until that director fails or drains, or until the
-next move. Run it on any director.`,
+next move. In mode routed it moves the election of share.prefer, and with it a
+floating address. Run it on any director.`,
 		Example: `  saru move 1 d2
   saru move 10.9.0.100 d2`,
 		Args: func(_ *cobra.Command, args []string) error {

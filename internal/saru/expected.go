@@ -107,7 +107,7 @@ func (rs *runningShare) listSharedSettings() []verdict.Setting {
 	if s.Mode.UsesSharedMAC() {
 		all = append(all, verdict.NewSetting("share.mac", s.SharedMAC.String()))
 	}
-	if s.Mode.HasSingleOwner() {
+	if s.ElectsOwner() {
 		all = append(all,
 			verdict.NewSetting("share.prefer", strings.ToLower(fmt.Sprint(s.OwnerPreference.Order))),
 			verdict.NewSetting("share.failback", fmt.Sprint(s.OwnerPreference.Failback)),

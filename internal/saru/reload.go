@@ -159,11 +159,13 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 			rs.divisionUpdater.SetGather(next.Gather)
 		}
 	case "share.prefer", "share.failback":
-		// In any other mode these keys can only change along with the mode, which takes a restart.
-		if next.Mode.HasSingleOwner() {
-			if err := rs.engine.SetOwnerPreference(ctx, next.OwnerPreference); err != nil {
-				return err
-			}
+		// All directors must agree on whether there is an election.
+		if !next.ElectsOwner() || !rs.startSettings.ElectsOwner() {
+			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
+			return nil
+		}
+		if err := rs.engine.SetOwnerPreference(ctx, next.OwnerPreference); err != nil {
+			return err
 		}
 	case "share.addresses", "share.routes", "share.rules":
 		// These lists may be long. applyReloadedAddresses logs what it has done, or what it waits for.

@@ -211,7 +211,7 @@ func (rt *requestRouter) moveShare(ctx context.Context, m api.MoveRequest) error
 	switch s := sh.settings(); {
 	case !s.HasShare():
 		return config.Invalidf("%v; run 'saru move' on a director", errNoShareConfigured)
-	case !s.Mode.HasSingleOwner():
+	case !s.ElectsOwner():
 		return config.Invalidf("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
 	case sh != rt.ownShare:
 		return control.MarkBadRequestAsInvalid(sh.controlClient().Post(ctx, "/move", m, nil))

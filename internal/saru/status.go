@@ -83,7 +83,7 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	st.Share.OpenBucketFraction = float64(st.Share.OpenBuckets) / float64(s.BucketCount)
 	st.Share.LeaseMS, st.Share.LeaseLeftMS = api.Milliseconds(snap.Lease), api.Milliseconds(snap.LeaseLeft)
 	rs.addMemberStatus(st, snap)
-	if s.Mode.HasSingleOwner() {
+	if s.ElectsOwner() {
 		addOwnerStatus(st, &snap.Snapshot)
 	}
 	if s.Mode.IsRouted() {

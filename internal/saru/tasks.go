@@ -130,7 +130,7 @@ func (rs *runningShare) tasksForWatchingIPVS(setIPVSFault func(context.Context, 
 	if !rs.startSettings.UsesIPVS {
 		return nil
 	}
-	return []task.Task{
+	all := []task.Task{
 		task.Func{Name: "IPVS readiness", Do: func(ctx context.Context) error {
 			return services.WatchReadiness(ctx, rs.log, rs.loadVIPs, rs.checkdMonitor, setIPVSFault)
 		}},
@@ -138,6 +138,12 @@ func (rs *runningShare) tasksForWatchingIPVS(setIPVSFault func(context.Context, 
 			return services.WatchEmptyServices(ctx, rs.log, rs.loadVIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
 		}},
 	}
+	if !rs.startSettings.Mode.IsRouted() {
+		return all
+	}
+	return append(all, task.Func{Name: "rules for routed services", Do: func(ctx context.Context) error {
+		return services.WatchRoutedRules(ctx, rs.log, rs.loadCurrentSettings, rs.engine.SetFault)
+	}})
 }
 
 // adaptDivisionToIPVS changes how the filter and the mode's rules map packets to buckets

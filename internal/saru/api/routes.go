@@ -43,6 +43,7 @@ func listRoutedServers(members []MemberStatus) []bool {
 // about who has clients then hold for routes too.
 func (st *Status) countRoutesAsBuckets(s *verdict.Share) {
 	s.IsRouted, s.HasSingleOwner, s.TotalBuckets, s.OverlappingBuckets = true, false, 0, 0
+	s.LacksElectedDirector = len(st.Share.PreferredOwners) > 0 && st.Share.Owner == ""
 	for i, serves := range listRoutedServers(st.Members) {
 		if s.Members[i].OpenBuckets = 0; serves {
 			s.Members[i].OpenBuckets, s.TotalBuckets = 1, s.TotalBuckets+1

@@ -149,7 +149,7 @@ func newEngine(log *slog.Logger, s *settings.Share, leave context.Context, filte
 		e.coreConfig.Addressless.Shape = s.AddresslessShape()
 	}
 	e.coreConfig.MACs, e.coreConfig.HasOwnNetwork = ownMACs(s, paths), hasLAN && !isOnInterface(s.BindAddr.Addr(), s.Interface)
-	e.isSingleMode = s.Mode.HasSingleOwner() && !s.IsWitness
+	e.isSingleMode = s.ElectsOwner() && !s.IsWitness
 	e.coreConfig.Single, e.coreConfig.Preference = e.isSingleMode, s.OwnerPreference
 	e.coreConfig.FailbackDelay, e.coreConfig.AddrOf = s.FailbackDelay, e.directorAddrLookup(s.BindAddr.Addr())
 	e.shortLeaseFilter, _ = filter.(ShortLeaseFilter)

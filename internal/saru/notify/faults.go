@@ -15,6 +15,9 @@ func (n *Notifier) setFault(key string, err error) {
 	if err != nil {
 		f.Message = fmt.Sprintf("notify.%s: %v", key, err)
 		f.Impact, f.Remedy = describeFailure(key, err)
+		if s := n.startSettings; key == roleMaster.configKey() && s.Mode.IsRouted() && s.ElectsOwner() {
+			f.Impact = "the floating address may lead to another director, even a dead one"
+		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

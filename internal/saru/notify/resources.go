@@ -141,7 +141,7 @@ func (g *resourceGroup) start(ctx context.Context, c statusChange) error {
 			continue
 		}
 		if err := g.runAndRecordOutcome(ctx, c, script, "start"); err != nil {
-			if g.startSettings.Mode.HasSingleOwner() {
+			if g.startSettings.ElectsOwner() {
 				g.setStartFailed(program.NameForLog(script[0]))
 			}
 			return err

@@ -46,6 +46,12 @@ func (s *Share) findClientProblems() (all []Problem) {
 			Kind: KindClientsUnassigned, Level: NotServed, Effect: formatClientsPart(total-open, total) + " get nothing", Cause: "no director has taken them over",
 		})
 	}
+	if s.LacksElectedDirector {
+		all = append(all, Problem{
+			Kind: KindClientsUnassigned, Level: Degraded, Effect: "the floating address may lead to a dead director", Cause: "no director is elected",
+			Remedy: "if that lasts, bring a majority of cluster.voters back, or make a director ready",
+		})
+	}
 	if s.OverlappingBuckets > 0 {
 		all = append(all, Problem{
 			Kind: KindClientsOverlap, Level: NotServed, Directors: s.OverlappingDirectors,

@@ -35,6 +35,8 @@ type Share struct {
 	// IsRouted means that routers divide the clients. Each director that they should use then has
 	// one bucket.
 	IsRouted bool
+	// LacksElectedDirector means that a routed share should elect a director, and has none.
+	LacksElectedDirector bool
 	// HasJustStarted means that this director may not have heard the others yet.
 	HasJustStarted bool
 
