@@ -15,7 +15,7 @@ MEASURE = SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 1h -v -exec '$(CURD
 ##@ Measure
 
 .PHONY: bench
-bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-observer bench-bulk bench-checks bench-checkd compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
+bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
 
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
@@ -41,6 +41,10 @@ bench-memory: ## resident memory of the mirror, of one million connections and o
 bench-threads: deps build kmod ## syncd on each source beside the kernel's own sync threads, in a guest (KERNEL=6.1|6.12)
 	bin/lab fetch --kernel $(KERNEL)
 	$(MEASURE) --env SARU_MEASURE=1 --env SYNCD_TEST_BINARY=$(CURDIR)/bin/syncd --' -run '^TestMeasureRate$$' ./internal/syncd
+
+.PHONY: bench-receive
+bench-receive: deps build fetch-$(KERNEL) ## what a director pays for the connections of seven others, in a guest (KERNEL=6.1|6.12)
+	$(MEASURE) --append ip_vs.conn_tab_bits=16 --env SARU_MEASURE=1 --' -run '^TestMeasureReceiving$$' ./internal/syncd
 
 .PHONY: bench-observer
 bench-observer: deps build ## what syncd's BPF programs add to a packet, and the time of a dump, in a guest (KERNEL=6.1|7)

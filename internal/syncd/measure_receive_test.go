@@ -64,11 +64,11 @@ func TestMeasureReceiving(t *testing.T) {
 	}
 	time.Sleep(2 * time.Second)
 
-	announce := func(windows, connsPerWindow int) func() int {
+	announce := func(windows int, window time.Duration, connsPerWindow int) func() int {
 		return func() (records int) {
 			start := time.Now()
 			for i := range windows * announcerCount {
-				time.Sleep(time.Until(start.Add(time.Duration(i) * announcerWindow / announcerCount)))
+				time.Sleep(time.Until(start.Add(time.Duration(i) * window / announcerCount)))
 				records += announcers[i%announcerCount].announce(connsPerWindow)
 			}
 			time.Sleep(announcerWindow)
@@ -77,9 +77,11 @@ func TestMeasureReceiving(t *testing.T) {
 	}
 	wait := func(d time.Duration) func() int { return func() int { time.Sleep(d); return 0 } }
 	l.measurePhase("idle", wait(5*time.Second))
-	l.measurePhase("light", announce(40, 1))
-	l.measurePhase("medium", announce(40, 20))
-	l.measurePhase("heavy", announce(30, 180))
+	l.measurePhase("light", announce(40, announcerWindow, 1))
+	// 63 peers would send as many datagrams.
+	l.measurePhase("frequent", announce(180, announcerWindow/9, 1))
+	l.measurePhase("medium", announce(40, announcerWindow, 20))
+	l.measurePhase("heavy", announce(30, announcerWindow, 180))
 	st := l.status(0)
 	l.measurePhase("holding", wait(5*time.Second))
 	l.measurePhase("expiry", wait(closedTimeout))
