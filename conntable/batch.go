@@ -1,6 +1,9 @@
 package conntable
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A Batch merges many records at once, such as those of a datagram. In a table of
 // millions each record causes several cache misses: its bucket, its entry, and the
@@ -27,21 +30,29 @@ type Batch struct {
 // ApplyAll merges each of recs into the table, as Apply does. Records of one key are merged in
 // order. The results match recs by index, and are valid until b is used again.
 func (t *Table) ApplyAll(b *Batch, recs []Record, q Queue) []Result {
-	return t.applyAll(b, recs, q, 0)
+	return t.applyAll(b, recs, &merge{queues: q})
+}
+
+// ApplyAllExcept is like ApplyAll, but leaves alone the connections whose newest record is from
+// node. Their records have Result.Withheld set. So a caller can examine the few records that
+// may conflict with its own, without looking up all others.
+func (t *Table) ApplyAllExcept(b *Batch, recs []Record, q Queue, node NodeID) []Result {
+	return t.applyAll(b, recs, &merge{queues: q, exceptNode: node})
 }
 
 // ApplyAllLocal is like ApplyAll, for updates that happened on this director. It merges each
 // record as ApplyLocal does, and so suppresses needless refreshes.
 func (t *Table) ApplyAllLocal(b *Batch, recs []Record, q Queue, minTimeout time.Duration) []Result {
-	return t.applyAll(b, recs, q, minTimeout)
+	return t.applyAll(b, recs, &merge{queues: q, minTimeout: minTimeout})
 }
 
-func (t *Table) applyAll(b *Batch, recs []Record, q Queue, minTimeout time.Duration) []Result {
+func (t *Table) applyAll(b *Batch, recs []Record, m *merge) []Result {
 	from := b.groupByShard(recs)
-	now := t.readClocks()
+	clear(b.results)
+	m.now = t.readClocks()
 	for at := range t.shards {
 		if own := b.indicesByShard[from[at]:from[at+1]]; len(own) > 0 {
-			b.applyInShard(t, int32(at), recs, own, q, minTimeout, &now)
+			b.applyInShard(t, int32(at), recs, own, m)
 		}
 	}
 	return b.results
@@ -77,12 +88,12 @@ func (b *Batch) groupByShard(recs []Record) (from [shardCount + 1]int32) {
 }
 
 // applyInShard merges the records with the given indices, which all belong to one shard.
-func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices []int32, q Queue, minTimeout time.Duration, now *clockReading) {
+func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices []int32, m *merge) {
 	s := &t.shards[shardIndex]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for n, i := range indices {
-		b.lookupKeys[n] = s.lookupKeyOf(&recs[i].Key)
+		s.setLookupKey(&b.lookupKeys[n], &recs[i].Key)
 	}
 	generation := s.services.generation
 	if len(indices) > 1 {
@@ -92,9 +103,9 @@ func (b *Batch) applyInShard(t *Table, shardIndex int32, recs []Record, indices 
 		// A lookup key contains the id of its interned service. An earlier record of this
 		// batch may have added or freed a service, so the key must be computed again.
 		if generation != s.services.generation {
-			b.lookupKeys[n] = s.lookupKeyOf(&recs[i].Key)
+			s.setLookupKey(&b.lookupKeys[n], &recs[i].Key)
 		}
-		b.results[i] = s.applyRecord(t, shardIndex, b.keyHashes[i], &b.lookupKeys[n], &recs[i], q, minTimeout, now)
+		s.applyRecord(t, shardIndex, b.keyHashes[i], &b.lookupKeys[n], &recs[i], m, &b.results[i])
 	}
 }
 
@@ -105,7 +116,7 @@ func (b *Batch) prefetchEntries(s *shard, n int) {
 	x := &s.index
 	places := b.prefetchIDs[:n]
 	for i := range places {
-		places[i] = x.bucketOf(b.lookupKeys[i].hash(s.hashSeed))
+		places[i] = x.bucketOf(b.lookupKeys[i].indexHash)
 	}
 	misses := uint32(0)
 	for i, at := range places {
@@ -118,9 +129,9 @@ func (b *Batch) prefetchEntries(s *shard, n int) {
 			misses++
 		}
 	}
-	// Each new entry makes the hash index split some buckets. Load the first entry of those
-	// buckets too.
-	for at := x.bucketCount; at < min(x.bucketCount+bucketsPerEntry*misses, 2*x.bucketsAtRoundStart); at++ {
+	// While the table grows beyond its earlier peak, each new entry makes the hash index split
+	// some buckets. Load the first entry of those buckets too.
+	for at := x.bucketCount; at < min(bucketsPerEntry*(x.entryCount+misses), 2*x.bucketsAtRoundStart); at++ {
 		if id := *x.bucketAt(at - x.bucketsAtRoundStart); id != 0 {
 			b.prefetchSink += s.entries.at(id).prefetch()
 		}
@@ -134,31 +145,16 @@ func (e *entry) prefetch() uint64 { return e.versionClock + uint64(e.flagBits) }
 // TakeAll takes the entries at refs off queue q, as Take does, and appends their records to
 // recs. It skips entries that are gone, expired or not on q.
 func (t *Table) TakeAll(refs []Ref, q Queue, recs []Record) []Record {
-	now := t.age()
-	for len(refs) > 0 {
-		n := 1
-		for n < len(refs) && refs[n].shard == refs[0].shard {
+	now, n := t.age(), len(recs)
+	recs = slices.Grow(recs, len(refs))[:n+len(refs)]
+	for _, ref := range refs {
+		// Consecutive entries are seldom in one shard, so each is locked by itself.
+		s := &t.shards[ref.shard]
+		s.mu.Lock()
+		if s.dequeueRecord(uint32(ref.entryID), q, &recs[n], now) {
 			n++
 		}
-		recs = t.shards[refs[0].shard].dequeueRecords(refs[:n], q, recs, now)
-		refs = refs[n:]
+		s.mu.Unlock()
 	}
-	return recs
-}
-
-func (s *shard) dequeueRecords(refs []Ref, q Queue, recs []Record, now time.Duration) []Record {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, ref := range refs {
-		var r *Record
-		if len(recs) < cap(recs) {
-			recs = recs[:len(recs)+1]
-		} else {
-			recs = append(recs, Record{})
-		}
-		if r = &recs[len(recs)-1]; !s.dequeueRecord(uint32(ref.entryID), q, r, now) {
-			recs = recs[:len(recs)-1]
-		}
-	}
-	return recs
+	return recs[:n]
 }

@@ -1,7 +1,6 @@
 package conntable
 
 import (
-	"encoding/binary"
 	"math/bits"
 	"time"
 )
@@ -159,13 +158,10 @@ func digestTermOf(hash uint64, v Version, timeout time.Duration) digestTerm {
 	}
 	life := uint64(max(0, timeout) / time.Microsecond)
 	tm := digestTerm{recordHash: mixHash(mixHash(hash, v.Clock), uint64(v.Node)), enterTick: digestEnterTickOf(v), leaveTick: neverTick}
-	ticks := int64(life >> horizonTickBits)
-	for level := range uint8(calendarLevels) {
-		if ticks < calendarSlotsPerLevel/2<<(3*level) {
-			last := int64((v.Clock+life-life/clockDriftDivisor)>>horizonTickBits) - transitMarginTicks
-			tm.calendarLevel, tm.leaveTick = level, last&^(1<<(3*level)-1)
-			break
-		}
+	// The level is the lowest of which the timeout takes less than half.
+	if level := uint8(bits.Len64(life>>horizonTickBits/(calendarSlotsPerLevel/2))+2) / 3; level < calendarLevels {
+		last := int64((v.Clock+life-life/clockDriftDivisor)>>horizonTickBits) - transitMarginTicks
+		tm.calendarLevel, tm.leaveTick = level, last&^(1<<(3*level&63)-1)
 	}
 	if tm.leaveTick <= tm.enterTick {
 		return digestTerm{}
@@ -200,7 +196,7 @@ func (c *digestCalendar) toggleTerm(slice int, sum uint64, tick int64, level uin
 		if c.scheduledChanges[level] == nil {
 			c.scheduledChanges[level] = new([calendarSlotsPerLevel][slicesPerShard]uint64)
 		}
-		c.scheduledChanges[level][(tick>>(3*level))%calendarSlotsPerLevel][slice] ^= sum
+		c.scheduledChanges[level][uint64(tick)>>(3*level&63)%calendarSlotsPerLevel][slice] ^= sum
 	}
 }
 
@@ -212,7 +208,9 @@ func (c *digestCalendar) toggleTerm(slice int, sum uint64, tick int64, level uin
 // One exception: if a node's own record closely follows a legacy record, two tables
 // may differ until the legacy record's enter tick.
 func (c *digestCalendar) replaceTerm(slice int, old, next *digestTerm, enter int64) {
-	c.advanceTo(enter - horizonReachTicks)
+	if oldest := enter - horizonReachTicks; oldest > c.currentTick {
+		c.advanceTo(oldest)
+	}
 	enter = max(enter, old.enterTick)
 	if old.recordHash != 0 && old.leaveTick > enter {
 		c.toggleTerm(slice, old.recordHash, old.leaveTick, old.calendarLevel)
@@ -256,16 +254,15 @@ func (c *digestCalendar) advanceTo(tick int64) {
 
 // keyHash is the hash of k that all nodes agree on.
 func keyHash(k *Key) uint64 {
-	client, virtual := k.Client.Addr().As16(), k.Virtual.Addr().As16()
 	var kind uint64
 	if k.Template {
 		kind = 1
 	}
 	kind = kind<<2 | uint64(familyOf(k.Client.Addr()))
-	h := mixHash(0, binary.BigEndian.Uint64(client[:8]))
-	h = mixHash(h, binary.BigEndian.Uint64(client[8:]))
-	h = mixHash(h, binary.BigEndian.Uint64(virtual[:8]))
-	h = mixHash(h, binary.BigEndian.Uint64(virtual[8:]))
+	high, low := wordsOf(k.Client.Addr())
+	h := mixHash(mixHash(0, high), low)
+	high, low = wordsOf(k.Virtual.Addr())
+	h = mixHash(mixHash(h, high), low)
 	return mixHash(h, uint64(k.Client.Port())<<32|uint64(k.Virtual.Port())<<16|uint64(k.Protocol)<<8|kind)
 }
 

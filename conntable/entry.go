@@ -78,12 +78,6 @@ func (e *entry) expiresAt(now time.Duration) time.Duration {
 
 func (e *entry) isDeleted() bool { return e.flagBits&bitDeleted != 0 }
 
-// An address is a netip.Addr without pointers and zone.
-type address struct {
-	addr   [16]byte
-	family uint8
-}
-
 const (
 	familyNone = iota
 	family4
@@ -100,36 +94,54 @@ func familyOf(a netip.Addr) uint8 {
 	return familyNone
 }
 
-func (a *address) toAddr() netip.Addr {
-	switch a.family {
-	case family4:
-		return netip.AddrFrom4([4]byte(a.addr[12:]))
-	case family6:
-		return netip.AddrFrom16(a.addr)
-	}
-	return netip.Addr{}
+// wordsOf returns the halves of a's IPv6 form. The compiler keeps words in registers, but
+// would copy an array of bytes through memory at each step.
+func wordsOf(a netip.Addr) (high, low uint64) {
+	b := a.As16()
+	return binary.BigEndian.Uint64(b[:8]), binary.BigEndian.Uint64(b[8:])
+}
+
+func ipv4AddrOf(v uint32) netip.Addr {
+	var b [4]byte
+	binary.BigEndian.PutUint32(b[:], v)
+	return netip.AddrFrom4(b)
+}
+
+func ipv6BytesOf(high, low uint64) (b [16]byte) {
+	binary.BigEndian.PutUint64(b[:8], high)
+	binary.BigEndian.PutUint64(b[8:], low)
+	return b
 }
 
 // An endpoint is a netip.AddrPort without pointers and zone.
 type endpoint struct {
-	address
-	port uint16
+	high, low uint64
+	port      uint16
+	family    uint8
 }
 
 func endpointOf(ap netip.AddrPort) endpoint {
-	a := ap.Addr()
-	return endpoint{address{a.As16(), familyOf(a)}, ap.Port()}
+	high, low := wordsOf(ap.Addr())
+	return endpoint{high, low, ap.Port(), familyOf(ap.Addr())}
 }
 
 func (e endpoint) hash(seed uint64) uint64 {
-	h := mixHash(seed^(uint64(e.port)<<8|uint64(e.family)), binary.BigEndian.Uint64(e.addr[8:]))
+	h := mixHash(seed^(uint64(e.port)<<8|uint64(e.family)), e.low)
 	if e.family == family6 {
-		h = mixHash(h, binary.BigEndian.Uint64(e.addr[:]))
+		h = mixHash(h, e.high)
 	}
 	return h
 }
 
-func (e *endpoint) toAddrPort() netip.AddrPort { return netip.AddrPortFrom(e.address.toAddr(), e.port) }
+func (e *endpoint) toAddrPort() netip.AddrPort {
+	switch e.family {
+	case family4:
+		return netip.AddrPortFrom(ipv4AddrOf(uint32(e.low)), e.port)
+	case family6:
+		return netip.AddrPortFrom(netip.AddrFrom16(ipv6BytesOf(e.high, e.low)), e.port)
+	}
+	return netip.AddrPortFrom(netip.Addr{}, e.port)
+}
 
 // A service is the part of the key that all connections to one virtual service
 // share.
@@ -169,9 +181,9 @@ func attrsOf(r *Record, v Version) connAttrs {
 
 // A lookupKey is a Key in the form that the index compares.
 type lookupKey struct {
-	clientAddr [16]byte
-	// clientIPv4 holds the last 4 bytes of addr if the address is IPv4.
-	clientIPv4 uint32
+	clientHigh, clientLow uint64
+	// indexHash selects the key's bucket in the index.
+	indexHash uint64
 	// serviceID is the service's id in shard.services. It is 0 if the shard does not know the
 	// service, and so has no entry with this key.
 	serviceID  uint32
@@ -180,43 +192,47 @@ type lookupKey struct {
 	familyBit uint8
 }
 
-func (s *shard) lookupKeyOf(k *Key) lookupKey {
-	a := k.Client.Addr()
-	p := lookupKey{clientAddr: a.As16(), clientPort: k.Client.Port()}
-	switch familyOf(a) {
-	case family4:
-		p.familyBit, p.clientIPv4 = bitClientIPv4, binary.BigEndian.Uint32(p.clientAddr[12:])
-	case family6:
-		p.familyBit = bitClientIPv6
-	}
+var familyBits = [...]uint8{familyNone: 0, family4: bitClientIPv4, family6: bitClientIPv6}
+
+// setLookupKey makes p the lookupKey of k.
+func (s *shard) setLookupKey(p *lookupKey, k *Key) {
+	p.clientHigh, p.clientLow = wordsOf(k.Client.Addr())
+	p.clientPort, p.familyBit = k.Client.Port(), familyBits[familyOf(k.Client.Addr())]
 	sv := serviceOf(k)
-	p.serviceID = s.services.find(&sv)
+	p.setService(s.services.find(&sv), s.hashSeed)
+}
+
+func (s *shard) lookupKeyOf(k *Key) (p lookupKey) {
+	s.setLookupKey(&p, k)
 	return p
+}
+
+func (p *lookupKey) setService(id uint32, seed uint64) {
+	p.serviceID = id
+	client := uint64(uint32(p.clientLow))
+	if p.familyBit == bitClientIPv6 {
+		seed, client = mixHash(seed, p.clientHigh), p.clientLow
+	}
+	p.indexHash = indexHashOf(seed, client, id, p.clientPort)
 }
 
 func serviceOf(k *Key) service {
 	return service{endpointOf(k.Virtual), k.Protocol, k.Template}
 }
 
-// hash is seeded, so that an attacker cannot choose colliding keys.
-func (p *lookupKey) hash(seed uint64) uint64 {
-	h := seed
-	if p.familyBit&bitClientIPv6 != 0 {
-		h = mixHash(h, binary.BigEndian.Uint64(p.clientAddr[:8]))
-		h = mixHash(h, binary.BigEndian.Uint64(p.clientAddr[8:]))
-	} else {
-		h = mixHash(h, uint64(p.clientIPv4))
-	}
-	return mixHash(h, uint64(p.serviceID)<<24|uint64(p.clientPort)<<8|uint64(p.familyBit))
+// indexHashOf is seeded, so that an attacker cannot choose colliding keys.
+func indexHashOf(seed, client uint64, serviceID uint32, clientPort uint16) uint64 {
+	return mixHash(mixHash(seed, client), uint64(serviceID)<<24|uint64(clientPort)<<8)
 }
 
-// entryHash returns the hash of the lookupKey that finds e.
+// entryHash returns the indexHash of the lookupKey that finds e.
 func (s *shard) entryHash(e *entry) uint64 {
-	p := lookupKey{clientIPv4: e.client, serviceID: e.serviceID, clientPort: e.clientPort, familyBit: e.flagBits & (bitClientIPv4 | bitClientIPv6)}
-	if p.familyBit == bitClientIPv6 {
-		p.clientAddr = *s.ipv6Clients.arena.at(e.client)
+	seed, client := s.hashSeed, uint64(e.client)
+	if e.flagBits&bitClientIPv6 != 0 {
+		b := s.ipv6Clients.arena.at(e.client)
+		seed, client = mixHash(seed, binary.BigEndian.Uint64(b[:8])), binary.BigEndian.Uint64(b[8:])
 	}
-	return p.hash(s.hashSeed)
+	return indexHashOf(seed, client, e.serviceID, e.clientPort)
 }
 
 // findEntry returns the id of the entry with the key p, or 0 if there is none.
@@ -224,7 +240,7 @@ func (s *shard) findEntry(p *lookupKey) uint32 {
 	if p.serviceID == 0 {
 		return 0
 	}
-	id := *s.index.chainHeadOf(p.hash(s.hashSeed))
+	id := *s.index.chainHeadOf(p.indexHash)
 	for id != 0 {
 		e := s.entries.at(id)
 		if e.clientPort == p.clientPort && e.serviceID == p.serviceID && e.flagBits&(bitClientIPv4|bitClientIPv6) == p.familyBit && s.hasSameClient(e, p) {
@@ -237,9 +253,9 @@ func (s *shard) findEntry(p *lookupKey) uint32 {
 
 func (s *shard) hasSameClient(e *entry, p *lookupKey) bool {
 	if p.familyBit == bitClientIPv6 {
-		return *s.ipv6Clients.arena.at(e.client) == p.clientAddr
+		return *s.ipv6Clients.arena.at(e.client) == ipv6BytesOf(p.clientHigh, p.clientLow)
 	}
-	return e.client == p.clientIPv4
+	return e.client == uint32(p.clientLow)
 }
 
 // allocEntry allocates an entry for the new key k, whose lookup key is p, and adds it to the
@@ -256,14 +272,14 @@ func (s *shard) allocEntry(k *Key, p *lookupKey) (uint32, *entry) {
 		sv.refCount++
 	} else {
 		sv := serviceOf(k)
-		p.serviceID = s.services.acquire(&sv)
+		p.setService(s.services.acquire(&sv), s.hashSeed)
 	}
 	e := s.entries.at(id)
-	*e = entry{client: p.clientIPv4, serviceID: p.serviceID, clientPort: p.clientPort, flagBits: p.familyBit | bitInUse}
+	*e = entry{client: uint32(p.clientLow), serviceID: p.serviceID, clientPort: p.clientPort, flagBits: p.familyBit | bitInUse}
 	if p.familyBit == bitClientIPv6 {
-		e.client = s.ipv6Clients.add(p.clientAddr)
+		e.client = s.ipv6Clients.add(ipv6BytesOf(p.clientHigh, p.clientLow))
 	}
-	s.addToIndex(id, p.hash(s.hashSeed))
+	s.addToIndex(id, p.indexHash)
 	return id, e
 }
 
@@ -285,20 +301,23 @@ func (s *shard) freeEntry(id uint32) {
 	s.firstFreeID = id
 }
 
-func (s *shard) keyOf(e *entry) Key {
-	sv := s.services.at(e.serviceID)
-	a := address{family: familyNone}
+// readKey copies e's key to k.
+func (s *shard) readKey(e *entry, k *Key) {
+	var client netip.Addr
 	switch e.flagBits & (bitClientIPv4 | bitClientIPv6) {
 	case bitClientIPv4:
-		a.family = family4
-		binary.BigEndian.PutUint32(a.addr[12:], e.client)
+		client = ipv4AddrOf(e.client)
 	case bitClientIPv6:
-		a = address{*s.ipv6Clients.arena.at(e.client), family6}
+		client = netip.AddrFrom16(*s.ipv6Clients.arena.at(e.client))
 	}
-	return Key{
-		Client: netip.AddrPortFrom(a.toAddr(), e.clientPort), Virtual: sv.virtual.toAddrPort(),
-		Protocol: sv.protocol, Template: sv.isTemplate,
-	}
+	k.Client = netip.AddrPortFrom(client, e.clientPort)
+	sv := s.services.at(e.serviceID)
+	k.Virtual, k.Protocol, k.Template = sv.virtual.toAddrPort(), sv.protocol, sv.isTemplate
+}
+
+func (s *shard) keyOf(e *entry) (k Key) {
+	s.readKey(e, &k)
+	return k
 }
 
 // readRecord copies entry id to r, and reports whether it is alive.
@@ -312,7 +331,7 @@ func (s *shard) readRecord(id uint32, r *Record, now time.Duration) bool {
 		return false
 	}
 	m := s.attrs.at(e.attrsID)
-	r.Key = s.keyOf(e)
+	s.readKey(e, &r.Key)
 	r.Dest = s.dests.at(e.destID).toAddrPort()
 	r.State, r.Flags, r.FWMark, r.Timeout = m.state, m.flags, m.fwmark, m.timeout
 	r.Version = Version{e.versionClock, m.versionNode}
@@ -333,6 +352,8 @@ type extraFields struct {
 	peData []byte
 }
 
+func (r *Record) hasExtraFields() bool { return r.Seq != nil || r.PEName != "" || r.PEData != nil }
+
 // matches reports whether r has the same extra fields as x.
 func (x *extraFields) matches(r *Record) bool {
 	return x.peName == r.PEName && slices.Equal(x.peData, r.PEData) &&
@@ -342,7 +363,7 @@ func (x *extraFields) matches(r *Record) bool {
 // setExtraFields stores r's sequence numbers and persistence data for entry id, or removes the
 // old ones if r has none.
 func (s *shard) setExtraFields(id uint32, e *entry, r *Record) {
-	if r.Seq != nil || r.PEName != "" || r.PEData != nil {
+	if r.hasExtraFields() {
 		if s.extraFieldsByID == nil {
 			s.extraFieldsByID = map[uint32]extraFields{}
 		}

@@ -17,6 +17,9 @@ type internTable[T internable] struct {
 	firstFreeID uint32
 	// generation changes whenever a value is added or removed.
 	generation uint32
+	// lastFoundID is the last result of find, or 0 if that value is gone. Records that follow
+	// each other mostly share their values, and comparing is cheaper than hashing.
+	lastFoundID uint32
 }
 
 type internable interface {
@@ -44,10 +47,15 @@ func (in *internTable[T]) chainHeadOf(v *T) *uint32 {
 
 // find returns the id of v, or 0.
 func (in *internTable[T]) find(v *T) uint32 {
-	id := *in.chainHeadOf(v)
+	id := in.lastFoundID
+	if id != 0 && in.values[id].value == *v {
+		return id
+	}
+	id = *in.chainHeadOf(v)
 	for id != 0 && in.values[id].value != *v {
 		id = in.values[id].nextID
 	}
+	in.lastFoundID = id
 	return id
 }
 
@@ -100,6 +108,7 @@ func (in *internTable[T]) release(id uint32) {
 		return
 	}
 	in.generation++
+	in.lastFoundID = 0
 	link := in.chainHeadOf(&h.value)
 	for *link != id {
 		link = &in.values[*link].nextID

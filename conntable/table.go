@@ -66,6 +66,9 @@ type Result struct {
 	// Refresh reports that the outcome is Updated, and that the state and the real server are
 	// unchanged.
 	Refresh bool
+	// Withheld reports that ApplyAllExcept left the record to its caller. The outcome is then
+	// Stale.
+	Withheld bool
 }
 
 // Prev is an entry's state before Apply.
@@ -159,7 +162,10 @@ func (t *Table) Limit() int { return int(t.maxEntries) }
 // Evictions returns how many entries were evicted since New.
 func (t *Table) Evictions() uint64 { return t.evictions.Load() }
 
-func (t *Table) age() time.Duration { return t.ageAt(time.Now()) }
+// age reads only the monotonic clock, which costs half as much as time.Now.
+func (t *Table) age() time.Duration {
+	return time.Since(t.createdAt) + time.Duration(t.suspendedNanos.Load())
+}
 
 func (t *Table) ageAt(at time.Time) time.Duration {
 	return at.Sub(t.createdAt) + time.Duration(t.suspendedNanos.Load())
@@ -196,10 +202,11 @@ func (t *Table) CompareAndApply(seen Version, r *Record, q Queue) Result {
 		return Result{Outcome: Stale}
 	}
 	// Several updates may share a version, so compare the state too.
-	if has := s.prevState(id, r, now.tableAge); has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
+	var has Prev
+	if s.readPrev(id, r, now.tableAge, &has); has.Version != seen || has.State != r.State || !has.SameTo || has.Deleted != r.Deleted {
 		return Result{Outcome: Stale}
 	}
-	return s.applyRecord(t, at, hash, &p, r, q, 0, &now)
+	return s.applyOne(t, at, hash, &p, r, &merge{queues: q, now: now})
 }
 
 // ApplyLocal is Apply for local updates, and suppresses needless refreshes. A refresh is
@@ -221,7 +228,7 @@ func (t *Table) lockAndApply(r *Record, q Queue, minTimeout time.Duration) Resul
 	defer s.mu.Unlock()
 	now := t.readClocks()
 	p := s.lookupKeyOf(&r.Key)
-	return s.applyRecord(t, shardIndex, hash, &p, r, q, minTimeout, &now)
+	return s.applyOne(t, shardIndex, hash, &p, r, &merge{queues: q, minTimeout: minTimeout, now: now})
 }
 
 // A clockReading is one moment in the three time scales that the table uses.
@@ -238,14 +245,36 @@ func (t *Table) readClocks() clockReading {
 	return clockReading{at, t.ageAt(at), t.clock.readingAt(at)}
 }
 
-// applyRecord merges one record, for Apply, ApplyLocal and their batches. The caller holds s's
-// lock.
-func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, q Queue, minTimeout time.Duration, now *clockReading) Result {
+// A merge holds what is the same for all records of one call.
+type merge struct {
+	queues Queue
+	// minTimeout is the argument of ApplyLocal, or 0.
+	minTimeout time.Duration
+	// exceptNode is the argument of ApplyAllExcept, or 0.
+	exceptNode NodeID
+	now        clockReading
+}
+
+func (s *shard) applyOne(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, m *merge) (res Result) {
+	s.applyRecord(t, shardIndex, hash, p, r, m, &res)
+	return res
+}
+
+// applyRecord merges one record, for Apply, ApplyLocal and their batches. It fills in res,
+// which must be zero. The caller holds s's lock.
+func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKey, r *Record, m *merge, res *Result) {
+	q, now := m.queues, &m.now
 	id := s.findEntry(p)
 	if id != 0 {
 		e := s.entries.at(id)
-		if e.isEndMarkerFor(r, now) {
-			return Result{Outcome: Ended, Prev: s.prevState(id, r, now.tableAge)}
+		if m.exceptNode != 0 && !e.isDeleted() && s.attrs.at(e.attrsID).versionNode == m.exceptNode {
+			res.Outcome, res.Withheld = Stale, true
+			return
+		}
+		if e.flagBits&bitEndMarker != 0 && e.isEndMarkerFor(r, now) {
+			res.Outcome = Ended
+			s.readPrev(id, r, now.tableAge, &res.Prev)
+			return
 		}
 		// The version of an entry that was read from the kernel's table (below LiveClock) is
 		// older than that of any reported update. An expired entry that Expire has not dropped
@@ -256,51 +285,52 @@ func (s *shard) applyRecord(t *Table, shardIndex int32, hash uint64, p *lookupKe
 			id = 0
 		}
 	}
-	res := Result{Ref: Ref{shardIndex, int32(id)}}
+	res.Ref = Ref{shardIndex, int32(id)}
 	if id != 0 {
-		if minTimeout > 0 && s.suppressRefresh(id, r, minTimeout, now) {
+		if m.minTimeout > 0 && s.suppressRefresh(id, r, m.minTimeout, now) {
 			res.Outcome = Extended
-			return res
+			return
 		}
-		res.Prev = s.prevState(id, r, now.tableAge)
+		s.readPrev(id, r, now.tableAge, &res.Prev)
 		switch c := r.Version.Compare(res.Prev.Version); {
 		case c == 0 && q&ToPeers != 0 && s.isUnannounced(s.entries.at(id)):
 			// Local updates share one version until they are announced (Clock.Shared). So this
 			// is no duplicate, but a further update.
 		case c == 0:
 			res.Outcome = Same
-			return res
+			return
 		case c < 0:
 			res.Outcome = Stale
-			return res
+			return
 		}
 	}
 	switch {
 	case r.Version.Clock > MaxClock:
 		res.Outcome = InvalidVersion
-		return res
+		return
 	case r.Remaining <= 0 || t.isLate(r, now):
 		res.Outcome = Late
-		return res
+		return
 	}
-	t.clock.observe(r.Version.Clock, now.wallTime)
+	if r.Version.Clock > t.clock.highestReading.Load() {
+		t.clock.observe(r.Version.Clock, now.wallTime)
+	}
 	// Round as entry.deadline does, so that the timer wheel and the entry agree on the time of
 	// expiry.
-	deadline := (now.tableAge + min(r.Remaining, maxRemainingTime)).Truncate(deadlineUnit)
+	deadline := (now.tableAge + min(r.Remaining, maxRemainingTime)) / deadlineUnit * deadlineUnit
 	if id != 0 {
-		s.updateEntry(t, id, hash, r, q, deadline, now.tableAge)
+		s.updateEntry(t, id, hash, r, q, deadline, &res.Prev, now.tableAge)
 		res.Outcome = Updated
 		res.Refresh = res.Prev.SameTo && res.Prev.State == r.State && !res.Prev.Deleted && !r.Deleted
 	} else {
 		if !t.reserveEntry(s, deadline, now.tableAge) {
 			res.Outcome = Full
-			return res
+			return
 		}
 		id = s.insertRecord(t, p, hash, r, deadline)
 		res.Outcome, res.Ref.entryID = Added, int32(id)
 	}
 	res.Queued = s.entries.at(id).enqueue(q)
-	return res
 }
 
 // suppressRefresh extends entry id to r's deadline if r need not be announced (see
@@ -370,7 +400,7 @@ func (t *Table) makeTombstone(k *Key, seen *Version, v Version, q Queue) Result 
 		r.Timeout += time.Duration(now.versionClock-min(v.Clock, now.versionClock)) * time.Microsecond
 	}
 	r.Timeout = r.Timeout.Truncate(time.Second)
-	return s.applyRecord(t, at, hash, &p, &r, q, 0, &now)
+	return s.applyOne(t, at, hash, &p, &r, &merge{queues: q, now: now})
 }
 
 // Extend moves the deadline of k to remaining from now, if that is later. Like a suppressed
@@ -412,16 +442,16 @@ func (t *Table) isLate(r *Record, now *clockReading) bool {
 		now.versionClock > r.Version.Clock+uint64(max(0, r.Timeout+t.lateRecordSlack)/time.Microsecond)
 }
 
-// prevState returns the state of entry id before r is merged into it.
-func (s *shard) prevState(id uint32, r *Record, now time.Duration) Prev {
+// readPrev copies to prev the state of entry id, before r is merged into it.
+func (s *shard) readPrev(id uint32, r *Record, now time.Duration, prev *Prev) {
 	e := s.entries.at(id)
 	m := s.attrs.at(e.attrsID)
-	dest := endpointOf(r.Dest)
-	return Prev{Version{e.versionClock, m.versionNode}, e.expiresAt(now) - now, m.state, e.isDeleted(), *s.dests.at(e.destID) == dest}
+	prev.Version, prev.Remaining = Version{e.versionClock, m.versionNode}, e.expiresAt(now)-now
+	prev.State, prev.Deleted, prev.SameTo = m.state, e.isDeleted(), *s.dests.at(e.destID) == endpointOf(r.Dest)
 }
 
-// updateEntry overwrites entry id with the newer record r.
-func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue, deadline, now time.Duration) {
+// updateEntry overwrites entry id, whose state is prev, with the newer record r.
+func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue, deadline time.Duration, prev *Prev, now time.Duration) {
 	e := s.entries.at(id)
 	m := s.attrs.at(e.attrsID)
 	old := digestTermOf(hash, Version{e.versionClock, m.versionNode}, m.timeout)
@@ -429,9 +459,12 @@ func (s *shard) updateEntry(t *Table, id uint32, hash uint64, r *Record, q Queue
 	if q&ToPeers != 0 && s.shouldKeepUnannouncedVersion(e, r.Version) {
 		v.Clock = e.versionClock
 	}
-	dest, attrs := endpointOf(r.Dest), attrsOf(r, v)
+	if !prev.SameTo {
+		dest := endpointOf(r.Dest)
+		s.dests.replace(&e.destID, &dest)
+	}
+	attrs := attrsOf(r, v)
 	attrs.endMarkerLifetime = s.endMarkerLifetime(e, r, deadline, now)
-	s.dests.replace(&e.destID, &dest)
 	s.attrs.replace(&e.attrsID, &attrs)
 	e.versionClock, e.deadline = v.Clock, toDeadlineUnits(deadline)
 	s.storeExtrasAndFlags(t, id, e, r)
@@ -472,7 +505,9 @@ func (s *shard) insertRecord(t *Table, p *lookupKey, hash uint64, r *Record, dea
 // storeExtrasAndFlags stores r's sequence numbers, persistence data, cookie and deleted flag
 // in e, and keeps the count of tombstones.
 func (s *shard) storeExtrasAndFlags(t *Table, id uint32, e *entry, r *Record) {
-	s.setExtraFields(id, e, r)
+	if r.hasExtraFields() || e.flagBits&bitHasExtraFields != 0 {
+		s.setExtraFields(id, e, r)
+	}
 	e.cookie = r.Cookie
 	if r.Deleted == e.isDeleted() {
 		return
@@ -532,10 +567,10 @@ func (t *Table) shardFor(hash uint64) (*shard, int32) {
 	return &t.shards[at], at
 }
 
-func shardOf(hash uint64) int32 { return int32(hash>>(64-sliceIndexBits)) % shardCount }
+func shardOf(hash uint64) int32 { return int32(hash >> (64 - sliceIndexBits) % shardCount) }
 
 // sliceInShard returns the index of a key's slice within its shard.
-func sliceInShard(hash uint64) int { return int(hash>>(64-sliceIndexBits)) / shardCount }
+func sliceInShard(hash uint64) int { return int(hash >> (64 - sliceIndexBits) / shardCount) }
 
 // OwnedCounts counts the connections whose newest record is from one node. Its classes are
 // those of IPVS's counters for a real server.

@@ -151,6 +151,47 @@ func (s *shard) walkEntries(c *Cursor, in *Slices, recs []Record, n int, now tim
 	return n, c.lastEntryID >= s.entries.highestID
 }
 
+// Slots returns the number of places for entries, used or free, that a walk visits. It is about
+// the greatest size that the table has had.
+func (t *Table) Slots() int {
+	n := 0
+	for i := range t.shards {
+		s := &t.shards[i]
+		s.mu.Lock()
+		n += int(s.entries.highestID)
+		s.mu.Unlock()
+	}
+	return n
+}
+
+// WalkNode is like Walk from the zero Cursor, but returns only the connections whose newest
+// record is from node. Other entries cost a small part of what Walk takes to copy them. It
+// visits at most maxSlots places (see Slots), and returns how many that were: 0 at the end. The
+// records must not be given to peers as they are, because the table does not note the walk.
+func (t *Table) WalkNode(c *Cursor, node NodeID, maxSlots int, recs []Record) (n, slots int) {
+	now := t.age()
+	for n < len(recs) && slots < maxSlots && !c.isDone() {
+		s := &t.shards[c.shard]
+		s.mu.Lock()
+		first := c.lastEntryID
+		last := min(s.entries.highestID, first+uint32(min(maxSlots-slots, maxWalkSlotsPerLock)))
+		id := first
+		for id < last && n < len(recs) {
+			id++
+			e := s.entries.at(id)
+			if e.flagBits&(bitInUse|bitDeleted) == bitInUse && s.attrs.at(e.attrsID).versionNode == node && s.readRecord(id, &recs[n], now) {
+				n++
+			}
+		}
+		c.lastEntryID, slots = id, slots+int(id-first)
+		if id >= s.entries.highestID {
+			c.advanceToNextShard()
+		}
+		s.mu.Unlock()
+	}
+	return n, slots
+}
+
 // isInSlices reports whether e is in one of the slices. A nil set stands for all.
 func (s *shard) isInSlices(slices *Slices, e *entry) bool {
 	if slices == nil {
