@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 	"time"
 
 	"saru/conntable"
@@ -85,18 +86,33 @@ func appendRecord(dst []byte, c *conntable.Connection, length int) []byte {
 	if c.Template {
 		flags |= conntable.FlagTemplate
 	}
-	dst = append(dst, kind, c.Protocol)
-	dst = binary.BigEndian.AppendUint16(dst, uint16(length))
-	dst = binary.BigEndian.AppendUint32(dst, flags)
-	dst = binary.BigEndian.AppendUint16(dst, c.State)
-	dst = binary.BigEndian.AppendUint16(dst, c.Client.Port())
-	dst = binary.BigEndian.AppendUint16(dst, c.Virtual.Port())
-	dst = binary.BigEndian.AppendUint16(dst, c.Dest.Port())
-	dst = binary.BigEndian.AppendUint32(dst, c.FWMark)
-	dst = binary.BigEndian.AppendUint32(dst, ceilSeconds(c.Timeout))
-	dst = appendAddr(dst, c.Client.Addr())
-	dst = appendAddr(dst, c.Virtual.Addr())
-	dst = appendAddr(dst, c.Dest.Addr())
+	// The fixed part is written in place. The compiler knows an array's length, and so checks no
+	// bounds.
+	at := len(dst)
+	if cap(dst)-at < RecordSize4 {
+		dst = slices.Grow(dst, RecordSize4)
+	}
+	b := (*[RecordSize4]byte)(dst[at : at+RecordSize4])
+	b[0], b[1] = kind, c.Protocol
+	binary.BigEndian.PutUint16(b[2:], uint16(length))
+	binary.BigEndian.PutUint32(b[4:], flags)
+	binary.BigEndian.PutUint16(b[8:], c.State)
+	binary.BigEndian.PutUint16(b[10:], c.Client.Port())
+	binary.BigEndian.PutUint16(b[12:], c.Virtual.Port())
+	binary.BigEndian.PutUint16(b[14:], c.Dest.Port())
+	binary.BigEndian.PutUint32(b[16:], c.FWMark)
+	binary.BigEndian.PutUint32(b[20:], ceilSeconds(c.Timeout))
+	const addrsAt = 24
+	if kind == typeIPv6 {
+		dst = appendAddr(dst[:at+addrsAt], c.Client.Addr())
+		dst = appendAddr(dst, c.Virtual.Addr())
+		dst = appendAddr(dst, c.Dest.Addr())
+	} else {
+		*(*[4]byte)(b[addrsAt:]) = c.Client.Addr().As4()
+		*(*[4]byte)(b[addrsAt+4:]) = c.Virtual.Addr().As4()
+		*(*[4]byte)(b[addrsAt+8:]) = c.Dest.Addr().As4()
+		dst = dst[:at+RecordSize4]
+	}
 	if c.Seq != nil {
 		dst = append(dst, optSeqData, seqDataSize)
 		dst = appendSeq(dst, c.Seq.In)
