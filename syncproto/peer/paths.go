@@ -99,8 +99,10 @@ func (s *Session) pathReportsLocked(now time.Time) (out []pathReport) {
 }
 
 // notePathReportLocked stores what p's heartbeat reports about our datagrams: the largest that
-// arrived, and whether our multicast is missing. It then chooses the datagram size again.
-func (s *Session) notePathReportLocked(p *peerState, hb *heartbeat, now time.Time) {
+// arrived, and whether our multicast is missing. If that is news, or p was not up, it chooses the
+// datagram size again. That visits all peers, and runDueTasks does it regularly anyway.
+func (s *Session) notePathReportLocked(p *peerState, hb *heartbeat, wasUp bool, now time.Time) {
+	hadReport, oldReport := p.path.hasReport, p.path.pathReport
 	was := p.path.needsUnicast && p.path.hasReport
 	p.path.hasReport = false
 	for _, w := range hb.pathReports {
@@ -115,7 +117,9 @@ func (s *Session) notePathReportLocked(p *peerState, hb *heartbeat, now time.Tim
 			s.log.Info("multicast reaches a peer again", "peer", p.name)
 		}
 	}
-	s.chooseDatagramSizeLocked(now)
+	if !wasUp || !hadReport || !p.path.hasReport || p.path.pathReport != oldReport {
+		s.chooseDatagramSizeLocked(now)
+	}
 }
 
 // chooseDatagramSizeLocked selects the largest datagram size that reaches all live peers.
@@ -207,12 +211,15 @@ func (s *Session) padForSizeProbe(message []byte, now time.Time) []byte {
 // it.
 func (s *Session) broadcast(datagrams [][]byte, heartbeat bool) {
 	s.handleSendError(datagrams, s.cfg.Transport.Broadcast(datagrams))
+	if !s.cfg.Transport.Group() {
+		return
+	}
 	s.mu.Lock()
 	var room [maxPeers]netip.AddrPort
 	to := room[:0]
 	now := time.Now()
 	for _, p := range s.peers {
-		if s.cfg.Transport.Group() && (p.isUp(now) && p.path.hasReport && p.path.needsUnicast || heartbeat && !p.isUp(now)) {
+		if p.isUp(now) && p.path.hasReport && p.path.needsUnicast || heartbeat && !p.isUp(now) {
 			to = append(to, p.addr)
 		}
 	}

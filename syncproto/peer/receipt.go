@@ -3,6 +3,7 @@ package peer
 import (
 	"encoding/binary"
 	"net/netip"
+	"time"
 
 	"saru/conntable"
 	"saru/internal/seal"
@@ -43,7 +44,11 @@ func parseReceipt(c *reader) (boot seal.BootID, sequence uint64, err error) {
 // sequence number to wait for, or 0 if nothing was sent yet.
 func (s *Session) RequestReceipts() uint64 {
 	s.ringMu.Lock()
-	highest := s.resendRing.highestSeq
+	highest, now := s.resendRing.highestSeq, time.Now()
+	// Packets wait for the receipts, so a loss must be noticed soon.
+	if soon := now.Add(earlyHeartbeatDelay); s.earlyHeartbeatAt.After(soon) {
+		s.setEarlyHeartbeatLocked(soon, now)
+	}
 	s.ringMu.Unlock()
 	if highest == 0 {
 		return 0

@@ -99,7 +99,10 @@ func (d *deliveryBuffer) add(r *conntable.Record) {
 	if d.recs == nil {
 		d.recs = make([]conntable.Record, 0, maxDeliveryBatch)
 	}
-	if d.recs = append(d.recs, *r); len(d.recs) == maxDeliveryBatch {
+	// append would copy the record twice.
+	n := len(d.recs)
+	d.recs = d.recs[:n+1]
+	if d.recs[n] = *r; n+1 == maxDeliveryBatch {
 		d.flush()
 	}
 }
@@ -122,7 +125,6 @@ func (s *Session) noteSequence(node conntable.NodeID, boot seal.BootID, head *re
 		// datagram: if it is a duplicate, the records' versions make it harmless.
 		return true
 	}
-	now := time.Now()
 	before := p.gaps.nextSeq
 	wanted, lost := p.gaps.noteReceived(head.sequence)
 	if !wanted {
@@ -134,7 +136,7 @@ func (s *Session) noteSequence(node conntable.NodeID, boot seal.BootID, head *re
 		p.clearGapTimersIfComplete()
 	}
 	if lost > 0 {
-		p.noteGap(lost, now)
+		p.noteGap(lost, time.Now())
 		s.wake()
 	}
 	return true
@@ -176,7 +178,7 @@ func (s *Session) onHeartbeat(node conntable.NodeID, boot seal.BootID, from neti
 	}
 	p.version, p.streamsServed, p.recordsPerSecond = hb.version, hb.streamsServed, hb.recordsPerSecond
 	s.skipPullIfOfferedLocked(p, hb)
-	s.notePathReportLocked(p, hb, now)
+	s.notePathReportLocked(p, hb, wasUp, now)
 	p.noteGap(p.gaps.noteSentUpTo(hb.highestSeq), now)
 	if len(p.gaps.missing) > 0 && p.gaps.missing[0].from < p.lowestResendableSeq && !p.pull.isRunning() {
 		p.pull.transition(eventPullNeeded)

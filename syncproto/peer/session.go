@@ -24,6 +24,9 @@ const (
 	// that peers notice if that was lost. It is also the least time between heartbeats that
 	// were requested.
 	earlyHeartbeatDelay = 20 * time.Millisecond
+	// maxSteadyPause is the longest pause between two batches of records after which a third is
+	// expected as soon (see scheduleEarlyHeartbeat).
+	maxSteadyPause = 100 * time.Millisecond
 
 	// firstNACKDelay is how long a datagram must be missing before it is requested again. It
 	// may only have been overtaken by a later one.
@@ -198,6 +201,10 @@ type Session struct {
 	ringMu            sync.Mutex
 	resendRing        resendRing
 	lastRecordsSentAt time.Time
+	// earlyHeartbeatAt is when a heartbeat must follow the last records. earlyHeartbeat fires
+	// then.
+	earlyHeartbeatAt time.Time
+	earlyHeartbeat   *time.Timer
 	// refusedSizeLimit is an upper bound for datagramSize, set when a larger datagram failed
 	// with EMSGSIZE at sizeRefusedAt.
 	refusedSizeLimit int
@@ -252,6 +259,7 @@ type Session struct {
 	servicesInputHash uint64
 
 	// Only sendHeartbeatIfDue uses this group of fields.
+	seqAtLastHeartbeat      uint64
 	rateSampledAt           time.Time
 	recordsSentAtRateSample uint64
 	lastRecordsPerSecond    uint32
@@ -288,6 +296,8 @@ func NewSession(cfg Config) *Session {
 		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plaintext: make([]byte, 0, 64<<10),
 		outbox: make([][]byte, sendBatchSize),
 	}
+	s.earlyHeartbeat = time.NewTimer(heartbeatInterval)
+	s.earlyHeartbeat.Stop()
 	// The IDs begin at a random number, so that a replay cannot answer our questions.
 	s.questionIDBase = rand.Uint64() >> 1
 	s.lastQuestionID = s.questionIDBase + 1
@@ -370,20 +380,23 @@ func (s *Session) Send(recs []conntable.Record) {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
 	clock := s.batchEncoder.load(recs, s.ownID, &s.drops)
-	for s.sealNextDatagram(clock) {
+	now, sealed := time.Now(), false
+	for s.sealNextDatagram(clock, now) {
+		sealed = true
 	}
 	s.flushOutbox()
-	s.wake()
+	if sealed {
+		s.scheduleEarlyHeartbeat(time.Now())
+	}
 }
 
 // sealNextDatagram encodes and seals the batch's next datagram. It reports false if no
 // records were left.
-func (s *Session) sealNextDatagram(clock uint64) bool {
+func (s *Session) sealNextDatagram(clock uint64, now time.Time) bool {
 	if s.outboxLen == len(s.outbox) {
 		// flushOutbox takes mu, which must be locked before ringMu.
 		s.flushOutbox()
 	}
-	now := time.Now()
 	s.ringMu.Lock()
 	defer s.ringMu.Unlock()
 	head := recordsHeader{sequence: s.resendRing.highestSeq + 1, clock: clock}
@@ -392,7 +405,6 @@ func (s *Session) sealNextDatagram(clock uint64) bool {
 		return false
 	}
 	s.resendRing.store(message, now)
-	s.lastRecordsSentAt = now
 	s.recordsSent += uint64(n)
 	s.outbox[s.outboxLen], _ = s.sealer.Seal(s.outbox[s.outboxLen][:0], message)
 	s.outboxLen++

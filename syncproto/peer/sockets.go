@@ -29,8 +29,8 @@ type sockets struct {
 	netif.Location
 	// unicast sends all datagrams, and receives those sent to this node alone.
 	unicast *net.UDPConn
-	// batchWriter sends on unicast.
-	batchWriter sock.BatchConn
+	// sender sends on unicast.
+	sender *sock.BatchSender
 	// multicast receives from the group. It is nil with a list of peers.
 	multicast *net.UDPConn
 	ln        *net.TCPListener
@@ -54,15 +54,14 @@ func (s *sockets) open(cfg *UDPConfig) error {
 	if s.unicast, err = s.listen(at); err != nil {
 		return err
 	}
-	s.batchWriter = sock.NewBatchConn(s.unicast, s.Addr.Is6())
-	if len(cfg.Peers) > 0 {
-		return nil
+	if s.sender, err = sock.NewBatchSender(s.unicast, sendCallSize); err != nil || len(cfg.Peers) > 0 {
+		return err
 	}
 	if s.multicast, err = s.listen(cfg.Group); err != nil {
 		return err
 	}
 	err = sock.NewBatchConn(s.multicast, s.Addr.Is6()).JoinGroup(s.Interface(), net.UDPAddrFromAddrPort(cfg.Group))
-	if err = errors.Join(err, sock.RestrictMulticastToLink(s.batchWriter, s.Interface())); err != nil {
+	if err = errors.Join(err, sock.RestrictMulticastToLink(sock.NewBatchConn(s.unicast, s.Addr.Is6()), s.Interface())); err != nil {
 		return fmt.Errorf("sync.interface = %q: cannot do multicast to %v: %w; use an interface that can, or list the other directors in sync.peers", s.Name, cfg.Group, err)
 	}
 	return nil
@@ -112,7 +111,7 @@ func (s *sockets) receive(ctx context.Context, deliver Deliverer) error {
 		}
 		g.Go(func() error {
 			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(expiredDeadline) })()
-			return receiveLoop(c, sock.NewBatchConn(c, s.Addr.Is6()), &deliverMu, c == s.multicast, deliver)
+			return receiveLoop(c, &deliverMu, c == s.multicast, deliver)
 		})
 	}
 	return g.Wait()

@@ -16,6 +16,7 @@ func (s *Session) runTimers(ctx context.Context) error {
 			return nil
 		case <-s.wakeup:
 		case <-timer.C:
+		case <-s.earlyHeartbeat.C:
 		}
 		next := s.runDueTasks(ctx, time.Now())
 		timer.Reset(time.Until(next))
@@ -46,16 +47,41 @@ func earlier(a, b time.Time) time.Time {
 	return b
 }
 
+// scheduleEarlyHeartbeat makes a heartbeat follow the records that were just sent, so that peers
+// notice if the last datagram was lost. The next batch shows that too. So while batches follow
+// each other steadily, the heartbeat waits until the next one is overdue. Otherwise a busy node
+// would wake each peer twice for each batch.
+func (s *Session) scheduleEarlyHeartbeat(now time.Time) {
+	s.ringMu.Lock()
+	defer s.ringMu.Unlock()
+	at := now.Add(earlyHeartbeatDelay)
+	if pause := now.Sub(s.lastRecordsSentAt); pause <= maxSteadyPause {
+		at = at.Add(pause)
+	}
+	// A batch that is sent in several parts must not shorten the wait.
+	if at.After(s.earlyHeartbeatAt) {
+		s.setEarlyHeartbeatLocked(at, now)
+	}
+	s.lastRecordsSentAt = now
+}
+
+// setEarlyHeartbeatLocked needs ringMu.
+func (s *Session) setEarlyHeartbeatLocked(at, now time.Time) {
+	s.earlyHeartbeatAt = at
+	s.earlyHeartbeat.Reset(at.Sub(now))
+}
+
 // sendHeartbeatIfDue sends a heartbeat if one is due, and returns when the next one is.
 func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 	s.ringMu.Lock()
-	recordsAt := s.lastRecordsSentAt
+	// Until earlyHeartbeatAt nothing is due for records: earlyHeartbeat wakes runTimers then.
+	followsRecords := s.resendRing.highestSeq > s.seqAtLastHeartbeat && !s.earlyHeartbeatAt.After(now)
 	s.ringMu.Unlock()
 
 	s.mu.Lock()
 	due := s.lastHeartbeatAt.Add(heartbeatInterval)
-	if recordsAt.After(s.lastHeartbeatAt) {
-		due = earlier(due, recordsAt.Add(earlyHeartbeatDelay))
+	if followsRecords {
+		due = now
 	}
 	if s.heartbeatRequested || s.wantPeerHeartbeats {
 		due = earlier(due, s.lastHeartbeatAt.Add(earlyHeartbeatDelay))
@@ -74,6 +100,7 @@ func (s *Session) sendHeartbeatIfDue(now time.Time) time.Time {
 	s.ringMu.Lock()
 	highest, lowest, sent := s.resendRing.highestSeq, s.resendRing.lowestSeq(), s.recordsSent
 	s.ringMu.Unlock()
+	s.seqAtLastHeartbeat = highest
 	hb := heartbeat{
 		incarnation: s.incarnation, highestSeq: highest, lowestResendableSeq: lowest, clock: s.cfg.Clock.Now(),
 		digestHorizon: horizon, digest: digest, connections: uint32(s.cfg.Len()),

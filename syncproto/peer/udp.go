@@ -9,9 +9,6 @@ import (
 	"net/netip"
 	"sync"
 
-	"golang.org/x/net/ipv4"
-	"golang.org/x/sys/unix"
-
 	"saru/internal/netif"
 	"saru/internal/sock"
 )
@@ -27,6 +24,8 @@ const (
 	// receiveBatchSize is the number of datagrams that one system call reads. At 130,000 a second,
 	// single reads lost 2.4 % and batches of 16 lost none.
 	receiveBatchSize = 32
+	// sendCallSize is the number of datagrams that one system call sends, to whichever peers.
+	sendCallSize = 64
 	// receiveBufferSize is the size requested from the kernel, in bytes. The kernel doubles it.
 	receiveBufferSize = 16 << 20
 )
@@ -45,10 +44,10 @@ type UDP struct {
 	ln      *streamListener
 
 	mu sync.Mutex
-	// destinations are where Broadcast sends. They are guarded by mu.
-	destinations []*net.UDPAddr
-	// sendMsgs is reused for each batch that is sent. It is guarded by mu.
-	sendMsgs []ipv4.Message
+	// destinations are where Broadcast sends. They are guarded by mu, as is the sockets' sender.
+	destinations []netip.AddrPort
+	// recipients is reused for the addresses of one call. It is guarded by mu.
+	recipients []netip.AddrPort
 }
 
 var errNetworkDown = errors.New("the network to the peers is down")
@@ -109,7 +108,7 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 	if err != nil {
 		return nil, err
 	}
-	u := &UDP{cfg: cfg, binding: bound, ln: newListener(bound), sendMsgs: make([]ipv4.Message, receiveBatchSize)}
+	u := &UDP{cfg: cfg, binding: bound, ln: newListener(bound)}
 	u.setDestinations(cfg.destinations())
 	return u, nil
 }
@@ -136,7 +135,7 @@ func (u *UDP) setDestinations(all []netip.AddrPort) {
 	defer u.mu.Unlock()
 	u.destinations = nil
 	for _, to := range all {
-		u.destinations = append(u.destinations, net.UDPAddrFromAddrPort(withoutZone(to)))
+		u.destinations = append(u.destinations, netip.AddrPortFrom(to.Addr().Unmap().WithZone(""), to.Port()))
 	}
 }
 
@@ -188,72 +187,50 @@ func (u *UDP) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 func (u *UDP) Broadcast(datagrams [][]byte) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	var errs []error
-	s, isBound := u.binding.Sockets()
+	s, ok := u.binding.Sockets()
+	if !ok {
+		return errNetworkDown
+	}
+	self := netip.AddrPortFrom(s.Addr.WithZone(""), u.Port())
+	u.recipients = u.recipients[:0]
 	for _, to := range u.destinations {
 		// The list of peers may be the same on all nodes, and so include this one.
-		if at := to.AddrPort(); !isBound || at.Addr().Unmap() != s.Addr.WithZone("") || at.Port() != u.Port() {
-			errs = append(errs, u.sendLocked(datagrams, to))
+		if to != self {
+			u.recipients = append(u.recipients, to)
 		}
 	}
-	return errors.Join(errs...)
+	return s.send(datagrams, u.recipients)
 }
 
 // SendTo sends to one peer.
 func (u *UDP) SendTo(datagrams [][]byte, to netip.AddrPort) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.sendLocked(datagrams, net.UDPAddrFromAddrPort(withoutZone(to)))
-}
-
-func (u *UDP) sendLocked(datagrams [][]byte, to *net.UDPAddr) (tooLarge error) {
 	s, ok := u.binding.Sockets()
 	if !ok {
 		return errNetworkDown
 	}
-	for len(datagrams) > 0 {
-		n := min(len(datagrams), len(u.sendMsgs))
-		for i, d := range datagrams[:n] {
-			if u.sendMsgs[i].Buffers == nil {
-				u.sendMsgs[i].Buffers = make([][]byte, 1)
-			}
-			u.sendMsgs[i].Buffers[0], u.sendMsgs[i].Addr = d, to
-		}
-		sent, err := s.batchWriter.WriteBatch(u.sendMsgs[:n], 0)
-		switch {
-		// The first datagram is too large, but the others may not be.
-		case errors.Is(err, unix.EMSGSIZE):
-			tooLarge = fmt.Errorf("send %d bytes to %v: %w", len(datagrams[0]), to, err)
-			sent = 1
-		case err != nil:
-			return fmt.Errorf("send to %v: %w", to, err)
-		}
-		datagrams = datagrams[sent:]
-	}
-	return tooLarge
+	return s.send(datagrams, []netip.AddrPort{to})
+}
+
+// send sends all datagrams to each address. The caller holds UDP.mu.
+func (s *sockets) send(datagrams [][]byte, to []netip.AddrPort) error {
+	var errs []error
+	s.sender.Send(datagrams, to, func(datagram []byte, to netip.AddrPort, err error) {
+		errs = append(errs, fmt.Errorf("send %d bytes to %v: %w", len(datagram), to, err))
+	})
+	return errors.Join(errs...)
 }
 
 // A Deliverer receives a datagram, its source, and whether it came by multicast.
 type Deliverer = func(datagram []byte, from netip.AddrPort, group bool)
 
 // receiveLoop delivers c's datagrams, one at a time, until a read fails.
-func receiveLoop(c *net.UDPConn, pc sock.BatchConn, deliverMu *sync.Mutex, group bool, deliver Deliverer) error {
-	ms := make([]ipv4.Message, receiveBatchSize)
-	for i := range ms {
-		ms[i].Buffers = [][]byte{make([]byte, MaxDatagram)}
-	}
-	for {
-		n, err := pc.ReadBatch(ms, 0)
-		if err != nil {
-			return fmt.Errorf("receive from peers on %v: %w", c.LocalAddr(), err)
-		}
+func receiveLoop(c *net.UDPConn, deliverMu *sync.Mutex, group bool, deliver Deliverer) error {
+	err := sock.ReceiveBatches(c, receiveBatchSize, MaxDatagram, func(datagram []byte, from netip.AddrPort) {
 		deliverMu.Lock()
-		for i := range ms[:n] {
-			if from, ok := ms[i].Addr.(*net.UDPAddr); ok {
-				ap := from.AddrPort()
-				deliver(ms[i].Buffers[0][:ms[i].N], netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port()), group)
-			}
-		}
-		deliverMu.Unlock()
-	}
+		defer deliverMu.Unlock()
+		deliver(datagram, from, group)
+	})
+	return fmt.Errorf("receive from peers on %v: %w", c.LocalAddr(), err)
 }
