@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/conntable"
+	"saru/internal/rawsys"
 	"saru/internal/task"
 	"saru/syncproto/kernelsync"
 )
@@ -190,7 +191,12 @@ func (in *injector) waitUntilProcessed(ctx context.Context) error {
 
 // sendBuffer sends the encoded message in in.buf to the backup thread.
 func (in *injector) sendBuffer() error {
-	if _, err := unix.Write(in.fd, in.buf); err != nil {
+	// The call nearly never has to wait, so try first without waking the runtime's monitor.
+	err := rawsys.Send(in.fd, in.buf)
+	if err == unix.EAGAIN {
+		_, err = unix.Write(in.fd, in.buf)
+	}
+	if err != nil {
 		return fmt.Errorf("inject: %w", err)
 	}
 	in.datagramsInFlight++
@@ -328,7 +334,7 @@ func newArrivalSocket(local netip.AddrPort, injector int) (arrivalSocket, error)
 func (w arrivalSocket) takeCount() (n int) {
 	var first [1]byte
 	for {
-		if _, err := unix.Read(int(w), first[:]); err != nil {
+		if _, err := rawsys.Read(int(w), first[:]); err != nil {
 			return n
 		}
 		n++

@@ -212,7 +212,7 @@ func (a *audit) compareEntry(k *source.Entry) {
 		return
 	}
 	a.renewTemplate(k, &r)
-	if !a.isTooOldToBeInFlight(&r, a.chunkStartVersion.Clock) || k.Remaining <= nearExpiry {
+	if agreesWithRecord(k, &r) || !a.isTooOldToBeInFlight(&r, a.chunkStartVersion.Clock) || k.Remaining <= nearExpiry {
 		return
 	}
 	if a.sourceReportsExpiries && a.engine.window.isOpen() && !a.engine.isFromLocalKernel(&r) && a.wasUsedAfter(k, &r) {
@@ -236,6 +236,12 @@ func (a *audit) compareEntry(k *source.Entry) {
 	case a.injectorWasIdle || r.Version.Node == a.engine.selfID:
 		a.announceKernelChanges(k, &r)
 	}
+}
+
+// agreesWithRecord reports whether the kernel's entry k needs no repair and no announcement,
+// whoever serves it. That holds for nearly all entries, and saves the search for their owner.
+func agreesWithRecord(k *source.Entry, r *conntable.Record) bool {
+	return !r.Deleted && k.Dest == r.Dest && k.State == r.State && (k.Remaining-r.Remaining).Abs() <= deadlineTolerance
 }
 
 // isBehindPeer reports whether the kernel's entry k is older than the peer's record r,
@@ -265,7 +271,7 @@ func (a *audit) isTooOldToBeInFlight(r *conntable.Record, clock uint64) bool {
 
 // handleUnknownEntry adds a kernel entry to the mirror if no event has reported it within one
 // audit pass. An injected template is deleted instead: it has expired at its owner, and lives
-// longer here because it got its full timeout (connForKernel).
+// longer here because it got its full timeout (convertForKernel).
 func (a *audit) handleUnknownEntry(k *source.Entry) {
 	owner, _ := a.engine.ownership.OwnerOf(time.Now(), &k.Key)
 	// If this director serves the connection now, the entry is its own, even though a peer's

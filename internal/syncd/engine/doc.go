@@ -51,9 +51,9 @@
 //	  │                                     peer/udp.go              receiveLoop
 //	open, note gaps      duplicate: stop    peer/receive.go          handleDatagram, onRecords
 //	  │                                     peer/decode.go           decodeRecords
-//	filter it                               in_merge.go              mergePeerRecords, mergePeerBatch
+//	filter it                               in_merge.go              mergePeerRecords
 //	  │
-//	merge it             not newer: stop    conntable/batch.go       ApplyAll
+//	merge it             not newer: stop    conntable/batch.go       ApplyAllExcept
 //	  │                                     conntable/table.go       applyRecord
 //	queue it for the kernel                 queue.go                 pushResults
 //	  │

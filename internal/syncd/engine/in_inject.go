@@ -22,6 +22,7 @@ func (e *Engine) runInjector(ctx context.Context) error {
 	conns := make([]conntable.Connection, 0, injectBatchSize)
 	lossCheck := time.NewTicker(injectionLossCheckInterval)
 	defer lossCheck.Stop()
+	var gatherer injectionGatherer
 	for {
 		select {
 		case <-ctx.Done():
@@ -30,6 +31,7 @@ func (e *Engine) runInjector(ctx context.Context) error {
 			e.requeueLostInjections()
 			e.requeueFailedDeletions()
 		case <-e.toKernel.readableChan():
+			gatherer.gather(e.toKernel)
 		}
 		refs = e.toKernel.dequeueBatch(refs)
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {
@@ -47,6 +49,7 @@ func (e *Engine) runInjector(ctx context.Context) error {
 // old template's deletion. It returns conns for reuse as a buffer.
 func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
 	e.injectBuf = e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
+	servers := serverFinder{servers: e.realServers.Load()}
 	for i := range e.injectBuf {
 		r := &e.injectBuf[i]
 		switch {
@@ -61,7 +64,7 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 				e.kernelErrors.Add(1)
 				e.failedDeletions = append(e.failedDeletions, r.Key)
 			}
-		case e.kernelLacksServer(r):
+		case servers.lacks(r):
 			e.recordsWithoutServer.Add(1)
 			e.lookForServerOf(r)
 			if r.Moved {
@@ -83,11 +86,9 @@ func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []c
 // injectOrRetry injects conns, and retries until the kernel takes them. Blocking is safe here:
 // the queue to the kernel is bounded, and the node is not synced without these connections.
 func (e *Engine) injectOrRetry(ctx context.Context, conns []conntable.Connection) {
-	for k, moved := range injectedKeys(conns) {
-		// Remember the injection first, so that requeueLostInjections can repeat it if the
-		// kernel drops the datagram.
-		e.recentInjections.add(k, moved)
-	}
+	// Remember the injections first, so that requeueLostInjections can repeat them if the kernel
+	// drops the datagram.
+	e.recentInjections.addAll(conns)
 	for len(conns) > 0 {
 		err := e.kernel.Inject(conns)
 		if err == nil {

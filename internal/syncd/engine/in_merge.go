@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"time"
-
 	"saru/conntable"
 	"saru/internal/syncd/api"
 )
@@ -15,9 +13,6 @@ type mergeBuffer struct{ batch conntable.Batch }
 // mergeWithConflictChecks.
 func (e *Engine) mergePeerRecords(recs []conntable.Record) {
 	e.restoreSetAsideEntries(recs)
-	ownersKnown := e.ownership.ShareCount(time.Now()) > 0
-	checkFound := e.entriesFoundByScan.Load() > 0 && e.certainRunStartClock.Load() == 0
-	var old conntable.Record
 	n, now := 0, e.clock.Now()
 	for i := range recs {
 		r := &recs[i]
@@ -26,7 +21,7 @@ func (e *Engine) mergePeerRecords(recs []conntable.Record) {
 		case shadowsValidTemplate(&r.Connection):
 			e.recordsFilteredOut.Add(1)
 		case e.keepIfUsedLater(r, now):
-		case r.Template || r.Version.Node == e.selfID || ownersKnown && e.isServedHere(r) || checkFound && e.hasNewerFoundEntry(r, &old):
+		case r.Template || r.Version.Node == e.selfID || r.Deleted && e.isServedHere(r):
 			e.mergeWithConflictChecks(r)
 		default:
 			if n != i {
@@ -37,15 +32,40 @@ func (e *Engine) mergePeerRecords(recs []conntable.Record) {
 	}
 	d := e.mergeBuffers.Get().(*mergeBuffer)
 	defer e.mergeBuffers.Put(d)
-	e.mergePeerBatch(d, recs[:n])
+	// Apart from a deletion, a record can only conflict with an entry that this node made. So
+	// the other records, nearly all, need neither a lookup nor a search for their owner.
+	withheld := e.queueMerged(recs[:n], e.mirror.ApplyAllExcept(&d.batch, recs[:n], conntable.ToKernel, e.selfID))
+	if len(withheld) > 0 {
+		e.mergeOverOwnEntries(d, withheld)
+	}
 }
 
-// mergePeerBatch merges recs as one batch, and queues the changed entries for the kernel.
-func (e *Engine) mergePeerBatch(d *mergeBuffer, recs []conntable.Record) {
-	results := e.mirror.ApplyAll(&d.batch, recs, conntable.ToKernel)
+// mergeOverOwnEntries merges a peer's records of connections that this node announced last.
+func (e *Engine) mergeOverOwnEntries(d *mergeBuffer, recs []conntable.Record) {
+	checkFound := e.entriesFoundByScan.Load() > 0 && e.certainRunStartClock.Load() == 0
+	var old conntable.Record
+	harmless := recs[:0]
+	for i := range recs {
+		if r := &recs[i]; e.isServedHere(r) || checkFound && e.hasNewerFoundEntry(r, &old) {
+			e.mergeWithConflictChecks(r)
+		} else {
+			harmless = append(harmless, *r)
+		}
+	}
+	e.queueMerged(harmless, e.mirror.ApplyAll(&d.batch, harmless, conntable.ToKernel))
+}
+
+// queueMerged counts the results of merging recs, and queues the changed entries for the
+// kernel. It returns the records that the mirror withheld, in the memory of recs.
+func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result) (withheld []conntable.Record) {
 	var outcomes [conntable.NumOutcomes]uint64
+	withheld = recs[:0]
 	for i := range results {
 		r, res := &recs[i], &results[i]
+		if res.Withheld {
+			withheld = append(withheld, *r)
+			continue
+		}
 		outcomes[res.Outcome]++
 		if e.tracer.IsActive() {
 			e.tracer.TraceMerge(api.TraceFromPeer, r, res)
@@ -64,6 +84,7 @@ func (e *Engine) mergePeerBatch(d *mergeBuffer, recs []conntable.Record) {
 		}
 	}
 	e.toKernel.pushResults(results)
+	return withheld
 }
 
 // dequeueIfRedundant takes r, which was just merged and queued, off the kernel's queue if the

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"iter"
+	"slices"
 
 	"saru/conntable"
 	"saru/internal/syncd/source"
@@ -41,7 +42,7 @@ func injectedKeys(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	return func(yield func(conntable.Key, bool) bool) {
 		for i := 0; i < len(conns); i++ {
 			k := source.MirrorKey(&conns[i])
-			moved := i+1 < len(conns) && source.MirrorKey(&conns[i+1]) == k
+			moved := i+1 < len(conns) && isSameConn(&conns[i], &conns[i+1])
 			if moved {
 				i++
 			}
@@ -52,14 +53,20 @@ func injectedKeys(conns []conntable.Connection) iter.Seq2[conntable.Key, bool] {
 	}
 }
 
+// isSameConn reports whether a and b, in the kernel's form, have one key in the mirror.
+func isSameConn(a, b *conntable.Connection) bool {
+	return a.Client == b.Client && source.MirrorKey(a) == source.MirrorKey(b)
+}
+
 // appendForKernel appends r to conns in the kernel's form. If its real server has changed and
 // r is inactive, an active copy goes first, because only that replaces the kernel's entry.
 func appendForKernel(conns []conntable.Connection, r *conntable.Record, moved bool) []conntable.Connection {
-	c := connForKernel(r)
+	conns = slices.Grow(conns, 2)[:len(conns)+1]
+	c := &conns[len(conns)-1]
+	convertForKernel(c, r)
 	if moved && c.Flags&conntable.FlagInactive != 0 {
-		first := c
-		first.Flags &^= conntable.FlagInactive
-		conns = append(conns, first)
+		conns = append(conns, *c)
+		c.Flags &^= conntable.FlagInactive
 	}
-	return append(conns, c)
+	return conns
 }

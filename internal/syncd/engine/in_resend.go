@@ -39,7 +39,27 @@ type recentInjection struct {
 func (l *injectionRing) add(k conntable.Key, moved bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ring[l.totalAdded%injectionRingSize] = recentInjection{k, moved}
+	l.addLocked(&k, moved)
+}
+
+// addAll adds the connections of one injection, which appendForKernel has made.
+func (l *injectionRing) addAll(conns []conntable.Connection) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range conns {
+		// Only a persistence engine's data makes the mirror's key differ from the kernel's.
+		k := &conns[i].Key
+		if len(conns[i].PEData) > 0 {
+			key := source.MirrorKey(&conns[i])
+			k = &key
+		}
+		l.addLocked(k, i > 0 && isSameConn(&conns[i-1], &conns[i]))
+	}
+}
+
+func (l *injectionRing) addLocked(k *conntable.Key, moved bool) {
+	t := &l.ring[l.totalAdded%injectionRingSize]
+	t.key, t.serverChanged = *k, moved
 	l.totalAdded++
 }
 

@@ -12,7 +12,7 @@ import (
 
 const (
 	// deadlineTolerance is by how much the mirror's and the kernel's deadlines may differ. The
-	// kernel reports whole seconds, and connForKernel rounds up.
+	// kernel reports whole seconds, and convertForKernel rounds up.
 	deadlineTolerance = 3 * time.Second
 	// nearExpiry is the remaining time below which an entry is so close to expiring that a
 	// difference between kernel and mirror is not worth repairing.
@@ -51,23 +51,22 @@ func recordOfEntry(k *source.Entry) conntable.Record {
 	return r
 }
 
-// connForKernel converts r for injection. A connection gets its remaining time; the
+// convertForKernel sets c to r's form for injection. A connection gets its remaining time; the
 // kernel restores the full timeout at the next packet. A template gets the full
 // timeout, because it keeps the injected value for ever.
-func connForKernel(r *conntable.Record) conntable.Connection {
-	c := r.Connection
+func convertForKernel(c *conntable.Connection, r *conntable.Record) {
+	*c = r.Connection
 	c.Client = source.KernelClient(&c.Key)
 	c.Flags &= conntable.FlagBackupMask
 	if !c.Template {
 		// Round up to whole seconds: 0 would select the kernel's default.
-		c.Timeout = min(r.Remaining+time.Second-1, max(c.Timeout, time.Second)).Truncate(time.Second)
+		c.Timeout = min(r.Remaining+time.Second-1, max(c.Timeout, time.Second)) / time.Second * time.Second
 	}
-	if !c.Template && hasEnded(&c) {
+	if !c.Template && hasEnded(c) {
 		// The copy must not outlive the original. Once the original is gone, its director may
 		// choose another real server for the client's port, even during a move.
 		c.Timeout = max(c.Timeout-time.Second, time.Second)
 	}
-	return c
 }
 
 // isStateReportedBySyncThreads reports whether the kernel's sync threads report entries in k's

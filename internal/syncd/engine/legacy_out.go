@@ -69,7 +69,8 @@ func (b *LegacyBridge) appendQueued(refs []conntable.Ref, conns []conntable.Conn
 // connForLegacy converts r for a legacy director. A deletion becomes a closed
 // connection with a timeout of one second.
 func connForLegacy(r *conntable.Record) conntable.Connection {
-	c := connForKernel(r)
+	var c conntable.Connection
+	convertForKernel(&c, r)
 	if r.Deleted {
 		c.Timeout = time.Second
 		if !c.Template && c.Protocol == source.TCP {

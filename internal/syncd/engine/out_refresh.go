@@ -67,14 +67,14 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 		if isNearDigestTime(e.clock.Now()) {
 			continue
 		}
-		left := steps * e.entriesPerRefreshStep()
+		left := steps * e.slotsPerRefreshStep()
 		for steps = 0; left > 0; {
-			n := e.mirror.Walk(&c, nil, recs[:min(left, len(recs))])
-			if n == 0 {
+			n, slots := e.mirror.WalkNode(&c, e.selfID, left, recs)
+			if slots == 0 {
 				c = conntable.Cursor{}
 				break
 			}
-			left -= n
+			left -= slots
 			for i := range n {
 				e.refreshIfDue(&recs[i])
 			}
@@ -83,10 +83,10 @@ func (e *Engine) runRefresher(ctx context.Context) error {
 	return nil
 }
 
-// entriesPerRefreshStep returns how many entries to scan in one step.
-func (e *Engine) entriesPerRefreshStep() int {
-	const perSecond = int(time.Second / refreshStepInterval)
-	return min(e.mirrorSize()/int(minRefreshRound/refreshStepInterval)+1, refreshEntriesPerSecond/perSecond)
+// slotsPerRefreshStep returns how many of the mirror's slots to scan in one step, so that a round
+// takes refreshRoundTime.
+func (e *Engine) slotsPerRefreshStep() int {
+	return e.mirror.Slots()/int(refreshRoundTime(e.mirrorSize())/refreshStepInterval) + 1
 }
 
 // refreshIfDue announces this node's entry r again if the peers' copy has less than half of

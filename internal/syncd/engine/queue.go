@@ -40,6 +40,8 @@ type refQueue struct {
 	flushWaiters  []flushWaiter
 	// readable holds a token while there may be something to read.
 	readable chan struct{}
+	// awaited gets a token when waitFlushed begins to wait, so that the reader delays nothing.
+	awaited chan struct{}
 }
 
 // A flushWaiter is a pending call of waitFlushed. It waits until each lane's count of finished
@@ -51,7 +53,7 @@ type flushWaiter struct {
 
 // newRefQueue returns an empty queue for the entries that table marks with kind.
 func newRefQueue(table *conntable.Table, kind conntable.Queue) *refQueue {
-	return &refQueue{table: table, kind: kind, pruneThreshold: minPruneLen, readable: make(chan struct{}, 1)}
+	return &refQueue{table: table, kind: kind, pruneThreshold: minPruneLen, readable: make(chan struct{}, 1), awaited: make(chan struct{}, 1)}
 }
 
 // readableChan delivers a token when there may be entries to read.
@@ -194,6 +196,7 @@ func (q *refQueue) waitFlushed(ctx context.Context) error {
 	w := flushWaiter{q.urgentLane.pushedCount, q.refreshLane.pushedCount, make(chan struct{})}
 	q.flushWaiters = append(q.flushWaiters, w)
 	q.mu.Unlock()
+	task.Wake(q.awaited)
 	select {
 	case <-ctx.Done():
 		return ctx.Err()

@@ -133,7 +133,41 @@ func (s *realServers) noteDeletions(earlier *realServers) {
 }
 
 // has reports whether the kernel has r's real server.
-func (s *realServers) has(r *conntable.Record) bool {
+func (s *realServers) has(r *conntable.Record) bool { return s.hasExactly(r) || s.hasByAnyRule(r) }
+
+// hasExactly answers the usual case with one lookup: r has no mark, and a service with r's
+// address and port has r's real server.
+func (s *realServers) hasExactly(r *conntable.Record) bool {
+	if r.FWMark != 0 {
+		return false
+	}
+	_, ok := s.present.targets[source.Target{Virtual: r.Virtual, Protocol: r.Protocol, Dest: r.Dest}]
+	return ok
+}
+
+// A serverFinder is realServers.has for a batch of records. It remembers the last real server
+// that it found, because peers sort their records by real server.
+type serverFinder struct {
+	// servers is nil while the services are unknown.
+	servers   *realServers
+	lastFound *conntable.Record
+}
+
+// lacks is Engine.kernelLacksServer. r must not change while f is used.
+func (f *serverFinder) lacks(r *conntable.Record) bool {
+	last := f.lastFound
+	switch {
+	case f.servers == nil:
+	case last != nil && r.Dest == last.Dest && r.Virtual == last.Virtual && r.Protocol == last.Protocol && r.FWMark == 0:
+	case f.servers.hasExactly(r):
+		f.lastFound = r
+	default:
+		return !f.servers.hasByAnyRule(r)
+	}
+	return false
+}
+
+func (s *realServers) hasByAnyRule(r *conntable.Record) bool {
 	if service, ok := s.present.serviceOf(r); ok {
 		_, exact, ok := s.present.findInService(service, r)
 		switch {

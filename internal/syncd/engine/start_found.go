@@ -65,7 +65,7 @@ func (e *Engine) hasNewerFoundEntry(r, found *conntable.Record) bool {
 }
 
 // wasFoundEntryUsedAfter reports whether a found entry saw a packet later than r did. An
-// injected template cannot show that, because it got its full timeout (connForKernel).
+// injected template cannot show that, because it got its full timeout (convertForKernel).
 func (e *Engine) wasFoundEntryUsedAfter(found, r *conntable.Record) bool {
 	now := e.clock.Now()
 	return (!found.Template || found.Flags&conntable.FlagSync == 0) && sawPacketAfter(now, &found.Connection, found.Remaining, lastUseClock(now, r))
