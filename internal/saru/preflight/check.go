@@ -58,7 +58,7 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	fmt.Fprintf(w, "nfqueue        %s\n", yesOrNo("yes", nft.ProbeQueues()))
 	printBPFSupport(w, cfg)
 	printIPVSSupport(w, cfg)
-	if s.HasAddresses() {
+	if s.HasAddresses() && !s.Mode.IsRouted() {
 		printDroppingFirewallRules(w, s)
 		printFloodTestResult(w, s, printAddressOwners(w, s, s.Interface))
 		for _, device := range s.Interfaces()[1:] {
@@ -80,6 +80,9 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 func describeShare(s *settings.Share) string {
 	if s.OnlyElects() {
 		return "no address: it only elects an owner"
+	}
+	if s.Mode.IsRouted() {
+		return settings.JoinVIPs(s.VIPs) + ", routed"
 	}
 	var places []string
 	for _, device := range s.Interfaces() {
