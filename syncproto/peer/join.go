@@ -27,7 +27,10 @@ func (s *Session) hasJoined() bool {
 // chooseJoinSourceLocked keeps or chooses the peer from which a starting node pulls the table:
 // the least loaded synced peer. If there is none, the node pulls from all peers.
 func (s *Session) chooseJoinSourceLocked(now time.Time) {
-	if p := s.joinSource; p != nil && s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures && (p.pull.done || !p.pull.isIdle()) {
+	before := s.joinSource
+	// A source that has refused may be serving other starting nodes, so another is tried at once.
+	if p := before; p != nil && s.isTrusted(p, now) && p.isUp(now) && p.synced && p.pull.consecutiveFailures < maxPullFailures &&
+		(p.pull.done || !p.pull.isIdle() && !p.pull.wasRefused()) {
 		return
 	}
 	s.joinSource = nil
@@ -36,15 +39,17 @@ func (s *Session) chooseJoinSourceLocked(now time.Time) {
 			s.joinSource = p
 		}
 	}
-	if s.joinSource != nil {
+	if s.joinSource != nil && s.joinSource != before {
 		s.log.Info("joining", "from", s.joinSource.name, "connections", s.joinSource.connections)
 	}
 }
 
 // compareAsPullSource orders peers by how good they are to pull from, best first: verified peers,
-// then those that serve fewer streams, then those that announce fewer records.
+// then those whose pulls have failed less often, then those that serve fewer streams, then
+// those that announce fewer records.
 func (p *peerState) compareAsPullSource(q *peerState) int {
-	return cmp.Or(cmp.Compare(boolByte(q.verified), boolByte(p.verified)), cmp.Compare(p.streamsServed, q.streamsServed), cmp.Compare(p.recordsPerSecond, q.recordsPerSecond), cmp.Compare(p.name, q.name))
+	return cmp.Or(cmp.Compare(boolByte(q.verified), boolByte(p.verified)), cmp.Compare(p.pull.consecutiveFailures, q.pull.consecutiveFailures),
+		cmp.Compare(p.streamsServed, q.streamsServed), cmp.Compare(p.recordsPerSecond, q.recordsPerSecond), cmp.Compare(p.name, q.name))
 }
 
 // startPulls begins to fetch the table of each live peer for which a pull is due, up to
@@ -63,12 +68,16 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 			s.cancelRedundantPullsLocked(s.joinSource)
 		}
 	}
+	needsOnlySource := joining && s.needsOnlyJoinSourceLocked()
 	for _, p := range s.peers {
 		if p.pull.state != pullDue || !p.isUp(now) || s.streamsBeingRead >= maxConcurrentStreams {
 			continue
 		}
-		if joining && s.joinSource != nil && p != s.joinSource && p.synced {
+		if joining && s.joinSource != nil && p != s.joinSource && (p.synced || needsOnlySource && p.announceOffer == announceOfferUnused) {
 			// Synced peers have the same table, so the pull from joinSource is enough.
+			continue
+		}
+		if s.awaitsCommonPullLocked(p, now) {
 			continue
 		}
 		if p.pull.notBefore.After(now) {
@@ -92,7 +101,7 @@ func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullP
 		s.log.Info("resuming an interrupted pull", "peer", target.name, "records", progress.recordsAtCursor)
 	}
 	progress.receivedRecords = progress.recordsAtCursor
-	before := progress.receivedRecords
+	before, began, isResumed := progress.receivedRecords, time.Now(), progress.resumeCursor != nil
 	err := s.pull(ctx, target, appendPullRequest(nil, s.ownID, s.cfg.Node, progress.resumeCursor), &progress)
 	now := time.Now()
 	s.mu.Lock()
@@ -148,9 +157,25 @@ func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullP
 	p.gaps.forgetGapsUpTo(progress.highestSeq)
 	p.clearGapTimersIfComplete()
 	s.cancelRedundantPullsLocked(p)
+	if !isResumed {
+		s.cancelPullsOfReturnedLocked(p, began)
+	}
 	s.finishCatchUpsLocked(p)
 	s.releaseReceiptRequestLocked(p)
 	s.log.Info("pulled", "peer", target.name, "records", progress.receivedRecords)
+}
+
+// needsOnlyJoinSourceLocked reports whether so many peers are starting too that this node relies
+// on their offers to announce what they found, as a synced node does. Their tables are mostly
+// copies of the source's, and pulling each would take quadratic time in the cluster.
+func (s *Session) needsOnlyJoinSourceLocked() bool {
+	starting := 0
+	for _, p := range s.peers {
+		if p.announceOffer == announceOfferUnused || p.announceOffer == announceOfferPending {
+			starting++
+		}
+	}
+	return s.joinSource != nil && starting > maxConcurrentStreams
 }
 
 // cancelRedundantPullsLocked cancels a joiner's pulls from the other synced peers, which
@@ -159,8 +184,13 @@ func (s *Session) cancelRedundantPullsLocked(source *peerState) {
 	if s.joinSource != source || s.hasJoined() {
 		return
 	}
+	needsOnlySource := s.needsOnlyJoinSourceLocked()
 	for _, p := range s.peers {
-		if p != source && p.synced && !p.pull.done && !p.pull.isRunning() {
+		acceptsOffer := needsOnlySource && !p.synced && p.announceOffer == announceOfferUnused
+		if p != source && (p.synced || acceptsOffer) && !p.pull.done && !p.pull.isRunning() {
+			if acceptsOffer {
+				p.announceOffer = announceOfferPending
+			}
 			p.pull.done = true
 			p.pull.transition(eventPullCancelled)
 			s.finishCatchUpsLocked(p)

@@ -104,7 +104,7 @@ func (p *peerState) resetForNewRun(boot seal.BootID, hb *heartbeat, now time.Tim
 	p.bootID, p.incarnation = boot, hb.incarnation
 	p.firstHeardAt, p.path.lastMulticastAt, p.announceOffer, p.verified = now, now, announceOfferUnknown, false
 	p.gaps.reset(hb.highestSeq)
-	p.gapSince = time.Time{}
+	p.gapSince, p.lastReturn = time.Time{}, peerReturn{}
 	p.pull.restart(now)
 	p.digests, p.digestsEqual, p.comparedHorizon, p.digestMismatches, p.excusedMismatches = digestHistory{}, nil, 0, 0, 0
 	p.repair.notBefore, p.repair.backoff, p.repair.done = time.Time{}, 0, false
@@ -124,6 +124,12 @@ func (s *Session) skipPullIfOfferedLocked(p *peerState, hb *heartbeat) {
 			p.announceOffer = announceOfferPending
 			p.pull.transition(eventPullCancelled)
 			p.gaps.reset(0)
+		} else if offers && !p.synced {
+			p.announceOffer = announceOfferUnused
+		}
+	case p.announceOffer == announceOfferUnused:
+		if !offers || p.synced {
+			p.announceOffer = announceOfferNone
 		}
 	// The peer no longer offers to announce the entries from its kernel, so its table must be
 	// pulled after all.

@@ -104,6 +104,11 @@ func (p *peerPull) isDue() bool {
 // canResume reports whether a broken pull has left a cursor to continue from.
 func (p *peerPull) canResume() bool { return p.progress.resumeCursor != nil }
 
+// wasRefused reports whether the last pull failed without any progress, and no other has begun.
+func (p *peerPull) wasRefused() bool {
+	return p.consecutiveFailures > 0 && !p.isRunning() && !p.canResume()
+}
+
 // restart requests a pull from the beginning, even if one is running.
 func (p *peerPull) restart(now time.Time) {
 	p.transition(eventPullRestarted)
@@ -141,7 +146,9 @@ const (
 // skipPullIfOfferedLocked.
 //
 //	unknown ── offered ───► pending ── kept or withdrawn ──► none
-//	   └───────── no offer, or of no use here ────────────────┘
+//	   │                       ▲                              ▲
+//	   ├─ while we join ──► unused ── withdrawn ──────────────┤
+//	   └───────── no offer ───────────────────────────────────┘
 type announceOffer uint8
 
 const (
@@ -149,4 +156,7 @@ const (
 	// announceOfferUnknown lasts until the first heartbeat since the peer's start is read.
 	announceOfferUnknown
 	announceOfferPending
+	// announceOfferUnused is an offer to a node that is not synced. That node accepts it only if
+	// many start at once (Session.needsOnlyJoinSourceLocked).
+	announceOfferUnused
 )

@@ -209,7 +209,7 @@ func (s *Session) findOrAddPeerLocked(node conntable.NodeID, boot seal.BootID, f
 	p := s.peers[node]
 	switch {
 	case p == nil:
-		if len(s.peers) >= maxPeers {
+		if len(s.peers) >= maxPeers && !s.forgetLongestSilentLocked(now) {
 			s.drops.count(DropTooManyPeers)
 			return nil
 		}

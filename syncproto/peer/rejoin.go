@@ -18,6 +18,7 @@ const rejoinDigestWait = 30 * time.Second
 type peerReturn struct {
 	// isPending is set while the Session's rejoinState counts the peer.
 	isPending bool
+	at        time.Time
 	// highestSeq and clock are from the peer's first heartbeat since.
 	highestSeq, clock uint64
 	// hasRecords is set once all datagrams up to highestSeq have arrived, or a pull has.
@@ -59,7 +60,7 @@ func (s *Session) noteReturnLocked(p *peerState, hb *heartbeat, wasUp bool, now 
 		r.returned++
 	}
 	r.lastReturnAt = now
-	p.lastReturn = peerReturn{isPending: true, highestSeq: hb.highestSeq, clock: hb.clock, repairs: p.repair.completed}
+	p.lastReturn = peerReturn{isPending: true, at: now, highestSeq: hb.highestSeq, clock: hb.clock, repairs: p.repair.completed}
 	// A single peer shows no cut if nothing of it is missing, or if it has started meanwhile
 	// and only found its network late.
 	isHarmless := r.returned == 1 && (p.hasRecordsOfSilence() || p.incarnation > aloneSince)
@@ -95,6 +96,37 @@ func (s *Session) advanceRejoinLocked(now time.Time) {
 		hasTable = hasTable || isEqual || p.repair.completed > p.lastReturn.repairs
 	}
 	r.isRejoining = !hasTable && live > 0
+}
+
+// hasManyReturned reports whether this node rejoins more peers than it can pull from at once.
+// Synced peers have the same table, so one pull must then serve for all, as at a start.
+func (r *rejoinState) hasManyReturned() bool {
+	return r.isRejoining && r.returned > maxConcurrentStreams
+}
+
+// awaitsCommonPullLocked reports whether the pull from p waits, because more peers may return or
+// the pull from another peer may make it needless.
+func (s *Session) awaitsCommonPullLocked(p *peerState, now time.Time) bool {
+	return s.rejoin.hasManyReturned() && p.lastReturn.isPending && !p.lastReturn.hasRecords &&
+		(s.streamsBeingRead > 0 || now.Sub(p.lastReturn.at) < 2*heartbeatInterval)
+}
+
+// cancelPullsOfReturnedLocked cancels the pulls from the peers that had returned when a complete
+// pull from source began. The digests verify later that source had their records.
+func (s *Session) cancelPullsOfReturnedLocked(source *peerState, began time.Time) {
+	if !s.rejoin.hasManyReturned() || !source.lastReturn.isPending || !source.synced {
+		return
+	}
+	for _, p := range s.peers {
+		if r := &p.lastReturn; r.isPending && !r.hasRecords && r.at.Before(began) && p.synced && p.pull.state == pullDue {
+			p.pull.done, p.pull.isPartial, p.pull.progress = true, false, pullProgress{}
+			p.pull.transition(eventPullCancelled)
+			p.gaps.forgetGapsUpTo(r.highestSeq)
+			p.clearGapTimersIfComplete()
+			s.finishCatchUpsLocked(p)
+			s.releaseReceiptRequestLocked(p)
+		}
+	}
 }
 
 // Rejoins returns how often this node has found that it had been cut off from most of its

@@ -181,3 +181,19 @@ func (s *Session) forgetSilentPeers(now time.Time) {
 	}
 	s.chooseDatagramSizeLocked(now)
 }
+
+// forgetLongestSilentLocked makes room for a new peer, and reports false if no peer is silent.
+func (s *Session) forgetLongestSilentLocked(now time.Time) bool {
+	var oldest *peerState
+	for _, p := range s.peers {
+		if !p.isUp(now) && !p.pull.isRunning() && (oldest == nil || p.lastHeardAt.Before(oldest.lastHeardAt)) {
+			oldest = p
+		}
+	}
+	if oldest == nil {
+		return false
+	}
+	s.failCatchUpsLocked(oldest)
+	delete(s.peers, oldest.node)
+	return true
+}
