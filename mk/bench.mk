@@ -15,7 +15,7 @@ MEASURE = SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 1h -v -exec '$(CURD
 ##@ Measure
 
 .PHONY: bench
-bench: bench-go bench-wire bench-convergence bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
+bench: bench-go bench-wire bench-convergence bench-mesh bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
 
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
@@ -32,6 +32,11 @@ bench-wire: ## bytes that a connection takes on the wire
 .PHONY: bench-convergence
 bench-convergence: ## seconds until tables are equal, after 5 % loss and a blackout, in virtual time
 	$(GO) test -count=1 -run '^TestMirrorsConvergeSoonAfterBlackout$$' -v ./internal/syncd/engine
+
+.PHONY: bench-mesh
+bench-mesh: ## 64 syncds in virtual time: routed flows under random faults, many that join at once, and the cost of a connection
+	GOGC=400 $(GO) test -count=1 -timeout 1h -v ./internal/syncd/engine -routed.directors 64 -routed.seeds 1 -routed.rounds 1 \
+		-run '^Test(RoutedFlowsSurvive|CostOfRouted|DirectorThatMeetsMany|ManyDirectorsThatReturn)'
 
 .PHONY: bench-memory
 bench-memory: ## resident memory of the mirror, of one million connections and of MILLIONS=10

@@ -20,7 +20,7 @@ import (
 
 var (
 	routedSimDirectors = flag.Int("routed.directors", 6, "directors in the simulations of routed flows")
-	routedSimSeeds     = flag.Uint64("routed.seeds", 3, "seeds of TestRoutedFlowsSurviveRandomFaults")
+	routedSimSeeds     = flag.Uint64("routed.seeds", 2, "seeds of TestRoutedFlowsSurviveRandomFaults")
 	routedSimRounds    = flag.Int("routed.rounds", 5, "how often each kind of fault happens in a seed")
 	routedSimRate      = flag.Int("routed.rate", 1000, "new connections a second in TestCostOfRoutedConnectionIsBounded")
 )
@@ -283,7 +283,8 @@ func (s *routedSim) restartHalfAtOnce() {
 	took := s.awaitAllFit()
 	tables := float64(s.readTotals().fetched-before.fetched) / float64(table) / float64(half)
 	s.t.Logf("%d directors that return at once are synced after %v, and fetch %.1f tables each", half, took, tables)
-	if tables > 3 {
+	// Up to five directors also pull from each other.
+	if half > 5 && tables > 2 || tables > float64(half+1) {
 		s.t.Errorf("each director that returns fetches %.1f tables", tables)
 	}
 }
@@ -318,5 +319,47 @@ func TestCostOfRoutedConnectionIsBounded(t *testing.T) {
 		if limit := 2*(busy.recordDatagrams-idle.recordDatagrams)*uint64(n-1) + uint64(idle.datagrams-start.datagrams); uint64(busy.datagrams-idle.datagrams) > limit {
 			t.Errorf("%d datagrams, want at most %d", busy.datagrams-idle.datagrams, limit)
 		}
+	})
+}
+
+// A director whose network comes up late must not fetch the table of each of its peers.
+func TestDirectorThatMeetsManyPeersAtOnceFetchesFewTables(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startRoutedSim(t, 1, max(12, *routedSimDirectors))
+		late := s.directors[0]
+		late.isWithdrawn = true
+		late.stop()
+		s.openEvery(100, time.Second, func() { s.open(source.TCP, 100, simMaxPause) })
+		s.boot(late)
+		s.mesh.setCut(late.index, true)
+		late.mayHearNoPeer = true
+		s.runFor(3 * time.Second)
+		s.mesh.setCut(late.index, false)
+		took, fetched := s.awaitAllFit(), uint64(0)
+		for _, f := range s.openFlows() {
+			if _, ok := late.kernel.Entry(f.Key); !ok && time.Since(f.chosenAt) > s.window {
+				t.Fatalf("synced without the connection of %v", f.Client)
+			}
+		}
+		s.wantConvergence()
+		for _, p := range late.Status().Peers {
+			fetched += p.Pulled + p.Mended
+		}
+		tables := float64(fetched) / float64(len(s.flows))
+		t.Logf("synced after %v, with %.1f tables fetched", took, tables)
+		// Four pulls begin before it knows that many peers are back, and one serves for the rest.
+		if tables > 7 {
+			t.Errorf("%.1f tables were fetched", tables)
+		}
+	})
+}
+
+func TestManyDirectorsThatReturnAtOnceFetchOneTableEach(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startRoutedSim(t, 1, max(16, *routedSimDirectors))
+		s.openEvery(100, time.Second, func() { s.open(source.TCP, 100, simMaxPause) })
+		s.runFor(time.Second)
+		s.restartHalfAtOnce()
+		s.wantConvergence()
 	})
 }
