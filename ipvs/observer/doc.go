@@ -13,6 +13,8 @@
 //     to Handler.Lost, after the events before it. The caller then reads the table with Dump.
 //   - An injection is never reported. The first packet after it is, provided that
 //     net.ipv4.vs.sync_threshold starts with 0.
+//   - A closed TCP connection that was only injected ends without an event, unless its entry
+//     is removed early.
 //   - An active connection is reported every 10 s, or four times per timeout if that is
 //     more often. Its other packets cost no event, except for the next rule.
 //   - A closed TCP connection may be only half closed. Its first packet after the window

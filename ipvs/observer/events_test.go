@@ -69,6 +69,7 @@ func TestObserverReportsEachKindOfConnection(t *testing.T) {
 	t.Run("ESP", s.testESP)
 	t.Run("a SIP call", s.testCall)
 	t.Run("an injected entry", s.testAdoption)
+	t.Run("the expiry of injected entries", s.testExpiryOfCopies)
 	t.Run("only its own namespace", s.testNamespace)
 	t.Run("the window", s.testWindow(l))
 	t.Run("losses", s.testLoss)

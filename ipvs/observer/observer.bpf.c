@@ -303,6 +303,17 @@ static __always_inline bool was_closed_here(const struct ip_vs_conn *cp)
 }
 
 /*
+ * Is this the copy of a connection that was closed at a peer, and has its time run out?
+ * Most entries end so on every director, and the mirror's expire at the same time.
+ * A flush stops the timer before it is due (ip_vs_conn.c, ip_vs_conn_del).
+ */
+static __always_inline bool is_expired_copy(const struct ip_vs_conn *cp)
+{
+	return !BPF_CORE_READ(cp, in_pkts.counter) && is_closed_state(BPF_CORE_READ(cp, state)) &&
+	       BPF_CORE_READ(cp, protocol) == IPPROTO_TCP && (long)(BPF_CORE_READ(cp, timer.expires) - bpf_jiffies64()) <= 0;
+}
+
+/*
  * Every entry comes here exactly once, an RCU grace period after it left the table.
  * Under load the end of a closed connection is not reported: the peers' copies
  * expire by themselves, and a successor with the same key replaces them.
@@ -312,7 +323,7 @@ int BPF_PROG(freed, struct rcu_head *head)
 {
 	const struct ip_vs_conn *cp = conn_of(head, ip_vs_conn, rcu_head);
 
-	if (!window.polled || !was_closed_here(cp))
+	if (!is_expired_copy(cp) && (!window.polled || !was_closed_here(cp)))
 		report(cp, EXPIRED, 0);
 	return 0;
 }
