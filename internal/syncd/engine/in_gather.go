@@ -4,7 +4,7 @@ import "time"
 
 // An injection costs a system call and wakes the kernel's backup thread, however few records it
 // has. Each peer batches by its own load, so many peers together cause many small injections.
-// The injector then gathers their records for a moment.
+// The injector then gathers their records for a moment, if sync.max_delay allows that.
 const (
 	// injectionGatherTime is the least time between two injections while they are gathered.
 	injectionGatherTime = 3 * time.Millisecond

@@ -38,6 +38,12 @@ func TestOnlyFrequentRecordsAreGatheredForInjection(t *testing.T) {
 			return received - k.Len()
 		}
 		for range 100 {
+			if receive(200*time.Microsecond) > 0 {
+				t.Fatal("a record waits although max_delay is 0")
+			}
+		}
+		n.SetMaxDelay(50 * time.Millisecond)
+		for range 100 {
 			if receive(2*time.Millisecond) > 0 {
 				t.Fatal("a record waits at 500 a second")
 			}

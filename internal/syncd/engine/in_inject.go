@@ -31,7 +31,9 @@ func (e *Engine) runInjector(ctx context.Context) error {
 			e.requeueLostInjections()
 			e.requeueFailedDeletions()
 		case <-e.toKernel.readableChan():
-			gatherer.gather(e.toKernel)
+			if time.Duration(e.window.maxDelay.Load()) >= injectionGatherTime {
+				gatherer.gather(e.toKernel)
+			}
 		}
 		refs = e.toKernel.dequeueBatch(refs)
 		for rest := refs; len(rest) > 0 && ctx.Err() == nil; {
