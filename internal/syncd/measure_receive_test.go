@@ -77,9 +77,11 @@ func TestMeasureReceiving(t *testing.T) {
 	}
 	wait := func(d time.Duration) func() int { return func() int { time.Sleep(d); return 0 } }
 	l.measurePhase("idle", wait(5*time.Second))
+	l.awaitAuditPass()
 	l.measurePhase("light", announce(40, announcerWindow, 1))
 	// 63 peers would send as many datagrams.
 	l.measurePhase("frequent", announce(180, announcerWindow/9, 1))
+	l.awaitAuditPass()
 	l.measurePhase("medium", announce(40, announcerWindow, 20))
 	l.measurePhase("heavy", announce(30, announcerWindow, 180))
 	st := l.status(0)
@@ -92,6 +94,14 @@ func TestMeasureReceiving(t *testing.T) {
 	t.Logf("%d connections; the kernel: %+v", made, st.Kernel)
 	if st.Connections.InMirror != made {
 		t.Errorf("the mirror had %d of %d connections", st.Connections.InMirror, made)
+	}
+}
+
+// awaitAuditPass waits until d1 ends a pass of its audit. The next five seconds have none, so
+// the short phases measure only the records.
+func (l *realLAN) awaitAuditPass() {
+	for passes := l.status(0).Audit.Passes; l.status(0).Audit.Passes == passes; {
+		time.Sleep(200 * time.Millisecond)
 	}
 }
 
