@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"saru/test/testnet"
 )
 
 const allRoutedVIPsText = "192.0.2.10 198.51.100.0/24 2001:db8:100::/64 2001:db8::10"
@@ -66,7 +68,7 @@ func TestRoutedDrainReturnsAfterLastPacket(t *testing.T) {
 			l := newRoutedLab(t, 2, keys)
 			d1, d2 := l.nodes[0], l.nodes[1]
 			syncd, lastResort := d1.startStubSyncd(), routedVIP
-			d2.startStubSyncd()
+			otherSyncd := d2.startStubSyncd()
 			if keys != "" {
 				lastResort = ""
 			}
@@ -101,9 +103,15 @@ func TestRoutedDrainReturnsAfterLastPacket(t *testing.T) {
 			d2.awaitHeadline("degraded: 1 of 2 directors serve")
 			d2.awaitRoutedProblem("d1 is drained")
 
+			undrainedAt := time.Now()
 			l.must(d1.command("undrain"))
 			d1.awaitRoutes(routedVIP, lastResort)
 			d2.awaitHeadline("healthy: 2 of 2 directors serve")
+			testnet.Await(t, "d2 hands over its connections, since flows return to d1", func() bool {
+				otherSyncd.mu.Lock()
+				defer otherSyncd.mu.Unlock()
+				return otherSyncd.lastBarrierAt.After(undrainedAt)
+			})
 		})
 	}
 }

@@ -44,7 +44,8 @@ type routedMode struct {
 	wasIPVSRead atomic.Bool
 	// isStopping is set when the drain before a stop has begun, and isWithdrawing when it is over.
 	isStopping, isWithdrawing atomic.Bool
-	// handOverRequests gets a value when the preferred route has ended by a fault.
+	// handOverRequests gets a value when the preferred route has ended by a fault, or that
+	// of another director has begun or ended.
 	handOverRequests chan struct{}
 	// current is never nil after open.
 	current atomic.Pointer[routeState]
@@ -108,7 +109,7 @@ func (m *routedMode) tasks() []task.Task {
 	return []task.Task{
 		task.Func{Name: "route", Do: m.keepRoute},
 		task.Func{Name: "clients' packets", Do: m.watchTraffic},
-		task.Func{Name: "handover", Do: m.handOverAfterFaults},
+		task.Func{Name: "handover", Do: m.handOverOnRequest},
 	}
 }
 

@@ -92,9 +92,9 @@ func (m *routedMode) handOver(ctx context.Context) error {
 	return m.share.syncdMonitor.HandOverConnections(ctx)
 }
 
-// handOverAfterFaults hands the connections over whenever a fault has ended the preferred route,
-// until ctx ends. The route does not wait for that.
-func (m *routedMode) handOverAfterFaults(ctx context.Context) error {
+// handOverOnRequest hands the connections over whenever flows move without a drain of this
+// director, until ctx ends. The route does not wait for that.
+func (m *routedMode) handOverOnRequest(ctx context.Context) error {
 	for task.Await(ctx, m.handOverRequests) {
 		_ = m.handOver(ctx) // The monitor of syncd reports its faults.
 	}

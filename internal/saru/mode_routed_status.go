@@ -48,9 +48,15 @@ func (m *routedMode) readTraffic() (now, lastPacketAt time.Time, err error) {
 // not do what the route asks of them.
 func (m *routedMode) watchTraffic(ctx context.Context) error {
 	var watch route.TrafficWatch
+	othersReady := 0
 	for reported := (fault.Fault{Source: fault.SourceRouters}); task.AwaitNextPeriod(ctx, time.Second); {
 		now, lastPacketAt, err := m.readTraffic()
 		state, others := m.current.Load(), m.surveyOthers(ctx)
+		if others.ready != othersReady {
+			// With another set of routes, the routers may also move flows away from here.
+			othersReady = others.ready
+			task.Wake(m.handOverRequests)
+		}
 		f := fault.Fault{Source: fault.SourceRouters}
 		switch finding := watch.Judge(route.Observation{
 			Now: now, LastPacketAt: lastPacketAt, State: state.State, StateBeganAt: state.since, Elects: m.share.startSettings.ElectsOwner(),
