@@ -112,34 +112,54 @@ type Result struct {
 	HeavyRate float64 `json:"crowd_rate"`
 	// Ages has one more element than AgeBounds.
 	Ages []AgeClass `json:"ages"`
+	// HeavyAges is like Ages, for one cut under the heavy load. It is nil if that was not measured.
+	HeavyAges []AgeClass `json:"crowd_ages,omitempty"`
 	// MachineUS and DaemonsUS are the processor time per connection in microseconds, of the
 	// whole machine and of both daemons. A connection opens, exchanges a byte and is reset.
 	MachineUS float64 `json:"machine_us"`
 	DaemonsUS float64 `json:"daemons_us"`
 }
 
-// maxP99MS is the time in milliseconds within which syncd must bring 99 % of the connections
+// These are the times in milliseconds within which syncd must bring 99 % of the connections
 // into the peer's kernel.
-const maxP99MS = 50
+const (
+	// maxP99MS is the default of sync.max_delay, and the first of AgeBounds.
+	maxP99MS = 50
+	// maxQuietP99MS holds for BPF and the module below the load at which syncd gathers updates.
+	maxQuietP99MS = 10
+)
 
-// CheckLatency returns an error if syncd exceeded maxP99MS or missed a connection. It checks
+// CheckLatency returns an error if syncd exceeded its limits or missed a connection. It checks
 // only results under the virtual clock, which other load does not disturb.
 func (r *Result) CheckLatency() error {
 	if r.Clock != VirtualClock || r.Method != Tap && r.Method != Module && r.Method != BPF {
 		return nil
 	}
 	var errs []error
+	quietLimit := float64(maxP99MS)
+	if r.Method != Tap {
+		quietLimit = maxQuietP99MS
+		for i, c := range r.HeavyAges {
+			if lost := c.Lost + c.HalfOpenLost; i > 0 && lost > 0 {
+				errs = append(errs, fmt.Errorf("%s on Linux %s: a power cut beside a crowd lost %d connections older than %v", r.Method, r.Kernel, lost, AgeBounds[i-1]))
+			}
+		}
+	}
 	for _, l := range []struct {
-		when string
+		when  string
+		limit float64
 		Latency
-	}{{"quiet", r.Quiet}, {"busy", r.Busy}, {"beside a crowd", r.Heavy}} {
-		if l.N > 0 && (l.P99 > maxP99MS || l.Missing > 0) {
-			errs = append(errs, fmt.Errorf("%s on Linux %s, %s: 99th percentile %.1f ms, %d absent; the goal is %d ms and none",
-				r.Method, r.Kernel, l.when, l.P99, l.Missing, maxP99MS))
+	}{{"quiet", quietLimit, r.Quiet}, {"busy", quietLimit, r.Busy}, {"beside a crowd", maxP99MS, r.Heavy}} {
+		if l.N > 0 && (l.P99 > l.limit || l.Missing > 0) {
+			errs = append(errs, fmt.Errorf("%s on Linux %s, %s: 99th percentile %.1f ms, %d absent; the goal is %.0f ms and none",
+				r.Method, r.Kernel, l.when, l.P99, l.Missing, l.limit))
 		}
 	}
 	return errors.Join(errs...)
 }
+
+// maxHeavySamples bounds the connections measured under the heavy load.
+const maxHeavySamples = 200
 
 // Run measures one method on this kernel, which must have IPVS. syncd and module are paths. It
 // calls progress before each step, and done with the result before it removes the lab.
@@ -183,7 +203,10 @@ func Run(ctx context.Context, method, clock string, syncd, module, dir string, p
 		}
 		if plan.HeavyRate > 0 {
 			progress("crowded directors")
-			if r.Heavy, r.HeavyRate, err = s.measureLatencyUnderLoad(ctx, plan, plan.HeavyRate); err != nil {
+			// Each sample waits for syncd's window, while the crowd uses up the client's ports.
+			heavy := plan
+			heavy.BusySamples = min(plan.BusySamples, maxHeavySamples)
+			if r.Heavy, r.HeavyRate, err = s.measureLatencyUnderLoad(ctx, heavy, plan.HeavyRate); err != nil {
 				return err
 			}
 		}
@@ -194,6 +217,16 @@ func Run(ctx context.Context, method, clock string, syncd, module, dir string, p
 	}
 	if method == None {
 		return done(r)
+	}
+	// This cut comes first, because syncd has no window just after a peer has returned.
+	if plan.HeavyRate > 0 {
+		progress("power cut beside a crowd")
+		heavy := plan
+		heavy.Rate, heavy.LoadBeforeCut = plan.HeavyRate, time.Second
+		r.HeavyAges = make([]AgeClass, len(r.Ages))
+		if err := s.measureCut(ctx, heavy, r.HeavyAges); err != nil {
+			return err
+		}
 	}
 	for range plan.Cuts {
 		progress("power cut")

@@ -50,22 +50,8 @@ func Report(w io.Writer, results []*Result, hostRoundTripUS float64) error {
 				r.Heavy.P50, r.Heavy.P90, r.Heavy.P99, r.Heavy.Max, r.Heavy.Missing)
 		}
 	}
-	fmt.Fprintln(t, "\nlost at a power cut, by age\tkernel\tclock\t< 50 ms\t< 200 ms\t< 1 s\t< 3 s\tolder\thalf open, older than 50 ms")
-	for _, r := range results {
-		if r.Method == None {
-			continue
-		}
-		fmt.Fprintf(t, "%s\t%s\t%s", r.Method, r.Kernel, r.Clock)
-		var half AgeClass
-		for i, c := range r.Ages {
-			fmt.Fprintf(t, "\t%d of %d", c.Lost, c.Open)
-			if i > 0 {
-				half.HalfOpen += c.HalfOpen
-				half.HalfOpenLost += c.HalfOpenLost
-			}
-		}
-		fmt.Fprintf(t, "\t%d of %d\n", half.HalfOpenLost, half.HalfOpen)
-	}
+	reportLosses(t, "lost at a power cut, by age", results, func(r *Result) []AgeClass { return r.Ages })
+	reportLosses(t, "the same beside a crowd", results, func(r *Result) []AgeClass { return r.HeavyAges })
 	fmt.Fprintln(t, "\nprocessor time a connection, µs\tkernel\tclock\tmachine\tbeyond the load itself\tof it both daemons\tguest's ping-pong")
 	for _, r := range results {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%.0f\t%.0f\t%.0f\t%.0f\n", r.Method, r.Kernel, r.Clock, r.MachineUS, r.MachineUS-baselineCPU(results, r), r.DaemonsUS, r.RoundTripUS)
@@ -75,4 +61,24 @@ func Report(w io.Writer, results []*Result, hostRoundTripUS float64) error {
 	}
 	_, err := fmt.Fprintf(w, "\nthe machine's ping-pong takes %.1f µs\n", hostRoundTripUS)
 	return err
+}
+
+// reportLosses writes a table of the connections that power cuts have lost.
+func reportLosses(t io.Writer, title string, results []*Result, agesOf func(*Result) []AgeClass) {
+	fmt.Fprintf(t, "\n%s\tkernel\tclock\t< 50 ms\t< 200 ms\t< 1 s\t< 3 s\tolder\thalf open, older than 50 ms\n", title)
+	for _, r := range results {
+		if r.Method == None || agesOf(r) == nil {
+			continue
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s", r.Method, r.Kernel, r.Clock)
+		var half AgeClass
+		for i, c := range agesOf(r) {
+			fmt.Fprintf(t, "\t%d of %d", c.Lost, c.Open)
+			if i > 0 {
+				half.HalfOpen += c.HalfOpen
+				half.HalfOpenLost += c.HalfOpenLost
+			}
+		}
+		fmt.Fprintf(t, "\t%d of %d\n", half.HalfOpenLost, half.HalfOpen)
+	}
 }
