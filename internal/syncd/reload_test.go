@@ -67,6 +67,18 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
 		put("", "")
 		reloadAndWantLog("changed=[sync.key_file]")
+		for _, bad := range []string{"1ms", "2s", "-1s"} {
+			put("max_delay = \""+bad+"\"\n", "")
+			reloadAndWantLog("sync.max_delay")
+			if !refused() {
+				t.Errorf("max_delay = %q was accepted", bad)
+			}
+		}
+		put("max_delay = \"200ms\"\n", "")
+		reloadAndWantLog("changed=[sync.max_delay]")
+		if w := a.Status().Window; w.MaxDelayMS != 200 {
+			t.Errorf("the window is %+v", w)
+		}
 	})
 }
 

@@ -19,7 +19,7 @@
 //	lost*                 entries that leave the kernel although their connections live
 //	routed*               addresses whose packets may reach any director at any time
 //	rejoin                peers that are not heard, and catching up after a cut
-//	handover_*            saru's requests while buckets move
+//	handover_*            saru's requests while buckets move, and other planned moves
 //	legacy*               directors that use the kernel's own sync protocol
 //	http, status          the control socket's answers
 //	queue, enqueue        the entries that wait for the peers, the kernel or legacy directors
@@ -72,6 +72,7 @@
 //	the kernel module reports               usersync/listener.go     Run
 //	                                        source/feed.go           forwardEvent
 //	                                        out_events.go            HandleEvent, mergeEvent
+//	the director is busy                    out_window.go            holdOrSkip, advanceWindow
 //	the kernel module injects               source/module_inject.go  Inject
 //	                                        usersync/client.go       Create
 //	a template, or a possible conflict      in_merge.go              mergeWithConflictChecks
@@ -80,6 +81,25 @@
 //	the kernel lost a datagram              in_resend.go             requeueLostInjections
 //	the kernel did not report a change      audit.go                 runPass
 //	the entry is older than this run        start_scan.go            scanKernel, announceFoundEntries
+//
+// # The window
+//
+// A wake-up and a datagram cost far more than a record, so a busy director gathers its
+// updates. The window's length follows the rate of new connections (out_load.go). While it
+// is open, one goroutine does all the work, with one timer for each batch:
+//
+//	runSender's timer
+//	  │
+//	read the events; BPF wakes nobody       out_window.go            pollEvents
+//	  │
+//	hold a new TCP connection               out_held.go              add
+//	  │                      brief: stop    out_window.go            updateHeldConn
+//	merge it when it is old enough          out_window.go            releaseLocked
+//	  │
+//	send all that is queued                 out_send.go              sendBatch
+//
+// A brief connection never reaches the mirror, so all mirrors stay equal, and this kernel
+// has more closed entries than they do. out_closed.go has the rules for these entries.
 //
 // # Three comparisons of kernel and mirror
 //
@@ -102,7 +122,10 @@
 // # What must hold
 //
 //   - Every kernel report is a local update, and gets its version here. It is
-//     announced at once on a quiet system, and within sendBatchWindow on a busy one.
+//     announced at once on a quiet system, and within sync.max_delay on a busy one.
+//   - A closed connection lacks a record only if the source will report its next packet.
+//   - A planned move, a joining peer and a clean stop send all that the window holds or has
+//     left out. With defer there is no window.
 //   - The kernel does not check injected state. So syncd injects only state that is
 //     newer than every local update, and a local update only if the kernel lost it.
 //   - A change of this director's table ends no connection on another (lost.go).
