@@ -50,6 +50,8 @@ func (e *Engine) runInjector(ctx context.Context) error {
 // from the local kernel, and entries that wait for the startup scan, their real server or an
 // old template's deletion. It returns conns for reuse as a buffer.
 func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
+	// An event that waits in the window may be newer than a queued record.
+	e.pollEvents()
 	e.injectBuf = e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
 	servers := serverFinder{servers: e.realServers.Load()}
 	for i := range e.injectBuf {

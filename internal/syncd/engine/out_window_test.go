@@ -357,3 +357,20 @@ func TestBriefConnectionAllocatesNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestPeersRecordDoesNotOverwriteAnUnreadChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, _ := startBusyPair(t, 12)
+		c := a.open().establish()
+		a.getBusy(t)
+		b.clientPacket(usersync.KindAdopted, c.Connection)
+		time.Sleep(10 * time.Microsecond)
+		c.close(true)
+		time.Sleep(testMaxDelay)
+		for _, n := range []*node{a.node, b} {
+			if e, _ := n.kernel.Entry(c.Key); e.State != finWait {
+				t.Errorf("%s has %+v", n.nodeName, e)
+			}
+		}
+	})
+}
