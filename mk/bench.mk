@@ -15,7 +15,7 @@ MEASURE = SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 1h -v -exec '$(CURD
 ##@ Measure
 
 .PHONY: bench
-bench: bench-go bench-wire bench-convergence bench-mesh bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
+bench: bench-go bench-wire bench-convergence bench-mesh bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd bench-capacity compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
 
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
@@ -93,6 +93,12 @@ bench-gray: deps build ## seconds until a director at fault has no share, and un
 bench-peers: deps ## syncd beside conntrackd, 20,000 flows a second and as many as there can be, as root
 	$(GO) run ./test/measure/versus/cmd/versus
 	$(GO) run ./test/measure/versus/cmd/versus -rate 0
+
+.PHONY: bench-capacity
+bench-capacity: deps build fetch-$(KERNEL) ## clusters against one plain director, in guests (CLUSTERS=bpf:2,routed:8, KINDS=short,slow,long, RATES=100,max, BIN=bin, PROFILE=1)
+	$(GO) build -o bin/ ./test/measure/capacity/cmd/capacity
+	bin/capacity --kernel $(KERNEL) --out $(OUT)/capacity $(if $(BIN),--bin '$(BIN)') $(if $(filter-out 0,$(PROFILE)),--profile) \
+		$(if $(CLUSTERS),--clusters '$(CLUSTERS)') $(if $(KINDS),--kinds '$(KINDS)') $(if $(RATES),--rates '$(RATES)')
 
 .PHONY: compare
 compare: deps build kmod ## the kernel's sync threads, syncd's tap, the module and BPF, side by side (KERNEL=6.1|6.12, CLOCK=virtual|real)

@@ -1,0 +1,166 @@
+// Command capacity measures clusters against one plain IPVS director: see package capacity.
+//
+//	capacity                                             everything, in one guest after another
+//	capacity --clusters routed:4 --kinds long --rates max    one cell
+//	capacity --bin DIR --profile …                       other programs, with a profile by perf
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"saru/internal/config"
+	"saru/test/lab/guest"
+	"saru/test/measure/capacity"
+)
+
+type options struct {
+	kernel, clusters, kinds, rates, bin, out string
+	profile, withoutSaru, inGuest            bool
+}
+
+func main() {
+	var o options
+	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel")
+	flag.StringVar(&o.clusters, "clusters", "plain,kernel,nftables:2,bpf:1,bpf:2,bpf:4,bpf:8,routed:1,routed:2,routed:4,routed:8",
+		"the systems, with their numbers of directors")
+	flag.StringVar(&o.kinds, "kinds", "short,slow,long", "the kinds of connection")
+	flag.StringVar(&o.rates, "rates", "", "new connections a second, such as 100,max; max is saturation (default: by kind)")
+	flag.StringVar(&o.bin, "bin", "bin", "folder with saru and syncd")
+	flag.StringVar(&o.out, "out", "out/capacity", "folder for the results")
+	flag.BoolVar(&o.profile, "profile", false, "record the loads with perf, which adds to their times")
+	flag.BoolVar(&o.withoutSaru, "without-saru", false, "run mode routed with syncd alone, as is done if saru lacks the mode")
+	flag.BoolVar(&o.inGuest, "in-guest", false, "measure on this kernel; the command passes this to itself")
+	flag.Parse()
+	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := o.run(ctx)
+	cancel()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "capacity:", err)
+	}
+	os.Exit(config.ExitStatus(err))
+}
+
+func (o *options) run(ctx context.Context) error {
+	clusters, errClusters := capacity.ParseClusters(o.clusters)
+	kinds, errKinds := capacity.ParseKinds(o.kinds)
+	rates, errRates := capacity.ParseRates(o.rates)
+	if err := errors.Join(errClusters, errKinds, errRates); err != nil {
+		return config.Invalidf("%w", err)
+	}
+	if flag.NArg() > 0 {
+		return config.Invalidf("%q: the command takes only flags", flag.Arg(0))
+	}
+	if o.inGuest {
+		return o.measureHere(ctx, clusters[0], clusters[0].Loads(kinds, rates))
+	}
+	if err := o.inspectPrograms(ctx); err != nil {
+		return err
+	}
+	var results []capacity.Result
+	var errs []error
+	for _, c := range clusters {
+		r, err := o.measureInGuest(ctx, c)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			r.Cluster, r.Error = c, err.Error()
+		}
+		r.Evaluate()
+		results, errs = append(results, r), append(errs, r.Check())
+		// An interrupted run leaves what it has measured.
+		if err := errors.Join(writeJSON(filepath.Join(o.out, "capacity.json"), results),
+			os.WriteFile(filepath.Join(o.out, "capacity.txt"), []byte(capacity.Report(results)), 0o644)); err != nil {
+			return err
+		}
+	}
+	fmt.Print(capacity.Report(results))
+	return errors.Join(errs...)
+}
+
+// inspectPrograms finds the programs, and sees whether saru has mode routed.
+func (o *options) inspectPrograms(ctx context.Context) (err error) {
+	if o.bin, err = filepath.Abs(o.bin); err != nil {
+		return err
+	}
+	for _, name := range []string{"saru", "syncd"} {
+		if _, err := exec.LookPath(filepath.Join(o.bin, name)); err != nil {
+			return config.Invalidf("--bin %s: no program %s there; run 'make build'", o.bin, name)
+		}
+	}
+	if _, err := exec.LookPath("perf"); err != nil && o.profile {
+		return config.Invalidf("--profile: perf is missing; install the package linux-perf")
+	}
+	if exec.CommandContext(ctx, filepath.Join(o.bin, "saru"), "routes", "bird").Run() != nil {
+		o.withoutSaru = true
+	}
+	return nil
+}
+
+func (o *options) measureInGuest(ctx context.Context, c capacity.Cluster) (r capacity.Result, err error) {
+	self, err := os.Executable()
+	if err := errors.Join(err, os.Setenv(guest.EnvAccel, guest.CountedClock)); err != nil {
+		return r, err
+	}
+	code, err := guest.Run(ctx, guest.Config{
+		Kernel: o.kernel, SMP: 1, Append: capacity.KernelParameters, Timeout: time.Hour, Out: o.out,
+		Init: filepath.Join(filepath.Dir(self), "lab"), Stdout: os.Stdout, Stderr: os.Stderr,
+	}, self, "--in-guest", "--clusters", c.String(), "--kinds", o.kinds, "--rates", o.rates, "--bin", o.bin, "--out", guest.OutDir,
+		fmt.Sprint("--profile=", o.profile), fmt.Sprint("--without-saru=", o.withoutSaru))
+	if err != nil {
+		return r, err
+	}
+	if code != 0 {
+		return r, fmt.Errorf("exit status %d in the guest", code)
+	}
+	prefix := filepath.Join(o.out, c.FileName())
+	text, err := os.ReadFile(prefix + ".json")
+	if err != nil {
+		return r, err
+	}
+	if err := errors.Join(json.Unmarshal(text, &r), os.Remove(prefix+".json")); err != nil || !o.profile || r.Error != "" {
+		return r, err
+	}
+	path, err := capacity.ReportProfile(ctx, prefix)
+	if err == nil {
+		fmt.Fprintf(os.Stderr, "%v: the profile is in %s\n", c, path)
+	}
+	return r, err
+}
+
+func (o *options) measureHere(ctx context.Context, c capacity.Cluster, loads []capacity.Load) error {
+	if os.Getenv(guest.EnvKernel) == "" {
+		return config.Invalidf("--in-guest: this is no guest of the lab; leave the flag out")
+	}
+	start := time.Now()
+	settings := capacity.Options{
+		Programs: o.bin, Loads: loads, WithoutSaru: o.withoutSaru, Profile: o.profile, Out: o.out,
+		Say: func(what string) { fmt.Fprintf(os.Stderr, "%v: %5.1f s  %s\n", c, time.Since(start).Seconds(), what) },
+	}
+	if err := capacity.Prepare(ctx); err != nil {
+		return err
+	}
+	r, err := capacity.Measure(ctx, c, settings)
+	if err != nil {
+		r.Error = err.Error()
+	}
+	return writeJSON(filepath.Join(o.out, c.FileName()+".json"), r)
+}
+
+func writeJSON(path string, v any) error {
+	text, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, append(text, '\n'), 0o644)
+}
