@@ -209,7 +209,16 @@ func listOurVIPsOnLo(h *netlink.Handle) (vips []netip.Prefix, err error) {
 
 // HostAddrs returns the addresses of this machine, without the virtual ones that
 // a LAN has put on lo, now or before a crash.
-func HostAddrs() (hosts []netip.Addr, err error) {
+func HostAddrs() (hosts []netip.Addr, err error) { return HostAddrsExceptOn() }
+
+// HostAddrsExceptOn is HostAddrs without the addresses of some interfaces, which need not exist.
+func HostAddrsExceptOn(devices ...string) (hosts []netip.Addr, err error) {
+	isLeftOut := map[int]bool{}
+	for _, name := range devices {
+		if link, err := netlink.LinkByName(name); err == nil {
+			isLeftOut[link.Attrs().Index] = true
+		}
+	}
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return nil, fmt.Errorf("lan: interface lo: %w", err)
@@ -222,7 +231,7 @@ func HostAddrs() (hosts []netip.Addr, err error) {
 	const ourIPv6Flags = unix.IFA_F_NODAD | unix.IFA_F_DEPRECATED
 	for _, a := range all {
 		virtual := a.LinkIndex == lo.Attrs().Index && (a.Label == ourAddrLabel || a.IP.To4() == nil && a.Flags&ourIPv6Flags == ourIPv6Flags)
-		if !virtual {
+		if !virtual && !isLeftOut[a.LinkIndex] {
 			hosts = append(hosts, prefixOf(a.IPNet).Addr())
 		}
 	}

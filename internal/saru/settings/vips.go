@@ -80,7 +80,8 @@ func checkNoOwnAddressInVIPNetworks(key string, vips []netip.Prefix) error {
 	if !slices.ContainsFunc(vips, func(v netip.Prefix) bool { return !v.IsSingleIP() }) {
 		return nil
 	}
-	all, err := lan.HostAddrs()
+	// A routed share has put its networks on these, in this run or an earlier one.
+	all, err := lan.HostAddrsExceptOn(FitInterface, LastResortInterface)
 	if err != nil {
 		return err
 	}
