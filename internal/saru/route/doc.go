@@ -21,6 +21,7 @@
 //	drain.go       when a drain is complete; no I/O
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
 //	interfaces.go  the two interfaces, and each share's addresses on them
+//	order.go       the order of changes that FRR 8.4 needs
 //	netlink.go     the requests for links, addresses and local routes
 //	counter.go     the nftables table that counts the clients' packets
 package route

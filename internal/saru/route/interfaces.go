@@ -17,6 +17,8 @@ const (
 	lastResortMetric = 20
 )
 
+var lastResortAddress = address{forever, lastResortMetric}
+
 // Interfaces holds the two dummy interfaces, which all routed shares of a process have in common.
 // They exist while a share is open, and have no address but those of the open shares. The zero
 // value is ready, and safe for concurrent use.
@@ -58,11 +60,11 @@ func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration) (Out
 		return Outcome{}, err
 	}
 	defer c.Close()
-	fit, err := readDevice(c, settings.FitInterface)
+	last, err := readLastResortDevice(c)
 	if err != nil {
 		return Outcome{}, err
 	}
-	last, err := readDevice(c, settings.LastResortInterface)
+	fit, err := readDevice(c, settings.FitInterface)
 	if err != nil {
 		return Outcome{}, err
 	}
@@ -118,14 +120,8 @@ func (in *Interfaces) Apply(id int, vips []netip.Prefix, hold time.Duration, d D
 	if d.Local != Remove {
 		u.updateLocalRoutes(s, d.Local)
 	}
-	hasLastResort := false
-	if d.LastResort != Remove {
-		hasLastResort = u.updateLastResort(s, d.LastResort)
-	}
+	hasLastResort := u.updateLastResort(s, d.LastResort)
 	u.updatePreferred(s, d.Preferred, hold)
-	if d.LastResort == Remove {
-		u.updateLastResort(s, Remove)
-	}
 	if d.Local == Remove {
 		u.updateLocalRoutes(s, Remove)
 	}
@@ -182,13 +178,15 @@ type update struct {
 	// own has the share's addresses, former those of its last update, and others those of the other
 	// shares. All three include the broadcast addresses that listLocalPrefixes adds.
 	own, former, others prefixSet
+	// lifted has the addresses that liftPreferred has taken from saru-fit.
+	lifted prefixSet
 
 	repairs, removed []string
 	errs             []error
 }
 
 func (in *Interfaces) newUpdate(c kernelConn, id int, vips []netip.Prefix) *update {
-	u := &update{conn: c, vips: vips, own: prefixSet{}.add(listLocalPrefixes(vips)), former: prefixSet{}, others: prefixSet{}}
+	u := &update{conn: c, vips: vips, own: prefixSet{}.add(listLocalPrefixes(vips)), former: prefixSet{}, others: prefixSet{}, lifted: prefixSet{}}
 	for otherID, s := range in.shareByID {
 		if otherID == id {
 			u.former.add(listLocalPrefixes(s.vips))
@@ -231,7 +229,12 @@ func (u *update) noteRepair(format string, args ...any) {
 }
 
 func (u *update) readDevice(name string) (d device, ok bool) {
-	d, err := readDevice(u.conn, name)
+	var err error
+	if name == settings.LastResortInterface {
+		d, err = readLastResortDevice(u.conn)
+	} else {
+		d, err = readDevice(u.conn, name)
+	}
 	if d.change != "" {
 		u.noteRepair("%s", d.change)
 	}
@@ -271,9 +274,10 @@ func (u *update) updateLastResort(s *shareState, action Action) (has bool) {
 	if !ok {
 		return s.hasLastResort
 	}
-	isComplete, wanted := action == Add, address{forever, lastResortMetric}
+	u.liftPreferred(&d, action)
+	isComplete := action == Add
 	for _, p := range u.vips {
-		if action == Add && d.addresses[p] != wanted && !u.setAddress(&d, p, wanted, s.hasLastResort) {
+		if action == Add && d.addresses[p] != lastResortAddress && !u.setAddress(&d, p, lastResortAddress, s.hasLastResort) {
 			isComplete = false
 		}
 	}
@@ -292,14 +296,14 @@ func (u *update) updatePreferred(s *shareState, action Action, hold time.Duratio
 	switch {
 	case action == Add:
 		for _, p := range u.vips {
-			if u.setAddress(&d, p, address{hold, preferredMetric}, left > time.Second) {
+			if u.setAddress(&d, p, address{hold, preferredMetric}, left > time.Second && !u.lifted[p]) {
 				s.expiresAt = now.Add(hold)
 			}
 		}
 	case action == Leave && now.Before(s.expiresAt):
 		for _, p := range u.vips {
 			if found, has := d.addresses[p]; left > time.Second && (!has || found.lifetime > left+2*time.Second) {
-				u.setAddress(&d, p, address{left, preferredMetric}, true)
+				u.setAddress(&d, p, address{left, preferredMetric}, !u.lifted[p])
 			}
 		}
 	default:
