@@ -200,6 +200,9 @@ func (rs *runningShare) changeAddresses(ctx context.Context, wanted *settings.Sh
 
 // loadVIPsIntoFilter makes the filter and the mode's rules apply the division of s to vips.
 func (rs *runningShare) loadVIPsIntoFilter(ctx context.Context, s *settings.Share, vips []netip.Prefix) error {
+	if rs.routed != nil {
+		return rs.routed.setGuardedAddresses(vips)
+	}
 	if rs.filter == nil {
 		return nil
 	}

@@ -66,11 +66,12 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 	tables, terr := nft.Tidy(settings.TablePrefix, filters, forwarders)
 	oldRoutes, rerr := routes.RemoveUnneeded()
 	oldCounters, cerr := route.RemoveUnneededCounters(counters)
-	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
+	oldGuards, gerr := removeUnneededGuards(all)
+	if removed := slices.Concat(addresses, oldRoutes, oldCounters, oldGuards, oldFences, oldPrograms, oldLate, tables); len(removed) > 0 {
 		log.Info("removed kernel state left by an earlier run", "removed", removed)
 	}
 	// A node that serves nothing may lack nftables, or the privileges to list its tables.
-	if err := errors.Join(aerr, rerr, cerr, ferr, perr, lerr, terr); err != nil && serves {
+	if err := errors.Join(aerr, rerr, cerr, gerr, ferr, perr, lerr, terr); err != nil && serves {
 		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"saru/internal/printable"
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/guard"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -35,9 +36,12 @@ const (
 //
 //	mode_routed.go         gathers the facts, and keeps the routes in line with them
 //	mode_routed_drain.go   'saru drain', and the drain before a stop
+//	mode_routed_guard.go   the guard against early resets
 //	mode_routed_status.go  the status, the report, the warnings about packets, and GET /fit
 type routedMode struct {
 	share *runningShare
+	// guard is nil unless needsGuard.
+	guard *guard.Guard
 	// isOpen is set once the share has a place on the process's interfaces.
 	isOpen bool
 	// wasIPVSRead is set once the table of faults has a true reading of IPVS.
@@ -94,6 +98,9 @@ func (m *routedMode) open() (hooks modeHooks, err error) {
 		m.counter = nil
 		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 	}
+	if err := m.openGuard(); err != nil {
+		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
+	}
 	m.isOpen = true
 	outcome, err := rs.process.routeInterfaces.Open(s.ID, s.VIPs, s.Route.Hold)
 	if err != nil {
@@ -120,7 +127,7 @@ func (m *routedMode) close() (err error) {
 	if m.counter != nil {
 		err = errors.Join(err, m.counter.Close())
 	}
-	return err
+	return errors.Join(err, m.closeGuard())
 }
 
 // setIPVSFault passes on a report of services.WatchReadiness.

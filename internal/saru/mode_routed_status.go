@@ -115,6 +115,7 @@ func (m *routedMode) status() *api.RouteStatus {
 		},
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
 	}
+	st.Guard = m.guardStatus()
 	if st.IsPreferred {
 		st.LifetimeLeftMS = api.Milliseconds(state.ExpiresAt.Sub(now))
 	}

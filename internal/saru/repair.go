@@ -66,6 +66,9 @@ func (rs *runningShare) requiredKernelObjects(ctx context.Context) (all []requir
 	for _, rules := range rs.modeHooks.kernelRules {
 		addRules(rules)
 	}
+	if rs.routed != nil && rs.routed.guard != nil {
+		all = append(all, requiredKernelObject{Object: rs.routed.guard, effectWhileBroken: fault.EffectDegrade, faultsOnlyIfRepairRefused: true})
+	}
 	for _, p := range rs.heartbeatPaths {
 		if p.IsMulticast {
 			all = append(all, requiredKernelObject{Object: transport.NewMulticastMembership(p, s.BindAddr.Addr()), effectWhileBroken: fault.EffectWarn, isHiddenFromStatus: true})

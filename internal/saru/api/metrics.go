@@ -48,6 +48,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 	st.writeTrackerMetrics(s)
 	st.writeMemberMetrics(s)
 	st.writeProbeMetrics(s)
+	st.writeGuardMetrics(s)
 	for outcome, n := range st.ProbeCountByOutcome {
 		s.Counter("probes_total", "Probes sent through other directors, by outcome.", n, "outcome", outcome)
 	}

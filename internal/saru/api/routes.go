@@ -15,6 +15,8 @@ type RouteStatus struct {
 	// LifetimeLeftMS is how long the preferred route would outlive saru.
 	LifetimeLeftMS float64 `json:"lifetime_left_ms"`
 	HoldMS         float64 `json:"hold_ms"`
+	// Guard is nil with target = "local".
+	Guard *GuardStatus `json:"guard,omitempty"`
 	// Packets counts the packets that other hosts have sent to the addresses, since the start.
 	Packets uint64 `json:"packets"`
 }

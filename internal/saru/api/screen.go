@@ -170,6 +170,9 @@ func (st *Status) addOverview(p *page) {
 		p.addField(fmt.Sprint("share ", s.Share.ID), "%s", text)
 		if s.Share.Route != nil {
 			p.addField("route", "%s", s.Share.Route.text())
+			if g := s.Share.Route.Guard; g != nil && *g != (GuardStatus{}) {
+				p.addField("resets", "%s", g.text())
+			}
 		}
 	}
 	switch {

@@ -1,0 +1,58 @@
+package saru
+
+import (
+	"net/netip"
+
+	"saru/internal/saru/api"
+	"saru/internal/saru/guard"
+	"saru/internal/saru/settings"
+)
+
+// This file connects package guard to mode routed.
+
+// needsGuard reports whether a connection that this director does not know may yet arrive. With
+// target = "local" nothing mirrors connections, so a held reset would only make the client wait.
+func needsGuard(s *settings.Share) bool { return s.Mode.IsRouted() && s.HasAddresses() && s.UsesIPVS }
+
+// openGuard must precede the routes, which bring the packets.
+func (m *routedMode) openGuard() (err error) {
+	if s := m.share.startSettings; needsGuard(s) {
+		m.guard, err = guard.Open(s.TableName(), s.VIPs)
+	}
+	return err
+}
+
+func (m *routedMode) closeGuard() error {
+	if m.guard == nil {
+		return nil
+	}
+	return m.guard.Close(m.share.process.KeepKernelState)
+}
+
+// setGuardedAddresses makes the guard follow a reload of share.addresses.
+func (m *routedMode) setGuardedAddresses(vips []netip.Prefix) error {
+	if m.guard == nil {
+		return nil
+	}
+	return m.guard.SetVIPs(vips)
+}
+
+// guardStatus returns nil for a share without a guard.
+func (m *routedMode) guardStatus() *api.GuardStatus {
+	if m.guard == nil {
+		return nil
+	}
+	c := m.guard.Counts()
+	return &api.GuardStatus{Held: c.Held, Sent: c.Sent, Overflowed: c.Overflowed}
+}
+
+// removeUnneededGuards removes the guards of an earlier process that none of the shares has now.
+func removeUnneededGuards(all []*settings.Share) (removed []string, err error) {
+	var needed []string
+	for _, s := range all {
+		if needsGuard(s) {
+			needed = append(needed, s.TableName())
+		}
+	}
+	return guard.Tidy(settings.TablePrefix, needed)
+}
