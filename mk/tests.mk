@@ -62,6 +62,11 @@ test-modes: SHORT =
 test-modes: deps build released $(KERNELS:%=fetch-%) ## modes single and auto, resources and remote requests, natively and in guests (KERNELS, ONLY=TestName)
 	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
 
+.PHONY: test-routed
+test-routed: SHORT =
+test-routed: deps build fetch-$(KERNEL) ## mode routed: with BIRD and FRR natively, and with IPVS in guests, as root (KERNEL=6.1|7, ONLY=TestName)
+	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)
+
 .PHONY: test-differential
 test-differential: SHORT =
 test-differential: deps build fetch-$(KERNEL) ## the same files and events under keepalived and under saru, as root (ONLY=TestName)

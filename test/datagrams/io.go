@@ -14,8 +14,13 @@ const firstSourcePort = 20000
 
 // Listen opens a socket for a service's port in the namespace of the calling thread. The
 // socket reports when the kernel received each datagram.
-func Listen(port uint16) (*net.UDPConn, error) {
-	c, err := net.ListenUDP("udp4", &net.UDPAddr{Port: int(port)})
+func Listen(port uint16) (*net.UDPConn, error) { return listen("udp4", port) }
+
+// Listen6 is Listen for IPv6.
+func Listen6(port uint16) (*net.UDPConn, error) { return listen("udp6", port) }
+
+func listen(network string, port uint16) (*net.UDPConn, error) {
+	c, err := net.ListenUDP(network, &net.UDPAddr{Port: int(port)})
 	if err != nil {
 		return nil, err
 	}
@@ -69,9 +74,13 @@ func Timestamp(oob []byte) (time.Time, bool) {
 // Dial opens a socket for each flow to a service, in the namespace of the
 // calling thread.
 func (l *Ledger) Dial(to netip.AddrPort) ([]*net.UDPConn, error) {
+	network := "udp4"
+	if to.Addr().Is6() {
+		network = "udp6"
+	}
 	var all []*net.UDPConn
 	for i := range l.Flows {
-		c, err := net.DialUDP("udp4", &net.UDPAddr{Port: firstSourcePort + 7*i}, net.UDPAddrFromAddrPort(to))
+		c, err := net.DialUDP(network, &net.UDPAddr{Port: firstSourcePort + 7*i}, net.UDPAddrFromAddrPort(to))
 		if err != nil {
 			Close(all)
 			return nil, err

@@ -78,6 +78,8 @@ type Summary struct {
 	Gap time.Duration
 	// Outage is the longest period of continual losses, on any flows.
 	Outage time.Duration
+	// LossSpan is the time from the first lost datagram to the last.
+	LossSpan time.Duration
 	// By counts the first acceptances by director.
 	By map[string]int
 }
@@ -95,6 +97,7 @@ func (l *Ledger) Between(from, to time.Time) Summary {
 	lossBegan := make([]time.Time, l.Flows)
 	// These are the first and the latest loss of the current outage.
 	var outageBegan, lastLoss time.Time
+	var firstLoss time.Time
 	for n, at := range l.sentAt {
 		if at.Before(from) || at.After(to) {
 			continue
@@ -106,7 +109,10 @@ func (l *Ledger) Between(from, to time.Time) Summary {
 			s.By[who]++
 			continue
 		}
-		s.Lost++
+		if s.Lost++; s.Lost == 1 {
+			firstLoss = at
+		}
+		s.LossSpan = at.Sub(firstLoss)
 		if since.IsZero() {
 			*since = at
 		}

@@ -140,13 +140,18 @@ func (r *Router) routeVIPs(table int, directors []*Director) error {
 
 // NextHops returns the sorted names of the nodes over which the router's best route for exactly
 // this address leads.
-func (r *Router) NextHops(vip netip.Addr) (names []string, err error) {
+func (r *Router) NextHops(vip netip.Addr) ([]string, error) {
+	return r.NextHopsOf(netip.PrefixFrom(vip, vip.BitLen()))
+}
+
+// NextHopsOf is NextHops for a network.
+func (r *Router) NextHopsOf(vip netip.Prefix) (names []string, err error) {
 	family := unix.AF_INET
-	if vip.Is6() {
+	if vip.Addr().Is6() {
 		family = unix.AF_INET6
 	}
 	err = r.Do(func() error {
-		routes, err := netlink.RouteListFiltered(family, &netlink.Route{Dst: netlink.NewIPNet(vip.AsSlice())}, netlink.RT_FILTER_DST)
+		routes, err := netlink.RouteListFiltered(family, &netlink.Route{Dst: toIPNet(vip)}, netlink.RT_FILTER_DST)
 		if err != nil || len(routes) == 0 {
 			return err
 		}

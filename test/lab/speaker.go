@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -82,6 +83,9 @@ func (c SpeakerConfig) snippetAS() uint32 {
 type Speaker struct {
 	// Processes has one process for BIRD, and several for FRR.
 	Processes []*Process
+
+	node   *Node
+	daemon RoutingDaemon
 }
 
 // StartSpeaker starts a routing daemon in the node, and does not wait for its sessions. It
@@ -98,7 +102,7 @@ func (n *Node) StartSpeaker(ctx context.Context, c SpeakerConfig) (*Speaker, err
 	if c.Daemon == FRR {
 		start = n.startFRR
 	}
-	s := &Speaker{}
+	s := &Speaker{node: n, daemon: c.Daemon}
 	if err := start(ctx, c, s); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: routing daemon: %w", n.Name, err), s.Kill())
 	}
@@ -112,6 +116,17 @@ func (s *Speaker) Kill() error {
 		errs = append(errs, p.Kill())
 	}
 	return errors.Join(errs...)
+}
+
+// CountBFDSessions returns how many BFD sessions are up. One that was never up detects no failure.
+func (s *Speaker) CountBFDSessions(ctx context.Context) (int, error) {
+	argv := []string{birdProgram + "c", "show", "bfd", "sessions"}
+	if s.daemon == FRR {
+		argv = []string{"vtysh", "--daemon", "bfdd", "--command", "show bfd peers brief"}
+	}
+	// vtysh writes its history into the home folder.
+	out, err := s.node.RunWith(ctx, Options{Env: []string{"HOME=/run"}}, argv...)
+	return strings.Count(strings.ToLower(out), " up "), err
 }
 
 // startProcess starts one of the daemon's processes, and waits until it has made its socket.

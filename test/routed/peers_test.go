@@ -1,0 +1,60 @@
+package routed
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"saru/test/need"
+)
+
+// checkRanksAndPowerCut shows both routes, and BFD, with some kind of peers.
+func checkRanksAndPowerCut(s *scene) {
+	s.awaitServedBy(all)
+	s.withoutLoss(func() {
+		s.drainAndUndrain(s.d3, "d1 d2")
+		s.command(s.d1, "drain")
+		s.command(s.d2, "drain")
+		s.awaitServedBy("d3")
+	})
+	s.must(s.d3.PowerCut())
+	s.awaitServedBy("d1 d2")
+}
+
+// The directors still reach each other by IPv4, which [cluster] requires.
+func TestAddressesAndSessionsOfIPv6Alone(t *testing.T) {
+	need.OnlyTarget(t, "test-routed")
+	withEachDaemon(t, Config{Addresses: []string{Address6, Network6}}, checkRanksAndPowerCut)
+}
+
+func TestUnnumberedPeers(t *testing.T) {
+	need.OnlyTarget(t, "test-routed")
+	withEachDaemon(t, Config{Peers: Unnumbered}, checkRanksAndPowerCut)
+}
+
+// With iBGP the path cannot be longer, so at BIRD the origin alone ranks the routes.
+func TestInternalPeers(t *testing.T) {
+	need.OnlyTarget(t, "test-routed")
+	withEachDaemon(t, Config{Peers: Internal}, checkRanksAndPowerCut)
+}
+
+// BIRD ignores GRACEFUL_SHUTDOWN, so there the longer path alone outweighs the detour.
+func TestFitDirectorBehindOtherRoutersIsPreferred(t *testing.T) {
+	need.OnlyTarget(t, "test-routed")
+	withEachDaemon(t, Config{Peers: Tiers, Addresses: []string{Address4}}, func(s *scene) {
+		s.awaitServedBy("d1")
+		spine, farLeaf := s.Lab.Clients[1], s.Lab.Clients[2]
+		s.must(s.Await(func() error {
+			route, err := farLeaf.Run(s.ctx, "ip", "route", "show", Address4)
+			if err == nil && !strings.Contains(route, "to-lower") {
+				err = fmt.Errorf("the far leaf's route is %q", route)
+			}
+			return err
+		}))
+		s.command(s.d1, "drain")
+		s.awaitRoutes(spine.Name)
+		s.must(s.Await(func() error { return s.CheckAnswers(Address4, "d2") }))
+		s.drainLast(s.d2)
+		s.awaitServedBy("d1")
+	})
+}

@@ -1,0 +1,135 @@
+package routed
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"saru/internal/seal"
+	"saru/test/datagrams"
+	"saru/test/lab"
+)
+
+// These are the virtual addresses of a Site. The client's datagrams go to the first two.
+const (
+	Address4 = "192.0.2.10/32"
+	Address6 = "2001:db8::10/128"
+	Network4 = "198.51.100.0/24"
+	Network6 = "2001:db8:1::/64"
+)
+
+const (
+	servicePort = 9000
+	flowCount   = 100
+)
+
+// A Config describes a Site.
+type Config struct {
+	// Saru is the path of the program.
+	Saru   string
+	Daemon lab.RoutingDaemon
+	Peers  Peering
+	// BFD, HoldTime and GracefulRestart are as in lab.SpeakerConfig.
+	BFD, HoldTime, GracefulRestart time.Duration
+	// Addresses defaults to all four.
+	Addresses []string
+	// RouteKeys has the lines of [share.route].
+	RouteKeys string
+	// Rate is the client's datagrams a second in each family. The default is 100.
+	Rate int
+}
+
+// A Site is a running network.
+type Site struct {
+	Config
+	Lab       *lab.Lab
+	Directors []*Director
+	// Ledgers has one ledger for each of Address4 and Address6 that the site has.
+	Ledgers []*datagrams.Ledger
+
+	ctx     context.Context
+	stop    context.CancelFunc
+	tasks   sync.WaitGroup
+	keyFile string
+	// targets has the destination of each ledger's datagrams.
+	targets []netip.Addr
+	router  *lab.Speaker
+	// usesIPVS is for a test that brings its own network, with real servers.
+	usesIPVS bool
+}
+
+// Start starts everything, with logs below dir, and does not wait for routes. The caller must
+// Close the site.
+func Start(ctx context.Context, c Config, dir string) (_ *Site, err error) {
+	if c.Addresses == nil {
+		c.Addresses = []string{Address4, Address6, Network4, Network6}
+	}
+	s := &Site{Config: c, keyFile: filepath.Join(dir, "key")}
+	topology := lab.Topology{Routed: true, IPv6: true, Directors: 3, Clients: 1}
+	if c.Peers == Tiers {
+		topology.Directors, topology.Clients = 2, 1+len(tierAS)
+	}
+	if s.Lab, err = lab.New(ctx, topology, dir); err != nil {
+		return nil, err
+	}
+	s.ctx, s.stop = context.WithCancel(ctx)
+	if err := s.start(); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+func (s *Site) start() error {
+	if err := os.WriteFile(s.keyFile, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
+		return err
+	}
+	for _, text := range []string{Address4, Address6} {
+		if slices.Contains(s.Addresses, text) {
+			s.targets = append(s.targets, netip.MustParsePrefix(text).Addr())
+			s.Ledgers = append(s.Ledgers, &datagrams.Ledger{Flows: flowCount})
+		}
+	}
+	for _, d := range s.Lab.Directors {
+		s.Directors = append(s.Directors, &Director{Node: d.Node, site: s})
+	}
+	if err := s.startRouters(); err != nil {
+		return err
+	}
+	for _, d := range s.Directors {
+		if err := d.start(); err != nil {
+			return err
+		}
+	}
+	for i, ledger := range s.Ledgers {
+		var flows []*net.UDPConn
+		err := s.Lab.Clients[0].Do(func() (err error) {
+			flows, err = ledger.Dial(netip.AddrPortFrom(s.targets[i], servicePort))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		s.tasks.Go(func() {
+			ledger.Send(s.ctx, flows, cmp.Or(s.Rate, 100))
+			datagrams.Close(flows)
+		})
+	}
+	return nil
+}
+
+// Close ends all processes, and removes the network.
+func (s *Site) Close() error {
+	s.stop()
+	for _, d := range s.Directors {
+		d.closeServers()
+	}
+	s.tasks.Wait()
+	return s.Lab.Close()
+}
