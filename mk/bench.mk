@@ -15,7 +15,7 @@ MEASURE = SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 1h -v -exec '$(CURD
 ##@ Measure
 
 .PHONY: bench
-bench: bench-go bench-wire bench-convergence bench-mesh bench-memory bench-failover bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd bench-capacity compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
+bench: bench-go bench-wire bench-convergence bench-mesh bench-memory bench-failover bench-routed bench-idle bench-gray bench-peers bench-threads bench-receive bench-observer bench-bulk bench-checks bench-checkd bench-capacity compare ## all that follows but bench-busy, one after another, which takes hours (KERNEL=6.1|6.12)
 
 .PHONY: bench-go
 bench-go: ## benchmarks, with allocations
@@ -74,6 +74,10 @@ bench-checks: deps build fetch-$(KERNEL) ## processor time of 1,000 checks a sec
 .PHONY: bench-failover
 bench-failover: deps build ## 30 power cuts each of saru and of keepalived, as root
 	$(GO) run ./test/measure/failover/cmd/failover
+
+.PHONY: bench-routed
+bench-routed: deps build ## power cuts in mode routed, with BIRD and FRR and five settings of BFD, as root; under 4 minutes (CUTS=15)
+	$(GO) run ./test/measure/failover/cmd/failover -routed -kills $(or $(CUTS),15) -out $(OUT)/routed
 
 .PHONY: bench-busy
 bench-busy: deps build ## on loaded processors no director is taken for dead or found at fault (DURATION=1h, SPINNERS=two a processor, LEASE=300ms|auto)

@@ -11,4 +11,6 @@
 //
 // What must hold: only one cluster is cut at a time, and it is cut again only when it serves
 // as before. A datagram that two directors accept is reported.
+//
+// routed.go measures mode routed instead, behind a router: see package routed.
 package failover

@@ -81,8 +81,10 @@ func (c *cluster) measureFailovers(ctx context.Context, cutLock *sync.Mutex, kil
 }
 
 // Print writes the results as a table.
-func Print(w io.Writer, results []*Result) {
-	fmt.Fprintf(w, "\n%-28s %5s %9s %9s %9s %9s %6s\n", "power cut to first packet", "cuts", "min ms", "p50 ms", "p99 ms", "max ms", "twice")
+func Print(w io.Writer, results []*Result) { printTable(w, "power cut to first packet", results) }
+
+func printTable(w io.Writer, title string, results []*Result) {
+	fmt.Fprintf(w, "\n%-28s %5s %9s %9s %9s %9s %6s\n", title, "cuts", "min ms", "p50 ms", "p99 ms", "max ms", "twice")
 	for _, r := range results {
 		ms := func(q float64) float64 { return float64(r.Quantile(q).Microseconds()) / 1e3 }
 		fmt.Fprintf(w, "%-28s %5d %9.1f %9.1f %9.1f %9.1f %6d\n", r.System, len(r.Took), ms(0), ms(0.5), ms(0.99), ms(1), r.Duplicates)

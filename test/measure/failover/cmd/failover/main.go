@@ -27,6 +27,7 @@ func run() error {
 	kills := flag.Int("kills", 30, "power cuts of each system")
 	busy := flag.Duration("busy", 0, "instead: serve for so long on busy processors, and count false fencings and verdicts")
 	idle := flag.Duration("idle", 0, "instead: measure the processor time of idle directors for so long")
+	routed := flag.Bool("routed", false, "instead: power cuts in mode routed, with BIRD and FRR")
 	spinners := flag.Int("spinners", 2*runtime.NumCPU(), "busy loops of -busy")
 	lease := flag.String("lease", "300ms", "timing.lease of -busy")
 	binary := flag.String("saru", "bin/saru", "the saru to measure")
@@ -53,6 +54,8 @@ func run() error {
 	}
 	fixed, auto := with(2, "300ms", "nftables"), with(3, "auto", "nftables")
 	switch {
+	case *routed:
+		return failover.RunRouted(ctx, os.Stdout, dir, saru, *kills)
 	case *busy > 0:
 		// Two directors are the hard case for probes, because a single peer's probes decide.
 		s := with(2, *lease, "nftables")

@@ -1,0 +1,96 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"saru/test/lab"
+	"saru/test/routed"
+)
+
+const (
+	// routedRate gives the victim's third of the flows a datagram each 3 ms.
+	routedRate = 1000
+	// routedTimeLimit is when the last cut may begin.
+	routedTimeLimit = 200 * time.Second
+	// shortestHoldTime is the least that BGP allows (RFC 4271 section 4.2).
+	shortestHoldTime = 3 * time.Second
+)
+
+// RunRouted measures power cuts in mode routed, from the first to the last lost datagram. The
+// router keeps its carrier, so only BFD or BGP's hold time shows it the failure. It makes at most
+// kills cuts with each routing daemon and interval of BFD, and prints the results to w.
+func RunRouted(ctx context.Context, w io.Writer, dir, saru string, kills int) error {
+	// quiet is held during a measurement, and during the starts that would disturb one.
+	var quiet sync.Mutex
+	var results []*Result
+	g, ctx := errgroup.WithContext(ctx)
+	end := time.Now().Add(routedTimeLimit)
+	for _, daemon := range []lab.RoutingDaemon{lab.BIRD, lab.FRR} {
+		for _, ms := range []time.Duration{300, 100, 50, 20, 0} {
+			c := routed.Config{Saru: saru, Daemon: daemon, BFD: ms * time.Millisecond, Addresses: []string{routed.Address4}, Rate: routedRate}
+			r := &Result{System: fmt.Sprintf("%s, BFD 3 x %v", daemon, c.BFD)}
+			if ms == 0 {
+				c.HoldTime, r.System = shortestHoldTime, fmt.Sprintf("%s, no BFD, hold %v", daemon, shortestHoldTime)
+			}
+			results = append(results, r)
+			g.Go(func() error {
+				quiet.Lock()
+				s, err := routed.Start(ctx, c, filepath.Join(dir, fmt.Sprintf("%s-%d", daemon, ms)))
+				quiet.Unlock()
+				if err != nil {
+					return fmt.Errorf("%s: %w", r.System, err)
+				}
+				for i := 0; err == nil && len(r.Took) < kills && time.Now().Before(end); i++ {
+					err = measureRoutedCut(ctx, w, s, s.Directors[i%len(s.Directors)], &quiet, r)
+				}
+				slices.Sort(r.Took)
+				r.Duplicates = len(s.Ledgers[0].Duplicates())
+				if err = errors.Join(err, s.Close()); err != nil {
+					return fmt.Errorf("%s: %w", r.System, err)
+				}
+				return nil
+			})
+		}
+	}
+	err := g.Wait()
+	printTable(w, "first to last lost datagram", results)
+	return err
+}
+
+// measureRoutedCut cuts a director's power, adds the time to r, and boots the director again.
+func measureRoutedCut(ctx context.Context, w io.Writer, s *routed.Site, d *routed.Director, quiet *sync.Mutex, r *Result) error {
+	if err := s.AwaitAllServe(); err != nil {
+		return err
+	}
+	// The cut must fall anywhere between two packets of BFD, or two keepalives.
+	if err := sleep(ctx, rand.N(time.Second)); err != nil {
+		return err
+	}
+	quiet.Lock()
+	lost, err := s.CutOff(d)
+	switch {
+	case err != nil:
+	case lost.Lost == 0:
+		fmt.Fprintf(w, "%-28s not counted: the router had given %s up before the cut\n", r.System, d.Name)
+	default:
+		r.Took = append(r.Took, lost.LossSpan)
+		fmt.Fprintf(w, "%-28s %3d  %7.1f ms\n", r.System, len(r.Took), float64(lost.LossSpan.Microseconds())/1e3)
+	}
+	quiet.Unlock()
+	if err = errors.Join(err, d.PowerCut()); err != nil {
+		return err
+	}
+	quiet.Lock()
+	defer quiet.Unlock()
+	return d.Boot()
+}
