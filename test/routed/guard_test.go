@@ -99,7 +99,7 @@ func TestDaemonKeepsGuardAgainstEarlyResets(t *testing.T) {
 	awaitOutput(s.Saru+" status --verbose --config "+d.configPath(), "held back, 1 sent after their delay")
 	s.must(talk(d.Node, metricsAddr, func(c net.Conn) error {
 		_, err := io.WriteString(c, "GET /metrics HTTP/1.0\r\nHost: "+metricsAddr+"\r\n\r\n")
-		if text, _ := io.ReadAll(c); !strings.Contains(string(text), `outcome="sent"} 1`) {
+		if text, _ := io.ReadAll(c); !strings.Contains(string(text), `saru_guard_resets_total{outcome="sent",share="1"} 1`) {
 			t.Errorf("the metrics lack the guard:\n%s", text)
 		}
 		return err
