@@ -22,9 +22,12 @@ fresh=$(mktemp)
 trap 'rm -f "$fresh"' EXIT
 for source; do
 	object=${source%.c}.o
+	# A line "// clang: FLAGS" in the source replaces the default.
+	flags=$(sed -n 's|^// clang: ||p' "$source")
+	# shellcheck disable=SC2086 # a list of flags
 	# -g makes BTF, which the loader needs, and DWARF, which is stripped.
 	(cd "$(dirname "$source")" &&
-		clang-14 -target bpfel -mcpu=v3 -O2 -g -Wall -Werror -fno-ident -fdebug-compilation-dir=. \
+		clang-14 -target bpfel ${flags:--mcpu=v3} -O2 -g -Wall -Werror -fno-ident -fdebug-compilation-dir=. \
 			-idirafter "/usr/include/$(uname -m)-linux-gnu" -c "$(basename "$source")" -o "$fresh")
 	llvm-strip-14 -g "$fresh"
 	if cmp -s "$fresh" "$object"; then

@@ -119,7 +119,7 @@ func TestUnusableBPFBackendIsRefused(t *testing.T) {
 	l.must(d.sh("ip link add br0 type bridge; ip link set br0 up"))
 	l.editConfig(`interface = "eth0"`, "interface = 'br0'\nbackend = 'bpf'\nxdp = true")
 	refused("br0: its driver does not support XDP")
-	refused("without CAP_PERFMON", "setpriv", "--bounding-set=-perfmon,-sys_admin")
+	refused("without CAP_BPF", "setpriv", "--bounding-set=-bpf,-sys_admin")
 	l.editConfig("'bpf'", "'nftables'")
 	refused(`share.xdp = true: only with backend "bpf"`)
 	l.editConfig("'nftables'", "'bpf'\nmode = 'forward'")

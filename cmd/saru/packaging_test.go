@@ -60,7 +60,8 @@ func TestDaemonServesInSystemdUnitSandbox(t *testing.T) {
 	const key = "CapabilityBoundingSet"
 	unit, dropIn := unitValue(t, key), systemdValue(t, "saru-bpf.conf", key)
 	t.Run("nftables", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'nftables'", unit) })
-	t.Run("bpf", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
+	t.Run("bpf", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit) })
+	t.Run("bpf with the drop-in", func(t *testing.T) { testUnderUnitRestrictions(t, "backend = 'bpf'\nxdp = true", unit+" "+dropIn) })
 }
 
 func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {

@@ -40,7 +40,7 @@ func openFilter(s *settings.Share) (filterBackend, error) {
 	case settings.BackendNfqueue:
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
-		f, err = bpf.Open(cfg, bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()})
+		f, err = bpf.Open(cfg, bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC(), UsePerfmon: true})
 	default:
 		f, err = nft.Open(cfg)
 	}

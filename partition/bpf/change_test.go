@@ -61,7 +61,7 @@ func FuzzDecideDuringChange(f *testing.F) {
 		must(t, err)
 		r := newProgramRunnerForChange(t, c)
 		for b := range c.From.Buckets {
-			r.shared.holdingByBucket[b].Store(pick[uint32](g, bucketForeign, bucketMoving, bucketOurs))
+			r.shared.holdingByBucket[b].Store(pick[uint64](g, bucketForeign, bucketMoving, bucketOurs))
 		}
 		held := r.shared.loadBuckets()
 		superseded := map[partition.Flow]bool{}

@@ -1,8 +1,24 @@
 //go:build ignore
 
+// clang: -mcpu=v2
+
 /*
  * Admits a director's share of the frames to the shared MAC. The two programs
  * are at the end, and doc.go says what must hold. Run "make bpf" after a change.
+ *
+ * saru has no CAP_PERFMON, so the verifier applies its rules against Spectre:
+ *
+ *  - A packet is read in place only at constant offsets. Other headers are copied.
+ *  - One variable index makes the verifier explore nearly every path of the whole program.
+ *    So arrays are maps, or are indexed by constants.
+ *  - The first store to each slot of the stack gets a barrier, which stalls the processor.
+ *    So the usual packet's path uses few slots.
+ *  - Linux 6.1 takes no store of less than 8 bytes to a slot that it tracks. So the stack is
+ *    written in whole slots, and -mcpu=v2 leaves out the 32-bit registers. Smaller fields are
+ *    written only through the argument of a global function, which is not tracked.
+ *  - The branch that a constant rules out is verified too, so test a pointer for NULL only once.
+ *
+ * Newer kernels accept more, so try a change on Linux 6.1.
  */
 #include "packet.h"
 #include "plan.h"
@@ -52,7 +68,6 @@ struct share {
 	/* The daemon writes these. */
 	__u64 lease_end;
 	enum stage stages[2]; /* by plan.slot */
-	enum holding holdings[MAX_BUCKETS];
 	/* The program writes these. */
 	__u64 next_fragment;
 	__u64 own_sender, own_sent_at;
@@ -64,12 +79,11 @@ struct totals {
 };
 
 struct bucket_counts {
-	struct { __u64 ours, foreign; } open, rest;
+	__u64 open[2], rest[2]; /* ours, then foreign */
 };
 
 struct datagram {
-	struct address src, dst;
-	__u32 version, id;
+	__u64 src[2], dst[2], version_and_id;
 };
 
 struct refusal {
@@ -86,14 +100,19 @@ struct refusal {
 	} name SEC(".maps")
 
 MAP(share, ARRAY, 1, __u32, struct share, BPF_F_MMAPABLE);
+MAP(holdings, ARRAY, MAX_BUCKETS, __u32, __u64, BPF_F_MMAPABLE); /* enum holding; the daemon writes it */
 MAP(totals, PERCPU_ARRAY, 1, __u32, struct totals, 0);
 MAP(buckets, PERCPU_ARRAY, MAX_BUCKETS, __u32, struct bucket_counts, 0);
 MAP(superseded, LRU_HASH, 65536, struct flow, __u64, 0); /* until when */
 MAP(refused, LRU_HASH, 16384, struct datagram, struct refusal, 0);
 
-INLINE void *element(void *array, __u32 index)
+/* This key is in a map, where it needs no store to the stack. */
+__u32 zero;
+
+/* Returns the only element of an array. */
+INLINE void *element(void *array)
 {
-	return bpf_map_lookup_elem(array, &index);
+	return bpf_map_lookup_elem(array, &zero);
 }
 
 INLINE __u64 now(void)
@@ -101,34 +120,43 @@ INLINE __u64 now(void)
 	return bpf_ktime_get_boot_ns();
 }
 
+/* Increments a counter. The empty statements differ, so clang cannot merge the cases into one index. */
+#define INCREMENT(counters, length, index)                 \
+	_Pragma("unroll") for (int i = 0; i < length; i++) \
+		if (i == (index)) {                        \
+			(counters)[i]++;                   \
+			asm volatile("" : : "i"(i));       \
+		}
+
 INLINE void count(enum fate fate, __u64 bytes)
 {
-	struct totals *t = element(&totals, 0);
-	__u64 i = fate;
+	struct totals *t = element(&totals);
 
-	barrier_var(i); /* keeps the bounds check for the verifier */
-	if (t && i < FATES) {
-		t->fates[i]++;
-		t->bytes += bytes;
-	}
+	if (!t)
+		return;
+	t->bytes += bytes;
+	INCREMENT(t->fates, FATES, fate)
 }
 
-INLINE void count_in_bucket(__u32 bucket, enum class class, enum holding holding)
+/* A bucket's number has 64 bits so that it fills a slot of the stack. Its first half is the key. */
+INLINE void count_in_bucket(const __u64 *bucket, enum class class, enum holding holding)
 {
-	struct bucket_counts *n = element(&buckets, bucket);
+	struct bucket_counts *n = bpf_map_lookup_elem(&buckets, bucket);
 
 	if (!n)
 		return;
-	if (class == REST)
-		holding == NOT_HELD ? n->rest.foreign++ : n->rest.ours++;
-	else
-		holding == OWNED ? n->open.ours++ : n->open.foreign++;
+	if (class == REST) {
+		INCREMENT(n->rest, 2, holding == NOT_HELD)
+	} else {
+		INCREMENT(n->open, 2, holding != OWNED)
+	}
 }
 
-INLINE enum holding holding_of(const struct share *s, __u64 bucket)
+INLINE enum holding holding_of(const __u64 *bucket)
 {
-	barrier_var(bucket); /* as in count */
-	return bucket < MAX_BUCKETS ? s->holdings[bucket] : NOT_HELD;
+	__u64 *holding = bpf_map_lookup_elem(&holdings, bucket);
+
+	return holding ? *holding : NOT_HELD;
 }
 
 /*
@@ -137,7 +165,7 @@ INLINE enum holding holding_of(const struct share *s, __u64 bucket)
  */
 INLINE bool leased(const struct share *s)
 {
-	struct totals *t = element(&totals, 0);
+	struct totals *t = element(&totals);
 	__u64 jiffy = bpf_jiffies64();
 
 	if (!t)
@@ -181,27 +209,27 @@ INLINE enum sender sender_of(const struct packet *p, __u32 ifindex)
 }
 
 struct verdict {
-	__u32 bucket; /* counts the packet */
+	__u64 bucket; /* counts the packet */
 	enum holding holding;
 };
 
-INLINE struct verdict decide_by(enum side side, const struct share *s, const struct packet *p, enum sender sender)
+INLINE struct verdict decide_by(enum side side, const struct packet *p, enum sender sender)
 {
-	__u32 bucket = sender == CLIENT ? request_bucket(p, side) : reply_bucket(p, side);
+	__u64 bucket = sender == CLIENT ? request_bucket(p, side) : reply_bucket(p, side);
 
-	return (struct verdict){ bucket, holding_of(s, bucket) };
+	return (struct verdict){ bucket, holding_of(&bucket) };
 }
 
 /* As partition.Change.Judge. */
 INLINE struct verdict decide(const struct share *s, const struct packet *p, enum sender sender)
 {
 	enum stage stage = plan.differs ? *(volatile enum stage *)&s->stages[plan.slot & 1] : PREPARED;
-	struct verdict from = decide_by(FROM, s, p, sender), to, ruling, other;
+	struct verdict from = decide_by(FROM, p, sender), to, ruling, other;
 	bool to_rules;
 
 	if (stage == PREPARED)
 		return from;
-	to = decide_by(TO, s, p, sender);
+	to = decide_by(TO, p, sender);
 	/* If both rule and one says OWNED, the other decides. */
 	to_rules = stage == SWITCHED || (stage != REVERTED && to.holding != OWNED);
 	ruling = to_rules ? to : from;
@@ -217,7 +245,7 @@ INLINE enum fate judge_flow(const struct share *s, const struct packet *p, enum 
 	struct verdict v = decide(s, p, sender);
 	enum fate fate = FOREIGN;
 
-	count_in_bucket(v.bucket, p->class, v.holding);
+	count_in_bucket(&(__u64){ v.bucket }, p->class, v.holding);
 	if (v.holding == OWNED)
 		fate = ACCEPTED;
 	else if (v.holding == IN_MOTION)
@@ -240,7 +268,9 @@ INLINE bool within_fragment_limit(struct share *s)
 
 INLINE struct datagram datagram_of(const struct packet *p)
 {
-	return (struct datagram){ p->flow.src, p->flow.dst, p->flow.version, p->datagram };
+	const __u64 *src = (const __u64 *)&p->flow.src, *dst = (const __u64 *)&p->flow.dst;
+
+	return (struct datagram){ { src[0], src[1] }, { dst[0], dst[1] }, join(p->flow.version, p->datagram) };
 }
 
 /*
@@ -282,7 +312,7 @@ GLOBAL enum fate judge(const struct packet *p, enum sender sender)
 {
 	struct share *s;
 
-	if (!p || !(s = element(&share, 0)))
+	if (!p || !(s = element(&share)))
 		return MALFORMED;
 	if (p->class == NEIGHBOUR && sender == CLIENT)
 		return DISCOVERY;
@@ -329,7 +359,7 @@ INLINE bool to_shared_mac(const struct ethhdr *eth)
  */
 INLINE int handle_other_mac(struct __sk_buff *skb, const struct ethhdr *eth)
 {
-	struct share *s = element(&share, 0);
+	struct share *s = element(&share);
 
 	if (!s || skb->pkt_type == PACKET_OTHERHOST)
 		return TC_ACT_UNSPEC;
@@ -343,102 +373,178 @@ INLINE int handle_other_mac(struct __sk_buff *skb, const struct ethhdr *eth)
 	return TC_ACT_UNSPEC;
 }
 
-/* Handles any frame. */
-GLOBAL int handle(struct __sk_buff *skb)
+/* Handles any frame. p is zeroed memory to read it into. */
+GLOBAL int read_and_handle(struct __sk_buff *skb, struct packet *p)
 {
-	struct cursor c = { (void *)(long)skb->data, (void *)(long)skb->data_end, skb, ETH_HLEN, skb->len };
-	const struct ethhdr *eth = c.data;
-	struct packet p = {};
+	struct cursor c = { skb, ETH_HLEN, skb->len };
 	enum sender sender;
 
-	if (c.data + ETH_HLEN > c.data_end || !read_ip(&c, skb->protocol, &p))
+	if (!p)
 		return TC_ACT_UNSPEC;
-	if (!to_shared_mac(eth))
-		return to_vip(&p.flow) ? handle_other_mac(skb, eth) : TC_ACT_UNSPEC;
-	sender = sender_of(&p, skb->ifindex);
+	c.header = &p->header;
+	if (!read_ip(&c, skb->protocol, p) || bpf_skb_load_bytes(skb, 0, &p->header.eth, ETH_HLEN))
+		return TC_ACT_UNSPEC;
+	if (!to_shared_mac(&p->header.eth))
+		return to_vip(&p->flow) ? handle_other_mac(skb, &p->header.eth) : TC_ACT_UNSPEC;
+	sender = sender_of(p, skb->ifindex);
 	if (sender == STRANGER)
 		return TC_ACT_UNSPEC;
-	if (!read_payload(&c, &p))
-		return enforce(skb, p.part == WHOLE ? MALFORMED : PIECE, sender);
-	return enforce(skb, judge(&p, sender), sender);
+	if (!read_payload(skb, c.at, c.end, p))
+		return enforce(skb, p->part == WHOLE ? MALFORMED : PIECE, sender);
+	return enforce(skb, judge(p, sender), sender);
 }
+
+GLOBAL int handle(struct __sk_buff *skb)
+{
+	struct packet p;
+
+	__builtin_memset(&p, 0, sizeof(p));
+	return read_and_handle(skb, &p);
+}
+
+/* A frame as either hook has it. */
+struct frame {
+	void *data, *data_end; /* the linear part */
+	__u32 length;
+	__u32 ifindex;
+};
 
 /* A glance is all that decides most frames. */
 struct glance {
-	__u32 bucket;
-	enum holding holding;
+	enum { UNUSUAL, UNRELATED, IN_BUCKET } result;
 	enum class class;
 	enum sender sender;
+	__u32 bucket;
 };
 
-/* Fails for a service that is changing, which has two buckets. */
-INLINE bool glance_at_flow(const struct flow *request, const struct pair *pair, struct glance *g)
+INLINE bool is_linear(const struct frame *f, const void *header, __u64 size)
 {
-	if (plan.differs && pair->differs)
+	return header + size <= f->data_end;
+}
+
+/* Reads a transport header in place. */
+INLINE bool glance_at_transport(const struct frame *f, const struct cursor *c, const union transport *h, struct packet *p)
+{
+	if (p->flow.proto == IPPROTO_TCP) {
+		if (!has(c, sizeof(h->tcp)) || !is_linear(f, h, sizeof(h->tcp)))
+			return false;
+		p->class = class_of_tcp(&h->tcp);
+	} else if (p->flow.proto == IPPROTO_SCTP) {
+		if (!has(c, sizeof(h->sctp)) || !is_linear(f, h, sizeof(h->sctp)))
+			return false;
+		p->class = class_of_sctp(&h->sctp);
+	} else if (!has(c, sizeof(h->ports))) {
 		return false;
-	g->bucket = bucket_of(request, &pair->from);
+	}
+	p->flow.ports = h->ports;
+	p->flow.has_ports = true;
 	return true;
 }
 
-INLINE bool glance_at_ip(struct cursor *c, __u16 ethertype, __u32 ifindex, struct glance *g)
+/* A plain plan needs no lookups in maps, across which fields would have to be kept on the stack. */
+INLINE bool is_plan_plain(void)
 {
-	struct packet p = {};
-	struct flow request;
+	return !(plan.has_more_vips | plan.has_exact | plan.has_any_port | plan.has_networks | plan.differs | lan.inside_ifindex);
+}
 
-	if (!read_ip(c, bpf_htons(ethertype), &p) || !is_usual(&p) || !read_transport(c, &p))
-		return false;
-	g->class = p.class;
-	g->sender = sender_of(&p, ifindex);
-	if (g->sender == STRANGER)
-		return false;
-	if (g->sender == CLIENT)
-		return glance_at_flow(&p.flow, pair_of_request(&p.flow), g);
-	request = mirror(&p.flow);
-	return glance_at_flow(&request, pair_of_reply(&request) ?: &plan.by_address, g);
+INLINE struct glance glance_at_ip(const struct frame *f, __u8 version, bool is_plain)
+{
+	const __u64 ip_length = version == 4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
+	struct cursor c = { NULL, ETH_HLEN, f->length };
+	const void *ip = f->data + ETH_HLEN;
+	const struct pair *pair;
+	struct packet p = {};
+	enum sender sender;
+
+	if (!is_linear(f, ip, ip_length + sizeof(struct ports)))
+		return (struct glance){ UNUSUAL };
+	if (!(version == 4 ? parse_ipv4(&c, ip, &p) : parse_ipv6(&c, ip, &p)))
+		return (struct glance){ UNUSUAL };
+	if (is_plain && !to_inline_vip(&p.flow))
+		return (struct glance){ UNRELATED };
+	if (!to_shared_mac(f->data))
+		return (struct glance){ is_plain || to_vip(&p.flow) ? UNUSUAL : UNRELATED };
+	if (c.at != ETH_HLEN + ip_length || !is_usual(&p) || !glance_at_transport(f, &c, ip + ip_length, &p))
+		return (struct glance){ UNUSUAL };
+	if (is_plain)
+		return (struct glance){ IN_BUCKET, p.class, CLIENT, bucket_of(&p.flow, &plan.standard.from) };
+	sender = sender_of(&p, f->ifindex);
+	if (sender == STRANGER)
+		return (struct glance){ UNRELATED };
+	if (sender == CLIENT) {
+		pair = pair_of_request(&p.flow);
+	} else {
+		p.flow = mirror(&p.flow);
+		pair = pair_of_reply(&p.flow) ?: &plan.by_address;
+	}
+	if (plan.differs && pair->differs) /* A service that is changing has two buckets. */
+		return (struct glance){ UNUSUAL };
+	return (struct glance){ IN_BUCKET, p.class, sender, bucket_of(&p.flow, &pair->from) };
 }
 
 /*
- * Succeeds for a usual packet of this share whose headers are linear. All of it is inlined,
- * once for each family, so the packet's fields stay in registers.
+ * Finds the bucket of a usual packet without IP options, if its headers are linear. All of
+ * this is inlined, once for each family, so the packet's fields stay in registers.
  */
-INLINE bool glance(struct cursor *c, __u32 ifindex, const struct share *s, struct glance *g)
+INLINE struct glance glance(const struct frame *f)
 {
-	const struct ethhdr *eth = c->data;
-	bool found = false;
+	const struct ethhdr *eth = f->data;
 
-	if (c->data + ETH_HLEN > c->data_end || !to_shared_mac(eth))
-		return false;
+	if (!is_linear(f, eth, ETH_HLEN))
+		return (struct glance){ UNUSUAL };
 	if (eth->h_proto == bpf_htons(ETH_P_IP))
-		found = glance_at_ip(c, ETH_P_IP, ifindex, g);
-	else if (eth->h_proto == bpf_htons(ETH_P_IPV6))
-		found = glance_at_ip(c, ETH_P_IPV6, ifindex, g);
-	if (found)
-		g->holding = holding_of(s, g->bucket);
-	return found;
+		return glance_at_ip(f, 4, false);
+	return eth->h_proto == bpf_htons(ETH_P_IPV6) ? glance_at_ip(f, 6, false) : (struct glance){ UNUSUAL };
 }
 
 enum { UNDECIDED = TC_ACT_VALUE_MAX + 1 };
 
+INLINE struct frame frame_of(const struct __sk_buff *skb)
+{
+	return (struct frame){ (void *)(long)skb->data, (void *)(long)skb->data_end, skb->len, skb->ifindex };
+}
+
+INLINE int enforce_glance(struct __sk_buff *skb, struct glance g)
+{
+	enum holding holding;
+	struct share *s;
+	__u64 bucket;
+
+	if (g.result != IN_BUCKET)
+		return g.result == UNRELATED ? TC_ACT_UNSPEC : UNDECIDED;
+	bucket = g.bucket;
+	if ((holding = holding_of(&bucket)) == IN_MOTION)
+		return UNDECIDED;
+	count_in_bucket(&bucket, g.class, holding);
+	if (holding != OWNED)
+		return enforce(skb, FOREIGN, g.sender);
+	if (!(s = element(&share)) || !leased(s))
+		return enforce(skb, LAPSED, g.sender);
+	return enforce(skb, ACCEPTED, g.sender);
+}
+
 /* A shortcut for handle. It does not call that, since both stacks together exceed 512 bytes. */
 GLOBAL int handle_at_a_glance(struct __sk_buff *skb)
 {
-	struct cursor c = { (void *)(long)skb->data, (void *)(long)skb->data_end, NULL, ETH_HLEN, skb->len };
-	struct share *s = element(&share, 0);
-	struct glance g;
+	struct frame f = frame_of(skb);
 
-	if (!s || !glance(&c, skb->ifindex, s, &g) || g.holding == IN_MOTION)
-		return UNDECIDED;
-	count_in_bucket(g.bucket, g.class, g.holding);
-	if (g.holding != OWNED)
-		return enforce(skb, FOREIGN, g.sender);
-	return enforce(skb, leased(s) ? ACCEPTED : LAPSED, g.sender);
+	return enforce_glance(skb, glance(&f));
+}
+
+/* The same for IPv4 and a plain plan, in a function that has the registers to itself. */
+GLOBAL int handle_plain_ipv4(struct __sk_buff *skb)
+{
+	struct frame f = frame_of(skb);
+
+	return enforce_glance(skb, glance_at_ip(&f, 4, true));
 }
 
 /* Runs at the ingress of traffic control. Only this program admits. */
 SEC("tc")
 int saru_admit(struct __sk_buff *skb)
 {
-	int verdict = handle_at_a_glance(skb);
+	bool is_plain = is_plan_plain() && skb->protocol == bpf_htons(ETH_P_IP);
+	int verdict = is_plain ? handle_plain_ipv4(skb) : handle_at_a_glance(skb);
 
 	return verdict == UNDECIDED ? handle(skb) : verdict;
 }
@@ -451,13 +557,12 @@ SEC("xdp.frags")
 int saru_refuse(struct xdp_md *xdp)
 {
 	__u32 length = bpf_xdp_get_buff_len(xdp);
-	struct cursor c = { (void *)(long)xdp->data, (void *)(long)xdp->data_end, NULL, ETH_HLEN, length };
-	struct share *s = element(&share, 0);
-	struct glance g;
+	struct glance g = glance(&(struct frame){ (void *)(long)xdp->data, (void *)(long)xdp->data_end, length, xdp->ingress_ifindex });
+	__u64 bucket = g.bucket;
 
-	if (!s || !glance(&c, xdp->ingress_ifindex, s, &g) || g.holding != NOT_HELD)
+	if (g.result != IN_BUCKET || holding_of(&bucket) != NOT_HELD)
 		return XDP_PASS;
-	count_in_bucket(g.bucket, g.class, NOT_HELD);
+	count_in_bucket(&bucket, g.class, NOT_HELD);
 	count(FOREIGN, length - ETH_HLEN);
 	return XDP_DROP;
 }

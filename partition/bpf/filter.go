@@ -24,6 +24,11 @@ type Options struct {
 	// Late attaches the program with a late tc priority, so that it runs after a
 	// forward.Relabeler.
 	Late bool
+
+	// UsePerfmon loads the programs with CAP_PERFMON, if the process has it. The kernel then
+	// adds no barriers against Spectre. Otherwise the programs are loaded without it, so root
+	// gets the same verdict and the same code as a service that has only CAP_BPF.
+	UsePerfmon bool
 }
 
 var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)
@@ -154,7 +159,7 @@ func (f *Filter) loadProgramsForInterfaces(c *partition.Change, slot uint8) (*eb
 	if err != nil {
 		return nil, err
 	}
-	return loadPrograms(f.maps, c, slot, lanConstants(&f.cfg, inside, f.companionTable.Pass()), f.options.XDP)
+	return loadPrograms(f.maps, c, slot, lanConstants(&f.cfg, inside, f.companionTable.Pass()), f.options)
 }
 
 // attach replaces the programs on all interfaces. If it fails, it closes all buckets.

@@ -173,8 +173,8 @@ func TestProbeNamesMissingCapabilities(t *testing.T) {
 	const base = 1 << unix.CAP_NET_ADMIN
 	for set, want := range map[uint64]string{
 		base | 1<<unix.CAP_BPF | 1<<unix.CAP_PERFMON: "<nil>",
-		base | 1<<unix.CAP_BPF:                       "without CAP_PERFMON",
-		base:                                         "without CAP_BPF and CAP_PERFMON",
+		base | 1<<unix.CAP_BPF:                       "<nil>",
+		base:                                         "without CAP_BPF",
 	} {
 		result := make(chan error)
 		go func() {

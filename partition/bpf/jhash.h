@@ -7,29 +7,37 @@
 #define MIX(x, y, z, bits) (x -= z, x ^= __builtin_rotateleft32(z, bits), z += y)
 #define FINAL(x, y, bits) (x ^= y, x -= __builtin_rotateleft32(y, bits))
 
-/* Room for two IPv6 addresses and two ports, in blocks of three words. Unused words are 0. */
-struct key {
-	__u32 word[12];
+/* The key is added in blocks of three words, so that it needs no memory. */
+struct jhash {
+	__u32 a, b, c;
 };
 
-INLINE __u32 jhash(const struct key *key, __u32 words, __u32 seed)
+INLINE struct jhash begin_hash(__u32 words, __u32 seed)
 {
-	__u32 a = 0xdeadbeef + 4 * words + seed, b = a, c = a;
+	__u32 start = 0xdeadbeef + 4 * words + seed;
 
-#pragma unroll
-	for (int i = 0; i < 12; i += 3) {
-		a += key->word[i];
-		b += key->word[i + 1];
-		c += key->word[i + 2];
-		if (i + 3 >= words)
-			break;
-		MIX(a, b, c, 4);
-		MIX(b, c, a, 6);
-		MIX(c, a, b, 8);
-		MIX(a, b, c, 16);
-		MIX(b, c, a, 19);
-		MIX(c, a, b, 4);
-	}
+	return (struct jhash){ start, start, start };
+}
+
+/* Adds a block that is not the last. */
+INLINE void mix_block(struct jhash *h, __u32 x, __u32 y, __u32 z)
+{
+	__u32 a = h->a + x, b = h->b + y, c = h->c + z;
+
+	MIX(a, b, c, 4);
+	MIX(b, c, a, 6);
+	MIX(c, a, b, 8);
+	MIX(a, b, c, 16);
+	MIX(b, c, a, 19);
+	MIX(c, a, b, 4);
+	*h = (struct jhash){ a, b, c };
+}
+
+/* Adds the last block, whose unused words are 0, and returns the hash. */
+INLINE __u32 finish_hash(const struct jhash *h, __u32 x, __u32 y, __u32 z)
+{
+	__u32 a = h->a + x, b = h->b + y, c = h->c + z;
+
 	FINAL(c, b, 14);
 	FINAL(a, c, 11);
 	FINAL(b, a, 25);

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/cilium/ebpf"
@@ -39,9 +38,9 @@ var objectSpec = sync.OnceValues(func() (*ebpf.CollectionSpec, error) {
 
 // loadPrograms loads the programs for the plans of c into the kernel. They use the maps of s,
 // and read the stage of the change from sharedMemory.stages[slot].
-func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, xdp bool) (*ebpf.Collection, error) {
+func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o Options) (*ebpf.Collection, error) {
 	spec := s.spec.Copy()
-	if !xdp {
+	if !o.XDP {
 		delete(spec.Programs, xdpDropProgram)
 	}
 	if err := errors.Join(spec.Variables["plan"].Set(planConstants(c, slot)), spec.Variables["lan"].Set(l)); err != nil {
@@ -54,7 +53,17 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, xd
 			m.Contents = append(m.Contents, ebpf.MapKV{Key: key, Value: value})
 		}
 	}
-	programs, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.byName})
+	var programs *ebpf.Collection
+	load := func() (err error) {
+		programs, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.byName})
+		return err
+	}
+	var err error
+	if o.UsePerfmon {
+		err = load()
+	} else {
+		err = runWithoutPerfmon(load)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("bpf: %w", err)
 	}
@@ -62,7 +71,7 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, xd
 }
 
 // Probe checks that this process can load the program. It attaches nothing. The error wraps
-// unix.EPERM and names the missing capabilities, or wraps nft.ErrNotSupported. Any other error
+// unix.EPERM and names the missing capability, or wraps nft.ErrNotSupported. Any other error
 // is inconclusive. A Filter also needs the features that nft.Probe checks.
 func Probe(o Options) error {
 	if err := checkCapabilities(); err != nil {
@@ -106,32 +115,10 @@ func tryLoadingPrograms(o Options) error {
 	if err != nil {
 		return err
 	}
-	programs, err := loadPrograms(s, d.IdentityChange(), 0, cLAN{}, o.XDP)
+	programs, err := loadPrograms(s, d.IdentityChange(), 0, cLAN{}, o)
 	if err != nil {
 		return err
 	}
 	programs.Close()
 	return nil
-}
-
-// checkCapabilities returns an error that names the capabilities that this thread lacks.
-// Without CAP_PERFMON the verifier rejects variable offsets into a packet, and its message
-// does not mention the capability.
-func checkCapabilities() error {
-	var sets [2]unix.CapUserData
-	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &sets[0]); err != nil {
-		return fmt.Errorf("bpf: read the capabilities: %w", err)
-	}
-	has := func(c int) bool { return sets[c/32].Effective&(1<<(c%32)) != 0 }
-	var missing []string
-	if !has(unix.CAP_BPF) {
-		missing = append(missing, "CAP_BPF")
-	}
-	if !has(unix.CAP_PERFMON) {
-		missing = append(missing, "CAP_PERFMON")
-	}
-	if len(missing) == 0 || has(unix.CAP_SYS_ADMIN) {
-		return nil
-	}
-	return fmt.Errorf("bpf: %w without %s", unix.EPERM, strings.Join(missing, " and "))
 }

@@ -37,11 +37,18 @@ enum { TCP_SYN = 0x02, TCP_ACK = 0x10, SCTP_INIT = 1, ICMP_HLEN = 8 };
 struct ports { __be16 src, dst; };
 struct tcp { struct ports ports; __u8 skipped[9], flags, window[2]; };
 struct sctp { __u8 common[12], chunk; };
+union transport { struct ports ports; struct tcp tcp; struct sctp sctp; };
 struct extension { __u8 next, length; };
 struct fragment { __u8 next, reserved; __be16 offset; __be32 id; };
 
 /* An IPv4 address is the first word, and the others are 0. */
 struct address { __be32 word[4]; };
+
+/* Returns two words as the processor would read them at once. */
+INLINE __u64 join(__u32 low, __u32 high)
+{
+	return low | (__u64)high << 32;
+}
 
 /* A flow is also a key of maps, so it has no holes. */
 struct flow {
@@ -60,14 +67,24 @@ struct packet {
 	__be32 datagram;   /* a fragment's identification */
 	enum { WHOLE, FIRST_FRAGMENT, LATER_FRAGMENT } part;
 	enum class class;
+	union header {
+		struct ethhdr eth;
+		struct iphdr ipv4;
+		struct ipv6hdr ipv6;
+		struct fragment fragment;
+		struct extension extension;
+		struct ports ports;
+		struct tcp tcp;
+		struct sctp sctp;
+		__u8 icmp_type;
+	} header; /* the last one copied */
 };
 
 /* A cursor walks through a frame. Offsets count from the Ethernet header. */
 struct cursor {
-	void *data, *data_end; /* the linear part */
-	struct __sk_buff *skb; /* has the other parts; NULL to read only the linear one */
+	struct __sk_buff *skb;
 	__u64 at, end;
-	bool skb_only; /* data and data_end are not set */
+	union header *header;
 };
 
 INLINE bool has(const struct cursor *c, __u64 size)
@@ -75,25 +92,13 @@ INLINE bool has(const struct cursor *c, __u64 size)
 	return c->at + size <= c->end;
 }
 
-/* Like the kernel's skb_header_pointer, this copies only bytes that are not linear. */
-INLINE const void *peek_bytes(const struct cursor *c, void *buffer, __u64 size)
+/* Copies the header at the cursor to c->header, and returns false if it is cut off. */
+#define PEEK(c, member) peek(c, sizeof((c)->header->member))
+
+INLINE bool peek(const struct cursor *c, __u64 size)
 {
-	void *bytes = c->data + c->at;
-
-	if (!has(c, size))
-		return NULL;
-	barrier_var(bytes); /* the verifier must see the checked pointer being used */
-	if (!c->skb_only && bytes + size <= c->data_end)
-		return bytes;
-	if (c->skb && bpf_skb_load_bytes(c->skb, c->at, buffer, size) == 0)
-		return buffer;
-	return NULL;
+	return has(c, size) && bpf_skb_load_bytes(c->skb, c->at, c->header, size) == 0;
 }
-
-/* Declares name as a pointer to the header at the cursor, or NULL if that is cut off. */
-#define PEEK(c, type, name) \
-	type name##_buffer; \
-	const type *name = peek_bytes(c, &name##_buffer, sizeof(type))
 
 INLINE bool is_ported(__u8 proto)
 {
@@ -149,13 +154,11 @@ INLINE bool set_length(struct cursor *c, __be16 field)
 	return true;
 }
 
-/* Each read function returns false if the packet is malformed or cannot be read. */
+/* Each read or parse function returns false if the packet is malformed or cannot be read. */
 
-INLINE bool read_ipv4(struct cursor *c, struct packet *p)
+INLINE bool parse_ipv4(struct cursor *c, const struct iphdr *ip, struct packet *p)
 {
-	PEEK(c, struct iphdr, ip);
-
-	if (!ip || ip->version != 4 || ip->ihl < 5 || !set_length(c, ip->tot_len))
+	if (ip->version != 4 || ip->ihl < 5 || !set_length(c, ip->tot_len))
 		return false;
 	set_ipv4(&p->flow, ip);
 	if (ip->frag_off & (IPV4_OFFSET | IPV4_MORE)) {
@@ -166,11 +169,9 @@ INLINE bool read_ipv4(struct cursor *c, struct packet *p)
 	return has(c, 0);
 }
 
-INLINE bool read_ipv6(struct cursor *c, struct packet *p)
+INLINE bool parse_ipv6(struct cursor *c, const struct ipv6hdr *ip, struct packet *p)
 {
-	PEEK(c, struct ipv6hdr, ip);
-
-	if (!ip || ip->version != 6)
+	if (ip->version != 6)
 		return false;
 	set_ipv6(&p->flow, ip);
 	c->at += sizeof(*ip);
@@ -180,15 +181,15 @@ INLINE bool read_ipv6(struct cursor *c, struct packet *p)
 INLINE bool read_ip(struct cursor *c, __be16 ethertype, struct packet *p)
 {
 	if (ethertype == bpf_htons(ETH_P_IP))
-		return read_ipv4(c, p);
-	return ethertype == bpf_htons(ETH_P_IPV6) && read_ipv6(c, p);
+		return PEEK(c, ipv4) && parse_ipv4(c, &c->header->ipv4, p);
+	return ethertype == bpf_htons(ETH_P_IPV6) && PEEK(c, ipv6) && parse_ipv6(c, &c->header->ipv6, p);
 }
 
 INLINE bool read_fragment_header(struct cursor *c, struct packet *p)
 {
-	PEEK(c, struct fragment, h);
+	const struct fragment *h = &c->header->fragment;
 
-	if (!h || p->part != WHOLE) /* a fragment within a fragment */
+	if (!PEEK(c, fragment) || p->part != WHOLE) /* a fragment within a fragment */
 		return false;
 	if (h->offset & (IPV6_OFFSET | IPV6_MORE))
 		p->part = h->offset & IPV6_OFFSET ? LATER_FRAGMENT : FIRST_FRAGMENT;
@@ -203,13 +204,24 @@ INLINE bool read_extension(struct cursor *c, struct packet *p)
 	if (p->flow.proto == IPPROTO_FRAGMENT)
 		return read_fragment_header(c, p);
 
-	PEEK(c, struct extension, h);
+	const struct extension *h = &c->header->extension;
 
-	if (!h)
+	if (!PEEK(c, extension))
 		return false;
 	p->flow.proto = h->next;
 	c->at += (h->length + 1) * 8;
 	return true;
+}
+
+/* Reads an extension header, and returns where the next header is, or 0. */
+GLOBAL __u32 skip_extension(struct __sk_buff *skb, __u64 at, __u64 end, struct packet *p)
+{
+	struct cursor c = { skb, at, end };
+
+	if (!p || p->part == LATER_FRAGMENT)
+		return 0;
+	c.header = &p->header;
+	return read_extension(&c, p) ? c.at : 0;
 }
 
 /* An authentication header ends the search, as it does in nftables. */
@@ -219,7 +231,7 @@ INLINE bool read_extensions(struct cursor *c, struct packet *p)
 	for (int n = 0; n < MAX_EXTENSIONS; n++) {
 		if (!is_extension(p->flow.proto))
 			break;
-		if (p->part == LATER_FRAGMENT || !read_extension(c, p))
+		if (!(c->at = skip_extension(c->skb, c->at, c->end, p)))
 			return false;
 	}
 	if (is_extension(p->flow.proto))
@@ -229,9 +241,9 @@ INLINE bool read_extensions(struct cursor *c, struct packet *p)
 
 INLINE bool read_ports(struct cursor *c, struct flow *f)
 {
-	PEEK(c, struct ports, ports);
+	const struct ports *ports = &c->header->ports;
 
-	if (!ports)
+	if (!PEEK(c, ports))
 		return false;
 	f->ports = *ports;
 	f->has_ports = true;
@@ -241,9 +253,9 @@ INLINE bool read_ports(struct cursor *c, struct flow *f)
 /* A quote may end anywhere. What is missing stays 0. */
 INLINE void quote_ipv4(struct cursor *c, struct flow *quote)
 {
-	PEEK(c, struct iphdr, ip);
+	const struct iphdr *ip = &c->header->ipv4;
 
-	if (!ip || ip->version != 4)
+	if (!PEEK(c, ipv4) || ip->version != 4)
 		return;
 	set_ipv4(quote, ip);
 	c->at += sizeof(*ip);
@@ -253,16 +265,16 @@ INLINE void quote_ipv4(struct cursor *c, struct flow *quote)
 
 INLINE void quote_ipv6(struct cursor *c, struct flow *quote)
 {
-	PEEK(c, struct ipv6hdr, ip);
+	const struct ipv6hdr *ip = &c->header->ipv6;
 
-	if (!ip || ip->version != 6)
+	if (!PEEK(c, ipv6) || ip->version != 6)
 		return;
 	set_ipv6(quote, ip);
 	c->at += sizeof(*ip);
 	if (quote->proto == IPPROTO_FRAGMENT) {
-		PEEK(c, struct fragment, h);
+		const struct fragment *h = &c->header->fragment;
 
-		if (!h || h->offset & IPV6_OFFSET)
+		if (!PEEK(c, fragment) || h->offset & IPV6_OFFSET)
 			return;
 		quote->proto = h->next;
 		c->at += sizeof(*h);
@@ -281,13 +293,12 @@ INLINE __u64 longest_quote(__u8 version)
 INLINE bool read_icmp(struct cursor *c, struct packet *p)
 {
 	__u8 version = p->flow.version;
-	PEEK(c, __u8, type);
 
-	if (!type)
+	if (!PEEK(c, icmp_type))
 		return p->part == WHOLE;
-	if (is_neighbour_discovery(version, *type))
+	if (is_neighbour_discovery(version, c->header->icmp_type))
 		p->class = NEIGHBOUR;
-	if (!is_icmp_error(version, *type))
+	if (!is_icmp_error(version, c->header->icmp_type))
 		return true;
 	c->at += ICMP_HLEN;
 	/* Half a quote could name another owner than a director finds after reassembly. */
@@ -300,31 +311,28 @@ INLINE bool read_icmp(struct cursor *c, struct packet *p)
 	return true;
 }
 
-INLINE bool read_tcp(struct cursor *c, struct packet *p)
+INLINE enum class class_of_tcp(const struct tcp *h)
 {
-	PEEK(c, struct tcp, tcp);
-
-	if (!tcp)
-		return false;
-	p->class = (tcp->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN ? OPEN : REST;
-	return read_ports(c, &p->flow);
+	return (h->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN ? OPEN : REST;
 }
 
-INLINE bool read_sctp(struct cursor *c, struct packet *p)
+INLINE enum class class_of_sctp(const struct sctp *h)
 {
-	PEEK(c, struct sctp, sctp);
-
-	if (!sctp)
-		return false;
-	p->class = sctp->chunk == SCTP_INIT ? OPEN : REST;
-	return read_ports(c, &p->flow);
+	return h->chunk == SCTP_INIT ? OPEN : REST;
 }
 
 INLINE bool read_transport(struct cursor *c, struct packet *p)
 {
-	if (p->flow.proto == IPPROTO_TCP)
-		return read_tcp(c, p);
-	return p->flow.proto == IPPROTO_SCTP ? read_sctp(c, p) : read_ports(c, &p->flow);
+	if (p->flow.proto == IPPROTO_TCP) {
+		if (!PEEK(c, tcp))
+			return false;
+		p->class = class_of_tcp(&c->header->tcp);
+	} else if (p->flow.proto == IPPROTO_SCTP) {
+		if (!PEEK(c, sctp))
+			return false;
+		p->class = class_of_sctp(&c->header->sctp);
+	}
+	return read_ports(c, &p->flow);
 }
 
 /* Nearly all packets are whole, and have their ports right behind the IP header. */
@@ -333,12 +341,14 @@ INLINE bool is_usual(const struct packet *p)
 	return p->part == WHOLE && is_ported(p->flow.proto);
 }
 
-GLOBAL int read_unusual(struct __sk_buff *skb, __u64 at, __u64 end, struct packet *p)
+/* Reads what follows the IP header and its extensions. */
+GLOBAL int read_upper_layer(struct __sk_buff *skb, __u64 at, __u64 end, struct packet *p)
 {
-	struct cursor c = { .skb = skb, .at = at, .end = end, .skb_only = true };
+	struct cursor c = { skb, at, end };
 
-	if (!p || (p->flow.version == 6 && !read_extensions(&c, p)))
+	if (!p)
 		return false;
+	c.header = &p->header;
 	if (p->part == LATER_FRAGMENT)
 		return true;
 	/* Fragments come in units of 8 bytes. The next one would replace any beyond that. */
@@ -352,7 +362,11 @@ GLOBAL int read_unusual(struct __sk_buff *skb, __u64 at, __u64 end, struct packe
 }
 
 /* Reads everything behind the IP header. */
-INLINE bool read_payload(struct cursor *c, struct packet *p)
+GLOBAL int read_payload(struct __sk_buff *skb, __u64 at, __u64 end, struct packet *p)
 {
-	return is_usual(p) ? read_transport(c, p) : read_unusual(c->skb, c->at, c->end, p);
+	struct cursor c = { skb, at, end };
+
+	if (!p || (p->flow.version == 6 && !read_extensions(&c, p)))
+		return false;
+	return read_upper_layer(skb, c.at, c.end, p);
 }

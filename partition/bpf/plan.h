@@ -74,7 +74,14 @@ PLAN_MAP(networks, LPM_TRIE, struct pair); /* services on many; port 0 is any */
 PLAN_MAP(replies, HASH, struct pair);      /* by a real server's port */
 
 #define ALL_BITS (8 * (sizeof(struct endpoint) - sizeof(__u32)))
-#define LOOKUP(map, ...) bpf_map_lookup_elem(map, &(struct endpoint){ .bits = ALL_BITS, __VA_ARGS__ })
+
+/* Looks a struct endpoint up. */
+INLINE void *look_up(void *map, __u8 version, __u8 proto, __be16 port, const struct address *a)
+{
+	__u64 key[] = { join(ALL_BITS, version | proto << 8 | (__u32)port << 16), join(a->word[0], a->word[1]), join(a->word[2], a->word[3]) };
+
+	return bpf_map_lookup_elem(map, key);
+}
 
 INLINE bool contains(const struct network *n, const struct address *a)
 {
@@ -88,23 +95,28 @@ INLINE bool contains(const struct network *n, const struct address *a)
 	return true;
 }
 
-INLINE bool to_vip(const struct flow *f)
+INLINE bool to_inline_vip(const struct flow *f)
 {
 #pragma unroll
 	for (int i = 0; i < FEW_VIPS; i++)
 		if (plan.vips[i].version == f->version && contains(&plan.vips[i], &f->dst))
 			return true;
-	return plan.has_more_vips && LOOKUP(&more_vips, .version = f->version, .address = f->dst);
+	return false;
+}
+
+INLINE bool to_vip(const struct flow *f)
+{
+	return to_inline_vip(f) || (plan.has_more_vips && look_up(&more_vips, f->version, 0, 0, &f->dst));
 }
 
 INLINE bool from_real_server(const struct flow *f)
 {
-	return LOOKUP(&real_servers, .version = f->version, .address = f->src);
+	return look_up(&real_servers, f->version, 0, 0, &f->src);
 }
 
 INLINE const struct pair *service_in(void *map, const struct flow *f, __be16 port)
 {
-	return LOOKUP(map, .version = f->version, .proto = f->proto, .port = port, .address = f->dst);
+	return look_up(map, f->version, f->proto, port, &f->dst);
 }
 
 /* Returns the divisions of the most specific service that a client's flow goes to. */
@@ -131,67 +143,114 @@ INLINE const struct pair *pair_of_request(const struct flow *f)
 /* Returns the divisions of a real server's port, or NULL. */
 INLINE const struct pair *pair_of_reply(const struct flow *request)
 {
-	return request->has_ports ? LOOKUP(&replies, .proto = request->proto, .port = request->ports.dst) : NULL;
+	return request->has_ports ? look_up(&replies, 0, request->proto, request->ports.dst, &(struct address){}) : NULL;
 }
 
 INLINE const struct division *division_of(const struct pair *pair, enum side side)
 {
-	return plan.differs && side == TO ? &pair->to : &pair->from;
+	const struct division *d = &pair->from;
+
+	if (plan.differs && side == TO) {
+		barrier_var(d); /* or clang adds a register, whose value would depend on the path */
+		d++;
+	}
+	return d;
 }
 
-/* Writes the fields of a sense to key, and returns the number of words. */
-INLINE __u32 fill(struct key *key, const struct flow *f, __u16 sense, const __be32 *mask, int address_words)
-{
-	__u32 *next = key->word;
+/* Up to four words of a key. Unused words are 0. */
+struct words {
+	__u32 count, first, second, third, fourth;
+};
 
-	if (sense & SRC_ADDR)
-		for (int i = 0; i < address_words; i++)
-			*next++ = f->src.word[i] & mask[i];
-	if (sense & DST_ADDR)
-		for (int i = 0; i < address_words; i++)
-			*next++ = f->dst.word[i];
-	if (sense & SRC_PORT)
-		*next++ = f->ports.src;
-	if (sense & DST_PORT)
-		*next++ = f->ports.dst;
-	return next - key->word;
+INLINE void prepend(struct words *w, __u32 word)
+{
+	*w = (struct words){ w->count + 1, word, w->first, w->second, w->third };
+}
+
+/* Hashes one or two IPv6 addresses, and the ports behind them. */
+INLINE __u32 hash_ipv6(const struct flow *f, const struct division *d, const struct words *ports)
+{
+	const __be32 *src = f->src.word, *dst = f->dst.word, *mask = d->mask6.word;
+	bool has_both = d->sense & SRC_ADDR && d->sense & DST_ADDR;
+	struct jhash h = begin_hash((has_both ? 8 : 4) + ports->count, plan.seed);
+
+	if (!(d->sense & SRC_ADDR)) {
+		mix_block(&h, dst[0], dst[1], dst[2]);
+		return finish_hash(&h, dst[3], ports->first, ports->second);
+	}
+	mix_block(&h, src[0] & mask[0], src[1] & mask[1], src[2] & mask[2]);
+	if (!has_both)
+		return finish_hash(&h, src[3] & mask[3], ports->first, ports->second);
+	mix_block(&h, src[3] & mask[3], dst[0], dst[1]);
+	if (ports->count < 2)
+		return finish_hash(&h, dst[2], dst[3], ports->first);
+	mix_block(&h, dst[2], dst[3], ports->first);
+	return finish_hash(&h, ports->second, 0, 0);
+}
+
+/* Returns the number that selects a flow's bucket. The key has the fields in the order of their bits in a sense. */
+INLINE __u32 value_of(const struct flow *f, const struct division *d)
+{
+	struct words key = {};
+	struct jhash h;
+
+	if (d->sense & DST_PORT)
+		prepend(&key, f->ports.dst);
+	if (d->sense & SRC_PORT)
+		prepend(&key, f->ports.src);
+	if (f->version != 4 && d->sense & (SRC_ADDR | DST_ADDR)) {
+		if (d->method == BY_BLOCK)
+			return bpf_ntohl(d->sense & SRC_ADDR ? f->src.word[0] & d->mask6.word[0] : f->dst.word[0]);
+		return hash_ipv6(f, d, &key);
+	}
+	if (d->sense & DST_ADDR)
+		prepend(&key, f->dst.word[0]);
+	if (d->sense & SRC_ADDR)
+		prepend(&key, f->src.word[0] & d->mask4);
+	if (d->method == BY_BLOCK)
+		return bpf_ntohl(key.first);
+	h = begin_hash(key.count, plan.seed);
+	if (key.count < 4)
+		return finish_hash(&h, key.first, key.second, key.third);
+	mix_block(&h, key.first, key.second, key.third);
+	return finish_hash(&h, key.fourth, 0, 0);
 }
 
 /* As partition.Plan.Bucket. */
 INLINE __u32 bucket_of(const struct flow *f, const struct division *d)
 {
-	struct key key = {};
-	__u32 words = f->version == 4 ? fill(&key, f, d->sense, &d->mask4, 1) :
-					fill(&key, f, d->sense, d->mask6.word, 4);
-	__u64 value = d->method == BY_BLOCK ? bpf_ntohl(key.word[0]) : jhash(&key, words, plan.seed);
+	return (__u64)value_of(f, d) * plan.buckets >> 32;
+}
 
-	return value * plan.buckets >> 32;
+INLINE struct address copy_address(const struct address *a)
+{
+	return (struct address){ { a->word[0], a->word[1], a->word[2], a->word[3] } };
+}
+
+/* Copies a flow, or its opposite direction. It goes field by field, so that the copy needs no memory. */
+INLINE struct flow copy_flow(const struct flow *f, bool mirrors)
+{
+	struct flow m = { copy_address(&f->src), copy_address(&f->dst), { f->ports.src, f->ports.dst }, f->proto, f->version, f->has_ports };
+
+	if (mirrors)
+		return (struct flow){ m.dst, m.src, { m.ports.dst, m.ports.src }, m.proto, m.version, m.has_ports };
+	return m;
 }
 
 INLINE struct flow mirror(const struct flow *f)
 {
-	struct flow m = *f;
-
-	m.src = f->dst;
-	m.dst = f->src;
-	m.ports = (struct ports){ f->ports.dst, f->ports.src };
-	return m;
+	return copy_flow(f, true);
 }
 
 /* Returns the bucket of a packet to a VIP. An ICMP error quotes the service's answer. */
 GLOBAL __u32 request_bucket(const struct packet *p, enum side side)
 {
-	const struct flow *request;
-	struct flow answered;
+	struct flow request;
 
 	if (!p)
 		return -1;
-	request = &p->flow;
-	if (p->quote.version) {
-		answered = mirror(&p->quote);
-		request = &answered;
-	}
-	return bucket_of(request, division_of(pair_of_request(request), side));
+	request = p->quote.version ? mirror(&p->quote) : copy_flow(&p->flow, false);
+	return bucket_of(&request, division_of(pair_of_request(&request), side));
 }
 
 /* Returns the bucket of a real server's packet under LVS-NAT: that of the request. */
@@ -203,11 +262,11 @@ GLOBAL __u32 reply_bucket(const struct packet *p, enum side side)
 
 	if (!p)
 		return -1;
-	request = p->quote.has_ports ? p->quote : mirror(&p->flow);
+	request = p->quote.has_ports ? copy_flow(&p->quote, false) : mirror(&p->flow);
 	if ((pair = pair_of_reply(&request)))
 		d = division_of(pair, side);
 	if (!d || !d->sense) { /* the server's own flow: the remote address decides */
-		request.src = p->flow.dst;
+		request.src = copy_address(&p->flow.dst);
 		d = &plan.by_address.from;
 	}
 	return bucket_of(&request, d);

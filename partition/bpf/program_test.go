@@ -66,7 +66,7 @@ func newProgramRunnerForChange(t *testing.T, c *partition.Change) *programRunner
 	t.Cleanup(func() { s.close() })
 	// The kernel gives the packets of a test run this interface index.
 	const loopback = 1
-	loaded, err := loadPrograms(s, c, 0, lanConstants(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), true)
+	loaded, err := loadPrograms(s, c, 0, lanConstants(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), Options{XDP: true})
 	must(t, err)
 	t.Cleanup(loaded.Close)
 	s.shared.leaseEnd.Store(math.MaxInt64)
@@ -166,7 +166,7 @@ func (r *programRunner) compareWithDecide(d *partition.Divider, packet []byte, c
 		r.shared.holdingByBucket[b].Store(bucketForeign)
 		r.expect(admitProgram, packet, "foreign")
 		*foreign++
-		if usual := slices.Contains(partition.ProtosWithPorts, p.Proto) && (p.Src.Is4() || packet[6] == p.Proto); usual {
+		if usual := slices.Contains(partition.ProtosWithPorts, p.Proto) && (packet[0] == 0x45 || p.Src.Is6() && packet[6] == p.Proto); usual {
 			r.expect(xdpDropProgram, packet, "foreign")
 			*foreign++
 		}
@@ -237,7 +237,8 @@ func TestKernelVerifierProcessesFewInstructions(t *testing.T) {
 		must(t, err)
 		n, _ := info.VerifiedInstructions()
 		t.Logf("%s: %d instructions verified", name, n)
-		if n > 50_000 {
+		// Without CAP_PERFMON, Linux 6.1 also follows the branches that constants rule out.
+		if n > 120_000 {
 			t.Errorf("%s has too many paths: make a function global", name)
 		}
 	}

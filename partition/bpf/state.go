@@ -23,15 +23,20 @@ const (
 	bucketOurs
 )
 
-// sharedMemory has the layout of struct share in filter.bpf.c. The process and the programs
-// both access it.
+// sharedMemory is the memory that the process and the programs both access.
 type sharedMemory struct {
-	leaseEnd        atomic.Int64
-	stages          [2]atomic.Uint32
-	holdingByBucket [4096]atomic.Uint32
-	_               uint64 // next_fragment
-	ownMACSender    atomic.Uint64
-	ownMACFrameAt   atomic.Int64
+	*cShare
+	// holdingByBucket is the map holdings.
+	holdingByBucket *[4096]atomic.Uint64
+}
+
+// cShare has the layout of struct share in filter.bpf.c.
+type cShare struct {
+	leaseEnd      atomic.Int64
+	stages        [2]atomic.Uint32
+	_             uint64 // next_fragment
+	ownMACSender  atomic.Uint64
+	ownMACFrameAt atomic.Int64
 }
 
 // packetTotals has the layout of the per-CPU counters in the map totals.
@@ -50,7 +55,7 @@ type packetTotals struct {
 // new one.
 func (s *sharedMemory) storeBuckets(d nft.Desired) {
 	for b := range s.holdingByBucket {
-		h := uint32(bucketForeign)
+		h := uint64(bucketForeign)
 		if d.Open.Has(b) {
 			h = bucketOurs
 		} else if d.Rest.Has(b) {
@@ -84,11 +89,11 @@ func (s *sharedMemory) lastOwnMACSender(now time.Duration) net.HardwareAddr {
 
 // persistentMaps holds the maps that survive a replacement of the programs.
 type persistentMaps struct {
-	spec      *ebpf.CollectionSpec
-	byName    map[string]*ebpf.Map
-	mmapBytes []byte
-	// shared is mmapBytes, viewed as the struct that the programs use.
-	shared *sharedMemory
+	spec     *ebpf.CollectionSpec
+	byName   map[string]*ebpf.Map
+	mappings [][]byte
+	// shared points into mappings.
+	shared sharedMemory
 }
 
 func newPersistentMaps(buckets int) (*persistentMaps, error) {
@@ -98,17 +103,28 @@ func newPersistentMaps(buckets int) (*persistentMaps, error) {
 	}
 	s := &persistentMaps{spec: spec.Copy(), byName: map[string]*ebpf.Map{}}
 	s.spec.Maps["buckets"].MaxEntries = uint32(buckets)
-	for _, name := range []string{"share", "totals", "buckets", "superseded", "refused"} {
+	for _, name := range []string{"share", "holdings", "totals", "buckets", "superseded", "refused"} {
 		if s.byName[name], err = ebpf.NewMap(s.spec.Maps[name]); err != nil {
 			return nil, errors.Join(fmt.Errorf("bpf: map %s: %w", name, err), s.close())
 		}
 	}
-	s.mmapBytes, err = unix.Mmap(s.byName["share"].FD(), 0, int(unsafe.Sizeof(sharedMemory{})), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("bpf: map the share into memory: %w", err), s.close())
+	if s.shared.cShare, err = mapIntoMemory[cShare](s, "share"); err == nil {
+		s.shared.holdingByBucket, err = mapIntoMemory[[4096]atomic.Uint64](s, "holdings")
 	}
-	s.shared = (*sharedMemory)(unsafe.Pointer(&s.mmapBytes[0]))
+	if err != nil {
+		return nil, errors.Join(err, s.close())
+	}
 	return s, nil
+}
+
+// mapIntoMemory returns the content of one of the maps, which stays valid until s is closed.
+func mapIntoMemory[T any](s *persistentMaps, name string) (content *T, err error) {
+	b, err := unix.Mmap(s.byName[name].FD(), 0, int(unsafe.Sizeof(*content)), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
+		return nil, fmt.Errorf("bpf: map %s into memory: %w", name, err)
+	}
+	s.mappings = append(s.mappings, b)
+	return (*T)(unsafe.Pointer(&b[0])), nil
 }
 
 // addPacketTotalsTo adds the program's counters to st.
@@ -155,8 +171,8 @@ func (s *persistentMaps) readBucketStats() ([]nft.BucketStats, error) {
 }
 
 func (s *persistentMaps) close() (err error) {
-	if s.mmapBytes != nil {
-		err = unix.Munmap(s.mmapBytes)
+	for _, b := range s.mappings {
+		err = errors.Join(err, unix.Munmap(b))
 	}
 	for _, m := range s.byName {
 		err = errors.Join(err, m.Close())

@@ -1,0 +1,71 @@
+package bpf
+
+import (
+	"fmt"
+	"runtime"
+
+	"golang.org/x/sys/unix"
+)
+
+// threadCapabilities holds the capabilities of one thread, as capget(2) returns them.
+type threadCapabilities [2]unix.CapUserData
+
+func readCapabilities() (c threadCapabilities, err error) {
+	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &c[0]); err != nil {
+		return c, fmt.Errorf("read the capabilities: %w", err)
+	}
+	return c, nil
+}
+
+func (c threadCapabilities) has(capability int) bool {
+	return c[capability/32].Effective&(1<<(capability%32)) != 0
+}
+
+func (c threadCapabilities) without(capability int) threadCapabilities {
+	c[capability/32].Effective &^= 1 << (capability % 32)
+	return c
+}
+
+func (c threadCapabilities) apply() error {
+	if err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &c[0]); err != nil {
+		return fmt.Errorf("set the capabilities: %w", err)
+	}
+	return nil
+}
+
+// checkCapabilities returns an error if this thread may not load the programs.
+func checkCapabilities() error {
+	c, err := readCapabilities()
+	if err != nil {
+		return fmt.Errorf("bpf: %w", err)
+	}
+	if !c.has(unix.CAP_BPF) && !c.has(unix.CAP_SYS_ADMIN) {
+		return fmt.Errorf("bpf: %w without CAP_BPF", unix.EPERM)
+	}
+	return nil
+}
+
+// runWithoutPerfmon calls f while this thread uses neither CAP_PERFMON nor CAP_SYS_ADMIN, which
+// implies it. A thread that lacks CAP_BPF keeps both, since it could load nothing otherwise.
+func runWithoutPerfmon(f func() error) error {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	all, err := readCapabilities()
+	if err != nil {
+		return err
+	}
+	fewer := all.without(unix.CAP_PERFMON).without(unix.CAP_SYS_ADMIN)
+	if fewer == all || !all.has(unix.CAP_BPF) {
+		return f()
+	}
+	if err := fewer.apply(); err != nil {
+		return err
+	}
+	defer func() {
+		if all.apply() != nil {
+			// One more lock keeps other goroutines off a thread with fewer rights.
+			runtime.LockOSThread()
+		}
+	}()
+	return f()
+}
