@@ -89,9 +89,19 @@ func (f *IngressFilter) AttachedProgramID() (id int, err error) {
 func (f *IngressFilter) IsPrecededByForeignFilter() (bool, error) {
 	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
 	return slices.ContainsFunc(all, func(other netlink.Filter) bool {
-		bpf, ok := other.(*netlink.BpfFilter)
-		return other.Attrs().Priority <= f.priority && !(ok && strings.HasPrefix(bpf.Name, filterNamePrefix))
+		return other.Attrs().Priority <= f.priority && isForeignFilter(other)
 	}), err
+}
+
+// HasForeignNeighbour reports whether another tool has a filter at the interface's ingress.
+func (f *IngressFilter) HasForeignNeighbour() (bool, error) {
+	all, err := f.listFilters(netlink.HANDLE_MIN_INGRESS)
+	return slices.ContainsFunc(all, isForeignFilter), err
+}
+
+func isForeignFilter(f netlink.Filter) bool {
+	bpf, ok := f.(*netlink.BpfFilter)
+	return !ok || !strings.HasPrefix(bpf.Name, filterNamePrefix)
 }
 
 // Detach removes the program if it is there, and the qdisc if it is ours and unused.

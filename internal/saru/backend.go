@@ -2,8 +2,11 @@ package saru
 
 import (
 	"errors"
+	"log/slog"
+	"slices"
 	"time"
 
+	"saru/internal/eventlog"
 	"saru/internal/saru/engine"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
@@ -32,15 +35,18 @@ type filterBackend interface {
 
 // openFilter installs the packet filter that share.backend selects. The filter admits no
 // packet at first.
-func openFilter(s *settings.Share) (filterBackend, error) {
-	cfg := s.FilterConfig()
+func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share) (filterBackend, error) {
+	cfg, options := s.FilterConfig(), bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC()}
 	var f filterBackend
 	var err error
 	switch s.Backend {
 	case settings.BackendNfqueue:
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
-		f, err = bpf.Open(cfg, bpf.Options{XDP: s.UsesXDP, Late: s.Mode.RewritesDestinationMAC(), UsePerfmon: true})
+		options.UsePerfmon = true
+		f, err = bpf.Open(cfg, options)
+	case settings.BackendAuto:
+		f, err = openAutoBackend(log, events, cfg, options)
 	default:
 		f, err = nft.Open(cfg)
 	}
@@ -48,7 +54,33 @@ func openFilter(s *settings.Share) (filterBackend, error) {
 		// Do not return f: it holds a typed nil pointer, which would not compare equal to nil.
 		return nil, err
 	}
+	if bpfFilterOf(f) == nil {
+		removeLeftoverPrograms(log, s.ID)
+	}
 	return f, nil
+}
+
+// bpfFilterOf returns the BPF backend that b uses now, or nil.
+func bpfFilterOf(b filterBackend) *bpf.Filter {
+	if auto, is := b.(*autoBackend); is {
+		b = auto.choice.Load().leasedBackend
+	}
+	f, _ := b.(*bpf.Filter)
+	return f
+}
+
+// removeLeftoverPrograms removes the BPF programs that a crash left for a share which now has
+// another backend. They have no lease, and would drop all of its packets.
+func removeLeftoverPrograms(log *slog.Logger, shareID int) {
+	isNeeded := func(_ string, share int) bool { return share != shareID }
+	early, earlyErr := bpf.Tidy(isNeeded)
+	late, lateErr := bpf.TidyLate(isNeeded)
+	if removed := slices.Concat(early, late); len(removed) > 0 {
+		log.Info("removed kernel state left by an earlier run", "removed", removed)
+	}
+	if err := errors.Join(earlyErr, lateErr); err != nil {
+		log.Warn("cannot remove kernel state left by an earlier run", "err", err)
+	}
 }
 
 // adaptBackend wraps b in the interface engine.Filter, or returns nil if b is nil. name is the
@@ -111,10 +143,16 @@ func (a backendAdapter) Overruns() uint64 {
 }
 
 func (a backendAdapter) Description() string {
-	if a.backendName == settings.BackendBPF {
+	if bpfFilterOf(a.filterBackend) != nil {
 		return "the BPF program or the nftables table"
 	}
 	return "the nftables table"
+}
+
+// IsChangingBackend implements engine.ChangingFilter.
+func (a backendAdapter) IsChangingBackend() bool {
+	auto, is := a.filterBackend.(*autoBackend)
+	return is && auto.isChangingBackend()
 }
 
 // A shortLeaseAdapter also implements engine.ShortLeaseFilter.

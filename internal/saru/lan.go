@@ -13,7 +13,6 @@ import (
 	"saru/internal/saru/settings"
 	"saru/internal/task"
 	"saru/partition"
-	"saru/partition/bpf"
 	"saru/partition/lan"
 	"saru/partition/nft"
 )
@@ -204,12 +203,12 @@ func (rs *runningShare) diagnoseProbeFailure(ctx context.Context) prober.Diagnos
 	drops, err := nft.PolicyObstacles(settings.TablePrefix, rs.startSettings.RealServerSide != nil)
 	claims, _ := rs.lanWatcher.AddressConflicts.Recent(time.Now())
 	own, _ := rs.process.findStrayVIPs(rs.clientLANs[0]) // The reconciler reports the error.
-	bpfFilter, isBPF := rs.filter.(*bpf.Filter)
+	bpfFilter := bpfFilterOf(rs.filter)
 	faults, _ := rs.engine.Faults(ctx) // It fails only when ctx has ended.
 	return prober.Diagnosis{
 		FirewallDropsByDefault:  err == nil && len(drops) > 0,
 		Faults:                  faults,
 		HasStaleVIP:             len(own) > 0 || slices.ContainsFunc(claims, func(c api.AddressConflict) bool { return !c.HasEnded }),
-		OtherTCProgramRunsFirst: isBPF && bpfFilter.Preceded(len(rs.startSettings.AllShareIDs)),
+		OtherTCProgramRunsFirst: bpfFilter != nil && bpfFilter.Preceded(len(rs.startSettings.AllShareIDs)),
 	}
 }

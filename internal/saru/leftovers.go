@@ -51,7 +51,7 @@ func removeLeftoverKernelState(log *slog.Logger, changes *lan.Changes, routes *r
 		}
 		for _, at := range places {
 			fences[at] = s.Mode.UsesOwnMAC()
-			if s.Backend == settings.BackendBPF {
+			if s.MayUseBPF() {
 				programs[at], latePrograms[at] = !s.Mode.RewritesDestinationMAC(), s.Mode.RewritesDestinationMAC()
 			}
 		}

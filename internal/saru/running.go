@@ -220,7 +220,7 @@ func (rs *runningShare) openFilterAndLANs() (err error) {
 	if err := rs.openEthernetHeartbeatPath(); err != nil {
 		return err
 	}
-	rs.filter, err = openFilter(rs.loadCurrentSettings())
+	rs.filter, err = openFilter(rs.log, &rs.events, rs.loadCurrentSettings())
 	if errors.Is(err, bpf.ErrXDP) {
 		return config.Invalidf("share.xdp = true: %v; remove the key to filter in traffic control alone", err)
 	}

@@ -151,6 +151,10 @@ func (rs *runningShare) addFilterStatus(st *api.Status) {
 		st.Filter.Backend = "none"
 		return
 	}
+	if auto, is := rs.filter.(*autoBackend); is {
+		choice := auto.choice.Load()
+		st.Filter.Backend, st.Filter.BackendReason, st.Filter.XDP = choice.name, choice.why, choice.usesXDP
+	}
 	f, err := rs.filter.Stats()
 	if err != nil {
 		st.Filter.ReadError = err.Error()

@@ -16,6 +16,9 @@ import (
 // gives the reason.
 var ErrXDP = errors.New("cannot attach an XDP program")
 
+// ErrNoInterface reports that an interface of the share cannot be found.
+var ErrNoInterface = errors.New("not found")
+
 // earlyClsactFilter is the tc filter that holds the program on kernels without tcx. It has an
 // early priority, because another filter's verdict would hide frames from the program.
 var earlyClsactFilter = nl.IngressFilterKind{Name: "filter", Priority: 0x100}
@@ -132,20 +135,26 @@ type programLink struct {
 // setProgram attaches prog. It updates the existing link if it can, because many drivers take
 // the interface down for a new XDP link.
 func (h *programLink) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) (link.Link, error)) error {
+	info, err := prog.Info()
+	if err != nil {
+		return err
+	}
+	id, _ := info.ID()
+	// Record the program before it is attached, so that no other share takes it for another tool's.
+	linkedPrograms.Store(id, true)
 	if h.link == nil || h.link.Update(prog) != nil {
 		fresh, err := attach(prog)
 		if err != nil {
+			linkedPrograms.Delete(id)
 			return err
 		}
 		// Any old link has been detached by another program.
 		h.close()
 		h.link = fresh
 	}
-	info, err := h.link.Info()
-	if err == nil {
-		h.programID = info.Program
-	}
-	return err
+	linkedPrograms.Delete(h.programID)
+	h.programID = id
+	return nil
 }
 
 func (h *programLink) isIntact() (bool, error) {
@@ -164,6 +173,7 @@ func (h *programLink) close() error {
 	if h.link == nil {
 		return nil
 	}
+	defer linkedPrograms.Delete(h.programID)
 	// Close alone leaves the link attached while a forked child has the descriptor.
 	return errors.Join(h.link.Detach(), h.link.Close())
 }

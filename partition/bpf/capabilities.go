@@ -45,6 +45,11 @@ func checkCapabilities() error {
 	return nil
 }
 
+func hasPerfmon() bool {
+	c, err := readCapabilities()
+	return err == nil && (c.has(unix.CAP_PERFMON) || c.has(unix.CAP_SYS_ADMIN))
+}
+
 // runWithoutPerfmon calls f while this thread uses neither CAP_PERFMON nor CAP_SYS_ADMIN, which
 // implies it. A thread that lacks CAP_BPF keeps both, since it could load nothing otherwise.
 func runWithoutPerfmon(f func() error) error {

@@ -45,7 +45,8 @@
 //	lease.go      the lease behind Arm and Confirm, and its clock
 //	state.go      the shared memory and the counters, which outlive a plan
 //	plan.go       a plan as constants and maps; load.go loads the programs with them
-//	attach.go     tcx, clsact and XDP
+//	attach.go     tcx, clsact and XDP; obstacles.go: where nftables is safer
+//	capabilities.go  loading without CAP_PERFMON
 //
 // The tests that send packets are in package nft, which runs them for every backend.
 package bpf

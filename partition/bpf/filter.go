@@ -184,6 +184,9 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	device, err := f.netlinkHandle.LinkByName(name)
+	if _, isMissing := errors.AsType[netlink.LinkNotFoundError](err); isMissing {
+		err = ErrNoInterface
+	}
 	if err != nil {
 		return 0, fmt.Errorf("bpf: interface %q: %w", name, err)
 	}
@@ -361,7 +364,15 @@ func (f *Filter) Buckets() ([]nft.BucketStats, error) {
 }
 
 // Close ends the lease, and removes the programs and the table. It may be called twice.
-func (f *Filter) Close() (err error) {
+func (f *Filter) Close() error { return errors.Join(f.removePrograms(), f.companionTable.Close()) }
+
+// CloseButKeepTable is Close, but leaves the table, which admits nothing without the programs.
+// nft.Open replaces it in one transaction, so no packet passes unfiltered in between.
+func (f *Filter) CloseButKeepTable() error {
+	return errors.Join(f.removePrograms(), nft.AbandonCompanion(f.companionTable))
+}
+
+func (f *Filter) removePrograms() (err error) {
 	f.programsMu.Lock()
 	defer f.programsMu.Unlock()
 	f.mu.Lock()
@@ -379,5 +390,5 @@ func (f *Filter) Close() (err error) {
 		f.netlinkHandle.Close()
 	}
 	f.maps, f.attachmentByInterface, f.netlinkHandle = nil, nil, nil
-	return errors.Join(err, f.companionTable.Close())
+	return err
 }

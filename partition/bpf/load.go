@@ -70,6 +70,10 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 	return programs, nil
 }
 
+// ErrNeedsPerfmon reports that the verifier refused the program under the stricter rules for a
+// loader without CAP_PERFMON.
+var ErrNeedsPerfmon = errors.New("bpf: the kernel refuses the program without CAP_PERFMON")
+
 // Probe checks that this process can load the program. It attaches nothing. The error wraps
 // unix.EPERM and names the missing capability, or wraps nft.ErrNotSupported. Any other error
 // is inconclusive. A Filter also needs the features that nft.Probe checks.
@@ -85,6 +89,9 @@ func Probe(o Options) error {
 	}
 	if version, unknown := features.LinuxVersionCode(); unknown == nil {
 		err = explainOldKernel(err, version)
+	}
+	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && !(o.UsePerfmon && hasPerfmon()) {
+		err = fmt.Errorf("%w (%v)", ErrNeedsPerfmon, refusal)
 	}
 	if err != nil && !limit.IsResourceExhausted(err) {
 		return fmt.Errorf("%w: %w", err, nft.ErrNotSupported)

@@ -53,6 +53,9 @@ func OpenCompanion(cfg Config) (Companion, error) {
 	return bpfCompanion{f}, nil
 }
 
+// AbandonCompanion closes a Companion of OpenCompanion, but leaves its table in the kernel.
+func AbandonCompanion(c Companion) error { return c.(bpfCompanion).close(false) }
+
 type bpfCompanion struct{ *Filter }
 
 func (c bpfCompanion) Pass() [4]byte { return c.secrets.acceptTag }

@@ -280,19 +280,21 @@ func (f *Filter) verifyLocked() (bool, error) {
 
 // Close removes the table, and releases the lock against a second daemon. It may be called
 // twice.
-func (f *Filter) Close() error {
+func (f *Filter) Close() error { return f.close(true) }
+
+func (f *Filter) close(removesTable bool) error {
 	f.rulesMu.Lock()
 	defer f.rulesMu.Unlock()
 	f.writeMu.Lock()
 	defer f.writeMu.Unlock()
 	err := closeConn(&f.editConn)
-	if f.writeConn != nil {
+	if f.writeConn != nil && removesTable {
 		f.table.enqueueRemove(f.writeConn)
 		if ferr := f.writeConn.Flush(); ferr != nil {
 			err = fmt.Errorf("nft: remove table %s: %w", f.cfg.Name, ferr)
 		}
-		err = errors.Join(err, closeConn(&f.writeConn))
 	}
+	err = errors.Join(err, closeConn(&f.writeConn))
 	f.readMu.Lock()
 	defer f.readMu.Unlock()
 	if f.readConn != nil {

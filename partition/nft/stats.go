@@ -82,6 +82,29 @@ type Stats struct {
 	Intact bool
 }
 
+// AddCounts adds the counts of an earlier filter to those of s.
+func (s *Stats) AddCounts(earlier *Stats) {
+	s.Accepted += earlier.Accepted
+	s.Fragments += earlier.Fragments
+	s.Foreign += earlier.Foreign
+	s.Flood += earlier.Flood
+	s.Pieces += earlier.Pieces
+	s.Malformed += earlier.Malformed
+	s.Broadcast += earlier.Broadcast
+	s.Lapsed += earlier.Lapsed
+	s.Own += earlier.Own
+	s.Neighbour += earlier.Neighbour
+	s.Superseding += earlier.Superseding
+	s.Superseded += earlier.Superseded
+	s.Silenced += earlier.Silenced
+	s.Leaks += earlier.Leaks
+	s.Armed += earlier.Armed
+	s.Confirmed += earlier.Confirmed
+	s.Overruns += earlier.Overruns
+	s.Flushed += earlier.Flushed
+	s.Bytes += earlier.Bytes
+}
+
 // counterValues holds the named counters, in the order of counterNames.
 type counterValues [len(counterNames)]uint64
 

@@ -174,6 +174,9 @@ func (st *Status) addOverview(p *page) {
 				p.addField("resets", "%s", g.text())
 			}
 		}
+		if f := &s.Filter; f.BackendReason != "" {
+			p.addField("backend", "auto, using %s: %s", f.Backend, f.BackendReason)
+		}
 	}
 	switch {
 	case st.State == StateWaiting:

@@ -174,7 +174,10 @@ type ServiceStatus struct {
 
 // FilterStatus holds the filter's packet counters.
 type FilterStatus struct {
-	Backend         string `json:"backend"`
+	// Backend is the backend in use. It is "auto" only while the share waits to start.
+	Backend string `json:"backend"`
+	// BackendReason says why share.backend = "auto" took Backend. It is empty with other values.
+	BackendReason   string `json:"backend_why,omitempty"`
 	XDP             bool   `json:"xdp,omitempty"`
 	AcceptedPackets uint64 `json:"accepted_packets"`
 	// DroppedPackets counts packets that belong to other directors, came without a lease, were

@@ -142,12 +142,19 @@ func (a *bucketApplier) applyChange(r bucketChange) (admitted admittedBuckets, e
 // replaceFilter replaces a filter that another program changed with a closed one. Its error
 // wraps ErrFilterStateUnknown.
 func (a *bucketApplier) replaceFilter(why error) (admitted admittedBuckets, err error) {
+	changing, mayChange := a.filter.(ChangingFilter)
+	isOwnChange, what := mayChange && changing.IsChangingBackend(), a.filter.Description()
+	if !isOwnChange {
+		what += " that another program changed"
+	}
 	if err := a.filter.Reset(); err != nil {
-		a.logOnce(a.log.Error, "cannot replace "+a.filter.Description()+" that another program changed", err)
+		a.logOnce(a.log.Error, "cannot replace "+what, err)
 		return admittedBuckets{}, fmt.Errorf("%w: %w", ErrFilterStateUnknown, err)
 	}
-	a.log.Warn("replaced "+a.filter.Description()+" that another program changed; the share reopens with the next lease", "why", why)
-	a.events.Note(eventlog.KindPacketFilter, "another program changed %s (%v); the share is closed until the next lease", a.filter.Description(), why)
+	if !isOwnChange {
+		a.log.Warn("replaced "+what+"; the share reopens with the next lease", "why", why)
+		a.events.Note(eventlog.KindPacketFilter, "another program changed %s (%v); the share is closed until the next lease", a.filter.Description(), why)
+	}
 	a.admitted = admittedBuckets{}
 	return a.admitted, nil
 }

@@ -51,6 +51,12 @@ type ShortLeaseFilter interface {
 	ConfirmShort(n uint64, lease time.Duration) error
 }
 
+// A ChangingFilter is a Filter that can ask for a Reset although no other program changed it.
+type ChangingFilter interface {
+	// IsChangingBackend reports whether the next Reset changes the backend. The filter logs that itself.
+	IsChangingBackend() bool
+}
+
 // The errors of a Filter that the engine acts on. It tests for them with errors.Is.
 var (
 	// ErrFilterGone means that another program removed the filter, so nothing is admitted.

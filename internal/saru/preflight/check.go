@@ -100,8 +100,12 @@ func printBPFSupport(w io.Writer, cfg *settings.Config) {
 	if errors.Is(err, nft.ErrNotSupported) {
 		err = fmt.Errorf("%w; it needs %s", err, bpfRequirements)
 	}
+	if errors.Is(err, nft.ErrNotSupported) && bpf.Probe(bpf.Options{UsePerfmon: true}) == nil {
+		err = errors.New("this kernel takes the program only with CAP_PERFMON; " + perfmonAdvice)
+	}
 	fmt.Fprintf(w, "bpf            %s\n", yesOrNo("yes", err))
 	for _, share := range cfg.Shares {
+		printBackendChoice(w, share)
 		if share.UsesXDP {
 			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
 		}

@@ -88,15 +88,20 @@ func probeFilterSupport(backend string) error {
 // bpfRequirements is what backend bpf needs of the kernel.
 const bpfRequirements = "Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF and bpf(2) allowed"
 
+// perfmonAdvice says how backend bpf gets CAP_PERFMON.
+const perfmonAdvice = "for backend \"bpf\" under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/"
+
 // probeBPF returns a configuration error if the kernel or the process's privileges do not
 // allow the backend bpf.
 func probeBPF(s *settings.Share) error {
-	err := bpf.Probe(bpf.Options{XDP: s.UsesXDP})
+	err := bpf.Probe(bpf.Options{XDP: s.UsesXDP, UsePerfmon: true})
 	switch {
+	case errors.Is(err, bpf.ErrNeedsPerfmon):
+		return config.Invalidf("share.backend = %q: %v; %s, or use backend %q", s.Backend, err, perfmonAdvice, settings.BackendAuto)
 	case errors.Is(err, nft.ErrNotSupported):
 		return config.Invalidf("share.backend = %q: %v; use %s, or backend %q", s.Backend, err, bpfRequirements, settings.BackendNftables)
 	case errors.Is(err, os.ErrPermission):
-		return config.Invalidf("share.backend = %q: %v; under systemd, copy examples/saru-bpf.conf to /etc/systemd/system/saru.service.d/", s.Backend, err)
+		return config.Invalidf("share.backend = %q: %v; grant that, or use backend %q", s.Backend, err, settings.BackendAuto)
 	}
 	return err
 }

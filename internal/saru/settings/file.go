@@ -116,6 +116,8 @@ const (
 	BackendNftables = "nftables"
 	BackendNfqueue  = "nfqueue"
 	BackendBPF      = "bpf"
+	// BackendAuto takes BPF where that is safe, and otherwise nftables.
+	BackendAuto = "auto"
 )
 
 // The values of share.probe.

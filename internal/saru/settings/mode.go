@@ -85,13 +85,16 @@ func parseMode(text string) (Mode, error) {
 	return 0, config.Invalidf("share.mode = %q: no such value; use %s or %s", text, strings.Join(names[:last], ", "), names[last])
 }
 
+// MayUseBPF reports whether share.backend allows the BPF program.
+func (s *Share) MayUseBPF() bool { return s.Backend == BackendBPF || s.Backend == BackendAuto }
+
 // validateBackend validates share.backend and share.xdp.
 func (f *File) validateBackend(s *Share) error {
-	if s.Backend = f.Share.Backend; s.Backend != BackendNftables && s.Backend != BackendNfqueue && s.Backend != BackendBPF {
-		return config.Invalidf("share.backend = %q: no such value; use %q, %q or %q", s.Backend, BackendNftables, BackendBPF, BackendNfqueue)
+	if s.Backend = f.Share.Backend; !s.MayUseBPF() && s.Backend != BackendNftables && s.Backend != BackendNfqueue {
+		return config.Invalidf("share.backend = %q: no such value; use %q, %q, %q or %q", s.Backend, BackendAuto, BackendNftables, BackendBPF, BackendNfqueue)
 	}
-	if s.UsesXDP = f.Share.XDP; s.UsesXDP && s.Backend != BackendBPF {
-		return config.Invalidf("share.xdp = true: only with backend %q; set that, or remove the key", BackendBPF)
+	if s.UsesXDP = f.Share.XDP; s.UsesXDP && !s.MayUseBPF() {
+		return config.Invalidf("share.xdp = true: only with backend %q or %q; set one, or remove the key", BackendBPF, BackendAuto)
 	}
 	return nil
 }

@@ -1,0 +1,87 @@
+package bpf
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/link"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"saru/partition/nft"
+)
+
+// linkedPrograms has the IDs of the programs that this process has attached by links. A
+// process without CAP_SYS_ADMIN cannot ask the kernel whose program an ID is.
+var linkedPrograms sync.Map
+
+// CheckInterfaces returns why the program would be less safe than nftables on one of the
+// interfaces of cfg, or nil. It changes nothing.
+func CheckInterfaces(cfg nft.Config) error {
+	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return fmt.Errorf("open a netlink socket: %w", err)
+	}
+	defer h.Close()
+	names := append([]string{cfg.Interface}, cfg.FurtherInterfaces...)
+	if cfg.Inside != nil {
+		names = append(names, cfg.Inside.Interface)
+	}
+	for _, name := range names {
+		device, err := h.LinkByName(name)
+		if err != nil {
+			return fmt.Errorf("interface %q: %w", name, err)
+		}
+		if err := checkInterface(h, device); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkInterface(h *netlink.Handle, device netlink.Link) error {
+	name := device.Attrs().Name
+	// In mode passthru every unicast frame is PACKET_HOST (macvlan_handle_frame in
+	// drivers/net/macvlan.c). Only the table would refuse other directors' packets without the program.
+	if m, is := device.(*netlink.Macvlan); is && m.Mode == netlink.MACVLAN_MODE_PASSTHRU {
+		return fmt.Errorf("%s is a macvlan in mode passthru, which takes every frame for its own", name)
+	}
+	// A program before ours can hide frames from it, and one after ours can overwrite the accept
+	// tag. The nftables backend runs after all of them.
+	hasFilter, err := earlyClsactFilter.FilterOn(h, device, 0).HasForeignNeighbour()
+	if err != nil {
+		return err
+	}
+	if hasFilter || hasForeignTCXProgram(device.Attrs().Index) {
+		return fmt.Errorf("another tool has a tc program or filter at the ingress of %s", name)
+	}
+	return nil
+}
+
+// hasForeignTCXProgram returns false if the kernel has no tcx.
+func hasForeignTCXProgram(ifindex int) bool {
+	tcx, err := link.QueryPrograms(link.QueryOptions{Target: ifindex, Attach: ebpf.AttachTCXIngress})
+	if err != nil {
+		return false
+	}
+	for _, p := range tcx.Programs {
+		if _, isOurs := linkedPrograms.Load(p.ID); !isOurs && !mayBeSarus(p.ID) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayBeSarus reports whether a program is gone, or is that of a running saru, as 'saru check'
+// finds it.
+func mayBeSarus(id ebpf.ProgramID) bool {
+	program, err := ebpf.NewProgramFromID(id)
+	if err != nil {
+		return errors.Is(err, unix.ENOENT)
+	}
+	defer program.Close()
+	info, err := program.Info()
+	return err == nil && info.Name == admitProgram
+}
