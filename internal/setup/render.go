@@ -96,6 +96,9 @@ func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 			t.writeKey("failback_delay", s.failbackDelay.String())
 		}
 	}
+	if len(s.addrs) > 0 {
+		t.writeKey("backend", settings.BackendAuto)
+	}
 	if t.writeKey("target", p.Target); p.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	} else if !p.isSingle() {
