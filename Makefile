@@ -7,7 +7,7 @@ GO          ?= $(if $(shell command -v go),go,/usr/local/go/bin/go)
 VERSION     ?= $(shell packaging/dist/version.sh)
 KERNEL      ?= 6.1
 SYNC        ?= syncd
-BACKEND     ?= nftables
+BACKEND     ?=
 SOURCE      ?= auto
 OUT         ?= out
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -33,7 +33,8 @@ SHORT = -short
 # Installs, fetches and builds what guests with the kernels $(1) need, beside the compiler.
 prepare = $(if $(PLAN),:,$(MAKE) --no-print-directory -j2 lab-files compile KERNELS='$(1)')
 
-# The backend of the shares that name none, in the tests of cmd/saru and test/e2e.
+# The backend of the shares that name none, in the tests of cmd/saru and test/e2e and in chaos.
+# Without one, two thirds of the tests and seeds get auto, and the others nftables.
 export SARU_TEST_BACKEND = $(BACKEND)
 # syncd's source in the tests that name none.
 export SARU_TEST_SOURCE = $(SOURCE)
@@ -70,8 +71,8 @@ try-programs: toolchain
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try
 
 .PHONY: demo
-demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|7, SYNC=syncd|kernel|kernel-tuned, BACKEND=nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
-	bin/demo --host --kernel $(KERNEL) --sync $(SYNC) --backend $(BACKEND) --source $(SOURCE) --out $(CURDIR)/$(OUT)/demo-$(KERNEL)-$(SYNC)
+demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|7, SYNC=syncd|kernel|kernel-tuned, BACKEND=auto|nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
+	bin/demo --host --kernel $(KERNEL) --sync $(SYNC) --backend $(or $(BACKEND),auto) --source $(SOURCE) --out $(CURDIR)/$(OUT)/demo-$(KERNEL)-$(SYNC)
 
 .PHONY: clean
 clean: ## remove what was built, and the lab's output; keep .cache

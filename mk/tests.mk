@@ -26,7 +26,7 @@ test-kernels: ## all tests that depend on the kernel, in guests (KERNELS="6.1 7"
 	@$(SUITE) -target $@ -kernels '$(KERNELS)' -core-kernels '$(CORE_KERNELS)' $(TESTS)
 
 .PHONY: e2e
-e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|7, ONLY=TestName)
+e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|7, BACKEND=auto|nftables|bpf|xdp, ONLY=TestName)
 	@$(SUITE) -target test-kernels -kernels $(KERNEL) ./test/e2e
 
 .PHONY: sim
@@ -40,7 +40,7 @@ CHAOS = -variant $(or $(VARIANT),both) -first $(or $(FIRST),1) $(if $(filter fil
         -out $(OUT)/chaos $(if $(V),-v) $(if $(PLAN),-plan)
 
 .PHONY: chaos
-chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, BIN, PLAN=1)
+chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random events, judged from outside, as root (VARIANT=native|guest, SEEDS, FIRST, LIST, PARALLEL, BACKEND, BIN, PLAN=1)
 	@$(GO) build -o bin/ ./test/chaos/cmd/chaos
 	bin/chaos $(strip $(CHAOS))
 
@@ -49,7 +49,7 @@ fuzz: ## every fuzz target for FUZZTIME=10s, one after another; ends with what f
 	$(GO) run ./test/cmd/fuzz -time $(FUZZTIME)
 
 .PHONY: bound
-bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and in guests (KERNELS, BACKEND=nftables|bpf|xdp)
+bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and in guests (KERNELS, BACKEND=auto|nftables|bpf|xdp)
 	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
 
 .PHONY: rolling

@@ -21,10 +21,6 @@ import (
 	"saru/test/need"
 )
 
-// testedBackend is what SARU_TEST_BACKEND adds to each share that names no
-// backend. It runs all tests of this package with another default.
-var testedBackend = markedKeys(kernel.TestedBackend())
-
 func markedKeys(b kernel.Backend) string {
 	return strings.ReplaceAll(b.ConfigLines(), "\n", " # under test\n")
 }
@@ -38,24 +34,24 @@ var (
 
 func withoutTestedBackend(conf []byte) string { return string(testedBackendLine.ReplaceAll(conf, nil)) }
 
-// useTestedBackend puts testedBackend into the configuration, if there is one. It returns
-// the backend that status must then name, or "" if it left the choice to the test.
+// useTestedBackend puts the test's backend into each share that has a filter and names no backend.
+// It returns the backend that status must then name, or "" if it left the choice to the test.
 func (n *node) useTestedBackend() kernel.Backend {
-	if testedBackend == "" {
-		return ""
-	}
 	conf, err := os.ReadFile(n.conf)
 	// Mode routed has no filter.
 	if err != nil || strings.Contains(string(conf), `mode = "routed"`) {
 		return ""
 	}
-	b := kernel.TestedBackend()
+	b := kernel.TestedBackend(n.Name())
+	if n.runsRelease {
+		b = b.ForRelease()
+	}
 	if otherModeThanFlood.Match(conf) || len(shareSection.FindAll(conf, 2)) > 1 { // XDP is for one share of mode flood
 		b = b.WithoutXDP()
 	}
 	lines := markedKeys(b)
 	n.must(os.WriteFile(n.conf, []byte(shareSection.ReplaceAllStringFunc(withoutTestedBackend(conf), func(section string) string {
-		if strings.Contains(section, "backend") {
+		if strings.Contains(section, "backend") || strings.Contains(section, "routed") {
 			b = ""
 			return section
 		}

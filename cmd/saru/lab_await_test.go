@@ -57,7 +57,7 @@ func (l *lab) awaitBuckets(what string, f func(open map[string]int) bool) {
 			}
 			if st, err := n.status(); err == nil && (st.State == "ready" || st.State == "degraded") {
 				open[n.name] = st.Share.OpenBuckets
-				if n.backend != "" && st.Share.OpenBuckets > 0 {
+				if n.backend != "" && st.Share.OpenBuckets > 0 && st.Filter.Backend != "none" {
 					l.must(n.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP))
 				}
 			}

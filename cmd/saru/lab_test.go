@@ -80,6 +80,8 @@ type node struct {
 
 	// backend is the backend under test; see useTestedBackend.
 	backend kernel.Backend
+	// runsRelease is true if the last start was that of a released saru.
+	runsRelease bool
 
 	// paused is true while SIGSTOP holds the daemon, which then answers no query.
 	paused bool
@@ -223,6 +225,7 @@ func (n *node) start() {
 // is a command that runs the daemon's command line, which is appended to it.
 func (n *node) startWith(env []string, wrapper ...string) {
 	n.Helper()
+	n.runsRelease = slices.ContainsFunc(wrapper, func(word string) bool { return strings.Contains(word, "/.cache/released/") })
 	n.backend = n.useTestedBackend()
 	exe, err := os.Executable()
 	n.must(err)
@@ -347,6 +350,10 @@ func (l *lab) editConfig(old, text string) {
 			l.Fatalf("%q is not in the configuration", old)
 		}
 		l.must(os.WriteFile(n.conf, []byte(strings.Replace(conf, old, text, 1)), 0o600))
+		if n.cmd != nil {
+			// A reload must find the backend that the daemon started with.
+			n.useTestedBackend()
+		}
 	}
 }
 

@@ -68,8 +68,8 @@ func newSite(t *testing.T, setup string) *site {
 
 // byBackend returns the value for the backend under test. The backends' tables have different
 // chains.
-func byBackend[T any](rules, program T) T {
-	if strings.Contains(testedBackend, "bpf") {
+func byBackend[T any](t *testing.T, rules, program T) T {
+	if kernel.TestedBackend(t.Name()).InUse() == "bpf" {
 		return program
 	}
 	return rules
@@ -174,8 +174,8 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 	const fence = "tc filter show dev eth0 ingress | grep -q saru-fence"
 	for setup, all := range map[string][]damage{
 		setupFlood: {
-			flushedNftObject("ruleset", byBackend("gate", "mute")),
-			dormantTable(byBackend("netdev saru", "inet saru")),
+			flushedNftObject("ruleset", byBackend(t, "gate", "mute")),
+			dormantTable(byBackend(t, "netdev saru", "inet saru")),
 			deletedAddress("10.9.0.100/32"),
 			deletedAddress("2001:db8:9::100/128"),
 			{"ip route del local 10.9.0.128/30 dev lo", "10.9.0.128/30", "ip route show table local | grep -q 10.9.0.128/30"},
@@ -184,7 +184,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			changedSysctl("eth0.arp_announce", "0", "2"),
 			changedSysctl("eth0.rp_filter", "1", "2"),
 			deletedMAC("02:00:5e:00:01", "eth0"),
-			byBackend(
+			byBackend(t,
 				damage{"nft replace rule netdev saru gate handle 2 drop", "table", "! nft list table netdev saru | grep -q drop"},
 				flushedNftObject("chain inet saru mute", "goto"),
 			),
@@ -210,7 +210,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 			deletedAddress("192.168.6.1/32"),
 			changedSysctl("eth1.arp_ignore", "0", "3"),
 			deletedMAC("02:00:5e:00:02", "eth1"),
-			flushedNftObject("chain inet saru ingress_inside", byBackend("goto", "priority.set")),
+			flushedNftObject("chain inet saru ingress_inside", byBackend(t, "goto", "priority.set")),
 		},
 	} {
 		t.Run(setup, func(t *testing.T) {

@@ -61,7 +61,7 @@ func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := &run{plan: plan, progress: progress, start: time.Now(), buckets: map[flow]int{}}
-	r.site, err = newSite(ctx, plan.Config, binDir, dir)
+	r.site, err = newSite(ctx, plan.Config, plan.backend(), binDir, dir)
 	if r.site != nil {
 		defer func() { err = errors.Join(err, r.site.close()) }()
 	}

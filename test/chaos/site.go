@@ -31,6 +31,7 @@ var (
 // A site is three directors with their servers and clients.
 type site struct {
 	config    Config
+	backend   lab.Backend
 	lab       *lab.Lab
 	directors []*director
 	// servers are the real servers, or in the native variant the directors' own.
@@ -43,7 +44,7 @@ type site struct {
 
 // newSite makes the network and the files, and starts servers and daemons. The caller must close
 // a site that is not nil, also after an error.
-func newSite(ctx context.Context, c Config, binDir, dir string) (*site, error) {
+func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir string) (*site, error) {
 	topology := lab.Topology{Directors: numDirectors, Clients: numClients}
 	if c.Variant == Guest {
 		topology.RealServers = numServers
@@ -64,7 +65,7 @@ func newSite(ctx context.Context, c Config, binDir, dir string) (*site, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &site{config: c, lab: l, hasSecondVIP: c.StartsWithSecondVIP}
+	s := &site{config: c, backend: backend, lab: l, hasSecondVIP: c.StartsWithSecondVIP}
 	for _, d := range l.Directors {
 		s.directors = append(s.directors, &director{Node: d.Node, binDir: binDir, daemons: c.daemons(), running: map[string]*lab.Process{}})
 	}
@@ -232,7 +233,7 @@ func (s *site) editConfigs(d *director) error {
 		}
 	}
 	err := d.editFile("saru.toml", func(text string) string {
-		return s.setAddresses(text, s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
+		return s.setAddresses(setBackend(text, s.backend), s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
 	})
 	if err != nil || !isSingle(c) {
 		return err

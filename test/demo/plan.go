@@ -58,7 +58,7 @@ func FullPlan() Plan {
 		Directors: 3, RealServers: 2,
 		Downloads: 200, QuietEvery4s: 100, QuietEvery45s: 100, ShortInterval: 200 * time.Millisecond, Rate: 4 << 10,
 		Cuts: 6, SteadyTime: 12 * time.Second, OffTime: 8 * time.Second,
-		Lease: emulatedLease, Sync: SyncSyncd, Backend: "nftables", Source: "auto",
+		Lease: emulatedLease, Sync: SyncSyncd, Backend: "auto", Source: "auto",
 	}
 }
 
@@ -90,8 +90,8 @@ func (p Plan) Check() error {
 		return fmt.Errorf("%d real servers: want 1 to 8", p.RealServers)
 	case p.Sync != SyncSyncd && p.Sync != SyncKernel && p.Sync != SyncKernelTuned:
 		return fmt.Errorf("sync %q: want %s, %s or %s", p.Sync, SyncSyncd, SyncKernel, SyncKernelTuned)
-	case !slices.Contains([]string{"nftables", "bpf", "xdp", "nfqueue"}, p.Backend):
-		return fmt.Errorf("backend %q: want nftables, bpf, xdp or nfqueue", p.Backend)
+	case !slices.Contains([]string{"auto", "nftables", "bpf", "xdp", "nfqueue"}, p.Backend):
+		return fmt.Errorf("backend %q: want auto, nftables, bpf, xdp or nfqueue", p.Backend)
 	case !slices.Contains([]string{"auto", "bpf", "daemon"}, p.Source):
 		return fmt.Errorf("source %q: want auto, bpf or daemon", p.Source)
 	case p.Rate < 1024:

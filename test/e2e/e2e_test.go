@@ -92,7 +92,7 @@ func runDemo(t *testing.T, plan demo.Plan) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plan.Backend, plan.Source = string(lab.TestedBackend()), syncdtest.Source()
+	plan.Backend, plan.Source = string(lab.TestedBackend(t.Name())), syncdtest.Source()
 	report, err := demo.Run(t.Context(), plan, builtBinaries(t), work, t.Output())
 	if err != nil {
 		demo.CopyLogs(work, dir)

@@ -374,10 +374,12 @@ func isFirstRelease(program string) bool { return strings.Contains(program, rele
 
 // backendFor chooses the backend for the next start of d's saru.
 func (s *site) backendFor(d *lab.Director) lab.Backend {
-	b := lab.TestedBackend()
+	b := lab.TestedBackend(s.t.Name())
 	switch {
 	case isFirstRelease(s.bin.Saru):
 		b = "nftables"
+	case strings.Contains(s.bin.Saru, released.V020.Commit) && b == "auto":
+		b = b.ForRelease()
 	// XDP works only in mode flood.
 	case strings.Contains(s.shareConfig, "mode"):
 		b = b.WithoutXDP()

@@ -3,15 +3,50 @@ package lab
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"os"
+	"strings"
+
+	"github.com/cilium/ebpf/features"
 )
 
 // A Backend is a value of saru's share.backend, or "xdp" for bpf with share.xdp.
 type Backend string
 
-// TestedBackend returns the backend for tests that work with any backend. The make variable
-// BACKEND selects it.
-func TestedBackend() Backend { return Backend(cmp.Or(os.Getenv("SARU_TEST_BACKEND"), "nftables")) }
+// EnvBackend names the variable that the make variable BACKEND sets.
+const EnvBackend = "SARU_TEST_BACKEND"
+
+// TestedBackend returns the backend for a test that works with any backend. Unless EnvBackend
+// selects one, it is auto, which new clusters get. A third of the tests, chosen by their names,
+// get nftables, which is the default of existing files.
+func TestedBackend(testName string) Backend {
+	topLevel, _, _ := strings.Cut(testName, "/")
+	return TestedBackendOfSeed(uint64(crc32.ChecksumIEEE([]byte(topLevel))))
+}
+
+// TestedBackendOfSeed is TestedBackend for a run that has a number instead of a name.
+func TestedBackendOfSeed(seed uint64) Backend {
+	return Backend(cmp.Or(os.Getenv(EnvBackend), []string{"nftables", "auto", "auto"}[seed%3]))
+}
+
+// ForRelease returns the backend to use instead of b for version 0.2.0, which has no auto.
+func (b Backend) ForRelease() Backend {
+	if b == "auto" {
+		return "nftables"
+	}
+	return b
+}
+
+// InUse returns the backend that status names for b on a plain interface of this kernel.
+func (b Backend) InUse() Backend {
+	if b != "auto" {
+		return b.WithoutXDP()
+	}
+	if version, err := features.LinuxVersionCode(); err == nil && version < 6<<16|1<<8 {
+		return "nftables"
+	}
+	return "bpf"
+}
 
 // WithoutXDP returns the backend to use instead of b for a share that cannot use XDP.
 func (b Backend) WithoutXDP() Backend {
@@ -33,8 +68,9 @@ func (b Backend) ConfigLines() string {
 }
 
 // CheckInUse returns an error unless filter.backend and filter.xdp of saru's status match b.
+// So a test of auto cannot pass on nftables unnoticed.
 func (b Backend) CheckInUse(name string, xdp bool) error {
-	if Backend(name) != b.WithoutXDP() || xdp != (b == "xdp") {
+	if Backend(name) != b.InUse() || xdp != (b == "xdp") {
 		return fmt.Errorf("status names backend %q with xdp = %t, want %s", name, xdp, b)
 	}
 	return nil

@@ -30,7 +30,7 @@ func main() {
 	flag.BoolVar(&o.host, "host", false, "boot a guest with the kernel, unless this machine's own has IPVS")
 	flag.StringVar(&o.kernel, "kernel", "6.1", "the guest's kernel: 6.1 or 6.12")
 	flag.StringVar(&o.sync, "sync", demo.SyncSyncd, "what synchronises connections: syncd, kernel or kernel-tuned")
-	flag.StringVar(&o.backend, "backend", "nftables", "saru's filter: nftables, bpf, xdp or nfqueue")
+	flag.StringVar(&o.backend, "backend", "auto", "saru's filter: auto, nftables, bpf, xdp or nfqueue")
 	flag.StringVar(&o.source, "source", "auto", "syncd's source of connections: auto, bpf or daemon")
 	flag.StringVar(&o.out, "out", "out/demo", "folder for the timeline, and for the logs of a run that failed")
 	flag.BoolVar(&o.brief, "brief", false, "three failovers, fewer flows")
