@@ -116,9 +116,10 @@ func openNftablesInstead(cfg nft.Config, why string) (*backendChoice, error) {
 // isChangingBackend reports whether the next Reset replaces BPF by nftables.
 func (a *autoBackend) isChangingBackend() bool { return a.bpfFailure.Load() != nil }
 
-// noteFailure makes the next Reset or Replan change to nftables, if BPF is in use and err is not nil.
+// noteFailure makes the next Reset or Replan change to nftables, if err is a failure of BPF.
+// Errors of the plan, the table or an interface would strike nftables too.
 func (a *autoBackend) noteFailure(err error) {
-	if err != nil && a.choice.Load().name == settings.BackendBPF {
+	if errors.Is(err, bpf.ErrProgram) {
 		a.bpfFailure.CompareAndSwap(nil, &err)
 	}
 }
@@ -175,10 +176,6 @@ func (a *autoBackend) Reset() error {
 	defer a.planMu.Unlock()
 	if !a.isChangingBackend() {
 		err := a.choice.Load().Reset()
-		// Without its interface no backend works, and the share starts again when that is back.
-		if errors.Is(err, bpf.ErrNoInterface) {
-			return err
-		}
 		if a.noteFailure(err); !a.isChangingBackend() {
 			return err
 		}
@@ -216,9 +213,8 @@ func (a *autoBackend) Prepare(from, to partition.Plan) error {
 	err := a.choice.Load().Prepare(from, to)
 	if err == nil {
 		a.cfg.Plan, a.nextPlan, stage = from, &to, partition.Prepared
-	} else if !errors.Is(err, nft.ErrGone) && !errors.Is(err, bpf.ErrNoInterface) {
-		a.noteFailure(err)
 	}
+	a.noteFailure(err)
 	a.releaseStage(stage)
 	return err
 }

@@ -16,8 +16,15 @@ import (
 // gives the reason.
 var ErrXDP = errors.New("cannot attach an XDP program")
 
-// ErrNoInterface reports that an interface of the share cannot be found.
-var ErrNoInterface = errors.New("not found")
+// ErrProgram matches the errors of loading and attaching the programs, which the nftables backend
+// would not have. It does not match those of the plan, the table or a missing interface.
+var ErrProgram = errors.New("the kernel refused a program")
+
+// A programError is an error that matches ErrProgram.
+type programError struct{ error }
+
+func (e programError) Unwrap() error        { return e.error }
+func (e programError) Is(target error) bool { return target == ErrProgram }
 
 // earlyClsactFilter is the tc filter that holds the program on kernels without tcx. It has an
 // early priority, because another filter's verdict would hide frames from the program.

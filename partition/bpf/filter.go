@@ -169,7 +169,7 @@ func (f *Filter) attach(loaded *ebpf.Collection) error {
 	for _, p := range f.attachmentByInterface {
 		if err := p.attach(loaded.Programs); err != nil {
 			f.closeBuckets()
-			return err
+			return programError{err}
 		}
 	}
 	f.bucketsMu.Lock()
@@ -184,9 +184,6 @@ func (f *Filter) resolveInterface(name string) (ifindex int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	device, err := f.netlinkHandle.LinkByName(name)
-	if _, isMissing := errors.AsType[netlink.LinkNotFoundError](err); isMissing {
-		err = ErrNoInterface
-	}
 	if err != nil {
 		return 0, fmt.Errorf("bpf: interface %q: %w", name, err)
 	}

@@ -65,7 +65,7 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 		err = runWithoutPerfmon(load)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("bpf: %w", err)
+		return nil, programError{fmt.Errorf("bpf: %w", err)}
 	}
 	return programs, nil
 }
