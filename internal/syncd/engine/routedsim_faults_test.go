@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/internal/syncd/source"
+	"saru/ipvs/usersync"
 )
 
 // A simTrouble is a period in which datagrams are lost at random, or one director is cut off.
@@ -22,6 +23,17 @@ func targetsOf(servers ...netip.AddrPort) (all []source.Target) {
 		all = append(all, source.Target{Virtual: vip, Protocol: source.TCP, Dest: dest}, udpTarget(dest))
 	}
 	return all
+}
+
+// flushServers deletes real servers, and reports the entries that go with them.
+func (d *routedDirector) flushServers(servers ...netip.AddrPort) {
+	flushed := d.kernel.DeleteServers(targetsOf(servers...)...)
+	d.source.PollEvents()
+	for _, c := range flushed {
+		event := d.newEvent(usersync.KindExpired, c)
+		event.Cookie = cookieOfClient(c.Client)
+		d.HandleEvent(event)
+	}
 }
 
 // faults returns one fault of each kind.
@@ -50,6 +62,8 @@ func (s *routedSim) cutPowerFor(downtime time.Duration) {
 	}
 	s.giveUpYoungFlows(d)
 	d.isWithdrawn = true
+	// A syncd that is stopped still sends what it holds.
+	s.mesh.unplug(d.index)
 	d.stop()
 	s.after(downtime, func() { s.boot(d) })
 }
@@ -61,7 +75,7 @@ func (s *routedSim) wipeTable() {
 		return
 	}
 	d.isWithdrawn, d.isWiped = true, true
-	d.deleteServers(targetsOf(s.servers...)...)
+	d.flushServers(s.servers...)
 	s.after(s.randomDuration(3*time.Second), func() {
 		d.isWiped = false
 		d.kernel.AddTargets(targetsOf(s.servers...)...)
@@ -115,7 +129,7 @@ func (s *routedSim) addServer() {
 }
 
 func (s *routedSim) putServer(dest netip.AddrPort) {
-	s.servers = append(s.servers, dest)
+	s.servers, s.serverAddedAt[dest] = append(s.servers, dest), time.Now()
 	for _, d := range s.directors {
 		if d.node != nil && !d.isWiped {
 			d.kernel.AddTargets(targetsOf(dest)...)
@@ -134,7 +148,7 @@ func (s *routedSim) removeServer() {
 	s.servers = slices.Delete(s.servers, i, i+1)
 	s.serverUsableAt[dest] = time.Now().Add(lasts + servicesPollInterval + s.window)
 	for _, d := range s.directors {
-		d.deleteServers(targetsOf(dest)...)
+		d.flushServers(dest)
 	}
 	s.after(lasts, func() { s.putServer(dest) })
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 	"time"
@@ -18,7 +19,7 @@ const (
 	// of the timeout left, less one period of the kernel's reports.
 	simMaxPause     = 25 * time.Second
 	simReportPeriod = 10 * time.Second
-	simRoundTrip    = 20 * time.Millisecond
+	simRoundTrip    = 10 * time.Millisecond
 	simRetransmit   = 200 * time.Millisecond
 	// simRepairTime is how long a record may need beyond the window, if datagrams are lost or a
 	// cut has just ended.
@@ -34,6 +35,8 @@ type simFlow struct {
 	packetsLeft int
 	maxPause    time.Duration
 	isOver      bool
+	// isUnmoved is true while all packets have reached chosenBy.
+	isUnmoved bool
 
 	// The real server was chosen by chosenBy at chosenAt.
 	chosenBy *routedDirector
@@ -86,6 +89,10 @@ func (s *routedSim) route(f *simFlow) *routedDirector {
 // knownAt returns from when d must know f's real server. With a nil d it is the time for all.
 func (s *routedSim) knownAt(f *simFlow, d *routedDirector) time.Time {
 	at := f.chosenAt.Add(s.window)
+	// A new real server needs a reading of the services, which may have to wait for its turn.
+	if f.chosenAt.Sub(s.serverAddedAt[f.Dest]) < servicesPollInterval {
+		at = at.Add(minServicesPollInterval)
+	}
 	for _, p := range s.troubles {
 		switch {
 		case at.Before(p.from) || f.chosenAt.After(p.until):
@@ -150,19 +157,35 @@ func (s *routedSim) sendPacket(f *simFlow) {
 			setFinWait(&f.Connection)
 		}
 	}
+	f.isUnmoved = isFirst || f.isUnmoved && d == f.chosenBy
 	d.kernel.Serve(f.Connection)
 	// These are the rules of observer.bpf.c.
 	switch before := entry.ExpiresAt.Add(-entry.Timeout); {
-	case !found || entry.Dest != f.Dest:
-		d.reportEvent(usersync.KindNew, f.Connection)
+	case !found:
+		s.report(d, usersync.KindNew, f)
 	case entry.Untouched:
-		d.reportEvent(usersync.KindAdopted, f.Connection)
+		s.report(d, usersync.KindAdopted, f)
 	case entry.State != f.State:
-		d.reportEvent(usersync.KindState, f.Connection)
+		s.report(d, usersync.KindState, f)
 	case now.Truncate(simReportPeriod).After(before):
-		d.reportEvent(usersync.KindUpdate, f.Connection)
+		s.report(d, usersync.KindUpdate, f)
 	}
 	s.after(pause, func() { s.sendPacket(f) })
+}
+
+// report puts the event of f's packet into d's ring, which is read at once if no window is open.
+func (s *routedSim) report(d *routedDirector, kind usersync.Kind, f *simFlow) {
+	k, event := d.source, d.newEvent(kind, f.Connection)
+	k.mu.Lock()
+	isOpen := k.window > 0
+	event.Cookie, event.Brief = cookieOfClient(f.Client), f.State == finWait && f.isUnmoved && time.Since(f.chosenAt) < k.window
+	k.ring = append(k.ring, event)
+	k.mu.Unlock()
+	if isOpen {
+		s.packetsInOpenWindow++
+	} else {
+		k.PollEvents()
+	}
 }
 
 // giveUpYoungFlows ends the flows whose real server may be known only to d, which loses power.
@@ -178,4 +201,9 @@ func (s *routedSim) giveUpYoungFlows(d *routedDirector) {
 // openFlows returns the flows that go on, and whose real server exists.
 func (s *routedSim) openFlows() []*simFlow {
 	return slices.DeleteFunc(slices.Clone(s.flows), func(f *simFlow) bool { return f.isOver || !slices.Contains(s.servers, f.Dest) })
+}
+
+// cookieOfClient returns the cookie of a flow's kernel entries. Each flow has its own address.
+func cookieOfClient(client netip.AddrPort) uint64 {
+	return uint64(binary.BigEndian.Uint32(client.Addr().AsSlice()))
 }

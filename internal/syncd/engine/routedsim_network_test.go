@@ -48,6 +48,8 @@ type meshPort struct {
 	*peertest.Node
 	mesh  *mesh
 	index int
+	// isUnplugged is guarded by mesh.mu.
+	isUnplugged bool
 
 	mu      sync.Mutex
 	deliver peer.Deliverer
@@ -73,6 +75,13 @@ func (m *mesh) plug(index int) *meshPort {
 	defer m.mu.Unlock()
 	m.ports[index] = &meshPort{Node: m.streams.Node(index + 1), mesh: m, index: index}
 	return m.ports[index]
+}
+
+// unplug loses all that the director sends from now on.
+func (m *mesh) unplug(index int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ports[index].isUnplugged = true
 }
 
 func (m *mesh) setLoss(part float64) {
@@ -124,6 +133,9 @@ func (p *meshPort) send(datagrams [][]byte, first, last int) error {
 	m := p.mesh
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if p.isUnplugged {
+		return nil
+	}
 	for _, payload := range datagrams {
 		d := meshDatagram{slices.Clone(payload), meshAddr(p.index), make([]*meshPort, 0, last-first+1), time.Now().Add(meshDelay)}
 		for i := first; i <= last; i++ {

@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"flag"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net/netip"
@@ -16,18 +17,15 @@ import (
 	"saru/internal/syncd/source"
 	"saru/syncproto/peer"
 	"saru/test/fixture/sourcetest"
+	"saru/test/fixture/syncdtest"
 )
 
 var (
 	routedSimDirectors = flag.Int("routed.directors", 6, "directors in the simulations of routed flows")
 	routedSimSeeds     = flag.Uint64("routed.seeds", 2, "seeds of TestRoutedFlowsSurviveRandomFaults")
 	routedSimRounds    = flag.Int("routed.rounds", 5, "how often each kind of fault happens in a seed")
-	routedSimRate      = flag.Int("routed.rate", 1000, "new connections a second in TestCostOfRoutedConnectionIsBounded")
+	routedSimRate      = flag.Int("routed.rate", 100, "new connections a second on each director, in TestCostOfRoutedConnectionIsBounded")
 )
-
-// simWindow is the age from which every director must know a flow, if no datagram is lost.
-// It allows for a reading of the services, which a new real server needs.
-const simWindow = sendBatchWindow + minServicesPollInterval + 2*meshDelay
 
 // A routedSim runs directors behind a router that spreads flows, in virtual time. The engines are
 // real. IPVS, its BPF events, the router and saru's choice of fit directors are modelled.
@@ -39,7 +37,8 @@ type routedSim struct {
 	events    simEvents
 	directors []*routedDirector
 	flows     []*simFlow
-	window    time.Duration
+	// window is the age from which every director must know a flow, if no datagram is lost.
+	window time.Duration
 	// moveChance is the probability that a packet goes to a random director.
 	moveChance float64
 	troubles   []simTrouble
@@ -48,13 +47,15 @@ type routedSim struct {
 	serversMade int
 	// serverUsableAt is when the connections of a deleted real server must be back.
 	serverUsableAt map[netip.AddrPort]time.Time
+	serverAddedAt  map[netip.AddrPort]time.Time
 
-	moves, checkedPackets, retransmissions, youngFlowsLost int
+	moves, checkedPackets, packetsInOpenWindow, retransmissions, youngFlowsLost int
 }
 
 type routedDirector struct {
 	*node
-	index int
+	source *windowedKernel
+	index  int
 	// hasFault keeps further faults away.
 	hasFault, isWithdrawn, isWiped, mayHearNoPeer bool
 }
@@ -86,8 +87,8 @@ func (q *simEvents) Pop() any {
 // startRoutedSim starts all directors at once, and waits until they are synced.
 func startRoutedSim(t *testing.T, seed uint64, directors int) *routedSim {
 	s := &routedSim{
-		t: t, rng: rand.New(rand.NewPCG(seed, 1)), mesh: newMesh(seed, directors), startedAt: time.Now(), window: simWindow,
-		serverUsableAt: map[netip.AddrPort]time.Time{},
+		t: t, rng: rand.New(rand.NewPCG(seed, 1)), mesh: newMesh(seed, directors), startedAt: time.Now(), window: sendBatchWindow + 2*meshDelay,
+		serverUsableAt: map[netip.AddrPort]time.Time{}, serverAddedAt: map[netip.AddrPort]time.Time{},
 	}
 	done := make(chan struct{})
 	go func() { s.mesh.run(t.Context()); close(done) }()
@@ -106,12 +107,30 @@ func startRoutedSim(t *testing.T, seed uint64, directors int) *routedSim {
 // boot starts d with an empty kernel.
 func (s *routedSim) boot(d *routedDirector) {
 	k := sourcetest.New()
-	k.FlushesOnDelete, k.OnStats = true, func() source.Stats { return source.Stats{Source: source.NameBPF} }
+	k.FlushesOnDelete = true
 	clear(k.Targets)
 	k.AddTargets(targetsOf(s.servers...)...)
-	d.node = startOn(s.t, s.mesh.plug(d.index), d.index+1, k, testKeys)
+	e := New(Config{NodeName: fmt.Sprint("d", d.index+1), Keys: testKeys, Transport: s.mesh.plug(d.index), Log: slog.New(slog.DiscardHandler)})
+	d.source = &windowedKernel{Kernel: k, engine: e}
+	e.SetKernel(d.source)
+	e.SetMaxDelay(testMaxDelay)
+	// Real time must not count in virtual time.
+	e.suspendClock.ReadClock = func(int32) time.Duration { return 0 }
+	e.audit = newAudit(e, func() time.Duration { return 0 })
+	d.node = &node{Engine: e, kernel: k, stop: syncdtest.Background(s.t, e)}
 	d.isWithdrawn, d.hasFault = false, false
 	reportRouted(s.t, d.node)
+}
+
+// keepWindowsOpen makes each director count a thousand further connections a second. They
+// stand for brief ones, which cost no record, and would only make the simulation slow.
+func (s *routedSim) keepWindowsOpen() {
+	const step = 50 * time.Millisecond
+	s.window = testMaxDelay
+	for _, d := range s.directors {
+		d.window.newConns.Add(uint64(1000 * step.Seconds()))
+	}
+	s.after(step, s.keepWindowsOpen)
 }
 
 func (s *routedSim) elapsed() time.Duration { return time.Since(s.startedAt).Round(time.Millisecond) }
@@ -225,20 +244,22 @@ func (s *routedSim) readTotals() (sum simTotals) {
 	return sum
 }
 
-// openMixedFlow opens a short connection, a long one or a UDP flow.
+// openMixedFlow opens a long connection, a UDP flow, or a brief or short connection.
 func (s *routedSim) openMixedFlow() {
 	switch s.rng.IntN(4) {
 	case 0:
 		s.open(source.TCP, 1+s.rng.IntN(20), simMaxPause)
 	case 1:
 		s.open(source.UDP, 1+s.rng.IntN(20), []time.Duration{time.Second, simMaxPause}[s.rng.IntN(2)])
+	case 2:
+		s.open(source.TCP, 1, 10*time.Millisecond)
 	default:
 		s.open(source.TCP, 1+s.rng.IntN(4), time.Second)
 	}
 }
 
 // No flow that is older than the window is lost or changes its real server, although a third of
-// all packets go to a random director.
+// all packets go to a random director. With odd seeds the directors are busy.
 func TestRoutedFlowsSurviveRandomFaults(t *testing.T) {
 	const rate, faultInterval = 30, 3 * time.Second
 	for seed := range *routedSimSeeds {
@@ -246,6 +267,10 @@ func TestRoutedFlowsSurviveRandomFaults(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := startRoutedSim(t, seed, *routedSimDirectors)
 				s.moveChance = 1.0 / 3
+				isBusy := seed%2 == 1
+				if isBusy {
+					s.keepWindowsOpen()
+				}
 				for range *routedSimRounds {
 					faults := s.faults()
 					for _, i := range s.rng.Perm(len(faults)) {
@@ -260,10 +285,10 @@ func TestRoutedFlowsSurviveRandomFaults(t *testing.T) {
 				s.awaitAllFit()
 				s.restartHalfAtOnce()
 				s.wantConvergence()
-				t.Logf("%v: %d flows, %d moves, %d packets checked, %d retransmitted; %d flows younger than the window at a power cut",
-					s.elapsed(), len(s.flows), s.moves, s.checkedPackets, s.retransmissions, s.youngFlowsLost)
-				if s.checkedPackets < len(s.flows) {
-					t.Error("too few packets were old enough to be checked")
+				t.Logf("%v: %d flows, %d moves, %d packets checked, %d in an open window, %d retransmitted; %d flows younger than the window at a power cut",
+					s.elapsed(), len(s.flows), s.moves, s.checkedPackets, s.packetsInOpenWindow, s.retransmissions, s.youngFlowsLost)
+				if s.checkedPackets < len(s.flows) || isBusy && s.packetsInOpenWindow < len(s.flows)/2 {
+					t.Error("too few packets were old enough to be checked, or met an open window")
 				}
 			})
 		})
@@ -296,19 +321,22 @@ func TestCostOfRoutedConnectionIsBounded(t *testing.T) {
 		const period = 2 * time.Second
 		s := startRoutedSim(t, 1, *routedSimDirectors)
 		n := float64(len(s.directors))
+		// No window opens just after a peer has joined.
+		s.runFor(movePause + joinCheckInterval)
 		start := s.readTotals()
 		s.runFor(period)
 		idle := s.readTotals()
 		t.Logf("idle: a director receives %.0f datagrams and %.0f kB a second",
 			float64(idle.datagrams-start.datagrams)/n/period.Seconds(), float64(idle.bytes-start.bytes)/n/period.Seconds()/1000)
 
-		s.openEvery(*routedSimRate, period, func() { s.open(source.TCP, 1, 200*time.Millisecond) })
+		s.window = testMaxDelay
+		s.openEvery(*routedSimRate*len(s.directors), period, func() { s.open(source.TCP, 1, 400*time.Millisecond) })
 		s.runFor(period)
 		busy := s.readTotals()
 		s.wantConvergence()
 		end, conns := s.readTotals(), float64(len(s.flows))
 		records, datagrams := float64(end.records-idle.records)/conns, float64(busy.datagrams-idle.datagrams)/n
-		t.Logf("%d connections a second: a director receives %.0f datagrams a second, %.0f of them with records",
+		t.Logf("%d connections a second on each: a director receives %.0f datagrams a second, %.0f of them with records",
 			*routedSimRate, datagrams/period.Seconds(), float64(busy.recordDatagrams-idle.recordDatagrams)*(n-1)/n/period.Seconds())
 		t.Logf("for each connection: %.2f records; a director receives %.2f datagrams and %.0f bytes with headers, and injects %.2f records",
 			records, datagrams/conns, float64(busy.bytes-idle.bytes)/n/conns, float64(end.injected-idle.injected)/n/conns)
