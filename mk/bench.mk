@@ -35,7 +35,7 @@ bench-convergence: ## seconds until tables are equal, after 5 % loss and a black
 
 .PHONY: bench-mesh
 bench-mesh: ## 64 syncds in virtual time: routed flows under random faults, many that join at once, and the cost of a connection
-	GOGC=400 $(GO) test -count=1 -timeout 1h -v ./internal/syncd/engine -routed.directors 64 -routed.seeds 1 -routed.rounds 1 \
+	GOGC=400 $(GO) test -count=1 -timeout 1h -v ./internal/syncd/engine -routed.directors 64 -routed.seeds 2 -routed.rounds 1 -routed.rate 20 \
 		-run '^Test(RoutedFlowsSurvive|CostOfRouted|DirectorThatMeetsMany|ManyDirectorsThatReturn)'
 
 .PHONY: bench-memory
