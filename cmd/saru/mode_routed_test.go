@@ -1,11 +1,19 @@
 package main
 
 import (
+	"fmt"
+	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/vishvananda/netlink"
+
+	"saru/internal/control"
+	"saru/internal/ownership"
+	"saru/internal/saru/api"
 	"saru/test/testnet"
 )
 
@@ -50,8 +58,26 @@ func TestRoutedDirectorsServeAllAddressesAcrossSubnets(t *testing.T) {
 	if code, body := d1.getFromMetricsPort("/fit"); code != 200 || body != "share 1: ready\n" {
 		t.Errorf("GET /fit: %d %q", code, body)
 	}
-	out, err := d1.saru("status")
-	t.Log(out, err)
+	for command, want := range map[string]string{
+		"status":          `(?s)ROUTE +PACKETS/S\nd1 +10.1.1.2 +ready +preferred +\d+\nd2 .*\nroute +ready; preferred, with [34] s of its lifetime left`,
+		"health --icinga": `^SARU OK - 2 of 2 directors serve \| directors=2;;;0;2\n$`,
+		"explain tcp 10.1.100.2:4000 198.51.100.7:80": `the routers choose one of: d1.* d2\n`,
+	} {
+		if out, err := d1.saru(strings.Fields(command)...); err != nil || !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("%s: %v\n%s", command, err, out)
+		}
+	}
+	for _, command := range []string{"move 1 d2", "weight 5", "freeze", "buckets"} {
+		if out, err := d1.saru(strings.Fields(command)...); err == nil || strings.Count(out, "\n") != 1 || !strings.Contains(out, `in mode "routed"`) {
+			t.Errorf("%s: %v\n%s", command, err, out)
+		}
+	}
+	_, metrics := d1.getFromMetricsPort("/metrics")
+	for _, want := range []string{`saru_route_state{share="1",state="ready"} 1`, `saru_route_preferred{share="1"} 1`, "saru_directors_serving 2"} {
+		if !strings.Contains(metrics, want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
 
 	d1.signal(syscall.SIGTERM)
 	if code := d1.wait(); code != 0 {
@@ -112,6 +138,330 @@ func TestRoutedDrainReturnsAfterLastPacket(t *testing.T) {
 				defer otherSyncd.mu.Unlock()
 				return otherSyncd.lastBarrierAt.After(undrainedAt)
 			})
+			want := regexp.MustCompile(`^(.* started\n)+.* d1 drained( at the request of d2)?\n.* d1 undrained\n$`)
+			for _, n := range l.nodes {
+				l.eventually("the events of "+n.name, func() string {
+					if out, _ := n.saru("events"); !want.MatchString(out) {
+						return out
+					}
+					return ""
+				})
+			}
 		})
+	}
+}
+
+func TestLastRoutedDirectorSaysThatPacketsStillCome(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	d1 := l.nodes[0]
+	syncd := d1.startStubSyncd()
+	l.startReady()
+	l.routeTo(d1)
+	stream := l.sendStream(1)
+	if out, err := d1.saru("drain"); err == nil || !strings.Contains(out, "packets still come: no other director is ready") {
+		t.Errorf("drain: %v: %s", err, out)
+	}
+	d1.awaitRoutes("", routedVIP)
+	d1.awaitHeadline("degraded: 1 of 1 directors serve")
+	d1.awaitRoutedProblem("it is drained, and still gets packets): make another director ready")
+	l.checkNothingWasLost(stream)
+	syncd.failsBarriers.Store(true)
+	if out, err := d1.saru("drain"); err == nil || !strings.Contains(out, "the syncd of other has not confirmed") {
+		t.Errorf("drain without a handover: %v: %s", err, out)
+	}
+}
+
+func TestRoutedStopDrainsFirst(t *testing.T) {
+	l := newRoutedLab(t, 2, "")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	l.startReady()
+	l.routeTo(d1)
+	stream := l.sendStream(1)
+	d1.signal(syscall.SIGTERM)
+	d1.awaitRoutes("", routedVIP)
+	time.Sleep(2 * time.Second) // The router is slower than the linger.
+	l.routeTo(d2)
+	d1.wait()
+	l.checkNothingWasLost(stream)
+	d1.checkRoutedKernelIsClean()
+}
+
+// recordRemovals returns a function that lists the addresses which n has lost since the call.
+func (n *node) recordRemovals() func() []string {
+	updates, done := make(chan netlink.AddrUpdate, 4096), make(chan struct{})
+	n.must(netlink.AddrSubscribeAt(n.ns, updates, done))
+	n.Cleanup(func() { close(done) })
+	return func() (removed []string) {
+		for len(updates) > 0 {
+			if u := <-updates; !u.NewAddr {
+				removed = append(removed, u.LinkAddress.String())
+			}
+		}
+		return removed
+	}
+}
+
+func TestRoutedRestartChangesNoRoute(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"slow syncd", "no syncd", "keep"} {
+		t.Run(name, func(t *testing.T) {
+			l := newRoutedLab(t, 1, "")
+			l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
+			l.editConfig(`hold = "4s"`, `hold = "8s"`)
+			d1, syncd := l.nodes[0], &stubSyncd{}
+			if name == "slow syncd" {
+				syncd = d1.startStubSyncd()
+			}
+			if name == "keep" {
+				d1.startWith(nil, "sh", "-c", `exec "$@" --keep`, "sh")
+			} else {
+				d1.start()
+			}
+			d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
+			listRemovals := d1.recordRemovals()
+			if name == "keep" {
+				d1.signal(syscall.SIGTERM)
+				d1.wait()
+			} else {
+				d1.kill()
+			}
+			// Without a syncd, a first start would wait for one for longer than the hold.
+			l.editConfig(`delay = "0s"`, `delay = "30s"`)
+			syncd.hangs.Store(true)
+			d1.start()
+			if name == "slow syncd" {
+				d1.awaitRouteState("ready", "syncd does not answer")
+				syncd.hangs.Store(false)
+			}
+			time.Sleep(10 * time.Second)
+			if removed := listRemovals(); len(removed) > 0 {
+				t.Errorf("the restart removed %v", removed)
+			}
+			d1.awaitHeadline("healthy: 1 of 1 directors serve")
+		})
+	}
+}
+
+func TestPreferredRouteExpiresWithoutSaru(t *testing.T) {
+	t.Parallel()
+	for _, signal := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP} {
+		t.Run(signal.String(), func(t *testing.T) {
+			l := newRoutedLab(t, 1, "")
+			l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
+			d1 := l.nodes[0]
+			l.startReady()
+			d1.acceptConnections()
+			l.routeTo(d1)
+			d1.signal(signal)
+			d1.awaitRoutes("", allRoutedVIPsText)
+			l.must(l.connectTo("198.51.100.255"))
+			if signal == syscall.SIGSTOP {
+				d1.signal(syscall.SIGCONT)
+				d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
+			}
+		})
+	}
+}
+
+func TestPreferredRouteFollowsSyncd(t *testing.T) {
+	skipShort(t)
+	l := newRoutedLab(t, 1, "")
+	d1 := l.nodes[0]
+	syncd := d1.startStubSyncd()
+	syncd.isUnsynced.Store(true)
+	d1.start()
+	d1.awaitRouteState("joining", "syncd is not synced yet")
+	d1.awaitRoutes("", routedVIP)
+	syncd.isUnsynced.Store(false)
+	d1.awaitRoutes(routedVIP, routedVIP)
+	syncd.hangs.Store(true)
+	d1.awaitRouteState("ready", "syncd does not answer")
+	d1.awaitRouteState("degraded", "syncd does not answer")
+	d1.awaitRoutes("", routedVIP)
+	syncd.hangs.Store(false)
+	d1.awaitRouteState("degraded", "recovering")
+	d1.awaitRoutes(routedVIP, routedVIP)
+}
+
+func TestRoutedStateIgnoresQuorum(t *testing.T) {
+	l := newRoutedLab(t, 3, "")
+	l.editConfig("[timing]", "quorum = \"majority\"\nvoters = [\"d1\", \"d2\", \"d3\"]\n[timing]")
+	d1 := l.nodes[0]
+	d1.start()
+	d1.awaitRoutes(routedVIP, routedVIP)
+	d1.awaitHeadline("degraded: 1 of 3 directors serve")
+}
+
+func TestRoutedKernelStateIsRepaired(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
+	d1 := l.nodes[0]
+	// The new interfaces inherit this.
+	d1.exec("sysctl", "-qw", "net.ipv6.conf.default.disable_ipv6=1")
+	l.startReady()
+	d1.acceptConnections()
+	l.routeTo(d1)
+	for _, damage := range []string{
+		"ip link del saru-fit", "ip link set saru-last down", "ip addr flush dev saru-last; ip addr add 203.0.113.1/24 dev saru-fit",
+		"ip route flush table local proto 203; ip -6 route flush table local proto 203", "ip addr change 192.0.2.10/32 dev saru-fit valid_lft forever preferred_lft forever",
+	} {
+		l.must(d1.sh(damage))
+		d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
+		testnet.Await(t, "the repair of "+damage, func() bool {
+			return !strings.Contains(l.run(d1.ns, "ip addr show dev saru-fit"), "valid_lft forever") && strings.Contains(l.run(d1.ns, "ip route get 198.51.100.255"), "local") &&
+				strings.Contains(l.run(d1.ns, "ip route get 2001:db8:100::7"), "local") && !strings.Contains(l.run(d1.ns, "ip -br link show saru-last"), "DOWN")
+		})
+	}
+	l.must(l.connectTo("198.51.100.255"))
+	if out, _ := d1.saru("events"); !strings.Contains(out, "interface saru-fit was gone") || !strings.Contains(out, "203.0.113.1/24 was added to saru-fit") {
+		t.Errorf("the events do not name the repairs:\n%s", out)
+	}
+	l.must(d1.sh("nft flush table inet saru-traffic"))
+	l.sendStream(1)
+	d1.awaitRouted("counts packets again", func(st *api.Status) bool { return st.Share.Route.PacketsPerSecond > 20 })
+	d1.exec("ip", "addr", "add", routedVIP, "dev", "lo")
+	d1.awaitRoutedProblem("192.0.2.10 is also on lo): run 'ip addr del 192.0.2.10/32 dev lo'")
+}
+
+func TestRoutedReloadChangesAddressesAndRoute(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	d1 := l.nodes[0]
+	l.startReady()
+	listRemovals := d1.recordRemovals()
+	l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
+	d1.signal(syscall.SIGHUP)
+	d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
+	if removed := listRemovals(); len(removed) > 0 {
+		t.Errorf("adding addresses removed %v", removed)
+	}
+	l.editConfig(allRoutedVIPs, `["2001:db8::10"]`)
+	l.editConfig(`route.hold = "4s"`, "route.hold = \"60s\"\nroute.last_resort = false")
+	d1.signal(syscall.SIGHUP)
+	d1.awaitRoutes("2001:db8::10", "")
+	d1.awaitRouted("has the new hold", func(st *api.Status) bool { return st.Share.Route.LifetimeLeftMS > 30_000 })
+	if routes := l.run(d1.ns, "ip route show table all"); strings.Contains(routes, "198.51.100.") || strings.Contains(routes, routedVIP) {
+		t.Errorf("removed addresses still have routes:\n%s", routes)
+	}
+	if out, _ := d1.saru("events"); strings.Contains(out, "restart saru") || strings.Contains(out, "another program") {
+		t.Errorf("the reload was not simply applied:\n%s", out)
+	}
+}
+
+func TestRoutedSharesHaveInterfacesInCommon(t *testing.T) {
+	const second = "[[share]]\nid = 2\nmode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.20\"]\nprobe_ports = [80]\n"
+	l := newRoutedLab(t, 1, second)
+	l.editConfig("[share]\n", "[[share]]\n")
+	d1, both := l.nodes[0], "192.0.2.10 192.0.2.20"
+	d1.start()
+	d1.awaitRoutes(routedVIP, both)
+	for path, want := range map[string]int{"/fit": 503, "/fit?share=1": 200, "/fit?share=2": 503, "/fit?share=3": 404} {
+		if code, body := d1.getFromMetricsPort(path); code != want {
+			t.Errorf("GET %s: %d %q, want %d", path, code, body, want)
+		}
+	}
+	d1.acceptConnections()
+	d1.awaitRoutes(both, both)
+	l.must(d1.command("drain"))
+	d1.awaitRoutes("", both)
+
+	// A crash leaves everything, and the next run removes what it does not need.
+	d1.kill()
+	l.editConfig(second, "")
+	d1.start()
+	d1.awaitRoutes(routedVIP, routedVIP)
+	if left := l.run(d1.ns, "ip route show table all") + l.run(d1.ns, "nft list tables"); strings.Contains(left, "192.0.2.20") || strings.Contains(left, "saru-2") {
+		t.Errorf("share 2 has left traces:\n%s", left)
+	}
+	d1.kill()
+	l.editConfig("mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\"", "")
+	d1.start()
+	d1.awaitRouted("runs", func(*api.Status) bool { return true })
+	d1.checkRoutedKernelIsClean()
+}
+
+func TestWaitingRoutedShareIsNotFit(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	d1 := l.nodes[0]
+	d1.exec("ip", "addr", "del", d1.addr+"/24", "dev", "eth0")
+	d1.start()
+	d1.awaitRouted("waits", func(st *api.Status) bool { return st.State == api.StateWaiting })
+	if code, body := d1.getFromMetricsPort("/fit"); code != 503 || body != "share 1: waiting\n" {
+		t.Errorf("GET /fit: %d %q", code, body)
+	}
+	var report ownership.Report
+	l.must(control.NewClient(l.dir+"/d1.sock").Get(t.Context(), "/ownership", &report))
+	if len(report.RoutedShares) != 1 || report.RoutedShares[0].Addresses[0].Addr().String() != routedVIP {
+		t.Errorf("syncd is told %+v", report)
+	}
+	d1.exec("ip", "addr", "add", d1.addr+"/24", "dev", "eth0")
+	testnet.Await(t, "the director is fit", func() bool { code, _ := d1.getFromMetricsPort("/fit"); return code == 200 })
+}
+
+func TestTrackersCountInModeRouted(t *testing.T) {
+	t.Parallel()
+	for effect, lastResort := range map[string]string{"degrade": routedVIP, "close": ""} {
+		t.Run(effect, func(t *testing.T) {
+			l := newRoutedLab(t, 1, "")
+			d1, file := l.nodes[0], l.dir+"/state"
+			l.must(os.WriteFile(file, []byte("0\n"), 0o600))
+			l.editConfig("[timing]", fmt.Sprintf("[[track]]\nname = \"app\"\nfile = %q\neffect = %q\n[timing]", file, effect))
+			l.startReady()
+			l.must(os.WriteFile(file, []byte("1\n"), 0o600))
+			d1.awaitRouteState("degraded", "app")
+			d1.awaitRoutes("", lastResort)
+			l.must(os.WriteFile(file, []byte("0\n"), 0o600))
+			d1.awaitRoutes(routedVIP, routedVIP)
+		})
+	}
+}
+
+func TestRoutedDirectorProbesItsOwnServer(t *testing.T) {
+	skipShort(t)
+	l := newRoutedLab(t, 1, "probe_ports = [80]")
+	l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
+	d1 := l.nodes[0]
+	d1.exec("sysctl", "-qw", "net.ipv4.conf.all.rp_filter=1")
+	d1.start()
+	d1.awaitRouteState("joining", "its own connections to 192.0.2.10:80 are not answered")
+	server := d1.acceptConnections()
+	d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
+	if out, _ := d1.saru("events", "--verbose"); strings.Contains(out, "recovering") {
+		t.Errorf("a first start had to recover:\n%s", out)
+	}
+	server.Close()
+	d1.awaitRouteState("degraded", "are not answered")
+	d1.awaitRoutes("", allRoutedVIPsText)
+	d1.acceptConnections()
+	repairedAt := time.Now()
+	d1.awaitRoutes(allRoutedVIPsText, allRoutedVIPsText)
+	if waited := time.Since(repairedAt); waited < 10*time.Second {
+		t.Errorf("ready again after %v", waited)
+	}
+	if st, err := d1.status(); err != nil || st.Share.Route.Packets != 0 || st.Share.Route.Probe != "answered" {
+		t.Errorf("the route is %+v (%v); want answered probes, which are no clients' packets", st.Share.Route, err)
+	}
+}
+
+func TestReadyDirectorWithoutPacketsIsNamed(t *testing.T) {
+	skipShort(t)
+	l := newRoutedLab(t, 2, "")
+	d1 := l.nodes[0]
+	l.startReady()
+	l.routeTo(d1)
+	l.sendStream(200)
+	d1.awaitRoutedProblem("d2: it is ready and gets no packets, while others have many clients")
+	l.routeTo(l.nodes[1])
+	d1.awaitHeadline("healthy: 2 of 2 directors serve")
+}
+
+func TestDirectorsThatDifferInModeAreNamed(t *testing.T) {
+	l := newRoutedLab(t, 2, "")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	d2.editOwnConfig(`mode = "routed"`, "mode = \"single\"\ninterface = \"eth0\"")
+	d2.editOwnConfig("route.hold = \"4s\"\nroute.linger = \"1s\"", "")
+	l.startEach()
+	d1.awaitRoutes(routedVIP, routedVIP)
+	for _, n := range l.nodes {
+		n.awaitRoutedProblem("share.mode differs: routed on d1; single on d2")
 	}
 }

@@ -45,7 +45,9 @@ func (c *addressCache) get() (localAddrs, error) {
 		// loopback is LOOPBACK_IFINDEX. The addresses of that interface are virtual, and have
 		// no LAN.
 		const loopback = 1
-		if addr := addrOf(a.IP); addr.IsGlobalUnicast() && a.Flags&unusable == 0 && a.LinkIndex != loopback {
+		// So are those on the interfaces of saru's mode routed, whose IPv6 addresses are deprecated.
+		isVirtual := a.LinkIndex == loopback || a.Label == "saru-fit" || a.Label == "saru-last"
+		if addr := addrOf(a.IP); addr.IsGlobalUnicast() && a.Flags&unusable == 0 && !isVirtual {
 			bits, _ := a.Mask.Size()
 			c.list = append(c.list, localAddr{netip.PrefixFrom(addr, bits), a.LinkIndex})
 		}

@@ -89,6 +89,9 @@ const (
 	KindProblem = "problem"
 )
 
+// EffectRecovery is the Effect of a KindRoute by which a director is ready again.
+const EffectRecovery = "recovery"
+
 // Print writes the event as one line.
 func (e *Event) Print(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "%s  %-8s  %s\n", e.Time.Local().Format("2006-01-02 15:04:05.000"), e.Kind, e.Text)

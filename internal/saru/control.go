@@ -2,14 +2,29 @@ package saru
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"saru/internal/config"
 	"saru/internal/saru/api"
+	"saru/internal/saru/settings"
 	"saru/membership"
 	"saru/partition"
 )
+
+// These errors refuse the commands that mean nothing in mode routed.
+var (
+	errRoutersDivide   = errors.New(`in mode "routed" the routers divide the clients, without buckets or weights; 'saru drain' keeps them away from a director`)
+	errNothingToFreeze = errors.New(`in mode "routed" saru plans no moves, so there is nothing to freeze`)
+)
+
+// hasOnly reports whether all shares match. A command goes to all shares, and is refused only if it
+// means nothing to any of them.
+func (p *process) hasOnly(matches func(*settings.Share) bool) bool {
+	return !slices.ContainsFunc(p.shares, func(sh *share) bool { return !matches(sh.settings()) })
+}
 
 func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /explain", rs.serveExplain)
@@ -33,6 +48,9 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 			return rs.engine.SetDrained(ctx, false)
 		},
 		"/freeze": func(ctx context.Context) error {
+			if rs.process.hasOnly(func(s *settings.Share) bool { return s.Mode.IsRouted() && !s.ElectsOwner() }) {
+				return errNothingToFreeze
+			}
 			return rs.engine.WithCore(ctx, func(c *membership.Core, now time.Duration) { c.Freeze(now, true) })
 		},
 		"/unfreeze": func(ctx context.Context) error {
@@ -47,7 +65,9 @@ func (rs *runningShare) addRoutes(mux *http.ServeMux) {
 
 func (rs *runningShare) serveWeight(w http.ResponseWriter, r *http.Request) {
 	var body api.SetWeightRequest
-	if decodeBody(w, r, &body) {
+	if rs.process.hasOnly(func(s *settings.Share) bool { return s.Mode.IsRouted() }) {
+		http.Error(w, errRoutersDivide.Error(), http.StatusBadRequest)
+	} else if decodeBody(w, r, &body) {
 		writeResult(w, struct{}{}, rs.setWeight(r.Context(), body.Weight))
 	}
 }

@@ -29,7 +29,7 @@ func (rs *runningShare) reloadExpectedDaemons(s *settings.Share) {
 }
 
 func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherDirectors {
-	others := local.OtherDirectors{MayHaveStaleTables: rs.checkdMonitor.HasSilentPeers()}
+	others := local.OtherDirectors{MayHaveStaleTables: rs.checkdMonitor.HasSilentPeers(), MayBeInOtherClusters: rs.routed != nil}
 	snap, err := rs.engine.Snapshot(ctx)
 	if err != nil {
 		return others // The share is stopping.

@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/saru/api"
+	"saru/internal/saru/route"
 	"saru/membership"
 	"saru/partition"
 	"saru/partition/nft"
@@ -19,6 +20,9 @@ func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api
 	s := rs.loadCurrentSettings()
 	if !s.HasAddresses() {
 		return nil, errNoShareConfigured
+	}
+	if rs.routed != nil {
+		return rs.explainRoutedFlow(ctx, f)
 	}
 	divider, err := partition.NewDivider(s.Plan())
 	if err != nil {
@@ -49,6 +53,29 @@ func (rs *runningShare) explainFlow(ctx context.Context, f partition.Flow) (*api
 	return e, nil
 }
 
+// explainRoutedFlow names the directors among which the routers choose.
+func (rs *runningShare) explainRoutedFlow(ctx context.Context, f partition.Flow) (*api.FlowExplanation, error) {
+	divider, err := partition.NewDivider(rs.loadCurrentSettings().Plan())
+	if err != nil {
+		return nil, err
+	}
+	// This refuses a foreign address, and words the flow as in the other modes.
+	division, err := divider.Explain(f)
+	if err != nil {
+		return nil, err
+	}
+	st, _, err := rs.protocolStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	directors, forwards := st.ListRoutedDirectors(), st.Share.Route.State != string(route.Waiting)
+	return &api.FlowExplanation{
+		Explanation: partition.Explanation{Flow: division.Flow, Capture: division.Capture}, NewFlowAcceptors: directors, EstablishedFlowAcceptors: directors,
+		TcpdumpCommand: fmt.Sprintf("tcpdump -ni any '%s'", division.Capture),
+		LocalDirector:  api.LocalFlowExplanation{Node: st.Node, AdmitsNewFlows: forwards, AdmitsEstablishedFlows: forwards, Route: st.Share.Route},
+	}, nil
+}
+
 // serveExplain answers GET /explain.
 func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
@@ -69,6 +96,9 @@ func (rs *runningShare) serveExplain(w http.ResponseWriter, r *http.Request) {
 
 // bucketStatus returns each bucket's owner and packet counts.
 func (rs *runningShare) bucketStatus(ctx context.Context) (*api.BucketTable, error) {
+	if rs.routed != nil {
+		return nil, errRoutersDivide
+	}
 	if rs.filter == nil {
 		return nil, errNoShareConfigured
 	}

@@ -9,11 +9,10 @@ import (
 	"time"
 
 	"saru/internal/config"
-	"saru/internal/eventlog"
 	"saru/internal/printable"
-	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
 	"saru/internal/saru/guard"
+	"saru/internal/saru/preflight"
 	"saru/internal/saru/route"
 	"saru/internal/saru/settings"
 	"saru/internal/task"
@@ -25,6 +24,8 @@ const (
 	// routeRenewalInterval is how often the kernel is brought in line with a decision that has not
 	// changed. It is a little less than four of routeDecisionInterval.
 	routeRenewalInterval = 900 * time.Millisecond
+	// strayAddressInterval is how often all addresses of the machine are listed.
+	strayAddressInterval = 5 * time.Second
 	// maxSyncdPollAge is how long an answer of syncd lets the preferred route be renewed. syncd is
 	// polled each second.
 	maxSyncdPollAge = 1500 * time.Millisecond
@@ -37,6 +38,8 @@ const (
 //	mode_routed.go         gathers the facts, and keeps the routes in line with them
 //	mode_routed_drain.go   'saru drain', and the drain before a stop
 //	mode_routed_guard.go   the guard against early resets
+//	mode_routed_events.go  the events of all directors' routes
+//	mode_routed_probe.go   the director's probes of itself
 //	mode_routed_status.go  the status, the report, the warnings about packets, and GET /fit
 type routedMode struct {
 	share *runningShare
@@ -51,12 +54,17 @@ type routedMode struct {
 	// handOverRequests gets a value when the preferred route has ended by a fault, or that
 	// of another director has begun or ended.
 	handOverRequests chan struct{}
+	// wasReady is route.Facts.WasReady.
+	wasReady atomic.Bool
+	// canBeProbed means that the addresses are local, and that IPVS has a real server for them.
+	canBeProbed atomic.Bool
+	// selfProbe is never nil.
+	selfProbe atomic.Pointer[selfProbeState]
 	// current is never nil after open.
 	current atomic.Pointer[routeState]
 
 	// updateMu is held during updateRoute, and guards the next fields.
 	updateMu      sync.Mutex
-	wasReady      bool
 	syncdFailedAt time.Time
 	appliedAt     time.Time
 	kernelFault   string
@@ -81,16 +89,21 @@ type routeState struct {
 func (s *routeState) isPreferred(now time.Time) bool { return now.Before(s.ExpiresAt) }
 
 func newRoutedMode(rs *runningShare) *routedMode {
-	return &routedMode{share: rs, handOverRequests: make(chan struct{}, 1)}
+	m := &routedMode{share: rs, handOverRequests: make(chan struct{}, 1)}
+	m.selfProbe.Store(&selfProbeState{})
+	return m
 }
 
-// loadSettings returns [share.route] as of the last reload that kept the mode.
-func (m *routedMode) loadSettings() settings.Route {
+// loadShareSettings returns the settings of the last reload, unless that has changed the mode.
+func (m *routedMode) loadShareSettings() *settings.Share {
 	if s := m.share.share.acceptedConfig.Load().Share(m.share.share.id); s != nil && s.Mode.IsRouted() {
-		return s.Route
+		return s
 	}
-	return m.share.startSettings.Route
+	return m.share.startSettings
 }
+
+// loadSettings returns the values of [share.route] that are in force.
+func (m *routedMode) loadSettings() settings.Route { return m.loadShareSettings().Route }
 
 func (m *routedMode) open() (hooks modeHooks, err error) {
 	rs, s := m.share, m.share.startSettings
@@ -117,6 +130,8 @@ func (m *routedMode) tasks() []task.Task {
 		task.Func{Name: "route", Do: m.keepRoute},
 		task.Func{Name: "clients' packets", Do: m.watchTraffic},
 		task.Func{Name: "handover", Do: m.handOverOnRequest},
+		task.Func{Name: "own probes", Do: m.probeSelf},
+		task.Func{Name: "stray addresses", Do: m.watchStrayAddresses},
 	}
 }
 
@@ -158,15 +173,17 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 	if next.Decision = route.Decide(facts); next.Decision == old.Decision && now.Sub(m.appliedAt) < routeRenewalInterval {
 		return nil
 	}
-	m.appliedAt, m.wasReady = now, m.wasReady || next.Preferred == route.Add
+	m.appliedAt = now
+	hadBeenReady := m.wasReady.Swap(m.wasReady.Load() || next.Preferred == route.Add)
 	next.Outcome, err = rs.process.routeInterfaces.Apply(rs.share.id, rs.loadVIPs(), s.Hold, next.Decision)
 	if next.State != old.State {
 		next.since = now
 	}
 	m.current.Store(&next)
+	m.canBeProbed.Store(next.Local == route.Add && facts.Services == route.ServicesUsable)
 	m.reportKernelState(ctx, next.Repairs, err)
 	if next.State != old.State {
-		m.announceStateChange(old, &next)
+		m.announceStateChange(old, &next, hadBeenReady)
 	}
 	return nil
 }
@@ -182,8 +199,8 @@ func (m *routedMode) applyAddresses(ctx context.Context) error {
 // gatherFacts collects the input of route.Decide. The caller holds m.updateMu.
 func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s settings.Route) (route.Facts, error) {
 	rs := m.share
-	// This is read first, so that the engine's answer includes the reading.
-	wasIPVSRead := m.wasIPVSRead.Load()
+	// These are read first, so that the engine's answer includes their faults.
+	wasIPVSRead, probed := m.wasIPVSRead.Load(), m.selfProbe.Load()
 	fit, err := rs.engine.LocalFitness(ctx)
 	if err != nil {
 		return route.Facts{}, err
@@ -191,10 +208,11 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	now := time.Now()
 	f := route.Facts{
 		IsDrained: fit.IsDrained, IsStopping: m.isStopping.Load(), LastResort: s.LastResort && !m.isWithdrawing.Load(),
-		HasPreferredRoute: old.isPreferred(now), WasReady: m.wasReady,
+		HasPreferredRoute: old.isPreferred(now), WasReady: m.wasReady.Load(),
 		Services: route.ServicesUsable, ServicesReason: fit.IPVSFault.Message, Syncd: m.describeSyncd(now),
 		IsDegraded: fit.IsDegraded || fit.HasOutage || fit.FailedTrackers > 0, IsWithdrawn: fit.IsWithdrawn || fit.MustCloseShare,
 		DegradedReason: fit.DegradedReason, PendingTracker: fit.PendingTracker,
+		IsProbePending: !probed.IsDecided, FirstProbeFailure: probed.failure,
 	}
 	switch {
 	case !rs.startSettings.UsesIPVS:
@@ -205,7 +223,7 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 	case fit.IPVSFault.IsActive():
 		f.Services = route.ServicesWithoutServer
 	}
-	if m.wasReady && (f.Syncd == route.SyncdSilent || f.Syncd == route.SyncdUnsynced) {
+	if f.WasReady && (f.Syncd == route.SyncdSilent || f.Syncd == route.SyncdUnsynced) {
 		m.syncdFailedAt = now
 	}
 	f.HasSyncdFailedLately = now.Sub(m.syncdFailedAt) < fault.Hysteresis
@@ -229,6 +247,25 @@ func (m *routedMode) describeSyncd(now time.Time) route.Syncd {
 	return route.SyncdAwaited
 }
 
+// watchStrayAddresses warns of a virtual address on another interface, until ctx ends.
+func (m *routedMode) watchStrayAddresses(ctx context.Context) error {
+	for reported := ""; ; {
+		f := fault.Fault{Source: fault.SourceInterface}
+		stray, device, err := route.FindStrayAddress(m.share.loadVIPs())
+		if device != "" {
+			f.Impact, f.Message = "the routers may not follow this director's state", settings.VIPText(stray)+" is also on "+device
+			f.Remedy = preflight.AdviceToRemoveAddress(stray, device)
+		}
+		if err == nil && f.Message != reported {
+			reported = f.Message
+			m.share.engine.SetFault(ctx, f)
+		}
+		if !task.AwaitNextPeriod(ctx, strayAddressInterval) {
+			return nil
+		}
+	}
+}
+
 // reportKernelState logs repairs, and reports what the kernel has refused as a fault.
 func (m *routedMode) reportKernelState(ctx context.Context, repairs []string, err error) {
 	rs := m.share
@@ -243,32 +280,4 @@ func (m *routedMode) reportKernelState(ctx context.Context, repairs []string, er
 		m.kernelFault = message
 		rs.engine.SetFault(ctx, fault.Fault{Source: fault.SourceKernelState, Subject: "routes", Effect: fault.EffectDegrade, Message: message})
 	}
-}
-
-// announceStateChange logs a change of the state, and tells the other directors.
-func (m *routedMode) announceStateChange(old, next *routeState) {
-	rs := m.share
-	e := eventlog.Event{
-		Kind: eventlog.KindRoute, Node: rs.startSettings.NodeName, OldValue: string(old.State), NewValue: string(next.State), Reason: next.Reason,
-		IsTrouble: next.State == route.Degraded || old.State == route.Ready && next.State != route.Drained,
-	}
-	e.Text = e.Node + " is " + e.NewValue + api.ReasonSuffix(next.Reason) + "; " + describeRoute(next)
-	if rs.events.Add(e); e.IsTrouble {
-		rs.log.Warn(e.Text, "kind", e.Kind)
-	} else {
-		rs.log.Info(e.Text, "kind", e.Kind)
-	}
-	if old.State == route.Ready && next.State != route.Drained {
-		task.Wake(m.handOverRequests)
-	}
-}
-
-func describeRoute(s *routeState) string {
-	switch {
-	case s.isPreferred(time.Now()):
-		return "its route is preferred"
-	case s.HasLastResort:
-		return "its route is the last resort"
-	}
-	return "it has no route"
 }

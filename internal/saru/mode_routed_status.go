@@ -5,13 +5,16 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"saru/internal/saru/api"
 	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
 	"saru/internal/saru/route"
+	"saru/internal/saru/settings"
 	"saru/internal/saru/verdict"
 	"saru/internal/task"
 	"saru/membership"
@@ -116,6 +119,11 @@ func (m *routedMode) status() *api.RouteStatus {
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,
 	}
 	st.Guard = m.guardStatus()
+	if probed := m.selfProbe.Load(); probed.FailingTarget.IsValid() {
+		st.Probe = probe.ViewSilent.String()
+	} else if probed.IsAnswered {
+		st.Probe = probe.ViewServing.String()
+	}
 	if st.IsPreferred {
 		st.LifetimeLeftMS = api.Milliseconds(state.ExpiresAt.Sub(now))
 	}
@@ -135,17 +143,36 @@ func (m *routedMode) reportRoute(r verdict.Route) *verdict.Route {
 	return &r
 }
 
-// addStatus adds nothing. addRouteStatus does, because a witness and the reports need it too.
-func (*routedMode) addStatus(*api.Status) {}
+// addStatus adds an exact count of the packets. addRouteStatus adds the rest, because a witness and
+// the reports need that too.
+func (m *routedMode) addStatus(st *api.Status) {
+	_, _, _ = m.readTraffic() // watchTraffic reports an error.
+	m.trafficMu.Lock()
+	defer m.trafficMu.Unlock()
+	st.Share.Route.Packets, st.Filter.AcceptedPackets = m.traffic.Packets, m.traffic.Packets
+}
+
+// isRouted reports whether the share is in mode routed. A witness learns that from the directors.
+func (rs *runningShare) isRouted(members []api.MemberStatus) bool {
+	return rs.startSettings.Mode.IsRouted() || rs.startSettings.IsWitness && slices.ContainsFunc(members, func(m api.MemberStatus) bool {
+		r := rs.reports.reportOf(m.Name)
+		return r != nil && r.Route != nil
+	})
+}
 
 // addRouteStatus replaces the protocol's view of the directors by that of their routes. The
 // protocol's states depend on the lease and the quorum, which no routed packet does.
 func (rs *runningShare) addRouteStatus(st *api.Status) {
+	st.Share.Mode = settings.ModeRouted.String()
 	for i := range st.Members {
 		m := &st.Members[i]
 		if i == 0 && rs.routed != nil {
 			st.Share.Route = rs.routed.status()
 			st.State, st.StateReason = protocolStateFor(route.State(st.Share.Route.State)), st.Share.Route.StateReason
+			if st.Share.Route.State == string(route.Ready) {
+				// There a reason would mean that the director is cut off.
+				st.StateReason = ""
+			}
 			m.Route, m.State, m.StateReason = &st.Share.Route.Route, st.State, st.StateReason
 		} else if r := rs.reports.reportOf(m.Name); i > 0 && r != nil && r.Route != nil && m.State != "left" && m.State != "unreachable" {
 			if m.Route = r.Route; m.State != "foreign" && m.State != "unheard" {

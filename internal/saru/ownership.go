@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -101,7 +102,11 @@ func (sh *share) routedReport() *ownership.Report {
 	if !s.Mode.IsRouted() || !s.HasAddresses() {
 		return nil
 	}
-	return ownership.NewRoutedReport(s.VIPs, nil)
+	var probeSources []netip.Addr
+	if m := sh.routed.Load(); m != nil {
+		probeSources = m.selfProbe.Load().sources
+	}
+	return ownership.NewRoutedReport(s.VIPs, probeSources)
 }
 
 // A cachedPlanID is the last result of share.planID, with the settings that it was computed

@@ -175,6 +175,8 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 		if err := rs.engine.SetFailbackDelay(ctx, next.FailbackDelay); err != nil {
 			return err
 		}
+	case "share.route.hold", "share.route.linger", "share.route.last_resort":
+		// routedMode reads these from the accepted configuration.
 	case "control.expect":
 		// Every reload applies this key, whether it has changed or not.
 	case "control.debug":

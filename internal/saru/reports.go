@@ -38,6 +38,8 @@ type reportExchange struct {
 	inbox      verdict.Inbox
 	// fetching has the directors whose reports are being fetched.
 	fetching map[string]bool
+	// renewalRequests gets a value when the own report is known to be out of date.
+	renewalRequests chan struct{}
 	// allBucketsOpenAt is when every bucket was last seen to have a director.
 	allBucketsOpenAt time.Time
 }
@@ -51,6 +53,7 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	rs.reports.startedAt = time.Now()
 	rs.reports.mu.Unlock()
 	var recorder faultlog.Recorder
+	var routes peerRouteLog
 	for {
 		for _, name := range rs.reserveOutdatedReports() {
 			fetches.Go(func() { rs.fetchReport(ctx, name) })
@@ -64,9 +67,13 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 			return nil // The engine fails to answer only when ctx has ended.
 		}
 		rs.publishReport(st, own)
+		routes.update(&rs.events, st.Members[1:])
 		rs.recordProblems(&recorder, st, own)
-		if !task.AwaitNextPeriod(ctx, reportInterval) {
+		select {
+		case <-ctx.Done():
 			return nil
+		case <-rs.reports.renewalRequests:
+		case <-time.After(task.UntilNextPeriod(reportInterval)):
 		}
 	}
 }

@@ -211,6 +211,8 @@ func (rt *requestRouter) moveShare(ctx context.Context, m api.MoveRequest) error
 	switch s := sh.settings(); {
 	case !s.HasShare():
 		return config.Invalidf("%v; run 'saru move' on a director", errNoShareConfigured)
+	case !s.ElectsOwner() && s.Mode.IsRouted():
+		return config.Invalidf("share %d: in mode %q the routers divide the clients; use 'saru drain', or elect a director with share.prefer", s.ID, s.Mode)
 	case !s.ElectsOwner():
 		return config.Invalidf("share %d: in mode %q all directors serve; use 'saru drain' or 'saru weight'", s.ID, s.Mode)
 	case sh != rt.ownShare:

@@ -100,7 +100,7 @@ func newRunningShare(sh *share) *runningShare {
 	rs := &runningShare{
 		process: sh.process, share: sh, log: sh.log, startSettings: sh.settings(),
 		announceRequests: make(chan struct{}, 1), restartRequests: make(chan error, 1),
-		reports: reportExchange{fetching: map[string]bool{}}, addresses: addressChanges{reloaded: make(chan *settings.Share, 1), fetchRequests: make(chan struct{}, 1)},
+		reports: reportExchange{fetching: map[string]bool{}, renewalRequests: make(chan struct{}, 1)}, addresses: addressChanges{reloaded: make(chan *settings.Share, 1), fetchRequests: make(chan struct{}, 1)},
 	}
 	rs.currentSettings.Store(rs.startSettings)
 	sh.recordHeldAddresses(rs.startSettings.VIPs)

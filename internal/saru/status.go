@@ -86,7 +86,7 @@ func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engin
 	if s.ElectsOwner() {
 		addOwnerStatus(st, &snap.Snapshot)
 	}
-	if s.Mode.IsRouted() {
+	if rs.isRouted(st.Members) {
 		rs.addRouteStatus(st)
 	}
 	st.AddressConflicts, st.AddressConflictCount = rs.lanWatcher.AddressConflicts.Recent(time.Now())

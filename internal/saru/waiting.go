@@ -13,6 +13,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/control"
 	"saru/internal/eventlog"
+	"saru/internal/metrics"
 	"saru/internal/ownership"
 	"saru/internal/saru/api"
 	"saru/internal/saru/preflight"
@@ -54,8 +55,18 @@ func (ws *waitingShare) run(ctx context.Context, ready func()) (s *settings.Shar
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	ws.setWaitReason(errors.Join(sh.settings().MissingPrerequisites...))
-	sh.controlHandler.Handler = sh.process.newRouter(sh, ws).handler()
-	err = task.Run(ctx, ready, sh.controlServer,
+	router, servers := sh.process.newRouter(sh, ws), []task.Task{sh.controlServer}
+	sh.controlHandler.Handler = router.handler()
+	// A balancer in front asks GET /fit from the start.
+	if addr := sh.settings().MetricsAddr; addr != "" && !sh.process.hasOnly(func(s *settings.Share) bool { return !s.Mode.IsRouted() }) {
+		server, err := metrics.Listen(sh.log, addr, router.metricsHandler())
+		if err != nil {
+			return nil, err
+		}
+		defer server.Close() // It holds no data.
+		servers = append(servers, server)
+	}
+	err = task.Run(ctx, ready, append(servers,
 		task.Func{Name: "watchdog", Do: func(ctx context.Context) error {
 			return feedWatchdog(ctx, sh.log, func() error { return nil })
 		}},
@@ -63,7 +74,7 @@ func (ws *waitingShare) run(ctx context.Context, ready func()) (s *settings.Shar
 			defer stop()
 			s = ws.waitForMissingPrerequisites(ctx)
 			return nil
-		}})
+		}})...)
 	return s, err
 }
 

@@ -20,7 +20,7 @@ export function cluster(view) {
       el("h2", level), el("p", verdict.summary),
       el("ul.problems", problems.map((p) => problem(p, time)))),
     status.shares.map((one, i) => shareCard(one, view, i === 0)),
-    el("p.freeze",
+    (status.frozen || status.shares.some((one) => one.share.buckets_total || one.share.mode !== "routed")) && el("p.freeze",
       status.frozen ? [badge("frozen"), "Drains, moves and new directors wait."] : "To keep clients where they are, unless a director fails:",
       commandButton({ command: status.frozen ? "unfreeze" : "freeze" })),
   ];
@@ -47,6 +47,7 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
   const byName = nodes.filter((n) => n.name).sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   const colourOf = (n) => n.name ? `c${byName.indexOf(n) % colours}` : "c5";
   const memberOf = (n) => members?.find((m) => m.name === n.name);
+  const routed = share.mode === "routed";
   const packets = rateCells(traffic, share.id);
   const connections = isFirst && rateCells(traffic, 0); // IPVS counts them for all shares together
   const rows = nodes.map((n) => {
@@ -56,21 +57,25 @@ function shareCard({ share, members, why }, { nodes: nodesByShare, directors, tr
     return [
       [el(`b.member.${colourOf(n)}`, n.short_name || n.addr), " ", detail(notes.filter(Boolean).join(" · "))],
       [badge(n.state), " ", detail(n.why), isFirst && !n.missing && daemons(report), !n.missing && !n.witness && trackers(report, share)],
-      n.witness ? "–" : [n.percent, " ", !n.missing && detail(`weight ${m.weight}`)],
-      n.missing ? "–" : probes(m.clients),
+      n.witness ? "–" : [n.percent, " ", !n.missing && !routed && detail(`weight ${m.weight}`)],
+      n.missing ? "–" : routed ? route(n, report, share) : probes(m.clients),
       packets?.(n.name, colourOf(n)) ?? "–",
       ...connections ? [connections(n.name, colourOf(n))] : [],
       actions(n, share),
     ];
   });
+  // A routed share has no buckets. Its bar shows the packets, or else the directors that would get them.
+  const rateOf = (n) => memberOf(n)?.route?.packets_per_second ?? 0;
+  const best = ["preferred", "last resort"].find((kind) => nodes.some((n) => n.route === kind));
+  const partOf = (n) => !routed ? memberOf(n)?.buckets ?? 0 : nodes.some(rateOf) ? rateOf(n) : Number(!!best && n.route === best);
   const facts = [share.interface, `mode ${share.mode}`, share.using && `using ${share.using}`, share.pinned && `pinned to ${share.pinned}`,
     share.failback_waiting && `the failback to ${share.failback_waiting} is waiting`];
   return el("section.card.share",
     el("header",
       el("h2", `Share ${share.id} `, el("code", share.addresses?.join(", "))),
       detail(members ? facts.filter(Boolean).join(" · ") : why)),
-    bar(byName.map((n) => ({ colour: colourOf(n), name: n.short_name, percent: n.percent, buckets: memberOf(n)?.buckets ?? 0 })), share.buckets_total),
-    table(["Director", "State", "Clients", "Probes", "Packets/s", ...connections ? ["Connections/s"] : [], ""], rows));
+    bar(byName.map((n) => ({ colour: colourOf(n), name: n.short_name, percent: n.percent, buckets: partOf(n) })), routed ? (byName.some(partOf) ? 0 : 1) : share.buckets_total),
+    table(["Director", "State", "Clients", routed ? "Route" : "Probes", "Packets/s", ...connections ? ["Connections/s"] : [], ""], rows));
 }
 
 // daemons marks a director whose syncd or checkd is gone, or which does not answer the console.
@@ -85,6 +90,14 @@ function trackers(report, share) {
   return (report?.status?.trackers ?? [])
     .filter((t) => !t.shares || t.shares.includes(share.id))
     .map((t) => el("small", badge(`${t.name} ${t.state}`, tones[t.state] ?? "plain")));
+}
+
+// route shows which route a director announces, and for how long that would outlive its saru.
+function route({ route: kind }, report, share) {
+  const own = report?.status?.shares.find((one) => one.share.id === share.id)?.share.route;
+  if (!kind || kind === "-") return "–";
+  return [badge(kind, kind === "preferred" ? "good" : "plain"), " ",
+    detail(own?.preferred && `lifetime ${Math.ceil(own.lifetime_left_ms / 1000)} s`), detail(own?.probe && `own probes ${own.probe}`)];
 }
 
 function probes({ view, by, fails }) {

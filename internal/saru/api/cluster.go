@@ -115,11 +115,19 @@ func (c *ClusterScreen) addProtocolViews(p *page) {
 
 // DrainProgress describes what a drain of this director is waiting for.
 func (st *Status) DrainProgress() string {
-	open := 0
+	open, packets := 0, uint64(0)
 	for _, s := range st.allShares() {
-		open += s.Share.OpenBuckets
+		if s.Share.Route != nil {
+			packets += s.Share.Route.PacketsPerSecond
+		} else {
+			open += s.Share.OpenBuckets
+		}
 	}
 	switch {
+	case open == 0 && packets > 0:
+		return fmt.Sprintf("%d packets a second still come", packets)
+	case st.IsOnlyRouted():
+		return "waiting whether more packets come"
 	case open == 0:
 		return "serving old connections until the others have them"
 	case st.PlannedMovesFrozen:

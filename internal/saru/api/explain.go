@@ -36,6 +36,9 @@ type LocalFlowExplanation struct {
 	// HasValidLease is true while the director's lease is valid. Without a lease it admits nothing.
 	HasValidLease bool `json:"lease"`
 
+	// Route is set in mode routed, which has no buckets and no lease.
+	Route *RouteStatus `json:"route,omitempty"`
+
 	// BucketPackets counts the packets of all flows of the bucket on this director.
 	BucketPackets BucketPackets `json:"bucket_packets"`
 }
@@ -47,6 +50,9 @@ func ExplainRequestPath(proto, client, vip string) string {
 
 // Print writes the explanation as text.
 func (e *FlowExplanation) Print(w io.Writer) error {
+	if e.LocalDirector.Route != nil {
+		return e.printRouted(w)
+	}
 	here := "drops it"
 	switch {
 	case !e.LocalDirector.HasValidLease:

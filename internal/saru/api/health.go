@@ -29,13 +29,18 @@ type Health struct {
 	// Both are sums over all shares.
 	OpenBuckets, TotalBuckets        int
 	ServingDirectors, TotalDirectors int
+	// IsRouted means that all shares are in mode routed, and so have no buckets to count.
+	IsRouted bool
 }
 
 // Health returns the verdict as one line, with figures for monitoring.
 func (st *Status) Health() Health {
 	v := st.ClusterVerdict()
-	h := Health{Level: v.Level, Reason: v.Reason(), ServingDirectors: v.ServingDirectors, TotalDirectors: v.ExpectedDirectors}
+	h := Health{Level: v.Level, Reason: v.Reason(), ServingDirectors: v.ServingDirectors, TotalDirectors: v.ExpectedDirectors, IsRouted: st.IsOnlyRouted()}
 	for _, s := range st.allShares() {
+		if s.Share.IsRouted() {
+			continue
+		}
 		open, total := countOpenBuckets(s.Members), s.Share.TotalBuckets
 		if st.Role == "witness" {
 			// A witness does not know how many buckets there are.
@@ -56,6 +61,8 @@ func (h *Health) NagiosPluginLine() string {
 	line := "SARU " + status + " - " + strings.ReplaceAll(h.Reason, "|", "/")
 	if h.TotalBuckets > 0 {
 		line += fmt.Sprintf(" | buckets=%d;;%d:;0;%d directors=%d;;;0;%d", h.OpenBuckets, h.TotalBuckets, h.TotalBuckets, h.ServingDirectors, h.TotalDirectors)
+	} else if h.IsRouted {
+		line += fmt.Sprintf(" | directors=%d;;;0;%d", h.ServingDirectors, h.TotalDirectors)
 	}
 	return line
 }

@@ -46,6 +46,7 @@ func (st *Status) Scrape(s *metrics.Sink) {
 		s.Counter("notify_total", "Runs of the programs of [notify], by outcome.", n, "outcome", outcome)
 	}
 	st.writeTrackerMetrics(s)
+	st.writeRouteMetrics(s)
 	st.writeMemberMetrics(s)
 	st.writeProbeMetrics(s)
 	st.writeGuardMetrics(s)

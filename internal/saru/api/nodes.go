@@ -25,6 +25,8 @@ type Node struct {
 	IsWitness   bool   `json:"witness,omitempty"`
 	// ClientPercent is the node's part of the share's clients, such as "33 %".
 	ClientPercent string `json:"percent"`
+	// Route is "preferred", "last resort", "none" or "-" for a director in mode routed.
+	Route string `json:"route,omitempty"`
 
 	member MemberStatus
 }
@@ -56,6 +58,9 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 		n.ShortName = cmp.Or(shortNames[n.Name], n.Name)
 		if !n.IsWitness {
 			n.ClientPercent = changes.FormatPercent(n.member.OpenBuckets, share.countAllBuckets(st.Role))
+		}
+		if !n.IsWitness && share.Share.IsRouted() {
+			n.addRoute(share)
 		}
 		if n.isNamedIn(v) {
 			n.StateReason = ""
@@ -133,7 +138,7 @@ func (st *Status) shortenNamesIn(text string) string {
 func (st *Status) describeCluster() changes.Cluster {
 	c := changes.Cluster{ShortNames: st.shortenNames()}
 	for _, s := range st.allShares() {
-		c.Shares = append(c.Shares, changes.Share{ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role)})
+		c.Shares = append(c.Shares, changes.Share{ID: s.Share.ID, TotalBuckets: s.countAllBuckets(st.Role), IsRouted: s.Share.IsRouted()})
 	}
 	return c
 }

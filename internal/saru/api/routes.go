@@ -2,9 +2,13 @@ package api
 
 import (
 	"fmt"
+	"io"
 	"math"
 	"slices"
+	"strconv"
 
+	"saru/internal/metrics"
+	"saru/internal/saru/changes"
 	"saru/internal/saru/verdict"
 )
 
@@ -19,6 +23,8 @@ type RouteStatus struct {
 	Guard *GuardStatus `json:"guard,omitempty"`
 	// Packets counts the packets that other hosts have sent to the addresses, since the start.
 	Packets uint64 `json:"packets"`
+	// Probe is the result of the director's own probes. It is empty if there is nothing to probe.
+	Probe string `json:"probe,omitempty"`
 }
 
 // IsRouted reports whether the share is in mode routed.
@@ -53,8 +59,8 @@ func (st *Status) countRoutesAsBuckets(s *verdict.Share) {
 	}
 }
 
-// DescribeAnnouncement names the better of the routes that a director announces.
-func DescribeAnnouncement(r *verdict.Route) string {
+// describeAnnouncement names the better of the routes that a director announces.
+func describeAnnouncement(r *verdict.Route) string {
 	switch {
 	case r == nil:
 		return "-"
@@ -77,5 +83,81 @@ func (r *RouteStatus) text() string {
 	default:
 		text += "not announced"
 	}
-	return fmt.Sprintf("%s; %d packets/s", text, r.PacketsPerSecond)
+	if text += fmt.Sprintf("; %d packets/s", r.PacketsPerSecond); r.Probe != "" {
+		text += "; its own probes are " + r.Probe
+	}
+	return text
+}
+
+// addRoute describes a node of a routed share. Its part of the clients is that of the packets.
+func (n *Node) addRoute(share *ShareSummary) {
+	var own, all uint64
+	for _, m := range share.Members {
+		if m.Route != nil {
+			all += min(m.Route.PacketsPerSecond, maxPacketRate)
+		}
+	}
+	if r := n.member.Route; r != nil {
+		own = min(r.PacketsPerSecond, maxPacketRate)
+		if n.member.State != "foreign" && n.member.State != "unheard" {
+			n.State = r.State
+		}
+	}
+	n.Route, n.ClientPercent = describeAnnouncement(n.member.Route), changes.FormatPercent(int(own), int(all))
+}
+
+// maxPacketRate keeps the sums of reported rates from overflowing.
+const maxPacketRate = 1 << 40
+
+// formatPacketRate returns the node's packets a second for the table of directors.
+func (n *Node) formatPacketRate() string {
+	if n.member.Route == nil {
+		return fmt.Sprintf("%9s", "-")
+	}
+	return fmt.Sprintf("%9d", n.member.Route.PacketsPerSecond)
+}
+
+// IsOnlyRouted reports whether all shares are in mode routed.
+func (st *Status) IsOnlyRouted() bool {
+	return !slices.ContainsFunc(st.allShares(), func(s ShareSummary) bool { return !s.Share.IsRouted() })
+}
+
+// writeRouteMetrics adds the route of each routed share.
+func (st *Status) writeRouteMetrics(s *metrics.Sink) {
+	for _, share := range st.allShares() {
+		r, id := share.Share.Route, strconv.Itoa(share.Share.ID)
+		if r == nil {
+			continue
+		}
+		for _, state := range []string{"waiting", "joining", "ready", "degraded", "drained"} {
+			s.Flag("route_state", "1 for the state that this director is in, in mode routed.", r.State == state, "share", id, "state", state)
+		}
+		s.Flag("route_preferred", "1 while the addresses are on saru-fit.", r.IsPreferred, "share", id)
+		s.Flag("route_last_resort", "1 while the addresses are on saru-last.", r.IsLastResort, "share", id)
+		s.Gauge("route_lifetime_left_seconds", "Time until the preferred route expires unless it is renewed.", r.LifetimeLeftMS/1000, "share", id)
+		s.Counter("route_packets_total", "Packets that other hosts have sent to the addresses of a routed share.", r.Packets, "share", id)
+	}
+}
+
+// printRouted is Print for a share in mode routed.
+func (e *FlowExplanation) printRouted(w io.Writer) error {
+	_, err := fmt.Fprintf(w, `flow      %s
+director  the routers choose one of: %s
+why       in mode routed every director forwards each packet that it gets
+here      %s is %s
+show      %s
+`, e.Flow, joinDirectors(e.NewFlowAcceptors), e.LocalDirector.Node, e.LocalDirector.Route.text(), e.TcpdumpCommand)
+	return err
+}
+
+// ListRoutedDirectors names the directors to which the routers should send clients.
+func (st *Status) ListRoutedDirectors() []string {
+	names := []string{}
+	for i, serves := range listRoutedServers(st.Members) {
+		if serves {
+			names = append(names, st.Members[i].Name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }

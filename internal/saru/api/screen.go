@@ -87,7 +87,9 @@ func (st *Status) addDirectors(p *page) {
 	nodesByShare := make([][]Node, len(shares))
 	head := []string{"DIRECTOR", "ADDRESS", "STATE"}
 	for i := range shares {
-		if nodesByShare[i] = st.ListNodes(&shares[i]); len(shares) == 1 {
+		if nodesByShare[i] = st.ListNodes(&shares[i]); len(shares) == 1 && shares[0].Share.IsRouted() {
+			head = append(head, "ROUTE", "PACKETS/S")
+		} else if len(shares) == 1 {
 			head = append(head, "CLIENTS")
 		} else if i < maxShareColumns {
 			head = append(head, fmt.Sprint("SHARE ", shares[i].Share.ID))
@@ -102,7 +104,11 @@ func (st *Status) addDirectors(p *page) {
 			if j := slices.IndexFunc(nodes, func(o Node) bool { return o.Name == n.Name && (n.Name != "" || o.Addr == n.Addr) }); j >= 0 {
 				in = nodes[j]
 			}
-			if i < maxShareColumns {
+			if len(shares) == 1 && shares[0].Share.IsRouted() {
+				row.cells = append(row.cells, cmp.Or(in.Route, "witness"), in.formatPacketRate())
+			} else if i < maxShareColumns && in.Route != "" {
+				row.cells = append(row.cells, in.Route)
+			} else if i < maxShareColumns {
 				row.cells = append(row.cells, fmt.Sprintf("%7s", cmp.Or(in.ClientPercent, "witness")))
 			}
 			// The column has room for one share's result, and a failure matters most.
@@ -116,7 +122,7 @@ func (st *Status) addDirectors(p *page) {
 			}
 		}
 		weight := ""
-		if !n.IsMissing && !n.IsWitness && st.hasUnequalWeights() {
+		if !n.IsMissing && !n.IsWitness && st.hasUnequalWeights() && !st.IsOnlyRouted() {
 			weight = fmt.Sprintf("%6d", n.member.Weight)
 		}
 		row.cells = append(row.cells, weight, probes)

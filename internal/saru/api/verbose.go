@@ -19,7 +19,7 @@ func (st *Status) addProtocolDetails(p *page, now time.Time) {
 		if i == 0 {
 			p.addField("quorum", "%s", st.Quorum.text())
 		}
-		if len(s.Share.VIPs) > 0 {
+		if len(s.Share.VIPs) > 0 && !s.Share.IsRouted() {
 			s.addFilter(p)
 		}
 		if i == 0 {

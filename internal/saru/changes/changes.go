@@ -26,7 +26,11 @@ type Cluster struct {
 }
 
 // A Share has the number of buckets from which percentages are computed.
-type Share struct{ ID, TotalBuckets int }
+type Share struct {
+	ID, TotalBuckets int
+	// IsRouted means that buckets move no clients. TotalBuckets is then 0, unless they elect an owner.
+	IsRouted bool
+}
 
 // findShare returns the share that has an Event.ShareID. Of an unknown one it has only the id.
 func (c Cluster) findShare(id int) Share {
@@ -57,6 +61,9 @@ func Summarize(events []Event, cluster Cluster) []Change {
 	eventsByLog := map[logID][]*Event{}
 	var logs []logID
 	for i := range events {
+		if share := cluster.findShare(events[i].ShareID); share.IsRouted && !share.concernsRoutes(&events[i]) {
+			continue
+		}
 		id := logID{events[i].Director, events[i].ShareID}
 		if eventsByLog[id] == nil {
 			logs = append(logs, id)

@@ -35,8 +35,8 @@ func readRecording(t *testing.T, name string) (events []Event) {
 }
 
 var (
-	oneShare  = Cluster{Shares: []Share{{1, 256}}}
-	twoShares = Cluster{Shares: []Share{{1, 256}, {2, 256}}}
+	oneShare  = Cluster{Shares: []Share{{ID: 1, TotalBuckets: 256}}}
+	twoShares = Cluster{Shares: []Share{{ID: 1, TotalBuckets: 256}, {ID: 2, TotalBuckets: 256}}}
 )
 
 // listTexts returns a line for each change. Trouble is marked with "!".

@@ -211,6 +211,8 @@ func classifyState(e *Event) (subject string, c cause, detail string, ok bool) {
 		return e.Node, causeDegraded, "clients get nothing through it", true
 	case e.Kind == eventlog.KindClientService && e.Node != "":
 		return e.Node, causeRecovered, "", true
+	case e.Kind == eventlog.KindRoute:
+		return classifyRoute(e)
 	case e.Kind != membership.StateChanged.String():
 		return "", 0, "", false
 	}
@@ -352,7 +354,7 @@ func (r *logReader) readNote(e *Event) {
 	}
 	switch e.Kind {
 	case membership.StateChanged.String(), membership.Moved.String(), membership.MasterChanged.String(),
-		membership.Assigned.String(), membership.Opened.String(), membership.LeaseChanged.String(), eventlog.KindCondition:
+		membership.Assigned.String(), membership.Opened.String(), membership.LeaseChanged.String(), eventlog.KindCondition, eventlog.KindRoute:
 		return
 	case membership.Frozen.String(), membership.Thawed.String():
 		r.add(e, "", causeNote, text)

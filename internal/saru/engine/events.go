@@ -65,6 +65,10 @@ func (e *Engine) publishCoreChanges() {
 		if events[i].Trouble() {
 			level = slog.LevelWarn
 		}
+		if e.isRouted && !e.isSingleMode && (events[i].Kind != membership.StateChanged || event.Node == e.coreConfig.Node) {
+			// Only the other directors' presence matters then. This one's state is that of its route.
+			level = slog.LevelDebug
+		}
 		e.log.Log(context.Background(), level, event.Text, "kind", event.Kind)
 		e.events.Add(event)
 	}

@@ -45,6 +45,9 @@ type OtherDirectors struct {
 	Count int
 	// MayHaveStaleTables is true if the checkd of some director does not answer.
 	MayHaveStaleTables bool
+	// MayBeInOtherClusters is true in mode routed, where flows also move to directors that saru
+	// does not hear.
+	MayBeInOtherClusters bool
 }
 
 // NewSyncdMonitor returns a SyncdMonitor. If no syncd answers, the director may serve after

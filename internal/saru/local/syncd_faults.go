@@ -47,6 +47,7 @@ func (st *syncdStatus) countLivePeers() (n int) {
 
 // findSyncdFaults words syncd's status as faults. A silent peer counts only if syncd hears
 // fewer directors than saru, because otherwise the whole director is missing, or was removed.
+// In mode routed each one counts.
 func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDirectors) (all []finding) {
 	if st.Degraded != "" {
 		all = append(all, finding{Fault: fault.Fault{
@@ -85,7 +86,7 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 	case len(behind) > 0:
 		warn(fault.SourceSyncd, "syncd lags behind "+fault.List(behind, len(behind)), "see 'syncd status', and look for packet loss or overload")
 	}
-	if st.countLivePeers() < others.Count && (st.Legacy == nil || len(silent) > 0) {
+	if st.countLivePeers() < others.Count && (st.Legacy == nil || len(silent) > 0) || others.MayBeInOtherClusters && len(silent) > 0 {
 		who := "some director"
 		if len(silent) > 0 {
 			who = fault.List(silent, len(silent))

@@ -33,5 +33,7 @@
 //
 // In mode single, single.go applies the owner's rules, with the evidence of listener.go and firewall.go.
 //
+// In mode routed each director probes only itself: self.go, with the sockets of stack.go.
+//
 // forwarding.go has a check of its own: whether the master forwards this director's packets.
 package prober

@@ -54,16 +54,21 @@ func Send(device string, requests []Request, timeout time.Duration) (replies []R
 	if err := b.open(device); err != nil {
 		return nil, fmt.Errorf("send probes on %s: %w", device, err)
 	}
-	for i := range requests {
-		b.sendProbe(i)
+	return b.run(timeout)
+}
+
+// run sends the probes of an open batch, awaits their replies, and aborts their connections.
+func (a *probeBatch) run(timeout time.Duration) ([]Reply, error) {
+	for i := range a.requests {
+		a.sendProbe(i)
 	}
-	err = b.awaitReplies(time.Now().Add(timeout))
-	for i := range requests {
-		if requests[i].IsSYN && b.replies[i].WasProbeSent {
-			b.sendReset(i)
+	err := a.awaitReplies(time.Now().Add(timeout))
+	for i := range a.requests {
+		if a.requests[i].IsSYN && a.replies[i].WasProbeSent {
+			a.sendReset(i)
 		}
 	}
-	return b.replies, err
+	return a.replies, err
 }
 
 // A probeBatch is the state of one call of Send.
@@ -76,6 +81,8 @@ type probeBatch struct {
 	ownMAC   [6]byte
 	linkAddr unix.SockaddrLinklayer
 	buf      [replyCaptureSize]byte
+	// stack is nil if the probes are sent as frames.
+	stack *ownStack
 }
 
 // replyCaptureSize covers the headers of a reply.
@@ -98,6 +105,9 @@ func (a *probeBatch) open(device string) error {
 
 // listen opens a socket for segments to one address.
 func (a *probeBatch) listen(device string, to netip.Addr) error {
+	if a.stack != nil {
+		return a.listenOnAllInterfaces(to)
+	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return err
@@ -116,7 +126,7 @@ func (a *probeBatch) listen(device string, to netip.Addr) error {
 		proto = etherTypeIPv4
 	}
 	err = errors.Join(
-		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.linkAddr.Ifindex), tcpFilterFor(to)...)...),
+		sock.AttachFilter(fd, append(sock.DropOtherVLANs(a.linkAddr.Ifindex), tcpFilterFor(to, ethernetHeaderSize)...)...),
 		unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1),
 		unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: sock.NetworkOrder(proto), Ifindex: a.linkAddr.Ifindex}))
 	if err != nil {
@@ -132,11 +142,12 @@ func (a *probeBatch) listen(device string, to netip.Addr) error {
 
 var errNotEthernet = errors.New("not an Ethernet interface")
 
-// tcpFilterFor returns a socket filter that accepts TCP segments to one address.
-func tcpFilterFor(to netip.Addr) []bpf.Instruction {
-	proto, end := uint32(ethernetHeaderSize+9), uint32(ethernetHeaderSize+ipv4HeaderSize)
+// tcpFilterFor returns a socket filter that accepts TCP segments to one address. ipStart is the
+// offset of the IP header.
+func tcpFilterFor(to netip.Addr, ipStart uint32) []bpf.Instruction {
+	proto, end := ipStart+9, ipStart+ipv4HeaderSize
 	if to.Is6() {
-		proto, end = ethernetHeaderSize+6, ethernetHeaderSize+ipv6HeaderSize
+		proto, end = ipStart+6, ipStart+ipv6HeaderSize
 	}
 	b := to.AsSlice()
 	return []bpf.Instruction{
@@ -164,6 +175,9 @@ func (a *probeBatch) sendProbe(i int) {
 func (a *probeBatch) writeSegment(s *segment) error {
 	copy(a.linkAddr.Addr[:], s.dstMAC[:])
 	frame := s.appendFrame(make([]byte, 0, ethernetHeaderSize+ipv6HeaderSize+tcpHeaderSize))
+	if a.stack != nil {
+		return a.stack.send(s.dst.Addr(), frame[ethernetHeaderSize:])
+	}
 	return unix.Sendto(int(a.fds[0].Fd), frame, 0, &a.linkAddr)
 }
 
@@ -204,7 +218,7 @@ func (a *probeBatch) readQueuedReplies() {
 	for _, fd := range a.fds {
 		// The limit keeps a flood from holding up the caller.
 		for range 1024 {
-			n, _, err := unix.Recvfrom(int(fd.Fd), a.buf[:], unix.MSG_DONTWAIT)
+			n, err := a.receive(int(fd.Fd))
 			if errors.Is(err, unix.ENETDOWN) {
 				// The kernel reports this error only once.
 				continue
@@ -217,6 +231,15 @@ func (a *probeBatch) readQueuedReplies() {
 			}
 		}
 	}
+}
+
+// receive reads one frame into a.buf.
+func (a *probeBatch) receive(fd int) (n int, err error) {
+	if a.stack != nil {
+		return receiveAsFrame(fd, a.buf[:])
+	}
+	n, _, err = unix.Recvfrom(fd, a.buf[:], unix.MSG_DONTWAIT)
+	return n, err
 }
 
 // matchReply matches a segment to its probe by the sequence numbers, which an off-path host

@@ -22,6 +22,7 @@
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
 //	interfaces.go  the two interfaces, and each share's addresses on them
 //	order.go       the order of changes that FRR 8.4 needs
+//	strays.go      finds a virtual address on another interface
 //	netlink.go     the requests for links, addresses and local routes
 //	counter.go     the nftables table that counts the clients' packets
 package route

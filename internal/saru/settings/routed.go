@@ -2,9 +2,11 @@ package settings
 
 import (
 	"cmp"
+	"net/netip"
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/nl"
 	"saru/partition"
 )
 
@@ -100,4 +102,23 @@ func (f *File) validateRoute(s *Share) error {
 		return config.Invalidf("share.backend = %q: mode %q has no filter; remove the key", c.Backend, s.Mode)
 	}
 	return nil
+}
+
+// listAddrsOnRouteInterfaces returns the virtual addresses that this or an earlier run has put on
+// the two interfaces. A virtual network is there by its first address.
+func listAddrsOnRouteInterfaces() map[netip.Addr]bool {
+	found := map[netip.Addr]bool{}
+	for _, name := range []string{FitInterface, LastResortInterface} {
+		ifi, err := nl.InterfaceByName(name)
+		if err != nil {
+			continue
+		}
+		addrs, _ := ifi.Addrs() // An interface that is gone by now has none.
+		for _, a := range addrs {
+			if p, err := netip.ParsePrefix(a.String()); err == nil {
+				found[p.Addr()] = true
+			}
+		}
+	}
+	return found
 }

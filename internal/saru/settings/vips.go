@@ -85,9 +85,10 @@ func checkNoOwnAddressInVIPNetworks(key string, vips []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
+	routed := listAddrsOnRouteInterfaces()
 	for _, a := range all {
 		for _, v := range vips {
-			if !v.IsSingleIP() && v.Contains(a) {
+			if !v.IsSingleIP() && v.Contains(a) && !routed[a] {
 				return config.Invalidf("%s = %q: this machine's own address %v is in the network; use one that holds virtual addresses only", key, v, a)
 			}
 		}

@@ -63,6 +63,7 @@ func (r *Report) AddFaults(faults []fault.Fault) {
 		r.IsStateExplained = r.IsStateExplained ||
 			r.State == stateDegraded && f.Effect == fault.EffectDegrade ||
 			r.State != stateReady && r.State != stateDraining && f.Effect == fault.EffectCloseShare ||
+			r.Route != nil && r.StateReason == f.Message ||
 			r.State == stateJoining && f.JoinRule != fault.JoinAlways
 	}
 }

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"saru/internal/saru/api"
+	"saru/test/need"
+)
+
+// The director's probes pass its IPVS and the tunnel, with the default of accept_local and a strict
+// rp_filter. Services that cannot be probed raise no alarm.
+func TestRoutedDirectorProbesItsTunnel(t *testing.T) {
+	need.IPVS(t, need.Cluster)
+	const vips = "192.0.2.10 2001:db8::10"
+	l := newRoutedLab(t, 1, "")
+	l.editConfig(`target = "local"`, "")
+	l.editConfig(`["192.0.2.10"]`, `["192.0.2.10", "2001:db8::10"]`)
+	d1, server := l.nodes[0], &node{lab: l.lab, ns: l.newNS()}
+	l.connect(server.ns, "r1", 50)
+	l.script(server.ns, `ip link add ipip0 type ipip local 10.1.50.2; ip link set ipip0 up; ip addr add 192.0.2.10/32 dev ipip0
+		ip link set ip6tnl0 up || ip link add t6 up type ip6tnl mode ip6ip6 local 2001:db8:1:50::2; ip addr add 2001:db8::10/128 dev lo`)
+	server.acceptConnections()
+	l.script(d1.ns, "sysctl -qw net.ipv4.conf.all.rp_filter=1")
+	l.routeTo(d1)
+	d1.start()
+	d1.awaitRouteState("waiting", "virtual services")
+	d1.awaitRoutes("", "")
+
+	l.script(d1.ns, "ipvsadm -A -u 192.0.2.10:53 -s rr; ipvsadm -A -f 7 -s rr")
+	d1.awaitRouteState("joining", "real server")
+	d1.awaitRoutes("", vips)
+	l.script(d1.ns, "ipvsadm -a -u 192.0.2.10:53 -r 10.1.50.2 -i; ipvsadm -a -f 7 -r 10.1.50.2 -i")
+	d1.awaitHeadline("healthy: 1 of 1 directors serve")
+
+	l.script(d1.ns, `ipvsadm -A -t 192.0.2.10:80 -s rr; ipvsadm -a -t 192.0.2.10:80 -r 10.1.50.2 -i
+		ipvsadm -A -t [2001:db8::10]:80 -s rr; ipvsadm -a -t [2001:db8::10]:80 -r [2001:db8:1:50::2] -i`)
+	l.must(l.connectTo(routedVIP))
+	l.must(l.connectTo("2001:db8::10"))
+	for _, tc := range []struct{ tunnel, target string }{{"ip protocol 4", "192.0.2.10:80"}, {"ip6 nexthdr 41", "[2001:db8::10]:80"}} {
+		d1.awaitRouted("has answered probes", func(st *api.Status) bool { return st.Share.Route.Probe == "answered" && st.Share.Route.IsPreferred })
+		l.script(l.switchNS, "nft 'table inet broken { chain f { type filter hook forward priority 0; %s drop; }; }'", tc.tunnel)
+		d1.awaitRouteState("degraded", tc.target+" are not answered")
+		d1.awaitRoutes("", vips)
+		l.script(l.switchNS, "nft delete table inet broken")
+	}
+	if out, _ := d1.saru("events"); strings.Count(out, "d1 degraded") != 2 {
+		t.Errorf("want two failures:\n%s", out)
+	}
+}

@@ -1,0 +1,74 @@
+package saru
+
+import (
+	"time"
+
+	"saru/internal/eventlog"
+	"saru/internal/saru/api"
+	"saru/internal/saru/route"
+	"saru/internal/task"
+)
+
+// newRouteEvent returns the event for a change of a director's state. isPastStart means that a
+// return to the state ready is a recovery.
+func newRouteEvent(director string, was, is route.State, reason string, isPastStart bool) eventlog.Event {
+	e := eventlog.Event{
+		Kind: eventlog.KindRoute, Node: director, OldValue: string(was), NewValue: string(is), Reason: reason,
+		Text: director + " is " + string(is) + api.ReasonSuffix(reason), IsTrouble: is == route.Degraded || was == route.Ready && is != route.Drained,
+	}
+	if is == route.Ready && (isPastStart || was == route.Degraded) {
+		e.Effect = eventlog.EffectRecovery
+	}
+	return e
+}
+
+// announceStateChange logs a change of the state, and tells the other directors.
+func (m *routedMode) announceStateChange(old, next *routeState, isPastStart bool) {
+	rs := m.share
+	e := newRouteEvent(rs.startSettings.NodeName, old.State, next.State, next.Reason, isPastStart)
+	e.Text += "; " + describeRoute(next)
+	task.Wake(rs.reports.renewalRequests)
+	if rs.events.Add(e); e.IsTrouble {
+		rs.log.Warn(e.Text, "kind", e.Kind)
+	} else {
+		rs.log.Info(e.Text, "kind", e.Kind)
+	}
+	if old.State == route.Ready && next.State != route.Drained {
+		task.Wake(m.handOverRequests)
+	}
+}
+
+func describeRoute(s *routeState) string {
+	switch {
+	case s.isPreferred(time.Now()):
+		return "its route is preferred"
+	case s.HasLastResort:
+		return "its route is the last resort"
+	}
+	return "it has no route"
+}
+
+// A peerRouteLog has the last state of each other director that is heard.
+type peerRouteLog map[string]peerRoute
+
+type peerRoute struct {
+	state    route.State
+	wasReady bool
+}
+
+// update adds an event for each director whose report has another state than before. So every
+// director's log tells the whole cluster's story, as in the other modes.
+func (l *peerRouteLog) update(events *eventlog.Log, others []api.MemberStatus) {
+	next := peerRouteLog{}
+	for _, m := range others {
+		if m.Route == nil {
+			continue
+		}
+		old, isKnown := (*l)[m.Name]
+		state := route.State(m.Route.State)
+		if next[m.Name] = (peerRoute{state, old.wasReady || state == route.Ready}); isKnown && state != old.state {
+			events.Add(newRouteEvent(m.Name, old.state, state, m.StateReason, old.wasReady))
+		}
+	}
+	*l = next
+}

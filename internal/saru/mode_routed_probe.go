@@ -1,0 +1,85 @@
+package saru
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"saru/internal/saru/fault"
+	"saru/internal/saru/probe"
+	"saru/internal/saru/prober"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+)
+
+// A selfProbeState is what this director's probes of itself have shown.
+type selfProbeState struct {
+	probe.SelfRecord
+	// failure is the message of a fault that keeps a starting director from being ready.
+	failure string
+	// sources lists the addresses whose connections syncd need not mirror.
+	sources []netip.Addr
+}
+
+// probeSelf sends a round of probes each second while the director has something to serve, and
+// reports their fault, until ctx ends.
+func (m *routedMode) probeSelf(ctx context.Context) error {
+	rs := m.share
+	p := prober.SelfProber{Services: rs.process.serviceReader.Services}
+	defer p.Close()
+	var state selfProbeState
+	for reported := (fault.Fault{Source: fault.SourceProbes}); ; {
+		mode, interval := m.loadShareSettings().ProbeMode, time.Second
+		switch {
+		case mode == settings.ProbeOff:
+			state.SelfRecord = probe.SelfRecord{IsDecided: true}
+		case !m.canBeProbed.Load():
+			state.SelfRecord, interval = probe.SelfRecord{}, routeDecisionInterval
+		default:
+			round, err := p.Probe(rs.loadCurrentSettings())
+			if err != nil {
+				// A lack of sockets says nothing about the clients' path.
+				rs.log.Debug("cannot send probes", "err", err)
+				state.IsDecided = true
+				break
+			}
+			state.Add(round.Results)
+			if slices.ContainsFunc(round.Sources, func(a netip.Addr) bool { return !slices.Contains(state.sources, a) }) {
+				state.sources = round.Sources
+			}
+		}
+		f := describeSelfProbeFault(state.FailingTarget, rs.startSettings.UsesIPVS)
+		switch state.failure = ""; {
+		case mode == settings.ProbeAndReportOnly:
+			state.IsDecided = true
+		case !f.IsActive():
+		case m.wasReady.Load():
+			f.Effect = fault.EffectDegrade
+		default:
+			// A director that has never served need not prove itself for long.
+			f.JoinRule, state.failure = fault.JoinIfAlone, f.Message
+		}
+		if f != reported {
+			reported = f
+			rs.engine.SetFault(ctx, f)
+		}
+		m.selfProbe.Store(new(state))
+		if !task.AwaitNextPeriod(ctx, interval) {
+			return nil
+		}
+	}
+}
+
+// describeSelfProbeFault returns the fault for a target that does not answer, or its end if there is none.
+func describeSelfProbeFault(target netip.AddrPort, usesIPVS bool) fault.Fault {
+	f := fault.Fault{Source: fault.SourceProbes}
+	if !target.IsValid() {
+		return f
+	}
+	f.FailsClients, f.Impact, f.Message = true, "its clients may get nothing", "its own connections to "+target.String()+" are not answered"
+	if f.Remedy = "start the server, or correct share.probe_ports"; usesIPVS {
+		f.Remedy = "look at the tunnel to the real servers, and at firewalls on the way there and back"
+	}
+	return f
+}

@@ -1,0 +1,39 @@
+package route
+
+import (
+	"net/netip"
+	"slices"
+
+	links "github.com/vishvananda/netlink"
+
+	"saru/internal/nl"
+	"saru/internal/saru/settings"
+)
+
+// FindStrayAddress returns one of vips that another interface has too, with that interface's name.
+// FRR then exports nothing for it, and a routing daemon that exports that interface never withdraws it.
+func FindStrayAddress(vips []netip.Prefix) (stray netip.Prefix, device string, err error) {
+	addrs, err := nl.ListConsistently(func() ([]links.Addr, error) { return links.AddrList(nil, links.FAMILY_ALL) })
+	if err != nil {
+		return stray, "", err
+	}
+	nameByIndex := map[int]string{}
+	for _, a := range addrs {
+		ip, _ := netip.AddrFromSlice(a.IP)
+		bits, _ := a.Mask.Size()
+		p := netip.PrefixFrom(ip.Unmap(), bits)
+		if !slices.Contains(vips, p) {
+			continue
+		}
+		if _, known := nameByIndex[a.LinkIndex]; !known {
+			// An interface that is gone by now has no addresses.
+			if link, err := links.LinkByIndex(a.LinkIndex); err == nil {
+				nameByIndex[a.LinkIndex] = link.Attrs().Name
+			}
+		}
+		if name := nameByIndex[a.LinkIndex]; name != "" && name != settings.FitInterface && name != settings.LastResortInterface {
+			return p, name, nil
+		}
+	}
+	return stray, "", nil
+}
