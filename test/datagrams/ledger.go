@@ -80,6 +80,8 @@ type Summary struct {
 	Outage time.Duration
 	// LossSpan is the time from the first lost datagram to the last.
 	LossSpan time.Duration
+	// Pause is the longest time in which the client sent nothing. A loss cannot show then.
+	Pause time.Duration
 	// By counts the first acceptances by director.
 	By map[string]int
 }
@@ -98,11 +100,13 @@ func (l *Ledger) Between(from, to time.Time) Summary {
 	// These are the first and the latest loss of the current outage.
 	var outageBegan, lastLoss time.Time
 	var firstLoss time.Time
+	lastSent := from
 	for n, at := range l.sentAt {
 		if at.Before(from) || at.After(to) {
 			continue
 		}
 		s.Sent++
+		s.Pause, lastSent = max(s.Pause, at.Sub(lastSent)), at
 		since := &lossBegan[n%l.Flows]
 		if who := l.firstAccepted[n].By; who != "" {
 			*since = time.Time{}
@@ -123,6 +127,7 @@ func (l *Ledger) Between(from, to time.Time) Summary {
 		lastLoss = at
 		s.Outage = max(s.Outage, lastLoss.Sub(outageBegan))
 	}
+	s.Pause = max(s.Pause, to.Sub(lastSent))
 	return s
 }
 

@@ -6,8 +6,8 @@
 //	                +-- d3
 //
 // The router runs the same routing daemon as the directors. Its links keep their carrier when a
-// director loses power. The client sends numbered datagrams all the time, in each family, and opens
-// TCP connections on request.
+// director loses power. The client sends numbered datagrams in each family, and opens TCP
+// connections.
 //
 // site.go starts it all, director.go runs one director, peers.go says who speaks BGP with whom,
 // and observe.go looks at routes and packets. Package failover uses a Site for a measurement.

@@ -63,6 +63,7 @@ func newScene(t *testing.T, c Config) *scene {
 			s.printLogs()
 		}
 	})
+	s.StartSending()
 	s.d1, s.d2, s.d3 = s.Directors[0], s.Directors[1], s.Directors[len(s.Directors)-1]
 	s.awaitFit(http.StatusOK, s.Directors...)
 	if c.Peers != Tiers {

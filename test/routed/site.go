@@ -58,8 +58,9 @@ type Site struct {
 	stop    context.CancelFunc
 	tasks   sync.WaitGroup
 	keyFile string
-	// targets has the destination of each ledger's datagrams.
+	// targets has the destination of each ledger's datagrams, and flows their sockets.
 	targets []netip.Addr
+	flows   [][]*net.UDPConn
 	router  *lab.Speaker
 	// usesIPVS is for a test that brings its own network, with real servers.
 	usesIPVS bool
@@ -116,12 +117,18 @@ func (s *Site) start() error {
 		if err != nil {
 			return err
 		}
-		s.tasks.Go(func() {
-			ledger.Send(s.ctx, flows, cmp.Or(s.Rate, 100))
-			datagrams.Close(flows)
-		})
+		s.flows = append(s.flows, flows)
 	}
 	return nil
+}
+
+// StartSending makes the client send datagrams, until stop is called or the site is closed.
+func (s *Site) StartSending() (stop func()) {
+	ctx, stop := context.WithCancel(s.ctx)
+	for i, ledger := range s.Ledgers {
+		s.tasks.Go(func() { ledger.Send(ctx, s.flows[i], cmp.Or(s.Rate, 100)) })
+	}
+	return stop
 }
 
 // Close ends all processes, and removes the network.
@@ -131,5 +138,8 @@ func (s *Site) Close() error {
 		d.closeServers()
 	}
 	s.tasks.Wait()
+	for _, flows := range s.flows {
+		datagrams.Close(flows)
+	}
 	return s.Lab.Close()
 }

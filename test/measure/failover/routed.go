@@ -21,7 +21,9 @@ const (
 	// routedRate gives the victim's third of the flows a datagram each 3 ms.
 	routedRate = 1000
 	// routedTimeLimit is when the last cut may begin.
-	routedTimeLimit = 200 * time.Second
+	routedTimeLimit = 180 * time.Second
+	// maxClientPause is how long the client may stall during a cut that counts.
+	maxClientPause = 20 * time.Millisecond
 	// shortestHoldTime is the least that BGP allows (RFC 4271 section 4.2).
 	shortestHoldTime = 3 * time.Second
 )
@@ -33,7 +35,8 @@ func RunRouted(ctx context.Context, w io.Writer, dir, saru string, kills int) er
 	// quiet is held during a measurement, and during the starts that would disturb one.
 	var quiet sync.Mutex
 	var results []*Result
-	g, ctx := errgroup.WithContext(ctx)
+	// A setting that the machine is too slow for must not end the others.
+	var g errgroup.Group
 	end := time.Now().Add(routedTimeLimit)
 	for _, daemon := range []lab.RoutingDaemon{lab.BIRD, lab.FRR} {
 		for _, ms := range []time.Duration{300, 100, 50, 20, 0} {
@@ -77,11 +80,18 @@ func measureRoutedCut(ctx context.Context, w io.Writer, s *routed.Site, d *route
 		return err
 	}
 	quiet.Lock()
+	stopSending := s.StartSending()
+	// The router must learn the directors' MACs, if it has forgotten them.
+	time.Sleep(50 * time.Millisecond)
+	wasInUse := s.CheckRoutes("d1 d2 d3") == nil
 	lost, err := s.CutOff(d)
+	stopSending()
 	switch {
 	case err != nil:
-	case lost.Lost == 0:
-		fmt.Fprintf(w, "%-28s not counted: the router had given %s up before the cut\n", r.System, d.Name)
+	case !wasInUse || lost.Lost == 0:
+		fmt.Fprintf(w, "%-28s not counted: the router had given up a living director\n", r.System)
+	case lost.Pause > maxClientPause:
+		fmt.Fprintf(w, "%-28s not counted: the client stalled for %v\n", r.System, lost.Pause.Round(time.Millisecond))
 	default:
 		r.Took = append(r.Took, lost.LossSpan)
 		fmt.Fprintf(w, "%-28s %3d  %7.1f ms\n", r.System, len(r.Took), float64(lost.LossSpan.Microseconds())/1e3)
