@@ -58,6 +58,7 @@
 //	queue it for the kernel                 queue.go                 pushResults
 //	  │
 //	* take its newest state                 in_inject.go             runInjector, injectRefs
+//	  │        many small batches: wait     in_gather.go             gather
 //	  │        unknown real server: wait    services.go              kernelLacksServer
 //	  │                                     in_newserver.go          appendForKernel
 //	inject it, retry on error               in_inject.go             injectOrRetry
