@@ -50,8 +50,8 @@ func TestSocketsRecoverFromAddressAndInterfaceChanges(t *testing.T) {
 		{"another IPv4 address", four, "", flush, "no IPv4 address", "ip addr add 10.97.0.9/24 dev eth0", "10.97.0.9"},
 		{"another IPv6 address beside a temporary one", six, "", flush, "no IPv6 address", temporary, "[2001:db8:97::9]"},
 		{"no interface named", routed, "", flush, "no route to 10.97.0.1", "ip addr add 10.97.0.2/24 dev eth0", "10.97.0.2"},
-		{"link-local, recreated", mv, fmt.Sprintf(linkLocal, ""), "ip link del mv0", "does not exist", fmt.Sprintf(linkLocal, ""), "fe80::2"},
-		{"recreated with its index", mv, fmt.Sprintf(linkLocal, "index 77"), "ip link del mv0", "does not exist", fmt.Sprintf(linkLocal, "index 77"), "fe80::2"},
+		{"link-local, recreated", mv, fmt.Sprintf(linkLocal, ""), "ip link del mv0", "does not exist", fmt.Sprintf(linkLocal, ""), "[fe80::2%mv0]"},
+		{"recreated with its index", mv, fmt.Sprintf(linkLocal, "index 77"), "ip link del mv0", "does not exist", fmt.Sprintf(linkLocal, "index 77"), "[fe80::2%mv0]"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -111,7 +111,7 @@ func (s *sockets) receive(ctx context.Context, deliver Deliverer) error {
 		}
 		g.Go(func() error {
 			defer context.AfterFunc(ctx, func() { c.SetReadDeadline(expiredDeadline) })()
-			return receiveLoop(c, &deliverMu, c == s.multicast, deliver)
+			return s.receiveLoop(c, &deliverMu, deliver)
 		})
 	}
 	return g.Wait()

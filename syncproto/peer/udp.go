@@ -225,12 +225,16 @@ func (s *sockets) send(datagrams [][]byte, to []netip.AddrPort) error {
 // A Deliverer receives a datagram, its source, and whether it came by multicast.
 type Deliverer = func(datagram []byte, from netip.AddrPort, group bool)
 
-// receiveLoop delivers c's datagrams, one at a time, until a read fails.
-func receiveLoop(c *net.UDPConn, deliverMu *sync.Mutex, group bool, deliver Deliverer) error {
+// receiveLoop delivers c's datagrams, one at a time, until a read fails. A link-local source
+// gets the interface as its zone, as the address of the same peer's streams has.
+func (s *sockets) receiveLoop(c *net.UDPConn, deliverMu *sync.Mutex, deliver Deliverer) error {
 	err := sock.ReceiveBatches(c, receiveBatchSize, MaxDatagram, func(datagram []byte, from netip.AddrPort) {
+		if a := from.Addr(); a.Is6() && a.IsLinkLocalUnicast() {
+			from = netip.AddrPortFrom(a.WithZone(s.Name), from.Port())
+		}
 		deliverMu.Lock()
 		defer deliverMu.Unlock()
-		deliver(datagram, from, group)
+		deliver(datagram, from, c == s.multicast)
 	})
 	return fmt.Errorf("receive from peers on %v: %w", c.LocalAddr(), err)
 }
