@@ -61,9 +61,9 @@ func (s *Session) noteReturnLocked(p *peerState, hb *heartbeat, wasUp bool, now 
 	}
 	r.lastReturnAt = now
 	p.lastReturn = peerReturn{isPending: true, at: now, highestSeq: hb.highestSeq, clock: hb.clock, repairs: p.repair.completed}
-	// A single peer shows no cut if nothing of it is missing, or if it has started meanwhile
-	// and only found its network late.
-	isHarmless := r.returned == 1 && (p.hasRecordsOfSilence() || p.incarnation > aloneSince)
+	// A single peer shows no cut if there is no other and nothing of it is missing, or if it has
+	// started meanwhile and only found its network late.
+	isHarmless := r.returned == 1 && (len(s.peers) == 1 && p.hasRecordsOfSilence() || p.incarnation > aloneSince)
 	if r.returned > r.kept && !isHarmless && !r.isRejoining {
 		r.isRejoining = true
 		r.count++

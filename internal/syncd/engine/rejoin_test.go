@@ -47,10 +47,11 @@ func TestReturningDirectorIsSyncedOnlyWhenItHasCaughtUp(t *testing.T) {
 		cutFor      time.Duration
 		senderFails bool
 	}{
-		"short cut":                {3, 3 * time.Second, false},
-		"peers forgotten":          {3, 11 * time.Minute, false},
-		"the announcer has failed": {4, 3 * time.Second, true},
-		"two directors":            {2, 3 * time.Second, false},
+		"short cut":                   {3, 3 * time.Second, false},
+		"an idle peer is heard first": {3, 3*time.Second - 10*time.Millisecond, false},
+		"peers forgotten":             {3, 11 * time.Minute, false},
+		"the announcer has failed":    {4, 3 * time.Second, true},
+		"two directors":               {2, 3 * time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -58,6 +59,7 @@ func TestReturningDirectorIsSyncedOnlyWhenItHasCaughtUp(t *testing.T) {
 				network.SetStreamDelay(100 * time.Millisecond)
 				nodes := startRoutedNodes(t, network, tc.nodes, false)
 				a, others, c := nodes[0], nodes[1:], tcp(2, established, 900*time.Second)
+				a.SetListedPeers([]netip.AddrPort{meshAddr(1)})
 				cutOff(network, a, nodes, true)
 				time.Sleep(tc.cutFor)
 				others[0].clientPacket(usersync.KindNew, c)
