@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -227,7 +228,22 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 		m.syncdFailedAt = now
 	}
 	f.HasSyncdFailedLately = now.Sub(m.syncdFailedAt) < fault.Hysteresis
+	if !f.WasReady {
+		f.StartObstacle = cmp.Or(fit.FirstJoinHoldReason, m.describeCutOffSyncd(ctx))
+	}
 	return f, nil
+}
+
+// describeCutOffSyncd returns a reason if syncd hears no peer, while saru hears a director that
+// may have connections. syncd alone cannot tell that from being the first to start.
+func (m *routedMode) describeCutOffSyncd(ctx context.Context) string {
+	if !m.share.syncdMonitor.LastPoll().HearsNoPeer {
+		return ""
+	}
+	if others := m.surveyOthers(ctx); others.ready+others.unreported == 0 {
+		return ""
+	}
+	return "syncd hears none of the other directors, and so lacks their connections"
 }
 
 func (m *routedMode) describeSyncd(now time.Time) route.Syncd {

@@ -85,7 +85,11 @@ func (m *routedMode) watchTraffic(ctx context.Context) error {
 }
 
 // otherRoutes sums up the routes of the other directors that are heard.
-type otherRoutes struct{ ready, lastResorts, clients int }
+type otherRoutes struct {
+	ready, lastResorts, clients int
+	// unreported counts those whose report has not come yet.
+	unreported int
+}
 
 func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
 	snap, err := m.share.engine.Snapshot(ctx)
@@ -94,7 +98,11 @@ func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
 	}
 	for _, member := range snap.Members[1:] {
 		r := m.share.reports.reportOf(member.Name)
-		if !member.Heard || member.State == membership.Left.String() || r == nil || r.Route == nil {
+		isPresent := member.Heard && member.State != membership.Left.String()
+		if isPresent && r == nil {
+			o.unreported++
+		}
+		if !isPresent || r == nil || r.Route == nil {
 			continue
 		}
 		if o.clients += r.Route.Clients; r.Route.IsPreferred {

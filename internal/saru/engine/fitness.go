@@ -17,12 +17,14 @@ type LocalFitness struct {
 	PendingTracker string
 	// IsDrained means that the operator has drained this director.
 	IsDrained bool
+	// FirstJoinHoldReason says why package foreign keeps this starting director out.
+	FirstJoinHoldReason string
 }
 
 // LocalFitness returns the state of the table of faults, and the operator's drain.
 func (e *Engine) LocalFitness(ctx context.Context) (LocalFitness, error) {
 	return queryEngine(ctx, e, func(time.Duration) LocalFitness {
-		return LocalFitness{e.faults.Fitness(), e.faults.Get(fault.SourceIPVS, ""), e.pendingTrackerReason(), e.core.Draining()}
+		return LocalFitness{e.faults.Fitness(), e.faults.Get(fault.SourceIPVS, ""), e.pendingTrackerReason(), e.core.Draining(), e.firstJoinHoldReason()}
 	})
 }
 

@@ -107,8 +107,9 @@ func (w *watcher) report(ctx context.Context, f fault.Fault) {
 // surveyAtStart holds or releases a director that has not joined yet, and returns its fault.
 // hasUnheardPeer means that a director with this one's key runs, whose share is still unknown.
 func (w *watcher) surveyAtStart(ctx context.Context, view View, found []Director, hasUnheardPeer bool) fault.Fault {
-	// Without an address nothing shows whether the other cluster has an owner, so assume that it has.
-	isAnswered := (len(found) > 0 || w.rule.hasMetForeignCluster) && (w.settings.OnlyElects() || w.isShareAnswered(ctx))
+	// Without an address on a LAN nothing shows whether the other cluster serves, so assume that it does.
+	cannotAsk := w.settings.OnlyElects() || w.settings.Mode.IsRouted()
+	isAnswered := (len(found) > 0 || w.rule.hasMetForeignCluster) && (cannotAsk || w.isShareAnswered(ctx))
 	d := w.rule.decide(time.Now(), survey{running: found, isAnswered: isAnswered, hearsHeartbeats: view.HearsForeignHeartbeats})
 	awaitsHeartbeat := hasUnheardPeer && time.Since(w.startedAt) < w.rule.turnLength/2
 	w.engine.HoldFirstJoin(ctx, d != mayJoin || awaitsHeartbeat)

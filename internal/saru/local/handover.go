@@ -18,6 +18,8 @@ type SyncdPoll struct {
 	IsAnswered, IsSynced bool
 	// IsDelayOver means that the monitor has run for timing.delay.
 	IsDelayOver bool
+	// HearsNoPeer means that syncd has peers, and hears none. It then counts as synced too.
+	HearsNoPeer bool
 }
 
 // LastPoll returns the result of the last poll.

@@ -23,6 +23,8 @@ type syncdStatus struct {
 	Degraded string      `json:"degraded"`
 	Peers    []syncdPeer `json:"peers"`
 	Warnings []string    `json:"warnings"`
+	// HearsNoPeer is set if peers are known or listed, and none is up.
+	HearsNoPeer bool `json:"hears_no_peer"`
 	// Legacy is set if syncd also mirrors to directors that run the kernel's sync daemon.
 	Legacy *struct{} `json:"legacy"`
 }

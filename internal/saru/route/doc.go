@@ -10,7 +10,8 @@
 // What must hold:
 //
 //   - The decision depends on facts of this director alone: never on buckets, the lease, a
-//     quorum or another director.
+//     quorum or another director. Only its first preferred route may wait for the others'
+//     connections.
 //   - An address on saru-fit always has a lifetime, so it outlives nobody by more than that.
 //   - A fact that is not known yet changes nothing in the kernel, so a restart changes no route.
 //   - An address stays local after its route is withdrawn, because packets are still on their way.

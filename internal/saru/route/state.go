@@ -65,6 +65,10 @@ type Facts struct {
 	// after the director was ready.
 	HasSyncdFailedLately bool
 
+	// StartObstacle says why a director that is starting must lack the others' connections, although
+	// its syncd counts as synced.
+	StartObstacle string
+
 	// IsDegraded follows from the table of faults, after its hysteresis. IsWithdrawn means that a
 	// fault forbids the director to serve even as the last one.
 	IsDegraded, IsWithdrawn bool
@@ -155,6 +159,8 @@ func Decide(f Facts) Decision {
 		unsure(Joining, f.PendingTracker)
 	case f.IsProbePending && !f.WasReady:
 		unsure(Joining, "waiting for the first probe")
+	case f.StartObstacle != "" && !f.HasPreferredRoute && !f.WasReady:
+		d.State, d.Reason = Joining, f.StartObstacle
 	case f.HasSyncdFailedLately && !f.HasPreferredRoute:
 		d.State, d.Reason = Degraded, ReasonRecovering
 	default:
