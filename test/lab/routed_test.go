@@ -116,6 +116,11 @@ func TestRouterSpreadsRehashesAndSpraysFlows(t *testing.T) {
 		if got := distinct(askNames(t, slices.Repeat(flows[:1], len(flows)))); got != "d1 d2 d3" {
 			t.Errorf("%v: the sprayed packets of one flow met %s", vip, got)
 		}
+		must(t, router.Pin(l.Clients[0], d[1]))
+		if got := distinct(askNames(t, flows)); got != "d2" {
+			t.Errorf("%v: the client that is pinned to d2 met %s", vip, got)
+		}
+		must(t, router.Pin(l.Clients[0], nil))
 		must(t, router.Spray())
 		must(t, router.HashPorts(false))
 		if got := distinct(askNames(t, flows)); strings.Contains(got, " ") {

@@ -41,6 +41,9 @@ const (
 	spreadMetric = 1
 	// firstSprayTable is the routing table, and the firewall mark, of Spray's first director.
 	firstSprayTable = 200
+	// firstPinTable plus a node's host number is the routing table of Pin. A rule's priority is the
+	// number of its table, so Pin wins over Spray.
+	firstPinTable = 100
 )
 
 // Rehash gives every flow a new hash, which moves about two of three flows among three
@@ -82,7 +85,7 @@ func (r *Router) Spread(directors ...*Director) error {
 func (r *Router) Spray(directors ...*Director) error {
 	script := "add table inet spray\ndelete table inet spray\n"
 	for i, d := range directors {
-		if err := errors.Join(r.routeVIPs(firstSprayTable+i, []*Director{d}), r.routeMarkByTable(firstSprayTable+i)); err != nil {
+		if err := errors.Join(r.routeVIPs(firstSprayTable+i, []*Director{d}), r.addRule(firstSprayTable+i, "")); err != nil {
 			return err
 		}
 	}
@@ -97,14 +100,31 @@ func (r *Router) Spray(directors ...*Director) error {
 	return err
 }
 
-// routeMarkByTable makes the packets with a firewall mark use the table of the same number.
-func (r *Router) routeMarkByTable(mark int) error {
+// Pin sends a node's packets for the virtual addresses to one director, whatever the routes and
+// Spray say. The node may be the router itself, for its ICMP errors. A nil director ends that.
+func (r *Router) Pin(from *Node, to *Director) error {
+	table, link := firstPinTable+int(from.Addr.As4()[3]), from.Name
+	if from == r.Node {
+		link = "lo"
+	}
+	if to == nil {
+		return r.routeVIPs(table, nil)
+	}
+	return errors.Join(r.routeVIPs(table, []*Director{to}), r.addRule(table, link))
+}
+
+// addRule selects a table for the packets that come by a link. Without a link it selects those
+// whose firewall mark is the table's number.
+func (r *Router) addRule(table int, link string) error {
 	return r.Do(func() error {
 		for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 			rule := netlink.NewRule()
-			rule.Family, rule.Priority, rule.Table, rule.Mark = family, mark, mark, uint32(mark)
+			rule.Family, rule.Priority, rule.Table, rule.IifName = family, table, table, link
+			if link == "" {
+				rule.Mark = uint32(table)
+			}
 			if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
-				return fmt.Errorf("router: rule for mark %d: %w", mark, err)
+				return fmt.Errorf("router: rule for table %d: %w", table, err)
 			}
 		}
 		return nil
