@@ -129,6 +129,11 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		d.hung = d.takeProcess("saru")
 		return d.hung.Suspend()
 
+	case killBIRD:
+		return either(d.bird.Kill, func() error { return s.startBIRD(ctx, d) })
+	case rehash:
+		return s.lab.Router.Rehash()
+
 	case flushIPVS:
 		_, err := d.Run(ctx, "ipvsadm", "-C")
 		return err
@@ -161,7 +166,11 @@ func (s *site) perform(ctx context.Context, step Step, directorOf [numDirectors]
 		return block(d.Node, firewall("input", match)+"; "+firewall("output", match))
 	case blockServers:
 		// Under direct routing only the next hop tells that a packet goes to a real server.
-		return block(d.Node, firewall("output", "rt ip nexthop { "+strings.Join(s.serverAddrs(), ", ")+" }"))
+		match := "rt ip nexthop"
+		if isRouted(s.config) {
+			match = "ip daddr"
+		}
+		return block(d.Node, firewall("output", match+" { "+strings.Join(s.serverAddrs(), ", ")+" }"))
 
 	case deadLocalServer:
 		return setServersRunning(step.IsRepair, s.localServer(d))
@@ -233,5 +242,5 @@ func (s *site) boot(ctx context.Context, d *director, startsServer bool) error {
 			return err
 		}
 	}
-	return d.startDaemons(ctx)
+	return errors.Join(s.startBIRD(ctx, d), d.startDaemons(ctx))
 }

@@ -98,6 +98,11 @@ func (s *site) describeMisplacedAddresses(latest sample) string {
 			return fmt.Sprintf("%s %v", d, err)
 		}
 	}
+	if isRouted(s.config) {
+		if wrong := s.describeWrongSecondRoute(); wrong != "" {
+			return wrong
+		}
+	}
 	// IPVS has no service on secondVIP, so only the directors' own servers answer there.
 	if s.hasSecondVIP && s.config.Variant == Native {
 		if err := s.lab.Clients[0].Do(connectToSecondVIP); err != nil {

@@ -31,6 +31,8 @@ type director struct {
 	daemons []string
 	// originals has the contents that files had before a step edited them.
 	originals map[string]string
+	// bird is nil unless the site is routed.
+	bird *lab.Speaker
 
 	mu sync.Mutex
 	// running has the daemons that should run and answer now.

@@ -7,8 +7,8 @@
 //	                      │                                   │
 //	           three real directors ── clients, watcher ──> observations
 //
-// The plan (plan.go, kinds.go), the model (model.go) and the judge (judge.go) are pure. The site
-// (site.go, actions.go) is a network of package lab, with the files that 'saru init' writes.
+// The plan (plan.go, kinds.go), the model (model.go, routed.go) and the judge (judge.go) are pure. The site
+// (site.go, actions.go, router.go) is a network of package lab, with the files that 'saru init' writes.
 //
 // A plan consists of episodes. An episode begins in a healthy cluster, has one or two events,
 // repairs them in any order, and ends when the cluster is healthy again.

@@ -66,8 +66,22 @@ type sample struct {
 	at      time.Duration
 	health  [numDirectors]int
 	buckets [numDirectors]bucketSet
+	// In mode routed isNextHop takes the place of buckets. It comes from the router's table.
+	isRouted  bool
+	isNextHop [numDirectors]bool
 	// problems explains health. A short problem is over by the time a report is written.
 	problems [numDirectors]string
+}
+
+// describeShare says what a director serves, and returns "" if that is nothing.
+func (s sample) describeShare(d int) string {
+	switch n := s.buckets[d].count(); {
+	case s.isNextHop[d]:
+		return "the route"
+	case n > 0:
+		return fmt.Sprintf("%d buckets", n)
+	}
+	return ""
 }
 
 // observations is what has been seen since a step began. All times count from the start of the run.
@@ -157,7 +171,7 @@ func (j *judge) checkNewClients() *violation {
 		return violationf(checkQuiet, "a new client failed: %v", failures[0])
 	}
 	if j.isSeamless {
-		return violationf(checkServed, "a new client of the address that stays failed: %v", failures[0])
+		return violationf(checkServed, "a new client failed, although all directors could serve it: %v", failures[0])
 	}
 	start := failures[0].opened
 	if j.wasUnserved {
@@ -254,14 +268,14 @@ func (j *judge) findUntruth(role, level int, at time.Duration) (untrue string, d
 	return "", 0
 }
 
-// checkUnfitDirectors waits until the directors that must give way have no buckets.
+// checkUnfitDirectors waits until the directors that must give way serve nothing.
 func (j *judge) checkUnfitDirectors() *violation {
 	for _, s := range j.samples {
 		for role, d := range j.directorOf {
-			switch n := s.buckets[d].count(); {
-			case !j.mustGiveWay[role] || n == 0:
-			case s.at > j.acted+healthLimit:
-				return violationf(checkUnfit, "d%d still had %d buckets at %s", d+1, n, seconds(s.at))
+			switch share := s.describeShare(d); {
+			case !j.mustGiveWay[role] || share == "":
+			case s.at > j.acted+healthLimit+j.giveWayDelay:
+				return violationf(checkUnfit, "d%d still had %s at %s", d+1, share, seconds(s.at))
 			case j.now-s.at < holdTime:
 				j.pending = "an unfit director serves"
 			}
@@ -296,7 +310,7 @@ func (j *judge) checkRecovery() *violation {
 const settledSamples = 3
 
 // describeUnsettled returns "" if the latest samples, all taken after since, show health 0 and
-// one lasting director for each bucket.
+// one lasting director for each bucket, or a route over all directors.
 func describeUnsettled(samples []sample, since time.Duration) string {
 	if len(samples) < settledSamples || samples[len(samples)-settledSamples].at < since {
 		return "too few samples were taken"
@@ -311,6 +325,12 @@ func describeUnsettled(samples []sample, since time.Duration) string {
 		if s.buckets != latest.buckets {
 			return "buckets still move"
 		}
+		if d := slices.Index(s.isNextHop[:], false); s.isRouted && d >= 0 {
+			return fmt.Sprintf("the router does not use d%d", d+1)
+		}
+	}
+	if latest.isRouted {
+		return ""
 	}
 	var counts []int
 	sum := 0

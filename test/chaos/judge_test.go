@@ -44,6 +44,14 @@ func withTrialOfBucket(o observations, bucket int) observations {
 	return o
 }
 
+// routedOver replaces the buckets by a route over these directors.
+func routedOver(o observations, isNextHop ...bool) observations {
+	for i, s := range o.samples {
+		o.samples[i] = sample{at: s.at, health: s.health, isRouted: true, isNextHop: [numDirectors]bool(isNextHop)}
+	}
+	return o
+}
+
 func TestJudgeNamesTheFailedCheck(t *testing.T) {
 	const long = 20 * time.Second
 	faulty := expectation{canServe: true, outageLimit: outageLimit, mustWarn: true}
@@ -56,6 +64,8 @@ func TestJudgeNamesTheFailedCheck(t *testing.T) {
 	isQuiet.isQuiet = true
 	unfit, seamless := faulty, faulty
 	unfit.mustGiveWay[0], seamless.isSeamless = true, true
+	saruIsDead := unfit
+	saruIsDead.giveWayDelay = routeHold
 	misplaced := observeFor(recoveryLimit+time.Second, 0)
 	misplaced.describeMisplacedAddresses = func(sample) string { return "d2 has the owner's route" }
 	silent := observeFor(long, 1)
@@ -87,6 +97,11 @@ func TestJudgeNamesTheFailedCheck(t *testing.T) {
 		"a route on a standby":          {repaired, misplaced, checkRecovery},
 		"a tracker has just failed":     {unfit, observeFor(time.Second, 1), waits},
 		"a tracker moves nothing":       {unfit, observeFor(long, 1), checkUnfit},
+		"a route over all":              {repaired, routedOver(observeFor(long, 0), true, true, true), ends},
+		"a route that stays away":       {repaired, routedOver(observeFor(recoveryLimit+time.Second, 0), true, false, true), checkRecovery},
+		"a withdrawn route":             {unfit, routedOver(observeFor(long, 1), false, true, true), ends},
+		"a route that is held":          {saruIsDead, routedOver(observeFor(long, 1), true, true, true), waits},
+		"a route that is held too long": {saruIsDead, routedOver(observeFor(long+time.Second, 1), true, true, true), checkUnfit},
 		"a failure at a reload":         {seamless, failing(observeFor(long, 1), 1), checkServed},
 		"a warning without a fault":     {isQuiet, observeFor(time.Second, 1), checkQuiet},
 		"a failure without a fault":     {isQuiet, failing(observeFor(long, 0), 1), checkQuiet},

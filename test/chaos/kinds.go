@@ -15,6 +15,7 @@ const (
 	crash         Kind = "crash"
 	flushIPVS     Kind = "flush-ipvs"
 	flushNftables Kind = "flush-nftables"
+	rehash        Kind = "rehash"
 )
 
 // These kinds last until their repair.
@@ -29,6 +30,7 @@ const (
 	stop             Kind = "stop"
 	kill             Kind = "kill"
 	hang             Kind = "hang"
+	killBIRD         Kind = "kill-bird"
 	powerCut         Kind = "power-cut"
 	noCarrier        Kind = "no-carrier"
 	silentLink       Kind = "silent-link"
@@ -90,11 +92,11 @@ var kindInfos = []kindInfo{
 	{kind: flushIPVS, weight: 3, minWatch: 7 * time.Second, fits: withIPVS},
 	{kind: flushNftables, weight: 2},
 	{kind: drain, weight: 4, hasRepair: true},
-	{kind: freeze, target: onCluster, weight: 2, hasRepair: true},
-	{kind: reloadWeight, weight: 1, hasRepair: true, minWatch: 5 * time.Second, fits: func(c Config) bool { return !isSingle(c) }},
+	{kind: freeze, target: onCluster, weight: 2, hasRepair: true, fits: isOnLAN},
+	{kind: reloadWeight, weight: 1, hasRepair: true, minWatch: 5 * time.Second, fits: func(c Config) bool { return isOnLAN(c) && !isSingle(c) }},
 	{kind: refusedReload, target: onDaemon, weight: 2, hasRepair: true},
 	{kind: editedChecks, weight: 2, hasRepair: true, fits: withIPVS},
-	{kind: editedShare, weight: 1, hasRepair: true, minWatch: 20 * time.Second},
+	{kind: editedShare, weight: 1, hasRepair: true, minWatch: 20 * time.Second, fits: isOnLAN},
 	// A stranger without the key can hold a start up for 15 s. The watch goes beyond that time.
 	{kind: otherKey, weight: 2, hasRepair: true, minWatch: 20 * time.Second},
 	{kind: stop, target: onDaemon, weight: 5, hasRepair: true},
@@ -104,7 +106,8 @@ var kindInfos = []kindInfo{
 	{kind: noCarrier, weight: 2, hasRepair: true},
 	{kind: silentLink, weight: 2, hasRepair: true, minWatch: 6 * time.Second},
 	{kind: deadUplink, target: onTwoDirectors, weight: 2, hasRepair: true, minWatch: 8 * time.Second},
-	{kind: blockClients, weight: 2, hasRepair: true},
+	// A routed director's probe through IPVS does not pass its own input chain.
+	{kind: blockClients, weight: 2, hasRepair: true, fits: func(c Config) bool { return isOnLAN(c) || withoutIPVS(c) }},
 	{kind: blockGossip, weight: 3, hasRepair: true, minWatch: 12 * time.Second},
 	{kind: blockServers, weight: 2, hasRepair: true, fits: withIPVS},
 	{kind: deadLocalServer, weight: 2, hasRepair: true, fits: withoutIPVS},
@@ -113,6 +116,8 @@ var kindInfos = []kindInfo{
 	{kind: silentServer, target: onServer, weight: 1, hasRepair: true, fits: withIPVS},
 	{kind: serverLacksVIP, target: onServer, weight: 2, hasRepair: true, fits: func(c Config) bool { return withIPVS(c) && c.Forwarding != "nat" }},
 	{kind: allServersDead, target: onCluster, weight: 1, hasRepair: true},
+	{kind: rehash, target: onCluster, weight: 3, fits: isRouted},
+	{kind: killBIRD, weight: 3, hasRepair: true, fits: isRouted},
 	// These have no weight, because chooseLastEpisode chooses them.
 	{kind: trackerDegrades, hasRepair: true},
 	{kind: trackerCloses, hasRepair: true},

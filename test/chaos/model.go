@@ -36,8 +36,10 @@ type expectation struct {
 	isQuiet bool
 	// isSeamless is set if no new client may fail, although the cluster may report a problem.
 	isSeamless bool
-	// mustGiveWay marks the directors that must soon have no buckets.
-	mustGiveWay [numDirectors]bool
+	// mustGiveWay marks the directors that must soon have no buckets, or in mode routed be no next
+	// hop. They have healthLimit and giveWayDelay for that.
+	mustGiveWay  [numDirectors]bool
+	giveWayDelay time.Duration
 	// recoveryLimit is 0 while a fault remains. Otherwise the step ends its episode, and the
 	// cluster must be healthy within that time.
 	recoveryLimit time.Duration
@@ -149,9 +151,12 @@ func expectations(p Plan) []expectation {
 	ep := episode{config: p.Config}
 	for i, s := range p.Steps {
 		ep.record(s)
-		if p.Config.Variant == Native {
+		switch {
+		case isRouted(p.Config):
+			ep.allowRoutedLosses(i, s)
+		case p.Config.Variant == Native:
 			ep.allowLocalLosses(s)
-		} else {
+		default:
 			ep.allowIPVSLosses(i, s)
 		}
 		all = append(all, ep.expect(s))
@@ -259,6 +264,9 @@ func (ep *episode) expect(s Step) expectation {
 		e.recoveryLimit = recovery
 		e.isQuiet = s.Kind == quiet || s.Kind == reload
 	}
+	if isRouted(ep.config) {
+		ep.adaptToRouted(&e)
+	}
 	return e
 }
 
@@ -280,6 +288,9 @@ func (ep *episode) mustBeReported(f Step) bool {
 	switch {
 	case f.Kind == reloadWeight:
 		// Every director can still serve.
+		return false
+	case f.Kind == killBIRD:
+		// saru can tell only by missing packets, and chance would explain that with two clients.
 		return false
 	case f.failsClients() && isSingle(ep.config):
 		// Nobody probes a standby. Only the episode's first event is sure to meet the owner.

@@ -29,7 +29,7 @@ const (
 type Config struct {
 	Variant Variant
 	Mode    string
-	// Forwarding is "dr", "nat" or "tun", as in checkd.toml, or "local".
+	// Forwarding is "dr", "nat", "tun" or "gue", as in checkd.toml, or "local".
 	Forwarding string
 	// HasOwnNetwork gives the directors a network for themselves, beside the clients' LAN.
 	HasOwnNetwork bool
@@ -136,6 +136,9 @@ func (p Plan) String() string {
 func NewPlan(variant Variant, seed uint64) Plan {
 	r := rand.New(rand.NewPCG(seed, uint64(len(variant))))
 	p := Plan{Seed: seed, Config: chooseConfig(r, variant)}
+	if seed >= FirstRoutedSeed {
+		p.Config = chooseRoutedConfig(r, variant)
+	}
 	quietEpisode := r.IntN(3)
 	for episode := 0; len(p.Steps) < minSteps || episode <= quietEpisode; episode++ {
 		if episode == quietEpisode {
@@ -209,10 +212,16 @@ func chooseEpisode(r *rand.Rand, c Config) []Step {
 	first := steps[0]
 	if followers := likelyFollowers(c, first); len(followers) > 0 && r.IntN(3) > 0 {
 		steps = append(steps, choose(r, followers...))
-	} else if first.Kind.info().hasRepair && (first.Kind == freeze || r.IntN(5) < 2) {
+	} else if hasEventBeside(c, first) && (first.Kind == freeze || r.IntN(5) < 2) {
 		steps = append(steps, chooseEventBeside(r, c, first))
 	}
 	return appendRepairs(r, steps)
+}
+
+// hasEventBeside reports whether another event can happen before first is repaired. Only a freeze
+// goes with the death of all servers.
+func hasEventBeside(c Config, first Step) bool {
+	return first.Kind.info().hasRepair && (first.Kind != allServersDead || freeze.info().fits(c))
 }
 
 // chooseEventBeside returns an event that may happen before first is repaired.

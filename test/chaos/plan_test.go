@@ -1,6 +1,8 @@
 package chaos
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"reflect"
 	"slices"
 	"testing"
@@ -12,6 +14,7 @@ func forEachPlan(f func(Plan)) {
 	for _, variant := range []Variant{Native, Guest} {
 		for seed := range uint64(testedSeeds) {
 			f(NewPlan(variant, seed))
+			f(NewPlan(variant, FirstRoutedSeed+seed))
 		}
 	}
 }
@@ -24,6 +27,19 @@ func TestPlanDependsOnlyOnItsSeed(t *testing.T) {
 	})
 }
 
+// Documents and reports name seeds by their numbers, so new choices must leave the old ones alone.
+func TestSeedsOnLANKeepTheirSteps(t *testing.T) {
+	digest := sha256.New()
+	forEachPlan(func(p Plan) {
+		if p.Seed < FirstRoutedSeed {
+			fmt.Fprintln(digest, p.Config, p.Steps)
+		}
+	})
+	if got, want := fmt.Sprintf("%.8x", digest.Sum(nil)), "4f5e67e2c5c8663e"; got != want {
+		t.Errorf("the plans have the digest %s, want %s; make new choices last, or give them seeds of their own", got, want)
+	}
+}
+
 func TestPlansCoverEveryKindOfStepAndSite(t *testing.T) {
 	seen := map[string]bool{}
 	forEachPlan(func(p Plan) {
@@ -32,7 +48,7 @@ func TestPlansCoverEveryKindOfStepAndSite(t *testing.T) {
 			seen[string(s.Kind)] = true
 		}
 	})
-	want := []string{"flood nat", "single nat"}
+	want := []string{"flood nat", "single nat", "routed local", "routed tun", "routed gue"}
 	for _, mode := range []string{"flood", "forward", "auto", "single"} {
 		want = append(want, mode+" local", mode+" dr", mode+" tun")
 	}
@@ -88,7 +104,8 @@ func TestExpectationsAreConsistent(t *testing.T) {
 		for i, e := range all {
 			s := p.Steps[i]
 			hasReasonForLoss = hasReasonForLoss || s.Kind.info().target == onServer || s.Kind == allServersDead || s.endsSyncd() ||
-				s.Kind == powerCut || s.Kind == flushIPVS || s.cutsOff() || p.Config.Variant == Native && s.movesClients()
+				s.Kind == powerCut || s.Kind == flushIPVS || s.cutsOff() || p.Config.Variant == Native && s.movesClients() ||
+				p.Config.Variant == Native && isRouted(p.Config) && s.movesRoutedClients()
 			isOver := e.recoveryLimit > 0
 			for rule, isBroken := range map[string]bool{
 				"a cluster without a fault serves and is healthy": isOver && (!e.canServe || e.mustWarn || e.isIsolated != [numDirectors]bool{}),

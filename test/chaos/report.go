@@ -40,7 +40,11 @@ func (r *run) report(ctx context.Context, v *violation) string {
 // writeTimeline writes the last episode, with one line for each stretch in which nothing changed.
 func (r *run) writeTimeline(b *strings.Builder) {
 	const format = "  %8s  %-7s %-12s %-13s %s\n"
-	fmt.Fprintf(b, format, "from", "health", "buckets", "new flows", "their failures, and established flows that ended")
+	shares := "buckets"
+	if isRouted(r.plan.Config) {
+		shares = "next hops"
+	}
+	fmt.Fprintf(b, format, "from", "health", shares, "new flows", "their failures, and established flows that ended")
 	attempts, lost := r.clientHistory()
 	type stretch struct {
 		from, until     time.Duration
@@ -52,7 +56,11 @@ func (r *run) writeTimeline(b *strings.Builder) {
 		next := stretch{from: s.at, until: r.clock()}
 		for d, level := range s.health {
 			next.health += strings.Replace(fmt.Sprint(level, " "), fmt.Sprint(noHealth), "-", 1)
-			next.buckets += fmt.Sprint(s.buckets[d].count(), " ")
+			if !s.isRouted {
+				next.buckets += fmt.Sprint(s.buckets[d].count(), " ")
+			} else if s.isNextHop[d] {
+				next.buckets += fmt.Sprintf("d%d ", d+1)
+			}
 		}
 		next.hasFailures = slices.ContainsFunc(attempts, func(f flow) bool {
 			return f.failure != "" && f.opened >= s.at && f.opened < s.at+pollInterval

@@ -45,7 +45,7 @@ type site struct {
 // newSite makes the network and the files, and starts servers and daemons. The caller must close
 // a site that is not nil, also after an error.
 func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir string) (*site, error) {
-	topology := lab.Topology{Directors: numDirectors, Clients: numClients}
+	topology := lab.Topology{Directors: numDirectors, Clients: numClients, Routed: isRouted(c)}
 	if c.Variant == Guest {
 		topology.RealServers = numServers
 		if err := preload(c, binDir); err != nil {
@@ -78,7 +78,12 @@ func newSite(ctx context.Context, c Config, backend lab.Backend, binDir, dir str
 	if err := s.writeConfigs(ctx); err != nil {
 		return s, err
 	}
-	return s, s.forEachDirector(func(d *director) error { return d.startDaemons(ctx) })
+	if isRouted(c) {
+		if _, err := l.Router.StartBGP(ctx, bfdInterval); err != nil {
+			return s, err
+		}
+	}
+	return s, s.forEachDirector(func(d *director) error { return errors.Join(s.startBIRD(ctx, d), d.startDaemons(ctx)) })
 }
 
 // preload reads programs and modules that a step would otherwise be the first to need.
@@ -151,6 +156,8 @@ func (s *site) startServers() error {
 		switch s.config.Forwarding {
 		case "tun":
 			err = node.SetUpTunnel(lab.IPIP)
+		case "gue":
+			err = node.SetUpTunnel(lab.GUE)
 		case "nat":
 			server.udpAddr = netip.AddrPortFrom(insideNetwork.AddrOf(node), servicePort)
 			err = errors.Join(s.setServerVIP(node, netlink.AddrDel), node.Do(routeThroughInsideGateway))
@@ -222,8 +229,8 @@ func (s *site) editConfigs(d *director) error {
 	if c.Variant == Guest {
 		err := d.editFile("checkd.toml", func(text string) string {
 			const header = "[[service]]\n"
-			if c.Forwarding == "tun" {
-				text = strings.Replace(text, header, header+"forward = 'tun'\n", 1)
+			if method, isTunnel := map[string]string{"tun": "'tun'", "gue": "'gue:6080'"}[c.Forwarding]; isTunnel {
+				text = setKey(text, "[service]", "forward", method)
 			}
 			_, service, _ := strings.Cut(text, header)
 			return text + "\n" + header + "protocol = 'udp'\n" + service

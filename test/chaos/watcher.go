@@ -28,7 +28,7 @@ const (
 	metricsAddr  = "127.0.0.1:9646"
 )
 
-// A watcher samples the directors' health and buckets.
+// A watcher samples the directors' health, and their buckets or routes.
 type watcher struct {
 	site  *site
 	clock func() time.Duration
@@ -48,14 +48,20 @@ func (w *watcher) run(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		s := sample{at: w.clock()}
+		s := sample{at: w.clock(), isRouted: isRouted(w.site.config)}
+		if s.isRouted {
+			s.isNextHop = w.site.readNextHops(w.site.service().Addr())
+		}
 		for i, d := range w.site.directors {
 			s.health[i] = noHealth
 			if p := d.process("saru"); p != nil {
 				level, problems := d.pollHealth(ctx)
 				// A step may have ended the daemon meanwhile.
 				if d.process("saru") == p {
-					s.health[i], s.problems[i], s.buckets[i] = level, problems, readBuckets(ctx, p)
+					s.health[i], s.problems[i] = level, problems
+					if !s.isRouted {
+						s.buckets[i] = readBuckets(ctx, p)
+					}
 				}
 			}
 		}

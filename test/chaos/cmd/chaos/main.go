@@ -39,8 +39,10 @@ type options struct {
 }
 
 var (
-	defaultSeeds    = map[chaos.Variant]int{chaos.Native: 100, chaos.Guest: 20}
-	defaultParallel = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 2}
+	defaultSeeds = map[chaos.Variant]int{chaos.Native: 100, chaos.Guest: 20}
+	// defaultRoutedSeeds are added if no seeds are named.
+	defaultRoutedSeeds = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 4}
+	defaultParallel    = map[chaos.Variant]int{chaos.Native: 20, chaos.Guest: 2}
 )
 
 func main() {
@@ -63,8 +65,8 @@ func main() {
 
 func parseFlags() (o options, err error) {
 	variant := flag.String("variant", "both", "native, guest or both")
-	flag.Uint64Var(&o.first, "first", 1, "the first seed")
-	flag.IntVar(&o.seeds, "seeds", 0, "the number of seeds (default 100 natively, 20 in guests)")
+	flag.Uint64Var(&o.first, "first", 1, fmt.Sprintf("the first seed; from %d on the clusters are in mode routed", chaos.FirstRoutedSeed))
+	flag.IntVar(&o.seeds, "seeds", 0, "the number of seeds (default 100 natively, 20 in guests; without -first also 20 and 4 routed ones)")
 	flag.Func("list", "these seeds instead, separated by commas", func(list string) error {
 		for word := range strings.SplitSeq(list, ",") {
 			seed, err := strconv.ParseUint(word, 10, 64)
@@ -106,6 +108,11 @@ func (o options) plans(variant chaos.Variant) (plans []chaos.Plan) {
 	if len(seeds) == 0 {
 		for i := range orDefault(o.seeds, defaultSeeds[variant]) {
 			seeds = append(seeds, o.first+uint64(i))
+		}
+		if o.seeds == 0 && o.first == 1 {
+			for i := range defaultRoutedSeeds[variant] {
+				seeds = append(seeds, chaos.FirstRoutedSeed+uint64(i))
+			}
 		}
 	}
 	for _, seed := range seeds {
