@@ -22,7 +22,8 @@ const (
 	routedRate = 1000
 	// routedTimeLimit is when the last cut may begin.
 	routedTimeLimit = 180 * time.Second
-	// maxClientPause is how long the client may stall during a cut that counts.
+	// maxClientPause is how long the client may stall during a cut that counts, unless the losses
+	// last ten times as long.
 	maxClientPause = 20 * time.Millisecond
 	// shortestHoldTime is the least that BGP allows (RFC 4271 section 4.2).
 	shortestHoldTime = 3 * time.Second
@@ -90,7 +91,7 @@ func measureRoutedCut(ctx context.Context, w io.Writer, s *routed.Site, d *route
 	case err != nil:
 	case !wasInUse || lost.Lost == 0:
 		fmt.Fprintf(w, "%-28s not counted: the router had given up a living director\n", r.System)
-	case lost.Pause > maxClientPause:
+	case lost.Pause > max(maxClientPause, lost.LossSpan/10):
 		fmt.Fprintf(w, "%-28s not counted: the client stalled for %v\n", r.System, lost.Pause.Round(time.Millisecond))
 	default:
 		r.Took = append(r.Took, lost.LossSpan)
