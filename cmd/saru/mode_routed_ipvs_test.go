@@ -1,7 +1,9 @@
 package main
 
 import (
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 
 	"saru/internal/saru/api"
@@ -12,14 +14,17 @@ import (
 // rp_filter. Services that cannot be probed raise no alarm.
 func TestRoutedDirectorProbesItsTunnel(t *testing.T) {
 	need.IPVS(t, need.Cluster)
-	const vips = "192.0.2.10 2001:db8::10"
+	const vips = allRoutedVIPsText
 	l := newRoutedLab(t, 1, "")
 	l.editConfig(`target = "local"`, "")
-	l.editConfig(`["192.0.2.10"]`, `["192.0.2.10", "2001:db8::10"]`)
+	l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
 	d1, server := l.nodes[0], &node{lab: l.lab, ns: l.newNS()}
 	l.connect(server.ns, "r1", 50)
 	l.script(server.ns, `ip link add ipip0 type ipip local 10.1.50.2; ip link set ipip0 up; ip addr add 192.0.2.10/32 dev ipip0
-		ip link set ip6tnl0 up || ip link add t6 up type ip6tnl mode ip6ip6 local 2001:db8:1:50::2; ip addr add 2001:db8::10/128 dev lo`)
+		ip link set ip6tnl0 up || ip link add t6 up type ip6tnl mode ip6ip6 local 2001:db8:1:50::2; ip addr add 2001:db8::10/128 dev lo
+		ip route add local 198.51.100.0/24 dev lo; ip route add local 2001:db8:100::/64 dev lo
+		sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.ipip0.rp_filter=0`)
+	l.script(l.switchNS, "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.r1.rp_filter=0")
 	server.acceptConnections()
 	l.script(d1.ns, "sysctl -qw net.ipv4.conf.all.rp_filter=1")
 	l.routeTo(d1)
@@ -33,10 +38,14 @@ func TestRoutedDirectorProbesItsTunnel(t *testing.T) {
 	l.script(d1.ns, "ipvsadm -a -u 192.0.2.10:53 -r 10.1.50.2 -i; ipvsadm -a -f 7 -r 10.1.50.2 -i")
 	d1.awaitHeadline("healthy: 1 of 1 directors serve")
 
-	l.script(d1.ns, `ipvsadm -A -t 192.0.2.10:80 -s rr; ipvsadm -a -t 192.0.2.10:80 -r 10.1.50.2 -i
-		ipvsadm -A -t [2001:db8::10]:80 -s rr; ipvsadm -a -t [2001:db8::10]:80 -r [2001:db8:1:50::2] -i`)
-	l.must(l.connectTo(routedVIP))
-	l.must(l.connectTo("2001:db8::10"))
+	for addr, server := range map[string]string{
+		routedVIP: "10.1.50.2:80", "198.51.100.255": "10.1.50.2:80", "2001:db8::10": "[2001:db8:1:50::2]:80", "2001:db8:100::7": "[2001:db8:1:50::2]:80",
+	} {
+		l.script(d1.ns, "ipvsadm -A -t '%[1]s' -s rr; ipvsadm -a -t '%[1]s' -r '%[2]s' -i", net.JoinHostPort(addr, "80"), server)
+		if err := l.connectTo(addr); err != nil {
+			t.Error(err)
+		}
+	}
 	for _, tc := range []struct{ tunnel, target string }{{"ip protocol 4", "192.0.2.10:80"}, {"ip6 nexthdr 41", "[2001:db8::10]:80"}} {
 		d1.awaitRouted("has answered probes", func(st *api.Status) bool { return st.Share.Route.Probe == "answered" && st.Share.Route.IsPreferred })
 		l.script(l.switchNS, "nft 'table inet broken { chain f { type filter hook forward priority 0; %s drop; }; }'", tc.tunnel)
@@ -46,5 +55,19 @@ func TestRoutedDirectorProbesItsTunnel(t *testing.T) {
 	}
 	if out, _ := d1.saru("events"); strings.Count(out, "d1 degraded") != 2 {
 		t.Errorf("want two failures:\n%s", out)
+	}
+
+	// A restart reads IPVS and probes again before it knows that it is ready.
+	l.editConfig(`hold = "4s"`, `hold = "60s"`)
+	d1.signal(syscall.SIGHUP)
+	d1.awaitRouted("has the long hold", func(st *api.Status) bool { return st.Share.Route.LifetimeLeftMS > 30_000 })
+	listRemovals := d1.recordRemovals()
+	d1.kill()
+	d1.start()
+	d1.awaitRouted("is sure", func(st *api.Status) bool {
+		return st.Share.Route.Probe == "answered" && st.Share.Route.StateReason == ""
+	})
+	if removed := listRemovals(); len(removed) > 0 {
+		t.Errorf("the restart removed %v", removed)
 	}
 }
