@@ -179,7 +179,10 @@ func TestRoutedStopDrainsFirst(t *testing.T) {
 	stream := l.sendStream(1)
 	d1.signal(syscall.SIGTERM)
 	d1.awaitRoutes("", routedVIP)
-	time.Sleep(2 * time.Second) // The router is slower than the linger.
+	time.Sleep(3 * time.Second) // The router is slower than the linger.
+	if last := d1.addressesOn("saru-last"); last != routedVIP {
+		t.Errorf("saru-last has %q while packets come", last)
+	}
 	l.routeTo(d2)
 	d1.wait()
 	l.checkNothingWasLost(stream)

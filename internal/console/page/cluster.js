@@ -106,7 +106,7 @@ function probes({ view, by, fails }) {
 
 function actions({ name: director, witness, missing, state }, share) {
   if (witness || missing || withoutCommands.includes(state)) return "";
-  const movable = share.mode === "single" && state === "ready" && share.owner !== director;
+  const movable = (share.mode === "single" || share.prefer) && state === "ready" && share.owner !== director;
   return el("div.actions", // laid out from the right, so the first button keeps its place
     commandButton({ command: state.startsWith("drain") ? "undrain" : "drain", director }),
     movable && commandButton({ command: "move", share: share.id, director }));

@@ -89,7 +89,8 @@ func (r *RouteStatus) text() string {
 	return text
 }
 
-// addRoute describes a node of a routed share. Its part of the clients is that of the packets.
+// addRoute describes a node of a routed share. Its part of the clients is that of the packets, and
+// empty if there are none.
 func (n *Node) addRoute(share *ShareSummary) {
 	var own, all uint64
 	for _, m := range share.Members {
@@ -103,7 +104,9 @@ func (n *Node) addRoute(share *ShareSummary) {
 			n.State = r.State
 		}
 	}
-	n.Route, n.ClientPercent = describeAnnouncement(n.member.Route), changes.FormatPercent(int(own), int(all))
+	if n.Route, n.ClientPercent = describeAnnouncement(n.member.Route), ""; all > 0 {
+		n.ClientPercent = changes.FormatPercent(int(own), int(all))
+	}
 }
 
 // maxPacketRate keeps the sums of reported rates from overflowing.
