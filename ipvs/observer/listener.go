@@ -51,7 +51,7 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 	}
 	l := &Listener{observer: o, decoder: decoder{kernelHZ: o.kernelHZ}}
 	l.mustReadFunc = l.mustRead
-	if err := o.setWindow(0); err != nil {
+	if err := o.setWindow(0, 0); err != nil {
 		return nil, err
 	}
 	lost, err := o.countLostEvents()
@@ -65,8 +65,8 @@ func (o *Observer) Listen() (_ *Listener, err error) {
 	// Discard the stale events that the last Listener left.
 	l.ring.drain(func([]byte) {})
 	l.ring.commitReadPos()
-	// In alphabetical order tcp_enter is attached before tcp_leave. That matters, because
-	// without tcp_enter, tcp_leave would report every packet.
+	// In alphabetical order udp_enter is attached before udp_leave. That matters, because
+	// without udp_enter, udp_leave would report every packet.
 	for _, name := range slices.Sorted(maps.Keys(o.bpf.Programs)) {
 		if o.bpf.Programs[name].Type() != ebpf.Tracing || name == "anchor" {
 			continue

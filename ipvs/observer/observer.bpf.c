@@ -111,7 +111,7 @@ static __always_inline void report_controlling(const struct ip_vs_conn *cp, enum
 
 	for (int depth = 0; ct && depth < MAX_CONTROL; depth++, ct = ct->control) {
 		if (ct->flags & IP_VS_CONN_F_TEMPLATE)
-			report(ct, kind == NEW && ct->n_control.counter > 1 ? UPDATE : kind, 0);
+			report(ct, (kind == NEW || kind == STATE) && ct->n_control.counter > 1 ? UPDATE : kind, 0);
 		else if (holds_its_key(ct))
 			report(ct, UPDATE, ct->timeout);
 	}
@@ -130,9 +130,6 @@ static __always_inline void report_one_packet_template(const struct ip_vs_conn *
 
 /* ---- Packets ---- */
 
-/* No packet causes a record of this kind. */
-#define NO_EVENT LISTED
-
 /*
  * Is this the first packet since the entry was injected? The backup thread sets
  * in_pkts to sync_threshold, which must be 0 (ip_vs_sync.c, ip_vs_proc_conn).
@@ -143,31 +140,11 @@ static __always_inline bool adopted(const struct ip_vs_conn *cp, int direction)
 	return !cp->in_pkts.counter && (direction == IP_VS_DIR_INPUT || once_in(hz, cp));
 }
 
-/* Reports a TCP packet that caused an event of this kind, or with NO_EVENT a late one (window.h). */
-static __always_inline void report_segment(const struct ip_vs_conn *cp, int direction, const struct sk_buff *skb, __u32 kind)
-{
-	__u64 address = address_of(cp);
-	__u32 cookie = cookie_of(address);
-	struct slot *s = slot_of(cookie);
-
-	if (kind == NO_EVENT) {
-		if (!is_late(s, cookie))
-			return;
-		kind = UPDATE;
-	} else if (kind != UPDATE && track_change(s, cookie, cp, direction, skb)) {
-		kind |= BRIEF;
-	}
-	if (report_address(address, kind, cp->timeout) && !(kind & BRIEF) && is_closed(cp))
-		note_reported(s, cookie);
-}
-
 /*
  * Reports what a packet did to its entry. IPVS has yet to forward the packet,
- * count it and restart the timer (ip_vs_core.c, ip_vs_in_hook). skb is read only
- * for TCP.
+ * count it and restart the timer (ip_vs_core.c, ip_vs_in_hook).
  */
-static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bool tcp, const struct sk_buff *skb,
-				  bool changed, bool control_changed)
+static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bool changed, bool control_changed)
 {
 	enum kind kind;
 
@@ -187,16 +164,11 @@ static __always_inline int packet(const struct ip_vs_conn *cp, int direction, bo
 		kind = STATE;
 	else if (control_changed || refresh_due(cp))
 		kind = UPDATE;
-	else if (tcp && is_closed(cp))
-		kind = NO_EVENT;
 	else
 		return 0;
 
-	if (tcp)
-		report_segment(cp, direction, skb, kind);
-	else
-		report(cp, kind, cp->timeout);
-	if (kind != NO_EVENT && (kind != STATE || control_changed))
+	report(cp, kind, cp->timeout);
+	if (kind != STATE || control_changed)
 		report_controlling(cp, kind);
 	return 0;
 }
@@ -233,7 +205,7 @@ static __always_inline int enter(const struct ip_vs_conn *cp)
 	return 0;
 }
 
-static __always_inline int leave(const struct ip_vs_conn *cp, int direction, bool tcp, const struct sk_buff *skb)
+static __always_inline int leave(const struct ip_vs_conn *cp, int direction)
 {
 	struct before *b = this_cpu();
 	bool unknown;
@@ -244,38 +216,118 @@ static __always_inline int leave(const struct ip_vs_conn *cp, int direction, boo
 	unknown = b->cp != cp;
 	barrier_var(cp); /* or clang reads through b->cp, whose type the verifier does not know */
 	b->cp = NULL;
-	return packet(cp, direction, tcp, skb, unknown || b->state != cp->state,
+	return packet(cp, direction, unknown || b->state != cp->state,
 		      unknown || b->control_state != control_state(cp));
 }
 
 /* IPVS calls state_transition for every packet of these protocols, in both directions. */
-#define TRACE_TRANSITIONS(proto, is_tcp)							\
-	SEC("fentry/" #proto "_state_transition")						\
-	int BPF_PROG(proto##_enter, struct ip_vs_conn *cp)					\
-	{											\
-		return enter(cp);								\
-	}											\
-	SEC("fexit/" #proto "_state_transition")						\
-	int BPF_PROG(proto##_leave, struct ip_vs_conn *cp, int direction, struct sk_buff *skb)	\
-	{											\
-		return leave(cp, direction, is_tcp, skb);					\
+#define TRACE_TRANSITIONS(proto)						\
+	SEC("fentry/" #proto "_state_transition")				\
+	int BPF_PROG(proto##_enter, struct ip_vs_conn *cp)			\
+	{									\
+		return enter(cp);						\
+	}									\
+	SEC("fexit/" #proto "_state_transition")				\
+	int BPF_PROG(proto##_leave, struct ip_vs_conn *cp, int direction)	\
+	{									\
+		return leave(cp, direction);					\
 	}
 
-TRACE_TRANSITIONS(tcp, true)
-TRACE_TRANSITIONS(udp, false)
-TRACE_TRANSITIONS(sctp, false)
+TRACE_TRANSITIONS(udp)
+TRACE_TRANSITIONS(sctp)
 
 /* AH and ESP have no states. They keep the entry of ISAKMP alive (ip_vs_proto_ah_esp.c). */
 SEC("fexit/ah_esp_conn_in_get")
 int BPF_PROG(ipsec_in, void *ipvs, int af, void *skb, void *iph, struct ip_vs_conn *found)
 {
-	return found ? packet(found, IP_VS_DIR_INPUT, false, NULL, false, false) : 0;
+	return found ? packet(found, IP_VS_DIR_INPUT, false, false) : 0;
 }
 
 SEC("fexit/ah_esp_conn_out_get")
 int BPF_PROG(ipsec_out, void *ipvs, int af, void *skb, void *iph, struct ip_vs_conn *found)
 {
-	return found ? packet(found, IP_VS_DIR_OUTPUT, false, NULL, false, false) : 0;
+	return found ? packet(found, IP_VS_DIR_OUTPUT, false, false) : 0;
+}
+
+/* ---- TCP ---- */
+
+/*
+ * TCP has most of the packets, and entering a program costs more than running it.
+ * So one program does without the state before the transition: the timer still
+ * dates from that state, and the connection's slot may have it (window.h).
+ */
+
+/* No packet causes a record of this kind. */
+#define NO_EVENT LISTED
+
+/* No state that leads to ESTABLISHED has a longer timeout (ip_vs_proto_tcp.c, tcp_timeouts). */
+#define MAX_HANDSHAKE_TIMEOUT (120 * hz)
+/* A client gives up before it has sent more SYNs. */
+#define MAX_HANDSHAKE_PACKETS 16
+
+/* Decides the event of a connection that has lost its slot. left is the time on its timer. */
+static __always_inline enum kind guess_event(const struct ip_vs_conn *cp, long left)
+{
+	if (is_closed_state(cp->state))
+		return left > (long)cp->timeout ? STATE : UPDATE;
+	/* With so short a timeout, the timer never rules out a handshake. */
+	if (cp->state == IP_VS_TCP_S_ESTABLISHED && cp->timeout <= MAX_HANDSHAKE_TIMEOUT + REFRESH &&
+	    cp->in_pkts.counter > MAX_HANDSHAKE_PACKETS)
+		return NO_EVENT;
+	return STATE;
+}
+
+static __always_inline enum kind event_of(const struct ip_vs_conn *cp, int direction, const struct slot *s, __u32 cookie, long left)
+{
+	enum kind kind;
+
+	if (!timer_pending(cp))
+		return NEW;
+	if (adopted(cp, direction))
+		return ADOPTED;
+	if (cp->state == IP_VS_TCP_S_ESTABLISHED && left > (long)MAX_HANDSHAKE_TIMEOUT)
+		kind = NO_EVENT;
+	else if (s->cookie != cookie)
+		kind = guess_event(cp, left);
+	else if (s->state != cp->state)
+		kind = STATE;
+	else
+		kind = is_late(s, cookie) ? UPDATE : NO_EVENT;
+	return kind == NO_EVENT && refresh_due(cp) ? UPDATE : kind;
+}
+
+SEC("fexit/tcp_state_transition")
+int BPF_PROG(tcp_leave, struct ip_vs_conn *cp, int direction, struct sk_buff *skb)
+{
+	long left = cp->timer.expires - bpf_jiffies64();
+	__u64 address = 0;
+	enum kind kind;
+	struct slot *s;
+	__u32 cookie;
+	bool brief;
+
+	/* Nearly all packets end here. */
+	if (cp->state == IP_VS_TCP_S_ESTABLISHED && left > (long)MAX_HANDSHAKE_TIMEOUT && cp->in_pkts.counter && !refresh_due(cp))
+		return 0;
+	if (cp->ipvs->net->net_cookie != netns)
+		return 0;
+
+	/* This is address_of, but the verifier replaces the call by a load. */
+	bpf_get_func_arg(ctx, 0, &address);
+	cookie = cookie_of(address);
+	s = slot_of(cookie);
+	kind = event_of(cp, direction, s, cookie, left);
+	if (kind == NO_EVENT)
+		return 0;
+	brief = kind != UPDATE && track_change(s, cookie, cp, direction, skb);
+	/* The refresh of an open connection needs no slot. */
+	if (report_address(address, kind | (brief ? BRIEF : 0), cp->timeout) && !brief &&
+	    (kind != UPDATE || cp->state != IP_VS_TCP_S_ESTABLISHED))
+		note_reported(s, cookie, cp->state);
+	/* The end of a handshake marks the template as assured. */
+	if (kind != STATE || cp->state == IP_VS_TCP_S_ESTABLISHED)
+		report_controlling(cp, kind);
+	return 0;
 }
 
 /* ---- Expiry ---- */
@@ -303,27 +355,26 @@ static __always_inline bool was_closed_here(const struct ip_vs_conn *cp)
 }
 
 /*
- * Is this the copy of a connection that was closed at a peer, and has its time run out?
- * Most entries end so on every director, and the mirror's expire at the same time.
+ * Has the time of a closed TCP connection run out? Most entries end so on every director.
  * A flush stops the timer before it is due (ip_vs_conn.c, ip_vs_conn_del).
  */
-static __always_inline bool is_expired_copy(const struct ip_vs_conn *cp)
+static __always_inline bool is_closed_and_due(const struct ip_vs_conn *cp)
 {
-	return !BPF_CORE_READ(cp, in_pkts.counter) && is_closed_state(BPF_CORE_READ(cp, state)) &&
-	       BPF_CORE_READ(cp, protocol) == IPPROTO_TCP && (long)(BPF_CORE_READ(cp, timer.expires) - bpf_jiffies64()) <= 0;
+	return is_closed_state(BPF_CORE_READ(cp, state)) && BPF_CORE_READ(cp, protocol) == IPPROTO_TCP &&
+	       (long)(BPF_CORE_READ(cp, timer.expires) - bpf_jiffies64()) <= 0;
 }
 
 /*
  * Every entry comes here exactly once, an RCU grace period after it left the table.
- * Under load the end of a closed connection is not reported: the peers' copies
- * expire by themselves, and a successor with the same key replaces them.
+ * The mirrors' copies of a closed connection expire by themselves. So its end is
+ * reported only by the director that served it, and not once that has been busy.
  */
 SEC("fentry/ip_vs_conn_rcu_free")
 int BPF_PROG(freed, struct rcu_head *head)
 {
 	const struct ip_vs_conn *cp = conn_of(head, ip_vs_conn, rcu_head);
 
-	if (!is_expired_copy(cp) && (!window.polled || !was_closed_here(cp)))
+	if (!is_closed_and_due(cp) || (!window.was_open && BPF_CORE_READ(cp, in_pkts.counter)))
 		report(cp, EXPIRED, 0);
 	return 0;
 }

@@ -38,6 +38,7 @@ volatile const bool resizable;		/* the kernel has a table for each namespace */
 volatile struct {
 	__u32 jiffies;	/* how long a connection counts as young */
 	__u32 polled;	/* user space reads the ring by itself, and must not be woken */
+	__u32 was_open;	/* polled was ever set */
 } window;
 
 /* Added to a kind: the connection has begun and ended within the window (window.h). */

@@ -12,14 +12,16 @@ import (
 //
 //   - Events no longer wake Run, which reads them only four times a second. Call Poll.
 //   - The event that ends a TCP connection younger than the window has Record.Brief set.
-//   - The expiry of a closed TCP connection is not reported.
+//   - A closed TCP connection that reaches its deadline is not reported as expired.
 //
-// A window of 0 restores the default. Calls must not be concurrent.
+// A window of 0 restores the default. Only the last point stays in force, because the entries
+// of a busy time expire minutes later. Calls must not be concurrent.
 func (l *Listener) SetWindow(window time.Duration) error {
 	if time.Duration(l.window.Load()) == window {
 		return nil
 	}
-	if err := l.observer.setWindow(window); err != nil {
+	// Of two different windows, one is above 0.
+	if err := l.observer.setWindow(window, 1); err != nil {
 		return err
 	}
 	if l.window.Store(int64(window)); window == 0 {
@@ -30,9 +32,9 @@ func (l *Listener) SetWindow(window time.Duration) error {
 }
 
 // setWindow sets the variable "window" of record.h.
-func (o *Observer) setWindow(window time.Duration) error {
+func (o *Observer) setWindow(window time.Duration, wasOpen uint32) error {
 	// Rounding down keeps a young connection within the window.
-	value := [2]uint32{uint32(uint64(window) * o.kernelHZ / uint64(time.Second)), uint32(min(window, 1))}
+	value := [3]uint32{uint32(uint64(window) * o.kernelHZ / uint64(time.Second)), uint32(min(window, 1)), wasOpen}
 	if err := o.bpf.Variables["window"].Set(value[:]); err != nil {
 		return fmt.Errorf("set the window of the BPF programs: %w", err)
 	}

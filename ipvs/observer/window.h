@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR Apache-2.0 */
 /*
- * Tells which TCP connections begin and end within user space's window, so that
- * it need not announce them.
+ * Remembers the last reported state of some TCP connections, and tells which
+ * begin and end within user space's window, so that it need not announce them.
  *
  * With direct routing only the client's FIN passes here, and the server may go
  * on sending for minutes. So the first packet of a closed connection that comes
@@ -15,11 +15,12 @@ enum phase {
 	UNTRACKED,
 	HANDSHAKE,	/* began at born */
 	OPEN,		/* began at born, and first_ack is known */
-	REPORTED,	/* closed, and user space was told that it may still be alive */
+	REPORTED,	/* user space was told of this state, and not as brief */
 };
 
 struct slot {
-	__u32	cookie, phase;
+	__u32	cookie;
+	__u16	phase, state;
 	__u32	born;		/* jiffies */
 	__u32	first_ack;	/* of the packet that ended the handshake */
 };
@@ -34,11 +35,6 @@ static struct slot slots[1 << SLOT_BITS];
 static __always_inline struct slot *slot_of(__u32 cookie)
 {
 	return &slots[cookie >> (32 - SLOT_BITS)];
-}
-
-static __always_inline bool is_closed(const struct ip_vs_conn *cp)
-{
-	return is_closed_state(cp->state);
 }
 
 static __always_inline bool is_young(const struct slot *s, __u32 cookie)
@@ -92,11 +88,12 @@ static __always_inline bool track_change(struct slot *s, __u32 cookie, const str
 	__u32 ack;
 
 	if (cp->state == IP_VS_TCP_S_SYN_RECV) {
-		*s = (struct slot){ cookie, HANDSHAKE, bpf_jiffies64() };
+		*s = (struct slot){ cookie, HANDSHAKE, IP_VS_TCP_S_SYN_RECV, bpf_jiffies64() };
 		return false;
 	}
 	if (!is_young(s, cookie))
 		return false;
+	s->state = cp->state;
 	if (cp->state == IP_VS_TCP_S_ESTABLISHED && direction == IP_VS_DIR_INPUT && read_ack(cp, skb, &ack)) {
 		s->first_ack = ack;
 		s->phase = OPEN;
@@ -104,15 +101,15 @@ static __always_inline bool track_change(struct slot *s, __u32 cookie, const str
 	return has_ended(s, cp, direction, skb);
 }
 
-/* Must a packet of a closed connection be reported, although it changed nothing? */
+/* Must a packet be reported although it changed nothing? s is the connection's slot. */
 static __always_inline bool is_late(const struct slot *s, __u32 cookie)
 {
-	return !is_young(s, cookie) && !(s->cookie == cookie && s->phase == REPORTED);
+	return is_closed_state(s->state) && s->phase != REPORTED && !is_young(s, cookie);
 }
 
-/* Notes that user space has a report of a closed connection that is not brief. */
-static __always_inline void note_reported(struct slot *s, __u32 cookie)
+/* Notes that user space has a report of this state that is not brief. */
+static __always_inline void note_reported(struct slot *s, __u32 cookie, __u16 state)
 {
-	if (!is_young(s, cookie))
-		*s = (struct slot){ cookie, REPORTED };
+	if (state != IP_VS_TCP_S_SYN_RECV && !is_young(s, cookie))
+		*s = (struct slot){ cookie, REPORTED, state };
 }
