@@ -468,3 +468,19 @@ func TestDirectorsThatDifferInModeAreNamed(t *testing.T) {
 		n.awaitRoutedProblem("share.mode differs: routed on d1; single on d2")
 	}
 }
+
+func TestWitnessShowsRoutesOfDirectors(t *testing.T) {
+	l := newRoutedLab(t, 3, "")
+	l.editConfig("[timing]", "quorum = \"majority\"\nvoters = [\"d1\", \"d2\", \"d3\"]\n[timing]")
+	d1, witness := l.nodes[0], l.nodes[2]
+	witness.editOwnConfig("[timing]", "role = \"witness\"\n[timing]")
+	witness.editOwnConfig("mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\"", "")
+	l.startEach()
+	d1.awaitHeadline("healthy: 2 of 2 directors serve")
+	witness.awaitHeadline("healthy: 2 of 2 directors serve")
+	l.must(witness.command("drain", "d1"))
+	witness.awaitHeadline("degraded: 1 of 2 directors serve")
+	if out, _ := witness.saru("status"); !regexp.MustCompile(`d1 +10.1.1.2 +drained +last resort`).MatchString(out) {
+		t.Errorf("the witness shows:\n%s", out)
+	}
+}
