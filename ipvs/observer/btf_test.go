@@ -121,8 +121,8 @@ func TestKernelLackingBPFHelperIsReportedAsTooOld(t *testing.T) {
 		return kernelTypes{vmlinux: specOf(t, ids)}
 	}
 	checkUnavailable(t, helpersUpTo(asm.FnTaskPtRegs).checkHelpers(loadSpec(t)), "use Linux 6.1 or newer")
-	checkUnavailable(t, helpersUpTo(asm.FnLoop-1).checkHelpers(loadSpec(t)), "use Linux 6.1 or newer")
-	must(t, helpersUpTo(asm.FnLoop).checkHelpers(loadSpec(t)))
+	checkUnavailable(t, helpersUpTo(asm.FnGetFuncArg-1).checkHelpers(loadSpec(t)), "use Linux 6.1 or newer")
+	must(t, helpersUpTo(asm.FnGetFuncArg).checkHelpers(loadSpec(t)))
 }
 
 // Package link returns ErrNotSupported where the kernel has no trampolines.
