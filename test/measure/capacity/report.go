@@ -1,6 +1,7 @@
 package capacity
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"text/tabwriter"
@@ -14,6 +15,8 @@ foreign   the part of time that the other directors' BPF programs take, since al
 net       derived, not measured: the capacity if the idle cost is a share of a processor of its own, and without foreign
 syncds    all syncds together; nobody: the guest's time that was attributed to nobody; records, datagrams: of all directors
 `
+
+const beyondSaturation = "beyond saturation"
 
 // Report returns the table of evaluated results.
 func Report(results []Result) string {
@@ -45,7 +48,7 @@ func formatRow(r *Result, c *Cell) string {
 	row := fmt.Sprintf("%v\t%s\t%s\t%.0f%%\t", r.Cluster, c.Kind, rate, 100*c.Busy)
 	f := c.Figures
 	if f == nil {
-		why := "beyond saturation"
+		why := beyondSaturation
 		if c.Error != "" {
 			why = "FAILED"
 		}
@@ -71,4 +74,14 @@ func formatRow(r *Result, c *Cell) string {
 		row += fmt.Sprintf("  without the expiry of %d entries", c.EntriesLeft)
 	}
 	return row
+}
+
+// summarize returns the line of an evaluated cell that shows a run's progress.
+func (c *Cell) summarize() string {
+	outcome := cmp.Or(c.Error, beyondSaturation)
+	if f := c.Figures; f != nil {
+		p := c.Directors[f.Busiest]
+		outcome = fmt.Sprintf("capacity %.2f; %.1f us, of them packets %.1f and syncd %.1f", f.Capacity, f.Time, p.Packets, p.Syncd)
+	}
+	return fmt.Sprintf("%s at %d a second: %s", c.Kind, c.Rate, outcome)
 }

@@ -105,9 +105,9 @@ func Measure(ctx context.Context, c Cluster, o Options) (r Result, err error) {
 	}
 	r.noteIdle(s.idle)
 	for _, load := range o.Loads {
-		cell := s.measureLoad(ctx, load, profile)
-		r.Cells = append(r.Cells, cell)
-		o.Say(strings.TrimSpace(fmt.Sprintf("%s at %d a second %s", cell.Kind, cell.Rate, cell.Error)))
+		r.Cells = append(r.Cells, s.measureLoad(ctx, load, profile))
+		r.Evaluate()
+		o.Say(r.Cells[len(r.Cells)-1].summarize())
 		if ctx.Err() != nil {
 			return r, ctx.Err()
 		}
