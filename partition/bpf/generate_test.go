@@ -95,6 +95,13 @@ func (g generator) plan() partition.Plan {
 	return p
 }
 
+// plainPlan returns a plan for which is_plan_plain of filter.bpf.c holds.
+func (g generator) plainPlan() partition.Plan {
+	p := g.plan()
+	p.VIPs, p.Services, p.Inside = p.VIPs[:min(len(p.VIPs), maxInlineVIPs)], nil, nil
+	return p
+}
+
 func (g generator) packet() []byte {
 	is4 := g.oneIn(2)
 	src, dst := g.client(is4), g.addr(is4, g.IntN(vipSubnets))

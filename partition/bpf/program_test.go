@@ -66,7 +66,11 @@ func newProgramRunnerForChange(t *testing.T, c *partition.Change) *programRunner
 	t.Cleanup(func() { s.close() })
 	// The kernel gives the packets of a test run this interface index.
 	const loopback = 1
-	loaded, err := loadPrograms(s, c, 0, lanConstants(&nft.Config{MAC: sharedMAC, Inside: &nft.Inside{MAC: sharedMAC}}, loopback, [4]byte{1}), Options{XDP: true})
+	cfg := nft.Config{MAC: sharedMAC}
+	if c.From.Inside != nil {
+		cfg.Inside = &nft.Inside{MAC: sharedMAC}
+	}
+	loaded, err := loadPrograms(s, c, 0, lanConstants(&cfg, loopback, [4]byte{1}), Options{XDP: true})
 	must(t, err)
 	t.Cleanup(loaded.Close)
 	s.shared.leaseEnd.Store(math.MaxInt64)
@@ -114,7 +118,12 @@ func (r *programRunner) expect(program string, packet []byte, want ...string) {
 
 // For random plans and packets, both programs find the class and the bucket that
 // partition.Divider.Decide finds. A seed determines the plan and its packets.
-func FuzzDecide(f *testing.F) {
+func FuzzDecide(f *testing.F) { fuzzDecide(f, generator.plan) }
+
+// The usual plan has few addresses and no services of its own, and IPv4 takes other code then.
+func FuzzDecideByPlainPlan(f *testing.F) { fuzzDecide(f, generator.plainPlan) }
+
+func fuzzDecide(f *testing.F, drawPlan func(generator) partition.Plan) {
 	seeds := uint64(40)
 	if testing.Short() {
 		seeds = 6
@@ -124,7 +133,7 @@ func FuzzDecide(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}
-		d, err := partition.NewDivider(g.plan())
+		d, err := partition.NewDivider(drawPlan(g))
 		must(t, err)
 		r := newProgramRunner(t, d.Plan)
 		counts := make([]nft.BucketStats, d.Buckets)
