@@ -148,18 +148,18 @@ func (h *programLink) setProgram(prog *ebpf.Program, attach func(*ebpf.Program) 
 	}
 	id, _ := info.ID()
 	// Record the program before it is attached, so that no other share takes it for another tool's.
-	linkedPrograms.Store(id, true)
+	linkedPrograms.Store(linkedProgram{h, id}, true)
 	if h.link == nil || h.link.Update(prog) != nil {
 		fresh, err := attach(prog)
 		if err != nil {
-			linkedPrograms.Delete(id)
+			linkedPrograms.Delete(linkedProgram{h, id})
 			return err
 		}
 		// Any old link has been detached by another program.
 		h.close()
 		h.link = fresh
 	}
-	linkedPrograms.Delete(h.programID)
+	linkedPrograms.Delete(linkedProgram{h, h.programID})
 	h.programID = id
 	return nil
 }
@@ -180,7 +180,7 @@ func (h *programLink) close() error {
 	if h.link == nil {
 		return nil
 	}
-	defer linkedPrograms.Delete(h.programID)
+	defer linkedPrograms.Delete(linkedProgram{h, h.programID})
 	// Close alone leaves the link attached while a forked child has the descriptor.
 	return errors.Join(h.link.Detach(), h.link.Close())
 }

@@ -3,6 +3,7 @@ package bpf
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/cilium/ebpf"
@@ -13,9 +14,24 @@ import (
 	"saru/partition/nft"
 )
 
-// linkedPrograms has the IDs of the programs that this process has attached by links. A
-// process without CAP_SYS_ADMIN cannot ask the kernel whose program an ID is.
+// linkedPrograms has a linkedProgram as key from before this process attaches it until after it
+// is detached. A process without CAP_SYS_ADMIN cannot ask the kernel whose program an ID is.
 var linkedPrograms sync.Map
+
+// A linkedProgram is a program on one interface. The same program may be on others.
+type linkedProgram struct {
+	link *programLink
+	id   ebpf.ProgramID
+}
+
+func isLinkedByThisProcess(id ebpf.ProgramID) bool {
+	for key := range linkedPrograms.Range {
+		if key.(linkedProgram).id == id {
+			return true
+		}
+	}
+	return false
+}
 
 // CheckInterfaces returns why the program would be less safe than nftables on one of the
 // interfaces of cfg, or nil. It changes nothing.
@@ -60,18 +76,23 @@ func checkInterface(h *netlink.Handle, device netlink.Link) error {
 	return nil
 }
 
-// hasForeignTCXProgram returns false if the kernel has no tcx.
 func hasForeignTCXProgram(ifindex int) bool {
+	return slices.ContainsFunc(listTCXPrograms(ifindex), func(id ebpf.ProgramID) bool {
+		// A share may have replaced its program since the first listing.
+		return !isLinkedByThisProcess(id) && !mayBeSarus(id) && slices.Contains(listTCXPrograms(ifindex), id)
+	})
+}
+
+// listTCXPrograms returns the programs at an interface's ingress, or none if the kernel has no tcx.
+func listTCXPrograms(ifindex int) (ids []ebpf.ProgramID) {
 	tcx, err := link.QueryPrograms(link.QueryOptions{Target: ifindex, Attach: ebpf.AttachTCXIngress})
 	if err != nil {
-		return false
+		return nil
 	}
 	for _, p := range tcx.Programs {
-		if _, isOurs := linkedPrograms.Load(p.ID); !isOurs && !mayBeSarus(p.ID) {
-			return true
-		}
+		ids = append(ids, p.ID)
 	}
-	return false
+	return ids
 }
 
 // mayBeSarus reports whether a program is gone, or is that of a running saru, as 'saru check'
