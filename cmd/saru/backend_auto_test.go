@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -119,6 +120,46 @@ func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	withoutBPF()
 	unprivileged.awaitBackend("nftables", "without CAP_BPF")
 	unprivileged.awaitAdmission()
+	stop()
+	l.checkNoDuplicates()
+}
+
+// An agent that is rolled out to all directors puts its program before saru's, and hides every frame
+// from it. No director is left to which the probes could move the share.
+func TestAutoBackendServesOnWhenAnotherToolHidesFramesEverywhere(t *testing.T) {
+	need.BPF(t)
+	need.Kernel(t, need.Cluster)
+	l := newLab(t, 2, "")
+	l.editConfig("[share]", "[share]\nbackend = 'auto'")
+	l.start()
+	stop := l.startTraffic()
+	defer stop()
+	const tcActOK = 0
+	hide, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, tcActOK), asm.Return()}})
+	l.must(err)
+	defer hide.Close()
+	for _, n := range l.nodes {
+		n.awaitBackend("bpf", "allow it")
+		l.must(inNamespace(n.ns, func() error {
+			eth0, err := net.InterfaceByName("eth0")
+			if err != nil {
+				return err
+			}
+			first, err := link.AttachTCX(link.TCXOptions{Program: hide, Interface: eth0.Index, Attach: ebpf.AttachTCXIngress, Anchor: link.Head()})
+			if errors.Is(err, ebpf.ErrNotSupported) {
+				return addForeignTCFilter()
+			}
+			if err == nil {
+				t.Cleanup(func() { first.Close() })
+			}
+			return err
+		}))
+	}
+	for _, n := range l.nodes {
+		n.awaitBackend("nftables", "another tool has a tc program")
+		n.awaitAdmission()
+	}
+	l.nodes[0].awaitExit("health", 0, "")
 	stop()
 	l.checkNoDuplicates()
 }

@@ -32,7 +32,8 @@ type backendChoice struct {
 }
 
 // An autoBackend implements share.backend = "auto". It takes BPF where that is safe. If BPF
-// fails later, it changes to nftables until the share starts again.
+// fails later, or another tool attaches a tc program, it changes to nftables until the share
+// starts again.
 //
 // What must hold:
 //
@@ -119,7 +120,7 @@ func (a *autoBackend) isChangingBackend() bool { return a.bpfFailure.Load() != n
 // noteFailure makes the next Reset or Replan change to nftables, if err is a failure of BPF.
 // Errors of the plan, the table or an interface would strike nftables too.
 func (a *autoBackend) noteFailure(err error) {
-	if errors.Is(err, bpf.ErrProgram) {
+	if errors.Is(err, bpf.ErrProgram) || errors.Is(err, bpf.ErrNeighbour) {
 		a.bpfFailure.CompareAndSwap(nil, &err)
 	}
 }
@@ -139,7 +140,11 @@ func (a *autoBackend) changeToNftables() error {
 		}
 		a.isAbsent = true
 	}
-	why := "BPF failed while saru ran: " + preflight.DescribeBPFError(*a.bpfFailure.Load())
+	failure := *a.bpfFailure.Load()
+	why := preflight.DescribeBPFError(failure)
+	if !errors.Is(failure, bpf.ErrNeighbour) {
+		why = "BPF failed while saru ran: " + why
+	}
 	next, err := openNftablesInstead(a.cfg, why)
 	if err == nil && a.nextPlan != nil {
 		if err = errors.Join(next.Prepare(a.cfg.Plan, *a.nextPlan), next.Enter(stage)); err != nil {
@@ -270,13 +275,16 @@ func (a *autoBackend) Settle(buckets *partition.Set, d time.Duration) error {
 }
 
 func (a *autoBackend) Verify() (intact bool, err error) {
-	if a.isChangingBackend() {
-		return false, nil
-	}
 	err = a.useBackend(func(b filterBackend) (err error) {
+		if f := bpfFilterOf(a); f != nil {
+			a.noteFailure(f.CheckNeighbours())
+		}
 		intact, err = b.Verify()
 		return err
 	})
+	if a.isChangingBackend() {
+		return false, nil
+	}
 	return intact, err
 }
 

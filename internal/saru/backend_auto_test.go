@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"saru/internal/eventlog"
@@ -154,5 +157,43 @@ func TestAutoBackendChangesToNftablesAfterFailedPrepare(t *testing.T) {
 	h.do(func() error { return errors.Join(a.Prepare(to, to), a.Arm(2), a.Confirm(2), a.Close()) })
 	if left := h.sh("nft list tables; tc filter show dev lan0 ingress"); left != "" {
 		t.Errorf("left in the kernel: %s", left)
+	}
+}
+
+// An agent that starts after saru can hide every frame from the program, on all directors at once.
+func TestAutoBackendChangesToNftablesWhenAnotherToolArrives(t *testing.T) {
+	need.Kernel(t, need.Plain)
+	need.BPF(t)
+	const tcActOK = 0
+	other, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, tcActOK), asm.Return()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	h := newAutoHost(t)
+	a := h.open(func(c *nft.Config) { c.Relabeled, c.FurtherInterfaces = true, []string{"lan1"} })
+	isIntact := func() (intact bool) {
+		h.do(func() (err error) { intact, err = a.Verify(); return err })
+		return intact
+	}
+	if !isIntact() {
+		t.Fatal("the engine is asked for a Reset without a cause")
+	}
+	h.sh("tc qdisc replace dev lan1 clsact")
+	h.do(func() error {
+		lan1, err := netlink.LinkByName("lan1")
+		if err != nil {
+			return err
+		}
+		at := netlink.FilterAttrs{LinkIndex: lan1.Attrs().Index, Parent: netlink.HANDLE_MIN_INGRESS, Protocol: unix.ETH_P_ALL, Priority: 1}
+		return netlink.FilterAdd(&netlink.BpfFilter{FilterAttrs: at, Fd: other.FD(), Name: "other", DirectAction: true})
+	})
+	if isIntact() {
+		t.Fatal("the engine is not asked for a Reset")
+	}
+	h.do(a.Reset)
+	h.checkChoice(a, "nftables", "another tool has a tc program or filter at the ingress of lan1")
+	if !isIntact() {
+		t.Error("nftables minds the other tool")
 	}
 }

@@ -64,14 +64,33 @@ func checkInterface(h *netlink.Handle, device netlink.Link) error {
 	if m, is := device.(*netlink.Macvlan); is && m.Mode == netlink.MACVLAN_MODE_PASSTHRU {
 		return fmt.Errorf("%s is a macvlan in mode passthru, which takes every frame for its own", name)
 	}
-	// A program before ours can hide frames from it, and one after ours can overwrite the accept
-	// tag. The nftables backend runs after all of them.
+	return checkNeighbours(h, device)
+}
+
+// ErrNeighbour reports another tool's tc program or filter. One before ours can hide frames from
+// it, and one after ours can overwrite the accept tag. The nftables backend runs after all of them.
+var ErrNeighbour = errors.New("another tool has a tc program or filter")
+
+// CheckNeighbours returns ErrNeighbour if that applies to one of the interfaces. Any other error
+// is inconclusive. Call it in the network namespace of Open.
+func (f *Filter) CheckNeighbours() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.attachmentByInterface {
+		if err := checkNeighbours(f.netlinkHandle, p.device); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkNeighbours(h *netlink.Handle, device netlink.Link) error {
 	hasFilter, err := earlyClsactFilter.FilterOn(h, device, 0).HasForeignNeighbour()
 	if err != nil {
 		return err
 	}
 	if hasFilter || hasForeignTCXProgram(device.Attrs().Index) {
-		return fmt.Errorf("another tool has a tc program or filter at the ingress of %s", name)
+		return fmt.Errorf("%w at the ingress of %s", ErrNeighbour, device.Attrs().Name)
 	}
 	return nil
 }
