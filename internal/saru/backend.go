@@ -43,7 +43,6 @@ func openFilter(log *slog.Logger, events *eventlog.Log, s *settings.Share) (filt
 	case settings.BackendNfqueue:
 		f, err = queue.Open(cfg)
 	case settings.BackendBPF:
-		options.UsePerfmon = true
 		f, err = bpf.Open(cfg, options)
 	case settings.BackendAuto:
 		f, err = openAutoBackend(log, events, cfg, options)

@@ -91,6 +91,7 @@ func tryBPF(cfg nft.Config, o bpf.Options) (*backendChoice, error) {
 		return nil, err
 	}
 	why := preflight.BPFIsSafe
+	o.WithoutPerfmon = true
 	f, err := bpf.Open(cfg, o)
 	if errors.Is(err, bpf.ErrXDP) {
 		o.XDP, why = false, "without XDP: "+preflight.DescribeBPFError(err)

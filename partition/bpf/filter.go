@@ -25,10 +25,10 @@ type Options struct {
 	// forward.Relabeler.
 	Late bool
 
-	// UsePerfmon loads the programs with CAP_PERFMON, if the process has it. The kernel then
-	// adds no barriers against Spectre. Otherwise the programs are loaded without it, so root
-	// gets the same verdict and the same code as a service that has only CAP_BPF.
-	UsePerfmon bool
+	// WithoutPerfmon loads the programs without CAP_PERFMON, even if the process has it. So root
+	// gets the same verdict and the same code, with barriers against Spectre, as a service that
+	// has only CAP_BPF.
+	WithoutPerfmon bool
 }
 
 var errClosed = fmt.Errorf("bpf: %w", os.ErrClosed)

@@ -59,10 +59,10 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 		return err
 	}
 	var err error
-	if o.UsePerfmon {
-		err = load()
-	} else {
+	if o.WithoutPerfmon {
 		err = runWithoutPerfmon(load)
+	} else {
+		err = load()
 	}
 	if err != nil {
 		return nil, programError{fmt.Errorf("bpf: %w", err)}
@@ -90,7 +90,7 @@ func Probe(o Options) error {
 	if version, unknown := features.LinuxVersionCode(); unknown == nil {
 		err = explainOldKernel(err, version)
 	}
-	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && !(o.UsePerfmon && hasPerfmon()) {
+	if refusal := new(ebpf.VerifierError); errors.As(err, &refusal) && (o.WithoutPerfmon || !hasPerfmon()) {
 		err = fmt.Errorf("%w (%v)", ErrNeedsPerfmon, refusal)
 	}
 	if err != nil && !limit.IsResourceExhausted(err) {

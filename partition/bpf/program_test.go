@@ -70,7 +70,7 @@ func newProgramRunnerForChange(t *testing.T, c *partition.Change) *programRunner
 	if c.From.Inside != nil {
 		cfg.Inside = &nft.Inside{MAC: sharedMAC}
 	}
-	loaded, err := loadPrograms(s, c, 0, lanConstants(&cfg, loopback, [4]byte{1}), Options{XDP: true})
+	loaded, err := loadPrograms(s, c, 0, lanConstants(&cfg, loopback, [4]byte{1}), Options{XDP: true, WithoutPerfmon: true})
 	must(t, err)
 	t.Cleanup(loaded.Close)
 	s.shared.leaseEnd.Store(math.MaxInt64)

@@ -21,8 +21,11 @@ import (
 	"saru/test/need"
 )
 
-func openTC(cfg nft.Config) (filter, error)  { return bpf.Open(cfg, bpf.Options{}) }
-func openXDP(cfg nft.Config) (filter, error) { return bpf.Open(cfg, bpf.Options{XDP: true}) }
+func openTC(cfg nft.Config) (filter, error) { return bpf.Open(cfg, bpf.Options{WithoutPerfmon: true}) }
+
+func openXDP(cfg nft.Config) (filter, error) {
+	return bpf.Open(cfg, bpf.Options{XDP: true, WithoutPerfmon: true})
+}
 
 func usesBPF(d *director) bool {
 	_, is := d.filter.(*bpf.Filter)

@@ -31,7 +31,7 @@ func printBackendChoice(w io.Writer, s *settings.Share) {
 	}
 	err := bpf.CheckInterfaces(s.FilterConfig())
 	if err == nil {
-		err = bpf.Probe(bpf.Options{})
+		err = bpf.Probe(bpf.Options{WithoutPerfmon: true})
 	}
 	backend, why := settings.BackendBPF, BPFIsSafe
 	if err != nil {

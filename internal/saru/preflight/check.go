@@ -96,11 +96,11 @@ func describeShare(s *settings.Share) string {
 
 // printBPFSupport prints whether backend bpf works here.
 func printBPFSupport(w io.Writer, cfg *settings.Config) {
-	err := bpf.Probe(bpf.Options{})
+	err := bpf.Probe(bpf.Options{WithoutPerfmon: true})
 	if errors.Is(err, nft.ErrNotSupported) {
 		err = fmt.Errorf("%w; it needs %s", err, bpfRequirements)
 	}
-	if errors.Is(err, nft.ErrNotSupported) && bpf.Probe(bpf.Options{UsePerfmon: true}) == nil {
+	if errors.Is(err, nft.ErrNotSupported) && bpf.Probe(bpf.Options{}) == nil {
 		err = errors.New("this kernel takes the program only with CAP_PERFMON; " + perfmonAdvice)
 	}
 	fmt.Fprintf(w, "bpf            %s\n", yesOrNo("yes", err))

@@ -94,7 +94,7 @@ const perfmonAdvice = "for backend \"bpf\" under systemd, copy examples/saru-bpf
 // probeBPF returns a configuration error if the kernel or the process's privileges do not
 // allow the backend bpf.
 func probeBPF(s *settings.Share) error {
-	err := bpf.Probe(bpf.Options{XDP: s.UsesXDP, UsePerfmon: true})
+	err := bpf.Probe(bpf.Options{XDP: s.UsesXDP})
 	switch {
 	case errors.Is(err, bpf.ErrNeedsPerfmon):
 		return config.Invalidf("share.backend = %q: %v; %s, or use backend %q", s.Backend, err, perfmonAdvice, settings.BackendAuto)
