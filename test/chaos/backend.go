@@ -1,8 +1,13 @@
 package chaos
 
 import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
 	"regexp"
 
+	"saru/internal/saru/api"
 	"saru/test/lab"
 )
 
@@ -16,6 +21,29 @@ func (p Plan) backend() lab.Backend {
 		return b.WithoutXDP()
 	}
 	return b
+}
+
+// checkBackends returns an error unless all directors filter by the site's backend. A run with
+// auto could otherwise pass on nftables unnoticed.
+func (s *site) checkBackends(ctx context.Context) error {
+	for _, d := range s.directors {
+		// Without the key the backend is nftables, and status of a release may not name it.
+		if text, err := os.ReadFile(d.filePath("saru.toml")); err != nil || !backendLine.Match(text) {
+			return err
+		}
+		out, err := d.runSaru(ctx, "status", "--json")
+		var st api.Status
+		if err == nil {
+			err = json.Unmarshal([]byte(out), &st)
+		}
+		if err == nil {
+			err = s.backend.CheckInUse(st.Filter.Backend, st.Filter.XDP)
+		}
+		if err != nil {
+			return fmt.Errorf("backend of %s: %w; %s", d, err, st.Filter.BackendReason)
+		}
+	}
+	return nil
 }
 
 // setBackend returns a saru.toml with b in place of the backend that 'saru init' wrote. It wrote

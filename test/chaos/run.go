@@ -81,6 +81,9 @@ func Run(ctx context.Context, plan Plan, binDir, dir string, progress io.Writer)
 	})
 	v, err := r.awaitStart(ctx)
 	if v == nil && err == nil {
+		err = r.site.checkBackends(ctx)
+	}
+	if v == nil && err == nil {
 		for _, node := range r.site.lab.Clients {
 			c := &client{node: node, service: r.site.service(), isLocal: plan.Config.Variant == Native, clock: r.clock}
 			r.clients = append(r.clients, c)
