@@ -466,8 +466,11 @@ INLINE struct glance glance_at_ip(const struct frame *f, __u8 version, bool is_p
 		return (struct glance){ is_plain || to_vip(&p.flow) ? UNUSUAL : UNRELATED };
 	if (c.at != ETH_HLEN + ip_length || !is_usual(&p) || !glance_at_transport(f, &c, ip + ip_length, &p))
 		return (struct glance){ UNUSUAL };
-	if (is_plain)
+	if (is_plain) {
+		barrier(); /* Reading the addresses again keeps them off the stack. */
+		version == 4 ? set_ipv4(&p.flow, ip) : set_ipv6(&p.flow, ip);
 		return (struct glance){ IN_BUCKET, p.class, CLIENT, bucket_of(&p.flow, &plan.standard.from) };
+	}
 	sender = sender_of(&p, f->ifindex);
 	if (sender == STRANGER)
 		return (struct glance){ UNRELATED };
@@ -531,7 +534,7 @@ GLOBAL int handle_at_a_glance(struct __sk_buff *skb)
 	return enforce_glance(skb, glance(&f));
 }
 
-/* The same for IPv4 and a plain plan, in a function that has the registers to itself. */
+/* The same for a plain plan. Each family has a function, and so the registers, to itself. */
 GLOBAL int handle_plain_ipv4(struct __sk_buff *skb)
 {
 	struct frame f = frame_of(skb);
@@ -539,13 +542,25 @@ GLOBAL int handle_plain_ipv4(struct __sk_buff *skb)
 	return enforce_glance(skb, glance_at_ip(&f, 4, true));
 }
 
+GLOBAL int handle_plain_ipv6(struct __sk_buff *skb)
+{
+	struct frame f = frame_of(skb);
+
+	return enforce_glance(skb, glance_at_ip(&f, 6, true));
+}
+
 /* Runs at the ingress of traffic control. Only this program admits. */
 SEC("tc")
 int saru_admit(struct __sk_buff *skb)
 {
-	bool is_plain = is_plan_plain() && skb->protocol == bpf_htons(ETH_P_IP);
-	int verdict = is_plain ? handle_plain_ipv4(skb) : handle_at_a_glance(skb);
+	int verdict = TC_ACT_UNSPEC;
 
+	if (!is_plan_plain())
+		verdict = handle_at_a_glance(skb);
+	else if (skb->protocol == bpf_htons(ETH_P_IP))
+		verdict = handle_plain_ipv4(skb);
+	else if (skb->protocol == bpf_htons(ETH_P_IPV6))
+		verdict = handle_plain_ipv6(skb);
 	return verdict == UNDECIDED ? handle(skb) : verdict;
 }
 

@@ -120,7 +120,7 @@ func (r *programRunner) expect(program string, packet []byte, want ...string) {
 // partition.Divider.Decide finds. A seed determines the plan and its packets.
 func FuzzDecide(f *testing.F) { fuzzDecide(f, generator.plan) }
 
-// The usual plan has few addresses and no services of its own, and IPv4 takes other code then.
+// The usual plan has few addresses and no services of its own, and packets take other code then.
 func FuzzDecideByPlainPlan(f *testing.F) { fuzzDecide(f, generator.plainPlan) }
 
 func fuzzDecide(f *testing.F, drawPlan func(generator) partition.Plan) {
