@@ -163,6 +163,9 @@ func (s *echoServer) serve(ln net.Listener) {
 
 // startSync starts the site's method of synchronisation on both directors.
 func (s *site) startSync(ctx context.Context, syncd, dir string) error {
+	if err := lab.Preload(syncd); err != nil {
+		return err
+	}
 	key := filepath.Join(dir, "key")
 	if err := os.WriteFile(key, []byte(seal.NewKey()+"\n"), 0o600); err != nil {
 		return err
