@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -52,6 +53,12 @@ type options struct {
 }
 
 func (o *options) run(ctx context.Context) error {
+	known := append(slices.Clone(compare.Methods), compare.None)
+	for _, way := range append(strings.Split(o.ways, ","), o.way) {
+		if way != "" && !slices.Contains(known, way) {
+			return config.Invalidf("no way is called %q; give one of %s", way, strings.Join(known, ", "))
+		}
+	}
 	switch {
 	case o.clock != compare.RealClock && o.clock != compare.VirtualClock:
 		return config.Invalidf("--clock %q: give %s or %s", o.clock, compare.RealClock, compare.VirtualClock)
