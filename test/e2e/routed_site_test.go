@@ -1,0 +1,343 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"saru/internal/control"
+	"saru/internal/saru/api"
+	"saru/test/lab"
+)
+
+// These are the ports of a routed site's virtual services. Each is there for TCP and UDP, and in
+// both families.
+const (
+	ipipPort = 80
+	guePort  = 81
+	// unmirroredPort is left out by syncd. Its flows show that an event would lose flows.
+	unmirroredPort = 70
+	// stickyPort and ftpPort are persistent, and use mh. The others use rr.
+	stickyPort = 91
+	// dataPort has no service. IPVS takes it for a passive data connection of FTP.
+	dataPort = 30000
+)
+
+const (
+	// abruptServer is deleted with its connections when it fails. Others get weight 0.
+	abruptServer = "r2"
+	syncPort     = 8849
+	// routedTimeout bounds each wait. On the counted clock the machine's load does not count.
+	routedTimeout = 40 * time.Second
+)
+
+// routedOptions are the settings in which routed sites differ. Each costs processor time.
+type routedOptions struct {
+	directors, realServers int
+	// spareServers are the last real servers, which checkd does not know at first.
+	spareServers int
+	ports        []uint16
+	bfd          time.Duration
+}
+
+// A routedSite has directors with saru, syncd, checkd and BIRD, behind a router with BIRD.
+type routedSite struct {
+	*checkedSite
+	routedOptions
+	router *lab.Router
+	// ctx ends with the whole test, so that a daemon outlives the subtest that starts it.
+	ctx context.Context
+	// serverWeights has the real servers that checkd's file lists, by name.
+	serverWeights map[string]int
+}
+
+// newRoutedSite starts a site, and waits until the router spreads flows over all directors.
+func newRoutedSite(t *testing.T, o routedOptions) *routedSite {
+	t.Helper()
+	topology := lab.Topology{Name: "routed", Routed: true, IPv6: true, Directors: o.directors, RealServers: o.realServers, Clients: 2}
+	s := &routedSite{routedOptions: o, ctx: t.Context(), serverWeights: map[string]int{}}
+	s.checkedSite = asCheckedSite(newSite(t, topology, siteOptions{manualStart: true}))
+	if !lab.BIRD.Installed() {
+		t.Fatal("BIRD is missing; run 'make deps'")
+	}
+	s.router = s.lab.Router
+	// A counted clock leaps ahead while the guest waits for a file.
+	s.must(lab.Preload(s.checkd))
+	s.must(exec.Command("modprobe", "--all", "dummy", "ip_vs_rr", "ip_vs_mh").Run())
+	for i, r := range s.lab.RealServers {
+		tunnel := lab.IPIP
+		if slices.Contains(o.ports, guePort) {
+			tunnel = lab.GUE // Its endpoint takes IPIP as well.
+		}
+		s.must(r.SetUpTunnel(tunnel))
+		s.serveName(r)
+		if i < o.realServers-o.spareServers {
+			s.serverWeights[r.Name] = 1
+		}
+	}
+	s.writeCheckdConfig()
+	_, err := s.router.StartBGP(s.ctx, o.bfd)
+	s.must(err)
+	for _, d := range s.lab.Directors {
+		s.startRoutedDirector(d)
+	}
+	s.awaitNextHops(s.lab.Directors...)
+	s.awaitWeights()
+	for _, d := range s.lab.Directors {
+		s.must(lab.CheckSourceInUse(s.sources[d.Name], s.syncdStatus(d).Source))
+	}
+	return s
+}
+
+// runCase runs a subtest on the same site. Afterwards the router follows BGP again.
+func (s *routedSite) runCase(name string, f func(s *routedSite)) {
+	s.t.Run(name, func(t *testing.T) {
+		base, routed := *s.site, *s
+		base.t = t
+		routed.checkedSite = asCheckedSite(&base)
+		t.Cleanup(func() { routed.must(s.router.Spread()) })
+		f(&routed)
+	})
+}
+
+func (s *routedSite) vips() []netip.Addr { return []netip.Addr{s.lab.Topology.VIP, lab.VIP6} }
+
+// services returns the ports on both virtual addresses.
+func (s *routedSite) services(ports ...uint16) (all []netip.AddrPort) {
+	for _, vip := range s.vips() {
+		for _, port := range ports {
+			all = append(all, netip.AddrPortFrom(vip, port))
+		}
+	}
+	return all
+}
+
+// tomlList returns a list of addresses or strings as TOML spells it.
+func tomlList(list any) string {
+	// Such lists always have an encoding.
+	text, _ := json.Marshal(list)
+	return string(text)
+}
+
+// writeCheckdConfig writes the file that all directors' checkds read.
+func (s *routedSite) writeCheckdConfig() {
+	text := fmt.Sprintf("check.web = { connect = {}, port = %d, interval = '2s', timeout = '500ms', rise = 1, fall = 2 }\n", ipipPort)
+	for _, service := range s.services(s.ports...) {
+		var servers []string
+		for _, r := range s.lab.RealServers {
+			addr := r.Addr
+			if service.Addr().Is6() {
+				addr = r.Addr6
+			}
+			if weight, isListed := s.serverWeights[r.Name]; isListed {
+				servers = append(servers, fmt.Sprintf("%v weight=%d quiesce=%t", netip.AddrPortFrom(addr, service.Port()), weight, r.Name != abruptServer))
+			}
+		}
+		keys, protocols := "forward = 'tun'\nscheduler = 'rr'", []string{"tcp", "udp"}
+		switch service.Port() {
+		case guePort:
+			keys = "forward = 'gue:6080'\nscheduler = 'rr'"
+		case stickyPort, ftpPort:
+			keys = "forward = 'tun'\nscheduler = 'mh'\nflags = ['mh-fallback']\npersistent = '5m'"
+		}
+		for _, protocol := range protocols {
+			text += fmt.Sprintf("[[service]]\nlisten = %q\nprotocol = %q\nservers = %s\ncheck = 'web'\n%s\n", service, protocol, tomlList(servers), keys)
+		}
+	}
+	s.writeFile("checkd.toml", text+s.clusterSection())
+}
+
+// reloadServers makes all checkds follow serverWeights.
+func (s *routedSite) reloadServers() {
+	s.t.Helper()
+	s.writeCheckdConfig()
+	for _, d := range s.poweredDirectors() {
+		s.signalDaemon(d, "checkd", unix.SIGHUP)
+	}
+	s.awaitWeights()
+}
+
+// awaitWeights waits until IPVS has serverWeights on every director that has power.
+func (s *routedSite) awaitWeights() {
+	s.t.Helper()
+	var want []int
+	for _, r := range s.lab.RealServers {
+		if weight, isListed := s.serverWeights[r.Name]; isListed {
+			want = append(want, weight)
+		}
+	}
+	for _, d := range s.poweredDirectors() {
+		c := s.dialIPVS(d)
+		defer c.Close()
+		s.await(fmt.Sprint(d, " has the weights ", want), func() error {
+			services, err := c.Services()
+			if n := 2 * len(s.services(s.ports...)); err != nil || len(services) != n {
+				return fmt.Errorf("%d of %d services: %v", len(services), n, err)
+			}
+			if got := s.weights(c, ipipPort); got != fmt.Sprint(want) {
+				return errors.New(got)
+			}
+			return nil
+		})
+	}
+}
+
+func (s *routedSite) poweredDirectors() []*lab.Director {
+	return slices.DeleteFunc(slices.Clone(s.lab.Directors), func(d *lab.Director) bool { return !d.Running() })
+}
+
+// startRoutedDirector starts all that runs on a director, without waiting for any of it.
+func (s *routedSite) startRoutedDirector(d *lab.Director) {
+	s.t.Helper()
+	// checkd recommends this. It makes the kernel end the connections of a deleted real server.
+	s.must(d.Sysctl("net.ipv4.vs.expire_nodest_conn", "1"))
+	for _, daemon := range []string{"checkd", "syncd", "saru"} {
+		s.startRoutedDaemon(d, daemon)
+	}
+	_, err := d.StartBGP(s.ctx, s.bfd)
+	s.must(err)
+}
+
+func (s *routedSite) startRoutedDaemon(d *lab.Director, daemon string) {
+	s.t.Helper()
+	var others []netip.Addr
+	for _, other := range s.lab.Directors {
+		if other != d {
+			others = append(others, other.Addr)
+		}
+	}
+	key, saru, syncd := filepath.Join(s.dir, "key"), s.socketPath(d, "saru"), s.socketPath(d, "syncd")
+	program, config := s.checkd, filepath.Join(s.dir, "checkd.toml")
+	switch daemon {
+	case "syncd":
+		program, config = s.bin.Syncd, s.configPath(d, daemon)
+		s.must(os.WriteFile(config, fmt.Appendf(nil, `
+kernel = { source = %q }
+sync = { node = %q, peers = %s, key_file = %q }
+filter = { except = %s }
+control = { socket = %q, saru = %q, metrics = "" }
+`, s.sourceFor(d), d.Name, tomlList(others), key, tomlList(s.services(unmirroredPort)), syncd, saru), 0o600))
+	case "saru":
+		program, config = s.bin.Saru, s.configPath(d, daemon)
+		s.must(os.WriteFile(config, fmt.Appendf(nil, `
+cluster = { name = "routed", node = %q, bind = %q, join = %s, key_file = %q }
+share = { mode = "routed", addresses = %s, route = { linger = "1s" } }
+timing = { lease = %q }
+control = { socket = %q, syncd = %q, metrics = "", expect = ["syncd", "checkd"] }
+`, d.Name, d.Addr, tomlList(others), key, tomlList(s.vips()), lease, saru, syncd), 0o600))
+	}
+	p, err := d.Start(s.ctx, daemon, []string{program, "--config", config, "--log_facility", "-"}, lab.Options{})
+	s.must(err)
+	s.running[d.Name+" "+daemon] = p
+}
+
+func (s *routedSite) runSaru(d *lab.Director, command string) {
+	s.t.Helper()
+	s.runOn(d.Node, s.bin.Saru, command, "--config", s.configPath(d, "saru"))
+}
+
+// await polls check until it returns nil, and fails the test after routedTimeout. It returns
+// the time that it waited.
+func (s *routedSite) await(what string, check func() error) time.Duration {
+	s.t.Helper()
+	began := time.Now()
+	for err := check(); err != nil; err = check() {
+		if time.Since(began) > routedTimeout {
+			s.t.Fatalf("not in %v: %s: %v", routedTimeout, what, err)
+		}
+		// A wait that has been long already needs no fine steps, and each costs processor time.
+		time.Sleep(min(20*time.Millisecond+time.Since(began)/8, 250*time.Millisecond))
+	}
+	return time.Since(began)
+}
+
+// checkNextHops returns an error unless the router sends both virtual addresses to exactly these
+// directors.
+func (s *routedSite) checkNextHops(want ...*lab.Director) error {
+	for _, vip := range s.vips() {
+		if hops, err := s.router.NextHops(vip); err != nil || fmt.Sprint(hops) != fmt.Sprint(want) {
+			return errors.Join(fmt.Errorf("%v goes to %v, want %v", vip, hops, want), err)
+		}
+	}
+	return nil
+}
+
+// awaitNextHops waits until these directors are ready, and the router uses them alone. Directors
+// that are all unfit are next hops too.
+func (s *routedSite) awaitNextHops(want ...*lab.Director) {
+	s.t.Helper()
+	took := s.await("the routes", func() error {
+		for _, d := range want {
+			if err := s.checkState(d, "ready"); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	took += s.await("the routes", func() error { return s.checkNextHops(want...) })
+	s.t.Logf("the router uses %v, after %v", want, took.Round(time.Millisecond))
+}
+
+func (s *routedSite) checkState(d *lab.Director, want string) error {
+	var st api.Status
+	if err := control.NewClient(s.socketPath(d, "saru")).Get(s.ctx, "/status", &st); err != nil || st.State != want {
+		return errors.Join(fmt.Errorf("%v is %s (%s), want %s", d, st.State, st.StateReason, want), err)
+	}
+	return nil
+}
+
+// awaitHealthy waits until 'saru health' would find no problem on any director.
+func (s *routedSite) awaitHealthy() {
+	s.t.Helper()
+	s.await("a healthy cluster", func() error {
+		for _, d := range s.lab.Directors {
+			if v := s.saruStatus(d).Verdict; v.Level != 0 {
+				return fmt.Errorf("%v says %s: %+v", d, v.Headline(), v.Problems)
+			}
+		}
+		return nil
+	})
+}
+
+// rotate routes by hand, so that every flow has another director than after the previous turn.
+func (s *routedSite) rotate(turn int) {
+	s.t.Helper()
+	all := s.lab.Directors
+	s.must(s.router.Spread(slices.Concat(all[turn%len(all):], all[:turn%len(all)])...))
+}
+
+// block makes a node drop the packets that match at a hook, until the result is called.
+func (s *routedSite) block(n *lab.Node, hook string, matches ...string) (unblock func()) {
+	s.t.Helper()
+	s.runOn(n, "nft", fmt.Sprintf("table inet blocked { chain c { type filter hook %s priority 0; %s drop; }; }", hook, strings.Join(matches, " drop; ")))
+	isBlocked := true
+	unblock = func() {
+		if isBlocked && n.Running() {
+			isBlocked = false
+			_, err := n.Run(s.ctx, "nft", "delete table inet blocked")
+			if err != nil && s.ctx.Err() == nil {
+				s.t.Error(err)
+			}
+		}
+	}
+	s.t.Cleanup(unblock)
+	return unblock
+}
+
+// blockSync cuts a director's syncd off from its peers, and leaves all else alone.
+func (s *routedSite) blockSync(d *lab.Director) (unblock func()) {
+	s.t.Helper()
+	port := fmt.Sprintf(" meta l4proto { tcp, udp } th dport %d", syncPort)
+	return s.block(s.router.Node, "forward", "iifname "+d.Name+port, "oifname "+d.Name+port)
+}
