@@ -89,12 +89,13 @@ func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error)
 	}
 	if !slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(p.directors, a.Addr()) }) {
 		own, found := p.chooseOwnAddress()
-		if !found && p.isRouted() {
-			if own, found = p.findSourceTowardsPeers(m); !found {
-				return config.Invalidf("this director has no route to the others; add one, or name all directors with --peers, this one too")
+		switch {
+		case found:
+		case p.isRouted():
+			if own, err = p.findSourceTowardsPeers(m); err != nil {
+				return err
 			}
-		}
-		if !found {
+		default:
 			return config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device)
 		}
 		p.directors = append(p.directors, own)

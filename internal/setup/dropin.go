@@ -36,7 +36,7 @@ func (p *clusterSpec) needsDropIn() bool {
 		return err != nil || !worksInSandbox(words, c.user)
 	}
 	return slices.ContainsFunc(p.shares, func(s *shareSpec) bool {
-		return len(s.resources) > 0 || p.isSingle() && slices.ContainsFunc(s.scripts, scriptNeedsIt) ||
+		return len(s.resources) > 0 || p.electsOwner() && slices.ContainsFunc(s.scripts, scriptNeedsIt) ||
 			slices.ContainsFunc(s.trackers, func(t trackerSpec) bool { return t.needsDropIn })
 	})
 }

@@ -52,6 +52,9 @@ func (p *clusterSpec) findSingleOwnerNeeds() {
 			p.needSingleOwner(route.at, "routes or rules move with the addresses", "virtual routes and rules are not taken")
 		}
 		for _, script := range g.scripts {
+			if p.electsOwner() {
+				break
+			}
 			p.needSingleOwner(script.at, script.keyword+" expects that only the MASTER serves",
 				"%s is a comment in %s, because a BACKUP serves clients too", script.keyword, saruFileName)
 		}

@@ -47,7 +47,7 @@ func (p *clusterSpec) renderNotifySection(t *tomlWriter, s *shareSpec) {
 		if !isForOneRole {
 			key = "keepalived"
 		}
-		if !p.isSingle() {
+		if !p.electsOwner() {
 			key = "#" + key
 		}
 		t.writeKey(key, combineScripts(scripts, user))

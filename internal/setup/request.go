@@ -84,7 +84,7 @@ func (d *Dialog) askList(l *ListFlag, question string) {
 // fillMissingSettings fills the gaps in r from the old configuration and from the dialog, and returns the
 // old configuration with the flags applied.
 func (r *Request) fillMissingSettings(ctx context.Context, m *Machine, d *Dialog) (*importedConfig, error) {
-	if err := r.applyRoutedFlag(); err != nil {
+	if err := r.applyModeFlags(); err != nil {
 		return nil, err
 	}
 	likely := ""

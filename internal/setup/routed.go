@@ -3,6 +3,7 @@ package setup
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 
@@ -15,8 +16,19 @@ import (
 
 func (r *Request) isRouted() bool { return r.Mode == settings.ModeRouted.String() }
 
-// applyRoutedFlag turns --routed into the mode, and refuses the flags of a LAN with it.
-func (r *Request) applyRoutedFlag() error {
+// electsOwner reports whether one director at a time has the role MASTER because it gets the clients.
+func (p *clusterSpec) electsOwner() bool {
+	return p.isSingle() || p.isRouted() && len(p.PreferredDirectors) > 0
+}
+
+// applyModeFlags validates --mode, on which the other flags depend. It turns --routed into the
+// mode, and refuses the flags of a LAN with it.
+func (r *Request) applyModeFlags() error {
+	if r.Mode = strings.ToLower(strings.TrimSpace(r.Mode)); r.Mode != "" {
+		if _, err := settings.ParseMode(r.Mode); err != nil {
+			return err
+		}
+	}
 	if r.IsRouted {
 		if r.Mode != "" && !r.isRouted() {
 			return config.Invalidf("--routed is --mode routed, and does not go with --mode %q; leave one out", r.Mode)
@@ -63,6 +75,9 @@ func (p *clusterSpec) buildRoutedShare() error {
 		}
 		s.addrs = append(s.addrs, v)
 	}
+	if len(s.addrs) == 0 && len(p.VirtualAddrs) > 0 {
+		return config.Invalidf("no router forwards to a link-local address; name another one with --address")
+	}
 	if len(s.addrs) == 0 {
 		return config.Invalidf("%s has no virtual address that can be routed; name one with --address", p.ConvertFrom)
 	}
@@ -73,8 +88,23 @@ func (p *clusterSpec) buildRoutedShare() error {
 	for _, g := range p.groups {
 		p.attachGroup(g)
 	}
+	p.remarkOnFloatingAddress(s)
 	p.remarkOnRoutedServices()
 	return nil
+}
+
+// remarkOnFloatingAddress says what is left to do for the program that moves an address.
+func (p *clusterSpec) remarkOnFloatingAddress(s *shareSpec) {
+	i := slices.IndexFunc(s.scripts, func(c roleScript) bool { return c.keyword == "notify_master" })
+	switch {
+	case !p.electsOwner() && len(s.scripts) > 0:
+		p.Remarkf(s.scripts[0].at, "if a script moves a floating address, add --prefer with the directors; the scripts are then taken")
+	case !p.electsOwner():
+	case i >= 0:
+		p.Remarkf(s.scripts[i].at, `the elected director runs it again each minute, in case another's call came later; if that does harm, set share.notify.repeat = "0s"`)
+	default:
+		p.addRemarkf(saruFileName, taskPrefix+"set notify.master to the program that moves the floating address; see guide-routed.md")
+	}
 }
 
 // remarkOnRoutedServices names what must change in converted services.
@@ -112,13 +142,17 @@ func (p *clusterSpec) renderRoutedShare(t *tomlWriter, s *shareSpec) {
 }
 
 // findSourceTowardsPeers returns the address from which this director reaches another.
-func (p *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, bool) {
+func (p *clusterSpec) findSourceTowardsPeers(m *Machine) (netip.Addr, error) {
+	err := config.Invalidf("this director has no route to the others; add one, or name all directors with --peers, this one too")
 	for _, peer := range p.directors {
-		if a := m.findSource(peer); a.Is4() && !p.isVirtualAddr(a) {
-			return a, true
+		switch a := m.findSource(peer); {
+		case p.isVirtualAddr(a):
+			err = config.Invalidf("this director reaches the others from %v, which is named as a virtual address; give clients another one, or name all directors with --peers, this one too", a)
+		case a.Is4():
+			return a, nil
 		}
 	}
-	return netip.Addr{}, false
+	return netip.Addr{}, err
 }
 
 func findSourceAddr(host netip.Addr) (source netip.Addr) {

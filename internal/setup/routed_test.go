@@ -11,6 +11,7 @@ func TestRoutedClusterIsSetUpWithoutALAN(t *testing.T) {
 	old := func(options string) fakeDisk {
 		return fakeDisk{"k": "virtual_server 192.0.2.10 80 {\nlb_algo rr\nprotocol TCP\n" + options + "\nreal_server 10.9.0.21 80 {\n}\n}\n"}
 	}
+	floating := fakeDisk{"k": "vrrp_instance VI {\nstate MASTER\ninterface eth0\nvirtual_router_id 51\nvirtual_ipaddress {\n192.0.2.10\n}\nnotify_master /opt/claim\n}\n"}
 	for name, c := range map[string]struct {
 		disk fakeDisk
 		r    Request
@@ -25,8 +26,20 @@ func TestRoutedClusterIsSetUpWithoutALAN(t *testing.T) {
 			`addresses = ["198.51.100.0/24", "2001:db8::10", "192.0.2.10"]`,
 		}},
 		"floating address": {r: Request{IsRouted: true, VirtualAddrs: vip, Peers: peer, Target: "local", PreferredDirectors: peer}, want: []string{
-			`prefer    = ["10.1.2.2"]`, "probe_ports = [80]",
+			`prefer    = ["10.1.2.2"]`, "probe_ports = [80]", "TO DO: set notify.master",
 		}},
+		"script that moves an address": {disk: floating, r: Request{IsRouted: true, ConvertFrom: "k", Peers: peer, PreferredDirectors: peer}, want: []string{
+			"\nmaster    = \"/opt/claim\"", dropInRequest, "runs it again each minute", "!is a comment", "!set notify.master",
+		}},
+		"script without an election": {disk: floating, r: Request{IsRouted: true, ConvertFrom: "k", Peers: peer}, want: []string{
+			`#master   = "/opt/claim"`, "!" + dropInRequest, "floating address, add --prefer",
+		}},
+		"mode as typed":      {r: Request{Mode: " Routed", IsRouted: true, VirtualAddrs: vip, Peers: peer, Servers: servers}, want: []string{`mode      = "routed"`}},
+		"unknown mode":       {r: Request{Mode: "bgp", VirtualAddrs: vip, Peers: peer, Servers: servers}, want: []string{`error: share.mode = "bgp": no such value`}},
+		"forgotten flag":     {r: Request{VirtualAddrs: vip, Peers: peer, Servers: servers}, want: []string{"error: ", "--routed"}},
+		"length and port":    {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"192.0.2.0/24:80"}, Peers: peer, Target: "local"}, want: []string{"error: ", "a prefix length or a port"}},
+		"link-local address": {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"fe80::1"}, Peers: peer, Target: "local"}, want: []string{"error: no router forwards to a link-local"}},
+		"own address":        {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"10.9.0.2:80"}, Peers: peer, Target: "local"}, want: []string{"error: this director reaches the others from 10.9.0.2"}},
 		"address on the LAN": {r: Request{IsRouted: true, VirtualAddrs: ListFlag{"10.9.0.100:80"}, Peers: peer, Servers: servers}, want: []string{"ask for it by ARP"}},
 		"persistence": {disk: old("lb_kind DR\npersistence_timeout 60"), r: Request{IsRouted: true, ConvertFrom: "k", Peers: peer}, want: []string{
 			"TO DO: a client of tcp 192.0.2.10:80 may meet several real servers", "direct routing needs every director",

@@ -75,7 +75,7 @@ func (p *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
 	if device := d.ask("Interface on which clients reach "+v.String(), ""); device != "" {
 		return device, nil
 	}
-	return "", config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface", v.Addr)
+	return "", config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface; if routers spread it over the directors, use --routed", v.Addr)
 }
 
 func (p *clusterSpec) buildSharesByInterface(d *Dialog) error {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -119,12 +120,17 @@ func (s *importedConfig) addVirtualAddr(at checks.FileLine, text, device string)
 	}
 }
 
+var lengthAndPortPattern = regexp.MustCompile(`^\d+:`)
+
 // applyFlags applies --address and --servers.
 func (s *importedConfig) applyFlags(ctx context.Context, m *Machine, r *Request) error {
 	if len(r.VirtualAddrs) > 0 {
 		s.virtualAddrs = nil
 	}
 	for _, text := range r.VirtualAddrs {
+		if _, length, _ := strings.Cut(text, "/"); lengthAndPortPattern.MatchString(length) {
+			return config.Invalidf("--address %q: give either a prefix length or a port, as in 10.9.7.0/24 or 10.9.0.100:80", text)
+		}
 		s.addVirtualAddr(checks.FileLine{File: "--address"}, text, "")
 	}
 	if len(r.VirtualAddrs) > 0 {

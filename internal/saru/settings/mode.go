@@ -73,7 +73,8 @@ func (m Mode) NeedsOneLAN() bool { return m.UsesSharedMAC() || m.ForwardsFrames(
 // AdviceForSeveralSubnets is the remedy if directors in such a mode are on different LANs.
 const AdviceForSeveralSubnets = `use share.mode = "routed", or connect them to one LAN`
 
-func parseMode(text string) (Mode, error) {
+// ParseMode returns the mode with a name.
+func ParseMode(text string) (Mode, error) {
 	var names []string
 	for m, row := range modeProperties {
 		if row.name == text {
@@ -102,7 +103,7 @@ func (f *File) validateBackend(s *Share) error {
 // validateMode validates share.mode, and refuses the keys that do not fit the mode.
 func (f *File) validateMode(s *Share) (err error) {
 	c := &f.Share
-	if s.Mode, err = parseMode(c.Mode); err != nil {
+	if s.Mode, err = ParseMode(c.Mode); err != nil {
 		return err
 	}
 	if err := f.validateRoute(s); err != nil {
