@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/seal"
+	"saru/membership"
 )
 
 func readRouted(t *testing.T, text string) (*Config, error) {
@@ -63,5 +64,27 @@ func TestKeyThatDoesNotFitModeRoutedIsRefused(t *testing.T) {
 				t.Errorf("%s%s: %v, want %q", header, keys, err, want)
 			}
 		}
+	}
+}
+
+func TestWarningsFitModeRouted(t *testing.T) {
+	const master = "[notify]; master = '/bin/true'"
+	for keys, want := range map[string]string{
+		master:                        "set share.prefer",
+		"prefer = ['d1']; " + master:  "",
+		"[notify]; run = '/bin/true'": "",
+	} {
+		c, err := readRouted(t, "[share]; "+routedKeys+keys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(c.Shares[0].Warnings(), "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s: warnings %q, want %q", keys, got, want)
+		}
+	}
+	twoVoters := Share{Mode: ModeRouted}
+	twoVoters.Voters = make([]membership.NodeID, 2)
+	if got := twoVoters.quorumWarning(); !strings.Contains(got, "no director is elected") {
+		t.Errorf("routed directors forward without a quorum, but the warning is %q", got)
 	}
 }

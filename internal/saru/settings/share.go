@@ -147,6 +147,9 @@ func (s *Share) Warnings() (all []string) {
 	if s.RealServerSide != nil {
 		warnIfVRRP("share.inside.mac", s.RealServerSide.SharedMAC)
 	}
+	if s.Mode.IsRouted() && !s.ElectsOwner() && s.Notify.ProgramByKey["master"] != nil {
+		all = append(all, "notify.master: no director is elected for it, and it is never repeated; if it moves a floating address, set share.prefer")
+	}
 	return slices.Concat(all, s.Notify.warnings(), s.trackerWarnings())
 }
 
@@ -155,8 +158,12 @@ func (s *Share) quorumWarning() string {
 	if n := len(s.Voters); n == 0 || n > 2 {
 		return ""
 	}
-	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: all directors stop serving when one voter fails; "+
-		"use three voters; one may be a witness", len(s.Voters))
+	harm := "all directors stop serving"
+	if s.Mode.IsRouted() {
+		harm = "no director is elected"
+	}
+	return fmt.Sprintf("quorum \"majority\" with %d in cluster.voters survives no failure: %s when one voter fails; "+
+		"use three voters; one may be a witness", len(s.Voters), harm)
 }
 
 // ExpectsDaemon reports whether control.expect names a daemon. A node that serves no clients
