@@ -69,7 +69,11 @@ func (s *Site) directorConfig(d *Director) lab.SpeakerConfig {
 	case s.Peers == Tiers && d == s.Directors[1]:
 		neighbors = []lab.Neighbor{{Addr: tierAddr(len(tierAS)-1, 1), AS: tierAS[len(tierAS)-1]}}
 	}
-	return s.speakerConfig(s.directorAS(), false, neighbors...)
+	c := s.speakerConfig(s.directorAS(), false, neighbors...)
+	if s.DaemonOfFirst != "" && d == s.Directors[0] {
+		c.Daemon = s.DaemonOfFirst
+	}
+	return c
 }
 
 // routerNeighbors returns the first router's sessions.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/test/lab"
 	"saru/test/need"
 )
 
@@ -36,6 +37,21 @@ func TestUnnumberedPeers(t *testing.T) {
 func TestInternalPeers(t *testing.T) {
 	need.OnlyTarget(t, "test-routed")
 	withEachDaemon(t, Config{Peers: Internal}, checkRanksAndPowerCut)
+}
+
+// FRR would send an address's metric as the MED, and routers share flows only between equal ones.
+func TestDirectorsWithDifferentDaemonsShareTheClients(t *testing.T) {
+	need.OnlyTarget(t, "test-routed")
+	for router, first := range map[lab.RoutingDaemon]lab.RoutingDaemon{lab.BIRD: lab.FRR, lab.FRR: lab.BIRD} {
+		t.Run(string(router), func(t *testing.T) {
+			if !first.Installed() {
+				t.Skipf("needs %s; run 'make deps'", first)
+			}
+			s := newScene(t, Config{Daemon: router, DaemonOfFirst: first})
+			s.awaitServedBy(all)
+			s.drainAndUndrain(s.d1, "d2 d3")
+		})
+	}
 }
 
 // BIRD ignores GRACEFUL_SHUTDOWN, so there the longer path alone outweighs the detour.

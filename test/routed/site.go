@@ -35,7 +35,9 @@ type Config struct {
 	// Saru is the path of the program.
 	Saru   string
 	Daemon lab.RoutingDaemon
-	Peers  Peering
+	// DaemonOfFirst, if set, is what d1 runs instead of Daemon.
+	DaemonOfFirst lab.RoutingDaemon
+	Peers         Peering
 	// BFD, HoldTime and GracefulRestart are as in lab.SpeakerConfig.
 	BFD, HoldTime, GracefulRestart time.Duration
 	// Addresses defaults to all four.

@@ -33,6 +33,7 @@ func FRR(ownAS uint32) string {
 // Both preferences are above 240, which a direct protocol of the operator has by default.
 const birdFormat = `# Exports the addresses of saru's mode routed. Include this file in bird.conf, which also needs:
 #
+#   router id OWN-ADDRESS;   # by default it may be a virtual address, which all directors have
 #   protocol device {}
 #   protocol bfd { interface "*" { interval 100 ms; multiplier 3; }; }
 #
@@ -62,6 +63,8 @@ filter saru {
 }
 `
 
+// Without "set metric 0", FRR would send the metric of the address as the MED. BIRD sends none,
+// which counts as 0, and routers share flows only between routes with the same MED.
 const frrFormat = `! Exports the addresses of saru's mode routed. Add these lines to frr.conf. Set bgpd=yes and
 ! bfdd=yes in /etc/frr/daemons. frr.conf also needs:
 !
@@ -73,6 +76,7 @@ const frrFormat = `! Exports the addresses of saru's mode routed. Add these line
 !
 ! and under "router bgp", for each PEER:
 !
+!    bgp router-id OWN-ADDRESS
 !    bgp graceful-restart-disable
 !    neighbor PEER bfd
 !    neighbor PEER bfd profile saru
@@ -86,15 +90,18 @@ const frrFormat = `! Exports the addresses of saru's mode routed. Add these line
 ! External peers need a route-map "out" that permits these routes, or "no bgp ebgp-requires-policy".
 ! Without BFD, a dead director gets packets until the hold time ends. With graceful restart, the
 ! router keeps its route. The router needs BFD too, and must spread flows over equal paths (ECMP).
+! Without a router-id, FRR may take a virtual address, which all directors have.
 ! Do not put the addresses on lo as well: FRR would export none of them.
 route-map saru permit 10
  match interface %s
  set origin igp
+ set metric 0
 exit
 ! The last resort: routers use it only while no director is fit.
 route-map saru permit 20
  match interface %s
  set origin incomplete
+ set metric 0
  set community graceful-shutdown
 %sexit
 `
