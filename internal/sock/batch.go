@@ -2,10 +2,13 @@ package sock
 
 import (
 	"encoding/binary"
+	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"runtime"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -110,10 +113,20 @@ func ReceiveBatches(c *net.UDPConn, batchSize, maxSize int, deliver func(datagra
 	}
 }
 
+// The kernel keeps datagrams for a dead neighbour for some seconds, up to
+// net.ipv4.neigh.*.unres_qlen_bytes, which by default is a whole send buffer. So a buffer that
+// stays full for maxSendStall is doubled, up to maxSendBufferSize. It is not that large from the
+// start, because waiting for it keeps a burst from overflowing the interface's queue.
+const (
+	maxSendStall      = 50 * time.Millisecond
+	maxSendBufferSize = 64 << 20
+)
+
 // A BatchSender sends datagrams to several addresses with few system calls. It is not safe for
 // concurrent use.
 type BatchSender struct {
-	raw syscall.RawConn
+	conn *net.UDPConn
+	raw  syscall.RawConn
 	messages
 	// sendFunc holds the method send as a value, which is allocated once. The other fields are
 	// its argument and its results.
@@ -124,20 +137,48 @@ type BatchSender struct {
 }
 
 // NewBatchSender returns a sender on c that passes up to batchSize datagrams to the kernel at
-// once.
+// once. It uses c's write deadline.
 func NewBatchSender(c *net.UDPConn, batchSize int) (*BatchSender, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return nil, err
 	}
-	s := &BatchSender{raw: raw, messages: newMessages(batchSize)}
+	s := &BatchSender{conn: c, raw: raw, messages: newMessages(batchSize)}
 	s.sendFunc = s.send
 	return s, nil
 }
 
 func (s *BatchSender) send(fd uintptr) (done bool) {
 	s.sent, s.errno = transfer(unix.SYS_SENDMMSG, fd, s.unsent)
-	return s.errno != unix.EAGAIN
+	return true
+}
+
+// sendOrWait makes one call for s.unsent, and waits first if the socket's buffer is full.
+func (s *BatchSender) sendOrWait() error {
+	if err := s.raw.Write(s.sendFunc); err != nil || s.errno != unix.EAGAIN {
+		return err
+	}
+	defer s.conn.SetWriteDeadline(time.Time{})
+	for {
+		s.conn.SetWriteDeadline(time.Now().Add(maxSendStall))
+		err := s.raw.Write(func(fd uintptr) bool { return s.send(fd) && s.errno != unix.EAGAIN })
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return err
+		}
+		if err := s.raw.Control(doubleSendBuffer); err != nil {
+			return err
+		}
+	}
+}
+
+// doubleSendBuffer ignores errors, since the sender can still wait. A size above
+// net.core.wmem_max needs CAP_NET_ADMIN.
+func doubleSendBuffer(fd uintptr) {
+	// The kernel doubles the size that is set.
+	size, err := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF)
+	if err == nil && 2*size <= maxSendBufferSize && unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, size) != nil {
+		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, size)
+	}
 }
 
 // Send sends all datagrams to each address, in order, and ignores the addresses' zones. It waits
@@ -153,7 +194,7 @@ func (s *BatchSender) Send(datagrams [][]byte, to []netip.AddrPort, failed func(
 			s.setAddr(i, to[(next+i)/each])
 		}
 		// The kernel reports an error only for the first message of a call.
-		err := s.raw.Write(s.sendFunc)
+		err := s.sendOrWait()
 		if err == nil && s.errno == 0 {
 			next += s.sent
 			continue
