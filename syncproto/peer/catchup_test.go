@@ -32,7 +32,9 @@ func TestCatchUpWaitsForLostRecords(t *testing.T) {
 			if len(*got) < n {
 				t.Errorf("loss %v: caught up with %d of %d records", loss, len(*got), n)
 			}
-			if d := time.Since(start); loss == 0 && d > 2*earlyHeartbeatDelay {
+			// Both the question and the answer may wait for the least time between heartbeats, and
+			// then have to travel.
+			if d := time.Since(start); loss == 0 && d > 2*earlyHeartbeatDelay+time.Millisecond {
 				t.Errorf("waited %v without a loss", d)
 			}
 		})
@@ -123,7 +125,9 @@ func TestWaitDeliveredWaitsUntilPeerHasRecords(t *testing.T) {
 			if len(*got) < n {
 				t.Errorf("loss %v: %d of %d records are delivered", loss, len(*got), n)
 			}
-			if d := time.Since(start); loss == 0 && d > 2*earlyHeartbeatDelay {
+			// Both the question and the answer may wait for the least time between heartbeats, and
+			// then have to travel.
+			if d := time.Since(start); loss == 0 && d > 2*earlyHeartbeatDelay+time.Millisecond {
 				t.Errorf("waited %v without a loss", d)
 			}
 			if err := a.WaitDelivered(t.Context(), "d3"); !errors.Is(err, ErrUnknownPeer) {
