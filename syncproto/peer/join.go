@@ -89,19 +89,20 @@ func (s *Session) startPulls(ctx context.Context, now time.Time) (next time.Time
 		// as lost. A resumed pull may not.
 		p.pull.isPartial = p.pull.isPartial && p.pull.canResume()
 		s.streamsBeingRead++
-		t, st := p.pullTarget(), p.pull.progress
-		s.tasks.Go(func() error { s.runPull(ctx, t, st); return nil })
+		t, st, same := p.pullTarget(), p.pull.progress, s.findReturnedWithTableOfLocked(p)
+		s.tasks.Go(func() error { s.runPull(ctx, t, st, same); return nil })
 	}
 	return next
 }
 
-// runPull runs or resumes one pull, and records the result.
-func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullProgress) {
+// runPull runs or resumes one pull, and records the result. sameTable has the returned peers for
+// which it serves too.
+func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullProgress, sameTable []*peerState) {
 	if progress.resumeCursor != nil {
 		s.log.Info("resuming an interrupted pull", "peer", target.name, "records", progress.recordsAtCursor)
 	}
 	progress.receivedRecords = progress.recordsAtCursor
-	before, began, isResumed := progress.receivedRecords, time.Now(), progress.resumeCursor != nil
+	before, began := progress.receivedRecords, time.Now()
 	err := s.pull(ctx, target, appendPullRequest(nil, s.ownID, s.cfg.Node, progress.resumeCursor), &progress)
 	now := time.Now()
 	s.mu.Lock()
@@ -157,9 +158,7 @@ func (s *Session) runPull(ctx context.Context, target pullTarget, progress pullP
 	p.gaps.forgetGapsUpTo(progress.highestSeq)
 	p.clearGapTimersIfComplete()
 	s.cancelRedundantPullsLocked(p)
-	if !isResumed {
-		s.cancelPullsOfReturnedLocked(p, began)
-	}
+	s.cancelPullsOfReturnedLocked(sameTable, began)
 	s.finishCatchUpsLocked(p)
 	s.releaseReceiptRequestLocked(p)
 	s.log.Info("pulled", "peer", target.name, "records", progress.receivedRecords)

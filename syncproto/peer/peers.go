@@ -83,6 +83,8 @@ type peerState struct {
 	repair peerRepair
 
 	lastReturn peerReturn
+	// lastHeardClock is the clock's reading in the peer's last heartbeat.
+	lastHeardClock uint64
 }
 
 func (p *peerState) isUp(now time.Time) bool { return now.Sub(p.lastHeardAt) < peerTimeout }

@@ -21,6 +21,8 @@ type peerReturn struct {
 	at        time.Time
 	// highestSeq and clock are from the peer's first heartbeat since.
 	highestSeq, clock uint64
+	// silentSince is the clock's reading in the peer's last heartbeat before, or 0.
+	silentSince uint64
 	// hasRecords is set once all datagrams up to highestSeq have arrived, or a pull has.
 	hasRecords bool
 	// repairs is the number of completed repairs from the peer at its return.
@@ -44,7 +46,8 @@ type rejoinState struct {
 func (s *Session) noteReturnLocked(p *peerState, hb *heartbeat, wasUp bool, now time.Time) {
 	r := &s.rejoin
 	aloneSince := max(r.lastHeardClock, s.incarnation)
-	r.lastHeardClock = hb.clock
+	silentSince := p.lastHeardClock
+	r.lastHeardClock, p.lastHeardClock = hb.clock, hb.clock
 	if wasUp || !p.synced || !s.synced.Load() {
 		return
 	}
@@ -60,7 +63,7 @@ func (s *Session) noteReturnLocked(p *peerState, hb *heartbeat, wasUp bool, now 
 		r.returned++
 	}
 	r.lastReturnAt = now
-	p.lastReturn = peerReturn{isPending: true, at: now, highestSeq: hb.highestSeq, clock: hb.clock, repairs: p.repair.completed}
+	p.lastReturn = peerReturn{isPending: true, at: now, highestSeq: hb.highestSeq, clock: hb.clock, silentSince: silentSince, repairs: p.repair.completed}
 	// A single peer shows no cut if there is no other and nothing of it is missing, or if it has
 	// started meanwhile and only found its network late.
 	isHarmless := r.returned == 1 && (len(s.peers) == 1 && p.hasRecordsOfSilence() || p.incarnation > aloneSince)
@@ -75,6 +78,11 @@ func (p *peerState) hasRecordsOfSilence() bool {
 	r := &p.lastReturn
 	r.hasRecords = r.hasRecords || p.pull.isIdle() && p.gaps.hasAllUpTo(r.highestSeq)
 	return r.hasRecords
+}
+
+// isEqualSinceReturn reports whether p's digest equals ours at a horizon after its return.
+func (p *peerState) isEqualSinceReturn() bool {
+	return p.digestsEqual != nil && *p.digestsEqual && p.comparedHorizon >= p.lastReturn.clock
 }
 
 // advanceRejoinLocked ends the rejoining once this node has the records of all peers that have
@@ -92,14 +100,13 @@ func (s *Session) advanceRejoinLocked(now time.Time) {
 		if live++; !p.hasRecordsOfSilence() {
 			return
 		}
-		isEqual := p.digestsEqual != nil && *p.digestsEqual && p.comparedHorizon >= p.lastReturn.clock
-		hasTable = hasTable || isEqual || p.repair.completed > p.lastReturn.repairs
+		hasTable = hasTable || p.isEqualSinceReturn() || p.repair.completed > p.lastReturn.repairs
 	}
 	r.isRejoining = !hasTable && live > 0
 }
 
 // hasManyReturned reports whether this node rejoins more peers than it can pull from at once.
-// Synced peers have the same table, so one pull must then serve for all, as at a start.
+// One pull must then serve for all that have the same table, as at a start.
 func (r *rejoinState) hasManyReturned() bool {
 	return r.isRejoining && r.returned > maxConcurrentStreams
 }
@@ -111,13 +118,28 @@ func (s *Session) awaitsCommonPullLocked(p *peerState, now time.Time) bool {
 		(s.streamsBeingRead > 0 || now.Sub(p.lastReturn.at) < 2*heartbeatInterval)
 }
 
-// cancelPullsOfReturnedLocked cancels the pulls from the peers that had returned when a complete
-// pull from source began. The digests verify later that source had their records.
-func (s *Session) cancelPullsOfReturnedLocked(source *peerState, began time.Time) {
-	if !s.rejoin.hasManyReturned() || !source.lastReturn.isPending || !source.synced {
-		return
+// findReturnedWithTableOfLocked returns the returned peers whose records a pull from source would
+// bring, if it began now. They may have been cut off from each other too, so their digests must
+// match source's at a horizon within the silence or after it.
+func (s *Session) findReturnedWithTableOfLocked(source *peerState) (same []*peerState) {
+	if !source.lastReturn.isPending || !source.synced || source.pull.canResume() {
+		return nil
 	}
 	for _, p := range s.peers {
+		if horizon, equal := p.digests.compare(&source.digests); equal && p.lastReturn.isPending && horizon > p.lastReturn.silentSince {
+			same = append(same, p)
+		}
+	}
+	return same
+}
+
+// cancelPullsOfReturnedLocked cancels the pulls from the peers that had the table of a complete
+// pull when it began. The digests verify later that it had their newest records too.
+func (s *Session) cancelPullsOfReturnedLocked(same []*peerState, began time.Time) {
+	if !s.rejoin.hasManyReturned() {
+		return
+	}
+	for _, p := range same {
 		if r := &p.lastReturn; r.isPending && !r.hasRecords && r.at.Before(began) && p.synced && p.pull.state == pullDue {
 			p.pull.done, p.pull.isPartial, p.pull.progress = true, false, pullProgress{}
 			p.pull.transition(eventPullCancelled)

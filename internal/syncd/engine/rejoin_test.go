@@ -10,6 +10,7 @@ import (
 
 	"saru/conntable"
 	"saru/ipvs/usersync"
+	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
 )
@@ -130,5 +131,41 @@ func TestStatusNamesListedPeersThatAreNotHeard(t *testing.T) {
 		// The session forgets the peer, but the operator still expects it.
 		time.Sleep(11 * time.Minute)
 		want("sync.peers lists 10.0.0.2:8849 and 1 more, which are not heard", true, dead, absent)
+	})
+}
+
+// The sync network fails for all, and the clients go on. So no peer has the others' connections,
+// and one pull cannot serve for the rest.
+func TestDirectorsThatWereAllCutOffFetchEachTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count = 12
+		network := peertest.New(414)
+		network.SetStreamDelay(100 * time.Millisecond)
+		network.SetLoss(1)
+		var conns []conntable.Connection
+		nodes := startRoutedNodes(t, network, count, false)
+		for i, n := range nodes {
+			conns = append(conns, tcp(2+i, established, 900*time.Second))
+			n.clientPacket(usersync.KindNew, conns[i])
+		}
+		time.Sleep(5 * time.Second)
+		network.SetLoss(0)
+		time.Sleep(time.Second)
+		waiting := slices.Clone(nodes)
+		for end := time.Now().Add(time.Minute); len(waiting) > 0 && time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+			synctest.Wait()
+			waiting = slices.DeleteFunc(waiting, func(n *node) bool {
+				if slices.ContainsFunc(n.Status().Peers, func(p peer.PeerStatus) bool { return p.State != "up" }) {
+					return false
+				}
+				for _, c := range conns {
+					wantEntry(t, "when it fetches nothing more", c, n)
+				}
+				return true
+			})
+		}
+		if len(waiting) > 0 {
+			t.Errorf("%d directors still fetch after a minute", len(waiting))
+		}
 	})
 }
