@@ -23,7 +23,8 @@ type peerReturn struct {
 	highestSeq, clock uint64
 	// silentSince is the clock's reading in the peer's last heartbeat before, or 0.
 	silentSince uint64
-	// hasRecords is set once all datagrams up to highestSeq have arrived, or a pull has.
+	// hasRecords is set once all datagrams up to highestSeq have arrived, or a pull has, or the
+	// digests show that their records came from other peers.
 	hasRecords bool
 	// repairs is the number of completed repairs from the peer at its return.
 	repairs uint64
@@ -76,7 +77,7 @@ func (s *Session) noteReturnLocked(p *peerState, hb *heartbeat, wasUp bool, now 
 // hasRecordsOfSilence reports whether the records that p sent before its return are delivered.
 func (p *peerState) hasRecordsOfSilence() bool {
 	r := &p.lastReturn
-	r.hasRecords = r.hasRecords || p.pull.isIdle() && p.gaps.hasAllUpTo(r.highestSeq)
+	r.hasRecords = r.hasRecords || p.pull.isIdle() && p.gaps.hasAllUpTo(r.highestSeq) || p.isEqualSinceReturn()
 	return r.hasRecords
 }
 

@@ -1,6 +1,9 @@
 package engine
 
 import (
+	"context"
+	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -167,5 +170,37 @@ func TestDirectorsThatWereAllCutOffFetchEachTable(t *testing.T) {
 		if len(waiting) > 0 {
 			t.Errorf("%d directors still fetch after a minute", len(waiting))
 		}
+	})
+}
+
+// A blockedDialer is a Node that cannot open streams to one address.
+type blockedDialer struct {
+	*peertest.Node
+	blocked netip.Addr
+}
+
+func (d blockedDialer) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+	if to.Addr() == d.blocked {
+		return nil, errors.New("refused")
+	}
+	return d.Node.Dial(ctx, to)
+}
+
+func TestDirectorCatchesUpAlthoughOnePeerCannotBePulledFrom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(415)
+		old, c := startRoutedNodes(t, network, 2, false), tcp(2, established, 900*time.Second)
+		old[1].clientPacket(usersync.KindNew, c)
+		late := network.Node(3)
+		for _, o := range old {
+			network.SetCut(o.net, late, true)
+		}
+		n := startOn(t, blockedDialer{late, netip.MustParseAddr("10.0.0.2")}, 3, sourcetest.New(), testKeys)
+		n.net = late
+		reportRouted(t, n)
+		n.SetListedPeers([]netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:8849")})
+		time.Sleep(10 * time.Second)
+		cutOff(network, n, old, false)
+		wantCatchUp(t, n, c, old...)
 	})
 }
