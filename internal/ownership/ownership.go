@@ -80,6 +80,9 @@ type Tracker struct {
 	updateMu sync.Mutex
 	// routed is nil until an address is known to be routed.
 	routed atomic.Pointer[routedSet]
+	// sameSharesSince is since when saru has reported the same shares without a pause. updateMu
+	// guards it.
+	sameSharesSince time.Time
 
 	mu     sync.Mutex
 	shares []*share
@@ -146,7 +149,7 @@ func (f *Tracker) Update(now time.Time, t *Report) error {
 	}
 	// Reports come four times a second, and usually only their buckets differ.
 	same := slices.EqualFunc(reported, last, func(a, b *share) bool { return a.divider == b.divider })
-	f.updateRouted(t.RoutedShares, reported, !same)
+	f.updateRouted(now, t.RoutedShares, reported, !same)
 	var byVIP prefix.Map[*share]
 	if !same {
 		for _, s := range slices.Backward(reported) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"saru/internal/prefix"
 )
@@ -11,6 +12,9 @@ import (
 // maxRoutedNetworks bounds the routed addresses and networks that a Tracker holds. saru has at
 // most 16 shares of 1,024.
 const maxRoutedNetworks = 1 << 14
+
+// forgetRoutedAfter is how long saru's reports must omit an address before it is no longer routed.
+const forgetRoutedAfter = time.Minute
 
 // A RoutedShare is a share in mode routed. The routers may send any packet to any director, so
 // its connections have no owner.
@@ -92,8 +96,8 @@ func checkRoutedShares(shares []RoutedShare) error {
 }
 
 // newRoutedSet returns the set of the reported shares, and of those earlier addresses that no
-// reported share has now. An address that a report merely omits stays routed, because a share
-// that is slow to answer or restarts is omitted too.
+// reported share has now. An address that a report merely omits stays routed for a while,
+// because it may be on its way from one share to another.
 func newRoutedSet(reported []RoutedShare, withBuckets []*share, earlier []RoutedShare) *routedSet {
 	set := &routedSet{shares: slices.Clone(reported), reportedCount: len(reported)}
 	var named []netip.Prefix
@@ -126,13 +130,18 @@ func newRoutedSet(reported []RoutedShare, withBuckets []*share, earlier []Routed
 }
 
 // updateRouted takes the routed shares of a valid report. The caller holds f.updateMu.
-func (f *Tracker) updateRouted(reported []RoutedShare, withBuckets []*share, bucketSharesChanged bool) {
+func (f *Tracker) updateRouted(now time.Time, reported []RoutedShare, withBuckets []*share, bucketSharesChanged bool) {
 	switch last := f.routed.Load(); {
 	case last == nil && len(reported) == 0:
 	case last == nil:
 		f.routed.Store(newRoutedSet(reported, nil, nil))
 	case bucketSharesChanged || !slices.EqualFunc(reported, last.shares[:last.reportedCount], RoutedShare.Equal):
 		f.routed.Store(newRoutedSet(reported, withBuckets, last.shares))
+		f.sameSharesSince = now
+	case now.Sub(f.lastReportAt) > MaxReportAge:
+		f.sameSharesSince = now
+	case len(last.shares) > last.reportedCount && now.Sub(f.sameSharesSince) >= forgetRoutedAfter:
+		f.routed.Store(newRoutedSet(reported, nil, nil))
 	}
 }
 
@@ -147,8 +156,8 @@ func (f *Tracker) routedShareOf(virtual netip.Addr) *RoutedShare {
 }
 
 // IsRouted reports whether the virtual address belongs to a routed share. That does not expire
-// with saru's report, because a director without saru still forwards. It ends only when saru
-// reports the address in a share with buckets.
+// with saru's report, because a director without saru still forwards. It ends when saru
+// reports the address in a share with buckets, or has reported without it for forgetRoutedAfter.
 func (f *Tracker) IsRouted(virtual netip.Addr) bool { return f.routedShareOf(virtual) != nil }
 
 // HasRoutedShare reports whether IsRouted is true for any address.

@@ -107,3 +107,20 @@ func TestRoutedAddressesAreBounded(t *testing.T) {
 		t.Errorf("%d addresses are kept, want the newest %d", n, maxRoutedNetworks)
 	}
 }
+
+func TestAddressThatSaruHasDroppedIsNoLongerRouted(t *testing.T) {
+	var f Tracker
+	now := reportFor(t, &f, time.Unix(1_000_000, 0), routedReport())
+	// The time without saru does not count.
+	for range 3 {
+		if now = reportFor(t, &f, now.Add(time.Hour), lanReport()); !f.IsRouted(routedVIP.Addr()) {
+			t.Fatal("the address is forgotten too early")
+		}
+	}
+	for end := now.Add(2 * time.Minute); now.Before(end); {
+		now = reportFor(t, &f, now, lanReport())
+	}
+	if f.HasRoutedShare() {
+		t.Errorf("still routed: %v", f.RoutedShares())
+	}
+}
