@@ -59,6 +59,8 @@ func (e *Engine) Status() api.Status {
 		st.Ownership.RoutedAddresses = append(st.Ownership.RoutedAddresses, s.Addresses...)
 	}
 	st.UnheardPeers, st.HearsNoPeer = e.findUnheardPeers(st.Peers)
+	// A peer that has returned meanwhile must not show a node that was cut off as up to date.
+	st.Synced = st.Synced && e.Synced()
 	st.Kernel.RecordsWithoutServer, st.Audit = e.recordsWithoutServer.Load(), e.audit.Counts()
 	st.Templates.Conflicts, st.Templates.ConflictsSkipped = e.templateReplacer.conflictCounts()
 	st.Sent.Datagrams, st.Sent.Records = e.peerSession.Sent()
