@@ -287,7 +287,7 @@ func (l *routedLab) checkNothingWasLost(s *routedStream) {
 
 // A stubSyncd answers saru in syncd's place, since this kernel may lack IPVS.
 type stubSyncd struct {
-	isUnsynced, hangs, failsBarriers atomic.Bool
+	isUnsynced, hangs, failsBarriers, hearsNoPeer atomic.Bool
 
 	mu sync.Mutex
 	// barriers has, for each barrier, whether the director's route was preferred then.
@@ -300,6 +300,10 @@ func (n *node) startStubSyncd() *stubSyncd {
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
 		for s.hangs.Load() && r.Context().Err() == nil {
 			time.Sleep(pace.pollInterval)
+		}
+		if s.hearsNoPeer.Load() {
+			fmt.Fprint(w, `{"synced": true, "hears_no_peer": true, "peers": [{"name": "other", "state": "silent"}]}`)
+			return
 		}
 		fmt.Fprintf(w, `{"synced": %v, "peers": [{"name": "other", "state": "live"}, {"name": "dead", "state": "silent"}]}`, !s.isUnsynced.Load())
 	})

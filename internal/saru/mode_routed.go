@@ -1,7 +1,6 @@
 package saru
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -67,6 +66,7 @@ type routedMode struct {
 	// updateMu is held during updateRoute, and guards the next fields.
 	updateMu      sync.Mutex
 	syncdFailedAt time.Time
+	cutOff        route.CutOffWatch
 	appliedAt     time.Time
 	kernelFault   string
 
@@ -228,22 +228,17 @@ func (m *routedMode) gatherFacts(ctx context.Context, old *routeState, s setting
 		m.syncdFailedAt = now
 	}
 	f.HasSyncdFailedLately = now.Sub(m.syncdFailedAt) < fault.Hysteresis
-	if !f.WasReady {
-		f.StartObstacle = cmp.Or(fit.FirstJoinHoldReason, m.describeCutOffSyncd(ctx))
+	var others otherRoutes
+	hearsNoPeer := rs.syncdMonitor.LastPoll().HearsNoPeer
+	if hearsNoPeer {
+		others = m.surveyOthers(ctx)
+	}
+	f.IsSyncdCutOff = m.cutOff.Judge(now, hearsNoPeer, others.mirroring > 0)
+	// A start needs no delay and no better director, because no flow has to move away.
+	if f.StartObstacle = fit.FirstJoinHoldReason; f.StartObstacle == "" && (others.ready+others.unreported > 0 || f.IsSyncdCutOff) {
+		f.StartObstacle = route.ReasonCutOff
 	}
 	return f, nil
-}
-
-// describeCutOffSyncd returns a reason if syncd hears no peer, while saru hears a director that
-// may have connections. syncd alone cannot tell that from being the first to start.
-func (m *routedMode) describeCutOffSyncd(ctx context.Context) string {
-	if !m.share.syncdMonitor.LastPoll().HearsNoPeer {
-		return ""
-	}
-	if others := m.surveyOthers(ctx); others.ready+others.unreported == 0 {
-		return ""
-	}
-	return "syncd hears none of the other directors, and so lacks their connections"
 }
 
 func (m *routedMode) describeSyncd(now time.Time) route.Syncd {

@@ -89,6 +89,8 @@ type otherRoutes struct {
 	ready, lastResorts, clients int
 	// unreported counts those whose report has not come yet.
 	unreported int
+	// mirroring counts the ready ones whose syncd hears a peer.
+	mirroring int
 }
 
 func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
@@ -106,7 +108,9 @@ func (m *routedMode) surveyOthers(ctx context.Context) (o otherRoutes) {
 			continue
 		}
 		if o.clients += r.Route.Clients; r.Route.IsPreferred {
-			o.ready++
+			if o.ready++; r.Route.SyncdHearsPeer {
+				o.mirroring++
+			}
 		} else if r.Route.IsLastResort {
 			o.lastResorts++
 		}
@@ -121,7 +125,7 @@ func (m *routedMode) status() *api.RouteStatus {
 	defer m.trafficMu.Unlock()
 	st := &api.RouteStatus{
 		Route: verdict.Route{
-			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort,
+			State: string(state.State), IsPreferred: state.isPreferred(now), IsLastResort: state.HasLastResort, SyncdHearsPeer: m.share.syncdMonitor.LastPoll().HearsPeer,
 			PacketsPerSecond: uint64(math.Ceil(m.traffic.PacketsPerSecond)), Clients: m.traffic.CountClients(now),
 		},
 		StateReason: state.Reason, HoldMS: api.Milliseconds(m.loadSettings().Hold), Packets: m.traffic.Packets,

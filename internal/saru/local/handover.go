@@ -20,6 +20,8 @@ type SyncdPoll struct {
 	IsDelayOver bool
 	// HearsNoPeer means that syncd has peers, and hears none. It then counts as synced too.
 	HearsNoPeer bool
+	// HearsPeer means that it has answered, and hears at least one.
+	HearsPeer bool
 }
 
 // LastPoll returns the result of the last poll.

@@ -108,7 +108,11 @@ func (m *SyncdMonitor) fetchStatus(ctx context.Context) (*syncdStatus, error) {
 // nil if syncd has not answered.
 func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, uptime time.Duration, st *syncdStatus) fault.JoinRule {
 	m.recordPoll(start, now, st != nil)
-	m.lastPoll.Store(&SyncdPoll{now, st != nil, st != nil && st.Synced, uptime >= m.maxWaitForSyncd, st != nil && st.HearsNoPeer})
+	poll := SyncdPoll{EndedAt: now, IsDelayOver: uptime >= m.maxWaitForSyncd}
+	if st != nil {
+		poll.IsAnswered, poll.IsSynced, poll.HearsNoPeer, poll.HearsPeer = true, st.Synced, st.HearsNoPeer, st.countLivePeers() > 0
+	}
+	m.lastPoll.Store(&poll)
 	isGone := m.isGone()
 	if st != nil || isGone || !m.IsExpected() {
 		m.lastAnswer = st

@@ -10,8 +10,8 @@
 // What must hold:
 //
 //   - The decision depends on facts of this director alone: never on buckets, the lease, a
-//     quorum or another director. Only its first preferred route may wait for the others'
-//     connections.
+//     quorum or another director. The exception is a syncd that hears no peer, since only
+//     the others show whether it lacks any connections.
 //   - An address on saru-fit always has a lifetime, so it outlives nobody by more than that.
 //   - A fact that is not known yet changes nothing in the kernel, so a restart changes no route.
 //   - An address stays local after its route is withdrawn, because packets are still on their way.
@@ -19,6 +19,7 @@
 // # Files
 //
 //	state.go       the state as a function of the facts; no I/O
+//	cutoff.go      when a syncd that hears no peer is at fault; no I/O
 //	drain.go       when a drain is complete; no I/O
 //	traffic.go     packets and clients over time, and what their absence means; no I/O
 //	interfaces.go  the two interfaces, and each share's addresses on them

@@ -65,6 +65,9 @@ type Facts struct {
 	// after the director was ready.
 	HasSyncdFailedLately bool
 
+	// IsSyncdCutOff is the result of CutOffWatch.Judge.
+	IsSyncdCutOff bool
+
 	// StartObstacle says why a director that is starting must lack the others' connections, although
 	// its syncd counts as synced.
 	StartObstacle string
@@ -144,6 +147,8 @@ func Decide(f Facts) Decision {
 		d.State, d.Reason = Joining, f.ServicesReason
 	case f.FirstProbeFailure != "":
 		d.State, d.Reason = Joining, f.FirstProbeFailure
+	case f.IsSyncdCutOff && (f.WasReady || f.HasPreferredRoute):
+		d.State, d.Reason = Degraded, ReasonCutOff
 	case f.Syncd == SyncdUnasked:
 		unsure(Joining, "asking syncd")
 	case f.Syncd == SyncdSilent && f.WasReady:

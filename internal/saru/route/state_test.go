@@ -31,6 +31,7 @@ func TestStateFollowsFromLocalFacts(t *testing.T) {
 		"the first probes fail":   {func(f *Facts) { f.FirstProbeFailure = "x" }, Joining, Remove, Add},
 		"a start while cut off":   {func(f *Facts) { f.StartObstacle = "x" }, Joining, Remove, Add},
 		"a restart while cut off": {func(f *Facts) { f.StartObstacle, f.HasPreferredRoute = "x", true }, Ready, Add, Add},
+		"syncd is cut off":        {func(f *Facts) { f.IsSyncdCutOff, f.WasReady = true, true }, Degraded, Remove, Add},
 		"a fault":                 {func(f *Facts) { f.IsDegraded = true }, Degraded, Remove, Add},
 		"a tracker withdraws":     {func(f *Facts) { f.IsWithdrawn = true }, Degraded, Remove, Remove},
 		"drained":                 {func(f *Facts) { f.IsDrained = true }, Drained, Remove, Add},

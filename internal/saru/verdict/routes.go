@@ -7,6 +7,8 @@ type Route struct {
 	// IsPreferred and IsLastResort say which of its two routes the director announces.
 	IsPreferred  bool `json:"preferred"`
 	IsLastResort bool `json:"last_resort"`
+	// SyncdHearsPeer means that the director's syncd answers, and hears another.
+	SyncdHearsPeer bool `json:"syncd_hears_peer,omitempty"`
 	// PacketsPerSecond and Clients describe what the director gets. Clients is a lower bound. In
 	// a report both follow only large changes, and by some seconds.
 	PacketsPerSecond uint64 `json:"packets_per_second"`
