@@ -3,6 +3,8 @@ package saru
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -116,15 +118,30 @@ func (m *routedMode) open() (hooks modeHooks, err error) {
 		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 	}
 	m.isOpen = true
-	outcome, err := rs.process.routeInterfaces.Open(s.ID, s.VIPs, s.Route.Hold)
+	outcome, err := rs.process.routeInterfaces.Open(s.ID, s.VIPs, s.Route.Hold, m.markStart())
 	if err != nil {
 		return hooks, config.ListenErrorf(err, "share.mode = %q: %w", s.Mode, err)
 	}
-	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: !outcome.ExpiresAt.IsZero()})
+	first := route.Decide(route.Facts{LastResort: s.Route.LastResort, HasPreferredRoute: time.Now().Before(outcome.ExpiresAt)})
 	m.current.Store(&routeState{first, outcome, time.Now()})
 	rs.share.routed.Store(m)
 	return hooks, nil
 }
+
+// startMarkerPath names a file that exists from a start until the director is ready.
+func (m *routedMode) startMarkerPath() string {
+	return fmt.Sprint(m.share.startSettings.ControlSocket, ".route-", m.share.share.id, "-starting")
+}
+
+// markStart creates the marker, and reports whether the last run has become ready. Only then may a
+// start renew the route unchecked, or a saru that keeps crashing would keep it preferred.
+func (m *routedMode) markStart() bool {
+	f, err := os.OpenFile(m.startMarkerPath(), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	return err == nil && f.Close() == nil
+}
+
+// unmarkStart removes the marker. One that stays only costs the next start its renewal.
+func (m *routedMode) unmarkStart() { _ = os.Remove(m.startMarkerPath()) }
 
 func (m *routedMode) tasks() []task.Task {
 	return []task.Task{
@@ -138,6 +155,7 @@ func (m *routedMode) tasks() []task.Task {
 
 func (m *routedMode) close() (err error) {
 	if m.isOpen {
+		m.unmarkStart()
 		err = m.share.process.routeInterfaces.Close(m.share.share.id)
 	}
 	if m.counter != nil {
@@ -176,6 +194,9 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 	}
 	m.appliedAt = now
 	hadBeenReady := m.wasReady.Swap(m.wasReady.Load() || next.Preferred == route.Add)
+	if !hadBeenReady && next.Preferred == route.Add {
+		m.unmarkStart()
+	}
 	next.Outcome, err = rs.process.routeInterfaces.Apply(rs.share.id, rs.loadVIPs(), s.Hold, next.Decision)
 	if next.State != old.State {
 		next.since = now

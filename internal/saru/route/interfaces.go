@@ -46,8 +46,9 @@ type Outcome struct {
 }
 
 // Open creates the interfaces if need be, and takes over what an earlier process has left there
-// for the share. It renews a preferred route once, so that the facts have time to come in.
-func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration) (Outcome, error) {
+// for the share. If mayRenew, it renews a preferred route once, so that the facts have time to
+// come in.
+func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration, mayRenew bool) (Outcome, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.shareByID == nil {
@@ -69,9 +70,14 @@ func (in *Interfaces) Open(id int, vips []netip.Prefix, hold time.Duration) (Out
 		return Outcome{}, err
 	}
 	for _, p := range vips {
-		if _, has := fit.addresses[p]; has {
+		found, has := fit.addresses[p]
+		switch {
+		case has && mayRenew:
 			s.expiresAt = time.Now().Add(hold)
 			err = errors.Join(err, c.setAddress(fit.name, fit.index, p, address{hold, preferredMetric}))
+		case has:
+			// The kernel rounds the time left up.
+			s.expiresAt = time.Now().Add(min(found.lifetime-time.Second, hold))
 		}
 	}
 	return Outcome{ExpiresAt: s.expiresAt, HasLastResort: last.hasAny(vips)}, err
