@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/addrset"
 	"saru/internal/nl"
 	"saru/internal/saru/settings"
 )
@@ -23,8 +25,6 @@ const (
 	clientGroupSet     = "clients"
 	// counterPriority is before the firewall and IPVS, so that all packets which arrive are counted.
 	counterPriority = -10
-	// maxElementsPerMessage keeps a message's attribute below its limit of 64 KiB.
-	maxElementsPerMessage = 512
 )
 
 // A Counter counts the packets that other hosts send to a share's addresses. IPVS's own counters
@@ -73,7 +73,8 @@ func (c *Counter) Read(vips []netip.Prefix) (_ Counts, wasReplaced bool, err err
 }
 
 func (c *Counter) clientGroups() *nftables.Set {
-	return &nftables.Set{Table: c.table, Name: clientGroupSet, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian}
+	// With a size the kernel takes a fixed hash table, whose lookup is faster (nft_hash_fast_estimate).
+	return &nftables.Set{Table: c.table, Name: clientGroupSet, Size: ClientGroups, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian}
 }
 
 func (c *Counter) readCounts() error {
@@ -138,24 +139,19 @@ func (c *Counter) addRules(conn *nftables.Conn) error {
 		protocol              byte
 		sourceOffset, addrLen uint32
 	}{{"vips4", nftables.TypeIPAddr, unix.NFPROTO_IPV4, 12, 4}, {"vips6", nftables.TypeIP6Addr, unix.NFPROTO_IPV6, 8, 16}} {
-		intervals := listIntervals(c.vips, int(family.addrLen)*8)
-		if len(intervals) == 0 {
+		ranges := addrset.OfFamily(c.vips, family.protocol == unix.NFPROTO_IPV4)
+		if len(ranges) == 0 {
 			continue
 		}
-		vips := &nftables.Set{Table: c.table, Name: family.set, KeyType: family.keyType, Interval: true}
-		if err := conn.AddSet(vips, nil); err != nil {
+		isVIP, err := c.addVIPMatch(conn, &nftables.Set{Table: c.table, Name: family.set, KeyType: family.keyType}, ranges)
+		if err != nil {
 			return err
-		}
-		for part := range slices.Chunk(intervals, maxElementsPerMessage) {
-			if err := conn.SetAddElements(vips, part); err != nil {
-				return err
-			}
 		}
 		conn.AddRule(&nftables.Rule{Table: c.table, Chain: chain, Exprs: []expr.Any{
 			&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{family.protocol}},
 			&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: family.sourceOffset + family.addrLen, Len: family.addrLen, DestRegister: 1},
-			&expr.Lookup{SourceRegister: 1, SetName: vips.Name, SetID: vips.ID},
+			isVIP,
 			&expr.Meta{Key: expr.MetaKeyIIF, Register: 1},
 			&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: binary.NativeEndian.AppendUint32(nil, loopbackIndex)},
 			&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: family.sourceOffset, Len: family.addrLen, DestRegister: 2},
@@ -166,18 +162,26 @@ func (c *Counter) addRules(conn *nftables.Conn) error {
 	return nil
 }
 
-// listIntervals returns the elements of an interval set for the prefixes of one family.
-func listIntervals(vips []netip.Prefix, addrBits int) (all []nftables.SetElement) {
-	for _, p := range slices.SortedFunc(slices.Values(vips), func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) }) {
-		if p.Addr().BitLen() != addrBits {
-			continue
-		}
-		all = append(all, nftables.SetElement{Key: p.Addr().AsSlice()})
-		if end := lastAddrOf(p).Next(); end.IsValid() {
-			all = append(all, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
+// addVIPMatch returns the cheapest test of whether register 1 has one of the addresses that ranges
+// covers: a comparison, or else a lookup in a hash table, or else in a tree. It adds set if the test
+// needs it.
+func (c *Counter) addVIPMatch(conn *nftables.Conn, set *nftables.Set, ranges []addrset.Range) (expr.Any, error) {
+	var elements []nftables.SetElement
+	for _, p := range c.vips {
+		if p.Addr().BitLen() == int(set.KeyType.Bytes)*8 {
+			elements, set.Interval = append(elements, nftables.SetElement{Key: p.Addr().AsSlice()}), set.Interval || !p.IsSingleIP()
 		}
 	}
-	return all
+	switch {
+	case set.Interval:
+		elements = addrset.ToElements(ranges)
+	case len(elements) == 1:
+		return &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: elements[0].Key}, nil
+	default:
+		set.Size = uint32(len(elements))
+	}
+	err := cmp.Or(conn.AddSet(set, nil), conn.SetAddElements(set, elements))
+	return &expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}, err
 }
 
 // Close removes the table.

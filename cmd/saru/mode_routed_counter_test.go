@@ -1,0 +1,33 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"saru/internal/saru/api"
+)
+
+func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct{ addresses, rule string }{
+		"one":      {`["192.0.2.10", "2001:db8::10"]`, "ip daddr 192.0.2.10 "},
+		"several":  {`["192.0.2.10", "192.0.2.11", "2001:db8::10", "2001:db8::12"]`, "ip daddr @vips4 "},
+		"networks": {allRoutedVIPs, "flags interval"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newRoutedLab(t, 1, "")
+			l.editConfig(`["192.0.2.10"]`, tc.addresses)
+			d1 := l.nodes[0]
+			l.startReady()
+			l.routeTo(d1)
+			// No server listens, so each attempt is one packet.
+			for _, addr := range []string{d1.addr, "2001:db8:1:1::2", routedVIP, "2001:db8::10"} {
+				_ = l.connectTo(addr)
+			}
+			d1.awaitRouted("counts two packets", func(st *api.Status) bool { return st.Share.Route.Packets == 2 })
+			if table := l.run(d1.ns, "nft list table inet saru-traffic"); !strings.Contains(table, tc.rule) {
+				t.Errorf("the table lacks %q:\n%s", tc.rule, table)
+			}
+		})
+	}
+}
