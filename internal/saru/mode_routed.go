@@ -23,9 +23,6 @@ import (
 const (
 	// routeDecisionInterval is how often the facts are looked at.
 	routeDecisionInterval = 250 * time.Millisecond
-	// routeRenewalInterval is how often the kernel is brought in line with a decision that has not
-	// changed. It is a little less than four of routeDecisionInterval.
-	routeRenewalInterval = 900 * time.Millisecond
 	// strayAddressInterval is how often all addresses of the machine are listed.
 	strayAddressInterval = 5 * time.Second
 	// maxSyncdPollAge is how long an answer of syncd lets the preferred route be renewed. syncd is
@@ -189,7 +186,7 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 		return err
 	}
 	now, next := time.Now(), *old
-	if next.Decision = route.Decide(facts); next.Decision == old.Decision && now.Sub(m.appliedAt) < routeRenewalInterval {
+	if next.Decision = route.Decide(facts); next.Decision == old.Decision && now.Sub(m.appliedAt) < route.RenewalInterval(len(rs.loadVIPs()), s.Hold) {
 		return nil
 	}
 	m.appliedAt = now

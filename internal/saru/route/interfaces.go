@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +19,12 @@ const (
 )
 
 var lastResortAddress = address{forever, lastResortMetric}
+
+// RenewalInterval returns how often Apply is due while the decision stays the same. That is a little
+// less than a second, or longer for so many addresses that it would be costly.
+func RenewalInterval(addresses int, hold time.Duration) time.Duration {
+	return max(900*time.Millisecond, min(time.Duration(addresses)*4*time.Millisecond, hold*3/10))
+}
 
 // Interfaces holds the two dummy interfaces, which all routed shares of a process have in common.
 // They exist while a share is open, and have no address but those of the open shares. The zero
@@ -107,6 +114,13 @@ func (d *device) hasAny(vips []netip.Prefix) bool {
 		}
 	}
 	return false
+}
+
+// hasAllPreferred reports whether vips need nothing but a new lifetime.
+func (d *device) hasAllPreferred(vips []netip.Prefix) bool {
+	return !slices.ContainsFunc(vips, func(p netip.Prefix) bool {
+		return d.addresses[p].metric != preferredMetric || d.addresses[p].lifetime == forever
+	})
 }
 
 // Apply brings the kernel in line with a decision for an open share, whose addresses are now vips.
@@ -300,6 +314,8 @@ func (u *update) updatePreferred(s *shareState, action Action, hold time.Duratio
 	now := time.Now()
 	left := s.expiresAt.Sub(now).Truncate(time.Second)
 	switch {
+	case action == Add && d.hasAllPreferred(u.vips) && renewAddresses(d.index, u.vips, address{hold, preferredMetric}):
+		s.expiresAt = now.Add(hold)
 	case action == Add:
 		for _, p := range u.vips {
 			if u.setAddress(&d, p, address{hold, preferredMetric}, left > time.Second && !u.lifted[p]) {

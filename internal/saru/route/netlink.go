@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/mdlayher/netlink"
@@ -167,8 +168,8 @@ func (c kernelConn) listAddresses(index int) (map[netip.Prefix]address, error) {
 	return found, nil
 }
 
-// setAddress adds an address to an interface, or changes its lifetime and metric.
-func (c kernelConn) setAddress(device string, index int, p netip.Prefix, a address) error {
+// encodeAddress returns the body of an RTM_NEWADDR.
+func encodeAddress(index int, p netip.Prefix, a address) []byte {
 	valid := uint32(a.lifetime / time.Second)
 	preferred, flags := valid, uint32(0)
 	if p.Addr().Is6() {
@@ -179,7 +180,37 @@ func (c kernelConn) setAddress(device string, index int, p netip.Prefix, a addre
 	body := nl.AppendAttr(addressHeader(familyOf(p), p.Bits(), index), unix.IFA_LOCAL, p.Addr().AsSlice()...)
 	body = nl.AppendUint32(body, unix.IFA_FLAGS, flags)
 	body = nl.AppendUint32(body, unix.IFA_RT_PRIORITY, a.metric)
-	body = nl.AppendUint32(body, unix.IFA_CACHEINFO, preferred, valid, 0, 0)
+	return nl.AppendUint32(body, unix.IFA_CACHEINFO, preferred, valid, 0, 0)
+}
+
+// renewAddresses is setAddress for many addresses, with few system calls. It reports whether all
+// were set. It has its own socket, because a failure leaves answers unread.
+func renewAddresses(index int, all []netip.Prefix, a address) bool {
+	c, err := dialKernel()
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	for part := range slices.Chunk(all, 64) {
+		batch := make([]netlink.Message, len(part))
+		for i, p := range part {
+			batch[i] = netlink.Message{Header: netlink.Header{Type: unix.RTM_NEWADDR, Flags: netlink.Request | netlink.Create | netlink.Replace}, Data: encodeAddress(index, p, a)}
+		}
+		// The first answer is then that of the first failure, or else this acknowledgement.
+		batch[len(batch)-1].Header.Flags |= netlink.Acknowledge
+		if _, err = c.SendMessages(batch); err == nil {
+			_, err = c.Receive()
+		}
+		if err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// setAddress adds an address to an interface, or changes its lifetime and metric.
+func (c kernelConn) setAddress(device string, index int, p netip.Prefix, a address) error {
+	body := encodeAddress(index, p, a)
 	_, err := c.request(unix.RTM_NEWADDR, netlink.Acknowledge|netlink.Create|netlink.Replace, body)
 	// A new interface inherits disable_ipv6 from the machine's default.
 	if errors.Is(err, unix.EACCES) && p.Addr().Is6() && os.WriteFile("/proc/sys/net/ipv6/conf/"+device+"/disable_ipv6", []byte("0"), 0) == nil {

@@ -133,3 +133,13 @@ func TestTrafficHasRateAndClients(t *testing.T) {
 		t.Errorf("after a silence: %+v", traffic)
 	}
 }
+
+func TestTwoRenewalsMayBeLate(t *testing.T) {
+	for _, addresses := range []int{1, 300, 1024} {
+		for _, hold := range []time.Duration{3 * time.Second, 10 * time.Second, time.Hour} {
+			if got := RenewalInterval(addresses, hold); 3*got >= hold || addresses == 1 && got > time.Second {
+				t.Errorf("%d addresses with a hold of %v are renewed each %v", addresses, hold, got)
+			}
+		}
+	}
+}

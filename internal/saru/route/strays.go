@@ -2,7 +2,6 @@ package route
 
 import (
 	"net/netip"
-	"slices"
 
 	links "github.com/vishvananda/netlink"
 
@@ -17,12 +16,12 @@ func FindStrayAddress(vips []netip.Prefix) (stray netip.Prefix, device string, e
 	if err != nil {
 		return stray, "", err
 	}
-	nameByIndex := map[int]string{}
+	nameByIndex, isVIP := map[int]string{}, prefixSet{}.add(vips)
 	for _, a := range addrs {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		bits, _ := a.Mask.Size()
 		p := netip.PrefixFrom(ip.Unmap(), bits)
-		if !slices.Contains(vips, p) {
+		if !isVIP[p] {
 			continue
 		}
 		if _, known := nameByIndex[a.LinkIndex]; !known {
