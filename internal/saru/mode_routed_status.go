@@ -180,7 +180,7 @@ func (rs *runningShare) addRouteStatus(st *api.Status) {
 		m := &st.Members[i]
 		if i == 0 && rs.routed != nil {
 			st.Share.Route = rs.routed.status()
-			st.State, st.StateReason = protocolStateFor(route.State(st.Share.Route.State)), st.Share.Route.StateReason
+			st.State, st.StateReason = api.ProtocolStateFor(st.Share.Route.State), st.Share.Route.StateReason
 			if st.Share.Route.State == string(route.Ready) {
 				// There a reason would mean that the director is cut off.
 				st.StateReason = ""
@@ -198,18 +198,6 @@ func (rs *runningShare) addRouteStatus(st *api.Status) {
 	if !rs.startSettings.ElectsOwner() {
 		st.Share.TotalBuckets, st.Share.OpenBuckets, st.Share.AssignedBuckets, st.Share.OpenBucketFraction, st.BucketOverlap = 0, 0, 0, 0, nil
 	}
-}
-
-// protocolStateFor returns the name that a state has in the other modes, so that scripts and
-// alert rules need no new values. There "waiting" means that a share does not run at all.
-func protocolStateFor(s route.State) string {
-	switch s {
-	case route.Waiting:
-		return membership.Joining.String()
-	case route.Drained:
-		return membership.Draining.String()
-	}
-	return string(s)
 }
 
 // serveFit answers GET /fit at the metrics port, for a balancer in front of the directors. The

@@ -30,6 +30,18 @@ type RouteStatus struct {
 // IsRouted reports whether the share is in mode routed.
 func (s *ShareStatus) IsRouted() bool { return s.Mode == "routed" }
 
+// ProtocolStateFor returns the name that the state of a route has in the other modes, so that scripts
+// and alert rules need no new values. There "waiting" means that a share does not run at all.
+func ProtocolStateFor(routeState string) string {
+	switch routeState {
+	case "waiting":
+		return "joining"
+	case "drained":
+		return "draining"
+	}
+	return routeState
+}
+
 // isHeard reports whether the member runs, as far as this director can tell.
 func (m *MemberStatus) isHeard() bool { return m.State != "left" && m.State != "unreachable" }
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"saru/internal/eventlog"
+	"saru/internal/saru/api"
 	"saru/membership"
 )
 
@@ -67,6 +68,10 @@ type statusTracker struct {
 	isChangingDivision bool
 	// wasDegraded is set if the director was degraded since it was last ready.
 	wasDegraded bool
+	// followsRoute is set in mode routed without an election. The programs then get the state of the
+	// director's route, which is routeState after its first change.
+	followsRoute bool
+	routeState   string
 }
 
 // applyEvent updates the tracked status with an event of the log, and returns the resulting
@@ -106,8 +111,16 @@ func (t *statusTracker) applyEvent(e *eventlog.Event) statusChange {
 		}
 	case membership.StateChanged.String():
 		c.eventName, c.affectedMember = t.applyStateChange(e), e.Node
+	case eventlog.KindRoute:
+		if t.followsRoute && e.Node == t.node {
+			t.routeState = api.ProtocolStateFor(e.NewValue)
+			c.eventName = t.noteDegradation(t.routeState)
+		}
 	}
 	c.nodeStatus = t.nodeStatus
+	if t.routeState != "" && t.state != membership.Left.String() {
+		c.state = t.routeState
+	}
 	return c
 }
 
@@ -146,11 +159,19 @@ func (t *statusTracker) applyStateChange(e *eventlog.Event) (event string) {
 	}
 	t.state = e.NewValue
 	t.updateIsAtFault(e.Condition)
+	if t.followsRoute {
+		return ""
+	}
+	return t.noteDegradation(t.state)
+}
+
+// noteDegradation returns the SARU_EVENT for this director's new state, if any.
+func (t *statusTracker) noteDegradation(state string) (event string) {
 	switch {
-	case e.NewValue == membership.Degraded.String() && !t.wasDegraded:
+	case state == membership.Degraded.String() && !t.wasDegraded:
 		t.wasDegraded = true
 		return "degraded"
-	case e.NewValue == membership.Ready.String() && t.wasDegraded:
+	case state == membership.Ready.String() && t.wasDegraded:
 		t.wasDegraded = false
 		return "recovered"
 	}

@@ -139,7 +139,10 @@ func (n *Notifier) Run(ctx context.Context) {
 // followEvents turns the share's events into work for the workers, until ctx ends.
 func (n *Notifier) followEvents(ctx context.Context) {
 	var (
-		t = statusTracker{nodeStatus: nodeStatus{node: n.startSettings.NodeName, state: membership.Joining.String()}}
+		t = statusTracker{
+			nodeStatus:   nodeStatus{node: n.startSettings.NodeName, state: membership.Joining.String()},
+			followsRoute: n.startSettings.Mode.IsRouted() && n.startSettings.HasAddresses() && !n.startSettings.ElectsOwner(),
+		}
 		// latest is the last change that altered the role.
 		latest = statusChange{nodeStatus: t.nodeStatus, affectedMember: t.node, reason: "saru starts"}
 		sent   vrrpRole

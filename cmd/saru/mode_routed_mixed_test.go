@@ -1,0 +1,114 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	checkdapi "saru/internal/checkd/api"
+	"saru/test/testnet"
+)
+
+const routedShareKeys = "mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\""
+
+func TestRoutedAndLANSharesRunInOneProcess(t *testing.T) {
+	l := newRoutedLab(t, 1, "[[share]]\nid = 2\nmode = \"single\"\ninterface = \"eth0\"\ntarget = \"local\"\naddresses = [\"10.1.1.100\"]\n")
+	l.editConfig("[share]\n", "[[share]]\n")
+	d1 := l.nodes[0]
+	d1.acceptConnections()
+	l.routeTo(d1)
+	d1.start()
+	d1.awaitHeadline("healthy")
+	d1.awaitRoutes(routedVIP, routedVIP)
+	for _, command := range []string{"weight 5", "freeze", "unfreeze", "drain", "undrain", "status", "status --verbose"} {
+		// The last director of a LAN has nobody to drain to.
+		if out, err := d1.saru(strings.Fields(command)...); err != nil && command != "drain" {
+			t.Errorf("%s: %v\n%s", command, err, out)
+		}
+	}
+	d1.awaitHeadline("healthy")
+	l.must(l.connectTo(routedVIP))
+	l.must(l.connectTo("10.1.1.100"))
+	d1.signal(syscall.SIGTERM)
+	d1.wait()
+	d1.checkRoutedKernelIsClean()
+}
+
+func TestCrashedDirectorChangesToAndFromModeRouted(t *testing.T) {
+	const single = "mode = \"single\"\ninterface = \"eth0\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]"
+	l := newRoutedLab(t, 1, "")
+	d1 := l.nodes[0]
+	d1.acceptConnections()
+	l.routeTo(d1)
+	l.startReady()
+	for _, change := range [][2]string{{routedShareKeys, single}, {single, routedShareKeys}} {
+		d1.kill()
+		l.editConfig(change[0], change[1])
+		d1.start()
+		d1.awaitHeadline("healthy")
+		l.must(l.connectTo(routedVIP))
+		if change[1] == single {
+			d1.awaitRoutes("gone", "gone")
+		}
+	}
+	d1.awaitRoutes(routedVIP, routedVIP)
+	if left := l.run(d1.ns, "nft list tables") + d1.addressesOn("lo"); strings.Contains(left, routedVIP) || strings.Count(left, "table") != 1 {
+		t.Errorf("mode single has left traces:\n%s", left)
+	}
+}
+
+func TestSilentPingNodeOnlyWarnsInModeRouted(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	l.editConfig("[timing]", "ping = [\"10.1.100.2\"]\n[timing]")
+	d1 := l.nodes[0]
+	l.startReady()
+	l.script(l.client, "sysctl -qw net.ipv4.icmp_echo_ignore_all=1")
+	d1.awaitRoutedProblem("ping nodes do not reply")
+	d1.awaitRoutes(routedVIP, routedVIP)
+	l.script(l.client, "sysctl -qw net.ipv4.icmp_echo_ignore_all=0")
+	d1.awaitHeadline("healthy")
+}
+
+func TestNotifyFollowsRouteWithoutElection(t *testing.T) {
+	skipShort(t)
+	l := newRoutedLab(t, 1, "")
+	d1, file := l.nodes[0], l.dir+"/calls"
+	l.must(os.WriteFile(l.dir+"/record", fmt.Appendf(nil, "#!/bin/sh\necho $SARU_EVENT $SARU_STATE >>%s\n", file), 0o700))
+	l.editConfig("[timing]", fmt.Sprintf("[notify]\nrun = %q\n[timing]", l.dir+"/record"))
+	syncd := d1.startStubSyncd()
+	l.startReady()
+	syncd.hangs.Store(true)
+	d1.awaitRoutes("", routedVIP)
+	awaitCalls := func(want string) {
+		testnet.Await(t, "the program gets "+want, func() bool { b, _ := os.ReadFile(file); return strings.Contains(string(b), want) })
+	}
+	awaitCalls("degraded degraded\n")
+	syncd.hangs.Store(false)
+	awaitCalls("recovered ready\n")
+}
+
+func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	l.editConfig("/nonexistent", l.dir+"/checkd.sock")
+	var isBlind atomic.Bool
+	ln, err := net.Listen("unix", l.dir+"/checkd.sock")
+	l.must(err)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		json.NewEncoder(w).Encode(checkdapi.Summary{ReachesNoServer: isBlind.Load()})
+	})}
+	l.goUntilCleanup(func() { server.Close() }, func() { server.Serve(ln) })
+	d1 := l.nodes[0]
+	l.startReady()
+	isBlind.Store(true)
+	d1.awaitRouteState("degraded", "it reaches no real server")
+	d1.awaitRoutes("", routedVIP)
+	d1.awaitHeadline("not served")
+	isBlind.Store(false)
+	d1.awaitRoutes(routedVIP, routedVIP)
+}
