@@ -3,8 +3,6 @@ package main
 import (
 	"strings"
 	"testing"
-
-	"saru/internal/saru/api"
 )
 
 func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
@@ -20,11 +18,16 @@ func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
 			d1 := l.nodes[0]
 			l.startReady()
 			l.routeTo(d1)
-			// No server listens, so each attempt is one packet.
+			var before uint64
 			for _, addr := range []string{d1.addr, "2001:db8:1:1::2", routedVIP, "2001:db8::10"} {
-				_ = l.connectTo(addr)
+				_ = l.connectTo(addr) // No server listens.
+				st, err := d1.status()
+				l.must(err)
+				if isVIP := strings.Contains(tc.addresses, addr); isVIP != (st.Share.Route.Packets > before) {
+					t.Errorf("a connection to %s took the count from %d to %d", addr, before, st.Share.Route.Packets)
+				}
+				before = st.Share.Route.Packets
 			}
-			d1.awaitRouted("counts two packets", func(st *api.Status) bool { return st.Share.Route.Packets == 2 })
 			if table := l.run(d1.ns, "nft list table inet saru-traffic"); !strings.Contains(table, tc.rule) {
 				t.Errorf("the table lacks %q:\n%s", tc.rule, table)
 			}

@@ -12,10 +12,14 @@ import (
 	"testing"
 
 	checkdapi "saru/internal/checkd/api"
+	"saru/internal/saru/api"
+	"saru/test/released"
 	"saru/test/testnet"
 )
 
 const routedShareKeys = "mode = \"routed\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]\nroute.hold = \"4s\"\nroute.linger = \"1s\""
+
+const singleShareKeys = "mode = \"single\"\ninterface = \"eth0\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]"
 
 func TestRoutedAndLANSharesRunInOneProcess(t *testing.T) {
 	l := newRoutedLab(t, 1, "[[share]]\nid = 2\nmode = \"single\"\ninterface = \"eth0\"\ntarget = \"local\"\naddresses = [\"10.1.1.100\"]\n")
@@ -41,19 +45,18 @@ func TestRoutedAndLANSharesRunInOneProcess(t *testing.T) {
 }
 
 func TestCrashedDirectorChangesToAndFromModeRouted(t *testing.T) {
-	const single = "mode = \"single\"\ninterface = \"eth0\"\ntarget = \"local\"\naddresses = [\"192.0.2.10\"]"
 	l := newRoutedLab(t, 1, "")
 	d1 := l.nodes[0]
 	d1.acceptConnections()
 	l.routeTo(d1)
 	l.startReady()
-	for _, change := range [][2]string{{routedShareKeys, single}, {single, routedShareKeys}} {
+	for _, change := range [][2]string{{routedShareKeys, singleShareKeys}, {singleShareKeys, routedShareKeys}} {
 		d1.kill()
 		l.editConfig(change[0], change[1])
 		d1.start()
 		d1.awaitHeadline("healthy")
 		l.must(l.connectTo(routedVIP))
-		if change[1] == single {
+		if change[1] == singleShareKeys {
 			d1.awaitRoutes("gone", "gone")
 		}
 	}
@@ -111,4 +114,23 @@ func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
 	d1.awaitHeadline("not served")
 	isBlind.Store(false)
 	d1.awaitRoutes(routedVIP, routedVIP)
+}
+
+func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	released.ForEach(t, func(t *testing.T, r released.Release) {
+		if r == released.V010 {
+			t.Skip("it has no mode single")
+		}
+		old, l := released.Binaries(t, r).Saru, newRoutedLab(t, 2, "")
+		d1, d2 := l.nodes[0], l.nodes[1]
+		d2.editOwnConfig(routedShareKeys, singleShareKeys)
+		d2.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
+		d2.awaitRouted("serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 })
+		d1.start()
+		d1.awaitRoutes(routedVIP, routedVIP)
+		d1.awaitRoutedProblem("d2 is foreign")
+		d2.awaitRouted("still serves", func(st *api.Status) bool { return st.Share.OpenBuckets > 0 && len(st.Members) == 2 })
+	})
 }
