@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 	"time"
+
+	"saru/internal/saru/api"
 )
 
 // startWithStubSyncds starts all directors, each with a syncd, and waits until they are ready.
@@ -66,4 +68,23 @@ func TestCrashLoopDoesNotKeepRoutePreferred(t *testing.T) {
 	}
 	syncd.hangs.Store(false)
 	d1.awaitRoutes(routedVIP, routedVIP)
+}
+
+func TestDirectorWithoutConnectionsIsNotElectedAtItsStart(t *testing.T) {
+	skipShort(t)
+	l := newRoutedLab(t, 2, `prefer = ["d1", "d2"]`)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	syncd := d1.startStubSyncd()
+	d2.startStubSyncd()
+	d2.start()
+	d2.awaitRouted("is elected", func(st *api.Status) bool { return st.Share.Owner == "d2" && st.Share.Route.IsPreferred })
+	syncd.hearsNoPeer.Store(true)
+	d1.start()
+	d1.awaitRouteState("joining", "syncd hears none")
+	time.Sleep(10 * time.Second)
+	if st, err := d2.status(); err != nil || st.Share.Owner != "d2" {
+		t.Fatalf("the floating address has left d2 (%v)", err)
+	}
+	syncd.hearsNoPeer.Store(false)
+	d2.awaitRouted("hands over to d1", func(st *api.Status) bool { return st.Share.Owner == "d1" })
 }

@@ -201,10 +201,23 @@ func (m *routedMode) updateRoute(ctx context.Context) error {
 	m.current.Store(&next)
 	m.canBeProbed.Store(next.Local == route.Add && facts.Services == route.ServicesUsable)
 	m.reportKernelState(ctx, next.Repairs, err)
+	if !hadBeenReady && rs.startSettings.ElectsOwner() {
+		m.holdElection(ctx, !m.wasReady.Load())
+	}
 	if next.State != old.State {
 		m.announceStateChange(old, &next, hadBeenReady)
 	}
 	return nil
+}
+
+// holdElection keeps a starting director from taking the floating address away from another, or
+// ends that. Until it is first ready, it may lack the connections.
+func (m *routedMode) holdElection(ctx context.Context, on bool) {
+	f := fault.Fault{Source: fault.SourceSyncdState, Subject: "route", IsHiddenFromStatus: true}
+	if on {
+		f.JoinRule, f.Message = fault.JoinIfAlone, "its route is not ready yet"
+	}
+	m.share.engine.SetFault(ctx, f)
 }
 
 // applyAddresses makes the kernel follow a reload of share.addresses at once.
