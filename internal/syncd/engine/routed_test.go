@@ -243,3 +243,23 @@ func TestRoutedAddressesOutlastRestartOfSyncd(t *testing.T) {
 		}
 	}
 }
+
+// A client reaches two directors during a cut, and each chooses a real server for it. Afterwards
+// all have the later choice. Unlike an entry that is lost, it does not return when it expires.
+func TestRoutedTemplatesAgreeAfterCutAndExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(406)
+		nodes := startRoutedNodes(t, network, 3, false)
+		later := template("10.1.0.7", realB)
+		cutOff(network, nodes[0], nodes, true)
+		nodes[0].clientPacket(usersync.KindNew, template("10.1.0.7", realA))
+		time.Sleep(5 * time.Second)
+		nodes[1].clientPacket(usersync.KindNew, later)
+		time.Sleep(5 * time.Second)
+		cutOff(network, nodes[0], nodes, false)
+		time.Sleep(10 * time.Second)
+		wantEntry(t, "after the cut", later, nodes...)
+		time.Sleep(later.Timeout)
+		wantNoEntry(t, "after its timeout", later, nodes...)
+	})
+}
