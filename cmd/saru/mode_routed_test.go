@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"regexp"
 	"strings"
@@ -483,4 +484,23 @@ func TestWitnessShowsRoutesOfDirectors(t *testing.T) {
 	if out, _ := witness.saru("status"); !regexp.MustCompile(`d1 +10.1.1.2 +drained +last resort`).MatchString(out) {
 		t.Errorf("the witness shows:\n%s", out)
 	}
+}
+
+func TestFailedStartLeavesTheLastResortInPlace(t *testing.T) {
+	l := newRoutedLab(t, 1, "")
+	d1 := l.nodes[0]
+	l.startReady()
+	d1.kill()
+	var gossipPort net.Listener
+	l.must(inNamespace(d1.ns, func() (err error) { gossipPort, err = net.Listen("tcp", d1.addr+":7946"); return err }))
+	if d1.start(); d1.wait() == 0 {
+		t.Fatal("saru has started although its port is taken")
+	}
+	d1.awaitRoutes("", routedVIP)
+
+	l.must(gossipPort.Close())
+	l.startReady()
+	d1.signal(syscall.SIGTERM)
+	d1.wait()
+	d1.checkRoutedKernelIsClean()
 }

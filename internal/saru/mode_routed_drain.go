@@ -135,3 +135,9 @@ func (m *routedMode) hasRecentPackets() bool {
 	now, lastPacketAt, _ := m.readTraffic() // After an error packets count as recent.
 	return now.Sub(lastPacketAt) <= m.loadSettings().Linger
 }
+
+// hasUndrainedRoute reports whether the director announces a route that no stop has withdrawn.
+func (m *routedMode) hasUndrainedRoute() bool {
+	state := m.current.Load()
+	return state != nil && !m.isWithdrawing.Load() && (state.HasLastResort || state.isPreferred(time.Now()))
+}

@@ -286,7 +286,7 @@ func (rs *runningShare) close() error {
 	if rs.gossip != nil {
 		errs = append(errs, rs.gossip.Close())
 	}
-	if !rs.process.KeepKernelState {
+	if !rs.keepsKernelState() {
 		errs = append(errs, rs.removeKernelState()...)
 	}
 	errs = append(errs, rs.ownerMACs.Close())
@@ -303,6 +303,12 @@ func (rs *runningShare) close() error {
 		errs = append(errs, rs.metricsServer.Close())
 	}
 	return errors.Join(append(errs, rs.share.closeControlSocket())...)
+}
+
+// keepsKernelState reports whether close leaves the share's state in the kernel. A routed share
+// that ends by an error does, as after a crash: the same error may end saru on all directors.
+func (rs *runningShare) keepsKernelState() bool {
+	return rs.process.KeepKernelState || rs.routed != nil && rs.routed.hasUndrainedRoute()
 }
 
 // removeKernelState removes the virtual addresses before the filter, so that no client's
