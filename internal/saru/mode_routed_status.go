@@ -187,7 +187,9 @@ func (rs *runningShare) addRouteStatus(st *api.Status) {
 			}
 			m.Route, m.State, m.StateReason = &st.Share.Route.Route, st.State, st.StateReason
 		} else if r := rs.reports.reportOf(m.Name); i > 0 && r != nil && r.Route != nil && m.State != "left" && m.State != "unreachable" {
-			if m.Route = r.Route; m.State != "foreign" && m.State != "unheard" {
+			// Only the protocol knows that a ready director does not hear this one, and gives that as the reason.
+			isReadyInBoth := m.State == membership.Ready.String() && r.State == m.State
+			if m.Route = r.Route; m.State != "foreign" && m.State != "unheard" && !isReadyInBoth {
 				m.State, m.StateReason = r.State, r.StateReason
 			}
 		}

@@ -1,0 +1,16 @@
+package main
+
+import "testing"
+
+// The reports still arrive by gossip, and say that d2 is ready.
+func TestRoutedDirectorThatHearsNoHeartbeatsIsNamed(t *testing.T) {
+	l := newRoutedLab(t, 2, "")
+	d1, d2 := l.nodes[0], l.nodes[1]
+	l.startReady()
+	const rule = "ip rule %s to %s ipproto udp dport 7947 blackhole"
+	l.script(l.switchNS, rule, "add", d2.addr)
+	d1.awaitRoutedProblem("d2: does not hear this node")
+	d2.awaitRouteState("ready", "")
+	l.script(l.switchNS, rule, "del", d2.addr)
+	d1.awaitHeadline("healthy: 2 of 2 directors serve")
+}
