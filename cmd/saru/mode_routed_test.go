@@ -504,3 +504,13 @@ func TestFailedStartLeavesTheLastResortInPlace(t *testing.T) {
 	d1.wait()
 	d1.checkRoutedKernelIsClean()
 }
+
+func TestHeadlineSaysWhetherTheRoutersSendPackets(t *testing.T) {
+	l := newRoutedLab(t, 2, "")
+	l.startReady()
+	d1, d2 := l.nodes[0], l.nodes[1]
+	d2.awaitHeadline("healthy: 2 of 2 directors serve; no client's packets arrive")
+	l.routeTo(d1)
+	l.sendStream(1)
+	d2.awaitRouted("sees d1's packets", func(st *api.Status) bool { return !strings.Contains(st.ClusterVerdict().Headline(), "packets") })
+}

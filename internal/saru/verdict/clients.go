@@ -13,6 +13,7 @@ const (
 	// These two end a summary if probes have shown that clients are answered.
 	answersThroughOwner = "; clients are answered"
 	answersThroughEach  = "; clients are answered through each"
+	noPacketsArrive     = "; no client's packets arrive"
 )
 
 // findClientProblems returns the problems that heartbeats and probes show: clients that no
@@ -180,10 +181,13 @@ func (s *Share) describeWhoServes(v *Verdict) string {
 	return fmt.Sprintf("%s has share %d; standby: %s", serving[0].Name, s.ID, strings.Join(standbys, ", "))
 }
 
-// describeAnswers returns the summary's end if probes are answered through all that serve.
+// describeAnswers returns the summary's end if probes are answered through all that serve. In mode
+// routed no probe passes the routers, so only clients' packets show that those know the directors.
 func (s *Share) describeAnswers() string {
 	serving := s.listServingMembers()
 	switch {
+	case s.IsRouted && len(serving) > 0 && !slices.ContainsFunc(s.Members, mayGetPackets):
+		return noPacketsArrive
 	case len(serving) == 0 || slices.ContainsFunc(serving, func(m Member) bool { return !m.Probes.IsAnswered || m.Probes.IsAtFault }):
 		return ""
 	case s.HasSingleOwner:
@@ -210,6 +214,6 @@ func (v *Verdict) splitSummary() (whoServes, answers string) {
 	if v.Level == NotServed && len(v.Problems) > 0 {
 		return strings.TrimPrefix(v.Summary, v.Problems[0].effectInShare()+"; "), ""
 	}
-	whoServes, _, _ = strings.Cut(v.Summary, answersThroughOwner)
+	whoServes, _, _ = strings.Cut(strings.TrimSuffix(v.Summary, noPacketsArrive), answersThroughOwner)
 	return whoServes, v.Summary[len(whoServes):]
 }

@@ -14,3 +14,8 @@ type Route struct {
 	PacketsPerSecond uint64 `json:"packets_per_second"`
 	Clients          int    `json:"clients"`
 }
+
+// mayGetPackets reports whether m is a living director that has not reported a lack of packets.
+func mayGetPackets(m Member) bool {
+	return !m.IsWitness && !m.isMissing() && (m.Report == nil || m.Report.Route == nil || m.Report.Route.PacketsPerSecond > 0)
+}
