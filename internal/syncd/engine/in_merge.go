@@ -60,6 +60,7 @@ func (e *Engine) mergeOverOwnEntries(d *mergeBuffer, recs []conntable.Record) {
 func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result) (withheld []conntable.Record) {
 	var outcomes [conntable.NumOutcomes]uint64
 	withheld = recs[:0]
+	newConns, newSince := uint64(0), e.clock.Now()-uint64(maxNewConnAge.Microseconds())
 	for i := range results {
 		r, res := &recs[i], &results[i]
 		if res.Withheld {
@@ -67,6 +68,9 @@ func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result
 			continue
 		}
 		outcomes[res.Outcome]++
+		if res.Outcome == conntable.Added && !r.Deleted && r.Version.Clock > newSince {
+			newConns++
+		}
 		if e.tracer.IsActive() {
 			e.tracer.TraceMerge(api.TraceFromPeer, r, res)
 		}
@@ -82,6 +86,9 @@ func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result
 		if n > 0 {
 			e.mergeOutcomes[o].Add(n)
 		}
+	}
+	if newConns > 0 {
+		e.window.peerLoad.add(newConns)
 	}
 	e.toKernel.pushResults(results)
 	return withheld

@@ -23,6 +23,7 @@ type sendWindow struct {
 	maxDelay atomic.Int64
 	// newConns counts the connections that began since the length was last computed.
 	newConns atomic.Uint64
+	peerLoad peerLoad
 	// briefConns counts the connections that needed no record.
 	briefConns atomic.Uint64
 	// length is how long an update may wait now. It changes only with mu held.
@@ -63,7 +64,7 @@ func (e *Engine) advanceWindow(now time.Time) (interval time.Duration) {
 	w := &e.window
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	rate, length := w.meter.add(now, w.newConns.Swap(0)), time.Duration(0)
+	rate, length := w.peerLoad.addToOwnRate(w.meter.add(now, w.newConns.Swap(0))), time.Duration(0)
 	// With defer, a client waits for its connection's record.
 	if rate > quietRate && e.deferral == nil && !now.Before(w.pausedUntil) {
 		length = windowFor(rate, time.Duration(w.maxDelay.Load())-e.captureLag())
