@@ -87,7 +87,13 @@ func newLayout(name string, delay time.Duration, capacity uint32) *layout {
 	l := &layout{table: &nftables.Table{Name: name, Family: nftables.TableFamilyINet}, delay: delay}
 	const fin, syn, rst, ack = 0x01, 0x02, 0x04, 0x10
 	const sctpInit, sctpAbort, sctpTBit = 1, 6, 0x01
-	var answerRules, outputRules []rule
+	var answerRules []rule
+	// Nearly all packets are those that IPVS forwards, by a tunnel or by direct routing.
+	accept := rule{&expr.Verdict{Kind: expr.VerdictAccept}}
+	outputRules := []rule{
+		slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_IPIP), accept),
+		slices.Concat(matchMeta(expr.MetaKeyL4PROTO, unix.IPPROTO_TCP), matchBits(tcpFlagsOffset, rst, 0), accept),
+	}
 	for _, v := range []ipVersion{ipv4, ipv6} {
 		key := nftables.MustConcatSetType(v.addrType, v.addrType, nftables.TypeInetService, nftables.TypeInetService, nftables.TypeMark)
 		answers := func(name string) *nftables.Set {
