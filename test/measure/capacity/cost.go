@@ -65,6 +65,13 @@ func (u usage) unattributed() float64 {
 	return rest
 }
 
+// A steadyState is what was observed while a load had its full rate.
+type steadyState struct {
+	usage
+	// connections is the number of packets in that time, divided by those of one connection.
+	connections float64
+}
+
 // A recording is what was observed of one load.
 type recording struct {
 	connections int
@@ -73,13 +80,27 @@ type recording struct {
 	// active lasts from the first packet until the last has been mirrored. expiry follows, and
 	// lasts until the entries are gone.
 	active, expiry usage
+	// steady is a part of active.
+	steady steadyState
 	// idle is from a time without clients.
 	idle usage
 }
 
-// costs returns each director's time for a connection. Under a lasting load the phases would
-// overlap, so the directors' idle cost counts for the span only.
-func (r recording) costs() []Parts {
+// steadyCosts returns each director's time for a connection under a lasting load. The parts that
+// recur each second or come late are those of the whole load.
+func (r recording) steadyCosts() []Parts {
+	costs := r.wholeCosts()
+	for i, whole := range costs {
+		p := Parts{}.plus(1/r.steady.connections, r.steady.directors[i])
+		p.Saru, p.Workers, p.Expiry = whole.Saru, whole.Workers, whole.Expiry
+		costs[i] = p
+	}
+	return costs
+}
+
+// wholeCosts returns each director's time for a connection of the whole load, which begins on a
+// quiet cluster. The directors' idle cost counts for the span only.
+func (r recording) wholeCosts() []Parts {
 	active, expiry := r.active.shortenTo(r.span, r.idle), r.expiry.shortenTo(0, r.idle)
 	// The kernel's timers run in any task or in none, so all directors share what is left.
 	shared := (expiry.unattributed() + expiry.harness) / float64(len(active.directors))
@@ -98,10 +119,10 @@ func (r recording) costs() []Parts {
 // syncdTime returns the time of all syncds together for a connection, including its expiry.
 func (r recording) syncdTime() float64 {
 	var sum float64
-	for _, p := range r.active.plus(1, r.expiry).shortenTo(r.span, r.idle).directors {
-		sum += p.Syncd
+	for i, late := range r.expiry.shortenTo(0, r.idle).directors {
+		sum += r.steady.directors[i].Syncd/r.steady.connections + max(0, late.Syncd)/float64(r.connections)
 	}
-	return sum / float64(r.connections)
+	return sum
 }
 
 const (

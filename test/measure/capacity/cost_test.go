@@ -13,9 +13,12 @@ func recordedResult() Result {
 	rec := recording{
 		connections: 1000, span: 500_000,
 		idle: usage{elapsed: 2e6, idle: 1.92e6, directors: []Parts{idle, idle}},
-		active: usage{elapsed: 1e6, idle: 1e6 - 300_000 - 35_000 - 47_000 - 4000, harness: 300_000, directors: []Parts{
-			{Packets: 10_000, Saru: 15_000, Syncd: 10_000}, {Packets: 20_000, Saru: 14_000, Syncd: 13_000},
+		active: usage{elapsed: 1e6, idle: 1e6 - 300_000 - 35_000 - 52_000 - 4000, harness: 300_000, directors: []Parts{
+			{Packets: 10_000, Saru: 15_000, Syncd: 10_000}, {Packets: 20_000, Saru: 14_000, Syncd: 18_000},
 		}},
+		steady: steadyState{usage{elapsed: 250_000, idle: 250_000 - 150_000 - 9000 - 17_000 - 2000, harness: 150_000, directors: []Parts{
+			{Packets: 5000, Saru: 2000, Syncd: 2000}, {Packets: 10_000, Saru: 1750, Syncd: 5250},
+		}}, 500},
 		expiry: usage{elapsed: 1e6, idle: 1e6 - 20_000 - 22_000 - 2000, directors: []Parts{
 			{Saru: 15_000, Syncd: 5000}, {Saru: 16_000, Syncd: 6000},
 		}},
@@ -40,7 +43,8 @@ func TestCapacityComparesThePlainDirectorWithTheBusiest(t *testing.T) {
 		"idle":         {c.Figures.Idle, 10},
 		"foreign":      {c.Figures.Foreign, 3},
 		"net":          {c.Figures.NetCapacity, 60 * 0.98 / 27},
-		"syncds":       {c.AllSyncds, 19},
+		"syncds":       {c.AllSyncds, 15.5},
+		"from quiet":   {c.Directors[1].FromQuiet, 45},
 		"unattributed": {c.Unattributed, 4},
 		"records":      {c.Records, 1.5},
 	} {

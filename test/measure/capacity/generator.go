@@ -24,6 +24,8 @@ type generator struct {
 	// forwarded has, for each connection, a bit for each packet that has reached a real server.
 	forwarded  []uint64
 	duplicates int
+	// sent counts the packets that sendDue has sent.
+	sent int
 	// fellBehind is set if a packet was more than maxPacketDelay late. Nothing is sent then,
 	// because the generator would keep saru from running.
 	fellBehind bool
@@ -60,6 +62,7 @@ func (g *generator) sendDue(now time.Duration, send sendFunc) (nextDue time.Dura
 			}
 			if !closes || !slices.Contains(g.sample, i) {
 				send(g.first+uint32(i), index, s)
+				g.sent++
 			}
 		}
 		g.next[index] = i

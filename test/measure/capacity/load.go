@@ -18,7 +18,7 @@ const (
 	// maxExpiryTime bounds the wait for entries that last longer.
 	maxExpiryTime = 6 * time.Second
 	idleTime      = 2 * time.Second
-	trialTime     = 80 * time.Millisecond
+	warmUpTime    = 260 * time.Millisecond
 	maxTrials     = 5
 )
 
@@ -47,7 +47,8 @@ func (s *site) recordWait(d time.Duration) (usage, error) {
 // measureIdle must precede the loads.
 func (s *site) measureIdle(ctx context.Context) (err error) {
 	// The first connections make the daemons allocate, and the kernel fill its caches.
-	if _, err := s.try(Slow, 500); err != nil {
+	g := s.newGenerator(Slow, 130, warmUpTime, 0)
+	if _, err := s.record(func() error { _, err := s.play(g, 0, warmUpTime); return err }); err != nil {
 		return fmt.Errorf("warm-up: %w", err)
 	}
 	s.wait(settleTime + expiryTime)
@@ -65,10 +66,9 @@ func (s *site) newGenerator(kind Kind, n int, span time.Duration, sampleSize int
 	return g
 }
 
-// play sends the generator's packets, and returns how busy the processor was at the full rate:
-// from the end of the first connection to the start of the last. A generator that fell behind
-// counts as fully busy. The caller holds the wire's lock.
-func (s *site) play(g *generator, span time.Duration) (busy float64, err error) {
+// play sends the generator's packets, and returns what was observed from the end of leadIn to that
+// of span. The caller holds the wire's lock.
+func (s *site) play(g *generator, leadIn, span time.Duration) (steadyState, error) {
 	w, send := s.wire, s.sendPacket
 	w.load = g
 	start, lifetime := w.now(), g.script[len(g.script)-1].at
@@ -79,73 +79,50 @@ func (s *site) play(g *generator, span time.Duration) (busy float64, err error) 
 		}
 		return end
 	}
-	w.runUntil(start+lifetime, sendDue)
+	w.runUntil(start+leadIn, sendDue)
 	from, errFrom := s.readUsage()
+	sentBefore := g.sent
 	w.runUntil(start+span, sendDue)
 	to, errTo := s.readUsage()
+	steady := steadyState{to.since(from), float64(g.sent-sentBefore) / float64(len(g.script))}
 	w.runUntil(end, sendDue)
 	sendDue()
 	w.moveFrames()
-	if g.fellBehind || to.elapsed == from.elapsed {
-		return 1, errors.Join(errFrom, errTo)
-	}
-	return to.since(from).busyFraction(), errors.Join(errFrom, errTo)
-}
-
-// try returns how busy a rate keeps the processor.
-func (s *site) try(kind Kind, rate int) (busy float64, err error) {
-	span := kind.lifetime() + trialTime
-	g := s.newGenerator(kind, max(1, int(float64(rate)*span.Seconds())), span, 0)
-	_, err = s.record(func() (err error) { busy, err = s.play(g, span); return err })
-	return busy, err
-}
-
-// findSaturation returns the rate that keeps the processor about targetBusy busy.
-func (s *site) findSaturation(kind Kind) (int, error) {
-	rate := 24_000 / len(scripts[kind]) * 2 / (1 + s.Directors)
-	for range maxTrials {
-		busy, err := s.try(kind, rate)
-		if err != nil {
-			return 0, err
-		}
-		rate = adjustRate(rate, busy, s.idle.busyFraction())
-		if busy >= minBusy*2/3 && busy <= maxBusy {
-			break
-		}
-		s.wait(settleTime)
-	}
-	s.wait(settleTime + expiryTime)
-	return rate, nil
+	return steady, errors.Join(errFrom, errTo)
 }
 
 // measureLoad measures one cell. A failure is also noted in the cell.
-func (s *site) measureLoad(ctx context.Context, load Load, profile *profiler) Cell {
+func (s *site) measureLoad(ctx context.Context, load Load, profile *profiler, say func(string)) Cell {
 	cell := Cell{Kind: load.Kind, Rate: load.Rate, AtSaturation: load.Rate == Saturation}
-	var err error
 	if cell.AtSaturation {
-		cell.Rate, err = s.findSaturation(load.Kind)
+		cell.Rate = s.guessSaturation(load.Kind, s.idle.busyFraction())
 	}
-	for attempt := 1; err == nil; attempt++ {
-		err = s.measureCell(ctx, &cell, profile)
-		if err != nil || !cell.AtSaturation || cell.Busy >= minBusy && cell.Busy <= maxBusy {
-			break
+	for attempt := 1; ; attempt++ {
+		if err := s.measureCell(ctx, &cell, profile); err != nil {
+			cell.Error = err.Error()
+			return cell
 		}
+		if !cell.missesSaturation() {
+			return cell
+		}
+		miss := fmt.Sprintf("%d a second keep the processor %.0f %% busy", cell.Rate, 100*cell.Busy)
 		if attempt == maxTrials {
-			err = fmt.Errorf("found no saturation: %d a second keep the processor %.0f %% busy", cell.Rate, 100*cell.Busy)
-			break
+			cell.Error = "found no saturation: " + miss
+			return cell
 		}
+		say(fmt.Sprintf("%s: %s", cell.Kind, miss))
 		cell.Rate = adjustRate(cell.Rate, cell.Busy, s.idle.busyFraction())
 	}
-	if err != nil {
-		cell.Error = err.Error()
-	}
-	return cell
+}
+
+func (c *Cell) missesSaturation() bool {
+	return c.AtSaturation && (c.Busy < minBusy || c.Busy > maxBusy)
 }
 
 // measureCell runs the cell's kind at its rate, and fills in what was observed.
 func (s *site) measureCell(ctx context.Context, cell *Cell, profile *profiler) error {
-	n := countConnections(cell.Kind, cell.Rate)
-	span := time.Duration(n) * time.Second / time.Duration(cell.Rate)
+	leadIn, span := planLoad(cell.Kind, cell.Rate)
+	n := int(float64(cell.Rate) * span.Seconds())
 	sampleSize := 0
 	if cell.Kind != Short && s.System.HasDaemons() {
 		sampleSize = min(8, 1+n/100)
@@ -168,7 +145,7 @@ func (s *site) measureCell(ctx context.Context, cell *Cell, profile *profiler) e
 		for _, p := range s.ports {
 			p.forwarded, p.sent = 0, 0
 		}
-		cell.Busy, err = s.play(g, span)
+		r.steady, err = s.play(g, leadIn, span)
 		s.wire.runUntil(s.wire.now()+settleTime, nil)
 		for i := range forwarded {
 			forwarded[i], sent = s.ports[i].forwarded, sent+s.ports[i].sent
@@ -176,7 +153,10 @@ func (s *site) measureCell(ctx context.Context, cell *Cell, profile *profiler) e
 		return err
 	})
 	errProfile := profile.disable()
-	if g.fellBehind {
+	if cell.Busy = r.steady.busyFraction(); g.fellBehind {
+		cell.Busy = 1
+	}
+	if g.fellBehind || cell.missesSaturation() {
 		s.wait(expiryTime)
 		return errors.Join(errActive, errProfile)
 	}

@@ -91,15 +91,47 @@ func (c Cluster) usualRates(kind Kind) []int {
 }
 
 const (
-	// arrivalTime is for how long new connections begin after the first one has ended.
-	arrivalTime = 220 * time.Millisecond
-	// minConnections lengthens a load of a low rate.
+	// leadInTime is for how long connections begin before the steady time. It is longer than any
+	// connection, and lets syncd's window open.
+	leadInTime = 300 * time.Millisecond
+	// maxQuietRate is a rate at which the window stays closed.
+	maxQuietRate = 200
+	// steadyTime is the part of a load that is measured. It ends before the first entry expires.
+	steadyTime = 240 * time.Millisecond
+	// minConnections lengthens the steady time at a low rate.
 	minConnections = 48
 	maxRate        = 100_000
 )
 
-func countConnections(kind Kind, rate int) int {
-	return max(minConnections, int(float64(rate)*(kind.lifetime()+arrivalTime).Seconds()))
+// planLoad returns within what span a load's connections begin, and the part of it that precedes
+// the steady time.
+func planLoad(kind Kind, rate int) (leadIn, span time.Duration) {
+	if leadIn = leadInTime; rate <= maxQuietRate {
+		leadIn = kind.lifetime()
+	}
+	return leadIn, leadIn + max(steadyTime, minConnections*time.Second/time.Duration(rate))
+}
+
+// guessSaturation returns the first rate to try. Its rough times, in microseconds of the whole
+// guest, only save attempts. idleBusy is how busy the processor is without clients.
+func (c Cluster) guessSaturation(kind Kind, idleBusy float64) int {
+	n := float64(c.Directors)
+	perPacket, perConn, perSecond := 8.0, 10.0, 0.0
+	switch {
+	case c.System == Routed:
+		perPacket = 10.2 + 0.3*n
+	case c.System == FloodBPF:
+		perPacket = 5.5 + 3.5*n
+	case c.System == FloodNft:
+		perPacket = 5.5 + 5.5*n
+	}
+	if c.System.HasDaemons() {
+		if perConn, perSecond = 20, 8000*n; kind != Short {
+			perConn, perSecond = 20+15*n, perSecond+5000*n*(n-1)
+		}
+	}
+	free := max(0.05, targetBusy-idleBusy-perSecond/microsPerSecond)
+	return int(free * microsPerSecond / (perConn + perPacket*float64(len(scripts[kind]))))
 }
 
 // ParseClusters reads a list such as "plain,bpf:2,routed:8".

@@ -10,6 +10,7 @@ import (
 const legend = `Times are microseconds of the busiest director for one connection of the cluster, by the counted clock.
 rate      new connections a second; * is saturation: the one processor of all directors and the generator is 80 to 98 % busy
 capacity  plain / time, as measured. time is the sum of packets, traffic, saru, syncd, threads, workers and expiry
+burst     the time if the start from a quiet cluster and the end of the load count too, as they do for records and datagrams
 idle      the part of time that the director also takes without clients, and that as a share of a processor
 foreign   the part of time that the other directors' BPF programs take, since all share one kernel
 net       derived, not measured: the capacity if the idle cost is a share of a processor of its own, and without foreign
@@ -23,7 +24,7 @@ func Report(results []Result) string {
 	var out strings.Builder
 	table := tabwriter.NewWriter(&out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(table, strings.ReplaceAll(
-		"cluster kind rate busy capacity plain time packets traffic saru syncd threads workers expiry idle foreign net syncds nobody records datagrams ", " ", "\t"))
+		"cluster kind rate busy capacity plain time packets traffic saru syncd threads workers expiry burst idle foreign net syncds nobody records datagrams ", " ", "\t"))
 	for _, r := range results {
 		for _, c := range r.Cells {
 			fmt.Fprintln(table, formatRow(&r, &c))
@@ -52,14 +53,14 @@ func formatRow(r *Result, c *Cell) string {
 		if c.Error != "" {
 			why = "FAILED"
 		}
-		return row + strings.Repeat("-\t", 17) + "  " + why
+		return row + strings.Repeat("-\t", 18) + "  " + why
 	}
 	p, net := c.Directors[f.Busiest], "-"
 	if f.NetCapacity > 0 {
 		net = fmt.Sprintf("%.2f", f.NetCapacity)
 	}
 	row += fmt.Sprintf("%.2f\t", f.Capacity)
-	for _, t := range []float64{r.Plain[c.Kind].sum(), f.Time, p.Packets, p.Traffic, p.Saru, p.Syncd, p.Threads, p.Workers, p.Expiry} {
+	for _, t := range []float64{r.Plain[c.Kind].sum(), f.Time, p.Packets, p.Traffic, p.Saru, p.Syncd, p.Threads, p.Workers, p.Expiry, p.FromQuiet} {
 		row += fmt.Sprintf("%.1f\t", t)
 	}
 	row += fmt.Sprintf("%.1f (%.1f%%)\t%.1f\t%s\t%.1f\t%.1f\t%.2f\t%.3f\t",

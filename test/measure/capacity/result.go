@@ -37,7 +37,7 @@ type Cell struct {
 	AllSyncds float64 `json:"all_syncds"`
 	// Unattributed is the whole guest's time that no director and no part of the harness had.
 	Unattributed float64 `json:"unattributed"`
-	// Records and Datagrams count what all directors announced.
+	// Records and Datagrams count what all directors announced during the whole load.
 	Records   float64 `json:"records"`
 	Datagrams float64 `json:"datagrams"`
 	// AuditPasses counts the passes of all syncds' audits that fell into the load.
@@ -54,6 +54,8 @@ type DirectorCost struct {
 	Parts
 	// Forwarded is the number of packets.
 	Forwarded float64 `json:"forwarded"`
+	// FromQuiet is the time for a connection of the whole load, with its start and its end.
+	FromQuiet float64 `json:"from_quiet"`
 }
 
 // Figures compare a cell's busiest director with the plain one.
@@ -82,10 +84,11 @@ func (r *Result) noteIdle(idle usage) {
 
 func (c *Cell) fill(r recording, forwarded []int, before, after []state) {
 	n := float64(r.connections)
-	c.Connections, c.AllSyncds, c.Unattributed = r.connections, r.syncdTime(), r.active.shortenTo(r.span, r.idle).unattributed()/n
+	c.Connections, c.AllSyncds, c.Unattributed = r.connections, r.syncdTime(), r.steady.unattributed()/r.steady.connections
+	whole := r.wholeCosts()
 	c.Directors, c.Records, c.Datagrams, c.AuditPasses = nil, 0, 0, 0
-	for i, parts := range r.costs() {
-		c.Directors = append(c.Directors, DirectorCost{parts, float64(forwarded[i]) / n})
+	for i, parts := range r.steadyCosts() {
+		c.Directors = append(c.Directors, DirectorCost{parts, float64(forwarded[i]) / n, whole[i].sum()})
 		c.Records += float64(after[i].records-before[i].records) / n
 		c.Datagrams += float64(after[i].datagrams-before[i].datagrams) / n
 		c.AuditPasses += after[i].auditPasses - before[i].auditPasses

@@ -105,7 +105,7 @@ func Measure(ctx context.Context, c Cluster, o Options) (r Result, err error) {
 	}
 	r.noteIdle(s.idle)
 	for _, load := range o.Loads {
-		r.Cells = append(r.Cells, s.measureLoad(ctx, load, profile))
+		r.Cells = append(r.Cells, s.measureLoad(ctx, load, profile, o.Say))
 		r.Evaluate()
 		o.Say(r.Cells[len(r.Cells)-1].summarize())
 		if ctx.Err() != nil {
