@@ -21,14 +21,15 @@ import (
 //	table ip <interface> {
 //	  chain guard {
 //	    type filter hook output priority -400; policy accept;
+//	    meta oiftype ether accept
 //	    meta skuid >= 0 oifname <interface> drop
 //	    ip daddr <group> oifname "lo" udp dport <inject port> meta skuid != <ours> drop
 //	  }
 //	}
 //
 // The kernel's own sockets have no user: "meta skuid" then matches nothing,
-// so the master thread passes the first rule. Every packet that IPVS forwards comes
-// through this chain, so the costly comparison of names is never first.
+// so the master thread passes the second rule. Every packet that IPVS forwards comes
+// through this chain, and nearly all leave at the first: neither a TUN interface nor lo is Ethernet.
 type tapGuard struct {
 	iface          string
 	injectPort     uint16
@@ -57,6 +58,11 @@ func (g *tapGuard) install() error {
 	})
 	uid := binaryutil.NativeEndian.PutUint32(uint32(os.Geteuid()))
 	drop := &expr.Verdict{Kind: expr.VerdictDrop}
+	c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyOIFTYPE, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)},
+		&expr.Verdict{Kind: expr.VerdictAccept},
+	}})
 	c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: []expr.Any{
 		&expr.Meta{Key: expr.MetaKeySKUID, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: []byte{0, 0, 0, 0}},
