@@ -45,13 +45,17 @@ func (s *site) start(ctx context.Context, o Options) error {
 			return err
 		}
 	}
-	for deadline := time.Now().Add(startTimeout); ; s.wait(time.Second) {
+	for deadline, lastReason := time.Now().Add(startTimeout), ""; ; s.wait(time.Second) {
 		_, err := s.readStates(ctx)
 		if err == nil {
 			return s.findSyncThreads()
 		}
 		if time.Now().After(deadline) || ctx.Err() != nil || errors.Is(err, errDaemonEnded) {
 			return fmt.Errorf("the directors do not serve: %w", err)
+		}
+		if reason := err.Error(); reason != lastReason {
+			lastReason = reason
+			o.Say("waiting: " + strings.ReplaceAll(reason, "\n", "; "))
 		}
 	}
 }

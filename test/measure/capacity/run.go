@@ -37,6 +37,8 @@ type Options struct {
 	Out string
 	// Say reports progress.
 	Say func(string)
+	// Keep gets the result so far, after each cell.
+	Keep func(Result)
 }
 
 // Prepare readies the guest and this process for Measure.
@@ -108,6 +110,7 @@ func Measure(ctx context.Context, c Cluster, o Options) (r Result, err error) {
 		r.Cells = append(r.Cells, s.measureLoad(ctx, load, profile, o.Say))
 		r.Evaluate()
 		o.Say(r.Cells[len(r.Cells)-1].summarize())
+		o.Keep(r)
 		if ctx.Err() != nil {
 			return r, ctx.Err()
 		}

@@ -6,6 +6,8 @@
 package main
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -70,10 +72,7 @@ func (o *options) run(ctx context.Context) error {
 	var errs []error
 	for _, c := range clusters {
 		r, err := o.measureInGuest(ctx, c)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err != nil {
+		if err = cmp.Or(ctx.Err(), err); err != nil {
 			r.Cluster, r.Error = c, err.Error()
 		}
 		r.Evaluate()
@@ -82,6 +81,9 @@ func (o *options) run(ctx context.Context) error {
 		if err := errors.Join(writeJSON(filepath.Join(o.out, "capacity.json"), results),
 			os.WriteFile(filepath.Join(o.out, "capacity.txt"), []byte(capacity.Report(results)), 0o644)); err != nil {
 			return err
+		}
+		if ctx.Err() != nil {
+			break
 		}
 	}
 	fmt.Print(capacity.Report(results))
@@ -112,25 +114,29 @@ func (o *options) measureInGuest(ctx context.Context, c capacity.Cluster) (r cap
 	if err := errors.Join(err, os.Setenv(guest.EnvAccel, guest.CountedClock)); err != nil {
 		return r, err
 	}
+	var reports bytes.Buffer
 	code, err := guest.Run(ctx, guest.Config{
 		Kernel: o.kernel, SMP: 1, Append: capacity.KernelParameters, Timeout: time.Hour, Out: o.out,
-		Init: filepath.Join(filepath.Dir(self), "lab"), Stdout: os.Stdout, Stderr: os.Stderr,
+		Init: filepath.Join(filepath.Dir(self), "lab"), Stdout: &reports, Stderr: os.Stderr,
 	}, self, "--in-guest", "--clusters", c.String(), "--kinds", o.kinds, "--rates", o.rates, "--bin", o.bin, "--out", guest.OutDir,
 		fmt.Sprint("--profile=", o.profile), fmt.Sprint("--without-saru=", o.withoutSaru))
-	if err != nil {
-		return r, err
+	// The last whole report counts, also that of a guest which has failed.
+	for decoder := json.NewDecoder(&reports); ; {
+		var next capacity.Result
+		if decoder.Decode(&next) != nil {
+			break
+		}
+		r = next
 	}
-	if code != 0 {
-		return r, fmt.Errorf("exit status %d in the guest", code)
+	switch {
+	case err != nil:
+		return r, err
+	case code != 0 || r.Cluster != c:
+		return r, fmt.Errorf("the guest ended early, with exit status %d", code)
+	case !o.profile || r.Error != "":
+		return r, nil
 	}
 	prefix := filepath.Join(o.out, c.FileName())
-	text, err := os.ReadFile(prefix + ".json")
-	if err != nil {
-		return r, err
-	}
-	if err := errors.Join(json.Unmarshal(text, &r), os.Remove(prefix+".json")); err != nil || !o.profile || r.Error != "" {
-		return r, err
-	}
 	path, err := capacity.ReportProfile(ctx, prefix)
 	if err == nil {
 		fmt.Fprintf(os.Stderr, "%v: the profile is in %s\n", c, path)
@@ -143,9 +149,13 @@ func (o *options) measureHere(ctx context.Context, c capacity.Cluster, loads []c
 		return config.Invalidf("--in-guest: this is no guest of the lab; leave the flag out")
 	}
 	start := time.Now()
+	// The clock would leap during a write to the host's files, so results go to the standard output.
+	reports := json.NewEncoder(os.Stdout)
 	settings := capacity.Options{
 		Programs: o.bin, Loads: loads, WithoutSaru: o.withoutSaru, Profile: o.profile, Out: o.out,
 		Say: func(what string) { fmt.Fprintf(os.Stderr, "%v: %5.1f s  %s\n", c, time.Since(start).Seconds(), what) },
+		// The last report shows an error.
+		Keep: func(r capacity.Result) { _ = reports.Encode(r) },
 	}
 	if err := capacity.Prepare(ctx); err != nil {
 		return err
@@ -154,7 +164,7 @@ func (o *options) measureHere(ctx context.Context, c capacity.Cluster, loads []c
 	if err != nil {
 		r.Error = err.Error()
 	}
-	return writeJSON(filepath.Join(o.out, c.FileName()+".json"), r)
+	return reports.Encode(r)
 }
 
 func writeJSON(path string, v any) error {
