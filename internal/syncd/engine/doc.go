@@ -100,7 +100,8 @@
 //	send all that is queued                 out_send.go              sendBatch
 //
 // A brief connection never reaches the mirror, so all mirrors stay equal, and this kernel
-// has more closed entries than they do. out_closed.go has the rules for these entries.
+// has more closed entries than they do. out_closed.go has the rules for these entries, and
+// handover_closed.go announces them when connections move.
 //
 // # Three comparisons of kernel and mirror
 //
@@ -126,7 +127,7 @@
 //     announced at once on a quiet system, and within sync.max_delay on a busy one.
 //   - A closed connection lacks a record only if the source will report its next packet.
 //   - A planned move, a joining peer and a clean stop send all that the window holds or has
-//     left out. With defer there is no window.
+//     left out, and open connections first. With defer there is no window.
 //   - The kernel does not check injected state. So syncd injects only state that is
 //     newer than every local update, and a local update only if the kernel lost it.
 //   - A change of this director's table ends no connection on another (lost.go).

@@ -57,11 +57,11 @@ func (e *Engine) awaitLostEventsRepaired(ctx context.Context) error {
 //
 // That includes half-open connections, which the scan for handshakes may have missed when this
 // director gave its buckets away. In saru's mode single they never complete here, so the sync
-// threads would never report them. It also includes all that the window holds or has left out.
+// threads would never report them. It also includes all that the window holds, and as much of
+// what it has left out as can be announced in maxClosedConnsWait.
 func (e *Engine) AwaitConnsDeliveredTo(ctx context.Context, peer string, others ...string) error {
-	if err := e.announceEverything(ctx); err != nil {
-		return err
-	}
+	closedConnsDeadline := time.Now().Add(maxClosedConnsWait)
+	e.announceEverything()
 	if e.needsHandshakeScan() {
 		if _, err := e.scanHandshakes(ctx); err != nil {
 			e.log.Debug("the barrier omits some half-open connections", "err", err)
@@ -70,9 +70,10 @@ func (e *Engine) AwaitConnsDeliveredTo(ctx context.Context, peer string, others 
 	if err := e.awaitPendingKernelReports(ctx); err != nil {
 		return err
 	}
-	// The repair of lost events may have left closed connections out.
-	if err := e.announceEverything(ctx); err != nil {
-		return err
+	// The repair of lost events may have taken long, and left closed connections out.
+	e.announceEverything()
+	if !e.awaitClosedConnsQueued(ctx, closedConnsDeadline) && ctx.Err() == nil {
+		e.log.Info("the move does not wait for the remaining brief connections", "peer", peer)
 	}
 	if err := e.toPeers.waitFlushed(ctx); err != nil {
 		return err

@@ -60,9 +60,7 @@ type handshakeScan struct {
 // saru calls it before and while connections move, so it also announces all that the window
 // holds or has left out.
 func (e *Engine) AnnounceHandshakes(ctx context.Context) (announced int, err error) {
-	if err := e.announceEverything(ctx); err != nil {
-		return 0, err
-	}
+	e.announceEverything()
 	if !e.needsHandshakeScan() {
 		return 0, nil
 	}

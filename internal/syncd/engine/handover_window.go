@@ -19,11 +19,11 @@ const (
 	stopFlushTimeout = 2 * time.Second
 )
 
-// announceEverything queues all that the window holds or has left out for the peers, and holds
-// nothing back for movePause.
-func (e *Engine) announceEverything(ctx context.Context) error {
+// announceEverything queues all that the window holds for the peers, and holds nothing back for
+// movePause. What the window has left out follows in the background.
+func (e *Engine) announceEverything() {
 	e.pauseWindow(movePause)
-	return e.announceClosedConns(ctx)
+	task.Wake(e.closedConns.requests)
 }
 
 // watchJoiningPeers announces everything while a peer joins, until ctx ends. Routers send flows
@@ -40,21 +40,36 @@ func (e *Engine) watchJoiningPeers(ctx context.Context) error {
 		// The peers that this node finds at its own start have not joined.
 		joins := wasSynced && (synced > lastSynced || live > synced && time.Since(changedAt) < maxJoinPause)
 		lastLive, lastSynced, wasSynced = live, synced, e.synced.Load()
-		if !joins {
-			return
-		}
-		if err := e.announceEverything(ctx); err != nil && ctx.Err() == nil {
-			e.log.Warn("a joining director may lack half-closed connections", "err", err)
+		if joins {
+			e.announceEverything()
 		}
 	})
 }
 
-// queueEverythingAtStop is announceEverything for the end of this run. Nobody will report a
-// later packet of the connections that were left out.
-func (e *Engine) queueEverythingAtStop() {
+// sendEverythingAtStop sends all that the window holds or has left out, at the end of this run.
+// Nobody will report a later packet of the connections that were left out.
+func (s *sender) sendEverythingAtStop() {
+	e := s.engine
 	ctx, cancel := context.WithTimeout(context.Background(), stopFlushTimeout)
 	defer cancel()
-	if err := e.announceEverything(ctx); err != nil {
+	e.pauseWindow(movePause)
+	s.sendQueuedSoFar()
+	err := e.announceClosedConns(ctx, func(d time.Duration) {
+		s.sendQueuedSoFar()
+		for end := time.Now().Add(d); time.Now().Before(end) && task.Pause(ctx, sendBatchWindow); {
+			e.pauseWindow(movePause) // This reads the events, which the source no longer does.
+			s.sendQueuedSoFar()
+		}
+	})
+	if err != nil {
 		e.log.Warn("the peers may lack half-closed connections", "err", err)
+	}
+	s.sendQueuedSoFar()
+}
+
+// sendQueuedSoFar sends as many updates as are queued now. Later ones cannot keep it running.
+func (s *sender) sendQueuedSoFar() {
+	for left := s.engine.toPeers.len(); left > 0; {
+		left -= max(1, s.sendBatch())
 	}
 }

@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"context"
+	"sync"
 	"sync/atomic"
 
 	"saru/conntable"
@@ -18,8 +18,10 @@ type closedConns struct {
 	// wereLeftOut is true if any was ever left out, and areUnannounced if any was left out
 	// since announceClosedConns last began.
 	wereLeftOut, areUnannounced atomic.Bool
-	// announceLock holds a token while announceClosedConns reads the table.
-	announceLock chan struct{}
+	// announcing is held by announceClosedConns (handover_closed.go).
+	announcing sync.Mutex
+	// requests wakes runClosedConnAnnouncer.
+	requests chan struct{}
 }
 
 func (c *closedConns) noteLeftOut() {
@@ -63,51 +65,4 @@ func (e *Engine) isLeftOut(c *conntable.Connection, r *conntable.Record, known b
 		e.closedConns.noteLeftOut()
 	}
 	return true
-}
-
-// announceClosedConns queues the connections for the peers that were left out and may be only
-// half closed. The window must be paused, or more would be left out meanwhile.
-func (e *Engine) announceClosedConns(ctx context.Context) error {
-	c := &e.closedConns
-	select {
-	case c.announceLock <- struct{}{}:
-		defer func() { <-c.announceLock }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if !c.areUnannounced.Swap(false) {
-		return nil
-	}
-	var readAt uint64
-	_, err := e.readKernelTable(func() error {
-		// A large table takes longer than one pause.
-		e.pauseWindow(movePause)
-		readAt = e.clock.Now()
-		return ctx.Err()
-	}, func(k *source.Entry) { e.announceClosedConn(k, readAt) })
-	if err != nil {
-		c.areUnannounced.Store(true)
-	}
-	return err
-}
-
-// announceClosedConn announces the kernel's entry k, read at the clock value readAt, if it is
-// closed and the peers would not keep it as long as this director does.
-func (e *Engine) announceClosedConn(k *source.Entry, readAt uint64) {
-	source.ToMirrorForm(&k.Connection)
-	if !isClosedTCP(&k.Connection) || k.State == source.TCPClose || k.Remaining <= nearExpiry || e.hasNoClient(&k.Connection) || !e.isMirrored(&k.Connection) {
-		return
-	}
-	var old conntable.Record
-	if e.mirror.Lookup(k.Key, &old) && (!e.isAnnouncedAsClosed(&old, &k.Connection) || k.Remaining <= old.Remaining+deadlineTolerance) {
-		return
-	}
-	r := conntable.Record{Connection: k.Connection, Remaining: k.Remaining}
-	r.Timeout = max(r.Timeout, k.Remaining)
-	r.Version = e.backdatedVersion(old.Version, readAt, r.Timeout, r.Remaining)
-	res := e.mirror.Apply(&r, e.localUpdateQueues())
-	// There may be millions, and new connections must not wait behind them.
-	res.Refresh = true
-	e.countAndTraceLocalUpdate(&r, &res)
-	e.enqueue(res)
 }

@@ -34,11 +34,7 @@ func (e *Engine) runSender(ctx context.Context) error {
 		s.sendBatch()
 	}
 	if e.window.maxDelay.Load() > 0 {
-		e.queueEverythingAtStop()
-		// Updates that come from now on must not keep syncd running.
-		for left := e.toPeers.len(); left > 0; {
-			left -= max(1, s.sendBatch())
-		}
+		s.sendEverythingAtStop()
 	}
 	return nil
 }
