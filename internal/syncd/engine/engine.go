@@ -71,6 +71,8 @@ type Engine struct {
 	toKernel     *refQueue
 	// injectBuf is reused by injectRefs for the records that it takes from the mirror.
 	injectBuf []conntable.Record
+	// isReplacedByKey is the buffer of dropReplacedByHeldConns.
+	isReplacedByKey map[conntable.Key]bool
 	// failedDeletions has the keys that the kernel failed to delete, until they are tried
 	// again. Only the goroutine of runInjector uses it.
 	failedDeletions []conntable.Key

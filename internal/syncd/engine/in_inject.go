@@ -52,7 +52,7 @@ func (e *Engine) runInjector(ctx context.Context) error {
 func (e *Engine) injectRefs(ctx context.Context, refs []conntable.Ref, conns []conntable.Connection) []conntable.Connection {
 	// An event that waits in the window may be newer than a queued record.
 	e.pollEvents()
-	e.injectBuf = e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0])
+	e.injectBuf = e.dropReplacedByHeldConns(e.mirror.TakeAll(refs, conntable.ToKernel, e.injectBuf[:0]))
 	servers := serverFinder{servers: e.realServers.Load()}
 	for i := range e.injectBuf {
 		r := &e.injectBuf[i]

@@ -78,6 +78,10 @@ func (e *Engine) queueMerged(recs []conntable.Record, results []conntable.Result
 			e.reannounceEnd(r, res.Prev.Version)
 		}
 		e.noteServerChange(r, res)
+		if res.Outcome == conntable.Added && isLongClosed(r) {
+			// The kernel is slower than the network, and open connections must not wait for these.
+			res.Refresh = true
+		}
 		if e.dequeueIfRedundant(r, res) {
 			*res = conntable.Result{Outcome: conntable.Same}
 		}
