@@ -111,6 +111,13 @@ func TestFullGuardStaysSilent(t *testing.T) {
 	s.must(readByte(server))
 }
 
+func TestKernelBoundsTheGuardsSets(t *testing.T) {
+	table := newSite(t, endless, maxAnswers).nft("list table inet saru" + tableSuffix)
+	if n := strings.Count(table, fmt.Sprint("size ", maxAnswers)); n != 4 {
+		t.Errorf("%d of 4 sets have a bound:\n%s", n, table)
+	}
+}
+
 func TestGuardFollowsAddresses(t *testing.T) {
 	s := newSite(t, endless, maxAnswers)
 	vips := []netip.Prefix{netip.MustParsePrefix("192.0.2.11/32")}

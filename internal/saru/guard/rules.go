@@ -18,7 +18,8 @@ import (
 const Delay = 3 * time.Second
 
 const (
-	// maxAnswers is how many answers the table remembers for each address family.
+	// maxAnswers is how many answers the table remembers for each address family. It is the
+	// kernel's bound for a set without a size (nft_dynset.c, nft_dynset_init).
 	maxAnswers = 65535
 
 	// memoryAfterDelay is how long an answer is remembered after its delay, so that the next
@@ -87,6 +88,10 @@ func newLayout(name string, delay time.Duration, capacity uint32) *layout {
 	l := &layout{table: &nftables.Table{Name: name, Family: nftables.TableFamilyINet}, delay: delay}
 	const fin, syn, rst, ack = 0x01, 0x02, 0x04, 0x10
 	const sctpInit, sctpAbort, sctpTBit = 1, 6, 0x01
+	if capacity == maxAnswers {
+		// With a size, the kernel allocates the whole hash table at once, and walks it each second.
+		capacity = 0
+	}
 	var answerRules []rule
 	// Nearly all packets are those that IPVS forwards, by a tunnel or by direct routing.
 	accept := rule{&expr.Verdict{Kind: expr.VerdictAccept}}
