@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -53,14 +54,7 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 		p.renderNotifySection(t, s)
 	}
 	p.renderTrackers(t)
-	if p.Target == targetLocal {
-		// Without IPVS there are no connections to wait for.
-		t.writeSectionHeader("[timing]")
-		t.writeKey("delay", "0s")
-	} else if !p.isRouted() {
-		t.writeSectionHeader("[timing]")
-		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
-	}
+	p.renderTiming(t)
 	if p.Target != targetLocal {
 		daemons := []string{"syncd"}
 		if len(p.services) > 0 {
@@ -70,6 +64,23 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 		t.writeKey("expect", daemons)
 	}
 	return t.Bytes()
+}
+
+func (p *clusterSpec) renderTiming(t *tomlWriter) {
+	needsLease := !p.isRouted() || slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return len(s.preferred) > 0 })
+	if p.isRouted() && needsLease && p.Target != targetLocal {
+		return
+	}
+	t.writeSectionHeader("[timing]")
+	if !needsLease {
+		t.writeKey("lease", settings.AdvisedRoutedLease.String())
+	}
+	if p.Target == targetLocal {
+		// Without IPVS there are no connections to wait for.
+		t.writeKey("delay", "0s")
+	} else if !p.isRouted() {
+		t.writeKey("reset_delay", settings.AdvisedTCPResetDelay.String())
+	}
 }
 
 func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {

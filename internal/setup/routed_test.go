@@ -20,13 +20,13 @@ func TestRoutedClusterIsSetUpWithoutALAN(t *testing.T) {
 	}{
 		"flags": {r: Request{IsRouted: true, VirtualAddrs: vip, Peers: peer, Servers: servers}, want: []string{
 			`mode      = "routed"`, `join      = ["10.1.2.2", "10.9.0.2"]`, `peers     = ["10.1.2.2", "10.9.0.2"]`, "forward = 'tun'", "path = {}",
-			"!interface", "!mac ", "!backend", "!reset_delay", "!prefer", "!TO DO", "!ARP",
+			`lease     = "1s"`, "!interface", "!mac ", "!backend", "!reset_delay", "!prefer", "!TO DO", "!ARP",
 		}},
 		"networks": {r: Request{Mode: "routed", VirtualAddrs: ListFlag{"198.51.100.0/24", "2001:db8::10", "192.0.2.10/24"}, Peers: peer, Target: "ipvs"}, want: []string{
 			`addresses = ["198.51.100.0/24", "2001:db8::10", "192.0.2.10"]`,
 		}},
 		"floating address": {r: Request{IsRouted: true, VirtualAddrs: vip, Peers: peer, Target: "local", PreferredDirectors: peer}, want: []string{
-			`prefer    = ["10.1.2.2"]`, "probe_ports = [80]", "TO DO: set notify.master",
+			`prefer    = ["10.1.2.2"]`, "probe_ports = [80]", "TO DO: set notify.master", "!lease ",
 		}},
 		"script that moves an address": {disk: floating, r: Request{IsRouted: true, ConvertFrom: "k", Peers: peer, PreferredDirectors: peer}, want: []string{
 			"\nmaster    = \"/opt/claim\"", dropInRequest, "runs it again each minute", "!is a comment", "!set notify.master",
