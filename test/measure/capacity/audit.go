@@ -5,43 +5,48 @@ import (
 	"time"
 )
 
-// auditInterval is the pause between two passes of syncd's audit.
-const auditInterval = 5 * time.Second
+const (
+	// auditInterval is the pause between two passes of syncd's audit.
+	auditInterval = 5 * time.Second
+	// The syncds were started together, so their passes lie within auditSpread.
+	auditSpread       = time.Second
+	auditPollInterval = 250 * time.Millisecond
+)
 
-// An auditWatch places the loads between the passes of syncd's audit. A pass within so short a
-// load would count many times its long-term cost, which syncd limits to 2 % of a processor.
-type auditWatch struct {
-	// quietUntil is when the next pass may begin, by the wire's clock.
-	quietUntil time.Duration
-	// passes is how many the first director had made before that.
-	passes uint64
-}
-
-// awaitQuietTime returns when no audit is expected for the duration d.
+// awaitQuietTime returns when no pass of syncd's audit is expected for the duration d. A pass
+// within so short a load would count many times its long-term cost, which syncd limits to 2 % of
+// a processor.
 func (s *site) awaitQuietTime(ctx context.Context, d time.Duration) error {
-	if !s.System.HasDaemons() || s.wire.now()+d < s.audits.quietUntil {
+	if !s.System.HasDaemons() || s.wire.now()+d < s.quietUntil {
 		return nil
 	}
-	const step = 200 * time.Millisecond
-	s.wait(s.audits.quietUntil - s.wire.now())
-	// The syncds were started together, so their passes are close to each other.
-	var before, now state
-	if err := s.readSyncd(ctx, s.directors[0], &before); err != nil {
-		return err
-	}
-	if late := s.wire.now() - s.audits.quietUntil; s.audits.quietUntil > 0 && before.auditPasses > s.audits.passes && late < auditInterval {
-		// The pass came during a trial, or a moment ago.
-		s.audits.quietUntil, s.audits.passes = s.audits.quietUntil+auditInterval, before.auditPasses
-		s.wait(3*step - late)
-		return s.awaitQuietTime(ctx, d)
-	}
-	for deadline := s.wire.now() + auditInterval + step; now.auditPasses <= before.auditPasses && s.wire.now() < deadline; {
-		s.wait(step)
-		if err := s.readSyncd(ctx, s.directors[0], &now); err != nil {
-			return err
+	s.wait(s.quietUntil - s.wire.now())
+	passes, err := s.countAuditPasses(ctx)
+	lastPassAt, passesAtStart := s.wire.now(), passes
+	for patience := auditInterval + auditSpread; err == nil && s.wire.now()-lastPassAt < patience; {
+		s.wait(auditPollInterval)
+		before := passes
+		if passes, err = s.countAuditPasses(ctx); passes > before {
+			lastPassAt, patience = s.wire.now(), 2*auditPollInterval
+		}
+		if passes-passesAtStart >= uint64(s.Directors) {
+			break
 		}
 	}
-	s.audits.quietUntil, s.audits.passes = s.wire.now()+auditInterval-2*step, now.auditPasses
-	s.wait(step)
-	return nil
+	s.quietUntil = lastPassAt + auditInterval - auditSpread
+	if s.Directors <= 2 {
+		s.quietUntil += auditSpread - 2*auditPollInterval
+	}
+	return err
+}
+
+func (s *site) countAuditPasses(ctx context.Context) (passes uint64, err error) {
+	for _, d := range s.directors {
+		var st state
+		if err := s.readSyncd(ctx, d, &st); err != nil {
+			return 0, err
+		}
+		passes += st.auditPasses
+	}
+	return passes, nil
 }

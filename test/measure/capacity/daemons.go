@@ -93,7 +93,7 @@ func (s *site) syncdConfig(d *director, key string) string {
 func (s *site) saruConfig(d *director, key string) string {
 	share := fmt.Sprintf("interface = %q\nbackend = %q", tapName, s.System)
 	if s.System == Routed {
-		share = `mode = "routed"`
+		share = fmt.Sprintf("mode = \"routed\"\n[timing]\nlease = %q", settings.AdvisedRoutedLease)
 	}
 	return fmt.Sprintf("[cluster]\nnode = %q\nbind = \"%v:7946\"\njoin = %s\nkey_file = %q\n[share]\naddresses = [%q]\n%s\n[control]\nsocket = %q\nsyncd = %q\n",
 		d.Name, d.addr, s.listPeers(d), key, vip, share, d.socket("saru"), d.socket("syncd"))

@@ -80,7 +80,7 @@ func (c Cluster) Loads(kinds []Kind, rates []int) []Load {
 
 func (c Cluster) usualRates(kind Kind) []int {
 	switch {
-	case kind == Slow:
+	case kind == Slow || c.Directors > 2:
 		return []int{Saturation}
 	case kind == Long:
 		return []int{100, Saturation}
@@ -113,20 +113,21 @@ func planLoad(kind Kind, rate int) (leadIn, span time.Duration) {
 }
 
 // guessSaturation returns the first rate to try. Its rough times, in microseconds of the whole
-// guest, only save attempts. idleBusy is how busy the processor is without clients.
+// guest, only save attempts. They err high, since an overload may move buckets.
+// idleBusy is how busy the processor is without clients.
 func (c Cluster) guessSaturation(kind Kind, idleBusy float64) int {
 	n := float64(c.Directors)
-	perPacket, perConn, perSecond := 8.0, 10.0, 0.0
+	perPacket, perConn, perSecond := 10.8, 9.0, 0.0
 	switch {
 	case c.System == Routed:
-		perPacket = 10.2 + 0.3*n
+		perPacket = 13 + 0.3*n
 	case c.System == FloodBPF:
-		perPacket = 5.5 + 3.5*n
+		perPacket = 8.6 + 4.2*n
 	case c.System == FloodNft:
-		perPacket = 5.5 + 5.5*n
+		perPacket = 8.6 + 6*n
 	}
 	if c.System.HasDaemons() {
-		if perConn, perSecond = 20, 8000*n; kind != Short {
+		if perConn, perSecond = 10, 8000*n; kind != Short {
 			perConn, perSecond = 20+15*n, perSecond+5000*n*(n-1)
 		}
 	}

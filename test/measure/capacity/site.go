@@ -55,8 +55,9 @@ type site struct {
 	// nextConn is the number of the next connection. None is used twice.
 	nextConn uint32
 	// idle is what the site takes without clients.
-	idle   usage
-	audits auditWatch
+	idle usage
+	// quietUntil is when the next pass of an audit may begin, by the wire's clock.
+	quietUntil time.Duration
 	// workers has the last reading of each of the kernel's workers, by process ID.
 	workers map[int]time.Duration
 }

@@ -33,7 +33,7 @@ type options struct {
 func main() {
 	var o options
 	flag.StringVar(&o.kernel, "kernel", "6.1", "the guests' kernel")
-	flag.StringVar(&o.clusters, "clusters", "plain,kernel,nftables:2,bpf:1,bpf:2,bpf:4,bpf:8,routed:1,routed:2,routed:4,routed:8",
+	flag.StringVar(&o.clusters, "clusters", "routed:2,bpf:2,kernel,routed:4,bpf:4,routed:8,routed:1,bpf:1,plain,nftables:2,bpf:8",
 		"the systems, with their numbers of directors")
 	flag.StringVar(&o.kinds, "kinds", "short,slow,long", "the kinds of connection")
 	flag.StringVar(&o.rates, "rates", "", "new connections a second, such as 100,max; max is saturation (default: by kind)")
