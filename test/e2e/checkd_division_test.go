@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"saru/internal/control"
 	"saru/internal/saru/api"
 	"saru/test/lab"
 	"saru/test/need"
@@ -82,6 +85,16 @@ fallback = "10.9.0.23:8083"`, healthPort))
 	f.stopDaemon(d2, "saru")
 	f.stopDaemon(d2, "checkd")
 	f.startDaemon(d2, "saru", "")
+	// saru remembers checkd, and takes no share until a reload says that it was removed on purpose.
+	f.eventually("saru misses checkd", func() error {
+		var st api.Status
+		err := control.NewClient(f.socketPath(d2, "saru")).Get(t.Context(), "/status", &st)
+		if err == nil && !strings.Contains(st.StateReason, "checkd does not answer") {
+			return fmt.Errorf("%s %s", st.State, st.StateReason)
+		}
+		return err
+	})
+	f.signalDaemon(d2, "saru", unix.SIGHUP)
 	unchanged("saru has restarted without checkd", "[1]")
 
 	f.checkd = current
