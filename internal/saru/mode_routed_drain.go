@@ -109,6 +109,9 @@ func (m *routedMode) drainBeforeStop(ctx context.Context, stopRequested <-chan s
 		return
 	}
 	if state := m.current.Load(); !state.isPreferred(time.Now()) && !state.HasLastResort && !m.hasRecentPackets() {
+		// No route may begin while the engine stops, or it would stay as after a crash.
+		m.isStopping.Store(true)
+		m.isWithdrawing.Store(true)
 		return
 	}
 	// The default of TimeoutStopSec is shorter than a drain with a long share.route.linger.
