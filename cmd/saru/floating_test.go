@@ -137,3 +137,15 @@ func TestClusterThatCanElectNobodyIsNotHealthy(t *testing.T) {
 	d1.start()
 	d1.awaitRoutedProblem("no director is elected")
 }
+
+func TestDrainWithoutTrafficFailsWhileTheDirectorStaysElected(t *testing.T) {
+	l := newRoutedLab(t, 2, `prefer = ["d1", "d2"]`)
+	d1, d2 := l.nodes[0], l.nodes[1]
+	l.startReady()
+	d1.awaitStatusText("owner d1")
+	d2.checkOutput("drain", 0, "")
+	d1.checkOutput("drain", 1, "still elected.*no other director is ready")
+	d2.checkOutput("undrain", 0, "")
+	d2.awaitStatusText("owner d2")
+	d1.checkOutput("drain", 0, "")
+}

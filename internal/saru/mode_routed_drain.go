@@ -26,7 +26,8 @@ var (
 )
 
 // drain gives up the preferred route, and returns when the clients' packets have ended and the
-// other directors have all connections. If the caller goes away, the director stays drained.
+// other directors have all connections, and this one is not elected. If the caller goes away, the
+// director stays drained.
 func (m *routedMode) drain(ctx context.Context) error {
 	// Flows may move at once, so their connections go first.
 	_ = m.handOver(ctx) // The last handover reports a failure that lasts.
@@ -34,7 +35,14 @@ func (m *routedMode) drain(ctx context.Context) error {
 	if err := errors.Join(m.share.engine.SetDrained(lasting, true), m.updateRoute(lasting)); err != nil {
 		return err
 	}
-	return m.finishDrain(ctx)
+	if err := m.finishDrain(ctx); err != nil || !m.share.startSettings.ElectsOwner() {
+		return err
+	}
+	// Without clients, the end of the packets does not show that the floating address has moved.
+	if err := m.share.engine.AwaitDrain(ctx); err != nil {
+		return fmt.Errorf("this director is still elected: %w", err)
+	}
+	return nil
 }
 
 // undrain ends a drain.

@@ -36,11 +36,16 @@ var errNoOtherDirectorServes = errors.New("not drained: no other director serves
 // established flows. probed has the probes' results by director: Drain refuses if all
 // takers fail.
 func (e *Engine) Drain(ctx context.Context, probed map[string]api.ProbeStatus) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, DrainTimeout, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining clients", DrainTimeout))
-	defer cancel()
 	if err := e.beginDrain(ctx, probed); err != nil {
 		return err
 	}
+	return e.AwaitDrain(ctx)
+}
+
+// AwaitDrain returns when a drain that has begun has given the share away, or cannot.
+func (e *Engine) AwaitDrain(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, DrainTimeout, fmt.Errorf("the drain has not finished after %v; 'saru status' shows the remaining clients", DrainTimeout))
+	defer cancel()
 	unblocked := time.Now()
 	tick := time.NewTicker(moveProgressPollInterval)
 	defer tick.Stop()
