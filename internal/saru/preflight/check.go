@@ -68,12 +68,13 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	for _, o := range cfg.Shares[1:] {
 		fmt.Fprintf(w, "share %-8d %s\n", o.ID, describeShare(o))
 	}
+	servicesErr := checkRoutedServices(ctx, w, cfg)
 	for _, share := range cfg.Shares {
 		if err := checkMachine(share); err != nil {
-			return err
+			return errors.Join(err, servicesErr)
 		}
 	}
-	return checkRoutedServices(ctx, w, cfg)
+	return servicesErr
 }
 
 // describeShare names a share's addresses with their interfaces, and its buckets.
