@@ -78,7 +78,13 @@ func kernelHZ() int {
 }
 
 // GossipInterval is how often a node pings one other member.
-func (s *Share) GossipInterval() time.Duration { return s.Lease / 3 }
+func (s *Share) GossipInterval() time.Duration {
+	if s.Mode.IsRouted() && s.Lease > defaultLease {
+		// AdvisedRoutedLease only saves heartbeats. Blocked gossip must show as soon as on a LAN.
+		return max(defaultLease/3, s.Lease/10)
+	}
+	return s.Lease / 3
+}
 
 // TCPResetDelayAfterMove is how long unknown connections get no TCP reset in a bucket that
 // came from a running director. It covers the time for which the previous owner still serves
