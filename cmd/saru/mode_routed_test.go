@@ -59,9 +59,10 @@ func TestRoutedDirectorsServeAllAddressesAcrossSubnets(t *testing.T) {
 	if code, body := d1.getFromMetricsPort("/fit"); code != 200 || body != "share 1: ready\n" {
 		t.Errorf("GET /fit: %d %q", code, body)
 	}
+	// The few packets above may or may not be in the report at this moment.
 	for command, want := range map[string]string{
 		"status":          `(?s)ROUTE +PACKETS/S\nd1 +10.1.1.2 +ready +preferred +\d+\nd2 .*\nroute +ready; preferred, with [34] s of its lifetime left`,
-		"health --icinga": `^SARU OK - 2 of 2 directors serve \| directors=2;;;0;2\n$`,
+		"health --icinga": `^SARU OK - 2 of 2 directors serve(; no client's packets arrive)? \| directors=2;;;0;2\n$`,
 		"explain tcp 10.1.100.2:4000 198.51.100.7:80": `the routers choose one of: d1.* d2\n`,
 	} {
 		if out, err := d1.saru(strings.Fields(command)...); err != nil || !regexp.MustCompile(want).MatchString(out) {

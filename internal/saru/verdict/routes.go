@@ -15,7 +15,8 @@ type Route struct {
 	Clients          int    `json:"clients"`
 }
 
-// mayGetPackets reports whether m is a living director that has not reported a lack of packets.
+// mayGetPackets reports whether m is a living director that has not reported a lack of clients.
+// Their count spans some seconds, so sparse traffic does not make the summary flicker.
 func mayGetPackets(m Member) bool {
-	return !m.IsWitness && !m.isMissing() && (m.Report == nil || m.Report.Route == nil || m.Report.Route.PacketsPerSecond > 0)
+	return !m.IsWitness && !m.isMissing() && (m.Report == nil || m.Report.Route == nil || m.Report.Route.Clients > 0)
 }
