@@ -18,9 +18,9 @@ func vectorRecord(v *vectors.Vectors, name string, node NodeID) *Record {
 	return &r
 }
 
-// The node IDs, terms and digests must equal those in docs/vectors.md.
+// The node IDs, terms and digests must equal those in docs/internals/vectors.md.
 func TestDigestsMatchDocumentedVectors(t *testing.T) {
-	v := vectors.Load(t, "../docs/vectors.md", vectors.Digests)
+	v := vectors.Load(t, "../docs/internals/vectors.md", vectors.Digests)
 	node := NodeIDOf(v.Text("name"))
 	if want := v.Hex("node"); uint64(node) != want {
 		t.Errorf("node is %08x, the document says %08x", node, want)

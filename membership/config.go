@@ -22,7 +22,7 @@ const (
 	DefaultHysteresis  = 10 * time.Second
 )
 
-// LeaseWait returns the lease wait, L_w in docs/protocol.md: how long other nodes must wait
+// LeaseWait returns the lease wait, L_w in docs/internals/protocol.md: how long other nodes must wait
 // until a lease of this length has surely ended. It allows for a late kernel timer, and for
 // each clock to be off by 1 %.
 func LeaseWait(lease time.Duration) time.Duration { return (lease + maxTimerLateness) * 103 / 100 }

@@ -51,7 +51,7 @@ type Core struct {
 	maxLeaseWait time.Duration
 
 	// These fields track the buckets that this node claims, opens and hands over (rules H, S
-	// and R in docs/protocol.md).
+	// and R in docs/internals/protocol.md).
 	kernel   kernelState
 	lease    leaseState
 	claims   claimState

@@ -3,9 +3,9 @@
 //
 // Directors claim buckets in their heartbeats. A voter promises a bucket to one
 // director at a time. A director opens a bucket only when its quorum has granted it.
-// The kernel closes the bucket by itself when the lease ends. docs/protocol.md has the
+// The kernel closes the bucket by itself when the lease ends. docs/internals/protocol.md has the
 // rules that comments cite (H1, V3, ...), their reasons and their limits.
-// docs/glossary.md defines the terms, and section 2 of docs/formats.md draws the messages.
+// docs/glossary.md defines the terms, and section 2 of docs/internals/formats.md draws the messages.
 //
 // What must hold:
 //

@@ -11,7 +11,7 @@ import (
 
 // An Overlap is a set of buckets that several directors have open at once, according to their
 // heartbeats. Quorum lan cannot rule that out while these directors do not hear each other
-// ("Known limits" in docs/protocol.md). The zero value is no overlap.
+// ("Known limits" in docs/internals/protocol.md). The zero value is no overlap.
 type Overlap struct {
 	Buckets partition.Set
 	// Directors are the names of these directors, sorted.

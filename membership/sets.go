@@ -6,7 +6,7 @@ import (
 	"saru/partition"
 )
 
-// The encodings of a set of buckets (docs/formats.md, "Header, epochs and sets").
+// The encodings of a set of buckets (docs/internals/formats.md, "Header, epochs and sets").
 // After some moves a director's buckets are scattered, so run lengths do not help.
 // The gaps between them are about geometrically distributed. Rice codes (Golomb 1966,
 // with a power of two) encode those within a few percent of the entropy.

@@ -81,7 +81,7 @@ func (w *world) isCut(a, b int) bool {
 
 // isConnected reports whether heartbeats have led from a to b, through any nodes, for longer
 // than minDuration. An unverified sender's heartbeats do not count, because they may be
-// replays ("Known limits" in docs/protocol.md).
+// replays ("Known limits" in docs/internals/protocol.md).
 func (w *world) isConnected(a, b int, minDuration time.Duration) bool {
 	seen := 1 << a
 	for todo := []int{a}; len(todo) > 0; todo = todo[1:] {

@@ -65,7 +65,7 @@ func (w *world) isOverlapExcused(a, b *simNode) bool {
 
 // isOneWayOverlapExcused reports whether b, which hears a and is not heard by it, may admit
 // the same bucket as a. It may if b can know that a is at fault, or cannot know that a is
-// there ("Known limits" in docs/protocol.md):
+// there ("Known limits" in docs/internals/protocol.md):
 //   - Nothing reaches a at all, or nothing from any of several other nodes. Then no client's
 //     frames do either, so nothing is admitted twice.
 //   - b and a third node hear each other, and a hears neither. Each side acts as it would in
@@ -102,7 +102,7 @@ func (w *world) mayOverlapContinue(a, b *simNode) bool {
 }
 
 // cloneHasTwoVotes reports whether two machines use one voter's name and do not hear each
-// other. Two majorities then need not share a voter ("Known limits" in docs/protocol.md).
+// other. Two majorities then need not share a voter ("Known limits" in docs/internals/protocol.md).
 func (w *world) cloneHasTwoVotes() bool {
 	if !w.faults.clone || !w.faults.majority {
 		return false

@@ -17,7 +17,7 @@ import (
 //
 // A client's frame may reach any two directors up to faults.skew apart. So two kernels must
 // not admit the same bucket within that time of each other. The only exceptions are those that
-// docs/protocol.md states. Under lan, no path of heartbeats, even through third nodes, led
+// docs/internals/protocol.md states. Under lan, no path of heartbeats, even through third nodes, led
 // from one director to the other when they began to admit, and they do not hear each other
 // yet. Or a machine was frozen less than one lease ago.
 

@@ -1,4 +1,4 @@
-# The tests that take too long for "make test", or need more software. docs/testing.md
+# The tests that take too long for "make test", or need more software. docs/internals/testing.md
 # describes them.
 
 SEEDS       ?= 1000

@@ -45,7 +45,7 @@ func TestDirectorWithBrokenLinkLosesShare(t *testing.T) {
 	l.checkNoDuplicates()
 
 	// d1 has concluded that it is alone. After the repair both directors accept until the
-	// first heartbeat is handled, as docs/protocol.md describes for quorum lan.
+	// first heartbeat is handled, as docs/internals/protocol.md describes for quorum lan.
 	mark = time.Now()
 	l.must(inNamespace(d1.ns, func() error { return exec.Command("nft", "delete table netdev deaf").Run() }))
 	time.Sleep(500 * time.Millisecond)

@@ -195,7 +195,7 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 		t.Error("the tap's interface is left")
 	}
 
-	// docs/observer.md withholds the rights for BPF in this way.
+	// docs/internals/observer.md withholds the rights for BPF in this way.
 	write(t, filepath.Join(drop, "rights.conf"), "[Service]\nCapabilityBoundingSet=~CAP_SYS_ADMIN CAP_SYSLOG\n")
 	configuration("[kernel]\nsource = \"daemon\"\n")
 	s.systemctl(true, "daemon-reload")

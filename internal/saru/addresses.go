@@ -21,7 +21,7 @@ import (
 )
 
 // This file applies reloaded addresses, routes and rules while the share serves. Each director
-// does that on its own (rules A of docs/protocol.md).
+// does that on its own (rules A of docs/internals/protocol.md).
 
 const (
 	// addressWaitInterval is how often a change of addresses looks whether it may go on.

@@ -213,7 +213,7 @@ func (rs *runningShare) openEthernetHeartbeatPath() error {
 }
 
 // openFilterAndLANs installs the packet filter, which admits nothing at first (rule H1 of
-// docs/protocol.md). Then it installs the mode's rules, and only then adds the virtual
+// docs/internals/protocol.md). Then it installs the mode's rules, and only then adds the virtual
 // addresses.
 func (rs *runningShare) openFilterAndLANs() (err error) {
 	s := rs.startSettings

@@ -5,7 +5,7 @@
 // no message opens twice, and a sealed message of one purpose (heartbeats, sync datagrams,
 // ...) never opens as one of another purpose.
 //
-// docs/formats.md, section 1, draws the sealed datagrams and streams, and says what is derived
+// docs/internals/formats.md, section 1, draws the sealed datagrams and streams, and says what is derived
 // from a key and what a receiver refuses. No two Sealers ever share an AES key, since each has
 // a random boot ID. So the sequence number can be the nonce.
 //

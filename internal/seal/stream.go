@@ -17,7 +17,7 @@ const clientHelloSize = 4 + 4 + 32
 
 // A Stream is a sealed connection of frames over a byte stream such as TCP.
 //
-// docs/formats.md, "Sealed streams", draws the handshake and the frames. One goroutine
+// docs/internals/formats.md, "Sealed streams", draws the handshake and the frames. One goroutine
 // may read while another writes.
 type Stream struct {
 	rw                      io.ReadWriter

@@ -26,9 +26,9 @@ func checkVector(t *testing.T, what string, got, want []byte) {
 	}
 }
 
-// The keys, the datagram and the stream match the examples in docs/vectors.md.
+// The keys, the datagram and the stream match the examples in docs/internals/vectors.md.
 func TestSealingMatchesDocumentedVectors(t *testing.T) {
-	v := vectors.Load(t, "../../docs/vectors.md", vectors.Sealed)
+	v := vectors.Load(t, "../../docs/internals/vectors.md", vectors.Sealed)
 	kr := vectorKeys(t, v)
 	k := &kr.keys[0]
 	checkVector(t, "the key id", binary.BigEndian.AppendUint32(nil, k.id), v.Bytes("key id"))

@@ -19,6 +19,12 @@ links() {
 		s,\[([^][]*)\]\(\.\./([^)]*)\),\1 (`\2` in the source),g' "$1"
 }
 
+# The pages of internals stay one folder below the others.
+inner() {
+	sed -Ez 's,\]\(\.\./\.\./([A-Z]+\.md),](../\1,g
+		s,\[([^][]*)\]\(\.\./\.\./([^)]*)\),\1 (`\2` in the source),g' "$1"
+}
+
 # Calls its argument with the mode, filter, source and place of each file.
 each() {
 	grep -v '^#' packaging/dist/files | while read -r mode filter pattern place; do

@@ -15,6 +15,6 @@
 // The second is that Linux 6.1.194 and 6.12.121 are stricter. They also drop a template
 // with a client port, and a connection whose client port contradicts its NO_CPORT flag.
 //
-// docs/formats.md, section 4, draws the messages of both versions.
+// docs/internals/formats.md, section 4, draws the messages of both versions.
 // [AppendMessage0] makes those of version 0.
 package kernelsync

@@ -14,7 +14,7 @@
 //
 // # The wire
 //
-// docs/protocol.md has the rules, docs/formats.md, section 3, the messages. The
+// docs/internals/protocol.md has the rules, docs/internals/formats.md, section 3, the messages. The
 // files, by subject:
 //
 //	message.go                  the common header; heartbeats, NACKs

@@ -123,7 +123,7 @@ func setMessageAge(message []byte, age time.Duration) {
 	binary.BigEndian.PutUint16(message[ageFieldOffset:], uint16(min((age+messageAgeUnit-1)/messageAgeUnit, math.MaxUint16)))
 }
 
-// A heartbeat states a node's sequence numbers, clock and digest (docs/formats.md, section 3).
+// A heartbeat states a node's sequence numbers, clock and digest (docs/internals/formats.md, section 3).
 type heartbeat struct {
 	incarnation         uint64
 	highestSeq          uint64

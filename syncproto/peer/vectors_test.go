@@ -10,9 +10,9 @@ import (
 	"saru/test/fixture/vectors"
 )
 
-// The encoded messages must equal those in docs/vectors.md.
+// The encoded messages must equal those in docs/internals/vectors.md.
 func TestMessagesMatchDocumentedVectors(t *testing.T) {
-	v := vectors.Load(t, "../../docs/vectors.md", vectors.Messages)
+	v := vectors.Load(t, "../../docs/internals/vectors.md", vectors.Messages)
 	if v.Text("datagram purpose") != sealPurposeDatagram || v.Text("stream purpose") != sealPurposeStream {
 		t.Error("the document has other purposes")
 	}

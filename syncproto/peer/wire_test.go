@@ -79,7 +79,7 @@ func TestRecordGroupsEncodeToGoldenBytes(t *testing.T) {
 	six.Virtual, six.Dest = netip.MustParseAddrPort("[2001:db8::100]:80"), netip.MustParseAddrPort("[2001:db8::a]:80")
 	six.Timeout, six.Remaining, six.Deleted = 120*time.Second, 120*time.Second, true
 
-	groups := vectors.Load(t, "../../docs/vectors.md", vectors.Groups)
+	groups := vectors.Load(t, "../../docs/internals/vectors.md", vectors.Groups)
 	for name, got := range map[string][]byte{
 		"four records":      encodeBody(t, append(three, closing)...),
 		"all that there is": encodeBody(t, full),
@@ -100,7 +100,7 @@ func TestRecordGroupsEncodeToGoldenBytes(t *testing.T) {
 }
 
 func TestControlMessagesEncodeToGoldenBytes(t *testing.T) {
-	v := vectors.Load(t, "../../docs/vectors.md", vectors.OtherMessages)
+	v := vectors.Load(t, "../../docs/internals/vectors.md", vectors.OtherMessages)
 	boot := seal.BootID{1, 2, 3, 4, 5, 6, 7, 8}
 	// The items are not in the digest's order.
 	items := []ServiceItem{
@@ -127,7 +127,7 @@ func TestControlMessagesEncodeToGoldenBytes(t *testing.T) {
 
 // The document's answer to a pull is read to its end.
 func TestGoldenPullStreamIsDecoded(t *testing.T) {
-	v := vectors.Load(t, "../../docs/vectors.md", vectors.Pull)
+	v := vectors.Load(t, "../../docs/internals/vectors.md", vectors.Pull)
 	frames := [][]byte{v.Bytes("begin"), append(v.Bytes("bulk head"), v.Bytes("four records")...), v.Bytes("mark"), v.Bytes("end")}
 	if got := appendBulkBegin(nil, testNode, 300, 1_000_000, 4); !bytes.Equal(got, frames[0]) {
 		t.Errorf("begin is %x, the document says %x", got, frames[0])

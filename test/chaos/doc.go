@@ -16,6 +16,6 @@
 // What must hold:
 //
 //   - The same seed and variant give the same plan. Timing and the cluster's key differ between runs.
-//   - The model excuses only what the product's documents name as a limit. docs/testing.md lists each case.
+//   - The model excuses only what the product's documents name as a limit. docs/internals/testing.md lists each case.
 //   - A seed that fails while the machine stalls is repeated and counted. It never passes silently.
 package chaos

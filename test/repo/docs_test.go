@@ -12,17 +12,17 @@ import (
 	"testing"
 )
 
-// docs/testing.md selects the tests of lists and captured data by the prefix TestReleased. A test
+// docs/internals/testing.md selects the tests of lists and captured data by the prefix TestReleased. A test
 // without the prefix would not extend its list for a new release.
 func TestReleaseListsAreCheckedUnderOnePrefix(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root, "docs", "testing.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs", "internals", "testing.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, tables, _ := strings.Cut(string(text), "\n### Lists\n")
 	tables, _, found := strings.Cut(tables, "\n### Released code\n")
 	if !found {
-		t.Fatal(`docs/testing.md lacks the section "Lists" or "Released code"`)
+		t.Fatal(`docs/internals/testing.md lacks the section "Lists" or "Released code"`)
 	}
 	for _, name := range regexp.MustCompile(`\bTest[A-Z]\w*`).FindAllString(tables, -1) {
 		if !strings.HasPrefix(name, "TestReleased") {
@@ -44,10 +44,7 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 			}
 		}
 	})
-	docs, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
-	if err != nil || len(docs) == 0 {
-		t.Fatalf("%v, %v", docs, err)
-	}
+	docs := listPages(t, "docs/*.md", "docs/internals/*.md")
 	name := regexp.MustCompile("`((?:Test|Benchmark|Fuzz)[A-Z][A-Za-z0-9]*)`")
 	for _, doc := range docs {
 		text, err := os.ReadFile(doc)
@@ -60,6 +57,19 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 			}
 		}
 	}
+}
+
+// listPages returns the paths of the pages that match the patterns, each of which must match one.
+func listPages(t *testing.T, patterns ...string) (all []string) {
+	t.Helper()
+	for _, pattern := range patterns {
+		pages, err := filepath.Glob(filepath.Join(root, pattern))
+		if err != nil || len(pages) == 0 {
+			t.Fatalf("%s matches no page: %v", pattern, err)
+		}
+		all = append(all, pages...)
+	}
+	return all
 }
 
 // pictureLinePattern matches a line of a picture that ends with a file and its functions.

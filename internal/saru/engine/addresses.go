@@ -39,7 +39,7 @@ func (e *Engine) DirectorWithOtherDivision(ctx context.Context) (string, error) 
 }
 
 // An addressComparison keeps a joining director from serving beside a list of addresses that it
-// has not seen yet (rule A7 of docs/protocol.md).
+// has not seen yet (rule A7 of docs/internals/protocol.md).
 type addressComparison struct {
 	// listIDByDirector has the lists that were compared with this director's.
 	listIDByDirector map[string]uint64

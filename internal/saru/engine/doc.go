@@ -12,7 +12,7 @@
 //
 // The kernel accepts clients' packets only under a lease, and only a granted
 // heartbeat renews the lease. membership.Core does no I/O: it queues actions, and
-// Engine.performActions executes them. docs/protocol.md defines the rules in parentheses.
+// Engine.performActions executes them. docs/internals/protocol.md defines the rules in parentheses.
 //
 //	a tick is due                           poller.go                wait
 //	  │

@@ -83,7 +83,7 @@ func (e *Engine) advanceShutdown() (gone bool) {
 }
 
 // takeTurn is one pass of the engine's loop. It runs the queued calls and reads the sockets
-// before it runs the timers that are due (rule H2 of docs/protocol.md).
+// before it runs the timers that are due (rule H2 of docs/internals/protocol.md).
 func (e *Engine) takeTurn() {
 	e.runQueuedCalls()
 	e.drainSockets()

@@ -34,7 +34,7 @@ type SplitEngine interface {
 
 // A SplitWatcher finds out whom this director hears on the clients' LAN while some directors'
 // frames are missing there, and explains the outcome to the operator. The protocol compares the
-// directors' evidence (rule H9 of docs/protocol.md). At other times a SplitWatcher has no socket
+// directors' evidence (rule H9 of docs/internals/protocol.md). At other times a SplitWatcher has no socket
 // and sends nothing.
 //
 // Its evidence is not authenticated. It counts only during a split, which the sealed heartbeats

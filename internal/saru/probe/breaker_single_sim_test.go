@@ -9,7 +9,7 @@ import (
 )
 
 // This file simulates directors in mode single. Their schedulers and breakers are real. The
-// master's election (rule M7 in docs/protocol.md), the servers and the network are models.
+// master's election (rule M7 in docs/internals/protocol.md), the servers and the network are models.
 
 const ownerSimStep = 250 * time.Millisecond
 

@@ -2,7 +2,7 @@
 // 'saru drain d2'.
 //
 // One connection to the gossip port carries one request and its answer in a sealed stream.
-// docs/formats.md, "Requests between directors", has the frames.
+// docs/internals/formats.md, "Requests between directors", has the frames.
 //
 // What must hold:
 //

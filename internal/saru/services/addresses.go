@@ -32,7 +32,7 @@ func (r *DivisionUpdater) ChangeAddresses(ctx context.Context, change func() err
 }
 
 // findDivisionToJoin returns the other directors' division, applied to this director's addresses,
-// if this director must take it in order to join (rule A4 of docs/protocol.md).
+// if this director must take it in order to join (rule A4 of docs/internals/protocol.md).
 func (r *DivisionUpdater) findDivisionToJoin(ctx context.Context, all []VirtualService) (derivedDivision, bool) {
 	if r.FindDivisionToJoin == nil {
 		return derivedDivision{}, false

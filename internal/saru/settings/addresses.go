@@ -11,7 +11,7 @@ import (
 
 // This file derives the settings of a share whose addresses change while it runs. The directors
 // agree on a division, and each applies it to the addresses that it has (rules A of
-// docs/protocol.md).
+// docs/internals/protocol.md).
 
 // A Division is the part of a plan that follows from the virtual services.
 type Division struct {

@@ -6,7 +6,7 @@ import (
 )
 
 // This file encodes the datagrams between the checkds of a cluster, and wire_parse.go parses
-// them. docs/formats.md, section 5, draws them.
+// them. docs/internals/formats.md, section 5, draws them.
 //
 //	datagram = header item*
 //	item     = type:1 length:2 body
