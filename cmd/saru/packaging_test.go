@@ -111,16 +111,14 @@ func TestUnitsPassSystemdAnalyze(t *testing.T) {
 	}
 	unit := filepath.Join(t.TempDir(), "saru.service")
 	text := strings.ReplaceAll(string(b), "/usr/sbin/saru", exe)
-	// systemd-analyze would run man.
-	text = strings.ReplaceAll(text, "Documentation=man:saru(8)\n", "")
 	if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil || strings.Contains(string(out), "saru.service") {
+	if out, err := exec.Command("systemd-analyze", "verify", "--man=no", unit).CombinedOutput(); err != nil || strings.Contains(string(out), "saru.service") {
 		t.Errorf("systemd-analyze verify: %v: %s", err, out)
 	}
 	sleep := writeSleepUnit(t, filepath.Dir(unit), exe)
-	if out, err := exec.Command("systemd-analyze", "verify", unit, sleep).CombinedOutput(); err != nil || strings.Contains(string(out), "saru-sleep.service:") {
+	if out, err := exec.Command("systemd-analyze", "verify", "--man=no", unit, sleep).CombinedOutput(); err != nil || strings.Contains(string(out), "saru-sleep.service:") {
 		t.Errorf("systemd-analyze verify: %v: %s", err, out)
 	}
 	out, err := exec.Command("systemd-analyze", "security", "--offline=true", "--threshold=45", unit).CombinedOutput()

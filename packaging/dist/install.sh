@@ -5,7 +5,7 @@ set -eu
 : "${DESTDIR=}" "${PREFIX=/usr/local}" "${SYSCONFDIR=/etc}" "${BIN=bin}" "${NATIVE=$BIN}"
 umask 022
 
-paths() { sed -E "s,/usr/(sbin/(saru|syncd|checkd)|share/doc/),$PREFIX/\1,g" "$1"; }
+paths() { sed -E "s,/usr/(sbin/(saru|syncd|checkd)|libexec/saru/|share/doc/),$PREFIX/\1,g" "$1"; }
 manual() { awk -f packaging/dist/manual.awk "$1"; }
 in_bash() { "$NATIVE/${1#cmd/}" completion bash; }
 in_zsh() { "$NATIVE/${1#cmd/}" completion zsh; }
@@ -58,8 +58,9 @@ remove() { rm -f "$4"; }
 
 if [ "${1-}" = -u ]; then
 	each remove
-	docs=$DESTDIR$PREFIX/share/doc/saru
-	[ ! -d "$docs" ] || find "$docs" -type d -empty -delete
+	for ours in "$DESTDIR$PREFIX/share/doc/saru" "$DESTDIR$PREFIX/libexec/saru"; do
+		[ ! -d "$ours" ] || find "$ours" -type d -empty -delete
+	done
 	exit
 fi
 for program in cmd/*; do

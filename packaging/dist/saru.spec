@@ -19,11 +19,17 @@ connections. checkd checks the real servers. Run "saru init" to begin.
 cp -a %{staged}/. %{buildroot}
 
 %post
-[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+if [ -d /run/systemd/system ]; then
+	systemctl daemon-reload || :
+	# This unit runs no process. Daemons that were started before it existed need it too.
+	if systemctl --quiet is-active checkd.service syncd.service saru.service; then
+		systemctl start saru-target-stop.service || :
+	fi
+fi
 
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
-	systemctl disable --now saru saru-sleep syncd checkd || :
+	systemctl disable --now saru.target saru-sleep.service || :
 fi
 
 %postun
@@ -31,4 +37,5 @@ fi
 
 %files
 %dir /etc/saru
+%dir /usr/libexec/saru
 /usr/share/doc/saru

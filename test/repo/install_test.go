@@ -77,7 +77,7 @@ func TestMakeInstallAndUninstallCoverAllFiles(t *testing.T) {
 			}
 			have := readTree(t, dest)
 			assertPackagingInstalled(t, have, prefix)
-			assertNamedPathsInstalled(t, dest, have)
+			assertNamedPathsInstalled(t, dest, have, prefix)
 			assertLinksResolve(t, dest, have)
 			assertManualsHaveAllKeys(t, have, prefix)
 			if want := prefix + "/lib/systemd/system/syncd.service"; !strings.Contains(have[want], "ExecStart="+prefix+"/sbin/syncd run") {
@@ -108,7 +108,7 @@ func assertPackagingInstalled(t *testing.T, have map[string]string, prefix strin
 	}
 	for path, text := range shipped {
 		text = strings.NewReplacer("/usr/sbin/saru", prefix+"/sbin/saru", "/usr/sbin/syncd", prefix+"/sbin/syncd",
-			"/usr/sbin/checkd", prefix+"/sbin/checkd", "/usr/share/doc/", prefix+"/share/doc/").Replace(text)
+			"/usr/sbin/checkd", prefix+"/sbin/checkd", "/usr/libexec/", prefix+"/libexec/", "/usr/share/doc/", prefix+"/share/doc/").Replace(text)
 		if !there[text] && !strings.HasPrefix(path, "/dist/") && !strings.Contains(path, "/testdata/") {
 			t.Errorf("packaging%s is not installed", path)
 		}
@@ -117,13 +117,19 @@ func assertPackagingInstalled(t *testing.T, have map[string]string, prefix strin
 
 // assertNamedPathsInstalled checks that our programs and documents which units and scripts
 // name are installed.
-func assertNamedPathsInstalled(t *testing.T, dest string, have map[string]string) {
+func assertNamedPathsInstalled(t *testing.T, dest string, have map[string]string, prefix string) {
 	t.Helper()
-	ours := regexp.MustCompile(`(?:/[a-z]+)+/(?:sbin/(?:saru|syncd|checkd)|share/doc/saru/[a-z]+\.md)\b`)
+	ours := regexp.MustCompile(`(?:/[a-z]+)+/(?:sbin/(?:saru|syncd|checkd)|libexec/saru/[a-z-]+)\b`)
+	manual := regexp.MustCompile(`man:([a-z.]+)\((\d)\)`)
 	found := 0
 	for path, text := range have {
-		if !strings.HasSuffix(path, ".service") && !strings.HasPrefix(path, "/etc/init.d/") {
+		if !strings.HasSuffix(path, ".service") && !strings.HasSuffix(path, ".target") && !strings.HasPrefix(path, "/etc/init.d/") {
 			continue
+		}
+		for _, m := range manual.FindAllStringSubmatch(text, -1) {
+			if _, ok := have[prefix+"/share/man/man"+m[2]+"/"+m[1]+"."+m[2]]; !ok {
+				t.Errorf("%s names %s, which was not installed", path, m[0])
+			}
 		}
 		for _, name := range ours.FindAllString(text, -1) {
 			found++
@@ -135,9 +141,9 @@ func assertNamedPathsInstalled(t *testing.T, dest string, have map[string]string
 			t.Errorf("%s: %v, %v", path, st.Mode(), err)
 		}
 	}
-	// Five units and scripts each name their program, and the units also name a document.
+	// The units and scripts each name their program.
 	if found < 9 {
-		t.Errorf("units and scripts name %d programs and documents", found)
+		t.Errorf("units and scripts name %d programs", found)
 	}
 }
 
