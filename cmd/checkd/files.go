@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/writer"
 	"saru/internal/cli"
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/input"
 )
 
@@ -29,7 +30,11 @@ func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if err := r.Inherit(inherit.Read(args[0])); err != nil {
+			return err
+		}
 		printWarnings(c, r.Remarks...)
+		inherit.PrintOrigins(c.OutOrStdout(), r.Origins)
 		if err = checkd.CompareWithKernel(c.OutOrStdout(), r.Settings); *probe {
 			err = errors.Join(err, checkd.RunChecksOnce(c.Context(), c.OutOrStdout(), r.Settings))
 		}

@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/settings"
 	"saru/internal/eventlog"
+	"saru/internal/inherit"
 	"saru/internal/input"
 )
 
@@ -53,7 +54,7 @@ type activeConfig struct {
 }
 
 func newReloader(d *daemon) *reloader {
-	return &reloader{daemon: d, source: configSource{path: d.ConfigPath, loader: d.Loader}, reloadRequests: make(chan chan<- error)}
+	return &reloader{daemon: d, source: configSource{path: d.ConfigPath, loader: d.Loader, saruFile: inherit.Read(d.ConfigPath)}, reloadRequests: make(chan chan<- error)}
 }
 
 func (r *reloader) run(ctx context.Context) error {
@@ -92,9 +93,14 @@ func (r *reloader) requestReload(ctx context.Context) error {
 
 // reload loads and applies the file. An error also goes to the log and the status.
 func (r *reloader) reload(ctx context.Context) error {
+	saruFileInUse := r.source.saruFile
+	r.source.saruFile = inherit.Read(r.source.path)
 	conf, err := r.source.load(ctx)
 	if err = cmp.Or(input.CheckReloadable(r.source.path), err); err == nil {
 		err = r.awaitPeersAndApply(ctx, conf)
+	}
+	if err != nil {
+		r.source.saruFile = saruFileInUse
 	}
 	return r.recordOutcome(err)
 }

@@ -14,6 +14,7 @@ import (
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/input"
 )
 
@@ -28,6 +29,9 @@ const (
 type configSource struct {
 	path   string
 	loader loader.Loader
+	// saruFile is saru.toml as of the start or the last reload that an operator asked for. Other
+	// reloads do not read it again, because it may be half edited.
+	saruFile *inherit.File
 
 	// watchedPath is the ldirectord.cf, if there is one.
 	watchedPath string
@@ -54,6 +58,7 @@ func (s *configSource) load(ctx context.Context) (*loader.LoadedConfig, error) {
 	}
 	if err == nil {
 		s.watchedPath = conf.LdirectordPath
+		err = conf.Inherit(s.saruFile)
 	}
 	s.loadedStamp, s.loadedDigest, s.retryAt = w.stamps[s.watchedPath], w.digests[s.watchedPath], time.Time{}
 	if err != nil && w.hasResolverFailed {

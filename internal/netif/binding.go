@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"saru/internal/config"
 	"saru/internal/desired"
@@ -17,7 +18,7 @@ import (
 // A Binding keeps a set of sockets S open on the interface and address that a Spec describes,
 // and reopens them when these change. It is a desired.Object, and safe for concurrent use.
 type Binding[S io.Closer] struct {
-	spec        Spec
+	spec        atomic.Pointer[Spec]
 	netlinkConn *nl.Conn
 	openSockets func(Location) (S, error)
 
@@ -38,13 +39,34 @@ func Bind[S io.Closer](spec Spec, open func(Location) (S, error)) (*Binding[S], 
 	if err != nil {
 		return nil, err
 	}
-	b := &Binding[S]{spec: spec, netlinkConn: k, openSockets: open, socketsReplaced: make(chan struct{})}
+	b := &Binding[S]{netlinkConn: k, openSockets: open, socketsReplaced: make(chan struct{})}
+	b.spec.Store(&spec)
 	err = b.Restore()
 	canWait := spec.MayStartDown && config.IsNotReady(err) && !errors.Is(err, ErrNoInterface)
 	if !b.isOpen && !canWait {
 		return nil, errors.Join(err, k.Close())
 	}
 	return b, nil
+}
+
+// SetSpecInPlace replaces the Spec if the sockets can stay where they are, and reports whether
+// it did.
+func (b *Binding[S]) SetSpecInPlace(spec Spec) bool {
+	k, err := nl.Dial()
+	if err != nil {
+		return false
+	}
+	defer k.Close()
+	b.mu.Lock()
+	inUse := b.location
+	b.mu.Unlock()
+	// While the network is down, neither Spec has a location.
+	before, _ := locate(k, *b.spec.Load(), inUse.Addr)
+	if after, _ := locate(k, spec, inUse.Addr); after != before && after != inUse {
+		return false
+	}
+	b.spec.Store(&spec)
+	return true
 }
 
 // Sockets returns the newest sockets, and whether they are open. They may be closed at any time.
@@ -100,15 +122,15 @@ func (b *Binding[S]) newReconciler(log *slog.Logger) *desired.Reconciler {
 		if len(f.RemainingDifferences) > 0 {
 			log.Warn("network lost; waiting for it", "why", b.Problem())
 		} else {
-			log.Info("sockets reopened after a change of the network", "for", b.spec.SettingName)
+			log.Info("sockets reopened after a change of the network", "for", b.spec.Load().SettingName)
 		}
 	}, b)
 }
 
-func (b *Binding[S]) String() string { return b.spec.SettingName }
+func (b *Binding[S]) String() string { return b.spec.Load().SettingName }
 
 // Wanted implements desired.Object.
-func (b *Binding[S]) Wanted() desired.State { return desired.State{b.spec.SettingName: "bound"} }
+func (b *Binding[S]) Wanted() desired.State { return desired.State{b.spec.Load().SettingName: "bound"} }
 
 // Found implements desired.Object.
 func (b *Binding[S]) Found() (desired.State, error) {
@@ -123,7 +145,7 @@ func (b *Binding[S]) Found() (desired.State, error) {
 		b.problem = err
 	}
 	if b.problem != nil || place != b.location || left {
-		return desired.State{b.spec.SettingName: "stale"}, nil
+		return desired.State{b.spec.Load().SettingName: "stale"}, nil
 	}
 	return b.Wanted(), nil
 }
@@ -132,10 +154,10 @@ func (b *Binding[S]) Found() (desired.State, error) {
 // multicast group. If an interface was deleted and recreated with the same index between two
 // comparisons, the lost membership is the only sign of that.
 func (b *Binding[S]) hasLeftMulticastGroup(at Location) bool {
-	if !b.spec.MulticastGroup.IsMulticast() {
+	if !b.spec.Load().MulticastGroup.IsMulticast() {
 		return false
 	}
-	member, err := b.netlinkConn.HasJoinedGroup(at.Index, b.spec.MulticastGroup)
+	member, err := b.netlinkConn.HasJoinedGroup(at.Index, b.spec.Load().MulticastGroup)
 	return err == nil && !member
 }
 
@@ -145,7 +167,7 @@ func (b *Binding[S]) locate() (Location, error) {
 	b.mu.Lock()
 	inUse := b.location.Addr
 	b.mu.Unlock()
-	return locate(b.netlinkConn, b.spec, inUse)
+	return locate(b.netlinkConn, *b.spec.Load(), inUse)
 }
 
 // Restore implements desired.Object: it opens the sockets again if that is possible.

@@ -27,6 +27,9 @@ type Spec struct {
 	// OtherPeers are further destinations. The route to one of them gives the source address
 	// if there is no route to Peer.
 	OtherPeers []netip.Addr
+	// OwnAddrs, unless empty, replaces the route's source address: the first of these that
+	// the machine has is used. It has no effect with an InterfaceName.
+	OwnAddrs []netip.Addr
 	// MulticastGroup is the multicast group that the sockets join, if any.
 	MulticastGroup netip.Addr
 	// MayStartDown lets Bind succeed while the interface is down. Run opens the sockets later.
@@ -69,6 +72,9 @@ func Locate(spec Spec) (Location, error) {
 // locate finds the interface and source address for spec. It keeps the current source address,
 // inUse, unless there is a better one.
 func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
+	if spec.InterfaceName == "" && len(spec.OwnAddrs) > 0 {
+		return locateOwnAddr(k, spec)
+	}
 	if spec.InterfaceName == "" {
 		return locateByRoute(k, spec, inUse)
 	}
@@ -80,6 +86,43 @@ func locate(k *nl.Conn, spec Spec, inUse netip.Addr) (Location, error) {
 		return p, fmt.Errorf("%s %q %w", spec.SettingName, spec.InterfaceName, err)
 	}
 	return p, nil
+}
+
+// locateOwnAddr takes the first of spec.OwnAddrs that the machine has. It also requires a route
+// to one of the other destinations, if there are any.
+func locateOwnAddr(k *nl.Conn, spec Spec) (Location, error) {
+	own, err := FirstOwnAddr(spec.SettingName, spec.OwnAddrs)
+	if err != nil {
+		return Location{}, err
+	}
+	others := slices.DeleteFunc(append([]netip.Addr{spec.Peer}, spec.OtherPeers...), func(a netip.Addr) bool { return a == own })
+	if len(others) > 0 {
+		spec.Peer, spec.OtherPeers = others[0], others[1:]
+		if _, err := locateByRoute(k, spec, own); err != nil {
+			return Location{}, err
+		}
+	}
+	return Location{Addr: own}, nil
+}
+
+// FirstOwnAddr returns the first of the candidates that is an address of this machine. If none
+// is, the error is one of config.NotReadyf, and begins with settingName.
+func FirstOwnAddr(settingName string, candidates []netip.Addr) (netip.Addr, error) {
+	local, err := net.InterfaceAddrs()
+	if err != nil {
+		return netip.Addr{}, fmt.Errorf("list this machine's addresses: %w", err)
+	}
+	for _, candidate := range candidates {
+		isCandidate := func(a net.Addr) bool {
+			prefix, _ := netip.ParsePrefix(a.String())
+			return prefix.Addr() == candidate
+		}
+		// All of 127.0.0.0/8 is local.
+		if candidate.IsLoopback() || slices.ContainsFunc(local, isCandidate) {
+			return candidate, nil
+		}
+	}
+	return netip.Addr{}, config.NotReadyf("%s: this machine has none of the addresses %v; check cluster.bind and cluster.join", settingName, candidates)
 }
 
 // locateByRoute keeps the source address inUse while the route to any destination has that

@@ -14,8 +14,10 @@ import (
 	"slices"
 	"strings"
 
+	"saru/internal/checkd/loader"
 	"saru/internal/checkd/loader/keepalived"
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/input"
 	"saru/internal/saru/settings"
 	"saru/internal/seal"
@@ -122,24 +124,29 @@ func (f Files) Check(ctx context.Context, m *Machine, dir string) (*settings.Con
 // validate gives the daemons' loaders a copy of the files, in the folder stage. It returns saru's
 // configuration, or nil if f has none.
 func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) (cfg *settings.Config, _ error) {
+	staged := Files{}
 	for _, name := range f.Names() {
-		path := filepath.Join(stage, name)
-		text := bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFileName)), []byte(filepath.Join(stage, keyFileName)))
-		err := os.WriteFile(path, text, 0o600)
-		if err != nil {
+		staged[name] = bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFileName)), []byte(filepath.Join(stage, keyFileName)))
+		if err := os.WriteFile(filepath.Join(stage, name), staged[name], 0o600); err != nil {
 			return nil, err
 		}
+	}
+	// saru.toml comes first, because the other daemons inherit from it.
+	for _, name := range slices.Backward(f.Names()) {
+		path, text := filepath.Join(stage, name), staged[name]
+		var err error
 		switch name {
 		case checkdFileName:
 			// The file may name other files relative to its final path.
 			l, final := m.Loader, filepath.Join(dir, name)
 			l.Files = overlayFiles{l.Files, final, text}
-			_, err = l.Load(ctx, final)
+			var conf *loader.LoadedConfig
+			if conf, err = l.Load(ctx, final); err == nil {
+				err = conf.Inherit(inherit.Read(path))
+			}
 		case syncdFileName:
 			// Another key file, such as the default one, may not exist yet.
-			if bytes.Contains(text, []byte(stage)) {
-				_, err = mirror.Load(path)
-			}
+			_, err = mirror.LoadWithoutKeys(path)
 		case saruFileName:
 			cfg, err = settings.ReadAndRequirePrerequisites(path)
 		}

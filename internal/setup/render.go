@@ -17,18 +17,17 @@ import (
 )
 
 func (p *clusterSpec) render(dir string) (files Files, err error) {
-	key := filepath.Join(dir, keyFileName)
-	files = Files{saruFileName: p.renderSaruTOML(key)}
+	files = Files{saruFileName: p.renderSaruTOML(filepath.Join(dir, keyFileName))}
 	if p.Target == targetLocal {
 		if p.syncDaemon.Interface != "" {
 			p.addRemarkf(saruFileName, "the IPVS sync daemon is not taken, because the directors answer clients themselves; if another program fills IPVS, use --target ipvs")
 		}
 		return files, nil
 	}
-	if files[syncdFileName], err = p.renderSyncdTOML(key); err != nil || len(p.services) == 0 {
+	if files[syncdFileName], err = p.renderSyncdTOML(); err != nil || len(p.services) == 0 {
 		return files, err
 	}
-	files[checkdFileName], err = p.renderCheckdTOML(key)
+	files[checkdFileName], err = p.renderCheckdTOML()
 	return files, err
 }
 
@@ -183,11 +182,12 @@ func (p *clusterSpec) deriveMAC(a netip.Addr) string {
 	return mac.String()
 }
 
-func (p *clusterSpec) renderSyncdTOML(key string) ([]byte, error) {
+// inheritanceComment stands in the files of the daemons that control.expect names.
+const inheritanceComment = "# The directors and the key are those of saru.toml.\n"
+
+func (p *clusterSpec) renderSyncdTOML() ([]byte, error) {
 	t := newTOMLWriter(syncdFileName)
-	t.writeSectionHeader("[sync]")
-	t.writeKey("peers", toStrings(p.directors))
-	t.writeKey("key_file", key)
+	t.WriteString(inheritanceComment)
 	if old := p.syncDaemon; old.Interface != "" {
 		id, err := strconv.ParseUint(cmp.Or(old.ID, "0"), 10, 8)
 		if err != nil {
@@ -202,12 +202,9 @@ func (p *clusterSpec) renderSyncdTOML(key string) ([]byte, error) {
 	return t.Bytes(), nil
 }
 
-func (p *clusterSpec) renderCheckdTOML(key string) ([]byte, error) {
-	if len(p.directors) > 1 {
-		p.checkdConfig.Cluster.Peers, p.checkdConfig.Cluster.KeyFile = toStrings(p.directors), key
-	}
+func (p *clusterSpec) renderCheckdTOML() ([]byte, error) {
 	body, err := p.checkdConfig.EncodeTOML(nil)
-	return append(newTOMLWriter(checkdFileName).Bytes(), body...), err
+	return slices.Concat(newTOMLWriter(checkdFileName).Bytes(), []byte(inheritanceComment), body), err
 }
 
 // A tomlWriter builds a TOML file in the layout of the reference configurations.

@@ -19,7 +19,7 @@ func TestRoutedClusterIsSetUpWithoutALAN(t *testing.T) {
 		want []string
 	}{
 		"flags": {r: Request{IsRouted: true, VirtualAddrs: vip, Peers: peer, Servers: servers}, want: []string{
-			`mode      = "routed"`, `join      = ["10.1.2.2", "10.9.0.2"]`, `peers     = ["10.1.2.2", "10.9.0.2"]`, "forward = 'tun'", "path = {}",
+			`mode      = "routed"`, `join      = ["10.1.2.2", "10.9.0.2"]`, "forward = 'tun'", "path = {}",
 			`lease     = "1s"`, "!interface", "!mac ", "!backend", "!reset_delay", "!prefer", "!TO DO", "!ARP",
 		}},
 		"networks": {r: Request{Mode: "routed", VirtualAddrs: ListFlag{"198.51.100.0/24", "2001:db8::10", "192.0.2.10/24"}, Peers: peer, Target: "ipvs"}, want: []string{

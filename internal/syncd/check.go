@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
 	"saru/internal/tablesize"
@@ -21,6 +22,7 @@ func Check(w io.Writer, s *settings.Settings) error {
 		return err
 	}
 	fmt.Fprintf(w, "configuration  good: node %s, source %s, at most %d connections\n", s.NodeName(place.Addr), s.KernelSource, s.MirrorLimit)
+	inherit.PrintOrigins(w, s.Origins)
 	module := checkKernelModule()
 	fmt.Fprintf(w, "module         %s\n", yesOrReason(module))
 	c, err := ipvs.Dial()

@@ -80,7 +80,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	}
 	d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
 	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
-	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: func(peers []netip.AddrPort) bool { return d.setPeers(s.UDP, peers) }, current: s}
+	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: d.setPeers, current: s}
 	r.setLogLevel(s.LogLevel)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.deferral != nil {
@@ -157,20 +157,19 @@ func routedFileOf(s *settings.Settings) string {
 	return filepath.Clean(strings.TrimSuffix(s.ControlSocket, ".sock") + ".routed.json")
 }
 
-// setPeers applies a new sync.peers to cfg, and reports whether that works without a restart.
-func (d *daemon) setPeers(cfg peer.UDPConfig, peers []netip.AddrPort) bool {
-	if !d.peerTransport.SetPeers(peers) {
+// setPeers applies the peers of cfg, and reports whether that works without a restart.
+func (d *daemon) setPeers(cfg *peer.UDPConfig) bool {
+	if !d.peerTransport.SetPeersFrom(cfg.OwnAddrs, cfg.Peers) {
 		return false
 	}
-	cfg.Peers = peers
-	d.listPeers(&cfg)
+	d.listPeers(cfg)
 	return true
 }
 
 // listPeers tells the engine which peers to expect. sync.peers may be the same on all directors,
 // and so include this one.
 func (d *daemon) listPeers(cfg *peer.UDPConfig) {
-	own := netip.AddrPortFrom(d.ownAddr.WithZone(""), cfg.Group.Port())
+	own := netip.AddrPortFrom(d.ownAddr.WithZone(""), d.peerTransport.Port())
 	d.engine.SetListedPeers(slices.DeleteFunc(slices.Clone(cfg.Peers), func(p netip.AddrPort) bool {
 		return netip.AddrPortFrom(p.Addr().WithZone(""), p.Port()) == own
 	}))

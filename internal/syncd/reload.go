@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"net/netip"
 	"reflect"
 	"slices"
 
@@ -12,6 +11,7 @@ import (
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/settings"
 	"saru/internal/task"
+	"saru/syncproto/peer"
 )
 
 // A reloader rereads the configuration on request. It applies the changes that it
@@ -21,7 +21,7 @@ type reloader struct {
 	log    *slog.Logger
 	engine *engine.Engine
 	// setPeers applies sync.peers, and reports whether that works without a restart.
-	setPeers func([]netip.AddrPort) bool
+	setPeers func(*peer.UDPConfig) bool
 	// current holds the settings in force.
 	current *settings.Settings
 }
@@ -69,7 +69,8 @@ func (r *reloader) reload() {
 		r.engine.SetKeys(s.Keys)
 		applied = append(applied, "sync.key_file")
 	}
-	if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) && r.setPeers(s.UDP.Peers) {
+	if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) && r.setPeers(&s.UDP) {
+		r.current.UDP.OwnAddrs = s.UDP.OwnAddrs
 		r.current.UDP.Peers, applied = s.UDP.Peers, append(applied, "sync.peers")
 	}
 	r.current.Filter, r.current.LogLevel, r.current.Keys = s.Filter, s.LogLevel, s.Keys

@@ -35,7 +35,7 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		var out bytes.Buffer
 		var level slog.LevelVar
 		log := slog.New(slog.NewTextHandler(&out, nil))
-		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: log, engine: a.Engine, setPeers: new(peer.UDP).SetPeers, current: s}
+		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: log, engine: a.Engine, setPeers: func(*peer.UDPConfig) bool { return false }, current: s}
 		reloadAndWantLog := func(want string) {
 			t.Helper()
 			out.Reset()

@@ -60,6 +60,9 @@ type UDPConfig struct {
 	Group netip.AddrPort
 	// Peers, unless empty, replaces multicast. The addresses must be of one family.
 	Peers []netip.AddrPort
+	// OwnAddrs, unless empty, fixes the local address for Peers without an Interface: it is the
+	// first of these that the machine has. Otherwise the route to the peers decides.
+	OwnAddrs []netip.Addr
 	// Log may be nil.
 	Log *slog.Logger
 }
@@ -86,6 +89,9 @@ func (cfg *UDPConfig) interfaceSpec() netif.Spec {
 		return w
 	}
 	w := netif.Spec{SettingName: "sync.peers", InterfaceName: to.Zone(), Peer: to}
+	if len(cfg.OwnAddrs) > 0 {
+		w.SettingName, w.OwnAddrs = "the directors of saru.toml", cfg.OwnAddrs
+	}
 	for _, other := range cfg.destinations()[1:] {
 		w.OtherPeers = append(w.OtherPeers, other.Addr())
 	}
@@ -115,15 +121,16 @@ func NewUDP(cfg UDPConfig) (*UDP, error) {
 
 // SetPeers replaces UDPConfig.Peers, and reports whether it could. It cannot switch between
 // multicast and a list, or to peers that need another address family, interface or source address.
-func (u *UDP) SetPeers(peers []netip.AddrPort) bool {
+func (u *UDP) SetPeers(peers []netip.AddrPort) bool { return u.SetPeersFrom(u.cfg.OwnAddrs, peers) }
+
+// SetPeersFrom is like SetPeers, and also replaces UDPConfig.OwnAddrs. Calls must not overlap.
+func (u *UDP) SetPeersFrom(ownAddrs []netip.Addr, peers []netip.AddrPort) bool {
 	if len(peers) == 0 || u.Group() || peers[0].Addr().Is6() != u.cfg.IsIPv6() {
 		return false
 	}
 	next := u.cfg
-	next.Peers = peers
-	// While the network is down, neither list has a location.
-	before, _ := u.cfg.Locate()
-	if after, _ := next.Locate(); after != before {
+	next.Peers, next.OwnAddrs = peers, ownAddrs
+	if !u.binding.SetSpecInPlace(next.interfaceSpec()) {
 		return false
 	}
 	u.setDestinations(peers)

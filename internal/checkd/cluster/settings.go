@@ -12,6 +12,8 @@ import (
 	"saru/health"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/inherit"
+	"saru/internal/netif"
 	"saru/internal/seal"
 )
 
@@ -37,7 +39,7 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 			return nil, err
 		}
 	}
-	if s.Listen == "" && len(s.Peers) == 0 {
+	if s.Listen == "" && len(s.Peers) == 0 && s.InheritedDirectors == nil {
 		return at, nil
 	}
 	if at.keys, err = seal.LoadKeyring(s.KeyFile); err != nil {
@@ -47,6 +49,9 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 		if at.gossipAddr, err = resolveAddress(ctx, "cluster.listen", s.Listen, settings.ClusterPort); err != nil {
 			return nil, err
 		}
+	}
+	if v := s.InheritedDirectors; v != nil {
+		return at, at.inheritDirectors(v)
 	}
 	for _, peer := range s.Peers {
 		seed, err := resolveAddress(ctx, "cluster.peers", peer, cmp.Or(at.gossipAddr.Port(), settings.ClusterPort))
@@ -59,6 +64,22 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 		at.gossipAddr, err = findOwnAddress(at.seeds)
 	}
 	return at, err
+}
+
+// inheritDirectors takes the seeds from saru.toml, and saru's own address unless cluster.listen
+// has given one.
+func (at *resolvedSettings) inheritDirectors(v *inherit.Values) error {
+	if !at.gossipAddr.IsValid() {
+		own, err := netif.FirstOwnAddr(v.Path, v.OwnAddrs)
+		if err != nil {
+			return err
+		}
+		at.gossipAddr = netip.AddrPortFrom(own, settings.ClusterPort)
+	}
+	for _, host := range v.Nodes {
+		at.seeds = append(at.seeds, netip.AddrPortFrom(host, at.gossipAddr.Port()))
+	}
+	return nil
 }
 
 func resolveAddress(ctx context.Context, key, text string, defaultPort uint16) (netip.AddrPort, error) {

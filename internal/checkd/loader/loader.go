@@ -15,6 +15,7 @@ import (
 	"saru/internal/checkd/names"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/input"
 )
 
@@ -50,6 +51,8 @@ type LoadedConfig struct {
 
 	// LdirectordPath is the path of the ldirectord.cf that was read, if any.
 	LdirectordPath string
+	// Origins says where the directors, the key and the node's name come from. Inherit sets it.
+	Origins []inherit.Origin
 }
 
 // Load reads and validates the file called name. Its errors are those of config.Invalidf, with

@@ -7,6 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/config"
+	"saru/internal/inherit"
 )
 
 // A File is a configuration as it is written. Zero values stand for the defaults.
@@ -46,6 +47,9 @@ type Cluster struct {
 	Peers   StringList `toml:"peers,omitempty"`
 	KeyFile string     `toml:"key_file,omitempty"`
 	Gateway string     `toml:"gateway,omitempty"`
+
+	// InheritedDirectors replaces Peers, if the directors come from saru.toml.
+	InheritedDirectors *inherit.Values `toml:"-" json:"-"`
 }
 
 // Control sets where checkd answers queries.

@@ -101,7 +101,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	add(s.SilentPeers.Count > 0, peerFaultDelay, fault.Fault{
 		Source: fault.SourceCheckdPeers, Impact: "fewer directors confirm the failure of a real server",
 		Message: "checkd does not hear the checkd at " + list(s.SilentPeers),
-		Remedy:  "start it, or check the firewall, the key and cluster.peers in checkd.toml",
+		Remedy:  "start it, or check the firewall, the key and the directors that 'checkd check' lists",
 	})
 	return all
 }

@@ -93,7 +93,7 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 		if len(silent) > 0 {
 			who = fault.List(silent, len(silent))
 		}
-		warn(fault.SourceSyncdPeers, "syncd does not hear the syncd of "+who, "start it, or check the firewall, the key and sync.peers in syncd.toml")
+		warn(fault.SourceSyncdPeers, "syncd does not hear the syncd of "+who, "start it, or check the firewall, the key and the directors that 'syncd check' lists")
 	}
 	// A stale table may still have services that the operator has removed.
 	if slices.Sort(lacked); len(lacked) > 0 && !others.MayHaveStaleTables {

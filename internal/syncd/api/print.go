@@ -95,9 +95,9 @@ func (st *Status) Headline() string {
 		s += "\n  DEGRADED: " + st.DegradedReason
 	}
 	if n := len(st.UnheardPeers); n == 1 {
-		s += fmt.Sprintf("\n  WARNING: sync.peers lists %v, which is not heard", st.UnheardPeers[0])
+		s += fmt.Sprintf("\n  WARNING: the director at %v is listed, but not heard", st.UnheardPeers[0])
 	} else if n > 1 {
-		s += fmt.Sprintf("\n  WARNING: sync.peers lists %v and %d more, which are not heard", st.UnheardPeers[0], n-1)
+		s += fmt.Sprintf("\n  WARNING: the directors at %v and %d more are listed, but not heard", st.UnheardPeers[0], n-1)
 	}
 	for _, w := range st.Warnings {
 		if w != st.DegradedReason {

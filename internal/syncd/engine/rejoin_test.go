@@ -127,13 +127,13 @@ func TestStatusNamesListedPeersThatAreNotHeard(t *testing.T) {
 				t.Errorf("unheard %v, hears none %v: %s", st.UnheardPeers, st.HearsNoPeer, st.Headline())
 			}
 		}
-		want("sync.peers lists 10.0.0.3:8849, which is not heard", false, absent)
+		want("the director at 10.0.0.3:8849 is listed, but not heard", false, absent)
 		nodes[1].stop()
 		time.Sleep(2 * time.Second)
 		want("0 of 1 peers up", true, dead, absent)
 		// The session forgets the peer, but the operator still expects it.
 		time.Sleep(11 * time.Minute)
-		want("sync.peers lists 10.0.0.2:8849 and 1 more, which are not heard", true, dead, absent)
+		want("the directors at 10.0.0.2:8849 and 1 more are listed, but not heard", true, dead, absent)
 	})
 }
 

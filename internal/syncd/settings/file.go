@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/metrics"
 	"saru/internal/seal"
 	"saru/internal/syncd/source"
@@ -92,16 +93,43 @@ const maxMirrorLimit = 1 << 30
 // Load reads and checks the configuration at path. It does not look at the network, which may
 // come up later, so only the name is set in UDP.Interface.
 func Load(path string) (*Settings, error) {
+	s, err := LoadWithoutKeys(path)
+	if err != nil {
+		return nil, err
+	}
+	if s.Keys, err = seal.LoadKeyring(s.KeyFile); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// LoadWithoutKeys is Load for a configuration whose key file may not be in place yet.
+func LoadWithoutKeys(path string) (*Settings, error) {
 	f := DefaultFile()
+	// saru.toml comes before this key's default.
+	f.Sync.KeyFile = ""
 	if err := config.Load(path, &f); err != nil {
 		return nil, err
 	}
-	return f.check()
+	inherited, err := f.inheritFrom(inherit.Read(path))
+	if err != nil {
+		return nil, err
+	}
+	origins := f.fillInherited(path, inherited)
+	s, err := f.check(inherited)
+	if err != nil {
+		return nil, err
+	}
+	s.Origins = origins
+	return s, nil
 }
 
-func (f *File) check() (*Settings, error) {
-	s := &Settings{Node: f.Sync.Node, MirrorLimit: f.Kernel.Limit, ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
-	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkMaxDelay, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl, f.checkKeys} {
+func (f *File) check(inherited *inherit.Values) (*Settings, error) {
+	s := &Settings{KeyFile: f.Sync.KeyFile, Node: f.Sync.Node, MirrorLimit: f.Kernel.Limit, ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
+	if !f.namesDirectors() {
+		s.InheritedDirectors = inherited
+	}
+	for _, step := range []func(*Settings) error{f.checkNode, f.checkPeers, f.checkInterface, f.checkMaxDelay, f.checkKernel, f.checkFilter, f.checkLegacy, f.checkControl} {
 		if err := step(s); err != nil {
 			return nil, err
 		}
@@ -126,6 +154,9 @@ func (f *File) checkPeers(s *Settings) error {
 		return config.Invalidf("sync.group = %q: must be a multicast address with a port, such as %q or %q", f.Sync.Group, peer.DefaultGroup, peer.DefaultGroup6)
 	}
 	s.UDP.Group = group
+	if s.InheritedDirectors != nil {
+		s.inheritPeers()
+	}
 	for _, p := range f.Sync.Peers {
 		ap, err := parsePeer(p, group.Port())
 		if err != nil {
@@ -163,7 +194,7 @@ func parsePeer(p string, port uint16) (netip.AddrPort, error) {
 func (f *File) checkInterface(s *Settings) error {
 	if f.Sync.Interface == "" {
 		if len(s.UDP.Peers) == 0 {
-			return config.Invalidf("sync.interface is not set; name the interface on the directors' common LAN, or list the other directors in sync.peers")
+			return config.Invalidf("sync.interface is not set; name the interface on the directors' common LAN, or list the other directors in sync.peers, or in cluster.join of a saru.toml in the same folder")
 		}
 		return nil
 	}
@@ -256,9 +287,4 @@ func (f *File) checkControl(s *Settings) error {
 		}
 	}
 	return metrics.CheckAddress(f.Control.Metrics, DefaultFile().Control.Metrics)
-}
-
-func (f *File) checkKeys(s *Settings) (err error) {
-	s.Keys, err = seal.LoadKeyring(f.Sync.KeyFile)
-	return err
 }

@@ -110,7 +110,7 @@ func FuzzSettings(f *testing.F) {
 			return
 		}
 		file.Sync.KeyFile = key
-		s, err := file.check()
+		s, err := file.check(nil)
 		switch {
 		case err != nil:
 			if config.ExitStatus(err) != config.BadInputStatus || strings.Contains(err.Error(), "\n") {

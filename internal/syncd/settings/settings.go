@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/netif"
 	"saru/internal/seal"
 	"saru/internal/syncd/source"
@@ -21,7 +22,12 @@ type Settings struct {
 	// NodeName.
 	nodeIsDefault bool
 	UDP           peer.UDPConfig
-	Keys          *seal.Keyring
+	// InheritedDirectors is nil unless the peers come from saru.toml.
+	InheritedDirectors *inherit.Values
+	// Origins says where the directors, the key and the node's name come from.
+	Origins []inherit.Origin
+	KeyFile string
+	Keys    *seal.Keyring
 	// MaxDelay is how long a busy director may take from a packet to its record's datagram.
 	MaxDelay time.Duration
 	// KernelSource is source.NameAuto or the name of one source.
