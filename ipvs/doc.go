@@ -39,7 +39,7 @@
 //   - It is persistent. After a crash the master keeps sending into nothing;
 //     without the interface it would log an error for each record.
 //   - It costs less than sockets on lo or behind a veth pair, where the
-//     kernel also receives each datagram (TestMeasureCapturePaths; docs/performance.md).
+//     kernel also receives each datagram (TestMeasureCapturePaths; docs/internals/benchmarks.md).
 //
 // Injected records enter through lo, which firewalls accept. They are batched in
 // ordinary UDP datagrams, and the kernel's socket counts its drops.

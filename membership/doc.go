@@ -5,7 +5,8 @@
 // director at a time. A director opens a bucket only when its quorum has granted it.
 // The kernel closes the bucket by itself when the lease ends. docs/internals/protocol.md has the
 // rules that comments cite (H1, V3, ...), their reasons and their limits.
-// docs/glossary.md defines the terms, and section 2 of docs/internals/formats.md draws the messages.
+// docs/internals/glossary.md defines the terms, and section 2 of docs/internals/formats.md draws
+// the messages.
 //
 // What must hold:
 //

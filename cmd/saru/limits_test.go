@@ -11,7 +11,7 @@ import (
 )
 
 // limits lists saru's limits on unauthenticated traffic. Each also has a line in countLimitHits
-// in internal/saru/status.go, and one in the table of docs/reference.md. exceed puts the given
+// in internal/saru/status.go, and one in the table of docs/internals/strangers.md. exceed puts the given
 // load on d1, and returns a function that ends the load.
 var limits = []struct {
 	name   string
@@ -79,7 +79,7 @@ func TestEveryTrafficLimitIsTestedCountedAndDocumented(t *testing.T) {
 	}
 	slices.Sort(tested)
 	for _, path := range []struct{ file, line string }{
-		{"../../docs/reference.md", `(?m)^\| .* \| ` + "`saru_limited_total\\{limit=\"(\\w+)\"\\}`" + ` \|$`},
+		{"../../docs/internals/strangers.md", `(?m)^\| .* \| ` + "`saru_limited_total\\{limit=\"(\\w+)\"\\}`" + ` \|$`},
 		{"../../internal/saru/status.go", `(?m)^\t\t"(\w+)": `},
 	} {
 		text, err := os.ReadFile(path.file)

@@ -2,5 +2,5 @@
 // descriptors and processor time.
 //
 // What must hold: a limit refuses or delays only the requests of those hosts, and each refusal
-// is counted. docs/reference.md lists all limits.
+// is counted. docs/internals/strangers.md lists all limits.
 package limit

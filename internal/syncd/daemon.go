@@ -222,7 +222,7 @@ func datagramSizeFor(mtu, headers int) int {
 }
 
 // writeMetrics exports the status as metrics, and how often unauthenticated senders hit a
-// limit. docs/reference.md lists each limit, and limits_test.go checks that list. Discards are
+// limit. docs/internals/strangers.md lists each limit, and limits_test.go checks that list. Discards are
 // already counted in drops_total.
 func (d *daemon) writeMetrics(s *metrics.Sink) error {
 	connections, requests := d.metricsServer.LimitHitCounts()

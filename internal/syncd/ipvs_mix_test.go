@@ -28,7 +28,7 @@ import (
 const (
 	testVIP6      = "fd97:1::100"
 	bracketedVIP6 = "[" + testVIP6 + "]"
-	// natHost has as many digits as the VIP, which FTP through NAT needs (docs/reference.md).
+	// natHost has as many digits as the VIP, which FTP through NAT needs (docs/services.md).
 	natHost = "10.97.0.104"
 	// natClient is the client whose packets are masqueraded.
 	natClient = "10.98.0.3"

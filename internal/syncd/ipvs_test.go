@@ -210,7 +210,7 @@ func (l *realLAN) wantKernelRestored(i int) {
 	}
 }
 
-// This follows the key rotation of docs/operating.md on two directors with real kernels. In
+// This follows the key rotation of docs/keys.md on two directors with real kernels. In
 // each round, each director in turn is drained, gets the key file, and is restarted. No
 // connection is lost, and no datagram is refused.
 func TestKeysRotateOnRealDirectors(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 const metricsAt = "127.0.0.1:9647"
 
 // limits lists syncd's limits on unauthenticated senders, by the counter that
-// docs/reference.md names. try exceeds the limit on d2 tenfold. It runs on a host without the
+// docs/internals/strangers.md names. try exceeds the limit on d2 tenfold. It runs on a host without the
 // key, or on d2 itself if local is set.
 var limits = []struct {
 	counter string
@@ -90,9 +90,9 @@ func (d *daemon) isCounted(t *testing.T, counter string) bool {
 	return has && !strings.HasPrefix(after, "0\n")
 }
 
-// docs/reference.md lists the limits that TestUnauthenticatedSendersAreLimitedAndCounted tries.
+// docs/internals/strangers.md lists the limits that TestUnauthenticatedSendersAreLimitedAndCounted tries.
 func TestEveryRateLimitMetricIsInReferenceManual(t *testing.T) {
-	text, err := os.ReadFile("../../docs/reference.md")
+	text, err := os.ReadFile("../../docs/internals/strangers.md")
 	must(t, err)
 	var listed, tested []string
 	for _, m := range regexp.MustCompile("(?m)^\\| .* \\| `(syncd_\\w+\\{.*\\})` \\|$").FindAllSubmatch(text, -1) {
@@ -102,7 +102,7 @@ func TestEveryRateLimitMetricIsInReferenceManual(t *testing.T) {
 		tested = append(tested, limit.counter)
 	}
 	if !slices.Equal(listed, tested) {
-		t.Errorf("docs/reference.md lists %q; tested are %q", listed, tested)
+		t.Errorf("docs/internals/strangers.md lists %q; tested are %q", listed, tested)
 	}
 }
 

@@ -214,7 +214,7 @@ func (ep *episode) allowIPVSLosses(i int, s Step) {
 	case s.Kind.info().target == onServer:
 		ep.mayLose.onServer[s.Target] = true
 	case s.Kind == flushIPVS:
-		// See "Editing one director's table" in docs/operating.md.
+		// See "An incomplete IPVS table" in docs/internals/saru.md.
 		ep.mayLose.udp = true
 	case s.Kind == powerCut || s.cutsOff():
 		// The mirror is some milliseconds behind the kernel.

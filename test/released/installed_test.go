@@ -34,7 +34,8 @@ func TestReleasedPathsAreStillInstalled(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := os.Stat(filepath.Join(repoRoot(t), "docs", file.Name())); err != nil {
+		page := strings.TrimPrefix(path, dest+"/usr/share/doc/saru/")
+		if _, err := os.Stat(filepath.Join(repoRoot(t), "docs", page)); err != nil {
 			all = append(all, strings.TrimPrefix(path, dest)+" "+file.Mode().String())
 		}
 	}

@@ -14,7 +14,7 @@
 //     first release's sake: a persistent mark together with SIP with a netmask on a network's address.
 //   - All flows of a client to a persistent, FTP or SIP service fall into one bucket.
 //   - Under LVS-NAT both directions of a flow fall into one bucket, unless a netmask covers
-//     all ports and IPVS does not name the real server's port (docs/reference.md).
+//     all ports and IPVS does not name the real server's port (docs/services.md).
 //   - With share.gather = "none" a service with a port of its own is divided alike whatever
 //     other services there are. The exceptions: FTP and SIP follow their other ports, and
 //     under LVS-NAT services that translate to one port follow each other.

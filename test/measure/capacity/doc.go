@@ -1,6 +1,6 @@
 // Package capacity measures how much more a cluster can carry than one plain IPVS director.
 // Capacity is the plain director's processor time for a connection, divided by that of the
-// cluster's busiest director. docs/performance.md explains the method and the columns.
+// cluster's busiest director. docs/internals/benchmarks.md explains the method and the columns.
 //
 // It runs in a guest with one processor and a counted clock. Each director's network card is a
 // tap device, and this process is the switch, the router and the clients:
