@@ -192,31 +192,31 @@ func Run(ctx context.Context, method, clock string, syncd, module, dir string, p
 	if r.RoundTripUS, err = Calibrate(ctx); err != nil {
 		return err
 	}
-	if method != None {
-		progress("quiet directors")
-		if r.Quiet, err = s.measureLatency(ctx, plan, plan.QuietSamples); err != nil {
-			return err
-		}
-		progress("busy directors")
-		if r.Busy, _, err = s.measureLatencyUnderLoad(ctx, plan, plan.Rate); err != nil {
-			return err
-		}
-		if plan.HeavyRate > 0 {
-			progress("crowded directors")
-			// Each sample waits for syncd's window, while the crowd uses up the client's ports.
-			heavy := plan
-			heavy.BusySamples = min(plan.BusySamples, maxHeavySamples)
-			if r.Heavy, r.HeavyRate, err = s.measureLatencyUnderLoad(ctx, heavy, plan.HeavyRate); err != nil {
-				return err
-			}
-		}
-	}
+	// This comes before the loads. Their entries would expire and be audited during the idle
+	// time that is subtracted, and the result could be negative.
 	progress("processor time")
 	if r.MachineUS, r.DaemonsUS, err = s.measureCPUPerConn(ctx, plan); err != nil {
 		return err
 	}
 	if method == None {
 		return done(r)
+	}
+	progress("quiet directors")
+	if r.Quiet, err = s.measureLatency(ctx, plan, plan.QuietSamples); err != nil {
+		return err
+	}
+	progress("busy directors")
+	if r.Busy, _, err = s.measureLatencyUnderLoad(ctx, plan, plan.Rate); err != nil {
+		return err
+	}
+	if plan.HeavyRate > 0 {
+		progress("crowded directors")
+		// Each sample waits for syncd's window, while the crowd uses up the client's ports.
+		heavy := plan
+		heavy.BusySamples = min(plan.BusySamples, maxHeavySamples)
+		if r.Heavy, r.HeavyRate, err = s.measureLatencyUnderLoad(ctx, heavy, plan.HeavyRate); err != nil {
+			return err
+		}
 	}
 	// This cut comes first, because syncd has no window just after a peer has returned.
 	if plan.HeavyRate > 0 {
