@@ -16,13 +16,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/buildinfo"
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
 	"saru/internal/cli"
 )
 
-// version is set by the linker.
-var version = "devel"
+// version is set by the linker, or else by init.
+var version string
+
+func init() { version = buildinfo.Version(version) }
 
 const defaultConfigPath = "/etc/saru/checkd.toml"
 

@@ -59,7 +59,7 @@ func TestFileCommandsGiveExpectedOutputAndExitStatus(t *testing.T) {
 		{"ldirectord good begin", 255, "", "Usage"},
 		{"check bad", 2, "", "checkd: bad:2: "},
 		{"run --config bad --log_facility -", 2, "", ""},
-		{"version", 0, "checkd devel\n", ""},
+		{"version", 0, "checkd " + version + "\n", ""},
 	} {
 		if status, stdout, stderr := run(tc.line); status != tc.status || stdout != tc.stdout || !strings.Contains(stderr, tc.stderr) {
 			t.Errorf("%s: status %d, stdout %q, stderr %q", tc.line, status, stdout, stderr)

@@ -9,13 +9,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/buildinfo"
 	"saru/internal/cli"
 	"saru/internal/saru"
 	"saru/internal/saru/settings"
 )
 
-// version is set by the linker.
-var version = "devel"
+// version is set by the linker, or else by init.
+var version string
+
+func init() { version = buildinfo.Version(version) }
 
 func main() { os.Exit(cli.Main(rootCommand())) }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"saru/internal/buildinfo"
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/control"
@@ -20,8 +21,10 @@ import (
 	"saru/internal/syncd/settings"
 )
 
-// version is set by the linker.
-var version = "devel"
+// version is set by the linker, or else by init.
+var version string
+
+func init() { version = buildinfo.Version(version) }
 
 func main() { os.Exit(cli.Main(rootCommand())) }
 

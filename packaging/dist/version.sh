@@ -1,16 +1,25 @@
 #!/bin/sh
-# Prints the version, in a form that dpkg and rpm put in the right order.
+# Prints the version, in a form that dpkg and rpm put in the right order. Run it in the
+# top folder of the source. The number is in one file, and tags do not count.
 #
-#   1.2.0             the tag v1.2.0
-#   1.2.0~rc1         the tag v1.2.0-rc1
-#   1.2.0+3.g1a2b3c4  three commits after v1.2.0; 0.0.0+... before the first tag
+#   1.2.0             the commit that wrote this number, or a source archive without .git
+#   1.2.0+3.g1a2b3c4  three commits later
 #
-# Uncommitted changes add "+dirty".
+# Uncommitted changes add "+dirty" to the second form.
 set -eu
-if ! commit=$(git rev-parse --short HEAD 2>/dev/null); then
-	echo 0.0.0+unknown
+file=internal/buildinfo/VERSION
+number=$(cat $file)
+# An archive may have been unpacked inside another project's repository.
+if [ ! -e .git ] || ! commit=$(git rev-parse --short HEAD 2>/dev/null); then
+	echo "$number"
 	exit
 fi
-name=$(git describe --tags --match 'v[0-9]*' 2>/dev/null) || name=v0.0.0-$(git rev-list --count HEAD)-g$commit
-git diff --quiet HEAD || name=$name+dirty
-echo "${name#v}" | sed -E 's/-([0-9]+)-g/+\1.g/; s/-/~/g'
+release=$(git log -1 --format=%H -- $file)
+count=$(git rev-list --count "$release..HEAD")
+git diff --quiet HEAD && dirty= || dirty=+dirty
+# In a shallow clone the oldest commit seems to have written every file.
+if [ "$count$dirty" = 0 ] && git rev-parse -q --verify HEAD^ >/dev/null; then
+	echo "$number"
+else
+	echo "$number+$count.g$commit$dirty"
+fi

@@ -1,6 +1,7 @@
 package repo
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,36 +10,72 @@ import (
 	"testing"
 )
 
-func TestVersionsFollowTagsAndRise(t *testing.T) {
-	if _, err := exec.LookPath("dpkg"); err != nil {
-		t.Skip(err)
-	}
+// versionAfter runs commands in dir, and returns what version.sh prints afterwards.
+func versionAfter(t *testing.T, dir, commands string) string {
+	t.Helper()
 	script, err := filepath.Abs(root + "/packaging/dist/version.sh")
 	if err != nil {
 		t.Fatal(err)
 	}
-	const commit = "git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m a"
-	dir, last := t.TempDir(), "0"
+	const prelude = `set -e
+		commit() { git add -A; git -c user.name=a -c user.email=a@example.com commit -q --allow-empty -m a; }
+		number() { mkdir -p internal/buildinfo; echo $1 >internal/buildinfo/VERSION; }
+		`
+	cmd := exec.Command("sh", "-c", prelude+commands+`; "$0"`, script)
+	cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", commands, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// assertIsUpgrade asks dpkg and rpm, as far as they are installed.
+func assertIsUpgrade(t *testing.T, from, to string) {
+	t.Helper()
+	if _, err := exec.LookPath("dpkg"); err == nil && exec.Command("dpkg", "--compare-versions", from, "lt", to).Run() != nil {
+		t.Errorf("for dpkg %s is no upgrade from %s", to, from)
+	}
+	if _, err := exec.LookPath("rpm"); err == nil {
+		out, err := exec.Command("rpm", "--eval", fmt.Sprintf("%%{lua:print(rpm.vercmp(%q, %q))}", from, to)).Output()
+		if strings.TrimSpace(string(out)) != "-1" {
+			t.Errorf("for rpm %s is no upgrade from %s: %s, %v", to, from, out, err)
+		}
+	}
+}
+
+func TestVersionsRiseWithoutTags(t *testing.T) {
+	// The packages of 0.2.0 have this version.
+	dir, last := t.TempDir(), "0.0.0+1030.gab61ca1"
 	for _, step := range []struct{ do, want string }{
-		{"git init -q && touch a && git add a && " + commit, `0.0.0\+1.g\w+`},
-		{commit + " && git tag other", `0.0.0\+2.g\w+`},
-		{"git tag v1.2.0-rc1", `1.2.0~rc1`},
-		{commit, `1.2.0~rc1\+1.g\w+`},
-		{"git tag v1.2.0", `1.2.0`},
-		{commit, `1.2.0\+1.g\w+`},
-		{"echo >a", `1.2.0\+1.g\w+\+dirty`},
+		{"git init -q; touch a; commit; number 0.3.0; commit", `0.3.0`},
+		{"echo >a", `0.3.0\+0.g\w+\+dirty`},
+		{"commit; git tag v0.2.0 HEAD~2", `0.3.0\+1.g\w+`},
+		{"echo >>a", `0.3.0\+1.g\w+\+dirty`},
+		{"commit", `0.3.0\+2.g\w+`},
+		{"for i in 3 4 5 6 7 8 9 10; do commit; done", `0.3.0\+10.g\w+`},
+		{"number 0.4.0~rc1; commit", `0.4.0~rc1`},
+		{"commit", `0.4.0~rc1\+1.g\w+`},
+		{"number 0.4.0; commit", `0.4.0`},
 	} {
-		cmd := exec.Command("sh", "-c", step.do+` && "$0"`, script)
-		cmd.Dir, cmd.Env = dir, []string{"PATH=" + os.Getenv("PATH")}
-		out, err := cmd.Output()
-		got := strings.TrimSpace(string(out))
-		if err != nil || !regexp.MustCompile("^"+step.want+"$").MatchString(got) {
-			t.Fatalf("after %s: %q, %v; want %s", step.do, got, err, step.want)
+		got := versionAfter(t, dir, step.do)
+		if !regexp.MustCompile("^" + step.want + "$").MatchString(got) {
+			t.Fatalf("after %s: %q, want %s", step.do, got, step.want)
 		}
-		if exec.Command("dpkg", "--compare-versions", last, "lt", got).Run() != nil {
-			t.Errorf("%s is no upgrade from %s", got, last)
-		}
+		assertIsUpgrade(t, last, got)
 		last = got
+	}
+}
+
+func TestCopiesWithoutHistoryKnowTheirVersion(t *testing.T) {
+	dir := t.TempDir()
+	versionAfter(t, dir, "git init -q; number 0.3.0; commit; commit")
+	// The archive lies inside a repository that is not its own.
+	if got := versionAfter(t, dir, "git archive --prefix=archive/ HEAD | tar -x; cd archive"); got != "0.3.0" {
+		t.Errorf("a source archive has version %q", got)
+	}
+	if got := versionAfter(t, dir, `git clone -q --depth 1 "file://$PWD" shallow; cd shallow`); !strings.HasPrefix(got, "0.3.0+0.g") {
+		t.Errorf("a shallow clone has version %q", got)
 	}
 }
 
