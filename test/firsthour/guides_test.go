@@ -50,8 +50,6 @@ func TestGuideForNewClusterWorks(t *testing.T) {
 	s.runStep(step{host: "d1", command: "saru init --from ipvs --peers d2 --dry_run", wantOutput: "10.9.0.22:80"})
 
 	s.page = "docs/installing.md"
-	s.runSections("Upgrading")
-	s.assertConnsAlive(conns)
 	s.runSections("Removing")
 	s.mustRun("d2", `[ -z "$(pidof saru syncd checkd)" ]`)
 	s.assertConnsAlive(conns)

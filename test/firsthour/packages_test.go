@@ -7,12 +7,20 @@ import (
 	"testing"
 
 	"saru/test/need"
+	"saru/test/released"
 )
 
 // distDir returns the folder with the result of "make dist".
 func distDir(t *testing.T) string { return requirePrepared(t, "test-packages", "out/test-packages") }
 
-func debianRoot(t *testing.T, name string) string { return repoPath(t, ".cache/roots/"+name) }
+// layerOfV020 is the layer of the root "bookworm" in which the package of 0.2.0 is installed.
+const layerOfV020 = "bookworm@0.2.0"
+
+// debianRoot returns the folder of a root, or of the root below a layer.
+func debianRoot(t *testing.T, name string) string {
+	name, _, _ = strings.Cut(name, "@")
+	return repoPath(t, ".cache/roots/"+name)
+}
 
 // unshareArgs returns the arguments of unshare that run a command in a copy of a Debian root.
 func unshareArgs(t *testing.T, root, shared string, command ...string) []string {
@@ -26,13 +34,23 @@ func TestDebianPackageInstallsUpgradesAndPurges(t *testing.T) {
 	need.OnlyTarget(t, "test-packages")
 	shared := t.TempDir()
 	sh(t, repoPath(t, "."), `cp "$1"/saru_*_$3.deb "$2/new.deb"
-		cp test/firsthour/testdata/lifecycle.sh "$2"
-		make deb VERSION=0.0.0~old LEVEL=0 DIST="$2"`, distDir(t), shared, runtime.GOARCH)
+		cp "$4"/saru_*.deb "$2/old.deb"
+		cp test/firsthour/testdata/lifecycle.sh "$2"`, distDir(t), shared, runtime.GOARCH, released.DebianPackages(t, released.V020))
 	for _, suite := range []string{"bookworm", "trixie"} {
 		t.Run(suite, func(t *testing.T) {
 			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, suite), shared, "./lifecycle.sh")...)
 		})
 	}
+}
+
+// apt and DKMS keep the old module unless a changed source has a higher version.
+func TestModulePackageUpgradesReleasedOne(t *testing.T) {
+	need.OnlyTarget(t, "test-packages")
+	sh(t, t.TempDir(), `version() { dpkg-deb --field "$1"/*-dkms_*.deb Version; }
+		dpkg-deb --extract "$1"/*-dkms_*.deb old
+		dpkg-deb --extract "$2"/*-dkms_*.deb new
+		diff -rq old/usr/src new/usr/src || dpkg --compare-versions "$(version "$1")" lt "$(version "$2")"`,
+		released.DebianPackages(t, released.V020), distDir(t))
 }
 
 func TestPackagesPassLintian(t *testing.T) {
@@ -54,6 +72,7 @@ func TestAllPackageFormatsHaveSameFiles(t *testing.T) {
 			}
 			diff <(list deb) <(list rpm)
 			diff <(list deb) <(list tar)
+			for docs in {deb/usr,rpm/usr,tar/usr/local}/share/doc/saru; do grep 'GPL-2.0-only OR Apache-2.0' $docs/NOTICE; done
 			for p in {deb/usr,rpm/usr,tar/usr/local}/sbin/{saru,syncd,checkd}; do file $p | grep "$3.*statically"; done`,
 			append(arch, distDir(t))...)
 	}
@@ -96,11 +115,15 @@ const installCommand = "apt install ./saru_*.deb"
 // The files that the installation changes become a layer of the directors' roots.
 func TestInstallForGuides(t *testing.T) {
 	shared := requirePrepared(t, "test-guides", "out/test-guides")
-	for _, root := range []string{"bookworm", "bookworm-lvs", "bookworm-bird"} {
-		t.Run(root, func(t *testing.T) {
-			commands := `touch /tmp/began; ` + installCommand + `; mkdir -p "$0"
-				find /etc /usr /var/lib/dpkg -cnewer /tmp/began | tar -c --no-recursion -T - | tar -xC "$0"`
-			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, root), shared, "sh", "-ec", commands, root)...)
+	for _, layer := range []string{"bookworm", "bookworm-lvs", "bookworm-bird", layerOfV020} {
+		t.Run(layer, func(t *testing.T) {
+			commands := `touch /tmp/began; ` + installCommand + `; mkdir -p "/root/$0"
+				find /etc /usr /var/lib/dpkg -cnewer /tmp/began | tar -c --no-recursion -T - | tar -xC "/root/$0"`
+			if layer == layerOfV020 {
+				sh(t, shared, `mkdir -p released; cp "$1"/saru_*.deb released`, released.DebianPackages(t, released.V020))
+				commands = "cd released; " + commands
+			}
+			sh(t, "/", `unshare --net "$@"`, unshareArgs(t, debianRoot(t, layer), shared, "sh", "-ec", commands, layer)...)
 		})
 	}
 }

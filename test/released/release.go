@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -113,4 +114,19 @@ func Binaries(t *testing.T, r Release) Programs {
 		p.Checkd = filepath.Join(dir, "checkd")
 	}
 	return p
+}
+
+// DebianPackages returns a folder with what "make deb" of a release builds, uncompressed.
+// Like Binaries it builds them once. Version 0.1.0 has no such target.
+func DebianPackages(t *testing.T, r Release) string {
+	t.Helper()
+	return cachedDir(t, r.Commit+"-deb", func(dir string) {
+		version := r.Version
+		if r == V020 {
+			// Its builds took their number from a tag, and there was none.
+			count := runCommand(t, repoRoot(t), nil, "git", "rev-list", "--count", r.Commit)
+			version = "0.0.0+" + strings.TrimSpace(count) + ".g" + r.Commit
+		}
+		runCommand(t, checkout(t, r), []string{"MAKEFLAGS="}, "make", "deb", "LEVEL=0", "VERSION="+version, "DIST="+dir)
+	})
 }

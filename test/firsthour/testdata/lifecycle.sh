@@ -1,14 +1,19 @@
 #!/bin/sh
-# Installs, upgrades, removes and purges the package, in a clean Debian root.
+# Installs the package in a clean Debian root. Then upgrades a released one to it, and
+# removes and purges it.
 set -eux
 files() { find /etc /usr | sort; }
 enabled() { systemctl is-enabled "$1" 2>/dev/null || true; }
 conffile=/etc/NetworkManager/conf.d/saru.conf
 files >/tmp/before
 
-dpkg --install saru_0.0.0~old_*.deb
+version=$(dpkg-deb --field new.deb Version)
+
+dpkg --install new.deb
+[ "$(enabled saru.target)" = disabled ]
+systemd-analyze verify --man=no saru.target saru-target-start.service saru-target-stop.service
 for daemon in saru syncd checkd; do
-	[ "$($daemon version)" = "$daemon 0.0.0~old" ]
+	[ "$($daemon version)" = "$daemon $version" ]
 	[ "$(enabled $daemon)" = disabled ]
 	[ -z "$(find /etc/rc?.d -name "S??$daemon")$(pidof $daemon)" ]
 	systemd-analyze verify --man=no $daemon.service
@@ -20,7 +25,9 @@ status=0
 saru 2>/tmp/said || status=$?
 [ $status = 2 ]
 grep "saru init" /tmp/said
+dpkg --purge saru
 
+dpkg --install old.deb
 ip link add eth0 up type veth peer name eth1
 ip address add 10.9.0.2/24 dev eth0
 saru init --address 10.9.0.100:80 --servers 10.9.0.21 --peers 10.9.0.3
@@ -29,9 +36,10 @@ systemctl enable saru
 echo '# mine' >>$conffile
 
 apt-get install -y ./new.deb
-[ "$(saru version)" = "saru $(dpkg-deb --field new.deb Version)" ]
+[ "$(saru version)" = "saru $version" ]
 [ "$(enabled saru) $(enabled syncd)" = "enabled disabled" ]
 ls /etc/rc2.d/S??saru
+systemctl enable saru.target
 
 apt-get remove -y saru
 [ ! -e /usr/sbin/saru ]

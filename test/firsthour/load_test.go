@@ -1,0 +1,123 @@
+package firsthour
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"saru/test/testnet"
+)
+
+// The rates are what an emulated machine can spare.
+const (
+	requestInterval = time.Second
+	openInterval    = 200 * time.Millisecond
+	// Of the new connections, one in keepOneIn stays open, and at most maxKeptConns do.
+	keepOneIn    = 10
+	maxKeptConns = 100
+)
+
+// A load is a client that sends requests over long connections, and opens new ones all the
+// time. Every failure of a connection fails the test.
+type load struct {
+	site *site
+	// The long connections are used until ctx ends.
+	ctx                    context.Context
+	cancel, cancelOpening  context.CancelFunc
+	longConns, newConns    sync.WaitGroup
+	requests, opened, lost atomic.Int64
+
+	mu          sync.Mutex
+	kept        []net.Conn
+	longestWait time.Duration
+}
+
+// startLoad takes over open connections, and begins to open more.
+func (s *site) startLoad(vip string, conns []net.Conn) *load {
+	l := &load{site: s}
+	l.ctx, l.cancel = context.WithCancel(s.Context())
+	opening, cancel := context.WithCancel(l.ctx)
+	l.cancelOpening = cancel
+	for _, c := range conns {
+		l.longConns.Go(func() { l.keepUsing(c) })
+	}
+	l.newConns.Go(func() {
+		for ; opening.Err() == nil; time.Sleep(openInterval) {
+			l.newConns.Go(func() { l.open(vip) })
+		}
+	})
+	s.Cleanup(func() {
+		l.stop()
+		for _, c := range l.kept {
+			c.Close()
+		}
+		s.Logf("%d requests, %d new connections, %d lost; the longest wait was %v", l.requests.Load(), l.opened.Load(), l.lost.Load(), l.longestWait)
+	})
+	return l
+}
+
+// open makes a connection that lasts for two requests, or for the rest of the test.
+func (l *load) open(vip string) {
+	var c net.Conn
+	if !l.try("a new connection", func() error {
+		return testnet.Within(l.site.hosts["client"].net, func() (err error) {
+			c, err = net.DialTimeout("tcp4", vip+":80", 30*time.Second)
+			return err
+		})
+	}) {
+		return
+	}
+	if n := l.opened.Add(1); n%keepOneIn == 0 && n <= keepOneIn*maxKeptConns {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.kept = append(l.kept, c)
+		l.longConns.Go(func() { l.keepUsing(c) })
+		return
+	}
+	defer c.Close()
+	if l.request(c) {
+		time.Sleep(requestInterval)
+		l.request(c)
+	}
+}
+
+func (l *load) keepUsing(c net.Conn) {
+	for l.ctx.Err() == nil && l.request(c) {
+		time.Sleep(requestInterval)
+	}
+}
+
+func (l *load) request(c net.Conn) bool {
+	l.requests.Add(1)
+	return l.try("a request", func() error { _, err := requestServerName(c); return err })
+}
+
+// try times an operation, and reports its failure.
+func (l *load) try(what string, operation func() error) bool {
+	began := time.Now()
+	if err := operation(); err != nil {
+		l.lost.Add(1)
+		l.site.Errorf("%s of %s failed: %v", what, began.Format(time.TimeOnly), err)
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.longestWait = max(l.longestWait, time.Since(began))
+	return true
+}
+
+// stopOpening waits for the short connections to end, and returns the new long ones.
+func (l *load) stopOpening() []net.Conn {
+	l.cancelOpening()
+	l.newConns.Wait()
+	return l.kept
+}
+
+// stop ends the requests, and leaves the long connections open.
+func (l *load) stop() {
+	l.stopOpening()
+	l.cancel()
+	l.longConns.Wait()
+}

@@ -1,0 +1,43 @@
+package firsthour
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
+	directors := []string{"d1", "d2"}
+	s, _ := newDirectRoutingSite(t, "docs/installing.md", layerOfV020, directors...)
+	s.mustRun("d1", "saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 --peers 10.9.0.3 --start")
+	s.mustRun("d1", "saru init --export | ssh 10.9.0.3 saru init --import --start")
+	s.repeatUntil("d1", "saru health", "2 of 2 directors serve")
+	before := s.awaitConnsTo(vip, "r1", "r2")
+	for _, d := range directors {
+		s.runStep(step{host: d, command: "saru version", wantOutput: "gab61ca1"})
+	}
+
+	load := s.startLoad(vip, before)
+	s.runSections("Upgrading")
+	opened := load.stopOpening()
+	for _, d := range directors {
+		// A daemon that was not restarted would still run the file that dpkg has deleted.
+		s.mustRun(d, `for daemon in saru syncd checkd; do
+			[ /proc/$(systemctl show -P MainPID $daemon)/exe -ef /usr/sbin/$daemon ]
+			[ $(systemctl show -P NRestarts $daemon) = 0 ]
+		done`)
+		if out := s.runStep(step{host: d, command: "saru version"}); strings.Contains(out, "gab61ca1") {
+			t.Fatalf("%s still has %s", d, out)
+		}
+	}
+	s.repeatUntil("d1", "saru health", "2 of 2 directors serve")
+
+	// d1 was upgraded first, so it has received connections from both versions.
+	all := slices.Concat(before, opened)
+	s.awaitMirrored("d1", all)
+	s.unplug("d2")
+	s.repeatUntil("d1", "saru health || true", "1 of 2 directors serve")
+	s.awaitConnsTo(vip, "r1", "r2")
+	load.stop()
+	s.assertConnsAlive(all)
+}
