@@ -75,7 +75,7 @@
 //	some of its keys need others    reportIneffectiveKeys in settings/effect.go
 //
 // If the client sends first, a case in clientSpeaksFirst in health/checker/compile.go saves a
-// packet. Describe keys in docs/checks.md, and check types in docs/checks-protocols.md.
+// packet. Describe keys in packaging/checkd.toml, and check types in docs/checks-protocols.md.
 // A test requires each check type there, and each of its keys also in packaging/checkd.toml.
 //
 // # What must hold

@@ -126,7 +126,7 @@ virtual_server 10.9.0.100 8020 {
 `,
 }
 
-// The test follows the steps of docs/checks.md on one director after the other.
+// The test follows the guides' steps for replacing only the health checks, on one director after the other.
 func TestCheckdReplacesLdirectordAndKeepalivedWithoutLoss(t *testing.T) {
 	need.Long(t)
 	for name, text := range predecessorConfigs {

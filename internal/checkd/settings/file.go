@@ -11,7 +11,7 @@ import (
 )
 
 // A File is a configuration as it is written. Zero values stand for the defaults.
-// docs/checks.md describes the keys.
+// packaging/checkd.toml describes the keys.
 type File struct {
 	SectionOrigin  `toml:"-"`
 	LdirectordPath string            `toml:"ldirectord,omitempty"`
