@@ -74,6 +74,10 @@ try-programs: toolchain
 demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|7, SYNC=syncd|kernel|kernel-tuned, BACKEND=auto|nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
 	bin/demo --host --kernel $(KERNEL) --sync $(SYNC) --backend $(or $(BACKEND),auto) --source $(SOURCE) --out $(CURDIR)/$(OUT)/demo-$(KERNEL)-$(SYNC)
 
+.PHONY: generated
+generated: ## rewrite the committed files that follow from the code, such as the manual pages
+	$(GO) test -run '^TestManualPage' ./cmd/saru ./cmd/syncd ./cmd/checkd -update
+
 .PHONY: clean
 clean: ## remove what was built, and the lab's output; keep .cache
 	rm -rf bin out

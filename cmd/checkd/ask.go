@@ -24,22 +24,68 @@ const requestTimeout = time.Minute
 // the command-line flags.
 type remoteDaemon struct{ *cli.Flags }
 
-func (d remoteDaemon) commands() []*cobra.Command {
+func (d remoteDaemon) statusCommand() *cobra.Command {
+	return cli.StatusCommand(&cobra.Command{
+		Short: "Show the services and their real servers",
+		Long: `Show what is wrong, the other directors' checkd, and the drains and forced
+verdicts in force. Then list each service with its real servers: their states,
+weights and connections, and why a server is down.`,
+		Example: `  checkd status
+  checkd status --watch`,
+	}, d.client, func() cli.Response { return new(api.Status) })
+}
+
+// serverHelp ends the help of the commands that select real servers.
+const serverHelp = `
+
+SERVER is an address or a host name, with or without a port. With --service
+and no SERVER, the command acts on all servers of that service.`
+
+func (d remoteDaemon) explainCommand() *cobra.Command {
+	return makeServerCommand(&cobra.Command{
+		Use: "explain", Short: "Show why a real server is up or down",
+		Long: `Show why a real server has its weight, which directors check it, and the last
+ten results on this director.`,
+		Example: `  checkd explain 10.9.0.21
+  checkd explain --service 10.9.0.100:80`,
+	}, d.explain)
+}
+
+func (d remoteDaemon) undrainCommand() *cobra.Command {
+	return makeServerCommand(&cobra.Command{
+		Use: "undrain", Aliases: []string{"enable"}, Short: "End a drain or a forced verdict (also called enable)",
+		Long: `Let the checks decide again whether a real server gets clients, on all
+directors. This ends a drain, a forced verdict, and what the server's agent has
+asked for. For a director use 'saru undrain'.`,
+		Example: `  checkd undrain 10.9.0.21`,
+	}, d.newPostAction("/enable"))
+}
+
+func (d remoteDaemon) forceCommand() *cobra.Command {
 	force := &cobra.Command{
-		Use: "force", Short: "Overrule the checks of a real server on all directors, until 'enable'",
-		RunE: func(*cobra.Command, []string) error {
-			return config.Invalidf("write 'force up SERVER' or 'force down SERVER'")
-		},
+		Use: "force up|down [SERVER[:PORT]]", Short: "Overrule the checks of a real server",
+		Long: `Overrule the checks of a real server on all directors, until 'checkd undrain'.
+For maintenance use 'checkd drain', which lets connections finish.`,
+		Example: `  checkd force up 10.9.0.21
+  checkd force down 10.9.0.21:80`,
+		Args: func(c *cobra.Command, _ []string) error { return cli.ArgumentErrorf(c, "up or down must come first") },
+		// Without a RunE, cobra would print the help instead of asking Args.
+		RunE: func(*cobra.Command, []string) error { return nil },
 	}
 	force.AddCommand(
-		d.newServerCommand("up", "Count a real server as healthy", d.newPostAction("/force/up")),
-		d.newServerCommand("down", "Count a real server as failed", d.newPostAction("/force/down")))
-	return []*cobra.Command{
-		cli.StatusCommand("Show the services, their real servers and the peers", d.client, func() cli.Response { return new(api.Status) }),
-		d.newServerCommand("explain", "Show why a real server has its weight, with the last results of its checks", d.explain),
-		d.newServerCommand("enable", "End a drain, a forced verdict or an agent's word on all directors", d.newPostAction("/enable")),
-		d.drainCommand(), d.eventsCommand(), d.reloadCommand(), force,
-	}
+		makeServerCommand(&cobra.Command{
+			Use: "up", Short: "Count a real server as healthy",
+			Long: `Count a real server as healthy on all directors, whatever its checks say, until
+'checkd undrain'. Use it while a check is wrong.`,
+			Example: `  checkd force up 10.9.0.21`,
+		}, d.newPostAction("/force/up")),
+		makeServerCommand(&cobra.Command{
+			Use: "down", Short: "Count a real server as failed",
+			Long: `Count a real server as failed on all directors, whatever its checks say, until
+'checkd undrain'. Use it for a fault that no check sees.`,
+			Example: `  checkd force down 10.9.0.21`,
+		}, d.newPostAction("/force/down")))
+	return force
 }
 
 // client returns a client of the daemon's control socket. It works while the configuration is
@@ -84,17 +130,17 @@ func (d remoteDaemon) newPostAction(resource string) serverAction {
 	}
 }
 
-// newServerCommand returns a command that applies act to the servers that its arguments
-// select.
-func (d remoteDaemon) newServerCommand(name, short string, act serverAction) *cobra.Command {
+// makeServerCommand completes c, which has a name and its help, so that it applies act to the
+// servers that its arguments select.
+func makeServerCommand(c *cobra.Command, act serverAction) *cobra.Command {
 	var s api.ServerSelection
-	c := &cobra.Command{Use: name + " [SERVER[:PORT]]", Short: short}
-	c.Flags().StringVar(&s.Service, "service", "", "only in this service: ADDRESS:PORT, mark or name")
+	c.Use, c.Long, c.Args = c.Use+" [SERVER[:PORT]]", c.Long+serverHelp, cli.ArgsAsInUse
+	c.Flags().StringVar(&s.Service, "service", "", "only in this `service`: ADDRESS:PORT, mark or name")
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		// An empty argument is an unset variable of a script, and would select all servers.
-		if len(args) > 1 || len(args) == 1 && strings.TrimSpace(args[0]) == "" || len(args) == 0 && s.Service == "" {
-			return config.Invalidf("name one real server, or a service with --service; see '%s --help'", c.CommandPath())
+		if len(args) == 1 && strings.TrimSpace(args[0]) == "" || len(args) == 0 && s.Service == "" {
+			return cli.ArgumentErrorf(c, "name one real server, or a service with --service")
 		}
 		if len(args) == 1 {
 			s.Server = args[0]
@@ -109,7 +155,14 @@ func (d remoteDaemon) newServerCommand(name, short string, act serverAction) *co
 }
 
 func (d remoteDaemon) reloadCommand() *cobra.Command {
-	c := &cobra.Command{Use: "reload", Short: "Read the configuration again, on all directors that have the same one", Args: cli.NoArgs}
+	c := &cobra.Command{
+		Use: "reload", Args: cli.NoArgs,
+		Short: "Read checkd's configuration again",
+		Long: `Read checkd's configuration again, together with all directors that have the
+same one. A file with an error changes nothing. An ldirectord.cf is also reread
+when it changes. 'saru reload' reloads all three daemons.`,
+		Example: `  checkd reload`,
+	}
 	asJSON := c.Flags().Bool("json", false, "print JSON")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		var now api.Configuration
@@ -122,7 +175,13 @@ func (d remoteDaemon) reloadCommand() *cobra.Command {
 }
 
 func (d remoteDaemon) eventsCommand() *cobra.Command {
-	c := &cobra.Command{Use: "events", Short: "List the last 1,000 verdicts, drains, reloads and repairs", Args: cli.NoArgs}
+	c := &cobra.Command{
+		Use: "events", Args: cli.NoArgs,
+		Short: "List when real servers went down and came up",
+		Long: `List the last 1,000 events since checkd's start: real servers that went down or
+came up, drains, reloads, and repairs of the kernel's table.`,
+		Example: `  checkd events --follow`,
+	}
 	asJSON := c.Flags().Bool("json", false, "print one JSON object a line")
 	follow := c.Flags().Bool("follow", false, "keep printing new events")
 	c.RunE = func(c *cobra.Command, _ []string) error {

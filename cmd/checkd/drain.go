@@ -18,7 +18,17 @@ import (
 func (d remoteDaemon) drainCommand() (c *cobra.Command) {
 	var wait time.Duration
 	var strict bool
-	c = d.newServerCommand("drain", "Give a real server no new connections on any director, until 'enable'",
+	c = makeServerCommand(&cobra.Command{
+		Use: "drain", Short: "Give a real server no new clients, for maintenance",
+		Long: `Give a real server no new connections on any director, until 'checkd undrain'.
+Its open connections go on. For a director use 'saru drain'.
+
+With --wait, the command returns when the connections have ended on all
+directors, and fails after that time; the drain stays in force. A director that
+cannot report is named in a warning.`,
+		Example: `  checkd drain 10.9.0.21
+  checkd drain 10.9.0.21:80 --service 10.9.0.100:80 --wait 10m`,
+	},
 		func(ctx context.Context, s api.ServerSelection) (api.ServerExplanation, error) {
 			if strict && wait <= 0 {
 				return api.ServerExplanation{}, config.Invalidf("--strict needs --wait, such as --wait 10m")
@@ -33,7 +43,7 @@ func (d remoteDaemon) drainCommand() (c *cobra.Command) {
 			}
 			return e, err
 		})
-	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this long for its connections to end on all directors, such as 10m")
+	c.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` for its connections to end on all directors, such as 10m")
 	c.Flags().BoolVar(&strict, "strict", false, "with --wait: wait also for directors that cannot report, instead of warning about them")
 	return c
 }

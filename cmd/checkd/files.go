@@ -20,13 +20,23 @@ import (
 )
 
 func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
-	c := &cobra.Command{Use: "check [FILE]", Short: "Validate the configuration and compare it with the kernel, without changing anything"}
+	c := &cobra.Command{
+		Use: "check [FILE]", Args: cli.ArgsAsInUse,
+		Short: "Validate the configuration, and compare it with the kernel",
+		Long: `Validate the configuration, or FILE, and compare it with the kernel's table.
+This changes nothing.
+
+--probe also runs each health check once. It tries whether the servers under
+direct routing and behind tunnels answer for the virtual address.`,
+		Example: `  checkd check --probe
+  checkd check /etc/keepalived/keepalived.conf`,
+	}
 	probe := c.Flags().Bool("probe", false, "also run each health check once")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			args = []string{f.ConfigPath}
 		}
-		r, err := loadConfig(c, l, args)
+		r, err := loadConfig(c, l, args[0])
 		if err != nil {
 			return err
 		}
@@ -44,10 +54,17 @@ func checkCommand(l *loader.Loader, f *cli.Flags) *cobra.Command {
 }
 
 func tableCommand(l *loader.Loader) *cobra.Command {
-	c := &cobra.Command{Use: "table FILE", Short: "Validate a configuration and print the IPVS table that it asks for"}
+	c := &cobra.Command{
+		Use: "table FILE", Args: cli.ArgsAsInUse,
+		Short: "Print the IPVS table that a configuration asks for",
+		Long: `Validate a configuration, and print the IPVS table that it asks for while all
+real servers are healthy. This needs neither the daemon nor IPVS.`,
+		Example: `  checkd table /etc/saru/checkd.toml
+  checkd table /etc/ha.d/ldirectord.cf --down`,
+	}
 	down := c.Flags().Bool("down", false, "assume that no real server is healthy, instead of all")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		r, err := loadConfig(c, l, args)
+		r, err := loadConfig(c, l, args[0])
 		if err != nil {
 			return err
 		}
@@ -75,11 +92,16 @@ func keepsFailedServersInUse(e health.Entry) bool {
 
 func importCommand(l *loader.Loader) *cobra.Command {
 	return &cobra.Command{
-		Use: "import FILE", Short: "Print ldirectord.cf, keepalived.conf or mon.cf as TOML, with remarks on all that is left out",
+		Use: "import FILE", Args: cli.ArgsAsInUse,
+		Short: "Print ldirectord.cf, keepalived.conf or mon.cf as TOML",
+		Long: `Print an ldirectord.cf, a keepalived.conf or a mon.cf as checkd's TOML, with a
+remark for all that is left out. It covers the services and their checks;
+'saru init --from' also takes over the addresses.`,
+		Example: `  checkd import /etc/ha.d/ldirectord.cf > checkd.toml`,
 		RunE: func(c *cobra.Command, args []string) error {
 			converter := *l
 			converter.IsImporting = true
-			r, err := loadConfig(c, &converter, args)
+			r, err := loadConfig(c, &converter, args[0])
 			if err != nil {
 				return err
 			}
@@ -93,13 +115,10 @@ func importCommand(l *loader.Loader) *cobra.Command {
 	}
 }
 
-// loadConfig loads the one file that args names. It prints the file's errors itself, so that
+// loadConfig loads a file. It prints the file's errors itself, so that
 // each has a line of its own.
-func loadConfig(c *cobra.Command, l *loader.Loader, args []string) (*loader.LoadedConfig, error) {
-	if len(args) != 1 {
-		return nil, config.Invalidf("name one file; see '%s --help'", c.CommandPath())
-	}
-	r, err := input.UntilStopped(c.Context(), func() (*loader.LoadedConfig, error) { return l.Load(c.Context(), args[0]) })
+func loadConfig(c *cobra.Command, l *loader.Loader, path string) (*loader.LoadedConfig, error) {
+	r, err := input.UntilStopped(c.Context(), func() (*loader.LoadedConfig, error) { return l.Load(c.Context(), path) })
 	if errors.Is(err, input.ErrStopped) {
 		return nil, err
 	}

@@ -19,8 +19,16 @@ const ldirectordActions = "start|stop|restart|try-restart|reload|force-reload|st
 // ldirectord 4.12.0. Only the actions that start a daemon read the file.
 func ldirectordCommand(l *loader.Loader) *cobra.Command {
 	c := &cobra.Command{
-		Use: "ldirectord [CONFIG] " + ldirectordActions, Version: version,
+		Use: "ldirectord [CONFIG] ACTION", Version: version,
 		Short: "Act as ldirectord, for its init scripts and for heartbeat",
+		Long: `Act as ldirectord, with its pid files and exit statuses, for its init scripts
+and for heartbeat. A link to checkd that is named ldirectord does the same.
+
+ACTION is start, stop, restart, try-restart, reload, force-reload or status.
+CONFIG is looked for in /etc/ha.d and /etc/ha.d/conf first; the default is
+ldirectord.cf.`,
+		Example: `  checkd ldirectord start
+  checkd ldirectord www.cf status`,
 	}
 	debug := c.Flags().BoolP("debug", "d", false, "stay in the foreground and log to the terminal")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -28,7 +36,7 @@ func ldirectordCommand(l *loader.Loader) *cobra.Command {
 			args = []string{"", args[0]}
 		}
 		if len(args) != 2 || !slices.Contains(strings.Split(ldirectordActions, "|"), args[1]) {
-			c.PrintErrln("Usage:", c.Use)
+			c.PrintErrln("Usage: ldirectord [CONFIG]", ldirectordActions)
 			return cli.ExitError(255)
 		}
 		i := findLdirectordInstance(args[0])
@@ -66,7 +74,7 @@ func printLdirectordStatus(c *cobra.Command, i *ldirectordInstance) error {
 // restartLdirectord starts or restarts the daemon. It leaves a running daemon alone if the
 // file has an error.
 func restartLdirectord(c *cobra.Command, l *loader.Loader, i *ldirectordInstance, debug bool) error {
-	r, err := loadConfig(c, l, []string{i.ConfigPath})
+	r, err := loadConfig(c, l, i.ConfigPath)
 	if err != nil {
 		return err
 	}

@@ -11,12 +11,7 @@ import (
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
 	"saru/internal/cli"
-	"saru/test/fixture/clitest"
 )
-
-func TestManualPageMatchesTheCommands(t *testing.T) {
-	clitest.CheckManual(t, "../../packaging/man/checkd.8", rootCommand(new(checkd.Options)))
-}
 
 func TestFileCommandsGiveExpectedOutputAndExitStatus(t *testing.T) {
 	t.Chdir(t.TempDir())

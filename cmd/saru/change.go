@@ -18,7 +18,17 @@ import (
 
 func drainCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain [DIRECTOR]", Short: "Move a director's share to the others, and wait until it has moved", Args: acceptAtMostOneDirector,
+		Use: "drain [DIRECTOR]", Args: acceptAtMostOneDirector,
+		Short: "Move a director's clients to the others, for maintenance",
+		Long: `Move a director's clients to the other directors, and wait until they have
+moved. Connections go on if syncd runs. The drain lasts until 'saru undrain'
+or a restart of that director's saru.
+
+DIRECTOR is a name or an address; the default is this director. If moves are
+frozen or no other director is ready, the command fails, and the clients move
+as soon as they can. For a real server use 'checkd drain'.`,
+		Example: `  saru drain
+  saru drain d2`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
@@ -53,7 +63,14 @@ func (t targetDirector) describeDrainProgress(ctx context.Context) string {
 
 func undrainCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "undrain [DIRECTOR]", Short: "End a drain and take a share again", Args: acceptAtMostOneDirector,
+		Use: "undrain [DIRECTOR]", Args: acceptAtMostOneDirector,
+		Short: "End a drain, so that the director takes clients again",
+		Long: `End a director's drain, so that it takes clients again.
+
+DIRECTOR is a name or an address; the default is this director. For a real
+server use 'checkd undrain'.`,
+		Example: `  saru undrain
+  saru undrain d2`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := sendCommandToDirector(cmd, f, args, struct{}{})
 			if err != nil {
@@ -64,29 +81,52 @@ func undrainCommand(f *cli.Flags) *cobra.Command {
 	}
 }
 
-// freezeCommand returns the command 'saru freeze' or 'saru unfreeze', whichever use names.
-// result is the line that it prints after a success.
-func freezeCommand(f *cli.Flags, use, short, result string) *cobra.Command {
+func freezeCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: use, Short: short, Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if _, err := sendCommandToDirector(cmd, f, nil, struct{}{}); err != nil {
-				return err
-			}
-			return printResult(cmd, result)
-		},
+		Use: "freeze", Args: cli.NoArgs,
+		Short: "Keep all clients where they are, unless a director fails",
+		Long: `Stop all planned moves of clients, on all directors. Drains, new weights and
+new directors wait until 'saru unfreeze'. A director that fails is still
+replaced.`,
+		Example: `  saru freeze`,
+		RunE:    sendCommandAndPrint(f, "planned moves are stopped on all directors until 'saru unfreeze'"),
+	}
+}
+
+func unfreezeCommand(f *cli.Flags) *cobra.Command {
+	return &cobra.Command{
+		Use: "unfreeze", Args: cli.NoArgs,
+		Short: "Allow planned moves again",
+		Long: `End 'saru freeze' on all directors. The moves that have been waiting begin at
+once.`,
+		Example: `  saru unfreeze`,
+		RunE:    sendCommandAndPrint(f, "planned moves resume"),
+	}
+}
+
+// sendCommandAndPrint returns the body of a command without arguments. result is the line that
+// it prints after a success.
+func sendCommandAndPrint(f *cli.Flags, result string) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) error {
+		if _, err := sendCommandToDirector(cmd, f, nil, struct{}{}); err != nil {
+			return err
+		}
+		return printResult(cmd, result)
 	}
 }
 
 func weightCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "weight [DIRECTOR] N", Short: "Set a director's weight, until a restart or a reload that changes cluster.weight",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) < 1 || len(args) > 2 {
-				return config.Invalidf("'%s' takes the new weight, 1 to %d, after an optional director", cmd.CommandPath(), partition.MaxWeight)
-			}
-			return nil
-		},
+		Use: "weight [DIRECTOR] N", Args: cli.ArgsAsInUse,
+		Short: "Give a director a larger or smaller part of the clients",
+		Long: `Set a director's weight. The directors get clients in proportion to their
+weights, and the usual weight is 100. The new weight lasts until a restart, or
+a reload that changes cluster.weight.
+
+DIRECTOR is a name or an address; the default is this director. To give it no
+clients at all, use 'saru drain'.`,
+		Example: `  saru weight d2 200
+  saru weight 50`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			last := len(args) - 1
 			n, err := strconv.Atoi(args[last])

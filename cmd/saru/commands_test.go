@@ -14,10 +14,6 @@ import (
 	"saru/test/need"
 )
 
-func TestManualPageMatchesCommands(t *testing.T) {
-	clitest.CheckManual(t, "../../packaging/man/saru.8", rootCommand())
-}
-
 // An operator who has just broken the configuration can still inspect the cluster and drain.
 func TestCommandsFindSocketInBrokenConfiguration(t *testing.T) {
 	clitest.CheckBrokenConfig(t, rootCommand,

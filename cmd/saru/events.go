@@ -22,12 +22,15 @@ import (
 func eventsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON, follow, all, verbose bool
 	cmd := &cobra.Command{
-		Use: "events [DIRECTOR]", Short: "List the cluster's failures, drains, starts and stops, and where the clients went",
+		Use: "events [DIRECTOR]", Short: "List failures, drains and restarts, and where the clients went",
 		Long: `List what happened to the cluster, one line for each change: first the cause,
 then where the clients went. A failure is marked with "!".
 
 The lines sum up the last 1,000 events of each share, as this director or
-DIRECTOR has logged them since its start. --verbose and --json list these events.`,
+DIRECTOR has logged them since its start. --verbose and --json list these
+events. With --all, the exit status is 1 if a director does not answer.`,
+		Example: `  saru events d2
+  saru events --all --follow`,
 		Args: acceptAtMostOneDirector,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := resolveTargetDirector(cmd.Context(), f, args)

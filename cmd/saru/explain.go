@@ -16,20 +16,16 @@ func explainCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "explain PROTOCOL CLIENT VIP",
-		Short: "Show which director accepts a flow, and why",
-		Long: `Show which director accepts a flow, and why.
+		Short: "Show which director serves a client's connection, and why",
+		Long: `Show which director serves a client's connection, and why.
 
-PROTOCOL is tcp, udp, sctp, icmp or a number. CLIENT and VIP have a port where
-the protocol has ports, and none where it has not.`,
+PROTOCOL is tcp, udp, sctp, icmp or a number. CLIENT is the client's address,
+and VIP the virtual address. Give both with a port for tcp, udp and sctp, and
+without one otherwise.`,
 		Example: `  saru explain tcp 198.51.100.7:40312 10.9.0.100:80
   saru explain udp [2001:db8::7]:5353 [2001:db8::100]:53
   saru explain icmp 198.51.100.7 10.9.0.100`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 3 {
-				return config.Invalidf("%d arguments: use 'saru explain tcp 198.51.100.7:40312 10.9.0.100:80'", len(args))
-			}
-			return nil
-		},
+		Args: cli.ArgsAsInUse,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := partition.ParseFlow(args[0], args[1], args[2]); err != nil {
 				return config.Invalidf("%v", err)
@@ -55,7 +51,12 @@ the protocol has ports, and none where it has not.`,
 func bucketsCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "buckets", Short: "List each bucket's owner, and its packets accepted and dropped here", Args: cli.NoArgs,
+		Use: "buckets", Args: cli.NoArgs,
+		Short: "Show how evenly the clients' packets are divided",
+		Long: `A hash divides the clients into equal parts, the buckets, and each bucket
+belongs to one director. List each bucket's owner, and how many of its packets
+this director has accepted and dropped. Use it if the load is uneven.`,
+		Example: `  saru buckets`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := newControlClient(f)
 			if err != nil {

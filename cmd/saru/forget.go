@@ -16,17 +16,15 @@ import (
 
 func forgetCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "forget DIRECTOR", Short: "Stop reporting a director that was removed on purpose as missing",
-		Long: `Stop reporting a director that was removed on purpose as missing, on all directors.
+		Use: "forget DIRECTOR", Short: "Stop missing a director that was removed on purpose",
+		Long: `Stop reporting a director that was removed on purpose as missing, on all
+directors.
 
-Give its name or its address. It counts again as soon as it is heard. Also remove
-it from cluster.join, or the next restart of any director expects it again.`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return config.Invalidf("'%s' takes the name or the address of one missing director", cmd.CommandPath())
-			}
-			return nil
-		},
+Give its name or its address. It counts again as soon as it is heard. Also
+remove it from cluster.join, or the next restart of any director expects it
+again.`,
+		Example: "  saru forget d3",
+		Args:    cli.ArgsAsInUse,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), cli.RequestTimeout)
 			defer cancel()

@@ -26,21 +26,62 @@ func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
 		Name: "saru", ShortHelp: "Divide the clients of a virtual address between all directors of a cluster",
+		LongHelp: `saru makes two to sixteen Linux directors active at once. It divides the
+clients of a virtual address between them, and when a director fails, the
+others take its clients. Begin with 'saru init'.
+
+Two more daemons run beside it: syncd mirrors the connections, so that they
+survive a failover, and checkd checks the real servers and fills IPVS. saru's
+commands cover all three, so you rarely need theirs. The usual exception is
+'checkd drain', which takes a real server out of service.`,
+		Example: `  saru init
+  saru status
+  saru drain d2`,
+		RunHelp: `If an interface, an address, IPv6 or IPVS is missing at the start, saru waits
+for it. The log and 'saru status' name it. If nothing is configured, saru says
+how to begin and exits with status 2.
+
+At SIGTERM or Ctrl-C, saru gives its clients to the other directors and undoes
+its changes to the kernel.`,
+		Hints: map[string]string{
+			"enable":  "'saru undrain' ends the drain of a director, and 'checkd undrain' that of a real server",
+			"disable": "'saru drain' takes a director out of service, and 'checkd drain' a real server",
+			"force":   "'checkd force' overrules the checks of a real server",
+			"conns":   "'syncd conns' lists the connections",
+			"trace":   "'syncd trace' follows the connections",
+			"resync":  "'syncd resync' fetches the connections again",
+			"import":  "use 'saru init --from FILE' for another program's file, or 'saru init --import'",
+		},
 		Version: version, DefaultConfigPath: settings.DefaultPath,
 		KeepFlagHelp: "leave the closed tables, addresses and settings in the kernel on exit",
 		Run:          runDaemon,
 	}
 	root := p.DaemonCommand(&f)
-	root.AddCommand(initCommand(&f), keygenCommand(), checkCommand(&f), routesCommand())
-	for _, c := range []*cobra.Command{
-		statusCommand(&f), healthCommand(&f), eventsCommand(&f), weightCommand(&f), moveCommand(&f), explainCommand(&f), bucketsCommand(&f),
-		drainCommand(&f), undrainCommand(&f), forgetCommand(&f), webCommand(&f),
-		freezeCommand(&f, "freeze", "Stop all planned moves of shares, on all directors", "planned moves are stopped on all directors until 'saru unfreeze'"),
-		freezeCommand(&f, "unfreeze", "Allow planned moves again", "planned moves resume"),
-	} {
-		c.Flags().StringVar(&f.ControlSocket, "socket", "", "the daemon's control socket (default: control.socket of the configuration)")
-		root.AddCommand(c)
+	asksDaemon := func(c *cobra.Command) *cobra.Command {
+		c.Flags().StringVar(&f.ControlSocket, "socket", "", "ask the daemon at this `path`, and read no configuration (default: control.socket)")
+		return c
 	}
+	cli.AddGroup(root, "Set up and change a cluster",
+		initCommand(&f),
+		checkCommand(&f),
+		keygenCommand(),
+		routesCommand())
+	cli.AddGroup(root, "Watch the cluster",
+		asksDaemon(statusCommand(&f)),
+		asksDaemon(healthCommand(&f)),
+		asksDaemon(eventsCommand(&f)),
+		asksDaemon(webCommand(&f)))
+	cli.AddGroup(root, "Maintain the directors",
+		asksDaemon(drainCommand(&f)),
+		asksDaemon(undrainCommand(&f)),
+		asksDaemon(weightCommand(&f)),
+		asksDaemon(moveCommand(&f)),
+		asksDaemon(freezeCommand(&f)),
+		asksDaemon(unfreezeCommand(&f)),
+		asksDaemon(forgetCommand(&f)))
+	cli.AddGroup(root, "Find a fault",
+		asksDaemon(explainCommand(&f)),
+		asksDaemon(bucketsCommand(&f)))
 	return root
 }
 

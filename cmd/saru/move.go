@@ -21,7 +21,7 @@ import (
 func moveCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "move SHARE DIRECTOR",
-		Short: "Move a share in mode single to a director, and wait until it has moved",
+		Short: "In mode single: choose the director that serves an address",
 		Long: `Move a share in mode single to a director, and wait until it has moved.
 
 SHARE is the share's id, or one of its addresses. The share stays pinned there,
@@ -30,12 +30,7 @@ next move. In mode routed it moves the election of share.prefer, and with it a
 floating address. Run it on any director.`,
 		Example: `  saru move 1 d2
   saru move 10.9.0.100 d2`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 2 {
-				return config.Invalidf("%d arguments: name a share and a director, as in 'saru move 1 d2'", len(args))
-			}
-			return nil
-		},
+		Args: cli.ArgsAsInUse,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := newControlClient(f)
 			if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/saru/bgpconf"
 )
@@ -18,7 +19,7 @@ func routesCommand() *cobra.Command {
 	var as string
 	cmd := &cobra.Command{
 		Use:   "routes bird|frr",
-		Short: "Print the lines with which BIRD or FRR exports the addresses of mode routed",
+		Short: "In mode routed: print the configuration for BIRD or FRR",
 		Long: `Print the lines with which BIRD 2 or FRR exports the addresses of mode routed.
 
 They name no address, so they fit every director, IPv4 and IPv6, and stay right
@@ -26,13 +27,14 @@ when saru.toml changes. Their comments say what your own file needs: peers, BFD,
 and no graceful restart.
 
 Give --as if the routers are in another AS (eBGP). An unfit director's path is
-then five hops longer, so that a fit one is preferred even if it is further away.
-Leave --as out with iBGP, where the routers would take that path for a loop.`,
+then five hops longer, so that a fit one is preferred even if it is further
+away. Leave --as out with iBGP, where the routers would take that path for a
+loop.`,
 		Example: `  saru routes bird --as 65001 > /etc/bird/saru.conf
   saru routes frr --as 65001 >> /etc/frr/frr.conf`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 {
-				return config.Invalidf("%d arguments: use 'saru routes bird' or 'saru routes frr'", len(args))
+		Args: func(cmd *cobra.Command, args []string) error {
+			if err := cli.ArgsAsInUse(cmd, args); err != nil {
+				return err
 			}
 			if snippets[strings.ToLower(args[0])] == nil {
 				return config.Invalidf("routing daemon %q: use bird or frr", args[0])

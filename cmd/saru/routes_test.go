@@ -33,8 +33,8 @@ func TestRoutesPrintsSnippetWithoutAddresses(t *testing.T) {
 
 func TestRoutesRefusesBadArguments(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                     "use 'saru routes bird'",
-		"bird frr":             "2 arguments",
+		"":                     "write 'saru routes bird|frr'",
+		"bird frr":             "too many arguments",
 		"quagga":               `"quagga": use bird or frr`,
 		"bird --as=":           "such as 65001",
 		"bird --as=0":          "such as 65001",

@@ -17,9 +17,27 @@ import (
 func initCommand(f *cli.Flags) *cobra.Command {
 	var c setup.Command
 	cmd := &cobra.Command{
-		Use: "init", Short: "Write the key and the configurations of a cluster; asks for what is missing", Args: cli.NoArgs,
-		Example: `  saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 --peers 10.9.0.3 --start
-  saru init --routed --address 192.0.2.10:80 --servers 10.2.1.2,10.2.2.2 --peers 10.1.2.2 --start
+		Use: "init", Args: cli.NoArgs,
+		Short: "Set up a cluster; asks for what it needs to know",
+		Long: `Set up a cluster: write the key, saru.toml, syncd.toml and checkd.toml, which
+fit all directors. Then check them, and print the next commands. On a terminal
+init asks for what the options leave open. Commas separate the values of a
+list.
+
+An existing key is kept. If another file exists with different content, init
+writes nothing and exits with status 2. So it does, unless --ignore is given,
+if a virtual address lies in the network of another interface, or if the other
+directors run with another key.
+
+--from takes over a keepalived.conf, an ha.cf with its haresources, an
+ldirectord.cf or a mon.cf; the other options overrule it. Notes with TO DO need
+action. If the source has scripts, init also installs the drop-in
+saru-notify.conf, which lifts the sandbox of saru.service.`,
+		Example: `  saru init
+  saru init --address 10.9.0.100:80 --servers 10.9.0.21,10.9.0.22 \
+      --peers 10.9.0.3 --start
+  saru init --routed --address 192.0.2.10:80 --servers 10.2.1.2 \
+      --peers 10.1.2.2 --start
   saru init --from /etc/keepalived/keepalived.conf --dry_run
   saru init --export | ssh 10.9.0.3 saru init --import --start`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -30,20 +48,20 @@ func initCommand(f *cli.Flags) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&c.ConvertFrom, "from", "", `take over a keepalived.conf, ha.cf, ldirectord.cf or mon.cf, or "ipvs" for the kernel's table`)
+	flags.StringVar(&c.ConvertFrom, "from", "", "take over another program's `file`, or with \"ipvs\" the kernel's table")
 	flags.Var(&c.VirtualAddrs, "address", "virtual addresses, with the TCP ports of their services")
-	flags.Var(&c.Servers, "servers", "real servers")
-	flags.Var(&c.Peers, "peers", "the other directors")
-	flags.StringVar(&c.Interface, "interface", "", "interface of the clients' LAN (default: the one in the address's network)")
-	flags.StringVar(&c.NATGateway, "gateway", "", `for LVS-NAT: the real servers' default gateway, or "none"`)
-	flags.StringVar(&c.ClusterName, "name", "", "name of the cluster")
-	flags.StringVar(&c.Mode, "mode", "", "flood, forward, auto, single or routed (default: single if --from needs it, or else flood)")
+	flags.Var(&c.Servers, "servers", "real servers; they get a connect check")
+	flags.Var(&c.Peers, "peers", "the other directors; a director without others names itself")
+	flags.StringVar(&c.Interface, "interface", "", "`name` of the interface of the clients' LAN (default: the one in the address's network)")
+	flags.StringVar(&c.NATGateway, "gateway", "", "for LVS-NAT: the `address` of the real servers' default gateway, which the directors share, or \"none\"")
+	flags.StringVar(&c.ClusterName, "name", "", "`name` of the cluster")
+	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single or routed (default: single if --from needs it, or else flood)")
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
-	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors (default: as in --from)")
-	flags.StringVar(&c.Target, "target", "", "ipvs or local (default: ipvs if there are real servers)")
+	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
+	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
 	flags.Var(&c.Ignore, "ignore", `go on although the "interface" or the "key" seems wrong`)
-	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations, and write nothing")
-	flags.BoolVar(&c.StartDaemons, "start", false, "enable and start the daemons with systemctl")
+	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations; check and write nothing")
+	flags.BoolVar(&c.StartDaemons, "start", false, "enable and start the daemons with systemctl, if the check passes")
 	flags.BoolVar(&c.Export, "export", false, "write this director's files, with the key, to a pipe")
 	flags.BoolVar(&c.Import, "import", false, "take the files from another director's --export")
 	return cmd
@@ -51,7 +69,12 @@ func initCommand(f *cli.Flags) *cobra.Command {
 
 func keygenCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "keygen", Short: "Print a new cluster key", Args: cli.NoArgs,
+		Use: "keygen", Args: cli.NoArgs,
+		Short: "Print a new cluster key",
+		Long: `Print a new cluster key. You need this only without 'saru init', which writes
+one, or to change the key by hand. All nodes need the same key, in a file that
+only root can read.`,
+		Example: `  saru keygen | install -m 600 /dev/stdin /etc/saru/new.key`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), seal.NewKey())
 			return err
@@ -61,7 +84,14 @@ func keygenCommand() *cobra.Command {
 
 func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "check", Short: "Check the configuration, the kernel and the LAN", Args: cli.NoArgs,
+		Use: "check", Args: cli.NoArgs,
+		Short: "Check the configuration, the kernel and the LAN",
+		Long: `Check whether this director can work: its configuration, its kernel and its
+LAN. The daemons may be running.
+
+The exit status is 2 if the configuration is wrong. It is 1 if saru would have
+to wait, or if a virtual address is on the LAN interface.`,
+		Example: `  saru check`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := settings.ReadAndRequirePrerequisites(f.ConfigPath)
 			if err != nil {

@@ -20,12 +20,15 @@ import (
 func statusCommand(f *cli.Flags) *cobra.Command {
 	var all, verbose bool
 	cmd := &cobra.Command{
-		Use: "status [DIRECTOR]", Short: "Show whether clients are served, what is wrong, and which directors serve",
+		Use: "status [DIRECTOR]", Short: "Show whether clients are served, by whom, and what is wrong",
 		Long: `Show whether clients are served, what is wrong, and which directors serve.
 
 The first line is the verdict on the whole cluster. Each problem follows with
 its effect, its cause and a remedy. The lines on the daemons and the last
-changes are those of this director, or of DIRECTOR.`,
+changes are those of this director, or of DIRECTOR, a name or an address.`,
+		Example: `  saru status d2
+  saru status --watch
+  saru status --all --json`,
 		Args: acceptAtMostOneDirector,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "ask every director for its own verdict and daemons")
@@ -56,15 +59,20 @@ func healthCommand(f *cli.Flags) *cobra.Command {
 	var icinga bool
 	cmd := &cobra.Command{
 		Use:   "health",
-		Short: "Report in one line whether clients are served; exit with status 0, 1 or 2",
+		Short: "Give the verdict in one line and an exit status, for monitoring",
 		Long: `Report in one line whether clients are served, and what is wrong. The verdict
 covers all directors with their saru, syncd and checkd, and the real servers.
-'saru status' shows the same verdict at more length.
+'saru status' shows the same verdict at more length. A director that is cut off
+knows only itself, so let your monitoring ask each director.
 
 Exit status:
-  0  healthy: clients are served, and redundancy is intact
-  1  degraded: no client is known to fail, but something needs attention
-  2  not served: some or all clients get nothing, or the daemon does not answer`,
+  0  healthy: all expected directors are ready, and none has a problem
+  1  degraded: no client is known to fail, but something needs care
+  2  not served: some or all clients get nothing or reach two
+     directors; or the saru on this director does not answer
+  3  only with --icinga: permission is denied, which otherwise gives 2`,
+		Example: `  saru health
+  saru health --icinga`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			h := queryHealth(cmd.Context(), f)
@@ -83,7 +91,7 @@ Exit status:
 			return cli.ExitError(h.Level)
 		},
 	}
-	cmd.Flags().BoolVar(&icinga, "icinga", false, "print it as a plugin of Icinga or Nagios, with performance data; status 3 if permission is denied")
+	cmd.Flags().BoolVar(&icinga, "icinga", false, "print it as a plugin of Icinga or Nagios, with performance data")
 	return cmd
 }
 
@@ -107,7 +115,16 @@ func queryHealth(ctx context.Context, f *cli.Flags) api.Health {
 func webCommand(f *cli.Flags) *cobra.Command {
 	var listen, syncdSocket, checkdSocket string
 	cmd := &cobra.Command{
-		Use: "web", Short: "Serve a console for a browser on loopback, until Ctrl-C", Args: cli.NoArgs,
+		Use: "web", Args: cli.NoArgs,
+		Short: "Serve a console for a browser, until Ctrl-C",
+		Long: `Serve a console for a browser, until Ctrl-C. It shows the directors, the
+connections, the real servers and the last changes, and can drain, undrain,
+freeze and move.
+
+The printed address contains a token; treat it as a password. The console
+listens only on loopback, so use 'ssh -L' from another machine.`,
+		Example: `  saru web
+  ssh -t -L 9644:127.0.0.1:9644 root@d1 saru web`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			local, err := resolveTargetDirector(cmd.Context(), f, nil)
 			if err != nil {
@@ -126,8 +143,8 @@ func webCommand(f *cli.Flags) *cobra.Command {
 			return c.Run(cmd.Context(), listen, cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:9644", "a port, or a loopback address with a port; 0 for any free port")
-	cmd.Flags().StringVar(&syncdSocket, "syncd", "", "syncd's control socket (default: control.syncd of the configuration)")
-	cmd.Flags().StringVar(&checkdSocket, "checkd", "", "checkd's control socket (default: control.checkd of the configuration)")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:9644", "a `port`, or a loopback address with a port; 0 for any free port")
+	cmd.Flags().StringVar(&syncdSocket, "syncd", "", "syncd's control `socket` (default: control.syncd of the configuration)")
+	cmd.Flags().StringVar(&checkdSocket, "checkd", "", "checkd's control `socket` (default: control.checkd of the configuration)")
 	return cmd
 }

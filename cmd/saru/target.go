@@ -56,11 +56,8 @@ func resolveTargetDirector(ctx context.Context, f *cli.Flags, args []string) (t 
 
 // acceptAtMostOneDirector accepts the name of one director, or no argument.
 func acceptAtMostOneDirector(cmd *cobra.Command, args []string) error {
-	switch {
-	case len(args) > 1:
-		return config.Invalidf("'%s' takes one director at a time", cmd.CommandPath())
-	case len(args) == 1 && cmd.Flags().Changed("all"):
+	if len(args) == 1 && cmd.Flags().Changed("all") {
 		return config.Invalidf("give either a director or --all")
 	}
-	return nil
+	return cli.ArgsAsInUse(cmd, args)
 }

@@ -20,14 +20,25 @@ import (
 )
 
 func statusCommand(f *cli.Flags) *cobra.Command {
-	return cli.StatusCommand("Show whether syncd is synced, its peers and its counters",
+	return cli.StatusCommand(&cobra.Command{
+		Short: "Show whether the connections are mirrored, and to whom",
+		Long: `Show whether syncd is synced, which means that this director has the
+connections of all others. The counters follow, then each peer with its delay
+and its losses, and last whatever syncd cannot mirror.`,
+		Example: `  syncd status
+  syncd status --watch`,
+	},
 		func() (*control.Client, error) { return newControlClient(f) },
 		func() cli.Response { return new(api.Status) })
 }
 
 func checkCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "check", Short: "Check the configuration, the network and the kernel", Args: cli.NoArgs,
+		Use: "check", Args: cli.NoArgs,
+		Short: "Check the configuration, the network and the kernel",
+		Long: `Check whether syncd can work on this director: its configuration, its key, the
+network and the kernel. The daemon may be running.`,
+		Example: `  syncd check`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := settings.Load(f.ConfigPath)
 			if err != nil {
@@ -43,7 +54,13 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 	var limit uint32
 	var filter api.Query
 	cmd := &cobra.Command{
-		Use: "conns", Short: "List the mirrored connections, like ipvsadm -Lnc", Args: cli.NoArgs,
+		Use: "conns", Args: cli.NoArgs,
+		Short: "List the connections of all directors, like ipvsadm -Lnc",
+		Long: `List the connections of all directors that this one has in its mirror, like
+'ipvsadm -Lnc'. The templates of a persistence engine end with the engine and
+its data, for SIP the call ID.`,
+		Example: `  syncd conns --client 198.51.100.0/24
+  syncd conns --vip 10.9.0.100:80 --state ESTABLISHED --limit 20`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if _, err := api.ParseQuery(filter.Values()); err != nil {
 				return err
@@ -69,7 +86,7 @@ func connsCommand(f *cli.Flags) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON array")
-	cmd.Flags().Uint32Var(&limit, "limit", 0, "print at most this many connections; 0 for all")
+	cmd.Flags().Uint32Var(&limit, "limit", 0, "print at most `n` connections; 0 for all")
 	addFilterFlags(cmd, &filter)
 	return cmd
 }
@@ -79,17 +96,17 @@ func addFilterFlags(cmd *cobra.Command, filter *api.Query) {
 		to         *string
 		name, help string
 	}{
-		{&filter.Protocol, "proto", "only this protocol: tcp, udp, sctp or a number"},
-		{&filter.Client, "client", "only this client: address, address:port or prefix"},
-		{&filter.Virtual, "virtual", "only this virtual address, likewise"},
-		{&filter.Dest, "dest", "only this real server, likewise"},
-		{&filter.State, "state", "only this state, as ipvsadm names it: ESTABLISHED, FIN_WAIT, UDP, ..."},
-		{&filter.Owner, "owner", "owned: only connections that this director announced last; foreign: only the others"},
+		{&filter.Protocol, "proto", "only this `protocol`: tcp, udp, sctp or a number"},
+		{&filter.Client, "client", "only this client: `address`, address:port or prefix"},
+		{&filter.Virtual, "virtual", "only this virtual `address`, likewise"},
+		{&filter.Dest, "dest", "only the real server with this `address`, likewise"},
+		{&filter.State, "state", "only this `state`, as ipvsadm names it: ESTABLISHED, FIN_WAIT, UDP, ..."},
+		{&filter.Owner, "owner", "`whose` connections: owned for those that this director announced last, foreign for the others"},
 	} {
 		cmd.Flags().StringVar(x.to, x.name, "", x.help)
 	}
 	// Many operators know a virtual address as a VIP.
-	cmd.Flags().StringVar(&filter.Virtual, "vip", "", "the same as --virtual")
+	cmd.Flags().StringVar(&filter.Virtual, "vip", "", "only this virtual `address`; the same as --virtual")
 }
 
 func printConns(w io.Writer, lines io.Reader) error {
@@ -130,7 +147,12 @@ func printConnsJSON(w io.Writer, lines io.Reader) error {
 
 func resyncCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
-		Use: "resync", Short: "Fetch all connections again from all peers", Args: cli.NoArgs,
+		Use: "resync", Args: cli.NoArgs,
+		Short: "Fetch all connections again from the other directors",
+		Long: `Fetch all connections again from all other directors, and wait until that is
+done. syncd repairs differences by itself, so you need this only if 'syncd
+status' keeps showing that the tables differ.`,
+		Example: `  syncd resync`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := newControlClient(f)
 			if err != nil {

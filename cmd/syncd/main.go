@@ -32,12 +32,42 @@ func rootCommand() *cobra.Command {
 	var f cli.Flags
 	p := &cli.Program{
 		Name: "syncd", ShortHelp: "Mirror IPVS connections between all directors of a cluster",
+		LongHelp: `syncd announces this director's IPVS connections to the other directors, and
+writes theirs into the kernel. So every director knows the connection of any
+packet, and connections survive a failover. If saru runs, syncd asks it which
+connections this director serves.
+
+'saru init' sets syncd up, and 'saru status' says whether it works. The
+commands below are for a closer look.`,
+		Example: `  syncd status
+  syncd conns --client 198.51.100.7`,
+		RunHelp: `At the start syncd waits for its interfaces, their carrier and its address. The
+log, 'syncd status' and systemd's status name what is missing.
+
+The default name of the node is HOSTNAME@ADDRESS. Two syncds with the same name
+are not synced.
+
+kernel.source selects how syncd learns of connections: from the module
+ip_vs_user_sync, from BPF programs, or from the kernel's sync threads. By
+default it takes the first that works. For BPF it needs CAP_SYS_ADMIN and
+CAP_SYSLOG while it starts.`,
+		Hints: map[string]string{
+			"init":    "'saru init' sets up all three daemons",
+			"reload":  "'saru reload' reloads all three daemons",
+			"health":  "'saru health' covers syncd too",
+			"report":  "'saru report' covers syncd too",
+			"events":  "'saru events' lists the cluster's changes, and 'syncd trace' those of connections",
+			"drain":   "'saru drain' takes a director out of service, and 'checkd drain' a real server",
+			"undrain": "'saru undrain' ends the drain of a director, and 'checkd undrain' that of a real server",
+		},
 		Version: version, DefaultConfigPath: settings.DefaultConfigPath,
 		KeepFlagHelp: "leave the kernel's sync threads and settings in place at the end",
 		Run:          runDaemon,
 	}
 	root := p.DaemonCommand(&f)
-	root.AddCommand(statusCommand(&f), connsCommand(&f), traceCommand(&f), resyncCommand(&f), checkCommand(&f))
+	cli.AddGroup(root, "Set up", checkCommand(&f))
+	cli.AddGroup(root, "Watch the connections", statusCommand(&f), connsCommand(&f))
+	cli.AddGroup(root, "Find and repair a fault", traceCommand(&f), resyncCommand(&f))
 	return root
 }
 

@@ -20,7 +20,20 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 	var count uint64
 	var filter api.Query
 	cmd := &cobra.Command{
-		Use: "trace", Short: "Print updates as they pass, until interrupted", Args: cli.NoArgs,
+		Use: "trace", Args: cli.NoArgs,
+		Short: "Follow the changes of connections as they pass",
+		Long: `Print each change of a connection as it passes through syncd, until Ctrl-C. Run
+it on two directors to see how far a client's connection gets.
+
+The paths are:
+  captured      read from this director's kernel
+  sent          sent to the other directors
+  received      received from another director
+  injected      written into this director's kernel
+  legacy_heard  received in the kernel's own sync protocol
+  legacy_told   sent in that protocol`,
+		Example: `  syncd trace --client 198.51.100.7
+  syncd trace --path received,injected --count 10`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			query := filter.Values()
 			query.Set("path", paths)
@@ -46,8 +59,8 @@ func traceCommand(f *cli.Flags) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object per line")
-	cmd.Flags().StringVar(&paths, "path", "", "only these paths, comma-separated: captured, sent, received, injected, legacy_heard, legacy_told")
-	cmd.Flags().Uint64Var(&count, "count", 0, "exit after this many updates; 0 for never")
+	cmd.Flags().StringVar(&paths, "path", "", "only these `paths`, with commas between them")
+	cmd.Flags().Uint64Var(&count, "count", 0, "exit after `n` updates; 0 for never")
 	addFilterFlags(cmd, &filter)
 	return cmd
 }

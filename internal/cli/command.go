@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -25,6 +24,13 @@ import (
 // function.
 type Program struct {
 	Name, ShortHelp, Version string
+	// LongHelp and Example are the help of the program as a whole.
+	LongHelp, Example string
+	// RunHelp explains what the daemon does at its start and at its end.
+	RunHelp string
+	// Hints has the remedy for each word that an operator may take for a command of this
+	// program, and that is none.
+	Hints map[string]string
 	// DefaultConfigPath is the default of --config.
 	DefaultConfigPath string
 	// KeepFlagHelp is the help text of --keep. If it is empty, there is no such flag.
@@ -111,18 +117,24 @@ func formatErrorOnOneLine(err error) string {
 // BareRootCommand returns a command line without a daemon: it has only its help and "version".
 func (p *Program) BareRootCommand() *cobra.Command {
 	root := &cobra.Command{
-		Use: p.Name, Short: p.ShortHelp, Version: p.Version, Args: NoArgs,
-		SilenceErrors: true, SilenceUsage: true,
+		Use: p.Name + " [COMMAND]", Short: p.ShortHelp, Long: p.LongHelp, Example: p.Example, Version: p.Version, Args: NoArgs,
+		SilenceErrors: true, SilenceUsage: true, Annotations: map[string]string{},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return config.Invalidf("%s; see '%s --help'", explainFlagError(err), cmd.CommandPath())
-	})
+	for _, action := range []string{"start", "stop", "restart"} {
+		root.Annotations[hintPrefix+action] = fmt.Sprintf("use 'systemctl %s %s', or saru.target for all three daemons", action, p.Name)
+	}
+	for word, hint := range p.Hints {
+		root.Annotations[hintPrefix+word] = hint
+	}
+	root.SetFlagErrorFunc(explainFlagError)
+	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { fmt.Fprint(cmd.OutOrStdout(), formatHelp(cmd)) })
+	root.SetHelpCommand(helpCommand())
 	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		// People expect both "-" and "_" to work.
 		return pflag.NormalizedName(strings.ReplaceAll(name, "-", "_"))
 	})
-	root.AddCommand(p.versionCommand())
+	root.AddCommand(p.versionCommand(), completionCommand(p.Name))
 	return root
 }
 
@@ -131,33 +143,22 @@ func (p *Program) BareRootCommand() *cobra.Command {
 func (p *Program) DaemonCommand(f *Flags) *cobra.Command {
 	root := p.BareRootCommand()
 	root.RunE = func(cmd *cobra.Command, _ []string) error { return p.runDaemon(cmd.Context(), f) }
-	root.PersistentFlags().StringVar(&f.ConfigPath, "config", p.DefaultConfigPath, "configuration file")
-	run := &cobra.Command{Use: "run", Short: "Run the daemon (the default)", Args: NoArgs, RunE: root.RunE}
+	root.PersistentFlags().StringVar(&f.ConfigPath, "config", p.DefaultConfigPath, "the configuration `file`")
+	run := &cobra.Command{
+		Use: "run", Short: "Run the daemon in the foreground (the default)", Args: NoArgs, RunE: root.RunE,
+		Long:    "Run the daemon in the foreground, as its service does. This is the default\ncommand.\n\n" + p.RunHelp,
+		Example: "  " + p.Name + " run --debug --log_facility -",
+	}
 	for _, c := range []*cobra.Command{root, run} {
 		c.Flags().BoolVar(&f.Debug, "debug", false, "log debug messages")
-		c.Flags().StringVar(&f.syslogFacility, "log_facility", defaultFacility(), "where to log: a syslog facility, or - for the terminal")
+		c.Flags().StringVar(&f.syslogFacility, "log_facility", defaultFacility(),
+			"where to log: a syslog `facility`, or - for the terminal (default: daemon, or - on a machine without syslog)")
 		if p.KeepFlagHelp != "" {
 			c.Flags().BoolVar(&f.KeepKernelState, "keep", false, p.KeepFlagHelp)
 		}
 	}
 	root.AddCommand(run)
 	return root
-}
-
-// explainFlagError explains a bad flag value without the jargon of package strconv.
-func explainFlagError(err error) string {
-	var num *strconv.NumError
-	if !errors.As(err, &num) {
-		return err.Error()
-	}
-	remedy := "use a whole number from 0 on"
-	switch {
-	case num.Func == "ParseBool":
-		remedy = "use true or false"
-	case errors.Is(num, strconv.ErrRange):
-		remedy = "use a smaller number"
-	}
-	return strings.TrimSuffix(err.Error(), num.Error()) + remedy
 }
 
 func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
@@ -193,6 +194,9 @@ func (p *Program) runDaemon(ctx context.Context, f *Flags) error {
 func (p *Program) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: NoArgs,
+		Long: `Print the version of this program. After an upgrade, the daemon runs the
+previous version until it is restarted.`,
+		Example: "  " + p.Name + " version",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), p.Name, p.Version)
 			return err
@@ -207,12 +211,4 @@ func defaultFacility() string {
 		return "-"
 	}
 	return "daemon"
-}
-
-// NoArgs is like cobra.NoArgs, but its error counts as bad input.
-func NoArgs(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 {
-		return config.Invalidf("%q is not a command or argument of '%s'; see '%s --help'", args[0], cmd.CommandPath(), cmd.CommandPath())
-	}
-	return nil
 }

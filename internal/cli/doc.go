@@ -5,6 +5,8 @@
 // ends with exit status 2 before anything was changed.
 //
 //	command.go       the root command, the flags, signals and the exit status
+//	help.go          the help, its groups of commands, and shell completion
+//	mistakes.go      errors for wrong commands, arguments and flags, with suggestions
 //	query.go         commands that ask a daemon: status, --watch, events
 //	terminal.go      redrawing a screen, and the progress line
 //	log.go           the log on a terminal, in syslog or in the journal

@@ -39,10 +39,12 @@ func PrintResponse(w io.Writer, a Response, asJSON bool) error {
 	return enc.Encode(a)
 }
 
-// StatusCommand returns the command "status", which asks the daemon that client finds.
+// StatusCommand completes cmd, which has the help, as the command "status". It asks the daemon
+// that client finds.
 // newStatus returns an empty Response to decode into.
-func StatusCommand(short string, client func() (*control.Client, error), newStatus func() Response) *cobra.Command {
-	return MakeWatchable(&cobra.Command{Use: "status", Short: short, Args: NoArgs}, func([]string) (Query, error) {
+func StatusCommand(cmd *cobra.Command, client func() (*control.Client, error), newStatus func() Response) *cobra.Command {
+	cmd.Use, cmd.Args = "status", NoArgs
+	return MakeWatchable(cmd, func([]string) (Query, error) {
 		c, err := client()
 		return func(ctx context.Context) (Response, error) {
 			st := newStatus()
@@ -69,7 +71,7 @@ func MakeWatchable(cmd *cobra.Command, prepare func(args []string) (Query, error
 		return q.print(cmd.Context(), cmd.OutOrStdout(), asJSON)
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	cmd.Flags().BoolVar(&watch, "watch", false, "print again every second")
+	cmd.Flags().BoolVar(&watch, "watch", false, "print again every second, cut to the terminal")
 	return cmd
 }
 

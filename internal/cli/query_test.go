@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/spf13/cobra"
+
 	"saru/internal/control"
 )
 
@@ -72,7 +74,7 @@ func TestWatchRepeatsAndSurvivesErrors(t *testing.T) {
 					stop()
 				}
 			})
-			cmd := StatusCommand("", func() (*control.Client, error) { return control.NewClient(socket), nil }, func() Response { return new(countStatus) })
+			cmd := StatusCommand(new(cobra.Command), func() (*control.Client, error) { return control.NewClient(socket), nil }, func() Response { return new(countStatus) })
 			var out bytes.Buffer
 			cmd.SetOut(&out)
 			cmd.SetArgs(form.args)
