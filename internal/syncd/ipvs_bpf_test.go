@@ -284,7 +284,7 @@ func TestStartReportsWhyBPFCannotBeUsed(t *testing.T) {
 	if l.awaitSynced(0); l.status(0).Source != source.NameModule {
 		t.Errorf("beside the module: %+v", l.status(0))
 	}
-	// The first release allowed this while syncd ran with the module.
+	// Version 0.1.0 allowed this while syncd ran with the module.
 	l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "[fd97::4]:80", "-i")
 	l.stop(0)
 	syncdtest.UnloadModule(t)

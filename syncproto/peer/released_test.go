@@ -90,7 +90,7 @@ func TestNewerPeerIsAcceptedButOtherRecordLayoutsAreDropped(t *testing.T) {
 	})
 }
 
-// The first release sends these version bytes, and chooses a layout by them.
+// Version 0.1.0 sends these version bytes, and chooses a layout by them.
 func TestMessageTypesKeepVersionBytesOfOlderReleases(t *testing.T) {
 	for want, types := range map[uint8][]uint8{1: {2, 3, 4, 5, 6, 17, 19, 21, 22, 23}, 2: {1, 16, 18, 20}} {
 		for _, typ := range types {

@@ -13,8 +13,8 @@ import (
 )
 
 // Three directors with one host name and one machine ID need no names in their files.
-// They get their default names in a rolling upgrade, beside directors of the first
-// release, and no flow is lost then or at a power cut. A director whose syncd is given
+// They get their default names in a rolling upgrade, beside directors of version
+// 0.1.0, and no flow is lost then or at a power cut. A director whose syncd is given
 // the name of another takes no share.
 func TestDirectorsWithSameHostNameFormACluster(t *testing.T) {
 	need.Long(t)

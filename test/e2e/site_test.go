@@ -369,14 +369,14 @@ func (s *site) syncdStatus(d *lab.Director) (st syncdapi.Status) {
 	return st
 }
 
-// isFirstRelease reports whether a program is of the first release, which has no BPF.
-func isFirstRelease(program string) bool { return strings.Contains(program, released.V010.Commit) }
+// isV010 reports whether a program is of version 0.1.0, which has no BPF.
+func isV010(program string) bool { return strings.Contains(program, released.V010.Commit) }
 
 // backendFor chooses the backend for the next start of d's saru.
 func (s *site) backendFor(d *lab.Director) lab.Backend {
 	b := lab.TestedBackend(s.t.Name())
 	switch {
-	case isFirstRelease(s.bin.Saru):
+	case isV010(s.bin.Saru):
 		b = "nftables"
 	case strings.Contains(s.bin.Saru, released.V020.Commit) && b == "auto":
 		b = b.ForRelease()
@@ -391,7 +391,7 @@ func (s *site) backendFor(d *lab.Director) lab.Backend {
 // sourceFor chooses the source for the next start of d's syncd.
 func (s *site) sourceFor(d *lab.Director) string {
 	source := syncdtest.Source()
-	if isFirstRelease(s.bin.Syncd) {
+	if isV010(s.bin.Syncd) {
 		source = "daemon"
 	}
 	s.sources[d.Name] = source

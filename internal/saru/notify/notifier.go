@@ -22,7 +22,7 @@ const (
 
 	// reopenGracePeriod is how long the role stays unchanged while the share is closed for a
 	// moment, which should not restart the resources. That happens after a firewall's reload, and to
-	// change how packets map to buckets if a peer runs the first release.
+	// change how packets map to buckets if a peer runs version 0.1.0.
 	reopenGracePeriod = 5 * time.Second
 )
 

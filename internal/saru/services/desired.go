@@ -14,7 +14,7 @@ type derivedDivision struct {
 	settings *settings.Share
 	// shape identifies the division. It does not cover the addresses, which change apart from it.
 	shape uint64
-	// fullShape covers the addresses too. Gossip has this hash, as the first release does.
+	// fullShape covers the addresses too. Gossip has this hash, as version 0.1.0 does.
 	fullShape uint64
 }
 

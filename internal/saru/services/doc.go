@@ -4,14 +4,14 @@
 //
 // A DivisionUpdater changes the share's division when the services require it. It loads the next
 // division into the kernel. The protocol then switches all directors over while they serve
-// (membership/division.go). If a node runs the first release, the DivisionUpdater closes the share,
+// (membership/division.go). If a node runs version 0.1.0, the DivisionUpdater closes the share,
 // replaces the division and rejoins instead.
 //
 // What must hold:
 //
 //   - DeriveSettings does no I/O. Its result does not depend on the order of the services,
-//     so directors with the same services get the same shape. One exception is kept for the
-//     first release's sake: a persistent mark together with SIP with a netmask on a network's address.
+//     so directors with the same services get the same shape. One exception is kept for
+//     version 0.1.0: a persistent mark together with SIP with a netmask on a network's address.
 //   - All flows of a client to a persistent, FTP or SIP service fall into one bucket.
 //   - Under LVS-NAT both directions of a flow fall into one bucket, unless a netmask covers
 //     all ports and IPVS does not name the real server's port (docs/services.md).

@@ -264,7 +264,7 @@ func (r *DivisionUpdater) prepareDivision(ctx context.Context, state membership.
 }
 
 // closeShareAndChangeDivision closes all buckets, replaces the filter's table and rejoins the
-// cluster. The first release cannot switch divisions while it serves, so all nodes do this
+// cluster. Version 0.1.0 cannot switch divisions while it serves, so all nodes do this
 // while any node runs that release (rule R8 of docs/internals/protocol.md).
 func (r *DivisionUpdater) closeShareAndChangeDivision(ctx context.Context, next derivedDivision) error {
 	if err := r.protocol.CloseForPlanChange(ctx); err != nil {

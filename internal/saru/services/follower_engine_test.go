@@ -23,10 +23,10 @@ import (
 	"saru/test/need"
 )
 
-// Beside a node of the first release, a share closes while its table is replaced, and rejoins
+// Beside a node of version 0.1.0, a share closes while its table is replaced, and rejoins
 // with the new shape. It keeps its division while other directors want another. If the
 // kernel's answer is lost, it stays closed and tries again.
-func TestShareClosesToChangeDivisionIfPeerRunsFirstRelease(t *testing.T) {
+func TestShareClosesToChangeDivisionIfPeerRunsV010(t *testing.T) {
 	need.RealTime(t, "a running engine's timers")
 	e := &restartRecorder{Engine: enginetest.Start(t)}
 	snapshot := func() (s membership.Snapshot) {

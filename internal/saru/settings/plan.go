@@ -146,7 +146,7 @@ type Gather uint8
 // The values of share.gather.
 const (
 	// GatherAll applies the division by client address to the other services in all cases. It
-	// is the default, because the first release always behaves so, and directors that derive
+	// is the default, because version 0.1.0 always behaves so, and directors that derive
 	// different divisions cannot serve together.
 	GatherAll Gather = iota
 	// GatherMarks does so only for persistent firewall marks. That is the least that is always

@@ -50,7 +50,7 @@ type Matcher struct {
 	onlyOwned, onlyForeign                     bool
 }
 
-// oldSCTPStateNames are the names that the first release had for states of SCTP.
+// oldSCTPStateNames are the names that version 0.1.0 had for states of SCTP.
 var oldSCTPStateNames = map[string]string{
 	"COOKIE_SENT": "C-SENT", "COOKIE_REPLIED": "C-REPLIED", "COOKIE_WAIT": "C-WAIT", "COOKIE_ECHOED": "C-ECHOED",
 	"SHUTDOWN_SENT": "S-SENT", "SHUTDOWN_RECEIVED": "S-RECEIVED", "SHUTDOWN_ACK_SENT": "S-ACK-SENT",
