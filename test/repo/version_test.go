@@ -1,6 +1,7 @@
 package repo
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -93,5 +94,20 @@ func TestBuildWithOldGoNamesRequiredVersion(t *testing.T) {
 		if out, err := runMake(t, "build", "GO="+program); (err == nil) != enough || !strings.Contains(out, want) {
 			t.Errorf("with %q: %v, %q; want %q", version, err, out, want)
 		}
+	}
+}
+
+func TestChangelogBeginsWithTheCurrentVersion(t *testing.T) {
+	number, err := os.ReadFile(filepath.Join(root, "internal/buildinfo/VERSION"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join(root, "CHANGELOG.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Changes for the next version may stand above it.
+	if m := regexp.MustCompile(`(?m)^## (\d.*\n)`).FindSubmatch(text); m == nil || !bytes.Equal(m[1], number) {
+		t.Errorf("the newest version in CHANGELOG.md is %q, want %q", m, number)
 	}
 }
