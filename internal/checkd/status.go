@@ -62,6 +62,7 @@ func (d *daemon) status(withServices bool) *api.Status {
 		Configuration: d.reloader.activeConfig.Load().status, Counters: snap.counters,
 		Totals: api.Totals{ForeignServices: snap.foreignServiceCount, Checks: shared.CheckCount, ChecksRunHere: shared.ChecksRunHere},
 	}
+	st.Keys = d.node.KeyFingerprints()
 	st.Configuration.Digest, st.Orders = shared.ConfigDigest, d.listOperatorOrders()
 	d.checkResults.fillCounters(&st.Counters)
 	st.Counters.Reloads, st.Counters.RefusedReloads = d.reloader.acceptedReloads.Load(), d.reloader.refusedReloads.Load()

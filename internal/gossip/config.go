@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -27,7 +26,8 @@ type Config struct {
 	BindSettingName string
 	// Seeds lists the seeds: the gossip addresses at which other members are expected.
 	Seeds []netip.AddrPort
-	Keys  *seal.Keyring
+	// Keys may be replaced while the member runs.
+	Keys *seal.Keyring
 	// KeyPurpose is the label with which gossip's encryption keys are derived from Keys.
 	KeyPurpose string
 	// PingInterval is the time between two pings of members. Pings are rarer while all
@@ -72,7 +72,7 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
-	c.Keyring, g.keyring, g.keyPurpose = ring, ring, s.KeyPurpose
+	c.Keyring, g.keys, g.keyPurpose, g.clusterName = ring, s.Keys, s.KeyPurpose, s.Cluster
 	if g.transport, err = openTransport(s.Bind, g.isKnownAddr); err != nil {
 		return nil, config.ListenErrorf(err, "%s = %q: %w; free the port or choose another", s.BindSettingName, s.Bind, err)
 	}
@@ -82,6 +82,11 @@ func Open(log *slog.Logger, s Config, l Listener) (*Node, error) {
 	if g.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip: %w", err), g.transport.Shutdown())
 	}
+	g.stopFollowingKeys = s.Keys.Subscribe(func() {
+		if err := installKeys(ring, s.Keys.Derive(s.KeyPurpose, 32)); err != nil {
+			log.Error("gossip: cannot change the keys", "err", err)
+		}
+	})
 	return g, nil
 }
 
@@ -94,22 +99,4 @@ func (g *Node) SetSeeds(join []netip.AddrPort) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.seeds = slices.DeleteFunc(slices.Clone(join), func(a netip.AddrPort) bool { return a == g.bindAddr })
-}
-
-// SetKeys replaces Config.Keys. Calls must not overlap.
-func (g *Node) SetKeys(kr *seal.Keyring) (err error) {
-	keys := kr.Derive(g.keyPurpose, 32)
-	for _, key := range keys {
-		err = errors.Join(err, g.keyring.AddKey(key))
-	}
-	err = errors.Join(err, g.keyring.UseKey(keys[0]))
-	for _, old := range slices.Clone(g.keyring.GetKeys()) {
-		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
-			err = errors.Join(err, g.keyring.RemoveKey(old))
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("gossip keys: %w", err)
-	}
-	return nil
 }

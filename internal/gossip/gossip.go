@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"saru/internal/seal"
 	"saru/internal/task"
 )
 
@@ -41,12 +42,14 @@ type Listener interface {
 
 // A Node is this process's member of the gossip cluster. It is a task.Task.
 type Node struct {
-	name      string
-	log       *slog.Logger
-	list      *memberlist.Memberlist
-	transport *limitedTransport
-	bindAddr  netip.AddrPort
-	keyring   *memberlist.Keyring
+	name              string
+	log               *slog.Logger
+	list              *memberlist.Memberlist
+	transport         *limitedTransport
+	bindAddr          netip.AddrPort
+	clusterName       string
+	keys              *seal.Keyring
+	stopFollowingKeys func()
 	// keyPurpose selects the keys that are derived from the cluster's key.
 	keyPurpose string
 	listener   Listener
@@ -315,6 +318,7 @@ func (g *Node) updateMetadataWithin(wait time.Duration, change func(m *metadata)
 
 // Close leaves the cluster and ends memberlist's goroutines.
 func (g *Node) Close() error {
+	defer g.stopFollowingKeys()
 	g.SetState(stateLeft)
 	if err := g.list.Leave(500 * time.Millisecond); err != nil {
 		g.log.Debug("gossip: leave", "err", err)

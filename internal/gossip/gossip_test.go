@@ -104,7 +104,7 @@ func startPair(t *testing.T) (d1, d2 *Node, stop func()) {
 	ln.Close()
 	second := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.3"), first.Port())
 	start := func(name string, bind netip.AddrPort, join ...netip.AddrPort) (g *Node, stop func()) {
-		g, err := Open(slog.New(slog.DiscardHandler), Config{Cluster: "web", Name: name, Bind: bind, Seeds: join, Keys: keys, PingInterval: 100 * time.Millisecond}, nopListener{})
+		g, err := Open(slog.New(slog.DiscardHandler), Config{Cluster: "web", Name: name, Bind: bind, Seeds: join, Keys: keys.Clone(), PingInterval: 100 * time.Millisecond}, nopListener{})
 		if err != nil {
 			t.Fatal(err)
 		}

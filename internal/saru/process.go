@@ -20,6 +20,7 @@ import (
 	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/track"
+	"saru/internal/seal"
 	"saru/partition/lan"
 )
 
@@ -45,6 +46,8 @@ type process struct {
 	Options
 	// shares is ordered by id. The list is fixed: adding a share takes a restart of saru.
 	shares []*share
+	// keys is the keyring of all shares. A reload replaces its keys, but never its seed.
+	keys *seal.Keyring
 	// serviceReader reads the virtual services once for all shares.
 	serviceReader *services.Reader
 	// trackers runs each tracker once for all shares.
@@ -85,7 +88,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p := &process{Options: o, keys: cfg.Shares[0].Keys, serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
 	for _, s := range cfg.Shares {
 		p.shares = append(p.shares, newShare(p, cfg, s))
 	}
@@ -168,6 +171,9 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 func (p *process) addStatus(st *api.Status) {
 	st.Version, st.IPVSConnections = p.Version, readIPVSConnections()
 	st.Trackers = p.trackers.Status()
+	if keys := p.keys.Fingerprints(); keys.File != "" {
+		st.Keys = keys
+	}
 }
 
 // setLogLevel applies the value of control.debug.

@@ -32,7 +32,9 @@ func (p *process) reloadOnSIGHUP(ctx context.Context, hangups <-chan os.Signal) 
 		case <-hangups:
 		}
 		cfg, err := settings.Read(p.ConfigPath)
-		err = cmp.Or(input.CheckReloadable(p.ConfigPath), err)
+		if err = cmp.Or(input.CheckReloadable(p.ConfigPath), err); err == nil {
+			err = p.reloadKeys(ctx, cfg)
+		}
 		for _, sh := range p.shares {
 			sh.requestReload(reloadRequest{cfg, err})
 		}
@@ -177,8 +179,8 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 		}
 	case "share.route.hold", "share.route.linger", "share.route.last_resort":
 		// routedMode reads these from the accepted configuration.
-	case "control.expect":
-		// Every reload applies this key, whether it has changed or not.
+	case "control.expect", "cluster.key_file":
+		// Every reload applies these keys, whether they have changed or not.
 	case "control.debug":
 		rs.process.setLogLevel(cfg.Debug)
 	default:

@@ -144,6 +144,8 @@ func (sh *share) revalidateSettings() (*settings.Share, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The key file may have been edited since the last reload.
+	s.UseKeys(sh.process.keys)
 	return s, errors.Join(s.MissingPrerequisites...)
 }
 

@@ -58,26 +58,25 @@ type Sealer struct {
 	nonce  [nonceSize]byte
 	seq    uint64
 
+	keyring    *Keyring
 	keyPurpose string
+	// key is the key from which aead was derived.
+	key *clusterKey
 }
 
 // NewSealer returns a Sealer with a new random boot ID.
 func NewSealer(kr *Keyring, purpose string) *Sealer {
-	s := &Sealer{keyPurpose: purpose}
-	k := &kr.keys[0]
+	s := &Sealer{keyring: kr, keyPurpose: purpose}
 	s.header[0] = formatVersion
-	binary.BigEndian.PutUint32(s.header[4:], k.id)
 	rand.Read(s.header[8:16])
-	s.aead = newAEAD(deriveKey(k, s.header[8:16], purpose, 32))
+	s.useKey(kr.sealingKey())
 	return s
 }
 
-// SetKeys switches to the first key of kr, and keeps the boot ID. Receivers that have the key
-// are not disturbed.
-func (s *Sealer) SetKeys(kr *Keyring) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := &kr.keys[0]
+// useKey keeps the boot ID, so that receivers see no restart. It also keeps the sequence
+// number, so that no nonce repeats if an earlier key comes back.
+func (s *Sealer) useKey(k *clusterKey) {
+	s.key = k
 	binary.BigEndian.PutUint32(s.header[4:], k.id)
 	s.aead = newAEAD(deriveKey(k, s.header[8:16], s.keyPurpose, 32))
 }
@@ -87,10 +86,14 @@ func (s *Sealer) BootID() BootID { return BootID(s.header[8:16]) }
 
 // Seal appends the sealed plaintext to dst and returns the result and the
 // datagram's sequence number. dst must not overlap plaintext. With capacity
-// for Overhead more bytes it does not allocate.
+// for Overhead more bytes it does not allocate, except for the first datagram after a change of
+// the keys.
 func (s *Sealer) Seal(dst, plaintext []byte) ([]byte, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if k := s.keyring.sealingKey(); k != s.key {
+		s.useKey(k)
+	}
 	s.seq++
 	binary.BigEndian.PutUint64(s.header[16:], s.seq)
 	binary.BigEndian.PutUint64(s.nonce[nonceSize-8:], s.seq)
@@ -117,7 +120,10 @@ type senderKey struct {
 	bootID BootID
 }
 
+// A senderState outlives the removal of its key. Otherwise recorded datagrams would open again if
+// that key came back.
 type senderState struct {
+	key           *clusterKey
 	aead          cipher.AEAD
 	replayWindow  replayWindow
 	lastUsedOrder uint64
@@ -128,16 +134,18 @@ func NewOpener(kr *Keyring, purpose string) *Opener {
 	return &Opener{keyring: kr, keyPurpose: purpose, senders: map[senderKey]*senderState{}, newSenderLimiter: limit.SenderLimiter{Interval: newSenderInterval, Burst: newSenderBurst}}
 }
 
-// SetKeys switches to the keys of kr, and forgets the senders of other keys.
-func (o *Opener) SetKeys(kr *Keyring) {
+// SealingKeyOf returns the fingerprint of the key with which a sender has sealed its newest
+// datagram, or "" if the sender is unknown.
+func (o *Opener) SealingKeyOf(sender BootID) (fingerprint string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.keyring = kr
-	for k := range o.senders {
-		if kr.keyByID(k.keyID) == nil {
-			delete(o.senders, k)
+	var newest uint64
+	for k, s := range o.senders {
+		if k.bootID == sender && s.replayWindow.highestSeq > newest {
+			newest, fingerprint = s.replayWindow.highestSeq, s.key.fingerprint()
 		}
 	}
+	return fingerprint
 }
 
 // Open appends the plaintext of datagram to dst, and returns the result with the sender's boot
@@ -162,13 +170,13 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	k := o.keyring.current.Load().keyByID(sk.keyID)
+	if k == nil {
+		return dst, BootID{}, 0, ErrUnknownKey
+	}
 	s := o.senders[sk]
-	known := s != nil
+	known := s != nil && *s.key == *k
 	if !known {
-		k := o.keyring.keyByID(sk.keyID)
-		if k == nil {
-			return dst, BootID{}, 0, ErrUnknownKey
-		}
 		if from.IsValid() && !o.newSenderLimiter.Allow(from, time.Now()) {
 			return dst, BootID{}, 0, ErrTooManySenders
 		}
@@ -195,7 +203,7 @@ func (o *Opener) OpenFrom(dst, datagram []byte, from netip.Addr) ([]byte, BootID
 // newSenderState derives the cipher for a sender that was not seen before. It takes boot by
 // value, so that the caller's copy stays off the heap.
 func newSenderState(k *clusterKey, boot BootID, purpose string) *senderState {
-	return &senderState{aead: newAEAD(deriveKey(k, boot[:], purpose, 32))}
+	return &senderState{key: k, aead: newAEAD(deriveKey(k, boot[:], purpose, 32))}
 }
 
 // addSender remembers a sender whose first datagram opened. If there are too many senders, it

@@ -10,7 +10,8 @@
 // a random boot ID. So the sequence number can be the nonce.
 //
 // A keyring opens with every key and seals with the first, so keys can rotate without a gap. A
-// Sealer keeps its boot ID when its key changes, so a running daemon can reload the key file.
+// daemon has one Keyring for its whole run, and a reload calls Replace on it. Everything that was
+// made from that Keyring follows by itself, so no user of the keys can be forgotten.
 //
 // Limits: anyone with the key file is a member, and there is no forward secrecy. A
 // restart loses the replay windows, so each protocol must check freshness itself.

@@ -3,6 +3,7 @@ package seal
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
@@ -12,6 +13,8 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"saru/internal/config"
@@ -32,12 +35,38 @@ type clusterKey struct {
 
 // A Keyring has the cluster's keys. The first key encrypts, and any of them may decrypt.
 // Values that must survive a rotation of keys derive from the seed. The seed is the first key,
-// unless the key file has a seed line. Exported packages take a Keyring, so the names of its
-// methods must not change.
+// unless the key file has a seed line.
+//
+// A Keyring is safe for concurrent use. Replace changes the keys of every Sealer, Opener and
+// Stream that was made from it. Exported packages take a Keyring, so the names of its methods
+// must not change.
 type Keyring struct {
-	keys    []clusterKey
-	seedKey *clusterKey
+	current atomic.Pointer[keySet]
+
+	// mu orders the calls of Replace and Subscribe.
+	mu          sync.Mutex
+	subscribers []*subscriber
 }
+
+// A keySet is the content of a key file. It is never modified once a Keyring has it.
+type keySet struct {
+	keys []clusterKey
+	// seedKey is nil without a seed line.
+	seedKey *clusterKey
+	// path is empty unless the keys were read from a file.
+	path string
+}
+
+func newKeyring(set *keySet) *Keyring {
+	kr := &Keyring{}
+	kr.current.Store(set)
+	return kr
+}
+
+// sealingKey returns the first key. The pointer changes with each Replace.
+func (kr *Keyring) sealingKey() *clusterKey { return &kr.current.Load().keys[0] }
+
+func (set *keySet) seed() *clusterKey { return cmp.Or(set.seedKey, &set.keys[0]) }
 
 // NewKey returns a fresh random key as one line of a key file.
 func NewKey() string {
@@ -78,17 +107,26 @@ func LoadKeyring(path string) (*Keyring, error) {
 	if err != nil {
 		return nil, config.Invalidf("key_file %q: %v; the daemon must be able to read it", path, unwrapPathError(err))
 	}
-	kr, err := ParseKeyring(b)
+	set, err := parseKeySet(b)
 	if err != nil {
 		return nil, config.Invalidf("key_file %q: %v", path, err)
 	}
-	return kr, nil
+	set.path = path
+	return newKeyring(set), nil
 }
 
 // ParseKeyring parses the contents of a key file; see LoadKeyring. Its errors
 // never quote the contents.
 func ParseKeyring(b []byte) (*Keyring, error) {
-	kr := &Keyring{}
+	set, err := parseKeySet(b)
+	if err != nil {
+		return nil, err
+	}
+	return newKeyring(set), nil
+}
+
+func parseKeySet(b []byte) (*keySet, error) {
+	set := &keySet{}
 	sc := bufio.NewScanner(bytes.NewReader(config.NormalizeText(b)))
 	for n := 1; sc.Scan(); n++ {
 		line := strings.TrimSpace(sc.Text())
@@ -101,29 +139,29 @@ func ParseKeyring(b []byte) (*Keyring, error) {
 			return nil, fmt.Errorf("line %d is not a base64 key of %d bytes; make one with 'saru keygen'", n, KeySize)
 		}
 		if isSeed {
-			if kr.seedKey != nil {
+			if set.seedKey != nil {
 				return nil, fmt.Errorf("line %d is a second seed; keep one", n)
 			}
 			k := newKey(raw)
-			kr.seedKey = &k
+			set.seedKey = &k
 			continue
 		}
-		if len(kr.keys) == MaxKeys {
+		if len(set.keys) == MaxKeys {
 			return nil, fmt.Errorf("more than %d keys; drop old ones", MaxKeys)
 		}
 		k := newKey(raw)
-		if kr.keyByID(k.id) != nil {
+		if set.keyByID(k.id) != nil {
 			return nil, fmt.Errorf("line %d repeats a key; drop it", n)
 		}
-		kr.keys = append(kr.keys, k)
+		set.keys = append(set.keys, k)
 	}
 	if err := sc.Err(); err != nil {
 		return nil, fmt.Errorf("a line is too long for a key: %w", err)
 	}
-	if len(kr.keys) == 0 {
+	if len(set.keys) == 0 {
 		return nil, fmt.Errorf("holds no key; make one with 'saru keygen'")
 	}
-	return kr, nil
+	return set, nil
 }
 
 func newKey(raw []byte) clusterKey {
@@ -134,21 +172,28 @@ func newKey(raw []byte) clusterKey {
 	return k
 }
 
-func (kr *Keyring) keyByID(id uint32) *clusterKey {
-	for i := range kr.keys {
-		if kr.keys[i].id == id {
-			return &kr.keys[i]
+func (set *keySet) keyByID(id uint32) *clusterKey {
+	for i := range set.keys {
+		if set.keys[i].id == id {
+			return &set.keys[i]
 		}
 	}
 	return nil
 }
 
+// has reports whether k is one of the keys that open. IDs are short, so two keys may share one.
+func (set *keySet) has(k *clusterKey) bool {
+	own := set.keyByID(k.id)
+	return own == k || own != nil && *own == *k
+}
+
 // Derive returns one key of size bytes for a purpose from each cluster key, beginning with the
 // key that seals. It is for libraries that do their own sealing.
 func (kr *Keyring) Derive(purpose string, size int) [][]byte {
-	out := make([][]byte, len(kr.keys))
-	for i := range kr.keys {
-		out[i] = deriveKey(&kr.keys[i], nil, purpose, size)
+	set := kr.current.Load()
+	out := make([][]byte, len(set.keys))
+	for i := range set.keys {
+		out[i] = deriveKey(&set.keys[i], nil, purpose, size)
 	}
 	return out
 }
@@ -156,11 +201,7 @@ func (kr *Keyring) Derive(purpose string, size int) [][]byte {
 // DeriveSeed returns size bytes for a purpose from the seed. The result stays the same as long
 // as the seed does, whatever keys come and go.
 func (kr *Keyring) DeriveSeed(purpose string, size int) []byte {
-	k := kr.seedKey
-	if k == nil {
-		k = &kr.keys[0]
-	}
-	return deriveKey(k, nil, purpose, size)
+	return deriveKey(kr.current.Load().seed(), nil, purpose, size)
 }
 
 func deriveKey(k *clusterKey, salt []byte, info string, size int) []byte {

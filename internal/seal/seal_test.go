@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -197,7 +196,7 @@ func FuzzOpen(f *testing.F) {
 	s := NewSealer(kr, "p")
 	// The fuzzer runs this in several processes, which must seal the same.
 	copy(s.header[8:16], "one boot")
-	s.SetKeys(kr)
+	s.useKey(kr.sealingKey())
 	d, _ := s.Seal(nil, []byte("seed"))
 	f.Add(d)
 	f.Add(d[:HeaderSize])
@@ -217,14 +216,14 @@ func FuzzStream(f *testing.F) {
 	// The salt must be the same in all processes of the fuzzer.
 	salt := make([]byte, 64)
 	var sent bytes.Buffer
-	client := newStream(&sent, &kr.keys[0], salt, "p", true)
+	client := newStream(&sent, kr, kr.sealingKey(), salt, "p", true)
 	frames := []string{"first", "", "third"}
 	for _, frame := range frames {
 		if err := client.Write([]byte(frame)); err != nil {
 			f.Fatal(err)
 		}
 	}
-	hello := append([]byte{formatVersion, 0, 0, 0}, binary.BigEndian.AppendUint32(nil, kr.keys[0].id)...)
+	hello := append([]byte{formatVersion, 0, 0, 0}, binary.BigEndian.AppendUint32(nil, kr.sealingKey().id)...)
 	f.Add(sent.Bytes())
 	f.Add(append(append(hello, salt[:32]...), sent.Bytes()...))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -234,7 +233,7 @@ func FuzzStream(f *testing.F) {
 				io.Writer
 			}{bytes.NewReader(b), io.Discard}
 		}
-		s := newStream(conn(), &kr.keys[0], salt, "p", false)
+		s := newStream(conn(), kr, kr.sealingKey(), salt, "p", false)
 		for i := 0; ; i++ {
 			p, err := s.Read()
 			if err != nil {
@@ -257,8 +256,8 @@ func FuzzKeyring(f *testing.F) {
 	f.Add([]byte(fixedKey(1) + "\n#x\n" + fixedKey(2)))
 	f.Add([]byte("\x00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if kr, err := ParseKeyring(b); err == nil && (len(kr.keys) == 0 || len(kr.keys) > MaxKeys) {
-			t.Errorf("accepted %d keys", len(kr.keys))
+		if kr, err := ParseKeyring(b); err == nil && (len(kr.current.Load().keys) == 0 || len(kr.current.Load().keys) > MaxKeys) {
+			t.Errorf("accepted %d keys", len(kr.current.Load().keys))
 		}
 	})
 }
@@ -323,7 +322,7 @@ func TestKeyFileSeedIsValidatedAndCannotDecrypt(t *testing.T) {
 
 // A Sealer that changes its key keeps its boot ID. An Opener with both keys opens its
 // datagrams throughout.
-func TestSetKeysRotatesWithoutChangingBootID(t *testing.T) {
+func TestReplaceRotatesWithoutChangingBootID(t *testing.T) {
 	a, b := NewKey(), NewKey()
 	s, o := NewSealer(mustKeyring(t, a), "x"), NewOpener(mustKeyring(t, a), "x")
 	boot := s.BootID()
@@ -336,13 +335,13 @@ func TestSetKeysRotatesWithoutChangingBootID(t *testing.T) {
 		}
 	}
 	open(nil)
-	o.SetKeys(mustKeyring(t, a+"\n"+b))
+	o.keyring.Replace(mustKeyring(t, a+"\n"+b))
 	open(nil)
-	s.SetKeys(mustKeyring(t, b+"\n"+a))
+	s.keyring.Replace(mustKeyring(t, b+"\n"+a))
 	open(nil)
-	o.SetKeys(mustKeyring(t, b))
+	o.keyring.Replace(mustKeyring(t, b))
 	open(nil)
-	s.SetKeys(mustKeyring(t, a))
+	s.keyring.Replace(mustKeyring(t, a))
 	open(ErrUnknownKey)
 }
 
@@ -374,7 +373,7 @@ func TestKeyFileAcceptsAnyEncodingAndLineEnding(t *testing.T) {
 		utf16 += string(c) + "\x00"
 	}
 	for _, saved := range []string{"\ufeff" + text, utf16, strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, "\n", "\r")} {
-		if kr, err := ParseKeyring([]byte(saved)); err != nil || !reflect.DeepEqual(kr, want) {
+		if kr, err := ParseKeyring([]byte(saved)); err != nil || !kr.Equal(want) {
 			t.Errorf("%q: another keyring, %v", saved, err)
 		}
 	}

@@ -18,8 +18,11 @@ const clientHelloSize = 4 + 4 + 32
 // A Stream is a sealed connection of frames over a byte stream such as TCP.
 //
 // docs/internals/formats.md, "Sealed streams", draws the handshake and the frames. One goroutine
-// may read while another writes.
+// may read while another writes. Both fail with ErrUnknownKey once the key of the handshake has
+// left the keyring.
 type Stream struct {
+	keyring                 *Keyring
+	key                     *clusterKey
 	rw                      io.ReadWriter
 	readCipher, writeCipher directionCipher
 	inBuf                   []byte
@@ -42,7 +45,7 @@ func (h *directionCipher) nextNonce() []byte {
 
 // Client opens a Stream as the side that connected. The caller sets deadlines.
 func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
-	k := &kr.keys[0]
+	k := kr.sealingKey()
 	var salt [64]byte
 	rand.Read(salt[:32])
 	var hello [clientHelloSize]byte
@@ -55,7 +58,7 @@ func Client(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if _, err := io.ReadFull(rw, salt[32:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: the server closed at hello, as it does for a key it does not have: %w", err)
 	}
-	s := newStream(rw, k, salt[:], purpose, true)
+	s := newStream(rw, kr, k, salt[:], purpose, true)
 	switch p, err := s.Read(); {
 	case err != nil:
 		return nil, fmt.Errorf("sealed stream: the server's first frame: %w", err)
@@ -75,7 +78,7 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if hello[0] != formatVersion {
 		return nil, ErrVersion
 	}
-	k := kr.keyByID(binary.BigEndian.Uint32(hello[4:]))
+	k := kr.current.Load().keyByID(binary.BigEndian.Uint32(hello[4:]))
 	if k == nil {
 		return nil, ErrUnknownKey
 	}
@@ -85,12 +88,12 @@ func Server(rw io.ReadWriter, kr *Keyring, purpose string) (*Stream, error) {
 	if _, err := rw.Write(salt[32:]); err != nil {
 		return nil, fmt.Errorf("sealed stream: hello: %w", err)
 	}
-	s := newStream(rw, k, salt[:], purpose, false)
+	s := newStream(rw, kr, k, salt[:], purpose, false)
 	return s, s.Write(nil)
 }
 
-func newStream(rw io.ReadWriter, k *clusterKey, salt []byte, purpose string, client bool) *Stream {
-	s := &Stream{rw: rw}
+func newStream(rw io.ReadWriter, kr *Keyring, k *clusterKey, salt []byte, purpose string, client bool) *Stream {
+	s := &Stream{rw: rw, keyring: kr, key: k}
 	c2s := newAEAD(deriveKey(k, salt, purpose+" client to server", 32))
 	s2c := newAEAD(deriveKey(k, salt, purpose+" server to client", 32))
 	if client {
@@ -105,6 +108,9 @@ func newStream(rw io.ReadWriter, k *clusterKey, salt []byte, purpose string, cli
 func (s *Stream) Write(p []byte) error {
 	if len(p) > MaxFrame {
 		return fmt.Errorf("sealed stream: frame of %d bytes is over %d", len(p), MaxFrame)
+	}
+	if !s.keyring.current.Load().has(s.key) {
+		return ErrUnknownKey
 	}
 	b := append(s.outBuf[:0], 0, 0, 0, 0)
 	binary.BigEndian.PutUint32(b, uint32(len(p)+authTagSize))
@@ -130,6 +136,9 @@ func (s *Stream) Read() ([]byte, error) {
 	s.inBuf = s.inBuf[:n]
 	if _, err := io.ReadFull(s.rw, s.inBuf); err != nil {
 		return nil, err
+	}
+	if !s.keyring.current.Load().has(s.key) {
+		return nil, ErrUnknownKey
 	}
 	p, err := s.readCipher.aead.Open(s.plainBuf[:0], s.readCipher.nextNonce(), s.inBuf, head[:])
 	if err != nil {

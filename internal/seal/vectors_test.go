@@ -30,7 +30,7 @@ func checkVector(t *testing.T, what string, got, want []byte) {
 func TestSealingMatchesDocumentedVectors(t *testing.T) {
 	v := vectors.Load(t, "../../docs/internals/vectors.md", vectors.Sealed)
 	kr := vectorKeys(t, v)
-	k := &kr.keys[0]
+	k := kr.sealingKey()
 	checkVector(t, "the key id", binary.BigEndian.AppendUint32(nil, k.id), v.Bytes("key id"))
 	checkVector(t, "the gossip's key", kr.Derive("gossip", 32)[0], v.Bytes("gossip key"))
 	checkVector(t, "the hash seed", kr.DeriveSeed("hash seed", 4), v.Bytes("hash seed"))
@@ -40,7 +40,7 @@ func TestSealingMatchesDocumentedVectors(t *testing.T) {
 	s := NewSealer(kr, purpose)
 	copy(s.header[8:16], boot)
 	// This derives the key for the new boot ID.
-	s.SetKeys(kr)
+	s.useKey(kr.sealingKey())
 	datagram, _ := s.Seal(nil, v.Bytes("records"))
 	checkVector(t, "the datagram", datagram, v.Bytes("datagram"))
 	plain, from, seq, err := NewOpener(kr, purpose).Open(nil, v.Bytes("datagram"))
@@ -53,11 +53,11 @@ func TestSealingMatchesDocumentedVectors(t *testing.T) {
 }
 
 func testStreamVectors(t *testing.T, v *vectors.Vectors, kr *Keyring) {
-	k, purpose := &kr.keys[0], v.Text("stream purpose")
+	k, purpose := kr.sealingKey(), v.Text("stream purpose")
 	salt := append(v.Bytes("client's random"), v.Bytes("server's random")...)
 	var c2s, s2c bytes.Buffer
-	client := newStream(duplex{&s2c, &c2s}, k, salt, purpose, true)
-	server := newStream(duplex{&c2s, &s2c}, k, salt, purpose, false)
+	client := newStream(duplex{&s2c, &c2s}, kr, k, salt, purpose, true)
+	server := newStream(duplex{&c2s, &s2c}, kr, k, salt, purpose, false)
 	if err := server.Write(nil); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func testHelloVector(t *testing.T, v *vectors.Vectors, kr *Keyring) {
 		t.Fatal(err)
 	}
 	salt := append(random, answer.Next(32)...)
-	client := newStream(duplex{&answer, &answer}, &kr.keys[0], salt, purpose, true)
+	client := newStream(duplex{&answer, &answer}, kr, kr.sealingKey(), salt, purpose, true)
 	if first, err := client.Read(); err != nil || len(first) != 0 {
 		t.Errorf("the server answers with a frame of %x: %v", first, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"reflect"
 	"slices"
 
 	"saru/internal/input"
@@ -33,7 +32,7 @@ func (r *reloader) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-r.ReloadSignals:
-			r.reload()
+			r.reload(ctx)
 		}
 	}
 }
@@ -44,9 +43,12 @@ func (r *reloader) Ready() <-chan struct{} { return task.Func{}.Ready() }
 func (r *reloader) String() string { return "reload" }
 
 // reload reads and applies the configuration. An invalid one changes nothing.
-func (r *reloader) reload() {
+func (r *reloader) reload(ctx context.Context) {
 	s, err := settings.Load(r.ConfigPath)
-	if err = cmp.Or(input.CheckReloadable(r.ConfigPath), err); err != nil {
+	if err = cmp.Or(input.CheckReloadable(r.ConfigPath), err); err == nil {
+		err = r.engine.CheckNextKeys(ctx, s.Keys)
+	}
+	if err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
 		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
 		return
@@ -65,8 +67,8 @@ func (r *reloader) reload() {
 		r.setLogLevel(s.LogLevel)
 		applied = append(applied, "control.debug")
 	}
-	if !reflect.DeepEqual(s.Keys, r.current.Keys) {
-		r.engine.SetKeys(s.Keys)
+	r.engine.SetKeys(s.Keys)
+	if !s.Keys.Equal(r.current.Keys) {
 		applied = append(applied, "sync.key_file")
 	}
 	if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) && r.setPeers(&s.UDP) {

@@ -39,7 +39,7 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		reloadAndWantLog := func(want string) {
 			t.Helper()
 			out.Reset()
-			r.reload()
+			r.reload(t.Context())
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("the log says\n%swant %s", out.String(), want)
 			}
@@ -98,7 +98,7 @@ func TestReloadWorksWhileInterfacesAreMissing(t *testing.T) {
 		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: slog.New(slog.NewTextHandler(&out, nil)), engine: a.Engine, current: s}
 		put("[filter]\nservices = [\"10.9.0.100:80\"]\n[control]\ndebug = true\n")
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
-		r.reload()
+		r.reload(t.Context())
 		if !strings.Contains(out.String(), `changed="[filter control.debug sync.key_file]"`) || strings.Contains(out.String(), "restarted") || level.Level() != slog.LevelDebug {
 			t.Errorf("level %v; the log says\n%s", level.Level(), out.String())
 		}

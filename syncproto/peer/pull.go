@@ -88,7 +88,7 @@ type pullProgress struct {
 // pull sends request to the peer, delivers the records of the reply, and tracks its
 // progress in st.
 func (s *Session) pull(ctx context.Context, t pullTarget, request []byte, st *pullProgress) error {
-	conn, stream, err := s.dial(ctx, t)
+	conn, stream, err := s.dial(ctx, t, s.keys)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (s *Session) pull(ctx context.Context, t pullTarget, request []byte, st *pu
 }
 
 // dial opens a stream to a peer. The caller closes the connection.
-func (s *Session) dial(ctx context.Context, t pullTarget) (net.Conn, *seal.Stream, error) {
+func (s *Session) dial(ctx context.Context, t pullTarget, keys *seal.Keyring) (net.Conn, *seal.Stream, error) {
 	dialCtx, cancel := context.WithTimeout(ctx, frameTimeout)
 	defer cancel()
 	conn, err := s.cfg.Transport.Dial(dialCtx, netip.AddrPortFrom(t.addr.Addr(), t.tcpPort))
@@ -112,7 +112,7 @@ func (s *Session) dial(ctx context.Context, t pullTarget) (net.Conn, *seal.Strea
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	stream, err := seal.Client(newDeadlineConn(conn), s.streamKeys.Load(), sealPurposeStream)
+	stream, err := seal.Client(newDeadlineConn(conn), keys, sealPurposeStream)
 	if err != nil {
 		conn.Close()
 		return nil, nil, err

@@ -126,7 +126,7 @@ func (v *streamServer) serve(conn net.Conn, release func()) error {
 func (s *Session) authenticate(conn net.Conn) (st *seal.Stream, first []byte, err error) {
 	timed := newDeadlineConn(conn)
 	timed.finalDeadline = time.Now().Add(handshakeTimeout)
-	if st, err = seal.Server(timed, s.streamKeys.Load(), sealPurposeStream); err != nil {
+	if st, err = seal.Server(timed, s.keys, sealPurposeStream); err != nil {
 		return nil, nil, err
 	}
 	first, err = st.Read()

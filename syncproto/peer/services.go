@@ -308,7 +308,7 @@ func (s *Session) findServiceListLocked(digest uint64) (list *serviceList, comin
 }
 
 func (s *Session) runServicesFetch(ctx context.Context, t pullTarget) {
-	list, err := s.requestServiceList(ctx, t)
+	list, err := s.requestServiceList(ctx, t, s.keys)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wake()
@@ -340,8 +340,8 @@ func (s *Session) storeServiceListLocked(p *peerState, list serviceList) {
 }
 
 // requestServiceList asks a peer for its list.
-func (s *Session) requestServiceList(ctx context.Context, t pullTarget) (serviceList, error) {
-	conn, st, err := s.dial(ctx, t)
+func (s *Session) requestServiceList(ctx context.Context, t pullTarget, keys *seal.Keyring) (serviceList, error) {
+	conn, st, err := s.dial(ctx, t, keys)
 	if err != nil {
 		return serviceList{}, err
 	}

@@ -164,9 +164,8 @@ type Session struct {
 	incarnation uint64
 	sealer      *seal.Sealer
 	opener      *seal.Opener
-	// streamKeys are the keys for TCP streams. The sealer and the opener of datagrams have
-	// their own copies.
-	streamKeys                atomic.Pointer[seal.Keyring]
+	// keys is the session's own copy of Config.Keys, which SetKeys changes.
+	keys                      *seal.Keyring
 	drops                     dropCounters
 	synced                    atomic.Bool
 	hasAnnouncedKernelEntries atomic.Bool
@@ -288,9 +287,10 @@ func NewSession(cfg Config) *Session {
 	if cfg.Datagram == 0 {
 		cfg.Datagram = defaultSize
 	}
+	keys := cfg.Keys.Clone()
 	s := &Session{
 		cfg: cfg, log: cfg.Log, ownID: cfg.Clock.Node(), incarnation: cfg.Clock.Now(),
-		sealer: seal.NewSealer(cfg.Keys, sealPurposeDatagram), opener: seal.NewOpener(cfg.Keys, sealPurposeDatagram),
+		keys: keys, sealer: seal.NewSealer(keys, sealPurposeDatagram), opener: seal.NewOpener(keys, sealPurposeDatagram),
 		wakeup: make(chan struct{}, 1), receiptRequests: make(chan ReceiptRequest, maxPeers),
 		joined: make(chan struct{}), ready: make(chan struct{}), pullEnded: make(chan struct{}), digestsCompared: make(chan struct{}),
 		peers: map[conntable.NodeID]*peerState{}, catchUps: map[*catchUp]struct{}{}, plaintext: make([]byte, 0, 64<<10),
@@ -303,7 +303,6 @@ func NewSession(cfg Config) *Session {
 	s.lastQuestionID = s.questionIDBase + 1
 	s.bufferRecordFunc = s.bufferDatagramRecord
 	s.datagramRecords.deliver = cfg.Deliver
-	s.streamKeys.Store(cfg.Keys)
 	s.defaultDatagramSize = min(cfg.Datagram, defaultSize)
 	s.datagramSize.Store(int64(s.defaultDatagramSize))
 	for i := range s.outbox {
@@ -345,14 +344,6 @@ func (s *Session) NoteFoundAnnounced() { s.hasAnnouncedKernelEntries.Store(true)
 // called in time, the promise ends and the peers pull our table instead.
 func (s *Session) willAnnounceKernelEntries(now time.Time) bool {
 	return s.cfg.TellsFound && (s.hasAnnouncedKernelEntries.Load() || now.Sub(s.startedAt) < announceKernelEntriesTimeout)
-}
-
-// SetKeys replaces the keys for sealing and opening. Peers that have the first of
-// the new keys are not disturbed.
-func (s *Session) SetKeys(kr *seal.Keyring) {
-	s.streamKeys.Store(kr)
-	s.opener.SetKeys(kr)
-	s.sealer.SetKeys(kr)
 }
 
 // Drops calls yield with the name and the count of each Drop.

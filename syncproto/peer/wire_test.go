@@ -140,14 +140,14 @@ func TestGoldenPullStreamIsDecoded(t *testing.T) {
 	defer a.Close()
 	defer b.Close()
 	go func() {
-		st, err := seal.Server(b, s.streamKeys.Load(), sealPurposeStream)
+		st, err := seal.Server(b, s.keys, sealPurposeStream)
 		for _, frame := range frames {
 			if err == nil {
 				err = st.Write(frame)
 			}
 		}
 	}()
-	st, err := seal.Client(a, s.streamKeys.Load(), sealPurposeStream)
+	st, err := seal.Client(a, s.keys, sealPurposeStream)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"net/url"
 	"time"
+
+	"saru/internal/seal"
 )
 
 // DefaultSocket is the default of control.socket.
@@ -26,6 +28,8 @@ type Status struct {
 	Totals                    Totals          `json:"totals"`
 	Counters                  Counters        `json:"counters"`
 	Services                  []Service       `json:"services,omitempty"`
+	// Keys describes the keys in force. It is nil without a cluster, and before release 0.3.
+	Keys *seal.Fingerprints `json:"keys,omitempty"`
 }
 
 // Configuration describes the configuration in use, and the last attempt to replace it.

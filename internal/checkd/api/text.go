@@ -48,6 +48,9 @@ func (st *Status) Print(w io.Writer) error {
 	p.printLine("checks\t%d; runs: %d passed, %d failed", st.Totals.Checks, st.Counters.ChecksPassed, st.Counters.ChecksFailed)
 	p.printLine("kernel\t%d changes, %d repairs, %d errors; %d services of other programs",
 		st.Counters.KernelChanges, st.Counters.KernelRepairs, st.Counters.KernelErrors, st.Totals.ForeignServices)
+	if st.Keys != nil {
+		p.printLine("key\t%s", st.Keys.String())
+	}
 	for _, peer := range st.Peers {
 		p.printLine("peer\t%s at %s, configuration %s", peer.Node, peer.Address, peer.ConfigDigest)
 	}

@@ -39,6 +39,7 @@ type peerTransport struct {
 	gossip     *gossip.Node
 	conn       *net.UDPConn
 	rawConn    syscall.RawConn
+	keys       *seal.Keyring
 	sealer     *seal.Sealer
 	opener     *seal.Opener
 	// sendBuffer is guarded by the Node's lock.
@@ -52,7 +53,7 @@ func openPeerTransport(n *Node, at *resolvedSettings) (*peerTransport, error) {
 	} else if err != nil {
 		return nil, config.ListenErrorf(err, "cluster.listen = %q: %w; checkd needs this port and the next", at.gossipAddr, err)
 	}
-	l := &peerTransport{node: n, gossipAddr: at.gossipAddr, conn: conn, sealer: seal.NewSealer(at.keys, datagramKeyPurpose), opener: seal.NewOpener(at.keys, datagramKeyPurpose)}
+	l := &peerTransport{node: n, gossipAddr: at.gossipAddr, conn: conn, keys: at.keys, sealer: seal.NewSealer(at.keys, datagramKeyPurpose), opener: seal.NewOpener(at.keys, datagramKeyPurpose)}
 	if l.rawConn, err = conn.SyscallConn(); err == nil {
 		l.growSocketBuffers()
 		// The address names the member, since cloned machines share all other names.
@@ -80,11 +81,15 @@ func (l *peerTransport) growSocketBuffers() {
 
 func (l *peerTransport) close() error { return errors.Join(l.gossip.Close(), l.conn.Close()) }
 
-func (l *peerTransport) updateKeysAndSeeds(at *resolvedSettings) error {
-	l.opener.SetKeys(at.keys)
-	l.sealer.SetKeys(at.keys)
+func (l *peerTransport) updateKeysAndSeeds(ctx context.Context, at *resolvedSettings) error {
+	if err := l.gossip.CheckNextKeys(ctx, at.keys); err != nil {
+		return err
+	}
+	if l.keys.Replace(at.keys) {
+		l.node.options.Log.Info("the keys have changed", "keys", l.keys.Fingerprints())
+	}
 	l.gossip.SetSeeds(at.seeds)
-	return l.gossip.SetKeys(at.keys)
+	return nil
 }
 
 // send runs under the Node's lock. It uses the system call directly, because package net would

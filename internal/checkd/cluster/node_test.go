@@ -193,6 +193,11 @@ func TestClusterKeysRotateWithoutDrops(t *testing.T) {
 	old, next := seal.NewKey(), seal.NewKey()
 	s.writeKeys(old)
 	s.addDirectors(2)
+	testnet.Await(t, "gossip", func() bool { return len(s.nodes[0].transport.gossip.Members()) == 1 })
+	s.writeKeys(next, old)
+	if err := s.nodes[0].ReloadClusterSettings(t.Context(), s.nodes[0].options.Settings); err == nil || !strings.Contains(err.Error(), "cut this node off from 127.0.9.2") {
+		t.Errorf("a reload that skips the first round: %v", err)
+	}
 	for _, keys := range [][]string{{old, next}, {next, old}, {next}} {
 		s.writeKeys(keys...)
 		for _, n := range s.nodes {

@@ -10,6 +10,7 @@ import (
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/seal"
 )
 
 // Configure switches to a configuration. adopted has the weights that the servers have in the
@@ -62,12 +63,20 @@ func (n *Node) ReloadClusterSettings(ctx context.Context, s settings.Cluster) er
 		return config.Invalidf("this director's name or address in [cluster] has changed; restart checkd, which leaves IPVS as it is")
 	}
 	if n.transport != nil {
-		if err := n.transport.updateKeysAndSeeds(at); err != nil {
+		if err := n.transport.updateKeysAndSeeds(ctx, at); err != nil {
 			return err
 		}
 	}
 	n.applySettings(at)
 	return nil
+}
+
+// KeyFingerprints describes the keys in force. It returns nil without a cluster.
+func (n *Node) KeyFingerprints() *seal.Fingerprints {
+	if n.transport == nil {
+		return nil
+	}
+	return n.transport.keys.Fingerprints()
 }
 
 // applySettings passes the other directors' addresses and the gateway's ping to the core. It

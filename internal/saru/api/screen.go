@@ -195,6 +195,9 @@ func (st *Status) addOverview(p *page) {
 		p.addField("checkd", "%s", st.describeCheckd())
 		p.addField("servers", "%s", st.describeServers())
 	}
+	if st.Keys != nil {
+		p.addField("key", "%v", st.Keys)
+	}
 	for _, t := range st.Trackers {
 		p.addField("tracker", "%s", t.text())
 	}

@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/eventlog"
 	"saru/internal/saru/verdict"
+	"saru/internal/seal"
 	"saru/membership"
 )
 
@@ -48,6 +49,8 @@ type Status struct {
 	Version      string           `json:"version"`
 	// ReloadError is the error of the last reload, if it was refused.
 	ReloadError string `json:"reload_refused,omitempty"`
+	// Keys describes the keys in force. It is nil without a key file, and before release 0.3.
+	Keys *seal.Fingerprints `json:"keys,omitempty"`
 	// MetricsListenError is the reason why the metrics are not served yet.
 	MetricsListenError string `json:"metrics_why,omitempty"`
 

@@ -246,20 +246,24 @@ func (f *File) validateControl(s *Share) error {
 }
 
 func (f *File) loadKeys(s *Share) (err error) {
+	var keys *seal.Keyring
 	if f.Cluster.KeyFile != "" {
-		s.Keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
+		keys, err = seal.LoadKeyring(f.Cluster.KeyFile)
 	} else if len(s.JoinAddrs) > 0 || s.HasShare() {
 		return config.Invalidf("cluster.key_file is not set: make one with 'saru keygen' and name it here; use the same key on every node")
 	} else {
-		s.Keys, err = seal.ParseKeyring([]byte(seal.NewKey()))
+		keys, err = seal.ParseKeyring([]byte(seal.NewKey()))
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		s.UseKeys(keys)
 	}
-	// The seed is secret, so that clients cannot pick their director. It changes with the
-	// sealing key, so a rotation that replaces that key needs a restart of all directors.
-	s.HashSeed = binary.BigEndian.Uint32(s.Keys.DeriveSeed("hash seed", 4))
-	return nil
+	return err
+}
+
+// UseKeys sets Keys, and the HashSeed that derives from them. That seed is secret, so that
+// clients cannot pick their director.
+func (s *Share) UseKeys(keys *seal.Keyring) {
+	s.Keys, s.HashSeed = keys, binary.BigEndian.Uint32(keys.DeriveSeed("hash seed", 4))
 }
 
 // BindAuto as cluster.bind selects this machine's entry of cluster.join, so that all

@@ -61,6 +61,9 @@ func (st *Status) Print(w io.Writer) error {
 		st.Sent.Records, st.Sent.Datagrams, st.Sent.RefreshesSuppressed, more, time.Duration(st.UptimeSeconds*float64(time.Second)).Round(time.Second))
 	st.Window.print(ew)
 	st.Legacy.print(ew)
+	if st.Keys != nil {
+		fmt.Fprintf(ew, "  key          %v\n", st.Keys)
+	}
 	fmt.Fprintln(ew)
 	st.printPeers(ew)
 	st.printDrops(ew)

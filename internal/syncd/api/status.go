@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"saru/internal/seal"
 	"saru/syncproto/peer"
 )
 
@@ -48,6 +49,8 @@ type Status struct {
 	RecordsByOutcome map[string]uint64 `json:"records"`
 	// DropsByReason counts discarded input by reason.
 	DropsByReason map[string]uint64 `json:"drops,omitempty"`
+	// Keys describes the keys in force. It is nil while syncd waits to start, and before release 0.3.
+	Keys *seal.Fingerprints `json:"keys,omitempty"`
 }
 
 // ConnectionCounts holds the numbers of connections in the mirror and in the kernel.

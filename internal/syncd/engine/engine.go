@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"log/slog"
 	"net/netip"
 	"sync"
@@ -147,6 +148,11 @@ type recordCounters struct {
 
 // SetKeys replaces the keys that encrypt and authenticate messages to and from the peers.
 func (e *Engine) SetKeys(kr *seal.Keyring) { e.peerSession.SetKeys(kr) }
+
+// CheckNextKeys returns an error if SetKeys would cut this node off from a peer that it hears.
+func (e *Engine) CheckNextKeys(ctx context.Context, next *seal.Keyring) error {
+	return e.peerSession.CheckNextKeys(ctx, next)
+}
 
 // SetKernel sets the kernel to mirror.
 func (e *Engine) SetKernel(k source.Kernel) { e.kernel = k }

@@ -95,3 +95,29 @@ func TestHashSeedSurvivesKeyRotation(t *testing.T) {
 		t.Error("the same seed from another key")
 	}
 }
+
+// A node refuses a round that its peer is not ready for, and no other.
+func TestKeysThatWouldCutAPeerOffAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := peertest.New(21)
+		var nodes []*node
+		for i := range 2 {
+			nodes = append(nodes, startNodeWithKeys(t, network, i+1, sourcetest.New(), parseKeyring(t, syncdtest.Rotation[0])))
+		}
+		time.Sleep(3 * time.Second)
+		for i, step := range []struct {
+			node, round int
+			isRefused   bool
+		}{{0, 3, true}, {0, 1, false}, {0, 2, true}, {1, 1, false}, {0, 2, false}, {0, 3, true}, {1, 2, false}, {0, 3, false}, {1, 1, true}, {1, 3, false}} {
+			n, keys := nodes[step.node], parseKeyring(t, syncdtest.Rotation[step.round])
+			if err := n.CheckNextKeys(t.Context(), keys); (err != nil) != step.isRefused {
+				t.Fatalf("step %d: %v", i, err)
+			} else if err == nil {
+				n.SetKeys(keys)
+			}
+		}
+		if got, want := nodes[0].Status().Keys.String(), parseKeyring(t, syncdtest.Rotation[3]).Fingerprints().String(); got != want {
+			t.Errorf("the status has the keys %s, want %s", got, want)
+		}
+	})
+}

@@ -30,6 +30,7 @@ func (e *Engine) Status() api.Status {
 			RecordsCaptured: e.recordsCaptured.Load(), FoundByScan: e.entriesFoundByScan.Load(), Injected: e.recordsInjected.Load(),
 			RecordsDropped: k.RecordsDropped + e.kernelErrors.Load(), Reinjected: e.entriesReinjected.Load(), DroppedMirrorFull: e.droppedMirrorFull.Load() + e.mirror.Evictions(), AwaitingInjection: waiting,
 		},
+		Keys:             e.peerSession.KeyFingerprints(),
 		RecordsByOutcome: map[string]uint64{}, DropsByReason: map[string]uint64{},
 	}
 	o := e.mirror.CountOwned(e.selfID)
