@@ -64,6 +64,7 @@ its changes to the kernel.`,
 	cli.AddGroup(root, "Set up and change a cluster",
 		initCommand(&f),
 		checkCommand(&f),
+		reloadCommand(&f),
 		keygenCommand(),
 		routesCommand())
 	cli.AddGroup(root, "Watch the cluster",

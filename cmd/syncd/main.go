@@ -65,7 +65,7 @@ CAP_SYSLOG while it starts.`,
 		Run:          runDaemon,
 	}
 	root := p.DaemonCommand(&f)
-	cli.AddGroup(root, "Set up", checkCommand(&f))
+	cli.AddGroup(root, "Set up", checkCommand(&f), reloadCommand(&f))
 	cli.AddGroup(root, "Watch the connections", statusCommand(&f), connsCommand(&f))
 	cli.AddGroup(root, "Find and repair a fault", traceCommand(&f), resyncCommand(&f))
 	return root

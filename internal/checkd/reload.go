@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -241,4 +242,22 @@ func (r *reloader) setStatusErrors(lines []string) {
 	next := *r.activeConfig.Load()
 	next.status.ReloadErrors = lines
 	r.activeConfig.Store(&next)
+}
+
+// listChanges words the differences between two configurations for an operator. It never returns nil.
+func listChanges(before, after *activeConfig) []string {
+	changes := []string{}
+	add := func(hasChanged bool, format string, args ...any) {
+		if hasChanged {
+			changes = append(changes, fmt.Sprintf(format, args...))
+		}
+	}
+	add(before.status.Digest != after.status.Digest, "the services or checks have changed (%d services, %d checks)", len(after.Services), len(after.Probes))
+	add(before.Cluster.ListDirectors() != after.Cluster.ListDirectors(), "the directors are %s", after.Cluster.ListDirectors())
+	add(before.Cluster.Gateway != after.Cluster.Gateway, "cluster.gateway has changed")
+	add(!reflect.DeepEqual(before.Alerts, after.Alerts) || before.Mail != after.Mail, "the alerts have changed")
+	add(!reflect.DeepEqual(before.DNS, after.DNS), "[dns] has changed")
+	add(before.MaintenanceDir != after.MaintenanceDir, "maintenance_dir has changed")
+	add(before.MaxPrograms != after.MaxPrograms, "max_programs has changed")
+	return changes
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 
 	"saru/health"
 	"saru/internal/checkd/api"
@@ -65,8 +66,14 @@ func (d *daemon) answerExplain(r *http.Request) (any, error) {
 }
 
 func (d *daemon) answerReload(r *http.Request) (any, error) {
+	before, keysBefore := d.reloader.activeConfig.Load(), d.node.KeyFingerprints()
 	err := d.reloader.requestReload(r.Context())
-	return d.reloader.activeConfig.Load().status, err
+	after := d.reloader.activeConfig.Load()
+	changes := listChanges(before, after)
+	if keysBefore != nil && !slices.Equal(keysBefore.Opens, d.node.KeyFingerprints().Opens) {
+		changes = append(changes, "the keys have changed")
+	}
+	return api.ReloadResponse{Configuration: after.status, ReloadResult: control.ReloadResult{Changes: changes}}, err
 }
 
 // orderHandler returns the handler of an order. The handler answers when this director's

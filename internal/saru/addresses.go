@@ -36,6 +36,8 @@ type addressChanges struct {
 	reloaded chan *settings.Share
 	// isIncomplete is set while the kernel may have a mixture of two lists of addresses.
 	isIncomplete bool
+	// lastAttempt is the result of the latest attempt to apply a reload.
+	lastAttempt atomic.Pointer[addressAttempt]
 
 	// givesWay is set while this director leaves the share to one with other addresses.
 	givesWay atomic.Bool
@@ -44,6 +46,13 @@ type addressChanges struct {
 	mu            sync.Mutex
 	// reportByDirector has the lists of the directors that have other addresses.
 	reportByDirector map[string]addressReport
+}
+
+// An addressAttempt is a result of tryAddressChange.
+type addressAttempt struct {
+	wanted     *settings.Share
+	fault      fault.Fault
+	retryAfter time.Duration
 }
 
 // request asks for the addresses of next, in place of any earlier request. It never blocks, since
@@ -74,6 +83,7 @@ func (rs *runningShare) applyReloadedAddresses(ctx context.Context) error {
 		case <-retry:
 		}
 		f, retryAfter := rs.tryAddressChange(ctx, next)
+		rs.addresses.lastAttempt.Store(&addressAttempt{next, f, retryAfter})
 		if retry = nil; retryAfter > 0 {
 			retry = time.After(retryAfter)
 		}

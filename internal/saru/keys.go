@@ -11,29 +11,29 @@ import (
 
 // reloadKeys applies the keys of cfg to all shares at once, and gives cfg the process's keyring in
 // place of its own. After an error nothing has changed.
-func (p *process) reloadKeys(ctx context.Context, cfg *settings.Config) error {
+func (p *process) reloadKeys(ctx context.Context, cfg *settings.Config) (hasChanged bool, _ error) {
 	next := cfg.Shares[0].Keys
 	if cfg.File.Cluster.KeyFile == "" && p.keys.Fingerprints().File == "" {
 		// A node without a key file draws a random key whenever the configuration is read.
 		next = p.keys
 	}
 	if !next.HasSameSeed(p.keys) {
-		return config.Invalidf("cluster.key_file %q has another seed, which decides each client's bucket: "+
+		return false, config.Invalidf("cluster.key_file %q has another seed, which decides each client's bucket: "+
 			"add the line 'seed KEY' with the key that was the seed or the first line so far (fingerprint %s); "+
 			"if the new seed is intended, restart the daemons", cfg.File.Cluster.KeyFile, p.keys.Fingerprints().Seed)
 	}
 	for _, sh := range p.shares {
 		if err := sh.checkNextKeys(ctx, next); err != nil {
-			return err
+			return false, err
 		}
 	}
-	if p.keys.Replace(next) {
+	if hasChanged = p.keys.Replace(next); hasChanged {
 		p.logKeyChange()
 	}
 	for _, s := range cfg.Shares {
 		s.UseKeys(p.keys)
 	}
-	return nil
+	return hasChanged, nil
 }
 
 // checkNextKeys returns an error if next would cut the share off from a member.

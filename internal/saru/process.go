@@ -48,6 +48,8 @@ type process struct {
 	shares []*share
 	// keys is the keyring of all shares. A reload replaces its keys, but never its seed.
 	keys *seal.Keyring
+	// reloadCalls takes the requests of POST /reload. Each is a channel with room for the answer.
+	reloadCalls chan chan<- reloadAnswer
 	// serviceReader reads the virtual services once for all shares.
 	serviceReader *services.Reader
 	// trackers runs each tracker once for all shares.
@@ -88,7 +90,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, keys: cfg.Shares[0].Keys, serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan chan<- reloadAnswer), serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
 	for _, s := range cfg.Shares {
 		p.shares = append(p.shares, newShare(p, cfg, s))
 	}
@@ -121,7 +123,7 @@ func (p *process) run(ctx context.Context, cfg *settings.Config, hangups <-chan 
 	}
 	g.Go(func() error { return p.serviceReader.Watch(ctx) })
 	g.Go(func() error { return p.trackers.Run(ctx) })
-	g.Go(func() error { return p.reloadOnSIGHUP(ctx, hangups) })
+	g.Go(func() error { return p.reloadOnRequest(ctx, hangups) })
 	g.Go(func() error {
 		starting.Wait()
 		if ctx.Err() == nil && p.OnReady != nil {

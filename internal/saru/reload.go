@@ -10,34 +10,48 @@ import (
 	"strings"
 
 	"saru/internal/config"
+	"saru/internal/control"
 	"saru/internal/eventlog"
 	"saru/internal/input"
 	"saru/internal/saru/settings"
 )
 
-// A reloadRequest is the result of reading the configuration after a SIGHUP. Each share
+// A reloadRequest is the result of reading the configuration for a reload. Each share
 // accepts or refuses it on its own, and must not modify it.
 type reloadRequest struct {
 	config *settings.Config
 	err    error
+	// hasNewKeys is true if the process has just taken other keys from the key file.
+	hasNewKeys bool
+	// answers has room for each share's answer. It is nil after a SIGHUP, when nobody waits.
+	answers chan<- reloadAnswer
 }
 
-// reloadOnSIGHUP reads the configuration at each SIGHUP and passes it to all shares, until
-// ctx ends.
-func (p *process) reloadOnSIGHUP(ctx context.Context, hangups <-chan os.Signal) error {
+// reloadOnRequest reloads at each SIGHUP and each POST /reload, until ctx ends.
+func (p *process) reloadOnRequest(ctx context.Context, hangups <-chan os.Signal) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-hangups:
+			p.startReload(ctx, nil)
+		case done := <-p.reloadCalls:
+			answers := make(chan reloadAnswer, len(p.shares))
+			p.startReload(ctx, answers)
+			done <- p.collectReloadAnswers(ctx, answers)
 		}
-		cfg, err := settings.Read(p.ConfigPath)
-		if err = cmp.Or(input.CheckReloadable(p.ConfigPath), err); err == nil {
-			err = p.reloadKeys(ctx, cfg)
-		}
-		for _, sh := range p.shares {
-			sh.requestReload(reloadRequest{cfg, err})
-		}
+	}
+}
+
+// startReload reads the configuration, and passes it to all shares.
+func (p *process) startReload(ctx context.Context, answers chan<- reloadAnswer) {
+	cfg, err := settings.Read(p.ConfigPath)
+	hasNewKeys := false
+	if err = cmp.Or(input.CheckReloadable(p.ConfigPath), err); err == nil {
+		hasNewKeys, err = p.reloadKeys(ctx, cfg)
+	}
+	for _, sh := range p.shares {
+		sh.requestReload(reloadRequest{config: cfg, err: err, hasNewKeys: hasNewKeys, answers: answers})
 	}
 }
 
@@ -79,77 +93,100 @@ func (rs *runningShare) handleReloads(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case req := <-rs.share.reloadRequests:
-			err := rs.reload(ctx, req)
+			result, err := rs.reload(ctx, req)
 			rs.share.recordReloadResult(err)
 			if err != nil {
 				rs.events.Add(eventlog.Event{Kind: eventlog.KindSettings, Text: "the configuration was not reloaded: " + err.Error(), IsTrouble: true})
+			} else if req.answers != nil {
+				rs.awaitAddressChange(ctx, req.config.Share(rs.share.id), &result)
 			}
+			req.answer(rs.share.id, result, err)
 		}
 	}
 }
 
 // reload applies the keys that can change at run time, and logs those that need a restart.
-func (rs *runningShare) reload(ctx context.Context, req reloadRequest) error {
+func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result control.ReloadResult, _ error) {
 	if req.err != nil {
-		return req.err
+		return result, req.err
 	}
 	sh := rs.share
 	next := req.config.Share(sh.id)
 	if next == nil {
-		return config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", sh.id)
+		return result, config.Invalidf("share %d is not in the configuration any more; restart saru to apply the change", sh.id)
 	}
 	if rs.canReloadVoters(next) {
 		if err := rs.engine.SetVoters(ctx, next.Voters); err != nil {
-			return config.Invalidf("cluster.voters: %v", err)
+			return result, config.Invalidf("cluster.voters: %v", err)
 		}
 	}
 	previous := sh.acceptedConfig.Swap(req.config).Share(sh.id)
-	changes := settings.ChangedKeys(&previous.File, &next.File)
+	restartKeys := rs.listRestartKeys()
+	rs.restartKeys.Store(&restartKeys)
+	result.RestartKeys = slices.Clone(restartKeys)
 	rs.process.trackers.Configure(req.config.Trackers)
 	rs.notifier.Reload(next)
 	rs.reloadExpectedDaemons(next)
 	rs.addresses.request(next)
-	for _, c := range changes {
-		if err := rs.applySettingChange(ctx, c, req.config); err != nil {
-			return err
+	for _, c := range settings.ChangedKeys(&previous.File, &next.File) {
+		if slices.Contains(restartKeys, c.Key) {
+			continue
 		}
+		// A key that needs a restart is back at the value in force.
+		if !rs.needsRestart(c.Key, next) {
+			if err := rs.applySettingChange(ctx, c.Key, req.config); err != nil {
+				return result, err
+			}
+		}
+		result.Changes = append(result.Changes, describeSettingChange(c))
+		rs.logSettingChange("%s", describeSettingChange(c))
 	}
-	// Only the first share reports new shares, so that each is logged once.
-	var added []int
-	if sh == rs.process.shares[0] {
-		added = rs.process.addedShareIDs(req.config)
-	}
-	for _, id := range added {
-		rs.logSettingChange("share %d is new; restart saru to apply the change", id)
-	}
-	if len(changes)+len(added) == 0 {
+	rs.logChangesNeedingRestart(req.config, restartKeys)
+	if len(result.Changes)+len(restartKeys) == 0 && !req.hasNewKeys {
 		rs.logSettingChange("the configuration was reloaded; nothing has changed")
 	}
-	return nil
+	return result, nil
 }
 
-// applySettingChange applies and logs one changed key of cfg. A key that can change at run
-// time needs a case here.
-func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyChange, cfg *settings.Config) error {
-	if strings.Contains(c.Key, "notify") || c.Key == "track" {
-		// The notifier and the trackers have the new values already. They may hold secrets, and are not logged.
-		rs.logSettingChange("%s has changed", c.Key)
-		return nil
+// logChangesNeedingRestart logs how cfg differs from the share's start in the given keys.
+func (rs *runningShare) logChangesNeedingRestart(cfg *settings.Config, restartKeys []string) {
+	next := cfg.Share(rs.share.id)
+	for _, c := range settings.ChangedKeys(&rs.startSettings.File, &next.File) {
+		if slices.Contains(restartKeys, c.Key) {
+			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
+		}
 	}
-	switch next := cfg.Share(rs.share.id); c.Key {
+	if slices.Contains(restartKeys, ownAddressKey) {
+		rs.logSettingChange("%s has changed; restart saru to apply the change", ownAddressKey)
+	}
+	// Only the first share logs new shares, so that each is logged once.
+	if rs.share == rs.process.shares[0] {
+		for _, id := range rs.process.addedShareIDs(cfg) {
+			rs.logSettingChange("share %d is new; restart saru to apply the change", id)
+		}
+	}
+}
+
+// describeSettingChange words a change for the log and for 'saru reload'.
+func describeSettingChange(c settings.KeyChange) string {
+	// Programs' command lines may hold secrets, and the lists of addresses may be long.
+	// applyReloadedAddresses logs what it has done, or what it waits for.
+	if strings.Contains(c.Key, "notify") || c.Key == "track" || isAddressChange(c.Key) {
+		return c.Key + " has changed"
+	}
+	return fmt.Sprintf("%s is %v, was %v", c.Key, c.New, c.Old)
+}
+
+// applySettingChange applies one changed key of cfg. A key of settings.IsReloadable needs a case
+// here, unless every reload applies it or its user reads it from the accepted configuration.
+func (rs *runningShare) applySettingChange(ctx context.Context, key string, cfg *settings.Config) error {
+	switch next := cfg.Share(rs.share.id); key {
 	case "cluster.weight":
 		return rs.setWeight(ctx, next.Weight)
 	case "cluster.join":
 		rs.gossip.SetSeeds(next.JoinAddrs)
 		rs.share.expectListedNodes(next)
-		if err := rs.engine.SetSeeds(ctx, next); err != nil {
-			return err
-		}
-	case "cluster.voters":
-		if !rs.canReloadVoters(next) {
-			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
-			return nil
-		}
+		return rs.engine.SetSeeds(ctx, next)
 	case "cluster.ping":
 		rs.pinger.SetNodes(next.PingNodes)
 	case "share.probe":
@@ -161,33 +198,12 @@ func (rs *runningShare) applySettingChange(ctx context.Context, c settings.KeyCh
 			rs.divisionUpdater.SetGather(next.Gather)
 		}
 	case "share.prefer", "share.failback":
-		// All directors must agree on whether there is an election.
-		if !next.ElectsOwner() || !rs.startSettings.ElectsOwner() {
-			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
-			return nil
-		}
-		if err := rs.engine.SetOwnerPreference(ctx, next.OwnerPreference); err != nil {
-			return err
-		}
-	case "share.addresses", "share.routes", "share.rules":
-		// These lists may be long. applyReloadedAddresses logs what it has done, or what it waits for.
-		rs.logSettingChange("%s has changed", c.Key)
-		return nil
+		return rs.engine.SetOwnerPreference(ctx, next.OwnerPreference)
 	case "share.failback_delay":
-		if err := rs.engine.SetFailbackDelay(ctx, next.FailbackDelay); err != nil {
-			return err
-		}
-	case "share.route.hold", "share.route.linger", "share.route.last_resort":
-		// routedMode reads these from the accepted configuration.
-	case "control.expect", "cluster.key_file":
-		// Every reload applies these keys, whether they have changed or not.
+		return rs.engine.SetFailbackDelay(ctx, next.FailbackDelay)
 	case "control.debug":
 		rs.process.setLogLevel(cfg.Debug)
-	default:
-		rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
-		return nil
 	}
-	rs.logSettingChange("%s is %v, was %v", c.Key, c.New, c.Old)
 	return nil
 }
 

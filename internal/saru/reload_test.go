@@ -37,7 +37,7 @@ func TestReloadReportsChangesAndNewShares(t *testing.T) {
 	} {
 		write(step.text)
 		next, err := settings.Read(path)
-		if err := rs.reload(t.Context(), reloadRequest{next, err}); err != nil {
+		if _, err := rs.reload(t.Context(), reloadRequest{config: next, err: err}); err != nil {
 			t.Fatal(err)
 		}
 		last, _ := rs.events.EventsAfter(0, 1)
@@ -70,7 +70,7 @@ func TestReloadReadsConfigFileOnceForAllShares(t *testing.T) {
 	hangups := make(chan os.Signal)
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
-	wg.Go(func() { _ = p.reloadOnSIGHUP(t.Context(), hangups) })
+	wg.Go(func() { _ = p.reloadOnRequest(t.Context(), hangups) })
 	reload := func() reloadRequest {
 		t.Helper()
 		hangups <- syscall.SIGHUP
@@ -103,14 +103,14 @@ func TestOnlyAcceptedReloadChangesTrackers(t *testing.T) {
 	hangups := make(chan os.Signal)
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
-	wg.Go(func() { _ = p.reloadOnSIGHUP(t.Context(), hangups) })
+	wg.Go(func() { _ = p.reloadOnRequest(t.Context(), hangups) })
 	for _, step := range []struct {
 		share      string
 		isAccepted bool
 	}{{"[share]\nid = 2\n", false}, {"[share]\nid = 1\n", true}} {
 		p.ConfigPath = sarutest.ConfigFile(t, step.share+tracker)
 		hangups <- syscall.SIGHUP
-		err := rs.reload(t.Context(), <-rs.share.reloadRequests)
+		_, err := rs.reload(t.Context(), <-rs.share.reloadRequests)
 		if trackers := p.trackers.Status(); (err == nil) != step.isAccepted || (len(trackers) == 1) != step.isAccepted {
 			t.Errorf("%q gives the error %v, and the trackers %+v", step.share, err, trackers)
 		}

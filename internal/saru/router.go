@@ -74,6 +74,7 @@ func (rt *requestRouter) handler() http.Handler {
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /move", rt.serveMove)
+	mux.HandleFunc("POST /reload", rt.process.serveReload)
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { rt.dispatchToShares(own, w, r) })
 	return mux
 }

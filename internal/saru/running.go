@@ -44,6 +44,8 @@ type runningShare struct {
 	// derived from IPVS since.
 	startSettings   *settings.Share
 	currentSettings atomic.Pointer[settings.Share]
+	// restartKeys names the reloaded changes that need a restart. It is nil before the first reload.
+	restartKeys atomic.Pointer[[]string]
 	// startedAt is when the share began to run, and so to listen to its peers.
 	startedAt time.Time
 	// announceRequests gets a value to start a series of ARP announcements of the virtual

@@ -71,6 +71,9 @@ func (rs *runningShare) status(ctx context.Context) (*api.Status, error) {
 func (rs *runningShare) protocolStatus(ctx context.Context) (*api.Status, *engine.StateReport, error) {
 	s, st := rs.startSettings, rs.share.configuredStatus()
 	st.Share.Services, st.Share.DivisionBlockedReason = listSpeciallyDividedServices(rs.loadCurrentSettings()), rs.divisionUpdater.BlockedReason()
+	if keys := rs.restartKeys.Load(); keys != nil {
+		st.RestartKeys = *keys
+	}
 	st.Share.IsDivisionChanging = rs.divisionUpdater.IsChanging()
 	snap, err := rs.engine.Status(ctx, st)
 	if err != nil {

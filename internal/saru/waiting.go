@@ -89,7 +89,9 @@ func (ws *waitingShare) waitForMissingPrerequisites(ctx context.Context) *settin
 		case <-ctx.Done():
 			return nil
 		case req := <-ws.share.reloadRequests:
-			ws.share.recordReloadResult(ws.reload(req))
+			result, err := ws.reload(req)
+			ws.share.recordReloadResult(err)
+			req.answer(ws.share.id, result, err)
 		case <-tick.C:
 		}
 		s, err := ws.checkPrerequisites()
@@ -115,17 +117,24 @@ func (ws *waitingShare) checkPrerequisites() (*settings.Share, error) {
 // reload accepts the whole new configuration, so that correcting a mistyped interface or
 // address needs no restart. It refuses only changes that the process cannot follow: to the set
 // of shares, to control.socket, or to the presence of [share.inside].
-func (ws *waitingShare) reload(req reloadRequest) error {
+func (ws *waitingShare) reload(req reloadRequest) (result control.ReloadResult, _ error) {
 	if req.err != nil {
-		return req.err
+		return result, req.err
 	}
 	old, s := ws.share.settings(), req.config.Share(ws.share.id)
 	if s == nil || !slices.Equal(s.AllShareIDs, old.AllShareIDs) || s.ControlSocket != old.ControlSocket || (s.RealServerSide == nil) != (old.RealServerSide == nil) {
-		return config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
+		return result, config.Invalidf("a share or [share.inside] was added or removed, or control.socket has changed; restart saru to apply the change")
 	}
-	ws.share.acceptedConfig.Store(req.config)
+	previous := ws.share.acceptedConfig.Swap(req.config).Share(ws.share.id)
 	ws.share.process.trackers.Configure(req.config.Trackers)
-	return nil
+	for _, c := range settings.ChangedKeys(&previous.File, &s.File) {
+		result.Changes = append(result.Changes, describeSettingChange(c))
+	}
+	if _, missing := ws.checkPrerequisites(); missing != nil {
+		ws.setWaitReason(missing)
+		result.Pending = []string{ws.waitingError().Error()}
+	}
+	return result, nil
 }
 
 // setWaitReason records why the share waits, and logs the reason if it has changed.

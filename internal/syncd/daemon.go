@@ -50,7 +50,7 @@ type Options struct {
 // Run is the daemon. It mirrors until ctx ends, and then restores the kernel unless
 // o.KeepKernelState is set. It refuses bad input before it touches the kernel.
 func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (err error) {
-	d := &daemon{}
+	d := &daemon{controlHandler: startupHandler{reloadCalls: make(chan reloadCall)}}
 	defer func() { err = errors.Join(err, d.close()) }()
 	// Open the control socket first. Only one process can hold it, so a second syncd stops
 	// here, before it touches the kernel.
@@ -65,7 +65,7 @@ func Run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options)
 
 // run waits for the network, and then mirrors until ctx ends.
 func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) error {
-	place, err := d.controlHandler.awaitNetwork(ctx, log, s)
+	place, err := d.controlHandler.awaitNetwork(ctx, log, s, o)
 	if err != nil {
 		if errors.Is(err, ctx.Err()) {
 			return nil
@@ -80,7 +80,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	}
 	d.controlHandler.engineHandler.Store(new(d.engine.Handler()))
 	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
-	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: d.setPeers, current: s}
+	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: d.setPeers, calls: d.controlHandler.reloadCalls, current: s}
 	r.setLogLevel(s.LogLevel)
 	tasks := []task.Task{d.kernel, d.engine, r}
 	if d.deferral != nil {

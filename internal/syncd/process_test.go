@@ -57,7 +57,7 @@ func runProcess(ctx context.Context, path string) error {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	place, err := new(startupHandler).awaitNetwork(ctx, log, s)
+	place, err := new(startupHandler).awaitNetwork(ctx, log, s, Options{})
 	if err != nil {
 		return err
 	}

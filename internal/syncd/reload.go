@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net/netip"
 	"slices"
 
+	"saru/internal/config"
+	"saru/internal/control"
+	"saru/internal/inherit"
 	"saru/internal/input"
 	"saru/internal/syncd/engine"
 	"saru/internal/syncd/settings"
@@ -21,11 +25,17 @@ type reloader struct {
 	engine *engine.Engine
 	// setPeers applies sync.peers, and reports whether that works without a restart.
 	setPeers func(*peer.UDPConfig) bool
+	// calls has the requests of POST /reload.
+	calls <-chan reloadCall
 	// current holds the settings in force.
 	current *settings.Settings
 }
 
-// Run reloads the configuration at each SIGHUP, until ctx ends.
+// A reloadCall is a request of POST /reload. It must be called once, with the result or with the
+// reason of a refusal.
+type reloadCall func(control.ReloadResult, error)
+
+// Run reloads the configuration at each SIGHUP and each call, until ctx ends.
 func (r *reloader) Run(ctx context.Context) error {
 	for {
 		select {
@@ -33,6 +43,8 @@ func (r *reloader) Run(ctx context.Context) error {
 			return nil
 		case <-r.ReloadSignals:
 			r.reload(ctx)
+		case answer := <-r.calls:
+			answer(r.reload(ctx))
 		}
 	}
 }
@@ -43,7 +55,7 @@ func (r *reloader) Ready() <-chan struct{} { return task.Func{}.Ready() }
 func (r *reloader) String() string { return "reload" }
 
 // reload reads and applies the configuration. An invalid one changes nothing.
-func (r *reloader) reload(ctx context.Context) {
+func (r *reloader) reload(ctx context.Context) (result control.ReloadResult, _ error) {
 	s, err := settings.Load(r.ConfigPath)
 	if err = cmp.Or(input.CheckReloadable(r.ConfigPath), err); err == nil {
 		err = r.engine.CheckNextKeys(ctx, s.Keys)
@@ -51,7 +63,7 @@ func (r *reloader) reload(ctx context.Context) {
 	if err != nil {
 		r.log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
 		r.engine.SetWarning("the last reload was refused, and the old configuration stays in force: " + err.Error())
-		return
+		return result, err
 	}
 	r.engine.SetWarning("")
 	applied := []string{}
@@ -76,10 +88,51 @@ func (r *reloader) reload(ctx context.Context) {
 		r.current.UDP.Peers, applied = s.UDP.Peers, append(applied, "sync.peers")
 	}
 	r.current.Filter, r.current.LogLevel, r.current.Keys = s.Filter, s.LogLevel, s.Keys
-	if pending := settings.KeysNeedingRestart(r.current, s); len(pending) > 0 {
-		r.log.Warn("reload: these changes need a restart of syncd", "keys", pending)
+	result.RestartKeys = settings.KeysNeedingRestart(r.current, s)
+	if r.engine.SetRestartKeys(result.RestartKeys); len(result.RestartKeys) > 0 {
+		r.log.Warn("reload: these changes need a restart of syncd", "keys", result.RestartKeys)
 	}
 	r.log.Info("reload: the configuration was read again", "changed", applied)
+	for _, key := range applied {
+		result.Changes = append(result.Changes, describeChange(key, s))
+	}
+	return result, nil
+}
+
+// describeChange words the change of a key to its value in s, for an operator.
+func describeChange(key string, s *settings.Settings) string {
+	switch key {
+	case "sync.key_file":
+		return "the keys have changed"
+	case "sync.peers":
+		var hosts []netip.Addr
+		for _, at := range s.UDP.Peers {
+			hosts = append(hosts, at.Addr())
+		}
+		return "the directors are " + inherit.Join(hosts)
+	}
+	return key + " has changed"
+}
+
+// reloadBeforeStart replaces the settings of a syncd that still waits for its network. Nothing but
+// the control socket is open yet, so all other keys can change.
+func reloadBeforeStart(log *slog.Logger, path string, current *settings.Settings) (result control.ReloadResult, _ error) {
+	s, err := settings.Load(path)
+	if err = cmp.Or(input.CheckReloadable(path), err); err == nil && s.ControlSocket != current.ControlSocket {
+		err = config.Invalidf("control.socket has changed; restart syncd to apply the change")
+	}
+	if err != nil {
+		log.Error("reload: the configuration is invalid; the old one stays in force", "err", err)
+		return result, err
+	}
+	*current = *s
+	log.Info("reload: the configuration was read again")
+	if _, err := s.LocateInterface(); err != nil {
+		result.Pending = []string{"waiting for the network: " + err.Error()}
+	} else {
+		result.Changes = []string{"the wait for the network is over"}
+	}
+	return result, nil
 }
 
 func (r *reloader) setLogLevel(l slog.Level) {

@@ -27,9 +27,15 @@ type startupHandler struct {
 	// waitingStatus is the status to report while syncd waits for its network, or nil.
 	waitingStatus atomic.Pointer[api.Status]
 	engineHandler atomic.Pointer[http.Handler]
+	// reloadCalls passes POST /reload to awaitNetwork, and later to the reloader.
+	reloadCalls chan reloadCall
 }
 
 func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	if req.Method == http.MethodPost && req.URL.Path == "/reload" {
+		r.serveReload(w, req)
+		return
+	}
 	for {
 		switch engine, st := r.engineHandler.Load(), r.waitingStatus.Load(); {
 		case engine != nil:
@@ -48,10 +54,24 @@ func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
+func (r *startupHandler) serveReload(w http.ResponseWriter, req *http.Request) {
+	var result control.ReloadResult
+	refusal := make(chan error, 1)
+	select {
+	case r.reloadCalls <- func(res control.ReloadResult, err error) { result = res; refusal <- err }:
+		err := <-refusal
+		control.WriteReloadResult(w, result, err)
+	case <-req.Context().Done():
+		http.Error(w, "syncd is stopping", http.StatusServiceUnavailable)
+	}
+}
+
 // awaitNetwork waits for the interfaces, carrier and address that s needs, and names what is
 // missing in the log, in the status and to systemd. A syncd that started without its network
 // would hear no peer and call itself synced.
-func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings) (netif.Location, error) {
+//
+// A reload replaces *s meanwhile, so that correcting a mistyped interface or address needs no restart.
+func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *settings.Settings, o Options) (netif.Location, error) {
 	for start, last := time.Now(), ""; ; {
 		place, err := s.LocateInterface()
 		if !config.IsNotReady(err) {
@@ -68,8 +88,14 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 		})
 		// Report readiness now, or saru and the rest of the boot would wait too.
 		notifySystemd(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)
-		if !task.Pause(ctx, networkPollInterval) {
+		select {
+		case <-ctx.Done():
 			return place, ctx.Err()
+		case <-o.ReloadSignals:
+			_, _ = reloadBeforeStart(log, o.ConfigPath, s) // It logs a refusal.
+		case answer := <-r.reloadCalls:
+			answer(reloadBeforeStart(log, o.ConfigPath, s))
+		case <-time.After(networkPollInterval):
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"time"
 
+	"saru/internal/control"
 	"saru/internal/seal"
 )
 
@@ -41,6 +42,12 @@ type Configuration struct {
 	Remarks  []string  `json:"remarks,omitempty"`
 	// ReloadErrors are those of a refused reload, each with file, line and cause.
 	ReloadErrors []string `json:"errors,omitempty"`
+}
+
+// A ReloadResponse is the answer to POST /reload.
+type ReloadResponse struct {
+	Configuration
+	control.ReloadResult
 }
 
 // A Peer is another director's checkd that is alive.

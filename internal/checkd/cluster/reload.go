@@ -60,7 +60,7 @@ func (n *Node) ReloadClusterSettings(ctx context.Context, s settings.Cluster) er
 		bind = n.transport.gossipAddr
 	}
 	if at.gossipAddr != bind || s.Node != n.options.Settings.Node {
-		return config.Invalidf("this director's name or address in [cluster] has changed; restart checkd, which leaves IPVS as it is")
+		return config.Invalidf("this director's name or address in [cluster] has changed, or that which checkd takes from saru.toml; restart checkd, which leaves IPVS as it is")
 	}
 	if n.transport != nil {
 		if err := n.transport.updateKeysAndSeeds(ctx, at); err != nil {

@@ -52,6 +52,14 @@ type Cluster struct {
 	InheritedDirectors *inherit.Values `toml:"-" json:"-"`
 }
 
+// ListDirectors returns the configured directors, with commas between them.
+func (c *Cluster) ListDirectors() string {
+	if v := c.InheritedDirectors; v != nil {
+		return inherit.Join(v.Nodes)
+	}
+	return inherit.Join(c.Peers)
+}
+
 // Control sets where checkd answers queries.
 type Control struct {
 	Socket  string  `toml:"socket,omitempty"`

@@ -51,6 +51,8 @@ type Status struct {
 	ReloadError string `json:"reload_refused,omitempty"`
 	// Keys describes the keys in force. It is nil without a key file, and before release 0.3.
 	Keys *seal.Fingerprints `json:"keys,omitempty"`
+	// RestartKeys names the reloaded changes that need a restart of saru.
+	RestartKeys []string `json:"needs_restart,omitempty"`
 	// MetricsListenError is the reason why the metrics are not served yet.
 	MetricsListenError string `json:"metrics_why,omitempty"`
 

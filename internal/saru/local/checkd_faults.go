@@ -84,7 +84,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 
 	add(s.ReloadError != "", 0, fault.Fault{
 		Source: fault.SourceCheckdHealth, Subject: "reload", Impact: "checkd keeps its old configuration",
-		Message: "checkd refused a reload: " + s.ReloadError, Remedy: "correct the file and run 'checkd reload'",
+		Message: "checkd refused a reload: " + s.ReloadError, Remedy: "correct the file and run 'saru reload'",
 	})
 	add(s.CheckingProblem != "", retryDelay, fault.Fault{
 		Source: fault.SourceCheckdHealth, Subject: "checks", Impact: "a real server that fails may keep getting clients",
@@ -96,7 +96,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	})
 	add(s.HasPeerWithOtherConfig, peerFaultDelay, fault.Fault{
 		Source: fault.SourceCheckdFiles, Impact: "directors may treat clients differently",
-		Message: "checkd's configuration differs between directors", Remedy: "copy the file to all directors and run 'checkd reload'",
+		Message: "checkd's configuration differs between directors", Remedy: "run 'saru push' where the file is right, or copy it to all directors and run 'checkd reload'",
 	})
 	add(s.SilentPeers.Count > 0, peerFaultDelay, fault.Fault{
 		Source: fault.SourceCheckdPeers, Impact: "fewer directors confirm the failure of a real server",

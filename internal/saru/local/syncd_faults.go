@@ -17,12 +17,14 @@ const (
 	refusedReloadPrefix = "the last reload was refused, and the old configuration stays in force: "
 )
 
-// syncdStatus is the part of syncd's status that saru reads. All releases have these fields.
+// syncdStatus is the part of syncd's status that saru reads. Earlier releases lack some of the fields.
 type syncdStatus struct {
 	Synced   bool        `json:"synced"`
 	Degraded string      `json:"degraded"`
 	Peers    []syncdPeer `json:"peers"`
 	Warnings []string    `json:"warnings"`
+	// RestartKeys is new in version 0.3.0.
+	RestartKeys []string `json:"needs_restart"`
 	// HearsNoPeer is set if peers are known or listed, and none is up.
 	HearsNoPeer bool `json:"hears_no_peer"`
 	// Legacy is set if syncd also mirrors to directors that run the kernel's sync daemon.
@@ -61,9 +63,15 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 		if reason, isRefused := strings.CutPrefix(warning, refusedReloadPrefix); isRefused {
 			all = append(all, finding{Fault: fault.Fault{
 				Source: fault.SourceSyncdHealth, Subject: "reload", Impact: "syncd keeps its old configuration",
-				Message: "syncd refused a reload: " + reason, Remedy: "correct the file and reload syncd",
+				Message: "syncd refused a reload: " + reason, Remedy: "correct the file and run 'saru reload'",
 			}})
 		}
+	}
+	if len(st.RestartKeys) > 0 {
+		all = append(all, finding{Fault: fault.Fault{
+			Source: fault.SourceSyncdHealth, Subject: "restart", Impact: "a change of the configuration is not in force",
+			Message: "syncd needs a restart for " + fault.List(st.RestartKeys, len(st.RestartKeys)), Remedy: "run 'systemctl restart syncd', on one director at a time",
+		}})
 	}
 	if len(ipvsAddrs) == 0 {
 		return all

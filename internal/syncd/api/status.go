@@ -36,6 +36,8 @@ type Status struct {
 	Templates          TemplateCounts    `json:"templates"`
 	Sent               SentCounts        `json:"sent"`
 	Window             WindowStatus      `json:"window"`
+	// RestartKeys names the reloaded keys that need a restart of syncd.
+	RestartKeys []string `json:"needs_restart,omitempty"`
 	// UnheardPeers has the addresses in sync.peers at which no peer is up. Unlike Peers, it
 	// includes those that were never heard, or not for long.
 	UnheardPeers []netip.AddrPort `json:"unheard_peers,omitempty"`

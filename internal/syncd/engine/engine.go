@@ -109,6 +109,8 @@ type Engine struct {
 	// daemonWarning is a warning from outside the engine that the status shows, such as a
 	// refused reload (SetWarning).
 	daemonWarning atomic.Pointer[string]
+	// restartKeys names the reloaded keys that need a restart (SetRestartKeys).
+	restartKeys atomic.Pointer[[]string]
 	// unreadableLines describes the lines of /proc that could not be parsed at the last
 	// reading of the kernel's table, or is nil.
 	unreadableLines atomic.Pointer[ipvs.UnreadableError]

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"saru/conntable"
@@ -44,6 +45,10 @@ func (e *Engine) Status() api.Status {
 	}
 	if skipped := e.unreadableLines.Load(); skipped != nil {
 		st.Warnings = append(st.Warnings, "the kernel's connection table: "+skipped.Error())
+	}
+	if keys := e.restartKeys.Load(); keys != nil && len(*keys) > 0 {
+		st.RestartKeys = *keys
+		st.Warnings = append(st.Warnings, "syncd needs a restart for "+strings.Join(*keys, ", "))
 	}
 	if w := e.daemonWarning.Load(); w != nil && *w != "" {
 		st.Warnings = append(st.Warnings, *w)
@@ -124,6 +129,9 @@ func (e *Engine) SendBacklog() (waiting int, done uint64) { return e.toPeers.wai
 
 // UnansweringPeersAtStart returns how many peers this node joined without, as they never answered.
 func (e *Engine) UnansweringPeersAtStart() uint64 { return e.peerSession.UnverifiedPeerCount() }
+
+// SetRestartKeys makes Status name the reloaded keys that need a restart.
+func (e *Engine) SetRestartKeys(keys []string) { e.restartKeys.Store(&keys) }
 
 // SetWarning makes Status show the caller's warning w. An empty w removes it.
 func (e *Engine) SetWarning(w string) { e.daemonWarning.Store(&w) }

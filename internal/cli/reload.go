@@ -1,0 +1,49 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"saru/internal/config"
+	"saru/internal/control"
+)
+
+// PIDFlagHelp describes the flag --pid of the commands that reload.
+const PIDFlagHelp = "for service managers: reload only this process, by SIGHUP unless it answers on the control socket"
+
+// ReloadOneDaemon reloads the daemon that connect leads to, and prints the result.
+//
+// A service manager passes its daemon's pid, and others pass 0. That process may have been started
+// with another file and socket, or be of an older release. It gets SIGHUP then.
+func ReloadOneDaemon(cmd *cobra.Command, connect func() (*control.Client, error), pid int) error {
+	if pid < 0 || pid == 0 && cmd.Flags().Changed("pid") {
+		return config.Invalidf("--pid %d: give the daemon's process ID", pid)
+	}
+	c, err := connect()
+	listener := 0
+	if err == nil {
+		// Reload reports why no daemon answers.
+		listener, _ = c.DaemonPID(cmd.Context())
+	}
+	if pid == 0 || pid == listener {
+		if err != nil {
+			return err
+		}
+		result, err := c.Reload(cmd.Context())
+		if err == nil {
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), result.Text())
+			return err
+		}
+		if pid = cmp.Or(pid, listener); pid == 0 || !control.IsUnknownRoute(err) {
+			return err
+		}
+	}
+	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
+		return fmt.Errorf("send SIGHUP to process %d: %w", pid, err)
+	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), "SIGHUP was sent; the daemon's log says what has changed")
+	return err
+}

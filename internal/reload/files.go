@@ -1,0 +1,70 @@
+package reload
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"saru/internal/checkd/loader"
+	"saru/internal/config"
+	"saru/internal/inherit"
+	"saru/internal/saru/settings"
+	mirror "saru/internal/syncd/settings"
+)
+
+// A daemon is one of the director's three programs.
+type daemon struct {
+	name, socket string
+	// isExpected is true if the daemon has a file in the folder, or control.expect names it.
+	// Another one may still run, with a file elsewhere.
+	isExpected bool
+}
+
+// validateFiles validates the files as the daemons will, and returns the daemons in the order of
+// their reloads.
+func validateFiles(ctx context.Context, configPath string) ([]daemon, error) {
+	invalid := func(path string, err error) error {
+		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+		if !strings.Contains(reason, filepath.Dir(path)+"/") {
+			reason = path + ": " + reason
+		}
+		return config.Invalidf("nothing was reloaded: %s", reason)
+	}
+	cfg, err := settings.Read(configPath)
+	if err != nil {
+		return nil, invalid(configPath, err)
+	}
+	first := cfg.Shares[0]
+	saru := daemon{"saru", cfg.ControlSocket, exists(configPath)}
+	syncd := daemon{"syncd", first.SyncdSocket, first.ExpectsDaemon("syncd")}
+	checkd := daemon{"checkd", cfg.File.Control.CheckdSocket, first.ExpectsDaemon("checkd")}
+	if path := filepath.Join(filepath.Dir(configPath), "syncd.toml"); exists(path) {
+		s, err := mirror.Load(path)
+		if err != nil {
+			return nil, invalid(path, err)
+		}
+		syncd.socket, syncd.isExpected = s.ControlSocket, true
+	}
+	if path := filepath.Join(filepath.Dir(configPath), "checkd.toml"); exists(path) {
+		l := loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, SkipDNSServers: true}
+		conf, err := l.Load(ctx, path)
+		if err == nil {
+			err = conf.Inherit(inherit.Read(path))
+		}
+		if err != nil {
+			return nil, invalid(path, err)
+		}
+		checkd.socket, checkd.isExpected = conf.SocketPath, true
+	}
+	return []daemon{saru, syncd, checkd}, nil
+}
+
+// exists counts a dangling symbolic link as a file, so that reading it reports an error.
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}

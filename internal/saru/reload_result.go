@@ -1,0 +1,158 @@
+package saru
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"saru/internal/control"
+	"saru/internal/saru/settings"
+	"saru/internal/task"
+)
+
+// This file collects what a reload has done, for POST /reload and for the status.
+
+const (
+	// maxShareReloadTime bounds the wait for a share's answer. A share gives none while it restarts.
+	maxShareReloadTime = 15 * time.Second
+	// maxAddressChangeWait is how long the answer waits for new addresses to come into force.
+	maxAddressChangeWait = 5 * time.Second
+)
+
+// ownAddressKey stands among the keys that need a restart if cluster.bind = "auto" selects another entry.
+const ownAddressKey = "this director's address in cluster.join"
+
+// A reloadAnswer is the result of a reload, for one share or for all. err is the reason of a refusal.
+type reloadAnswer struct {
+	control.ReloadResult
+	shareID int
+	err     error
+}
+
+// serveReload answers POST /reload, for the whole process.
+func (p *process) serveReload(w http.ResponseWriter, r *http.Request) {
+	done := make(chan reloadAnswer, 1)
+	select {
+	case p.reloadCalls <- done:
+		all := <-done
+		control.WriteReloadResult(w, all.ReloadResult, all.err)
+	case <-r.Context().Done():
+		// The socket is closing. A client that gets no answer asks again.
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// collectReloadAnswers waits for the answers of all shares, and joins them in the shares' order.
+func (p *process) collectReloadAnswers(ctx context.Context, answers <-chan reloadAnswer) (all reloadAnswer) {
+	ctx, cancel := context.WithTimeout(ctx, maxShareReloadTime)
+	defer cancel()
+	answerByShare := map[int]reloadAnswer{}
+	for len(answerByShare) < len(p.shares) && ctx.Err() == nil {
+		select {
+		case a := <-answers:
+			answerByShare[a.shareID] = a
+		case <-ctx.Done():
+		}
+	}
+	for _, sh := range p.shares {
+		a, hasAnswered := answerByShare[sh.id]
+		if !hasAnswered {
+			a.Pending = []string{fmt.Sprintf("share %d is busy, and reads the file afterwards", sh.id)}
+		}
+		if len(p.shares) > 1 {
+			a.Changes, a.RestartKeys, a.Pending = nameShare(sh.id, a.Changes), nameShare(sh.id, a.RestartKeys), nameShare(sh.id, a.Pending)
+		}
+		all.Add(a.ReloadResult)
+		all.err = cmp.Or(all.err, a.err)
+	}
+	return all
+}
+
+// nameShare puts the share's id before the texts that are about a key of [share].
+func nameShare(id int, texts []string) []string {
+	texts = slices.Clone(texts)
+	for i, text := range texts {
+		if strings.HasPrefix(text, "share.") {
+			texts[i] = fmt.Sprintf("share %d: %s", id, text)
+		}
+	}
+	return texts
+}
+
+// answer passes a share's result to the operator, if one waits.
+func (req reloadRequest) answer(shareID int, result control.ReloadResult, err error) {
+	if req.answers != nil {
+		if req.hasNewKeys {
+			result.Changes = append(result.Changes, "the keys have changed")
+		}
+		req.answers <- reloadAnswer{result, shareID, err}
+	}
+}
+
+// needsRestart reports whether a change of key to its value in next takes a restart.
+func (rs *runningShare) needsRestart(key string, next *settings.Share) bool {
+	switch key {
+	case "cluster.voters":
+		return !rs.canReloadVoters(next)
+	case "share.prefer", "share.failback":
+		// All directors must agree on whether there is an election.
+		return !next.ElectsOwner() || !rs.startSettings.ElectsOwner()
+	}
+	return !settings.IsReloadable(key)
+}
+
+// listRestartKeys returns what the accepted configuration has, and the running share lacks until
+// a restart. It compares with the share's start, so it includes the changes of earlier reloads.
+func (rs *runningShare) listRestartKeys() (keys []string) {
+	cfg := rs.share.acceptedConfig.Load()
+	start, next := rs.startSettings, cfg.Share(rs.share.id)
+	for _, c := range settings.ChangedKeys(&start.File, &next.File) {
+		if rs.needsRestart(c.Key, next) {
+			keys = append(keys, c.Key)
+		}
+	}
+	isAuto := start.File.Cluster.BindAddr == settings.BindAuto && next.File.Cluster.BindAddr == settings.BindAuto
+	if isAuto && !slices.Equal(start.JoinAddrs, next.JoinAddrs) && start.BindAddr.Addr() != next.BindAddr.Addr() {
+		keys = append(keys, ownAddressKey)
+	}
+	for _, id := range rs.process.addedShareIDs(cfg) {
+		keys = append(keys, fmt.Sprintf("the new share %d", id))
+	}
+	return keys
+}
+
+// awaitAddressChange waits until the addresses of next are in force, or adds to result why not.
+func (rs *runningShare) awaitAddressChange(ctx context.Context, next *settings.Share, result *control.ReloadResult) {
+	reason := "the directors are changing the division; 'saru status' shows the addresses in force"
+	for start := time.Now(); time.Since(start) < maxAddressChangeWait; {
+		if a := rs.addresses.lastAttempt.Load(); a != nil && a.wanted == next {
+			switch {
+			case !a.fault.IsActive() && a.retryAfter == 0:
+				return
+			case a.retryAfter == 0:
+				result.RestartKeys = append(result.RestartKeys, "share.addresses ("+a.fault.Message+")")
+				result.Changes = slices.DeleteFunc(result.Changes, isAddressChange)
+				return
+			case a.fault.IsActive():
+				reason = a.fault.Text()
+			}
+			if a.retryAfter >= addressRetryInterval {
+				break
+			}
+		}
+		if !task.Pause(ctx, 10*time.Millisecond) {
+			break
+		}
+	}
+	result.Changes = slices.DeleteFunc(result.Changes, isAddressChange)
+	result.Pending = append(result.Pending, "share.addresses: "+reason)
+}
+
+func isAddressChange(text string) bool {
+	key, _, _ := strings.Cut(text, " ")
+	return key == "share.addresses" || key == "share.routes" || key == "share.rules"
+}
