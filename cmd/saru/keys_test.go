@@ -90,7 +90,7 @@ func (l *lab) watchForDisturbance() (check func()) {
 
 // newKeyLab returns a lab whose lease is so long that a busy machine moves no bucket.
 func newKeyLab(t *testing.T, directors int) (l *lab, key string) {
-	l = newLab(t, directors, "")
+	l = newLab(t, directors, `checkd = "/nonexistent"`)
 	l.editConfig(pace.lease.String(), max(pace.lease, 2*time.Second).String())
 	return l, l.giveOwnKeyFiles()
 }

@@ -65,6 +65,7 @@ its changes to the kernel.`,
 		initCommand(&f),
 		checkCommand(&f),
 		reloadCommand(&f),
+		rekeyCommand(&f),
 		keygenCommand(),
 		routesCommand())
 	cli.AddGroup(root, "Watch the cluster",

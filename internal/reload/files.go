@@ -24,6 +24,18 @@ type daemon struct {
 	isExpected bool
 }
 
+// A Socket is where one of the director's daemons answers, if it runs.
+type Socket struct{ Daemon, Path string }
+
+// ListSockets validates the files as All does, and returns the sockets that All would ask.
+func ListSockets(ctx context.Context, configPath string) (all []Socket, _ error) {
+	daemons, err := validateFiles(ctx, configPath)
+	for _, d := range daemons {
+		all = append(all, Socket{d.name, d.socket})
+	}
+	return all, err
+}
+
 // validateFiles validates the files as the daemons will, and returns the daemons in the order of
 // their reloads.
 func validateFiles(ctx context.Context, configPath string) ([]daemon, error) {

@@ -84,7 +84,7 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 		}
 		r.waitingStatus.Store(&api.Status{
 			Node: s.Node, Source: "none", WaitingFor: err.Error(), DegradedReason: why, UptimeSeconds: time.Since(start).Seconds(),
-			Limitations: []string{}, Peers: []peer.PeerStatus{}, RecordsByOutcome: map[string]uint64{},
+			Keys: s.Keys.Fingerprints(), Limitations: []string{}, Peers: []peer.PeerStatus{}, RecordsByOutcome: map[string]uint64{},
 		})
 		// Report readiness now, or saru and the rest of the boot would wait too.
 		notifySystemd(log, sd.SdNotifyReady+"\n"+sd.SdNotifyWatchdog+"\nSTATUS="+why)

@@ -29,8 +29,8 @@ type Status struct {
 	Totals                    Totals          `json:"totals"`
 	Counters                  Counters        `json:"counters"`
 	Services                  []Service       `json:"services,omitempty"`
-	// Keys describes the keys in force. It is nil without a cluster, and before release 0.3.
-	Keys *seal.Fingerprints `json:"keys,omitempty"`
+	// Keys describes the keys in force. It is null without a cluster, and absent before release 0.3.
+	Keys *seal.Fingerprints `json:"keys"`
 }
 
 // Configuration describes the configuration in use, and the last attempt to replace it.

@@ -51,7 +51,7 @@ type Status struct {
 	RecordsByOutcome map[string]uint64 `json:"records"`
 	// DropsByReason counts discarded input by reason.
 	DropsByReason map[string]uint64 `json:"drops,omitempty"`
-	// Keys describes the keys in force. It is nil while syncd waits to start, and before release 0.3.
+	// Keys describes the keys in force. It is nil before release 0.3.
 	Keys *seal.Fingerprints `json:"keys,omitempty"`
 }
 

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"saru/internal/cli"
+	"saru/internal/rekey"
+	"saru/internal/remote"
+)
+
+func rekeyCommand(f *cli.Flags) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rekey", Short: "Change the key on all nodes over ssh, while they serve", Args: cli.NoArgs,
+		Long: `Gives a new key to this node and all others of cluster.join, witnesses too, in
+three rounds: all open the new key, all seal with it, none opens the old one.
+In each round it rewrites every node's cluster.key_file, runs 'saru reload'
+there, and verifies that all its daemons have the round's keys. Clients notice
+nothing. The key is never printed; 'saru status' shows its fingerprint.
+
+It changes nothing unless every node can be reached, runs 0.3.0 or later, and
+has valid files. After an interruption the cluster goes on working; run the
+command again, on any node.`,
+		Example: `  saru rekey
+  saru rekey --ssh 'ssh -p 2222 admin@{} sudo'`,
+	}
+	ssh := cmd.Flags().String("ssh", remote.DefaultCommand, remote.FlagHelp)
+	isStep := cmd.Flags().Bool(rekey.StepFlag, false, "take one step of another node's rekey")
+	cmd.Flags().Lookup(rekey.StepFlag).Hidden = true
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *isStep {
+			return rekey.ServeStep(cmd.Context(), f.ConfigPath, cmd.InOrStdin(), cmd.OutOrStdout())
+		}
+		return rekey.Run(cmd.Context(), f.ConfigPath, *ssh, cmd.OutOrStdout())
+	}
+	return cmd
+}
