@@ -29,6 +29,11 @@ writes nothing and exits with status 2. So it does, unless --ignore is given,
 if a virtual address lies in the network of another interface, or if the other
 directors run with another key.
 
+--force replaces such files, removes those of daemons that are no longer wanted,
+and keeps the old ones as NAME.old. This director keeps its node, bind, listen,
+weight and metrics address. With --import it also reloads the running daemons;
+changing their key needs --ignore key.
+
 --from takes over a keepalived.conf, an ha.cf with its haresources, an
 ldirectord.cf or a mon.cf; the other options overrule it. Notes with TO DO need
 action. If the source has scripts, init also installs the drop-in
@@ -62,6 +67,7 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags.Var(&c.Ignore, "ignore", `go on although the "interface" or the "key" seems wrong`)
 	flags.BoolVar(&c.DryRun, "dry_run", false, "print the configurations; check and write nothing")
 	flags.BoolVar(&c.StartDaemons, "start", false, "enable and start the daemons with systemctl, if the check passes")
+	flags.BoolVar(&c.Force, "force", false, "replace files that differ, and keep them as NAME.old; with --import also reload the daemons")
 	flags.BoolVar(&c.Export, "export", false, "write this director's files, with the key, to a pipe")
 	flags.BoolVar(&c.Import, "import", false, "take the files from another director's --export")
 	return cmd

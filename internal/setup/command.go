@@ -27,6 +27,8 @@ type Command struct {
 	// ConfigPath is the path of saru.toml.
 	ConfigPath                           string
 	Export, Import, DryRun, StartDaemons bool
+	// Force replaces files that differ.
+	Force bool
 	// Ignore names the likely mistakes at which the command does not stop.
 	Ignore ListFlag
 
@@ -62,10 +64,10 @@ func (c *Command) checkFlags() error {
 		return config.Invalidf("--config %q: name a file %s; the other files go beside it", c.ConfigPath, saruFileName)
 	case slices.ContainsFunc(c.Ignore, func(what string) bool { return what != mistakeInterface && what != mistakeKey }):
 		return config.Invalidf("--ignore %q: name %s, %s or both", c.Ignore.String(), mistakeInterface, mistakeKey)
-	case c.Export && (hasRequest || c.Import || c.DryRun || c.StartDaemons || len(c.Ignore) > 0):
+	case c.Export && (hasRequest || c.Import || c.DryRun || c.StartDaemons || c.Force || len(c.Ignore) > 0):
 		return config.Invalidf("--export copies the existing files; leave the other flags out")
 	case c.Import && hasRequest:
-		return config.Invalidf("--import takes the files as they are; leave out all flags but --start, --ignore or --dry_run")
+		return config.Invalidf("--import takes the files as they are; leave out all flags but --start, --force, --ignore or --dry_run")
 	case c.Export && isTerminal(c.Out), c.Import && isTerminal(c.In):
 		return config.Invalidf("the files include the key, so use a pipe: saru init --export | ssh DIRECTOR saru init --import")
 	case c.StartDaemons && c.ConfigPath != settings.DefaultPath:
@@ -83,6 +85,13 @@ func (c *Command) configure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var update *Update
+	if c.Force {
+		if update, err = c.planUpdate(files); err != nil {
+			return err
+		}
+		files = update.Files
+	}
 	cfg, err := files.Check(ctx, m, c.configDir())
 	if err == nil {
 		err = c.refuseMistakes(ctx, files, cfg)
@@ -95,10 +104,16 @@ func (c *Command) configure(ctx context.Context) error {
 		return err
 	}
 	var written []string
-	if !c.DryRun {
-		if written, err = files.Write(ctx, m, c.configDir()); err != nil {
-			return err
-		}
+	if c.Import {
+		remarks = append(remarks, files.describeMissingReferences(ctx, m, c.configDir(), cfg)...)
+	}
+	if c.Force {
+		written, err = c.applyUpdate(update)
+	} else if !c.DryRun {
+		written, err = files.Write(ctx, m, c.configDir())
+	}
+	if err != nil {
+		return err
 	}
 	for _, name := range files.Names() {
 		switch path := filepath.Join(c.configDir(), name); {
@@ -115,12 +130,17 @@ func (c *Command) configure(ctx context.Context) error {
 	}
 	c.printLabelled("note", remarks...)
 	for _, name := range []string{checkdFileName, syncdFileName} {
-		if path := filepath.Join(c.configDir(), name); files[name] == nil && m.hasFile(path) {
+		if path := filepath.Join(c.configDir(), name); files[name] == nil && !c.Force && m.hasFile(path) {
 			c.printLabelled("note", path+" is not part of this setup, but --export would copy it; remove it unless you need it")
 		}
 	}
 	if c.DryRun {
 		return nil
+	}
+	if c.Force {
+		if isDone, err := c.reloadAfterUpdate(ctx, update); isDone {
+			return err
+		}
 	}
 	return c.checkAndStart(ctx, files.Daemons())
 }

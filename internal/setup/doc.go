@@ -12,7 +12,8 @@
 // What must hold:
 //
 //   - All directors get the same files, and a second run makes the same files again.
-//   - No existing file is changed. If one is in the way, nothing is written.
+//   - Without --force no existing file is changed. If one is in the way, nothing is written.
+//   - An Update keeps what belongs to one machine (ownKeys), and a copy of each file that it replaces.
 //   - A file appears whole, and only after its daemon's own loader has accepted it.
 //   - The key never appears in a command's arguments or on a terminal.
 //   - An old setting that has an effect and is not converted gets a remark. A remark that needs

@@ -54,7 +54,8 @@ func (f Files) Daemons() (all []string) {
 	return all
 }
 
-func readFiles(dir string) (Files, error) {
+// ReadFiles reads those of a director's files that dir has.
+func ReadFiles(dir string) (Files, error) {
 	f := Files{}
 	for _, name := range allFileNames {
 		path := filepath.Join(dir, name)
@@ -74,7 +75,7 @@ func readFiles(dir string) (Files, error) {
 // Write puts the files into dir, and returns the names of those that were not there yet.
 // If f has no key it gets the one in dir, or a new one.
 func (f Files) Write(ctx context.Context, m *Machine, dir string) (written []string, err error) {
-	have, err := readFiles(dir)
+	have, err := ReadFiles(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (f Files) Write(ctx context.Context, m *Machine, dir string) (written []str
 		}
 	}
 	if len(inTheWay) > 0 {
-		return nil, config.Invalidf("%s has another %s already, so nothing was written; move the old files away, or edit them", dir, strings.Join(inTheWay, " and "))
+		return nil, config.Invalidf("%s has another %s already, so nothing was written; edit the old files, or add --force, which replaces them and keeps them as NAME%s", dir, strings.Join(inTheWay, " and "), OldSuffix)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -171,23 +172,29 @@ func (o overlayFiles) ReadFile(path string) ([]byte, error) {
 	return o.Files.ReadFile(path)
 }
 
+const privateMode fs.FileMode = 0o600
+
+// chooseMode returns the mode of a new file.
+func (f Files) chooseMode(name string) fs.FileMode {
+	// Checks and commands may contain passwords. TOML has many spellings of a section, and
+	// a command in a comment is as secret, so any mention of notify or track counts.
+	text := bytes.ToLower(config.NormalizeText(f[name]))
+	if name == keyFileName || name == checkdFileName || bytes.Contains(text, []byte("notify")) || bytes.Contains(text, []byte("track")) {
+		return privateMode
+	}
+	return 0o644
+}
+
 // publish writes the files in stage, then links them into dir. Unlike a rename, a link
 // fails if somebody else has made the file meanwhile.
 func (f Files) publish(names []string, dir, stage string) error {
 	for _, name := range names {
-		mode := fs.FileMode(0o644)
-		// Checks and commands may contain passwords. TOML has many spellings of a section, and
-		// a command in a comment is as secret, so any mention of notify or track counts.
-		text := bytes.ToLower(f[name])
-		if name == keyFileName || name == checkdFileName || bytes.Contains(text, []byte("notify")) || bytes.Contains(text, []byte("track")) {
-			mode = 0o600
-		}
 		file, err := os.Create(filepath.Join(stage, name))
 		if err != nil {
 			return err
 		}
 		_, err = file.Write(f[name])
-		if err = errors.Join(err, file.Chmod(mode), file.Sync(), file.Close()); err != nil {
+		if err = errors.Join(err, file.Chmod(f.chooseMode(name)), file.Sync(), file.Close()); err != nil {
 			return err
 		}
 	}
@@ -201,16 +208,19 @@ func (f Files) publish(names []string, dir, stage string) error {
 
 // Export writes the files in dir for Import. The key is among them.
 func Export(w io.Writer, dir string) error {
-	f, err := readFiles(dir)
+	f, err := ReadFiles(dir)
 	if err != nil {
 		return err
+	}
+	if path := f.KeyPath(); f[keyFileName] == nil && path != "" && path != filepath.Join(dir, keyFileName) {
+		return config.Invalidf("cluster.key_file = %q is not among the files of %s; copy it to the other directors, and use 'saru push'", path, dir)
 	}
 	if !f.hasRequiredFiles() {
 		return config.Invalidf("%s lacks %s or %s; run 'saru init' here first", dir, saruFileName, keyFileName)
 	}
 	for _, daemon := range f.Daemons() {
 		if name := daemon + ".toml"; isDirectorSpecific(f[name]) {
-			return config.Invalidf("%s fits this director alone; remove node and listen, and use bind = %q", filepath.Join(dir, name), settings.BindAuto)
+			return config.Invalidf("%s fits this director alone; remove node and listen, and use bind = %q, or use 'saru push', which leaves each director its own", filepath.Join(dir, name), settings.BindAuto)
 		}
 	}
 	return json.NewEncoder(w).Encode(f)

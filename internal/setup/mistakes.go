@@ -32,7 +32,7 @@ func (c *Command) refuseMistakes(ctx context.Context, files Files, cfg *settings
 	}
 	key := files[keyFileName]
 	if key == nil {
-		have, err := readFiles(c.configDir())
+		have, err := ReadFiles(c.configDir())
 		if err != nil {
 			// A dry run works without the right to read the key, and Files.Write reports the error.
 			return nil

@@ -21,7 +21,7 @@ const releasedFiles = "testdata/released/0.2.0"
 
 func readReleased(t *testing.T, name string) Files {
 	t.Helper()
-	files, err := readFiles(filepath.Join(releasedFiles, name))
+	files, err := ReadFiles(filepath.Join(releasedFiles, name))
 	must(t, err)
 	files[keyFileName], err = os.ReadFile(filepath.Join(releasedFiles, keyFileName))
 	must(t, err)

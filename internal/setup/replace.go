@@ -1,0 +1,129 @@
+package setup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// OldSuffix ends the name under which a replaced or removed file is kept.
+const OldSuffix = ".old"
+
+// Apply writes the update. A reader sees each file either old or new, never in part. All content is
+// on disk before the first file changes, so a full disk changes none.
+func (u *Update) Apply() (err error) {
+	if err := os.MkdirAll(u.dir, 0o755); err != nil {
+		return err
+	}
+	folder, err := os.Open(u.dir)
+	if err != nil {
+		return err
+	}
+	defer folder.Close()
+	if err := unix.Flock(int(folder.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+		return fmt.Errorf("nothing was written: another command is changing %s; try again", u.dir)
+	}
+	if now, err := ReadFiles(u.dir); err != nil {
+		return err
+	} else if !maps.EqualFunc(now, u.present, bytes.Equal) {
+		return fmt.Errorf("nothing was written: a file in %s has changed meanwhile; try again", u.dir)
+	}
+	staged, err := u.stage()
+	defer func() {
+		for _, s := range staged {
+			// The file is gone if it was renamed.
+			os.Remove(s.temporary)
+		}
+	}()
+	if err != nil {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+	for _, s := range staged {
+		if err = os.Rename(s.temporary, s.final); err != nil {
+			break
+		}
+		syncFolder(filepath.Dir(s.final))
+	}
+	for _, name := range u.Removed {
+		if err == nil {
+			// Of a symbolic link only the link goes.
+			err = os.Remove(filepath.Join(u.dir, name))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%w; some files in %s may be new, and their predecessors end in %s; remove the cause and try again", err, u.dir, OldSuffix)
+	}
+	syncFolder(u.dir)
+	return nil
+}
+
+// A stagedFile is complete under its temporary name, in the folder of its final one.
+type stagedFile struct{ temporary, final string }
+
+// stage writes the copies of the old files, and then the new files.
+func (u *Update) stage() (all []stagedFile, _ error) {
+	add := func(final string, text []byte, mode fs.FileMode, owner *syscall.Stat_t) error {
+		file, err := os.CreateTemp(filepath.Dir(final), "."+filepath.Base(final))
+		if err != nil {
+			return err
+		}
+		all = append(all, stagedFile{file.Name(), final})
+		if _, err = file.Write(text); err == nil && owner != nil {
+			err = file.Chown(int(owner.Uid), int(owner.Gid))
+		}
+		return errors.Join(err, file.Chmod(mode), file.Sync(), file.Close())
+	}
+	for _, name := range slices.Concat(u.Replaced, u.Removed) {
+		if err := add(filepath.Join(u.dir, name+OldSuffix), u.present[name], 0o600, nil); err != nil {
+			return all, err
+		}
+	}
+	for _, name := range u.Added {
+		if err := add(filepath.Join(u.dir, name), u.Files[name], u.Files.chooseMode(name), nil); err != nil {
+			return all, err
+		}
+	}
+	for _, name := range u.Replaced {
+		// A symbolic link stays, and its target is replaced.
+		final, err := filepath.EvalSymlinks(filepath.Join(u.dir, name))
+		if err != nil {
+			return all, err
+		}
+		old, err := os.Stat(final)
+		if err != nil {
+			return all, err
+		}
+		if !old.Mode().IsRegular() {
+			return all, fmt.Errorf("%s leads to %s, which is not a regular file; remove the link", filepath.Join(u.dir, name), final)
+		}
+		mode := old.Mode().Perm()
+		if name == keyFileName {
+			mode &= privateMode
+		} else if u.Files.chooseMode(name) == privateMode {
+			// The group is the operator's choice, but new passwords must not become public.
+			mode &^= 0o007
+		}
+		owner, _ := old.Sys().(*syscall.Stat_t)
+		if err := add(final, u.Files[name], mode, owner); err != nil {
+			return all, err
+		}
+	}
+	return all, nil
+}
+
+// syncFolder makes a rename survive a power failure. Some file systems cannot do that, and the
+// rename has happened in any case, so there is no error.
+func syncFolder(path string) {
+	if folder, err := os.Open(path); err == nil {
+		folder.Sync()
+		folder.Close()
+	}
+}

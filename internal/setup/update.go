@@ -1,0 +1,157 @@
+package setup
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"saru/internal/config"
+	"saru/internal/seal"
+)
+
+// An Update replaces the files of a director, for --force and for 'saru push'.
+type Update struct {
+	// Files are the director's files after the update.
+	Files Files
+	// Added, Replaced and Removed name the files that change.
+	Added, Replaced, Removed []string
+	// KeptSettings names the keys in which the director keeps a value of its own.
+	KeptSettings []string
+	// Running is for the caller to set, by FindRunningDaemons, while the old files name the sockets.
+	Running RunningDaemons
+
+	dir     string
+	present Files
+}
+
+// ErrWitness refuses to give a director's files to a witness.
+var ErrWitness = errors.New("this node is a witness, whose file is not a director's")
+
+// PlanUpdate compares the offered files with those in dir, and changes nothing. Without an offered
+// key the present one stays, or a new one is made. The caller validates Update.Files with Check.
+func PlanUpdate(dir string, offered Files) (*Update, error) {
+	present, err := ReadFiles(dir)
+	if err != nil {
+		return nil, err
+	}
+	u := &Update{Files: maps.Clone(offered), dir: dir, present: present}
+	switch is, becomes := present.IsWitness(), offered.IsWitness(); {
+	case is && !becomes:
+		return nil, config.Invalidf("nothing was written: %w; edit %s, or move it away to make the node a director", ErrWitness, filepath.Join(dir, saruFileName))
+	case becomes && !is && present[saruFileName] != nil:
+		return nil, config.Invalidf("nothing was written: these are a witness's files, and this node is a director; to make it a witness, move %s away", filepath.Join(dir, saruFileName))
+	}
+	if u.KeptSettings, err = u.Files.keepOwnSettings(present); err != nil {
+		return nil, err
+	}
+	switch key := u.Files[keyFileName]; {
+	case key == nil && present[keyFileName] != nil, hasSameKeys(key, present[keyFileName]):
+		u.Files[keyFileName] = present[keyFileName]
+	case key == nil && u.Files.KeyPath() == filepath.Join(dir, keyFileName):
+		u.Files[keyFileName] = []byte(seal.NewKey() + "\n")
+	case key != nil:
+		if _, err := seal.ParseKeyring(key); err != nil {
+			return nil, config.Invalidf("nothing was written: the new %s: %v", keyFileName, err)
+		}
+	}
+	for _, name := range allFileNames {
+		switch old, text := present[name], u.Files[name]; {
+		case old == nil && text != nil:
+			u.Added = append(u.Added, name)
+		case old != nil && text == nil:
+			u.Removed = append(u.Removed, name)
+		case !bytes.Equal(old, text):
+			u.Replaced = append(u.Replaced, name)
+		}
+	}
+	return u, nil
+}
+
+// IsWitness reports whether f configures a witness.
+func (f Files) IsWitness() bool {
+	return readValuesDespiteMistakes(f[saruFileName])["cluster.role"] == "witness"
+}
+
+// KeyPath returns cluster.key_file of saru.toml.
+func (f Files) KeyPath() string {
+	path, _ := readValuesDespiteMistakes(f[saruFileName])["cluster.key_file"].(string)
+	if path == "" {
+		return ""
+	}
+	return filepath.Clean(path)
+}
+
+// LoadKeys returns the keys that saru uses if f is in dir. cluster.key_file may name a file that is
+// not among f.
+func (f Files) LoadKeys(dir string) (*seal.Keyring, error) {
+	if path := f.KeyPath(); path != filepath.Join(dir, keyFileName) || f[keyFileName] == nil {
+		return seal.LoadKeyring(path)
+	}
+	return seal.ParseKeyring(f[keyFileName])
+}
+
+// A KeyDigest identifies the keys of a key file, their order and the seed, and reveals none.
+type KeyDigest struct {
+	Keys []string `json:"keys"`
+	Seed string   `json:"seed"`
+}
+
+// DigestKeys returns the digest of a keyring.
+func DigestKeys(keys *seal.Keyring) KeyDigest {
+	const purpose = "comparison of key files"
+	d := KeyDigest{Seed: fmt.Sprintf("%x", keys.DeriveSeed(purpose, sha256.Size))}
+	for _, key := range keys.Derive(purpose, sha256.Size) {
+		d.Keys = append(d.Keys, fmt.Sprintf("%x", key))
+	}
+	return d
+}
+
+// Equal reports whether two key files have the same effect.
+func (d KeyDigest) Equal(other KeyDigest) bool {
+	return d.Seed == other.Seed && slices.Equal(d.Keys, other.Keys)
+}
+
+// Overlaps reports whether two key files have a key in common, as during a change of the key.
+func (d KeyDigest) Overlaps(other KeyDigest) bool {
+	return slices.ContainsFunc(d.Keys, func(key string) bool { return slices.Contains(other.Keys, key) })
+}
+
+func hasSameKeys(a, b []byte) bool {
+	first, firstErr := seal.ParseKeyring(a)
+	second, secondErr := seal.ParseKeyring(b)
+	return firstErr == nil && secondErr == nil && DigestKeys(first).Equal(DigestKeys(second))
+}
+
+// A KeyChange says how an update changes a director's keys.
+type KeyChange int
+
+// These are the kinds of KeyChange, by growing danger.
+const (
+	// KeyStays also covers a director that has no usable key yet.
+	KeyStays KeyChange = iota
+	// KeyRotates means that the old and the new file have a key in common.
+	KeyRotates
+	KeyIsUnrelated
+)
+
+// CompareKeys returns the change of the keys that saru uses, or else that of cluster.key, which the
+// other daemons may use.
+func (u *Update) CompareKeys() KeyChange {
+	compare := func(read func(Files) (*seal.Keyring, error)) KeyChange {
+		old, oldErr := read(u.present)
+		next, nextErr := read(u.Files)
+		switch {
+		case oldErr != nil || nextErr != nil || DigestKeys(old).Equal(DigestKeys(next)):
+			return KeyStays
+		case DigestKeys(old).Overlaps(DigestKeys(next)):
+			return KeyRotates
+		}
+		return KeyIsUnrelated
+	}
+	return max(compare(func(f Files) (*seal.Keyring, error) { return f.LoadKeys(u.dir) }),
+		compare(func(f Files) (*seal.Keyring, error) { return seal.ParseKeyring(f[keyFileName]) }))
+}
