@@ -23,7 +23,7 @@ import (
 const (
 	// DefaultCommand is the default of --ssh, and FlagHelp is its help text.
 	DefaultCommand = "ssh"
-	FlagHelp       = "how to reach a node; {} stands for the node, as in 'ssh -p 2222 admin@{} sudo'"
+	FlagHelp       = "the `command` that reaches a node; {} stands for the node, as in 'ssh -p 2222 admin@{} sudo'"
 
 	hostPlaceholder = "{}"
 
@@ -166,14 +166,14 @@ func (s *SSH) Close() {
 // script finds the program itself.
 func (s *SSH) remoteCommandLine(args []string) string {
 	script := fmt.Sprintf(`PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; saru=$(command -v saru) || exit %d; exec %s "$saru" %s`,
-		statusNotFound, quoteWords(s.remotePrefix...), quoteWords(args...))
-	return quoteWords("sh", "-c", script)
+		statusNotFound, QuoteWords(s.remotePrefix...), QuoteWords(args...))
+	return QuoteWords("sh", "-c", script)
 }
 
 var plainWordPattern = regexp.MustCompile(`^[\w./-]+$`)
 
-// quoteWords returns a text that a shell splits into exactly these words.
-func quoteWords(words ...string) string {
+// QuoteWords returns a text that a shell splits into exactly these words.
+func QuoteWords(words ...string) string {
 	quoted := slices.Clone(words)
 	for i, word := range words {
 		if !plainWordPattern.MatchString(word) {

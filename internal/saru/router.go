@@ -75,6 +75,11 @@ func (rt *requestRouter) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /move", rt.serveMove)
 	mux.HandleFunc("POST /reload", rt.process.serveReload)
+	// By this answer 'saru push' tells the daemon from one of 0.2.0, which has no such route.
+	mux.HandleFunc("GET /reload", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Allow", http.MethodPost)
+		http.Error(w, "use POST", http.StatusMethodNotAllowed)
+	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { rt.dispatchToShares(own, w, r) })
 	return mux
 }

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"saru/internal/cli"
+	"saru/internal/push"
+	"saru/internal/remote"
+)
+
+func pushCommand(f *cli.Flags) *cobra.Command {
+	var c push.Command
+	var isReceiver bool
+	cmd := &cobra.Command{
+		Use: "push [DIRECTOR...]", Short: "Copy the files to the other directors by ssh, and reload all",
+		Long: `Gives saru.toml, syncd.toml and checkd.toml to the other directors of
+cluster.join, or only to those that you name. It validates the files here and
+on every director before it changes any. Then it writes them, reloads all
+directors including this one, and prints a line for each. Replaced files are
+kept as NAME.old.
+
+A director keeps its own node, bind, listen, weight and metrics address, and a
+witness its whole file. A new director gets the key, and one with another key
+stops the push. Scripts, password files, certificates and ldirectord.cf are not
+copied; a director that lacks one stops the push.
+
+The exit status is 0 only if every director has accepted the files.`,
+		Example: `  saru push
+  saru push --start                    # after adding a director to cluster.join
+  saru push 10.9.0.3                   # while the third director is down
+  saru push --ssh 'ssh -p 2222 admin@{} sudo'`,
+		RunE: func(cmd *cobra.Command, hosts []string) error {
+			if isReceiver {
+				return push.Receive(cmd.Context(), f.ConfigPath, cmd.InOrStdin(), cmd.OutOrStdout())
+			}
+			c.ConfigPath, c.Hosts, c.Out = f.ConfigPath, hosts, cmd.OutOrStdout()
+			return c.Run(cmd.Context())
+		},
+	}
+	flags := cmd.Flags()
+	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director")
+	flags.BoolVar(&c.DryRun, "dry_run", false, "validate on all directors, and change nothing")
+	flags.StringVar(&c.SSH, "ssh", remote.DefaultCommand, remote.FlagHelp)
+	flags.BoolVar(&isReceiver, "receive", false, "take one step of another director's push")
+	flags.Lookup("receive").Hidden = true
+	return cmd
+}
