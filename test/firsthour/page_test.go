@@ -69,6 +69,7 @@ var testedSections = map[string][]string{
 	"README.md":                {"Try and build", "A cluster of three"},
 	"docs/installing.md":       {"From the source", "From a tarball", "Upgrading", "Removing"},
 	"docs/guide-new.md":        {"Real servers", "Directors", "A better health check", "Maintenance"},
+	"docs/changes.md":          {"Changing the configuration", "Real servers", "Virtual addresses", "Directors"},
 	"docs/guide-keepalived.md": {"An active and a standby", "Convert", "Hand over", "With virtual servers", "Prepare", "Switch", "Clean up"},
 	"docs/guide-heartbeat.md":  {"Before", "Prepare", "Switch"},
 	"docs/guide-routed.md":     {"Real servers", "Directors", "BGP", "Maintenance", "Clouds"},
