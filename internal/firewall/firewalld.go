@@ -1,0 +1,91 @@
+package firewall
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const firewallCmd = "firewall-cmd -q --permanent"
+
+// renderFirewalld makes policies, which apply whatever zones the interfaces are in. firewalld
+// drops invalid packets ahead of all policies, so direct rules exempt those of IPVS from connection
+// tracking. It does not filter what is sent.
+func renderFirewalld(p *Plan) string {
+	s := newScript(p, "Run this in a shell. It lasts beyond a reboot. It needs firewalld 0.9 and",
+		"iptables. Drain a serving director first: the reload drops packets briefly.")
+	families := familiesOf(p.Openings)
+	openings := slices.DeleteFunc(slices.Clone(p.Openings), func(o Opening) bool {
+		if o.Mark != 0 {
+			s.addf("# TO DO: firewalld matches no marks; open the ports that get the mark %d,\n# and exempt them from connection tracking.", o.Mark)
+		}
+		return o.IsUsual || o.Mark != 0
+	})
+	s.addFirewalldPolicy("saru-input", "HOST", selectHook(openings, Input), families)
+	s.addFirewalldPolicy("saru-forward", "ANY", selectHook(openings, Forward), families)
+	for _, f := range families {
+		s.addFirewalldExemptions(openings, f)
+	}
+	s.addf("\nfirewall-cmd -q --reload")
+	return s.String()
+}
+
+func (s *script) addFirewalldPolicy(name, egressZone string, openings []Opening, families []family) {
+	if len(openings) == 0 {
+		return
+	}
+	s.addf("\n%s --delete-policy %s 2>/dev/null || true\n%[1]s --new-policy %[2]s", firewallCmd, name)
+	s.addf("%s --policy %s --add-ingress-zone ANY\n%[1]s --policy %[2]s --add-egress-zone %s", firewallCmd, name, egressZone)
+	var rules []string
+	for _, o := range openings {
+		for _, f := range families {
+			for _, r := range o.expand(f) {
+				rules = append(rules, "  --add-rich-rule '"+r.formatRichRule()+"'")
+			}
+		}
+	}
+	slices.Sort(rules)
+	s.addf("%s --policy %s \\\n%s", firewallCmd, name, strings.Join(slices.Compact(rules), " \\\n"))
+}
+
+// formatRichRule leaves out the interface, which a rich rule cannot name. The openings that have
+// one have an address too.
+func (r *simpleRule) formatRichRule() string {
+	w := words{"rule family=" + r.family.choose("ipv4", "ipv6")}
+	if r.from != "" {
+		w.add("source", "address="+r.from)
+	}
+	if r.to != "" {
+		w.add("destination", "address="+r.to)
+	}
+	if r.ports.First != 0 {
+		w.add(r.choosePortWord("source-port", "port"), fmt.Sprintf("port=%s protocol=%s", r.ports.formatRange("-"), r.protocol))
+	} else if r.protocol != "" {
+		w.add("protocol", "value="+r.protocol)
+	}
+	return w.String() + " accept"
+}
+
+func (s *script) addFirewalldExemptions(openings []Opening, f family) {
+	var matches []string
+	for _, o := range openings {
+		for _, r := range o.expand(f) {
+			if o.MayBeInvalid {
+				matches = append(matches, r.formatIptables(quoteForShell))
+			}
+		}
+	}
+	if len(matches) == 0 {
+		return
+	}
+	direct := func(option, rest string) {
+		s.addf("%s --direct %s %s raw %s", firewallCmd, option, f.choose("ipv4", "ipv6"), rest)
+	}
+	s.addf("")
+	direct("--add-chain", "saru")
+	direct("--remove-rules", "saru")
+	for _, match := range matches {
+		direct("--add-rule", "saru 0 "+match+" -j CT --notrack")
+	}
+	direct("--add-rule", "PREROUTING 0 -j saru")
+}

@@ -1,0 +1,53 @@
+package firewall
+
+import (
+	"fmt"
+	"strings"
+)
+
+// renderIptables fills a chain for each hook, and jumps there from the top of the built-in chain.
+func renderIptables(p *Plan) string {
+	s := newScript(p, "Run this in a shell. To keep it, save your rules as usual, for example with",
+		"'netfilter-persistent save'.")
+	for _, f := range familiesOf(p.Openings) {
+		program := f.choose("iptables", "ip6tables")
+		for _, hook := range allHooks {
+			openings, chain := selectHook(p.Openings, hook), "saru-"+string(hook)
+			if len(openings) == 0 {
+				continue
+			}
+			s.addf("\n%s -N %s 2>/dev/null || %[1]s -F %[2]s", program, chain)
+			for _, o := range openings {
+				for _, r := range o.expand(f) {
+					s.addf("%s -A %s %s -m comment --comment %s -j ACCEPT", program, chain, r.formatIptables(quoteForShell), quoteForShell(o.Purpose))
+				}
+			}
+			s.addf("%s -C %s -j %s 2>/dev/null || %[1]s -I %[2]s -j %[3]s", program, strings.ToUpper(string(hook)), chain)
+		}
+	}
+	return s.String()
+}
+
+// formatIptables returns the rule's matches. quote is applied to the interface's name.
+func (r *simpleRule) formatIptables(quote func(string) string) string {
+	var w words
+	if r.Hook == Output {
+		w.add("-o", quote(r.Interface))
+	} else {
+		w.add("-i", quote(r.Interface))
+	}
+	w.add("-s", r.from)
+	w.add("-d", r.to)
+	// iptables knows the name of IGMP only from /etc/protocols, which may be missing.
+	w.add("-p", strings.Replace(r.protocol, igmp, "2", 1))
+	if r.ports.First != 0 {
+		w.add(r.choosePortWord("--sport", "--dport"), r.ports.formatRange(":"))
+	}
+	if r.Mark != 0 {
+		w.add("-m mark --mark", fmt.Sprint(r.Mark))
+	}
+	if r.IsReply {
+		w.add("-m conntrack --ctstate", "ESTABLISHED,RELATED")
+	}
+	return w.String()
+}

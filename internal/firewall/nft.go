@@ -1,0 +1,104 @@
+package firewall
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// renderNft adds a chain to each table that drops, and jumps there from the top of the base chain.
+func renderNft(p *Plan) string {
+	s := newScript(p, "Load this with 'nft -f FILE'. To keep it, include FILE at the end of",
+		"/etc/nftables.conf. It goes into your own tables, because an accept in",
+		"another table would not overrule their drop.")
+	for _, hook := range allHooks {
+		openings := selectHook(p.Openings, hook)
+		if len(openings) == 0 {
+			continue
+		}
+		// The tables of iptables and of firewalld take rules only from those programs.
+		chains := slices.DeleteFunc(slices.Clone(p.DroppingChains), func(c Chain) bool {
+			format := c.ownerFormat()
+			if c.Hook == hook && format != "" {
+				s.addf("# TO DO: table %s %s drops too; for that use --firewall %s.", c.Family, c.Table, format)
+			}
+			return c.Hook != hook || format != ""
+		})
+		if len(chains) == 0 && hook != Output {
+			s.addf("\n# No %s chain of yours drops by default now, so these are the usual names.", hook)
+			chains = []Chain{{"inet", "filter", string(hook), hook}}
+			s.addf("add table inet filter\nadd chain inet filter %s { type filter hook %[1]s priority filter; }", hook)
+		}
+		for _, c := range chains {
+			s.addNftChain(c, openings, familiesOf(p.Openings))
+		}
+	}
+	return s.String()
+}
+
+// ownerFormat returns the value of --firewall for the program that owns a chain, or "" for nft.
+func (c Chain) ownerFormat() string {
+	switch {
+	case c.Table == "firewalld":
+		return "firewalld"
+	case c.Family != "inet" && c.Table == "filter" && c.Name == strings.ToUpper(string(c.Hook)):
+		return "iptables or ufw"
+	}
+	return ""
+}
+
+func (s *script) addNftChain(base Chain, openings []Opening, families []family) {
+	table, name := base.Family+" "+base.Table, "saru_"+string(base.Hook)
+	s.addf("\nadd chain %s %s\nflush chain %[1]s %[2]s\ntable %[1]s {\n\tchain %[2]s {", table, name)
+	if base.Family != "inet" {
+		families = slices.DeleteFunc(slices.Clone(families), func(f family) bool { return f.choose("ip", "ip6") != base.Family })
+	}
+	for _, o := range openings {
+		var lines []string
+		for _, f := range families {
+			for _, r := range o.split(f) {
+				// A rule without addresses is the same for both families.
+				if line := r.formatNft(); !slices.Contains(lines, line) {
+					lines = append(lines, line)
+					s.addf("\t\t%s accept comment %q", line, o.Purpose)
+				}
+			}
+		}
+	}
+	s.addf("\t}\n}\ninsert rule %s %s jump %s", table, base.Name, name)
+}
+
+func (r *rule) formatNft() string {
+	var w words
+	if keyword := "iifname"; r.Interface != "" {
+		if r.Hook == Output {
+			keyword = "oifname"
+		}
+		w.add(keyword, `"`+r.Interface+`"`)
+	}
+	ip := r.family.choose("ip", "ip6")
+	w.add(ip+" saddr", formatNftSet(formatNetworks(r.From)))
+	w.add(ip+" daddr", formatNftSet(formatNetworks(r.To)))
+	var ports []string
+	for _, p := range r.Ports {
+		ports = append(ports, p.formatRange("-"))
+	}
+	if w.add(r.protocol+" "+r.choosePortWord("sport", "dport"), formatNftSet(ports)); len(ports) == 0 {
+		// nft knows these names even without /etc/protocols.
+		w.add("meta l4proto", strings.Replace(r.protocol, icmpv6, "icmpv6", 1))
+	}
+	if r.Mark != 0 {
+		w.add("meta mark", fmt.Sprint(r.Mark))
+	}
+	if r.IsReply {
+		w.add("ct state", "established,related")
+	}
+	return w.String()
+}
+
+func formatNftSet(items []string) string {
+	if len(items) > 1 {
+		return "{ " + strings.Join(items, ", ") + " }"
+	}
+	return strings.Join(items, "")
+}
