@@ -12,7 +12,9 @@ import (
 	"saru/health"
 	"saru/internal/checkd"
 	"saru/internal/checkd/loader"
+	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/writer"
+	"saru/internal/checklist"
 	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/internal/inherit"
@@ -44,8 +46,10 @@ direct routing and behind tunnels answer for the virtual address.`,
 			return err
 		}
 		printWarnings(c, r.Remarks...)
-		inherit.PrintOrigins(c.OutOrStdout(), r.Origins)
-		if err = checkd.CompareWithKernel(c.OutOrStdout(), r.Settings); *probe {
+		var list checklist.List
+		inherit.ListOrigins(&list, r.Origins)
+		err = preflight.CompareWithKernel(&list, r.Settings)
+		if list.PrintAll(c.OutOrStdout()); *probe {
 			err = errors.Join(err, checkd.RunChecksOnce(c.Context(), c.OutOrStdout(), r.Settings))
 		}
 		return err

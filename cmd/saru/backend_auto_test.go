@@ -81,7 +81,7 @@ func TestAutoBackendKeepsBPFWithOnlyTheUnitsCapabilities(t *testing.T) {
 		n.awaitBackend("bpf", "allow it")
 	}
 	d1.awaitStatusText("auto, using bpf")
-	d1.checkOutput("check", 0, "auto takes bpf for share 1")
+	d1.checkOutput("check --verbose", 0, "auto takes bpf for share 1")
 }
 
 // Directors that chose differently form a healthy cluster, and each says why it chose so. A
@@ -94,7 +94,7 @@ func TestAutoBackendTakesNftablesWhereBPFIsUnsafe(t *testing.T) {
 	plain, crowded, unprivileged := l.nodes[0], l.nodes[1], l.nodes[2]
 	l.must(inNamespace(crowded.ns, addForeignTCFilter))
 	const neighbour = "another tool has a tc program or filter at the ingress of eth0"
-	crowded.checkOutput("check", 0, "auto takes nftables for share 1: "+neighbour)
+	crowded.checkOutput("check --verbose", 0, "auto takes nftables for share 1: "+neighbour)
 	withoutBPF := func() { unprivileged.startWith(nil, "setpriv", "--bounding-set=-bpf,-sys_admin") }
 	plain.start()
 	crowded.start()

@@ -18,9 +18,9 @@ func TestCheckBesideKeepalivedIsShortAndSaysToLeaveItsAddresses(t *testing.T) {
 		active:     {"and 4 more are on eth0", "if keepalived or heartbeat serves them, leave them", "ip addr del 10.10.0.3/16 dev eth0"},
 		l.nodes[1]: {"and 4 more: answered by " + fmt.Sprint(active.macOf("eth0")), "no other host on eth0 answers for them"},
 	} {
-		out, _ := n.saru("check")
-		if lines := strings.Count(out, "\n"); lines > 20 {
-			t.Errorf("%s prints %d lines", n.name, lines)
+		out, _ := n.saru("check", "--verbose")
+		if findings, _, _ := strings.Cut(out, "\nfirewall "); strings.Count(findings, "\n") > 20 {
+			t.Errorf("%s prints too many lines:\n%s", n.name, out)
 		}
 		for _, want := range wants {
 			if !strings.Contains(out, want) {

@@ -85,7 +85,7 @@ func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 	if st, err := d.status(); err != nil || st.Share.OpenBuckets != 256 {
 		t.Errorf("the first saru after a second was refused: %+v, %v", st, err)
 	}
-	if out, err := d.saru("check"); err != nil || !strings.Contains(out, "nftables       yes") {
+	if out, err := d.saru("check", "--verbose"); err != nil || !strings.Contains(out, "nftables       yes") {
 		t.Errorf("check: %v, %q", err, out)
 	}
 	d.signal(syscall.SIGTERM)

@@ -81,7 +81,7 @@ func TestExplainNamesDirectorThatAnswers(t *testing.T) {
 	// The master does not hear itself.
 	served := 0
 	for _, n := range l.nodes {
-		out, err := n.saru("check")
+		out, err := n.saru("check", "--verbose")
 		l.must(err)
 		switch {
 		case strings.Contains(out, "10.9.0.100: served with the shared MAC already"):

@@ -267,7 +267,7 @@ func (n *node) cleanUp() {
 	}
 }
 
-// saru runs a subcommand beside the daemon. It joins the lines that the status has wrapped.
+// saru runs a subcommand beside the daemon. It joins the lines that the command has wrapped.
 func (n *node) saru(args ...string) (string, error) {
 	exe, err := os.Executable()
 	n.must(err)
@@ -276,7 +276,7 @@ func (n *node) saru(args ...string) (string, error) {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = inNamespace(n.ns, cmd.Run)
-	if args[0] == "status" && !slices.Contains(args, "--json") {
+	if slices.Contains([]string{"status", "check", "init"}, args[0]) && !slices.Contains(args, "--json") {
 		return wrappedLinePattern.ReplaceAllString(out.String(), " "), err
 	}
 	return out.String(), err

@@ -71,7 +71,7 @@ func TestFramesWithEthernetPaddingAreParsed(t *testing.T) {
 				var other sync.WaitGroup
 				defer other.Wait()
 				other.Go(func() { s.nodes[1].saru("check") })
-				if out, _ := s.victim.saru("check"); !strings.Contains(out, `a check on "d2"`) {
+				if out, _ := s.victim.saru("check", "--verbose"); !strings.Contains(out, `a check on "d2"`) {
 					return out
 				}
 				return ""

@@ -8,8 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"saru/internal/cli"
-	"saru/internal/saru/preflight"
-	"saru/internal/saru/settings"
 	"saru/internal/seal"
 	"saru/internal/setup"
 )
@@ -88,22 +86,3 @@ only root can read.`,
 	}
 }
 
-func checkCommand(f *cli.Flags) *cobra.Command {
-	return &cobra.Command{
-		Use: "check", Args: cli.NoArgs,
-		Short: "Check the configuration, the kernel and the LAN",
-		Long: `Check whether this director can work: its configuration, its kernel and its
-LAN. The daemons may be running.
-
-The exit status is 2 if the configuration is wrong. It is 1 if saru would have
-to wait, or if a virtual address is on the LAN interface.`,
-		Example: `  saru check`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := settings.ReadAndRequirePrerequisites(f.ConfigPath)
-			if err != nil {
-				return err
-			}
-			return preflight.Check(cmd.Context(), cmd.OutOrStdout(), cfg)
-		},
-	}
-}

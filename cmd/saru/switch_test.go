@@ -39,7 +39,7 @@ func TestCheckReportsWhetherSwitchFloods(t *testing.T) {
 	l.awaitBuckets("one serves", l.sharedBy(1))
 	checkPrints(d2, "flooding       yes: frames to 02:00:5e:00:01:01, an unknown unicast address, arrive on eth0, from d1")
 	l.must(inNamespace(d1.ns, func() error { return sendFrameFrom(sharedMAC) }))
-	checkPrints(d2, "flooding       NO: a director serves with the shared MAC")
+	checkPrints(d2, "WARNING        no flooding: a director serves with the shared MAC")
 	if st, err := d1.status(); err != nil || len(st.RejectedPeers) > 0 || len(st.AddressConflicts) > 0 {
 		t.Errorf("a check looks like a conflict or a rejected peer: %+v, %v", st, err)
 	}

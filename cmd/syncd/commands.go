@@ -12,10 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"saru/internal/checklist"
 	"saru/internal/cli"
 	"saru/internal/control"
-	"saru/internal/syncd"
 	"saru/internal/syncd/api"
+	"saru/internal/syncd/preflight"
 	"saru/internal/syncd/settings"
 )
 
@@ -44,7 +45,10 @@ network and the kernel. The daemon may be running.`,
 			if err != nil {
 				return err
 			}
-			return syncd.Check(cmd.OutOrStdout(), s)
+			var l checklist.List
+			err = preflight.Check(&l, s, true)
+			l.PrintAll(cmd.OutOrStdout())
+			return err
 		},
 	}
 }

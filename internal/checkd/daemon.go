@@ -12,6 +12,7 @@ import (
 	"saru/internal/checkd/alert"
 	"saru/internal/checkd/cluster"
 	"saru/internal/checkd/loader"
+	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/writer"
 	"saru/internal/control"
 	"saru/internal/metrics"
@@ -77,7 +78,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options) error {
 		return err
 	}
 	if d.Kernel == nil {
-		client, err := dialIPVS()
+		client, err := preflight.DialIPVS()
 		if err != nil {
 			return err
 		}

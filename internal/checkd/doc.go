@@ -45,7 +45,7 @@
 //	summary.go      what saru learns of the services and the daemon
 //	explain.go      "checkd explain"; results.go and pathcheck.go add to it
 //	events.go       "checkd events"
-//	check.go        "checkd check"; runonce.go is its --probe
+//	runonce.go      "checkd check --probe"; the rest of that command is in package preflight
 //
 // # Where to add
 //

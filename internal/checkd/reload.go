@@ -14,6 +14,7 @@ import (
 
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
+	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/settings"
 	"saru/internal/eventlog"
 	"saru/internal/inherit"
@@ -213,7 +214,7 @@ func (r *reloader) apply(conf *loader.LoadedConfig) error {
 		File: r.source.path, Digest: d.node.Status().ConfigDigest, LoadedAt: time.Now(), Remarks: conf.Remarks,
 	}})
 	d.events.info(eventlog.KindSettings, "loaded %s: %d services, %d checks", r.source.path, len(conf.Services), len(conf.Probes))
-	for _, remark := range slices.Concat(conf.Remarks, sysctlAdvice(&conf.Config, isSysctlOff), d.shortages.neighbourWarnings()) {
+	for _, remark := range slices.Concat(conf.Remarks, preflight.SysctlAdvice(&conf.Config), d.shortages.neighbourWarnings()) {
 		d.events.log.Warn(remark)
 	}
 	return nil

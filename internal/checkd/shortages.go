@@ -10,6 +10,7 @@ import (
 
 	"saru/health"
 	"saru/health/checker"
+	"saru/internal/checkd/preflight"
 	"saru/internal/shortage"
 )
 
@@ -34,22 +35,8 @@ type shortageRecord struct {
 }
 
 // serverAddresses returns the distinct addresses to which the director sends clients or checks.
-func serverAddresses(c *health.Config) []netip.Addr {
-	var all []netip.Addr
-	for i := range c.Services {
-		for _, server := range c.Services[i].Servers {
-			all = append(all, server.Addr.Addr())
-		}
-	}
-	for _, p := range c.Probes {
-		all = append(all, p.Target.Addr())
-	}
-	slices.SortFunc(all, netip.Addr.Compare)
-	return slices.Clone(slices.Compact(all))
-}
-
 func (s *shortageTracker) configure(c *health.Config) {
-	servers := serverAddresses(c)
+	servers := preflight.ServerAddresses(c)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.servers, s.warningsExpireAt = servers, time.Time{}

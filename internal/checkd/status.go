@@ -9,6 +9,7 @@ import (
 	"saru/health"
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/cluster"
+	"saru/internal/checkd/preflight"
 	"saru/internal/checkd/writer"
 )
 
@@ -78,7 +79,7 @@ func (d *daemon) status(withServices bool) *api.Status {
 	st.Problems = slices.Concat(st.Problems, clusterProblems(&shared), snap.failedServerInUseProblem(), snap.kernelErrors[:min(len(snap.kernelErrors), maxFailures)])
 	d.dns.addToStatus(st)
 	d.hostWatcher.addToStatus(st)
-	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, sysctlAdvice(&d.reloader.activeConfig.Load().Config, isSysctlOff), d.shortages.neighbourWarnings())
+	st.Configuration.Remarks = slices.Concat(st.Configuration.Remarks, preflight.SysctlAdvice(&d.reloader.activeConfig.Load().Config), d.shortages.neighbourWarnings())
 	st.Problems = d.shortages.addProblems(st.Problems, time.Now())
 	e := serviceDescriber{daemon: d}
 	var paths pathCheckProblems

@@ -2,7 +2,8 @@ package inherit
 
 import (
 	"fmt"
-	"io"
+
+	"saru/internal/checklist"
 )
 
 // An Origin is the value of a key that can be inherited, and the place that it comes from.
@@ -63,16 +64,15 @@ func Join[T any](values []T) (text string) {
 	return text
 }
 
-// PrintOrigins prints a line for each origin that has a value, in the layout of the daemons'
-// command "check".
-func PrintOrigins(w io.Writer, origins []Origin) {
+// ListOrigins adds an item for each origin that has a value.
+func ListOrigins(l *checklist.List, origins []Origin) {
 	for _, o := range origins {
 		switch {
 		case o.Value == "":
 		case o.Place == "":
-			fmt.Fprintf(w, "%-14s %s (the default)\n", o.Subject, o.Value)
+			l.Detailf(o.Subject, "%s (the default)", o.Value)
 		default:
-			fmt.Fprintf(w, "%-14s %s (%s)\n", o.Subject, o.Value, o.Place)
+			l.Detailf(o.Subject, "%s (%s)", o.Value, o.Place)
 		}
 	}
 }

@@ -35,7 +35,10 @@ func (s *site) run(node int, c Command) (string, error) {
 		c.Out = &out
 	}
 	err := testnet.Within(s.lan.Nodes[node], func() error { return c.Run(s.Context()) })
-	return out.String(), err
+	if c.Export {
+		return out.String(), err
+	}
+	return strings.ReplaceAll(out.String(), "\n"+strings.Repeat(" ", 15), " "), err
 }
 
 func (s *site) contents() map[string]string {
@@ -69,7 +72,7 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	must(t, err)
 	first := s.contents()
 	key, private := strings.CutPrefix(first[keyFileName], "600 ")
-	if len(first) != len(allFileNames) || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "gossip 10.97.0.1:") {
+	if len(first) != len(allFileNames) || !private || strings.Contains(out, key[:20]) || !strings.Contains(out, "@10.97.0.1 ") {
 		t.Fatalf("files %q, output\n%s", first, out)
 	}
 	if !strings.Contains(first[saruFileName], "reset_delay = '5s'") && !strings.Contains(first[saruFileName], `reset_delay = "5s"`) {
@@ -94,7 +97,7 @@ func TestOneSetOfFilesFitsAllDirectors(t *testing.T) {
 	for _, damaged := range []string{"", "null", export[:len(export)-2], strings.Replace(export, syncdFileName, "../other", 1)} {
 		s.expectRefusal(1, imports(damaged), "whole output")
 	}
-	if out, err = s.run(1, imports(export)); err != nil || !reflect.DeepEqual(s.contents(), first) || !strings.Contains(out, "gossip 10.97.0.2:") {
+	if out, err = s.run(1, imports(export)); err != nil || !reflect.DeepEqual(s.contents(), first) || !strings.Contains(out, "@10.97.0.2 ") {
 		t.Errorf("import: %v, files %q, output\n%s", err, s.contents(), out)
 	}
 	must(t, os.WriteFile(filepath.Join(s.dir, keyFileName), []byte("another"), 0o600))

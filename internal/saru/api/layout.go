@@ -4,7 +4,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"unicode"
 
 	"saru/internal/printable"
 )
@@ -32,8 +31,8 @@ func (p *page) addLine(text string) {
 
 // addParagraph adds text after a label. Further lines are indented by the label's width.
 func (p *page) addParagraph(label, text string) {
-	indent := countColumns(label)
-	for _, line := range wrapText(makePrintable(text), pageWidth-indent) {
+	indent := printable.CountColumns(label)
+	for _, line := range printable.Wrap(makePrintable(text), pageWidth-indent) {
 		p.addLine(label + line)
 		label = strings.Repeat(" ", indent)
 	}
@@ -53,8 +52,8 @@ func (p *page) addTable(head []string, rows []tableRow) {
 				continue
 			}
 			if cell = makePrintable(cell); cell != "" {
-				line += strings.Repeat(" ", start-countColumns(line))
-				if countColumns(cell) > widths[i] {
+				line += strings.Repeat(" ", start-printable.CountColumns(line))
+				if printable.CountColumns(cell) > widths[i] {
 					p.addParagraph(line, cell)
 					line = ""
 				} else {
@@ -85,7 +84,7 @@ func fitColumns(head []string, rows []tableRow) (_ []int, hasShrunk bool) {
 	for i, title := range head {
 		for _, row := range rows {
 			if row.cells[i] != "" {
-				choices[i] = append(choices[i], len(title), max(len(title), countColumns(makePrintable(row.cells[i]))))
+				choices[i] = append(choices[i], len(title), max(len(title), printable.CountColumns(makePrintable(row.cells[i]))))
 			}
 		}
 		slices.Sort(choices[i])
@@ -110,60 +109,6 @@ func fitColumns(head []string, rows []tableRow) (_ []int, hasShrunk bool) {
 	}
 }
 
-// wrapText breaks text into lines of at most width columns. It breaks a word only if the word is
-// longer than a line.
-func wrapText(text string, width int) (lines []string) {
-	line := ""
-	for _, word := range splitWords(text, width) {
-		if line != "" && countColumns(line)+1+countColumns(word) > width {
-			lines, line = append(lines, line), ""
-		}
-		if line != "" {
-			line += " "
-		}
-		used := countColumns(line)
-		for _, c := range word {
-			if used += runeColumns(c); used > width && line != "" {
-				lines, line, used = append(lines, line), "", runeColumns(c)
-			}
-			line += string(c)
-		}
-	}
-	return append(lines, line)
-}
-
-// splitWords splits text at spaces. It keeps a percentage together, and also a quoted command
-// that fits into width, so that the command can be copied.
-func splitWords(text string, width int) (words []string) {
-	for rest := strings.Fields(text); len(rest) > 0; {
-		n := 1
-		if len(rest) > 1 && rest[1][0] == '%' {
-			n = 2
-		} else if rest[0][0] == '\'' && strings.Count(rest[0], "'") == 1 {
-			if end := slices.IndexFunc(rest[1:], func(w string) bool { return strings.Contains(w, "'") }); countColumns(strings.Join(rest[:end+2], " ")) <= width {
-				n = end + 2
-			}
-		}
-		words, rest = append(words, strings.Join(rest[:n], " ")), rest[n:]
-	}
-	return words
-}
-
 var lineBreakReplacer = strings.NewReplacer("\n", " ", "\t", " ")
 
 func makePrintable(text string) string { return printable.Line(lineBreakReplacer.Replace(text), '?') }
-
-func countColumns(text string) (n int) {
-	for _, c := range text {
-		n += runeColumns(c)
-	}
-	return n
-}
-
-// runeColumns errs on the wide side: East Asian characters and emoji take two columns.
-func runeColumns(c rune) int {
-	if c >= 0x2e80 || unicode.Is(unicode.Hangul, c) {
-		return 2
-	}
-	return 1
-}

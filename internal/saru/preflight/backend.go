@@ -2,10 +2,9 @@ package preflight
 
 import (
 	"errors"
-	"fmt"
-	"io"
 	"strings"
 
+	"saru/internal/checklist"
 	"saru/internal/saru/settings"
 	"saru/partition/bpf"
 	"saru/partition/nft"
@@ -23,9 +22,9 @@ func DescribeBPFError(err error) string {
 	return text
 }
 
-// printBackendChoice prints what backend auto would take for the share s, and why. Like the
+// listBackendChoice lists what backend auto would take for the share s, and why. Like the
 // daemon, it loads the program without CAP_PERFMON.
-func printBackendChoice(w io.Writer, s *settings.Share) {
+func listBackendChoice(l *checklist.List, s *settings.Share) {
 	if s.Backend != settings.BackendAuto || !s.HasAddresses() || s.Mode.IsRouted() {
 		return
 	}
@@ -37,5 +36,5 @@ func printBackendChoice(w io.Writer, s *settings.Share) {
 	if err != nil {
 		backend, why = settings.BackendNftables, DescribeBPFError(err)
 	}
-	fmt.Fprintf(w, "backend        auto takes %s for share %d: %s\n", backend, s.ID, why)
+	l.Detailf("backend", "auto takes %s for share %d: %s", backend, s.ID, why)
 }

@@ -6,13 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
-	"saru/internal/config"
+	"saru/health"
+	"saru/internal/checklist"
 	"saru/internal/printable"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
@@ -23,52 +23,37 @@ import (
 	"saru/partition/nft"
 )
 
-// Check prints the configuration, and what the kernel and the LAN can do. It fails if saru
+// checkSaru lists saru's configuration, and what the kernel and the LAN can do. It fails if saru
 // would refuse to start, would have to wait, or would get all clients because an interface has
-// a virtual address.
-func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
+// a virtual address. configured are the services of checkd's file.
+func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, configured []health.Service) error {
 	s := cfg.Shares[0]
-	if cfg.File.IsBlank() {
-		return config.Invalidf("%s", settings.SetupAdvice)
-	}
-	fmt.Fprintf(w, "configuration  good: node %s of cluster %s, gossip %v, heartbeats UDP port %d\n", s.NodeName, s.ClusterName, s.BindAddr, s.BindAddr.Port()+1)
+	l.Detailf("node", "gossip %v, heartbeats UDP port %d, lease %v", s.BindAddr, s.BindAddr.Port()+1, s.Lease)
+	warnings := []string{DescribeWrongKey(ctx, s)}
 	for _, share := range cfg.Shares {
-		for _, warning := range share.Warnings() {
-			fmt.Fprintf(w, "WARNING        %s\n", warning)
+		warnings = append(append(warnings, share.Warnings()...), DescribeWrongInterface(ctx, share), describeDirectorsBehindRouter(ctx, share))
+		listShare(l, share)
+	}
+	for _, text := range warnings {
+		if text != "" {
+			l.Warnf("saru", "%s", text)
 		}
-		for _, text := range []string{DescribeWrongInterface(ctx, share), describeDirectorsBehindRouter(ctx, share)} {
-			if text != "" {
-				fmt.Fprintf(w, "WARNING        %s\n", text)
-			}
-		}
 	}
-	if text := DescribeWrongKey(ctx, s); text != "" {
-		fmt.Fprintf(w, "WARNING        %s\n", text)
-	}
-	if s.HasShare() {
-		fmt.Fprintf(w, "share          %s, lease %v\n", describeShare(s), s.Lease)
-	} else {
-		fmt.Fprintln(w, "share          none: no addresses are configured, membership only")
-	}
-	if in := s.RealServerSide; in != nil {
-		fmt.Fprintf(w, "inside         %v on %s, MAC %v, real servers in %s\n", in.GatewayAddr, in.Interface, in.SharedMAC, settings.JoinVIPs(in.Networks))
-	}
-	printKeyLifetime(w, cfg)
-	fmt.Fprintf(w, "nftables       %s\n", yesOrNo("yes", nft.Probe()))
-	fmt.Fprintf(w, "nfqueue        %s\n", yesOrNo("yes", nft.ProbeQueues()))
-	printBPFSupport(w, cfg)
-	printIPVSSupport(w, cfg)
+	listKeyLifetime(l, cfg)
+	l.Detailf("nftables", "%s", yesOrNo("yes", nft.Probe()))
+	l.Detailf("nfqueue", "%s", yesOrNo("yes", nft.ProbeQueues()))
+	listBPFSupport(l, cfg)
+	listIPVSSupport(l, cfg)
 	if s.HasAddresses() && !s.Mode.IsRouted() {
-		printDroppingFirewallRules(w, s)
-		printFloodTestResult(w, s, printAddressOwners(w, s, s.Interface))
+		listFloodTestResult(l, s, listAddressOwners(l, s, s.Interface))
 		for _, device := range s.Interfaces()[1:] {
-			printAddressOwners(w, s, device)
+			listAddressOwners(l, s, device)
 		}
 	}
-	for _, o := range cfg.Shares[1:] {
-		fmt.Fprintf(w, "share %-8d %s\n", o.ID, describeShare(o))
+	if s.HasAddresses() {
+		listDroppingFirewallRules(l, s)
 	}
-	servicesErr := checkRoutedServices(ctx, w, cfg)
+	servicesErr := checkRoutedServices(l, cfg, configured)
 	for _, share := range cfg.Shares {
 		if err := checkMachine(share); err != nil {
 			return errors.Join(err, servicesErr)
@@ -77,26 +62,41 @@ func Check(ctx context.Context, w io.Writer, cfg *settings.Config) error {
 	return servicesErr
 }
 
-// describeShare names a share's addresses with their interfaces, and its buckets.
+func listShare(l *checklist.List, s *settings.Share) {
+	if !s.HasShare() {
+		l.Notef("share", "none: no addresses are configured, membership only")
+		return
+	}
+	label := fmt.Sprint("share ", s.ID)
+	if l.Notef(label, "%s", describeShare(s)); s.HasAddresses() && !s.Mode.IsRouted() {
+		l.Detailf(label, "MAC %v, %d buckets by %v", s.MAC, s.BucketCount, s.HashedField)
+	}
+	if in := s.RealServerSide; in != nil {
+		l.Notef("inside", "%v on %s, real servers in %s", in.GatewayAddr, in.Interface, settings.JoinVIPs(in.Networks))
+		l.Detailf("inside", "MAC %v", in.SharedMAC)
+	}
+}
+
+// describeShare names a share's addresses with their interfaces, and its mode.
 func describeShare(s *settings.Share) string {
 	if s.OnlyElects() {
 		return "no address: it only elects an owner"
 	}
 	if s.Mode.IsRouted() {
-		return settings.JoinVIPs(s.VIPs) + ", routed"
+		return settings.JoinVIPs(s.VIPs) + "; mode routed"
 	}
 	var places []string
 	for _, device := range s.Interfaces() {
-		places = append(places, fmt.Sprintf("%s on %s, MAC %v", cmp.Or(settings.JoinVIPs(s.VIPsOn(device)), "no address"), device, s.OwnMACOn(device)))
+		places = append(places, cmp.Or(settings.JoinVIPs(s.VIPsOn(device)), "no address")+" on "+device)
 	}
 	for _, device := range s.InterfacesWithoutMAC() {
 		places = append(places, settings.JoinVIPs(s.VIPsOn(device))+" on "+device)
 	}
-	return fmt.Sprintf("%s, %d buckets by %v", strings.Join(places, "; "), s.BucketCount, s.HashedField)
+	return fmt.Sprintf("%s; mode %s", strings.Join(places, "; "), s.Mode)
 }
 
-// printBPFSupport prints whether backend bpf works here.
-func printBPFSupport(w io.Writer, cfg *settings.Config) {
+// listBPFSupport lists whether backend bpf works here.
+func listBPFSupport(l *checklist.List, cfg *settings.Config) {
 	err := bpf.Probe(bpf.Options{WithoutPerfmon: true})
 	if errors.Is(err, nft.ErrNotSupported) {
 		err = fmt.Errorf("%w; it needs %s", err, bpfRequirements)
@@ -104,22 +104,22 @@ func printBPFSupport(w io.Writer, cfg *settings.Config) {
 	if errors.Is(err, nft.ErrNotSupported) && bpf.Probe(bpf.Options{}) == nil {
 		err = errors.New("this kernel takes the program only with CAP_PERFMON; " + perfmonAdvice)
 	}
-	fmt.Fprintf(w, "bpf            %s\n", yesOrNo("yes", err))
+	l.Detailf("bpf", "%s", yesOrNo("yes", err))
 	for _, share := range cfg.Shares {
-		printBackendChoice(w, share)
+		listBackendChoice(l, share)
 		if share.UsesXDP {
-			fmt.Fprintf(w, "XDP            not tried on %s: attaching a program may take the link down\n", share.Interface)
+			l.Detailf("XDP", "not tried on %s: attaching a program may take the link down", share.Interface)
 		}
 	}
 }
 
-// printIPVSSupport prints whether the kernel has IPVS, and why not if a share needs it.
-func printIPVSSupport(w io.Writer, cfg *settings.Config) {
+// listIPVSSupport lists whether the kernel has IPVS, and why not if a share needs it.
+func listIPVSSupport(l *checklist.List, cfg *settings.Config) {
 	text, err := probeIPVS()
 	if errors.Is(err, ipvs.ErrNotSupported) && !slices.ContainsFunc(cfg.Shares, func(s *settings.Share) bool { return s.UsesIPVS }) {
 		text, err = "no, and no share needs it", nil
 	}
-	fmt.Fprintf(w, "IPVS           %s\n", yesOrNo(text, err))
+	l.Detailf("IPVS", "%s", yesOrNo(text, err))
 }
 
 // checkMachine returns everything that must change on this machine for the share.
@@ -176,16 +176,20 @@ func (l addressList) choose(singular, plural string) string {
 	return plural
 }
 
-// printKeyLifetime prints how often the key must be changed, for the number of nodes that the
+// listKeyLifetime lists how often the key must be changed, for the number of nodes that the
 // configuration names.
-func printKeyLifetime(w io.Writer, cfg *settings.Config) {
+func listKeyLifetime(l *checklist.List, cfg *settings.Config) {
 	s := cfg.Shares[0]
 	nodes := len(s.JoinAddrs)
 	if !slices.Contains(s.JoinAddrs, s.BindAddr) {
 		nodes++
 	}
 	if nodes = max(nodes, len(s.Voters)); nodes > 1 {
-		fmt.Fprintf(w, "key            change it within %d days of use by %d nodes; see \"Keys\" in operating.md\n", cfg.GossipKeyLifetimeDays(nodes), nodes)
+		add, days := l.Detailf, cfg.GossipKeyLifetimeDays(nodes)
+		if days < 365 {
+			add = l.Notef
+		}
+		add("key", "change it with 'saru rekey' within %d days of use by %d nodes", days, nodes)
 	}
 }
 
@@ -193,9 +197,9 @@ func printKeyLifetime(w io.Writer, cfg *settings.Config) {
 // advertisements.
 const addressProbeTimeout = 900 * time.Millisecond
 
-// printAddressOwners prints which hosts answer for the virtual addresses on device. It reports
+// listAddressOwners lists which hosts answer for the virtual addresses on device. It reports
 // whether a director already serves with the shared MAC.
-func printAddressOwners(w io.Writer, s *settings.Share, device string) (served bool) {
+func listAddressOwners(l *checklist.List, s *settings.Share, device string) (served bool) {
 	var ask []netip.Addr
 	for _, v := range s.VIPsOn(device) {
 		if v.IsSingleIP() {
@@ -204,15 +208,15 @@ func printAddressOwners(w io.Writer, s *settings.Share, device string) (served b
 	}
 	own, err := lan.VIPsOnInterface(device, s.VIPsOn(device))
 	if err != nil {
-		fmt.Fprintf(w, "addresses      of this machine: not checked: %v\n", err)
+		l.Notef("addresses", "of this machine: not checked: %v", err)
 	}
 	addedBySaru := ownernet.AddedAddrs(s.File.Control.Socket)
 	if stray := addressList(slices.DeleteFunc(own, func(a netip.Addr) bool { return addedBySaru[a] })); len(stray) > 0 {
-		fmt.Fprintf(w, "addresses      %s%v is on %s: %s\n", stray.choose("", "each of "), stray, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
+		l.Warnf("addresses", "%s%v is on %s: %s", stray.choose("", "each of "), stray, device, DescribeStrayVIPHarm(s.OwnerNetwork != nil))
 	}
 	found, err := lan.Probe(context.Background(), device, ask, addressProbeTimeout)
 	if err != nil {
-		fmt.Fprintf(w, "addresses      not checked: %v\n", err)
+		l.Notef("addresses", "not checked: %v", err)
 		return false
 	}
 	var macs []string
@@ -228,33 +232,33 @@ func printAddressOwners(w io.Writer, s *settings.Share, device string) (served b
 		a := byMAC[key]
 		switch mac := found[a[0]]; {
 		case mac == nil:
-			fmt.Fprintf(w, "addresses      %v: no other host on %s answers for %s\n", a, device, a.choose("it", "them"))
+			l.Detailf("addresses", "%v: no other host on %s answers for %s", a, device, a.choose("it", "them"))
 		case s.Mode.UsesSharedMAC() && bytes.Equal(mac, s.SharedMAC):
 			served = true
-			fmt.Fprintf(w, "addresses      %v: served with the shared MAC already\n", a)
+			l.Detailf("addresses", "%v: served with the shared MAC already", a)
 		case s.Mode.HasSingleOwner():
-			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the owner?\n", a, mac)
+			l.Notef("addresses", "%v: answered by %v; is that the owner?", a, mac)
 		case s.Mode.ForwardsFrames():
-			fmt.Fprintf(w, "addresses      %v: answered by %v; is that the master?\n", a, mac)
+			l.Notef("addresses", "%v: answered by %v; is that a director of this cluster?", a, mac)
 		default:
-			fmt.Fprintf(w, "addresses      %v: ANSWERED BY %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients\n",
+			l.Warnf("addresses", "%v: answered by %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients",
 				a, mac, a.choose("address", "addresses"))
 		}
 	}
 	return served
 }
 
-// printDroppingFirewallRules lists firewall rules that drop the share's packets.
-func printDroppingFirewallRules(w io.Writer, s *settings.Share) {
+// listDroppingFirewallRules lists firewall rules that drop the share's packets.
+func listDroppingFirewallRules(l *checklist.List, s *settings.Share) {
 	all, err := nft.Obstacles(settings.TablePrefix, s.RealServerSide != nil)
 	switch {
 	case err != nil:
-		fmt.Fprintf(w, "other rules    not read: %v\n", err)
+		l.Notef("other rules", "not read: %v", err)
 	case len(all) == 0:
-		fmt.Fprintln(w, "other rules    no nftables rule drops the share's packets")
+		l.Detailf("other rules", "no nftables rule drops the share's packets")
 	}
 	for _, o := range all {
-		fmt.Fprintf(w, "other rules    %v\n", o)
+		l.Notef("other rules", "%v", o)
 	}
 }
 
@@ -272,8 +276,8 @@ func probeIPVS() (is string, err error) {
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	info, err := c.Info()
-	if buckets := tablesize.MaxBuckets(info); err == nil && tablesize.IsSmall(buckets) {
-		return fmt.Sprintf("yes, with a table of only %d buckets: set conn_tab_bits of ip_vs to 20", buckets), nil
+	if slots := tablesize.MaxBuckets(info); err == nil && tablesize.IsSmall(slots) {
+		return fmt.Sprintf("yes, with a hash table of only %d slots: set conn_tab_bits of ip_vs to 20", slots), nil
 	}
 	return "yes", err
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/checklist"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 	"saru/internal/seal"
@@ -94,33 +94,32 @@ func exchangeFloodTestFrames(s *settings.Share) (h floodTestResult, err error) {
 	return h, nil
 }
 
-// printFloodTestResult tests and prints whether frames to the shared MAC arrive. served means
-// that a running director already answers ARP with the shared MAC.
-func printFloodTestResult(w io.Writer, s *settings.Share, served bool) {
-	h, err := exchangeFloodTestFrames(s)
-	if err != nil {
-		fmt.Fprintf(w, "flooding       not checked: %v\n", err)
-		return
-	}
-	fmt.Fprintf(w, "flooding       %s\n", h.describe(s, served))
-}
-
-func (h *floodTestResult) describe(s *settings.Share, served bool) string {
-	what := fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC)
+// listFloodTestResult tests whether frames to the shared MAC arrive, or broadcasts in the modes
+// that need only those. served means that a running director already answers ARP with the shared MAC.
+func listFloodTestResult(l *checklist.List, s *settings.Share, served bool) {
+	label, what, add := "flooding", fmt.Sprintf("frames to %v, an unknown unicast address,", s.MAC), l.Notef
 	if s.Mode.UsesOwnMAC() {
-		what = "broadcast frames"
+		// Every LAN on which ARP works carries them.
+		label, what, add = "broadcasts", "broadcast frames", l.Detailf
 	}
+	h, err := exchangeFloodTestFrames(s)
 	names := slices.Sorted(maps.Keys(h.directorsHeard))
 	for _, n := range slices.Sorted(maps.Keys(h.nodesRunningCheck)) {
 		names = append(names, "a check on "+n)
 	}
 	switch {
+	case err != nil:
+		add(label, "not checked: %v", err)
 	case len(names) > 0:
-		return fmt.Sprintf("yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
+		add(label, "yes: %s arrive on %s, from %s", what, s.Interface, strings.Join(names, ", "))
 	case h.undecryptableFrames > 0:
-		return fmt.Sprintf("yes: %s arrive on %s, but sealed with another key, or for another cluster; compare the contents of the key files", what, s.Interface)
+		l.Notef(label, "%s arrive on %s, but sealed with another key, or for another cluster; compare the contents of the key files", what, s.Interface)
 	case served && !s.Mode.UsesOwnMAC():
-		return fmt.Sprintf("NO: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? Use share.mode = %q where it does not", what, s.Interface, settings.ModeForward)
+		l.Warnf(label, "no flooding: a director serves with the shared MAC, but no %s arrive on %s: does the switch flood, or has it learned that address somewhere? "+
+			"Use share.mode = %q where it does not", what, s.Interface, settings.ModeAuto)
+	case s.Mode.UsesOwnMAC():
+		add(label, "unknown: no host sends %s now", what)
+	default:
+		add(label, "unknown: no host sends %s now, and mode flood serves nobody unless the switch floods them; run 'saru check' on two directors at once", what)
 	}
-	return fmt.Sprintf("unknown: no host sends %s now; run 'saru check' on two directors at once", what)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"saru/internal/checklist"
 	"saru/internal/config"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
@@ -49,7 +50,7 @@ func TestCheckWarnsOfFewerThanThreeVoters(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		if err := Check(t.Context(), &out, s); err != nil || strings.Contains(out.String(), "survives no failure") != warns {
+		if err := Check(t.Context(), &out, s); err != nil || strings.Contains(strings.Join(strings.Fields(out.String()), " "), "survives no failure") != warns {
 			t.Errorf("voters %s: %v\n%s", voters, err, out.String())
 		}
 	}
@@ -78,7 +79,9 @@ func TestCheckPrintsWhenToChangeTheKey(t *testing.T) {
 		}
 		var out strings.Builder
 		// Check would also ask these addresses, which are not the test's.
-		if printKeyLifetime(&out, s); !strings.Contains(out.String(), want) {
+		var l checklist.List
+		listKeyLifetime(&l, s)
+		if l.PrintByImportance(&out, false); !strings.Contains(out.String(), want) {
 			t.Errorf("lease %s: want %s in\n%s", lease, want, &out)
 		}
 	}

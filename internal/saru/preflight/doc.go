@@ -1,6 +1,6 @@
 // Package preflight checks whether a share can start on this machine. The daemon uses
-// CheckKernel and RecordMissingPrerequisites. 'saru check' uses Check, which also tests the
-// LAN.
+// CheckKernel and RecordMissingPrerequisites. 'saru check' uses Inspect, which also tests
+// the LAN, covers syncd and checkd, and lists what the firewall must let through.
 //
 // What must hold:
 //

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
+	"saru/internal/checklist"
 	"saru/internal/inherit"
 )
 
@@ -64,7 +65,9 @@ func TestSyncdInheritsFromSaru(t *testing.T) {
 			}
 			if name == "own peers" {
 				var b strings.Builder
-				inherit.PrintOrigins(&b, s.Origins)
+				var l checklist.List
+	inherit.ListOrigins(&l, s.Origins)
+	l.PrintAll(&b)
 				want := "directors      10.8.0.3 (sync.peers in DIR/syncd.toml)\nkey            /k (cluster.key_file in DIR/saru.toml)\nname           d1 (cluster.node in DIR/saru.toml)\n"
 				if got := strings.ReplaceAll(b.String(), dir, "DIR"); got != want {
 					t.Errorf("the origins are\n%swant\n%s", got, want)

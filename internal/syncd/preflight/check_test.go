@@ -1,12 +1,14 @@
-package syncd
+package preflight
 
 import (
 	"bytes"
+	"io"
 	"net"
 	"os"
 	"strings"
 	"testing"
 
+	"saru/internal/checklist"
 	"saru/internal/config"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
@@ -31,10 +33,10 @@ func TestSmallHashTableIsReportedWithRemedy(t *testing.T) {
 func TestCheckCommandShowsTableSizeOrMissingIPVS(t *testing.T) {
 	need.Kernel(t, need.CountedClock)
 	var out bytes.Buffer
-	err := Check(&out, &settings.Settings{Node: "d1", KernelSource: source.NameSyncThreads, MirrorLimit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
+	err := check(&out, &settings.Settings{Node: "d1", KernelSource: source.NameSyncThreads, MirrorLimit: 5, UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup}})
 	if c, dialErr := ipvs.Dial(); dialErr == nil {
 		c.Close()
-		if err != nil || !strings.Contains(out.String(), "buckets") || !strings.Contains(out.String(), "sync threads") {
+		if err != nil || !strings.Contains(out.String(), "slots") || !strings.Contains(out.String(), "sync threads") {
 			t.Errorf("%v: %s", err, out.String())
 		}
 		return
@@ -46,15 +48,15 @@ func TestCheckCommandShowsTableSizeOrMissingIPVS(t *testing.T) {
 
 func TestCheckCommandNamesMissingInterface(t *testing.T) {
 	s := &settings.Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: "nope0"}, Group: peer.DefaultGroup}}
-	syncdtest.WantNotReady(t, Check(t.Output(), s), `sync.interface "nope0" does not exist`)
+	syncdtest.WantNotReady(t, check(t.Output(), s), `sync.interface "nope0" does not exist`)
 }
 
-// Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits buckets.
+// Whether the table has a fixed size or grows, it never exceeds 2^conn_tab_bits slots.
 func TestCheckCommandAdvisesLargerHashTable(t *testing.T) {
 	need.IPVS(t, need.CountedClock)
 	need.EveryKernel(t)
 	var out bytes.Buffer
-	must(t, Check(&out, &settings.Settings{
+	must(t, check(&out, &settings.Settings{
 		Node: "d1", KernelSource: source.NameSyncThreads, MirrorLimit: 5,
 		UDP: peer.UDPConfig{Interface: &net.Interface{Name: "lo"}, Group: peer.DefaultGroup},
 	}))
@@ -62,5 +64,18 @@ func TestCheckCommandAdvisesLargerHashTable(t *testing.T) {
 	must(t, err)
 	if small := string(bits) == "12\n"; strings.Contains(out.String(), "conn_tab_bits=20") != small {
 		t.Errorf("conn_tab_bits is %s, and check says:\n%s", bytes.TrimSpace(bits), &out)
+	}
+}
+
+func check(w io.Writer, s *settings.Settings) error {
+	var l checklist.List
+	defer l.PrintAll(w)
+	return Check(&l, s, true)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,4 +1,4 @@
-package checkd
+package preflight
 
 import (
 	"os"
@@ -9,6 +9,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/settings"
+	"saru/internal/checklist"
 )
 
 func TestSysctlAdviceWarnsOnceForEachSysctl(t *testing.T) {
@@ -45,7 +46,9 @@ func TestCheckCommandNamesUnusableSecretFiles(t *testing.T) {
 	}
 	var out strings.Builder
 	// The comparison fails on a machine without IPVS, but only after the warnings.
-	_ = CompareWithKernel(&out, s)
+	var l checklist.List
+	_ = CompareWithKernel(&l, s)
+	l.PrintAll(&out)
 	if got := out.String(); strings.Count(got, "cannot run") != 1 || !strings.Contains(got, "check missing cannot run: password_file: open "+missing) {
 		t.Error(got)
 	}

@@ -1,8 +1,10 @@
-package checkd
+// Package preflight compares checkd's configuration with this machine, for 'checkd check' and
+// 'saru check'. The daemon's status repeats some of its advice.
+package preflight
 
 import (
 	"fmt"
-	"io"
+	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -10,26 +12,28 @@ import (
 	"saru/health"
 	"saru/internal/checkd/settings"
 	"saru/internal/checkd/writer"
+	"saru/internal/checklist"
 	"saru/internal/checkspec"
 	"saru/internal/config"
 	"saru/internal/shortage"
 	"saru/ipvs"
 )
 
-func dialIPVS() (*ipvs.Client, error) {
+// DialIPVS connects to IPVS. Its error has the remedy.
+func DialIPVS() (*ipvs.Client, error) {
 	c, err := ipvs.Dial()
 	if err != nil {
-		return nil, config.NotReadyf("this kernel has no IPVS: %v; load the module ip_vs", err)
+		return nil, config.NotReadyf("this kernel has no IPVS: %w; load the module ip_vs", err)
 	}
 	return c, nil
 }
 
-// CompareWithKernel prints how a configuration fits the kernel, for "checkd check". An error
+// CompareWithKernel lists how a configuration fits the kernel. An error
 // means that checkd could not run. It changes nothing.
-func CompareWithKernel(out io.Writer, s *settings.Settings) error {
-	fmt.Fprintf(out, "configuration  good: %d services, %d checks\n", len(s.Services), len(s.Probes))
-	warnOfSecretFiles(out, s.Probes)
-	c, err := dialIPVS()
+func CompareWithKernel(l *checklist.List, s *settings.Settings) error {
+	l.Detailf("configuration", "good: %d services, %d checks", len(s.Services), len(s.Probes))
+	warnOfSecretFiles(l, s.Probes)
+	c, err := DialIPVS()
 	if err != nil {
 		return err
 	}
@@ -49,19 +53,19 @@ func CompareWithKernel(out io.Writer, s *settings.Settings) error {
 		}
 		adopted++
 		for _, change := range describeChanges(&have, &want) {
-			fmt.Fprintf(out, "change         %s %s\n", want.ID.Label(), change)
+			l.Notef("change", "%s %s", want.ID.Label(), change)
 		}
 	}
-	fmt.Fprintf(out, "IPVS           yes: %d services to adopt, %d to add, %d others\n", adopted, len(s.Services)-adopted, w.ServiceCount()-adopted)
-	for _, advice := range append(sysctlAdvice(&s.Config, isSysctlOff), shortage.NeighbourTableWarnings(serverAddresses(&s.Config))...) {
-		fmt.Fprintf(out, "warning        %s\n", advice)
+	l.Detailf("IPVS", "yes: %d services to adopt, %d to add, %d others", adopted, len(s.Services)-adopted, w.ServiceCount()-adopted)
+	for _, advice := range append(SysctlAdvice(&s.Config), shortage.NeighbourTableWarnings(ServerAddresses(&s.Config))...) {
+		l.Warnf("warning", "%s", advice)
 	}
 	return nil
 }
 
 // warnOfSecretFiles names the checks that could not run for lack of a secret. That is no
 // error: the file may come later, or the daemon may have more rights than this command.
-func warnOfSecretFiles(out io.Writer, checks []*health.TargetCheck) {
+func warnOfSecretFiles(l *checklist.List, checks []*health.TargetCheck) {
 	seen := map[string]bool{}
 	for _, p := range checks {
 		if seen[p.Check.Name] {
@@ -69,7 +73,7 @@ func warnOfSecretFiles(out io.Writer, checks []*health.TargetCheck) {
 		}
 		seen[p.Check.Name] = true
 		if _, err := checkspec.WithSecrets(p.Check, config.ReadSecret); err != nil {
-			fmt.Fprintf(out, "warning        check %s cannot run: %v\n", p.Check.Name, err)
+			l.Warnf("warning", "check %s cannot run: %v", p.Check.Name, err)
 		}
 	}
 }
@@ -129,8 +133,10 @@ var sysctlHazards = []struct {
 	},
 }
 
-// sysctlAdvice returns a warning for each IPVS sysctl that is off although a service of c
+// SysctlAdvice returns a warning for each IPVS sysctl that is off although a service of c
 // would lose TCP connections needlessly without it. Each warning names the first such service.
+func SysctlAdvice(c *health.Config) []string { return sysctlAdvice(c, isSysctlOff) }
+
 func sysctlAdvice(c *health.Config, isOff func(sysctl string) bool) (advice []string) {
 	for _, h := range sysctlHazards {
 		for i := range c.Services {
@@ -154,4 +160,19 @@ func isSysctlOff(name string) bool {
 	// Without IPVS the file is missing, and there is nothing to advise.
 	value, _ := os.ReadFile("/proc/sys/net/ipv4/vs/" + name)
 	return string(value) == "0\n"
+}
+
+// ServerAddresses returns the real servers and the checks' targets, each once.
+func ServerAddresses(c *health.Config) []netip.Addr {
+	var all []netip.Addr
+	for i := range c.Services {
+		for _, server := range c.Services[i].Servers {
+			all = append(all, server.Addr.Addr())
+		}
+	}
+	for _, p := range c.Probes {
+		all = append(all, p.Target.Addr())
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Clone(slices.Compact(all))
 }

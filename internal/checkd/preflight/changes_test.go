@@ -1,4 +1,4 @@
-package checkd
+package preflight
 
 import (
 	"errors"

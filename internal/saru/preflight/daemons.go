@@ -1,0 +1,166 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"saru/health"
+	"saru/internal/checkd/loader"
+	checkdpreflight "saru/internal/checkd/preflight"
+	"saru/internal/checklist"
+	"saru/internal/config"
+	"saru/internal/firewall"
+	"saru/internal/inherit"
+	"saru/internal/saru/settings"
+	"saru/internal/seal"
+	syncdpreflight "saru/internal/syncd/preflight"
+	mirror "saru/internal/syncd/settings"
+	"saru/ipvs"
+)
+
+// A daemonSet has the configurations of a director's daemons. The director has syncd and checkd
+// if their files are beside saru's.
+type daemonSet struct {
+	saru *settings.Config
+	// syncd and checkd are nil if the file is missing or wrong.
+	syncd           *mirror.Settings
+	checkd          *loader.LoadedConfig
+	checkdEndpoints *firewall.Checkd
+	errByDaemon     map[string]error
+	// withoutFile lists the daemons that control.expect names, and that have no file here.
+	withoutFile []string
+}
+
+func loadDaemons(ctx context.Context, cfg *settings.Config) *daemonSet {
+	d := &daemonSet{saru: cfg, errByDaemon: map[string]error{}}
+	first := cfg.Shares[0]
+	// A witness may have a copy of the directors' files, and runs only saru.
+	if !first.HasShare() {
+		return d
+	}
+	for _, daemon := range []string{"syncd", "checkd"} {
+		path := d.pathOf(daemon)
+		switch _, err := os.Lstat(path); {
+		case errors.Is(err, fs.ErrNotExist):
+			if first.ExpectsDaemon(daemon) {
+				d.withoutFile = append(d.withoutFile, daemon)
+			}
+		case daemon == "syncd":
+			d.syncd, d.errByDaemon[daemon] = mirror.Load(path)
+		default:
+			d.errByDaemon[daemon] = d.loadCheckd(ctx, path)
+		}
+	}
+	return d
+}
+
+func (d *daemonSet) pathOf(daemon string) string {
+	return filepath.Join(filepath.Dir(d.saru.Path), daemon+".toml")
+}
+
+// loadCheckd reads what checkd reads at its start.
+func (d *daemonSet) loadCheckd(ctx context.Context, path string) error {
+	// Without a host name, no @ condition of keepalived.conf matches.
+	host, _ := os.Hostname()
+	host, _, _ = strings.Cut(host, ".")
+	conf, err := (&loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: host}).Load(ctx, path)
+	if err == nil {
+		err = conf.Inherit(inherit.Read(path))
+	}
+	if err != nil {
+		return err
+	}
+	at := &firewall.Checkd{MetricsAddr: conf.MetricsAddr, Targets: checkdpreflight.ServerAddresses(&conf.Config)}
+	if !conf.Cluster.IsAlone() {
+		if _, err = seal.LoadKeyring(conf.Cluster.KeyFile); err != nil {
+			return err
+		}
+		if at.Listen, at.Peers, err = conf.Cluster.ResolveAddrs(ctx); err != nil {
+			return err
+		}
+	}
+	at.Targets = slices.DeleteFunc(at.Targets, netip.Addr.IsLoopback)
+	d.checkd, d.checkdEndpoints = conf, at
+	return nil
+}
+
+// names lists the daemons whose configurations were read.
+func (d *daemonSet) names() []string {
+	names := []string{"saru"}
+	if d.syncd != nil {
+		names = append(names, "syncd")
+	}
+	if d.checkd != nil {
+		names = append(names, "checkd")
+	}
+	return names
+}
+
+func (d *daemonSet) configuredServices() []health.Service {
+	if d.checkd == nil {
+		return nil
+	}
+	return d.checkd.Services
+}
+
+// isNeeded reports whether the director needs a daemon to serve. Otherwise its file may be left
+// over, and must not fail a check that passed before 'saru check' read that file.
+func (d *daemonSet) isNeeded(daemon string) bool {
+	return d.saru.Shares[0].ExpectsDaemon(daemon) || slices.ContainsFunc(d.saru.Shares, func(s *settings.Share) bool { return s.UsesIPVS })
+}
+
+// loadError returns the errors in the files of the needed daemons.
+func (d *daemonSet) loadError() (all error) {
+	for _, daemon := range []string{"syncd", "checkd"} {
+		if err := d.errByDaemon[daemon]; err != nil && d.isNeeded(daemon) {
+			all = errors.Join(all, fmt.Errorf("%s: %w", daemon, err))
+		}
+	}
+	return all
+}
+
+// check does what 'syncd check' and 'checkd check' do. With hasSaruFailed it leaves out the
+// causes that saru has named already.
+func (d *daemonSet) check(l *checklist.List, hasSaruFailed, isVerbose bool) (all error) {
+	for _, daemon := range []string{"syncd", "checkd"} {
+		var own checklist.List
+		err := d.errByDaemon[daemon]
+		switch {
+		case slices.Contains(d.withoutFile, daemon):
+			own.Warnf("", "control.expect names it, but there is no %s; if it has another file, run '%s check' on that", d.pathOf(daemon), daemon)
+		case daemon == "syncd" && d.syncd != nil:
+			err = syncdpreflight.Check(&own, d.syncd, isVerbose)
+		case daemon == "checkd" && d.checkd != nil:
+			err = d.checkCheckd(&own, isVerbose)
+		}
+		switch {
+		case err == nil:
+		case !d.isNeeded(daemon):
+			own.Warnf("", "%v; no share needs this daemon, so you can remove %s", err, d.pathOf(daemon))
+		case hasSaruFailed && config.IsNotReady(err) && (errors.Is(err, ipvs.ErrNotSupported) || errors.Is(err, os.ErrPermission)):
+		default:
+			all = errors.Join(all, fmt.Errorf("%s: %w", daemon, err))
+		}
+		l.Include(daemon, &own)
+	}
+	return all
+}
+
+func (d *daemonSet) checkCheckd(l *checklist.List, isVerbose bool) error {
+	inherit.ListOrigins(l, d.checkd.Origins)
+	for _, remark := range d.checkd.Remarks {
+		l.Detailf("remark", "%s", remark)
+	}
+	if n := len(d.checkd.Remarks); n > 0 && !isVerbose {
+		l.Notef("remarks on its file", "%d, which 'saru check --verbose' shows", n)
+	}
+	return checkdpreflight.CompareWithKernel(l, d.checkd.Settings)
+}

@@ -1,0 +1,168 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"saru/health"
+	"saru/internal/checkd/writer"
+	"saru/internal/config"
+	"saru/internal/firewall"
+	"saru/internal/saru/settings"
+	"saru/ipvs"
+)
+
+// PlanFirewall returns what the rules of 'saru check --firewall' are made from. It reads the
+// daemons' files and the machine, and sends nothing.
+func PlanFirewall(ctx context.Context, cfg *settings.Config) (*firewall.Plan, error) {
+	if cfg.File.IsBlank() {
+		return nil, config.Invalidf("%s", settings.SetupAdvice)
+	}
+	d := loadDaemons(ctx, cfg)
+	if err := d.loadError(); err != nil {
+		return nil, err
+	}
+	plan := d.planFirewall()
+	var err error
+	if plan.DroppingChains, err = findDroppingChains(); err != nil {
+		plan.Gaps = append(plan.Gaps, fmt.Sprintf("check the chains' names, since the present rules cannot be read: %v", err))
+	}
+	return plan, nil
+}
+
+func (d *daemonSet) planFirewall() *firewall.Plan {
+	// Without IPVS the file is missing, and the sysctl will start as 0.
+	conntrack, _ := os.ReadFile(ipvsSysctlDir + "/conntrack")
+	director := &firewall.Director{
+		Saru: d.saru, Syncd: d.syncd, Checkd: d.checkdEndpoints, Services: d.configuredServices(), IPVSUsesConntrack: string(conntrack) == "1\n",
+	}
+	var gaps []string
+	var err error
+	if director.AddrsByInterface, err = readOwnAddrs(d.saru); err != nil {
+		gaps = append(gaps, fmt.Sprintf("this machine's networks are missing: %v", err))
+	}
+	if slices.ContainsFunc(d.saru.Shares, func(s *settings.Share) bool { return s.UsesIPVS && s.HasAddresses() }) {
+		present, err := readIPVSServices()
+		if err != nil && !errors.Is(err, ipvs.ErrNotSupported) {
+			gaps = append(gaps, fmt.Sprintf("the services of other programs in IPVS are missing: %v", err))
+		}
+		director.Services = slices.Concat(director.Services, present)
+	}
+	for _, daemon := range d.withoutFile {
+		gaps = append(gaps, fmt.Sprintf("open the ports of %s, whose file is not beside saru's; see firewall.md", daemon))
+	}
+	if d.checkd != nil && len(d.checkd.DNSQueries) > 0 {
+		gaps = append(gaps, "ask again when DNS gives other servers, if they are behind NAT or the firewall limits what is sent")
+	}
+	return &firewall.Plan{Openings: firewall.Openings(director), Gaps: append(firewall.Gaps(director), gaps...)}
+}
+
+// readOwnAddrs returns the addresses of the interfaces, without lo and the virtual addresses.
+func readOwnAddrs(cfg *settings.Config) (map[string][]netip.Prefix, error) {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return nil, err
+	}
+	all := map[string][]netip.Prefix{}
+	for _, ifi := range interfaces {
+		addrs, err := ifi.Addrs()
+		if err != nil {
+			return nil, err
+		}
+		for _, a := range addrs {
+			p, err := netip.ParsePrefix(a.String())
+			if err == nil && !p.Addr().IsLoopback() && !slices.ContainsFunc(cfg.Shares, func(s *settings.Share) bool { return s.IsVIP(p.Addr()) }) {
+				all[ifi.Name] = append(all[ifi.Name], p)
+			}
+		}
+	}
+	return all, nil
+}
+
+// readIPVSServices returns the kernel's services, which another program than checkd may have made.
+func readIPVSServices() (all []health.Service, _ error) {
+	c, err := ipvs.Dial()
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	w := writer.New(c)
+	if err := w.ReadServices(); err != nil {
+		return nil, err
+	}
+	for _, id := range w.ServiceIDs() {
+		if err := w.ReadServers(id, time.Now()); err != nil {
+			return nil, err
+		}
+		present, _ := w.Service(id)
+		service := health.Service{Virtual: present.Virtual}
+		for _, s := range present.Servers {
+			service.Servers = append(service.Servers, health.Server{Real: s.Real})
+		}
+		// The services that syncd makes for its tests are on lo.
+		if id.Mark != 0 || !id.Addr.Addr().IsLoopback() {
+			all = append(all, service)
+		}
+	}
+	slices.SortFunc(all, func(a, b health.Service) int { return strings.Compare(a.ID.String(), b.ID.String()) })
+	return all, nil
+}
+
+// findDroppingChains returns the base chains that drop by their policy or by their last rule.
+// Other chains, such as a list of banned hosts, keep their effect on clients.
+func findDroppingChains() (found []firewall.Chain, _ error) {
+	c, err := nftables.New()
+	if err != nil {
+		return nil, err
+	}
+	chains, err := c.ListChains()
+	if err != nil {
+		return nil, err
+	}
+	families := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}
+	hooks := map[nftables.ChainHook]firewall.Hook{*nftables.ChainHookInput: firewall.Input, *nftables.ChainHookForward: firewall.Forward, *nftables.ChainHookOutput: firewall.Output}
+	for _, ch := range chains {
+		if ch.Table == nil || ch.Hooknum == nil || families[ch.Table.Family] == "" || hooks[*ch.Hooknum] == "" || strings.HasPrefix(ch.Table.Name, settings.TablePrefix) {
+			continue
+		}
+		if ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop {
+			rules, err := c.GetRules(ch.Table, ch)
+			if err != nil {
+				return found, fmt.Errorf("table %s, chain %s: %w", ch.Table.Name, ch.Name, err)
+			}
+			if len(rules) == 0 || !dropsAll(rules[len(rules)-1]) {
+				continue
+			}
+		}
+		found = append(found, firewall.Chain{Family: families[ch.Table.Family], Table: ch.Table.Name, Name: ch.Name, Hook: hooks[*ch.Hooknum]})
+	}
+	return found, nil
+}
+
+// dropsAll reports whether a rule drops or rejects without a condition.
+func dropsAll(r *nftables.Rule) bool {
+	for _, e := range r.Exprs {
+		switch e := e.(type) {
+		case *expr.Counter, *expr.Log:
+		case *expr.Reject:
+			return true
+		case *expr.Target:
+			return e.Name == "REJECT"
+		case *expr.Verdict:
+			return e.Kind == expr.VerdictDrop
+		default:
+			return false
+		}
+	}
+	return false
+}
