@@ -20,7 +20,8 @@ func initCommand(f *cli.Flags) *cobra.Command {
 		Long: `Set up a cluster: write the key, saru.toml, syncd.toml and checkd.toml, which
 fit all directors. Then check them, and print the next commands. On a terminal
 init asks for what the options leave open. Commas separate the values of a
-list.
+list. With --start it ends with a test of the virtual addresses, which takes up
+to 30 s and does not change the exit status.
 
 An existing key is kept. If another file exists with different content, init
 writes nothing and exits with status 2. So it does, unless --ignore is given,
@@ -52,13 +53,13 @@ saru-notify.conf, which lifts the sandbox of saru.service.`,
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&c.ConvertFrom, "from", "", "take over another program's `file`, or with \"ipvs\" the kernel's table")
-	flags.Var(&c.VirtualAddrs, "address", "virtual addresses, with the TCP ports of their services")
+	flags.Var(&c.VirtualAddrs, "address", "virtual addresses, with the ports of their services, as in 10.9.0.100:80 or 10.9.0.100:53/udp")
 	flags.Var(&c.Servers, "servers", "real servers; they get a connect check")
 	flags.Var(&c.Peers, "peers", "the other directors; a director without others names itself")
 	flags.StringVar(&c.Interface, "interface", "", "`name` of the interface of the clients' LAN (default: the one in the address's network)")
 	flags.StringVar(&c.NATGateway, "gateway", "", "for LVS-NAT: the `address` of the real servers' default gateway, which the directors share, or \"none\"")
 	flags.StringVar(&c.ClusterName, "name", "", "`name` of the cluster")
-	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single or routed (default: single if --from needs it, or else flood)")
+	flags.StringVar(&c.Mode, "mode", "", "the `mode`: flood, forward, auto, single or routed (default: single if --from needs it; else that of the present file; flood under NAT; else auto)")
 	flags.BoolVar(&c.IsRouted, "routed", false, "routers spread the flows, and the directors may be in any subnets; the same as --mode routed")
 	flags.Var(&c.PreferredDirectors, "prefer", "in mode single, or in mode routed for a floating address: the preferred directors, by name or address (default: as in --from)")
 	flags.StringVar(&c.Target, "target", "", "the `target` of the packets: ipvs, or local for servers on the directors (default: ipvs if there are real servers)")
@@ -85,4 +86,3 @@ only root can read.`,
 		},
 	}
 }
-

@@ -49,10 +49,10 @@ func Remedy(p *health.TargetCheck, cause string) []string {
 	virtual, server := p.Service.Addr.Addr(), p.Target.Addr()
 	switch Fault(cause) {
 	case LacksVirtualAddress, LacksTunnel, NoAnswerThroughTunnel4, NoAnswerThroughTunnel6:
-		return serverSetupCommands(virtual, server, p.Tunnel)
+		return ServerSetupCommands(virtual, server, p.Tunnel)
 	case AnswersARPForVIP, AnswersSolicitationsForVIP:
 		// No sysctl hides an address of the LAN's own interface.
-		return append(serverSetupCommands(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
+		return append(ServerSetupCommands(virtual, server, nil), fmt.Sprintf(`ip address flush to %v dev "$(ip -o address show to %v | cut -d' ' -f2)"`, virtual, server))
 	case SendsARPFromVIP:
 		return []string{arpSysctlCommand}
 	case NotListening:
@@ -68,9 +68,9 @@ func Remedy(p *health.TargetCheck, cause string) []string {
 	return nil
 }
 
-// serverSetupCommands returns all the commands that a real server needs, since one missing
+// ServerSetupCommands returns all the commands that a real server needs, since one missing
 // part hides the others. The address comes last, so that the server never answers ARP for it.
-func serverSetupCommands(virtual, server netip.Addr, t *health.Tunnel) (commands []string) {
+func ServerSetupCommands(virtual, server netip.Addr, t *health.Tunnel) (commands []string) {
 	addressDevice := "lo"
 	if t != nil {
 		var device string

@@ -126,7 +126,7 @@ func (l *lan) repair(p *health.TargetCheck, fault Fault) {
 
 // setUpServer sets a host up as a real server under direct routing.
 func (l *lan) setUpServer(ns testnet.Namespace, f family) {
-	l.shell(ns, serverSetupCommands(f.virtual, f.server, nil)...)
+	l.shell(ns, ServerSetupCommands(f.virtual, f.server, nil)...)
 }
 
 func inBothFamilies(t *testing.T, test func(l *lan, f family)) {

@@ -22,6 +22,7 @@ type clusterSpec struct {
 	virtualAddrSet, serviceAddrSet map[netip.Addr]bool
 	// interfacesWithoutMAC cannot be a share.interface.
 	interfacesWithoutMAC []string
+	hasInterface         func(name string) bool
 
 	directors, pingNodes []netip.Addr
 	shares               []*shareSpec
@@ -36,9 +37,27 @@ type natInsideSpec struct {
 
 // GenerateFiles returns the configurations for the folder dir, and remarks on them.
 func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (Files, []string, error) {
-	s, err := r.fillMissingSettings(ctx, m, d)
+	p, err := planCluster(ctx, m, r, d, dir)
 	if err != nil {
 		return nil, nil, err
+	}
+	files, err := p.render(dir)
+	return files, p.sortedRemarks(), err
+}
+
+// planCluster describes the cluster. It repeats the questions whose answers were wrong.
+func planCluster(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (*clusterSpec, error) {
+	for {
+		if p, err := planFromAnswers(ctx, m, r, d, dir); ctx.Err() != nil || !d.forgetWrongAnswers(err) {
+			return p, err
+		}
+	}
+}
+
+func planFromAnswers(ctx context.Context, m *Machine, r Request, d *Dialog, dir string) (*clusterSpec, error) {
+	s, err := r.fillMissingSettings(ctx, m, d)
+	if err != nil {
+		return nil, err
 	}
 	p := &clusterSpec{importedConfig: s, Request: r, virtualAddrSet: map[netip.Addr]bool{}, serviceAddrSet: map[netip.Addr]bool{}}
 	for _, v := range s.virtualAddrs {
@@ -47,7 +66,7 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	for _, service := range s.services {
 		p.serviceAddrSet[service.ID.Addr.Addr()] = true
 	}
-	p.interfacesWithoutMAC = m.interfacesWithoutMAC
+	p.interfacesWithoutMAC, p.hasInterface = m.interfacesWithoutMAC, m.hasInterface
 	// While keepalived or heartbeat still runs, this machine may have the virtual addresses.
 	// They are not its own.
 	p.ownAddrs = slices.DeleteFunc(slices.Clone(m.addresses), func(a interfaceAddr) bool { return p.isVirtualAddr(a.Addr()) })
@@ -55,25 +74,26 @@ func GenerateFiles(ctx context.Context, m *Machine, r Request, d *Dialog, dir st
 	p.inspectServiceScripts(m)
 	p.chooseMode()
 	if err := p.buildShares(d); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if err := p.findDirectors(ctx, m); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if p.pingNodes, err = resolveHosts(ctx, m, s.pingHosts); err != nil {
-		return nil, nil, config.Invalidf("ping node: %w", err)
+		return nil, config.Invalidf("ping node: %w", err)
 	}
 	p.chooseLocalOrIPVSTarget()
 	p.removeDirectorSpecificCheckSources()
 	p.addPathCheck()
+	p.noteServersOffLAN()
 	p.noteStandbyAsRealServer()
 	p.remarkOnResources()
 	p.remarkOnUnusedLinks()
 	if err := p.choosePreferredDirectors(); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	files, err := p.render(dir)
-	return files, p.sortedRemarks(), err
+	p.chooseLANMode(m, dir)
+	return p, nil
 }
 
 func (p *clusterSpec) isVirtualAddr(a netip.Addr) bool { return p.virtualAddrSet[a] }
@@ -85,7 +105,10 @@ func (p *clusterSpec) hasService(a netip.Addr) bool {
 // findDirectors resolves the peers, and adds this director unless it is among them.
 func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error) {
 	if p.directors, err = resolveHosts(ctx, m, p.Peers); err != nil {
-		return config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err)
+		return blame(config.Invalidf("%w; name the directors' IPv4 addresses with --peers", err), askPeers)
+	}
+	if i := slices.IndexFunc(p.directors, p.isVirtualAddr); i >= 0 {
+		return blame(config.Invalidf("%v is named both as a virtual address and as a director; give the clients an address that no machine has", p.directors[i]), askAddress, askPeers)
 	}
 	if !slices.ContainsFunc(p.ownAddrs, func(a interfaceAddr) bool { return slices.Contains(p.directors, a.Addr()) }) {
 		own, found := p.chooseOwnAddress()
@@ -93,10 +116,10 @@ func (p *clusterSpec) findDirectors(ctx context.Context, m *Machine) (err error)
 		case found:
 		case p.isRouted():
 			if own, err = p.findSourceTowardsPeers(m); err != nil {
-				return err
+				return blame(err, askAddress, askPeers)
 			}
 		default:
-			return config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device)
+			return blame(config.Invalidf("this director has no IPv4 address of its own on %s; name all directors with --peers, this one too", p.shares[0].device), askAddress, askPeers)
 		}
 		p.directors = append(p.directors, own)
 	}

@@ -8,16 +8,14 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/checklist"
 	"saru/internal/config"
-	"saru/internal/saru/preflight"
 	"saru/internal/saru/settings"
 )
 
@@ -34,6 +32,10 @@ type Command struct {
 
 	In  io.Reader
 	Out io.Writer
+
+	// serverSetups and firstService are for the last lines of a new cluster's first run.
+	serverSetups []serverSetup
+	firstService virtualAddr
 }
 
 // Run exports this director's files, or makes or imports them. Depending on the flags it then
@@ -135,6 +137,7 @@ func (c *Command) configure(ctx context.Context) error {
 		}
 	}
 	if c.DryRun {
+		printServerSetups(c.Out, c.serverSetups)
 		return nil
 	}
 	if c.Force {
@@ -157,65 +160,19 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	if isTerminal(c.In) {
 		d = &Dialog{In: bufio.NewReader(c.In), Out: c.Out}
 	}
-	return GenerateFiles(ctx, m, c.Request, d, c.configDir())
-}
-
-// checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
-// Without --start a failed check is no error: the old software may still have the address.
-func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
-	cfg, err := settings.ReadAndRequirePrerequisites(c.ConfigPath)
+	p, err := planCluster(ctx, m, c.Request, d, c.configDir())
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	if err := preflight.Check(ctx, c.Out, cfg); err != nil {
-		if c.StartDaemons {
-			return fmt.Errorf("nothing was started: %w", err)
-		}
-		c.printLabelled("BEFORE A START", strings.Split(err.Error(), "\n")...)
+	// The dialog may have chosen a conversion. Its real servers are set up already.
+	if c.ConvertFrom = p.ConvertFrom; len(p.Servers) > 0 {
+		c.serverSetups = p.listServerSetups()
 	}
-	if c.isConversion() && c.StartDaemons && slices.Contains(daemons, "checkd") {
-		if err := c.runPathChecks(ctx); err != nil {
-			return fmt.Errorf("nothing was started: %w", err)
-		}
+	if len(p.virtualAddrs) > 0 {
+		c.firstService = p.virtualAddrs[0]
 	}
-	if c.isConversion() && !c.StartDaemons && cfg.Shares[0].OwnerNetwork != nil {
-		c.printLabelled("note", "to switch, stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first")
-	} else if c.ConvertFrom != "" && !c.StartDaemons && !cfg.Shares[0].Mode.IsRouted() {
-		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
-	}
-	if c.ConvertFrom == keepalivedConfigPath && len(cfg.Shares[0].JoinAddrs) > 1 {
-		c.printLabelled("note", "the other directors get this file's interfaces, scripts and arguments; --import names what differs in their own files")
-	}
-	if cfg.Shares[0].Mode.IsRouted() {
-		c.printLabelled("note", "no client comes until the routers know this director: see 'saru routes bird', 'saru routes frr', or guide-routed.md for clouds")
-	}
-	if c.ConfigPath != settings.DefaultPath {
-		// The commands below would use the files in the default folder.
-		return nil
-	}
-	start := exec.CommandContext(ctx, "systemctl", append([]string{"enable", "--now"}, daemons...)...)
-	line, flags := strings.Join(start.Args, " "), "--import"
-	if len(c.Ignore) > 0 {
-		flags += " --ignore " + c.Ignore.String()
-	}
-	if c.StartDaemons {
-		if out, err := start.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", line, err, strings.TrimSpace(string(out)))
-		}
-		c.printLabelled("started", strings.Join(daemons, ", "))
-		flags += " --start"
-	} else {
-		fmt.Fprintf(c.Out, "\nTo start a director, run there:\n\n  %s\n", line)
-	}
-	if first := cfg.Shares[0]; !c.Import && len(first.JoinAddrs) > 1 {
-		fmt.Fprint(c.Out, "\nTo set up the other directors, run here:\n\n")
-		for _, peer := range first.JoinAddrs {
-			if peer != first.BindAddr {
-				fmt.Fprintf(c.Out, "  saru init --export | ssh %v saru init %s\n", peer.Addr(), flags)
-			}
-		}
-	}
-	return nil
+	files, err := p.render(c.configDir())
+	return files, p.sortedRemarks(), err
 }
 
 func isTerminal(stream any) bool {
@@ -230,6 +187,6 @@ func isTerminal(stream any) bool {
 // printLabelled prints lines with a label, in the columns of 'saru check'.
 func (c *Command) printLabelled(label string, lines ...string) {
 	for _, line := range lines {
-		fmt.Fprintf(c.Out, "%-14s %s\n", label, line)
+		checklist.PrintWrapped(c.Out, label, line)
 	}
 }

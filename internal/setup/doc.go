@@ -7,7 +7,8 @@
 //
 // An importedConfig has a failoverGroup for all that the old program moved as one. chooseMode
 // decides from the groups whether one director serves at a time, and buildShares then makes a
-// share for each group, or else for each interface.
+// share for each group, or else for each interface. chooseLANMode prefers mode auto for the latter.
+// After writing the files, start.go checks them, starts the daemons and tests a request.
 //
 // What must hold:
 //

@@ -12,6 +12,7 @@ import (
 	"saru/internal/checkd/loader"
 	checks "saru/internal/checkd/settings"
 	"saru/internal/program"
+	"saru/internal/saru/preflight"
 )
 
 // A Machine is the director on which the files are made.
@@ -33,6 +34,8 @@ type Machine struct {
 	// needsInterpreterLine reports whether keepalived cannot run a script without "#!" here.
 	needsInterpreterLine func() bool
 	isShBash             bool
+	// tryForwarding returns an error if the kernel lacks what the modes forward and auto need.
+	tryForwarding func() error
 }
 
 // An interfaceAddr is an address of this machine on an interface other than loopback.
@@ -45,7 +48,7 @@ type interfaceAddr struct {
 func InspectMachine() (*Machine, error) {
 	// Without a host name, no name matches this machine.
 	host, _ := os.Hostname()
-	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortHostName(host), IsImporting: true}, readIPVSTable: readIPVSServices, findSource: findSourceAddr}
+	m := &Machine{Loader: loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, KeepalivedID: shortHostName(host), IsImporting: true}, readIPVSTable: readIPVSServices, findSource: findSourceAddr, tryForwarding: preflight.TryForwarding}
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)

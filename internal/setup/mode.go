@@ -2,9 +2,11 @@ package setup
 
 import (
 	"cmp"
+	"path/filepath"
 	"slices"
 
 	"saru/health"
+	"saru/internal/config"
 	"saru/internal/saru/settings"
 )
 
@@ -28,6 +30,52 @@ func (p *clusterSpec) chooseMode() {
 	for _, need := range p.singleOwnerNeeds {
 		p.Remarkf(need.at, "in mode %s %s; to keep that as it was, use --mode single", p.Mode, need.loss)
 	}
+}
+
+// chooseLANMode chooses the mode in which all directors serve, unless --mode or the old
+// configuration has decided. Mode auto needs no more of the LAN than VRRP does, so a conversion
+// gets it too. An empty Mode is flood.
+func (p *clusterSpec) chooseLANMode(m *Machine, dir string) {
+	if p.Mode != "" {
+		return
+	}
+	const needsFlooding = "the mode is flood, so the switch must flood frames to an unknown MAC to all directors"
+	present, isPresent := readPresentMode(m, dir)
+	switch mode := cmp.Or(present, settings.ModeFlood.String()); {
+	case isPresent && mode == settings.ModeFlood.String():
+		// A director in another mode than the running ones would stay out.
+		p.Mode = present
+	case len(serversBehindNAT(p.services...)) > 0 || slices.ContainsFunc(p.shares, func(s *shareSpec) bool { return s.natInside != nil }):
+		p.addRemarkf(saruFileName, "with NAT %s; if it does not, use --mode single", needsFlooding)
+	case mode == settings.ModeForward.String() || mode == settings.ModeAuto.String():
+		p.Mode = present
+	default:
+		if err := m.tryForwarding(); err != nil {
+			p.addRemarkf(saruFileName, "%s; mode auto does not work on this kernel: %v", needsFlooding, err)
+		} else {
+			p.Mode = settings.ModeAuto.String()
+		}
+	}
+	if isPresent && p.Mode != present {
+		p.addRemarkf(saruFileName, "the present file has mode %s, and the new one has not; to keep it, add --mode %[1]s", present)
+	}
+}
+
+// readPresentMode returns share.mode of the first share in the folder's saru.toml, and whether
+// that file has a share.
+func readPresentMode(m *Machine, dir string) (mode string, isPresent bool) {
+	// Files.Write reports a file that cannot be read.
+	text, _ := m.Files.ReadFile(filepath.Join(dir, saruFileName))
+	type share struct{ Mode string }
+	var one struct{ Share *share }
+	var several struct{ Share []share }
+	switch {
+	case config.HasArray(text, "share") && config.Peek(text, &several) && len(several.Share) > 0:
+		return several.Share[0].Mode, true
+	case config.Peek(text, &one) && one.Share != nil:
+		return one.Share.Mode, true
+	}
+	return "", false
 }
 
 func (p *clusterSpec) findSingleOwnerNeeds() {

@@ -26,10 +26,10 @@ func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	servers := serversBehindNAT(p.services...)
 	if p.NATGateway == "" && len(servers) > 0 {
 		if p.NATGateway = p.guessNATGateway(servers); p.NATGateway == "" {
-			p.NATGateway = d.ask(`Default gateway of the real servers, which the directors will share, or "none"`, "")
+			p.NATGateway = d.ask(askGateway, `Default gateway of the real servers, which the directors will share, or "none"`, "")
 		}
 		if p.NATGateway == "" {
-			return nil, config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0])
+			return nil, blame(config.Invalidf("%v is behind NAT: name its default gateway with --gateway, so that the directors share it; use --gateway none if they masquerade the clients", servers[0]), askGateway)
 		}
 	}
 	if p.NATGateway == "" || p.NATGateway == valueNone {
@@ -37,7 +37,7 @@ func (p *clusterSpec) findNATInside(d *Dialog) (*natInsideSpec, error) {
 	}
 	gateway, lan, err := p.findGatewayLAN()
 	if err != nil {
-		return nil, err
+		return nil, blame(err, askGateway)
 	}
 	in := &natInsideSpec{virtualAddr: virtualAddr{Addr: gateway, device: lan.device}}
 	// If clients share the gateway's LAN, only the real servers' own addresses count as the

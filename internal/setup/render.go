@@ -112,7 +112,7 @@ func (p *clusterSpec) renderShare(t *tomlWriter, s *shareSpec) {
 	if t.writeKey("target", p.Target); p.Target == targetLocal {
 		t.writeKey("probe_ports", s.probePorts())
 	} else if !p.isSingle() {
-		// The default value is for clusters with directors of the first release.
+		t.WriteString("# A persistent firewall mark keeps each client on one director for all services\n# of these addresses. A SIP service does so only for itself.\n")
 		t.writeKey("gather", settings.GatherMarks.String())
 	}
 	if in := s.natInside; in != nil {

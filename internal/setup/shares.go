@@ -40,7 +40,7 @@ func (s *shareSpec) distinctAddrs() (all []virtualAddr) {
 
 func (s *shareSpec) probePorts() (ports []int) {
 	for _, v := range s.addrs {
-		if v.port != 0 {
+		if v.port != 0 && v.otherProtocol == "" {
 			ports = appendUnique(ports, int(v.port))
 		}
 	}
@@ -72,10 +72,14 @@ func (p *clusterSpec) findDevice(v virtualAddr, d *Dialog) (string, error) {
 	if device := cmp.Or(p.Interface, v.device, ownAddr.device); device != "" {
 		return device, nil
 	}
-	if device := d.ask("Interface on which clients reach "+v.String(), ""); device != "" {
+	q := interfaceQuestion(v)
+	switch device := d.ask(q, "Interface on which clients reach "+v.String()+"; leave empty to correct the address", ""); {
+	case p.hasInterface(device):
 		return device, nil
+	case device != "":
+		return "", blame(config.Invalidf("this machine has no interface %q; 'ip -br address' lists them", device), q)
 	}
-	return "", config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface; if routers spread it over the directors, use --routed", v.Addr)
+	return "", blame(config.Invalidf("this machine has no other address in the network of %v; check the address, or name its --interface; if routers spread it over the directors, use --routed", v.Addr), askAddress, q)
 }
 
 func (p *clusterSpec) buildSharesByInterface(d *Dialog) error {
@@ -232,9 +236,9 @@ func (s *importedConfig) replaceGroupAddrs() {
 	for i, v := range s.virtualAddrs {
 		n := slices.IndexFunc(s.groups, func(g *failoverGroup) bool { return containsAddr(g.addrs, v.Addr) })
 		if n >= 0 {
-			addrs, port := s.groups[n].addrs, v.port
+			addrs, port, protocol := s.groups[n].addrs, v.port, v.otherProtocol
 			v = addrs[slices.IndexFunc(addrs, func(old virtualAddr) bool { return old.Addr == v.Addr })]
-			v.port = port
+			v.port, v.otherProtocol = port, protocol
 		}
 		s.virtualAddrs[i], kept[max(n, 0)] = v, append(kept[max(n, 0)], v)
 	}

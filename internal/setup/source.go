@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -50,6 +48,8 @@ type virtualAddr struct {
 	device string
 	// port is the port given with --address, or 0.
 	port uint16
+	// otherProtocol is the protocol of that port, or "" for TCP.
+	otherProtocol string
 	// prefixLen is the prefix length of the address's LAN, or 0.
 	prefixLen int
 	// options are further words of 'ip address add', such as "label eth0:1". They apply only
@@ -118,45 +118,6 @@ func (s *importedConfig) addVirtualAddr(at checks.FileLine, text, device string)
 	} else {
 		s.Errorf(at, "%q is not an IP address such as 10.9.0.100", text)
 	}
-}
-
-var lengthAndPortPattern = regexp.MustCompile(`^\d+:`)
-
-// applyFlags applies --address and --servers.
-func (s *importedConfig) applyFlags(ctx context.Context, m *Machine, r *Request) error {
-	if len(r.VirtualAddrs) > 0 {
-		s.virtualAddrs = nil
-	}
-	for _, text := range r.VirtualAddrs {
-		if _, length, _ := strings.Cut(text, "/"); lengthAndPortPattern.MatchString(length) {
-			return config.Invalidf("--address %q: give either a prefix length or a port, as in 10.9.7.0/24 or 10.9.0.100:80", text)
-		}
-		s.addVirtualAddr(checks.FileLine{File: "--address"}, text, "")
-	}
-	if len(r.VirtualAddrs) > 0 {
-		s.replaceGroupAddrs()
-	}
-	if err := s.Err(); err != nil || len(r.Servers) == 0 {
-		return err
-	}
-	if len(s.services) > 0 || r.Target == targetLocal {
-		return config.Invalidf("--servers goes neither with --target local nor with the services of --from; leave one out")
-	}
-	if i := slices.IndexFunc(s.virtualAddrs, func(v virtualAddr) bool { return v.port == 0 }); i >= 0 {
-		return config.Invalidf("--servers needs the service's port, as in --address %v", netip.AddrPortFrom(s.virtualAddrs[i].Addr, 80))
-	}
-	service := &checks.Service{SectionOrigin: checks.SectionOrigin{Start: checks.FileLine{File: "--servers"}}, Servers: checks.StringList(r.Servers), CheckNames: s.addConnectCheck()}
-	for _, v := range s.virtualAddrs {
-		service.Listen = append(service.Listen, netip.AddrPortFrom(v.Addr, v.port).String())
-	}
-	if r.NATGateway != "" && r.NATGateway != valueNone {
-		service.ForwardingMethod = "nat"
-	}
-	if r.isRouted() {
-		service.ForwardingMethod = "tun"
-	}
-	s.checkdConfig.Services = []*checks.Service{service}
-	return s.buildServices(ctx, m, new(checks.Report))
 }
 
 func (s *importedConfig) readKernelIPVSTable(ctx context.Context, m *Machine) (err error) {

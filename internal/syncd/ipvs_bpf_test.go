@@ -11,7 +11,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/checklist"
 	"saru/internal/cli"
+	"saru/internal/syncd/preflight"
 	"saru/internal/syncd/settings"
 	"saru/internal/syncd/source"
 	"saru/ipvs"
@@ -84,7 +86,9 @@ func (l *realLAN) check() (string, error) {
 		if err != nil {
 			return err
 		}
-		return Check(&out, s)
+		var list checklist.List
+		defer list.PrintAll(&out)
+		return preflight.Check(&list, s, true)
 	})
 	return out.String(), err
 }

@@ -65,7 +65,7 @@ func TestNumberOfStoredFloodVotesIsBounded(t *testing.T) {
 // A director of 0.2.0 in mode auto sent these, for flooding and against it.
 func TestReleasedFloodVoteFormatIsStillRead(t *testing.T) {
 	var got []floodVote
-	for _, plain := range released.OpenDatagrams(t, "0.2.0/ballots", floodVoteKeyPurpose) {
+	for _, plain := range released.OpenDatagrams(t, "0.2.0/ballots", FloodVoteKeyPurpose) {
 		var b floodVote
 		if err := json.Unmarshal(plain, &b); err != nil {
 			t.Fatal(err)

@@ -17,9 +17,9 @@ import (
 	"saru/membership"
 )
 
-// floodVoteKeyPurpose is the label from which package seal derives the key that encrypts the
+// FloodVoteKeyPurpose is the label from which package seal derives the key that encrypts the
 // votes.
-const floodVoteKeyPurpose = "flooding"
+const FloodVoteKeyPurpose = "flooding"
 
 var errBadFloodVote = errors.New("frame is no ballot on flooding")
 
@@ -115,7 +115,7 @@ func openFloodVoteConn(s *settings.Share) (*transport.FrameConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, floodVoteKeyPurpose)
+	return transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, FloodVoteKeyPurpose)
 }
 
 // otherDirectors names the other directors that are heard.

@@ -9,6 +9,7 @@ import (
 
 	"saru/internal/saru/foreign"
 	"saru/internal/saru/ifcheck"
+	"saru/internal/saru/lanwatch"
 	"saru/internal/saru/settings"
 	"saru/internal/saru/transport"
 )
@@ -71,21 +72,29 @@ func DescribeWrongKey(ctx context.Context, s *settings.Share) string {
 	return ""
 }
 
-// hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. It listens only in
-// mode flood: the other modes send heartbeats as broadcasts, as any cluster on the LAN may.
+// hearsOnlyForeignFrames finds a director whose gossip port a firewall hides. It listens at
+// the shared MAC, to which mode flood sends its heartbeats and mode auto its trials. The other
+// modes send only broadcasts, as any cluster on the LAN may.
 func hearsOnlyForeignFrames(s *settings.Share) bool {
 	ifi, err := net.InterfaceByName(s.Interface)
-	if err != nil || !s.HasAddresses() || s.Mode.UsesOwnMAC() {
+	if err != nil || !s.HasAddresses() || !s.Mode.UsesSharedMAC() {
 		return false
 	}
-	frames, err := transport.OpenFrameConn(ifi, s.MAC, s.Keys, transport.HeartbeatKeyPurpose)
-	if err != nil {
-		// The test of flooding reports the error.
-		return false
+	// A frame of one purpose looks foreign to the listeners of the others.
+	var listeners []*transport.FrameConn
+	for _, purpose := range []string{transport.HeartbeatKeyPurpose, lanwatch.FloodVoteKeyPurpose, floodTestKeyPurpose} {
+		frames, err := transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, purpose)
+		if err != nil {
+			// The test of flooding reports the error.
+			return false
+		}
+		defer frames.Close()
+		frames.SkipsFramesToOwnMAC, listeners = true, append(listeners, frames)
 	}
-	defer frames.Close()
-	frames.SkipsFramesToOwnMAC = true
 	time.Sleep(foreignFrameWait)
-	hearsOwnKey := false
-	return frames.ReadWaitingFrames(func([]byte) { hearsOwnKey = true }) > 0 && !hearsOwnKey
+	refused, hearsOwnKey := uint64(0), false
+	for _, frames := range listeners {
+		refused += frames.ReadWaitingFrames(func([]byte) { hearsOwnKey = true })
+	}
+	return refused > 0 && !hearsOwnKey
 }

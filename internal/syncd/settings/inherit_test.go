@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"saru/internal/config"
 	"saru/internal/checklist"
+	"saru/internal/config"
 	"saru/internal/inherit"
 )
 
@@ -66,8 +66,8 @@ func TestSyncdInheritsFromSaru(t *testing.T) {
 			if name == "own peers" {
 				var b strings.Builder
 				var l checklist.List
-	inherit.ListOrigins(&l, s.Origins)
-	l.PrintAll(&b)
+				inherit.ListOrigins(&l, s.Origins)
+				l.PrintAll(&b)
 				want := "directors      10.8.0.3 (sync.peers in DIR/syncd.toml)\nkey            /k (cluster.key_file in DIR/saru.toml)\nname           d1 (cluster.node in DIR/saru.toml)\n"
 				if got := strings.ReplaceAll(b.String(), dir, "DIR"); got != want {
 					t.Errorf("the origins are\n%swant\n%s", got, want)

@@ -1,0 +1,114 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"saru/internal/saru/preflight"
+	"saru/internal/saru/settings"
+)
+
+// startCommand starts the daemons whose files this director has, now and at every boot.
+const startCommand = "systemctl enable --now saru.target"
+
+// checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
+// Without --start a failed check is no error: the old software may still have the address.
+func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
+	cfg, err := settings.ReadAndRequirePrerequisites(c.ConfigPath)
+	if err != nil {
+		return err
+	}
+	report, err := preflight.Inspect(ctx, cfg, false)
+	if err != nil {
+		return err
+	}
+	if !c.StartDaemons {
+		c.printLabelled("BEFORE A START", report.Problems()...)
+	}
+	if report.Print(c.Out); report.Err != nil && c.StartDaemons {
+		return fmt.Errorf("nothing was started: %w", report.Err)
+	}
+	if c.isConversion() && c.StartDaemons && slices.Contains(daemons, "checkd") {
+		if err := c.runPathChecks(ctx); err != nil {
+			return fmt.Errorf("nothing was started: %w", err)
+		}
+	}
+	c.printSwitchNotes(cfg.Shares[0])
+	if c.StartDaemons {
+		words := strings.Fields(startCommand)
+		if out, err := exec.CommandContext(ctx, words[0], words[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s; 'journalctl -u saru-target-start' names the daemon, and 'journalctl -u DAEMON' the cause", startCommand, err, strings.TrimSpace(string(out)))
+		}
+		c.printLabelled("started", strings.Join(daemons, ", "))
+	}
+	c.printNextSteps(ctx, cfg)
+	return nil
+}
+
+// printSwitchNotes says what else must happen before clients come to saru.
+func (c *Command) printSwitchNotes(first *settings.Share) {
+	if c.isConversion() && !c.StartDaemons && first.OwnerNetwork != nil {
+		c.printLabelled("note", "to switch, stop keepalived or heartbeat on the standby and then on the active director, which removes the addresses; then start saru there first")
+	} else if c.isConversion() && !c.StartDaemons && !first.Mode.IsRouted() {
+		c.printLabelled("note", "leave the virtual addresses where keepalived or heartbeat serves them; stopping it removes them")
+	}
+	if c.ConvertFrom == keepalivedConfigPath && len(first.JoinAddrs) > 1 {
+		c.printLabelled("note", "the other directors get this file's interfaces, scripts and arguments; --import names what differs in their own files")
+	}
+	if first.Mode.IsRouted() {
+		c.printLabelled("note", "no client comes until the routers know this director: see 'saru routes bird', 'saru routes frr', or guide-routed.md for clouds")
+	}
+}
+
+func (c *Command) printNextSteps(ctx context.Context, cfg *settings.Config) {
+	printServerSetups(c.Out, c.serverSetups)
+	if c.StartDaemons {
+		fmt.Fprintln(c.Out)
+		AwaitFirstRequest(ctx, c.Out, cfg)
+	}
+	if c.ConfigPath != settings.DefaultPath {
+		// The commands below would use the files in the default folder.
+		return
+	}
+	if !c.StartDaemons {
+		c.printStep("To start this director:", startCommand)
+	}
+	if first := cfg.Shares[0]; !c.Import && len(first.JoinAddrs) > 1 {
+		if c.isConversion() && !c.StartDaemons {
+			// The old program still runs there, and the operator decides when to switch.
+			c.printStep("To give the files to the other directors, run here:", "saru push")
+		} else {
+			c.printStep("To set up and start the other directors, run here:", "saru push --start")
+		}
+	}
+	if request := suggestRequest(cfg, c.firstService); request != "" {
+		c.printStep("To test, ask the directors, and then call from a client:", "saru health", request)
+	}
+}
+
+func (c *Command) printStep(text string, commands ...string) {
+	fmt.Fprintf(c.Out, "\n%s\n\n  %s\n", text, strings.Join(commands, "\n  "))
+}
+
+// suggestRequest returns a command that calls a virtual address, or "" if there is none. v is
+// the first address of --address, and may be zero.
+func suggestRequest(cfg *settings.Config, v virtualAddr) string {
+	at := netip.AddrPortFrom(v.Addr, v.port)
+	switch i := slices.IndexFunc(cfg.Shares, (*settings.Share).HasAddresses); {
+	case i < 0:
+		return ""
+	case v.port == 53:
+		return fmt.Sprintf("dig @%v", v.Addr)
+	case v.port == 0 || v.otherProtocol != "":
+		return fmt.Sprintf("# your client program, with %s", settings.VIPText(cfg.Shares[i].VIPs[0]))
+	case v.port == 80 || v.port == 8080:
+		return fmt.Sprintf("curl -I 'http://%v/'", at)
+	case v.port == 443:
+		return fmt.Sprintf("curl -Ik 'https://%v/'", at)
+	}
+	return fmt.Sprintf("nc -vz %v %d", v.Addr, v.port)
+}
