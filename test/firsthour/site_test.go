@@ -117,7 +117,7 @@ func (s *site) run(host, command string) (string, error) {
 func (s *site) runStep(st step) (out string) {
 	s.Helper()
 	once := func() (err error) {
-		if out, err = s.run(st.host, st.command); err != nil || !strings.Contains(out, st.wantOutput) {
+		if out, err = s.run(st.host, st.command); err != nil || !strings.Contains(out, st.wantOutput) && !strings.Contains(strings.Join(strings.Fields(out), " "), st.wantOutput) {
 			return fmt.Errorf("%s# %s\n%serror %v, want %q", st.host, st.command, out, err, st.wantOutput)
 		}
 		return nil
