@@ -20,6 +20,9 @@ import (
 const runMainEnv = "SARU_TEST_RUN_MAIN"
 
 func TestMain(m *testing.M) {
+	if path := os.Getenv(otherDaemonEnv); path != "" {
+		os.Exit(runOtherDaemon(path))
+	}
 	if os.Getenv(runMainEnv) != "" {
 		os.Exit(mainWithoutLeaks())
 	}

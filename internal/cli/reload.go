@@ -12,7 +12,7 @@ import (
 )
 
 // PIDFlagHelp describes the flag --pid of the commands that reload.
-const PIDFlagHelp = "for service managers: reload only this process, by SIGHUP unless it answers on the control socket"
+const PIDFlagHelp = "for service managers: reload only this `process`, by SIGHUP if it does not have the control socket"
 
 // ReloadOneDaemon reloads the daemon that connect leads to, and prints the result.
 //

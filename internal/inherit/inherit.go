@@ -9,9 +9,11 @@
 //   - Only the keys that are inherited are validated here. The others are saru's matter.
 //   - An error is one line that names saru.toml.
 //   - Reading does not look at the network, which may come later.
+//   - A witness in cluster.join does not count as a director once saru has heard it.
 package inherit
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -26,7 +28,8 @@ import (
 )
 
 const (
-	saruFileName = "saru.toml"
+	saruFileName      = "saru.toml"
+	defaultSaruSocket = "/run/saru/saru.sock"
 	// maxNodeNameLen is the longest name that all three daemons accept, in bytes.
 	maxNodeNameLen = 63
 	// maxNodes is membership.MaxNodes.
@@ -46,6 +49,8 @@ type Values struct {
 	OwnAddrs []netip.Addr
 	// IsAlone is true if saru has no address at which another director could reach it.
 	IsAlone bool
+	// witnessFile is "" if the cluster can have no witnesses.
+	witnessFile string
 }
 
 // A File is saru.toml as it was at one moment, or the reason why it could not be read.
@@ -58,11 +63,14 @@ type File struct {
 // saruKeys holds the keys of saru.toml that matter here.
 type saruKeys struct {
 	Cluster struct {
-		Node, Bind string
-		Join       []string
-		KeyFile    string `toml:"key_file"`
+		Node, Bind, Quorum string
+		Join               []string
+		KeyFile            string `toml:"key_file"`
 	}
-	Control struct{ Expect []string }
+	Control struct {
+		Socket string
+		Expect []string
+	}
 }
 
 // Read reads the saru.toml beside a daemon's own file.
@@ -129,6 +137,9 @@ func (f *File) parse() (*Values, error) {
 func (keys *saruKeys) validate() (*Values, error) {
 	c := &keys.Cluster
 	v := &Values{Node: c.Node, KeyFile: c.KeyFile}
+	if c.Quorum == "majority" {
+		v.witnessFile = WitnessFile(cmp.Or(keys.Control.Socket, defaultSaruSocket))
+	}
 	if c.Node != "" {
 		if err := config.CheckName("cluster.node", c.Node, maxNodeNameLen); err != nil {
 			return nil, err

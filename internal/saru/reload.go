@@ -132,9 +132,9 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result c
 		if slices.Contains(restartKeys, c.Key) {
 			continue
 		}
-		// A key that needs a restart is back at the value in force.
+		// A key that needs a restart, and is not among restartKeys, is back at the value in force.
 		if !rs.needsRestart(c.Key, next) {
-			if err := rs.applySettingChange(ctx, c.Key, req.config); err != nil {
+			if err := findApplyFunc(c.Key)(ctx, rs, next); err != nil {
 				return result, err
 			}
 		}
@@ -175,36 +175,6 @@ func describeSettingChange(c settings.KeyChange) string {
 		return c.Key + " has changed"
 	}
 	return fmt.Sprintf("%s is %v, was %v", c.Key, c.New, c.Old)
-}
-
-// applySettingChange applies one changed key of cfg. A key of settings.IsReloadable needs a case
-// here, unless every reload applies it or its user reads it from the accepted configuration.
-func (rs *runningShare) applySettingChange(ctx context.Context, key string, cfg *settings.Config) error {
-	switch next := cfg.Share(rs.share.id); key {
-	case "cluster.weight":
-		return rs.setWeight(ctx, next.Weight)
-	case "cluster.join":
-		rs.gossip.SetSeeds(next.JoinAddrs)
-		rs.share.expectListedNodes(next)
-		return rs.engine.SetSeeds(ctx, next)
-	case "cluster.ping":
-		rs.pinger.SetNodes(next.PingNodes)
-	case "share.probe":
-		if rs.prober != nil {
-			rs.prober.SetMode(next.ProbeMode)
-		}
-	case "share.gather":
-		if rs.divisionUpdater != nil {
-			rs.divisionUpdater.SetGather(next.Gather)
-		}
-	case "share.prefer", "share.failback":
-		return rs.engine.SetOwnerPreference(ctx, next.OwnerPreference)
-	case "share.failback_delay":
-		return rs.engine.SetFailbackDelay(ctx, next.FailbackDelay)
-	case "control.debug":
-		rs.process.setLogLevel(cfg.Debug)
-	}
-	return nil
 }
 
 // canReloadVoters reports whether a reload applies next.Voters. It does not if the quorum policy

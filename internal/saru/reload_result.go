@@ -93,18 +93,6 @@ func (req reloadRequest) answer(shareID int, result control.ReloadResult, err er
 	}
 }
 
-// needsRestart reports whether a change of key to its value in next takes a restart.
-func (rs *runningShare) needsRestart(key string, next *settings.Share) bool {
-	switch key {
-	case "cluster.voters":
-		return !rs.canReloadVoters(next)
-	case "share.prefer", "share.failback":
-		// All directors must agree on whether there is an election.
-		return !next.ElectsOwner() || !rs.startSettings.ElectsOwner()
-	}
-	return !settings.IsReloadable(key)
-}
-
 // listRestartKeys returns what the accepted configuration has, and the running share lacks until
 // a restart. It compares with the share's start, so it includes the changes of earlier reloads.
 func (rs *runningShare) listRestartKeys() (keys []string) {

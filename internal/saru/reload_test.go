@@ -65,8 +65,13 @@ func TestBusyShareKeepsOnlyLatestReload(t *testing.T) {
 // If each share read the file for itself, an edit between two reads would give the shares
 // different configurations.
 func TestReloadReadsConfigFileOnceForAllShares(t *testing.T) {
-	p := newTestProcess(&settings.Share{ID: 1}, &settings.Share{ID: 2})
-	p.ConfigPath = sarutest.ConfigFile(t, "[[share]]\nid = 1\n[[share]]\nid = 2\n")
+	path := sarutest.ConfigFile(t, "[[share]]\nid = 1\n[[share]]\nid = 2\n")
+	cfg, err := settings.Read(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := newProcess(cfg, testOptions())
+	p.ConfigPath = path
 	hangups := make(chan os.Signal)
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)

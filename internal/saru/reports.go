@@ -54,6 +54,7 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	rs.reports.mu.Unlock()
 	var recorder faultlog.Recorder
 	var routes peerRouteLog
+	witnesses := rs.newWitnessRecorder()
 	for {
 		for _, name := range rs.reserveOutdatedReports() {
 			fetches.Go(func() { rs.fetchReport(ctx, name) })
@@ -69,6 +70,9 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 		rs.publishReport(st, own)
 		routes.update(&rs.events, st.Members[1:])
 		rs.recordProblems(&recorder, st, own)
+		if err := witnesses.record(st.Members); err != nil {
+			rs.log.Warn("cannot write the list of witnesses, so syncd and checkd will miss them", "err", err)
+		}
 		select {
 		case <-ctx.Done():
 			return nil

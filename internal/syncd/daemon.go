@@ -30,6 +30,8 @@ import (
 type Options struct {
 	// KeepKernelState leaves the kernel's sync threads and settings in place at the end.
 	KeepKernelState bool
+	// Kernel, if set, is used instead of this machine's IPVS.
+	Kernel source.Kernel
 	// OnKernelOpened is called once syncd has opened its access to IPVS, before any input from
 	// the network is read.
 	OnKernelOpened func()
@@ -72,7 +74,7 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 		}
 		return err
 	}
-	if err := d.open(log, s, place, o.KeepKernelState); err != nil {
+	if err := d.open(log, s, place, o); err != nil {
 		return err
 	}
 	if o.OnKernelOpened != nil {
@@ -82,7 +84,11 @@ func (d *daemon) run(ctx context.Context, log *slog.Logger, s *settings.Settings
 	log.Info("start", "node", s.NodeName(place.Addr), "group", s.UDP.Group, "peers", s.UDP.Peers)
 	r := &reloader{Options: o, log: log, engine: d.engine, setPeers: d.setPeers, calls: d.controlHandler.reloadCalls, current: s}
 	r.setLogLevel(s.LogLevel)
-	tasks := []task.Task{d.kernel, d.engine, r}
+	var tasks []task.Task
+	if d.kernel != nil {
+		tasks = append(tasks, d.kernel)
+	}
+	tasks = append(tasks, d.engine, r)
 	if d.deferral != nil {
 		tasks = append(tasks, d.deferral.Tasks()...)
 	}
@@ -115,7 +121,7 @@ type daemon struct {
 
 // open opens the peers' sockets, the engine, the legacy link and the metrics server, and IPVS
 // last, so that bad settings never change the kernel.
-func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Location, keep bool) (err error) {
+func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Location, o Options) (err error) {
 	s.UDP.Log, d.ownAddr = log, place.Addr
 	if d.peerTransport, err = peer.NewUDP(s.UDP); err != nil {
 		return err
@@ -132,9 +138,13 @@ func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Locati
 			return err
 		}
 	}
+	if o.Kernel != nil {
+		d.engine.SetKernel(o.Kernel)
+		return nil
+	}
 	// The state file is named after the socket, so each syncd has its own.
 	state := filepath.Clean(strings.TrimSuffix(s.ControlSocket, ".sock") + ".tap.json")
-	if d.kernel, err = source.Open(log, s.KernelSource, state, keep, d.engine); err != nil {
+	if d.kernel, err = source.Open(log, s.KernelSource, state, o.KeepKernelState, d.engine); err != nil {
 		return err
 	}
 	d.engine.SetKernel(d.kernel)

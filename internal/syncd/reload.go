@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"time"
 
 	"saru/internal/config"
 	"saru/internal/control"
@@ -29,6 +30,8 @@ type reloader struct {
 	calls <-chan reloadCall
 	// current holds the settings in force.
 	current *settings.Settings
+	// peersInUse is current.UDP.Peers without the witnesses, or nil before applyPeers has run.
+	peersInUse []netip.AddrPort
 }
 
 // A reloadCall is a request of POST /reload. It must be called once, with the result or with the
@@ -38,9 +41,16 @@ type reloadCall func(control.ReloadResult, error)
 // Run reloads the configuration at each SIGHUP and each call, until ctx ends.
 func (r *reloader) Run(ctx context.Context) error {
 	for {
+		var witnessPoll <-chan time.Time
+		if r.current.InheritedDirectors.MayHaveWitnesses() {
+			// If this fails, as while the network changes, the next round tries again.
+			r.applyPeers(r.current)
+			witnessPoll = time.After(inherit.WitnessPollInterval)
+		}
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-witnessPoll:
 		case <-r.ReloadSignals:
 			r.reload(ctx)
 		case answer := <-r.calls:
@@ -83,9 +93,11 @@ func (r *reloader) reload(ctx context.Context) (result control.ReloadResult, _ e
 	if !s.Keys.Equal(r.current.Keys) {
 		applied = append(applied, "sync.key_file")
 	}
-	if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) && r.setPeers(&s.UDP) {
-		r.current.UDP.OwnAddrs = s.UDP.OwnAddrs
-		r.current.UDP.Peers, applied = s.UDP.Peers, append(applied, "sync.peers")
+	if r.applyPeers(s) {
+		if !slices.Equal(s.UDP.Peers, r.current.UDP.Peers) {
+			applied = append(applied, "sync.peers")
+		}
+		r.current.UDP.Peers, r.current.UDP.OwnAddrs, r.current.InheritedDirectors = s.UDP.Peers, s.UDP.OwnAddrs, s.InheritedDirectors
 	}
 	r.current.Filter, r.current.LogLevel, r.current.Keys = s.Filter, s.LogLevel, s.Keys
 	result.RestartKeys = settings.KeysNeedingRestart(r.current, s)
@@ -97,6 +109,25 @@ func (r *reloader) reload(ctx context.Context) (result control.ReloadResult, _ e
 		result.Changes = append(result.Changes, describeChange(key, s))
 	}
 	return result, nil
+}
+
+// applyPeers switches to the peers of s, without the witnesses. It reports whether they are in force.
+func (r *reloader) applyPeers(s *settings.Settings) bool {
+	next := s.UDP
+	if v := s.InheritedDirectors; v != nil {
+		next.Peers = s.PeersAt(v.ListDirectors())
+	}
+	if r.peersInUse == nil {
+		r.peersInUse = r.current.UDP.Peers
+	}
+	if slices.Equal(next.Peers, r.peersInUse) && slices.Equal(next.OwnAddrs, r.current.UDP.OwnAddrs) {
+		return true
+	}
+	if !r.setPeers(&next) {
+		return false
+	}
+	r.peersInUse = next.Peers
+	return true
 }
 
 // describeChange words the change of a key to its value in s, for an operator.

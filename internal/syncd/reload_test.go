@@ -3,8 +3,10 @@ package syncd
 import (
 	"bytes"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +14,7 @@ import (
 	"saru/internal/syncd/settings"
 	"saru/syncproto/peer"
 	"saru/syncproto/peer/peertest"
+	"saru/test/fixture/configtest"
 )
 
 // newConfigPaths returns a path for a configuration, and the path of a new key file.
@@ -101,6 +104,47 @@ func TestReloadWorksWhileInterfacesAreMissing(t *testing.T) {
 		r.reload(t.Context())
 		if !strings.Contains(out.String(), `changed="[filter control.debug sync.key_file]"`) || strings.Contains(out.String(), "restarted") || level.Level() != slog.LevelDebug {
 			t.Errorf("level %v; the log says\n%s", level.Level(), out.String())
+		}
+	})
+}
+
+func TestReferenceFileMarksTheKeysThatAReloadApplies(t *testing.T) {
+	path, key := newConfigPaths(t)
+	otherKey := key + "2"
+	must(t, os.WriteFile(otherKey, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
+	base := map[string]string{"sync.peers": "['10.9.0.3']", "sync.key_file": "'" + key + "'", "legacy.interface": "'lo'"}
+	changed := map[string]string{
+		"sync.node": "'n'", "sync.interface": "'lo'", "sync.group": "'239.1.1.1:8849'", "sync.peers": "['10.9.0.4']",
+		"sync.key_file": "'" + otherKey + "'", "sync.max_delay": "'9ms'",
+		"kernel.source": "'bpf'", "kernel.limit": "9", "kernel.defer": "'9ms'", "filter.services": "['fwmark 9']", "filter.except": "['fwmark 9']",
+		"legacy.interface": "'eth9'", "legacy.group": "'224.0.0.9:9'", "legacy.ports": "9", "legacy.syncid": "9", "legacy.version": "0", "legacy.resend": "'9m'",
+		"control.socket": "'/s'", "control.saru": "''", "control.metrics": "''", "control.debug": "true",
+	}
+	write := func(values map[string]string) {
+		var text string
+		for key, value := range values {
+			text += key + " = " + value + "\n"
+		}
+		must(t, os.WriteFile(path, []byte(text), 0o600))
+	}
+	marks := configtest.ReloadableMarks(t, "../../packaging/syncd.toml")
+	synctest.Test(t, func(t *testing.T) {
+		a := startDirector(t, "d1", peertest.New(1).Node(1))
+		for key, isMarked := range marks {
+			write(base)
+			s, err := settings.Load(path)
+			must(t, err)
+			r := &reloader{Options: Options{ConfigPath: path}, log: slog.New(slog.DiscardHandler), engine: a.Engine, setPeers: func(*peer.UDPConfig) bool { return true }, current: s}
+			edited := maps.Clone(base)
+			edited[key] = changed[key]
+			write(edited)
+			result, err := r.reload(t.Context())
+			if err != nil || (len(result.Changes) > 0) != isMarked || (len(result.RestartKeys) > 0) == isMarked {
+				t.Errorf("%s is marked as reloadable: %v; the reload gives %+v, %v", key, isMarked, result, err)
+			}
+			if again, _ := r.reload(t.Context()); !slices.Equal(again.RestartKeys, result.RestartKeys) || !slices.Equal(a.Status().RestartKeys, result.RestartKeys) {
+				t.Errorf("%s: %q need a restart, but the next reload names %q, and the status %q", key, result.RestartKeys, again.RestartKeys, a.Status().RestartKeys)
+			}
 		}
 	})
 }

@@ -52,10 +52,17 @@ type Node struct {
 	// lastLoggedStatus is the status whose peers were last logged. Only Run's goroutine uses it.
 	lastLoggedStatus Status
 
+	// settingsMu guards settings, and is taken before mu.
+	settingsMu sync.Mutex
+	settings   *resolvedSettings
+
 	mu   sync.Mutex
 	core *core.Core
 	// peerAddrs has the directors' addresses from the settings and from gossip.
 	peerAddrs []netip.AddrPort
+	// unlistedAddrs has the addresses that have left the settings. The operator may stop such a
+	// director before or after the reload. Once it is silent, it is not missed.
+	unlistedAddrs []netip.AddrPort
 }
 
 // Open binds the cluster's ports, if there is a cluster. An error may be one of config.NotReadyf.
@@ -104,7 +111,8 @@ func (n *Node) Ready() <-chan struct{} { return n.ready }
 func (n *Node) Run(ctx context.Context) error {
 	tasks := []task.Task{task.Func{Name: "verdicts", Do: n.runTicks}}
 	if n.transport != nil {
-		tasks = append(tasks, n.transport.gossip, task.Func{Name: "datagrams", Do: n.transport.receiveDatagrams}, task.Func{Name: "counts", Do: n.answerCountRequests})
+		tasks = append(tasks, n.transport.gossip, task.Func{Name: "datagrams", Do: n.transport.receiveDatagrams}, task.Func{Name: "counts", Do: n.answerCountRequests},
+			task.Func{Name: "witnesses", Do: n.followWitnesses})
 	}
 	return task.Run(ctx, nil, tasks...)
 }
@@ -159,6 +167,9 @@ func (n *Node) dispatchChanges(changes core.Changes) {
 		}
 	}
 	if changes.PeersChanged {
+		n.lock()
+		n.forgetUnlistedPeersLocked()
+		n.unlock()
 		n.logPeerChanges()
 	}
 }

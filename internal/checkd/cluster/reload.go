@@ -10,7 +10,9 @@ import (
 	"saru/internal/checkd/cluster/core"
 	"saru/internal/checkd/settings"
 	"saru/internal/config"
+	"saru/internal/inherit"
 	"saru/internal/seal"
+	"saru/internal/task"
 )
 
 // Configure switches to a configuration. adopted has the weights that the servers have in the
@@ -62,6 +64,8 @@ func (n *Node) ReloadClusterSettings(ctx context.Context, s settings.Cluster) er
 	if at.gossipAddr != bind || s.Node != n.options.Settings.Node {
 		return config.Invalidf("this director's name or address in [cluster] has changed, or that which checkd takes from saru.toml; restart checkd, which leaves IPVS as it is")
 	}
+	n.settingsMu.Lock()
+	defer n.settingsMu.Unlock()
 	if n.transport != nil {
 		if err := n.transport.updateKeysAndSeeds(ctx, at); err != nil {
 			return err
@@ -80,7 +84,8 @@ func (n *Node) KeyFingerprints() *seal.Fingerprints {
 }
 
 // applySettings passes the other directors' addresses and the gateway's ping to the core. It
-// forgets the directors that are neither configured nor gossip members any more.
+// forgets the directors that are neither configured nor gossip members any more. The caller holds
+// settingsMu, unless the Node does not run yet.
 func (n *Node) applySettings(at *resolvedSettings) {
 	n.lock()
 	defer n.unlock()
@@ -88,13 +93,50 @@ func (n *Node) applySettings(at *resolvedSettings) {
 	for _, seed := range at.seeds {
 		n.peerAddrs = append(n.peerAddrs, datagramAddress(seed))
 	}
+	if n.settings != nil {
+		for _, seed := range n.settings.seeds {
+			n.unlistedAddrs = append(n.unlistedAddrs, datagramAddress(seed))
+		}
+	}
+	unlisted := slices.DeleteFunc(n.unlistedAddrs, func(a netip.AddrPort) bool { return slices.Contains(n.peerAddrs, a) })
+	n.settings, n.unlistedAddrs = at, unlisted[max(0, len(unlisted)-core.MaxPeerAddrs):]
 	if n.transport != nil {
 		for _, member := range n.transport.gossip.Members() {
 			n.peerAddrs = append(n.peerAddrs, member.Addr)
 		}
 	}
 	n.core.SetPeerAddrs(n.peerAddrs)
+	n.forgetUnlistedPeersLocked()
 	n.core.SetGateway(at.gatewayCheck)
+}
+
+// forgetUnlistedPeersLocked stops missing the silent directors that have left the settings.
+func (n *Node) forgetUnlistedPeersLocked() {
+	if len(n.unlistedAddrs) == 0 {
+		return
+	}
+	silent := n.core.SilentPeerAddrs()
+	n.peerAddrs = slices.DeleteFunc(n.peerAddrs, func(a netip.AddrPort) bool {
+		return slices.Contains(silent, a) && slices.Contains(n.unlistedAddrs, a)
+	})
+	n.core.SetPeerAddrs(n.peerAddrs)
+}
+
+// followWitnesses takes the nodes that saru knows as witnesses out of the inherited directors,
+// until ctx ends.
+func (n *Node) followWitnesses(ctx context.Context) error {
+	return task.Every(ctx, inherit.WitnessPollInterval, func() {
+		n.settingsMu.Lock()
+		defer n.settingsMu.Unlock()
+		next := *n.settings
+		if !next.inherited.MayHaveWitnesses() {
+			return
+		}
+		if next.seeds = inheritedSeeds(next.inherited, next.gossipAddr.Port()); !slices.Equal(next.seeds, n.settings.seeds) {
+			n.transport.gossip.SetSeeds(next.seeds)
+			n.applySettings(&next)
+		}
+	})
 }
 
 func (n *Node) addPeerAddr(addr netip.AddrPort) {
@@ -105,6 +147,8 @@ func (n *Node) addPeerAddr(addr netip.AddrPort) {
 	case len(n.peerAddrs) >= core.MaxPeerAddrs:
 		n.core.CountDrop("peers_full")
 	default:
+		// A removed director that runs again counts again.
+		n.unlistedAddrs = slices.DeleteFunc(n.unlistedAddrs, func(a netip.AddrPort) bool { return a == addr })
 		n.peerAddrs = append(n.peerAddrs, addr)
 		n.core.SetPeerAddrs(n.peerAddrs)
 	}

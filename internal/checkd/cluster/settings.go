@@ -7,6 +7,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkd/settings"
+	"saru/internal/inherit"
 	"saru/internal/seal"
 )
 
@@ -16,6 +17,8 @@ type resolvedSettings struct {
 	gossipAddr netip.AddrPort
 	seeds      []netip.AddrPort
 	keys       *seal.Keyring
+	// inherited is nil unless the seeds come from saru.toml.
+	inherited *inherit.Values
 	// gatewayCheck is the ping of cluster.gateway, or nil.
 	gatewayCheck *health.TargetCheck
 }
@@ -39,5 +42,16 @@ func resolveSettings(ctx context.Context, s settings.Cluster) (at *resolvedSetti
 		return nil, err
 	}
 	at.gossipAddr, at.seeds, err = s.ResolveAddrs(ctx)
+	if at.inherited = s.InheritedDirectors; at.inherited != nil {
+		at.seeds = inheritedSeeds(at.inherited, at.gossipAddr.Port())
+	}
 	return at, err
+}
+
+// inheritedSeeds returns the gossip addresses of saru.toml's nodes, without the witnesses.
+func inheritedSeeds(v *inherit.Values, port uint16) (seeds []netip.AddrPort) {
+	for _, host := range v.ListDirectors() {
+		seeds = append(seeds, netip.AddrPortFrom(host, port))
+	}
+	return seeds
 }

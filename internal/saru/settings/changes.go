@@ -3,7 +3,6 @@ package settings
 import (
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 )
 
@@ -59,18 +58,4 @@ const SetupAdvice = "nothing is configured; run 'saru init'; or make a key with 
 func (f *File) IsBlank() bool {
 	defaults := DefaultFile()
 	return len(f.additionalShares) == 0 && len(ChangedKeys(&defaults, f)) == 0
-}
-
-// reloadableKeys lists the keys and sections that a running share applies. packaging/saru.toml
-// marks the same ones.
-var reloadableKeys = []string{
-	"cluster.join", "cluster.key_file", "cluster.voters", "cluster.weight", "cluster.ping",
-	"share.addresses", "share.routes", "share.rules", "share.gather", "share.probe",
-	"share.prefer", "share.failback", "share.failback_delay", "share.route", "share.notify",
-	"control.expect", "control.debug", "notify", "track",
-}
-
-// IsReloadable reports whether a reload can apply a change of the key.
-func IsReloadable(key string) bool {
-	return slices.ContainsFunc(reloadableKeys, func(k string) bool { return key == k || strings.HasPrefix(key, k+".") })
 }

@@ -106,6 +106,8 @@ type Engine struct {
 	tracer api.Tracer
 	// listedPeers has the other directors' addresses from sync.peers, or is nil.
 	listedPeers atomic.Pointer[[]netip.AddrPort]
+	// removedPeers has the addresses that a reload took out of listedPeers, or is nil.
+	removedPeers atomic.Pointer[[]netip.AddrPort]
 	// daemonWarning is a warning from outside the engine that the status shows, such as a
 	// refused reload (SetWarning).
 	daemonWarning atomic.Pointer[string]

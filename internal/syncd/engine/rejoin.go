@@ -40,8 +40,30 @@ func (e *Engine) finishRejoins(ctx context.Context) error {
 }
 
 // SetListedPeers sets the addresses of sync.peers, without this node's own. Status names those
-// that are not heard.
-func (e *Engine) SetListedPeers(addrs []netip.AddrPort) { e.listedPeers.Store(&addrs) }
+// that are not heard. Calls must not overlap.
+func (e *Engine) SetListedPeers(addrs []netip.AddrPort) {
+	var removed []netip.AddrPort
+	for _, list := range []*[]netip.AddrPort{e.removedPeers.Load(), e.listedPeers.Swap(&addrs)} {
+		if list != nil {
+			removed = append(removed, *list...)
+		}
+	}
+	removed = slices.DeleteFunc(removed, func(a netip.AddrPort) bool { return slices.Contains(addrs, a) })
+	e.removedPeers.Store(new(removed[max(0, len(removed)-maxRemovedPeers):]))
+}
+
+// maxRemovedPeers bounds Engine.removedPeers.
+const maxRemovedPeers = 64
+
+// listPeers returns the session's peers, without the silent ones that the operator has removed.
+func (e *Engine) listPeers() []peer.PeerStatus {
+	removed := e.removedPeers.Load()
+	return slices.DeleteFunc(e.peerSession.Peers(), func(p peer.PeerStatus) bool {
+		at, _ := netip.ParseAddrPort(p.Addr)
+		isPeer := func(a netip.AddrPort) bool { return a.Addr().WithZone("") == at.Addr().WithZone("") }
+		return p.State == "silent" && removed != nil && slices.ContainsFunc(*removed, isPeer)
+	})
+}
 
 // findUnheardPeers returns the listed addresses at which none of the peers is up, and whether
 // this node expects peers and hears none.

@@ -204,3 +204,20 @@ func TestDirectorCatchesUpAlthoughOnePeerCannotBePulledFrom(t *testing.T) {
 		wantCatchUp(t, n, c, old...)
 	})
 }
+
+func TestRemovedPeerIsNotMissed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nodes := startRoutedNodes(t, peertest.New(415), 2, false)
+		a := nodes[0]
+		a.SetListedPeers([]netip.AddrPort{netip.MustParseAddrPort("10.0.0.2:8849")})
+		a.SetListedPeers(nil)
+		if st := a.Status(); len(st.Peers) != 1 {
+			t.Errorf("a removed peer that still runs is not shown: %s", st.Headline())
+		}
+		nodes[1].stop()
+		time.Sleep(2 * time.Second)
+		if st := a.Status(); len(st.Peers) > 0 || st.HearsNoPeer {
+			t.Errorf("a removed peer is missed: %s", st.Headline())
+		}
+	})
+}

@@ -26,7 +26,7 @@ func (e *Engine) Status() api.Status {
 		Connections: api.ConnectionCounts{
 			InMirror: e.mirror.Len(), Tombstones: e.mirror.Tombstones(), MirrorLimit: e.mirror.Limit(),
 		},
-		Peers: e.peerSession.Peers(), Warnings: slices.Concat(e.startupScan.warnings(), k.Warnings, e.peerSession.Warnings()),
+		Peers: e.listPeers(), Warnings: slices.Concat(e.startupScan.warnings(), k.Warnings, e.peerSession.Warnings()),
 		Kernel: api.KernelCounts{
 			RecordsCaptured: e.recordsCaptured.Load(), FoundByScan: e.entriesFoundByScan.Load(), Injected: e.recordsInjected.Load(),
 			RecordsDropped: k.RecordsDropped + e.kernelErrors.Load(), Reinjected: e.entriesReinjected.Load(), DroppedMirrorFull: e.droppedMirrorFull.Load() + e.mirror.Evictions(), AwaitingInjection: waiting,

@@ -129,6 +129,8 @@ func TestReferenceFileHasEveryKeyWithItsDefault(t *testing.T) {
 	must(t, config.Load(name, &f))
 	want := DefaultFile()
 	want.Sync.Peers, want.Filter.Services, want.Filter.Except = []string{}, []string{}, []string{}
+	// A copy of the file must not overrule the key file of saru.toml.
+	want.Sync.KeyFile = ""
 	if !reflect.DeepEqual(f, want) {
 		t.Errorf("%s says\n%+v, the defaults are\n%+v", name, f, want)
 	}

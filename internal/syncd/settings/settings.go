@@ -87,6 +87,10 @@ func (s *Settings) LocateInterface() (netif.Location, error) {
 
 // KeysNeedingRestart returns the changed keys that a running daemon cannot apply.
 func KeysNeedingRestart(a, b *Settings) (keys []string) {
+	peersKey := "sync.peers"
+	if b.InheritedDirectors != nil {
+		peersKey = "cluster.join or cluster.bind of saru.toml"
+	}
 	for _, x := range []struct {
 		key string
 		of  func(*Settings) any
@@ -94,7 +98,7 @@ func KeysNeedingRestart(a, b *Settings) (keys []string) {
 		{"sync.node", func(s *Settings) any { return [...]any{s.Node, s.nodeIsDefault} }},
 		{"sync.interface", func(s *Settings) any { return syncInterfaceName(s) }},
 		{"sync.group", func(s *Settings) any { return s.UDP.Group }},
-		{"sync.peers", func(s *Settings) any { return s.UDP.Peers }},
+		{peersKey, func(s *Settings) any { return [...]any{s.UDP.Peers, s.UDP.OwnAddrs} }},
 		{"kernel.source", func(s *Settings) any { return s.KernelSource }},
 		{"kernel.defer", func(s *Settings) any { return s.MaxFirstPacketDelay }},
 		{"kernel.limit", func(s *Settings) any { return s.MirrorLimit }},

@@ -74,7 +74,7 @@ func (c *Core) SurveyResult(s *ConnCountSurvey) (counts []PeerConnCount, waiting
 		}
 		counts = append(counts, sum)
 	}
-	for _, addr := range c.silentPeerAddrs() {
+	for _, addr := range c.SilentPeerAddrs() {
 		counts = append(counts, PeerConnCount{Node: addr.Addr().String(), NoReportReason: silent})
 	}
 	return counts, waiting

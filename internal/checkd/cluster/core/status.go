@@ -97,7 +97,7 @@ func (c *Core) Status() Status {
 	digest := func(p *peer) string { return fmt.Sprintf("%016x", p.Config) }
 	st := Status{Node: c.Name, ConfigDigest: digest(c.self), UnreachableServersProblem: c.unreachableServersProblem, CheckCount: len(c.checks), Peers: []PeerStatus{}, Counters: c.counters}
 	st.DropsByReason, st.UnrunnableChecksProblem, st.LocalFailuresProblem = maps.Clone(st.DropsByReason), c.describeUnrunnableChecks(), c.describeChecksFailingOnlyHere()
-	st.ChecksRunHere, st.SilentPeers = len(c.checks), c.silentPeerAddrs()
+	st.ChecksRunHere, st.SilentPeers = len(c.checks), c.SilentPeerAddrs()
 	st.HeldBackFailures, _ = c.countChecks((*checkState).isFailureHeldBack)
 	for _, p := range c.peers {
 		st.Peers = append(st.Peers, PeerStatus{p.Name, p.addr, digest(p), !c.isInGroup(p), p.CannotReachServers})
@@ -105,8 +105,8 @@ func (c *Core) Status() Status {
 	return st
 }
 
-// silentPeerAddrs returns the addresses of the known directors that do not answer.
-func (c *Core) silentPeerAddrs() (all []netip.AddrPort) {
+// SilentPeerAddrs returns the addresses of the known directors that do not answer.
+func (c *Core) SilentPeerAddrs() (all []netip.AddrPort) {
 	for _, addr := range c.candidatePeerAddrs {
 		if c.findPeer(addr) == nil {
 			all = append(all, addr)

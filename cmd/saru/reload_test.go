@@ -1,0 +1,183 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"saru/internal/control"
+	"saru/test/released"
+)
+
+// A director grows into a cluster of three and shrinks again. Only cluster.join is edited, and no
+// daemon that stays is restarted.
+func TestDirectorsAreAddedAndRemovedByEditingJoin(t *testing.T) {
+	skipShort(t)
+	all := newDirectors(t, 3)
+	d1, d2, d3 := all[0], all[1], all[2]
+	reloadWith := func(join []*director, running ...*director) {
+		t.Helper()
+		for _, d := range all {
+			d.setJoin(join...)
+		}
+		for _, d := range running {
+			d.checkOutput("reload", 0, `^saru +reloaded: cluster.join is [^;\n]*\nsyncd +reloaded: the directors are [^;\n]*\ncheckd +reloaded: the directors are [^;\n]*\n$`)
+		}
+	}
+	d1.editOwnConfig("bind = 'auto'", "bind = '"+d1.clusterAddr+"'")
+	d1.startAll()
+	d1.awaitPeers()
+
+	reloadWith(all[:2], d1)
+	d2.startAll()
+	d1.awaitPeers("d2")
+	d2.awaitPeers("d1")
+	reloadWith(all, d1, d2)
+	d3.startAll()
+	d1.awaitPeers("d2", "d3")
+	d3.awaitPeers("d1", "d2")
+	d1.awaitExit("health", 0, "3 of 3 directors serve")
+
+	// The operator may stop a director after the reload, or before it.
+	reloadWith(all[:2], d1, d2)
+	d3.stopAll()
+	d1.awaitPeers("d2")
+	d2.awaitPeers("d1")
+	d1.awaitExit("health", 0, "2 of 2 directors serve")
+	d2.stopAll()
+	reloadWith(all[:1], d1)
+	d1.awaitPeers()
+	d1.awaitExit("health", 0, "1 of 1 directors serve")
+}
+
+func TestSyncdAndCheckdDoNotMissAWitness(t *testing.T) {
+	all := newDirectors(t, 3)
+	d1, d2, witness := all[0], all[1], all[2]
+	for _, d := range all {
+		d.setJoin(all...)
+		d.editOwnConfig("[share]", "quorum = 'majority'\nvoters = ['d1', 'd2', 'd3']\n[share]")
+	}
+	witness.write("saru", regexp.MustCompile(`(?m)^(addresses|interface|expect) .*`).ReplaceAllString(witness.read("saru"), ""))
+	witness.editOwnConfig("quorum =", "role = 'witness'\nquorum =")
+	witness.start()
+	d1.startAll()
+	d2.startAll()
+	d1.awaitPeers("d2")
+	d2.awaitPeers("d1")
+	d1.awaitExit("health", 0, "2 of 2 directors serve")
+}
+
+func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {
+	d := newDirectors(t, 1)[0]
+	d.setJoin(d)
+	d.checkOutput("reload", 1, "saru +NOT RUNNING.*syncd +NOT RUNNING.*checkd +NOT RUNNING.*no daemon is running")
+	d.startAll()
+	d.awaitExit("health", 0, "1 of 1")
+	const unchanged = " +reloaded: nothing has changed\n"
+	d.checkOutput("reload", 0, "^saru"+unchanged+"syncd"+unchanged+"checkd"+unchanged+"$")
+
+	// A mistake in the last file keeps the first from being applied.
+	d.editOwnConfig("[share]", "weight = 7\n[share]")
+	checkdFile, syncdFile := d.read("checkd"), d.read("syncd")
+	d.write("checkd", checkdFile+"colour = 1\n")
+	d.checkOutput("reload", 2, `^[^\n]*nothing was reloaded: [^\n]*checkd.toml:3: unknown key[^\n]*\n$`)
+	d.write("checkd", checkdFile+"[[service]]\nmark = 1\nservers = '10.9.0.21'\n")
+	d.editOwnConfig(`"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
+	d.checkOutput("reload", 0, "^saru +reloaded: cluster.weight is 7, was 100; share.addresses has changed\nsyncd"+unchanged+"checkd +reloaded: the services or checks have changed")
+	if !strings.Contains(d.run(d.ns, "ip address show dev lo"), "10.9.0.101") {
+		t.Error("the reload has returned before the new address was in force")
+	}
+
+	d.editOwnConfig("[timing]", "buckets = 128\n[timing]")
+	d.write("syncd", syncdFile+"[kernel]\nlimit = 99\n")
+	for range 2 {
+		d.checkOutput("reload", 0, "^saru +reloaded; NEEDS A RESTART: share.buckets\nsyncd +reloaded; NEEDS A RESTART: kernel.limit\n")
+	}
+	d.awaitStatusText("saru needs a restart for share.buckets")
+	d.awaitStatusText("syncd needs a restart for kernel.limit")
+	d.editOwnConfig("buckets = 128\n", "")
+	d.write("syncd", syncdFile)
+	d.checkOutput("reload", 0, "^saru +reloaded: share.buckets is 256, was 128\nsyncd"+unchanged)
+	d.awaitExit("health", 0, "1 of 1")
+
+	d.write("checkd", checkdFile+"metrics = ''\n")
+	d.checkOutput("reload", 2, "checkd +REFUSED, and keeps its old configuration: .*restart checkd")
+	d.awaitStatusText("checkd refused a reload")
+	d.editOwnConfig("[share]", "[share]\nid = 2")
+	d.checkOutput("reload", 2, "^saru +REFUSED[^\n]*share 1 is not in the configuration[^\n]*\nsyncd +not reloaded")
+	d.checkOutput(fmt.Sprint("reload --pid ", d.cmd.Process.Pid), 2, "share 1 is not in the configuration")
+	d.editOwnConfig("\nid = 2", "")
+	d.checkOutput(fmt.Sprint("reload --pid ", d.cmd.Process.Pid), 0, "^reloaded: nothing has changed\n$")
+
+	d.killOther("checkd")
+	d.must(os.Remove(d.file("checkd")))
+	d.checkOutput("reload", 0, "checkd +NOT RUNNING")
+	d.awaitStatusText("checkd does not answer")
+	d.editOwnConfig(", 'checkd'", "")
+	d.checkOutput("reload", 0, "^saru[^\n]*\nsyncd"+unchanged+"$")
+}
+
+// A reload corrects a mistyped cluster.join, for which saru and syncd wait.
+func TestReloadEndsTheWaitForAMistypedAddress(t *testing.T) {
+	all := newDirectors(t, 2)
+	d := all[0]
+	d.must(os.Remove(d.file("checkd")))
+	d.editOwnConfig(", 'checkd'", "")
+	d.setJoin(all[1])
+	d.startOther("syncd")
+	d.start()
+	d.awaitExit("reload", 0, "saru    reloaded; NOT IN FORCE YET: waiting to start")
+	d.checkOutput("reload", 0, "syncd +reloaded; NOT IN FORCE YET: waiting for the network: the directors of saru.toml")
+	d.setJoin(d)
+	d.checkOutput("reload", 0, "^saru +reloaded[^\n]*\nsyncd +reloaded[^\n]*\n$")
+	d.awaitExit("health", 0, "1 of 1")
+}
+
+// After an upgrade of the package, the old daemon runs until it is restarted.
+func TestReloadSignalsAReleasedSaru(t *testing.T) {
+	old, n := released.Binaries(t, released.V020).Saru, newLab(t, 1, "").nodes[0]
+	n.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
+	n.awaitBuckets("it serves", n.sharedBy(1))
+	n.editOwnConfig("[share]", "weight = 7\n[share]")
+	n.awaitExit("reload", 0, "saru    runs an older version and got SIGHUP")
+	n.awaitLogText("the weight of this node is 7")
+	n.editOwnConfig("[control]", "[control]\nexpect = []")
+	n.awaitExit("reload", 2, `unknown key "control.expect"`)
+}
+
+func TestReloadNamesTheShareOfAChange(t *testing.T) {
+	n := newLab(t, 1, "").nodes[0]
+	n.editOwnConfig("[share]", "[[share]]\nid = 2\naddresses = ['10.9.0.102']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]")
+	n.start()
+	n.awaitExit("health", 0, "healthy")
+	n.editOwnConfig("[[share]]\nid = 2", "weight = 7\n[[share]]\nid = 3\n[[share]]\nid = 2\nprobe = 'off'\nbuckets = 128")
+	n.checkOutput("reload", 0, "^saru +reloaded: cluster.weight is 7, was 100; share 2: share.probe is off, was act; NEEDS A RESTART: the new share 3, share 2: share.buckets\n$")
+}
+
+// The reloads that checkd does by itself use the saru.toml of the last reload, since the file may
+// be half edited.
+func TestCheckdFollowsAPeerWhileSaruFileIsBroken(t *testing.T) {
+	all := newDirectors(t, 2)
+	d1, d2 := all[0], all[1]
+	for _, d := range all {
+		d.setJoin(all...)
+		d.startOther("checkd")
+		d.startOther("syncd")
+	}
+	d1.awaitPeers("d2")
+	d2.write("saru", d2.read("saru")+"[")
+	for _, d := range all {
+		d.write("checkd", d.read("checkd")+"[[service]]\nmark = 1\nservers = '10.9.0.21'\n")
+	}
+	d1.checkOutput("reload", 0, "checkd +reloaded: the services")
+	d1.awaitPeers("d2")
+	d2.awaitPeers("d1")
+	for _, daemon := range []string{"syncd", "checkd"} {
+		_, err := control.NewClient(d2.socket(daemon)).Reload(t.Context())
+		if text := fmt.Sprint(err); !strings.HasPrefix(text, d2.conf+":") || strings.Contains(text, "\n") {
+			t.Errorf("the reload of %s gives %q", daemon, text)
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package saru
+
+import (
+	"net/netip"
+	"slices"
+
+	"saru/internal/inherit"
+	"saru/internal/saru/api"
+)
+
+// A witnessRecorder tells this director's syncd and checkd which nodes of cluster.join are
+// witnesses. See package inherit.
+type witnessRecorder struct {
+	// path is "" if this share has nothing to record.
+	path string
+	// written is the content of the file.
+	written   []netip.Addr
+	hasFailed bool
+}
+
+func (rs *runningShare) newWitnessRecorder() *witnessRecorder {
+	s := rs.startSettings
+	if rs.share != rs.process.shares[0] || len(s.Voters) == 0 || s.IsWitness {
+		return &witnessRecorder{}
+	}
+	path := inherit.WitnessFile(s.ControlSocket)
+	return &witnessRecorder{path: path, written: inherit.ReadWitnesses(path)}
+}
+
+// record updates the file from the members. It returns only the first of a series of errors.
+func (w *witnessRecorder) record(members []api.MemberStatus) error {
+	if w.path == "" {
+		return nil
+	}
+	next := updateWitnesses(w.written, members)
+	if slices.Equal(next, w.written) {
+		return nil
+	}
+	err := inherit.WriteWitnesses(w.path, next)
+	hadFailed := w.hasFailed
+	if w.hasFailed = err != nil; err == nil {
+		w.written = next
+	} else if hadFailed {
+		return nil
+	}
+	return err
+}
+
+// updateWitnesses returns the addresses of the witnesses. One that is not heard stays a witness,
+// until a director is heard at its address.
+func updateWitnesses(known []netip.Addr, members []api.MemberStatus) []netip.Addr {
+	next := slices.Clone(known)
+	var directors []netip.Addr
+	for _, m := range members {
+		switch a, err := netip.ParseAddr(m.Addr); {
+		case err != nil || m.State == "left" || m.State == "unreachable":
+		case m.Role == "director":
+			directors = append(directors, a)
+		case m.Role == "witness" && !slices.Contains(next, a):
+			next = append(next, a)
+		}
+	}
+	return slices.DeleteFunc(next, func(a netip.Addr) bool { return slices.Contains(directors, a) })
+}
