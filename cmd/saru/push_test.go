@@ -247,6 +247,15 @@ func TestPushStopsBeforeAnyChange(t *testing.T) {
 	l.expectNoChange(d1, pushLine+" -- -v", 2, "is not a host")
 	l.expectNoChange(d1, "saru push --ssh true", 1, `^10.9.0.3  FAILED: saru gave no answer`)
 	l.expectNoChange(d1, "echo '{\"step\":\"write\",\"files\":{\"../x\":\"\"}}' | saru push --receive", 2, "not a whole request")
+	l.install(d1, "edit", `echo '# later' >>/etc/saru/saru.toml; exec `+l.login()+` "$@"`)
+	withConfig(config, func() {
+		l.expect(d1, "saru push --ssh edit; tail -1 /etc/saru/saru.toml", 0, `^10.9.0.2  FAILED: its files were edited`, `^10.9.0.3  keeps its old files`, "^# later")
+	})
+
+	l.run(d3.ns, "ip address flush dev eth0")
+	l.run(d3.ns, "ip link add ens4 up type veth peer name other")
+	l.run(d3.ns, "ip address add 10.9.0.4/24 dev ens4")
+	refuse(1, `^10.9.0.4  FAILED: .* of ens4.*same interfaces`)
 	l.run(d3.ns, "ip link set eth0 down")
 	l.run(d3.ns, "ip link set eth0 name ens3")
 	refuse(1, `^10.9.0.4  FAILED: .*eth0`)

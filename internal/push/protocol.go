@@ -30,6 +30,9 @@ type request struct {
 	WillStart         bool              `json:"start,omitempty"`
 	// Running is the field of the director's reply to the write.
 	Running []string `json:"running,omitempty"`
+
+	// isForSource keeps the source from overwriting a newer edit with what it has read.
+	isForSource bool
 }
 
 // A reply is a director's answer to a request.

@@ -187,6 +187,7 @@ func (r *run) ask(ctx context.Context, d *director, s step) (answer reply) {
 	case ctx.Err() != nil:
 		err = errors.New("interrupted")
 	case d.isLocal:
+		req.isForSource = true
 		answer = takeStep(ctx, r.ConfigPath, req)
 	default:
 		if answer, err = r.askBySSH(ctx, d.host, req); err != nil && s != stepValidate {

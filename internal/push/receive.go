@@ -80,6 +80,9 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	} else if err != nil {
 		return nil, err
 	}
+	if r.request.isForSource && len(u.Added)+len(u.Replaced)+len(u.Removed) > 0 {
+		return nil, errors.New("its files were edited during the push")
+	}
 	if err := r.requireSameKeys(u); err != nil {
 		return nil, err
 	}
@@ -139,12 +142,11 @@ func (r *receiver) describeWitness() error {
 // requireSameKeys refuses a director that has other keys than the source, whether it runs or not:
 // a mistyped address may lead to a director of another cluster.
 func (r *receiver) requireSameKeys(u *setup.Update) error {
-	const remedy = "to give it this director's key anyway, use 'saru init --export | ssh DIRECTOR saru init --import --force'"
 	switch u.CompareKeys() {
 	case setup.KeyRotates:
 		return errors.New("it is in another round of a change of the key; finish that change first, as with 'saru rekey'")
 	case setup.KeyIsUnrelated:
-		return errors.New("it has another key, so it may belong to another cluster; " + remedy)
+		return errors.New("it has another key, so it may belong to another cluster; if it belongs to this one, stop it and remove its cluster.key, and push with --start")
 	}
 	keys, err := u.Files.LoadKeys(r.dir)
 	if _, statErr := os.Stat(u.Files.KeyPath()); err != nil && errors.Is(statErr, fs.ErrNotExist) {
