@@ -323,7 +323,7 @@ func TestForcedImportUpdatesRunningDirector(t *testing.T) {
 	l.write(d2, "/etc/saru/syncd.toml", "# no longer wanted")
 	l.expectNoChange(d1, copyFiles+"'", 2, "has another saru.toml.*--force")
 	l.expectNoChange(d1, copyFiles+" --force --dry_run'", 0, "would replace +/etc/saru/saru.toml", "would remove +/etc/saru/syncd.toml")
-	l.expect(d1, copyFiles+" --force'", 0, "removed +/etc/saru/syncd.toml", "/usr/local/sbin/hook.* is missing", "^saru .*share.addresses")
+	l.expect(d1, copyFiles+" --force'", 0, "removed +/etc/saru/syncd.toml", `TO DO: /usr/local/sbin/hook, .* is\s+missing`, "^saru .*share.addresses")
 	l.expect(d2, "saru status; stat -c '%a %n' /etc/saru/*", 0, "10.9.0.101", "^600 /etc/saru/syncd.toml.old")
 
 	key := l.read(d1, "/etc/saru/cluster.key")

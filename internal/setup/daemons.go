@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -59,15 +58,6 @@ func ReloadDaemons(ctx context.Context, configPath string, running []string) (re
 	return outcomes, cmp.Or(err, outcomes.Err())
 }
 
-// StartDaemons enables and starts the daemons that have a file in /etc/saru.
-func StartDaemons(ctx context.Context) error {
-	start := exec.CommandContext(ctx, "systemctl", "enable", "--now", "saru.target")
-	if out, err := start.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", strings.Join(start.Args, " "), err, strings.TrimSpace(string(out)))
-	}
-	return nil
-}
-
 // describeRemovedDaemons returns a note for each daemon that runs although the update removes its file.
 func (u *Update) describeRemovedDaemons() (notes []string) {
 	for _, name := range u.Removed {
@@ -89,13 +79,13 @@ func (u *Update) ListTasks(ctx context.Context, m *Machine) []string {
 }
 
 // InstallDropIn does for an applied update what 'saru init' does for converted scripts, and
-// returns the lines that it would print.
+// returns what it would print, in one line.
 func (u *Update) InstallDropIn(ctx context.Context) (notes []string, _ error) {
 	var out strings.Builder
 	c := Command{ConfigPath: filepath.Join(u.dir, saruFileName), Out: &out}
 	err := c.liftSandbox(ctx, u.Files)
-	for line := range strings.Lines(out.String()) {
-		notes = append(notes, strings.Join(strings.Fields(line), " "))
+	if out.Len() > 0 {
+		notes = []string{strings.Join(strings.Fields(out.String()), " ")}
 	}
 	return notes, err
 }

@@ -15,6 +15,15 @@ import (
 // startCommand starts the daemons whose files this director has, now and at every boot.
 const startCommand = "systemctl enable --now saru.target"
 
+// StartDaemons runs startCommand.
+func StartDaemons(ctx context.Context) error {
+	words := strings.Fields(startCommand)
+	if out, err := exec.CommandContext(ctx, words[0], words[1:]...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s; 'journalctl -u saru-target-start' names the daemon, and 'journalctl -u DAEMON' the cause", startCommand, err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
 // checkAndStart runs 'saru check', starts the daemons if asked to, and prints the next steps.
 // Without --start a failed check is no error: the old software may still have the address.
 func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
@@ -39,9 +48,8 @@ func (c *Command) checkAndStart(ctx context.Context, daemons []string) error {
 	}
 	c.printSwitchNotes(cfg.Shares[0])
 	if c.StartDaemons {
-		words := strings.Fields(startCommand)
-		if out, err := exec.CommandContext(ctx, words[0], words[1:]...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s; 'journalctl -u saru-target-start' names the daemon, and 'journalctl -u DAEMON' the cause", startCommand, err, strings.TrimSpace(string(out)))
+		if err := StartDaemons(ctx); err != nil {
+			return err
 		}
 		c.printLabelled("started", strings.Join(daemons, ", "))
 	}
