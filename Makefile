@@ -64,7 +64,7 @@ build: toolchain ## static binaries bin/saru, bin/syncd and bin/checkd, and the 
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
 
 .PHONY: try try-programs
-try: try-programs ## three directors, real servers and a client in namespaces; kill one and watch (as root)
+try: try-programs ## cut one of three directors under 100 connections; see the gap and who survives (as root)
 	@bin/try
 
 try-programs: toolchain

@@ -1,32 +1,46 @@
-// Try runs three directors, two real servers and a client in network namespaces. It shows
-// which of them answer, and lets the user cut a director's power. See "make try".
+// Try runs three directors and a client in network namespaces, cuts a director's power, and
+// shows what the client measures. See "make try".
 //
-// On a kernel with IPVS the directors run saru, syncd and checkd. On another they run saru
-// and a small HTTP proxy. The namespaces end with this process.
+// On a kernel with IPVS the directors run saru, syncd and checkd in front of two real servers.
+// On another they run only saru, and answer the client themselves.
+//
+// What must hold:
+//
+//   - Every number comes from the client's sockets or from frames on the LAN. The daemons'
+//     status only decides when the next step may begin.
+//   - The gap is measured with new connections, so no retransmission timer adds to it.
+//   - The only files are in one temporary folder, and the namespaces end with this process.
+//
+// clients.go, attempts.go and capture.go measure, ledger.go sums up, and screen.go renders.
+// scenario.go decides what happens to the directors, and site.go does it.
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
-	"strings"
+	"runtime/debug"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 func main() {
 	bin := flag.String("bin", "bin", "folder with saru, syncd and checkd")
+	serve := flag.String("serve", "", "only answer clients, with this `name`; try starts its servers so")
 	flag.Parse()
 	var err error
-	if servers := os.Getenv(envProxy); servers != "" {
-		err = runProxy(strings.Split(servers, ","))
-	} else {
-		err = runInteractively(*bin)
+	switch {
+	case flag.NArg() > 0:
+		err = fmt.Errorf("unexpected argument %q; see 'try -help'", flag.Arg(0))
+	case *serve != "":
+		err = runServer(*serve)
+	default:
+		err = run(*bin)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "try:", err)
@@ -34,75 +48,73 @@ func main() {
 	}
 }
 
-const help = "Type 1, 2 or 3 and Enter to cut or restore a director's power, s for 'saru status', q to quit."
-
-func runInteractively(bin string) (err error) {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+func run(bin string) (err error) {
+	// Without a handler each of these signals would end the process before it has cleaned up.
+	ctx, stop := signal.NotifyContext(context.Background(),
+		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE)
 	defer stop()
-	began := time.Now()
-	s, err := newSite(bin)
+	site, err := newSite(bin)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	if err := s.start(); err != nil {
-		return err
+	defer func() { err = errors.Join(err, site.close()) }()
+
+	s := newScenario(ctx, site)
+	if isInteractive() {
+		s.tasks.start(s.playByKeys)
+		s.tasks.start(s.refreshStatus)
+		s.tasks.start(s.showOnTerminal)
+	} else {
+		s.tasks.start(s.playAndPrint)
 	}
-	// typed is nil until all directors serve.
-	var typed <-chan string
-	for tick := time.Tick(time.Second); ; {
-		t := s.sendRound()
-		if typed == nil && s.allServe(t) {
-			fmt.Printf("All three serve, after %.1f s. Now kill one.\n%s\n\n", time.Since(began).Seconds(), help)
-			typed = readLines(os.Stdin)
-		}
-		if typed != nil {
-			fmt.Println(s.formatTally(t))
-		} else if time.Since(began) > 3*time.Minute {
-			return fmt.Errorf("not all directors serve:\n%s", s.status())
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick:
-		case line, more := <-typed:
-			if !more || line == "q" {
-				return nil
-			}
-			if err := s.handleInput(line); err != nil {
+	return s.tasks.wait()
+}
+
+// A taskGroup runs goroutines until the first of them returns, or a context ends.
+type taskGroup struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	group  errgroup.Group
+}
+
+func newTaskGroup(ctx context.Context) *taskGroup {
+	g := new(taskGroup)
+	g.ctx, g.cancel = context.WithCancel(ctx)
+	return g
+}
+
+func (g *taskGroup) start(task func(context.Context) error) {
+	g.group.Go(func() error {
+		defer g.cancel()
+		return catchPanic(func() error {
+			// An error after the end only says that the task was interrupted.
+			if err := task(g.ctx); g.ctx.Err() == nil {
 				return err
 			}
-		}
+			return nil
+		})()
+	})
+}
+
+// catchPanic makes f return a panic as an error, so that even a bug restores the terminal.
+func catchPanic(f func() error) func() error {
+	return func() (err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+			}
+		}()
+		return f()
 	}
 }
 
-func (s *site) handleInput(line string) error {
-	for _, d := range s.Directors {
-		switch {
-		case d.Name != line && d.Name != "d"+line:
-		case d.Running():
-			fmt.Printf("Cutting the power of %v.\n", d)
-			return d.PowerCut()
-		default:
-			fmt.Printf("Booting %v.\n", d)
-			return errors.Join(d.Boot(), s.startDaemons(d))
-		}
-	}
-	if line == "s" {
-		fmt.Println(s.status())
-	}
-	fmt.Println(help)
-	return nil
-}
+func (g *taskGroup) wait() error { return g.group.Wait() }
 
-// readLines sends the lines of r to a channel, until r or the process ends.
-func readLines(r io.Reader) <-chan string {
-	c := make(chan string)
-	go func() {
-		defer close(c)
-		for in := bufio.NewScanner(r); in.Scan(); {
-			c <- strings.TrimSpace(in.Text())
-		}
-	}()
-	return c
+// sleep returns the context's error if it ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
 }

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
-
-	"golang.org/x/sync/errgroup"
+	"time"
 
 	"saru/test/lab"
 )
@@ -21,98 +19,152 @@ const (
 	servers = "10.9.0.21,10.9.0.22"
 )
 
+// waitTimeout bounds every wait for the cluster. An emulated machine needs much of it.
+const waitTimeout = 3 * time.Minute
+
+// A site is the machines and their programs.
 type site struct {
 	*lab.Lab
-	binDir    string
-	hasIPVS   bool
-	listeners []net.Listener
-	serving   errgroup.Group
+	binDir  string
+	hasIPVS bool
+	// processes has the programs that should be running, by the name of their node.
+	processes map[string][]*lab.Process
 }
 
 func newSite(bin string) (s *site, err error) {
 	if err := lab.CheckRoot(); err != nil {
-		return nil, err
+		return nil, errors.New("network namespaces need root; run 'sudo make try'")
 	}
-	s = &site{hasIPVS: lab.HasIPVS()}
+	s = &site{hasIPVS: lab.HasIPVS(), processes: map[string][]*lab.Process{}}
 	if s.binDir, err = filepath.Abs(bin); err != nil {
 		return nil, err
+	}
+	for _, name := range s.daemons() {
+		if _, err := os.Stat(filepath.Join(s.binDir, name)); err != nil {
+			return nil, fmt.Errorf("%w; 'make try' builds it", err)
+		}
 	}
 	dir, err := os.MkdirTemp("", "saru-try")
 	if err != nil {
 		return nil, err
 	}
-	if s.Lab, err = lab.New(context.Background(), lab.Topology{Directors: 3, RealServers: 2, Clients: 1}, dir); err != nil {
+	topology := lab.Topology{Directors: 3, Clients: 1}
+	if s.hasIPVS {
+		topology.RealServers = 2
+	}
+	if s.Lab, err = lab.New(context.Background(), topology, dir); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	return s, nil
 }
 
-func (s *site) close() error {
-	for _, l := range s.listeners {
-		l.Close()
+func (s *site) close() error { return errors.Join(s.Close(), os.RemoveAll(s.Dir)) }
+
+// daemons lists a director's daemons in the order of their start.
+func (s *site) daemons() []string {
+	if s.hasIPVS {
+		return []string{"checkd", "syncd", "saru"}
 	}
-	return errors.Join(s.serving.Wait(), s.Close(), os.RemoveAll(s.Dir))
+	return []string{"saru"}
 }
 
-func (s *site) start() error {
-	fmt.Printf("Starting directors d1, d2 and d3 at %s, real servers r1 and r2, and a client.\nConfigurations and logs are in %s until you quit.\n", service, s.Dir)
+// start writes the files, which all directors share, and returns when the cluster is healthy.
+func (s *site) start(ctx context.Context) error {
 	for _, r := range s.RealServers {
-		if err := s.startWebServer(r); err != nil {
+		if err := s.startServer(r); err != nil {
 			return err
 		}
 	}
-	if err := s.writeConfigs(); err != nil {
+	args := []string{"init", "--address", service, "--peers", peers}
+	if s.hasIPVS {
+		args = append(args, "--servers", servers)
+	}
+	if _, err := s.runSaru(ctx, s.Directors[0], args...); err != nil {
 		return err
 	}
 	for _, d := range s.Directors {
-		if err := s.startDaemons(d); err != nil {
+		if err := s.startDirector(d); err != nil {
+			return err
+		}
+	}
+	return s.awaitStatus(ctx, s.Directors[0], "healthy: 3 of 3 directors serve")
+}
+
+func (s *site) startDirector(d *lab.Director) error {
+	if err := d.SetHostname(d.Name); err != nil {
+		return err
+	}
+	if !s.hasIPVS {
+		if err := s.startServer(d.Node); err != nil {
+			return err
+		}
+	}
+	for _, name := range s.daemons() {
+		if err := s.startProcess(d.Node, name, s.command(name, "run", "--log_facility", "-")); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// writeConfigs makes the files, which all directors share.
-func (s *site) writeConfigs() error {
-	args := []string{"init", "--address", service, "--peers", peers}
-	if s.hasIPVS {
-		args = append(args, "--servers", servers)
-	} else {
-		fmt.Println("This kernel has no IPVS: a proxy on each director stands in, without syncd and checkd.")
+func (s *site) startServer(n *lab.Node) error {
+	return s.startProcess(n, "server", []string{"/proc/self/exe", "-serve", n.Name})
+}
+
+func (s *site) startProcess(n *lab.Node, name string, argv []string) error {
+	p, err := n.Start(context.Background(), name, argv, lab.Options{})
+	if err == nil {
+		s.processes[n.Name] = append(s.processes[n.Name], p)
 	}
-	fmt.Printf("\n  saru %s\n\n", strings.Join(args, " "))
-	_, err := s.Directors[0].Run(context.Background(), s.command("saru", args...)...)
 	return err
+}
+
+func (s *site) cutPower(d *lab.Director) error {
+	delete(s.processes, d.Name)
+	return d.PowerCut()
 }
 
 func (s *site) command(program string, args ...string) []string {
 	return append([]string{filepath.Join(s.binDir, program), "--config", filepath.Join(s.Dir, program+".toml")}, args...)
 }
 
-func (s *site) startDaemons(d *lab.Director) error {
-	daemons := []string{"checkd", "syncd", "saru"}
-	if !s.hasIPVS {
-		daemons = []string{"saru"}
-		if _, err := d.Start(context.Background(), "proxy", []string{"/proc/self/exe"}, lab.Options{Env: []string{envProxy + "=" + servers}}); err != nil {
+func (s *site) runSaru(ctx context.Context, d *lab.Director, args ...string) (string, error) {
+	return d.Run(ctx, s.command("saru", args...)...)
+}
+
+// awaitStatus waits until the first line of "saru status" on d contains want.
+func (s *site) awaitStatus(ctx context.Context, d *lab.Director, want string) error {
+	for deadline := time.Now().Add(waitTimeout); ; {
+		if err := sleep(ctx, time.Second); err != nil {
 			return err
 		}
-	}
-	named := []string{"unshare", "--uts", "sh", "-c", `echo "$0" >/proc/sys/kernel/hostname && exec "$@"`, d.Name}
-	for _, name := range daemons {
-		if _, err := d.Start(context.Background(), name, append(named, s.command(name, "run", "--log_facility", "-")...), lab.Options{}); err != nil {
+		if err := s.checkProcesses(); err != nil {
 			return err
+		}
+		// After a failure out has the reason.
+		out, _ := s.runSaru(ctx, d, "status")
+		if first, _, _ := strings.Cut(out, "\n"); strings.Contains(first, want) {
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("after %v 'saru status' on %v does not say %q:\n%s", waitTimeout, d, want, out)
+		}
+	}
+}
+
+// checkProcesses returns an error if a program has ended. The error quotes the end of the log,
+// because the folder is about to be removed.
+func (s *site) checkProcesses() error {
+	for node, processes := range s.processes {
+		for _, p := range processes {
+			select {
+			case <-p.Done():
+				log, err := os.ReadFile(p.Log)
+				lines := strings.Split(strings.TrimSpace(string(log)), "\n")
+				return errors.Join(fmt.Errorf("%s on %s has ended:\n%s", p.Name, node, strings.Join(lines[max(0, len(lines)-5):], "\n")), err)
+			default:
+			}
 		}
 	}
 	return nil
-}
-
-func (s *site) status() string {
-	for _, d := range s.Directors {
-		if d.Running() {
-			// On failure out has the error message.
-			out, _ := d.Run(context.Background(), s.command("saru", "status")...)
-			return out
-		}
-	}
-	return "No director has power."
 }
