@@ -1,0 +1,30 @@
+package saru
+
+import (
+	"os"
+	"testing"
+
+	"saru/internal/saru/settings"
+	"saru/internal/seal"
+	"saru/test/fixture/sarutest"
+)
+
+// A share restarts by itself when its interface is recreated. It must not take the keys or the
+// seed of a key file that nobody has reloaded, and must follow later reloads.
+func TestRestartingShareKeepsTheKeysInForce(t *testing.T) {
+	cfg, err := settings.Read(sarutest.ConfigFile(t, "cluster.key_file = 'KEY'\nshare = {addresses = ['10.9.0.100'], interface = 'gone0'}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := newProcess(cfg, testOptions())
+	if err := os.WriteFile(cfg.File.Cluster.KeyFile, []byte(seal.NewKey()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, err := p.shares[0].revalidateSettings()
+	if s == nil {
+		t.Fatal(err)
+	}
+	if s.Keys != p.keys || s.HashSeed != cfg.Shares[0].HashSeed {
+		t.Errorf("the share would restart with %v instead of %v", s.Keys.Fingerprints(), p.keys.Fingerprints())
+	}
+}
