@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"saru/test/released"
 )
 
 func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
@@ -14,7 +16,9 @@ func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
 	s.repeatUntil("d1", "saru health", "2 of 2 directors serve")
 	before := s.awaitConnsTo(vip, "r1", "r2")
 	for _, d := range directors {
-		s.runStep(step{host: d, command: "saru version", wantOutput: "gab61ca1"})
+		s.runStep(step{host: d, command: "saru version", wantOutput: released.V020.Commit})
+		// dpkg would ask about the scripts that director.sh has put aside.
+		s.mustRun(d, "mv /etc/init.d.aside/{saru,syncd,checkd} /etc/init.d")
 	}
 
 	load := s.startLoad(vip, before)
@@ -26,7 +30,7 @@ func TestRollingUpgradeFromV020LosesNoConnection(t *testing.T) {
 			[ /proc/$(systemctl show -P MainPID $daemon)/exe -ef /usr/sbin/$daemon ]
 			[ $(systemctl show -P NRestarts $daemon) = 0 ]
 		done`)
-		if out := s.runStep(step{host: d, command: "saru version"}); strings.Contains(out, "gab61ca1") {
+		if out := s.runStep(step{host: d, command: "saru version"}); strings.Contains(out, released.V020.Commit) {
 			t.Fatalf("%s still has %s", d, out)
 		}
 	}

@@ -12,7 +12,8 @@ rm -f /etc/ssh/*.pub
 
 # The emulator is slow: boot only sshd and the journal. Without SysV scripts systemctl
 # runs no Perl; lifecycle.sh enables a daemon with them.
-rm /etc/init.d/*
+mkdir /etc/init.d.aside
+mv /etc/init.d/* /etc/init.d.aside
 cd /etc/systemd/system
 rm -rf ./*.wants /lib/systemd/system/sysinit.target.wants /lib/systemd/system-generators
 printf '[Unit]\nWants=basic.target ssh.service\n' >lab.target

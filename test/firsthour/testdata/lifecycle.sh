@@ -40,6 +40,8 @@ apt-get install -y ./new.deb
 [ "$(enabled saru) $(enabled syncd)" = "enabled disabled" ]
 ls /etc/rc2.d/S??saru
 systemctl enable saru.target
+dpkg --install new.deb
+[ "$(enabled saru.target) $(enabled syncd)" = "enabled enabled" ]
 
 apt-get remove -y saru
 [ ! -e /usr/sbin/saru ]
