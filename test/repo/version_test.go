@@ -111,3 +111,20 @@ func TestChangelogBeginsWithTheCurrentVersion(t *testing.T) {
 		t.Errorf("the newest version in CHANGELOG.md is %q, want %q", m, number)
 	}
 }
+
+// A version has a number, which tells a reader whether it is theirs.
+func TestVersionsAreNamedByNumber(t *testing.T) {
+	// The phrase may go on in the next line of a comment.
+	phrase := regexp.MustCompile(`(?i)first[\s/#-]*release\b`)
+	check := func(path string) {
+		if text, err := os.ReadFile(path); err != nil {
+			t.Error(err)
+		} else if found := phrase.Find(text); found != nil {
+			t.Errorf("%s says %q; write 0.1.0", path, found)
+		}
+	}
+	forEachGoFile(t, func(path string) { check(filepath.Join(root, path)) })
+	for _, path := range listPages(t, "*.md", "docs/*.md", "docs/internals/*.md", "kmod/*.md", "packaging/*.toml") {
+		check(path)
+	}
+}
