@@ -135,9 +135,10 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, "/etc/saru/cluster.key", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
-	configuration := func(more string) {
-		write(t, "/etc/saru/syncd.toml", "[sync]\npeers = [\"127.0.0.2\"]\n"+more)
-	}
+	// syncd must be able to read saru.toml in its sandbox.
+	write(t, "/etc/saru/saru.toml", "[cluster]\nbind = \"127.0.0.1\"\njoin = [\"127.0.0.2\"]\n")
+	t.Cleanup(func() { os.Remove("/etc/saru/saru.toml") })
+	configuration := func(text string) { write(t, "/etc/saru/syncd.toml", text) }
 	configuration("")
 	// Shorten the watchdog's timeout, so that the test can wait for it.
 	drop := filepath.Join(s.units, "syncd.service.d")
@@ -168,6 +169,8 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 		t.Errorf("check: %v: %s", err, out)
 	}
 
+	configuration("[filter]\nservices = [\"web\"]\n")
+	s.systemctl(false, "reload", "syncd")
 	configuration("[filter]\nservices = [\"10.9.0.100:80\"]\n")
 	s.systemctl(true, "reload", "syncd")
 	s.awaitStatusText(`"filter": "10.9.0.100:80"`)

@@ -74,7 +74,8 @@
 //	lansplit.go   connects the search for clients during a split of the LAN
 //	mode*.go      bring the clients' frames to the directors that serve them
 //	repair*.go    restore kernel state that another program changed
-//	reload.go     applies a changed configuration
+//	reload*.go    apply a changed configuration, and tell the operator what became of it
+//	witnesses.go  tells syncd and checkd which nodes are witnesses
 //	addresses*.go change the addresses while the share serves, and learn those of the others
 //	notify.go     runs the programs of [notify]
 //	trackers.go   passes the trackers' faults to the engine
@@ -96,5 +97,5 @@
 //	a metric                     api/metrics.go, from a field of the status
 //	a route                      addRoutes in control.go; router.go if a waiting share has it too
 //	a configuration key          see package settings; use it in running.go, and in
-//	                             applySettingChange in reload.go if a reload can change it
+//	                             applyFuncByKey in reloadable.go if a reload can change it
 package saru

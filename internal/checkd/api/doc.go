@@ -9,7 +9,7 @@
 //	POST /enable    ends a drain, a forced verdict and the flags of an agent
 //	POST /force/up
 //	POST /force/down
-//	POST /reload    → Configuration
+//	POST /reload    → ReloadResponse
 //
 // Any other POST acts on all directors. Bad input gets status 400, with cause and remedy as text.
 //
