@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"saru/internal/task"
 )
 
 // A ReloadResult is a daemon's answer to POST /reload. A refusal has the HTTP status 400 instead.
@@ -86,7 +84,8 @@ func (c *Client) Reload(ctx context.Context) (r ReloadResult, err error) {
 	// saru closes its socket for a moment when a reload ends a share's wait.
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
 		err = ErrNotRunning
-		for start := time.Now(); errors.Is(err, ErrNotRunning) && time.Since(start) < maxSocketReopenTime && task.Pause(ctx, 100*time.Millisecond); {
+		for start := time.Now(); errors.Is(err, ErrNotRunning) && time.Since(start) < maxSocketReopenTime; {
+			time.Sleep(100 * time.Millisecond)
 			err = c.Post(ctx, "/reload", struct{}{}, &r)
 		}
 		if r.Changes = nil; errors.Is(err, ErrNotRunning) {
