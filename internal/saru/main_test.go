@@ -1,6 +1,7 @@
 package saru
 
 import (
+	"cmp"
 	"log/slog"
 	"testing"
 
@@ -18,7 +19,7 @@ func newTestProcess(shares ...*settings.Share) *process {
 	if err != nil {
 		panic(err)
 	}
-	shares[0].Keys = keys
+	shares[0].Keys = cmp.Or(shares[0].Keys, keys)
 	return newProcess(&settings.Config{Shares: shares}, testOptions())
 }
 
