@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"time"
@@ -98,7 +99,7 @@ func (d remoteDaemon) client() (*control.Client, error) {
 	if d.ConfigPath == defaultConfigPath && errors.Is(err, os.ErrNotExist) {
 		socket, err = api.DefaultSocket, nil
 	}
-	return control.NewClient(socket), err
+	return cli.NewDaemonClient("checkd", socket, d.ConfigPath), err
 }
 
 // call posts in, or gets the resource if in is nil, and decodes the answer into out.
@@ -146,6 +147,9 @@ func makeServerCommand(c *cobra.Command, act serverAction) *cobra.Command {
 			s.Server = args[0]
 		}
 		e, err := act(c.Context(), s)
+		if config.ExitStatus(err) == config.BadInputStatus && strings.HasSuffix(c.Name(), "drain") && s.Service == "" && strings.Contains(err.Error(), s.Server) {
+			return fmt.Errorf("%w; for a director use 'saru %s %s'", err, c.Name(), s.Server)
+		}
 		if err != nil {
 			return err
 		}

@@ -22,6 +22,7 @@ import (
 	"saru/internal/checkd/api"
 	"saru/internal/checkd/loader"
 	"saru/internal/checkd/writer"
+	"saru/internal/cli"
 	"saru/internal/config"
 	"saru/test/fixture/writertest"
 	"saru/test/testnet"
@@ -154,8 +155,12 @@ func (d *director) run(line string, status int, parts ...string) string {
 	root.SetErr(&out)
 	err := root.ExecuteContext(d.Context())
 	output := fmt.Sprint(&out, err)
-	if config.ExitStatus(err) != status || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(output, p) }) {
-		d.Errorf("%s: want status %d and %q, got %d:\n%s", line, status, parts, config.ExitStatus(err), output)
+	got := config.ExitStatus(err)
+	if exit, is := errors.AsType[cli.ExitError](err); is {
+		got = int(exit)
+	}
+	if got != status || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(output, p) }) {
+		d.Errorf("%s: want status %d and %q, got %d:\n%s", line, status, parts, got, output)
 	}
 	return out.String()
 }

@@ -17,7 +17,7 @@ func TestManualPageMatchesTheCommands(t *testing.T) {
 	clitest.CheckManual(t, "../../packaging/man/checkd.8", newRootCommand())
 }
 
-func TestMistypedCommandsNameTheRemedy(t *testing.T) {
+func TestWrongCommandLinesNameTheRemedy(t *testing.T) {
 	clitest.CheckMistakes(t, newRootCommand, map[string]string{
 		"darin 10.9.0.21 --wait 1m": "did you mean 'checkd drain'?",
 		"enabel":                    "did you mean 'checkd enable'?",

@@ -86,7 +86,7 @@ no other service.`,
 	root.PersistentFlags().StringVar(&l.Format, "format", "", "`format` of the configuration: toml, ldirectord, keepalived or mon (default: by the file's content)")
 	root.PersistentFlags().StringVar(&l.KeepalivedID, "id", host, "`name` for the @ conditions of keepalived.conf (default: the host's name)")
 	d := remoteDaemon{f}
-	cli.AddGroup(root, "Watch the real servers", d.statusCommand(), d.explainCommand(), d.eventsCommand())
+	cli.AddGroup(root, "Watch the real servers", d.statusCommand(), d.healthCommand(), d.explainCommand(), d.eventsCommand())
 	cli.AddGroup(root, "Maintain the real servers", d.drainCommand(), d.undrainCommand(), d.forceCommand())
 	cli.AddGroup(root, "Change the configuration", checkCommand(l, f), tableCommand(l), d.reloadCommand())
 	cli.AddGroup(root, "Replace another program", importCommand(l), ldirectordCommand(l))

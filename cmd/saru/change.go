@@ -32,7 +32,7 @@ as soon as they can. For a real server use 'checkd drain'.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := resolveTargetDirector(cmd.Context(), f, args)
 			if err != nil {
-				return err
+				return pointToCheckd(err, "drain", args)
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), max(engine.DrainTimeout, route.MaxDrainTime)+cli.RequestTimeout)
 			defer cancel()
@@ -74,7 +74,7 @@ server use 'checkd undrain'.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			t, err := sendCommandToDirector(cmd, f, args, struct{}{})
 			if err != nil {
-				return err
+				return pointToCheckd(err, "undrain", args)
 			}
 			return printResult(cmd, fmt.Sprintf("%v may take a share again%s", t, t.remarkIfFrozen(cmd.Context())))
 		},

@@ -20,7 +20,7 @@ func checkCommand(f *cli.Flags) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
 		Use: "check", Args: cli.NoArgs,
-		Short: "Check the configurations, the kernel and the LAN; list firewall rules",
+		Short: "Check the files, the kernel and the LAN; list firewall rules",
 		Long: `Check whether this director can work: its configurations, its kernel and its
 LAN. It covers syncd and checkd if their files are beside saru's. The daemons
 may be running. Problems and warnings come first. The last lines list what a

@@ -94,3 +94,13 @@ func TestBadInputIsRefusedBeforeKernelChanges(t *testing.T) {
 	}
 	l.checkKernelIsClean(d)
 }
+
+func TestDrainOfARealServerPointsToCheckd(t *testing.T) {
+	l := newLab(t, 1, "")
+	l.start()
+	for command, want := range map[string]string{"drain": "'checkd drain 10.9.0.21'", "undrain": "'checkd undrain 10.9.0.21'", "status": "'checkd explain 10.9.0.21'"} {
+		if out, err := l.nodes[0].saru(command, "10.9.0.21"); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: %v, %q; want %s", command, err, out, want)
+		}
+	}
+}

@@ -12,7 +12,7 @@ func TestManualPageMatchesTheCommands(t *testing.T) {
 	clitest.CheckManual(t, "../../packaging/man/saru.8", rootCommand())
 }
 
-func TestMistypedCommandsNameTheRemedy(t *testing.T) {
+func TestWrongCommandLinesNameTheRemedy(t *testing.T) {
 	clitest.CheckMistakes(t, rootCommand, map[string]string{
 		"stauts":            "did you mean 'saru status'?",
 		"stauts --json":     "did you mean 'saru status'?",
@@ -36,6 +36,7 @@ func TestMistypedCommandsNameTheRemedy(t *testing.T) {
 		"weight":            "as in 'saru weight d2 200'",
 		"forget":            "as in 'saru forget d3'",
 		"health d2":         "'saru health' takes no arguments",
-		"completion csh":    "use bash, zsh",
+		"reload --json --pid 0 --config missing.toml": "give either --json or --pid",
+		"completion csh": "use bash, zsh",
 	})
 }

@@ -61,19 +61,20 @@ its changes to the kernel.`,
 		c.Flags().StringVar(&f.ControlSocket, "socket", "", "ask the daemon at this `path`, and read no configuration (default: control.socket)")
 		return c
 	}
-	cli.AddGroup(root, "Set up and change a cluster",
+	cli.AddGroup(root, "Set up a cluster",
 		initCommand(&f),
 		checkCommand(&f),
-		pushCommand(&f),
-		reloadCommand(&f),
-		rekeyCommand(&f),
-		keygenCommand(),
 		routesCommand())
 	cli.AddGroup(root, "Watch the cluster",
 		asksDaemon(statusCommand(&f)),
 		asksDaemon(healthCommand(&f)),
 		asksDaemon(eventsCommand(&f)),
 		asksDaemon(webCommand(&f)))
+	cli.AddGroup(root, "Change the configuration",
+		pushCommand(&f),
+		reloadCommand(&f),
+		rekeyCommand(&f),
+		keygenCommand())
 	cli.AddGroup(root, "Maintain the directors",
 		asksDaemon(drainCommand(&f)),
 		asksDaemon(undrainCommand(&f)),

@@ -13,7 +13,7 @@ func pushCommand(f *cli.Flags) *cobra.Command {
 	var isReceiver bool
 	cmd := &cobra.Command{
 		Use: "push [DIRECTOR...]", Short: "Copy the files to the other directors by ssh, and reload all",
-		Long: `Gives saru.toml, syncd.toml and checkd.toml to the other directors of
+		Long: `Give saru.toml, syncd.toml and checkd.toml to the other directors of
 cluster.join, or only to those that you name. It validates the files here and
 on every director before it changes any. Then it writes them, reloads all
 directors including this one, and prints a line for each. Replaced files are

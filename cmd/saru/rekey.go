@@ -11,7 +11,7 @@ import (
 func rekeyCommand(f *cli.Flags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rekey", Short: "Change the key on all nodes over ssh, while they serve", Args: cli.NoArgs,
-		Long: `Gives a new key to this node and all others of cluster.join, witnesses too, in
+		Long: `Give a new key to this node and all others of cluster.join, witnesses too, in
 three rounds: all open the new key, all seal with it, none opens the old one.
 In each round it rewrites every node's cluster.key_file, runs 'saru reload'
 there, and verifies that all its daemons have the round's keys. Clients notice

@@ -50,7 +50,7 @@ changes are those of this director, or of DIRECTOR, a name or an address.`,
 				screen.Changes = history.Summarize()
 			}
 			return screen, err
-		}, err
+		}, pointToCheckd(err, "explain", args)
 	})
 }
 

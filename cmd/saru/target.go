@@ -4,7 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
+	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -24,12 +25,7 @@ func newControlClient(f *cli.Flags) (*control.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := control.NewClient(socket)
-	c.NotRunningAdvice = "start it with 'systemctl start saru'; if it does not start, 'saru check' says why"
-	if _, err := os.Stat(f.ConfigPath); errors.Is(err, os.ErrNotExist) {
-		c.NotRunningAdvice = "there is no " + f.ConfigPath + " either; set up a cluster with 'saru init'"
-	}
-	return c, nil
+	return cli.NewDaemonClient("saru", socket, f.ConfigPath), nil
 }
 
 // A targetDirector is the director that a command is meant for.
@@ -52,6 +48,15 @@ func resolveTargetDirector(ctx context.Context, f *cli.Flags, args []string) (t 
 		t.name, err = t.ResolveDirectorName(ctx, args[0])
 	}
 	return t, err
+}
+
+// pointToCheckd adds checkd's command to the error for a name that is no director's, because
+// both programs have a drain.
+func pointToCheckd(err error, command string, args []string) error {
+	if !errors.Is(err, api.ErrNotMember) {
+		return err
+	}
+	return fmt.Errorf("%w; for a real server use 'checkd %s %s'", err, command, strings.TrimSpace(args[0]))
 }
 
 // acceptAtMostOneDirector accepts the name of one director, or no argument.

@@ -12,7 +12,7 @@ func TestManualPageMatchesTheCommands(t *testing.T) {
 	clitest.CheckManual(t, "../../packaging/man/syncd.8", rootCommand())
 }
 
-func TestMistypedCommandsNameTheRemedy(t *testing.T) {
+func TestWrongCommandLinesNameTheRemedy(t *testing.T) {
 	clitest.CheckMistakes(t, rootCommand, map[string]string{
 		"con":                     "did you mean 'syncd conns'?",
 		"stauts":                  "did you mean 'syncd status'?",

@@ -53,7 +53,6 @@ default it takes the first that works. For BPF it needs CAP_SYS_ADMIN and
 CAP_SYSLOG while it starts.`,
 		Hints: map[string]string{
 			"init":    "'saru init' sets up all three daemons",
-			"reload":  "'saru reload' reloads all three daemons",
 			"health":  "'saru health' covers syncd too",
 			"report":  "'saru report' covers syncd too",
 			"events":  "'saru events' lists the cluster's changes, and 'syncd trace' those of connections",
@@ -65,7 +64,7 @@ CAP_SYSLOG while it starts.`,
 		Run:          runDaemon,
 	}
 	root := p.DaemonCommand(&f)
-	cli.AddGroup(root, "Set up", checkCommand(&f), reloadCommand(&f))
+	cli.AddGroup(root, "Change the configuration", checkCommand(&f), reloadCommand(&f))
 	cli.AddGroup(root, "Watch the connections", statusCommand(&f), connsCommand(&f))
 	cli.AddGroup(root, "Find and repair a fault", traceCommand(&f), resyncCommand(&f))
 	return root
@@ -101,5 +100,5 @@ func newControlClient(f *cli.Flags) (*control.Client, error) {
 			return nil, err
 		}
 	}
-	return control.NewClient(socket), nil
+	return cli.NewDaemonClient("syncd", socket, f.ConfigPath), nil
 }

@@ -127,6 +127,7 @@ func (p *Program) BareRootCommand() *cobra.Command {
 	for word, hint := range p.Hints {
 		root.Annotations[hintPrefix+word] = hint
 	}
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return explainExclusiveFlags(cmd) }
 	root.SetFlagErrorFunc(explainFlagError)
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { fmt.Fprint(cmd.OutOrStdout(), formatHelp(cmd)) })
 	root.SetHelpCommand(helpCommand())

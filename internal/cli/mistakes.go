@@ -123,6 +123,21 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 	return config.Invalidf("%s; see '%s --help'", text, cmd.CommandPath())
 }
 
+// explainExclusiveFlags refuses flags that exclude each other, before cobra does so in its own
+// terms and not as bad input.
+func explainExclusiveFlags(cmd *cobra.Command) error {
+	var given []string
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Annotations["cobra_annotation_mutually_exclusive"] != nil {
+			given = append(given, "--"+f.Name)
+		}
+	})
+	if len(given) < 2 || cmd.ValidateFlagGroups() == nil {
+		return nil
+	}
+	return config.Invalidf("give either %s; see '%s --help'", strings.Join(given, " or "), cmd.CommandPath())
+}
+
 // explainFlagValue explains a bad value without the jargon of packages strconv and time.
 func explainFlagValue(err *pflag.InvalidValueError) string {
 	switch kind := err.GetFlag().Value.Type(); {

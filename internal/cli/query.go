@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +18,17 @@ import (
 
 // RequestTimeout is how long a command such as "status" waits for the daemon's answer.
 const RequestTimeout = 5 * time.Second
+
+// NewDaemonClient returns a client of a daemon's socket. If no daemon answers, its error says
+// how to start the daemon, or how to set it up if there is no file at configPath.
+func NewDaemonClient(daemon, socket, configPath string) *control.Client {
+	c := control.NewClient(socket)
+	c.NotRunningAdvice = fmt.Sprintf("start it with 'systemctl start %s'; if it does not start, '%[1]s check' says why", daemon)
+	if _, err := os.Stat(configPath); errors.Is(err, os.ErrNotExist) {
+		c.NotRunningAdvice = "there is no " + configPath + " either; set up a cluster with 'saru init'"
+	}
+	return c
+}
 
 // A Response is a daemon's JSON response that can also be printed as text.
 type Response interface {
@@ -30,7 +42,12 @@ func PrintResponse(w io.Writer, a Response, asJSON bool) error {
 		if err := a.Print(&b); err != nil {
 			return err
 		}
-		_, err := io.WriteString(w, printable.Text(b.String()))
+		text := printable.Text(b.String())
+		// In a pipe each fact stays on one line, for grep.
+		if s, terminal := terminalSizeOf(w); terminal {
+			text = s.foldLongLines(text)
+		}
+		_, err := io.WriteString(w, text)
 		return err
 	}
 	enc := json.NewEncoder(w)

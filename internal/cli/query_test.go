@@ -87,3 +87,12 @@ func TestWatchRepeatsAndSurvivesErrors(t *testing.T) {
 		})
 	}
 }
+
+func TestSilentSocketNamesTheNextCommand(t *testing.T) {
+	dir := t.TempDir()
+	for configPath, want := range map[string]string{dir: "'systemctl start syncd'", dir + "/missing.toml": "'saru init'"} {
+		if err := NewDaemonClient("syncd", dir+"/s", configPath).Get(t.Context(), "/status", nil); !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -44,6 +45,31 @@ func (s terminalSize) truncateLine(line string) string {
 		runes = append(runes[:s.columns-2], '>')
 	}
 	return string(runes)
+}
+
+// labelPattern matches the first column of a line: a label, or an indentation.
+var labelPattern = regexp.MustCompile(`^ *(\S+( \S+)?  +)?`)
+
+// verbatimIndent begins the lines that one copies, such as the commands for a real server.
+const verbatimIndent = "       "
+
+// foldLongLines breaks the lines that are wider than the screen between words, and indents
+// the rest below the line's second column. The first line stays whole, because it has the
+// phrases that scripts wait for.
+func (s terminalSize) foldLongLines(text string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		if line := strings.TrimSuffix(line, "\n"); b.Len() > 0 && len([]rune(line)) > s.columns && !strings.HasPrefix(line, verbatimIndent) {
+			label := labelPattern.FindString(line)
+			if len(label) > s.columns/2 {
+				label = ""
+			}
+			b.WriteString(wrapAfterLabel(label, line[len(label):], s.columns))
+			continue
+		}
+		b.WriteString(line)
+	}
+	return b.String()
 }
 
 // renderFrame returns as much of text as fits, with the escapes that overwrite the screen

@@ -60,3 +60,15 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 		t.Errorf("the terminal got %q, %v", got, err)
 	}
 }
+
+func TestLongLinesAreFoldedBelowTheirLabel(t *testing.T) {
+	const (
+		first   = "healthy: 3 of 3 directors serve, and clients are answered\n"
+		command = "       ip address add 10.9.0.100/32 dev lo\n"
+		text    = first + "  held back  5 records whose real server is unknown here\nshort  line\n" + command
+		want    = first + "  held back  5 records whose\n             real server is\n             unknown here\nshort  line\n" + command
+	)
+	if got := (terminalSize{30, 24}).foldLongLines(text); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}

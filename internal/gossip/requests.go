@@ -31,7 +31,7 @@ func (g *Node) Dial(ctx context.Context, name string) (net.Conn, error) {
 	g.mu.Unlock()
 	switch {
 	case !there:
-		return nil, fmt.Errorf("%s is unreachable: its saru is stopped, or port %d is blocked", name, g.bindAddr.Port())
+		return nil, fmt.Errorf("%s is unreachable: its machine, its network or its saru is down, or port %d is blocked", name, g.bindAddr.Port())
 	case !p.AcceptsRequests:
 		return nil, fmt.Errorf("%s runs saru %s, which takes no requests from other directors; run the command there, or upgrade it", name, p.Version)
 	}

@@ -60,7 +60,7 @@ func (st *Status) Print(w io.Writer) error {
 	for _, o := range st.Orders {
 		unused := ""
 		if o.MatchesNoServer {
-			unused = "; no server matches it now, and 'checkd enable' ends it"
+			unused = "; no server matches it now, and 'checkd undrain' ends it"
 		}
 		p.printLine("order\t%s %s in %s, since %s%s", o.Command, cmp.Or(o.Server, "all servers"), cmp.Or(o.Service, "all services"), formatTime(o.Since), unused)
 	}

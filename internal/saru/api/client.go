@@ -67,6 +67,9 @@ func (c Client) ResolveDirectorName(ctx context.Context, typed string) (string, 
 	return name, err
 }
 
+// ErrNotMember says that a name or an address belongs to no node.
+var ErrNotMember = errors.New("not a member of this cluster")
+
 // ResolveMember is like Client.ResolveDirectorName among the given members, but returns the local
 // director's name instead of "".
 func ResolveMember(members []MemberStatus, typed string) (string, error) {
@@ -87,7 +90,7 @@ func ResolveMember(members []MemberStatus, typed string) (string, error) {
 	case len(meant) > 1:
 		return "", config.Invalidf("%q is ambiguous; use %s", typed, strings.Join(meant, " or "))
 	}
-	return "", config.Invalidf("%q is not a member of this cluster; use one of %s", typed, strings.Join(all, ", "))
+	return "", config.Invalidf("%q is %w; use one of %s", typed, ErrNotMember, strings.Join(all, ", "))
 }
 
 // ClusterStatus returns every member's own status. It fails only if the local director does not

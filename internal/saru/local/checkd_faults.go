@@ -55,7 +55,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	})
 	add(s.DrainedServers.Count > 0, 0, fault.Fault{
 		Source: fault.SourceRealServers, Subject: "drained", Impact: fewerServers,
-		Message: servers(s.DrainedServers, "is drained", "are drained"), Remedy: "'checkd enable' ends a drain",
+		Message: servers(s.DrainedServers, "is drained", "are drained"), Remedy: "'checkd undrain' ends a drain",
 	})
 	if bad := s.MisconfiguredServers; len(bad.Names) > 0 {
 		add(true, 0, fault.Fault{

@@ -1,0 +1,62 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+
+	"saru/internal/printable"
+)
+
+// A HealthLevel is the exit status of 'checkd health'. It means the same as that of
+// 'saru health'.
+type HealthLevel int
+
+// The levels of health, from best to worst.
+const (
+	Healthy HealthLevel = iota
+	Degraded
+	NotServed
+)
+
+// Health is what 'checkd health' prints.
+type Health struct {
+	Level HealthLevel
+	// Reasons explains the level, with the worst first.
+	Reasons []string
+}
+
+// JudgeHealth sums up a Summary of all services, and the Problems of the Status.
+func JudgeHealth(s *Summary, problems []string) (h Health) {
+	add := func(level HealthLevel, holds bool, reason string) {
+		if holds {
+			h.Level, h.Reasons = max(h.Level, level), append(h.Reasons, reason)
+		}
+	}
+	addSample := func(level HealthLevel, what string, sample Sample) {
+		names := strings.Join(sample.Names, ", ")
+		if more := sample.Count - len(sample.Names); more > 0 {
+			names += fmt.Sprintf(" and %d more", more)
+		}
+		add(level, sample.Count > 0, what+" "+names)
+	}
+	add(NotServed, s.ReachesNoServer, "this director reaches no real server")
+	addSample(NotServed, "no real server is up for", s.EmptyServices)
+	addSample(NotServed, "no real server accepts connections for", s.FailedServices)
+	addSample(Degraded, "all real servers fail their checks, but stay in use, for", s.SuspectServices)
+	addSample(Degraded, "the fallback server has the clients of", s.FallbackServices)
+	addSample(Degraded, "down:", s.DownServers)
+	addSample(Degraded, "no answer for the virtual address from", s.MisconfiguredServers)
+	addSample(Degraded, "drained:", s.DrainedServers)
+	addSample(Degraded, "only other directors reach", s.MissedServers)
+	for _, problem := range printable.Abbreviate(problems) {
+		add(Degraded, true, problem)
+	}
+	add(Degraded, s.IsStarting, "checkd has not finished its start")
+	add(Healthy, !s.IsStarting, fmt.Sprintf("%d of %d real servers are up", s.UpServerCount, s.ServerCount))
+	return h
+}
+
+// Line returns the health as one line.
+func (h Health) Line() string {
+	return [...]string{"healthy", "degraded", "not served"}[h.Level] + ": " + printable.Line(strings.Join(h.Reasons, "; "), '?')
+}
