@@ -84,6 +84,7 @@ its changes to the kernel.`,
 		asksDaemon(unfreezeCommand(&f)),
 		asksDaemon(forgetCommand(&f)))
 	cli.AddGroup(root, "Find a fault",
+		reportCommand(&f),
 		asksDaemon(explainCommand(&f)),
 		asksDaemon(bucketsCommand(&f)))
 	return root

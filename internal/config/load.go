@@ -42,6 +42,10 @@ func Peek(text []byte, v any) bool {
 	return checkTOMLLimits("", text) == nil && !scanKeys(text, reflect.TypeFor[any]()).hasStopped() && toml.Unmarshal(text, v) == nil
 }
 
+// IsWithinLimits reports whether a TOML parser can be given text, which NormalizeText has
+// returned, without a risk to its stack or its time.
+func IsWithinLimits(text []byte) bool { return checkTOMLLimits("", text) == nil }
+
 // socketAssignmentPattern finds control.socket in a file that cannot be parsed. No other key has
 // "socket" in its name, and a socket's path is absolute.
 var socketAssignmentPattern = regexp.MustCompile(`(?m)^[^#\n]*\bsocket\b[^#/\n]*=[^#/\n]*(/[\w./@:+-]+)`)
