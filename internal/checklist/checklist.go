@@ -97,3 +97,8 @@ func PrintWrapped(w io.Writer, label, text string) {
 		label = ""
 	}
 }
+
+// Unwrap joins the lines that PrintWrapped has broken.
+func Unwrap(text string) string {
+	return strings.ReplaceAll(text, "\n"+strings.Repeat(" ", labelWidth), " ")
+}

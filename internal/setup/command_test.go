@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"saru/internal/checkd/loader"
+	"saru/internal/checklist"
 	"saru/internal/config"
 	"saru/internal/saru/settings"
 	"saru/test/testnet"
@@ -35,10 +36,7 @@ func (s *site) run(node int, c Command) (string, error) {
 		c.Out = &out
 	}
 	err := testnet.Within(s.lan.Nodes[node], func() error { return c.Run(s.Context()) })
-	if c.Export {
-		return out.String(), err
-	}
-	return strings.ReplaceAll(out.String(), "\n"+strings.Repeat(" ", 15), " "), err
+	return checklist.Unwrap(out.String()), err
 }
 
 func (s *site) contents() map[string]string {

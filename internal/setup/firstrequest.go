@@ -121,8 +121,8 @@ func judgeFirstRequest(st *api.Status, services []checkdapi.Service) (r firstReq
 	case len(e.answered) > 0 && !e.hasUntested:
 		r.text, r.isFinal = fmt.Sprintf("passed: connections to the virtual address are answered through %s%s", joinAbbreviated(e.answered), servers), true
 	case len(st.Members) == 1 && st.Share.Route == nil:
-		r.text, r.isFinal = "passed as far as one director can tell: it takes the clients"+servers+
-			". No request has gone through it yet, since directors test each other", true
+		r.text, r.isFinal = "so far so good: this director takes the clients"+servers+
+			". No request has gone through it yet, because that test needs a second director", true
 	default:
 		r.text, r.isFinal = "not complete: this director takes clients"+servers+", but no probe has connected to a service; test from a client", e.hasNothingToProbe
 	}

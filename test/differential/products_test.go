@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"saru/internal/checklist"
 	"saru/test/testnet"
 )
 
@@ -71,8 +72,7 @@ func (p *saru) install(s *site) {
 	if !strings.Contains(s.scenario.file, "unicast_peer") {
 		command += " --peers " + d2.Addr.String()
 	}
-	// A long note goes on in indented lines.
-	p.initOutput = strings.ReplaceAll(s.run(d1.Node, command), "\n"+strings.Repeat(" ", 15), " ")
+	p.initOutput = checklist.Unwrap(s.run(d1.Node, command))
 	s.t.Logf("saru init:\n%s\n%s", p.initOutput, s.run(d1.Node, "grep -v -e '^#' -e '^$' saru.toml"))
 	export := filepath.Join(d1.Dir, "export")
 	s.run(d1.Node, p.commandLine(d1, "init")+" --export | cat >"+export)

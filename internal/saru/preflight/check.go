@@ -26,7 +26,7 @@ import (
 // checkSaru lists saru's configuration, and what the kernel and the LAN can do. It fails if saru
 // would refuse to start, would have to wait, or would get all clients because an interface has
 // a virtual address. configured are the services of checkd's file.
-func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, configured []health.Service) error {
+func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, configured []health.Service, isVerbose bool) error {
 	s := cfg.Shares[0]
 	l.Detailf("node", "gossip %v, heartbeats UDP port %d, lease %v", s.BindAddr, s.BindAddr.Port()+1, s.Lease)
 	warnings := []string{DescribeWrongKey(ctx, s)}
@@ -40,10 +40,13 @@ func checkSaru(ctx context.Context, l *checklist.List, cfg *settings.Config, con
 		}
 	}
 	listKeyLifetime(l, cfg)
-	l.Detailf("nftables", "%s", yesOrNo("yes", nft.Probe()))
-	l.Detailf("nfqueue", "%s", yesOrNo("yes", nft.ProbeQueues()))
-	listBPFSupport(l, cfg)
-	listIPVSSupport(l, cfg)
+	// checkMachine tries again what the shares cannot do without.
+	if isVerbose {
+		l.Detailf("nftables", "%s", yesOrNo("yes", nft.Probe()))
+		l.Detailf("nfqueue", "%s", yesOrNo("yes", nft.ProbeQueues()))
+		listBPFSupport(l, cfg)
+		listIPVSSupport(l, cfg)
+	}
 	if s.HasAddresses() && !s.Mode.IsRouted() {
 		listFloodTestResult(l, s, listAddressOwners(l, s, s.Interface))
 		for _, device := range s.Interfaces()[1:] {
@@ -69,7 +72,11 @@ func listShare(l *checklist.List, s *settings.Share) {
 	}
 	label := fmt.Sprint("share ", s.ID)
 	if l.Notef(label, "%s", describeShare(s)); s.HasAddresses() && !s.Mode.IsRouted() {
-		l.Detailf(label, "MAC %v, %d buckets by %v", s.MAC, s.BucketCount, s.HashedField)
+		mac := s.MAC
+		if s.Mode.UsesSharedMAC() {
+			mac = s.SharedMAC
+		}
+		l.Detailf(label, "MAC %v, %d buckets by %v", mac, s.BucketCount, s.HashedField)
 	}
 	if in := s.RealServerSide; in != nil {
 		l.Notef("inside", "%v on %s, real servers in %s", in.GatewayAddr, in.Interface, settings.JoinVIPs(in.Networks))

@@ -31,7 +31,7 @@ func Inspect(ctx context.Context, cfg *settings.Config, isVerbose bool) (*Report
 	}
 	r := &Report{isVerbose: isVerbose}
 	d := loadDaemons(ctx, cfg)
-	saruErr := checkSaru(ctx, &r.list, cfg, d.configuredServices())
+	saruErr := checkSaru(ctx, &r.list, cfg, d.configuredServices(), isVerbose)
 	r.Err = errors.Join(saruErr, d.check(&r.list, saruErr != nil, isVerbose))
 	if d.loadError() == nil {
 		r.plan = d.planFirewall()

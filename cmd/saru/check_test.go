@@ -1,0 +1,75 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"saru/internal/saru/settings"
+)
+
+func (l *lab) writeBesideConfig(name, text string) {
+	l.must(os.WriteFile(filepath.Join(l.dir, name), []byte(text), 0o600))
+}
+
+func TestCheckCoversTheDaemonsThatTheDirectorHas(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 1, "")
+	d := l.nodes[0]
+	l.editConfig(`join = ["10.9.0.2"]`, `join = ["10.9.0.2", "10.9.0.3"]`)
+	l.writeBesideConfig("checkd.toml", "[[service]]\nlistn = '10.9.0.100:80'")
+	// No share needs checkd, so its file is only left over.
+	d.checkOutput("check", 0, `^WARNING +checkd: [^\n]*listn[^\n]*remove[^\n]*\nconfiguration  good: saru;`)
+
+	l.editConfig("[control]", "[control]\nexpect = ['syncd', 'checkd']")
+	l.writeBesideConfig("syncd.toml", "sync.max_delay = 'soon'")
+	d.checkOutput("check", 2, `^PROBLEM +syncd: [^\n]*soon[^\n]*\nPROBLEM +checkd: [^\n]*listn[^\n]*\nshare 1 `)
+	d.checkOutput("check --firewall nft", 2, `^saru: syncd: [^\n]*soon[^\n]*\n$`)
+
+	l.writeBesideConfig("syncd.toml", "sync.interface = 'eth7'\nsync.key_file = '"+l.dir+"/key'")
+	l.must(os.Remove(filepath.Join(l.dir, "checkd.toml")))
+	d.checkOutput("check", 1, `^PROBLEM +syncd: [^\n]*eth7[^\n]*\nWARNING +checkd: control.expect names it.* syncd +TCP 8849, UDP 8849`)
+
+	// A witness has copies of the files, and none of the daemons.
+	l.editConfig("addresses = [\"10.9.0.100\"]\ninterface = \"eth0\"", "")
+	l.editConfig("[cluster]", "[cluster]\nrole = 'witness'\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
+	d.checkOutput("check", 0, `good: saru;.*\n saru +TCP 7946, UDP 7946-7947 from 10.9.0.2, 10.9.0.3\n multicast +IGMP\n$`)
+}
+
+func TestCheckPutsWarningsFirstAndFits80Columns(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 2, "")
+	l.editConfig("[share]", "[share]\nmac = '00:00:5e:00:01:07'")
+	d := l.nodes[0]
+	exe, err := os.Executable()
+	l.must(err)
+	for flags, isVerbose := range map[string]bool{"": false, " --verbose": true} {
+		out := l.run(d.ns, "env "+runMainEnv+"=1 "+exe+" check --config "+d.conf+flags)
+		for line := range strings.Lines(out) {
+			if len(line) > 80 {
+				t.Errorf("too long: %s", line)
+			}
+		}
+		if !strings.HasPrefix(out, "WARNING") || !strings.Contains(out, "flooding       unknown") || strings.Contains(out, "nfqueue") != isVerbose || strings.Count(out, "buckets") > 1 {
+			t.Errorf("check%s:\n%s", flags, out)
+		}
+	}
+	d.checkOutput("check --firewall pf", 2, `^[^\n]*use nft, iptables, firewalld or ufw\n$`)
+}
+
+func TestCheckWithoutConfigurationPrintsOneLine(t *testing.T) {
+	t.Parallel()
+	d := newLab(t, 1, "").nodes[0]
+	d.must(os.WriteFile(d.conf, nil, 0o600))
+	paths := []string{d.conf, d.conf + ".gone"}
+	if _, err := os.Stat(settings.DefaultPath); err != nil {
+		paths = append(paths, settings.DefaultPath)
+	}
+	for _, path := range paths {
+		other := *d
+		other.conf = path
+		other.checkOutput("check", 2, `^saru: [^\n]*\n$`)
+		other.checkOutput("check --firewall ufw", 2, `^saru: [^\n]*\n$`)
+	}
+}

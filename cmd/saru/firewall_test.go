@@ -1,0 +1,231 @@
+package main
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net"
+	"net/netip"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netns"
+)
+
+// A hostFirewall is a real firewall on a director, which drops all that it is not told to accept.
+type hostFirewall struct {
+	programs []string
+	isSlow   bool
+	// start closes the firewall, and returns a function that applies printed rules.
+	start func(n *node) (apply func(rules string))
+}
+
+var hostFirewalls = map[string]hostFirewall{
+	"nft":       {[]string{"nft"}, false, startNftFirewall},
+	"iptables":  {[]string{"iptables", "ip6tables"}, false, startIptablesFirewall},
+	"ufw":       {[]string{"ufw", "unshare"}, true, startUfw},
+	"firewalld": {[]string{"firewalld", "firewall-cmd", "dbus-daemon", "iptables"}, true, startFirewalld},
+}
+
+// startNftFirewall makes two tables that drop, one by its policy and one by its last rule. A third
+// only bans a host.
+func startNftFirewall(n *node) func(string) {
+	load := func(rules string) { n.must(n.sh("nft -f - <<'END'\n" + rules + "\nEND")) }
+	load(`table inet mine {
+		chain incoming { type filter hook input priority 0; policy drop; ct state invalid drop; }
+		chain passing { type filter hook forward priority 0; policy drop; ct state invalid drop; }
+		chain outgoing { type filter hook output priority 0; policy drop; ct state invalid drop; }
+	}
+	table ip more { chain incoming { type filter hook input priority 5; counter drop; }; }
+	table ip bans { chain incoming { type filter hook input priority -1; ip saddr 10.9.0.66 drop; }; }`)
+	return load
+}
+
+func startIptablesFirewall(n *node) func(string) {
+	n.must(n.sh(`for p in iptables ip6tables; do for c in INPUT FORWARD OUTPUT; do $p -P $c DROP; $p -A $c -m conntrack --ctstate INVALID -j DROP; done; done`))
+	return func(rules string) { n.must(n.sh(rules)) }
+}
+
+func startUfw(n *node) func(string) {
+	dir := n.TempDir()
+	n.must(n.sh("cp -a /etc/ufw/. " + dir))
+	run := func(script string) {
+		n.exec("unshare", "--mount", "sh", "-ec", "mount --bind "+dir+" /etc/ufw; mount -t tmpfs none /run\n"+script)
+	}
+	run("ufw --force enable")
+	return run
+}
+
+func startFirewalld(n *node) func(string) {
+	config, bus := n.TempDir(), "unix:path="+filepath.Join(n.dir, "bus")
+	setBus := "export DBUS_SYSTEM_BUS_ADDRESS=" + bus + "\n"
+	for _, command := range []string{"dbus-daemon --session --nofork --nopidfile --address=" + bus, "firewalld --nofork --nopid --log-file /dev/null --system-config " + config} {
+		cmd := exec.Command("sh", "-c", setBus+"exec "+command)
+		n.must(inNamespace(n.ns, cmd.Start))
+		n.Cleanup(func() {
+			// The process may have ended already.
+			_ = cmd.Process.Kill()
+			_ = cmd.Wait()
+		})
+		n.eventually("the bus exists", func() string { return complaintOf(n.sh("test -S " + filepath.Join(n.dir, "bus"))) })
+	}
+	n.eventually("firewalld runs", func() string { return complaintOf(n.sh(setBus + "sleep 2; firewall-cmd --state")) })
+	return func(rules string) { n.must(n.sh(setBus + rules)) }
+}
+
+func complaintOf(err error) string {
+	if err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// A testSegment is a TCP segment that belongs to no connection.
+type testSegment struct {
+	name     string
+	from, to string
+	flags    byte
+	passes   bool
+}
+
+const segmentSYN, segmentFINACK, segmentSYNACK = 0x02, 0x11, 0x12
+
+var testSegments = []testSegment{
+	{"a client's first packet", "10.9.0.50:1001", "10.9.0.101:443", segmentSYN, true},
+	{"a client's last packet, which is invalid", "10.9.0.50:1002", "10.9.0.101:443", segmentFINACK, true},
+	{"a passive FTP connection", "10.9.0.50:1003", "10.9.0.102:40000", segmentFINACK, true},
+	{"a reply under NAT, which is invalid", "10.9.0.21:8080", "198.51.100.7:1004", segmentSYNACK, true},
+	{"syncd", "10.9.0.4:1005", "10.9.0.2:8849", segmentSYN, true},
+	{"checkd", "10.9.0.4:1006", "10.9.0.2:7944", segmentSYN, true},
+	{"metrics", "10.9.0.50:1007", "10.9.0.2:9647", segmentSYN, true},
+	{"another port of a virtual address", "10.9.0.50:1008", "10.9.0.101:23", segmentSYN, false},
+	{"a stranger at saru", "10.9.0.50:1009", "10.9.0.2:7946", segmentSYN, false},
+	{"a stranger at syncd", "10.9.0.50:1010", "10.9.0.2:8849", segmentSYN, false},
+	{"a stranger at checkd", "10.9.0.50:1011", "10.9.0.2:7944", segmentSYN, false},
+	{"a stranger's forwarded packet", "10.9.0.50:8080", "198.51.100.7:1012", segmentSYN, false},
+}
+
+func (s *testSegment) send() error {
+	from, to := netip.MustParseAddrPort(s.from), netip.MustParseAddrPort(s.to)
+	c, err := net.DialIP("ip4:6", &net.IPAddr{IP: from.Addr().AsSlice()}, &net.IPAddr{IP: to.Addr().AsSlice()})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	header := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, from.Port()), to.Port())
+	header = append(header, 0, 0, 0, 1, 0, 0, 0, 0, 5<<4, s.flags, 0xff, 0xff, 0, 0, 0, 0)
+	sum := uint32(6 + len(header))
+	for words := append(append(from.Addr().AsSlice(), to.Addr().AsSlice()...), header...); len(words) > 0; words = words[2:] {
+		sum += uint32(binary.BigEndian.Uint16(words))
+	}
+	sum = sum>>16 + sum&0xffff
+	binary.BigEndian.PutUint16(header[16:], ^uint16(sum+sum>>16))
+	_, err = c.Write(header)
+	return err
+}
+
+// checkSegments sends the testSegments, and sees which of them get as far as IPVS's place in the hooks.
+func (n *node) checkSegments(host netns.NsHandle, isOpen bool) {
+	n.Helper()
+	const sets = "set before { type inet_service . inet_service; flags dynamic; }; set after { type inet_service . inet_service; flags dynamic; };"
+	n.must(n.sh(`nft -f - <<'END'
+add table ip watch; delete table ip watch
+table ip watch { ` + sets + `
+	chain pre { type filter hook prerouting priority -400; add @before { tcp sport . tcp dport }; }
+	chain inp { type filter hook input priority 98; add @after { tcp sport . tcp dport }; }
+	chain fw { type filter hook forward priority 100; add @after { tcp sport . tcp dport }; }
+}
+END`))
+	key := func(s testSegment) string {
+		return fmt.Sprint(" ", netip.MustParseAddrPort(s.from).Port(), " . ", netip.MustParseAddrPort(s.to).Port())
+	}
+	list := func(set string) string { return unwrap(n.run(n.ns, "nft list set ip watch "+set)) }
+	n.eventually("the segments arrive", func() string {
+		arrived, missing := list("before"), ""
+		for _, s := range testSegments {
+			if !strings.Contains(arrived, key(s)) {
+				n.must(inNamespace(host, s.send))
+				missing = s.name
+			}
+		}
+		return missing
+	})
+	passed := list("after")
+	for _, s := range testSegments {
+		if want := s.passes && isOpen; strings.Contains(passed, key(s)) != want {
+			n.Errorf("%s: should pass: %t", s.name, want)
+		}
+	}
+}
+
+// With only the printed rules in a firewall that drops by default, the packets of IPVS pass,
+// strangers stay out, and two directors are healthy and serve.
+func TestPrintedFirewallRulesSuffice(t *testing.T) {
+	for format, fw := range hostFirewalls {
+		t.Run(format, func(t *testing.T) {
+			for _, program := range fw.programs {
+				if _, err := exec.LookPath(program); err != nil {
+					t.Skip(err)
+				}
+			}
+			if fw.isSlow {
+				skipShort(t)
+			}
+			t.Parallel()
+			l := newLab(t, 2, "")
+			l.editConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'auto'\nprobe_ports = [80]")
+			for name, text := range map[string]string{
+				"syncd.toml": "sync = { peers = ['10.9.0.2', '10.9.0.4'], key_file = 'KEY' }\ncontrol.metrics = '10.9.0.2:9647'\nlegacy.interface = 'eth0'",
+				"checkd.toml": `cluster = { peers = ['10.9.0.2', '10.9.0.3', '10.9.0.4'], key_file = 'KEY' }
+					service = [{ listen = ['10.9.0.101:443', '10.9.0.102:21'], servers = '10.9.0.22' }, { mark = 5, servers = '10.9.0.22 forward=tun' },
+						{ listen = '10.9.0.101:8443', servers = '10.9.0.21:8080', forward = 'nat' }, { listen = '10.9.0.101:99', protocol = 'sctp', servers = '10.9.0.22' }]`,
+			} {
+				l.writeBesideConfig(name, strings.ReplaceAll(text, "KEY", filepath.Join(l.dir, "key")))
+			}
+			d1, d2, host := l.nodes[0], l.nodes[1], l.newNS()
+			l.plug(host, "br0", "host", "10.9.0.50")
+			l.script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
+			l.script(d1.ns, "ip addr add 10.9.0.101/32 dev lo; ip addr add 10.9.0.102/32 dev lo; ip route add 198.51.100.0/24 dev eth0; sysctl -w net.ipv4.ip_forward=1")
+			for i, n := range l.nodes {
+				l.script(n.ns, "ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2)
+			}
+			printRules := func(n *node, format string) string {
+				rules, err := n.saru("check", "--firewall", format)
+				if err != nil {
+					t.Fatalf("%v: %s", err, rules)
+				}
+				return rules
+			}
+
+			apply := fw.start(d1)
+			d1.checkSegments(host, false)
+			rules := printRules(d1, format)
+			// A second time must do no harm.
+			apply(rules)
+			apply(rules)
+			d1.checkSegments(host, true)
+			if strings.Contains(rules, "bans") {
+				t.Errorf("the rules overrule a list of banned hosts:\n%s", rules)
+			}
+
+			applyOnD2 := startNftFirewall(d2)
+			applyOnD2(printRules(d2, "nft"))
+			l.startNameServers("tcp", ":80")
+			l.start()
+			for _, n := range l.nodes {
+				n.awaitExit("health", 0, "clients are answered")
+			}
+			for from, to := range map[string]string{"10.9.0.50": "10.9.0.100:80", "[2001:db8:9::50]": "[2001:db8:9::100]:80"} {
+				first := 20000
+				l.eventually("both answer at "+to, func() string {
+					first += 30
+					if by := l.countAnswers(host, "tcp", from, to, first, first+29); len(by) != 2 || by["d1"] == 0 || by["d2"] == 0 {
+						return fmt.Sprint(by)
+					}
+					return ""
+				})
+			}
+		})
+	}
+}

@@ -1,0 +1,132 @@
+package firewall
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"saru/health"
+	"saru/internal/saru/settings"
+	mirror "saru/internal/syncd/settings"
+	"saru/syncproto/peer"
+)
+
+var at, network = netip.MustParseAddrPort, netip.MustParsePrefix
+
+func newDirector() *Director {
+	return &Director{
+		Saru: &settings.Config{Shares: []*settings.Share{{
+			BindAddr: at("10.9.0.2:7946"), JoinAddrs: []netip.AddrPort{at("10.9.0.3:7946")}, MetricsAddr: "127.0.0.1:9646",
+			VIPs: []netip.Prefix{network("10.9.0.100/32")}, Interface: "eth0", UsesIPVS: true,
+		}}},
+		AddrsByInterface: map[string][]netip.Prefix{"eth0": {network("10.9.0.2/24")}, "eth1": {network("192.168.6.2/24")}},
+	}
+}
+
+func addService(d *Director, listen, server string, forward health.Forward) {
+	d.Services = append(d.Services, health.Service{
+		Virtual: health.Virtual{ID: health.ServiceID{Protocol: tcp, Addr: at(listen)}},
+		Servers: []health.Server{{Real: health.Real{Addr: at(server), Forward: forward}}},
+	})
+}
+
+func TestOpeningsFollowTheConfiguration(t *testing.T) {
+	multicast := func(device string) *mirror.Settings {
+		return &mirror.Settings{UDP: peer.UDPConfig{Interface: &net.Interface{Name: device}, Group: peer.DefaultGroup}}
+	}
+	for name, c := range map[string]struct {
+		change func(d *Director, s *settings.Share)
+		// want lists texts of the summary. One with a leading "!" must be missing.
+		want []string
+	}{
+		"saru alone": {func(*Director, *settings.Share) {}, []string{
+			"saru: TCP 7946, UDP 7946-7947 from 10.9.0.2, 10.9.0.3\n", "TCP 9 from 10.9.0.2, 10.9.0.3 to 10.9.0.100", "IGMP", "!syncd", "!checkd", "!metrics", "!BGP", "!forward",
+		}},
+		"second share": {func(d *Director, s *settings.Share) {
+			second := *s
+			second.BindAddr, second.MetricsAddr, s.MetricsAddr = at("10.9.0.2:7948"), "10.9.0.2:9648", "10.9.0.2:9646"
+			d.Saru.Shares = append(d.Saru.Shares, &second)
+		}, []string{"TCP 7946, TCP 7948, UDP 7946-7949 from", "metrics: TCP 9646, TCP 9648 to 10.9.0.2"}},
+		"single director":  {func(_ *Director, s *settings.Share) { s.BindAddr, s.JoinAddrs = at("127.0.0.1:7946"), nil }, []string{"!saru", "!IGMP"}},
+		"joined by others": {func(_ *Director, s *settings.Share) { s.JoinAddrs = nil }, []string{"UDP 7946-7947 from 10.9.0.0/24"}},
+		"own network for the cluster": {func(_ *Director, s *settings.Share) {
+			s.BindAddr, s.JoinAddrs = at("192.168.6.2:7946"), []netip.AddrPort{at("192.168.6.3:7946")}
+		}, []string{"from 192.168.6.2, 192.168.6.3\n", "TCP 9 from 10.9.0.0/24"}},
+		"no probes": {func(_ *Director, s *settings.Share) { s.ProbeMode = settings.ProbeOff }, []string{"!TCP 9"}},
+		"routed": {func(d *Director, s *settings.Share) {
+			s.Mode = settings.ModeRouted
+			addService(d, "10.9.0.100:80", "10.2.1.2:80", health.Tunneling)
+		}, []string{"TCP 179, UDP 3784 from 10.9.0.0/24, 192.168.6.0/24", "tunnel errors: ICMP\n", "!TCP 9", "!IGMP"}},
+		"multicast beside saru": {func(d *Director, _ *settings.Share) { d.Syncd = multicast("eth0") }, []string{"syncd: TCP 8849, UDP 8849 from 10.9.0.2, 10.9.0.3"}},
+		"multicast and legacy elsewhere": {func(d *Director, _ *settings.Share) {
+			d.Syncd = multicast("eth1")
+			d.Syncd.Legacy = &mirror.Legacy{Interface: "eth1", Group: at("224.0.0.81:8848"), PortCount: 4}
+		}, []string{"UDP 8849 from 192.168.6.0/24", "UDP 8848-8851 to 224.0.0.81 on eth1"}},
+		"NAT": {func(d *Director, s *settings.Share) {
+			s.RealServerSide = &settings.RealServerSide{Interface: "eth1", Networks: []netip.Prefix{network("192.168.6.0/24")}}
+			addService(d, "10.9.0.100:80", "192.168.6.21:8080", health.NAT)
+			addService(d, "10.9.0.100:21", "192.168.6.22:21", health.NAT)
+		}, []string{"TCP 20-21, TCP 80, TCP 1024-65535 to 10.9.0.100", "forward TCP source port 8080 from 192.168.6.21", "forward TCP from 192.168.6.22", "forward all from 192.168.6.0/24 on eth1"}},
+		"all ports": {func(d *Director, _ *settings.Share) {
+			addService(d, "10.9.0.100:80", "10.9.0.21:80", health.DirectRouting)
+			addService(d, "10.9.0.100:0", "10.9.0.21:0", health.DirectRouting)
+		}, []string{"clients: TCP to 10.9.0.100", "!forward"}},
+	} {
+		d, got := newDirector(), ""
+		c.change(d, d.Saru.Shares[0])
+		for _, line := range Summarize(Openings(d)) {
+			got += fmt.Sprintf("%s: %s\n", line.Purpose, line.Packets)
+		}
+		for _, want := range c.want {
+			if text, isAbsent := strings.CutPrefix(want, "!"); strings.Contains(got, text) == isAbsent {
+				t.Errorf("%s: want %q in\n%s", name, want, got)
+			}
+		}
+	}
+}
+
+// FTP and masquerading under NAT need the entries that IPVS then keeps.
+func TestNATStaysTrackedIfIPVSUsesConntrack(t *testing.T) {
+	for _, usesConntrack := range []bool{false, true} {
+		d := newDirector()
+		addService(d, "10.9.0.100:80", "192.168.6.21:8080", health.NAT)
+		d.IPVSUsesConntrack = usesConntrack
+		rules := renderFirewalld(&Plan{Openings: Openings(d)})
+		if strings.Contains(rules, "80 -j CT --notrack") == usesConntrack {
+			t.Errorf("conntrack %t:\n%s", usesConntrack, rules)
+		}
+	}
+}
+
+func TestNftLeavesTheTablesOfOtherProgramsAlone(t *testing.T) {
+	rules := renderNft(&Plan{Openings: Openings(newDirector()), DroppingChains: []Chain{{"inet", "firewalld", "filter_INPUT", Input}, {"ip", "filter", "INPUT", Input}}})
+	if strings.Contains(rules, "INPUT jump") || !strings.Contains(rules, "use --firewall firewalld") || !strings.Contains(rules, "use --firewall iptables") {
+		t.Error(rules)
+	}
+}
+
+func TestMergedPortsAreTheSameSet(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	contains := func(all []Ports, protocol string, port uint16) bool {
+		return slices.ContainsFunc(all, func(p Ports) bool {
+			return p.Protocol == protocol && (p.First == 0 || p.First <= port && port <= p.Last)
+		})
+	}
+	for range 500 {
+		var all []Ports
+		for range r.IntN(6) {
+			first := uint16(r.IntN(20))
+			all = append(all, Ports{[]string{tcp, udp}[r.IntN(2)], first, first + uint16(r.IntN(4))})
+		}
+		merged := mergePorts(all)
+		for port := uint16(1); port < 30; port++ {
+			if contains(all, tcp, port) != contains(merged, tcp, port) || contains(all, udp, port) != contains(merged, udp, port) {
+				t.Fatalf("%v became %v", all, merged)
+			}
+		}
+	}
+}
