@@ -29,7 +29,7 @@ func TestCheckCoversTheDaemonsThatTheDirectorHas(t *testing.T) {
 
 	l.writeBesideConfig("syncd.toml", "sync.interface = 'eth7'\nsync.key_file = '"+l.dir+"/key'")
 	l.must(os.Remove(filepath.Join(l.dir, "checkd.toml")))
-	d.checkOutput("check", 1, `^PROBLEM +syncd: [^\n]*eth7[^\n]*\nWARNING +checkd: control.expect names it.* syncd +TCP 8849, UDP 8849`)
+	d.checkOutput("check", 1, `^PROBLEM +syncd: [^\n]*eth7[^\n]*\nWARNING +checkd: control.expect names it.*syncd's peers are not known`)
 
 	// A witness has copies of the files, and none of the daemons.
 	l.editConfig("addresses = [\"10.9.0.100\"]\ninterface = \"eth0\"", "")

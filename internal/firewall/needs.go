@@ -74,6 +74,9 @@ func Gaps(d *Director) (gaps []string) {
 	if len(d.Services) == 0 && slices.ContainsFunc(d.Saru.Shares, func(s *settings.Share) bool { return s.HasAddresses() && s.UsesIPVS }) {
 		gaps = append(gaps, "no virtual service is known yet; ask again when IPVS has them")
 	}
+	if d.Syncd != nil && len((&lister{Director: d}).syncdPeers()) == 0 {
+		gaps = append(gaps, "syncd's peers are not known; ask again when sync.interface has an address")
+	}
 	return gaps
 }
 
@@ -147,20 +150,28 @@ func (l *lister) addSaru() {
 	l.addBetweenNodes("saru", ports, l.nodes(), group)
 }
 
+func (l *lister) syncdPeers() []netip.Prefix {
+	switch c := &l.Syncd.UDP; {
+	case len(c.Peers) > 0:
+		return hostsOf(c.Peers...)
+	case c.IsIPv6():
+		return l.nodesOn(c.Interface.Name, ipv6)
+	default:
+		return l.nodesOn(c.Interface.Name, ipv4)
+	}
+}
+
 func (l *lister) addSyncd() {
 	if l.Syncd == nil {
 		return
 	}
 	c := &l.Syncd.UDP
 	ports := []Ports{onePort(tcp, c.Group.Port()), onePort(udp, c.Group.Port())}
-	switch {
-	case len(c.Peers) > 0:
-		l.addBetweenNodes("syncd", ports, hostsOf(c.Peers...), netip.Addr{})
-	case c.IsIPv6():
-		l.addBetweenNodes("syncd", ports, l.nodesOn(c.Interface.Name, ipv6), c.Group.Addr())
-	default:
-		l.addBetweenNodes("syncd", ports, l.nodesOn(c.Interface.Name, ipv4), c.Group.Addr())
+	var group netip.Addr
+	if len(c.Peers) == 0 {
+		group = c.Group.Addr()
 	}
+	l.addBetweenNodes("syncd", ports, l.syncdPeers(), group)
 	if old := l.Syncd.Legacy; old != nil {
 		// No file names the old directors.
 		l.usesMulticast = true

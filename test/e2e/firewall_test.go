@@ -46,6 +46,10 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 			// The sync threads are the source that a firewall can disturb.
 			sh(d1.Node, fmt.Sprintf(`cd %s; sed -i 's/^backend .*//; s/^.timing./&\nlease = "3s"/' saru.toml; echo 'kernel.source = "daemon"' >>syncd.toml`, f.dir))
 			serverCommands := regexp.MustCompile(`(?m)^  # on .*\n(  .*\n)+`).FindString(out)
+			for _, r := range servers {
+				// The lab has set them up already.
+				sh(r, "ip address del 10.9.0.100/32 dev lo; sysctl -w net.ipv4.conf.all.arp_ignore=0")
+			}
 			sh(servers[0], serverCommands)
 			if c.failure == "" {
 				sh(servers[1], serverCommands)
@@ -81,9 +85,11 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 			if c.failure != "" {
 				awaitResult(d1, c.failure)
 				sh(servers[1], serverCommands)
-				f.eventually("checkd has both servers", func() error {
-					if status := sh(d1.Node, command("checkd")+" status || true"); strings.Count(status, "healthy") < 2 || strings.Contains(status, "fail") {
-						return errors.New(status)
+				ipvs := f.dialIPVS(d1)
+				defer ipvs.Close()
+				f.eventually("IPVS has both servers", func() error {
+					if weights := f.weights(ipvs, echoPort); weights != "[1 1]" {
+						return errors.New(weights)
 					}
 					return nil
 				})
