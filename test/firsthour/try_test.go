@@ -40,10 +40,11 @@ func TestTryKeepsAllConnectionsWithIPVS(t *testing.T) {
 		{"d1", "d1 was drained", `d2 +serves +100 `},
 	} {
 		term.press(step.keys)
-		if m := term.await(step.change + `: .*, (\d+ of \d+) connections`); m[1] != "100 of 100" {
-			t.Error(m[0])
+		// The connections must have moved by the time that the result appears.
+		screen := term.await(step.change + `: (?s:.*)`)[0]
+		if want := `(?s), 100 of 100 connections survived.*` + step.row + `.*; 0 lost so far`; !regexp.MustCompile(want).MatchString(screen) {
+			t.Errorf("the screen does not match %s", want)
 		}
-		term.await(`(?s)` + step.row + `.*; 0 lost so far`)
 		// docs/try.png shows one of these screens.
 		t.Logf("with colors: %q", term.coloredScreen())
 	}

@@ -170,9 +170,8 @@ func (s *scenario) apply(ctx context.Context, index int, a action) (err error) {
 		if _, err := s.site.runSaru(ctx, d, "drain"); err != nil {
 			return err
 		}
-		s.ledger.endChange(time.Now())
 		s.setState(index, drained)
-		return nil
+		return s.awaitMove(ctx, d.Name, a)
 	case undrain:
 		_, err = s.site.runSaru(ctx, d, "undrain")
 	case restore:
@@ -188,8 +187,17 @@ func (s *scenario) apply(ctx context.Context, index int, a action) (err error) {
 	if err := s.site.awaitStatus(ctx, d, want); err != nil {
 		return err
 	}
-	s.ledger.endChange(time.Now())
 	s.setState(index, serving)
+	return s.awaitMove(ctx, d.Name, a)
+}
+
+// awaitMove ends a planned change once the open connections have reached their new directors.
+func (s *scenario) awaitMove(ctx context.Context, director string, a action) error {
+	w := moveWatcher{director: director, action: a}
+	if err := s.await(ctx, "the connections have not moved", func(v view) bool { return w.isOver(v, time.Now()) }); err != nil {
+		return err
+	}
+	s.ledger.endChange(time.Now())
 	return nil
 }
 

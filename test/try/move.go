@@ -1,0 +1,33 @@
+package main
+
+import (
+	"maps"
+	"time"
+)
+
+// stillTime is for how long no connection must change its director before a move counts as over.
+const stillTime = 2 * time.Second
+
+// A moveWatcher tells when the open connections have followed a planned move. "saru status" says
+// that a director serves as soon as it gets new connections, and the open ones follow later. A
+// connection that was answered before it moved has not survived the move yet.
+type moveWatcher struct {
+	director string
+	action   action
+
+	last      totals
+	changedAt time.Time
+}
+
+func (w *moveWatcher) isOver(v view, now time.Time) bool {
+	if w.changedAt.IsZero() || v.lost != w.last.lost || !maps.Equal(v.byNode, w.last.byNode) {
+		w.last, w.changedAt = v.totals, now
+	}
+	n := v.byNode[w.director]
+	// Without IPVS no connection can move, and all replacements may go to the other directors.
+	moved := n > 0 || !v.hasIPVS
+	if w.action == drain {
+		moved = n == 0
+	}
+	return moved && now.Sub(w.changedAt) >= stillTime
+}
