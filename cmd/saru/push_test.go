@@ -116,7 +116,7 @@ func (l pushLab) expect(n *node, command string, status int, patterns ...string)
 		l.Fatalf("status %d, want %d", got, status)
 	}
 	for _, pattern := range patterns {
-		if !regexp.MustCompile("(?m)" + pattern).Match(out) {
+		if !regexp.MustCompile("(?m)" + pattern).Match(wrappedLinePattern.ReplaceAll(out, []byte(" "))) {
 			l.Fatalf("the output lacks %q", pattern)
 		}
 	}
