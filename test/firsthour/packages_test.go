@@ -103,7 +103,7 @@ func TestCloneBuildsAndInstallsAsDocumented(t *testing.T) {
 	const prelude = `sudo() { "$@"; }; unset MAKEFLAGS; export URL=file://$1 DESTDIR=$PWD/root LEVEL=0` + "\n"
 	sh(t, t.TempDir(), prelude+joinSteps(readSteps(t, "docs/installing.md", "From the source"))+"root/usr/local/sbin/saru version", repoPath(t, "."))
 	out := sh(t, t.TempDir(), prelude+joinSteps(readSteps(t, "README.md", "Try and build"))+"ls out/dist/saru_*.deb", repoPath(t, "."))
-	if !strings.Contains(out, "Now kill one") {
+	if !strings.Contains(out, "connections survived") {
 		t.Error(out)
 	}
 }
