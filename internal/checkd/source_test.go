@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"saru/internal/checkd/loader"
+	"saru/internal/inherit"
 	"saru/internal/input"
 )
 
@@ -17,6 +18,7 @@ import (
 // a change, the two would send it back and forth without end.
 func TestRewrittenFileWithSameContentNeedsNoReload(t *testing.T) {
 	s := configSource{path: filepath.Join(t.TempDir(), "ldirectord.cf"), loader: loader.Loader{Files: loader.OSFiles{}}}
+	s.saruFile = inherit.Read(s.path)
 	last := ""
 	for i, text := range []string{"virtual=1", "virtual=1", "virtual=2", "wrong", "wrong", "virtual=2"} {
 		if err := errors.Join(os.WriteFile(s.path+"~", []byte(text), 0o600), os.Rename(s.path+"~", s.path)); err != nil {

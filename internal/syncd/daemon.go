@@ -110,7 +110,7 @@ type daemon struct {
 	controlHandler startupHandler
 	controlServer  *web.Server
 	peerTransport  *peer.UDP
-	ownAddr        netip.Addr
+	ownAddr        netip.AddrPort
 	metricsServer  *metrics.Server
 	kernel         *source.Switch
 	engine         *engine.Engine
@@ -122,7 +122,7 @@ type daemon struct {
 // open opens the peers' sockets, the engine, the legacy link and the metrics server, and IPVS
 // last, so that bad settings never change the kernel.
 func (d *daemon) open(log *slog.Logger, s *settings.Settings, place netif.Location, o Options) (err error) {
-	s.UDP.Log, d.ownAddr = log, place.Addr
+	s.UDP.Log, d.ownAddr = log, netip.AddrPortFrom(place.Addr, s.UDP.Group.Port())
 	if d.peerTransport, err = peer.NewUDP(s.UDP); err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (d *daemon) setPeers(cfg *peer.UDPConfig) bool {
 // listPeers tells the engine which peers to expect. sync.peers may be the same on all directors,
 // and so include this one.
 func (d *daemon) listPeers(cfg *peer.UDPConfig) {
-	own := netip.AddrPortFrom(d.ownAddr.WithZone(""), d.peerTransport.Port())
+	own := netip.AddrPortFrom(d.ownAddr.Addr().WithZone(""), d.ownAddr.Port())
 	d.engine.SetListedPeers(slices.DeleteFunc(slices.Clone(cfg.Peers), func(p netip.AddrPort) bool {
 		return netip.AddrPortFrom(p.Addr().WithZone(""), p.Port()) == own
 	}))

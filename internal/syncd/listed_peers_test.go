@@ -19,7 +19,7 @@ import (
 func TestOwnAddressInListOfPeersIsNotCalledUnheard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		own, other := netip.MustParseAddrPort("10.0.0.1:8849"), netip.MustParseAddrPort("10.0.0.2:8849")
-		d := daemon{ownAddr: own.Addr(), engine: engine.New(engine.Config{
+		d := daemon{ownAddr: own, engine: engine.New(engine.Config{
 			NodeName: "d1", Keys: syncdtest.Keys, Transport: peertest.New(1).Node(1), Log: slog.New(slog.DiscardHandler),
 		})}
 		d.engine.SetKernel(sourcetest.New())
