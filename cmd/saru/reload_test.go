@@ -97,6 +97,8 @@ func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {
 	}
 	d.awaitStatusText("saru needs a restart for share.buckets")
 	d.awaitStatusText("syncd needs a restart for kernel.limit")
+	// Scripts reload all directors, and then wait for this between their restarts.
+	d.awaitExit("health", 0, "1 of 1")
 	d.editOwnConfig("buckets = 128\n", "")
 	d.write("syncd", syncdFile)
 	d.checkOutput("reload", 0, "^saru +reloaded: share.buckets is 256, was 128\nsyncd"+unchanged)
@@ -154,6 +156,7 @@ func TestReloadNamesTheShareOfAChange(t *testing.T) {
 	n.awaitExit("health", 0, "healthy")
 	n.editOwnConfig("[[share]]\nid = 2", "weight = 7\n[[share]]\nid = 3\n[[share]]\nid = 2\nprobe = 'off'\nbuckets = 128")
 	n.checkOutput("reload", 0, "^saru +reloaded: cluster.weight is 7, was 100; share 2: share.probe is off, was act; NEEDS A RESTART: the new share 3, share 2: share.buckets\n$")
+	n.awaitStatusText("saru needs a restart for share.buckets")
 }
 
 // The reloads that checkd does by itself use the saru.toml of the last reload, since the file may

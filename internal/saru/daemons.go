@@ -44,5 +44,8 @@ func (rs *runningShare) describeOtherDirectors(ctx context.Context) local.OtherD
 
 // describeDaemons returns the state of syncd, checkd and the share's real servers for the status.
 func (rs *runningShare) describeDaemons() api.DaemonsStatus {
-	return api.DaemonsStatus{SyncdState: rs.syncdMonitor.State(), CheckdState: rs.checkdMonitor.State(), Servers: rs.checkdMonitor.CountServers()}
+	return api.DaemonsStatus{
+		SyncdState: rs.syncdMonitor.State(), CheckdState: rs.checkdMonitor.State(), Servers: rs.checkdMonitor.CountServers(),
+		SyncdRestartKeys: rs.syncdMonitor.RestartKeys(),
+	}
 }

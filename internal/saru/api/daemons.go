@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -22,6 +23,8 @@ type DaemonsStatus struct {
 	CheckdState string `json:"checkd"`
 	// Servers is nil unless checkd has reported on the share's real servers.
 	Servers *ServerCounts `json:"servers,omitempty"`
+	// SyncdRestartKeys names the reloaded changes that need a restart of syncd.
+	SyncdRestartKeys []string `json:"syncd_needs_restart,omitempty"`
 }
 
 // ServerCounts counts the real servers of one share, each address once.
@@ -50,6 +53,23 @@ func (st *Status) describeCheckd() string {
 		return "gone: real servers are not checked"
 	}
 	return orUnknown(st.Daemons.CheckdState)
+}
+
+// restartLines names the reloaded changes that wait for a restart. They do not affect the health,
+// because scripts reload all directors, and then wait for "healthy" between their restarts.
+func (st *Status) restartLines() (all []string) {
+	add := func(daemon string, keys []string) {
+		if len(keys) > 0 {
+			all = append(all, fmt.Sprintf("%s needs a restart for %s; run 'systemctl restart %[1]s', on one director at a time", daemon, strings.Join(keys, ", ")))
+		}
+	}
+	var keys []string
+	for _, s := range st.allShares() {
+		keys = append(keys, s.RestartKeys...)
+	}
+	add("saru", slices.Compact(slices.Sorted(slices.Values(keys))))
+	add("syncd", st.Daemons.SyncdRestartKeys)
+	return all
 }
 
 // describeServers counts the real servers of the shares that have any.

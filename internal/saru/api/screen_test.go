@@ -37,7 +37,7 @@ func printScreen(t *testing.T, screen printer) string {
 func newClusterStatus(directors int, name, addr string) *Status {
 	st := healthyStatus()
 	st.Version, st.Share.ID, st.Share.Mode, st.Members = "0.3.0", 1, "flood", nil
-	st.Daemons = DaemonsStatus{DaemonRunning, DaemonRunning, &ServerCounts{Total: 3, Up: 3}}
+	st.Daemons = DaemonsStatus{SyncdState: DaemonRunning, CheckdState: DaemonRunning, Servers: &ServerCounts{Total: 3, Up: 3}}
 	for i := range directors {
 		at := fmt.Sprintf(addr, i+1)
 		st.Members = append(st.Members, MemberStatus{

@@ -248,11 +248,12 @@ type ShareSummary struct {
 	Members       []MemberStatus       `json:"members"`
 	BucketOverlap *BucketOverlapStatus `json:"overlap,omitempty"`
 	Daemons       DaemonsStatus        `json:"daemons,omitzero"`
+	RestartKeys   []string             `json:"needs_restart,omitempty"`
 }
 
 // ShareSummary returns the part of st that belongs to its own share.
 func (st *Status) ShareSummary() ShareSummary {
-	return ShareSummary{st.State, st.StateReason, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.BucketOverlap, st.Daemons}
+	return ShareSummary{st.State, st.StateReason, st.Master, st.Epoch, st.Share, st.Filter, st.Members, st.BucketOverlap, st.Daemons, st.RestartKeys}
 }
 
 // allShares returns the summaries of all shares. It includes st's own share even if st.Shares

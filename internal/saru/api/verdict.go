@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"saru/internal/saru/probe"
@@ -94,8 +93,6 @@ func (st *Status) ListOwnProblems() (all []verdict.Problem) {
 		}
 	}
 	add(st.ReloadError != "", verdict.KindReloadRefused, "the old configuration stays in force", "the last reload was refused: "+st.ReloadError, "correct the file and run 'saru reload'")
-	add(len(st.RestartKeys) > 0, verdict.KindRestartNeeded, "a change of the configuration is not in force",
-		"saru needs a restart for "+strings.Join(st.RestartKeys, ", "), "run 'systemctl restart saru', on one director at a time")
 	if st.State == StateWaiting || st.State == StateUnknown {
 		return all
 	}

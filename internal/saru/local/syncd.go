@@ -29,6 +29,7 @@ type SyncdMonitor struct {
 	describeOthers  func(context.Context) OtherDirectors
 	ready           chan struct{}
 	statusText      atomic.Pointer[string]
+	restartKeys     atomic.Pointer[[]string]
 	isMirrorBroken  atomic.Bool
 	lastPoll        atomic.Pointer[SyncdPoll]
 
@@ -70,6 +71,14 @@ func (m *SyncdMonitor) Status() string {
 		return *text
 	}
 	return ""
+}
+
+// RestartKeys names the reloaded changes that need a restart of syncd.
+func (m *SyncdMonitor) RestartKeys() []string {
+	if keys := m.restartKeys.Load(); keys != nil {
+		return *keys
+	}
+	return nil
 }
 
 // IsMirrorBroken reports whether syncd is gone, or hears the syncd of none of the other
@@ -125,8 +134,10 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 
 	rule, text := m.decideJoinRule(st, uptime)
 	var findings []finding
+	var restartKeys []string
 	isMirrorBroken := isGone
 	if last := m.lastAnswer; last != nil {
+		restartKeys = last.RestartKeys
 		others := m.describeOthers(ctx)
 		findings = findSyncdFaults(last, m.config.listIPVSAddrs(), others)
 		isMirrorBroken = others.Count > 0 && last.countLivePeers() == 0 && last.Legacy == nil
@@ -137,6 +148,7 @@ func (m *SyncdMonitor) handlePoll(ctx context.Context, start, now time.Time, upt
 		}}}
 	}
 	m.statusText.Store(&text)
+	m.restartKeys.Store(&restartKeys)
 	m.isMirrorBroken.Store(isMirrorBroken)
 	m.reporter.update(ctx, now, findings)
 

@@ -67,12 +67,6 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 			}})
 		}
 	}
-	if len(st.RestartKeys) > 0 {
-		all = append(all, finding{Fault: fault.Fault{
-			Source: fault.SourceSyncdHealth, Subject: "restart", Impact: "a change of the configuration is not in force",
-			Message: "syncd needs a restart for " + fault.List(st.RestartKeys, len(st.RestartKeys)), Remedy: "run 'systemctl restart syncd', on one director at a time",
-		}})
-	}
 	if len(ipvsAddrs) == 0 {
 		return all
 	}

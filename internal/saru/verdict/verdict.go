@@ -159,7 +159,6 @@ const (
 	KindDaemonMissing      = "daemon_missing"
 	KindFrozen             = "frozen"
 	KindReloadRefused      = "reload_refused"
-	KindRestartNeeded      = "restart_needed"
 	KindAddressConflict    = "address_conflict"
 	KindPeerRejected       = "peer_rejected"
 	KindDivisionBlocked    = "division_blocked"
