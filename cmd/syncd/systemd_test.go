@@ -170,7 +170,8 @@ func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	}
 
 	configuration("[filter]\nservices = [\"web\"]\n")
-	s.systemctl(false, "reload", "syncd")
+	s.systemctl(true, "reload", "syncd")
+	s.awaitStatusText("the last reload was refused")
 	configuration("[filter]\nservices = [\"10.9.0.100:80\"]\n")
 	s.systemctl(true, "reload", "syncd")
 	s.awaitStatusText(`"filter": "10.9.0.100:80"`)
