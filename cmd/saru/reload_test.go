@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/control"
+	"saru/internal/inherit"
 	"saru/test/released"
 )
 
@@ -67,6 +68,13 @@ func TestSyncdAndCheckdDoNotMissAWitness(t *testing.T) {
 	d1.awaitPeers("d2")
 	d2.awaitPeers("d1")
 	d1.awaitExit("health", 0, "2 of 2 directors serve")
+
+	// A director that boots while the witness is down learns of it from the other director.
+	witness.stopCleanly(witness.node)
+	d2.stopAll()
+	d2.must(os.Remove(inherit.WitnessFile(d2.dir + "/d2.sock")))
+	d2.startAll()
+	d2.awaitPeers("d1")
 }
 
 func TestReloadSaysWhatBecameOfEachDaemon(t *testing.T) {

@@ -9,7 +9,7 @@
 //   - Only the keys that are inherited are validated here. The others are saru's matter.
 //   - An error is one line that names saru.toml.
 //   - Reading does not look at the network, which may come later.
-//   - A witness in cluster.join does not count as a director once saru has heard it.
+//   - A witness in cluster.join does not count as a director once any director's saru has heard it.
 package inherit
 
 import (

@@ -69,8 +69,8 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 		}
 		rs.publishReport(st, own)
 		routes.update(&rs.events, st.Members[1:])
-		rs.recordProblems(&recorder, st, own)
-		if err := witnesses.record(st.Members); err != nil {
+		v := rs.recordProblems(&recorder, st, own)
+		if err := witnesses.record(st.Members, v.Missing); err != nil {
 			rs.log.Warn("cannot write the list of witnesses, so syncd and checkd will miss them", "err", err)
 		}
 		select {
@@ -82,16 +82,19 @@ func (rs *runningShare) exchangeReports(ctx context.Context) error {
 	}
 }
 
-// recordProblems adds an event when a fault of any director has begun or ended.
-func (rs *runningShare) recordProblems(recorder *faultlog.Recorder, st *api.Status, own *verdict.Report) {
+// recordProblems adds an event when a fault of any director has begun or ended. It returns the
+// share's verdict.
+func (rs *runningShare) recordProblems(recorder *faultlog.Recorder, st *api.Status, own *verdict.Report) *verdict.Verdict {
 	s := rs.gatherVerdictInput(st, own)
-	for _, e := range recorder.Update(time.Now(), s, verdict.Decide(s)) {
+	v := verdict.Decide(s)
+	for _, e := range recorder.Update(time.Now(), s, v) {
 		// The detectors log the beginning of this director's faults, but not their end.
 		if !e.IsTrouble && slices.Contains(e.Nodes, st.Node) {
 			rs.log.Info("a fault is over", "fault", e.OldValue)
 		}
 		rs.events.Add(e)
 	}
+	return v
 }
 
 // publishReport stores this director's report for the others, and gossips its digest.

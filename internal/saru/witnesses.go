@@ -6,6 +6,7 @@ import (
 
 	"saru/internal/inherit"
 	"saru/internal/saru/api"
+	"saru/internal/saru/verdict"
 )
 
 // A witnessRecorder tells this director's syncd and checkd which nodes of cluster.join are
@@ -27,12 +28,12 @@ func (rs *runningShare) newWitnessRecorder() *witnessRecorder {
 	return &witnessRecorder{path: path, written: inherit.ReadWitnesses(path)}
 }
 
-// record updates the file from the members. It returns only the first of a series of errors.
-func (w *witnessRecorder) record(members []api.MemberStatus) error {
+// record updates the file from the members, and from the nodes that any director misses. It returns only the first of a series of errors.
+func (w *witnessRecorder) record(members []api.MemberStatus, missing []verdict.MissingNode) error {
 	if w.path == "" {
 		return nil
 	}
-	next := updateWitnesses(w.written, members)
+	next := updateWitnesses(w.written, members, missing)
 	if slices.Equal(next, w.written) {
 		return nil
 	}
@@ -47,9 +48,15 @@ func (w *witnessRecorder) record(members []api.MemberStatus) error {
 }
 
 // updateWitnesses returns the addresses of the witnesses. One that is not heard stays a witness,
-// until a director is heard at its address.
-func updateWitnesses(known []netip.Addr, members []api.MemberStatus) []netip.Addr {
+// until a director is heard at its address. A boot loses the file, so a witness that is down then
+// is known only from the reports of the other directors.
+func updateWitnesses(known []netip.Addr, members []api.MemberStatus, missing []verdict.MissingNode) []netip.Addr {
 	next := slices.Clone(known)
+	for _, n := range missing {
+		if a, err := netip.ParseAddr(n.Addr); err == nil && n.IsWitness && !slices.Contains(next, a) {
+			next = append(next, a)
+		}
+	}
 	var directors []netip.Addr
 	for _, m := range members {
 		switch a, err := netip.ParseAddr(m.Addr); {
