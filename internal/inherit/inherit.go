@@ -106,6 +106,17 @@ func (f *File) Expects(daemon string, hasOwnDirectors bool) bool {
 	return slices.ContainsFunc(expectPattern.FindAllSubmatch(text, -1), func(m [][]byte) bool { return strings.Contains(string(m[1]), daemon) })
 }
 
+// LeavesOut reports whether the file lists several nodes, and has a control.expect that does not
+// name the daemon.
+func (f *File) LeavesOut(daemon string) bool {
+	var keys saruKeys
+	if f.err != nil || !config.Peek(f.text, &keys) || keys.Control.Expect == nil || slices.Contains(keys.Control.Expect, daemon) {
+		return false
+	}
+	v, err := keys.validate()
+	return err == nil && len(v.Nodes) > 1
+}
+
 // Values validates and returns the values. daemon is the name of the program that asks.
 func (f *File) Values(daemon string) (*Values, error) {
 	v, err := f.parse()

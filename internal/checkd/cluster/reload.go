@@ -61,7 +61,12 @@ func (n *Node) ReloadClusterSettings(ctx context.Context, s settings.Cluster) er
 	if n.transport != nil {
 		bind = n.transport.gossipAddr
 	}
-	if at.gossipAddr != bind || s.Node != n.options.Settings.Node {
+	switch {
+	case bind.IsValid() && s.IsAlone():
+		return config.Invalidf("checkd would work alone; list the directors in cluster.peers, or name checkd in control.expect of saru.toml; if it shall work alone, restart checkd")
+	case !bind.IsValid() && !s.IsAlone():
+		return config.Invalidf("checkd has started alone, and cannot join other directors while it runs; restart checkd, which leaves IPVS as it is")
+	case at.gossipAddr != bind || s.Node != n.options.Settings.Node:
 		return config.Invalidf("this director's name or address in [cluster] has changed, or that which checkd takes from saru.toml; restart checkd, which leaves IPVS as it is")
 	}
 	n.settingsMu.Lock()

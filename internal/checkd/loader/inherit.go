@@ -26,6 +26,9 @@ func (c *LoadedConfig) Inherit(saru *inherit.File) (err error) {
 	if len(own.Peers) == 0 && own.Listen == "" && c.Cluster.InheritedDirectors == nil {
 		// A checkd that is alone reads no key.
 		key.Value = ""
+		if own.Peers == nil && saru.LeavesOut("checkd") {
+			c.Remarks = append(c.Remarks, "checkd works alone, because control.expect in "+saru.Path()+` does not name it; add it there, or write "peers = []" in [cluster] of checkd.toml`)
+		}
 	}
 	c.Origins = []inherit.Origin{inherit.Choose("directors", directors, v.DirectorsOrigin(), aloneText), key, node}
 	return nil

@@ -47,3 +47,34 @@ func TestCheckdInheritsFromSaru(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckdThatSaruDoesNotExpectSaysThatItWorksAlone(t *testing.T) {
+	const cluster = "[cluster]\nbind = 'auto'\njoin = ['10.9.0.2', '10.9.0.3']\n[control]\n"
+	for _, c := range []struct {
+		saru, checkd string
+		isRemarked   bool
+	}{
+		{cluster + "expect = ['syncd']", "#", true},
+		{cluster + "expect = []", "#", true},
+		{cluster + "expect = []", "[cluster]\npeers = []", false},
+		{cluster + "expect = []", "[cluster]\npeers = '10.9.0.2'", false},
+		{cluster + "expect = ['checkd']", "#", false},
+		{cluster, "#", false},
+		{"[control]\nexpect = []", "#", false},
+	} {
+		path := filepath.Join(t.TempDir(), "saru.toml")
+		if err := os.WriteFile(path, []byte(c.saru), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		conf, err := load(FormatTOML, c.checkd)
+		if err == nil {
+			err = conf.Inherit(inherit.Read(path))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(fmt.Sprint(conf.Remarks), "works alone") != c.isRemarked {
+			t.Errorf("%q beside %q: the remarks are %q", c.checkd, c.saru, conf.Remarks)
+		}
+	}
+}
