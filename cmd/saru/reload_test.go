@@ -155,6 +155,31 @@ func TestReloadSignalsAReleasedSaru(t *testing.T) {
 	n.awaitLogText("the weight of this node is 7")
 	n.editOwnConfig("[control]", "[control]\nexpect = []")
 	n.awaitExit("reload", 2, `unknown key "control.expect"`)
+	n.checkOutput(fmt.Sprint("reload --pid ", n.cmd.Process.Pid), 2, `unknown key "control.expect"`)
+}
+
+// A saru of 0.2.0 that waits for its interface answers unknown routes with the reason of its wait.
+func TestReloadSignalsAReleasedSaruThatWaits(t *testing.T) {
+	old, n := released.Binaries(t, released.V020).Saru, newLab(t, 1, "").nodes[0]
+	n.editOwnConfig(`"eth0"`, `"eth9"`)
+	n.startWith(nil, "sh", "-c", `shift; exec "$0" "$@"`, old)
+	n.awaitStatusText("waiting to start")
+	n.editOwnConfig(`"eth9"`, `"eth0"`)
+	n.checkOutput(fmt.Sprint("reload --pid ", n.cmd.Process.Pid), 0, "SIGHUP")
+	n.awaitBuckets("it serves", n.sharedBy(1))
+}
+
+// checkd cannot enter or leave a cluster while it runs, and says which of the two the files ask for.
+func TestReloadSaysThatCheckdWouldEnterOrLeaveTheCluster(t *testing.T) {
+	d := newDirectors(t, 1)[0]
+	d.setJoin(d)
+	d.startOther("checkd")
+	d.editOwnConfig(", 'checkd'", "")
+	d.checkOutput("reload", 2, "checkd +REFUSED[^\n]*would work alone[^\n]*control.expect")
+	d.killOther("checkd")
+	d.startOther("checkd")
+	d.editOwnConfig("['syncd'", "['syncd', 'checkd'")
+	d.checkOutput("reload", 2, "checkd +REFUSED[^\n]*has started alone[^\n]*restart checkd")
 }
 
 func TestReloadNamesTheShareOfAChange(t *testing.T) {

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"fmt"
 	"syscall"
 
@@ -17,7 +16,7 @@ const PIDFlagHelp = "for service managers: reload only this `process`, by SIGHUP
 // ReloadOneDaemon reloads the daemon that connect leads to, and prints the result.
 //
 // A service manager passes its daemon's pid, and others pass 0. That process may have been started
-// with another file and socket, or be of an older release. It gets SIGHUP then.
+// with another file and socket. It gets SIGHUP then.
 func ReloadOneDaemon(cmd *cobra.Command, connect func() (*control.Client, error), pid int) error {
 	if pid < 0 || pid == 0 && cmd.Flags().Changed("pid") {
 		return config.Invalidf("--pid %d: give the daemon's process ID", pid)
@@ -32,14 +31,16 @@ func ReloadOneDaemon(cmd *cobra.Command, connect func() (*control.Client, error)
 		if err != nil {
 			return err
 		}
-		result, err := c.Reload(cmd.Context())
-		if err == nil {
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), result.Text())
+		result, isSignaled, err := c.ReloadAnyVersion(cmd.Context())
+		if err != nil {
 			return err
 		}
-		if pid = cmp.Or(pid, listener); pid == 0 || !control.IsUnknownRoute(err) {
-			return err
+		text := result.Text()
+		if isSignaled {
+			text = "the daemon " + control.SignaledText
 		}
+		_, err = fmt.Fprintln(cmd.OutOrStdout(), text)
+		return err
 	}
 	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
 		return fmt.Errorf("send SIGHUP to process %d: %w", pid, err)

@@ -81,21 +81,29 @@ func (c *Client) Reload(ctx context.Context) (r ReloadResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReloadTimeout)
 	defer cancel()
 	err = c.Post(ctx, "/reload", struct{}{}, &r)
-	// saru closes its socket for a moment when a reload ends a share's wait.
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
-		err = ErrNotRunning
-		for start := time.Now(); errors.Is(err, ErrNotRunning) && time.Since(start) < maxSocketReopenTime; {
-			time.Sleep(100 * time.Millisecond)
-			err = c.Post(ctx, "/reload", struct{}{}, &r)
-		}
-		if r.Changes = nil; errors.Is(err, ErrNotRunning) {
-			err = errors.New("the daemon has ended during the reload; see its log")
-		}
+	if isConnectionLost(err) {
+		err = retryWhileSocketReopens(func() error { return c.Post(ctx, "/reload", struct{}{}, &r) })
+		r.Changes = nil
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("no answer within %v; see the daemon's log", ReloadTimeout)
 	}
 	return r, MarkBadRequestAsInvalid(err)
+}
+
+func isConnectionLost(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+}
+
+// retryWhileSocketReopens repeats a request until the daemon answers. saru closes its socket for a
+// moment when a reload ends a share's wait.
+func retryWhileSocketReopens(request func() error) error {
+	for start := time.Now(); time.Since(start) < maxSocketReopenTime; time.Sleep(100 * time.Millisecond) {
+		if err := request(); !errors.Is(err, ErrNotRunning) && !isConnectionLost(err) {
+			return err
+		}
+	}
+	return errors.New("the daemon has ended during the reload; see its log")
 }
 
 // DaemonPID returns the process that listens on the socket.

@@ -52,7 +52,7 @@ type Outcome struct {
 func (o *Outcome) Text() string {
 	switch o.State {
 	case Signaled:
-		return "runs an older version and got SIGHUP; its log says what has changed; restart it to finish the upgrade"
+		return control.SignaledText
 	case NotRunning:
 		return "NOT RUNNING; start it with 'systemctl start " + o.Daemon + "'"
 	case Refused:
@@ -116,10 +116,10 @@ func All(ctx context.Context, configPath string) (Outcomes, error) {
 }
 
 func (d *daemon) reload(ctx context.Context) Outcome {
-	c, state := control.NewClient(d.socket), Reloaded
-	result, err := c.Reload(ctx)
-	if control.IsUnknownRoute(err) {
-		state, err = Signaled, signalOlderDaemon(ctx, c)
+	state := Reloaded
+	result, isSignaled, err := control.NewClient(d.socket).ReloadAnyVersion(ctx)
+	if isSignaled {
+		state = Signaled
 	}
 	switch {
 	case err == nil:
