@@ -36,7 +36,7 @@ var errLoadSuperseded = errors.New("a reload was requested meanwhile")
 type reloader struct {
 	daemon         *daemon
 	source         configSource
-	reloadRequests chan chan<- error
+	reloadRequests chan reloadRequest
 
 	// peerReloadRetry fires when a failed reload that a peer triggered is to be tried again. It is
 	// nil unless the error in the status comes only from such a reload. Only the goroutine of
@@ -49,6 +49,13 @@ type reloader struct {
 	acceptedReloads, refusedReloads atomic.Uint64
 }
 
+// A reloadRequest is an operator's request. The zero value stands for SIGHUP.
+type reloadRequest struct {
+	// guardsKeys has the effect of settings.Cluster.GuardsKeys.
+	guardsKeys bool
+	done       chan<- error
+}
+
 // An activeConfig is the configuration in use. It is never modified.
 type activeConfig struct {
 	*settings.Settings
@@ -56,7 +63,7 @@ type activeConfig struct {
 }
 
 func newReloader(d *daemon) *reloader {
-	return &reloader{daemon: d, source: configSource{path: d.ConfigPath, loader: d.Loader, saruFile: inherit.Read(d.ConfigPath)}, reloadRequests: make(chan chan<- error)}
+	return &reloader{daemon: d, source: configSource{path: d.ConfigPath, loader: d.Loader, saruFile: inherit.Read(d.ConfigPath)}, reloadRequests: make(chan reloadRequest)}
 }
 
 func (r *reloader) run(ctx context.Context) error {
@@ -66,10 +73,10 @@ func (r *reloader) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case done := <-r.reloadRequests:
-			done <- r.reload(ctx)
+		case req := <-r.reloadRequests:
+			req.done <- r.reload(ctx, req.guardsKeys)
 		case <-r.daemon.ReloadSignals:
-			r.reload(ctx)
+			r.reload(ctx, false)
 		case <-tick.C:
 			if r.source.needsReload() {
 				r.recordOutcome(r.reloadChangedFile(ctx))
@@ -83,10 +90,10 @@ func (r *reloader) run(ctx context.Context) error {
 }
 
 // requestReload asks the goroutine of run to reload, and waits for the result.
-func (r *reloader) requestReload(ctx context.Context) error {
+func (r *reloader) requestReload(ctx context.Context, guardsKeys bool) error {
 	done := make(chan error, 1)
 	select {
-	case r.reloadRequests <- done:
+	case r.reloadRequests <- reloadRequest{guardsKeys, done}:
 		return <-done
 	case <-ctx.Done():
 		return ctx.Err()
@@ -94,11 +101,12 @@ func (r *reloader) requestReload(ctx context.Context) error {
 }
 
 // reload loads and applies the file. An error also goes to the log and the status.
-func (r *reloader) reload(ctx context.Context) error {
+func (r *reloader) reload(ctx context.Context, guardsKeys bool) error {
 	saruFileInUse := r.source.saruFile
 	r.source.saruFile = inherit.Read(r.source.path)
 	conf, err := r.source.load(ctx)
 	if err = cmp.Or(input.CheckReloadable(r.source.path), err); err == nil {
+		conf.Cluster.GuardsKeys = conf.Cluster.GuardsKeys || guardsKeys
 		err = r.awaitPeersAndApply(ctx, conf)
 	}
 	if err != nil {
@@ -118,17 +126,17 @@ func (r *reloader) loadInterruptibly(ctx context.Context, s *configSource) (conf
 		defer close(ended)
 		conf, err = s.load(loading)
 	}()
-	var done chan<- error
+	var req reloadRequest
 	select {
 	case <-ended:
 		return conf, err
-	case done = <-r.reloadRequests:
+	case req = <-r.reloadRequests:
 	case <-r.daemon.ReloadSignals:
 	}
 	cancel()
 	<-ended
-	if result := r.reload(ctx); done != nil {
-		done <- result
+	if result := r.reload(ctx, req.guardsKeys); req.done != nil {
+		req.done <- result
 	}
 	return nil, errLoadSuperseded
 }

@@ -67,7 +67,7 @@ func (d *daemon) answerExplain(r *http.Request) (any, error) {
 
 func (d *daemon) answerReload(r *http.Request) (any, error) {
 	before, keysBefore := d.reloader.activeConfig.Load(), d.node.KeyFingerprints()
-	err := d.reloader.requestReload(r.Context())
+	err := d.reloader.requestReload(r.Context(), control.AsksToGuardKeys(r))
 	after := d.reloader.activeConfig.Load()
 	changes := listChanges(before, after)
 	if keysBefore != nil && !slices.Equal(keysBefore.Opens, d.node.KeyFingerprints().Opens) {

@@ -31,7 +31,7 @@ func ReloadOneDaemon(cmd *cobra.Command, connect func() (*control.Client, error)
 		if err != nil {
 			return err
 		}
-		result, isSignaled, err := c.ReloadAnyVersion(cmd.Context())
+		result, isSignaled, err := c.ReloadAnyVersion(cmd.Context(), false)
 		if err != nil {
 			return err
 		}

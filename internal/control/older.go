@@ -24,8 +24,12 @@ const SignaledText = "runs an older version and got SIGHUP; its log says what ha
 
 // ReloadAnyVersion is like Reload, but sends SIGHUP to a daemon of 0.2.0 or earlier that lacks the
 // route. The result is empty then.
-func (c *Client) ReloadAnyVersion(ctx context.Context) (r ReloadResult, isSignaled bool, err error) {
-	if r, err = c.Reload(ctx); IsUnknownRoute(err) || isOlderDaemonWaiting(err) {
+//
+// With guardsKeys the daemon applies its key file, and refuses one that would cut it off from a
+// peer. Otherwise only the daemons of a director with control.expect do both, because the reloads
+// of 0.2.0 did not.
+func (c *Client) ReloadAnyVersion(ctx context.Context, guardsKeys bool) (r ReloadResult, isSignaled bool, err error) {
+	if r, err = c.reload(ctx, guardsKeys); IsUnknownRoute(err) || isOlderDaemonWaiting(err) {
 		return r, true, c.signalOlderDaemon(ctx)
 	}
 	return r, false, err

@@ -77,12 +77,26 @@ const (
 
 // Reload makes the daemon read its configuration, and waits for the result. A refusal is bad
 // input (see config.Invalidf).
-func (c *Client) Reload(ctx context.Context) (r ReloadResult, err error) {
+func (c *Client) Reload(ctx context.Context) (ReloadResult, error) {
+	return c.reload(ctx, false)
+}
+
+// guardKeysParam is the query parameter for guardsKeys.
+const guardKeysParam = "guard_keys"
+
+// AsksToGuardKeys reports whether a request has the argument guardsKeys of ReloadAnyVersion.
+func AsksToGuardKeys(r *http.Request) bool { return r.URL.Query().Has(guardKeysParam) }
+
+func (c *Client) reload(ctx context.Context, guardsKeys bool) (r ReloadResult, err error) {
+	path := "/reload"
+	if guardsKeys {
+		path += "?" + guardKeysParam
+	}
 	ctx, cancel := context.WithTimeout(ctx, ReloadTimeout)
 	defer cancel()
-	err = c.Post(ctx, "/reload", struct{}{}, &r)
+	err = c.Post(ctx, path, struct{}{}, &r)
 	if isConnectionLost(err) {
-		err = retryWhileSocketReopens(func() error { return c.Post(ctx, "/reload", struct{}{}, &r) })
+		err = retryWhileSocketReopens(func() error { return c.Post(ctx, path, struct{}{}, &r) })
 		r.Changes = nil
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

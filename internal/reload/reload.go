@@ -6,6 +6,7 @@
 //   - saru comes first. If it refuses, the others are not asked, because they inherit from its file.
 //   - A daemon that this director does not have is left out. One that it has, and that is not
 //     running, is named, but is no error.
+//   - Each daemon applies the key file, unless that would cut it off from a peer.
 //   - A daemon of 0.2.0 or earlier gets SIGHUP, if it lacks the route.
 package reload
 
@@ -117,7 +118,7 @@ func All(ctx context.Context, configPath string) (Outcomes, error) {
 
 func (d *daemon) reload(ctx context.Context) Outcome {
 	state := Reloaded
-	result, isSignaled, err := control.NewClient(d.socket).ReloadAnyVersion(ctx)
+	result, isSignaled, err := control.NewClient(d.socket).ReloadAnyVersion(ctx, true)
 	if isSignaled {
 		state = Signaled
 	}

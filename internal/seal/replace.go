@@ -103,6 +103,7 @@ func CutOffError(next *Keyring, peers []string) error {
 		return nil
 	}
 	return config.Invalidf("the keys in %s would cut this node off from %s: every node must open a key before one seals with it, "+
-		"and until none does; finish the previous round on all nodes, or put the former file back and run 'saru rekey'",
+		"and until none does; finish the previous round on all nodes, or put the former file back and run 'saru rekey'; "+
+		"if this is intended, restart the daemons",
 		next.current.Load().path, strings.Join(slices.Sorted(slices.Values(peers)), ", "))
 }

@@ -34,9 +34,12 @@ type reloader struct {
 	peersInUse []netip.AddrPort
 }
 
-// A reloadCall is a request of POST /reload. It must be called once, with the result or with the
-// reason of a refusal.
-type reloadCall func(control.ReloadResult, error)
+// A reloadCall is a request of POST /reload.
+type reloadCall struct {
+	guardsKeys bool
+	// answer must be called once, with the result or with the reason of a refusal.
+	answer func(control.ReloadResult, error)
+}
 
 // Run reloads the configuration at each SIGHUP and each call, until ctx ends.
 func (r *reloader) Run(ctx context.Context) error {
@@ -52,9 +55,9 @@ func (r *reloader) Run(ctx context.Context) error {
 			return nil
 		case <-witnessPoll:
 		case <-r.ReloadSignals:
-			r.reload(ctx)
-		case answer := <-r.calls:
-			answer(r.reload(ctx))
+			r.reload(ctx, false)
+		case call := <-r.calls:
+			call.answer(r.reload(ctx, call.guardsKeys))
 		}
 	}
 }
@@ -64,10 +67,11 @@ func (r *reloader) Ready() <-chan struct{} { return task.Func{}.Ready() }
 
 func (r *reloader) String() string { return "reload" }
 
-// reload reads and applies the configuration. An invalid one changes nothing.
-func (r *reloader) reload(ctx context.Context) (result control.ReloadResult, _ error) {
+// reload reads and applies the configuration. An invalid one changes nothing. guardsKeys has the
+// effect of Settings.GuardsKeys.
+func (r *reloader) reload(ctx context.Context, guardsKeys bool) (result control.ReloadResult, _ error) {
 	s, err := settings.Load(r.ConfigPath)
-	if err = cmp.Or(input.CheckReloadable(r.ConfigPath), err); err == nil {
+	if err = cmp.Or(input.CheckReloadable(r.ConfigPath), err); err == nil && (guardsKeys || s.GuardsKeys) {
 		err = r.engine.CheckNextKeys(ctx, s.Keys)
 	}
 	if err != nil {

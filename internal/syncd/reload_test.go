@@ -42,7 +42,7 @@ func TestReloadAppliesChangesOrLogsThatTheyNeedRestart(t *testing.T) {
 		reloadAndWantLog := func(want string) {
 			t.Helper()
 			out.Reset()
-			r.reload(t.Context())
+			r.reload(t.Context(), false)
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("the log says\n%swant %s", out.String(), want)
 			}
@@ -101,7 +101,7 @@ func TestReloadWorksWhileInterfacesAreMissing(t *testing.T) {
 		r := &reloader{Options: Options{ConfigPath: path, LogLevel: &level}, log: slog.New(slog.NewTextHandler(&out, nil)), engine: a.Engine, current: s}
 		put("[filter]\nservices = [\"10.9.0.100:80\"]\n[control]\ndebug = true\n")
 		must(t, os.WriteFile(key, []byte("BBECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"), 0o600))
-		r.reload(t.Context())
+		r.reload(t.Context(), false)
 		if !strings.Contains(out.String(), `changed="[filter control.debug sync.key_file]"`) || strings.Contains(out.String(), "restarted") || level.Level() != slog.LevelDebug {
 			t.Errorf("level %v; the log says\n%s", level.Level(), out.String())
 		}
@@ -138,11 +138,11 @@ func TestReferenceFileMarksTheKeysThatAReloadApplies(t *testing.T) {
 			edited := maps.Clone(base)
 			edited[key] = changed[key]
 			write(edited)
-			result, err := r.reload(t.Context())
+			result, err := r.reload(t.Context(), false)
 			if err != nil || (len(result.Changes) > 0) != isMarked || (len(result.RestartKeys) > 0) == isMarked {
 				t.Errorf("%s is marked as reloadable: %v; the reload gives %+v, %v", key, isMarked, result, err)
 			}
-			if again, _ := r.reload(t.Context()); !slices.Equal(again.RestartKeys, result.RestartKeys) || !slices.Equal(a.Status().RestartKeys, result.RestartKeys) {
+			if again, _ := r.reload(t.Context(), false); !slices.Equal(again.RestartKeys, result.RestartKeys) || !slices.Equal(a.Status().RestartKeys, result.RestartKeys) {
 				t.Errorf("%s: %q need a restart, but the next reload names %q, and the status %q", key, result.RestartKeys, again.RestartKeys, a.Status().RestartKeys)
 			}
 		}

@@ -57,8 +57,9 @@ func (r *startupHandler) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 func (r *startupHandler) serveReload(w http.ResponseWriter, req *http.Request) {
 	var result control.ReloadResult
 	refusal := make(chan error, 1)
+	answer := func(res control.ReloadResult, err error) { result = res; refusal <- err }
 	select {
-	case r.reloadCalls <- func(res control.ReloadResult, err error) { result = res; refusal <- err }:
+	case r.reloadCalls <- reloadCall{control.AsksToGuardKeys(req), answer}:
 		err := <-refusal
 		control.WriteReloadResult(w, result, err)
 	case <-req.Context().Done():
@@ -93,8 +94,8 @@ func (r *startupHandler) awaitNetwork(ctx context.Context, log *slog.Logger, s *
 			return place, ctx.Err()
 		case <-o.ReloadSignals:
 			_, _ = reloadBeforeStart(log, o.ConfigPath, s) // It logs a refusal.
-		case answer := <-r.reloadCalls:
-			answer(reloadBeforeStart(log, o.ConfigPath, s))
+		case call := <-r.reloadCalls:
+			call.answer(reloadBeforeStart(log, o.ConfigPath, s))
 		case <-time.After(networkPollInterval):
 		}
 	}

@@ -81,15 +81,11 @@ func (l *peerTransport) growSocketBuffers() {
 
 func (l *peerTransport) close() error { return errors.Join(l.gossip.Close(), l.conn.Close()) }
 
-func (l *peerTransport) updateKeysAndSeeds(ctx context.Context, at *resolvedSettings) error {
-	if err := l.gossip.CheckNextKeys(ctx, at.keys); err != nil {
-		return err
-	}
+func (l *peerTransport) updateKeysAndSeeds(at *resolvedSettings) {
 	if l.keys.Replace(at.keys) {
 		l.node.options.Log.Info("the keys have changed", "keys", l.keys.Fingerprints())
 	}
 	l.gossip.SetSeeds(at.seeds)
-	return nil
 }
 
 // send runs under the Node's lock. It uses the system call directly, because package net would

@@ -195,13 +195,18 @@ func TestClusterKeysRotateWithoutDrops(t *testing.T) {
 	s.addDirectors(2)
 	testnet.Await(t, "gossip", func() bool { return len(s.nodes[0].transport.gossip.Members()) == 1 })
 	s.writeKeys(next, old)
-	if err := s.nodes[0].ReloadClusterSettings(t.Context(), s.nodes[0].options.Settings); err == nil || !strings.Contains(err.Error(), "cut this node off from 127.0.9.2") {
+	reload := func(n *Node) error {
+		guarded := n.options.Settings
+		guarded.GuardsKeys = true
+		return n.ReloadClusterSettings(t.Context(), guarded)
+	}
+	if err := reload(s.nodes[0]); err == nil || !strings.Contains(err.Error(), "cut this node off from 127.0.9.2") {
 		t.Errorf("a reload that skips the first round: %v", err)
 	}
 	for _, keys := range [][]string{{old, next}, {next, old}, {next}} {
 		s.writeKeys(keys...)
 		for _, n := range s.nodes {
-			must(t, n.ReloadClusterSettings(t.Context(), n.options.Settings))
+			must(t, reload(n))
 			must(t, s.nodes[0].Drain(health.Selector{}))
 			s.expectWeights(0, 0)
 			must(t, s.nodes[1].EnableServers(health.Selector{}))

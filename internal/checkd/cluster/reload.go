@@ -72,9 +72,12 @@ func (n *Node) ReloadClusterSettings(ctx context.Context, s settings.Cluster) er
 	n.settingsMu.Lock()
 	defer n.settingsMu.Unlock()
 	if n.transport != nil {
-		if err := n.transport.updateKeysAndSeeds(ctx, at); err != nil {
-			return err
+		if s.GuardsKeys {
+			if err := n.transport.gossip.CheckNextKeys(ctx, at.keys); err != nil {
+				return err
+			}
 		}
+		n.transport.updateKeysAndSeeds(at)
 	}
 	n.applySettings(at)
 	return nil

@@ -50,6 +50,9 @@ type Cluster struct {
 
 	// InheritedDirectors replaces Peers, if the directors come from saru.toml.
 	InheritedDirectors *inherit.Values `toml:"-" json:"-"`
+	// GuardsKeys makes a reload refuse keys that would cut checkd off from a peer. It is true if
+	// checkd inherits from saru.toml, which no checkd of 0.2.0 did, and for 'saru reload'.
+	GuardsKeys bool `toml:"-" json:"-"`
 }
 
 // ListDirectors returns the configured directors, with commas between them.

@@ -126,6 +126,7 @@ func LoadWithoutKeys(path string) (*Settings, error) {
 
 func (f *File) check(inherited *inherit.Values) (*Settings, error) {
 	s := &Settings{KeyFile: f.Sync.KeyFile, Node: f.Sync.Node, MirrorLimit: f.Kernel.Limit, ControlSocket: f.Control.Socket, SaruSocket: f.Control.Saru, MetricsAddr: f.Control.Metrics}
+	s.GuardsKeys = inherited != nil
 	if !f.namesDirectors() {
 		s.InheritedDirectors = inherited
 	}

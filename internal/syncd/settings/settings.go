@@ -28,6 +28,9 @@ type Settings struct {
 	Origins []inherit.Origin
 	KeyFile string
 	Keys    *seal.Keyring
+	// GuardsKeys makes every reload refuse keys that would cut syncd off from a peer. It is true if
+	// syncd inherits from saru.toml, which no syncd of 0.2.0 did.
+	GuardsKeys bool
 	// MaxDelay is how long a busy director may take from a packet to its record's datagram.
 	MaxDelay time.Duration
 	// KernelSource is source.NameAuto or the name of one source.
