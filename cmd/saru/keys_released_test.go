@@ -86,3 +86,35 @@ func TestSyncdAndCheckdThatInheritRefuseAnUnrelatedKey(t *testing.T) {
 		}
 	}
 }
+
+// The saru of 0.2.0 applied the other changes at SIGHUP, and kept its keys until a restart.
+func TestSIGHUPWithAReleasedFileLeavesSarusKeysAlone(t *testing.T) {
+	l, old := newKeyLab(t, 2)
+	// d2 is down, and would come back with the old key.
+	d1 := l.nodes[0]
+	d1.start()
+	l.awaitBuckets("d1 serves", func(open map[string]int) bool { return open["d1"] == 256 })
+	before, err := d1.status()
+	l.must(err)
+	checkKeysStay := func() {
+		t.Helper()
+		d1.awaitStatusText("saru needs a restart for cluster.key_file")
+		if st, err := d1.status(); err != nil || st.ReloadError != "" || st.Keys.String() != before.Keys.String() {
+			t.Fatalf("the keys are %v, and were %v: %s %v", st.Keys, before.Keys, st.ReloadError, err)
+		}
+	}
+	d1.writeKeys(seal.NewKey())
+	d1.editOwnConfig("[share]", "weight = 7\n[share]")
+	d1.signal(syscall.SIGHUP)
+	d1.awaitLogText("the weight of this node is 7")
+	checkKeysStay()
+
+	d1.writeKeys(seal.NewKey(), "seed "+old)
+	d1.checkOutput(fmt.Sprint("reload --pid ", d1.cmd.Process.Pid), 0, "^reloaded; NEEDS A RESTART: cluster.key_file\n$")
+	checkKeysStay()
+	d1.checkOutput("reload", 0, "^saru +reloaded: the keys have changed\n$")
+
+	d1.writeKeys(seal.NewKey(), "seed "+old)
+	d1.editOwnConfig("[control]", "[control]\nexpect = ['syncd']")
+	d1.checkOutput(fmt.Sprint("reload --pid ", d1.cmd.Process.Pid), 0, "the keys have changed\n$")
+}

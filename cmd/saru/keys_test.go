@@ -5,7 +5,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -36,7 +35,7 @@ func (n *node) reloadKeys(lines ...string) {
 	n.writeKeys(lines...)
 	want, err := seal.LoadKeyring(n.keyFile())
 	n.must(err)
-	n.signal(syscall.SIGHUP)
+	n.checkOutput("reload", 0, "the keys have changed")
 	n.eventually(n.name+" has the keys", func() string {
 		if st, err := n.status(); err != nil || fmt.Sprint(st.Keys) != want.Fingerprints().String() || st.ReloadError != "" {
 			return fmt.Sprint(st.Keys, st.ReloadError, err)
@@ -51,7 +50,7 @@ func (n *node) checkKeysAreRefused(reason string, lines ...string) {
 	before, err := n.status()
 	n.must(err)
 	n.writeKeys(lines...)
-	n.signal(syscall.SIGHUP)
+	n.checkOutput("reload", 2, "REFUSED.*"+reason)
 	n.eventually(n.name+" refuses the keys", func() string {
 		if st, err := n.status(); err != nil || !strings.Contains(st.ReloadError, reason) || st.Keys.String() != before.Keys.String() {
 			return fmt.Sprint(st.Keys, st.ReloadError, err)

@@ -11,22 +11,27 @@ import (
 
 // reloadKeys applies the keys of cfg to all shares at once, and gives cfg the process's keyring in
 // place of its own. After an error nothing has changed.
-func (p *process) reloadKeys(ctx context.Context, cfg *settings.Config) (hasChanged bool, _ error) {
-	next := cfg.Shares[0].Keys
-	if cfg.File.Cluster.KeyFile == "" && p.keys.Fingerprints().File == "" {
+//
+// A reload of 0.2.0 applied the rest of the file, and kept the keys until a restart. So does this
+// one, unless guardsKeys is true or the file has control.expect, which 0.2.0 did not know.
+func (p *process) reloadKeys(ctx context.Context, cfg *settings.Config, guardsKeys bool) (hasChanged bool, _ error) {
+	p.seedMu.Lock()
+	defer p.seedMu.Unlock()
+	next, leavesKeysUnapplied := cfg.Shares[0].Keys, false
+	switch {
+	case cfg.File.Cluster.KeyFile == "" && p.keys.Fingerprints().File == "":
 		// A node without a key file draws a random key whenever the configuration is read.
 		next = p.keys
-	}
-	if !next.HasSameSeed(p.keys) {
-		return false, config.Invalidf("cluster.key_file %q has another seed, which decides each client's bucket: "+
-			"add the line 'seed KEY' with the key that was the seed or the first line so far (fingerprint %s); "+
-			"if the new seed is intended, restart the daemons", cfg.File.Cluster.KeyFile, p.keys.Fingerprints().Seed)
-	}
-	for _, sh := range p.shares {
-		if err := sh.checkNextKeys(ctx, next); err != nil {
+	case !p.isSeedFixed || next.Equal(p.keys):
+		// No bucket can move, and no peer can be cut off.
+	case !guardsKeys && len(cfg.File.Control.ExpectedDaemons) == 0:
+		next, leavesKeysUnapplied = p.keys, true
+	default:
+		if err := p.checkNextKeys(ctx, next); err != nil {
 			return false, err
 		}
 	}
+	p.hasUnappliedKeys.Store(leavesKeysUnapplied)
 	if hasChanged = p.keys.Replace(next); hasChanged {
 		p.logKeyChange()
 	}
@@ -36,10 +41,26 @@ func (p *process) reloadKeys(ctx context.Context, cfg *settings.Config) (hasChan
 	return hasChanged, nil
 }
 
-// checkNextKeys returns an error if next would cut the share off from a member.
-func (sh *share) checkNextKeys(ctx context.Context, next *seal.Keyring) error {
-	if rs := sh.loadRunningShare(); rs != nil {
-		return rs.gossip.CheckNextKeys(ctx, next)
+// fixSeed must precede the opening of a share, which divides its clients by the seed from then on.
+func (p *process) fixSeed() {
+	p.seedMu.Lock()
+	defer p.seedMu.Unlock()
+	p.isSeedFixed = true
+}
+
+// checkNextKeys returns an error if next has another seed, or would cut a share off from a member.
+func (p *process) checkNextKeys(ctx context.Context, next *seal.Keyring) error {
+	if !next.HasSameSeed(p.keys) {
+		return config.Invalidf("cluster.key_file %q has another seed, which decides each client's bucket: "+
+			"add the line 'seed KEY' with the key that was the seed or the first line so far (fingerprint %s); "+
+			"if the new seed is intended, restart the daemons", next.Fingerprints().File, p.keys.Fingerprints().Seed)
+	}
+	for _, sh := range p.shares {
+		if rs := sh.loadRunningShare(); rs != nil {
+			if err := rs.gossip.CheckNextKeys(ctx, next); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	systemd "github.com/coreos/go-systemd/v22/daemon"
@@ -46,10 +47,15 @@ type process struct {
 	Options
 	// shares is ordered by id. The list is fixed: adding a share takes a restart of saru.
 	shares []*share
-	// keys is the keyring of all shares. A reload replaces its keys, but never its seed.
+	// keys is the keyring of all shares. A reload replaces its keys.
 	keys *seal.Keyring
-	// reloadCalls takes the requests of POST /reload. Each is a channel with room for the answer.
-	reloadCalls chan chan<- reloadAnswer
+	// isSeedFixed is true once a share has opened. seedMu guards it, and each change of keys.
+	seedMu      sync.Mutex
+	isSeedFixed bool
+	// hasUnappliedKeys is true if the last accepted reload has left the key file's keys unused.
+	hasUnappliedKeys atomic.Bool
+	// reloadCalls takes the requests of POST /reload.
+	reloadCalls chan reloadCall
 	// serviceReader reads the virtual services once for all shares.
 	serviceReader *services.Reader
 	// trackers runs each tracker once for all shares.
@@ -90,7 +96,7 @@ func Run(ctx context.Context, cfg *settings.Config, o Options) error {
 
 // newProcess returns a process with a share for each one in cfg. It opens nothing.
 func newProcess(cfg *settings.Config, o Options) *process {
-	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan chan<- reloadAnswer), serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
+	p := &process{Options: o, keys: cfg.Shares[0].Keys, reloadCalls: make(chan reloadCall), serviceReader: services.NewReader(), trackers: track.NewSet(o.Log, cfg.Trackers)}
 	for _, s := range cfg.Shares {
 		p.shares = append(p.shares, newShare(p, cfg, s))
 	}
@@ -156,6 +162,7 @@ func (p *process) openShares(ctx context.Context, cfg *settings.Config) (opened 
 		if len(sh.settings().MissingPrerequisites) > 0 {
 			continue
 		}
+		p.fixSeed()
 		if opened[sh], err = sh.open(ctx); err != nil {
 			return opened, err
 		}

@@ -34,21 +34,21 @@ func (p *process) reloadOnRequest(ctx context.Context, hangups <-chan os.Signal)
 		case <-ctx.Done():
 			return nil
 		case <-hangups:
-			p.startReload(ctx, nil)
-		case done := <-p.reloadCalls:
+			p.startReload(ctx, false, nil)
+		case call := <-p.reloadCalls:
 			answers := make(chan reloadAnswer, len(p.shares))
-			p.startReload(ctx, answers)
-			done <- p.collectReloadAnswers(ctx, answers)
+			p.startReload(ctx, call.guardsKeys, answers)
+			call.done <- p.collectReloadAnswers(ctx, answers)
 		}
 	}
 }
 
 // startReload reads the configuration, and passes it to all shares.
-func (p *process) startReload(ctx context.Context, answers chan<- reloadAnswer) {
+func (p *process) startReload(ctx context.Context, guardsKeys bool, answers chan<- reloadAnswer) {
 	cfg, err := settings.Read(p.ConfigPath)
 	hasNewKeys := false
 	if err = cmp.Or(input.CheckReloadable(p.ConfigPath), err); err == nil {
-		hasNewKeys, err = p.reloadKeys(ctx, cfg)
+		hasNewKeys, err = p.reloadKeys(ctx, cfg, guardsKeys)
 	}
 	for _, sh := range p.shares {
 		sh.requestReload(reloadRequest{config: cfg, err: err, hasNewKeys: hasNewKeys, answers: answers})
@@ -155,6 +155,9 @@ func (rs *runningShare) logChangesNeedingRestart(cfg *settings.Config, restartKe
 		if slices.Contains(restartKeys, c.Key) {
 			rs.logSettingChange("%s has changed from %v to %v; restart saru to apply the change", c.Key, c.Old, c.New)
 		}
+	}
+	if slices.Contains(restartKeys, keyFileKey) {
+		rs.logSettingChange("the key file has other keys; run 'saru reload' or restart saru to apply them")
 	}
 	if slices.Contains(restartKeys, ownAddressKey) {
 		rs.logSettingChange("%s has changed; restart saru to apply the change", ownAddressKey)

@@ -26,6 +26,17 @@ const (
 // ownAddressKey stands among the keys that need a restart if cluster.bind = "auto" selects another entry.
 const ownAddressKey = "this director's address in cluster.join"
 
+// keyFileKey stands among the keys that need a restart while the key file's keys are not in force.
+const keyFileKey = "cluster.key_file"
+
+// A reloadCall is a request of POST /reload.
+type reloadCall struct {
+	// guardsKeys is true for 'saru reload'; see control.Client.ReloadAnyVersion.
+	guardsKeys bool
+	// done has room for the answer.
+	done chan<- reloadAnswer
+}
+
 // A reloadAnswer is the result of a reload, for one share or for all. err is the reason of a refusal.
 type reloadAnswer struct {
 	control.ReloadResult
@@ -37,7 +48,7 @@ type reloadAnswer struct {
 func (p *process) serveReload(w http.ResponseWriter, r *http.Request) {
 	done := make(chan reloadAnswer, 1)
 	select {
-	case p.reloadCalls <- done:
+	case p.reloadCalls <- reloadCall{control.AsksToGuardKeys(r), done}:
 		all := <-done
 		control.WriteReloadResult(w, all.ReloadResult, all.err)
 	case <-r.Context().Done():
@@ -102,6 +113,9 @@ func (rs *runningShare) listRestartKeys() (keys []string) {
 		if rs.needsRestart(c.Key, next) {
 			keys = append(keys, c.Key)
 		}
+	}
+	if rs.process.hasUnappliedKeys.Load() {
+		keys = append(keys, keyFileKey)
 	}
 	isAuto := start.File.Cluster.BindAddr == settings.BindAuto && next.File.Cluster.BindAddr == settings.BindAuto
 	if isAuto && !slices.Equal(start.JoinAddrs, next.JoinAddrs) && start.BindAddr.Addr() != next.BindAddr.Addr() {

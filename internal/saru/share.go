@@ -152,6 +152,9 @@ func (sh *share) revalidateSettings() (*settings.Share, error) {
 // reopen opens the control socket and the share with new settings, after a wait or for a
 // restart.
 func (sh *share) reopen(ctx context.Context, s *settings.Share, drained bool) (*runningShare, error) {
+	// A reload may have brought another seed since s was validated.
+	sh.process.fixSeed()
+	s.UseKeys(sh.process.keys)
 	sh.startSettings.Store(s)
 	sh.expectListedNodes(s)
 	sh.process.setLogLevel(sh.acceptedConfig.Load().Debug)
