@@ -113,6 +113,9 @@ func TestRekeyChangesTheKeyOfAllNodes(t *testing.T) {
 		log, _ := os.ReadFile(n.conf + ".log")
 		printed += string(log)
 	}
+	if !strings.Contains(out, "the seed "+want.Seed+", as a rule the cluster's first key, stays") {
+		t.Errorf("the output does not say that the first key remains:\n%s", out)
+	}
 	if linked, _ := os.ReadFile(l.dir + "/linked.key"); !regexp.MustCompile(`^# the web cluster\n\S{44}\nseed ` + regexp.QuoteMeta(old) + "\n$").Match(linked) {
 		t.Errorf("the file behind d2's link is\n%s", linked)
 	}

@@ -47,7 +47,9 @@ func Run(ctx context.Context, configPath, sshCommand string, out io.Writer) erro
 	if err != nil {
 		return fmt.Errorf("%w; this has cut no node off, and another 'saru rekey' finishes the change", err)
 	}
-	_, err = fmt.Fprintf(out, "the key is now %s on all nodes; it was %s\n", r.newKey, r.oldKey)
+	_, err = fmt.Fprintf(out, "the key is now %s on all nodes; it was %s\n"+
+		"the seed %s, as a rule the cluster's first key, stays in the key files; it opens nothing, but lets a client choose its director; "+
+		"if it has leaked, see \"The seed\" in keys.md\n", r.newKey, r.oldKey, r.members[0].File.Seed)
 	return err
 }
 
