@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netns"
 )
@@ -159,6 +160,26 @@ END`))
 	}
 }
 
+// checkReachesServer connects to a real server as a check does. Under NAT the answer has the same
+// source as the replies to clients.
+func (n *node) checkReachesServer(server netns.NsHandle, addr string) {
+	n.Helper()
+	n.must(inNamespace(server, func() error {
+		ln, err := net.Listen("tcp", addr)
+		if err == nil {
+			n.Cleanup(func() { ln.Close() })
+		}
+		return err
+	}))
+	n.must(inNamespace(n.ns, func() error {
+		c, err := net.DialTimeout("tcp", addr, 20*time.Second)
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	}))
+}
+
 // With only the printed rules in a firewall that drops by default, the packets of IPVS pass,
 // strangers stay out, and two directors are healthy and serve.
 func TestPrintedFirewallRulesSuffice(t *testing.T) {
@@ -205,6 +226,7 @@ func TestPrintedFirewallRulesSuffice(t *testing.T) {
 			apply(rules)
 			apply(rules)
 			d1.checkSegments(host, true)
+			d1.checkReachesServer(host, "10.9.0.21:8080")
 			if strings.Contains(rules, "bans") {
 				t.Errorf("the rules overrule a list of banned hosts:\n%s", rules)
 			}

@@ -13,7 +13,9 @@ const firewallCmd = "firewall-cmd -q --permanent"
 // tracking. It does not filter what is sent.
 func renderFirewalld(p *Plan) string {
 	s := newScript(p, "Run this in a shell. It lasts beyond a reboot. It needs firewalld 0.9 and",
-		"iptables. Drain a serving director first: the reload drops packets briefly.")
+		"iptables. Drain a serving director first: the reload drops packets briefly.",
+		"It also forgets all that is not permanent, perhaps the port of your ssh;",
+		"'firewall-cmd --runtime-to-permanent' keeps that.")
 	families := familiesOf(p.Openings)
 	openings := slices.DeleteFunc(slices.Clone(p.Openings), func(o Opening) bool {
 		if o.Mark != 0 {
@@ -70,8 +72,13 @@ func (s *script) addFirewalldExemptions(openings []Opening, f family) {
 	var matches []string
 	for _, o := range openings {
 		for _, r := range o.expand(f) {
-			if o.MayBeInvalid {
-				matches = append(matches, r.formatIptables(quoteForShell))
+			switch match := r.formatIptables(quoteForShell); {
+			case !o.MayBeInvalid:
+			case o.Hook == Forward:
+				// The answers to checks have the same source, and firewalld accepts them only if it tracks them.
+				matches = append(matches, match+" -m addrtype ! --dst-type LOCAL")
+			default:
+				matches = append(matches, match)
 			}
 		}
 	}
