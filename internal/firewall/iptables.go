@@ -40,7 +40,9 @@ func (r *simpleRule) formatIptables(quote func(string) string) string {
 	w.add("-d", r.to)
 	// iptables knows the name of IGMP only from /etc/protocols, which may be missing.
 	w.add("-p", strings.Replace(r.protocol, igmp, "2", 1))
-	if r.ports.First != 0 {
+	if r.protocol == icmpv6 && r.ports.First != 0 {
+		w.add("--icmpv6-type", fmt.Sprint(r.ports.First))
+	} else if r.ports.First != 0 {
 		w.add(r.choosePortWord("--sport", "--dport"), r.ports.formatRange(":"))
 	}
 	if r.Mark != 0 {

@@ -77,7 +77,19 @@ func Gaps(d *Director) (gaps []string) {
 	if d.Syncd != nil && len((&lister{Director: d}).syncdPeers()) == 0 {
 		gaps = append(gaps, "syncd's peers are not known; ask again when sync.interface has an address")
 	}
+	if mayOmitNodes(d.Saru.Shares[0]) {
+		gaps = append(gaps, "if there are nodes that cluster.join does not list, add them; the rules shut them out")
+	}
 	return gaps
+}
+
+// mayOmitNodes reports whether cluster.join looks like a list of first contacts only. The nodes
+// learn of each other by gossip, so such a cluster works.
+func mayOmitNodes(s *settings.Share) bool {
+	if len(s.JoinAddrs) == 0 {
+		return false
+	}
+	return !slices.Contains(s.JoinAddrs, s.BindAddr) || len(s.JoinAddrs) < max(2, len(s.Voters))
 }
 
 // A lister collects the openings of a Director.
@@ -366,6 +378,10 @@ func (l *lister) addMetrics() {
 	l.addGrouped(Opening{Purpose: "metrics", Hook: Input}, ports)
 }
 
+// neighbourDiscoveryTypes are those of multicast listeners (RFC 2710), without which a switch
+// withholds the solicitations, and of routers and neighbours (RFC 4861).
+var neighbourDiscoveryTypes = []Ports{{icmpv6, 130, 136}}
+
 // addBasics adds what any host needs, since the rules must suffice in an empty firewall.
 func (l *lister) addBasics() {
 	usesIPv6, forwards := len(familiesOf(l.openings)) > 1, len(selectHook(l.openings, Forward)) > 0
@@ -375,7 +391,7 @@ func (l *lister) addBasics() {
 			l.add(Opening{Purpose: "multicast", Hook: hook, Ports: []Ports{{Protocol: igmp}}})
 		}
 		if usesIPv6 {
-			l.add(Opening{Purpose: "neighbour discovery", Hook: hook, Ports: []Ports{{Protocol: icmpv6}}, IsUsual: true})
+			l.add(Opening{Purpose: "neighbour discovery", Hook: hook, Ports: neighbourDiscoveryTypes, IsUsual: true})
 		}
 		l.add(Opening{Purpose: "loopback", Hook: hook, Interface: "lo", IsUsual: true})
 		l.add(Opening{Purpose: "replies", Hook: hook, IsReply: true, IsUsual: true})
@@ -384,4 +400,7 @@ func (l *lister) addBasics() {
 		l.add(Opening{Purpose: "replies", Hook: Forward, IsReply: true, IsUsual: true})
 	}
 	l.add(Opening{Purpose: "pings and errors", Hook: Output, Ports: []Ports{{Protocol: icmp}}})
+	if usesIPv6 {
+		l.add(Opening{Purpose: "pings and errors", Hook: Output, Ports: []Ports{{Protocol: icmpv6}}, IsUsual: true})
+	}
 }

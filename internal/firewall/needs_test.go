@@ -130,3 +130,29 @@ func TestMergedPortsAreTheSameSet(t *testing.T) {
 		}
 	}
 }
+
+func TestNeighbourDiscoveryOpensNoOtherICMPv6(t *testing.T) {
+	d := newDirector()
+	d.Saru.Shares[0].VIPs = []netip.Prefix{network("2001:db8::100/128")}
+	plan := &Plan{Openings: selectHook(Openings(d), Input)}
+	for line := range strings.Lines(renderNft(plan) + renderIptables(plan)) {
+		if strings.Contains(line, "neighbour discovery") && !strings.Contains(line, "type 13") {
+			t.Error(line)
+		}
+	}
+}
+
+// A node learns of others by gossip, so a cluster works with one address in cluster.join.
+func TestRulesSayThatTheyMayShutNodesOut(t *testing.T) {
+	own, other := at("10.9.0.2:7946"), at("10.9.0.3:7946")
+	for _, c := range []struct {
+		join  []netip.AddrPort
+		warns bool
+	}{{nil, false}, {[]netip.AddrPort{own, other}, false}, {[]netip.AddrPort{own}, true}, {[]netip.AddrPort{other}, true}} {
+		d := newDirector()
+		d.Saru.Shares[0].JoinAddrs = c.join
+		if gaps := Gaps(d); strings.Contains(fmt.Sprint(gaps), "cluster.join") != c.warns {
+			t.Errorf("with %v: %q", c.join, gaps)
+		}
+	}
+}

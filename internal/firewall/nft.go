@@ -10,7 +10,8 @@ import (
 func renderNft(p *Plan) string {
 	s := newScript(p, "Load this with 'nft -f FILE'. To keep it, include FILE at the end of",
 		"/etc/nftables.conf. It goes into your own tables, because an accept in",
-		"another table would not overrule their drop.")
+		"another table would not overrule their drop. If that file does not make all of",
+		"these tables, no rule at all loads at a boot: try 'nft -c -f' on it.")
 	for _, hook := range allHooks {
 		openings := selectHook(p.Openings, hook)
 		if len(openings) == 0 {
@@ -83,7 +84,11 @@ func (r *rule) formatNft() string {
 	for _, p := range r.Ports {
 		ports = append(ports, p.formatRange("-"))
 	}
-	if w.add(r.protocol+" "+r.choosePortWord("sport", "dport"), formatNftSet(ports)); len(ports) == 0 {
+	field := r.protocol + " " + r.choosePortWord("sport", "dport")
+	if r.protocol == icmpv6 {
+		field = "icmpv6 type"
+	}
+	if w.add(field, formatNftSet(ports)); len(ports) == 0 {
 		// nft knows these names even without /etc/protocols.
 		w.add("meta l4proto", strings.Replace(r.protocol, icmpv6, "icmpv6", 1))
 	}

@@ -40,7 +40,8 @@ type Opening struct {
 	IsUsual bool
 }
 
-// Ports is a range of ports of a protocol, or the whole protocol if First is 0.
+// Ports is a range of ports of a protocol, or the whole protocol if First is 0. For ICMPv6 it
+// is a range of types, which only an opening with IsUsual may have.
 type Ports struct {
 	Protocol    string
 	First, Last uint16
@@ -198,6 +199,10 @@ func (o Opening) expand(f family) (all []simpleRule) {
 		for _, from := range orZero(formatNetworks(r.From)) {
 			for _, to := range orZero(formatNetworks(r.To)) {
 				for _, ports := range orZero(r.Ports) {
+					// iptables has no ranges of types.
+					for ; r.protocol == icmpv6 && ports.First < ports.Last; ports.First++ {
+						all = append(all, simpleRule{r, from, to, onePort(icmpv6, ports.First)})
+					}
 					all = append(all, simpleRule{r, from, to, ports})
 				}
 			}
