@@ -27,7 +27,8 @@ may be running. Problems and warnings come first. The last lines list what a
 firewall on this machine must accept, and --firewall prints that as rules.
 
 The exit status is 2 if a configuration is wrong or missing. It is 1 if a daemon
-would have to wait, or if a virtual address is on the LAN interface.`,
+would have to wait, or if a virtual address is on the LAN interface. syncd and
+checkd count for it only if control.expect names them; else they get warnings.`,
 		Example: `  saru check
   saru check --firewall nft`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -37,6 +38,10 @@ would have to wait, or if a virtual address is on the LAN interface.`,
 			cfg, err := settings.ReadAndRequirePrerequisites(f.ConfigPath)
 			if err != nil {
 				return err
+			}
+			if !cmd.Flags().Changed("verbose") {
+				// Scripts may look for any line that 0.2.0 printed.
+				isVerbose = !cli.IsTerminal(cmd.OutOrStdout())
 			}
 			r, err := preflight.Inspect(cmd.Context(), cfg, isVerbose)
 			if err != nil {
@@ -51,7 +56,7 @@ would have to wait, or if a virtual address is on the LAN interface.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVarP(&isVerbose, "verbose", "v", false, "also print what is as it should be")
+	cmd.Flags().BoolVarP(&isVerbose, "verbose", "v", false, "also print what is as it should be (default: only into a pipe or file)")
 	cmd.Flags().StringVar(&format, "firewall", "", "print only the rules for this `firewall`: nft, iptables, firewalld or ufw")
 	return cmd
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -20,11 +21,11 @@ func TestCheckCoversTheDaemonsThatTheDirectorHas(t *testing.T) {
 	l.editConfig(`join = ["10.9.0.2"]`, `join = ["10.9.0.2", "10.9.0.3"]`)
 	l.writeBesideConfig("checkd.toml", "[[service]]\nlistn = '10.9.0.100:80'")
 	// No share needs checkd, so its file is only left over.
-	d.checkOutput("check", 0, `^WARNING +checkd: [^\n]*listn[^\n]*remove[^\n]*\nconfiguration  good: saru;`)
+	d.checkOutput("check", 0, `^WARNING +checkd: [^\n]*listn[^\n]*remove[^\n]*\nconfiguration  good: [^\n]*; checked: saru\n`)
 
 	l.editConfig("[control]", "[control]\nexpect = ['syncd', 'checkd']")
 	l.writeBesideConfig("syncd.toml", "sync.max_delay = 'soon'")
-	d.checkOutput("check", 2, `^PROBLEM +syncd: [^\n]*soon[^\n]*\nPROBLEM +checkd: [^\n]*listn[^\n]*\nshare 1 `)
+	d.checkOutput("check --verbose=false", 2, `^PROBLEM +syncd: [^\n]*soon[^\n]*\nPROBLEM +checkd: [^\n]*listn[^\n]*\nshare 1 `)
 	d.checkOutput("check --firewall nft", 2, `^saru: syncd: [^\n]*soon[^\n]*\n$`)
 
 	l.writeBesideConfig("syncd.toml", "sync.interface = 'eth7'\nsync.key_file = '"+l.dir+"/key'")
@@ -34,7 +35,7 @@ func TestCheckCoversTheDaemonsThatTheDirectorHas(t *testing.T) {
 	// A witness has copies of the files, and none of the daemons.
 	l.editConfig("addresses = [\"10.9.0.100\"]\ninterface = \"eth0\"", "")
 	l.editConfig("[cluster]", "[cluster]\nrole = 'witness'\nquorum = 'majority'\nvoters = ['d1', 'd2', 'd3']")
-	d.checkOutput("check", 0, `good: saru;.*\n saru +TCP 7946, UDP 7946-7947 from 10.9.0.2, 10.9.0.3\n multicast +IGMP\n$`)
+	d.checkOutput("check", 0, `checked: saru\n.*\n saru +TCP 7946, UDP 7946-7947 from 10.9.0.2, 10.9.0.3\n multicast +IGMP\n also +[^\n]*cluster.join[^\n]*\n$`)
 }
 
 func TestCheckPutsWarningsFirstAndFits80Columns(t *testing.T) {
@@ -44,7 +45,7 @@ func TestCheckPutsWarningsFirstAndFits80Columns(t *testing.T) {
 	d := l.nodes[0]
 	exe, err := os.Executable()
 	l.must(err)
-	for flags, isVerbose := range map[string]bool{"": false, " --verbose": true} {
+	for flags, isVerbose := range map[string]bool{" --verbose=false": false, " --verbose": true} {
 		out := l.run(d.ns, "env "+runMainEnv+"=1 "+exe+" check --config "+d.conf+flags)
 		for line := range strings.Lines(out) {
 			if len(line) > 80 {
@@ -72,4 +73,25 @@ func TestCheckWithoutConfigurationPrintsOneLine(t *testing.T) {
 		other.checkOutput("check", 2, `^saru: [^\n]*\n$`)
 		other.checkOutput("check --firewall ufw", 2, `^saru: [^\n]*\n$`)
 	}
+}
+
+// Another program may do the work of checkd, and syncd may run with another file.
+func TestCheckOnlyWarnsOfTheFilesOfUnexpectedDaemons(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, 1, "")
+	l.writeBesideConfig("checkd.toml", "[[service]]\nlistn = '10.9.0.100:80'")
+	l.writeBesideConfig("syncd.toml", "sync.max_delay = 'soon'")
+	l.editConfig(`target = "local"`, `target = "ipvs"`)
+	d := l.nodes[0]
+	// On a kernel without IPVS saru itself has a problem.
+	out, _ := d.saru("check")
+	if regexp.MustCompile(`PROBLEM +(syncd|checkd)`).MatchString(out) || !regexp.MustCompile(`(?s)WARNING +syncd.*WARNING +checkd.*good: node`).MatchString(out) {
+		t.Error(out)
+	}
+	d.checkOutput("check --firewall nft", 0, "TO DO: open the ports of syncd.*TO DO: open the ports of checkd")
+}
+
+func TestCheckKeepsTheReleasedLinesInAPipe(t *testing.T) {
+	t.Parallel()
+	newLab(t, 1, "").nodes[0].checkOutput("check", 0, `configuration  good: node d1 of cluster lab.*\nnftables       yes\nnfqueue .*\nbpf .*\nIPVS `)
 }

@@ -114,3 +114,9 @@ func ShowProgress(ctx context.Context, w io.Writer, state func(context.Context) 
 		showing.Wait()
 	}
 }
+
+// IsTerminal reports whether a person reads what is written to w, and not a program.
+func IsTerminal(w io.Writer) bool {
+	_, terminal := terminalSizeOf(w)
+	return terminal
+}

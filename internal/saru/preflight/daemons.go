@@ -111,16 +111,14 @@ func (d *daemonSet) configuredServices() []health.Service {
 	return d.checkd.Services
 }
 
-// isNeeded reports whether the director needs a daemon to serve. Otherwise its file may be left
-// over, and must not fail a check that passed before 'saru check' read that file.
-func (d *daemonSet) isNeeded(daemon string) bool {
-	return d.saru.Shares[0].ExpectsDaemon(daemon) || slices.ContainsFunc(d.saru.Shares, func(s *settings.Share) bool { return s.UsesIPVS })
-}
+// isExpected reports whether control.expect names a daemon. Otherwise its file may be left over,
+// or the daemon may run with another, so its faults are only warnings, as 0.2.0 did not read it.
+func (d *daemonSet) isExpected(daemon string) bool { return d.saru.Shares[0].ExpectsDaemon(daemon) }
 
-// loadError returns the errors in the files of the needed daemons.
+// loadError returns the errors in the files of the expected daemons.
 func (d *daemonSet) loadError() (all error) {
 	for _, daemon := range []string{"syncd", "checkd"} {
-		if err := d.errByDaemon[daemon]; err != nil && d.isNeeded(daemon) {
+		if err := d.errByDaemon[daemon]; err != nil && d.isExpected(daemon) {
 			all = errors.Join(all, fmt.Errorf("%s: %w", daemon, err))
 		}
 	}
@@ -143,9 +141,9 @@ func (d *daemonSet) check(l *checklist.List, hasSaruFailed, isVerbose bool) (all
 		}
 		switch {
 		case err == nil:
-		case !d.isNeeded(daemon):
-			own.Warnf("", "%v; no share needs this daemon, so you can remove %s", err, d.pathOf(daemon))
 		case hasSaruFailed && config.IsNotReady(err) && (errors.Is(err, ipvs.ErrNotSupported) || errors.Is(err, os.ErrPermission)):
+		case !d.isExpected(daemon):
+			own.Warnf("", "%v; if %s does not run with %s, remove that file", err, daemon, d.pathOf(daemon))
 		default:
 			all = errors.Join(all, fmt.Errorf("%s: %w", daemon, err))
 		}

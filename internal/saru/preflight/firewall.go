@@ -61,6 +61,11 @@ func (d *daemonSet) planFirewall() *firewall.Plan {
 	for _, daemon := range d.withoutFile {
 		gaps = append(gaps, fmt.Sprintf("open the ports of %s, whose file is not beside saru's; see firewall.md", daemon))
 	}
+	for _, daemon := range []string{"syncd", "checkd"} {
+		if d.errByDaemon[daemon] != nil {
+			gaps = append(gaps, fmt.Sprintf("open the ports of %s if it runs, since its file beside saru's is wrong; see firewall.md", daemon))
+		}
+	}
 	if d.checkd != nil && len(d.checkd.DNSQueries) > 0 {
 		gaps = append(gaps, "ask again when DNS gives other servers, if they are behind NAT or the firewall limits what is sent")
 	}

@@ -38,7 +38,7 @@ func Inspect(ctx context.Context, cfg *settings.Config, isVerbose bool) (*Report
 	}
 	if s := cfg.Shares[0]; config.ExitStatus(r.Err) != config.BadInputStatus && r.plan != nil {
 		var head checklist.List
-		head.Notef("configuration", "good: %s; node %s of cluster %s", strings.Join(d.names(), ", "), s.NodeName, s.ClusterName)
+		head.Notef("configuration", "good: node %s of cluster %s; checked: %s", s.NodeName, s.ClusterName, strings.Join(d.names(), ", "))
 		r.list.Prepend(&head)
 	}
 	return r, nil
