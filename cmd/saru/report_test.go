@@ -128,6 +128,9 @@ fall = 1`)
 		if found := plantedPattern.FindAllString(text, -1); err != nil || found != nil || strings.Contains(text, string(key[:20])) {
 			t.Errorf("%s: %v; the report has the key or %v", when, err, found)
 		}
+		if strings.Contains(text, "seed 0x") {
+			t.Errorf("%s: the report has the seed, with which a client can choose its director", when)
+		}
 		if strings.Contains(text, "key      <hidden>") {
 			t.Errorf("%s: the report hides the key's fingerprint", when)
 		}
@@ -136,6 +139,7 @@ fall = 1`)
 				t.Errorf("%s: the report lacks %q", when, want)
 			}
 		}
+		os.WriteFile("/tmp/rev3-report-"+strings.ReplaceAll(when, " ", "_"), []byte(text), 0o600) // TMP
 		if t.Failed() {
 			t.Fatal(text)
 		}
@@ -170,7 +174,7 @@ fall = 1`)
 	awaitQuoted("checkd's events", askCheckd("/events"), "zq7env", "zq7answer")
 	checkReport("while all run", "contains addresses and names", "1 directors serve", "inet 10.9.0.2/24", "table inet saru", "table ip office",
 		`addresses = ["10.9.0.100"]`, `name = "disk7"`, "password = <hidden>", `"10.9.0.101:PORT"`, "127.0.0.2 is down by check script",
-		"saru[1234567]: time=", "ActiveState=active", "UDP 7946-7947", "syncd.toml cannot be parsed at line 3", "syncd status: no daemon answers")
+		"saru[1234567]: time=", "ActiveState=active", "UDP 7946-7947", "nftables       yes", "syncd.toml cannot be parsed at line 3", "syncd status: no daemon answers")
 
 	// The secrets of the old files are still in the logs, and the errors quote the new ones.
 	l.editConfig(`run = "`+l.dir+`/echo zq7notify"`, "zq7key = 'zq7new'")

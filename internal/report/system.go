@@ -29,6 +29,10 @@ var sysctlPatterns = []string{
 // tables are the operator's, and their comments and rules may have secrets.
 var ownTablePattern = regexp.MustCompile(`(?m)^table (\w+) ((?:saru|syncd_)[\w.-]*)$`)
 
+// seedPattern matches the seed of saru's hash. It derives from the key, and lets a client choose
+// its director.
+var seedPattern = regexp.MustCompile(`\bseed 0x[[:xdigit:]]+`)
+
 // unitProperties leaves out Environment, ExecStart and StatusText, which may have secrets.
 const unitProperties = "Id,LoadState,UnitFileState,ActiveState,SubState,Result,ExecMainStatus,NRestarts,StateChangeTimestamp,DropInPaths,NeedDaemonReload"
 
@@ -109,7 +113,7 @@ func (o Options) gatherTables(ctx context.Context) (content, error) {
 			break
 		}
 		table, tableErr := o.runTool(ctx, "nft", "list", "table", m[1], m[2])
-		text, err = text+"\n"+table, errors.Join(err, tableErr)
+		text, err = text+"\n"+seedPattern.ReplaceAllString(table, "seed "+hidden), errors.Join(err, tableErr)
 	}
 	return trustedText(text), err
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -136,7 +137,8 @@ func (f *tomlFile) addValue(path []string, n *unstable.Node) {
 	switch {
 	case n.Kind == unstable.Bool:
 		f.add(value)
-	case !isHarmlessKey(path) || !isHarmlessValue(value):
+	// What is no absolute path may be the password itself.
+	case !isHarmlessKey(path) || !isHarmlessValue(value) || namesSecretFile(path) && !filepath.IsAbs(value):
 		f.secrets = append(f.secrets, value)
 		f.add(hidden)
 	case n.Kind == unstable.String:

@@ -55,7 +55,7 @@ func TestEachKeyIsShownUnlessItMayHaveASecret(t *testing.T) {
 				return slices.Contains(strings.Fields(hiddenByTable[table]), path[len(path)-1])
 			})
 			key := strings.Join(path, ".")
-			if got := redactTOML(key + " = '" + secret + "'"); strings.Contains(got, secret) == isSecret || !strings.Contains(got, key+" = ") {
+			if got := redactTOML(key + " = '/" + secret + "'"); strings.Contains(got, secret) == isSecret || !strings.Contains(got, key+" = ") {
 				t.Errorf("%s may have a secret: %t, but the report has %q", key, isSecret, got)
 			}
 		}

@@ -55,8 +55,8 @@ var (
 type wordFilter struct {
 	// allowed has runs, in lower case, and whole terms of names.
 	allowed map[string]bool
-	// denied has the terms, numbers and pairs of words from the configuration's secrets, which
-	// might otherwise pass because they consist of known words.
+	// denied has the terms, numbers, joints and pairs of words from the configuration's secrets,
+	// which might otherwise pass because they consist of known words.
 	denied map[string]bool
 }
 
@@ -122,8 +122,10 @@ func (f *wordFilter) allowName(name string) {
 // hidden, because the gaps in ordinary messages would give it away.
 func (f *wordFilter) denySecret(secret string) {
 	for _, term := range splitTerms(secret) {
-		runs := splitRuns(harmlessFormPattern.ReplaceAllString(term, " "))
-		if len(runs) > 1 && len(term) >= minSecretLen && !isAddress(term) {
+		rest := harmlessFormPattern.ReplaceAllString(term, " ")
+		runs := splitRuns(rest)
+		isCompound := len(runs) > 1 || len(runs) == 1 && rest == term && runs[0] != term
+		if isCompound && len(term) >= minSecretLen && !isAddress(term) {
 			f.denied[term] = true
 		}
 		for _, run := range runs {
@@ -133,11 +135,28 @@ func (f *wordFilter) denySecret(secret string) {
 		}
 	}
 	words := strings.Fields(secret)
+	for _, word := range words {
+		for _, joint := range listJoints(word) {
+			f.denied[joint] = true
+		}
+	}
 	for i := 1; i < len(words); i++ {
 		if pair := joinPair(words[i-1], words[i]); pair != "" {
 			f.denied[pair] = true
 		}
 	}
+}
+
+// listJoints returns the runs on both sides of each place at which two terms of a word meet, such
+// as "root @ 123". A password may consist of terms that are harmless alone.
+func listJoints(word string) (joints []string) {
+	terms := splitTerms(word)
+	for i := 1; i < len(terms); i++ {
+		if pair := joinPair(terms[i-1], terms[i]); pair != "" {
+			joints = append(joints, strings.Replace(pair, " ", " @ ", 1))
+		}
+	}
+	return joints
 }
 
 // joinPair returns the runs on both sides of the blank between two words, or "" if one has none.
@@ -174,7 +193,8 @@ func (f *wordFilter) isHarmlessTerm(term string) bool {
 }
 
 func (f *wordFilter) isHarmlessWord(word string) bool {
-	return !slices.ContainsFunc(splitTerms(word), func(term string) bool { return !f.isHarmlessTerm(term) })
+	return !slices.ContainsFunc(splitTerms(word), func(term string) bool { return !f.isHarmlessTerm(term) }) &&
+		!slices.ContainsFunc(listJoints(word), func(joint string) bool { return f.denied[joint] })
 }
 
 // filterKey returns the key of a configuration, or hidden.

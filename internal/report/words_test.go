@@ -53,3 +53,23 @@ func TestRandomTokensAreHiddenWhole(t *testing.T) {
 		}
 	}
 }
+
+func TestPasswordsOfKnownWordsAndPunctuationAreHidden(t *testing.T) {
+	for secret, echo := range map[string]string{
+		"root@123": "root@123", "Master!": "Master!", "#backup": "#backup", "login --password=test&1": "test&1", "user:root@123": "root@123",
+	} {
+		f := newWordFilter()
+		f.denySecret(secret)
+		if got := f.filterText("the master got '" + echo + "' from root"); got != "the master got "+hidden+" from root" {
+			t.Errorf("with the secret %q: %s", secret, got)
+		}
+	}
+}
+
+func TestPasswordInPlaceOfItsFileIsHidden(t *testing.T) {
+	f, file := newWordFilter(), parseTOML("checkd.toml", []byte("[check.mail]\npop.password_file = 'zq7Xv9'\nimap.password_file = '/nowhere/zq8'"))
+	file.teach(f)
+	if got := file.format(f) + f.filterText("open zq7Xv9: no such file"); strings.Contains(got, "zq7") || !strings.Contains(got, "/nowhere/zq8") {
+		t.Error(got)
+	}
+}
