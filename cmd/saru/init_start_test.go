@@ -25,13 +25,7 @@ test "$*" = "enable --now saru.target"
 saru run --log_facility - >>`+n.conf+`.log 2>&1 </dev/null &
 echo $! >/run/pid
 `), 0o755))
-		n.Cleanup(func() {
-			text, _ := os.ReadFile(root + "/run/pid")
-			if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
-				// The daemon may have ended already.
-				_ = syscall.Kill(pid, syscall.SIGKILL)
-			}
-		})
+		n.Cleanup(func() { killByPIDFile(root + "/run/pid") })
 	}
 	// A copy of the few files that saru reads stands in for /etc.
 	cmd := exec.Command("unshare", "--mount", "sh", "-ec", "cp /etc/passwd /etc/group etc; mount --bind etc /etc; mount --bind run /run\n"+script)
@@ -41,6 +35,15 @@ echo $! >/run/pid
 		n.Fatalf("%s: %v:\n%s", script, err, out)
 	}
 	return wrappedLinePattern.ReplaceAllString(string(out), " ")
+}
+
+// killByPIDFile ends the daemon that a stand-in for systemctl has started, if there is one.
+func killByPIDFile(path string) {
+	text, _ := os.ReadFile(path)
+	if pid, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil {
+		// The daemon may have ended already.
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+	}
 }
 
 // The switch does not flood, which init's mode must not need.

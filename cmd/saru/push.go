@@ -38,7 +38,7 @@ The exit status is 0 only if every director has accepted the files.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director")
+	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director; then test the virtual address")
 	flags.BoolVar(&c.DryRun, "dry_run", false, "validate on all directors, and change nothing")
 	flags.StringVar(&c.SSH, "ssh", remote.DefaultCommand, remote.FlagHelp)
 	flags.BoolVar(&isReceiver, "receive", false, "take one step of another director's push")

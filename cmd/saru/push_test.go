@@ -146,6 +146,10 @@ const pushLine = "saru push --ssh $ssh"
 func TestPushReloadsAllDirectorsAndAddsOne(t *testing.T) {
 	l, d1, d2, d3 := newPushLab(t)
 	l.edit(d2, "[share]", "weight = 100\n[share]")
+	for _, n := range []*node{d1, d2} {
+		l.edit(n, "[timing]", "probe_ports = [80]\n[timing]")
+	}
+	l.startNameServers("tcp", ":80")
 	l.startDaemons(d1, d2)
 	l.awaitHealthy(d1, "2 of 2 directors serve")
 	l.write(d2, "/etc/motd", "Welcome {\n")
@@ -164,13 +168,15 @@ func TestPushReloadsAllDirectorsAndAddsOne(t *testing.T) {
 
 	l.edit(d1, `delay = "1s"`, `delay = "0s"`)
 	l.edit(d1, `"10.9.0.3"`, `"10.9.0.3", "10.9.0.4"`)
-	// The start records whether the others expect the new director by then.
-	l.install(d3, "../bin/systemctl", fmt.Sprintf(`echo "$@" >/run/started; cat %s.log %s.log >>/run/started`, d1.conf, d2.conf))
-	l.expect(d1, pushLine+" --start d1 d2 d3 10.9.0.4", 0, `\A10.9.0.2 .*\nd2  .*cluster.join.*\nd3  +wrote cluster.key, saru.toml; started saru\n\z`)
+	// The start records whether the others expect the new director by then. The daemon comes late,
+	// and the test of a request must wait for it.
+	l.install(d3, "../bin/systemctl", fmt.Sprintf(`echo "$@" >/run/started; cat %s.log %s.log >>/run/started
+		(sleep 1; exec saru --log_facility -) >>%s.log 2>&1 </dev/null & echo $! >/run/pid`, d1.conf, d2.conf, d3.conf))
+	l.Cleanup(func() { killByPIDFile(l.path(d3, "/run/pid")) })
+	l.expect(d1, pushLine+" --start d1 d2 d3 10.9.0.4", 0, `\A10.9.0.2 .*\nd2  .*cluster.join.*\nd3  +wrote cluster.key, saru.toml; started saru\n\ntest .*\ntest +passed: .* through \S+, \S+, \S+\n\z`)
 	if got := l.read(d3, "/run/started"); !strings.HasPrefix(got, "enable --now saru.target\n") || strings.Count(got, "cluster.join is") != 2 {
 		t.Errorf("the start of d3:\n%s", got)
 	}
-	l.startDaemons(d3)
 	l.awaitHealthy(d1, "3 of 3 directors serve")
 
 	l.stopCleanly(d2)

@@ -14,6 +14,7 @@ import (
 	"saru/internal/config"
 	"saru/internal/remote"
 	"saru/internal/saru/settings"
+	"saru/internal/setup"
 )
 
 // A Command is one call of 'saru push'.
@@ -123,7 +124,17 @@ func (r *run) takeSteps(ctx context.Context) error {
 	if failed := r.listFailed(); len(failed) > 0 {
 		return fmt.Errorf("the new files are in place, but not in force on %s; remove the cause, or undo your edit, and push again", strings.Join(failed, ", "))
 	}
+	r.testAfterStart(ctx)
 	return nil
+}
+
+// testAfterStart ends with init's test, which a first director could not complete alone.
+func (r *run) testAfterStart(ctx context.Context) {
+	directors := slices.DeleteFunc(slices.Clone(r.directors), func(d *director) bool { return d.plan.IsWitness })
+	if r.Start && slices.ContainsFunc(directors, func(d *director) bool { return len(d.plan.Stopped) > 0 }) {
+		fmt.Fprintln(r.Out)
+		setup.AwaitFirstRequest(ctx, r.Out, r.source.config, len(directors))
+	}
 }
 
 // validateAll asks every director, so that one push shows all obstacles. It drops a director that

@@ -22,6 +22,8 @@ type source struct {
 	peers []string
 	// offer lacks only the step.
 	offer request
+	// config is that of saru.
+	config *settings.Config
 }
 
 // readSource reads and validates this director's files.
@@ -54,8 +56,9 @@ func readSource(ctx context.Context, configPath string) (*source, error) {
 	}
 	first := cfg.Shares[0]
 	s := &source{
-		addr:  first.BindAddr.Addr().String(),
-		offer: request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: describeWrongInterface(ctx, cfg) != ""},
+		config: cfg,
+		addr:   first.BindAddr.Addr().String(),
+		offer:  request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: describeWrongInterface(ctx, cfg) != ""},
 	}
 	for _, at := range first.JoinAddrs {
 		if peer := at.Addr().String(); peer != s.addr && !slices.Contains(s.peers, peer) {

@@ -46,7 +46,8 @@ type firstRequestCause struct {
 // AwaitFirstRequest waits until the running daemons know whether requests through the virtual
 // addresses are answered, and prints the result with the causes of a failure. It sends nothing
 // itself: the directors probe each other, and checkd checks the way to each real server.
-func AwaitFirstRequest(ctx context.Context, w io.Writer, cfg *settings.Config) {
+// It also waits until the given number of directors take part, this one included.
+func AwaitFirstRequest(ctx context.Context, w io.Writer, cfg *settings.Config, directors int) {
 	if !slices.ContainsFunc(cfg.Shares, (*settings.Share).HasAddresses) {
 		return
 	}
@@ -55,7 +56,7 @@ func AwaitFirstRequest(ctx context.Context, w io.Writer, cfg *settings.Config) {
 	defer cancel()
 	r := firstRequestResult{text: "FAILED: the daemons do not answer; 'journalctl -u saru' says why"}
 	for {
-		next := askForFirstRequest(ctx, cfg)
+		next := askForFirstRequest(ctx, cfg, directors)
 		if ctx.Err() == nil {
 			r = next
 		}
@@ -66,7 +67,7 @@ func AwaitFirstRequest(ctx context.Context, w io.Writer, cfg *settings.Config) {
 	r.print(w)
 }
 
-func askForFirstRequest(ctx context.Context, cfg *settings.Config) firstRequestResult {
+func askForFirstRequest(ctx context.Context, cfg *settings.Config, directors int) firstRequestResult {
 	var st api.Status
 	if err := control.NewClient(cfg.ControlSocket).Get(ctx, "/status", &st); err != nil {
 		return firstRequestResult{text: fmt.Sprintf("FAILED: %v; 'journalctl -u saru' says why", err)}
@@ -74,7 +75,7 @@ func askForFirstRequest(ctx context.Context, cfg *settings.Config) firstRequestR
 	var checked checkdapi.Status
 	// If checkd is expected and does not answer, saru's verdict says so.
 	_ = control.NewClient(cfg.File.Control.CheckdSocket).Get(ctx, "/status", &checked)
-	return judgeFirstRequest(&st, checked.Services)
+	return judgeFirstRequest(&st, checked.Services, directors)
 }
 
 func (r *firstRequestResult) print(w io.Writer) {
@@ -92,7 +93,7 @@ func (r *firstRequestResult) print(w io.Writer) {
 }
 
 // judgeFirstRequest claims no more than the daemons have seen.
-func judgeFirstRequest(st *api.Status, services []checkdapi.Service) (r firstRequestResult) {
+func judgeFirstRequest(st *api.Status, services []checkdapi.Service, directors int) (r firstRequestResult) {
 	causes, up, unchecked := findFailedServers(services)
 	if len(causes) > 0 {
 		return firstRequestResult{fmt.Sprintf("FAILED: %d of %d real servers cannot serve clients", len(causes), len(causes)+up+unchecked), causes, unchecked == 0}
@@ -118,6 +119,8 @@ func judgeFirstRequest(st *api.Status, services []checkdapi.Service) (r firstReq
 		r.text = "not finished: some real servers have no result yet; see 'checkd status'"
 	case len(e.failing) > 0:
 		r.text = "FAILED: " + strings.Join(e.failing, "; ")
+	case countActiveDirectors(st) < directors:
+		r.text = fmt.Sprintf("not finished: only %d of %d directors take part; see 'saru status'", countActiveDirectors(st), directors)
 	case len(e.answered) > 0 && !e.hasUntested:
 		r.text, r.isFinal = fmt.Sprintf("passed: connections to the virtual address are answered through %s%s", joinAbbreviated(e.answered), servers), true
 	case len(st.Members) == 1 && st.Share.Route == nil:
@@ -131,6 +134,18 @@ func judgeFirstRequest(st *api.Status, services []checkdapi.Service) (r firstReq
 		r.causes = nil
 	}
 	return r
+}
+
+// countActiveDirectors counts this director, and the others that have clients in the first share.
+// Where a director need have no bucket, it is enough that it has joined.
+func countActiveDirectors(st *api.Status) (n int) {
+	needsNoBucket := st.Share.Owner != "" || st.Share.Route != nil
+	for _, m := range st.Members {
+		if m.Name == st.Node || m.OpenBuckets > 0 || needsNoBucket && (m.State == "ready" || m.State == "degraded") {
+			n++
+		}
+	}
+	return n
 }
 
 // findFailedServers returns a cause for each real server that is down, and counts the others.

@@ -76,7 +76,7 @@ func (c *Command) printNextSteps(ctx context.Context, cfg *settings.Config) {
 	printServerSetups(c.Out, c.serverSetups)
 	if c.StartDaemons {
 		fmt.Fprintln(c.Out)
-		AwaitFirstRequest(ctx, c.Out, cfg)
+		AwaitFirstRequest(ctx, c.Out, cfg, 1)
 	}
 	if c.ConfigPath != settings.DefaultPath {
 		// The commands below would use the files in the default folder.

@@ -76,7 +76,7 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 				cfg := &settings.Config{ControlSocket: run + "saru.sock", Shares: []*settings.Share{{VIPs: []netip.Prefix{netip.PrefixFrom(f.lab.Topology.VIP, 32)}}}}
 				cfg.File.Control.CheckdSocket = run + "checkd.sock"
 				var result strings.Builder
-				setup.AwaitFirstRequest(t.Context(), &result, cfg)
+				setup.AwaitFirstRequest(t.Context(), &result, cfg, 1)
 				if t.Log(result.String()); !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(result.String()), " ")) {
 					t.Errorf("want %q", pattern)
 				}
