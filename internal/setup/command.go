@@ -160,7 +160,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	if isTerminal(c.In) {
 		d = &Dialog{In: bufio.NewReader(c.In), Out: c.Out}
 	}
-	p, err := planCluster(ctx, m, c.Request, d, c.configDir())
+	p, files, err := c.planFiles(ctx, m, d)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -171,8 +171,7 @@ func (c *Command) makeFiles(ctx context.Context, m *Machine) (Files, []string, e
 	if len(p.virtualAddrs) > 0 {
 		c.firstService = p.virtualAddrs[0]
 	}
-	files, err := p.render(c.configDir())
-	return files, p.sortedRemarks(), err
+	return files, p.sortedRemarks(), nil
 }
 
 func isTerminal(stream any) bool {

@@ -39,6 +39,10 @@ func (p *clusterSpec) chooseLANMode(m *Machine, dir string) {
 	if p.Mode != "" {
 		return
 	}
+	if p.joinsOlderCluster {
+		p.addRemarkf(saruFileName, "the mode is flood, as on the running directors; like the init of 0.2.0, this one adds no path check")
+		return
+	}
 	const needsFlooding = "the mode is flood, so the switch must flood frames to an unknown MAC to all directors"
 	present, isPresent := readPresentMode(m, dir)
 	switch mode := cmp.Or(present, settings.ModeFlood.String()); {

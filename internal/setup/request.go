@@ -24,6 +24,9 @@ type Request struct {
 	ClusterName, Mode, Target    string
 	// IsRouted stands for the Mode "routed".
 	IsRouted bool
+
+	// joinsOlderCluster means that directors run in mode flood, although no flag asks for it.
+	joinsOlderCluster bool
 }
 
 // A ListFlag is a flag's values. Commas or spaces separate them, and the flag may repeat.

@@ -98,3 +98,25 @@ func hearsOnlyForeignFrames(s *settings.Share) bool {
 	}
 	return refused > 0 && !hearsOwnKey
 }
+
+// HearsFloodingDirector reports whether a director with the share's key runs in mode flood. Only
+// that mode sends heartbeats to the shared MAC.
+func HearsFloodingDirector(s *settings.Share) bool {
+	ifi, err := net.InterfaceByName(s.Interface)
+	if err != nil || !s.HasAddresses() || !s.Mode.UsesSharedMAC() {
+		return false
+	}
+	frames, err := transport.OpenFrameConn(ifi, s.SharedMAC, s.Keys, transport.HeartbeatKeyPurpose)
+	if err != nil {
+		// The test of flooding reports the error.
+		return false
+	}
+	defer frames.Close()
+	frames.SkipsFramesToOwnMAC = true
+	isHeard := false
+	for end := time.Now().Add(floodTestDuration); !isHeard && time.Now().Before(end); {
+		time.Sleep(floodTestInterval)
+		frames.ReadWaitingFrames(func([]byte) { isHeard = true })
+	}
+	return isHeard
+}
