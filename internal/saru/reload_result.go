@@ -29,6 +29,9 @@ const ownAddressKey = "this director's address in cluster.join"
 // keyFileKey stands among the keys that need a restart while the key file's keys are not in force.
 const keyFileKey = "cluster.key_file"
 
+// keysChangedText stands among the changes of all shares.
+const keysChangedText = "the keys have changed"
+
 // A reloadCall is a request of POST /reload.
 type reloadCall struct {
 	// guardsKeys is true for 'saru reload'; see control.Client.ReloadAnyVersion.
@@ -69,8 +72,15 @@ func (p *process) collectReloadAnswers(ctx context.Context, answers <-chan reloa
 		case <-ctx.Done():
 		}
 	}
+	var applied control.ReloadResult
 	for _, sh := range p.shares {
 		a, hasAnswered := answerByShare[sh.id]
+		for _, text := range a.Changes {
+			if len(p.shares) > 1 && text != keysChangedText {
+				text = fmt.Sprintf("share %d: %s", sh.id, text)
+			}
+			applied.Add(control.ReloadResult{Changes: []string{text}})
+		}
 		if !hasAnswered {
 			a.Pending = []string{fmt.Sprintf("share %d is busy, and reads the file afterwards", sh.id)}
 		}
@@ -79,6 +89,10 @@ func (p *process) collectReloadAnswers(ctx context.Context, answers <-chan reloa
 		}
 		all.Add(a.ReloadResult)
 		all.err = cmp.Or(all.err, a.err)
+	}
+	// Each share refuses on its own, and the keys change before any is asked.
+	if all.err != nil && len(applied.Changes) > 0 {
+		all.err = fmt.Errorf("%w; IN FORCE NEVERTHELESS: %s", all.err, strings.Join(applied.Changes, "; "))
 	}
 	return all
 }
@@ -98,7 +112,7 @@ func nameShare(id int, texts []string) []string {
 func (req reloadRequest) answer(shareID int, result control.ReloadResult, err error) {
 	if req.answers != nil {
 		if req.hasNewKeys {
-			result.Changes = append(result.Changes, "the keys have changed")
+			result.Changes = append(result.Changes, keysChangedText)
 		}
 		req.answers <- reloadAnswer{result, shareID, err}
 	}

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 
+	"saru/internal/config"
+	"saru/internal/control"
 	"saru/internal/saru/prober"
 	"saru/internal/saru/settings"
 	"saru/test/fixture/sarutest"
@@ -118,6 +120,34 @@ func TestOnlyAcceptedReloadChangesTrackers(t *testing.T) {
 		_, err := rs.reload(t.Context(), <-rs.share.reloadRequests)
 		if trackers := p.trackers.Status(); (err == nil) != step.isAccepted || (len(trackers) == 1) != step.isAccepted {
 			t.Errorf("%q gives the error %v, and the trackers %+v", step.share, err, trackers)
+		}
+	}
+}
+
+func TestRefusedReloadNamesWhatIsInForceNevertheless(t *testing.T) {
+	refusal := config.Invalidf("no")
+	for _, c := range []struct {
+		hasNewKeys     bool
+		errOfShare1    error
+		changeOfShare1 []string
+		want           string
+	}{
+		{false, refusal, nil, "no"},
+		{false, nil, nil, "no"},
+		{true, refusal, nil, "no; IN FORCE NEVERTHELESS: the keys have changed"},
+		{
+			false, nil,
+			[]string{"cluster.weight is 5, was 100", "share.addresses has changed"},
+			"no; IN FORCE NEVERTHELESS: share 1: cluster.weight is 5, was 100; share 1: share.addresses has changed",
+		},
+	} {
+		answers := make(chan reloadAnswer, 2)
+		req := reloadRequest{hasNewKeys: c.hasNewKeys, answers: answers}
+		req.answer(1, control.ReloadResult{Changes: c.changeOfShare1}, c.errOfShare1)
+		req.answer(2, control.ReloadResult{}, refusal)
+		p := &process{shares: []*share{{id: 1}, {id: 2}}}
+		if err := p.collectReloadAnswers(t.Context(), answers).err; err == nil || err.Error() != c.want {
+			t.Errorf("got %v, want %q", err, c.want)
 		}
 	}
 }
