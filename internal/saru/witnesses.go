@@ -28,7 +28,8 @@ func (rs *runningShare) newWitnessRecorder() *witnessRecorder {
 	return &witnessRecorder{path: path, written: inherit.ReadWitnesses(path)}
 }
 
-// record updates the file from the members, and from the nodes that any director misses. It returns only the first of a series of errors.
+// record updates the file from the members, and from the nodes that any director misses. It returns
+// only the first of a series of errors.
 func (w *witnessRecorder) record(members []api.MemberStatus, missing []verdict.MissingNode) error {
 	if w.path == "" {
 		return nil
