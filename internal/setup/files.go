@@ -127,7 +127,11 @@ func (f Files) Check(ctx context.Context, m *Machine, dir string) (*settings.Con
 func (f Files) validate(ctx context.Context, m *Machine, dir, stage string) (cfg *settings.Config, _ error) {
 	staged := Files{}
 	for _, name := range f.Names() {
-		staged[name] = bytes.ReplaceAll(config.NormalizeText(f[name]), []byte(filepath.Join(dir, keyFileName)), []byte(filepath.Join(stage, keyFileName)))
+		staged[name] = config.NormalizeText(f[name])
+		// The closing quote leaves other files alone, such as cluster.key.new.
+		for _, quote := range []string{`"`, "'"} {
+			staged[name] = bytes.ReplaceAll(staged[name], []byte(filepath.Join(dir, keyFileName)+quote), []byte(filepath.Join(stage, keyFileName)+quote))
+		}
 		if err := os.WriteFile(filepath.Join(stage, name), staged[name], 0o600); err != nil {
 			return nil, err
 		}

@@ -207,3 +207,11 @@ func TestImportDoesNotChangeKeyOfRunningDirector(t *testing.T) {
 		daemon.Close()
 	}
 }
+
+func TestCheckFindsKeyFileWhoseNameBeginsLikeTheUsualOne(t *testing.T) {
+	dir := t.TempDir()
+	writeFiles(t, dir, map[string]string{keyFileName + ".2026": seal.NewKey()})
+	f := Files{saruFileName: fmt.Appendf(nil, "[cluster]\nkey_file = '%s/cluster.key.2026'\n", dir)}
+	_, err := f.Check(t.Context(), &Machine{}, dir)
+	must(t, err)
+}
