@@ -22,7 +22,8 @@ kept as NAME.old.
 A director keeps its own node, bind, listen, weight and metrics address, and a
 witness its whole file. A new director gets the key, and one with another key
 stops the push. Scripts, password files, certificates and ldirectord.cf are not
-copied; a director that lacks one stops the push.
+copied; a director that lacks one stops the push. So does one with other files
+from a push that this director has missed.
 
 The exit status is 0 only if every director has accepted the files.`,
 		Example: `  saru push
@@ -40,6 +41,7 @@ The exit status is 0 only if every director has accepted the files.`,
 	flags := cmd.Flags()
 	flags.BoolVar(&c.Start, "start", false, "also enable and start the daemons where they do not run, as on a new director; then test the virtual address")
 	flags.BoolVar(&c.DryRun, "dry_run", false, "validate on all directors, and change nothing")
+	flags.BoolVar(&c.Force, "force", false, "also replace files from a push that this director has missed")
 	flags.StringVar(&c.SSH, "ssh", remote.DefaultCommand, remote.FlagHelp)
 	flags.BoolVar(&isReceiver, "receive", false, "take one step of another director's push")
 	flags.Lookup("receive").Hidden = true

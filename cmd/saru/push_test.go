@@ -129,6 +129,10 @@ func (l pushLab) expectNoChange(n *node, command string, status int, patterns ..
 		all := map[string]string{}
 		paths, _ := filepath.Glob(filepath.Join(l.dir, "10.*/etc/saru/*"))
 		for _, path := range paths {
+			// A successful push is recorded, even if all directors had its files.
+			if filepath.Base(path) == ".pushes" && status == 0 && !strings.Contains(command, "--dry_run") {
+				continue
+			}
 			text, _ := os.ReadFile(path)
 			all[path] = string(text)
 		}
@@ -266,6 +270,41 @@ func TestPushStopsBeforeAnyChange(t *testing.T) {
 	l.run(d3.ns, "ip link set eth0 name ens3")
 	refuse(1, `^10.9.0.4  FAILED: .*eth0`)
 	l.expect(d1, pushLine+" 10.9.0.3", 0, `^10.9.0.3  wrote saru.toml; not running: saru`, `^left out: 10.9.0.4`)
+}
+
+func TestPushFromDirectorThatMissedOneIsRefused(t *testing.T) {
+	l, d1, d2, d3 := newPushLab(t)
+	l.edit(d1, `"10.9.0.3"`, `"10.9.0.3", "10.9.0.4"`)
+	l.expect(d1, pushLine, 0)
+	l.edit(d1, `"10.9.0.100"`, `"10.9.0.100", "10.9.0.101"`)
+	l.expect(d1, pushLine+" 10.9.0.3", 0, "^left out: 10.9.0.4")
+
+	// Its file is now the one that was edited last, and still lacks the address.
+	l.edit(d3, `delay = "0s"`, `delay = "1s"`)
+	l.expectNoChange(d3, pushLine, 1, `^10.9.0.2  FAILED: .*push from 10.9.0.2 .* has missed`, `^10.9.0.3  FAILED`, "nothing was changed; .*--force")
+	l.expect(d2, pushLine, 0, `^10.9.0.4  wrote saru.toml`)
+	l.edit(d3, `delay = "0s"`, `delay = "1s"`)
+	l.expect(d3, pushLine, 0, `^10.9.0.2  wrote saru.toml`)
+
+	l.edit(d1, `delay = "1s"`, `delay = "2s"`)
+	l.expect(d1, pushLine+" 10.9.0.2", 0, "^left out")
+	l.expect(d2, pushLine, 1, `^10.9.0.2  FAILED: .* has missed`, `^10.9.0.4  ready`)
+	l.expect(d2, pushLine+" --force", 0, `^10.9.0.2  wrote saru.toml`)
+	l.edit(d2, `delay = "1s"`, `delay = "3s"`)
+	l.expect(d2, pushLine, 0, `^10.9.0.2  wrote saru.toml`)
+}
+
+func TestPushDoesNotOverwriteOneThatOvertakesIt(t *testing.T) {
+	l, d1, d2, _ := newPushLab(t)
+	l.edit(d1, "[share]", "# first\n[share]")
+	l.edit(d2, "[share]", "# second\n[share]")
+	// d2 begins a push of its own between the validation and the write.
+	l.install(d1, "overtake", fmt.Sprintf(`[ ! -e /run/validated ] || %[1]s 10.9.0.3 '/usr/local/sbin/saru push 10.9.0.3' </dev/null >&2
+touch /run/validated; exec %[1]s "$@"`, l.login()))
+	l.expect(d1, "saru push --ssh overtake", 1, `^10.9.0.3  FAILED: .* has missed`)
+	if !strings.Contains(l.read(d2, "/etc/saru/saru.toml"), "# second") {
+		t.Error("d2 has lost its edit")
+	}
 }
 
 func TestPushNamesDirectorOfOlderRelease(t *testing.T) {

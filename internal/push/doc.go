@@ -18,6 +18,8 @@
 //   - The configuration never travels by the cluster's own protocols, since it names programs that
 //     run as root.
 //   - A push never changes the key of a director that has one, nor a witness's file.
+//   - Without --force a push does not undo another one that its source has missed. So of two pushes
+//     at the same time at least one fails, unless they bring the same files.
 //   - Every failure says which directors have which files.
 //   - A receiver ignores fields that it does not know, and refuses a step that it does not know.
 package push

@@ -28,6 +28,9 @@ type request struct {
 	References        []setup.Reference `json:"references,omitempty"`
 	HasWrongInterface bool              `json:"wrong_interface,omitempty"`
 	WillStart         bool              `json:"start,omitempty"`
+	// History is the source's, with this push. OverwritesNewer is --force.
+	History         history `json:"history,omitempty"`
+	OverwritesNewer bool    `json:"force,omitempty"`
 	// Running is the field of the director's reply to the write.
 	Running []string `json:"running,omitempty"`
 
@@ -39,6 +42,8 @@ type request struct {
 type reply struct {
 	// Refusal says why the step failed. The other fields may be set even then.
 	Refusal string `json:"refusal,omitempty"`
+	// HasNewerFiles is true if the reason is a push that the source has missed.
+	HasNewerFiles bool `json:"newer,omitempty"`
 	// Addr is the director's address in the cluster, whatever name ssh has for it.
 	Addr      string `json:"address,omitempty"`
 	IsWitness bool   `json:"witness,omitempty"`

@@ -26,6 +26,8 @@ type Command struct {
 	// Hosts names the other directors for ssh. Without any, they are those of cluster.join.
 	Hosts         []string
 	Start, DryRun bool
+	// Force replaces the files of a push that this director has missed.
+	Force bool
 
 	Out io.Writer
 }
@@ -65,7 +67,7 @@ func (c *Command) Run(ctx context.Context) (err error) {
 	} else if err != nil {
 		return err
 	}
-	r.source.offer.WillStart = c.Start
+	r.source.offer.WillStart, r.source.offer.OverwritesNewer = c.Start, c.Force
 	hosts := c.Hosts
 	if len(hosts) == 0 {
 		hosts = r.source.peers

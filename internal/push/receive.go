@@ -108,6 +108,9 @@ func (r *receiver) validate(ctx context.Context) (*setup.Update, error) {
 	if err := r.requireRightInterfaces(ctx, cfg); err != nil {
 		return nil, err
 	}
+	if err := r.requireNoNewerFiles(u); err != nil {
+		return nil, err
+	}
 	r.reply.Addr = cfg.Shares[0].BindAddr.Addr().String()
 	r.reply.Written, r.reply.Removed, r.reply.KeptSettings = slices.Concat(u.Added, u.Replaced), u.Removed, u.KeptSettings
 	r.reply.Running = u.Running.Names()
@@ -157,6 +160,18 @@ func (r *receiver) requireSameKeys(u *setup.Update) error {
 		return fmt.Errorf("its %s has other keys; a push copies only cluster.key, so copy that file first, or finish the change of the key", u.Files.KeyPath())
 	}
 	return err
+}
+
+// requireNoNewerFiles refuses to replace files from a push that the source has missed, as it does
+// while it is down.
+func (r *receiver) requireNoNewerFiles(u *setup.Update) error {
+	missed := readHistory(r.dir).listMissedBy(r.request.History)
+	differing := slices.Concat(u.Replaced, u.Removed)
+	if len(missed) == 0 || len(differing) == 0 || r.request.OverwritesNewer {
+		return nil
+	}
+	r.reply.HasNewerFiles = true
+	return fmt.Errorf("it has another %s, and a push from %s that this director has missed", strings.Join(differing, " and "), strings.Join(missed, " and "))
 }
 
 // requireCurrentDaemon refuses a director whose package was upgraded without a restart. Its saru may
@@ -231,6 +246,10 @@ func (r *receiver) write(ctx context.Context) error {
 	}
 	if err := u.Apply(); err != nil {
 		r.reply.Written, r.reply.Removed = nil, nil
+		return err
+	}
+	// The history follows the files, so that a crash cannot make old files count as new.
+	if err := r.request.History.write(r.dir); err != nil {
 		return err
 	}
 	notes, err := u.InstallDropIn(ctx)

@@ -92,6 +92,9 @@ func (r *run) explainRefusal() error {
 	if r.directors[0].failure != "" {
 		return config.Invalidf("nothing was changed; remove the cause, and push again")
 	}
+	if i := slices.IndexFunc(r.directors, func(d *director) bool { return d.plan.HasNewerFiles }); i >= 0 {
+		return fmt.Errorf("nothing was changed; make your edit on %s and push from there, or add --force to replace its newer files with this director's", r.directors[i].host)
+	}
 	var others []string
 	for _, d := range r.directors[1:] {
 		if d.failure == "" {
@@ -107,6 +110,9 @@ func (r *run) explainRefusal() error {
 	}
 	if r.Start {
 		words = append(words, "--start")
+	}
+	if r.Force {
+		words = append(words, "--force")
 	}
 	if r.DryRun {
 		words = append(words, "--dry_run")

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	checks "saru/internal/checkd/settings"
 	"saru/internal/config"
@@ -29,6 +30,8 @@ type source struct {
 // readSource reads and validates this director's files.
 func readSource(ctx context.Context, configPath string) (*source, error) {
 	dir := filepath.Dir(configPath)
+	// A push that arrives in between must not leave old files with a new history.
+	pushes := readHistory(dir)
 	files, err := setup.ReadFiles(dir)
 	switch {
 	case err != nil:
@@ -60,6 +63,8 @@ func readSource(ctx context.Context, configPath string) (*source, error) {
 		addr:   first.BindAddr.Addr().String(),
 		offer:  request{Files: files, Keys: setup.DigestKeys(keys), References: references, HasWrongInterface: describeWrongInterface(ctx, cfg) != ""},
 	}
+	pushes.addPush(s.addr, time.Now())
+	s.offer.History = pushes
 	for _, at := range first.JoinAddrs {
 		if peer := at.Addr().String(); peer != s.addr && !slices.Contains(s.peers, peer) {
 			s.peers = append(s.peers, peer)
