@@ -24,10 +24,11 @@
 // Start with package engine, which follows a heartbeat from the tick to the lease. The
 // numbers are the layers.
 //
+//	6  preflight  checks the kernel and the machine before a start; 'saru check'
+//
 //	5  engine     drives membership.Core: heartbeats, the lease, the bucket sets
 //	   prober     probes the other directors as a client would
 //	   lanwatch   detects faults of the LAN, tries whether it floods, pings the ping nodes
-//	   preflight  checks the kernel and the machine before a start; 'saru check'
 //
 //	4  foreign    finds listed directors with another key, and keeps this one out beside them
 //
