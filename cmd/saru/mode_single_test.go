@@ -289,7 +289,7 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 	refused(2, "use one of d1, d2", "2", "d3")
 	refused(2, "no such share", "3", "d1")
 	refused(2, "no such share", "d1", "1")
-	refused(2, "name a share and a director", "d1")
+	refused(2, "write 'saru move SHARE DIRECTOR'", "d1")
 	l.must(d2.command("drain"))
 	refused(1, "d2 is draining", "1", "d2")
 	l.must(d2.command("freeze"))
