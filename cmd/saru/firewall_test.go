@@ -61,7 +61,9 @@ func startUfw(n *node) func(string) {
 func startFirewalld(n *node) func(string) {
 	config, bus := n.TempDir(), "unix:path="+filepath.Join(n.dir, "bus")
 	setBus := "export DBUS_SYSTEM_BUS_ADDRESS=" + bus + "\n"
-	for _, command := range []string{"dbus-daemon --session --nofork --nopidfile --address=" + bus, "firewalld --nofork --nopid --log-file /dev/null --system-config " + config} {
+	// firewalld sets the mode of its log to 0640, even if that is /dev/null.
+	firewalld := "firewalld --nofork --nopid --log-file " + filepath.Join(n.dir, "firewalld.log") + " --system-config " + config
+	for _, command := range []string{"dbus-daemon --session --nofork --nopidfile --address=" + bus, firewalld} {
 		cmd := exec.Command("sh", "-c", setBus+"exec "+command)
 		n.must(inNamespace(n.ns, cmd.Start))
 		n.Cleanup(func() {
