@@ -2,10 +2,11 @@ package program
 
 import (
 	"bytes"
-	"io"
+	"errors"
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"saru/internal/printable"
@@ -36,9 +37,12 @@ func NameForLog(word string) string {
 type outputBuffer struct {
 	// writeEnd is the end of the pipe that the program writes to.
 	writeEnd *os.File
-	// eof is closed after the last Write.
+	readEnd  syscall.RawConn
+	// eof is closed after the last read.
 	eof chan struct{}
 
+	// mu is held from each read until its bytes are in data, so that a byte is always either in
+	// the pipe or there.
 	mu   sync.Mutex
 	data []byte
 }
@@ -50,30 +54,48 @@ func newOutputBuffer() (*outputBuffer, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &outputBuffer{writeEnd: w, eof: make(chan struct{})}
+	raw, err := r.SyscallConn()
+	if err != nil {
+		return nil, errors.Join(err, r.Close(), w.Close())
+	}
+	o := &outputBuffer{writeEnd: w, readEnd: raw, eof: make(chan struct{})}
 	// This goroutine outlives Run while a child holds the pipe. Otherwise SIGPIPE would kill
 	// the child.
 	go func() {
 		defer close(o.eof)
 		defer r.Close()
-		_, _ = io.Copy(o, r)
+		_ = raw.Read(func(fd uintptr) (hasEnded bool) {
+			for {
+				if n, err := o.readOnce(fd); n <= 0 {
+					return !errors.Is(err, syscall.EAGAIN)
+				}
+			}
+		})
 	}()
 	return o, nil
 }
 
-// Write implements io.Writer.
-func (o *outputBuffer) Write(b []byte) (int, error) {
+// readOnce moves bytes from the pipe to data. It does not block, since os.Pipe has made the
+// descriptor non-blocking.
+func (o *outputBuffer) readOnce(fd uintptr) (int, error) {
+	var b [MaxOutputBytes]byte
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.data = append(o.data, b[:min(len(b), MaxOutputBytes-len(o.data))]...)
-	return len(b), nil
+	n, err := syscall.Read(int(fd), b[:])
+	if n > 0 {
+		o.data = append(o.data, b[:min(n, MaxOutputBytes-len(o.data))]...)
+	}
+	return n, err
 }
 
-// awaitEOF returns the output when it has ended, or as it is at the deadline.
+// awaitEOF returns the output when it has ended, or all that was written until the deadline.
 func (o *outputBuffer) awaitEOF(deadline time.Time) []byte {
 	select {
 	case <-o.eof:
 	case <-time.After(time.Until(deadline)):
+		// On a busy machine the reading goroutine may not have run yet. One read takes all
+		// that fits. An error means that the pipe was read to its end meanwhile.
+		_ = o.readEnd.Control(func(fd uintptr) { _, _ = o.readOnce(fd) })
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
