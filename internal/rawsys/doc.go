@@ -12,5 +12,6 @@
 //	deadline.go        a deadline that one thread postpones and others sleep on
 //	deadline_fast.go   that sleep on amd64 and arm64
 //	deadline_other.go  that sleep on other processors
+//	ordinary.go        long system calls outside the real-time class
 //	suspend.go         how long the machine was suspended
 package rawsys

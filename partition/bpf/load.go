@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/limit"
+	"saru/internal/rawsys"
 	"saru/partition"
 	"saru/partition/nft"
 )
@@ -54,9 +55,12 @@ func loadPrograms(s *persistentMaps, c *partition.Change, slot uint8, l cLAN, o 
 		}
 	}
 	var programs *ebpf.Collection
-	load := func() (err error) {
-		programs, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.byName})
-		return err
+	load := func() error {
+		// The verifier can take longer than a lease, and heartbeats must go on meanwhile.
+		return rawsys.RunWithoutRealTime(func() (err error) {
+			programs, err = ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: s.byName})
+			return err
+		})
 	}
 	var err error
 	if o.WithoutPerfmon {

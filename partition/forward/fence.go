@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/internal/nl"
+	"saru/internal/rawsys"
 )
 
 // A Fence is a tc program that marks frames for a share's virtual addresses as
@@ -81,7 +82,13 @@ func (f *Fence) SetVIPs(vips []netip.Prefix) error {
 }
 
 func (f *Fence) attachLocked(vips []netip.Prefix) error {
-	fd, err := loadProgram(f.assemble(vips))
+	code := f.assemble(vips)
+	var fd int
+	// With many addresses the verifier takes a good part of a lease.
+	err := rawsys.RunWithoutRealTime(func() (err error) {
+		fd, err = loadProgram(code)
+		return err
+	})
 	if err != nil {
 		return err
 	}
