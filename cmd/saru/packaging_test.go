@@ -180,7 +180,7 @@ func TestInitScriptStartsReloadsAndStops(t *testing.T) {
 			t.Errorf("%s: %d %s", args, code, out)
 		}
 	}
-	if out, err := d.saru("events"); err != nil || !strings.Contains(out, "the configuration was reloaded") {
+	if out, err := d.saru("events"); err != nil || !strings.Contains(out, "saru.toml was reloaded") {
 		t.Errorf("after a reload: %v %s", err, out)
 	}
 	if out, code := script("stop"); code != 0 {

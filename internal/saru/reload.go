@@ -143,7 +143,7 @@ func (rs *runningShare) reload(ctx context.Context, req reloadRequest) (result c
 	}
 	rs.logChangesNeedingRestart(req.config, restartKeys)
 	if len(result.Changes)+len(restartKeys) == 0 && !req.hasNewKeys {
-		rs.logSettingChange("the configuration was reloaded; nothing has changed")
+		rs.logSettingChange("saru.toml was reloaded; nothing in it has changed")
 	}
 	return result, nil
 }

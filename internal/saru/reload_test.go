@@ -33,7 +33,7 @@ func TestReloadReportsChangesAndNewShares(t *testing.T) {
 	rs.prober = &prober.Monitor{}
 	rs.prober.SetMode(settings.ProbeAndGiveShareAway)
 	for _, step := range []struct{ text, wantEvent string }{
-		{"[share]\nid = 1\n", "the configuration was reloaded; nothing has changed"},
+		{"[share]\nid = 1\n", "saru.toml was reloaded; nothing in it has changed"},
 		{"[[share]]\nid = 1\n[[share]]\nid = 2\n", "share 2 is new; restart saru to apply the change"},
 		{"[share]\nid = 1\nprobe = \"off\"\n", "share.probe is off, was act"},
 	} {
