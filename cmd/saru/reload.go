@@ -31,10 +31,13 @@ Other directors keep their configuration; 'saru push' changes all of them.`,
 		if cmd.Flags().Changed("pid") {
 			return cli.ReloadOneDaemon(cmd, func() (*control.Client, error) { return newControlClient(f) }, *pid)
 		}
-		outcomes, err := reload.All(cmd.Context(), f.ConfigPath)
-		switch {
-		case err != nil:
+		plan, err := reload.Prepare(cmd.Context(), f.ConfigPath)
+		if err != nil {
 			return err
+		}
+		plan.PrintWarning(cmd.ErrOrStderr())
+		outcomes := plan.Apply(cmd.Context())
+		switch {
 		case len(outcomes) == 0:
 			return config.Invalidf("there is no %s; set up a cluster with 'saru init'", f.ConfigPath)
 		case *asJSON:

@@ -14,11 +14,12 @@ import (
 	"saru/internal/clientpath"
 	"saru/internal/control"
 	"saru/internal/printable"
+	"saru/internal/unmatched"
 )
 
 const (
-	// maxSummaryRequestSize has room for some ten thousand addresses.
-	maxSummaryRequestSize = 1 << 20
+	// maxSummaryRequestSize has room for all addresses that a saru.toml can have.
+	maxSummaryRequestSize = 8 << 20
 	// maxExaminedServers bounds the failed servers whose checks one summary looks at. Further
 	// ones count as down, whichever check they fail.
 	maxExaminedServers = 256
@@ -34,15 +35,15 @@ func (d *daemon) serveSummary(w http.ResponseWriter, r *http.Request) {
 	}
 	select {
 	case <-d.tableKeeper.Ready():
-		control.WriteJSON(w, d.summarize(request.Addresses))
+		control.WriteJSON(w, d.summarize(request))
 	default:
 		control.WriteJSON(w, api.Summary{IsStarting: true})
 	}
 }
 
-// summarize sums up the daemon, and the services of the given addresses. It reads the rows of
+// summarize sums up the daemon, and the services that the request selects. It reads the rows of
 // the table once, and describes none.
-func (d *daemon) summarize(addrs []netip.Prefix) *api.Summary {
+func (d *daemon) summarize(request api.SummaryRequest) *api.Summary {
 	snap, shared, reach := d.tableKeeper.snapshot(), d.node.Status(), d.node.Reachability()
 	s := &api.Summary{
 		ConfigDigest: shared.ConfigDigest, OwnsAllServices: snap.foreignServiceCount == 0, KernelError: snap.tableError,
@@ -66,14 +67,34 @@ func (d *daemon) summarize(addrs []netip.Prefix) *api.Summary {
 	}
 
 	servers := serverTally{describer: serviceDescriber{daemon: d}, isUpByAddr: map[netip.Addr]bool{}}
+	var unshared []*serviceSnapshot
 	for i := range snap.services {
-		if service := &snap.services[i]; isServiceOfAddrs(service.ID, addrs) {
+		if service := &snap.services[i]; isServiceOfAddrs(service.ID, request.Addresses) {
 			servers.addServiceIfFailing(s, service)
 			servers.addService(service)
+		} else if request.Others != nil && !isServiceOfAddrs(service.ID, request.Others.Shared) {
+			unshared = append(unshared, service)
 		}
 	}
 	servers.fillSummary(s)
+	if len(unshared) > 0 {
+		servers.addUnsharedServices(s, unshared, request.Others)
+	}
 	return s
+}
+
+// addUnsharedServices adds what is wrong with the services that no share's summary has.
+func (t *serverTally) addUnsharedServices(s *api.Summary, services []*serviceSnapshot, others *api.OtherAddresses) {
+	ids := make([]health.ServiceID, len(services))
+	for i, service := range services {
+		ids[i] = service.ID
+		if t.selectSampleIfFailing(s, service) != nil {
+			s.DownUnsharedServices.Add(service.ID.Label)
+		}
+	}
+	if others.WantsUnknown {
+		s.UnknownAddrs = api.SampleAddrs(unmatched.DropOwnAddrs(unmatched.FindUnknownAddrs(others.Known, ids)))
+	}
 }
 
 func first(texts []string) string {
@@ -112,6 +133,14 @@ func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapsh
 	if s.KernelError == "" && service.kernelError != "" {
 		s.KernelError = formatKernelError(service.ID, service.kernelError)
 	}
+	if sample := t.selectSampleIfFailing(s, service); sample != nil {
+		sample.Add(service.ID.Label)
+	}
+}
+
+// selectSampleIfFailing returns the sample of s that describes a service without a working server
+// of its own. It returns nil for any other service.
+func (t *serverTally) selectSampleIfFailing(s *api.Summary, service *serviceSnapshot) *api.Sample {
 	sample, hasUnchecked := &s.EmptyServices, false
 	for i := range service.wantedEntry.Rows {
 		switch row := &service.wantedEntry.Rows[i]; {
@@ -120,7 +149,7 @@ func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapsh
 		case row.Reason == health.FallenBack:
 			sample = &s.FallbackServices
 		case row.Reason != health.Spared && row.Reason != health.FailedOpen:
-			return
+			return nil
 		case sample == &s.SuspectServices:
 		case t.turnsClientsAway(service, row):
 			sample = &s.FailedServices
@@ -128,9 +157,10 @@ func (t *serverTally) addServiceIfFailing(s *api.Summary, service *serviceSnapsh
 			sample = &s.SuspectServices
 		}
 	}
-	if !hasUnchecked || sample != &s.EmptyServices {
-		sample.Add(service.ID.Label)
+	if hasUnchecked && sample == &s.EmptyServices {
+		return nil
 	}
+	return sample
 }
 
 // turnsClientsAway reports whether a failed check of a server shows that clients fail too: the

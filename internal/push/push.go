@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"saru/internal/config"
+	"saru/internal/reload"
 	"saru/internal/remote"
 	"saru/internal/saru/settings"
 	"saru/internal/setup"
@@ -66,6 +67,10 @@ func (c *Command) Run(ctx context.Context) (err error) {
 		return fmt.Errorf("%w; run it as root", err)
 	} else if err != nil {
 		return err
+	}
+	// readSource has validated the files already, so only the warning matters.
+	if plan, err := reload.Prepare(ctx, c.ConfigPath); err == nil {
+		plan.PrintWarning(c.Out)
 	}
 	r.source.offer.WillStart, r.source.offer.OverwritesNewer = c.Start, c.Force
 	hosts := c.Hosts

@@ -3,6 +3,8 @@ package reload
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -12,6 +14,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/config"
 	"saru/internal/inherit"
+	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 	mirror "saru/internal/syncd/settings"
 )
@@ -29,16 +32,34 @@ type Socket struct{ Daemon, Path string }
 
 // ListSockets validates the files as All does, and returns the sockets that All would ask.
 func ListSockets(ctx context.Context, configPath string) (all []Socket, _ error) {
-	daemons, err := validateFiles(ctx, configPath)
-	for _, d := range daemons {
+	plan, err := Prepare(ctx, configPath)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range plan.daemons {
 		all = append(all, Socket{d.name, d.socket})
 	}
-	return all, err
+	return all, nil
 }
 
-// validateFiles validates the files as the daemons will, and returns the daemons in the order of
-// their reloads.
-func validateFiles(ctx context.Context, configPath string) ([]daemon, error) {
+// A Plan is a reload whose files are valid.
+type Plan struct {
+	// daemons are in the order of their reloads.
+	daemons []daemon
+	// warning says how the files disagree, or is empty.
+	warning string
+}
+
+// PrintWarning prints a line if the files do not match each other.
+func (p *Plan) PrintWarning(w io.Writer) {
+	if p.warning != "" {
+		fmt.Fprintln(w, "WARNING:", p.warning)
+	}
+}
+
+// Prepare validates saru's file at configPath and the other daemons' files beside it, as the
+// daemons will.
+func Prepare(ctx context.Context, configPath string) (*Plan, error) {
 	invalid := func(path string, err error) error {
 		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
 		if !strings.Contains(reason, filepath.Dir(path)+"/") {
@@ -50,6 +71,7 @@ func validateFiles(ctx context.Context, configPath string) ([]daemon, error) {
 	if err != nil {
 		return nil, invalid(configPath, err)
 	}
+	plan := new(Plan)
 	first := cfg.Shares[0]
 	saru := daemon{"saru", cfg.ControlSocket, exists(configPath)}
 	syncd := daemon{"syncd", first.SyncdSocket, first.ExpectsDaemon("syncd")}
@@ -62,7 +84,10 @@ func validateFiles(ctx context.Context, configPath string) ([]daemon, error) {
 		syncd.socket, syncd.isExpected = s.ControlSocket, true
 	}
 	if path := filepath.Join(filepath.Dir(configPath), "checkd.toml"); exists(path) {
-		l := loader.Loader{Files: loader.OSFiles{}, Resolver: net.DefaultResolver, SkipDNSServers: true}
+		// Without a host name, no @ condition of keepalived.conf matches.
+		host, _ := os.Hostname()
+		host, _, _ = strings.Cut(host, ".")
+		l := loader.Loader{KeepalivedID: host, Files: loader.OSFiles{}, Resolver: net.DefaultResolver, SkipDNSServers: true}
 		conf, err := l.Load(ctx, path)
 		if err == nil {
 			err = conf.Inherit(inherit.Read(path))
@@ -71,8 +96,10 @@ func validateFiles(ctx context.Context, configPath string) ([]daemon, error) {
 			return nil, invalid(path, err)
 		}
 		checkd.socket, checkd.isExpected = conf.SocketPath, true
+		plan.warning = services.DescribeUnmatched(cfg, conf.Services)
 	}
-	return []daemon{saru, syncd, checkd}, nil
+	plan.daemons = []daemon{saru, syncd, checkd}
+	return plan, nil
 }
 
 // exists counts a dangling symbolic link as a file, so that reading it reports an error.

@@ -97,12 +97,16 @@ func (all Outcomes) Err() (err error) {
 // All validates saru's file at configPath and the other daemons' files beside it, and then reloads
 // the daemons. An error means that no daemon was asked. See Outcomes.Err for refusals.
 func All(ctx context.Context, configPath string) (Outcomes, error) {
-	daemons, err := validateFiles(ctx, configPath)
+	plan, err := Prepare(ctx, configPath)
 	if err != nil {
 		return nil, err
 	}
-	var all Outcomes
-	for _, d := range daemons {
+	return plan.Apply(ctx), nil
+}
+
+// Apply reloads the daemons. See Outcomes.Err for refusals.
+func (p *Plan) Apply(ctx context.Context) (all Outcomes) {
+	for _, d := range p.daemons {
 		var o Outcome
 		if len(all) > 0 && all[0].Daemon == "saru" && all[0].State == Refused {
 			o.State = Skipped
@@ -113,7 +117,7 @@ func All(ctx context.Context, configPath string) (Outcomes, error) {
 			all = append(all, o)
 		}
 	}
-	return all, nil
+	return all
 }
 
 func (d *daemon) reload(ctx context.Context) Outcome {

@@ -16,7 +16,7 @@ const (
 var harmlessKeysByTable = map[string]string{
 	"":        "ldirectord maintenance_dir max_programs",
 	"cluster": "name node bind join key_file role quorum voters weight ping listen peers gateway",
-	"control": "socket metrics syncd checkd saru debug expect",
+	"control": "socket metrics syncd checkd saru debug expect unmatched",
 
 	"share": `id addresses interface sense method gather buckets mac mode prefer failback failback_delay local routes rules
 		backend xdp target fragments probe probe_ports`,

@@ -3,6 +3,7 @@ package saru
 import (
 	"context"
 
+	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/api"
 	"saru/internal/saru/local"
 	"saru/internal/saru/settings"
@@ -18,7 +19,18 @@ func (rs *runningShare) openDaemonMonitors() {
 	c.Socket, c.IsConfigured = s.SyncdSocket, s.ExpectsDaemon("syncd")
 	rs.syncdMonitor = local.NewSyncdMonitor(c, s.MaxWaitForSyncd, rs.describeOtherDirectors)
 	c.Socket, c.IsConfigured = s.File.Control.CheckdSocket, s.ExpectsDaemon("checkd")
+	c.OtherAddrs = rs.listOtherAddrs
 	rs.checkdMonitor = local.NewCheckdMonitor(c, func() bool { return !rs.syncdMonitor.IsMirrorBroken() })
+}
+
+// listOtherAddrs tells checkd which of its services outside this share need attention.
+func (rs *runningShare) listOtherAddrs() *checkdapi.OtherAddresses {
+	cfg := rs.share.acceptedConfig.Load()
+	others := &checkdapi.OtherAddresses{Shared: cfg.ListIPVSAddrs(rs.share.id), WantsUnknown: cfg.JudgesUnmatched()}
+	if others.WantsUnknown {
+		others.Known = cfg.ListOtherKnownAddrs()
+	}
+	return others
 }
 
 // reloadExpectedDaemons applies control.expect, and forgets the daemons that were only seen and

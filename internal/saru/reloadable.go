@@ -49,7 +49,8 @@ var applyFuncByKey = map[string]applyFunc{
 
 	// Every reload applies these, whether they have changed or not.
 	"cluster.key_file": applyNothing, "cluster.voters": applyNothing, "control.expect": applyNothing,
-	"share.addresses": applyNothing, "share.routes": applyNothing, "share.rules": applyNothing,
+	"control.unmatched": applyNothing,
+	"share.addresses":   applyNothing, "share.routes": applyNothing, "share.rules": applyNothing,
 	"share.notify": applyNothing, "notify": applyNothing, "track": applyNothing,
 	// routedMode reads this section from the accepted configuration.
 	"share.route": applyNothing,

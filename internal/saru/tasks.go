@@ -137,6 +137,9 @@ func (rs *runningShare) tasksForWatchingIPVS(setIPVSFault func(context.Context, 
 		task.Func{Name: "services without servers", Do: func(ctx context.Context) error {
 			return services.WatchEmptyServices(ctx, rs.log, rs.loadVIPs, rs.process.serviceReader, rs.checkdMonitor, rs.engine.SetFault)
 		}},
+		task.Func{Name: "addresses without services", Do: func(ctx context.Context) error {
+			return services.WatchMissingServices(ctx, rs.loadVIPs, rs.share.acceptedConfig.Load, rs.process.serviceReader, rs.engine.SetFault)
+		}},
 	}
 	if !rs.startSettings.Mode.IsRouted() {
 		return all

@@ -61,6 +61,10 @@ func (p *clusterSpec) renderSaruTOML(key string) []byte {
 		}
 		t.writeSectionHeader("[control]")
 		t.writeKey("expect", daemons)
+		if addrs := p.listUnmatchedAddrs(); len(addrs) > 0 {
+			t.WriteString("# These have no service, or a service but no share. saru reports any other such address.\n")
+			t.writeList("unmatched", addrs)
+		}
 	}
 	return t.Bytes()
 }

@@ -7,6 +7,7 @@ import (
 
 	"saru/internal/config"
 	"saru/internal/saru/settings"
+	"saru/internal/unmatched"
 )
 
 // A shareSpec is a [share] section. In mode single it is one of the old program's groups.
@@ -64,6 +65,33 @@ func (p *clusterSpec) buildShares(d *Dialog) error {
 		return p.buildRoutedShare()
 	}
 	return p.buildSharesByInterface(d)
+}
+
+// listUnmatchedAddrs returns control.unmatched, so that a converted installation with a gateway, or
+// with a service at an address that saru does not manage, is healthy.
+func (p *clusterSpec) listUnmatchedAddrs() []string {
+	if len(p.services) == 0 {
+		return nil
+	}
+	var vips, known []netip.Prefix
+	single := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+	for _, s := range p.shares {
+		for _, v := range s.distinctAddrs() {
+			if p.isRouted() {
+				vips = append(vips, p.routedPrefix(v))
+			} else {
+				vips = append(vips, single(v.Addr))
+			}
+		}
+		if s.natInside != nil {
+			known = append(known, single(s.natInside.Addr))
+		}
+	}
+	for _, a := range p.directors {
+		known = append(known, single(a))
+	}
+	ids := unmatched.ListIDs(p.services)
+	return append(settings.VIPTexts(unmatched.FindAddrsWithoutService(vips, nil, ids)), toStrings(unmatched.FindUnknownAddrs(append(known, vips...), ids))...)
 }
 
 // findDevice returns the interface of a virtual address.

@@ -13,6 +13,17 @@ type SummaryRequest struct {
 	// Addresses has the virtual addresses of a share. A service with a firewall mark may stand
 	// for any address of its family.
 	Addresses []netip.Prefix `json:"addresses"`
+	// Others asks also about the services that no share's summary has.
+	Others *OtherAddresses `json:"others,omitempty"`
+}
+
+// OtherAddresses are a director's addresses outside the share of a SummaryRequest.
+type OtherAddresses struct {
+	// Shared has the addresses of the other shares that use IPVS.
+	Shared []netip.Prefix `json:"shared,omitempty"`
+	// WantsUnknown asks for Summary.UnknownAddrs, which then leaves out those in Known.
+	WantsUnknown bool           `json:"wants_unknown,omitempty"`
+	Known        []netip.Prefix `json:"known,omitempty"`
 }
 
 // A Summary tells saru what is wrong with checkd and with the services of one share. Its size
@@ -34,6 +45,11 @@ type Summary struct {
 	SuspectServices Sample `json:"suspect_services,omitzero"`
 	// FallbackServices use their fallback server.
 	FallbackServices Sample `json:"fallback_services,omitzero"`
+	// DownUnsharedServices belong to no share that uses IPVS, and would else be in one of the four
+	// samples above. UnknownAddrs have a service, and are neither in the request nor on an
+	// interface. Both need SummaryRequest.Others.
+	DownUnsharedServices Sample `json:"down_unshared_services,omitzero"`
+	UnknownAddrs         Sample `json:"unknown_addresses,omitzero"`
 
 	// ServerCount counts the addresses of the real servers, without fallbacks. UpServerCount
 	// counts those that are up in all their services.

@@ -17,6 +17,7 @@ var nameBySource = [sourceCount]string{
 	SourceKernelState:        "kernel_state",
 	SourceIPVS:               "ipvs",
 	SourceServices:           "services",
+	SourceUnmatched:          "unmatched_addresses",
 	SourceRealServers:        "real_servers",
 	SourceRoutedServices:     "routed_services",
 	SourceProbes:             "probes",

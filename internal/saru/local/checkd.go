@@ -152,7 +152,11 @@ func (m *CheckdMonitor) fetchSummary(ctx context.Context) (*checkdapi.Summary, e
 	ctx, cancel := context.WithTimeout(ctx, checkdPollTimeout)
 	defer cancel()
 	s := new(checkdapi.Summary)
-	err := m.client.Post(ctx, "/summary", checkdapi.SummaryRequest{Addresses: m.config.listIPVSAddrs()}, s)
+	request := checkdapi.SummaryRequest{Addresses: m.config.listIPVSAddrs()}
+	if m.config.OtherAddrs != nil {
+		request.Others = m.config.OtherAddrs()
+	}
+	err := m.client.Post(ctx, "/summary", request, s)
 	if control.IsUnknownRoute(err) {
 		err = m.fetchClusterStatus(ctx, s)
 	}

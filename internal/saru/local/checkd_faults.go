@@ -11,6 +11,10 @@ import (
 // once a second.
 const retryDelay = 3 * time.Second / 2
 
+// unsharedServiceDelay is how long a service must be outside all shares. It outlasts the time
+// between the reloads of saru and checkd.
+const unsharedServiceDelay = 3 * time.Second
+
 // findKernelError returns the finding of a checkd that cannot write the share's services.
 func findKernelError(s *checkdapi.Summary) (f finding) {
 	if s.KernelError != "" {
@@ -47,6 +51,17 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 	add(s.FallbackServices.Count > 0, 0, fault.Fault{
 		Source: fault.SourceServices, Subject: "fallback",
 		Impact: "clients of " + list(s.FallbackServices) + " get the fallback server", Message: "too few real servers are up", Remedy: seeStatus,
+	})
+
+	// These fail no client of a share, so the cluster is only degraded.
+	add(s.DownUnsharedServices.Count > 0, unsharedServiceDelay, fault.Fault{
+		Source: fault.SourceServices, Subject: "unshared",
+		Impact: "clients of " + list(s.DownUnsharedServices) + " may get no answer", Message: "checkd has no real server up for a service outside the IPVS shares", Remedy: seeStatus,
+	})
+	add(s.UnknownAddrs.Count > 0, unsharedServiceDelay, fault.Fault{
+		Source: fault.SourceUnmatched, Subject: "without share",
+		Impact: "clients may not reach checkd's services at " + list(s.UnknownAddrs), Message: "no share and no interface has " + list(s.UnknownAddrs),
+		Remedy: "correct listen in checkd.toml or share.addresses; name an address that something else brings here in control.unmatched",
 	})
 
 	const fewerServers = "fewer real servers carry the load"

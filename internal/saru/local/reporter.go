@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	checkdapi "saru/internal/checkd/api"
 	"saru/internal/eventlog"
 	"saru/internal/saru/fault"
 )
@@ -34,6 +35,8 @@ type Config struct {
 	MarkerPrefix string
 	// IPVSAddrs returns the share's virtual addresses. It is nil unless IPVS serves them.
 	IPVSAddrs func() []netip.Prefix
+	// OtherAddrs returns the director's addresses outside the share. It may be nil.
+	OtherAddrs func() *checkdapi.OtherAddresses
 }
 
 // A finding is a fault that one poll has found.

@@ -10,6 +10,7 @@ import (
 	"saru/internal/checklist"
 	"saru/internal/config"
 	"saru/internal/firewall"
+	"saru/internal/saru/services"
 	"saru/internal/saru/settings"
 )
 
@@ -31,6 +32,11 @@ func Inspect(ctx context.Context, cfg *settings.Config, isVerbose bool) (*Report
 	}
 	r := &Report{isVerbose: isVerbose}
 	d := loadDaemons(ctx, cfg)
+	if d.checkd != nil {
+		if text := services.DescribeUnmatched(cfg, d.checkd.Services); text != "" {
+			r.list.Warnf("saru", "%s", text)
+		}
+	}
 	saruErr := checkSaru(ctx, &r.list, cfg, d.configuredServices(), isVerbose)
 	r.Err = errors.Join(saruErr, d.check(&r.list, saruErr != nil, isVerbose))
 	if d.loadError() == nil {

@@ -109,6 +109,8 @@ type ControlSection struct {
 	Debug        bool   `toml:"debug"`
 	// ExpectedDaemons names the daemons whose absence is a fault even if they never ran.
 	ExpectedDaemons []string `toml:"expect"`
+	// UnmatchedAddrs names the addresses that are meant to have only a share or only a service.
+	UnmatchedAddrs []string `toml:"unmatched"`
 }
 
 // The values of share.backend, which selects the packet filter.

@@ -56,6 +56,8 @@ type Share struct {
 	ProbeMode string
 	// ProbePorts lists the TCP ports to probe if the directors answer clients themselves.
 	ProbePorts []uint16
+	// UnmatchedAddrs is control.unmatched, which all shares have in common.
+	UnmatchedAddrs []netip.Prefix
 	// RealServerSide is nil except under LVS-NAT.
 	RealServerSide *RealServerSide
 	// HashSeed is the secret seed of the hash that picks a flow's bucket.

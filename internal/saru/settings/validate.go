@@ -236,6 +236,10 @@ func (f *File) validateControl(s *Share) error {
 			return config.Invalidf(`control.expect: %q: use "syncd" or "checkd"`, name)
 		}
 	}
+	var err error
+	if s.UnmatchedAddrs, err = parseUnmatched(f.Control.UnmatchedAddrs); err != nil {
+		return err
+	}
 	if s.MetricsAddr == BindAuto {
 		s.MetricsAddr = netip.AddrPortFrom(s.BindAddr.Addr(), netip.MustParseAddrPort(DefaultFile().Control.MetricsAddr).Port()).String()
 	}
