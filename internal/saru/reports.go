@@ -36,6 +36,7 @@ type reportExchange struct {
 	own        verdict.Report
 	encodedOwn []byte
 	inbox      verdict.Inbox
+	recent     verdict.RecentChanges
 	// fetching has the directors whose reports are being fetched.
 	fetching map[string]bool
 	// renewalRequests gets a value when the own report is known to be out of date.
@@ -211,5 +212,6 @@ func (rs *runningShare) gatherVerdictInput(st *api.Status, own *verdict.Report) 
 		m.Report, known = x.inbox.Report(now, m.Name)
 		m.IsReportUnknown = !known
 	}
+	x.recent.Mark(now, s)
 	return s
 }

@@ -50,12 +50,14 @@ func (p *Problem) namesAddrsOf(text string) bool {
 
 // listAddrsIn returns the words of text that are IP addresses, with or without a port.
 func listAddrsIn(text string) []string {
-	return slices.DeleteFunc(strings.Fields(strings.ReplaceAll(text, ",", " ")), func(word string) bool {
+	return slices.DeleteFunc(splitWords(text), func(word string) bool {
 		_, addrErr := netip.ParseAddr(word)
 		_, portErr := netip.ParseAddrPort(word)
 		return addrErr != nil && portErr != nil
 	})
 }
+
+func splitWords(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 func containsAll(list, wanted []string) bool {
 	return !slices.ContainsFunc(wanted, func(s string) bool { return !slices.Contains(list, s) })

@@ -50,6 +50,9 @@ type Share struct {
 
 	// Members lists this director first, and then all nodes that it has heard.
 	Members []Member
+
+	// changingSettings names the settings that some director changed moments ago.
+	changingSettings []string
 }
 
 // A Member is a director or witness, as one director sees it.
@@ -65,6 +68,8 @@ type Member struct {
 	// Report is nil if the member runs a release that makes none, or if IsReportUnknown.
 	Report          *Report
 	IsReportUnknown bool
+	// isReportOnItsWay means that the report has been unknown only for moments.
+	isReportOnItsWay bool
 }
 
 func (m *Member) isMissing() bool { return m.State == stateLeft || m.State == stateUnreachable }
@@ -98,10 +103,12 @@ func Decide(s *Share) *Verdict {
 	if s.awaitsFirstHeartbeats(v.Missing) {
 		all = []Problem{{
 			Kind: KindDirectorNotReady, Level: Degraded, Directors: []string{s.Members[0].Name},
-			Effect: "who serves is not known yet", Cause: "is starting", Remedy: "ask again in a moment",
+			Effect: "who serves is not known yet", Cause: "is starting", Remedy: remedyAskAgain,
 		}}
 	}
-	v.setProblems(dropConsequences(mergeAcrossDirectors(all), v.Missing), s.describeWhoServes(v), s.describeAnswers())
+	all = mergeAcrossDirectors(describeEachHostAlike(s.foldSpreadingChange(all)))
+	markForeignNodes(v.Missing, all)
+	v.setProblems(dropConsequences(all, v.Missing), s.describeWhoServes(v), s.describeAnswers())
 	return v
 }
 

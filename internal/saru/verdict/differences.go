@@ -41,7 +41,7 @@ func (s *Share) findDifferences() (all []Problem) {
 	}
 	slices.Sort(settings)
 	for _, name := range slices.Compact(settings) {
-		if groups := describeValues(name, reporters); len(groups) > 1 {
+		if groups := describeValues(name, reporters); len(groups) > 1 && !slices.Contains(s.changingSettings, name) {
 			all = append(all, Problem{
 				Kind: KindSettingsDiffer, Level: Degraded, Effect: "the directors do not act alike",
 				Cause: name + " differs: " + strings.Join(groups, "; "), Remedy: "make their files the same and reload; the log says if that takes a restart",

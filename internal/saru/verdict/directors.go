@@ -85,11 +85,8 @@ func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
 		if p, has := m.findStateProblem(); has && s.NotRunningReason == "" {
 			own = append(own, p)
 		}
-		if m.IsReportUnknown && !s.Members[0].hasFault(fault.SourceGossip) && m.State != stateForeign && m.State != stateUnheard {
-			own = append(own, Problem{
-				Kind: KindReportUnknown, Level: Degraded, Effect: "faults may go unnoticed", Cause: "its report has not arrived",
-				Remedy: "if this lasts, open the port of cluster.bind between the directors, for TCP and UDP",
-			})
+		if p, has := s.findReportProblem(&m); has {
+			own = append(own, p)
 		}
 		for _, p := range own {
 			p.Directors = []string{m.Name}
@@ -97,6 +94,23 @@ func (s *Share) findDirectorProblems(isAnyNodeMissing bool) (all []Problem) {
 		}
 	}
 	return all
+}
+
+// findReportProblem returns the problem of a member whose report is unknown, unless another
+// problem explains that.
+func (s *Share) findReportProblem(m *Member) (p Problem, has bool) {
+	self := &s.Members[0]
+	if !m.IsReportUnknown || self.hasFault(fault.SourceGossip) || m.State == stateForeign || m.State == stateUnheard {
+		return p, false
+	}
+	if m.isReportOnItsWay {
+		p = Problem{Kind: KindReportUnknown, Level: Degraded, Effect: "not all is known yet", Cause: "its report is on the way", Remedy: remedyAskAgain}
+		return p, m.State != stateJoining && self.State != stateJoining
+	}
+	return Problem{
+		Kind: KindReportUnknown, Level: Degraded, Effect: "faults may go unnoticed", Cause: "its report has not arrived",
+		Remedy: "open the port of cluster.bind between the directors, for TCP and UDP",
+	}, true
 }
 
 // hasFault reports whether the member has a fault of that source.
@@ -118,8 +132,10 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 			continue
 		case p.Kind == fault.SourceTracker.String() && m.OpenBuckets > 0 && m.State == stateDegraded:
 			p.Effect = "clients stay with a director that may fail them"
-		case p.Level == NotServed && (m.OpenBuckets == 0 || p.IsDegrading && m.Report.State == stateDegraded && m.State == stateReady):
-			// In the second case the director has recovered, and its next report is on the way.
+		case p.Level == NotServed && p.IsDegrading && m.Report.State == stateJoining && m.State == stateReady:
+			// The director has joined, so it no longer waits. Its next report is on the way.
+			continue
+		case p.Level == NotServed && (m.OpenBuckets == 0 || p.IsDegrading && m.hasRecoveredSinceReport()):
 			p.Level, p.Effect = Degraded, effectLessRedundancy
 		}
 		all = append(all, p)
@@ -127,8 +143,13 @@ func (m *Member) listReportedProblems(isAnyNodeMissing bool) (all []Problem) {
 	return all
 }
 
+// hasRecoveredSinceReport reports whether the heartbeats show a better state than the report.
+func (m *Member) hasRecoveredSinceReport() bool {
+	return m.Report.State == stateDegraded && m.State == stateReady || m.Report.State == stateJoining && m.State != stateJoining
+}
+
 // kindsCausedByMissingNode lists the problems that every director has while a node is missing.
-var kindsCausedByMissingNode = []string{KindVoterMissing, fault.SourceSyncdPeers.String(), fault.SourceCheckdPeers.String()}
+var kindsCausedByMissingNode = []string{KindVoterMissing, fault.SourceCheckdPeers.String()}
 
 // findStateProblem returns the problem of a member that is not simply ready, unless its faults
 // explain that.

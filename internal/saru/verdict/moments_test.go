@@ -76,3 +76,19 @@ func TestPartOfClientsIsRoundedAsInTheTableOfDirectors(t *testing.T) {
 		}
 	}
 }
+
+// The heartbeats of a new director say that it serves, a second before its report says that
+// IPVS has been filled.
+func TestReportFromBeforeTheJoinRaisesNoAlarm(t *testing.T) {
+	s := healthyShare()
+	report := s.Members[2].Report
+	report.State = stateJoining
+	report.AddFaults([]fault.Fault{emptyTable})
+	if v := Decide(s); v.Level != Healthy {
+		t.Errorf("ready by its heartbeats: %v: %s", v.Level, v.Reason())
+	}
+	s.Members[2].State = stateDegraded
+	if v := Decide(s); v.Level != Degraded {
+		t.Errorf("degraded for a reason that is not known yet: %v: %s", v.Level, v.Reason())
+	}
+}

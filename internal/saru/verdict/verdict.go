@@ -174,7 +174,7 @@ const (
 	NodeNeverHeard  = "never heard"
 	NodeStopped     = "stopped"
 	NodeUnreachable = "unreachable"
-	// NodeRejected means that heartbeats come from the node's address, and are rejected.
+	// NodeRejected means that a saru runs at the node's address, and is kept out of the cluster.
 	NodeRejected = "rejected"
 )
 
