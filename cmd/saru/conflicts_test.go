@@ -141,3 +141,19 @@ func TestSharedMACInVRRPRangeCausesWarning(t *testing.T) {
 	d.start()
 	d.awaitWarning("VRRP router 201")
 }
+
+// A real server has the virtual addresses on lo, and lacks the sysctls that keep it from answering ARP.
+func TestRealServerThatAnswersARPIsNamedOnce(t *testing.T) {
+	l := newLab(t, 2, "")
+	l.editConfig(`["10.9.0.100"]`, `["10.9.0.100", "10.9.0.101"]`)
+	l.start()
+	server, mac := l.newNS(), net.HardwareAddr{2, 0, 0, 0, 0, 0x22}
+	l.plug(server, "br0", "server", "10.9.0.22")
+	l.script(server, "ip link set eth0 address %v; ip addr add 10.9.0.100/32 dev lo; ip addr add 10.9.0.101/32 dev lo", mac)
+	// Only d2 knows the server's own address.
+	l.script(l.nodes[1].ns, "ip neigh replace 10.9.0.22 lladdr %v dev eth0", mac)
+	for _, vip := range []string{"10.9.0.100", "10.9.0.101"} {
+		l.must(inNamespace(server, func() error { return claimAddress(netip.MustParseAddr(vip), mac) }))
+	}
+	l.awaitHealthEverywhere(1, "(d1, d2: 10.9.0.22 at 02:00:00:00:00:22 claims 10.9.0.100 and 10.9.0.101 but is not a director of this cluster): a real server keeps the address")
+}

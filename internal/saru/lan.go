@@ -97,6 +97,26 @@ func (rs *runningShare) handleForeignVIPClaim(addr netip.Addr, mac net.HardwareA
 	}
 }
 
+// findHostAddrs returns the neighbours' own addresses by MAC. A host with several gets its lowest
+// IPv4 address.
+func (rs *runningShare) findHostAddrs() map[string]netip.Addr {
+	shares := rs.share.acceptedConfig.Load().Shares
+	devices := rs.startSettings.Interfaces()
+	if in := rs.startSettings.RealServerSide; in != nil {
+		devices = append(slices.Clone(devices), in.Interface)
+	}
+	addrByMAC := map[string]netip.Addr{}
+	for _, device := range devices {
+		for addr, mac := range prober.ListNeighbourMACs(device) {
+			isVirtual := slices.ContainsFunc(shares, func(s *settings.Share) bool { return s.IsVIP(addr) })
+			if known, has := addrByMAC[mac]; addr.IsGlobalUnicast() && !isVirtual && (!has || addr.Less(known)) {
+				addrByMAC[mac] = addr
+			}
+		}
+	}
+	return addrByMAC
+}
+
 // askForVIPs sends ARP requests or solicitations for virtual addresses, each on its own LAN.
 func (rs *runningShare) askForVIPs(ctx context.Context, addrs []netip.Addr) {
 	addrsByDevice := map[string][]netip.Addr{}

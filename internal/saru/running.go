@@ -156,7 +156,7 @@ func (rs *runningShare) open(ctx context.Context) (err error) {
 	}
 	rs.lanWatcher = &lanwatch.Watcher{
 		Log: rs.log, Events: &rs.events, Engine: rs.engine, Gossip: rs.gossip, IsSingleMode: s.Mode.HasSingleOwner(),
-		OnConflictEnded: rs.requestVIPAnnouncement, OwnerMACs: rs.ownerMACs,
+		OnConflictEnded: rs.requestVIPAnnouncement, FindHostAddrs: rs.findHostAddrs, OwnerMACs: rs.ownerMACs,
 	}
 	rs.notifier = notify.New(rs.log, &rs.events, s, notifyClusterAdapter{rs, ctx})
 	rs.notifier.CurrentSettings = rs.loadCurrentSettings

@@ -46,6 +46,9 @@ func (st *Status) ListNodes(share *ShareSummary) []Node {
 		case m.State == "draining" && m.OpenBuckets == 0:
 			n.State = "drained"
 		}
+		if n.IsMissing && slices.ContainsFunc(v.Missing, func(o verdict.MissingNode) bool { return o.Name == m.Name && o.State == verdict.NodeRejected }) {
+			n.State, n.StateReason = verdict.NodeRejected, ""
+		}
 		nodes = append(nodes, n)
 	}
 	for _, gone := range v.Missing {

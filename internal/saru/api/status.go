@@ -279,23 +279,12 @@ type AddressConflict struct {
 	MAC        string    `json:"mac"`
 	LastSeenAt time.Time `json:"last"`
 
+	// HostAddr is the host's own address, if the kernel's neighbour table has one for the MAC.
+	HostAddr string `json:"host,omitempty"`
 	// Director is set if the MAC belongs to a director of this cluster.
 	Director string `json:"director,omitempty"`
 	// HasEnded means that the host no longer claims the address. It stays listed for a while.
 	HasEnded bool `json:"ended,omitempty"`
-}
-
-// Text describes the conflict and its remedy.
-func (s AddressConflict) Text() string {
-	cause, remedy := s.describe()
-	return cause + ": " + remedy
-}
-
-func (s AddressConflict) describe() (cause, remedy string) {
-	if s.Director != "" {
-		return fmt.Sprintf("%s answers for %s with its own MAC %s", s.Director, s.Addr, s.MAC), "remove the address from its interface"
-	}
-	return fmt.Sprintf("%s claims %s but is not a director of this cluster", s.MAC, s.Addr), "remove the address from that host"
 }
 
 // A RejectedPeer is a sender whose heartbeats are rejected.

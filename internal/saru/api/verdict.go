@@ -96,9 +96,9 @@ func (st *Status) ListOwnProblems() (all []verdict.Problem) {
 	if st.State == StateWaiting || st.State == StateUnknown {
 		return all
 	}
-	for _, c := range st.AddressConflicts {
-		cause, remedy := c.describe()
-		add(!c.HasEnded, verdict.KindAddressConflict, "clients may go to the wrong host", cause, remedy)
+	for _, ofHost := range groupLastingConflicts(st.AddressConflicts) {
+		cause, remedy := describeConflicts(ofHost)
+		add(true, verdict.KindAddressConflict, "clients may go to the wrong host", cause, remedy)
 	}
 	for i := range st.RejectedPeers {
 		add(true, verdict.KindPeerRejected, "a node is kept out of the cluster", st.RejectedPeers[i].Text(), "")

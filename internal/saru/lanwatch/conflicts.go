@@ -151,6 +151,23 @@ func (l *AddressConflictList) setDirector(mac, director string) {
 	}
 }
 
+// setHostAddrs gives their own addresses to the hosts that have none yet. It calls find only if
+// there is such a host.
+func (l *AddressConflictList) setHostAddrs(now time.Time, find func() map[string]netip.Addr) {
+	all, _ := l.Recent(now)
+	if find == nil || !slices.ContainsFunc(all, func(c api.AddressConflict) bool { return !c.HasEnded && c.HostAddr == "" }) {
+		return
+	}
+	addrByMAC := find()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range l.conflicts {
+		if addr, has := addrByMAC[l.conflicts[i].MAC]; has {
+			l.conflicts[i].HostAddr = addr.String()
+		}
+	}
+}
+
 // UnlistedClaimCount returns how many claims were not listed, because the list was full.
 func (l *AddressConflictList) UnlistedClaimCount() uint64 {
 	l.mu.Lock()
@@ -213,6 +230,7 @@ func (w *Watcher) WatchAddressConflicts(ctx context.Context, askFor func(context
 			mac := net.HardwareAddr(c.mac)
 			w.callUnlessDirector(mac, func() { w.listConflict(c.addr, mac) })
 		}
+		w.AddressConflicts.setHostAddrs(time.Now(), w.FindHostAddrs)
 		previous := contested
 		contested = w.AddressConflicts.listContestedAddrs(time.Now())
 		if w.OnConflictEnded != nil && slices.ContainsFunc(previous, func(a netip.Addr) bool { return !slices.Contains(contested, a) }) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"net/netip"
 	"time"
 
 	"saru/internal/eventlog"
@@ -40,6 +41,8 @@ type Watcher struct {
 	// OnConflictEnded, unless nil, is called when no other host claims a virtual address any more.
 	// Clients may still have that host's MAC.
 	OnConflictEnded func()
+	// FindHostAddrs, unless nil, returns the own addresses of the hosts on the LAN, by MAC.
+	FindHostAddrs func() map[string]netip.Addr
 	// OwnerMACs is nil unless the share has further interfaces.
 	OwnerMACs *OwnerMACs
 

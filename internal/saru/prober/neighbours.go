@@ -118,6 +118,19 @@ func FindLANHosts(device string) (routers, neighbours []netip.Addr) {
 	return slices.DeleteFunc(routers, func(a netip.Addr) bool { return !a.IsValid() }), recentNeighbours(index)
 }
 
+// ListNeighbourMACs returns the MACs in the kernel's neighbour table of device, by address.
+func ListNeighbourMACs(device string) map[netip.Addr]string {
+	link, err := netlink.LinkByName(device)
+	if err != nil {
+		return nil
+	}
+	macByAddr := map[netip.Addr]string{}
+	for _, e := range neighbourTable(link.Attrs().Index) {
+		macByAddr[addrOfIP(e.IP)] = e.HardwareAddr.String()
+	}
+	return macByAddr
+}
+
 // Addresses for documentation (RFC 5737, RFC 3849) stand for clients when the default route
 // is looked up. Nothing is sent to them.
 var exampleClientIPv4, exampleClientIPv6 = net.ParseIP("203.0.113.255"), net.ParseIP("2001:db8:ffff:ffff::")

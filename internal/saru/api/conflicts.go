@@ -1,0 +1,66 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"saru/internal/saru/fault"
+)
+
+// Text describes the conflict and its remedy.
+func (s AddressConflict) Text() string {
+	cause, remedy := describeConflicts([]AddressConflict{s})
+	return cause + ": " + remedy
+}
+
+// groupLastingConflicts returns the conflicts that have not ended, in a list for each host.
+func groupLastingConflicts(all []AddressConflict) (groups [][]AddressConflict) {
+	conflictsByMAC := map[string][]AddressConflict{}
+	for _, c := range all {
+		if !c.HasEnded {
+			conflictsByMAC[c.MAC] = append(conflictsByMAC[c.MAC], c)
+		}
+	}
+	for _, mac := range slices.Sorted(maps.Keys(conflictsByMAC)) {
+		groups = append(groups, conflictsByMAC[mac])
+	}
+	return groups
+}
+
+// describeConflicts words the conflicts of one host.
+func describeConflicts(ofHost []AddressConflict) (cause, remedy string) {
+	var addrs []string
+	var director, hostAddr string
+	for _, c := range ofHost {
+		addrs, director, hostAddr = append(addrs, c.Addr), cmp.Or(director, c.Director), cmp.Or(hostAddr, c.HostAddr)
+	}
+	slices.Sort(addrs)
+	claimed, host := fault.List(addrs, len(addrs)), ofHost[0].MAC
+	if director != "" {
+		return fmt.Sprintf("%s answers for %s with its own MAC %s", director, claimed, host), "remove the address from its interface"
+	}
+	if hostAddr != "" {
+		host = hostAddr + " at " + host
+	}
+	// The advice for IPv4 includes that for IPv6.
+	addr, _ := netip.ParseAddr(addrs[max(0, slices.IndexFunc(addrs, isIPv4))])
+	return fmt.Sprintf("%s claims %s but is not a director of this cluster", host, claimed),
+		AdviseRealServer(addr) + "; on any other host stop VRRP, or remove the address"
+}
+
+func isIPv4(text string) bool {
+	addr, err := netip.ParseAddr(text)
+	return err == nil && addr.Is4()
+}
+
+// AdviseRealServer says what a real server must do that answers for a virtual address on the LAN.
+// Under direct routing it needs the address, so it must not simply remove it.
+func AdviseRealServer(vip netip.Addr) string {
+	if vip.Is6() {
+		return "a real server must have the address on lo only"
+	}
+	return "a real server keeps the address on lo, and needs 'sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2'"
+}
