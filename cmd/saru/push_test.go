@@ -227,7 +227,9 @@ func TestPushStopsBeforeAnyChange(t *testing.T) {
 	})
 	withConfig(strings.NewReplacer(`"auto"`, `"10.9.0.2"`, `["10.9.0.2", `, "[").Replace(config), func() { refuse(2, "cluster.join .* lacks this director") })
 	withFile(d1, "/etc/saru/syncd.toml", "sync.peers = ['10.9.0.3']", func() { refuse(2, "sync.peers .* lacks this director") })
-	withFile(d2, "/etc/saru/cluster.key", seal.NewKey(), func() { refuse(1, `^10.9.0.3  FAILED: it has another key`) })
+	withFile(d2, "/etc/saru/cluster.key", seal.NewKey(), func() {
+		refuse(1, `^10.9.0.3  FAILED: it has another key.*copy the file /etc/saru/cluster.key from this director`)
+	})
 	withFile(d2, "/etc/saru/cluster.key", key+seal.NewKey(), func() { refuse(1, `^10.9.0.3  FAILED: .*another round`) })
 	withFile(d1, "/etc/key", key, func() {
 		withConfig(strings.Replace(config, "saru/cluster.key", "key", 1), func() {

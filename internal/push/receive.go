@@ -149,7 +149,7 @@ func (r *receiver) requireSameKeys(u *setup.Update) error {
 	case setup.KeyRotates:
 		return errors.New("it is in another round of a change of the key; finish that change first, as with 'saru rekey'")
 	case setup.KeyIsUnrelated:
-		return errors.New("it has another key, so it may belong to another cluster; if it belongs to this one, stop it and remove its cluster.key, and push with --start")
+		return fmt.Errorf("it has another key, so it may belong to another cluster; if it belongs to this one, copy the file %s from this director to it, and restart the daemons there", u.Files.KeyPath())
 	}
 	keys, err := u.Files.LoadKeys(r.dir)
 	if _, statErr := os.Stat(u.Files.KeyPath()); err != nil && errors.Is(statErr, fs.ErrNotExist) {
