@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"saru/internal/seal"
+	"saru/internal/tablesize"
 	"saru/syncproto/peer"
 )
 
@@ -85,8 +86,7 @@ func (c *ConnectionCounts) CrowdedTableWarning(maxBuckets int) string {
 	if buckets == 0 || n <= maxEntriesPerBucket*buckets {
 		return ""
 	}
-	return fmt.Sprintf("the kernel's table has %d buckets for %d connections, and each packet walks one: "+
-		"set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", buckets, n)
+	return fmt.Sprintf("the kernel's table has %d buckets for %d connections, and each packet walks one: %s", buckets, n, tablesize.AdviseGrowth(buckets))
 }
 
 // mirrorNearlyFullPercent is the percentage of its limit at which the mirror is nearly full.

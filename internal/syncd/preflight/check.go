@@ -101,5 +101,5 @@ func describeTableSize(maxSlots int, grows bool) string {
 	if !tablesize.IsSmall(maxSlots) {
 		return size
 	}
-	return fmt.Sprintf("the kernel's hash table of connections has only %s, and each packet walks one: set 'options ip_vs conn_tab_bits=20' in /etc/modprobe.d/ip_vs.conf, drain, and reload the module", size)
+	return fmt.Sprintf("the kernel's hash table of connections has only %s, and each packet walks one: %s", size, tablesize.AdviseGrowth(maxSlots))
 }
