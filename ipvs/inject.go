@@ -261,9 +261,9 @@ func (in *injector) abandonInFlight(queue int64, after time.Duration) error {
 	if in.datagramsInFlight == 0 {
 		return fmt.Errorf("inject: the backup thread leaves %d bytes unread for %v", queue, after)
 	}
-	lost := in.datagramsInFlight
 	in.datagramsInFlight = 0
-	return fmt.Errorf("inject: %d datagrams to %v did not arrive over lo within %v; let no firewall drop them", lost, in.backupAddr, after)
+	// saru recognizes this failure by the words "did not arrive over lo".
+	return fmt.Errorf("IPVS gets no connections, because datagrams to UDP %v did not arrive over lo; let the firewall accept them", in.backupAddr)
 }
 
 func (in *injector) close() error {

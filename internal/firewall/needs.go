@@ -23,6 +23,8 @@ const (
 	ftpPort, ftpDataPort, firstUnprivilegedPort = 21, 20, 1024
 	// tapInterface is the default of ipvs.Config.Interface.
 	tapInterface = "syncd0"
+	// injectPort is the default of ipvs.Config.InjectPort.
+	injectPort = 8848
 )
 
 // A Director has the configurations of one node, and the facts of its machine.
@@ -184,6 +186,7 @@ func (l *lister) addSyncd() {
 		group = c.Group.Addr()
 	}
 	l.addBetweenNodes("syncd", ports, l.syncdPeers(), group)
+	l.add(Opening{Purpose: "syncd", Hook: Input, Interface: "lo", Ports: []Ports{onePort(udp, injectPort)}, IsUsual: true, IsAlwaysListed: true})
 	if old := l.Syncd.Legacy; old != nil {
 		// No file names the old directors.
 		l.usesMulticast = true

@@ -61,7 +61,7 @@ func TestOpeningsFollowTheConfiguration(t *testing.T) {
 			s.Mode = settings.ModeRouted
 			addService(d, "10.9.0.100:80", "10.2.1.2:80", health.Tunneling)
 		}, []string{"TCP 179, UDP 3784 from 10.9.0.0/24, 192.168.6.0/24", "tunnel errors: ICMP\n", "!TCP 9", "!IGMP"}},
-		"multicast beside saru": {func(d *Director, _ *settings.Share) { d.Syncd = multicast("eth0") }, []string{"syncd: TCP 8849, UDP 8849 from 10.9.0.2, 10.9.0.3"}},
+		"multicast beside saru": {func(d *Director, _ *settings.Share) { d.Syncd = multicast("eth0") }, []string{"syncd: TCP 8849, UDP 8849 from 10.9.0.2, 10.9.0.3", "syncd: UDP 8848 on lo"}},
 		"multicast and legacy elsewhere": {func(d *Director, _ *settings.Share) {
 			d.Syncd = multicast("eth1")
 			d.Syncd.Legacy = &mirror.Legacy{Interface: "eth1", Group: at("224.0.0.81:8848"), PortCount: 4}

@@ -38,6 +38,8 @@ type Opening struct {
 	MayBeInvalid bool
 	// IsUsual means that firewalld and ufw have this opening of their own accord.
 	IsUsual bool
+	// IsAlwaysListed puts a usual opening into the summary, since a rule for ports may close it.
+	IsAlwaysListed bool
 }
 
 // Ports is a range of ports of a protocol, or the whole protocol if First is 0. For ICMPv6 it

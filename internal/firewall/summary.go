@@ -14,7 +14,7 @@ type SummaryLine struct{ Purpose, Packets string }
 // nearly every firewall accepts.
 func Summarize(openings []Opening) (lines []SummaryLine) {
 	for _, o := range openings {
-		if o.Hook != Output && !o.IsUsual {
+		if o.Hook != Output && (!o.IsUsual || o.IsAlwaysListed) {
 			lines = append(lines, SummaryLine{o.Purpose, o.describe()})
 		}
 	}

@@ -15,6 +15,10 @@ const (
 	maxPeerLag = time.Second
 	// refusedReloadPrefix begins syncd's warning of a refused reload. The reason follows it.
 	refusedReloadPrefix = "the last reload was refused, and the old configuration stays in force: "
+	// lostOnLoopback is in the reason of a syncd of any release whose records do not reach the
+	// kernel's backup thread.
+	lostOnLoopback   = "did not arrive over lo"
+	seeFirewallRules = "'saru check --firewall nft' prints the rules"
 )
 
 // syncdStatus is the part of syncd's status that saru reads. Earlier releases lack some of the fields.
@@ -54,10 +58,15 @@ func (st *syncdStatus) countLivePeers() (n int) {
 // In mode routed each one counts.
 func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDirectors) (all []finding) {
 	if st.Degraded != "" {
-		all = append(all, finding{Fault: fault.Fault{
+		f := fault.Fault{
 			Source: fault.SourceSyncdHealth, Effect: fault.EffectDegrade, DegradeKind: fault.DegradeIfPersistent,
 			Impact: losesConnections, Message: "syncd: " + st.Degraded,
-		}})
+		}
+		if strings.Contains(st.Degraded, lostOnLoopback) {
+			f.Message = "syncd cannot put the other directors' connections into IPVS: its packets to UDP port 8848 on lo are dropped"
+			f.Remedy = "let the firewall there accept them; " + seeFirewallRules
+		}
+		all = append(all, finding{Fault: f})
 	}
 	for _, warning := range st.Warnings {
 		if reason, isRefused := strings.CutPrefix(warning, refusedReloadPrefix); isRefused {
@@ -95,7 +104,8 @@ func findSyncdFaults(st *syncdStatus, ipvsAddrs []netip.Prefix, others OtherDire
 		if len(silent) > 0 {
 			who = fault.List(silent, len(silent))
 		}
-		warn(fault.SourceSyncdPeers, "syncd does not hear the syncd of "+who, "start it, or check the firewall, the key and the directors that 'syncd check' lists")
+		warn(fault.SourceSyncdPeers, "syncd does not hear the syncd of "+who,
+			"start it, or check the firewall, the key and the directors that 'syncd check' lists; "+seeFirewallRules+" for its port")
 	}
 	// A stale table may still have services that the operator has removed.
 	if slices.Sort(lacked); len(lacked) > 0 && !others.MayHaveStaleTables {

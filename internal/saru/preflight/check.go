@@ -14,6 +14,7 @@ import (
 	"saru/health"
 	"saru/internal/checklist"
 	"saru/internal/printable"
+	"saru/internal/saru/api"
 	"saru/internal/saru/ownernet"
 	"saru/internal/saru/settings"
 	"saru/internal/tablesize"
@@ -248,8 +249,8 @@ func listAddressOwners(l *checklist.List, s *settings.Share, device string) (ser
 		case s.Mode.ForwardsFrames():
 			l.Notef("addresses", "%v: answered by %v; is that a director of this cluster?", a, mac)
 		default:
-			l.Warnf("addresses", "%v: answered by %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients",
-				a, mac, a.choose("address", "addresses"))
+			l.Warnf("addresses", "%v: answered by %v, which is not the shared MAC: remove the %s from that machine, or it keeps getting the clients; %s",
+				a, mac, a.choose("address", "addresses"), api.AdviseRealServer(a[0]))
 		}
 	}
 	return served
@@ -284,7 +285,7 @@ func probeIPVS() (is string, err error) {
 	defer func() { err = errors.Join(err, c.Close()) }()
 	info, err := c.Info()
 	if slots := tablesize.MaxBuckets(info); err == nil && tablesize.IsSmall(slots) {
-		return fmt.Sprintf("yes, with a hash table of only %d slots: set conn_tab_bits of ip_vs to 20", slots), nil
+		return fmt.Sprintf("yes, with a hash table of only %d slots: %s", slots, tablesize.AdviseGrowth(slots)), nil
 	}
 	return "yes", err
 }

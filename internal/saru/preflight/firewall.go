@@ -34,7 +34,7 @@ func PlanFirewall(ctx context.Context, cfg *settings.Config) (*firewall.Plan, er
 	}
 	plan := d.planFirewall()
 	var err error
-	if plan.DroppingChains, err = findDroppingChains(); err != nil {
+	if plan.DroppingChains, err = findDroppingChains(plan.Openings); err != nil {
 		plan.Gaps = append(plan.Gaps, fmt.Sprintf("check the chains' names, since the present rules cannot be read: %v", err))
 	}
 	return plan, nil
@@ -123,9 +123,10 @@ func readIPVSServices() (all []health.Service, _ error) {
 	return all, nil
 }
 
-// findDroppingChains returns the base chains that drop by their policy or by their last rule.
-// Other chains, such as a list of banned hosts, keep their effect on clients.
-func findDroppingChains() (found []firewall.Chain, _ error) {
+// findDroppingChains returns the base chains that drop by their policy or by their last rule, or
+// that close a daemon's port. Other chains, such as a list of banned hosts, keep their effect on
+// clients.
+func findDroppingChains(openings []firewall.Opening) (found []firewall.Chain, _ error) {
 	c, err := nftables.New()
 	if err != nil {
 		return nil, err
@@ -145,7 +146,7 @@ func findDroppingChains() (found []firewall.Chain, _ error) {
 			if err != nil {
 				return found, fmt.Errorf("table %s, chain %s: %w", ch.Table.Name, ch.Name, err)
 			}
-			if len(rules) == 0 || !dropsAll(rules[len(rules)-1]) {
+			if len(rules) == 0 || !dropsAll(rules[len(rules)-1]) && len(findClosedPorts(c, ch, rules, openings)) == 0 {
 				continue
 			}
 		}

@@ -41,6 +41,7 @@ func Inspect(ctx context.Context, cfg *settings.Config, isVerbose bool) (*Report
 	r.Err = errors.Join(saruErr, d.check(&r.list, saruErr != nil, isVerbose))
 	if d.loadError() == nil {
 		r.plan = d.planFirewall()
+		warnOfClosedPorts(&r.list, r.plan.Openings)
 	}
 	if s := cfg.Shares[0]; config.ExitStatus(r.Err) != config.BadInputStatus && r.plan != nil {
 		var head checklist.List

@@ -67,8 +67,8 @@ func (st *Status) Print(w io.Writer) error {
 	fmt.Fprintln(ew)
 	st.printPeers(ew)
 	st.printDrops(ew)
-	for _, what := range st.Limitations {
-		fmt.Fprintf(ew, "  not covered  %s\n", what)
+	if n := len(st.Limitations); n > 0 {
+		fmt.Fprintf(ew, "  not covered  %s, which --json lists; see \"Sources\" in mirror.md\n", pluralize(n, "case"))
 	}
 	return ew.err
 }
@@ -89,6 +89,8 @@ func (st *Status) Headline() string {
 		s = "NOT SYNCED YET: still fetching the peers' connections"
 	case len(st.Peers) == 0:
 		s = "synced, and alone: no peer was heard"
+	case up == 0:
+		s = fmt.Sprintf("synced earlier, and alone now: 0 of %d peers up", len(st.Peers))
 	case up < len(st.Peers):
 		s = fmt.Sprintf("synced; %d of %d peers up", up, len(st.Peers))
 	default:
@@ -101,6 +103,9 @@ func (st *Status) Headline() string {
 		s += fmt.Sprintf("\n  WARNING: the director at %v is listed, but not heard", st.UnheardPeers[0])
 	} else if n > 1 {
 		s += fmt.Sprintf("\n  WARNING: the directors at %v and %d more are listed, but not heard", st.UnheardPeers[0], n-1)
+	}
+	if len(st.UnheardPeers) > 0 {
+		s += "; if syncd runs there, look at the key and the firewalls ('saru check --firewall nft' prints rules)"
 	}
 	for _, w := range st.Warnings {
 		if w != st.DegradedReason {

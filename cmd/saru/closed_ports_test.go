@@ -1,0 +1,47 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
+	l := newLab(t, 2, "")
+	l.writeBesideConfig("syncd.toml", "sync = { peers = ['10.9.0.2', '10.9.0.3'], key_file = '"+l.dir+"/key' }")
+	d1 := l.nodes[0]
+	load := func(rules string) {
+		l.script(d1.ns, "nft 'flush ruleset; table inet wall { chain inward { type filter hook input priority 0; %s; }; }'", rules)
+	}
+	findClosed := func() string {
+		// The kernel may lack IPVS, which makes the check fail for another reason.
+		out, _ := d1.saru("check")
+		if !strings.Contains(out, "UDP 8848 on lo") {
+			t.Fatalf("the openings lack lo:\n%s", out)
+		}
+		if m := regexp.MustCompile(`WARNING +chain inward of the nftables table wall drops (.*?); 'saru check --firewall`).FindStringSubmatch(out); m != nil {
+			return m[1]
+		}
+		return ""
+	}
+	for _, c := range []struct{ rules, want string }{
+		{"ct state established accept; iif lo accept; tcp dport 22 accept; meta l4proto { tcp, udp } th dport { 23, 8800-8899 } reject", "syncd's TCP 8849, syncd's UDP 8849"},
+		{"udp dport { 53, 7947 } drop; tcp dport { 7000-7945, 9000-9100 } drop", "saru's UDP 7947"},
+		{"ip saddr 10.9.0.0/24 tcp dport 8849 accept; tcp dport 8849 drop; ip saddr 192.0.2.1 drop; ct state invalid drop", ""},
+		{"tcp dport 8800-8899 drop; udp dport 8800-8899 counter drop", "syncd's TCP 8849, syncd's UDP 8849, syncd's UDP 8848 on lo"},
+	} {
+		load(c.rules)
+		if got := findClosed(); got != c.want {
+			t.Errorf("%s: closed are %q, want %q", c.rules, got, c.want)
+		}
+	}
+
+	// The remedy must reach that chain, although its policy accepts.
+	rules, err := d1.saru("check", "--firewall", "nft")
+	l.must(err)
+	l.writeBesideConfig("rules.nft", rules)
+	l.run(d1.ns, "nft -f "+l.dir+"/rules.nft")
+	if got := findClosed(); got != "" {
+		t.Errorf("with the printed rules, closed are %s:\n%s", got, rules)
+	}
+}
