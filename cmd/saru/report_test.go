@@ -174,7 +174,7 @@ fall = 1`)
 	awaitQuoted("checkd's events", askCheckd("/events"), "zq7env", "zq7answer")
 	checkReport("while all run", "contains addresses and names", "1 directors serve", "inet 10.9.0.2/24", "table inet saru", "table ip office",
 		`addresses = ["10.9.0.100"]`, `name = "disk7"`, "password = <hidden>", `"10.9.0.101:PORT"`, "127.0.0.2 is down by check script",
-		"saru[1234567]: time=", "ActiveState=active", "UDP 7946-7947", "nftables       yes", "syncd.toml cannot be parsed at line 3", "syncd status: no daemon answers")
+		"saru[1234567]: time=", "ActiveState=active", "UDP 7946-7947", "nftables       yes", "syncd.toml cannot be parsed at line 3", "syncd status: no daemon answers", "chain ip office c\n")
 
 	// The secrets of the old files are still in the logs, and the errors quote the new ones.
 	l.editConfig(`run = "`+l.dir+`/echo zq7notify"`, "zq7key = 'zq7new'")

@@ -114,3 +114,7 @@ func TestStatusKeepsItsCountersAndNames(t *testing.T) {
 	m.serve("checkd.sock", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"totals": "%s", "%[1]s": 1}`, secret) })
 	m.report(time.Minute, "lb7@10.9.0.2: synced", "WARNING: refused <hidden>", "(limit 4194304)", `"totals": "`)
 }
+
+func TestReportWithoutNftSaysThatOnlyRulesAreMissing(t *testing.T) {
+	newMachine(t).report(time.Minute, "  nftables: nft is not installed, so the chains lack their rules")
+}

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -106,8 +107,12 @@ func listMachineNames() (names []string) {
 }
 
 func (o Options) gatherTables(ctx context.Context) (content, error) {
+	chains, chainsErr := describeChains()
+	if o.findTool("nft") == "" {
+		return trustedText(chains), errors.Join(errors.New("nft is not installed, so the chains lack their rules"), chainsErr)
+	}
 	list, err := o.runTool(ctx, "nft", "list", "tables")
-	text := list
+	text := list + "\n" + chains
 	for _, m := range ownTablePattern.FindAllStringSubmatch(list, -1) {
 		if len(text) > maxPartSize {
 			break
@@ -115,7 +120,7 @@ func (o Options) gatherTables(ctx context.Context) (content, error) {
 		table, tableErr := o.runTool(ctx, "nft", "list", "table", m[1], m[2])
 		text, err = text+"\n"+seedPattern.ReplaceAllString(table, "seed "+hidden), errors.Join(err, tableErr)
 	}
-	return trustedText(text), err
+	return trustedText(text), cmp.Or(err, chainsErr)
 }
 
 // gatherServices begins with the kernel's own list, because ipvsadm would load a missing IPVS
