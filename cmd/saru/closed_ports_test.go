@@ -7,6 +7,7 @@ import (
 )
 
 func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
+	t.Parallel()
 	l := newLab(t, 2, "")
 	l.writeBesideConfig("syncd.toml", "sync = { peers = ['10.9.0.2', '10.9.0.3'], key_file = '"+l.dir+"/key' }")
 	d1 := l.nodes[0]
