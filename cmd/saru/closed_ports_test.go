@@ -28,7 +28,8 @@ func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
 	for _, c := range []struct{ rules, want string }{
 		{"ct state established accept; iif lo accept; tcp dport 22 accept; meta l4proto { tcp, udp } th dport { 23, 8800-8899 } reject", "syncd's TCP 8849, syncd's UDP 8849"},
 		{"udp dport { 53, 7947 } drop; tcp dport { 7000-7945, 9000-9100 } drop", "saru's UDP 7947"},
-		{"ip saddr 10.9.0.0/24 tcp dport 8849 accept; tcp dport 8849 drop; ip saddr 192.0.2.1 drop; ct state invalid drop", ""},
+		{"ip saddr 10.9.0.0/24 tcp dport 8849 accept; tcp dport 8849 drop; ip saddr 192.0.2.1 drop; ct state invalid drop; " +
+			"ip saddr . udp dport { 10.9.0.2 . 8849, 10.9.0.3 . 8849 } accept; udp dport 8849 drop", ""},
 		{"tcp dport 8800-8899 drop; udp dport 8800-8899 counter drop", "syncd's TCP 8849, syncd's UDP 8849, syncd's UDP 8848 on lo"},
 	} {
 		load(c.rules)

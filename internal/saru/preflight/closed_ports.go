@@ -137,8 +137,10 @@ func applyRule(rule *nftables.Rule, port daemonPort, readSet func(string) []nfta
 			if e.IsDestRegSet {
 				return ruleMayAccept
 			}
-			isKnown := value != nil && len(readSet(e.SetName)) > 0
-			isCertain, holds = isCertain && isKnown, !isKnown || setContains(readSet(e.SetName), value) != e.Invert
+			// A longer key joins several fields, of which value has only the last.
+			elements := readSet(e.SetName)
+			isKnown := value != nil && len(elements) > 0 && len(elements[0].Key) == len(value)
+			isCertain, holds = isCertain && isKnown, !isKnown || setContains(elements, value) != e.Invert
 		case *expr.Reject:
 			return dropIf(isCertain)
 		case *expr.Verdict:
