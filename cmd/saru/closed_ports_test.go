@@ -47,3 +47,24 @@ func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
 		t.Errorf("with the printed rules, closed are %s:\n%s", got, rules)
 	}
 }
+
+func TestRulesForClosedPortsKeepBansAndCanBeRenewed(t *testing.T) {
+	l := newLab(t, 2, "")
+	d1 := l.nodes[0]
+	l.script(d1.ns, "nft 'table inet filter { chain input { type filter hook input priority 0; ip saddr 192.0.2.1 drop; udp dport 7947 drop; }; }'")
+	// The rules are printed again after each new node, when the earlier ones are in force.
+	for _, round := range []string{"at first", "with the rules in force"} {
+		rules, err := d1.saru("check", "--firewall", "nft")
+		l.must(err)
+		if !strings.Contains(rules, "insert rule inet filter input jump") || !strings.Contains(rules, "7946-7947") {
+			t.Fatalf("%s: the port stays closed:\n%s", round, rules)
+		}
+		for line := range strings.Lines(rules) {
+			if strings.Contains(line, " accept comment") && !strings.Contains(line, "saddr") && !strings.Contains(line, `iifname "lo"`) {
+				t.Errorf("%s: a banned host passes by: %s", round, line)
+			}
+		}
+		l.writeBesideConfig("rules.nft", rules)
+		l.run(d1.ns, "nft -f "+l.dir+"/rules.nft")
+	}
+}

@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// DaemonsChain names the chain that has the rules for Plan.PortClosingChains.
+const DaemonsChain = "saru_daemons"
+
 // renderNft adds a chain to each table that drops, and jumps there from the top of the base chain.
 func renderNft(p *Plan) string {
 	s := newScript(p, "Load this with 'nft -f FILE'. To keep it, include FILE at the end of",
@@ -18,7 +21,7 @@ func renderNft(p *Plan) string {
 			continue
 		}
 		// The tables of iptables and of firewalld take rules only from those programs.
-		chains := slices.DeleteFunc(slices.Clone(p.DroppingChains), func(c Chain) bool {
+		chains := slices.DeleteFunc(slices.Concat(p.DroppingChains, p.PortClosingChains), func(c Chain) bool {
 			format := c.ownerFormat()
 			if c.Hook == hook && format != "" {
 				s.addf("# TO DO: table %s %s drops too; for that use --firewall %s.", c.Family, c.Table, format)
@@ -31,7 +34,12 @@ func renderNft(p *Plan) string {
 			s.addf("add table inet filter\nadd chain inet filter %s { type filter hook %[1]s priority filter; }", hook)
 		}
 		for _, c := range chains {
-			s.addNftChain(c, openings, familiesOf(p.Openings))
+			name, wanted := "saru_"+string(hook), openings
+			if slices.Contains(p.PortClosingChains, c) {
+				s.addf("\n# Chain %s accepts by default. It gets only the daemons' rules, so that its bans keep their effect.", c.Name)
+				name, wanted = DaemonsChain, slices.DeleteFunc(slices.Clone(openings), func(o Opening) bool { return !o.IsOfDaemon() && o.Interface != "lo" })
+			}
+			s.addNftChain(c, name, wanted, familiesOf(p.Openings))
 		}
 	}
 	return s.String()
@@ -48,8 +56,8 @@ func (c Chain) ownerFormat() string {
 	return ""
 }
 
-func (s *script) addNftChain(base Chain, openings []Opening, families []family) {
-	table, name := base.Family+" "+base.Table, "saru_"+string(base.Hook)
+func (s *script) addNftChain(base Chain, name string, openings []Opening, families []family) {
+	table := base.Family + " " + base.Table
 	s.addf("\nadd chain %s %s\nflush chain %[1]s %[2]s\ntable %[1]s {\n\tchain %[2]s {", table, name)
 	if base.Family != "inet" {
 		families = slices.DeleteFunc(slices.Clone(families), func(f family) bool { return f.choose("ip", "ip6") != base.Family })

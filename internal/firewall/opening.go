@@ -42,6 +42,11 @@ type Opening struct {
 	IsAlwaysListed bool
 }
 
+// IsOfDaemon reports whether the opening is for a daemon's own ports.
+func (o *Opening) IsOfDaemon() bool {
+	return o.Purpose == "saru" || o.Purpose == "syncd" || o.Purpose == "checkd"
+}
+
 // Ports is a range of ports of a protocol, or the whole protocol if First is 0. For ICMPv6 it
 // is a range of types, which only an opening with IsUsual may have.
 type Ports struct {

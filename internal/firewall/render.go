@@ -22,6 +22,8 @@ type Plan struct {
 	Gaps []string
 	// DroppingChains are the chains of this machine that drop what no rule accepts.
 	DroppingChains []Chain
+	// PortClosingChains are the other input chains that drop a daemon's port.
+	PortClosingChains []Chain
 }
 
 // Formats lists the firewalls for which there are rules, for help texts.

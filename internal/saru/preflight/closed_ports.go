@@ -33,7 +33,7 @@ func (p daemonPort) String() string {
 
 func listDaemonPorts(openings []firewall.Opening) (all []daemonPort) {
 	for _, o := range openings {
-		if o.Hook != firewall.Input || !slices.Contains([]string{"saru", "syncd", "checkd"}, o.Purpose) {
+		if o.Hook != firewall.Input || !o.IsOfDaemon() {
 			continue
 		}
 		for _, ports := range o.Ports {

@@ -33,8 +33,7 @@ func PlanFirewall(ctx context.Context, cfg *settings.Config) (*firewall.Plan, er
 		return nil, err
 	}
 	plan := d.planFirewall()
-	var err error
-	if plan.DroppingChains, err = findDroppingChains(plan.Openings); err != nil {
+	if err := addDroppingChains(plan); err != nil {
 		plan.Gaps = append(plan.Gaps, fmt.Sprintf("check the chains' names, since the present rules cannot be read: %v", err))
 	}
 	return plan, nil
@@ -123,17 +122,17 @@ func readIPVSServices() (all []health.Service, _ error) {
 	return all, nil
 }
 
-// findDroppingChains returns the base chains that drop by their policy or by their last rule, or
-// that close a daemon's port. Other chains, such as a list of banned hosts, keep their effect on
-// clients.
-func findDroppingChains(openings []firewall.Opening) (found []firewall.Chain, _ error) {
+// addDroppingChains adds to plan the base chains that drop by their policy or by their last rule,
+// and those that close a daemon's port. Other chains, such as a list of banned hosts, keep their
+// effect on clients.
+func addDroppingChains(plan *firewall.Plan) error {
 	c, err := nftables.New()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	chains, err := c.ListChains()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	families := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}
 	hooks := map[nftables.ChainHook]firewall.Hook{*nftables.ChainHookInput: firewall.Input, *nftables.ChainHookForward: firewall.Forward, *nftables.ChainHookOutput: firewall.Output}
@@ -141,18 +140,31 @@ func findDroppingChains(openings []firewall.Opening) (found []firewall.Chain, _ 
 		if ch.Table == nil || ch.Hooknum == nil || families[ch.Table.Family] == "" || hooks[*ch.Hooknum] == "" || strings.HasPrefix(ch.Table.Name, settings.TablePrefix) {
 			continue
 		}
-		if ch.Policy == nil || *ch.Policy != nftables.ChainPolicyDrop {
-			rules, err := c.GetRules(ch.Table, ch)
-			if err != nil {
-				return found, fmt.Errorf("table %s, chain %s: %w", ch.Table.Name, ch.Name, err)
-			}
-			if len(rules) == 0 || !dropsAll(rules[len(rules)-1]) && len(findClosedPorts(c, ch, rules, openings)) == 0 {
-				continue
-			}
+		found := firewall.Chain{Family: families[ch.Table.Family], Table: ch.Table.Name, Name: ch.Name, Hook: hooks[*ch.Hooknum]}
+		if ch.Policy != nil && *ch.Policy == nftables.ChainPolicyDrop {
+			plan.DroppingChains = append(plan.DroppingChains, found)
+			continue
 		}
-		found = append(found, firewall.Chain{Family: families[ch.Table.Family], Table: ch.Table.Name, Name: ch.Name, Hook: hooks[*ch.Hooknum]})
+		rules, err := c.GetRules(ch.Table, ch)
+		if err != nil {
+			return fmt.Errorf("table %s, chain %s: %w", ch.Table.Name, ch.Name, err)
+		}
+		// The rules that were printed earlier must be printed again, as for a new node.
+		rules = slices.DeleteFunc(rules, jumpsToDaemonsChain)
+		if len(rules) > 0 && dropsAll(rules[len(rules)-1]) {
+			plan.DroppingChains = append(plan.DroppingChains, found)
+		} else if len(findClosedPorts(c, ch, rules, plan.Openings)) > 0 {
+			plan.PortClosingChains = append(plan.PortClosingChains, found)
+		}
 	}
-	return found, nil
+	return nil
+}
+
+func jumpsToDaemonsChain(r *nftables.Rule) bool {
+	return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
+		verdict, is := e.(*expr.Verdict)
+		return is && verdict.Chain == firewall.DaemonsChain
+	})
 }
 
 // dropsAll reports whether a rule drops or rejects without a condition.
