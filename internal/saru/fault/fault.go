@@ -79,7 +79,7 @@ const (
 	SourcePing                                 // A ping node does not reply.
 	SourceKernelState                          // Kernel state that the share needs cannot be restored.
 	SourceIPVS                                 // IPVS has no service or no real server for the share.
-	SourceServices                             // A service has no working real server, or is missing here.
+	SourceServices                             // A service of the share has no working real server, or is missing here.
 	SourceUnmatched                            // An address has only a share or only a service.
 	SourceRealServers                          // Real servers are down, drained or set up wrongly.
 	SourceRoutedServices                       // Services break a rule of mode routed. The subject is the rule.

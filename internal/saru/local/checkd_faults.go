@@ -55,7 +55,7 @@ func findCheckdFaults(s *checkdapi.Summary) (all []finding) {
 
 	// These fail no client of a share, so the cluster is only degraded.
 	add(s.DownUnsharedServices.Count > 0, unsharedServiceDelay, fault.Fault{
-		Source: fault.SourceServices, Subject: "unshared",
+		Source: fault.SourceRealServers, Subject: "unshared",
 		Impact: "clients of " + list(s.DownUnsharedServices) + " may get no answer", Message: "checkd has no real server up for a service outside the IPVS shares", Remedy: seeStatus,
 	})
 	add(s.UnknownAddrs.Count > 0, unsharedServiceDelay, fault.Fault{
