@@ -37,6 +37,9 @@ func (s *site) setAddresses(text string, hasSecondVIP bool) string {
 		text = setKey(text, "share", "local", "'owner'")
 		text = setKey(text, "share", "routes", fmt.Sprintf("['%v via 10.9.3.200 src %v']", groupRouteTarget, groupVIP))
 	}
+	if s.config.Variant == Guest {
+		text = setKey(text, "control", "unmatched", fmt.Sprintf("[%q, %q]", secondVIP, groupVIP))
+	}
 	return setKey(text, "share", "addresses", "['"+strings.Join(addrs, "', '")+"']")
 }
 

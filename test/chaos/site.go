@@ -240,9 +240,6 @@ func (s *site) editConfigs(d *director) error {
 		}
 	}
 	err := d.editFile("saru.toml", func(text string) string {
-		if c.Variant == Guest {
-			text = setKey(text, "control", "unmatched", fmt.Sprintf("[%q]", secondVIP))
-		}
 		return s.setAddresses(setBackend(text, s.backend), s.hasSecondVIP) + trackerSection(trackerDegrades, "degrade") + trackerSection(trackerCloses, "close")
 	})
 	if err != nil || !isSingle(c) {
