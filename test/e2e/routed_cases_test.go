@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"saru/internal/syncd/source"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -89,8 +90,17 @@ func (s *routedSite) delayClient() {
 	s.t.Cleanup(func() { s.must(client.Netem(0, 0)) })
 }
 
+// skipUnlessHandshakesAreMirrored skips a case that moves connections between their SYN and their
+// ACK. The sync threads report no half-open connection, so only the SYN's director knows it.
+func (s *routedSite) skipUnlessHandshakesAreMirrored() {
+	if s.syncdStatus(s.lab.Directors[0]).Source == source.NameSyncThreads {
+		s.t.Skip("the source daemon mirrors no half-open connections; see docs/guide-routed.md")
+	}
+}
+
 // All flows move five times a second, so each new connection moves in its first moments.
 func (s *routedSite) testYoungConnections() {
+	s.skipUnlessHandshakesAreMirrored()
 	s.forEachRoundTrip(func(when string) {
 		finish := s.keepConnecting(45*time.Millisecond, s.services(ipipPort, guePort)...)
 		for turn := range 8 {
@@ -103,6 +113,7 @@ func (s *routedSite) testYoungConnections() {
 
 // Each packet goes to a random director. Without the guard most connections would be reset.
 func (s *routedSite) testSprayedPackets() {
+	s.skipUnlessHandshakesAreMirrored()
 	services := s.services(ipipPort, guePort)
 	datagrams := s.openFlows(s.lab.Clients[0], "udp", 2, services...)
 	s.must(s.router.Spray(s.lab.Directors...))
