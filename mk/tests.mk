@@ -72,6 +72,11 @@ test-differential: SHORT =
 test-differential: deps build fetch-$(KERNEL) ## the same files and events under keepalived and under saru, as root (ONLY=TestName)
 	@$(SUITE) -target $@ -kernels $(KERNEL) ./test/differential
 
+.PHONY: test-firewalls
+test-firewalls: deps ## saru and its printed rules in nftables, iptables, ufw and firewalld, as root; installs those, which may start at the next boot
+	@test/install.sh iptables ufw firewalld dbus-daemon
+	$(GO) test -count=1 -run '^(TestPrintedFirewallRulesSuffice|TestFirewalldDoesNotDisturbShare)$$' $(if $(V),-v) ./cmd/saru
+
 .PHONY: test-checks
 test-checks: ## every health check against a real server, as root; installs Exim in place of another mail server
 	@test/install.sh iproute2 socat $(CHECKED)
