@@ -19,8 +19,7 @@ func inject(m mutant) injectedBugs {
 
 // This build has no mutants, so the test runs the test of the same name in a build that has them.
 func TestMutantsAreCaught(t *testing.T) {
-	need.Long(t)
-	need.Target(t, "test")
+	need.Slow(t)
 	out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-timeout=0", "-tags=sim,mutants", "-run=^TestMutantsAreCaught$", "-v", ".").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "--- PASS: TestMutantsAreCaught ") {
 		t.Fatalf("%v\n%s", err, out)
