@@ -53,7 +53,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s\n", substr($$0, 5)} \
 		/^[a-z0-9-]+:.*## / {printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-##@ Build and try
+##@ Build
 
 .PHONY: toolchain
 toolchain:
@@ -62,13 +62,6 @@ toolchain:
 .PHONY: build
 build: toolchain ## static binaries bin/saru, bin/syncd and bin/checkd, and the lab's bin/lab and bin/demo
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
-
-.PHONY: try try-programs
-try: try-programs ## cut one of three directors under 100 connections; see the gap and who survives (as root)
-	@bin/try
-
-try-programs: toolchain
-	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/... ./test/try
 
 .PHONY: demo
 demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|7, SYNC=syncd|kernel|kernel-tuned, BACKEND=auto|nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
@@ -112,4 +105,4 @@ race: ## unit and native tests under the race detector (TESTS)
 vulncheck: ## known vulnerabilities in code that the daemons call; asks vuln.go.dev
 	$(GO) run $(GOVULNCHECK) ./cmd/...
 
-include mk/tests.mk mk/lab.mk mk/bench.mk mk/package.mk
+include mk/try.mk mk/tests.mk mk/lab.mk mk/roots.mk mk/bench.mk mk/package.mk

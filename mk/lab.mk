@@ -44,13 +44,6 @@ compile: build
 fetch-%: deps
 	@$(GO) run ./test/lab/cmd/lab fetch --kernel $*
 
-# Minimal Debian roots, below .cache. The -lvs one has the programs that saru replaces, and -bird has BIRD.
-root-bookworm-lvs: IN_ROOT = keepalived heartbeat ldirectord net-tools
-root-bookworm-bird: IN_ROOT = bird2
-root-%:
-	@test/install.sh mmdebstrap
-	test/debian-root.sh $* $(IN_ROOT)
-
 ##@ BPF programs and the kernel module
 
 .PHONY: bpf
