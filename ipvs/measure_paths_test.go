@@ -21,6 +21,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -40,7 +41,8 @@ const otherVIP = "10.81.0.99/32"
 // the cost of a record, and what blocks each path. Run it in a guest whose clock counts
 // instructions (SARU_LAB_ACCEL=icount, one processor).
 func TestMeasureCapturePaths(t *testing.T) {
-	skipUnlessMeasuring(t)
+	need.Measurement(t, "bench-threads")
+	need.IPVS(t, need.CountedClock)
 	if !inNewNamespace(t) {
 		return
 	}

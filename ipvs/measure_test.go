@@ -14,20 +14,15 @@ import (
 	"time"
 
 	"saru/conntable"
+	"saru/test/need"
 )
-
-// skipUnlessMeasuring skips a measurement unless SARU_MEASURE is set.
-func skipUnlessMeasuring(t *testing.T) {
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip("a measurement; set SARU_MEASURE=1, on an otherwise idle machine")
-	}
-}
 
 // TestMeasureCapture measures how long a new connection's record waits in the kernel, idle and
 // under load, and what a record costs. It varies the kernel's buffer size and the tap beats'
 // rate.
 func TestMeasureCapture(t *testing.T) {
-	skipUnlessMeasuring(t)
+	need.Measurement(t, "bench-threads")
+	need.IPVS(t, need.CountedClock)
 	if !inNewNamespace(t) {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"saru/partition"
+	"saru/test/need"
 )
 
 // settledWorld returns a world with that many directors, which has run for five seconds
@@ -57,7 +58,7 @@ func TestFailoverEndsWithinLeaseWait(t *testing.T) {
 	for _, f := range []faults{{}, {shortLease: true}, {majority: true}} {
 		var worst, sum time.Duration
 		runs := 10
-		if !testing.Short() {
+		if need.LongForm(t) {
 			runs = 40
 		}
 		w := newWorld(0, 3, f, 0)

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 const simFailbackDelay = 15 * time.Second
@@ -153,9 +155,9 @@ func TestColdStartDoesNotDelayThePreferredDirector(t *testing.T) {
 func TestRandomTrackerResultsAndFailbacks(t *testing.T) {
 	const closed, dead = 3, 4
 	unfitnessByAction := map[string]int{"pass": 0, "start": 0, "fail": 1, "fail2": 2, "close": closed, "kill": dead}
-	seeds := uint64(30)
-	if testing.Short() {
-		seeds = 2
+	seeds := uint64(2)
+	if need.LongForm(t) {
+		seeds = 30
 	}
 	for seed := range seeds {
 		w, owner := delayedWorld(t, seed), 2

@@ -27,11 +27,11 @@ func (n *node) checkServesNothing(share int) {
 }
 
 func TestDirectorWithMistypedAddressLeavesClientsToTheOthers(t *testing.T) {
+	need.Long(t)
 	need.Target(t, "test-modes")
 	for _, keys := range []string{"mode = 'single'\nprefer = ['d2']", "mode = 'flood'"} {
 		t.Run(strings.Split(keys, "'")[1], func(t *testing.T) {
 			t.Parallel()
-			skipShort(t)
 			const mistyped = `["10.9.0.10"]`
 			l := newAddressLab(t, keys+"\nprobe_ports = [80]")
 			d1, d2 := l.nodes[0], l.nodes[1]
@@ -61,7 +61,7 @@ func TestDirectorWithMistypedAddressLeavesClientsToTheOthers(t *testing.T) {
 
 func TestClientsOfAddressThatOwnerHasLostAreNotCalledServed(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newAddressLab(t, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
 	d1, d2 := l.nodes[0], l.nodes[1]
@@ -81,7 +81,7 @@ func TestClientsOfAddressThatOwnerHasLostAreNotCalledServed(t *testing.T) {
 // Two shares have an owner each. If both had the address, two directors would answer for it.
 func TestAddressMovesBetweenSharesWithoutTwoOwners(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	const moving = `, "10.9.0.102"`
 	l := newAddressLab(t, "mode = 'single'\nprefer = ['d1']")

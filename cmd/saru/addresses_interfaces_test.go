@@ -61,7 +61,7 @@ func (l *lab) holdConnections(host netns.NsHandle, vip string) (check func()) {
 
 func TestInterfaceThatLostItsAddressesNoLongerClosesShare(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	const farAddresses = ", '10.9.6.1/24 dev eth1', '2001:db8:6::1/64 dev eth1'"
 	l := newRouterLab(t, "")
@@ -123,7 +123,7 @@ func TestReloadDoesNotShareMachinesOwnAddress(t *testing.T) {
 
 func TestTunnelThatLostItsAddressNoLongerClosesShare(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	const onTunnel = ", '10.9.8.1/24 dev tun0'"
 	l := newRouterLab(t, "")

@@ -129,7 +129,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 	} {
 		t.Run(c.mode+" "+c.backend, func(t *testing.T) {
 			if i > 0 {
-				skipShort(t)
+				need.LongCase(t)
 			}
 			l := newAddressLab(t, fmt.Sprintf("mode = %q\nbackend = %q\nprobe_ports = [80]", c.mode, c.backend))
 			d1, d2, serving := l.nodes[0], l.nodes[1], 2
@@ -147,7 +147,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 			l.reloadAddresses(d1, more)
 			d1.awaitStatusText("10.9.0.101")
 			l.awaitHealthEverywhere(1, "share.addresses differs")
-			if !testing.Short() {
+			if need.LongForm(t) {
 				// Probes of an address that only one director has would fail by now.
 				time.Sleep(8 * time.Second)
 			}
@@ -179,7 +179,7 @@ func TestReloadAddsAndRemovesAddressesOneDirectorAtATime(t *testing.T) {
 
 func TestRestartsInTurnChangeAddressesWithoutGap(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newAddressLab(t, "")
 	l.start()
 	defer l.startTraffic()()
@@ -254,7 +254,7 @@ func TestAddressesThatCannotBeAppliedAreReportedUntilUndone(t *testing.T) {
 // Beside a released director a reload waits, until that director is restarted with the new list.
 func TestAddressChangeWaitsBesideOlderRelease(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	released.ForEach(t, func(t *testing.T, r released.Release) {
 		old := released.Binaries(t, r).Saru
 		l := newAddressLab(t, "")

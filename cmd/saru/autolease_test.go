@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // The leases of these tests are long enough for a busy machine.
@@ -81,7 +83,7 @@ func (v *victim) failUntilTakeover(how failure) time.Duration {
 
 // One director fails while its lease becomes short, and another when it is short.
 func TestAutoLeaseShortensFailover(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	// A daemon that hangs reads no queue, whatever its lease.
 	for backend, how := range map[string]failure{"nftables": pauseDaemon, "bpf": pauseDaemon, "nfqueue": dropOutgoingFrames} {
 		t.Run(backend, func(t *testing.T) {
@@ -119,7 +121,7 @@ func (v *victim) awaitServing() {
 
 // The commonest installation: an owner, a standby and a router.
 func TestAutoLeaseShortensFailoverOfTwoDirectors(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newAutoLeaseLab(t, 2, "mode = 'single'\nprefer = ['d1']", "trust_ping = true")
 	l.editConfig("[cluster]", "[cluster]\nping = ['10.9.0.1']")
 	v := l.nodes[0].asVictim()

@@ -144,9 +144,7 @@ func TestRemovedBPFProgramIsRestored(t *testing.T) {
 // director serves all clients meanwhile, and status names the cause.
 func TestShareMovesWhenForeignTCProgramBypassesFilter(t *testing.T) {
 	need.BPF(t)
-	if testing.Short() {
-		t.Skip("not in short runs")
-	}
+	need.Long(t)
 	s := newGraySite(t, graySiteOptions{shareKeys: "backend = 'bpf'"})
 	accept, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}})
 	s.must(err)

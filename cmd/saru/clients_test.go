@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"saru/internal/saru/api"
+	"saru/test/need"
 )
 
 // clientsOf returns n's view of whether clients are answered through the named director.
@@ -71,8 +72,8 @@ func (n *node) unblockVIP() {
 func TestDirectorThatDoesNotAnswerClientsIsReported(t *testing.T) {
 	for _, mode := range []string{"flood", "forward"} {
 		t.Run(mode, func(t *testing.T) {
-			if testing.Short() && mode == "forward" {
-				t.Skip("takes 20 s")
+			if mode == "forward" {
+				need.LongCase(t)
 			}
 			l := newLab(t, 3, "")
 			l.editConfig("[share]", fmt.Sprintf("[share]\nprobe = \"show\"\nprobe_ports = [80]\nmode = %q", mode))

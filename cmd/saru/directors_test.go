@@ -69,9 +69,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 }
 
 func TestRemoteRequestsInClusterWithOlderRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the releases: make test-console")
-	}
+	need.Long(t)
 	released.ForEach(t, func(t *testing.T, r released.Release) {
 		old := released.Binaries(t, r).Saru
 		l := newLab(t, 2, "")
@@ -109,7 +107,7 @@ func TestRemoteRequestsInClusterWithOlderRelease(t *testing.T) {
 // only a few connections.
 func TestBurstOfRemoteQueriesIsAnswered(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newLab(t, 2, "")
 	l.start()
 	c := l.nodes[0].awaitGossip("d2")
@@ -123,7 +121,7 @@ func TestBurstOfRemoteQueriesIsAnswered(t *testing.T) {
 // The local member lacks a share, as a witness does, and restarts.
 func TestEventFeedSurvivesLocalRestart(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newLab(t, 2, "")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d2.editOwnConfig("[share]", "[[share]]\nid = 2\naddresses = ['10.9.0.101']\ninterface = 'eth0'\ntarget = 'local'\n[[share]]")

@@ -10,6 +10,7 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/seal"
+	"saru/test/need"
 )
 
 // newElectionLab builds two directors whose share has no address. They are in different subnets,
@@ -80,8 +81,8 @@ func TestShareWithoutAddressElectsOneDirector(t *testing.T) {
 }
 
 func TestShareWithoutAddressFollowsCarrierAndCrash(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newElectionLab(t, "interface = 'up0'")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	const addUplink = "ip link add up0 up type veth peer name peer0; ip link set peer0 up"
@@ -123,8 +124,8 @@ func TestShareWithoutAddressDoesNotHideOtherSharesFromSyncd(t *testing.T) {
 
 // Nothing shows whether a director with another key runs the scripts, so the newcomer stays out.
 func TestShareWithoutAddressKeepsDirectorWithAnotherKeyOut(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newElectionLab(t, "")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.must(os.WriteFile(l.dir+"/key2", []byte(seal.NewKey()+"\n"), 0o600))

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/vishvananda/netns"
+
+	"saru/test/need"
 )
 
 // A hostFirewall is a real firewall on a director, which drops all that it is not told to accept.
@@ -193,7 +195,7 @@ func TestPrintedFirewallRulesSuffice(t *testing.T) {
 				}
 			}
 			if fw.isSlow {
-				skipShort(t)
+				need.LongCase(t)
 			}
 			t.Parallel()
 			l := newLab(t, 2, "")

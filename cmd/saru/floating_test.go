@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // A cloudLab is a routedLab with a mock of a provider's API, which moves the router's route. A
@@ -104,7 +106,7 @@ func TestFloatingAddressFollowsTheElectedDirectorWithoutLoss(t *testing.T) {
 }
 
 func TestFloatingAddressReturnsAfterACallThatWasOvertaken(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newCloudLab(t, majorityOfThree)
 	d1 := l.nodes[0]
 	l.startReady()
@@ -118,7 +120,7 @@ func TestFloatingAddressReturnsAfterACallThatWasOvertaken(t *testing.T) {
 }
 
 func TestFloatingAddressReturnsAfterASplit(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newCloudLab(t, "")
 	l.startReady()
 	l.awaitAddressAt("d1")

@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	"saru/internal/seal"
+	"saru/test/need"
 )
 
 // A real server that answers ARP for the virtual address is a common mistake, and is no cluster.
 func TestHostThatOnlyAnswersARPDoesNotProlongStayingOut(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newLab(t, 2, "")
 	d1, d2 := l.nodes[0], l.nodes[1]

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/internal/seal"
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -46,7 +47,7 @@ func (n *node) checkStaysOut(d time.Duration) {
 // The newcomer stays out beyond the limit for strangers, both sides say why, and the newcomer
 // takes over when the cluster is gone.
 func TestForeignDirectorStaysOutBesideListedCluster(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	newKey := func(n *node) { n.useKeys(seal.NewKey()) }
 	for name, c := range map[string]struct {
@@ -94,7 +95,7 @@ func TestForeignDirectorStaysOutBesideListedCluster(t *testing.T) {
 }
 
 func TestDirectorRestartedWithNewKeyStaysOutUntilCorrected(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newLab(t, 3, "")
 	l.start()
@@ -120,7 +121,7 @@ func TestDirectorRestartedWithNewKeyStaysOutUntilCorrected(t *testing.T) {
 }
 
 func TestForeignDirectorStaysOutBesideOlderRelease(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	released.ForEach(t, func(t *testing.T, r released.Release) {
 		t.Parallel()
@@ -139,7 +140,7 @@ func TestForeignDirectorStaysOutBesideOlderRelease(t *testing.T) {
 
 // This happens when 'saru init' is run on each director.
 func TestOneOfThreeDirectorsWithOwnKeysServes(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newLab(t, 3, "")
 	for _, n := range l.nodes {
@@ -172,7 +173,7 @@ func TestTwoClustersThatAcceptTheSameClientsAreNotHealthy(t *testing.T) {
 // A host without the key sends what a foreign cluster would send, from the address of a listed
 // director that is down: frames, datagrams and claims of the virtual address.
 func TestPacketsWithoutKeyOnlyDelayAStart(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newLab(t, 1, "")
 	d1 := l.nodes[0]
@@ -214,7 +215,7 @@ func TestPacketsWithoutKeyOnlyDelayAStart(t *testing.T) {
 // Even a host that runs at a listed address, and answers for the virtual address, keeps out no
 // director that has a peer.
 func TestForeignHostDoesNotKeepOutDirectorsWithAPeer(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newLab(t, 3, "")
 	d1, d2, foreign := l.nodes[0], l.nodes[1], l.nodes[2]

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // The master answers its own clients and probes, but what it forwards is lost. No router passes
@@ -19,8 +21,8 @@ func TestMasterThatDoesNotForwardIsReported(t *testing.T) {
 		{"nfqueue", nfqueueKey, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if testing.Short() && c.name != "IPv4" {
-				t.Skip("not in short runs")
+			if c.name != "IPv4" {
+				need.LongCase(t)
 			}
 			t.Parallel()
 			s := newGraySite(t, graySiteOptions{shareKeys: forwardModeKey + "\n" + c.keys, ipv6: c.ipv6})

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // After its link has come up, a director's own IPv6 addresses are tentative for a second or two.
@@ -33,7 +35,7 @@ func TestOwnerWithoutOwnIPv6AddressResolvesNeighbours(t *testing.T) {
 
 // A director without a carrier hears nothing. That is no fault of a VLAN or of ARP inspection.
 func TestPulledCableIsReportedAsNothingElse(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRouterLab(t, "")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startEach()

@@ -136,8 +136,8 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 		{"routed to one, IPv6", routedToOne, graySiteOptions{routed: true, ipv6: true}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if testing.Short() && !c.short {
-				t.Skip("not in short runs")
+			if !c.short {
+				need.LongCase(t)
 			}
 			t.Parallel()
 			s := newGraySite(t, c.plan)

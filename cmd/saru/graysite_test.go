@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"saru/partition/nft"
 	kernel "saru/test/lab"
+	"saru/test/need"
 )
 
 // graySiteOptions describes a site for gray failures, in which a director is alive and its
@@ -59,7 +59,7 @@ func newGraySite(t *testing.T, p graySiteOptions) *graySite {
 		}
 	}
 	// Measurements run in a guest whose clock counts instructions, and use the default lease.
-	if os.Getenv("SARU_MEASURE") != "" {
+	if need.Measuring() {
 		s.editConfig(fmt.Sprintf("lease = %q", pace.lease), "")
 	}
 	s.editConfig("[share]", "[share]\n"+p.shareKeys)

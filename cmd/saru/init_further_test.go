@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -19,7 +20,7 @@ func TestInitOnAFurtherDirectorTakesTheModeOfTheCluster(t *testing.T) {
 		return l, d1, d2
 	}
 	t.Run("0.2.0", func(t *testing.T) {
-		skipShort(t)
+		need.LongCase(t)
 		old := released.Binaries(t, released.V020).Saru
 		l, d1, d2 := newPair(t)
 		l.expect(d2, "saru init --dry_run "+flags, 0, `^mode += "auto"`, "add --mode flood")

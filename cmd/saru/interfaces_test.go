@@ -133,7 +133,7 @@ func TestShareOnSeveralInterfacesHasOneLease(t *testing.T) {
 		t.Run(backend, func(t *testing.T) {
 			t.Parallel()
 			if backend != "nftables" {
-				skipShort(t)
+				need.LongCase(t)
 			}
 			l := newRouterLab(t, fmt.Sprintf("backend = %q", backend))
 			d1, d2 := l.nodes[0], l.nodes[1]
@@ -171,8 +171,8 @@ func (l *routerLab) checkNothingOn(n *node, device string) {
 }
 
 func TestFurtherInterfaceIsAwaitedRecreatedAndTidied(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newRouterLab(t, "")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.run(d1.ns, "ip link del eth1")
@@ -204,8 +204,8 @@ func TestFurtherInterfaceIsAwaitedRecreatedAndTidied(t *testing.T) {
 }
 
 func TestForeignHostOnFurtherInterfaceIsAConflict(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newRouterLab(t, "")
 	l.startEach()
 	l.checkOwner(l.nodes[0])
@@ -215,8 +215,8 @@ func TestForeignHostOnFurtherInterfaceIsAConflict(t *testing.T) {
 
 // Heartbeats travel on eth0, which has no address of the share. eth1 has none of its own.
 func TestAllAddressesOnAFurtherInterface(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newRouterLab(t, "probe_ports = [80]")
 	l.editConfig("'10.9.0.100/24', ", "")
 	for _, n := range l.nodes {
@@ -233,8 +233,8 @@ func TestAllAddressesOnAFurtherInterface(t *testing.T) {
 }
 
 func TestAddressOnTheWrongFurtherInterfaceIsReported(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newRouterLab(t, "")
 	l.editConfig("'10.9.0.100/24'", "'10.9.0.100/24 dev eth1'")
 	l.nodes[0].checkOutput("check", 0, "WARNING +10.9.0.100 is in the network 10.9.0.0/24 of eth0")
@@ -250,8 +250,8 @@ func TestAddressOnTheWrongFurtherInterfaceIsReported(t *testing.T) {
 
 // The filter on eth0 also sees the frames of the interfaces that are stacked on it.
 func TestFurtherInterfaceStackedOnTheFirst(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	for _, kind := range []string{"vlan id 6", "macvlan"} {
 		for _, backend := range []string{"nftables", "bpf"} {
 			t.Run(kind+" "+backend, func(t *testing.T) {
@@ -344,8 +344,8 @@ func (l *lab) checkStaysHealthy(d time.Duration) {
 }
 
 func TestSharesWithInterfacesInCommonMoveApart(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
-	skipShort(t)
 	l := newRouterLab(t, "probe_ports = [80]")
 	l.editConfig("[share]", "[[share]]")
 	l.editConfig("[timing]", `[[share]]

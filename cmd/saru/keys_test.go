@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/internal/seal"
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -117,7 +118,7 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 	d1.checkOutput("status d2", 0, "key +[0-9a-f]{8}; seed [0-9a-f]{8}")
 	d1.awaitExit("health", 0, "2 of 2 directors serve")
 	check()
-	if testing.Short() {
+	if !need.LongForm(t) {
 		return
 	}
 
@@ -138,7 +139,7 @@ func TestKeyChangesByReloadsInAllShares(t *testing.T) {
 
 // The released saru needs a restart in each round, and a reload here notices if it was forgotten.
 func TestKeyChangesBesideRelease(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l, old := newKeyLab(t, 2)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	next, seed := seal.NewKey(), "seed "+old

@@ -474,9 +474,3 @@ func (l *lab) startEach() {
 		n.start()
 	}
 }
-
-func skipShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes more than 10 s")
-	}
-}

@@ -174,8 +174,8 @@ func TestDirectorsThatHearClientsServeWhenLANSplits(t *testing.T) {
 		{"2 of 3, helped, single", splitSiteOptions{mode: "single", directors: 3, cutOff: 2, isHelped: true}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if testing.Short() && !c.short {
-				t.Skip("not in short runs")
+			if !c.short {
+				need.LongCase(t)
 			}
 			t.Parallel()
 			s := newSplitSite(t, c.splitSiteOptions)
@@ -213,7 +213,7 @@ func TestDirectorsThatHearClientsServeWhenLANSplits(t *testing.T) {
 
 // Nothing shows which side is cut off until the first client comes.
 func TestIdleClusterMovesNothingWhenLANSplits(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 3, cutOff: 2})
 	s.start()
@@ -228,7 +228,7 @@ func TestIdleClusterMovesNothingWhenLANSplits(t *testing.T) {
 
 // Only the side with the real server hears anybody, until a client calls on the other side.
 func TestFirstClientOutranksRealServerWhenLANSplits(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	s := newSplitSite(t, splitSiteOptions{mode: "forward", directors: 2, cutOff: 1, hasServerBehind: true})
 	s.start()
@@ -241,7 +241,7 @@ func TestFirstClientOutranksRealServerWhenLANSplits(t *testing.T) {
 }
 
 func TestNothingMovesWhenBothSidesOfSplitLANHaveClients(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	s := newSplitSite(t, splitSiteOptions{mode: "flood", directors: 2, cutOff: 1})
 	second := s.newNS()
@@ -259,7 +259,7 @@ func TestNothingMovesWhenBothSidesOfSplitLANHaveClients(t *testing.T) {
 
 // A switch that drops only the directors' frames has not split the LAN.
 func TestLANThatDropsOnlyHeartbeatFramesIsNotSplit(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	s := newSplitSite(t, splitSiteOptions{mode: "forward", directors: 2, cutOff: 1})
 	s.dropAtSwitch("ingress", "ether type 0x88b5", s.nodes...)
@@ -278,7 +278,7 @@ func TestLANThatDropsOnlyHeartbeatFramesIsNotSplit(t *testing.T) {
 // A released director reports no evidence. It must keep its share beside two that hear nobody.
 func TestDirectorOfOlderReleaseIsNotFencedByCutOffMajority(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	released.ForEach(t, func(t *testing.T, r released.Release) {
 		t.Parallel()
 		saru := released.Binaries(t, r).Saru

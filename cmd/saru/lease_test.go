@@ -104,11 +104,11 @@ func (v *victim) isLeaseOverdue(t time.Time, age time.Duration) bool {
 
 // repetitions returns how often a failure is repeated, each time at another moment of the
 // daemon's work.
-func repetitions(brief, all int) int {
+func repetitions(t *testing.T, brief, all int) int {
 	switch {
 	case emulated:
 		return brief / 2
-	case testing.Short():
+	case !need.LongForm(t):
 		return brief
 	}
 	return all
@@ -123,7 +123,7 @@ func TestDirectorAcceptsOnlyWithinLease(t *testing.T) {
 	l, v, stop := labWithVictim(t)
 	defer stop()
 
-	for i, n := 0, repetitions(4, 40); i < n; i++ {
+	for i, n := 0, repetitions(t, 4, 40); i < n; i++ {
 		// The pauses range from one that nobody notices to one that costs the director its
 		// share.
 		hold := 3 * pace.lease * time.Duration(i+1) / time.Duration(n)
@@ -137,14 +137,14 @@ func TestDirectorAcceptsOnlyWithinLease(t *testing.T) {
 			v.restartCleanly()
 		}
 	}
-	for range repetitions(2, 20) {
+	for range repetitions(t, 2, 20) {
 		v.checkFailure("SIGKILL", func() {
 			v.kill()
 			l.awaitBuckets("taken over", l.sharedBy(2))
 			v.start()
 		})
 	}
-	for range repetitions(2, 20) {
+	for range repetitions(t, 2, 20) {
 		v.checkFailure("nft flush ruleset", func() { v.exec("nft", "flush", "ruleset") })
 	}
 	stop()
@@ -248,7 +248,7 @@ func TestNftablesReloadsDoNotExtendLease(t *testing.T) {
 	before, err := v.status()
 	l.must(err)
 	v.beginFailure()
-	time.Sleep(time.Duration(repetitions(6, 30)) * time.Second)
+	time.Sleep(time.Duration(repetitions(t, 6, 30)) * time.Second)
 	v.checkLeaseBound("reloads")
 	gap := l.logTraffic("reloads", v.failureStart).Gap
 	after, err := v.status()
@@ -256,7 +256,7 @@ func TestNftablesReloadsDoNotExtendLease(t *testing.T) {
 	t.Logf("beside reloads: %d fences, a gap of %v, the worst tick %g ms late, %d turns by stand-ins",
 		after.ProtocolStats.Fences-before.ProtocolStats.Fences, gap.Round(time.Millisecond), after.Engine.MaxTickDelayMS, after.Engine.BackupThreadTurns)
 	// A director that is stopped during the reloads still stops accepting in time.
-	for i, n := 0, repetitions(2, 10); i < n; i++ {
+	for i, n := 0, repetitions(t, 2, 10); i < n; i++ {
 		v.checkFailure("SIGSTOP among reloads", func() {
 			v.signal(syscall.SIGSTOP)
 			time.Sleep(2 * pace.lease)

@@ -51,7 +51,7 @@ func TestEachOf600AddressesIsAnsweredAfterTakeover(t *testing.T) {
 	for _, c := range []struct{ mode, backend string }{{"single", "nftables"}, {"forward", "bpf"}, {"flood", "nfqueue"}} {
 		t.Run(c.mode, func(t *testing.T) {
 			if c.mode != "single" {
-				skipShort(t)
+				need.LongCase(t)
 			}
 			l, vips := newManyAddressesLab(t, 300, fmt.Sprintf("mode = %q\nbackend = %q", c.mode, c.backend))
 			if c.mode == "flood" {

@@ -30,7 +30,7 @@ func (l *modeLab) checkServedByAll(mac string) {
 // The directors use flooding only while it reaches all of them, and all are in mode auto.
 func TestAutoModeFloodsOnlyWhileFloodingReachesAllDirectors(t *testing.T) {
 	need.Target(t, "test-modes", need.CountedClock)
-	skipShort(t)
+	need.Long(t)
 	l := newModeLab(t, 3, "mode = 'auto'")
 	d1, d2, d3 := l.nodes[0], l.nodes[1], l.nodes[2]
 	agree := func(mode string) {

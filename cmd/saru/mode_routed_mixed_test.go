@@ -13,6 +13,7 @@ import (
 
 	checkdapi "saru/internal/checkd/api"
 	"saru/internal/saru/api"
+	"saru/test/need"
 	"saru/test/released"
 	"saru/test/testnet"
 )
@@ -79,7 +80,7 @@ func TestSilentPingNodeOnlyWarnsInModeRouted(t *testing.T) {
 }
 
 func TestNotifyFollowsRouteWithoutElection(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 1, "")
 	d1, file := l.nodes[0], l.dir+"/calls"
 	l.must(os.WriteFile(l.dir+"/record", fmt.Appendf(nil, "#!/bin/sh\necho $SARU_EVENT $SARU_STATE >>%s\n", file), 0o700))
@@ -117,7 +118,7 @@ func TestRoutedDirectorWithBlindCheckdIsLastResort(t *testing.T) {
 }
 
 func TestRoutedDirectorRunsBesideReleasedOne(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	released.ForEach(t, func(t *testing.T, r released.Release) {
 		if r == released.V010 {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/test/need"
 )
 
 // startWithStubSyncds starts all directors, each with a syncd, and waits until they are ready.
@@ -17,7 +18,7 @@ func (l *routedLab) startWithStubSyncds() (all []*stubSyncd) {
 }
 
 func TestDirectorWithCutOffSyncdLosesPreferredRoute(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 2, "")
 	d1, d2, syncd := l.nodes[0], l.nodes[1], l.startWithStubSyncds()[0]
 	syncd.hearsNoPeer.Store(true)
@@ -33,7 +34,7 @@ func TestDirectorWithCutOffSyncdLosesPreferredRoute(t *testing.T) {
 }
 
 func TestCutOffSyncdCostsNoRouteUnlessAnotherIsBetter(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	for name, befall := range map[string]func(*node, *stubSyncd){
 		"the other director dies": func(n *node, _ *stubSyncd) { n.kill() },
@@ -55,7 +56,7 @@ func TestCutOffSyncdCostsNoRouteUnlessAnotherIsBetter(t *testing.T) {
 }
 
 func TestCrashLoopDoesNotKeepRoutePreferred(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 1, "")
 	d1, syncd := l.nodes[0], l.startWithStubSyncds()[0]
 	syncd.hangs.Store(true)
@@ -71,7 +72,7 @@ func TestCrashLoopDoesNotKeepRoutePreferred(t *testing.T) {
 }
 
 func TestDirectorWithoutConnectionsIsNotElectedAtItsStart(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 2, `prefer = ["d1", "d2"]`)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	syncd := d1.startStubSyncd()

@@ -15,6 +15,7 @@ import (
 	"saru/internal/control"
 	"saru/internal/ownership"
 	"saru/internal/saru/api"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -269,7 +270,7 @@ func TestPreferredRouteExpiresWithoutSaru(t *testing.T) {
 }
 
 func TestPreferredRouteFollowsSyncd(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 1, "")
 	d1 := l.nodes[0]
 	syncd := d1.startStubSyncd()
@@ -421,7 +422,7 @@ func TestTrackersCountInModeRouted(t *testing.T) {
 }
 
 func TestRoutedDirectorProbesItsOwnServer(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 1, "probe_ports = [80]")
 	l.editConfig(`["192.0.2.10"]`, allRoutedVIPs)
 	d1 := l.nodes[0]
@@ -448,7 +449,7 @@ func TestRoutedDirectorProbesItsOwnServer(t *testing.T) {
 }
 
 func TestReadyDirectorWithoutPacketsIsNamed(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l := newRoutedLab(t, 2, "")
 	d1 := l.nodes[0]
 	l.startReady()

@@ -104,7 +104,7 @@ func TestSingleModeOwnerFollowsPreferenceList(t *testing.T) {
 	for _, backend := range []string{"nftables", "bpf", "nfqueue"} {
 		t.Run(backend, func(t *testing.T) {
 			if backend != "nftables" {
-				skipShort(t)
+				need.LongCase(t)
 			}
 			l := newModeLab(t, 2, fmt.Sprintf("mode = 'single'\nprefer = ['d2', 'd1']\nbackend = %q", backend))
 			d1, d2 := l.nodes[0], l.nodes[1]
@@ -183,7 +183,7 @@ func TestSingleModeOwnerAnswersNoARPWithoutLease(t *testing.T) {
 // Every director names the request as the reason for a move, whichever of them got it.
 func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newModeLab(t, 3, "mode = 'single'\nprefer = ['d1']")
 	l.startEach()
 	for _, n := range l.nodes {
@@ -203,7 +203,7 @@ func TestSingleModeMoveIsLoggedAsOperatorRequest(t *testing.T) {
 // wakes up. The next owner corrects it, though its own announcements have long thinned out.
 func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newModeLab(t, 2, "mode = 'single'\nfailback = false")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.start()
@@ -233,7 +233,7 @@ func TestNewOwnerCorrectsStaleARPAnnouncementInSingleMode(t *testing.T) {
 // A released witness votes, even one of 0.1.0, which knows neither mode single nor pins.
 func TestSingleModeFailsOverWithWitnessOfOlderRelease(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	released.ForEach(t, testSingleBesideReleasedWitness)
 }
 
@@ -299,7 +299,7 @@ func TestSingleModeSharesHaveIndependentOwners(t *testing.T) {
 // A firewall keeps clients from the owner. It gives the share up, and does not take it back.
 func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newModeLab(t, 2, "mode = 'single'\nprefer = ['d1']\nprobe_ports = [80]")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.startEach()
@@ -317,7 +317,7 @@ func TestSingleModeOwnerThatFailsProbesGivesShareAway(t *testing.T) {
 // start the others.
 func TestModeChangesByDocumentedProcedure(t *testing.T) {
 	need.Target(t, "test-modes", need.CountedClock)
-	skipShort(t)
+	need.Long(t)
 	l := newModeLab(t, 2, "mode = 'flood'")
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.setFlooding("on", d1, d2)

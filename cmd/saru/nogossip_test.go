@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // findUnservedClient makes forty connections from the site's client. It returns the first
@@ -55,8 +57,8 @@ func TestClientsAreServedWithoutGossip(t *testing.T) {
 		isFirewall bool
 	}{{"forward", true}, {"auto", false}, {"flood", true}, {"single", true}} {
 		t.Run(c.mode, func(t *testing.T) {
-			if testing.Short() && c.mode != "forward" {
-				t.Skip("not in short runs")
+			if c.mode != "forward" {
+				need.LongCase(t)
 			}
 			t.Parallel()
 			s := newGraySite(t, graySiteOptions{shareKeys: fmt.Sprintf("mode = %q", c.mode)})

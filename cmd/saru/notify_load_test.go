@@ -14,9 +14,7 @@ import (
 // engine's ticks much more than reloads that start none.
 func TestStartingProgramsDoesNotStallTheEngine(t *testing.T) {
 	need.Long(t)
-	if skipShort(t); emulated {
-		t.Skip("needs real time")
-	}
+	need.Native(t)
 	const busyLoops, reloads = 150, 8
 	l := newLab(t, 1, "[notify]\nresources = ['/bin/true::0']")
 	d, pinned := l.nodes[0], []string{"nice", "-n", "19", "taskset", "-c", "0"}

@@ -3,12 +3,14 @@ package main
 import (
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // A director that still receives on the clients' LAN, and cannot send there, gets no answer to
 // its probes. That must count against itself, and not against the other one of two.
 func TestDirectorThatCannotSendIsTheOneThatGivesWay(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	for _, mode := range []string{"single", "flood"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()

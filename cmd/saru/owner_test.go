@@ -24,7 +24,7 @@ type ownerLab struct {
 
 func newOwnerLab(t *testing.T, directors int, keys, sections string) *ownerLab {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := &ownerLab{lab: newLab(t, directors, sections)}
 	l.editConfig(pace.lease.String(), (3 * pace.lease).String())

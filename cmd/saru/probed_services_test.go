@@ -50,7 +50,7 @@ func (l *lab) checkNobodyWasBlamed() {
 // Half of the addresses have no server on any director. They are named, and no client is said
 // to fail. When a port that was answered dies everywhere, clients do fail.
 func TestIdleAddressesAreNamedAndBlameNoDirector(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	for _, mode := range []string{"single", "flood"} {
 		t.Run(mode, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestSteadyPartOfUnansweredHandshakesIsReported(t *testing.T) {
 // The directors have different default routers. One of them sends no packets back to the LAN,
 // from the start or later on. That concerns no client.
 func TestRouterOfProbingDirectorCountsAgainstNobody(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	for name, forwardsAtFirst := range map[string]int{"from the start": 0, "later": 1} {
 		t.Run(name, func(t *testing.T) {
@@ -208,7 +208,7 @@ func TestSourceHashingToDeadServerBlamesNeitherOfTwo(t *testing.T) {
 // A switch that has never flooded is the first cause that health names, and the servers are not
 // suspected.
 func TestHealthBeginsWithSwitchThatDoesNotFlood(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	s := newGraySite(t, graySiteOptions{})
 	s.dropAtSwitch("egress", "ether daddr 02:00:5e:00:01:01", s.nodes...)

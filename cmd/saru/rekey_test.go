@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"saru/internal/seal"
+	"saru/test/need"
 	"saru/test/released"
 )
 
@@ -128,7 +129,7 @@ func TestRekeyChangesTheKeyOfAllNodes(t *testing.T) {
 }
 
 func TestRekeyRefusesANodeOfAnOlderRelease(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	l, _ := newKeyLab(t, 2)
 	d1, d2, release := l.nodes[0], l.nodes[1], released.Binaries(t, released.V020).Saru
 	d2.installSaruForSSH(release)

@@ -9,13 +9,14 @@ import (
 
 	"saru/internal/control"
 	"saru/internal/inherit"
+	"saru/test/need"
 	"saru/test/released"
 )
 
 // A director grows into a cluster of three and shrinks again. Only cluster.join is edited, and no
 // daemon that stays is restarted.
 func TestDirectorsAreAddedAndRemovedByEditingJoin(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	all := newDirectors(t, 3)
 	d1, d2, d3 := all[0], all[1], all[2]
 	reloadWith := func(join []*director, running ...*director) {

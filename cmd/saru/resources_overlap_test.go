@@ -65,7 +65,7 @@ func TestResourcesDoNotOverlapAtACleanStopWithoutGossip(t *testing.T) {
 
 func TestResourcesFollowPlannedMovesWithoutGossip(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newUnitLab(t)
 	l.blockGossipPort()
 	l.startOwnerThenStandby()
@@ -80,7 +80,7 @@ func TestResourcesFollowPlannedMovesWithoutGossip(t *testing.T) {
 // Ports go by the shares' rank, so d2's share 2 meets d1's share 1 at the gossip port.
 func TestResourcesDoNotOverlapWhileAnotherShareIsRemoved(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newUnitLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	d1.editOwnConfig("[[share]]", "[[share]]\nid = 1\naddresses = ['10.9.0.101']\ninterface = 'eth0'\ntarget = 'local'\nmode = 'single'\n[[share]]")
@@ -94,7 +94,7 @@ func TestResourcesDoNotOverlapWhileAnotherShareIsRemoved(t *testing.T) {
 
 func TestResourceStopThatTimesOutIsRepeated(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	l := newUnitLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]
 	l.editConfig("'10m'", "'1s'")
@@ -109,7 +109,7 @@ func TestResourceStopThatTimesOutIsRepeated(t *testing.T) {
 // The heartbeats of version 0.2.0 have no claim. It asks and gossips instead.
 func TestResourcesDoNotOverlapBesideAReleasedDirector(t *testing.T) {
 	need.Target(t, "test-modes")
-	skipShort(t)
+	need.Long(t)
 	old := released.Binaries(t, released.V020).Saru
 	l := newUnitLab(t)
 	d1, d2 := l.nodes[0], l.nodes[1]

@@ -30,7 +30,7 @@ type resourceLab struct {
 }
 
 func newResourceLab(t *testing.T) *resourceLab {
-	skipShort(t)
+	need.Long(t)
 	l := &resourceLab{script: filepath.Join(t.TempDir(), "resource")}
 	l.lab = newLab(t, 2, fmt.Sprintf("[notify]\nresources = ['%s::disk', '%[1]s::db']", l.script))
 	l.editConfig(pace.lease.String(), (3 * pace.lease).String())

@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // newTwoSubnets returns two directors in mode forward, of which d2 is in another subnet. The
@@ -39,7 +41,7 @@ func TestModeForwardAcrossSubnetsIsNamed(t *testing.T) {
 }
 
 func TestTwoSubnetsOnOneLANAreNoFault(t *testing.T) {
-	skipShort(t)
+	need.Long(t)
 	t.Parallel()
 	l := newTwoSubnets(t, true)
 	l.awaitBuckets("both share", l.sharedBy(2))

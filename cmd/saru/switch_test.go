@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"saru/test/need"
 )
 
 // 'saru check' reports flooding as unknown while nobody sends. It reports yes when it hears
@@ -86,9 +88,7 @@ func TestPrunedMulticastGroupIsReported(t *testing.T) {
 // A switch limits the rate of the frames that it floods to one director. That director gets
 // fewer bytes than the others, and reports storm control.
 func TestStormControlIsReported(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes four windows of ten seconds")
-	}
+	need.Long(t)
 	l := newLab(t, 2, "")
 	l.start()
 	stop := l.startTraffic()

@@ -29,10 +29,8 @@ const rateFlows = 12_000
 // kernel's own sync threads and for syncd on each source. The cost of the flows without any
 // synchronisation is measured first, and subtracted.
 func TestMeasureRate(t *testing.T) {
-	need.OnlyTarget(t, "bench-threads")
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip("a measurement; set SARU_MEASURE=1")
-	}
+	need.Measurement(t, "bench-threads")
+	need.IPVS(t, need.CountedClock)
 	alone := measureRate(t, "no synchronisation", func(*realLAN) {})
 	threads := measureRate(t, "the kernel's sync threads", func(l *realLAN) {
 		for i := range 2 {

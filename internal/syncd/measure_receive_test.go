@@ -37,10 +37,7 @@ const (
 // The others are only sessions, which announce each connection as established and then as
 // closed. So the result does not depend on how a real syncd batches.
 func TestMeasureReceiving(t *testing.T) {
-	need.OnlyTarget(t, "bench-receive")
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip("a measurement; set SARU_MEASURE=1")
-	}
+	need.Measurement(t, "bench-receive")
 	need.IPVS(t, need.CountedClock)
 	must(t, lab.Preload(os.Args[0]))
 	l := &realLAN{daemons: newDaemons(t, 1+announcerCount, envDirector)}

@@ -3,7 +3,6 @@ package observer
 import (
 	"context"
 	"errors"
-	"os"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
@@ -20,10 +19,8 @@ import (
 // long a dump takes. It is meant for a guest with one processor whose clock counts
 // instructions. There a datagram has gone all its way when its send returns.
 func TestMeasureObserver(t *testing.T) {
-	need.OnlyTarget(t, "bench-observer")
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip("a measurement; set SARU_MEASURE=1")
-	}
+	need.Measurement(t, "bench-observer")
+	need.IPVS(t, need.CountedClock)
 	measureStart(t)
 	// Four medians use up the client's ports.
 	const blocks, packets = 5, 3000

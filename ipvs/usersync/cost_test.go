@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"saru/ipvs/usersync"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -29,9 +30,8 @@ const (
 // (SARU_LAB_ACCEL=icount, one processor). There the kinds of blocks differ in little but the
 // kernel's work.
 func TestMeasureCostPerPacket(t *testing.T) {
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip("a measurement; set SARU_MEASURE=1")
-	}
+	need.Measurement(t, "bench-observer")
+	need.IPVS(t, need.CountedClock)
 	if !inNewNamespace(t) {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -50,10 +51,12 @@ func randomSubset[T any](g generator, all []T) []T {
 
 // For random changes, stages and packets, both programs agree with partition.Change.Decide.
 func FuzzDecideDuringChange(f *testing.F) {
-	for seed := range uint64(20) {
-		if seed < 4 || !testing.Short() {
-			f.Add(seed)
-		}
+	seeds := uint64(4)
+	if need.LongForm(f) {
+		seeds = 20
+	}
+	for seed := range seeds {
+		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		g := generator{rand.New(rand.NewPCG(seed, 0))}

@@ -124,9 +124,9 @@ func FuzzDecide(f *testing.F) { fuzzDecide(f, generator.plan) }
 func FuzzDecideByPlainPlan(f *testing.F) { fuzzDecide(f, generator.plainPlan) }
 
 func fuzzDecide(f *testing.F, drawPlan func(generator) partition.Plan) {
-	seeds := uint64(40)
-	if testing.Short() {
-		seeds = 6
+	seeds := uint64(6)
+	if need.LongForm(f) {
+		seeds = 40
 	}
 	for seed := range seeds {
 		f.Add(seed)
@@ -255,9 +255,7 @@ func TestKernelVerifierProcessesFewInstructions(t *testing.T) {
 
 // Thousands of addresses and services fit into the program and its table.
 func TestPlanWithThousandsOfServicesLoads(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not in short runs")
-	}
+	need.Long(t)
 	p := oneBucketPlan
 	p.VIPs = nil
 	for i := range 2500 {

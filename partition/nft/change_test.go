@@ -13,6 +13,7 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 var (
@@ -197,9 +198,9 @@ func TestUnchangedServiceLosesNoPacketDuringPlanChange(t *testing.T) {
 	w.renewLeases(1)
 	chains := strings.Count(d.run("nft list ruleset"), "chain ")
 
-	rounds, changes := 0, 20
-	if testing.Short() {
-		changes = 1
+	rounds, changes := 0, 1
+	if need.LongForm(t) {
+		changes = 20
 	}
 	stop := repeatInBackground(t, func() {
 		for range 64 {

@@ -13,6 +13,7 @@ import (
 	"saru/partition"
 	"saru/partition/forward"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // newForwardingNetwork starts directors that forward frames to each other, on a switch that
@@ -109,9 +110,9 @@ func (w *network) renewRoutesUntilStopped(all []*forward.Forwarder) (stop func()
 // Packets of every kind are sent to one director at a time, as by a router with ECMP. Each
 // must be accepted by the director that has its bucket, and by no other.
 func TestFramesAreForwardedToOwner(t *testing.T) {
-	packets := 6000
-	if testing.Short() {
-		packets = 1500
+	packets := 1500
+	if need.LongForm(t) {
+		packets = 6000
 	}
 	vip4, vip6 := netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")
 	for _, c := range []struct {

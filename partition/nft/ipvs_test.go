@@ -110,7 +110,7 @@ func TestAdmittedPacketsReachOwnersIPVS(t *testing.T) {
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	packets := 6000
-	if testing.Short() {
+	if need.InGuest() {
 		packets = 1000
 	}
 	prepare := func(t *testing.T, w *network) {
@@ -171,9 +171,9 @@ func TestAdmittedPacketsReachOwnersIPVS(t *testing.T) {
 // Two shares are on one LAN. A packet to a share's address and MAC is accepted by its owner in
 // that share. With the other share's MAC it is accepted by nobody.
 func TestTwoSharesOnOneLANAreIndependent(t *testing.T) {
-	packets := 6000
-	if testing.Short() {
-		packets = 1000
+	packets := 1000
+	if need.LongForm(t) {
+		packets = 6000
 	}
 	first := testConfig(time.Hour)
 	first.Plan.Seed = rand.Uint32()

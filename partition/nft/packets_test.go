@@ -18,15 +18,16 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // Thousands of generated packets of every kind are flooded to several directors. Each is
 // accepted once by the directors that partition.Divider.Decide names, and by no other. For a
 // packet that opens a flow that is exactly one director.
 func TestVerdictsMatchReferenceForGeneratedPackets(t *testing.T) {
-	packets := 20000
-	if testing.Short() {
-		packets = 3000
+	packets := 3000
+	if need.LongForm(t) {
+		packets = 20000
 	}
 	vip4, vip6 := netip.MustParseAddr("10.9.0.100"), netip.MustParseAddr("2001:db8:9::100")
 	net4, net6 := netip.MustParsePrefix("10.9.7.0/24"), netip.MustParsePrefix("2001:db8:7::/64")

@@ -30,11 +30,9 @@ func TestShortSeedPassesWithIPVS(t *testing.T) {
 // In this part of the seed a director starts with another key, and the router must not use it.
 func TestShortRoutedSeedPassesNatively(t *testing.T) {
 	need.Root(t)
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
+	need.Target(t, "test-routed")
 	need.RealTime(t, "real daemons with the default lease")
-	if testing.Short() {
-		t.Skip("takes 40 s")
-	}
 	plan := NewPlan(Native, FirstRoutedSeed+3)
 	plan.Steps = plan.Steps[:3]
 	requirePass(t, plan)

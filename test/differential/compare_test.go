@@ -190,10 +190,8 @@ func (s step) judge(ownersBefore, oracle, candidate observation) string {
 	return ""
 }
 
-// skipIfShort leaves a case to "make test-differential".
-func skipIfShort(t *testing.T) {
-	need.OnlyTarget(t, "test-differential")
-	if testing.Short() {
-		t.Skip("waits for minutes; run 'make test-differential'")
-	}
+// declareLong keeps a comparison out of "make test", since it waits for minutes.
+func declareLong(t *testing.T) {
+	need.Long(t)
+	need.Target(t, "test-differential")
 }

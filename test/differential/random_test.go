@@ -24,7 +24,7 @@ func TestRandomEventsWithOppositeMasters(t *testing.T) {
 }
 
 func compareRandomEvents(t *testing.T, sc scenario, extra ...failure) {
-	skipIfShort(t)
+	declareLong(t)
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,13 +13,6 @@ import (
 	"saru/ipvs"
 	"saru/test/need"
 )
-
-func newMeasuredSite(t *testing.T, directors int) *checkedSite {
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip("a measurement: make bench-checkd")
-	}
-	return newCheckedSite(t, "measure", directors)
-}
 
 // poll tests the condition at the given interval, and returns the time at which it first held.
 func (f *checkedSite) poll(interval time.Duration, condition func() bool) time.Time {
@@ -36,7 +28,8 @@ func (f *checkedSite) poll(interval time.Duration, condition func() bool) time.T
 // server has a connect check of its own, once a day. ldirectord gets no checks, because it
 // would run them first.
 func TestMeasureCheckdLoad(t *testing.T) {
-	need.OnlyTarget(t, "bench-checkd")
+	need.Measurement(t, "bench-checkd")
+	need.IPVS(t, need.CountedClock)
 	layouts := map[string]struct{ top, service, server, end string }{
 		"checkd":     {"[check.c]\nconnect = {}\ninterval = '24h'\n", "[[service]]\nlisten = '10.9.0.100:%d'\nscheduler = 'rr'\ncheck = 'c'\nservers = [\n", "'%[1]s:%[2]d',\n", "]\n"},
 		"ldirectord": {"supervised=yes\nquiescent=yes\n", "virtual=10.9.0.100:%d\n\tscheduler=rr\n\tchecktype=on\n", "\treal=%s:%d gate\n", ""},
@@ -48,7 +41,7 @@ func TestMeasureCheckdLoad(t *testing.T) {
 	}{{"checkd", 2, 32}, {"keepalived", 2, 32}, {"ldirectord", 2, 32}, {"checkd", 2284, 37298}, {"keepalived", 2284, 37298}} {
 		t.Run(fmt.Sprint(c.program, "-", c.servers), func(t *testing.T) {
 			const firstPort = 10000
-			f, l := newMeasuredSite(t, 1), layouts[c.program]
+			f, l := newCheckedSite(t, "measure", 1), layouts[c.program]
 			text := []byte(l.top)
 			for i := range c.services {
 				text = fmt.Appendf(text, l.service, firstPort+i)
@@ -91,10 +84,11 @@ func TestMeasureCheckdLoad(t *testing.T) {
 // until the server has weight 0 on the first and on all of three directors. Each program
 // checks once a second.
 func TestMeasureCheckdVerdict(t *testing.T) {
-	need.OnlyTarget(t, "bench-checkd")
+	need.Measurement(t, "bench-checkd")
+	need.IPVS(t, need.CountedClock)
 	for _, program := range []string{"checkd", "keepalived", "ldirectord"} {
 		t.Run(program, func(t *testing.T) {
-			f := newMeasuredSite(t, 3)
+			f := newCheckedSite(t, "measure", 3)
 			var broken, fresh atomic.Bool
 			answered := make(chan time.Time, 1)
 			for i, r := range f.lab.RealServers {

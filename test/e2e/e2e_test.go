@@ -73,10 +73,8 @@ func TestFlowsSurvivePowerCutOfEachDirector(t *testing.T) {
 
 // Each director is drained and restarted, one after another, under load.
 func TestFlowsOutliveARollingRestart(t *testing.T) {
-	need.OnlyTarget(t, "rolling")
-	if testing.Short() {
-		t.Skip("takes five minutes under emulation")
-	}
+	need.Long(t)
+	need.Target(t, "rolling")
 	runDemo(t, demo.RollingPlan())
 }
 

@@ -18,7 +18,8 @@ import (
 // Flows move between directors that all stay alive. The cases share one cluster, since its start
 // costs more than most of them.
 func TestRoutedFlowsMoveBetweenLivingDirectors(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
+	need.Target(t, "test-routed")
 	s := newRoutedSite(t, routedOptions{
 		directors: 3, realServers: 3, ports: []uint16{ipipPort, guePort, unmirroredPort, stickyPort, ftpPort}, bfd: time.Second,
 	})

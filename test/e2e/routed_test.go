@@ -39,7 +39,8 @@ func TestRoutedConnectionsSurvivePowerCut(t *testing.T) {
 // Talking, idle and new connections and UDP flows use rr, both tunnels and both families. None is
 // lost while directors and real servers come and go. Flows that syncd leaves out are lost.
 func TestRoutedClusterLosesNoFlowAtCutsDrainsAndServerChanges(t *testing.T) {
-	need.OnlyTarget(t, "test-routed")
+	need.Long(t)
+	need.Target(t, "test-routed")
 	s := newRoutedSite(t, routedOptions{
 		directors: 3, realServers: 3, spareServers: 1, ports: []uint16{ipipPort, guePort, unmirroredPort}, bfd: 100 * time.Millisecond,
 	})

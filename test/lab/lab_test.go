@@ -139,9 +139,7 @@ func TestPowerCutLeavesNoProcessOrState(t *testing.T) {
 }
 
 func TestPowerCutNamesWhoHoldsTheNamespace(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits a minute for a namespace that cannot go away")
-	}
+	need.Long(t)
 	l := startLab(t, lab.Topology{Directors: 1})
 	d1 := l.Directors[0]
 	var s net.PacketConn
@@ -327,9 +325,7 @@ func TestPackagePassesInGuest(t *testing.T) {
 	if lab.HasIPVS() {
 		t.Skip("this kernel has IPVS itself")
 	}
-	if testing.Short() {
-		t.Skip("boots a guest, which takes a minute")
-	}
+	need.Long(t)
 	if err := lab.CheckRoot(); err != nil {
 		t.Skip(err)
 	}

@@ -16,14 +16,13 @@ import (
 	"saru/internal/checkd/settings"
 	"saru/internal/seal"
 	"saru/internal/task"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
 // Three directors talk over real sockets. The one in charge has no mailer.
 func TestNextDirectorSendsAlertsWhenTheFirstCannot(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for the takeover time")
-	}
+	need.Long(t)
 	b := newHarness(t)
 	must(t, os.WriteFile(b.out+".key", []byte(seal.NewKey()), 0o600))
 	reserved, err := net.Listen("tcp", "127.0.9.9:0")

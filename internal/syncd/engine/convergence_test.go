@@ -8,6 +8,7 @@ import (
 
 	"saru/conntable"
 	"saru/syncproto/peer/peertest"
+	"saru/test/need"
 )
 
 // A connection that closed and expired on the nodes that knew of the close is not restored by
@@ -44,10 +45,10 @@ func TestConnectionClosedDuringNetworkOutageStaysClosed(t *testing.T) {
 // A node that was cut off for a day does not restore entries that were deleted meanwhile, and
 // learns the new ones.
 func TestMirrorsConvergeAfterDayLongNetworkOutage(t *testing.T) {
-	day := 24 * time.Hour
-	if testing.Short() {
+	day := 2 * time.Hour
+	if need.LongForm(t) {
 		// Simulating a day of heartbeats takes half a minute.
-		day = 2 * time.Hour
+		day = 24 * time.Hour
 	}
 	synctest.Test(t, func(t *testing.T) {
 		network := peertest.New(16)

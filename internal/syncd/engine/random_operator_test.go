@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
+	"saru/test/need"
 )
 
 var operatorSeeds = flag.Uint64("operator.seeds", 0, "seeds of TestNoOperatorActionEndsAConnection; 0: 96, or 12 with -short")
@@ -62,10 +64,11 @@ const recoveryTime = 3 * auditInterval
 // No action on one director ends a connection that another can serve. The director that
 // gets the packets always has an entry for each client, with the client's real server.
 func TestNoOperatorActionEndsAConnection(t *testing.T) {
-	seeds := *operatorSeeds
-	if seeds == 0 {
-		seeds = map[bool]uint64{false: 96, true: 12}[testing.Short()]
+	seeds := uint64(12)
+	if need.LongForm(t) {
+		seeds = 96
 	}
+	seeds = cmp.Or(*operatorSeeds, seeds)
 	sources := []string{source.NameSyncThreads, source.NameBPF, source.NameModule}
 	for seed := range seeds {
 		source, withSaru, flushes := sources[seed%3], seed/3%2 == 0, seed/6%4 != 3

@@ -11,6 +11,7 @@ import (
 	"saru/internal/syncd/source"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
+	"saru/test/need"
 )
 
 // A failureSim has three directors without saru, and clients whose packets reach one of them.
@@ -38,9 +39,9 @@ type failureSimClient struct {
 // Whatever happens, in the end all kernels send each live connection to the real server that
 // got its last packet.
 func TestLiveConnectionsSurviveRandomFailures(t *testing.T) {
-	seeds := uint64(60)
-	if testing.Short() {
-		seeds = 6
+	seeds := uint64(6)
+	if need.LongForm(t) {
+		seeds = 60
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

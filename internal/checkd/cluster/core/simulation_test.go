@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/test/need"
 )
 
 var seeds = flag.Int("seeds", 16, "clusters that TestSimulation runs")
@@ -109,9 +110,7 @@ func TestSimulation(t *testing.T) {
 }
 
 func TestLargeClusterNeedsLittleTrafficAndMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a million checks")
-	}
+	need.Long(t)
 	file := farm(2332, 16)
 	w := newWorld(t, 1, 3, file)
 	w.runUntil(second, "right", w.hasCorrectVerdicts)
