@@ -4,5 +4,4 @@
 root-bookworm-lvs: IN_ROOT = keepalived heartbeat ldirectord net-tools
 root-bookworm-bird: IN_ROOT = bird2
 root-%:
-	@test/install.sh mmdebstrap
-	test/debian-root.sh $* $(IN_ROOT)
+	@test/debian-root.sh $* $(IN_ROOT)
