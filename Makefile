@@ -23,15 +23,16 @@ LAB_TIMEOUT ?= 30m
 # How many guests run side by side.
 GUESTS ?= 2
 
-# Runs the tests of a target. Each test declares in its source what it needs: see
-# "go doc ./test/need". ONLY is a regular expression for "place package TestName";
-# V=1 shows the output of all tests; PLAN=1 only prints where each test would run.
-SUITE = $(GO) run ./test/cmd/suite $(SHORT) $(if $(V),-v) $(if $(PLAN),-plan) -guests $(GUESTS) -timeout $(LAB_TIMEOUT) \
-        -out $(OUT) -only '$(value ONLY)'
-SHORT = -short
+# The kernels that the module can be built for.
+MODULE_KERNELS := 6.1 6.12
 
-# Installs, fetches and builds what guests with the kernels $(1) need, beside the compiler.
-prepare = $(if $(PLAN),:,$(MAKE) --no-print-directory -j2 lab-files compile KERNELS='$(1)')
+# Runs the tests of a target, after it has installed and built what they need. Each test declares
+# that in its source: see "go doc ./test/need". ONLY is a regular expression for
+# "place package TestName"; ARGS has flags for the tests; V=1 shows the output of all tests;
+# PLAN=1 only prints where each test would run. Tests find the Go of go.mod first in PATH.
+SUITE = PATH="$$($(GO) env GOROOT)/bin:$$PATH" exec bin/suite -target $@ $(if $(V),-v) $(if $(PLAN),-plan) \
+        -guests $(GUESTS) -timeout $(LAB_TIMEOUT) -module-kernels '$(MODULE_KERNELS)' -out '$(OUT)' \
+        -only '$(value ONLY)' -shard '$(SHARD)' -args '$(ARGS)'
 
 # The backend of the shares that name none, in the tests of cmd/saru and test/e2e and in chaos.
 # Without one, two thirds of the tests and seeds get auto, and the others nftables.
@@ -42,11 +43,13 @@ export SARU_TEST_SOURCE = $(SOURCE)
 export CGO_ENABLED = 0
 # Programs, tests and vet share compiled packages only if their flags are the same.
 export GOFLAGS += -trimpath
-# Plain "go vet" and friends must not reach for another toolchain.
-export GOTOOLCHAIN = local
-# A user's build may: Go then fetches the version that go.mod names.
-build try: GOTOOLCHAIN = auto
-programs-%: GOTOOLCHAIN = auto
+# An older Go fetches the version that go.mod names.
+export GOTOOLCHAIN = auto
+
+# After "sudo make try" the user must still be able to run "make check" and "make deb".
+ifeq ($(shell id -u):$(SUDO_UID),0:$(shell stat -c %u .))
+$(shell install -d -o $(SUDO_UID) -g $(SUDO_GID) bin out .cache .cache/released)
+endif
 
 .PHONY: help
 help: ## list the targets
@@ -62,6 +65,10 @@ toolchain:
 .PHONY: build
 build: toolchain ## static binaries bin/saru, bin/syncd and bin/checkd, and the lab's bin/lab and bin/demo
 	$(GO) build -ldflags '-X main.version=$(VERSION)' -o bin/ ./cmd/saru ./cmd/syncd ./cmd/checkd ./test/lab/cmd/lab ./test/demo/cmd/demo
+
+.PHONY: suite
+suite: toolchain
+	@$(GO) build -buildvcs=false -o bin/ ./test/cmd/suite
 
 .PHONY: demo
 demo: deps build ## three directors, six power cuts, every flow must live (KERNEL=6.1|7, SYNC=syncd|kernel|kernel-tuned, BACKEND=auto|nftables|bpf|xdp, SOURCE=auto|bpf|daemon)
@@ -79,8 +86,8 @@ clean: ## remove what was built, and the lab's output; keep .cache
 ##@ Check a change
 
 .PHONY: check
-check: ## unit and simulation tests; needs no root, packages or emulator (TESTS=./ipvs, ONLY=TestName)
-	@$(SUITE) -target $@ $(TESTS)
+check: suite ## unit and simulation tests; needs no root, packages or emulator (TESTS=./ipvs, ONLY=TestName)
+	@$(SUITE) $(TESTS)
 
 .PHONY: lint
 lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
@@ -91,9 +98,8 @@ lint: bpf-check ## formatting (gofumpt), go vet, staticcheck, bpf-check
 	$(GO) run $(STATICCHECK) -tags mutants ./membership
 
 .PHONY: test
-test: ## those, tests in namespaces, the module's build, and the shorter tests on Linux 6.1, as root (TESTS, ONLY)
-	@+$(call prepare,6.1)
-	@$(SUITE) -target $@ -kernels 6.1 $(TESTS)
+test: suite ## what check runs, tests in namespaces, and the shorter ones on Linux 6.1; as root, installs Debian packages (TESTS, ONLY)
+	@$(SUITE) $(TESTS)
 
 # By default the detector delays each program's exit by a second, and tests run many
 # commands. membership starts no goroutine, and its simulation would take longer than all else.

@@ -4,12 +4,9 @@
 # make check      for Debian's 6.1 and 6.12, warnings are errors
 # make deb        the Debian package with the source for DKMS, into ../out
 # make deb-test   installs it where the headers of both kernels are
-# make test       check, and the tests in a guest of each; the lab's debug kernels
-#                 (KERNELS=6.12-debug) need a longer TIMEOUT
+# make test       the tests in a guest of each, which is "make kmod-test" at the top
 KDIR    ?= /lib/modules/$(shell uname -r)/build
 KERNELS ?= 6.1 6.12
-LOADS   ?= 25
-TIMEOUT ?= 15m
 
 .PHONY: all modules modules_install clean check test deb deb-test
 all: modules
@@ -27,13 +24,5 @@ deb-test:
 check:
 	./check.sh $(KERNELS)
 
-# A guest takes both cores: one at a time.
-test: check
-	cd .. && go build -o bin/ ./test/lab/cmd/lab
-	cd .. && for k in $(KERNELS); do \
-		in="$(CURDIR)/../bin/lab run --kernel $$k --timeout $(TIMEOUT) --"; \
-		CGO_ENABLED=0 go test -v -count=1 -timeout $(TIMEOUT) -exec "$$in" \
-			./ipvs/usersync -usync.loads=$(LOADS) || exit 1; \
-		CGO_ENABLED=0 go test -v -count=1 -timeout $(TIMEOUT) -exec "$$in" \
-			-p 1 ./internal/syncd ./internal/syncd/source -run 'TestModule|TestFirstPacketIsHeld' || exit 1; \
-	done
+test:
+	$(MAKE) -C .. kmod-test KERNELS='$(KERNELS)' $(if $(TIMEOUT),LAB_TIMEOUT=$(TIMEOUT))

@@ -7,39 +7,27 @@ PACKAGES := qemu-system-x86 busybox-static xz-utils nftables ipvsadm iproute2 km
             nginx-light redis-server curl iputils-ping keepalived lsb-base tcpdump procps bird2 frr
 # And what the kernel module is built with, where it is built; the peers that
 # are measured beside us.
-lab-files bench compare kmod kmod-test kmod-debug kmod-deb: PACKAGES += gcc make binutils sparse
+lab-files bench-compare kmod kmod-debug kmod-deb: PACKAGES += gcc make binutils sparse
 kmod-deb: PACKAGES += dkms dpkg-dev
-bench bench-peers: PACKAGES += conntrackd conntrack
-bench bench-checks bench-checkd e2e: PACKAGES += ldirectord
+bench-peers: PACKAGES += conntrackd conntrack
 
 # What the BPF programs are compiled with.
 BPF_PACKAGES := clang-14 llvm-14 libbpf-dev linux-libc-dev
 
-# The kernels that the module can be built for.
-MODULE_KERNELS := 6.1 6.12
-
-##@ Prepare the lab
-
 .PHONY: deps
-deps: ## install the Debian packages that tests and demo need (as root)
+deps:
 	@test/install.sh $(PACKAGES)
 
+# The programs of each release, below .cache, for the tests of upgrades.
 .PHONY: released
-released: ## the programs of each release, below .cache, for the tests of upgrades
+released:
 	$(GO) test -count=1 -run '^TestBinaries$$' ./test/released
 
 # One step after another, since apt allows one user at a time.
 .PHONY: lab-files
 lab-files: deps
 	@for kernel in $(KERNELS); do $(GO) run ./test/lab/cmd/lab fetch --kernel $$kernel || exit; done
-	@for kernel in $(filter $(MODULE_KERNELS),$(KERNELS)); do MAKEFLAGS= kmod/check.sh $$kernel || exit; done
-
-# Fills Go's cache with the packages of the tests. The suite then only links them, and
-# no test builds a release while others run in real time.
-.PHONY: compile
-compile: build
-	@$(GO) list -export -test $(TESTS) >/dev/null
-	@$(MAKE) --no-print-directory released
+	@for kernel in $(filter $(MODULE_KERNELS) $(MODULE_KERNELS:=-debug),$(KERNELS)); do MAKEFLAGS= kmod/check.sh $$kernel || exit; done
 
 fetch-%: deps
 	@$(GO) run ./test/lab/cmd/lab fetch --kernel $*
@@ -51,8 +39,9 @@ bpf: ## compile the BPF programs; their objects are committed
 	@test/install.sh $(BPF_PACKAGES)
 	test/bpf.sh
 
+# Fails if a committed BPF object is not what its source compiles to.
 .PHONY: bpf-check
-bpf-check: ## fail if a committed BPF object is not what its source compiles to
+bpf-check:
 	@test/install.sh $(BPF_PACKAGES)
 	test/bpf.sh -check
 
@@ -60,15 +49,11 @@ bpf-check: ## fail if a committed BPF object is not what its source compiles to
 kmod: deps ## build the kernel module for Debian's 6.1 and 6.12, warnings are errors
 	$(MAKE) -C kmod check
 
-.PHONY: kmod-test
-kmod-test: deps build ## the module's tests in a guest of each kernel
-	$(MAKE) -C kmod test
-
 .PHONY: kmod-debug
 kmod-debug: KERNEL = 6.12
-kmod-debug: deps build ## the module's tests on a kernel with KASAN, lockdep and kmemleak, built here first, which takes long (KERNEL=6.12|6.1)
+kmod-debug: deps ## the module's tests on a kernel with KASAN, lockdep and kmemleak, built here first, which takes long (KERNEL=6.12|6.1)
 	test/lab/debug-kernel.sh $(KERNEL)
-	$(MAKE) -C kmod test KERNELS=$(KERNEL)-debug TIMEOUT=2h
+	$(MAKE) kmod-test KERNELS=$(KERNEL)-debug LAB_TIMEOUT=2h
 
 .PHONY: kmod-deb
 kmod-deb: deps ## the module's Debian package for DKMS, built and installed in a root of its own

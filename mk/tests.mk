@@ -4,30 +4,43 @@
 SEEDS       ?= 1000
 FUZZTIME    ?= 10s
 
-# The servers that the health checks are tried against.
-CHECKED := nginx-light redis-server exim4-daemon-light dovecot-imapd dovecot-pop3d slapd unbound mariadb-server \
-           postgresql freeradius sip-tester vsftpd tinyproxy-bin sn mon etcd-server
-
-# "make test-kernels" runs all tests on KERNELS, and the core on CORE_KERNELS.
-# Setting KERNELS alone leaves out the others.
+# All tests run on KERNELS, and the core also on CORE_KERNELS. Setting KERNELS alone leaves
+# out the others.
 ifeq ($(origin KERNELS),undefined)
 CORE_KERNELS ?= 5.10 6.12 6.18
+kmod-test: KERNELS = $(MODULE_KERNELS)
 endif
 KERNELS ?= 6.1 7
 
-test-kernels e2e: LAB_TIMEOUT = 1h
+# Each of these runs the tests that name it with need.Target, on KERNELS or on one KERNEL.
+PARTS_ON_KERNELS    := bound test-modes kmod-test
+PARTS_ON_ONE_KERNEL := rolling test-routed test-differential test-firewalls test-checks test-sharing \
+                       test-console test-without-btf test-packages test-guides
+
+test-long test-kernels e2e $(PARTS_ON_KERNELS) $(PARTS_ON_ONE_KERNEL): LAB_TIMEOUT = 2h
 
 ##@ Longer tests
 
-.PHONY: test-kernels
-test-kernels: ## all tests that depend on the kernel, in guests (KERNELS="6.1 7", CORE_KERNELS="5.10 6.12 6.18", GUESTS, TESTS, ONLY)
-	@+$(call prepare,$(KERNELS) $(CORE_KERNELS))
-	@$(if $(PLAN),:,test/install.sh ldirectord)
-	@$(SUITE) -target $@ -kernels '$(KERNELS)' -core-kernels '$(CORE_KERNELS)' $(TESTS)
+.PHONY: test-long
+test-long: suite ## all that "make test" leaves out, on all kernels and on Debian 12 and 13; takes hours, and resumes (SHARD=1/4, RESUME=0, TESTS, ONLY)
+	@$(SUITE) -kernels '$(KERNELS)' -core-kernels '$(CORE_KERNELS)' -record .cache/passed -resume=$(or $(RESUME),1) $(TESTS)
 
-.PHONY: e2e
-e2e: deps build released fetch-$(KERNEL) ## the end-to-end tests, in guests (KERNEL=6.1|7, BACKEND=auto|nftables|bpf|xdp, ONLY=TestName)
+# The following parts of test-long keep no record, and include what "make test" runs of them.
+.PHONY: test-kernels e2e lab-tests $(PARTS_ON_KERNELS) $(PARTS_ON_ONE_KERNEL)
+test-kernels: suite
+	@$(SUITE) -kernels '$(KERNELS)' -core-kernels '$(CORE_KERNELS)' $(TESTS)
+
+e2e: suite
 	@$(SUITE) -target test-kernels -kernels $(KERNEL) ./test/e2e
+
+lab-tests: suite
+	@$(SUITE) -target test-kernels -kernels $(KERNEL) -only '$(subst ^, ,$(LAB_RUN))' $(or $(LAB_TESTS),$(TESTS))
+
+$(PARTS_ON_KERNELS): suite
+	@$(SUITE) -kernels '$(KERNELS)' $(TESTS)
+
+$(PARTS_ON_ONE_KERNEL): suite
+	@$(SUITE) -kernels $(KERNEL) $(TESTS)
 
 .PHONY: sim
 sim: ## the protocol attacked in virtual time: SEEDS worlds of each profile, and in the end a table of all that failed
@@ -47,74 +60,3 @@ chaos: $(if $(PLAN),,deps $(if $(BIN),,build)) ## all daemons under random event
 .PHONY: fuzz
 fuzz: ## every fuzz target for FUZZTIME=10s, one after another; ends with what failed and its input
 	$(GO) run ./test/cmd/fuzz -time $(FUZZTIME)
-
-.PHONY: bound
-bound: deps build $(KERNELS:%=fetch-%) ## the lease's bound by packet captures, natively and in guests (KERNELS, BACKEND=auto|nftables|bpf|xdp)
-	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
-
-.PHONY: rolling
-rolling: SHORT =
-rolling: deps build fetch-$(KERNEL) ## each director drained and restarted under load as a test, in a guest (KERNEL=6.1|7)
-	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)
-
-.PHONY: test-modes
-test-modes: SHORT =
-test-modes: deps build released $(KERNELS:%=fetch-%) ## modes single and auto, resources and remote requests, natively and in guests (KERNELS, ONLY=TestName)
-	@$(SUITE) -target $@ -kernels '$(KERNELS)' $(TESTS)
-
-.PHONY: test-routed
-test-routed: SHORT =
-test-routed: deps build fetch-$(KERNEL) ## mode routed: with BIRD and FRR natively, and with IPVS in guests, as root (KERNEL=6.1|7, ONLY=TestName)
-	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)
-
-.PHONY: test-differential
-test-differential: SHORT =
-test-differential: deps build fetch-$(KERNEL) ## the same files and events under keepalived and under saru, as root (ONLY=TestName)
-	@$(SUITE) -target $@ -kernels $(KERNEL) ./test/differential
-
-.PHONY: test-firewalls
-test-firewalls: deps ## saru and its printed rules in nftables, iptables, ufw and firewalld, as root; installs those, which may start at the next boot
-	@test/install.sh iptables ufw firewalld dbus-daemon
-	$(GO) test -count=1 -run '^(TestPrintedFirewallRulesSuffice|TestFirewalldDoesNotDisturbShare)$$' $(if $(V),-v) ./cmd/saru
-
-.PHONY: test-checks
-test-checks: ## every health check against a real server, as root; installs Exim in place of another mail server
-	@test/install.sh iproute2 socat $(CHECKED)
-	CHECKER_TEST_SERVERS=1 $(GO) test -count=1 -tags oracle $(if $(V),-v) ./health/checker
-	CHECKER_TEST_SERVERS=1 $(GO) test -count=1 -run '^TestDNS' $(if $(V),-v) ./cmd/checkd
-
-.PHONY: test-sharing
-test-sharing: ## checkd's cluster: 400 simulations, 37,000 checks, the time to all tables, mon's alert scripts (as root)
-	@test/install.sh mon
-	@test -e /usr/lib/sendmail || test/install.sh exim4-daemon-light
-	$(GO) test -v -run 'TestSimulation|TestLargeClusterNeedsLittleTrafficAndMemory' ./internal/checkd/cluster/core -seeds 400
-	$(GO) test -bench . -benchtime 50x ./internal/checkd/cluster ./internal/checkd/alert
-
-.PHONY: test-console
-test-console: deps build fetch-$(KERNEL) ## 'saru web' in Chromium, alert rules by promtool; screenshots in out/console
-	@test/install.sh chromium prometheus icinga2-bin systemd
-	@mkdir -p $(OUT)/console
-	SARU_LAB_ACCEL=icount $(GO) test -count=1 -timeout 30m -run '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console \
-		-exec '$(CURDIR)/bin/lab run --smp 1 --kernel $(KERNEL) --out $(abspath $(OUT))/console --env SARU_CONSOLE_OUT=/lab/out --'
-	SARU_CONSOLE_OUT=$(abspath $(OUT))/console $(GO) test -count=1 -skip '^TestConsoleShowsRealSyncdAndCheckd$$' ./test/console
-	$(GO) test -count=1 -run '^TestRemoteRequestsInClusterWithOlderRelease$$' ./cmd/saru
-
-.PHONY: test-without-btf
-test-without-btf: deps ## what saru and syncd say of BPF on a kernel without BTF, in User-Mode Linux
-	@test/install.sh user-mode-linux
-	$(GO) test -count=1 -exec $(CURDIR)/test/without-btf.sh -run '^TestWithoutBTF$$' ./internal/saru/preflight ./ipvs/observer
-
-.PHONY: test-packages test-guides
-test-packages test-guides: SHORT =
-test-packages: root-bookworm root-trixie ## all packages, lintian, and install to purge on Debian 12 and 13, as root
-	@test/install.sh lintian rpm file
-	rm -rf out/$@ && $(MAKE) dist DIST=out/$@ LEVEL=1
-	@$(SUITE) -target $@ $(TESTS)
-
-# Guides share guests: killed directors must leave a kernel in which the next ones work.
-test-guides: PACKAGES += openssh-client bird2
-test-guides: LAB_TIMEOUT = 2h
-test-guides: deps build try-programs root-bookworm root-bookworm-lvs root-bookworm-bird fetch-$(KERNEL) ## "make try", and the commands of the README and the guides in a guest (ONLY=TestName)
-	rm -rf out/$@ && $(MAKE) deb DIST=out/$@ LEVEL=0
-	$(GO) test -count=1 -run '^TestInstallForGuides$$' ./test/firsthour
-	@$(SUITE) -target $@ -kernels $(KERNEL) $(TESTS)

@@ -83,8 +83,12 @@ func Measuring() bool { return os.Getenv(MeasureEnv) != "" }
 // It implies Slow.
 func Prepared(t testing.TB, target string) {
 	t.Helper()
-	if !slices.Contains(strings.Fields(os.Getenv(PreparedEnv)), target) {
+	prepared, isInSuite := os.LookupEnv(PreparedEnv)
+	switch {
+	case !isInSuite:
 		t.Skipf("needs the files of make %s; run it by make test or make test-long", target)
+	case !slices.Contains(strings.Fields(prepared), target):
+		t.Fatalf("the suite has not made %s: declare that in the test or in a function that it calls, not in a method", target)
 	}
 }
 

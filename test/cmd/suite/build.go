@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -22,8 +23,9 @@ type testPackage struct {
 	// tests has the names of the tests, examples and fuzz targets.
 	tests []string
 	// needs has the declarations of each test, by name.
-	needs  map[string]needs
-	binary string
+	needs map[string]needs
+	// binaries has the path of the tests' binary for each build tag, which may be empty.
+	binaries map[string]string
 }
 
 // loadPackages finds the packages that the patterns match, and reads their tests.
@@ -34,7 +36,7 @@ func loadPackages(ctx context.Context, patterns ...string) (packages []*testPack
 	}
 	s := sourceIndex{files: token.NewFileSet(), packages: map[string]map[string]*function{}}
 	for dec := json.NewDecoder(strings.NewReader(out)); dec.More(); {
-		var p testPackage
+		p := testPackage{binaries: map[string]string{}}
 		if err := dec.Decode(&p); err != nil {
 			return nil, fmt.Errorf("go list: %w", err)
 		}
@@ -47,27 +49,39 @@ func loadPackages(ctx context.Context, patterns ...string) (packages []*testPack
 	return packages, nil
 }
 
-// buildTests compiles the tests of the jobs below dir, once for all places. No compiler
-// then competes with tests in real time.
+// listDebianPackages returns the Debian packages that any of the package's tests needs.
+func (p *testPackage) listDebianPackages() (all []string) {
+	for _, n := range p.needs {
+		all = append(all, n.packages...)
+	}
+	return sortedSet(all)
+}
+
+// buildTests compiles the tests of the jobs below dir, once for all places.
 func buildTests(ctx context.Context, jobs []job, dir string) error {
-	// One command builds many packages, but their binaries' names must differ.
-	var batches [][]string
-	sameName := map[string]int{}
+	// One command builds many packages, but their tags must be equal and their names differ.
+	type build struct{ tag, dir string }
+	builds := map[build][]string{}
 	for _, j := range jobs {
-		if p := j.pkg; p.binary == "" {
-			name := path.Base(p.ImportPath)
-			i := sameName[name]
-			if sameName[name]++; i == len(batches) {
-				batches = append(batches, nil)
+		p := j.pkg
+		if p.binaries[j.buildTag] != "" {
+			continue
+		}
+		name := path.Base(p.ImportPath)
+		hasSameName := func(other string) bool { return path.Base(other) == name }
+		for i := 0; ; i++ {
+			b := build{j.buildTag, filepath.Join(dir, j.buildTag+strconv.Itoa(i))}
+			if !slices.ContainsFunc(builds[b], hasSameName) {
+				builds[b] = append(builds[b], p.ImportPath)
+				p.binaries[j.buildTag] = filepath.Join(b.dir, name+".test")
+				break
 			}
-			batches[i] = append(batches[i], p.ImportPath)
-			p.binary = filepath.Join(dir, strconv.Itoa(i), name+".test")
 		}
 	}
-	for i, batch := range batches {
+	for b, packages := range builds {
 		// Strip the symbols, as "go test" does. Skip vet, which "make lint" runs.
-		args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", filepath.Join(dir, strconv.Itoa(i)) + "/"}
-		if _, err := commandOutput(ctx, "go", append(args, batch...)...); err != nil {
+		args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-tags=" + b.tag, "-o", b.dir + "/"}
+		if _, err := commandOutput(ctx, "go", append(args, packages...)...); err != nil {
 			return err
 		}
 	}

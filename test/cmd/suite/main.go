@@ -11,117 +11,183 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // A suite is one run of the command.
 type suite struct {
 	selection
+	shard     shard
 	printOnly bool
-	// maxNative and maxGuests limit the jobs that run at the same time.
+	// maxNative and maxGuests limit the batches that run at the same time.
 	maxNative, maxGuests int
-	short                bool
 	timeout              time.Duration
-	binDir, outDir       string
+	// binDir and outDir are absolute.
+	binDir, outDir string
+	// recordDir is empty if no record is kept. Without resume, tests that have passed run again.
+	recordDir string
+	resume    bool
+	// env, testArgs and kernelParameters are additions for the tests and their guests.
+	env, testArgs    []string
+	kernelParameters string
 
+	// prepared lists the targets that were made for need.Prepared.
+	prepared []string
+	// stepOutput gets the output of the commands that prepare the tests.
+	stepOutput *os.File
 	// findStall describes a stall of the machine between two times, or returns "".
 	findStall func(from, until time.Time) (evidence string)
+	record    *record
 	report    reporter
 }
 
 func main() {
-	var s suite
-	flag.StringVar(&s.target, "target", targetTest, "run the tests of this make `target`")
-	kernels := flag.String("kernels", "6.1", "`list` of the guests' kernels")
-	coreKernels := flag.String("core-kernels", "", "`list` of further kernels, for the core tests only")
-	flag.BoolVar(&s.printOnly, "plan", false, "print where each test would run, and run none")
-	flag.TextVar(&s.only, "only", regexp.MustCompile(""), "run only tests whose \"place package TestName\" matches this `expression`")
-	flag.IntVar(&s.maxNative, "native", runtime.NumCPU()+1, "native test processes at a time")
-	flag.IntVar(&s.maxGuests, "guests", 2, "guests at a time")
-	flag.BoolVar(&s.short, "short", false, "as for go test")
-	flag.BoolVar(&s.report.verbose, "v", false, "print the output of tests that pass, too")
-	flag.DurationVar(&s.timeout, "timeout", time.Hour, "limit for each process or guest")
-	flag.StringVar(&s.binDir, "bin", "bin", "`folder` with the programs lab and syncd")
-	flag.StringVar(&s.outDir, "out", "out", "`folder` for the tests' binaries and the files that guests leave")
-	flag.Parse()
-	s.kernels, s.coreKernels = strings.Fields(*kernels), strings.Fields(*coreKernels)
-
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	var machine stallMonitor
-	var watching sync.WaitGroup
-	watching.Go(func() { machine.watch(ctx) })
-	s.findStall = machine.describeStalls
-	err := s.run(ctx, os.Stdout, flag.Args())
-	stop()
-	watching.Wait()
+	s, err := parseFlags()
+	if err == nil {
+		err = s.runAndWatch(flag.Args())
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "suite:", err)
 		os.Exit(1)
 	}
 }
 
-// run plans, builds and runs the tests of some packages, retries excused failures, and prints
-// the summary.
+func parseFlags() (*suite, error) {
+	s := &suite{stepOutput: os.Stderr}
+	listFlag := func(list *[]string, name, usage string) {
+		flag.Func(name, usage, func(text string) error {
+			*list = strings.Fields(text)
+			return nil
+		})
+	}
+	flag.StringVar(&s.target, "target", targetTest, "run the tests of this make `target`")
+	listFlag(&s.kernels, "kernels", "`list` of the guests' kernels")
+	listFlag(&s.coreKernels, "core-kernels", "`list` of further kernels, for the core tests only")
+	listFlag(&s.moduleKernels, "module-kernels", "`list` of the kernels for which the module can be built")
+	flag.BoolVar(&s.printOnly, "plan", false, "print where each test would run, and run none")
+	only := flag.String("only", "", "run only tests whose \"place package TestName\" matches this `expression`")
+	shard := flag.String("shard", "", "run only part i of n, written `i/n`")
+	flag.StringVar(&s.recordDir, "record", "", "`folder` for the record of what has passed")
+	flag.BoolVar(&s.resume, "resume", true, "leave out what the record has as passed")
+	flag.IntVar(&s.maxNative, "native", runtime.NumCPU()+1, "native test processes at a time")
+	flag.IntVar(&s.maxGuests, "guests", 2, "guests at a time")
+	flag.BoolVar(&s.report.verbose, "v", false, "print the output of tests that pass, too")
+	flag.DurationVar(&s.timeout, "timeout", time.Hour, "limit for each process or guest")
+	listFlag(&s.env, "env", "`list` of variables K=V for the tests")
+	listFlag(&s.testArgs, "args", "`list` of flags for the tests")
+	flag.StringVar(&s.kernelParameters, "append", "", "further `parameters` of the guests' kernels")
+	bin := flag.String("bin", "bin", "`folder` with the program lab")
+	out := flag.String("out", "out", "`folder` for the tests' binaries and the files that guests leave")
+	flag.Parse()
+
+	pattern, err := regexp.Compile(*only)
+	if err != nil {
+		return nil, fmt.Errorf("ONLY=%s: %w", *only, err)
+	}
+	s.only = *pattern
+	if s.shard, err = parseShard(*shard); err != nil {
+		return nil, err
+	}
+	if s.binDir, err = filepath.Abs(*bin); err != nil {
+		return nil, err
+	}
+	s.outDir, err = filepath.Abs(*out)
+	return s, err
+}
+
+// runAndWatch runs the suite, and watches the machine for stalls and the user for interrupts.
+func (s *suite) runAndWatch(patterns []string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	var machine stallMonitor
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer stop()
+	watching.Go(func() { machine.watch(ctx) })
+	s.findStall = machine.describeStalls
+	return s.run(ctx, os.Stdout, patterns)
+}
+
+// run plans, prepares and runs the tests of some packages, and prints the summary.
 func (s *suite) run(ctx context.Context, w io.Writer, patterns []string) error {
-	s.report.w, s.report.began = w, time.Now()
+	s.report.w = w
+	s.report.began = time.Now()
 	packages, err := loadPackages(ctx, patterns...)
 	if err != nil {
 		return err
 	}
-	jobs := s.plan(packages)
-	if s.printOnly {
+	plan := s.plan(packages)
+	jobs := s.shard.selectJobs(plan)
+	switch {
+	case s.printOnly:
 		printPlan(w, jobs)
 		return nil
+	case len(plan) == 0:
+		return fmt.Errorf("make %s has no test that TESTS and ONLY select; PLAN=1 lists a target's tests", s.target)
+	case len(jobs) == 0:
+		fmt.Fprintf(w, "this shard is empty, since the tests make only %d parts\n", len(plan))
+		return nil
+	case s.recordDir != "":
+		return s.runWithRecord(ctx, jobs, plan)
 	}
-	// The binaries stay, so that the next run links only those that have changed.
-	binaries, err := filepath.Abs(filepath.Join(s.outDir, "tests"))
+	if err := s.prepare(ctx, jobs); err != nil {
+		return err
+	}
+	results := s.runAndRetry(ctx, jobs)
+	return errors.Join(s.report.printSummary(results, s.countOtherTests(packages)), context.Cause(ctx))
+}
+
+// runWithRecord runs those of a shard's jobs that have not passed for this tree.
+func (s *suite) runWithRecord(ctx context.Context, jobs, plan []job) error {
+	tree := os.DirFS(plan[0].pkg.Module.Dir)
+	settings := slices.Concat([]string{runtime.Version(), s.kernelParameters}, s.testEnv(), s.testArgs)
+	name, err := hashTree(tree, settings)
 	if err != nil {
 		return err
 	}
-	if err := buildTests(ctx, jobs, binaries); err != nil {
+	if s.record, err = openRecord(filepath.Join(s.recordDir, name+".json")); err != nil {
 		return err
 	}
-	s.report.printProgress("built; %d jobs to run\n", len(jobs))
-	results := s.runJobs(ctx, jobs)
-	s.retryFailures(ctx, results)
-	return errors.Join(s.report.printSummary(results), context.Cause(ctx))
+	if !s.resume {
+		s.record.forget(jobs)
+	}
+	before := s.record.sumUp(jobs)
+	s.report.printProgress("%d of %d tests have passed for this tree, by %s\n", before.outcomes[pass], before.runs, s.record.path)
+
+	left := s.record.dropPassed(jobs)
+	if err := s.prepare(ctx, left); err != nil {
+		return err
+	}
+	if built, err := hashTree(tree, settings); err != nil || built != name {
+		return errors.Join(errors.New("the tree has changed while its tests were built; start again"), err)
+	}
+	results := s.runAndRetry(ctx, left)
+	err = s.report.printRecordedSummary(results, s.record, jobs, plan)
+	if ctx.Err() != nil {
+		return errors.New("interrupted; the same command resumes")
+	}
+	return err
 }
 
-// runJobs runs native jobs and guests, each kind in order and up to its limit.
-// Jobs that need all processors follow, one at a time.
-func (s *suite) runJobs(ctx context.Context, jobs []job) (all []*result) {
-	var mu sync.Mutex
-	var kinds sync.WaitGroup
-	for guests, limit := range map[bool]int{false: s.maxNative, true: s.maxGuests} {
-		kinds.Go(func() {
-			var running errgroup.Group
-			running.SetLimit(max(limit, 1))
-			for _, j := range jobs {
-				if j.allCPUs || j.place.isGuest() != guests {
-					continue
-				}
-				running.Go(func() error {
-					results := s.runJob(ctx, j)
-					mu.Lock()
-					defer mu.Unlock()
-					all = append(all, results...)
-					return nil
-				})
-			}
-			// The jobs return no errors; their failures are in the results.
-			_ = running.Wait()
-		})
-	}
-	kinds.Wait()
-	for _, j := range jobs {
-		if j.allCPUs {
-			all = append(all, s.runJob(ctx, j)...)
-		}
-	}
-	return all
+// runAndRetry runs jobs, and then retries the failures that the machine may have caused.
+func (s *suite) runAndRetry(ctx context.Context, jobs []job) []*result {
+	s.report.progress = newProgress(jobs, s.queueWidths())
+	printCtx, stop := context.WithCancel(ctx)
+	var printing sync.WaitGroup
+	printing.Go(func() { s.report.printTimeLeft(printCtx) })
+	results := s.runJobs(ctx, jobs)
+	stop()
+	printing.Wait()
+	s.retryFailures(ctx, results)
+	return results
+}
+
+// binaryDir returns the folder of the tests' binaries. They stay, so that the next run links only
+// those that have changed. Each user has a folder, since "make check" follows "sudo make test".
+func (s *suite) binaryDir() string {
+	return filepath.Join(s.outDir, "tests-"+strconv.Itoa(os.Geteuid()))
 }

@@ -12,23 +12,28 @@ import (
 	"saru/test/need"
 )
 
-// needs is what a test and its fixtures declare with package need.
+// needs is what a test and its fixtures declare with package need. Most fields have the
+// names of its functions.
 type needs struct {
-	root, realTime             bool
-	allCPUs, long, everyKernel bool
+	root, realTime, allCPUs           bool
+	slow, long, longForm, measurement bool
 	// virtualTime is set if the test calls synctest.Test.
 	virtualTime bool
 
 	// kind is the test's kind of guest, or empty if it runs in none.
 	kind need.Kind
-	// onlyGuest is set if the machine's own kernel does not suffice.
-	onlyGuest bool
+	// onlyGuest is set if the machine's own kernel does not suffice, and onlyNative if no
+	// guest does.
+	onlyGuest, onlyNative                          bool
+	everyKernel, ourModule, freshGuest, withoutBTF bool
+
+	// packages are Debian packages, and prepared are make targets.
+	packages, prepared []string
+	buildTag           string
 
 	// targets has the make targets that the test names, each with the kind of
 	// guest that it adds, if any.
 	targets map[string]need.Kind
-	// onlyTargets is set if no other targets run the test.
-	onlyTargets bool
 }
 
 var guestKindsByName = map[string]need.Kind{
@@ -39,13 +44,14 @@ var guestKindsByName = map[string]need.Kind{
 // collectNeeds collects the declarations of a test and of all functions that it calls.
 // It goes breadth first, so that the nearest declaration chooses the kind of guest.
 func (s *sourceIndex) collectNeeds(test *function) (n needs, err error) {
+	needPackage := s.module + "/test/need"
 	seen := map[*function]bool{test: true}
 	for queue := []*function{test}; len(queue) > 0; queue = queue[1:] {
 		for _, c := range queue[0].calls {
 			switch {
 			case c.pkg == "testing/synctest" && c.name == "Test":
 				n.virtualTime = true
-			case c.pkg == s.module+"/test/need":
+			case c.pkg == needPackage:
 				if err := n.addDeclaration(c.name, c.args); err != nil {
 					return n, fmt.Errorf("%v: need.%s: %w", s.files.Position(c.pos), c.name, err)
 				}
@@ -64,8 +70,9 @@ func (s *sourceIndex) collectNeeds(test *function) (n needs, err error) {
 	return n, nil
 }
 
-// addDeclaration adds one call of a function of package need.
-func (n *needs) addDeclaration(name string, args []ast.Expr) error {
+// addDeclaration adds one call of a function of package need. The functions that only
+// probe the machine have no effect on the plan.
+func (n *needs) addDeclaration(name string, args []ast.Expr) (err error) {
 	switch name {
 	case "Root":
 		n.root = true
@@ -73,30 +80,56 @@ func (n *needs) addDeclaration(name string, args []ast.Expr) error {
 		n.realTime = true
 	case "AllCPUs":
 		n.allCPUs = true
+	case "Slow":
+		n.slow = true
 	case "Long":
 		n.long = true
+	case "LongCase", "LongForm":
+		n.longForm = true
+	case "Native":
+		n.onlyNative = true
 	case "EveryKernel":
 		n.everyKernel = true
-	case "Kernel", "IPVS", "Guest":
-		kind, err := parseKind(args, 1)
-		n.root, n.kind, n.onlyGuest = true, cmp.Or(n.kind, kind), n.onlyGuest || name != "Kernel"
-		return err
-	case "Target", "OnlyTarget":
-		n.onlyTargets = n.onlyTargets || name == "OnlyTarget"
+	case "OurModule":
+		n.ourModule = true
+	case "FreshGuest":
+		n.freshGuest = true
+	case "WithoutBTF":
+		n.withoutBTF = true
+		n.long = true
+	case "Kernel":
+		return n.addGuest(args)
+	case "IPVS", "Guest":
+		n.onlyGuest = true
+		return n.addGuest(args)
+	case "Packages":
+		n.root = true
+		n.packages, err = appendLiterals(n.packages, args[1:])
+	case "Prepared":
+		n.slow = true
+		n.prepared, err = appendLiterals(n.prepared, args[1:])
+	case "BuildTag":
+		n.buildTag, err = parseLiteral(args, 1)
+	case "Measurement":
+		n.measurement = true
+		return n.addTarget(args)
+	case "Target":
 		return n.addTarget(args)
 	}
-	return nil
+	return err
 }
 
-func (n *needs) addTarget(args []ast.Expr) (err error) {
-	var target string
-	if len(args) > 1 {
-		if literal, ok := args[1].(*ast.BasicLit); ok && literal.Kind == token.STRING {
-			target, _ = strconv.Unquote(literal.Value) // The parser has checked it.
-		}
-	}
-	if target == "" {
-		return errors.New("write the target as a string literal")
+func (n *needs) addGuest(args []ast.Expr) error {
+	kind, err := parseKind(args, 1)
+	n.root = true
+	n.kind = cmp.Or(n.kind, kind)
+	return err
+}
+
+func (n *needs) addTarget(args []ast.Expr) error {
+	target, err := parseLiteral(args, 1)
+	if err != nil {
+		return err
 	}
 	var kind need.Kind
 	if len(args) > 2 {
@@ -107,6 +140,28 @@ func (n *needs) addTarget(args []ast.Expr) (err error) {
 	}
 	n.targets[target] = cmp.Or(n.targets[target], kind)
 	return err
+}
+
+// appendLiterals appends the strings that all args are.
+func appendLiterals(list []string, args []ast.Expr) ([]string, error) {
+	for i := range args {
+		text, err := parseLiteral(args, i)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, text)
+	}
+	return list, nil
+}
+
+// parseLiteral returns the string that argument i is.
+func parseLiteral(args []ast.Expr, i int) (string, error) {
+	if i < len(args) {
+		if literal, ok := args[i].(*ast.BasicLit); ok && literal.Kind == token.STRING {
+			return strconv.Unquote(literal.Value)
+		}
+	}
+	return "", errors.New("write the name as a string literal")
 }
 
 // parseKind returns the kind of guest that argument i names.

@@ -5,90 +5,33 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"regexp"
 	"slices"
-	"strings"
+	"time"
 
 	"saru/test/need"
 )
 
-// A place is where tests run: "native", or a kernel and a kind of guest, "6.1/icount".
-type place string
-
-const native place = "native"
-
-func (p place) isGuest() bool { return p != native }
-
-func (p place) kernelAndKind() (kernel string, kind need.Kind) {
-	kernel, rest, _ := strings.Cut(string(p), "/")
-	return kernel, need.Kind(rest)
-}
-
-// The make targets that choose their tests by what these need. Any other target
-// runs the tests that name it.
-const (
-	targetCheck   = "check"
-	targetTest    = "test"
-	targetKernels = "test-kernels"
-)
-
-// A selection determines which tests run, and on which kernels.
-type selection struct {
-	target string
-	// kernels get all tests.
-	kernels []string
-	// coreKernels get only the tests that declare need.EveryKernel.
-	coreKernels []string
-	only        regexp.Regexp
-}
-
-// places returns where the target runs a test.
-func (s *selection) places(n needs) (places []place) {
-	var natively bool
-	var kind need.Kind
-	switch added, named := n.targets[s.target]; {
-	case named && n.onlyGuest:
-		kind = cmp.Or(added, n.kind)
-	case named:
-		natively, kind = true, added
-	case n.onlyTargets:
-	case s.target == targetCheck:
-		natively = !n.root && !n.long
-	case s.target == targetTest && !n.long && n.onlyGuest:
-		kind = n.kind
-	case s.target == targetTest:
-		natively = !n.long
-	case s.target == targetKernels:
-		natively, kind = n.long && n.kind == "", n.kind
-	}
-	if natively {
-		places = append(places, native)
-	}
-	if kind == "" {
-		return places
-	}
-	kernels := s.kernels
-	if n.everyKernel {
-		kernels = slices.Concat(kernels, s.coreKernels)
-	}
-	for _, kernel := range kernels {
-		if p := place(kernel + "/" + string(kind)); !slices.Contains(places, p) {
-			places = append(places, p)
-		}
-	}
-	return places
-}
-
 // A job is some tests of one package, for one process.
 type job struct {
-	place place
-	pkg   *testPackage
+	jobKey
 	tests []string
-	// allCPUs is set if nothing may run beside the job.
-	allCPUs bool
 }
 
-func (j job) String() string { return string(j.place) + " " + j.pkg.ImportPath }
+// A jobKey has what the tests of a process must have in common.
+type jobKey struct {
+	place    place
+	pkg      *testPackage
+	buildTag string
+	// alone is set if nothing may run beside the job.
+	alone bool
+	// ownGuest is set if no other job may run in the job's guest.
+	ownGuest bool
+}
+
+func (k jobKey) String() string { return k.place.String() + " " + k.pkg.ImportPath }
+
+// nameRun returns the name of a test's run, which is "place package TestName".
+func (k jobKey) nameRun(test string) string { return k.String() + " " + test }
 
 // plan returns the jobs, with those first that probably take longest.
 func (s *selection) plan(packages []*testPackage) (jobs []job) {
@@ -97,22 +40,25 @@ func (s *selection) plan(packages []*testPackage) (jobs []job) {
 			jobs = append(jobs, j.split()...)
 		}
 	}
-	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(b.estimatedCost(), a.estimatedCost()) })
+	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(b.estimateTime(), a.estimateTime()) })
 	return jobs
 }
 
-// groupTests puts the selected tests of a package into one job for each place.
+// groupTests puts the selected tests of a package into as few jobs as they allow.
 func (s *selection) groupTests(p *testPackage) (jobs []job) {
 	for _, test := range p.tests {
-		for _, at := range s.places(p.needs[test]) {
-			_, kind := at.kernelAndKind()
-			j := job{place: at, pkg: p, allCPUs: p.needs[test].allCPUs && at.isGuest() && kind != need.CountedClock}
-			if !s.only.MatchString(j.String() + " " + test) {
+		n := p.needs[test]
+		for _, at := range s.places(n) {
+			needsAllCPUs := n.allCPUs && at.isGuest() && at.kind != need.CountedClock
+			key := jobKey{place: at, pkg: p, buildTag: n.buildTag, alone: needsAllCPUs || isMeasuring(s.target)}
+			if !s.only.MatchString(key.nameRun(test)) {
 				continue
 			}
-			i := slices.IndexFunc(jobs, func(other job) bool { return other.place == at && other.allCPUs == j.allCPUs })
-			if i < 0 || kind == need.Dedicated {
-				i, jobs = len(jobs), append(jobs, j)
+			key.ownGuest = at.isGuest() && (n.freshGuest || at.kind == need.Dedicated)
+			i := slices.IndexFunc(jobs, func(other job) bool { return other.jobKey == key })
+			if i < 0 || at.kind == need.Dedicated {
+				i = len(jobs)
+				jobs = append(jobs, job{jobKey: key})
 			}
 			jobs[i].tests = append(jobs[i].tests, test)
 		}
@@ -120,54 +66,53 @@ func (s *selection) groupTests(p *testPackage) (jobs []job) {
 	return jobs
 }
 
-// waitingTestsPerProcess bounds the tests in real time that one native process
-// runs. They mostly wait, so more processes finish sooner.
-const waitingTestsPerProcess = 64
-
-// longTestsPerGuest bounds the long tests of one guest whose clock counts instructions.
-// Such a guest uses one processor, and a package's tests could take it over an hour.
-const longTestsPerGuest = 6
+// maxJobTime bounds the estimated time of a process and of a guest. Smaller parts keep all
+// processors busy until the end, and make shards even. Each guest costs a boot, though.
+const maxJobTime = 6 * time.Minute
 
 // split distributes the tests of a long job over several jobs. Neighbours in a file tend to
 // take equally long, so they go to different jobs.
 func (j job) split() []job {
-	n := 1
-	if _, kind := j.place.kernelAndKind(); kind == need.CountedClock {
-		n += j.countTests(func(n needs) bool { return n.long }) / longTestsPerGuest
-	} else if !j.place.isGuest() {
-		n += j.countTests(func(n needs) bool { return n.realTime }) / waitingTestsPerProcess
-	}
-	parts := make([]job, n)
+	parts := make([]job, min(len(j.tests), 1+int(j.estimateTime()/maxJobTime)))
 	for i, test := range j.tests {
 		part := &parts[i%len(parts)]
-		*part = job{j.place, j.pkg, append(part.tests, test), j.allCPUs}
+		part.jobKey = j.jobKey
+		part.tests = append(part.tests, test)
 	}
 	return parts
 }
 
-// estimatedCost estimates how long a job takes, in units of one unit test.
-func (j job) estimatedCost() int {
-	w := len(j.tests) + 5*j.countTests(func(n needs) bool { return n.realTime }) + 50*j.countTests(func(n needs) bool { return n.long })
-	if j.place.isGuest() && path.Base(j.pkg.ImportPath) == "e2e" { // Each test emulates a whole cluster.
-		w += 200 * len(j.tests)
-	}
-	return w
-}
-
-func (j job) countTests(is func(needs) bool) (n int) {
+func (j job) estimateTime() (sum time.Duration) {
 	for _, test := range j.tests {
-		if is(j.pkg.needs[test]) {
-			n++
-		}
+		sum += j.estimateTestTime(test)
 	}
-	return n
+	return sum
 }
 
-// printPlan prints a line "place package TestName" for each run of a test.
+// estimateTestTime guesses from a test's declarations how long it takes. It uses no times of
+// earlier runs, because every machine must compute the same shards.
+func (k jobKey) estimateTestTime(test string) time.Duration {
+	n := k.pkg.needs[test]
+	estimate := 200 * time.Millisecond
+	switch {
+	case k.place.isGuest() && path.Base(k.pkg.ImportPath) == "e2e": // Each test emulates a whole cluster.
+		estimate = 60 * time.Second
+	case k.place.isGuest() && n.realTime:
+		estimate = 15 * time.Second
+	case k.place.isGuest(), n.realTime, n.long:
+		estimate = 5 * time.Second
+	}
+	if n.long {
+		estimate *= 3
+	}
+	return estimate
+}
+
+// printPlan prints the name of each run on a line.
 func printPlan(w io.Writer, jobs []job) {
 	for _, j := range jobs {
 		for _, test := range j.tests {
-			fmt.Fprintln(w, j, test)
+			fmt.Fprintln(w, j.nameRun(test))
 		}
 	}
 }

@@ -2,29 +2,40 @@ package main
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
+
+func newSelection(target, only string) *selection {
+	return &selection{
+		target: target, only: *regexp.MustCompile(only),
+		kernels: []string{"6.1", "7"}, coreKernels: []string{"5.10", "6.1", "6.12"}, moduleKernels: []string{"6.1", "6.12"},
+	}
+}
 
 func TestPlanFollowsDeclarations(t *testing.T) {
 	packages := mustLoadPackages(t, "./testdata/declared")
 	for _, tc := range []struct{ target, only, want string }{
-		{targetCheck, "", "native[Unit]"},
-		{targetTest, "", "6.1/cluster[Override]alone 6.1/icount[Fixture] 6.1/own[Own1] 6.1/own[Own2] native[Unit Root Kernel]"},
-		{targetKernels, "", "5.10/icount[Core] 6.1/cluster[Override]alone 6.1/icount[Fixture Core] 6.1/own[Own1] 6.1/own[Own2] 6.1/plain[Kernel] native[Long]"},
-		{targetKernels, "^6.1.*Core", "6.1/icount[Core]"},
-		{"bound", "", "6.1/cluster[Kernel] 6.1/icount[Elsewhere] native[Kernel]"},
+		{targetCheck, "", "native[Unit Cases]"},
+		{targetTest, "native", "native[Unit Slow Prepared Root Cases Kernel Native Router]"},
+		{targetTest, "^[^n]", "6.1/cluster[Override]alone 6.1/icount[Fixture Form Module] 6.1/own[Own1] 6.1/own[Own2]"},
+		{targetLong, "^[a-z]", "debian12[Mail]x debian12[Router] debian13[Mail]x debian13[Router] native[Long Cases] without-btf/debian12[NoBTF]"},
+		{targetLong, "^(5.10|6.12)/", "5.10/icount[Core] 6.12/icount[Core Module]"},
+		{targetLong, "^6.1/", "6.1/cluster[Kernel] 6.1/icount/debian12[Peer] 6.1/icount[Form Core] 6.1/plain[Kernel]"},
+		{targetLong, "^7/", "7/cluster[Kernel] 7/cluster[Override]alone 7/icount/debian13[Peer] 7/icount[Fixture Form Core] 7/own[Own1] 7/own[Own2] 7/plain[Kernel]"},
+		{targetKernels, "^6.1/icount ", "6.1/icount[Fixture Form Core Module]"},
+		{"bound", "", "6.1/cluster[Kernel] 7/cluster[Kernel] native[Kernel]"},
+		{"bench-rate", "^7", "7/icount[Figures]alone"},
 		{"unknown", "", ""},
 	} {
-		s := selection{target: tc.target, kernels: []string{"6.1"}, coreKernels: []string{"5.10", "6.1"}, only: *regexp.MustCompile(tc.only)}
 		var jobs []string
-		for _, j := range s.plan(packages) {
-			text := strings.ReplaceAll(fmt.Sprint(j.place, j.tests), "Test", "")
-			if j.allCPUs {
+		for _, j := range newSelection(tc.target, tc.only).plan(packages) {
+			text := strings.ReplaceAll(fmt.Sprintf("%v%v%s", j.place, j.tests, j.buildTag), "Test", "")
+			if j.alone {
 				text += "alone"
 			}
 			jobs = append(jobs, text)
@@ -32,6 +43,60 @@ func TestPlanFollowsDeclarations(t *testing.T) {
 		slices.Sort(jobs)
 		if got := strings.Join(jobs, " "); got != tc.want {
 			t.Errorf("%s, only %q:\n got %s\nwant %s", tc.target, tc.only, got, tc.want)
+		}
+	}
+}
+
+func TestTestsOfOtherTargetsAreCounted(t *testing.T) {
+	packages := mustLoadPackages(t, "./testdata/declared")
+	want := map[string]int{targetLong: 5, targetBench: 1}
+	if got := newSelection(targetTest, "").countOtherTests(packages); !maps.Equal(got, want) {
+		t.Errorf("make test leaves %v, want %v", got, want)
+	}
+	want[targetTest] = 12
+	if got := newSelection(targetCheck, "").countOtherTests(packages); !maps.Equal(got, want) {
+		t.Errorf("make check leaves %v, want %v", got, want)
+	}
+}
+
+func listRuns(jobs []job) []string {
+	var text strings.Builder
+	printPlan(&text, jobs)
+	return slices.Sorted(strings.Lines(text.String()))
+}
+
+// The plan is made twice, as on two machines.
+func TestShardsHaveEachRunOnceAndAreEven(t *testing.T) {
+	plans := [2][]job{}
+	for i := range plans {
+		plans[i] = newSelection(targetLong, "").plan(mustLoadPackages(t, "saru/..."))
+	}
+	for _, count := range []int{1, 2, 7, 40, maxShards} {
+		var all []job
+		var times []time.Duration
+		for i := range count {
+			jobs := shard{i + 1, count}.selectJobs(plans[i%2])
+			all = append(all, slices.Concat(formBatches(jobs)...)...)
+			times = append(times, batch(jobs).estimateTime())
+		}
+		if !slices.Equal(listRuns(all), listRuns(plans[0])) {
+			t.Errorf("%d shards have other runs than the plan", count)
+		}
+		if spread := slices.Max(times) - slices.Min(times); spread > plans[0][0].estimateTime() {
+			t.Errorf("%d shards differ by %v, which is more than the longest job", count, spread)
+		}
+	}
+}
+
+func TestShardIsParsed(t *testing.T) {
+	for text, want := range map[string]shard{"": {}, "1/1": {1, 1}, "3/8": {3, 8}, " 03 / 8": {3, 8}} {
+		if got, err := parseShard(text); got != want || err != nil {
+			t.Errorf("%q gives %v, %v", text, got, err)
+		}
+	}
+	for _, text := range []string{"3", "0/4", "5/4", "1/0", "-1/4", "1/4/2", "a/b", "1/1001"} {
+		if _, err := parseShard(text); err == nil || !strings.Contains(err.Error(), "such as 1/4") {
+			t.Errorf("%q gives %v", text, err)
 		}
 	}
 }
@@ -50,35 +115,6 @@ func TestEndToEndTestsNeedAGuest(t *testing.T) {
 		for test, n := range p.needs {
 			if !n.onlyGuest {
 				t.Errorf("the suite finds no need of a guest in %s", test)
-			}
-		}
-	}
-}
-
-func TestEveryTestHasAMakeTarget(t *testing.T) {
-	included, _ := filepath.Glob("../../../mk/*.mk") // The pattern is well-formed.
-	var makefile []byte
-	for _, path := range append(included, "../../../Makefile") {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		makefile = append(makefile, text...)
-	}
-	for _, p := range mustLoadPackages(t, "saru/...") {
-		for test, n := range p.needs {
-			targets := []string{targetTest, targetKernels}
-			for target := range n.targets {
-				if !strings.Contains(string(makefile), "\n"+target+":") {
-					t.Errorf("%s %s names the target %q, which the Makefile lacks", p.ImportPath, test, target)
-				}
-				targets = append(targets, target)
-			}
-			if !slices.ContainsFunc(targets, func(target string) bool {
-				s := selection{target: target, kernels: []string{"6.1"}}
-				return len(s.places(n)) > 0
-			}) {
-				t.Errorf("no target runs %s %s", p.ImportPath, test)
 			}
 		}
 	}

@@ -11,6 +11,9 @@ import (
 	"saru/test/need"
 )
 
+// interruptDelay is how much later than a test's process the suite may learn of a ^C.
+const interruptDelay = 100 * time.Millisecond
+
 // An event is one line of cmd/test2json.
 type event struct{ Action, Test, Output, Key, Value string }
 
@@ -20,6 +23,9 @@ const (
 	fail = "fail"
 	skip = "skip"
 )
+
+// leftToLong counts, beside those actions, the subtests that belong to "make test-long".
+const leftToLong = "long"
 
 // A result is the outcome of a top-level test, or the failure of a process
 // outside its tests.
@@ -31,7 +37,10 @@ type result struct {
 	// outcome is pass, fail or skip. It is empty while the test runs.
 	outcome      string
 	began, ended time.Time
-	output       []string
+	// took is the time since the process's previous result. So the times of parallel tests, and
+	// that of the boot, add up to the time of the process.
+	took   time.Duration
+	output []string
 	// counts has the number of each outcome among the test and its subtests.
 	counts map[string]int
 	// skips has the name and the reason of each test or subtest that skipped.
@@ -40,6 +49,10 @@ type result struct {
 	realTimeReason string
 	// wantsGuest is set if the test or a subtest declared a guest while it ran.
 	wantsGuest bool
+	// hasLongForm is set if the test or a subtest declared a long form while it ran.
+	hasLongForm bool
+	// longCases has the subtests that skip because they belong to "make test-long".
+	longCases []string
 	// retryNote explains why a failure was retried, or why it was not.
 	retryNote string
 }
@@ -54,6 +67,8 @@ func (r *result) checkDeclarations() string {
 	switch planned := r.job.pkg.needs[r.test]; {
 	case r.wantsGuest && planned.kind == "":
 		return "this test needs a guest, but no target gives it one: declare that in the test or in a function that it calls, not in a method"
+	case r.hasLongForm && !planned.longForm:
+		return "this test has a long form, but no target runs it: declare that in the test or in a function that it calls, not in a method"
 	case planned.virtualTime && r.realTimeReason != "":
 		return "this test calls synctest.Test, but needs real time: divide it into two tests"
 	}
@@ -65,7 +80,12 @@ type process struct {
 	job job
 	// onResult is called as soon as a result is known.
 	onResult func(*result)
-	results  []*result
+	// interrupt is closed when the suite is interrupted.
+	interrupt    <-chan struct{}
+	began, ended time.Time
+	results      []*result
+	// left has, after the end, the tests that have no result.
+	left []string
 	// output has the lines that belong to no test.
 	output []string
 }
@@ -95,6 +115,13 @@ func (p *process) handleEvent(e event) {
 		r.realTimeReason = e.Value
 	case e.Action == "attr" && e.Key == need.GuestAttr:
 		r.wantsGuest = true
+	case e.Action == "attr" && e.Key == need.LongAttr:
+		r.hasLongForm = true
+		if e.Value == need.LongSkipped {
+			r.longCases = append(r.longCases, e.Test)
+		}
+	case e.Action == skip && subtest && slices.Contains(r.longCases, e.Test):
+		r.counts[leftToLong]++
 	case e.Action == pass, e.Action == fail, e.Action == skip:
 		if e.Action == skip {
 			r.skips = append(r.skips, e.Test+": "+skipReason(r.output))
@@ -117,39 +144,67 @@ func (p *process) findResult(test string) *result {
 }
 
 func (p *process) beginTest(test string, repeat []string) *result {
-	r := &result{job: job{place: p.job.place, pkg: p.job.pkg, tests: repeat}, test: test, began: time.Now(), counts: map[string]int{}}
+	r := &result{job: job{p.job.jobKey, repeat}, test: test, began: time.Now(), counts: map[string]int{}}
 	p.results = append(p.results, r)
 	return r
 }
 
 func (p *process) endTest(r *result, outcome string) {
+	if outcome == fail && p.isInterrupted() {
+		// The interrupt may be the cause, so the test has no result.
+		p.results = slices.DeleteFunc(p.results, func(other *result) bool { return other == r })
+		return
+	}
 	if mistake := r.checkDeclarations(); mistake != "" {
-		outcome, r.realTimeReason = fail, ""
+		outcome = fail
+		r.realTimeReason = ""
 		r.output = append(r.output, mistake+"\n")
 	}
-	r.outcome, r.ended = outcome, time.Now()
+	r.outcome = outcome
 	r.counts[outcome]++
+	r.ended = time.Now()
+	r.took = r.ended.Sub(p.began)
+	for _, other := range p.results {
+		if other != r {
+			r.took -= other.took
+		}
+	}
 	p.onResult(r)
 }
 
-// handleExit completes the results after the process has ended. It returns the tests that did
-// not start because another test ended the process.
-func (p *process) handleExit(err error) (left []string) {
+// isInterrupted reports whether the suite is interrupted. A ^C reaches all processes at once,
+// so it waits for the suite's own signal.
+func (p *process) isInterrupted() bool {
+	if p.interrupt == nil {
+		return false
+	}
+	select {
+	case <-p.interrupt:
+		return true
+	case <-time.After(interruptDelay):
+		return false
+	}
+}
+
+// handleExit completes the results after the process has ended.
+func (p *process) handleExit(err error) {
+	defer func() { p.ended = time.Now() }()
 	p.output = append(p.output, fmt.Sprintf("the process ended: %v\n", err))
-	for _, r := range p.results {
+	for _, r := range slices.Clone(p.results) {
 		if r.outcome == "" {
 			r.output = append(r.output, p.output...)
 			p.endTest(r, fail)
 		}
 	}
-	left = slices.DeleteFunc(slices.Clone(p.job.tests), func(test string) bool { return p.findResult(test) != nil })
-	if slices.ContainsFunc(p.results, (*result).failed) || err == nil && len(left) == 0 {
-		return left
+	p.left = slices.DeleteFunc(slices.Clone(p.job.tests), func(test string) bool { return p.findResult(test) != nil })
+	isComplete := err == nil && len(p.left) == 0
+	if isComplete || slices.ContainsFunc(p.results, (*result).failed) || p.isInterrupted() {
+		return
 	}
 	r := p.beginTest("", p.job.tests)
-	r.output = append(p.output, fmt.Sprintf("%d tests did not start\n", len(left)))
+	r.output = append(p.output, fmt.Sprintf("%d tests did not start\n", len(p.left)))
+	p.left = nil
 	p.endTest(r, fail)
-	return nil
 }
 
 // skipReason returns the message with which a test skipped. Package testing prints

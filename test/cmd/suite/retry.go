@@ -29,13 +29,12 @@ var (
 // shouldRetry reports whether the machine may have caused a failure, and gives the reason for
 // that answer.
 func (s *suite) shouldRetry(r *result) (why string, ok bool) {
-	_, kind := r.job.place.kernelAndKind()
 	switch output := strings.Join(r.output, ""); {
 	case emulatorCrashPattern.MatchString(output):
 		return "the emulator crashed the guest", true
 	case guestFailedPattern.MatchString(output):
 		return "the guest failed", false
-	case kind == need.CountedClock:
+	case r.job.place.kind == need.CountedClock:
 		return "its guest's clock counts instructions", false
 	case r.realTimeReason == "":
 		return "it does not declare that it needs real time", false
@@ -56,6 +55,10 @@ func (s *suite) retryFailures(ctx context.Context, results []*result) {
 		} else {
 			s.retryOne(ctx, r)
 		}
+		if r.test != "" {
+			// The record has the last retry, which may have skipped, and lacks the reason.
+			s.record.add(r)
+		}
 	}
 }
 
@@ -72,13 +75,15 @@ func (s *suite) retryOne(ctx context.Context, r *result) {
 		}
 		r.retryNote = "retried: " + why
 		s.report.printProgress("retry %v: %s\n", r, why)
-		again := s.runJob(ctx, r.job)
+		again := s.runBatch(ctx, batch{r.job})
 		if i := slices.IndexFunc(again, (*result).failed); i >= 0 {
 			last = again[i]
 			continue
 		}
 		if i := slices.IndexFunc(again, func(a *result) bool { return a.outcome == pass }); i >= 0 {
-			r.outcome, r.counts, r.skips = pass, again[i].counts, again[i].skips
+			r.outcome = pass
+			r.counts = again[i].counts
+			r.skips = again[i].skips
 			return
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 func mustLoadPackages(t *testing.T, pattern string) []*testPackage {
@@ -20,7 +22,7 @@ func mustLoadPackages(t *testing.T, pattern string) []*testPackage {
 // A real test binary fails in each possible way, with and without a stall of the machine.
 func TestSummaryAndRetriesMatchEachKindOfFailure(t *testing.T) {
 	sample := mustLoadPackages(t, "./testdata/sample")
-	if err := buildTests(t.Context(), []job{{pkg: sample[0]}}, t.TempDir()); err != nil {
+	if err := buildTests(t.Context(), []job{{jobKey: jobKey{pkg: sample[0]}}}, t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -38,6 +40,8 @@ func TestSummaryAndRetriesMatchEachKindOfFailure(t *testing.T) {
 		{"SkipsLater", "late", false, maxRetries, "0 passed, 1 failed"},
 		{"VirtualAndReal", "late", false, 0, "divide it"},
 		{"GuestInAMethod", "late", false, 0, "no target gives it one"},
+		{"FormInAMethod", "late", false, 0, "no target runs it"},
+		{"LongCase", "", true, 0, "1 cases of the tests that ran to make test-long.*1 passed, 0 failed, 0 skipped"},
 		{"Panics|Exits|Passes", "late", false, 0, "boom.*exit status 3.*1 passed, 2 failed"},
 		{"Leaks", "late", false, 0, "exit status 1"},
 		{"Skips", "", false, 0, "\n0 ran"},
@@ -47,9 +51,7 @@ func TestSummaryAndRetriesMatchEachKindOfFailure(t *testing.T) {
 			var out strings.Builder
 			s := suite{report: reporter{w: &out}, findStall: func(_, _ time.Time) string { return tc.stall }}
 			s.selection = selection{target: targetTest, only: *regexp.MustCompile("Test(" + tc.tests + ")$")}
-			results := s.runJobs(t.Context(), s.plan(sample))
-			s.retryFailures(t.Context(), results)
-			err := s.report.printSummary(results)
+			err := s.report.printSummary(s.runAndRetry(t.Context(), s.plan(sample)), nil)
 			if (err == nil) != tc.ok || strings.Count(out.String(), " retry ") != tc.retries || !regexp.MustCompile("(?s)"+tc.want).MatchString(out.String()) {
 				t.Errorf("want %+v, got %v:\n%s", tc, err, &out)
 			}
@@ -61,15 +63,15 @@ func TestSummaryAndRetriesMatchEachKindOfFailure(t *testing.T) {
 // of the same kind.
 func TestGuestFailureIsReportedAtOnceAndRetriedInSameKind(t *testing.T) {
 	var reported *result
-	p := process{job: job{place: "6.12/single", pkg: &testPackage{}, tests: []string{"A", "B"}}, onResult: func(r *result) { reported = r }}
+	p := process{job: job{jobKey{place: place{kernel: "6.12", kind: need.SingleCPU}, pkg: &testPackage{}}, []string{"A", "B"}}, onResult: func(r *result) { reported = r }}
 	p.handleEvent(event{Action: "run", Test: "A"})
 	p.handleEvent(event{Action: fail, Test: "A"})
 	if reported == nil {
 		t.Fatal("the failure is not reported")
 	}
-	cmd, err := new(suite).command(t.Context(), reported.job)
-	if err != nil || !slices.Contains(cmd.Env, "SARU_LAB_ACCEL=single") || !slices.Contains(cmd.Args, "6.12") || !slices.Contains(cmd.Args, "-test.run=^(A)$") {
-		t.Errorf("retried by %v: %v", cmd, err)
+	cmd := new(suite).command(t.Context(), batch{reported.job})
+	if !slices.Contains(cmd.Env, "SARU_LAB_ACCEL=single") || !slices.Contains(cmd.Args, "6.12") || !slices.Contains(cmd.Args, "-test.run=^(A)$") {
+		t.Errorf("retried by %v", cmd)
 	}
 }
 
@@ -86,8 +88,8 @@ func TestOnlyEmulatorCrashOfGuestIsRetried(t *testing.T) {
 // A guest whose clock counts instructions runs in virtual time.
 func TestFailureUnderCountedClockIsNotRetried(t *testing.T) {
 	s := suite{findStall: func(_, _ time.Time) string { return "late" }}
-	for at, want := range map[place]bool{"native": true, "6.12/cluster": true, "6.12/icount": false} {
-		if why, ok := s.shouldRetry(&result{job: job{place: at}, realTimeReason: "a lease"}); ok != want {
+	for at, want := range map[place]bool{native: true, {kernel: "6.12", kind: need.Cluster}: true, {kernel: "6.12", kind: need.CountedClock}: false} {
+		if why, ok := s.shouldRetry(&result{job: job{jobKey: jobKey{place: at}}, realTimeReason: "a lease"}); ok != want {
 			t.Errorf("%s: retried: %v, because %s", at, ok, why)
 		}
 	}

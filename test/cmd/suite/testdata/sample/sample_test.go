@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"saru/test/need"
 )
@@ -31,6 +32,19 @@ type fixture struct{}
 
 func (fixture) boot(t *testing.T) { need.Guest(t, need.Plain) }
 
+func (fixture) shorten(t *testing.T) { need.LongForm(t) }
+
+// blockOnce waits for a signal in the first process that calls it.
+func blockOnce() {
+	if os.Mkdir(filepath.Join(os.Getenv("SAMPLE_STATE"), "blocked"), 0o700) == nil {
+		time.Sleep(time.Hour)
+	}
+}
+
+func TestEarly(t *testing.T)          {}
+func TestBlocks(t *testing.T)         { blockOnce() }
+func TestLongCase(t *testing.T)       { t.Run("case", func(t *testing.T) { need.LongCase(t) }) }
+func TestFormInAMethod(t *testing.T)  { fixture{}.shorten(t) }
 func TestUndeclared(t *testing.T)     { failOnce(t) }
 func TestDeclared(t *testing.T)       { t.Run("sub", declare); failOnce(t) }
 func TestBroken(t *testing.T)         { declare(t); t.Fail() }

@@ -1,0 +1,17 @@
+// Package b tells in which guest and folder it runs.
+package b
+
+import (
+	"os"
+	"testing"
+
+	"saru/test/need"
+)
+
+func TestPlace(t *testing.T) {
+	need.Guest(t, need.CountedClock)
+	t.Fail()
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	files, _ := os.ReadDir(".")
+	t.Logf("%s in %s", files[0].Name(), boot)
+}
