@@ -41,7 +41,6 @@ func (h hosts) LookupNetIP(_ context.Context, network, name string) (all []netip
 var knownHosts = hosts{
 	"web_01": "10.1.0.1", "pool": "10.1.0.9 10.1.0.3 2001:db8::3",
 	"sql01": "10.1.0.1", "sql03": "10.1.0.3",
-	"backend_server01": "10.1.0.1", "backend_server02": "10.1.0.2", "back_endserver01": "10.1.0.3",
 }
 
 // load loads text as the file "f". others are pairs of a name and a text.
