@@ -1,20 +1,22 @@
 package nft_test
 
 import (
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // The lease ends by itself. Its deadline counts from Arm, however late the heartbeat is
@@ -33,7 +35,7 @@ func TestLeaseExpiresCountingFromArm(t *testing.T) {
 	armed := time.Now()
 	time.Sleep(lease / 6)
 	if err := d.filter.Confirm(1); err != nil {
-		t.Skipf("machine too slow: %v", err)
+		t.Fatalf("%v after Arm: %v", time.Since(armed), err)
 	}
 	first := w.send(20001, 64)
 	if got := w.awaitCopies([]uint32{first}, lease)[0][0]; got != 1 && time.Since(armed) < lease/2 {
@@ -91,6 +93,30 @@ func TestConfirmOfExpiredOrUnarmedHeartbeatIsRejected(t *testing.T) {
 	}
 }
 
+// readRenewalKey returns the key that the kernel's rules expect in a datagram that renews the
+// lease. No other value in those rules is as long.
+func (d *director) readRenewalKey() (key []byte) {
+	d.t.Helper()
+	const keyLen = 16
+	d.do(func() error {
+		table := &nftables.Table{Family: nftables.TableFamilyINet, Name: "saru"}
+		rules, err := new(nftables.Conn).GetRules(table, &nftables.Chain{Table: table, Name: "renewal"})
+		if err != nil {
+			return err
+		}
+		for _, r := range rules {
+			for _, e := range r.Exprs {
+				if comparison, ok := e.(*expr.Cmp); ok && len(comparison.Data) == keyLen {
+					key = comparison.Data
+					return nil
+				}
+			}
+		}
+		return errors.New("no rule of the chain renewal compares a key")
+	})
+	return key
+}
+
 // No other process can arm a heartbeat. Another root process lacks the key, and another user
 // who knows the key lacks the uid.
 func TestOtherProcessCannotArmHeartbeat(t *testing.T) {
@@ -103,14 +129,7 @@ func TestOtherProcessCannotArmHeartbeat(t *testing.T) {
 		}
 		return s.Armed
 	}
-	secret := regexp.MustCompile(`@th,64,128 0x([0-9a-f]+)`).FindStringSubmatch(d.run("nft list chain inet saru lease"))
-	if secret == nil {
-		t.Skip("this nft prints the rules otherwise")
-	}
-	known, err := hex.DecodeString(strings.Repeat("0", 32-len(secret[1])) + secret[1])
-	if err != nil {
-		t.Fatal(err)
-	}
+	known := d.readRenewalKey()
 	forge := func(secret []byte, uid uint32) {
 		var text strings.Builder
 		for _, b := range append(secret[:len(secret):len(secret)], 'A', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 9) {
@@ -159,6 +178,7 @@ func TestRenewedLeaseHasNoGap(t *testing.T) {
 // While another program reloads a large ruleset in a loop, the lease has no gap, and still
 // ends in time.
 func TestLeaseIsUnaffectedByRulesetReloads(t *testing.T) {
+	need.Packages(t, "nftables")
 	const lease = 3 * time.Second
 	cfg := testConfig(lease)
 	w := newNetwork(t, 2, cfg)
