@@ -9,14 +9,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // The installed keepalived is asked about every word in its binary and in the table, in every
 // block. It names those that it does not know, so the table must have all others.
 func TestTableHasTheKeywordsOfInstalledKeepalived(t *testing.T) {
+	need.Programs(t, "keepalived")
 	program, err := exec.LookPath("keepalived")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	binary, err := os.ReadFile(program)
 	if err != nil {

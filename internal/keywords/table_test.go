@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/keywords.md")
@@ -31,7 +33,7 @@ func TestNoKeywordIsListedTwiceAndEveryBlockHasKeywords(t *testing.T) {
 func readManual(t *testing.T, name string) string {
 	f, err := os.Open("/usr/share/man/man5/" + name + ".5.gz")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	defer f.Close()
 	r, err := gzip.NewReader(f)
@@ -46,7 +48,13 @@ func readManual(t *testing.T, name string) string {
 }
 
 func TestTableHasTheDirectivesOfHeartbeatsManual(t *testing.T) {
-	for _, m := range regexp.MustCompile(`(?m)^\.PP\n\\fB([a-z_0-9]+)\\fR`).FindAllStringSubmatch(readManual(t, HAConf), -1) {
+	need.Long(t)
+	need.Packages(t, "heartbeat")
+	directives := regexp.MustCompile(`(?m)^\.PP\n\\fB([a-z_0-9]+)\\fR`).FindAllStringSubmatch(readManual(t, HAConf), -1)
+	if len(directives) == 0 {
+		t.Fatal("found no directive in the manual")
+	}
+	for _, m := range directives {
 		if _, found := Find(HAConf, m[1]); !found {
 			t.Errorf("%s is missing", m[1])
 		}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // stubPrograms returns a folder with stand-ins for the programs to install.
@@ -58,9 +60,7 @@ func readTree(t *testing.T, dir string) map[string]string {
 // Every file in packaging is installed, and units and scripts name the installed programs.
 // "make uninstall" leaves only the operator's own file.
 func TestMakeInstallAndUninstallCoverAllFiles(t *testing.T) {
-	if _, err := exec.LookPath("make"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "make")
 	for _, prefix := range []string{"/usr/local", "/usr"} {
 		t.Run(prefix, func(t *testing.T) {
 			dest := t.TempDir()
@@ -179,9 +179,7 @@ func assertManualsHaveAllKeys(t *testing.T, have map[string]string, prefix strin
 }
 
 func TestInstallBeforeBuildFailsWithAdvice(t *testing.T) {
-	if _, err := exec.LookPath("make"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "make")
 	dest := t.TempDir()
 	out, err := runMake(t, "install", "DESTDIR="+dest, "BIN="+filepath.Join(dest, "none"))
 	if err == nil || !strings.Contains(out, "make build") {

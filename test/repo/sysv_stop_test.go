@@ -7,13 +7,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // A shell stands in for saru. It is killed only if it neither exits nor runs a program.
 func TestInitScriptWaitsWhileSaruStopsResources(t *testing.T) {
-	if _, err := exec.LookPath("start-stop-daemon"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "start-stop-daemon")
 	for name, c := range map[string]struct {
 		onTerm, settings string
 		isKilled         bool

@@ -8,16 +8,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"saru/test/need"
 )
 
 // The daemon has crashed, and another process has got its number.
 func TestInitScriptsLeaveOtherProcessesAlone(t *testing.T) {
-	if _, err := exec.LookPath("start-stop-daemon"); err != nil {
-		t.Skip(err)
-	}
-	if _, err := os.Stat("/lib/lsb/init-functions"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "start-stop-daemon")
+	need.Files(t, "/lib/lsb/init-functions")
 	for _, daemon := range []string{"saru", "syncd", "checkd"} {
 		t.Run(daemon, func(t *testing.T) {
 			other := exec.Command("sleep", "600")

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // versionAfter runs commands in dir, and returns what version.sh prints afterwards.
@@ -31,21 +33,29 @@ func versionAfter(t *testing.T, dir, commands string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// assertIsUpgrade asks dpkg and rpm, as far as they are installed.
-func assertIsUpgrade(t *testing.T, from, to string) {
-	t.Helper()
-	if _, err := exec.LookPath("dpkg"); err == nil && exec.Command("dpkg", "--compare-versions", from, "lt", to).Run() != nil {
-		t.Errorf("for dpkg %s is no upgrade from %s", to, from)
-	}
-	if _, err := exec.LookPath("rpm"); err == nil {
-		out, err := exec.Command("rpm", "--eval", fmt.Sprintf("%%{lua:print(rpm.vercmp(%q, %q))}", from, to)).Output()
-		if strings.TrimSpace(string(out)) != "-1" {
-			t.Errorf("for rpm %s is no upgrade from %s: %s, %v", to, from, out, err)
+func TestVersionsRiseForDpkgWithoutTags(t *testing.T) {
+	need.Programs(t, "dpkg")
+	forEachUpgrade(t, func(from, to string) {
+		if exec.Command("dpkg", "--compare-versions", from, "lt", to).Run() != nil {
+			t.Errorf("%s is no upgrade from %s", to, from)
 		}
-	}
+	})
 }
 
-func TestVersionsRiseWithoutTags(t *testing.T) {
+func TestVersionsRiseForRPMWithoutTags(t *testing.T) {
+	need.Long(t)
+	need.Packages(t, "rpm")
+	forEachUpgrade(t, func(from, to string) {
+		out, err := exec.Command("rpm", "--eval", fmt.Sprintf("%%{lua:print(rpm.vercmp(%q, %q))}", from, to)).Output()
+		if strings.TrimSpace(string(out)) != "-1" {
+			t.Errorf("%s is no upgrade from %s: %s, %v", to, from, out, err)
+		}
+	})
+}
+
+// forEachUpgrade makes a history of commits, checks the form of each version, and passes
+// each version and its predecessor to check.
+func forEachUpgrade(t *testing.T, check func(from, to string)) {
 	// The packages of 0.2.0 have this version.
 	dir, last := t.TempDir(), "0.0.0+1030.gab61ca1"
 	for _, step := range []struct{ do, want string }{
@@ -63,7 +73,7 @@ func TestVersionsRiseWithoutTags(t *testing.T) {
 		if !regexp.MustCompile("^" + step.want + "$").MatchString(got) {
 			t.Fatalf("after %s: %q, want %s", step.do, got, step.want)
 		}
-		assertIsUpgrade(t, last, got)
+		check(last, got)
 		last = got
 	}
 }
