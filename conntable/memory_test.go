@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // bytesPerEntry is the limit on resident memory for each IPv4 TCP connection.
@@ -20,9 +22,16 @@ const bytesPerEntry = 64
 // measures that size in addition to one million; 10 takes a minute.
 const entriesVar = "CONNTABLE_MILLIONS"
 
+// childVar names the variable that tells a child process which size to measure.
+const childVar = "CONNTABLE_CHILD"
+
+// Each size is measured in a process of its own.
 func TestMemory(t *testing.T) {
-	if raceDetector {
-		t.Skip("the race detector keeps memory of its own for each byte")
+	need.Target(t, "bench-memory")
+	need.NoRaceDetector(t)
+	if millions, err := strconv.Atoi(os.Getenv(childVar)); err == nil {
+		measureMemory(t, millions)
+		return
 	}
 	sizes := []int{1}
 	if s := os.Getenv(entriesVar); s != "" {
@@ -33,8 +42,8 @@ func TestMemory(t *testing.T) {
 		sizes = append(sizes, n)
 	}
 	for _, n := range sizes {
-		cmd := exec.Command(os.Args[0], "-test.run=^TestMemoryChild$", "-test.v")
-		cmd.Env = append(os.Environ(), entriesVar+"="+strconv.Itoa(n), "CONNTABLE_CHILD=1")
+		cmd := exec.Command(os.Args[0], "-test.run=^TestMemory$", "-test.v")
+		cmd.Env = append(os.Environ(), childVar+"="+strconv.Itoa(n))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%d million: %v\n%s", n, err, out)
@@ -47,16 +56,9 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// TestMemoryChild fills a table in a process of its own, with a realistic mix of updates, and
-// samples the resident memory meanwhile.
-func TestMemoryChild(t *testing.T) {
-	if os.Getenv("CONNTABLE_CHILD") == "" {
-		t.Skip("is run by TestMemory, in a process of its own")
-	}
-	millions, err := strconv.Atoi(os.Getenv(entriesVar))
-	if err != nil {
-		t.Fatal(err)
-	}
+// measureMemory fills a table with a realistic mix of updates, and samples the resident memory
+// meanwhile.
+func measureMemory(t *testing.T, millions int) {
 	many := millions * 1_000_000
 	debug.FreeOSMemory()
 	before := residentBytes(t)
@@ -121,7 +123,7 @@ func sampleRecord(i int) Record {
 func residentBytes(t *testing.T) int64 {
 	f, err := os.Open("/proc/self/status")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	defer f.Close()
 	for lines := bufio.NewScanner(f); lines.Scan(); {
@@ -130,7 +132,7 @@ func residentBytes(t *testing.T) int64 {
 			return kb << 10
 		}
 	}
-	t.Skip("/proc/self/status has no RssAnon")
+	t.Fatal("/proc/self/status has no RssAnon")
 	return 0
 }
 

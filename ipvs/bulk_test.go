@@ -37,6 +37,7 @@ const bulkVar = "IPVS_BULK"
 // datagrams queued on lo for a while, and these must not count as delivered.
 func TestBulkInjectionLosesNoEntry(t *testing.T) {
 	need.Long(t)
+	need.Target(t, "bench-bulk", need.CountedClock)
 	if !inNewNamespace(t) {
 		return
 	}

@@ -62,9 +62,6 @@ func inNewNamespace(t *testing.T) bool {
 		return true
 	}
 	c, err := Dial()
-	if errors.Is(err, ErrNotSupported) {
-		t.Skipf("this kernel has no IPVS: %v", err)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +75,7 @@ func inNewNamespace(t *testing.T) bool {
 		t.Fatal(err)
 	}
 	if strings.Contains(string(out), "--- SKIP") {
-		t.Skip("see above")
+		t.Fatal("the child process skipped; declare what the test needs before the call that starts it")
 	}
 	return false
 }

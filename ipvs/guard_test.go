@@ -30,7 +30,7 @@ func TestFirewallOnLoopbackDegradesCapture(t *testing.T) {
 		cmd := exec.Command("nft", "-f", "-")
 		cmd.Stdin = strings.NewReader(rules)
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Skipf("no firewall to test with: nft: %v %s", err, out)
+			t.Fatalf("nft: %v: %s", err, out)
 		}
 	}
 	nft("table inet fw { chain input { type filter hook input priority 0; policy drop; iif lo accept; }; }")
@@ -98,7 +98,7 @@ func TestGuardBlocksOtherUsersFromTap(t *testing.T) {
 	}
 	runTap(t, tap)
 	if !tap.Stats().Guarded {
-		t.Skip("nftables cannot guard here")
+		t.Fatal("the tap is not guarded")
 	}
 	c := makeConns(1)[0]
 	msg, _, err := kernelsync.AppendMessage(nil, tap.cfg.InjectID, 1472, []conntable.Connection{c})

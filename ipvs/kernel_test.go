@@ -12,6 +12,7 @@ import (
 
 	"saru/internal/config"
 	"saru/syncproto/kernelsync"
+	"saru/test/need"
 )
 
 // Without a virtual service there is nothing to capture, which is no fault. The tap beats
@@ -57,10 +58,7 @@ func TestOpenTapFailsWhileLoopbackIsDown(t *testing.T) {
 }
 
 func TestKernelWithoutIPVSGivesErrNotSupported(t *testing.T) {
-	if c, err := Dial(); err == nil {
-		c.Close()
-		t.Skip("this kernel has IPVS")
-	}
+	need.NoIPVS(t)
 	_, err := OpenTap(testLog(t), testConfig(t))
 	if !config.IsNotReady(err) || !errors.Is(err, ErrNotSupported) {
 		t.Errorf("%v", err)

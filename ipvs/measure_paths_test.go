@@ -38,8 +38,7 @@ const otherVIP = "10.81.0.99/32"
 
 // TestMeasureCapturePaths compares three paths for the master thread's datagrams: a TUN
 // interface as the Tap uses, lo, and a veth pair into the reader's own namespace. It measures
-// the cost of a record, and what blocks each path. Run it in a guest whose clock counts
-// instructions (SARU_LAB_ACCEL=icount, one processor).
+// the cost of a record, and what blocks each path.
 func TestMeasureCapturePaths(t *testing.T) {
 	need.Measurement(t, "bench-threads")
 	need.IPVS(t, need.CountedClock)

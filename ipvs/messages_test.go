@@ -222,7 +222,7 @@ func TestKernelMessagesDecodeAndReencode(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
-		t.Logf("without SIP: %v", err)
+		t.Fatal(err)
 	}
 	for i, version := range []string{"1", "0"} {
 		t.Run("version "+version, func(t *testing.T) { captureAllKinds(t, version, 1000*(i+1)) })
@@ -245,7 +245,7 @@ func captureAllKinds(t *testing.T, version string, base int) {
 		t.Fatal(err)
 	}
 	if err := addService("-u", at(vip, 60), "-p", "90", "--pe", "sip"); err != nil {
-		t.Logf("without SIP: %v", err)
+		t.Fatal(err)
 	}
 	cfg := testConfig(t)
 	cfg.MaxLen = 1472

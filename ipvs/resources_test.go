@@ -71,10 +71,11 @@ func TestTapRecoversFromReplacedOrRenamedInterface(t *testing.T) {
 // The guard is restored after any change, also one that leaves as many rules.
 func TestNftablesGuardIsRestored(t *testing.T) {
 	need.Kernel(t, need.Plain)
+	need.NFTables(t)
 	guard := guardResource{&Tap{log: testLog(t), guard: tapGuard{iface: "syncd0", injectPort: 8848}}}
 	ns := testnet.NewNamespace(t)
 	if err := testnet.Within(ns, guard.Restore); err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	for change, want := range map[string]int{
 		"add table ip other":                           0,

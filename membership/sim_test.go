@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"saru/test/need"
 )
 
 // profiles are the kinds of random worlds, by the names that -sim.profile takes. A name may
@@ -173,6 +175,7 @@ func simulate(seed uint64, f faults, mut mutant) *world {
 }
 
 func TestSimulation(t *testing.T) {
+	need.Target(t, "sim")
 	first, n := seedRange(t, 3)
 	s := search{
 		test: "TestSimulation",

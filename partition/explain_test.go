@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"saru/test/need"
 )
 
 func TestExplainNamesServiceSenseAndReason(t *testing.T) {
@@ -131,10 +133,7 @@ func FuzzParseFlow(f *testing.F) {
 }
 
 func TestCaptureFilterMatchesOnlyItsFlow(t *testing.T) {
-	tcpdump, err := exec.LookPath("tcpdump")
-	if err != nil {
-		t.Skip("needs tcpdump: ", err)
-	}
+	need.Programs(t, "tcpdump")
 	const (
 		tcp4  = "4500 0028 0000 0000 40 06"
 		udp4  = "4500 001c 0000 0000 40 11"
@@ -172,7 +171,7 @@ func TestCaptureFilterMatchesOnlyItsFlow(t *testing.T) {
 		}
 		var shown []int
 		for i, p := range packets {
-			if isCaptured(t, tcpdump, f.Capture(), unhex(t, p)) {
+			if isCaptured(t, "tcpdump", f.Capture(), unhex(t, p)) {
 				shown = append(shown, i)
 			}
 		}
@@ -195,7 +194,7 @@ func isCaptured(t *testing.T, tcpdump, filter string, packet []byte) bool {
 	for range 2 {
 		file = binary.LittleEndian.AppendUint32(file, uint32(len(frame)))
 	}
-	cmd := exec.Command(tcpdump, "-nr", "-", filter)
+	cmd := exec.Command("tcpdump", "-nr", "-", filter)
 	cmd.Stdin = bytes.NewReader(append(file, frame...))
 	out, err := cmd.Output()
 	if err != nil {

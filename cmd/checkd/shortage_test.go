@@ -22,6 +22,7 @@ import (
 // IPv4 has 1,500 servers and that default. IPv6 has a tenth of both, which is much quicker.
 func TestFullNeighbourTableTakesNoHealthyServerOut(t *testing.T) {
 	need.Guest(t, need.CountedClock)
+	need.FreshGuest(t) // checkd runs in the machine's own network namespace.
 	need.Long(t)
 	t.Run("IPv4", func(t *testing.T) {
 		testFullNeighbourTable(t, "4", "10.7.0.1/16", "10.7.%d.1", "10.7.%d.1-250", 250, 1024, 8192)

@@ -48,9 +48,7 @@ func (n *node) awaitAdmission() {
 
 // unitCapabilitiesWrapper returns a command that runs another one with the capabilities of saru.service.
 func unitCapabilitiesWrapper(t *testing.T) []string {
-	if _, err := exec.LookPath("setpriv"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "setpriv")
 	set := strings.ReplaceAll(" "+strings.ToLower(unitValue(t, "CapabilityBoundingSet")), " cap_", ",+")
 	return []string{"setpriv", "--no-new-privs", "--bounding-set", "-all" + set}
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -16,7 +15,6 @@ import (
 	"github.com/cilium/ebpf/asm"
 	"github.com/cilium/ebpf/link"
 
-	"saru/partition/nft"
 	kernel "saru/test/lab"
 	"saru/test/need"
 )
@@ -143,7 +141,7 @@ func TestRemovedBPFProgramIsRestored(t *testing.T) {
 // Another tool's program takes the first place, and its verdict skips saru's. The other
 // director serves all clients meanwhile, and status names the cause.
 func TestShareMovesWhenForeignTCProgramBypassesFilter(t *testing.T) {
-	need.BPF(t)
+	need.Linux(t, 6, 6) // That version brought TCX.
 	need.Long(t)
 	s := newGraySite(t, graySiteOptions{shareKeys: "backend = 'bpf'"})
 	accept, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()}})
@@ -160,11 +158,7 @@ func TestShareMovesWhenForeignTCProgramBypassesFilter(t *testing.T) {
 	bad, _ := s.startAndAwaitProbes()
 	s.checkRecovery(grayFault{
 		inject: func(*graySite, *node) {
-			err := inNamespace(bad.ns, attach)
-			if errors.Is(err, ebpf.ErrNotSupported) {
-				t.Skip(err)
-			}
-			s.must(err)
+			s.must(inNamespace(bad.ns, attach))
 		},
 		repair:     func(*graySite, *node) { s.must(first.Close()) },
 		wantStatus: "another tool's tc program runs before saru's",
@@ -193,9 +187,7 @@ func detachProgram() error {
 // Directors with backend nfqueue share like any others. No datagram is accepted twice, a
 // stopped director accepts none, and a killed director's share is taken over.
 func TestNfqueueBackendKeepsServingDuringFailures(t *testing.T) {
-	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	}
+	need.NFQueue(t)
 	l := newLab(t, 3, "")
 	l.editConfig("[share]", "[share]\nbackend = \"nfqueue\"")
 	l.start()

@@ -4,9 +4,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
+	need.Packages(t, "nftables")
 	t.Parallel()
 	l := newLab(t, 2, "")
 	l.writeBesideConfig("syncd.toml", "sync = { peers = ['10.9.0.2', '10.9.0.3'], key_file = '"+l.dir+"/key' }")
@@ -49,6 +52,7 @@ func TestCheckWarnsOfRulesThatDropTheDaemonsPorts(t *testing.T) {
 }
 
 func TestRulesForClosedPortsKeepBansAndCanBeRenewed(t *testing.T) {
+	need.Packages(t, "nftables")
 	l := newLab(t, 2, "")
 	d1 := l.nodes[0]
 	l.script(d1.ns, "nft 'table inet filter { chain input { type filter hook input priority 0; ip saddr 192.0.2.1 drop; udp dport 7947 drop; }; }'")

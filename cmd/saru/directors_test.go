@@ -69,6 +69,7 @@ func TestCommandsReachOtherDirectors(t *testing.T) {
 }
 
 func TestRemoteRequestsInClusterWithOlderRelease(t *testing.T) {
+	need.Target(t, "test-console")
 	need.Long(t)
 	released.ForEach(t, func(t *testing.T, r released.Release) {
 		old := released.Binaries(t, r).Saru

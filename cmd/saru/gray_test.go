@@ -114,6 +114,7 @@ const (
 )
 
 func TestProbesDetectGrayFailures(t *testing.T) {
+	need.Target(t, "bench-gray")
 	for _, c := range []struct {
 		name  string
 		fault grayFault
@@ -165,6 +166,7 @@ func TestProbesDetectGrayFailures(t *testing.T) {
 
 // With each forwarding method a director gets a firewall, and later loses its services.
 func TestProbesDetectGrayFailuresOfIPVS(t *testing.T) {
+	need.Target(t, "bench-gray", need.CountedClock)
 	need.IPVS(t, need.Cluster)
 	need.Long(t)
 	for _, c := range []struct {

@@ -11,8 +11,6 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"saru/partition/nft"
-	kernel "saru/test/lab"
 	"saru/test/need"
 )
 
@@ -49,14 +47,12 @@ type graySite struct {
 
 func newGraySite(t *testing.T, p graySiteOptions) *graySite {
 	t.Helper()
-	if p.method != "" && !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
+	if p.method != "" {
+		need.Modules(t, "ip_vs")
 	}
 	s := &graySite{lab: newLab(t, cmp.Or(p.directors, 2), ""), graySiteOptions: p, addrs: natSites["IPv4"]}
 	if strings.Contains(p.shareKeys, "nfqueue") {
-		if err := nft.ProbeQueues(); err != nil {
-			t.Skip(err)
-		}
+		need.NFQueue(t)
 	}
 	// Measurements run in a guest whose clock counts instructions, and use the default lease.
 	if need.Measuring() {

@@ -255,13 +255,12 @@ func TestFurtherInterfaceStackedOnTheFirst(t *testing.T) {
 	for _, kind := range []string{"vlan id 6", "macvlan"} {
 		for _, backend := range []string{"nftables", "bpf"} {
 			t.Run(kind+" "+backend, func(t *testing.T) {
+				need.LinkType(t, strings.Fields(kind)[0])
 				t.Parallel()
 				l := newRouterLab(t, fmt.Sprintf("backend = %q", backend))
 				d1, d2 := l.nodes[0], l.nodes[1]
 				stack := func(ns netns.NsHandle, addr string) {
-					if err := (&node{ns: ns}).sh("ip link add eth1 link eth0 up type " + kind); err != nil {
-						t.Skip("this kernel: ", err)
-					}
+					l.run(ns, "ip link add eth1 link eth0 up type "+kind)
 					l.run(ns, "ip addr add "+addr+"/24 dev eth1")
 				}
 				for i, n := range l.nodes {

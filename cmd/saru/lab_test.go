@@ -24,15 +24,13 @@ import (
 	"saru/internal/control"
 	"saru/internal/saru/api"
 	"saru/internal/seal"
-	"saru/partition/nft"
 	"saru/test/datagrams"
 	kernel "saru/test/lab"
-	"saru/test/lab/guest"
 	"saru/test/need"
 )
 
 // emulated is true in a guest, where measured times mean little.
-var emulated = os.Getenv(guest.EnvKernel) != ""
+var emulated = need.InGuest()
 
 // pace holds the times and rates that the machine can keep up with. An emulated machine stalls
 // for seconds while its host is busy, and a status query costs it as much as a hundred
@@ -120,11 +118,7 @@ func (l *lab) newNS() (ns netns.NsHandle) {
 		ns, err = netns.New()
 		errs <- err
 	}()
-	if err := <-errs; errors.Is(err, os.ErrPermission) {
-		l.Skip("needs root: ", err)
-	} else {
-		l.must(err)
-	}
+	l.must(<-errs)
 	l.Cleanup(func() { ns.Close() })
 	l.must(inNamespace(ns, func() error {
 		lo, err := netlink.LinkByName("lo")
@@ -177,10 +171,9 @@ func newLab(t *testing.T, directors int, extra string) *lab {
 	t.Helper()
 	need.Root(t)
 	need.RealTime(t, "real daemons with leases")
+	need.NetworkNamespaces(t)
+	need.NFTables(t)
 	l := &lab{T: t, dir: t.TempDir(), ledger: &datagrams.Ledger{Flows: clientPorts}}
-	if err := nft.Probe(); err != nil {
-		t.Skip("this kernel: ", err)
-	}
 	l.switchNS = l.newNS()
 	l.addBridge("br0")
 	key := filepath.Join(l.dir, "key")

@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // One rule that nft cannot print aborts the listing of all tables, the firewall's too.
 func TestNftListsTheRulesetWithEveryMethod(t *testing.T) {
+	need.Packages(t, "nftables")
 	t.Parallel()
 	for _, share := range []string{"method = 'hash'", "method = 'block'", "method = 'block'\nsense = 'src-addr'\nmode = 'forward'"} {
 		t.Run(strings.Join(strings.Fields(share), ""), func(t *testing.T) {

@@ -3,9 +3,12 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 func TestRoutedPacketsAreCountedWithEachKindOfAddressList(t *testing.T) {
+	need.Packages(t, "nftables")
 	t.Parallel()
 	for name, tc := range map[string]struct{ addresses, rule string }{
 		"one":      {`["192.0.2.10", "2001:db8::10"]`, "ip daddr 192.0.2.10 "},

@@ -15,13 +15,14 @@ import (
 func TestStartingProgramsDoesNotStallTheEngine(t *testing.T) {
 	need.Long(t)
 	need.Native(t)
+	need.RealTimeClass(t)
 	const busyLoops, reloads = 150, 8
 	l := newLab(t, 1, "[notify]\nresources = ['/bin/true::0']")
 	d, pinned := l.nodes[0], []string{"nice", "-n", "19", "taskset", "-c", "0"}
 	d.startWith(nil, pinned...)
 	l.awaitBuckets("it serves", l.sharedBy(1))
 	if st, err := d.status(); err != nil || !st.Engine.HasRealtimePriority {
-		t.Skip("no real-time class: ", err)
+		t.Fatalf("the engine is not in the real-time class (status: %v)", err)
 	}
 	for range busyLoops {
 		loop := exec.CommandContext(t.Context(), pinned[0], append(pinned[1:], "timeout", "2m", "sh", "-c", "while :; do :; done")...)

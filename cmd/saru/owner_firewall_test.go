@@ -6,11 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"saru/test/need"
 )
 
 // A firewall's reload closes the filter for a moment. If the addresses went with it, the kernel
 // would delete the routes that other programs have based on them.
 func TestFirewallReloadKeepsOwnersNetworkAndRunsNoScript(t *testing.T) {
+	need.Packages(t, "nftables")
 	t.Parallel()
 	l := newOwnerNetworkLab(t, 1)
 	d1 := l.nodes[0]

@@ -7,6 +7,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+
+	"saru/test/need"
 )
 
 func TestSameLinkLocalGatewayOnTwoInterfaces(t *testing.T) {
@@ -44,10 +46,10 @@ func TestSameLinkLocalGatewayOnTwoInterfaces(t *testing.T) {
 
 // addTunnel gives a director the interface tun0, which has a carrier until the result is closed.
 func (n *node) addTunnel() *os.File {
+	need.LinkType(n.T, "tun")
+	need.Files(n.T, "/dev/net/tun")
 	tun := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: "tun0"}, Mode: netlink.TUNTAP_MODE_TUN, Queues: 1}
-	if err := inNamespace(n.ns, func() error { return netlink.LinkAdd(tun) }); err != nil {
-		n.Skip("this kernel has no tun: ", err)
-	}
+	n.must(inNamespace(n.ns, func() error { return netlink.LinkAdd(tun) }))
 	n.Cleanup(func() { tun.Fds[0].Close() })
 	n.exec("ip", "link", "set", "tun0", "up")
 	return tun.Fds[0]

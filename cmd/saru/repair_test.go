@@ -34,8 +34,8 @@ const (
 // newSite builds a site whose directors have not started yet. Their cluster is on eth1,
 // which under LVS-NAT is the inside interface, too.
 func newSite(t *testing.T, setup string) *site {
-	if setup == setupNAT && !kernel.HasIPVS() {
-		t.Skip(kernel.ErrNoIPVS)
+	if setup == setupNAT {
+		need.Modules(t, "ip_vs")
 	}
 	// A guest has no processor time for two sites.
 	if !emulated {
@@ -170,6 +170,7 @@ func flushedNftObject(what, content string) damage {
 // Everything that saru puts into the kernel is damaged in turn, in every setup. saru
 // restores it and warns, and clients are served by both directors again.
 func TestChangedKernelStateIsRepaired(t *testing.T) {
+	need.Packages(t, "nftables")
 	need.Kernel(t, need.Cluster)
 	const fence = "tc filter show dev eth0 ingress | grep -q saru-fence"
 	for setup, all := range map[string][]damage{
@@ -239,6 +240,7 @@ func TestChangedKernelStateIsRepaired(t *testing.T) {
 // A director that cannot repair a damage leaves all clients to the other one, and names
 // the damage in its status. It returns when the operator has removed the cause.
 func TestUnrepairableKernelStateMovesShare(t *testing.T) {
+	need.Packages(t, "nftables")
 	// Only the process that owns a table can change it.
 	seized := func(table string) func(*site) func() {
 		return func(s *site) func() {

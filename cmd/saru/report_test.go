@@ -20,6 +20,7 @@ import (
 	"saru/internal/checkd/loader"
 	"saru/internal/control"
 	"saru/test/fixture/writertest"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -87,9 +88,7 @@ virtual_server 10.9.0.102 80 { # zq7keepalivedcomment
 // A real saru and a real checkd run with secrets in every place, and their programs and servers
 // echo them. syncd cannot run without IPVS, so only its check does.
 func TestReportShowsTheClusterWithoutItsSecrets(t *testing.T) {
-	if _, err := exec.LookPath("go"); err != nil {
-		t.Skip("the report runs syncd and checkd, and there is no Go to build them")
-	}
+	need.Programs(t, "go")
 	l := newLab(t, 1, `checkd = "DIR/checkd.sock" # zq7sarucomment
 [notify]
 run = "DIR/echo zq7notify"

@@ -169,15 +169,11 @@ func (n *node) awaitServedShares(ids ...int) {
 	})
 }
 
-// needLinkKind skips the test if the kernel cannot create an interface of a kind. The kernels
-// of the lab's guests must support all kinds.
-func (n *node) needLinkKind(kind string) {
-	n.Helper()
-	err := n.sh("ip link add name trial " + kind + "; ip link del trial")
-	if err != nil && !emulated {
-		n.Skip("this kernel: ", err)
-	}
-	n.must(err)
+// needLinkType skips the test if the kernel lacks the type in these arguments of "ip link add".
+func needLinkType(t *testing.T, args string) {
+	t.Helper()
+	_, rest, _ := strings.Cut(args, "type ")
+	need.LinkType(t, strings.Fields(rest)[0])
 }
 
 // A director's interface is deleted and created again, as by a restart of the network. Linux
@@ -210,7 +206,7 @@ func TestShareRecoversOnRecreatedInterface(t *testing.T) {
 			recreate := fmt.Sprintf(`home=$$; unshare -n sh -ec "nsenter -t $home -n ip link set %s netns \$\$; ip link set %[1]s netns $home"`, c.device) + up
 			if c.kind != "" {
 				s.must(d.sh("ip addr flush dev eth0; ip link set eth0 down; ip link set eth0 name card"))
-				d.needLinkKind(c.kind)
+				needLinkType(t, c.kind)
 				create := "ip link add name eth0 " + c.kind
 				if c.name == "vlan" {
 					for _, command := range []string{"set d1 nomaster", "add name d1.20 link d1 type vlan id 20", "set d1.20 master br0 up"} {
@@ -251,7 +247,7 @@ func TestCheckRefusesUnusableInterface(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			l := newLab(t, 1, "")
 			d := l.nodes[0]
-			d.needLinkKind(c.kind)
+			needLinkType(t, c.kind)
 			l.must(d.sh("ip link add name top " + c.kind + c.then + "; ip link set top up"))
 			l.editConfig(`interface = "eth0"`, fmt.Sprintf("interface = %q\nmode = %q", c.device, c.mode))
 			if out, err := d.saru("check"); (err == nil) != (c.wantText == "") || !strings.Contains(out, c.wantText) {

@@ -10,15 +10,14 @@ import (
 	"time"
 
 	"saru/internal/saru/api"
+	"saru/test/need"
 )
 
 // Sixteen directors, the most that saru is designed for, start at once and share the buckets
 // evenly. Five lose their power at the same moment and return, and then all but one leave. No
 // datagram is ever accepted twice.
 func TestSixteenDirectorsShareEvenly(t *testing.T) {
-	if emulated {
-		t.Skip("one emulated machine cannot be sixteen")
-	}
+	need.Native(t)
 	const directors = 16
 	l := newLab(t, directors, "")
 	for _, n := range l.nodes {

@@ -18,9 +18,9 @@ const (
 // its own, outside of the VRF.
 func newVRFLab(t *testing.T, keys string) *modeLab {
 	need.Kernel(t, need.Cluster)
+	need.LinkType(t, "vrf")
 	l := newModeLab(t, 2, "mode = \"single\"\nprefer = [\"d1\"]\n"+keys)
 	d1, d2 := l.nodes[0], l.nodes[1]
-	d1.needLinkKind("type vrf table 20")
 	l.run(d1.ns, fmt.Sprintf("ip link add cluster type veth peer name cluster netns /proc/%d/fd/%d", os.Getpid(), int(d2.ns)))
 	for i, n := range l.nodes {
 		l.run(n.ns, "ip link add blue up type vrf table 20")

@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"testing"
 
-	"saru/ipvs"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"
 	"saru/test/testnet"
@@ -30,16 +29,9 @@ func newInitScript(t *testing.T) *initScript {
 	t.Helper()
 	need.IPVS(t, need.SingleCPU)
 	need.RealTime(t, "an init script waits for a real daemon")
-	c, err := ipvs.Dial()
-	if err != nil {
-		t.Skipf("cannot speak with IPVS: %v", err)
-	}
-	c.Close()
-	for _, tool := range []string{"start-stop-daemon", "unshare", "nsenter"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skip(err)
-		}
-	}
+	need.FreshGuest(t) // The daemon runs in the machine's own network namespace.
+	need.Modules(t, "ip_vs")
+	need.Programs(t, "start-stop-daemon", "unshare", "nsenter")
 	script, err := filepath.Abs("../../packaging/sysv/syncd")
 	if err != nil {
 		t.Fatal(err)
@@ -75,14 +67,11 @@ func (d *initScript) wantStatus(what string, status int) string {
 
 // The init script starts, reloads and stops the daemon, and reports its state correctly.
 func TestInitScriptStartsReloadsAndStopsTheDaemon(t *testing.T) {
+	need.Prepared(t, "build")
 	need.Long(t)
 	d := newInitScript(t)
 	bin := d.path("syncd")
-	build := os.Getenv("SYNCD_TEST_BINARY")
-	if build == "" {
-		t.Skip("SYNCD_TEST_BINARY does not name the daemon")
-	}
-	text, err := os.ReadFile(build)
+	text, err := os.ReadFile("../../bin/syncd")
 	if err != nil {
 		t.Fatal(err)
 	}

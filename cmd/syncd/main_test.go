@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"saru/internal/config"
-	"saru/ipvs"
+	"saru/test/need"
 )
 
 // runCommand executes the command line and returns what it printed.
@@ -61,12 +61,7 @@ func TestBadInputIsOneLineAndStatus2(t *testing.T) {
 }
 
 func TestRunFailsCleanlyOnKernelWithoutIPVS(t *testing.T) {
-	if c, err := ipvs.Dial(); !errors.Is(err, ipvs.ErrNotSupported) {
-		if err == nil {
-			c.Close()
-		}
-		t.Skipf("this kernel has IPVS, or does not tell: %v", err)
-	}
+	need.NoIPVS(t)
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "key"), "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n")
 	path := write(t, filepath.Join(dir, "syncd.toml"), `

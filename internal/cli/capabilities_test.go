@@ -55,12 +55,10 @@ func dropAndPrintCapabilities() error {
 
 func TestKeepCapabilitiesAppliesToAllThreadsAndChildren(t *testing.T) {
 	need.Root(t)
+	need.NoCgo(t)
 	cmd := exec.Command("/proc/self/exe")
 	cmd.Env = append(os.Environ(), childEnv+"=1")
 	out, err := cmd.CombinedOutput()
-	if strings.Contains(string(out), ErrCgoKeepsCapabilities.Error()) {
-		t.Skip(ErrCgoKeepsCapabilities)
-	}
 	var exit *exec.ExitError
 	if errors.As(err, &exit) || err != nil {
 		t.Fatalf("%v: %s", err, out)

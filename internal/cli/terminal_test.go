@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
 func TestWatchOutputFitsTheTerminal(t *testing.T) {
@@ -29,10 +31,11 @@ func TestWatchOutputFitsTheTerminal(t *testing.T) {
 
 // openPseudoTerminal returns a terminal of 20 columns, and its output.
 func openPseudoTerminal(t *testing.T) (*os.File, *bufio.Reader) {
+	need.Files(t, "/dev/ptmx")
 	t.Setenv("TERM", "xterm")
 	must := func(err error) {
 		if err != nil {
-			t.Skip("no pseudo-terminal: ", err)
+			t.Fatal(err)
 		}
 	}
 	outside, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)

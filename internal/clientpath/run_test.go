@@ -301,6 +301,7 @@ func TestRemedyFixesServerWithoutGUE(t *testing.T) {
 // options must work with the same settings.
 func repairTunnel(t *testing.T, tunnel health.Tunnel, otherChecksums ...string) {
 	need.Guest(t, need.CountedClock)
+	need.FreshGuest(t) // The modules of the tunnels add devices to every later namespace.
 	need.Long(t)
 	for _, outer := range families {
 		for _, inner := range families {

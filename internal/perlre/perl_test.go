@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/dlclark/regexp2/v2"
+
+	"saru/test/need"
 )
 
 var seed = flag.Uint64("seed", 1, "seed of the random patterns")
@@ -35,9 +37,7 @@ type perlCase struct {
 
 // compareWithPerl returns how many of the patterns both Perl and this package understood.
 func compareWithPerl(t *testing.T, trials []perlCase) (compared int) {
-	if err := exec.Command("perl", "-e", "use 5.034").Run(); err != nil {
-		t.Skipf("needs Perl 5.34 or later: %v", err)
-	}
+	need.Perl(t, "5.034")
 	var input strings.Builder
 	for _, c := range trials {
 		parsed, _ := parse(c.source, false)

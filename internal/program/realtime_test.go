@@ -12,13 +12,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
 // enterRealTime makes the test's thread real-time. The thread ends with the test.
 func enterRealTime(t testing.TB) {
+	need.RealTimeClass(t)
 	runtime.LockOSThread()
 	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_RR, Priority: 1}, 0); err != nil {
-		t.Skip("no real-time class: ", err)
+		t.Fatal(err)
 	}
 }
 
@@ -108,11 +111,12 @@ func BenchmarkStartBesideBusyLoops(b *testing.B) {
 // A daemon may be real-time by RLIMIT_RTPRIO alone, as in a container. It cannot change the class
 // of another user's process then.
 func TestProgramOfAnotherUserRunsWithoutCapSysNice(t *testing.T) {
+	need.Capabilities(t, unix.CAP_SETUID)
 	enterRealTime(t)
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var caps [2]unix.CapUserData
-	if err := unix.Capget(&header, &caps[0]); err != nil || caps[0].Effective&(1<<unix.CAP_SETUID) == 0 {
-		t.Skip("cannot change the user: ", err)
+	if err := unix.Capget(&header, &caps[0]); err != nil {
+		t.Fatal(err)
 	}
 	caps[0].Effective &^= 1 << unix.CAP_SYS_NICE
 	if err := unix.Capset(&header, &caps[0]); err != nil {

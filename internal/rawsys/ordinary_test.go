@@ -7,9 +7,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
 func TestThreadReturnsToRealTimeClassAfterOrdinaryWork(t *testing.T) {
+	need.Capabilities(t, unix.CAP_SYS_NICE)
+	need.RealTimeClass(t)
 	// The thread stays locked, so that it ends with the test.
 	runtime.LockOSThread()
 	readClass := func() [2]uint32 {
@@ -23,7 +27,7 @@ func TestThreadReturnsToRealTimeClassAfterOrdinaryWork(t *testing.T) {
 		unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), ordinaryNiceness),
 		unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_RR, Priority: 2}, 0),
 	); err != nil {
-		t.Skip("needs CAP_SYS_NICE: ", err)
+		t.Fatal(err)
 	}
 	err := RunWithoutRealTime(func() error {
 		if class := readClass(); class != [2]uint32{unix.SCHED_NORMAL, 0} {

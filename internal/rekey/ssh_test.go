@@ -8,12 +8,14 @@ import (
 	"testing"
 
 	"saru/internal/seal"
+	"saru/test/need"
 )
 
 func TestStepFromATerminalIsRefused(t *testing.T) {
+	need.Files(t, "/dev/ptmx")
 	terminal, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil {
-		t.Skip("no pseudo-terminal: ", err)
+		t.Fatal(err)
 	}
 	defer terminal.Close()
 	if err := ServeStep(t.Context(), t.TempDir()+"/saru.toml", terminal, io.Discard); err == nil || !strings.Contains(err.Error(), "remove -t") {

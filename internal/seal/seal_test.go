@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"saru/internal/config"
 	"saru/test/need"
 )
@@ -348,13 +350,14 @@ func TestReplaceRotatesWithoutChangingBootID(t *testing.T) {
 // A key file of another user is refused: that user could read and change it.
 func TestKeyFileOfAnotherUserIsRefused(t *testing.T) {
 	need.Root(t)
+	need.Capabilities(t, unix.CAP_CHOWN)
 	path := filepath.Join(t.TempDir(), "cluster.key")
 	if err := os.WriteFile(path, []byte(NewKey()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	const nobody = 65534
 	if err := os.Chown(path, nobody, -1); err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	if _, err := LoadKeyring(path); config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), "chown root") {
 		t.Errorf("got %v, want bad input that says what to do", err)

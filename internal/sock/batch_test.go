@@ -11,14 +11,16 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
 func listenOnLoopback(t *testing.T, addr string) (*net.UDPConn, netip.AddrPort) {
 	t.Helper()
-	c, err := ListenMulticast(netip.AddrPortFrom(netip.MustParseAddr(addr), 0), MulticastConfig{})
-	if errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EAFNOSUPPORT) {
-		t.Skipf("this machine lacks %s", addr)
+	if netip.MustParseAddr(addr).Is6() {
+		need.IPv6(t)
 	}
+	c, err := ListenMulticast(netip.AddrPortFrom(netip.MustParseAddr(addr), 0), MulticastConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}

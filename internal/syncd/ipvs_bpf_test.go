@@ -57,15 +57,11 @@ func setFtrace(t *testing.T, enabled string) {
 	}
 }
 
-// needFtraceSwitch skips the test on a kernel that does not let ftrace be switched off, such
-// as Linux 7.3.
+// needFtraceSwitch declares a guest with BPF in which ftrace can be switched off.
 func needFtraceSwitch(t *testing.T) {
 	need.Guest(t, need.SingleCPU)
 	need.BPF(t)
-	if !trySetFtrace(t, "0") {
-		t.Skip("this kernel does not let ftrace be switched off")
-	}
-	setFtrace(t, "1")
+	need.FtraceSwitch(t)
 }
 
 // trySetFtrace reports false if the kernel does not support the value.
@@ -208,6 +204,7 @@ func TestBPFFallsBackToSyncThreadsAndReturns(t *testing.T) {
 
 // The order of "auto" also holds while syncd runs.
 func TestBPFYieldsToModuleWhileItIsLoaded(t *testing.T) {
+	need.OurModule(t)
 	need.Long(t)
 	l := newBPFLAN(t, "")
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
@@ -283,17 +280,19 @@ func TestStartReportsWhyBPFCannotBeUsed(t *testing.T) {
 		l.stop(0)
 	}
 
-	syncdtest.LoadModule(t)
-	l.start(0)
-	if l.awaitSynced(0); l.status(0).Source != source.NameModule {
-		t.Errorf("beside the module: %+v", l.status(0))
+	if syncdtest.IsModuleBuilt() {
+		syncdtest.LoadModule(t)
+		l.start(0)
+		if l.awaitSynced(0); l.status(0).Source != source.NameModule {
+			t.Errorf("beside the module: %+v", l.status(0))
+		}
+		// Version 0.1.0 allowed this while syncd ran with the module.
+		l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "[fd97::4]:80", "-i")
+		l.stop(0)
+		syncdtest.UnloadModule(t)
+		l.wantStartRefused("both address families")
+		l.run(0, "ipvsadm", "-C")
 	}
-	// Version 0.1.0 allowed this while syncd ran with the module.
-	l.run(0, "ipvsadm", "-a", "-t", testVIP+":80", "-r", "[fd97::4]:80", "-i")
-	l.stop(0)
-	syncdtest.UnloadModule(t)
-	l.wantStartRefused("both address families")
-	l.run(0, "ipvsadm", "-C")
 
 	security := t.TempDir()
 	must(t, unix.Mount("none", security, "securityfs", 0, ""))

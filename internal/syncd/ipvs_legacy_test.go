@@ -260,9 +260,7 @@ func (l *realLAN) startKeepalived(i int, conf string) (stop func()) {
 func TestConnectionsSurviveReplacingKeepalived(t *testing.T) {
 	need.Long(t)
 	l := newRealLAN(t)
-	if _, err := exec.LookPath("keepalived"); err != nil {
-		t.Skip("needs keepalived")
-	}
+	need.Programs(t, "keepalived")
 	l.extraConfig = legacySection
 	l.serve()
 	l.run(0, "ipvsadm", "-C")

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,10 +36,8 @@ const (
 // A mixLAN is a realLAN with services of every kind.
 type mixLAN struct {
 	*realLAN
-	rnd *rand.Rand
-	// missingModules has the kernel modules that could not be loaded.
-	missingModules map[string]bool
-	flows          []*mixFlow
+	rnd   *rand.Rand
+	flows []*mixFlow
 }
 
 type mixFlow struct {
@@ -50,16 +47,12 @@ type mixFlow struct {
 }
 
 func newMixLAN(t *testing.T, seed uint64) *mixLAN {
-	l := &mixLAN{realLAN: newRealLAN(t), rnd: rand.New(rand.NewPCG(seed, 1)), missingModules: map[string]bool{}}
+	l := &mixLAN{realLAN: newRealLAN(t), rnd: rand.New(rand.NewPCG(seed, 1))}
+	need.FreshGuest(t) // These modules stay loaded, and change new namespaces and services.
+	need.Modules(t, "ip_vs_pe_sip", "ip_vs_ftp", "sctp", "ipip", "ip6_tunnel")
 	if syncdtest.IsModuleBuilt() && syncdtest.Source() == "auto" {
 		// The tests load the module for a moment to read the tables, and "auto" would switch to it and back.
 		l.kernel = `source = "bpf"`
-	}
-	for _, m := range []string{"ip_vs_pe_sip", "ip_vs_ftp", "sctp", "ipip", "ip6_tunnel"} {
-		if err := exec.Command("modprobe", m).Run(); err != nil {
-			t.Logf("without %s: %v", m, err)
-			l.missingModules[m] = true
-		}
 	}
 	for _, i := range []int{0, 1, nodeClient, nodeServer} {
 		l.run(i, "ip", "-6", "addr", "add", fmt.Sprintf("fd97::%d/64", i+1), "dev", "eth0", "nodad")
@@ -71,8 +64,8 @@ func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 	l.run(nodeServer, "ip", "-6", "addr", "add", "fd97::5/64", "dev", "eth0", "nodad")
 	l.run(nodeServer, "ip", "addr", "add", natHost+"/24", "dev", "eth0")
 	l.run(nodeClient, "ip", "addr", "add", natClient+"/32", "dev", "lo")
-	l.enableTunnel("ipip", "tunl0")
-	l.enableTunnel("ip6_tunnel", "ip6tnl0")
+	l.enableTunnel("tunl0")
+	l.enableTunnel("ip6tnl0")
 	for i := range 2 {
 		l.addServices(i)
 	}
@@ -89,12 +82,10 @@ func newMixLAN(t *testing.T, seed uint64) *mixLAN {
 }
 
 // enableTunnel lets the real server receive packets through a tunnel device.
-func (l *mixLAN) enableTunnel(module, device string) {
-	if !l.missingModules[module] {
-		l.run(nodeServer, "ip", "link", "set", device, "up")
-		// The answers do not go back through the tunnel.
-		l.run(nodeServer, "sysctl", "-qw", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf."+device+".rp_filter=0")
-	}
+func (l *mixLAN) enableTunnel(device string) {
+	l.run(nodeServer, "ip", "link", "set", device, "up")
+	// The answers do not go back through the tunnel.
+	l.run(nodeServer, "sysctl", "-qw", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf."+device+".rp_filter=0")
 }
 
 func (l *mixLAN) addServices(i int) {
@@ -111,26 +102,22 @@ func (l *mixLAN) addServices(i int) {
 		service, options string
 		servers          []string
 		port, method     string
-		needs            string
 	}{
-		{"-t " + testVIP + ":81", "-p 300", v4, ":81", "-g", ""},
-		{"-t " + bracketedVIP6 + ":81", "-p 300", v6, ":81", "-g", ""},
-		{"-f 7", "-p 300", v4, ":0", "-g", ""},
-		{"-f 7 -6", "-p 300", v6, ":0", "-g", ""},
-		{"-t " + testVIP + ":83", "", v4, ":83", "-i", "ipip"},
-		{"-t " + bracketedVIP6 + ":83", "", v6, ":83", "-i", "ip6_tunnel"},
-		{"-t " + bracketedVIP6 + ":80", "", v6, ":80", "-g", ""},
-		{"-u " + testVIP + ":53", "", v4, ":53", "-g", ""},
-		{"-u " + bracketedVIP6 + ":53", "", v6, ":53", "-g", ""},
-		{"-u " + testVIP + ":500", "", v4, ":500", "-g", ""},
-		{"-u " + testVIP + ":5060", "-p 300 --pe sip", v4, ":5060", "-g", "ip_vs_pe_sip"},
-		{"--sctp-service " + testVIP + ":9", "", v4, ":9", "-g", "sctp"},
-		{"--sctp-service " + bracketedVIP6 + ":9", "", v6, ":9", "-g", "sctp"},
-		{"-t " + testVIP + ":21", "", []string{natHost}, ":21", "-m", ""},
+		{"-t " + testVIP + ":81", "-p 300", v4, ":81", "-g"},
+		{"-t " + bracketedVIP6 + ":81", "-p 300", v6, ":81", "-g"},
+		{"-f 7", "-p 300", v4, ":0", "-g"},
+		{"-f 7 -6", "-p 300", v6, ":0", "-g"},
+		{"-t " + testVIP + ":83", "", v4, ":83", "-i"},
+		{"-t " + bracketedVIP6 + ":83", "", v6, ":83", "-i"},
+		{"-t " + bracketedVIP6 + ":80", "", v6, ":80", "-g"},
+		{"-u " + testVIP + ":53", "", v4, ":53", "-g"},
+		{"-u " + bracketedVIP6 + ":53", "", v6, ":53", "-g"},
+		{"-u " + testVIP + ":500", "", v4, ":500", "-g"},
+		{"-u " + testVIP + ":5060", "-p 300 --pe sip", v4, ":5060", "-g"},
+		{"--sctp-service " + testVIP + ":9", "", v4, ":9", "-g"},
+		{"--sctp-service " + bracketedVIP6 + ":9", "", v6, ":9", "-g"},
+		{"-t " + testVIP + ":21", "", []string{natHost}, ":21", "-m"},
 	} {
-		if l.missingModules[s.needs] {
-			continue
-		}
 		l.run(i, strings.Fields("ipvsadm -A "+s.service+" -s rr "+s.options)...)
 		for _, server := range s.servers {
 			l.run(i, strings.Fields("ipvsadm -a "+s.service+" -r "+server+s.port+" "+s.method)...)
@@ -272,29 +259,21 @@ func (f *mixFlow) echoLine(t *testing.T, i int) {
 // flowOpeners returns a function for each kind of flow, which opens one.
 func (l *mixLAN) flowOpeners() []func() {
 	var all []func()
-	for _, k := range []struct{ kind, network, to, needs string }{
-		{"TCP", "tcp4", testVIP + ":80", ""},
-		{"persistent", "tcp4", testVIP + ":81", ""},
-		{"marked", "tcp4", testVIP + ":82", ""},
-		{"tunnelled", "tcp4", testVIP + ":83", "ipip"},
-		{"UDP", "udp4", testVIP + ":53", ""},
-		{"IPv6", "tcp6", bracketedVIP6 + ":80", ""},
-		{"persistent IPv6", "tcp6", bracketedVIP6 + ":81", ""},
-		{"marked IPv6", "tcp6", bracketedVIP6 + ":82", ""},
-		{"tunnelled IPv6", "tcp6", bracketedVIP6 + ":83", "ip6_tunnel"},
-		{"UDP IPv6", "udp6", bracketedVIP6 + ":53", ""},
+	for _, k := range []struct{ kind, network, to string }{
+		{"TCP", "tcp4", testVIP + ":80"},
+		{"persistent", "tcp4", testVIP + ":81"},
+		{"marked", "tcp4", testVIP + ":82"},
+		{"tunnelled", "tcp4", testVIP + ":83"},
+		{"UDP", "udp4", testVIP + ":53"},
+		{"IPv6", "tcp6", bracketedVIP6 + ":80"},
+		{"persistent IPv6", "tcp6", bracketedVIP6 + ":81"},
+		{"marked IPv6", "tcp6", bracketedVIP6 + ":82"},
+		{"tunnelled IPv6", "tcp6", bracketedVIP6 + ":83"},
+		{"UDP IPv6", "udp6", bracketedVIP6 + ":53"},
 	} {
-		if !l.missingModules[k.needs] {
-			all = append(all, func() { l.open(k.kind, k.network, "", k.to) })
-		}
+		all = append(all, func() { l.open(k.kind, k.network, "", k.to) })
 	}
-	if !l.missingModules["sctp"] {
-		all = append(all, func() { l.openSCTP("10.97.0.3", testVIP) }, func() { l.openSCTP("fd97::3", testVIP6) })
-	}
-	if !l.missingModules["ip_vs_pe_sip"] {
-		all = append(all, l.openSIPCall)
-	}
-	return all
+	return append(all, func() { l.openSCTP("10.97.0.3", testVIP) }, func() { l.openSCTP("fd97::3", testVIP6) }, l.openSIPCall)
 }
 
 // openFlows opens n flows: one of each kind, then more, in any order.
@@ -327,9 +306,6 @@ func (l *mixLAN) openSIPCall() {
 // answer to PASV names.
 func (l *mixLAN) openFTP() {
 	control := l.open("FTP", "tcp4", natClient, testVIP+":21")
-	if l.missingModules["ip_vs_ftp"] {
-		return
-	}
 	io.WriteString(control.conn, "PASV\r\n")
 	line, err := bufio.NewReader(control.conn).ReadString('\n')
 	vip := strings.ReplaceAll(testVIP, ".", ",")

@@ -23,6 +23,8 @@ import (
 func newModuleLAN(t *testing.T) *realLAN {
 	t.Helper()
 	need.Guest(t, need.CountedClock)
+	need.OurModule(t)
+	need.Target(t, "kmod-test")
 	l := newRealLAN(t)
 	l.kernel = ""
 	syncdtest.LoadModule(t)

@@ -342,6 +342,7 @@ func TestPersistentClientsKeepTheirServerWithSyncThreads(t *testing.T) {
 }
 
 func TestPersistentClientsKeepTheirServerWithTheModule(t *testing.T) {
+	need.OurModule(t)
 	need.Guest(t, need.CountedClock)
 	need.Long(t)
 	syncdtest.LoadModule(t)

@@ -45,9 +45,6 @@ func sockaddr(at netip.AddrPort) unix.Sockaddr {
 const sctpPort = 9
 
 func (l *mixLAN) listenSCTP(vip string) {
-	if l.missingModules["sctp"] {
-		return
-	}
 	// SCTP's heartbeats would change the entries, so make them rare.
 	for _, i := range []int{nodeClient, nodeServer} {
 		l.run(i, "sysctl", "-qw", "net.sctp.hb_interval=3600000")

@@ -31,6 +31,7 @@ const rateFlows = 12_000
 func TestMeasureRate(t *testing.T) {
 	need.Measurement(t, "bench-threads")
 	need.IPVS(t, need.CountedClock)
+	need.OurModule(t)
 	alone := measureRate(t, "no synchronisation", func(*realLAN) {})
 	threads := measureRate(t, "the kernel's sync threads", func(l *realLAN) {
 		for i := range 2 {
@@ -45,6 +46,7 @@ func TestMeasureRate(t *testing.T) {
 		syncd := measureRate(t, "source "+sourceName, func(l *realLAN) {
 			if sourceName == source.NameModule {
 				syncdtest.LoadModule(l.t)
+				l.t.Cleanup(func() { syncdtest.UnloadModule(l.t) })
 			}
 			l.kernel = fmt.Sprintf("source = %q", sourceName)
 			for i := range 2 {

@@ -18,7 +18,6 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"saru/internal/syncd/settings"
-	"saru/ipvs"
 	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
 	"saru/test/need"
@@ -58,16 +57,8 @@ const (
 
 func newRealLAN(t *testing.T) *realLAN {
 	need.IPVS(t, need.CountedClock)
-	if c, err := ipvs.Dial(); err == nil {
-		c.Close()
-	} else if errors.Is(err, ipvs.ErrNotSupported) {
-		t.Skipf("this kernel has no IPVS: %v", err)
-	} else {
-		t.Skipf("cannot speak with IPVS: %v", err)
-	}
-	if _, err := exec.LookPath("ipvsadm"); err != nil {
-		t.Skip("needs ipvsadm")
-	}
+	need.Modules(t, "ip_vs")
+	need.Programs(t, "ipvsadm")
 	must(t, lab.Preload(os.Args[0]))
 	l := &realLAN{daemons: newDaemons(t, 4, envDirector)}
 	for _, i := range []int{0, 1, nodeServer} {

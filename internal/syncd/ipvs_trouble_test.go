@@ -23,12 +23,16 @@ func needGuest(t *testing.T) {
 	need.Guest(t, need.CountedClock)
 }
 
-// shiftWallClock moves the wall clock by d.
+// shiftWallClock moves the wall clock by d, until the test ends.
 func shiftWallClock(t *testing.T, d time.Duration) {
 	t.Helper()
-	ts, err := unix.TimeToTimespec(time.Now().Round(0).Add(d))
-	must(t, err)
-	must(t, unix.ClockSettime(unix.CLOCK_REALTIME, &ts))
+	shift := func(d time.Duration) {
+		ts, err := unix.TimeToTimespec(time.Now().Round(0).Add(d))
+		must(t, err)
+		must(t, unix.ClockSettime(unix.CLOCK_REALTIME, &ts))
+	}
+	shift(d)
+	t.Cleanup(func() { shift(-d) })
 }
 
 // Mirroring survives clock jumps in both directions. No entry expires early, and an

@@ -201,7 +201,7 @@ func TestFirewallReloadIsRepairedAndDropsAreCounted(t *testing.T) {
 	held := make(chan Packet, 64)
 	var g *Gate
 	if err := testnet.Within(lan.Nodes[router], func() (err error) { g, err = Open(func(p Packet) { held <- p }); return err }); err != nil {
-		t.Skipf("this kernel cannot hold packets: %v", err)
+		t.Fatal(err)
 	}
 	var running sync.WaitGroup
 	running.Go(func() { g.Run(t.Context()) })

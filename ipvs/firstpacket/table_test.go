@@ -70,7 +70,7 @@ func TestTableIsInstalledRestoredAndRemoved(t *testing.T) {
 		return nil
 	})
 	if err != nil {
-		t.Skipf("this kernel cannot hold packets: %v", err)
+		t.Fatal(err)
 	}
 }
 

@@ -92,9 +92,8 @@ func hasResizableTable() bool {
 }
 
 func TestWithoutBTF(t *testing.T) {
-	if os.Getenv("SARU_WITHOUT_BTF") == "" {
-		t.Skip("needs a kernel without BTF: make test-without-btf")
-	}
+	need.WithoutBTF(t)
+	need.Target(t, "test-without-btf")
 	_, err := Open()
 	checkUnavailable(t, err, "CONFIG_DEBUG_INFO_BTF_MODULES")
 }
@@ -121,7 +120,7 @@ func TestOpenExplainsAlteredOrLockedDownKernel(t *testing.T) {
 	}
 	unload := func() bool { return unix.DeleteModule("ip_vs", unix.O_NONBLOCK) == nil }
 	if !unload() {
-		t.Skip("other tests have used ip_vs in this guest")
+		t.Fatal("cannot unload ip_vs, although nothing has used it")
 	}
 	_, err := Open()
 	checkUnavailable(t, err, "modprobe ip_vs")

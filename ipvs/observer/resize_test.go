@@ -33,9 +33,11 @@ func TestObserverListsEachEntry(t *testing.T) {
 	s.listen(t, s.record)
 	t.Run("LVS-NAT connections once", s.testNATListedOnce)
 	t.Run("no retired template", s.testRetiredTemplate)
-	t.Run("while the table grows", s.testDumpDuringGrowth)
-	t.Run("while the table is rehashed", s.testDumpDuringRehash)
-	t.Run("from a half-moved table", s.testDumpOfHalfMovedTable)
+	if hasResizableTable() {
+		t.Run("while the table grows", s.testDumpDuringGrowth)
+		t.Run("while the table is rehashed", s.testDumpDuringRehash)
+		t.Run("from a half-moved table", s.testDumpOfHalfMovedTable)
+	}
 }
 
 // natConns is how many connections testNATListedOnce leaves for the later cases.
@@ -58,12 +60,6 @@ func (s *site) countListings(t *testing.T, pace func() error) map[uint16]int {
 		return nil
 	}))
 	return listed
-}
-
-func skipUnlessResizable(t *testing.T) {
-	if !hasResizableTable() {
-		t.Skip("this kernel's table has a fixed size")
-	}
 }
 
 // Linux 7.x has an LVS-NAT connection in two chains, one for each direction.
@@ -134,7 +130,6 @@ func (s *site) setLoadFactor(t *testing.T, factor int) {
 }
 
 func (s *site) testDumpDuringGrowth(t *testing.T) {
-	skipUnlessResizable(t)
 	s.setLoadFactor(t, 0)
 	testnet.Await(t, "the table is small", func() bool { return s.tableSize(t) <= 1024 })
 	send, slices := s.rawSender(t, client, unix.IPPROTO_UDP, vip), 0
@@ -155,7 +150,6 @@ func (s *site) testDumpDuringGrowth(t *testing.T) {
 
 // Here the kernel replaces the table between two slices. Tables shrink and grow in turn.
 func (s *site) testDumpDuringRehash(t *testing.T) {
-	skipUnlessResizable(t)
 	for round := range 8 {
 		slices := 0
 		listed := s.countListings(t, func() error {
@@ -188,7 +182,6 @@ func outrankWorkers(t *testing.T) {
 // Here the dump begins when some entries have moved and others have not. On one processor
 // that takes a thread which can interrupt the resize.
 func (s *site) testDumpOfHalfMovedTable(t *testing.T) {
-	skipUnlessResizable(t)
 	var factor *os.File
 	s.inNamespace(t, director, func() (err error) { factor, err = os.OpenFile(loadFactorPath, os.O_WRONLY, 0); return err })
 	defer factor.Close()

@@ -15,6 +15,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/nl"
+	"saru/test/need"
 )
 
 // encodeConn returns a CONN attribute as the module writes it, for the connection of a Change.
@@ -60,9 +61,7 @@ func sampleChange() *Change {
 }
 
 func TestEventMessageMatchesGoldenBytes(t *testing.T) {
-	if nativeEndian.Uint16([]byte{1, 0}) != 1 {
-		t.Skip("the golden bytes are little-endian")
-	}
+	need.LittleEndian(t)
 	const golden = "" +
 		"0800040001000000" + "0c0005000200000000000000" + "0c0006000000000000000000" +
 		"90000280" +

@@ -26,13 +26,12 @@ const (
 )
 
 // TestMeasureCostPerPacket measures what the module adds to a packet that changes nothing, and
-// to one that creates an entry. Run it in a guest whose clock counts instructions
-// (SARU_LAB_ACCEL=icount, one processor). There the kinds of blocks differ in little but the
-// kernel's work.
+// to one that creates an entry. In a guest whose clock counts instructions the kinds of
+// blocks differ in little but the kernel's work.
 func TestMeasureCostPerPacket(t *testing.T) {
 	need.Measurement(t, "bench-observer")
 	need.IPVS(t, need.CountedClock)
-	if !inNewNamespace(t) {
+	if !runInNewNamespace(t) {
 		return
 	}
 	s := newSite(t)

@@ -252,9 +252,7 @@ func TestTemplateKeyIncludesPersistenceData(t *testing.T) {
 		return
 	}
 	newSite(t)
-	if err := command("modprobe", "ip_vs_pe_sip"); err != nil {
-		t.Skipf("no SIP engine: %v", err)
-	}
+	must(t, command("modprobe", "ip_vs_pe_sip"))
 	cl := dialModule(t)
 	ch := makeChanges(1)[0]
 	ch.Key = conntable.Key{Client: netip.MustParseAddrPort(clientIP + ":0"), Virtual: netip.MustParseAddrPort(vip + ":5060"), Protocol: 17, Template: true}

@@ -62,16 +62,12 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// moduleFile returns the path of the module built for the running kernel, or "".
+// moduleFile returns where kmod/check.sh leaves the module for the lab's kernel, or SARU_KMOD.
 func moduleFile() string {
 	if f := os.Getenv("SARU_KMOD"); f != "" {
 		return f
 	}
-	f := filepath.Join("..", "..", ".cache", "kmod", os.Getenv("SARU_LAB_KERNEL"), "ip_vs_user_sync.ko")
-	if _, err := os.Stat(f); err != nil || os.Getenv("SARU_LAB_KERNEL") == "" {
-		return ""
-	}
-	return f
+	return filepath.Join("..", "..", ".cache", "kmod", os.Getenv("SARU_LAB_KERNEL"), "ip_vs_user_sync.ko")
 }
 
 func command(args ...string) error {
@@ -96,26 +92,30 @@ func insmod() error {
 	return nil
 }
 
-// inNewNamespace returns true in the child process that runs the test's body, with the module
-// loaded. In the parent it starts that process, logs its output, and returns false.
+// inNewNamespace is runInNewNamespace for a test of "make kmod-test".
 func inNewNamespace(t *testing.T) bool {
 	t.Helper()
+	need.Long(t)
+	need.Target(t, "kmod-test")
+	return runInNewNamespace(t)
+}
+
+// runInNewNamespace returns true in the child process that runs the test's body, with the
+// module loaded. In the parent it starts that process, logs its output, and returns false.
+func runInNewNamespace(t *testing.T) bool {
+	t.Helper()
 	need.IPVS(t, need.Plain)
-	need.OnlyTarget(t, "kmod-test")
+	need.OurModule(t)
+	need.FreshGuest(t) // The module stays loaded, and some tests unload ip_vs.
 	need.RealTime(t, "timers of the kernel's IPVS")
+	need.Files(t, moduleFile())
 	if os.Getenv(envInside) == t.Name() {
 		must(t, insmod())
 		return true
 	}
 	c, err := ipvs.Dial()
-	if errors.Is(err, ipvs.ErrNotSupported) {
-		t.Skipf("this kernel has no IPVS: %v", err)
-	}
 	must(t, err)
 	c.Close()
-	if moduleFile() == "" {
-		t.Skip("no module for this kernel: run kmod/check.sh, or set SARU_KMOD")
-	}
 	cmd := exec.Command("/proc/self/exe", "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout="+scaleTimeout(170*time.Second).String(),
 		fmt.Sprintf("-usync.loads=%d", *loads), fmt.Sprintf("-usync.smp=%v", *smp), fmt.Sprintf("-usync.allocations=%d", *allocations))
 	cmd.Env = append(os.Environ(), envInside+"="+t.Name())
@@ -126,7 +126,7 @@ func inNewNamespace(t *testing.T) bool {
 		t.Fatal(err)
 	}
 	if strings.Contains(string(out), "--- SKIP") {
-		t.Skip("see above")
+		t.Fatal("the child process skipped; declare what the test needs before the call that starts it")
 	}
 	return false
 }

@@ -3,6 +3,7 @@ package usersync
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -33,9 +35,10 @@ func newEventFlooder(t *testing.T, ns testnet.Namespace) (flood func()) {
 }
 
 // listenToInterfaces returns a Listener of the family netdev, which stands in for the
-// module's.
+// module's. Linux has that family since 6.3.
 func listenToInterfaces(t *testing.T, ns testnet.Namespace, lost func(error)) *Listener {
 	t.Helper()
+	need.Linux(t, 6, 3)
 	var l *Listener
 	err := testnet.Within(ns, func() error {
 		conn, err := genetlink.Dial(nil)
@@ -45,7 +48,7 @@ func listenToInterfaces(t *testing.T, ns testnet.Namespace, lost func(error)) *L
 		defer conn.Close()
 		netdev, err := conn.GetFamily("netdev")
 		if err != nil || len(netdev.Groups) == 0 {
-			t.Skipf("this kernel has no family netdev: %v", err)
+			return fmt.Errorf("family netdev has no group: %v", err)
 		}
 		notifications, err := findControllerGroup(conn)
 		if err != nil {

@@ -1,7 +1,6 @@
 package usersync_test
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"net/netip"
@@ -16,13 +15,17 @@ import (
 
 	"saru/conntable"
 	"saru/ipvs/usersync"
+	"saru/test/need"
 )
 
 var allocations = flag.Int("usync.allocations", 400, "at how many allocations TestLoadingSurvivesAllocationFailures refuses memory")
 
 // The tests of this file need a debug kernel of the lab (test/lab/debug.config).
 
-const kmemleak = "/sys/kernel/debug/kmemleak"
+const (
+	kmemleak = "/sys/kernel/debug/kmemleak"
+	failslab = "/sys/kernel/debug/failslab"
+)
 
 // leakReport returns the report of kmemleak. It is empty if nothing has leaked, or if the
 // kernel has no kmemleak.
@@ -90,21 +93,17 @@ func failEachAllocation(t testing.TB, max int, prepare, fn func()) (refused int)
 	return refused
 }
 
-// enableFaultInjection lets any kind of allocation fail without a message. It skips the test
-// if the kernel has no fault injection.
+// enableFaultInjection lets any kind of allocation fail without a message.
 func enableFaultInjection(t *testing.T) {
 	t.Helper()
 	for file, value := range map[string]string{"ignore-gfp-wait": "N", "verbose": "0"} {
-		err := os.WriteFile("/sys/kernel/debug/failslab/"+file, []byte(value), 0)
-		if errors.Is(err, os.ErrNotExist) {
-			t.Skip("this kernel has no fault injection (CONFIG_FAILSLAB)")
-		}
-		must(t, err)
+		must(t, os.WriteFile(failslab+"/"+file, []byte(value), 0))
 	}
 }
 
 // Loading the module fails cleanly at each of its allocations, and leaks nothing.
 func TestLoadingSurvivesAllocationFailures(t *testing.T) {
+	need.Files(t, failslab)
 	if !inNewNamespace(t) {
 		return
 	}
@@ -141,6 +140,7 @@ func TestLoadingSurvivesAllocationFailures(t *testing.T) {
 // Each command fails cleanly at each of its allocations, and leaves no entry that cannot be
 // deleted.
 func TestCommandsSurviveAllocationFailures(t *testing.T) {
+	need.Files(t, failslab)
 	if !inNewNamespace(t) {
 		return
 	}

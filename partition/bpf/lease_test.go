@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"saru/partition"
+	"saru/test/need"
 )
 
 // For any sequence of calls and pauses, the lease ends exactly one length after the newest
@@ -68,9 +69,7 @@ func TestDaemonAndBPFProgramReadSameClock(t *testing.T) {
 
 func TestClockIgnoresTimeNamespaceOffset(t *testing.T) {
 	needBPF(t)
-	if err := exec.Command("unshare", "--time", "true").Run(); err != nil {
-		t.Skip("no time namespaces: ", err)
-	}
+	need.TimeNamespaces(t)
 	if out, err := exec.Command("unshare", "--time", "--fork", "--boottime=3600", os.Args[0], "-test.run=^TestDaemonAndBPFProgramReadSameClock$").CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}

@@ -6,15 +6,18 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"saru/test/need"
 )
 
 // A real-time thread in the verifier would keep its processor from the heartbeats.
 func TestProgramsLoadOutsideRealTimeClass(t *testing.T) {
 	needBPF(t)
+	need.RealTimeClass(t)
 	// The thread stays locked, so that it ends with the test.
 	runtime.LockOSThread()
 	if err := unix.SchedSetAttr(0, &unix.SchedAttr{Policy: unix.SCHED_RR, Priority: 1}, 0); err != nil {
-		t.Skip("no real-time class: ", err)
+		t.Fatal(err)
 	}
 	loader, wasOrdinary := unix.Gettid(), make(chan struct{})
 	go func() {

@@ -38,9 +38,7 @@ type programRunner struct {
 func needBPF(t *testing.T) {
 	need.Kernel(t, need.Plain)
 	need.BPF(t)
-	if err := checkCapabilities(); err != nil {
-		t.Skip(err)
-	}
+	need.Capabilities(t, unix.CAP_SYS_ADMIN)
 }
 
 func must(t *testing.T, err error) {

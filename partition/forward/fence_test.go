@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"saru/test/need"
 	"saru/test/testnet"
 )
@@ -23,9 +21,7 @@ type hostPair struct {
 func newHostPair(t *testing.T) *hostPair {
 	t.Helper()
 	need.Kernel(t, need.Plain)
-	if err := Probe(); errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EPERM) {
-		t.Skip(err)
-	}
+	need.KernelOptions(t, "BPF_SYSCALL")
 	p := &hostPair{t, testnet.NewNamespace(t), testnet.NewNamespace(t)}
 	testnet.AddVeth(t, testnet.Handle(t, p.client), "eth0", p.director, "eth0")
 	for _, c := range []string{"ip link set lo up", "ip link set eth0 up"} {

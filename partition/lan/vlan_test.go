@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
 	"saru/test/need"
 )
@@ -24,6 +23,9 @@ func withVLANTag(frame []byte, vlan byte) []byte { return slices.Insert(frame, 1
 func TestFramesOfOtherVLANAreIgnored(t *testing.T) {
 	for what, device := range map[string]bool{"without an interface": false, "with one": true} {
 		t.Run(what, func(t *testing.T) {
+			if device {
+				need.LinkType(t, "vlan")
+			}
 			inNamespace(t, func(t *testing.T) { testOtherVLAN(t, device) })
 		})
 	}
@@ -35,12 +37,7 @@ func testOtherVLAN(t *testing.T, device bool) {
 		eth0, err := netlink.LinkByName("eth0")
 		must(t, err)
 		v := &netlink.Vlan{LinkAttrs: netlink.LinkAttrs{Name: "eth0.30", ParentIndex: eth0.Attrs().Index}, VlanId: other}
-		if err := netlink.LinkAdd(v); errors.Is(err, unix.EOPNOTSUPP) {
-			t.Log("not tried: this kernel has no VLAN interfaces")
-			return
-		} else {
-			must(t, errors.Join(err, netlink.LinkSetUp(v)))
-		}
+		must(t, errors.Join(netlink.LinkAdd(v), netlink.LinkSetUp(v)))
 	}
 	cfg := testConfig()
 	cfg.VIPs = hostPrefixes(vip, vip6)

@@ -153,6 +153,7 @@ func TestNATVerdictsMatchReferenceDuringPlanChange(t *testing.T) {
 // In mode forward, each director gets one copy of every packet that it would accept from a
 // switch that floods.
 func TestForwardingReachesOwnersDuringPlanChange(t *testing.T) {
+	need.Packages(t, "nftables")
 	from, to := changingPlans()
 	w, all := newForwardingNetwork(t, 3, from)
 	w.renewLeases(1)
@@ -175,6 +176,7 @@ func TestForwardingReachesOwnersDuringPlanChange(t *testing.T) {
 // Other services change back and forth under one lease. An unchanged service with its own
 // division loses no packet, and accepts none of another director's.
 func TestUnchangedServiceLosesNoPacketDuringPlanChange(t *testing.T) {
+	need.Packages(t, "nftables")
 	from, to := changingPlans()
 	cfg := testConfig(time.Hour)
 	cfg.Plan, cfg.Backstop = from, true
@@ -334,6 +336,7 @@ func newDirectorWithChange(t *testing.T) *director {
 // Verify notices damage to the sets and chains of a change, and Prepare does not hide the
 // damage.
 func TestTamperingWithPreparedPlanChangeIsDetected(t *testing.T) {
+	need.Packages(t, "nftables")
 	d := newDirectorWithChange(t)
 	d.enter(partition.Switched)
 	for _, damage := range []string{

@@ -66,6 +66,7 @@ func (s *delayNetwork) awaitSilenced(n uint64) uint64 {
 // A connection survives a short time at a director that does not know it. If that happens
 // again and lasts, the connection gets the whole delay once more, and then a reset.
 func TestTCPResetOfUnknownConnectionIsDelayed(t *testing.T) {
+	need.Packages(t, "nftables")
 	s := newDelayNetwork(t)
 	var silenced uint64
 	for _, service := range s.services {

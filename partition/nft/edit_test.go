@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // Damage at any step of an edit must not become part of the next fingerprint.
 func TestTamperingDuringTableEditIsDetected(t *testing.T) {
+	need.Packages(t, "nftables")
 	d := newDirectorWithChange(t)
 	from, to := d.change.From.Plan, d.change.To.Plan
 	steps := nft.AtEachStep(func() { d.prepare(from, to) }, func(int) {})

@@ -21,9 +21,6 @@ import (
 func newForwardingNetwork(t *testing.T, n int, plan partition.Plan) (*network, []*forward.Forwarder) {
 	t.Helper()
 	w := &network{t: t, sw: newHost(t, "switch"), client: newHost(t, "client")}
-	if err := w.sw.try(nft.Probe); errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	}
 	w.sw.run("ip link add br0 type bridge")
 	w.sw.run("ip link set br0 up")
 	w.client.plug(w.sw, "10.9.0.1/24")

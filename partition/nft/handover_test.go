@@ -10,6 +10,7 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // A director that has a bucket only in its established set keeps serving its connections, and
@@ -87,6 +88,7 @@ func (f flow) packet(number int, opens bool) []byte {
 // if the giver had known the flow. Both directors accept the packets of other established
 // flows.
 func TestOldOwnerDropsFlowsThatNewOwnerOpened(t *testing.T) {
+	need.Packages(t, "nftables")
 	cfg := testConfig(time.Minute)
 	cfg.Plan.VIPs = append(cfg.Plan.VIPs, partition.Hosts(netip.MustParseAddr("2001:db8:9::100"))...)
 	w := newNetwork(t, 2, cfg)

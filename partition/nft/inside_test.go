@@ -16,6 +16,7 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 var (
@@ -123,11 +124,8 @@ func testInside(t *testing.T, next *partition.Plan) {
 		t.Fatal(err)
 	}
 	w := &network{t: t, sw: newHost(t, "switch"), client: newHost(t, "client")}
-	if err := w.sw.try(func() error { return errors.Join(nft.Probe(), nft.ProbeInside()) }); errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	} else if err != nil {
-		t.Fatal(err)
-	}
+	need.KernelOptions(t, "NFT_CT")
+	w.sw.do(func() error { return errors.Join(nft.Probe(), nft.ProbeInside()) })
 	for _, bridge := range []string{"br0", "br1"} {
 		w.sw.run("ip link add " + bridge + " type bridge")
 		w.sw.run("ip link set " + bridge + " up")

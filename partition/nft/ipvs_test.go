@@ -31,9 +31,7 @@ var (
 // unchanged, through the output hook.
 func (d *director) setUpIPVS() {
 	d.t.Helper()
-	if err := d.try(func() error { return exec.Command("ipvsadm", "-L").Run() }); err != nil {
-		d.t.Skip("no IPVS in this kernel, or no ipvsadm")
-	}
+	need.Programs(d.t, "ipvsadm")
 	var services strings.Builder
 	for _, c := range []struct {
 		vip, real string

@@ -48,6 +48,7 @@ func newHost(t testing.TB, name string) *host {
 	t.Helper()
 	need.Kernel(t, need.Cluster)
 	need.RealTime(t, "leases in a real kernel")
+	need.NFTables(t)
 	h := &host{t: t, name: name, ns: testnet.NewNamespace(t)}
 	testnet.LinkUp(t, testnet.Handle(t, h.ns), "lo")
 	return h
@@ -157,11 +158,7 @@ func testConfig(lease time.Duration) nft.Config {
 func newNetwork(t testing.TB, n int, cfg nft.Config) *network {
 	t.Helper()
 	w := &network{t: t, sw: newHost(t, "switch"), client: newHost(t, "client")}
-	if err := w.sw.try(nft.Probe); errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	} else if err != nil {
-		t.Fatal(err)
-	}
+	w.sw.do(nft.Probe)
 	w.sw.do(func() error {
 		bridge := &netlink.Bridge{LinkAttrs: netlink.NewLinkAttrs()}
 		bridge.Name = "br0"

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // tryRun runs a command that may fail.
@@ -23,6 +24,7 @@ func (h *host) tryRun(command string) (out string, err error) {
 
 // Obstacles reports each rule that drops a share's packets, and no other rule.
 func TestObstaclesFindsOtherProgramsRulesThatDropPackets(t *testing.T) {
+	need.Packages(t, "nftables")
 	for what, c := range map[string]struct {
 		rules string
 		nat   bool
@@ -41,15 +43,16 @@ func TestObstaclesFindsOtherProgramsRulesThatDropPackets(t *testing.T) {
 		"another's, elsewhere": {`table inet f { chain out { type filter hook output priority 0; ct state invalid drop; }; }`, true, nil},
 	} {
 		t.Run(what, func(t *testing.T) {
+			if what == "synproxy" {
+				need.KernelOptions(t, "NFT_SYNPROXY")
+			}
 			h := newHost(t, "host")
 			if c.rules != "" {
 				path := filepath.Join(t.TempDir(), "rules")
 				if err := os.WriteFile(path, []byte(c.rules), 0o600); err != nil {
 					t.Fatal(err)
 				}
-				if out, err := h.tryRun("nft -f " + path); err != nil && what == "synproxy" {
-					t.Skip("this kernel has no synproxy: ", out)
-				} else if err != nil {
+				if out, err := h.tryRun("nft -f " + path); err != nil {
 					t.Fatalf("%v: %s", err, out)
 				}
 			}

@@ -65,9 +65,7 @@ func (j *runningQueueFilter) Close() error {
 // The nfqueue backend passes the same tests as the nftables backend.
 func TestQueueBackendPassesCommonTests(t *testing.T) {
 	need.Kernel(t, need.Cluster)
-	if err := nft.ProbeQueues(); errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	}
+	need.NFQueue(t)
 	backend(openQueues).runTests(t, commonTests...)
 	backend(openQueues).runTests(t, TestFramesAreForwardedToOwner, TestInetOrNetdevTableAloneAdmitsNothing, TestFlushedRulesetAdmitsNothingUntilReset)
 }

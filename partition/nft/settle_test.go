@@ -6,16 +6,15 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"saru/partition"
 	"saru/partition/nft"
 	"saru/test/need"
-
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 )
 
 // A director that is its own real server (LocalNode) serves the connections of buckets that
@@ -235,15 +234,13 @@ func TestIPv6TCPResetsAreDroppedWhileBucketSettles(t *testing.T) {
 // bucket settles, and a reset afterwards.
 func TestConnectionUnknownToIPVSIsResetOnlyAfterBucketSettles(t *testing.T) {
 	need.IPVS(t, need.Cluster)
+	need.Programs(t, "ipvsadm")
 	const service = 4343
 	cfg := testConfig(time.Minute)
 	cfg.Backstop = true
 	w := newNetwork(t, 2, cfg)
 	w.pinSharedMAC()
 	w.renewLeases(1)
-	if err := w.directors[0].try(func() error { return exec.Command("ipvsadm", "-L").Run() }); err != nil {
-		t.Skip("no IPVS in this kernel, or no ipvsadm")
-	}
 	real := &director{host: newHost(t, "r1"), received: make(map[uint32]int)}
 	real.plug(w.sw, "10.9.0.200/24")
 	real.do(func() error { return os.WriteFile("/proc/sys/net/ipv4/conf/all/arp_ignore", []byte("1"), 0) })

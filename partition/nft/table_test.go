@@ -15,6 +15,7 @@ import (
 
 	"saru/partition"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // Neither the inet table nor the netdev table admits anything alone.
@@ -127,6 +128,7 @@ func TestFlushedRulesetAdmitsNothingUntilReset(t *testing.T) {
 
 // Apply sets the wanted buckets even if another program has changed the maps.
 func TestApplyRepairsMapsThatAnotherProgramChanged(t *testing.T) {
+	need.Packages(t, "nftables")
 	w := newNetwork(t, 1, testConfig(time.Second))
 	d := w.directors[0]
 	for _, edit := range []string{
@@ -149,6 +151,7 @@ func TestApplyRepairsMapsThatAnotherProgramChanged(t *testing.T) {
 
 // Verify notices each kind of change that another program makes to the table.
 func TestVerifyDetectsChangesToTable(t *testing.T) {
+	need.Packages(t, "nftables")
 	for _, edit := range []string{
 		"nft delete element inet saru open { 7 }",
 		"nft add rule inet saru udp_0_ip goto ours",
@@ -254,6 +257,7 @@ func TestVerifyIgnoresOtherTablesCounters(t *testing.T) {
 
 // A second Open in the namespace fails, and Close leaves nothing.
 func TestOpenIsExclusiveAndCloseLeavesNothing(t *testing.T) {
+	need.Packages(t, "nftables")
 	w := newNetwork(t, 0, testConfig(time.Second))
 	h := newHost(t, "d1")
 	h.plug(w.sw, "10.9.0.2/24")
@@ -317,11 +321,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 
 func TestProbeLeavesNoTable(t *testing.T) {
 	h := newHost(t, "probe")
-	if err := h.try(nft.Probe); errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	} else if err != nil {
-		t.Fatal(err)
-	}
+	h.do(nft.Probe)
 	if rules := h.run("nft list ruleset"); rules != "" {
 		t.Errorf("left behind:\n%s", rules)
 	}
@@ -377,6 +377,7 @@ func TestReplanClosesBucketsAndUsesNewPlan(t *testing.T) {
 
 // Tidy removes the tables of unneeded shares, and no others.
 func TestTidyRemovesUnneededTables(t *testing.T) {
+	need.Packages(t, "nftables")
 	h := newHost(t, "d1")
 	needed := []string{"inet saru", "netdev saru", "inet saru-7", "netdev saru-7_forward"}
 	others := []string{"inet saru-allow", "ip saru", "inet saru-7-more", "inet firewall", "netdev saru-1000"}
@@ -404,6 +405,7 @@ func TestTidyRemovesUnneededTables(t *testing.T) {
 // Firewall files begin with "flush ruleset". If such a file is only checked (nft -c), or the
 // kernel refuses it, the table stays. But the kernel counts it as empty meanwhile.
 func TestVerifyIgnoresAbortedFirewallReload(t *testing.T) {
+	need.Packages(t, "nftables")
 	d := newNetwork(t, 1, testConfig(time.Minute)).directors[0]
 	// Verify reads the table only after a transaction.
 	d.run("nft add table inet operators")
@@ -416,6 +418,7 @@ func TestVerifyIgnoresAbortedFirewallReload(t *testing.T) {
 
 // An added chain shows only in the kernel's count. No transaction follows the refused one.
 func TestVerifyFindsAddedChainAfterAbortedReload(t *testing.T) {
+	need.Packages(t, "nftables")
 	d := newNetwork(t, 1, testConfig(time.Minute)).directors[0]
 	d.run("nft add chain inet saru more { type filter hook input priority 0 ; policy drop ; }")
 	d.duringRefusedReload(func() { d.filter.Verify() })

@@ -10,6 +10,7 @@ import (
 	"saru/partition"
 	"saru/partition/forward"
 	"saru/partition/nft"
+	"saru/test/need"
 )
 
 // netmaskPlans have n² services, which change from each of n netmasks to each of n others.
@@ -70,6 +71,7 @@ func TestApplyDoesNotWaitForPrepare(t *testing.T) {
 }
 
 func TestSetRoutesDoesNotWaitForPrepare(t *testing.T) {
+	need.Packages(t, "nftables")
 	plan, _ := netmaskPlans(3)
 	w, all := newForwardingNetwork(t, 1, plan)
 	f := all[0]

@@ -32,6 +32,7 @@ func inNamespace(t testing.TB, f func() error) {
 	t.Helper()
 	need.Kernel(t, need.Plain)
 	need.RealTime(t, "leases in a real kernel")
+	need.NFQueue(t)
 	ns := testnet.NewNamespace(t)
 	h := testnet.Handle(t, ns)
 	testnet.AddVeth(t, h, "eth0", ns, "eth1")
@@ -46,9 +47,7 @@ func inNamespace(t testing.TB, f func() error) {
 	if err == nil {
 		err = testnet.Within(ns, f)
 	}
-	if errors.Is(err, nft.ErrNotSupported) {
-		t.Skip(err)
-	} else if err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"saru/conntable"
 	"saru/internal/seal"
+	"saru/test/need"
 )
 
 // These are the limits on UDP payload for each connection, including all overhead. They hold
@@ -94,6 +95,7 @@ func bytesPerRecord(t testing.TB, flush int, next func() conntable.Record, reset
 }
 
 func TestBytesPerRecord(t *testing.T) {
+	need.Target(t, "bench-wire")
 	for _, dests := range []int{1, 4, 20} {
 		for _, flush := range []int{50, 150, 2000} {
 			t.Run(fmt.Sprintf("%d real servers, flushes of %d", dests, flush), func(t *testing.T) {

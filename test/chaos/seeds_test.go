@@ -40,12 +40,10 @@ func TestShortRoutedSeedPassesNatively(t *testing.T) {
 
 func requirePass(t *testing.T, plan Plan) {
 	t.Helper()
+	need.Prepared(t, "build")
 	binDir, err := filepath.Abs("../../bin")
 	if err != nil {
 		t.Fatal(err)
-	}
-	if _, err := os.Stat(filepath.Join(binDir, "saru")); err != nil {
-		t.Skipf("%v; run 'make build' first", err)
 	}
 	dir := t.TempDir()
 	result, err := Run(t.Context(), plan, binDir, dir, io.Discard)

@@ -76,8 +76,7 @@ func TestEveryDatagramOverLoopbackIsAcceptedOnce(t *testing.T) {
 	l := &Ledger{Flows: 3}
 	flows, err := l.Dial(netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(c.LocalAddr().(*net.UDPAddr).Port)))
 	if err != nil {
-		// A source port is in use.
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	done := make(chan struct{})
 	go func() { defer close(done); l.Receive(c, "here") }()

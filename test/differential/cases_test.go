@@ -84,66 +84,66 @@ func TestStandbyTakesOverFromStoppedMaster(t *testing.T) {
 }
 
 func TestPairWhoseMasterStartsFirst(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", preferD1),
 		do(start, d1, moves), do(start, d2, stays), do(stop, d2, stays), do(start, d2, stays),
 		do(stop, d1, moves), do(stop, d2, moves))
 }
 
 func TestAllScriptsAtStartsAndStops(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	sc := pair("", preferD1)
 	sc.comparesAllRoles = true
 	compare(t, sc, do(start, d1, moves), do(start, d2, stays), do(stop, d1, moves), do(stop, d2, moves))
 }
 
 func TestAllScriptsAtStartsWithACheck(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	sc := pairWithScript(0)
 	sc.comparesAllRoles = true
 	compare(t, sc, do(start, d1, moves), do(failCheck.then(start), d2, stays), do(stop, d2, stays), do(stop, d1, moves))
 }
 
 func TestPairWhoseStandbyStartsFirst(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", preferD1, "unicast_src_ip SELF", block("unicast_peer", "PEER")),
 		do(start, d2, moves), do(start, d1, moves), do(stop, d1, moves), do(start, d1, moves))
 }
 
 func TestPairWhoseMasterCrashes(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", preferD1),
 		do(start, both, moves), do(kill.then(start), d1, stays), do(cutPower, d1, moves), do(boot, d1, stays), do(start, d1, moves))
 }
 
 func TestPairLosesLinks(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", preferD1),
 		do(start, both, moves), do(cutLink, d1, moves), do(restoreLink, d1, moves), do(cutLink, d2, stays), do(restoreLink, d2, stays))
 }
 
 func TestNoPreempt(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", bothBackup, "nopreempt"),
 		do(start, d2, moves), do(start, d1, stays), do(cutLink, d2, moves), do(restoreLink, d2, stays),
 		do(stop, d1, moves), do(start, d1, stays))
 }
 
 func TestPreemptDelay(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", bothBackup, "preempt_delay 45"),
 		do(start, d2, moves), do(start, d1, stays), do(wait, d1, moves),
 		do(stop, d1, moves), do(start, d1, stays), do(stop, d2, moves))
 }
 
 func TestScriptWithoutWeight(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pairWithScript(0),
 		do(start, both, moves), do(failCheck, d1, moves), do(failCheck, d2, moves), do(passCheck, d2, moves), do(passCheck, d1, moves))
 }
 
 func TestScriptWithNegativeWeight(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pairWithScript(-60),
 		do(start, both, moves),
 		do(failCheck, d1, moves),
@@ -153,7 +153,7 @@ func TestScriptWithNegativeWeight(t *testing.T) {
 }
 
 func TestScriptWithPositiveWeight(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pairWithScript(60),
 		do(start, both, moves),
 		do(failCheck, d2, stays),
@@ -164,14 +164,14 @@ func TestScriptWithPositiveWeight(t *testing.T) {
 
 // d1's file does not tell that d2's priority is more than 2 below its own.
 func TestScriptWithTooSmallWeight(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pairWithScript(-2),
 		do(start, both, moves), do(failCheck, d1, stays).differsAsNoted(`keepalived.conf:\d+: weight -2: .* hands over`), do(passCheck, d1, stays))
 }
 
 // This case needs a guest, because keepalived must start in the machine's first network namespace.
 func TestTrackedProcess(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	need.Guest(t, need.CountedClock)
 	sc := pair(block("vrrp_track_process worker", "process WORKER"), preferD1, block("track_process", "worker"))
 	sc.tracksProcess = true
@@ -180,32 +180,32 @@ func TestTrackedProcess(t *testing.T) {
 }
 
 func TestTrackedFile(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair(block("track_file away", "file "+siteDir+"/away"), preferD1, block("track_file", "away weight 0")),
 		do(start, both, moves), do(setFile, d1, moves), do(setFile, d2, moves), do(clearFile, d1, moves))
 }
 
 func TestTrackedInterface(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, pair("", preferD1, block("track_interface", "eth1")),
 		do(start, both, moves), do(disableEth1, d1, moves), do(disableEth1, d2, moves), do(enableEth1, d1, moves))
 }
 
 func TestSyncGroupOfRouterPair(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, routerPair(),
 		do(start, both, moves), do(disableEth1, d1, moves), do(enableEth1, d1, moves),
 		do(cutLink, d1, moves), do(restoreLink, d1, moves), do(cutPower, d1, moves))
 }
 
 func TestInstancesWithOppositeMasters(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, oppositeMasters(),
 		do(start, both, moves), do(stop, d1, moves), do(start, d1, moves), do(cutLink, d2, moves), do(restoreLink, d2, moves))
 }
 
 func TestRoutesAndRules(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	sc := pair("", preferD1,
 		block("virtual_routes",
 			"src "+vip+" 10.9.7.0/24 via 10.9.0.11 dev eth0",
@@ -217,7 +217,7 @@ func TestRoutesAndRules(t *testing.T) {
 }
 
 func TestAddressInAnotherNetwork(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, scenario{
 		file:    instance(1, "eth0", preferD1, addresses("192.0.2.100/24", "198.51.100.100")),
 		calls:   map[string]string{"192.0.2.100": everyone, "198.51.100.100": everyone},
@@ -226,7 +226,7 @@ func TestAddressInAnotherNetwork(t *testing.T) {
 }
 
 func TestIPv6(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, scenario{
 		file:  instance(1, "eth0", preferD1, addresses("2001:db8:9::100/64", "2001:db8:9::101")),
 		calls: map[string]string{"2001:db8:9::100": everyone, "2001:db8:9::101": everyone},
@@ -234,12 +234,12 @@ func TestIPv6(t *testing.T) {
 }
 
 func TestInstanceWithoutAddress(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	compare(t, scenario{file: instance(1, "eth0", preferD1, roleScripts("VI_1", "stop"))}, failOverAndBack...)
 }
 
 func TestAddressAddedByReload(t *testing.T) {
-	declareLong(t)
+	need.Long(t)
 	sc := pair("", preferD1)
 	sc.calls["10.9.0.101"] = everyone
 	compare(t, sc, do(start, both, moves), do(addAddress(vip+"/24", "10.9.0.101/24"), both, moves), do(stop, d1, moves))

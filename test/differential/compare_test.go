@@ -4,7 +4,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -101,14 +100,10 @@ func compare(t *testing.T, sc scenario, steps ...step) {
 	need.Root(t)
 	need.RealTime(t, "the timers of VRRP and of the lease")
 	need.Target(t, "test-differential")
-	if _, err := exec.LookPath("keepalived"); err != nil {
-		t.Skip("needs keepalived; run 'make deps'")
-	}
+	need.Prepared(t, "build")
+	need.Programs(t, "keepalived")
 	program, err := filepath.Abs("../../bin/saru")
 	must(t, err)
-	if _, err := os.Stat(program); err != nil {
-		t.Fatalf("%v; run 'make build' first", err)
-	}
 	must(t, lab.Preload(program))
 	t.Parallel()
 
@@ -188,10 +183,4 @@ func (s step) judge(ownersBefore, oracle, candidate observation) string {
 		return fmt.Sprintf("keepalived was to keep the owners:%v\nbut they are:%v", ownersBefore, oracle.owners())
 	}
 	return ""
-}
-
-// declareLong keeps a comparison out of "make test", since it waits for minutes.
-func declareLong(t *testing.T) {
-	need.Long(t)
-	need.Target(t, "test-differential")
 }

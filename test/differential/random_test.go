@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"saru/test/need"
 )
 
 var (
@@ -24,7 +26,7 @@ func TestRandomEventsWithOppositeMasters(t *testing.T) {
 }
 
 func compareRandomEvents(t *testing.T, sc scenario, extra ...failure) {
-	declareLong(t)
+	need.Long(t)
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -87,8 +86,8 @@ func TestCheckdGivesClientsOnlyToWorkingServersInEveryCombination(t *testing.T) 
 		"expire templates": {"wlc sh", checkerSettings{"checkd", true, 0, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := exec.LookPath(c.checker); err != nil && c.checker != "checkd" {
-				t.Skip(err)
+			if c.checker == "keepalived" {
+				need.Programs(t, "keepalived")
 			}
 			newMatrix(t, allCombinations(c.schedulers, "NAT", "DR", "TUN")).run(c.checkerSettings)
 		})

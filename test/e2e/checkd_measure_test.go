@@ -30,6 +30,7 @@ func (f *checkedSite) poll(interval time.Duration, condition func() bool) time.T
 func TestMeasureCheckdLoad(t *testing.T) {
 	need.Measurement(t, "bench-checkd")
 	need.IPVS(t, need.CountedClock)
+	need.Packages(t, "keepalived", "ldirectord")
 	layouts := map[string]struct{ top, service, server, end string }{
 		"checkd":     {"[check.c]\nconnect = {}\ninterval = '24h'\n", "[[service]]\nlisten = '10.9.0.100:%d'\nscheduler = 'rr'\ncheck = 'c'\nservers = [\n", "'%[1]s:%[2]d',\n", "]\n"},
 		"ldirectord": {"supervised=yes\nquiescent=yes\n", "virtual=10.9.0.100:%d\n\tscheduler=rr\n\tchecktype=on\n", "\treal=%s:%d gate\n", ""},
@@ -86,6 +87,7 @@ func TestMeasureCheckdLoad(t *testing.T) {
 func TestMeasureCheckdVerdict(t *testing.T) {
 	need.Measurement(t, "bench-checkd")
 	need.IPVS(t, need.CountedClock)
+	need.Packages(t, "keepalived", "ldirectord")
 	for _, program := range []string{"checkd", "keepalived", "ldirectord"} {
 		t.Run(program, func(t *testing.T) {
 			f := newCheckedSite(t, "measure", 3)

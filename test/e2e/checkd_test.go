@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -129,11 +128,9 @@ virtual_server 10.9.0.100 8020 {
 // The test follows the guides' steps for replacing only the health checks, on one director after the other.
 func TestCheckdReplacesLdirectordAndKeepalivedWithoutLoss(t *testing.T) {
 	need.Long(t)
+	need.Packages(t, "ldirectord", "keepalived")
 	for name, text := range predecessorConfigs {
 		t.Run(name, func(t *testing.T) {
-			if _, err := exec.LookPath(name); err != nil {
-				t.Skip(err)
-			}
 			f := newCheckedSite(t, name, 2)
 			f.startServers()
 			old := f.writeFile(name+".conf", text)

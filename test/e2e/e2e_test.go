@@ -45,6 +45,7 @@ func TestMain(m *testing.M) {
 // builtBinaries returns the programs that "make build" made.
 func builtBinaries(t *testing.T) demo.Binaries {
 	t.Helper()
+	need.Prepared(t, "build")
 	bin, err := filepath.Abs("../../bin")
 	if err != nil {
 		t.Fatal(err)
@@ -54,11 +55,6 @@ func builtBinaries(t *testing.T) demo.Binaries {
 		t.Fatal(err)
 	}
 	b := demo.Binaries{Saru: filepath.Join(bin, "saru"), Syncd: filepath.Join(bin, "syncd"), Client: []string{self, "client"}}
-	for _, path := range []string{b.Saru, b.Syncd} {
-		if _, err := os.Stat(path); err != nil {
-			t.Fatalf("%v; run 'make build' first", err)
-		}
-	}
 	if err := lab.Preload(b.Saru, b.Syncd, self); err != nil {
 		t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -27,6 +26,7 @@ var closeFirewallScripts = map[string]string{
 // names the real server that was left out, and passes once that is set up.
 func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 	need.Long(t)
+	need.Packages(t, "iptables")
 	for name, c := range map[string]struct{ flags, failure string }{
 		"direct": {"--servers 10.9.0.21,10.9.0.22", `FAILED: 1 of 2 real servers.* 10.9.0.22 lacks the virtual address`},
 		"NAT":    {"--servers 192.168.6.21,192.168.6.22 --gateway 192.168.6.1", ""},
@@ -60,9 +60,6 @@ func TestNewClusterServesBehindThePrintedFirewall(t *testing.T) {
 			}
 
 			start := func(d *lab.Director, format string) {
-				if _, err := exec.LookPath(format); err != nil {
-					format = "nft"
-				}
 				sh(d.Node, closeFirewallScripts[format]+"; sysctl -w net.ipv4.ip_forward=1")
 				sh(d.Node, command("saru")+" check --firewall "+format+" | "+map[string]string{"nft": "nft -f -", "iptables": "sh -e"}[format])
 				for _, daemon := range []string{"checkd", "syncd", "saru"} {

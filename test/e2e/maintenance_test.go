@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"os/exec"
 	"testing"
 
 	"saru/test/lab"
@@ -14,9 +13,7 @@ import (
 // boot it starts long after saru.
 func TestRebootRefusesNoConnection(t *testing.T) {
 	need.Long(t)
-	if _, err := exec.LookPath("keepalived"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "keepalived")
 	s := newSite(t, lab.Topology{Name: "reboot", Directors: 3, RealServers: 2, Clients: 1}, siteOptions{manualStart: true})
 	for _, d := range s.lab.Directors {
 		s.runKeepalived(d, "")

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -23,9 +22,7 @@ import (
 // The other plays a router that keeps the first director's MAC throughout the migration.
 func TestMigrationFromKeepalivedAndBackLosesNoFlow(t *testing.T) {
 	need.Long(t)
-	if _, err := exec.LookPath("keepalived"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "keepalived")
 	s := newSite(t, lab.Topology{Name: "migration", Directors: 2, RealServers: 2, Clients: 2, Services: []lab.Service{
 		// This service only makes the lab load IPVS. keepalived adds the one that clients use.
 		{Proto: "tcp", Port: echoPort + 1},

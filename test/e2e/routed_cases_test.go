@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/internal/syncd/source"
+	"saru/test/fixture/syncdtest"
 	"saru/test/lab"
 	"saru/test/need"
 )
@@ -20,13 +21,20 @@ import (
 func TestRoutedFlowsMoveBetweenLivingDirectors(t *testing.T) {
 	need.Long(t)
 	need.Target(t, "test-routed")
+	if syncdtest.Source() == source.NameAuto {
+		need.BPF(t) // Without it syncd would take the sync threads.
+	}
 	s := newRoutedSite(t, routedOptions{
 		directors: 3, realServers: 3, ports: []uint16{ipipPort, guePort, unmirroredPort, stickyPort, ftpPort}, bfd: time.Second,
 	})
 	// This case mostly waits, so others run meanwhile.
 	finishStaleCopies := s.beginStaleCopies()
-	s.runCase("young connections", (*routedSite).testYoungConnections)
-	s.runCase("sprayed packets", (*routedSite).testSprayedPackets)
+	// These cases move connections between their SYN and their ACK. The sync threads report no
+	// half-open connection, so only the SYN's director would know it.
+	if syncdtest.Source() != source.NameSyncThreads {
+		s.runCase("young connections", (*routedSite).testYoungConnections)
+		s.runCase("sprayed packets", (*routedSite).testSprayedPackets)
+	}
 	s.runCase("persistence", func(s *routedSite) { s.testClientKeepsOneServer(stickyPort, stickyPort) })
 	s.runCase("FTP", func(s *routedSite) { s.testClientKeepsOneServer(ftpPort, dataPort) })
 	s.runCase("path MTU", (*routedSite).testPathMTU)
@@ -91,17 +99,8 @@ func (s *routedSite) delayClient() {
 	s.t.Cleanup(func() { s.must(client.Netem(0, 0)) })
 }
 
-// skipUnlessHandshakesAreMirrored skips a case that moves connections between their SYN and their
-// ACK. The sync threads report no half-open connection, so only the SYN's director knows it.
-func (s *routedSite) skipUnlessHandshakesAreMirrored() {
-	if s.syncdStatus(s.lab.Directors[0]).Source == source.NameSyncThreads {
-		s.t.Skip("the source daemon mirrors no half-open connections; see docs/guide-routed.md")
-	}
-}
-
 // All flows move five times a second, so each new connection moves in its first moments.
 func (s *routedSite) testYoungConnections() {
-	s.skipUnlessHandshakesAreMirrored()
 	s.forEachRoundTrip(func(when string) {
 		finish := s.keepConnecting(45*time.Millisecond, s.services(ipipPort, guePort)...)
 		for turn := range 8 {
@@ -114,7 +113,6 @@ func (s *routedSite) testYoungConnections() {
 
 // Each packet goes to a random director. Without the guard most connections would be reset.
 func (s *routedSite) testSprayedPackets() {
-	s.skipUnlessHandshakesAreMirrored()
 	services := s.services(ipipPort, guePort)
 	datagrams := s.openFlows(s.lab.Clients[0], "udp", 2, services...)
 	s.must(s.router.Spray(s.lab.Directors...))

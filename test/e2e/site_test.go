@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -73,11 +72,7 @@ func newSite(t *testing.T, topology lab.Topology, options siteOptions) *site {
 	t.Helper()
 	need.IPVS(t, need.CountedClock)
 	need.RealTime(t, "real daemons with leases")
-	for _, m := range options.modules {
-		if out, err := exec.Command("modprobe", m).CombinedOutput(); err != nil {
-			t.Skipf("this kernel has no %s: %v: %s", m, err, out)
-		}
-	}
+	need.Modules(t, options.modules...)
 	dir, err := os.MkdirTemp("", "e2e-"+topology.Name+"-")
 	if err != nil {
 		t.Fatal(err)

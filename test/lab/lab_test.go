@@ -238,10 +238,11 @@ func TestProcessCanBeSuspendedAndTerminated(t *testing.T) {
 }
 
 func TestNetemWithFullLossDropsAllFrames(t *testing.T) {
+	need.KernelOptions(t, "NET_SCH_NETEM")
 	l := startLab(t, lab.Topology{Directors: 2})
 	d1, d2 := l.Directors[0].Node, l.Directors[1].Node
 	if err := d1.Netem(100, 0); err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	assertUnreachable(t, d1, d2, "a link that loses all carries frames")
 	if err := d1.Netem(0, 0); err != nil {
@@ -251,9 +252,7 @@ func TestNetemWithFullLossDropsAllFrames(t *testing.T) {
 }
 
 func TestServicesNeedIPVS(t *testing.T) {
-	if lab.HasIPVS() {
-		t.Skip("this kernel has IPVS")
-	}
+	need.NoIPVS(t)
 	_, err := lab.New(t.Context(), lab.Topology{Services: []lab.Service{{Proto: "tcp", Port: 80}}}, t.TempDir())
 	if !errors.Is(err, lab.ErrNoIPVS) {
 		t.Errorf("New without IPVS: %v", err)
@@ -322,13 +321,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // TestPackagePassesInGuest runs this package's tests on a kernel with IPVS. The variable
 // SARU_LAB_KERNELS chooses others than 6.1, separated by commas.
 func TestPackagePassesInGuest(t *testing.T) {
-	if lab.HasIPVS() {
-		t.Skip("this kernel has IPVS itself")
-	}
 	need.Long(t)
-	if err := lab.CheckRoot(); err != nil {
-		t.Skip(err)
-	}
+	need.Root(t)
+	need.Native(t)
 	for _, kernel := range guest.KernelsToTest() {
 		t.Run(kernel, func(t *testing.T) {
 			c := guest.Config{Kernel: kernel, Timeout: 10 * time.Minute, Stdout: os.Stderr}

@@ -22,15 +22,14 @@ func NewNamespace(t testing.TB) Namespace {
 	t.Helper()
 	need.Root(t)
 	need.RealTime(t, "packets and timers of a real kernel")
+	need.NetworkNamespaces(t)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	original, err := netns.Get()
 	must(t, err)
 	defer original.Close()
 	ns, err := netns.New()
-	if err != nil {
-		t.Skipf("no network namespaces here: %v", err)
-	}
+	must(t, err)
 	must(t, netns.Set(original))
 	t.Cleanup(func() { ns.Close() })
 	return ns

@@ -34,12 +34,10 @@ func must(t *testing.T, err error) {
 // realKernel returns IPVS in a new namespace, and ipvsadm for it.
 func realKernel(t *testing.T) (c *ipvs.Client, ipvsadm func(args string) string) {
 	need.Kernel(t, need.Plain)
+	need.Modules(t, "ip_vs")
 	ns := testnet.NewNamespace(t)
 	testnet.LinkUp(t, testnet.Handle(t, ns), "lo")
 	err := testnet.Within(ns, func() (err error) { c, err = ipvs.Dial(); return err })
-	if errors.Is(err, ipvs.ErrNotSupported) {
-		t.Skip(err)
-	}
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c, func(args string) string {
@@ -96,6 +94,8 @@ func expectInKernel(t *testing.T, k Kernel, want *health.Entry) {
 // Reading agrees with ipvsadm's writing. TestAnyTableIsChangedIntoAnyOtherInPlace shows that
 // writing agrees with reading.
 func TestWriterAdoptsATableMadeByIpvsadm(t *testing.T) {
+	need.Long(t)
+	need.IPVS(t, need.Plain)
 	k, ipvsadm := realKernel(t)
 	for _, c := range []struct{ id, service, server, keys string }{
 		{"-t 10.0.0.1:80", "-s sh -b sh-port -p 70 -M 255.255.240.0", "10.1.0.1:81 -m -w 7 -x 9 -y 5", "listen='10.0.0.1:80'; scheduler='sh'; flags='sh-port'; persistent='70s'; netmask='20'; servers='10.1.0.1:81 forward=nat weight=7 upper=9 lower=5'"},

@@ -12,6 +12,7 @@ import (
 	"saru/internal/saru/transport"
 	"saru/membership"
 	"saru/test/fixture/sarutest"
+	"saru/test/need"
 )
 
 // An enginePair is two engines that hear each other over the loopback interface. The test
@@ -75,9 +76,7 @@ func (p *enginePair) awaitServing(t testing.TB) {
 // Nothing on a heartbeat's path allocates: arming, sealing, sending, receiving, opening,
 // granting, answering and confirming.
 func TestHeartbeatsDoNotAllocate(t *testing.T) {
-	if raceDetector {
-		t.Skip("the race detector allocates")
-	}
+	need.NoRaceDetector(t)
 	p := newEnginePair(t)
 	p.awaitServing(t)
 	before := p.filters

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv4"
+	"golang.org/x/sys/unix"
 
 	"saru/test/need"
 )
@@ -55,9 +56,10 @@ func TestOnlyRepliesToRecentPingsCount(t *testing.T) {
 // Other programs' pings cost saru no processor time, because the kernel does not pass them on.
 func TestPingSocketIgnoresOtherProgramsPings(t *testing.T) {
 	need.Root(t)
+	need.Capabilities(t, unix.CAP_NET_RAW)
 	c, err := icmp.ListenPacket("ip4:icmp", "127.0.0.1")
 	if err != nil {
-		t.Skip("needs root: ", err)
+		t.Fatal(err)
 	}
 	defer c.Close()
 	const id = 0x5a5a

@@ -7,12 +7,11 @@ import (
 
 	"saru/internal/saru/probe"
 	"saru/internal/saru/settings"
+	"saru/test/need"
 )
 
 func TestListenerCountsOnlyOnVirtualAddressAndProbedPort(t *testing.T) {
-	if _, err := listTCPListeners(); err != nil {
-		t.Skipf("the kernel lists no sockets: %v", err)
-	}
+	need.KernelOptions(t, "INET_DIAG")
 	ln, err := net.Listen("tcp4", "127.0.0.77:0")
 	if err != nil {
 		t.Fatal(err)

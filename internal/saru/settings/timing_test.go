@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"saru/internal/config"
+	"saru/test/need"
 )
 
 func TestProfileAndLeaseAreValidated(t *testing.T) {
@@ -35,9 +36,7 @@ func TestProfileAndLeaseAreValidated(t *testing.T) {
 			}
 			continue
 		}
-		if kernelHZ() < assumedHZ {
-			continue
-		}
+		need.TimerFrequency(t, assumedHZ)
 		if err != nil || s.Lease != c.is || s.TickInterval() != c.is/6 {
 			t.Errorf("%s: lease %v, interval %v, %v", name, s.Lease, s.TickInterval(), err)
 		}
@@ -70,9 +69,7 @@ func TestResetDelayReachesTheFilter(t *testing.T) {
 }
 
 func TestAutoLeaseKeysAreValidated(t *testing.T) {
-	if kernelHZ() < assumedHZ {
-		t.Skip("this kernel's timers are too coarse")
-	}
+	need.TimerFrequency(t, assumedHZ)
 	for keys, want := range map[string]string{
 		"lease = 'auto'":                      "300ms, or [60ms 90ms 120ms 180ms]",
 		"lease = 'auto'; max_lease = '1s'":    "1s, or [200ms 300ms 400ms 600ms]",

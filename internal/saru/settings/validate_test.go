@@ -16,6 +16,7 @@ import (
 	"saru/partition"
 	"saru/test/fixture/configtest"
 	"saru/test/fixture/sarutest"
+	"saru/test/need"
 )
 
 // fullConfig is a valid configuration that sets the basic keys.
@@ -198,9 +199,7 @@ func TestWitnessValidatesBucketCount(t *testing.T) {
 }
 
 func TestMissingConfigFileYieldsSingleNodeCluster(t *testing.T) {
-	if fileExists(DefaultPath) {
-		t.Skip("this machine has a configuration")
-	}
+	need.NoFile(t, DefaultPath)
 	cfg, err := ReadAndRequirePrerequisites(DefaultPath)
 	if err != nil {
 		t.Fatal(err)

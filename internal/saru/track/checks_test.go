@@ -94,7 +94,7 @@ func TestInterfaceMustExistAndBeUp(t *testing.T) {
 func TestProcessesAreCountedByTheirWholeName(t *testing.T) {
 	sleep, err := exec.LookPath("sleep")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	dir, name := t.TempDir(), fmt.Sprintf("a-) Z (%08d-server", os.Getpid())
 	start := func(name string) *exec.Cmd {

@@ -96,6 +96,7 @@ func TestMirrorsConvergeAfterDayLongNetworkOutage(t *testing.T) {
 // The test measures how soon tables are equal after a blackout of one second, at 5 %
 // loss.
 func TestMirrorsConvergeSoonAfterBlackout(t *testing.T) {
+	need.Target(t, "bench-convergence")
 	worst := time.Duration(0)
 	for seed := uint64(1); seed <= 5; seed++ {
 		worst = max(worst, measureConvergence(t, seed, 0.05, time.Second))

@@ -18,6 +18,7 @@ import (
 	"saru/syncproto/peer"
 	"saru/test/fixture/sourcetest"
 	"saru/test/fixture/syncdtest"
+	"saru/test/need"
 )
 
 var (
@@ -261,6 +262,7 @@ func (s *routedSim) openMixedFlow() {
 // No flow that is older than the window is lost or changes its real server, although a third of
 // all packets go to a random director. With odd seeds the directors are busy.
 func TestRoutedFlowsSurviveRandomFaults(t *testing.T) {
+	need.Target(t, "bench-mesh")
 	const rate, faultInterval = 30, 3 * time.Second
 	for seed := range *routedSimSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -317,6 +319,7 @@ func (s *routedSim) restartHalfAtOnce() {
 // A connection costs the same records however many directors there are, and each director
 // receives and injects each record once.
 func TestCostOfRoutedConnectionIsBounded(t *testing.T) {
+	need.Target(t, "bench-mesh")
 	synctest.Test(t, func(t *testing.T) {
 		const period = 2 * time.Second
 		s := startRoutedSim(t, 1, *routedSimDirectors)
@@ -352,6 +355,7 @@ func TestCostOfRoutedConnectionIsBounded(t *testing.T) {
 
 // A director whose network comes up late must not fetch the table of each of its peers.
 func TestDirectorThatMeetsManyPeersAtOnceFetchesFewTables(t *testing.T) {
+	need.Target(t, "bench-mesh")
 	synctest.Test(t, func(t *testing.T) {
 		s := startRoutedSim(t, 1, max(12, *routedSimDirectors))
 		late := s.directors[0]
@@ -383,6 +387,7 @@ func TestDirectorThatMeetsManyPeersAtOnceFetchesFewTables(t *testing.T) {
 }
 
 func TestManyDirectorsThatReturnAtOnceFetchOneTableEach(t *testing.T) {
+	need.Target(t, "bench-mesh")
 	synctest.Test(t, func(t *testing.T) {
 		s := startRoutedSim(t, 1, max(16, *routedSimDirectors))
 		s.openEvery(100, time.Second, func() { s.open(source.TCP, 100, simMaxPause) })

@@ -13,6 +13,7 @@ import (
 	"saru/ipvs/usersync"
 	"saru/syncproto/peer/peertest"
 	"saru/test/fixture/sourcetest"
+	"saru/test/need"
 )
 
 // A director's wall clock jumps hours ahead under load. No entry expires early or is
@@ -150,9 +151,7 @@ func TestEventTimestampsAreCorrectInTimeNamespace(t *testing.T) {
 		}
 		return
 	}
-	if err := exec.Command("unshare", "--time", "--fork", "--monotonic=1", "true").Run(); err != nil {
-		t.Skipf("cannot make a time namespace: %v", err)
-	}
+	need.TimeNamespaces(t)
 	child := exec.Command("unshare", "--time", "--fork", "--monotonic=86400", os.Args[0], "-test.run=^"+t.Name()+"$")
 	child.Env = append(os.Environ(), fmt.Sprint(env, "=", mono.now()))
 	if out, err := child.CombinedOutput(); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"os/exec"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +12,6 @@ import (
 
 	"saru/conntable"
 	"saru/internal/task"
-	"saru/ipvs"
 	"saru/ipvs/usersync"
 	"saru/test/fixture/syncdtest"
 	"saru/test/need"
@@ -22,6 +20,7 @@ import (
 
 // An injection is retried after ENOMEM, but not after a permanent refusal.
 func TestModuleInjectionIsRetriedAfterENOMEM(t *testing.T) {
+	need.Target(t, "kmod-test")
 	k := &moduleKernel{eventFeed: newEventFeed(slog.New(slog.DiscardHandler), nil)}
 	answer := func(errno unix.Errno) error {
 		conns := []usersync.Change{{Connection: new(tcp(1, established, time.Minute))}, {Connection: new(tcp(2, established, time.Minute))}}
@@ -76,12 +75,9 @@ func TestRepairAfterLostEventsPausesBetweenTableDumps(t *testing.T) {
 func openRealModule(t *testing.T, m Mirror) (k *moduleKernel) {
 	t.Helper()
 	need.Guest(t, need.SingleCPU)
-	// Dial loads ip_vs, which the module needs.
-	c, err := ipvs.Dial()
-	if err != nil {
-		t.Skipf("needs IPVS: %v", err)
-	}
-	c.Close()
+	need.OurModule(t)
+	need.Target(t, "kmod-test")
+	need.Modules(t, "ip_vs")
 	ns := testnet.NewLAN(t, 1).Nodes[0]
 	syncdtest.LoadModule(t)
 	t.Cleanup(func() { syncdtest.UnloadModule(t) })
@@ -121,9 +117,7 @@ func TestModuleOverwritesSIPTemplateWithNewerState(t *testing.T) {
 	call := template("10.97.1.9", realA)
 	call.PEName, call.PEData, call.State = "sip", []byte("call 1"), 0
 	k := openRealModule(t, newerMirror{key: MirrorKey(&call)})
-	if err := exec.Command("modprobe", "ip_vs_pe_sip").Run(); err != nil {
-		t.Skipf("no SIP engine: %v", err)
-	}
+	need.Modules(t, "ip_vs_pe_sip")
 
 	res, err := k.client.Create(nil, []usersync.Change{{Connection: &call, Packets: new(uint32(1))}})
 	must(t, errors.Join(err, res[0].Err()))

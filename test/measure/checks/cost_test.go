@@ -14,6 +14,7 @@ import (
 
 	"saru/internal/seal"
 	"saru/test/lab"
+	"saru/test/need"
 )
 
 const nginxConfig = `daemon off; master_process off; pid /run/nginx.pid;
@@ -21,10 +22,13 @@ events { worker_connections 1000; }
 http { access_log off; server { listen 80 backlog=4096; return 200 ok; } }`
 
 func TestMeasureChecks(t *testing.T) {
-	if os.Getenv("SARU_MEASURE") == "" {
-		t.Skip(`a measurement: run "make bench-checks"`)
-	}
-	checkd := []string{os.Getenv("CHECKD_TEST_BINARY"), "--config"}
+	need.Measurement(t, "bench-checks")
+	need.Target(t, "bench-checks", need.CountedClock)
+	need.Packages(t, "keepalived", "ldirectord", "nginx-light")
+	need.Prepared(t, "build")
+	program, err := filepath.Abs("../../../bin/checkd")
+	must(t, err)
+	checkd := []string{program, "--config"}
 	if !lab.HasIPVS() {
 		checkd = []string{os.Args[0], withoutIPVS}
 	}

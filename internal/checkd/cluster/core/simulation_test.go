@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"runtime"
@@ -12,7 +13,7 @@ import (
 	"saru/test/need"
 )
 
-var seeds = flag.Int("seeds", 16, "clusters that TestSimulation runs")
+var seeds = flag.Int("seeds", 0, "clusters that TestSimulation runs; 0: 400, or 16 with -short")
 
 // injectFault does one thing that happens to clusters. Only the first director misses servers.
 // Its view wins if no other director can run a check, so those two faults do not come
@@ -72,13 +73,18 @@ func (w *world) hasCorrectVerdicts() bool {
 // Clusters of 1 to 16 directors suffer splits, restarts, stalls, missed servers, checks that cannot
 // run, and up to 10 % loss.
 func TestSimulation(t *testing.T) {
+	need.Target(t, "test-sharing")
 	// The servers of the first service never fail.
 	file := farm(4, 4, agentCheck)
 	file.Services[1].SlowStart, file.Services[2].ByLoad = 20*second, true
 	s := &file.Services[3]
 	s.Quorum, s.Hysteresis, s.Fallback = 3, 1, &health.Real{Addr: server(9, 9), Weight: 1}
 	var toAlike, toRight time.Duration
-	for seed := range *seeds {
+	clusters := 16
+	if need.LongForm(t) {
+		clusters = 400
+	}
+	for seed := range cmp.Or(*seeds, clusters) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			w := newWorld(t, uint64(seed), 1+seed%16, file)
 			if seed%4 == 1 {
@@ -110,6 +116,7 @@ func TestSimulation(t *testing.T) {
 }
 
 func TestLargeClusterNeedsLittleTrafficAndMemory(t *testing.T) {
+	need.Target(t, "test-sharing")
 	need.Long(t)
 	file := farm(2332, 16)
 	w := newWorld(t, 1, 3, file)

@@ -1,5 +1,0 @@
-//go:build race
-
-package conntable
-
-const raceDetector = true

@@ -1,6 +1,0 @@
-//go:build race
-
-package engine
-
-// raceDetector reports whether the race detector is on, which allocates.
-const raceDetector = true
