@@ -22,10 +22,9 @@ import (
 // server but the test's own can be reached. It reports true in that process.
 func inOwnNetwork(t *testing.T) bool {
 	t.Helper()
-	need.Root(t)
-	if os.Getenv("CHECKER_TEST_SERVERS") == "" {
-		t.Skip(`needs the Unbound of "make test-checks"`)
-	}
+	need.Packages(t, "unbound")
+	need.Long(t)
+	need.Target(t, "test-checks")
 	const inside = "CHECKD_TEST_NETWORK"
 	if os.Getenv(inside) != "" {
 		testnet.LinkUp(t, new(netlink.Handle), "lo")

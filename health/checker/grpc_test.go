@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"saru/health"
+	"saru/test/need"
 )
 
 func TestGRPCWithEtcd(t *testing.T) {
+	need.Packages(t, "etcd-server")
 	newLargeSite(t)
 	etcd := serve(t, newCheck("grpc", ":2379", &health.GRPC{}), `exec etcd --data-dir /run/etcd --cert-file good.pem --key-file good.pem \
 		--listen-client-urls http://127.0.0.1:2379,https://127.0.0.1:2381 --advertise-client-urls http://127.0.0.1:2379 \

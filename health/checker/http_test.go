@@ -11,11 +11,13 @@ import (
 
 	"saru/health"
 	"saru/internal/checkspec"
+	"saru/test/need"
 )
 
 const largeFile = "truncate -s 5M large; "
 
 func serveNginx(t *testing.T) server {
+	need.Packages(t, "nginx-light")
 	return serve(t, newCheck("http", ":80", &health.HTTP{}), largeFile+"exec nginx -e stderr -c $PWD/nginx.conf")
 }
 
@@ -62,6 +64,7 @@ func TestHTTPWithNginx(t *testing.T) {
 
 // The reset must not reach nginx's log, even at the level at which it reports lost clients.
 func TestHTTPCheckClosesWithResetAfterCompleteResponse(t *testing.T) {
+	need.Packages(t, "nginx-light")
 	newSite(t)
 	serve(t, newCheck("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors info;" -c $PWD/nginx.conf`)
 	for range 10 {
@@ -108,6 +111,7 @@ func TestHTTPSWithNginx(t *testing.T) {
 }
 
 func TestProxyWithTinyproxy(t *testing.T) {
+	need.Packages(t, "tinyproxy-bin")
 	newLargeSite(t)
 	nginx := serveNginx(t)
 	get := func(url, expect string) *health.TargetCheck {

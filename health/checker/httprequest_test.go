@@ -17,6 +17,7 @@ import (
 
 	"saru/health"
 	"saru/internal/checkspec"
+	"saru/test/need"
 )
 
 func withProxy(version string, p *health.TargetCheck) *health.TargetCheck {
@@ -109,6 +110,7 @@ func TestHostHeaderWithoutPortIsTriedOnlyBeforeTheFirstPass(t *testing.T) {
 }
 
 func TestProxyProtocolWithNginx(t *testing.T) {
+	need.Packages(t, "nginx-light")
 	newSite(t)
 	serve(t, newCheck("http", ":80", &health.HTTP{}), `exec nginx -e stderr -g "error_log $PWD/errors;" -c $PWD/nginx.conf`)
 	for _, version := range []string{"v1", "v2"} {

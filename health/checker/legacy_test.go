@@ -3,7 +3,6 @@ package checker
 import (
 	"io"
 	"net"
-	"os/exec"
 	"testing"
 
 	"saru/health"
@@ -11,10 +10,7 @@ import (
 
 // Without verify, the certificate of an old appliance must not take it out.
 func TestOldCertificatesPass(t *testing.T) {
-	if _, err := exec.LookPath("openssl"); err != nil {
-		t.Skip(err)
-	}
-	newSite(t)
+	newOpenSSLSite(t)
 	serve(t, newCheck("connect", ":443", &health.Plain{}), `
 		openssl req -x509 -nodes -subj /CN=old -keyout key -out cert -newkey rsa:1024 -sha1 -set_serial -5
 		exec openssl s_server -www -tls1_2 -cipher DEFAULT@SECLEVEL=0 -key key -cert cert -accept 127.0.0.1:443`)

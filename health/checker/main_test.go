@@ -70,8 +70,9 @@ func ip(commands string) error {
 func needNamespaces(t testing.TB) {
 	t.Helper()
 	need.Root(t)
+	need.NetworkNamespaces(t)
 	if os.Getenv(isolationVariable) == "" {
-		t.Skip("needs root, for namespaces")
+		t.Fatal("TestMain could not start the tests in new namespaces")
 	}
 	need.RealTime(t, "real sockets and processes")
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"saru/health"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -77,6 +78,7 @@ func TestMonProgramGetsItsLastResultInTheEnvironment(t *testing.T) {
 }
 
 func TestHTTPMonitorOfMonWorksAsAProgram(t *testing.T) {
+	need.Packages(t, "mon")
 	newLargeSite(t)
 	nginx := serveNginx(t)
 	const monitor = "/usr/lib/mon/mon.d/http.monitor -p 8080 -u "

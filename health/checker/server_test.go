@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -25,6 +26,7 @@ const site = "/run/site"
 // newSite prepares for a server that "make test" has.
 func newSite(t *testing.T) {
 	t.Helper()
+	need.Target(t, "test-checks")
 	needNamespaces(t)
 	must(t, syscall.Mount("tmpfs", "/run", "tmpfs", 0, "mode=1777"))
 	t.Cleanup(func() { must(t, syscall.Unmount("/run", syscall.MNT_DETACH)) })
@@ -33,12 +35,10 @@ func newSite(t *testing.T) {
 	writeCertificate(t, "expired", time.Now().Add(-time.Hour))
 }
 
-// newLargeSite prepares for a server that only "make test-checks" installs.
+// newLargeSite prepares for a server that "make test" does not install.
 func newLargeSite(t *testing.T) {
 	t.Helper()
-	if os.Getenv("CHECKER_TEST_SERVERS") == "" {
-		t.Skip(`needs the servers of "make test-checks"`)
-	}
+	need.Long(t)
 	newSite(t)
 }
 

@@ -7,9 +7,11 @@ import (
 	"testing"
 
 	"saru/health"
+	"saru/test/need"
 )
 
 func TestTCPWithRedis(t *testing.T) {
+	need.Packages(t, "redis-server")
 	newSite(t)
 	ask := func(send, expect string) *health.TargetCheck {
 		return newCheck("tcp", ":6379", &health.TCP{Send: send, Expect: expect})
@@ -24,6 +26,7 @@ func TestTCPWithRedis(t *testing.T) {
 }
 
 func TestSMTPWithExim(t *testing.T) {
+	need.Packages(t, "exim4-daemon-light")
 	newLargeSite(t)
 	exim := serve(t, newCheck("smtp", ":25", &health.SMTP{}), "exec exim4 -C $PWD/exim.conf -bdf")
 	expectPass(t, newCheck("smtp", ":25", &health.SMTP{Helo: "old.test"}))
@@ -37,8 +40,10 @@ func TestSMTPWithExim(t *testing.T) {
 }
 
 func TestMailboxesWithDovecot(t *testing.T) {
+	need.Packages(t, "dovecot-imapd", "dovecot-pop3d")
 	newLargeSite(t)
-	dovecot := serve(t, newCheck("pop", ":110", &health.Mailbox{}), "exec dovecot -F -c dovecot.conf")
+	// Versions 2.3 and 2.4 cannot read each other's configuration.
+	dovecot := serve(t, newCheck("pop", ":110", &health.Mailbox{}), "exec dovecot -F -c dovecot-$(dovecot --version | cut -d. -f1,2).conf")
 	var logins []*health.TargetCheck
 	for kind, port := range map[string]string{"pop": ":110", "pops": ":995", "imap": ":143", "imaps": ":993"} {
 		expectPass(t, newCheck(kind, port, &health.Mailbox{}))
@@ -61,6 +66,7 @@ func TestMailboxesWithDovecot(t *testing.T) {
 }
 
 func TestNNTPWithSn(t *testing.T) {
+	need.Packages(t, "sn", "socat")
 	newLargeSite(t)
 	const inetd = "exec socat TCP-LISTEN:119,fork,reuseaddr EXEC:snntpd"
 	sn := serve(t, newCheck("nntp", ":119", &health.Plain{}), "mkdir news; export SNROOT=$PWD/news; "+inetd)
@@ -71,6 +77,7 @@ func TestNNTPWithSn(t *testing.T) {
 }
 
 func TestFTPWithVsftpd(t *testing.T) {
+	need.Packages(t, "vsftpd")
 	newLargeSite(t)
 	const start = "exec vsftpd vsftpd.conf "
 	file := &health.FTP{User: "ftp", Password: password, Path: "nginx.conf", Expect: "daemon off"}
@@ -99,6 +106,7 @@ func TestFTPWithVsftpd(t *testing.T) {
 }
 
 func TestLDAPWithSlapd(t *testing.T) {
+	need.Packages(t, "slapd")
 	newLargeSite(t)
 	const ann = "cn=ann,o=test"
 	search := func(p health.LDAP) *health.TargetCheck { return newCheck("ldap", ":389", &p) }
@@ -115,6 +123,7 @@ func TestLDAPWithSlapd(t *testing.T) {
 }
 
 func TestDNSWithUnbound(t *testing.T) {
+	need.Packages(t, "unbound")
 	newLargeSite(t)
 	ask := func(p health.DNS) *health.TargetCheck { return newCheck("dns", ":53", &p) }
 	unbound := serve(t, ask(health.DNS{Type: "SOA"}), `
@@ -145,6 +154,7 @@ func TestDNSWithUnbound(t *testing.T) {
 
 // The server takes each user's name with an exclamation mark as the password.
 func TestRADIUSWithFreeRADIUS(t *testing.T) {
+	need.Packages(t, "freeradius")
 	newLargeSite(t)
 	login := func(user, password, secret string) *health.TargetCheck {
 		return newCheck("radius", ":1812", &health.RADIUS{User: user, Password: password, Secret: secret})
@@ -161,6 +171,7 @@ func TestRADIUSWithFreeRADIUS(t *testing.T) {
 }
 
 func TestSIPWithSIPp(t *testing.T) {
+	need.Packages(t, "sip-tester")
 	newLargeSite(t)
 	const start = "sed 's/200 OK/%[1]s/' sipp.xml >%[2]s.xml; exec sipp -nostdin -sf %[2]s.xml -i 127.0.0.1 -p %[2]s -t %[3]s >/dev/null"
 	serve(t, newCheck("sip", ":5060", &health.SIP{}), fmt.Sprintf(start, "200 OK", "5060", "u1")).testHangAndDeath()

@@ -6,7 +6,6 @@ import (
 	"net"
 	"os"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -97,10 +96,9 @@ func TestTimeoutIsInconclusiveOnlyIfDirectorWasOverloaded(t *testing.T) {
 
 // The checks need three processors, and have one. The healthy servers answer at once.
 func TestBusyDirectorFailsOnlyDeadServers(t *testing.T) {
+	need.Packages(t, "nginx-light")
 	need.Long(t)
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		t.Skip("under the race detector the pattern is too slow for the load that this test sets")
-	}
+	need.NoRaceDetector(t)
 	newSite(t)
 	serve(t, newCheck("http", ":80", &health.HTTP{}), "yes fine | head -c 200000 >page; exec nginx -e stderr -c $PWD/nginx.conf")
 	page := &health.HTTP{Path: "/page", Reject: `(?i)error|exception|fatal`}

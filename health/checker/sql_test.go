@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/health"
+	"saru/test/need"
 	"saru/test/testnet"
 )
 
@@ -38,6 +39,7 @@ func testDatabase(t *testing.T, query func(string) *health.TargetCheck) {
 }
 
 func TestMySQLWithMariaDB(t *testing.T) {
+	need.Packages(t, "mariadb-server")
 	newLargeSite(t)
 	const options = " --no-defaults --user=root --datadir=/run/data --innodb-lock-wait-timeout=3600 --innodb-log-file-size=8M --skip-name-resolve"
 	query := database("mysql", ":3306")
@@ -54,6 +56,7 @@ func TestMySQLWithMariaDB(t *testing.T) {
 }
 
 func TestSQLWithPostgreSQL(t *testing.T) {
+	need.Packages(t, "postgresql")
 	newLargeSite(t)
 	query := database("pgsql", "[::1]:5432")
 	postgres := serve(t, query("SELECT 1"), `
@@ -93,12 +96,39 @@ func TestSQLWithPostgreSQL(t *testing.T) {
 	postgres.testHangAndDeath()
 }
 
-// Debian has no Oracle server. This listener only refuses, with a packet of type 4.
-func TestOracleCheckRequestsConfiguredDatabase(t *testing.T) {
+func needOracleDriver(t *testing.T) {
+	t.Helper()
+	need.Long(t)
+	need.BuildTag(t, "oracle", hasOracleDriver)
+	need.Target(t, "test-checks")
+}
+
+// Without the driver the check names the build tag. With it, the check tries the closed port.
+func TestOracleCheckIsInconclusiveOnlyWithoutDriver(t *testing.T) {
+	check := database("oracle", ":1521")("")
 	if !hasOracleDriver {
-		expectOutcome(t, database("oracle", ":1521")(""), Inconclusive, "-tags=oracle")
+		expectOutcome(t, check, Inconclusive, "-tags=oracle")
 		return
 	}
+	needNamespaces(t)
+	expectFailure(t, check, "connection refused")
+}
+
+// These tests try every kind of check that the build has.
+func TestOracleCheckBehavesLikeOtherKinds(t *testing.T) {
+	needOracleDriver(t)
+	t.Run("proxy protocol", TestEveryCheckKindSendsProxyProtocolHeader)
+	t.Run("delayed ACK", TestFinalHandshakeACKIsDelayedOnlyIfClientSendsFirst)
+	t.Run("broken servers", TestBrokenServersFailAndLeakNothing)
+	t.Run("cancel", TestCancelEndsARun)
+	t.Run("passwords", TestPasswordsEchoedByServerAreRedacted)
+	t.Run("answered", TestAnsweredIsSetOnlyIfTheServerResponded)
+	t.Run("port exhaustion", TestLocalPortExhaustionIsReportedAsShortage)
+}
+
+// Debian has no Oracle server. This listener only refuses, with a packet of type 4.
+func TestOracleCheckRequestsConfiguredDatabase(t *testing.T) {
+	needOracleDriver(t)
 	for name, want := range map[string]string{"shop": "(SID=shop)", "/shop": "(SERVICE_NAME=shop)"} {
 		listener := listen(t, func(conn net.Conn) {
 			for request := bufio.NewReader(conn); ; {
@@ -117,9 +147,7 @@ func TestOracleCheckRequestsConfiguredDatabase(t *testing.T) {
 
 // The listener answers with a packet of type 5, as a RAC's SCAN listener does.
 func TestOracleRedirectsAreLimited(t *testing.T) {
-	if !hasOracleDriver {
-		t.Skip("needs the build tag oracle")
-	}
+	needOracleDriver(t)
 	var asked atomic.Int32
 	listener := listen(t, func(conn net.Conn) {
 		asked.Add(1)

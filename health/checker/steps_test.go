@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"saru/health"
+	"saru/test/need"
 )
 
 func stepsCheckOf(target string, tls *health.TLS, steps ...health.Step) *health.TargetCheck {
@@ -14,6 +15,7 @@ func stepsCheckOf(target string, tls *health.TLS, steps ...health.Step) *health.
 }
 
 func TestTCPDialogueWithRedis(t *testing.T) {
+	need.Packages(t, "redis-server")
 	newSite(t)
 	login := health.Step{Send: "AUTH '${it}'\r\n", Expect: `^\+OK`, Reject: "^-"}
 	ping := health.Step{Send: "PING\r\n", Expect: `^\+PONG$`}

@@ -6,18 +6,16 @@ import (
 	"io"
 	"net"
 	"os"
-	"os/exec"
 	"testing"
 	"time"
 
 	"saru/health"
+	"saru/test/need"
 )
 
 func newOpenSSLSite(t *testing.T) {
 	t.Helper()
-	if _, err := exec.LookPath("openssl"); err != nil {
-		t.Skip(err)
-	}
+	need.Packages(t, "openssl")
 	newSite(t)
 }
 

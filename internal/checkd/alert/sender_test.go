@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/textproto"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -110,11 +109,10 @@ func TestAlertProgramsGetTheArgumentsOfTheirConvention(t *testing.T) {
 }
 
 func TestAlertScriptsOfMonWork(t *testing.T) {
-	need.Root(t)
+	need.Packages(t, "mon", "exim4-daemon-light")
+	need.Long(t)
+	need.Target(t, "test-sharing")
 	const dir = "/usr/lib/mon/alert.d/"
-	if _, err := os.Stat(dir); err != nil || exec.Command("unshare", "-mn", "test", "-e", "/usr/lib/sendmail").Run() != nil {
-		t.Skip("needs root, Debian's package mon and a /usr/lib/sendmail")
-	}
 	b := newHarness(t)
 	// mail.alert names its mailer, so the test replaces that in a mount namespace.
 	mailAlert := b.script(`exec unshare -mn sh -ec 'mount --bind ` + b.script("cat") + ` /usr/lib/sendmail; exec "$0" "$@"' ` + dir + `mail.alert "$@"`)
