@@ -16,20 +16,9 @@ import (
 	"saru/test/need"
 )
 
-// A hostFirewall is a real firewall on a director, which drops all that it is not told to accept.
-type hostFirewall struct {
-	programs []string
-	isSlow   bool
-	// start closes the firewall, and returns a function that applies printed rules.
-	start func(n *node) (apply func(rules string))
-}
-
-var hostFirewalls = map[string]hostFirewall{
-	"nft":       {[]string{"nft"}, false, startNftFirewall},
-	"iptables":  {[]string{"iptables", "ip6tables"}, false, startIptablesFirewall},
-	"ufw":       {[]string{"ufw", "unshare"}, true, startUfw},
-	"firewalld": {[]string{"firewalld", "firewall-cmd", "dbus-daemon", "iptables"}, true, startFirewalld},
-}
+// A firewallStarter starts a real firewall on a director, which drops all that it is not told to
+// accept. It returns a function that applies printed rules.
+type firewallStarter func(n *node) (apply func(rules string))
 
 // startNftFirewall makes two tables that drop, one by its policy and one by its last rule. A third
 // only bans a host.
@@ -184,74 +173,86 @@ func (n *node) checkReachesServer(server netns.NsHandle, addr string) {
 	}))
 }
 
+func TestPrintedFirewallRulesSuffice(t *testing.T) {
+	need.Packages(t, "nftables")
+	testPrintedRulesSuffice(t, "nft", startNftFirewall)
+}
+
+func TestPrintedFirewallRulesSufficeForIptables(t *testing.T) {
+	need.Packages(t, "iptables")
+	need.Long(t)
+	testPrintedRulesSuffice(t, "iptables", startIptablesFirewall)
+}
+
+func TestPrintedFirewallRulesSufficeForUfw(t *testing.T) {
+	need.Packages(t, "ufw")
+	need.Long(t)
+	testPrintedRulesSuffice(t, "ufw", startUfw)
+}
+
+func TestPrintedFirewallRulesSufficeForFirewalld(t *testing.T) {
+	need.Packages(t, "firewalld", "dbus-daemon", "iptables")
+	need.Long(t)
+	testPrintedRulesSuffice(t, "firewalld", startFirewalld)
+}
+
 // With only the printed rules in a firewall that drops by default, the packets of IPVS pass,
 // strangers stay out, and two directors are healthy and serve.
-func TestPrintedFirewallRulesSuffice(t *testing.T) {
-	for format, fw := range hostFirewalls {
-		t.Run(format, func(t *testing.T) {
-			for _, program := range fw.programs {
-				if _, err := exec.LookPath(program); err != nil {
-					t.Skip(err)
-				}
-			}
-			if fw.isSlow {
-				need.LongCase(t)
-			}
-			t.Parallel()
-			l := newLab(t, 2, "")
-			l.editConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'auto'\nprobe_ports = [80]")
-			for name, text := range map[string]string{
-				"syncd.toml": "sync = { peers = ['10.9.0.2', '10.9.0.4'], key_file = 'KEY' }\ncontrol.metrics = '10.9.0.2:9647'\nlegacy.interface = 'eth0'",
-				"checkd.toml": `cluster = { peers = ['10.9.0.2', '10.9.0.3', '10.9.0.4'], key_file = 'KEY' }
-					service = [{ listen = ['10.9.0.101:443', '10.9.0.102:21'], servers = '10.9.0.22' }, { mark = 5, servers = '10.9.0.22 forward=tun' },
-						{ listen = '10.9.0.101:8443', servers = '10.9.0.21:8080', forward = 'nat' }, { listen = '10.9.0.101:99', protocol = 'sctp', servers = '10.9.0.22' }]`,
-			} {
-				l.writeBesideConfig(name, strings.ReplaceAll(text, "KEY", filepath.Join(l.dir, "key")))
-			}
-			d1, d2, host := l.nodes[0], l.nodes[1], l.newNS()
-			l.plug(host, "br0", "host", "10.9.0.50")
-			l.script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
-			l.script(d1.ns, "ip addr add 10.9.0.101/32 dev lo; ip addr add 10.9.0.102/32 dev lo; ip route add 198.51.100.0/24 dev eth0; sysctl -w net.ipv4.ip_forward=1")
-			for i, n := range l.nodes {
-				l.script(n.ns, "ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2)
-			}
-			printRules := func(n *node, format string) string {
-				rules, err := n.saru("check", "--firewall", format)
-				if err != nil {
-					t.Fatalf("%v: %s", err, rules)
-				}
-				return rules
-			}
+func testPrintedRulesSuffice(t *testing.T, format string, startFirewall firewallStarter) {
+	need.Target(t, "test-firewalls")
+	t.Parallel()
+	l := newLab(t, 2, "")
+	l.editConfig(`["10.9.0.100"]`, `["10.9.0.100", "2001:db8:9::100"]`+"\nmode = 'auto'\nprobe_ports = [80]")
+	for name, text := range map[string]string{
+		"syncd.toml": "sync = { peers = ['10.9.0.2', '10.9.0.4'], key_file = 'KEY' }\ncontrol.metrics = '10.9.0.2:9647'\nlegacy.interface = 'eth0'",
+		"checkd.toml": `cluster = { peers = ['10.9.0.2', '10.9.0.3', '10.9.0.4'], key_file = 'KEY' }
+			service = [{ listen = ['10.9.0.101:443', '10.9.0.102:21'], servers = '10.9.0.22' }, { mark = 5, servers = '10.9.0.22 forward=tun' },
+				{ listen = '10.9.0.101:8443', servers = '10.9.0.21:8080', forward = 'nat' }, { listen = '10.9.0.101:99', protocol = 'sctp', servers = '10.9.0.22' }]`,
+	} {
+		l.writeBesideConfig(name, strings.ReplaceAll(text, "KEY", filepath.Join(l.dir, "key")))
+	}
+	d1, d2, host := l.nodes[0], l.nodes[1], l.newNS()
+	l.plug(host, "br0", "host", "10.9.0.50")
+	l.script(host, "ip addr add 10.9.0.21/24 dev eth0; ip addr add 10.9.0.4/24 dev eth0; ip addr add 2001:db8:9::50/64 dev eth0 nodad; ip route add default via 10.9.0.2")
+	l.script(d1.ns, "ip addr add 10.9.0.101/32 dev lo; ip addr add 10.9.0.102/32 dev lo; ip route add 198.51.100.0/24 dev eth0; sysctl -w net.ipv4.ip_forward=1")
+	for i, n := range l.nodes {
+		l.script(n.ns, "ip addr add 2001:db8:9::%d/64 dev eth0 nodad", i+2)
+	}
+	printRules := func(n *node, format string) string {
+		rules, err := n.saru("check", "--firewall", format)
+		if err != nil {
+			t.Fatalf("%v: %s", err, rules)
+		}
+		return rules
+	}
 
-			apply := fw.start(d1)
-			d1.checkSegments(host, false)
-			rules := printRules(d1, format)
-			// A second time must do no harm.
-			apply(rules)
-			apply(rules)
-			d1.checkSegments(host, true)
-			d1.checkReachesServer(host, "10.9.0.21:8080")
-			if strings.Contains(rules, "bans") {
-				t.Errorf("the rules overrule a list of banned hosts:\n%s", rules)
-			}
+	apply := startFirewall(d1)
+	d1.checkSegments(host, false)
+	rules := printRules(d1, format)
+	// A second time must do no harm.
+	apply(rules)
+	apply(rules)
+	d1.checkSegments(host, true)
+	d1.checkReachesServer(host, "10.9.0.21:8080")
+	if strings.Contains(rules, "bans") {
+		t.Errorf("the rules overrule a list of banned hosts:\n%s", rules)
+	}
 
-			applyOnD2 := startNftFirewall(d2)
-			applyOnD2(printRules(d2, "nft"))
-			l.startNameServers("tcp", ":80")
-			l.start()
-			for _, n := range l.nodes {
-				n.awaitExit("health", 0, "clients are answered")
+	applyOnD2 := startNftFirewall(d2)
+	applyOnD2(printRules(d2, "nft"))
+	l.startNameServers("tcp", ":80")
+	l.start()
+	for _, n := range l.nodes {
+		n.awaitExit("health", 0, "clients are answered")
+	}
+	for from, to := range map[string]string{"10.9.0.50": "10.9.0.100:80", "[2001:db8:9::50]": "[2001:db8:9::100]:80"} {
+		first := 20000
+		l.eventually("both answer at "+to, func() string {
+			first += 30
+			if by := l.countAnswers(host, "tcp", from, to, first, first+29); len(by) != 2 || by["d1"] == 0 || by["d2"] == 0 {
+				return fmt.Sprint(by)
 			}
-			for from, to := range map[string]string{"10.9.0.50": "10.9.0.100:80", "[2001:db8:9::50]": "[2001:db8:9::100]:80"} {
-				first := 20000
-				l.eventually("both answer at "+to, func() string {
-					first += 30
-					if by := l.countAnswers(host, "tcp", from, to, first, first+29); len(by) != 2 || by["d1"] == 0 || by["d2"] == 0 {
-						return fmt.Sprint(by)
-					}
-					return ""
-				})
-			}
+			return ""
 		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"saru/test/datagrams"
+	"saru/test/need"
 )
 
 // The real firewalld starts beside saru, is reloaded and exits. Its rules come and go in
@@ -19,11 +20,9 @@ import (
 // datagrams, since nobody answers them. So saru must admit every datagram, and datagrams may
 // be lost only during the loading.
 func TestFirewalldDoesNotDisturbShare(t *testing.T) {
-	for _, program := range []string{"firewalld", "firewall-cmd", "firewall-offline-cmd", "dbus-daemon"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip(err)
-		}
-	}
+	need.Packages(t, "firewalld", "dbus-daemon", "iptables")
+	need.Long(t)
+	need.Target(t, "test-firewalls")
 	l := newLab(t, 2, "")
 	l.start()
 	before := l.admittedPackets()

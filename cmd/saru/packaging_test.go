@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"saru/test/need"
 )
 
 const packagingDir = "../../packaging"
@@ -65,9 +67,7 @@ func TestDaemonServesInSystemdUnitSandbox(t *testing.T) {
 }
 
 func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {
-	if _, err := exec.LookPath("setpriv"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "setpriv")
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	l.editConfig("[share]", "[share]\n"+share)
@@ -98,9 +98,7 @@ func testUnderUnitRestrictions(t *testing.T, share, capabilities string) {
 
 // systemd itself finds nothing wrong with the unit.
 func TestUnitsPassSystemdAnalyze(t *testing.T) {
-	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip(err)
-	}
+	need.Packages(t, "systemd")
 	b, err := os.ReadFile(packagingDir + "/systemd/saru.service")
 	if err != nil {
 		t.Fatal(err)
@@ -144,9 +142,7 @@ func writeSleepUnit(t *testing.T, dir, exe string) string {
 
 // The script for SysV init starts saru, shows its status, and stops it.
 func TestInitScriptStartsReloadsAndStops(t *testing.T) {
-	if _, err := exec.LookPath("start-stop-daemon"); err != nil {
-		t.Skip(err)
-	}
+	need.Programs(t, "start-stop-daemon")
 	l := newLab(t, 1, "")
 	d := l.nodes[0]
 	exe, err := os.Executable()

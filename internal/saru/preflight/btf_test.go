@@ -1,20 +1,19 @@
 package preflight
 
 import (
-	"os"
 	"strings"
 	"testing"
 
 	"saru/internal/config"
 	"saru/internal/saru/settings"
+	"saru/test/need"
 )
 
 // Hiding /sys/kernel/btf would not do for this test, because the verifier itself needs the
 // kernel's types.
 func TestWithoutBTF(t *testing.T) {
-	if os.Getenv("SARU_WITHOUT_BTF") == "" {
-		t.Skip("needs a kernel without BTF: make test-without-btf")
-	}
+	need.WithoutBTF(t)
+	need.Target(t, "test-without-btf")
 	err := probeBPF(&settings.Share{Backend: settings.BackendBPF})
 	t.Log(err)
 	if config.ExitStatus(err) != 2 || !strings.Contains(err.Error(), "this kernel has no BTF") || strings.Contains(err.Error(), "\n") {
