@@ -29,12 +29,11 @@ type systemd struct {
 // unit names paths such as /usr/sbin and /etc/saru.
 func newSystemd(t *testing.T) *systemd {
 	t.Helper()
-	need.Guest(t, need.Dedicated)
+	need.Guest(t, need.SingleCPU)
+	need.FreshGuest(t)
+	need.Packages(t, "systemd")
 	need.RealTime(t, "systemd waits for a real daemon")
 	const manager = "/lib/systemd/systemd"
-	if _, err := os.Stat(manager); err != nil {
-		t.Skip(err)
-	}
 	s := &systemd{t: t, units: t.TempDir()}
 	for _, name := range []string{"basic.target", "sysinit.target", "shutdown.target", "network-online.target", "default.target"} {
 		write(t, filepath.Join(s.units, name), "[Unit]\nDefaultDependencies=no\n")
@@ -125,12 +124,9 @@ func (s *systemd) awaitStatusText(text string) {
 // behind.
 func TestUnitWorksUnderRealSystemd(t *testing.T) {
 	need.Long(t)
-	build := os.Getenv("SYNCD_TEST_BINARY")
-	if build == "" {
-		t.Skip("SYNCD_TEST_BINARY does not name the daemon")
-	}
+	need.Prepared(t, "build")
 	s := newSystemd(t)
-	s.install(build, "/usr/sbin/syncd", 0o755)
+	s.install("../../bin/syncd", "/usr/sbin/syncd", 0o755)
 	if err := os.MkdirAll("/etc/saru", 0o755); err != nil {
 		t.Fatal(err)
 	}

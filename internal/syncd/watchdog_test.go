@@ -74,9 +74,7 @@ func TestWatchdogIsFedUntilSendingIsStuck(t *testing.T) {
 
 // systemd-analyze accepts the unit, and rates its exposure as low.
 func TestSystemdUnitIsValidAndHardened(t *testing.T) {
-	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip("needs systemd-analyze")
-	}
+	need.Packages(t, "systemd")
 	text, err := os.ReadFile("../../packaging/systemd/syncd.service")
 	must(t, err)
 	dir := t.TempDir()
